@@ -2,7 +2,7 @@
 //!
 //! An edit is applied here, and the whole table is proposed as the successor of the version that it was made from. The
 //! shard master refuses it if another node was faster, and the edit is applied again. So applying a log entry does not
-//! depend on which commands a program knows, and no password reaches a log.
+//! depend on which commands a release knows, and no password reaches a log.
 
 use std::collections::VecDeque;
 
@@ -10,39 +10,40 @@ use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{Freshness, Micros, Time, UserTable};
 
 use crate::audit::audit;
-use crate::guard::Guard;
-use crate::selector::Catalogue;
+use crate::guard::Acl;
+use crate::selector::LookupFn;
 use crate::user::DEFAULT_USER;
 use crate::users::{Edit, Users};
 
-/// How long an edit is tried, and how long one attempt may take.
-const PATIENCE: Micros = Micros::from_secs(4);
+/// The timeout for retrying an edit, and for each single attempt.
+const EDIT_TIMEOUT: Micros = Micros::from_secs(4);
 const RETRY_AFTER: Micros = Micros::from_millis(20);
 
-const UNCERTAIN: &str = "UNCERTAIN outcome unknown: the change may be stored, but a majority of every group has not \
+const UNKNOWN_OUTCOME_ERROR: &str = "UNCERTAIN outcome unknown: the change may be stored, but a majority of every group has not \
     confirmed it. See `sunstar ctl health`, and ACL LIST or CONFIG GET";
 
 /// How many users were deleted, or an error that begins with its code.
 pub type EditAnswer = Result<usize, String>;
 
-/// A node's edits. `A` names whoever waits for one.
+/// A node's queue of edits to the users and settings. `A` identifies the requester of an edit.
 #[derive(Debug)]
 pub struct Editor<A> {
-    catalogue: Catalogue,
-    /// The node key, if this node stores the first table.
-    random: [u8; 32],
-    /// The first is being worked on.
+    catalogue: LookupFn,
+    /// Random bytes that become the cluster's node key if this node stores the first table.
+    key_seed: [u8; 32],
+    /// The pending edits. The first one is in progress.
     queue: VecDeque<Job<A>>,
-    /// Numbers the proposals.
+    /// The number of the latest proposal.
     attempt: u64,
-    /// No settings are offered earlier, so that a table that cannot take them is not tried at every tick.
-    offer_at: Time,
+    /// The earliest time for the next automatic edit of settings, so that a failing one is not retried on every tick.
+    retry_at: Time,
 }
 
 #[derive(Debug)]
 struct Job<A> {
-    /// `None` for an offer, which only fills a gap: the first password, or settings from before an upgrade.
-    asker: Option<A>,
+    /// The requester; `None` for an automatic edit that stores the initial password or pre-upgrade settings if they are
+    /// missing.
+    requester: Option<A>,
     author: String,
     edit: Edit,
     deadline: Time,
@@ -51,10 +52,10 @@ struct Job<A> {
 
 #[derive(Debug)]
 enum Stage {
-    /// It has certainly not happened.
+    /// The edit has certainly not been applied, and waits to be proposed.
     Waiting {
         not_before: Time,
-        obstacle: String,
+        last_error: String,
     },
     Proposed {
         at: Time,
@@ -63,19 +64,19 @@ enum Stage {
     Done(usize),
 }
 
-/// One thing to do.
+/// An action that the editor requests from its driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum EditorOutput<A> {
-    /// Propose this table, and report to [`Editor::answered`] under this number.
+    /// Propose this table, and report the result to [`Editor::handle_result`] under this number.
     Propose(u64, UserTable),
     /// An edit has ended.
     Answer(A, EditAnswer),
 }
 
 impl<A> Editor<A> {
-    /// `random`: bytes that nobody can guess.
-    pub const fn new(catalogue: Catalogue, random: [u8; 32]) -> Self {
-        Self { catalogue, random, queue: VecDeque::new(), attempt: 0, offer_at: Time(0) }
+    /// Creates an editor. `key_seed` must be cryptographically secure random bytes.
+    pub const fn new(catalogue: LookupFn, key_seed: [u8; 32]) -> Self {
+        Self { catalogue, key_seed, queue: VecDeque::new(), attempt: 0, retry_at: Time(0) }
     }
 
     /// Queues an edit.
@@ -83,46 +84,46 @@ impl<A> Editor<A> {
         self.push(Some(asker), author, edit, now);
     }
 
-    /// Has settings stored that are in force without being stored, unless the table that they would join has any of them.
-    /// To be repeated for as long as that is so.
-    pub fn offer(&mut self, settings: ClusterSettings, guard: &Guard, now: Time) {
-        if self.queue.is_empty() && now >= self.offer_at && guard.freshness() == Freshness::Current
+    /// Queues an edit that stores settings which are in effect but not stored, unless the table has any of them by
+    /// then. Call it repeatedly until they are stored.
+    pub fn auto_store_settings(&mut self, settings: ClusterSettings, guard: &Acl, now: Time) {
+        if self.queue.is_empty() && now >= self.retry_at && guard.freshness() == Freshness::Current
         {
-            self.offer_at = now + PATIENCE;
+            self.retry_at = now + EDIT_TIMEOUT;
             self.push(None, "the upgrade".to_owned(), Edit::Configure(settings), now);
         }
     }
 
-    /// The shard master has put a proposal in force, or says why it has not and will not.
-    pub fn answered(&mut self, attempt: u64, answer: Result<(), String>, now: Time) {
+    /// Handles the shard master's result for a proposal. An error means that it was not and will not be applied.
+    pub fn handle_result(&mut self, attempt: u64, answer: Result<(), String>, now: Time) {
         if let Some(job) = self.queue.front_mut().filter(|_| attempt == self.attempt)
             && let Stage::Proposed { deleted, .. } = job.stage
         {
             job.stage = match answer {
                 Ok(()) => Stage::Done(deleted),
-                Err(obstacle) => Stage::Waiting { not_before: now + RETRY_AFTER, obstacle },
+                Err(last_error) => Stage::Waiting { not_before: now + RETRY_AFTER, last_error },
             };
         }
     }
 
-    /// The next thing to do. To be called until `None` after the other calls, and as time passes.
-    pub fn poll(&mut self, guard: &Guard, now: Time) -> Option<EditorOutput<A>> {
-        self.offer_first_password(guard, now);
+    /// Returns the next action. Call it until it returns `None`, after any other method and as time passes.
+    pub fn poll(&mut self, guard: &Acl, now: Time) -> Option<EditorOutput<A>> {
+        self.store_first_password(guard, now);
         loop {
             let job = self.queue.front_mut()?;
             let answer = match job.stage {
-                Stage::Done(deleted) => job.audited("done", Ok(deleted)),
-                Stage::Proposed { at, .. } if now >= at + PATIENCE => {
-                    job.audited("unknown", Err(UNCERTAIN.to_owned()))
+                Stage::Done(deleted) => job.audit_outcome("done", Ok(deleted)),
+                Stage::Proposed { at, .. } if now >= at + EDIT_TIMEOUT => {
+                    job.audit_outcome("unknown", Err(UNKNOWN_OUTCOME_ERROR.to_owned()))
                 }
-                Stage::Waiting { ref obstacle, .. } if now >= job.deadline => {
+                Stage::Waiting { last_error: ref obstacle, .. } if now >= job.deadline => {
                     Err(format!("TRYAGAIN the {} were not changed: {obstacle}", job.edit.subject()))
                 }
-                Stage::Waiting { .. } if job.is_overtaken(guard.users()) => Ok(0),
+                Stage::Waiting { .. } if job.is_superseded(guard.users()) => Ok(0),
                 Stage::Waiting { not_before, .. }
                     if now >= not_before && guard.freshness() == Freshness::Current =>
                 {
-                    match guard.users().edited(&job.edit, self.catalogue, self.random) {
+                    match guard.users().apply(&job.edit, self.catalogue, self.key_seed) {
                         Ok((bytes, deleted)) => {
                             job.stage = Stage::Proposed { at: now, deleted };
                             self.attempt += 1;
@@ -134,14 +135,15 @@ impl<A> Editor<A> {
                 }
                 Stage::Waiting { .. } | Stage::Proposed { .. } => return None,
             };
-            if let Some(asker) = self.queue.pop_front().and_then(|job| job.asker) {
+            if let Some(asker) = self.queue.pop_front().and_then(|job| job.requester) {
                 return Some(EditorOutput::Answer(asker, answer));
             }
         }
     }
 
-    /// A table without users has the first password already, so storing it takes no rule.
-    fn offer_first_password(&mut self, guard: &Guard, now: Time) {
+    /// Queues an edit that stores the initial password. It needs no rules, because the unstored table has that password
+    /// already.
+    fn store_first_password(&mut self, guard: &Acl, now: Time) {
         if self.queue.is_empty()
             && !guard.users().is_stored
             && guard.policy().first_password.is_some()
@@ -155,18 +157,19 @@ impl<A> Editor<A> {
         }
     }
 
-    fn push(&mut self, asker: Option<A>, author: String, edit: Edit, now: Time) {
-        let obstacle = "this node reaches no majority, or waited for an earlier change".to_owned();
-        let stage = Stage::Waiting { not_before: now, obstacle };
-        self.queue.push_back(Job { asker, author, edit, deadline: now + PATIENCE, stage });
+    fn push(&mut self, requester: Option<A>, author: String, edit: Edit, now: Time) {
+        let last_error =
+            "this node reaches no majority, or waited for an earlier change".to_owned();
+        let stage = Stage::Waiting { not_before: now, last_error };
+        self.queue.push_back(Job { requester, author, edit, deadline: now + EDIT_TIMEOUT, stage });
     }
 }
 
 impl<A> Job<A> {
-    /// Whether it is an offer, and somebody else has filled the gap.
-    fn is_overtaken(&self, users: &Users) -> bool {
+    /// Whether this is an automatic edit whose value another edit has stored meanwhile.
+    fn is_superseded(&self, users: &Users) -> bool {
         match &self.edit {
-            _ if self.asker.is_some() => false,
+            _ if self.requester.is_some() => false,
             Edit::Configure(offered) => {
                 offered.iter().any(|(name, _)| users.settings().get(name).is_some())
             }
@@ -174,7 +177,7 @@ impl<A> Job<A> {
         }
     }
 
-    fn audited(&self, outcome: &str, answer: EditAnswer) -> EditAnswer {
+    fn audit_outcome(&self, outcome: &str, answer: EditAnswer) -> EditAnswer {
         audit(&self.author, &self.edit.without_passwords(), outcome);
         answer
     }

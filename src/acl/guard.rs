@@ -1,4 +1,4 @@
-//! One core's authority on who a connection is. The Redis, native and administration ports all ask it.
+//! One core's authentication state, which the Redis, native and administration ports share.
 
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
@@ -8,47 +8,47 @@ use sunstar_base::{Freshness, Time, UserTable};
 use crate::log::Log;
 use crate::password::Digest;
 use crate::session_cipher::SessionCipher;
-use crate::throttle::{Source, Throttle};
+use crate::throttle::{BucketKey, Throttle};
 use crate::user::{DEFAULT_USER, User};
 use crate::users::Users;
 
 /// The name under which nodes forward commands. No user's name has a space.
 const NODE_USER: &[u8] = b"sunstar node";
 
-/// A node's own settings.
+/// A node's local authentication settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// While the default user needs no password, serve only the loopback interface.
     pub protected_mode: bool,
     /// The default user's password until a table is stored.
     pub first_password: Option<Digest>,
-    /// Per address, user and core; at least 1.
+    /// The rate limit on failed logins, per address, user and core; at least 1.
     pub wrong_passwords_per_second: u64,
 }
 
-/// One core's users, wrong passwords and refusals.
+/// One core's ACL state: the users, the login throttle and the log of denials.
 #[derive(Debug)]
-pub struct Guard {
+pub struct Acl {
     policy: Policy,
     users: Users,
     freshness: Freshness,
     throttle: Throttle,
-    /// What was refused.
+    /// The log of denied logins and commands (`ACL LOG`).
     pub log: Log,
 }
 
-/// Who a connection is. To be passed to [`Guard::renew`] whenever the guard changes.
+/// A connection's authenticated user. Pass it to [`Acl::refresh`] whenever the guard changes.
 #[derive(Clone, Debug)]
 pub struct Login {
     user: Rc<User>,
     is_unrestricted: bool,
     /// The password that was presented.
-    proof: Option<Digest>,
-    /// It was checked against a table that may have been outdated, and is checked again.
+    password: Option<Digest>,
+    /// Whether the login was checked against a possibly stale table, and so must be verified again.
     is_provisional: bool,
 }
 
-/// Why a connection is not let in. Each text begins with Redis' code.
+/// Why authentication has failed. Each message begins with Redis' error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum LoginError {
@@ -62,7 +62,7 @@ pub enum LoginError {
         "LOADING this node does not have the newest users yet: ask another node, or this one later"
     )]
     Outdated,
-    // Libraries recognise the first sentence.
+    // Client libraries match on the first sentence of this message.
     #[error(
         "DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the \
          default user. In this mode connections are only accepted from the loopback interface. To connect from other \
@@ -78,20 +78,20 @@ impl Default for Policy {
     }
 }
 
-impl Guard {
-    /// A guard that knows no stored table.
+impl Acl {
+    /// Creates the ACL state of a core that has no stored table of users yet.
     pub fn new(policy: Policy, freshness: Freshness) -> Self {
-        let users = Users::first(policy.first_password);
+        let users = Users::initial(policy.first_password);
         Self { policy, users, freshness, throttle: Throttle::default(), log: Log::default() }
     }
 
-    /// The node's settings were read again.
+    /// Replaces the node's authentication settings after a reload.
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = policy;
         self.users = self.users.clone().with_first_password(policy.first_password);
     }
 
-    /// Takes what the reactor knows. A table that cannot be read lets nobody in.
+    /// Installs the reactor's table of users, if it is newer. If the table cannot be decoded, all logins are rejected.
     pub fn update(&mut self, table: &UserTable, freshness: Freshness) {
         self.freshness = freshness;
         if table.version <= self.users.version {
@@ -110,17 +110,17 @@ impl Guard {
         }
     }
 
-    /// The node's own settings.
+    /// Returns the node's local authentication settings.
     pub const fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// The newest table known here.
+    /// Returns the newest table of users that this core has.
     pub const fn users(&self) -> &Users {
         &self.users
     }
 
-    /// How far that table can be trusted.
+    /// Returns whether this core's table of users is known to be current.
     pub const fn freshness(&self) -> Freshness {
         self.freshness
     }
@@ -130,7 +130,7 @@ impl Guard {
         self.users.default_user().accepts(None)
     }
 
-    /// Whether the settings give a password that the default user does not ask for.
+    /// Whether the node is configured with an initial password that the default user does not require or accept.
     pub fn ignores_first_password(&self) -> bool {
         let given = self.policy.first_password;
         given.is_some() && (self.is_open() || !self.users.default_user().accepts(given))
@@ -142,7 +142,7 @@ impl Guard {
     }
 
     /// Whether protected mode keeps this address out.
-    pub fn shuts_out(&self, address: IpAddr) -> bool {
+    pub fn blocks_ip(&self, address: IpAddr) -> bool {
         self.policy.protected_mode && self.is_open() && !address.to_canonical().is_loopback()
     }
 
@@ -161,17 +161,18 @@ impl Guard {
         from: IpAddr,
         now: Time,
     ) -> Result<Login, LoginError> {
-        let source = Source::new(from, name);
+        let source = BucketKey::new(from, name);
         if self.freshness == Freshness::Outdated {
             return Err(LoginError::Outdated);
         }
-        // A random key cannot be guessed, and a guesser on a node's host must not stop its forwarding.
+        // Nodes are not throttled: their random key cannot be guessed, and an attacker on a node's host must not block
+        // forwarding.
         let is_unguessable = name == NODE_USER && self.users.is_stored;
-        if self.throttle.holds(source, now) && !is_unguessable {
+        if self.throttle.is_throttled(source, now) && !is_unguessable {
             return Err(LoginError::Throttled);
         }
         self.verify(name, Some(Digest::of(password))).ok_or_else(|| {
-            self.throttle.failed(source, now, self.policy.wrong_passwords_per_second);
+            self.throttle.record_failure(source, now, self.policy.wrong_passwords_per_second);
             if self.freshness == Freshness::Current {
                 LoginError::Wrong
             } else {
@@ -180,10 +181,10 @@ impl Guard {
         })
     }
 
-    /// Judges a connection that presents its credentials, if any, at once.
+    /// Authenticates a connection that presents its credentials, if any, in its handshake.
     ///
     /// # Errors
-    /// If it is not let in.
+    /// If the connection is rejected.
     pub fn admit(
         &mut self,
         credentials: Option<(&[u8], &[u8])>,
@@ -191,30 +192,30 @@ impl Guard {
         now: Time,
     ) -> Result<Login, LoginError> {
         match credentials {
-            _ if self.shuts_out(from) => Err(LoginError::Protected),
+            _ if self.blocks_ip(from) => Err(LoginError::Protected),
             Some(credentials) => self.log_in(credentials, from, now),
             None if self.freshness == Freshness::Outdated => Err(LoginError::Outdated),
             None => self.anonymous().ok_or(LoginError::Missing),
         }
     }
 
-    /// The login with its user's present rights, or nothing if its connection is to be closed. As in Redis, a login
-    /// outlives its password but not its user.
-    pub fn renew(&self, login: &Login) -> Option<Login> {
-        let User { name, created, .. } = &*login.user;
+    /// Returns the login with its user's current permissions, or `None` if its connection must be closed. As in Redis,
+    /// a login survives a password change, but not the deletion of its user.
+    pub fn refresh(&self, login: &Login) -> Option<Login> {
+        let User { name, created_version, .. } = &*login.user;
         if login.is_provisional || name == NODE_USER {
-            return self.verify(name, login.proof);
+            return self.verify(name, login.password);
         }
-        let user = self.users.get(name).filter(|user| user.created == *created)?;
+        let user = self.users.get(name).filter(|user| user.created_version == *created_version)?;
         Some(Login { user: user.clone(), is_unrestricted: user.is_unrestricted(), ..*login })
     }
 
-    /// Hides session numbers from this user.
+    /// Returns the cipher that hides the real session IDs from this user.
     pub fn session_cipher(&self, user: &User) -> SessionCipher {
         SessionCipher::new(&self.users.node_key, user)
     }
 
-    fn verify(&self, name: &[u8], proof: Option<Digest>) -> Option<Login> {
+    fn verify(&self, name: &[u8], password: Option<Digest>) -> Option<Login> {
         let user = match name {
             NODE_USER => {
                 Rc::new(User::unrestricted(name, 0, Some(Digest::of(&self.users.node_key.0))))
@@ -222,27 +223,27 @@ impl Guard {
             _ => self.users.get(name)?.clone(),
         };
         let is_provisional = self.freshness != Freshness::Current;
-        user.accepts(proof).then(|| Login {
+        user.accepts(password).then(|| Login {
             is_unrestricted: user.is_unrestricted(),
             user,
-            proof,
+            password,
             is_provisional,
         })
     }
 }
 
 impl Login {
-    /// Its user.
+    /// Returns the authenticated user.
     pub fn user(&self) -> &User {
         &self.user
     }
 
-    /// Whether it certainly has the rights that `earlier` had, so that nothing needs checking again.
+    /// Whether this login certainly has the same permissions as `earlier`, so that nothing needs rechecking.
     pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
         Rc::ptr_eq(&self.user, &earlier.user)
     }
 
-    /// Whether it may run every command on every key, so that nothing needs checking.
+    /// Whether the user may run every command on every key, so that no checks are needed.
     #[inline]
     pub const fn is_unrestricted(&self) -> bool {
         self.is_unrestricted

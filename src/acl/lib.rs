@@ -1,4 +1,4 @@
-//! Users and their rights, as Redis defines them.
+//! Users and their permissions, as Redis defines them.
 //!
 //! ```text
 //!  ACL SETUSER ─▶ Editor ──whole table──▶ shard master ──▶ every core's Guard ──▶ Login of each connection
@@ -26,10 +26,10 @@ mod users;
 
 pub use audit::audit;
 pub use editor::{EditAnswer, Editor, EditorOutput};
-pub use guard::{Guard, Login, LoginError, Policy};
+pub use guard::{Acl, Login, LoginError, Policy};
 pub use log::{Event, Log, LogEntry, Reason};
 pub use password::Digest;
-pub use selector::{Catalogue, Demand, Selector};
+pub use selector::{CommandRequest, LookupFn, Selector};
 pub use session_cipher::SessionCipher;
 pub use user::{DEFAULT_USER, User};
 pub use users::{Edit, PUBSUB_DEFAULT, Users};

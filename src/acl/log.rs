@@ -1,75 +1,75 @@
-//! What one core has refused lately (`ACL LOG`).
+//! One core's log of recently denied logins and commands (`ACL LOG`).
 
 use std::collections::VecDeque;
 
 use sunstar_base::{Micros, Time};
 
-use crate::users::NAME_MAX;
+use crate::users::USER_NAME_MAX;
 
 /// Equal events within this time share an entry.
-const GROUPED_WITHIN: Micros = Micros::from_secs(60);
+const GROUPING_WINDOW: Micros = Micros::from_secs(60);
 /// How many of the newest entries are searched for an equal event.
-const SEARCHED: usize = 10;
-/// Bytes that are kept of a client's description. It holds names that the client chose, of megabytes if it likes.
-const CLIENT_MAX: usize = 4 << 10;
+const SEARCH_DEPTH: usize = 10;
+/// The maximum bytes kept of a client's description, which includes client-chosen names of any length.
+const CLIENT_INFO_BYTES_MAX: usize = 4 << 10;
 
-/// What was refused.
+/// The kind of object that was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A password.
+    /// A login failed.
     Auth,
-    /// A command or route.
+    /// A command or an administration route was denied.
     Command,
-    /// A key.
+    /// Access to a key was denied.
     Key,
-    /// A Pub/Sub channel.
+    /// Access to a Pub/Sub channel was denied.
     Channel,
 }
 
-/// One refusal.
+/// One denied login or command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// What was refused.
+    /// The kind of object that was denied.
     pub reason: Reason,
-    /// `toplevel`, `multi`, `lua`, `native` or `admin`.
+    /// Where the denial occurred: `toplevel`, `multi`, `lua`, `native` or `admin`.
     pub context: &'static str,
-    /// The command, route, key or channel.
+    /// The denied command, route, key or channel.
     pub object: Vec<u8>,
-    /// Who asked.
+    /// The name of the user that was denied.
     pub user: Vec<u8>,
 }
 
-/// Equal refusals.
+/// An entry of `ACL LOG`, which groups identical denials.
 #[derive(Clone, Debug)]
 pub struct LogEntry {
-    /// What they have in common.
+    /// The denial that was repeated.
     pub event: Event,
-    /// Describes the last connection.
+    /// The description of the client that was denied last.
     pub client: String,
-    /// How many there were.
+    /// The number of denials.
     pub count: u64,
-    /// Counts the core's entries from 0.
+    /// The entry's sequence number on this core, from 0.
     pub id: u64,
-    /// The time of the first.
+    /// The time of the first denial.
     pub created: Time,
-    /// The time of the last.
+    /// The time of the latest denial.
     pub updated: Time,
 }
 
-/// One core's refusals.
+/// One core's `ACL LOG`.
 #[derive(Debug, Default)]
 pub struct Log {
-    /// Newest first.
+    /// The entries, newest first.
     entries: VecDeque<LogEntry>,
     next_id: u64,
-    /// By [`Reason`], since the start.
+    /// The number of denials since startup, by [`Reason`].
     totals: [u64; 4],
-    /// In place of [`Log::ENTRIES_MAX`].
+    /// The configured maximum length, which overrides [`Log::ENTRIES_MAX`].
     entries_max: Option<usize>,
 }
 
 impl Reason {
-    /// As `ACL LOG` calls it.
+    /// Returns the reason's name in `ACL LOG`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Auth => "auth",
@@ -81,11 +81,11 @@ impl Reason {
 }
 
 impl Log {
-    /// Entries that are kept by default.
+    /// The default maximum number of entries.
     pub const ENTRIES_MAX: usize = 128;
 
-    /// Keeps this many entries, from the next refusal on.
-    pub const fn limit(&mut self, entries_max: usize) {
+    /// Sets the maximum number of entries, effective from the next denial.
+    pub const fn set_limit(&mut self, entries_max: usize) {
         self.entries_max = Some(entries_max);
     }
 
@@ -93,14 +93,14 @@ impl Log {
     pub fn add(&mut self, mut event: Event, mut client: String, now: Time) {
         self.totals[event.reason as usize] += 1;
         for text in [&mut event.object, &mut event.user] {
-            text.truncate(NAME_MAX);
+            text.truncate(USER_NAME_MAX);
             text.shrink_to_fit();
         }
-        client.truncate(client.floor_char_boundary(CLIENT_MAX));
+        client.truncate(client.floor_char_boundary(CLIENT_INFO_BYTES_MAX));
         client.shrink_to_fit();
         let is_same =
-            |old: &LogEntry| old.event == event && now.since(old.updated) <= GROUPED_WITHIN;
-        let found = self.entries.iter().take(SEARCHED).position(is_same);
+            |old: &LogEntry| old.event == event && now.since(old.updated) <= GROUPING_WINDOW;
+        let found = self.entries.iter().take(SEARCH_DEPTH).position(is_same);
         let entry = if let Some(old) = found.and_then(|at| self.entries.remove(at)) {
             LogEntry { client, count: old.count + 1, updated: now, ..old }
         } else {
@@ -121,7 +121,7 @@ impl Log {
         self.entries.clear();
     }
 
-    /// Refusals since the start.
+    /// Returns the number of denials for this reason since startup.
     pub const fn total(&self, reason: Reason) -> u64 {
         self.totals[reason as usize]
     }

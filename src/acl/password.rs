@@ -29,7 +29,7 @@ impl Digest {
         base16ct::lower::decode(text, &mut bytes).ok()?.try_into().ok().map(Self)
     }
 
-    /// As 64 lower-case hexadecimal digits.
+    /// Encodes the digest as 64 lower-case hexadecimal digits.
     pub fn to_hex(self) -> Vec<u8> {
         base16ct::lower::encode(&self.0, &mut [0; 64]).expect("two digits for each byte").to_vec()
     }
@@ -50,31 +50,31 @@ impl fmt::Debug for Digest {
 /// A user's passwords while rules are applied. A login never looks here, so comparisons need not take constant time.
 #[derive(Default)]
 pub(crate) struct Passwords {
-    /// Each with its place in the order of their arrival.
-    places: BTreeMap<[u8; 32], usize>,
-    next_place: usize,
+    /// Each digest, with its position in insertion order.
+    positions: BTreeMap<[u8; 32], usize>,
+    next_position: usize,
 }
 
 impl Passwords {
-    pub(crate) fn of(list: &[Digest]) -> Self {
+    pub(crate) fn from_list(list: &[Digest]) -> Self {
         Self {
-            places: list.iter().map(|digest| digest.0).zip(0..).collect(),
-            next_place: list.len(),
+            positions: list.iter().map(|digest| digest.0).zip(0..).collect(),
+            next_position: list.len(),
         }
     }
 
     pub(crate) fn add(&mut self, digest: Digest) {
-        self.places.entry(digest.0).or_insert(self.next_place);
-        self.next_place += 1;
+        self.positions.entry(digest.0).or_insert(self.next_position);
+        self.next_position += 1;
     }
 
-    /// `None` if it is not among them.
+    /// Removes a password; returns `None` if it is not present.
     pub(crate) fn remove(&mut self, digest: Digest) -> Option<()> {
-        self.places.remove(&digest.0).map(drop)
+        self.positions.remove(&digest.0).map(drop)
     }
 
     pub(crate) fn into_list(self) -> Vec<Digest> {
-        let mut all = Vec::from_iter(self.places);
+        let mut all = Vec::from_iter(self.positions);
         all.cold_sort_by_key(|&(_, place)| place);
         all.into_iter().map(|(digest, _)| Digest(digest)).collect()
     }

@@ -10,21 +10,22 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::glob::Budget;
 use sunstar_commands::rights::KeyAccess;
 
-/// Patterns, and what each permits. After a [`push`](Self::push), only [`settle`](Self::settle) makes them usable.
+/// Patterns with the access that each grants. After a [`push`](Self::push), call [`build_index`](Self::build_index)
+/// before any lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Patterns {
-    /// In the order in which they were first given.
+    /// The patterns and their access, in insertion order.
     rules: Vec<(Vec<u8>, KeyAccess)>,
-    /// One for each rule, sorted by stem and then by pattern.
-    stems: Vec<Stem>,
+    /// The literal prefix of each rule, sorted by prefix and then by pattern.
+    prefixes: Vec<LiteralPrefix>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stem {
+struct LiteralPrefix {
     /// The position in `rules`.
     rule: usize,
     length: usize,
-    /// The nearest stem before this one with which this one begins.
+    /// The index of the nearest earlier entry whose prefix is a prefix of this one.
     parent: Option<usize>,
 }
 
@@ -33,8 +34,8 @@ impl Patterns {
         self.rules.push((pattern.to_vec(), access));
     }
 
-    /// Merges equal patterns into the first of them, and sorts the stems.
-    pub(crate) fn settle(&mut self) {
+    /// Merges duplicate patterns into their first occurrence, and sorts the index of literal prefixes.
+    pub(crate) fn build_index(&mut self) {
         let mut positions = BTreeMap::new();
         for (pattern, access) in std::mem::take(&mut self.rules) {
             match positions.entry(pattern) {
@@ -48,9 +49,9 @@ impl Patterns {
                 }
             }
         }
-        let stem = |(pattern, &rule): (&Vec<u8>, _)| Stem {
+        let stem = |(pattern, &rule): (&Vec<u8>, _)| LiteralPrefix {
             rule,
-            length: stem_of(pattern).len(),
+            length: literal_prefix(pattern).len(),
             parent: None,
         };
         let mut stems: Vec<_> = positions.iter().map(stem).collect();
@@ -64,31 +65,32 @@ impl Patterns {
             }
             stems[at].parent = parent;
         }
-        self.stems = stems;
+        self.prefixes = stems;
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(Vec<u8>, KeyAccess)> {
         self.rules.iter()
     }
 
-    /// Whether this very pattern is among them, with that access.
+    /// Whether exactly this pattern is present, and grants the `wanted` access.
     pub(crate) fn contains(&self, pattern: &[u8], wanted: KeyAccess) -> bool {
-        let sought = (stem_of(pattern), pattern);
-        let found =
-            self.stems.binary_search_by_key(&sought, |it| (self.text(it), &self.rules[it.rule].0));
-        found.is_ok_and(|at| self.rules[self.stems[at].rule].1.covers(wanted))
+        let sought = (literal_prefix(pattern), pattern);
+        let found = self
+            .prefixes
+            .binary_search_by_key(&sought, |it| (self.text(it), &self.rules[it.rule].0));
+        found.is_ok_and(|at| self.rules[self.prefixes[at].rule].1.covers(wanted))
     }
 
-    /// Whether a pattern with that access fits `name`; `None` if the budget does not suffice to tell.
-    pub(crate) fn admit(
+    /// Whether a pattern that grants the `wanted` access matches `name`; `None` if the matching budget runs out.
+    pub(crate) fn matches(
         &self,
         name: &[u8],
         wanted: KeyAccess,
         budget: &mut Budget,
     ) -> Option<bool> {
-        // Every stem with which `name` begins also begins the last stem that does not sort behind `name`.
-        let mut next = self.stems.partition_point(|stem| self.text(stem) <= name).checked_sub(1);
-        while let Some(stem) = next.map(|at| self.stems[at]) {
+        // Every stored prefix of `name` is also a prefix of the last entry that does not sort after `name`.
+        let mut next = self.prefixes.partition_point(|stem| self.text(stem) <= name).checked_sub(1);
+        while let Some(stem) = next.map(|at| self.prefixes[at]) {
             let (pattern, access) = &self.rules[stem.rule];
             if budget.matches(pattern, name)? && access.covers(wanted) {
                 return Some(true);
@@ -98,12 +100,12 @@ impl Patterns {
         Some(false)
     }
 
-    fn text(&self, stem: &Stem) -> &[u8] {
+    fn text(&self, stem: &LiteralPrefix) -> &[u8] {
         &self.rules[stem.rule].0[..stem.length]
     }
 }
 
-fn stem_of(pattern: &[u8]) -> &[u8] {
+fn literal_prefix(pattern: &[u8]) -> &[u8] {
     pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
 }
 
@@ -114,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stems_hide_no_pattern() {
+    fn the_prefix_index_misses_no_pattern() {
         let mut random = fastrand::Rng::with_seed(1);
         let mut word = |bytes: &[u8]| -> Vec<u8> {
             (0..random.usize(..5)).map(|_| bytes[random.usize(..bytes.len())]).collect()
@@ -125,11 +127,11 @@ mod tests {
             for pattern in &given {
                 patterns.push(pattern, KeyAccess::READ);
             }
-            patterns.settle();
+            patterns.build_index();
             for name in (0..20).map(|_| word(b"aabb*")) {
                 let fits = given.iter().any(|pattern| glob::matches(pattern, &name));
                 assert_eq!(
-                    patterns.admit(&name, KeyAccess::READ, &mut Budget::default()),
+                    patterns.matches(&name, KeyAccess::READ, &mut Budget::default()),
                     Some(fits)
                 );
                 assert_eq!(patterns.contains(&name, KeyAccess::READ), given.contains(&name));

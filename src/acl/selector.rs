@@ -9,25 +9,25 @@ use sunstar_commands::{Categories, Command, Id};
 use crate::patterns::Patterns;
 
 /// Looks up a lower-case `command` or `command|subcommand`, and says whether it has subcommands.
-pub type Catalogue = fn(&[u8]) -> Option<bool>;
+pub type LookupFn = fn(&[u8]) -> Option<bool>;
 
-/// A command that somebody wants to run.
+/// A command whose permission is being checked.
 #[derive(Clone, Copy, Debug)]
-pub struct Demand<'a> {
-    /// In lower case.
+pub struct CommandRequest<'a> {
+    /// The command's name in lower case.
     pub command: &'a str,
-    /// Its subcommand, if it has those.
+    /// The command's first argument, which may be a subcommand.
     pub first_argument: Option<&'a [u8]>,
-    /// Of the subcommand, if there is one.
+    /// The ACL categories of the subcommand if there is one, or else of the command.
     pub categories: Categories,
 }
 
-/// One selector. The default permits nothing.
+/// An ACL selector: commands, with the keys and channels that they may use. The default permits nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    /// The verdict if no rule matches.
+    /// Whether a command is allowed if no rule matches it.
     all_commands: bool,
-    /// The last one that matches decides.
+    /// The command rules. The last one that matches decides.
     commands: Vec<CommandRule>,
     all_keys: bool,
     keys: Patterns,
@@ -45,43 +45,43 @@ struct CommandRule {
 
 pub(crate) const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
-const AFTER_ALL_KEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not \
+const PATTERN_AFTER_ALLKEYS: &str = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not \
     have any effect. Try 'resetkeys' to start with an empty list of patterns";
-const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and \
+const PATTERN_AFTER_ALLCHANNELS: &str = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and \
     does not have any effect. Try 'resetchannels' to start with an empty list of channels";
 
-impl Demand<'_> {
-    /// That of a command or subcommand, whatever its arguments.
-    pub fn of(command: &'static Command) -> Self {
+impl CommandRequest<'_> {
+    /// Creates the request for a command or subcommand, regardless of its arguments.
+    pub fn named(command: &'static Command) -> Self {
         Self {
             command: command.container().name,
-            first_argument: command.is_subcommand().then(|| command.own_name().as_bytes()),
+            first_argument: command.is_subcommand().then(|| command.short_name().as_bytes()),
             categories: command.categories(),
         }
     }
 
-    /// Administration that is no Redis command. It has the categories of `CONFIG SET`, and no rule can name it.
+    /// Creates the request for an administrative action outside Redis. It has the categories of `CONFIG SET`, and no name.
     pub fn administration() -> Self {
-        Self { command: "", first_argument: None, ..Self::of(Id::CONFIG_SET.command()) }
+        Self { command: "", first_argument: None, ..Self::named(Id::CONFIG_SET.command()) }
     }
 }
 
-impl rights::Patterns for Selector {
+impl rights::AclPatterns for Selector {
     fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool> {
         match need {
             Need::Key(..) if self.all_keys => Some(true),
-            Need::Key(key, access) => self.keys.admit(key, access, budget),
+            Need::Key(key, access) => self.keys.matches(key, access, budget),
             Need::AllKeys(_) => Some(self.grants_all_keys(KeyAccess::READ)),
             Need::Channel(_) | Need::Channels(_) if self.all_channels => Some(true),
-            Need::Channel(name) => self.channels.admit(name, KeyAccess::ALL, budget),
+            Need::Channel(name) => self.channels.matches(name, KeyAccess::ALL, budget),
             Need::Channels(pattern) => Some(self.channels.contains(pattern, KeyAccess::ALL)),
         }
     }
 }
 
 impl Selector {
-    /// Whether it permits the command, on some keys at least.
-    pub fn permits(&self, demand: Demand<'_>) -> bool {
+    /// Whether the selector permits the command, on at least some keys.
+    pub fn permits(&self, demand: CommandRequest<'_>) -> bool {
         let last = self.commands.iter().rfind(|rule| rule.matches(demand));
         last.map_or(self.all_commands, |rule| rule.allows)
     }
@@ -98,11 +98,12 @@ impl Selector {
         self.all_keys && self.all_commands && self.commands.iter().all(|rule| rule.allows)
     }
 
-    /// Applies one rule. Without a catalogue any command name is accepted. [`settle`](Self::settle) must follow the last.
+    /// Applies one rule. Without a catalogue any command name is accepted. Call [`normalize`](Self::normalize) after
+    /// the last rule.
     pub(crate) fn apply(
         &mut self,
         rule: &[u8],
-        catalogue: Option<Catalogue>,
+        catalogue: Option<LookupFn>,
     ) -> Result<(), &'static str> {
         match &rule.to_ascii_lowercase()[..] {
             b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Patterns::default()),
@@ -124,9 +125,9 @@ impl Selector {
     }
 
     /// Drops the rules that later ones repeat or replace. Doing that for each rule would take quadratic time.
-    pub(crate) fn settle(&mut self) {
-        self.keys.settle();
-        self.channels.settle();
+    pub(crate) fn normalize(&mut self) {
+        self.keys.build_index();
+        self.channels.build_index();
         let mut later = BTreeSet::new();
         self.commands.reverse();
         self.commands.retain(|CommandRule { target, .. }| {
@@ -139,7 +140,7 @@ impl Selector {
 
     fn add_keys(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         if self.all_keys {
-            return Err(AFTER_ALL_KEYS);
+            return Err(PATTERN_AFTER_ALLKEYS);
         }
         let (prefix, pattern) = split_once(rule, b'~').unwrap_or((rule, &[]));
         let access = match prefix {
@@ -162,7 +163,7 @@ impl Selector {
 
     fn add_channels(&mut self, pattern: &[u8]) -> Result<(), &'static str> {
         if self.all_channels {
-            return Err(AFTER_ALL_CHANNELS);
+            return Err(PATTERN_AFTER_ALLCHANNELS);
         }
         if has_spaces(pattern) {
             return Err(SYNTAX);
@@ -171,20 +172,20 @@ impl Selector {
         Ok(())
     }
 
-    /// The rules that make this selector of an empty one.
+    /// Returns the rules that recreate this selector from an empty one.
     pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
         let reset = if self.all_channels { Vec::new() } else { vec![b"resetchannels".to_vec()] };
         [self.key_rules(), reset, self.channel_rules(), self.command_rules()].concat()
     }
 
-    /// Its rules for commands.
+    /// Returns the selector's command rules.
     pub fn command_rules(&self) -> Vec<Vec<u8>> {
         let signed = |allows, target: &[u8]| [if allows { b"+" } else { b"-" }, target].concat();
         let rules = self.commands.iter().map(|rule| signed(rule.allows, &rule.target));
         [signed(self.all_commands, b"@all")].into_iter().chain(rules).collect()
     }
 
-    /// Its rules for keys.
+    /// Returns the selector's key rules.
     pub fn key_rules(&self) -> Vec<Vec<u8>> {
         let rules = self.keys.iter().map(|(pattern, access)| {
             let prefix = match *access {
@@ -199,7 +200,7 @@ impl Selector {
         rules.chain(self.all_keys.then(|| b"~*".to_vec())).collect()
     }
 
-    /// Its rules for channels.
+    /// Returns the selector's channel rules.
     pub fn channel_rules(&self) -> Vec<Vec<u8>> {
         let rules = self.channels.iter().map(|(pattern, _)| [b"&", &pattern[..]].concat());
         rules.chain(self.all_channels.then(|| b"&*".to_vec())).collect()
@@ -207,11 +208,7 @@ impl Selector {
 }
 
 impl CommandRule {
-    fn new(
-        allows: bool,
-        target: &[u8],
-        catalogue: Option<Catalogue>,
-    ) -> Result<Self, &'static str> {
+    fn new(allows: bool, target: &[u8], catalogue: Option<LookupFn>) -> Result<Self, &'static str> {
         let category = target
             .strip_prefix(b"@")
             .map(|name| Categories::named(name).ok_or(UNKNOWN))
@@ -222,7 +219,7 @@ impl CommandRule {
         Ok(Self { allows, target: target.to_vec(), category })
     }
 
-    fn matches(&self, demand: Demand<'_>) -> bool {
+    fn matches(&self, demand: CommandRequest<'_>) -> bool {
         if let Some(category) = self.category {
             return category.intersects(demand.categories);
         }
@@ -236,8 +233,9 @@ impl CommandRule {
     }
 }
 
-/// A command without subcommands may be allowed for one first argument (`+select|0`), but not denied so.
-fn check_command(allows: bool, target: &[u8], catalogue: Catalogue) -> Result<(), &'static str> {
+/// Validates a command rule. For a command without subcommands, a first argument (`+select|0`) can be allowed but not
+/// denied.
+fn check_command(allows: bool, target: &[u8], catalogue: LookupFn) -> Result<(), &'static str> {
     if let Some(bar) = target.iter().rposition(|&byte| byte == b'|').filter(|_| allows) {
         let has_subcommands = catalogue(&target[..bar]).ok_or(UNKNOWN)?;
         if target[..bar].contains(&b'|') {

@@ -20,27 +20,25 @@ pub struct SessionCipher(Digest);
 
 impl SessionCipher {
     pub(crate) fn new(node_key: &Digest, user: &User) -> Self {
-        Self(node_key.derive(&call_of([&user.name[..], &user.created.to_le_bytes()])))
+        Self(node_key.derive(&call_of([&user.name[..], &user.created_version.to_le_bytes()])))
     }
 
-    /// The number by which the user knows a session.
+    /// Converts a real session ID into the one that the user sees.
     pub fn encrypt(&self, group: GroupId, session: SessionId) -> SessionId {
-        SessionId(
-            (0..ROUNDS)
-                .fold(session.0, |block, round| self.mix(group, round, block).rotate_left(32)),
-        )
+        SessionId((0..ROUNDS).fold(session.0, |block, round| {
+            self.feistel_round(group, round, block).rotate_left(32)
+        }))
     }
 
-    /// The session that the user means.
+    /// Converts a session ID from the user into the real one.
     pub fn decrypt(&self, group: GroupId, session: SessionId) -> SessionId {
-        SessionId(
-            (0..ROUNDS)
-                .rfold(session.0, |block, round| self.mix(group, round, block.rotate_left(32))),
-        )
+        SessionId((0..ROUNDS).rfold(session.0, |block, round| {
+            self.feistel_round(group, round, block.rotate_left(32))
+        }))
     }
 
-    /// Changes the lower half by a keyed function of the upper half.
-    fn mix(&self, group: GroupId, round: u64, block: u64) -> u64 {
+    /// One Feistel round: changes the lower half of `block` by a keyed function of its upper half.
+    fn feistel_round(&self, group: GroupId, round: u64, block: u64) -> u64 {
         let input = [round << 32 | u64::from(group.0), block >> 32].map(u64::to_le_bytes);
         let Digest(output) = self.0.derive(input.as_flattened());
         block ^ u64::from(u32::from_le_bytes(*output.first_chunk().expect("32 bytes")))

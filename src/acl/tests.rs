@@ -9,7 +9,7 @@ use sunstar_commands::rights::{Denial, KeyAccess, Need};
 
 use super::*;
 
-const CATALOGUE: Catalogue = |name| (name != b"nosuch").then_some(false);
+const CATALOGUE: LookupFn = |name| (name != b"nosuch").then_some(false);
 const NOW: Time = Time(0);
 
 fn host(last: u8) -> IpAddr {
@@ -21,13 +21,13 @@ fn set(line: &str) -> Edit {
     Edit::Set(words.next().unwrap(), words.collect())
 }
 
-fn edit(guard: &mut Guard, edit: &Edit) {
-    let (bytes, _) = guard.users().edited(edit, CATALOGUE, [7; 32]).unwrap();
+fn edit(guard: &mut Acl, edit: &Edit) {
+    let (bytes, _) = guard.users().apply(edit, CATALOGUE, [7; 32]).unwrap();
     guard.update(&UserTable { version: guard.users().version() + 1, bytes }, Current);
 }
 
-fn guard_with(lines: &[&str]) -> Guard {
-    let mut guard = Guard::new(Policy::default(), Current);
+fn guard_with(lines: &[&str]) -> Acl {
+    let mut guard = Acl::new(Policy::default(), Current);
     for line in lines {
         edit(&mut guard, &set(line));
     }
@@ -38,7 +38,7 @@ fn guard_with(lines: &[&str]) -> Guard {
 fn one_selector_must_permit_the_command_and_all_keys() {
     let guard = guard_with(&["u +@write -del %R~a* %W~b* (+copy ~c)"]);
     let check = |command, from: &'static str, to: &'static str| {
-        let demand = Demand::of(Id::command(command));
+        let demand = CommandRequest::named(Id::command(command));
         let keys = [
             Need::Key(from.as_bytes(), KeyAccess::READ),
             Need::Key(to.as_bytes(), KeyAccess::WRITE),
@@ -59,7 +59,7 @@ fn one_selector_must_permit_the_command_and_all_keys() {
 
 #[test]
 fn the_table_has_the_documented_bytes() {
-    let (bytes, _) = Users::first(None).edited(&set("default"), CATALOGUE, [b'k'; 32]).unwrap();
+    let (bytes, _) = Users::initial(None).apply(&set("default"), CATALOGUE, [b'k'; 32]).unwrap();
     let expected = b"\x01\0\0\x001\x20\0\0\0kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk\x50\0\0\0\
         \x07\0\0\0default\x08\0\0\0\0\0\0\0\0\0\0\0\x02\0\0\0on\x06\0\0\0nopass\x10\0\0\0sanitize-payload\
         \x02\0\0\0~*\x02\0\0\0&*\x05\0\0\0+@all";
@@ -79,10 +79,10 @@ fn a_login_outlives_its_password_but_not_its_user() {
     let mut guard = guard_with(&["u on >old ~* +@all"]);
     let login = guard.log_in((b"u", b"old"), host(1), NOW).unwrap();
     edit(&mut guard, &set("u <old >new -get"));
-    assert!(login.is_unrestricted() && !guard.renew(&login).unwrap().is_unrestricted());
+    assert!(login.is_unrestricted() && !guard.refresh(&login).unwrap().is_unrestricted());
     edit(&mut guard, &Edit::Delete(vec![b"u".to_vec()]));
     edit(&mut guard, &set("u on >old"));
-    assert!(guard.renew(&login).is_none());
+    assert!(guard.refresh(&login).is_none());
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
     guard.update(&UserTable::default(), Unconfirmed);
     let later = guard.anonymous().unwrap();
     edit(&mut guard, &set("default >secret"));
-    assert!(guard.renew(&earlier).is_some() && guard.renew(&later).is_none());
+    assert!(guard.refresh(&earlier).is_some() && guard.refresh(&later).is_none());
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
     let (open, mut guard) = (guard_with(&[]), guard_with(&[]));
     let login = guard.log_in(open.node_credentials(), host(1), NOW).unwrap();
     edit(&mut guard, &set("default >secret"));
-    assert!(guard.renew(&login).is_none());
+    assert!(guard.refresh(&login).is_none());
     assert_eq!(guard.log_in(open.node_credentials(), host(1), NOW).err(), Some(LoginError::Wrong));
 }
 
@@ -120,8 +120,8 @@ fn guessing_is_slowed_for_one_address_and_user() {
 
 #[test]
 fn protected_mode_ends_with_a_password() {
-    let mut guard = Guard::new(Policy { protected_mode: true, ..Policy::default() }, Current);
-    assert!(guard.shuts_out(host(1)) && !guard.shuts_out("::ffff:127.0.0.1".parse().unwrap()));
+    let mut guard = Acl::new(Policy { protected_mode: true, ..Policy::default() }, Current);
+    assert!(guard.blocks_ip(host(1)) && !guard.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
     edit(&mut guard, &set("default >secret"));
     assert!(guard.admit(Some((DEFAULT_USER, b"secret")), host(1), NOW).is_ok());
 }
@@ -150,7 +150,7 @@ fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
     let (mut guard, mut editor) = (guard_with(&[]), Editor::new(CATALOGUE, [7; 32]));
     editor.request((), String::new(), set("loser"), NOW);
     assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
-    editor.answered(1, Err("too late".to_owned()), NOW);
+    editor.handle_result(1, Err("too late".to_owned()), NOW);
     let later = NOW + Micros::from_secs(1);
     guard.update(&UserTable::default(), Outdated);
     assert_eq!(editor.poll(&guard, later), None);
@@ -159,7 +159,7 @@ fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
         panic!("no retry")
     };
     assert_eq!((table.version, Users::decode(2, &table.bytes).unwrap().iter().len()), (2, 3));
-    editor.answered(1, Ok(()), later);
+    editor.handle_result(1, Ok(()), later);
     assert_eq!(editor.poll(&guard, later), None, "the answer to another attempt");
     let Some(EditorOutput::Answer((), Err(error))) = editor.poll(&guard, Time(9_000_000)) else {
         panic!("no end")
@@ -168,23 +168,23 @@ fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
 }
 
 #[test]
-fn offered_settings_give_way_to_those_that_were_stored_meanwhile() {
+fn automatic_settings_do_not_override_stored_ones() {
     let setting = |value| {
         let mut settings = sunstar_base::settings::ClusterSettings::default();
         settings.set("hz", value);
         settings
     };
     let (mut guard, mut editor) = (guard_with(&[]), Editor::<()>::new(CATALOGUE, [7; 32]));
-    editor.offer(setting("1"), &guard, NOW);
+    editor.auto_store_settings(setting("1"), &guard, NOW);
     assert!(matches!(editor.poll(&guard, NOW), Some(EditorOutput::Propose(1, _))));
-    editor.answered(1, Err("too late".to_owned()), NOW);
+    editor.handle_result(1, Err("too late".to_owned()), NOW);
     edit(&mut guard, &Edit::Configure(setting("2")));
     assert_eq!(editor.poll(&guard, NOW + Micros::from_secs(1)), None);
 }
 
 #[test]
 fn unlocking_removes_a_password_and_stores_no_users_without_one() {
-    let unlock = Edit::Unlock(sunstar_base::settings::ClusterSettings::default());
+    let unlock = Edit::NoPassword(sunstar_base::settings::ClusterSettings::default());
     let (mut open, mut locked) = (guard_with(&[]), guard_with(&["default >secret"]));
     assert!(!locked.is_open());
     edit(&mut open, &unlock);
@@ -194,8 +194,9 @@ fn unlocking_removes_a_password_and_stores_no_users_without_one() {
 }
 
 #[test]
-fn limits_are_named_and_passwords_are_not() {
-    let error = |line: &str| Users::first(None).edited(&set(line), CATALOGUE, [0; 32]).unwrap_err();
+fn errors_name_limits_but_never_passwords() {
+    let error =
+        |line: &str| Users::initial(None).apply(&set(line), CATALOGUE, [0; 32]).unwrap_err();
     assert!(error(&"n".repeat(1_025)).contains("1024 bytes"));
     assert!(error(&format!("u{}", " ~k".repeat(4_097))).contains("4096 rules"));
     assert!(error(&format!("u ~{}", "k".repeat(1 << 20))).contains("delete some"));
@@ -210,12 +211,12 @@ fn rules_replace_and_merge_with_earlier_ones() {
     ]);
     let user = guard.users().get(b"u").unwrap();
     assert!(user.passwords() == [b"a", b"c", b"b"].map(|it| Digest::of(it)));
-    let line = String::from_utf8(user.line()).unwrap();
+    let line = String::from_utf8(user.to_line()).unwrap();
     let rules = " ~x ~y resetchannels &m &n -@all -get +@read -select +select|2 +set (~z resetchannels -@all -get)";
     assert!(line.ends_with(rules), "{line}");
 }
 
-/// No edit can make such a user. With work that is quadratic in the rules, this would run for hours.
+/// This user has more rules than an edit allows. If any work were quadratic in the rules, the test would run for hours.
 #[test]
 fn a_user_with_very_many_rules_is_read_and_checked() {
     let names: Vec<_> = (0..50_000).map(|number| format!("{number:064x}")).collect();
@@ -226,12 +227,12 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
     user.apply(&rules.chain(["+mget".to_owned()]).collect::<Vec<_>>(), None).unwrap();
     assert_eq!(user.rules().len(), 200_005);
     let keys: Vec<_> = names.iter().map(|name| format!("{name}:key")).collect();
-    let demand = Demand::of(Id::MGET.command());
+    let demand = CommandRequest::named(Id::MGET.command());
     assert_eq!(
         user.check(demand, &keys.iter().map(|key| Need::Key(key.as_bytes(), KeyAccess::READ))),
         Ok(())
     );
-    assert!(names.iter().all(|name| user.may_hear(Need::Channels(name.as_bytes()))));
+    assert!(names.iter().all(|name| user.permits_channel(Need::Channels(name.as_bytes()))));
 }
 
 #[test]
@@ -239,5 +240,5 @@ fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
     let mut guard = guard_with(&["u on >pw", "v on >pw"]);
     let logins = [b"u", b"v"].map(|name| guard.log_in((name, b"pw"), host(1), NOW).unwrap());
     edit(&mut guard, &set("v ~k"));
-    assert_eq!(logins.map(|it| guard.renew(&it).unwrap().is_unchanged_since(&it)), [true, false]);
+    assert_eq!(logins.map(|it| guard.refresh(&it).unwrap().is_unchanged_since(&it)), [true, false]);
 }

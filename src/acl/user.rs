@@ -3,22 +3,22 @@
 use sunstar_commands::rights::{self, Denial, KeyAccess, Need};
 
 use crate::password::{Digest, Passwords};
-use crate::selector::{Catalogue, Demand, SYNTAX, Selector};
+use crate::selector::{CommandRequest, LookupFn, SYNTAX, Selector};
 
 /// The user of a connection that names none.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// One user.
+/// An ACL user, with its passwords and permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     pub(crate) name: Vec<u8>,
-    /// The version of the table that created it. A user that is deleted and created again is another user.
-    pub(crate) created: u64,
+    /// The version of the table that created the user. A user that is deleted and recreated counts as a different user.
+    pub(crate) created_version: u64,
     is_enabled: bool,
     /// Any password is accepted.
     nopass: bool,
-    /// Only reported: payloads of `RESTORE` are always checked.
-    sanitizes: bool,
+    /// The `sanitize-payload` flag. It is only reported, because `RESTORE` payloads are always checked.
+    sanitize_payload: bool,
     passwords: Vec<Digest>,
     /// The root selector, then the others.
     selectors: Vec<Selector>,
@@ -28,21 +28,21 @@ const NO_SUCH_PASSWORD: &str = "The password you are trying to remove from the u
 const BAD_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
 
 impl User {
-    /// A disabled user without rights.
-    pub(crate) fn new(name: &[u8], created: u64) -> Self {
+    /// Creates a disabled user without permissions.
+    pub(crate) fn new(name: &[u8], created_version: u64) -> Self {
         let (passwords, selectors) = (Vec::new(), vec![Selector::default()]);
         Self {
             name: name.to_vec(),
-            created,
+            created_version,
             is_enabled: false,
             nopass: false,
-            sanitizes: true,
+            sanitize_payload: true,
             passwords,
             selectors,
         }
     }
 
-    /// An enabled user with all rights.
+    /// Creates an enabled user with all permissions.
     pub(crate) fn unrestricted(name: &[u8], created: u64, password: Option<Digest>) -> Self {
         let mut user = Self::new(name, created);
         user.apply(&["on", "nopass", "~*", "&*", "+@all"], None).expect("valid rules");
@@ -50,7 +50,7 @@ impl User {
         user
     }
 
-    /// Its name.
+    /// Returns the user's name.
     pub fn name(&self) -> &[u8] {
         &self.name
     }
@@ -61,69 +61,70 @@ impl User {
     /// The denial of the selector that came nearest.
     pub fn check<'a>(
         &self,
-        demand: Demand<'_>,
+        demand: CommandRequest<'_>,
         needs: &(impl Iterator<Item = Need<'a>> + Clone),
     ) -> Result<(), Denial<'a>> {
         rights::check(self.selectors.iter().filter(|selector| selector.permits(demand)), needs)
     }
 
-    /// Whether an existing subscription may go on.
-    pub fn may_hear(&self, channel: Need<'_>) -> bool {
+    /// Whether the user may keep an existing subscription to this channel or pattern.
+    pub fn permits_channel(&self, channel: Need<'_>) -> bool {
         rights::check(self.selectors.iter(), &[channel].into_iter()).is_ok()
     }
 
     /// Whether one selector permits the command and, if asked, this access to every key.
-    pub fn permits(&self, demand: Demand<'_>, all_keys: Option<KeyAccess>) -> bool {
+    pub fn permits(&self, demand: CommandRequest<'_>, all_keys: Option<KeyAccess>) -> bool {
         self.selectors.iter().any(|selector| {
             selector.permits(demand)
                 && all_keys.is_none_or(|access| selector.grants_all_keys(access))
         })
     }
 
-    /// Whether it has all commands, keys and channels.
-    pub fn has_all_rights(&self) -> bool {
+    /// Whether the user may use all commands, keys and channels.
+    pub fn has_all_permissions(&self) -> bool {
         self.selectors.iter().any(|it| it.permits_everything() && it.grants_all_channels())
     }
 
-    /// Whether it has all commands and keys.
+    /// Whether the user may use all commands and keys.
     pub(crate) fn is_unrestricted(&self) -> bool {
         self.selectors.iter().any(Selector::permits_everything)
     }
 
-    /// Whether it has the flag `nopass`.
+    /// Whether the user has the flag `nopass`.
     pub const fn needs_no_password(&self) -> bool {
         self.nopass
     }
 
-    /// Compares with every password, so that the time does not tell which one matched.
+    /// Whether the user can log in with this password. All passwords are compared, so that timing reveals nothing.
     pub(crate) fn accepts(&self, proof: Option<Digest>) -> bool {
         let matches = self.passwords.iter().filter(|&&own| Some(own) == proof).count();
         self.is_enabled && (self.nopass || matches > 0)
     }
 
-    /// Its flags, as `ACL GETUSER` lists them.
+    /// Returns the user's flags, as `ACL GETUSER` lists them.
     pub fn flags(&self) -> Vec<&'static str> {
         let state = if self.is_enabled { "on" } else { "off" };
-        let payload = if self.sanitizes { "sanitize-payload" } else { "skip-sanitize-payload" };
+        let payload =
+            if self.sanitize_payload { "sanitize-payload" } else { "skip-sanitize-payload" };
         [state].into_iter().chain(self.nopass.then_some("nopass")).chain([payload]).collect()
     }
 
-    /// The digests of its passwords.
+    /// Returns the digests of the user's passwords.
     pub fn passwords(&self) -> &[Digest] {
         &self.passwords
     }
 
-    /// Its root selector and the others.
+    /// Returns the root selector and the additional selectors.
     pub fn selectors(&self) -> (&Selector, &[Selector]) {
         self.selectors.split_first().expect("the root is never removed")
     }
 
-    /// Its line in `ACL LIST`.
-    pub fn line(&self) -> Vec<u8> {
+    /// Returns the user's line in `ACL LIST`.
+    pub fn to_line(&self) -> Vec<u8> {
         [b"user", &self.name[..], &self.rules().join(&b' ')].join(&b' ')
     }
 
-    /// The rules that make this user of a new one.
+    /// Returns the rules that recreate this user from a new one.
     pub(crate) fn rules(&self) -> Vec<Vec<u8>> {
         let flags = self.flags().into_iter().map(Vec::from);
         let passwords = self.passwords.iter().map(|digest| [b"#", &digest.to_hex()[..]].concat());
@@ -133,18 +134,19 @@ impl User {
         flags.chain(passwords).chain(root.rules()).chain(others).collect()
     }
 
-    /// Applies rules; a selector in parentheses is one. After an error, which names its rule, the user is of no use.
+    /// Applies rules; a selector in parentheses counts as one. After an error, which names the rule, the user must be
+    /// discarded.
     pub(crate) fn apply<'a, R: AsRef<[u8]>>(
         &mut self,
         rules: &'a [R],
-        catalogue: Option<Catalogue>,
+        catalogue: Option<LookupFn>,
     ) -> Result<(), (&'a [u8], &'static str)> {
-        let mut passwords = Passwords::of(&self.passwords);
+        let mut passwords = Passwords::from_list(&self.passwords);
         for rule in rules.iter().map(R::as_ref) {
             self.apply_one(rule, &mut passwords, catalogue).map_err(|cause| (rule, cause))?;
         }
         self.passwords = passwords.into_list();
-        self.selectors[0].settle();
+        self.selectors[0].normalize();
         Ok(())
     }
 
@@ -152,7 +154,7 @@ impl User {
         &mut self,
         rule: &[u8],
         passwords: &mut Passwords,
-        catalogue: Option<Catalogue>,
+        catalogue: Option<LookupFn>,
     ) -> Result<(), &'static str> {
         let digest = || match rule {
             [b'>' | b'<', password @ ..] => Ok(Digest::of(password)),
@@ -162,13 +164,14 @@ impl User {
             [] => {}
             b"on" => self.is_enabled = true,
             b"off" => self.is_enabled = false,
-            b"sanitize-payload" => self.sanitizes = true,
-            b"skip-sanitize-payload" => self.sanitizes = false,
+            b"sanitize-payload" => self.sanitize_payload = true,
+            b"skip-sanitize-payload" => self.sanitize_payload = false,
             b"nopass" => (self.nopass, *passwords) = (true, Passwords::default()),
             b"resetpass" => (self.nopass, *passwords) = (false, Passwords::default()),
             b"clearselectors" => self.selectors.truncate(1),
             b"reset" => {
-                (*self, *passwords) = (Self::new(&self.name, self.created), Passwords::default());
+                (*self, *passwords) =
+                    (Self::new(&self.name, self.created_version), Passwords::default());
             }
             [b'>' | b'#', ..] => {
                 passwords.add(digest()?);
@@ -176,7 +179,7 @@ impl User {
             }
             [b'<' | b'!', ..] => passwords.remove(digest()?).ok_or(NO_SUCH_PASSWORD)?,
             [b'(', .., b')'] => {
-                self.selectors.push(selector_of(&rule[1..rule.len() - 1], catalogue)?);
+                self.selectors.push(parse_selector(&rule[1..rule.len() - 1], catalogue)?);
             }
             [b'(', ..] => return Err(SYNTAX),
             _ => self.selectors[0].apply(rule, catalogue)?,
@@ -185,11 +188,11 @@ impl User {
     }
 }
 
-fn selector_of(rules: &[u8], catalogue: Option<Catalogue>) -> Result<Selector, &'static str> {
+fn parse_selector(rules: &[u8], catalogue: Option<LookupFn>) -> Result<Selector, &'static str> {
     let mut selector = Selector::default();
     for rule in rules.split(u8::is_ascii_whitespace).filter(|rule| !rule.is_empty()) {
         selector.apply(rule, catalogue)?;
     }
-    selector.settle();
+    selector.normalize();
     Ok(selector)
 }

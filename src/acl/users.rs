@@ -9,29 +9,29 @@ use sunstar_base::limits::USER_TABLE_MAX;
 use sunstar_base::settings::{self, ClusterSettings};
 
 use crate::password::Digest;
-use crate::selector::{Catalogue, has_spaces};
+use crate::selector::{LookupFn, has_spaces};
 use crate::user::{DEFAULT_USER, User};
 
 /// The setting that says whether new users and selectors begin with all channels.
 pub const PUBSUB_DEFAULT: &str = "acl-pubsub-default";
 
-/// That of a table without settings, which programs before cluster version 5 read too.
-const PLAIN_FORMAT: &[u8] = b"1";
-/// Bytes of a name, at most: it has to fit a native client's handshake.
-pub(crate) const NAME_MAX: usize = 1_024;
-/// Rules of one user, at most. Checking a command may look at each.
+/// The format tag of a table without settings, which releases before cluster version 5 can read too.
+const LEGACY_FORMAT: &[u8] = b"1";
+/// The maximum length of a user name, which has to fit a native client's handshake.
+pub(crate) const USER_NAME_MAX: usize = 1_024;
+/// The maximum number of rules per user, because checking a command may scan them all.
 const RULES_MAX: usize = 4_096;
 
-/// One version of the table.
+/// One version of the cluster's table of users and settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Users {
-    /// 0 until the table is first stored.
+    /// The table's version; 0 until it is first stored.
     pub(crate) version: u64,
-    /// Whether the table has users. Until then each node goes by its own first password, also if settings are stored.
+    /// Whether users are stored. Until then each node uses its own initial password, even if settings are stored.
     pub(crate) is_stored: bool,
-    /// What a node presents when it forwards commands that it has checked. Random once users are stored.
+    /// The secret with which nodes authenticate when they forward commands. It is random once users are stored.
     pub(crate) node_key: Digest,
-    /// Always includes the default user.
+    /// The users by name, always including the default user.
     by_name: BTreeMap<Vec<u8>, Rc<User>>,
     settings: ClusterSettings,
 }
@@ -46,12 +46,12 @@ pub enum Edit {
     /// `CONFIG SET`, with the settings that it names.
     Configure(ClusterSettings),
     /// `CONFIG SET requirepass ""`, with further settings. Unlike `Set`, it stores no users unless it removes a password.
-    Unlock(ClusterSettings),
+    NoPassword(ClusterSettings),
 }
 
 impl Users {
-    /// What holds until a table is stored: the default user may do everything, with this password if there is one.
-    pub fn first(password: Option<Digest>) -> Self {
+    /// Returns the table that applies until one is stored: an unrestricted default user, with this password if any.
+    pub fn initial(password: Option<Digest>) -> Self {
         let node_key = password.unwrap_or(Digest([0; 32])).derive(b"node");
         let user = User::unrestricted(DEFAULT_USER, 0, password);
         let (by_name, settings) =
@@ -59,26 +59,28 @@ impl Users {
         Self { version: 0, is_stored: false, node_key, by_name, settings }
     }
 
-    /// The same table on a node with another first password.
+    /// Applies this node's initial password, unless users are stored.
     pub(crate) fn with_first_password(self, password: Option<Digest>) -> Self {
         if self.is_stored {
             return self;
         }
-        Self { version: self.version, settings: self.settings, ..Self::first(password) }
+        Self { version: self.version, settings: self.settings, ..Self::initial(password) }
     }
 
-    /// Reads a table, unless the bytes are none. One without users has those of a node without a password.
+    /// Decodes a table; `None` if it is malformed. A table without users gets a default user without a password.
     pub fn decode(version: u64, bytes: &[u8]) -> Option<Self> {
         let items = arguments_of(bytes)?;
         let (settings, rest) = match items[..] {
-            [PLAIN_FORMAT, ref rest @ ..] if !rest.is_empty() => (ClusterSettings::default(), rest),
+            [LEGACY_FORMAT, ref rest @ ..] if !rest.is_empty() => {
+                (ClusterSettings::default(), rest)
+            }
             [settings::FORMAT, settings, ref rest @ ..] => {
                 (ClusterSettings::decode(settings)?, rest)
             }
             _ => return None,
         };
         let &[key, ref records @ ..] = rest else {
-            return Some(Self { version, settings, ..Self::first(None) });
+            return Some(Self { version, settings, ..Self::initial(None) });
         };
         let mut users = BTreeMap::new();
         for record in records {
@@ -97,7 +99,7 @@ impl Users {
         })
     }
 
-    /// Takes over from `earlier` the users that have not changed, so that their addresses tell that they have not.
+    /// Reuses the `Rc`s of unchanged users from `earlier`, so that pointer equality shows that they are unchanged.
     pub(crate) fn share_unchanged(&mut self, earlier: &Self) {
         for (name, user) in &mut self.by_name {
             if let Some(same) = earlier.get(name).filter(|it| *it == user) {
@@ -109,13 +111,13 @@ impl Users {
     fn encode(&self) -> Vec<u8> {
         let records = self.iter().map(|user| {
             call_of(
-                [user.name.clone(), user.created.to_le_bytes().to_vec()]
+                [user.name.clone(), user.created_version.to_le_bytes().to_vec()]
                     .into_iter()
                     .chain(user.rules()),
             )
         });
         let head = if self.settings.is_empty() {
-            vec![PLAIN_FORMAT.to_vec()]
+            vec![LEGACY_FORMAT.to_vec()]
         } else {
             vec![settings::FORMAT.to_vec(), self.settings.encode()]
         };
@@ -123,7 +125,7 @@ impl Users {
         call_of(head.into_iter().chain(users.filter(|_| self.is_stored)))
     }
 
-    /// Whether it has users of its own, and not just settings.
+    /// Whether the cluster has stored users, and not just settings.
     pub const fn is_stored(&self) -> bool {
         self.is_stored
     }
@@ -133,7 +135,7 @@ impl Users {
         &self.settings
     }
 
-    /// Rises with each edit.
+    /// Returns the table's version, which increases with each edit.
     pub const fn version(&self) -> u64 {
         self.version
     }
@@ -153,21 +155,22 @@ impl Users {
         self.by_name.values().map(|user| &**user)
     }
 
-    /// The bytes of the next version, and how many users it deletes. `random` becomes the node key of the first users.
+    /// Applies an edit, and returns the encoded next version and the number of deleted users. `random` becomes the node
+    /// key when users are first stored.
     ///
     /// # Errors
-    /// What Redis answers to such an edit.
-    pub fn edited(
+    /// Redis' error message if the edit is invalid.
+    pub fn apply(
         &self,
         edit: &Edit,
-        catalogue: Catalogue,
+        catalogue: LookupFn,
         random: [u8; 32],
     ) -> Result<(Vec<u8>, usize), String> {
         let mut next = Self { version: self.version + 1, ..self.clone() };
         let changes_users = match edit {
             Edit::Set(..) | Edit::Delete(_) => true,
             Edit::Configure(_) => false,
-            Edit::Unlock(_) => !self.default_user().needs_no_password(),
+            Edit::NoPassword(_) => !self.default_user().needs_no_password(),
         };
         if !self.is_stored && changes_users {
             (next.is_stored, next.node_key) = (true, Digest(random));
@@ -180,7 +183,7 @@ impl Users {
             Edit::Delete(names) => {
                 names.iter().filter_map(|name| next.by_name.remove(name)).count()
             }
-            Edit::Configure(changes) | Edit::Unlock(changes) => {
+            Edit::Configure(changes) | Edit::NoPassword(changes) => {
                 changes.iter().for_each(|(name, value)| next.settings.set(name, value));
                 if changes_users {
                     next.set(DEFAULT_USER, &[b"nopass".to_vec()], catalogue)?;
@@ -188,7 +191,7 @@ impl Users {
                 0
             }
         };
-        // The format has no empty table. This setting is without effect, and has its default.
+        // The format cannot encode an empty table, so store the default of a setting that has no effect.
         if !next.is_stored && next.settings.is_empty() {
             next.settings.set("save", "");
         }
@@ -206,14 +209,14 @@ impl Users {
         Ok((bytes, deleted))
     }
 
-    fn set(&mut self, name: &[u8], rules: &[Vec<u8>], catalogue: Catalogue) -> Result<(), String> {
+    fn set(&mut self, name: &[u8], rules: &[Vec<u8>], catalogue: LookupFn) -> Result<(), String> {
         if has_spaces(name) {
             return Err("ERR Usernames can't contain spaces or null characters".to_owned());
         }
-        if name.len() > NAME_MAX {
-            return Err(format!("ERR Usernames can't be longer than {NAME_MAX} bytes"));
+        if name.len() > USER_NAME_MAX {
+            return Err(format!("ERR Usernames can't be longer than {USER_NAME_MAX} bytes"));
         }
-        check_count(rules)?;
+        check_rule_count(rules)?;
         let mut user =
             self.get(name).map_or_else(|| User::new(name, self.version), |old| User::clone(old));
         let mut rules = join_selectors(rules)?;
@@ -226,13 +229,13 @@ impl Users {
                 String::from_utf8_lossy(rule)
             )
         })?;
-        check_count(&user.rules())?;
+        check_rule_count(&user.rules())?;
         self.by_name.insert(name.to_vec(), Rc::new(user));
         Ok(())
     }
 }
 
-fn check_count(rules: &[Vec<u8>]) -> Result<(), String> {
+fn check_rule_count(rules: &[Vec<u8>]) -> Result<(), String> {
     if rules.iter().flat_map(|rule| rule.split(u8::is_ascii_whitespace)).count() > RULES_MAX {
         return Err(format!(
             "ERR A user may have {RULES_MAX} rules: use wider patterns, or several users"
@@ -255,7 +258,7 @@ fn with_all_channels(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
     all
 }
 
-/// A selector may be typed as several arguments: `(+get`, `~key)`.
+/// Joins selectors that were given as several arguments, such as `(+get` and `~key)`.
 fn join_selectors(arguments: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
     let (mut rules, mut rest) = (Vec::new(), arguments);
     while let Some(first) = rest.first() {
@@ -277,7 +280,7 @@ fn join_selectors(arguments: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
 }
 
 impl Edit {
-    /// The command for the audit log. Only for an edit that was valid: a rule that is none may be a mistyped password.
+    /// Formats the edit for the audit log. Use it only for valid edits, because an invalid rule may be a mistyped password.
     pub(crate) fn without_passwords(&self) -> String {
         let shown = |rule: &Vec<u8>| match rule.first() {
             Some(&sign @ (b'>' | b'<' | b'#' | b'!')) => format!(" {}(redacted)", char::from(sign)),
@@ -297,13 +300,13 @@ impl Edit {
             }
             Self::Delete(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
             Self::Configure(changes) => config_set("config set", changes),
-            Self::Unlock(changes) => config_set("config set requirepass \"\"", changes),
+            Self::NoPassword(changes) => config_set("config set requirepass \"\"", changes),
         }
     }
 
-    /// What it changes, for people.
+    /// Returns "settings" or "users", for error messages.
     pub(crate) const fn subject(&self) -> &'static str {
-        if matches!(self, Self::Configure(_) | Self::Unlock(_)) { "settings" } else { "users" }
+        if matches!(self, Self::Configure(_) | Self::NoPassword(_)) { "settings" } else { "users" }
     }
 }
 
@@ -312,7 +315,7 @@ impl fmt::Debug for Edit {
         f.write_str(match self {
             Self::Set(..) => "acl setuser",
             Self::Delete(_) => "acl deluser",
-            Self::Configure(_) | Self::Unlock(_) => "config set",
+            Self::Configure(_) | Self::NoPassword(_) => "config set",
         })
     }
 }

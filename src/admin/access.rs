@@ -1,4 +1,4 @@
-//! `/users` and `/reload`.
+//! The handlers of `/users` and `/reload`.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use sunstar_base::settings::ClusterSettings;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 use sunstar_resp::checked_setting;
 
-use super::call::Call;
-use super::http::{Answer, SILENT, json, respond, text};
+use super::call::Context;
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, respond, text};
 use super::query::{Detail, Query, query};
-use super::reload::Unchanged;
+use super::reload::UnappliedSetting;
 
 /// The body of `POST /users`.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum UserOperation {
-    /// `ACL SETUSER`.
+    /// Creates or modifies a user, like `ACL SETUSER`.
     Set {
-        /// The user.
+        /// The user's name.
         name: String,
-        /// The rules to apply.
+        /// The ACL rules to apply.
         rules: Vec<String>,
     },
-    /// `ACL DELUSER`.
+    /// Deletes a user, like `ACL DELUSER`.
     Delete {
-        /// The user.
+        /// The user's name.
         name: String,
     },
     /// Stores settings for the whole cluster, all or none. They are checked as by `CONFIG SET`.
@@ -38,20 +38,25 @@ pub enum UserOperation {
     },
 }
 
-pub(super) async fn users(call: &Call<'_>) -> Answer {
-    json(StatusCode::OK, query(call.inbox, Query::Source).await.map(|it| it.roster).as_ref())
+pub(super) async fn users(call: &Context<'_>) -> HttpResponse {
+    json(
+        StatusCode::OK,
+        query(call.inbox, Query::BackupSource).await.map(|it| it.users_and_settings).as_ref(),
+    )
 }
 
-pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
+pub(super) async fn edit_users(call: &Context<'_>) -> HttpResponse {
     let edit = match call.body("operation") {
         Ok(UserOperation::Set { name, rules }) => {
             Edit::Set(name.into(), rules.into_iter().map(Vec::from).collect())
         }
         Ok(UserOperation::Delete { name }) => Edit::Delete(vec![name.into()]),
         Ok(UserOperation::Configure { settings }) => {
-            if query(call.inbox, Query::Source).await.is_none_or(|it| it.roster.settings.is_none())
+            if query(call.inbox, Query::BackupSource)
+                .await
+                .is_none_or(|it| it.users_and_settings.settings.is_none())
             {
-                return refuse(
+                return reject(
                     GroupReason::Refused,
                     "settings need version 5 of the cluster",
                     "finish the upgrade",
@@ -63,7 +68,7 @@ pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
                     Ok((name, value)) => changes.set(name, &value),
                     Err(why) => {
                         let remedy = "nothing was changed; the values are those of CONFIG SET";
-                        return refuse(GroupReason::Invalid, &format!("{name}: {why}"), remedy);
+                        return reject(GroupReason::Invalid, &format!("{name}: {why}"), remedy);
                     }
                 }
             }
@@ -72,37 +77,37 @@ pub(super) async fn edit_users(call: &Call<'_>) -> Answer {
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     let author = call.author.clone();
-    match query(call.inbox, |asker| Query::EditUsers { author, edit, asker }).await {
+    match query(call.inbox, |responder| Query::EditUsers { author, edit, responder }).await {
         Some(Ok(deleted)) => respond(&Ok(json!({ "deleted": deleted }))),
         Some(Err(error)) => match error.split_once(' ') {
             Some(("ERR", message)) => {
-                refuse(GroupReason::Invalid, message, "the rules are those of ACL SETUSER")
+                reject(GroupReason::Invalid, message, "the rules are those of ACL SETUSER")
             }
-            Some(("TRYAGAIN", message)) => refuse(GroupReason::NotReady, message, "try again"),
+            Some(("TRYAGAIN", message)) => reject(GroupReason::NotReady, message, "try again"),
             _ => text(StatusCode::GATEWAY_TIMEOUT, error),
         },
-        None => text(StatusCode::GATEWAY_TIMEOUT, SILENT),
+        None => text(StatusCode::GATEWAY_TIMEOUT, CORE_UNRESPONSIVE),
     }
 }
 
-pub(super) async fn reload(&Call { inbox, .. }: &Call<'_>) -> Answer {
-    let Some(reload) = query(inbox, Query::Reloader).await else {
-        return text(StatusCode::SERVICE_UNAVAILABLE, SILENT);
+pub(super) async fn reload(&Context { inbox, .. }: &Context<'_>) -> HttpResponse {
+    let Some(reload) = query(inbox, Query::GetReloadJob).await else {
+        return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE);
     };
     let mut unchanged = match reload() {
         Ok(unchanged) => unchanged,
-        Err(cause) => return refuse(GroupReason::Invalid, &cause, "nothing was changed"),
+        Err(cause) => return reject(GroupReason::Invalid, &cause, "nothing was changed"),
     };
-    if query(inbox, Query::IgnoresPassword).await == Some(true) {
-        unchanged.push(Unchanged::password());
+    if query(inbox, Query::IsPasswordIgnored).await == Some(true) {
+        unchanged.push(UnappliedSetting::password());
     }
-    // Each core reports its status only after it has taken the new settings.
-    let report = query(inbox, |asker| Query::Status { detail: Detail::None, asker }).await;
+    // The status query acts as a barrier: each core answers it only after applying the new settings.
+    let report = query(inbox, |responder| Query::Status { detail: Detail::None, responder }).await;
     let answer = report.map(|report| json!({ "node": report.node, "unchanged": unchanged }));
     json(StatusCode::OK, answer.as_ref())
 }
 
-fn refuse(reason: GroupReason, message: &str, remedy: &str) -> Answer {
+fn reject(reason: GroupReason, message: &str, remedy: &str) -> HttpResponse {
     respond::<()>(&Err(GroupRefusal {
         reason,
         message: message.to_owned(),

@@ -1,4 +1,4 @@
-//! Every request passes here before its route: it is authenticated, checked, and logged if it changes something.
+//! Authenticates and authorizes every admin request, and writes changes to the audit log.
 
 use std::net::SocketAddr;
 
@@ -10,48 +10,53 @@ use sunstar_acl::{DEFAULT_USER, LoginError, audit};
 use sunstar_client::Credentials;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-use super::call::{Call, WithUsage};
-use super::http::{Answer, SILENT, json, text, with_body};
-use super::pages::Names;
+use super::call::{Context, UsageUpdater};
+use super::http::{CORE_UNRESPONSIVE, HttpResponse, json, read_body, text};
+use super::pages::HostNames;
 use super::query::{Inbox, Query, query};
-use super::rights::{Admission, Denied, Right};
-use super::routes::Target;
+use super::rights::{AuthRequest, Denied, Permission};
+use super::routes::RequestTarget;
 
-/// Bytes of a body that the audit log shows.
-const LOGGED_MAX: usize = 512;
+/// The maximum bytes of a request body that are written to the audit log.
+const AUDIT_BODY_MAX: usize = 512;
 
-pub(super) async fn admit(
+pub(super) async fn handle(
     request: Request<Incoming>,
     from: SocketAddr,
     inbox: &Inbox,
-    names: &Names,
-    with_usage: WithUsage,
-) -> Answer {
-    let request = match with_body(request).await {
+    names: &HostNames,
+    update_usage: UsageUpdater,
+) -> HttpResponse {
+    let request = match read_body(request).await {
         Ok(request) => request,
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
     let (method, path, body) = (request.method(), request.uri().path(), request.body());
-    let target = Target::new(method, path);
-    let answer = async |author| match names.refusal(request.headers()) {
-        Some(refusal) if !target.only_reads() => text(StatusCode::FORBIDDEN, refusal),
+    let target = RequestTarget::new(method, path);
+    let answer = async |author| match names.check_origin(request.headers()) {
+        Some(refusal) if !target.is_read_only() => text(StatusCode::FORBIDDEN, refusal),
         _ => {
             let parameter = target.parameter();
-            target.answer(&Call { request: &request, parameter, author, inbox, with_usage }).await
+            target
+                .answer(&Context { request: &request, parameter, author, inbox, update_usage })
+                .await
         }
     };
-    let Some(right) = target.right(body) else { return answer(String::new()).await };
+    let Some(permission) = target.permission(body) else { return answer(String::new()).await };
     let route = format!("{method} {path}");
-    // Edits of users contain passwords, so the editor of users logs them itself, without the passwords.
+    // User changes contain passwords, so the user table editor logs them itself, with passwords removed.
     let action = (!method.is_safe()
-        && matches!(right, Right::Manage | Right::Change | Right::BackUp))
-    .then(|| (route.clone(), body.slice(..body.len().min(LOGGED_MAX))));
+        && matches!(
+            permission,
+            Permission::ManageNode | Permission::ChangeCluster | Permission::BackUp
+        ))
+    .then(|| (route.clone(), body.slice(..body.len().min(AUDIT_BODY_MAX))));
     let admission =
-        Admission { credentials: credentials_of(request.headers()), from, right, route };
-    let author = match query(inbox, |asker| Query::Admit(admission, asker)).await {
+        AuthRequest { credentials: credentials_of(request.headers()), from, permission, route };
+    let author = match query(inbox, |asker| Query::Authorize(admission, asker)).await {
         Some(Ok(author)) => author,
         Some(Err(denied)) => return refuse(&denied),
-        None => return text(StatusCode::SERVICE_UNAVAILABLE, SILENT),
+        None => return text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE),
     };
     let mut line =
         action.map(|(route, body)| AuditLine { author: author.clone(), route, body, status: None });
@@ -62,7 +67,7 @@ pub(super) async fn admit(
     answer
 }
 
-/// A line of the audit log. It is written when dropped, so that hanging up does not keep a change out of the log.
+/// An audit log entry. It is written on drop, so a client cannot avoid it by disconnecting.
 struct AuditLine {
     author: String,
     route: String,
@@ -72,7 +77,7 @@ struct AuditLine {
 
 impl Drop for AuditLine {
     fn drop(&mut self) {
-        // A body that its route has not understood may hold a stray password.
+        // Omit a body that the handler rejected as invalid, because it may contain a stray password.
         let is_understood =
             self.status.is_none_or(|it| !it.is_client_error() || it == StatusCode::CONFLICT);
         let body = String::from_utf8_lossy(if is_understood { &self.body } else { &[] });
@@ -94,9 +99,9 @@ pub(super) fn credentials_of(headers: &HeaderMap) -> Option<Credentials> {
     ))
 }
 
-fn refuse(denied: &Denied) -> Answer {
+fn refuse(denied: &Denied) -> HttpResponse {
     let (code, message, remedy) = match *denied {
-        Denied::Login(error) => {
+        Denied::LoginFailed(error) => {
             let (code, remedy) = match error {
                 LoginError::Missing | LoginError::Wrong => (
                     StatusCode::UNAUTHORIZED,
@@ -110,12 +115,12 @@ fn refuse(denied: &Denied) -> Answer {
             };
             (code, error.to_string().trim_end_matches('.').to_owned(), remedy)
         }
-        Denied::Right(right) => (
+        Denied::MissingPermission(right) => (
             StatusCode::FORBIDDEN,
-            format!("NOPERM this takes {}", right.rule()),
+            format!("NOPERM this takes {}", right.acl_rule()),
             "grant it, or ask as another user",
         ),
-        Denied::CutOff => (
+        Denied::NoQuorum => (
             StatusCode::SERVICE_UNAVAILABLE,
             "this node reaches no majority".to_owned(),
             "ask another node, or later",
@@ -134,24 +139,26 @@ fn refuse(denied: &Denied) -> Answer {
 mod tests {
     use super::*;
 
-    fn read(header: &[u8]) -> Option<Credentials> {
+    fn parse_auth(header: &[u8]) -> Option<Credentials> {
         credentials_of(
             &[(AUTHORIZATION, HeaderValue::from_bytes(header).ok()?)].into_iter().collect(),
         )
     }
 
     #[test]
-    fn any_password_is_read_and_a_damaged_header_is_not_taken_for_it() {
+    fn any_password_is_parsed_and_corrupt_headers_never_yield_it() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
             let password: Vec<u8> = (0..random.usize(1..20)).map(|_| random.u8(..)).collect();
             let mut header =
                 format!("bAsIc {}", BASE64_STANDARD.encode([b":", &password[..]].concat()))
                     .into_bytes();
-            assert_eq!(read(&header).unwrap().parts(), (DEFAULT_USER, &password[..]));
+            assert_eq!(parse_auth(&header).unwrap().parts(), (DEFAULT_USER, &password[..]));
             let at = random.usize(5..header.len());
             header[at] ^= random.u8(1..);
-            assert!(read(&header).is_none_or(|it| it.parts() != (DEFAULT_USER, &password[..])));
+            assert!(
+                parse_auth(&header).is_none_or(|it| it.parts() != (DEFAULT_USER, &password[..]))
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a node needs in order to read its own cluster for a backup or an export. The code for that lies above this crate.
+//! The interfaces through which a node backs up or exports its own cluster. Dependent crates implement them.
 
 use std::collections::BTreeMap;
 
@@ -8,49 +8,49 @@ use sunstar_base::{ClusterId, NodeId, WallTime};
 use sunstar_client::Credentials;
 use sunstar_tls::ClientTls;
 
-/// Opens the stores for one round of chores.
-pub type Archiver = fn() -> Box<dyn Stores>;
+/// A function that opens the backup stores for one batch of scheduled tasks.
+pub type Archiver = fn() -> Box<dyn BackupStores>;
 
-/// The operations on backups that a node's schedule needs. They block, and their errors give cause and remedy.
+/// The blocking operations needed for scheduled backups. Their errors state cause and remedy.
 #[expect(clippy::missing_errors_doc, reason = "each fails if the cluster or the store does")]
-pub trait Stores {
+pub trait BackupStores {
     /// Whether a restore into the cluster is unfinished.
-    fn is_restoring(&self, source: &Source) -> Result<bool, String>;
-    /// Names the location of a new backup below a root.
+    fn is_restoring(&self, source: &BackupSource) -> Result<bool, String>;
+    /// Returns a location for a new backup under `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
-    /// Takes a backup to a location.
-    fn take(&mut self, source: Source, location: &str) -> Result<Taken, String>;
-    /// Reads the backup at a location back whole. Returns why it is no sound backup of `cluster`, if it is none.
+    /// Writes a backup of `source` to `location`.
+    fn take(&mut self, source: BackupSource, location: &str) -> Result<BackupSummary, String>;
+    /// Reads the whole backup at `location`. Returns the defect if it is not a valid backup of `cluster`.
     fn verify(&mut self, cluster: ClusterId, location: &str) -> Result<Option<String>, String>;
-    /// The bytes of the parts at a location; 0 if there are none.
+    /// Returns the total bytes of the backup parts at `location`, or 0 if there are none.
     fn size(&mut self, location: &str) -> Result<u64, String>;
     /// Deletes the backup at a location, if there is one.
     fn delete(&mut self, location: &str) -> Result<(), String>;
 }
 
-/// The moment of a backup's cut, and its bytes.
-type Taken = (WallTime, u64);
+/// The point in time that a backup captures, and its size in bytes.
+type BackupSummary = (WallTime, u64);
 
-/// A cluster, as one of its nodes reaches it.
-pub struct Source {
+/// The addresses, credentials and metadata with which a node reads its own cluster.
+pub struct BackupSource {
     /// The cluster's identity, which every connection checks.
     pub cluster: ClusterId,
     /// Each node's client address.
     pub nodes: Vec<(NodeId, String)>,
     /// The credentials with which one node logs in to another.
     pub credentials: Credentials,
-    /// The TLS of the node's connections to other nodes, as of its last reload.
+    /// The TLS settings for connections to other nodes, as of the last reload.
     pub tls: Option<ClientTls>,
-    /// What the cluster holds besides its keys.
-    pub roster: Roster,
+    /// The cluster's users and settings.
+    pub users_and_settings: UsersAndSettings,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
     pub backup_rate: Option<u64>,
 }
 
-/// A cluster's users and settings: the answer to `GET /users`, and a record of a backup.
+/// A cluster's users and settings, as returned by `GET /users` and stored in backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Roster {
+pub struct UsersAndSettings {
     /// The lines of `ACL LIST`.
     pub users: Vec<String>,
     /// The settings that the cluster stores. None before cluster version 5.
@@ -58,13 +58,16 @@ pub struct Roster {
     pub settings: Option<BTreeMap<String, String>>,
 }
 
-impl Roster {
-    /// The roster of a table of users. `has_settings`: the cluster's version stores settings.
-    pub fn of(users: &Users, has_settings: bool) -> Self {
+impl UsersAndSettings {
+    /// Extracts the users from a user table, and its settings if `has_settings`.
+    pub fn from_users(users: &Users, has_settings: bool) -> Self {
         let settings =
             users.settings().iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self {
-            users: users.iter().map(|user| String::from_utf8_lossy(&user.line()).into()).collect(),
+            users: users
+                .iter()
+                .map(|user| String::from_utf8_lossy(&user.to_line()).into())
+                .collect(),
             settings: has_settings.then(|| settings.collect()),
         }
     }

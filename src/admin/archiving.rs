@@ -1,4 +1,4 @@
-//! The thread that takes and deletes the backups of the schedule, when the shard master gives this node that work.
+//! The thread that creates and deletes scheduled backups when the shard master assigns that to this node.
 
 use std::io;
 use std::time::Duration;
@@ -7,52 +7,52 @@ use flume::{Receiver, Sender};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
-    Archive, Archivist, BackupWork, Catalogue, CatalogueChange, Chores, Setback,
+    BackupAccess, BackupRunner, BackupWork, Catalogue, CatalogueChange, Failure, Tasks,
 };
 use sunstar_reactor::{AdminOutcome, GroupReason, PlacementOperation, PlacementView};
 
-use super::archiver::{Archiver, Source, Stores};
+use super::archiver::{Archiver, BackupSource, BackupStores};
 use super::query::{Inbox, Query, post};
 use super::threads;
 
-/// The name by which log filters know this file's events.
+/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::archiving";
 
-/// How long one answer of core 0 or the shard master may take.
-const ANSWER_TIME: Duration = Duration::from_secs(4);
-/// How many times the shard master is asked before a chore fails.
-const ATTEMPTS: u32 = 10;
-/// The pauses between the attempts.
-const PAUSES: Backoff = Backoff::from_millis(125, 1_000);
+/// The timeout of one query to core 0 or the shard master.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+/// How many times a request to the shard master is tried before the backup task fails.
+const QUERY_ATTEMPTS: u32 = 10;
+/// The backoff between retries of a request to the shard master.
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(125, 1_000);
 
-/// The sampler's handle of the thread for backups. Dropping it ends the thread.
-pub struct Archiving {
-    chores: Sender<Chores>,
-    results: Receiver<Result<(), Setback>>,
+/// The handle of the backup thread, which exits when this is dropped.
+pub struct BackupThread {
+    tasks: Sender<Tasks>,
+    results: Receiver<Result<(), Failure>>,
     is_busy: bool,
-    failure: Option<(Setback, Time)>,
-    /// See [`BackupWork::tidied`].
-    tidied: Option<u64>,
+    failure: Option<(Failure, Time)>,
+    /// Identifies the last backup cleanup request passed to the thread, for the report to the shard master.
+    last_cleanup: Option<u64>,
 }
 
 struct Worker {
     node: NodeId,
-    stores: Box<dyn Stores>,
+    stores: Box<dyn BackupStores>,
     inbox: Inbox,
 }
 
-impl Archiving {
-    /// Starts the thread. Without an `archiver`, every chore fails.
+impl BackupThread {
+    /// Starts the backup thread. Without an `archiver`, every task fails.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If the thread cannot be spawned.
     pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: Inbox) -> io::Result<Self> {
-        let ((chores, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
+        let ((tasks, given), (done, results)) = (flume::bounded(1), flume::bounded(1));
         threads::spawn("backups", move || {
-            for chores in given {
+            for tasks in given {
                 let result = match archiver {
                     Some(open) => {
-                        Worker { node, stores: open(), inbox: inbox.clone() }.work(&chores)
+                        Worker { node, stores: open(), inbox: inbox.clone() }.run_tasks(&tasks)
                     }
                     None => Err("this node takes no backups".to_owned().into()),
                 };
@@ -61,11 +61,11 @@ impl Archiving {
                 }));
             }
         })?;
-        Ok(Self { chores, results, is_busy: false, failure: None, tidied: None })
+        Ok(Self { tasks, results, is_busy: false, failure: None, last_cleanup: None })
     }
 
-    /// The state of this node's work on backups, for its report to the shard master.
-    pub fn work(&mut self, now: Time) -> BackupWork {
+    /// Returns this node's backup status, for its report to the shard master.
+    pub fn status(&mut self, now: Time) -> BackupWork {
         if let Ok(result) = self.results.try_recv() {
             (self.is_busy, self.failure) = (false, result.err().map(|cause| (cause, now)));
         }
@@ -75,28 +75,29 @@ impl Archiving {
             failure: failure.map(|(it, at)| (it.cause.clone(), now.since(*at).0 / 1_000_000)),
             misses_backups: failure.is_some_and(|it| it.0.misses_backups),
             verifies: true,
-            tidied: self.tidied,
+            tidied: self.last_cleanup,
         }
     }
 
-    /// Gives the thread the chores that concern backups, unless it is busy.
-    pub fn begin(&mut self, chores: Chores) {
+    /// Passes the shard master's backup tasks to the thread, unless it is busy.
+    pub fn submit(&mut self, chores: Tasks) {
         let has_work =
             chores.back_up.is_some() || chores.tidy.is_some() || !chores.delete.is_empty();
         if !self.is_busy && has_work {
-            self.tidied = chores.tidy;
-            self.is_busy = self.chores.try_send(chores).is_ok();
+            self.last_cleanup = chores.tidy;
+            self.is_busy = self.tasks.try_send(chores).is_ok();
         }
     }
 }
 
 impl Worker {
-    fn work(&mut self, chores: &Chores) -> Result<(), Setback> {
-        Archivist::new(self.node, self).work(chores)?;
+    fn run_tasks(&mut self, chores: &Tasks) -> Result<(), Failure> {
+        BackupRunner::new(self.node, self).run(chores)?;
         if chores.back_up.is_some() || chores.delete.is_empty() {
             return Ok(());
         }
-        // A shard master of release 0.1.3 has no backup taken until this node has obeyed or failed.
+        // Report skipped deletions as a failure. Otherwise a shard master of release 0.1.3 would wait for them and
+        // schedule no more backups.
         let listed = self.catalogue()?.backups;
         listed.iter().find(|it| chores.delete.contains(&it.location)).map_or(Ok(()), |it| {
             let location = &it.location;
@@ -107,26 +108,28 @@ impl Worker {
         })
     }
 
-    fn source(&self) -> Result<Source, &'static str> {
-        post(&self.inbox, Query::Source).recv_timeout(ANSWER_TIME).or(Err("core 0 does not answer"))
+    fn backup_source(&self) -> Result<BackupSource, &'static str> {
+        post(&self.inbox, Query::BackupSource)
+            .recv_timeout(QUERY_TIMEOUT)
+            .or(Err("core 0 does not answer"))
     }
 
-    /// Reads or changes the shard master's list of backups. Returns nothing if the change leaves the list as it is. A
-    /// change may be sent twice, which does no harm.
+    /// Reads or changes the shard master's backup list. Returns `None` if the change had no effect. Retries may send a
+    /// change twice, which is harmless.
     #[expect(
         clippy::disallowed_methods,
         reason = "this thread is no core, and waits for an election"
     )]
-    fn ask(&self, change: Option<&CatalogueChange>) -> Result<Option<PlacementView>, String> {
+    fn query(&self, change: Option<&CatalogueChange>) -> Result<Option<PlacementView>, String> {
         let mut cause = "no answer".to_owned();
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..QUERY_ATTEMPTS {
             let operation = PlacementOperation::Backups { change: change.cloned() };
-            let asked = post(&self.inbox, |asker| Query::Master {
+            let asked = post(&self.inbox, |responder| Query::Placement {
                 operation,
                 author: String::new(),
-                asker,
+                responder,
             });
-            match asked.recv_timeout(ANSWER_TIME) {
+            match asked.recv_timeout(QUERY_TIMEOUT) {
                 Ok(AdminOutcome::Placement(Ok(view))) => return Ok(Some(view)),
                 Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupReason::NoChange => {
                     return Ok(None);
@@ -134,25 +137,26 @@ impl Worker {
                 Ok(AdminOutcome::Placement(Err(it))) => cause = it.message,
                 _ => {}
             }
-            std::thread::sleep(PAUSES.after(attempt).into());
+            std::thread::sleep(RETRY_BACKOFF.after(attempt).into());
         }
         Err(format!("the shard master's list of backups is out of reach: {cause}"))
     }
 }
 
-impl Archive for Worker {
+impl BackupAccess for Worker {
     fn catalogue(&mut self) -> Result<Catalogue, String> {
-        let listed = self.ask(None)?.and_then(|view| Some((view.outlook?.backups, view.backups?)));
+        let listed =
+            self.query(None)?.and_then(|view| Some((view.outlook?.backups, view.backups?)));
         let (status, backups) = listed.ok_or("the shard master keeps no list of backups")?;
         Ok(Catalogue { schedule: status.schedule, began_ms: status.began_ms, backups })
     }
 
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String> {
-        self.ask(Some(change)).map(drop)
+        self.query(Some(change)).map(drop)
     }
 
     fn is_restoring(&mut self) -> Result<bool, String> {
-        self.stores.is_restoring(&self.source()?)
+        self.stores.is_restoring(&self.backup_source()?)
     }
 
     fn name(&mut self, root: &str) -> Result<String, String> {
@@ -160,13 +164,13 @@ impl Archive for Worker {
     }
 
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
-        let source = self.source()?;
+        let source = self.backup_source()?;
         let (cut, bytes) = self.stores.take(source, location)?;
         Ok((cut.0 / 1_000, bytes))
     }
 
     fn verify(&mut self, location: &str) -> Result<Option<String>, String> {
-        let cluster = self.source()?.cluster;
+        let cluster = self.backup_source()?.cluster;
         self.stores.verify(cluster, location)
     }
 

@@ -7,31 +7,31 @@ use hyper::{Request, Response, StatusCode};
 use serde::Serialize;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-/// The size limit of a request's body. A move that names every slot by itself fits, however it is indented.
+/// The size limit of a request body. It fits a move that lists every slot individually, even if indented.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-pub(super) const SILENT: &str = "a core does not answer";
+pub(super) const CORE_UNRESPONSIVE: &str = "a core does not answer";
 
-pub(super) type Answer = Response<Full<Bytes>>;
+pub(super) type HttpResponse = Response<Full<Bytes>>;
 
 /// Reads the request's whole body.
-pub(super) async fn with_body(request: Request<Incoming>) -> Result<Request<Bytes>, String> {
+pub(super) async fn read_body(request: Request<Incoming>) -> Result<Request<Bytes>, String> {
     let (head, body) = request.into_parts();
     let body =
         Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| format!("{error}\n"))?;
     Ok(Request::from_parts(head, body.to_bytes()))
 }
 
-/// The response for a result: its value, or its refusal, as JSON.
-pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> Answer {
+/// Encodes a result's value or error as a JSON response.
+pub(super) fn respond<T: Serialize>(answer: &Result<T, GroupRefusal>) -> HttpResponse {
     match answer {
         Ok(value) => json(StatusCode::OK, Some(value)),
-        Err(refusal) => json(code_of(refusal.reason), Some(refusal)),
+        Err(refusal) => json(status_code(refusal.reason), Some(refusal)),
     }
 }
 
-/// The status code of a refusal, which tells programs whether asking again may help.
-fn code_of(reason: GroupReason) -> StatusCode {
+/// Returns the HTTP status for a rejection, which indicates whether a retry may succeed.
+fn status_code(reason: GroupReason) -> StatusCode {
     match reason {
         GroupReason::UnknownGroup => StatusCode::NOT_FOUND,
         GroupReason::UnknownNode | GroupReason::Invalid => StatusCode::BAD_REQUEST,
@@ -49,23 +49,23 @@ fn code_of(reason: GroupReason) -> StatusCode {
     }
 }
 
-pub(super) fn text(code: StatusCode, body: impl Into<Bytes>) -> Answer {
+pub(super) fn text(code: StatusCode, body: impl Into<Bytes>) -> HttpResponse {
     response(code, "text/plain; charset=utf-8", body.into())
 }
 
 /// A response with a binary body.
-pub(super) fn bytes(body: Vec<u8>) -> Answer {
+pub(super) fn bytes(body: Vec<u8>) -> HttpResponse {
     response(StatusCode::OK, "application/octet-stream", body.into())
 }
 
-pub(super) fn json<T: Serialize>(code: StatusCode, value: Option<&T>) -> Answer {
+pub(super) fn json<T: Serialize>(code: StatusCode, value: Option<&T>) -> HttpResponse {
     match value.map(serde_json::to_vec) {
         Some(Ok(body)) => response(code, "application/json", body.into()),
-        _ => text(StatusCode::SERVICE_UNAVAILABLE, SILENT),
+        _ => text(StatusCode::SERVICE_UNAVAILABLE, CORE_UNRESPONSIVE),
     }
 }
 
-pub(super) fn response(code: StatusCode, kind: &'static str, body: Bytes) -> Answer {
+pub(super) fn response(code: StatusCode, kind: &'static str, body: Bytes) -> HttpResponse {
     let response = Response::builder().status(code).header(CONTENT_TYPE, kind);
     response.body(Full::new(body)).expect("a status and one header are valid")
 }

@@ -1,23 +1,23 @@
-//! The header by which a request names the cluster that it means, and an answer the cluster that gives it.
+//! The HTTP header that names a request's intended cluster, and a response's actual cluster.
 
 use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderValue};
 use sunstar_base::ClusterId;
 use sunstar_reactor::{GroupReason, GroupRefusal};
 
-use super::http::{Answer, json, text};
+use super::http::{HttpResponse, json, text};
 
 /// The header's name. Its value is a cluster's ID in hexadecimal digits.
 pub const CLUSTER_HEADER: &str = "sunstar-cluster";
 
 /// The cluster that these headers name, if they name one.
-pub fn cluster_in(headers: &HeaderMap) -> Option<ClusterId> {
+pub fn parse_cluster_header(headers: &HeaderMap) -> Option<ClusterId> {
     u64::from_str_radix(headers.get(CLUSTER_HEADER)?.to_str().ok()?, 16).ok().map(ClusterId)
 }
 
-/// The answer to a request that is not meant for the cluster `own`.
-pub(super) fn refusal(headers: &HeaderMap, own: ClusterId) -> Option<Answer> {
-    let Some(meant) = cluster_in(headers) else {
+/// Returns an error response if the cluster header is malformed or does not match `own`.
+pub(super) fn check_cluster(headers: &HeaderMap, own: ClusterId) -> Option<HttpResponse> {
+    let Some(meant) = parse_cluster_header(headers) else {
         let malformed = || text(StatusCode::BAD_REQUEST, "Sunstar-Cluster takes 16 hex digits\n");
         return headers.contains_key(CLUSTER_HEADER).then(malformed);
     };
@@ -28,8 +28,8 @@ pub(super) fn refusal(headers: &HeaderMap, own: ClusterId) -> Option<Answer> {
     })
 }
 
-/// Names the cluster `own` in an answer.
-pub(super) fn labelled(mut answer: Answer, own: ClusterId) -> Answer {
+/// Adds the header that names the cluster `own` to a response.
+pub(super) fn with_cluster_header(mut answer: HttpResponse, own: ClusterId) -> HttpResponse {
     let value = HeaderValue::try_from(format!("{:016x}", own.0)).expect("digits are valid");
     answer.headers_mut().insert(CLUSTER_HEADER, value);
     answer
@@ -40,9 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_request_that_means_another_cluster_is_refused() {
-        let code =
-            |headers: &HeaderMap| refusal(headers, ClusterId(0xc1)).map(|it| it.status().as_u16());
+    fn only_requests_for_another_cluster_are_rejected() {
+        let code = |headers: &HeaderMap| {
+            check_cluster(headers, ClusterId(0xc1)).map(|it| it.status().as_u16())
+        };
         let mut headers = HeaderMap::new();
         assert_eq!(code(&headers), None);
         for (value, wanted) in [("00000000000000c1", None), ("c2", Some(421)), ("x", Some(400))] {

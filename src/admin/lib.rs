@@ -1,10 +1,11 @@
 //! The administration port: HTTP, off the cores' threads.
 //!
 //! Core 0 accepts a connection and passes it to `server`. Each request passes `admission`, and its handler (`routes`)
-//! puts questions to core 0 (`query`). The node's sampler (`io/sampler.rs`) asks in the same way, and hands the shard
-//! master's chores to the threads of `readmission` and `archiving`.
+//! sends queries to core 0 (`query`). The node's sampler (`io/sampler.rs`) does so too, and passes tasks from the shard
+//! master to the threads of `readmission` and `archiving`.
 //!
-//! This crate knows the cores only by their [`Inbox`]. So it builds beside `io`, and a release does not optimise it.
+//! This crate knows the cores only by their [`Inbox`]. So it compiles separately from `io`, and release builds do not
+//! optimise it.
 
 mod access;
 mod admission;
@@ -31,19 +32,20 @@ mod timeout;
 mod transport;
 
 pub use access::UserOperation;
-pub use archiver::{Archiver, Roster, Source, Stores};
-pub use archiving::Archiving;
-pub use identity::{CLUSTER_HEADER, cluster_in};
-pub use pages::Names;
+pub use archiver::{Archiver, BackupSource, BackupStores, UsersAndSettings};
+pub use archiving::BackupThread;
+pub use identity::{CLUSTER_HEADER, parse_cluster_header};
+pub use pages::HostNames;
 pub use query::{
-    Asker, Awaited, Detail, Identified, Inbox, MapCopy, MemberIdentity, Observation, Query, post,
+    Detail, IdentityResult, Inbox, MapCopy, MemberIdentity, PendingResponse, Query, Responder,
+    SamplerOutput, post,
 };
-pub use reload::{ReloadJob, Unchanged};
+pub use reload::{ReloadJob, UnappliedSetting};
 pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
-pub use rights::{Admission, Denied, Right};
+pub use rights::{AuthRequest, Denied, Permission};
 pub use routes::{ROUTES, Route};
 pub use server::{EXECUTOR_MEMLOCK, Server};
-// The bodies of requests and answers, for the programs that call this port.
+// The request and response bodies, for clients of the administration port.
 pub use sunstar_reactor::{
     EpochView, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
     GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView,

@@ -4,16 +4,16 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use sunstar_client::Credentials;
 
 use super::admission::credentials_of;
-use super::pages::Names;
+use super::pages::HostNames;
 
-/// The credentials in these lines of `name: value`, and whether a node called `n1.example` refuses them as coming
-/// from a foreign page. Lines that HTTP does not allow are left out.
+/// Parses `name: value` header lines, skipping invalid ones. Returns the credentials, and whether the node `n1.example`
+/// would reject the request as cross-site.
 pub fn request_headers(lines: &str) -> (Option<Credentials>, bool) {
     let header = |line: &str| {
         let (name, value) = line.split_once(": ")?;
         HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok())
     };
     let headers: HeaderMap = lines.lines().filter_map(header).collect();
-    let refusal = Names::new(["n1.example:7400"].into_iter()).refusal(&headers);
+    let refusal = HostNames::new(["n1.example:7400"].into_iter()).check_origin(&headers);
     (credentials_of(&headers), refusal.is_some())
 }

@@ -1,6 +1,6 @@
-//! Runs connections on one thread by `poll(2)`, where glommio cannot start.
+//! Runs connections on one thread with `poll(2)`, if glommio cannot start.
 //!
-//! A connection takes no descriptor but its socket. The node admits sockets by their numbers, and would not see another.
+//! A connection uses no descriptor besides its socket, because the node's descriptor limits apply only to sockets.
 
 use std::cell::Cell;
 use std::io::{self, Read, Write};
@@ -17,7 +17,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::timeout::POLL_INTERVAL;
 
-/// The executor. Its descriptor is readable from a wake until the next round.
+/// A minimal executor. Its eventfd is readable from a wake-up until the next loop iteration.
 pub(super) struct Poller(OwnedFd);
 
 impl Poller {
@@ -25,11 +25,11 @@ impl Poller {
         Ok(Arc::new(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }
 
-    /// Serves each arrival, until their sender is dropped. The connections are few, so every round polls them all.
+    /// Serves incoming connections until the channel closes. They are few, so each iteration polls them all.
     pub(super) fn run<T>(
         self: &Arc<Self>,
         arrivals: &flume::Receiver<(TcpStream, T)>,
-        serve: impl Fn(Polled, T) -> BoxedLocal<()>,
+        serve: impl Fn(PolledStream, T) -> BoxedLocal<()>,
     ) {
         let waker = Waker::from(self.clone());
         let context = &mut Context::from_waker(&waker);
@@ -38,15 +38,16 @@ impl Poller {
             while let Poll::Ready(arrival) = arrivals.poll_next(context) {
                 let Some((stream, details)) = arrival else { return };
                 if stream.set_nonblocking(true).is_ok() {
-                    let socket = Rc::new(Socket { stream, awaited: Cell::new(PollFlags::empty()) });
-                    tasks.push((socket.clone(), serve(Polled(socket), details)));
+                    let socket =
+                        Rc::new(Socket { stream, awaited_events: Cell::new(PollFlags::empty()) });
+                    tasks.push((socket.clone(), serve(PolledStream(socket), details)));
                 }
             }
             tasks.retain_mut(|(_, task)| task.as_mut().poll(context).is_pending());
             let mut watched = vec![PollFd::new(&self.0, PollFlags::IN)];
             watched.extend(tasks.iter().filter_map(|(socket, _)| socket.take_watch()));
             let timeout = Timespec::try_from(POLL_INTERVAL).ok().filter(|_| !tasks.is_empty());
-            // Waking too early does no harm, and the read fails only if there was no wake.
+            // Ignore errors: a spurious wake-up is harmless, and the read fails only if no wake-up is pending.
             _ = poll(&mut watched, timeout.as_ref());
             _ = rustix::io::read(&self.0, &mut [0; 8]);
         }
@@ -62,25 +63,26 @@ impl Wake for Poller {
 
 struct Socket {
     stream: TcpStream,
-    /// The events for which a call would have blocked in this round.
-    awaited: Cell<PollFlags>,
+    /// The events on which I/O would have blocked in this loop iteration.
+    awaited_events: Cell<PollFlags>,
 }
 
 impl Socket {
-    /// A socket that awaits nothing is left out, since its hang-up would end every wait.
+    /// Takes the socket's poll entry. Returns `None` if no event is awaited, since a hang-up would otherwise end every
+    /// `poll` at once.
     fn take_watch(&self) -> Option<PollFd<'_>> {
-        let awaited = self.awaited.replace(PollFlags::empty());
+        let awaited = self.awaited_events.replace(PollFlags::empty());
         (!awaited.is_empty()).then(|| PollFd::new(&self.stream, awaited))
     }
 
-    fn attempt(
+    fn try_io(
         &self,
         event: PollFlags,
         call: impl FnOnce(&TcpStream) -> io::Result<usize>,
     ) -> Poll<io::Result<usize>> {
         match call(&self.stream) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.awaited.update(|awaited| awaited | event);
+                self.awaited_events.update(|awaited| awaited | event);
                 Poll::Pending
             }
             result => Poll::Ready(result),
@@ -89,25 +91,25 @@ impl Socket {
 }
 
 /// A non-blocking socket that tells its [`Poller`] what to wait for.
-pub(super) struct Polled(Rc<Socket>);
+pub(super) struct PolledStream(Rc<Socket>);
 
-impl AsyncRead for Polled {
+impl AsyncRead for PolledStream {
     fn poll_read(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
         room: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        self.0.attempt(PollFlags::IN, |mut stream| stream.read(room))
+        self.0.try_io(PollFlags::IN, |mut stream| stream.read(room))
     }
 }
 
-impl AsyncWrite for Polled {
+impl AsyncWrite for PolledStream {
     fn poll_write(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.0.attempt(PollFlags::OUT, |mut stream| stream.write(bytes))
+        self.0.try_io(PollFlags::OUT, |mut stream| stream.write(bytes))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,4 +1,4 @@
-//! What requests ask of core 0.
+//! The queries that admin request handlers send to core 0.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -9,25 +9,25 @@ use flume::RecvTimeoutError;
 use serde::{Deserialize, Serialize};
 use sunstar_acl::{Edit, EditAnswer};
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
-use sunstar_metrics::{Digest, Host, NodeReport, Survey};
-use sunstar_peering::NoRoom;
-use sunstar_placement::{Forecast, Outlook};
+use sunstar_metrics::{ClusterHealth, Digest, HostStats, NodeReport};
+use sunstar_peering::NoSpace;
+use sunstar_placement::{Forecast, PlanStatus};
 use sunstar_reactor::{AdminOutcome, GroupOperation, MasterRequest, PlacementOperation};
 
-use super::archiver::Source;
+use super::archiver::BackupSource;
 use super::reload::ReloadJob;
-use super::rights::{Admission, Denied};
-use super::timeout::within;
+use super::rights::{AuthRequest, Denied};
+use super::timeout::with_timeout;
 
-/// How long the cores, or another node, may take to answer.
-const ANSWER_TIME: Micros = Micros::from_secs(10);
+/// The timeout of a query to the cores or to another node.
+const QUERY_TIMEOUT: Micros = Micros::from_secs(10);
 
-/// Where core 0 finds its questions.
+/// A handle for sending queries to core 0.
 #[derive(Clone)]
 pub struct Inbox(Arc<dyn Fn(Query) + Send + Sync>);
 
 impl Inbox {
-    /// `deliver` passes a question to core 0 and wakes that core. It must not block.
+    /// Creates an inbox. `deliver` must pass a query to core 0 and wake it, without blocking.
     pub fn new(deliver: impl Fn(Query) + Send + Sync + 'static) -> Self {
         Self(Arc::new(deliver))
     }
@@ -38,88 +38,88 @@ impl Inbox {
     }
 }
 
-/// A question or a notice for core 0.
+/// A request or notification for core 0.
 pub enum Query {
-    /// Asks whether a request may be answered, and if so for its user and address.
-    Admit(Admission, Asker<Result<String, Denied>>),
+    /// Authorizes an HTTP request, and returns its user name and address.
+    Authorize(AuthRequest, Responder<Result<String, Denied>>),
     /// Asks for the nodes, users and settings, and how to reach the nodes.
-    Source(Asker<Source>),
+    BackupSource(Responder<BackupSource>),
     /// Changes the table of users.
     EditUsers {
-        /// User and address, for the audit log.
+        /// The requester's user name and address, for the audit log.
         author: String,
-        /// The change.
+        /// The change to the user table.
         edit: Edit,
-        /// Hears how many users were deleted, or the error.
-        asker: Asker<EditAnswer>,
+        /// Receives the number of deleted users, or the error.
+        responder: Responder<EditAnswer>,
     },
-    /// Asks for the means to reload the node's settings.
-    Reloader(Asker<ReloadJob>),
-    /// Asks whether the settings give a password that the default user does not have.
-    IgnoresPassword(Asker<bool>),
-    /// Has a failed TLS handshake counted.
+    /// Requests a job that reloads the node's settings.
+    GetReloadJob(Responder<ReloadJob>),
+    /// Asks whether the configured password is ignored because the stored default user lacks it.
+    IsPasswordIgnored(Responder<bool>),
+    /// Counts a failed TLS handshake.
     HandshakeFailed,
     /// Asks all cores for their reports.
     Status {
-        /// What the reports are to include.
+        /// The optional data to include in the reports.
         detail: Detail,
-        /// Hears the reports once all cores have answered.
-        asker: Asker<NodeReport>,
+        /// Receives the node's report once all cores have responded.
+        responder: Responder<NodeReport>,
     },
-    /// Puts a question or a change to a group's leader.
-    Group {
-        /// The group.
+    /// Sends a membership query or change to a group's leader.
+    Membership {
+        /// The target group.
         group: GroupId,
-        /// The question or change.
+        /// The membership query or change.
         operation: GroupOperation,
-        /// Who asks for a change, if the history of epochs is to record the change.
+        /// The requesting user, if the change should be recorded in the shard map's history.
         author: Option<String>,
-        /// Hears the leader's answer.
-        asker: Asker<AdminOutcome>,
+        /// Receives the leader's response.
+        reply: Responder<AdminOutcome>,
     },
-    /// Puts a question or a change to the shard master.
-    Master {
-        /// The question or change.
+    /// Sends a placement query or change to the shard master.
+    Placement {
+        /// The placement query or change.
         operation: PlacementOperation,
-        /// User and address; empty if the node itself asks.
+        /// The requester's user name and address; empty for the node's own requests.
         author: String,
-        /// Hears the shard master's answer.
-        asker: Asker<AdminOutcome>,
+        /// Receives the shard master's response.
+        responder: Responder<AdminOutcome>,
     },
     /// Reports this node's load or state to the shard master.
-    Report(MasterRequest, Asker<AdminOutcome>),
-    /// Asks for the shard map that this node goes by.
-    Map(Asker<Box<dyn MapCopy>>),
+    Report(MasterRequest, Responder<AdminOutcome>),
+    /// Requests this node's current shard map.
+    Map(Responder<Box<dyn MapCopy>>),
     /// Asks for the cluster version that is in force, as far as this node knows.
-    Version(Asker<ClusterVersion>),
-    /// Hands over the sampler's newest result.
-    Publish {
-        /// The result.
-        observation: Arc<Observation>,
-        /// The result's digest, as other nodes get it.
-        encoded: Vec<u8>,
+    Version(Responder<ClusterVersion>),
+    /// Publishes the latest result of the metrics sampler.
+    PublishSample {
+        /// The sampler's result.
+        observation: Arc<SamplerOutput>,
+        /// The encoded health summary that is sent to other nodes.
+        encoded_digest: Vec<u8>,
     },
-    /// Asks for the sampler's newest result.
-    Observation(Asker<Arc<Observation>>),
-    /// Asks for the digests of all nodes, as far as this node has them.
-    Survey {
-        /// Whether to begin fetching the digests that are old.
-        refreshes: bool,
-        /// Hears the digests.
-        asker: Asker<Survey>,
+    /// Requests the latest result of the metrics sampler.
+    LatestSample(Responder<Arc<SamplerOutput>>),
+    /// Requests the health summaries of all nodes, as cached on this node.
+    ClusterHealth {
+        /// Whether to start refreshing stale summaries.
+        refresh_stale: bool,
+        /// Receives the health summaries.
+        responder: Responder<ClusterHealth>,
     },
     /// Asks for a node's identity.
-    Member {
-        /// The node.
+    NodeIdentity {
+        /// The node to look up.
         node: NodeId,
-        /// An incarnation of the node to let in first.
-        accept: Option<Incarnation>,
-        /// Hears the identity, or nothing if `node` is no other node of the cluster.
-        asker: Asker<Option<Identified>>,
+        /// An incarnation of the node to accept before the lookup.
+        new_incarnation: Option<Incarnation>,
+        /// Receives the identity, or `None` if `node` is not a peer of this node.
+        responder: Responder<Option<IdentityResult>>,
     },
 }
 
-/// A copy of the shard map. The port encodes it, which spares core 0 that work.
+/// A copy of the shard map. The admin thread encodes it, to keep that work off core 0.
 pub trait MapCopy: Send {
     /// The map in the format of `schema/map-file.md`.
     fn encode(&self) -> Vec<u8>;
@@ -128,99 +128,101 @@ pub trait MapCopy: Send {
     fn to_json(&self) -> serde_json::Value;
 }
 
-/// What a core's report is to include besides the usual figures.
+/// The optional data to include in a core's status report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Only the usual figures.
+    /// Only the standard statistics.
     None,
-    /// The states' hashes.
+    /// The hash of each replica's state.
     Hashes,
-    /// Bytes and commands by slot. Reading them begins a new count, so only the sampler may.
+    /// Bytes and command counts per slot. Reading resets the counts, so only the sampler may request this.
     Usage,
 }
 
-/// The result of one sample.
+/// The result of one run of the metrics sampler.
 #[derive(Default)]
-pub struct Observation {
+pub struct SamplerOutput {
     /// The node's health and recent history.
     pub digest: Arc<Digest>,
-    /// The figures of the process and its machine.
-    pub host: Host,
+    /// Process and machine statistics.
+    pub host: HostStats,
     /// The shard master's answer to this node's report of its load.
     pub forecast: Option<Forecast>,
     /// The shard master's last answer to this node's report of its state.
-    pub outlook: Option<Arc<Outlook>>,
+    pub plan_status: Option<Arc<PlanStatus>>,
 }
 
-impl Observation {
-    /// The nodes in the zone that is to lead. No node is in the zone without a name, which means any.
+impl SamplerOutput {
+    /// Returns the nodes in the preferred zone for leaders; empty if no zone is preferred.
     pub fn leader_zone(&self) -> Vec<NodeId> {
-        let Some(policy) = self.outlook.as_ref().map(|it| &it.policy) else { return Vec::new() };
+        let Some(policy) = self.plan_status.as_ref().map(|it| &it.policy) else {
+            return Vec::new();
+        };
         policy.zones.iter().filter(|it| *it.1 == policy.leader_zone).map(|it| *it.0).collect()
     }
 }
 
-/// A node's identity and the IDs of all groups, or that this node has no room to record another incarnation.
-pub type Identified = Result<(MemberIdentity, Vec<GroupId>), NoRoom>;
+/// A node's identity and all group IDs, or an error if the disk is too full to record a new incarnation.
+pub type IdentityResult = Result<(MemberIdentity, Vec<GroupId>), NoSpace>;
 
 /// Another node's identity, as this node knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberIdentity {
-    /// The node.
+    /// The other node's ID.
     pub node: NodeId,
-    /// Whether the node is up as the incarnation that counts.
+    /// Whether the node is up with its accepted incarnation.
     pub up: bool,
-    /// The incarnation that counts; none if the node was never met.
+    /// The accepted incarnation; `None` if the node has never connected.
     pub incarnation: Option<Incarnation>,
-    /// When that incarnation replaced the one before, in seconds since 1970; 0 for the first one met.
+    /// When the accepted incarnation replaced its predecessor, in Unix seconds; 0 for the first incarnation.
     pub generation: u64,
     /// The node's incarnations that try to connect and are refused.
     pub refused: Vec<Incarnation>,
 }
 
-/// An answer on its way. Without its type, all questions share the code of one channel.
-type Erased = Box<dyn Any + Send>;
+/// A type-erased response, so that all queries share one instantiation of the channel code.
+type ErasedResponse = Box<dyn Any + Send>;
 
-/// The sender for one question's answer.
-pub struct Asker<T>(flume::Sender<Erased>, PhantomData<fn(T)>);
+/// The sending half for one query's response.
+pub struct Responder<T>(flume::Sender<ErasedResponse>, PhantomData<fn(T)>);
 
-impl<T: Any + Send> Asker<T> {
+impl<T: Any + Send> Responder<T> {
     /// Sends the answer, without waiting.
     pub fn answer(self, answer: T) {
-        // The request may have been given up.
+        // The send fails if the requester has stopped waiting.
         let _ = self.0.try_send(Box::new(answer));
     }
 }
 
-/// Where the answer to an [`Asker`] arrives.
-pub struct Awaited<T>(flume::Receiver<Erased>, PhantomData<fn() -> T>);
+/// The receiving half for one query's response.
+pub struct PendingResponse<T>(flume::Receiver<ErasedResponse>, PhantomData<fn() -> T>);
 
-impl<T: Any> Awaited<T> {
+impl<T: Any> PendingResponse<T> {
     /// Blocks until the answer arrives.
     ///
     /// # Errors
-    /// If `timeout` passes first, or core 0 has dropped the question.
+    /// If `timeout` passes first, or core 0 has dropped the query.
     pub fn recv_timeout(&self, timeout: Duration) -> Result<T, RecvTimeoutError> {
-        self.0.recv_timeout(timeout).map(typed)
+        self.0.recv_timeout(timeout).map(downcast_response)
     }
 }
 
-/// Puts a question to core 0 at once. The answer can be awaited later, and is nothing if it does not come in time.
-pub(super) fn query<T: Any, Q: FnOnce(Asker<T>) -> Query>(
+/// Sends a query to core 0 immediately. The returned future yields `None` if no response arrives in time.
+pub(super) fn query<T: Any, Q: FnOnce(Responder<T>) -> Query>(
     inbox: &Inbox,
     question: Q,
 ) -> impl Future<Output = Option<T>> + use<T, Q> {
-    let Awaited(receiver, _) = post(inbox, question);
-    async move { within(ANSWER_TIME, receiver.recv_async()).await?.ok().map(typed) }
+    let PendingResponse(receiver, _) = post(inbox, question);
+    async move { with_timeout(QUERY_TIMEOUT, receiver.recv_async()).await?.ok().map(downcast_response) }
 }
 
-/// Puts a question to core 0, and returns where the answer will arrive.
-pub fn post<T>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Awaited<T> {
+/// Sends a query to core 0, and returns the receiver for its response.
+pub fn post<T>(inbox: &Inbox, question: impl FnOnce(Responder<T>) -> Query) -> PendingResponse<T> {
     let (sender, receiver) = flume::bounded(1);
-    inbox.post(question(Asker(sender, PhantomData)));
-    Awaited(receiver, PhantomData)
+    inbox.post(question(Responder(sender, PhantomData)));
+    PendingResponse(receiver, PhantomData)
 }
 
-fn typed<T: Any>(answer: Erased) -> T {
+fn downcast_response<T: Any>(answer: ErasedResponse) -> T {
     *answer.downcast().expect("`post` gives both ends one type")
 }

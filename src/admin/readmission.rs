@@ -1,14 +1,14 @@
-//! Lets in a node with an empty disk: by the steps of `member replace` when the shard master says so, or if it joins under
-//! the ID of one that was removed.
+//! Automatically accepts a node with an empty disk, either through `member replace` when the shard master requests it,
+//! or if it joins with the ID of a removed node.
 //!
 //! The registry still holds the removed node's incarnation, so the new one is refused like any unknown disk. A node
 //! that refuses it takes the last step of `member replace` by itself, if the earlier steps are done already:
 //!
-//! - the shard master's history shows that the ID was removed after the known incarnation was accepted, so an
-//!   unmounted volume or a twin is never let in, and neither is the removed disk once the new one is;
+//! - the shard master's history shows that the ID was removed after the known incarnation was accepted, so an unmounted
+//!   volume or a duplicate node is never accepted, nor is the removed disk after the new one;
 //! - every group's leader says that no other incarnation is a member, and that this is committed.
 //!
-//! The other nodes learn of it from the failure detector, as of any replacement.
+//! The other nodes learn the new incarnation from the failure detector, as with any replacement.
 
 use std::io;
 use std::pin::pin;
@@ -20,24 +20,24 @@ use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::Reason;
 use sunstar_reactor::{AdminOutcome, EpochView, GroupMembers, GroupOperation, PlacementOperation};
 
-use super::query::{Asker, Inbox, MemberIdentity, Query, post};
-use super::replacement::{advance, belongs};
+use super::query::{Inbox, MemberIdentity, Query, Responder, post};
+use super::replacement::{advance_replacement, is_member};
 use super::threads;
 
-/// The name by which log filters know this file's events.
+/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::readmission";
 
-/// How long one answer of core 0 may take. A failed readmission is tried again while the node is refused.
-const ANSWER_TIME: Duration = Duration::from_secs(4);
+/// The timeout of one query to core 0. A failed readmission is retried while the node is rejected.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often answers are looked for during a step of a replacement.
+/// How often a pending replacement step is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Starts the thread. It takes lists of refused nodes, each node with whether the shard master wants it replaced, and ends
-/// when the sender is dropped.
+/// Starts the readmission thread. It receives lists of rejected nodes, each flagged if the shard master wants it
+/// replaced, and exits when the sender is dropped.
 ///
 /// # Errors
-/// If the system refuses a thread.
+/// If the thread cannot be spawned.
 pub fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     let (sender, refused) = flume::bounded::<Vec<(NodeId, bool)>>(1);
     let run = move || {
@@ -53,13 +53,13 @@ pub fn start(inbox: Inbox) -> io::Result<Sender<Vec<(NodeId, bool)>>> {
     Ok(sender)
 }
 
-/// Takes a replacement one step further. The shard master asks again while the node is refused.
+/// Advances the replacement of `node` by one step. The shard master repeats its request while the node is rejected.
 #[expect(
     clippy::disallowed_methods,
     reason = "this thread is no core, and has no timer to wake it"
 )]
 fn replace(node: NodeId, inbox: &Inbox) {
-    let mut step = pin!(advance(node, None, inbox));
+    let mut step = pin!(advance_replacement(node, None, inbox));
     loop {
         match step.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => std::thread::sleep(POLL_INTERVAL),
@@ -74,41 +74,57 @@ fn replace(node: NodeId, inbox: &Inbox) {
     }
 }
 
-/// Lets `node` in if it has the ID of a removed node. Returns the incarnation that was let in, if any.
+/// Accepts `node` if it reuses the ID of a removed node. Returns the accepted incarnation, if any.
 fn readmit(node: NodeId, inbox: &Inbox) -> Option<Incarnation> {
-    let look_up = |accept| ask(inbox, |asker| Query::Member { node, accept, asker })??.ok();
+    let look_up = |new_incarnation| {
+        query_core(inbox, |asker| Query::NodeIdentity { node, new_incarnation, responder: asker })??
+            .ok()
+    };
     let (identity, groups) = look_up(None)?;
     let &[incarnation] = &identity.refused[..] else { return None };
     let is_free = |&group: &GroupId| {
         let operation = GroupOperation::Members {};
-        let asked = ask(inbox, |asker| Query::Group { group, operation, author: None, asker });
-        matches!(asked, Some(AdminOutcome::Group(Ok(it))) if has_room(&it, node, incarnation))
+        let asked = query_core(inbox, |asker| Query::Membership {
+            group,
+            operation,
+            author: None,
+            reply: asker,
+        });
+        matches!(asked, Some(AdminOutcome::Group(Ok(it))) if can_admit(&it, node, incarnation))
     };
-    // First the groups: a lost disk ends the matter there, and the shard master logs every question.
+    // Check the groups first: that rules out a node that only lost its disk, without querying the shard master, which
+    // logs every query.
     groups.iter().all(is_free).then_some(())?;
     let operation = PlacementOperation::History { last: usize::MAX };
-    let asked = ask(inbox, |asker| Query::Master { operation, author: String::new(), asker })?;
+    let asked = query_core(inbox, |asker| Query::Placement {
+        operation,
+        author: String::new(),
+        responder: asker,
+    })?;
     let AdminOutcome::Placement(Ok(view)) = asked else { return None };
-    // Another node may have let somebody in meanwhile.
+    // Recheck the identity, because another node may have accepted an incarnation meanwhile.
     (was_removed(&identity, &view.history) && look_up(None)?.0 == identity).then_some(())?;
     look_up(Some(incarnation)).map(|_| incarnation)
 }
 
-/// Whether the incarnation that counts has been removed from the cluster, and its ID added again.
+/// Whether the node's accepted incarnation is down and predates the node's last removal.
 fn was_removed(identity: &MemberIdentity, history: &[EpochView]) -> bool {
     let removal = Reason::RemoveNode(identity.node).to_string();
     let removed = history.iter().rfind(|epoch| epoch.what == removal);
     !identity.up && removed.is_some_and(|epoch| identity.generation <= epoch.at_ms / 1_000)
 }
 
-/// Whether the group counts on no other incarnation of `node`.
-fn has_room(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> bool {
+/// Whether the group's membership is committed and includes no other incarnation of `node`.
+fn can_admit(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> bool {
     let is_named = members.incarnations.get(&node) == Some(&incarnation);
-    members.committed && (is_named || !belongs(members, node))
+    members.committed && (is_named || !is_member(members, node))
 }
 
-fn ask<T: 'static>(inbox: &Inbox, question: impl FnOnce(Asker<T>) -> Query) -> Option<T> {
-    post(inbox, question).recv_timeout(ANSWER_TIME).ok()
+fn query_core<T: 'static>(
+    inbox: &Inbox,
+    question: impl FnOnce(Responder<T>) -> Query,
+) -> Option<T> {
+    post(inbox, question).recv_timeout(QUERY_TIMEOUT).ok()
 }
 
 #[cfg(test)]
@@ -118,7 +134,7 @@ mod tests {
     const N4: NodeId = NodeId(4);
 
     #[test]
-    fn only_an_incarnation_from_before_the_removal_gives_way() {
+    fn only_an_incarnation_from_before_the_removal_is_replaced() {
         let epoch = |second: u64, reason: Reason| EpochView {
             at_ms: second * 1_000,
             what: reason.to_string(),
@@ -145,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_counts_on_another_incarnation_has_no_room() {
+    fn group_with_another_incarnation_blocks_readmission() {
         let (old, new) = (Incarnation(1), Incarnation(2));
         let without = GroupMembers { committed: true, ..GroupMembers::default() };
         let with = |named: Option<Incarnation>| GroupMembers {
@@ -153,8 +169,8 @@ mod tests {
             incarnations: named.map(|it| (N4, it)).into_iter().collect(),
             ..without.clone()
         };
-        assert!(has_room(&without, N4, new) && has_room(&with(Some(new)), N4, new));
-        assert!(!has_room(&with(Some(old)), N4, new) && !has_room(&with(None), N4, new));
-        assert!(!has_room(&GroupMembers::default(), N4, new), "its leaving is not committed");
+        assert!(can_admit(&without, N4, new) && can_admit(&with(Some(new)), N4, new));
+        assert!(!can_admit(&with(Some(old)), N4, new) && !can_admit(&with(None), N4, new));
+        assert!(!can_admit(&GroupMembers::default(), N4, new), "its leaving is not committed");
     }
 }

@@ -1,24 +1,24 @@
-//! What `POST /reload` runs, and what it answers.
+//! The job and result types of `POST /reload`.
 
 use serde::Serialize;
 
-/// The name by which log filters know the warnings of a reload.
+/// The `tracing` target of reload warnings, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::reloading";
 
-/// Reloads the node's settings, and returns those that stay, or why all do. It blocks, so no core may run it.
-pub type ReloadJob = Box<dyn FnOnce() -> Result<Vec<Unchanged>, String> + Send>;
+/// A job that reloads the node's settings and returns the unapplied ones. It blocks, so no core may run it.
+pub type ReloadJob = Box<dyn FnOnce() -> Result<Vec<UnappliedSetting>, String> + Send>;
 
 /// A setting that a reload did not apply.
 #[derive(Clone, Debug, Serialize)]
-pub struct Unchanged {
-    /// `section.key`.
+pub struct UnappliedSetting {
+    /// The setting's name, as `section.key`.
     pub setting: &'static str,
-    /// Cause and remedy.
+    /// Why the setting was not applied, and the remedy.
     pub reason: String,
 }
 
-impl Unchanged {
-    /// Says that the password of a running cluster is not a setting.
+impl UnappliedSetting {
+    /// Returns the notice that the password setting has no effect once the cluster stores its users.
     pub fn password() -> Self {
         let reason = "it gives only the first password, and the cluster has stored its users: \
                       change the password with `sunstar ctl user set`";

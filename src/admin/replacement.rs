@@ -1,4 +1,4 @@
-//! `/member/<node>` of the administration port: how a node that lost its data directory comes back.
+//! `/member/<node>` of the administration port: replaces a node that lost its data directory.
 //!
 //! ```text
 //!   n2, formatted anew ──calls──▶ everyone          refused: it is not the n2 that voted
@@ -11,62 +11,61 @@
 //!
 //! | method | body | answer |
 //! |---|---|---|
-//! | GET | | which incarnation counts here, and which are refused |
+//! | GET | | the accepted incarnation, and which are refused |
 //! | POST | `{}`, or `{"incarnation":"…"}` where several are refused | the replacement's progress, after one more step |
 //!
-//! Each request does what can be done now, and says what is left: asked again, of whichever node, it
-//! goes on from what the groups' logs and the nodes' registries say. Nothing is kept in between, so
-//! that it does not matter who gives up where.
+//! Each request performs the steps that are possible now, and reports the remaining ones. A repeated request to any
+//! node resumes from the groups' logs and the nodes' registries. No other state is kept, so the process may be
+//! interrupted at any point.
 //!
-//! If the old directory returns before the new one is let in, it still counts here, and the groups that had put it out take
-//! it back: by themselves (`reactor::members::replacement`), or when this is asked. If it returns later, it is refused
-//! like any other, and comes in by the steps above.
+//! If the old directory returns before the new one is accepted, it is still valid here, and the groups that had removed
+//! it add it back: automatically (`reactor::members::replacement`), or on the next request. If it returns later, it is
+//! refused like any other, and must go through the steps above.
 //!
-//! **The order is the safety.** A node is let in only when each group it was in has committed that
-//! its old incarnation is out: `raft::replacement` says why nothing of the two is then counted
-//! together. One that was down meanwhile refuses the new incarnation until it is told by any node
-//! that let it in, which proves the same. What a node answers in a group whose members do not
-//! name its incarnation is not given to the replica, in whatever order things arrive (`reactor`). Nor
-//! does a node with an empty disk vote before its groups name it, even for one that has lost `<data>/peers`
-//! and takes it for the node it always was (`raft::Doubt::Blank`). With `--join` it waits only until a leader has
-//! repaired it (`reactor::recovery`).
+//! **Safety depends on this order.** A node is accepted only when each group it was in has committed that its old
+//! incarnation is out: `raft::replacement` explains why no quorum can then count both incarnations. A node that was
+//! down meanwhile rejects the new incarnation until it learns of it from a node that accepted it, which implies the
+//! same commits. A replica never sees responses from an incarnation that its membership does not name, regardless of
+//! message order (`reactor`). Nor does a node with an empty disk vote before its groups name it, even for a candidate
+//! that has lost `<data>/peers` and mistakes it for the original node (`raft::Doubt::Blank`). With `--join` it waits
+//! only until a leader has repaired it (`reactor::recovery`).
 
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, GroupReason, GroupRefusal};
 
-use super::call::Call;
-use super::http::{Answer, respond, text};
+use super::call::Context;
+use super::http::{HttpResponse, respond, text};
 use super::query::{Inbox, MemberIdentity, Query, query};
 
-/// The most groups with a question in flight.
-const ASKED_AT_ONCE: usize = 64;
+/// The maximum number of groups that are queried concurrently.
+const CONCURRENT_QUERIES: usize = 64;
 
-/// How far a replacement is.
+/// The progress of replacing a node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     /// The node that is replaced.
     pub node: NodeId,
     /// The node's new incarnation.
     pub incarnation: Incarnation,
-    /// Whether the new incarnation is let in, at least by the node that was asked.
+    /// Whether the new incarnation is accepted, at least by the queried node.
     pub accepted: bool,
-    /// Whether the node is up as the new incarnation. A node that was let in and is down may have lost its disk again,
-    /// so its replacement does not count as done.
+    /// Whether the node is up as the new incarnation. An accepted node that is down may have lost its disk again, so
+    /// its replacement does not count as done.
     pub up: bool,
     /// The progress in each group that the node belongs to.
     pub groups: Vec<GroupReplacement>,
 }
 
-/// How far a replacement is in one group.
+/// The progress of a node's replacement in one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupReplacement {
-    /// The group.
+    /// The group's ID.
     pub group: GroupId,
     /// The last step that the group has taken.
     pub step: ReplacementStep,
-    /// Why the group does not go on, if it is stuck.
+    /// The error that blocks the group's next step, if any.
     pub trouble: Option<GroupRefusal>,
 }
 
@@ -76,14 +75,14 @@ pub struct GroupReplacement {
 pub enum ReplacementStep {
     /// The group has committed no step yet.
     Begun,
-    /// The old incarnation is out; the new one is to catch up.
+    /// The old incarnation has been removed, and the new one still has to catch up.
     OldOut,
     /// The new incarnation has the old one's role.
     Done,
 }
 
 impl Replacement {
-    /// Whether nothing is left to do.
+    /// Whether the new incarnation is accepted, up, and restored to its role in every group.
     pub fn is_done(&self) -> bool {
         self.accepted
             && self.up
@@ -93,32 +92,33 @@ impl Replacement {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wanted {
+struct ReplaceRequest {
     #[serde(default)]
     incarnation: Option<Incarnation>,
 }
 
 /// Answers a request to `/member/<name>`.
-pub(super) async fn member(call: &Call<'_>) -> Answer {
-    let &Call { parameter: name, inbox, .. } = call;
+pub(super) async fn handle_member(call: &Context<'_>) -> HttpResponse {
+    let &Context { parameter: name, inbox, .. } = call;
     let Ok(node) = name.parse::<NodeId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no node: try /member/n2\n"));
     };
     if call.request.method() != Method::POST {
         return respond(&identity_of(node, None, inbox).await.map(|known| known.0));
     }
-    match call.body::<Wanted>("request") {
-        Ok(wanted) => respond(&advance(node, wanted.incarnation, inbox).await),
+    match call.body::<ReplaceRequest>("request") {
+        Ok(wanted) => respond(&advance_replacement(node, wanted.incarnation, inbox).await),
         Err(cause) => text(StatusCode::BAD_REQUEST, cause),
     }
 }
 
 async fn identity_of(
     node: NodeId,
-    accept: Option<Incarnation>,
+    new_incarnation: Option<Incarnation>,
     inbox: &Inbox,
 ) -> Result<(MemberIdentity, Vec<GroupId>), GroupRefusal> {
-    let answered = query(inbox, move |asker| Query::Member { node, accept, asker });
+    let answered =
+        query(inbox, move |responder| Query::NodeIdentity { node, new_incarnation, responder });
     let known = answered.await.flatten();
     let known = known.ok_or_else(|| GroupRefusal {
         reason: GroupReason::UnknownNode,
@@ -133,19 +133,21 @@ async fn identity_of(
 }
 
 /// Takes every step of a node's replacement that is possible now.
-pub(super) async fn advance(
+pub(super) async fn advance_replacement(
     node: NodeId,
     wanted: Option<Incarnation>,
     inbox: &Inbox,
 ) -> Result<Replacement, GroupRefusal> {
     let (identity, all) = identity_of(node, None, inbox).await?;
-    let incarnation = chosen(&identity, wanted)?;
-    // The disk that the node always had needs no admission, and counts wherever no other is named.
+    let incarnation = choose(&identity, wanted)?;
+    // A node's first incarnation (data directory ID) is accepted implicitly, so groups need not record it.
     let is_first = identity.generation == 0 && identity.incarnation == Some(incarnation);
     let (mut groups, mut is_named) = (Vec::new(), false);
-    for some in all.chunks(ASKED_AT_ONCE) {
-        let asked: Vec<_> =
-            some.iter().map(|&group| ask(group, GroupOperation::Members {}, inbox)).collect();
+    for some in all.chunks(CONCURRENT_QUERIES) {
+        let asked: Vec<_> = some
+            .iter()
+            .map(|&group| query_group(group, GroupOperation::Members {}, inbox))
+            .collect();
         for (&group, answered) in some.iter().zip(asked) {
             let mut members = answered.await;
             if let Ok(members) = &mut members {
@@ -154,31 +156,31 @@ pub(super) async fn advance(
                     members.incarnations.entry(node).or_insert(incarnation);
                 }
             }
-            groups.extend(advance_in(group, node, incarnation, members, inbox).await?);
+            groups.extend(advance_in_group(group, node, incarnation, members, inbox).await?);
         }
     }
     if is_first && !is_named {
-        return Err(nobody_is_refused(node));
+        return Err(nothing_to_replace(node));
     }
     let out = groups.iter().all(|group| group.step >= ReplacementStep::OldOut);
     let mut accepted = identity.incarnation == Some(incarnation);
     let up = accepted && identity.up;
     if out && !accepted {
-        // The groups may have taken long, and the old disk may be back.
-        chosen(&identity_of(node, None, inbox).await?.0, Some(incarnation))?;
+        // Check again, because the old incarnation may have returned while the groups were updated.
+        choose(&identity_of(node, None, inbox).await?.0, Some(incarnation))?;
         identity_of(node, Some(incarnation), inbox).await?;
         accepted = true;
     }
     Ok(Replacement { node, incarnation, accepted, up, groups })
 }
 
-/// Which incarnation is to be let in.
-fn chosen(
+/// Determines which incarnation of the node to accept.
+fn choose(
     identity: &MemberIdentity,
     wanted: Option<Incarnation>,
 ) -> Result<Incarnation, GroupRefusal> {
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
-    // Groups may have steps left for an incarnation that was let in, or for one that they had put out.
+    // The accepted incarnation is a candidate too, because some groups may still have to add it.
     let present = known.filter(|_| generation > 0 || identity.up);
     let refusal = |reason, message, remedy: &str| {
         Err(GroupRefusal { reason, message, remedy: remedy.to_owned() })
@@ -191,7 +193,7 @@ fn chosen(
             return refusal(GroupReason::Invalid, message, remedy);
         }
         (None, &[one]) => one,
-        (None, &[]) => present.ok_or_else(|| nobody_is_refused(node))?,
+        (None, &[]) => present.ok_or_else(|| nothing_to_replace(node))?,
         (None, several) => {
             let names: Vec<String> = several.iter().map(Incarnation::to_string).collect();
             let message = format!("{node} tries to connect as {}", names.join(" and as "));
@@ -207,7 +209,7 @@ fn chosen(
     }
 }
 
-fn nobody_is_refused(node: NodeId) -> GroupRefusal {
+fn nothing_to_replace(node: NodeId) -> GroupRefusal {
     GroupRefusal {
         reason: GroupReason::NoChange,
         message: format!("no other incarnation of {node} is refused here"),
@@ -216,7 +218,7 @@ fn nobody_is_refused(node: NodeId) -> GroupRefusal {
 }
 
 /// Advances the replacement in one group. Returns nothing if the node does not belong to that group.
-async fn advance_in(
+async fn advance_in_group(
     group: GroupId,
     node: NodeId,
     incarnation: Incarnation,
@@ -225,14 +227,14 @@ async fn advance_in(
 ) -> Result<Option<GroupReplacement>, GroupRefusal> {
     let begun = ReplacementStep::Begun;
     let members = match members {
-        Ok(members) if !belongs(&members, node) => return Ok(None),
+        Ok(members) if !is_member(&members, node) => return Ok(None),
         Ok(members) if members.incarnations.get(&node) == Some(&incarnation) => Ok(members),
-        Ok(_) => ask(group, GroupOperation::Replace { node, incarnation }, inbox).await,
+        Ok(_) => query_group(group, GroupOperation::Replace { node, incarnation }, inbox).await,
         Err(refusal) => Err(refusal),
     };
     match members {
         Ok(members) => {
-            let step = step_of(&members, node, incarnation);
+            let step = current_step(&members, node, incarnation);
             Ok(Some(GroupReplacement { group, step, trouble: None }))
         }
         Err(refusal) if refusal.reason == GroupReason::NodeUp => Err(refusal),
@@ -240,11 +242,11 @@ async fn advance_in(
     }
 }
 
-pub(super) fn belongs(members: &GroupMembers, node: NodeId) -> bool {
+pub(super) fn is_member(members: &GroupMembers, node: NodeId) -> bool {
     [&members.voters, &members.outgoing, &members.learners].iter().any(|list| list.contains(&node))
 }
 
-fn step_of(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> ReplacementStep {
+fn current_step(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> ReplacementStep {
     let settled = members.committed && members.outgoing.is_empty();
     let named = members.incarnations.get(&node) == Some(&incarnation);
     if !named {
@@ -259,14 +261,14 @@ fn step_of(members: &GroupMembers, node: NodeId, incarnation: Incarnation) -> Re
     }
 }
 
-/// Asks a group now; the answer can be awaited later.
-fn ask(
+/// Sends a query to a group immediately, and returns a future for the response.
+fn query_group(
     group: GroupId,
     operation: GroupOperation,
     inbox: &Inbox,
 ) -> impl Future<Output = Result<GroupMembers, GroupRefusal>> + use<> {
     let answered =
-        query(inbox, move |asker| Query::Group { group, operation, author: None, asker });
+        query(inbox, move |reply| Query::Membership { group, operation, author: None, reply });
     async move {
         match answered.await {
             Some(AdminOutcome::Group(answer)) => answer,

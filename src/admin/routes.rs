@@ -1,36 +1,46 @@
-//! The table of routes. Routing, rights, the answers to a wrong path or method, and the tests of the manual all read it.
+//! The route table. It drives routing, permissions, 404 and 405 responses, and the documentation tests.
 
 use std::pin::Pin;
 
 use hyper::{Method, StatusCode};
 
-use super::call::Call;
-use super::http::{Answer, text};
-use super::rights::Right::{self, Change, EditUsers, ListUsers, Look, Manage, SeeKeys};
+use super::call::Context;
+use super::http::{HttpResponse, text};
+use super::rights::Permission::{
+    self, ChangeCluster, EditUsers, ListUsers, ManageNode, ReadKeyNames, ReadStatus,
+};
 use super::{access, cluster, monitoring, replacement};
-use Needs::{ByBody, Nothing, Only};
+use RouteAccess::{DependsOnBody, Public, Requires};
 
 /// Every route of the administration port. HEAD is served wherever GET is.
 pub static ROUTES: &[Route] = &[
-    get("/", Only(Look), |_| Box::pin(async { monitoring::page() })),
-    get("/overview", Only(Look), |call| Box::pin(monitoring::overview(call))).hint(None),
-    get("/usage", Only(SeeKeys), |call| Box::pin(monitoring::usage(call))).hint(None),
-    get("/metrics", Only(Look), |call| Box::pin(monitoring::metrics(call))),
-    get("/livez", Nothing, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
-    get("/readyz", Nothing, |call| Box::pin(monitoring::ready(call))),
-    get("/health", Only(Look), |call| Box::pin(monitoring::health(call))),
-    get("/status", Only(Look), |call| Box::pin(monitoring::status(call))),
-    get("/placement", Only(Look), |call| Box::pin(cluster::placement(call))),
-    post("/placement", ByBody(cluster::placement_right), |call| Box::pin(cluster::placement(call))),
-    get("/map", Only(Look), |call| Box::pin(cluster::map(call))),
-    get("/group/<id>", Only(Look), |call| Box::pin(cluster::group(call))).hint(Some("/group/1")),
-    post("/group/<id>", ByBody(cluster::group_right), |call| Box::pin(cluster::group(call))),
-    get("/member/<node>", Only(Look), |call| Box::pin(replacement::member(call)))
-        .hint(Some("/member/n2")),
-    post("/member/<node>", Only(Change), |call| Box::pin(replacement::member(call))),
-    get("/users", Only(ListUsers), |call| Box::pin(access::users(call))).hint(None),
-    post("/users", Only(EditUsers), |call| Box::pin(access::edit_users(call))),
-    post("/reload", Only(Manage), |call| Box::pin(access::reload(call))),
+    get("/", Requires(ReadStatus), |_| Box::pin(async { monitoring::status_page() })),
+    get("/overview", Requires(ReadStatus), |call| Box::pin(monitoring::overview(call)))
+        .example(None),
+    get("/usage", Requires(ReadKeyNames), |call| Box::pin(monitoring::usage(call))).example(None),
+    get("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::metrics(call))),
+    get("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
+    get("/readyz", Public, |call| Box::pin(monitoring::ready(call))),
+    get("/health", Requires(ReadStatus), |call| Box::pin(monitoring::health(call))),
+    get("/status", Requires(ReadStatus), |call| Box::pin(monitoring::status(call))),
+    get("/placement", Requires(ReadStatus), |call| Box::pin(cluster::handle_placement(call))),
+    post("/placement", DependsOnBody(cluster::placement_permission), |call| {
+        Box::pin(cluster::handle_placement(call))
+    }),
+    get("/map", Requires(ReadStatus), |call| Box::pin(cluster::handle_map(call))),
+    get("/group/<id>", Requires(ReadStatus), |call| Box::pin(cluster::handle_group(call)))
+        .example(Some("/group/1")),
+    post("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
+        Box::pin(cluster::handle_group(call))
+    }),
+    get("/member/<node>", Requires(ReadStatus), |call| Box::pin(replacement::handle_member(call)))
+        .example(Some("/member/n2")),
+    post("/member/<node>", Requires(ChangeCluster), |call| {
+        Box::pin(replacement::handle_member(call))
+    }),
+    get("/users", Requires(ListUsers), |call| Box::pin(access::users(call))).example(None),
+    post("/users", Requires(EditUsers), |call| Box::pin(access::edit_users(call))),
+    post("/reload", Requires(ManageNode), |call| Box::pin(access::reload(call))),
 ];
 
 /// One method at one path of the administration port.
@@ -40,37 +50,37 @@ pub struct Route {
     pub method: &'static str,
     /// The route's path. It may end in a parameter such as `<id>`, which takes the rest of a request's path.
     pub path: &'static str,
-    needs: Needs,
+    requires: RouteAccess,
     handler: Handler,
-    /// The path with which the answer to an unknown path suggests this route, if it does.
-    hint: Option<&'static str>,
+    /// The example path listed for this route in 404 responses, if any.
+    example_path: Option<&'static str>,
 }
 
-/// The right that a route takes.
+/// The permission that a route requires.
 #[derive(Clone, Copy)]
-enum Needs {
-    Nothing,
-    Only(Right),
-    /// The function finds the right from the request's body.
-    ByBody(fn(&[u8]) -> Right),
+enum RouteAccess {
+    Public,
+    Requires(Permission),
+    /// The permission is determined from the request body by this function.
+    DependsOnBody(fn(&[u8]) -> Permission),
 }
 
-type Handler = for<'a> fn(&'a Call<'a>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>;
+type Handler = for<'a> fn(&'a Context<'a>) -> Pin<Box<dyn Future<Output = HttpResponse> + 'a>>;
 
-const fn get(path: &'static str, needs: Needs, handler: Handler) -> Route {
-    Route { method: "GET", path, needs, handler, hint: Some(path) }
+const fn get(path: &'static str, requires: RouteAccess, handler: Handler) -> Route {
+    Route { method: "GET", path, requires, handler, example_path: Some(path) }
 }
 
-const fn post(path: &'static str, needs: Needs, handler: Handler) -> Route {
-    Route { method: "POST", path, needs, handler, hint: None }
+const fn post(path: &'static str, requires: RouteAccess, handler: Handler) -> Route {
+    Route { method: "POST", path, requires, handler, example_path: None }
 }
 
 impl Route {
-    const fn hint(self, hint: Option<&'static str>) -> Self {
-        Self { hint, ..self }
+    const fn example(self, example_path: Option<&'static str>) -> Self {
+        Self { example_path, ..self }
     }
 
-    /// The parameter, perhaps empty, if `path` is this route's.
+    /// Returns the path parameter, possibly empty, if `path` matches this route.
     fn parameter<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.path.split_once('<') {
             Some((prefix, _)) => path.strip_prefix(prefix),
@@ -79,30 +89,34 @@ impl Route {
     }
 }
 
-/// Where a request leads.
-pub(super) struct Target<'a> {
-    /// `GET` for `HEAD` too: `hyper` leaves out the body.
+/// A request's method and path, used to look up its route.
+pub(super) struct RequestTarget<'a> {
+    /// The HTTP method. `HEAD` is mapped to `GET`, since `hyper` omits the body itself.
     method: &'a str,
     path: &'a str,
 }
 
-impl<'a> Target<'a> {
+impl<'a> RequestTarget<'a> {
     pub(super) fn new(method: &'a Method, path: &'a str) -> Self {
         Self { method: if method == Method::HEAD { "GET" } else { method.as_str() }, path }
     }
 
-    pub(super) fn only_reads(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         self.method == "GET"
     }
 
-    /// The right that the request needs; none if its route is open. A wrong method needs the right of POST at that path,
-    /// and an unknown path `+@admin`.
-    pub(super) fn right(&self, body: &[u8]) -> Option<Right> {
-        let unlisted = Only(if self.only_reads() { Manage } else { Change });
-        match self.route(self.method).or(self.route("POST")).map_or(unlisted, |route| route.needs) {
-            Nothing => None,
-            Only(right) => Some(right),
-            ByBody(right_of) => Some(right_of(body)),
+    /// Returns the permission that the request needs, or `None` for a public route. An unsupported method needs that of
+    /// POST on the same path, and an unknown path needs `+@admin`.
+    pub(super) fn permission(&self, body: &[u8]) -> Option<Permission> {
+        let unlisted = Requires(if self.is_read_only() { ManageNode } else { ChangeCluster });
+        match self
+            .route(self.method)
+            .or(self.route("POST"))
+            .map_or(unlisted, |route| route.requires)
+        {
+            Public => None,
+            Requires(right) => Some(right),
+            DependsOnBody(right_of) => Some(right_of(body)),
         }
     }
 
@@ -110,16 +124,17 @@ impl<'a> Target<'a> {
         ROUTES.iter().find_map(|route| route.parameter(self.path)).unwrap_or_default()
     }
 
-    pub(super) async fn answer(&self, call: &Call<'_>) -> Answer {
+    pub(super) async fn answer(&self, call: &Context<'_>) -> HttpResponse {
         if let Some(route) = self.route(self.method) {
             return (route.handler)(call).await;
         }
         let allowed = match (self.route("GET"), self.route("POST")) {
             (Some(_), Some(_)) => "GET or POST\n",
             (None, Some(_)) => "POST\n",
-            _ if !self.only_reads() => "only GET is served here\n",
+            _ if !self.is_read_only() => "only GET is served here\n",
             _ => {
-                let hints: Vec<&str> = ROUTES.iter().filter_map(|route| route.hint).collect();
+                let hints: Vec<&str> =
+                    ROUTES.iter().filter_map(|route| route.example_path).collect();
                 let (last, others) = hints.split_last().expect("there are routes");
                 return text(
                     StatusCode::NOT_FOUND,

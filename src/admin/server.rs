@@ -20,22 +20,22 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, StatusCode};
 use sunstar_base::{ClusterId, Micros};
-use sunstar_metrics::Host;
+use sunstar_metrics::HostStats;
 use sunstar_tls::NodeTls;
 
-use super::admission::admit;
-use super::call::WithUsage;
+use super::admission::handle;
+use super::call::UsageUpdater;
 use super::http::text;
 use super::identity;
-use super::pages::Names;
+use super::pages::HostNames;
 use super::polling::Poller;
 use super::query::{Inbox, Query};
-use super::routes::Target;
+use super::routes::RequestTarget;
 use super::threads;
-use super::timeout::{POLL_INTERVAL, within};
+use super::timeout::{POLL_INTERVAL, with_timeout};
 use super::transport::Transport;
 
-/// The name by which log filters know this file's events.
+/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::server";
 
 /// Bytes of lockable memory that the executor demands.
@@ -43,44 +43,44 @@ pub const EXECUTOR_MEMLOCK: u64 = 512 << 10;
 /// The most connections that are served at once.
 const CONNECTIONS_MAX: usize = 64;
 /// How long a connection may take to begin its first request.
-const HANDSHAKE_TIME: Micros = Micros::from_secs(5);
+const HANDSHAKE_TIMEOUT: Micros = Micros::from_secs(5);
 /// How long a connection may live.
-const CONNECTION_TIME: Micros = Micros::from_secs(30);
-/// The executor's time slice: never over. If a slice ends before the first task has run, the executor parks for ever
-/// although tasks are runnable. No task here runs for long.
+const CONNECTION_TIMEOUT: Micros = Micros::from_secs(30);
+/// The executor's time slice, effectively infinite. If a slice ends before the first task has run, the executor parks
+/// for ever although tasks are runnable. No task here runs for long.
 const TIME_SLICE: Duration = Duration::from_hours(24 * 365);
 
 /// Serves connections until it is dropped.
 pub struct Server {
     cluster: ClusterId,
-    connections: flume::Sender<(TcpStream, Visit)>,
+    connections: flume::Sender<(TcpStream, Context)>,
     /// Each open connection has a reference to the inbox, so the references count the connections.
     inbox: Arc<Inbox>,
-    with_usage: WithUsage,
-    /// The last connection was one too many, and the log has said so.
+    update_usage: UsageUpdater,
+    /// Whether the last connection exceeded the limit, so that the warning is logged only once.
     is_refusing: Cell<bool>,
 }
 
-struct Visit {
+struct Context {
     cluster: ClusterId,
     address: SocketAddr,
     tls: Option<NodeTls>,
     accepts_plain: bool,
-    names: Names,
+    hosts: HostNames,
     inbox: Arc<Inbox>,
-    with_usage: WithUsage,
+    update_usage: UsageUpdater,
 }
 
 impl Server {
-    /// Starts the port's thread, and does not wait for its executor. A scrape of the metrics calls `with_usage` for the
-    /// process's present use of CPU and memory.
+    /// Starts the admin thread without waiting for its executor. Metrics scrapes use the given function to refresh the
+    /// process's CPU and memory usage.
     ///
     /// # Errors
-    /// If the system refuses a thread or a descriptor.
+    /// If a thread or a descriptor cannot be created.
     pub fn start(
         cluster: ClusterId,
         inbox: Inbox,
-        with_usage: fn(Host) -> Host,
+        update_usage: fn(HostStats) -> HostStats,
         allows_io_uring: bool,
     ) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
@@ -89,13 +89,13 @@ impl Server {
             if allows_io_uring {
                 run_on_glommio(&arrivals);
             }
-            poller.run(&arrivals, |stream, visit| Box::pin(converse(stream, visit)));
+            poller.run(&arrivals, |stream, visit| Box::pin(serve_connection(stream, visit)));
         })?;
         Ok(Self {
             cluster,
             connections,
             inbox: Arc::new(inbox),
-            with_usage,
+            update_usage,
             is_refusing: Cell::new(false),
         })
     }
@@ -105,7 +105,7 @@ impl Server {
     pub fn serve(
         &self,
         stream: TcpStream,
-        names: Names,
+        hosts: HostNames,
         tls: Option<NodeTls>,
         accepts_plain: bool,
     ) {
@@ -119,21 +119,28 @@ impl Server {
         let Ok(address) = stream.peer_addr() else { return };
         // With Nagle's algorithm, the end of an answer would wait for the client's delayed acknowledgement.
         _ = stream.set_nodelay(true);
-        let (inbox, with_usage) = (self.inbox.clone(), self.with_usage);
-        let visit =
-            Visit { cluster: self.cluster, address, tls, accepts_plain, names, inbox, with_usage };
+        let (inbox, update_usage) = (self.inbox.clone(), self.update_usage);
+        let visit = Context {
+            cluster: self.cluster,
+            address,
+            tls,
+            accepts_plain,
+            hosts,
+            inbox,
+            update_usage,
+        };
         self.connections.send((stream, visit)).expect("its thread ends after this is dropped");
     }
 }
 
-/// Serves the arrivals until there are no more. Returns at once if the executor cannot start.
-fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
+/// Serves incoming connections until the channel closes. Returns at once if glommio cannot start.
+fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Context)>) {
     let builder =
         LocalExecutorBuilder::new(Placement::Unbound).preempt_timer(TIME_SLICE).io_memory(0);
     match builder.make() {
         Ok(executor) => executor.run(async {
             while let Ok((stream, visit)) = arrivals.recv_async().await {
-                glommio::spawn_local(as_task(stream, visit)).detach();
+                glommio::spawn_local(glommio_task(stream, visit)).detach();
             }
         }),
         Err(error) => {
@@ -143,24 +150,24 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, Visit)>) {
 }
 
 #[expect(unsafe_code, reason = "the runtime takes a socket that others accepted only by number")]
-async fn as_task(stream: TcpStream, visit: Visit) {
+async fn glommio_task(stream: TcpStream, visit: Context) {
     // SAFETY: the descriptor was just given up by its owner, and it is a connected socket.
     let stream = unsafe { glommio::net::TcpStream::from_raw_fd(stream.into_raw_fd()) };
-    with_pulse(converse(stream, visit)).await;
+    with_periodic_wake(serve_connection(stream, visit)).await;
 }
 
-/// Polls `work` at intervals once it has had to wait.
+/// Runs `work`, and polls it periodically once it has returned `Pending`.
 ///
-/// A cancelled timer stays until the executor gets to its task, and at 256 timers glommio stands still for two seconds
-/// for each day that it has run. So a run of connections that are closed on arrival must set none.
-async fn with_pulse(work: impl Future<Output = ()>) {
-    future::or(work, pulse()).await;
+/// A cancelled timer remains until the executor runs its task, and at 256 timers glommio stalls for two seconds per day
+/// of uptime. So connections that close immediately must not create timers.
+async fn with_periodic_wake(work: impl Future<Output = ()>) {
+    future::or(work, wake_periodically()).await;
 }
 
 /// Wakes its task at intervals, and never completes.
-async fn pulse() {
+async fn wake_periodically() {
     let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
-    // A task of its own, because the runtime adds a timer each time a sleep is polled.
+    // Sleep in a separate task, because glommio adds a timer each time a sleep is polled.
     let _pulse = glommio::spawn_local(async move {
         loop {
             glommio::timer::sleep(POLL_INTERVAL).await;
@@ -170,9 +177,11 @@ async fn pulse() {
     future::pending::<()>().await;
 }
 
-async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
-    let Visit { cluster, address, tls, accepts_plain, names, inbox, with_usage } = &visit;
-    let transport = match within(HANDSHAKE_TIME, Transport::open(stream, tls.as_ref())).await {
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Context) {
+    let Context { cluster, address, tls, accepts_plain, hosts, inbox, update_usage } = &visit;
+    let transport = match with_timeout(HANDSHAKE_TIMEOUT, Transport::open(stream, tls.as_ref()))
+        .await
+    {
         Some(Ok(transport)) => transport,
         Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
             inbox.post(Query::HandshakeFailed);
@@ -184,18 +193,19 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
     let has_asked = &Cell::new(false);
     let service = service_fn(|request: Request<Incoming>| async move {
         has_asked.set(true);
-        let is_probe = Target::new(request.method(), request.uri().path()).right(&[]).is_none();
+        let is_probe =
+            RequestTarget::new(request.method(), request.uri().path()).permission(&[]).is_none();
         Ok::<_, Infallible>(match (lacks_tls, is_probe) {
             (false, _) => {
-                let answer = match identity::refusal(request.headers(), *cluster) {
+                let answer = match identity::check_cluster(request.headers(), *cluster) {
                     Some(refusal) => refusal,
-                    None => admit(request, *address, inbox, names, *with_usage).await,
+                    None => handle(request, *address, inbox, hosts, *update_usage).await,
                 };
-                identity::labelled(answer, *cluster)
+                identity::with_cluster_header(answer, *cluster)
             }
-            // A kubelet has no client certificate. It learns the status and no reasons.
+            // A kubelet has no client certificate, so plaintext probes get the status code without details.
             (true, true) => {
-                let status = admit(request, *address, inbox, names, *with_usage).await.status();
+                let status = handle(request, *address, inbox, hosts, *update_usage).await.status();
                 text(status, if status.is_success() { "ok\n" } else { "not ready\n" })
             }
             (true, false) => text(
@@ -206,7 +216,7 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
     });
     // Scripts with `nc` close their sending half, and then wait for the answer.
     let served = http1::Builder::new().half_close(true).serve_connection(transport, service);
-    match within(CONNECTION_TIME, served).await {
+    match with_timeout(CONNECTION_TIMEOUT, served).await {
         Some(Err(error)) if is_hang_up(&error, has_asked.get()) => {
             tracing::debug!(target: LOG_TARGET, %address, reason = %error, "administration connection closed");
         }
@@ -217,7 +227,7 @@ async fn converse(stream: impl AsyncRead + AsyncWrite + Unpin, visit: Visit) {
     }
 }
 
-/// Whether the client has left, as health checks do with a reset, or before their answer.
+/// Whether the client disconnected, as health checks do with a reset or before reading the response.
 fn is_hang_up(error: &hyper::Error, has_asked: bool) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, NotConnected};
     let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
@@ -235,7 +245,7 @@ mod tests {
     #[test]
     fn a_connection_that_ends_at_once_sets_no_timer() {
         // A timer would panic here, outside an executor.
-        future::block_on(with_pulse(async {}));
+        future::block_on(with_periodic_wake(async {}));
     }
 
     #[test]
@@ -244,7 +254,7 @@ mod tests {
         let server = Server::start(ClusterId(7), Inbox::new(drop), |host| host, false).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let stream = listener.accept().unwrap().0;
-        server.serve(stream.try_clone().unwrap(), Names::new([].into_iter()), None, true);
+        server.serve(stream.try_clone().unwrap(), HostNames::new([].into_iter()), None, true);
         assert!(stream.nodelay().unwrap());
     }
 
@@ -256,7 +266,7 @@ mod tests {
         let server = Server::start(ClusterId(7), inbox, |host| host, false).unwrap();
         let [_silent, mut client] = [(); 2].map(|()| {
             let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            server.serve(listener.accept().unwrap().0, Names::new([].into_iter()), None, true);
+            server.serve(listener.accept().unwrap().0, HostNames::new([].into_iter()), None, true);
             client
         });
         client

@@ -1,9 +1,9 @@
-//! Starting the port's threads.
+//! Spawns the threads of the administration port.
 
 use std::io;
 use std::thread::Builder;
 
-/// Starts a named thread. The box lets all callers share one copy of the standard library's code for that.
+/// Spawns a named thread. Boxing the closure avoids monomorphizing `spawn` for every caller.
 pub(super) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let run: Box<dyn FnOnce() + Send> = Box::new(run);
     Builder::new().name(name.to_owned()).spawn(run).map(drop)

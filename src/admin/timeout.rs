@@ -7,13 +7,12 @@ use std::time::{Duration, Instant};
 use futures_lite::FutureExt;
 use sunstar_base::Micros;
 
-/// How often an open connection looks at its time limits.
+/// How often an open connection checks its timeouts.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The output of `awaited`, or nothing once `span` has passed. No timer is set, because every connection is polled at
-/// intervals.
+/// Returns the output of `awaited`, or `None` after `span`. Sets no timer, because every connection is polled periodically.
 #[expect(clippy::disallowed_methods, reason = "the port's timeouts are no part of a protocol")]
-pub(super) async fn within<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn with_timeout<T>(span: Micros, awaited: impl Future<Output = T>) -> Option<T> {
     let until = Instant::now() + Duration::from_micros(span.0);
     let late = poll_fn(|_| if Instant::now() >= until { Poll::Ready(None) } else { Poll::Pending });
     async { Some(awaited.await) }.or(late).await
@@ -28,9 +27,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_in_time_is_had_and_what_does_not_is_given_up() {
-        assert_eq!(block_on(within(Micros(0), ready(7))), Some(7));
-        assert_eq!(block_on(within(Micros(0), pending::<()>())), None);
-        assert_eq!(block_on(poll_once(within(Micros::from_secs(3_600), pending::<()>()))), None);
+    fn ready_future_completes_and_pending_future_times_out() {
+        assert_eq!(block_on(with_timeout(Micros(0), ready(7))), Some(7));
+        assert_eq!(block_on(with_timeout(Micros(0), pending::<()>())), None);
+        assert_eq!(
+            block_on(poll_once(with_timeout(Micros::from_secs(3_600), pending::<()>()))),
+            None
+        );
     }
 }

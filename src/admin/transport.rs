@@ -15,54 +15,55 @@ const WRITE_BYTES: usize = 64 << 10;
 
 pub(super) struct Transport<S> {
     stream: S,
-    tunnel: Option<Tunnel>,
-    /// Plain bytes that hyper has not taken.
+    tls: Option<Tunnel>,
+    /// Plaintext that hyper has not yet read.
     input: VecDeque<u8>,
-    /// TLS records that the socket has not taken.
+    /// TLS records not yet written to the socket.
     output: Vec<u8>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
-    /// Waits until the first request begins.
+    /// Detects TLS on a new connection, and waits for the first bytes of a request.
     pub(super) async fn open(mut stream: S, tls: Option<&NodeTls>) -> io::Result<Self> {
         let mut first = [0];
         let count = stream.read(&mut first).await?;
         let tunnel = tls.filter(|_| first == [HANDSHAKE_BYTE]).map(NodeTls::accept_client);
-        let mut transport = Self { stream, tunnel, input: VecDeque::new(), output: Vec::new() };
-        transport.take(&first[..count])?;
+        let mut transport =
+            Self { stream, tls: tunnel, input: VecDeque::new(), output: Vec::new() };
+        transport.push_input(&first[..count])?;
         poll_fn(|context| transport.poll_fill(context)).await?;
         Ok(transport)
     }
 
     pub(super) const fn is_plain(&self) -> bool {
-        self.tunnel.is_none()
+        self.tls.is_none()
     }
 
-    fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match &mut self.tunnel {
+    fn push_input(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match &mut self.tls {
             Some(tunnel) => tunnel.decrypt(bytes, |plain| self.input.extend(plain))?,
             None => self.input.extend(bytes),
         }
         Ok(())
     }
 
-    /// Reads until there is input, or none will come.
+    /// Reads until plaintext is available or the stream ends.
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.input.is_empty() && !self.tunnel.as_ref().is_some_and(Tunnel::is_ended) {
+        while self.input.is_empty() && !self.tls.as_ref().is_some_and(Tunnel::is_ended) {
             ready!(self.poll_drain(context))?;
             let mut bytes = [0; READ_BYTES];
             let count = ready!(Pin::new(&mut self.stream).poll_read(context, &mut bytes))?;
             if count == 0 {
                 break;
             }
-            // The alert tells the client why, if the socket takes it.
-            self.take(&bytes[..count]).inspect_err(|_| _ = self.poll_drain(context))?;
+            // On a TLS error, try to send the alert that explains it to the client.
+            self.push_input(&bytes[..count]).inspect_err(|_| _ = self.poll_drain(context))?;
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Some(tunnel) = &mut self.tunnel {
+        if let Some(tunnel) = &mut self.tls {
             tunnel.flush(&mut self.output);
         }
         while !self.output.is_empty() {
@@ -96,7 +97,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> hyper::rt::Write for Transport<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_drain(context))?;
-        let Some(tunnel) = &mut self.tunnel else {
+        let Some(tunnel) = &mut self.tls else {
             return Pin::new(&mut self.stream).poll_write(context, bytes);
         };
         let count = bytes.len().min(WRITE_BYTES);
@@ -110,10 +111,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> hyper::rt::Write for Transport<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Some(tunnel) = &mut self.tunnel {
+        if let Some(tunnel) = &mut self.tls {
             tunnel.end();
         }
-        // A client that has its answer may be gone already.
+        // Ignore errors, because a client that has its response may already have disconnected.
         if ready!(self.poll_drain(context)).is_ok() {
             _ = ready!(Pin::new(&mut self.stream).poll_close(context));
         }

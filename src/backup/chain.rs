@@ -1,233 +1,234 @@
-//! The parts of a backup, and the checks that tie them together. Writing and reading share these checks.
+//! A backup's files (parts), and the consistency checks across them. Writing and reading share these checks.
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
 use sunstar_kv::{PieceError, PieceSummary};
 use sunstar_wire::WireError;
-use sunstar_wire::backup::{Fields, TimedSlots, push_blob};
+use sunstar_wire::backup::{FieldReader, SlotOffsets, push_blob};
 
-use crate::marker::Marker;
+use crate::marker::MarkerTracker;
 
 pub(crate) const MAGIC: &[u8; 8] = b"SUNSTARB";
 const FORMAT: u32 = 1;
 
-/// Bytes of a part before its records.
+/// The size of a backup file's header.
 const HEADER_BYTES: usize = 40;
 
-/// Kinds of records.
-const PIECE: u8 = 1;
-const CUT: u8 = 2;
-const ROSTER: u8 = 3;
+/// The record kind for a chunk of a slot's data.
+const KIND_CHUNK: u8 = 1;
+const KIND_RESTORE_POINT: u8 = 2;
+const KIND_SETTINGS: u8 = 3;
 
-/// A part ends once it has this many bytes.
-pub(crate) const PART_BYTES: usize = 4 << 20;
+/// The size at which a backup file is sealed and the next one starts.
+pub(crate) const FILE_TARGET_BYTES: usize = 4 << 20;
 
-/// No part is longer.
-pub const PART_BYTES_MAX: u64 = 16 << 20;
+/// The hard size limit of one backup file, uncompressed.
+pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Stands for the hash of a slot in the middle of a round, which no replica has.
-const UNFINISHED: u64 = u64::MAX;
+/// A placeholder content hash for a partly copied slot, which matches no replica's hash.
+const PARTIAL_SLOT_HASH: u64 = u64::MAX;
 
-/// The file name of a part.
-pub fn part_name(number: u64) -> String {
+/// Returns the name of the backup file with this number.
+pub fn file_name(number: u64) -> String {
     format!("{number:010}.backup")
 }
 
-/// The number in such a name.
-pub fn part_number(name: &str) -> Option<u64> {
+/// Parses the number from a backup file's name.
+pub fn parse_file_number(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".backup")?.parse().ok()?;
-    (part_name(number) == name).then_some(number)
+    (file_name(number) == name).then_some(number)
 }
 
-/// What all parts of a backup have in common.
+/// The IDs that all files of a backup share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// A random ID.
+    /// The backup's random ID.
     pub backup: u64,
     /// The cluster that was backed up.
     pub cluster: ClusterId,
 }
 
-/// A point of a backup that is one moment of the cluster.
+/// A restore point: a position in a backup that holds a consistent state of the whole cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
-    /// Counts from 1.
+pub struct RestorePoint {
+    /// The restore point's sequence number, from 1.
     pub number: u64,
-    /// The date of the moment. It increases from cut to cut.
+    /// The wall-clock time of the restore point. Strictly increasing within a backup.
     pub time: WallTime,
     /// The wrapping sum of all slots' content hashes.
-    pub content: u64,
-    /// What turns each slot's expiries into dates.
-    pub dates: TimedSlots,
+    pub content_hash: u64,
+    /// Each slot's offset for converting its expiry times from log time to wall-clock time.
+    pub time_offsets: SlotOffsets,
 }
 
-/// What a part holds.
+/// The decoded contents of one backup file.
 #[derive(Debug, Default)]
-pub struct Part<'a> {
-    /// Changes to slots, in order.
-    pub pieces: Vec<(Slot, &'a [u8])>,
+pub struct BackupFile<'a> {
+    /// The encoded chunks of slot data, in the order in which they apply.
+    pub chunks: Vec<(Slot, &'a [u8])>,
     /// The cluster's users and settings, if they are new or have changed.
-    pub roster: Option<&'a [u8]>,
-    /// The cut that follows them.
-    pub cut: Option<Cut>,
-    /// Whether the slots hold an unfinished restore after this part.
+    pub settings: Option<&'a [u8]>,
+    /// The restore point at the end of this file, if any.
+    pub restore_point: Option<RestorePoint>,
+    /// Whether the data as of this file comes from a cluster with an unfinished restore.
     pub is_restoring: bool,
-    /// By which [`Part::pieces_again`] recognises the part.
+    /// The file's checksum, which [`BackupFile::reread_chunks`] verifies.
     pub checksum: u32,
 }
 
-impl Part<'_> {
-    /// The pieces of a part that a [`Chain`] has checked before, without the parts that precede it.
+impl BackupFile<'_> {
+    /// Returns the slot chunks of a file that a [`Verifier`] has already checked, without needing earlier files.
     ///
     /// # Errors
     /// If these are not the bytes that had `checksum`.
-    pub fn pieces_again(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, Damage> {
-        let (body, _) = bytes.split_last_chunk::<4>().ok_or(Damage::Magic)?;
+    pub fn reread_chunks(bytes: &[u8], checksum: u32) -> Result<Vec<(Slot, &[u8])>, Damage> {
+        let (body, _) = bytes.split_last_chunk::<4>().ok_or(Damage::BadMagic)?;
         if crc32c(body) != checksum {
-            return Err(Damage::Checksum);
+            return Err(Damage::BadChecksum);
         }
         let (mut fields, mut pieces) =
-            (Fields(body.get(HEADER_BYTES..).ok_or(Damage::Magic)?), Vec::new());
+            (FieldReader(body.get(HEADER_BYTES..).ok_or(Damage::BadMagic)?), Vec::new());
         while !fields.0.is_empty() {
-            if let (PIECE, piece) = (fields.u8()?, fields.blob()?) {
-                pieces.push((PieceSummary::of(piece)?.slot, piece));
+            if let (KIND_CHUNK, piece) = (fields.u8()?, fields.blob()?) {
+                pieces.push((PieceSummary::parse(piece)?.slot, piece));
             }
         }
         Ok(pieces)
     }
 }
 
-/// Why a part is refused.
+/// Why a backup file is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     /// Bytes were changed, added or lost.
     #[error("its checksum does not match")]
-    Checksum,
-    /// It is some other file.
+    BadChecksum,
+    /// The file is not a Sunstar backup file.
     #[error("it does not begin like a part of a Sunstar backup")]
-    Magic,
-    /// A later version wrote it.
+    BadMagic,
+    /// The file has this unknown format version.
     #[error("it has format {0}; this version reads formats 1 and 2")]
-    Format(u32),
-    /// It was renamed, or copied from elsewhere.
+    UnknownFormat(u32),
+    /// The file does not follow the previous one: it was renamed, or belongs to another backup.
     #[error("it does not follow the part before it: it was renamed or is from another backup")]
-    Misplaced,
+    OutOfSequence,
     /// A record cannot be read.
     #[error("a record is malformed")]
-    Record,
-    /// A piece cannot be read.
+    BadRecord,
+    /// A chunk of a slot cannot be decoded.
     #[error("a piece of a slot is malformed: {0}")]
-    Piece(#[from] PieceError),
-    /// A slot's pieces do not fit together.
+    BadChunk(#[from] PieceError),
+    /// A slot's chunks are out of sequence or do not match their hashes.
     #[error("the pieces of slot {0} do not match their hashes")]
-    Slot(Slot),
-    /// A cut does not describe what came before it.
+    InconsistentSlot(Slot),
+    /// A restore point does not match the data before it.
     #[error("cut {0} does not match the slots before it")]
-    Cut(u64),
+    BadRestorePoint(u64),
 }
 
 impl From<WireError> for Damage {
     fn from(_: WireError) -> Self {
-        Self::Record
+        Self::BadRecord
     }
 }
 
-/// The state of a backup after some of its parts.
+/// Verifies a backup's files in order, tracking each slot's content hash.
 #[derive(Clone, Debug)]
-pub struct Chain {
+pub struct Verifier {
     identity: Identity,
-    parts: u64,
-    /// Of the last part.
+    file_count: u64,
+    /// The checksum of the last file.
     checksum: u32,
-    /// Each slot's last piece, with `puts` summed over its round.
+    /// Each slot's last chunk, with `puts` summed over all chunks of the same transfer.
     slots: Vec<Option<PieceSummary>>,
-    /// The number and time of the last cut.
-    last_cut: (u64, WallTime),
-    marker: Marker,
+    /// The number and time of the last restore point.
+    last_restore_point: (u64, WallTime),
+    restore_marker: MarkerTracker,
 }
 
-impl Default for Chain {
+impl Default for Verifier {
     fn default() -> Self {
-        Self::of(Identity::default())
+        Self::with_identity(Identity::default())
     }
 }
 
-impl Chain {
-    pub(crate) fn of(identity: Identity) -> Self {
+impl Verifier {
+    pub(crate) fn with_identity(identity: Identity) -> Self {
         let slots = vec![None; SLOT_COUNT.into()];
         Self {
             identity,
-            parts: 0,
+            file_count: 0,
             checksum: 0,
             slots,
-            last_cut: (0, WallTime(0)),
-            marker: Marker::default(),
+            last_restore_point: (0, WallTime(0)),
+            restore_marker: MarkerTracker::default(),
         }
     }
 
-    /// Whose backup it is, as its first part says.
+    /// Returns the backup and cluster IDs from the first file.
     pub const fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// Checks the next part.
+    /// Verifies and decodes the next backup file.
     ///
     /// # Errors
-    /// If it is damaged. The chain must not be used afterwards.
-    pub fn read<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, Damage> {
-        let mut fields = self.open(bytes)?;
-        let mut part = Part::default();
+    /// If the file is damaged. The verifier must not be used afterwards.
+    pub fn read<'a>(&mut self, bytes: &'a [u8]) -> Result<BackupFile<'a>, Damage> {
+        let mut fields = self.verify_header(bytes)?;
+        let mut part = BackupFile::default();
         while !fields.0.is_empty() {
             match (fields.u8()?, fields.blob()?) {
-                (PIECE, piece) => part.pieces.push((self.add_piece(piece)?.slot, piece)),
-                (ROSTER, roster) => part.roster = Some(roster),
-                (CUT, cut) if fields.0.is_empty() => {
-                    self.add_cut(part.cut.insert(Cut::parse(cut)?))?;
+                (KIND_CHUNK, piece) => part.chunks.push((self.add_chunk(piece)?.slot, piece)),
+                (KIND_SETTINGS, roster) => part.settings = Some(roster),
+                (KIND_RESTORE_POINT, cut) if fields.0.is_empty() => {
+                    self.add_restore_point(part.restore_point.insert(RestorePoint::parse(cut)?))?;
                 }
-                _ => return Err(Damage::Record),
+                _ => return Err(Damage::BadRecord),
             }
         }
-        Ok(Part { is_restoring: self.is_restoring(), checksum: self.checksum, ..part })
+        Ok(BackupFile { is_restoring: self.is_restoring(), checksum: self.checksum, ..part })
     }
 
     pub(crate) const fn is_restoring(&self) -> bool {
-        self.marker.is_set()
+        self.restore_marker.is_set()
     }
 
-    /// The hash of the content that the pieces so far give a slot.
+    /// Returns the content hash of `slot` after the chunks seen so far.
     pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
-        self.slots[slot.position()].map_or(0, |it| if it.is_last { it.to } else { UNFINISHED })
+        self.slots[slot.position()]
+            .map_or(0, |it| if it.ends_round { it.new_hash } else { PARTIAL_SLOT_HASH })
     }
 
-    fn content(&self) -> u64 {
+    fn total_hash(&self) -> u64 {
         Slot::all().map(|slot| self.content_hash(slot)).fold(0, u64::wrapping_add)
     }
 
     /// Checks header and checksum, and returns the records.
-    fn open<'a>(&mut self, bytes: &'a [u8]) -> Result<Fields<'a>, Damage> {
-        let (body, checksum) = bytes.split_last_chunk().ok_or(Damage::Magic)?;
-        let mut fields = Fields(body.strip_prefix(MAGIC).ok_or(Damage::Magic)?);
+    fn verify_header<'a>(&mut self, bytes: &'a [u8]) -> Result<FieldReader<'a>, Damage> {
+        let (body, checksum) = bytes.split_last_chunk().ok_or(Damage::BadMagic)?;
+        let mut fields = FieldReader(body.strip_prefix(MAGIC).ok_or(Damage::BadMagic)?);
         let checksum = u32::from_le_bytes(*checksum);
         if crc32c(body) != checksum {
-            return Err(Damage::Checksum);
+            return Err(Damage::BadChecksum);
         }
         let format = fields.u32()?;
         if format != FORMAT {
-            return Err(Damage::Format(format));
+            return Err(Damage::UnknownFormat(format));
         }
         let identity = Identity { backup: fields.u64()?, cluster: ClusterId(fields.u64()?) };
-        let follows = (fields.u64()?, fields.u32()?) == (self.parts, self.checksum);
-        if !follows || self.parts > 0 && identity != self.identity {
-            return Err(Damage::Misplaced);
+        let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.checksum);
+        if !follows || self.file_count > 0 && identity != self.identity {
+            return Err(Damage::OutOfSequence);
         }
-        (self.identity, self.parts, self.checksum) = (identity, self.parts + 1, checksum);
+        (self.identity, self.file_count, self.checksum) = (identity, self.file_count + 1, checksum);
         Ok(fields)
     }
 
     fn header(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend(FORMAT.to_le_bytes());
-        for word in [self.identity.backup, self.identity.cluster.0, self.parts] {
+        for word in [self.identity.backup, self.identity.cluster.0, self.file_count] {
             out.extend(word.to_le_bytes());
         }
         out.extend(self.checksum.to_le_bytes());
@@ -235,106 +236,117 @@ impl Chain {
         out
     }
 
-    /// Changes nothing if it fails.
-    fn add_piece(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
-        let mut piece = PieceSummary::of(bytes)?;
-        let PieceSummary { slot, number, from, to, .. } = piece;
+    /// Verifies and records a slot's next chunk. Changes nothing on failure.
+    fn add_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
+        let mut piece = PieceSummary::parse(bytes)?;
+        let PieceSummary { slot, sequence, old_hash, new_hash, .. } = piece;
         let follows = match self.slots[slot.position()] {
-            _ if number == 0 => from == 0 || from == self.content_hash(slot),
+            _ if sequence == 0 => old_hash == 0 || old_hash == self.content_hash(slot),
             Some(last) => {
-                piece.puts = piece.puts.wrapping_add(last.puts);
-                !last.is_last && (last.number + 1, last.from, last.to) == (number, from, to)
+                piece.put_hash = piece.put_hash.wrapping_add(last.put_hash);
+                !last.ends_round
+                    && (last.sequence + 1, last.old_hash, last.new_hash)
+                        == (sequence, old_hash, new_hash)
             }
             None => false,
         };
-        // The hash after a round of changes can be checked only by rebuilding the slot.
-        if !follows || piece.is_last && from == 0 && piece.puts != to {
-            return Err(Damage::Slot(slot));
+        // Check the final hash only for a full copy. After an incremental one, that would require rebuilding the slot.
+        if !follows || piece.ends_round && old_hash == 0 && piece.put_hash != new_hash {
+            return Err(Damage::InconsistentSlot(slot));
         }
-        self.marker.apply(slot, bytes)?;
+        self.restore_marker.apply(slot, bytes)?;
         self.slots[slot.position()] = Some(piece);
         Ok(piece)
     }
 
-    /// Changes nothing if it fails.
-    fn add_cut(&mut self, cut: &Cut) -> Result<(), Damage> {
-        let (number, time) = self.last_cut;
-        let is_whole = self.slots.iter().flatten().all(|piece| piece.is_last);
+    /// Verifies and records a restore point. Changes nothing on failure.
+    fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), Damage> {
+        let (number, time) = self.last_restore_point;
+        let is_whole = self.slots.iter().flatten().all(|piece| piece.ends_round);
         if !is_whole
             || cut.number != number + 1
             || cut.time <= time
-            || cut.content != self.content()
+            || cut.content_hash != self.total_hash()
         {
-            return Err(Damage::Cut(cut.number));
+            return Err(Damage::BadRestorePoint(cut.number));
         }
-        self.last_cut = (cut.number, cut.time);
+        self.last_restore_point = (cut.number, cut.time);
         Ok(())
     }
 }
 
-impl Cut {
+impl RestorePoint {
     fn encode(&self) -> Vec<u8> {
-        let mut out = [self.number, self.time.0, self.content].map(u64::to_le_bytes).concat();
-        self.dates.encode(&mut out);
+        let mut out = [self.number, self.time.0, self.content_hash].map(u64::to_le_bytes).concat();
+        self.time_offsets.encode(&mut out);
         out
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut fields = Fields(bytes);
-        let (number, time, content) = (fields.u64()?, WallTime(fields.u64()?), fields.u64()?);
-        Ok(Self { number, time, content, dates: TimedSlots::parse(&mut fields)? })
+        let mut fields = FieldReader(bytes);
+        let (number, time, content_hash) = (fields.u64()?, WallTime(fields.u64()?), fields.u64()?);
+        Ok(Self { number, time, content_hash, time_offsets: SlotOffsets::parse(&mut fields)? })
     }
 }
 
-/// Builds the next part of a chain.
+/// Builds the next file of a backup.
 pub(crate) struct Writer {
-    /// Includes the records in `part`.
-    chain: Chain,
-    part: Vec<u8>,
+    /// The backup's verified state, including the records not yet sealed into a file.
+    verifier: Verifier,
+    buffer: Vec<u8>,
 }
 
 impl Writer {
-    pub(crate) fn new(chain: Chain) -> Self {
-        Self { part: chain.header(), chain }
+    pub(crate) fn new(verifier: Verifier) -> Self {
+        Self { buffer: verifier.header(), verifier }
     }
 
-    pub(crate) const fn chain(&self) -> &Chain {
-        &self.chain
+    pub(crate) const fn verifier(&self) -> &Verifier {
+        &self.verifier
     }
 
-    pub(crate) const fn buffered(&self) -> usize {
-        self.part.len()
+    pub(crate) const fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
     }
 
-    pub(crate) fn push_piece(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
-        let piece = self.chain.add_piece(bytes)?;
-        self.part.push(PIECE);
-        push_blob(&mut self.part, bytes);
+    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, Damage> {
+        let piece = self.verifier.add_chunk(bytes)?;
+        self.buffer.push(KIND_CHUNK);
+        push_blob(&mut self.buffer, bytes);
         Ok(piece)
     }
 
-    pub(crate) fn push_roster(&mut self, roster: &[u8]) {
-        self.part.push(ROSTER);
-        push_blob(&mut self.part, roster);
+    pub(crate) fn push_settings(&mut self, roster: &[u8]) {
+        self.buffer.push(KIND_SETTINGS);
+        push_blob(&mut self.buffer, roster);
     }
 
-    /// The part must be sealed next.
-    pub(crate) fn push_cut(&mut self, time: WallTime, dates: TimedSlots) -> Result<Cut, Damage> {
-        let (number, last) = self.chain.last_cut;
-        // The clock may have been set back.
+    /// Appends a restore point. The caller must call `seal` next.
+    pub(crate) fn push_point(
+        &mut self,
+        time: WallTime,
+        time_offsets: SlotOffsets,
+    ) -> Result<RestorePoint, Damage> {
+        let (number, last) = self.verifier.last_restore_point;
+        // Force increasing times, because the clock may have been set back.
         let time = time.max(WallTime(last.0.saturating_add(1)));
-        let cut = Cut { number: number + 1, time, content: self.chain.content(), dates };
-        self.chain.add_cut(&cut)?;
-        self.part.push(CUT);
-        push_blob(&mut self.part, &cut.encode());
+        let cut = RestorePoint {
+            number: number + 1,
+            time,
+            content_hash: self.verifier.total_hash(),
+            time_offsets,
+        };
+        self.verifier.add_restore_point(&cut)?;
+        self.buffer.push(KIND_RESTORE_POINT);
+        push_blob(&mut self.buffer, &cut.encode());
         Ok(cut)
     }
 
-    /// Returns the part's number and bytes, and begins the next one.
+    /// Finishes the current file and starts the next. Returns the finished file's number and bytes.
     pub(crate) fn seal(&mut self) -> (u64, Vec<u8>) {
-        let (number, checksum) = (self.chain.parts, crc32c(&self.part));
-        self.part.extend(checksum.to_le_bytes());
-        (self.chain.parts, self.chain.checksum) = (number + 1, checksum);
-        (number, std::mem::replace(&mut self.part, self.chain.header()))
+        let (number, checksum) = (self.verifier.file_count, crc32c(&self.buffer));
+        self.buffer.extend(checksum.to_le_bytes());
+        (self.verifier.file_count, self.verifier.checksum) = (number + 1, checksum);
+        (number, std::mem::replace(&mut self.buffer, self.verifier.header()))
     }
 }

@@ -1,6 +1,6 @@
-//! Finding one moment of the whole cluster.
+//! Finds a consistent cut: the state of the whole cluster at one instant.
 //!
-//! 1. One replica of each group, its *source*, takes an image of its state and reports the index.
+//! 1. One replica of each group, its *source*, pins an *image* (in-memory snapshot) of its state and reports the index.
 //! 2. When all have answered, at the moment T, each source gets an ordinary linearizable read.
 //! 3. If every read is answered at the index of its group's image, the images are the cluster's state at T.
 //!
@@ -12,75 +12,84 @@
 //! a leader or ends early costs another attempt and nothing else.
 //!
 //! A node pauses for a second at most, and a group may need longer for the scripts in its log. So after pauses have
-//! been outlasted, one attempt has the host renew them.
+//! expired too early, one attempt has the host renew them.
 //!
 //! This is the "double collect" of atomic snapshot algorithms.
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, WallTime};
-use sunstar_wire::backup::{BackupStep, PAUSE_MAX, Pinned};
+use sunstar_wire::backup::{BackupStep, PAUSE_MAX, PinInfo};
 use sunstar_wire::map::ClusterView;
 
-use crate::host::{BackupError, Host, Question, Replica, ask};
+use crate::host::{BackupError, BackupIo, Replica, Request, request_all};
 
-/// The limit of a pause, unless the cluster has proved too slow for it.
+/// The initial time limit for pausing writes. It grows if the cluster is too slow.
 const PAUSE_MIN: Micros = Micros::from_millis(100);
 
-/// How long a pause is renewed, at most.
+/// The longest time for which a write pause is renewed.
 const RENEWED_PAUSE_MAX: Micros = Micros::from_secs(8);
 
-/// How often images are taken within one pause.
-const COLLECTS_MAX: usize = 32;
+/// The most attempts to pin consistent snapshots within one write pause.
+const PIN_ATTEMPTS_MAX: usize = 32;
 
-/// How long to wait for a failing source while its group works. Another replica must send whole slots.
-const SOURCE_PATIENCE: Micros = Micros::from_secs(2);
+/// How long to wait for a failing source replica before switching, since another one must resend whole slots.
+const SOURCE_TIMEOUT: Micros = Micros::from_secs(2);
 
-/// One moment of the cluster, whose images the sources keep.
-pub(crate) struct Moment {
+/// A consistent state of the cluster, as snapshots pinned on the source replicas.
+pub(crate) struct ConsistentCut {
     pub(crate) time: WallTime,
-    pub(crate) images: VecMap<Replica, Pinned>,
-    /// For each slot: who has its content, and what turns its expiries into dates.
-    pub(crate) holders: Vec<(Replica, i64)>,
+    pub(crate) snapshots: VecMap<Replica, PinInfo>,
+    /// For each slot, the replica that has its data, and the offset that converts its expiry times to wall-clock time.
+    pub(crate) slot_sources: Vec<(Replica, i64)>,
 }
 
-/// Finds moments for one backup.
-pub(crate) struct Cutter {
-    backup: u64,
-    /// Each group's source, and since when it has been failing.
+/// Finds consistent cuts of the cluster for one backup.
+pub(crate) struct CutFinder {
+    backup_id: u64,
+    /// The node that each group is copied from, and the time since which that node has been failing.
     sources: VecMap<GroupId, (NodeId, Option<WallTime>)>,
-    /// The limit of the next pause.
-    pause: Micros,
-    /// Whether the next attempt renews its pause.
-    renews: bool,
+    /// The time limit of the next write pause.
+    pause_limit: Micros,
+    /// Whether the next attempt keeps renewing its write pause.
+    renew_pause: bool,
 }
 
-impl Cutter {
-    pub(crate) const fn new(backup: u64) -> Self {
-        Self { backup, sources: VecMap::new(), pause: PAUSE_MIN, renews: false }
+impl CutFinder {
+    pub(crate) const fn new(backup_id: u64) -> Self {
+        Self { backup_id, sources: VecMap::new(), pause_limit: PAUSE_MIN, renew_pause: false }
     }
 
-    pub(crate) fn cut(&mut self, host: &mut dyn Host) -> Result<Moment, BackupError> {
+    pub(crate) fn find_cut(
+        &mut self,
+        host: &mut dyn BackupIo,
+    ) -> Result<ConsistentCut, BackupError> {
         let map = host.map()?;
-        let (sources, paused) = self.choose(host, &map)?;
-        let collected = if std::mem::take(&mut self.renews) {
-            self.collect_renewing(host, &sources, &paused)
+        let (sources, paused) = self.choose_replicas(host, &map)?;
+        let collected = if std::mem::take(&mut self.renew_pause) {
+            self.pin_in_long_pause(host, &sources, &paused)
         } else {
-            self.collect(host, &sources, &paused, None)
+            self.pin_until_consistent(host, &sources, &paused, None)
         };
-        ask(host, &paused, |replica| {
+        request_all(host, &paused, |replica| {
             let image = collected.as_ref().ok().and_then(|(_, images)| images.get(&replica));
-            Question::Step(self.backup, BackupStep::Resume { keep: image.map(|it| it.index) })
+            Request::Backup(self.backup_id, BackupStep::Resume { keep: image.map(|it| it.index) })
         });
         let (time, images) = collected?;
         let has_all_groups =
             images.len() == map.groups.len() && images.values().all(|it| it.epoch <= map.epoch);
-        Ok(Moment { time, holders: holders(&images, has_all_groups)?, images })
+        Ok(ConsistentCut {
+            time,
+            slot_sources: locate_slots(&images, has_all_groups)?,
+            snapshots: images,
+        })
     }
 
-    /// Has the sources keep their newest `images` only. One that misses this drops them later by itself.
-    pub(crate) fn keep(&self, host: &mut dyn Host, images: u8) {
+    /// Asks the source replicas to keep only their newest `images` snapshots. If a request is lost, they expire later.
+    pub(crate) fn retain_pins(&self, host: &mut dyn BackupIo, count: u8) {
         let sources: Vec<_> = self.sources().collect();
-        ask(host, &sources, |_| Question::Step(self.backup, BackupStep::Keep { images }));
+        request_all(host, &sources, |_| {
+            Request::Backup(self.backup_id, BackupStep::KeepSnapshots { count })
+        });
     }
 
     fn sources(&self) -> impl Iterator<Item = Replica> {
@@ -89,9 +98,9 @@ impl Cutter {
 
     /// Returns the sources, and the replicas to pause, which include them. All have just answered a read, so no
     /// client is paused for a group that is down or a connection that is still to be made.
-    fn choose(
+    fn choose_replicas(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn BackupIo,
         map: &ClusterView,
     ) -> Result<(Vec<Replica>, Vec<Replica>), BackupError> {
         let members: VecMap<_, _> = map.groups.iter().map(|it| (it.group, &it.members)).collect();
@@ -105,7 +114,7 @@ impl Cutter {
         }
         candidates.cold_sort();
         candidates.dedup();
-        let responses = ask(host, &candidates, |_| Question::Read);
+        let responses = request_all(host, &candidates, |_| Request::Read);
         let probes: Vec<_> = candidates.into_iter().zip(responses).collect();
         let (mut sources, mut paused, mut failure) = (Vec::new(), Vec::new(), None);
         for probes in probes.chunk_by(|a, b| a.0.group == b.0.group) {
@@ -121,12 +130,13 @@ impl Cutter {
         failure.map_or(Ok((sources, paused)), Err)
     }
 
-    /// `up`: the replicas of one group that answer.
+    /// Picks a group's source among its responding replicas `up`. Returns `None` if there is none, or while waiting for
+    /// the previous source.
     fn choose_source(&mut self, now: WallTime, up: &[Replica]) -> Option<Replica> {
         let Replica { group, node: first } = *up.first()?;
         let (node, failing) = self.sources.entry(group).or_insert((first, None));
         if !up.iter().any(|replica| replica.node == *node) {
-            if now.0.abs_diff(failing.get_or_insert(now).0) < SOURCE_PATIENCE.0 {
+            if now.0.abs_diff(failing.get_or_insert(now).0) < SOURCE_TIMEOUT.0 {
                 return None;
             }
             *node = first;
@@ -135,58 +145,62 @@ impl Cutter {
         Some(Replica { group, node: *node })
     }
 
-    /// Collects within a pause that the host renews.
-    fn collect_renewing(
+    /// Pins consistent snapshots during a write pause that the host keeps renewing.
+    fn pin_in_long_pause(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn BackupIo,
         sources: &[Replica],
         paused: &[Replica],
-    ) -> Result<(WallTime, VecMap<Replica, Pinned>), BackupError> {
-        // Under the backup's own ID, a renewal would displace the pin that waits for its answer.
-        let renewer = !self.backup;
-        let renewal = Question::Step(renewer, BackupStep::Pin { pause: PAUSE_MAX });
+    ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
+        // Renew under another ID. With the backup's own ID, a renewal would replace the pending pin request.
+        let renewer = !self.backup_id;
+        let renewal = Request::Backup(renewer, BackupStep::PinSnapshot { pause: PAUSE_MAX });
         let renewals: Vec<_> = paused.iter().map(|&replica| (replica, renewal.clone())).collect();
         let until = WallTime(host.now().0 + RENEWED_PAUSE_MAX.0);
         host.repeat(&renewals, RENEWED_PAUSE_MAX);
-        let collected = self.collect(host, sources, paused, Some(until));
+        let collected = self.pin_until_consistent(host, sources, paused, Some(until));
         host.repeat(&[], Micros(0));
-        ask(host, paused, |_| Question::Step(renewer, BackupStep::Resume { keep: None }));
+        request_all(host, paused, |_| Request::Backup(renewer, BackupStep::Resume { keep: None }));
         collected
     }
 
-    /// Takes images until reads confirm them.
-    fn collect(
+    /// Pins snapshots repeatedly until linearizable reads confirm that they are consistent.
+    fn pin_until_consistent(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn BackupIo,
         sources: &[Replica],
         paused: &[Replica],
         renewed_until: Option<WallTime>,
-    ) -> Result<(WallTime, VecMap<Replica, Pinned>), BackupError> {
+    ) -> Result<(WallTime, VecMap<Replica, PinInfo>), BackupError> {
         let (mut asked, begun) = (paused, host.now());
-        let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.pause };
-        for _ in 0..COLLECTS_MAX {
-            let mut images = self.pin(host, asked, pause)?;
+        let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.pause_limit };
+        for _ in 0..PIN_ATTEMPTS_MAX {
+            let mut images = self.pin_snapshots(host, asked, pause)?;
             images.retain(|replica, _| sources.binary_search(replica).is_ok());
             let time = host.now();
             let mut is_confirmed = true;
-            for (read, source) in ask(host, sources, |_| Question::Read).into_iter().zip(sources) {
+            for (read, source) in
+                request_all(host, sources, |_| Request::Read).into_iter().zip(sources)
+            {
                 is_confirmed &= read?.index == images[source].index;
             }
             if is_confirmed {
-                self.pause = Micros(self.pause.0 - self.pause.0 / 16).max(PAUSE_MIN);
+                self.pause_limit =
+                    Micros(self.pause_limit.0 - self.pause_limit.0 / 16).max(PAUSE_MIN);
                 return Ok((time, images));
             }
             if let Some(until) = renewed_until {
                 if host.now().0 >= until.0 {
                     break;
                 }
-                // A leader waits for its log to be applied only while the backup's own pause lasts.
+                // Request the pause again, because a leader waits for its log to be applied only during the backup's
+                // own pause.
                 continue;
             }
             if images.values().any(|image| !image.is_paused) {
                 let is_outlasted = host.now().0.saturating_sub(begun.0) >= PAUSE_MAX.0;
-                self.renews = is_outlasted && self.pause > PAUSE_MIN;
-                self.pause = Micros(2 * self.pause.0).min(PAUSE_MAX);
+                self.renew_pause = is_outlasted && self.pause_limit > PAUSE_MIN;
+                self.pause_limit = Micros(2 * self.pause_limit.0).min(PAUSE_MAX);
                 break;
             }
             (asked, pause) = (sources, Micros(0));
@@ -196,43 +210,44 @@ impl Cutter {
         ))
     }
 
-    fn pin(
+    fn pin_snapshots(
         &self,
-        host: &mut dyn Host,
+        host: &mut dyn BackupIo,
         replicas: &[Replica],
         pause: Micros,
-    ) -> Result<VecMap<Replica, Pinned>, BackupError> {
-        let pin = |_| Question::Step(self.backup, BackupStep::Pin { pause });
+    ) -> Result<VecMap<Replica, PinInfo>, BackupError> {
+        let pin = |_| Request::Backup(self.backup_id, BackupStep::PinSnapshot { pause });
         let mut images = VecMap::new();
-        for (response, &replica) in ask(host, replicas, pin).into_iter().zip(replicas) {
-            let image = Pinned::parse(&response?.value).map_err(|error| replica.failed(error))?;
+        for (response, &replica) in request_all(host, replicas, pin).into_iter().zip(replicas) {
+            let image =
+                PinInfo::parse(&response?.value).map_err(|error| replica.transient_error(error))?;
             images.insert(replica, image);
         }
         Ok(images)
     }
 }
 
-/// Finds each slot in the images of one moment.
+/// Finds the pinned snapshot (image) that holds each slot.
 ///
 /// The group that serves a slot has its content. If none does, the last group that served it still has it frozen.
 /// Earlier owners may have outdated frozen copies, so a frozen copy counts only if it is the only one and no group
 /// was overlooked. `has_all_groups`: there is an image of each group in a map, and none of them has seen a newer
 /// map, under which it could have given a slot to some other group.
-pub(crate) fn holders(
-    images: &VecMap<Replica, Pinned>,
+pub(crate) fn locate_slots(
+    images: &VecMap<Replica, PinInfo>,
     has_all_groups: bool,
 ) -> Result<Vec<(Replica, i64)>, BackupError> {
     let mut holders = vec![None; SLOT_COUNT.into()];
     let mut frozen_copies = vec![0_u32; SLOT_COUNT.into()];
     for (&replica, image) in images.iter().filter(|_| has_all_groups) {
-        for (slot, ahead) in image.frozen.iter() {
+        for (slot, ahead) in image.frozen_slots.iter() {
             let copies = &mut frozen_copies[slot.position()];
             *copies += 1;
             holders[slot.position()] = (*copies == 1).then_some((replica, ahead));
         }
     }
     for (&replica, image) in images {
-        for (slot, ahead) in image.served.iter() {
+        for (slot, ahead) in image.served_slots.iter() {
             holders[slot.position()] = Some((replica, ahead));
         }
     }

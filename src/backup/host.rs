@@ -1,4 +1,4 @@
-//! What a backup needs of its surroundings: a cluster, a clock and a store.
+//! The I/O interface of a backup: a cluster, a clock and a file store.
 
 use std::fmt::Display;
 
@@ -9,46 +9,46 @@ use sunstar_wire::map::ClusterView;
 
 const DENIED: &str = "the user lacks a right: a backup takes `+@admin +get %R~*`";
 
-/// The most bytes that one exchange asks of a node. A core serves no client while it encodes its share.
-pub const NODE_BYTES: usize = 512 << 10;
+/// The most bytes requested from one node per round trip. A core serves no client while it encodes its share.
+pub const NODE_BYTES_MAX: usize = 512 << 10;
 
 /// Does the I/O of a backup.
-pub trait Host {
-    /// The date. It labels cuts and times retries; consistency does not depend on it.
+pub trait BackupIo {
+    /// Returns the wall-clock time, which labels restore points and times retries. Consistency does not depend on it.
     fn now(&self) -> WallTime;
 
-    /// The shard map as any node has it.
+    /// Fetches the shard map from any node.
     ///
     /// # Errors
     /// If no node answers.
     fn map(&mut self) -> Result<ClusterView, BackupError>;
 
-    /// Sends all questions, then waits for the response to each, or the reason that there is none.
-    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>>;
+    /// Sends all requests, then waits for each one's response or error.
+    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>>;
 
-    /// The most bytes that one exchange of a copy is to ask of all nodes together.
+    /// Returns the most bytes to request from all nodes together in one `exchange`.
     fn exchange_bytes_max(&self) -> usize {
-        NODE_BYTES
+        NODE_BYTES_MAX
     }
 
-    /// Sends `questions` several times a second, also during exchanges, until `limit` has passed or this is called
-    /// again. Nobody waits for their responses. A host that does not do this gets no cut amid slow commands.
-    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+    /// Resends `questions` several times a second, even during exchanges, until `limit` has passed or the next call.
+    /// Responses are ignored. Without this, no consistent cut can be found while slow commands run.
+    fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
         let _ = (questions, limit);
     }
 
-    /// The error that prevents a cut of a cluster in which a restore is unfinished; `None` to take it as it is.
+    /// Returns the error to report if the cluster has an unfinished restore, or `None` to back it up anyway.
     fn refusal_amid_restore(&self) -> Option<BackupError> {
         None
     }
 
-    /// Stores a new part, or begins to.
+    /// Stores a new backup file, possibly asynchronously.
     ///
     /// # Errors
     /// [`BackupError::Fatal`] if it cannot.
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError>;
 
-    /// Waits until all parts are durable.
+    /// Waits until all stored files are durable.
     ///
     /// # Errors
     /// [`BackupError::Fatal`] if one could not be stored.
@@ -56,14 +56,14 @@ pub trait Host {
         Ok(())
     }
 
-    /// Hears how a copy goes, and may delay it.
+    /// Receives a progress report, and may block to throttle the copy.
     ///
     /// # Errors
     /// To abandon the copy.
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError>;
 }
 
-/// Why no cut was added.
+/// Why no restore point was added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// Another attempt may succeed, and keeps what was copied.
@@ -74,48 +74,50 @@ pub enum BackupError {
     Fatal(String),
 }
 
-/// How a copy goes.
+/// A progress report of a running backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Slots that are not up to date yet.
     pub slots_left: usize,
-    /// Bytes received since the last report for slots that are copied whole, by sources that can wait.
-    pub whole_bytes: usize,
-    /// The most of those bytes that came from one node.
-    pub node_bytes: usize,
+    /// The bytes of full slot copies received since the last report. 0 if a source must not be throttled.
+    pub full_copy_bytes: usize,
+    /// The largest share of `full_copy_bytes` that came from one node.
+    pub busiest_node_bytes: usize,
 }
 
-/// A group on a node.
+/// Identifies one replica: a Raft group on a particular node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica {
-    /// The group.
+    /// The replica's Raft group.
     pub group: GroupId,
-    /// The node.
+    /// The node that hosts the replica.
     pub node: NodeId,
 }
 
 impl Replica {
-    pub(crate) fn failed(self, cause: impl Display) -> BackupError {
+    pub(crate) fn transient_error(self, cause: impl Display) -> BackupError {
         BackupError::Transient(format!("{} on {}: {cause}", self.group, self.node))
     }
 }
 
 /// A request to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
-    /// An ordinary linearizable read, for the index that it is answered at.
+pub enum Request {
+    /// A linearizable read, sent only to learn the log index at which it is served.
     Read,
     /// A step of the backup with this ID.
-    Step(u64, BackupStep),
+    Backup(u64, BackupStep),
 }
 
-impl Question {
-    /// Appends its frame to `out`.
+impl Request {
+    /// Appends the request's frame to `out`.
     pub fn encode(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         match self.clone() {
-            Self::Step(backup, step) => BackupRequest { request, group, backup, step }.encode(out),
+            Self::Backup(backup, step) => {
+                BackupRequest { request, group, backup, step }.encode(out)
+            }
             Self::Read => {
-                // Any key will do: `WrongSlot` comes with the index too.
+                // The key is arbitrary, because even a `WrongSlot` response carries the log index.
                 let mut builder = RequestBuilder::new();
                 builder.push_get(b"sunstar:backup");
                 builder.encode_read(request, group, out);
@@ -129,23 +131,23 @@ impl Question {
 pub struct Response {
     /// The index that a read was answered at.
     pub index: Index,
-    /// The result of a step.
+    /// The encoded result of a `BackupStep`.
     pub value: Vec<u8>,
-    /// The images take so much of the node's memory that the copy must not be paced.
-    pub is_hurried: bool,
+    /// Whether pinned snapshots use so much of the node's memory that the copy must not be throttled.
+    pub is_urgent: bool,
 }
 
 impl Response {
-    /// Reads a reply.
+    /// Converts a reply frame.
     ///
     /// # Errors
-    /// The reason, if it is a refusal.
-    pub fn of(reply: &ReplyView<'_>) -> Result<Self, String> {
+    /// The reason, if the replica rejected the request.
+    pub fn from_reply(reply: &ReplyView<'_>) -> Result<Self, String> {
         match (reply.head.outcome, reply.answers().next()) {
             (Outcome::Ok, Some((answer, value))) => Ok(Self {
                 index: answer.index,
                 value: value.to_vec(),
-                is_hurried: answer.number == 1,
+                is_urgent: answer.number == 1,
             }),
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),
             (Outcome::NotLeader, _) => Err("the group has no leader".to_owned()),
@@ -155,11 +157,11 @@ impl Response {
     }
 }
 
-/// Asks each replica its question. The responses are in the same order.
-pub(crate) fn ask(
-    host: &mut dyn Host,
+/// Sends each replica its request, and returns the responses in the same order.
+pub(crate) fn request_all(
+    host: &mut dyn BackupIo,
     replicas: &[Replica],
-    question: impl Fn(Replica) -> Question,
+    question: impl Fn(Replica) -> Request,
 ) -> Vec<Result<Response, BackupError>> {
     let questions: Vec<_> = replicas.iter().map(|&replica| (replica, question(replica))).collect();
     let responses = host.exchange(&questions);
@@ -168,7 +170,11 @@ pub(crate) fn ask(
     named
         .map(|(response, replica)| {
             response.map_err(|cause| {
-                if cause == DENIED { BackupError::Fatal(cause) } else { replica.failed(cause) }
+                if cause == DENIED {
+                    BackupError::Fatal(cause)
+                } else {
+                    replica.transient_error(cause)
+                }
             })
         })
         .collect()

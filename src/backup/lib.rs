@@ -1,18 +1,18 @@
-//! Backups: finding one moment of a cluster, copying it, and the files that hold it.
+//! Backups: takes a consistent point-in-time view of a cluster, copies it, and stores it in numbered files (*parts*).
 //!
 //! ```text
 //! cut ──▶ an image of each group ──copy──▶ pieces of slots ──chain──▶ numbered parts
 //! ```
 //!
-//! A backup is a log of changes to slots, in which *cuts* mark the points that are one moment of the cluster. To
-//! add a cut, [`Backup`] tells the replicas the content hash that it has for each slot. A replica sends nothing if
-//! the hash is current, the changed keys if it has an image with that hash, and the whole slot otherwise. The first
-//! copy, following, resuming, a moved slot and a lost replica are all this one operation.
+//! A backup is a log of changes to slots, in which *cuts* mark consistent states of the whole cluster. To add a cut,
+//! [`Backup`] sends the replicas the content hash that it has for each slot. A replica sends nothing if the hash is
+//! current, the changed keys if it has an *image* (in-memory snapshot) with that hash, and the whole slot otherwise.
+//! The first copy, following, resuming, a moved slot and a lost replica are all this one operation.
 //!
 //! Linearizable reads confirm a cut (`cut.rs`). Unlike a logged cut that holds back replies, that needs no new rule for
 //! lanes, leases or moving slots, and a failed pause costs only a retry.
 //!
-//! The crate does no I/O: its [`Host`] does. Format: `schema/backup.md`.
+//! The crate does no I/O: its [`BackupIo`] does. Format: `schema/backup.md`.
 
 mod chain;
 mod copy;
@@ -24,8 +24,11 @@ mod rotation;
 #[cfg(test)]
 mod tests;
 
-pub use chain::{Chain, Cut, Damage, Identity, PART_BYTES_MAX, Part, part_name, part_number};
+pub use chain::{
+    BackupFile, Damage, FILE_BYTES_MAX, Identity, RestorePoint, Verifier, file_name,
+    parse_file_number,
+};
 pub use copy::Backup;
-pub use host::{BackupError, Host, NODE_BYTES, Progress, Question, Replica, Response};
+pub use host::{BackupError, BackupIo, NODE_BYTES_MAX, Progress, Replica, Request, Response};
 pub use marker::RESTORE_MARKER;
 pub use packing::{pack, unpack};

@@ -1,27 +1,27 @@
-//! Format 2: a part, compressed by Zstandard. Each file says which it is, so a backup of format 1 can be continued.
+//! Format 2: a backup file compressed with Zstandard. Each file names its format, so a format 1 backup can be continued.
 
 use sunstar_base::checksum::crc32c;
 
-use crate::chain::{Damage, MAGIC, PART_BYTES_MAX};
+use crate::chain::{Damage, FILE_BYTES_MAX, MAGIC};
 
 const FORMAT: [u8; 4] = 2_u32.to_le_bytes();
 
-/// One thread keeps up with several nodes at the default rate. From level 4 on, Zstandard may want a strategy that
-/// `.cargo/config.toml` leaves out of the build.
-const LEVEL: i32 = 3;
+/// The compression level, at which one thread keeps up with several nodes at the default rate. From level 4 on,
+/// Zstandard may want a strategy that `.cargo/config.toml` leaves out of the build.
+const ZSTD_LEVEL: i32 = 3;
 
-/// The file that holds a part.
+/// Compresses the contents of a backup file.
 ///
 /// # Panics
 /// If there is no memory.
 pub fn pack(part: &[u8]) -> Vec<u8> {
-    let frame = zstd::bulk::compress(part, LEVEL).expect("any bytes can be compressed");
+    let frame = zstd::bulk::compress(part, ZSTD_LEVEL).expect("any bytes can be compressed");
     let mut file = [&MAGIC[..], &FORMAT, &frame].concat();
     file.extend(crc32c(&file).to_le_bytes());
     file
 }
 
-/// The part in a file. Any file of another format is given back, for [`Chain`](crate::Chain) to judge.
+/// Decompresses a backup file. Returns other formats unchanged, for [`Verifier`](crate::Verifier) to check.
 ///
 /// # Errors
 /// If it is damaged.
@@ -31,11 +31,11 @@ pub fn unpack(file: Vec<u8>) -> Result<Vec<u8>, Damage> {
         return Ok(file);
     };
     if crc32c(body) != u32::from_le_bytes(*checksum) {
-        return Err(Damage::Checksum);
+        return Err(Damage::BadChecksum);
     }
     let length = zstd::zstd_safe::get_frame_content_size(frame).ok().flatten();
-    let length = length.filter(|&it| it <= PART_BYTES_MAX).and_then(|it| usize::try_from(it).ok());
-    zstd::bulk::decompress(frame, length.ok_or(Damage::Record)?).or(Err(Damage::Record))
+    let length = length.filter(|&it| it <= FILE_BYTES_MAX).and_then(|it| usize::try_from(it).ok());
+    zstd::bulk::decompress(frame, length.ok_or(Damage::BadRecord)?).or(Err(Damage::BadRecord))
 }
 
 #[cfg(test)]
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_shrinks_and_comes_back_and_no_flipped_byte_gives_another() {
+    fn packing_shrinks_round_trips_and_detects_flipped_bytes() {
         let part = b"key and value ".repeat(1_000);
         let file = pack(&part);
         assert!(file.len() < 100);
@@ -51,13 +51,14 @@ mod tests {
         for at in 0..file.len() {
             let mut flipped = file.clone();
             flipped[at] ^= 1;
-            let read = unpack(flipped).and_then(|it| crate::Chain::default().read(&it).map(drop));
+            let read =
+                unpack(flipped).and_then(|it| crate::Verifier::default().read(&it).map(drop));
             assert!(read.is_err(), "byte {at}");
         }
     }
 
     #[test]
     fn a_part_that_would_be_too_long_is_refused_before_it_is_unpacked() {
-        assert_eq!(unpack(pack(&vec![0; (16 << 20) + 1])), Err(Damage::Record));
+        assert_eq!(unpack(pack(&vec![0; (16 << 20) + 1])), Err(Damage::BadRecord));
     }
 }

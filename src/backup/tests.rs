@@ -4,29 +4,29 @@ use sunstar_base::{
     ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
     hex_dump,
 };
-use sunstar_kv::{Command, Machine, Operation, Place, SlotContent, SlotPieces};
-use sunstar_wire::backup::{Pinned, TimedSlots};
+use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotPieces};
+use sunstar_wire::backup::{PinInfo, SlotOffsets};
 
 use crate::chain::Writer;
-use crate::cut::holders;
-use crate::{Chain, Damage, Identity, Part, Replica};
+use crate::cut::locate_slots;
+use crate::{BackupFile, Damage, Identity, Replica, Verifier};
 
 fn slot() -> Slot {
     Slot::of_key(b"a")
 }
 
 fn machine(version: ClusterVersion) -> Machine {
-    Machine::of_version(version, GroupId(1), &SlotSet::full())
+    Machine::with_version(version, GroupId(1), &SlotSet::full())
 }
 
-/// Executes a call in an entry of its own, at a log time.
+/// Executes an encoded command in its own log entry, at log time `time_ms`.
 fn execute(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
     let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(time_ms * 1_000));
     let session = machine.open_session(0).unwrap();
     let command = Command { sequence, operation: Operation::Call { slot: slot(), call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let answer = batch.apply(Place { index, position: 0 }, Some(command));
+    let answer = batch.apply(Position { index, position: 0 }, Some(command));
     String::from_utf8_lossy(&answer.reply.unwrap()).trim_end().to_owned()
 }
 
@@ -38,41 +38,43 @@ fn load(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
     execute(machine, time_ms, &call_of([&b"LOADSLOT"[..], b"0", piece]))
 }
 
-fn split(mut round: SlotPieces, bytes: usize) -> Vec<Vec<u8>> {
+fn split_into_chunks(mut round: SlotPieces, bytes: usize) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| round.next_piece(bytes)).collect()
 }
 
-/// A whole slot, and changes to it.
-fn rounds(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
+/// Returns the chunks of a full copy of a slot, and those of a later incremental copy.
+fn full_and_incremental(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     let mut machine = machine(ClusterVersion::THIRD);
     run(&mut machine, 1, "MSET a 1 {a}b 2");
-    let first = machine.image();
+    let first = machine.backup_view();
     run(&mut machine, 2, "DEL a");
     run(&mut machine, 3, "SET {a}c 3 PX 500");
-    let rounds = [first.pieces(slot(), None), machine.image().pieces(slot(), Some(&first))];
-    rounds.map(|round| split(round, piece_bytes))
+    let rounds =
+        [first.slot_chunks(slot(), None), machine.backup_view().slot_chunks(slot(), Some(&first))];
+    rounds.map(|round| split_into_chunks(round, piece_bytes))
 }
 
-fn parts(backup: u64) -> [Vec<u8>; 2] {
-    let mut writer = Writer::new(Chain::of(Identity { backup, cluster: ClusterId(0xc1) }));
-    rounds(1_000).map(|round| {
-        writer.push_piece(&round[0]).unwrap();
-        writer.push_cut(WallTime(7), Slot::all().map(|slot| (slot, -2)).collect()).unwrap();
+fn backup_files(backup: u64) -> [Vec<u8>; 2] {
+    let mut writer =
+        Writer::new(Verifier::with_identity(Identity { backup, cluster: ClusterId(0xc1) }));
+    full_and_incremental(1_000).map(|round| {
+        writer.push_chunk(&round[0]).unwrap();
+        writer.push_point(WallTime(7), Slot::all().map(|slot| (slot, -2)).collect()).unwrap();
         writer.seal().1
     })
 }
 
 #[test]
 fn the_format_is_the_documented_one() {
-    let parts = parts(0xb1);
+    let parts = backup_files(0xb1);
     expect_test::expect_file!["../../schema/backup.hex"].assert_eq(&hex_dump::of(&parts[0]));
-    let (mut chain, mut content) = (Chain::default(), SlotContent::new(slot()));
+    let (mut chain, mut content) = (Verifier::default(), SlotContent::new(slot()));
     for (bytes, time) in parts.iter().zip([7, 8]) {
         let part = chain.read(bytes).unwrap();
-        content.apply(part.pieces[0].1).unwrap();
-        let cut = part.cut.unwrap();
+        content.apply(part.chunks[0].1).unwrap();
+        let cut = part.restore_point.unwrap();
         assert_eq!(
-            (cut.time.0, cut.content, cut.dates.of(slot())),
+            (cut.time.0, cut.content_hash, cut.time_offsets.get(slot())),
             (time, content.content_hash(), -2)
         );
     }
@@ -81,55 +83,60 @@ fn the_format_is_the_documented_one() {
 
 #[test]
 fn every_flipped_byte_truncation_and_misplaced_part_is_refused() {
-    let [first, second] = parts(1);
-    let mut chain = Chain::default();
+    let [first, second] = backup_files(1);
+    let mut chain = Verifier::default();
     for at in 0..first.len() {
         let mut flipped = first.clone();
         flipped[at] ^= 1 << (at % 8);
         assert!(chain.read(&flipped).is_err(), "flipped at {at}");
         assert!(chain.read(&first[..at]).is_err(), "truncated at {at}");
     }
-    assert_eq!(chain.read(&second).err(), Some(Damage::Misplaced));
+    assert_eq!(chain.read(&second).err(), Some(Damage::OutOfSequence));
     chain.read(&first).unwrap();
-    assert_eq!(chain.read(&parts(2)[1]).err(), Some(Damage::Misplaced));
+    assert_eq!(chain.read(&backup_files(2)[1]).err(), Some(Damage::OutOfSequence));
 }
 
 #[test]
-fn a_part_is_read_again_only_if_it_is_the_same() {
-    let [first, _] = parts(1);
-    let Part { pieces, checksum, .. } = Chain::default().read(&first).unwrap();
-    assert_eq!(Part::pieces_again(&first, checksum), Ok(pieces));
-    assert_eq!(Part::pieces_again(&parts(2)[0], checksum), Err(Damage::Checksum));
+fn rereading_a_changed_backup_file_fails() {
+    let [first, _] = backup_files(1);
+    let BackupFile { chunks, checksum, .. } = Verifier::default().read(&first).unwrap();
+    assert_eq!(BackupFile::reread_chunks(&first, checksum), Ok(chunks));
+    assert_eq!(BackupFile::reread_chunks(&backup_files(2)[0], checksum), Err(Damage::BadChecksum));
 }
 
 #[test]
-fn pieces_that_do_not_fit_are_not_written() {
-    let mut writer = Writer::new(Chain::default());
-    let ([whole, changes], unfit) = (rounds(1), Err(Damage::Slot(slot())));
-    assert_eq!(writer.push_piece(&changes[0]), unfit, "changes to content that is not there");
-    let mut altered = rounds(1_000)[0].remove(0);
+fn inconsistent_chunks_are_not_written() {
+    let mut writer = Writer::new(Verifier::default());
+    let ([whole, changes], unfit) =
+        (full_and_incremental(1), Err(Damage::InconsistentSlot(slot())));
+    assert_eq!(writer.push_chunk(&changes[0]), unfit, "changes to content that is not there");
+    let mut altered = full_and_incremental(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
-    assert_eq!(writer.push_piece(&altered), unfit, "a value that changed in a node's memory");
-    writer.push_piece(&whole[0]).unwrap();
-    assert_eq!(writer.push_piece(&whole[2]), unfit, "a gap");
-    assert_eq!(writer.push_cut(WallTime(1), TimedSlots::default()), Err(Damage::Cut(1)));
+    assert_eq!(writer.push_chunk(&altered), unfit, "a value that changed in a node's memory");
+    writer.push_chunk(&whole[0]).unwrap();
+    assert_eq!(writer.push_chunk(&whole[2]), unfit, "a gap");
+    assert_eq!(
+        writer.push_point(WallTime(1), SlotOffsets::default()),
+        Err(Damage::BadRestorePoint(1))
+    );
     for piece in whole.iter().chain(&changes) {
-        writer.push_piece(piece).unwrap();
+        writer.push_chunk(piece).unwrap();
     }
-    writer.push_cut(WallTime(1), TimedSlots::default()).unwrap();
+    writer.push_point(WallTime(1), SlotOffsets::default()).unwrap();
 }
 
 #[test]
-fn a_frozen_copy_counts_only_if_no_newer_one_can_exist() {
-    let one: TimedSlots = [(slot(), 0)].into_iter().collect();
-    let served = Slot::all().filter(|&other| other != slot()).map(|other| (other, 0)).collect();
-    let rest = Pinned { served, ..Pinned::default() };
-    let owner = Pinned { served: one.clone(), ..Pinned::default() };
-    let froze = Pinned { frozen: one, ..Pinned::default() };
-    let holder = |images: &[&Pinned], has_all_groups| {
+fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
+    let one: SlotOffsets = [(slot(), 0)].into_iter().collect();
+    let served_slots =
+        Slot::all().filter(|&other| other != slot()).map(|other| (other, 0)).collect();
+    let rest = PinInfo { served_slots, ..PinInfo::default() };
+    let owner = PinInfo { served_slots: one.clone(), ..PinInfo::default() };
+    let froze = PinInfo { frozen_slots: one, ..PinInfo::default() };
+    let holder = |images: &[&PinInfo], has_all_groups| {
         let replicas = (1..).map(|group| Replica { group: GroupId(group), node: NodeId(1) });
         let images: VecMap<_, _> = replicas.zip(images.iter().copied().cloned()).collect();
-        holders(&images, has_all_groups).ok().map(|all| all[slot().position()].0.group.0)
+        locate_slots(&images, has_all_groups).ok().map(|all| all[slot().position()].0.group.0)
     };
     assert_eq!(holder(&[&rest, &owner, &froze], true), Some(2));
     assert_eq!(holder(&[&rest, &froze, &owner], false), Some(3));
@@ -139,22 +146,22 @@ fn a_frozen_copy_counts_only_if_no_newer_one_can_exist() {
 }
 
 #[test]
-fn a_loaded_slot_keeps_dates_and_results_under_another_log_time() {
+fn a_restored_slot_keeps_expiry_times_and_once_results() {
     let mut source = machine(ClusterVersion::THIRD);
     run(&mut source, 1_000, "SET {a}lock x PXAT 9000");
     run(&mut source, 1_000, "WATCH {a}absent");
     let once = "ONCE a 1000-1-1 1 INCR a";
     assert_eq!(run(&mut source, 1_000, once), ":1");
-    let raw = split(source.image().pieces(slot(), None), 1_000).remove(0);
+    let raw = split_into_chunks(source.backup_view().slot_chunks(slot(), None), 1_000).remove(0);
     let mut content = SlotContent::new(slot());
     content.apply(&raw).unwrap();
-    let pieces = split(content.to_restore(5, None).contents(Index::ZERO), 1);
+    let pieces = split_into_chunks(content.export_for_restore(5, None).contents(Index::ZERO), 1);
 
     let refusal = load(&mut machine(ClusterVersion::SECOND), 1, &pieces[0]);
     assert!(refusal.starts_with("-ERR unknown command"), "{refusal}");
-    // Here the date 2,000 is the log time 52,000.
+    // On the target, the wall-clock time 2,000 ms corresponds to the log time 52,000 ms.
     let mut target = machine(ClusterVersion::THIRD);
-    target.set_date(-50_000_000);
+    target.set_wall_clock_offset(-50_000_000);
     run(&mut target, 52_000, "SET {a}old x");
     assert!(load(&mut target, 52_000, &raw).starts_with("-ERR bad piece"), "it holds a mark");
     for piece in &pieces {
@@ -168,12 +175,12 @@ fn a_loaded_slot_keeps_dates_and_results_under_another_log_time() {
 }
 
 #[test]
-fn a_part_tells_whether_a_restore_is_unfinished() {
-    let (slot, mut chain) = (Slot::of_key(crate::RESTORE_MARKER), Chain::default());
-    let mut writer = Writer::new(Chain::default());
+fn a_backup_file_reports_an_unfinished_restore() {
+    let (slot, mut chain) = (Slot::of_key(crate::RESTORE_MARKER), Verifier::default());
+    let mut writer = Writer::new(Verifier::default());
     for (key, is_restoring) in [(crate::RESTORE_MARKER, true), (b"{sunstar:restoring}", false)] {
-        let export = SlotContent::new(slot).to_restore(1, Some((key, b"b1")));
-        writer.push_piece(&split(export.contents(Index::ZERO), 1_000)[0]).unwrap();
+        let export = SlotContent::new(slot).export_for_restore(1, Some((key, b"b1")));
+        writer.push_chunk(&split_into_chunks(export.contents(Index::ZERO), 1_000)[0]).unwrap();
         assert_eq!(chain.read(&writer.seal().1).unwrap().is_restoring, is_restoring);
     }
 }

@@ -1,32 +1,31 @@
-//! Pauses between the attempts of a request that gets no answer.
+//! Backoff for retrying unanswered requests.
 //!
-//! A request that is repeated at a fixed rate adds load just when its receiver has too much, and hundreds of groups
-//! multiply that.
+//! Retrying at a fixed rate adds load just when the receiver is overloaded, and hundreds of groups multiply that load.
 
 use crate::time::Micros;
 
-/// A pause that grows with each attempt, up to a limit.
+/// A retry delay that grows with each attempt, up to a limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     /// The pause after the first attempt.
     pub first: Micros,
-    /// The limit.
+    /// The maximum delay.
     pub longest: Micros,
 }
 
 impl Backoff {
-    /// A back-off from the `first` pause to the `longest`.
+    /// Creates a backoff that grows from `first` to `longest` milliseconds.
     pub const fn from_millis(first: u64, longest: u64) -> Self {
         Self { first: Micros::from_millis(first), longest: Micros::from_millis(longest) }
     }
 
-    /// The pause after a request that was repeated so many times. Each pause doubles.
+    /// Returns the delay after `repeats` retries. It doubles with each retry.
     pub fn after(self, repeats: u32) -> Micros {
         Micros(self.first.0.saturating_mul(2_u64.saturating_pow(repeats))).min(self.longest)
     }
 
-    /// The pause after a request that has been failing for `span`. Each pause grows by a quarter, so the pauses prolong an
-    /// outage by a quarter at most.
+    /// Returns the retry delay for a request that has been failing for `span`: a quarter of `span`, within the limits,
+    /// so that backoff prolongs an outage by at most 25 %.
     pub fn after_failing(self, span: Micros) -> Micros {
         Micros(span.0 / 4).max(self.first).min(self.longest)
     }

@@ -1,16 +1,16 @@
 //! Byte buffers that are aligned to eight bytes, so that FlatBuffers in them can be read in place.
 //!
-//! The FlatBuffers verifier refuses a table at a misaligned address. Were an entry's bytes in a
-//! plain `Vec<u8>`, replicas could differ in whether they can read it: here alignment is the type.
+//! The FlatBuffers verifier refuses a table at a misaligned address. If an entry were stored in a plain `Vec<u8>`, some
+//! replicas might fail to read it, so these types guarantee alignment.
 
 use std::ops::Deref;
 use std::rc::Rc;
 use std::{fmt, iter};
 
-const WORD: usize = 8;
+const WORD_BYTES: usize = 8;
 
-/// Bytes of the smallest buffer that [`Bytes`] takes over rather than copies.
-const ADOPTED_MIN: usize = 1 << 10;
+/// The minimum size of a buffer that [`Bytes`] takes ownership of instead of copying.
+const ZERO_COPY_BYTES_MIN: usize = 1 << 10;
 
 /// A growable byte buffer whose first byte is aligned to eight bytes.
 #[derive(Clone, Default)]
@@ -30,7 +30,7 @@ impl AlignedBuf {
 
     /// An empty buffer with room for `bytes` bytes.
     pub fn with_capacity(bytes: usize) -> Self {
-        Self { words: Vec::with_capacity(bytes.div_ceil(WORD)), length: 0 }
+        Self { words: Vec::with_capacity(bytes.div_ceil(WORD_BYTES)), length: 0 }
     }
 
     /// A buffer holding a copy of `bytes`.
@@ -45,7 +45,7 @@ impl AlignedBuf {
         &bytemuck::cast_slice(&self.words)[..self.length]
     }
 
-    /// The bytes in use, to change in place.
+    /// Returns the contents as a mutable slice.
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut bytemuck::cast_slice_mut(&mut self.words)[..self.length]
     }
@@ -53,8 +53,8 @@ impl AlignedBuf {
     /// Appends a copy of `bytes`.
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         let start = self.length;
-        // Frames are words that lie behind others: they need no zeros to be copied over.
-        if start.is_multiple_of(WORD)
+        // Fast path for whole aligned words, such as frames: append without zero-filling first.
+        if start.is_multiple_of(WORD_BYTES)
             && let Ok(words) = bytemuck::try_cast_slice(bytes)
         {
             self.words.extend_from_slice(words);
@@ -67,17 +67,17 @@ impl AlignedBuf {
 
     /// Appends zeros until the length is a multiple of eight.
     pub fn pad_to_word(&mut self) {
-        self.resize(self.length.next_multiple_of(WORD));
+        self.resize(self.length.next_multiple_of(WORD_BYTES));
     }
 
-    /// Sets the length; bytes gained are zero.
+    /// Sets the length, filling new bytes with zeros.
     pub fn resize(&mut self, length: usize) {
         let old = self.length;
-        self.words.resize(length.div_ceil(WORD), 0);
+        self.words.resize(length.div_ceil(WORD_BYTES), 0);
         self.length = length;
         if length < old {
-            // The last word may hold stale bytes past the end: a later growth must find zeros.
-            let tail = length.div_ceil(WORD) * WORD;
+            // Clear stale bytes in the last word, because growing the buffer later must yield zeros.
+            let tail = length.div_ceil(WORD_BYTES) * WORD_BYTES;
             bytemuck::cast_slice_mut::<u64, u8>(&mut self.words)[length..tail].fill(0);
         }
     }
@@ -98,9 +98,9 @@ impl AlignedBuf {
         self.resize(0);
     }
 
-    /// Bytes of storage held.
+    /// Returns the allocated size in bytes.
     pub fn capacity(&self) -> usize {
-        self.words.capacity() * WORD
+        self.words.capacity() * WORD_BYTES
     }
 }
 
@@ -130,63 +130,63 @@ impl Eq for AlignedBuf {}
 /// Immutable bytes shared within one core: an entry's payload, held by the Raft log, the log write,
 /// the messages to followers and the state machine at once. Cloning copies a pointer.
 ///
-/// Counted without atomics: it never leaves its core.
+/// The reference count is not atomic, because the value never leaves its core.
 #[derive(Clone, Default)]
 pub struct Bytes {
-    /// At least `length` bytes.
+    /// The backing storage, which holds at least `length` bytes.
     storage: Storage,
     length: usize,
 }
 
-/// A core goes through thousands of payloads between two looks at the same one, so each block of memory that it need
-/// not touch saves a cache miss. Only large payloads are worth a second block.
+/// The backing memory of `Bytes`. Small payloads share one allocation with their reference count, because a second
+/// allocation usually costs a CPU cache miss.
 #[derive(Clone)]
 enum Storage {
-    /// The words and their reference count in one block.
+    /// The data and its reference count in a single allocation.
     Copied(Rc<[u64]>),
-    /// A buffer that was taken over; `None` if there are no bytes. A third variant would take another word.
-    Adopted(Option<Rc<AlignedBuf>>),
+    /// A buffer that was moved in without copying. `None` means empty; a separate variant would enlarge the enum.
+    Moved(Option<Rc<AlignedBuf>>),
 }
 
 const _: () = assert!(size_of::<Bytes>() == 3 * size_of::<usize>());
 
 impl Default for Storage {
     fn default() -> Self {
-        Self::Adopted(None)
+        Self::Moved(None)
     }
 }
 
 impl Bytes {
-    /// No bytes.
+    /// Creates an empty value without allocating.
     #[must_use]
     pub const fn new() -> Self {
-        Self { storage: Storage::Adopted(None), length: 0 }
+        Self { storage: Storage::Moved(None), length: 0 }
     }
 
     /// A copy of `bytes`.
     pub fn copy_of(bytes: &[u8]) -> Self {
         if let Ok(words) = bytemuck::try_cast_slice(bytes) {
-            return Self::of_words(words, bytes.len());
+            return Self::from_words(words, bytes.len());
         }
-        let mut words: Rc<[u64]> = iter::repeat_n(0, bytes.len().div_ceil(WORD)).collect();
+        let mut words: Rc<[u64]> = iter::repeat_n(0, bytes.len().div_ceil(WORD_BYTES)).collect();
         let own = Rc::get_mut(&mut words).expect("nobody else has it yet");
         bytemuck::cast_slice_mut(own)[..bytes.len()].copy_from_slice(bytes);
         Self { storage: Storage::Copied(words), length: bytes.len() }
     }
 
-    /// How many there are.
+    /// Returns the length in bytes.
     #[inline]
     pub const fn len(&self) -> usize {
         self.length
     }
 
-    /// Whether there are none.
+    /// Whether the length is zero.
     #[inline]
     pub const fn is_empty(&self) -> bool {
         self.length == 0
     }
 
-    fn of_words(words: &[u64], length: usize) -> Self {
+    fn from_words(words: &[u64], length: usize) -> Self {
         if length == 0 {
             Self::new()
         } else {
@@ -195,21 +195,21 @@ impl Bytes {
     }
 }
 
-/// Copies them: the buffer can be filled again.
+/// Copies the contents, so that the buffer can be reused.
 impl From<&AlignedBuf> for Bytes {
     fn from(buffer: &AlignedBuf) -> Self {
-        Self::of_words(&buffer.words, buffer.length)
+        Self::from_words(&buffer.words, buffer.length)
     }
 }
 
-/// Takes a large buffer over, unless it has spare capacity, which those who count memory by length would overlook.
+/// Takes ownership of a large buffer. One with spare capacity is copied, because memory accounting uses the length.
 impl From<AlignedBuf> for Bytes {
     fn from(buffer: AlignedBuf) -> Self {
         let length = buffer.length;
-        if length < ADOPTED_MIN || buffer.capacity() - length > ADOPTED_MIN / 16 {
+        if length < ZERO_COPY_BYTES_MIN || buffer.capacity() - length > ZERO_COPY_BYTES_MIN / 16 {
             return Self::from(&buffer);
         }
-        Self { storage: Storage::Adopted(Some(Rc::new(buffer))), length }
+        Self { storage: Storage::Moved(Some(Rc::new(buffer))), length }
     }
 }
 
@@ -220,8 +220,8 @@ impl Deref for Bytes {
     fn deref(&self) -> &[u8] {
         let words: &[u64] = match &self.storage {
             Storage::Copied(words) => words,
-            Storage::Adopted(Some(buffer)) => &buffer.words,
-            Storage::Adopted(None) => &[],
+            Storage::Moved(Some(buffer)) => &buffer.words,
+            Storage::Moved(None) => &[],
         };
         &bytemuck::cast_slice(words)[..self.length]
     }
@@ -255,12 +255,12 @@ mod tests {
             let bytes = Bytes::copy_of(&text[..length]);
             assert_eq!(&bytes[..], &text[..length]);
             assert_eq!(bytes, Bytes::from(AlignedBuf::copy_of(&text[..length])));
-            assert!(length == 0 || bytes.as_ptr().align_offset(WORD) == 0, "{length}");
+            assert!(length == 0 || bytes.as_ptr().align_offset(WORD_BYTES) == 0, "{length}");
         }
     }
 
     #[test]
-    fn only_a_large_and_full_buffer_is_taken_over() {
+    fn only_large_full_buffers_are_moved_without_copying() {
         for (length, capacity, is_adopted) in
             [(4099, 4147, true), (4099, 8192, false), (99, 99, false)]
         {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_appended_follows_what_was_there() {
+    fn appending_preserves_existing_contents() {
         let (mut buffer, mut expected) = (AlignedBuf::new(), Vec::new());
         let source = AlignedBuf::copy_of(&(0..=255).collect::<Vec<u8>>());
         for (start, length) in [(0, 16), (8, 40), (1, 8), (0, 3), (0, 8), (16, 5), (8, 0), (0, 64)]
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_after_shrinking_finds_zeros() {
+    fn growing_after_shrinking_fills_with_zeros() {
         let mut buffer = AlignedBuf::copy_of(b"0123456789");
         buffer.resize(3);
         buffer.resize(10);
@@ -297,7 +297,7 @@ mod tests {
         let mut buffer = AlignedBuf::copy_of(b"0123456789abcdef!");
         buffer.consume(16);
         assert_eq!(&buffer[..], b"!");
-        assert_eq!(buffer.as_ptr().align_offset(WORD), 0);
+        assert_eq!(buffer.as_ptr().align_offset(WORD_BYTES), 0);
     }
 
     #[test]

@@ -1,11 +1,11 @@
-//! A Redis command as it travels: its arguments one after another, the name first.
+//! The wire encoding of a Redis command (a *call*): its concatenated arguments, starting with the name.
 //!
 //! Each argument is its length, in four little-endian bytes, and then its bytes. `schema/values.md` says more.
 
-/// Appends an argument to a call.
+/// Appends an argument to an encoded command.
 ///
 /// # Panics
-/// If it is of 4 GiB or more: far above every limit.
+/// If the argument is 4 GiB or larger, which is far above every limit.
 #[inline]
 pub fn push_argument(call: &mut Vec<u8>, argument: &[u8]) {
     let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
@@ -13,7 +13,7 @@ pub fn push_argument(call: &mut Vec<u8>, argument: &[u8]) {
     call.extend_from_slice(argument);
 }
 
-/// The call of these arguments.
+/// Encodes `arguments` as a command.
 ///
 /// # Panics
 /// As [`push_argument`].
@@ -23,21 +23,22 @@ pub fn call_of<A: AsRef<[u8]>>(arguments: impl IntoIterator<Item = A>) -> Vec<u8
     call
 }
 
-/// What the call of a transaction begins with: `EXEC count (key sign)*`. Its commands follow, each as an argument.
+/// Encodes a transaction's header: `EXEC`, the number of watched keys, and each key with its version. The caller
+/// appends each command as an argument.
 pub fn exec_head<'a>(watched: impl Iterator<Item = [&'a [u8]; 2]> + Clone) -> Vec<u8> {
     let mut call = call_of(["EXEC", &watched.clone().count().to_string()]);
     watched.flatten().for_each(|argument| push_argument(&mut call, argument));
     call
 }
 
-/// The first argument of a call, and what follows it; `None` if there is no whole argument.
+/// Splits an encoded command into its first argument and the rest; `None` if it is truncated.
 #[inline]
 pub fn split_argument(call: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = call.split_first_chunk()?;
     rest.split_at_checked(u32::from_le_bytes(*length).try_into().ok()?)
 }
 
-/// The arguments of a call, the name first; `None` if the bytes are no call, or one of no arguments.
+/// Decodes a command into its name and arguments. Returns `None` if it is malformed or empty.
 pub fn arguments_of(mut call: &[u8]) -> Option<Vec<&[u8]>> {
     let mut arguments = Vec::with_capacity(4);
     while !call.is_empty() {
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_come_back_and_anything_else_is_refused() {
+    fn arguments_round_trip_and_malformed_input_is_rejected() {
         let call = call_of([&b"SET"[..], b"", b"\0\xff"]);
         assert_eq!(call, b"\x03\0\0\0SET\0\0\0\0\x02\0\0\0\0\xff");
         assert_eq!(arguments_of(&call), Some(vec![&b"SET"[..], b"", b"\0\xff"]));

@@ -1,24 +1,25 @@
-//! What clients that keep copies of values have to know.
+//! Invalidation events for client-side caching.
 
 use super::{GroupId, Index};
 
-/// Something that happened to what clients may hold copies of.
+/// An event that may invalidate values cached by clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// What is there under a key is something else, or no longer there.
+    /// A key was modified or deleted.
     Key {
-        /// The key.
+        /// The key that changed.
         key: Vec<u8>,
-        /// The command that did it, by group, entry and place in the entry; `None`: time did, or it is not known.
+        /// The group, log index and position of the command that changed the key; `None` if it expired or the cause is
+        /// unknown.
         by: Option<(GroupId, Index, u32)>,
     },
-    /// Any key may have changed and not be named.
+    /// Any key may have changed without being reported individually.
     Any,
-    /// Changes of a group are named here from now on, or no longer.
+    /// Reporting of a group's key changes has started or stopped.
     Group {
-        /// The group.
+        /// The affected group.
         group: GroupId,
-        /// Whether they are.
+        /// Whether the group's changes are reported from now on.
         is_told: bool,
     },
 }

@@ -2,36 +2,36 @@
 
 use std::fmt;
 
-/// A version of what entries do, and of the formats that follow from it.
+/// A version of the semantics of log entries, and of the formats that depend on them.
 ///
-/// Replicas execute commands and compare their states: one that knew other rules would differ. So rules change for
-/// a whole cluster, and for each group at one entry of its log (`reactor/master/versions.rs`); entries before it keep theirs.
+/// Replicas must execute commands identically, or their states would diverge. So the version changes cluster-wide, and
+/// for each group at a specific log entry (`reactor/master/versions.rs`). Earlier entries keep their semantics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
-    /// What the release of commit 8973341 does.
+    /// Version 1: the behavior of the release at commit 8973341.
     pub const FIRST: Self = Self(1);
 
-    /// Since then: `schema/README.md` says what is different.
+    /// Version 2. `schema/README.md` lists its differences from version 1.
     pub const SECOND: Self = Self(2);
 
-    /// Users, restoring backups, collections, databases and scripts.
+    /// Version 3 adds users, backup restores, collections, databases and scripts.
     pub const THIRD: Self = Self(3);
 
-    /// Calls that are metered, and undone when they meet a limit.
+    /// Version 4 meters commands, and rolls them back when they exceed a limit.
     pub const FOURTH: Self = Self(4);
 
-    /// Commits that cannot fail, and calls that pay for all their memory and work.
+    /// Version 5 makes commits infallible, and accounts for all memory and work of a command.
     pub const FIFTH: Self = Self(5);
 
-    /// Founding, eviction and the retention of backups act on facts that the cluster stores.
+    /// Version 6 bases bootstrap, eviction and backup retention on state stored in the cluster.
     pub const SIXTH: Self = Self(6);
 
-    /// Each call draws its own random numbers, and groups without slots hold nothing up.
+    /// Version 7 gives each command independent random numbers, and never waits for groups without slots.
     pub const SEVENTH: Self = Self(7);
 
-    /// The highest one that this program knows.
+    /// The highest version that this build supports.
     pub const NEWEST: Self = Self::SEVENTH;
 }
 

@@ -1,6 +1,6 @@
 //! Hash maps without random state, and ordered collections that are quick to compile.
 //!
-//! Hash maps have one seed for all, so that a run can be replayed. Their order of iteration means nothing and is never
+//! All hash maps use one fixed seed, so that a run can be replayed. Their order of iteration means nothing and is never
 //! relied upon (`clippy::iter_over_hash_type`).
 
 mod sort;

@@ -1,19 +1,19 @@
 //! Integers in decimal text, written and read without an allocation.
 
-/// An integer in its one decimal form.
+/// The canonical decimal text of an integer.
 #[derive(Clone, Copy, Debug)]
 pub struct Decimal {
-    /// Filled from the end.
+    /// The buffer for the sign and digits, filled from the end.
     text: [u8; Self::LENGTH_MAX],
     /// Where the text begins.
     start: usize,
 }
 
 impl Decimal {
-    /// A sign and 19 digits.
+    /// The maximum length of an `i64` in decimal: a sign and 19 digits.
     const LENGTH_MAX: usize = 20;
 
-    /// The text of `number`.
+    /// Formats `number` in decimal.
     #[must_use]
     pub fn new(number: i64) -> Self {
         let mut decimal = Self { text: [0; Self::LENGTH_MAX], start: Self::LENGTH_MAX };
@@ -36,18 +36,17 @@ impl Decimal {
         self.text[self.start] = byte;
     }
 
-    /// The text.
+    /// Returns the decimal text as bytes.
     #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         &self.text[self.start..]
     }
 }
 
-/// Digits that cannot lead out of 64 bits.
-const SAFE_DIGITS: usize = 18;
+/// The number of decimal digits that can never overflow an `i64`.
+const SAFE_I64_DIGITS: usize = 18;
 
-/// Reads an integer in its one decimal form: a minus sign perhaps, no leading zeros, nothing else. That is how
-/// Redis reads them.
+/// Parses a canonical decimal integer as Redis does: an optional minus sign, then digits without leading zeros.
 #[inline]
 pub fn read(text: &[u8]) -> Option<i64> {
     let (digits, negative) = match text {
@@ -55,8 +54,8 @@ pub fn read(text: &[u8]) -> Option<i64> {
         digits => (digits, false),
     };
     match digits {
-        [b'1'..=b'9', ..] if digits.len() <= SAFE_DIGITS => {}
-        [b'1'..=b'9', ..] => return read_long(text),
+        [b'1'..=b'9', ..] if digits.len() <= SAFE_I64_DIGITS => {}
+        [b'1'..=b'9', ..] => return parse_checked(text),
         _ => return (text == b"0").then_some(0),
     }
     let number = digits.iter().try_fold(0_i64, |number, digit| {
@@ -67,7 +66,7 @@ pub fn read(text: &[u8]) -> Option<i64> {
 }
 
 #[cold]
-fn read_long(text: &[u8]) -> Option<i64> {
+fn parse_checked(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_they_are_written() {
+    fn numbers_round_trip() {
         let mut random = fastrand::Rng::with_seed(1);
         let random = (0..1_000).map(|_| random.i64(..) >> random.u32(0..63));
         for number in random.chain([0, 7, -7, 10, i64::MAX, i64::MIN, 999_999_999_999_999_999]) {
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn another_form_is_no_number() {
+    fn non_canonical_text_is_rejected() {
         for bad in [
             &b""[..],
             b"-",

@@ -1,31 +1,31 @@
-//! Which keys give way when memory is full: Redis' `maxmemory` and the settings around it.
+//! Eviction settings: Redis' `maxmemory` and related options.
 
 use std::ops::RangeInclusive;
 
 use crate::settings::ClusterSettings;
 
-/// What a read begins with whose keys do not count as used (`CLIENT NO-TOUCH`).
+/// The prefix of a read that must not update its keys' access statistics (`CLIENT NO-TOUCH`).
 pub const UNTOUCHED: &[u8] = b"UNTOUCHED";
 
-/// Which keys go first.
+/// The order in which keys are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Those that were not used for the longest time.
+    /// The least recently used keys first (LRU).
     LeastRecent,
-    /// Those that are used least often.
+    /// The least frequently used keys first (LFU).
     LeastFrequent,
-    /// Any.
+    /// Keys are evicted at random.
     Random,
-    /// Those that expire first.
+    /// The keys with the shortest TTL first.
     Soonest,
 }
 
 /// A value of `maxmemory-policy` that evicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// Which keys go first.
+    /// The order in which keys are evicted.
     pub order: Order,
-    /// Only keys with an expiry go.
+    /// Whether only keys with a TTL are evicted.
     pub is_volatile: bool,
 }
 
@@ -46,16 +46,16 @@ pub const POLICIES: [(&str, Option<Policy>); 8] = {
     ]
 };
 
-/// How keys are chosen.
+/// The settings that select keys for eviction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Eviction {
-    /// `maxmemory-policy`.
+    /// The value of `maxmemory-policy`.
     pub policy: Policy,
-    /// `maxmemory-samples`: keys that are looked at for each one that goes.
+    /// `maxmemory-samples`: the number of keys sampled per evicted key.
     pub samples: u32,
     /// `lfu-log-factor`: the higher, the more uses it takes to raise a key's frequency.
     pub log_factor: u32,
-    /// `lfu-decay-time`: a key's frequency falls by one in so many minutes without use; 0: never.
+    /// `lfu-decay-time`: the idle minutes after which a key's frequency drops by one; 0 disables decay.
     pub decay_minutes: u32,
 }
 
@@ -69,11 +69,11 @@ impl Eviction {
     /// The highest value of [`Self::samples`].
     pub const SAMPLES_MAX: u32 = 64;
 
-    /// `None` with `noeviction`. A number that `CONFIG SET` would refuse gives way to its default.
+    /// Reads the eviction settings; `None` for `noeviction`. Invalid numbers fall back to their defaults.
     pub fn of(settings: &ClusterSettings) -> Option<Self> {
         let name = settings.get("maxmemory-policy")?;
         let count = |name, min: u32, max: u32| {
-            u32::try_from(number(settings, name, min.into()..=max.into())?).ok()
+            u32::try_from(parse_number(settings, name, min.into()..=max.into())?).ok()
         };
         let int_max = i32::MAX.unsigned_abs();
         Some(Self {
@@ -85,13 +85,13 @@ impl Eviction {
     }
 }
 
-/// The bytes of data that each node is to hold at most, if the cluster limits them.
+/// Returns the per-node data limit in bytes, if `maxmemory` is set.
 pub fn maxmemory(settings: &ClusterSettings) -> Option<u64> {
-    number(settings, "maxmemory", 1..=i64::MAX.unsigned_abs())
+    parse_number(settings, "maxmemory", 1..=i64::MAX.unsigned_abs())
 }
 
-/// A stored number, if it is in range and written as `CONFIG GET` shows it.
-fn number(settings: &ClusterSettings, name: &str, range: RangeInclusive<u64>) -> Option<u64> {
+/// Parses a numeric setting. Returns `None` unless it is in `range` and in canonical form.
+fn parse_number(settings: &ClusterSettings, name: &str, range: RangeInclusive<u64>) -> Option<u64> {
     let text = settings.get(name)?;
     text.parse().ok().filter(|number: &u64| range.contains(number) && number.to_string() == text)
 }

@@ -8,7 +8,7 @@ pub fn parse(text: &[u8]) -> Option<f64> {
     text.parse().ok().or_else(|| parse_hexadecimal(text)).filter(|number| !number.is_nan())
 }
 
-/// C's notation, such as `0x1.8p3`, with up to 32 digits.
+/// Parses a C hexadecimal float such as `0x1.8p3`, with up to 32 digits.
 fn parse_hexadecimal(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let rest = unsigned.strip_prefix('0')?.strip_prefix(['x', 'X'])?;
@@ -22,7 +22,7 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
     Some(if text.starts_with('-') { -number } else { number })
 }
 
-/// Text that reads back as the number, with the digits and the notation of Redis.
+/// Formats `number` with the same digits and notation as Redis. The text parses back exactly.
 pub fn text(number: f64) -> String {
     const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
     if number == 0.0 || !number.is_finite() {
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_those_of_redis() {
+    fn formatting_matches_redis() {
         let texts = "-4516.5999999999995 5388.4000000000005 99999999999999990000000 1e+21 1.5e+300 \
             0.30000000000000004 0.000012 1e-7 0.0012345678901234567 1.2345678901e-4 -2.5 5e-324 1.7976931348623157e+308";
         for wanted in texts.split(' ') {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_read_back() {
+    fn formatting_round_trips() {
         let mut rng = fastrand::Rng::with_seed(1);
         for _ in 0..20_000 {
             for number in [f64::from_bits(rng.u64(..)), rng.f64() * 10_f64.powi(rng.i32(-9..25))] {

@@ -1,29 +1,29 @@
-//! Glob patterns, as in Redis' `MATCH`: `*`, `?`, `[a-c]`, `[^x]` and `\` before what stands for itself.
+//! Glob patterns, as in Redis' `MATCH`: `*`, `?`, `[a-c]`, `[^x]` and `\` as the escape character.
 //!
-//! Stars cut a pattern into *segments*, each of which fits a fixed number of bytes. The first segment has to begin
-//! the text and the last has to end it. Every other takes the leftmost place that it fits, since no later place leaves
-//! more for the rest.
+//! Stars cut a pattern into *segments*, each of which matches a fixed number of bytes. The first segment has to begin
+//! the text and the last has to end it. Every other segment uses its leftmost match, which leaves the most text for the
+//! remaining ones.
 //!
-//! The work is linear in the lengths of pattern and text, with one exception: a segment between two stars that has a `?`
-//! or a set may cost a pass over the text for every 64 of its parts.
+//! The work is linear in the lengths of pattern and text, with one exception: a segment between two stars that has a
+//! `?` or a set may cost a pass over the text for every 64 of its tokens.
 
-/// [`matches_metered`] reports at most so many steps at a time.
-const STEPS_PER_CHARGE: usize = 4_096;
+/// The maximum number of steps that [`matches_metered`] reports per callback.
+const STEPS_PER_CALLBACK: usize = 4_096;
 
-/// Trying each place in turn needs no preparation, and is best for ordinary patterns. It goes on while it has cost no
-/// more than this for each place, plus [`PLAIN_STEPS_FREE`].
-const PLAIN_STEPS_PER_PLACE: usize = 3;
-const PLAIN_STEPS_FREE: usize = 256;
+/// The step budget per text position for the naive search, on top of `NAIVE_STEPS_BASE`. The naive search needs no
+/// setup and is fastest for ordinary patterns.
+const NAIVE_STEPS_PER_BYTE: usize = 3;
+const NAIVE_STEPS_BASE: usize = 256;
 
-/// What it costs to enter a set in a table of all bytes.
-const TABLE_STEPS: usize = 256;
+/// The steps charged for adding a character class to the 256-entry lookup table.
+const CLASS_TABLE_COST: usize = 256;
 
-/// Whether all of `text` fits the pattern.
+/// Whether all of `text` matches `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_metered(pattern, text, &mut |_| true) == Some(true)
 }
 
-/// The same, whatever the case of ASCII letters.
+/// Whether all of `text` matches `pattern`, ignoring ASCII case.
 pub fn matches_ignoring_case(pattern: &[u8], text: &[u8]) -> bool {
     matches(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }
@@ -31,83 +31,84 @@ pub fn matches_ignoring_case(pattern: &[u8], text: &[u8]) -> bool {
 /// As [`matches()`], and reports its work to `charge`, at most 4,096 steps at a time. A step is about one byte compared.
 /// Returns `None` as soon as `charge` returns false.
 ///
-/// The steps depend on pattern and text alone. Replicas decide by them, so they are part of what an entry does.
+/// The steps depend on pattern and text alone. Replicas enforce limits by them, so the counts are part of a log entry's
+/// semantics.
 pub fn matches_metered(
     pattern: &[u8],
     text: &[u8],
     charge: &mut impl FnMut(u64) -> bool,
 ) -> Option<bool> {
-    let mut matcher = Matcher { charge, unreported: 1 };
+    let mut matcher = Matcher { charge, unreported_steps: 1 };
     let fits = matcher.run(pattern, text).ok()?;
-    (matcher.charge)(matcher.unreported as u64).then_some(fits)
+    (matcher.charge)(matcher.unreported_steps as u64).then_some(fits)
 }
 
-/// What one request may spend on patterns outside the state machine, where nothing yields to the rest of its core.
+/// A limit on one request's pattern matching outside the state machine, where matching blocks the core.
 #[derive(Debug)]
 pub struct Budget {
-    steps: u64,
+    remaining_steps: u64,
 }
 
 impl Budget {
-    /// What a new one has: some tens of milliseconds.
+    /// The initial budget in steps, equivalent to some tens of milliseconds.
     pub const STEPS: u64 = 1 << 25;
 
-    /// What a comparison costs before its first byte.
-    const CALL_STEPS: u64 = 4;
+    /// The fixed cost of one match attempt, in steps.
+    const BASE_MATCH_COST: u64 = 4;
 
-    /// As [`matches()`]. Returns `None`, and leaves nothing, if that takes more than is left.
+    /// Like [`matches()`], but returns `None` and empties the budget if the match exceeds it.
     pub fn matches(&mut self, pattern: &[u8], text: &[u8]) -> Option<bool> {
-        self.steps = self.steps.saturating_sub(Self::CALL_STEPS);
+        self.remaining_steps = self.remaining_steps.saturating_sub(Self::BASE_MATCH_COST);
         matches_metered(pattern, text, &mut |steps| {
-            let left = self.steps.checked_sub(steps);
-            self.steps = left.unwrap_or(0);
+            let left = self.remaining_steps.checked_sub(steps);
+            self.remaining_steps = left.unwrap_or(0);
             left.is_some()
         })
     }
 
-    /// Raises what is left to `steps`, so that a cheap comparison does not fail for a dear one before it.
+    /// Raises the remaining budget to at least `steps`, so that an expensive match does not fail a later cheap one.
     pub fn top_up(&mut self, steps: u64) {
-        self.steps = self.steps.max(steps);
+        self.remaining_steps = self.remaining_steps.max(steps);
     }
 }
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { steps: Self::STEPS }
+        Self { remaining_steps: Self::STEPS }
     }
 }
 
-/// What stands for one byte of the text.
+/// A pattern element that matches exactly one byte of the text.
 #[derive(Clone, Copy)]
-enum Part {
+enum Token {
     Any,
     Byte(u8),
     Set(ByteSet),
 }
 
-/// The parts between two stars.
+/// The pattern tokens between two stars.
 #[derive(Clone, Copy)]
 struct Segment<'a> {
     source: &'a [u8],
-    /// How many parts it has.
+    /// The number of tokens, and thus of text bytes that the segment matches.
     width: usize,
     is_literal: bool,
 }
 
-/// The caller wants no more work done.
-struct Stopped;
+/// The error returned when the `charge` callback aborts the match.
+struct Aborted;
 
 struct Matcher<'a, F> {
     charge: &'a mut F,
-    /// Below [`STEPS_PER_CHARGE`] between two calls of `spend`.
-    unreported: usize,
+    /// The steps not yet reported to `charge`; below [`STEPS_PER_CALLBACK`] between calls of `charge_steps`.
+    unreported_steps: usize,
 }
 
 impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
-    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Result<bool, Stopped> {
-        while let Some(part) = self.next_part(&mut pattern)? {
+    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Result<bool, Aborted> {
+        while let Some(part) = self.next_token(&mut pattern)? {
             match text.split_off_first() {
-                Some(&byte) if part.fits(byte) => {}
+                Some(&byte) if part.matches(byte) => {}
                 _ => return Ok(false),
             }
         }
@@ -116,58 +117,59 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         }
         loop {
             while let [b'*', rest @ ..] = pattern {
-                self.spend(1)?;
+                self.charge_steps(1)?;
                 pattern = rest;
             }
             let Some(segment) = self.next_segment(&mut pattern, text.len())? else {
                 return Ok(false);
             };
             if pattern.is_empty() {
-                return Ok(self.compare(segment, &text[text.len() - segment.width..])?.0);
+                return Ok(self.match_prefix(segment, &text[text.len() - segment.width..])?.0);
             }
             let Some(place) = self.find(segment, text)? else { return Ok(false) };
             text = &text[place + segment.width..];
         }
     }
 
-    /// Takes a segment off the pattern, unless it has more than `width_max` parts.
+    /// Consumes the pattern's next segment. Returns `None` if it has more than `width_max` tokens.
     fn next_segment<'p>(
         &mut self,
         pattern: &mut &'p [u8],
         width_max: usize,
-    ) -> Result<Option<Segment<'p>>, Stopped> {
+    ) -> Result<Option<Segment<'p>>, Aborted> {
         let mut segment = Segment { source: pattern, width: 0, is_literal: true };
-        while let Some(part) = self.next_part(pattern)? {
+        while let Some(part) = self.next_token(pattern)? {
             if segment.width == width_max {
                 return Ok(None);
             }
             segment.width += 1;
-            segment.is_literal &= matches!(part, Part::Byte(_));
+            segment.is_literal &= matches!(part, Token::Byte(_));
         }
         segment.source = &segment.source[..segment.source.len() - pattern.len()];
         Ok(Some(segment))
     }
 
-    /// Takes a part off the pattern. There is none at a star and at the end.
+    /// Consumes the pattern's next token. Returns `None` at a star or at the end.
     #[inline]
-    fn next_part(&mut self, pattern: &mut &[u8]) -> Result<Option<Part>, Stopped> {
+    fn next_token(&mut self, pattern: &mut &[u8]) -> Result<Option<Token>, Aborted> {
         let (part, rest) = match *pattern {
             [] | [b'*', ..] => return Ok(None),
-            [b'?', rest @ ..] => (Part::Any, rest),
-            [b'[', rest @ ..] => self.set(rest)?,
-            [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (Part::Byte(*byte), rest),
+            [b'?', rest @ ..] => (Token::Any, rest),
+            [b'[', rest @ ..] => self.parse_class(rest)?,
+            [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (Token::Byte(*byte), rest),
         };
         *pattern = rest;
-        self.spend(1)?;
+        self.charge_steps(1)?;
         Ok(Some(part))
     }
 
-    /// Reads a set from behind its `[`, and returns what follows it. One without an end goes on to the pattern's.
-    fn set<'p>(&mut self, source: &'p [u8]) -> Result<(Part, &'p [u8]), Stopped> {
+    /// Parses a character class after its `[`, and also returns the rest of the pattern. An unterminated class extends
+    /// to the end.
+    fn parse_class<'p>(&mut self, source: &'p [u8]) -> Result<(Token, &'p [u8]), Aborted> {
         let negated = source.strip_prefix(b"^");
         let (mut members, mut set) = (negated.unwrap_or(source), ByteSet::default());
         let rest = loop {
-            self.spend(2)?;
+            self.charge_steps(2)?;
             let (first, last, rest) = match members {
                 [] => break members,
                 [b']', rest @ ..] => break rest,
@@ -178,34 +180,39 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
             set.insert(*first, *last);
             members = rest;
         };
-        Ok((Part::Set(if negated.is_some() { ByteSet(set.0.map(|it| !it)) } else { set }), rest))
+        Ok((Token::Set(if negated.is_some() { ByteSet(set.0.map(|it| !it)) } else { set }), rest))
     }
 
-    /// Whether the segment fits the beginning of `text`, which is long enough, and how much of its source was read.
-    fn compare(&mut self, segment: Segment<'_>, text: &[u8]) -> Result<(bool, usize), Stopped> {
+    /// Returns whether `segment` matches a prefix of `text`, and how many pattern bytes were read. `text` must be long
+    /// enough.
+    fn match_prefix(
+        &mut self,
+        segment: Segment<'_>,
+        text: &[u8],
+    ) -> Result<(bool, usize), Aborted> {
         let mut source = segment.source;
         for &byte in &text[..segment.width] {
-            if self.next_part(&mut source)?.is_some_and(|part| !part.fits(byte)) {
+            if self.next_token(&mut source)?.is_some_and(|part| !part.matches(byte)) {
                 return Ok((false, segment.source.len() - source.len()));
             }
         }
         Ok((true, segment.source.len()))
     }
 
-    /// The leftmost place of a segment that is not empty, in a text that is at least as long.
-    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Result<Option<usize>, Stopped> {
+    /// Finds the leftmost match of a non-empty segment. `text` must be at least as long as the segment.
+    fn find(&mut self, segment: Segment<'_>, text: &[u8]) -> Result<Option<usize>, Aborted> {
         let mut spent = 0;
         for place in 0..=text.len() - segment.width {
             let rest = &text[place..];
-            if spent > PLAIN_STEPS_FREE + PLAIN_STEPS_PER_PLACE * place {
+            if spent > NAIVE_STEPS_BASE + NAIVE_STEPS_PER_BYTE * place {
                 let found = if segment.is_literal {
                     self.find_literal(segment, rest)?
                 } else {
-                    self.find_in_parallel(segment, rest)?
+                    self.find_bit_parallel(segment, rest)?
                 };
                 return Ok(found.map(|it| place + it));
             }
-            match self.compare(segment, rest)? {
+            match self.match_prefix(segment, rest)? {
                 (true, _) => return Ok(Some(place)),
                 (false, read) => spent += read,
             }
@@ -213,18 +220,18 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         Ok(None)
     }
 
-    /// Source: Knuth, Morris and Pratt, "Fast pattern matching in strings".
+    /// Finds a literal segment. Source: Knuth, Morris and Pratt, "Fast pattern matching in strings".
     fn find_literal(
         &mut self,
         segment: Segment<'_>,
         text: &[u8],
-    ) -> Result<Option<usize>, Stopped> {
+    ) -> Result<Option<usize>, Aborted> {
         let (mut source, mut wanted) = (segment.source, Vec::with_capacity(segment.width));
-        // For each prefix of `wanted`, the length of the longest shorter prefix that ends it.
+        // For each prefix of `wanted`, the length of its longest proper prefix that is also a suffix.
         let mut borders = Vec::with_capacity(segment.width);
-        while let Some(Part::Byte(byte)) = self.next_part(&mut source)? {
+        while let Some(Token::Byte(byte)) = self.next_token(&mut source)? {
             let border = match borders.last() {
-                Some(&last) => self.extend(&wanted, &borders, last, byte)?,
+                Some(&last) => self.kmp_step(&wanted, &borders, last, byte)?,
                 None => 0,
             };
             wanted.push(byte);
@@ -232,7 +239,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         }
         let mut length = 0;
         for (at, &byte) in text.iter().enumerate() {
-            length = self.extend(&wanted, &borders, length, byte)?;
+            length = self.kmp_step(&wanted, &borders, length, byte)?;
             if length == wanted.len() {
                 return Ok(Some(at + 1 - length));
             }
@@ -240,16 +247,16 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         Ok(None)
     }
 
-    /// The longest prefix of `wanted` that ends with `byte`, if one of `length` ended before it.
-    fn extend(
+    /// Performs one KMP step: returns the matched prefix length after `byte`, given `length` before it.
+    fn kmp_step(
         &mut self,
         wanted: &[u8],
         borders: &[usize],
         mut length: usize,
         byte: u8,
-    ) -> Result<usize, Stopped> {
+    ) -> Result<usize, Aborted> {
         loop {
-            self.spend(1)?;
+            self.charge_steps(1)?;
             if wanted[length] == byte {
                 return Ok(length + 1);
             }
@@ -258,18 +265,19 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         }
     }
 
-    /// Sifts a window of places by 64 parts at a time. Windows double, so an early place is found early.
-    fn find_in_parallel(
+    /// Finds a segment by filtering a window of positions, 64 tokens at a time. The window doubles, so an early match
+    /// is cheap.
+    fn find_bit_parallel(
         &mut self,
         segment: Segment<'_>,
         text: &[u8],
-    ) -> Result<Option<usize>, Stopped> {
+    ) -> Result<Option<usize>, Aborted> {
         let (places, mut first) = (text.len() - segment.width + 1, 0);
         while first < places {
-            let mut window = vec![true; (first + TABLE_STEPS).min(places - first)];
+            let mut window = vec![true; (first + CLASS_TABLE_COST).min(places - first)];
             let (mut source, mut offset) = (segment.source, first);
             while !source.is_empty() && window.contains(&true) {
-                offset += self.sift(&mut source, &text[offset..], &mut window)?;
+                offset += self.filter_positions(&mut source, &text[offset..], &mut window)?;
             }
             if let Some(place) = window.iter().position(|&fits| fits) {
                 return Ok(Some(first + place));
@@ -279,25 +287,26 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         Ok(None)
     }
 
-    /// Takes up to 64 parts off `source`, strikes the places of `text` that they do not fit, and returns their number.
+    /// Consumes up to 64 tokens of `source`, and clears the positions in `window` where they do not match. Returns the
+    /// token count.
     ///
     /// Source: the shift-and algorithm of Baeza-Yates and Gonnet, "A new approach to text searching".
-    fn sift(
+    fn filter_positions(
         &mut self,
         source: &mut &[u8],
         text: &[u8],
         window: &mut [bool],
-    ) -> Result<usize, Stopped> {
-        // Bit `n` says that part `n` fits this byte, or any.
+    ) -> Result<usize, Aborted> {
+        // Bit `n` of `fitting[byte]` is set if token `n` matches that byte; in `any`, if it matches every byte.
         let (mut fitting, mut any, mut width) = ([0_u64; 256], 0, 0);
         while width < 64
-            && let Some(part) = self.next_part(source)?
+            && let Some(part) = self.next_token(source)?
         {
             match part {
-                Part::Any => any |= 1 << width,
-                Part::Byte(byte) => fitting[usize::from(byte)] |= 1 << width,
-                Part::Set(set) => {
-                    self.spend(TABLE_STEPS)?;
+                Token::Any => any |= 1 << width,
+                Token::Byte(byte) => fitting[usize::from(byte)] |= 1 << width,
+                Token::Set(set) => {
+                    self.charge_steps(CLASS_TABLE_COST)?;
                     for (byte, parts) in (0..=u8::MAX).zip(&mut fitting) {
                         *parts |= u64::from(set.contains(byte)) << width;
                     }
@@ -305,10 +314,10 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
             }
             width += 1;
         }
-        // Bit `n` says that parts 0 to `n` fit up to here, from a place that was not struck.
+        // Bit `n` is set if tokens 0 to `n` match up to this byte, starting at a remaining candidate position.
         let mut state = 0_u64;
         for (at, &byte) in text[..window.len() + width - 1].iter().enumerate() {
-            self.spend(1)?;
+            self.charge_steps(1)?;
             let begins = window.get(at) == Some(&true);
             state = (state << 1 | u64::from(begins)) & (fitting[usize::from(byte)] | any);
             if let Some(place) = (at + 1).checked_sub(width) {
@@ -319,20 +328,20 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     #[inline]
-    fn spend(&mut self, steps: usize) -> Result<(), Stopped> {
-        self.unreported += steps;
-        if self.unreported >= STEPS_PER_CHARGE {
-            self.unreported -= STEPS_PER_CHARGE;
-            if !(self.charge)(STEPS_PER_CHARGE as u64) {
-                return Err(Stopped);
+    fn charge_steps(&mut self, steps: usize) -> Result<(), Aborted> {
+        self.unreported_steps += steps;
+        if self.unreported_steps >= STEPS_PER_CALLBACK {
+            self.unreported_steps -= STEPS_PER_CALLBACK;
+            if !(self.charge)(STEPS_PER_CALLBACK as u64) {
+                return Err(Aborted);
             }
         }
         Ok(())
     }
 }
 
-impl Part {
-    fn fits(self, byte: u8) -> bool {
+impl Token {
+    fn matches(self, byte: u8) -> bool {
         match self {
             Self::Any => true,
             Self::Byte(own) => own == byte,

@@ -1,16 +1,15 @@
-//! Bytes as the fixtures in `schema/*.hex` show them: sixteen a line behind their offset, lines of
-//! zeros left out.
+//! The hex dump format of the fixtures in `schema/*.hex`: an offset and sixteen bytes per line, omitting all-zero lines.
 
 use std::fmt::Write as _;
 
-const ROW: usize = 16;
+const BYTES_PER_ROW: usize = 16;
 
-/// The text of `bytes`.
+/// Formats `bytes` as a hex dump.
 pub fn of(bytes: &[u8]) -> String {
-    let rows = bytes.chunks(ROW).enumerate();
+    let rows = bytes.chunks(BYTES_PER_ROW).enumerate();
     let mut text = String::new();
     for (line, row) in rows.filter(|(_, row)| row.iter().any(|&byte| byte != 0)) {
-        write!(text, "{:06x} ", line * ROW).expect("a string takes everything");
+        write!(text, "{:06x} ", line * BYTES_PER_ROW).expect("a string takes everything");
         for byte in row {
             write!(text, " {byte:02x}").expect("a string takes everything");
         }
@@ -19,10 +18,10 @@ pub fn of(bytes: &[u8]) -> String {
     text
 }
 
-/// The `length` bytes that `text` stands for.
+/// Parses a hex dump into `length` bytes.
 ///
 /// # Panics
-/// If it does not stand for as many.
+/// If the dump is malformed or longer than `length`.
 pub fn bytes(text: &str, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     for line in text.lines() {

@@ -1,11 +1,11 @@
 //! Durations in log-linear buckets: each doubling is divided into the same number of steps.
 //!
-//! The Prometheus library's histogram takes a lock. `hdrhistogram`, which the load generator uses for its three
-//! digits, allocates and has no buckets this coarse; the bounds here are visible in metrics and in `INFO`.
+//! The Prometheus library's histogram takes a lock. `hdrhistogram`, which the load generator uses for its three-digit
+//! precision, allocates and has no buckets this coarse; the bounds here are visible in metrics and in `INFO`.
 
 use crate::Micros;
 
-/// For metrics: one bucket for each doubling. The first ends at 32 µs, and the last but one at 16.8 s.
+/// A latency histogram for metrics, with power-of-two bounds from 32 µs to 16.8 s and an overflow bucket.
 pub type Histogram = LogHistogram<5, 0, 21>;
 
 /// For `INFO` and `LATENCY HISTOGRAM`: eight buckets for each doubling from 1 µs to 134 s, so that a bound is at
@@ -17,7 +17,7 @@ pub type FineHistogram = LogHistogram<0, 3, 200>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogHistogram<const UNIT_BITS: u32, const STEP_BITS: u32, const BUCKETS: usize> {
     counts: [u64; BUCKETS],
-    /// Of all observations.
+    /// The sum of all recorded durations.
     pub sum: Micros,
 }
 
@@ -36,61 +36,61 @@ impl<const UNIT_BITS: u32, const STEP_BITS: u32, const BUCKETS: usize>
         self.counts.iter().sum()
     }
 
-    /// The end of each bucket but the last, and its count.
+    /// Returns each bucket's upper bound (`None` for the last) and its count.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<Micros>, u64)> {
-        let end = |at| (at + 1 < BUCKETS).then_some(Micros(Self::end_of(at)));
+        let end = |at| (at + 1 < BUCKETS).then_some(Micros(Self::upper_bound(at)));
         self.counts.iter().enumerate().map(move |(at, &count)| (end(at), count))
     }
 
-    /// Powers of two, each with the number of observations below so many microseconds; only where that number grows.
+    /// Returns cumulative counts at power-of-two bounds in µs, omitting bounds at which the count does not grow.
     pub fn doublings(&self) -> Vec<(u64, u64)> {
         let (mut doublings, mut seen, mut before) = (Vec::new(), 0, 0);
         for (at, count) in self.counts.iter().enumerate() {
             seen += count;
-            if Self::end_of(at).is_power_of_two() && seen > before {
-                doublings.push((Self::end_of(at), seen));
+            if Self::upper_bound(at).is_power_of_two() && seen > before {
+                doublings.push((Self::upper_bound(at), seen));
                 before = seen;
             }
         }
         doublings
     }
 
-    /// The same observations in the buckets of metrics, with `sum` as their sum.
+    /// Converts to the coarse buckets used for metrics, with `sum` as the total duration.
     pub fn to_coarse(&self, sum: Micros) -> Histogram {
         let mut coarse = Histogram { sum, ..Histogram::default() };
         for (at, count) in self.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
-            coarse.counts[Histogram::bucket_of(Micros(Self::end_of(at) - 1))] += count;
+            coarse.counts[Histogram::bucket_of(Micros(Self::upper_bound(at) - 1))] += count;
         }
         coarse
     }
 
-    /// The observations of both.
+    /// Returns the merge of this histogram and `other`.
     #[must_use]
     pub fn plus(self, other: &Self) -> Self {
         self.combine(other, u64::saturating_add)
     }
 
-    /// What was observed after `earlier`. A reset in between loses observations.
+    /// Returns the observations recorded since the copy `earlier`. A reset in between loses observations.
     #[must_use]
     pub fn since(self, earlier: &Self) -> Self {
         self.combine(earlier, u64::saturating_sub)
     }
 
-    /// Interpolates within the bucket, as Prometheus does. Nothing without observations.
+    /// Returns a percentile, interpolated within its bucket as in Prometheus; `None` if empty.
     pub fn percentile(&self, percent: u64) -> Option<Micros> {
-        let (at, rank, weight) = self.find(percent * 10)?;
-        let start = at.checked_sub(1).map_or(0, Self::end_of);
-        let within = u128::from(Self::end_of(at) - start) * rank / weight;
+        let (at, rank, weight) = self.locate_quantile(percent * 10)?;
+        let start = at.checked_sub(1).map_or(0, Self::upper_bound);
+        let within = u128::from(Self::upper_bound(at) - start) * rank / weight;
         Some(Micros(start + u64::try_from(within).ok()?))
     }
 
-    /// The microseconds that so many of a thousand observations did not exceed, rounded up as Redis does.
+    /// Returns the `per_thousand` quantile in µs, rounded up to its bucket's bound as in Redis.
     pub fn within(&self, per_thousand: u64) -> u64 {
-        self.find(per_thousand).map_or(0, |(at, ..)| Self::end_of(at) - 1)
+        self.locate_quantile(per_thousand).map_or(0, |(at, ..)| Self::upper_bound(at) - 1)
     }
 
-    /// The bucket of a quantile, its rank within that bucket and the bucket's count, both in thousandths.
-    fn find(&self, per_thousand: u64) -> Option<(usize, u128, u128)> {
+    /// Locates a quantile. Returns `(bucket index, rank in the bucket × 1000, bucket count × 1000)`.
+    fn locate_quantile(&self, per_thousand: u64) -> Option<(usize, u128, u128)> {
         let mut rank = u128::from(self.count()) * u128::from(per_thousand);
         for (at, &count) in self.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             let weight = u128::from(count) * 1_000;
@@ -107,7 +107,7 @@ impl<const UNIT_BITS: u32, const STEP_BITS: u32, const BUCKETS: usize>
         Self { counts, sum: Micros(operation(self.sum.0, other.sum.0)) }
     }
 
-    /// Keeps the leading `STEP_BITS + 1` bits of the units, and counts the bits that it drops.
+    /// Returns a duration's bucket index, from its leading `STEP_BITS + 1` bits and the number of remaining bits.
     #[inline]
     fn bucket_of(took: Micros) -> usize {
         let units = took.0 >> UNIT_BITS;
@@ -116,8 +116,8 @@ impl<const UNIT_BITS: u32, const STEP_BITS: u32, const BUCKETS: usize>
         usize::try_from(bucket).map_or(BUCKETS - 1, |bucket| bucket.min(BUCKETS - 1))
     }
 
-    /// The first microsecond that is too long for `bucket`.
-    const fn end_of(bucket: usize) -> u64 {
+    /// Returns the exclusive upper bound of `bucket`, in µs.
+    const fn upper_bound(bucket: usize) -> u64 {
         let dropped = (bucket >> STEP_BITS).saturating_sub(1);
         ((bucket - (dropped << STEP_BITS) + 1) as u64) << dropped << UNIT_BITS
     }
@@ -146,14 +146,14 @@ mod tests {
     }
 
     #[test]
-    fn every_duration_is_counted_where_it_belongs_at_both_resolutions() {
+    fn durations_land_in_the_right_bucket_at_both_resolutions() {
         let mut random = fastrand::Rng::with_seed(3);
         let (mut fine, mut coarse) = (FineHistogram::default(), Histogram::default());
         for _ in 0..10_000 {
             let micros = u64::from(random.u32(..) >> random.u32(5..32));
             let at = FineHistogram::bucket_of(Micros(micros));
-            assert!(micros < FineHistogram::end_of(at), "{micros}");
-            assert!(at == 0 || micros >= FineHistogram::end_of(at - 1), "{micros}");
+            assert!(micros < FineHistogram::upper_bound(at), "{micros}");
+            assert!(at == 0 || micros >= FineHistogram::upper_bound(at - 1), "{micros}");
             fine.record(Micros(micros), 1);
             coarse.record(Micros(micros), 1);
         }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_and_doublings_are_those_of_what_was_recorded() {
+    fn quantiles_and_cumulative_counts_match_the_recorded_data() {
         let mut histogram = FineHistogram::default();
         (1..=1_000).chain([u64::MAX]).for_each(|micros| histogram.record(Micros(micros), 1));
         assert_eq!([500, 990, 999].map(|share| histogram.within(share)), [511, 1_023, 1_023]);

@@ -1,4 +1,4 @@
-//! Identities as types of their own, so that a term is never passed for an index.
+//! Newtypes for IDs, so that a term cannot be passed as an index, for example.
 
 use std::fmt;
 use std::str::FromStr;
@@ -25,7 +25,7 @@ macro_rules! id {
 }
 
 id!(
-    /// A server process's identity, for ever: `n1`, `n2`, … Zero is never a node.
+    /// A node's permanent ID: `n1`, `n2`, … Zero is never a node.
     NodeId(u64), "n"
 );
 id!(
@@ -56,7 +56,7 @@ id!(
     Sequence(u64), ""
 );
 id!(
-    /// The cluster a node belongs to; zero in a client's handshake means "whichever".
+    /// A cluster's ID. In a client's handshake, zero matches any cluster.
     ClusterId(u64), ""
 );
 id!(
@@ -65,14 +65,14 @@ id!(
 );
 
 impl ClusterId {
-    /// Whether a caller that means this cluster may use a connection to the cluster `found`. Zero means whichever.
+    /// Whether a caller that expects this cluster may connect to the cluster `found`. Zero matches any cluster.
     pub const fn accepts(self, found: Self) -> bool {
         self.0 == 0 || self.0 == found.0
     }
 }
 
 impl Index {
-    /// Before the first entry.
+    /// The index before the first entry.
     pub const ZERO: Self = Self(0);
 
     /// The index after this one.
@@ -81,7 +81,7 @@ impl Index {
         Self(self.0 + 1)
     }
 
-    /// The index before this one; that of zero is zero.
+    /// Returns the previous index, saturating at zero.
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
@@ -95,30 +95,30 @@ impl Index {
 }
 
 impl GroupId {
-    /// Bits that say which group; those above them say which lane.
+    /// The number of low ID bits that identify the group. The high bits hold the lane number.
     const GROUP_BITS: u32 = 20;
 
-    /// Groups that are no lanes of others have ids below this one.
+    /// The exclusive upper bound of base group IDs, whose lane number is 0.
     pub const END: Self = Self(1 << Self::GROUP_BITS);
 
-    /// Lanes that there are ids for, of one group.
+    /// The maximum number of lanes per group that IDs can represent.
     pub const LANES_MAX: u16 = 1 << (u32::BITS - Self::GROUP_BITS);
 
-    /// The group that this is a lane of; of one that is none, the group itself.
+    /// Returns the ID of the group that this lane belongs to. A base group returns itself.
     #[must_use]
     pub const fn base(self) -> Self {
         Self(self.0 & (Self::END.0 - 1))
     }
 
-    /// Which lane of its group it is; 0 for the group itself.
+    /// Returns the lane number within the group; 0 for the base group.
     pub const fn lane(self) -> u32 {
         self.0 >> Self::GROUP_BITS
     }
 
-    /// A lane of the same group. Ids of lanes ascend with their numbers, and lie above those of all groups.
+    /// Returns the ID of this group's lane number `lane`. Lane IDs ascend with their numbers, above all base group IDs.
     ///
     /// # Panics
-    /// If no id has room for that number.
+    /// If `lane` is not below `LANES_MAX`.
     #[must_use]
     pub const fn with_lane(self, lane: u16) -> Self {
         assert!(lane < Self::LANES_MAX, "there is no such lane");
@@ -134,7 +134,7 @@ impl fmt::Display for GroupId {
 }
 
 impl Term {
-    /// Before the first election.
+    /// The term before the first election.
     pub const ZERO: Self = Self(0);
 
     /// The term after this one.
@@ -144,14 +144,14 @@ impl Term {
     }
 }
 
-/// One core of one other node: where a peer link ends.
+/// A core on another node: the remote endpoint of a peer link.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct PeerCore {
-    /// The node.
+    /// The remote node.
     pub node: NodeId,
-    /// The core on that node.
+    /// The core on the remote node.
     pub core: CoreId,
 }
 
@@ -161,7 +161,7 @@ impl fmt::Display for PeerCore {
     }
 }
 
-/// A node id that could not be read.
+/// The error for text that is not a valid node ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a node id: write n1, n2, … (or 1, 2, …), from 1 to 65535")]
 pub struct NodeIdError(String);
@@ -182,7 +182,7 @@ impl FromStr for NodeId {
     }
 }
 
-/// A text that is no group id.
+/// The error for text that is not a valid group ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no group: write g1 or 1, or g1.2 for one of its lanes")]
 pub struct GroupIdError(String);
@@ -190,11 +190,10 @@ pub struct GroupIdError(String);
 impl FromStr for GroupId {
     type Err = GroupIdError;
 
-    /// Reads `g3` or `3`, or `g3.1` for a lane.
+    /// Parses `g3` or `3`, or `g3.1` for a lane.
     ///
     /// # Errors
-    /// If the text is not a number that a group can have, with or without the leading `g`, or that of a lane
-    /// behind it is none.
+    /// If the group or lane number is malformed or out of range.
     fn from_str(text: &str) -> Result<Self, GroupIdError> {
         let digits = text.strip_prefix('g').unwrap_or(text);
         let (group, lane) = digits.split_once('.').unwrap_or((digits, "0"));
@@ -210,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_ids_read_with_and_without_their_letter() {
+    fn node_ids_parse_with_and_without_prefix() {
         assert_eq!("n3".parse(), Ok(NodeId(3)));
         assert_eq!("3".parse(), Ok(NodeId(3)));
         for bad in ["", "n", "n0", "0", "x1", "n70000", "-1"] {
@@ -219,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn lanes_say_whose_they_are() {
+    fn lane_ids_encode_their_base_group() {
         let group = GroupId(7);
         let lane = group.with_lane(2);
         assert_eq!((lane.base(), lane.lane(), lane.to_string()), (group, 2, "g7.2".to_owned()));
@@ -228,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn group_ids_read_with_and_without_their_letter() {
+    fn group_ids_parse_with_and_without_prefix() {
         assert_eq!("g3".parse(), Ok(GroupId(3)));
         assert_eq!("7".parse(), Ok(GroupId(7)));
         for bad in

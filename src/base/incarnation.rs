@@ -1,4 +1,4 @@
-//! Which disk a node has: 16 hexadecimal digits wherever people or programs read it.
+//! The ID of a node's data directory, displayed and serialized as 16 hexadecimal digits.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,11 +6,11 @@ use std::str::FromStr;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// One formatting of a data directory: a wiped node is a new incarnation of its identity. Never zero.
+/// The nonzero ID assigned when a data directory is formatted. A wiped node gets a new one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
-/// What is not an incarnation.
+/// The error for text that is not a valid incarnation ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no incarnation: 16 hexadecimal digits, as `sunstar ctl status` shows them")]
 pub struct NotAnIncarnation(String);
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nothing_else() {
+    fn incarnations_round_trip_and_invalid_text_is_rejected() {
         for incarnation in [Incarnation(1), Incarnation(0x00c0_ffee), Incarnation(u64::MAX)] {
             assert_eq!(incarnation.to_string().parse(), Ok(incarnation));
             let json = serde_json::to_string(&incarnation).expect("a string");

@@ -1,6 +1,6 @@
-//! What every other module stands on: identities, integer time, aligned bytes, seeded maps, limits.
+//! Foundational types for all other crates: IDs, integer time, aligned bytes, deterministic maps and limits.
 //!
-//! Nothing here knows of Raft, logs, sockets or clocks.
+//! Nothing here depends on Raft, logs, sockets or clocks.
 
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod backoff;

@@ -1,82 +1,82 @@
-//! Bounds that both sides of a wire or a disk must agree on; each is checked before allocation.
+//! Limits of the wire and disk formats, shared by writers and readers. Each is checked before allocation.
 
-/// Bytes of a client frame's body, at most: what one connection can make a server hold at once.
+/// The maximum bytes of a client frame's body, which bounds a server's input buffer per connection.
 pub const CLIENT_FRAME_BODY_MAX: usize = 4 << 20;
 
-/// Bytes of a peer frame's body, at most: an entry of one largest client frame fits, and envelope.
+/// The maximum bytes of a peer frame's body. It fits an entry with the largest client frame, plus overhead.
 pub const PEER_FRAME_BODY_MAX: usize = 16 << 20;
 
-/// Bytes of a handshake frame's body, at most: before it a peer has proved nothing.
+/// The maximum bytes of a handshake frame's body. It is small because the sender is not yet trusted.
 pub const HANDSHAKE_BODY_MAX: usize = 4 << 10;
 
-/// Bytes of a ping's body, at most: it names every node that was ever replaced.
+/// The maximum bytes of a ping's body, which lists every node that was ever replaced.
 pub const PING_BODY_MAX: usize = 64 << 10;
 
-/// Bytes of a key in a frame, at most, and of any key before cluster version 4.
+/// The maximum bytes of a key in a frame, and of any key before cluster version 4.
 pub const KEY_MAX: usize = 16 << 10;
 
-/// Bytes of a value in a frame, at most, and of any value before cluster version 4.
+/// The maximum bytes of a value in a frame, and of any value before cluster version 4.
 pub const VALUE_MAX: usize = 1 << 20;
 
-/// Bytes of a key from cluster version 4 on, at most. It may be empty.
+/// The maximum bytes of a key since cluster version 4, which also allows empty keys.
 pub const LONG_KEY_MAX: usize = 60 << 10;
 
-/// Bytes of a string, an element or a message from cluster version 4 on, at most.
+/// The maximum bytes of a string, element or message since cluster version 4.
 pub const LONG_VALUE_MAX: usize = 512 << 20;
 
-/// Bytes of a call from cluster version 4 on, at most. One beyond [`CALL_MAX`] is staged in pieces.
+/// The maximum bytes of an encoded command since cluster version 4. Above [`CALL_MAX`], it is sent in chunks.
 pub const LONG_CALL_MAX: usize = 1 << 30;
 
-/// Numbered databases, as Redis has by default.
+/// The number of databases, as in Redis' default configuration.
 pub const DATABASES: u8 = 16;
 
-/// Bytes of a call in a frame, at most: its arguments with their lengths.
+/// The maximum bytes of an encoded command in a frame, including length prefixes.
 pub const CALL_MAX: usize = (3 << 20) + (512 << 10);
 
-/// Commands in one client frame, at most.
+/// The maximum number of commands in one client frame.
 pub const FRAME_COMMANDS_MAX: usize = 16 << 10;
 
-/// Requests of one session that may be without an acknowledged result, at most: the window within
-/// which sequences are remembered.
+/// The maximum number of requests per session with unacknowledged results, which is the deduplication window.
 pub const SESSION_WINDOW_MAX: u64 = 64 << 10;
 
-/// Bytes of a call's reply in a frame, at most. A longer one is fetched in pieces.
+/// The maximum bytes of a command's reply in a frame. A longer reply is fetched in chunks.
 pub const CALL_REPLY_MAX: usize = 2 << 20;
 
-/// Bytes of the replies to the calls of one frame of writes, at most.
+/// The maximum total bytes of the replies to one frame of writes.
 pub const FRAME_REPLIES_MAX: usize = 3 << 20;
 
-/// Bytes of replies to calls that one session remembers, at most, one call's more.
+/// The limit on the reply bytes that a session caches. One reply may overshoot it.
 pub const SESSION_REPLIES_MAX: usize = 4 << 20;
 
-/// Sessions in one group, at most.
+/// The maximum number of sessions per group.
 pub const SESSIONS_MAX: usize = 16 << 10;
 
-/// Bytes of commands in one log entry, at most, unless a single frame is larger.
+/// The maximum bytes of commands in one log entry, unless a single frame is larger.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes that the host of a state machine keeps in its state, at most.
+/// The maximum bytes of auxiliary data that the code hosting a state machine may store in its state.
 pub const ANNEX_MAX: usize = 14 << 20;
 
-/// Bytes of the table of users, at most: about 5,000 users with one password and a few rules each.
+/// The maximum bytes of the user table: about 5,000 users with one password and a few rules each.
 pub const USER_TABLE_MAX: usize = 1 << 20;
 
-/// Bytes that the history of epochs keeps of who asked for a change.
+/// The maximum bytes of a change's author in the epoch history.
 pub const AUTHOR_MAX: usize = 128;
 
-/// Nodes in a cluster, at most.
+/// The maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 256;
 
-/// The same under cluster version 1. Only larger clusters use the sparse mesh, which older programs do not know.
+/// The maximum number of nodes under cluster version 1. Only larger clusters use sparse peer connections, which older
+/// releases do not support.
 pub const FIRST_NODES_MAX: usize = 64;
 
-/// Epochs of the shard map that are remembered, at most, the latest included.
+/// The maximum number of shard map epochs in the history, including the latest.
 pub const EPOCHS_MAX: usize = 4_096;
 
-/// Bytes of a node's address, `host:port`, at most: the longest name that DNS allows has 253.
+/// The maximum bytes of a node's `host:port` address. DNS names have at most 253 bytes.
 pub const ADDRESS_MAX: usize = 262;
 
-/// Cores of one node, at most.
+/// The maximum number of cores per node.
 pub const CORES_MAX: usize = 256;
 
 const _: () = assert!(KEY_MAX + 2 * VALUE_MAX < CLIENT_FRAME_BODY_MAX, "any command fits a frame");

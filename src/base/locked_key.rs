@@ -1,14 +1,14 @@
-//! What a pipeline of cluster version 4 locks for one command (`schema/across.md`): a key, or a whole slot.
+//! The unit that a pipeline locks for one command in cluster version 4 (`schema/across.md`): a key or a whole slot.
 //!
-//! Thousands of commands may be in flight, so locks on whole slots would meet all the time.
+//! Thousands of commands may be in flight, so locking only whole slots would cause constant conflicts.
 
 use super::checksum::crc32c;
 use super::slot::Slot;
 
-/// The tag of a whole slot. That of a key is below it.
-const WHOLE: u16 = u16::MAX;
+/// The tag that locks a whole slot. Key tags are always lower.
+const WHOLE_SLOT: u16 = u16::MAX;
 
-/// A slot, and the tag of one of its keys. Keys that share a tag only wait for each other without need.
+/// A slot and a short hash (tag) of one of its keys. Hash collisions only cause unnecessary waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockedKey {
     slot: Slot,
@@ -16,38 +16,38 @@ pub struct LockedKey {
 }
 
 impl LockedKey {
-    /// One key of the slot, in any database.
+    /// Returns the lock target for `key` in `slot`, in any database.
     pub fn of_key(slot: Slot, key: &[u8]) -> Self {
         Self { slot, tag: (crc32c(key) >> 17) as u16 }
     }
 
-    /// All keys of the slot.
+    /// Returns the lock target that covers all keys of `slot`.
     pub const fn whole(slot: Slot) -> Self {
-        Self { slot, tag: WHOLE }
+        Self { slot, tag: WHOLE_SLOT }
     }
 
-    /// Where it is.
+    /// Returns the slot of the locked key.
     #[inline]
     pub const fn slot(self) -> Slot {
         self.slot
     }
 
-    /// Whether it may have a key in common with one of these, which are sorted.
+    /// Whether this lock may conflict with any of `others`, which must be sorted.
     pub fn meets(self, others: &[Self]) -> bool {
         let from = others.partition_point(|other| other.slot < self.slot);
-        if self.tag == WHOLE {
+        if self.tag == WHOLE_SLOT {
             return others.get(from).is_some_and(|other| other.slot == self.slot);
         }
         [self, Self::whole(self.slot)].iter().any(|it| others[from..].binary_search(it).is_ok())
     }
 }
 
-/// Locked keys, four bytes each.
+/// Encodes locked keys, using four bytes each.
 pub fn bytes_of(keys: &[LockedKey]) -> Vec<u8> {
     keys.iter().flat_map(|it| [it.slot.number(), it.tag]).flat_map(u16::to_le_bytes).collect()
 }
 
-/// The reverse of [`bytes_of`]; `None` unless they are sorted.
+/// Decodes the output of [`bytes_of`]. Returns `None` if it is malformed or unsorted.
 pub fn locked_keys_of(bytes: &[u8]) -> Option<Vec<LockedKey>> {
     let (keys, []) = bytes.as_chunks() else { return None };
     let key = |&[a, b, c, d]: &[u8; 4]| {
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_meets_itself_and_its_whole_slot() {
+    fn key_conflicts_with_itself_and_its_whole_slot() {
         let [low, high] = [3, 9].map(|number| Slot::new(number).unwrap());
         let others = [LockedKey::of_key(low, b"a"), LockedKey::whole(high)];
         assert!(

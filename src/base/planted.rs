@@ -1,5 +1,5 @@
-//! Chooses a planted bug by its name. Each crate declares its own bugs, so a new one rebuilds only that crate and those
-//! above it. Raft's are chosen by its configuration instead (`raft::planted`).
+//! Chooses a planted bug by its name. Each crate declares its own bugs, so a new one rebuilds only that crate and its
+//! dependents. Raft's are chosen by its configuration instead (`raft::planted`).
 //!
 //! A test suite that has never failed shows little. With the Cargo feature `planted-bugs` the environment
 //! variable `SUNSTAR_MISTAKE` names one bug, and the whole process has it; the tests must find every one:
@@ -10,10 +10,10 @@
 //!
 //! Without the feature [`chosen`] is a constant `None`, and the bugs are optimised away.
 
-/// The name in `SUNSTAR_MISTAKE`.
+/// Returns the name of the planted bug selected by `SUNSTAR_MISTAKE`.
 ///
 /// # Panics
-/// If there is one in a build without debug assertions.
+/// If the variable is set in a build without debug assertions.
 #[cfg(feature = "planted-bugs")]
 pub fn chosen() -> Option<&'static str> {
     static CHOSEN: std::sync::LazyLock<Option<String>> = std::sync::LazyLock::new(|| {
@@ -25,7 +25,7 @@ pub fn chosen() -> Option<&'static str> {
     CHOSEN.as_deref()
 }
 
-/// No bug can be chosen in this build.
+/// Returns `None`, because planted bugs are disabled in this build.
 #[cfg(not(feature = "planted-bugs"))]
 #[inline]
 pub const fn chosen() -> Option<&'static str> {
@@ -47,7 +47,7 @@ macro_rules! planted_bugs {
         /// The names of the bugs that are planted in this crate.
         pub const PLANTED_BUGS: &[&str] = &[$(stringify!($name)),+];
 
-        /// Whether this process has that bug.
+        /// Whether `bug` is enabled in this process.
         #[inline]
         pub(crate) fn is_planted(bug: PlantedBug) -> bool {
             matches!($crate::planted::chosen(), Some(name) if name == PLANTED_BUGS[bug as usize])

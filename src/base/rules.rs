@@ -1,4 +1,4 @@
-//! What differs between cluster versions, as one question for each difference.
+//! The differences between cluster versions, with one named predicate (a *rule*) for each.
 //!
 //! Code asks [`Rules`] for a rule by its name. It never compares version numbers, and never asks one rule in place of another
 //! that happens to have the same version. So a search for a rule's name finds all that it governs, and nothing else.
@@ -6,14 +6,14 @@
 
 use crate::ClusterVersion;
 
-/// The rules of one cluster version. They have no order and no number, so code can only ask them by name.
+/// The feature flags of one cluster version. The type hides the version number, so code must query flags by name.
 ///
 /// The default is the rules of the first version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules(ClusterVersion);
 
 impl ClusterVersion {
-    /// The rules of this version.
+    /// Returns the feature flags of this version.
     #[doc(hidden)]
     #[inline]
     pub const fn rules(self) -> Rules {
@@ -22,17 +22,17 @@ impl ClusterVersion {
 }
 
 impl Rules {
-    /// The rules of the newest version that this program knows.
+    /// The feature flags of the newest version that this build supports.
     pub const NEWEST: Self = ClusterVersion::NEWEST.rules();
 
-    /// Whether a command exists whose row says that it is known `since` this version.
+    /// Whether commands introduced in version `since` are available.
     #[inline]
     pub const fn knows_commands_of(self, since: ClusterVersion) -> bool {
         self.0.0 >= since.0
     }
 }
 
-/// Defines each rule as a method of [`Rules`], true from the version under which it stands.
+/// Defines each rule as a method of [`Rules`] that is true from the version under which it is listed.
 macro_rules! rules {
     (released { $($released:tt)* } internal { $($internal:tt)* }) => {
         rules!(@on Rules { $($released)* $($internal)* });
@@ -62,51 +62,51 @@ macro_rules! rules {
 }
 
 rules! {
-    // Releases offered these as methods of `ClusterVersion`, so they stay there too. New rules belong below.
+    // Flags under `released` are also public methods of `ClusterVersion`. Add new flags under `internal`.
     released {
         FOURTH {
-            /// Whether a call that meets a limit of Sunstar's own is undone.
+            /// Whether a command that exceeds a Sunstar-specific limit is rolled back.
             undoes_calls,
-            /// Whether keys, values, calls and replies may be longer than a frame allows, and keys may be empty.
+            /// Whether keys, values, commands and replies may exceed the frame limits, and keys may be empty.
             has_long_values,
             /// Whether groups take part in transactions across groups.
             #[doc(hidden)]
             has_holds,
-            /// Whether a group keeps the sources of scripts, so that a call may name one by its hash.
+            /// Whether a group stores script sources, so that a command can refer to a script by its hash.
             keeps_scripts,
-            /// Whether a script's garbage is credited to it while it runs.
+            /// Whether garbage collected while a script runs is deducted from its memory usage.
             collects_garbage,
-            /// Whether an entry says how large it may make its group's state.
+            /// Whether each log entry carries a limit on the size of the group's state after applying it.
             has_allowances,
             /// Whether groups are reconciled with each other after one has lost its majority.
             reconciles,
             /// Whether `RESTORE` takes the payloads of Redis 8.
             restores_redis_8,
-            /// Whether an element that was popped for a client that has left can be put back.
+            /// Whether an element that was popped for a disconnected client can be put back.
             returns_elements,
         }
         FIFTH {
-            /// Whether commands on strings, bitmaps, sorted sets and places, and scans, take options that are newer than Redis 7.2.
+            /// Whether string, bitmap, sorted set, geo and scan commands accept options newer than Redis 7.2.
             has_newer_options,
-            /// Whether older commands and the interface of scripts are as in Redis 7.4 where that differs from 7.2.
+            /// Whether existing commands and the scripting API follow Redis 7.4 where it differs from 7.2.
             follows_redis_7_4,
-            /// Whether the shard master gathers and spreads slots, and maps say so.
+            /// Whether the shard master consolidates and spreads slots across groups, and the map records that layout.
             has_layouts,
             /// Whether streams have consumer groups.
             has_consumer_groups,
             /// Whether the fields of hashes can expire.
             has_expiring_fields,
-            /// Whether a script's `SORT … BY nosort` orders a set also if that is in another group.
+            /// Whether a script's `SORT … BY nosort` sorts a set even if the set is in another group.
             orders_distant_sets,
-            /// Whether the writes of a committed transaction are free of every limit.
+            /// Whether the writes of a committed transaction are exempt from all limits.
             commits_without_limits,
-            /// Whether the memory that a call uses only while it runs counts against its allowance.
+            /// Whether a command's temporary memory counts against the memory reserved for its entry.
             counts_working_memory,
-            /// Whether all bytes that a command copies or compares count as its work.
+            /// Whether all bytes that a command copies or compares count toward its work limit.
             meters_all_bytes,
-            /// Whether a key that changes groups takes its remaining lifetime along, rather than its date of expiry.
+            /// Whether a key that moves between groups keeps its remaining TTL rather than its absolute expiry time.
             moves_lifetimes,
-            /// Whether a wait for streams that have parted ends with the IDs behind which it has waited.
+            /// Whether a blocked stream read returns its start IDs when slot migration splits its streams across groups.
             hands_back_waits,
             /// Whether locks are on keys rather than on slots, and have a queue.
             locks_keys,
@@ -116,53 +116,53 @@ rules! {
             scans_within_slots,
             /// Whether the table of users also holds the cluster's settings.
             has_settings,
-            /// Whether the shard master keeps a policy and a list of backups, and takes steps by them.
+            /// Whether the shard master stores a placement policy and a backup list, and acts on them.
             has_policy,
-            /// Whether gateways answer questions about their clients for each other.
+            /// Whether gateways can query each other about their connected clients.
             lists_all_clients,
-            /// Whether a script's call names its client, and a group says what the script has done.
+            /// Whether a script invocation identifies its client, and the group reports what the script did.
             observes_scripts,
-            /// Whether a group runs no command that follows one which it cannot run now.
+            /// Whether a group stops a sequence of pipelined commands at the first one that it cannot run now.
             stops_chains,
         }
     }
     internal {
         SECOND {
-            /// Whether a watched key that does not exist gets a mark, so that `EXEC` notices if it has come and gone.
+            /// Whether watching a missing key leaves a marker, so that `EXEC` detects if it was created and deleted.
             marks_absent_keys,
             /// Whether a key's version names the group that wrote it, and so stays unique when its slot moves.
             names_groups_in_key_versions,
             /// Whether `SETBIT`, `BITFIELD`, `BITPOS`, `SET`, `GETEX`, `INCRBYFLOAT` and `OBJECT IDLETIME` answer as in Redis where version 1 did not.
             corrects_first_replies,
-            /// Whether each command of an entry removes a few expired keys, beside those that the entry removes.
+            /// Whether each command removes a few expired keys, in addition to the removals per log entry.
             removes_due_keys_per_command,
-            /// Whether a group's log says how far the date is ahead of log time.
+            /// Whether a group's log records the offset of the wall clock from log time.
             has_dates,
-            /// Whether a group's first leader after an outage tells how much time has passed, which the other lanes wait for.
+            /// Whether a group's first leader after an outage records the elapsed time, and the other lanes wait for that.
             counts_outages,
-            /// Whether a slot that moves keeps its own time, instead of advancing the clock of its new group.
+            /// Whether a migrated slot keeps its own log time, instead of advancing the destination group's clock.
             has_slot_times,
             /// Whether snapshots and state hashes include the cluster version and the date.
             stores_cluster_version,
-            /// Whether a group goes straight to the newest shard map, and thaws slots whose move was refused.
+            /// Whether a group skips directly to the newest shard map, and unfreezes slots whose move was rejected.
             skips_epochs,
             /// Whether a cluster may have 256 nodes rather than 64.
             allows_many_nodes,
-            /// Whether all replicas tell their groups when broken links make them unfit to lead.
+            /// Whether all replicas report to their groups when broken peer links make them unfit to lead.
             reports_broken_links,
         }
         THIRD {
             /// Whether the shard master keeps the table of users.
             has_users,
-            /// Whether the shard master records who ordered each epoch.
+            /// Whether the shard master records the user who requested each epoch's change.
             records_authors,
             /// Whether a node passes operators' requests about placement to the shard master's leader.
             forwards_to_shard_master,
             /// Whether keys may hold hashes, lists, sets, sorted sets and streams.
             has_collections,
-            /// Whether a call may name a database, and may span slots.
+            /// Whether a command may select a database and span several slots.
             has_databases,
-            /// Whether clients can wait in a group for an element: `BLOCK`.
+            /// Whether groups support blocking commands such as `BLPOP`, through the internal `BLOCK` command.
             has_blocking_commands,
             /// Whether a backup can be restored into a slot: `LOADSLOT` and `SLOTHASH`.
             loads_slots,
@@ -170,7 +170,7 @@ rules! {
             has_pubsub,
         }
         FOURTH {
-            /// Whether a call has one limit on its work, in place of limits on each of its commands.
+            /// Whether a request has a single limit on its work, instead of one limit per command in it.
             meters_calls,
             /// Whether a script's limits grow with the data that it reads and removes.
             credits_scripts,
@@ -178,117 +178,124 @@ rules! {
             swaps_databases_in_scripts,
             /// Whether `MEMORY USAGE` follows the allocator's sizes.
             reports_allocated_sizes,
-            /// Whether Pub/Sub messages above 1 MiB travel in pieces.
+            /// Whether Pub/Sub messages above 1 MiB are sent in chunks.
             has_long_messages,
-            /// Whether `LOADSLOT` takes pieces with long keys and values.
+            /// Whether `LOADSLOT` accepts chunks with long keys and values.
             loads_piece_format_4,
         }
         FIFTH {
-            /// Whether `LOADSLOT` takes pieces with consumer groups and expiring fields.
+            /// Whether `LOADSLOT` accepts chunks with consumer groups and expiring fields.
             loads_piece_format_5,
             /// Whether a stream counts the entries that were removed from it.
             counts_removed_entries,
             /// Whether `XADD` and `XTRIM` take a policy, and trim in blocks that depend on the size of the entries.
             trims_like_redis,
-            /// Whether `XREAD` takes `+`, and heeds `COUNT` if its reply may be long.
+            /// Whether `XREAD` accepts `+`, and honors `COUNT` if its reply may be long.
             reads_streams_like_redis,
-            /// Whether only the meter bounds a flush, however many keys there are.
+            /// Whether flushing a database is limited only by the work limit, not by the number of keys.
             meters_flushes,
-            /// Whether a call serves no more blocked clients once they have added 64 MiB.
+            /// Whether a command stops serving blocked clients once serving them has added 64 MiB.
             bounds_serving_waiters,
-            /// Whether a group reads a transaction's ticket and date from its steps.
+            /// Whether a group reads a transaction's `ticket` field and wall-clock time from its two-phase commit steps.
             has_transaction_terms,
-            /// Whether a pop across groups whose client has waited passes over a key of another type.
+            /// Whether a cross-group pop skips keys of the wrong type once its client has blocked.
             skips_keys_of_other_types,
-            /// Whether a call of a merged transaction must leave alone a key that an earlier call has filled for a blocked client.
+            /// Whether a command in a merged transaction must not touch a key that an earlier command filled for a
+            /// blocked client.
             serves_waiters_between_calls,
-            /// Whether a call can ask which keys its scripts have read: `READS`.
+            /// Whether a request can ask which keys its scripts have read (`READS`).
             reports_read_keys,
-            /// Whether a read can say that it is no use of its keys: `UNTOUCHED`.
+            /// Whether a read can avoid updating its keys' access statistics (`UNTOUCHED`).
             has_untouched_reads,
-            /// Whether a gateway can keep a blocked client's place in a group's lines: `LOCKS WATCH`.
+            /// Whether a gateway can keep a blocked client's position in a group's wait queues (`LOCKS WATCH`).
             has_watchers,
-            /// Whether a pipeline can lock its keys for a locked batch: `LOCKS TAKE`.
+            /// Whether a cross-group pipeline can lock its keys up front to preserve its order (`LOCKS TAKE`).
             has_locked_batches,
             /// Whether a leader may log the keys that it evicts.
             evicts_keys,
         }
         SIXTH {
-            /// Whether a cluster that is founded gets a random identity, which older programs would refuse.
+            /// Whether a new cluster gets a random ID, which older releases would reject.
             draws_identity,
-            /// Whether the shard master lets a scheduled backup be deleted only behind a newer one that was verified.
+            /// Whether a scheduled backup may be deleted only after a newer one has been verified.
             guards_backups,
-            /// Whether the shard map keeps a leader that was chosen for a lane other than a group's first.
+            /// Whether the shard map stores the chosen leader of lanes other than a group's first.
             keeps_lane_leaders,
-            /// Whether `maxmemory` limits only data, and a call's working memory counts only against `--memory`.
+            /// Whether `maxmemory` limits only data, and a command's temporary memory counts only against `--memory`.
             separates_working_memory,
-            /// Whether an entry can renew the locks of pipelines whose commands wait for memory.
+            /// Whether a log entry can extend the key locks of pipelined commands that are waiting for free memory.
             renews_pipeline_locks,
-            /// Whether expiries and large collections count for the memory that they take today, rather than in earlier programs.
+            /// Whether memory accounting uses the current sizes of expiries and large collections, not those of older
+            /// releases.
             counts_compact_storage,
             /// Whether new entries of a stream share the names of their fields.
             packs_streams,
-            /// Whether commands on consumer groups search their pending entries and consumers, rather than walk them.
+            /// Whether consumer group commands look up pending entries and consumers instead of scanning them.
             searches_pending_entries,
-            /// Whether a command pays once for the memory of an argument that it repeats.
+            /// Whether the memory of a repeated argument is charged to its command only once.
             bounds_repeated_arguments,
-            /// Whether a command to the shard master may name the members that its groups get.
+            /// Whether a shard master command may specify the members of the groups that it affects.
             amends_placements,
-            /// Whether `RESTORE` works out how much a consumer group has read, if the payload is too old to say.
+            /// Whether `RESTORE` estimates a consumer group's `entries-read` if the payload's format lacks it.
             estimates_entries_read,
             /// Whether the cluster's settings include those that provisioning scripts send, such as `acl-pubsub-default`.
             has_provisioning_settings,
-            /// Whether an entry can let time pass without removing the keys that are due, as a pause of clients needs.
+            /// Whether an entry can advance log time without removing expired keys, as `CLIENT PAUSE` requires.
             passes_time_alone,
             /// Whether a group takes back a member whose former data directory has returned during its replacement.
             undoes_replacements,
-            /// Whether `LOADSLOT` takes pieces with packed streams.
+            /// Whether `LOADSLOT` accepts chunks with packed streams.
             loads_piece_format_6,
             /// Whether trimming a large stream drops whole nodes of its tree.
             cuts_stream_nodes,
-            /// Whether trimming with `ACKED` remembers how far it has looked.
+            /// Whether trimming a stream with `ACKED` remembers how far it has scanned.
             keeps_trim_frontier,
-            /// Whether clients that wait across groups can be served by the pop of the first in their line: `BLOCK JOIN` and `SERVE`.
+            /// Whether one pop can serve several clients that are blocked on keys in multiple groups (the internal
+            /// `BLOCK JOIN` and `SERVE`).
             serves_guests,
-            /// Whether a full node accepts an element that moves between groups: `CARRY`.
+            /// Whether a node at its memory limit accepts an element that moves between groups (`CARRY`).
             carries_elements,
-            /// Whether the first part of a value that moves between groups names the cost of the whole.
+            /// Whether the first chunk of a value that moves between groups declares the whole value's memory cost.
             announces_staged_cost,
-            /// Whether `HEXPIRE` and its kin run when `maxmemory` is reached.
+            /// Whether `HEXPIRE` and related commands run when `maxmemory` is reached.
             exempts_field_deadlines,
-            /// Whether `XREADGROUP` without `COUNT` delivers what fits when memory is full.
+            /// Whether `XREADGROUP` without `COUNT` delivers as many entries as fit when memory is full.
             drains_when_full,
-            /// Whether eviction asks the leaders for sizes and samples, by the topics `Survey`, `Report`, `Evict` and `Evicting`.
+            /// Whether eviction queries the group leaders for their data sizes and sampled keys.
             surveys_leaders_for_eviction,
             /// Whether a request for memory may forbid evicting keys for it.
             can_forbid_eviction,
             /// Whether a cluster may be founded with several lanes.
             founds_with_lanes,
-            /// Whether the keys of a small cluster gather in one group.
+            /// Whether a small cluster consolidates its keys in one group.
             gathers_in_one_group,
             /// Whether a node that joins tells the shard master how much memory it has.
             takes_memory_of_new_nodes,
-            /// Whether one step of a transaction may use all its slots in a group, and run scripts there: `GROUPED`.
+            /// Whether a single transaction step (`GROUPED`) may cover all its slots in one group, and run scripts there.
             prepares_groups,
-            /// Whether a blocking command that meets a lock queues for that lock alone, even if no key is reserved for it yet.
+            /// Whether a blocking command that hits a lock queues only for that lock, even if no key is reserved for
+            /// the command yet.
             waiter_awaits_one_lock,
         }
         SEVENTH {
-            /// Whether no node trusts its table of users on the word of a group without slots, so that no change waits for one.
+            /// Whether nodes never rely on a group without slots to confirm their user table, so that user changes need
+            /// not wait for such groups.
             confirms_users_without_idle_groups,
-            /// Whether a call's random numbers depend on its slot, and on its time and its index separately.
+            /// Whether a command's random seed mixes its slot, log time and log index as separate inputs.
             separates_draws,
-            /// Whether a grouped step refuses a reply of over a MiB in the primary slot too, and gives the size as its reason.
+            /// Whether a multi-slot transaction step (`GROUPED`) reports a reply over 1 MiB as too large in the primary
+            /// slot too.
             reports_large_replies,
-            /// Whether a session records the gateway that opened it, and ends when a later run of that gateway opens one.
+            /// Whether a session records the gateway that opened it, and ends when that gateway opens one after a restart.
             has_session_owners,
-            /// Whether a node suspends the waiters of a closed connection on all its cores, so that gateways need no link to each.
+            /// Whether a node suspends a closed connection's blocked commands on all its cores, so that gateways need
+            /// no connection per core.
             relays_hang_ups,
-            /// Whether the hash of two counters, such as a ticket and a slot, depends on each and not only on their XOR.
+            /// Whether two counters, such as a request ID and a slot, are hashed separately instead of being XORed first.
             hashes_counters_apart,
-            /// Whether a transaction that reads a remaining lifetime runs no earlier than its keys were locked.
+            /// Whether a transaction that reads a TTL uses a time no earlier than when its keys were locked.
             dates_remaining_lifetimes,
-            /// Whether the limits on replies and scripts grow by what a call unpacks from streams.
+            /// Whether the reply and script limits grow by the size of the stream entries that a command unpacks.
             credits_unpacked_streams,
         }
     }
@@ -299,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_holds_from_its_version_on() {
+    fn feature_flag_stays_enabled_in_all_later_versions() {
         let versions = [1, 2, 3, 4, 5, 6].map(ClusterVersion);
         let first_with = |rule: fn(Rules) -> bool| {
             let holds = versions.map(|version| rule(version.rules()));

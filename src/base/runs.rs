@@ -1,8 +1,8 @@
-//! Runs of numbers as one writes them: `0-99,200`.
+//! Formats ranges of numbers, such as `0-99,200`.
 
 use std::fmt::Display;
 
-/// Writes runs, both ends included, one after another.
+/// Formats inclusive ranges as a comma-separated list.
 pub fn format<T: Display + PartialEq>(runs: &[(T, T)]) -> String {
     let texts: Vec<String> = runs
         .iter()
@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_of_one_are_a_number() {
+    fn single_element_range_is_formatted_as_a_number() {
         assert_eq!(format(&[(0, 99), (200, 200)]), "0-99,200");
         assert_eq!(format::<u8>(&[]), "");
     }

@@ -1,31 +1,31 @@
-//! The keys that a call sees. A call says so before its name: `[ACROSS] [IN database] COMMAND …`.
+//! The database and slots that a command can access, encoded as a prefix: `[ACROSS] [IN database] COMMAND …`.
 
 use super::call::push_argument;
 use super::decimal::{self, Decimal};
 use super::limits::DATABASES;
 
-/// The reply to a call [across slots](Scope::is_across) of which the group lacks one. Nothing was executed.
+/// The error for a [multi-slot](Scope::is_across) command if the group lacks one of its slots. Nothing was executed.
 pub const SLOT_ELSEWHERE: &str = "TRYAGAIN Multiple keys request during rehashing of slot";
 
-/// The default is database 0 in the call's own slot, and takes no arguments.
+/// The database and slots that a command can access. The default, database 0 in one slot, needs no prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
-    /// Below [`DATABASES`].
+    /// The database number, below [`DATABASES`].
     pub database: u8,
     /// Keys may be in any slots that the group serves.
     pub is_across: bool,
 }
 
 impl Scope {
-    /// Several slots, in the database of the surrounding call.
+    /// The scope for several slots, in the database of the enclosing command.
     pub const ACROSS: Self = Self { database: 0, is_across: true };
 
-    /// One slot of a database.
+    /// Returns the single-slot scope of `database`.
     pub const fn of(database: u8) -> Self {
         Self { database, is_across: false }
     }
 
-    /// Begins a call.
+    /// Appends this scope's prefix to an encoded command.
     #[inline]
     pub fn write(self, call: &mut Vec<u8>) {
         if self.is_across {
@@ -37,7 +37,7 @@ impl Scope {
         }
     }
 
-    /// `call` in this scope.
+    /// Returns the encoded command `call`, prefixed with this scope.
     pub fn around(self, call: &[u8]) -> Vec<u8> {
         let mut scoped = Vec::with_capacity(call.len() + 24);
         self.write(&mut scoped);
@@ -45,7 +45,8 @@ impl Scope {
         scoped
     }
 
-    /// The scope and the command of a call that is made within this scope. The command is empty only if `args` is.
+    /// Applies the scope prefix of `args` to this scope, and returns the result with the remaining command. The command
+    /// is empty only if `args` is.
     #[inline]
     pub fn enter<'a, 'b>(mut self, mut args: &'a [&'b [u8]]) -> (Self, &'a [&'b [u8]]) {
         if let [b"ACROSS", _, ..] = args {
@@ -60,16 +61,16 @@ impl Scope {
     }
 }
 
-/// A call's command, without its scope.
+/// Strips the scope prefix from a command's arguments.
 #[inline]
 pub fn unscoped<'a, 'b>(args: &'a [&'b [u8]]) -> &'a [&'b [u8]] {
     Scope::default().enter(args).1
 }
 
-/// The database that an argument names.
+/// Parses a database number.
 ///
 /// # Errors
-/// What `SELECT` replies.
+/// The error reply of `SELECT` if the number is invalid.
 pub fn database_of(text: &[u8]) -> Result<u8, &'static str> {
     let number = decimal::read(text).ok_or("ERR value is not an integer or out of range")?;
     if i32::try_from(number).is_err() {
@@ -78,10 +79,10 @@ pub fn database_of(text: &[u8]) -> Result<u8, &'static str> {
     u8::try_from(number).ok().filter(|&it| it < DATABASES).ok_or("ERR DB index is out of range")
 }
 
-/// The databases that the arguments of `SWAPDB` name.
+/// Parses the two database numbers of `SWAPDB`.
 ///
 /// # Errors
-/// What that command replies. Redis reads both numbers before it looks at their range.
+/// The error reply of `SWAPDB`. Like Redis, this parses both numbers before checking their range.
 pub fn databases_to_swap(one: &[u8], other: &[u8]) -> Result<(u8, u8), &'static str> {
     let is_number = |text| decimal::read(text).is_some_and(|it| i32::try_from(it).is_ok());
     if !is_number(one) {

@@ -1,8 +1,8 @@
-//! Names the gateway that has opened a session, so that the session can end when that gateway is started again.
+//! Identifies the gateway that opened a session, so that the session can end when the gateway restarts.
 
 use crate::{NodeId, WallTime};
 
-/// One run of one core's gateway.
+/// One instance of a core's gateway, from start to shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionOwner {
     /// The gateway's node; never 0.
@@ -14,13 +14,13 @@ pub struct SessionOwner {
 }
 
 impl SessionOwner {
-    /// Whether this is a later run of the same gateway. Runs have an order so that a delayed request of a dead run ends no
-    /// session of the living one.
+    /// Whether this is a later instance of the same gateway. The ordering keeps a dead instance's delayed request from
+    /// ending the current instance's sessions.
     pub fn succeeds(self, other: Self) -> bool {
         (self.node, self.core) == (other.node, other.core) && self.started > other.started
     }
 
-    /// The fields in the order of the formats.
+    /// Returns the fields in their serialized order.
     pub const fn to_words(self) -> [u64; 3] {
         [self.node.0, self.core, self.started.0]
     }

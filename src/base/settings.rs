@@ -1,25 +1,26 @@
-//! The settings that belong to the cluster. They are kept and spread in its table of users (`schema/users.md`).
+//! Cluster-wide settings. They are stored and distributed in the user table (`schema/users.md`).
 
 use std::collections::BTreeMap;
 
 use crate::call::{arguments_of, call_of};
 
-/// The first item of a table that has settings. They are its second.
+/// The first item of an encoded user table that includes settings. The settings are the second item.
 pub const FORMAT: &[u8] = b"2";
 
-/// The classes of keyspace events, as Redis' letters.
+/// The name of the setting that selects keyspace event classes, using Redis' letters.
 pub const KEYSPACE_EVENTS: &str = "notify-keyspace-events";
 
-/// `yes` if keyspace events go to all nodes, because the node that was asked for them has a plain listener.
+/// The name of the setting that broadcasts keyspace events to all nodes. It is `yes` if the events were enabled on a
+/// node with a non-cluster Redis listener.
 pub const SPREAD_EVENTS: &str = "spread-keyspace-events";
 
-/// Values by Redis' names, as `CONFIG GET` shows them. Whoever stores one has checked it, and a reader takes the default
-/// for one that it cannot use.
+/// Setting values by their Redis names, formatted as in `CONFIG GET`. Writers validate values, and readers use the
+/// default for an invalid one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSettings(BTreeMap<String, String>);
 
 impl ClusterSettings {
-    /// Those in the bytes of a table of users.
+    /// Extracts the settings from an encoded user table.
     pub fn in_table(table: &[u8]) -> Self {
         match arguments_of(table).as_deref() {
             Some([FORMAT, settings, ..]) => Self::decode(settings).unwrap_or_default(),
@@ -36,27 +37,27 @@ impl ClusterSettings {
         pairs.collect::<Option<_>>().map(Self)
     }
 
-    /// Names and values in turn, as a list.
+    /// Encodes the settings as a list of alternating names and values.
     pub fn encode(&self) -> Vec<u8> {
         call_of(self.0.iter().flat_map(|(name, value)| [name, value]))
     }
 
-    /// Whether none was ever set.
+    /// Whether no setting has been set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The value of one, if it was set.
+    /// Returns the value of the setting `name`, if it is set.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Sets one.
+    /// Sets the setting `name` to `value`.
     pub fn set(&mut self, name: &str, value: &str) {
         self.0.insert(name.to_owned(), value.to_owned());
     }
 
-    /// All that were set, by name.
+    /// Iterates over all stored settings, ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_found_in_a_table_of_their_format_only() {
+    fn settings_are_read_only_from_user_tables_of_format_2() {
         let mut settings = ClusterSettings::default();
         settings.set("maxmemory", "100");
         settings.set(KEYSPACE_EVENTS, "");

@@ -1,44 +1,44 @@
-//! The errors in a group's replies that other code acts on.
+//! Error replies from groups that other code must recognize.
 //!
-//! Sessions store replies and state hashes cover them, so these errors can never get a code or a status of their own. Their
-//! texts are part of the protocol. They are made here, and only [`Signal::read`] looks at them.
+//! They are identified by their text, which is part of the protocol: sessions store replies and state hashes cover
+//! them, so error codes cannot be added. This module builds the texts, and only [`Signal::read`] parses them.
 
 use std::fmt::Display;
 
 use crate::scope::SLOT_ELSEWHERE;
 use crate::stage::ABORTED;
 
-/// The error for a blocking command whose group has lost its record. The command may have popped an element.
+/// The error for an interrupted blocking command whose outcome is unknown. It may have popped an element.
 pub const WAIT_FORGOTTEN: &str = "UNCERTAIN the wait was interrupted, and its outcome is forgotten";
 
-/// The error for a `ONCE` whose sequence is below those that are remembered.
+/// The error for an exactly-once (`ONCE`) command whose sequence number is too old to be remembered.
 pub const SEQUENCE_FORGOTTEN: &str = "UNCERTAIN the result of this sequence is not remembered any more; it was not executed this time";
 
-/// The whole reply that `ONCE` remembers in place of one that is too long.
+/// The RESP reply that an exactly-once (`ONCE`) command caches instead of an oversized reply.
 pub const REPLY_FORGOTTEN: &[u8] =
     b"-UNCERTAIN it was executed once, but its reply was too long to be remembered\r\n";
 
 /// The error for a command on a key of another type.
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// The error for a staged call that its user may not run.
+/// The error for a command, uploaded in chunks, that its user may not run.
 pub const DENIED: &str = "NOPERM No permissions to run this command, or to access one of its keys";
 
-/// The error for a call that a group cannot parse. Cluster version 4 says this of a transaction's later steps.
+/// The error for a command that a group cannot parse. Cluster version 4 also returns it for transaction steps added later.
 pub const MALFORMED_CALL: &str = "ERR Protocol error: malformed call";
 
 const UNKNOWN_COMMAND: &str = "ERR unknown command";
-const NO_GROUP: &str = "NOGROUP";
+const NOGROUP_PREFIX: &str = "NOGROUP";
 
-/// Entries of cluster version 3 replay by this text, so it stays however Sunstar words its own errors.
+/// The error prefix for exceeded script limits. It must not change, because replaying version 3 entries depends on it.
 const SCRIPT_EXCEEDED: &str = "ERR Script exceeded";
 
-/// What an error in a group's reply means to the code that receives it.
+/// The classification of an error reply from a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal<'a> {
-    /// The group lacks one of the call's slots. Nothing was executed.
+    /// The group does not own one of the command's slots. Nothing was executed.
     SlotElsewhere {
-        /// If this ends a wait for streams: the ID after which it has waited in each, separated by spaces. Otherwise empty.
+        /// For an interrupted blocking stream read, the space-separated IDs after which it was waiting. Otherwise empty.
         stream_ids: &'a [u8],
     },
     /// The group's cluster version does not know the command. Nothing was executed.
@@ -46,38 +46,38 @@ pub enum Signal<'a> {
         /// The command's name, cut to about 128 bytes.
         name: &'a [u8],
     },
-    /// See [`MALFORMED_CALL`].
+    /// The group could not parse the command. See [`MALFORMED_CALL`].
     MalformedCall,
-    /// See [`WAIT_FORGOTTEN`].
+    /// The outcome of a blocking command was lost. See [`WAIT_FORGOTTEN`].
     WaitForgotten,
-    /// `ONCE` may have executed the command earlier, and no longer has its reply.
+    /// An exactly-once (`ONCE`) command may have run earlier, but its reply is no longer cached.
     ResultForgotten,
-    /// One of the native operations in a call has failed, and all were undone.
+    /// A native operation in an atomic batch failed, and the batch was rolled back.
     BatchAborted {
-        /// The failed operation's position in the call.
+        /// The failed operation's position in the batch.
         position: usize,
-        /// The number of its status.
+        /// The failed operation's status code.
         status: u8,
     },
     /// A key holds another type than the command needs.
     WrongType,
     /// A stream or its consumer group does not exist.
     NoConsumerGroup,
-    /// The user may not run the call.
+    /// The user may not run the command.
     Denied,
     /// A script has exceeded a limit, or has returned an error that says so.
     ScriptExceeded,
 }
 
 impl<'a> Signal<'a> {
-    /// The signal that a whole RESP reply carries, if any.
+    /// Classifies a complete RESP reply. Returns `None` unless it is a recognized error.
     #[inline]
     pub fn in_reply(reply: &'a [u8]) -> Option<Self> {
         let error = reply.strip_prefix(b"-")?;
         Self::read(error.strip_suffix(b"\r\n").unwrap_or(error))
     }
 
-    /// The signal that an error's text carries, if any.
+    /// Classifies an error message. Returns `None` if it is not recognized.
     #[cold]
     pub fn read(error: &'a [u8]) -> Option<Self> {
         let after = |prefix: &str| error.strip_prefix(prefix.as_bytes());
@@ -103,7 +103,7 @@ impl<'a> Signal<'a> {
             let by_code = [
                 (SEQUENCE_FORGOTTEN, Self::ResultForgotten),
                 (WRONG_TYPE, Self::WrongType),
-                (NO_GROUP, Self::NoConsumerGroup),
+                (NOGROUP_PREFIX, Self::NoConsumerGroup),
                 (DENIED, Self::Denied),
             ];
             by_code.into_iter().find(|(text, _)| has_code_of(text)).map(|(_, signal)| signal)
@@ -128,7 +128,7 @@ pub fn batch_aborted(position: usize, status: u8) -> String {
 
 /// The text of [`Signal::NoConsumerGroup`].
 pub fn no_consumer_group(details: impl Display) -> String {
-    format!("{NO_GROUP} {details}")
+    format!("{NOGROUP_PREFIX} {details}")
 }
 
 /// Redis' error for a transaction of which nothing was executed. It quotes `cause` without the generic code `ERR`.
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_come_back_from_their_stored_texts() {
+    fn signals_are_parsed_from_their_error_texts() {
         let elsewhere = "TRYAGAIN Multiple keys request during rehashing of slot";
         let with_ids = format!("{elsewhere} 1-0 2-5");
         let cases = [

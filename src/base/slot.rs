@@ -17,7 +17,7 @@ pub const SLOT_COUNT: u16 = 16_384;
 pub struct Slot(u16);
 
 impl Slot {
-    /// The slot numbered `number`, if there is one.
+    /// Returns the slot with this number, or `None` if it is out of range.
     #[must_use]
     pub const fn new(number: u16) -> Option<Self> {
         if number < SLOT_COUNT { Some(Self(number)) } else { None }
@@ -53,12 +53,12 @@ impl fmt::Display for Slot {
     }
 }
 
-/// Whether the key has a `{`, eight bytes a step. Hardly any key has one, so there is no early exit.
+/// Whether `key` contains `{`, checking eight bytes per step. Few keys do, so there is no early exit.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     const BRACES: u64 = u64::from_le_bytes([b'{'; 8]);
-    // The first byte that the XOR makes zero borrows, and so gains its high bit.
+    // The XOR turns each `{` into zero. The subtraction then sets the high bit of the first zero byte.
     let borrows = |word: &[u8; 8]| {
         let differences = u64::from_le_bytes(*word) ^ BRACES;
         differences.wrapping_sub(ONES) & !differences
@@ -66,7 +66,7 @@ fn has_brace(key: &[u8]) -> bool {
     let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
         return key.contains(&b'{');
     };
-    // The last word overlaps those before it, so that no tail is left.
+    // The last word may overlap earlier words, which avoids handling a partial tail.
     let mut found = borrows(first) | borrows(last);
     if key.len() > 16 {
         found |= key[8..].as_chunks().0.iter().fold(0, |found, word| found | borrows(word));
@@ -74,14 +74,14 @@ fn has_brace(key: &[u8]) -> bool {
     found & (ONES << 7) != 0
 }
 
-/// Kept apart, so that keys without a tag save no registers for it.
+/// Returns the CRC16 of the key's hash tag. It is a separate function so that untagged keys spill no registers.
 #[inline(never)]
 fn crc16_of_tag(key: &[u8]) -> u16 {
-    crc16(tag(key))
+    crc16(hash_tag(key))
 }
 
-/// What lies between the first `{` and the next `}`, if that is not empty; else the whole key.
-fn tag(key: &[u8]) -> &[u8] {
+/// Returns the non-empty text between the first `{` and the next `}`, or else the whole key.
+fn hash_tag(key: &[u8]) -> &[u8] {
     let Some(open) = key.iter().position(|&byte| byte == b'{') else { return key };
     let tail = &key[open + 1..];
     match tail.iter().position(|&byte| byte == b'}') {
@@ -99,18 +99,22 @@ fn crc16(bytes: &[u8]) -> u16 {
     let (words, tail) = bytes.as_chunks();
     let crc = words.iter().fold(0, crc16_word);
     let [high, low] = crc.to_be_bytes();
-    // The tail is one step too, so that no lookup waits for the one before.
+    // Process the tail in one step as well, so that the table lookups are independent.
     match *tail {
         [] => crc,
-        [byte] => crc << 8 ^ after(0, byte ^ high),
+        [byte] => crc << 8 ^ crc_entry(0, byte ^ high),
         [first, second, ref rest @ ..] => {
-            let head = after(rest.len() + 1, first ^ high) ^ after(rest.len(), second ^ low);
-            rest.iter().rev().enumerate().fold(head, |crc, (zeros, &byte)| crc ^ after(zeros, byte))
+            let head =
+                crc_entry(rest.len() + 1, first ^ high) ^ crc_entry(rest.len(), second ^ low);
+            rest.iter()
+                .rev()
+                .enumerate()
+                .fold(head, |crc, (zeros, &byte)| crc ^ crc_entry(zeros, byte))
         }
     }
 }
 
-/// The checksum of what `crc` covers followed by eight bytes.
+/// Extends the checksum `crc` with eight bytes.
 #[inline]
 #[expect(
     clippy::trivially_copy_pass_by_ref,
@@ -118,13 +122,13 @@ fn crc16(bytes: &[u8]) -> u16 {
 )]
 fn crc16_word(crc: u16, word: &[u8; 8]) -> u16 {
     let [high, low] = crc.to_be_bytes();
-    let head = after(7, word[0] ^ high) ^ after(6, word[1] ^ low);
-    (2..8).fold(head, |crc, at| crc ^ after(7 - at, word[at]))
+    let head = crc_entry(7, word[0] ^ high) ^ crc_entry(6, word[1] ^ low);
+    (2..8).fold(head, |crc, at| crc ^ crc_entry(7 - at, word[at]))
 }
 
 /// The checksum of `byte` followed by `zeros` zero bytes.
 #[inline]
-fn after(zeros: usize, byte: u8) -> u16 {
+fn crc_entry(zeros: usize, byte: u8) -> u16 {
     CRC16_TABLES[zeros][usize::from(byte)]
 }
 
@@ -194,14 +198,14 @@ mod tests {
 
     #[test]
     fn slots_match_redis() {
-        // What `CLUSTER KEYSLOT` answers.
+        // The expected values are the replies of Redis' `CLUSTER KEYSLOT`.
         assert_eq!(Slot::of_key(b"foo").number(), 12_182);
         assert_eq!(Slot::of_key(b"somekey").number(), 11_058);
         assert_eq!(Slot::of_key(b"").number(), 0);
     }
 
     #[test]
-    fn a_tag_decides_alone_unless_it_is_empty() {
+    fn non_empty_hash_tag_alone_determines_the_slot() {
         let of = |key: &str| Slot::of_key(key.as_bytes());
         assert_eq!(of("{user1000}.following"), of("{user1000}.followers"));
         assert_eq!(of("foo{{bar}}zap"), of("{bar"));

@@ -1,19 +1,19 @@
-//! Slots as one types and reads them: `0-99,200`.
+//! Parses and formats slot ranges, such as `0-99,200`.
 
 use super::{SLOT_COUNT, runs};
 
-/// A run of slots, both ends included.
+/// An inclusive range of slots.
 pub type Run = (u16, u16);
 
-/// Reads `0-99,200`.
+/// Parses a list of slot ranges, such as `0-99,200`.
 ///
 /// # Errors
-/// A text that names the part that could not be read, and what was expected.
+/// A message that names the invalid part and the expected format.
 pub fn parse(text: &str) -> Result<Vec<Run>, String> {
-    text.split(',').map(run).collect()
+    text.split(',').map(parse_range).collect()
 }
 
-fn run(text: &str) -> Result<Run, String> {
+fn parse_range(text: &str) -> Result<Run, String> {
     let wrong = || {
         let last = SLOT_COUNT - 1;
         format!("`{text}` is no run of slots: write such as 0-99 or 200, up to {last}")
@@ -24,17 +24,17 @@ fn run(text: &str) -> Result<Run, String> {
     if first <= last && last < SLOT_COUNT { Ok((first, last)) } else { Err(wrong()) }
 }
 
-/// The same in reverse; `-` if there are none.
+/// Formats slot ranges like `0-99,200`, or as `-` if there are none.
 pub fn format(runs: &[Run]) -> String {
     if runs.is_empty() { "-".to_owned() } else { runs::format(runs) }
 }
 
-/// How many slots there are in them.
+/// Returns the total number of slots in `runs`.
 pub fn count(runs: &[Run]) -> u32 {
     runs.iter().map(|&(first, last)| u32::from(last - first) + 1).sum()
 }
 
-/// The upper half of them, rounded down; runs as the shard master gives them, ascending.
+/// Returns the upper half of the slots in `runs`, rounded down. The ranges must be ascending.
 pub fn upper_half(runs: &[Run]) -> Vec<Run> {
     let mut wanted = count(runs) / 2;
     let mut half = Vec::new();
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_are_read_and_written() {
+    fn slot_ranges_round_trip() {
         for (text, runs) in
             [("0-99,200", vec![(0, 99), (200, 200)]), ("16383", vec![(16_383, 16_383)])]
         {
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn half_of_them_is_the_upper_half() {
+    fn upper_half_returns_the_highest_slots() {
         assert_eq!(upper_half(&[(0, 99)]), [(50, 99)]);
         assert_eq!(upper_half(&[(0, 9), (20, 24), (30, 30)]), [(8, 9), (20, 24), (30, 30)]);
         assert_eq!(upper_half(&[(5, 5), (7, 8)]), [(8, 8)]);

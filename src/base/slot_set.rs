@@ -1,27 +1,27 @@
-//! A set of hash slots: what a group owns.
+//! A set of hash slots, such as the slots that a group owns.
 
 use std::fmt;
 
 use super::slot::{SLOT_COUNT, Slot};
 
-const WORDS: usize = SLOT_COUNT as usize / 64;
+const WORD_COUNT: usize = SLOT_COUNT as usize / 64;
 
 /// A set of hash slots, one bit each.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotSet {
     /// Bit `s % 64` of word `s / 64` says whether slot `s` belongs to the set.
-    words: Box<[u64; WORDS]>,
+    words: Box<[u64; WORD_COUNT]>,
 }
 
 impl SlotSet {
-    /// No slot.
+    /// Creates an empty set.
     pub fn new() -> Self {
-        Self { words: Box::new([0; WORDS]) }
+        Self { words: Box::new([0; WORD_COUNT]) }
     }
 
-    /// Every slot.
+    /// Creates the set of all slots.
     pub fn full() -> Self {
-        Self { words: Box::new([u64::MAX; WORDS]) }
+        Self { words: Box::new([u64::MAX; WORD_COUNT]) }
     }
 
     /// Adds a slot.
@@ -66,7 +66,7 @@ impl SlotSet {
     }
 }
 
-/// The slots whose bits are set. Of many groups each has few, so most words are passed over whole.
+/// Iterates over the slots whose bits are set. Skips zero words, which dominate when there are many groups.
 fn slots_in(words: impl Iterator<Item = u64>) -> impl Iterator<Item = Slot> {
     let used = words.zip(0_u16..).filter(|(word, _)| *word != 0);
     used.flat_map(|(word, at)| {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_what_was_inserted_and_not_removed() {
+    fn contains_inserted_slots_but_not_removed_ones() {
         let mut set: SlotSet = [0, 63, 64, 16_383].into_iter().map(slot).collect();
         set.remove(slot(64));
         let numbers: Vec<u16> = set.iter().map(Slot::number).collect();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn full_and_empty_are_what_they_say() {
+    fn full_set_has_all_slots_and_new_set_has_none() {
         assert_eq!(SlotSet::full().len(), u32::from(SLOT_COUNT));
         assert!(SlotSet::new().is_empty() && !SlotSet::full().is_empty());
     }

@@ -1,36 +1,36 @@
-//! Calls that name their scripts by hash (`schema/scripts.md`).
+//! The `SOURCES` prefix, with which a command refers to scripts by hash (`schema/scripts.md`).
 //!
 //! ```text
-//! SOURCES list call…        list: name source name source …        an empty source: the group is to have it
+//! SOURCES list call…        list: name source name source …        an empty source: already stored by the group
 //! ```
 
 use super::call::{call_of, push_argument, split_argument};
 
-/// The first argument of such a call.
+/// The first argument of a command that carries a list of script sources.
 pub const SOURCES: &[u8] = b"SOURCES";
 
-/// What such a call begins with.
-const HEAD: &[u8] = b"\x07\0\0\0SOURCES";
+/// The encoded form of the `SOURCES` argument.
+const ENCODED_PREFIX: &[u8] = b"\x07\0\0\0SOURCES";
 
-/// The number in the answer to a call that was put off because its group lacks a source.
+/// The code in the response to a command that was not run because its group lacks a script's source.
 pub const MISSING: i64 = 1;
 
-/// The SHA-1 of a source, in lower case.
+/// The SHA-1 of a script's source, in lowercase hexadecimal.
 pub type Name = [u8; 40];
 
-/// Appends what precedes a call that uses these sources.
+/// Appends the `SOURCES` prefix for these scripts to an encoded command.
 pub fn write<'a>(sources: impl IntoIterator<Item = (&'a Name, &'a [u8])>, call: &mut Vec<u8>) {
-    call.extend_from_slice(HEAD);
+    call.extend_from_slice(ENCODED_PREFIX);
     push_argument(call, &call_of(sources.into_iter().flat_map(|(name, it)| [&name[..], it])));
 }
 
-/// The list of a call that has one, and the call behind it.
+/// Splits a `SOURCES` command into its script list and the inner command; `None` for other commands.
 #[inline]
 pub fn split(call: &[u8]) -> Option<(&[u8], &[u8])> {
-    split_argument(call.strip_prefix(HEAD)?)
+    split_argument(call.strip_prefix(ENCODED_PREFIX)?)
 }
 
-/// The names in a list, each with its source or with nothing. It ends where it is malformed.
+/// Iterates over a script list's hashes and their possibly empty sources. Stops at malformed data.
 pub fn read(mut list: &[u8]) -> impl Iterator<Item = (&Name, &[u8])> + Clone {
     std::iter::from_fn(move || {
         let (name, rest) = split_argument(list)?;
@@ -46,7 +46,7 @@ mod tests {
     use crate::call::arguments_of;
 
     #[test]
-    fn a_list_comes_back() {
+    fn source_list_round_trips() {
         let (sources, mut call) =
             ([(&[b'a'; 40], &b"return 1"[..]), (&[b'b'; 40], b"")], Vec::new());
         write(sources, &mut call);

@@ -1,87 +1,89 @@
-//! Calls and replies that are longer than a frame travel in pieces, by calls of their own (`schema/values.md`).
+//! Commands (*calls*) and replies that exceed a frame are transferred in chunks, using `STAGE` commands
+//! (`schema/values.md`).
 //!
 //! ```text
 //! long call    STAGE OPEN ─▶ token ─▶ STAGE PUT … ─▶ STAGE RUN ─▶ the call's reply
 //! long reply   any call with an owner ─▶ a handle ─▶ STAGE GET … ─▶ STAGE DROP
 //! ```
 //!
-//! The pieces are ordinary calls, so sessions, redirects and memory allowances cover them, and other clients' commands
-//! pass between them.
+//! Each chunk is an ordinary command, so sessions, redirects and memory limits apply, and other clients' commands can
+//! interleave.
 
 use super::call::call_of;
 
-/// The name of all these calls.
+/// The name of the command that transfers chunks of large commands and replies.
 pub const STAGE: &[u8] = b"STAGE";
 
-/// The name of the call that carries native operations which no frame can hold as they are.
+/// The name of the command that wraps native operations that do not fit in a frame.
 pub const OPERATIONS: &[u8] = b"OPERATIONS";
 
-// These replies, and handles, begin like no value of RESP. So no script can return one.
+// The following replies and `Handle` start with a byte that is invalid in RESP, so no script can forge one.
 
-/// The reply if a token names nothing any more. Nothing was executed.
+/// The reply if a token's staged data no longer exists. Nothing was executed.
 pub const GONE: &[u8] = b"&gone";
 
 /// The reply to a read if its replica holds too many long replies already.
 pub const CROWDED: &[u8] = b"&crowded";
 
-/// Precedes the bytes in the replies to [`Stage::Get`] and [`OPERATIONS`].
+/// The marker byte before the raw data in the replies to [`Stage::Get`] and [`OPERATIONS`].
 pub const RAW: u8 = b'\\';
 
-/// Begins the error of [`OPERATIONS`] if one of them fails. Its position and its status follow.
+/// The error prefix for a failed operation in [`OPERATIONS`]. Its position and status follow.
 pub const ABORTED: &str = "ABORTED";
 
-/// Whose pieces they are. A call's expected value names it, which says that its client takes long replies. Clients send
-/// [`ANY_OWNER`], and the node replaces that for a restricted user.
+/// The owner of staged chunks. A client puts it in a command's `expected` field to indicate that it accepts chunked
+/// replies. Clients send [`ANY_OWNER`], which the node replaces for a restricted user.
 pub type Owner = [u8; 8];
 
-/// Stands for an owner of all zeros.
+/// The default (all-zero) owner ID of chunked transfers, in its one-byte encoding.
 pub const ANY_OWNER: &[u8] = &[0];
 
-/// Names a staged call or a long reply: its owner, and what the group adds to make it unique.
+/// The ID of a staged command or reply: its owner, and a unique suffix chosen by the group.
 pub type Token = [u8; 24];
 
-/// The owner that a call's expected value names, if any.
+/// Parses the owner from a command's `expected` field; `None` if the field is empty.
 #[inline]
 pub fn owner_of(expected: &[u8]) -> Option<Owner> {
     (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())
 }
 
-/// The length beyond which a call may not extend a string, if its expected value names one in the place of
-/// [`ANY_OWNER`]. So a node's setting has the same effect on every replica.
+/// Parses the maximum string length from a command's `expected` field, where it may replace [`ANY_OWNER`]. This gives
+/// one node's setting the same effect on every replica.
 #[inline]
 pub fn string_max_of(expected: &[u8]) -> Option<usize> {
     expected.try_into().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 
-/// One of the calls.
+/// A `STAGE` subcommand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stage<'a> {
-    /// Begins a call of so many staged bytes. The reply is a [`Handle`].
+    /// Starts uploading a command of the given size in bytes. The reply is a [`Handle`].
     Open(u64),
-    /// Brings the next bytes, which begin at this offset.
+    /// Uploads the next chunk, which starts at the given offset.
     Put(&'a Token, u64, &'a [u8]),
-    /// Executes the call, and removes its pieces.
+    /// Executes the uploaded command, and discards its chunks.
     Run(&'a Token, Envelope<'a>),
-    /// Reads up to so many bytes of a reply from an offset on.
+    /// Reads a chunk of a large reply, given its offset and maximum length.
     Get(&'a Token, u64, u64),
-    /// Removes the pieces.
+    /// Discards the chunks stored under the token.
     Drop(&'a Token),
 }
 
-/// What [`Stage::Run`] adds to the staged bytes.
+/// The prefix, suffix and permissions with which [`Stage::Run`] executes a command uploaded in chunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Envelope<'a> {
-    /// The call's bytes before them.
+    /// The part of the command that precedes the uploaded bytes.
     pub before: &'a [u8],
-    /// Its bytes behind them.
+    /// The part of the command that follows the uploaded bytes.
     pub after: &'a [u8],
-    /// The rights of a restricted user, as in `schema/scripts.md`: no node has seen the whole call to check it.
+    /// A restricted user's permissions (`schema/scripts.md`), needed because no node has seen the whole command to
+    /// check it.
     pub grants: &'a [u8],
 }
 
 impl<'a> Stage<'a> {
-    /// Reads a call's arguments.
+    /// Parses the arguments of a `STAGE` command.
     pub fn read(args: &[&'a [u8]]) -> Option<Self> {
         let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_le_bytes);
         Some(match *args {
@@ -100,7 +102,7 @@ impl<'a> Stage<'a> {
         })
     }
 
-    /// The token that it names.
+    /// Returns the subcommand's token; `None` for `Open`.
     pub const fn token(self) -> Option<&'a Token> {
         match self {
             Self::Open(_) => None,
@@ -111,7 +113,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// The call.
+    /// Encodes this subcommand as a `STAGE` command.
     pub fn to_call(self) -> Vec<u8> {
         let call = |rest: &[&[u8]]| call_of([&STAGE].into_iter().chain(rest));
         match self {
@@ -132,19 +134,19 @@ impl<'a> Stage<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Operation<'a> {
-    /// The number of its kind.
+    /// The operation's kind, by its wire number.
     pub kind: u8,
-    /// Its flags.
+    /// The operation's flags.
     pub flags: u8,
-    /// Its key.
+    /// The operation's key.
     pub key: &'a [u8],
-    /// Its value.
+    /// The operation's value.
     pub value: &'a [u8],
-    /// Its expected value.
+    /// The value that a conditional operation expects.
     pub expected: &'a [u8],
 }
 
-/// The operations of a call, if it is a well-formed one of [`OPERATIONS`].
+/// Parses an [`OPERATIONS`] command. Returns `None` for a malformed or different command.
 pub fn operations_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Operation<'a>>> {
     let (rows, []) = args.strip_prefix(&[OPERATIONS])?.as_chunks() else { return None };
     let read = |&[head, key, value, expected]: &[&'a [u8]; 4]| {
@@ -154,28 +156,28 @@ pub fn operations_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Operation<'a>>> {
     rows.iter().map(read).collect()
 }
 
-/// Stands in the place of a reply, and says where its bytes are.
+/// A reference to staged data, which is returned in place of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handle {
-    /// Names them.
+    /// The ID of the staged data.
     pub token: Token,
-    /// How many they are.
+    /// The size of the staged data in bytes.
     pub length: u64,
 }
 
 impl Handle {
-    const SIGN: u8 = b'&';
+    const MARKER: u8 = b'&';
 
-    /// The handle that a call's reply is, if it is one.
+    /// Parses a reply as a handle. Returns `None` for an ordinary reply.
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
-        let (&token, length) = reply.strip_prefix(&[Self::SIGN])?.split_first_chunk()?;
+        let (&token, length) = reply.strip_prefix(&[Self::MARKER])?.split_first_chunk()?;
         Some(Self { token, length: u64::from_le_bytes(length.try_into().ok()?) })
     }
 
-    /// As a call's reply.
+    /// Encodes the handle as a reply.
     pub fn to_reply(self) -> Vec<u8> {
-        [&[Self::SIGN][..], &self.token, &self.length.to_le_bytes()].concat()
+        [&[Self::MARKER][..], &self.token, &self.length.to_le_bytes()].concat()
     }
 }
 
@@ -185,7 +187,7 @@ mod tests {
     use crate::call::arguments_of;
 
     #[test]
-    fn calls_and_handles_come_back() {
+    fn stage_commands_and_handles_round_trip() {
         let (token, envelope) = ([7; 24], Envelope { before: b"a", after: b"", grants: b"g" });
         for stage in [
             Stage::Open(1 << 30),

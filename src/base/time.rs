@@ -1,4 +1,4 @@
-//! Time as integers. No clock is read here: the host says what time it is.
+//! Integer time types. This module reads no clock; callers supply the time.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -22,7 +22,7 @@ pub struct Micros(pub u64);
 #[serde(transparent)]
 pub struct Time(pub u64);
 
-/// A moment on the wall clock, in microseconds since the Unix epoch: what leaders stamp on entries.
+/// A wall-clock time in microseconds since the Unix epoch, as used in log entry timestamps.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -30,13 +30,13 @@ pub struct Time(pub u64);
 pub struct WallTime(pub u64);
 
 impl Micros {
-    /// The span of `millis` milliseconds, or the longest there is.
+    /// Converts from milliseconds, saturating on overflow.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000))
     }
 
-    /// The span of `seconds` seconds, or the longest there is.
+    /// Converts from seconds, saturating on overflow.
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Self {
         Self(seconds.saturating_mul(1_000_000))
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_that_a_client_chooses_cannot_overflow() {
+    fn huge_durations_saturate() {
         let longest = Micros(u64::MAX);
         assert_eq!([Micros::from_secs(1 << 62), Micros::from_millis(1 << 62)], [longest; 2]);
     }

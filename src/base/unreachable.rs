@@ -1,45 +1,45 @@
-//! Which of a name's addresses to try.
+//! Chooses which of a host name's addresses to connect to.
 //!
-//! A name may stand for several (`localhost` is `::1` and `127.0.0.1`, and somebody listens at one of them). Whoever
-//! calls takes the first that did not fail lately, and notes what fails: so after as many tries as there are
-//! addresses each had its turn, however many callers there are and whichever names they share.
+//! A name may resolve to several addresses, of which only one has a listener (`localhost` is `::1` and `127.0.0.1`).
+//! Each caller takes the first address without a recent failure, and records new failures. So every address is tried in
+//! turn, even if callers share names.
 
 use std::collections::BTreeSet;
 
 /// Addresses that could not be reached lately.
 #[derive(Clone, Debug)]
 pub struct Unreachable<A> {
-    failed: BTreeSet<A>,
+    failed_addresses: BTreeSet<A>,
 }
 
-/// Addresses kept, at most: those of nodes that are no more are forgotten with the others.
-const KEPT_MAX: usize = 1_024;
+/// The number of failed addresses at which the set is cleared, so that stale ones do not accumulate.
+const ADDRESSES_MAX: usize = 1_024;
 
 impl<A> Default for Unreachable<A> {
     fn default() -> Self {
-        Self { failed: BTreeSet::new() }
+        Self { failed_addresses: BTreeSet::new() }
     }
 }
 
 impl<A: Copy + Ord> Unreachable<A> {
-    /// The address to try of `all` that a name stands for; nothing if there are none.
+    /// Returns the address to try next among a name's resolved addresses; `None` if `all` is empty.
     pub fn choose(&mut self, all: &[A]) -> Option<A> {
-        if let Some(address) = all.iter().find(|address| !self.failed.contains(address)) {
+        if let Some(address) = all.iter().find(|address| !self.failed_addresses.contains(address)) {
             return Some(*address);
         }
-        // Each had its turn: they begin anew.
+        // Every address has failed, so start over with the first.
         for address in all {
-            self.failed.remove(address);
+            self.failed_addresses.remove(address);
         }
         all.first().copied()
     }
 
-    /// Nobody answered at `address`.
+    /// Records that connecting to `address` failed.
     pub fn note(&mut self, address: A) {
-        if self.failed.len() >= KEPT_MAX {
-            self.failed.clear();
+        if self.failed_addresses.len() >= ADDRESSES_MAX {
+            self.failed_addresses.clear();
         }
-        self.failed.insert(address);
+        self.failed_addresses.insert(address);
     }
 }
 
@@ -48,11 +48,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_address_has_its_turn_and_one_that_works_is_kept() {
+    fn addresses_are_tried_in_turn_until_one_works() {
         let mut unreachable = Unreachable::default();
         assert_eq!(unreachable.choose(&[]), None::<u8>);
         assert_eq!(unreachable.choose(&[6, 4]), Some(6));
-        // Two callers at once.
+        // Two concurrent callers report the same failure.
         unreachable.note(6);
         unreachable.note(6);
         assert_eq!(unreachable.choose(&[6, 4]), Some(4));
@@ -63,9 +63,9 @@ mod tests {
     }
 
     #[test]
-    fn not_everybody_who_ever_failed_is_remembered() {
+    fn set_of_failed_addresses_is_bounded() {
         let mut unreachable = Unreachable::default();
-        (0..10 * KEPT_MAX).for_each(|address| unreachable.note(address));
-        assert!(unreachable.failed.len() <= KEPT_MAX);
+        (0..10 * ADDRESSES_MAX).for_each(|address| unreachable.note(address));
+        assert!(unreachable.failed_addresses.len() <= ADDRESSES_MAX);
     }
 }

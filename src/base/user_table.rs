@@ -1,4 +1,4 @@
-//! The cluster's users, as the modules that only store and carry them see them.
+//! The cluster's user table as opaque bytes, for modules that only store or transmit it.
 
 use std::fmt;
 
@@ -7,24 +7,24 @@ use serde::{Deserialize, Serialize};
 /// One version of the table of users (`schema/users.md`).
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserTable {
-    /// Rises with each change; 0 while the users were never changed.
+    /// The table's version, which increases with each change; 0 if it was never changed.
     pub version: u64,
-    /// Empty at version 0.
+    /// The encoded table; empty at version 0.
     pub bytes: Vec<u8>,
 }
 
-/// How far a core can trust its table of users.
+/// Whether a core's copy of the user table is known to be up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// It reaches a majority of some group, and nobody has named a newer version.
+    /// The core reaches a majority of some group, and knows of no newer version.
     Current,
-    /// It reaches no majority, so it may have missed a change.
+    /// The core reaches no majority, so it may have missed a change.
     Unconfirmed,
-    /// It has heard of a newer version.
+    /// The core knows that a newer version exists.
     Outdated,
 }
 
-/// The bytes hold secrets.
+/// Prints only the version, because the table contains secrets.
 impl fmt::Debug for UserTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "UserTable({})", self.version)

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use sunstar_client::{Access, ClientTls};
 
-/// Holds a password. There is no flag for that, because other users can read command lines.
+/// The environment variable for the password. There is no flag, because other users can read command lines.
 pub const PASSWORD_VARIABLE: &str = "SUNSTAR_PASSWORD";
-/// Names a user.
+/// The environment variable for the user name.
 pub const USER_VARIABLE: &str = "SUNSTAR_USER";
-/// Bytes of a password, at most: it has to fit a native client's handshake.
+/// The maximum password length in bytes. A password must fit in a native client's handshake.
 const PASSWORD_MAX: usize = 2_048;
 
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub struct AccessFlags {
 }
 
 impl AccessFlags {
-    /// Reads the files.
+    /// Loads the password and certificate files that the flags name.
     ///
     /// # Errors
     /// Which file cannot be used, and why.
@@ -60,7 +60,7 @@ impl AccessFlags {
     }
 }
 
-/// Access with credentials, if a user or a password is given.
+/// Builds an `Access`, with credentials if a user or a password is given.
 pub fn access_as(user: Option<&str>, password: Option<Vec<u8>>) -> Access {
     if user.is_none() && password.is_none() {
         return Access::default();
@@ -68,7 +68,7 @@ pub fn access_as(user: Option<&str>, password: Option<Vec<u8>>) -> Access {
     Access::default().with_user(user.unwrap_or("default"), password.unwrap_or_default())
 }
 
-/// The password in `file`, or else in the environment, without the line's end.
+/// Reads the password from `file`, or else from the environment, without the line ending.
 ///
 /// # Errors
 /// If there is no single line. An empty password is an error: a secret that failed to arrive must not leave a node open.
@@ -100,7 +100,7 @@ fn only_line(bytes: &[u8]) -> Option<Vec<u8>> {
         [0xef, 0xbb, 0xbf, rest @ ..] | rest => rest.to_vec(),
     };
     let mut lines = text.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
-    // Templates leave indented empty lines. If there is nothing else, the blanks are the password.
+    // Ignore whitespace-only lines, which templates leave behind, unless one is the only line.
     let mut written = lines.clone().filter(|line| !line.trim_ascii().is_empty());
     let line = written.next().or_else(|| lines.next().filter(|_| lines.next().is_none()))?;
     (line.len() <= PASSWORD_MAX && written.next().is_none()).then(|| line.to_vec())

@@ -1,4 +1,4 @@
-//! Sizes as people write them: `512MiB`, `1.5G`, `67108864`.
+//! Parses and formats human-readable sizes: `512MiB`, `1.5G`, `67108864`.
 
 /// Reads a number of bytes: digits, then nothing, `B`, or one of K, M, G, T, with or without
 /// `iB` or `B`. All are powers of 1024, as in Seastar's options. From K on, the number may have a
@@ -19,13 +19,13 @@ pub fn parse(text: &str) -> Result<u64, String> {
         "t" | "tb" | "tib" => 1 << 40,
         _ => return Err(wrong()),
     };
-    times(&text[..digits], unit).ok_or_else(wrong)
+    multiply_decimal(&text[..digits], unit).ok_or_else(wrong)
 }
 
-/// Multiplies a decimal number in integers, because a float would round large sizes.
-fn times(number: &str, unit: u64) -> Option<u64> {
+/// Multiplies a decimal string by `unit` in integer arithmetic, because a float would round large sizes.
+fn multiply_decimal(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = match number.split_once('.') {
-        // Whoever writes `1.5` has forgotten the unit.
+        // Reject a fraction of bytes such as `1.5`, because the unit was probably forgotten.
         Some((_, fraction)) if fraction.is_empty() || unit == 1 => return None,
         Some(parts) => parts,
         None => (number, ""),
@@ -36,7 +36,7 @@ fn times(number: &str, unit: u64) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(unit)?.checked_add(part)
 }
 
-/// Writes `bytes` with the largest unit that loses nothing.
+/// Formats `bytes` in the largest unit that represents it exactly.
 pub fn format(bytes: u64) -> String {
     for (shift, unit) in [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")] {
         if bytes != 0 && bytes.trailing_zeros() >= shift {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_back() {
+    fn sizes_round_trip() {
         for bytes in [0, 1, 1023, 1024, 3 << 20, 5 << 30, (1 << 30) + 1, 7 << 40] {
             assert_eq!(parse(&format(bytes)), Ok(bytes));
         }

@@ -1,4 +1,4 @@
-//! Why a command ended without doing what it was asked, for people and for scripts.
+//! The error type of subcommands: a message and an exit code.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -6,47 +6,47 @@ use std::process::ExitCode;
 /// Why a command ended early: what to print, and the exit code.
 #[derive(Debug)]
 pub struct Failure {
-    /// Cause and remedy.
+    /// The message, with the cause and the remedy.
     pub text: String,
-    /// 2 for what was typed or configured, 3 if nobody answers, 4 for a key that does not exist, 1 for the rest.
+    /// The exit code: 2 for invalid usage or configuration, 3 for no response, 4 for a missing key, 1 otherwise.
     pub code: u8,
-    /// The remedy already allows for what the command has left behind, so no caller adds to it.
-    pub covers_leftovers: bool,
+    /// Whether the message already says how to handle partial results, so that callers add no advice.
+    pub has_cleanup_hint: bool,
 }
 
 impl Failure {
-    /// A failure with this exit code.
+    /// Creates a failure with the given message and exit code.
     pub fn new(cause: impl Display, code: u8) -> Self {
-        Self { text: cause.to_string(), code, covers_leftovers: false }
+        Self { text: cause.to_string(), code, has_cleanup_hint: false }
     }
 
-    /// Something that was tried did not work.
+    /// Creates a general failure, with exit code 1.
     pub fn failed(cause: impl Display) -> Self {
         Self::new(cause, 1)
     }
 
-    /// Nobody answers: what was asked for may have happened or not.
+    /// Creates a failure for a missing response, with exit code 3. The request may or may not have taken effect.
     pub fn unreachable(cause: impl Display) -> Self {
         Self::new(cause, 3)
     }
 
-    /// What was asked for cannot be.
+    /// Creates a failure for invalid arguments or configuration, with exit code 2.
     pub fn usage(cause: impl Display) -> Self {
         Self::new(cause, 2)
     }
 
-    /// The key does not exist.
+    /// Creates a failure for a missing key, with exit code 4.
     pub fn not_found(cause: impl Display) -> Self {
         Self::new(cause, 4)
     }
 
-    /// Sets [`Self::covers_leftovers`].
+    /// Marks the message as already saying how to handle partial results.
     #[must_use]
-    pub fn covering_leftovers(self) -> Self {
-        Self { covers_leftovers: true, ..self }
+    pub fn mark_cleanup_hint(self) -> Self {
+        Self { has_cleanup_hint: true, ..self }
     }
 
-    /// Prints the cause and gives the exit code.
+    /// Prints the message to standard error and returns the exit code.
     pub fn report(&self) -> ExitCode {
         eprintln!("sunstar: {}", self.text);
         ExitCode::from(self.code)

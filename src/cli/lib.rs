@@ -1,4 +1,4 @@
-//! What the subcommands share in reading a command line and in printing.
+//! Argument parsing and output helpers shared by the subcommands.
 
 pub mod access;
 pub mod byte_size;
@@ -11,25 +11,25 @@ pub mod table;
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches};
 
-pub use ports::with_host;
+pub use ports::with_default_host;
 use seconds::duration;
 
-/// Reads the address of a node to call.
-pub fn address() -> impl TypedValueParser<Value = String> {
-    StringValueParser::new().map(|text| with_host(&text))
+/// Returns the parser for a node address, which puts a bare port on 127.0.0.1.
+pub fn address_parser() -> impl TypedValueParser<Value = String> {
+    StringValueParser::new().map(|text| with_default_host(&text))
 }
 
 /// A flag that takes a whole number.
-pub fn number(name: &'static str, placeholder: &'static str) -> Arg {
+pub fn number_flag(name: &'static str, placeholder: &'static str) -> Arg {
     Arg::new(name).long(name).value_name(placeholder).value_parser(clap::value_parser!(u64))
 }
 
-/// A flag that takes a span of time, for [`whole_seconds`].
-pub fn span(name: &'static str) -> Arg {
+/// Defines a flag that takes a duration, parsed by [`whole_seconds`].
+pub fn duration_flag(name: &'static str) -> Arg {
     Arg::new(name).long(name).value_name("SECONDS").value_parser(whole_seconds)
 }
 
-/// Reads a number of seconds, or a span such as `90s` or `5m`, which it rounds up.
+/// Reads a number of seconds, or a duration such as `90s` or `5m`, which it rounds up.
 ///
 /// # Errors
 /// A text that says what was expected.
@@ -42,15 +42,15 @@ pub fn hex_bytes(text: &[u8]) -> Option<Vec<u8>> {
     base16ct::mixed::decode_vec(text).ok()
 }
 
-/// `--output`, which [`is_json`] reads.
-pub fn output() -> Arg {
+/// Defines the `--output` flag, which [`is_json`] reads.
+pub fn output_flag() -> Arg {
     Arg::new("output").long("output").value_parser(["text", "json"]).default_value("text").help(
         "Output format; json prints one object to standard output, the rest to standard \
              error",
     )
 }
 
-/// Whether a program will read the output.
+/// Returns whether `--output json` was given.
 pub fn is_json(matches: &ArgMatches) -> bool {
     matches.get_one::<String>("output").is_some_and(|format| format == "json")
 }

@@ -2,7 +2,7 @@
 
 use strsim::levenshtein;
 
-/// The candidate with the fewest edits to `name`, if it takes few enough to be a slip of the hand.
+/// Returns the candidate with the smallest edit distance to `name`, if it is close enough to be a typo.
 pub fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let (distance, found) = candidates
         .map(|known| (levenshtein(name, known), known))
@@ -22,7 +22,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_recognised_and_a_stranger_is_not() {
+    fn typos_match_but_unrelated_names_do_not() {
         let known = ["reactor.smp", "reactor.memory", "node.id"];
         assert_eq!(nearest("reactor.memry", known.into_iter()), Some("reactor.memory"));
         assert_eq!(nearest("smp", known.into_iter()), None);

@@ -1,4 +1,4 @@
-//! Tells a wrong port from a node that does not answer yet.
+//! Distinguishes a wrong port from a node that does not answer yet.
 //!
 //! A client retries until its timeout, which is right for a node that restarts. But a node has several ports, and
 //! waiting helps at only one of them.
@@ -16,25 +16,25 @@ use sunstar_tls::Stream;
 use sunstar_wire::frame::{PROTOCOL_VERSION, Scan, scan};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
-/// How long the nodes may take before their ports are in doubt.
-pub const DOUBT_AFTER: Micros = Micros::from_secs(1);
+/// How long to wait for a response before probing whether the port speaks another protocol.
+pub const PROBE_DELAY: Micros = Micros::from_secs(1);
 
-/// How long a port may take to show its protocol.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// The timeout for probing a port's protocol.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Puts a port without a host on loopback, like the defaults: a short form must not open a node to the network.
-/// Port 0 stays as it is, since users of Redis mean "off" by it.
-pub fn with_host(address: &str) -> String {
+/// Expands a bare port to a loopback address, so that the short form never exposes a node to the network. Port 0 is
+/// left unchanged, since it means "off" to Redis users.
+pub fn with_default_host(address: &str) -> String {
     let port = address.parse::<NonZeroU16>();
     port.map_or_else(|_| address.to_owned(), |port| format!("127.0.0.1:{port}"))
 }
 
-/// Reads the address of a server: `host:port`, or a port alone.
+/// Parses a server address: `host:port`, or a bare port.
 ///
 /// # Errors
-/// If it has no port, which no waiting would mend.
-pub fn target(text: &str) -> Result<String, String> {
-    let address = with_host(text.trim());
+/// If `text` has no valid host or port.
+pub fn parse_target(text: &str) -> Result<String, String> {
+    let address = with_default_host(text.trim());
     match address.rsplit_once(':') {
         Some((host, port))
             if !host.is_empty() && port.parse::<NonZeroU16>().is_ok() && !host.contains('/') =>
@@ -46,20 +46,24 @@ pub fn target(text: &str) -> Result<String, String> {
 }
 
 /// Says what each address is, if all of them certainly lack the wanted protocol: Redis or native.
-pub fn describe_wrong(addresses: &[String], wants_redis: bool, access: &Access) -> Option<String> {
+pub fn describe_mismatch(
+    addresses: &[String],
+    wants_redis: bool,
+    access: &Access,
+) -> Option<String> {
     let describe = |address: &String| {
-        Some(format!("{address} is {}", other_port(address, wants_redis, access)?))
+        Some(format!("{address} is {}", identify_wrong_port(address, wants_redis, access)?))
     };
     Some(addresses.iter().map(describe).collect::<Option<Vec<_>>>()?.join(", "))
 }
 
-fn other_port(address: &str, wants_redis: bool, access: &Access) -> Option<&'static str> {
+fn identify_wrong_port(address: &str, wants_redis: bool, access: &Access) -> Option<&'static str> {
     match first_bytes(address, access).as_ref() {
         Ok(b"HTTP") => Some("an admin or other HTTP port"),
         Ok([b'-', code @ ..]) if code.iter().all(u8::is_ascii_uppercase) => {
             (!wants_redis).then_some("a Redis port")
         }
-        // A node that starts or stands still is silent. Only one that has answered is worth more questions.
+        // A starting or stalled node does not respond, so further probes would only time out too.
         Err(error)
             if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
                 && !wants_redis =>
@@ -71,18 +75,18 @@ fn other_port(address: &str, wants_redis: bool, access: &Access) -> Option<&'sta
     }
 }
 
-/// One request serves HTTP and Redis, to which it is a `GET` with too many arguments.
+/// Returns the start of the response to an HTTP request, which Redis sees as a `GET` with too many arguments.
 fn first_bytes(address: &str, access: &Access) -> io::Result<[u8; 4]> {
-    let mut stream = connect(address, access, ANSWER_TIME)?;
+    let mut stream = connect(address, access, PROBE_TIMEOUT)?;
     stream.write_all(b"GET /livez HTTP/1.0\r\n\r\n")?;
     let mut start = [0; 4];
     stream.read_exact(&mut start)?;
     Ok(start)
 }
 
-/// A peer port answers a greeting that names neither a cluster nor a node, with a refusal.
+/// Detects a peer port, which replies with a rejection to a handshake that has no cluster or node ID.
 fn is_peer(address: &str, access: &Access) -> io::Result<bool> {
-    let (mut stream, mut hello) = (connect(address, access, ANSWER_TIME)?, Vec::new());
+    let (mut stream, mut hello) = (connect(address, access, PROBE_TIMEOUT)?, Vec::new());
     PeerHello { protocol: PROTOCOL_VERSION, ..PeerHello::default() }.encode(&mut hello);
     stream.write_all(&hello)?;
     stream.flush()?;
@@ -99,15 +103,15 @@ fn is_peer(address: &str, access: &Access) -> io::Result<bool> {
 }
 
 fn is_native(address: &str, access: &Access) -> bool {
-    let options = Options::default().with_operation_timeout(ANSWER_TIME);
+    let options = Options::default().with_operation_timeout(PROBE_TIMEOUT);
     Client::connect_with(&[address], options, access).is_ok()
 }
 
-/// Connects to the first address of a name where somebody listens, with TLS if `access` has it. Each read and
-/// write may take `timeout` too.
+/// Connects to the first reachable IP address of `address`, with TLS if `access` has it. `timeout` also applies to each
+/// read and write.
 ///
 /// # Errors
-/// If nobody does at any.
+/// If no IP address accepts the connection.
 pub fn connect(address: &str, access: &Access, timeout: Duration) -> io::Result<Box<dyn Stream>> {
     let stream = connect_plain(address, timeout)?;
     stream.set_nodelay(true)?;
@@ -120,9 +124,9 @@ pub fn connect(address: &str, access: &Access, timeout: Duration) -> io::Result<
 }
 
 /// Says why each address cannot be connected to, if none of them can.
-pub fn describe_closed(addresses: &[String]) -> Option<String> {
+pub fn describe_closed_ports(addresses: &[String]) -> Option<String> {
     let describe = |address: &String| {
-        Some(format!("{address}: {}", connect_plain(address, ANSWER_TIME).err()?))
+        Some(format!("{address}: {}", connect_plain(address, PROBE_TIMEOUT).err()?))
     };
     Some(addresses.iter().map(describe).collect::<Option<Vec<_>>>()?.join(", "))
 }
@@ -130,7 +134,7 @@ pub fn describe_closed(addresses: &[String]) -> Option<String> {
 fn connect_plain(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let targets: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
     let mut failed = io::Error::other(format!("{address} names no address"));
-    // One that is silent leaves time for the others.
+    // Divide the timeout, so that one unresponsive IP address leaves time for the rest.
     let share = timeout / u32::try_from(targets.len().max(1)).unwrap_or(u32::MAX);
     for target in targets {
         match TcpStream::connect_timeout(&target, share) {

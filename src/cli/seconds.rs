@@ -1,4 +1,4 @@
-//! Spans as people write them: `5m`, `1h 30min`, `300`, `never`.
+//! Parses and formats human-readable durations: `5m`, `1h 30min`, `300`, `never`.
 
 use std::time::Duration;
 
@@ -13,31 +13,31 @@ pub fn parse(text: &str) -> Result<u32, String> {
     parse_setting(text)
 }
 
-/// Whether a span has this unit, in this case.
+/// Returns whether the duration in `text` uses `unit`, compared case-sensitively.
 pub fn has_unit(text: &str, unit: &str) -> bool {
     text.split(|it: char| !it.is_alphabetic()).any(|it| it == unit)
 }
 
-/// As [`parse`], but `M` is minutes, so that a node whose settings have it still starts.
+/// Like [`parse`], but accepts the unit `M` as minutes, so that existing configurations stay valid.
 ///
 /// # Errors
-/// A text that says what was expected.
+/// If `text` is not a valid duration.
 pub fn parse_setting(text: &str) -> Result<u32, String> {
     let seconds = match text.trim().to_ascii_lowercase().as_str() {
         "never" | "off" => Some(0),
-        // In lower case, `M` is minutes and not months.
+        // The text was lowercased, so the unit `M` parses as minutes instead of months.
         text => text
             .parse()
             .ok()
-            .or_else(|| u32::try_from(nanos_in(text)?.div_ceil(1_000_000_000)).ok()),
+            .or_else(|| u32::try_from(parse_nanos(text)?.div_ceil(1_000_000_000)).ok()),
     };
     seconds.ok_or_else(|| {
         "not a span of time of up to 136 years: write one such as 30s, 5m, 12h or 7d".to_owned()
     })
 }
 
-/// Adds the terms of a span up. `humantime` gets one at a time, because its own sum can overflow and panic.
-fn nanos_in(mut text: &str) -> Option<u128> {
+/// Sums a duration's terms in nanoseconds. `humantime` parses one at a time, as its own sum can overflow and panic.
+fn parse_nanos(mut text: &str) -> Option<u128> {
     let mut sum = 0;
     loop {
         let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
@@ -51,11 +51,11 @@ fn nanos_in(mut text: &str) -> Option<u128> {
     }
 }
 
-/// What [`parse`] reads as the same.
+/// Formats `seconds` so that [`parse`] reads back the same value.
 pub fn format(seconds: u32) -> String {
     match seconds {
         0 => "never".to_owned(),
-        // Longer ones would be printed in months, which are not whole days.
+        // Durations over 30 days would be printed in months, which are not whole days.
         1..=2_592_000 => {
             humantime::format_duration(Duration::from_secs(seconds.into())).to_string()
         }
@@ -63,10 +63,10 @@ pub fn format(seconds: u32) -> String {
     }
 }
 
-/// As good as for ever. Longer spans would overflow when they are added up, or counted in microseconds.
+/// An effectively infinite duration. Longer ones would overflow when summed or converted to microseconds.
 const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, and cuts it to a century.
+/// Reads `10s`, `500ms`, `2m`, or a bare number of seconds, capped at a century.
 ///
 /// # Errors
 /// A text that says what was expected.
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_as_people_write_them() {
+    fn human_readable_durations_parse() {
         let texts = ["5m", "5MIN", "5 min", "300", "1h30m", "500ms", "1.5h", "never", "0"];
         assert_eq!(texts.map(|it| parse(it).unwrap()), [300, 300, 300, 300, 5_400, 1, 5_400, 0, 0]);
         assert_eq!(

@@ -1,7 +1,7 @@
-//! Text in columns.
+//! Formats text tables with aligned columns.
 
-/// Pads each column to its widest text; the first row has the heads.
-pub fn aligned<R: AsRef<[String]>>(rows: &[R]) -> String {
+/// Renders `rows` with each column padded to its widest cell. The first row is the header.
+pub fn render<R: AsRef<[String]>>(rows: &[R]) -> String {
     let columns = rows.iter().map(|row| row.as_ref().len()).max().unwrap_or(0);
     let width = |column: usize| {
         let texts = rows.iter().filter_map(|row| row.as_ref().get(column));

@@ -1,10 +1,10 @@
-//! The native client: routing, sessions and retries as a pure machine, with thin drivers around it.
+//! The native client: routing, sessions and retries as a sans-I/O state machine, with thin I/O drivers.
 //!
 //! Use `tokio::Client` (feature `tokio`) in tokio programs, [`blocking::Client`] in threads, and
 //! [`asynchronous`] on other runtimes. All three have the same operations.
 //!
-//! The problem: a command must happen exactly once although leaders fail, connections break and
-//! replies are lost, and the caller must learn with certainty what became of it. The model:
+//! The problem: a command must happen exactly once although leaders fail, connections break and replies are lost, and
+//! the caller must learn with certainty the outcome. The model:
 //!
 //! ```text
 //!  submit(ticket, command)                              completion (ticket, outcome)
@@ -21,24 +21,22 @@
 //!      blocking (epoll over std sockets)  ·  tokio  ·  asynchronous (futures-io, any runtime)
 //! ```
 //!
-//! Whatever was submitted for one group between two polls travels as one frame, and the frames for all
-//! groups that are led on one core as one write, so batches grow by themselves under load. A frame's
-//! bytes are kept until it is settled and are what is sent again: the same session and sequences, so
-//! that the group answers a repetition with the first result.
+//! All commands submitted for one group between two polls are sent as one frame, and the frames for all groups that are
+//! led on one core as one write, so batches grow by themselves under load. A frame's bytes are kept until it completes,
+//! and a retry resends them with the same session and sequence numbers, so that the group answers a duplicate with the
+//! first result.
 //!
-//! A group that is asked for a slot it does not serve says who does: the command is sent on, under a
-//! new number in the other group's session, while the newer map is fetched. That is safe, for a
-//! number is decided by the log of the one group that it was sent to: an attempt of unknown fate is
-//! settled there first, and `WrongSlot` is remembered there with the number, so that no copy of the
-//! frame still on its way can happen once the slot is back. While a slot is on its way its commands
-//! wait, others do not.
+//! A group that is asked for a slot it does not serve names the owner. The command is forwarded with a new sequence
+//! number in the other group's session, while the newer map is fetched. That is safe because a sequence number is
+//! decided by the log of the one group that it was sent to: an attempt with an unknown outcome is resolved there first,
+//! and `WrongSlot` is remembered there with the number, so that no delayed copy of the frame can execute if the slot
+//! moves back. Only commands for a migrating slot wait for the migration.
 //!
-//! A command or a reply that no frame can hold travels in pieces (`core/machine/transfers.rs`). Each piece has the whole
-//! `operation_timeout`, and the command is executed once, when all have arrived.
+//! A command or a reply too large for one frame is sent in chunks (`core/machine/transfers.rs`). Each chunk has the
+//! whole `operation_timeout`, and the command is executed once, when all have arrived.
 //!
-//! Commands outstanding at the same time have no order among each other, of the same key neither: a
-//! later one may be answered while an earlier one is sent again or on. Wait for one before submitting
-//! another that must come later.
+//! Commands outstanding at the same time are unordered, even on the same key: a later one may be answered while an
+//! earlier one is retried or forwarded. Wait for one before submitting another that must come later.
 //!
 //! [`core`] sees no socket, clock or thread: the same calls give the same actions.
 

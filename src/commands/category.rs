@@ -1,4 +1,4 @@
-//! The categories that users' rules name: `@read`, `@admin` and so on.
+//! The ACL categories of commands: `@read`, `@admin` and so on.
 
 #![expect(missing_docs, reason = "each constant is the category of its name")]
 
@@ -30,28 +30,28 @@ bitflags::bitflags! {
     }
 }
 
-/// Whether a command is in `@dangerous`. Every row has to say so, because `-@dangerous` would let a forgotten one pass.
+/// Whether a command is in `@dangerous`. Mandatory for every command, because `-@dangerous` would allow a forgotten one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Risk {
-    /// It is not.
+    /// The command is not in `@dangerous`.
     Safe,
-    /// It administers the server, reveals much, or may take very long or destroy much.
+    /// The command is administrative, reveals sensitive data, may run very long, or may destroy much data.
     Dangerous,
 }
 
 impl Categories {
-    /// The category called `name`, in any case and without `@`.
+    /// Looks up a category by its case-insensitive name, without the `@`.
     pub fn named(name: &[u8]) -> Option<Self> {
         let mut all = Self::all().iter_names();
         all.find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes())).map(|(_, category)| category)
     }
 
-    /// Their names without `@`, in the order of `ACL CAT`.
+    /// Returns the category names without `@`, in the order of `ACL CAT`.
     pub fn names(self) -> impl Iterator<Item = String> {
         self.iter_names().map(|(name, _)| name.to_ascii_lowercase())
     }
 
-    /// Their names with `@`, in the order of `COMMAND INFO`.
+    /// Returns the category names with `@`, in the order of `COMMAND INFO`.
     pub fn tags(self) -> impl Iterator<Item = String> {
         let speed = Self::FAST | Self::SLOW;
         let first = [

@@ -1,55 +1,55 @@
-//! A row of the table, and what follows from it.
+//! A row of the command table, and the properties derived from it.
 
 use std::fmt;
 
 use sunstar_base::ClusterVersion;
 
-use crate::{Access, Categories, Event, Flags, Id, Keys, Risk, Search};
+use crate::{Access, Categories, Event, Flags, Id, KeySpec, Risk, Search};
 
-/// A command, a subcommand, or a call that gateways compose.
+/// A row of the command table: a command, a subcommand, or an internal call that gateways send.
 #[non_exhaustive]
 pub struct Command {
-    /// What handlers are chosen by.
+    /// The command's ID, which selects its handler.
     pub id: Id,
-    /// In lower case. That of a subcommand is as in `client|id`.
+    /// The command's lowercase name. A subcommand includes its container, as in `client|id`.
     pub name: &'static str,
     /// The number of arguments, including the names; if negative, at least that many.
     pub arity: i32,
-    /// Its own and its family's.
+    /// The command's flags, including those of its family.
     pub flags: Flags,
-    /// Whether it is in `@dangerous`.
+    /// Whether the command is in the ACL category `@dangerous`.
     pub risk: Risk,
-    /// The version of Redis that brought it.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// For `COMMAND DOCS`.
+    /// The one-line description shown by `COMMAND DOCS`.
     pub summary: &'static str,
-    /// Its family, as `COMMAND DOCS` calls it.
+    /// The command's family, as named in `COMMAND DOCS`.
     pub group: &'static str,
-    /// Its arguments, in the notation of `resp/commands/synopsis.rs`. Empty if it has none.
+    /// The command's argument syntax, in the notation of `resp/commands/synopsis.rs`. Empty if it takes no arguments.
     pub synopsis: &'static str,
     /// Which arguments are keys.
-    pub keys: &'static [Keys],
-    /// What `COMMAND INFO` notes of them.
+    pub keys: &'static [KeySpec],
+    /// The `notes` field of the key specifications in `COMMAND INFO`.
     pub key_notes: Option<&'static str>,
-    /// What it does to keys with [`Access::VARIABLE_FLAGS`], if these arguments make that less.
+    /// Returns the reduced access to keys with [`Access::VARIABLE_FLAGS`], if the given arguments restrict it.
     pub narrower: fn(&[&[u8]]) -> Option<Access>,
-    /// Which arguments are channels that a user must have the right to.
-    pub channels: Channels,
+    /// Which arguments are channels for which the user needs permission.
+    pub channels: ChannelArgs,
     /// Which arguments are shard channels. Cluster clients route by them as by keys.
-    pub shard_channels: &'static [Keys],
-    /// The categories that do not follow from flags and risk. A subcommand has those of its container.
+    pub shard_channels: &'static [KeySpec],
+    /// The ACL categories that are not derived from `flags` and `risk`. A subcommand inherits its container's.
     pub(crate) topics: Categories,
-    /// For clients of a whole cluster.
-    pub tips: &'static [Tip],
-    /// Its keyspace events.
+    /// The Redis command tips, which tell cluster clients how to route the command.
+    pub tips: &'static [CommandTip],
+    /// The keyspace events that the command emits.
     pub event: Event,
-    /// What `redis.call` makes of it.
-    pub in_scripts: InScripts,
-    /// Of a call that gateways compose: the command whose rights it needs, if that has another name.
+    /// How `redis.call` handles the command.
+    pub in_scripts: ScriptMode,
+    /// For an internal call: the command whose permissions it requires, if that has another name.
     pub stands_for: Option<Id>,
-    /// The cluster version that brought it. Entries of earlier versions find it unknown, as the programs of that time did.
+    /// The cluster version that introduced the command. Log entries of earlier versions treat it as unknown.
     pub version: ClusterVersion,
-    /// Empty unless it is a container, such as `CLIENT`.
+    /// The subcommands of a container such as `CLIENT`; otherwise empty.
     pub(crate) subcommands: &'static [Id],
     /// The container of a subcommand; otherwise its own id.
     pub(crate) container: Id,
@@ -57,39 +57,39 @@ pub struct Command {
 
 /// Which arguments are channels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Channels {
-    /// None.
+pub enum ChannelArgs {
+    /// No argument is a channel.
     None,
-    /// The first, to which it publishes.
+    /// The first argument is the channel that the command publishes to.
     First,
-    /// All.
+    /// All arguments are channels.
     All,
-    /// All, and they are patterns.
+    /// All arguments are channel patterns.
     Patterns,
 }
 
-/// What a script gets when it calls a command. Replicas decide by this, so it changes only with a cluster version.
+/// How a command behaves when a script calls it. Replicas must agree, so it changes only with a cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InScripts {
-    /// The group executes it.
+pub enum ScriptMode {
+    /// The command is executed normally.
     Runs,
-    /// The group executes this call instead.
+    /// The given internal call is executed instead of the command.
     RunsAs(Id),
-    /// An error, because it concerns a connection or a node, which replicas do not share.
+    /// The command is rejected, because it depends on a connection or node, which replicas do not share.
     NotAllowed,
-    /// The error of a command that does not exist.
+    /// The command is rejected as unknown.
     Unknown,
 }
 
-/// Advice for clients of a whole cluster: which nodes to ask, and what to make of their replies.
+/// A hint for cluster clients: which nodes to send a command to, and how to combine their replies.
 ///
 /// Source: "Command tips" in Redis' documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Tip(pub &'static str);
+pub struct CommandTip(pub &'static str);
 
 impl Command {
-    /// What a family starts from. Each row sets the fields up to `summary`, and `container`.
-    pub(crate) const fn of_group(group: &'static str, topics: Categories) -> Self {
+    /// Returns the default row of a command family. Each row overrides the fields up to `summary`, and `container`.
+    pub(crate) const fn defaults(group: &'static str, topics: Categories) -> Self {
         Self {
             id: Id::PING,
             name: "",
@@ -103,12 +103,12 @@ impl Command {
             keys: &[],
             key_notes: None,
             narrower: |_| None,
-            channels: Channels::None,
+            channels: ChannelArgs::None,
             shard_channels: &[],
             topics,
             tips: &[],
             event: Event::Silent,
-            in_scripts: InScripts::NotAllowed,
+            in_scripts: ScriptMode::NotAllowed,
             stands_for: None,
             version: ClusterVersion::FIRST,
             subcommands: &[],
@@ -116,19 +116,19 @@ impl Command {
         }
     }
 
-    /// The same for commands that groups execute.
-    pub(crate) const fn on_keys(group: &'static str, topics: Categories) -> Self {
-        Self { in_scripts: InScripts::Runs, ..Self::of_group(group, topics) }
+    /// Returns the default row for commands that operate on keys, and so may run in scripts.
+    pub(crate) const fn keyed_defaults(group: &'static str, topics: Categories) -> Self {
+        Self { in_scripts: ScriptMode::Runs, ..Self::defaults(group, topics) }
     }
 
-    /// The same for the types that came with cluster version 3.
-    pub(crate) const fn on_elements(group: &'static str, topics: Categories) -> Self {
+    /// Returns the default row for commands on collections, which cluster version 3 introduced.
+    pub(crate) const fn collection_defaults(group: &'static str, topics: Categories) -> Self {
         let version = ClusterVersion::THIRD;
-        Self { flags: Flags::ELEMENTS, version, ..Self::on_keys(group, topics) }
+        Self { flags: Flags::ELEMENTS, version, ..Self::keyed_defaults(group, topics) }
     }
 
-    /// Checks a row while the table is compiled, and adds the flags that follow from it.
-    pub(crate) const fn completed(mut self) -> Self {
+    /// Validates a row at compile time, and adds its derived flags.
+    pub(crate) const fn with_derived_flags(mut self) -> Self {
         let is_dangerous = matches!(self.risk, Risk::Dangerous);
         assert!(is_dangerous || !self.has(Flags::ADMIN), "administration is dangerous");
         let mut keys = self.keys;
@@ -141,15 +141,15 @@ impl Command {
         self
     }
 
-    /// Whether it has one of these flags.
+    /// Returns whether the command has any of `flags`.
     #[inline]
     pub const fn has(&self, flags: Flags) -> bool {
         self.flags.intersects(flags)
     }
 
-    /// Whether it has the flag `READONLY`.
+    /// Returns whether the command has the `READONLY` flag.
     #[inline]
-    pub const fn reads(&self) -> bool {
+    pub const fn is_read(&self) -> bool {
         self.has(Flags::READONLY)
     }
 
@@ -157,34 +157,34 @@ impl Command {
     ///
     /// A container such as `MEMORY` may have fewer arguments than that.
     #[inline]
-    pub const fn only_key(&self) -> Option<usize> {
+    pub const fn single_key_position(&self) -> Option<usize> {
         match *self.keys {
-            [Keys { search: Search::Range, first, last, .. }] if first == last => {
+            [KeySpec { search: Search::Range, first, last, .. }] if first == last => {
                 Some(first.unsigned_abs() as usize)
             }
             _ => None,
         }
     }
 
-    /// Whether its arity permits `count` arguments.
+    /// Returns whether the command's arity permits `count` arguments.
     #[inline]
-    pub const fn accepts(&self, count: usize) -> bool {
+    pub const fn arity_ok(&self, count: usize) -> bool {
         accepts(self.arity, count)
     }
 
-    /// Whether it is `EVAL`, `FCALL` or one of their variants.
+    /// Returns whether the command is `EVAL`, `FCALL` or one of their variants.
     #[inline]
     pub const fn runs_script(&self) -> bool {
         matches!(self.id, Id::Scripting(_)) && !self.keys.is_empty()
     }
 
-    /// Whether it is `PUBLISH` or `SPUBLISH`.
+    /// Returns whether the command is `PUBLISH` or `SPUBLISH`.
     #[inline]
     pub const fn publishes(&self) -> bool {
-        matches!(self.channels, Channels::First)
+        matches!(self.channels, ChannelArgs::First)
     }
 
-    /// Whether it is one of the three kinds of `UNSUBSCRIBE`.
+    /// Returns whether the command is `UNSUBSCRIBE`, `PUNSUBSCRIBE` or `SUNSUBSCRIBE`.
     pub const fn unsubscribes(&self) -> bool {
         matches!(self.id, Id::UNSUBSCRIBE | Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE)
     }
@@ -195,57 +195,57 @@ impl Command {
         if self.is_subcommand() { self.container.command() } else { self }
     }
 
-    /// Whether it has a container.
+    /// Returns whether this is a subcommand, such as `CLIENT ID`.
     #[inline]
     pub fn is_subcommand(&self) -> bool {
         self.container != self.id
     }
 
-    /// Whether it has subcommands.
+    /// Returns whether the command has subcommands.
     #[inline]
     pub const fn is_container(&self) -> bool {
         !self.subcommands.is_empty()
     }
 
-    /// In the order of their rows.
+    /// Iterates over the command's subcommands in table order.
     pub fn subcommands(&self) -> impl ExactSizeIterator<Item = &'static Self> + Clone + use<> {
         self.subcommands.iter().map(|id| id.command())
     }
 
-    /// The subcommand called `name`, in any case.
+    /// Looks up a subcommand by its case-insensitive name.
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
-        self.subcommands().find(|it| it.own_name().as_bytes().eq_ignore_ascii_case(name))
+        self.subcommands().find(|it| it.short_name().as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// What a group executes if `word` follows its name: a subcommand such as `XGROUP CREATE`, or else itself.
+    /// Returns the subcommand `word` of a container that groups execute, such as `XGROUP CREATE`; otherwise `self`.
     #[inline]
     #[must_use]
-    pub fn narrowed(&'static self, word: Option<&[u8]>) -> &'static Self {
+    pub fn resolve_subcommand(&'static self, word: Option<&[u8]>) -> &'static Self {
         let word = word.filter(|_| self.is_container() && self.id.is_keyed());
         word.and_then(|word| self.subcommand(word)).unwrap_or(self)
     }
 
-    /// Its name without that of its container.
-    pub fn own_name(&self) -> &'static str {
+    /// Returns the name without the container's prefix: `id` for `client|id`.
+    pub fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, own)| own)
     }
 
-    /// What it does to some of its keys when it has these arguments.
-    pub fn access_to(&self, keys: &Keys, args: &[&[u8]]) -> Access {
+    /// Returns how the command accesses the keys of the specification `keys`, given its arguments.
+    pub fn key_access(&self, keys: &KeySpec, args: &[&[u8]]) -> Access {
         if !keys.access.contains(Access::VARIABLE_FLAGS) {
             return keys.access;
         }
         (self.narrower)(args).unwrap_or(keys.access - Access::VARIABLE_FLAGS)
     }
 
-    /// All its categories.
+    /// Returns all ACL categories of the command.
     pub fn categories(&'static self) -> Categories {
-        // As in Redis, a container that cannot be called alone has no topic.
-        let is_abstract = self.is_container() && !self.accepts(1);
+        // As in Redis, a container that cannot be called alone does not get its family's categories.
+        let is_abstract = self.is_container() && !self.arity_ok(1);
         let implied = [
             (self.container().topics, !is_abstract),
             (Categories::WRITE, self.has(Flags::WRITE)),
-            (Categories::READ, self.reads() && !self.runs_script()),
+            (Categories::READ, self.is_read() && !self.runs_script()),
             (Categories::ADMIN, self.has(Flags::ADMIN)),
             (Categories::PUBSUB, self.has(Flags::PUBSUB)),
             (Categories::BLOCKING, self.has(Flags::BLOCKING)),

@@ -4,15 +4,16 @@ use sunstar_base::decimal;
 
 /// Reads a cursor as Redis 7.4 does: a plain integer must not be negative, and any other text goes to C's `strtoull`.
 pub fn read(text: &[u8]) -> Option<u64> {
-    decimal::read(text).map_or_else(|| wrapping(text.trim_ascii_start()), |it| it.try_into().ok())
+    decimal::read(text)
+        .map_or_else(|| parse_wrapping(text.trim_ascii_start()), |it| it.try_into().ok())
 }
 
-/// The same as Redis 7.2 does, where an empty cursor is 0.
-pub fn read_loosely(text: &[u8]) -> Option<u64> {
-    if text.is_empty() { Some(0) } else { wrapping(text) }
+/// Parses a cursor as Redis 7.2 does: negative numbers wrap, and an empty cursor is 0.
+pub fn read_lenient(text: &[u8]) -> Option<u64> {
+    if text.is_empty() { Some(0) } else { parse_wrapping(text) }
 }
 
-fn wrapping(text: &[u8]) -> Option<u64> {
+fn parse_wrapping(text: &[u8]) -> Option<u64> {
     let text = str::from_utf8(text).ok()?;
     match text.strip_prefix('-') {
         Some(digits) => digits.parse().ok().map(u64::wrapping_neg),

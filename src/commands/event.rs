@@ -3,50 +3,50 @@
 //! Source: the events that Redis 7.2 sends for the same commands.
 
 /// An event's class, as a letter of `notify-keyspace-events`, and its name.
-pub type Label = (u8, &'static str);
+pub type EventLabel = (u8, &'static str);
 
 /// How the keys that a command has changed become events.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
-    /// None: the command reads, or only runs others.
+    /// No event: the command only reads, or only runs other commands.
     Silent,
-    /// This event for each key, then `del` if the key is gone.
-    Edit(Label),
-    /// The same, even if the first key exists and is unchanged.
-    Always(Label),
-    /// This event, or else `del` if the key is gone.
-    Store(Label),
-    /// The same for each time that a key is named.
-    StoreEach(Label),
+    /// Emits the event for each changed key, followed by `del` if the key was removed.
+    Edit(EventLabel),
+    /// Like `Edit`, but also emitted if the first key exists and is unchanged.
+    Always(EventLabel),
+    /// Emits the event, or `del` instead if the key was removed.
+    Store(EventLabel),
+    /// Like `Store`, but emitted once for each occurrence of a key in the arguments.
+    StoreEach(EventLabel),
     /// Like `Store`, then `expire` or `persist` if the key's expiry has changed.
-    StoreTimed(Label),
+    StoreTtl(EventLabel),
     /// Like `Store`, and the key counts as new even if it existed.
-    Replace(Label),
-    /// These two events.
-    Both(Label, Label),
-    /// The first like `Edit`, and the second as well unless the stream has grown.
-    Append(Label, Label),
+    Replace(EventLabel),
+    /// Emits both events in order, or `del` instead if the key was removed.
+    Pair(EventLabel, EventLabel),
+    /// Emits the first event like `Edit`, and also the second if the stream did not grow, meaning that it was trimmed.
+    Append(EventLabel, EventLabel),
     /// Like `Edit`, with one event for the first change and one for the second.
-    Transfer(Label, Label),
+    Transfer(EventLabel, EventLabel),
     /// An event for the old key and one for the new key.
-    Rename(Label, Label),
-    /// Those that the handler names, because they depend on the time. Then `del` if the key is gone.
-    Named,
-    /// One of the others, chosen by the arguments. These are as many as the arity demands.
+    Rename(EventLabel, EventLabel),
+    /// Emits the events that the handler selects, which depend on the time; then `del` if the key was removed.
+    ByHandler,
+    /// A function that selects another variant from the arguments, whose count satisfies the arity.
     ByOptions(fn(&[&[u8]]) -> Event),
 }
 
 impl Event {
-    /// That of a command with these arguments; never [`ByOptions`](Self::ByOptions).
+    /// Returns the variant that applies to `args`; never [`ByOptions`](Self::ByOptions).
     #[must_use]
-    pub fn of(self, args: &[&[u8]]) -> Self {
+    pub fn resolve(self, args: &[&[u8]]) -> Self {
         if let Self::ByOptions(choose) = self { choose(args) } else { self }
     }
 }
 
 macro_rules! classes {
     ($($class:ident $letter:literal)*) => {
-        $(pub(crate) const fn $class(name: &'static str) -> Label {
+        $(pub(crate) const fn $class(name: &'static str) -> EventLabel {
             ($letter, name)
         })*
     };

@@ -1,59 +1,61 @@
-//! What a row says of its command in single bits.
+//! The flags of a command in the command table.
 
 bitflags::bitflags! {
-    /// First Redis' flags, in the order in which `COMMAND` lists them. Then Sunstar's own, which it does not list.
+    /// A command's flags: first Redis', in the order that `COMMAND` lists them, then Sunstar's own, which are not listed.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Flags: u32 {
         /// May change data.
         const WRITE = 1;
         /// Reads data and changes none, so it needs no log entry.
         const READONLY = 1 << 1;
-        /// May take more memory.
+        /// The command may increase memory use, so it is rejected when memory is full.
         const DENYOOM = 1 << 2;
         /// Administers the server.
         const ADMIN = 1 << 3;
         /// Belongs to Pub/Sub.
         const PUBSUB = 1 << 4;
-        /// Redis does not run it in scripts. Here [`InScripts`](crate::InScripts) decides.
+        /// Redis forbids the command in scripts. Sunstar decides that by [`ScriptMode`](crate::ScriptMode) instead.
         const NOSCRIPT = 1 << 5;
         /// May wait for an element.
         const BLOCKING = 1 << 6;
-        /// Is also served while the node stops.
+        /// The command is also served while the node is shutting down.
         const LOADING = 1 << 7;
-        /// Only reported.
+        /// Redis' `stale` flag. It is only listed by `COMMAND`, and has no effect.
         const STALE = 1 << 8;
-        /// Only reported.
+        /// Redis' `skip_monitor` flag. It is only listed by `COMMAND`, and has no effect.
         const SKIP_MONITOR = 1 << 9;
-        /// Only reported.
+        /// Redis' `skip_slowlog` flag. It is only listed by `COMMAND`, and has no effect.
         const SKIP_SLOWLOG = 1 << 10;
         /// Takes constant or logarithmic time.
         const FAST = 1 << 11;
-        /// Needs no login and no rights.
+        /// The command needs neither authentication nor permissions.
         const NO_AUTH = 1 << 12;
         /// May name no key at all.
         const NO_MANDATORY_KEYS = 1 << 13;
-        /// Only reported.
+        /// Redis' `allow_busy` flag. It is only listed by `COMMAND`, and has no effect.
         const ALLOW_BUSY = 1 << 14;
-        /// Other arguments say where its keys are. Derived from the row's keys.
+        /// The key positions depend on other arguments. Derived from the command's key specifications.
         const MOVABLEKEYS = 1 << 15;
 
-        /// Any argument may become an element, so none may be longer than a value.
+        /// Any argument may be stored as a collection element, so each is subject to the value size limit.
         const ELEMENTS = 1 << 16;
-        /// In spite of `DENYOOM` it stores nothing new, so it may use the reserve of a full memory.
+        /// Despite `DENYOOM`, the command only moves data, so it may use the reserve when memory is full.
         const NO_NEW_DATA = 1 << 17;
         /// Removes whole keys and does nothing else.
         const REMOVES_KEYS = 1 << 18;
-        /// Administration that is not logged when it arrives: it changes nothing, or is logged with its outcome.
+        /// An administrative command that is not audit-logged on arrival: it changes nothing, or is logged with its
+        /// outcome.
         const UNAUDITED = 1 << 19;
-        /// Does the same to each key whatever the other keys hold, so each group can be given its share at once.
+        /// The command handles each key independently, so all groups can be sent their keys at once.
         const PER_KEY = 1 << 20;
         /// An argument with `*` is a pattern for further keys.
         const KEY_PATTERNS = 1 << 21;
         /// Works on all keys of a database, and names none.
         const KEYSPACE = 1 << 22;
-        /// Tells of some keys of a database, so its reply need not be of one moment.
+        /// The command returns a sample of a database's keys, so it needs no consistent snapshot.
         const SAMPLES = 1 << 23;
-        /// A read that never travels in the log: it takes quadratic time, or early entries give it other edge cases.
+        /// A read that is never put in the log: it takes quadratic time, or older cluster versions handle its edge
+        /// cases differently.
         const UNLOGGED = 1 << 24;
         /// A blocking pop that has nothing but keys and a timeout, which a gateway can check by itself.
         const PLAIN_POP = 1 << 25;
@@ -61,11 +63,11 @@ bitflags::bitflags! {
 }
 
 impl Flags {
-    /// Those that `COMMAND` lists.
-    pub(crate) const REPORTED: Self = Self::from_bits_retain(Self::ELEMENTS.bits() - 1);
+    /// The flags that `COMMAND` lists.
+    pub(crate) const LISTED_BY_COMMAND: Self = Self::from_bits_retain(Self::ELEMENTS.bits() - 1);
 
-    /// The names that `COMMAND` lists.
+    /// Returns the names that `COMMAND` lists.
     pub fn names(self) -> impl Iterator<Item = String> {
-        (self & Self::REPORTED).iter_names().map(|(name, _)| name.to_ascii_lowercase())
+        (self & Self::LISTED_BY_COMMAND).iter_names().map(|(name, _)| name.to_ascii_lowercase())
     }
 }

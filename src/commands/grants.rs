@@ -1,14 +1,14 @@
-//! What a script may do in the name of its user. The script's call carries this, so all replicas judge alike whichever
-//! table of users their nodes have. Format: `schema/scripts.md`.
+//! The ACL permissions under which a script runs. The script's call carries them, so all replicas decide identically
+//! whatever their nodes' user tables. Format: `schema/scripts.md`.
 
 use std::cell::Cell;
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 use sunstar_base::glob::{self, Budget};
 
-use crate::rights::{self, Denial, KeyAccess, Need, Patterns};
+use crate::rights::{self, AclPatterns, Denial, KeyAccess, Need};
 
-/// A user's selectors.
+/// A user's name and ACL selectors.
 #[derive(Debug)]
 pub struct Grants<'a> {
     /// The user's name.
@@ -18,21 +18,21 @@ pub struct Grants<'a> {
 
 #[derive(Debug)]
 struct Selector<'a> {
-    /// Its commands, then its patterns.
+    /// The selector's command list, followed by its key and channel patterns.
     rules: Vec<&'a [u8]>,
-    /// Of matching, since they were last taken.
-    steps: Cell<u64>,
+    /// The pattern matching steps performed since the last `take_steps`.
+    match_steps: Cell<u64>,
 }
 
 impl<'a> Grants<'a> {
-    /// Reads a user's name and the selectors behind it. Malformed bytes grant nothing.
+    /// Decodes a user's name and the selectors that follow it. Malformed bytes grant nothing.
     pub fn read(bytes: &'a [u8]) -> Self {
         let mut parts = arguments_of(bytes).unwrap_or_default().into_iter();
         Self {
             user: parts.next().unwrap_or_default(),
             selectors: parts
                 .filter_map(arguments_of)
-                .map(|rules| Selector { rules, steps: Cell::new(0) })
+                .map(|rules| Selector { rules, match_steps: Cell::new(0) })
                 .collect(),
         }
     }
@@ -50,25 +50,25 @@ impl<'a> Grants<'a> {
         push_argument(bytes, &call_of([&commands].into_iter().chain(patterns)));
     }
 
-    /// Checks that one selector permits `command`, in lower case, and all that it needs.
+    /// Checks that a single selector permits `command`, in lower case, and all the keys and channels in `needs`.
     ///
     /// # Errors
-    /// The denial of the selector that came nearest.
+    /// The denial from the selector that came closest to permitting it.
     pub fn check<'n>(&self, command: &[u8], needs: &[Need<'n>]) -> Result<(), Denial<'n>> {
         let selectors = self.selectors.iter().filter(|selector| selector.permits(command));
         rights::check(selectors, &needs.iter().copied())
     }
 
-    /// The steps that matching patterns has taken since this was last asked.
+    /// Takes the count of pattern matching steps since the last call.
     pub fn take_steps(&self) -> u64 {
-        self.selectors.iter().map(|selector| selector.steps.take()).sum()
+        self.selectors.iter().map(|selector| selector.match_steps.take()).sum()
     }
 }
 
 impl Selector<'_> {
     fn matches(&self, pattern: &[u8], name: &[u8]) -> bool {
         let mut count = |steps| {
-            self.steps.set(self.steps.get() + steps);
+            self.match_steps.set(self.match_steps.get() + steps);
             true
         };
         glob::matches_metered(pattern, name, &mut count) == Some(true)
@@ -80,8 +80,8 @@ impl Selector<'_> {
     }
 }
 
-impl Patterns for Selector<'_> {
-    /// Takes nothing from the budget, because the script pays the meter of its call.
+impl AclPatterns for Selector<'_> {
+    /// Checks whether a pattern grants `need`. Ignores the budget, because the script's own work meter is charged instead.
     fn meet(&self, need: Need<'_>, _: &mut Budget) -> Option<bool> {
         let meets = |rule: &&[u8]| match (need, *rule) {
             (Need::Channel(name), [b'&', pattern @ ..])

@@ -1,4 +1,4 @@
-//! Finds rows by name, in hash tables that are built at compile time.
+//! Looks up commands by name, in hash tables that are built at compile time.
 //!
 //! Clients and groups have a table each: `EXEC` from a client and `EXEC` in a log entry are different rows.
 
@@ -9,36 +9,36 @@ use sunstar_base::collections::ColdSort;
 use crate::families::FAMILIES;
 use crate::{Command, Id};
 
-/// Linear probing, with room to overflow at the end.
+/// A hash table with linear probing, and extra buckets at the end instead of wrapping around.
 type Table = [Option<&'static Command>; BUCKETS + 16];
 
 const BUCKETS: usize = 1_024;
 
-static OF_CLIENTS: Table = table(false);
-static OF_GROUPS: Table = table(true);
+static CLIENT_COMMANDS: Table = build_table(false);
+static GROUP_COMMANDS: Table = build_table(true);
 
-static SORTED: LazyLock<Vec<&Command>> = LazyLock::new(|| {
-    let mut all: Vec<_> = OF_CLIENTS.iter().flatten().copied().collect();
+static SORTED_COMMANDS: LazyLock<Vec<&Command>> = LazyLock::new(|| {
+    let mut all: Vec<_> = CLIENT_COMMANDS.iter().flatten().copied().collect();
     all.cold_sort_by_key(|command| command.name);
     all
 });
 
 impl Command {
-    /// The command that clients call `name`, in any case.
+    /// Looks up a client command by its case-insensitive name.
     #[inline]
     pub fn named(name: &[u8]) -> Option<&'static Self> {
-        candidates(&OF_CLIENTS, name).find(|command| command.is_named(name))
+        probe_bucket(&CLIENT_COMMANDS, name).find(|command| command.is_named(name))
     }
 
-    /// The same, or the subcommand that is listed as `name`: `client|id`.
-    pub fn listed_as(name: &[u8]) -> Option<&'static Self> {
+    /// Looks up a client command, or a subcommand written as in `client|id`.
+    pub fn by_full_name(name: &[u8]) -> Option<&'static Self> {
         let mut parts = name.splitn(2, |&byte| byte == b'|');
         let command = Self::named(parts.next()?)?;
         parts.next().map_or(Some(command), |own| command.subcommand(own))
     }
 
-    /// The command or subcommand that these arguments call.
-    pub fn called_by(args: &[&[u8]]) -> Option<&'static Self> {
+    /// Looks up the client command or subcommand that `args` invoke.
+    pub fn from_args(args: &[&[u8]]) -> Option<&'static Self> {
         let command = Self::named(args.first()?)?;
         match args.get(1) {
             Some(name) if command.is_container() => command.subcommand(name),
@@ -46,49 +46,49 @@ impl Command {
         }
     }
 
-    /// What a group executes for a call that begins with `name`, which has to be in upper case.
+    /// Looks up a command that groups execute by its name, which must be in upper case.
     #[inline]
-    pub fn of_call(name: &[u8]) -> Option<&'static Self> {
+    pub fn by_call(name: &[u8]) -> Option<&'static Self> {
         let is_it = |own: &[u8]| {
             own.len() == name.len()
                 && own.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
         };
-        candidates(&OF_GROUPS, name).find(|command| is_it(command.name.as_bytes()))
+        probe_bucket(&GROUP_COMMANDS, name).find(|command| is_it(command.name.as_bytes()))
     }
 
-    /// The same of a whole call, which may name a subcommand.
+    /// Looks up the command or subcommand that a group executes for `args`.
     #[inline]
-    pub fn executed_for(args: &[&[u8]]) -> Option<&'static Self> {
-        Some(Self::of_call(args.first()?)?.narrowed(args.get(1).copied()))
+    pub fn from_call(args: &[&[u8]]) -> Option<&'static Self> {
+        Some(Self::by_call(args.first()?)?.resolve_subcommand(args.get(1).copied()))
     }
 
-    /// Whether `name`, in any case, is its name.
+    /// Returns whether the command is called `name`, ignoring case.
     #[inline]
     pub fn is_named(&self, name: &[u8]) -> bool {
         let own = self.name.as_bytes();
         own.len() == name.len() && own.iter().zip(name).all(|(a, b)| *a == b.to_ascii_lowercase())
     }
 
-    /// The commands of clients, by name and without subcommands.
+    /// Iterates over all client commands, sorted by name and without subcommands.
     pub fn all() -> impl ExactSizeIterator<Item = &'static Self> + Clone {
-        SORTED.iter().copied()
+        SORTED_COMMANDS.iter().copied()
     }
 
-    /// The same, each followed by its subcommands.
+    /// Iterates over all client commands, each followed by its subcommands.
     pub fn all_with_subcommands() -> impl Iterator<Item = &'static Self> + Clone {
         Self::all().flat_map(|command| [command].into_iter().chain(command.subcommands()))
     }
 }
 
 #[inline]
-fn candidates(
+fn probe_bucket(
     table: &'static Table,
     name: &[u8],
 ) -> impl Iterator<Item = &'static Command> + use<> {
     table[bucket_of(name)..].iter().map_while(|command| *command)
 }
 
-/// The same for upper and lower case. Long names share buckets, so that a huge one costs no more.
+/// Hashes a name case-insensitively. Only the first 12 bytes are used, so a huge name costs no more.
 #[inline]
 const fn bucket_of(name: &[u8]) -> usize {
     let (mut hash, mut at) = (name.len(), 0);
@@ -99,7 +99,7 @@ const fn bucket_of(name: &[u8]) -> usize {
     hash % BUCKETS
 }
 
-const fn table(is_of_groups: bool) -> Table {
+const fn build_table(is_of_groups: bool) -> Table {
     let (mut table, mut families): (Table, _) = ([None; _], FAMILIES);
     while let [family, later @ ..] = families {
         let mut rows = *family;

@@ -1,16 +1,16 @@
 //! Which arguments of a command are keys, and what it does to them.
 //!
-//! Routing, rights and replicas all rely on this, so it must find every key that a command goes on to use.
+//! Routing, permission checks and replicas all rely on this, so it must find every key that a command goes on to use.
 
 use std::iter::StepBy;
 use std::ops::Range;
 
 use sunstar_base::decimal;
 
-/// A run of arguments that are keys. The command's name has position 0.
+/// A key specification: a range of a command's arguments that are keys. The command's name has position 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keys {
-    /// What is done to them.
+pub struct KeySpec {
+    /// How the command accesses these keys.
     pub access: Access,
     /// The position of the first key, or where the search begins; at least 1.
     pub first: i32,
@@ -18,24 +18,24 @@ pub struct Keys {
     pub last: i32,
     /// The distance between keys; at least 1.
     pub step: i32,
-    /// How they are found.
+    /// How the keys are located among the arguments.
     pub search: Search,
 }
 
 /// How keys are found among a command's arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Search {
-    /// By their positions.
+    /// The keys are at fixed positions, from `first` to `last`.
     Range,
-    /// The argument at `first` says how many follow it.
+    /// The argument at `first` is the number of keys that follow it.
     Counted,
-    /// One follows the last such option from `first` on.
+    /// The key follows the last occurrence of this keyword, searching from `first`.
     Keyword(&'static str),
-    /// `SORT` makes them of its patterns, so no argument is one.
+    /// The keys are derived from `SORT`'s `BY` and `GET` patterns, so no argument is itself a key.
     SortPatterns,
-    /// One follows the last `STORE` option of `SORT`.
+    /// The key follows the last `STORE` option of `SORT`.
     SortStore,
-    /// The first half of the arguments that follow `STREAMS`.
+    /// The keys are the first half of the arguments after `STREAMS`.
     Streams,
 }
 
@@ -43,31 +43,31 @@ bitflags::bitflags! {
     /// What a command does to a key: the flags of Redis' key specifications, in the order of `COMMAND`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Access: u16 {
-        /// Only reads it.
+        /// The command only reads the key.
         const RO = 1;
-        /// Reads and changes it.
+        /// The command reads and modifies the key.
         const RW = 1 << 1;
-        /// Overwrites it.
+        /// The command overwrites the key.
         const OW = 1 << 2;
-        /// Removes it.
+        /// The command removes the key.
         const RM = 1 << 3;
-        /// Returns or copies what it holds.
+        /// The command returns or copies the key's data.
         const ACCESS = 1 << 4;
-        /// Replaces some of that.
+        /// The command replaces some of the key's data.
         const UPDATE = 1 << 5;
-        /// Only adds to it.
+        /// The command only adds data to the key.
         const INSERT = 1 << 6;
-        /// Deletes some of it.
+        /// The command deletes some of the key's data.
         const DELETE = 1 << 7;
-        /// It is a shard channel, which is routed like a key.
+        /// The argument is a shard channel, which is routed like a key.
         const NOT_KEY = 1 << 8;
-        /// With some options the command does less: see [`Command::narrower`](crate::Command::narrower).
+        /// The access depends on the command's options: see `Command::narrower`.
         const VARIABLE_FLAGS = 1 << 9;
     }
 }
 
 impl Access {
-    /// The names that `COMMAND` lists.
+    /// Returns the names that `COMMAND` lists.
     pub fn names(self) -> impl Iterator<Item = String> {
         let spell = |name: &str| if name.len() == 2 { name.into() } else { name.to_lowercase() };
         self.iter_names().map(move |(name, _)| spell(name))
@@ -75,15 +75,15 @@ impl Access {
 }
 
 /// Options that are followed by arbitrary text, which must not be mistaken for an option.
-const WITH_TEXT: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
+const TEXT_OPTIONS: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
 
-impl Keys {
-    /// The arguments from `first` to `last`.
+impl KeySpec {
+    /// Creates a specification for the keys at positions `first` to `last`.
     pub const fn range(first: i32, last: i32, access: Access) -> Self {
         Self { access, first, last, step: 1, search: Search::Range }
     }
 
-    /// Their positions among `count` arguments; none if the command's own count of keys is wrong.
+    /// Returns the key positions among `count` arguments; none if the command's `numkeys` is invalid.
     #[inline]
     pub fn find<'a>(
         self,
@@ -100,7 +100,7 @@ impl Keys {
         }
     }
 
-    /// The first `BY` or `GET` pattern that reads other keys, if these are the patterns of `SORT`.
+    /// Returns the first `BY` or `GET` pattern that reads other keys. `None` unless the search is `SortPatterns`.
     pub fn pattern<'a>(self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
         if self.search != Search::SortPatterns {
             return None;
@@ -133,7 +133,7 @@ impl Keys {
             }
             Search::Streams => {
                 let is = |at, word: &str| argument(at).eq_ignore_ascii_case(word.as_bytes());
-                // Where there is room for `GROUP`, its two names may be any word.
+                // In `XREADGROUP`, skip the two names after `GROUP`, because either could be the word `STREAMS`.
                 let next = |&at: &usize| {
                     Some(at + if self.first > 1 && at < count && is(at, "GROUP") { 3 } else { 1 })
                 };
@@ -149,7 +149,7 @@ impl Keys {
         Some(at..at + 1)
     }
 
-    /// The options of [`WITH_TEXT`] from `first` on, each with the position of its text.
+    /// Iterates over the [`TEXT_OPTIONS`] from `first` on, each with the position of its value.
     fn options<'a>(
         self,
         count: usize,
@@ -158,7 +158,7 @@ impl Keys {
         let mut positions = self.bounds(count).start..count;
         std::iter::from_fn(move || {
             let option = |at| {
-                WITH_TEXT.into_iter().find(|it| argument(at).eq_ignore_ascii_case(it.as_bytes()))
+                TEXT_OPTIONS.into_iter().find(|it| argument(at).eq_ignore_ascii_case(it.as_bytes()))
             };
             positions.find_map(option).zip(positions.next())
         })

@@ -32,8 +32,8 @@ pub mod signature;
 mod tests;
 
 pub use category::{Categories, Risk};
-pub use command::{Channels, Command, InScripts, Tip};
-pub use event::{Event, Label};
+pub use command::{ChannelArgs, Command, CommandTip, ScriptMode};
+pub use event::{Event, EventLabel};
 pub use families::{
     BitmapCommand, CallCommand, ClusterCommand, ConnectionCommand, GenericCommand, GeoCommand,
     HashCommand, HyperLogLogCommand, Id, KeyspaceCommand, ListCommand, PubSubCommand,
@@ -41,4 +41,4 @@ pub use families::{
     TransactionCommand,
 };
 pub use flags::Flags;
-pub use keys::{Access, Keys, Search};
+pub use keys::{Access, KeySpec, Search};

@@ -1,56 +1,56 @@
-//! The one check of rights: what a command needs, and whether a selector grants all of it.
+//! The ACL check: which keys and channels a command accesses, and whether one selector grants all of them.
 //!
 //! Clients of both protocols are checked against their users' selectors, and scripts against the copies that their calls
 //! carry ([`grants`](crate::grants)).
 
 use sunstar_base::glob::Budget;
 
-use crate::{Access, Channels, Command, Id};
+use crate::{Access, ChannelArgs, Command, Id};
 
-/// What a command needs besides the right to run.
+/// A key or channel permission that a command requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need<'a> {
-    /// A key.
+    /// Permission to access a key in the given way.
     Key(&'a [u8], KeyAccess),
-    /// To read every key, because which keys this pattern of `SORT` reads is known only when it runs.
+    /// Permission to read every key, because the keys of this `SORT` pattern are known only at run time.
     AllKeys(&'a [u8]),
-    /// A channel.
+    /// Permission to use a channel.
     Channel(&'a [u8]),
-    /// A pattern of channels. Only a rule with the very same pattern grants it.
+    /// Permission to subscribe to a channel pattern. Only a rule with the identical pattern grants it.
     Channels(&'a [u8]),
 }
 
 /// What a command does to a key, or what a pattern permits. `EXISTS` neither reads nor writes, so any pattern will do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyAccess {
-    /// Returns or copies the value.
+    /// Whether the key's value is returned or copied.
     pub read: bool,
-    /// Changes or removes it.
+    /// Whether the key is changed or removed.
     pub write: bool,
 }
 
-/// Why a command is not permitted. A later variant, or a later need, is nearer to success.
+/// The reason that a command is denied. Greater values came closer to being permitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denial<'a> {
-    /// The command itself.
+    /// The user may not run the command at all.
     Command,
-    /// A need, after so many that are met.
+    /// A required permission is missing. The number counts the requirements met before it.
     Unmet(usize, Need<'a>),
-    /// Comparing the user's patterns took too long, and was given up at this need.
+    /// Matching the user's patterns against this requirement exceeded the work budget.
     Undecided(Need<'a>),
 }
 
-/// The keys and channels of one selector.
-pub trait Patterns {
-    /// Whether they meet a need; `None` if the budget does not suffice to tell.
+/// The key and channel patterns of one ACL selector.
+pub trait AclPatterns {
+    /// Returns whether the patterns grant `need`; `None` if matching exceeds `budget`.
     fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool>;
 }
 
-/// Checks that one selector meets all needs. `selectors` are those that permit the command.
+/// Checks that a single selector grants all `needs`. `selectors` are those that permit the command.
 ///
 /// # Errors
-/// The denial of the selector that came nearest.
-pub fn check<'a, 's, P: Patterns + 's>(
+/// The denial from the selector that came closest to permitting it.
+pub fn check<'a, 's, P: AclPatterns + 's>(
     selectors: impl Iterator<Item = &'s P>,
     needs: &(impl Iterator<Item = Need<'a>> + Clone),
 ) -> Result<(), Denial<'a>> {
@@ -68,48 +68,51 @@ pub fn check<'a, 's, P: Patterns + 's>(
 }
 
 impl Command {
-    /// What it needs with these arguments, which include its names.
-    pub fn needs<'a>(&'a self, args: &'a [&'a [u8]]) -> impl Iterator<Item = Need<'a>> + Clone {
+    /// Returns the key and channel permissions that the command requires. `args` includes the command's name.
+    pub fn permissions<'a>(
+        &'a self,
+        args: &'a [&'a [u8]],
+    ) -> impl Iterator<Item = Need<'a>> + Clone {
         let keys = self.keys.iter().flat_map(move |keys| {
-            // `PFCOUNT` is listed as Redis lists it, which caches the count in the key.
-            let access = KeyAccess::from(self.access_to(keys, args));
-            let access = KeyAccess { write: access.write && !self.reads(), ..access };
+            // `PFCOUNT`'s key is listed as `RW` because Redis caches the count in it, but a read needs no write permission.
+            let access = KeyAccess::from(self.key_access(keys, args));
+            let access = KeyAccess { write: access.write && !self.is_read(), ..access };
             let named = keys.find(args.len(), |at| args[at]);
             named
                 .map(move |at| Need::Key(args[at], access))
                 .chain(keys.pattern(args).map(Need::AllKeys))
         });
         let (count, need): (_, fn(_) -> _) = match self.channels {
-            Channels::None => (0, Need::Channel),
-            Channels::First => (1, Need::Channel),
-            Channels::All => (args.len(), Need::Channel),
-            Channels::Patterns => (args.len(), Need::Channels),
+            ChannelArgs::None => (0, Need::Channel),
+            ChannelArgs::First => (1, Need::Channel),
+            ChannelArgs::All => (args.len(), Need::Channel),
+            ChannelArgs::Patterns => (args.len(), Need::Channels),
         };
         keys.chain(args.iter().copied().skip(1).take(count).map(need))
     }
 }
 
-/// Redis' error for a `SORT` with these arguments, whose user may not read what `pattern`, one of them, names.
-pub fn denial_of_pattern(args: &[&[u8]], pattern: &[u8]) -> String {
+/// Returns Redis' error for a `SORT` whose user may not read the keys of `pattern`, which must be one of `args`.
+pub fn sort_pattern_error(args: &[&[u8]], pattern: &[u8]) -> String {
     let option = args.windows(2).find(|pair| std::ptr::eq(pair[1], pattern)).map(|pair| pair[0]);
     let option = if option.is_some_and(|it| it.eq_ignore_ascii_case(b"by")) { "BY" } else { "GET" };
     format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")
 }
 
 impl KeyAccess {
-    /// Reads only.
+    /// Read-only access.
     pub const READ: Self = Self { read: true, write: false };
-    /// Writes only.
+    /// Write-only access.
     pub const WRITE: Self = Self { read: false, write: true };
-    /// Both.
+    /// Read and write access.
     pub const ALL: Self = Self { read: true, write: true };
 
-    /// Whether a pattern that permits this permits `wanted`.
+    /// Returns whether this access includes `wanted`.
     pub const fn covers(self, wanted: Self) -> bool {
         (self.read || !wanted.read) && (self.write || !wanted.write)
     }
 
-    /// What either permits.
+    /// Returns the union of two accesses.
     #[must_use]
     pub const fn and(self, other: Self) -> Self {
         Self { read: self.read || other.read, write: self.write || other.write }
@@ -122,8 +125,8 @@ impl From<Access> for KeyAccess {
     }
 }
 
-/// The command whose rights a native operation needs, by the number of its kind in `schema/client.fbs`; its arguments,
-/// and how many of them count.
+/// Maps a native operation's `kind` (`schema/client.fbs`) to the Redis command whose permissions it requires. Also
+/// returns that command's arguments and their count.
 pub fn command_of_operation(kind: u8, key: &[u8]) -> Option<(&'static Command, [&[u8]; 4], usize)> {
     let (id, count) = match kind {
         0 | 6 => (Id::GET, 2),

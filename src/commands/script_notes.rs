@@ -1,50 +1,49 @@
-//! What a group tells a gateway of the scripts that it has run, beside their replies (`schema/scripts.md`). It is no part
-//! of any state: only statistics, `MONITOR` and `ACL LOG` depend on it.
+//! The records of script activity that a group sends to a gateway with the replies (`schema/scripts.md`). They are not
+//! replicated: only statistics, `MONITOR` and `ACL LOG` depend on them.
 
 use sunstar_base::call::{arguments_of, call_of, push_argument};
 
-/// The words in the flags of a script's call: it may use the reserve of a full memory; its commands are to be shown; and,
-/// before a number, the ID of its client.
+/// The script call flag that lets the script use the reserve when memory is full.
 pub const ALLOW_OOM: &[u8] = b"allow-oom";
-/// See [`ALLOW_OOM`].
+/// The script call flag that requests the script's commands for `MONITOR`.
 pub const MONITORED: &[u8] = b"monitored";
-/// See [`ALLOW_OOM`].
-pub const CLIENT: &[u8] = b"client=";
+/// The prefix of the script call flag that holds the client's ID.
+pub const CLIENT_ID_PREFIX: &[u8] = b"client=";
 
-/// One thing that scripts have done.
+/// A record of script activity, for statistics, `ACL LOG` or `MONITOR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Note<'a> {
-    /// They have called the command of this name.
-    Called {
-        /// As in the table of commands.
+pub enum ScriptNote<'a> {
+    /// The statistics of one command that scripts have called.
+    CommandStats {
+        /// The command's name, as in the command table.
         name: &'a [u8],
-        /// How often.
+        /// The number of times that scripts called the command.
         calls: u32,
-        /// How many of those calls have failed.
-        failed: u32,
+        /// The number of calls of the command that failed.
+        failed_calls: u32,
     },
-    /// A user lacked a right.
+    /// A script's command was denied by the user's ACL rules.
     Denied {
-        /// The ID in the call's flags, in decimal.
+        /// The client's ID from the script call's flags, in decimal.
         client: &'a [u8],
         /// The user's name.
         user: &'a [u8],
-        /// `command`, `key` or `channel`.
+        /// The kind of object that was denied: `command`, `key` or `channel`.
         reason: &'a [u8],
-        /// Which one.
+        /// The name of the denied command, key or channel.
         object: &'a [u8],
     },
     /// A monitored script has run a command.
-    Ran {
-        /// In which database.
+    MonitoredCommand {
+        /// The database in which the command ran.
         database: u8,
-        /// Its arguments, as a call.
+        /// The command's name and arguments, each length-prefixed.
         call: &'a [u8],
     },
 }
 
-impl<'a> Note<'a> {
-    /// Appends it to a list of notes.
+impl<'a> ScriptNote<'a> {
+    /// Appends this record's encoding to `notes`.
     pub fn write(self, notes: &mut Vec<u8>) {
         let mut push = |tag: u8, head: &[u8], rest: &[u8]| {
             let length = u32::try_from(1 + head.len() + rest.len()).expect("far below 4 GiB");
@@ -53,17 +52,17 @@ impl<'a> Note<'a> {
             notes.extend_from_slice(rest);
         };
         match self {
-            Self::Called { name, calls, failed } => {
-                push(b'C', [calls, failed].map(u32::to_le_bytes).as_flattened(), name);
+            Self::CommandStats { name, calls, failed_calls } => {
+                push(b'C', [calls, failed_calls].map(u32::to_le_bytes).as_flattened(), name);
             }
             Self::Denied { client, user, reason, object } => {
                 push(b'D', &[], &call_of([client, user, reason, object]));
             }
-            Self::Ran { database, call } => push(b'M', &[database], call),
+            Self::MonitoredCommand { database, call } => push(b'M', &[database], call),
         }
     }
 
-    /// Those of a list that this program knows.
+    /// Decodes a list of records, skipping unknown kinds.
     pub fn read_all(notes: &'a [u8]) -> impl Iterator<Item = Self> {
         arguments_of(notes).into_iter().flatten().filter_map(Self::read)
     }
@@ -73,24 +72,24 @@ impl<'a> Note<'a> {
             (b'C', rest) => {
                 let (calls, rest) = rest.split_first_chunk()?;
                 let (failed, name) = rest.split_first_chunk()?;
-                Self::Called {
+                Self::CommandStats {
                     name,
                     calls: u32::from_le_bytes(*calls),
-                    failed: u32::from_le_bytes(*failed),
+                    failed_calls: u32::from_le_bytes(*failed),
                 }
             }
             (b'D', rest) => {
                 let [client, user, reason, object] = arguments_of(rest)?[..] else { return None };
                 Self::Denied { client, user, reason, object }
             }
-            (b'M', [database, call @ ..]) => Self::Ran { database: *database, call },
+            (b'M', [database, call @ ..]) => Self::MonitoredCommand { database: *database, call },
             _ => return None,
         })
     }
 }
 
-/// A command for [`Note::Ran`], cut to about `bytes_max`. `name` is as the script wrote it.
-pub fn shown(name: &[u8], args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
+/// Encodes a command for [`ScriptNote::MonitoredCommand`], truncated to about `bytes_max`. `name` is as the script wrote it.
+pub fn encode_truncated(name: &[u8], args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
     let mut call = Vec::new();
     for argument in [name].into_iter().chain(args.iter().copied()) {
         let Some(room) = bytes_max.checked_sub(call.len()) else { break };
@@ -104,18 +103,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_come_back_and_unknown_ones_are_skipped() {
-        let call = shown(b"SET", &[b"key", &[b'x'; 100], b"NX"], 20);
+    fn notes_round_trip_and_unknown_kinds_are_skipped() {
+        let call = encode_truncated(b"SET", &[b"key", &[b'x'; 100], b"NX"], 20);
         assert_eq!(arguments_of(&call), Some(vec![&b"SET"[..], b"key", b"xxxxxx"]));
         let notes = [
-            Note::Called { name: b"hset", calls: 7, failed: 1 },
-            Note::Denied { client: b"3", user: b"app", reason: b"key", object: b"" },
-            Note::Ran { database: 9, call: &call },
+            ScriptNote::CommandStats { name: b"hset", calls: 7, failed_calls: 1 },
+            ScriptNote::Denied { client: b"3", user: b"app", reason: b"key", object: b"" },
+            ScriptNote::MonitoredCommand { database: 9, call: &call },
         ];
         let mut bytes = call_of(["?of a later program"]);
         for note in &notes {
             note.write(&mut bytes);
         }
-        assert!(Note::read_all(&bytes).eq(notes));
+        assert!(ScriptNote::read_all(&bytes).eq(notes));
     }
 }

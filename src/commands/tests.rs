@@ -1,17 +1,17 @@
-//! What holds for every row.
+//! Tests the invariants of every row of the command table.
 
 use crate::families::FAMILIES;
 use crate::rights::{KeyAccess, Need};
 use crate::signature::{self, Signature};
 use crate::{Categories, Command, Event, Flags, Id};
 
-fn rows() -> impl Iterator<Item = &'static Command> {
+fn all_commands() -> impl Iterator<Item = &'static Command> {
     FAMILIES.iter().copied().flatten()
 }
 
 #[test]
 fn ids_are_spelled_like_their_names_and_lead_to_their_rows() {
-    for (index, row) in rows().enumerate() {
+    for (index, row) in all_commands().enumerate() {
         let prefix = if matches!(row.id, Id::Call(_)) { "CALL_" } else { "" };
         let spelled = row.name.to_uppercase().replace(['|', '-'], "_");
         assert!(format!("{:?}", row.id).ends_with(&format!("({prefix}{spelled})")), "{row:?}");
@@ -19,34 +19,38 @@ fn ids_are_spelled_like_their_names_and_lead_to_their_rows() {
         assert_eq!((row.id.index(), row.id.command().name), (index, row.name));
         assert_eq!(row.name.split('|').next(), Some(row.container().name));
     }
-    assert_eq!(rows().count(), Id::COUNT);
+    assert_eq!(all_commands().count(), Id::COUNT);
 }
 
 #[test]
 fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
     let id = |found: Option<&Command>| found.map(|it| it.id);
-    for row in rows() {
+    for row in all_commands() {
         let (upper, is_call) = (row.name.to_uppercase(), matches!(row.id, Id::Call(_)));
         for name in [row.name, &upper] {
-            assert_eq!(id(Command::listed_as(name.as_bytes())) == Some(row.id), !is_call, "{name}");
+            assert_eq!(
+                id(Command::by_full_name(name.as_bytes())) == Some(row.id),
+                !is_call,
+                "{name}"
+            );
         }
         let words: Vec<_> = upper.split('|').map(str::as_bytes).collect();
-        let is_executed = id(Command::executed_for(&words)) == Some(row.id);
+        let is_executed = id(Command::from_call(&words)) == Some(row.id);
         assert_eq!(is_executed, is_call || row.id.is_keyed(), "{row:?}");
-        assert!(Command::of_call(row.name.as_bytes()).is_none(), "{row:?}");
+        assert!(Command::by_call(row.name.as_bytes()).is_none(), "{row:?}");
     }
     for name in [&b""[..], b"GETX", b"CLIENT|ID", b"SORT\x7fRO", &[b'A'; 99]] {
-        assert!(Command::named(name).or(Command::of_call(name)).is_none(), "{name:?}");
+        assert!(Command::named(name).or(Command::by_call(name)).is_none(), "{name:?}");
     }
     assert!(Command::all().is_sorted_by(|one, other| one.name < other.name));
 }
 
 #[test]
 fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
-    for row in rows().filter(|row| row.id.is_keyed() && !row.keys.is_empty()) {
-        assert_ne!(row.reads(), row.has(Flags::WRITE), "{row:?}");
-        let is_silent = matches!(row.event.of(&[&b"LEFT"[..]; 6]), Event::Silent);
-        // Their handlers record what events they have.
+    for row in all_commands().filter(|row| row.id.is_keyed() && !row.keys.is_empty()) {
+        assert_ne!(row.is_read(), row.has(Flags::WRITE), "{row:?}");
+        let is_silent = matches!(row.event.resolve(&[&b"LEFT"[..]; 6]), Event::Silent);
+        // These commands' handlers record their keyspace events themselves.
         let is_own = matches!(
             row.id,
             Id::XACK
@@ -57,15 +61,15 @@ fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
                 | Id::XNACK
                 | Id::XREADGROUP
         );
-        assert_eq!(is_silent, is_own || row.reads() || row.id == Id::PFDEBUG, "{row:?}");
+        assert_eq!(is_silent, is_own || row.is_read() || row.id == Id::PFDEBUG, "{row:?}");
     }
 }
 
 #[test]
-fn a_search_for_keys_finds_no_other_than_the_only_key() {
-    for command in rows() {
-        let Some(at) = command.only_key() else { continue };
-        for count in (1..12).filter(|&count| command.accepts(count)) {
+fn only_key_agrees_with_the_full_key_search() {
+    for command in all_commands() {
+        let Some(at) = command.single_key_position() else { continue };
+        for count in (1..12).filter(|&count| command.arity_ok(count)) {
             let found = command.keys.iter().flat_map(|keys| keys.find(count, |_| b"1"));
             assert!(
                 found.eq((at < count).then_some(at)),
@@ -74,7 +78,8 @@ fn a_search_for_keys_finds_no_other_than_the_only_key() {
             );
         }
     }
-    let only_keys = [Id::GET, Id::DEL, Id::RENAME, Id::EVAL].map(|id| id.command().only_key());
+    let only_keys =
+        [Id::GET, Id::DEL, Id::RENAME, Id::EVAL].map(|id| id.command().single_key_position());
     assert_eq!(only_keys, [Some(1), None, None, None]);
 }
 
@@ -90,11 +95,11 @@ fn categories_follow_from_family_flags_and_risk() {
 }
 
 #[test]
-fn needs_follow_from_the_arguments() {
+fn required_permissions_depend_on_the_arguments() {
     let check = |line: &str, expected: &[Need<'_>]| {
         let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let command = Command::named(args[0]).unwrap();
-        assert_eq!(command.needs(&args).collect::<Vec<_>>(), expected, "{line}");
+        assert_eq!(command.permissions(&args).collect::<Vec<_>>(), expected, "{line}");
     };
     let (read, write) =
         (|key| Need::Key(key, KeyAccess::READ), |key| Need::Key(key, KeyAccess::WRITE));
@@ -114,7 +119,7 @@ fn needs_follow_from_the_arguments() {
 }
 
 #[test]
-fn signatures_spell_the_rows_out() {
+fn signatures_match_the_command_table() {
     const SET: Signature = Signature::of("SET");
     assert_eq!((SET.name, SET.arity, SET.flags), ("set", -3, "write denyoom"));
     assert_eq!(SET.keys, [signature::Keys::one("RW access update variable_flags")]);
@@ -122,19 +127,20 @@ fn signatures_spell_the_rows_out() {
     assert!(Signature::of("MSETEX").keys[0].find(8, |_| b"2").eq([2, 4]));
     assert!(signature::accepts(2, 2) && !signature::accepts(2, 3));
     assert!(signature::accepts(-2, 3) && !signature::accepts(-2, 1));
-    for row in rows().filter(|row| row.id.is_keyed()) {
+    for row in all_commands().filter(|row| row.id.is_keyed()) {
         let Signature { flags, keys, .. } = Signature::of(row.name);
         assert_eq!(flags, row.flags.names().collect::<Vec<_>>().join(" "));
         assert!(keys.iter().map(|it| it.search()).eq(row.keys.iter().map(|it| it.search)));
     }
 }
 
-/// A row without a `version` has that of its family, which is released. Old replicas would find it unknown while new
-/// ones execute it.
+/// A new command without a `version` would inherit its family's released version. Old replicas would then reject it
+/// while new ones execute it.
 #[test]
 fn released_cluster_versions_gain_no_command() {
-    let executed =
-        || rows().filter(|row| Command::of_call(row.name.to_uppercase().as_bytes()).is_some());
+    let executed = || {
+        all_commands().filter(|row| Command::by_call(row.name.to_uppercase().as_bytes()).is_some())
+    };
     let counts = [1, 2, 3].map(|version| executed().filter(|row| row.version.0 == version).count());
     assert_eq!(counts, [70, 2, 125], "give the new row the open cluster version");
 }

@@ -1,15 +1,15 @@
-//! What the keys of a drawn command hold.
+//! The initial data for the keys of a generated command.
 
 use fastrand::Rng;
 use sunstar_commands::Command;
 
-use super::values::{FIRST_KEY, LONG};
+use super::values::{FIRST_KEY, LONG_NUMBER};
 
-/// A value: the commands that make it, without their key unless they say where, and with `;` between them.
+/// A key's value, as the `;`-separated commands that create it. The key is implicit unless marked by `<key>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content(&'static str);
 
-/// By the group of the commands that work on them. `N` differs from key to key.
+/// The candidate key contents for each command group. `N` is replaced by a different number for each key.
 const CONTENTS: &[(&str, &str)] = &[
     ("string", "SET 1N"),
     ("string", "SET LONG"),
@@ -33,7 +33,7 @@ const CONTENTS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The commands that give a key of each type its large content, for draws that repeat arguments.
+/// The commands that fill a key of each type with large values, for generated commands with repeated arguments.
 const LARGE_CONTENTS: &[(&str, &str)] = &[
     ("string", "SET LARGE"),
     ("bitmap", "SET LARGE"),
@@ -52,15 +52,15 @@ const LARGE_CONTENTS: &[(&str, &str)] = &[
 ];
 
 impl Content {
-    /// Bytes of the strings and elements that repeating draws meet.
+    /// The size of the large strings and elements used with repeated arguments.
     pub const LARGE_BYTES: usize = 64 << 10;
 
-    /// One that suits the command's group, or any if the group has no type.
+    /// Picks a content of the data type that `command` operates on, or any content for a generic command.
     pub(super) fn for_command(command: &Command, random: &mut Rng) -> Self {
         Self::choose(CONTENTS, command, random)
     }
 
-    /// A content with large values that suits the command's group.
+    /// Returns a content with large values that suits the command's group.
     pub(super) fn large_for_command(command: &Command, random: &mut Rng) -> Self {
         Self::choose(LARGE_CONTENTS, command, random)
     }
@@ -70,15 +70,15 @@ impl Content {
         Self(random.choice(suited).or_else(|| random.choice(all)).expect("there are some").1)
     }
 
-    /// One of another type.
+    /// Returns a content of a different data type.
     #[must_use]
-    pub fn other(self) -> Self {
+    pub fn of_other_type(self) -> Self {
         Self(if self.0.starts_with("HSET") { "SET N" } else { "HSET 1 N" })
     }
 
-    /// The commands that store it in an absent key, which is the command's key of this `number`.
-    pub fn commands(self, key: &str, number: usize) -> Vec<Vec<String>> {
-        let text = self.0.replace("LONG", LONG).replace('N', &(4 + number).to_string());
+    /// Returns the commands that create this content in `key`, which is the command's key with index `number`.
+    pub fn setup_commands(self, key: &str, number: usize) -> Vec<Vec<String>> {
+        let text = self.0.replace("LONG", LONG_NUMBER).replace('N', &(4 + number).to_string());
         let command = |line: &str| {
             let word = |it: &str| match it {
                 "LARGE" => "x".repeat(Self::LARGE_BYTES),

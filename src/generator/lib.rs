@@ -1,4 +1,4 @@
-//! Draws commands from the table, for tests and the simulator.
+//! Generates random commands (*draws*) from the command table, for tests and the simulator.
 //!
 //! ```text
 //! row ─┬─ synopsis ──▶ options, and a value for each name (`values`)
@@ -6,8 +6,8 @@
 //!      └─ group ─────▶ what those keys should hold (`Content`)
 //! ```
 //!
-//! So a new row is drawn without a change here. A synopsis does not say which options exclude each other, so some draws are
-//! errors. Words are text without spaces, waits are short, and a lifetime is either over or lasts for years.
+//! So a new row is drawn without a change here. A synopsis does not say which options exclude each other, so some draws
+//! are errors. Words are text without spaces, waits are short, and a TTL has either passed or lasts for years.
 //!
 //! A *repeating* draw names the same field, member, ID or pattern again and again, on keys whose values are large.
 
@@ -17,41 +17,41 @@ mod values;
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use sunstar_commands::{Command, InScripts};
+use sunstar_commands::{Command, ScriptMode};
 
 pub use self::content::Content;
 
-/// Different keys of one command, at most: a destination and three sources.
+/// The maximum number of distinct keys in a generated command: a destination and three sources.
 pub const KEYS_MAX: usize = 4;
 
-/// A command with its arguments.
+/// A randomly generated command with its arguments.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Sample {
-    /// Its row.
+    /// The command's row in the command table.
     pub command: &'static Command,
-    /// With its names, which are in upper case.
+    /// The command's uppercase name and subcommand, followed by its arguments.
     pub words: Vec<String>,
-    /// How many of the caller's keys it names: always the first ones.
+    /// The number of the caller's keys that the command uses, counted from the first.
     pub key_count: usize,
-    /// What they should hold.
+    /// The data that the command's keys should hold.
     pub content: Content,
 }
 
-/// The rows that groups execute for clients, if only in scripts.
-pub fn rows() -> impl Iterator<Item = &'static Command> + Clone {
+/// Iterates over the client commands that groups execute, including those that they execute only in scripts.
+pub fn commands() -> impl Iterator<Item = &'static Command> + Clone {
     Command::all_with_subcommands().filter(|row| {
-        let runs = matches!(row.container().in_scripts, InScripts::Runs | InScripts::RunsAs(_));
+        let runs = matches!(row.container().in_scripts, ScriptMode::Runs | ScriptMode::RunsAs(_));
         row.id.is_keyed() && !row.keys.is_empty()
             || runs && if row.is_subcommand() { !row.keys.is_empty() } else { !row.is_container() }
     })
 }
 
 impl Sample {
-    /// Draws arguments for `command`. Now and then it names a key twice.
-    pub fn draw(command: &'static Command, keys: &[String; KEYS_MAX], random: &mut Rng) -> Self {
-        let repeats = Repeats { count: random.usize(1..KEYS_MAX), are_alike: false };
-        let mut words = words_of(command, &keys[0], repeats, random);
+    /// Generates random arguments for `command`. Occasionally a key is used twice.
+    pub fn random(command: &'static Command, keys: &[String; KEYS_MAX], random: &mut Rng) -> Self {
+        let repeats = Repeats { count: random.usize(1..KEYS_MAX), are_identical: false };
+        let mut words = random_args(command, &keys[0], repeats, random);
         let mut key_count = 0;
         for run in command.keys {
             for at in run.find(words.len(), |at| words[at].as_bytes()) {
@@ -63,15 +63,16 @@ impl Sample {
         Self { command, words, key_count, content: Content::for_command(command, random) }
     }
 
-    /// Draws arguments for `command` in which whatever may be repeated stands `count` times, and a list of keys names two by
-    /// turns. A count of random elements asks for as many. Its content has elements of [`Content::LARGE_BYTES`].
-    pub fn draw_repeating(
+    /// Generates arguments in which every repeatable part occurs `count` times, key lists alternate between two keys,
+    /// and random sampling requests `count` elements. The keys' content has elements of [`Content::LARGE_BYTES`].
+    pub fn generate_repeating(
         command: &'static Command,
         keys: &[String; KEYS_MAX],
         count: usize,
         random: &mut Rng,
     ) -> Self {
-        let mut words = words_of(command, &keys[0], Repeats { count, are_alike: true }, random);
+        let mut words =
+            random_args(command, &keys[0], Repeats { count, are_identical: true }, random);
         let mut key_count = 0;
         for run in command.keys {
             let first = key_count.min(KEYS_MAX - 2);
@@ -83,22 +84,27 @@ impl Sample {
         Self { command, words, key_count, content: Content::large_for_command(command, random) }
     }
 
-    /// Whether chance decides which elements or keys it takes.
-    pub fn is_random(&self) -> bool {
+    /// Returns whether the command picks elements or keys at random.
+    pub fn picks_at_random(&self) -> bool {
         self.command.name.contains("rand") || self.command.name == "spop"
     }
 }
 
-/// How the parts of a synopsis are repeated that may be.
+/// How to expand the repeatable parts (`...`) of a command's synopsis.
 #[derive(Clone, Copy)]
 struct Repeats {
     count: usize,
-    /// Each repeat has the options and values of the first.
-    are_alike: bool,
+    /// Whether every repetition has the same options and values as the first.
+    are_identical: bool,
 }
 
-/// A command's names and arguments, in which any word stands for a key.
-fn words_of(command: &Command, first_key: &str, repeats: Repeats, random: &mut Rng) -> Vec<String> {
+/// Generates a command's name and arguments, with arbitrary placeholders in the key positions.
+fn random_args(
+    command: &Command,
+    first_key: &str,
+    repeats: Repeats,
+    random: &mut Rng,
+) -> Vec<String> {
     let spaced = ["[", "]", "<", ">"]
         .iter()
         .fold(command.synopsis.to_owned(), |text, it| text.replace(it, &format!(" {it} ")));
@@ -106,12 +112,12 @@ fn words_of(command: &Command, first_key: &str, repeats: Repeats, random: &mut R
     let (mut names, mut drawn) = (Vec::new(), BTreeMap::new());
     expand(&synopsis, repeats, random, &mut names);
     let mut words: Vec<_> = command.name.split('|').map(str::to_ascii_uppercase).collect();
-    let mut draw = |name| values::draw(command, name, &names, random);
+    let mut draw = |name| values::pick(command, name, &names, random);
     words.extend(names.iter().map(|&name| match name {
         "num-vertices" => (2 + repeats.count).to_string(),
         _ if is_token(name) => name.to_owned(),
         "numkeys" | "numfields" | "numids" => repeats.count.to_string(),
-        _ if !repeats.are_alike => draw(name).replace(values::FIRST_KEY, first_key),
+        _ if !repeats.are_identical => draw(name).replace(values::FIRST_KEY, first_key),
         "count" if command.name.contains("rand") => format!("-{}", repeats.count),
         "field" | "member" => values::LARGE_NAME.to_owned(),
         _ => drawn.entry(name).or_insert_with(|| draw(name)).replace(values::FIRST_KEY, first_key),
@@ -119,16 +125,16 @@ fn words_of(command: &Command, first_key: &str, repeats: Repeats, random: &mut R
     words
 }
 
-/// Chooses one reading of a synopsis, or of what stands between two of its brackets. Everything is repeated equally often,
-/// so that keys agree with their count, their weights and their IDs.
+/// Picks a random expansion of a synopsis or of a bracketed part. All repeatable parts get the same count, so that keys
+/// agree with their count, weights and IDs.
 fn expand<'a>(synopsis: &[&'a str], repeats: Repeats, random: &mut Rng, names: &mut Vec<&'a str>) {
-    let items = items_of(synopsis);
+    let items = split_items(synopsis);
     let choices: Vec<_> = items.split(|item| *item == ["|"]).collect();
     let mut rest = choices[random.usize(..choices.len())];
     loop {
         let (token, item);
         (token, item, rest) = match rest {
-            // It is the one token that is not repeated with its values.
+            // `WEIGHTS` is the only keyword that is not repeated along with its values.
             [item @ ["WEIGHTS"], rest @ ..] => (None, *item, rest),
             [[token], item, rest @ ..] if is_token(token) => (Some(*token), *item, rest),
             [item, rest @ ..] => (None, *item, rest),
@@ -137,7 +143,7 @@ fn expand<'a>(synopsis: &[&'a str], repeats: Repeats, random: &mut Rng, names: &
         let is_repeated = matches!(rest, [["..."], ..]);
         rest = &rest[usize::from(is_repeated)..];
         let (start, count) = (names.len(), if is_repeated { repeats.count } else { 1 });
-        let (readings, copies) = if repeats.are_alike { (1, count - 1) } else { (count, 0) };
+        let (readings, copies) = if repeats.are_identical { (1, count - 1) } else { (count, 0) };
         for _ in 0..readings {
             if item[0] == "[" && random.bool() {
                 continue;
@@ -153,8 +159,8 @@ fn expand<'a>(synopsis: &[&'a str], repeats: Repeats, random: &mut Rng, names: &
     }
 }
 
-/// Single words, and outermost brackets with all that they enclose.
-fn items_of<'a, 'b>(synopsis: &'b [&'a str]) -> Vec<&'b [&'a str]> {
+/// Splits a synopsis into single words and outermost bracketed groups.
+fn split_items<'a, 'b>(synopsis: &'b [&'a str]) -> Vec<&'b [&'a str]> {
     let mut depth = 0;
     let ends_item = |word: &&str| {
         depth += i32::from(matches!(*word, "[" | "<")) - i32::from(matches!(*word, "]" | ">"));

@@ -1,24 +1,24 @@
-//! Values for the names in synopses. They are chosen to meet what a `Content` holds.
+//! Values for the placeholders in command synopses, chosen to match the data of a `Content`.
 
 use fastrand::Rng;
 use sunstar_commands::{Command, Id};
 
-/// Stands for the command's first key.
+/// The placeholder for the command's first key.
 pub(super) const FIRST_KEY: &str = "<key>";
 
-/// Too long for the packed form of a collection.
-pub(super) const LONG: &str =
+/// A numeric string that is too long for the packed encoding of a collection.
+pub(super) const LONG_NUMBER: &str =
     "1.000000000000000000000000000000000000000000000000000000000000000000000000000000";
 
 /// A field or member that every large content has. In a hash its value is large.
 pub(super) const LARGE_NAME: &str = "1";
 
-/// What `DUMP` makes of a string and of a set whose checksums happen to be text.
-const PAYLOADS: &[&str] =
+/// `DUMP` payloads of a string and of a set, chosen so that their checksums are valid UTF-8.
+const DUMP_PAYLOADS: &[&str] =
     &["\0\x05v1045\x0b\x002~j\x0e?&'9", "\x02\x03\x01a\x01b\x05m1002\x0b\0\x13``.\x0bt\x1ah"];
 
-/// A value for `name`. `all`: the names and tokens that were chosen for the command.
-pub(super) fn draw(command: &Command, name: &str, all: &[&str], random: &mut Rng) -> &'static str {
+/// Picks a random value for the placeholder `name`. `all`: all placeholders and keywords chosen for the command.
+pub(super) fn pick(command: &Command, name: &str, all: &[&str], random: &mut Rng) -> &'static str {
     let is_by = |word, token| command.name.contains(word) || all.contains(&token);
     let (is_by_name, is_by_score) = (is_by("lex", "BYLEX"), is_by("score", "BYSCORE"));
     let choices: &[&str] = match (command.id, name) {
@@ -48,7 +48,7 @@ pub(super) fn draw(command: &Command, name: &str, all: &[&str], random: &mut Rng
         (_, "unix-time-seconds") => &["1", "8000000000"],
         (_, "unix-time-milliseconds") => &["1", "8000000000000"],
         (_, "ttl") => &["0", "8000000000000"],
-        (_, "serialized-value") => PAYLOADS,
+        (_, "serialized-value") => DUMP_PAYLOADS,
         (_, "digest") => &["0123456789abcdef"],
         (_, "encoding") => &["u4", "i8", "i64"],
         (_, "operator") => &["=", "~"],
@@ -56,8 +56,8 @@ pub(super) fn draw(command: &Command, name: &str, all: &[&str], random: &mut Rng
         (_, "type") => &["string", "list"],
         (_, "radius" | "width" | "height") => &["200", "900000"],
         (_, "score" | "weight" | "float-increment") => &["2", "-1.5", "10"],
-        (_, "value" | "element" | "member" | "field") => &["1", "2", "3", "new", "", LONG],
-        // These pass for most counts, ranks, coordinates, elements and IDs.
+        (_, "value" | "element" | "member" | "field") => &["1", "2", "3", "new", "", LONG_NUMBER],
+        // Small integers are valid as most counts, ranks, coordinates, elements and IDs.
         _ => &["1", "2", "3"],
     };
     choices[random.usize(..choices.len())]

@@ -1,22 +1,21 @@
 //! The counter oracle: keys that are only incremented and read.
 //!
-//! Each sum that a client was told is that of all increments acknowledged before its command began, of its
-//! own, and of some of those that may have happened by its end. So it lies between two bounds, found with
-//! sums over time in O(n log n): one that is executed twice, or not at all, soon leaves them. With
-//! positive increments only, no two may be told the same sum.
+//! Each returned value sums all increments acknowledged before its command started, the command's own, and some that
+//! may have run by its end. So it lies between two bounds, found with prefix sums in O(n log n). A duplicated or lost
+//! increment soon violates them. With positive increments only, no two may return the same value.
 
 use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
 
 use super::finding::Finding;
-use super::keys::Keys;
+use super::keys::RecordsByKey;
 use super::record::{Operation, Record, Status};
 
 /// Checks every key that is a counter.
-pub fn check_counters(keys: &Keys<'_>) -> Finding {
-    let mut finding = Finding::of("counters");
+pub fn check_counters(keys: &RecordsByKey<'_>) -> Finding {
+    let mut finding = Finding::new("counters");
     for (_, records) in keys.iter() {
-        if let Some(counter) = Counter::of(records) {
+        if let Some(counter) = Counter::from_records(records) {
             counter.check(&mut finding);
         }
     }
@@ -24,28 +23,29 @@ pub fn check_counters(keys: &Keys<'_>) -> Finding {
 }
 
 struct Counter<'a> {
-    /// Increments that happened, by their ends.
-    acknowledged: Sums,
-    /// Increments that may have happened, those that did included, by their beginnings.
-    begun: Sums,
-    /// Sums that clients were told.
-    told: Vec<Told<'a>>,
-    /// Whether every increment adds something.
+    /// The acknowledged increments, by completion time.
+    acknowledged: PrefixSums,
+    /// All increments that may have run, including the acknowledged ones, by start time.
+    maybe_applied: PrefixSums,
+    /// The counter values returned to clients.
+    observed: Vec<ObservedSum<'a>>,
+    /// Whether all increments are positive.
     is_growing: bool,
 }
 
-/// A sum that a client was told.
-struct Told<'a> {
+/// A counter value returned to a client.
+struct ObservedSum<'a> {
     record: &'a Record,
     sum: i128,
-    /// What its own command added.
-    own: i128,
+    /// The increment of the observing command itself; 0 for a read.
+    own_delta: i128,
 }
 
 impl<'a> Counter<'a> {
-    /// The counter that these records of one key are about, if it is one.
-    fn of(records: &[&'a Record]) -> Option<Self> {
-        let (mut acknowledged, mut begun, mut told) = (Vec::new(), Vec::new(), Vec::new());
+    /// Builds the counter from one key's records. Returns `None` if the key is not a counter.
+    fn from_records(records: &[&'a Record]) -> Option<Self> {
+        let (mut acknowledged, mut maybe_applied, mut observed) =
+            (Vec::new(), Vec::new(), Vec::new());
         let mut is_growing = true;
         for &record in records {
             match (&record.operation, record.answer()) {
@@ -53,89 +53,92 @@ impl<'a> Counter<'a> {
                 (Operation::Get, Some(answer)) => {
                     let text = answer.value.as_deref().unwrap_or(b"0");
                     let sum = std::str::from_utf8(text).ok()?.parse::<i64>().ok()?;
-                    told.push(Told { record, sum: sum.into(), own: 0 });
+                    observed.push(ObservedSum { record, sum: sum.into(), own_delta: 0 });
                 }
                 (Operation::Increment { delta }, answer) => {
                     is_growing &= *delta > 0;
                     match answer {
                         Some(answer) if answer.status == Status::Done => {
-                            let (sum, own) = (answer.number.into(), (*delta).into());
-                            told.push(Told { record, sum, own });
-                            acknowledged.push((record.completed, own));
-                            begun.push((record.invoked, own));
+                            let (sum, own_delta) = (answer.number.into(), (*delta).into());
+                            observed.push(ObservedSum { record, sum, own_delta });
+                            acknowledged.push((record.completed, own_delta));
+                            maybe_applied.push((record.invoked, own_delta));
                         }
                         Some(_) => return None,
-                        None if record.is_open() => begun.push((record.invoked, (*delta).into())),
+                        None if record.is_open() => {
+                            maybe_applied.push((record.invoked, (*delta).into()))
+                        }
                         None => {}
                     }
                 }
                 _ => return None,
             }
         }
-        let (acknowledged, begun) = (Sums::of(acknowledged), Sums::of(begun));
-        Some(Self { acknowledged, begun, told, is_growing })
+        let (acknowledged, maybe_applied) =
+            (PrefixSums::new(acknowledged), PrefixSums::new(maybe_applied));
+        Some(Self { acknowledged, maybe_applied, observed, is_growing })
     }
 
     fn check(mut self, finding: &mut Finding) {
-        finding.checked += self.told.len() as u64;
-        for told in &self.told {
-            let certain = self.acknowledged.before(told.record.invoked);
-            let possible = self.begun.until(told.record.completed);
-            let fixed = certain.added + certain.taken + told.own;
-            let least = fixed + possible.taken - certain.taken - told.own.min(0);
-            let most = fixed + possible.added - certain.added - told.own.max(0);
+        finding.checked += self.observed.len() as u64;
+        for told in &self.observed {
+            let certain = self.acknowledged.sum_before(told.record.invoked);
+            let possible = self.maybe_applied.sum_through(told.record.completed);
+            let fixed = certain.positive + certain.negative + told.own_delta;
+            let least = fixed + possible.negative - certain.negative - told.own_delta.min(0);
+            let most = fixed + possible.positive - certain.positive - told.own_delta.max(0);
             if told.sum < least || told.sum > most {
                 let text = format!("the sum told can only be {least} to {most}:");
-                finding.contradiction(text, [told.record]);
+                finding.add_contradiction(text, [told.record]);
             }
         }
         if self.is_growing {
-            self.told.retain(|told| told.own > 0);
-            self.told.cold_sort_by_key(|told| told.sum);
-            for pair in self.told.windows(2) {
+            self.observed.retain(|told| told.own_delta > 0);
+            self.observed.cold_sort_by_key(|told| told.sum);
+            for pair in self.observed.windows(2) {
                 if pair[0].sum == pair[1].sum {
                     let text = "two increments were told one sum:";
-                    finding.contradiction(text, [pair[0].record, pair[1].record]);
+                    finding.add_contradiction(text, [pair[0].record, pair[1].record]);
                 }
             }
         }
     }
 }
 
-/// What increments come to, by the time of each.
-struct Sums(Vec<(Time, Sum)>);
+/// The running totals of increments, ordered by time.
+struct PrefixSums(Vec<(Time, Sum)>);
 
 #[derive(Clone, Copy, Default)]
 struct Sum {
-    /// Of the positive ones.
-    added: i128,
-    /// Of the negative ones.
-    taken: i128,
+    /// The sum of the positive increments.
+    positive: i128,
+    /// The sum of the negative increments.
+    negative: i128,
 }
 
-impl Sums {
-    fn of(mut increments: Vec<(Time, i128)>) -> Self {
+impl PrefixSums {
+    fn new(mut increments: Vec<(Time, i128)>) -> Self {
         increments.cold_sort();
         let mut sum = Sum::default();
         let up_to = increments.into_iter().map(|(time, delta)| {
-            sum.added += delta.max(0);
-            sum.taken += delta.min(0);
+            sum.positive += delta.max(0);
+            sum.negative += delta.min(0);
             (time, sum)
         });
         Self(up_to.collect())
     }
 
-    /// Of those earlier than `time`.
-    fn before(&self, time: Time) -> Sum {
-        self.first(self.0.partition_point(|&(at, _)| at < time))
+    /// Returns the sum of the increments strictly before `time`.
+    fn sum_before(&self, time: Time) -> Sum {
+        self.sum_of_first(self.0.partition_point(|&(at, _)| at < time))
     }
 
-    /// Of those not later than `time`.
-    fn until(&self, time: Time) -> Sum {
-        self.first(self.0.partition_point(|&(at, _)| at <= time))
+    /// Returns the sum of the increments at or before `time`.
+    fn sum_through(&self, time: Time) -> Sum {
+        self.sum_of_first(self.0.partition_point(|&(at, _)| at <= time))
     }
 
-    fn first(&self, count: usize) -> Sum {
+    fn sum_of_first(&self, count: usize) -> Sum {
         count.checked_sub(1).map_or_else(Sum::default, |last| self.0[last].1)
     }
 }

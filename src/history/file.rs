@@ -15,46 +15,46 @@ const VERSION: u64 = 2;
 #[derive(Debug)]
 pub struct Writer<W> {
     out: W,
-    /// The line being made.
+    /// A reused buffer for the current line.
     line: Vec<u8>,
 }
 
-/// A history that cannot be read.
+/// An error in reading or joining histories.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// The file itself.
+    /// The file cannot be read.
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    /// A line, from 1.
+    /// A line is malformed.
     #[error("line {line}: {cause}")]
-    Line {
-        /// Which.
+    MalformedLine {
+        /// The line number, starting at 1.
         line: u64,
-        /// What is wrong with it, and what would be right.
+        /// A description of the error and of the expected content.
         cause: String,
     },
-    /// Two histories that cannot be joined.
+    /// Two histories cannot be joined, because they use different clocks.
     #[error(
         "their times are of different clocks ({0} and {1}): only histories taken on one machine, since \
          it was started, can be checked together"
     )]
-    Clocks(String, String),
+    ClockMismatch(String, String),
 }
 
 /// A history that was read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Which clock its times are of.
+    /// The ID of the clock that all timestamps refer to.
     pub clock: String,
-    /// What clients saw.
+    /// The commands, as their clients observed them.
     pub records: Vec<Record>,
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a history whose times are of `clock`.
+    /// Writes the header of a history whose timestamps refer to `clock`.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// If writing fails.
     pub fn new(mut out: W, clock: &str) -> std::io::Result<Self> {
         let clock = serde_json::Value::from(clock);
         writeln!(out, "{{\"sunstar_history\":{VERSION},\"clock\":{clock}}}")?;
@@ -64,25 +64,25 @@ impl<W: Write> Writer<W> {
     /// Adds a record.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// If writing fails.
     pub fn write(&mut self, record: &Record) -> std::io::Result<()> {
         self.line.clear();
         write_line(&mut self.line, record)?;
         self.out.write_all(&self.line)
     }
 
-    /// Hands everything on.
+    /// Flushes the underlying writer.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// If flushing fails.
     pub fn flush(&mut self) -> std::io::Result<()> {
         self.out.flush()
     }
 
-    /// Hands everything on, and gives back what it was written to.
+    /// Flushes and returns the underlying writer.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// If flushing fails.
     pub fn finish(mut self) -> std::io::Result<W> {
         self.out.flush()?;
         Ok(self.out)
@@ -167,27 +167,27 @@ impl History {
             if input.read_until(b'\n', &mut text)? == 0 {
                 break;
             }
-            let refuse = |cause: String| HistoryError::Line { line, cause };
+            let refuse = |cause: String| HistoryError::MalformedLine { line, cause };
             let Some(text) = text.strip_suffix(b"\n") else {
                 return Err(refuse("cut short: no line ends here".to_owned()));
             };
             if let Some(history) = &mut history {
-                history.records.push(record(text).map_err(refuse)?);
+                history.records.push(parse_record(text).map_err(refuse)?);
             } else {
-                let clock = header(text).map_err(refuse)?;
+                let clock = parse_header(text).map_err(refuse)?;
                 history = Some(Self { clock, records: Vec::new() });
             }
         }
-        history.ok_or_else(|| HistoryError::Line { line: 1, cause: NO_HISTORY.to_owned() })
+        history.ok_or_else(|| HistoryError::MalformedLine { line: 1, cause: BAD_HEADER.to_owned() })
     }
 
-    /// Adds another history of the same time, and gives its clients numbers of their own.
+    /// Merges a concurrent history into this one, and renumbers its clients to keep them distinct.
     ///
     /// # Errors
     /// If their clocks differ.
     pub fn join(&mut self, other: Self) -> Result<(), HistoryError> {
         if self.clock != other.clock {
-            return Err(HistoryError::Clocks(self.clock.clone(), other.clock));
+            return Err(HistoryError::ClockMismatch(self.clock.clone(), other.clock));
         }
         let clients = self.records.iter().map(|record| record.client + 1).max().unwrap_or(0);
         self.records.extend(other.records.into_iter().map(|record| {
@@ -198,28 +198,28 @@ impl History {
     }
 }
 
-/// Said of a file that begins otherwise.
-const NO_HISTORY: &str = "no history of Sunstar's: its first line would be \
+/// The error message for a file without a valid header.
+const BAD_HEADER: &str = "no history of Sunstar's: its first line would be \
                           {\"sunstar_history\":2,\"clock\":\"…\"}";
 
-/// The clock that the first line names.
-fn header(text: &[u8]) -> Result<String, String> {
+/// Parses the header line, and returns its clock ID.
+fn parse_header(text: &[u8]) -> Result<String, String> {
     #[derive(Deserialize)]
     struct Header {
         sunstar_history: u64,
         clock: Option<String>,
     }
-    let header: Header = serde_json::from_slice(text).map_err(|_| NO_HISTORY.to_owned())?;
+    let header: Header = serde_json::from_slice(text).map_err(|_| BAD_HEADER.to_owned())?;
     if header.sunstar_history != VERSION {
         let version = header.sunstar_history;
         return Err(format!(
             "a history of version {version}; this program reads version {VERSION}"
         ));
     }
-    header.clock.ok_or_else(|| NO_HISTORY.to_owned())
+    header.clock.ok_or_else(|| BAD_HEADER.to_owned())
 }
 
-/// A line as it stands in the file.
+/// The JSON form of one record.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line<'a> {
@@ -243,15 +243,15 @@ struct Line<'a> {
     reason: Option<Cow<'a, str>>,
 }
 
-fn record(text: &[u8]) -> Result<Record, String> {
+fn parse_record(text: &[u8]) -> Result<Record, String> {
     let mut line: Line<'_> = serde_json::from_slice(text).map_err(|error| {
-        // The parser counts lines of its own.
+        // Strip the JSON parser's line number, which does not refer to the file.
         let text = error.to_string();
         text.split(" at line").next().unwrap_or_default().to_owned()
     })?;
     let operation = line.take_operation()?;
     let outcome = line.take_outcome(&operation)?;
-    line.refuse_left_over()?;
+    line.reject_unused_fields()?;
     if line.session == 0 && line.sequence != 0 {
         return Err("`sequence` without the `session` that it counts in".to_owned());
     }
@@ -260,7 +260,7 @@ fn record(text: &[u8]) -> Result<Record, String> {
     }
     let begun = Begun {
         client: line.client,
-        key: bytes("key", line.key)?,
+        key: decode_bytes("key", line.key)?,
         operation,
         invoked: Time(line.from),
     };
@@ -270,8 +270,8 @@ fn record(text: &[u8]) -> Result<Record, String> {
 impl Line<'_> {
     fn take_operation(&mut self) -> Result<Operation, String> {
         let mut value = || {
-            let value = self.value.take().ok_or_else(|| missing("value", self.op))?;
-            bytes("value", value)
+            let value = self.value.take().ok_or_else(|| missing_field("value", self.op))?;
+            decode_bytes("value", value)
         };
         Ok(match self.op {
             "get" => Operation::Get,
@@ -281,16 +281,16 @@ impl Line<'_> {
             "compare_and_set" => {
                 let value = value()?;
                 let expected = self.expected.take();
-                let expected = expected.map(|text| bytes("expected", text)).transpose()?;
+                let expected = expected.map(|text| decode_bytes("expected", text)).transpose()?;
                 Operation::CompareAndSet { expected, value }
             }
             "compare" => {
                 let expected = self.expected.take();
-                let expected = expected.map(|text| bytes("expected", text)).transpose()?;
+                let expected = expected.map(|text| decode_bytes("expected", text)).transpose()?;
                 Operation::Compare { expected }
             }
             "increment" => {
-                let delta = self.delta.take().ok_or_else(|| missing("delta", self.op))?;
+                let delta = self.delta.take().ok_or_else(|| missing_field("delta", self.op))?;
                 Operation::Increment { delta }
             }
             other => return Err(format!("`{other}` is no operation")),
@@ -307,15 +307,15 @@ impl Line<'_> {
         let (group, index, position) = self.place.take().unwrap_or_default();
         let mut value = None;
         if operation.is_read() && status == Status::Done {
-            let read = self.read.take().ok_or_else(|| missing("read", "get with `ok`"))?;
-            value = Some(bytes("read", read)?);
+            let read = self.read.take().ok_or_else(|| missing_field("read", "get with `ok`"))?;
+            value = Some(decode_bytes("read", read)?);
         }
         let number = self.number.take().unwrap_or(0);
         let place = Place { group: GroupId(group), index: Index(index), position };
         Ok(Outcome::Applied(Answer { status, number, value, place }))
     }
 
-    fn refuse_left_over(&self) -> Result<(), String> {
+    fn reject_unused_fields(&self) -> Result<(), String> {
         let Self { value, expected, delta, number, read, place, reason, op, outcome, .. } = self;
         let left_over = [
             ("value", value.is_some()),
@@ -333,12 +333,12 @@ impl Line<'_> {
     }
 }
 
-fn missing(field: &str, of: &str) -> String {
+fn missing_field(field: &str, of: &str) -> String {
     format!("`{field}` is missing, which a {of} has")
 }
 
-/// Bytes from their text.
-fn bytes(field: &str, text: &str) -> Result<Vec<u8>, String> {
+/// Decodes the percent-encoded `text` of `field`.
+fn decode_bytes(field: &str, text: &str) -> Result<Vec<u8>, String> {
     if !text.contains('%') && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return Ok(text.as_bytes().to_vec());
     }
@@ -361,7 +361,7 @@ fn bytes(field: &str, text: &str) -> Result<Vec<u8>, String> {
 }
 
 impl Operation {
-    /// Its name in files.
+    /// Returns the operation's name in history files.
     const fn name(&self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -394,7 +394,7 @@ mod tests {
     use super::*;
     use crate::{Shape, generate};
 
-    fn written(records: &[Record]) -> Vec<u8> {
+    fn encoded(records: &[Record]) -> Vec<u8> {
         let mut writer = Writer::new(Vec::new(), "virtual").expect("memory");
         for record in records {
             writer.write(record).expect("memory");
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn records_round_trip() {
         let shape = Shape {
             operations: 2_000,
             keys: 9,
@@ -418,12 +418,12 @@ mod tests {
         for (record, byte) in records.iter_mut().zip((0..=255).cycle()) {
             record.key.push(byte);
         }
-        let history = History::read(written(&records).as_slice()).expect("as written");
+        let history = History::read(encoded(&records).as_slice()).expect("as written");
         assert_eq!(history, History { clock: "virtual".to_owned(), records });
     }
 
     #[test]
-    fn the_document_shows_what_is_written() {
+    fn the_schema_examples_match_the_writer() {
         let document = include_str!("../../schema/history.md");
         let lines: Vec<&str> =
             document.lines().filter(|line| line.starts_with("{\"client\"")).collect();
@@ -431,20 +431,20 @@ mod tests {
         let text =
             format!("{{\"sunstar_history\":2,\"clock\":\"virtual\"}}\n{}\n", lines.join("\n"));
         let history = History::read(text.as_bytes()).expect("as documented");
-        assert_eq!(String::from_utf8(written(&history.records)).expect("ASCII"), text);
+        assert_eq!(String::from_utf8(encoded(&history.records)).expect("ASCII"), text);
     }
 
     #[track_caller]
-    fn refused(text: &str, expected: &str) {
+    fn assert_rejected(text: &str, expected: &str) {
         let error = History::read(text.as_bytes()).expect_err("refused");
         assert_eq!(error.to_string(), expected);
     }
 
     #[test]
-    fn malformed_lines_are_refused_by_number_and_cause() {
-        refused("", &format!("line 1: {NO_HISTORY}"));
-        refused("{\"a\":1}\n", &format!("line 1: {NO_HISTORY}"));
-        refused(
+    fn malformed_lines_are_rejected_with_line_number_and_cause() {
+        assert_rejected("", &format!("line 1: {BAD_HEADER}"));
+        assert_rejected("{\"a\":1}\n", &format!("line 1: {BAD_HEADER}"));
+        assert_rejected(
             "{\"sunstar_history\":1,\"clock\":\"x\"}\n",
             "line 1: a history of version 1; this program reads version 2",
         );
@@ -494,7 +494,7 @@ mod tests {
     #[test]
     fn a_line_that_was_cut_short_is_refused() {
         let text = "{\"sunstar_history\":2,\"clock\":\"x\"}\n{\"client\":0";
-        refused(text, "line 2: cut short: no line ends here");
+        assert_rejected(text, "line 2: cut short: no line ends here");
     }
 
     #[test]
@@ -509,6 +509,6 @@ mod tests {
         joined.join(one("a")).expect("one clock");
         let clients: Vec<u64> = joined.records.iter().map(|record| record.client).collect();
         assert_eq!(clients, [0, 1, 2, 3]);
-        assert!(matches!(joined.join(one("b")), Err(HistoryError::Clocks(..))));
+        assert!(matches!(joined.join(one("b")), Err(HistoryError::ClockMismatch(..))));
     }
 }

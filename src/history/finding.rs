@@ -1,46 +1,46 @@
-//! What a check found, for people.
+//! The results of history checks, and their human-readable form.
 
 use std::fmt::{self, Write as _};
 
 use super::record::{Operation, Outcome, Place, Record, Status};
 
-/// What one check found.
+/// The result of one check.
 #[derive(Clone, Debug, Default)]
 pub struct Finding {
-    /// Which check.
-    pub check: &'static str,
-    /// Answers that were checked.
+    /// The check's name.
+    pub name: &'static str,
+    /// The number of answers that were checked.
     pub checked: u64,
-    /// Answers about which the check could say nothing.
+    /// The number of answers that the check could not decide.
     pub unchecked: u64,
-    /// Records that cannot all be true.
+    /// The violations found.
     pub contradictions: Vec<Contradiction>,
-    /// Keys at which the check gave up before it knew.
-    pub unfinished: Vec<Vec<u8>>,
+    /// The keys for which the check ran out of steps.
+    pub unfinished_keys: Vec<Vec<u8>>,
 }
 
 /// Records that cannot all be true.
 #[derive(Clone, Debug)]
 pub struct Contradiction {
-    /// Why not, in a sentence.
+    /// A sentence that explains the contradiction.
     pub text: String,
-    /// Which.
+    /// The conflicting records.
     pub records: Vec<Record>,
 }
 
 impl Finding {
-    /// Nothing checked, nothing found.
-    pub fn of(check: &'static str) -> Self {
-        Self { check, ..Self::default() }
+    /// Creates an empty result for the named check.
+    pub fn new(name: &'static str) -> Self {
+        Self { name, ..Self::default() }
     }
 
-    /// Whether the check came to its end and found nothing.
+    /// Whether the check finished and found no violation.
     pub fn is_clean(&self) -> bool {
-        self.contradictions.is_empty() && self.unfinished.is_empty()
+        self.contradictions.is_empty() && self.unfinished_keys.is_empty()
     }
 
     /// Notes that `records` cannot all be true.
-    pub(super) fn contradiction<'a>(
+    pub(super) fn add_contradiction<'a>(
         &mut self,
         text: impl Into<String>,
         records: impl IntoIterator<Item = &'a Record>,
@@ -59,39 +59,39 @@ impl fmt::Display for Contradiction {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { check, checked, unchecked, contradictions, unfinished } = self;
+        let Self { name: check, checked, unchecked, contradictions, unfinished_keys } = self;
         write!(f, "{check:<8} {checked:>9} answers")?;
         if *unchecked > 0 {
             write!(f, ", {unchecked} not decided")?;
         }
         match contradictions.len() {
-            0 if unfinished.is_empty() => write!(f, ", nothing contradicts")?,
+            0 if unfinished_keys.is_empty() => write!(f, ", nothing contradicts")?,
             0 => {}
             count => write!(f, ", {count} contradictions")?,
         }
-        if !unfinished.is_empty() {
-            write!(f, ", UNFINISHED for {} keys:", unfinished.len())?;
-            for key in unfinished.iter().take(SHOWN_MAX) {
-                write!(f, " {}", text(key))?;
+        if !unfinished_keys.is_empty() {
+            write!(f, ", UNFINISHED for {} keys:", unfinished_keys.len())?;
+            for key in unfinished_keys.iter().take(SHOWN_ITEMS_MAX) {
+                write!(f, " {}", quote(key))?;
             }
         }
-        for contradiction in contradictions.iter().take(SHOWN_MAX) {
+        for contradiction in contradictions.iter().take(SHOWN_ITEMS_MAX) {
             write!(f, "\n  {contradiction}")?;
         }
-        match contradictions.len().saturating_sub(SHOWN_MAX) {
+        match contradictions.len().saturating_sub(SHOWN_ITEMS_MAX) {
             0 => Ok(()),
             more => write!(f, "\n  … and {more} more"),
         }
     }
 }
 
-/// Contradictions and keys written out, at most.
-const SHOWN_MAX: usize = 8;
+/// The maximum number of contradictions or keys displayed.
+const SHOWN_ITEMS_MAX: usize = 8;
 
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { client, key, operation, invoked, completed, outcome, .. } = self;
-        write!(f, "client {client} [{}..{}] {operation} {}", invoked.0, completed.0, text(key))?;
+        write!(f, "client {client} [{}..{}] {operation} {}", invoked.0, completed.0, quote(key))?;
         match outcome {
             Outcome::Applied(answer) => {
                 write!(f, " -> {}", answer.status.name())?;
@@ -99,7 +99,7 @@ impl fmt::Display for Record {
                     write!(f, " {}", answer.number)?;
                 }
                 if let Some(value) = &answer.value {
-                    write!(f, " {}", text(value))?;
+                    write!(f, " {}", quote(value))?;
                 }
                 if answer.place.is_known() { write!(f, " at {}", answer.place) } else { Ok(()) }
             }
@@ -113,16 +113,16 @@ impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Get => write!(f, "get"),
-            Self::Put { value } => write!(f, "put {} to", text(value)),
-            Self::Append { value } => write!(f, "append {} to", text(value)),
+            Self::Put { value } => write!(f, "put {} to", quote(value)),
+            Self::Append { value } => write!(f, "append {} to", quote(value)),
             Self::Delete => write!(f, "delete"),
             Self::CompareAndSet { expected, value } => match expected {
-                Some(expected) => write!(f, "set {} for {} in", text(value), text(expected)),
-                None => write!(f, "set {} for nothing in", text(value)),
+                Some(expected) => write!(f, "set {} for {} in", quote(value), quote(expected)),
+                None => write!(f, "set {} for nothing in", quote(value)),
             },
             Self::Increment { delta } => write!(f, "add {delta} to"),
             Self::Compare { expected } => match expected {
-                Some(expected) => write!(f, "compare {} with", text(expected)),
+                Some(expected) => write!(f, "compare {} with", quote(expected)),
                 None => write!(f, "compare nothing with"),
             },
         }
@@ -136,7 +136,7 @@ impl fmt::Display for Place {
 }
 
 impl Status {
-    /// Its name in files and texts.
+    /// Returns the status's name in history files and messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Done => "ok",
@@ -149,8 +149,8 @@ impl Status {
     }
 }
 
-/// Bytes for people: printable ones as they are, long runs by their ends.
-pub(super) fn text(bytes: &[u8]) -> String {
+/// Quotes and escapes bytes for display, omitting the middle of long values.
+pub(super) fn quote(bytes: &[u8]) -> String {
     let mut out = String::from("\"");
     let hidden = bytes.len().checked_sub(BYTES_SHOWN_MAX).filter(|&hidden| hidden > 0);
     let (head, tail) = match hidden {
@@ -165,12 +165,12 @@ pub(super) fn text(bytes: &[u8]) -> String {
     out
 }
 
-/// Bytes of a value written out, at most.
+/// The maximum number of bytes displayed per value.
 const BYTES_SHOWN_MAX: usize = 80;
 
-/// What a key holds, for people.
-pub(super) fn held_text(held: Option<&[u8]>) -> String {
-    held.map_or_else(|| "nothing".to_owned(), text)
+/// Formats a key's value, or its absence, for display.
+pub(super) fn format_value(held: Option<&[u8]>) -> String {
+    held.map_or_else(|| "nothing".to_owned(), quote)
 }
 
 #[cfg(test)]
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_shown_by_their_ends() {
-        assert_eq!(text(&[b'x'; 81]), format!("\"{0}… 1 bytes …{0}\"", "x".repeat(40)));
+    fn long_values_are_abbreviated_in_the_middle() {
+        assert_eq!(quote(&[b'x'; 81]), format!("\"{0}… 1 bytes …{0}\"", "x".repeat(40)));
     }
 }

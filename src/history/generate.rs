@@ -1,8 +1,7 @@
-//! Random histories that are linearizable because they were made so.
+//! Generates random histories that are linearizable by construction, to test and benchmark the checkers.
 //!
-//! Clients take turns, each with one command under way: it begins, later it is executed by the
-//! specification and given its place, later it ends. Some are never answered; of those some are executed,
-//! soon or late, and some never. For the checkers' own tests, and to measure them.
+//! Each client has one command in flight. The command starts, is later executed by the specification at some log
+//! position, and later completes. Some commands are never answered, and these run early, late or never.
 
 use std::collections::BTreeMap;
 
@@ -11,28 +10,28 @@ use sunstar_base::{GroupId, Sequence, SessionId, Time};
 use super::record::{Answer, Begun, Operation, Outcome, Place, Record};
 use super::specification::Specification;
 
-/// What history to make.
+/// The parameters of a generated history.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
-    /// Commands that come to an end.
+    /// The number of completed commands.
     pub operations: usize,
-    /// Keys: each is a list, a counter or a register for all commands.
+    /// The number of keys. Each is a list, a counter, or a register that gets all kinds of commands.
     pub keys: u64,
-    /// Clients, each with one command under way.
+    /// The number of clients, each with one command in flight.
     pub clients: u64,
-    /// Groups that the keys are spread over.
+    /// The number of groups that the keys are spread over.
     pub groups: u32,
-    /// Values that puts choose from; zero: each is new, as is every token that is appended.
+    /// The number of distinct values that puts write. Zero makes every value unique, like the appended tokens.
     pub values: u32,
-    /// Commands that are never answered, of a thousand.
+    /// The share of commands that are never answered, per thousand.
     pub unknown_per_mille: u32,
-    /// Commands that are rejected, of a thousand.
+    /// The share of commands that are rejected, per thousand.
     pub rejected_per_mille: u32,
-    /// Equal seeds make equal histories.
+    /// The random seed, which determines the history.
     pub seed: u64,
 }
 
-/// Makes a history; its records are in the order of their ends, those outstanding at the end last.
+/// Generates a history, ordered by completion time. Commands still pending at the end come last.
 pub fn generate(shape: &Shape) -> Vec<Record> {
     let mut generator = Generator::new(shape);
     while generator.records.len() < shape.operations {
@@ -41,8 +40,8 @@ pub fn generate(shape: &Shape) -> Vec<Record> {
     generator.finish()
 }
 
-/// Where a client is with its command.
-enum Client {
+/// The progress of a client's current command.
+enum ClientState {
     Idle,
     Begun(Command),
     Executed(Command, Answer),
@@ -50,7 +49,7 @@ enum Client {
 
 #[derive(Clone)]
 struct Command {
-    begun: Begun,
+    invocation: Begun,
     session: SessionId,
     sequence: Sequence,
 }
@@ -60,13 +59,13 @@ struct Generator<'a> {
     random: fastrand::Rng,
     now: u64,
     store: Specification,
-    clients: Vec<Client>,
+    clients: Vec<ClientState>,
     /// The last sequence of each client.
     sequences: Vec<u64>,
-    /// The last place given in each group, and whether to a read.
-    last_places: BTreeMap<GroupId, (Place, bool)>,
+    /// Each group's last assigned log position, and whether it went to a read.
+    last_positions: BTreeMap<GroupId, (Place, bool)>,
     /// Unanswered commands that are still to be executed.
-    stragglers: Vec<Command>,
+    delayed_commands: Vec<Command>,
     records: Vec<Record>,
 }
 
@@ -77,28 +76,28 @@ impl<'a> Generator<'a> {
             random: fastrand::Rng::with_seed(shape.seed),
             now: 0,
             store: Specification::default(),
-            clients: (0..shape.clients).map(|_| Client::Idle).collect(),
+            clients: (0..shape.clients).map(|_| ClientState::Idle).collect(),
             sequences: (0..shape.clients).map(|_| 0).collect(),
-            last_places: BTreeMap::new(),
-            stragglers: Vec::new(),
+            last_positions: BTreeMap::new(),
+            delayed_commands: Vec::new(),
             records: Vec::new(),
         }
     }
 
     fn step(&mut self) {
         self.now += self.random.u64(..4);
-        if !self.stragglers.is_empty() && self.random.u32(..50) == 0 {
-            let at = self.random.usize(..self.stragglers.len());
-            let straggler = self.stragglers.swap_remove(at);
+        if !self.delayed_commands.is_empty() && self.random.u32(..50) == 0 {
+            let at = self.random.usize(..self.delayed_commands.len());
+            let straggler = self.delayed_commands.swap_remove(at);
             self.execute(&straggler);
         }
         let at = self.random.usize(..self.clients.len());
-        self.clients[at] = match std::mem::replace(&mut self.clients[at], Client::Idle) {
-            Client::Idle => Client::Begun(self.begin(at)),
-            Client::Begun(command) => self.go_on(command),
-            Client::Executed(command, answer) => {
-                self.end(command, Outcome::Applied(answer));
-                Client::Idle
+        self.clients[at] = match std::mem::replace(&mut self.clients[at], ClientState::Idle) {
+            ClientState::Idle => ClientState::Begun(self.start_command(at)),
+            ClientState::Begun(command) => self.advance_command(command),
+            ClientState::Executed(command, answer) => {
+                self.complete_command(command, Outcome::Applied(answer));
+                ClientState::Idle
             }
         };
     }
@@ -106,26 +105,26 @@ impl<'a> Generator<'a> {
     fn finish(mut self) -> Vec<Record> {
         for client in std::mem::take(&mut self.clients) {
             match client {
-                Client::Idle => {}
-                Client::Begun(command) | Client::Executed(command, _) => {
-                    self.records.push(command.begun.unanswered(Time(self.now)));
+                ClientState::Idle => {}
+                ClientState::Begun(command) | ClientState::Executed(command, _) => {
+                    self.records.push(command.invocation.unanswered(Time(self.now)));
                 }
             }
         }
         self.records
     }
 
-    fn begin(&mut self, client: usize) -> Command {
+    fn start_command(&mut self, client: usize) -> Command {
         self.sequences[client] += 1;
         let sequence = self.sequences[client];
         let key = self.random.u64(..self.shape.keys);
         let operation = self.operation(key, client, sequence);
         let is_read = operation.is_read();
         let client = client as u64;
-        let begun =
+        let invocation =
             Begun { client, key: format!("key-{key}").into(), operation, invoked: Time(self.now) };
         let session = SessionId(if is_read { 0 } else { client + 1 });
-        Command { begun, session, sequence: Sequence(if is_read { 0 } else { sequence }) }
+        Command { invocation, session, sequence: Sequence(if is_read { 0 } else { sequence }) }
     }
 
     fn operation(&mut self, key: u64, client: usize, sequence: u64) -> Operation {
@@ -156,8 +155,8 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// The next of a command that has begun: mostly it is executed.
-    fn go_on(&mut self, command: Command) -> Client {
+    /// Decides the fate of a started command: usually executed, sometimes rejected or left unanswered.
+    fn advance_command(&mut self, command: Command) -> ClientState {
         let chance = self.random.u32(..1_000);
         let Shape { unknown_per_mille, rejected_per_mille, .. } = *self.shape;
         if chance < unknown_per_mille {
@@ -166,29 +165,29 @@ impl<'a> Generator<'a> {
                 1 => {
                     self.execute(&command);
                 }
-                _ => self.stragglers.push(command.clone()),
+                _ => self.delayed_commands.push(command.clone()),
             }
-            self.end(command, Outcome::Unknown { reason: "no answer".to_owned() });
+            self.complete_command(command, Outcome::Unknown { reason: "no answer".to_owned() });
         } else if chance < unknown_per_mille + rejected_per_mille {
-            self.end(command, Outcome::Rejected { reason: "refused".to_owned() });
+            self.complete_command(command, Outcome::Rejected { reason: "refused".to_owned() });
         } else {
             let answer = self.execute(&command);
-            return Client::Executed(command, answer);
+            return ClientState::Executed(command, answer);
         }
-        Client::Idle
+        ClientState::Idle
     }
 
     fn execute(&mut self, command: &Command) -> Answer {
-        let Begun { key, operation, .. } = &command.begun;
+        let Begun { key, operation, .. } = &command.invocation;
         let group = GroupId(1 + crc32c::crc32c(key) % self.shape.groups);
-        let place = self.place(group, operation.is_read());
+        let place = self.next_position(group, operation.is_read());
         let (status, number, value) = self.store.execute(key, operation);
         Answer { status, number, value, place }
     }
 
-    /// The next place in a group. A read saw all of its entry, so the next write is of another one.
-    fn place(&mut self, group: GroupId, is_read: bool) -> Place {
-        let (last, was_read) = self.last_places.entry(group).or_default();
+    /// Assigns the next log position in a group. A read sees its whole entry, so the next write starts a new one.
+    fn next_position(&mut self, group: GroupId, is_read: bool) -> Place {
+        let (last, was_read) = self.last_positions.entry(group).or_default();
         *last = match is_read {
             true => Place { group, position: 0, ..*last },
             false if last.index.0 > 0 && !*was_read && self.random.bool() => {
@@ -200,8 +199,8 @@ impl<'a> Generator<'a> {
         *last
     }
 
-    fn end(&mut self, command: Command, outcome: Outcome) {
-        let Command { begun, session, sequence } = command;
-        self.records.push(begun.ended(session, sequence, Time(self.now), outcome));
+    fn complete_command(&mut self, command: Command, outcome: Outcome) {
+        let Command { invocation, session, sequence } = command;
+        self.records.push(invocation.ended(session, sequence, Time(self.now), outcome));
     }
 }

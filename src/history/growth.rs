@@ -1,35 +1,34 @@
-//! Keys whose values only grow: all that may have been done to them are appends.
+//! Prunes the search for keys that are only appended to.
 //!
-//! Whatever such a key holds at any moment, every value read before is a beginning of it, and it is a
-//! beginning of every value read later. So the longest value read says in which order the appends came,
-//! and a search that strays from it can turn back at once. Without this, a list with many appends of
-//! unknown outcome would be searched for all their orders.
+//! Every value of such a key is a prefix of all later ones. So the longest value read fixes the order of the appends,
+//! and a search that deviates from it can backtrack at once. Otherwise all orders of the appends of unknown outcome
+//! would be tried.
 
 use super::record::{Operation, Outcome, Record};
 
-/// What is known of the values of a key before any search.
+/// The constraint on the values of an append-only key, derived before the search.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Growth<'a> {
+pub(super) struct PrefixConstraint<'a> {
     /// The longest value read, if the key's values only grow.
-    longest: Option<&'a [u8]>,
+    longest_read: Option<&'a [u8]>,
 }
 
-impl<'a> Growth<'a> {
-    pub(super) fn of(records: &[&'a Record]) -> Self {
+impl<'a> PrefixConstraint<'a> {
+    pub(super) fn from_records(records: &[&'a Record]) -> Self {
         let is_growing = records.iter().all(|record| {
             matches!(record.outcome, Outcome::Rejected { .. })
                 || matches!(record.operation, Operation::Get | Operation::Append { .. })
         });
         if !is_growing {
-            return Self { longest: None };
+            return Self { longest_read: None };
         }
         let values = records.iter().filter_map(|record| record.answer()?.value.as_deref());
-        Self { longest: values.max_by_key(|value| value.len()) }
+        Self { longest_read: values.max_by_key(|value| value.len()) }
     }
 
-    /// Whether the key can have held this at some moment.
-    pub(super) fn allows(self, held: Option<&[u8]>) -> bool {
-        let (Some(longest), Some(held)) = (self.longest, held) else { return true };
+    /// Whether the key can ever have had the value `held`.
+    pub(super) fn allows_value(self, held: Option<&[u8]>) -> bool {
+        let (Some(longest), Some(held)) = (self.longest_read, held) else { return true };
         let common = longest.len().min(held.len());
         longest[..common] == held[..common]
     }

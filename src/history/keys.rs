@@ -4,13 +4,13 @@ use sunstar_base::collections::{ColdSort, Map};
 
 use super::record::Record;
 
-/// The records of each key, in the order of the keys and within them as given.
+/// A history's records grouped by key. Keys are sorted, and records keep their original order.
 #[derive(Clone, Debug)]
-pub struct Keys<'a>(Vec<(&'a [u8], Vec<&'a Record>)>);
+pub struct RecordsByKey<'a>(Vec<(&'a [u8], Vec<&'a Record>)>);
 
-impl<'a> Keys<'a> {
-    /// Of a history.
-    pub fn of(records: &'a [Record]) -> Self {
+impl<'a> RecordsByKey<'a> {
+    /// Groups `records` by key.
+    pub fn from_records(records: &'a [Record]) -> Self {
         let mut position_of: Map<&[u8], usize> = Map::default();
         let mut keys: Vec<(&[u8], Vec<&Record>)> = Vec::new();
         for record in records {
@@ -34,7 +34,7 @@ impl<'a> Keys<'a> {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no keys.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

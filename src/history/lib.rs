@@ -1,10 +1,9 @@
-//! What clients saw, and whether that could be.
+//! Records the commands that clients ran, and checks that history for linearizability.
 //!
-//! A history holds one [`Record`] for each command that any client gave: what it asked, when, and what
-//! it was told. Times of all records are of one clock, and every key was absent before the first. A
-//! correct cluster can only give rise to histories that are *linearizable*: each answered command happened
-//! at one moment between its beginning and its end, and the answers are those of one store executing them
-//! in that order.
+//! A history holds one [`Record`] for each command of any client: its operation, times and outcome. An answer may
+//! include its *place* (log position). All times come from one clock, and every key was absent before the first. A
+//! correct cluster can only give rise to histories that are *linearizable*: each answered command happened at one
+//! moment between its beginning and its end, and the answers are those of one store executing them in that order.
 //!
 //! ```text
 //!            ┌ order     places are one order, and that extends the order of time     O(n log n)
@@ -13,18 +12,18 @@
 //!            └ appends, counters   each acknowledged command once, unknown at most once
 //! ```
 //!
-//! Each check answers with a [`Finding`] that names the records which contradict each other. They do not
-//! use each other's means: a mistake in one is seen by another. What rests on what:
+//! Each check answers with a [`Finding`] that names the records which contradict each other. The checks are
+//! independent, so that one catches a bug in another. Their assumptions:
 //!
-//! | check | believes | says nothing of |
+//! | check | trusts | does not cover |
 //! |---|---|---|
 //! | [`check_order`] | nothing | values, and answers whose places are not known: it counts them |
 //! | [`check_replay`] | places | answers amid many open writes, and keys that changed their group or whose places are not known: it counts them |
 //! | [`check_search`] | nothing | keys at which it gives up: that is failure |
 //! | [`check_appends`], [`check_counters`] | nothing | other keys |
 //!
-//! The outcome *unknown* is for ever open: such a write may have happened at any time after it began, once,
-//! or never. Absent on purpose: sessions' internals, and initial states other than empty.
+//! A write of *unknown* outcome stays *open* forever: it may have happened at any time after it began, once, or never.
+//! Absent on purpose: sessions' internals, and initial states other than empty.
 
 mod appends;
 mod counters;
@@ -49,17 +48,17 @@ pub use counters::check_counters;
 pub use file::{History, HistoryError, Writer};
 pub use finding::{Contradiction, Finding};
 pub use generate::{Shape, generate};
-pub use keys::Keys;
+pub use keys::RecordsByKey;
 pub use order::check_order;
 pub use record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 pub use replay::check_replay;
 pub use search::{SEARCH_STEPS_MAX, check_search};
 pub use specification::{Change, Execution, Specification};
 
-/// A check.
-pub type Check = fn(&Keys<'_>) -> Finding;
+/// A function that checks one property of a history.
+pub type Check = fn(&RecordsByKey<'_>) -> Finding;
 
-/// All checks, the quick ones of order first.
+/// All checks, starting with the fast ones that use log positions.
 pub const CHECKS: [Check; 5] = [
     check_order,
     check_replay,
@@ -68,8 +67,8 @@ pub const CHECKS: [Check; 5] = [
     check_counters,
 ];
 
-/// Makes all checks.
+/// Runs all checks on `records`.
 pub fn check(records: &[Record]) -> Vec<Finding> {
-    let keys = Keys::of(records);
+    let keys = RecordsByKey::from_records(records);
     CHECKS.iter().map(|check| check(&keys)).collect()
 }

@@ -1,42 +1,41 @@
 //! Writes of unknown outcome: each may have happened once, at any time after it was invoked, or never.
 //!
-//! Equal ones cannot be told apart, so they form a class, and of a class only how many have happened
-//! matters: the one invoked first can do whatever another could. Without that, fifty unanswered increments
-//! by one would be 2^50 possibilities.
+//! Identical writes form a class, for which only the number of executed writes matters: the earliest can stand in for
+//! any other. Without that, fifty unanswered increments by one would be 2^50 possibilities.
 
 use sunstar_base::Time;
 use sunstar_base::collections::ColdSort;
 
 use super::record::{Operation, Record};
 
-/// The open writes of one key.
+/// The writes of unknown outcome on one key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OpenWrites<'a> {
-    classes: Vec<Class<'a>>,
+pub(super) struct UnknownWrites<'a> {
+    classes: Vec<WriteClass<'a>>,
 }
 
-/// Equal open writes.
+/// A set of identical writes of unknown outcome.
 #[derive(Clone, Debug)]
-struct Class<'a> {
+struct WriteClass<'a> {
     operation: &'a Operation,
-    /// When each was invoked, ascending.
-    invoked: Vec<Time>,
+    /// The invocation time of each write, ascending.
+    invoked_at: Vec<Time>,
 }
 
-/// How many of each class have happened.
-pub(super) type Used = Vec<u32>;
+/// The number of writes assumed to have executed, for each class of identical writes.
+pub(super) type ExecutedCounts = Vec<u32>;
 
-impl<'a> OpenWrites<'a> {
-    pub(super) fn of(records: &[&'a Record]) -> Self {
-        let mut classes: Vec<Class<'_>> = Vec::new();
+impl<'a> UnknownWrites<'a> {
+    pub(super) fn from_records(records: &[&'a Record]) -> Self {
+        let mut classes: Vec<WriteClass<'_>> = Vec::new();
         let mut open: Vec<&Record> =
             records.iter().copied().filter(|record| record.is_open()).collect();
         open.cold_sort_by_key(|record| record.invoked);
         for record in open {
             let operation = &record.operation;
             match classes.iter_mut().find(|class| class.operation == operation) {
-                Some(class) => class.invoked.push(record.invoked),
-                None => classes.push(Class { operation, invoked: vec![record.invoked] }),
+                Some(class) => class.invoked_at.push(record.invoked),
+                None => classes.push(WriteClass { operation, invoked_at: vec![record.invoked] }),
             }
         }
         Self { classes }
@@ -46,47 +45,47 @@ impl<'a> OpenWrites<'a> {
         self.classes.is_empty()
     }
 
-    /// None of any class has happened.
-    pub(super) fn none_used(&self) -> Used {
+    /// Returns counts in which no write has executed.
+    pub(super) fn zero_counts(&self) -> ExecutedCounts {
         vec![0; self.classes.len()]
     }
 
-    /// What those of a class do.
+    /// Returns the operation shared by the writes of `class`.
     pub(super) fn operation(&self, class: usize) -> &'a Operation {
         self.classes[class].operation
     }
 
-    /// How many there are.
+    /// Returns the total number of writes of unknown outcome.
     pub(super) fn count(&self) -> usize {
-        self.classes.iter().map(|class| class.invoked.len()).sum()
+        self.classes.iter().map(|class| class.invoked_at.len()).sum()
     }
 
-    /// Whether some might leave another value than a longer one or one of their own.
-    pub(super) fn have_conditions(&self) -> bool {
+    /// Whether any write is a compare-and-set or increment, rather than a plain overwrite or append.
+    pub(super) fn has_read_modify_write(&self) -> bool {
         self.classes.iter().any(|class| {
             matches!(class.operation, Operation::CompareAndSet { .. } | Operation::Increment { .. })
         })
     }
 
-    /// The classes of which one more can have happened by `until`, given those `used`.
-    pub(super) fn available(
+    /// Returns the classes that have a write beyond the `used` ones which was invoked by `until`.
+    pub(super) fn available_classes(
         &self,
-        used: &Used,
+        used: &ExecutedCounts,
         until: Time,
     ) -> impl Iterator<Item = (usize, &'a Operation)> {
         self.classes.iter().zip(used).enumerate().filter_map(move |(position, (class, &used))| {
-            let next = class.invoked.get(used as usize)?;
+            let next = class.invoked_at.get(used as usize)?;
             (*next <= until).then_some((position, class.operation))
         })
     }
 }
 
-/// Whether what happened before it, unseen, makes no difference after it.
-pub(super) const fn is_blind(operation: &Operation) -> bool {
+/// Whether the operation's effect is independent of the previous value.
+pub(super) const fn is_blind_write(operation: &Operation) -> bool {
     matches!(operation, Operation::Put { .. } | Operation::Delete)
 }
 
-/// Whether `one` is as good as `other` or better: it has used up nothing that `other` has not.
-pub(super) fn dominates(one: &Used, other: &Used) -> bool {
+/// Whether `one` has used no more writes of any class than `other`, and so allows everything that `other` does.
+pub(super) fn dominates(one: &ExecutedCounts, other: &ExecutedCounts) -> bool {
     one.iter().zip(other).all(|(one, other)| one <= other)
 }

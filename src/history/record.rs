@@ -2,29 +2,29 @@
 
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 
-/// One command as its client saw it: what it asked, when, and what it was told.
+/// One command as its client observed it: the operation, its times and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Whose command it was; unique within a history.
+    /// The ID of the issuing client, unique within a history.
     pub client: u64,
-    /// The session it travelled in; zero: none that is known (a read that is in no entry, or never sent).
+    /// The command's session, or zero if none is known, as for an unlogged read or an unsent command.
     pub session: SessionId,
-    /// Its number in that session; zero with `session`.
+    /// The command's sequence number in `session`; zero if there is no session.
     pub sequence: Sequence,
-    /// The key it concerned.
+    /// The command's key.
     pub key: Vec<u8>,
-    /// What was asked.
+    /// The requested operation.
     pub operation: Operation,
-    /// When it was handed to the client: it cannot have happened before.
+    /// When the command was submitted to the client. It cannot have executed earlier.
     pub invoked: Time,
-    /// When the client told its outcome. Applied: it cannot have happened later. Unknown: says only when
-    /// the client lost patience.
+    /// When the client reported the outcome. An applied command executed no later. For an unknown outcome, this is only
+    /// when the client gave up.
     pub completed: Time,
-    /// What the client told.
+    /// The outcome that the client reported.
     pub outcome: Outcome,
 }
 
-/// What was asked.
+/// An operation on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
     /// Reads the value.
@@ -34,46 +34,46 @@ pub enum Operation {
         /// The new value.
         value: Vec<u8>,
     },
-    /// Adds to the value's end.
+    /// Appends to the value.
     Append {
-        /// What to add.
+        /// The bytes to append.
         value: Vec<u8>,
     },
     /// Removes the key.
     Delete,
     /// Sets the value if the key holds what is expected.
     CompareAndSet {
-        /// What the key must hold; `None`: it must be absent.
+        /// The value that the key must have; `None` means that it must be absent.
         expected: Option<Vec<u8>>,
         /// The new value.
         value: Vec<u8>,
     },
     /// Adds to a decimal number.
     Increment {
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
     /// Changes nothing: the other commands of its atomic batch happen only if the key holds what is
     /// expected.
     Compare {
-        /// What the key must hold; `None`: it must be absent.
+        /// The value that the key must have; `None` means that it must be absent.
         expected: Option<Vec<u8>>,
     },
 }
 
-/// What the client told.
+/// The outcome of a command, as its client reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was executed, once, with this answer.
+    /// The command executed exactly once, with this answer.
     Applied(Answer),
-    /// It did not and will not happen.
+    /// The command did not execute and never will.
     Rejected {
-        /// Why, in words.
+        /// A description of the rejection.
         reason: String,
     },
-    /// It may have happened, once, at any time after it was invoked; or will; or never.
+    /// The command executes at most once, at any time after its invocation.
     Unknown {
-        /// Why, in words.
+        /// A description of why the outcome is unknown.
         reason: String,
     },
 }
@@ -81,20 +81,20 @@ pub enum Outcome {
 /// The answer to an executed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// How it went.
+    /// The command's result code.
     pub status: Status,
     /// Append: the new length. Increment: the sum. Delete: 1 if the key was there. Otherwise 0.
     pub number: i64,
     /// Get: the value found; otherwise `None`.
     pub value: Option<Vec<u8>>,
-    /// Where it stands among all commands, if the client was told.
+    /// The command's log position, if the reply included it.
     pub place: Place,
 }
 
-/// How an executed command went. All but `Done` changed nothing.
+/// The result code of an executed command. Only a command with `Done` can have changed its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Status {
-    /// It did what it says.
+    /// The command succeeded.
     Done,
     /// Get, delete: the key is absent.
     NotFound,
@@ -108,46 +108,46 @@ pub enum Status {
     ValueTooLarge,
 }
 
-/// Where a command stands in its group's order: writes by (index, position) of their first execution, a
-/// read behind every write up to `index`, unless it has a session and so stands like a write. Group 0, which has no keys: it is not known.
+/// A command's position in its group's log. Writes and reads with a session are ordered by the index and position of
+/// their first execution. Other reads follow all writes up to `index`. Group 0 means that the position is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The group that executed it.
+    /// The group that executed the command.
     pub group: GroupId,
     /// The log entry, or for a read the applied index.
     pub index: Index,
-    /// The place within the entry, from 0; zero for a read without a session.
+    /// The position within the entry, from 0; zero for a read without a session.
     pub position: u32,
 }
 
 impl Place {
-    /// Whether the client was told.
+    /// Whether the reply included a log position.
     pub const fn is_known(self) -> bool {
         self.group.0 != 0
     }
 }
 
-/// A command under way: a record without its end.
+/// A command in flight: a record without its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Begun {
-    /// As in [`Record`].
+    /// The ID of the issuing client.
     pub client: u64,
-    /// As in [`Record`].
+    /// The command's key.
     pub key: Vec<u8>,
-    /// As in [`Record`].
+    /// The requested operation.
     pub operation: Operation,
-    /// As in [`Record`].
+    /// When the command was submitted to the client.
     pub invoked: Time,
 }
 
 impl Begun {
-    /// The record of it, since the client never told how it went: the client, or the recording, ended.
+    /// Completes the record with an unknown outcome, because the client or the recording ended first.
     pub fn unanswered(self, completed: Time) -> Record {
         let outcome = Outcome::Unknown { reason: "outstanding when the record ended".to_owned() };
         self.ended(SessionId::default(), Sequence::default(), completed, outcome)
     }
 
-    /// The record of it.
+    /// Completes the record with its outcome.
     pub fn ended(
         self,
         session: SessionId,
@@ -161,7 +161,7 @@ impl Begun {
 }
 
 impl Operation {
-    /// Whether it cannot change anything.
+    /// Whether the operation is a `Get`.
     pub const fn is_read(&self) -> bool {
         matches!(self, Self::Get)
     }
@@ -176,13 +176,12 @@ impl Record {
         }
     }
 
-    /// Whether it may have happened without anybody having been told: an unknown write.
+    /// Whether this is a write of unknown outcome.
     pub const fn is_open(&self) -> bool {
         matches!(self.outcome, Outcome::Unknown { .. }) && !self.operation.is_read()
     }
 
-    /// Whether it was over, and known to have happened, before `other` began. Equal moments are taken
-    /// for concurrent.
+    /// Whether this command was applied and completed before `other` started. Equal times count as concurrent.
     pub const fn precedes(&self, other: &Self) -> bool {
         matches!(self.outcome, Outcome::Applied(_)) && self.completed.0 < other.invoked.0
     }

@@ -1,19 +1,18 @@
-//! The search: whether the answers of a key can be put in any order at all.
+//! The linearizability search: whether any order of a key's commands explains their answers.
 //!
-//! Places are not looked at. For each key, Wing and Gong's search, as Lowe improved it: linearize one
-//! command after another of those that may come next (no other was over before they began), undo when none
-//! of them fits, and never look twice at the same commands done with the same value. What is pruned beyond:
+//! Log positions are ignored. For each key, it runs Wing and Gong's search, as Lowe improved it: linearize one command
+//! after another of those that may come next (no other was over before they began), undo when none of them fits, and
+//! never look twice at the same commands done with the same value. Further pruning:
 //!
 //! - a read or a refusal that fits is taken at once: whatever order there is, it may as well come first
 //!   (not so a put of what is there already: it may be what brings that back later);
-//! - what no [later read](super::growth) can follow from is given up;
+//! - a state from which no [later read](super::growth) can follow is abandoned;
 //! - writes of unknown outcome are put only where an answer [needs](super::needs) them;
 //! - what leads to a value that is read next is tried first, writes of unknown outcome otherwise last, and two
 //!   states that differ only in them are compared: one that used up no more can do all that the other can.
 //!
-//! The set of commands done is remembered by a 128-bit sum of random marks: that two sets are taken for
-//! one is as likely as guessing a key. The search is bounded: a key at which it gives up is *unfinished*,
-//! which counts as failure.
+//! The set of commands done is remembered by a 128-bit XOR of random numbers, so collisions are negligible. The search
+//! is bounded: a key at which it gives up is *unfinished*, which counts as failure.
 //!
 //! Sources: Wing and Gong, "Testing and Verifying Concurrent Objects", 1993; Lowe, "Testing for
 //! Linearizability", 2017; Horn and Kroening, "Faster Linearizability Checking via P-compositionality",
@@ -24,31 +23,31 @@ use std::rc::Rc;
 use sunstar_base::Time;
 use sunstar_base::collections::{ColdSort, Map};
 
-use super::finding::{Finding, held_text};
-use super::growth::Growth;
-use super::keys::Keys;
-use super::needs::{Builders, fits, hides};
-use super::open::{OpenWrites, Used, dominates, is_blind};
+use super::finding::{Finding, format_value};
+use super::growth::PrefixConstraint;
+use super::keys::RecordsByKey;
+use super::needs::{DependentWrites, answer_matches, masks_earlier_writes};
+use super::open::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::{Change, Execution};
 
 /// Steps of the search for one key before it gives up.
 pub const SEARCH_STEPS_MAX: u64 = 5_000_000;
 
-/// Searches an order for every key, `steps_max` steps long at most.
-pub fn check_search(keys: &Keys<'_>, steps_max: u64) -> Finding {
-    let mut finding = Finding::of("search");
+/// Searches for a linearization of every key, with at most `steps_max` steps per key.
+pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> Finding {
+    let mut finding = Finding::new("search");
     for (key, records) in keys.iter() {
         let mut search = Search::new(records, steps_max);
         match search.run() {
-            Verdict::Ordered => finding.checked += search.known.len() as u64,
+            Verdict::Linearizable => finding.checked += search.answered.len() as u64,
             Verdict::Unfinished => {
-                finding.unchecked += search.known.len() as u64;
-                finding.unfinished.push(key.to_vec());
+                finding.unchecked += search.answered.len() as u64;
+                finding.unfinished_keys.push(key.to_vec());
             }
-            Verdict::NoOrder => {
-                let (text, records) = search.deadlock.explain(&search);
-                finding.contradiction(text, records);
+            Verdict::NotLinearizable => {
+                let (text, records) = search.dead_end.explain(&search);
+                finding.add_contradiction(text, records);
             }
         }
     }
@@ -56,225 +55,233 @@ pub fn check_search(keys: &Keys<'_>, steps_max: u64) -> Finding {
 }
 
 enum Verdict {
-    /// There is an order.
-    Ordered,
-    /// There is none.
-    NoOrder,
-    /// Nobody knows.
+    Linearizable,
+    NotLinearizable,
+    /// The search ran out of steps.
     Unfinished,
 }
 
-/// A command to come next.
+/// A candidate for the next command in the linearization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pick {
-    /// An answered one, by its position in `known`.
-    Known(usize),
-    /// An open one, by its class.
-    Open(usize),
+enum Candidate {
+    /// An answered command, by its index in `Search::answered`.
+    Answered(usize),
+    /// A write of unknown outcome, by the index of its class.
+    Unknown(usize),
 }
 
-/// A command that was put next.
-struct Choice {
-    pick: Pick,
-    /// What the key held before.
-    before: Value,
-    /// What to try instead, the last one first.
-    others: Vec<Pick>,
+/// A linearized command on the backtracking stack.
+struct SearchFrame {
+    choice: Candidate,
+    /// The key's value before the command.
+    previous_value: ValueId,
+    /// The candidates to try on backtracking, last first.
+    alternatives: Vec<Candidate>,
 }
 
-/// A value of the key, by its number.
-type Value = usize;
+/// The ID of an interned value.
+type ValueId = usize;
 
 struct Search<'a> {
     /// The answered commands, by the time they began.
-    known: Vec<&'a Record>,
-    open: OpenWrites<'a>,
-    growth: Growth<'a>,
-    /// Those of `known` that are not done.
-    undone: Undone,
-    /// The sum of the marks of those done.
-    done: u128,
-    /// One for each of `known`.
-    marks: Vec<u128>,
-    /// Of the open ones, how many are done.
-    used: Used,
-    held: Value,
-    values: Values,
-    stack: Vec<Choice>,
-    /// What was done and held when there was a choice, and the open writes used by then.
-    seen: Map<(u128, Value), Vec<Used>>,
-    /// Where most was done and nothing fitted.
-    deadlock: Deadlock,
+    answered: Vec<&'a Record>,
+    unknown_writes: UnknownWrites<'a>,
+    constraint: PrefixConstraint<'a>,
+    /// The answered commands that are not linearized yet.
+    remaining: RemainingList,
+    /// The XOR of the `hashes` of the linearized commands.
+    linearized_hash: u128,
+    /// A random number for each answered command.
+    hashes: Vec<u128>,
+    /// How many writes of unknown outcome are linearized, per class.
+    executed_counts: ExecutedCounts,
+    current_value: ValueId,
+    values: ValueInterner,
+    stack: Vec<SearchFrame>,
+    /// The visited branch points, by linearized set and value, with the unknown writes used to reach them.
+    visited: Map<(u128, ValueId), Vec<ExecutedCounts>>,
+    /// The deepest dead end so far, for the error report.
+    dead_end: DeadEnd,
     steps_left: u64,
 }
 
 impl<'a> Search<'a> {
     fn new(records: &[&'a Record], steps_max: u64) -> Self {
-        let mut known: Vec<&Record> =
+        let mut answered: Vec<&Record> =
             records.iter().copied().filter(|record| record.answer().is_some()).collect();
-        known.cold_sort_by_key(|record| record.invoked);
-        let open = OpenWrites::of(records);
-        let mut random = fastrand::Rng::with_seed(known.len() as u64);
+        answered.cold_sort_by_key(|record| record.invoked);
+        let unknown_writes = UnknownWrites::from_records(records);
+        let mut random = fastrand::Rng::with_seed(answered.len() as u64);
         Self {
-            undone: Undone::new(known.len()),
-            done: 0,
-            marks: known.iter().map(|_| random.u128(..)).collect(),
-            used: open.none_used(),
-            held: Values::ABSENT,
-            values: Values::new(),
+            remaining: RemainingList::new(answered.len()),
+            linearized_hash: 0,
+            hashes: answered.iter().map(|_| random.u128(..)).collect(),
+            executed_counts: unknown_writes.zero_counts(),
+            current_value: ValueInterner::ABSENT,
+            values: ValueInterner::new(),
             stack: Vec::new(),
-            seen: Map::default(),
-            deadlock: Deadlock::default(),
+            visited: Map::default(),
+            dead_end: DeadEnd::default(),
             steps_left: steps_max,
-            growth: Growth::of(records),
-            known,
-            open,
+            constraint: PrefixConstraint::from_records(records),
+            answered,
+            unknown_writes,
         }
     }
 
     fn run(&mut self) -> Verdict {
-        while self.undone.count > 0 {
+        while self.remaining.count > 0 {
             let Some(left) = self.steps_left.checked_sub(1) else { return Verdict::Unfinished };
             self.steps_left = left;
-            let mut picks = self.picks();
+            let mut picks = self.candidates();
             match picks.pop() {
-                Some(pick) => self.put_next(pick, picks),
+                Some(pick) => self.linearize(pick, picks),
                 None => {
-                    if !self.back_up() {
-                        return Verdict::NoOrder;
+                    if !self.backtrack() {
+                        return Verdict::NotLinearizable;
                     }
                 }
             }
         }
-        Verdict::Ordered
+        Verdict::Linearizable
     }
 
-    /// What may come next and fits, the best last; nothing if it was all tried before.
-    fn picks(&mut self) -> Vec<Pick> {
-        let held = self.values.get(self.held);
+    /// Returns the commands that can be linearized next, best last. Empty if this state was already explored.
+    fn candidates(&mut self) -> Vec<Candidate> {
+        let held = self.values.get(self.current_value);
         let mut picks = Vec::new();
-        // What may come next, but does not fit yet, or would show more with other writes before it.
+        // Collect the commands that could be next, but may need writes of unknown outcome before them.
         let mut needy: Vec<&Record> = Vec::new();
-        if !self.growth.allows(held) {
+        if !self.constraint.allows_value(held) {
             return picks;
         }
-        let before_open = self.before_open();
+        let before_open = self.value_before_unknown();
         let mut earliest_end = Time(u64::MAX);
-        let mut next = self.undone.first();
+        let mut next = self.remaining.first();
         while let Some(at) = next {
-            let record = self.known[at];
+            let record = self.answered[at];
             if record.invoked > earliest_end {
                 break;
             }
             earliest_end = earliest_end.min(record.completed);
-            next = self.undone.after(at);
+            next = self.remaining.next_after(at);
             let answer = answer_of(record);
-            let fits_now = fits(record, answer, held);
+            let fits_now = answer_matches(record, answer, held);
             if fits_now && (record.operation.is_read() || answer.status != Status::Done) {
-                return vec![Pick::Known(at)];
+                return vec![Candidate::Answered(at)];
             }
-            let hides = hides(&record.operation);
-            let fitted = before_open.is_some_and(|before| fits(record, answer, before));
+            let hides = masks_earlier_writes(&record.operation);
+            let fitted = before_open.is_some_and(|before| answer_matches(record, answer, before));
             if fits_now && !(hides && fitted) {
-                picks.push(Pick::Known(at));
+                picks.push(Candidate::Answered(at));
             }
             if !(hides && (fitted || fits_now)) {
                 needy.push(record);
             }
         }
         picks.reverse();
-        self.add_open(&mut picks, &needy, earliest_end);
+        self.add_unknown_writes(&mut picks, &needy, earliest_end);
         let wanted: Vec<&[u8]> =
             needy.iter().filter_map(|record| answer_of(record).value.as_deref()).collect();
         if picks.len() > 1 && !wanted.is_empty() {
-            let leads_there = |pick: &Pick| {
-                let change = Execution::of(self.operation(*pick), held).change;
-                wanted.iter().any(|wanted| is_on_the_way(&change, held, wanted))
+            let leads_there = |pick: &Candidate| {
+                let change = Execution::compute(self.operation(*pick), held).change;
+                wanted.iter().any(|wanted| yields_prefix(&change, held, wanted))
             };
             picks.sort_by_cached_key(leads_there);
         }
         if picks.is_empty() {
-            self.deadlock.note(self.known.len() - self.undone.count, self.held, &self.stack);
-        } else if (picks.len() > 1 || !self.open.is_empty()) && self.was_seen() {
+            self.dead_end.update(
+                self.answered.len() - self.remaining.count,
+                self.current_value,
+                &self.stack,
+            );
+        } else if (picks.len() > 1 || !self.unknown_writes.is_empty()) && self.check_visited() {
             picks.clear();
         }
         picks
     }
 
-    /// Adds the open writes without which something needy cannot come next, in front: the last to be tried.
-    fn add_open(&self, picks: &mut Vec<Pick>, needy: &[&Record], until: Time) {
-        if self.open.is_empty() || needy.is_empty() {
+    /// Prepends the writes of unknown outcome that may explain a `needy` command, so that they are tried last.
+    fn add_unknown_writes(&self, picks: &mut Vec<Candidate>, needy: &[&Record], until: Time) {
+        if self.unknown_writes.is_empty() || needy.is_empty() {
             return;
         }
-        let held = self.values.get(self.held);
-        let after_open = self.before_open().is_some();
-        let builders = Builders::of(self.open.available(&self.used, until).map(|(_, it)| it));
-        for (class, operation) in self.open.available(&self.used, until) {
-            let change = Execution::of(operation, held).change;
-            if after_open && is_blind(operation) || !change.alters(held) {
+        let held = self.values.get(self.current_value);
+        let after_open = self.value_before_unknown().is_some();
+        let builders = DependentWrites::new(
+            self.unknown_writes.available_classes(&self.executed_counts, until).map(|(_, it)| it),
+        );
+        for (class, operation) in
+            self.unknown_writes.available_classes(&self.executed_counts, until)
+        {
+            let change = Execution::compute(operation, held).change;
+            if after_open && is_blind_write(operation) || !change.alters_value(held) {
                 continue;
             }
             let mut after = held.map(<[u8]>::to_vec);
             change.apply(&mut after);
             let leads_to = |record: &&Record| {
-                builders.may_lead_to(record, answer_of(record), after.as_deref())
+                builders.may_explain_answer(record, answer_of(record), after.as_deref())
             };
             if needy.iter().any(leads_to) {
-                picks.insert(0, Pick::Open(class));
+                picks.insert(0, Candidate::Unknown(class));
             }
         }
     }
 
-    /// What the key held before the open writes that were put last, if any were.
+    /// Returns the key's value before the writes of unknown outcome on top of the stack, if there are any.
     #[expect(clippy::option_option, reason = "an absent key is a state too")]
-    fn before_open(&self) -> Option<Option<&[u8]>> {
-        let open = self.stack.iter().rev().take_while(|it| matches!(it.pick, Pick::Open(_)));
-        open.last().map(|first| self.values.get(first.before))
+    fn value_before_unknown(&self) -> Option<Option<&[u8]>> {
+        let open =
+            self.stack.iter().rev().take_while(|it| matches!(it.choice, Candidate::Unknown(_)));
+        open.last().map(|first| self.values.get(first.previous_value))
     }
 
-    /// Whether this state, or a better one, was here before; notes it if not.
-    fn was_seen(&mut self) -> bool {
-        let seen = self.seen.entry((self.done, self.held)).or_default();
-        if seen.iter().any(|used| dominates(used, &self.used)) {
+    /// Whether this state or a dominating one was visited before. Records the state if not.
+    fn check_visited(&mut self) -> bool {
+        let seen = self.visited.entry((self.linearized_hash, self.current_value)).or_default();
+        if seen.iter().any(|used| dominates(used, &self.executed_counts)) {
             return true;
         }
-        seen.push(self.used.clone());
+        seen.push(self.executed_counts.clone());
         false
     }
 
-    fn operation(&self, pick: Pick) -> &'a Operation {
+    fn operation(&self, pick: Candidate) -> &'a Operation {
         match pick {
-            Pick::Known(at) => &self.known[at].operation,
-            Pick::Open(class) => self.open.operation(class),
+            Candidate::Answered(at) => &self.answered[at].operation,
+            Candidate::Unknown(class) => self.unknown_writes.operation(class),
         }
     }
 
-    fn put_next(&mut self, pick: Pick, others: Vec<Pick>) {
-        let before = self.held;
-        match pick {
-            Pick::Known(at) => {
-                self.undone.remove(at);
-                self.done ^= self.marks[at];
+    fn linearize(&mut self, choice: Candidate, alternatives: Vec<Candidate>) {
+        let previous_value = self.current_value;
+        match choice {
+            Candidate::Answered(at) => {
+                self.remaining.remove(at);
+                self.linearized_hash ^= self.hashes[at];
             }
-            Pick::Open(class) => self.used[class] += 1,
+            Candidate::Unknown(class) => self.executed_counts[class] += 1,
         }
-        self.held = self.values.after(before, self.operation(pick));
-        self.stack.push(Choice { pick, before, others });
+        self.current_value = self.values.apply(previous_value, self.operation(choice));
+        self.stack.push(SearchFrame { choice, previous_value, alternatives });
     }
 
-    /// Undoes to where something else can be tried, and tries it. Says whether there was such a place.
-    fn back_up(&mut self) -> bool {
-        while let Some(Choice { pick, before, mut others }) = self.stack.pop() {
-            match pick {
-                Pick::Known(at) => {
-                    self.undone.restore(at);
-                    self.done ^= self.marks[at];
+    /// Backtracks to the latest untried alternative and takes it. Returns `false` if there is none.
+    fn backtrack(&mut self) -> bool {
+        while let Some(SearchFrame { choice, previous_value, mut alternatives }) = self.stack.pop()
+        {
+            match choice {
+                Candidate::Answered(at) => {
+                    self.remaining.restore(at);
+                    self.linearized_hash ^= self.hashes[at];
                 }
-                Pick::Open(class) => self.used[class] -= 1,
+                Candidate::Unknown(class) => self.executed_counts[class] -= 1,
             }
-            self.held = before;
-            if let Some(other) = others.pop() {
-                self.put_next(other, others);
+            self.current_value = previous_value;
+            if let Some(other) = alternatives.pop() {
+                self.linearize(other, alternatives);
                 return true;
             }
         }
@@ -286,8 +293,8 @@ fn answer_of(record: &Record) -> &Answer {
     record.answer().expect("only answered ones are known")
 }
 
-/// Whether the change leaves what was `wanted`, or a beginning of it.
-fn is_on_the_way(change: &Change<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
+/// Whether applying `change` to `held` yields a prefix of `wanted`.
+fn yields_prefix(change: &Change<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
     match change {
         Change::Keep | Change::Remove => false,
         Change::Set(value) => wanted.starts_with(value),
@@ -298,17 +305,17 @@ fn is_on_the_way(change: &Change<'_>, held: Option<&[u8]>, wanted: &[u8]) -> boo
     }
 }
 
-/// Positions not done, in order: a list that gives back what was taken out of it, the last first (Knuth's
-/// dancing links).
-struct Undone {
-    /// The neighbours of each position + 1; those of 0 are the ends.
+/// The indexes of the commands not yet linearized, as a linked list whose removals can be undone in reverse order
+/// (Knuth's dancing links).
+struct RemainingList {
+    /// The list's links, stored at index + 1. Element 0 is the sentinel.
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// How many there are.
+    /// The number of elements in the list.
     count: usize,
 }
 
-impl Undone {
+impl RemainingList {
     fn new(count: usize) -> Self {
         let next = (1..=count).chain([0]).collect();
         let previous = [count].into_iter().chain(0..count).collect();
@@ -319,7 +326,7 @@ impl Undone {
         self.next[0].checked_sub(1)
     }
 
-    fn after(&self, at: usize) -> Option<usize> {
+    fn next_after(&self, at: usize) -> Option<usize> {
         self.next[at + 1].checked_sub(1)
     }
 
@@ -338,97 +345,97 @@ impl Undone {
     }
 }
 
-/// Every value that the key was found to hold, each once.
-struct Values {
-    numbers: Map<Rc<[u8]>, Value>,
-    /// Each by its number; absent first.
-    by_number: Vec<Option<Rc<[u8]>>>,
-    /// For the value being made.
+/// Interns the values that the key takes during the search.
+struct ValueInterner {
+    ids: Map<Rc<[u8]>, ValueId>,
+    /// The values by ID. ID 0 is the absent value.
+    by_id: Vec<Option<Rc<[u8]>>>,
+    /// A buffer for computing the next value.
     scratch: Option<Vec<u8>>,
 }
 
-impl Values {
-    const ABSENT: Value = 0;
+impl ValueInterner {
+    const ABSENT: ValueId = 0;
 
     fn new() -> Self {
-        Self { numbers: Map::default(), by_number: vec![None], scratch: None }
+        Self { ids: Map::default(), by_id: vec![None], scratch: None }
     }
 
-    fn get(&self, value: Value) -> Option<&[u8]> {
-        self.by_number[value].as_deref()
+    fn get(&self, value: ValueId) -> Option<&[u8]> {
+        self.by_id[value].as_deref()
     }
 
-    /// The value that `operation` leaves where `before` was.
-    fn after(&mut self, before: Value, operation: &Operation) -> Value {
-        let held = self.by_number[before].clone();
-        let change = Execution::of(operation, held.as_deref()).change;
-        if !change.alters(held.as_deref()) {
+    /// Returns the value that results from applying `operation` to `before`.
+    fn apply(&mut self, before: ValueId, operation: &Operation) -> ValueId {
+        let held = self.by_id[before].clone();
+        let change = Execution::compute(operation, held.as_deref()).change;
+        if !change.alters_value(held.as_deref()) {
             return before;
         }
         self.scratch = held.map(|held| held.to_vec());
         change.apply(&mut self.scratch);
         let Some(value) = &self.scratch else { return Self::ABSENT };
-        if let Some(&number) = self.numbers.get(value.as_slice()) {
+        if let Some(&number) = self.ids.get(value.as_slice()) {
             return number;
         }
         let value: Rc<[u8]> = value.as_slice().into();
-        self.by_number.push(Some(Rc::clone(&value)));
-        let number = self.by_number.len() - 1;
-        self.numbers.insert(value, number);
+        self.by_id.push(Some(Rc::clone(&value)));
+        let number = self.by_id.len() - 1;
+        self.ids.insert(value, number);
         number
     }
 }
 
-/// Where the search got furthest.
+/// The deepest state in which the search found no next command.
 #[derive(Default)]
-struct Deadlock {
-    /// Answered commands done.
+struct DeadEnd {
+    /// The number of linearized answered commands.
     depth: Option<usize>,
-    held: Value,
-    /// The commands done, in order.
-    done: Vec<Pick>,
+    value: ValueId,
+    /// The linearized commands, in order.
+    linearized: Vec<Candidate>,
 }
 
-impl Deadlock {
-    fn note(&mut self, depth: usize, held: Value, stack: &[Choice]) {
+impl DeadEnd {
+    fn update(&mut self, depth: usize, value: ValueId, stack: &[SearchFrame]) {
         if self.depth.is_none_or(|deepest| depth > deepest) {
-            let done = stack.iter().map(|choice| choice.pick).collect();
-            *self = Self { depth: Some(depth), held, done };
+            let linearized = stack.iter().map(|choice| choice.choice).collect();
+            *self = Self { depth: Some(depth), value, linearized };
         }
     }
 
-    /// A sentence, and the records: the last that was done and those that could not follow.
+    /// Describes the dead end, and returns the last linearized record and the records that could not follow it.
     fn explain<'a>(&self, search: &Search<'a>) -> (String, Vec<&'a Record>) {
-        let mut undone = Undone::new(search.known.len());
+        let mut undone = RemainingList::new(search.answered.len());
         let mut last = None;
-        for pick in &self.done {
-            if let Pick::Known(at) = *pick {
+        for pick in &self.linearized {
+            if let Candidate::Answered(at) = *pick {
                 undone.remove(at);
-                last = Some(search.known[at]);
+                last = Some(search.answered[at]);
             }
         }
         let mut records: Vec<&Record> = last.into_iter().collect();
         let mut earliest_end = Time(u64::MAX);
         let mut next = undone.first();
         while let Some(at) = next {
-            let record = search.known[at];
-            if record.invoked > earliest_end || records.len() > EXPLAINED_MAX {
+            let record = search.answered[at];
+            if record.invoked > earliest_end || records.len() > SHOWN_RECORDS_MAX {
                 break;
             }
             earliest_end = earliest_end.min(record.completed);
             records.push(record);
-            next = undone.after(at);
+            next = undone.next_after(at);
         }
         let text = format!(
             "there is no order: at best {} of {} answers fit, then the key holds {} and none of the commands \
              after the first below can come next:",
             self.depth.unwrap_or_default(),
-            search.known.len(),
-            held_text(search.values.get(self.held)),
+            search.answered.len(),
+            format_value(search.values.get(self.value)),
         );
         (text, records)
     }
 }
 
-/// Records named for one dead end, at most, beside the last that fitted.
-const EXPLAINED_MAX: usize = 6;
+/// The maximum number of records listed for a dead end, besides the last linearized one.
+const SHOWN_RECORDS_MAX: usize = 6;

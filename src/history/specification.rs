@@ -1,6 +1,6 @@
-//! What the commands mean, said as plainly as possible.
+//! The sequential specification of the commands.
 //!
-//! Written apart from `kv`, of which nothing is used here: what is shared cannot be checked.
+//! It shares no code with `kv`, because a shared bug would go undetected.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,33 +9,33 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::record::{Answer, Operation, Status};
 
-/// What a command finds and does, given what its key holds.
+/// The specified result and effect of a command on a given value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execution<'a> {
-    /// How it goes.
+    /// The command's result code.
     pub status: Status,
-    /// As in [`Answer`].
+    /// The numeric result, as in [`Answer`].
     pub number: i64,
-    /// What becomes of the key.
+    /// The command's effect on the key.
     pub change: Change<'a>,
 }
 
-/// What becomes of a key.
+/// The effect of a command on its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// Nothing.
+    /// The key is unchanged.
     Keep,
-    /// It is gone.
+    /// The key is deleted.
     Remove,
-    /// It holds this.
+    /// The key is set to this value.
     Set(Cow<'a, [u8]>),
-    /// It holds this behind what it held.
+    /// These bytes are appended to the key's value.
     Extend(&'a [u8]),
 }
 
 impl<'a> Execution<'a> {
-    /// Of `operation` on a key that holds `held`.
-    pub fn of(operation: &'a Operation, held: Option<&[u8]>) -> Self {
+    /// Evaluates `operation` on a key with the value `held`.
+    pub fn compute(operation: &'a Operation, held: Option<&[u8]>) -> Self {
         let done = |number, change| Self { status: Status::Done, number, change };
         let refused = |status| Self { status, number: 0, change: Change::Keep };
         match operation {
@@ -61,7 +61,7 @@ impl<'a> Execution<'a> {
                 }
             }
             Operation::Increment { delta } => {
-                let Some(number) = number(held.unwrap_or(b"0")) else {
+                let Some(number) = parse_number(held.unwrap_or(b"0")) else {
                     return refused(Status::NotANumber);
                 };
                 match number.checked_add(*delta) {
@@ -72,15 +72,15 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// Whether this is what the client was told; `held`: what the key held before.
-    pub fn agrees(&self, operation: &Operation, held: Option<&[u8]>, told: &Answer) -> bool {
+    /// Whether this result equals the answer `told`. `held` is the key's value before the command.
+    pub fn matches(&self, operation: &Operation, held: Option<&[u8]>, told: &Answer) -> bool {
         let value = if operation.is_read() { held } else { None };
         self.status == told.status && self.number == told.number && told.value.as_deref() == value
     }
 }
 
 impl Change<'_> {
-    /// Does it.
+    /// Applies the change to the value `held`.
     pub fn apply(&self, held: &mut Option<Vec<u8>>) {
         match self {
             Self::Keep => {}
@@ -94,8 +94,8 @@ impl Change<'_> {
         }
     }
 
-    /// Whether the key then holds something else than `held`.
-    pub fn alters(&self, held: Option<&[u8]>) -> bool {
+    /// Whether applying the change to `held` gives a different value.
+    pub fn alters_value(&self, held: Option<&[u8]>) -> bool {
         match self {
             Self::Keep => false,
             Self::Remove => held.is_some(),
@@ -105,18 +105,18 @@ impl Change<'_> {
     }
 }
 
-/// A store that obeys: every key and what it holds.
+/// A reference key-value store that follows the specification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Specification {
-    /// Absent keys are absent.
+    /// The value of every existing key.
     pub keys: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Specification {
-    /// Executes a command; answers with status, number and, to a read, the value.
+    /// Executes a command, and returns its status, its numeric result and, for a read, the value.
     pub fn execute(&mut self, key: &[u8], operation: &Operation) -> (Status, i64, Option<Vec<u8>>) {
         let mut held = self.keys.remove(key);
-        let Execution { status, number, change } = Execution::of(operation, held.as_deref());
+        let Execution { status, number, change } = Execution::compute(operation, held.as_deref());
         let read = if operation.is_read() { held.clone() } else { None };
         change.apply(&mut held);
         if let Some(value) = held {
@@ -126,8 +126,8 @@ impl Specification {
     }
 }
 
-/// A value as the number that is written so.
-fn number(text: &[u8]) -> Option<i64> {
+/// Parses a value as a canonical decimal integer.
+fn parse_number(text: &[u8]) -> Option<i64> {
     let number: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (number.to_string().as_bytes() == text).then_some(number)
 }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_edges() {
+    fn increments_reject_non_numbers_and_overflow() {
         let add = |delta| Operation::Increment { delta };
         let answers = run(&[add(-3), put("x"), add(1), put("9223372036854775807"), add(1), add(0)]);
         let seen: Vec<(Status, i64)> =
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_a_largest_size() {
+    fn values_are_limited_in_size() {
         let full = "x".repeat(VALUE_MAX);
         let append = |value: &str| Operation::Append { value: value.into() };
         let answers = run(&[put(&full), append("y"), append("")]);

@@ -1,183 +1,182 @@
-//! What a key may hold when nobody knows which of its unanswered writes have happened.
+//! Tracks the possible states of a key while it is unknown which of its unanswered writes have run.
 //!
-//! A world is one possibility: a value, and which open writes it took. Each answer, in the order of
-//! places, keeps the worlds that agree with it, and those that do after further open writes. A world is
-//! dropped for another with the same value that took no more.
+//! A *world* is one possible state: a value, and the unanswered writes used to reach it. Each answer, in log order,
+//! keeps the worlds that match it, directly or after more such writes. A world is dropped if another has the same value
+//! and used no more writes.
 
 use sunstar_base::Time;
 
-use super::growth::Growth;
-use super::open::{OpenWrites, Used, dominates, is_blind};
+use super::growth::PrefixConstraint;
+use super::open::{ExecutedCounts, UnknownWrites, dominates, is_blind_write};
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::Execution;
 
-/// One possibility.
+/// One possible state of a key: its value, and the writes of unknown outcome used to reach it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct World {
-    pub(super) held: Option<Vec<u8>>,
-    used: Used,
+pub(super) struct State {
+    pub(super) value: Option<Vec<u8>>,
+    used: ExecutedCounts,
 }
 
-/// All possibilities.
+/// All possible states of a key.
 #[derive(Clone, Debug)]
-pub(super) enum Worlds {
-    /// The key is in one of these.
-    Known(Vec<World>),
-    /// There were too many: it may hold anything, until an answer says what.
-    Lost,
+pub(super) enum States {
+    /// The key is in one of these states.
+    Known(Vec<State>),
+    /// There were too many states to track. The key may have any value until an answer reveals it.
+    TooMany,
 }
 
-/// What an answer did to the possibilities.
+/// The result of checking one answer against the possible states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    /// Some agree with it.
-    Agrees,
-    /// None does.
+pub(super) enum AnswerCheck {
+    /// At least one possible state matches the answer.
+    Consistent,
+    /// No possible state matches the answer.
     Contradicts,
-    /// Nothing can be said.
+    /// The possible states are not known.
     Undecided,
 }
 
-/// Worlds kept, at most.
-const WORLDS_MAX: usize = 128;
+/// The maximum number of possible states tracked per key.
+const STATES_MAX: usize = 128;
 
-/// Worlds looked at for one answer, at most.
-const EXPLORED_MAX: usize = 4_000;
+/// The maximum number of states explored for one answer.
+const EXPLORED_STATES_MAX: usize = 4_000;
 
-impl Worlds {
-    /// Before the first command: the key is absent.
-    pub(super) fn new(open: &OpenWrites<'_>) -> Self {
-        Self::Known(vec![World { held: None, used: open.none_used() }])
+impl States {
+    /// Returns the initial state, in which the key is absent.
+    pub(super) fn new(open: &UnknownWrites<'_>) -> Self {
+        Self::Known(vec![State { value: None, used: open.zero_counts() }])
     }
 
-    /// Takes in the next answer; `until`: before it, only open writes invoked by then can have happened.
-    /// `None`: no other command comes between this one and the last.
+    /// Checks the next answer, and updates the states. Only writes of unknown outcome invoked by `until` can precede
+    /// it. `None` means that no command fits between this one and the previous one.
     pub(super) fn step(
         &mut self,
-        open: &OpenWrites<'_>,
-        growth: Growth<'_>,
+        open: &UnknownWrites<'_>,
+        growth: PrefixConstraint<'_>,
         until: Option<Time>,
         record: &Record,
         answer: &Answer,
-    ) -> Step {
+    ) -> AnswerCheck {
         let Self::Known(worlds) = self else {
-            if let Some(held) = left_behind(&record.operation, answer) {
-                *self = Self::Known(vec![World { held, used: open.none_used() }]);
+            if let Some(value) = implied_value(&record.operation, answer) {
+                *self = Self::Known(vec![State { value, used: open.zero_counts() }]);
             }
-            return Step::Undecided;
+            return AnswerCheck::Undecided;
         };
         let next = match until.filter(|_| !open.is_empty()) {
-            None => Some(agreeing(worlds, record, answer)),
-            Some(until) => explored(worlds, open, growth, until, record, answer),
+            None => Some(matching_states(worlds, record, answer)),
+            Some(until) => explore_states(worlds, open, growth, until, record, answer),
         };
         let Some(next) = next else {
-            *self = Self::Lost;
+            *self = Self::TooMany;
             return self.step(open, growth, until, record, answer);
         };
         if next.is_empty() {
-            return Step::Contradicts;
+            return AnswerCheck::Contradicts;
         }
         *worlds = next;
-        Step::Agrees
+        AnswerCheck::Consistent
     }
 }
 
-/// The worlds that agree with the answer, as it leaves them.
-fn agreeing(worlds: &mut Vec<World>, record: &Record, answer: &Answer) -> Vec<World> {
-    let fits = |world: &mut World| world.take(record, answer);
-    if worlds.len() == 1 && !fits_now(&worlds[0], record, answer) {
-        // Kept for the report.
+/// Returns the states that match the answer, with its command applied.
+fn matching_states(worlds: &mut Vec<State>, record: &Record, answer: &Answer) -> Vec<State> {
+    let fits = |world: &mut State| world.try_apply(record, answer);
+    if worlds.len() == 1 && !state_matches(&worlds[0], record, answer) {
+        // If the only possible state does not match, leave it in `worlds` for the error report.
         return Vec::new();
     }
     let mut worlds = if worlds.len() == 1 { std::mem::take(worlds) } else { worlds.clone() };
     worlds.retain_mut(fits);
-    undominated(worlds)
+    remove_dominated(worlds)
 }
 
-fn fits_now(world: &World, record: &Record, answer: &Answer) -> bool {
-    let held = world.held.as_deref();
-    Execution::of(&record.operation, held).agrees(&record.operation, held, answer)
+fn state_matches(world: &State, record: &Record, answer: &Answer) -> bool {
+    let held = world.value.as_deref();
+    Execution::compute(&record.operation, held).matches(&record.operation, held, answer)
 }
 
-impl World {
-    /// Executes the command if that gives the answer; says whether it does.
-    fn take(&mut self, record: &Record, answer: &Answer) -> bool {
-        let execution = Execution::of(&record.operation, self.held.as_deref());
-        let agrees = execution.agrees(&record.operation, self.held.as_deref(), answer);
+impl State {
+    /// Applies the command if it yields `answer` in this state, and returns whether it does.
+    fn try_apply(&mut self, record: &Record, answer: &Answer) -> bool {
+        let execution = Execution::compute(&record.operation, self.value.as_deref());
+        let agrees = execution.matches(&record.operation, self.value.as_deref(), answer);
         if agrees {
-            execution.change.apply(&mut self.held);
+            execution.change.apply(&mut self.value);
         }
         agrees
     }
 
-    /// This world after one open write more; `None` if that changes nothing.
-    fn with(&self, class: usize, operation: &Operation) -> Option<Self> {
-        let change = Execution::of(operation, self.held.as_deref()).change;
-        if !change.alters(self.held.as_deref()) {
+    /// Returns this state after one more write of unknown outcome, or `None` if the write changes nothing.
+    fn after_write(&self, class: usize, operation: &Operation) -> Option<Self> {
+        let change = Execution::compute(operation, self.value.as_deref()).change;
+        if !change.alters_value(self.value.as_deref()) {
             return None;
         }
         let mut world = self.clone();
-        change.apply(&mut world.held);
+        change.apply(&mut world.value);
         world.used[class] += 1;
         Some(world)
     }
 }
 
-/// The worlds that agree with the answer, after open writes or without; `None` if there are too many.
-fn explored(
-    worlds: &[World],
-    open: &OpenWrites<'_>,
-    growth: Growth<'_>,
+/// Returns the states that match the answer, directly or after writes of unknown outcome. `None` if too many.
+fn explore_states(
+    worlds: &[State],
+    open: &UnknownWrites<'_>,
+    growth: PrefixConstraint<'_>,
     until: Time,
     record: &Record,
     answer: &Answer,
-) -> Option<Vec<World>> {
-    let is_determined = left_behind(&record.operation, answer).is_some();
-    let target = Target::of(record, answer, open);
+) -> Option<Vec<State>> {
+    let is_determined = implied_value(&record.operation, answer).is_some();
+    let target = ValueConstraint::for_answer(record, answer, open);
     let mut next = Vec::new();
-    let mut budget = EXPLORED_MAX;
-    // Worlds to look at; whether each comes straight from `worlds`.
-    let mut waiting: Vec<(World, bool)> =
+    let mut budget = EXPLORED_STATES_MAX;
+    // This stack holds the states to explore, each with whether it comes directly from `worlds`.
+    let mut waiting: Vec<(State, bool)> =
         worlds.iter().map(|world| (world.clone(), true)).collect();
     while let Some((world, is_first)) = waiting.pop() {
         budget = budget.checked_sub(1)?;
         let mut taken = world.clone();
-        let agrees = taken.take(record, answer) && growth.allows(taken.held.as_deref());
+        let agrees = taken.try_apply(record, answer) && growth.allows_value(taken.value.as_deref());
         if agrees {
             next.push(taken);
         }
         if agrees && is_determined {
-            // Whatever else happened before leaves the same behind, and has used up more.
+            // The answer fixes the key's value, so applying more writes of unknown outcome cannot yield a better state.
             continue;
         }
-        for (class, operation) in open.available(&world.used, until) {
-            if !is_first && is_blind(operation) {
-                // What happened just before it, nobody saw.
+        for (class, operation) in open.available_classes(&world.used, until) {
+            if !is_first && is_blind_write(operation) {
+                // A blind write would hide the preceding unknown write, which makes that one pointless.
                 continue;
             }
-            if let Some(further) = world.with(class, operation)
-                && target.is_reachable_from(further.held.as_deref())
-                && growth.allows(further.held.as_deref())
+            if let Some(further) = world.after_write(class, operation)
+                && target.is_reachable_from(further.value.as_deref())
+                && growth.allows_value(further.value.as_deref())
             {
                 waiting.push((further, false));
             }
         }
     }
-    let next = undominated(next);
-    (next.len() <= WORLDS_MAX).then_some(next)
+    let next = remove_dominated(next);
+    (next.len() <= STATES_MAX).then_some(next)
 }
 
-/// What the key must hold for the answer, as far as that helps to leave out what leads nowhere: a value
-/// that only grows must be the beginning of it.
-enum Target<'a> {
+/// The value or length that an answer requires. It prunes states from which appends cannot reach it.
+enum ValueConstraint<'a> {
     Value(&'a [u8]),
     Length(usize),
     Any,
 }
 
-impl<'a> Target<'a> {
-    fn of(record: &'a Record, answer: &'a Answer, open: &OpenWrites<'_>) -> Self {
-        if open.have_conditions() || answer.status != Status::Done {
+impl<'a> ValueConstraint<'a> {
+    fn for_answer(record: &'a Record, answer: &'a Answer, open: &UnknownWrites<'_>) -> Self {
+        if open.has_read_modify_write() || answer.status != Status::Done {
             return Self::Any;
         }
         match &record.operation {
@@ -192,7 +191,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Whether the answer can be had from `held` by growing.
+    /// Whether appending to `held` can reach the target.
     fn is_reachable_from(&self, held: Option<&[u8]>) -> bool {
         let held = held.unwrap_or_default();
         match self {
@@ -203,9 +202,9 @@ impl<'a> Target<'a> {
     }
 }
 
-/// What the key holds after this answer, if the answer alone says so.
+/// Returns the key's value after the command, if the answer alone determines it.
 #[expect(clippy::option_option, reason = "an absent key is known too")]
-fn left_behind(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8>>> {
+fn implied_value(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8>>> {
     match (operation, answer.status) {
         (Operation::Get, Status::Done) => Some(answer.value.clone()),
         (Operation::Compare { expected }, Status::Done) => Some(expected.clone()),
@@ -221,16 +220,16 @@ fn left_behind(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8>>
     }
 }
 
-/// Without the worlds that are no better than another.
-fn undominated(mut worlds: Vec<World>) -> Vec<World> {
+/// Removes each state for which another has the same value and used no more writes.
+fn remove_dominated(mut worlds: Vec<State>) -> Vec<State> {
     if worlds.len() < 2 {
         return worlds;
     }
     worlds.sort_unstable();
     worlds.dedup();
-    let mut kept: Vec<World> = Vec::new();
+    let mut kept: Vec<State> = Vec::new();
     for world in worlds {
-        let rivals = kept.iter().rev().take_while(|rival| rival.held == world.held);
+        let rivals = kept.iter().rev().take_while(|rival| rival.value == world.value);
         if !rivals.into_iter().any(|rival| dominates(&rival.used, &world.used)) {
             kept.push(world);
         }

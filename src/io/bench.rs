@@ -1,8 +1,8 @@
-//! Parts of a node by themselves, for benchmarks: the code that serves, without what is around it.
+//! Parts of a node's production code, isolated for benchmarks.
 
 mod floor_ring;
 
-pub use floor_ring::{FloorCounts, FloorRing, Mailbox};
+pub use floor_ring::{BaselineRing, RingCounters, SocketBuffers};
 
 use std::io;
 use std::path::Path;
@@ -10,86 +10,96 @@ use std::sync::Arc;
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 use sunstar_reactor::{Input, LogWrite};
-use sunstar_wal::{EntryRecord, Identity, Log, LogConfig, SegmentId, Write};
+use sunstar_wal::{EntryRecord, Log, LogConfig, LogOwner, SegmentId, Write};
 
 use super::disk::Disk;
-use super::system::{Bell, Completion, Features, Interest, Ring, Wait, die};
+use super::system::{Completion, Features, Interest, Notifier, Ring, WaitParams, die};
 
-/// A core's log on its disk, without a reactor: what is appended is durable, and forgotten.
+/// A core's on-disk log without a reactor. Appended entries are made durable and then trimmed.
 pub struct LogAppender {
     ring: Ring,
     log: Log,
     disk: Disk,
-    bell: Arc<Bell>,
+    waker: Arc<Notifier>,
     /// The index of the last entry, which is the same in every group.
-    last: Index,
-    /// How many segment files are being made. `append` waits for them, so that they do not disturb
-    /// the next measurement.
-    preparing: usize,
-    /// Buffers that are reused, and empty between batches.
+    last_index: Index,
+    /// The number of segment files being created. `append` waits for them, so that they do not disturb the next
+    /// measurement.
+    pending_segments: usize,
+    /// The following scratch buffers are reused, and are empty between batches.
     writes: Vec<Write>,
     events: Vec<Completion>,
-    wanted: Vec<SegmentId>,
+    wanted_segments: Vec<SegmentId>,
 }
 
 impl LogAppender {
-    /// A new log in `directory`, which is empty and on a file system with `O_DIRECT`.
+    /// Creates a log in `directory`, which must be empty and support `O_DIRECT`.
     ///
     /// # Errors
-    /// If the system refuses a ring or a file.
+    /// If the ring or a file cannot be created.
     pub fn open(directory: &Path, segment_bytes: u64) -> io::Result<Self> {
-        let (mut ring, bell) = (Ring::io_uring(256, Features::ALL)?, Bell::new()?);
-        ring.watch(0, &bell, Interest::Readable);
-        let disk = Disk::open(directory, segment_bytes, true, &[], &bell)?;
-        let log = Log::new(LogConfig { identity: Identity::default(), segment_bytes, seed: 1 });
+        let (mut ring, waker) = (Ring::io_uring(256, Features::ALL)?, Notifier::new()?);
+        ring.watch(0, &waker, Interest::Readable);
+        let disk = Disk::open(directory, segment_bytes, true, &[], &waker)?;
+        let log = Log::new(LogConfig { identity: LogOwner::default(), segment_bytes, seed: 1 });
         Ok(Self {
             ring,
             log,
             disk,
-            bell,
-            last: Index::ZERO,
-            preparing: 0,
+            waker,
+            last_index: Index::ZERO,
+            pending_segments: 0,
             writes: Vec::new(),
             events: Vec::new(),
-            wanted: Vec::new(),
+            wanted_segments: Vec::new(),
         })
     }
 
-    /// Appends `batches` batches, each of one entry of `payload` for every one of `groups` groups,
-    /// `in_flight` of them at a time, and waits until they are durable.
+    /// Appends `batches` batches, `in_flight` at a time, and waits until they are durable. Each batch has one entry of
+    /// `payload` per group.
     pub fn append(&mut self, groups: u32, payload: &Bytes, batches: u64, in_flight: usize) {
-        let Self { ring, log, disk, bell, last, preparing, writes, events, wanted } = self;
+        let Self {
+            ring,
+            log,
+            disk,
+            waker,
+            last_index: last,
+            pending_segments,
+            writes,
+            events,
+            wanted_segments,
+        } = self;
         let end = Index(last.0 + batches);
-        while *last < end || log.has_staged() || log.in_flight() > 0 || *preparing > 0 {
+        while *last < end || log.has_staged() || log.in_flight() > 0 || *pending_segments > 0 {
             while log.in_flight() < in_flight {
                 if !log.has_staged() && *last < end {
                     *last = last.next();
-                    stage(log, groups, *last, payload);
+                    stage_entries(log, groups, *last, payload);
                 }
-                if log.seal(writes).is_none() {
+                if log.seal_batch(writes).is_none() {
                     break;
                 }
             }
-            for Write { write, segment, offset, bytes } in writes.drain(..) {
-                disk.write(LogWrite { write, segment, offset, bytes });
+            for Write { id: write, segment, offset, bytes } in writes.drain(..) {
+                disk.write(LogWrite { write_id: write, segment, offset, bytes });
             }
-            log.segments_wanted(wanted);
-            *preparing += wanted.len();
-            wanted.drain(..).for_each(|segment| disk.prepare(segment));
+            log.segments_wanted(wanted_segments);
+            *pending_segments += wanted_segments.len();
+            wanted_segments.drain(..).for_each(|segment| disk.prepare_segment(segment));
             disk.submit(ring);
-            ring.wait(Wait { events: 1, at_most: Micros::from_secs(1) });
+            ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
             ring.take_completions(events);
             for event in events.drain(..) {
-                if let Completion::Transferred(transfer, result) = event {
-                    disk.complete(transfer, result, |input| take(log, &input));
+                if let Completion::FileIoDone(transfer, result) = event {
+                    disk.complete(transfer, result, |input| handle_disk_input(log, &input));
                 } else {
-                    bell.silence();
-                    ring.watch(0, &*bell, Interest::Readable);
+                    waker.reset();
+                    ring.watch(0, &*waker, Interest::Readable);
                 }
             }
             while let Some(input) = disk.poll() {
-                *preparing -= 1;
-                take(log, &input);
+                *pending_segments -= 1;
+                handle_disk_input(log, &input);
             }
         }
         for group in 0..groups {
@@ -98,7 +108,7 @@ impl LogAppender {
     }
 }
 
-fn stage(log: &mut Log, groups: u32, index: Index, payload: &Bytes) {
+fn stage_entries(log: &mut Log, groups: u32, index: Index, payload: &Bytes) {
     for group in 0..groups {
         let (term, timestamp, payload) = (Term(1), WallTime(index.0), payload.clone());
         let record = EntryRecord { term, index, timestamp, kind: 0, payload };
@@ -106,9 +116,9 @@ fn stage(log: &mut Log, groups: u32, index: Index, payload: &Bytes) {
     }
 }
 
-fn take(log: &mut Log, input: &Input<'_>) {
+fn handle_disk_input(log: &mut Log, input: &Input<'_>) {
     match *input {
-        Input::LogWritten { write } => _ = log.written(write),
+        Input::LogWritten { write_id } => _ = log.write_completed(write_id),
         Input::SegmentReady { segment } => log.segment_ready(segment),
         Input::SegmentFailed { segment } => {
             die("making a log segment", &format!("no room for {segment}"))

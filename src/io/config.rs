@@ -1,92 +1,91 @@
-//! What a node is started with.
+//! A node's startup configuration.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use sunstar_admin::Archiver;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
-use sunstar_peering::{FirstLanes, Founding};
-use sunstar_placement::{Choices, NodeInfo, ShardMap};
+use sunstar_peering::{Founding, InitialLaneCounts};
+use sunstar_placement::{NodeInfo, Overrides, ShardMap};
 
 use super::exporting::Exporter;
 use super::reloading::Reloader;
 use super::security::Security;
 
-/// What a node is started with. Command line and files are the `server` module's concern.
+/// A node's startup configuration. The `server` module builds it from flags and files.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub struct NodeConfig {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
     /// The cluster that the node belongs to; never zero.
     pub cluster: ClusterId,
-    /// Set for one of the cluster's first nodes. If its data directory is empty, it finds out `cluster`, `groups` and
-    /// `shard_map` as it starts.
+    /// The bootstrap settings, if this is one of the cluster's initial nodes. With an empty data directory, the node
+    /// determines `cluster`, `groups` and `shard_map` during startup.
     pub founding: Option<Founding>,
-    /// With `founding`: the lanes with which its cluster may have begun.
-    pub first_lanes: FirstLanes,
+    /// The lane counts that the cluster may have been bootstrapped with. Used with `founding`.
+    pub initial_lanes: InitialLaneCounts,
     /// The directory of all durable data; formatted at the first start.
     pub data_dir: PathBuf,
-    /// Where clients connect.
+    /// The listen address for native clients.
     pub client_addr: SocketAddr,
-    /// Where other nodes connect.
+    /// The listen address for other nodes.
     pub peer_addr: SocketAddr,
-    /// Where administrators connect, if anywhere.
+    /// The listen address of the administration port, if enabled.
     pub admin_addr: Option<SocketAddr>,
-    /// Cores: one thread with one reactor each.
+    /// The number of cores. Each is one thread with one reactor.
     pub smp: usize,
-    /// The CPUs to pin cores to, in order of cores; when `overprovisioned`, those that all threads share.
+    /// The CPU to pin each core to. With `overprovisioned`, the CPUs that all threads share.
     pub cpuset: Vec<usize>,
     /// How many CPUs the process may keep busy, if its control groups limit that.
     pub cpu_quota: Option<usize>,
-    /// Share the CPUs with others: no pinning, no busy polling.
+    /// Whether the CPUs are shared with other processes, which disables pinning and busy polling.
     pub overprovisioned: bool,
     /// Bytes of state the node may hold, divided evenly among its cores.
-    pub memory: u64,
-    /// The shard map of the first start, or of the time when the node joined. A newer map in the
-    /// data directory takes its place.
+    pub memory_bytes: u64,
+    /// The shard map from bootstrap or from joining. A newer map in the data directory overrides it.
     pub shard_map: ShardMap,
-    /// Groups of the cluster at its first start; 0 if the node joined later.
-    pub groups: u32,
-    /// Whether this node lets the cluster gather and spread its slots by itself.
+    /// The cluster's initial number of groups; 0 if the node joined later.
+    pub initial_groups: u32,
+    /// Whether this node lets the cluster move slots between groups automatically.
     pub auto_placement: bool,
-    /// Whether a cluster that this node founds evens out bytes and load.
-    pub balances: bool,
+    /// Whether a cluster bootstrapped by this node balances data size and load.
+    pub auto_balance: bool,
     /// The size beyond which the cluster splits a group, if the operator has chosen one.
     pub group_bytes_max: Option<u64>,
     /// The node's zone: the nodes that may fail together with it. Empty if unknown.
     pub zone: String,
-    /// The node's flags for the cluster's placement policy.
-    pub policy: Choices,
-    /// The highest version that the cluster is to go by.
+    /// The command-line flags that this node was given for the cluster's placement policy.
+    pub placement_policy: Overrides,
+    /// The highest cluster version that may be activated.
     pub version_max: ClusterVersion,
     /// How long a follower waits for its leader.
     pub election_timeout: Micros,
-    /// How often a leader with something in flight sends a heartbeat.
+    /// The interval between a leader's heartbeats while it has work in flight.
     pub heartbeat_interval: Micros,
-    /// How far clocks are trusted for reads under leases; 0: no leases.
+    /// The clock drift that lease reads tolerate, in percent; 0 disables leases.
     pub lease_drift_percent: u64,
-    /// Bytes of one log segment.
+    /// The size of a log segment in bytes.
     pub segment_bytes: u64,
     /// Whether new segments are filled with zeros, and not only allocated.
     pub zeroes_segments: bool,
     /// How long a core polls after work before it sleeps, µs; 0 sleeps at once, as does `overprovisioned`.
     pub idle_poll_time_us: u64,
-    /// Which of the kernel's interfaces the node does its I/O by.
+    /// The kernel interface used for I/O.
     pub io_backend: IoBackend,
     /// Which features of `io_uring` the cores use.
     pub reactor_backend: ReactorBackend,
     /// Has no effect; the setting is still accepted.
     pub task_quota_ms: u64,
-    /// The length in ms above which a turn is logged; 0 for never.
+    /// Event-loop turns longer than this many milliseconds are logged; 0 disables that.
     pub blocked_reactor_notify_ms: u64,
     /// The listeners and settings for Redis clients, if the node serves them.
     pub resp: Option<RespConfig>,
     /// The passwords and certificates that the node starts with.
     pub security: Security,
-    /// Supplies later versions of `security`.
+    /// Reloads the passwords and certificates while the node runs.
     pub reloader: Reloader,
-    /// Makes the RDB file for `SYNC`.
+    /// The function that creates the RDB file for `SYNC`.
     pub exporter: Option<Exporter>,
     /// Takes scheduled backups.
     pub archiver: Option<Archiver>,
@@ -94,15 +93,15 @@ pub struct NodeConfig {
     pub backup_rate: Option<u64>,
 }
 
-/// Which of the kernel's interfaces a node does its I/O by. Files and durability are the same on both.
+/// The kernel interface used for I/O. File formats and durability do not depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IoBackend {
     /// `io_uring` where the machine allows it, and otherwise `epoll`.
     Auto,
-    /// `io_uring`, or the node does not start.
+    /// Requires `io_uring`; the node fails to start without it.
     IoUring,
-    /// `epoll`, and threads for the log. The node makes no call of `io_uring`.
+    /// `epoll`, with threads for log I/O. The node makes no `io_uring` system calls.
     Epoll,
 }
 
@@ -118,50 +117,49 @@ pub enum ReactorBackend {
 /// A node's listeners and settings for Redis clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RespConfig {
-    /// The listeners that other nodes are told of. This or `plain_listeners` has at least one.
+    /// The listeners advertised to other nodes. May be empty only if `proxy_listeners` is not.
     pub listeners: Vec<RespAddress>,
     /// Whether `listeners` serve every slot, whichever node leads its group.
-    pub forward: bool,
-    /// Further listeners, which always serve every slot. Only Sentinel sends clients to them.
-    pub plain_listeners: Vec<RespAddress>,
-    /// What becomes of work on keys of several groups.
-    pub cross_group: CrossGroup,
+    pub forwards_commands: bool,
+    /// Extra listeners that always forward commands. They are advertised only in Sentinel replies.
+    pub proxy_listeners: Vec<RespAddress>,
+    /// How commands whose keys span several groups are handled.
+    pub cross_group: CrossGroupMode,
     /// Whether pipelined commands keep their order only within a slot.
     pub unordered_pipelines: bool,
-    /// Bytes of an argument, at most (`proto-max-bulk-len`).
-    pub argument_max: u64,
-    /// Bytes of a command, a transaction or a waiting pipeline, at most (`client-query-buffer-limit`).
-    pub command_max: u64,
+    /// The maximum size of an argument in bytes (`proto-max-bulk-len`).
+    pub argument_bytes_max: u64,
+    /// The maximum bytes of a command, transaction or queued pipeline (`client-query-buffer-limit`).
+    pub command_bytes_max: u64,
 }
 
-/// What a node that forwards does with work on keys of several groups.
+/// How a forwarding node handles commands whose keys span several groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum CrossGroup {
-    /// The work is atomic. Before cluster version 4 it is split.
+pub enum CrossGroupMode {
+    /// Cross-group commands run atomically. Before cluster version 4 they are split.
     #[default]
     Atomic,
-    /// The work is done slot by slot, if that leaves its commands their meaning.
+    /// Cross-group commands run slot by slot, if that preserves their semantics.
     Split,
-    /// The work is refused.
+    /// Cross-group commands are rejected.
     Refuse,
 }
 
 /// An address at which a node listens for Redis clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RespAddress {
-    /// Where the node listens.
+    /// The address to bind.
     pub addr: SocketAddr,
-    /// The `host:port` to which other nodes redirect the clients of their own listener with the
-    /// same position in the list.
+    /// The `host:port` used in redirects. Other nodes send it to the clients of their listener with the same index.
     pub advertised: String,
 }
 
 impl RespConfig {
-    /// Every listener, and whether it forwards.
+    /// Returns every Redis listener, and whether it forwards commands instead of redirecting.
     pub(super) fn all_listeners(&self) -> impl Iterator<Item = (&RespAddress, bool)> {
-        let plain = self.plain_listeners.iter().map(|listener| (listener, true));
-        self.listeners.iter().map(|listener| (listener, self.forward)).chain(plain)
+        let plain = self.proxy_listeners.iter().map(|listener| (listener, true));
+        self.listeners.iter().map(|listener| (listener, self.forwards_commands)).chain(plain)
     }
 
     /// Whether some listener answers `MOVED`.
@@ -171,25 +169,25 @@ impl RespConfig {
 
     /// The addresses to which other nodes redirect cluster clients, one for each listener,
     /// separated by commas.
-    pub(super) fn advertised(&self) -> Option<String> {
-        addresses_of(self.listeners.iter())
+    pub(super) fn advertised_addresses(&self) -> Option<String> {
+        join_addresses(self.listeners.iter())
     }
 
     /// The addresses to which Sentinel sends clients: those of the listeners that forward,
     /// separated by commas.
-    pub(super) fn advertised_plain(&self) -> Option<String> {
-        addresses_of(
+    pub(super) fn sentinel_addresses(&self) -> Option<String> {
+        join_addresses(
             self.all_listeners().filter(|(_, forwards)| *forwards).map(|(listener, _)| listener),
         )
     }
 }
 
-fn addresses_of<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Option<String> {
+fn join_addresses<'a>(listeners: impl Iterator<Item = &'a RespAddress>) -> Option<String> {
     let addresses: Vec<&str> = listeners.map(|listener| listener.advertised.as_str()).collect();
     (!addresses.is_empty()).then(|| addresses.join(","))
 }
 
-/// A single node for tests. These are not the program's defaults: its table of settings overwrites them.
+/// A single-node configuration for tests. The program's defaults are in its settings table.
 impl Default for NodeConfig {
     fn default() -> Self {
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -202,7 +200,7 @@ impl Default for NodeConfig {
             node: node.id,
             cluster: ClusterId(7),
             founding: None,
-            first_lanes: FirstLanes::default(),
+            initial_lanes: InitialLaneCounts::default(),
             data_dir: PathBuf::new(),
             client_addr: any_port,
             peer_addr: any_port,
@@ -211,14 +209,14 @@ impl Default for NodeConfig {
             cpuset: Vec::new(),
             cpu_quota: None,
             overprovisioned: true,
-            memory: 1 << 30,
+            memory_bytes: 1 << 30,
             shard_map: ShardMap::initial(vec![node], 2).expect("one node, two groups"),
-            groups: 2,
+            initial_groups: 2,
             auto_placement: false,
-            balances: false,
+            auto_balance: false,
             group_bytes_max: None,
             zone: String::new(),
-            policy: Choices::default(),
+            placement_policy: Overrides::default(),
             version_max: ClusterVersion::NEWEST,
             election_timeout: Micros::from_secs(1),
             heartbeat_interval: Micros::from_millis(100),
@@ -241,8 +239,9 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
-    /// Whether a cluster that this node founds gathers its slots: its Redis clients may use any keys together.
-    pub(super) fn gathers(&self) -> bool {
+    /// Whether a cluster bootstrapped by this node keeps its slots in few groups, because clients of a forwarding
+    /// listener may use any keys in one command.
+    pub(super) fn consolidates_slots(&self) -> bool {
         self.auto_placement
             && self
                 .resp
@@ -250,16 +249,16 @@ impl NodeConfig {
                 .is_some_and(|resp| resp.all_listeners().any(|(_, forwards)| forwards))
     }
 
-    /// The number of cores, as the type of a core's ID.
+    /// Returns the number of cores as a `u16`, like a core ID.
     ///
     /// # Panics
-    /// If there are more cores than preflight lets pass.
+    /// If there are more cores than preflight allows.
     pub(super) fn cores(&self) -> u16 {
         u16::try_from(self.smp).expect("preflight limits the number of cores")
     }
 
     /// The node's memory divided by its cores, which bounds each core's buffers.
     pub(super) fn core_memory(&self) -> u64 {
-        self.memory / u64::from(self.cores())
+        self.memory_bytes / u64::from(self.cores())
     }
 }

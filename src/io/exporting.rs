@@ -1,27 +1,27 @@
-//! Makes an RDB file for a Redis client that has sent `SYNC`. That reads the whole cluster and blocks, so a thread does it.
+//! Creates an RDB file for a Redis client that has sent `SYNC`. The export reads the whole cluster and blocks, so it
+//! runs on its own thread.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
 
 use flume::{Receiver, Sender, TryRecvError};
-use sunstar_admin::Source;
+use sunstar_admin::BackupSource;
 
 use crate::system::{allocator, threads};
 
-/// Bytes of a chunk, and the most chunks that wait for their core. A client that does not read
-/// holds them all.
+/// The chunk size, and the maximum number of chunks queued for the core. A client that does not read keeps the queue full.
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_MAX: usize = 8;
 
-/// Writes one moment of a cluster to a temporary file, or says why it cannot.
-pub type Exporter = fn(&Source) -> Result<File, String>;
+/// A function that writes a point-in-time copy of the cluster to a temporary file.
+pub type Exporter = fn(&BackupSource) -> Result<File, String>;
 
-/// One RDB file that a thread makes and sends. Dropping this ends the thread, once the file is
-/// made.
+/// An RDB file that a background thread creates and streams. After this handle is dropped, the thread exits once the
+/// file is complete.
 pub(crate) struct Export {
     chunks: Receiver<Chunk>,
-    /// Disconnects when the file is made, or has failed.
-    making: Receiver<()>,
+    /// A channel that disconnects when creating the file has finished or failed.
+    creation_done: Receiver<()>,
 }
 
 /// The next part of an export for its client.
@@ -35,21 +35,22 @@ impl Export {
     pub(crate) fn start(
         make: impl FnOnce() -> Result<File, String> + Send + 'static,
     ) -> io::Result<Self> {
-        let ((sender, chunks), (at_work, making)) = (flume::bounded(CHUNKS_MAX), flume::bounded(0));
+        let ((sender, chunks), (at_work, creation_done)) =
+            (flume::bounded(CHUNKS_MAX), flume::bounded(0));
         let run = move || {
             let file = make();
-            // The thread may now wait long for its client.
+            // Release unused memory first, because a slow client may block this thread for long.
             allocator::purge();
             drop(at_work);
             let result = file.and_then(|file| send(file, &sender).map_err(|it| it.to_string()));
             _ = sender.send(Chunk::End(result));
         };
-        threads::spawn("export", run).map(|_| Self { chunks, making })
+        threads::spawn("export", run).map(|_| Self { chunks, creation_done })
     }
 
-    /// Whether the thread still reads the cluster.
-    pub(crate) fn is_making(&self) -> bool {
-        !self.making.is_disconnected()
+    /// Whether the export thread is still reading the cluster's data.
+    pub(crate) fn is_creating_file(&self) -> bool {
+        !self.creation_done.is_disconnected()
     }
 
     pub(crate) fn poll(&self) -> Option<Chunk> {

@@ -1,19 +1,19 @@
 //! The driver: runs a reactor on each core, with sockets, disks and clocks.
 //!
-//! Each folder may use those below it:
+//! Each folder may depend on the folders listed below it:
 //!
 //! | folder | job |
 //! |---|---|
 //! | `node` | checks the machine, starts the cores and stops them |
 //! | `ring` | a core's loop: one `io_uring` or `epoll`, its sockets, and the mesh between cores |
-//! | `starting` | answers at the ports until the cores are loaded |
+//! | `starting` | answers connections until the cores have loaded their data |
 //! | `data_dir` | the data directory: formatting, recovery, and small files |
 //! | `disk` | a running core's log segments and snapshots |
 //! | `system` | safe wrappers of the kernel's interfaces |
 //!
-//! The administration port, in the folder `admin`, is a crate of its own below this one.
+//! The administration port, in the folder `admin`, is a separate crate that this one depends on.
 //!
-//! Only this module sees sockets, files, threads and clocks on the server's side.
+//! On the server, only this module accesses sockets, files, threads and clocks.
 
 #[cfg(feature = "bench")]
 pub mod bench;
@@ -29,30 +29,31 @@ mod security;
 mod starting;
 mod system;
 
-pub use config::{CrossGroup, IoBackend, NodeConfig, ReactorBackend, RespAddress, RespConfig};
+pub use config::{CrossGroupMode, IoBackend, NodeConfig, ReactorBackend, RespAddress, RespConfig};
 pub use data_dir::{
-    DataDirError, KeptMap, KeptMapError, RecoverFilesError, core_root, identity_of,
+    DataDirError, RecoverFilesError, StoredMap, StoredMapError, core_root, read_identity,
 };
-pub use disk::{read_end_mark, segment_of, snapshot_of};
+pub use disk::{parse_segment_name, parse_snapshot_name, read_end_mark};
 pub use exporting::Exporter;
 pub use node::{DiskProfile, Finding, Grade, check_machine, memory_file_system};
 pub use node::{
     OfflineNode, PreflightError, RecoverQuorumError, RunError, on_hangup, preflight,
-    reset_default_user, run, run_skipping,
+    reset_default_user, run, run_skipping_commands,
 };
 pub use reloading::{Reload, Reloader};
 pub use security::{Port, Security, TlsMode};
 pub use sunstar_admin::{
-    Archiver, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep, Roster,
-    Route, Source, Unchanged, UserOperation, parsers,
+    Archiver, BackupSource, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep,
+    Route, UnappliedSetting, UserOperation, UsersAndSettings, parsers,
 };
-pub use sunstar_peering::{FirstLanes, Founders, Founding, InitialState};
+pub use sunstar_peering::{Founders, Founding, InitialLaneCounts, InitialState};
 pub use sunstar_reactor::{CommandId, NotACommandId};
 pub use sunstar_resp::checked_setting;
 pub use system::allocator::Allocator;
 
-// The requests and answers of the administration port.
+// The request and response types of the administration port.
 pub use sunstar_reactor::{
-    EpochView, Forcing, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
-    GroupRefusal, MemberProgress, NodePlacement, PlacementOperation, PlacementView, Survivor,
+    EpochView, GroupMembers, GroupOperation, GroupPlacement, GroupProgress, GroupReason,
+    GroupRefusal, MemberProgress, NodePlacement, Override, PlacementOperation, PlacementView,
+    Survivor,
 };

@@ -1,10 +1,11 @@
-//! Reads settings and certificates again. One thread does it, so it may block, and results reach core 0 in order.
+//! Reloads settings and certificates. A single dedicated thread does so, which allows blocking and delivers results to
+//! core 0 in order.
 
 use std::time::Duration;
 use std::{fmt, io};
 
 use flume::{Receiver, RecvTimeoutError, Sender};
-use sunstar_admin::Unchanged;
+use sunstar_admin::UnappliedSetting;
 
 use crate::security::Security;
 use crate::system::threads;
@@ -12,20 +13,20 @@ use crate::system::threads;
 /// How often the certificates' files are checked for changes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-type Outcome = Result<Vec<Unchanged>, String>;
+type ReloadResult = Result<Vec<UnappliedSetting>, String>;
 
 enum Request {
-    Reload(Sender<Outcome>),
+    Reload(Sender<ReloadResult>),
     SetLogFilter(&'static str),
 }
 
-/// Where a node's settings come from.
+/// A source of reloadable node settings.
 pub trait Reload: Send + 'static {
     /// Reads the settings and certificates again.
     ///
     /// # Errors
-    /// The reason why the settings stay as they are.
-    fn reload(&mut self) -> Result<(Security, Vec<Unchanged>), String>;
+    /// If the reload fails. The current settings stay in effect.
+    fn reload(&mut self) -> Result<(Security, Vec<UnappliedSetting>), String>;
 
     /// Called every few seconds. Returns new settings if the certificates' files have changed and can be used.
     fn renew(&mut self) -> Option<Security>;
@@ -39,7 +40,7 @@ pub trait Reload: Send + 'static {
 #[derive(Clone)]
 pub struct Reloader {
     requests: Sender<Request>,
-    /// The reloaded settings, which core 0 takes.
+    /// The channel from which core 0 receives reloaded settings.
     results: Receiver<Security>,
 }
 
@@ -47,7 +48,7 @@ impl Reloader {
     /// Starts the thread that reloads settings from `source`.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If the thread cannot be spawned.
     pub fn spawn(mut source: impl Reload) -> io::Result<Self> {
         let ((requests, inbox), (publish, results)) =
             (flume::unbounded::<Request>(), flume::unbounded());
@@ -75,18 +76,18 @@ impl Reloader {
         Ok(Self { requests, results })
     }
 
-    /// Reloads the settings, and returns those that were not applied. Core 0 takes the rest at its
-    /// next tick, and before it answers another question.
+    /// Reloads the settings, and returns the ones that were not applied. Core 0 applies the rest at its next tick, and
+    /// before it answers another query.
     ///
     /// # Errors
-    /// The reason why the settings stay as they are.
-    pub fn reload(&self) -> Outcome {
+    /// If the reload fails. The current settings stay in effect.
+    pub fn reload(&self) -> ReloadResult {
         let (asker, answer) = flume::bounded(1);
         _ = self.requests.send(Request::Reload(asker));
         answer.recv().unwrap_or_else(|_| Err("this node has no settings to read".to_owned()))
     }
 
-    /// Has the thread set the log's filter, without waiting: the filter is behind a lock.
+    /// Sets the log filter asynchronously on the reload thread, because that takes a lock.
     pub(super) fn set_log_filter(&self, filter: &'static str) {
         _ = self.requests.send(Request::SetLogFilter(filter));
     }

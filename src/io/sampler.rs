@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use flume::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Resource, getrlimit};
-use sunstar_admin::{Archiving, Detail, Inbox, Observation, Query, post, readmission};
+use sunstar_admin::{BackupThread, Detail, Inbox, Query, SamplerOutput, post, readmission};
 use sunstar_base::{Micros, NodeId, Time, WallTime};
-use sunstar_metrics::{Host, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume};
-use sunstar_placement::{Chores, NodeState, Outlook};
+use sunstar_metrics::{
+    HostStats, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample, Volume,
+};
+use sunstar_placement::{NodeState, PlanStatus, Tasks};
 use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
 
 use crate::config::NodeConfig;
@@ -22,30 +24,30 @@ use crate::system::{Clock, cpus, process, threads};
 
 const INTERVAL: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 /// How often the sampler checks whether the node has recovered.
-const RECOVERY_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a sample waits for an answer of the shard master. The next sample asks again.
-const ANSWER_TIME: Duration = Duration::from_millis(250);
+const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The timeout of a request to the shard master. The next sample retries the request.
+const MASTER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The handle of the sampling thread, which runs until this is dropped.
 pub(crate) struct Sampler {
-    _running: Sender<()>,
+    _stop_on_drop: Sender<()>,
 }
 
-struct Sampling {
+struct SamplerThread {
     node: NodeId,
     monitor: Monitor,
-    host: Host,
+    host: HostStats,
     data_dir: PathBuf,
     cpuset: Vec<usize>,
     reports_load: bool,
     clock: Clock,
     inbox: Inbox,
-    /// Passes the refused nodes to the thread that readmits them.
-    readmission: Sender<Vec<(NodeId, bool)>>,
-    archiving: Archiving,
-    /// What the node's settings add to its state.
-    settings: NodeState,
-    outlook: Option<Arc<Outlook>>,
+    /// Sends the nodes whose connections were rejected to the readmission thread.
+    readmission_sender: Sender<Vec<(NodeId, bool)>>,
+    backup_thread: BackupThread,
+    /// The configured part (zone, cores, flags) of the node state that is reported to the shard master.
+    configured_state: NodeState,
+    plan_status: Option<Arc<PlanStatus>>,
 }
 
 impl Sampler {
@@ -56,37 +58,37 @@ impl Sampler {
         inbox: Inbox,
     ) -> io::Result<Self> {
         let uptime = Micros::from_secs(clock.uptime_seconds());
-        let started = WallTime(clock.wall(clock.now()).0.saturating_sub(uptime.0));
-        let mut sampling = Sampling {
+        let started_at = WallTime(clock.wall_time(clock.now()).0.saturating_sub(uptime.0));
+        let mut sampling = SamplerThread {
             node: config.node,
-            monitor: Monitor::new(config.node).with_redis(redis_listeners(config)),
-            host: Host {
-                started,
+            monitor: Monitor::new(config.node).with_redis_listeners(redis_listeners(config)),
+            host: HostStats {
+                started_at,
                 segment_bytes: config.segment_bytes,
                 cpu_quota: config.cpu_quota,
-                machine: cpus::machine_id().unwrap_or_default(),
-                ..Host::default()
+                machine_id: cpus::machine_id().unwrap_or_default(),
+                ..HostStats::default()
             },
             data_dir: config.data_dir.clone(),
             cpuset: config.cpuset.clone(),
             reports_load: config.auto_placement,
             clock,
-            readmission: readmission::start(inbox.clone())?,
-            archiving: Archiving::start(config.node, config.archiver, inbox.clone())?,
-            settings: NodeState {
+            readmission_sender: readmission::start(inbox.clone())?,
+            backup_thread: BackupThread::start(config.node, config.archiver, inbox.clone())?,
+            configured_state: NodeState {
                 zone: config.zone.clone(),
-                flags: config.policy.clone(),
+                flags: config.placement_policy.clone(),
                 cores: config.cores(),
                 group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
             },
-            outlook: None,
+            plan_status: None,
             inbox,
         };
         let (running, stopped) = flume::bounded(0);
         threads::spawn("sampler", move || {
             let sleep = |span| stopped.recv_timeout(span) == Err(RecvTimeoutError::Timeout);
-            while !recovery.is_loaded() && sleep(RECOVERY_INTERVAL) {}
+            while !recovery.is_loaded() && sleep(RECOVERY_POLL_INTERVAL) {}
             loop {
                 sampling.sample(&stopped);
                 if !sleep(INTERVAL) {
@@ -94,14 +96,15 @@ impl Sampler {
                 }
             }
         })?;
-        Ok(Self { _running: running })
+        Ok(Self { _stop_on_drop: running })
     }
 }
 
-impl Sampling {
+impl SamplerThread {
     fn sample(&mut self, stopped: &Receiver<()>) {
-        let answer = post(&self.inbox, |asker| Query::Status { detail: Detail::Usage, asker });
-        // A core that hangs is asked only once, so questions do not pile up behind it.
+        let answer =
+            post(&self.inbox, |responder| Query::Status { detail: Detail::Usage, responder });
+        // Keep waiting for the same query, so that queries do not pile up behind a hung core.
         while !stopped.is_disconnected() {
             match answer.recv_timeout(INTERVAL) {
                 Ok(report) => return self.publish(Some(report)),
@@ -114,41 +117,43 @@ impl Sampling {
     fn publish(&mut self, report: Option<NodeReport>) {
         let refused: Vec<_> = report.iter().flat_map(|it| &it.refused).map(|it| it.node).collect();
         let now = self.clock.now();
-        let wall = self.clock.wall(now);
-        self.host.idle = cpus::idle_time(&self.cpuset).unwrap_or(self.host.idle);
-        let host = with_usage(Host { volume: volume_of(&self.data_dir), wall, ..self.host });
+        let wall_time = self.clock.wall_time(now);
+        self.host.idle_time = cpus::idle_time(&self.cpuset).unwrap_or(self.host.idle_time);
+        let host =
+            with_usage(HostStats { volume: volume_space(&self.data_dir), wall_time, ..self.host });
         let sample = report.map(|it| Sample::new(it, host));
         let load = sample
             .as_ref()
             .filter(|_| self.reports_load)
-            .and_then(|it| self.monitor.load_until(now, it));
+            .and_then(|it| self.monitor.load_since_last(now, it));
         let forecast = load
-            .and_then(|load| self.ask(MasterRequest::Report { node: self.node, load })?.forecast);
+            .and_then(|load| self.query(MasterRequest::Report { node: self.node, load })?.forecast);
         let is_sampled = sample.is_some();
-        let digest = self.monitor.observe(now, wall, sample);
+        let digest = self.monitor.observe(now, wall_time, sample);
         let chores = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
         if !refused.is_empty() {
-            // If that thread is busy, the next sample names the refused nodes again.
-            _ = self.readmission.try_send(
+            // If the readmission thread is busy, the next sample reports these nodes again.
+            _ = self.readmission_sender.try_send(
                 refused.into_iter().map(|it| (it, chores.readmit.contains(&it))).collect(),
             );
         }
-        self.archiving.begin(chores);
-        let (encoded, outlook) = (digest.encode(), self.outlook.clone());
-        let observation = Observation {
+        self.backup_thread.submit(chores);
+        let (encoded_digest, plan_status) = (digest.encode(), self.plan_status.clone());
+        let observation = SamplerOutput {
             digest: Arc::new(digest),
             host,
             forecast: forecast.map(|it| *it),
-            outlook,
+            plan_status,
         };
-        self.inbox.post(Query::Publish { observation: Arc::new(observation), encoded });
+        self.inbox
+            .post(Query::PublishSample { observation: Arc::new(observation), encoded_digest });
     }
 
-    /// Reports this node's state to the shard master. Without an answer the last outlook stays: the
-    /// policy seldom changes.
-    fn report_state(&mut self, now: Time) -> Option<Chores> {
+    /// Reports this node's state to the shard master and returns the tasks that it assigns. If the master does not
+    /// respond, its previous response is kept, since the policy rarely changes.
+    fn report_state(&mut self, now: Time) -> Option<Tasks> {
         let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
-            (self.settings.clone(), self.archiving.work(now));
+            (self.configured_state.clone(), self.backup_thread.status(now));
         let state = Box::new(NodeState {
             zone,
             flags,
@@ -157,25 +162,26 @@ impl Sampling {
             backup,
             ..self.monitor.state()?
         });
-        let mut outlook = *self.ask(MasterRequest::State { node: self.node, state })?.outlook?;
+        let mut outlook = *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
         let chores = std::mem::take(&mut outlook.chores);
-        self.outlook = Some(Arc::new(outlook));
+        self.plan_status = Some(Arc::new(outlook));
         Some(chores)
     }
 
-    fn ask(&self, request: MasterRequest) -> Option<PlacementView> {
-        match post(&self.inbox, |asker| Query::Report(request, asker)).recv_timeout(ANSWER_TIME) {
+    fn query(&self, request: MasterRequest) -> Option<PlacementView> {
+        match post(&self.inbox, |asker| Query::Report(request, asker)).recv_timeout(MASTER_TIMEOUT)
+        {
             Ok(AdminOutcome::Placement(answer)) => answer.ok(),
             _ => None,
         }
     }
 }
 
-/// Updates the figures that can be read without blocking.
-pub(super) fn with_usage(host: Host) -> Host {
+/// Returns `host` with current CPU time, resident memory and descriptor limit. Does not block.
+pub(super) fn with_usage(host: HostStats) -> HostStats {
     let usage = process::usage();
-    Host {
-        cpu: Micros(usage.cpu_user.0 + usage.cpu_system.0),
+    HostStats {
+        cpu_time: Micros(usage.cpu_user.0 + usage.cpu_system.0),
         resident_bytes: usage.resident_bytes,
         descriptors_max: getrlimit(Resource::Nofile).current,
         ..host
@@ -189,7 +195,7 @@ fn redis_listeners(config: &NodeConfig) -> Vec<RedisListener> {
         .collect()
 }
 
-fn volume_of(directory: &Path) -> Option<Volume> {
+fn volume_space(directory: &Path) -> Option<Volume> {
     let volume = rustix::fs::statvfs(directory).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
     Some(Volume { size: bytes(volume.f_blocks), available: bytes(volume.f_bavail) })

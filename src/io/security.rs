@@ -3,22 +3,22 @@
 use sunstar_acl::Policy;
 use sunstar_tls::{ClientTls, NodeTls};
 
-/// Who may connect, and how.
+/// A node's authentication and TLS settings.
 #[derive(Clone, Debug)]
 pub struct Security {
     /// The rules for passwords and logins.
     pub policy: Policy,
-    /// Unfinished handshakes per core, at most.
+    /// The maximum number of pending handshakes per core.
     pub handshakes_max: usize,
     /// The node's certificates. Without them all connections are plain.
     pub tls: Option<NodeTls>,
-    /// How far TLS is enforced, if there is a certificate.
+    /// How strictly TLS is enforced, if the node has a certificate.
     pub tls_mode: TlsMode,
     /// Ports that [`TlsMode::Require`] does not apply to.
     pub plain_ports: Vec<Port>,
 }
 
-/// The steps from plain connections to TLS. Nodes that are one step apart work together.
+/// The stages of a migration from plaintext to TLS. Nodes in adjacent stages interoperate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
     /// Accepts plain and TLS connections, and connects without TLS.
@@ -29,7 +29,7 @@ pub enum TlsMode {
     Require,
 }
 
-/// A node's kinds of port.
+/// The kinds of port that a node listens on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     /// The port for native clients.
@@ -59,10 +59,10 @@ impl Default for Security {
 impl Security {
     /// The TLS settings for connections to other nodes; `None` if those are plain.
     pub fn outgoing(&self) -> Option<&ClientTls> {
-        self.tls.as_ref().filter(|_| self.tls_mode != TlsMode::Allow).map(|tls| &tls.outgoing)
+        self.tls.as_ref().filter(|_| self.tls_mode != TlsMode::Allow).map(|tls| &tls.connector)
     }
 
-    /// Whether a port takes connections without TLS.
+    /// Whether `port` accepts connections without TLS.
     pub fn accepts_plain(&self, port: Port) -> bool {
         self.tls.is_none() || self.tls_mode != TlsMode::Require || self.plain_ports.contains(&port)
     }

@@ -14,19 +14,19 @@
 //!
 //! Each folder imports only those before it: `api`, `state`, `locks`, `calls`, `commands`, `machine`, `snapshot`.
 //!
-//! **Exactly-once.** A command carries (session, sequence). The first execution's result is kept in
-//! the session until the client says, by `lowest_awaited`, that it has it; a retry gets that result
-//! and is not executed again. What is not remembered is not executed either: see [`Status`].
-//! Source: Raft, section 8; D. Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
+//! **Exactly-once.** A command carries (session, sequence). The first execution's result is kept in the session until
+//! the client says, by `lowest`, that it has it; a retry gets that result and is not executed again. A command
+//! whose result cannot be remembered is not executed: see [`Status`]. Source: Raft, section 8; D. Ongaro, "Consensus:
+//! Bridging Theory and Practice", section 6.3.
 //!
-//! **Snapshots** pause nothing: pages, tables and sessions are reference-counted, [`Snapshot`] holds
-//! references, and whoever writes to a shared one copies that one first.
+//! **Snapshots** pause nothing: pages, tables and sessions are reference-counted, [`Snapshot`] holds references, and
+//! shared data is copied on write.
 //!
 //! **Slots move** between groups by entries of both groups' logs: `machine/movement` has the calls, and [`SlotExport`]
 //! carries the content. What decides when a slot moves, and brings pieces from one group to the other, is
 //! not here.
 //!
-//! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`Allowance`] of memory is undone
+//! **Whole or not at all.** A call that meets one of its [`Limits`] or its entry's [`SizeLimit`] of memory is undone
 //! (`calls/whole`), and so is an atomic batch of which a command fails (`machine/atomic`).
 //!
 //! **Long calls** run in slices, between which the core does other things: `machine/slices`.
@@ -65,31 +65,33 @@ pub use sunstar_store::effects::Event;
 #[doc(hidden)]
 pub use sunstar_store::indexes::{KeyLock, LockMode};
 pub use sunstar_store::slots::{
-    Arrival, Data, Demand, Evictable, IMAGE_PAGES, LEAST_RANK, SlotCounts, SlotState,
+    DataSize, Evictable, EvictionGoal, Import, RANK_MIN, SNAPSHOT_PAGES, SlotCounts, SlotState,
 };
 pub use sunstar_store::transfer::{
-    PieceError, PiecePlace, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
-    WholeRound, round_begun_by,
+    PieceAddress, PieceError, PieceSummary, SlotContent, SlotError, SlotExport, SlotPieces,
+    StreamedSlot, round_base_hash,
 };
 pub use sunstar_txn::locks::Notice;
 
-pub use self::api::allowance::{Allowance, DataLimit, Need};
-pub use self::api::command::{Answer, Command, Operation, Place, SessionError, Status, WrongSlot};
+pub use self::api::allowance::{DataLimit, MemoryNeed, SizeLimit};
+pub use self::api::command::{
+    Answer, Command, Operation, Position, SessionError, Status, WrongSlot,
+};
 pub use self::api::limits::Limits;
-pub use self::api::lookups::Lookups;
+pub use self::api::lookups::LookupCounts;
 #[doc(hidden)]
-pub use self::calls::named_keys::{first_key, lock_of, named_keys};
-pub use self::commands::entry::draft::draft;
-pub use self::commands::legacy::only_shrinks;
-pub use self::commands::rehearsal::{CopyCache, Rehearsal, Setting, Situation};
+pub use self::calls::named_keys::{first_key, lock_for_key, named_keys};
+pub use self::commands::entry::draft::predict_requests;
+pub use self::commands::legacy::is_allowed_when_full;
+pub use self::commands::rehearsal::{KeyCopyCache, Rehearsal, RehearsalConfig, ResumeContext};
 pub use self::machine::Machine;
 pub use self::machine::batch::Batch;
 pub use self::machine::eviction::Victims;
-pub use self::machine::slices::{Sliced, Suspended};
+pub use self::machine::slices::{SuspendedTask, TaskProgress};
 #[doc(hidden)]
-pub use self::snapshot::decisions::Decisions;
+pub use self::snapshot::decisions::CommitDecisions;
 pub use self::snapshot::image::Image;
-pub use self::snapshot::remains::Remains;
-pub use self::snapshot::restore::{Restore, RestoreError};
+pub use self::snapshot::remains::GarbageQueue;
+pub use self::snapshot::restore::{RestoreError, Restorer};
 pub use self::snapshot::writer::Snapshot;
 pub use self::state::session::{SESSION_IDLE_MAX, SessionView};

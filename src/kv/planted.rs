@@ -5,49 +5,49 @@ sunstar_base::planted_bugs! {
     RetryExecuted,
     /// A session's results are not in the snapshot.
     SnapshotWithoutResults,
-    /// A retry's answer names the entry that it came in, not the one of its execution.
+    /// A retry's answer has the retry's log position instead of that of the first execution.
     RepeatedElsewhere,
-    /// What a session has forgotten is executed.
+    /// A command is executed again after its session has discarded its result.
     ForgottenExecuted,
     /// In an atomic batch, the commands before the one that fails take effect.
     HalfBatch,
     /// An export of a slot counts as final although the slot is still served.
     FinalBeforeFrozen,
-    /// A frozen slot is read.
+    /// A slot that is frozen for migration still serves reads.
     FrozenRead,
-    /// An arrival that begins anew goes on with what came before.
+    /// A restarted slot import keeps the data of the previous attempt.
     RestartKeepsContent,
-    /// Only entries remove expired keys, some hundreds each, and no entry is made sooner for them.
+    /// Only log entries remove expired keys, a few hundred each, and no entry is proposed early to remove more.
     DueKeysPileUp,
-    /// A slot that comes from a group with a later log time brings that time to all slots.
+    /// Importing a slot from a group with a later log time advances the time of all slots.
     SlotSetsClock,
     /// The remembered replies of `ONCE` are lost when a slot moves.
     OnceLeftBehind,
-    /// A transaction is carried out although what it watches has changed.
+    /// A transaction executes although a watched key has changed.
     WatchIgnored,
     /// A key's version is only the index of its entry, so different groups give the same versions.
     VersionsOfOneLog,
-    /// A new waiter goes to the head of the line.
+    /// A newly blocked client is put at the front of the wait queue.
     NewestWaiterFirst,
     /// Two elements are popped for one waiter.
     WaiterServedTwice,
     /// A script's random numbers follow from an address in the replica's process.
     ScriptSeededLocally,
-    /// A call may grow the state beyond its entry's allowance.
+    /// A call may grow the state beyond its log entry's memory limit.
     AllowanceIgnored,
     /// A long call runs to its end without a pause.
     LongCallHoldsCore,
-    /// Only the first piece of a staged call is kept, and zeros for the others.
+    /// A call uploaded in chunks keeps only its first chunk; the rest is replaced by zeros.
     PieceDropped,
-    /// A transaction commits although a resolver was told that it never would.
+    /// A transaction commits although its primary slot has already reported it as aborted.
     FenceIgnored,
-    /// A prepared slot's requests run at another time, and with other random numbers, than their replies had.
+    /// Prepared writes are committed with another time and other random numbers than they were prepared with.
     HeldRunsLater,
-    /// A command runs although its pipeline's lock has lapsed.
+    /// A command runs although its pipeline's lock has expired.
     LapsedClaimEntered,
     /// A prepared slot's requests are refused for lack of memory, although their transaction has committed.
     RunNeedsRoom,
-    /// A prepared slot's requests draw other random numbers than their replies had, at the right time.
+    /// Prepared writes are committed with the right time but with different random numbers.
     RunDrawsAnew,
     /// A read of one slot does not wait for its locks.
     HeldSlotRead,
@@ -55,50 +55,50 @@ sunstar_base::planted_bugs! {
     HeldSlotWritten,
     /// A call on several slots of one group looks only at the locks of the first.
     HeldNeighbourUsed,
-    /// A primary slot whose transaction was abandoned tells every resolver that it is alive.
+    /// Each status query renews an abandoned transaction's lock, so the transaction never expires.
     AskingRenewsHold,
-    /// The stamp of a key that is not there stays the same although it has come and gone.
+    /// The version stamp of a missing key is unchanged after the key was created and deleted again.
     StampMissesRemovals,
     /// A command on all keys of one group does not wait for locks.
     KeyspaceIgnoresHolds,
-    /// A range of slots gets its receipt while others have locks in it.
+    /// A range of slots is prepared while other transactions hold locks in the range.
     RunOverHeldSlots,
-    /// A slot of a locked range moves away.
+    /// A slot migrates although a transaction has locked a slot range that includes it.
     HeldRunFrozen,
     /// A backup keeps a prepared slot as it is, although its transaction has committed.
     BackupIgnoresDecisions,
-    /// A blocking command that meets a lock on a later key is taken to wait, although it has no deadline.
+    /// A blocking command that finds a later key locked counts as blocked, although it has no deadline.
     HeldPopWaits,
-    /// The writes of a committed transaction meet a limit, and nobody learns of it.
+    /// The writes of a committed transaction exceed a limit and fail silently.
     CommitMeetsLimit,
-    /// A command runs although the one that it follows could not.
+    /// A pipelined command runs although the preceding command could not run.
     ChainGoesOn,
-    /// A key that is not there counts as free.
+    /// A missing key counts as unlocked.
     AbsentKeyUnlocked,
-    /// A new lock passes those who wait for its keys.
+    /// A new lock is granted ahead of the requests queued for its keys.
     LockPassesQueue,
-    /// A slot that is to leave keeps no new locks away.
+    /// A slot that is waiting to migrate still grants new locks.
     MoveStarves,
-    /// A key stays reserved for a blocked client that has been served from another.
+    /// A key stays reserved for a blocked client that was served from another key.
     ReservationLeftBehind,
-    /// A guest is served from a later key although an earlier one has an element.
+    /// A client blocked on keys in several slots is served from a later key although an earlier key has an element.
     GuestSkipsEarlierKeys,
-    /// Each slot of a transaction goes by its own clock.
+    /// Each slot of a transaction uses its own clock.
     OwnDates,
-    /// A rehearsed transaction commits although a key that it has only read has changed.
+    /// A transaction commits although a key that its trial run at the gateway only read has changed.
     RehearsedReadIgnored,
-    /// A rehearsal that only reads does not look at its keys a second time.
+    /// A read-only trial run at the gateway does not validate its keys afterwards.
     RehearsalNotValidated,
-    /// A rehearsal uses the copy that an earlier one has left, although the key has changed since.
+    /// A trial run at the gateway uses a cached copy of a key that has since changed.
     CachedCopyTrusted,
     /// A slot moves away although the record of its prepared writes is in another slot.
     GroupedSlotLeaves,
-    /// Two keepers of one transaction that a move has brought into one group prepare the same slot.
+    /// After a migration puts two prepare records of one transaction into one group, both prepare the same slot.
     KeepersShareGroup,
-    /// The writes of a script that its group has prepared are not kept for the commit.
+    /// A script's writes are left out of the prepare record, so the commit does not apply them.
     ScriptWritesNotPrepared,
-    /// A backup finishes a grouped transaction only in the slot that has its record.
+    /// A backup commits a multi-slot prepare record only in the slot that stores the record.
     BackupFinishesKeepersOnly,
-    /// A `SET` on the direct path does not wait for the locks of others.
+    /// A `SET` on the fast path ignores other clients' locks.
     DirectWritePassesLock,
 }

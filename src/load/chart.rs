@@ -1,4 +1,4 @@
-//! Draws a sweep: latency over throughput, as SVG.
+//! Plots latency against throughput for a series of request rates, as SVG.
 
 use std::error::Error;
 
@@ -6,7 +6,7 @@ use plotters::prelude::*;
 
 use super::Report;
 use super::report::millis;
-use super::sweep::Point;
+use super::sweep::RateResult;
 
 /// A percentile's name, its colour, and its value in µs. The colours suit readers who are colour-blind (Okabe and Ito).
 type Curve = (&'static str, RGBColor, fn(&Report) -> u64);
@@ -22,17 +22,17 @@ const FONT: &str = "sans-serif";
 const PLOT_WIDTH: u32 = 800;
 const LEGEND_WIDTH: u32 = 90;
 
-/// The text of an SVG file.
-pub(super) fn draw(title: &str, points: &[Point]) -> String {
+/// Renders the chart and returns the SVG text.
+pub(super) fn draw(title: &str, points: &[RateResult]) -> String {
     let mut svg = String::new();
     draw_into(&mut svg, title, points).expect("it draws into memory");
     svg
 }
 
-fn draw_into(svg: &mut String, title: &str, points: &[Point]) -> Result<(), Box<dyn Error>> {
+fn draw_into(svg: &mut String, title: &str, points: &[RateResult]) -> Result<(), Box<dyn Error>> {
     let reports = || points.iter().map(|point| &point.report);
     let fastest = reports().map(|it| it.ops_per_s).fold(1.0, f64::max);
-    // Whole powers of ten, so that both ends of the logarithmic axis have a label.
+    // Round the limits to powers of ten, so that both ends of the logarithmic axis have a label.
     let decade = |micros: Option<u64>| 10_u64.pow(micros.unwrap_or(1).max(1).ilog10());
     let least = millis(decade(reports().map(|it| it.p50_us).min()));
     let most = millis(10 * decade(reports().map(|it| it.p999_us).max()));
@@ -61,7 +61,7 @@ fn draw_into(svg: &mut String, title: &str, points: &[Point]) -> Result<(), Box<
         let line = reports().map(|it| (it.ops_per_s, millis(latency(it)).max(least)));
         let style = colour.filled().stroke_width(2);
         chart.draw_series(LineSeries::new(line, style).point_size(3))?;
-        // The highest curve is named first.
+        // The legend lists the highest percentile at the top.
         let y = 110 - 22 * row;
         legend.draw(&PathElement::new([(0, y), (20, y)], style))?;
         legend.draw(&Text::new(name, (28, y - 5), (FONT, 14)))?;

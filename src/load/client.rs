@@ -1,4 +1,4 @@
-//! The clients that a load is made with.
+//! The clients that generate the benchmark's load.
 
 use sunstar_base::{Sequence, SessionId, Time};
 use sunstar_client::blocking::Machine;
@@ -11,67 +11,68 @@ use sunstar_wire::resp::{Reader, Token};
 
 use super::options::LoadOptions;
 
-/// A client under load, whatever it speaks.
+/// A benchmark client for any protocol.
 pub(super) trait Client: Machine {
-    /// The client numbered `number`.
+    /// Creates the client with the index `number`.
     fn new(options: &LoadOptions, number: usize) -> Self;
 
-    /// Whether it knows whom to send commands to.
+    /// Returns whether the client knows which servers to send commands to.
     fn is_ready(&self) -> bool;
 
-    /// Why it is not ready, as far as a server said so.
+    /// Returns the server error that keeps the client from being ready, if any.
     fn complaint(&self) -> Option<&str>;
 
-    /// Why waiting will not make it ready.
+    /// Returns a permanent error, after which the client will never become ready.
     fn refusal(&self) -> Option<&str>;
 
-    /// Takes a command; its end will be told with `ticket`.
+    /// Submits a command. Its result will carry `ticket`.
     fn submit(&mut self, now: Time, ticket: u64, command: Command<'_>);
 
-    /// The next command that came to its end, if any.
-    fn take_ended(&mut self) -> Option<Ended<'_>>;
+    /// Takes the result of the next completed command, if any.
+    fn take_ended(&mut self) -> Option<CommandResult<'_>>;
 
-    /// Whether there is one although nothing was received.
+    /// Returns whether a completed command is available without waiting for I/O.
     fn has_ended(&self) -> bool;
 
     /// When `handle_timeout` is to be called, if nothing else happens.
     fn deadline(&self) -> Option<Time>;
 
-    /// Time passed.
+    /// Processes the timers that have expired by `now`.
     fn handle_timeout(&mut self, now: Time);
 
-    /// How many servers it knows.
+    /// Returns the number of servers that the client knows.
     fn server_count(&self) -> usize;
 
-    /// What it went through.
+    /// Returns the client's counters of retries and lost connections.
     fn counters(&self) -> Counters;
 
-    /// Ends it: it is driven on until `is_closed`.
+    /// Starts shutting down. The caller must keep driving the client until `is_closed`.
     fn shut_down(&mut self, now: Time);
 
     /// Whether nothing more needs to be sent or awaited after `shut_down`.
     fn is_closed(&self) -> bool;
 }
 
-/// A command that came to its end.
+/// The result of a completed command.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ended<'a> {
-    /// As our client tells it.
-    Told(Completion<'a>),
-    /// A server that speaks as Redis does refused it in these words: it did not happen.
+pub(super) enum CommandResult<'a> {
+    /// A result in the native client's format.
+    Completed(Completion<'a>),
+    /// A Redis-protocol error reply. The command was not executed.
     Refused {
-        /// As given to `submit`.
+        /// The ticket that was passed to `submit`.
         ticket: u64,
-        /// An error, which begins with its code.
-        words: &'a str,
+        /// The error message, starting with its code.
+        message: &'a str,
     },
 }
 
-impl<'a> Ended<'a> {
-    /// What a reply in RESP says of its command.
-    pub(super) fn of_reply(ticket: u64, reply: &'a [u8]) -> Self {
-        let told =
-            |outcome| Self::Told(Completion { ticket, outcome, evidence: Evidence::default() });
+impl<'a> CommandResult<'a> {
+    /// Converts a RESP reply into a command's result.
+    pub(super) fn from_reply(ticket: u64, reply: &'a [u8]) -> Self {
+        let told = |outcome| {
+            Self::Completed(Completion { ticket, outcome, evidence: Evidence::default() })
+        };
         let applied = |effect, number, value| {
             told(Outcome::Applied(Applied { effect, number, value, place: Place::default() }))
         };
@@ -82,27 +83,27 @@ impl<'a> Ended<'a> {
             Ok(Token::Null | Token::NullArray) => applied(Effect::NotFound, 0, &[]),
             Ok(Token::Error(error)) if !error.starts_with(b"UNCERTAIN ") => Self::Refused {
                 ticket,
-                words: str::from_utf8(error).unwrap_or("an unreadable error"),
+                message: str::from_utf8(error).unwrap_or("an unreadable error"),
             },
-            // Our door says so at the end of its patience; and no load asks for arrays.
+            // The gateway replies `UNCERTAIN` when it times out, and no workload expects an array.
             _ => told(Outcome::Unknown(Doubt::TimedOut)),
         }
     }
 
-    /// As given to `submit`.
+    /// Returns the ticket that was passed to `submit`.
     pub(super) const fn ticket(&self) -> u64 {
         match self {
-            Self::Told(completion) => completion.ticket,
+            Self::Completed(completion) => completion.ticket,
             Self::Refused { ticket, .. } => *ticket,
         }
     }
 
-    /// The record of the command that was `begun` under this ticket; see [`Completion::record`].
+    /// Builds the command's history record; see [`Completion::record`].
     pub(super) fn record(&self, begun: history::Begun, completed: Time) -> history::Record {
         match self {
-            Self::Told(completion) => completion.record(begun, completed),
-            Self::Refused { words, .. } => {
-                let outcome = history::Outcome::Rejected { reason: (*words).to_owned() };
+            Self::Completed(completion) => completion.record(begun, completed),
+            Self::Refused { message, .. } => {
+                let outcome = history::Outcome::Rejected { reason: (*message).to_owned() };
                 begun.ended(SessionId::default(), Sequence::default(), completed, outcome)
             }
         }
@@ -133,8 +134,8 @@ impl Client for Core {
         self.submit(now, ticket, command).expect("keys and values are within the limits");
     }
 
-    fn take_ended(&mut self) -> Option<Ended<'_>> {
-        self.poll_completion().map(Ended::Told)
+    fn take_ended(&mut self) -> Option<CommandResult<'_>> {
+        self.poll_completion().map(CommandResult::Completed)
     }
 
     fn has_ended(&self) -> bool {

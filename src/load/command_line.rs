@@ -18,18 +18,18 @@ use sunstar_cli::{byte_size, ports};
 use sunstar_client::{Access, Options};
 
 use super::data_types::{DataType, TypedLoad};
-use super::sweep::{HEAD, Point, sweep};
+use super::sweep::{RateResult, TABLE_HEADER, sweep};
 use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
 
-/// One value of a flag, not several.
-type SlotRuns = Vec<slot_runs::Run>;
+/// An alias that makes clap treat the list as one flag value instead of several.
+type SlotRanges = Vec<slot_runs::Run>;
 
 #[derive(Debug, Args)]
 struct Arguments {
     /// Client addresses of the servers, as comma-separated host:port; one node of a cluster is
     /// enough. A port alone is on 127.0.0.1. The Redis protocols have no default.
     #[arg(default_value = "127.0.0.1:7400", required_if_eq_any = [("protocol", "resp"), ("protocol", "resp-cluster")])]
-    #[arg(long, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET", value_parser = ports::target)]
+    #[arg(long, value_delimiter = ',', env = "SUNSTAR_LOAD_TARGET", value_parser = ports::parse_target)]
     target: Vec<String>,
     /// The wire protocol.
     #[arg(long, value_enum, default_value = "native")]
@@ -73,7 +73,7 @@ struct Arguments {
     keys: u64,
     /// Use only keys in these slots, such as 0-99,200.
     #[arg(long, value_name = "SLOTS", value_parser = slot_runs::parse)]
-    slots: Option<SlotRuns>,
+    slots: Option<SlotRanges>,
     /// How keys are chosen.
     #[arg(long, value_enum, default_value = "uniform")]
     distribution: DistributionName,
@@ -110,7 +110,7 @@ impl Arguments {
         self.workload.unwrap_or(implied)
     }
 
-    /// Refuses what would measure something else than was asked for, or lose what was measured.
+    /// Rejects contradictory options and unwritable output files before the benchmark starts.
     fn check(&self) -> Result<(), String> {
         let workload = self.workload();
         if let Some((asked, fixed)) = self.read_percent.zip(workload.fixed_read_percent())
@@ -122,19 +122,19 @@ impl Arguments {
                 workload.name()
             ));
         }
-        if workload.parts().1.is_some() && self.history.is_some() {
+        if workload.workload_and_type().1.is_some() && self.history.is_some() {
             return Err("--history records only the workloads put, append, get and mixed".into());
         }
         if self.history.is_some() && self.history == self.hgrm {
             return Err("--history and --hgrm name the same file: give each its own".into());
         }
         let mut files = [&self.history, &self.hgrm, &self.svg].into_iter().flatten();
-        files.try_for_each(|path| check_writable(path).map_err(|error| unwritable(path, &error)))
+        files.try_for_each(|path| check_writable(path).map_err(|error| write_error(path, &error)))
     }
 
     /// The options that have no effect on the workload, by their IDs.
-    fn unused(&self) -> Vec<&'static str> {
-        let (workload, data_type) = self.workload().parts();
+    fn unused_options(&self) -> Vec<&'static str> {
+        let (workload, data_type) = self.workload().workload_and_type();
         let only_reads = workload == Workload::Get || self.read_percent == Some(100);
         let has_no_values = matches!(data_type, Some(DataType::Set | DataType::SortedSet));
         let options = [
@@ -185,7 +185,7 @@ impl WorkloadName {
         self.to_possible_value().expect("none is skipped").get_name().to_owned()
     }
 
-    /// Its share of reads, unless `--read-percent` sets that.
+    /// Returns the workload's fixed percentage of reads, or `None` if `--read-percent` sets it.
     const fn fixed_read_percent(self) -> Option<u32> {
         match self {
             Self::Put | Self::Append => Some(0),
@@ -194,7 +194,7 @@ impl WorkloadName {
         }
     }
 
-    const fn parts(self) -> (Workload, Option<DataType>) {
+    const fn workload_and_type(self) -> (Workload, Option<DataType>) {
         let data_type = match self {
             Self::Put => return (Workload::Put, None),
             Self::Append => return (Workload::Append, None),
@@ -245,7 +245,7 @@ Exit codes: 0 every command was answered; 1 some were rejected or have an unknow
 pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     let arguments = Arguments::from_arg_matches(matches).expect("parsed by `command`");
     let cause = format!("the workload {} does not use it here", arguments.workload().name());
-    warn_of_unused(program, matches, &arguments.unused(), &cause);
+    warn_of_unused(program, matches, &arguments.unused_options(), &cause);
     match measure(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
@@ -256,18 +256,18 @@ pub fn run(program: &str, matches: &ArgMatches) -> ExitCode {
     }
 }
 
-/// Warns of each option among `ids` that was typed, and has no effect for this `cause`.
+/// Warns that each option in `ids` given on the command line has no effect, for the reason `cause`.
 pub fn warn_of_unused(program: &str, matches: &ArgMatches, ids: &[&str], cause: &str) {
     for id in ids.iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
         eprintln!("{program}: warning: --{} has no effect: {cause}", id.replace('_', "-"));
     }
 }
 
-/// Returns whether every command was answered.
+/// Runs the benchmark and prints its report. Returns whether every command succeeded.
 fn measure(arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
     let options = options(arguments, arguments.access.read()?);
-    let (_, data_type) = arguments.workload().parts();
+    let (_, data_type) = arguments.workload().workload_and_type();
     let typed = data_type.map(|data_type| TypedLoad { data_type, elements: arguments.elements });
     if let Some(rates) = &arguments.sweep {
         return measure_sweep(arguments, &options, typed, rates);
@@ -295,14 +295,14 @@ fn measure_sweep(
     }
     let title =
         format!("Workload {}, protocol {}", arguments.workload().name(), options.protocol.name());
-    let mut tell = |points: &[Point]| {
+    let mut tell = |points: &[RateResult]| {
         if points.len() == 1 && arguments.output == Output::Text {
-            println!("{HEAD}");
+            println!("{TABLE_HEADER}");
         }
         arguments.output.print(&points[points.len() - 1]);
         arguments.svg.iter().try_for_each(|path| write(path, &chart::draw(&title, points)))
     };
-    // A rate far beyond the cluster's would take many times its duration to catch up.
+    // Cap each run, because a rate far above the cluster's capacity would take many times `--duration` to finish.
     let seconds_max = (arguments.warmup + 2 * arguments.duration).as_secs_f64();
     let mut run = |options: &LoadOptions| {
         let mut goes_on = |progress: Progress| progress.elapsed_s < seconds_max;
@@ -324,9 +324,9 @@ impl Output {
     }
 }
 
-/// A wrong path is to show before minutes of load. It leaves the file as it was.
+/// Checks that `path` is writable without changing it, so that a wrong path fails before a long benchmark.
 fn check_writable(path: &Path) -> std::io::Result<()> {
-    // The reader of a named pipe would take this look for the end of the file.
+    // Do not open a named pipe, because its reader would see the close as the end of the file.
     if path.metadata().is_ok_and(|found| found.file_type().is_fifo()) {
         return Ok(());
     }
@@ -336,15 +336,15 @@ fn check_writable(path: &Path) -> std::io::Result<()> {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(path, text).map_err(|error| unwritable(path, &error))
+    std::fs::write(path, text).map_err(|error| write_error(path, &error))
 }
 
-fn unwritable(path: &Path, error: &std::io::Error) -> String {
+fn write_error(path: &Path, error: &std::io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
 fn options(arguments: &Arguments, access: Access) -> LoadOptions {
-    let (workload, data_type) = arguments.workload().parts();
+    let (workload, data_type) = arguments.workload().workload_and_type();
     LoadOptions {
         targets: arguments.target.clone(),
         protocol: match arguments.protocol {
@@ -374,10 +374,10 @@ fn options(arguments: &Arguments, access: Access) -> LoadOptions {
     }
 }
 
-/// Reads the size of a load's values.
+/// Parses the value of `--value-size`.
 ///
 /// # Errors
-/// If it is no size, or more than a load writes.
+/// If `text` is not a size, or exceeds the largest value that the benchmark writes.
 pub fn value_size(text: &str) -> Result<usize, String> {
     let size = usize::try_from(byte_size::parse(text)?).ok().filter(|&size| size <= VALUE_MAX);
     size.ok_or_else(|| {
@@ -389,7 +389,7 @@ pub fn value_size(text: &str) -> Result<usize, String> {
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Arguments {
+    fn parse(line: &str) -> Arguments {
         let line = format!("bench --target 7,a:8 {line}");
         let matches =
             command("bench").try_get_matches_from(line.split_whitespace()).expect("valid");
@@ -397,14 +397,14 @@ mod tests {
     }
 
     #[test]
-    fn short_forms_are_read() {
-        let options = options(&read("--value-size 1KiB --read-percent 90"), Access::default());
+    fn bare_ports_and_size_units_are_parsed() {
+        let options = options(&parse("--value-size 1KiB --read-percent 90"), Access::default());
         assert_eq!(options.targets, ["127.0.0.1:7", "a:8"]);
         assert_eq!(
             (options.value_size, options.workload, options.read_percent),
             (1_024, Workload::Mixed, 90)
         );
-        assert!(value_size("2MiB").is_err() && ports::target("host").is_err());
+        assert!(value_size("2MiB").is_err() && ports::parse_target("host").is_err());
     }
 
     #[test]
@@ -417,23 +417,26 @@ mod tests {
             ("get", 90, false),
             ("hash", 90, true),
         ] {
-            let checked = read(&format!("--workload {workload} --read-percent {percent}")).check();
+            let checked = parse(&format!("--workload {workload} --read-percent {percent}")).check();
             assert_eq!(checked.is_ok(), fits, "{workload} {percent}: {checked:?}");
         }
-        assert_eq!(read("--workload get").unused(), ["elements"]);
-        assert_eq!(read("--workload get --no-preload").unused(), ["elements", "value_size"]);
-        assert_eq!(read("--workload set").unused(), ["value_size"]);
-        assert!(read("--workload list").unused().is_empty());
+        assert_eq!(parse("--workload get").unused_options(), ["elements"]);
+        assert_eq!(
+            parse("--workload get --no-preload").unused_options(),
+            ["elements", "value_size"]
+        );
+        assert_eq!(parse("--workload set").unused_options(), ["value_size"]);
+        assert!(parse("--workload list").unused_options().is_empty());
     }
 
     #[test]
-    fn every_file_is_tried_before_the_load() {
+    fn output_files_are_checked_before_the_run() {
         let folder = tempfile::tempdir().expect("made");
         let folder = folder.path().display();
         for flag in ["--hgrm", "--history", "--sweep 1 --svg"] {
-            let checked = read(&format!("{flag} {folder}/absent/file")).check();
+            let checked = parse(&format!("{flag} {folder}/absent/file")).check();
             assert!(checked.is_err_and(|error| error.contains("cannot write")), "{flag}");
-            assert_eq!(read(&format!("{flag} {folder}/file")).check(), Ok(()));
+            assert_eq!(parse(&format!("{flag} {folder}/file")).check(), Ok(()));
         }
         assert!(!Path::new(&format!("{folder}/file")).exists());
     }

@@ -1,10 +1,10 @@
-//! Loads on Redis' data types and scripts.
+//! Benchmark workloads for Redis data types and scripts.
 
 use sunstar_base::call::push_argument;
 
 use super::keys::Prefix;
 
-/// What the keys hold, and how they are used.
+/// The Redis data type, or Lua script, that a workload exercises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DataType {
     Hash,
@@ -15,24 +15,24 @@ pub(super) enum DataType {
     Script,
 }
 
-/// A load of Redis' commands. Each key stays at about so many `elements`.
+/// A workload on one Redis data type. Each key holds about `elements` elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TypedLoad {
     pub(super) data_type: DataType,
     pub(super) elements: u32,
 }
 
-/// What one command works with.
+/// The arguments of one generated command.
 pub(super) struct Operands<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
-    /// Below `elements`.
+    /// The element's index, less than `TypedLoad::elements`.
     pub(super) element: u32,
     pub(super) score: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum Operation {
     Read,
     Write,
     /// Trims a list that has grown too long.
@@ -44,7 +44,7 @@ const WRITING_SCRIPT: &[u8] =
 const READING_SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 
 impl TypedLoad {
-    /// Each type has its own keys, so one load can follow another.
+    /// Returns the key prefix. Each type has its own, so that different workloads can run on the same cluster.
     pub(super) const fn prefix(self) -> Prefix {
         match self.data_type {
             DataType::Hash => b"loadh",
@@ -56,10 +56,10 @@ impl TypedLoad {
         }
     }
 
-    /// Appends a command as a call. `is_native`: for a group, which knows scripts by another name than a gateway does.
-    pub(super) fn write_call(
+    /// Encodes a command into `call`. With `is_native`, scripts use the internal `RUN` command instead of `EVAL`.
+    pub(super) fn encode_command(
         self,
-        access: Access,
+        access: Operation,
         is_native: bool,
         Operands { key, value, element, score }: &Operands<'_>,
         call: &mut Vec<u8>,
@@ -68,30 +68,30 @@ impl TypedLoad {
         let [first, second] = &mut numbers;
         let name = first.format(*element).as_bytes();
         let words: &[&[u8]] = match (self.data_type, access) {
-            (DataType::Hash, Access::Read) => &[b"HGET", key, name],
+            (DataType::Hash, Operation::Read) => &[b"HGET", key, name],
             (DataType::Hash, _) => &[b"HSET", key, name, value],
-            (DataType::List, Access::Read) => &[b"LINDEX", key, name],
-            (DataType::List, Access::Write) => &[b"LPUSH", key, value],
-            (DataType::List, Access::Shrink) => {
+            (DataType::List, Operation::Read) => &[b"LINDEX", key, name],
+            (DataType::List, Operation::Write) => &[b"LPUSH", key, value],
+            (DataType::List, Operation::Shrink) => {
                 &[b"LTRIM", key, b"0", second.format(self.elements - 1).as_bytes()]
             }
-            (DataType::Set, Access::Read) => &[b"SISMEMBER", key, name],
+            (DataType::Set, Operation::Read) => &[b"SISMEMBER", key, name],
             (DataType::Set, _) if score % 2 == 0 => &[b"SADD", key, name],
             (DataType::Set, _) => &[b"SREM", key, name],
-            (DataType::SortedSet, Access::Read) => &[b"ZRANK", key, name],
+            (DataType::SortedSet, Operation::Read) => &[b"ZRANK", key, name],
             (DataType::SortedSet, _) => &[b"ZADD", key, second.format(*score).as_bytes(), name],
-            (DataType::Stream, Access::Read) => &[b"XLEN", key],
+            (DataType::Stream, Operation::Read) => &[b"XLEN", key],
             (DataType::Stream, _) => {
                 let length = second.format(self.elements).as_bytes();
                 &[b"XADD", key, b"MAXLEN", length, b"*", b"field", value]
             }
-            (DataType::Script, Access::Read) if is_native => {
+            (DataType::Script, Operation::Read) if is_native => {
                 &[b"RUN_RO", b"", b"", b"", READING_SCRIPT, b"1", key]
             }
             (DataType::Script, _) if is_native => {
                 &[b"RUN", b"", b"", b"", WRITING_SCRIPT, b"1", key, value]
             }
-            (DataType::Script, Access::Read) => &[b"EVAL_RO", READING_SCRIPT, b"1", key],
+            (DataType::Script, Operation::Read) => &[b"EVAL_RO", READING_SCRIPT, b"1", key],
             (DataType::Script, _) => &[b"EVAL", WRITING_SCRIPT, b"1", key, value],
         };
         for word in words {
@@ -99,12 +99,12 @@ impl TypedLoad {
         }
     }
 
-    /// The writes that fill one key.
-    pub(super) fn first_writes(self) -> u64 {
+    /// Returns the number of writes needed to preload one key.
+    pub(super) fn preload_writes(self) -> u64 {
         if self.data_type == DataType::Script { 1 } else { self.elements.into() }
     }
 
-    /// Whether a write that was answered with this number has left its key too long.
+    /// Returns whether a list needs trimming after a write returned `length`.
     pub(super) fn is_too_long(self, length: i64) -> bool {
         self.data_type == DataType::List && length > self.elements.into()
     }

@@ -1,74 +1,72 @@
-//! The loop that keeps commands outstanding and takes their answers.
+//! The benchmark's event loop, which keeps commands in flight and collects their replies.
 
 use hdrhistogram::Histogram;
 use sunstar_base::{Micros, Time};
-use sunstar_cli::ports::{DOUBT_AFTER, describe_wrong};
+use sunstar_cli::ports::{PROBE_DELAY, describe_mismatch};
 use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
-use super::client::{Client, Ended};
+use super::client::{Client, CommandResult};
 use super::data_types::TypedLoad;
-use super::mix::{Choice, Kind, Mix};
+use super::mix::{CommandKind, CommandPlan, Generator};
 use super::options::{LoadError, LoadOptions, Protocol};
 use super::recorder::Recorder;
 use super::report::{Progress, Report};
-use super::{nap, process_cpu, seconds};
+use super::{process_cpu, seconds, sleep_time};
 
-/// Everything one load needs.
+/// The state of one benchmark run.
 pub(super) struct Engine<'a, C> {
     options: &'a LoadOptions,
     clock: Clock,
     sockets: Sockets,
-    clients: Vec<Driven<C>>,
-    mix: Mix,
-    /// The values of its answers are replies in RESP, which may be errors.
-    has_calls: bool,
-    /// What each outstanding command is; its ticket is its place here.
-    slots: Vec<Slot>,
-    /// Places in `slots` that are free.
-    free: Vec<u32>,
-    /// Commands outstanding.
+    clients: Vec<ClientState<C>>,
+    generator: Generator,
+    /// Whether the native client's results hold RESP replies, which may be errors.
+    has_resp_results: bool,
+    /// The in-flight commands, indexed by ticket.
+    pending: Vec<PendingCommand>,
+    /// The unused indexes of `pending`.
+    free_tickets: Vec<u32>,
+    /// The number of commands in flight.
     in_flight: usize,
-    /// Whose turn the next command of an open loop is.
+    /// The client that gets the next open-loop command, in round-robin order.
     next_client: usize,
-    /// What started before is not counted.
-    counted_from: Time,
-    tally: Tally,
-    /// `None`: nobody asked for a history.
+    /// The end of the warm-up. Commands that started earlier are not counted.
+    warmup_end: Time,
+    tally: RunStats,
+    /// The history writer, if `--history` was given.
     recorder: Option<Recorder>,
 }
 
-/// One client.
-struct Driven<C> {
+/// A client with its in-flight count and limit.
+struct ClientState<C> {
     client: C,
     outstanding: usize,
-    /// Commands outstanding, at most.
-    share: usize,
+    outstanding_max: usize,
 }
 
-/// An outstanding command.
 #[derive(Clone, Copy, Debug)]
-struct Slot {
-    choice: Choice,
-    /// When it began, or in an open loop was to begin.
+struct PendingCommand {
+    plan: CommandPlan,
+    /// When the command started or, in an open loop, was scheduled to start.
     started: Time,
 }
 
-/// What has been counted.
-struct Tally {
+/// The counters and latency histograms of a run.
+struct RunStats {
     ops: u64,
     reads: u64,
-    /// Commands that an open loop has begun.
-    begun: u64,
+    /// The number of commands started in open-loop (fixed-rate) mode.
+    started_commands: u64,
     errors: u64,
     unknown: u64,
     first_failure: Option<String>,
     /// When the last counted command was answered.
-    last_answer: Time,
-    /// Latencies since the last progress.
-    recent: Histogram<u64>,
-    /// All latencies before.
-    total: Histogram<u64>,
+    last_reply_at: Time,
+    /// The latencies since the last progress report.
+    recent_latencies: Histogram<u64>,
+    /// The latencies up to the last progress report.
+    earlier_latencies: Histogram<u64>,
 }
 
 impl<'a, C: Client> Engine<'a, C> {
@@ -80,10 +78,17 @@ impl<'a, C: Client> Engine<'a, C> {
         let mut clients = Vec::with_capacity(options.connections);
         for number in 0..options.connections {
             let rest = usize::from(number < options.in_flight % options.connections);
-            let share = options.in_flight / options.connections + rest;
-            clients.push(Driven { client: C::new(options, number), outstanding: 0, share });
+            let outstanding_max = options.in_flight / options.connections + rest;
+            clients.push(ClientState {
+                client: C::new(options, number),
+                outstanding: 0,
+                outstanding_max,
+            });
         }
-        let unused = Slot { choice: Mix::new(options, typed).first_write(0), started: Time(0) };
+        let unused = PendingCommand {
+            plan: Generator::new(options, typed).preload_command(0),
+            started: Time(0),
+        };
         let places = u32::try_from(options.in_flight).expect("checked: 10 million at most");
         let clock = Clock::new();
         let recorder = match &options.history {
@@ -95,14 +100,14 @@ impl<'a, C: Client> Engine<'a, C> {
             clock,
             sockets: Sockets::with_access(options.access.clone())?,
             clients,
-            mix: Mix::new(options, typed),
-            has_calls: typed.is_some() && options.protocol == Protocol::Native,
-            slots: vec![unused; options.in_flight],
-            free: (0..places).rev().collect(),
+            generator: Generator::new(options, typed),
+            has_resp_results: typed.is_some() && options.protocol == Protocol::Native,
+            pending: vec![unused; options.in_flight],
+            free_tickets: (0..places).rev().collect(),
             in_flight: 0,
             next_client: 0,
-            counted_from: Time(u64::MAX),
-            tally: Tally::new(),
+            warmup_end: Time(u64::MAX),
+            tally: RunStats::new(),
             recorder,
         };
         engine.await_servers()?;
@@ -118,7 +123,7 @@ impl<'a, C: Client> Engine<'a, C> {
             complaint: complaint.map(|words| format!(" ({words})")).unwrap_or_default(),
         };
         let until = self.clock.now() + client.operation_timeout;
-        let mut doubt_at = Some(self.clock.now() + DOUBT_AFTER);
+        let mut doubt_at = Some(self.clock.now() + PROBE_DELAY);
         while let Some(waiting) = self.clients.iter().find(|driven| !driven.client.is_ready()) {
             if let Some(reason) = waiting.client.refusal() {
                 return Err(LoadError::Refused(reason.to_owned()));
@@ -128,59 +133,59 @@ impl<'a, C: Client> Engine<'a, C> {
                 return Err(unreachable(client.operation_timeout, complaint));
             }
             if doubt_at.take_if(|at| now >= *at).is_some() {
-                let wrong = describe_wrong(targets, *protocol != Protocol::Native, access);
+                let wrong = describe_mismatch(targets, *protocol != Protocol::Native, access);
                 let no_cluster = complaint.filter(|it| it.contains("cluster support disabled"));
                 if let Some(cause) = wrong.as_deref().or(no_cluster) {
-                    return Err(unreachable(DOUBT_AFTER, Some(cause)));
+                    return Err(unreachable(PROBE_DELAY, Some(cause)));
                 }
             }
-            self.turn(until);
+            self.poll_once(until);
         }
         Ok(())
     }
 
-    /// Fills every key, uncounted.
+    /// Writes every key before the measurement starts.
     pub(super) fn preload(&mut self) {
-        let (mut next, count) = (0, self.mix.first_writes());
+        let (mut next, count) = (0, self.generator.preload_writes());
         while next < count || self.in_flight > 0 {
             let now = self.clock.now();
             for position in 0..self.clients.len() {
-                while next < count && self.has_room(position) {
-                    let choice = self.mix.first_write(next);
-                    self.begin(position, choice, now, now);
+                while next < count && self.has_capacity(position) {
+                    let choice = self.generator.preload_command(next);
+                    self.start_command(position, choice, now, now);
                     next += 1;
                 }
             }
-            self.turn(Time(u64::MAX));
+            self.poll_once(Time(u64::MAX));
         }
     }
 
-    /// Loads for as long as the options say, and `goes_on` does not say no, and reports.
+    /// Runs for the configured duration, or until `goes_on` returns false, and returns the report.
     pub(super) fn measure(
         mut self,
         goes_on: &mut dyn FnMut(Progress) -> bool,
     ) -> Result<Report, LoadError> {
         let start = self.clock.now();
-        self.counted_from = start + self.options.warmup;
-        let mut end = self.counted_from + self.options.duration;
-        let mut seconds_of = Seconds { next: start + SECOND, last: start, last_ops: 0 };
+        self.warmup_end = start + self.options.warmup;
+        let mut end = self.warmup_end + self.options.duration;
+        let mut seconds_of = ProgressTimer { next_at: start + SECOND, last_at: start, last_ops: 0 };
         let mut cpu_before = None;
         let mut intended = start;
         while self.clock.now() < end || self.in_flight > 0 || intended < end {
             let now = self.clock.now();
-            if now >= self.counted_from && cpu_before.is_none() {
+            if now >= self.warmup_end && cpu_before.is_none() {
                 cpu_before = Some(process_cpu());
             }
             let wake = match self.options.rate {
-                Some(rate) => self.fill_open(now, end, rate, start, &mut intended),
-                None => self.fill_closed(now, end, &mut intended),
+                Some(rate) => self.fill_open_loop(now, end, rate, start, &mut intended),
+                None => self.fill_closed_loop(now, end, &mut intended),
             };
-            self.turn(wake.min(seconds_of.next));
-            if self.clock.now() >= seconds_of.next
+            self.poll_once(wake.min(seconds_of.next_at));
+            if self.clock.now() >= seconds_of.next_at
                 && !goes_on(self.progress(start, &mut seconds_of))
             {
                 end = end.min(self.clock.now());
-                // An open loop that is behind gives up what it has not begun.
+                // An open loop that is behind schedule drops the commands that it has not started.
                 intended = end;
             }
         }
@@ -192,24 +197,24 @@ impl<'a, C: Client> Engine<'a, C> {
         recorded.map(|()| report)
     }
 
-    /// Keeps every client's share outstanding until `end`.
-    fn fill_closed(&mut self, now: Time, end: Time, intended: &mut Time) -> Time {
+    /// Tops up every client to its in-flight limit until `end`. Returns the next wake-up time.
+    fn fill_closed_loop(&mut self, now: Time, end: Time, intended: &mut Time) -> Time {
         *intended = end;
         if now >= end {
             return Time(u64::MAX);
         }
         for position in 0..self.clients.len() {
-            while self.has_room(position) {
-                let choice = self.mix.choose();
-                self.begin(position, choice, now, now);
+            while self.has_capacity(position) {
+                let choice = self.generator.choose();
+                self.start_command(position, choice, now, now);
             }
         }
         end
     }
 
-    /// Begins every command whose time has come, as far as there is room; says when the next comes.
-    /// Those that find no room begin later but count from when they were to begin.
-    fn fill_open(
+    /// Starts all commands that are due, up to the in-flight limit, and returns when the next is due. A delayed
+    /// command's latency still counts from its scheduled start.
+    fn fill_open_loop(
         &mut self,
         now: Time,
         end: Time,
@@ -218,41 +223,41 @@ impl<'a, C: Client> Engine<'a, C> {
         intended: &mut Time,
     ) -> Time {
         while *intended <= now && *intended < end {
-            let Some(position) = self.next_with_room() else { return Time(u64::MAX) };
-            let choice = self.mix.choose();
-            self.begin(position, choice, *intended, now);
-            self.tally.begun += 1;
-            *intended = start + Micros(self.tally.begun * 1_000_000 / rate);
+            let Some(position) = self.next_free_client() else { return Time(u64::MAX) };
+            let choice = self.generator.choose();
+            self.start_command(position, choice, *intended, now);
+            self.tally.started_commands += 1;
+            *intended = start + Micros(self.tally.started_commands * 1_000_000 / rate);
         }
         if *intended < end { *intended } else { Time(u64::MAX) }
     }
 
-    fn has_room(&self, position: usize) -> bool {
+    fn has_capacity(&self, position: usize) -> bool {
         let client = &self.clients[position];
-        client.outstanding < client.share
+        client.outstanding < client.outstanding_max
     }
 
-    /// The next client, in turn, that may have one more command outstanding.
-    fn next_with_room(&mut self) -> Option<usize> {
+    /// Returns the next client, in round-robin order, that is below its in-flight limit.
+    fn next_free_client(&mut self) -> Option<usize> {
         for _ in 0..self.clients.len() {
             let position = self.next_client;
             self.next_client = (position + 1) % self.clients.len();
-            if self.has_room(position) {
+            if self.has_capacity(position) {
                 return Some(position);
             }
         }
         None
     }
 
-    fn begin(&mut self, position: usize, choice: Choice, started: Time, now: Time) {
-        let place = self.free.pop().expect("shares add up to the slots");
-        self.slots[place as usize] = Slot { choice, started };
+    fn start_command(&mut self, position: usize, plan: CommandPlan, started: Time, now: Time) {
+        let place = self.free_tickets.pop().expect("shares add up to the slots");
+        self.pending[place as usize] = PendingCommand { plan, started };
         let driven = &mut self.clients[position];
         driven.outstanding += 1;
         self.in_flight += 1;
         let ticket = u64::from(place);
         let recorder = &mut self.recorder;
-        self.mix.command(choice, |command| {
+        self.generator.command(plan, |command| {
             if let Some(recorder) = recorder {
                 recorder.begin(ticket, position as u64, &command, now);
             }
@@ -260,83 +265,90 @@ impl<'a, C: Client> Engine<'a, C> {
         });
     }
 
-    /// Sends, waits until something happens or `until`, and takes answers.
-    fn turn(&mut self, until: Time) {
+    /// Runs one event-loop iteration: sends, waits for I/O or `until`, and collects replies.
+    fn poll_once(&mut self, until: Time) {
         let now = self.clock.now();
         let mut until = until;
         let mut answered = false;
-        for (owner, Driven { client, .. }) in self.clients.iter_mut().enumerate() {
+        for (owner, ClientState { client, .. }) in self.clients.iter_mut().enumerate() {
             self.sockets.perform(owner, client, now);
             answered |= client.has_ended();
             until = until.min(client.deadline().unwrap_or(until));
         }
-        self.sockets.wait(Some(if answered { Micros(0) } else { nap(now, until) }));
+        self.sockets.wait(Some(if answered { Micros(0) } else { sleep_time(now, until) }));
         let now = self.clock.now();
         while let Some(ready) = self.sockets.take_ready() {
             self.sockets.handle(ready, &mut self.clients[ready.owner].client, now);
         }
         for position in 0..self.clients.len() {
             self.clients[position].client.handle_timeout(now);
-            self.take_answers(position, now);
+            self.collect_results(position, now);
         }
     }
 
-    fn take_answers(&mut self, position: usize, now: Time) {
+    fn collect_results(&mut self, position: usize, now: Time) {
         let driven = &mut self.clients[position];
-        // What was answered after this turn's time was read must not seem to have been answered before.
+        // Reread the clock, so that the history never dates a reply earlier than it was received.
         let taken = self.recorder.as_ref().map(|_| self.clock.now());
         while let Some(ended) = driven.client.take_ended() {
             let ended = match ended {
-                Ended::Told(Completion { ticket, outcome: Outcome::Applied(it), .. })
-                    if self.has_calls =>
-                {
-                    Ended::of_reply(ticket, it.value)
-                }
+                CommandResult::Completed(Completion {
+                    ticket,
+                    outcome: Outcome::Applied(it),
+                    ..
+                }) if self.has_resp_results => CommandResult::from_reply(ticket, it.value),
                 ended => ended,
             };
             if let (Some(recorder), Some(taken)) = (&mut self.recorder, taken) {
                 recorder.end(&ended, taken);
             }
             let place = u32::try_from(ended.ticket()).expect("a place in slots");
-            let slot = self.slots[place as usize];
-            self.free.push(place);
+            let slot = self.pending[place as usize];
+            self.free_tickets.push(place);
             driven.outstanding -= 1;
             self.in_flight -= 1;
-            if let Ended::Told(Completion { outcome: Outcome::Applied(applied), .. }) = &ended {
-                self.mix.learn(slot.choice, applied);
+            if let CommandResult::Completed(Completion {
+                outcome: Outcome::Applied(applied), ..
+            }) = &ended
+            {
+                self.generator.handle_reply(slot.plan, applied);
             }
-            if slot.started >= self.counted_from {
-                self.tally.count(&slot, &ended, now);
+            if slot.started >= self.warmup_end {
+                self.tally.record_result(&slot, &ended, now);
             } else {
-                self.tally.note_failure(&ended);
+                self.tally.record_failure(&ended);
             }
         }
     }
 
-    fn progress(&mut self, start: Time, seconds_of: &mut Seconds) -> Progress {
+    fn progress(&mut self, start: Time, seconds_of: &mut ProgressTimer) -> Progress {
         let now = self.clock.now();
         let tally = &mut self.tally;
-        let span = seconds(now.since(seconds_of.last));
+        let span = seconds(now.since(seconds_of.last_at));
         let progress = Progress {
             elapsed_s: seconds(now.since(start)),
             ops_per_s: per_second(tally.ops - seconds_of.last_ops, span),
-            p50_us: tally.recent.value_at_quantile(0.5),
-            p99_us: tally.recent.value_at_quantile(0.99),
+            p50_us: tally.recent_latencies.value_at_quantile(0.5),
+            p99_us: tally.recent_latencies.value_at_quantile(0.99),
             errors: tally.errors,
             unknown: tally.unknown,
             in_flight: self.in_flight,
-            warmup: now < self.counted_from,
+            warmup: now < self.warmup_end,
         };
-        tally.turn_page();
-        *seconds_of = Seconds { next: seconds_of.next + SECOND, last: now, last_ops: tally.ops };
+        tally.merge_recent();
+        *seconds_of = ProgressTimer {
+            next_at: seconds_of.next_at + SECOND,
+            last_at: now,
+            last_ops: tally.ops,
+        };
         progress
     }
 
     fn report(&mut self, end: Time, cpu: Micros) -> Report {
-        self.tally.turn_page();
+        self.tally.merge_recent();
         let tally = &mut self.tally;
-        let latencies = std::mem::replace(&mut tally.total, histogram());
-        let span = seconds(tally.last_answer.max(end).since(self.counted_from));
+        let latencies = std::mem::replace(&mut tally.earlier_latencies, histogram());
+        let span = seconds(tally.last_reply_at.max(end).since(self.warmup_end));
         let counters = || self.clients.iter().map(|driven| driven.client.counters());
         Report {
             r#loop: if self.options.rate.is_some() { "open" } else { "closed" },
@@ -361,82 +373,86 @@ impl<'a, C: Client> Engine<'a, C> {
         }
     }
 
-    /// Asks the groups to forget the sessions; waits for it a little.
+    /// Closes the clients' sessions, waiting briefly for confirmation.
     fn shut_down(mut self) {
-        let until = self.clock.now() + FAREWELL;
+        let until = self.clock.now() + SHUTDOWN_TIMEOUT;
         for driven in &mut self.clients {
             driven.client.shut_down(self.clock.now());
         }
         while self.clock.now() < until
             && !self.clients.iter().all(|driven| driven.client.is_closed())
         {
-            self.turn(until);
+            self.poll_once(until);
         }
     }
 }
 
-/// When progress is due, and what it counts from.
-struct Seconds {
-    next: Time,
-    last: Time,
+/// When the next progress report is due, and the time and command count of the last one.
+struct ProgressTimer {
+    next_at: Time,
+    last_at: Time,
     last_ops: u64,
 }
 
 const SECOND: Micros = Micros::from_secs(1);
 
-/// How long the end of a load waits for sessions to be closed.
-const FAREWELL: Micros = Micros::from_millis(500);
+/// How long to wait for sessions to close at the end of a run.
+const SHUTDOWN_TIMEOUT: Micros = Micros::from_millis(500);
 
-impl Tally {
+impl RunStats {
     fn new() -> Self {
         Self {
             ops: 0,
             reads: 0,
-            begun: 0,
+            started_commands: 0,
             errors: 0,
             unknown: 0,
             first_failure: None,
-            last_answer: Time(0),
-            recent: histogram(),
-            total: histogram(),
+            last_reply_at: Time(0),
+            recent_latencies: histogram(),
+            earlier_latencies: histogram(),
         }
     }
 
-    fn count(&mut self, slot: &Slot, ended: &Ended<'_>, now: Time) {
-        self.last_answer = now;
-        if self.note_failure(ended) {
+    fn record_result(&mut self, slot: &PendingCommand, ended: &CommandResult<'_>, now: Time) {
+        self.last_reply_at = now;
+        if self.record_failure(ended) {
             return;
         }
         self.ops += 1;
-        self.reads += u64::from(slot.choice.kind == Kind::Get);
-        self.recent.saturating_record(now.since(slot.started).0);
+        self.reads += u64::from(slot.plan.kind == CommandKind::Get);
+        self.recent_latencies.saturating_record(now.since(slot.started).0);
     }
 
-    /// Whether the command failed; then it is noted.
-    fn note_failure(&mut self, ended: &Ended<'_>) -> bool {
+    /// Counts the command if it failed, and returns whether it did.
+    fn record_failure(&mut self, ended: &CommandResult<'_>) -> bool {
         let (count, failure) = match ended {
-            Ended::Told(Completion { outcome: Outcome::Applied(_), .. }) => return false,
-            Ended::Told(Completion { outcome: Outcome::Rejected(reason), .. }) => {
+            CommandResult::Completed(Completion { outcome: Outcome::Applied(_), .. }) => {
+                return false;
+            }
+            CommandResult::Completed(Completion { outcome: Outcome::Rejected(reason), .. }) => {
                 (&mut self.errors, format!("rejected: {reason}"))
             }
-            Ended::Told(Completion { outcome: Outcome::Unknown(doubt), .. }) => {
+            CommandResult::Completed(Completion { outcome: Outcome::Unknown(doubt), .. }) => {
                 (&mut self.unknown, format!("outcome unknown: {doubt}"))
             }
-            Ended::Refused { words, .. } => (&mut self.errors, format!("rejected: {words}")),
+            CommandResult::Refused { message: words, .. } => {
+                (&mut self.errors, format!("rejected: {words}"))
+            }
         };
         *count += 1;
         self.first_failure.get_or_insert(failure);
         true
     }
 
-    /// Adds what is recent to the total.
-    fn turn_page(&mut self) {
-        self.total.add(&self.recent).expect("both have the same bounds");
-        self.recent.reset();
+    /// Moves the recent latencies into the cumulative histogram.
+    fn merge_recent(&mut self) {
+        self.earlier_latencies.add(&self.recent_latencies).expect("both have the same bounds");
+        self.recent_latencies.reset();
     }
 }
 
-/// Up to ten minutes, in microseconds, to three digits.
+/// Creates a latency histogram in microseconds, up to ten minutes, with three significant digits.
 fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 600_000_000, 3).expect("sound bounds")
 }

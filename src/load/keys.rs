@@ -1,4 +1,4 @@
-//! Which key a command is for, and what keys look like.
+//! Generates key names, and chooses the key for each command.
 
 use sunstar_base::Slot;
 use sunstar_base::slot_runs::Run;
@@ -6,50 +6,49 @@ use sunstar_base::slot_runs::Run;
 /// How often each key is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Distribution {
-    /// Each as often as any other.
+    /// All keys are equally likely.
     Uniform,
-    /// A few very often, as in YCSB: zipfian with exponent 0.99, the frequent keys scattered over
-    /// all.
+    /// A few hot keys, as in YCSB: Zipfian with exponent 0.99, scattered over the key space.
     Zipfian,
 }
 
-/// Chooses keys.
+/// The benchmark's key set and its access distribution.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     count: u64,
     distribution: Distribution,
-    /// The digits of each key, where they are not its number: those of chosen slots.
-    digits: Vec<u64>,
+    /// With `--slots`, the numeric suffix of each key. Otherwise empty, and a key's suffix is its index.
+    suffixes: Vec<u64>,
     prefix: Prefix,
 }
 
-/// Bytes of a key.
+/// The length of every key, in bytes.
 pub(super) const KEY_SIZE: usize = 16;
 
-/// What every key begins with; the rest are decimal digits.
+/// The fixed start of a key name. The rest of the name is decimal digits.
 pub(super) type Prefix = &'static [u8; 5];
 
-/// That of strings.
+/// The key prefix of the string workloads.
 pub(super) const PREFIX: Prefix = b"load-";
 
 impl Keys {
-    /// `count` keys of these slots; of all, if none are named.
+    /// Creates a set of `count` keys that hash to `slots`, or to any slot if `slots` is empty.
     pub(super) fn new(
         prefix: Prefix,
         count: u64,
         distribution: Distribution,
         slots: &[Run],
     ) -> Self {
-        let mut digits = Vec::new();
+        let mut suffixes = Vec::new();
         if !slots.is_empty() {
-            let is_wanted = |digits: &u64| {
-                let slot = Slot::of_key(&spelled(prefix, *digits)).number();
+            let is_wanted = |suffixes: &u64| {
+                let slot = Slot::of_key(&format_key(prefix, *suffixes)).number();
                 slots.iter().any(|&(first, last)| (first..=last).contains(&slot))
             };
             let count = usize::try_from(count).expect("checked with the options");
-            digits = (0..).filter(is_wanted).take(count).collect();
+            suffixes = (0..).filter(is_wanted).take(count).collect();
         }
-        Self { count, distribution, digits, prefix }
+        Self { count, distribution, suffixes, prefix }
     }
 
     pub(super) const fn count(&self) -> u64 {
@@ -58,11 +57,11 @@ impl Keys {
 
     /// The bytes of the key numbered `number`.
     pub(super) fn key(&self, number: u64) -> [u8; KEY_SIZE] {
-        let listed = usize::try_from(number).ok().and_then(|number| self.digits.get(number));
-        spelled(self.prefix, listed.copied().unwrap_or(number))
+        let listed = usize::try_from(number).ok().and_then(|number| self.suffixes.get(number));
+        format_key(self.prefix, listed.copied().unwrap_or(number))
     }
 
-    /// The number of the next key, `0..count`.
+    /// Draws a random key index in `0..count`.
     pub(super) fn choose(&self, random: &mut fastrand::Rng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.u64(0..self.count),
@@ -71,8 +70,8 @@ impl Keys {
     }
 }
 
-/// A key with such digits.
-fn spelled(prefix: Prefix, number: u64) -> [u8; KEY_SIZE] {
+/// Builds a key from `prefix` and the zero-padded `number`.
+fn format_key(prefix: Prefix, number: u64) -> [u8; KEY_SIZE] {
     let mut bytes = [b'0'; KEY_SIZE];
     bytes[..prefix.len()].copy_from_slice(prefix);
     let mut rest = number;
@@ -83,30 +82,30 @@ fn spelled(prefix: Prefix, number: u64) -> [u8; KEY_SIZE] {
     bytes
 }
 
-/// YCSB's exponent.
-const THETA: f64 = 0.99;
+/// The exponent of the Zipfian distribution, as in YCSB.
+const ZIPF_THETA: f64 = 0.99;
 
-/// Items that ranks are drawn from before they are scattered, whatever the number of keys.
-const RANKS: f64 = 10_000_000_000.0;
+/// The size of the Zipfian rank space, which is independent of the number of keys.
+const ZIPF_RANKS: f64 = 10_000_000_000.0;
 
-/// The sum of `1 / i^THETA` for `i` up to `RANKS`.
-const ZETA_RANKS: f64 = 26.469_028_201_783_02;
+/// The sum of `1 / i^ZIPF_THETA` for `i` up to `ZIPF_RANKS`.
+const ZIPF_ZETA: f64 = 26.469_028_201_783_02;
 
-/// A rank, from 0, the frequent ones first. `uniform`: from 0 to 1.
+/// Maps `uniform`, from 0 to 1, to a Zipfian rank. Rank 0 is the most frequent.
 ///
 /// Source: Gray et al., "Quickly Generating Billion-Record Synthetic Databases", section 3.2;
 /// constants as in YCSB's `ScrambledZipfianGenerator`.
 fn zipfian(uniform: f64) -> u64 {
-    let scaled = uniform * ZETA_RANKS;
+    let scaled = uniform * ZIPF_ZETA;
     if scaled < 1.0 {
         return 0;
     }
-    let zeta_two = 1.0 + 0.5_f64.powf(THETA);
+    let zeta_two = 1.0 + 0.5_f64.powf(ZIPF_THETA);
     if scaled < zeta_two {
         return 1;
     }
-    let eta = (1.0 - (2.0 / RANKS).powf(1.0 - THETA)) / (1.0 - zeta_two / ZETA_RANKS);
-    let rank = RANKS * (eta * uniform - eta + 1.0).powf(1.0 / (1.0 - THETA));
+    let eta = (1.0 - (2.0 / ZIPF_RANKS).powf(1.0 - ZIPF_THETA)) / (1.0 - zeta_two / ZIPF_ZETA);
+    let rank = ZIPF_RANKS * (eta * uniform - eta + 1.0).powf(1.0 / (1.0 - ZIPF_THETA));
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
@@ -116,7 +115,7 @@ fn zipfian(uniform: f64) -> u64 {
     rank
 }
 
-/// Scatters ranks over all numbers: FNV-1a of its eight bytes, as YCSB does.
+/// Hashes a rank with FNV-1a, as YCSB does, to scatter the hot keys.
 fn scramble(rank: u64) -> u64 {
     const OFFSET: u64 = 0xCBF2_9CE4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01B3;
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_chosen_slots_are_in_these_and_differ() {
+    fn keys_are_distinct_and_within_the_chosen_slots() {
         let keys = Keys::new(PREFIX, 1_000, Distribution::Uniform, &[(5, 9), (16_383, 16_383)]);
         let all: BTreeSet<_> = (0..1_000).map(|number| keys.key(number)).collect();
         assert_eq!(all.len(), 1_000);
@@ -147,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn zipfian_prefers_as_ycsb_does() {
+    fn zipfian_frequencies_match_ycsb() {
         let keys = Keys::new(PREFIX, 1_000, Distribution::Zipfian, &[]);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = BTreeMap::new();
@@ -157,14 +156,14 @@ mod tests {
         }
         let mut counts: Vec<u32> = counts.into_values().collect();
         counts.sort_unstable_by(|a, b| b.cmp(a));
-        // Rank 0 has 1 / zeta of all draws; rank 1 about half of that.
+        // The hottest key should get 1 / zeta (3.8 %) of all draws, and the second hottest about half as many.
         assert!((7_000..8_300).contains(&counts[0]), "{}", counts[0]);
         assert!((3_400..4_500).contains(&counts[1]), "{}", counts[1]);
         assert!(counts.len() > 900, "every key is drawn at times: {}", counts.len());
     }
 
     #[test]
-    fn uniform_prefers_none() {
+    fn uniform_distribution_is_even() {
         let keys = Keys::new(PREFIX, 10, Distribution::Uniform, &[]);
         let mut random = fastrand::Rng::with_seed(1);
         let mut counts = [0_u32; 10];

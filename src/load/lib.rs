@@ -1,17 +1,16 @@
-//! The load engine: keeps a cluster busy and tells what that cost.
+//! The load engine: generates load on a cluster and measures throughput and latency.
 //!
 //! One thread drives any number of clients over one epoll instance. Each has sessions and sockets of its
 //! own (`--connections`). They speak our protocol, or Redis' (`--protocol`): then any server of that
 //! protocol can be loaded in the same way, for comparison.
 //!
-//! - **Closed loop**: a fixed number of commands is outstanding; a new one begins when one ends. It
-//!   says what the cluster can do, but a stall delays the very commands that would have met it, so
-//!   its high percentiles flatter.
-//! - **Open loop** (`--rate`): commands begin at a fixed rate whatever the cluster does, and latency
-//!   counts from the moment each was *to* begin, so that a stall is paid by all it delays
-//!   (Tene, "How NOT to Measure Latency": coordinated omission).
+//! - **Closed loop**: a fixed number of commands is outstanding; a new one begins when one ends. It measures peak
+//!   throughput, but no commands start during a stall, so its high percentiles are too optimistic.
+//! - **Open loop** (`--rate`): commands begin at a fixed rate whatever the cluster does, and latency counts from the
+//!   moment each was scheduled to begin, so that a stall counts for every command it delays (Tene, "How NOT to Measure
+//!   Latency": coordinated omission).
 //!
-//! What started within the measured time is counted to its end: nothing is cut off.
+//! Every command that starts within the measured period is awaited and counted.
 
 mod chart;
 mod client;
@@ -42,7 +41,7 @@ pub use options::{LoadError, LoadOptions, Protocol, Workload};
 pub use report::{Progress, Report};
 pub use sunstar_cli::{access, byte_size, ports};
 
-/// Loads a cluster as `options` say; `progress` is called about once a second.
+/// Runs the benchmark described by `options`; `progress` is called about once a second.
 ///
 /// # Errors
 /// If the options contradict themselves, the cluster cannot be reached or the history cannot be written.
@@ -54,7 +53,7 @@ pub fn run(options: &LoadOptions, progress: &mut dyn FnMut(Progress)) -> Result<
     })
 }
 
-/// The same, and begins nothing more once `goes_on`, called with the progress, says no.
+/// Like `run`, but starts no more commands once the progress callback `goes_on` returns false.
 ///
 /// # Errors
 /// As `run`.
@@ -65,7 +64,7 @@ pub fn run_while(
     run_typed(options, None, goes_on)
 }
 
-/// The same. With `typed`, its commands take the place of gets and puts.
+/// Like `run_while`. If `typed` is given, its Redis commands replace the gets and puts.
 fn run_typed(
     options: &LoadOptions,
     typed: Option<TypedLoad>,
@@ -84,7 +83,7 @@ fn load<C: Client>(
     goes_on: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
     let mut engine = Engine::<C>::connect(options, typed)?;
-    if options.preload && options.reads_occur() {
+    if options.preload && options.has_reads() {
         engine.preload();
     }
     engine.measure(goes_on)
@@ -96,16 +95,16 @@ fn process_cpu() -> Micros {
     std::time::Duration::try_from(time).expect("CPU time is not negative").into()
 }
 
-/// Seconds, for people and ratios.
+/// Converts a duration to fractional seconds.
 #[expect(clippy::cast_precision_loss, reason = "microseconds of a load fit 52 bits")]
 fn seconds(span: Micros) -> f64 {
     span.0 as f64 / 1e6
 }
 
-/// The longest that the engine sleeps: progress is due each second.
-const NAP_MAX: Micros = Micros::from_millis(200);
+/// The longest that the engine sleeps, so that it reports progress every second.
+const SLEEP_MAX: Micros = Micros::from_millis(200);
 
-/// The earlier of a moment and the end of the longest nap.
-fn nap(now: Time, until: Time) -> Micros {
-    until.since(now).min(NAP_MAX)
+/// Returns the time from `now` to `until`, capped at `SLEEP_MAX`.
+fn sleep_time(now: Time, until: Time) -> Micros {
+    until.since(now).min(SLEEP_MAX)
 }

@@ -1,153 +1,163 @@
-//! Which command comes next.
+//! Generates the workload's sequence of commands.
 
 use sunstar_client::{Applied, Command};
 
-use super::data_types::{Access, Operands, TypedLoad};
+use super::data_types::{Operands, Operation, TypedLoad};
 use super::keys::{KEY_SIZE, Keys, PREFIX};
 use super::options::{LoadOptions, Protocol, Workload};
 
-/// Chooses commands, seeded.
+/// A seeded generator of benchmark commands.
 #[derive(Debug)]
-pub(super) struct Mix {
+pub(super) struct Generator {
     workload: Workload,
     read_percent: u32,
-    /// With it, gets and puts stand for the reads and writes of that type.
-    typed: Option<TypedLoad>,
+    /// If set, gets and puts are replaced by reads and writes of this data type.
+    typed_workload: Option<TypedLoad>,
     is_native: bool,
-    /// Storage for a typed command.
-    call: Vec<u8>,
+    /// A reusable buffer for encoding a Redis command.
+    buffer: Vec<u8>,
     keys: Keys,
     random: fastrand::Rng,
     value_size: usize,
-    /// Values are windows on it, so that they differ without being made one by one.
-    pattern: Vec<u8>,
-    /// Keys whose values have grown long enough and are to be emptied.
-    to_empty: Vec<u64>,
+    /// Random bytes that values are sliced from, so that values differ without being generated individually.
+    value_pool: Vec<u8>,
+    /// The keys whose values have grown too long and must be emptied or trimmed.
+    keys_to_shrink: Vec<u64>,
 }
 
-/// A command chosen.
+/// The key, operation and value of one generated command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Choice {
+pub(super) struct CommandPlan {
     /// The key's number.
     pub(super) key: u64,
-    pub(super) kind: Kind,
-    /// Where in the pattern the value begins.
-    window: usize,
+    pub(super) kind: CommandKind,
+    /// The value's offset in `Generator::value_pool`.
+    value_offset: usize,
     element: u32,
 }
 
-/// What is done with the key.
+/// The operation that a command performs on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum CommandKind {
     Get,
     Put,
     Append,
-    /// A put of nothing: an appended value begins anew. Of a list, a trim.
-    Empty,
+    /// Resets an appended value to the empty string, or trims a list.
+    Shrink,
 }
 
 /// A value that appends have made this long is emptied: otherwise a load of appends would fill any
 /// memory.
-const APPENDED_MAX: i64 = 1024;
+const APPENDED_BYTES_MAX: i64 = 1024;
 
-/// How many different values there are.
-const WINDOWS: usize = 251;
+const DISTINCT_VALUES: usize = 251;
 
-impl Mix {
-    pub(super) fn new(options: &LoadOptions, typed: Option<TypedLoad>) -> Self {
+impl Generator {
+    pub(super) fn new(options: &LoadOptions, typed_workload: Option<TypedLoad>) -> Self {
         let mut random = fastrand::Rng::with_seed(options.seed);
-        let length = options.value_size + WINDOWS;
+        let length = options.value_size + DISTINCT_VALUES;
         Self {
             workload: options.workload,
             read_percent: options.read_percent,
-            typed,
+            typed_workload,
             is_native: options.protocol == Protocol::Native,
-            call: Vec::new(),
+            buffer: Vec::new(),
             keys: Keys::new(
-                typed.map_or(PREFIX, TypedLoad::prefix),
+                typed_workload.map_or(PREFIX, TypedLoad::prefix),
                 options.keys,
                 options.distribution,
                 &options.slots,
             ),
             value_size: options.value_size,
-            pattern: (0..length).map(|_| random.alphanumeric() as u8).collect(),
+            value_pool: (0..length).map(|_| random.alphanumeric() as u8).collect(),
             random,
-            to_empty: Vec::new(),
+            keys_to_shrink: Vec::new(),
         }
     }
 
     /// The next command of the workload.
-    pub(super) fn choose(&mut self) -> Choice {
-        if let Some(key) = self.to_empty.pop() {
-            return Choice { key, kind: Kind::Empty, window: 0, element: 0 };
+    pub(super) fn choose(&mut self) -> CommandPlan {
+        if let Some(key) = self.keys_to_shrink.pop() {
+            return CommandPlan { key, kind: CommandKind::Shrink, value_offset: 0, element: 0 };
         }
         let kind = match self.workload {
-            Workload::Append => Kind::Append,
-            Workload::Get => Kind::Get,
-            Workload::Mixed if self.random.u32(0..100) < self.read_percent => Kind::Get,
-            Workload::Put | Workload::Mixed => Kind::Put,
+            Workload::Append => CommandKind::Append,
+            Workload::Get => CommandKind::Get,
+            Workload::Mixed if self.random.u32(0..100) < self.read_percent => CommandKind::Get,
+            Workload::Put | Workload::Mixed => CommandKind::Put,
         };
-        let window = self.random.usize(0..WINDOWS);
-        Choice { key: self.keys.choose(&mut self.random), kind, window, element: self.element() }
+        let value_offset = self.random.usize(0..DISTINCT_VALUES);
+        CommandPlan {
+            key: self.keys.choose(&mut self.random),
+            kind,
+            value_offset,
+            element: self.element(),
+        }
     }
 
-    /// How many commands fill all keys.
-    pub(super) fn first_writes(&self) -> u64 {
-        self.keys.count().saturating_mul(self.typed.map_or(1, TypedLoad::first_writes))
+    /// Returns the number of commands needed to preload all keys.
+    pub(super) fn preload_writes(&self) -> u64 {
+        self.keys.count().saturating_mul(self.typed_workload.map_or(1, TypedLoad::preload_writes))
     }
 
-    /// The one of them that has this number.
-    pub(super) fn first_write(&mut self, number: u64) -> Choice {
+    /// Returns the preload command with the index `number`.
+    pub(super) fn preload_command(&mut self, number: u64) -> CommandPlan {
         let (key, element) = (number % self.keys.count(), number / self.keys.count());
-        // An odd window would remove a set's member.
-        let window = self.random.usize(0..WINDOWS) & !usize::from(self.typed.is_some());
-        Choice {
+        // Use an even offset, because an odd one turns a set's `SADD` into `SREM`.
+        let value_offset =
+            self.random.usize(0..DISTINCT_VALUES) & !usize::from(self.typed_workload.is_some());
+        CommandPlan {
             key,
-            kind: Kind::Put,
-            window,
+            kind: CommandKind::Put,
+            value_offset,
             element: element.try_into().expect("below `elements`"),
         }
     }
 
     fn element(&mut self) -> u32 {
-        self.typed.map_or(0, |typed| self.random.u32(0..typed.elements))
+        self.typed_workload.map_or(0, |typed| self.random.u32(0..typed.elements))
     }
 
-    /// Calls `submit` with the command chosen.
+    /// Builds the command that `choice` describes, and passes it to `submit`.
     pub(super) fn command<R>(
         &mut self,
-        choice: Choice,
+        choice: CommandPlan,
         submit: impl FnOnce(Command<'_>) -> R,
     ) -> R {
         let key: &[u8; KEY_SIZE] = &self.keys.key(choice.key);
-        let value = &self.pattern[choice.window..choice.window + self.value_size];
-        if let Some(typed) = self.typed {
+        let value = &self.value_pool[choice.value_offset..choice.value_offset + self.value_size];
+        if let Some(typed) = self.typed_workload {
             let access = match choice.kind {
-                Kind::Get => Access::Read,
-                Kind::Put | Kind::Append => Access::Write,
-                Kind::Empty => Access::Shrink,
+                CommandKind::Get => Operation::Read,
+                CommandKind::Put | CommandKind::Append => Operation::Write,
+                CommandKind::Shrink => Operation::Shrink,
             };
-            let operands = Operands { key, value, element: choice.element, score: choice.window };
-            self.call.clear();
-            typed.write_call(access, self.is_native, &operands, &mut self.call);
-            return submit(Command::Call { key, call: &self.call, reads: access == Access::Read });
+            let operands =
+                Operands { key, value, element: choice.element, score: choice.value_offset };
+            self.buffer.clear();
+            typed.encode_command(access, self.is_native, &operands, &mut self.buffer);
+            return submit(Command::Call {
+                key,
+                call: &self.buffer,
+                reads: access == Operation::Read,
+            });
         }
         submit(match choice.kind {
-            Kind::Get => Command::Get { key },
-            Kind::Put => Command::Put { key, value },
-            Kind::Append => Command::Append { key, value },
-            Kind::Empty => Command::Put { key, value: &[] },
+            CommandKind::Get => Command::Get { key },
+            CommandKind::Put => Command::Put { key, value },
+            CommandKind::Append => Command::Append { key, value },
+            CommandKind::Shrink => Command::Put { key, value: &[] },
         })
     }
 
-    /// Learns from an answer.
-    pub(super) fn learn(&mut self, choice: Choice, applied: &Applied<'_>) {
-        let is_too_long = match (self.typed, choice.kind) {
-            (Some(typed), Kind::Put) => typed.is_too_long(applied.number),
-            (_, kind) => kind == Kind::Append && applied.number > APPENDED_MAX,
+    /// Schedules a key for shrinking if the reply shows that its value is too long.
+    pub(super) fn handle_reply(&mut self, choice: CommandPlan, applied: &Applied<'_>) {
+        let is_too_long = match (self.typed_workload, choice.kind) {
+            (Some(typed), CommandKind::Put) => typed.is_too_long(applied.number),
+            (_, kind) => kind == CommandKind::Append && applied.number > APPENDED_BYTES_MAX,
         };
         if is_too_long {
-            self.to_empty.push(choice.key);
+            self.keys_to_shrink.push(choice.key);
         }
     }
 }

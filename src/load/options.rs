@@ -1,4 +1,4 @@
-//! What load to make.
+//! The benchmark's options and their validation.
 
 use std::path::PathBuf;
 
@@ -9,99 +9,99 @@ use sunstar_client::{Access, Options};
 
 use super::keys::Distribution;
 
-/// What load to make. `LoadOptions::default()` with `targets` set is a sound beginning.
+/// The benchmark's options. `LoadOptions::default()` with `targets` set is a valid configuration.
 #[derive(Clone, Debug)]
 pub struct LoadOptions {
-    /// Addresses for clients, `host:port`; one is enough.
+    /// The servers' client addresses, as `host:port`. One is enough.
     pub targets: Vec<String>,
-    /// What the clients speak.
+    /// The wire protocol.
     pub protocol: Protocol,
-    /// What the commands are.
+    /// The kind of commands to send.
     pub workload: Workload,
-    /// Of `Workload::Mixed`: reads, in percent.
+    /// The percentage of reads in `Workload::Mixed`.
     pub read_percent: u32,
-    /// Clients, each with sessions and sockets of its own.
+    /// The number of clients, each with its own sessions and sockets.
     pub connections: usize,
-    /// Commands outstanding in all, at most; spread evenly over the clients.
+    /// The maximum total number of commands in flight, divided evenly among the clients.
     pub in_flight: usize,
-    /// How long to begin commands, without the warm-up.
+    /// How long to keep starting commands, excluding the warm-up.
     pub duration: Micros,
-    /// For how long before that commands are executed but not counted.
+    /// How long to run commands before the measurement starts.
     pub warmup: Micros,
     /// Commands per second to begin, whatever the cluster does (open loop). `None`: closed loop.
     pub rate: Option<u64>,
     /// How many keys there are.
     pub keys: u64,
-    /// Only keys of these slots, both ends of each run included; empty for those of all slots.
+    /// Restricts keys to these inclusive slot ranges. Empty means all slots.
     pub slots: Vec<slot_runs::Run>,
     /// How often each key is chosen.
     pub distribution: Distribution,
     /// Bytes of each value written, or appended.
     pub value_size: usize,
-    /// Where workloads that read first write every key. Without, absent keys are read too.
+    /// Whether to write every key before a workload that reads. Otherwise reads may miss.
     pub preload: bool,
-    /// Equal seeds choose equal commands.
+    /// The random seed. The same seed generates the same commands.
     pub seed: u64,
     /// Where to write a record of every command, for `sunstar-check`; the keys must not exist before.
     pub history: Option<PathBuf>,
-    /// How the clients behave.
+    /// The clients' options, such as timeouts.
     pub client: Options,
-    /// Their user and TLS.
+    /// The clients' credentials and TLS settings.
     pub access: Access,
 }
 
-/// Keys of chosen slots are looked for before the load begins, and kept.
-const KEYS_OF_SLOTS_MAX: usize = 10_000_000;
+/// The maximum number of keys with `--slots`, because matching keys are precomputed and kept in memory.
+const FILTERED_KEYS_MAX: usize = 10_000_000;
 
-/// What the clients speak.
+/// The wire protocol that the benchmark's clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Our own.
+    /// Sunstar's native protocol.
     Native,
-    /// Redis', with one server that has all keys.
+    /// The Redis protocol, to a single server that has all keys.
     Resp,
-    /// Redis', with a cluster that says which server has which.
+    /// The Redis Cluster protocol, which routes each key to its slot's server.
     RespCluster,
 }
 
-/// What the commands are.
+/// The kind of commands that the benchmark sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Workload {
     /// Sets whole values.
     Put,
     /// Appends; a value that has grown past 1 KiB is emptied by a put.
     Append,
-    /// Reads.
+    /// Reads values.
     Get,
     /// Reads and puts.
     Mixed,
 }
 
-/// Why there was no load.
+/// An error that prevented the benchmark from running or completing.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// Nobody to load.
+    /// No target address was given.
     #[error("no target: name at least one node's client address, as in --target 127.0.0.1:7400")]
     NoTarget,
-    /// A value outside of its range.
+    /// An option's value is out of range.
     #[error("{flag} {value} is out of range: {remedy}")]
     OutOfRange {
-        /// Which option, as a flag.
+        /// The option's flag.
         flag: &'static str,
-        /// Its value.
+        /// The rejected value.
         value: u64,
-        /// What would do.
+        /// A description of the valid range.
         remedy: &'static str,
     },
-    /// The system refuses what is needed.
+    /// The operating system could not set up socket polling.
     #[error("cannot wait for sockets: {0} (is the limit of open files reached?)")]
     System(#[from] std::io::Error),
-    /// The history cannot be written, or not to its end: what there is of it says nothing.
+    /// The history file could not be written completely, so it is unusable.
     #[error("cannot write the history {}: {cause}", path.display())]
     History {
-        /// Where to.
+        /// The path of the history file.
         path: PathBuf,
-        /// Why not.
+        /// The underlying I/O error.
         cause: std::io::Error,
     },
     /// The credentials or a certificate are missing or wrong.
@@ -110,17 +110,17 @@ pub enum LoadError {
     /// No server answered.
     #[error(
         "none of {targets} answered as {} within {seconds} s{complaint}: {}",
-        protocol.server(),
+        protocol.server_description(),
         protocol.remedy()
     )]
     Unreachable {
-        /// Who was asked.
+        /// The addresses that were tried.
         targets: String,
-        /// For how long.
+        /// How long the benchmark waited, in seconds.
         seconds: u64,
-        /// In which words.
+        /// The protocol that was expected.
         protocol: Protocol,
-        /// What one of them said instead, behind a blank and in brackets; empty: nothing.
+        /// A server's unexpected response, formatted as ` (text)`, or empty.
         complaint: String,
     },
 }
@@ -151,7 +151,7 @@ impl Default for LoadOptions {
 }
 
 impl Protocol {
-    /// As the report has it.
+    /// Returns the protocol's name as shown in the report.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Native => "native",
@@ -160,8 +160,8 @@ impl Protocol {
         }
     }
 
-    /// Who speaks it.
-    const fn server(self) -> &'static str {
+    /// Describes a server of this protocol, for error messages.
+    const fn server_description(self) -> &'static str {
         match self {
             Self::Native => "a Sunstar node",
             Self::Resp => "a server of Redis' protocol",
@@ -169,7 +169,7 @@ impl Protocol {
         }
     }
 
-    /// What to look at if nobody does.
+    /// Returns advice for when no server responds in this protocol.
     const fn remedy(self) -> &'static str {
         match self {
             Self::Native => "are these the addresses given to --client-addr, and do the nodes run?",
@@ -183,7 +183,7 @@ impl Protocol {
 }
 
 impl LoadOptions {
-    /// Refuses what cannot be done.
+    /// Validates the options.
     pub(super) fn check(&self) -> Result<(), LoadError> {
         if self.targets.is_empty() {
             return Err(LoadError::NoTarget);
@@ -208,14 +208,14 @@ impl LoadOptions {
         let keys = usize::try_from(self.keys).unwrap_or(usize::MAX);
         within("--keys", keys, 1, 100_000_000_000, "it is 1 to 100 billion")?;
         if !self.slots.is_empty() {
-            within("--keys", keys, 1, KEYS_OF_SLOTS_MAX, "of chosen slots it is 1 to 10 million")?;
+            within("--keys", keys, 1, FILTERED_KEYS_MAX, "of chosen slots it is 1 to 10 million")?;
         }
         let duration = usize::try_from(self.duration.0).unwrap_or(usize::MAX);
         within("--duration", duration, 1, usize::MAX, "nothing can be measured in no time")
     }
 
     /// Whether the workload reads.
-    pub(super) const fn reads_occur(&self) -> bool {
+    pub(super) const fn has_reads(&self) -> bool {
         match self.workload {
             Workload::Get => true,
             Workload::Mixed => self.read_percent > 0,

@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use sunstar_base::Slot;
 
-use super::resp::slots::{read_moved, read_runs};
+use super::resp::slots::{parse_slots, read_moved};
 
-/// The server that replies.
-const ASKED: &str = "asked:1";
+/// The address of the server that the fuzzed replies are assumed to come from.
+const SERVER: &str = "asked:1";
 
-/// A duration such as `500ms`.
+/// Parses a duration such as `500ms`.
 pub fn duration(text: &str) -> Option<Duration> {
     sunstar_cli::seconds::duration(text).ok()
 }
 
-/// The first and last slot of each run in a reply to `CLUSTER SLOTS`.
+/// Parses a reply to `CLUSTER SLOTS` into the first and last slot of each range.
 pub fn cluster_slots(reply: &[u8]) -> Option<Vec<(u16, u16)>> {
-    Some(read_runs(reply, ASKED).ok()?.iter().map(|run| (run.first, run.last)).collect())
+    Some(parse_slots(reply, SERVER).ok()?.iter().map(|run| (run.first, run.last)).collect())
 }
 
 /// The slot and the server in a `MOVED` error.
 pub fn moved(error: &[u8]) -> Option<(Slot, String)> {
-    read_moved(error, ASKED)
+    read_moved(error, SERVER)
 }

@@ -9,24 +9,23 @@ use sunstar_client::Command;
 use sunstar_client::blocking::Clock;
 use sunstar_history::{Begun, Writer};
 
-use super::client::Ended;
+use super::client::CommandResult;
 use super::options::LoadError;
 
-/// Writes down what every client asks and is told.
+/// Records every command and its result in the history file.
 pub(super) struct Recorder {
     path: PathBuf,
     writer: Writer<BufWriter<File>>,
-    /// The commands outstanding, by their tickets.
-    begun: Vec<Option<Begun>>,
-    /// What the machine's monotonic clock said when the load's said zero: it was not earlier than the one
-    /// and not later than the other.
-    origin: (Micros, Micros),
-    /// What could not be written first. Nothing is written after it; it ends the load in failure.
+    /// The in-flight commands, indexed by ticket.
+    pending: Vec<Option<Begun>>,
+    /// The lower and upper bound of the system's monotonic time at which the benchmark's clock was zero.
+    clock_offset: (Micros, Micros),
+    /// The first write error. Nothing more is written after it, and the benchmark fails at the end.
     failure: Option<std::io::Error>,
 }
 
 impl Recorder {
-    /// Begins a history with as many as `outstanding` commands at a time.
+    /// Creates a history file for up to `outstanding` concurrent commands.
     pub(super) fn create(
         path: &Path,
         outstanding: usize,
@@ -40,33 +39,33 @@ impl Recorder {
         let failed = |cause| LoadError::History { path: path.to_owned(), cause };
         let writer = create().map_err(failed)?;
         let (before, now, after) = (monotonic(), clock.now(), monotonic());
-        let origin = (Micros(before.0 - now.0), Micros(after.0 + 1 - now.0));
-        let begun = std::iter::repeat_with(|| None).take(outstanding).collect();
-        Ok(Self { path: path.to_owned(), writer, begun, origin, failure: None })
+        let clock_offset = (Micros(before.0 - now.0), Micros(after.0 + 1 - now.0));
+        let pending = std::iter::repeat_with(|| None).take(outstanding).collect();
+        Ok(Self { path: path.to_owned(), writer, pending, clock_offset, failure: None })
     }
 
-    /// A command begins; `now`: not later than it is given to its client.
+    /// Records a command's start. `now` must not be later than its submission.
     pub(super) fn begin(&mut self, ticket: u64, client: u64, command: &Command<'_>, now: Time) {
-        self.begun[place(ticket)] = Some(command.begun(client, now + self.origin.0));
+        self.pending[ticket_index(ticket)] = Some(command.begun(client, now + self.clock_offset.0));
     }
 
-    /// A command has come to its end; `now`: not earlier than its client told.
-    pub(super) fn end(&mut self, ended: &Ended<'_>, now: Time) {
-        let begun = self.begun[place(ended.ticket())].take().expect("it had begun");
-        let record = ended.record(begun, now + self.origin.1);
+    /// Records a command's result. `now` must not be earlier than its completion.
+    pub(super) fn end(&mut self, ended: &CommandResult<'_>, now: Time) {
+        let begun = self.pending[ticket_index(ended.ticket())].take().expect("it had begun");
+        let record = ended.record(begun, now + self.clock_offset.1);
         if self.failure.is_none() {
             self.failure = self.writer.write(&record).err();
         }
     }
 
-    /// Writes down what is still outstanding, and the last of it to the file.
+    /// Records the commands still in flight as unanswered, and flushes the file.
     pub(super) fn finish(mut self, now: Time) -> Result<(), LoadError> {
-        let now = now + self.origin.1;
+        let now = now + self.clock_offset.1;
         let mut finish = || {
             if let Some(failure) = self.failure.take() {
                 return Err(failure);
             }
-            for begun in self.begun.drain(..).flatten() {
+            for begun in self.pending.drain(..).flatten() {
                 self.writer.write(&begun.unanswered(now))?;
             }
             self.writer.flush()
@@ -75,11 +74,11 @@ impl Recorder {
     }
 }
 
-fn place(ticket: u64) -> usize {
+fn ticket_index(ticket: u64) -> usize {
     usize::try_from(ticket).expect("a place among the outstanding")
 }
 
-/// The clock that all processes of this machine share.
+/// Reads the monotonic clock, which all processes on this machine share.
 fn monotonic() -> Micros {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     std::time::Duration::try_from(time).expect("time since the start of the machine").into()

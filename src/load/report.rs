@@ -1,20 +1,20 @@
-//! What a load cost: counted, measured, printed.
+//! The benchmark's progress lines and final report.
 
 use std::fmt::{self, Write as _};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// One second of a load.
+/// The statistics for one second of a benchmark.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Progress {
-    /// Seconds since the beginning, warm-up included.
+    /// Seconds since the benchmark started, including the warm-up.
     pub elapsed_s: f64,
-    /// Commands answered per second, since the last progress.
+    /// Commands answered per second since the last progress report.
     pub ops_per_s: f64,
-    /// Median latency since then, in microseconds.
+    /// The median latency since the last progress report, in microseconds.
     pub p50_us: u64,
-    /// 99th percentile since then.
+    /// The 99th percentile latency since the last progress report, in microseconds.
     pub p99_us: u64,
     /// Commands rejected, since the beginning.
     pub errors: u64,
@@ -26,30 +26,30 @@ pub struct Progress {
     pub warmup: bool,
 }
 
-/// A whole load.
+/// The results of a whole benchmark run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// `closed` or `open`.
+    /// The load model: `closed` or `open` loop.
     pub r#loop: &'static str,
-    /// What the clients spoke: `native`, `resp` or `resp-cluster`.
+    /// The wire protocol: `native`, `resp` or `resp-cluster`.
     pub protocol: &'static str,
-    /// Nodes of the cluster, as it says itself; of `resp`, the servers named.
+    /// The number of nodes that the cluster reports or, with `resp`, the number of target addresses.
     pub nodes: usize,
     /// Commands answered.
     pub ops: u64,
-    /// Per second, until the last answer.
+    /// Commands answered per second, over `duration_s`.
     pub ops_per_s: f64,
     /// Median latency, in microseconds.
     pub p50_us: u64,
-    /// 99th percentile.
+    /// The 99th percentile latency, in microseconds.
     pub p99_us: u64,
-    /// 99.9th percentile.
+    /// The 99.9th percentile latency, in microseconds.
     pub p999_us: u64,
-    /// The longest.
+    /// The maximum latency, in microseconds.
     pub max_us: u64,
-    /// Commands rejected: they did not happen.
+    /// The number of commands that were rejected without being executed.
     pub errors: u64,
-    /// Commands that may or may not have happened.
+    /// The number of commands that may or may not have been executed.
     pub unknown: u64,
     /// Reads answered.
     pub reads: u64,
@@ -57,13 +57,13 @@ pub struct Report {
     pub writes: u64,
     /// CPU seconds of this process, user and system, while it was measured.
     pub cpu_s: f64,
-    /// From the first measured command to the last answer.
+    /// Seconds from the first measured command to the last reply.
     pub duration_s: f64,
-    /// Frames sent again, after a lost connection, a refusal or silence.
+    /// Frames resent after a lost connection, a rejection or a timeout.
     pub frames_repeated: u64,
     /// Connections lost.
     pub connections_lost: u64,
-    /// What the first failed command was told.
+    /// The error of the first failed command.
     pub first_failure: Option<String>,
     /// All latencies, in microseconds.
     #[serde(skip)]
@@ -76,8 +76,7 @@ impl Report {
         self.errors == 0 && self.unknown == 0
     }
 
-    /// The latencies as `HdrHistogram`'s percentile distribution, in milliseconds: what its plotters
-    /// read.
+    /// Formats the latencies, in milliseconds, as the percentile distribution that `HdrHistogram` plotters read.
     pub fn hgrm(&self) -> String {
         let mut text = format!(
             "{:>12} {:>14} {:>10} {:>14}\n\n",

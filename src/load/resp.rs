@@ -1,5 +1,12 @@
-//! A client that speaks as Redis' do, as a pure machine: for loads of Redis, and of our door for its
-//! clients.
+//! A sans-I/O Redis client, for benchmarking Redis and Sunstar's gateway.
+//!
+//! Each server has one pipelined connection, which keeps its requests until they are answered. A command that was
+//! redirected, found no ready server, or lost its connection before being sent goes to a retry queue.
+//!
+//! Either one server has all slots, or the client follows `CLUSTER SLOTS` and `MOVED`. Like other Redis clients, it
+//! retries reads, and writes that definitely were not executed. A write whose reply was lost is not retried.
+//!
+//! `ASK` is not supported, because Sunstar never sends it.
 //!
 //! ```text
 //! submit ─▶ link of the slot's server: requests, kept until they are answered ─▶ replies, in order
@@ -23,63 +30,62 @@ use sunstar_base::{ConnectionId, Micros, SLOT_COUNT, Slot, Time};
 use sunstar_client::blocking::Machine;
 use sunstar_client::core::{Action, Counters};
 use sunstar_client::{Command, Completion, Credentials, Doubt, Evidence, Outcome, Rejection};
-use sunstar_wire::handshake::is_lasting_refusal;
+use sunstar_wire::handshake::is_permanent_refusal;
 use sunstar_wire::resp::{Reader, Token};
 
-use super::client::{Client, Ended};
+use super::client::{Client, CommandResult};
 use super::options::{LoadOptions, Protocol};
-use link::{Asks, Awaited, Link, Reply, Stray};
-use slots::{Run, read_moved, read_runs};
+use link::{Link, PendingRequest, QueuedRetry, Reply, RequestKind};
+use slots::{SlotRange, parse_slots, read_moved};
 
-/// Between attempts at a server that was lost, at one that is not ready, and at the slots' servers.
-const PAUSE: Micros = Micros::from_millis(50);
+/// The delay before reconnecting, retrying a server that is not ready, or refreshing the slot map.
+const RETRY_DELAY: Micros = Micros::from_millis(50);
 
-/// A command that was named another server so often pauses first: the servers have yet to agree.
-const MOVES_MAX: u8 = 5;
+/// After this many `MOVED` replies, a command waits before retrying, because the servers still disagree.
+const REDIRECTS_MAX: u8 = 5;
 
-/// No server is known to have the slot.
-const NOBODY: u16 = u16::MAX;
+/// Marks a slot whose server is unknown.
+const NO_OWNER: u16 = u16::MAX;
 
 /// A client of one server, or of a cluster.
 #[derive(Debug)]
 pub(super) struct RespClient {
     now: Time,
-    patience: Micros,
+    timeout: Micros,
     is_cluster: bool,
-    /// To each server of which we heard; a link keeps its place, and no address has two.
+    /// One link per known server address. A link's index never changes.
     links: Vec<Link>,
-    /// The place of the link for each slot, or `NOBODY`.
-    owners: Vec<u16>,
-    /// The link that is asked next who has the slots, or whether it serves.
-    next: usize,
+    /// The index in `links` of each slot's server, or `NO_OWNER`.
+    slot_owners: Vec<u16>,
+    /// The index (modulo the length of `links`) of the server that gets the next `PING` or `CLUSTER SLOTS`.
+    next_server: usize,
     is_ready: bool,
-    question: Question,
-    /// Nothing is asked, and no stray sent, before this.
+    probe: ProbeState,
+    /// No probe or retry is sent before this time.
     resume_at: Time,
-    strays: Vec<Stray>,
-    /// Ends that no server told.
-    ended: VecDeque<Completion<'static>>,
-    /// Links with replies that were not taken.
-    received: Vec<usize>,
+    retry_queue: Vec<QueuedRetry>,
+    /// Results produced locally instead of by a reply, such as timeouts.
+    local_results: VecDeque<Completion<'static>>,
+    /// The indexes of the links that have unprocessed replies.
+    readable_links: Vec<usize>,
     actions: VecDeque<Action>,
-    /// Names the next connection; each is used once.
+    /// The ID of the next connection. IDs are never reused.
     next_connection: u64,
-    /// What a server said instead of being ready.
-    complaint: Option<String>,
+    /// The error from the last failed `PING` or `CLUSTER SLOTS`.
+    probe_error: Option<String>,
     credentials: Option<Credentials>,
-    /// Why a server did not let it in.
+    /// The reason why a server permanently rejected this client.
     refusal: Option<String>,
     counters: Counters,
 }
 
-/// What is asked of servers before they are given commands: whether they serve, or who has which slots.
+/// The state of the probe (`PING` or `CLUSTER SLOTS`) that precedes the benchmark's commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Question {
-    /// It is to be asked, again perhaps.
+enum ProbeState {
+    /// The probe needs to be sent, or sent again.
     Due,
-    /// It is under way.
-    Asked,
-    /// It was answered, and nothing said since that the answer is old.
+    InFlight,
+    /// The probe was answered, and the answer is not known to be stale.
     Answered,
 }
 
@@ -88,20 +94,20 @@ impl Client for RespClient {
         let links = options.targets.iter().map(|target| Link::new(target.clone())).collect();
         Self {
             now: Time(0),
-            patience: options.client.operation_timeout,
+            timeout: options.client.operation_timeout,
             is_cluster: options.protocol == Protocol::RespCluster,
             links,
-            owners: vec![NOBODY; usize::from(SLOT_COUNT)],
-            next: number,
+            slot_owners: vec![NO_OWNER; usize::from(SLOT_COUNT)],
+            next_server: number,
             is_ready: false,
-            question: Question::Due,
+            probe: ProbeState::Due,
             resume_at: Time(0),
-            strays: Vec::new(),
-            ended: VecDeque::new(),
-            received: Vec::new(),
+            retry_queue: Vec::new(),
+            local_results: VecDeque::new(),
+            readable_links: Vec::new(),
             actions: VecDeque::new(),
             next_connection: 1,
-            complaint: None,
+            probe_error: None,
             credentials: options.access.credentials.clone(),
             refusal: None,
             counters: Counters::default(),
@@ -113,7 +119,7 @@ impl Client for RespClient {
     }
 
     fn complaint(&self) -> Option<&str> {
-        self.complaint.as_deref()
+        self.probe_error.as_deref()
     }
 
     fn refusal(&self) -> Option<&str> {
@@ -127,33 +133,33 @@ impl Client for RespClient {
             matches!(command, Command::Get { .. } | Command::Call { reads: true, .. }),
         );
         let slot = if self.is_cluster { Slot::of_key(key) } else { Slot::default() };
-        let asks = Asks::Command { ticket, slot, reads };
-        let awaited = Awaited { asks, deadline: now + self.patience, moves: 0 };
+        let kind = RequestKind::Command { ticket, slot, is_read: reads };
+        let awaited = PendingRequest { kind, deadline: now + self.timeout, redirects: 0 };
         match command {
-            Command::Get { key } => self.ask(awaited, &[b"GET", key]),
-            Command::Put { key, value } => self.ask(awaited, &[b"SET", key, value]),
-            Command::Append { key, value } => self.ask(awaited, &[b"APPEND", key, value]),
+            Command::Get { key } => self.send(awaited, &[b"GET", key]),
+            Command::Put { key, value } => self.send(awaited, &[b"SET", key, value]),
+            Command::Append { key, value } => self.send(awaited, &[b"APPEND", key, value]),
             Command::Call { call, .. } => {
-                self.ask(awaited, &arguments_of(call).expect("the load has made it"));
+                self.send(awaited, &arguments_of(call).expect("the load has made it"));
             }
             other => unreachable!("no load has {other:?}"),
         }
     }
 
-    fn take_ended(&mut self) -> Option<Ended<'_>> {
-        if let Some(completion) = self.ended.pop_front() {
-            return Some(Ended::Told(completion));
+    fn take_ended(&mut self) -> Option<CommandResult<'_>> {
+        if let Some(completion) = self.local_results.pop_front() {
+            return Some(CommandResult::Completed(completion));
         }
         let (at, ticket, reply) = self.next_answer()?;
-        Some(Ended::of_reply(ticket, self.links[at].bytes(&reply)))
+        Some(CommandResult::from_reply(ticket, self.links[at].reply_bytes(&reply)))
     }
 
     fn has_ended(&self) -> bool {
-        !self.ended.is_empty()
+        !self.local_results.is_empty()
     }
 
     fn deadline(&self) -> Option<Time> {
-        let resumes = !self.strays.is_empty() || self.question == Question::Due;
+        let resumes = !self.retry_queue.is_empty() || self.probe == ProbeState::Due;
         let links = self.links.iter().filter_map(Link::deadline);
         links.chain(resumes.then_some(self.resume_at)).min()
     }
@@ -162,13 +168,13 @@ impl Client for RespClient {
         self.now = self.now.max(now);
         for at in 0..self.links.len() {
             if self.links[at].deadline().is_some_and(|deadline| deadline <= self.now) {
-                self.give_up(at);
+                self.close_link(at);
             }
         }
     }
 
     fn server_count(&self) -> usize {
-        let is_used = |at: &usize| !self.is_cluster || self.owners.contains(&place(*at));
+        let is_used = |at: &usize| !self.is_cluster || self.slot_owners.contains(&owner_index(*at));
         (0..self.links.len()).filter(is_used).count()
     }
 
@@ -190,19 +196,19 @@ impl Machine for RespClient {
         }
         let action = self.actions.pop_front();
         if let Some(Action::Send { connection }) = action
-            && let Some(at) = self.position(connection)
+            && let Some(at) = self.link_index(connection)
         {
-            self.links[at].announced = false;
+            self.links[at].is_send_queued = false;
         }
         action
     }
 
     fn unsent(&self, connection: ConnectionId) -> &[u8] {
-        self.position(connection).map_or(&[], |at| self.links[at].unsent())
+        self.link_index(connection).map_or(&[], |at| self.links[at].unsent())
     }
 
     fn handle_sent(&mut self, connection: ConnectionId, count: usize) {
-        if let Some(at) = self.position(connection) {
+        if let Some(at) = self.link_index(connection) {
             self.links[at].consume(count);
         }
     }
@@ -213,9 +219,9 @@ impl Machine for RespClient {
 
     fn handle_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.now = self.now.max(now);
-        if let Some(at) = self.position(connection) {
+        if let Some(at) = self.link_index(connection) {
             self.links[at].receive(bytes);
-            self.received.push(at);
+            self.readable_links.push(at);
         }
     }
 
@@ -225,47 +231,47 @@ impl Machine for RespClient {
 
     fn handle_closed(&mut self, connection: ConnectionId, now: Time) {
         self.now = self.now.max(now);
-        if let Some(at) = self.position(connection) {
-            self.lose(at);
+        if let Some(at) = self.link_index(connection) {
+            self.on_link_lost(at);
         }
     }
 }
 
 impl RespClient {
-    fn position(&self, connection: ConnectionId) -> Option<usize> {
+    fn link_index(&self, connection: ConnectionId) -> Option<usize> {
         self.links.iter().position(|link| link.connection == Some(connection))
     }
 
-    /// Sends a command, or lets it wait for a server to be known.
-    fn ask(&mut self, awaited: Awaited, arguments: &[&[u8]]) {
-        match self.owner(awaited.asks) {
+    /// Sends a command, or queues it until its slot's server is known.
+    fn send(&mut self, awaited: PendingRequest, arguments: &[&[u8]]) {
+        match self.route(awaited.kind) {
             Some(at) => {
-                self.announce(at);
-                self.links[at].ask(awaited, arguments);
+                self.schedule_send(at);
+                self.links[at].enqueue(awaited, arguments);
             }
-            None => self.strays.push(Stray::new(awaited, arguments)),
+            None => self.retry_queue.push(QueuedRetry::new(awaited, arguments)),
         }
     }
 
-    fn ask_again(&mut self, at: usize, stray: &Stray) {
+    fn resend(&mut self, at: usize, stray: &QueuedRetry) {
         self.counters.frames_repeated += 1;
-        self.announce(at);
-        self.links[at].ask_again(stray);
+        self.schedule_send(at);
+        self.links[at].enqueue_retry(stray);
     }
 
-    /// The link that a command goes to.
-    fn owner(&self, asks: Asks) -> Option<usize> {
+    /// Returns the index of the link that a request should be sent on, if known.
+    fn route(&self, asks: RequestKind) -> Option<usize> {
         match asks {
-            Asks::Command { slot, .. } if self.is_cluster => {
-                let owner = self.owners[slot.position()];
-                (owner != NOBODY).then_some(usize::from(owner))
+            RequestKind::Command { slot, .. } if self.is_cluster => {
+                let owner = self.slot_owners[slot.position()];
+                (owner != NO_OWNER).then_some(usize::from(owner))
             }
-            _ => Some(self.next % self.links.len()),
+            _ => Some(self.next_server % self.links.len()),
         }
     }
 
-    /// Something is about to be sent on a link, and there is a connection for it, begun if need be.
-    fn announce(&mut self, at: usize) {
+    /// Queues a `Send` action for the link at index `at`, connecting first if necessary.
+    fn schedule_send(&mut self, at: usize) {
         let link = &mut self.links[at];
         let connection = if let Some(connection) = link.connection {
             connection
@@ -275,187 +281,190 @@ impl RespClient {
             self.counters.connections += 1;
             link.connection = Some(connection);
             if let Some((user, password)) = self.credentials.as_ref().map(Credentials::parts) {
-                let awaited =
-                    Awaited { asks: Asks::Login, deadline: self.now + self.patience, moves: 0 };
-                link.ask(awaited, &[b"AUTH", user, password]);
+                let awaited = PendingRequest {
+                    kind: RequestKind::Login,
+                    deadline: self.now + self.timeout,
+                    redirects: 0,
+                };
+                link.enqueue(awaited, &[b"AUTH", user, password]);
             }
             let address = link.address.clone();
             self.actions.push_back(Action::Connect { connection, address });
             connection
         };
-        if !link.announced {
-            link.announced = true;
+        if !link.is_send_queued {
+            link.is_send_queued = true;
             self.actions.push_back(Action::Send { connection });
         }
     }
 
-    /// Sends what waited, and asks what is to be known.
+    /// Sends the probe if it is due, and retries the queued commands.
     fn resume(&mut self) {
-        if self.question == Question::Due {
-            self.question = Question::Asked;
-            let deadline = self.now + self.patience;
-            let awaited = Awaited { asks: Asks::Question, deadline, moves: 0 };
+        if self.probe == ProbeState::Due {
+            self.probe = ProbeState::InFlight;
+            let deadline = self.now + self.timeout;
+            let awaited = PendingRequest { kind: RequestKind::Probe, deadline, redirects: 0 };
             let question: &[&[u8]] =
                 if self.is_cluster { &[b"CLUSTER", b"SLOTS"] } else { &[b"PING"] };
-            self.ask(awaited, question);
+            self.send(awaited, question);
         }
-        for stray in std::mem::take(&mut self.strays) {
-            match (stray.awaited.asks, self.owner(stray.awaited.asks)) {
-                (Asks::Command { ticket, .. }, _) if stray.awaited.deadline <= self.now => {
-                    self.end(ticket, Outcome::Rejected(Rejection::TimedOut));
+        for stray in std::mem::take(&mut self.retry_queue) {
+            match (stray.pending.kind, self.route(stray.pending.kind)) {
+                (RequestKind::Command { ticket, .. }, _) if stray.pending.deadline <= self.now => {
+                    self.complete_locally(ticket, Outcome::Rejected(Rejection::TimedOut));
                 }
-                (_, Some(at)) => self.ask_again(at, &stray),
-                (_, None) => self.strays.push(stray),
+                (_, Some(at)) => self.resend(at, &stray),
+                (_, None) => self.retry_queue.push(stray),
             }
         }
-        if !self.strays.is_empty() {
+        if !self.retry_queue.is_empty() {
             self.pause();
         }
     }
 
     fn pause(&mut self) {
-        self.resume_at = self.now + PAUSE;
+        self.resume_at = self.now + RETRY_DELAY;
     }
 
-    fn end(&mut self, ticket: u64, outcome: Outcome<'static>) {
-        self.ended.push_back(Completion { ticket, outcome, evidence: Evidence::default() });
+    fn complete_locally(&mut self, ticket: u64, outcome: Outcome<'static>) {
+        self.local_results.push_back(Completion { ticket, outcome, evidence: Evidence::default() });
     }
 
-    /// Ends a connection whose server is silent, or says what no server says.
-    fn give_up(&mut self, at: usize) {
+    /// Closes a connection whose server timed out or violated the protocol.
+    fn close_link(&mut self, at: usize) {
         if let Some(connection) = self.links[at].connection {
             self.actions.push_back(Action::Close { connection });
         }
-        self.lose(at);
+        self.on_link_lost(at);
     }
 
-    /// The connection is gone. Another server is asked next.
-    fn lose(&mut self, at: usize) {
+    /// Requeues or fails the commands of a lost connection, and moves on to another server.
+    fn on_link_lost(&mut self, at: usize) {
         self.counters.connections_lost += 1;
-        for (stray, was_sent) in self.links[at].lose() {
-            match stray.awaited.asks {
-                Asks::Login => {}
-                Asks::Question => self.question = Question::Due,
-                Asks::Command { ticket, reads: false, .. } if was_sent => {
-                    self.end(ticket, Outcome::Unknown(Doubt::TimedOut));
+        for (stray, was_sent) in self.links[at].reset() {
+            match stray.pending.kind {
+                RequestKind::Login => {}
+                RequestKind::Probe => self.probe = ProbeState::Due,
+                RequestKind::Command { ticket, is_read: false, .. } if was_sent => {
+                    self.complete_locally(ticket, Outcome::Unknown(Doubt::TimedOut));
                 }
-                Asks::Command { .. } => self.strays.push(stray),
+                RequestKind::Command { .. } => self.retry_queue.push(stray),
             }
         }
-        if self.next % self.links.len() == at {
-            self.next += 1;
+        if self.next_server % self.links.len() == at {
+            self.next_server += 1;
         }
-        self.doubt();
+        self.schedule_probe();
         self.pause();
     }
 
-    /// What was answered may be old.
-    fn doubt(&mut self) {
-        if self.question == Question::Answered {
-            self.question = Question::Due;
+    /// Schedules a new probe, because the known servers or slots may be stale.
+    fn schedule_probe(&mut self) {
+        if self.probe == ProbeState::Answered {
+            self.probe = ProbeState::Due;
         }
     }
 
-    /// The next answer to one of the load's commands: its link, its ticket, and where it is.
+    /// Returns the next reply to a benchmark command, with its link's index and its ticket.
     fn next_answer(&mut self) -> Option<(usize, u64, Reply)> {
-        while let Some(&at) = self.received.last() {
+        while let Some(&at) = self.readable_links.last() {
             match self.links[at].next_reply() {
                 Ok(Some(reply)) => {
-                    let Asks::Command { ticket, .. } = reply.awaited.asks else {
-                        self.on_answer(at, &reply);
+                    let RequestKind::Command { ticket, .. } = reply.pending.kind else {
+                        self.on_control_reply(at, &reply);
                         continue;
                     };
-                    if !self.is_cluster || !self.send_on(at, &reply) {
+                    if !self.is_cluster || !self.retry_if_redirected(at, &reply) {
                         return Some((at, ticket, reply));
                     }
                 }
-                Ok(None) => _ = self.received.pop(),
+                Ok(None) => _ = self.readable_links.pop(),
                 Err(_) => {
-                    self.received.pop();
-                    self.give_up(at);
+                    self.readable_links.pop();
+                    self.close_link(at);
                 }
             }
         }
         None
     }
 
-    /// Whether a command was not carried out and is sent again: to the server that was named, or later.
-    fn send_on(&mut self, at: usize, reply: &Reply) -> bool {
+    /// Retries a command that got `MOVED`, `CLUSTERDOWN` or `TRYAGAIN`. Returns false for any other reply.
+    fn retry_if_redirected(&mut self, at: usize, reply: &Reply) -> bool {
         let link = &self.links[at];
-        let Some(error) = link.bytes(reply).strip_prefix(b"-") else { return false };
+        let Some(error) = link.reply_bytes(reply).strip_prefix(b"-") else { return false };
         let error = error.trim_ascii_end();
         let is_later = error.starts_with(b"CLUSTERDOWN ") || error.starts_with(b"TRYAGAIN ");
         let moved = read_moved(error, &link.address);
         if moved.is_none() && !is_later {
             return false;
         }
-        let mut stray = link.stray(reply);
-        self.doubt();
+        let mut stray = link.copy_for_retry(reply);
+        self.schedule_probe();
         let Some((slot, address)) = moved else {
-            self.strays.push(stray);
+            self.retry_queue.push(stray);
             self.pause();
             return true;
         };
         self.counters.redirects += 1;
         let named = self.link_to(address);
-        self.owners[slot.position()] = place(named);
-        stray.awaited.moves += 1;
-        if stray.awaited.moves > MOVES_MAX {
-            stray.awaited.moves = 0;
-            self.strays.push(stray);
+        self.slot_owners[slot.position()] = owner_index(named);
+        stray.pending.redirects += 1;
+        if stray.pending.redirects > REDIRECTS_MAX {
+            stray.pending.redirects = 0;
+            self.retry_queue.push(stray);
             self.pause();
         } else {
-            self.ask_again(named, &stray);
+            self.resend(named, &stray);
         }
         true
     }
 
-    /// What was asked of a server before it was given commands, or since a slot moved.
-    fn on_answer(&mut self, at: usize, reply: &Reply) {
+    /// Handles the reply to `AUTH`, `PING` or `CLUSTER SLOTS`.
+    fn on_control_reply(&mut self, at: usize, reply: &Reply) {
         let link = &self.links[at];
-        let bytes = link.bytes(reply);
+        let bytes = link.reply_bytes(reply);
         let text = String::from_utf8_lossy(bytes);
-        if let Some(error) = text.strip_prefix('-').filter(|error| is_lasting_refusal(error)) {
+        if let Some(error) = text.strip_prefix('-').filter(|error| is_permanent_refusal(error)) {
             self.refusal.get_or_insert_with(|| error.trim_end().to_owned());
         }
-        if reply.awaited.asks == Asks::Login {
+        if reply.pending.kind == RequestKind::Login {
             return;
         }
-        self.question = Question::Due;
+        self.probe = ProbeState::Due;
         let runs = match Reader::new(bytes).token() {
             Ok(Token::Error(error)) => {
                 Err(format!("{} said: {}", link.address, String::from_utf8_lossy(error)))
             }
             _ if !self.is_cluster => Ok(Vec::new()),
-            _ => read_runs(bytes, &link.address).map_err(|error| error.to_string()),
+            _ => parse_slots(bytes, &link.address).map_err(|error| error.to_string()),
         };
-        let knows = |runs: &Vec<Run>| !runs.is_empty() || !self.is_cluster;
+        let knows = |runs: &Vec<SlotRange>| !runs.is_empty() || !self.is_cluster;
         let nothing = || format!("{} knows no slots", link.address);
         let is_first = !self.is_ready;
         match runs.and_then(|runs| if knows(&runs) { Ok(runs) } else { Err(nothing()) }) {
             Ok(runs) => {
-                self.install(runs);
-                (self.is_ready, self.question, self.complaint) = (true, Question::Answered, None);
+                self.update_slot_owners(runs);
+                (self.is_ready, self.probe, self.probe_error) = (true, ProbeState::Answered, None);
             }
-            Err(complaint) => self.complaint = Some(complaint),
+            Err(complaint) => self.probe_error = Some(complaint),
         }
         if self.is_cluster {
-            self.next += 1;
+            self.next_server += 1;
         }
-        // Another answer so soon would say the same, unless this one is old: nobody was sent anything yet.
+        // Back off, because an immediate probe would get the same reply. After a successful first probe, start at once.
         if !(is_first && self.is_ready) {
             self.pause();
         }
     }
 
-    fn install(&mut self, runs: Vec<Run>) {
-        for Run { first, last, address } in runs {
-            let owner = place(self.link_to(address));
-            self.owners[usize::from(first)..=usize::from(last)].fill(owner);
+    fn update_slot_owners(&mut self, runs: Vec<SlotRange>) {
+        for SlotRange { first, last, address } in runs {
+            let owner = owner_index(self.link_to(address));
+            self.slot_owners[usize::from(first)..=usize::from(last)].fill(owner);
         }
     }
 
-    /// The place of the link to `address`, which is made if there is none.
+    /// Returns the index of the link to `address`, creating the link if necessary.
     fn link_to(&mut self, address: String) -> usize {
         let known = self.links.iter().position(|link| link.address == address);
         known.unwrap_or_else(|| {
@@ -465,7 +474,7 @@ impl RespClient {
     }
 }
 
-/// The place of a link, as `owners` has it.
-fn place(at: usize) -> u16 {
+/// Converts a link index to the `u16` stored in `slot_owners`.
+fn owner_index(at: usize) -> u16 {
     u16::try_from(at).expect("a cluster has at most a thousand servers")
 }

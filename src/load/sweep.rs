@@ -1,4 +1,4 @@
-//! A series of open loops at rising rates, which shows how latency grows with throughput.
+//! Runs the benchmark at a series of rising fixed rates, to show how latency grows with throughput.
 
 use std::fmt;
 
@@ -7,31 +7,31 @@ use serde::Serialize;
 use super::report::millis;
 use super::{LoadOptions, Report};
 
-/// The rates of a sweep, in percent of what a closed loop reaches. Latency rises fastest near the end.
-const PERCENTS: [u32; 9] = [5, 10, 25, 40, 50, 65, 80, 90, 100];
+/// The default rates of `--sweep`, in percent of closed-loop throughput. Latency rises fastest near 100.
+const DEFAULT_RATE_PERCENTS: [u32; 9] = [5, 10, 25, 40, 50, 65, 80, 90, 100];
 
-/// One open loop.
+/// The result of one open-loop run at a fixed rate.
 #[derive(Debug, Serialize)]
-pub(super) struct Point {
-    /// Commands begun per second.
+pub(super) struct RateResult {
+    /// The requested rate, in commands per second.
     pub(super) rate: u64,
     #[serde(flatten)]
     pub(super) report: Report,
 }
 
-/// The head of a table whose rows are points.
-pub(super) const HEAD: &str =
+pub(super) const TABLE_HEADER: &str =
     "      rate    answered/s     p50 ms     p99 ms   p99.9 ms   errors  unknown";
 
-/// Runs a load at each rate, and after each tells `tell` all points so far. Without `rates`, a closed loop finds the highest first.
+/// Runs the benchmark at each rate, and after each run passes all results so far to `tell`. Without `rates`, a closed
+/// loop finds the highest first.
 ///
 /// It ends early once the cluster falls behind: at higher rates, latency would only measure the length of the run.
 pub(super) fn sweep(
     options: &LoadOptions,
     rates: &[u64],
     run: &mut dyn FnMut(&LoadOptions) -> Result<Report, String>,
-    tell: &mut dyn FnMut(&[Point]) -> Result<(), String>,
-) -> Result<Vec<Point>, String> {
+    tell: &mut dyn FnMut(&[RateResult]) -> Result<(), String>,
+) -> Result<Vec<RateResult>, String> {
     let (mut options, mut rates) = (options.clone(), rates.to_vec());
     let mut run = |options: &LoadOptions| match run(options)? {
         Report { ops: 0, first_failure: Some(failure), .. } => {
@@ -43,15 +43,15 @@ pub(super) fn sweep(
         let highest = run(&options)?.ops_per_s;
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rate")]
         let part = |percent| (highest * f64::from(percent) / 100.0).max(1.0) as u64;
-        (rates, options.preload) = (PERCENTS.map(part).into(), false);
+        (rates, options.preload) = (DEFAULT_RATE_PERCENTS.map(part).into(), false);
     }
     rates.sort_unstable();
     rates.dedup();
     let mut points = Vec::new();
     for rate in rates {
         options.rate = Some(rate);
-        let point = Point { rate, report: run(&options)? };
-        let is_behind = point.is_behind();
+        let point = RateResult { rate, report: run(&options)? };
+        let is_behind = point.missed_target_rate();
         points.push(point);
         tell(&points)?;
         if is_behind {
@@ -62,14 +62,14 @@ pub(super) fn sweep(
     Ok(points)
 }
 
-impl Point {
+impl RateResult {
     #[expect(clippy::cast_precision_loss, reason = "rates fit 52 bits")]
-    fn is_behind(&self) -> bool {
+    fn missed_target_rate(&self) -> bool {
         self.report.ops_per_s < 0.9 * self.rate as f64
     }
 }
 
-impl fmt::Display for Point {
+impl fmt::Display for RateResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { ops_per_s, p50_us, p99_us, p999_us, errors, unknown, .. } = self.report;
         let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(millis);
@@ -78,6 +78,6 @@ impl fmt::Display for Point {
             "{:>10} {ops_per_s:>13.0} {p50:>10.3} {p99:>10.3} {p999:>10.3} {errors:>8} {unknown:>8}",
             self.rate
         )?;
-        if self.is_behind() { f.write_str("  (falls behind)") } else { Ok(()) }
+        if self.missed_target_rate() { f.write_str("  (falls behind)") } else { Ok(()) }
     }
 }

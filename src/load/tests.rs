@@ -1,4 +1,4 @@
-//! The engine against fake servers behind real sockets.
+//! Tests the benchmark engine against fake servers on real sockets.
 
 mod redis;
 
@@ -23,7 +23,7 @@ fn options(targets: &[String]) -> LoadOptions {
 }
 
 #[test]
-fn a_closed_loop_counts_what_it_did() {
+fn closed_loop_counts_its_commands() {
     let served = Served::start(1, Faults::default());
     let options = LoadOptions { workload: Workload::Mixed, ..options(&served.addresses) };
     let report = run(&options, &mut |_| {}).expect("it serves");
@@ -38,7 +38,7 @@ fn a_closed_loop_counts_what_it_did() {
 }
 
 #[test]
-fn an_open_loop_begins_what_its_rate_says() {
+fn open_loop_starts_commands_at_its_rate() {
     let served = Served::start(2, Faults::default());
     let options = LoadOptions { rate: Some(2_000), ..options(&served.addresses) };
     let report = run(&options, &mut |_| {}).expect("it serves");
@@ -63,7 +63,7 @@ fn appended_values_stay_bounded() {
 }
 
 #[test]
-fn contradictions_are_refused_with_a_remedy() {
+fn invalid_options_are_rejected_with_a_hint() {
     let nobody = LoadOptions::default();
     assert!(matches!(run(&nobody, &mut |_| {}), Err(LoadError::NoTarget)));
     let targets = vec!["127.0.0.1:1".to_owned()];
@@ -77,7 +77,7 @@ fn contradictions_are_refused_with_a_remedy() {
 }
 
 #[test]
-fn a_history_holds_every_command_and_is_right() {
+fn history_records_every_command_and_passes_the_check() {
     let served = Served::start(2, Faults::default());
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("history");
@@ -90,7 +90,7 @@ fn a_history_holds_every_command_and_is_right() {
     let report = run(&options, &mut |_| {}).expect("it serves");
     let file = std::fs::File::open(&path).expect("written");
     let history = History::read(std::io::BufReader::new(file)).expect("as written");
-    // The first write of each key is not counted, but recorded.
+    // Preload writes are recorded in the history but not counted in the report.
     assert_eq!(history.records.len() as u64, report.ops + options.keys);
     for finding in check(&history.records) {
         assert!(finding.is_clean(), "{finding}");
@@ -100,15 +100,16 @@ fn a_history_holds_every_command_and_is_right() {
     assert!(error.to_string().starts_with("cannot write the history "), "{error}");
 }
 
-/// A load of servers that speak as Redis does.
-fn of_redis(served: &redis::Served, protocol: Protocol) -> LoadOptions {
+/// Returns options for benchmarking the fake Redis servers.
+fn redis_options(served: &redis::RunningServers, protocol: Protocol) -> LoadOptions {
     LoadOptions { protocol, ..options(&served.addresses) }
 }
 
 #[test]
-fn redis_is_loaded_in_the_same_way() {
-    let served = redis::Served::start(1, redis::Redis::default());
-    let options = LoadOptions { workload: Workload::Mixed, ..of_redis(&served, Protocol::Resp) };
+fn benchmarks_a_single_redis_server() {
+    let served = redis::RunningServers::start(1, redis::Redis::default());
+    let options =
+        LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::Resp) };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.is_clean() && report.reads > 0 && report.writes > 0, "{report}");
     assert_eq!((report.protocol, report.nodes), ("resp", 1));
@@ -119,24 +120,28 @@ fn redis_is_loaded_in_the_same_way() {
 }
 
 #[test]
-fn a_redis_cluster_is_followed_where_its_slots_are() {
-    let served = redis::Served::start(3, redis::Redis::default());
+fn follows_redis_cluster_redirects() {
+    let served = redis::RunningServers::start(3, redis::Redis::default());
     let options =
-        LoadOptions { workload: Workload::Mixed, ..of_redis(&served, Protocol::RespCluster) };
+        LoadOptions { workload: Workload::Mixed, ..redis_options(&served, Protocol::RespCluster) };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.is_clean(), "{report}");
     assert_eq!((report.protocol, report.nodes), ("resp-cluster", 3));
     let redis = served.stop();
     assert_eq!(redis.store.len(), 500);
-    assert!(redis.maps > 3, "each client asks again once a slot has moved: {}", redis.maps);
-    // What was under way when the first one was named another server; the others went straight there.
-    assert!((1..500).contains(&redis.moved), "{}", redis.moved);
+    assert!(
+        redis.slot_map_replies > 3,
+        "each client asks again once a slot has moved: {}",
+        redis.slot_map_replies
+    );
+    // Only the commands in flight at the first `MOVED` are redirected. Later ones go straight to the right server.
+    assert!((1..500).contains(&redis.moved_replies), "{}", redis.moved_replies);
 }
 
 #[test]
-fn what_a_lost_connection_leaves_open_is_unknown_and_never_twice() {
+fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
     let redis = redis::Redis { commands_per_connection: 100, ..redis::Redis::default() };
-    let served = redis::Served::start(3, redis);
+    let served = redis::RunningServers::start(3, redis);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("history");
     let options = LoadOptions {
@@ -144,9 +149,9 @@ fn what_a_lost_connection_leaves_open_is_unknown_and_never_twice() {
         history: Some(path.clone()),
         keys: 50,
         in_flight: 12,
-        // An open loop sends its 2,000 commands on any machine, so some connection reaches its end.
+        // An open loop sends 2,000 commands however slow the machine is, so some connection reaches its command limit.
         rate: Some(20_000),
-        ..of_redis(&served, Protocol::RespCluster)
+        ..redis_options(&served, Protocol::RespCluster)
     };
     let report = run(&options, &mut |_| {}).expect("it serves");
     assert!(report.unknown > 0 && report.errors == 0 && report.ops > 0, "{report}");
@@ -158,10 +163,10 @@ fn what_a_lost_connection_leaves_open_is_unknown_and_never_twice() {
 }
 
 #[test]
-fn who_is_no_cluster_says_so() {
-    let served = redis::Served::start(1, redis::Redis::default());
+fn cluster_mode_against_a_standalone_server_fails_clearly() {
+    let served = redis::RunningServers::start(1, redis::Redis::default());
     let client = Options { operation_timeout: Micros::from_millis(200), ..Options::default() };
-    let options = LoadOptions { client, ..of_redis(&served, Protocol::RespCluster) };
+    let options = LoadOptions { client, ..redis_options(&served, Protocol::RespCluster) };
     let error = run(&options, &mut |_| {}).expect_err("it is none").to_string();
     let address = &served.addresses[0];
     let words = format!("({address} said: ERR This instance has cluster support disabled)");
@@ -169,7 +174,7 @@ fn who_is_no_cluster_says_so() {
 }
 
 #[test]
-fn a_sweep_rises_to_the_rate_of_a_closed_loop_and_ends_where_the_cluster_falls_behind() {
+fn sweep_stops_once_the_cluster_falls_behind() {
     let served = Served::start(1, Faults::default());
     let options = options(&served.addresses);
     let model = run(&options, &mut |_| {}).expect("it serves");

@@ -20,14 +20,15 @@ fn main() -> Result<()> {
         let entry = entry?;
         fs::write(out.join(entry.file_name()), fs::read(entry.path())?)?;
     }
-    apply(include_str!("vm/lua.patch"), &out)?;
+    apply_patch(include_str!("vm/lua.patch"), &out)?;
     cc::Build::new()
         .file("vm/all.c")
         .include(&out)
         .opt_level(env::var("OPT_LEVEL")?.parse().unwrap_or(2).min(2))
         .debug(false)
         .warnings(false)
-        // The same arithmetic on every processor. Lua's checks for overflow need `-fwrapv` too (CVE-2025-46817).
+        // These flags make arithmetic identical on every processor. Lua's overflow checks also need `-fwrapv`
+        // (CVE-2025-46817).
         .flags(["-ffp-contract=off", "-fwrapv", "-fsigned-char"])
         .try_compile("sunstar_lua_vm")?;
     Ok(())
@@ -49,7 +50,7 @@ fn find_sources(probe: &Path) -> Result<PathBuf> {
 }
 
 /// Does what `patch -p1` does in `directory`. A hunk whose context does not match is an error.
-fn apply(diff: &str, directory: &Path) -> Result<()> {
+fn apply_patch(diff: &str, directory: &Path) -> Result<()> {
     for patch in PatchSet::parse(diff, ParseOptions::unidiff()) {
         let patch = patch?;
         let (FileOperation::Modify { modified: name, .. }, Some(hunks)) =

@@ -5,36 +5,36 @@ use std::rc::Rc;
 use sunstar_base::collections::Map;
 
 use crate::Source;
-use crate::binding::{Heap, Kept, Value};
+use crate::binding::{Heap, Root, Value};
 
-/// Each index is emptied when its sources, each counted with the overhead, exceed this size.
-const BYTES_MAX: usize = 4 << 20;
-const OVERHEAD: usize = 1 << 10;
+/// Each index of the chunk cache is cleared when its sources, plus `OVERHEAD` each, exceed this size.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+const ENTRY_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// What a source is compiled as.
+/// Whether a source is compiled as a script or as a function library.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Script,
     Library,
 }
 
-/// A chunk, and the shared source by whose address it is found.
-type Pinned = (Kept, Rc<[u8]>);
+/// A compiled chunk and its shared source, which is held so that its address is not reused.
+type PinnedChunk = (Root, Rc<[u8]>);
 
-/// A cache: whether it has a chunk changes no result and no charge.
-pub(crate) struct Chunks {
-    /// By kind.
-    by_text: [Map<Box<[u8]>, Kept>; 2],
+/// A cache of compiled chunks. A hit or miss affects neither results nor metering.
+pub(crate) struct ChunkCache {
+    /// The compiled chunks by source text, with one map per `Kind`.
+    by_text: [Map<Box<[u8]>, Root>; 2],
     text_bytes: usize,
     /// Compiled chunks by the address of a shared source, so that a call need not read it. Holding the source keeps the
-    /// address from being reused. A SHA-1 would not do: two sources can have the same, and replicas have different pasts.
-    by_address: [Map<usize, Pinned>; 2],
+    /// address from being reused. SHA-1 is not a safe key: two sources can collide, and replicas have different caches.
+    by_address: [Map<usize, PinnedChunk>; 2],
     address_bytes: usize,
-    /// The state keeps the chunks after this value.
-    last_permanent: Kept,
+    /// The last permanently rooted Lua value. Cached chunks are rooted after it.
+    last_permanent_root: Root,
 }
 
-impl Chunks {
+impl ChunkCache {
     pub(crate) fn new(heap: Heap) -> Self {
         let (by_text, by_address) = Default::default();
         Self {
@@ -42,11 +42,11 @@ impl Chunks {
             text_bytes: 0,
             by_address,
             address_bytes: 0,
-            last_permanent: heap.last_kept(),
+            last_permanent_root: heap.last_root(),
         }
     }
 
-    pub(crate) fn find(&mut self, source: Source, kind: Kind) -> Option<Kept> {
+    pub(crate) fn find(&mut self, source: Source, kind: Kind) -> Option<Root> {
         let Source::Shared(text) = source else {
             return self.by_text[kind as usize].get(source.bytes()).copied();
         };
@@ -55,28 +55,28 @@ impl Chunks {
             return Some(chunk);
         }
         let chunk = *self.by_text[kind as usize].get(&**text)?;
-        if self.address_bytes > BYTES_MAX {
+        if self.address_bytes > CACHE_BYTES_MAX {
             (self.by_address, self.address_bytes) = Default::default();
         }
-        self.address_bytes += text.len() + OVERHEAD;
+        self.address_bytes += text.len() + ENTRY_OVERHEAD_BYTES;
         self.by_address[kind as usize].insert(address, (chunk, text.clone()));
         Some(chunk)
     }
 
-    /// Not during a run, which keeps values of its own.
+    /// Caches a compiled chunk. Must not be called during a run, which roots temporary values of its own.
     pub(crate) fn insert<'v>(
         &mut self,
         heap: Heap<'v>,
         source: &[u8],
         kind: Kind,
         chunk: Value<'v>,
-    ) -> Kept {
-        if self.text_bytes > BYTES_MAX {
-            heap.forget_after(self.last_permanent);
+    ) -> Root {
+        if self.text_bytes > CACHE_BYTES_MAX {
+            heap.unroot_after(self.last_permanent_root);
             *self = Self::new(heap);
         }
-        let chunk = heap.keep(chunk);
-        self.text_bytes += source.len() + OVERHEAD;
+        let chunk = heap.root(chunk);
+        self.text_bytes += source.len() + ENTRY_OVERHEAD_BYTES;
         self.by_text[kind as usize].insert(source.into(), chunk);
         chunk
     }

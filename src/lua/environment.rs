@@ -2,11 +2,11 @@
 //!
 //! No field of these tables is ever removed: the collector would mark its key as dead, and `next` would show when.
 
-use crate::binding::{Heap, Kept, Table, Value};
-use crate::libraries::{self, Group};
+use crate::binding::{Heap, Root, Table, Value};
+use crate::libraries::{self, LibraryKind};
 
-/// What scripts keep of Lua's globals, apart from tables.
-const BASE: &str = "_VERSION assert collectgarbage error gcinfo getmetatable ipairs load loadstring next pairs \
+/// The standard Lua globals that scripts may use, apart from the library tables.
+const BASE_GLOBALS: &str = "_VERSION assert collectgarbage error gcinfo getmetatable ipairs load loadstring next pairs \
     rawequal rawget rawset select setmetatable tonumber tostring type unpack xpcall";
 
 const LOG_LEVELS: [(&str, u8); 4] =
@@ -15,69 +15,71 @@ const LOG_LEVELS: [(&str, u8); 4] =
 const REPLICATION_MODES: [(&str, u8); 5] =
     [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
 
-/// Strings that most runs would otherwise make and free: those of common replies, and the fields that a result is asked for.
-const COMMON: &str = "OK ok err double big_number verbatim_string map set";
+/// Strings interned permanently because most runs need them: common replies, and the field names checked in a result.
+const COMMON_STRINGS: &str = "OK ok err double big_number verbatim_string map set";
 
 /// The tables of globals.
 #[derive(Clone, Copy)]
 pub(crate) struct Environment {
-    pub(crate) script: Kept,
-    /// For a library's top level.
-    pub(crate) loading: Kept,
-    pub(crate) function: Kept,
-    /// What a library's code is bound to. It is empty and forwards to `loading`, then to `function`.
-    pub(crate) proxy: Kept,
+    pub(crate) script_globals: Root,
+    /// The globals while a library's top level runs.
+    pub(crate) load_globals: Root,
+    pub(crate) function_globals: Root,
+    /// The environment of a library's code: an empty table that forwards to `load_globals`, and later to `function_globals`.
+    pub(crate) proxy: Root,
 }
 
 impl Environment {
     pub(crate) fn new(heap: Heap, has_clock: bool) -> Self {
-        let builder = Builder { heap };
+        let builder = GlobalsBuilder { heap };
         let libraries = builder.libraries(has_clock);
 
         let script = builder.globals(&libraries);
         builder.set(script, "KEYS", Value::Boolean(false));
         builder.set(script, "ARGV", Value::Boolean(false));
-        builder.seal(script, builder.redis(&[Group::Redis, Group::Eval]));
+        builder
+            .finish_globals(script, builder.redis(&[LibraryKind::Redis, LibraryKind::RedisEval]));
 
-        let function = builder.globals(&libraries);
-        builder.seal(function, builder.redis(&[Group::Redis]));
+        let function_globals = builder.globals(&libraries);
+        builder.finish_globals(function_globals, builder.redis(&[LibraryKind::Redis]));
 
-        let (loading, redis) = (heap.table(0, 0), builder.redis(&[Group::Loading]));
-        builder.forward(redis, heap.kept(Kept::MISSING_GLOBAL));
-        builder.seal(loading, redis);
+        let (load_globals, redis) = (heap.table(0, 0), builder.redis(&[LibraryKind::FunctionLoad]));
+        builder.freeze_with_index(redis, heap.rooted_value(Root::MISSING_GLOBAL));
+        builder.finish_globals(load_globals, redis);
 
         let proxy = heap.table(0, 0);
-        builder.forward(proxy, Value::Table(loading));
+        builder.freeze_with_index(proxy, Value::Table(load_globals));
 
-        for word in COMMON.split(' ') {
-            heap.keep(heap.string(word));
+        for word in COMMON_STRINGS.split(' ') {
+            heap.root(heap.string(word));
         }
-        let [script, loading, function, proxy] =
-            [script, loading, function, proxy].map(|table| heap.keep(Value::Table(table)));
-        Self { script, loading, function, proxy }
+        let [script, load_globals, function_globals, proxy] =
+            [script, load_globals, function_globals, proxy]
+                .map(|table| heap.root(Value::Table(table)));
+        Self { script_globals: script, load_globals, function_globals, proxy }
     }
 }
 
-/// Scripts see the order of these tables, which follows from their first size and from the order of insertion.
-struct Builder<'v> {
+/// Builds the global tables. Scripts can see their iteration order, which depends on initial size and insertion order.
+struct GlobalsBuilder<'v> {
     heap: Heap<'v>,
 }
 
-impl<'v> Builder<'v> {
+impl<'v> GlobalsBuilder<'v> {
     fn libraries(&self, has_clock: bool) -> Vec<(&'static str, Value<'v>)> {
         self.heap.string_metatable().freeze();
         let libraries = [
-            ("bit", Some(Group::Bit)),
-            ("cjson", Some(Group::Json)),
-            ("cmsgpack", Some(Group::MessagePack)),
+            ("bit", Some(LibraryKind::Bit)),
+            ("cjson", Some(LibraryKind::Json)),
+            ("cmsgpack", Some(LibraryKind::MessagePack)),
             ("coroutine", None),
-            ("math", Some(Group::Math)),
-            ("string", Some(Group::String)),
-            ("struct", Some(Group::Struct)),
+            ("math", Some(LibraryKind::Math)),
+            ("string", Some(LibraryKind::String)),
+            ("struct", Some(LibraryKind::Struct)),
             ("table", None),
         ];
         let open = |(name, group)| {
-            let table = match self.stock(name) {
+            let table = match self.standard_global(name) {
                 Value::Table(table) => table,
                 _ => self.heap.table(0, 0),
             };
@@ -89,24 +91,24 @@ impl<'v> Builder<'v> {
         };
         libraries
             .into_iter()
-            .chain(has_clock.then_some(("os", Some(Group::Os))))
+            .chain(has_clock.then_some(("os", Some(LibraryKind::Os))))
             .map(open)
             .collect()
     }
 
     fn globals(&self, libraries: &[(&str, Value<'v>)]) -> Table<'v> {
         let globals = self.heap.table(0, libraries.len());
-        let base = BASE.split(' ').map(|name| (name, self.stock(name)));
+        let base = BASE_GLOBALS.split(' ').map(|name| (name, self.standard_global(name)));
         for (name, value) in libraries.iter().copied().chain(base) {
             self.set(globals, name, value);
         }
-        self.set(globals, "pcall", self.heap.kept(Kept::PCALL));
+        self.set(globals, "pcall", self.heap.rooted_value(Root::PCALL));
         self.set(globals, "_G", Value::Table(globals));
         globals
     }
 
-    fn redis(&self, groups: &[Group]) -> Table<'v> {
-        let modes = REPLICATION_MODES.into_iter().filter(|_| groups.contains(&Group::Redis));
+    fn redis(&self, groups: &[LibraryKind]) -> Table<'v> {
+        let modes = REPLICATION_MODES.into_iter().filter(|_| groups.contains(&LibraryKind::Redis));
         let redis = self.heap.table(0, LOG_LEVELS.len());
         for (name, number) in modes.chain(LOG_LEVELS) {
             self.set(redis, name, Value::Number(number.into()));
@@ -119,15 +121,15 @@ impl<'v> Builder<'v> {
         redis
     }
 
-    fn seal(&self, globals: Table<'v>, redis: Table<'v>) {
+    fn finish_globals(&self, globals: Table<'v>, redis: Table<'v>) {
         redis.freeze();
         self.set(globals, "redis", Value::Table(redis));
         self.set(globals, "server", Value::Table(redis));
-        self.forward(globals, self.heap.kept(Kept::MISSING_GLOBAL));
+        self.freeze_with_index(globals, self.heap.rooted_value(Root::MISSING_GLOBAL));
     }
 
     /// Gives a table an `__index` and freezes it.
-    fn forward(&self, table: Table<'v>, index: Value<'v>) {
+    fn freeze_with_index(&self, table: Table<'v>, index: Value<'v>) {
         let metatable = self.heap.table(0, 1);
         self.set(metatable, "__index", index);
         metatable.freeze();
@@ -135,7 +137,7 @@ impl<'v> Builder<'v> {
         table.freeze();
     }
 
-    fn stock(&self, name: &str) -> Value<'v> {
+    fn standard_global(&self, name: &str) -> Value<'v> {
         self.heap.globals().get(self.heap.string(name))
     }
 

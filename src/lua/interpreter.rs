@@ -1,26 +1,26 @@
 //! One Lua state: compiles and caches chunks, runs them within the limits, and frees their garbage.
 
-use crate::binding::{Ending, Heap, Kept, Outcome, State, Terms, Value, meter};
-use crate::chunks::{Chunks, Kind};
+use crate::binding::{Budget, ExitStatus, Heap, Outcome, Root, State, Value, meter};
+use crate::chunks::{ChunkCache, Kind};
 use crate::environment::Environment;
-use crate::libraries::{Buffers, Run};
-use crate::native::{Fault, Meter, Prices, Result, until_nul};
-use crate::{Exceeded, Host, Invocation, Library, Source, reply, sha1_hex, shebang};
+use crate::libraries::{CallBuffers, LibraryState};
+use crate::native::{CostModel, Fault, Meter, Result, until_nul};
+use crate::{Host, Invocation, Library, OverLimit, Source, reply, sha1_hex, shebang};
 
-/// What a run may request. Compiling has a budget of its own, because a cached chunk skips it.
+/// The resource limits of a script run. Compiling has a separate budget, because a cached chunk skips it.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
-    /// Of a library's top level while it is described. An [`Invocation`] has its own.
+    /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`Invocation`] has its own limit.
     pub(crate) work: usize,
     pub(crate) compile_work: usize,
     pub(crate) memory: usize,
-    /// Then `memory` is what a run may hold after a collection. Between two it may have twice as much.
+    /// Whether garbage is collected. If so, `memory` limits live data, and twice as much is allowed between collections.
     pub(crate) collects_garbage: bool,
-    /// Whether there is `os.clock`. A further global changes the order of all, so older rules need a state of their own.
-    pub(crate) has_clock: bool,
+    /// Whether `os.clock` exists. An extra global changes the iteration order, so older versions need a separate state.
+    pub(crate) has_os_clock: bool,
 }
 
-/// Bytes that a run may hold, unless its data earn it more.
+/// The base memory limit of a script, in bytes. Reading large data raises it.
 const MEMORY_MAX: usize = 64 << 20;
 
 pub(crate) const LIMITS: Limits = Limits {
@@ -28,37 +28,37 @@ pub(crate) const LIMITS: Limits = Limits {
     compile_work: 25_000_000,
     memory: MEMORY_MAX,
     collects_garbage: false,
-    has_clock: false,
+    has_os_clock: false,
 };
 
-/// If garbage is collected, a run may also hold its keys and arguments so many times over.
-const ARGUMENT_COPIES: usize = 3;
+/// With garbage collection, a script's memory limit is raised by this multiple of the size of its keys and arguments.
+const ARGUMENT_MEMORY_FACTOR: usize = 3;
 
-/// What one of them takes besides its bytes.
+/// The memory overhead of each key or argument, in bytes.
 const ARGUMENT_OVERHEAD: usize = 64;
 
-/// Bytes of each of the [`Buffers`] that are kept between runs.
-const BUFFER_KEPT_MAX: usize = 16 << 10;
+/// The capacity in bytes that each `redis.call` buffer retains between script runs.
+const BUFFER_CAPACITY_MAX: usize = 16 << 10;
 
-/// Less garbage is not worth a collection.
-const GARBAGE_MIN: usize = 256 << 10;
+/// The minimum bytes of garbage that trigger a collection between runs.
+const GC_THRESHOLD_BYTES: usize = 256 << 10;
 
-/// After more, the state is replaced, because a collection only halves Lua's stacks and buffers.
-const GARBAGE_MAX: usize = 16 << 20;
+/// The bytes of garbage above which the Lua state is replaced, because a collection only halves its stacks and buffers.
+const GARBAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of a script's error message that are kept.
-const MESSAGE_MAX: usize = 16 << 10;
+/// The length in bytes to which a script's error message is truncated.
+const ERROR_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct Interpreter {
     limits: Limits,
-    chunks: Chunks,
+    chunks: ChunkCache,
     /// Lua's memory after the last collection.
     live_bytes: usize,
     /// The work that the last run had left, and the memory that it requested.
     #[cfg(test)]
-    pub(crate) reading: (i64, i64),
+    pub(crate) last_meter_reading: (i64, i64),
     environment: Environment,
-    buffers: Buffers,
+    buffers: CallBuffers,
     state: State,
 }
 
@@ -67,12 +67,12 @@ impl Interpreter {
         let state = State::new(limits.collects_garbage);
         Self {
             limits,
-            environment: Environment::new(state.heap(), limits.has_clock),
-            chunks: Chunks::new(state.heap()),
+            environment: Environment::new(state.heap(), limits.has_os_clock),
+            chunks: ChunkCache::new(state.heap()),
             live_bytes: state.used_memory(),
             #[cfg(test)]
-            reading: (0, 0),
-            buffers: Buffers::default(),
+            last_meter_reading: (0, 0),
+            buffers: CallBuffers::default(),
             state,
         }
     }
@@ -81,16 +81,16 @@ impl Interpreter {
         &mut self,
         invocation: &Invocation,
         host: &mut dyn Host,
-    ) -> std::result::Result<Vec<u8>, Exceeded> {
+    ) -> std::result::Result<Vec<u8>, OverLimit> {
         let result = self.execute(invocation, host);
         let result = result.or_else(|fault| {
-            self.explain(fault, invocation.work_max).map(|text| reply::error(text.as_bytes()))
+            self.to_error(fault, invocation.work_max).map(|text| reply::error(text.as_bytes()))
         });
-        self.tidy_up();
+        self.clean_up();
         result
     }
 
-    pub(crate) fn check(&mut self, source: &[u8]) -> std::result::Result<(), String> {
+    pub(crate) fn check_syntax(&mut self, source: &[u8]) -> std::result::Result<(), String> {
         let result = self.chunk(Source::Borrowed(source), Kind::Script).map(drop);
         self.finish(result)
     }
@@ -99,14 +99,14 @@ impl Interpreter {
         let name = shebang::library_name(source)?;
         let result = self.chunk(Source::Borrowed(source), Kind::Library).and_then(|chunk| {
             let Limits { work, memory, collects_garbage, .. } = self.limits;
-            // No entry is involved, so the newest prices apply.
-            let prices = Prices { collects_garbage, meters_all_bytes: true };
-            let terms = Terms { work, memory, meters_all_bytes: true };
+            // This runs outside the replicated log, so the newest metering rules apply.
+            let prices = CostModel { collects_garbage, meters_all_bytes: true };
+            let terms = Budget { work, memory, meters_all_bytes: true };
             let (run, globals) =
-                (&mut Run::new(prices, &mut self.buffers, None, 0), self.environment);
+                (&mut LibraryState::new(prices, &mut self.buffers, None, 0), self.environment);
             self.state.begin_generation();
             check_loaded(
-                &self.state.load(terms, run, chunk, globals.loading, globals.proxy),
+                &self.state.load(terms, run, chunk, globals.load_globals, globals.proxy),
                 prices,
             )?;
             Ok(run.registry.close().map(|(function, _)| function).collect())
@@ -123,57 +123,62 @@ impl Interpreter {
         let chunk = self.chunk(invocation.source, kind)?;
         let (collects_garbage, meters_all_bytes) =
             (self.limits.collects_garbage, host.meters_all_bytes());
-        let prices = Prices { collects_garbage, meters_all_bytes };
-        let terms = Terms {
+        let prices = CostModel { collects_garbage, meters_all_bytes };
+        let terms = Budget {
             work: invocation.work_max,
             memory: self.memory_max(invocation),
             meters_all_bytes,
         };
         let (state, globals) = (&mut self.state, self.environment);
-        let run = &mut Run::new(prices, &mut self.buffers, Some(host), invocation.seed);
+        let run = &mut LibraryState::new(prices, &mut self.buffers, Some(host), invocation.seed);
         run.work_granted = terms.work as u64;
 
         state.begin_generation();
-        let input = [invocation.keys, invocation.args].map(|it| keep_strings(state.heap(), it));
+        let input =
+            [invocation.keys, invocation.args].map(|it| root_string_table(state.heap(), it));
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
-            check_loaded(&state.load(terms, run, chunk, globals.loading, globals.proxy), prices)?;
+            check_loaded(
+                &state.load(terms, run, chunk, globals.load_globals, globals.proxy),
+                prices,
+            )?;
             let (function, callback) = run.registry.close_and_take(wanted)?;
             name = Some(function.name);
-            state.invoke(run, callback, globals.function, input)
+            state.invoke(run, callback, globals.function_globals, input)
         } else {
-            state.eval(terms, run, chunk, globals.script, input)
+            state.eval(terms, run, chunk, globals.script_globals, input)
         };
         let meter = &Meter::new(outcome.heap, prices);
-        match outcome.ending {
-            Ending::Returned => {
-                let reply_max = run.reply_max().unwrap_or(invocation.reply_max);
+        match outcome.exit_status {
+            ExitStatus::Returned => {
+                let reply_max = run.reply_bytes_max().unwrap_or(invocation.reply_bytes_max);
                 reply::encode(meter, outcome.value, run.is_resp3, reply_max)
             }
-            Ending::Failed => {
-                let mut text = message(meter, outcome.value)?;
-                if let Some(position) = outcome.position {
+            ExitStatus::Failed => {
+                let mut text = error_message(meter, outcome.value)?;
+                if let Some(position) = outcome.error_position {
                     let name = name.unwrap_or_else(|| sha1_hex(invocation.source.bytes()));
-                    let position = shorten(position.bytes());
+                    let position = truncate_message(position.bytes());
                     text.extend([b" script: ", name.as_bytes(), b", on ", position, b"."].concat());
                 }
                 Ok(reply::error(&text))
             }
-            limit => Err(Fault::Exhausted(limit)),
+            limit => Err(Fault::LimitReached(limit)),
         }
     }
 
     fn memory_max(&self, invocation: &Invocation) -> usize {
         let all = invocation.keys.iter().chain(invocation.args);
         let bytes: usize = all.map(|it| it.len() + ARGUMENT_OVERHEAD).sum();
-        self.limits.memory + if self.limits.collects_garbage { ARGUMENT_COPIES * bytes } else { 0 }
+        self.limits.memory
+            + if self.limits.collects_garbage { ARGUMENT_MEMORY_FACTOR * bytes } else { 0 }
     }
 
-    fn chunk(&mut self, source: Source, kind: Kind) -> Result<Kept> {
+    fn chunk(&mut self, source: Source, kind: Kind) -> Result<Root> {
         self.chunks.find(source, kind).map_or_else(|| self.compile(source.bytes(), kind), Ok)
     }
 
-    fn compile(&mut self, source: &[u8], kind: Kind) -> Result<Kept> {
+    fn compile(&mut self, source: &[u8], kind: Kind) -> Result<Root> {
         let (wrong_shebang, name, doing) = match kind {
             Kind::Script => (
                 shebang::flags_of(source).err(),
@@ -185,122 +190,126 @@ impl Interpreter {
             }
         };
         if let Some(text) = wrong_shebang {
-            return Err(Fault::Reply(text));
+            return Err(Fault::ErrorReply(text));
         }
-        // Cluster versions share the cached chunks, so the oldest prices apply.
-        let terms = Terms {
+        // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
+        let terms = Budget {
             work: self.limits.compile_work,
             memory: self.limits.memory,
             meters_all_bytes: false,
         };
-        let Outcome { heap, ending, value, .. } =
+        let Outcome { heap, exit_status, value, .. } =
             self.state.compile(terms, shebang::body(source), name);
-        match (ending, value) {
-            (Ending::Returned, Value::Function(_)) => {
+        match (exit_status, value) {
+            (ExitStatus::Returned, Value::Function(_)) => {
                 Ok(self.chunks.insert(heap, source, kind, value))
             }
-            (Ending::Failed, Value::String(text)) => Err(refusal(doing, shorten(text.bytes()))),
-            _ => Err(refusal(doing, b"the code is too large or too complex: split it")),
+            (ExitStatus::Failed, Value::String(text)) => {
+                Err(load_error(doing, truncate_message(text.bytes())))
+            }
+            _ => Err(load_error(doing, b"the code is too large or too complex: split it")),
         }
     }
 
-    /// Ends a use of the state that was no run.
+    /// Cleans up after compiling or describing a source, and converts any error to text.
     fn finish<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
-        let explain = |fault| self.explain(fault, self.limits.work);
-        let result = result.map_err(|fault| explain(fault).unwrap_or_else(Exceeded::into_text));
-        self.tidy_up();
+        let explain = |fault| self.to_error(fault, self.limits.work);
+        let result = result.map_err(|fault| explain(fault).unwrap_or_else(OverLimit::into_text));
+        self.clean_up();
         result
     }
 
     /// Frees the objects of the run, and collects other garbage if there is enough.
-    fn tidy_up(&mut self) {
+    fn clean_up(&mut self) {
         #[cfg(test)]
         {
-            // The recorded figures include this step.
+            // Charge one lookup step first, because the tests' recorded meter readings include it.
             meter::charge_lookup();
-            self.reading = (meter::read().work, meter::read().memory);
+            self.last_meter_reading = (meter::read().work, meter::read().memory);
         }
-        self.buffers.clear(BUFFER_KEPT_MAX);
-        let is_bloated = self.garbage() > GARBAGE_MAX;
+        self.buffers.clear(BUFFER_CAPACITY_MAX);
+        let is_bloated = self.garbage_bytes() > GARBAGE_BYTES_MAX;
         self.state.end_generation(!is_bloated);
         if is_bloated {
-            // Closing a state cannot be done in slices.
+            // Collect incrementally first, because closing a Lua state cannot yield.
             if self.limits.collects_garbage {
                 self.state.collect(true);
             }
             *self = Self::new(self.limits);
-        } else if self.garbage() > GARBAGE_MIN.max(self.live_bytes / 2) {
+        } else if self.garbage_bytes() > GC_THRESHOLD_BYTES.max(self.live_bytes / 2) {
             self.state.collect(false);
             self.live_bytes = self.state.used_memory();
         }
     }
 
-    fn garbage(&self) -> usize {
+    fn garbage_bytes(&self) -> usize {
         self.state.used_memory().saturating_sub(self.live_bytes)
     }
 
-    /// The text of an error, or the limit that was reached.
-    fn explain(&self, fault: Fault, work_max: usize) -> std::result::Result<String, Exceeded> {
+    /// Converts a fault to its error message, or to the limit that was exceeded.
+    fn to_error(&self, fault: Fault, work_max: usize) -> std::result::Result<String, OverLimit> {
         let exceeded =
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
         match fault {
-            Fault::Reply(text) => Ok(text),
+            Fault::ErrorReply(text) => Ok(text),
             Fault::Message(text) | Fault::Argument(_, text) => Ok(format!("ERR {text}")),
             Fault::Thrown => Ok("ERR unknown error".into()),
-            Fault::Exhausted(Ending::OutOfMemory) => Err(Exceeded::Memory(exceeded(format!(
-                "{} MiB of memory",
-                if self.limits.collects_garbage {
-                    meter::read().memory_max
-                } else {
-                    self.limits.memory
-                } >> 20
-            )))),
-            Fault::Exhausted(_) => {
-                Err(Exceeded::Work(exceeded(format!("{work_max} instructions"))))
+            Fault::LimitReached(ExitStatus::OutOfMemory) => {
+                Err(OverLimit::Memory(exceeded(format!(
+                    "{} MiB of memory",
+                    if self.limits.collects_garbage {
+                        meter::read().memory_max
+                    } else {
+                        self.limits.memory
+                    } >> 20
+                ))))
             }
-            Fault::ReplyTooLong(bytes) => Err(Exceeded::Reply(format!(
+            Fault::LimitReached(_) => {
+                Err(OverLimit::Work(exceeded(format!("{work_max} instructions"))))
+            }
+            Fault::ReplyTooLong(bytes) => Err(OverLimit::Reply(format!(
                 "ERR Script reply would exceed {bytes} bytes: return less in each call"
             ))),
         }
     }
 }
 
-fn refusal(doing: &str, cause: &[u8]) -> Fault {
-    Fault::Reply(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
+fn load_error(doing: &str, cause: &[u8]) -> Fault {
+    Fault::ErrorReply(format!("ERR Error {doing}: {}", String::from_utf8_lossy(cause)))
 }
 
-fn keep_strings(heap: Heap, strings: &[&[u8]]) -> Kept {
+fn root_string_table(heap: Heap, strings: &[&[u8]]) -> Root {
     let table = heap.table(strings.len(), 0);
     for (string, index) in strings.iter().zip(1..) {
         heap.set_element(table, index, heap.string(string));
-        sunstar_meter::pace(string.len() as u64 / 16);
+        sunstar_meter::tick(string.len() as u64 / 16);
     }
-    heap.keep(Value::Table(table))
+    heap.root(Value::Table(table))
 }
 
 /// Fails unless a library's top level has returned.
-fn check_loaded(outcome: &Outcome, prices: Prices) -> Result<()> {
-    match outcome.ending {
-        Ending::Returned => Ok(()),
-        Ending::Failed => {
+fn check_loaded(outcome: &Outcome, prices: CostModel) -> Result<()> {
+    match outcome.exit_status {
+        ExitStatus::Returned => Ok(()),
+        ExitStatus::Failed => {
             let meter = &Meter::new(outcome.heap, prices);
-            Err(refusal("registering functions", &message(meter, outcome.value)?))
+            Err(load_error("registering functions", &error_message(meter, outcome.value)?))
         }
-        limit => Err(Fault::Exhausted(limit)),
+        limit => Err(Fault::LimitReached(limit)),
     }
 }
 
-/// The text of an error that the script did not catch.
-fn message<'v>(meter: &Meter<'v>, error: Value<'v>) -> Result<Vec<u8>> {
+/// Returns the text of an error that the script did not catch.
+fn error_message<'v>(meter: &Meter<'v>, error: Value<'v>) -> Result<Vec<u8>> {
     let Value::Table(table) = error else {
-        return Ok([b"ERR ", shorten(meter.heap.describe(error).bytes())].concat());
+        return Ok([b"ERR ", truncate_message(meter.heap.stringify(error).bytes())].concat());
     };
-    let text = meter.text_of(table.get(meter.heap.string("err")))?;
-    Ok(text.map_or(&b"ERR unknown error"[..], shorten).to_vec())
+    let text = meter.to_text(table.get(meter.heap.string("err")))?;
+    Ok(text.map_or(&b"ERR unknown error"[..], truncate_message).to_vec())
 }
 
-fn shorten(text: &[u8]) -> &[u8] {
-    until_nul(&text[..text.len().min(MESSAGE_MAX)])
+fn truncate_message(text: &[u8]) -> &[u8] {
+    until_nul(&text[..text.len().min(ERROR_MESSAGE_BYTES_MAX)])
 }
 
 #[cfg(test)]
@@ -309,8 +318,8 @@ impl Interpreter {
         self.limits.work
     }
 
-    pub(crate) fn stress(&mut self) {
-        self.state.stress();
+    pub(crate) fn enable_gc_stress(&mut self) {
+        self.state.enable_gc_stress();
     }
 
     pub(crate) fn used_memory(&self) -> usize {

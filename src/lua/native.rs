@@ -1,44 +1,46 @@
-//! What natives, the library functions written in Rust, work with: arguments, errors and the meter.
+//! Support for *natives*, the library functions written in Rust: arguments, errors and the meter.
 //!
 //! The interpreter's meter is off while a native runs, so a native charges for what it does, before it does it. It
 //! uses only raw table access: a metamethod would run a script's code without limits.
 
 use std::cell::Cell;
 
-use crate::binding::{Conclusion, Ending, Heap, Returned, Status, Table, Text, Value, meter};
+use crate::binding::{
+    ExitStatus, Heap, LuaString, NativeResult, ResultCount, Status, Table, Value, meter,
+};
 use crate::number;
 
-/// Results of one call, at most, as for Lua's own functions.
-pub(crate) const RESULTS_MAX: usize = 8000;
+/// The maximum number of values that a native function may return, as for Lua's own functions.
+pub(crate) const RETURN_VALUES_MAX: usize = 8000;
 
 /// Charges are passed to the interpreter once they add up to this much work.
 const PENDING_WORK_MAX: usize = 600;
 
-/// Far beyond any limit, and far from overflowing.
-const AMOUNT_MAX: usize = 1 << 40;
+/// The cap on a single charge: far above any limit, yet safe from overflow.
+const SINGLE_CHARGE_MAX: usize = 1 << 40;
 
-/// Where garbage is collected, a longer string costs less for each byte, as in `bucket_of` of `vm/strings.h`.
-const SHORT_STRING_MAX: usize = 256;
+/// With garbage collection, strings longer than this cost less per byte, as in `bucket_of` of `vm/strings.h`.
+const SHORT_STRING_BYTES_MAX: usize = 256;
 
-/// Further bytes of a string cost twice as much, as in `bucket_of` of `vm/strings.h`.
-const CACHED_STRING_MAX: usize = 1 << 20;
+/// A string's bytes beyond this length cost twice as much, as in `bucket_of` of `vm/strings.h`.
+const CACHED_STRING_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) type Result<T = Returned> = std::result::Result<T, Fault>;
+pub(crate) type Result<T = ResultCount> = std::result::Result<T, Fault>;
 
-/// Why a native fails.
+/// The error of a library function written in Rust.
 #[derive(Debug)]
 pub(crate) enum Fault {
-    /// A Lua error, which gets the caller's position.
+    /// A Lua error message, to which the caller's source position is added.
     Message(String),
-    /// A bad argument, counted from 0.
+    /// An invalid argument: its zero-based index and the message.
     Argument(usize, String),
-    /// An error reply, which begins with its code.
-    Reply(String),
+    /// A Redis error reply, starting with its error code.
+    ErrorReply(String),
     /// The value that [`Meter::throw`] has pushed is raised as it is.
     Thrown,
-    /// A limit was reached.
-    Exhausted(Ending),
-    /// The script's reply would have more than so many bytes.
+    /// The script has reached its work or memory limit.
+    LimitReached(ExitStatus),
+    /// The script's reply would exceed the given number of bytes.
     ReplyTooLong(usize),
 }
 
@@ -54,61 +56,62 @@ impl From<String> for Fault {
     }
 }
 
-/// Makes and reads Lua values at a script's expense.
+/// Creates and reads Lua values, charging the work and memory to the script.
 pub(crate) struct Meter<'v> {
     pub(crate) heap: Heap<'v>,
-    /// Work and memory that the interpreter has not been told of.
-    pending: Cell<(usize, usize)>,
-    prices: Prices,
+    /// The work and memory charges not yet passed to the interpreter.
+    pending_charges: Cell<(usize, usize)>,
+    cost_model: CostModel,
 }
 
-/// The rules that decide what natives charge.
+/// The cluster version's switches that determine what library functions charge.
 #[derive(Clone, Copy)]
-pub(crate) struct Prices {
+pub(crate) struct CostModel {
     pub(crate) collects_garbage: bool,
     pub(crate) meters_all_bytes: bool,
 }
 
 impl<'v> Meter<'v> {
-    pub(crate) const fn new(heap: Heap<'v>, prices: Prices) -> Self {
-        Self { heap, pending: Cell::new((0, 0)), prices }
+    pub(crate) const fn new(heap: Heap<'v>, cost_model: CostModel) -> Self {
+        Self { heap, pending_charges: Cell::new((0, 0)), cost_model }
     }
 
     #[inline]
     pub(crate) fn charge(&self, work: usize, memory: usize) -> Result<()> {
-        self.add(work.min(AMOUNT_MAX) + memory.min(AMOUNT_MAX) / 8, memory)
+        self.add_charge(work.min(SINGLE_CHARGE_MAX) + memory.min(SINGLE_CHARGE_MAX) / 8, memory)
     }
 
     /// Charges work that is free before cluster version 5.
-    pub(crate) fn surcharge(&self, work: usize) -> Result<()> {
-        if self.prices.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
+    pub(crate) fn charge_since_v5(&self, work: usize) -> Result<()> {
+        if self.cost_model.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
     }
 
-    /// Charges a copy of so many bytes, which costs `work` more unless it is long.
+    /// Charges for copying `bytes` bytes, plus `work` unless the copy is long.
     #[inline]
     pub(crate) fn charge_copy(&self, work: usize, bytes: usize) -> Result<()> {
-        if self.prices.collects_garbage && bytes > SHORT_STRING_MAX {
-            self.surcharge(bytes.saturating_sub(CACHED_STRING_MAX) / 32)?;
-            self.add(60 + bytes.min(AMOUNT_MAX) / 32, bytes)
+        if self.cost_model.collects_garbage && bytes > SHORT_STRING_BYTES_MAX {
+            self.charge_since_v5(bytes.saturating_sub(CACHED_STRING_BYTES_MAX) / 32)?;
+            self.add_charge(60 + bytes.min(SINGLE_CHARGE_MAX) / 32, bytes)
         } else {
             self.charge(work, bytes)
         }
     }
 
-    /// Charges a text in the script's reply. Where garbage is not collected, no reply is long enough to matter.
+    /// Charges for copying a string into the script's reply. Free without garbage collection, where replies are always
+    /// short.
     pub(crate) fn charge_reply(&self, bytes: usize) -> Result<()> {
-        if self.prices.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
+        if self.cost_model.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
     }
 
     #[inline]
-    fn add(&self, work: usize, memory: usize) -> Result<()> {
-        let pending = self.pending.take();
-        let pending = (pending.0 + work, pending.1 + memory.min(AMOUNT_MAX));
+    fn add_charge(&self, work: usize, memory: usize) -> Result<()> {
+        let pending = self.pending_charges.take();
+        let pending = (pending.0 + work, pending.1 + memory.min(SINGLE_CHARGE_MAX));
         if pending.0 < PENDING_WORK_MAX {
-            self.pending.set(pending);
+            self.pending_charges.set(pending);
             return Ok(());
         }
-        meter::spend(pending.0, pending.1).map_err(Fault::Exhausted)
+        meter::spend(pending.0, pending.1).map_err(Fault::LimitReached)
     }
 
     /// Appends to a buffer whose size the script decides.
@@ -119,7 +122,7 @@ impl<'v> Meter<'v> {
     }
 
     #[inline]
-    pub(crate) fn string(&self, bytes: impl AsRef<[u8]>) -> Result<Value<'v>> {
+    pub(crate) fn new_string(&self, bytes: impl AsRef<[u8]>) -> Result<Value<'v>> {
         Ok(Value::String(self.intern(bytes.as_ref())?))
     }
 
@@ -128,19 +131,19 @@ impl<'v> Meter<'v> {
         Ok(self.heap.table(0, 0))
     }
 
-    /// A table with one field.
-    pub(crate) fn tagged(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
+    /// Creates the table `{name = value}`.
+    pub(crate) fn table_with(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
         let table = self.table()?;
-        self.set(table, self.string(name)?, value)?;
+        self.set(table, self.new_string(name)?, value)?;
         Ok(Value::Table(table))
     }
 
     pub(crate) fn set(&self, table: Table<'v>, key: Value<'v>, value: Value<'v>) -> Result<()> {
         self.charge(20, 80)?;
         match key {
-            Value::Nil => return Err(self.throw(self.string("table index is nil")?)),
+            Value::Nil => return Err(self.throw(self.new_string("table index is nil")?)),
             Value::Number(key) if key.is_nan() => {
-                return Err(self.throw(self.string("table index is NaN")?));
+                return Err(self.throw(self.new_string("table index is NaN")?));
             }
             key => self.heap.set(table, key, value),
         }
@@ -166,70 +169,70 @@ impl<'v> Meter<'v> {
 
     pub(crate) fn element(&self, table: Table<'v>, index: usize) -> Result<Value<'v>> {
         self.charge(20, 0)?;
-        Ok(table.get(number::value(index)))
+        Ok(table.get(number::from_count(index)))
     }
 
-    /// A table's keys and values, in the order of `pairs`.
+    /// Returns a table's keys and values, in the order of `pairs`.
     pub(crate) fn entries(&self, table: Table<'v>) -> Result<Vec<(Value<'v>, Value<'v>)>> {
         self.charge(50, 0)?;
         self.heap.entries(table).map(|entry| self.charge(30, 96).map(|()| entry)).collect()
     }
 
-    /// A string, or a number converted to one.
-    pub(crate) fn text_of(&self, value: Value<'v>) -> Result<Option<&'v [u8]>> {
+    /// Returns a string, or a number converted to one.
+    pub(crate) fn to_text(&self, value: Value<'v>) -> Result<Option<&'v [u8]>> {
         Ok(match value {
             Value::String(text) => Some(text.bytes()),
             Value::Number(number) => {
-                self.charge(number::print_work(number), 0)?;
-                Some(number::with_text(number, |text| self.intern(text))?.bytes())
+                self.charge(number::format_cost(number), 0)?;
+                Some(number::with_formatted(number, |text| self.intern(text))?.bytes())
             }
             _ => None,
         })
     }
 
-    /// A number, or a string converted to one.
-    pub(crate) fn number_of(&self, value: Value<'v>) -> Result<Option<f64>> {
-        let Value::String(text) = value else { return Ok(number::of(value)) };
-        self.charge(number::scan_work(text.bytes().len()), 0)?;
+    /// Returns a number, or a string converted to one.
+    pub(crate) fn to_number(&self, value: Value<'v>) -> Result<Option<f64>> {
+        let Value::String(text) = value else { return Ok(number::as_number(value)) };
+        self.charge(number::parse_cost(text.bytes().len()), 0)?;
         Ok(text.to_number())
     }
 
-    /// Ends a native with these results.
+    /// Pushes `values` as a library function's return values.
     #[inline]
-    pub(crate) fn returns(&self, values: impl IntoIterator<Item = Value<'v>>) -> Returned {
-        Returned(values.into_iter().map(|value| self.heap.push(value)).count())
+    pub(crate) fn push_results(&self, values: impl IntoIterator<Item = Value<'v>>) -> ResultCount {
+        ResultCount(values.into_iter().map(|value| self.heap.push(value)).count())
     }
 
-    /// Ends a native by raising this value.
+    /// Pushes `value` as the error that a library function raises.
     pub(crate) fn throw(&self, value: Value<'v>) -> Fault {
         self.heap.push(value);
         Fault::Thrown
     }
 
-    /// Pushes a native's error, if it has one, and hands over the charges that are pending.
+    /// Pushes a library function's error, if any, and returns its status with the pending charges.
     #[inline]
-    pub(crate) fn conclude(&self, result: Result) -> Conclusion {
+    pub(crate) fn finish_call(&self, result: Result) -> NativeResult {
         let (status, count) = match result {
             Ok(returned) => (Status::Returned(returned), returned.0),
             Err(fault) => (self.push_error(fault), 1),
         };
-        let (work, memory) = self.pending.take();
-        Conclusion { work: work + 10 * count, memory, status }
+        let (work, memory) = self.pending_charges.take();
+        NativeResult { work: work + 10 * count, memory, status }
     }
 
     fn push_error(&self, fault: Fault) -> Status {
         let (status, value) = match fault {
-            Fault::Message(text) => (Status::Message, self.string(text)),
-            Fault::Argument(index, text) => (Status::Argument(index), self.string(text)),
-            Fault::Reply(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
+            Fault::Message(text) => (Status::Message, self.new_string(text)),
+            Fault::Argument(index, text) => (Status::Argument(index), self.new_string(text)),
+            Fault::ErrorReply(text) => (Status::Thrown, self.error_reply(text.as_bytes())),
             Fault::Thrown => return Status::Thrown,
-            Fault::Exhausted(_) | Fault::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
+            Fault::LimitReached(_) | Fault::ReplyTooLong(_) => (Status::Thrown, Ok(Value::Nil)),
         };
         self.heap.push(value.unwrap_or_default());
         status
     }
 
-    /// `{err = text}`. A single word is taken to lack its code.
+    /// Creates the table `{err = text}`. A text of one word gets the prefix `ERR`.
     pub(crate) fn error_reply(&self, text: &[u8]) -> Result<Value<'v>> {
         self.charge(text.len() / 2, 0)?;
         let (code, mut message) = match text.iter().position(|&byte| byte == b' ') {
@@ -239,12 +242,12 @@ impl<'v> Meter<'v> {
         while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
             message = rest;
         }
-        self.tagged("err", self.string([code, message].concat())?)
+        self.table_with("err", self.new_string([code, message].concat())?)
     }
 
     #[inline]
-    fn intern(&self, bytes: &[u8]) -> Result<Text<'v>> {
-        if self.prices.collects_garbage && bytes.len() > SHORT_STRING_MAX {
+    fn intern(&self, bytes: &[u8]) -> Result<LuaString<'v>> {
+        if self.cost_model.collects_garbage && bytes.len() > SHORT_STRING_BYTES_MAX {
             self.charge_copy(0, 48 + bytes.len())?;
         } else {
             self.charge(25 + bytes.len() / 4, 48 + bytes.len())?;
@@ -253,7 +256,7 @@ impl<'v> Meter<'v> {
     }
 }
 
-/// A native's arguments, checked as by Lua's auxiliary library. Indices count from 0.
+/// The arguments of a library function written in Rust, checked like `luaL_check*` does. Indices count from 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Arguments<'a> {
     pub(crate) values: &'a [Value<'a>],
@@ -265,40 +268,40 @@ impl<'a> Arguments<'a> {
         self.values.get(index).copied().unwrap_or_default()
     }
 
-    /// Ends the native with one result.
-    pub(crate) fn returns(self, value: Value<'a>) -> Returned {
-        self.meter.returns([value])
+    /// Pushes `value` as the library function's only return value.
+    pub(crate) fn set_result(self, value: Value<'a>) -> ResultCount {
+        self.meter.push_results([value])
     }
 
     pub(crate) fn text(self, index: usize) -> Result<&'a [u8]> {
-        self.meter.text_of(self.get(index))?.ok_or_else(|| self.expected(index, "string"))
+        self.meter.to_text(self.get(index))?.ok_or_else(|| self.type_error(index, "string"))
     }
 
     pub(crate) fn number(self, index: usize) -> Result<f64> {
-        self.meter.number_of(self.get(index))?.ok_or_else(|| self.expected(index, "number"))
+        self.meter.to_number(self.get(index))?.ok_or_else(|| self.type_error(index, "number"))
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "as luaL_checkint")]
     pub(crate) fn int(self, index: usize) -> Result<i32> {
-        Ok(number::signed(self.number(index)?) as i32)
+        Ok(number::to_i64(self.number(index)?) as i32)
     }
 
     pub(crate) fn int_or(self, index: usize, default: i32) -> Result<i32> {
         if self.get(index).is_nil() { Ok(default) } else { self.int(index) }
     }
 
-    fn expected(self, index: usize, kind: &str) -> Fault {
+    fn type_error(self, index: usize, kind: &str) -> Fault {
         let found = self.values.get(index).map_or("no value", |value| value.type_name());
         Fault::Argument(index, format!("{kind} expected, got {found}"))
     }
 }
 
-/// Blames the argument at `index` unless the condition holds.
+/// Fails with a bad-argument error for `index` unless `holds` is true.
 pub(crate) fn check_argument(holds: bool, index: usize, message: &str) -> Result<()> {
     if holds { Ok(()) } else { Err(Fault::Argument(index, message.into())) }
 }
 
-/// What C sees of a string.
+/// Truncates `bytes` at the first NUL, as C does.
 pub(crate) fn until_nul(bytes: &[u8]) -> &[u8] {
     bytes.split(|&byte| byte == 0).next().unwrap_or_default()
 }

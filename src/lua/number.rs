@@ -16,51 +16,51 @@ use crate::binding::Value;
 /// Significant digits that Lua prints.
 pub(crate) const PRECISION: usize = 14;
 
-/// As in `vm/callbacks.h`.
-const NUMERAL_MAX: usize = 1024;
+/// The length limit of a numeral in bytes. Must match `vm/callbacks.h`.
+const NUMERAL_BYTES_MAX: usize = 1024;
 
 const TWO_TO_63: f64 = (1_u64 << 63) as f64;
 
-pub(crate) const fn of(value: Value) -> Option<f64> {
+pub(crate) const fn as_number(value: Value) -> Option<f64> {
     if let Value::Number(number) = value { Some(number) } else { None }
 }
 
-pub(crate) const fn count(count: usize) -> f64 {
+pub(crate) const fn count_to_f64(count: usize) -> f64 {
     count as f64
 }
 
-pub(crate) const fn value<'v>(count: usize) -> Value<'v> {
+pub(crate) const fn from_count<'v>(count: usize) -> Value<'v> {
     Value::Number(count as f64)
 }
 
-/// Rounds beyond 2^53.
-pub(crate) const fn integer<'v>(number: i64) -> Value<'v> {
+/// Converts an integer to a Lua number, rounding beyond 2^53.
+pub(crate) const fn from_integer<'v>(number: i64) -> Value<'v> {
     Value::Number(number as f64)
 }
 
-/// The largest key, if all keys are positive integers.
-pub(crate) fn last_index(entries: &[(Value, Value)]) -> Option<usize> {
-    entries.iter().try_fold(0, |last, &(key, _)| match whole(of(key)?)? {
+/// Returns the largest key, if all keys are positive integers.
+pub(crate) fn max_array_index(entries: &[(Value, Value)]) -> Option<usize> {
+    entries.iter().try_fold(0, |last, &(key, _)| match exact_integer(as_number(key)?)? {
         index @ 1..=0x7fff_ffff => Some(last.max(index as usize)),
         _ => None,
     })
 }
 
-pub(crate) fn signed(number: f64) -> i64 {
+pub(crate) fn to_i64(number: f64) -> i64 {
     if number.abs() < TWO_TO_63 { number as i64 } else { i64::MIN }
 }
 
-pub(crate) fn unsigned(number: f64) -> u64 {
+pub(crate) fn to_u64(number: f64) -> u64 {
     match number {
         _ if number >= 2.0 * TWO_TO_63 => 0,
         TWO_TO_63.. => number as u64,
-        _ => signed(number) as u64,
+        _ => to_i64(number) as u64,
     }
 }
 
-/// The number as an integer, if that loses nothing.
-pub(crate) fn whole(number: f64) -> Option<i64> {
-    (signed(number) as f64 - number == 0.0).then(|| signed(number))
+/// Returns the number as an integer, if that loses nothing.
+pub(crate) fn exact_integer(number: f64) -> Option<i64> {
+    (to_i64(number) as f64 - number == 0.0).then(|| to_i64(number))
 }
 
 pub(crate) const fn double_bits(number: f64) -> u64 {
@@ -71,20 +71,20 @@ pub(crate) const fn single_bits(number: f64) -> u32 {
     if number.is_nan() { 0x7fc0 << 16 } else { (number as f32).to_bits() }
 }
 
-/// The value of the integer in the low `size` bytes of `bits`. `size` is at least 1.
+/// Returns the value of the integer in the low `size` bytes of `bits`. `size` is at least 1.
 pub(crate) fn from_integer_bits(bits: u64, size: usize, is_signed: bool) -> f64 {
     let unused = 64 - 8 * size.min(8);
     if is_signed { ((bits << unused).cast_signed() >> unused) as f64 } else { bits as f64 }
 }
 
-/// The last eight of `bytes`, most significant first.
-pub(crate) fn big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
+/// Returns the last eight of `bytes`, most significant first.
+pub(crate) fn read_big_endian<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
     bytes.into_iter().fold(0, |bits, &byte| bits << 8 | u64::from(byte))
 }
 
-/// Divides by the positive power where that is exact, because `libm` alone would make `10^-5` differ from `1e-5`.
+/// Computes a power. For a negative integer exponent, divides by the exact positive power, so that `10^-5 == 1e-5`.
 pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
-    if exponent < 0.0 && whole(exponent).and(whole(base)).is_some() {
+    if exponent < 0.0 && exact_integer(exponent).and(exact_integer(base)).is_some() {
         let power = libm::pow(base, -exponent);
         if power.abs() < (1_u64 << f64::MANTISSA_DIGITS) as f64 {
             return 1.0 / power;
@@ -93,33 +93,33 @@ pub(crate) fn pow(base: f64, exponent: f64) -> f64 {
     libm::pow(base, exponent)
 }
 
-/// As Redis prints a double in a reply.
-pub(crate) fn as_in_reply(number: f64) -> String {
+/// Formats a double as Redis does in a reply.
+pub(crate) fn format_for_reply(number: f64) -> String {
     if number.is_nan() { "nan".into() } else { float::text(number) }
 }
 
-/// Shows `look` the number as Lua prints it.
-pub(crate) fn with_text<T>(number: f64, look: impl FnOnce(&[u8]) -> T) -> T {
-    match digits(number) {
+/// Formats `number` as Lua does, and passes the text to `look`.
+pub(crate) fn with_formatted<T>(number: f64, look: impl FnOnce(&[u8]) -> T) -> T {
+    match format_small_integer(number) {
         Some(digits) => look(digits.as_slice()),
-        None => look(general(number, PRECISION).as_bytes()),
+        None => look(format_general(number, PRECISION).as_bytes()),
     }
 }
 
-/// The text of an integer that Lua and Redis print alike.
-pub(crate) fn digits(number: f64) -> Option<Decimal> {
-    is_small_integer(number).then(|| Decimal::new(signed(number)))
+/// Returns the text of an integer that Lua and Redis print alike.
+pub(crate) fn format_small_integer(number: f64) -> Option<Decimal> {
+    is_small_integer(number).then(|| Decimal::new(to_i64(number)))
 }
 
-/// C's `%.{precision}g`.
-pub(crate) fn general(number: f64, precision: usize) -> String {
+/// Formats `number` like C's `%.{precision}g`.
+pub(crate) fn format_general(number: f64, precision: usize) -> String {
     if number.is_nan() {
         return "nan".into();
     }
     if precision >= PRECISION && is_small_integer(number) {
-        return signed(number).to_string();
+        return to_i64(number).to_string();
     }
-    let mut text = general_with_zeros(number, precision);
+    let mut text = format_keeping_zeros(number, precision);
     if text.contains('.') {
         let end = text.find('e').unwrap_or(text.len());
         text.drain(text[..end].trim_end_matches('0').trim_end_matches('.').len()..end);
@@ -127,10 +127,10 @@ pub(crate) fn general(number: f64, precision: usize) -> String {
     text
 }
 
-/// The same before trailing zeros are removed.
-pub(crate) fn general_with_zeros(number: f64, precision: usize) -> String {
+/// Formats `number` like C's `%.{precision}g`, but keeps trailing zeros.
+pub(crate) fn format_keeping_zeros(number: f64, precision: usize) -> String {
     let decimals = precision.saturating_sub(1);
-    let (text, exponent) = scientific(number, decimals);
+    let (text, exponent) = format_scientific(number, decimals);
     match decimals.checked_add_signed(-exponent) {
         Some(decimals) if exponent >= -4 => format!("{number:.decimals$}"),
         _ => text,
@@ -138,30 +138,30 @@ pub(crate) fn general_with_zeros(number: f64, precision: usize) -> String {
 }
 
 /// C's `%.{decimals}e`, and the exponent.
-pub(crate) fn scientific(number: f64, decimals: usize) -> (String, isize) {
+pub(crate) fn format_scientific(number: f64, decimals: usize) -> (String, isize) {
     let text = format!("{number:.decimals$e}");
     let Some((mantissa, exponent)) = text.split_once('e') else { return (text, 0) };
     let exponent = exponent.parse().expect("written just now");
     (format!("{mantissa}e{exponent:+03}"), exponent)
 }
 
-/// The work of printing a number with up to 17 digits.
-pub(crate) fn print_work(number: f64) -> usize {
+/// Returns the work of printing a number with up to 17 digits.
+pub(crate) fn format_cost(number: f64) -> usize {
     if is_small_integer(number) { 15 } else { 200 }
 }
 
-/// The work of reading a numeral of `size` bytes. Long ones can need arbitrary precision.
-pub(crate) const fn scan_work(size: usize) -> usize {
+/// Returns the work of reading a numeral of `size` bytes. Long ones can need arbitrary precision.
+pub(crate) const fn parse_cost(size: usize) -> usize {
     size + if size > 20 { 2000 } else { 12 }
 }
 
 fn is_small_integer(number: f64) -> bool {
-    number.abs() < 1e14 && (signed(number) as f64).to_bits() == number.to_bits()
+    number.abs() < 1e14 && (to_i64(number) as f64).to_bits() == number.to_bits()
 }
 
 /// C's `strtod`: the number that `text` begins with, and where it ends.
 pub(crate) fn scan(text: &[u8]) -> Option<(f64, usize)> {
-    let text = &text[..text.len().min(NUMERAL_MAX)];
+    let text = &text[..text.len().min(NUMERAL_BYTES_MAX)];
     if text.len() <= PRECISION
         && let Some(integer) = decimal::read(text)
     {

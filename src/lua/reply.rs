@@ -6,22 +6,22 @@ use crate::binding::{Table, Value};
 use crate::native::{Fault, Meter, Result, until_nul};
 use crate::number;
 
-/// Levels of nesting in a reply, at most. `resp::convert` accepts a few more, for a transaction around it.
+/// The nesting limit of a script's reply. `resp::convert` accepts a few more levels, for an enclosing transaction.
 const DEPTH_MAX: usize = 100;
 
-/// Room for a short reply, or for what RESP puts around a string.
+/// The initial buffer capacity: enough for a short reply, or for a string's RESP framing.
 const SHORT_REPLY_BYTES: usize = 64;
 
 const MALFORMED: &str = "the command gave a malformed reply";
 
-/// An error reply.
+/// Encodes an error reply.
 pub(crate) fn error(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     Writer::new(&mut out, Protocol::Resp3).error_bytes(text);
     out
 }
 
-/// The reply for what a script returned.
+/// Encodes a script's return value as a RESP3 reply.
 pub(crate) fn encode<'a>(
     meter: &'a Meter<'a>,
     value: Value<'a>,
@@ -35,7 +35,7 @@ pub(crate) fn encode<'a>(
     Ok(encoder.out)
 }
 
-/// The value that a script gets for a command's reply.
+/// Converts a command's reply to a Lua value.
 pub(crate) fn decode<'a>(meter: &'a Meter<'a>, reply: &[u8], is_resp3: bool) -> Result<Value<'a>> {
     Decoder { meter, is_resp3, reader: Reader::new(reply) }.value()
 }
@@ -51,7 +51,7 @@ impl<'a> Encoder<'a> {
     fn value(&mut self, value: Value<'a>, depth: usize) -> Result<()> {
         let mut nested = Vec::new();
         match value {
-            Value::Number(number) => self.writer().integer(number::signed(number)),
+            Value::Number(number) => self.writer().integer(number::to_i64(number)),
             Value::String(text) => {
                 let text = text.bytes();
                 self.check_size(text.len())?.writer().bulk(text);
@@ -69,7 +69,7 @@ impl<'a> Encoder<'a> {
         nested.into_iter().try_for_each(|value| self.value(value, depth + 1))
     }
 
-    /// Writes a table such as `{ok = "OK"}`, if it is one.
+    /// Writes a table that represents a scalar, such as `{ok = "OK"}`. Returns false for any other table.
     fn maybe_scalar(&mut self, table: Table<'a>) -> Result<bool> {
         let meter = self.meter;
         if let Value::String(text) = meter.field(table, "err")? {
@@ -78,9 +78,9 @@ impl<'a> Encoder<'a> {
         } else if let Value::String(text) = meter.field(table, "ok")? {
             let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().simple_bytes(text);
-        } else if let Some(number) = number::of(meter.field(table, "double")?) {
-            meter.charge(number::print_work(number), 0)?;
-            self.writer().double(&number::as_in_reply(number));
+        } else if let Some(number) = number::as_number(meter.field(table, "double")?) {
+            meter.charge(number::format_cost(number), 0)?;
+            self.writer().double(&number::format_for_reply(number));
         } else if let Value::String(text) = meter.field(table, "big_number")? {
             self.check_size(text.bytes().len())?.writer().big_number(text.bytes());
         } else if let Value::Table(verbatim) = meter.field(table, "verbatim_string")?
@@ -98,7 +98,7 @@ impl<'a> Encoder<'a> {
         Ok(true)
     }
 
-    /// Writes the header of a map, set or array, and returns what must follow it.
+    /// Writes the header of a map, set or array, and returns the values to write after it.
     fn begin_aggregate(&mut self, table: Table<'a>) -> Result<Vec<Value<'a>>> {
         let mut values = Vec::new();
         if let Value::Table(map) = self.meter.field(table, "map")? {
@@ -108,7 +108,7 @@ impl<'a> Encoder<'a> {
             values.extend(self.meter.entries(set)?.into_iter().map(|(member, _)| member));
             self.writer().set(values.len());
         } else {
-            for value in table.sequence() {
+            for value in table.array_elements() {
                 self.meter.charge(25, 48)?;
                 values.push(value);
             }
@@ -143,25 +143,27 @@ impl<'a, 'r> Decoder<'a, 'r> {
         match self.token()? {
             Token::Null | Token::NullArray if is_resp3 => Ok(Value::Nil),
             Token::Null | Token::NullArray => Ok(Value::Boolean(false)),
-            Token::Bulk(bytes) => meter.string(bytes),
-            Token::Integer(number) => Ok(number::integer(number)),
-            Token::Simple(text) => meter.tagged("ok", meter.string(text)?),
+            Token::Bulk(bytes) => meter.new_string(bytes),
+            Token::Integer(number) => Ok(number::from_integer(number)),
+            Token::Simple(text) => meter.table_with("ok", meter.new_string(text)?),
             Token::Error(text) => meter.error_reply(text),
             Token::Boolean(truth) if is_resp3 => Ok(Value::Boolean(truth)),
-            Token::Boolean(truth) => Ok(number::integer(truth.into())),
-            Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.string(text),
+            Token::Boolean(truth) => Ok(number::from_integer(truth.into())),
+            Token::Double(text) | Token::BigNumber(text) if !is_resp3 => meter.new_string(text),
             Token::Double(text) => {
-                meter.tagged("double", Value::Number(number::scan(text).ok_or(MALFORMED)?.0))
+                meter.table_with("double", Value::Number(number::scan(text).ok_or(MALFORMED)?.0))
             }
-            Token::BigNumber(text) => meter.tagged("big_number", meter.string(text)?),
+            Token::BigNumber(text) => meter.table_with("big_number", meter.new_string(text)?),
             Token::Verbatim(bytes) => self.verbatim(bytes),
             Token::Map(size) | Token::NestedMap(size) if is_resp3 => {
-                self.keyed("map", size, Self::value)
+                self.map_or_set("map", size, Self::value)
             }
-            Token::Set(size) if is_resp3 => self.keyed("set", size, |_| Ok(Value::Boolean(true))),
+            Token::Set(size) if is_resp3 => {
+                self.map_or_set("set", size, |_| Ok(Value::Boolean(true)))
+            }
             Token::NestedMap(size) => self.array_of(size, |this, _| this.array(2)),
             Token::Map(size) => self.array(2 * size),
-            Token::Pairs(size) if !is_resp3 => self.array_of(2 * size, Self::half_of_pair),
+            Token::Pairs(size) if !is_resp3 => self.array_of(2 * size, Self::pair_element),
             Token::Pairs(size) | Token::Array(size) | Token::Set(size) => self.array(size),
             _ => Err(MALFORMED.into()),
         }
@@ -183,15 +185,15 @@ impl<'a, 'r> Decoder<'a, 'r> {
         Ok(Value::Table(table))
     }
 
-    /// Skips the header before the first half.
-    fn half_of_pair(&mut self, index: usize) -> Result<Value<'a>> {
+    /// Decodes the next element of a flattened array of pairs, skipping each pair's array header.
+    fn pair_element(&mut self, index: usize) -> Result<Value<'a>> {
         if index % 2 == 1 {
             self.token()?;
         }
         self.value()
     }
 
-    fn keyed(
+    fn map_or_set(
         &mut self,
         tag: &str,
         size: usize,
@@ -201,19 +203,19 @@ impl<'a, 'r> Decoder<'a, 'r> {
         for _ in 0..size {
             self.meter.set(table, self.value()?, value(self)?)?;
         }
-        self.meter.tagged(tag, Value::Table(table))
+        self.meter.table_with(tag, Value::Table(table))
     }
 
     fn verbatim(&self, bytes: &[u8]) -> Result<Value<'a>> {
         let meter = self.meter;
         let (format, text) = bytes.split_at_checked(4).ok_or(MALFORMED)?;
         if !self.is_resp3 {
-            return meter.string(text);
+            return meter.new_string(text);
         }
         let table = meter.table()?;
-        meter.set(table, meter.string("string")?, meter.string(text)?)?;
-        meter.set(table, meter.string("format")?, meter.string(&format[..3])?)?;
-        meter.tagged("verbatim_string", Value::Table(table))
+        meter.set(table, meter.new_string("string")?, meter.new_string(text)?)?;
+        meter.set(table, meter.new_string("format")?, meter.new_string(&format[..3])?)?;
+        meter.table_with("verbatim_string", Value::Table(table))
     }
 
     fn token(&mut self) -> Result<Token<'r>> {

@@ -1,25 +1,25 @@
 //! The first line of a script (`#!lua flags=no-writes`) or library (`#!lua name=locks`).
 
-/// What a script or function declares about itself.
+/// The flags that a script or function declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct Flags {
-    /// It declares its flags, perhaps none. Otherwise the rules of Redis 6 apply.
+    /// Whether the script has a shebang line, even without flags. Otherwise the rules of Redis 6 apply.
     pub has_shebang: bool,
-    /// It only reads.
+    /// Whether the script is read-only.
     pub no_writes: bool,
-    /// It may write when memory is full.
+    /// Whether the script may write when memory is full.
     pub allow_oom: bool,
-    /// It may run on a stale replica.
+    /// Whether the script may run on a stale replica.
     pub allow_stale: bool,
-    /// It must not run in cluster mode.
+    /// Whether the script must not run in cluster mode.
     pub no_cluster: bool,
-    /// It may use keys of several slots.
+    /// Whether the script may use keys of several slots.
     pub allow_cross_slot_keys: bool,
 }
 
 impl Flags {
-    /// The flags that are set, as `FUNCTION LIST` shows them.
+    /// Returns the flags that are set, as `FUNCTION LIST` shows them.
     pub fn names(mut self) -> Vec<&'static str> {
         self.fields().into_iter().filter(|(_, is_set)| **is_set).map(|(name, _)| name).collect()
     }
@@ -28,7 +28,7 @@ impl Flags {
         Self { has_shebang: true, ..Self::default() }
     }
 
-    /// Returns `None` if there is no such flag.
+    /// Sets the flag called `name`. Returns `None` if the name is unknown.
     pub(crate) fn set(&mut self, name: &[u8]) -> Option<()> {
         *self.fields().into_iter().find(|(known, _)| known.as_bytes() == name)?.1 = true;
         Some(())
@@ -94,7 +94,7 @@ pub(crate) fn library_name(source: &[u8]) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-/// Redis gives the same message for the names of functions.
+/// Validates a library or function name. As in Redis, the error says "Library names" for both.
 pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     if name.is_empty() || !name.iter().all(|&byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         return Err(
@@ -104,7 +104,7 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The code after the shebang. The line feed stays, so that line numbers are right.
+/// Returns the code after the shebang. The line feed stays, so that line numbers are right.
 pub(crate) fn body(source: &[u8]) -> &[u8] {
     if source.starts_with(b"#!") { &source[line_end(source).unwrap_or(0)..] } else { source }
 }

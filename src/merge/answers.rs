@@ -1,4 +1,4 @@
-//! When clients may be answered, and when they are to be turned away.
+//! Decides when client requests may be answered, and when they must be rejected.
 
 use sunstar_base::{GroupId, Index, Micros, WallTime};
 
@@ -6,62 +6,62 @@ use super::Merge;
 use super::lane::Lane;
 use super::planted::{PlantedBug, is_planted};
 
-/// Why a lane takes no commands, or answers no read.
+/// Why a lane rejects a command or a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// It has left, or is yet to take part: another one is to be asked.
+    /// The lane was removed or has not joined yet. The client should use another lane.
     #[error("lane {0} takes no part in the merge")]
     NoPart(GroupId),
-    /// Too much waits for another lane.
+    /// The backlog of entries that wait for a slow lane is over its limit.
     #[error("{bytes} bytes of commands wait for lane {lane}, which has fallen silent")]
     Stalled {
-        /// Which.
+        /// The lane that holds up the merge.
         lane: GroupId,
-        /// How much.
+        /// The size of the backlog, in bytes.
         bytes: usize,
     },
 }
 
-/// How a lane is, for people.
+/// The status of a lane, for diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneView {
-    /// Which.
+    /// The lane's id.
     pub lane: GroupId,
-    /// Everything that it holds up to this timestamp is known here.
+    /// The timestamp up to which this replica knows all of the lane's entries.
     pub frontier: WallTime,
-    /// By how much that is behind what others wait for; 0 if nobody waits for this lane.
+    /// How far `frontier` is behind the latest appended timestamp; 0 if no entry waits for this lane.
     pub lag: Micros,
     /// Entries that are committed and wait for other lanes.
     pub waiting: usize,
-    /// By how many microseconds its leader's clock was ahead of this node's when it was heard last. What was on
-    /// the way makes it seem behind.
+    /// How many microseconds the leader's clock was ahead of the local one at its last message. Network delay lowers
+    /// this value.
     pub skew_us: Option<i64>,
 }
 
 impl Merge {
-    /// Whether the leader of a lane may take `bytes` more of commands. What is in its log already is merged in
-    /// any case; so much more may come to wait as all leaders take before they hear of it.
+    /// Checks whether a lane's leader may accept `bytes` more of commands. Logged entries are always merged, so the
+    /// backlog can exceed its limit by what the leaders accept before they notice.
     ///
     /// # Errors
-    /// If it does not take part, or too much waits for a lane that has no leader, or none that is heard here.
+    /// If the lane is not active, or too many bytes wait for a lane without a reachable leader.
     pub fn admit(&self, lane: GroupId, bytes: usize) -> Result<(), Refusal> {
         if !self.takes_part(lane) {
             return Err(Refusal::NoPart(lane));
         }
-        // Commands larger than the bound pass alone: they could never pass otherwise.
+        // An empty backlog admits any size. Otherwise a command larger than the limit could never be admitted.
         if self.backlog == 0 || self.backlog + bytes <= self.config.backlog_bytes_max {
             return Ok(());
         }
-        let slowest = self.taking_part().min_by_key(|(_, lane)| lane.frontier());
+        let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.complete_upto_time());
         let (lane, _) = slowest.expect("one takes part: looked at above");
         Err(Refusal::Stalled { lane, bytes: self.backlog })
     }
 
-    /// The last entry of a lane whose place in the merged order is certain, so that all that anybody begins from
-    /// now on comes behind it. A write up to here whose reply says nothing of the state may be answered, before
-    /// it is applied.
+    /// Returns the lane's last entry whose position in the merged order is final, so that every new operation is
+    /// ordered after it. A write up to this index may be acknowledged before it is applied, if its reply does not
+    /// depend on the state.
     ///
-    /// That it is committed is not enough: another lane, whose clock is behind, may still stamp something lower.
+    /// Being committed is not enough: a lane whose clock is behind may still assign a lower timestamp.
     pub fn fixed_index(&self, lane: GroupId) -> Index {
         let Some(own) = self.lanes.get(&lane).filter(|lane| lane.takes_part) else {
             return Index::ZERO;
@@ -69,46 +69,46 @@ impl Merge {
         if is_planted(PlantedBug::AnsweredWhenCommitted) {
             return own.last_index();
         }
-        let horizon = self.taking_part().map(|(_, lane)| lane.frontier()).min();
+        let horizon = self.active_lanes().map(|(_, lane)| lane.complete_upto_time()).min();
         let horizon = horizon.unwrap_or_default();
-        // Behind a change of the lanes other ones count, and this one may have left.
-        let changes = |lane: &Lane| lane.waiting_until(horizon).any(super::Entry::changes_lanes);
-        let last = own.waiting_until(horizon).last().map(|entry| entry.index);
-        let changes = self.taking_part().any(|(_, lane)| changes(lane));
+        // No waiting entry is final while a lane change is pending, because the change may add a lane or remove this one.
+        let changes = |lane: &Lane| lane.queued_up_to(horizon).any(super::Entry::changes_lanes);
+        let last = own.queued_up_to(horizon).last().map(|entry| entry.index);
+        let changes = self.active_lanes().any(|(_, lane)| changes(lane));
         last.filter(|_| !changes).unwrap_or(own.point.index)
     }
 
-    /// A read was given the read index `index` on a lane: up to which place of the merged order everything must
-    /// be applied before it is answered here. Nothing if that cannot be told yet: more must be committed or
-    /// handed out.
+    /// Converts a lane's read index into the merged index that must be applied before the read is answered. Returns
+    /// `None` until enough entries have been committed and merged.
     ///
-    /// Who was answered before the read began waited until this lane had come as far as his entry. So everything
-    /// with the timestamp at the index, or a lower one, must be there, and that of higher lanes too.
+    /// Any write acknowledged before the read began had waited for this lane to reach its timestamp. So all entries up
+    /// to the timestamp at `index` must be merged, including those of higher lanes.
     ///
     /// # Errors
-    /// If the lane does not take part (any more): then it says nothing of the others.
+    /// If the lane is not active, because its index then implies nothing about other lanes.
     pub fn read_index(&self, lane: GroupId, index: Index) -> Result<Option<Index>, Refusal> {
         let own = self.lanes.get(&lane).filter(|lane| lane.takes_part);
         let own = own.ok_or(Refusal::NoPart(lane))?;
         if is_planted(PlantedBug::ReadOfOneLane) {
-            return Ok((index <= own.point.index).then_some(self.index));
+            return Ok((index <= own.point.index).then_some(self.merged_index));
         }
         let Some(timestamp) = own.timestamp_at(index) else { return Ok(None) };
         let is_past = |lane: &Lane| {
-            lane.frontier() >= timestamp && lane.waiting_until(timestamp).next().is_none()
+            lane.complete_upto_time() >= timestamp && lane.queued_up_to(timestamp).next().is_none()
         };
-        let all = self.taking_part().all(|(_, lane)| is_past(lane));
-        Ok(all.then_some(self.index))
+        let all = self.active_lanes().all(|(_, lane)| is_past(lane));
+        Ok(all.then_some(self.merged_index))
     }
 
-    /// The lanes that take part, for people.
+    /// Returns the status of each active lane, for diagnostics.
     pub fn views(&self) -> impl Iterator<Item = LaneView> {
-        let wanted = self.taking_part().map(|(_, lane)| lane.appended()).max().unwrap_or_default();
-        self.taking_part().map(move |(id, lane)| LaneView {
+        let wanted =
+            self.active_lanes().map(|(_, lane)| lane.appended_stamp()).max().unwrap_or_default();
+        self.active_lanes().map(move |(id, lane)| LaneView {
             lane: id,
-            frontier: lane.frontier(),
-            lag: Micros(wanted.0.saturating_sub(lane.frontier().0)),
-            waiting: lane.waiting(),
+            frontier: lane.complete_upto_time(),
+            lag: Micros(wanted.0.saturating_sub(lane.complete_upto_time().0)),
+            waiting: lane.queue_len(),
             skew_us: lane.skew(),
         })
     }

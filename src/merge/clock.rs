@@ -1,36 +1,36 @@
-//! The hybrid clock: a node's own, and what others were seen to stamp.
+//! A hybrid clock: the local clock, advanced by timestamps seen from other nodes.
 //!
-//! What the fastest clock stamps waits until all lanes have come so far. So a node follows it, and its own lanes
-//! are there in time. That saves waiting and does nothing else: no order rests on it.
+//! Entries stamped by the fastest clock wait until all lanes reach their timestamp. Following that clock shortens the
+//! wait. Correctness does not depend on it.
 //!
-//! One that is too far ahead is wrong, and is not followed: everybody's stamps would leave the time of day with
-//! it. Its entries are merged all the same, since idle lanes are made to write what it takes; they wait longer.
+//! A clock that is too far ahead is not followed, or all timestamps would drift from real time. Its entries are still
+//! merged, only later, because idle lanes append empty entries to catch up.
 
 use sunstar_base::{Micros, WallTime};
 
-/// A node's own clock, and what others were seen to stamp.
+/// The local clock, advanced by timestamps seen from other nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct HybridClock {
-    /// The latest timestamp that was followed. Never falls.
+    /// The highest timestamp adopted so far. Never decreases.
     latest: WallTime,
-    /// So far ahead of this node's own clock it may have been.
-    ahead_max: Micros,
+    /// How far ahead of the local clock an adopted timestamp may be.
+    skew_max: Micros,
 }
 
 impl HybridClock {
-    /// One that has seen nothing. `ahead_max`: so far ahead of the node's own clock others are followed.
+    /// Creates a clock that adopts timestamps up to `ahead_max` ahead of the local clock.
     pub const fn new(ahead_max: Micros) -> Self {
-        Self { latest: WallTime(0), ahead_max }
+        Self { latest: WallTime(0), skew_max: ahead_max }
     }
 
-    /// What it shows when the node's own clock shows `now`.
+    /// Returns the hybrid time, given the local time `now`.
     pub fn read(&self, now: WallTime) -> WallTime {
         self.latest.max(now)
     }
 
-    /// Somebody's clock showed `seen`, or somebody stamped it.
+    /// Advances the clock to the observed timestamp `seen`, unless that is too far ahead of `now`.
     pub fn follow(&mut self, now: WallTime, seen: WallTime) {
-        if seen.0.saturating_sub(now.0) <= self.ahead_max.0 {
+        if seen.0.saturating_sub(now.0) <= self.skew_max.0 {
             self.latest = self.latest.max(seen);
         }
     }
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_follows_faster_clocks_but_no_wild_ones() {
+    fn follows_faster_clocks_only_up_to_the_limit() {
         let mut clock = HybridClock::new(Micros(500));
         assert_eq!(clock.read(WallTime(1_000)), WallTime(1_000));
         clock.follow(WallTime(1_000), WallTime(900));

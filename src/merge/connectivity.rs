@@ -1,9 +1,9 @@
-//! Who should lead the lanes while some voters do not reach each other.
+//! Chooses the lanes' leaders while some voters do not reach each other.
 //!
 //! A replica merges only what it receives from every lane. If two leaders lose the link between them, each lane still
-//! commits through a third voter, so Raft sees nothing wrong, but neither leader can answer a client. So a leader with a
-//! broken link hands over to the voter with the fewest, and of equals to the lowest. If every voter has a broken link, the
-//! lanes thereby gather on one, and serve as many as a single leader would.
+//! commits through a third voter, so Raft sees nothing wrong, but neither leader can answer a client. So a leader with
+//! a broken link hands over to the voter with the fewest broken links, preferring the lowest id. If every voter has a
+//! broken link, the lanes thereby gather on one, and serve as many as a single leader would.
 //!
 //! A voter that nobody reaches is down, and moves no leader.
 
@@ -20,7 +20,7 @@ pub struct Connectivity<'a, F> {
 }
 
 impl<'a, F: Fn(NodeId) -> Option<&'a [NodeId]>> Connectivity<'a, F> {
-    /// How many voters `node` misses that another one reaches; `None` if that is not known.
+    /// Counts the voters that `node` cannot reach but another voter can. Returns `None` if unknown.
     pub fn broken_links(&self, node: NodeId) -> Option<usize> {
         let is_reached = |missed: &&NodeId| {
             let mut reports = self.voters.iter().filter_map(|&voter| (self.missed_by)(voter));
@@ -46,7 +46,7 @@ impl<'a, F: Fn(NodeId) -> Option<&'a [NodeId]>> Connectivity<'a, F> {
 mod tests {
     use super::*;
 
-    /// Where the lane of each voter ends up. Voters count from 0.
+    /// Returns the final leader of each voter's lane, given the `broken` links. Voters are numbered from 0.
     fn leaders(count: u64, broken: &[(u64, u64)]) -> Vec<u64> {
         let voters: Vec<_> = (0..count).map(NodeId).collect();
         let is_cut = |a: NodeId, b: NodeId| broken.contains(&(a.0.min(b.0), a.0.max(b.0)));
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn lanes_leave_broken_links_and_stay_beside_a_dead_node() {
+    fn broken_links_move_leaders_but_a_dead_node_does_not() {
         assert_eq!(leaders(3, &[]), [0, 1, 2]);
         assert_eq!(leaders(3, &[(0, 2), (1, 2)]), [0, 1, 2]);
         assert_eq!(leaders(3, &[(0, 2)]), [1, 1, 1]);

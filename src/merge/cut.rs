@@ -1,4 +1,4 @@
-//! One moment of the merged order, as a snapshot names it. Format: `schema/snapshot.md`.
+//! A position in the merged order, as stored in a snapshot. Format: `schema/snapshot.md`.
 
 use std::collections::BTreeMap;
 
@@ -6,45 +6,44 @@ use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
 
 use super::{Content, Entry};
 
-/// Bytes of the numbers before the lanes, and of those of each lane.
-const HEAD_BYTES: usize = 16;
+/// The encoded size of the fields that precede the lanes.
+const HEADER_BYTES: usize = 16;
 const POINT_BYTES: usize = 32;
 
-/// One moment of the merged order: how far each lane is merged there.
+/// A consistent position in the merged order: the last merged entry of each lane.
 ///
-/// A snapshot of the state holds the cut at which it was taken, and the logs of all lanes go on behind it. Two
-/// lanes at different moments would lose what lies between, or have it happen twice.
+/// A snapshot stores the cut at which it was taken, and all lanes' logs resume after it. Inconsistent lane positions
+/// would lose entries or apply them twice.
 ///
-/// It is a function of the place alone: all replicas have the same one there, whatever reached them when.
+/// The cut depends only on the merged index, so it is the same on all replicas regardless of arrival order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// Entries merged until then.
+    /// The number of entries merged up to this position.
     pub index: Index,
-    /// The lane with the highest id that ever took part.
+    /// The highest lane id that has ever been part of the merge.
     pub newest: GroupId,
-    /// Those that take part: at least one.
+    /// The position of each active lane. Never empty.
     pub lanes: BTreeMap<GroupId, Point>,
 }
 
-/// The last entry of a lane that is merged: what a snapshot of the lane's log says of itself.
+/// A lane's last merged entry, which serves as the snapshot metadata of the lane's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Point {
-    /// Its index; 0 before the first.
+    /// The entry's index, or 0 before the first entry.
     pub index: Index,
-    /// Its term.
+    /// The entry's term.
     pub term: Term,
-    /// Its timestamp.
+    /// The entry's timestamp.
     pub timestamp: WallTime,
-    /// The nodes that hold the lane at that entry, encoded; empty where the log has not named any.
+    /// The lane's encoded membership as of the entry. Empty if the log has no configuration entry yet.
     pub configuration: Bytes,
 }
 
 impl Cut {
-    /// The moment before the first entry of a group with these lanes, which all have the configuration that they
-    /// began with.
+    /// Returns the position before any entry, for a group with these lanes in their initial configuration.
     ///
     /// # Panics
-    /// If there are none.
+    /// If `lanes` is empty.
     pub fn first(lanes: impl IntoIterator<Item = GroupId>) -> Self {
         let lanes: BTreeMap<_, _> =
             lanes.into_iter().map(|lane| (lane, Point::default())).collect();
@@ -53,22 +52,22 @@ impl Cut {
     }
 }
 
-/// Why bytes are no moment of a merged order.
+/// Why a `Cut` cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CutError {
-    /// They end too early, or go on too long.
+    /// The input is truncated or has trailing bytes.
     #[error("the places of a group's lanes have a wrong length")]
     Length,
-    /// There are none, or they are not in order.
+    /// The list of lanes is empty or out of order.
     #[error("the places of a group's lanes are not in order")]
     Lanes,
 }
 
 impl Cut {
-    /// As a snapshot has it.
+    /// Encodes this merge position for a snapshot header.
     pub fn encode(&self) -> Vec<u8> {
         let count = u32::try_from(self.lanes.len()).expect("lanes are few");
-        let mut out = Vec::with_capacity(HEAD_BYTES + self.lanes.len() * POINT_BYTES);
+        let mut out = Vec::with_capacity(HEADER_BYTES + self.lanes.len() * POINT_BYTES);
         out.extend_from_slice(&self.index.0.to_le_bytes());
         out.extend_from_slice(&self.newest.0.to_le_bytes());
         out.extend_from_slice(&count.to_le_bytes());
@@ -84,50 +83,50 @@ impl Cut {
         out
     }
 
-    /// Reads what a snapshot has.
+    /// Decodes a cut from a snapshot header.
     ///
     /// # Errors
-    /// If the bytes are nothing of the kind.
+    /// If the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<Self, CutError> {
-        let (head, mut rest) = bytes.split_at_checked(HEAD_BYTES).ok_or(CutError::Length)?;
-        let (count, mut lanes) = (word(head, 12), BTreeMap::new());
+        let (head, mut rest) = bytes.split_at_checked(HEADER_BYTES).ok_or(CutError::Length)?;
+        let (count, mut lanes) = (u32_at(head, 12), BTreeMap::new());
         for _ in 0..count {
             let (point, behind) = rest.split_at_checked(POINT_BYTES).ok_or(CutError::Length)?;
-            let length = word(point, 4) as usize;
+            let length = u32_at(point, 4) as usize;
             let (configuration, behind) =
                 behind.split_at_checked(length).ok_or(CutError::Length)?;
             rest = behind;
-            let lane = GroupId(word(point, 0));
+            let lane = GroupId(u32_at(point, 0));
             if lanes.last_key_value().is_some_and(|(last, _)| *last >= lane) {
                 return Err(CutError::Lanes);
             }
-            let index = Index(long(point, 8));
-            let (term, timestamp) = (Term(long(point, 16)), WallTime(long(point, 24)));
+            let index = Index(u64_at(point, 8));
+            let (term, timestamp) = (Term(u64_at(point, 16)), WallTime(u64_at(point, 24)));
             let configuration = Bytes::copy_of(configuration);
             lanes.insert(lane, Point { index, term, timestamp, configuration });
         }
-        let newest = GroupId(word(head, 8));
+        let newest = GroupId(u32_at(head, 8));
         match lanes.last_key_value() {
             _ if !rest.is_empty() => Err(CutError::Length),
             Some((last, _)) if *last <= newest => {
-                Ok(Self { index: Index(long(head, 0)), newest, lanes })
+                Ok(Self { index: Index(u64_at(head, 0)), newest, lanes })
             }
             _ => Err(CutError::Lanes),
         }
     }
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(*bytes[at..].first_chunk().expect("within what was split off"))
 }
 
-fn long(bytes: &[u8], at: usize) -> u64 {
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(*bytes[at..].first_chunk().expect("within what was split off"))
 }
 
 impl Point {
-    /// The next entry is merged, or passed over.
-    pub(super) fn follow(&mut self, entry: &Entry) {
+    /// Advances to the lane's next entry, which was merged or skipped.
+    pub(super) fn advance(&mut self, entry: &Entry) {
         let Entry { index, term, timestamp, content } = entry;
         assert!(*index == self.index.next(), "entry {index} merged after {}", self.index);
         (self.index, self.term, self.timestamp) = (*index, *term, *timestamp);
@@ -142,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_nothing_else() {
+    fn a_cut_round_trips_and_malformed_input_is_rejected() {
         let point = |index: u64, configuration: &[u8]| Point {
             index: Index(index),
             term: Term(index + 1),

@@ -1,56 +1,55 @@
-//! What goes into the merge, and what comes out of it.
+//! The input and output types of the merge.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 
-/// Bytes that an entry costs besides its contents, about.
+/// The approximate memory overhead of an entry beyond its contents.
 const OVERHEAD_BYTES: usize = 64;
 
 /// An entry of a lane's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its position in the lane's log.
+    /// The entry's position in the lane's log.
     pub index: Index,
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: Term,
-    /// Given by that leader: higher than all before it in the log ([`Merge::stamp`](super::Merge::stamp)).
+    /// The leader's timestamp, higher than all earlier ones in the log ([`Merge::stamp`](super::Merge::stamp)).
     pub timestamp: WallTime,
-    /// What it is for.
+    /// The entry's payload.
     pub content: Content,
 }
 
-/// What an entry is for.
+/// The payload of a lane's entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Commands for the state machine. Not looked into.
+    /// Commands for the state machine. Opaque to the merge.
     Commands(Bytes),
-    /// It says how far the lane is, and nothing else.
+    /// An empty entry, which only advances the lane's timestamp.
     Nothing,
-    /// The nodes that hold the lane from here on. Not looked into; part of every [`Cut`](super::Cut).
+    /// The lane's new membership. Opaque to the merge, and stored in every [`Cut`](super::Cut).
     Configuration(Bytes),
-    /// This lane takes part from here on. Its id is higher than that of any lane before it: ids are never given
-    /// twice, so that one that has left is known from one that is yet to come.
+    /// Adds a lane to the merge. Its id must exceed all earlier ones, so that removed and future lanes can be
+    /// distinguished.
     AddLane(GroupId),
-    /// This lane takes no part any more: what its log holds behind this place never happens. The last one stays.
+    /// Removes a lane from the merge, discarding its later entries. The last lane cannot be removed.
     RemoveLane(GroupId),
 }
 
 /// An entry in its place in the merged order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merged {
-    /// Its place: the first has 1, and there are no gaps. The state machine knows entries by it, whichever lane
-    /// they came through: sessions that it names by their place are the whole group's, and a command that is
-    /// sent again through another lane is known again.
+    /// The position in the merged order, from 1 and without gaps. The state machine identifies entries by this index,
+    /// so sessions named after it span all lanes, and a retry through another lane is recognized.
     pub index: Index,
-    /// The lane that it came through.
+    /// The lane whose log contains the entry.
     pub lane: GroupId,
-    /// As in the lane's log.
+    /// The entry as stored in the lane's log.
     pub entry: Entry,
-    /// How long it waited here for other lanes once it was committed.
+    /// How long the committed entry waited for other lanes on this replica.
     pub waited: Micros,
 }
 
 impl Entry {
-    /// Bytes that it takes while it waits, about.
+    /// Returns the approximate memory that the entry uses while it is queued, in bytes.
     pub fn cost(&self) -> usize {
         let contents = match &self.content {
             Content::Commands(bytes) | Content::Configuration(bytes) => bytes.len(),
@@ -59,7 +58,7 @@ impl Entry {
         contents + OVERHEAD_BYTES
     }
 
-    /// Whether another set of lanes takes part behind it, perhaps.
+    /// Whether the entry may add or remove a lane.
     pub(super) const fn changes_lanes(&self) -> bool {
         matches!(self.content, Content::AddLane(_) | Content::RemoveLane(_))
     }

@@ -1,4 +1,4 @@
-//! What is known here of one lane.
+//! This replica's state of one lane.
 
 use std::collections::VecDeque;
 
@@ -7,56 +7,58 @@ use sunstar_base::{Index, WallTime};
 use super::planted::{PlantedBug, is_planted};
 use super::{Content, Entry, Point};
 
-/// What is known here of one lane.
+/// This replica's state of one lane.
 ///
-/// `point.index <= last_index`, and the entries between them are `queue`.
+/// `last_merged.index <= last_index`, and the entries between them are `queue`.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    /// Whether it takes part, at the present place of the merged order.
+    /// Whether the lane participates in the merge at the current position.
     pub takes_part: bool,
-    /// The last entry that was merged, or passed over before the lane took part.
+    /// The last entry that was merged, or skipped before the lane became active.
     pub point: Point,
     /// The last entry known here to be committed.
     last_index: Index,
-    /// That entry's timestamp, or that of `point`. Rises with every entry.
-    committed: WallTime,
-    /// The latest timestamp that was in this node's log of the lane, committed or not. Never falls, though logs
-    /// do: a lane that writes because of an entry that was lost since has written for nothing.
-    appended: WallTime,
-    /// What its leader's clock showed when it was heard last, and what this node's did.
-    heard: Option<(WallTime, WallTime)>,
-    /// Committed here and not merged.
-    queue: VecDeque<Waiting>,
+    /// The timestamp of the last committed entry, or of `point`. Increases with every entry.
+    committed_stamp: WallTime,
+    /// The highest timestamp ever in the local log of the lane, committed or not. Does not decrease on truncation,
+    /// which at worst causes a needless empty entry.
+    appended_stamp: WallTime,
+    /// The leader's clock and the local clock at the time of the leader's last message.
+    clock_sample: Option<(WallTime, WallTime)>,
+    /// The committed entries that are not merged yet.
+    queue: VecDeque<QueuedEntry>,
 }
 
 /// A committed entry that waits for other lanes.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedEntry {
     pub entry: Entry,
     /// Since when.
     pub since: WallTime,
 }
 
 impl Lane {
-    /// A lane as it is at `point`, nothing behind that being known here.
-    pub(super) fn at(point: Point) -> Self {
+    /// Creates an active lane that is merged up to `point` and has no later entries.
+    pub(super) fn from_point(point: Point) -> Self {
         let mut lane = Self { takes_part: true, ..Self::default() };
-        lane.move_to(point);
+        lane.advance_to(point);
         lane
     }
 
-    /// No entry that is not known here yet has this timestamp or a lower one.
+    /// Returns the timestamp up to which this replica knows all of the lane's entries.
     ///
-    /// Only what is committed says so. A leader that fails may take the end of its log with it, and what it
-    /// promised: the next one goes on from what is left, and stamps that lower.
-    pub(super) fn frontier(&self) -> WallTime {
+    /// Only committed entries count. A failed leader's uncommitted entries and promises may be lost, and its successor
+    /// may assign lower timestamps.
+    pub(super) fn complete_upto_time(&self) -> WallTime {
         if is_planted(PlantedBug::FrontierFromUncommitted) {
-            return self.committed.max(self.appended);
+            return self.committed_stamp.max(self.appended_stamp);
         }
         if is_planted(PlantedBug::FrontierFromPromise) {
-            return self.committed.max(self.heard.map_or(WallTime(0), |(theirs, _)| theirs));
+            return self
+                .committed_stamp
+                .max(self.clock_sample.map_or(WallTime(0), |(theirs, _)| theirs));
         }
-        self.committed
+        self.committed_stamp
     }
 
     /// The last entry known here to be committed.
@@ -64,99 +66,96 @@ impl Lane {
         self.last_index
     }
 
-    /// The latest timestamp seen in its log, committed or not.
-    pub(super) const fn appended(&self) -> WallTime {
-        self.appended
+    /// Returns the highest timestamp seen in the lane's log, committed or not.
+    pub(super) const fn appended_stamp(&self) -> WallTime {
+        self.appended_stamp
     }
 
-    /// See [`Lane::appended`].
-    pub(super) fn note_appended(&mut self, timestamp: WallTime) {
-        self.appended = self.appended.max(timestamp);
+    /// Records the timestamp of an appended entry, committed or not.
+    pub(super) fn record_append(&mut self, timestamp: WallTime) {
+        self.appended_stamp = self.appended_stamp.max(timestamp);
     }
 
-    /// Its leader's clock shows `theirs` when this node's shows `ours`.
-    pub(super) const fn note_heard(&mut self, theirs: WallTime, ours: WallTime) {
-        self.heard = Some((theirs, ours));
+    /// Records that the leader's clock read `theirs` when the local clock read `ours`.
+    pub(super) const fn record_clock(&mut self, theirs: WallTime, ours: WallTime) {
+        self.clock_sample = Some((theirs, ours));
     }
 
-    /// By how much its leader's clock was ahead of this node's when it was heard last.
+    /// Returns how many microseconds the leader's clock was ahead of the local one at its last message.
     pub(super) fn skew(&self) -> Option<i64> {
-        let (theirs, ours) = self.heard?;
+        let (theirs, ours) = self.clock_sample?;
         Some(theirs.0.wrapping_sub(ours.0).cast_signed())
     }
 
-    /// The next entry is committed. Returns what it costs; nothing if it is part of the state already.
+    /// Queues the next committed entry. Returns its memory cost, or 0 if the entry is already known.
     ///
     /// # Panics
-    /// If one was left out, or its timestamp does not rise: then what was merged may have been merged too soon.
+    /// If an index is skipped or the timestamp does not increase, because entries may then have been merged too early.
     pub(super) fn push(&mut self, now: WallTime, entry: Entry) -> usize {
         let Entry { index, timestamp, .. } = entry;
         if index <= self.last_index {
             return 0;
         }
         assert!(index == self.last_index.next(), "entry {index} after {}", self.last_index);
-        let (last, stamped) = (self.committed, timestamp);
+        let (last, stamped) = (self.committed_stamp, timestamp);
         assert!(stamped > last, "entry {index} is stamped {stamped:?}, the one before it {last:?}");
-        (self.last_index, self.committed) = (index, timestamp);
-        self.note_appended(timestamp);
+        (self.last_index, self.committed_stamp) = (index, timestamp);
+        self.record_append(timestamp);
         let cost = entry.cost();
-        self.queue.push_back(Waiting { entry, since: now });
+        self.queue.push_back(QueuedEntry { entry, since: now });
         cost
     }
 
-    /// The entry that is merged next of it.
-    pub(super) fn next(&self) -> Option<&Waiting> {
+    /// Returns the lane's next entry to merge.
+    pub(super) fn peek(&self) -> Option<&QueuedEntry> {
         self.queue.front()
     }
 
-    /// Takes that entry: it is merged.
-    pub(super) fn take(&mut self) -> Option<Waiting> {
+    /// Removes the lane's next entry and marks it as merged.
+    pub(super) fn pop(&mut self) -> Option<QueuedEntry> {
         let waiting = self.queue.pop_front()?;
-        self.point.follow(&waiting.entry);
+        self.point.advance(&waiting.entry);
         Some(waiting)
     }
 
-    /// Begins to take part. What its log holds up to `since` is passed over: leaders write nothing there but how
-    /// far the lane is.
+    /// Activates the lane, skipping its entries up to `since`, which contain no commands.
     ///
     /// # Panics
-    /// If there are commands: nobody can have taken any.
-    pub(super) fn begin(&mut self, since: WallTime) {
-        while self.next().is_some_and(|waiting| waiting.entry.timestamp <= since) {
-            let Some(Waiting { entry, .. }) = self.take() else { break };
+    /// If a skipped entry has commands, because an inactive lane accepts none.
+    pub(super) fn activate(&mut self, since: WallTime) {
+        while self.peek().is_some_and(|waiting| waiting.entry.timestamp <= since) {
+            let Some(QueuedEntry { entry, .. }) = self.pop() else { break };
             let idle = matches!(entry.content, Content::Nothing | Content::Configuration(_));
             assert!(idle, "{entry:?} came before its lane did, at {since:?}");
         }
         self.takes_part = true;
     }
 
-    /// The state is that of `point` from now on, which is not behind the present one.
-    pub(super) fn move_to(&mut self, point: Point) {
+    /// Advances the lane to `point`, which must not precede its current position.
+    pub(super) fn advance_to(&mut self, point: Point) {
         while self.queue.pop_front_if(|waiting| waiting.entry.index <= point.index).is_some() {}
         self.last_index = self.last_index.max(point.index);
-        self.committed = self.committed.max(point.timestamp);
-        self.note_appended(point.timestamp);
+        self.committed_stamp = self.committed_stamp.max(point.timestamp);
+        self.record_append(point.timestamp);
         (self.point, self.takes_part) = (point, true);
     }
 
-    /// Committed entries that wait, up to this timestamp.
-    pub(super) fn waiting_until(&self, timestamp: WallTime) -> impl Iterator<Item = &Entry> {
+    /// Returns the committed, unmerged entries with timestamps up to `timestamp`.
+    pub(super) fn queued_up_to(&self, timestamp: WallTime) -> impl Iterator<Item = &Entry> {
         let entries = self.queue.iter().map(|waiting| &waiting.entry);
         entries.take_while(move |entry| entry.timestamp <= timestamp)
     }
 
-    /// Bytes of entries that wait.
-    pub(super) fn cost(&self) -> usize {
+    /// Returns the memory used by the queued entries, in bytes.
+    pub(super) fn queued_bytes(&self) -> usize {
         self.queue.iter().map(|waiting| waiting.entry.cost()).sum()
     }
 
-    /// How many entries wait.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn queue_len(&self) -> usize {
         self.queue.len()
     }
 
-    /// The timestamp of an entry that is known here to be committed; of one that is merged, and not the last of
-    /// them, any that is lower than the last one's.
+    /// Returns the timestamp of a committed entry. Returns 0 for entries before the last merged one.
     pub(super) fn timestamp_at(&self, index: Index) -> Option<WallTime> {
         if index <= self.point.index {
             let is_last = index == self.point.index;

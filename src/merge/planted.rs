@@ -1,20 +1,20 @@
 //! Bugs planted in the merge, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// A lane has come as far as what its leader wrote, committed or not.
+    /// Uncommitted entries advance the timestamp up to which a lane is merged.
     FrontierFromUncommitted,
-    /// A lane has come as far as its leader says that it will go on from.
+    /// A leader's clock reading advances the timestamp up to which its lane is merged.
     FrontierFromPromise,
     /// A write without a result is answered as soon as its lane has committed it.
     AnsweredWhenCommitted,
-    /// Of two entries with one timestamp, the one that came here first is first.
+    /// Entries with equal timestamps are ordered by local arrival time.
     TieBrokenByArrival,
-    /// Entries are known by their place in their lane, so that sessions are each lane's own.
+    /// Entries are identified by their index in their lane, so sessions are not shared between lanes.
     OncePerLane,
-    /// A cut has one lane as far as it is committed, and the others as far as they are merged.
+    /// A snapshot position uses one lane's commit index, but the other lanes' merged indices.
     CutOfSeveralMoments,
-    /// A read waits for the entries of the lane that it was asked on.
+    /// A read waits only for the entries of the lane that served it.
     ReadOfOneLane,
-    /// A lane takes part before it is known what it holds from before.
+    /// A new lane joins the merge before its earlier entries are known.
     LaneNotAwaited,
 }

@@ -1,4 +1,4 @@
-//! Work on a stack of its own, which can be suspended at any charge.
+//! Stackful coroutines that can be suspended whenever work is charged.
 
 use std::cell::RefCell;
 
@@ -6,12 +6,12 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use scoped_tls_hkt::scoped_thread_local;
 
-use crate::{METER, terms, unpacked, used};
+use crate::{METER, policy, unpacked_bytes, used};
 
-/// The deepest script needs 1.3 MiB without optimisation. Pages that are never touched take no memory.
+/// A task's stack size. The deepest script needs 1.3 MiB unoptimised, and untouched pages take no memory.
 const STACK_BYTES: usize = 4 << 20;
 
-/// Stacks that a thread keeps for later tasks.
+/// The maximum number of unused coroutine stacks that a thread keeps for reuse.
 const SPARE_STACKS_MAX: usize = 32;
 
 scoped_thread_local!(
@@ -23,34 +23,34 @@ thread_local! {
     static SPARE_STACKS: RefCell<Vec<DefaultStack>> = const { RefCell::new(Vec::new()) };
 }
 
-/// How far a task has come.
+/// The result of running a task for one time slice.
 pub enum Progress<T, Rest> {
-    /// To its end, with this result.
+    /// The task finished with this result.
     Done(T),
-    /// To the end of the slice.
+    /// The task used up its time slice and can be resumed.
     Suspended(Rest),
 }
 
-/// Suspended work that will give a `T`. It owns all that it works on, so nothing can see that half done.
+/// A suspended computation that will return a `T`. It owns its data, so no partial state is visible.
 pub struct Task<T> {
-    /// Yields the work of its current call. `None` only once it is done.
+    /// The coroutine, which yields its current call's work when it suspends. `None` once it has finished.
     coroutine: Option<Coroutine<(), u64, T>>,
-    used: u64,
+    call_work_used: u64,
 }
 
 impl<T: 'static> Task<T> {
-    /// Runs `work` until it ends or the slice does.
+    /// Starts `work` as a task, and runs it until it finishes or the time slice ends.
     pub fn start(work: impl FnOnce() -> T + 'static) -> Progress<T, Self> {
         let stack = SPARE_STACKS.with_borrow_mut(Vec::pop);
         let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("out of memory"));
         let coroutine =
             Coroutine::with_stack(stack, |yielder, ()| PAUSE.set(&|| suspend(yielder), work));
-        Self { coroutine: Some(coroutine), used: 0 }.resume()
+        Self { coroutine: Some(coroutine), call_work_used: 0 }.resume()
     }
 }
 
 impl<T> Task<T> {
-    /// Goes on until the work ends or the slice does.
+    /// Resumes the task until it finishes or the time slice ends.
     pub fn resume(mut self) -> Progress<T, Self> {
         match self.step() {
             Some(result) => Progress::Done(result),
@@ -58,18 +58,18 @@ impl<T> Task<T> {
         }
     }
 
-    /// The work of the call in which it is suspended, and a unit for each byte that the call unpacks.
-    pub const fn used(&self) -> u64 {
-        self.used
+    /// Returns the work charged to the suspended call, plus one unit for each byte that it has unpacked.
+    pub const fn call_work_used(&self) -> u64 {
+        self.call_work_used
     }
 
-    /// Runs it to its end without a pause, as if each of its calls had reached its limit. The result differs from that of
-    /// other replicas, and is good only for being freed.
+    /// Runs the task to completion without suspending, as if each call had exceeded its limit. The result differs from
+    /// other replicas' and may only be freed.
     pub fn cancel(mut self) -> T {
-        self.run_out()
+        self.finish_cancelled()
     }
 
-    fn run_out(&mut self) -> T {
+    fn finish_cancelled(&mut self) -> T {
         METER.with(|meter| meter.is_cancelled.set(true));
         let result = self.step();
         METER.with(|meter| meter.is_cancelled.set(false));
@@ -77,12 +77,12 @@ impl<T> Task<T> {
     }
 
     fn step(&mut self) -> Option<T> {
-        // Taken out meanwhile: one that panics is not resumed by `drop`.
+        // Take the coroutine out, so that `drop` does not resume it after a panic.
         let mut coroutine = self.coroutine.take().expect("it is not done");
-        // Scopes do not nest across a switch of stacks. This one undoes whatever the task leaves set.
-        match PAUSE.set(&go_on, || coroutine.resume(())) {
+        // Scoped thread-locals do not nest across stack switches, so this scope resets whatever the task leaves set.
+        match PAUSE.set(&no_pause, || coroutine.resume(())) {
             CoroutineResult::Yield(used) => {
-                (self.coroutine, self.used) = (Some(coroutine), used);
+                (self.coroutine, self.call_work_used) = (Some(coroutine), used);
                 None
             }
             CoroutineResult::Return(result) => {
@@ -97,18 +97,18 @@ impl<T> Task<T> {
 }
 
 impl<T> Drop for Task<T> {
-    /// A suspended stack cannot be unwound: the server aborts on a panic, and Lua's frames may be on it.
+    /// Runs the task to its end, because a suspended stack cannot be unwound: panics abort, and Lua's frames may be on it.
     fn drop(&mut self) {
         if self.coroutine.is_some() {
-            self.run_out();
+            self.finish_cancelled();
         }
     }
 }
 
-/// Runs `work`. Whenever it is to be suspended, `keep` is called with the function that does so: it can put aside what
-/// belongs to the thread, and take it back afterwards.
+/// Runs `work`, wrapping each suspension in `keep`. `keep` receives the function that suspends, so it can save and
+/// restore thread-local state around it.
 #[inline]
-pub fn around_pauses<T>(keep: &dyn Fn(&dyn Fn()), work: impl FnOnce() -> T) -> T {
+pub fn with_pause_hook<T>(keep: &dyn Fn(&dyn Fn()), work: impl FnOnce() -> T) -> T {
     if !PAUSE.is_set() {
         return work();
     }
@@ -120,22 +120,22 @@ pub fn around_pauses<T>(keep: &dyn Fn(&dyn Fn()), work: impl FnOnce() -> T) -> T
 #[inline(never)]
 pub fn pause() {
     if PAUSE.is_set() && !METER.with(|meter| meter.is_cancelled.get()) {
-        // The inner scope sets this task's function again when the task goes on.
-        PAUSE.with(|pause| PAUSE.set(&go_on, pause));
+        // Leaving the inner scope restores this task's pause function when the task resumes.
+        PAUSE.with(|pause| PAUSE.set(&no_pause, pause));
     }
 }
 
 fn suspend(yielder: &Yielder<(), u64>) {
-    let (used, terms, work_max) = (used(), terms(), METER.with(|meter| meter.work_max.get()));
-    let unpacked = unpacked();
-    // Unpacking is hardly charged, but takes memory as a long call does.
+    let (used, terms, work_max) = (used(), policy(), METER.with(|meter| meter.work_max.get()));
+    let unpacked = unpacked_bytes();
+    // Unpacked bytes are reported as work: they cost few instructions, but use memory like a long call.
     yielder.suspend(used.saturating_add(unpacked as u64));
     METER.with(|meter| {
-        meter.call_start.set(meter.spent.get() - used);
+        meter.work_at_call_start.set(meter.total_work.get() - used);
         meter.work_max.set(work_max);
-        meter.terms.set(terms);
-        meter.unpacked.set(unpacked);
+        meter.policy.set(terms);
+        meter.unpacked_bytes.set(unpacked);
     });
 }
 
-const fn go_on() {}
+const fn no_pause() {}

@@ -3,12 +3,12 @@ use std::rc::Rc;
 
 use super::*;
 
-/// Charges 10 at a time until it is exhausted, and returns its work.
-fn endless(work_max: u64) -> u64 {
+/// Charges 10 instructions at a time until the limit is exceeded, and returns the total.
+fn exhaust(work_max: u64) -> u64 {
     begin_call(work_max);
     while !is_exhausted() {
         charge(10);
-        pace(7);
+        tick(7);
     }
     used()
 }
@@ -16,14 +16,14 @@ fn endless(work_max: u64) -> u64 {
 #[test]
 fn interleaved_calls_stop_where_they_would_alone() {
     begin_slice(50);
-    let mut running = vec![Task::start(|| endless(1_000)), Task::start(|| endless(3_000))];
+    let mut running = vec![Task::start(|| exhaust(1_000)), Task::start(|| exhaust(3_000))];
     let (mut results, mut pauses) = (Vec::new(), 0);
     while !running.is_empty() {
         match running.remove(0) {
             Progress::Done(used) => results.push(used),
             Progress::Suspended(task) => {
                 pauses += 1;
-                assert_eq!(endless(25), 30, "work outside a task is never suspended");
+                assert_eq!(exhaust(25), 30, "work outside a task is never suspended");
                 begin_slice(50);
                 running.push(task.resume());
             }
@@ -38,15 +38,15 @@ fn a_dropped_task_ends_and_frees_what_it_owns() {
     let owned = Rc::new(());
     let held = owned.clone();
     begin_slice(50);
-    let progress = Task::start(move || (endless(u64::MAX), held));
-    assert!(matches!(&progress, Progress::Suspended(task) if task.used() > 0));
+    let progress = Task::start(move || (exhaust(u64::MAX), held));
+    assert!(matches!(&progress, Progress::Suspended(task) if task.call_work_used() > 0));
     drop(progress);
     assert_eq!(Rc::strong_count(&owned), 1);
-    assert_eq!(endless(25), 30);
+    assert_eq!(exhaust(25), 30);
 }
 
 #[test]
-fn pauses_are_wrapped_only_within_their_scope() {
+fn pause_hook_applies_only_within_its_scope() {
     begin_slice(0);
     let mut progress = Task::start(|| {
         let wrapped = Cell::new(0);
@@ -55,7 +55,7 @@ fn pauses_are_wrapped_only_within_their_scope() {
             wrapped.set(wrapped.get() + 1);
         };
         charge(1);
-        around_pauses(&keep, || (0..3).for_each(charge));
+        with_pause_hook(&keep, || (0..3).for_each(charge));
         charge(1);
         wrapped.get()
     });

@@ -1,6 +1,6 @@
-//! Sums problems up by their cause: one lost node is one line, not one for each group that misses it.
+//! Groups health problems by root cause, so that a lost node yields one line instead of one per affected group.
 //!
-//! The rules stay independent, because alerts and scripts ask for each by name. Only what people read is folded.
+//! The rules stay independent, because alerts and scripts refer to each by name. Only human-readable output is grouped.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,36 +9,36 @@ use sunstar_base::NodeId;
 use sunstar_base::collections::ColdSort;
 
 use crate::digest::Problem;
-use crate::rules::{self, named};
+use crate::rules::{self, short_list};
 
-/// What `ctl health` notices itself, without a rule: the shard master or a node does not answer, or is not ready.
+/// The pseudo-rule for problems that `ctl health` detects itself: an unresponsive or unready node or shard master.
 pub const SYMPTOM: &str = "symptom";
 
-/// A rule whose problems account for those of others.
-struct Explanation {
+/// A health rule that is a root cause, and the rules whose problems it explains.
+struct RootCause {
     cause: &'static str,
-    /// Rules that it explains on the nodes that it names.
-    on_its_nodes: &'static [&'static str],
-    /// Rules that it explains wherever they apply.
-    anywhere: &'static [&'static str],
+    /// The health rules that count as symptoms of this cause, but only on the nodes that the cause affects.
+    local_effects: &'static [&'static str],
+    /// The health rules that count as symptoms of this cause on any node.
+    global_effects: &'static [&'static str],
 }
 
-/// The first one that applies takes a problem.
-const EXPLANATIONS: &[Explanation] = &[
-    Explanation {
+/// The root causes in priority order. A problem is attributed to the first one that matches.
+const ROOT_CAUSES: &[RootCause] = &[
+    RootCause {
         cause: "node_refused",
-        on_its_nodes: &["node_down", "replica_down", "replica_in_doubt"],
-        anywhere: &["awaiting_members", "no_leader", SYMPTOM],
+        local_effects: &["node_down", "replica_down", "replica_in_doubt"],
+        global_effects: &["awaiting_members", "no_leader", SYMPTOM],
     },
-    Explanation {
+    RootCause {
         cause: "awaiting_members",
-        on_its_nodes: &["node_down", "replica_down"],
-        anywhere: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM],
+        local_effects: &["node_down", "replica_down"],
+        global_effects: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM],
     },
-    Explanation {
+    RootCause {
         cause: "majority_down",
-        on_its_nodes: &["node_down", "replica_down"],
-        anywhere: &[
+        local_effects: &["node_down", "replica_down"],
+        global_effects: &[
             "no_leader",
             "commit_stalled",
             "lane_lagging",
@@ -47,23 +47,23 @@ const EXPLANATIONS: &[Explanation] = &[
             SYMPTOM,
         ],
     },
-    Explanation {
+    RootCause {
         cause: "node_down",
-        on_its_nodes: &["replica_down"],
-        anywhere: &["no_leader", SYMPTOM],
+        local_effects: &["replica_down"],
+        global_effects: &["no_leader", SYMPTOM],
     },
-    Explanation { cause: "drained_node_down", on_its_nodes: &["replica_down"], anywhere: &[] },
-    Explanation { cause: "catching_up", on_its_nodes: &["replica_lagging"], anywhere: &[] },
-    Explanation { cause: "disk_stalled", on_its_nodes: &["replica_lagging"], anywhere: &[] },
-    Explanation { cause: "no_leader", on_its_nodes: &[], anywhere: &[SYMPTOM] },
+    RootCause { cause: "drained_node_down", local_effects: &["replica_down"], global_effects: &[] },
+    RootCause { cause: "catching_up", local_effects: &["replica_lagging"], global_effects: &[] },
+    RootCause { cause: "disk_stalled", local_effects: &["replica_lagging"], global_effects: &[] },
+    RootCause { cause: "no_leader", local_effects: &[], global_effects: &[SYMPTOM] },
 ];
 
 /// Returns one summary for each cause, the most urgent first, and sets each problem's `cause` to its summary's rule.
-pub fn fold(problems: &mut [Problem]) -> Vec<Problem> {
+pub fn group_by_cause(problems: &mut [Problem]) -> Vec<Problem> {
     for problem in &mut *problems {
         problem.cause.clone_from(&problem.rule);
     }
-    for explanation in EXPLANATIONS {
+    for explanation in ROOT_CAUSES {
         explanation.apply(problems);
     }
     let mut causes: Vec<&str> = problems.iter().map(|it| it.cause.as_str()).collect();
@@ -75,19 +75,20 @@ pub fn fold(problems: &mut [Problem]) -> Vec<Problem> {
     summaries
 }
 
-impl Explanation {
+impl RootCause {
     fn apply(&self, problems: &mut [Problem]) {
         let mut own = problems.iter().filter(|it| it.cause == self.cause).peekable();
         let Some(&first) = own.peek() else { return };
-        // A node that none of them names keeps its own line.
-        let nodes: Vec<NodeId> = match nodes_in(&first.subject).next() {
-            Some(_) => own.flat_map(|it| nodes_in(&it.subject)).collect(),
-            None => own.flat_map(|it| nodes_in(&it.message)).collect(),
+        // Problems on nodes that the cause does not name are reported separately.
+        let nodes: Vec<NodeId> = match extract_node_ids(&first.subject).next() {
+            Some(_) => own.flat_map(|it| extract_node_ids(&it.subject)).collect(),
+            None => own.flat_map(|it| extract_node_ids(&it.message)).collect(),
         };
         for problem in problems.iter_mut().filter(|it| it.cause == it.rule) {
             let rule = problem.rule.as_str();
-            let is_there = nodes_in(&problem.subject).any(|node| nodes.contains(&node));
-            if self.anywhere.contains(&rule) || is_there && self.on_its_nodes.contains(&rule) {
+            let is_there = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
+            if self.global_effects.contains(&rule) || is_there && self.local_effects.contains(&rule)
+            {
                 self.cause.clone_into(&mut problem.cause);
             }
         }
@@ -96,15 +97,16 @@ impl Explanation {
 
 fn summary(cause: &str, problems: &[Problem]) -> Problem {
     let all = || problems.iter().filter(|it| it.cause == cause);
-    let of_rule = |rule: &str| merged(&all().filter(|it| it.rule == rule).collect::<Vec<_>>());
+    let of_rule =
+        |rule: &str| merge_problems(&all().filter(|it| it.rule == rule).collect::<Vec<_>>());
     let mut summary = of_rule(cause);
-    // The summary has only the first message, and must hide no node that is down.
-    let shown: Vec<_> = nodes_in(&summary.message).collect();
+    // The summary shows only the first message, so append any down nodes that it omits.
+    let shown: Vec<_> = extract_node_ids(&summary.message).collect();
     let down = all().filter(|it| it.rule == rules::NODE_DOWN.name && it.rule != cause);
-    let hidden = down.flat_map(|it| nodes_in(&it.subject)).filter(|it| !shown.contains(it));
+    let hidden = down.flat_map(|it| extract_node_ids(&it.subject)).filter(|it| !shown.contains(it));
     let hidden = Vec::from_iter(hidden.collect::<BTreeSet<_>>());
     if !hidden.is_empty() {
-        summary.message = format!("{}; also down: {}", summary.message, named(&hidden));
+        summary.message = format!("{}; also down: {}", summary.message, short_list(&hidden));
     }
     let worst = all().min_by_key(|it| Reverse(it.severity));
     if let Some(worst) = worst.filter(|it| it.severity > summary.severity) {
@@ -114,8 +116,8 @@ fn summary(cause: &str, problems: &[Problem]) -> Problem {
     summary
 }
 
-/// Problems of one rule as one: the first message, and the subjects of the others.
-fn merged(problems: &[&Problem]) -> Problem {
+/// Merges problems of one rule, keeping the first message and listing the other subjects.
+fn merge_problems(problems: &[&Problem]) -> Problem {
     let mut merged = problems[0].clone();
     let mut others = Vec::new();
     for problem in problems {
@@ -128,13 +130,13 @@ fn merged(problems: &[&Problem]) -> Problem {
     merged.nodes.cold_sort();
     merged.nodes.dedup();
     if !others.is_empty() {
-        merged.message = format!("{} (also {})", merged.message, named(&others));
+        merged.message = format!("{} (also {})", merged.message, short_list(&others));
     }
     merged
 }
 
-/// Problems of older nodes carry nothing but their texts, so nodes are read from those.
-fn nodes_in(text: &str) -> impl Iterator<Item = NodeId> {
+/// Extracts node IDs from `text`, since older releases report problems only as text.
+fn extract_node_ids(text: &str) -> impl Iterator<Item = NodeId> {
     let words = text.split(|it: char| !it.is_ascii_alphanumeric());
     words.filter_map(|word| word.strip_prefix('n')?.parse().ok().map(NodeId))
 }
@@ -143,26 +145,26 @@ fn nodes_in(text: &str) -> impl Iterator<Item = NodeId> {
 mod tests {
     use super::*;
 
-    fn lines(problems: &[(&str, &str, &str)]) -> Vec<String> {
+    fn summary_lines(problems: &[(&str, &str, &str)]) -> Vec<String> {
         let problem = |&(name, subject, message): &(&str, &str, &str)| {
             let rule = rules::all().find(|rule| rule.name == name).expect("a rule");
             rule.problem(NodeId(1), subject, message)
         };
-        let summaries = fold(&mut problems.iter().map(problem).collect::<Vec<_>>());
+        let summaries = group_by_cause(&mut problems.iter().map(problem).collect::<Vec<_>>());
         summaries.iter().map(|it| format!("{}: {}", it.severity.name(), it.message)).collect()
     }
 
     #[test]
-    fn explanations_name_rules() {
-        for it in EXPLANATIONS {
-            for &name in [&[it.cause], it.on_its_nodes, it.anywhere].into_iter().flatten() {
+    fn root_causes_refer_to_existing_rules() {
+        for it in ROOT_CAUSES {
+            for &name in [&[it.cause], it.local_effects, it.global_effects].into_iter().flatten() {
                 assert!(name == SYMPTOM || rules::all().any(|rule| rule.name == name), "{name}");
             }
         }
     }
 
     #[test]
-    fn a_lost_node_is_one_line_and_hides_no_other_trouble() {
+    fn lost_node_is_summarized_once_and_other_problems_still_show() {
         let problems = [
             ("replica_down", "g1/n2", "g1 misses n2"),
             ("replica_down", "g2/n2", "g2 misses n2"),
@@ -171,13 +173,13 @@ mod tests {
             ("disk_full", "n1/c0", "full"),
         ];
         assert_eq!(
-            lines(&problems),
+            summary_lines(&problems),
             ["critical: full", "warning: n2 is down", "warning: g2 misses n12"]
         );
     }
 
     #[test]
-    fn a_lost_majority_takes_only_the_nodes_that_it_names() {
+    fn lost_majority_explains_only_the_nodes_that_it_names() {
         let problems = [
             ("majority_down", "g0", "g0 has no majority without n2,n3"),
             ("majority_down", "g1", "g1 has no majority without n3,n4"),
@@ -188,7 +190,7 @@ mod tests {
             ("node_down", "n5", "n5 is down"),
         ];
         assert_eq!(
-            lines(&problems),
+            summary_lines(&problems),
             [
                 "critical: g0 has no majority without n2,n3 (also g1); also down: n4",
                 "warning: n5 is down"
@@ -205,7 +207,7 @@ mod tests {
             ("node_down", "n3", "n3 is down"),
         ];
         assert_eq!(
-            lines(&problems),
+            summary_lines(&problems),
             ["critical: n2 is down (also n3); group g0 has no leader (also g1)"]
         );
     }

@@ -1,27 +1,27 @@
-//! The commands of all cores and both protocols, by name.
+//! Command statistics, aggregated over all cores and over the native and Redis protocols.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::histogram::Histogram;
 
-use crate::report::CoreMeters;
+use crate::report::CoreMetrics;
 
-/// Native outcomes that are ordinary answers.
-const ANSWERS: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
+/// Outcomes of native commands that do not count as errors.
+const NORMAL_OUTCOMES: &[&str] = &["ok", "not_found", "compare_failed", "aborted"];
 
 /// Native outcomes that only make the client library send the command again.
-const DETOURS: &[&str] =
+const RETRY_OUTCOMES: &[&str] =
     &["not_leader", "wrong_group", "wrong_slot", "superseded", "reply_full", "window_exceeded"];
 
 /// Redis errors that only redirect.
 const REDIRECTS: &[&str] = &["MOVED", "ASK"];
 
-/// The commands that a node has answered.
+/// Statistics of the commands that a node has answered.
 #[derive(Debug, Default)]
-pub(crate) struct Commands {
-    /// By protocol, command and outcome.
+pub(crate) struct CommandStats {
+    /// Command counts by protocol, command and outcome.
     pub outcomes: BTreeMap<(&'static str, String, String), u64>,
-    /// By protocol and command.
+    /// Latency histograms by protocol and command.
     pub durations: BTreeMap<(&'static str, String), Histogram>,
     /// Error replies to Redis clients, by code.
     pub redis_errors: BTreeMap<String, u64>,
@@ -29,18 +29,18 @@ pub(crate) struct Commands {
     pub errors: BTreeMap<String, u64>,
 }
 
-impl Commands {
-    pub(crate) fn add(&mut self, core: &CoreMeters) {
-        for (command, outcome, count) in core.native.outcomes() {
-            if !ANSWERS.iter().chain(DETOURS).any(|it| *it == outcome) {
+impl CommandStats {
+    pub(crate) fn add(&mut self, core: &CoreMetrics) {
+        for (command, outcome, count) in core.native_commands.outcomes() {
+            if !NORMAL_OUTCOMES.iter().chain(RETRY_OUTCOMES).any(|it| *it == outcome) {
                 *self.errors.entry(outcome.clone()).or_default() += count;
             }
             *self.outcomes.entry(("native", command, outcome)).or_default() += count;
         }
-        for (command, durations) in core.native.durations() {
+        for (command, durations) in core.native_commands.durations() {
             self.add_durations(("native", command), durations);
         }
-        for it in &core.redis.commands {
+        for it in &core.redis_commands.commands {
             let counts =
                 [("ok", it.calls - it.failed), ("failed", it.failed), ("rejected", it.rejected)];
             for (outcome, count) in counts {
@@ -51,7 +51,7 @@ impl Commands {
                 self.add_durations(("redis", it.name.clone()), durations);
             }
         }
-        for (code, count) in &core.redis.errors {
+        for (code, count) in &core.redis_commands.errors {
             if !REDIRECTS.contains(&code.as_str()) {
                 *self.errors.entry(code.clone()).or_default() += count;
             }
@@ -59,9 +59,10 @@ impl Commands {
         }
     }
 
-    /// Without redirects: clients that look for a leader in vain must not pass for throughput.
+    /// Returns the number of commands, excluding redirects, so that searching for a leader does not count as throughput.
     pub(crate) fn count(&self) -> u64 {
-        let counts = self.outcomes.iter().filter(|((.., it), _)| !DETOURS.contains(&it.as_str()));
+        let counts =
+            self.outcomes.iter().filter(|((.., it), _)| !RETRY_OUTCOMES.contains(&it.as_str()));
         let redirects = REDIRECTS.iter().filter_map(|code| self.redis_errors.get(*code));
         counts.map(|(_, count)| count).sum::<u64>().saturating_sub(redirects.sum())
     }
@@ -70,7 +71,7 @@ impl Commands {
         self.errors.values().sum()
     }
 
-    pub(crate) fn errors_of(&self, name: &str) -> u64 {
+    pub(crate) fn count_for_error(&self, name: &str) -> u64 {
         self.errors.get(name).copied().unwrap_or(0)
     }
 

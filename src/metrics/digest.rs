@@ -1,4 +1,4 @@
-//! One node's part of the status page.
+//! A node's health summary, from which the status page is built.
 //!
 //! Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
 
@@ -12,46 +12,46 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::report::CoreReport;
 use crate::rules::{self, Severity};
-use crate::sample::{Sample, Span, Volume};
-use crate::usage::{GroupSlots, Usage};
+use crate::sample::{Sample, SampleSpan, Volume};
+use crate::usage::{GroupSlotUsage, Usage};
 
 /// A node's state, problems and recent history. Times are Unix milliseconds by its own clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Digest {
     pub(crate) at_ms: u64,
-    pub(crate) load: Load,
-    /// The groups that it leads.
-    pub(crate) groups: Vec<Leadership>,
-    /// The replicas here that know no leader, each with its keys.
+    pub(crate) load: NodeStats,
+    /// The groups that the node leads.
+    pub(crate) groups: Vec<LeaderReport>,
+    /// The node's replicas that know no leader, with their key counts.
     pub(crate) leaderless: Vec<(GroupId, u64)>,
-    /// The bytes and commands of the groups that it leads.
+    /// The data sizes and command rates of the groups that the node leads.
     pub(crate) usage: Usage,
-    /// The slots that these are still to receive or to give up.
+    /// The slots still migrating into or out of the groups that the node leads.
     pub(crate) in_transit: Vec<SlotRange>,
-    /// What the shard master last told it of spreading.
+    /// The shard master's latest forecast for spreading the slots over more groups.
     #[serde(skip)]
     pub(crate) forecast: Option<Forecast>,
-    /// The first few of each rule.
+    /// The first few problems of each health rule.
     pub(crate) problems: Vec<Problem>,
-    /// The full number for each rule that has any.
+    /// The total number of problems for each rule that has any.
     pub(crate) problem_counts: BTreeMap<String, usize>,
-    /// Oldest first.
+    /// Recent rates with their timestamps, oldest first.
     pub(crate) history: Vec<(u64, Rates)>,
     pub(crate) events: Vec<Event>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Load {
+pub(crate) struct NodeStats {
     pub version: String,
     pub uptime_s: u64,
     pub volume: Option<Volume>,
     pub cores: Vec<CoreLoad>,
-    /// Absent until the node has had a part in any.
+    /// Cross-group transaction statistics; `None` until the node has taken part in one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cross_group: Option<CrossLoad>,
-    /// Unknown for nodes of older releases.
+    pub cross_group: Option<CrossGroupLoad>,
+    /// The node's Redis listeners; `None` for nodes of older releases.
     pub redis_listeners: Option<Vec<RedisListener>>,
 }
 
@@ -60,24 +60,24 @@ pub(crate) struct Load {
 #[serde(default)]
 #[non_exhaustive]
 pub struct RedisListener {
-    /// Where clients reach it.
+    /// The listener's advertised address.
     pub address: String,
-    /// Whether it serves every key instead of answering `MOVED`.
+    /// Whether the listener serves every key instead of answering `MOVED`.
     pub forward: bool,
 }
 
 impl RedisListener {
-    /// A listener with its mode.
+    /// Creates a listener description.
     pub const fn new(address: String, forward: bool) -> Self {
         Self { address, forward }
     }
 }
 
-/// Transactions across groups: those that the node's gateway runs, and their holds in the groups that it leads.
+/// Statistics of the cross-group transactions that the node coordinates, and of the prepared ones in groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CrossLoad {
-    /// Since the node started.
+pub(crate) struct CrossGroupLoad {
+    /// The transactions committed since the node started.
     pub transactions: u64,
     pub conflicts: u64,
     pub transactions_per_s: u64,
@@ -99,7 +99,7 @@ pub(crate) struct CoreLoad {
 /// A group as its leader sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Leadership {
+pub(crate) struct LeaderReport {
     pub group: GroupId,
     pub leader: NodeId,
     pub term: Term,
@@ -108,37 +108,37 @@ pub(crate) struct Leadership {
     pub sessions: u64,
     pub bytes: u64,
     pub commands_per_s: u64,
-    /// Each member, and the entries that it lacks unless it is down.
+    /// Each member's replication lag in entries; `None` if the member is down.
     pub lags: Vec<(NodeId, Option<u64>)>,
     pub learners: Vec<NodeId>,
 }
 
-/// Commands and errors per second; the median and the 99th percentile of command durations, and the 99th percentile
-/// of log writes, in µs or zero; the busiest core's load in percent. An array, because there are many.
+/// Commands and errors per second; the median and the 99th percentile of command durations, and the 99th percentile of
+/// log writes, in µs or zero; the busiest core's load in percent. An array keeps the history compact.
 pub(crate) type Rates = [u64; 6];
 
-/// So many of the first [`Rates`] add up over nodes. Of the others the maximum counts.
-pub(crate) const ADDITIVE_RATES: usize = 2;
+/// The number of leading [`Rates`] elements that are summed across nodes. The rest use the maximum.
+pub(crate) const SUMMED_RATE_COUNT: usize = 2;
 
-/// A finding that has outlasted its rule's grace period.
+/// A health rule violation that has outlasted the rule's grace period.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Problem {
     /// The name of the rule.
     pub rule: String,
-    /// How urgent it is.
+    /// The problem's urgency.
     pub severity: Severity,
-    /// What it concerns. Equal rule and subject mean the same problem, whichever node reports it.
+    /// The affected object, such as a node or group. Rule and subject identify a problem across nodes.
     pub subject: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub remedy: String,
-    /// For how many seconds it has lasted.
+    /// How long the problem has lasted, in seconds.
     pub for_s: u64,
-    /// The nodes that report it.
+    /// The nodes that report the problem.
     pub nodes: Vec<NodeId>,
-    /// The rule under which [`fold`](crate::causes::fold) has summed it up; empty until then.
+    /// The root-cause rule assigned by [`group_by_cause`](crate::causes::group_by_cause); empty before that runs.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
 }
@@ -153,7 +153,7 @@ pub(crate) struct Event {
 }
 
 impl Digest {
-    /// The bytes for other nodes.
+    /// Encodes the digest as JSON for other nodes.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a digest is plain data")
     }
@@ -165,29 +165,33 @@ impl Digest {
         self.problems.iter().filter(warns).map(|problem| problem.message.clone()).collect()
     }
 
-    /// The state at the end of `span`, without problems or history.
-    pub(crate) fn of(span: &Span<'_>, redis_listeners: &[RedisListener], usage: Usage) -> Self {
+    /// Builds a health summary from the sample at the end of `span`, without problems or history.
+    pub(crate) fn from_span(
+        span: &SampleSpan<'_>,
+        redis_listeners: &[RedisListener],
+        usage: Usage,
+    ) -> Self {
         let report = &span.to.report;
         let core = |core: &CoreReport| CoreLoad {
             busy_percent: span.busy_percent(core),
             state_bytes: core.status.state_bytes,
             memory_max: core.status.memory_max,
             replicas: core.status.groups.len(),
-            leads: core.meters.led.len(),
+            leads: core.meters.led_groups.len(),
         };
-        let in_transit = report.cores.iter().flat_map(|core| &core.meters.in_transit);
+        let in_transit = report.cores.iter().flat_map(|core| &core.meters.migrating_slots);
         let leaderless = report.replicas().filter(|it| it.leader.is_none());
         Self {
-            load: Load {
+            load: NodeStats {
                 version: report.version.to_owned(),
                 uptime_s: report.uptime_s,
                 volume: span.to.host.volume,
                 cores: report.cores.iter().map(core).collect(),
-                cross_group: CrossLoad::of(span),
+                cross_group: CrossGroupLoad::from_span(span),
                 redis_listeners: Some(redis_listeners.to_vec()),
             },
             forecast: report.keys.forecast,
-            groups: report.led().map(|led| Leadership::of(led, &usage)).collect(),
+            groups: report.led_groups().map(|led| LeaderReport::from_status(led, &usage)).collect(),
             leaderless: leaderless.map(|it| (it.group, it.keys)).collect(),
             usage,
             in_transit: in_transit.map(|run| (run.first, run.last, run.group)).collect(),
@@ -196,7 +200,7 @@ impl Digest {
     }
 
     /// Converts all times to a clock that is `by_ms` ahead.
-    pub(crate) fn shifted(mut self, by_ms: i64) -> Self {
+    pub(crate) fn shift_times(mut self, by_ms: i64) -> Self {
         let points = self.history.iter_mut().map(|(at_ms, _)| at_ms);
         let events = self.events.iter_mut().map(|event| &mut event.at_ms);
         for at_ms in points.chain(events).chain([&mut self.at_ms]) {
@@ -206,28 +210,29 @@ impl Digest {
     }
 }
 
-impl CrossLoad {
-    fn of(span: &Span<'_>) -> Option<Self> {
-        let transactions = |it: &Sample| it.report.sum(|core| core.meters.cross.committed);
-        let conflicts = |it: &Sample| it.report.sum(|core| core.meters.cross.conflicts);
-        let ages = span.to.report.cores.iter().map(|core| core.meters.cross.oldest_hold_ms);
+impl CrossGroupLoad {
+    fn from_span(span: &SampleSpan<'_>) -> Option<Self> {
+        let transactions = |it: &Sample| it.report.sum(|core| core.meters.cross_group.committed);
+        let conflicts = |it: &Sample| it.report.sum(|core| core.meters.cross_group.conflicts);
+        let ages = span.to.report.cores.iter().map(|core| core.meters.cross_group.oldest_hold_ms);
         let load = Self {
             transactions: transactions(span.to),
             conflicts: conflicts(span.to),
-            transactions_per_s: span.per_second(span.growth(transactions)),
-            conflicts_per_s: span.per_second(span.growth(conflicts)),
-            held_slots: span.to.report.sum(|core| core.meters.cross.held_slots),
+            transactions_per_s: span.per_second(span.delta(transactions)),
+            conflicts_per_s: span.per_second(span.delta(conflicts)),
+            held_slots: span.to.report.sum(|core| core.meters.cross_group.held_slots),
             oldest_hold_ms: ages.max().unwrap_or(0),
         };
         (load != Self::default()).then_some(load)
     }
 }
 
-impl Leadership {
-    fn of((members, replica): (&GroupMembers, &GroupStatus), usage: &Usage) -> Self {
+impl LeaderReport {
+    fn from_status((members, replica): (&GroupMembers, &GroupStatus), usage: &Usage) -> Self {
         let GroupMembers { group, leader, term, commit_index, .. } = *members;
         let GroupStatus { keys, sessions, .. } = *replica;
-        let (bytes, commands_per_s) = usage.of_group(group).map_or((0, 0), GroupSlots::totals);
+        let (bytes, commands_per_s) =
+            usage.find_group(group).map_or((0, 0), GroupSlotUsage::totals);
         let lags = members.replicas.iter().map(|it| (it.node, it.up.then_some(it.lag))).collect();
         Self {
             group,
@@ -244,12 +249,12 @@ impl Leadership {
     }
 }
 
-pub(crate) fn rates_of(span: &Span<'_>) -> Rates {
+pub(crate) fn rates_of(span: &SampleSpan<'_>) -> Rates {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [
-        span.per_second(span.growth(|it| it.commands.count())),
-        span.per_second(span.growth(|it| it.commands.error_count())),
+        span.per_second(span.delta(|it| it.commands.count())),
+        span.per_second(span.delta(|it| it.commands.error_count())),
         micros(durations.percentile(50)),
         micros(durations.percentile(99)),
         micros(span.log_writes().percentile(99)),
@@ -260,6 +265,6 @@ pub(crate) fn rates_of(span: &Span<'_>) -> Rates {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { message, rule, remedy, nodes, .. } = self;
-        write!(f, "{message} ({rule} on {}). {remedy}", rules::named(nodes))
+        write!(f, "{message} ({rule} on {}). {remedy}", rules::short_list(nodes))
     }
 }

@@ -9,14 +9,14 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use crate::digest::Digest;
-use crate::families::{Family, SECTIONS, Series, Source, Value};
+use crate::families::{MetricFamily, MetricSource, SECTIONS, Series, Value};
 use crate::rules::{self, Rule};
 use crate::sample::Sample;
 
 /// The content of one answer to `/metrics`.
 #[derive(Debug)]
 pub struct Scrape {
-    /// Nothing if a core did not answer. Only the health series remain then.
+    /// The node's sample. `None` if a core did not respond, in which case only health metrics are exported.
     pub sample: Option<Sample>,
     /// The result of the health rules.
     pub digest: Arc<Digest>,
@@ -28,7 +28,7 @@ impl Scrape {
     /// The media type of [`encode`](Self::encode)'s result.
     pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-    /// The body of the answer.
+    /// Encodes the metrics as the body of a `/metrics` response.
     pub fn encode(self) -> String {
         let (mut registry, mut text) = (Registry::default(), String::new());
         registry.register_collector(Box::new(self));
@@ -36,39 +36,42 @@ impl Scrape {
         text
     }
 
-    fn series(&self, source: &Source) -> Vec<Series> {
+    fn series(&self, source: &MetricSource) -> Vec<Series> {
         let sample = match (source, &self.sample) {
-            (Source::Health, _) => return self.health(),
+            (MetricSource::Health, _) => return self.health(),
             (_, None) => return Vec::new(),
             (_, Some(sample)) => sample,
         };
         let (report, single) = (&sample.report, |value| vec![(Vec::new(), value)]);
         match source {
-            Source::Node(value) => single(value(sample)),
-            Source::Sum(value) => single(report.sum(value).into()),
-            Source::Led(value) => single(report.led().map(|(_, it)| value(it)).sum::<u64>().into()),
-            Source::Core(value) => report
+            MetricSource::Node(value) => single(value(sample)),
+            MetricSource::Sum(value) => single(report.sum(value).into()),
+            MetricSource::LeaderSum(value) => {
+                single(report.led_groups().map(|(_, it)| value(it)).sum::<u64>().into())
+            }
+            MetricSource::Core(value) => report
                 .cores
                 .iter()
                 .map(|it| (vec![it.status.core.0.to_string()], value(it)))
                 .collect(),
-            Source::Peer(value) => {
-                // All pairs of a large cluster would be too many series, and most are not measured.
+            MetricSource::Peer(value) => {
+                // Export only monitored peers: all node pairs would be too many series, and most are not measured.
                 let watched = report.peers.iter().filter(|peer| peer.watched);
                 watched.map(|it| (vec![it.node.to_string()], value(it))).collect()
             }
-            Source::Replica(value) if self.with_groups => {
+            MetricSource::Replica(value) if self.with_groups => {
                 report.replicas().map(|it| (vec![it.group.to_string()], value(it))).collect()
             }
-            Source::Member(value) if self.with_groups => {
-                let members =
-                    report.led().flat_map(|(led, _)| led.replicas.iter().map(|it| (led.group, it)));
+            MetricSource::Member(value) if self.with_groups => {
+                let members = report
+                    .led_groups()
+                    .flat_map(|(led, _)| led.replicas.iter().map(|it| (led.group, it)));
                 members
                     .map(|(group, it)| (vec![group.to_string(), it.node.to_string()], value(it)))
                     .collect()
             }
-            Source::Labelled(_, series) => series(sample),
-            Source::Replica(_) | Source::Member(_) | Source::Health => Vec::new(),
+            MetricSource::Labelled(_, series) => series(sample),
+            MetricSource::Replica(_) | MetricSource::Member(_) | MetricSource::Health => Vec::new(),
         }
     }
 
@@ -83,7 +86,7 @@ impl Scrape {
 
 impl Collector for Scrape {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for Family { name, help, kind, source } in SECTIONS.iter().flat_map(|(_, it)| *it) {
+        for MetricFamily { name, help, kind, source } in SECTIONS.iter().flat_map(|(_, it)| *it) {
             let series = self.series(source);
             if series.iter().all(|(_, value)| matches!(value, Value::Absent)) {
                 continue;

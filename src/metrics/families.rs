@@ -6,27 +6,27 @@ use sunstar_base::histogram::Histogram;
 use sunstar_peering::ClockOffset;
 use sunstar_reactor::{GroupStatus, MemberProgress};
 
-use self::Source::{Core, Health, Labelled, Led, Member, Node, Peer, Replica, Sum};
+use self::MetricSource::{Core, Health, Labelled, LeaderSum, Member, Node, Peer, Replica, Sum};
 use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
 use crate::supervision::backup_age_s;
 
 /// One metric with all its series.
-pub(crate) struct Family {
-    /// Without a counter's `_total`.
+pub(crate) struct MetricFamily {
+    /// The metric's name, without a counter's `_total` suffix.
     pub name: &'static str,
     pub help: &'static str,
     pub kind: MetricType,
-    pub source: Source,
+    pub source: MetricSource,
 }
 
-/// What a metric has a series for, and how its value is found.
-pub(crate) enum Source {
+/// A metric's scope (one series per node, core, peer, …) and the function that reads its value.
+pub(crate) enum MetricSource {
     Node(fn(&Sample) -> Value),
     /// One series: the sum over all cores.
     Sum(fn(&CoreReport) -> u64),
-    /// One series: the sum over the groups led here, so that nodes add up to the cluster.
-    Led(fn(&GroupStatus) -> u64),
+    /// One series: the sum over the groups that this node leads, so that summing nodes gives the cluster total.
+    LeaderSum(fn(&GroupStatus) -> u64),
     Core(fn(&CoreReport) -> Value),
     Peer(fn(&PeerReport) -> Value),
     Replica(fn(&GroupStatus) -> Value),
@@ -35,29 +35,29 @@ pub(crate) enum Source {
     Health,
 }
 
-/// The values of the labels, and of the metric.
+/// One time series: its label values and its metric value.
 pub(crate) type Series = (Vec<String>, Value);
 
 pub(crate) enum Value {
     Absent,
     Integer(u64),
-    /// Exposed in seconds.
+    /// A duration in microseconds, which is exported in seconds.
     Micros(i64),
     Durations(Box<Histogram>),
 }
 
-/// All metrics, under the headings of the manual.
-pub(crate) const SECTIONS: &[(&str, &[Family])] = &[
-    ("Node", NODE),
-    ("Commands", COMMANDS),
-    ("Data and movement", DATA),
-    ("Cores", CORES),
-    ("Peers", PEERS),
-    ("Security", SECURITY),
-    ("Groups", GROUPS),
+/// All metrics, grouped by their section in the documentation.
+pub(crate) const SECTIONS: &[(&str, &[MetricFamily])] = &[
+    ("Node", NODE_METRICS),
+    ("Commands", COMMAND_METRICS),
+    ("Data and movement", DATA_METRICS),
+    ("Cores", CORE_METRICS),
+    ("Peers", PEER_METRICS),
+    ("Security", SECURITY_METRICS),
+    ("Groups", GROUP_METRICS),
 ];
 
-const NODE: &[Family] = &[
+const NODE_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_build_info",
         "Always 1; the labels identify the node and its program",
@@ -66,7 +66,7 @@ const NODE: &[Family] = &[
     gauge(
         "sunstar_ready",
         "1 if `/readyz` succeeds",
-        Node(|it| it.report.reasons().is_empty().into()),
+        Node(|it| it.report.unready_reasons().is_empty().into()),
     ),
     gauge("sunstar_health_problems", "Current problems under each health rule", Health),
     gauge("sunstar_map_epoch", "Epoch of the node's shard map", Node(|it| it.report.epoch.into())),
@@ -92,11 +92,11 @@ const NODE: &[Family] = &[
             it.report
                 .outlook
                 .as_ref()
-                .and_then(|outlook| backup_age_s(&outlook.backups, it.host.wall))
+                .and_then(|outlook| backup_age_s(&outlook.backups, it.host.wall_time))
                 .into()
         }),
     ),
-    counter("process_cpu_seconds", "User and system CPU time", Node(|it| it.host.cpu.into())),
+    counter("process_cpu_seconds", "User and system CPU time", Node(|it| it.host.cpu_time.into())),
     gauge(
         "process_resident_memory_bytes",
         "Resident memory",
@@ -106,11 +106,11 @@ const NODE: &[Family] = &[
     gauge(
         "process_start_time_seconds",
         "Unix time at which the process started",
-        Node(|it| Some(it.host.started.0 / 1_000_000).filter(|&at| at > 0).into()),
+        Node(|it| Some(it.host.started_at.0 / 1_000_000).filter(|&at| at > 0).into()),
     ),
 ];
 
-const COMMANDS: &[Family] = &[
+const COMMAND_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_commands",
         "Commands answered to clients of this node",
@@ -139,42 +139,42 @@ const COMMANDS: &[Family] = &[
     counter(
         "sunstar_redis_keyspace_hits",
         "Key lookups of Redis commands that found a key",
-        Sum(|it| it.meters.redis.hits),
+        Sum(|it| it.meters.redis_commands.hits),
     ),
     counter(
         "sunstar_redis_keyspace_misses",
         "Key lookups of Redis commands that found none",
-        Sum(|it| it.meters.redis.misses),
+        Sum(|it| it.meters.redis_commands.misses),
     ),
     counter(
         "sunstar_cross_group_transactions",
         "Transactions across groups that this node has led to their end",
-        Sum(|it| it.meters.cross.committed),
+        Sum(|it| it.meters.cross_group.committed),
     ),
     counter(
         "sunstar_cross_group_reads",
         "Reads of several groups that needed no hold",
-        Sum(|it| it.meters.cross.reads),
+        Sum(|it| it.meters.cross_group.reads),
     ),
     counter(
         "sunstar_cross_group_conflicts",
         "Times that such a transaction met a lock, or was taken for abandoned",
-        Sum(|it| it.meters.cross.conflicts),
+        Sum(|it| it.meters.cross_group.conflicts),
     ),
     counter(
         "sunstar_cross_group_resolved",
         "Times that this node has finished one that was abandoned or in doubt",
-        Sum(|it| it.meters.cross.resolved),
+        Sum(|it| it.meters.cross_group.resolved),
     ),
     gauge(
         "sunstar_cross_group_held_slots",
         "Slots that keep the record of a prepared transaction, in the groups that this node leads",
-        Sum(|it| it.meters.cross.held_slots),
+        Sum(|it| it.meters.cross_group.held_slots),
     ),
     gauge(
         "sunstar_cross_group_oldest_hold_seconds",
         "How long the oldest of these holds has been seen, in steps of half a second",
-        Node(oldest_hold),
+        Node(oldest_prepare_age),
     ),
     counter(
         "sunstar_deduplicated_commands",
@@ -193,12 +193,12 @@ const COMMANDS: &[Family] = &[
     ),
 ];
 
-const DATA: &[Family] = &[
-    gauge("sunstar_keys", "Keys in the groups that this node leads", Led(|it| it.keys)),
+const DATA_METRICS: &[MetricFamily] = &[
+    gauge("sunstar_keys", "Keys in the groups that this node leads", LeaderSum(|it| it.keys)),
     gauge(
         "sunstar_expiring_keys",
         "Keys with an expiry in the groups that this node leads",
-        Led(|it| it.expiring_keys),
+        LeaderSum(|it| it.expiring_keys),
     ),
     counter(
         "sunstar_expired_keys",
@@ -213,29 +213,29 @@ const DATA: &[Family] = &[
     gauge(
         "sunstar_sessions",
         "Native sessions in the groups that this node leads",
-        Led(|it| it.sessions),
+        LeaderSum(|it| it.sessions),
     ),
     gauge(
         "sunstar_slots",
         "Slots served by the groups that this node leads",
-        Led(|it| it.slots.into()),
+        LeaderSum(|it| it.slots.into()),
     ),
     gauge(
         "sunstar_slots_arriving",
         "Slots that the groups led here are still to receive",
-        Led(|it| it.arriving as u64),
+        LeaderSum(|it| it.arriving as u64),
     ),
     gauge(
         "sunstar_slots_leaving",
         "Slots that the groups led here are still to give up",
-        Led(|it| it.leaving as u64),
+        LeaderSum(|it| it.leaving as u64),
     ),
     gauge(
         "sunstar_replication_lag_entries",
         "Most entries that a member of a group led here lacks",
         Node(|it| {
             it.report
-                .led()
+                .led_groups()
                 .flat_map(|(led, _)| &led.replicas)
                 .map(|it| it.lag)
                 .fold(0, u64::max)
@@ -255,20 +255,20 @@ const DATA: &[Family] = &[
     gauge(
         "sunstar_spreading_forecast_percent",
         "Inputs and result of the forecast by which gathered slots are spread",
-        Labelled(&["figure"], forecast),
+        Labelled(&["figure"], forecast_series),
     ),
 ];
 
-const CORES: &[Family] = &[
+const CORE_METRICS: &[MetricFamily] = &[
     counter(
         "sunstar_core_busy_seconds",
         "CPU time without idle polling; its rate is the busy share",
-        Core(|it| it.meters.busy.into()),
+        Core(|it| it.meters.busy_time.into()),
     ),
     counter(
         "sunstar_core_queued_seconds",
         "Time in which the core had work and waited for a CPU",
-        Core(|it| it.meters.queued.into()),
+        Core(|it| it.meters.run_queue_time.into()),
     ),
     counter(
         "sunstar_core_turns",
@@ -288,7 +288,7 @@ const CORES: &[Family] = &[
     counter(
         "sunstar_core_messages",
         "Messages sent to other cores of the node",
-        Core(|it| it.meters.letters.into()),
+        Core(|it| it.meters.messages_sent.into()),
     ),
     counter(
         "sunstar_core_applied_commands",
@@ -304,7 +304,7 @@ const CORES: &[Family] = &[
     gauge(
         "sunstar_core_leaders",
         "Replicas that lead their group",
-        Core(|it| it.meters.led.len().into()),
+        Core(|it| it.meters.led_groups.len().into()),
     ),
     gauge(
         "sunstar_core_connections",
@@ -369,7 +369,7 @@ const CORES: &[Family] = &[
     counter("sunstar_core_snapshots", "Snapshots written", Core(|it| it.status.snapshots.into())),
 ];
 
-const PEERS: &[Family] = &[
+const PEER_METRICS: &[MetricFamily] = &[
     gauge("sunstar_peer_up", "1 if the other node is reachable", Peer(|it| it.up.into())),
     counter(
         "sunstar_peer_losses",
@@ -388,7 +388,7 @@ const PEERS: &[Family] = &[
     ),
 ];
 
-const SECURITY: &[Family] = &[
+const SECURITY_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_security_open",
         "1 if the node listens beyond loopback without a password",
@@ -416,7 +416,7 @@ const SECURITY: &[Family] = &[
     ),
 ];
 
-const GROUPS: &[Family] = &[
+const GROUP_METRICS: &[MetricFamily] = &[
     gauge(
         "sunstar_group_is_leader",
         "1 if this replica leads",
@@ -464,20 +464,20 @@ const GROUPS: &[Family] = &[
     ),
 ];
 
-const fn counter(name: &'static str, help: &'static str, source: Source) -> Family {
-    Family { name, help, kind: MetricType::Counter, source }
+const fn counter(name: &'static str, help: &'static str, source: MetricSource) -> MetricFamily {
+    MetricFamily { name, help, kind: MetricType::Counter, source }
 }
 
-const fn gauge(name: &'static str, help: &'static str, source: Source) -> Family {
-    Family { name, help, kind: MetricType::Gauge, source }
+const fn gauge(name: &'static str, help: &'static str, source: MetricSource) -> MetricFamily {
+    MetricFamily { name, help, kind: MetricType::Gauge, source }
 }
 
-const fn histogram(name: &'static str, help: &'static str, source: Source) -> Family {
-    Family { name, help, kind: MetricType::Histogram, source }
+const fn histogram(name: &'static str, help: &'static str, source: MetricSource) -> MetricFamily {
+    MetricFamily { name, help, kind: MetricType::Histogram, source }
 }
 
-fn forecast(sample: &Sample) -> Vec<Series> {
-    let figures = sample.report.keys.forecast.into_iter().flat_map(|it| it.figures());
+fn forecast_series(sample: &Sample) -> Vec<Series> {
+    let figures = sample.report.keys.forecast.into_iter().flat_map(|it| it.percentages());
     figures.map(|(name, percent)| (vec![name.to_owned()], u64::from(percent).into())).collect()
 }
 
@@ -500,8 +500,9 @@ fn durations(sample: &Sample) -> Vec<Series> {
     series.collect()
 }
 
-fn oldest_hold(sample: &Sample) -> Value {
-    let oldest_ms = sample.report.cores.iter().map(|core| core.meters.cross.oldest_hold_ms).max();
+fn oldest_prepare_age(sample: &Sample) -> Value {
+    let oldest_ms =
+        sample.report.cores.iter().map(|core| core.meters.cross_group.oldest_hold_ms).max();
     Value::Micros((oldest_ms.unwrap_or(0) * 1_000).cast_signed())
 }
 
@@ -510,10 +511,10 @@ fn redis_errors(sample: &Sample) -> Vec<Series> {
     errors.map(|(code, &count)| (vec![code.clone()], count.into())).collect()
 }
 
-impl Source {
+impl MetricSource {
     pub(crate) const fn labels(&self) -> &'static [&'static str] {
         match self {
-            Node(_) | Sum(_) | Led(_) => &[],
+            Node(_) | Sum(_) | LeaderSum(_) => &[],
             Core(_) => &["core"],
             Peer(_) => &["peer"],
             Replica(_) => &["group"],

@@ -1,27 +1,27 @@
-//! Where the keys are and why, and the load by which the shard master decides that.
+//! Reports how keys are distributed over groups, and measures the load that determines that distribution.
 
 use serde::Serialize;
 use sunstar_base::GroupId;
-use sunstar_placement::{CoreLoad, Forecast, NodeLoad, Outlook, ShardMap};
+use sunstar_placement::{CoreLoad, Forecast, NodeLoad, PlanStatus, ShardMap};
 
 use crate::report::CoreReport;
-use crate::rules::named;
-use crate::sample::{Sample, Span};
+use crate::rules::short_list;
+use crate::sample::{Sample, SampleSpan};
 
-/// Where the keys are, and why.
+/// Which groups hold the keys, and the reason for that layout.
 #[derive(Debug, Default, Serialize)]
 pub struct KeysReport {
     /// The groups that own slots.
     pub(crate) groups: Vec<GroupId>,
     layout: &'static str,
     pub(crate) forecast: Option<Forecast>,
-    /// All of that in words.
+    /// A human-readable summary of the groups, layout and forecast.
     text: String,
 }
 
 impl KeysReport {
-    /// By this map, and the shard master's last answers to the reports of load and state.
-    pub fn new(map: &ShardMap, forecast: Option<Forecast>, outlook: Option<&Outlook>) -> Self {
+    /// Builds the report from `map` and the shard master's latest responses to this node's reports.
+    pub fn new(map: &ShardMap, forecast: Option<Forecast>, outlook: Option<&PlanStatus>) -> Self {
         let (groups, layout) = (map.owning_groups(), map.layout);
         let forecast = forecast.filter(|_| layout.is_automatic());
         let memory = outlook.and_then(|it| it.spreading.as_ref()).filter(|_| layout.is_automatic());
@@ -34,35 +34,35 @@ impl KeysReport {
             }
             None => String::new(),
         };
-        let text = format!("Keys are in {}: {layout}.{memory}{load}", named(&groups));
+        let text = format!("Keys are in {}: {layout}.{memory}{load}", short_list(&groups));
         Self { groups, layout: layout.name(), forecast, text }
     }
 }
 
-/// What the shard master is told of this span.
-pub(crate) fn load_of(span: &Span<'_>) -> NodeLoad {
+/// Computes the node's load during `span`, for its report to the shard master.
+pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
     let rate = |count| u32::try_from(span.per_second(count)).unwrap_or(u32::MAX);
     let core = |core| {
         let of = |counter: fn(&CoreReport) -> u64| rate(span.core_growth(core, counter));
         CoreLoad {
-            cpu: of(|it| it.meters.busy.0),
-            queued: of(|it| it.meters.queued.0),
+            cpu: of(|it| it.meters.busy_time.0),
+            queued: of(|it| it.meters.run_queue_time.0),
             commands: of(|it| it.status.commands + it.status.reads),
-            multi_slot: of(|it| it.meters.locality.multi_slot),
-            samples: of(|it| it.meters.locality.samples),
-            repeats: of(|it| it.meters.locality.repeats),
+            multi_slot: of(|it| it.meters.slot_locality.multi_slot_calls),
+            samples: of(|it| it.meters.slot_locality.samples),
+            repeats: of(|it| it.meters.slot_locality.same_slot_samples),
             new_keys: of(|it| it.status.groups.iter().map(|group| group.keys).sum()),
             new_bytes: of(|it| it.status.state_bytes),
         }
     };
     let Sample { report, host, .. } = span.to;
     let allowed = host.cpu_quota.map_or(u64::MAX, |cpus| cpus as u64 * span.length.0);
-    let unused = allowed.saturating_sub(span.growth(|it| it.host.cpu.0));
-    let idle = span.growth(|it| it.host.idle.0).min(unused);
+    let unused = allowed.saturating_sub(span.delta(|it| it.host.cpu_time.0));
+    let idle = span.delta(|it| it.host.idle_time.0).min(unused);
     NodeLoad {
         cores: report.cores.iter().map(core).collect(),
-        machine: host.machine,
-        spare_cpu: rate(idle + span.growth(|it| it.report.sum(|core| core.meters.polled.0))),
-        pipelined: rate(span.growth(|it| it.report.sum(|core| core.meters.cross.pipelined))),
+        machine: host.machine_id,
+        spare_cpu: rate(idle + span.delta(|it| it.report.sum(|core| core.meters.poll_time.0))),
+        pipelined: rate(span.delta(|it| it.report.sum(|core| core.meters.cross_group.pipelined))),
     }
 }

@@ -8,7 +8,7 @@
 //!                              other nodes' digests ─▶ Survey ─▶ Overview ─▶ the page, ctl health
 //! ```
 //!
-//! Only [`Requests`], [`Dials`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
+//! Only [`RequestTracker`], [`DialTracker`] and [`Histogram`] run on a core's thread. Tests generate `docs/metrics.md` and the alert rules
 //! from the tables in `families` and `rules`.
 
 pub mod causes;
@@ -30,23 +30,23 @@ mod tests;
 mod unserved;
 mod usage;
 
-pub use dials::Dials;
+pub use dials::DialTracker;
 pub use digest::{Digest, Problem, RedisListener};
 pub use exposition::Scrape;
 pub use keys::KeysReport;
 pub use monitor::{Monitor, SAMPLE_INTERVAL};
-pub use overview::{Overview, Survey};
+pub use overview::{ClusterHealth, Overview};
 pub use report::{
-    CoreMeters, CoreReport, NodeReport, PeerReport, REMOVED, RefusedReport, SecurityReport,
+    CoreMetrics, CoreReport, NodeReport, PeerReport, REMOVED_MESSAGE, RejectedNode, SecurityReport,
 };
-pub use requests::{NativeCounts, Requests};
-pub use sample::{Host, Sample, Volume};
+pub use requests::{NativeCounts, RequestTracker};
+pub use sample::{HostStats, Sample, Volume};
 pub use sunstar_base::histogram::Histogram;
-pub use supervision::{SupervisionReport, exposure_text};
-pub use usage::{GroupSlots, Key, Usage};
+pub use supervision::{SupervisionReport, zone_loss_text};
+pub use usage::{GroupSlotUsage, TopKey, Usage};
 
 /// The status page: one HTML document that loads nothing but an [`Overview`].
-pub const PAGE: &str = concat!(
+pub const STATUS_PAGE_HTML: &str = concat!(
     include_str!("page/page.html"),
     "<style>\n",
     include_str!("page/page.css"),

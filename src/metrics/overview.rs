@@ -1,4 +1,4 @@
-//! Merges the digests of all nodes into one view of the cluster.
+//! Merges the health summaries of all nodes into one view of the cluster.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,39 +7,39 @@ use std::sync::Arc;
 use serde::Serialize;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, NodeId, WallTime};
-use sunstar_placement::{GroupInfo, NodeInfo, Outlook, ShardMap, SlotRange};
+use sunstar_placement::{GroupInfo, NodeInfo, PlanStatus, ShardMap, SlotRange};
 
 use crate::causes;
-use crate::digest::{ADDITIVE_RATES, Digest, Event, Leadership, Load, Problem, Rates};
+use crate::digest::{Digest, Event, LeaderReport, NodeStats, Problem, Rates, SUMMED_RATE_COUNT};
 use crate::keys::KeysReport;
-use crate::monitor::{NAMED_MAX, POINTS_MAX, SAMPLE_INTERVAL};
+use crate::monitor::{HISTORY_MAX, LISTED_ITEMS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
 use crate::supervision::SupervisionReport;
-use crate::unserved::{Reports, Unserved};
+use crate::unserved::{HealthReports, UnservedSlots};
 use crate::usage::Usage;
 
 const EVENTS_MAX: usize = 100;
-const STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
+const HISTORY_STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
 
-/// What one node has collected about the cluster.
+/// The health summaries that one node has collected from the whole cluster.
 #[derive(Debug)]
-pub struct Survey {
+pub struct ClusterHealth {
     /// The collecting node.
     pub node: NodeId,
-    /// Its cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// Its clock.
-    pub wall: WallTime,
-    /// Its shard map.
+    /// The collecting node's wall-clock time.
+    pub wall_time: WallTime,
+    /// The collecting node's shard map.
     pub map: Arc<ShardMap>,
-    /// Its own digest.
-    pub own: Arc<Digest>,
-    /// The shard master's last answer to it.
-    pub outlook: Option<Arc<Outlook>>,
-    /// The other nodes, with their last encoded digests.
+    /// The collecting node's own health summary.
+    pub own_digest: Arc<Digest>,
+    /// The shard master's latest response to the collecting node's state report.
+    pub plan_status: Option<Arc<PlanStatus>>,
+    /// The other nodes, each with its latest encoded health summary.
     pub peers: Vec<(PeerReport, Option<Arc<[u8]>>)>,
-    /// No further digest is on its way.
+    /// Whether no request for a node's summary is still in flight.
     pub is_complete: bool,
 }
 
@@ -51,23 +51,23 @@ pub struct Overview {
     epoch: u64,
     at_ms: u64,
     verdict: &'static str,
-    /// The most urgent first.
+    /// The cluster's problems, most urgent first.
     problems: Vec<Problem>,
-    /// The same, one for each cause.
+    /// The problems, merged into one summary per root cause.
     causes: Vec<Problem>,
-    /// The rules that have more problems than are listed.
+    /// The health rules whose lists of problems were truncated.
     abridged: Vec<String>,
     nodes: Vec<NodeRow>,
     groups: Vec<GroupRow>,
     keys: KeysReport,
-    /// None before cluster version 5.
+    /// The status of automatic repair, balancing and backups; `None` before cluster version 5.
     supervision: Option<SupervisionReport>,
     slots: Vec<SlotRange>,
     in_transit: Vec<SlotRange>,
-    unserved: Option<Unserved>,
-    /// Oldest first, at equal distances; without rates where no node has a sample.
+    unserved: Option<UnservedSlots>,
+    /// Cluster-wide rates at regular intervals, oldest first; `None` where no node has a sample.
     history: Vec<(u64, Option<Rates>)>,
-    /// Newest first.
+    /// Recent events of all nodes, newest first.
     events: Vec<Event>,
 }
 
@@ -75,13 +75,13 @@ pub struct Overview {
 struct NodeRow {
     node: NodeId,
     address: String,
-    /// Unknown to a node that was removed.
+    /// Whether the node is up; `None` if the reporting node was removed and cannot know.
     up: Option<bool>,
     draining: bool,
     zone: Option<String>,
     away: bool,
     replaced: bool,
-    load: Option<Load>,
+    load: Option<NodeStats>,
     rates: Option<Rates>,
 }
 
@@ -90,22 +90,22 @@ struct GroupRow {
     group: GroupId,
     name: String,
     members: Vec<NodeId>,
-    led: Option<Leadership>,
+    led: Option<LeaderReport>,
 }
 
-/// One node's contribution.
-struct Part {
+/// One node's liveness and decoded health summary.
+struct Summary {
     up: bool,
-    /// Of a node that is down, only the history and the events still hold.
+    /// The node's last health summary. If the node is down, only its history and events are valid.
     digest: Option<Digest>,
 }
 
-type Parts = BTreeMap<NodeId, Part>;
+type Summaries = BTreeMap<NodeId, Summary>;
 
-impl Survey {
-    /// Decodes and merges the digests.
+impl ClusterHealth {
+    /// Decodes the nodes' health summaries, and merges them into a cluster overview.
     pub fn overview(&self) -> Overview {
-        let (parts, at_ms) = (self.parts(), self.wall.0 / 1_000);
+        let (parts, at_ms) = (self.decode_summaries(), self.wall_time.0 / 1_000);
         let (mut problems, abridged) = self.problems(&parts);
         let down: Vec<_> =
             parts.iter().filter(|(_, part)| !part.up).map(|(&node, _)| node).collect();
@@ -119,26 +119,30 @@ impl Survey {
                 Some(Severity::Warning) => "warning",
                 Some(Severity::Notice) | None => "healthy",
             },
-            causes: causes::fold(&mut problems),
+            causes: causes::group_by_cause(&mut problems),
             problems,
             abridged,
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
-            keys: KeysReport::new(&self.map, self.own.forecast, self.outlook.as_deref()),
-            supervision: self.outlook.as_ref().map(|it| {
-                SupervisionReport::new(it, &it.policy.exposures(&self.map, &down), self.wall)
+            keys: KeysReport::new(&self.map, self.own_digest.forecast, self.plan_status.as_deref()),
+            supervision: self.plan_status.as_ref().map(|it| {
+                SupervisionReport::new(
+                    it,
+                    &it.policy.zone_exposures(&self.map, &down),
+                    self.wall_time,
+                )
             }),
             slots: self.map.ranges(),
-            in_transit: in_transit(&parts),
-            unserved: self.unserved(&parts, &down),
+            in_transit: migrating_slots(&parts),
+            unserved: self.unserved_slots(&parts, &down),
             history: history(&parts, at_ms),
-            events: events(&parts, self.outlook.as_deref()),
+            events: events(&parts, self.plan_status.as_deref()),
         }
     }
 
-    /// Decodes and merges only the bytes and commands. They name keys, so they are no part of an overview.
+    /// Merges the nodes' data sizes and command rates. They include key names, so the overview omits them.
     pub fn usage(&self) -> Usage {
-        let parts = self.parts();
+        let parts = self.decode_summaries();
         let rows = self.group_rows(&parts);
         let led = |node| {
             rows.iter()
@@ -147,32 +151,32 @@ impl Survey {
                 .collect()
         };
         Usage::merged(
-            parts.iter().filter_map(|(&node, part)| Some((&part.current()?.usage, led(node)))),
+            parts.iter().filter_map(|(&node, part)| Some((&part.live_digest()?.usage, led(node)))),
         )
     }
 
-    fn parts(&self) -> Parts {
+    fn decode_summaries(&self) -> Summaries {
         let peers = self.peers.iter().map(|(peer, bytes)| {
             let digest = bytes.as_ref().and_then(|it| serde_json::from_slice::<Digest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
-            (peer.node, Part { up: peer.up, digest: digest.map(|it| it.shifted(-ahead_ms)) })
+            (peer.node, Summary { up: peer.up, digest: digest.map(|it| it.shift_times(-ahead_ms)) })
         });
-        let own = Part { up: true, digest: Some(Digest::clone(&self.own)) };
+        let own = Summary { up: true, digest: Some(Digest::clone(&self.own_digest)) };
         peers.chain([(self.node, own)]).collect()
     }
 
-    fn problems(&self, parts: &Parts) -> (Vec<Problem>, Vec<String>) {
+    fn problems(&self, parts: &Summaries) -> (Vec<Problem>, Vec<String>) {
         let mute = parts.iter().filter(|(_, part)| part.up && part.digest.is_none());
-        let mute = mute.map(|(&node, _)| rules::not_reporting(self.node, node));
+        let mute = mute.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
-            Some((it.id, parts.get(&it.id)?.current()?.load.redis_listeners.as_deref()?))
+            Some((it.id, parts.get(&it.id)?.live_digest()?.load.redis_listeners.as_deref()?))
         });
-        let modes = rules::differing_modes(self.node, listeners);
-        // A digest may be older than the removal of a node that it misses.
+        let modes = rules::check_redis_modes(self.node, listeners);
+        // Ignore problems about removed nodes, which a stale summary may still contain.
         let members: BTreeSet<_> = self.map.nodes.iter().map(|it| it.id.to_string()).collect();
         let holds =
             |it: &&Problem| members.contains(&it.subject) || !rules::is_about_peer(&it.rule);
-        let reported = current(parts).flat_map(|it| &it.problems).filter(holds);
+        let reported = live_digests(parts).flat_map(|it| &it.problems).filter(holds);
         let mut by_rule: BTreeMap<String, BTreeMap<String, Problem>> = BTreeMap::new();
         for problem in reported.cloned().chain(mute).chain(modes) {
             let subjects = by_rule.entry(problem.rule.clone()).or_default();
@@ -185,28 +189,31 @@ impl Survey {
         }
         let (mut problems, mut abridged) = (Vec::new(), Vec::new());
         for (rule, subjects) in by_rule {
-            let counts = current(parts).filter_map(|it| it.problem_counts.get(&rule).copied());
-            if counts.fold(subjects.len(), usize::max) > NAMED_MAX {
+            let counts = live_digests(parts).filter_map(|it| it.problem_counts.get(&rule).copied());
+            if counts.fold(subjects.len(), usize::max) > LISTED_ITEMS_MAX {
                 abridged.push(rule);
             }
-            problems.extend(subjects.into_values().take(NAMED_MAX));
+            problems.extend(subjects.into_values().take(LISTED_ITEMS_MAX));
         }
-        // The table of rules lists causes before their effects.
+        // Break ties by position in the rule table, which lists causes before their symptoms.
         let position = |problem: &Problem| rules::all().position(|it| it.name == problem.rule);
         problems.cold_sort_by_key(|problem| (Reverse(problem.severity), position(problem)));
         (problems, abridged)
     }
 
-    fn unserved(&self, parts: &Parts, down: &[NodeId]) -> Option<Unserved> {
+    fn unserved_slots(&self, parts: &Summaries, down_nodes: &[NodeId]) -> Option<UnservedSlots> {
         let outdated = parts.values().filter(|it| !it.up).filter_map(|it| it.digest.as_ref());
-        let reports =
-            Reports { down, current: current(parts).collect(), outdated: outdated.collect() };
-        Unserved::find(&self.map, &reports)
+        let reports = HealthReports {
+            down_nodes,
+            digests: live_digests(parts).collect(),
+            stale_digests: outdated.collect(),
+        };
+        UnservedSlots::find(&self.map, &reports)
     }
 
-    fn node_row(&self, info: &NodeInfo, part: Option<&Part>) -> NodeRow {
+    fn node_row(&self, info: &NodeInfo, part: Option<&Summary>) -> NodeRow {
         let (digest, policy) =
-            (part.and_then(Part::current), self.outlook.as_ref().map(|it| &it.policy));
+            (part.and_then(Summary::live_digest), self.plan_status.as_ref().map(|it| &it.policy));
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
@@ -220,9 +227,9 @@ impl Survey {
         }
     }
 
-    fn group_rows(&self, parts: &Parts) -> Vec<GroupRow> {
-        // Digests differ in age, so two nodes may claim one group.
-        let mut claims: Vec<_> = current(parts).flat_map(|digest| &digest.groups).collect();
+    fn group_rows(&self, parts: &Summaries) -> Vec<GroupRow> {
+        // Summaries differ in age, so two nodes may claim to lead a group. The higher term wins.
+        let mut claims: Vec<_> = live_digests(parts).flat_map(|digest| &digest.groups).collect();
         claims.cold_sort_by_key(|claim| claim.term);
         let mut newest = BTreeMap::new();
         newest.extend(claims.into_iter().map(|claim| (claim.group, claim)));
@@ -238,12 +245,12 @@ impl Survey {
     }
 }
 
-impl Part {
-    fn current(&self) -> Option<&Digest> {
+impl Summary {
+    fn live_digest(&self) -> Option<&Digest> {
         self.digest.as_ref().filter(|_| self.up)
     }
 
-    /// The rates of the interval that contains `at_ms`. A live node's last ones hold until newer ones are fetched.
+    /// Returns the rates of the interval that contains `at_ms`. A live node's latest rates also apply to later times.
     fn rates_at(&self, at_ms: u64) -> Option<Rates> {
         let history = &self.digest.as_ref()?.history;
         let point = match history.partition_point(|&(end_ms, _)| end_ms < at_ms) {
@@ -254,13 +261,14 @@ impl Part {
     }
 }
 
-fn current(parts: &Parts) -> impl Iterator<Item = &Digest> {
-    parts.values().filter_map(Part::current)
+fn live_digests(parts: &Summaries) -> impl Iterator<Item = &Digest> {
+    parts.values().filter_map(Summary::live_digest)
 }
 
-/// Both ends report a move, because either may have no leader. Their ranges overlap.
-fn in_transit(parts: &Parts) -> Vec<SlotRange> {
-    let mut ranges: Vec<_> = current(parts).flat_map(|it| it.in_transit.iter().copied()).collect();
+/// Merges the migrating slot ranges. Source and destination both report them, since either may lack a leader.
+fn migrating_slots(parts: &Summaries) -> Vec<SlotRange> {
+    let mut ranges: Vec<_> =
+        live_digests(parts).flat_map(|it| it.in_transit.iter().copied()).collect();
     ranges.cold_sort();
     ranges.dedup_by(|&mut (first, last, group), (_, end, owner)| {
         let joins = group == *owner && first <= end.saturating_add(1);
@@ -272,20 +280,22 @@ fn in_transit(parts: &Parts) -> Vec<SlotRange> {
     ranges
 }
 
-fn history(parts: &Parts, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
+fn history(parts: &Summaries, now_ms: u64) -> Vec<(u64, Option<Rates>)> {
     let merge = |a: Rates, b: Rates| {
         std::array::from_fn(|i| {
-            if i < ADDITIVE_RATES { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
+            if i < SUMMED_RATE_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
         })
     };
     let at = |at_ms| (at_ms, parts.values().filter_map(|it| it.rates_at(at_ms)).reduce(merge));
-    // Nodes sample at different moments, so only some would contribute to the oldest two points.
-    let steps = (0..POINTS_MAX as u64 - 2).rev();
-    steps.map(|back| at((now_ms / STEP_MS).saturating_sub(back) * STEP_MS)).collect()
+    // Skip the oldest two points: nodes sample at different times, so some have no data for them.
+    let steps = (0..HISTORY_MAX as u64 - 2).rev();
+    steps
+        .map(|back| at((now_ms / HISTORY_STEP_MS).saturating_sub(back) * HISTORY_STEP_MS))
+        .collect()
 }
 
-/// The cluster's own steps are no node's, and have the node 0.
-fn events(parts: &Parts, outlook: Option<&Outlook>) -> Vec<Event> {
+/// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
+fn events(parts: &Summaries, outlook: Option<&PlanStatus>) -> Vec<Event> {
     let step = |(at_ms, why): &(u64, String)| Event {
         at_ms: *at_ms,
         text: why.clone(),
@@ -295,7 +305,7 @@ fn events(parts: &Parts, outlook: Option<&Outlook>) -> Vec<Event> {
     let digests = parts.values().filter_map(|part| part.digest.as_ref());
     let mut events: Vec<_> = digests.flat_map(|digest| &digest.events).collect();
     events.cold_sort_by_key(|event| event.at_ms);
-    // A step makes every node note an epoch, which must not crowd the steps out.
+    // Truncate the node events first, so that they cannot displace the shard master's automatic actions.
     events.drain(..events.len().saturating_sub(EVENTS_MAX));
     events.extend(&steps);
     events.cold_sort_by_key(|event| event.at_ms);

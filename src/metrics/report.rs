@@ -1,4 +1,4 @@
-//! What the cores say about their node. The serialised fields are `/status`.
+//! Status reports of a node and its cores. The serialised fields make up `/status`.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 use sunstar_base::histogram::Histogram;
 use sunstar_base::{ClusterVersion, GroupId, Incarnation, Micros, NodeId};
 use sunstar_peering::ClockOffset;
-use sunstar_placement::{Outlook, ShardMap};
+use sunstar_placement::{PlanStatus, ShardMap};
 use sunstar_reactor::{
     CoreStatus, CoreUsage, GroupMembers, GroupStatus, Locality, needed_replicas,
 };
@@ -15,18 +15,18 @@ use sunstar_wire::map::SlotRun;
 use crate::keys::KeysReport;
 use crate::requests::NativeCounts;
 
-/// What became of a node that the shard map names no longer.
-pub const REMOVED: &str =
+/// The message for a node that is no longer in the shard map.
+pub const REMOVED_MESSAGE: &str =
     "was removed from the cluster and can be stopped: other nodes hold its data";
 
 /// The state of a node.
 #[derive(Debug, Serialize)]
 pub struct NodeReport {
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
-    /// The ID of its cluster, in hex.
+    /// The cluster's ID in hexadecimal.
     pub cluster: String,
-    /// The ID of its data directory.
+    /// The ID of the node's data directory.
     pub incarnation: Incarnation,
     /// The version of the program.
     pub version: &'static str,
@@ -36,34 +36,34 @@ pub struct NodeReport {
     pub uptime_s: u64,
     /// The epoch of `map`.
     pub epoch: u64,
-    /// That map does not name the node any more.
+    /// Whether the node is no longer in the shard map.
     pub removed: bool,
-    /// The stalls of all cores together.
+    /// The total number of event-loop stalls on all cores.
     pub stalls: u64,
-    /// The longest of any core.
+    /// The longest gap between timer ticks on any core, in milliseconds.
     pub stall_max_ms: u64,
     /// The other nodes, ascending by ID.
     pub peers: Vec<PeerReport>,
-    /// Nodes that are not let in.
-    pub refused: Vec<RefusedReport>,
+    /// The nodes that are rejected because their data directory has changed.
+    pub refused: Vec<RejectedNode>,
     /// The cluster version that groups are about to adopt.
     #[serde(skip)]
     pub version_at_hand: ClusterVersion,
     /// The shard map that the node follows.
     #[serde(skip)]
     pub map: Arc<ShardMap>,
-    /// Where that map has the keys, and why.
+    /// Which groups hold the keys, and why.
     pub keys: KeysReport,
-    /// The shard master's last answer to its state.
+    /// The shard master's latest response to this node's state report.
     #[serde(skip)]
-    pub outlook: Option<Arc<Outlook>>,
-    /// The cluster is new, and its next map will gather the slots.
+    pub outlook: Option<Arc<PlanStatus>>,
+    /// Whether the cluster is new and its next map will consolidate the slots in fewer groups.
     #[serde(skip)]
     pub awaits_gathering: bool,
-    /// It sends Redis clients to the leaders, and so needs their addresses.
+    /// Whether the node redirects Redis clients to leaders, and so needs their Redis addresses.
     #[serde(skip)]
     pub redirects_redis: bool,
-    /// Passwords and certificates.
+    /// The authentication and TLS status.
     pub security: SecurityReport,
     /// All cores, in order.
     pub cores: Vec<CoreReport>,
@@ -72,43 +72,43 @@ pub struct NodeReport {
 /// The state of a core.
 #[derive(Debug, Default, Serialize)]
 pub struct CoreReport {
-    /// What its reactor says.
+    /// The status reported by the core's reactor.
     #[serde(flatten)]
     pub status: CoreStatus,
     /// `io_uring` or `epoll`.
     pub io_backend: &'static str,
-    /// Calls that waited, moved bytes or woke another core, since the start.
+    /// The total system calls made for waiting, I/O or waking another core.
     pub system_calls: u64,
-    /// Sockets of any kind.
+    /// The number of open connections with clients and nodes.
     pub connections: usize,
-    /// Bytes of clients' incomplete frames, and of replies that clients have not taken.
+    /// The bytes of clients' incomplete frames and unsent replies.
     pub client_buffers_bytes: usize,
-    /// Their limit; past it the client that holds most is closed.
+    /// The limit on `client_buffers_bytes`, above which the client with the largest buffers is closed.
     pub client_buffers_max: usize,
     /// Bytes in the buffers of links to and from other nodes.
     pub link_buffers_bytes: usize,
     /// Gaps of more than a second between two ticks.
     pub stalls: u64,
-    /// The longest gap.
+    /// The longest gap between two timer ticks, in milliseconds.
     pub stall_max_ms: u64,
-    /// What only metrics, health rules and the page use.
+    /// Additional counters, used only by metrics, health rules and the status page.
     #[serde(skip)]
-    pub meters: CoreMeters,
+    pub meters: CoreMetrics,
 }
 
 /// The part of a core's report that is not in `/status`.
 #[derive(Debug, Default)]
-pub struct CoreMeters {
-    /// CPU time of its thread, without polling for work.
-    pub busy: Micros,
+pub struct CoreMetrics {
+    /// The CPU time of the core's thread, excluding busy polling.
+    pub busy_time: Micros,
     /// Time spent polling for work.
-    pub polled: Micros,
-    /// Time in which its thread waited for a CPU.
-    pub queued: Micros,
-    /// How its commands are distributed over slots.
-    pub locality: Locality,
+    pub poll_time: Micros,
+    /// The time that the core's thread spent waiting for a CPU.
+    pub run_queue_time: Micros,
+    /// How the core's commands are distributed over slots.
+    pub slot_locality: Locality,
     /// Messages sent to other cores.
-    pub letters: u64,
+    pub messages_sent: u64,
     /// How long log writes took.
     pub log_writes: Histogram,
     /// The age of the oldest log write in flight, or zero.
@@ -117,65 +117,65 @@ pub struct CoreMeters {
     pub dropped_clients: u64,
     /// Connections closed for malformed frames or a refused handshake.
     pub protocol_errors: u64,
-    /// Its share of the counters in the node's [`SecurityReport`].
-    pub refusals: SecurityReport,
+    /// The core's share of the counters in the node's [`SecurityReport`].
+    pub denials: SecurityReport,
     /// Commands of native clients.
-    pub native: NativeCounts,
+    pub native_commands: NativeCounts,
     /// Commands of Redis clients.
-    pub redis: sunstar_resp::Totals,
-    /// Its gateway's work across groups.
-    pub cross: sunstar_resp::CrossTotals,
+    pub redis_commands: sunstar_resp::Totals,
+    /// The gateway's counters for cross-group transactions and reads.
+    pub cross_group: sunstar_resp::CrossGroupTotals,
     /// Connected Redis clients.
     pub redis_clients: usize,
-    /// The nodes that are up, and do not answer its gateway at their client addresses.
-    pub unanswering: Vec<NodeId>,
-    /// The groups that it leads.
-    pub led: Vec<GroupMembers>,
-    /// The slots that these are still to receive or to give up.
-    pub in_transit: Vec<SlotRun>,
-    /// Their bytes and commands; only in the reports that the sampler asks for.
+    /// The nodes that are up but do not answer this core's gateway at their client address.
+    pub unresponsive: Vec<NodeId>,
+    /// The groups that the core leads.
+    pub led_groups: Vec<GroupMembers>,
+    /// The slots still migrating into or out of the groups that the core leads.
+    pub migrating_slots: Vec<SlotRun>,
+    /// Data sizes and command counts by slot. Filled only in reports for the sampler.
     pub usage: CoreUsage,
 }
 
 /// Another node, as this one sees it.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct PeerReport {
-    /// The other node.
+    /// The peer's ID.
     pub node: NodeId,
-    /// Whether it is reachable.
+    /// Whether the peer is reachable.
     pub up: bool,
-    /// If not, it is only presumed to be up.
+    /// Whether this node monitors the peer. An unmonitored peer is presumed to be up.
     pub watched: bool,
-    /// The ID of its data directory.
+    /// The ID of the peer's data directory.
     pub incarnation: Incarnation,
-    /// How far its clock is ahead of this node's.
+    /// How far the peer's clock is ahead of this node's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<ClockOffset>,
-    /// How long its last answer to a ping took.
+    /// The round-trip time of the last ping.
     #[serde(skip)]
     pub round_trip: Option<Micros>,
-    /// If it is down: for how many seconds.
+    /// How many seconds the peer has been down. Meaningless while it is up.
     #[serde(skip)]
     pub down_s: u64,
-    /// How often it went down.
+    /// How many times the peer has become unreachable.
     #[serde(skip)]
     pub losses: u64,
-    /// The newest cluster version that it supports, if it is up and has said so.
+    /// The newest cluster version that the peer supports, if it is up and has reported one.
     #[serde(skip)]
     pub knows: Option<u8>,
-    /// Whether it had an address for Redis clients when it was last reached.
+    /// Whether the peer had a Redis address when it was last reached.
     #[serde(skip)]
     pub serves_redis: bool,
 }
 
-/// A node that is not let in, since another incarnation of it is known.
+/// A node that is rejected because it is known with a different data directory (incarnation).
 #[derive(Debug, Serialize)]
-pub struct RefusedReport {
+pub struct RejectedNode {
     /// The refused node.
     pub node: NodeId,
     /// The incarnation that tries to connect.
     pub incarnation: Incarnation,
-    /// The command that admits it.
+    /// The command with which an operator can admit the node.
     pub remedy: String,
 }
 
@@ -184,7 +184,7 @@ pub struct RefusedReport {
 pub struct SecurityReport {
     /// The node listens beyond loopback and requires no password.
     pub open: bool,
-    /// When its certificate expires, in Unix seconds.
+    /// When the node's certificate expires, in Unix seconds.
     pub certificate_expires_at: Option<u64>,
     /// Attempts to authenticate with wrong credentials.
     pub failed_logins: u64,
@@ -199,15 +199,15 @@ impl NodeReport {
         self.cores.iter().flat_map(|core| &core.status.groups)
     }
 
-    /// The replicas here, but for the leaderless ones of groups that hold no slots.
+    /// Returns this node's replicas, except leaderless ones of groups without slots.
     pub(crate) fn needed_replicas(&self) -> impl Iterator<Item = &GroupStatus> {
         let is_up = |node| node == self.node || self.peer(node).is_some_and(|it| it.up);
         needed_replicas(&self.map, self.replicas().collect(), &is_up).into_iter()
     }
 
     /// The groups that this node leads, each with its replica here.
-    pub(crate) fn led(&self) -> impl Iterator<Item = (&GroupMembers, &GroupStatus)> {
-        let led = self.cores.iter().flat_map(|core| &core.meters.led);
+    pub(crate) fn led_groups(&self) -> impl Iterator<Item = (&GroupMembers, &GroupStatus)> {
+        let led = self.cores.iter().flat_map(|core| &core.meters.led_groups);
         led.filter_map(|members| Some((members, self.replica(members.group)?)))
     }
 
@@ -225,7 +225,7 @@ impl NodeReport {
         self.cores.iter().map(figure).sum()
     }
 
-    /// The lowest cluster version among the replicas here. Additional lanes have no state, and so no version.
+    /// Returns the lowest cluster version among this node's replicas. Only a group's first lane has a version.
     pub(crate) fn cluster_version(&self) -> Option<u8> {
         self.needed_replicas().filter(|it| it.group.lane() == 0).map(|it| it.version).min()
     }

@@ -1,6 +1,6 @@
 //! Counts and times the commands of native clients, from a frame's arrival to its reply.
 //!
-//! This runs in the turn. A frame's commands share one duration, and runs of equal commands are counted at once.
+//! This code runs in the event loop. A frame's commands share one duration, and runs of equal commands are counted at once.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
-/// Frames that one core times at once, at most. Further ones are not counted.
+/// The maximum number of frames that a core tracks at once. Further frames are not counted.
 const PENDING_MAX: usize = 1 << 18;
 
-/// One core's native requests.
+/// Tracks the counts and latencies of one core's native requests.
 #[derive(Debug, Default)]
-pub struct Requests {
-    /// By connection and the client's number for the request.
-    pending: BTreeMap<(ConnectionId, u64), (Time, Content)>,
+pub struct RequestTracker {
+    /// The arrival time and commands of unanswered requests, by connection and request ID.
+    pending: BTreeMap<(ConnectionId, u64), (Time, FrameContent)>,
     counts: NativeCounts,
 }
 
 #[derive(Debug)]
-enum Content {
-    /// The wire's number for the kind of each.
+enum FrameContent {
+    /// The kind of each operation in the frame, by its wire number.
     Operations(Vec<u8>),
     Session(Command),
 }
@@ -36,28 +36,28 @@ enum Command {
     CloseSession,
 }
 
-/// What became of a command, by the wire's numbers.
+/// A command's numeric result code, which applies either to its whole frame or to the command alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    OfFrame(u8),
-    Own(u8),
+enum ResultCode {
+    Frame(u8),
+    Operation(u8),
 }
 
 /// The answered commands of one core's native clients.
 #[derive(Clone, Debug, Default)]
 pub struct NativeCounts {
-    fates: BTreeMap<(Command, Fate), u64>,
-    /// Of commands whose frames were accepted.
+    results: BTreeMap<(Command, ResultCode), u64>,
+    /// Latency histograms of the commands whose frames were accepted.
     durations: BTreeMap<Command, Histogram>,
 }
 
-impl Requests {
-    /// A client has sent `frame`.
-    pub fn received(&mut self, now: Time, connection: ConnectionId, frame: &Frame<'_>) {
+impl RequestTracker {
+    /// Records the arrival of a client's request frame.
+    pub fn record_request(&mut self, now: Time, connection: ConnectionId, frame: &Frame<'_>) {
         let content = match frame.kind {
-            FrameKind::OpenSession => Ok(Content::Session(Command::OpenSession)),
-            FrameKind::CloseSession => Ok(Content::Session(Command::CloseSession)),
-            _ => operation_kinds(frame).map(Content::Operations),
+            FrameKind::OpenSession => Ok(FrameContent::Session(Command::OpenSession)),
+            FrameKind::CloseSession => Ok(FrameContent::Session(Command::CloseSession)),
+            _ => operation_kinds(frame).map(FrameContent::Operations),
         };
         if let (Ok(content), Ok((request, _))) = (content, route(frame))
             && self.pending.len() < PENDING_MAX
@@ -66,8 +66,8 @@ impl Requests {
         }
     }
 
-    /// A client is sent these whole frames. Returns how many are only notices that a group is busy, and answer nothing.
-    pub fn answered(&mut self, now: Time, connection: ConnectionId, frames: &[u8]) -> usize {
+    /// Records complete reply frames sent to a client. Returns how many are overload notices that answer no request.
+    pub fn record_replies(&mut self, now: Time, connection: ConnectionId, frames: &[u8]) -> usize {
         let mut notices = 0;
         for reply in trusted_frames(frames).filter_map(|frame| parse_reply(&frame).ok()) {
             if let Some((since, content)) = self.pending.remove(&(connection, reply.head.request)) {
@@ -79,36 +79,38 @@ impl Requests {
         notices
     }
 
-    /// A client is gone, and gets no more replies.
-    pub fn closed(&mut self, connection: ConnectionId) {
+    /// Discards the pending requests of a closed connection.
+    pub fn record_close(&mut self, connection: ConnectionId) {
         self.pending.extract_if((connection, 0)..=(connection, u64::MAX), |_, _| true).count();
     }
 
-    /// What was answered so far.
+    /// Returns the statistics of all requests answered so far.
     pub const fn counts(&self) -> &NativeCounts {
         &self.counts
     }
 }
 
 impl NativeCounts {
-    /// Command, outcome and count.
+    /// Iterates over `(command, outcome, count)` triples.
     pub(crate) fn outcomes(&self) -> impl Iterator<Item = (String, String, u64)> {
-        self.fates.iter().map(|(&(command, fate), &count)| (command.name(), fate.name(), count))
+        self.results.iter().map(|(&(command, fate), &count)| (command.name(), fate.name(), count))
     }
 
     pub(crate) fn durations(&self) -> impl Iterator<Item = (String, &Histogram)> {
         self.durations.iter().map(|(command, durations)| (command.name(), durations))
     }
 
-    fn add(&mut self, content: &Content, reply: &ReplyView<'_>, took: Micros) {
+    fn add(&mut self, content: &FrameContent, reply: &ReplyView<'_>, took: Micros) {
         let outcome = reply.head.outcome;
         let kinds = match content {
-            Content::Session(command) => return self.add_run(*command, outcome, 1, took),
-            Content::Operations(kinds) => kinds,
+            FrameContent::Session(command) => {
+                return self.add_frame_outcome(*command, outcome, 1, took);
+            }
+            FrameContent::Operations(kinds) => kinds,
         };
         if outcome != Outcome::Ok {
             for run in kinds.chunk_by(u8::eq) {
-                self.add_run(Command::Operation(run[0]), outcome, run.len() as u64, took);
+                self.add_frame_outcome(Command::Operation(run[0]), outcome, run.len() as u64, took);
             }
             return;
         }
@@ -118,25 +120,25 @@ impl NativeCounts {
         let mut count = 1;
         for pair in pairs {
             if pair != run {
-                self.add_answers(run, count, took);
+                self.add_statuses(run, count, took);
                 (run, count) = (pair, 0);
             }
             count += 1;
         }
-        self.add_answers(run, count, took);
+        self.add_statuses(run, count, took);
     }
 
-    /// Commands that share the outcome of their frame.
-    fn add_run(&mut self, command: Command, outcome: Outcome, count: u64, took: Micros) {
-        *self.fates.entry((command, Fate::OfFrame(outcome.number()))).or_default() += count;
+    /// Records `count` commands that have no individual status, using the `outcome` of their whole frame.
+    fn add_frame_outcome(&mut self, command: Command, outcome: Outcome, count: u64, took: Micros) {
+        *self.results.entry((command, ResultCode::Frame(outcome.number()))).or_default() += count;
         if outcome == Outcome::Ok {
             self.durations.entry(command).or_default().record(took, count);
         }
     }
 
-    fn add_answers(&mut self, (kind, status): (u8, u8), count: u64, took: Micros) {
+    fn add_statuses(&mut self, (kind, status): (u8, u8), count: u64, took: Micros) {
         let command = Command::Operation(kind);
-        *self.fates.entry((command, Fate::Own(status))).or_default() += count;
+        *self.results.entry((command, ResultCode::Operation(status))).or_default() += count;
         self.durations.entry(command).or_default().record(took, count);
     }
 }
@@ -150,16 +152,16 @@ impl Command {
     }
 }
 
-impl Fate {
+impl ResultCode {
     fn name(self) -> String {
         match self {
-            Self::OfFrame(outcome) => label(Outcome::from_number(outcome)),
-            Self::Own(status) => label(Status::from_number(status)),
+            Self::Frame(outcome) => label(Outcome::from_number(outcome)),
+            Self::Operation(status) => label(Status::from_number(status)),
         }
     }
 }
 
-/// A variant's name in snake case. The wire's variants have the names of the schema, which never change.
+/// Converts an enum variant's name to a snake-case metric label. The wire schema keeps these names stable.
 fn label(variant: impl std::fmt::Debug) -> String {
     let mut label = String::new();
     for letter in format!("{variant:?}").chars().take_while(char::is_ascii_alphabetic) {

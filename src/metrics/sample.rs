@@ -1,40 +1,40 @@
-//! Everything that is known about a node at one moment, and what changed between two moments.
+//! Point-in-time samples of a node, and the differences between two samples.
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::histogram::Histogram;
 use sunstar_base::{Micros, WallTime};
 
-use crate::commands::Commands;
+use crate::commands::CommandStats;
 use crate::report::{CoreReport, NodeReport};
 
-/// A node at one moment.
+/// A node's status and counters at one point in time.
 #[derive(Debug)]
 pub struct Sample {
     pub(crate) report: NodeReport,
-    pub(crate) host: Host,
-    pub(crate) commands: Commands,
+    pub(crate) host: HostStats,
+    pub(crate) commands: CommandStats,
 }
 
-/// What the operating system and the configuration say about the process.
+/// Process and machine data from the operating system and the configuration.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Host {
-    /// When it started.
-    pub started: WallTime,
-    /// The time by its clock.
-    pub wall: WallTime,
+pub struct HostStats {
+    /// When the process started.
+    pub started_at: WallTime,
+    /// The wall-clock time of the sample.
+    pub wall_time: WallTime,
     /// User and system time of all threads.
-    pub cpu: Micros,
-    /// How many CPUs it may keep busy, if its control groups limit that.
+    pub cpu_time: Micros,
+    /// How many CPUs the process may keep busy, if its cgroups limit that.
     pub cpu_quota: Option<usize>,
-    /// The idle time of the CPUs that it may use.
-    pub idle: Micros,
-    /// The same for all processes on its machine.
-    pub machine: u32,
+    /// The total idle time of the CPUs that the process may use.
+    pub idle_time: Micros,
+    /// An ID shared by all processes on the same machine.
+    pub machine_id: u32,
     /// Resident memory.
     pub resident_bytes: u64,
     /// The limit on open files, if there is one.
     pub descriptors_max: Option<u64>,
-    /// The file system of the data directory, if it answers.
+    /// The space on the data directory's file system, if it could be queried.
     pub volume: Option<Volume>,
     /// The size of a log segment.
     pub segment_bytes: u64,
@@ -43,16 +43,16 @@ pub struct Host {
 /// A file system's space, in bytes.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Volume {
-    /// In all.
+    /// The total size in bytes.
     pub size: u64,
-    /// Available to unprivileged users.
+    /// The bytes available to unprivileged users.
     pub available: u64,
 }
 
 impl Sample {
-    /// Adds up the cores' commands, which takes too long for a core's thread.
-    pub fn new(report: NodeReport, host: Host) -> Self {
-        let mut commands = Commands::default();
+    /// Creates a sample and aggregates the cores' command statistics. Too slow to run on a core's thread.
+    pub fn new(report: NodeReport, host: HostStats) -> Self {
+        let mut commands = CommandStats::default();
         report.cores.iter().for_each(|core| commands.add(&core.meters));
         Self { report, host, commands }
     }
@@ -63,31 +63,31 @@ impl Sample {
     }
 }
 
-/// Two samples of one process.
+/// The interval between two samples of one process.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Span<'a> {
+pub(crate) struct SampleSpan<'a> {
     pub from: &'a Sample,
     pub to: &'a Sample,
     pub length: Micros,
 }
 
-impl Span<'_> {
+impl SampleSpan<'_> {
     /// By how much a counter grew; zero if it was reset.
-    pub(crate) fn growth(&self, counter: impl Fn(&Sample) -> u64) -> u64 {
+    pub(crate) fn delta(&self, counter: impl Fn(&Sample) -> u64) -> u64 {
         counter(self.to).saturating_sub(counter(self.from))
     }
 
     pub(crate) fn core_growth(&self, core: &CoreReport, counter: fn(&CoreReport) -> u64) -> u64 {
-        self.growth(|sample| counter(&sample.report.cores[usize::from(core.status.core.0)]))
+        self.delta(|sample| counter(&sample.report.cores[usize::from(core.status.core.0)]))
     }
 
-    /// Rounded up, so that a single error shows.
+    /// Converts `count` to a rate over this interval, rounding up so that a single error is visible.
     pub(crate) fn per_second(&self, count: u64) -> u64 {
         count.saturating_mul(1_000_000).div_ceil(self.length.0.max(1))
     }
 
     pub(crate) fn busy_percent(&self, core: &CoreReport) -> u64 {
-        (self.core_growth(core, |it| it.meters.busy.0) * 100 / self.length.0.max(1)).min(100)
+        (self.core_growth(core, |it| it.meters.busy_time.0) * 100 / self.length.0.max(1)).min(100)
     }
 
     pub(crate) fn command_durations(&self) -> Histogram {

@@ -1,33 +1,33 @@
-//! What a node tells the shard master of itself, and how the shard master's answer is put into words.
+//! Builds a node's state report for the shard master, and formats the response for operators.
 
 use serde::Serialize;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT, WallTime};
 use sunstar_placement::{
-    BackupStatus, Deviation, Exposure, GroupUsage, META, NodeState, Outlook, Policy, span,
+    BackupStatus, GroupUsage, META, Mismatch, NodeState, PlanStatus, Policy, ZoneExposure, duration,
 };
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::digest::Digest;
 use crate::report::NodeReport;
-use crate::rules::named;
-use crate::usage::GroupSlots;
+use crate::rules::short_list;
+use crate::usage::GroupSlotUsage;
 
-/// How the cluster looks after itself, for the page and `ctl`.
+/// The status of automatic repair, balancing and backups, for the status page and `ctl`.
 #[derive(Debug, Default, Serialize)]
 pub struct SupervisionReport {
-    /// The policy in words.
+    /// A description of the placement policy.
     pub policy: String,
-    /// The next step and what else is waited for, a sentence each.
+    /// The next automatic action and the conditions being awaited, one sentence each.
     pub plan: Vec<String>,
-    /// What the loss of each zone would stop, likewise.
+    /// For each zone, a sentence that names the groups that would be unavailable if the zone failed.
     pub zones: Vec<String>,
-    /// The schedule, and the age of the newest backup.
+    /// The backup schedule, and the age of the newest backup.
     pub backups: String,
 }
 
 impl SupervisionReport {
-    /// By the shard master's `outlook`. `exposures`: by the map that is shown with it.
-    pub fn new(outlook: &Outlook, exposures: &[Exposure], now: WallTime) -> Self {
+    /// Formats the shard master's status. `exposures` (the effects of zone failures) must match the displayed map.
+    pub fn new(outlook: &PlanStatus, exposures: &[ZoneExposure], now: WallTime) -> Self {
         let next = match (&outlook.next, outlook.policy.is_paused) {
             (Some(step), true) => format!("paused; next would be: {step}"),
             (Some(step), false) => format!("next: {step}"),
@@ -38,7 +38,7 @@ impl SupervisionReport {
         Self {
             policy: policy_text(&outlook.policy),
             plan: [next].into_iter().chain(outlook.waits.iter().cloned()).collect(),
-            zones: exposures.iter().map(exposure_text).collect(),
+            zones: exposures.iter().map(zone_loss_text).collect(),
             backups: backups_text(&outlook.backups, now),
         }
     }
@@ -53,7 +53,7 @@ fn policy_text(policy: &Policy) -> String {
         ),
         match policy.replace_after_s {
             0 => "nodes are never replaced".to_owned(),
-            seconds => format!("nodes are replaced after {}", span(seconds.into())),
+            seconds => format!("nodes are replaced after {}", duration(seconds.into())),
         },
         format!("balancing is {}", if policy.balances { "on" } else { "off" }),
     ];
@@ -61,37 +61,37 @@ fn policy_text(policy: &Policy) -> String {
         (!policy.leader_zone.is_empty()).then(|| format!("leaders in zone {}", policy.leader_zone)),
     );
     let away: Vec<&NodeId> = policy.away.iter().collect();
-    parts.extend((!away.is_empty()).then(|| format!("away: {}", named(&away))));
+    parts.extend((!away.is_empty()).then(|| format!("away: {}", short_list(&away))));
     for (groups, what) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
         let groups: Vec<&GroupId> = groups.iter().collect();
-        parts.extend((!groups.is_empty()).then(|| format!("{what}: {}", named(&groups))));
+        parts.extend((!groups.is_empty()).then(|| format!("{what}: {}", short_list(&groups))));
     }
     parts.join("; ")
 }
 
-/// What the loss of a zone would stop, in words.
-pub fn exposure_text(Exposure { zone, nodes, stops, slots }: &Exposure) -> String {
+/// Describes which groups the loss of a zone would make unavailable.
+pub fn zone_loss_text(ZoneExposure { zone, nodes, stops, slots }: &ZoneExposure) -> String {
     let groups: Vec<_> = stops.iter().filter(|&&group| group != META).collect();
     let share = (slots * 100).div_ceil(SLOT_COUNT.into());
     let mut parts = Vec::from_iter(stops.contains(&META).then(|| "the shard master".to_owned()));
     parts.extend(
-        (!groups.is_empty()).then(|| format!("{} with {share}% of the slots", named(&groups))),
+        (!groups.is_empty()).then(|| format!("{} with {share}% of the slots", short_list(&groups))),
     );
     let stopped = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", and ") };
-    format!("the loss of zone {zone} ({}) would stop {stopped}", named(nodes))
+    format!("the loss of zone {zone} ({}) would stop {stopped}", short_list(nodes))
 }
 
 fn backups_text(status: &BackupStatus, now: WallTime) -> String {
     let schedule = status.schedule.as_ref().map_or("no schedule".to_owned(), |it| {
         let kept = match it.keep_s {
-            _ if it.keeps_all() => "all".to_owned(),
+            _ if it.keeps_all_backups() => "all".to_owned(),
             0 => format!("the newest {}", it.keep),
-            seconds => format!("those of {}", span(seconds.into())),
+            seconds => format!("those of {}", duration(seconds.into())),
         };
-        format!("every {} to {}, keeping {kept}", span(it.every_s.into()), it.to)
+        format!("every {} to {}, keeping {kept}", duration(it.every_s.into()), it.to)
     });
     match backup_age_s(status, now) {
-        Some(seconds) => format!("{schedule}; the newest is {} old", span(seconds)),
+        Some(seconds) => format!("{schedule}; the newest is {} old", duration(seconds)),
         None => format!("{schedule}; no backup is known"),
     }
 }
@@ -100,16 +100,16 @@ pub(crate) fn backup_age_s(status: &BackupStatus, now: WallTime) -> Option<u64> 
     status.newest_ms.map(|ms| (now.0 / 1_000).saturating_sub(ms) / 1_000)
 }
 
-/// What follows from a node's sample. The rest is in its settings.
-pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
+/// Builds the measured fields of a node's state report. The caller adds the configured fields.
+pub(crate) fn node_state(report: &NodeReport, digest: &Digest) -> NodeState {
     let group = |(members, replica): (&GroupMembers, &GroupStatus)| {
-        let slots = digest.usage.of_group(members.group);
+        let slots = digest.usage.find_group(members.group);
         let rests = replica.arriving + replica.leaving == 0 && slots.is_some();
         (members.group.lane() == 0).then(|| GroupUsage {
             group: members.group,
             epoch: if rests { replica.epoch } else { 0 },
             reached: members.replicas.iter().filter(|it| it.up).map(|it| it.node).collect(),
-            parts: slots.map(GroupSlots::parts).unwrap_or_default(),
+            parts: slots.map(GroupSlotUsage::slot_ranges).unwrap_or_default(),
         })
     };
     let refused = report.refused.iter().map(|it| it.node);
@@ -132,22 +132,25 @@ pub(crate) fn state_of(report: &NodeReport, digest: &Digest) -> NodeState {
         busy_percent: digest.load.cores.iter().map(|core| core.busy_percent).max().unwrap_or(0),
         down: report.peers.iter().filter(|it| !it.up).map(|it| (it.node, it.down_s)).collect(),
         refused: refused.filter(is_alone).collect(),
-        groups: report.led().filter_map(group).collect(),
-        reads: digest.usage.followed.iter().map(|it| (it.group, it.parts())).collect(),
-        deviations: report.led().filter_map(|(members, _)| deviation(report, members)).collect(),
+        groups: report.led_groups().filter_map(group).collect(),
+        reads: digest.usage.followed.iter().map(|it| (it.group, it.slot_ranges())).collect(),
+        deviations: report
+            .led_groups()
+            .filter_map(|(members, _)| member_drift(report, members))
+            .collect(),
         ..NodeState::default()
     }
 }
 
-/// How the members of a group that the node leads differ from the map, or from the disks that their nodes have.
-fn deviation(report: &NodeReport, members: &GroupMembers) -> Option<Deviation> {
+/// Returns how a led group's members differ from the shard map, or from their nodes' current incarnations.
+fn member_drift(report: &NodeReport, members: &GroupMembers) -> Option<Mismatch> {
     let GroupMembers { group, voters, learners, incarnations, .. } = members;
     let has_another =
         |node, named| report.peer(node).is_some_and(|it| it.up && it.incarnation != named);
     let uncounted = incarnations.iter().filter(|&(&node, &named)| has_another(node, named));
     let uncounted: Vec<NodeId> = uncounted.map(|(&node, _)| node).collect();
     let differs = report.map.group(*group)?.members != *voters || !uncounted.is_empty();
-    differs.then(|| Deviation {
+    differs.then(|| Mismatch {
         group: *group,
         voters: voters.clone(),
         learners: learners.clone(),

@@ -10,33 +10,33 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 use sunstar_placement::{GroupInfo, ShardMap};
 
 use crate::digest::Digest;
-use crate::rules::named;
+use crate::rules::short_list;
 
-/// The slots whose commands fail, as one node sees it.
+/// The slots that are currently unavailable, from one node's point of view.
 #[derive(Debug, Serialize)]
-pub(crate) struct Unserved {
+pub(crate) struct UnservedSlots {
     groups: Vec<GroupId>,
     slots: u32,
-    /// In those of the groups whose count is known.
+    /// The number of keys in the unavailable groups whose key count is known.
     keys: u64,
-    /// The groups of which no replica has told a count.
+    /// The unavailable groups for which no replica has reported a key count.
     uncounted: Vec<GroupId>,
-    /// These counts in a sentence.
+    /// A one-sentence summary of the unavailable slots and keys.
     text: String,
 }
 
-/// What is known of the nodes.
-pub(crate) struct Reports<'a> {
-    pub down: &'a [NodeId],
-    /// The digests of the nodes that are up.
-    pub current: Vec<&'a Digest>,
-    /// The last digests of the others.
-    pub outdated: Vec<&'a Digest>,
+/// The liveness and health summaries of all nodes.
+pub(crate) struct HealthReports<'a> {
+    pub down_nodes: &'a [NodeId],
+    /// The health summaries of the nodes that are up.
+    pub digests: Vec<&'a Digest>,
+    /// The last health summaries of the nodes that are down.
+    pub stale_digests: Vec<&'a Digest>,
 }
 
-impl Unserved {
-    /// `None` if all slots are served.
-    pub(crate) fn find(map: &ShardMap, reports: &Reports<'_>) -> Option<Self> {
+impl UnservedSlots {
+    /// Finds the unavailable slots. Returns `None` if all slots are served.
+    pub(crate) fn find(map: &ShardMap, reports: &HealthReports<'_>) -> Option<Self> {
         let (mut groups, mut slots, mut keys, mut uncounted) = (Vec::new(), 0, 0, Vec::new());
         let mut counts = BTreeMap::<GroupId, u32>::new();
         for (first, last, group) in map.ranges() {
@@ -46,7 +46,7 @@ impl Unserved {
             if map.group(group).is_some_and(|info| reports.is_unserved(info)) {
                 groups.push(group);
                 slots += count;
-                match reports.keys_of(group) {
+                match reports.key_count(group) {
                     Some(own) => keys += own,
                     None => uncounted.push(group),
                 }
@@ -59,29 +59,29 @@ impl Unserved {
         };
         let text = format!(
             "{slots} of {SLOT_COUNT} slots with {held} are not served ({})",
-            named(&groups)
+            short_list(&groups)
         );
         (slots > 0).then_some(Self { groups, slots, keys, uncounted, text })
     }
 }
 
-impl Reports<'_> {
-    /// A leader that merely sends no digest is not missing.
+impl HealthReports<'_> {
+    /// Whether a group has lost its majority or is reported as leaderless. A missing report is not enough.
     fn is_unserved(&self, info: &GroupInfo) -> bool {
-        let down = info.members.iter().filter(|it| self.down.contains(it)).count();
-        let is_led = || self.current.iter().flat_map(|it| &it.groups).any(|it| it.group == info.id);
+        let down = info.members.iter().filter(|it| self.down_nodes.contains(it)).count();
+        let is_led = || self.digests.iter().flat_map(|it| &it.groups).any(|it| it.group == info.id);
         let is_leaderless = self.leaderless_counts(info.id).next().is_some();
         2 * down >= info.members.len() || is_leaderless && !is_led()
     }
 
-    fn keys_of(&self, group: GroupId) -> Option<u64> {
-        let claims = self.current.iter().chain(&self.outdated).flat_map(|it| &it.groups);
+    fn key_count(&self, group: GroupId) -> Option<u64> {
+        let claims = self.digests.iter().chain(&self.stale_digests).flat_map(|it| &it.groups);
         let last_claim = || claims.filter(|it| it.group == group).max_by_key(|it| it.term);
         self.leaderless_counts(group).max().or_else(|| last_claim().map(|it| it.keys))
     }
 
     fn leaderless_counts(&self, group: GroupId) -> impl Iterator<Item = u64> {
-        let replicas = self.current.iter().flat_map(|it| &it.leaderless);
+        let replicas = self.digests.iter().flat_map(|it| &it.leaderless);
         replicas.filter(move |it| it.0 == group).map(|it| it.1)
     }
 }

@@ -1,5 +1,5 @@
-//! Bytes and commands by group and slot, and the keys that stand out. Commands are sampled, and averaged over about ten
-//! seconds.
+//! Data sizes and command rates by group and slot, and the hottest and largest keys. Commands are sampled, and averaged
+//! over about ten seconds.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,73 +7,75 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, Micros, SLOT_COUNT};
-use sunstar_placement::Part;
+use sunstar_placement::RangeUsage;
 use sunstar_reactor::{CoreUsage, KeyUsage};
 
-/// Keys that a list names.
-const KEYS_MAX: usize = 10;
+/// The maximum length of the lists of hottest and largest keys.
+const TOP_KEYS_MAX: usize = 10;
 
-/// Runs of slots in which the shard master sees a group, besides its large slots.
-const PARTS_MAX: usize = 32;
+/// The number of slot ranges in which a group's usage is reported to the shard master, excluding large slots.
+const SLOT_RANGES_MAX: usize = 32;
 
-/// A new reading has this part in the average.
-const WEIGHT: u64 = 4;
+/// The inverse of a new reading's weight in the moving average.
+const SMOOTHING_DIVISOR: u64 = 4;
 
-/// Of the groups that a node leads, or of all. Nodes exchange this as JSON: add fields, but never change the type of one.
+/// Data sizes and command rates of the groups that a node leads, or of the whole cluster. Nodes exchange this as JSON:
+/// add fields, but never change the type of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Usage {
-    /// Ascending.
-    pub groups: Vec<GroupSlots>,
-    /// The reads that one node serves as a follower, without bytes. A merged usage has them in `groups`.
+    /// The usage of each group, ascending by ID.
+    pub groups: Vec<GroupSlotUsage>,
+    /// The rates of reads that one node serves as a follower. Merging adds them to `groups`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) followed: Vec<GroupSlots>,
-    /// With their commands a minute, the most first.
-    pub hottest: Vec<Key>,
-    /// With their bytes, likewise.
-    pub largest: Vec<Key>,
+    pub(crate) followed: Vec<GroupSlotUsage>,
+    /// The most accessed keys with their commands per minute, in descending order.
+    pub hottest: Vec<TopKey>,
+    /// The largest keys with their sizes in bytes, in descending order.
+    pub largest: Vec<TopKey>,
 }
 
-/// A group's part of a [`Usage`].
+/// One group's data size and command rate per slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct GroupSlots {
-    /// The group.
+pub struct GroupSlotUsage {
+    /// The group's ID.
     pub group: GroupId,
-    /// Its slots that have keys or commands, ascending: the number, the bytes, and the commands a minute.
+    /// `(slot, bytes, commands per minute)` for each slot with keys or commands, ascending.
     pub slots: Vec<(u16, u64, u64)>,
 }
 
-/// A key that stands out.
+/// One of the hottest or largest keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Key {
-    /// Its first 128 bytes, with escapes for all that is not printable ASCII.
+pub struct TopKey {
+    /// The key's first 128 bytes, with everything but printable ASCII escaped.
     pub key: String,
-    /// Its slot.
+    /// The key's hash slot.
     pub slot: u16,
-    /// Unknown for the hottest.
+    /// The key's database; `None` in the list of hottest keys.
     pub database: Option<u8>,
-    /// Its commands or bytes.
+    /// Commands per minute for a hot key, or bytes for a large key.
     pub amount: u64,
 }
 
-/// Commands a minute.
+/// Moving averages of commands per minute, by slot and by key.
 #[derive(Debug, Default)]
-pub(crate) struct Averages {
+pub(crate) struct CommandRates {
     slots: Vec<u64>,
-    followed: BTreeMap<(GroupId, u16), u64>,
+    follower_reads: BTreeMap<(GroupId, u16), u64>,
     keys: BTreeMap<(u16, String), u64>,
 }
 
-impl Averages {
-    /// Takes all cores' readings of a span.
+impl CommandRates {
+    /// Updates the averages with all cores' counts for an interval of `length`, and returns the usage.
     pub(crate) fn update(&mut self, cores: &[CoreUsage], length: Micros) -> Usage {
-        let share = |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / WEIGHT;
+        let share =
+            |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / SMOOTHING_DIVISOR;
         self.slots.resize(SLOT_COUNT.into(), 0);
-        let others = self.followed.values_mut().chain(self.keys.values_mut());
+        let others = self.follower_reads.values_mut().chain(self.keys.values_mut());
         for rate in self.slots.iter_mut().chain(others) {
-            *rate -= rate.div_ceil(WEIGHT);
+            *rate -= rate.div_ceil(SMOOTHING_DIVISOR);
         }
         let mut usage = Usage::default();
         for (group, slots) in cores.iter().flat_map(|core| &core.groups) {
@@ -82,38 +84,39 @@ impl Averages {
                 *rate += share(it.commands.into());
                 (it.slot.number(), it.bytes, *rate)
             });
-            usage.groups.push(GroupSlots { group: *group, slots: slots.collect() });
+            usage.groups.push(GroupSlotUsage { group: *group, slots: slots.collect() });
         }
-        for &(group, slot, reads) in cores.iter().flat_map(|core| &core.followed) {
-            *self.followed.entry((group, slot.number())).or_default() += share(reads.into());
+        for &(group, slot, reads) in cores.iter().flat_map(|core| &core.follower_reads) {
+            *self.follower_reads.entry((group, slot.number())).or_default() += share(reads.into());
         }
-        self.followed.retain(|_, rate| *rate > 0);
-        for (&(group, slot), &rate) in &self.followed {
+        self.follower_reads.retain(|_, rate| *rate > 0);
+        for (&(group, slot), &rate) in &self.follower_reads {
             match usage.followed.last_mut().filter(|it| it.group == group) {
                 Some(last) => last.slots.push((slot, 0, rate)),
-                None => usage.followed.push(GroupSlots { group, slots: vec![(slot, 0, rate)] }),
+                None => usage.followed.push(GroupSlotUsage { group, slots: vec![(slot, 0, rate)] }),
             }
         }
-        for Key { key, slot, amount, .. } in
-            cores.iter().flat_map(|core| &core.hottest).map(Key::of)
+        for TopKey { key, slot, amount, .. } in
+            cores.iter().flat_map(|core| &core.hot_keys).map(TopKey::from_usage)
         {
             *self.keys.entry((slot, key)).or_default() += share(amount);
         }
         self.keys.retain(|_, rate| *rate >= 60);
-        let hot = self.keys.iter().map(|((slot, key), &amount)| Key {
+        let hot = self.keys.iter().map(|((slot, key), &amount)| TopKey {
             key: key.clone(),
             slot: *slot,
             database: None,
             amount,
         });
         usage.hottest = hot.collect();
-        usage.largest = cores.iter().flat_map(|core| &core.largest).map(Key::of).collect();
+        usage.largest =
+            cores.iter().flat_map(|core| &core.largest_keys).map(TopKey::from_usage).collect();
         usage.sorted()
     }
 }
 
 impl Usage {
-    /// That of the cluster. Each node's comes with the groups for which it speaks.
+    /// Merges the nodes' usage into the cluster's. Each node is given with the groups that it leads.
     pub(crate) fn merged<'a>(nodes: impl Iterator<Item = (&'a Self, Vec<GroupId>)>) -> Self {
         let (mut all, mut followed) = (Self::default(), Vec::new());
         for (usage, groups) in nodes {
@@ -136,7 +139,7 @@ impl Usage {
         all
     }
 
-    pub(crate) fn of_group(&self, group: GroupId) -> Option<&GroupSlots> {
+    pub(crate) fn find_group(&self, group: GroupId) -> Option<&GroupSlotUsage> {
         self.groups.binary_search_by_key(&group, |it| it.group).ok().map(|at| &self.groups[at])
     }
 
@@ -144,10 +147,10 @@ impl Usage {
         self.groups.cold_sort_by_key(|it| it.group);
         for keys in [&mut self.hottest, &mut self.largest] {
             keys.cold_sort_by_key(|it| Reverse(it.amount));
-            // A former leader remembers a key for some seconds.
-            let mut kept: Vec<Key> = Vec::new();
+            // Remove duplicates, because a former leader keeps reporting a key for a few seconds.
+            let mut kept: Vec<TopKey> = Vec::new();
             for key in keys.drain(..) {
-                if kept.len() < KEYS_MAX
+                if kept.len() < TOP_KEYS_MAX
                     && !kept.iter().any(|it| (&it.key, it.database) == (&key.key, key.database))
                 {
                     kept.push(key);
@@ -159,8 +162,8 @@ impl Usage {
     }
 }
 
-impl GroupSlots {
-    /// Its bytes, and its commands a second.
+impl GroupSlotUsage {
+    /// Returns the group's total bytes and commands per second.
     pub fn totals(&self) -> (u64, u64) {
         totals(&self.slots)
     }
@@ -177,15 +180,15 @@ impl GroupSlots {
         });
     }
 
-    pub(crate) fn parts(&self) -> Vec<Part> {
+    pub(crate) fn slot_ranges(&self) -> Vec<RangeUsage> {
         let part = |slots: &[(u16, u64, u64)]| {
             let (bytes, commands) = totals(slots);
-            Part { run: (slots[0].0, slots[slots.len() - 1].0), bytes, commands }
+            RangeUsage { run: (slots[0].0, slots[slots.len() - 1].0), bytes, commands }
         };
-        // The shard master takes a part's slots to be of one size, so a large one is a part of its own.
-        let large = self.totals().0 / PARTS_MAX as u64;
+        // The shard master assumes equal slot sizes within a range, so a large slot gets its own range.
+        let large = self.totals().0 / SLOT_RANGES_MAX as u64;
         let stretches = self.slots.chunk_by(|slot, next| slot.1.max(next.1) <= large);
-        let length = self.slots.len().div_ceil(PARTS_MAX).max(1);
+        let length = self.slots.len().div_ceil(SLOT_RANGES_MAX).max(1);
         stretches.flat_map(|slots| slots.chunks(length)).map(part).collect()
     }
 }
@@ -194,8 +197,8 @@ fn totals(slots: &[(u16, u64, u64)]) -> (u64, u64) {
     (slots.iter().map(|it| it.1).sum(), slots.iter().map(|it| it.2).sum::<u64>() / 60)
 }
 
-impl Key {
-    fn of(KeyUsage { slot, database, key, amount }: &KeyUsage) -> Self {
+impl TopKey {
+    fn from_usage(KeyUsage { slot, database, key, amount }: &KeyUsage) -> Self {
         Self {
             key: key.escape_ascii().to_string(),
             slot: slot.number(),
@@ -214,12 +217,12 @@ mod tests {
 
     #[test]
     fn rates_approach_a_steady_load_and_a_key_that_has_cooled_is_dropped() {
-        let (slot, mut averages) = (Slot::of_key(b"a\n"), Averages::default());
+        let (slot, mut averages) = (Slot::of_key(b"a\n"), CommandRates::default());
         let mut after_a_minute = |commands: u32| {
             let key =
                 KeyUsage { slot, database: None, key: b"a\n".to_vec(), amount: commands.into() };
             let groups = vec![(GroupId(1), vec![SlotUsage { slot, bytes: 7, commands }])];
-            let cores = [CoreUsage { groups, hottest: vec![key], ..CoreUsage::default() }];
+            let cores = [CoreUsage { groups, hot_keys: vec![key], ..CoreUsage::default() }];
             (0..30).map(|_| averages.update(&cores, Micros::from_secs(2))).last().unwrap()
         };
         let usage = after_a_minute(2_000);
@@ -233,15 +236,16 @@ mod tests {
     fn the_reads_of_followers_add_to_what_the_leader_counts() {
         let (group, [full, empty]) = (GroupId(1), [b"a", b"b"].map(|key| Slot::of_key(key)));
         let steady = |core: CoreUsage| {
-            let (mut averages, cores) = (Averages::default(), [core]);
+            let (mut averages, cores) = (CommandRates::default(), [core]);
             (0..60).map(|_| averages.update(&cores, Micros::from_secs(2))).last().unwrap()
         };
         let hottest =
             |amount| vec![KeyUsage { slot: full, database: None, key: b"a".to_vec(), amount }];
         let groups = vec![(group, vec![SlotUsage { slot: full, bytes: 7, commands: 200 }])];
-        let leader = steady(CoreUsage { groups, hottest: hottest(200), ..CoreUsage::default() });
-        let followed = vec![(group, full, 400), (group, empty, 600)];
-        let reader = steady(CoreUsage { followed, hottest: hottest(400), ..CoreUsage::default() });
+        let leader = steady(CoreUsage { groups, hot_keys: hottest(200), ..CoreUsage::default() });
+        let follower_reads = vec![(group, full, 400), (group, empty, 600)];
+        let reader =
+            steady(CoreUsage { follower_reads, hot_keys: hottest(400), ..CoreUsage::default() });
         let all = Usage::merged([(&reader, vec![]), (&leader, vec![group])].into_iter());
         assert!(matches!(all.groups[0].totals(), (7, 595..=600)), "{all:?}");
         assert_eq!((all.groups[0].slots.len(), all.hottest.len()), (2, 1));

@@ -1,12 +1,12 @@
 //! How a node with an empty data directory finds its cluster, or founds one.
 //!
 //! # The problem
-//! An empty directory is a first start or a lost disk, and nothing on the node tells which. A node that takes a lost
-//! disk for a first start founds a second cluster, and acknowledges writes that the first one never sees.
+//! An empty directory is a first start or a lost disk, and the node cannot tell which. A node that mistakes a lost disk
+//! for a first start founds a second cluster, and acknowledges writes that the first one never sees.
 //!
 //! # The model
 //! Before it formats anything, the node sends an *inquiry* to each of its cluster's first nodes, and to each node that
-//! calls it. Former peers do call: their failure detectors try again and again.
+//! connects to (*calls*) it. Former peers do call, because their failure detectors keep retrying.
 //!
 //! | A node of a cluster with the same founding settings … | This node … |
 //! |---|---|
@@ -19,8 +19,8 @@
 //! Nodes that are left over from an earlier cluster call too. If two clusters claim the node, it returns to the one that
 //! runs at more of the first nodes' addresses, and otherwise waits.
 //!
-//! Silence does not tell a first start from a partition. So a setting forbids founding, the new identity is random, and
-//! a founder stops when a former peer reaches it later (`machine/rivals.rs`).
+//! Silence does not distinguish a first start from a partition. So a setting forbids founding, the new identity is
+//! random, and a founder stops when a former peer reaches it later (`machine/rivals.rs`).
 
 mod home;
 
@@ -31,32 +31,33 @@ use sunstar_base::{ClusterId, Micros, NodeId, Time};
 use sunstar_wire::frame::PROTOCOL_VERSION;
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
-pub use self::home::{Blueprint, Home};
-use crate::call::PAUSE_MAX;
+pub use self::home::{Cluster, NewCluster};
+use crate::call::RECONNECT_DELAY_MAX;
 use crate::detector::silence_max;
-use crate::first_lanes::FirstLanes;
+use crate::first_lanes::InitialLaneCounts;
 use crate::identity::Founders;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The pauses after an inquiry that has decided nothing.
-const INQUIRIES: Backoff = Backoff { first: Micros::from_millis(200), longest: PAUSE_MAX };
-/// The most that one tick counts as listening. A node that stood still for longer has heard nobody meanwhile.
+/// The backoff between bootstrap inquiries to a node whose answer was inconclusive.
+const INQUIRY_BACKOFF: Backoff =
+    Backoff { first: Micros::from_millis(200), longest: RECONNECT_DELAY_MAX };
+/// The most time that one tick counts towards the wait for former peers. A paused process accepts no connections.
 const TICK_MAX: Micros = Micros::from_millis(100);
 
-/// What the operator says of the cluster, for a node with an empty data directory.
+/// The operator's declaration of whether the cluster already exists, for a node with an empty data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InitialState {
-    /// Nothing: the node listens for former peers before it founds a cluster.
+    /// Undeclared: the node waits for former peers to connect before it founds a cluster.
     #[default]
     Auto,
-    /// The cluster is new, so the node does not wait for former peers to call.
+    /// The cluster is new, so the node does not wait for former peers to connect.
     New,
-    /// The cluster exists, so the node takes part in no founding, and yields to no other cluster.
+    /// The cluster exists, so the node never founds one, and does not stop when it meets another cluster.
     Existing,
 }
 
-/// What a node's settings say of its cluster's founding.
+/// A node's settings for founding its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Founding {
     /// The cluster's name and first nodes.
@@ -67,34 +68,34 @@ pub struct Founding {
     pub state: InitialState,
 }
 
-/// How a node with an empty data directory goes on.
+/// The decision on how a node with an empty data directory starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// It founds a cluster.
+pub enum StartMode {
+    /// The node founds a new cluster.
     Founder,
-    /// It takes part in the first start of this cluster.
+    /// The node takes part in the first start of this cluster.
     FirstStart(ClusterId),
-    /// It has lost its disk. It returns to this cluster, and begins no group. The encoded map is absent if the answer
-    /// came from a release before 0.1.4.
+    /// The node has lost its disk. It rejoins this cluster, and bootstraps no group. The encoded map is absent if the
+    /// answer came from a release before 0.1.4.
     Member(ClusterId, Option<Vec<u8>>),
 }
 
-/// The cluster that runs began with another number of groups or lanes than this node is to have.
+/// The running cluster was founded with a different number of groups or lanes than this node's settings ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{node} runs with {flag} {theirs}, which is fixed at a cluster's first start, and this node is to have \
      {ours}: leave {flag} out, or set it to {theirs}"
 )]
-pub struct OtherSetting {
+pub struct SettingMismatch {
     node: NodeId,
     flag: &'static str,
     theirs: u32,
     ours: u32,
 }
 
-/// What a cluster's identity says of its first start.
+/// The founding parameters that are encoded in a cluster's ID.
 #[derive(Clone, Copy, Debug)]
-struct Beginning {
+struct FoundingParameters {
     founders: Founders,
     groups: u32,
     lanes: u16,
@@ -102,43 +103,43 @@ struct Beginning {
 
 /// A node that does not know its cluster yet.
 ///
-/// Call [`tick`](Self::tick) every few milliseconds, and [`origin`](Self::origin) after each input.
+/// Call [`tick`](Self::tick) every few milliseconds, and [`decision`](Self::decision) after each input.
 #[derive(Debug)]
 pub struct Bootstrap {
     node: NodeId,
     founding: Founding,
-    lanes: FirstLanes,
+    lanes: InitialLaneCounts,
     /// The first node of the list, which alone founds the cluster.
     founder: NodeId,
-    /// The other first nodes, and the nodes that have called. Nodes of different clusters may have the same ID.
+    /// The other initial nodes, and the nodes that have connected. Nodes of different clusters may have the same ID.
     contacts: Vec<Contact>,
-    /// The last caller from a cluster with the same founding settings. There is no founding after one.
-    caller: Option<(NodeId, ClusterId)>,
+    /// The last node that connected from a cluster with the same founding settings. Once set, this node founds no cluster.
+    last_inbound_peer: Option<(NodeId, ClusterId)>,
     /// The last node that has answered that this one was removed. There is no founding and no first start after that,
     /// even if that node goes down.
     removed_by: Option<(NodeId, ClusterId)>,
-    /// How long former peers are still given to call.
-    listens_for: Micros,
+    /// The remaining time to wait for former peers to connect.
+    listen_time_left: Micros,
     ticked_at: Time,
-    /// The last tick that counted as listening. Inquiries back off only after it, so a founder decides by fresh answers.
-    listened_at: Time,
+    /// The last tick of the wait for former peers. Inquiries back off only afterwards, so a founder has fresh answers.
+    last_wait_tick_at: Time,
 }
 
 #[derive(Debug)]
 struct Contact {
     node: NodeId,
     address: String,
-    is_listed: bool,
-    /// When the next inquiry is due; nothing while one is in flight.
-    due: Option<Time>,
-    /// What came of the last inquiry.
+    is_initial: bool,
+    /// When the next inquiry is due; `None` while one is in flight.
+    next_inquiry_at: Option<Time>,
+    /// The result of the last inquiry.
     answer: Option<Answer>,
 }
 
 #[derive(Debug)]
 enum Answer {
-    /// Nothing that this node can use, and why.
-    Useless(String),
+    /// The inquiry failed or its answer is unusable, for this reason.
+    Unusable(String),
     /// This cluster knows the inquirer by another data directory, and has this encoded map.
     Member(ClusterId, Option<Vec<u8>>),
     /// This cluster has removed the inquirer.
@@ -146,32 +147,32 @@ enum Answer {
     /// This cluster still waits for the inquirer's first start.
     Awaited(ClusterId),
     /// The cluster runs, but the node cannot tell whether the inquirer was in it before.
-    Runs,
+    MembershipUnknown,
 }
 
 impl Bootstrap {
-    /// `listed`: the cluster's first nodes with their peer addresses, `node` among them.
+    /// Starts the search for a cluster. `listed` has the initial nodes, including `node`, with their peer addresses.
     pub fn new(
         now: Time,
         node: NodeId,
         listed: impl IntoIterator<Item = (NodeId, String)>,
         founding: Founding,
-        lanes: FirstLanes,
+        lanes: InitialLaneCounts,
         election_timeout: Micros,
     ) -> Self {
         let contact = |(node, address)| Contact {
             node,
             address,
-            is_listed: true,
-            due: Some(now),
+            is_initial: true,
+            next_inquiry_at: Some(now),
             answer: None,
         };
         let others = listed.into_iter().filter(|(id, _)| *id != node);
         let contacts: Vec<_> = others.map(contact).collect();
         let founder = contacts.iter().map(|contact| contact.node).fold(node, NodeId::min);
-        // A failure detector gives up a call that gets no answer, pauses, and calls again.
-        let between_calls = silence_max(election_timeout).0 + PAUSE_MAX.0 + TICK_MAX.0;
-        let listens_for =
+        // Wait for one full retry cycle of a peer's failure detector: its connection timeout plus its longest backoff.
+        let between_calls = silence_max(election_timeout).0 + RECONNECT_DELAY_MAX.0 + TICK_MAX.0;
+        let listen_time_left =
             Micros(if founding.state == InitialState::New { 0 } else { between_calls });
         Self {
             node,
@@ -179,24 +180,24 @@ impl Bootstrap {
             lanes,
             founder,
             contacts,
-            caller: None,
+            last_inbound_peer: None,
             removed_by: None,
-            listens_for,
+            listen_time_left,
             ticked_at: now,
-            listened_at: now,
+            last_wait_tick_at: now,
         }
     }
 
-    /// Time has passed. Returns the inquiries to send, each with its address; [`answered`](Self::answered) must follow.
+    /// Advances time, and returns the due inquiries with their addresses. Report each result to [`Self::handle_reply`].
     pub fn tick(&mut self, now: Time) -> Vec<(String, PeerHello)> {
         let listened = now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_MAX);
-        if self.listens_for.0 > 0 {
-            self.listened_at = now;
+        if self.listen_time_left.0 > 0 {
+            self.last_wait_tick_at = now;
         }
-        self.listens_for = Micros(self.listens_for.0.saturating_sub(listened.0));
+        self.listen_time_left = Micros(self.listen_time_left.0.saturating_sub(listened.0));
         let mut inquiries = Vec::new();
         for contact in &mut self.contacts {
-            if contact.due.take_if(|due| *due <= now).is_some() {
+            if contact.next_inquiry_at.take_if(|due| *due <= now).is_some() {
                 let inquiry = PeerHello {
                     protocol: PROTOCOL_VERSION,
                     node: self.node,
@@ -210,8 +211,8 @@ impl Bootstrap {
         inquiries
     }
 
-    /// The inquiry for `node` at `address` has ended, with a reply or the reason why there is none.
-    pub fn answered(
+    /// Records the result of the inquiry to `node` at `address`: its reply, or the reason why there is none.
+    pub fn handle_reply(
         &mut self,
         now: Time,
         node: NodeId,
@@ -219,59 +220,60 @@ impl Bootstrap {
         reply: Result<PeerHelloReply, String>,
     ) {
         let at = self.position(node, address).expect("contacts are never removed");
-        let answer =
-            reply.map_or_else(Answer::Useless, |reply| self.read(&self.contacts[at], reply));
+        let answer = reply
+            .map_or_else(Answer::Unusable, |reply| self.classify_reply(&self.contacts[at], reply));
         if let Answer::Removed(cluster) = answer {
             self.removed_by = Some((node, cluster));
         }
-        let pause = INQUIRIES.after_failing(now.since(self.listened_at));
+        let pause = INQUIRY_BACKOFF.after_failing(now.since(self.last_wait_tick_at));
         let contact = &mut self.contacts[at];
-        (contact.due, contact.answer) = (Some(now + pause), Some(answer));
+        (contact.next_inquiry_at, contact.answer) = (Some(now + pause), Some(answer));
     }
 
-    /// A node has called. It gets no answer, and calls again.
-    pub fn called(&mut self, now: Time, hello: PeerHello) {
+    /// Records the handshake of a node that has connected. That node gets no reply, and retries later.
+    pub fn handle_hello(&mut self, now: Time, hello: PeerHello) {
         let is_for_us = hello.wanted_node == self.node && hello.node != self.node;
-        if !is_for_us || self.beginning_of(hello.cluster).is_none() {
+        if !is_for_us || self.parameters_of(hello.cluster).is_none() {
             return;
         }
-        self.caller = Some((hello.node, hello.cluster));
+        self.last_inbound_peer = Some((hello.node, hello.cluster));
         let Some(address) = hello.address else { return };
         if let Some(at) = self.position(hello.node, &address) {
-            let due = &mut self.contacts[at].due;
+            let due = &mut self.contacts[at].next_inquiry_at;
             *due = due.map(|_| now);
         } else if self.contacts.len() < NODES_MAX {
             let contact = Contact {
                 node: hello.node,
                 address,
-                is_listed: false,
-                due: Some(now),
+                is_initial: false,
+                next_inquiry_at: Some(now),
                 answer: None,
             };
             self.contacts.push(contact);
         }
     }
 
-    /// How the node goes on, once that is known.
+    /// Returns how the node is to start, once that is decided.
     ///
     /// # Errors
     /// If its cluster runs with another number of groups or lanes than was asked for.
-    pub fn origin(&self) -> Result<Option<Origin>, OtherSetting> {
-        // A node that has not answered yet may know better.
+    pub fn decision(&self) -> Result<Option<StartMode>, SettingMismatch> {
+        // Wait for the result of every inquiry, because any node's answer may change the decision.
         if self.contacts.iter().any(|contact| contact.answer.is_none()) {
             return Ok(None);
         }
-        let has_listened = self.listens_for.0 == 0;
-        match self.claimants()[..] {
+        let has_listened = self.listen_time_left.0 == 0;
+        match self.top_claims()[..] {
             [] => {}
-            // A stray node may have called before the former peers.
-            [(node, cluster)] if has_listened || self.listed_claims(cluster) > 0 => {
+            // Unless an initial node confirms the claim, keep waiting: a stray node may have connected before the
+            // former peers.
+            [(node, cluster)] if has_listened || self.confirming_node_count(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
                     Answer::Member(of, map) if *of == cluster => map.clone(),
                     _ => None,
                 });
-                return Ok(Some(Origin::Member(cluster, map)));
+                return Ok(Some(StartMode::Member(cluster, map)));
             }
             _ => return Ok(None),
         }
@@ -281,23 +283,24 @@ impl Bootstrap {
             return Ok(None);
         }
         for (node, answer) in self.answers() {
-            // Its replicas begin in doubt, so they form no group beside a founder that has data.
+            // This is safe: blank replicas assume that they may have lost data, so they cannot form a second copy of a
+            // group.
             if let Answer::Awaited(cluster) = *answer {
                 self.check_settings(node, cluster)?;
-                return Ok(Some(Origin::FirstStart(cluster)));
+                return Ok(Some(StartMode::FirstStart(cluster)));
             }
         }
-        let is_unheard = self.answers().all(|(_, answer)| matches!(answer, Answer::Useless(_)));
+        let is_unheard = self.answers().all(|(_, answer)| matches!(answer, Answer::Unusable(_)));
         let founds = self.founder == self.node && self.founding.state != InitialState::Existing;
-        let founds = founds && self.caller.is_none() && is_unheard && has_listened;
-        Ok(founds.then_some(Origin::Founder))
+        let founds = founds && self.last_inbound_peer.is_none() && is_unheard && has_listened;
+        Ok(founds.then_some(StartMode::Founder))
     }
 
-    /// What the node waits for and what the operator can do, unless it only listens before it founds a cluster.
-    pub fn obstacle(&self) -> Option<String> {
+    /// Returns a message on what the node waits for and what the operator can do; `None` during a founder's normal wait.
+    pub fn blocker(&self) -> Option<String> {
         let Self { node, founder, .. } = self;
         let join = "start this node with --join and the admin address of a member";
-        if let [(one, ClusterId(first)), (other, ClusterId(second)), ..] = self.claimants()[..] {
+        if let [(one, ClusterId(first)), (other, ClusterId(second)), ..] = self.top_claims()[..] {
             return Some(format!(
                 "waiting, because two clusters know {node} as a member: {first:016x} through {one}, and {second:016x} \
                  through {other}. Stop the nodes of the wrong one, or {join}"
@@ -309,7 +312,7 @@ impl Bootstrap {
                  {join}; for a new cluster, choose another --cluster-name, or stop {by} and restart this node"
             ));
         }
-        if let Some((caller, ClusterId(cluster))) = self.caller {
+        if let Some((caller, ClusterId(cluster))) = self.last_inbound_peer {
             return Some(format!(
                 "waiting for the map of cluster {cluster:016x}, whose node {caller} knows {node} as a member. If \
                  this lasts, {join}; for a new cluster, stop {caller} or choose another --cluster-name"
@@ -322,17 +325,17 @@ impl Bootstrap {
                  for a new cluster, remove that setting"
             ));
         }
-        if let Some((by, _)) = self.answers().find(|it| matches!(it.1, Answer::Runs)) {
+        if let Some((by, _)) = self.answers().find(|it| matches!(it.1, Answer::MembershipUnknown)) {
             return Some(format!(
                 "waiting for a node that knows {node}: the cluster exists, but {by} has a new data directory too. \
                  Start the other nodes, or {join}"
             ));
         }
-        let why = match &self.contacts.iter().find(|it| it.is_listed && it.node == *founder)?.answer
-        {
-            Some(Answer::Useless(why)) => format!(" ({why})"),
-            _ => String::new(),
-        };
+        let why =
+            match &self.contacts.iter().find(|it| it.is_initial && it.node == *founder)?.answer {
+                Some(Answer::Unusable(why)) => format!(" ({why})"),
+                _ => String::new(),
+            };
         Some(format!(
             "waiting for {founder} at the first start: it founds the cluster{why}. If the cluster exists, start \
              its other nodes"
@@ -348,7 +351,7 @@ impl Bootstrap {
     }
 
     /// The nodes that know this one as a member, each with its cluster.
-    fn claims(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
+    fn membership_claims(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
         self.answers().filter_map(|(node, answer)| match answer {
             Answer::Member(cluster, _) => Some((node, *cluster)),
             _ => None,
@@ -356,62 +359,65 @@ impl Bootstrap {
     }
 
     /// How many of the first nodes know this one as a member of `cluster`.
-    fn listed_claims(&self, cluster: ClusterId) -> usize {
-        let listed = self.contacts.iter().filter(|contact| contact.is_listed);
+    fn confirming_node_count(&self, cluster: ClusterId) -> usize {
+        let listed = self.contacts.iter().filter(|contact| contact.is_initial);
         listed
             .filter(|it| matches!(it.answer, Some(Answer::Member(of, _)) if of == cluster))
             .count()
     }
 
-    /// One node of each cluster that has the strongest claim on this node.
-    fn claimants(&self) -> Vec<(NodeId, ClusterId)> {
-        let clusters: VecMap<_, _> = self.claims().map(|(node, cluster)| (cluster, node)).collect();
-        let most = clusters.keys().map(|&cluster| self.listed_claims(cluster)).max();
-        let strongest = clusters.iter().filter(|it| Some(self.listed_claims(*it.0)) == most);
+    /// Returns one node of each cluster that knows this node as a member, keeping only those confirmed by most initial
+    /// nodes.
+    fn top_claims(&self) -> Vec<(NodeId, ClusterId)> {
+        let clusters: VecMap<_, _> =
+            self.membership_claims().map(|(node, cluster)| (cluster, node)).collect();
+        let most = clusters.keys().map(|&cluster| self.confirming_node_count(cluster)).max();
+        let strongest =
+            clusters.iter().filter(|it| Some(self.confirming_node_count(*it.0)) == most);
         strongest.map(|(&cluster, &node)| (node, cluster)).collect()
     }
 
-    /// How `cluster` began, if it has this node's cluster name and first nodes.
-    fn beginning_of(&self, cluster: ClusterId) -> Option<Beginning> {
-        let lanes = self.lanes.of(cluster)?;
+    /// Returns the founding parameters of `cluster`, if it has this node's cluster name and initial nodes.
+    fn parameters_of(&self, cluster: ClusterId) -> Option<FoundingParameters> {
+        let lanes = self.lanes.lanes_of(cluster)?;
         let founders = self.lanes.founders(lanes)?;
-        Some(Beginning { founders, groups: founders.groups_of(cluster)?, lanes })
+        Some(FoundingParameters { founders, groups: founders.groups_of(cluster)?, lanes })
     }
 
-    fn check_settings(&self, node: NodeId, cluster: ClusterId) -> Result<(), OtherSetting> {
-        let began = self.beginning_of(cluster).expect("other answers are useless");
-        let lanes = ("--lanes", self.lanes.asked.map(u32::from), began.lanes.into());
+    fn check_settings(&self, node: NodeId, cluster: ClusterId) -> Result<(), SettingMismatch> {
+        let began = self.parameters_of(cluster).expect("other answers are useless");
+        let lanes = ("--lanes", self.lanes.requested.map(u32::from), began.lanes.into());
         for (flag, asked, theirs) in [lanes, ("--groups", self.founding.groups, began.groups)] {
             if let Some(ours) = asked.filter(|&ours| ours != theirs) {
-                return Err(OtherSetting { node, flag, theirs, ours });
+                return Err(SettingMismatch { node, flag, theirs, ours });
             }
         }
         Ok(())
     }
 
-    fn read(&self, contact: &Contact, reply: PeerHelloReply) -> Answer {
+    fn classify_reply(&self, contact: &Contact, reply: PeerHelloReply) -> Answer {
         let PeerHelloReply { cluster, has_met, came_later, .. } = reply;
         if cluster == ClusterId(0) {
-            return Answer::Useless(reply.refusal.unwrap_or_default());
+            return Answer::Unusable(reply.refusal.unwrap_or_default());
         }
-        let Some(began) = self.beginning_of(cluster) else {
-            return Answer::Useless(
+        let Some(began) = self.parameters_of(cluster) else {
+            return Answer::Unusable(
                 "another cluster runs there: --cluster-name and --initial-nodes must be the same on all nodes, \
                  and stay as they were at the first start"
                     .to_owned(),
             );
         };
         if reply.node != contact.node {
-            return Answer::Useless(format!("{} answers at its address", reply.node));
+            return Answer::Unusable(format!("{} answers at its address", reply.node));
         }
-        let is_only_founder = self.contacts.iter().all(|contact| !contact.is_listed);
-        // Releases before 0.1.4 send no map to anybody. They draw no identity, and set neither flag.
-        let sends_maps = has_met || came_later || began.founders.have_drawn(cluster);
+        let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial);
+        // Releases before 0.1.4 never send a map. They have no random cluster ID, and set neither of these flags.
+        let sends_maps = has_met || came_later || began.founders.has_random_id(cluster);
         match reply.map {
             Some((_, map)) if has_met || is_only_founder => Answer::Member(cluster, Some(map)),
             None if is_planted(PlantedBug::RetiredFounderBegins) => Answer::Awaited(cluster),
             None if sends_maps => Answer::Removed(cluster),
-            _ if came_later || !contact.is_listed => Answer::Runs,
+            _ if came_later || !contact.is_initial => Answer::MembershipUnknown,
             None if self.founding.state == InitialState::Existing => Answer::Member(cluster, None),
             _ => Answer::Awaited(cluster),
         }

@@ -1,19 +1,19 @@
-//! A connection that a core makes to another node and keeps: a link's, or the failure detector's.
+//! A persistent outgoing connection to another node, for a peer link or the failure detector.
 //!
 //! ```text
-//!   down ──begin──▶ looking up ──called──▶ calling ──answered──▶ up
+//!   down ──start──▶ resolving ──dial──▶ connecting ──handshake─▶ up
 //!     ▲                  │                    │                   │
 //!     └────── ended, and not begun again before a pause ──────────┘
 //! ```
 
 use sunstar_base::{Micros, Time};
 
-/// The longest pause before a connection is made again.
-pub(crate) const PAUSE_MAX: Micros = Micros::from_secs(1);
+/// The maximum backoff before reconnecting.
+pub(crate) const RECONNECT_DELAY_MAX: Micros = Micros::from_secs(1);
 
-/// How far a connection is, and when it is made again if it is down. `S` names a socket.
+/// The state of an outgoing connection and its reconnect backoff. `S` identifies a socket.
 #[derive(Clone, Copy, Debug)]
-pub struct Call<S> {
+pub struct Dialer<S> {
     state: State<S>,
     retry: Backoff,
 }
@@ -21,71 +21,70 @@ pub struct Call<S> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State<S> {
     Down,
-    LookingUp,
-    Calling(S),
+    Resolving,
+    Connecting(S),
     Up(S),
 }
 
-impl<S> Default for Call<S> {
+impl<S> Default for Dialer<S> {
     fn default() -> Self {
         Self { state: State::Down, retry: Backoff::default() }
     }
 }
 
-/// When to try again: 50 ms after a first failure, doubling to 1 s.
+/// The reconnect backoff: 50 ms after the first failure, doubling up to 1 s.
 #[derive(Clone, Copy, Debug, Default)]
 struct Backoff {
     failures: u32,
-    /// Not before.
-    at: Time,
+    next_attempt_at: Time,
 }
 
-impl<S: Copy> Call<S> {
-    /// Whether the other side's address is to be looked up now: it is down, and that is due.
-    pub fn begin(&mut self, now: Time) -> bool {
-        let begins = self.is_down() && now >= self.retry.at;
+impl<S: Copy> Dialer<S> {
+    /// Starts a connection attempt if the connection is down and its backoff is over. Returns whether it did.
+    pub fn try_start(&mut self, now: Time) -> bool {
+        let begins = self.is_down() && now >= self.retry.next_attempt_at;
         if begins {
-            self.state = State::LookingUp;
+            self.state = State::Resolving;
         }
         begins
     }
 
-    /// Its socket is given up, and the address is looked up at once.
-    pub fn begin_again(&mut self) {
-        self.state = State::LookingUp;
+    /// Abandons the current socket, and starts a new connection attempt at once.
+    pub fn restart(&mut self) {
+        self.state = State::Resolving;
     }
 
-    /// The other side is called on this socket.
-    pub fn called(&mut self, token: S) {
-        self.state = State::Calling(token);
+    /// Records that a connection attempt is in progress on the socket `token`.
+    pub fn mark_connecting(&mut self, token: S) {
+        self.state = State::Connecting(token);
     }
 
-    /// The other side has answered on this socket.
-    pub fn answered(&mut self, token: S) {
+    /// Records that the handshake on the socket `token` has completed, and resets the backoff.
+    pub fn mark_up(&mut self, token: S) {
         self.state = State::Up(token);
         self.retry = Backoff::default();
     }
 
-    /// It could not be made, or ended. Returns whether it was up.
-    pub fn ended(&mut self, now: Time) -> bool {
-        let was_up = self.up().is_some();
+    /// Records that the connection failed or closed, and starts the backoff. Returns whether it was up.
+    pub fn mark_down(&mut self, now: Time) -> bool {
+        let was_up = self.ready().is_some();
         self.state = State::Down;
-        self.retry.failed(now);
+        self.retry.record_failure(now);
         was_up
     }
 
-    /// If it is down it is made again at once.
-    pub fn soon(&mut self) {
+    /// Resets the backoff, so that a connection that is down is retried at once.
+    pub fn reset_backoff(&mut self) {
         self.retry = Backoff::default();
     }
 
-    /// Whether it is down, and not being made.
+    /// Whether the connection is down, with no attempt in progress.
     pub fn is_down(&self) -> bool {
         matches!(self.state, State::Down)
     }
 
-    /// The socket, if the other side has answered.
-    pub fn up(&self) -> Option<S> {
+    /// Returns the socket, if its handshake has completed.
+    pub fn ready(&self) -> Option<S> {
         match self.state {
             State::Up(token) => Some(token),
             _ => None,
@@ -95,19 +94,19 @@ impl<S: Copy> Call<S> {
     /// The socket, if there is one.
     pub fn socket(&self) -> Option<S> {
         match self.state {
-            State::Calling(token) | State::Up(token) => Some(token),
-            State::Down | State::LookingUp => None,
+            State::Connecting(token) | State::Up(token) => Some(token),
+            State::Down | State::Resolving => None,
         }
     }
 }
 
 impl Backoff {
-    const FIRST: Micros = Micros::from_millis(50);
+    const FIRST_DELAY: Micros = Micros::from_millis(50);
 
-    fn failed(&mut self, now: Time) {
-        let span = (Self::FIRST.0 << self.failures.min(10)).min(PAUSE_MAX.0);
+    fn record_failure(&mut self, now: Time) {
+        let span = (Self::FIRST_DELAY.0 << self.failures.min(10)).min(RECONNECT_DELAY_MAX.0);
         self.failures += 1;
-        self.at = now + Micros(span);
+        self.next_attempt_at = now + Micros(span);
     }
 }
 
@@ -116,35 +115,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tries_are_further_and_further_apart_up_to_a_second() {
-        let mut call: Call<u64> = Call::default();
+    fn the_reconnect_delay_doubles_up_to_a_second() {
+        let mut call: Dialer<u64> = Dialer::default();
         let mut now = Time(0);
         let mut spans = Vec::new();
         for _ in 0..7 {
-            assert!(call.begin(now) && !call.begin(now));
-            assert!(!call.ended(now), "it was never up");
-            spans.push(call.retry.at.since(now).0 / 1_000);
-            assert!(!call.begin(now));
-            now = call.retry.at;
+            assert!(call.try_start(now) && !call.try_start(now));
+            assert!(!call.mark_down(now), "it was never up");
+            spans.push(call.retry.next_attempt_at.since(now).0 / 1_000);
+            assert!(!call.try_start(now));
+            now = call.retry.next_attempt_at;
         }
         assert_eq!(spans, [50, 100, 200, 400, 800, 1_000, 1_000]);
-        call.soon();
-        assert!(call.begin(Time(1)));
+        call.reset_backoff();
+        assert!(call.try_start(Time(1)));
     }
 
     #[test]
-    fn one_that_was_up_is_tried_as_if_for_the_first_time() {
-        let mut call: Call<u64> = Call::default();
+    fn a_successful_connection_resets_the_backoff() {
+        let mut call: Dialer<u64> = Dialer::default();
         for _ in 0..5 {
-            call.ended(Time(0));
+            call.mark_down(Time(0));
         }
         let token = 7;
-        assert!(call.begin(Time(10_000_000)) && call.socket().is_none());
-        call.called(token);
-        assert_eq!((call.socket(), call.up()), (Some(token), None));
-        call.answered(token);
-        assert_eq!((call.socket(), call.up(), call.is_down()), (Some(token), Some(token), false));
-        assert!(call.ended(Time(20_000_000)) && call.is_down());
-        assert!(call.begin(Time(20_050_000)), "50 ms later");
+        assert!(call.try_start(Time(10_000_000)) && call.socket().is_none());
+        call.mark_connecting(token);
+        assert_eq!((call.socket(), call.ready()), (Some(token), None));
+        call.mark_up(token);
+        assert_eq!(
+            (call.socket(), call.ready(), call.is_down()),
+            (Some(token), Some(token), false)
+        );
+        assert!(call.mark_down(Time(20_000_000)) && call.is_down());
+        assert!(call.try_start(Time(20_050_000)), "50 ms later");
     }
 }

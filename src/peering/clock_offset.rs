@@ -1,44 +1,45 @@
-//! How far another node's clock is ahead of this one's, by its answers to questions.
+//! Estimates the offset of another node's wall clock from its replies to pings.
 //!
-//! Nothing is decided by it: it tells people whose clock is wrong. An answer shows what the other clock was at some moment between question and answer, so it says so
-//! much the less, the longer it took (RFC 5905, section 8).
+//! The estimate only shows operators whose clock is wrong. A reply has the other clock's value at some moment of the
+//! round trip, so the error grows with the round-trip time (RFC 5905, section 8).
 
 use serde::Serialize;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{Micros, NodeId, WallTime};
 
-/// By more than this no clock that is set by NTP is away from others, µs.
-const APART_MIN: u64 = 500_000;
+/// The offset in µs above which a clock is reported as wrong. Clocks synchronised by NTP never differ this much.
+const SKEW_THRESHOLD_US: u64 = 500_000;
 
 /// How far another clock is ahead of this one, within an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct ClockOffset {
-    /// µs; negative: it is behind.
+    /// How far the other clock is ahead, in µs; negative if it is behind.
     pub ahead_us: i64,
-    /// By how much that may be wrong, either way, µs.
+    /// The maximum error of `ahead_us` in either direction, in µs.
     pub within_us: u64,
 }
 
 impl ClockOffset {
-    /// The other clock showed `theirs` in an answer that came at `ours` and had `took` so long.
-    pub fn measured(theirs: WallTime, ours: WallTime, took: Micros) -> Self {
+    /// Estimates the offset from a reply that carried the time `theirs`, and arrived at `ours` after a round trip of
+    /// `took`.
+    pub fn from_round_trip(theirs: WallTime, ours: WallTime, took: Micros) -> Self {
         let within_us = took.0.div_ceil(2);
         let ours = ours.0.saturating_sub(within_us);
         Self { ahead_us: theirs.0.wrapping_sub(ours).cast_signed(), within_us }
     }
 
-    /// The better of this and a newer one. This one grows worse with each, since clocks drift, and does not count
-    /// if it contradicts what is newer.
+    /// Returns the more precise of this estimate and `newer`. The old one's error grows with each call, since clocks
+    /// drift, and it is discarded if it contradicts `newer`.
     #[must_use]
-    pub fn or(self, newer: Self) -> Self {
+    pub fn refine(self, newer: Self) -> Self {
         let within_us = self.within_us + self.within_us / 8 + 1;
         let agrees = self.ahead_us.abs_diff(newer.ahead_us) <= within_us + newer.within_us;
         if agrees && within_us < newer.within_us { Self { within_us, ..self } } else { newer }
     }
 }
 
-/// The nodes whose clocks are not where the others have theirs, each with how far it is ahead of the middle one, µs.
-/// `others`: what `own` knows of their clocks. Of two nobody can say whose is wrong: the one that is ahead is named.
+/// Returns the nodes whose clocks are far from the median, each with its offset in µs. `others` has the offsets
+/// measured by `own`. With only two nodes, the one that is ahead is reported.
 pub fn clocks_apart(own: NodeId, others: &[(NodeId, ClockOffset)]) -> Vec<(NodeId, i64)> {
     let exact = ClockOffset { ahead_us: 0, within_us: 0 };
     let mut clocks = vec![(own, exact)];
@@ -48,7 +49,7 @@ pub fn clocks_apart(own: NodeId, others: &[(NodeId, ClockOffset)]) -> Vec<(NodeI
     let away = |(node, clock): (NodeId, ClockOffset)| {
         let ahead = clock.ahead_us.saturating_sub(middle.ahead_us);
         let error = clock.within_us.saturating_add(middle.within_us);
-        (ahead.unsigned_abs() > error.saturating_add(APART_MIN)).then_some((node, ahead))
+        (ahead.unsigned_abs() > error.saturating_add(SKEW_THRESHOLD_US)).then_some((node, ahead))
     };
     clocks.into_iter().filter_map(away).collect()
 }
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_that_is_apart_is_named_whoever_looks() {
+    fn every_node_reports_the_same_skewed_clock() {
         let clock = |ahead_us| ClockOffset { ahead_us, within_us: 1_000 };
         let [n1, n2, n3] = [1, 2, 3].map(NodeId);
         let wrong = 7_000_000;
@@ -70,10 +71,10 @@ mod tests {
         assert_eq!(clocks_apart(n1, &[]), []);
     }
 
-    /// Asked at 10,000 by this clock: the other one is `ahead`, the question takes `there` and the answer `back`.
-    fn asked(ahead: i64, there: u64, back: u64) -> ClockOffset {
+    /// Simulates a ping at local time 10,000 to a clock that is `ahead`, with the one-way delays `there` and `back`.
+    fn measure(ahead: i64, there: u64, back: u64) -> ClockOffset {
         let theirs = (10_000 + there).checked_add_signed(ahead).expect("a small one");
-        ClockOffset::measured(
+        ClockOffset::from_round_trip(
             WallTime(theirs),
             WallTime(10_000 + there + back),
             Micros(there + back),
@@ -81,10 +82,10 @@ mod tests {
     }
 
     #[test]
-    fn the_truth_is_within_the_error_however_long_each_way_takes() {
+    fn the_true_offset_is_within_the_error_for_any_delays() {
         for ahead in [-5_000, -1, 0, 3, 7_000] {
             for (there, back) in [(0, 0), (100, 100), (0, 301), (999, 0)] {
-                let ClockOffset { ahead_us, within_us } = asked(ahead, there, back);
+                let ClockOffset { ahead_us, within_us } = measure(ahead, there, back);
                 assert!(ahead_us.abs_diff(ahead) <= within_us, "{ahead}, {there} and {back}");
             }
         }
@@ -92,13 +93,13 @@ mod tests {
 
     #[test]
     fn quick_answers_are_kept_for_a_while_unless_a_clock_was_set() {
-        let quick = asked(50, 10, 10);
-        let slow = asked(50, 900, 0);
-        assert_eq!(quick.or(slow).ahead_us, quick.ahead_us);
-        assert_eq!(slow.or(quick), quick);
-        let later = (0..100).fold(quick, |known, _| known.or(slow));
+        let quick = measure(50, 10, 10);
+        let slow = measure(50, 900, 0);
+        assert_eq!(quick.refine(slow).ahead_us, quick.ahead_us);
+        assert_eq!(slow.refine(quick), quick);
+        let later = (0..100).fold(quick, |known, _| known.refine(slow));
         assert!(later.within_us > quick.within_us, "it is no longer as good: {later:?}");
-        let set = asked(5_000, 900, 0);
-        assert_eq!(quick.or(set), set);
+        let set = measure(5_000, 900, 0);
+        assert_eq!(quick.refine(set), set);
     }
 }

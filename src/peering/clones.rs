@@ -10,12 +10,12 @@ use sunstar_base::collections::VecMap;
 /// was given up alternate a few times too.
 const ALTERNATIONS_MIN: u64 = 40;
 
-/// Alternations between two warnings: about a minute.
+/// The number of ping alternations between two warnings: about a minute's worth.
 const ALTERNATIONS_PER_WARNING: u64 = 600;
 
 /// The connections on which each node has pinged. `S` names a socket.
 #[derive(Debug)]
-pub(crate) struct Clones<S>(VecMap<NodeId, Pings<S>>);
+pub(crate) struct CloneDetector<S>(VecMap<NodeId, Pings<S>>);
 
 #[derive(Debug)]
 struct Pings<S> {
@@ -26,13 +26,13 @@ struct Pings<S> {
     alternations: u64,
 }
 
-impl<S: Copy + Eq> Clones<S> {
+impl<S: Copy + Eq> CloneDetector<S> {
     pub(crate) fn new() -> Self {
         Self(VecMap::new())
     }
 
-    /// Notes a ping. Returns whether a warning of a clone is due.
-    pub(crate) fn pinged(&mut self, node: NodeId, socket: S) -> bool {
+    /// Records a ping. Returns whether to warn that two processes are running as `node`.
+    pub(crate) fn record_ping(&mut self, node: NodeId, socket: S) -> bool {
         let first = Pings { latest: socket, previous: socket, alternations: 0 };
         let pings = self.0.entry(node).or_insert(first);
         if socket == pings.latest {
@@ -43,7 +43,7 @@ impl<S: Copy + Eq> Clones<S> {
         alternations % ALTERNATIONS_PER_WARNING == ALTERNATIONS_MIN
     }
 
-    /// Forgets a node's pings, because one of its connections has ended and its name may be used again.
+    /// Forgets a node's pings, because one of its connections has closed and the socket's ID may be reused.
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
@@ -54,12 +54,12 @@ mod tests {
     use super::*;
 
     fn warnings(sockets: impl Iterator<Item = u32>) -> usize {
-        let mut clones = Clones::new();
-        sockets.filter(|&socket| clones.pinged(NodeId(2), socket)).count()
+        let mut clones = CloneDetector::new();
+        sockets.filter(|&socket| clones.record_ping(NodeId(2), socket)).count()
     }
 
     #[test]
-    fn two_processes_are_told_from_one_that_connects_again() {
+    fn two_processes_cause_a_warning_and_a_reconnect_does_not() {
         assert_eq!(warnings((0..1_000).map(|ping| ping % 2)), 2);
         assert_eq!(warnings((0..1_000).map(|ping| ping / 20 + ping % 2)), 0, "late pings");
     }

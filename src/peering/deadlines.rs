@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Micros, Time};
 
-const GREETING_TIME: Micros = Micros::from_secs(5);
+const HANDSHAKE_TIMEOUT: Micros = Micros::from_secs(5);
 
-/// Sockets whose handshakes began lately, oldest first. `S` names a socket.
+/// The handshake deadlines of recently opened sockets, oldest first. `S` identifies a socket.
 #[derive(Debug)]
 pub struct Deadlines<S>(VecDeque<(Time, S)>);
 
@@ -17,9 +17,9 @@ impl<S> Default for Deadlines<S> {
 }
 
 impl<S> Deadlines<S> {
-    /// A handshake begins.
+    /// Starts the handshake timeout for `socket`.
     pub fn begin(&mut self, now: Time, socket: S) {
-        self.0.push_back((now + GREETING_TIME, socket));
+        self.0.push_back((now + HANDSHAKE_TIMEOUT, socket));
     }
 
     /// The next socket whose time is up. The caller closes it unless its handshake is complete.

@@ -1,127 +1,126 @@
-//! The failure detector's decisions about one other node: when to call it, to ask it, to give it up.
+//! The failure detector's decisions about one other node: when to connect, to ping, and to declare it down.
 //!
 //! ```text
 //!   process dies    ── its system closes the connection ──▶ down at once
-//!   way cut, either ── no answer to a question ───────────▶ down after `silence_max` + one tick
-//!   this core stood still ─▶ the silence meanwhile is its own and does not count
+//!   link cut        ── no reply to a ping ────────────────▶ down after `silence_max` + one tick
+//!   this core was paused ─▶ the silence meanwhile is its own and does not count
 //! ```
 //!
-//! - Answers come only if both directions work, and each node asks the other: a cut of one
-//!   direction is seen from both ends.
+//! - Answers come only if both directions work, and each node pings the other: a cut of one direction is seen from both
+//!   ends.
 //! - `silence_max` is the election timeout, but from one to three seconds: long enough for a lost
 //!   packet to be sent again, short enough that a leader cut off is not missed for longer than
 //!   without a detector.
 
 use sunstar_base::{Micros, Time};
 
-use super::call::Call;
+use super::call::Dialer;
 
-/// How often a node is asked.
 const PING_INTERVAL: Micros = Micros::from_millis(200);
-/// Bounds of how long a node may be silent before it is lost.
-const SILENCE_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3));
+/// The lower and upper bound on how long a node may be silent before it is declared down.
+const TIMEOUT_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs(3));
 
-/// What watches one other node. `S` names a socket.
+/// The failure detector for one other node. `S` identifies a socket.
 #[derive(Debug)]
 pub struct Detector<S> {
-    call: Call<S>,
-    /// When the node was last heard, or called.
-    heard: Time,
-    /// When it was last asked.
-    asked: Time,
-    /// When this was last looked at: every tick, while this core runs.
-    seen_to: Time,
-    /// Questions so far.
-    number: u64,
+    dialer: Dialer<S>,
+    /// When the node last replied, or when the current connection attempt began.
+    reply_at: Time,
+    ping_at: Time,
+    /// When `poll` was last called. A long gap means that this core was paused.
+    polled_at: Time,
+    pings_sent: u64,
 }
 
-/// What a detector wants done.
+/// The action that a failure detector requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish<S> {
-    /// Nothing yet.
+pub enum Action<S> {
+    /// No action is due.
     Nothing,
-    /// The node is to be called; `called` or `ended` follows.
-    Call,
-    /// It is to be asked on this socket; with the question's number.
-    Ask(S, u64),
-    /// This socket is to be closed; `ended` follows.
-    GiveUp(S),
+    /// Connect to the node, and then call `mark_connecting` or `mark_down`.
+    Connect,
+    /// Send a ping with this number on this socket.
+    Ping(S, u64),
+    /// Close this socket, and then call `mark_down`.
+    Close(S),
 }
 
 impl<S: Copy> Detector<S> {
-    /// Asked at each tick.
-    pub fn wish(&mut self, now: Time, silence_max: Micros) -> Wish<S> {
-        // Its answers may wait in the socket since long: they are read after this.
-        let stood_still = now.since(self.seen_to) > PING_INTERVAL;
+    /// Returns the action that is due. Must be called at every tick.
+    pub fn poll(&mut self, now: Time, silence_max: Micros) -> Action<S> {
+        // If this core was paused, replies may be waiting unread in the socket, so restart the timeout.
+        let stood_still = now.since(self.polled_at) > PING_INTERVAL;
         if stood_still {
-            self.heard = now;
+            self.reply_at = now;
         }
-        self.seen_to = now;
-        match (self.call.socket(), self.call.up()) {
-            (None, _) if self.call.begin(now) => Wish::Call,
-            (Some(token), _) if now.since(self.heard) > silence_max => Wish::GiveUp(token),
-            (_, Some(token)) if now.since(self.asked) >= PING_INTERVAL => {
-                self.asked = now;
-                self.number += 1;
-                Wish::Ask(token, self.number)
+        self.polled_at = now;
+        match (self.dialer.socket(), self.dialer.ready()) {
+            (None, _) if self.dialer.try_start(now) => Action::Connect,
+            (Some(token), _) if now.since(self.reply_at) > silence_max => Action::Close(token),
+            (_, Some(token)) if now.since(self.ping_at) >= PING_INTERVAL => {
+                self.ping_at = now;
+                self.pings_sent += 1;
+                Action::Ping(token, self.pings_sent)
             }
-            _ => Wish::Nothing,
+            _ => Action::Nothing,
         }
     }
 
-    /// The next call is due at once.
-    pub fn call_soon(&mut self) {
-        self.call.soon();
+    /// Makes the next connection attempt due at once.
+    pub fn reset_backoff(&mut self) {
+        self.dialer.reset_backoff();
     }
 
-    /// The socket is given up for another call; `called` or `ended` follows.
-    pub fn call_again(&mut self) {
-        self.call.begin_again();
+    /// Abandons the socket for a new connection attempt. `mark_connecting` or `mark_down` must follow.
+    pub fn reconnect(&mut self) {
+        self.dialer.restart();
     }
 
-    /// The node is called on this socket.
-    pub fn called(&mut self, now: Time, socket: S) {
-        self.call.called(socket);
-        self.heard = now;
+    /// Records that a connection attempt is in progress on `socket`.
+    pub fn mark_connecting(&mut self, now: Time, socket: S) {
+        self.dialer.mark_connecting(socket);
+        self.reply_at = now;
     }
 
-    /// The node answered the call on this socket.
-    pub fn answered(&mut self, now: Time, socket: S) {
-        self.call.answered(socket);
-        (self.heard, self.asked) = (now, now);
+    /// Records that the handshake on `socket` has completed.
+    pub fn mark_up(&mut self, now: Time, socket: S) {
+        self.dialer.mark_up(socket);
+        (self.reply_at, self.ping_at) = (now, now);
     }
 
-    /// The node answered a question.
-    pub fn heard(&mut self, now: Time) {
-        self.heard = now;
+    /// Records that the node has replied to a ping.
+    pub fn record_pong(&mut self, now: Time) {
+        self.reply_at = now;
     }
 
-    /// How long the answer to this question took, if it is the last one.
-    pub fn took(&self, now: Time, question: u64) -> Option<Micros> {
-        (question == self.number).then(|| now.since(self.asked))
+    /// Returns the round-trip time of the ping numbered `question`, if that is the latest ping.
+    pub fn round_trip(&self, now: Time, question: u64) -> Option<Micros> {
+        (question == self.pings_sent).then(|| now.since(self.ping_at))
     }
 
-    /// A lower bound of the same for any question: each later one followed after at least the interval.
-    pub fn took_at_least(&self, now: Time, question: u64) -> Micros {
-        Micros(now.since(self.asked).0 + self.number.saturating_sub(question) * PING_INTERVAL.0)
+    /// Returns a lower bound on the round-trip time of any ping, given that pings are at least `PING_INTERVAL` apart.
+    pub fn round_trip_min(&self, now: Time, question: u64) -> Micros {
+        Micros(
+            now.since(self.ping_at).0 + self.pings_sent.saturating_sub(question) * PING_INTERVAL.0,
+        )
     }
 
-    /// The call failed or its connection ended. Returns whether the node was up.
-    pub fn ended(&mut self, now: Time) -> bool {
-        self.call.ended(now)
+    /// Records that the connection failed or closed. Returns whether the node was up.
+    pub fn mark_down(&mut self, now: Time) -> bool {
+        self.dialer.mark_down(now)
     }
 }
 
 impl<S> Default for Detector<S> {
     fn default() -> Self {
-        let (heard, asked, seen_to) = Default::default();
-        Self { call: Call::default(), heard, asked, seen_to, number: 0 }
+        let (reply_at, ping_at, polled_at) = Default::default();
+        Self { dialer: Dialer::default(), reply_at, ping_at, polled_at, pings_sent: 0 }
     }
 }
 
-/// How long a node may be silent.
+/// Returns how long a node may be silent before it is declared down.
 pub fn silence_max(election_timeout: Micros) -> Micros {
-    election_timeout.clamp(SILENCE_RANGE.0, SILENCE_RANGE.1)
+    election_timeout.clamp(TIMEOUT_RANGE.0, TIMEOUT_RANGE.1)
 }
 
 #[cfg(test)]
@@ -130,57 +129,63 @@ mod tests {
 
     const SILENCE: Micros = Micros::from_millis(500);
 
-    fn at(millis: u64) -> Time {
+    fn time_at(millis: u64) -> Time {
         Time(1_000_000_000) + Micros::from_millis(millis)
     }
 
-    fn up(since: Time) -> Detector<u64> {
-        let mut call = Call::default();
-        call.answered(1);
-        Detector { call, heard: since, asked: since, seen_to: since, ..Detector::default() }
+    fn connected_detector(since: Time) -> Detector<u64> {
+        let mut dialer = Dialer::default();
+        dialer.mark_up(1);
+        Detector {
+            dialer,
+            reply_at: since,
+            ping_at: since,
+            polled_at: since,
+            ..Detector::default()
+        }
     }
 
     #[test]
-    fn a_node_is_called_asked_and_given_up() {
-        let mut detector: Detector<u64> = Detector { seen_to: at(0), ..Detector::default() };
-        assert_eq!(detector.wish(at(0), SILENCE), Wish::Call);
-        assert_eq!(detector.wish(at(10), SILENCE), Wish::Nothing, "it is being looked up");
-        let mut detector = up(at(20));
-        let wishes: Vec<(u64, Wish<u64>)> = (30..=530)
+    fn a_node_is_dialled_pinged_and_declared_down() {
+        let mut detector: Detector<u64> = Detector { polled_at: time_at(0), ..Detector::default() };
+        assert_eq!(detector.poll(time_at(0), SILENCE), Action::Connect);
+        assert_eq!(detector.poll(time_at(10), SILENCE), Action::Nothing, "it is being looked up");
+        let mut detector = connected_detector(time_at(20));
+        let wishes: Vec<(u64, Action<u64>)> = (30..=530)
             .step_by(10)
-            .map(|millis| (millis, detector.wish(at(millis), SILENCE)))
-            .filter(|(_, wish)| *wish != Wish::Nothing)
+            .map(|millis| (millis, detector.poll(time_at(millis), SILENCE)))
+            .filter(|(_, wish)| *wish != Action::Nothing)
             .collect();
         let token = 1;
-        let asked = [(220, Wish::Ask(token, 1)), (420, Wish::Ask(token, 2))];
+        let asked = [(220, Action::Ping(token, 1)), (420, Action::Ping(token, 2))];
         assert_eq!(wishes[..2], asked);
         assert_eq!(
             wishes[2..],
-            [(530, Wish::GiveUp(token))],
+            [(530, Action::Close(token))],
             "500 ms and a tick after it was heard"
         );
     }
 
     #[test]
-    fn a_core_that_stood_still_blames_itself() {
-        let mut detector = up(at(0));
-        assert_eq!(detector.wish(at(5_000), SILENCE), Wish::Ask(1, 1));
-        assert_eq!(detector.wish(at(5_010), SILENCE), Wish::Nothing);
+    fn a_pause_of_this_core_does_not_count_as_peer_silence() {
+        let mut detector = connected_detector(time_at(0));
+        assert_eq!(detector.poll(time_at(5_000), SILENCE), Action::Ping(1, 1));
+        assert_eq!(detector.poll(time_at(5_010), SILENCE), Action::Nothing);
     }
 
     #[test]
     fn a_call_that_is_not_answered_is_given_up_and_repeated_later() {
-        let mut detector = up(at(0));
-        detector.call.called(1);
-        detector.seen_to = at(600);
-        assert_eq!(detector.wish(at(610), SILENCE), Wish::GiveUp(1));
-        detector.call.ended(at(610));
-        assert_eq!(detector.wish(at(610), SILENCE), Wish::Nothing);
-        assert_eq!(detector.wish(at(660), SILENCE), Wish::Call);
+        let mut detector = connected_detector(time_at(0));
+        detector.dialer.mark_connecting(1);
+        detector.polled_at = time_at(600);
+        assert_eq!(detector.poll(time_at(610), SILENCE), Action::Close(1));
+        detector.dialer.mark_down(time_at(610));
+        assert_eq!(detector.poll(time_at(610), SILENCE), Action::Nothing);
+        assert_eq!(detector.poll(time_at(660), SILENCE), Action::Connect);
     }
 
     #[test]
-    fn silence_is_bounded_by_the_election_timeout_within_reason() {
+    fn the_silence_limit_is_the_clamped_election_timeout() {
         let bound = |millis| silence_max(Micros::from_millis(millis)).0 / 1_000;
         assert_eq!([50, 1_000, 2_000, 60_000].map(bound), [1_000, 1_000, 2_000, 3_000]);
     }

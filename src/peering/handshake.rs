@@ -1,4 +1,4 @@
-//! Who may connect: the rules of both handshakes, as functions of what was said.
+//! Validates client and peer handshakes, as pure functions of their messages.
 
 use sunstar_base::{ClusterId, CoreId, NodeId};
 use sunstar_placement::ShardMap;
@@ -7,9 +7,9 @@ use sunstar_wire::handshake::{ClientHello, PeerHello, PeerHelloReply, PeerPurpos
 
 use crate::output::Ending;
 
-/// Who this node is, for handshakes.
+/// This node's identity and map, against which handshakes are checked.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Local<'a> {
+pub(super) struct LocalNode<'a> {
     pub(super) cluster: ClusterId,
     pub(super) node: NodeId,
     pub(super) smp: u16,
@@ -29,17 +29,17 @@ pub(super) enum Refusal {
     #[error("node {wanted} was meant; this is node {actual}")]
     WrongNode { wanted: NodeId, actual: NodeId },
     #[error("node {0} is this node itself: two nodes share a node id or an address")]
-    Myself(NodeId),
+    DuplicateNodeId(NodeId),
     #[error(
         "node {node} is not in this cluster's map of epoch {epoch}: it has not joined (`sunstar start \
          --join`), or was removed"
     )]
-    Unknown { node: NodeId, epoch: u64 },
+    UnknownNode { node: NodeId, epoch: u64 },
     #[error(
         "{node} has the map of epoch {epoch}, from before its caller joined. If no node of that map is left, empty the \
          data directory of {node}, and let it in with `sunstar ctl member replace {node}`"
     )]
-    Outdated { node: NodeId, epoch: u64 },
+    OutdatedMap { node: NodeId, epoch: u64 },
     #[error("core {wanted} of {smp} was meant")]
     NoSuchCore { wanted: CoreId, smp: u16 },
     #[error("the failure detector's connection belongs to core 0, not to {0}")]
@@ -54,23 +54,23 @@ impl From<Refusal> for Ending {
     }
 }
 
-impl Local<'_> {
-    /// Whether a client may stay.
-    pub(super) fn judge_client(&self, hello: &ClientHello) -> Result<(), Refusal> {
+impl LocalNode<'_> {
+    /// Checks a client's handshake.
+    pub(super) fn check_client(&self, hello: &ClientHello) -> Result<(), Refusal> {
         check_protocol(hello.protocol)?;
         if hello.cluster.accepts(self.cluster) { Ok(()) } else { self.check_cluster(hello.cluster) }
     }
 
-    /// Whether another node may connect. Its incarnation is the registry's concern.
-    pub(super) fn judge_peer(&self, hello: &PeerHello) -> Result<(), Refusal> {
+    /// Checks another node's handshake, except for its incarnation, which the registry checks.
+    pub(super) fn check_peer(&self, hello: &PeerHello) -> Result<(), Refusal> {
         check_protocol(hello.protocol)?;
         self.check_cluster(hello.cluster)?;
         if hello.wanted_node != self.node {
             return Err(Refusal::WrongNode { wanted: hello.wanted_node, actual: self.node });
         }
-        self.check_other(hello.node).map_err(|refusal| match refusal {
-            Refusal::Unknown { epoch, .. } if hello.epoch > epoch => {
-                Refusal::Outdated { node: self.node, epoch }
+        self.check_peer_id(hello.node).map_err(|refusal| match refusal {
+            Refusal::UnknownNode { epoch, .. } if hello.epoch > epoch => {
+                Refusal::OutdatedMap { node: self.node, epoch }
             }
             refusal => refusal,
         })?;
@@ -83,19 +83,19 @@ impl Local<'_> {
         Ok(())
     }
 
-    /// Whether the node that answered is the one that was called.
-    pub(super) fn judge_answer(
+    /// Checks a handshake reply, including that it comes from the node that was dialled.
+    pub(super) fn check_reply(
         &self,
         called: NodeId,
         reply: &PeerHelloReply,
     ) -> Result<(), Refusal> {
         check_protocol(reply.protocol)?;
         self.check_cluster(reply.cluster)?;
-        self.check_other(reply.node)?;
+        self.check_peer_id(reply.node)?;
         if reply.node != called {
             return Err(Refusal::WrongNode { wanted: called, actual: reply.node });
         }
-        // Groups are assigned to its cores by division.
+        // Reject zero cores, because a group's core is computed modulo the core count.
         if reply.smp == 0 {
             return Err(Refusal::NoCores);
         }
@@ -109,12 +109,12 @@ impl Local<'_> {
         Err(Refusal::Cluster { theirs: theirs.0, ours: self.cluster.0 })
     }
 
-    fn check_other(&self, node: NodeId) -> Result<(), Refusal> {
+    fn check_peer_id(&self, node: NodeId) -> Result<(), Refusal> {
         if node == self.node {
-            return Err(Refusal::Myself(node));
+            return Err(Refusal::DuplicateNodeId(node));
         }
         let epoch = self.shard_map.epoch;
-        self.shard_map.node(node).map(drop).ok_or(Refusal::Unknown { node, epoch })
+        self.shard_map.node(node).map(drop).ok_or(Refusal::UnknownNode { node, epoch })
     }
 }
 

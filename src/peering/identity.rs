@@ -12,39 +12,40 @@ use sunstar_base::{ClusterId, NodeId, SLOT_COUNT};
 pub struct Founders(Fnv);
 
 impl Founders {
-    /// `nodes`: each with its peer address, in any order.
+    /// Hashes the cluster's `name` and its initial `nodes`, each with its peer address, in any order.
     pub fn new(name: &str, nodes: &[(NodeId, &str)]) -> Self {
         let mut nodes = nodes.to_vec();
         nodes.cold_sort();
         let add = |hash: Fnv, (id, address): (NodeId, &str)| {
-            hash.with(&id.0.to_le_bytes()).with(address.as_bytes())
+            hash.add_field(&id.0.to_le_bytes()).add_field(address.as_bytes())
         };
-        Self(nodes.into_iter().fold(Fnv::EMPTY.with(name.as_bytes()), add))
+        Self(nodes.into_iter().fold(Fnv::EMPTY.add_field(name.as_bytes()), add))
     }
 
     /// The identity of a new cluster. Never zero, which means "any" in handshakes.
-    pub fn drawn(self, groups: u32, random: u32) -> ClusterId {
+    pub fn random_id(self, groups: u32, random: u32) -> ClusterId {
         let random = random.max(1);
-        let check = self.0.with(&groups.to_le_bytes()).with(&random.to_le_bytes()).0 >> 32;
+        let check =
+            self.0.add_field(&groups.to_le_bytes()).add_field(&random.to_le_bytes()).0 >> 32;
         ClusterId(u64::from(random) << 32 | check)
     }
 
     /// The identity of a cluster that was founded before cluster version 6. It follows from the settings alone.
-    pub fn derived(self, groups: u32) -> ClusterId {
-        ClusterId(self.0.with(&groups.to_le_bytes()).0.max(1))
+    pub fn derived_id(self, groups: u32) -> ClusterId {
+        ClusterId(self.0.add_field(&groups.to_le_bytes()).0.max(1))
     }
 
     /// The number of groups with which `cluster` began, if it has these founders.
     pub fn groups_of(self, cluster: ClusterId) -> Option<u32> {
         let random = u32::try_from(cluster.0 >> 32).expect("half of the bits");
         (1..=u32::from(SLOT_COUNT)).find(|&groups| {
-            self.drawn(groups, random) == cluster || self.derived(groups) == cluster
+            self.random_id(groups, random) == cluster || self.derived_id(groups) == cluster
         })
     }
 
     /// Whether `cluster` has these founders and a random identity.
-    pub(crate) fn have_drawn(self, cluster: ClusterId) -> bool {
-        self.groups_of(cluster).is_some_and(|groups| self.derived(groups) != cluster)
+    pub(crate) fn has_random_id(self, cluster: ClusterId) -> bool {
+        self.groups_of(cluster).is_some_and(|groups| self.derived_id(groups) != cluster)
     }
 }
 
@@ -57,8 +58,8 @@ struct Fnv(u64);
 impl Fnv {
     const EMPTY: Self = Self(0xcbf2_9ce4_8422_2325);
 
-    /// Takes a field in with its length, so that fields cannot flow into each other.
-    fn with(self, field: &[u8]) -> Self {
+    /// Hashes a field with its length as a prefix, so that field boundaries are unambiguous.
+    fn add_field(self, field: &[u8]) -> Self {
         let length = (field.len() as u64).to_le_bytes();
         let add = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         Self(length.iter().chain(field).fold(self.0, add))
@@ -71,13 +72,13 @@ mod tests {
 
     const NODES: [(NodeId, &str); 2] = [(NodeId(1), "a:1"), (NodeId(2), "b:1")];
 
-    /// Data directories carry these numbers.
+    /// Existing data directories store these IDs, so they must never change.
     #[test]
     fn identities_do_not_change_from_release_to_release() {
         let founders = Founders::new("sunstar", &NODES);
         assert_eq!(founders, Founders::new("sunstar", &[NODES[1], NODES[0]]));
-        assert_eq!(founders.derived(2), ClusterId(15_293_610_326_011_907_914));
-        assert_eq!(founders.drawn(2, 0xc0ff_ee00), ClusterId(0xc0ff_ee00_e5f5_77c5));
+        assert_eq!(founders.derived_id(2), ClusterId(15_293_610_326_011_907_914));
+        assert_eq!(founders.random_id(2, 0xc0ff_ee00), ClusterId(0xc0ff_ee00_e5f5_77c5));
     }
 
     #[test]
@@ -90,8 +91,8 @@ mod tests {
         ];
         for groups in [1, 6, u32::from(SLOT_COUNT)] {
             let [derived, one, another] =
-                [ours.derived(groups), ours.drawn(groups, 0), ours.drawn(groups, 2)];
-            assert!(one != another && ours.have_drawn(one) && !ours.have_drawn(derived));
+                [ours.derived_id(groups), ours.random_id(groups, 0), ours.random_id(groups, 2)];
+            assert!(one != another && ours.has_random_id(one) && !ours.has_random_id(derived));
             for cluster in [derived, one, another] {
                 assert_eq!(ours.groups_of(cluster), Some(groups));
                 assert_eq!(others.map(|other| other.groups_of(cluster)), [None; 3]);

@@ -1,12 +1,12 @@
-//! Who may connect to a node, and how nodes reach and watch each other, without I/O.
+//! Connection admission, peer links and failure detection, without I/O.
 //!
 //! Each core has one [`Peering`]. The server drives it with sockets and files, and the simulator without them.
 //!
 //! | file | decides |
 //! |---|---|
 //! | `bootstrap.rs`, `identity.rs`, `first_lanes.rs` | to which cluster a node with an empty data directory belongs |
-//! | `handshake.rs` | whether a greeting is acceptable |
-//! | `machine/greetings.rs` | what greetings hold, and how they are answered |
+//! | `handshake.rs` | whether a handshake is acceptable |
+//! | `machine/greetings.rs` | what handshake messages hold, and how they are answered |
 //! | `machine/rivals.rs` | whether a founder yields to another cluster |
 //! | `clones.rs` | whether two processes run as one node |
 //! | `machine/links.rs` | when the one-way links between cores are made, and what waits for them |
@@ -30,17 +30,21 @@ mod output;
 mod planted;
 mod registry;
 
-pub use bootstrap::{Blueprint, Bootstrap, Founding, Home, InitialState, Origin, OtherSetting};
-pub use call::Call;
+pub use bootstrap::{
+    Bootstrap, Cluster, Founding, InitialState, NewCluster, SettingMismatch, StartMode,
+};
+pub use call::Dialer;
 pub use clock_offset::{ClockOffset, clocks_apart};
 pub use deadlines::Deadlines;
-pub use detector::{Detector, Wish, silence_max};
-pub use first_lanes::FirstLanes;
+pub use detector::{Action, Detector, silence_max};
+pub use first_lanes::InitialLaneCounts;
 pub use handshake::{check_batch, check_request};
 pub use identity::Founders;
-pub use incarnations::{Incarnations, Known, OtherIncarnation, REFUSED_FOR, REFUSED_MAX};
+pub use incarnations::{
+    Accepted, IncarnationMismatch, Incarnations, REFUSAL_TTL, REFUSED_INCARNATIONS_MAX,
+};
 pub use machine::{PeerNode, Peering, Settings};
-pub use output::{Dial, Ending, Inbound, News, Output, Reached, Rival};
+pub use output::{Dial, Ending, InboundLink, Output, PeerEvent, ReachedNode, RivalCluster};
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
-pub use registry::{NoRoom, Store};
+pub use registry::{NoSpace, Store};

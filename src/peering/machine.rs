@@ -21,68 +21,68 @@ use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Tim
 use sunstar_placement::ShardMap;
 use sunstar_wire::frame::Frame;
 
-use self::digests::{Digests, PONG_BODY_MAX};
+use self::digests::{PONG_BODY_MAX, StatusDigests};
 use self::dormancy::Dormancy;
 use self::links::Link;
 use crate::bootstrap::Founding;
 use crate::clock_offset::ClockOffset;
-use crate::clones::Clones;
+use crate::clones::CloneDetector;
 use crate::deadlines::Deadlines;
 use crate::detector::Detector;
 use crate::incarnations::Incarnations;
-use crate::output::{Dial, Ending, Inbound, Output};
+use crate::output::{Dial, Ending, InboundLink, Output};
 use crate::registry::{Registry, Store};
 
-/// Who this core is.
+/// The identity and settings of one core.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Its cluster.
+    /// The ID of this node's cluster.
     pub cluster: ClusterId,
     /// The founding settings, if this data directory took part in the founding.
     pub founding: Option<Founding>,
-    /// Its node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// The node's data directory.
+    /// The ID of this node's data directory.
     pub incarnation: Incarnation,
-    /// Its number. Core 0 accepts nodes and runs the failure detector.
+    /// The number of this core. Core 0 accepts peer connections and runs the failure detector.
     pub core: CoreId,
     /// The node's number of cores.
     pub smp: u16,
-    /// Decides how long a node may be silent.
+    /// The election timeout, from which the failure detector's timeout is derived.
     pub election_timeout: Micros,
     /// Where Redis clients reach the node, separated by commas.
     pub resp_address: Option<String>,
-    /// The same of the listeners that serve every key.
+    /// The comma-separated addresses of the Redis listeners that serve every key without redirects.
     pub plain_address: Option<String>,
     /// Encodes a map for a node that was removed.
     pub encode_map: fn(&ShardMap) -> Vec<u8>,
 }
 
-/// What the failure detector says of a node.
+/// The failure detector's view of another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerNode {
-    /// It was reached and not lost since.
+    /// Whether the node was reached and has not been declared down since.
     pub up: bool,
-    /// It is not watched, and only presumed to be still up.
+    /// Whether the node is not monitored, and only presumed to be still up.
     pub dormant: bool,
-    /// When it was last reached.
-    pub since: Time,
-    /// When it was last lost, or entered the map.
+    /// When the node last came up.
+    pub up_at: Time,
+    /// When the node last went down, or was added to the map.
     pub lost_at: Time,
-    /// Zero until it is first reached.
+    /// The node's incarnation; zero until the node is first reached.
     pub incarnation: Incarnation,
-    /// Its number of cores.
+    /// The node's number of cores.
     pub smp: u16,
-    /// Where Redis clients reach it.
+    /// The addresses at which Redis clients reach the node.
     pub resp_address: Option<String>,
-    /// The same of the listeners that serve every key.
+    /// The addresses of the node's Redis listeners that serve every key without redirects.
     pub plain_address: Option<String>,
-    /// On core 0: how far its clock is ahead, once it has answered a ping.
+    /// On core 0: the offset of the node's clock, once the node has replied to a ping.
     pub clock: Option<ClockOffset>,
-    /// On core 0: how long its last answer to a ping took.
+    /// On core 0: the round-trip time of the node's last ping.
     pub round_trip: Option<Micros>,
-    /// How often it went down.
-    pub losses: u64,
+    /// The number of times that the node went down.
+    pub down_count: u64,
 }
 
 /// One core's connections with other nodes. `S` names a socket.
@@ -94,36 +94,36 @@ pub struct Peering<S> {
     map: Rc<ShardMap>,
     /// The other nodes of the map.
     nodes: BTreeMap<NodeId, PeerNode>,
-    /// Every open connection with a node.
+    /// The role of every open connection with another node.
     roles: VecMap<S, Role>,
     deadlines: Deadlines<S>,
     /// Outgoing links, made when first needed.
     links: VecMap<PeerCore, Link<S>>,
-    /// On core 0: one for each of `nodes` that is watched.
+    /// On core 0: a failure detector for each monitored node.
     detectors: VecMap<NodeId, Detector<S>>,
     dormancy: Dormancy,
     /// When unused links are closed next.
     sweep_at: Time,
-    /// Used on core 0.
-    digests: Digests,
-    /// Used on core 0.
+    /// On core 0: the status summaries exchanged with other nodes.
+    digests: StatusDigests,
+    /// On core 0: the accepted incarnation of each node.
     registry: Registry,
-    /// On core 0: a rival was reported, and no node is admitted any more.
-    has_rival: bool,
-    /// On core 0: the nodes of other clusters that were found to be no rivals.
-    foreign: Vec<(ClusterId, NodeId)>,
-    /// Used on core 0.
-    clones: Clones<S>,
+    /// On core 0: whether a conflicting cluster with the same founding settings was found. No node is admitted after that.
+    has_rival_cluster: bool,
+    /// On core 0: the nodes of other clusters that were already logged, and are no reason to stop.
+    foreign_nodes: Vec<(ClusterId, NodeId)>,
+    /// On core 0: detects two processes that run as the same node.
+    clones: CloneDetector<S>,
     outputs: VecDeque<Output<S>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
-    /// Accepted; the caller has not said who it is.
+    /// An accepted connection whose handshake has not arrived yet.
     Greeting,
     LinkIn(PeerCore),
     DetectorIn(NodeId),
-    /// Not answered yet.
+    /// An outgoing connection whose handshake is not answered yet.
     Calling(Dial),
     Answered(Dial),
 }
@@ -166,27 +166,27 @@ impl<S: Copy + Ord> Peering<S> {
             detectors: VecMap::new(),
             dormancy: Dormancy::default(),
             sweep_at: now,
-            digests: Digests::default(),
+            digests: StatusDigests::default(),
             registry: Registry::new(incarnations),
-            has_rival: false,
-            foreign: Vec::new(),
-            clones: Clones::new(),
+            has_rival_cluster: false,
+            foreign_nodes: Vec::new(),
+            clones: CloneDetector::new(),
             outputs: VecDeque::new(),
         };
         peering.adopt_map(now, map);
         peering
     }
 
-    /// The next thing to do.
+    /// Returns the next action for the driver to perform.
     pub fn poll(&mut self) -> Option<Output<S>> {
         self.outputs.pop_front()
     }
 
-    /// Time has passed. Call this at least every 100 ms.
+    /// Runs the timeouts and the failure detector. Call this at least every 100 ms.
     pub fn tick(&mut self, now: Time) {
         while let Some(socket) = self.deadlines.pop_due(now) {
             if matches!(self.roles.get(&socket), Some(Role::Greeting | Role::Calling(_))) {
-                self.close(now, socket, Ending::Silent);
+                self.close(now, socket, Ending::HandshakeTimeout);
             }
         }
         self.watch_nodes(now);
@@ -194,32 +194,32 @@ impl<S: Copy + Ord> Peering<S> {
         self.sweep_links(now);
     }
 
-    /// Core 0 has accepted a connection at the peer port.
-    pub fn accepted(&mut self, now: Time, socket: S) {
+    /// Registers a connection that core 0 has accepted on the peer port.
+    pub fn handle_accept(&mut self, now: Time, socket: S) {
         self.roles.insert(socket, Role::Greeting);
         self.deadlines.begin(now, socket);
     }
 
-    /// A frame arrived on a socket that is not an inbound link. Returns the link that the socket has become.
-    pub fn frame(
+    /// Handles a frame on a socket that is not an inbound link. Returns the link if the frame's handshake opened one.
+    pub fn on_frame(
         &mut self,
         (now, wall): (Time, WallTime),
         socket: S,
         frame: &Frame<'_>,
         store: &mut dyn Store,
-    ) -> Option<Inbound> {
+    ) -> Option<InboundLink> {
         let taken = match *self.roles.get(&socket)? {
-            _ if self.has_rival => Err(Ending::Superseded),
+            _ if self.has_rival_cluster => Err(Ending::Superseded),
             Role::Greeting => match self.greet_node(now, socket, frame, store) {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),
             },
-            Role::Calling(Dial::Link(peer)) => self.link_answered(socket, peer, frame),
+            Role::Calling(Dial::Link(peer)) => self.finish_link_handshake(socket, peer, frame),
             Role::Calling(Dial::Detector(node)) => {
-                self.detector_answered(now, socket, node, frame, store)
+                self.finish_detector_handshake(now, socket, node, frame, store)
             }
-            Role::DetectorIn(node) => self.ping(now, wall, socket, node, frame, store),
-            Role::Answered(Dial::Detector(node)) => self.pong(now, wall, node, frame),
+            Role::DetectorIn(node) => self.handle_ping(now, wall, socket, node, frame, store),
+            Role::Answered(Dial::Detector(node)) => self.handle_pong(now, wall, node, frame),
             Role::Answered(Dial::Link(_)) | Role::LinkIn(_) => Err(Ending::Unexpected),
         };
         if let Err(ending) = taken {
@@ -228,23 +228,23 @@ impl<S: Copy + Ord> Peering<S> {
         None
     }
 
-    /// A connection has ended. Unknown sockets are ignored.
-    pub fn closed(&mut self, now: Time, socket: S) {
+    /// Handles a closed connection. Unknown sockets are ignored.
+    pub fn handle_close(&mut self, now: Time, socket: S) {
         match self.roles.remove(&socket) {
-            Some(Role::Calling(dial) | Role::Answered(dial)) => self.call_ended(now, dial),
+            Some(Role::Calling(dial) | Role::Answered(dial)) => self.outgoing_closed(now, dial),
             Some(Role::DetectorIn(node)) => self.clones.forget(node),
             _ => {}
         }
     }
 
-    /// Follows a new map. A node that has another address is found there at the next call.
+    /// Adopts a new shard map. A node's changed address is used from the next connection attempt on.
     pub fn adopt_map(&mut self, now: Time, map: Rc<ShardMap>) {
         let me = self.settings.node;
-        // Nobody would admit a node that was removed.
+        // If this node was removed, drop all peers, because none of them would admit it.
         let is_member = map.node(me).is_some();
         let is_gone = |node: &NodeId| !is_member || map.node(*node).is_none();
         for node in self.nodes.keys().copied().filter(is_gone).collect::<Vec<_>>() {
-            self.forget(now, node);
+            self.forget_node(now, node);
         }
         for node in map.nodes.iter().filter(|node| is_member && node.id != me) {
             let peer = self
@@ -273,7 +273,7 @@ impl<S: Copy + Ord> Peering<S> {
         self.registry.incarnations()
     }
 
-    /// The longest frame body that [`frame`](Self::frame) accepts on `socket`.
+    /// Returns the longest frame body that [`Self::on_frame`] accepts on `socket`.
     pub fn body_max(&self, socket: S) -> usize {
         match self.roles.get(&socket) {
             // A refusal may carry a whole shard map.
@@ -284,28 +284,28 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    /// Whether `socket` was accepted, and its caller has not said who it is.
-    pub fn awaits_greeting(&self, socket: S) -> bool {
+    /// Whether `socket` is an accepted connection whose handshake has not arrived yet.
+    pub fn awaits_handshake(&self, socket: S) -> bool {
         self.roles.get(&socket) == Some(&Role::Greeting)
     }
 
-    /// Whether `socket` is a call of this core that was answered.
-    pub fn is_answered(&self, socket: S) -> bool {
+    /// Whether `socket` is an outgoing connection whose handshake has completed.
+    pub fn is_connected(&self, socket: S) -> bool {
         matches!(self.roles.get(&socket), Some(Role::Answered(_)))
     }
 
-    fn forget(&mut self, now: Time, node: NodeId) {
+    fn forget_node(&mut self, now: Time, node: NodeId) {
         self.detectors.remove(&node);
         self.digests.forget(node);
         self.links.retain(|peer, _| peer.node != node);
-        let other_end = |role: Role| role.caller().or(role.dial().map(|dial| dial.to().node));
+        let other_end = |role: Role| role.caller().or(role.dial().map(|dial| dial.target().node));
         self.close_all(now, |role| other_end(role) == Some(node), || Ending::Removed);
         if self.nodes.remove(&node).is_some_and(|peer| peer.up) {
             self.outputs.push_back(Output::NodeDown(node));
         }
     }
 
-    fn call_ended(&mut self, now: Time, dial: Dial) {
+    fn outgoing_closed(&mut self, now: Time, dial: Dial) {
         match dial {
             Dial::Link(peer) => self.link_ended(now, peer),
             Dial::Detector(node) => self.detector_ended(now, node),
@@ -315,7 +315,7 @@ impl<S: Copy + Ord> Peering<S> {
     fn close(&mut self, now: Time, socket: S, ending: Ending) {
         if self.roles.contains_key(&socket) {
             self.outputs.push_back(Output::Close(socket, ending));
-            self.closed(now, socket);
+            self.handle_close(now, socket);
         }
     }
 

@@ -1,8 +1,8 @@
-//! Bugs planted in founding and identity, for the simulator's lives to find (`base::planted`).
+//! Bugs planted in cluster founding and identity, for the simulator to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// A first node that was removed takes an answer without a map for a first start.
+    /// An initial node that was removed mistakes a reply without a map for the cluster's first start.
     RetiredFounderBegins,
-    /// A cluster that is declared to exist yields to any node with the same founding settings.
+    /// A cluster that is declared to exist stops when it meets any foreign node with the same founding settings.
     StrangerStopsCluster,
 }

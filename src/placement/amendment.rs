@@ -1,52 +1,52 @@
-//! Where a command's result is to differ from what the map alone makes of it.
+//! Adjustments that the shard master's leader logs with a command, to override its default placement.
 //!
-//! Every replica of the shard master must come to the same map, so a command goes by counts. The leader also knows sizes
-//! and who is up. It logs its better choice beside the command, as plain data: how it chooses can change in any release.
+//! Every replica must compute the same map, so a command balances by counts alone. The leader also knows sizes and
+//! which nodes are up. It logs its better choice as plain data, so its algorithm can change in any release.
 
 use sunstar_base::{GroupId, Incarnation, NodeId};
 
-use super::ranges::runs_of;
+use super::ranges::owner_ranges;
 use super::{Layout, ShardMap, SlotRange};
 
-/// Changes to the map that a command has led to. It exists from cluster version 6 on.
+/// Further changes to the shard map, applied after a command. Requires cluster version 6.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Amendment {
-    /// Groups that get other members or another leader, ascending. One with the next free ID is added.
-    pub groups: Vec<Placed>,
-    /// Slots that get another owner.
+pub struct MapAmendment {
+    /// The groups whose members or leader change, ascending. A group with the next free ID is added.
+    pub groups: Vec<AmendedGroup>,
+    /// The slot ranges that move, each with its new owning group.
     pub slots: Vec<SlotRange>,
-    /// The layout afterwards.
+    /// The slot layout after the amendment.
     pub layout: Layout,
-    /// For the groups that it adds, as in [`Command::Join`](super::Command::Join).
+    /// The nodes' incarnations, for added groups; see [`Command::Join`](super::Command::Join).
     pub incarnations: Vec<(NodeId, Incarnation)>,
 }
 
-/// A group and who is to hold it.
+/// The new members and preferred leader of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Placed {
-    /// The group.
+pub struct AmendedGroup {
+    /// The ID of the group that changes.
     pub group: GroupId,
-    /// Ascending.
+    /// The group's new members, ascending.
     pub members: Vec<NodeId>,
-    /// The member that is to lead.
+    /// The group's preferred leader.
     pub leader: NodeId,
 }
 
-impl Amendment {
-    /// What makes `wanted` of `plain`; nothing if they are equal.
-    pub(super) fn between(plain: &ShardMap, wanted: &ShardMap) -> Option<Self> {
+impl MapAmendment {
+    /// Returns the amendment that turns `plain` into `wanted`, or `None` if they are equal.
+    pub(super) fn from_diff(plain: &ShardMap, wanted: &ShardMap) -> Option<Self> {
         let changed = wanted.all_groups().filter(|info| {
             let is_same = plain.group(info.id).is_some_and(|it| {
                 it.members == info.members && it.preferred_leader == info.preferred_leader
             });
             info.id.lane() == 0 && !is_same
         });
-        let groups = changed.map(|info| Placed {
+        let groups = changed.map(|info| AmendedGroup {
             group: info.id,
             members: info.members.clone(),
             leader: info.preferred_leader,
         });
-        let mut slots = runs_of(wanted.owners());
+        let mut slots = owner_ranges(wanted.owners());
         slots.retain(|&(first, last, owner)| {
             plain.owners()[usize::from(first)..=usize::from(last)].iter().any(|it| *it != owner)
         });

@@ -1,18 +1,17 @@
-//! Evens things out with few moves, and the same moves on every replica.
+//! Balances slots, replicas and leaders deterministically and with few moves.
 //!
-//! - **Slots over groups**: counts differ by one at most. Which groups get the one more is free, so those
-//!   that have most already do: no choice moves fewer slots.
-//! - **Replicas over zones**: a replica moves while another zone has fewer of its group.
-//! - **Replicas over nodes**: as even as that allows, no group twice on a node. Without zones, while the fullest node
-//!   has two more than the emptiest, some group is on the one and not on the other: one replica of it moves.
-//! - **Leaders over nodes**: only who leads changes, among members, as even as those allow. The surplus of a
-//!   node may have to pass through others, which lead as many afterwards as before.
-//! - **Leaders over cores**: a group's core is its number modulo the node's cores, of which a map knows nothing. So
-//!   of nodes that lead as many, a new group is to be led where few others would share its core, however many
-//!   cores there are. Were they taken in turn, every second of two nodes' groups would fall on the same cores.
-//! - **Lanes** go with their group, each led by another node unless an operator has chosen otherwise.
+//! - **Slots over groups**: counts differ by at most one. The largest groups get the remainder, which minimizes moves.
+//! - **Replicas over zones**: a replica moves while another zone has fewer replicas of its group.
+//! - **Replicas over nodes**: as even as zones allow, with no group twice on a node. Without zones, while the fullest
+//!   node has two more than the emptiest, some group is only on the former, and that replica moves.
+//! - **Leaders over nodes**: as even as memberships allow. A node's surplus may have to pass through other nodes, whose
+//!   own counts stay the same.
+//! - **Leaders over cores**: a group's core is its ID modulo the node's core count, which the map does not know. Among
+//!   equally loaded nodes, a new group is therefore led where few others would share its core, for any core count. With
+//!   round-robin over two nodes, each node would use only every second core.
+//! - **Lanes** share their group's members. Each is led by a different node unless an operator chose otherwise.
 //!
-//! Nothing is drawn by chance and nothing depends on the order of arrival: ties go to the lower id.
+//! Nothing is random or depends on the order of arrival: ties go to the lower ID.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,22 +20,21 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::{GroupInfo, Policy};
 
-/// Leaders are spread over the cores of nodes with up to so many; with more it is nearly even, too.
-const CORES_CONSIDERED: u32 = 8;
+/// The largest core count for which leader placement is optimized. With more cores it is still nearly even.
+const BALANCED_CORES_MAX: u32 = 8;
 
-/// Gives each item to one of `holders`, which are ascending and not empty, so that their counts differ by
-/// one at most. Items whose holder is not listed all move; of the others, as few as possible, those at the end
-/// of a holder's first.
+/// Assigns each item to one of the ascending `holders`, so that their counts differ by at most one. Items of unlisted
+/// holders all move. As few other items as possible move, starting with each holder's last.
 ///
 /// # Panics
-/// If there is no holder: a bug of the caller's.
-pub(super) fn even_out<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
+/// If `holders` is empty.
+pub(super) fn assign_evenly<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
     assert!(!holders.is_empty(), "{} items, and nobody to hold them", owners.len());
-    let mut missing = targets(owners, holders);
+    let mut missing = target_counts(owners, holders);
     let mut given_up = Vec::new();
     for (position, owner) in owners.iter().enumerate() {
         match missing.get_mut(owner) {
-            // Kept, as long as there is room for it.
+            // The item stays while its holder is below its target count.
             Some(rest) if *rest > 0 => *rest -= 1,
             _ => given_up.push(position),
         }
@@ -50,8 +48,8 @@ pub(super) fn even_out<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
     assert!(given_up.next().is_none(), "the targets add up to the number of items");
 }
 
-/// How many items each holder is to have.
-fn targets<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
+/// Returns how many items each holder should have.
+fn target_counts<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
     let mut counts: BTreeMap<T, usize> = holders.iter().map(|&holder| (holder, 0)).collect();
     for owner in owners {
         if let Some(count) = counts.get_mut(owner) {
@@ -66,19 +64,19 @@ fn targets<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
     by_count.into_iter().enumerate().map(target).collect()
 }
 
-/// Has `nodes`, ascending, hold the policy's number of replicas of each of `groups`, or one on each if there are fewer
-/// nodes. What is elsewhere goes, what is missing is added where there is least, and then so many move that zones and
-/// nodes are even. Who is to lead may be no member any more: `spread_leaders` follows.
+/// Places the policy's number of replicas of each group on the ascending `nodes`, at most one per node. Removes
+/// replicas from other nodes, adds missing ones to the emptiest nodes, and then balances zones and nodes. A preferred
+/// leader may lose its replica, so call `spread_leaders` afterwards.
 ///
-/// `slots`: of the groups that own some, in a cluster that balances by bytes. Counts must not undo that, so such a group
-/// moves only to a node that had nothing, and that then has fewer slots than the giver had.
+/// `slots` has the slot count of each owning group if the cluster balances by bytes. To preserve that balance, an
+/// owning group moves only to a node that was empty and ends up with fewer slots than the source node had.
 pub(super) fn spread_replicas(
     groups: &mut [GroupInfo],
     nodes: &[NodeId],
     policy: &Policy,
     slots: &BTreeMap<GroupId, u16>,
 ) {
-    let mut counts = Counts::of(groups, nodes);
+    let mut counts = ReplicaCounts::new(groups, nodes);
     let newcomers: Vec<_> = counts.0.iter().filter(|it| *it.1 == 0).map(|it| *it.0).collect();
     let may_move = |groups: &[GroupInfo], at: usize, from: NodeId, to: NodeId| {
         let held = |node: NodeId| {
@@ -90,18 +88,18 @@ pub(super) fn spread_replicas(
             && slots.get(&groups[at].id).is_none_or(gains)
     };
     for group in groups.iter_mut() {
-        counts.complete(group, policy);
+        counts.fill_members(group, policy);
     }
-    while let Some((at, from, to)) = counts.widest_gap(groups, policy, may_move) {
+    while let Some((at, from, to)) = counts.next_move(groups, policy, may_move) {
         counts.replace(&mut groups[at], from, to);
     }
 }
 
-/// How many replicas each node has that may hold some.
-struct Counts(BTreeMap<NodeId, usize>);
+/// The number of replicas on each eligible node.
+struct ReplicaCounts(BTreeMap<NodeId, usize>);
 
-impl Counts {
-    fn of(groups: &[GroupInfo], nodes: &[NodeId]) -> Self {
+impl ReplicaCounts {
+    fn new(groups: &[GroupInfo], nodes: &[NodeId]) -> Self {
         let mut counts: BTreeMap<NodeId, usize> = nodes.iter().map(|&node| (node, 0)).collect();
         for member in groups.iter().flat_map(|group| &group.members) {
             if let Some(count) = counts.get_mut(member) {
@@ -111,24 +109,25 @@ impl Counts {
         Self(counts)
     }
 
-    /// Gives a group the members that it lacks, and parts those that share a zone.
-    fn complete(&mut self, group: &mut GroupInfo, policy: &Policy) {
+    /// Adds a group's missing members, and separates members that share a zone.
+    fn fill_members(&mut self, group: &mut GroupInfo, policy: &Policy) {
         group.members.retain(|member| self.0.contains_key(member));
         while group.members.len() < policy.replicas.into()
-            && let Some((_, node)) = self.best_for(group, NodeId(0), policy)
+            && let Some((_, node)) = self.best_replacement(group, NodeId(0), policy)
         {
             self.replace(group, NodeId(0), node);
         }
-        while !policy.is_fixed(group.id)
-            && let Some((crowd @ 1.., from)) = self.worst_of(group, policy)
-            && let Some((_, to)) = self.best_for(group, from, policy).filter(|it| it.0 < crowd)
+        while !policy.is_exempt(group.id)
+            && let Some((crowd @ 1.., from)) = self.worst_member(group, policy)
+            && let Some((_, to)) =
+                self.best_replacement(group, from, policy).filter(|it| it.0 < crowd)
         {
             self.replace(group, from, to);
         }
     }
 
-    /// The node that is to take the place of `from`, and how many other members its zone has.
-    fn best_for(
+    /// Returns the best node to replace `from`, with the number of other members in its zone.
+    fn best_replacement(
         &self,
         group: &GroupInfo,
         from: NodeId,
@@ -136,21 +135,21 @@ impl Counts {
     ) -> Option<(usize, NodeId)> {
         let free = self.0.iter().filter(|(node, _)| !group.members.contains(node));
         let costs = free.map(|(&node, &count)| {
-            (policy.crowd(&group.members, node, from), policy.away.contains(&node), count, node)
+            (policy.in_zone(&group.members, node, from), policy.away.contains(&node), count, node)
         });
         costs.min().map(|(crowd, .., node)| (crowd, node))
     }
 
-    /// The member that is to go first, and how many others its zone has.
-    fn worst_of(&self, group: &GroupInfo, policy: &Policy) -> Option<(usize, NodeId)> {
+    /// Returns the member to remove first, with the number of other members in its zone.
+    fn worst_member(&self, group: &GroupInfo, policy: &Policy) -> Option<(usize, NodeId)> {
         let costs = group.members.iter().map(|&node| {
             let follows = node != group.preferred_leader;
-            (policy.crowd(&group.members, node, node), follows, self.0.get(&node), node)
+            (policy.in_zone(&group.members, node, node), follows, self.0.get(&node), node)
         });
         costs.max().map(|(crowd, .., node)| (crowd, node))
     }
 
-    /// `NodeId(0)` stands for nobody.
+    /// Replaces member `from` with `to`. Pass `NodeId(0)` for either to only add or only remove.
     fn replace(&mut self, group: &mut GroupInfo, from: NodeId, to: NodeId) {
         group.members.push(to);
         group.members.retain(|&member| member != from && member != NodeId(0));
@@ -159,8 +158,8 @@ impl Counts {
         self.0.entry(from).and_modify(|count| *count = count.saturating_sub(1));
     }
 
-    /// The fullest node that can give a replica to one with two fewer, the emptiest such one, and the first such group.
-    fn widest_gap(
+    /// Finds a replica to move from the fullest possible node to the emptiest possible one that has at least two fewer.
+    fn next_move(
         &self,
         groups: &[GroupInfo],
         policy: &Policy,
@@ -172,7 +171,7 @@ impl Counts {
         let mut fullest = emptiest.clone();
         fullest.sort_unstable_by_key(|&(count, node)| (Reverse(count), node));
         fullest.into_iter().find_map(|(most, from)| {
-            let is_there = |it: &GroupInfo| it.members.contains(&from) && !policy.is_fixed(it.id);
+            let is_there = |it: &GroupInfo| it.members.contains(&from) && !policy.is_exempt(it.id);
             let mut takers = emptiest.iter().take_while(|(count, _)| count + 1 < most).peekable();
             takers.peek()?;
             let there: Vec<_> = (0..groups.len()).filter(|&at| is_there(&groups[at])).collect();
@@ -184,29 +183,29 @@ impl Counts {
     }
 }
 
-/// Takes from each group the members that are more than the policy wants.
-pub(super) fn trim(groups: &mut [GroupInfo], policy: &Policy) {
+/// Removes the members beyond the policy's replica count from each unpinned group.
+pub(super) fn trim_replicas(groups: &mut [GroupInfo], policy: &Policy) {
     let members: Vec<_> = groups.iter().flat_map(|group| group.members.iter().copied()).collect();
-    let mut counts = Counts::of(groups, &members);
+    let mut counts = ReplicaCounts::new(groups, &members);
     for group in groups.iter_mut().filter(|group| !policy.pinned.contains(&group.id)) {
         while group.members.len() > policy.replicas.into()
-            && let Some((_, node)) = counts.worst_of(group, policy)
+            && let Some((_, node)) = counts.worst_member(group, policy)
         {
             counts.replace(group, node, NodeId(0));
         }
     }
 }
 
-/// Has `nodes` hold the replicas of the meta group. Who holds one goes on doing so unless it is not among `nodes` or
-/// shares its zone; who is to lead, too. Else those come who hold or lead least of the other `groups`.
-pub(super) fn keep_meta(
+/// Places the meta group on `nodes`. Its members and leader stay unless they are not in `nodes` or share a zone.
+/// Replacements are the nodes that hold or lead the fewest of the other `groups`.
+pub(super) fn place_meta_group(
     meta: &mut GroupInfo,
     groups: &[GroupInfo],
     nodes: &[NodeId],
     policy: &Policy,
 ) {
-    Counts::of(groups, nodes).complete(meta, policy);
-    let candidates = candidates(meta, policy);
+    ReplicaCounts::new(groups, nodes).fill_members(meta, policy);
+    let candidates = leader_candidates(meta, policy);
     if !candidates.contains(&meta.preferred_leader) {
         let leads =
             |node: NodeId| groups.iter().filter(|group| group.preferred_leader == node).count();
@@ -216,27 +215,26 @@ pub(super) fn keep_meta(
 }
 
 /// The members among which a group's leader is chosen.
-fn candidates(group: &GroupInfo, policy: &Policy) -> Vec<NodeId> {
+fn leader_candidates(group: &GroupInfo, policy: &Policy) -> Vec<NodeId> {
     let leader = group.preferred_leader;
     let is_kept = policy.pinned.contains(&group.id) && group.members.contains(&leader);
-    if is_kept { vec![leader] } else { policy.may_lead(&group.members) }
+    if is_kept { vec![leader] } else { policy.electable(&group.members) }
 }
 
-/// Chooses who is to lead among each group's members, so that the numbers of groups led are as even as members
-/// allow: the sum of their squares is the least there is. Of such choices it takes one with the fewest
-/// changes of a leader. Who was to lead and is no member any more does not count.
+/// Chooses preferred leaders so that the sum of the squared per-node leader counts is minimal, with the fewest leader
+/// changes. Replacing a leader that is no longer a member does not count as a change.
 pub(super) fn spread_leaders(groups: &mut [GroupInfo], policy: &Policy) {
-    let mut leaders = Leaders::of(groups, policy);
+    let mut leaders = LeaderAssignment::new(groups, policy);
     for group in 0..groups.len() {
-        leaders.add(group);
+        leaders.add_group(group);
     }
-    for (group, &leader) in groups.iter_mut().zip(&leaders.chosen) {
+    for (group, &leader) in groups.iter_mut().zip(&leaders.chosen_leaders) {
         group.preferred_leader = leaders.nodes[leader];
     }
 }
 
-/// Changes only the leaders that cannot stay: to the member that leads the fewest `slots`, and then groups.
-pub(super) fn fill_leaders(
+/// Replaces each ineligible leader with the member that leads the fewest `slots`, then the fewest groups.
+pub(super) fn replace_invalid_leaders(
     groups: &mut [GroupInfo],
     slots: &BTreeMap<GroupId, u16>,
     policy: &Policy,
@@ -245,7 +243,7 @@ pub(super) fn fill_leaders(
     let has_one = |it: &GroupInfo| {
         let is_chosen =
             policy.handled.contains(&it.id) && it.members.contains(&it.preferred_leader);
-        is_chosen || candidates(it, policy).contains(&it.preferred_leader)
+        is_chosen || leader_candidates(it, policy).contains(&it.preferred_leader)
     };
     let (kept, others): (Vec<_>, Vec<_>) = groups.iter_mut().partition(|it| has_one(it));
     for group in kept.into_iter().chain(others) {
@@ -255,7 +253,7 @@ pub(super) fn fill_leaders(
                 let (slots, groups) = led.get(node).copied().unwrap_or_default();
                 (slots * owned.min(1), groups)
             };
-            let best = candidates(group, policy).into_iter().min_by_key(cost);
+            let best = leader_candidates(group, policy).into_iter().min_by_key(cost);
             group.preferred_leader = best.expect("a group has members");
         }
         let sums = led.entry(group.preferred_leader).or_default();
@@ -263,10 +261,9 @@ pub(super) fn fill_leaders(
     }
 }
 
-/// Puts each lane on the members of its group, and has it led by the next of them. So all members lead one lane while
-/// all is well, if there are as many.
+/// Gives each lane its group's members, and assigns the lanes' leaders round-robin among them.
 ///
-/// A lane in `handled` keeps the leader that an operator gave it, and the others avoid that member if they can.
+/// A lane in `handled` keeps the leader that an operator chose, and the other lanes avoid that member if they can.
 pub(super) fn place_lanes(
     lanes: &mut [GroupInfo],
     groups: &[GroupInfo],
@@ -274,12 +271,12 @@ pub(super) fn place_lanes(
 ) {
     let mut chosen = BTreeMap::new();
     for lane in lanes.iter().filter(|lane| handled.contains(&lane.id)) {
-        if group_of(lane, groups).members.contains(&lane.preferred_leader) {
+        if group_of_lane(lane, groups).members.contains(&lane.preferred_leader) {
             chosen.insert(lane.id, lane.preferred_leader);
         }
     }
     for lane in lanes {
-        let group = group_of(lane, groups);
+        let group = group_of_lane(lane, groups);
         lane.members.clone_from(&group.members);
         if chosen.contains_key(&lane.id) {
             continue;
@@ -297,64 +294,63 @@ pub(super) fn place_lanes(
     }
 }
 
-fn group_of<'a>(lane: &GroupInfo, groups: &'a [GroupInfo]) -> &'a GroupInfo {
+fn group_of_lane<'a>(lane: &GroupInfo, groups: &'a [GroupInfo]) -> &'a GroupInfo {
     let found = groups.binary_search_by_key(&lane.id.base(), |group| group.id);
     &groups[found.expect("a lane goes with its group")]
 }
 
-/// Who leads, group after group: the cheapest flow from groups to nodes, by successive shortest paths. What was
-/// chosen for those before is the best for them alone, and stays the best with each that is added. (Ahuja,
-/// Magnanti, Orlin, "Network Flows", section 9.7.)
-struct Leaders {
-    /// All members, ascending; below, a node is its place here.
+/// Assigns leaders as a minimum-cost flow from groups to nodes, by successive shortest paths. The assignment stays
+/// optimal as each group is added (Ahuja, Magnanti, Orlin, "Network Flows", section 9.7).
+struct LeaderAssignment {
+    /// All members, ascending. The other fields identify a node by its index in this list.
     nodes: Vec<NodeId>,
     groups: Vec<GroupId>,
-    /// Of each group.
-    members: Vec<Vec<usize>>,
-    /// Who was to lead each group, if that is a member still.
-    before: Vec<Option<usize>>,
-    /// Who is to lead; of those groups only that were added.
-    chosen: Vec<usize>,
-    /// How many of those each node leads.
-    leads: Vec<usize>,
+    /// Each group's leader candidates.
+    candidates: Vec<Vec<usize>>,
+    /// Each group's previous preferred leader, if it is still a member.
+    previous_leaders: Vec<Option<usize>>,
+    /// The leader of each group added so far.
+    chosen_leaders: Vec<usize>,
+    /// How many of the added groups each node leads.
+    leader_counts: Vec<usize>,
 }
 
-impl Leaders {
-    fn of(groups: &[GroupInfo], policy: &Policy) -> Self {
+impl LeaderAssignment {
+    fn new(groups: &[GroupInfo], policy: &Policy) -> Self {
         let nodes: BTreeSet<NodeId> =
             groups.iter().flat_map(|group| &group.members).copied().collect();
         let nodes: Vec<NodeId> = nodes.into_iter().collect();
         let place = |node: &NodeId| nodes.binary_search(node).expect("a member of some group");
         let members =
-            groups.iter().map(|group| candidates(group, policy).iter().map(place).collect());
+            groups.iter().map(|group| leader_candidates(group, policy).iter().map(place).collect());
         let before = |group: &GroupInfo| {
             let leader = &group.preferred_leader;
             group.members.contains(leader).then(|| place(leader))
         };
         Self {
             groups: groups.iter().map(|group| group.id).collect(),
-            members: members.collect(),
-            before: groups.iter().map(before).collect(),
-            chosen: Vec::with_capacity(groups.len()),
-            leads: vec![0; nodes.len()],
+            candidates: members.collect(),
+            previous_leaders: groups.iter().map(before).collect(),
+            chosen_leaders: Vec::with_capacity(groups.len()),
+            leader_counts: vec![0; nodes.len()],
             nodes,
         }
     }
 
-    /// One more group is to have a leader: of all nodes that can lead one more, if others hand on what they
-    /// lead, one that leads least; of those, the one at which the fewest leaders change; and where the group had no
-    /// leader, the one whose cores have room for it.
-    fn add(&mut self, group: usize) {
-        let (ways, neighbours) = (self.ways_for(group), self.neighbours_of(group));
+    /// Assigns a leader to one more group, possibly by shifting other leaderships. Prefers the node that leads the
+    /// fewest groups, then the fewest leader changes, then the fewest core collisions.
+    fn add_group(&mut self, group: usize) {
+        let (ways, neighbours) = (self.shortest_paths(group), self.core_collisions(group));
         let reached = |node: &usize| ways[*node].is_some();
         let nodes = (0..self.nodes.len()).filter(reached);
-        let changes = |node: usize| ways[node].map(|way| way.changes);
-        let cost = |&node: &usize| (self.leads[node], changes(node), neighbours[node], node);
+        let changes = |node: usize| ways[node].map(|way| way.leader_changes);
+        let cost =
+            |&node: &usize| (self.leader_counts[node], changes(node), neighbours[node], node);
         let mut node = nodes.min_by_key(cost).expect("a group has members");
-        self.leads[node] += 1;
-        self.chosen.push(node);
+        self.leader_counts[node] += 1;
+        self.chosen_leaders.push(node);
         while let Some(way) = ways[node] {
-            let from = std::mem::replace(&mut self.chosen[way.group], node);
+            let from = std::mem::replace(&mut self.chosen_leaders[way.group], node);
             if way.group == group {
                 return;
             }
@@ -362,36 +358,37 @@ impl Leaders {
         }
     }
 
-    /// How many groups of each node would share a core with this one, added up over the numbers of cores that a
-    /// node may have. Nothing is asked of a group that had a leader.
-    fn neighbours_of(&self, group: usize) -> Vec<usize> {
+    /// Counts, per node, the led groups that would share a core with `group`, summed over the possible core counts.
+    /// Returns zeros for a group that already had a leader.
+    fn core_collisions(&self, group: usize) -> Vec<usize> {
         let mut neighbours = vec![0; self.nodes.len()];
-        if self.before[group].is_none() {
-            for (other, &leader) in self.chosen.iter().enumerate() {
+        if self.previous_leaders[group].is_none() {
+            for (other, &leader) in self.chosen_leaders.iter().enumerate() {
                 let distance = self.groups[other].0.abs_diff(self.groups[group].0);
-                let shared = (2..=CORES_CONSIDERED).filter(|cores| distance.is_multiple_of(*cores));
+                let shared =
+                    (2..=BALANCED_CORES_MAX).filter(|cores| distance.is_multiple_of(*cores));
                 neighbours[leader] += shared.count();
             }
         }
         neighbours
     }
 
-    /// The cheapest way for each node to come to lead one more, by Bellman and Ford.
-    fn ways_for(&self, group: usize) -> Vec<Option<Way>> {
+    /// Finds each node's cheapest augmenting path for leading one more group (Bellman-Ford).
+    fn shortest_paths(&self, group: usize) -> Vec<Option<PathEdge>> {
         let mut ways = vec![None; self.nodes.len()];
-        for &node in &self.members[group] {
-            ways[node] = Some(Way { group, changes: self.change(group, node) });
+        for &node in &self.candidates[group] {
+            ways[node] = Some(PathEdge { group, leader_changes: self.change_cost(group, node) });
         }
         let mut is_new = true;
         while is_new {
             is_new = false;
-            for (group, &leader) in self.chosen.iter().enumerate() {
+            for (group, &leader) in self.chosen_leaders.iter().enumerate() {
                 let Some(to_leader) = ways[leader] else { continue };
-                let handed_on = to_leader.changes - self.change(group, leader);
-                for &node in &self.members[group] {
-                    let changes = handed_on + self.change(group, node);
-                    if ways[node].is_none_or(|way| changes < way.changes) {
-                        ways[node] = Some(Way { group, changes });
+                let handed_on = to_leader.leader_changes - self.change_cost(group, leader);
+                for &node in &self.candidates[group] {
+                    let leader_changes = handed_on + self.change_cost(group, node);
+                    if ways[node].is_none_or(|way| leader_changes < way.leader_changes) {
+                        ways[node] = Some(PathEdge { group, leader_changes });
                         is_new = true;
                     }
                 }
@@ -400,19 +397,19 @@ impl Leaders {
         ways
     }
 
-    /// 1 if `node` would be a new leader of `group`.
-    fn change(&self, group: usize, node: usize) -> i64 {
-        i64::from(self.before[group].is_some_and(|before| before != node))
+    /// Returns 1 if choosing `node` would change the leader of `group`, else 0.
+    fn change_cost(&self, group: usize, node: usize) -> i64 {
+        i64::from(self.previous_leaders[group].is_some_and(|before| before != node))
     }
 }
 
-/// How a node comes to lead one more group.
+/// The last edge of an augmenting path, by which a node gains one leadership.
 #[derive(Clone, Copy, Debug)]
-struct Way {
-    /// Which: the one that is added, or one that its leader hands on because it gets another, and so on.
+struct PathEdge {
+    /// The group that the node gains: the added one, or one whose leader gains another in exchange.
     group: usize,
-    /// By how much this changes the number of groups whose leader changes.
-    changes: i64,
+    /// The path's net effect on the number of leader changes.
+    leader_changes: i64,
 }
 
 #[cfg(test)]

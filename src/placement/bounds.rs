@@ -1,15 +1,15 @@
-//! The numbers that every cluster has in common.
+//! Constants and limits that are the same in every cluster.
 
 use sunstar_base::GroupId;
 
-/// The group that keeps the map.
+/// The shard master's group, which stores the shard map.
 pub const META: GroupId = GroupId(0);
 
-/// The epoch of a first start.
+/// The epoch of a new cluster's shard map.
 pub const FIRST_EPOCH: u64 = 1;
 
-/// Groups that a cluster may have, at most.
+/// The maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 4_096;
 
-/// Replicas of a group, where there are that many nodes and the [`Policy`](super::Policy) says nothing else.
+/// The default number of replicas per group; see [`Policy`](super::Policy).
 pub const REPLICAS: usize = 3;

@@ -1,25 +1,25 @@
-//! What the shard master has a node do, in its answer to a report.
+//! The tasks that the shard master assigns to a node in response to its report.
 
 use serde::{Deserialize, Serialize};
 use sunstar_base::NodeId;
 
-/// Work that blocks, and so falls to a node's threads.
+/// Blocking tasks that the shard master assigns to a node's background threads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Chores {
-    /// Let these nodes in with their new data directories.
+pub struct Tasks {
+    /// The nodes to readmit with their new data directories.
     pub readmit: Vec<NodeId>,
-    /// Take a backup below this location.
+    /// The location below which to take a backup.
     pub back_up: Option<String>,
-    /// Another node misses its backups, so take none in a directory that shows no earlier one.
+    /// Whether another node cannot find its backups. If so, a directory without earlier backups must not be used.
     pub doubts_directory: bool,
-    /// Compare the list with the store, and delete what has expired. It is the time of the schedule's last success.
+    /// If set, reconcile the catalogue with the store and delete expired backups. Holds the time of the last success.
     pub tidy: Option<u64>,
-    /// What a shard master of release 0.1.3 wants deleted. Nodes do not obey: it has checked no later backup.
+    /// Backups that a shard master of release 0.1.3 wants deleted. Ignored, because it has verified no later backup.
     pub delete: Vec<String>,
 }
 
-impl Chores {
+impl Tasks {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }

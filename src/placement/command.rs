@@ -1,4 +1,4 @@
-//! What is asked of the shard master, and why it may refuse.
+//! The shard master's commands, and the reasons for rejecting them.
 
 use std::fmt;
 
@@ -6,122 +6,120 @@ use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
 use super::{
-    Action, Amendment, CatalogueChange, GROUPS_MAX, Layout, Losses, NodeInfo, PolicyChange, Step,
+    Action, CatalogueChange, GROUPS_MAX, Layout, Losses, MapAmendment, NodeInfo, PolicyChange, Step,
 };
 
-/// What an administrator asks for.
+/// A change to the shard master's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// So many new groups, with an even share of the slots.
+    /// Adds groups, and gives them an even share of the slots.
     Join {
-        /// How many.
+        /// The number of groups to add.
         groups: u32,
-        /// How many lanes each is to have: so many of its members lead.
+        /// The number of lanes, and so of leaders, in each new group.
         lanes: u16,
-        /// Which incarnation each node is, as far as is known; ascending.
+        /// The known incarnation of each node, ascending by node.
         incarnations: Vec<(NodeId, Incarnation)>,
     },
-    /// These groups are to own nothing; their slots go to the others.
+    /// Marks groups as leaving, and gives their slots to the remaining groups.
     Leave {
-        /// Which.
+        /// The groups that leave.
         groups: Vec<GroupId>,
     },
-    /// These slots are to be this group's. The next join or leave evens out again.
+    /// Moves slots to one group. The next join or leave rebalances them.
     Move {
-        /// Which.
+        /// The slots to move.
         slots: Vec<Slot>,
-        /// Whose they become.
+        /// The destination group.
         to: GroupId,
     },
-    /// A new node; or one that is known, with other addresses.
+    /// Adds a node, or updates the addresses of a known node.
     AddNode(NodeInfo),
-    /// A node is to hold nothing.
+    /// Moves all replicas off a node.
     Drain(NodeId),
-    /// A node that was to hold nothing may hold replicas again.
+    /// Lets a draining node hold replicas again.
     Undrain(NodeId),
-    /// A drained node belongs to the cluster no longer.
+    /// Removes a drained node from the cluster.
     RemoveNode(NodeId),
-    /// A group that has left is listed no longer.
+    /// Removes a group that has left from the map.
     Forget(GroupId),
-    /// Somebody gave a group these members by hand, and it has them: the map takes note. Of those that may hold
-    /// nothing others take the place.
+    /// Records a membership change that an operator has already made. Members that may not hold replicas are replaced.
     SetMembers {
-        /// Which.
+        /// The group whose members changed.
         group: GroupId,
-        /// They.
+        /// The group's new members.
         members: Vec<NodeId>,
-        /// It had the members that the map gave it in this epoch before. Since then the map may have given it
-        /// others: those count.
-        since: u64,
+        /// The group's `epoch` before the operator's change. A later member assignment in the map takes precedence.
+        epoch: u64,
     },
-    /// Somebody had a member lead a group by hand: it is to lead from now on.
+    /// Makes the leader that an operator has chosen a group's preferred leader.
     SetLeader {
         /// The group, or from cluster version 6 on one of its lanes.
         group: GroupId,
-        /// The member.
+        /// The new preferred leader.
         leader: NodeId,
     },
-    /// The slots are to be gathered or spread.
+    /// Gathers the slots in few groups, or spreads them over all groups.
     Arrange(Layout),
-    /// The same as `AddNode`, for a node in this zone.
+    /// Like `AddNode`, and also sets the node's zone.
     AddNodeIn(NodeInfo, String),
-    /// The rules of placement change.
+    /// Changes the placement policy.
     SetPolicy(PolicyChange),
-    /// The cluster takes a step by itself.
+    /// Applies an automatic repair or balancing step.
     Take(Step),
-    /// The list of backups, or their schedule, changes.
+    /// Changes the list of backups or their schedule.
     Catalogue(CatalogueChange),
-    /// A command that changes the map, and then the amendment. Of an `Arrange` only the amendment moves slots.
-    Amended(Box<Command>, Amendment),
+    /// Applies a command and then an amendment. For `Arrange`, only the amendment moves slots.
+    Amended(Box<Command>, MapAmendment),
 }
 
 impl Command {
-    /// With the amendment, if there is one.
+    /// Attaches `amendment` to the command, if there is one.
     #[must_use]
-    pub fn amended(self, amendment: Option<Amendment>) -> Self {
+    pub fn with_amendment(self, amendment: Option<MapAmendment>) -> Self {
         match amendment {
             Some(amendment) => Self::Amended(Box::new(self), amendment),
             None => self,
         }
     }
 
-    /// Without an amendment.
+    /// Returns the command without its amendment.
     #[must_use]
-    pub fn plain(&self) -> &Self {
+    pub fn base(&self) -> &Self {
         if let Self::Amended(plain, _) = self { plain } else { self }
     }
 
-    /// Gives the groups that the cluster adds by itself the incarnations of the nodes.
-    pub fn name_founders(&mut self, known: &[(NodeId, Incarnation)]) {
+    /// Records the nodes' incarnations for any groups that an automatic step or an amendment adds.
+    pub fn set_founders(&mut self, known: &[(NodeId, Incarnation)]) {
         match self {
             Self::Take(Step { action: Action::AddGroup { incarnations, .. }, .. }) => {
                 known.clone_into(incarnations);
             }
             Self::Amended(plain, amendment) => {
-                plain.name_founders(known);
+                plain.set_founders(known);
                 known.clone_into(&mut amendment.incarnations);
             }
             _ => {}
         }
     }
 
-    /// Whether programs before cluster version 5 cannot read it, or would read another.
+    /// Whether releases before cluster version 5 would reject or misread the command.
     pub fn needs_version_5(&self) -> bool {
         use Command::{AddNodeIn, Arrange, Catalogue, SetPolicy, Take};
-        matches!(self.plain(), Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
+        matches!(self.base(), Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
     }
 
-    /// Whether it chooses the leader of a lane other than a group's first. Before cluster version 6 that is refused.
+    /// Whether the command sets the leader of a lane other than lane 0, which requires cluster version 6.
     pub const fn chooses_lane_leader(&self) -> bool {
         matches!(self, Self::SetLeader { group, .. } if group.lane() > 0)
     }
 }
 
-/// Why a command changes nothing.
+/// Why the shard master rejected a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// All that the command asks for is so already, whoever saw to it. So whoever repeats a command whose
-    /// answer was lost may take it for done; a `Join` alone asks for more each time.
+    /// The requested state already holds. A caller that retries after a lost response may treat this as success. Only
+    /// `Join` is not idempotent.
     #[error("nothing would change")]
     NoChange,
     /// The meta group owns no slots and never leaves.
@@ -130,22 +128,22 @@ pub enum Refusal {
     /// There is no such group.
     #[error("there is no {0}")]
     UnknownGroup(GroupId),
-    /// The group is on its way out.
+    /// The group is leaving, so it cannot be given slots.
     #[error("{0} is leaving")]
-    Leaving(GroupId),
-    /// The group owns slots, or may be given some.
+    GroupLeaving(GroupId),
+    /// The group cannot be forgotten, because it is not leaving.
     #[error("{0} is not leaving")]
     NotLeaving(GroupId),
     /// No group would be left to own the slots.
     #[error("no group would be left to own the slots")]
     LastGroup,
-    /// More groups than a cluster may have.
+    /// The cluster would exceed its maximum number of groups.
     #[error("a cluster has at most {GROUPS_MAX} groups")]
     TooManyGroups,
-    /// Two lanes that one node leads are worth no more than one.
+    /// More lanes than replicas were requested. A second lane led by the same node gains nothing.
     #[error("{lanes} lanes, but a group would have {replicas} replicas: no more of them can lead")]
     TooManyLanes {
-        /// How many were asked for.
+        /// The requested number of lanes.
         lanes: usize,
         /// How many members a group would have.
         replicas: usize,
@@ -153,64 +151,64 @@ pub enum Refusal {
     /// There is no such node.
     #[error("there is no {0}")]
     UnknownNode(NodeId),
-    /// More nodes than a cluster may have.
+    /// The cluster would exceed its maximum number of nodes.
     #[error(
         "a cluster has at most {NODES_MAX} nodes, and {FIRST_NODES_MAX} under cluster version 1"
     )]
     TooManyNodes,
-    /// Zero is never a node.
+    /// Node ID 0 is reserved.
     #[error("0 is no node's id")]
     ZeroNode,
-    /// No address is so long.
+    /// A node's address is too long.
     #[error("an address of {length} bytes; at most {ADDRESS_MAX} are accepted")]
     LongAddress {
-        /// Its bytes.
+        /// The length of the address in bytes.
         length: usize,
     },
-    /// Another node listens there.
+    /// Another node already uses the address.
     #[error("{node} listens on {address} already")]
     AddressTaken {
-        /// Who does.
+        /// The node that uses the address.
         node: NodeId,
-        /// Where.
+        /// The conflicting address.
         address: String,
     },
-    /// Groups would be left with fewer replicas.
+    /// Too few nodes would remain for some group's replicas.
     #[error("{group} would be left with {left} of its {replicas} replicas")]
     TooFewNodes {
-        /// One of them.
+        /// One of the affected groups.
         group: GroupId,
-        /// How many it has.
+        /// The group's current number of replicas.
         replicas: usize,
-        /// How many there is room for.
+        /// The number of nodes that could still hold a replica.
         left: usize,
     },
-    /// The node may hold replicas.
+    /// The node cannot be removed, because it is not drained.
     #[error("{0} is not drained")]
     NotDrained(NodeId),
-    /// Group 0 was recovered, and may have lost epochs that others know.
+    /// The shard master is recovering from a lost quorum, and may lack epochs that other groups have seen.
     #[error("the shard map changes again once the groups are reconciled after `recover-quorum`")]
     Recovering,
-    /// The number of replicas is none that may be chosen, or there are too few nodes for it.
+    /// The replica count is unsupported, or exceeds the number of nodes.
     #[error(
         "a group can have 1, 3, 5 or 7 replicas, each on one of the {nodes} nodes, but not {replicas}"
     )]
     Replicas {
-        /// How many were asked for.
+        /// The requested number of replicas.
         replicas: usize,
-        /// The nodes that are neither draining nor replaced.
+        /// The number of nodes that are neither draining nor replaced.
         nodes: usize,
     },
 }
 
 impl Refusal {
-    /// What whoever asked can do about it.
+    /// Returns advice for the operator on how to resolve the rejection.
     pub const fn remedy(&self) -> &'static str {
         match self {
             Self::NoChange => "nothing is left to do",
             Self::MetaGroup => "name another group: `sunstar ctl groups` lists them",
             Self::UnknownGroup(_) => "`sunstar ctl groups` lists the groups",
-            Self::Leaving(_) => "name a group that stays: `sunstar ctl groups` lists them",
+            Self::GroupLeaving(_) => "name a group that stays: `sunstar ctl groups` lists them",
             Self::NotLeaving(_) => "have it give its slots away first: `sunstar ctl leave`",
             Self::LastGroup => "add another one first: `sunstar ctl join`",
             Self::TooManyGroups => "have fewer, or have some leave first: `sunstar ctl leave`",
@@ -234,52 +232,52 @@ impl Refusal {
     }
 }
 
-/// Which command began an epoch, in little room.
+/// A compact summary of the command that started an epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// [`Command::Join`].
+    /// Groups were added by [`Command::Join`].
     Join {
-        /// How many came.
+        /// The number of added groups.
         groups: u32,
     },
-    /// [`Command::Leave`].
+    /// Groups were marked as leaving by [`Command::Leave`].
     Leave {
-        /// Who had not been leaving before.
+        /// The groups that were newly marked as leaving.
         groups: Vec<GroupId>,
     },
-    /// [`Command::Move`].
+    /// Slots were moved by [`Command::Move`].
     Move {
-        /// How many changed hands.
+        /// The number of slots that changed owner.
         slots: u32,
-        /// Whose they became.
+        /// The destination group.
         to: GroupId,
     },
-    /// [`Command::AddNode`].
+    /// A node was added or given new addresses by [`Command::AddNode`].
     AddNode(NodeId),
-    /// [`Command::Drain`].
+    /// A node was marked as draining by [`Command::Drain`].
     Drain(NodeId),
-    /// [`Command::Undrain`].
+    /// A node's drain was cancelled by [`Command::Undrain`].
     Undrain(NodeId),
-    /// [`Command::RemoveNode`].
+    /// A drained node was removed by [`Command::RemoveNode`].
     RemoveNode(NodeId),
-    /// [`Command::Forget`].
+    /// A group that had left was removed from the map by [`Command::Forget`].
     Forget(GroupId),
-    /// [`Command::SetMembers`].
+    /// A manual membership change was recorded by [`Command::SetMembers`].
     SetMembers(GroupId),
-    /// [`Command::SetLeader`].
+    /// A preferred leader was chosen by [`Command::SetLeader`].
     SetLeader {
-        /// Of whom.
+        /// The group whose preferred leader changed.
         group: GroupId,
-        /// Who leads.
+        /// The new preferred leader.
         leader: NodeId,
     },
-    /// [`Master::reconcile`](super::Master::reconcile).
+    /// The map was rebuilt after a lost quorum, by [`Master::reconcile`](super::Master::reconcile).
     Recover(Losses),
-    /// [`Command::Arrange`].
-    Arrange(Layout),
-    /// [`Command::SetPolicy`], in words.
+    /// The distribution of slots over groups was changed by [`Command::Arrange`].
+    SetLayout(Layout),
+    /// [`Command::SetPolicy`], with a human-readable description.
     Policy(String),
-    /// [`Command::Take`], in words.
+    /// An automatic repair or balancing step ([`Command::Take`]), with a human-readable description.
     Step(String),
 }
 
@@ -299,7 +297,7 @@ impl fmt::Display for Reason {
             Self::Forget(group) => write!(f, "forget {group}"),
             Self::SetMembers(group) => write!(f, "members of {group} set by hand"),
             Self::SetLeader { group, leader } => write!(f, "{group} led by {leader} by hand"),
-            Self::Arrange(layout) => write!(f, "slots {layout}"),
+            Self::SetLayout(layout) => write!(f, "slots {layout}"),
             Self::Policy(words) | Self::Step(words) => f.write_str(words),
             Self::Recover(losses) => write!(f, "recovery; {losses}"),
         }

@@ -1,4 +1,4 @@
-//! What can be wrong with a map, or with the shard master's stored state.
+//! Validation errors of a shard map and of the shard master's stored state.
 
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
@@ -9,7 +9,7 @@ pub enum PlacementError {
     /// The list of nodes is empty.
     #[error("no nodes: a cluster needs at least one")]
     NoNodes,
-    /// Zero is never a node.
+    /// Node ID 0 is reserved.
     #[error("node id 0 is reserved: number nodes from 1")]
     ZeroNode,
     /// Two nodes share an id.
@@ -18,12 +18,12 @@ pub enum PlacementError {
     /// More nodes than a cluster may have.
     #[error("{0} nodes, but a cluster has at most {NODES_MAX}")]
     TooManyNodes(usize),
-    /// An address longer than any that can be looked up.
+    /// A node's address is too long to be resolved.
     #[error("an address of node {node} has {length} bytes; {ADDRESS_MAX} are accepted")]
     LongAddress {
-        /// The node.
+        /// The node whose address is too long.
         node: NodeId,
-        /// Bytes of the address.
+        /// The length of the address in bytes.
         length: usize,
     },
     /// No group would own the slots.
@@ -32,12 +32,12 @@ pub enum PlacementError {
     /// More groups than slots.
     #[error("{0} groups, but there are only {SLOT_COUNT} slots to own")]
     TooManyGroups(u32),
-    /// Group 0 is the meta group's.
+    /// A data group has ID 0, which is reserved for the meta group.
     #[error("group 0 is reserved for the shard master: number groups from 1")]
     ZeroGroup,
-    /// The shard master's group has another id.
+    /// The shard master's group has an ID other than 0.
     #[error("the shard master's group is group 0, not {0}")]
-    NotMeta(GroupId),
+    InvalidMetaId(GroupId),
     /// Two groups share an id.
     #[error("group {0} is listed twice")]
     DuplicateGroup(GroupId),
@@ -47,55 +47,54 @@ pub enum PlacementError {
     /// A group names a node that is not listed.
     #[error("group {group} names node {node}, which is not listed")]
     UnknownNode {
-        /// The group.
+        /// The group that names the unlisted node.
         group: GroupId,
         /// The node that is not listed.
         node: NodeId,
     },
-    /// An incarnation of a node is named that did not found the group.
+    /// A group lists an incarnation for a node that was not one of its initial members.
     #[error("group {group} began with a disk of node {node}, which is not among its founders")]
     NotAFounder {
-        /// The group.
+        /// The group that lists the incarnation.
         group: GroupId,
-        /// The node.
+        /// The node that was not an initial member.
         node: NodeId,
     },
     /// The preferred leader holds no replica.
     #[error("group {group} is to be led by node {node}, which is not among its members")]
     LeaderNotMember {
-        /// The group.
+        /// The group whose preferred leader is not a member.
         group: GroupId,
         /// The preferred leader.
         node: NodeId,
     },
-    /// A lane of no listed group, one behind a number that no lane has, or one that is held by others than its
-    /// group.
+    /// A lane has no listed group, follows a gap in the lane numbers, or has different members than its group.
     #[error("{0} is not where the group is that it is a lane of")]
-    LaneElsewhere(GroupId),
-    /// A node is to hold nothing that is not listed.
+    InvalidLane(GroupId),
+    /// An unlisted node is marked as draining.
     #[error("node {0} is draining, but it is not listed")]
     UnknownDraining(NodeId),
-    /// A group is to own nothing that is not listed.
+    /// An unlisted group is marked as leaving.
     #[error("group {0} is leaving, but it is not listed")]
     UnknownLeaving(GroupId),
     /// A slot belongs to no listed group, or to several.
     #[error("slot {0} does not belong to exactly one listed group")]
-    SlotOwners(u16),
-    /// Epochs are counted from 1, and never so far.
+    BadOwner(u16),
+    /// The epoch is 0 or implausibly large.
     #[error("no map has the epoch {0}")]
-    Epoch(u64),
-    /// What a map says of who had what before is nothing that can have been.
+    InvalidEpoch(u64),
+    /// The map's record of the slots that moved in this epoch is invalid.
     #[error("what is said to have changed hands in epoch {0} cannot be")]
-    Handover(u64),
-    /// The epochs that a master remembers are not consecutive, or do not lead to its latest.
+    BadHandover(u64),
+    /// The stored history has a gap, or does not lead to the latest map.
     #[error("what is remembered of epoch {0} does not fit the epoch after it")]
-    Past(u64),
-    /// A group has an id that was never given.
+    InvalidHistory(u64),
+    /// A group has an ID that has not been allocated yet.
     #[error("the next group would be {next}, but there is a group {group} already")]
-    NextGroup {
-        /// The id to be given next.
+    UnallocatedGroupId {
+        /// The next ID to allocate.
         next: GroupId,
-        /// The highest there is.
+        /// The highest existing group ID.
         group: GroupId,
     },
 }

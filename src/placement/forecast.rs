@@ -1,4 +1,4 @@
-//! What spreading the slots over all groups would do to the throughput.
+//! Predicts how spreading the slots over all groups would change throughput.
 //!
 //! Every replica executes every write, so spreading gains only by using more cores of each node. The model therefore
 //! looks at one node: the one with the busiest core that runs an owner of slots.
@@ -9,9 +9,10 @@
 //!               the sum over the kinds of commands of their share × their cost     how much more work each command would be
 //! ```
 //!
-//! A command on one slot costs 1.25 times as much, because batches get smaller. One that is pipelined between slots was measured
-//! to cost about 2.5 + 0.2 × groups, and one that uses several 4 + 0.6 × groups: three nodes of four cores, 50 clients, and 4 and 12
-//! groups beside one. Both count twice, because such commands are also the heavier ones and the cluster does not undo a wrong step.
+//! A command on one slot costs 1.25 times as much, because batches get smaller. One that is pipelined between slots was
+//! measured to cost about 2.5 + 0.2 × groups, and one that uses several 4 + 0.6 × groups: three nodes of four cores, 50
+//! clients, and 4 and 12 groups against one. Both costs are doubled, because such commands are also the heavier ones
+//! and the cluster does not undo a wrong step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,41 +22,42 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::ShardMap;
 
-/// From here on a core is the limit. It never gets to 100 while its clients wait for the disk.
-const FULL_PERCENT: u32 = 80;
+/// The utilization at which a core is the bottleneck. It never reaches 100 while clients wait for the disk.
+const SATURATED_PERCENT: u32 = 80;
 
-/// A smaller gain is within the model's error.
-const WORTHWHILE_PERCENT: u32 = 130;
+/// Slots are spread over more groups only if predicted throughput reaches this percentage. Less is within model error.
+const SPEEDUP_PERCENT_MIN: u32 = 130;
 
-/// What a command costs once the slots are spread: if it uses one slot, is pipelined between slots, or uses several.
-const LOCAL: Cost = Cost { percent: 125, percent_per_group: 0 };
-const PIPELINED: Cost = Cost { percent: 500, percent_per_group: 40 };
-const MULTI_SLOT: Cost = Cost { percent: 800, percent_per_group: 120 };
+/// The costs of single-slot, pipelined and multi-slot commands once the slots are spread.
+const SINGLE_SLOT_COST: CommandCpuCost = CommandCpuCost { base_percent: 125, percent_per_group: 0 };
+const PIPELINED_COST: CommandCpuCost = CommandCpuCost { base_percent: 500, percent_per_group: 40 };
+const MULTI_SLOT_COST: CommandCpuCost =
+    CommandCpuCost { base_percent: 800, percent_per_group: 120 };
 
-/// Data is being loaded if so many of the commands add a key, or `LOADED_BYTES`. That ends by itself, and says nothing
-/// of the work that follows.
-const LOADING_PERCENT: u32 = 90;
-const LOADED_BYTES: u64 = 1 << 10;
+/// The workload counts as a bulk load if this share of commands adds a key or `BULK_LOAD_BYTES`. A bulk load is
+/// temporary, and does not predict the later workload.
+const BULK_LOAD_PERCENT: u32 = 90;
+const BULK_LOAD_BYTES: u64 = 1 << 10;
 
-/// The CPU time of a command on spread slots, relative to that on gathered ones.
-struct Cost {
-    percent: u64,
+/// A command's CPU time with slots spread over all groups, relative to its time with slots in few groups.
+struct CommandCpuCost {
+    base_percent: u64,
     percent_per_group: u64,
 }
 
-/// What a node has measured of late. Times are microseconds per second, and counts are per second.
+/// A node's recent load measurements. Times are microseconds per second, and counts are per second.
 ///
 /// Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeLoad {
-    /// Its cores, in order.
+    /// The load of each core, by core ID.
     pub cores: Vec<CoreLoad>,
-    /// The same for nodes that share a machine.
+    /// An ID shared by all nodes on the same machine.
     pub machine: u32,
-    /// CPU time that the node could have had besides.
+    /// Idle CPU time that was available to the node.
     pub spare_cpu: u32,
-    /// Commands that its gateways kept in order between slots.
+    /// Pipelined commands that the node's gateways had to order across slots.
     pub pipelined: u32,
 }
 
@@ -63,55 +65,55 @@ pub struct NodeLoad {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CoreLoad {
-    /// Time in which it worked.
+    /// The CPU time that the core used.
     pub cpu: u32,
-    /// Time in which it had work, and waited for a CPU.
+    /// The time that the core was runnable but waited for a CPU.
     pub queued: u32,
-    /// Writes and reads that its replicas executed.
+    /// Writes and reads that the core's replicas executed.
     pub commands: u32,
-    /// Those that used keys of several slots.
+    /// Commands that used keys of several slots.
     pub multi_slot: u32,
-    /// Those whose slots were sampled.
+    /// Commands whose slot was sampled.
     pub samples: u32,
-    /// Samples with the same slot as the one before.
+    /// Samples with the same slot as the previous sample.
     pub repeats: u32,
-    /// The growth of its replicas in keys.
+    /// The growth of the core's replicas, in keys.
     pub new_keys: u32,
-    /// The same in bytes.
+    /// The growth of the core's replicas, in bytes.
     pub new_bytes: u32,
 }
 
-/// The model's inputs and its result.
+/// The throughput predicted if slots were spread over all groups, and the inputs of that prediction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Forecast {
-    /// The node with the busiest core that runs an owner of slots.
+    /// The node with the busiest core, among the cores that run a slot-owning group.
     pub node: NodeId,
-    /// The share of time in which that core did not wait for work.
+    /// The utilization of the busiest core.
     pub busy_percent: u32,
-    /// The work that the node's cores could do, relative to what they do when that one is full.
+    /// The capacity of all the node's cores, relative to their work when the busiest core is saturated.
     pub cores_percent: u32,
-    /// The same for the CPUs of its machine.
+    /// The capacity of the machine's CPUs, relative to their work when the busiest core is saturated.
     pub cpus_percent: u32,
-    /// The share of commands on the hottest slot, at most.
+    /// An upper bound on the share of commands that use the hottest slot.
     pub hot_slot_percent: u32,
     /// The share of commands that use several slots, or are pipelined between slots.
     pub crossing_percent: u32,
     /// The share of commands that add data.
     pub loading_percent: u32,
-    /// The throughput with spread slots, relative to the highest without.
+    /// The predicted throughput with spread slots, relative to the peak throughput of the current layout.
     pub throughput_percent: u32,
 }
 
 impl Forecast {
-    /// Applies the model; nothing if no node with slots has reported.
-    pub fn of(map: &ShardMap, loads: &BTreeMap<NodeId, NodeLoad>) -> Option<Self> {
+    /// Computes the forecast. Returns `None` if no node with slots has reported.
+    pub fn from_loads(map: &ShardMap, loads: &BTreeMap<NodeId, NodeLoad>) -> Option<Self> {
         let (node, core) = busiest_owner(map, loads)?;
         let load = &loads[&node];
-        let busy_percent = share(core.busy(), 1_000_000);
+        let busy_percent = capped_percent(core.busy_micros(), 1_000_000);
 
-        let held = map.staying().filter(|group| group.members.contains(&node));
-        let homes: BTreeSet<_> = held.filter_map(|group| load.home_of(group.id)).collect();
+        let held = map.active().filter(|group| group.members.contains(&node));
+        let homes: BTreeSet<_> = held.filter_map(|group| load.home_core(group.id)).collect();
         let cores_percent =
             percent(homes.len() as u64 * u64::from(core.cpu), load.sum(|it| it.cpu));
 
@@ -120,23 +122,26 @@ impl Forecast {
         let available = used + u64::from(load.spare_cpu);
         let cpus_percent = percent(available * u64::from(busy_percent), used * 100);
 
-        // Two samples agree with a probability of the sum of the slots' squared shares.
+        // The probability that two sampled commands use the same slot is the sum of the slots' squared traffic shares.
         let squares = (u64::from(core.repeats) * 10_000).checked_div(core.samples.into());
-        let hot_slot_percent = squares.map_or(100, |squares| share(squares.isqrt(), 100));
+        let hot_slot_percent = squares.map_or(100, |squares| capped_percent(squares.isqrt(), 100));
 
         let commands = load.sum(|it| it.commands);
         let pipelined: u64 = loads.values().map(|it| u64::from(it.pipelined)).sum();
         let multi_slot = load.sum(|it| it.multi_slot);
-        let crossing_percent = share(multi_slot + pipelined, commands);
-        let added = load.sum(|it| it.new_keys).max(load.sum(|it| it.new_bytes) / LOADED_BYTES);
+        let crossing_percent = capped_percent(multi_slot + pipelined, commands);
+        let added = load.sum(|it| it.new_keys).max(load.sum(|it| it.new_bytes) / BULK_LOAD_BYTES);
 
         let capacity = cores_percent.min(cpus_percent).min(percent(100, hot_slot_percent.into()));
-        let (crossing, groups) = (u64::from(crossing_percent), map.staying().count() as u64);
-        let several = u64::from(share(multi_slot, commands));
-        let kinds =
-            [(LOCAL, 100 - crossing), (PIPELINED, crossing - several), (MULTI_SLOT, several)];
-        let costs =
-            kinds.map(|(cost, share)| share * (cost.percent + groups * cost.percent_per_group));
+        let (crossing, groups) = (u64::from(crossing_percent), map.active().count() as u64);
+        let several = u64::from(capped_percent(multi_slot, commands));
+        let kinds = [
+            (SINGLE_SLOT_COST, 100 - crossing),
+            (PIPELINED_COST, crossing - several),
+            (MULTI_SLOT_COST, several),
+        ];
+        let costs = kinds
+            .map(|(cost, share)| share * (cost.base_percent + groups * cost.percent_per_group));
         let cost = costs.iter().sum::<u64>() / 100;
         Some(Self {
             node,
@@ -145,26 +150,26 @@ impl Forecast {
             cpus_percent,
             hot_slot_percent,
             crossing_percent,
-            loading_percent: share(added, commands),
+            loading_percent: capped_percent(added, commands),
             throughput_percent: percent(capacity.into(), cost),
         })
     }
 
-    /// Why the slots should stay together, if they should.
-    pub const fn objection(&self) -> Option<&'static str> {
-        if self.busy_percent < FULL_PERCENT {
+    /// Returns the reason not to spread the slots over more groups, if there is one.
+    pub const fn reason_not_to_spread(&self) -> Option<&'static str> {
+        if self.busy_percent < SATURATED_PERCENT {
             Some("no core is full")
-        } else if self.loading_percent >= LOADING_PERCENT {
+        } else if self.loading_percent >= BULK_LOAD_PERCENT {
             Some("data is being loaded")
-        } else if self.throughput_percent < WORTHWHILE_PERCENT {
+        } else if self.throughput_percent < SPEEDUP_PERCENT_MIN {
             Some("spreading would gain too little")
         } else {
             None
         }
     }
 
-    /// All percentages, by name.
-    pub const fn figures(&self) -> [(&'static str, u32); 7] {
+    /// Returns each of the forecast's percentages with its name.
+    pub const fn percentages(&self) -> [(&'static str, u32); 7] {
         [
             ("busy", self.busy_percent),
             ("cores", self.cores_percent),
@@ -179,12 +184,12 @@ impl Forecast {
 
 impl fmt::Display for Forecast {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = self.objection().unwrap_or("spreading pays if this load lasts");
-        // The other figures of a core that is nearly idle are noise.
-        if self.busy_percent < FULL_PERCENT {
+        let verdict = self.reason_not_to_spread().unwrap_or("spreading pays if this load lasts");
+        // A nearly idle core's measurements are mostly noise.
+        if self.busy_percent < SATURATED_PERCENT {
             return write!(f, "{verdict} ({}: busy {}%)", self.node, self.busy_percent);
         }
-        let figures = self.figures().map(|(name, percent)| format!("{name} {percent}%"));
+        let figures = self.percentages().map(|(name, percent)| format!("{name} {percent}%"));
         write!(f, "{verdict} ({}: {})", self.node, figures.join(", "))
     }
 }
@@ -194,14 +199,14 @@ impl NodeLoad {
         self.cores.iter().map(|core| u64::from(figure(core))).sum()
     }
 
-    fn home_of(&self, group: GroupId) -> Option<usize> {
+    fn home_core(&self, group: GroupId) -> Option<usize> {
         let smp = u16::try_from(self.cores.len()).ok().filter(|&smp| smp > 0)?;
         Some(ShardMap::home_core(group, smp).0.into())
     }
 }
 
 impl CoreLoad {
-    fn busy(&self) -> u64 {
+    fn busy_micros(&self) -> u64 {
         u64::from(self.cpu) + u64::from(self.queued)
     }
 }
@@ -211,17 +216,17 @@ fn busiest_owner(map: &ShardMap, loads: &BTreeMap<NodeId, NodeLoad>) -> Option<(
     let replicas = owners.flat_map(|group| group.members.iter().map(|&node| (group.id, node)));
     let cores = replicas.filter_map(|(group, node)| {
         let load = loads.get(&node)?;
-        Some((node, load.cores[load.home_of(group)?]))
+        Some((node, load.cores[load.home_core(group)?]))
     });
-    cores.max_by_key(|(_, core)| core.busy())
+    cores.max_by_key(|(_, core)| core.busy_micros())
 }
 
 fn percent(part: u64, whole: u64) -> u32 {
     u32::try_from(part.saturating_mul(100) / whole.max(1)).unwrap_or(u32::MAX)
 }
 
-/// Counters are read at slightly different moments, so a part may exceed its whole.
-fn share(part: u64, whole: u64) -> u32 {
+/// Returns a percentage capped at 100: counters are read at different moments, so `part` may exceed `whole`.
+fn capped_percent(part: u64, whole: u64) -> u32 {
     percent(part, whole).min(100)
 }
 
@@ -230,58 +235,59 @@ pub(crate) mod tests {
     use super::*;
     use crate::gathering::tests::gathered;
 
-    /// A node with a machine of its own, on which commands on random single keys fill the core of g1.
-    pub(crate) fn full(node: u32, smp: u32) -> NodeLoad {
+    /// Returns the load of a node on its own machine, where random single-key commands saturate the core of g1.
+    pub(crate) fn busy(node: u32, smp: u32) -> NodeLoad {
         let mut cores = vec![CoreLoad { cpu: 50_000, ..CoreLoad::default() }; smp as usize];
         cores[1 % smp as usize] =
             CoreLoad { cpu: 950_000, commands: 10_000, samples: 500, ..CoreLoad::default() };
         NodeLoad { cores, machine: node, spare_cpu: smp * 900_000, pipelined: 0 }
     }
 
-    /// Whether three such nodes should spread, after `change` to each.
-    fn pays(smp: u32, change: fn(&mut NodeLoad)) -> bool {
+    /// Whether three saturated nodes should spread their slots, after `change` is applied to each load.
+    fn spreads(smp: u32, change: fn(&mut NodeLoad)) -> bool {
         let mut loads: BTreeMap<_, _> =
-            (1..=3_u32).map(|id| (NodeId(id.into()), full(id, smp))).collect();
+            (1..=3_u32).map(|id| (NodeId(id.into()), busy(id, smp))).collect();
         loads.values_mut().for_each(change);
-        Forecast::of(gathered(3, smp).latest(), &loads).is_some_and(|it| it.objection().is_none())
+        Forecast::from_loads(gathered(3, smp).latest(), &loads)
+            .is_some_and(|it| it.reason_not_to_spread().is_none())
     }
 
     #[test]
-    fn single_keys_on_a_full_core_gain_from_other_cores() {
-        assert!(pays(2, |_| {}) && pays(8, |_| {}) && pays(64, |_| {}));
-        assert!(pays(8, |it| it.cores[1].multi_slot = 200), "a few cross slots");
+    fn single_key_load_on_a_saturated_core_favours_spreading() {
+        assert!(spreads(2, |_| {}) && spreads(8, |_| {}) && spreads(64, |_| {}));
+        assert!(spreads(8, |it| it.cores[1].multi_slot = 200), "a few cross slots");
         assert!(
-            pays(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000)),
+            spreads(8, |it| (it.cores[1].cpu, it.cores[1].queued) = (125_000, 800_000)),
             "throttled"
         );
     }
 
     #[test]
     fn a_pipelined_command_costs_less_than_one_on_several_slots() {
-        assert!(pays(8, |it| it.pipelined = 400), "the three gateways have 12 % together");
-        assert!(pays(8, |it| it.pipelined = 700), "pipelines share their locks");
-        assert!(!pays(8, |it| it.cores[1].multi_slot = 1_200));
+        assert!(spreads(8, |it| it.pipelined = 400), "the three gateways have 12 % together");
+        assert!(spreads(8, |it| it.pipelined = 700), "pipelines share their locks");
+        assert!(!spreads(8, |it| it.cores[1].multi_slot = 1_200));
     }
 
     #[test]
     fn nothing_is_gained_where_the_core_is_not_the_limit() {
-        assert!(!pays(8, |it| it.cores[1].cpu = 600_000), "not full");
-        assert!(!pays(1, |_| {}), "every replica executes everything");
-        assert!(!pays(8, |it| it.cores = vec![it.cores[1]; 8]), "all cores are full");
-        assert!(pays(8, |it| it.spare_cpu = 2_000_000));
-        assert!(!pays(8, |it| (it.spare_cpu, it.machine) = (2_000_000, 0)), "shared CPUs");
-        assert!(!pays(8, |it| it.cores.clear()), "a report without cores");
+        assert!(!spreads(8, |it| it.cores[1].cpu = 600_000), "not full");
+        assert!(!spreads(1, |_| {}), "every replica executes everything");
+        assert!(!spreads(8, |it| it.cores = vec![it.cores[1]; 8]), "all cores are full");
+        assert!(spreads(8, |it| it.spare_cpu = 2_000_000));
+        assert!(!spreads(8, |it| (it.spare_cpu, it.machine) = (2_000_000, 0)), "shared CPUs");
+        assert!(!spreads(8, |it| it.cores.clear()), "a report without cores");
     }
 
     #[test]
-    fn some_work_stays_together_on_any_number_of_cores() {
+    fn cross_slot_load_is_not_spread_for_any_core_count() {
         for smp in [2, 8, 64] {
-            assert!(!pays(smp, |it| it.cores[1].multi_slot = 3_000));
-            assert!(!pays(smp, |it| it.pipelined = 1_000));
-            assert!(!pays(smp, |it| it.cores[1].repeats = 300), "a hot slot");
-            assert!(!pays(smp, |it| it.cores[1].samples = 0), "one long command");
-            assert!(!pays(smp, |it| it.cores[1].new_keys = 9_900), "an import");
-            assert!(!pays(smp, |it| it.cores[1].new_bytes = 50 << 20), "of large collections");
+            assert!(!spreads(smp, |it| it.cores[1].multi_slot = 3_000));
+            assert!(!spreads(smp, |it| it.pipelined = 1_000));
+            assert!(!spreads(smp, |it| it.cores[1].repeats = 300), "a hot slot");
+            assert!(!spreads(smp, |it| it.cores[1].samples = 0), "one long command");
+            assert!(!spreads(smp, |it| it.cores[1].new_keys = 9_900), "an import");
+            assert!(!spreads(smp, |it| it.cores[1].new_bytes = 50 << 20), "of large collections");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Which groups own the slots in each [`Layout`], as far as the map alone can say.
+//! Chooses the groups that own slots in each [`Layout`], using only the map.
 //!
-//! From cluster version 6 on the leader gathers them in one group if that has room (`planning::admission`).
+//! From cluster version 6 on, the leader puts all slots in one group if they fit (`planning::admission`).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,20 +9,20 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::{GroupInfo, Layout, REPLICAS, ShardMap};
 
-/// Nodes are filled evenly if the emptiest and the fullest are within this ratio of what they would be with slots in all groups.
-const EVEN_PERCENT: usize = 110;
+/// The tolerated imbalance of slots between nodes, in percent of the shares they would have if all groups owned slots.
+const IMBALANCE_PERCENT_MAX: usize = 110;
 
 impl Layout {
-    /// The groups that own slots once `map` has changed to this layout, ascending; nothing if it cannot.
+    /// Returns the ascending slot owners after `map` changes to this layout, or `None` if it cannot change.
     ///
-    /// The cluster's own steps must move a slot, and yield to an operator's command that has reached the log first.
+    /// An automatic change must move a slot, and yields to an operator's command that was logged first.
     pub fn owners_after(self, map: &ShardMap) -> Option<Vec<GroupId>> {
-        let all = || map.staying().map(|group| group.id).collect();
+        let all = || map.active().map(|group| group.id).collect();
         let owners = match self {
             Self::Gathered | Self::Pinned => return Some(fewest_owners(map, &[])),
             Self::Spread => return Some(all()),
-            Self::New if map.is_untouched() => fewest_owners(map, &[]),
-            // It goes by the number of slots, and would undo what their bytes have called for.
+            Self::New if map.has_initial_owners() => fewest_owners(map, &[]),
+            // `Widened` distributes by slot count, which would undo an earlier balancing by bytes.
             Self::Widened if map.layout == Self::Balanced => return None,
             Self::Widened if map.layout.is_automatic() => fewest_owners(map, &map.owning_groups()),
             Self::Outgrown { .. } if map.layout.is_automatic() => all(),
@@ -32,21 +32,21 @@ impl Layout {
     }
 }
 
-/// `kept`, and as few other groups as fill the nodes evenly; ascending.
+/// Returns `kept` plus the fewest other groups needed to fill the nodes evenly, ascending.
 ///
-/// Greedily takes the group whose members hold least so far. No replica moves for this.
+/// Greedily picks the group whose members hold the least so far. No replica moves.
 fn fewest_owners(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
-    let (all, counts) = (Cover::of(map.staying()), map.slot_counts());
-    let (chosen, mut others): (Vec<_>, Vec<_>) =
-        map.staying().partition(|it| kept.contains(&it.id));
-    let mut cover = Cover::of(chosen);
+    let (all, counts) = (NodeCoverage::from_groups(map.active()), map.slot_counts());
+    let (chosen, mut others): (Vec<_>, Vec<_>) = map.active().partition(|it| kept.contains(&it.id));
+    let mut cover = NodeCoverage::from_groups(chosen);
     while !cover.is_as_even_as(&all) {
         let cost = |group: &GroupInfo| {
             let missing_replicas = REPLICAS.saturating_sub(group.members.len());
-            let held: usize = group.members.iter().filter_map(|node| cover.held.get(node)).sum();
-            // Most slots, some or none: less has to move to a group that has more.
+            let held: usize =
+                group.members.iter().filter_map(|node| cover.replica_counts.get(node)).sum();
+            // Prefer a group that already owns most or some of the slots, because fewer slots then have to move.
             let halves = counts.get(&group.id).map(|count| count.div_ceil(SLOT_COUNT / 2));
-            let led = cover.led.get(&group.preferred_leader).copied();
+            let led = cover.leader_counts.get(&group.preferred_leader).copied();
             (missing_replicas, held, Reverse(halves), led, group.id)
         };
         let best = (0..others.len()).min_by_key(|&at| cost(others[at]));
@@ -56,16 +56,16 @@ fn fewest_owners(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
     cover.groups
 }
 
-/// Some groups, and how many of them each node holds and leads.
+/// A set of groups, with each node's number of replicas and leaders among them.
 #[derive(Default)]
-struct Cover {
+struct NodeCoverage {
     groups: Vec<GroupId>,
-    held: BTreeMap<NodeId, usize>,
-    led: BTreeMap<NodeId, usize>,
+    replica_counts: BTreeMap<NodeId, usize>,
+    leader_counts: BTreeMap<NodeId, usize>,
 }
 
-impl Cover {
-    fn of<'a>(groups: impl IntoIterator<Item = &'a GroupInfo>) -> Self {
+impl NodeCoverage {
+    fn from_groups<'a>(groups: impl IntoIterator<Item = &'a GroupInfo>) -> Self {
         let mut cover = Self::default();
         for group in groups {
             cover.add(group);
@@ -75,22 +75,22 @@ impl Cover {
 
     fn add(&mut self, group: &GroupInfo) {
         self.groups.push(group.id);
-        *self.led.entry(group.preferred_leader).or_default() += 1;
+        *self.leader_counts.entry(group.preferred_leader).or_default() += 1;
         for &node in &group.members {
-            *self.held.entry(node).or_default() += 1;
+            *self.replica_counts.entry(node).or_default() += 1;
         }
     }
 
     /// The shares of the slots on the emptiest and the fullest node that has any, in millionths.
-    fn extremes(&self) -> Option<[usize; 2]> {
-        let counts = [self.held.values().min()?, self.held.values().max()?];
+    fn min_max_share(&self) -> Option<[usize; 2]> {
+        let counts = [self.replica_counts.values().min()?, self.replica_counts.values().max()?];
         Some(counts.map(|count| count * 1_000_000 / self.groups.len()))
     }
 
     fn is_as_even_as(&self, other: &Self) -> bool {
-        let is_near = |less, more| more * 100 <= less * EVEN_PERCENT;
-        self.held.len() == other.held.len()
-            && self.extremes().zip(other.extremes()).is_some_and(
+        let is_near = |less, more| more * 100 <= less * IMBALANCE_PERCENT_MAX;
+        self.replica_counts.len() == other.replica_counts.len()
+            && self.min_max_share().zip(other.min_max_share()).is_some_and(
                 |([least, most], [floor, ceiling])| is_near(least, floor) && is_near(ceiling, most),
             )
     }
@@ -103,7 +103,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::{Command, Master, NodeInfo, Refusal};
 
-    const OUTGROWN: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
+    const SATURATED: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
 
     pub(crate) fn node(id: u64) -> NodeInfo {
         NodeInfo {
@@ -120,7 +120,7 @@ pub(crate) mod tests {
         master
     }
 
-    /// Returns how many groups own slots then.
+    /// Applies `layout`, and returns the number of groups that own slots.
     fn arrange(master: &mut Master, layout: Layout) -> Result<usize, Refusal> {
         master.apply(&Command::Arrange(layout), WallTime(0))?;
         Ok(master.latest().owning_groups().len())
@@ -142,9 +142,9 @@ pub(crate) mod tests {
             master.apply(&Command::AddNode(node(id)), WallTime(0)).unwrap();
             assert_eq!(arrange(&mut master, Layout::Widened), owners);
         }
-        assert_eq!(arrange(&mut master, OUTGROWN), Ok(12));
-        let layouts = [1, 2, 4, 5, 6].map(|epoch| master.query(epoch).unwrap().layout);
-        assert_eq!(layouts, [Layout::Manual, Layout::New, Layout::New, Layout::Widened, OUTGROWN]);
+        assert_eq!(arrange(&mut master, SATURATED), Ok(12));
+        let layouts = [1, 2, 4, 5, 6].map(|epoch| master.map_at(epoch).unwrap().layout);
+        assert_eq!(layouts, [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED]);
     }
 
     #[test]
@@ -153,17 +153,17 @@ pub(crate) mod tests {
         for command in [moved, Command::Arrange(Layout::Pinned), Command::Arrange(Layout::Spread)] {
             let mut master = gathered(3, 2);
             master.apply(&command, WallTime(0)).unwrap();
-            for step in [Layout::New, Layout::Widened, OUTGROWN] {
+            for step in [Layout::New, Layout::Widened, SATURATED] {
                 assert_eq!(arrange(&mut master, step), Err(Refusal::NoChange), "{command:?}");
             }
             assert_eq!(arrange(&mut master, Layout::Gathered), Ok(1));
             assert_eq!(arrange(&mut master, Layout::Gathered), Err(Refusal::NoChange));
-            assert_eq!(arrange(&mut master, OUTGROWN), Ok(6));
+            assert_eq!(arrange(&mut master, SATURATED), Ok(6));
         }
     }
 
     #[test]
-    fn slots_gather_where_most_of_them_are() {
+    fn slots_consolidate_in_the_group_that_owns_the_most() {
         let mut master = gathered(3, 1);
         let moved = Command::Move { slots: Slot::all().skip(9).collect(), to: GroupId(3) };
         master.apply(&moved, WallTime(0)).unwrap();

@@ -1,4 +1,4 @@
-//! What changed hands of late, epoch by epoch. `former_owners` says what that is for.
+//! The recent changes of slot ownership, by epoch. `former_owners` uses them for redirects.
 
 use std::collections::VecDeque;
 
@@ -6,75 +6,75 @@ use sunstar_base::{GroupId, SLOT_COUNT, Slot};
 
 use super::{PlacementError, SlotRange};
 
-/// Epochs in which slots changed hands that a map remembers, at most.
+/// The maximum number of epochs whose slot moves a map retains.
 pub const HANDOVERS_KEPT: usize = 256;
 
-/// Runs of slots in all of them, at most: any one epoch fits.
-pub const HANDOVER_RUNS_KEPT: usize = SLOT_COUNT as usize;
+/// The maximum number of slot ranges in all retained handovers. Any single epoch fits.
+pub const HANDOVER_RANGES_KEPT: usize = SLOT_COUNT as usize;
 
-/// The slots that changed hands when an epoch began.
+/// The slots that changed owner at the start of an epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handover {
-    /// The epoch.
+    /// The epoch in which the slots changed owner.
     pub epoch: u64,
-    /// They, and whose they were before; ascending.
+    /// The moved slots with their previous owners, ascending.
     pub ranges: Vec<SlotRange>,
 }
 
-/// The latest epochs in which slots changed hands.
+/// The most recent epochs in which slots changed owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Handovers {
-    /// The oldest first, none of them empty.
+    /// The non-empty handovers, oldest first.
     list: VecDeque<Handover>,
-    /// Runs in all of them; `HANDOVER_RUNS_KEPT` at most.
-    runs: usize,
+    /// The total number of slot ranges in `list`; at most `HANDOVER_RANGES_KEPT`.
+    range_count: usize,
 }
 
 impl Handovers {
-    /// Those that another node told with the map of `epoch`.
-    pub(super) fn leading_to(epoch: u64, list: Vec<Handover>) -> Result<Self, PlacementError> {
+    /// Validates the handovers received from another node with the map of `epoch`.
+    pub(super) fn try_new(epoch: u64, list: Vec<Handover>) -> Result<Self, PlacementError> {
         let mut free_from = 2;
         for handover in &list {
-            if !(free_from..=epoch).contains(&handover.epoch) || !handover.can_be() {
-                return Err(PlacementError::Handover(handover.epoch));
+            if !(free_from..=epoch).contains(&handover.epoch) || !handover.is_valid() {
+                return Err(PlacementError::BadHandover(handover.epoch));
             }
             free_from = handover.epoch + 1;
         }
-        let runs = list.iter().map(|handover| handover.ranges.len()).sum();
-        if list.len() > HANDOVERS_KEPT || runs > HANDOVER_RUNS_KEPT {
-            return Err(PlacementError::Handover(epoch));
+        let range_count = list.iter().map(|handover| handover.ranges.len()).sum();
+        if list.len() > HANDOVERS_KEPT || range_count > HANDOVER_RANGES_KEPT {
+            return Err(PlacementError::BadHandover(epoch));
         }
-        Ok(Self { list: list.into(), runs })
+        Ok(Self { list: list.into(), range_count })
     }
 
-    /// The oldest first.
+    /// Iterates over the handovers, oldest first.
     pub(super) fn list(&self) -> impl DoubleEndedIterator<Item = &Handover> {
         self.list.iter()
     }
 
-    /// An epoch began in which these changed hands, which were whose the ranges say.
+    /// Records the slots that moved in `epoch`. `ranges` names their previous owners.
     pub(super) fn push(&mut self, epoch: u64, ranges: &[SlotRange]) {
         if ranges.is_empty() {
             return;
         }
-        self.runs += ranges.len();
+        self.range_count += ranges.len();
         self.list.push_back(Handover { epoch, ranges: ranges.to_vec() });
-        while self.list.len() > HANDOVERS_KEPT || self.runs > HANDOVER_RUNS_KEPT {
+        while self.list.len() > HANDOVERS_KEPT || self.range_count > HANDOVER_RANGES_KEPT {
             let Some(oldest) = self.list.pop_front() else { break };
-            self.runs -= oldest.ranges.len();
+            self.range_count -= oldest.ranges.len();
         }
     }
 
-    /// As if that epoch, the newest, had not begun.
+    /// Removes the newest handover if it belongs to `epoch`.
     pub(super) fn undo(&mut self, epoch: u64) {
         if let Some(undone) = self.list.pop_back_if(|newest| newest.epoch == epoch) {
-            self.runs -= undone.ranges.len();
+            self.range_count -= undone.ranges.len();
         }
     }
 }
 
 impl Handover {
-    /// Whose `slot` was before, if it changed hands.
+    /// Returns the previous owner of `slot`, if the slot moved in this handover.
     pub(super) fn former_owner(&self, slot: Slot) -> Option<GroupId> {
         let number = slot.number();
         let at = self.ranges.partition_point(|&(_, last, _)| last < number);
@@ -82,7 +82,7 @@ impl Handover {
         (first <= number).then_some(owner)
     }
 
-    fn can_be(&self) -> bool {
+    fn is_valid(&self) -> bool {
         let mut free_from = 0;
         let is_behind = |&(first, last, _): &SlotRange| {
             let fits = free_from <= first && first <= last && last < SLOT_COUNT;

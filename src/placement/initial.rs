@@ -1,4 +1,4 @@
-//! How a first start lays out its groups: a pure function of the node ids and the numbers of groups and lanes.
+//! The initial placement of a new cluster's groups: a pure function of the node ids and the numbers of groups and lanes.
 //!
 //! With `n` nodes, node `k` (counted from 0 in the order of ids) leads the `k`-th of `n` contiguous
 //! runs of groups. A group's home core is `group mod smp`, and consecutive numbers fall on all cores
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
-use super::balance::{keep_meta, place_lanes};
+use super::balance::{place_lanes, place_meta_group};
 use super::handovers::Handovers;
 use super::shard_map::checked_nodes;
 use super::{
@@ -22,8 +22,8 @@ use super::{
 };
 
 impl ShardMap {
-    /// The map of a first start: groups `1..=groups`, slots split evenly in contiguous runs, each
-    /// group on `min(3, nodes)` nodes, leaders spread over nodes and cores.
+    /// Builds a new cluster's map: groups `1..=groups`, slots split evenly in contiguous runs, each group on
+    /// `min(3, nodes)` nodes, leaders spread over nodes and cores.
     ///
     /// Every node computes the same map, whatever the order of `nodes`.
     ///
@@ -39,16 +39,16 @@ impl ShardMap {
             return Err(PlacementError::TooManyGroups(groups));
         }
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
-        let slots = first_slots(groups);
-        let groups = first_groups(&ids, groups);
+        let slots = initial_owners(groups);
+        let groups = initial_groups(&ids, groups);
         let (meta, draining, leaving) =
-            (first_meta(&ids, &groups), BTreeSet::new(), BTreeSet::new());
+            (initial_meta(&ids, &groups), BTreeSet::new(), BTreeSet::new());
         let (epoch, lanes, handovers) = (FIRST_EPOCH, Vec::new(), Handovers::default());
         let layout = Layout::Manual;
         Ok(Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers })
     }
 
-    /// The first map with `lanes` lanes in each group, each led by another of its members.
+    /// Gives each group of the initial map `lanes` lanes, each led by a different member.
     ///
     /// # Errors
     /// If a group has fewer members than lanes, or there are more groups and lanes than allowed.
@@ -64,32 +64,32 @@ impl ShardMap {
         if lanes > 1 && self.groups.len() * usize::from(lanes) > GROUPS_MAX {
             return Err(Refusal::TooManyGroups);
         }
-        self.lanes = first_lanes(&self.groups, lanes);
+        self.lanes = initial_lanes(&self.groups, lanes);
         Ok(self)
     }
 }
 
 /// The owner of each slot: contiguous runs whose lengths differ by at most one.
-fn first_slots(groups: u32) -> Vec<GroupId> {
+fn initial_owners(groups: u32) -> Vec<GroupId> {
     let count = u32::from(SLOT_COUNT);
     (0..count).map(|slot| GroupId(slot * groups / count + 1)).collect()
 }
 
 /// The groups `1..=groups` on `nodes`, which are ascending and not empty.
-fn first_groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
+fn initial_groups(nodes: &[NodeId], groups: u32) -> Vec<GroupInfo> {
     let mut infos = Vec::with_capacity(groups as usize);
-    let runs = runs(nodes.len(), groups);
+    let runs = groups_per_leader(nodes.len(), groups);
     for (leader, run) in runs.enumerate() {
         for place in 0..run {
             let id = GroupId(u32::try_from(infos.len()).expect("bounded by groups") + 1);
-            infos.push(group(nodes, id, leader, place));
+            infos.push(initial_group(nodes, id, leader, place));
         }
     }
     infos
 }
 
-/// What gives each of `groups` `count` lanes, ascending by id.
-fn first_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
+/// Returns the additional lanes needed for each group to have `count`, ascending by ID.
+fn initial_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
     let numbered = |lane| {
         groups.iter().map(move |group| GroupInfo { id: group.id.with_lane(lane), ..group.clone() })
     };
@@ -98,22 +98,22 @@ fn first_lanes(groups: &[GroupInfo], count: u16) -> Vec<GroupInfo> {
     lanes
 }
 
-/// The meta group: on the first of `nodes`, led by the one of them that leads least of `groups`.
-fn first_meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
+/// Places the meta group on the first `nodes`, led by the member that leads the fewest `groups`.
+fn initial_meta(nodes: &[NodeId], groups: &[GroupInfo]) -> GroupInfo {
     let members: Vec<NodeId> = nodes.iter().copied().take(REPLICAS).collect();
     let mut meta = GroupInfo::new(META, members, NodeId(0), FIRST_EPOCH);
-    keep_meta(&mut meta, groups, nodes, &Policy::default());
+    place_meta_group(&mut meta, groups, nodes, &Policy::default());
     meta
 }
 
-/// The lengths of `nodes` runs of groups; the first ones are longer by one where it does not divide.
-fn runs(nodes: usize, groups: u32) -> impl Iterator<Item = usize> {
+/// Returns how many groups each node leads. The first nodes get the remainder.
+fn groups_per_leader(nodes: usize, groups: u32) -> impl Iterator<Item = usize> {
     let groups = groups as usize;
     (0..nodes).map(move |node| groups / nodes + usize::from(node < groups % nodes))
 }
 
-/// The group `id`, the `place`-th of those that `nodes[leader]` leads.
-fn group(nodes: &[NodeId], id: GroupId, leader: usize, place: usize) -> GroupInfo {
+/// Builds group `id`, which is number `place` among the groups that `nodes[leader]` leads.
+fn initial_group(nodes: &[NodeId], id: GroupId, leader: usize, place: usize) -> GroupInfo {
     let others = nodes.len() - 1;
     let followers = (0..others.min(REPLICAS - 1))
         .map(|follower| leader + 1 + (place + follower) % others)

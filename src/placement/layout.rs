@@ -13,25 +13,25 @@
 
 use std::fmt;
 
-/// How the slots came to be where they are.
+/// How the slots are distributed over groups, and what caused that distribution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Layout {
-    /// As the first map, or an operator's move, join or leave has put them.
+    /// Slots are placed by the initial map, or by an operator's move, join or leave.
     #[default]
     Manual,
-    /// Gathered at the first start.
+    /// Slots were gathered in few groups when the cluster first started.
     New,
-    /// Gathered by an operator, who lets the cluster spread them again.
+    /// An operator gathered the slots in few groups. The cluster may spread them again.
     Gathered,
-    /// Gathered by an operator for good.
+    /// An operator gathered the slots in few groups permanently.
     Pinned,
-    /// In more groups than they were gathered in, to fill the nodes evenly. Only release 0.1.3 takes that step.
+    /// Gathered slots were spread just enough to fill the nodes evenly. Only release 0.1.3 does this.
     Widened,
-    /// Shifted from there by their bytes or their load.
+    /// Gathered slots were moved automatically to balance bytes or load.
     Balanced,
-    /// Spread by an operator.
+    /// An operator spread the slots over all groups.
     Spread,
-    /// Spread because a core was full.
+    /// The slots were spread over all groups because a core was saturated.
     Outgrown {
         /// See [`Forecast::busy_percent`](super::Forecast::busy_percent).
         busy_percent: u32,
@@ -46,12 +46,12 @@ impl Layout {
         matches!(self, Self::New | Self::Gathered | Self::Widened | Self::Balanced)
     }
 
-    /// Whether slots that are together are to stay so.
-    pub(super) const fn gathers(self) -> bool {
+    /// Whether slots that share a group should stay together.
+    pub(super) const fn keeps_slots_together(self) -> bool {
         self.is_automatic() || matches!(self, Self::Pinned)
     }
 
-    /// Its stable name, in JSON.
+    /// Returns the layout's stable name for JSON output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Manual => "manual",

@@ -1,18 +1,18 @@
-//! Who owns what: which group owns a hash slot, which nodes hold a group, which core runs it.
+//! Placement: which group owns a hash slot, which nodes hold a group, which core runs it.
 //!
 //! ```text
 //! key ──CRC16──▶ slot ──shard map──▶ group ──shard map──▶ members, preferred leader
 //!                                      └── group mod smp ──▶ home core, on each member by itself
 //! ```
 //!
-//! Slot → group and group → nodes are the cluster's and numbered by epoch; group → core is each
-//! node's own decision, since nodes may run different numbers of cores.
+//! Slot → group and group → nodes are cluster-wide and versioned by epoch; group → core is each node's own decision,
+//! since nodes may run different numbers of cores.
 //!
-//! A first start has no shard master yet: every node computes the same [`ShardMap::initial`] from the
-//! same list of nodes. Every later map is made by the [`Master`], the state of the meta group, by one
-//! command from the one before. Most commands are an operator's. The [`Planner`] changes the [`Layout`] by itself,
-//! and the [`Supervisor`] repairs and balances as the [`Policy`] lets it. Only the supervisor knows sizes and who is up,
-//! so every change passes it before it is logged, and may get an [`Amendment`] there.
+//! A first start has no shard master yet: every node computes the same [`ShardMap::initial`] from the same list of
+//! nodes. Every later map is made by the [`Master`], the state of the meta group, which applies one command to the
+//! previous map. Most commands come from an operator. The [`Planner`] changes the [`Layout`] by itself, and the
+//! [`Supervisor`] repairs and balances as the [`Policy`] lets it. Only the supervisor knows sizes and which nodes are
+//! up, so every change passes it before it is logged, and may get an [`MapAmendment`] there.
 
 mod amendment;
 mod balance;
@@ -40,29 +40,29 @@ mod step;
 mod succession;
 mod transition;
 
-pub use amendment::{Amendment, Placed};
+pub use amendment::{AmendedGroup, MapAmendment};
 pub use bounds::{FIRST_EPOCH, GROUPS_MAX, META, REPLICAS};
 pub use catalogue::{
-    Archive, Archivist, BACKUPS_MAX, BackupEntry, BackupStatus, Candidates, Catalogue,
-    CatalogueChange, RunName, RunQuery, Schedule, Setback, Stage, StoredRun, UNFINISHED_RESTORE,
-    has_ignored_suffix, span,
+    BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupName, BackupRunner,
+    BackupStatus, Catalogue, CatalogueChange, Criteria, Failure, RESTORING_ERROR, Schedule, Stage,
+    StoredBackup, duration, has_ignored_suffix,
 };
-pub use chores::Chores;
+pub use chores::Tasks;
 pub use command::{Command, Reason, Refusal};
 pub use error::PlacementError;
 pub use forecast::{CoreLoad, Forecast, NodeLoad};
-pub use handovers::{HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, Handover};
+pub use handovers::{HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, Handover};
 pub use layout::Layout;
 pub use master::{Master, MasterParts};
-pub use past::{Change, Former, PIECES_KEPT};
+pub use past::{Change, HISTORY_ITEMS_MAX, ListDiff};
 pub use planner::Planner;
 pub use planning::{
-    BackupWork, Deviation, GroupUsage, NodeState, Objection, Outlook, Part, Request, Seat,
-    Supervisor, Verdict, mebibytes,
+    BackupWork, GroupUsage, Mismatch, NodeState, PlanStatus, RangeUsage, Request, Supervisor,
+    Verdict, View, Violation, mebibytes,
 };
-pub use policy::{Choices, Exposure, Policy, PolicyChange, REPLICA_COUNTS, check_zone};
+pub use policy::{Overrides, Policy, PolicyChange, REPLICA_COUNTS, ZoneExposure, check_zone};
 pub use ranges::SlotRange;
-pub use reconciliation::{Held, Holding, Inventory, Losses, Reconciliation, slots_text};
+pub use reconciliation::{HeldRange, Losses, Reconciliation, SlotInventory, State, slots_text};
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
 pub use step::{Action, Step};
-pub use transition::Transition;
+pub use transition::SlotTransition;

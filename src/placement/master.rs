@@ -1,48 +1,47 @@
-//! The shard master's state machine: which nodes there are, which groups, and who owns which slot, epoch
-//! after epoch.
+//! The shard master's state machine: the nodes, groups and slot owners of each epoch.
 //!
 //! ```text
 //!  command ──▶ refused, with the reason and the remedy: nothing changes
 //!         └──▶ the next epoch: a whole [`ShardMap`]; the ones before can still be asked for
 //! ```
 //!
-//! It says what *ought to be*. A group takes slots over and gives them up at its own
-//! pace, and its members follow those named here. So every command is a pure step from one map to the next, the
-//! same on every replica of the meta group; what takes time happens elsewhere.
+//! The map is the *desired* state. A group takes slots over and gives them up at its own pace, and its members follow
+//! those named here. So every command is a pure step from one map to the next, the same on every replica of the meta
+//! group; what takes time happens elsewhere.
 //!
-//! A group that is to leave owns nothing from the next epoch on, but stays listed until it is forgotten:
-//! clients ask it what became of commands that they sent before. Ids are never given twice, so a group that
-//! was forgotten is known from one that never was.
+//! A leaving group owns nothing from the next epoch on, but stays listed until it is forgotten: clients ask it for the
+//! outcomes of earlier commands. IDs are never reused, so a forgotten group can be distinguished from one that never
+//! existed.
 
 use sunstar_base::limits::AUTHOR_MAX;
 use sunstar_base::{ClusterVersion, GroupId, UserTable, WallTime};
 
-use super::draft::Draft;
-use super::past::Past;
+use super::draft::MapDraft;
+use super::past::MapHistory;
 use super::{
     Catalogue, CatalogueChange, Change, Command, GroupInfo, Losses, MapParts, PlacementError,
     Policy, Reason, Refusal, ShardMap,
 };
 
-/// The state machine.
+/// The shard master's replicated state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Master {
-    /// The latest epoch.
+    /// The latest shard map.
     map: ShardMap,
-    /// The epochs before.
-    past: Past,
-    /// No group ever had this id or a higher one.
+    /// The changes that led to `map`.
+    history: MapHistory,
+    /// The lowest group ID that has never been used.
     next_group: GroupId,
-    /// Beside the map and not in it, because clients fetch the map.
+    /// The user table. It is not part of the map, because clients fetch the map.
     users: UserTable,
-    /// From the recovery of group 0 until [`Master::reconcile`]: the groups that were declared lost. Epochs that
-    /// began meanwhile might have numbers that others know with other contents, so none does.
-    recovered: Option<Vec<GroupId>>,
+    /// The groups declared lost; set from the recovery of group 0 until [`Master::reconcile`]. No epoch starts
+    /// meanwhile, because other nodes may know the same epoch number with different contents.
+    recovery: Option<Vec<GroupId>>,
     policy: Policy,
     catalogue: Catalogue,
 }
 
-/// What a master is made of, as another node told it: nothing of it is checked.
+/// The unvalidated fields of a `Master`, as received from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterParts {
     /// See [`Master::latest`].
@@ -53,8 +52,8 @@ pub struct MasterParts {
     pub next_group: GroupId,
     /// See [`Master::users`].
     pub users: UserTable,
-    /// See [`Master::recovered`].
-    pub recovered: Option<Vec<GroupId>>,
+    /// See [`Master::recovery`].
+    pub recovery: Option<Vec<GroupId>>,
     /// See [`Master::policy`].
     pub policy: Policy,
     /// See [`Master::catalogue`].
@@ -62,72 +61,71 @@ pub struct MasterParts {
 }
 
 impl Master {
-    /// Begins with the map of a first start.
+    /// Creates a shard master from a new cluster's initial map.
     pub fn new(map: ShardMap) -> Self {
         let next_group = map.groups.last().map_or(GroupId(1), |group| GroupId(group.id.0 + 1));
         Self {
             map,
-            past: Past::default(),
+            history: MapHistory::default(),
             next_group,
             users: UserTable::default(),
-            recovered: None,
+            recovery: None,
             policy: Policy::default(),
             catalogue: Catalogue::default(),
         }
     }
 
-    /// A master as another node told it.
+    /// Validates and builds a shard master received from another node.
     ///
     /// # Errors
-    /// If the map is none, the history does not lead to it, or the next group's id was given before.
+    /// If the map is invalid, the history does not lead to it, or the next group ID is already used.
     pub fn from_parts(parts: MasterParts) -> Result<Self, PlacementError> {
-        let MasterParts { map, history, next_group: next, users, recovered, policy, catalogue } =
+        let MasterParts { map, history, next_group: next, users, recovery, policy, catalogue } =
             parts;
         let map = ShardMap::from_parts(map)?;
         if let Some(&GroupInfo { id: group, .. }) = map.groups.last()
             && group >= next
         {
-            return Err(PlacementError::NextGroup { next, group });
+            return Err(PlacementError::UnallocatedGroupId { next, group });
         }
-        let past = Past::leading_to(&map, history)?;
-        Ok(Self { map, past, next_group: next, users, recovered, policy, catalogue })
+        let past = MapHistory::try_new(&map, history)?;
+        Ok(Self { map, history: past, next_group: next, users, recovery, policy, catalogue })
     }
 
-    /// The latest epoch.
+    /// Returns the latest shard map.
     pub fn latest(&self) -> &ShardMap {
         &self.map
     }
 
-    /// An earlier epoch, or the latest; nothing if it never was, or is too long ago.
-    pub fn query(&self, epoch: u64) -> Option<ShardMap> {
-        self.past.map(&self.map, epoch)
+    /// Returns the map of `epoch`, or `None` if it does not exist or is no longer retained.
+    pub fn map_at(&self, epoch: u64) -> Option<ShardMap> {
+        self.history.map_at(&self.map, epoch)
     }
 
-    /// What began each epoch that is remembered, the oldest first. What was before the first of them can be
-    /// asked for, too.
+    /// Iterates over the retained changes, oldest first. The map before the first change is also available.
     pub fn history(&self) -> impl DoubleEndedIterator<Item = &Change> + ExactSizeIterator {
-        self.past.changes()
+        self.history.changes()
     }
 
-    /// The last steps that the cluster took by itself, newest first: each one's Unix milliseconds, and why.
+    /// Returns the time in Unix milliseconds and the reason of the latest automatic steps, newest first.
     pub(crate) fn last_steps(&self) -> Vec<(u64, String)> {
-        /// Every node is told them with each answer to its state.
+        /// The list is kept short, because every response to a node's report includes it.
         const STEPS_MAX: usize = 20;
         let steps = self.history().rev().filter(|it| matches!(it.reason, Reason::Step(_)));
         steps.take(STEPS_MAX).map(|it| (it.at.0 / 1_000, it.reason.to_string())).collect()
     }
 
-    /// No group ever had this id or a higher one.
+    /// Returns the lowest group ID that has never been used.
     pub fn next_group(&self) -> GroupId {
         self.next_group
     }
 
-    /// The rules of placement.
+    /// Returns the placement policy.
     pub const fn policy(&self) -> &Policy {
         &self.policy
     }
 
-    /// The backups, and their schedule.
+    /// Returns the list of backups and their schedule.
     pub const fn catalogue(&self) -> &Catalogue {
         &self.catalogue
     }
@@ -137,8 +135,8 @@ impl Master {
         &self.users
     }
 
-    /// Replaces the users and returns their version. It may skip some: after `recover-quorum`, nodes can hold a newer
-    /// table than the shard master.
+    /// Replaces the users and returns their version. Versions may be skipped: after `recover-quorum`, nodes can hold a
+    /// newer table than the shard master.
     ///
     /// # Errors
     /// If the table was made from an outdated one.
@@ -151,17 +149,17 @@ impl Master {
     }
 
     /// The groups that were declared lost, if group 0 was recovered and the groups are not reconciled yet.
-    pub fn recovered(&self) -> Option<&[GroupId]> {
-        self.recovered.as_deref()
+    pub fn pending_recovery(&self) -> Option<&[GroupId]> {
+        self.recovery.as_deref()
     }
 
-    /// Group 0 may have lost entries. Refuses all commands until [`reconcile`](Self::reconcile).
-    pub fn recover(&mut self, abandoned: Vec<GroupId>) {
-        self.recovered = Some(abandoned);
+    /// Records that group 0 may have lost entries. Commands are rejected until [`reconcile`](Self::reconcile).
+    pub fn begin_recovery(&mut self, abandoned: Vec<GroupId>) {
+        self.recovery = Some(abandoned);
     }
 
-    /// Ends a recovery: goes on from `newest`, the newest map that any node has, to `epoch`, without the `abandoned`
-    /// groups. The history begins anew if it does not lead there.
+    /// Ends a recovery: advances from `newest`, the newest map that any node has, to `epoch`, without the `abandoned`
+    /// groups. The history is cleared if it would have a gap.
     ///
     /// # Errors
     /// If `newest` is older than the latest map or not older than `epoch`, or no group would be left.
@@ -181,47 +179,46 @@ impl Master {
         let formers = before.handovers().flat_map(|it| &it.ranges).map(|run| run.2);
         let known = before.groups.iter().map(|info| info.id).chain(formers);
         let next_group = known.map(|id| GroupId(id.0 + 1)).fold(self.next_group, GroupId::max);
-        let mut draft = Draft::new(before.clone(), next_group, self.policy.clone());
-        draft.abandon(abandoned)?;
+        let mut draft = MapDraft::new(before.clone(), next_group, self.policy.clone());
+        draft.remove_lost_groups(abandoned)?;
         if before.epoch != self.map.epoch {
-            self.past = Past::default();
+            self.history = MapHistory::default();
         }
-        (self.map, self.recovered) = (before, None);
-        Ok(self.begin(draft, Reason::Recover(losses), at, None))
+        (self.map, self.recovery) = (before, None);
+        Ok(self.begin_epoch(draft, Reason::Recover(losses), at, None))
     }
 
-    /// Applies a command at `at`, the time in the log; returns the epoch that it begins, or the latest if
-    /// it leaves the map as it is.
+    /// Applies a command at log time `at`. Returns the new epoch, or the current one if the map is unchanged.
     ///
     /// # Errors
-    /// If it cannot be, or would change nothing: then nothing changes.
+    /// If the command is invalid or has no effect. The state is then unchanged.
     pub fn apply(&mut self, command: &Command, at: WallTime) -> Result<u64, Refusal> {
-        self.apply_by(command, at, None)
+        self.apply_with_author(command, at, None)
     }
 
-    /// The same, and records who asked.
+    /// Applies a command, and records its `author` in the history.
     ///
     /// # Errors
     /// As [`apply`](Self::apply).
-    pub fn apply_by(
+    pub fn apply_with_author(
         &mut self,
         command: &Command,
         at: WallTime,
         author: Option<&str>,
     ) -> Result<u64, Refusal> {
-        if self.recovered.is_some() {
+        if self.recovery.is_some() {
             return Err(Refusal::Recovering);
         }
         if let Command::Catalogue(change) = command {
             return self.change_catalogue(change, at, ClusterVersion::NEWEST);
         }
-        let mut draft = self.draft();
+        let mut draft = self.working_copy();
         let reason = draft.apply(command)?;
         if matches!(reason, Reason::Policy(_) | Reason::Step(_)) && draft.map == self.map {
             let has_changed = std::mem::replace(&mut self.policy, draft.policy) != self.policy;
             return has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange);
         }
-        Ok(self.begin(draft, reason, at, author))
+        Ok(self.begin_epoch(draft, reason, at, author))
     }
 
     /// Applies [`Command::Catalogue`] by the rules of `version`.
@@ -234,33 +231,33 @@ impl Master {
         at: WallTime,
         version: ClusterVersion,
     ) -> Result<u64, Refusal> {
-        if self.recovered.is_some() {
+        if self.recovery.is_some() {
             return Err(Refusal::Recovering);
         }
         let has_changed = self.catalogue.apply(change, at.0 / 1_000, version);
         has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange)
     }
 
-    /// A copy of the latest epoch, to try commands on.
-    pub(super) fn draft(&self) -> Draft {
-        Draft::new(self.map.clone(), self.next_group, self.policy.clone())
+    /// Returns a working copy of the latest map and policy, to try commands on.
+    pub(super) fn working_copy(&self) -> MapDraft {
+        MapDraft::new(self.map.clone(), self.next_group, self.policy.clone())
     }
 
-    /// Makes a draft the next epoch.
-    fn begin(
+    /// Commits the working copy `draft` as the next epoch.
+    fn begin_epoch(
         &mut self,
-        mut draft: Draft,
+        mut draft: MapDraft,
         reason: Reason,
         at: WallTime,
         author: Option<&str>,
     ) -> u64 {
         draft.map.epoch += 1;
-        draft.date_members(&self.map);
+        draft.update_member_epochs(&self.map);
         let author = author.map(|it| it[..it.floor_char_boundary(AUTHOR_MAX)].to_owned());
-        let change = Change { author, ..Change::between(&self.map, &draft.map, reason, at) };
+        let change = Change { author, ..Change::from_diff(&self.map, &draft.map, reason, at) };
         draft.map.handovers.push(change.epoch, &change.ranges);
-        self.past.push(change);
-        Draft { map: self.map, next_group: self.next_group, policy: self.policy, .. } = draft;
+        self.history.push(change);
+        MapDraft { map: self.map, next_group: self.next_group, policy: self.policy, .. } = draft;
         self.map.epoch
     }
 }

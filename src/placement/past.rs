@@ -1,13 +1,12 @@
-//! The epochs that are over: of each what the next one changed.
+//! The shard map's history, stored as an undo log.
 //!
 //! ```text
 //!  oldest ◀─change─ … ◀─change─ latest map
 //! ```
 //!
-//! A whole map has 16,384 owners; a change mostly touches few of them. So only the latest map is kept whole,
-//! and an earlier one is made of it by undoing change after change. Both the number of changes and what they
-//! are made of, together, are bounded: a thousand epochs of slots moved one here, one there, would else take
-//! hundreds of megabytes. The oldest are forgotten first.
+//! A whole map has 16,384 owners; a change mostly touches few of them. So only the latest map is kept whole, and an
+//! earlier one is rebuilt by undoing changes. Both the number of changes and their total size are bounded: a thousand
+//! epochs of scattered slot moves would otherwise take hundreds of megabytes. The oldest are forgotten first.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::take;
@@ -15,50 +14,50 @@ use std::mem::take;
 use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, Slot, WallTime};
 
-use super::shard_map::{check_members, checked_groups, checked_nodes, ids_of};
+use super::shard_map::{check_members, checked_groups, checked_nodes, node_ids};
 use super::{GroupInfo, Layout, META, NodeInfo, PlacementError, Reason, ShardMap, SlotRange};
 
-/// Runs of slots, groups and nodes in all changes that are remembered, at most.
-pub const PIECES_KEPT: usize = 1 << 15;
+/// The maximum total number of slot ranges, groups and nodes in the retained changes.
+pub const HISTORY_ITEMS_MAX: usize = 1 << 15;
 
-/// How one epoch became another: when, why, and what was otherwise before.
+/// The undo record of one epoch: when and why it started, and the values that it replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The epoch that began.
+    /// The epoch that the change started.
     pub epoch: u64,
-    /// When, by the log.
+    /// The log time of the change.
     pub at: WallTime,
-    /// By which command.
+    /// The command that caused the change.
     pub reason: Reason,
-    /// Who asked for it, if that is known; `AUTHOR_MAX` bytes at most.
+    /// The requester of the change, if known; at most `AUTHOR_MAX` bytes.
     pub author: Option<String>,
-    /// The slots that changed hands, and whose they were; ascending.
+    /// The moved slots with their previous owners, ascending.
     pub ranges: Vec<SlotRange>,
-    /// The nodes that are new, went, or listened elsewhere.
-    pub nodes: Former<NodeInfo, NodeId>,
-    /// The groups that may own slots, and lanes, that are new, went, or had other members.
-    pub groups: Former<GroupInfo, GroupId>,
-    /// The meta group, if it had other members.
+    /// The nodes that were added, removed or given new addresses.
+    pub nodes: ListDiff<NodeInfo, NodeId>,
+    /// The data groups and lanes that were added, removed or modified.
+    pub groups: ListDiff<GroupInfo, GroupId>,
+    /// The meta group's previous entry, if it changed.
     pub meta: Option<GroupInfo>,
-    /// The nodes that were draining and no longer are, or the other way round.
+    /// The nodes that started or stopped draining.
     pub draining: Vec<NodeId>,
-    /// The groups that were leaving and no longer are, or the other way round.
+    /// The groups that started or stopped leaving.
     pub leaving: Vec<GroupId>,
-    /// The layout before.
+    /// The layout before the change.
     pub layout: Layout,
 }
 
-/// How a list, ascending by id, was before.
+/// The undo record for a list that is sorted by ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Former<T, K> {
-    /// Who was not in it; ascending.
+pub struct ListDiff<T, K> {
+    /// The IDs of the added items, ascending.
     pub new: Vec<K>,
-    /// Who was in it and is not, or was otherwise; ascending.
+    /// The previous values of removed or modified items, ascending.
     pub old: Vec<T>,
 }
 
 impl Change {
-    pub(super) fn between(
+    pub(super) fn from_diff(
         before: &ShardMap,
         after: &ShardMap,
         reason: Reason,
@@ -71,69 +70,69 @@ impl Change {
             author: None,
             layout: before.layout,
             ranges: former_owners(before, after),
-            nodes: Former::between(&before.nodes, &after.nodes, |node| node.id),
-            groups: Former::between(&before.listed(), &after.listed(), |group| group.id),
+            nodes: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
+            groups: ListDiff::from_lists(&before.all_ids(), &after.all_ids(), |group| group.id),
             meta: (before.meta != after.meta).then(|| before.meta.clone()),
             draining: before.draining.symmetric_difference(&after.draining).copied().collect(),
             leaving: before.leaving.symmetric_difference(&after.leaving).copied().collect(),
         }
     }
 
-    /// How many slots changed hands.
-    pub fn slots(&self) -> u32 {
+    /// Returns the number of slots that changed owner.
+    pub fn moved_slots(&self) -> u32 {
         self.ranges.iter().map(|&(first, last, _)| u32::from(last - first) + 1).sum()
     }
 
-    /// What counts towards `PIECES_KEPT`.
-    fn pieces(&self) -> usize {
+    /// Returns the change's size, as counted towards `HISTORY_ITEMS_MAX`.
+    fn item_count(&self) -> usize {
         let in_reason = match &self.reason {
             Reason::Leave { groups } => groups.len(),
             Reason::Recover(losses) => {
-                losses.doubted.len() + losses.emptied.len() + losses.torn.len()
+                losses.maybe_stale.len() + losses.emptied.len() + losses.partly_applied.len()
             }
             _ => 0,
         };
         let slots = self.ranges.len() + self.leaving.len() + in_reason;
-        slots + self.nodes.pieces() + self.groups.pieces() + self.draining.len()
+        slots + self.nodes.item_count() + self.groups.item_count() + self.draining.len()
     }
 
-    /// Makes of the epoch that began the one before. What is wrong with a change that another node told of
-    /// is found here; the map is of no use then.
+    /// Reverts `map` to the previous epoch, which also validates a change received from another node. After an error,
+    /// `map` is unusable.
     fn undo(&self, map: &mut ShardMap) -> Result<(), PlacementError> {
         if self.epoch != map.epoch || self.epoch < 2 {
-            return Err(PlacementError::Past(self.epoch));
+            return Err(PlacementError::InvalidHistory(self.epoch));
         }
         map.handovers.undo(map.epoch);
         map.epoch -= 1;
         map.layout = self.layout;
-        toggle(&mut map.draining, &self.draining);
-        toggle(&mut map.leaving, &self.leaving);
+        toggle_membership(&mut map.draining, &self.draining);
+        toggle_membership(&mut map.leaving, &self.leaving);
         if let Some(meta) = &self.meta {
             map.meta = meta.clone();
         }
-        let done = self.restore_lists(map).and_then(|()| self.give_back(map));
-        done.ok_or(PlacementError::Past(self.epoch))
+        let done = self.restore_lists(map).and_then(|()| self.restore_owners(map));
+        done.ok_or(PlacementError::InvalidHistory(self.epoch))
     }
 
-    /// Nodes and groups, and that they fit together. Nothing if they do not.
+    /// Restores the previous nodes and groups. Returns `None` if they are inconsistent.
     fn restore_lists(&self, map: &mut ShardMap) -> Option<()> {
         if !self.nodes.is_empty() {
             self.nodes.restore(&mut map.nodes, |node| node.id)?;
             map.nodes = checked_nodes(take(&mut map.nodes)).ok()?;
         }
         if !self.nodes.is_empty() || !self.groups.is_empty() {
-            let mut listed = map.listed();
+            let mut listed = map.all_ids();
             self.groups.restore(&mut listed, |group| group.id)?;
             (map.groups, map.lanes) = checked_groups(listed, &map.nodes).ok()?;
         }
         if !self.nodes.is_empty() || self.meta.is_some() {
-            check_members(&mut map.meta, &ids_of(&map.nodes)).ok()?;
+            check_members(&mut map.meta, &node_ids(&map.nodes)).ok()?;
         }
-        (map.meta.id == META && map.check_on_the_way_out().is_ok()).then_some(())
+        (map.meta.id == META && map.check_draining_and_leaving().is_ok()).then_some(())
     }
 
-    /// The slots to their former owners. Nothing if those are not listed, or a slot is no slot.
-    fn give_back(&self, map: &mut ShardMap) -> Option<()> {
+    /// Restores the previous slot owners. Returns `None` if an owner is unlisted or a range is invalid.
+    fn restore_owners(&self, map: &mut ShardMap) -> Option<()> {
         for &(first, last, owner) in &self.ranges {
             let owns = owner != META && owner.lane() == 0 && map.group(owner).is_some();
             if !owns || first > last {
@@ -146,7 +145,7 @@ impl Change {
     }
 }
 
-/// The slots whose owners differ, with those before, in runs of one owner each.
+/// Returns the slot ranges whose owner differs between the maps, each with its owner in `before`.
 fn former_owners(before: &ShardMap, after: &ShardMap) -> Vec<SlotRange> {
     let mut ranges: Vec<SlotRange> = Vec::new();
     for slot in Slot::all() {
@@ -162,7 +161,7 @@ fn former_owners(before: &ShardMap, after: &ShardMap) -> Vec<SlotRange> {
     ranges
 }
 
-fn toggle<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {
+fn toggle_membership<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {
     for &key in changed {
         if !set.remove(&key) {
             set.insert(key);
@@ -170,8 +169,8 @@ fn toggle<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {
     }
 }
 
-impl<T: Clone + PartialEq, K: Copy + Ord> Former<T, K> {
-    fn between(before: &[T], after: &[T], id: impl Fn(&T) -> K) -> Self {
+impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
+    fn from_lists(before: &[T], after: &[T], id: impl Fn(&T) -> K) -> Self {
         let find = |list: &[T], key: K| list.binary_search_by_key(&key, &id).ok();
         let is_new = |key: &K| find(before, *key).is_none();
         let is_otherwise =
@@ -186,11 +185,11 @@ impl<T: Clone + PartialEq, K: Copy + Ord> Former<T, K> {
         self.new.is_empty() && self.old.is_empty()
     }
 
-    fn pieces(&self) -> usize {
+    fn item_count(&self) -> usize {
         self.new.len() + self.old.len()
     }
 
-    /// Makes the list what it was. Nothing if who is called new is not in it.
+    /// Reverts `list` to its previous contents. Returns `None` if an added item is missing from it.
     fn restore(&self, list: &mut Vec<T>, id: impl Fn(&T) -> K) -> Option<()> {
         let length = list.len();
         list.retain(|item| self.new.binary_search(&id(item)).is_err());
@@ -207,27 +206,24 @@ impl<T: Clone + PartialEq, K: Copy + Ord> Former<T, K> {
     }
 }
 
-impl<T, K> Default for Former<T, K> {
+impl<T, K> Default for ListDiff<T, K> {
     fn default() -> Self {
         Self { new: Vec::new(), old: Vec::new() }
     }
 }
 
-/// All changes that are remembered.
+/// The retained changes of the shard map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Past {
-    /// The oldest first, without gaps; `EPOCHS_MAX` at most with the latest map.
+pub(super) struct MapHistory {
+    /// Consecutive changes, oldest first; fewer than `EPOCHS_MAX`.
     changes: VecDeque<Change>,
-    /// What they are made of; `PIECES_KEPT` at most.
-    pieces: usize,
+    /// The total size of `changes`; at most `HISTORY_ITEMS_MAX`.
+    item_count: usize,
 }
 
-impl Past {
-    /// The changes, the oldest first, that led to `latest`.
-    pub(super) fn leading_to(
-        latest: &ShardMap,
-        changes: Vec<Change>,
-    ) -> Result<Self, PlacementError> {
+impl MapHistory {
+    /// Builds the history from `changes`, oldest first, after checking that they lead to `latest`.
+    pub(super) fn try_new(latest: &ShardMap, changes: Vec<Change>) -> Result<Self, PlacementError> {
         let mut map = latest.clone();
         changes.iter().rev().try_for_each(|change| change.undo(&mut map))?;
         let mut past = Self::default();
@@ -238,11 +234,11 @@ impl Past {
     }
 
     pub(super) fn push(&mut self, change: Change) {
-        self.pieces += change.pieces();
+        self.item_count += change.item_count();
         self.changes.push_back(change);
-        while self.changes.len() >= EPOCHS_MAX || self.pieces > PIECES_KEPT {
+        while self.changes.len() >= EPOCHS_MAX || self.item_count > HISTORY_ITEMS_MAX {
             let Some(oldest) = self.changes.pop_front() else { break };
-            self.pieces -= oldest.pieces();
+            self.item_count -= oldest.item_count();
         }
     }
 
@@ -250,8 +246,8 @@ impl Past {
         self.changes.iter()
     }
 
-    /// The map of `epoch`, if it is remembered.
-    pub(super) fn map(&self, latest: &ShardMap, epoch: u64) -> Option<ShardMap> {
+    /// Rebuilds the map of `epoch`, if the history reaches back that far.
+    pub(super) fn map_at(&self, latest: &ShardMap, epoch: u64) -> Option<ShardMap> {
         let back = usize::try_from(latest.epoch.checked_sub(epoch)?).ok()?;
         if back > self.changes.len() {
             return None;

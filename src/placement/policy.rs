@@ -1,7 +1,7 @@
-//! What an operator wants of the placement: how many replicas, in which zones, and what the cluster may do by itself.
+//! The operator's placement policy: replica count, zones, and which automatic changes are allowed.
 //!
-//! It lies beside the map and not in it, so a change that moves nothing begins no epoch. The default does what cluster
-//! versions before 5 did, and takes no step.
+//! The policy is stored outside the map, so a change that moves nothing starts no epoch. The default behaves like
+//! cluster versions before 5, and makes no automatic change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,50 +10,50 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::{REPLICAS, ShardMap};
 
-/// The numbers of replicas that may be chosen. An even one survives no more than the odd one below it.
+/// The supported replica counts. An even count tolerates no more failures than the odd count below it.
 pub const REPLICA_COUNTS: [u8; 4] = [1, 3, 5, 7];
 
-/// Bytes of a zone's name, at most.
+/// The maximum length of a zone's name, in bytes.
 const ZONE_MAX: usize = 63;
 
-/// After so many seconds a new cluster replaces a node that is down.
+/// How many seconds a new cluster waits before it replaces a node that is down.
 const REPLACE_AFTER_S: u32 = 300;
 
-/// The rules of placement.
+/// The operator's settings for replica placement, repair and balancing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Policy {
-    /// Of each group, where there are that many nodes.
+    /// The number of replicas per group, if there are enough nodes.
     pub replicas: u8,
-    /// The replicas of a node that is down for so long are rebuilt on others; 0: never.
+    /// Seconds that a node may be down before its replicas are rebuilt on other nodes; 0 means never.
     pub replace_after_s: u32,
-    /// Whether bytes and load are evened out.
+    /// Whether the cluster balances bytes and load across nodes automatically.
     pub balances: bool,
-    /// The cluster takes no step by itself.
+    /// Whether automatic repair and balancing are paused.
     pub is_paused: bool,
-    /// Where leaders are to be; empty: anywhere.
+    /// The preferred zone for leaders; empty means any zone.
     pub leader_zone: String,
-    /// The nodes' flags when they last agreed. Only one that changes counts again, so a restart undoes no command.
+    /// The command-line flags on which the nodes last agreed. Only changed flags apply, so a restart undoes no command.
     #[serde(skip)]
-    pub flags: Choices,
-    /// A node that has none counts as a zone of its own.
+    pub flags: Overrides,
+    /// Each node's zone. A node without an entry counts as its own zone.
     pub zones: BTreeMap<NodeId, String>,
     /// Nodes under maintenance: they are not replaced, and get nothing new.
     pub away: BTreeSet<NodeId>,
-    /// Nodes that were replaced: they are to hold nothing until they return.
+    /// Nodes that were replaced after a failure. They get no replicas until they return.
     pub lost: BTreeSet<NodeId>,
-    /// Groups that the cluster leaves alone.
+    /// Groups that are exempt from automatic changes.
     pub pinned: BTreeSet<GroupId>,
-    /// Groups whose slots, members or leader were chosen by hand. They are only repaired, until nodes or groups come or go.
-    /// From cluster version 6 on also lanes whose leader was chosen by hand.
+    /// Groups whose slots, members or leader an operator chose. They are repaired but not balanced, until nodes or
+    /// groups are added or removed. From cluster version 6 on, this includes lanes with a manually chosen leader.
     pub handled: BTreeSet<GroupId>,
 }
 
-/// Some settings of a [`Policy`].
+/// Optional overrides for the settings of a [`Policy`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(missing_docs, reason = "the policy describes its fields")]
-pub struct Choices {
+pub struct Overrides {
     pub replicas: Option<u8>,
     pub replace_after_s: Option<u32>,
     pub balances: Option<bool>,
@@ -65,28 +65,28 @@ pub struct Choices {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyChange {
     /// The settings that change.
-    pub choices: Choices,
-    /// They are the nodes' flags.
-    pub are_flags: bool,
-    /// Nodes with their new zones; an empty name: none.
+    pub settings: Overrides,
+    /// Whether the settings come from the nodes' command-line flags.
+    pub is_from_flags: bool,
+    /// Nodes with their new zones. An empty name removes the zone.
     pub zones: Vec<(NodeId, String)>,
-    /// Nodes that go away, or are back.
-    pub away: Vec<(NodeId, bool)>,
-    /// Groups that are pinned, or released.
+    /// Nodes that enter (`true`) or leave maintenance.
+    pub maintenance: Vec<(NodeId, bool)>,
+    /// Groups to pin (`true`) or unpin.
     pub pins: Vec<(GroupId, bool)>,
 }
 
-/// A zone, and what depends on it.
+/// The impact that the loss of one zone would have.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Exposure {
-    /// Its name.
+pub struct ZoneExposure {
+    /// The zone's name.
     pub zone: String,
-    /// Its nodes.
+    /// The nodes in the zone.
     pub nodes: Vec<NodeId>,
-    /// The groups that have no majority without them.
+    /// The groups that would lose their majority with the zone.
     pub stops: Vec<GroupId>,
-    /// How many slots those own.
+    /// The number of slots owned by the groups in `stops`.
     pub slots: u32,
 }
 
@@ -109,15 +109,15 @@ impl Default for Policy {
     }
 }
 
-impl Choices {
-    /// What a new cluster begins with.
-    pub fn of_new_cluster(balances: bool) -> Self {
+impl Overrides {
+    /// Returns the initial settings of a new cluster.
+    pub fn for_new_cluster(balances: bool) -> Self {
         Self { replace_after_s: Some(REPLACE_AFTER_S), balances: Some(balances), ..Self::default() }
     }
 
-    /// Those that differ from `earlier`.
+    /// Returns only the settings that differ from `earlier`.
     #[must_use]
-    pub fn since(&self, earlier: &Self) -> Self {
+    pub fn changed_since(&self, earlier: &Self) -> Self {
         fn changed<T: Clone + PartialEq>(now: Option<&T>, earlier: Option<&T>) -> Option<T> {
             now.filter(|_| now != earlier).cloned()
         }
@@ -133,9 +133,9 @@ impl Choices {
         }
     }
 
-    /// These, and for the rest those of `other`.
+    /// Fills the unset settings from `other`.
     #[must_use]
-    pub fn or(self, other: Self) -> Self {
+    pub fn with_defaults(self, other: Self) -> Self {
         Self {
             replicas: self.replicas.or(other.replicas),
             replace_after_s: self.replace_after_s.or(other.replace_after_s),
@@ -147,8 +147,8 @@ impl Choices {
 }
 
 impl Policy {
-    /// Takes the settings that are given.
-    pub fn choose(&mut self, choices: &Choices) {
+    /// Applies the settings that are set in `choices`.
+    pub fn apply_settings(&mut self, choices: &Overrides) {
         self.replicas = choices.replicas.unwrap_or(self.replicas);
         self.replace_after_s = choices.replace_after_s.unwrap_or(self.replace_after_s);
         self.balances = choices.balances.unwrap_or(self.balances);
@@ -164,8 +164,8 @@ impl Policy {
         nodes.filter(|node| !map.draining.contains(node) && !self.lost.contains(node)).collect()
     }
 
-    /// How many of `members` are in the zone of `node`, apart from itself and from `leaving`.
-    pub(super) fn crowd(&self, members: &[NodeId], node: NodeId, leaving: NodeId) -> usize {
+    /// Counts the `members` in the zone of `node`, excluding `node` and `leaving`.
+    pub(super) fn in_zone(&self, members: &[NodeId], node: NodeId, leaving: NodeId) -> usize {
         let Some(zone) = self.zones.get(&node) else { return 0 };
         let others = members.iter().filter(|&&it| it != node && it != leaving);
         others.filter(|it| self.zones.get(it) == Some(zone)).count()
@@ -173,36 +173,37 @@ impl Policy {
 
     /// Whether a group is spread over zones at least as well with `to` in the place of `from`.
     pub(super) fn may_replace(&self, members: &[NodeId], from: NodeId, to: NodeId) -> bool {
-        !members.contains(&to) && self.crowd(members, to, from) <= self.crowd(members, from, from)
+        !members.contains(&to)
+            && self.in_zone(members, to, from) <= self.in_zone(members, from, from)
     }
 
-    /// The members that may lead: those in the leaders' zone, if any is.
-    pub(super) fn may_lead(&self, members: &[NodeId]) -> Vec<NodeId> {
+    /// Returns the members in the preferred leader zone, or all members if none is in it.
+    pub(super) fn electable(&self, members: &[NodeId]) -> Vec<NodeId> {
         let is_there = |node: &NodeId| self.zones.get(node) == Some(&self.leader_zone);
         let there: Vec<_> = members.iter().copied().filter(is_there).collect();
         if there.is_empty() { members.to_vec() } else { there }
     }
 
-    /// Whether only a repair may change a group.
-    pub(super) fn is_fixed(&self, group: GroupId) -> bool {
+    /// Whether `group` is exempt from balancing, because it is pinned or was placed manually.
+    pub(super) fn is_exempt(&self, group: GroupId) -> bool {
         self.pinned.contains(&group) || self.handled.contains(&group)
     }
 
-    /// What the loss of each zone would stop, by the members that `map` names, while those in `down` are down.
-    pub fn exposures(&self, map: &ShardMap, down: &[NodeId]) -> Vec<Exposure> {
+    /// Computes the impact of losing each zone in addition to the `down` nodes, using the members in `map`.
+    pub fn zone_exposures(&self, map: &ShardMap, down: &[NodeId]) -> Vec<ZoneExposure> {
         let counts = if self.zones.is_empty() { BTreeMap::new() } else { map.slot_counts() };
         let groups = map.all_groups().filter(|it| it.id.lane() == 0);
         let groups =
             groups.map(|it| (it.id, &it.members[..], counts.get(&it.id).copied().unwrap_or(0)));
-        self.exposures_of(&groups.collect::<Vec<_>>(), down)
+        self.zone_exposures_of(&groups.collect::<Vec<_>>(), down)
     }
 
-    /// The same for these groups, each with its members and its number of slots.
-    pub fn exposures_of(
+    /// Computes the impact of losing each zone on `groups`, each given with its members and slot count.
+    pub fn zone_exposures_of(
         &self,
         groups: &[(GroupId, &[NodeId], u16)],
         down: &[NodeId],
-    ) -> Vec<Exposure> {
+    ) -> Vec<ZoneExposure> {
         let mut zones = BTreeMap::<&String, Vec<NodeId>>::new();
         for (&node, zone) in &self.zones {
             zones.entry(zone).or_default().push(node);
@@ -214,7 +215,7 @@ impl Policy {
             });
             let slots = stopped.clone().map(|it| u32::from(it.2)).sum();
             let stops = stopped.map(|it| it.0).collect();
-            Exposure { zone: zone.clone(), nodes, stops, slots }
+            ZoneExposure { zone: zone.clone(), nodes, stops, slots }
         };
         zones.into_iter().map(exposure).collect()
     }
@@ -223,7 +224,7 @@ impl Policy {
 /// Checks the name of a zone.
 ///
 /// # Errors
-/// What a name may be.
+/// If the name is invalid. The message describes valid names.
 pub fn check_zone(name: &str) -> Result<(), String> {
     let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:".contains(letter);
     if (1..=ZONE_MAX).contains(&name.len()) && name.chars().all(is_plain) {

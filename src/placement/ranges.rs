@@ -1,12 +1,12 @@
-//! Runs of slots that have one owner.
+//! Ranges of consecutive slots with the same owner.
 
 use sunstar_base::{GroupId, SLOT_COUNT};
 
-/// A run of slots: the first, the last (included), whose they are.
+/// A slot range: first slot, last slot (inclusive) and owner.
 pub type SlotRange = (u16, u16, GroupId);
 
-/// Owners of all slots, by number, as runs of one owner each.
-pub(super) fn runs_of(owners: &[GroupId]) -> Vec<SlotRange> {
+/// Compresses the per-slot `owners` into ranges with one owner each.
+pub(super) fn owner_ranges(owners: &[GroupId]) -> Vec<SlotRange> {
     let mut ranges: Vec<SlotRange> = Vec::new();
     for (slot, &owner) in (0..SLOT_COUNT).zip(owners) {
         match ranges.last_mut() {

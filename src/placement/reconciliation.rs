@@ -1,145 +1,147 @@
-//! Who keeps which slot when groups have lost the ends of their logs.
+//! Decides which group keeps each slot after groups have lost the tails of their logs.
 //!
 //! A survivor that lags may still hold a slot that its group gave away, or lack one that it took. The copies of a slot
-//! are ordered all the same, because its freezes have rising epochs:
+//! can still be ordered, because its freezes have rising epochs:
 //!
 //! ```text
 //!  A serves in 3  <  A is to give it up in 5 = A froze it in 5  <  B serves in 5  <  B froze it in 8  <  …
 //! ```
 //!
-//! A group that has forgotten its freeze is in that freeze's epoch at most, and whoever held the slot later is in that
-//! epoch at least. So the copy of the highest epoch is the newest, and within an epoch that of the group that stays its owner.
+//! A group that has forgotten its freeze is in that freeze's epoch at most, and any later holder of the slot is in that
+//! epoch at least. So the copy of the highest epoch is the newest, and within an epoch that of the group that stays its
+//! owner.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, SLOT_COUNT, Slot, SlotSet};
 
-use super::ranges::runs_of;
+use super::ranges::owner_ranges;
 use super::{META, ShardMap, SlotRange};
 
-/// What a group has of a slot.
+/// The state of a group's copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Held {
-    /// A whole round of an arrival: the slot as it once was. Counts only where no group holds the slot itself.
+pub enum State {
+    /// An outdated copy from a complete round of an incoming migration. Used only if no group holds the slot itself.
     Copied,
-    /// It has given it away, and not dropped it yet.
+    /// The group has handed the slot over, but has not deleted its copy yet.
     Frozen,
-    /// It serves it, and is to give it away in its present epoch.
+    /// The group serves the slot, but must hand it over in its current epoch.
     Leaving,
-    /// It serves it.
+    /// The group serves the slot.
     Served,
 }
 
-/// A run of slots of which a group has the same.
+/// A range of slots whose copies in one group have the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holding {
+pub struct HeldRange {
     /// The first slot.
     pub first: u16,
-    /// The last one, included; less than `SLOT_COUNT`.
+    /// The last slot, inclusive; less than `SLOT_COUNT`.
     pub last: u16,
-    /// What it has.
-    pub held: Held,
-    /// The epoch of the freeze if they are frozen, else the group's.
+    /// The state of the group's copies.
+    pub state: State,
+    /// The epoch in which the slots were frozen, or the group's epoch if they are not frozen.
     pub epoch: u64,
 }
 
-/// All that one group has, while none of its slots changes its state.
+/// All slot copies that one group holds, taken while none of them changes state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inventory {
-    /// Whether it may have lost entries.
+pub struct SlotInventory {
+    /// Whether the group was recovered, and so may have lost log entries.
     pub is_recovered: bool,
-    /// Ascending.
-    pub holdings: Vec<Holding>,
+    /// The slot ranges that the group holds, ascending.
+    pub ranges: Vec<HeldRange>,
 }
 
-/// The slots that may have lost data, each with the group that takes it up; ascending.
+/// The slots that may have lost data in a recovery, ascending, each with its new owner.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
-    /// They may lack writes.
-    pub doubted: Vec<SlotRange>,
-    /// No copy is left: they begin empty.
+    /// Slots that may have lost writes.
+    pub maybe_stale: Vec<SlotRange>,
+    /// Slots of which no copy is left, and which restart empty.
     pub emptied: Vec<SlotRange>,
-    /// They belong to transactions across groups that may be left in part. They need not have lost anything themselves.
-    pub torn: Vec<SlotRange>,
+    /// Slots of cross-group transactions that may be partly applied. The slots themselves may have lost nothing.
+    pub partly_applied: Vec<SlotRange>,
 }
 
-/// One group for each slot.
+/// The outcome of a recovery: one owner for each slot, and the possible data loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reconciliation {
-    /// Who keeps which slots: all of them, ascending.
-    pub keepers: Vec<SlotRange>,
-    /// What that may have cost.
+    /// The owner of every slot, ascending.
+    pub owners: Vec<SlotRange>,
+    /// The data that may have been lost.
     pub losses: Losses,
 }
 
 /// One group's copy of one slot.
 #[derive(Clone, Copy)]
-struct Claim {
+struct SlotCopy {
     group: GroupId,
     is_recovered: bool,
-    held: Held,
+    state: State,
     epoch: u64,
 }
 
 impl Reconciliation {
-    /// Gives each slot to the group with its newest copy, or else to its owner by `map`. `inventories`: of all groups.
-    pub fn of(inventories: &BTreeMap<GroupId, &Inventory>, map: &ShardMap) -> Self {
-        let mut newest: Vec<Option<Claim>> = vec![None; usize::from(SLOT_COUNT)];
-        for (&group, &&Inventory { is_recovered, ref holdings }) in inventories {
-            for &Holding { first, last, held, epoch } in holdings {
-                let claim = Claim { group, is_recovered, held, epoch };
+    /// Gives each slot to the group with its newest copy, or to its owner in `map`. Needs every group's inventory.
+    pub fn new(inventories: &BTreeMap<GroupId, &SlotInventory>, map: &ShardMap) -> Self {
+        let mut newest: Vec<Option<SlotCopy>> = vec![None; usize::from(SLOT_COUNT)];
+        for (&group, &&SlotInventory { is_recovered, ref ranges }) in inventories {
+            for &HeldRange { first, last, state, epoch } in ranges {
+                let claim = SlotCopy { group, is_recovered, state, epoch };
                 for slot in (first..=last).filter_map(Slot::new) {
                     let (known, owner) = (&mut newest[slot.position()], map.group_of(slot));
-                    if known.is_none_or(|known| known.rank(owner) < claim.rank(owner)) {
+                    if known.is_none_or(|known| known.recency_key(owner) < claim.recency_key(owner))
+                    {
                         *known = Some(claim);
                     }
                 }
             }
         }
-        let runs_where = |is_wanted: fn(Option<Claim>) -> bool| {
-            let keeper = |(slot, &claim): (Slot, &Option<Claim>)| {
+        let runs_where = |is_wanted: fn(Option<SlotCopy>) -> bool| {
+            let keeper = |(slot, &claim): (Slot, &Option<SlotCopy>)| {
                 let keeper = claim.map_or(map.group_of(slot), |claim| claim.group);
                 if is_wanted(claim) { keeper } else { META }
             };
-            let mut runs = runs_of(&Slot::all().zip(&newest).map(keeper).collect::<Vec<_>>());
+            let mut runs = owner_ranges(&Slot::all().zip(&newest).map(keeper).collect::<Vec<_>>());
             runs.retain(|run| run.2 != META);
             runs
         };
-        let doubted = runs_where(|claim| claim.is_some_and(Claim::may_lack_writes));
+        let maybe_stale = runs_where(|claim| claim.is_some_and(SlotCopy::may_lack_writes));
         let emptied = runs_where(|claim| claim.is_none());
         Self {
-            keepers: runs_where(|_| true),
-            losses: Losses { doubted, emptied, torn: Vec::new() },
+            owners: runs_where(|_| true),
+            losses: Losses { maybe_stale, emptied, partly_applied: Vec::new() },
         }
     }
 
-    /// Who keeps a slot.
-    pub fn keeper_of(&self, slot: Slot) -> GroupId {
-        self.keepers[self.keepers.partition_point(|run| run.1 < slot.number())].2
+    /// Returns the group that keeps `slot`.
+    pub fn owner_of(&self, slot: Slot) -> GroupId {
+        self.owners[self.owners.partition_point(|run| run.1 < slot.number())].2
     }
 
-    /// Names the slots of [`Losses::torn`].
-    pub fn set_torn(&mut self, slots: &SlotSet) {
-        let keeper = |slot| if slots.contains(slot) { self.keeper_of(slot) } else { META };
-        self.losses.torn = runs_of(&Slot::all().map(keeper).collect::<Vec<_>>());
-        self.losses.torn.retain(|run| run.2 != META);
+    /// Records `slots` in [`Losses::partly_applied`].
+    pub fn set_partly_applied(&mut self, slots: &SlotSet) {
+        let keeper = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
+        self.losses.partly_applied = owner_ranges(&Slot::all().map(keeper).collect::<Vec<_>>());
+        self.losses.partly_applied.retain(|run| run.2 != META);
     }
 }
 
-impl Claim {
-    /// Higher for a newer copy. The last two parts matter only if maps have forked.
-    fn rank(self, owner: GroupId) -> impl Ord {
-        let (is_slot, stays) = (self.held != Held::Copied, self.held == Held::Served);
+impl SlotCopy {
+    /// Returns a key that is higher for a newer copy. Its last two fields matter only if shard maps have diverged.
+    fn recency_key(self, owner: GroupId) -> impl Ord {
+        let (is_slot, stays) = (self.state != State::Copied, self.state == State::Served);
         (is_slot, self.epoch, stays, !self.is_recovered, self.group == owner)
     }
 
-    /// A frozen slot may have been served by a taker that has forgotten it.
+    /// Whether the copy may be stale. A frozen slot may have been served by a destination that has since lost it.
     fn may_lack_writes(self) -> bool {
-        self.is_recovered || matches!(self.held, Held::Copied | Held::Frozen)
+        self.is_recovered || matches!(self.state, State::Copied | State::Frozen)
     }
 }
 
-/// Ascending runs of slots as an operator writes them, such as `0-99,3300`.
+/// Formats ascending slot ranges in command-line syntax, such as `0-99,3300`.
 pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
     let mut joined: Vec<(u16, u16)> = Vec::new();
     for (first, last) in runs {
@@ -157,13 +159,13 @@ pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
 
 impl std::fmt::Display for Losses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [doubted, emptied, torn] = [&self.doubted, &self.emptied, &self.torn]
+        let [doubted, emptied, torn] = [&self.maybe_stale, &self.emptied, &self.partly_applied]
             .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
         write!(
             f,
             "slots that may have lost writes: {doubted}; slots that lost all data: {emptied}"
         )?;
-        if !self.torn.is_empty() {
+        if !self.partly_applied.is_empty() {
             write!(f, "; slots of transactions that may be left in part: {torn}")?;
         }
         Ok(())
@@ -176,36 +178,36 @@ mod tests {
     use super::*;
     use crate::gathering::tests::node;
 
-    /// Who keeps slot 7 when g2 and g3 have this of it, and whether it is doubted. Only g2 was recovered.
-    fn keeper(copies: [Option<(Held, u64)>; 2]) -> (u32, bool) {
+    /// Returns the owner of slot 7 and whether it may be stale, given the copies of g2 (recovered) and g3.
+    fn reconcile_slot(copies: [Option<(State, u64)>; 2]) -> (u32, bool) {
         let map = ShardMap::initial(vec![node(1)], 3).expect("valid");
         let inventory = |at: usize| {
-            let holding = |(held, epoch)| Holding { first: 7, last: 7, held, epoch };
-            let holdings = copies[at].map(holding).into_iter().collect();
-            Inventory { is_recovered: at == 0, holdings }
+            let holding = |(state, epoch)| HeldRange { first: 7, last: 7, state, epoch };
+            let ranges = copies[at].map(holding).into_iter().collect();
+            SlotInventory { is_recovered: at == 0, ranges }
         };
         let (two, three) = (inventory(0), inventory(1));
-        let all = Reconciliation::of(&[(GroupId(2), &two), (GroupId(3), &three)].into(), &map);
+        let all = Reconciliation::new(&[(GroupId(2), &two), (GroupId(3), &three)].into(), &map);
         let find = |runs: &[SlotRange]| runs.iter().find(|it| (it.0..=it.1).contains(&7)).copied();
         assert_eq!(find(&all.losses.emptied).is_some(), copies == [None, None]);
-        (find(&all.keepers).expect("each has one").2.0, find(&all.losses.doubted).is_some())
+        (find(&all.owners).expect("each has one").2.0, find(&all.losses.maybe_stale).is_some())
     }
 
     #[test]
     fn the_newest_copy_is_kept() {
-        use Held::{Copied, Frozen, Leaving, Served};
-        assert_eq!(keeper([Some((Served, 4)), Some((Served, 5))]), (3, false));
-        assert_eq!(keeper([Some((Leaving, 5)), Some((Served, 5))]), (3, false));
-        assert_eq!(keeper([Some((Frozen, 5)), Some((Leaving, 6))]), (3, false));
-        assert_eq!(keeper([Some((Served, 4)), Some((Frozen, 8))]), (3, true));
-        assert_eq!(keeper([Some((Served, 5)), Some((Frozen, 5))]), (2, true));
-        assert_eq!(keeper([Some((Copied, 9)), Some((Leaving, 5))]), (3, false));
-        assert_eq!(keeper([Some((Copied, 9)), None]), (2, true));
-        assert_eq!(keeper([None, None]), (1, false));
+        use State::{Copied, Frozen, Leaving, Served};
+        assert_eq!(reconcile_slot([Some((Served, 4)), Some((Served, 5))]), (3, false));
+        assert_eq!(reconcile_slot([Some((Leaving, 5)), Some((Served, 5))]), (3, false));
+        assert_eq!(reconcile_slot([Some((Frozen, 5)), Some((Leaving, 6))]), (3, false));
+        assert_eq!(reconcile_slot([Some((Served, 4)), Some((Frozen, 8))]), (3, true));
+        assert_eq!(reconcile_slot([Some((Served, 5)), Some((Frozen, 5))]), (2, true));
+        assert_eq!(reconcile_slot([Some((Copied, 9)), Some((Leaving, 5))]), (3, false));
+        assert_eq!(reconcile_slot([Some((Copied, 9)), None]), (2, true));
+        assert_eq!(reconcile_slot([None, None]), (1, false));
     }
 
     #[test]
-    fn neighbouring_runs_are_written_as_one() {
+    fn adjacent_ranges_are_formatted_as_one() {
         assert_eq!(slots_text([(0, 4), (5, 9), (11, 11)]), "0-9,11");
         assert_eq!(slots_text([]), "none");
     }

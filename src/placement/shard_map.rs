@@ -1,4 +1,4 @@
-//! The shard map of one epoch, and the questions asked of it.
+//! The shard map of one epoch, with its lookups and validation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,59 +8,59 @@ use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{CoreId, GroupId, Incarnation, NodeId, SLOT_COUNT, Slot, SlotSet};
 
 use super::handovers::{Handover, Handovers};
-use super::ranges::runs_of;
+use super::ranges::owner_ranges;
 use super::{Layout, META, PlacementError, SlotRange};
 
-/// A node and where it listens.
+/// A node's ID and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// The node.
+    /// The node's ID.
     pub id: NodeId,
-    /// Where clients reach it, `host:port`.
+    /// The node's address for clients, as `host:port`.
     pub client_address: String,
-    /// Where other nodes reach it, `host:port`.
+    /// The node's address for other nodes, as `host:port`.
     pub peer_address: String,
 }
 
-/// A group and who holds it.
+/// A group's entry in the shard map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupInfo {
-    /// The group.
+    /// The group's ID.
     pub id: GroupId,
     /// The nodes with a replica, ascending.
     pub members: Vec<NodeId>,
     /// The member that should lead while all is well, so that leaders are spread.
     pub preferred_leader: NodeId,
-    /// The members with which it began; ascending. Some may be no nodes of the cluster any more.
+    /// The group's initial members, ascending. Some may have left the cluster.
     pub founders: Vec<NodeId>,
-    /// The epoch in which it began.
+    /// The epoch in which the group was created.
     pub born: u64,
-    /// The epoch in which the map named other members last, or in which it began.
+    /// The epoch in which the map last changed the group's members, or created the group.
     pub members_epoch: u64,
-    /// Which incarnations its founders were when it began, ascending; each is in `founders`. No other one
-    /// of them counts until the group's log names it. Empty at a first start, when nobody knows any.
+    /// The incarnations of the `founders` at the group's creation, ascending. Any other incarnation counts only once
+    /// the group's log names it. Empty in a new cluster, where none is known yet.
     pub incarnations: Vec<(NodeId, Incarnation)>,
 }
 
 impl GroupInfo {
-    /// A group that begins in the epoch `born` with these members, ascending.
+    /// Creates a group in epoch `born` with the ascending `members`.
     pub fn new(id: GroupId, members: Vec<NodeId>, preferred_leader: NodeId, born: u64) -> Self {
         let founders = members.clone();
         let (members_epoch, incarnations) = (born, Vec::new());
         Self { id, members, preferred_leader, founders, born, members_epoch, incarnations }
     }
 
-    /// Which incarnation of a founder it began with, if that was known.
+    /// Returns the incarnation that `founder` had when the group was created, if known.
     pub fn incarnation_of(&self, founder: NodeId) -> Option<Incarnation> {
         let named = self.incarnations.iter().find(|named| named.0 == founder);
         named.map(|named| named.1)
     }
 }
 
-/// Slot → group and group → members, numbered by epoch.
+/// The versioned map from each slot to its group, and from each group to its member nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardMap {
-    /// Which map this is: a later one has a higher epoch; the first is 1.
+    /// The map's version, which starts at 1 and grows with every change.
     pub epoch: u64,
     /// The nodes, ascending by id.
     pub nodes: Vec<NodeInfo>,
@@ -68,49 +68,49 @@ pub struct ShardMap {
     pub meta: GroupInfo,
     /// The groups that may own slots, ascending by id; the meta group is not among them.
     pub groups: Vec<GroupInfo>,
-    /// The lanes of groups with several leaders, ascending by id; but the first of each group, which is the group
-    /// itself. They own no slots, and are held by whoever holds their group.
+    /// The additional lanes of multi-leader groups, ascending by ID; lane 0 is the group itself. They own no slots, and
+    /// have the same members as their group.
     pub lanes: Vec<GroupInfo>,
-    /// The nodes that are to hold nothing; each is in `nodes`.
+    /// The nodes whose replicas are being moved away; each is in `nodes`.
     pub draining: BTreeSet<NodeId>,
-    /// The groups that are to own nothing; each is in `groups`.
+    /// The groups that are being removed, and so get no slots; each is in `groups`.
     pub leaving: BTreeSet<GroupId>,
-    /// How the slots came to be where they are.
+    /// How the slots are distributed over groups, and why.
     pub layout: Layout,
     /// The owner of each slot, `SLOT_COUNT` of them; each is in `groups`.
     pub(super) slots: Vec<GroupId>,
-    /// What changed hands in the latest epochs, this one included.
+    /// The slot moves of recent epochs, including this one.
     pub(super) handovers: Handovers,
 }
 
-/// What a map is made of, as another node told it: nothing of it is checked.
+/// The unvalidated fields of a shard map, as received from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapParts {
     /// See [`ShardMap::epoch`].
     pub epoch: u64,
-    /// In any order.
+    /// The nodes, in any order.
     pub nodes: Vec<NodeInfo>,
     /// See [`ShardMap::meta`].
     pub meta: GroupInfo,
-    /// Those that may own slots, and lanes; in any order.
+    /// The data groups and lanes, in any order.
     pub groups: Vec<GroupInfo>,
-    /// In any order.
+    /// The draining nodes, in any order.
     pub draining: Vec<NodeId>,
-    /// In any order.
+    /// The leaving groups, in any order.
     pub leaving: Vec<GroupId>,
     /// See [`ShardMap::layout`].
     pub layout: Layout,
-    /// As [`ShardMap::ranges`] gives them, in any order.
+    /// The slot ranges as in [`ShardMap::ranges`], in any order.
     pub ranges: Vec<SlotRange>,
     /// See [`ShardMap::handovers`].
     pub handovers: Vec<Handover>,
 }
 
-/// Far more epochs than there will be, and far from what an integer holds.
+/// The highest valid epoch: unreachable in practice, and far from overflow.
 const EPOCH_MAX: u64 = 1 << 62;
 
 impl ShardMap {
-    /// A map as another node told it.
+    /// Validates and builds a map received from another node.
     ///
     /// # Errors
     /// As for [`ShardMap::initial`]; also if something names a node or a group that is not listed, or
@@ -128,39 +128,39 @@ impl ShardMap {
             handovers,
         } = parts;
         if !(1..=EPOCH_MAX).contains(&epoch) {
-            return Err(PlacementError::Epoch(epoch));
+            return Err(PlacementError::InvalidEpoch(epoch));
         }
         let nodes = checked_nodes(nodes)?;
         let (groups, lanes) = checked_groups(groups, &nodes)?;
         if meta.id != META {
-            return Err(PlacementError::NotMeta(meta.id));
+            return Err(PlacementError::InvalidMetaId(meta.id));
         }
-        check_members(&mut meta, &ids_of(&nodes))?;
+        check_members(&mut meta, &node_ids(&nodes))?;
         let slots = checked_slots(&ranges, &groups)?;
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
-        let handovers = Handovers::leading_to(epoch, handovers)?;
+        let handovers = Handovers::try_new(epoch, handovers)?;
         let map =
             Self { epoch, nodes, meta, groups, lanes, draining, leaving, layout, slots, handovers };
-        map.check_on_the_way_out()?;
+        map.check_draining_and_leaving()?;
         Ok(map)
     }
 
-    /// What [`ShardMap::from_parts`] makes the same map of.
-    pub fn parts(&self) -> MapParts {
+    /// Returns the map's fields; the inverse of [`ShardMap::from_parts`].
+    pub fn to_parts(&self) -> MapParts {
         let Self { epoch, nodes, meta, draining, leaving, layout, .. } = self.clone();
-        let groups = self.listed();
+        let groups = self.all_ids();
         let (draining, leaving) = (draining.into_iter().collect(), leaving.into_iter().collect());
         let (ranges, handovers) = (self.ranges(), self.handovers().cloned().collect());
         MapParts { epoch, nodes, meta, groups, draining, leaving, layout, ranges, handovers }
     }
 
     /// The groups that may own slots, and all lanes; ascending.
-    pub(super) fn listed(&self) -> Vec<GroupInfo> {
+    pub(super) fn all_ids(&self) -> Vec<GroupInfo> {
         self.groups.iter().chain(&self.lanes).cloned().collect()
     }
 
-    /// That whoever is to go is there.
-    pub(super) fn check_on_the_way_out(&self) -> Result<(), PlacementError> {
+    /// Checks that all draining nodes and leaving groups are listed.
+    pub(super) fn check_draining_and_leaving(&self) -> Result<(), PlacementError> {
         if let Some(&node) = self.draining.iter().find(|&&node| self.node(node).is_none()) {
             return Err(PlacementError::UnknownDraining(node));
         }
@@ -178,17 +178,16 @@ impl ShardMap {
         self.slots[slot.position()]
     }
 
-    /// What changed hands in the latest epochs in which something did, the oldest first.
+    /// Iterates over the slot moves of recent epochs, oldest first.
     pub fn handovers(&self) -> impl DoubleEndedIterator<Item = &Handover> {
         self.handovers.list()
     }
 
-    /// The owner of each slot, by number.
+    /// Returns the owning group of each slot, indexed by slot number.
     pub(super) fn owners(&self) -> &[GroupId] {
         &self.slots
     }
 
-    /// The same, to be changed.
     pub(super) fn owners_mut(&mut self) -> &mut [GroupId] {
         &mut self.slots
     }
@@ -203,19 +202,19 @@ impl ShardMap {
         Some(&list[position])
     }
 
-    /// The meta group or one that may own slots, to be changed. Lanes follow their groups.
+    /// Returns the meta group or a data group. Lanes are excluded, because they follow their groups.
     pub(super) fn group_mut(&mut self, id: GroupId) -> Option<&mut GroupInfo> {
         let position = self.groups.binary_search_by_key(&id, |group| group.id).ok();
         if id == META { Some(&mut self.meta) } else { Some(&mut self.groups[position?]) }
     }
 
-    /// Whether a node that is to hold nothing is still a member of a group. Only an amendment leaves it one.
+    /// Whether a draining node is still a member of a group, which only an `MapAmendment` can cause.
     pub(super) fn has_drained_members(&self) -> bool {
         self.all_groups().flat_map(|group| &group.members).any(|node| self.draining.contains(node))
     }
 
-    /// Whether the slots are still where the first map has put them.
-    pub fn is_untouched(&self) -> bool {
+    /// Whether every slot still has the owner that the cluster's initial map gave it.
+    pub fn has_initial_owners(&self) -> bool {
         self.layout == Layout::Manual && self.handovers().next().is_none()
     }
 
@@ -224,9 +223,9 @@ impl ShardMap {
         std::iter::once(&self.meta).chain(&self.groups).chain(&self.lanes)
     }
 
-    /// The lanes of a group, the group itself as the first.
+    /// Returns the lanes of a group, starting with lane 0, which is the group itself.
     pub fn lanes_of(&self, group: GroupId) -> impl Iterator<Item = GroupId> {
-        // They are numbered without gaps.
+        // Lanes are numbered without gaps.
         let others = (1..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane));
         std::iter::once(group).chain(others.take_while(|lane| self.group(*lane).is_some()))
     }
@@ -243,7 +242,7 @@ impl ShardMap {
     }
 
     /// The slots that `group` owns.
-    pub fn owned(&self, group: GroupId) -> SlotSet {
+    pub fn owned_slots(&self, group: GroupId) -> SlotSet {
         Slot::all().filter(|&slot| self.group_of(slot) == group).collect()
     }
 
@@ -252,7 +251,7 @@ impl ShardMap {
         self.slot_counts().into_keys().collect()
     }
 
-    /// How many slots each of those owns.
+    /// Returns the slot count of each group that owns slots.
     pub(super) fn slot_counts(&self) -> BTreeMap<GroupId, u16> {
         let mut counts = BTreeMap::new();
         for (first, last, owner) in self.ranges() {
@@ -262,17 +261,16 @@ impl ShardMap {
     }
 
     /// The groups that may be given slots, ascending.
-    pub(super) fn staying(&self) -> impl Iterator<Item = &GroupInfo> {
+    pub(super) fn active(&self) -> impl Iterator<Item = &GroupInfo> {
         self.groups.iter().filter(|group| !self.leaving.contains(&group.id))
     }
 
     /// The slots as runs of one owner each, ascending: first slot, last slot (included), owner.
     pub fn ranges(&self) -> Vec<SlotRange> {
-        runs_of(&self.slots)
+        owner_ranges(&self.slots)
     }
 
-    /// The groups that may own slots with a replica on `node` whose home is `core` when the node runs
-    /// `smp` cores, ascending by id.
+    /// Returns the data groups that `node` runs on `core` when it has `smp` cores, ascending by ID.
     pub fn groups_on(
         &self,
         node: NodeId,
@@ -284,8 +282,8 @@ impl ShardMap {
         })
     }
 
-    /// The core on which a node with `smp` cores runs its replica of `group`: `group mod smp`, and its lanes on the
-    /// cores behind that one, so that each has a log of its own to write.
+    /// The core on which a node with `smp` cores runs its replica of `group`: `group mod smp`, with its lanes on the
+    /// following cores, so that each lane writes to a different log.
     ///
     /// # Panics
     /// If `smp` is 0: every node has a core.
@@ -296,7 +294,7 @@ impl ShardMap {
     }
 }
 
-/// The nodes, ascending.
+/// Validates `nodes`, and sorts them by ID.
 pub(super) fn checked_nodes(mut nodes: Vec<NodeInfo>) -> Result<Vec<NodeInfo>, PlacementError> {
     if nodes.len() > NODES_MAX {
         return Err(PlacementError::TooManyNodes(nodes.len()));
@@ -312,7 +310,7 @@ pub(super) fn checked_nodes(mut nodes: Vec<NodeInfo>) -> Result<Vec<NodeInfo>, P
     Ok(nodes)
 }
 
-/// That a node's addresses are no longer than what others accept.
+/// Checks that a node's addresses are within the length limit.
 pub(super) fn check_addresses(node: &NodeInfo) -> Result<(), PlacementError> {
     let length = node.client_address.len().max(node.peer_address.len());
     if length <= ADDRESS_MAX {
@@ -321,11 +319,11 @@ pub(super) fn check_addresses(node: &NodeInfo) -> Result<(), PlacementError> {
     Err(PlacementError::LongAddress { node: node.id, length })
 }
 
-pub(super) fn ids_of(nodes: &[NodeInfo]) -> BTreeSet<NodeId> {
+pub(super) fn node_ids(nodes: &[NodeInfo]) -> BTreeSet<NodeId> {
     nodes.iter().map(|node| node.id).collect()
 }
 
-/// The groups that may own slots, and the lanes; both with their members, ascending.
+/// Validates and sorts `groups`, and splits them into data groups and lanes.
 pub(super) fn checked_groups(
     mut groups: Vec<GroupInfo>,
     nodes: &[NodeInfo],
@@ -342,13 +340,13 @@ pub(super) fn checked_groups(
     if let Some(pair) = groups.windows(2).find(|pair| pair[0].id == pair[1].id) {
         return Err(PlacementError::DuplicateGroup(pair[0].id));
     }
-    let known = ids_of(nodes);
+    let known = node_ids(nodes);
     for group in &mut groups {
         check_members(group, &known)?;
     }
     let lanes = groups.split_off(groups.partition_point(|group| group.id.lane() == 0));
     let is_with_its_group = |lane: &&GroupInfo| {
-        // Of the first other lane it is the group itself.
+        // This is the ID of the preceding lane. For lane 1 it is the group itself.
         let before = GroupId(lane.id.0 - GroupId::END.0);
         let is_before = |list: &[GroupInfo]| {
             let found = list.binary_search_by_key(&before, |group| group.id);
@@ -357,7 +355,7 @@ pub(super) fn checked_groups(
         is_before(&groups) || is_before(&lanes)
     };
     if let Some(lane) = lanes.iter().find(|lane| !is_with_its_group(lane)) {
-        return Err(PlacementError::LaneElsewhere(lane.id));
+        return Err(PlacementError::InvalidLane(lane.id));
     }
     Ok((groups, lanes))
 }
@@ -390,7 +388,7 @@ pub(super) fn check_members(
     Ok(())
 }
 
-/// The owner of each slot.
+/// Expands `ranges` to per-slot owners, and checks that each slot has exactly one listed owner.
 fn checked_slots(
     ranges: &[SlotRange],
     groups: &[GroupInfo],
@@ -401,13 +399,13 @@ fn checked_slots(
         for slot in first..=last {
             match owners.get_mut(usize::from(slot)) {
                 Some(owner @ None) if listed => *owner = Some(group),
-                _ => return Err(PlacementError::SlotOwners(slot)),
+                _ => return Err(PlacementError::BadOwner(slot)),
             }
         }
     }
     (0..SLOT_COUNT)
         .zip(owners)
-        .map(|(slot, owner)| owner.ok_or(PlacementError::SlotOwners(slot)))
+        .map(|(slot, owner)| owner.ok_or(PlacementError::BadOwner(slot)))
         .collect()
 }
 

@@ -2,48 +2,48 @@
 
 use sunstar_base::{GroupId, Incarnation, NodeId};
 
-/// Bytes of a step's reason that the history keeps.
-pub(super) const WHY_MAX: usize = 256;
+/// The maximum length of a step's description in the history, in bytes.
+pub(super) const DESCRIPTION_BYTES_MAX: usize = 256;
 
-/// One step, as it is logged.
+/// An automatic repair or balancing step, as it is logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The map that it was planned on. It yields to any command that reaches the log first.
+    /// The epoch that the step was planned on. The step is dropped if another command changes the map first.
     pub epoch: u64,
-    /// What it does and why, for people.
-    pub why: String,
-    /// What it does.
+    /// A human-readable description of the step and its reason.
+    pub reason: String,
+    /// The change that the step makes.
     pub action: Action,
 }
 
 /// What a [`Step`] does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Groups get other members.
+    /// Changes the members of groups.
     Place {
-        /// Each with its members, ascending.
+        /// Each changed group with its new members, ascending.
         groups: Vec<(GroupId, Vec<NodeId>)>,
         /// Nodes that count as replaced from now on.
         lost: Vec<NodeId>,
     },
-    /// A node that was replaced has returned, and gets its share again.
-    Welcome(NodeId),
-    /// A new group without slots.
+    /// Gives a replaced node that has returned its share of the replicas again.
+    ReinstateNode(NodeId),
+    /// Adds a group without slots.
     AddGroup {
-        /// Ascending.
+        /// The new group's members, ascending.
         members: Vec<NodeId>,
-        /// As for [`Command::Join`](super::Command::Join).
+        /// The nodes' incarnations, as in [`Command::Join`](super::Command::Join).
         incarnations: Vec<(NodeId, Incarnation)>,
     },
-    /// One group gives another the slots that it has within some runs.
+    /// Moves the slots that one group owns within the given ranges to another group.
     MoveSlots {
-        /// Whose they are.
+        /// The source group.
         from: GroupId,
-        /// Whose they become.
+        /// The destination group.
         to: GroupId,
-        /// First and last slots.
-        runs: Vec<(u16, u16)>,
+        /// The inclusive slot ranges.
+        ranges: Vec<(u16, u16)>,
     },
-    /// A member is to lead its group.
-    Lead(GroupId, NodeId),
+    /// Changes a group's preferred leader.
+    SetLeader(GroupId, NodeId),
 }

@@ -1,4 +1,4 @@
-//! Puts new groups in the place of idle ones that have lost their majority.
+//! Replaces groups without slots that have lost their majority.
 //!
 //! Such a group cannot change its members, and forcing a quorum would fork it if the lost members returned. It holds no
 //! keys, so the map forgets it instead, and a node that returns deletes its replica. The commands are an operator's `Join`,
@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Incarnation, NodeId, WallTime};
 
-use super::{Amendment, Command, Master, Policy, ShardMap};
+use super::{Command, MapAmendment, Master, Policy, ShardMap};
 
 impl Master {
-    /// The commands that replace the `stranded` groups, to be logged in a row. A group that is leaving gets no successor.
+    /// Returns the commands that replace the `stranded` groups, to be logged in a row. A group that is leaving gets no
+    /// successor.
     ///
     /// The caller must know that these groups hold no slots. `up`: the nodes that are up, ascending, with their incarnations.
     /// There are no commands if one of the groups owns slots, or too few nodes are up for a new group.
-    pub fn succession(&self, stranded: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
+    pub fn successors(&self, stranded: &[GroupId], up: &[(NodeId, Incarnation)]) -> Vec<Command> {
         let (map, policy) = (self.latest(), self.policy());
         let mut takers = policy.hosts(map);
         let replicas = takers.len().min(policy.replicas.into());
@@ -33,13 +34,13 @@ impl Master {
         let plain = plain.chain([Command::Leave { groups: stranded.to_vec() }]);
         let plain = plain.chain(stranded.iter().map(|&group| Command::Forget(group)));
         let mut master = self.clone();
-        plain.filter_map(|command| master.apply_in_place(command, &takers)).collect()
+        plain.filter_map(|command| master.apply_without_moves(command, &takers)).collect()
     }
 
-    /// Applies `plain`, amended so that it moves nothing and puts new groups on `takers`. Returns the amended command,
-    /// unless it is refused.
-    fn apply_in_place(&mut self, plain: Command, takers: &[NodeId]) -> Option<Command> {
-        let (before, mut draft) = (self.latest(), self.draft());
+    /// Applies the command `plain`, amended to move nothing and to place new groups on the nodes `takers`. Returns the
+    /// amended command, unless it is rejected.
+    fn apply_without_moves(&mut self, plain: Command, takers: &[NodeId]) -> Option<Command> {
+        let (before, mut draft) = (self.latest(), self.working_copy());
         draft.apply(&plain).ok()?;
         let mut wanted = draft.map.clone();
         wanted.owners_mut().copy_from_slice(before.owners());
@@ -50,23 +51,23 @@ impl Master {
                 None => place(&mut wanted, at, self.policy(), takers)?,
             }
         }
-        let command = plain.amended(Amendment::between(&draft.map, &wanted));
+        let command = plain.with_amendment(MapAmendment::from_diff(&draft.map, &wanted));
         self.apply(&command, WallTime(0)).ok().map(|_| command)
     }
 }
 
-/// Spreads the new group at position `at` over zones, on the `takers` that hold fewest of the groups before it.
+/// Places the new group at index `at` across zones, on the `takers` that hold the fewest earlier groups.
 fn place(map: &mut ShardMap, at: usize, policy: &Policy, takers: &[NodeId]) -> Option<()> {
     let (earlier, mut members) = (&map.groups[..at], Vec::new());
     let held = |node| earlier.iter().filter(|it| it.members.contains(&node)).count();
     while members.len() < map.groups[at].members.len() {
         let free = takers.iter().copied().filter(|node| !members.contains(node));
-        let best = free.min_by_key(|&node| (policy.crowd(&members, node, node), held(node)))?;
+        let best = free.min_by_key(|&node| (policy.in_zone(&members, node, node), held(node)))?;
         members.push(best);
     }
     members.sort_unstable();
     let led = |node: &NodeId| earlier.iter().filter(|it| it.preferred_leader == *node).count();
-    let leader = policy.may_lead(&members).into_iter().min_by_key(led)?;
+    let leader = policy.electable(&members).into_iter().min_by_key(led)?;
     (map.groups[at].members, map.groups[at].preferred_leader) = (members, leader);
     Some(())
 }
@@ -79,21 +80,21 @@ mod tests {
     use crate::gathering::tests::node;
 
     #[test]
-    fn a_succession_moves_nothing_and_goes_on_from_wherever_it_was_cut_off() {
+    fn group_replacement_moves_nothing_and_is_resumable() {
         let map = ShardMap::initial((1..=5).map(node).collect(), 5).unwrap().with_lanes(2).unwrap();
         let mut first = Master::new(map);
         let gather = Command::Move { slots: Slot::all().collect(), to: GroupId(1) };
         first.apply(&gather, WallTime(0)).unwrap();
         let (up, stranded) =
             ([1, 2, 3].map(|id| (NodeId(id), Incarnation(id))), [2, 4].map(GroupId));
-        assert_eq!(first.succession(&[GroupId(1)], &up), [], "it owns slots");
-        assert_eq!(first.succession(&stranded, &up[..2]), [], "too few nodes are up");
+        assert_eq!(first.successors(&[GroupId(1)], &up), [], "it owns slots");
+        assert_eq!(first.successors(&stranded, &up[..2]), [], "too few nodes are up");
         for done in 0..=4 {
             let mut master = first.clone();
             for count in [done, usize::MAX] {
                 let mut left = stranded.to_vec();
                 left.retain(|&group| master.latest().group(group).is_some());
-                for command in master.succession(&left, &up).iter().take(count) {
+                for command in master.successors(&left, &up).iter().take(count) {
                     master.apply(command, WallTime(0)).unwrap();
                     assert!(master.latest().handovers().eq(first.latest().handovers()));
                 }

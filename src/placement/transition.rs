@@ -1,21 +1,21 @@
-//! What one group gains and loses from one epoch to the next.
+//! The slots that one group gains and loses between two epochs.
 
 use sunstar_base::{GroupId, Slot};
 
 use super::ShardMap;
 
-/// The slots of one group that change hands between two maps, ascending.
+/// The slots that one group gains and loses between two maps, ascending.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Transition {
-    /// What becomes the group's, and whose it was.
+pub struct SlotTransition {
+    /// The gained slots, each with its previous owner.
     pub gained: Vec<(Slot, GroupId)>,
-    /// What was the group's, and whose it becomes.
+    /// The lost slots, each with its new owner.
     pub lost: Vec<(Slot, GroupId)>,
 }
 
-impl Transition {
-    /// From `before` to `after`, for `group`, which need not be listed in either.
-    pub fn between(before: &ShardMap, after: &ShardMap, group: GroupId) -> Self {
+impl SlotTransition {
+    /// Compares the slots of `group` in two maps. The group need not be listed in either.
+    pub fn between_maps(before: &ShardMap, after: &ShardMap, group: GroupId) -> Self {
         let mut transition = Self::default();
         for slot in Slot::all() {
             match (before.group_of(slot), after.group_of(slot)) {
@@ -28,7 +28,7 @@ impl Transition {
         transition
     }
 
-    /// Whether nothing changes hands.
+    /// Whether the group neither gains nor loses a slot.
     pub fn is_empty(&self) -> bool {
         self.gained.is_empty() && self.lost.is_empty()
     }
@@ -43,14 +43,14 @@ mod tests {
     use crate::{Command, Master};
 
     #[test]
-    fn what_one_group_gains_another_loses() {
+    fn slots_gained_by_one_group_are_lost_by_another() {
         let mut master = Master::new(ShardMap::initial(vec![node(1)], 3).expect("valid"));
         let before = master.latest().clone();
         master
             .apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(0))
             .expect("accepted");
         let after = master.latest();
-        let of = |group| Transition::between(&before, after, GroupId(group));
+        let of = |group| SlotTransition::between_maps(&before, after, GroupId(group));
         assert_eq!(of(4).gained.len(), 4096);
         assert_eq!(of(4).lost, []);
         for group in 1..=3 {
@@ -61,7 +61,7 @@ mod tests {
             let taken = of(4).gained.into_iter().filter(|&(_, was)| was == from);
             assert!(taken.map(|(slot, _)| slot).eq(lost.into_iter().map(|(slot, _)| slot)));
         }
-        assert!(Transition::between(after, after, GroupId(1)).is_empty());
+        assert!(SlotTransition::between_maps(after, after, GroupId(1)).is_empty());
         assert!(of(0).is_empty(), "the meta group owns no slots");
     }
 }

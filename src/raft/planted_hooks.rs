@@ -1,4 +1,4 @@
-//! The code that only planted bugs need, so that each takes about one line in the protocol.
+//! Hooks for planted (deliberate test) bugs, kept here so that each bug adds only about one line to the protocol.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ impl Raft {
             self.vote_promise = VotePromise::at_start(now, None, self.config.election_timeout);
         }
         if self.config.has_bug(Bug::BlankReplicaVotesAtOnce) && self.doubt() == Some(Doubt::Blank) {
-            self.doubt_state = None;
+            self.recovery = None;
         }
     }
 }
@@ -47,7 +47,7 @@ impl RaftConfig {
     }
 
     /// Whether a planted bug accepts this message from an earlier term.
-    pub(crate) fn counts_stale(&self, message: &Message) -> bool {
+    pub(crate) fn accepts_stale_term(&self, message: &Message) -> bool {
         match message.body {
             MessageBody::VoteResponse { .. } => {
                 self.has_bug(Bug::OwnVoteOfAnyTerm) && message.from == self.node
@@ -58,7 +58,7 @@ impl RaftConfig {
     }
 
     /// Whether a planted bug drops this message from an earlier term without a response.
-    pub(crate) fn ignores_stale(&self, body: &MessageBody) -> bool {
+    pub(crate) fn ignores_stale_term(&self, body: &MessageBody) -> bool {
         match body {
             MessageBody::PreVote { .. } => self.has_bug(Bug::LowerTermPreVoteUnanswered),
             _ => body.is_from_leader() && self.has_bug(Bug::LowerTermLeaderUnanswered),

@@ -66,7 +66,7 @@ impl Raft {
         if !self.is_admissible(&message) {
             return;
         }
-        if let Some(identity) = &mut self.run_identity {
+        if let Some(identity) = &mut self.id_source {
             identity.observe_message(now, &message);
         }
         self.record_contact(now, message.from);
@@ -78,8 +78,8 @@ impl Raft {
         // Otherwise a deposed leader could overwrite or commit entries.
         match message.term.cmp(&self.hard_state.term) {
             Ordering::Less if message.body.is_valid_in_any_term() => {}
-            Ordering::Less if self.config.counts_stale(&message) => {}
-            Ordering::Less if self.config.ignores_stale(&message.body) => return,
+            Ordering::Less if self.config.accepts_stale_term(&message) => {}
+            Ordering::Less if self.config.ignores_stale_term(&message.body) => return,
             Ordering::Less => return self.reject_stale_term(now, &message, output),
             Ordering::Greater => {
                 if self.ignores_vote_request(now, &message) {
@@ -90,7 +90,7 @@ impl Raft {
                     self.adopt_term(now, message.term, leader, output);
                 }
             }
-            Ordering::Equal if self.is_promised_to_another(now, &message) => return,
+            Ordering::Equal if self.must_withhold_vote(now, &message) => return,
             Ordering::Equal => {}
         }
         self.dispatch(now, message, output);
@@ -116,7 +116,7 @@ impl Raft {
                 self.handle_append(now, from, place, commit_index, entries, output);
             }
             MessageBody::AppendResponse { match_index, provisional, partial } => {
-                let ack = AppendAck { match_index, provisional, partial };
+                let ack = AppendAck { match_index, provisional, state_lags: partial };
                 self.handle_append_response(now, from, ack, output);
             }
             MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
@@ -134,7 +134,8 @@ impl Raft {
                 clock,
                 provisional,
             } => {
-                let ack = HeartbeatAck { round, commit_index, promised, clock, provisional };
+                let ack =
+                    HeartbeatAck { round, commit_index, promise: promised, clock, provisional };
                 self.handle_heartbeat_response(now, from, ack, output);
             }
             MessageBody::ReadIndex { request } => {

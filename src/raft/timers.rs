@@ -28,7 +28,7 @@ impl Raft {
                 let timer_runs = self.may_campaign() && !self.is_election_timer_paused();
                 let election = if timer_runs { follower.election_at } else { NEVER };
                 let reads = follower.reads.deadline();
-                reads.map_or(election, |reads| reads.min(election)).min(self.survey_due())
+                reads.map_or(election, |reads| reads.min(election)).min(self.survey_deadline())
             }
             Role::PreCandidate(candidacy) | Role::Candidate(candidacy) => candidacy.election_at,
             Role::Leader(leader) if leader.quiescent => NEVER,
@@ -45,7 +45,7 @@ impl Raft {
 
     pub(crate) fn tick(&mut self, now: Time, output: &mut Output) {
         self.expire_waiters(now, output);
-        self.survey_if_due(now, output);
+        self.send_due_surveys(now, output);
         let timer_runs = self.may_campaign() && !self.is_election_timer_paused();
         match &mut self.role {
             Role::Follower(follower) => {

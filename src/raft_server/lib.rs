@@ -18,7 +18,7 @@
 //! | [`HostHandle`], [`Handle`] | the same calls for other threads and runtimes |
 //! | [`DiskStateMachine`] | a machine that stores its own state |
 //! | [`sessions`] | a wrapper by which a retried command runs once |
-//! | [`parts`] | the traits that a host runs on, for those who bring their own |
+//! | [`parts`] | the traits that a host runs on, for custom implementations |
 //!
 //! # Code map
 //! `a ← b` means that b may import a.
@@ -27,8 +27,8 @@
 //! api ← parts ← protocol ← driver ← io, sessions, testing
 //! ```
 //! `api` has the plain types. `protocol` is deterministic and does no I/O: it takes calls, frames and completions, and
-//! leaves frames, records and jobs. `driver` connects it to the parts in one future, on any runtime. `io` has the real
-//! parts, and `testing` those in memory. The bytes are in `schema/raft-server.md`.
+//! produces frames, records and jobs. `driver` connects it to the parts in one future, on any runtime. `io` has the
+//! real parts, and `testing` those in memory. The bytes are in `schema/raft-server.md`.
 //!
 //! # Deliberately absent
 //! A protocol for your clients.

@@ -3,55 +3,55 @@
 use std::io::Read;
 use std::iter;
 
-use sunstar_meter::extend;
+use sunstar_meter::append_with_yields;
 
 use crate::input::Input;
-use crate::{Element, Error, Outline, StreamId, StreamState, Value, fields, packed};
+use crate::{CollectionSummary, Element, Error, StreamId, StreamState, Value, fields, packed};
 
 /// The type of a collection. The numbers are the codes of the encodings that are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
-    /// Elements have only a value.
+    /// A list. Its elements have a value but no name.
     List = 1,
-    /// Elements have only a name.
+    /// A set. Its elements have a name but no value.
     Set = 2,
-    /// Elements have a name and a value.
+    /// A hash. Its elements have a name and a value.
     Hash = 4,
-    /// An element's value is its score, as a little-endian double.
+    /// A sorted set. An element's value is its score, as a little-endian double.
     SortedSet = 5,
     /// An element's name is an ID, and its value is its fields and their values, encoded like a call's arguments. The
     /// first element is no entry: its name is the ID 0, and its value is the stream's last ID.
     Stream = 15,
 }
 
-/// A sequence of elements. One that was read may be empty or repeat a name.
+/// A decoded collection. One that was read from a file may be empty, or have duplicate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collection {
     kind: Type,
-    /// Of each element's name and value, which follow each other in `bytes`.
+    /// The lengths of each element's name and value, which are concatenated in `bytes`.
     sizes: Vec<[usize; 2]>,
     bytes: Vec<u8>,
-    /// Of a hash's fields up to the last that has one, in milliseconds; 0 for none.
+    /// The expiry times of a hash's fields in milliseconds, up to the last field that has one; 0 for none.
     deadlines: Vec<u64>,
-    /// Of a stream, unless it is empty.
+    /// A stream's counters and consumer groups, unless they are empty.
     state: Option<Box<StreamState>>,
 }
 
-/// Bytes of one packed encoding, at most, unless an element may be longer.
-pub(crate) const PACKED_MAX: usize = 16 << 20;
+/// The maximum size of one listpack or other packed encoding, unless the limit on elements is higher.
+pub(crate) const PACKED_BYTES_MAX: usize = 16 << 20;
 
 impl Collection {
-    /// One without elements.
+    /// Creates an empty collection.
     pub const fn new(kind: Type) -> Self {
         Self { kind, sizes: Vec::new(), bytes: Vec::new(), deadlines: Vec::new(), state: None }
     }
 
-    /// Its type.
+    /// Returns the collection's type.
     pub const fn kind(&self) -> Type {
         self.kind
     }
 
-    /// Bytes that it takes in memory.
+    /// Returns the bytes of memory that the collection takes.
     pub fn size(&self) -> usize {
         self.bytes.len()
             + size_of_val(self.sizes.as_slice())
@@ -62,12 +62,12 @@ impl Collection {
     /// Appends an element.
     pub fn push(&mut self, name: &[u8], value: &[u8]) {
         self.sizes.push([name.len(), value.len()]);
-        extend(&mut self.bytes, name);
-        extend(&mut self.bytes, value);
+        append_with_yields(&mut self.bytes, name);
+        append_with_yields(&mut self.bytes, value);
     }
 
     /// Appends a field that expires at `deadline`, in milliseconds since the Unix epoch, unless that is 0.
-    pub fn push_until(&mut self, name: &[u8], value: &[u8], deadline: u64) {
+    pub fn push_expiring(&mut self, name: &[u8], value: &[u8], deadline: u64) {
         if deadline != 0 {
             self.deadlines.resize(self.sizes.len(), 0);
             self.deadlines.push(deadline);
@@ -85,10 +85,10 @@ impl Collection {
         !self.deadlines.is_empty()
     }
 
-    /// Makes all deadlines later by so many milliseconds, within what Redis accepts.
-    pub fn postpone(&mut self, by_ms: i64) {
+    /// Adds `by_ms` to all field expiry times, clamped to the range that Redis accepts.
+    pub fn shift_deadlines(&mut self, by_ms: i64) {
         for deadline in &mut self.deadlines {
-            *deadline = fields::postponed(*deadline, by_ms);
+            *deadline = fields::shifted_deadline(*deadline, by_ms);
         }
     }
 
@@ -105,13 +105,13 @@ impl Collection {
         self.state.as_deref().unwrap_or(const { &StreamState::EMPTY })
     }
 
-    /// Sets those.
+    /// Sets a stream's counters and consumer groups.
     pub fn set_stream_state(&mut self, state: StreamState) {
         self.state = (state != StreamState::EMPTY).then(|| Box::new(state));
     }
 
-    /// Its elements with their deadlines; of a stream, only the entries.
-    pub(crate) fn run(&self) -> impl Iterator<Item = Element<'_>> {
+    /// Returns the elements with their expiry times; for a stream, only its entries.
+    pub(crate) fn output_elements(&self) -> impl Iterator<Item = Element<'_>> {
         let all = self.elements().zip(self.deadlines());
         all.skip(usize::from(self.kind == Type::Stream)).map(|([name, value], deadline)| Element {
             name,
@@ -120,11 +120,11 @@ impl Collection {
         })
     }
 
-    pub(crate) fn outline(&self) -> Outline {
-        let mut outline = Outline::new(self.kind);
-        outline.add(self.run());
+    pub(crate) fn summary(&self) -> CollectionSummary {
+        let mut outline = CollectionSummary::new(self.kind);
+        outline.add(self.output_elements());
         if let (Type::Stream, Some([_, last])) = (self.kind, self.elements().next()) {
-            outline.set_last(StreamId::from_bytes(last));
+            outline.set_last_id(StreamId::from_bytes(last));
         }
         outline
     }
@@ -151,30 +151,30 @@ pub(crate) const fn type_of(code: u8) -> Option<Type> {
     })
 }
 
-/// Reads the encoding of this code. A collection of more than `size_max` bytes is too large.
+/// Reads a collection with the type code `code`. Returns `Value::TooLarge` if it exceeds `size_max` bytes.
 pub(crate) fn read(
     input: &mut Input<impl Read>,
     code: u8,
     kind: Type,
     size_max: usize,
 ) -> Result<Value, Error> {
-    let (collection, text_max) = (Some(Collection::new(kind)), input.text_max);
-    let mut builder = Builder { collection, name: None, text_max, size_max };
+    let (collection, string_bytes_max) = (Some(Collection::new(kind)), input.string_bytes_max);
+    let mut builder = Builder { collection, name: None, string_bytes_max, size_max };
     let count = if matches!(code, 1..=5 | 14 | 18) { input.length()? } else { 1 };
     for _ in 0..count {
         let unpack = match code {
             9 => packed::zipmap,
             10 | 12..=14 => packed::ziplist,
             11 => packed::intset,
-            16 | 17 | 20 => input.listpack,
-            18 if input.length()? == 2 => input.listpack,
-            _ => packed::plain,
+            16 | 17 | 20 => input.listpack_decoder,
+            18 if input.length()? == 2 => input.listpack_decoder,
+            _ => packed::decode_unpacked,
         };
         builder.read(input, unpack)?;
         match code {
-            3 => builder.push(&input.decimal()?).ok_or(INVALID)?,
-            4 => builder.read(input, packed::plain)?,
-            5 => builder.push_score(f64::from_le_bytes(input.array()?)).ok_or(INVALID)?,
+            3 => builder.push(&input.read_score_text()?).ok_or(INVALID)?,
+            4 => builder.read(input, packed::decode_unpacked)?,
+            5 => builder.push_score(f64::from_le_bytes(input.read_array()?)).ok_or(INVALID)?,
             _ => {}
         }
     }
@@ -191,11 +191,11 @@ const INVALID: Error = Error::Invalid("collection");
 
 /// Makes elements of a flat sequence of strings.
 struct Builder {
-    /// `None` once it is too large. The rest is then skipped.
+    /// The collection so far; `None` once it is too large, after which the rest is skipped.
     collection: Option<Collection>,
     /// A name whose value or score comes next.
     name: Option<Vec<u8>>,
-    text_max: usize,
+    string_bytes_max: usize,
     size_max: usize,
 }
 
@@ -204,7 +204,7 @@ impl Builder {
         if self.collection.is_none() {
             return input.skip_string();
         }
-        let Some(bytes) = input.string_within(input.packed_max(PACKED_MAX))? else {
+        let Some(bytes) = input.string_within(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
             self.collection = None;
             return Ok(());
         };
@@ -212,7 +212,8 @@ impl Builder {
     }
 
     fn push(&mut self, text: &[u8]) -> Option<()> {
-        self.collection.take_if(|it| text.len() > self.text_max || it.size() > self.size_max);
+        self.collection
+            .take_if(|it| text.len() > self.string_bytes_max || it.size() > self.size_max);
         let Some(collection) = &mut self.collection else { return Some(()) };
         match collection.kind {
             Type::List => collection.push(&[], text),

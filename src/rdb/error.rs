@@ -17,7 +17,7 @@ pub enum Error {
     /// The bytes end early.
     #[error("the data ends early: it is truncated or damaged")]
     Truncated,
-    /// The bytes differ from those that were written.
+    /// The checksum does not match the data.
     #[error("the checksum is wrong: the data is damaged")]
     Checksum,
     /// A type or opcode whose length cannot be known.

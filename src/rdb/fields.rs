@@ -11,20 +11,20 @@ use std::io::Read;
 
 use sunstar_base::decimal;
 
-use crate::collection::PACKED_MAX;
+use crate::collection::PACKED_BYTES_MAX;
 use crate::input::Input;
 use crate::output::{Output, push_number, push_string};
 use crate::{Collection, Element, Error, Type, VALKEY_VERSION, Value};
 
-pub(crate) const OF_VALKEY: u8 = 22;
-pub(crate) const OF_REDIS: u8 = 24;
+pub(crate) const VALKEY_CODE: u8 = 22;
+pub(crate) const REDIS_CODE: u8 = 24;
 
-/// Redis refuses a later date.
+/// The latest field expiry time that Redis accepts, in milliseconds.
 pub(crate) const DEADLINE_MAX: u64 = (1 << 48) - 1;
 
 const INVALID: Error = Error::Invalid("hash with expiring fields");
 
-/// Reads an encoding from 22 to 25. A hash of more than `size_max` bytes is too large.
+/// Reads a hash with a type code from 22 to 25. Returns `Value::TooLarge` if it exceeds `size_max` bytes.
 pub(crate) fn read(
     input: &mut Input<impl Read>,
     code: u8,
@@ -32,10 +32,10 @@ pub(crate) fn read(
     size_max: usize,
 ) -> Result<Value, Error> {
     let is_valkey = version >= VALKEY_VERSION;
-    if is_valkey && code != OF_VALKEY {
+    if is_valkey && code != VALKEY_CODE {
         return Err(Error::UnknownType(code));
     }
-    let earliest = if code >= OF_REDIS { u64::from_le_bytes(input.array()?) } else { 1 };
+    let earliest = if code >= REDIS_CODE { u64::from_le_bytes(input.read_array()?) } else { 1 };
     if matches!(code, 23 | 25) {
         return read_packed(input, size_max);
     }
@@ -43,7 +43,7 @@ pub(crate) fn read(
     for _ in 0..input.length()? {
         let mut deadline = match if is_valkey { 0 } else { input.length()? } {
             0 => 0,
-            later => checked(earliest.checked_add(later - 1)).ok_or(INVALID)?,
+            later => valid_deadline(earliest.checked_add(later - 1)).ok_or(INVALID)?,
         };
         let mut text = || match hash {
             Some(_) => input.string(),
@@ -51,11 +51,11 @@ pub(crate) fn read(
         };
         let field = text()?.zip(text()?);
         if is_valkey {
-            let date = u64::try_from(i64::from_le_bytes(input.array()?));
+            let date = u64::try_from(i64::from_le_bytes(input.read_array()?));
             deadline = date.map_or(0, |date| date.clamp(1, DEADLINE_MAX));
         }
         hash = hash.filter(|it| it.size() <= size_max).zip(field).map(|(mut hash, field)| {
-            hash.push_until(&field.0, &field.1, deadline);
+            hash.push_expiring(&field.0, &field.1, deadline);
             hash
         });
     }
@@ -63,17 +63,17 @@ pub(crate) fn read(
 }
 
 fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, Error> {
-    let Some(bytes) = input.string_within(input.packed_max(PACKED_MAX))? else {
+    let Some(bytes) = input.string_within(input.packed_bytes_max(PACKED_BYTES_MAX))? else {
         return Ok(Value::TooLarge);
     };
     let (mut hash, mut texts) = (Collection::new(Type::Hash), Vec::<Vec<u8>>::new());
-    let whole = (input.listpack)(&bytes, &mut |text| {
+    let whole = (input.listpack_decoder)(&bytes, &mut |text| {
         let [name, value] = &texts[..] else {
             texts.push(text.to_vec());
             return Some(());
         };
         let date = u64::try_from(decimal::read(text)?).ok().filter(|&it| it <= DEADLINE_MAX)?;
-        hash.push_until(name, value, date);
+        hash.push_expiring(name, value, date);
         texts.clear();
         (hash.size() <= size_max).then_some(())
     });
@@ -84,24 +84,24 @@ fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, E
     }
 }
 
-fn checked(date: Option<u64>) -> Option<u64> {
+fn valid_deadline(date: Option<u64>) -> Option<u64> {
     date.filter(|&date| date <= DEADLINE_MAX).map(|date| date.max(1))
 }
 
-/// A field's deadline, later by so many milliseconds and within what Redis accepts. 0 stays, which stands for none.
-pub fn postponed(deadline: u64, by_ms: i64) -> u64 {
+/// Adds `by_ms` to a field's expiry time, clamped to the range that Redis accepts. 0, for no expiry, stays 0.
+pub fn shifted_deadline(deadline: u64, by_ms: i64) -> u64 {
     if deadline == 0 { 0 } else { deadline.saturating_add_signed(by_ms).clamp(1, DEADLINE_MAX) }
 }
 
-/// Writes a field of [`OF_REDIS`] or [`OF_VALKEY`].
+/// Writes a hash field in the encoding `REDIS_CODE` or `VALKEY_CODE`.
 pub(crate) fn write(field: Element<'_>, code: u8, earliest: u64, out: &mut impl Output) {
     let Element { name, value, deadline } = field;
-    if code == OF_REDIS {
+    if code == REDIS_CODE {
         push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });
     }
     push_string(out, name);
     push_string(out, value);
-    if code == OF_VALKEY {
+    if code == VALKEY_CODE {
         out.put(&if deadline == 0 { -1 } else { deadline.cast_signed() }.to_le_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! What follows a stream's entries: its counters and its consumer groups. Later encodings add what is in brackets.
+//! A stream's counters and consumer groups, which follow its entries. Later encodings add the parts in brackets.
 //!
 //! ```text
 //! [19: first ID  highest deleted ID  entries added]   group*   [26: producers]
@@ -13,91 +13,93 @@ use sunstar_meter as meter;
 
 use crate::input::Input;
 use crate::output::{Output, push_length, push_number, push_string};
-use crate::value::Field::{self, Bytes, Lengths, Repeated, Text};
+use crate::value::LayoutField::{self, Bytes, Lengths, Repeated, Text};
 use crate::value::skip;
 use crate::{Error, StreamId};
 
 /// The codes of the encodings of Redis 5, 7.0, 7.2, 8.6 and 8.8.
-pub(crate) const PLAIN: u8 = 15;
+pub(crate) const STREAM_V1: u8 = 15;
 const WITH_COUNTERS: u8 = 19;
 pub(crate) const WITH_ACTIVITY: u8 = 21;
 const WITH_PRODUCERS: u8 = 26;
 pub(crate) const WITH_RELEASES: u8 = 27;
 
 /// Stands for a count or a date that is not known.
-const UNKNOWN: u64 = u64::MAX;
+const UNKNOWN_NUMBER: u64 = u64::MAX;
 
-/// Instructions to read or write a pending entry.
-const PENDING_WORK: u64 = 10;
+/// The metered cost, in instructions, of reading or writing a pending entry.
+const PENDING_ENTRY_COST: u64 = 10;
 
 const INVALID: Error = Error::Invalid("consumer group");
-const DATE: Field = Bytes(8);
-const ID: Field = Bytes(16);
-const PENDING: Field = Repeated(&[ID, DATE, Lengths(1)]);
-const CONSUMERS: Field = Repeated(&[Text, DATE, Repeated(&[ID])]);
-const ACTIVE_CONSUMERS: Field = Repeated(&[Text, DATE, DATE, Repeated(&[ID])]);
-/// What `XADD … IDMP` remembers for some seconds: two settings, each producer's recent IDs, and two counters.
-const PRODUCERS: &[Field] =
+const TIMESTAMP_FIELD: LayoutField = Bytes(8);
+const ID_FIELD: LayoutField = Bytes(16);
+const PENDING: LayoutField = Repeated(&[ID_FIELD, TIMESTAMP_FIELD, Lengths(1)]);
+const CONSUMERS_LAYOUT: LayoutField = Repeated(&[Text, TIMESTAMP_FIELD, Repeated(&[ID_FIELD])]);
+const ACTIVE_CONSUMERS: LayoutField =
+    Repeated(&[Text, TIMESTAMP_FIELD, TIMESTAMP_FIELD, Repeated(&[ID_FIELD])]);
+/// The layout of the idempotency state of `XADD … IDMP`: two settings, each producer's recent IDs, and two counters.
+const PRODUCERS: &[LayoutField] =
     &[Lengths(2), Repeated(&[Text, Repeated(&[Text, Lengths(2)])]), Lengths(2)];
-/// The same with Redis' default settings and no producer.
+/// The idempotency state with Redis' default settings and no producer.
 const NO_PRODUCERS: [u64; 5] = [100, 100, 0, 0, 0];
 
-/// All of a stream besides its entries and its last ID.
+/// A stream's counters and consumer groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamState {
     /// The highest ID that `XDEL` has removed.
-    pub deleted: StreamId,
+    pub max_deleted: StreamId,
     /// How many entries were deleted or trimmed.
-    pub removed: u64,
-    /// Their names differ.
+    pub removed_count: u64,
+    /// The consumer groups, with distinct names.
     pub groups: Vec<ConsumerGroup>,
 }
 
 /// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// Its name.
+    /// The group's name.
     pub name: Vec<u8>,
-    /// Higher IDs are new to it.
-    pub last: StreamId,
-    /// How many entries were ever added up to `last`, if that is known.
+    /// The ID of the last entry that was delivered to the group.
+    pub last_id: StreamId,
+    /// How many entries were ever added up to `last_id`, if that is known.
     pub entries_read: Option<u64>,
-    /// Their names differ.
+    /// The group's consumers, with distinct names.
     pub consumers: Vec<Consumer>,
-    /// Their IDs ascend.
+    /// The pending entries, by ascending ID.
     pub pending: Vec<PendingEntry>,
-    /// Those without an owner, in the order in which `XNACK` has released them.
-    pub released: Vec<StreamId>,
+    /// The IDs of the pending entries without an owner, in the order in which `XNACK` released them.
+    pub unowned_pending: Vec<StreamId>,
 }
 
 /// A consumer. Dates are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consumer {
-    /// Its name.
+    /// The consumer's name.
     pub name: Vec<u8>,
-    /// When it last asked for entries.
+    /// When the consumer last requested entries.
     pub seen_ms: u64,
-    /// When it last got some.
+    /// When the consumer last received entries.
     pub active_ms: Option<u64>,
 }
 
 /// An entry that was delivered, and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
-    /// The entry itself may be gone.
+    /// The entry's ID. The entry itself may have been deleted.
     pub id: StreamId,
-    /// A position among the group's consumers.
+    /// The index of the owning consumer in the group's `consumers`.
     pub owner: Option<usize>,
-    /// The date of its last delivery, in milliseconds.
+    /// The time of the entry's last delivery, in milliseconds.
     pub time_ms: u64,
     /// How many deliveries there were.
     pub count: u64,
 }
 
 impl StreamState {
-    pub(crate) const EMPTY: Self = Self { deleted: StreamId::ZERO, removed: 0, groups: Vec::new() };
+    pub(crate) const EMPTY: Self =
+        Self { max_deleted: StreamId::ZERO, removed_count: 0, groups: Vec::new() };
 
-    /// Bytes that its groups take in memory.
+    /// Returns the bytes of memory that the consumer groups take.
     pub(crate) fn size(&self) -> usize {
         let of_group = |it: &ConsumerGroup| {
             let consumers: usize =
@@ -107,18 +109,18 @@ impl StreamState {
         self.groups.iter().map(of_group).sum()
     }
 
-    /// The oldest encoding that is written and holds all of it.
-    pub(crate) fn code(&self) -> u8 {
-        match self.groups.iter().any(|it| !it.released.is_empty()) {
+    /// Returns the type code of the oldest writable encoding that can represent this state.
+    pub(crate) fn type_code(&self) -> u8 {
+        match self.groups.iter().any(|it| !it.unowned_pending.is_empty()) {
             true => WITH_RELEASES,
-            false if *self == Self::EMPTY => PLAIN,
+            false if *self == Self::EMPTY => STREAM_V1,
             false => WITH_ACTIVITY,
         }
     }
 }
 
 impl ConsumerGroup {
-    /// Bytes in the name of a group or a consumer, at most.
+    /// The maximum length of a group's or consumer's name.
     pub const NAME_MAX: usize = 64 << 10;
 }
 
@@ -132,12 +134,12 @@ pub(crate) fn read(
     let mut state = StreamState::EMPTY;
     if code >= WITH_COUNTERS {
         skip(input, &[Lengths(2)])?;
-        state.deleted = StreamId::new(input.length()?, input.length()?);
-        state.removed = input.length()?.saturating_sub(length);
+        state.max_deleted = StreamId::new(input.length()?, input.length()?);
+        state.removed_count = input.length()?.saturating_sub(length);
     }
-    let mut decoder = Decoder { input, code, room: Some(room) };
+    let mut decoder = Decoder { input, code, budget: Some(room) };
     state.groups = decoder.list(Decoder::group)?;
-    let fits = decoder.room.is_some();
+    let fits = decoder.budget.is_some();
     skip(input, if code >= WITH_PRODUCERS { PRODUCERS } else { &[] })?;
     if fits && !are_distinct(state.groups.iter().map(|it| &it.name)) {
         return Err(INVALID);
@@ -145,14 +147,14 @@ pub(crate) fn read(
     Ok(fits.then_some(state))
 }
 
-/// Skips the groups, the counters that serve them and the producers, and returns how many groups there are.
+/// Skips a stream's consumer groups, counters and idempotent producers. Returns the number of consumer groups.
 pub(crate) fn skip_all(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
-    let (counters, group): (_, &[Field]) = match code {
-        PLAIN => (0, &[Text, Lengths(2), PENDING, CONSUMERS]),
-        WITH_COUNTERS => (5, &[Text, Lengths(3), PENDING, CONSUMERS]),
+    let (counters, group): (_, &[LayoutField]) = match code {
+        STREAM_V1 => (0, &[Text, Lengths(2), PENDING, CONSUMERS_LAYOUT]),
+        WITH_COUNTERS => (5, &[Text, Lengths(3), PENDING, CONSUMERS_LAYOUT]),
         WITH_ACTIVITY | WITH_PRODUCERS => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS]),
-        // With the entries that `XNACK` has released.
-        _ => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS, Repeated(&[ID])]),
+        // The newest encoding also lists the entries that `XNACK` has released.
+        _ => (5, &[Text, Lengths(3), PENDING, ACTIVE_CONSUMERS, Repeated(&[ID_FIELD])]),
     };
     skip(input, &[Lengths(counters)])?;
     let groups = input.length()?;
@@ -164,16 +166,16 @@ pub(crate) fn skip_all(input: &mut Input<impl Read>, code: u8) -> Result<u64, Er
 struct Decoder<'a, R> {
     input: &'a mut Input<R>,
     code: u8,
-    /// Bytes that may still be kept. Without any, the rest is read and dropped.
-    room: Option<usize>,
+    /// The remaining memory limit in bytes; `None` once it is exceeded, after which the rest is read and discarded.
+    budget: Option<usize>,
 }
 
 impl<R: Read> Decoder<'_, R> {
     fn group(&mut self) -> Result<ConsumerGroup, Error> {
-        let (name, last) =
+        let (name, last_id) =
             (self.name()?, StreamId::new(self.input.length()?, self.input.length()?));
         let entries_read =
-            if self.code >= WITH_COUNTERS { known(self.input.length()?) } else { None };
+            if self.code >= WITH_COUNTERS { if_known(self.input.length()?) } else { None };
         let pending = self.list(|it| {
             Ok(PendingEntry {
                 id: it.id()?,
@@ -183,54 +185,56 @@ impl<R: Read> Decoder<'_, R> {
             })
         })?;
         let (consumers, owned): (_, Vec<_>) = self.list(Self::consumer)?.into_iter().unzip();
-        let released = if self.code >= WITH_RELEASES { self.list(Self::id)? } else { Vec::new() };
-        let mut group = ConsumerGroup { name, last, entries_read, consumers, pending, released };
-        if self.room.is_some() {
-            assign(&mut group, &owned).ok_or(INVALID)?;
+        let unowned_pending =
+            if self.code >= WITH_RELEASES { self.list(Self::id)? } else { Vec::new() };
+        let mut group =
+            ConsumerGroup { name, last_id, entries_read, consumers, pending, unowned_pending };
+        if self.budget.is_some() {
+            assign_owners(&mut group, &owned).ok_or(INVALID)?;
         }
         Ok(group)
     }
 
     fn consumer(&mut self) -> Result<(Consumer, Vec<StreamId>), Error> {
         let (name, seen_ms) = (self.name()?, self.date()?);
-        let active_ms = known(if self.code >= WITH_ACTIVITY { self.date()? } else { seen_ms });
+        let active_ms = if_known(if self.code >= WITH_ACTIVITY { self.date()? } else { seen_ms });
         Ok((Consumer { name, seen_ms, active_ms }, self.list(Self::id)?))
     }
 
-    /// Every item takes at least a byte, so a damaged count ends with the input.
+    /// Reads a counted list. Every item takes at least a byte, so a corrupt count fails at the end of the input.
     fn list<T>(&mut self, read: fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut items = Vec::new();
         for _ in 0..self.input.length()? {
-            meter::charge(PENDING_WORK);
+            meter::charge(PENDING_ENTRY_COST);
             let item = read(self)?;
-            self.room = self.room.and_then(|room| room.checked_sub(size_of::<T>()));
-            items.extend(self.room.map(|_| item));
+            self.budget = self.budget.and_then(|room| room.checked_sub(size_of::<T>()));
+            items.extend(self.budget.map(|_| item));
         }
         Ok(items)
     }
 
     fn name(&mut self) -> Result<Vec<u8>, Error> {
-        let name = self.input.string_within(self.room.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
-        self.room = self.room.and_then(|room| room.checked_sub(name.as_ref()?.len()));
+        let name = self.input.string_within(self.budget.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
+        self.budget = self.budget.and_then(|room| room.checked_sub(name.as_ref()?.len()));
         Ok(name.unwrap_or_default())
     }
 
     fn id(&mut self) -> Result<StreamId, Error> {
-        self.input.array().map(u128::from_be_bytes).map(StreamId)
+        self.input.read_array().map(u128::from_be_bytes).map(StreamId)
     }
 
     fn date(&mut self) -> Result<u64, Error> {
-        self.input.array().map(u64::from_le_bytes)
+        self.input.read_array().map(u64::from_le_bytes)
     }
 }
 
 /// Gives the pending entries their owners. `None` unless each is listed once: with a consumer, or as released.
-fn assign(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<()> {
+fn assign_owners(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<()> {
     let mut is_listed = vec![false; group.pending.len()];
     let lists = owned.iter().enumerate().map(|(owner, ids)| (Some(owner), ids));
-    for (owner, ids) in lists.chain([(None, &group.released)]) {
+    for (owner, ids) in lists.chain([(None, &group.unowned_pending)]) {
         for id in ids {
-            meter::charge(PENDING_WORK);
+            meter::charge(PENDING_ENTRY_COST);
             let at = group
                 .pending
                 .binary_search_by_key(id, |it| it.id)
@@ -247,16 +251,16 @@ fn assign(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<()> {
 fn are_distinct<'a>(mut names: impl Iterator<Item = &'a Vec<u8>>) -> bool {
     let mut seen = BTreeSet::new();
     names.all(|name| {
-        meter::pace(20);
+        meter::tick(20);
         seen.insert(name)
     })
 }
 
-fn known(number: u64) -> Option<u64> {
-    (number != UNKNOWN).then_some(number)
+fn if_known(number: u64) -> Option<u64> {
+    (number != UNKNOWN_NUMBER).then_some(number)
 }
 
-/// Writes the state of a stream of `length` entries that begins at `first`. [`PLAIN`] is for streams without groups.
+/// Writes the state of a stream of `length` entries that begins at `first`. [`STREAM_V1`] is for streams without groups.
 pub(crate) fn write(
     state: &StreamState,
     code: u8,
@@ -265,8 +269,8 @@ pub(crate) fn write(
     out: &mut impl Output,
 ) {
     if code >= WITH_COUNTERS {
-        push_numbers(out, [first.parts(), state.deleted.parts()].as_flattened());
-        push_number(out, state.removed.saturating_add(length));
+        push_numbers(out, [first.parts(), state.max_deleted.parts()].as_flattened());
+        push_number(out, state.removed_count.saturating_add(length));
     }
     push_length(out, state.groups.len());
     for group in &state.groups {
@@ -277,14 +281,14 @@ pub(crate) fn write(
     }
 }
 
-/// An encoding without releases needs an owner for each entry, so those go to the consumer with the empty name.
+/// Writes a consumer group. Older encodings need an owner for each entry, so released ones go to a consumer with no name.
 fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     push_string(out, &group.name);
-    push_numbers(out, &group.last.parts());
-    push_number(out, group.entries_read.unwrap_or(UNKNOWN));
+    push_numbers(out, &group.last_id.parts());
+    push_number(out, group.entries_read.unwrap_or(UNKNOWN_NUMBER));
     let nameless = Consumer::default();
     let mut consumers: Vec<_> = group.consumers.iter().map(|it| (it, Vec::new())).collect();
-    let heir = (code < WITH_RELEASES && !group.released.is_empty()).then(|| {
+    let heir = (code < WITH_RELEASES && !group.unowned_pending.is_empty()).then(|| {
         group.consumers.iter().position(|it| it.name.is_empty()).unwrap_or_else(|| {
             consumers.push((&nameless, Vec::new()));
             consumers.len() - 1
@@ -292,7 +296,7 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     });
     push_length(out, group.pending.len());
     for entry in &group.pending {
-        meter::charge(PENDING_WORK);
+        meter::charge(PENDING_ENTRY_COST);
         out.buffer().extend(entry.id.to_bytes());
         out.buffer().extend(entry.time_ms.to_le_bytes());
         push_number(out, entry.count);
@@ -304,11 +308,11 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     for (consumer, owned) in consumers {
         push_string(out, &consumer.name);
         out.buffer().extend(consumer.seen_ms.to_le_bytes());
-        out.buffer().extend(consumer.active_ms.unwrap_or(UNKNOWN).to_le_bytes());
+        out.buffer().extend(consumer.active_ms.unwrap_or(UNKNOWN_NUMBER).to_le_bytes());
         push_ids(out, &owned);
     }
     if code >= WITH_RELEASES {
-        push_ids(out, &group.released);
+        push_ids(out, &group.unowned_pending);
     }
 }
 

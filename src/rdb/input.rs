@@ -1,36 +1,36 @@
-//! Lengths and strings, of which everything else is made.
+//! Reads RDB lengths and strings, the primitives of the format.
 
 use std::io::Read;
 
 use sunstar_base::Rules;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
-use sunstar_meter::{self as meter, STEP_BYTES};
+use sunstar_meter::{self as meter, YIELD_CHUNK_BYTES};
 
 use crate::packed::{self, Unpack};
 use crate::{CRC, Digest, Error};
 
-/// A source of bytes, with the count and checksum of those read. It never reads ahead.
+/// A byte source that tracks the count and checksum of the bytes read. It never reads ahead.
 pub(crate) struct Input<R> {
     source: R,
     digest: Digest,
     pub(crate) position: u64,
-    /// Bytes of a string or an element, at most.
-    pub(crate) text_max: usize,
-    /// How its listpacks are read.
-    pub(crate) listpack: Unpack,
-    /// A type that this cluster version lacks is skipped.
-    pub(crate) rules: Rules,
+    /// The maximum size of a string or an element, in bytes.
+    pub(crate) string_bytes_max: usize,
+    /// The function that decodes listpacks.
+    pub(crate) listpack_decoder: Unpack,
+    /// The cluster version's rules. Values of a type that the version lacks are skipped.
+    pub(crate) version_rules: Rules,
 }
 
-/// LZF turns three bytes into 264 at best.
-const EXPANSION_MAX: usize = 88;
+/// The maximum LZF expansion ratio: three bytes decompress to at most 264.
+const LZF_EXPANSION_MAX: usize = 88;
 
 /// How a string is stored.
 enum Encoding {
     Plain(u64),
     Integer(i64),
-    Compressed { stored: u64, length: u64 },
+    Compressed { size: u64, length: u64 },
 }
 
 impl<R: Read> Input<R> {
@@ -39,9 +39,9 @@ impl<R: Read> Input<R> {
             source,
             digest: CRC.digest(),
             position: 0,
-            text_max: LONG_VALUE_MAX,
-            listpack: packed::listpack,
-            rules: Rules::NEWEST,
+            string_bytes_max: LONG_VALUE_MAX,
+            listpack_decoder: packed::listpack,
+            version_rules: Rules::NEWEST,
         }
     }
 
@@ -49,51 +49,51 @@ impl<R: Read> Input<R> {
         self.digest.clone().finalize()
     }
 
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+    pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let mut bytes = [0; N];
         self.fill(&mut bytes)?;
         Ok(bytes)
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, Error> {
-        self.array().map(|[byte]| byte)
+    pub(crate) fn read_byte(&mut self) -> Result<u8, Error> {
+        self.read_array().map(|[byte]| byte)
     }
 
     pub(crate) fn length(&mut self) -> Result<u64, Error> {
-        let first = self.byte()?;
-        self.length_from(first)
+        let first = self.read_byte()?;
+        self.decode_length(first)
     }
 
-    /// Reads a string. One of more than `text_max` bytes is skipped, and is `None`.
+    /// Reads a string. Skips it and returns `None` if it exceeds `string_bytes_max` bytes.
     pub(crate) fn string(&mut self) -> Result<Option<Vec<u8>>, Error> {
-        self.string_within(self.text_max)
+        self.string_within(self.string_bytes_max)
     }
 
-    /// Bytes of a packed encoding, at most: `usual`, or room for the longest element.
-    pub(crate) fn packed_max(&self, usual: usize) -> usize {
-        usual.max(self.text_max + VALUE_MAX)
+    /// Returns the size limit of a packed encoding: `usual` bytes, or more if the longest element needs it.
+    pub(crate) fn packed_bytes_max(&self, usual: usize) -> usize {
+        usual.max(self.string_bytes_max + VALUE_MAX)
     }
 
-    /// The text of a score in the oldest encoding of sorted sets.
-    pub(crate) fn decimal(&mut self) -> Result<Vec<u8>, Error> {
-        match self.byte()? {
+    /// Reads a score stored as text, as in the oldest sorted set encoding.
+    pub(crate) fn read_score_text(&mut self) -> Result<Vec<u8>, Error> {
+        match self.read_byte()? {
             253 => Ok(b"nan".into()),
             254 => Ok(b"inf".into()),
             255 => Ok(b"-inf".into()),
-            digits => self.bytes(digits.into()),
+            digits => self.read_bytes(digits.into()),
         }
     }
 
     pub(crate) fn string_within(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
-        match self.encoding()? {
+        match self.read_encoding()? {
             Encoding::Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
-            Encoding::Plain(length) => match within(length, limit) {
-                Some(length) => self.bytes(length).map(Some),
+            Encoding::Plain(length) => match checked_length(length, limit) {
+                Some(length) => self.read_bytes(length).map(Some),
                 None => self.skip(length).map(|()| None),
             },
-            Encoding::Compressed { stored, length } => match within(length, limit) {
-                Some(length) => self.decompress(stored, length).map(Some),
-                None => self.skip(stored).map(|()| None),
+            Encoding::Compressed { size, length } => match checked_length(length, limit) {
+                Some(length) => self.decompress(size, length).map(Some),
+                None => self.skip(size).map(|()| None),
             },
         }
     }
@@ -101,7 +101,7 @@ impl<R: Read> Input<R> {
     pub(crate) fn skip(&mut self, mut count: u64) -> Result<(), Error> {
         let mut buffer = [0; 512];
         while count > 0 {
-            let step = within(count, buffer.len()).unwrap_or(buffer.len());
+            let step = checked_length(count, buffer.len()).unwrap_or(buffer.len());
             self.fill(&mut buffer[..step])?;
             count -= step as u64;
         }
@@ -109,28 +109,28 @@ impl<R: Read> Input<R> {
     }
 
     pub(crate) fn skip_string(&mut self) -> Result<(), Error> {
-        match self.encoding()? {
+        match self.read_encoding()? {
             Encoding::Integer(_) => Ok(()),
-            Encoding::Plain(stored) | Encoding::Compressed { stored, .. } => self.skip(stored),
+            Encoding::Plain(size) | Encoding::Compressed { size, .. } => self.skip(size),
         }
     }
 
-    fn encoding(&mut self) -> Result<Encoding, Error> {
-        Ok(match self.byte()? {
-            0xC0 => Encoding::Integer(i8::from_le_bytes(self.array()?).into()),
-            0xC1 => Encoding::Integer(i16::from_le_bytes(self.array()?).into()),
-            0xC2 => Encoding::Integer(i32::from_le_bytes(self.array()?).into()),
-            0xC3 => Encoding::Compressed { stored: self.length()?, length: self.length()? },
-            first => Encoding::Plain(self.length_from(first)?),
+    fn read_encoding(&mut self) -> Result<Encoding, Error> {
+        Ok(match self.read_byte()? {
+            0xC0 => Encoding::Integer(i8::from_le_bytes(self.read_array()?).into()),
+            0xC1 => Encoding::Integer(i16::from_le_bytes(self.read_array()?).into()),
+            0xC2 => Encoding::Integer(i32::from_le_bytes(self.read_array()?).into()),
+            0xC3 => Encoding::Compressed { size: self.length()?, length: self.length()? },
+            first => Encoding::Plain(self.decode_length(first)?),
         })
     }
 
-    fn length_from(&mut self, first: u8) -> Result<u64, Error> {
+    fn decode_length(&mut self, first: u8) -> Result<u64, Error> {
         match first {
             0..0x40 => Ok(first.into()),
-            0x40..0x80 => Ok(u16::from_be_bytes([first & 0x3F, self.byte()?]).into()),
-            0x80 => Ok(u32::from_be_bytes(self.array()?).into()),
-            0x81 => Ok(u64::from_be_bytes(self.array()?)),
+            0x40..0x80 => Ok(u16::from_be_bytes([first & 0x3F, self.read_byte()?]).into()),
+            0x80 => Ok(u32::from_be_bytes(self.read_array()?).into()),
+            0x81 => Ok(u64::from_be_bytes(self.read_array()?)),
             _ => Err(Error::Invalid("length")),
         }
     }
@@ -138,34 +138,34 @@ impl<R: Read> Input<R> {
     fn decompress(&mut self, stored: u64, length: usize) -> Result<Vec<u8>, Error> {
         const INVALID: Error = Error::Invalid("compressed string");
         // At worst, LZF spends a control byte on each literal.
-        let stored = self.bytes(within(stored, 2 * length).ok_or(INVALID)?)?;
-        if length > stored.len().saturating_mul(EXPANSION_MAX) {
+        let stored = self.read_bytes(checked_length(stored, 2 * length).ok_or(INVALID)?)?;
+        if length > stored.len().saturating_mul(LZF_EXPANSION_MAX) {
             return Err(INVALID);
         }
         meter::charge(length.min(VALUE_MAX + length / 4) as u64);
         lzf_rust::decompress_into_vec(&stored, length).map_err(|_| INVALID)
     }
 
-    fn bytes(&mut self, count: usize) -> Result<Vec<u8>, Error> {
+    fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![0; count.min(VALUE_MAX)];
         self.fill(&mut bytes)?;
-        // A damaged length takes no more memory than the bytes that are there, or twice that.
+        // Grow gradually, so that a corrupt length allocates at most twice the bytes that the input really has.
         while let (start, left @ 1..) = (bytes.len(), count - bytes.len()) {
             if start == bytes.capacity() {
                 bytes.reserve_exact(left.min(start));
             }
-            bytes.resize(bytes.capacity().min(start + left.min(STEP_BYTES)), 0);
-            self.read(&mut bytes[start..], 8)?;
+            bytes.resize(bytes.capacity().min(start + left.min(YIELD_CHUNK_BYTES)), 0);
+            self.read_metered(&mut bytes[start..], 8)?;
         }
         Ok(bytes)
     }
 
-    /// The price covers taking short strings apart, too.
+    /// Reads exactly `bytes.len()` bytes. The metered cost also covers parsing short strings.
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
-        self.read(bytes, 2)
+        self.read_metered(bytes, 2)
     }
 
-    fn read(&mut self, bytes: &mut [u8], bytes_per_instruction: u64) -> Result<(), Error> {
+    fn read_metered(&mut self, bytes: &mut [u8], bytes_per_instruction: u64) -> Result<(), Error> {
         self.source.read_exact(bytes)?;
         meter::charge(4 + bytes.len() as u64 / bytes_per_instruction);
         self.digest.update(bytes);
@@ -174,6 +174,6 @@ impl<R: Read> Input<R> {
     }
 }
 
-fn within(length: u64, limit: usize) -> Option<usize> {
+fn checked_length(length: u64, limit: usize) -> Option<usize> {
     usize::try_from(length).ok().filter(|&length| length <= limit)
 }

@@ -30,21 +30,21 @@ mod writer;
 
 pub use collection::{Collection, Type};
 pub use error::Error;
-pub use fields::postponed;
+pub use fields::shifted_deadline;
 pub use groups::{Consumer, ConsumerGroup, PendingEntry, StreamState};
-pub use outline::{Element, Outline};
+pub use outline::{CollectionSummary, Element};
 pub use reader::{Item, Reader, Record};
 pub use stream_id::StreamId;
 pub use value::{Kind, Value};
-pub use writer::{OpenCollection, Writer};
+pub use writer::{CollectionWriter, Writer};
 
-/// The version of Redis 7.4.
+/// The RDB version of Redis 7.4.
 pub const REDIS_7_4: u16 = 12;
 
-/// The version of Redis 8.8, the newest of Redis' own numbering whose types are all known.
+/// The RDB version of Redis 8.8: the newest Redis version whose types are all supported.
 pub const REDIS_8_8: u16 = 14;
 
-/// The version of Valkey 9. It extends version 11, and gives the codes that Redis added later other meanings.
+/// The RDB version of Valkey 9. It extends version 11, and gives the codes that Redis added later other meanings.
 const VALKEY_VERSION: u16 = 80;
 
 /// Whether a version has the types and opcodes that Redis added after 7.4.
@@ -57,14 +57,14 @@ static CRC: crc::Crc<u64, crc::Table<16>> =
 
 type Digest = crc::Digest<'static, u64, crc::Table<16>>;
 
-/// The first byte of each part of a file. `value.rs` has the types other than strings.
+/// The opcodes that start each part of a file. `value.rs` has the types other than strings.
 mod code {
     pub(crate) const STRING: u8 = 0;
-    /// No type that is known has a higher code.
+    /// The highest known type code.
     pub(crate) const ARRAY: u8 = 28;
-    /// Of Valkey.
+    /// Valkey's meaning of opcode 243.
     pub(crate) const SLOT_IMPORT: u8 = 243;
-    /// Of Redis.
+    /// Redis' meaning of opcode 243.
     pub(crate) const KEY_METADATA: u8 = 243;
     pub(crate) const SLOT_INFO: u8 = 244;
     pub(crate) const FUNCTIONS: u8 = 245;

@@ -1,58 +1,65 @@
-//! Writing a collection in runs of elements, so that none needs to be in memory as a whole.
+//! Writes a collection in chunks of elements, so that it need not fit in memory.
 //!
-//! Every encoding begins with a count, and the encoding itself depends on the elements. So the runs are seen twice: first
-//! by [`Outline::add`], and then by the writer.
+//! Every encoding begins with a count, and the choice of encoding depends on the elements. So there are two passes over
+//! the chunks: first by [`CollectionSummary::add`], and then by the writer.
 
 use crate::output::{Output, push_length, push_number, push_string};
 use crate::{StreamId, StreamState, Type, fields, groups, stream};
 
-/// An element, as [`Type`] describes it.
+/// A collection's element. [`Type`] describes what its name and value hold.
 #[derive(Clone, Copy, Debug)]
 pub struct Element<'a> {
-    /// The field, the member or the ID.
+    /// The hash field, set member or stream entry ID.
     pub name: &'a [u8],
-    /// The value or the score.
+    /// The element's value, or its score in a sorted set.
     pub value: &'a [u8],
     /// When a field expires, in milliseconds since the Unix epoch; 0 for never.
     pub deadline: u64,
 }
 
-/// What must be known of a collection before its first element is written.
+/// The summary of a collection that the writer needs before it writes the first element.
 #[derive(Clone, Debug)]
-pub struct Outline {
+pub struct CollectionSummary {
     kind: Type,
     len: usize,
     /// The earliest deadline among a hash's fields.
-    earliest: Option<u64>,
-    /// The nodes that a stream's entries fill, the ID of its first entry, and its last ID.
+    min_expiry: Option<u64>,
+    /// For a stream: the number of listpack nodes, the ID of the first entry, and the last ID.
     nodes: usize,
-    first: StreamId,
-    last: StreamId,
+    first_id: StreamId,
+    last_id: StreamId,
 }
 
 impl Element<'_> {
-    /// Whether Redis 8.8 and other versions need different encodings of this entry of a stream.
-    pub fn is_disputed(&self) -> bool {
-        stream::is_disputed(self.value)
+    /// Returns whether Redis 8.8 and other versions need different encodings of this stream entry.
+    pub fn depends_on_version(&self) -> bool {
+        stream::depends_on_version(self.value)
     }
 }
 
-impl Outline {
-    /// That of a collection without elements.
+impl CollectionSummary {
+    /// Creates the summary of an empty collection.
     pub const fn new(kind: Type) -> Self {
-        Self { kind, len: 0, earliest: None, nodes: 0, first: StreamId::ZERO, last: StreamId::ZERO }
+        Self {
+            kind,
+            len: 0,
+            min_expiry: None,
+            nodes: 0,
+            first_id: StreamId::ZERO,
+            last_id: StreamId::ZERO,
+        }
     }
 
-    /// Takes note of the next run. The runs of a stream have only its entries.
+    /// Records the next chunk of elements. For a stream, the chunks must contain only entries.
     pub fn add<'a>(&mut self, run: impl Iterator<Item = Element<'a>>) {
         let mut node_bytes = stream::NODE_BYTES;
         for Element { name, value, deadline } in run {
             if deadline != 0 {
-                self.earliest = Some(self.earliest.map_or(deadline, |it| it.min(deadline)));
+                self.min_expiry = Some(self.min_expiry.map_or(deadline, |it| it.min(deadline)));
             }
             if self.kind == Type::Stream {
                 if self.len == 0 {
-                    self.first = StreamId::from_bytes(name);
+                    self.first_id = StreamId::from_bytes(name);
                 }
                 if node_bytes >= stream::NODE_BYTES {
                     (self.nodes, node_bytes) = (self.nodes + 1, 0);
@@ -64,31 +71,31 @@ impl Outline {
     }
 
     /// Sets a stream's last ID.
-    pub const fn set_last(&mut self, last: StreamId) {
-        self.last = last;
+    pub const fn set_last_id(&mut self, last: StreamId) {
+        self.last_id = last;
     }
 
     pub(crate) const fn kind(&self) -> Type {
         self.kind
     }
 
-    /// The code of the oldest encoding that holds all of it.
-    pub(crate) fn code(&self, state: &StreamState) -> u8 {
+    /// Returns the type code of the oldest encoding that can represent the collection.
+    pub(crate) fn type_code(&self, state: &StreamState) -> u8 {
         match self.kind {
-            Type::Stream => state.code(),
-            _ if self.earliest.is_some() => fields::OF_REDIS,
+            Type::Stream => state.type_code(),
+            _ if self.min_expiry.is_some() => fields::REDIS_CODE,
             kind => kind as u8,
         }
     }
 
     pub(crate) fn write_start(&self, code: u8, out: &mut impl Output) {
-        if let (fields::OF_REDIS, Some(earliest)) = (code, self.earliest) {
+        if let (fields::REDIS_CODE, Some(earliest)) = (code, self.min_expiry) {
             out.put(&earliest.to_le_bytes());
         }
         push_length(out, if self.kind == Type::Stream { self.nodes } else { self.len });
     }
 
-    pub(crate) fn write_run<'a>(
+    pub(crate) fn write_chunk<'a>(
         &self,
         code: u8,
         run: impl Iterator<Item = Element<'a>>,
@@ -96,12 +103,12 @@ impl Outline {
         is_for_redis_8_8: bool,
     ) {
         let run =
-            run.inspect(|it| sunstar_meter::pace(4 + (it.name.len() + it.value.len()) as u64 / 8));
+            run.inspect(|it| sunstar_meter::tick(4 + (it.name.len() + it.value.len()) as u64 / 8));
         if self.kind == Type::Stream {
             return stream::write_nodes(run, out, is_for_redis_8_8);
         }
         for element @ Element { name, value, .. } in run {
-            if let Some(earliest) = self.earliest {
+            if let Some(earliest) = self.min_expiry {
                 fields::write(element, code, earliest, out);
                 continue;
             }
@@ -116,11 +123,11 @@ impl Outline {
 
     pub(crate) fn write_end(&self, code: u8, state: &StreamState, out: &mut impl Output) {
         if self.kind == Type::Stream {
-            let (length, [ms, sequence]) = (self.len as u64, self.last.parts());
+            let (length, [ms, sequence]) = (self.len as u64, self.last_id.parts());
             for number in [length, ms, sequence] {
                 push_number(out, number);
             }
-            groups::write(state, code, length, self.first, out);
+            groups::write(state, code, length, self.first_id, out);
         }
     }
 }

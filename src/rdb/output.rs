@@ -1,13 +1,13 @@
-//! Where encoded bytes go, and the encodings of lengths and strings.
+//! The destination for encoded bytes, and the encoders for RDB lengths and strings.
 
 use sunstar_base::decimal;
 
-/// A payload in memory, or a file.
+/// A destination for encoded bytes: an in-memory payload or a file.
 pub(crate) trait Output {
-    /// For appending a few bytes.
+    /// Returns the output buffer, for appending a few bytes.
     fn buffer(&mut self) -> &mut Vec<u8>;
 
-    /// Appends any number of bytes. A file makes no copy of many.
+    /// Appends bytes. File output writes large slices directly, without buffering them.
     fn put(&mut self, bytes: &[u8]);
 }
 
@@ -17,11 +17,11 @@ impl Output for Vec<u8> {
     }
 
     fn put(&mut self, bytes: &[u8]) {
-        sunstar_meter::extend(self, bytes);
+        sunstar_meter::append_with_yields(self, bytes);
     }
 }
 
-/// Encodes as Redis does with `rdbcompression no`. Sessions remember the replies to `DUMP`, so these bytes are
+/// Encodes a string as Redis does with `rdbcompression no`. Sessions cache the replies to `DUMP`, so these bytes are
 /// replicated state and must not depend on a compressor's version.
 pub(crate) fn push_string(out: &mut impl Output, text: &[u8]) {
     if let Some(number) = decimal::read(text).and_then(|number| i32::try_from(number).ok()) {

@@ -1,64 +1,65 @@
-//! The encodings that hold many strings in one. Each function passes them on, and returns `None` at any damage.
+//! Packed encodings (listpack, ziplist, …). Each decoder passes the elements to a callback, and returns `None` on
+//! corruption.
 
 use sunstar_base::decimal::Decimal;
 
 use crate::output::{Output, push_length};
 
-pub(crate) type Take<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
-pub(crate) type Unpack = fn(&[u8], Take<'_>) -> Option<()>;
+pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
+pub(crate) type Unpack = fn(&[u8], Visitor<'_>) -> Option<()>;
 
-const END: &[u8] = &[0xFF];
+const END_MARKER: &[u8] = &[0xFF];
 
-/// Stands for a length in the next four bytes.
-const LONG: u8 = 0xFE;
+/// Indicates that the length is in the next four bytes.
+const LONG_LENGTH_TAG: u8 = 0xFE;
 
-/// A string that stands for itself.
-pub(crate) fn plain(bytes: &[u8], take: Take<'_>) -> Option<()> {
+/// Passes on an unpacked string as a single element.
+pub(crate) fn decode_unpacked(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
     take(bytes)
 }
 
-/// A width, a count, and integers of that width.
-pub(crate) fn intset(mut bytes: &[u8], take: Take<'_>) -> Option<()> {
-    let (width, count) = (word(&mut bytes)?, word(&mut bytes)?);
+/// Decodes an intset: a width, a count, and integers of that width.
+pub(crate) fn intset(mut bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+    let (width, count) = (read_u32(&mut bytes)?, read_u32(&mut bytes)?);
     if !matches!(width, 2 | 4 | 8) || bytes.len() != width * count {
         return None;
     }
     (0..count).try_for_each(|_| integer(&mut bytes, width, take))
 }
 
-/// A size, a count, and entries that each end with their own size.
-pub(crate) fn listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
-    entries(bytes, take, |size, rest| {
-        let width = width_of(size, rest.first() == Some(&0x7F));
-        rest.split_off(..width)?.iter().copied().eq(repeated(size, width)).then_some(())
+/// Decodes a listpack: a size, a count, and entries that each end with their own size (the backlen).
+pub(crate) fn listpack(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+    decode_entries(bytes, take, |size, rest| {
+        let width = backlen_width(size, rest.first() == Some(&0x7F));
+        rest.split_off(..width)?.iter().copied().eq(encode_backlen(size, width)).then_some(())
     })
 }
 
-/// The same as `RESTORE` reads it before cluster version 4: the repeated sizes are skipped unread.
-pub(crate) fn unchecked_listpack(bytes: &[u8], take: Take<'_>) -> Option<()> {
-    entries(bytes, take, |size, rest| rest.split_off(..width_of(size, false)).map(drop))
+/// Decodes a listpack without validating the entries' trailing sizes, as `RESTORE` does before cluster version 4.
+pub(crate) fn unchecked_listpack(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+    decode_entries(bytes, take, |size, rest| rest.split_off(..backlen_width(size, false)).map(drop))
 }
 
-/// `end_entry` takes the repeated size of an entry from the bytes after it.
-fn entries(
+/// Decodes a listpack's entries. `end_entry` consumes the trailing size (backlen) after each entry.
+fn decode_entries(
     bytes: &[u8],
-    take: Take<'_>,
+    take: Visitor<'_>,
     end_entry: impl Fn(usize, &mut &[u8]) -> Option<()>,
 ) -> Option<()> {
-    let bytes = &mut after_header(bytes, 6)?;
-    while *bytes != END {
+    let bytes = &mut strip_header(bytes, 6)?;
+    while *bytes != END_MARKER {
         let before = bytes.len();
         match byte(bytes)? {
-            small @ ..0x80 => number(small.into(), take)?,
+            small @ ..0x80 => emit_number(small.into(), take)?,
             first @ 0x80..0xC0 => string(usize::from(first & 0x3F), bytes, take)?,
-            // Thirteen bits with a sign.
+            // A 13-bit signed integer.
             first @ 0xC0..0xE0 => {
-                number((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into(), take)?;
+                emit_number((i16::from_be_bytes([first, byte(bytes)?]) << 3 >> 3).into(), take)?;
             }
             first @ 0xE0..0xF0 => {
                 string(u16::from_be_bytes([first & 0x0F, byte(bytes)?]).into(), bytes, take)?;
             }
-            0xF0 => string(word(bytes)?, bytes, take)?,
+            0xF0 => string(read_u32(bytes)?, bytes, take)?,
             first => integer(bytes, *[2, 3, 4, 8].get(usize::from(first - 0xF1))?, take)?,
         }
         end_entry(before - bytes.len(), bytes)?;
@@ -66,45 +67,45 @@ fn entries(
     Some(())
 }
 
-/// Sizes that fill their bytes exactly. Redis 8.8 repeats them in those; other versions put a zero in front.
-const BOUNDARIES: [usize; 3] = [16_383, 2_097_151, 268_435_455];
+/// Entry sizes that exactly fill their trailing size field. Versions other than Redis 8.8 prepend a zero byte.
+const BACKLEN_BOUNDARIES: [usize; 3] = [16_383, 2_097_151, 268_435_455];
 
-/// Whether Redis 8.8 and other versions differ on the listpack entry of this string.
-pub(crate) fn is_disputed(string: &[u8]) -> bool {
-    BOUNDARIES.contains(&(5 + string.len()))
+/// Returns whether Redis 8.8 and other versions encode this string's listpack entry differently.
+pub(crate) fn depends_on_version(string: &[u8]) -> bool {
+    BACKLEN_BOUNDARIES.contains(&(5 + string.len()))
 }
 
-/// Bytes in which a listpack's entry repeats its size. `is_narrow`: as Redis 8.8 does.
-fn width_of(size: usize, is_narrow: bool) -> usize {
-    let passed = BOUNDARIES.partition_point(|&it| it + usize::from(is_narrow) <= size);
+/// Returns the width in bytes of a listpack entry's trailing size. `is_narrow` selects Redis 8.8's encoding.
+fn backlen_width(size: usize, is_narrow: bool) -> usize {
+    let passed = BACKLEN_BOUNDARIES.partition_point(|&it| it + usize::from(is_narrow) <= size);
     1 + usize::from(size >= 128) + passed
 }
 
-/// Seven bits a byte, to be read backwards: all bytes but the first say that more come.
-fn repeated(size: usize, width: usize) -> impl Iterator<Item = u8> {
+/// Encodes an entry's trailing size for reading backwards: 7 bits a byte, with a continuation bit in all but the first.
+fn encode_backlen(size: usize, width: usize) -> impl Iterator<Item = u8> {
     let more = move |at| if at + 1 == width { 0 } else { 0x80 };
     (0..width).rev().map(move |at: usize| (size >> (7 * at)).to_le_bytes()[0] | more(at))
 }
 
-/// A listpack that is being written borrows strings from this length on.
-const COPIED_MAX: usize = 1 << 10;
+/// The listpack builder borrows strings of at least this length instead of copying them.
+const BORROW_THRESHOLD: usize = 1 << 10;
 
-/// A listpack that is being written.
+/// A listpack builder.
 pub(crate) struct Listpack<'a> {
     entries: Vec<u8>,
-    /// The strings that are too long to be copied there, each with its place in `entries`.
-    long: Vec<(usize, &'a [u8])>,
-    /// The highest count stands for any higher one.
+    /// The strings that are too long to copy into `entries`, each with its offset in `entries`.
+    long_strings: Vec<(usize, &'a [u8])>,
+    /// The number of entries, saturating at `u16::MAX`.
     count: u16,
     is_for_redis_8_8: bool,
 }
 
 impl<'a> Listpack<'a> {
     pub(crate) const fn new(is_for_redis_8_8: bool) -> Self {
-        Self { entries: Vec::new(), long: Vec::new(), count: 0, is_for_redis_8_8 }
+        Self { entries: Vec::new(), long_strings: Vec::new(), count: 0, is_for_redis_8_8 }
     }
 
-    pub(crate) fn numbers(&mut self, numbers: &[u64]) {
+    pub(crate) fn push_numbers(&mut self, numbers: &[u64]) {
         for number in numbers {
             let bytes = number.to_le_bytes();
             match number {
@@ -115,7 +116,7 @@ impl<'a> Listpack<'a> {
         }
     }
 
-    pub(crate) fn strings(&mut self, strings: impl Iterator<Item = &'a [u8]>) {
+    pub(crate) fn push_strings(&mut self, strings: impl Iterator<Item = &'a [u8]>) {
         for string in strings {
             let length = string.len().to_le_bytes();
             match string.len() {
@@ -125,41 +126,41 @@ impl<'a> Listpack<'a> {
         }
     }
 
-    /// Writes it as a string.
+    /// Writes the listpack as an RDB string.
     pub(crate) fn write(self, out: &mut impl Output) {
-        let long: usize = self.long.iter().map(|(_, string)| string.len()).sum();
-        let (size, mut written) = (6 + self.entries.len() + long + END.len(), 0);
+        let long: usize = self.long_strings.iter().map(|(_, string)| string.len()).sum();
+        let (size, mut written) = (6 + self.entries.len() + long + END_MARKER.len(), 0);
         push_length(out, size);
         out.put(&size.to_le_bytes()[..4]);
         out.put(&self.count.to_le_bytes());
-        for (at, string) in self.long {
+        for (at, string) in self.long_strings {
             out.put(&self.entries[written..at]);
             out.put(string);
             written = at;
         }
         out.put(&self.entries[written..]);
-        out.put(END);
+        out.put(END_MARKER);
     }
 
     fn push(&mut self, tag: u8, number: &[u8], string: &'a [u8]) {
         self.count = self.count.saturating_add(1);
         self.entries.push(tag);
         self.entries.extend_from_slice(number);
-        if string.len() < COPIED_MAX {
+        if string.len() < BORROW_THRESHOLD {
             self.entries.extend_from_slice(string);
         } else {
-            self.long.push((self.entries.len(), string));
+            self.long_strings.push((self.entries.len(), string));
         }
         let size = 1 + number.len() + string.len();
-        self.entries.extend(repeated(size, width_of(size, self.is_for_redis_8_8)));
+        self.entries.extend(encode_backlen(size, backlen_width(size, self.is_for_redis_8_8)));
     }
 }
 
-/// A size, an offset, a count, and entries that each begin with the size of the one before.
-pub(crate) fn ziplist(bytes: &[u8], take: Take<'_>) -> Option<()> {
-    let bytes = &mut after_header(bytes, 10)?;
-    while *bytes != END {
-        length(bytes)?;
+/// Decodes a ziplist: a size, an offset, a count, and entries that each begin with the previous entry's size.
+pub(crate) fn ziplist(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
+    let bytes = &mut strip_header(bytes, 10)?;
+    while *bytes != END_MARKER {
+        read_length(bytes)?;
         match byte(bytes)? {
             short @ ..0x40 => string(short.into(), bytes, take)?,
             first @ 0x40..0x80 => {
@@ -175,56 +176,56 @@ pub(crate) fn ziplist(bytes: &[u8], take: Take<'_>) -> Option<()> {
             0xE0 => integer(bytes, 8, take)?,
             0xF0 => integer(bytes, 3, take)?,
             0xFE => integer(bytes, 1, take)?,
-            small @ 0xF1..0xFE => number((small - 0xF1).into(), take)?,
+            small @ 0xF1..0xFE => emit_number((small - 0xF1).into(), take)?,
             _ => return None,
         }
     }
     Some(())
 }
 
-/// A count, and fields whose values may be followed by unused bytes.
-pub(crate) fn zipmap(bytes: &[u8], take: Take<'_>) -> Option<()> {
+/// Decodes a zipmap: a count, and fields whose values may be followed by unused bytes.
+pub(crate) fn zipmap(bytes: &[u8], take: Visitor<'_>) -> Option<()> {
     let bytes = &mut bytes.get(1..)?;
-    while *bytes != END {
-        string(length(bytes)?, bytes, take)?;
-        let (size, unused) = (length(bytes)?, byte(bytes)?);
+    while *bytes != END_MARKER {
+        string(read_length(bytes)?, bytes, take)?;
+        let (size, unused) = (read_length(bytes)?, byte(bytes)?);
         string(size, bytes, take)?;
         bytes.split_off(..usize::from(unused))?;
     }
     Some(())
 }
 
-/// The header begins with the size of the whole.
-fn after_header(bytes: &[u8], header: usize) -> Option<&[u8]> {
-    bytes.get(header..).filter(|_| word(&mut &*bytes) == Some(bytes.len()))
+/// Returns the bytes after the header, if the total size at the start of the header is correct.
+fn strip_header(bytes: &[u8], header: usize) -> Option<&[u8]> {
+    bytes.get(header..).filter(|_| read_u32(&mut &*bytes) == Some(bytes.len()))
 }
 
 fn byte(bytes: &mut &[u8]) -> Option<u8> {
     bytes.split_off_first().copied()
 }
 
-fn word(bytes: &mut &[u8]) -> Option<usize> {
+fn read_u32(bytes: &mut &[u8]) -> Option<usize> {
     Some(u32::from_le_bytes(bytes.split_off(..4)?.try_into().ok()?) as usize)
 }
 
-fn length(bytes: &mut &[u8]) -> Option<usize> {
+fn read_length(bytes: &mut &[u8]) -> Option<usize> {
     match byte(bytes)? {
-        LONG => word(bytes),
+        LONG_LENGTH_TAG => read_u32(bytes),
         short => Some(short.into()),
     }
 }
 
-fn string(length: usize, bytes: &mut &[u8], take: Take<'_>) -> Option<()> {
+fn string(length: usize, bytes: &mut &[u8], take: Visitor<'_>) -> Option<()> {
     take(bytes.split_off(..length)?)
 }
 
-/// A signed little-endian integer of `width` bytes.
-fn integer(bytes: &mut &[u8], width: usize, take: Take<'_>) -> Option<()> {
+/// Reads a signed little-endian integer of `width` bytes, and passes it to `take` as decimal text.
+fn integer(bytes: &mut &[u8], width: usize, take: Visitor<'_>) -> Option<()> {
     let mut wide = [0; 8];
     wide[8 - width..].copy_from_slice(bytes.split_off(..width)?);
-    number(i64::from_le_bytes(wide) >> (64 - 8 * width), take)
+    emit_number(i64::from_le_bytes(wide) >> (64 - 8 * width), take)
 }
 
-fn number(number: i64, take: Take<'_>) -> Option<()> {
+fn emit_number(number: i64, take: Visitor<'_>) -> Option<()> {
     take(Decimal::new(number).as_slice())
 }

@@ -6,11 +6,11 @@ use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
-use crate::value::Field::{Bytes, Lengths, Repeated, Text};
-use crate::value::{self, Kind, Value, skip, skip_module, with_metadata};
+use crate::value::LayoutField::{Bytes, Lengths, Repeated, Text};
+use crate::value::{self, Kind, Value, skip, skip_key_metadata, skip_module};
 use crate::{Error, REDIS_8_8, VALKEY_VERSION, code, is_redis_8};
 
-/// Reads a snapshot in small steps, so give it a buffered source. It consumes nothing after the checksum.
+/// An RDB file reader. It makes small reads, so the source should be buffered. It reads nothing past the checksum.
 pub struct Reader<R> {
     input: Input<R>,
     version: u16,
@@ -22,29 +22,29 @@ pub struct Reader<R> {
     failed_key: Option<Vec<u8>>,
 }
 
-/// Something that a snapshot holds. Size hints, eviction statistics and properties of the server are passed over.
+/// An item of an RDB file. Size hints, eviction statistics and server properties are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// A key.
+    /// A key with its value.
     Key(Record),
-    /// The code of a library of functions.
+    /// The source code of a function library.
     Library(Vec<u8>),
-    /// A library that is not decoded, by its name if that is known.
-    Functions(Vec<u8>),
+    /// A function library that was not decoded, with its name if known.
+    SkippedLibrary(Vec<u8>),
     /// A module's data outside of keys.
     ModuleData(Kind),
     /// Valkey was receiving slots from another node. Their keys in this snapshot are incomplete copies.
     SlotImport,
 }
 
-/// A key and what it holds.
+/// A key with its value and expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// As in `SELECT`.
+    /// The database index, as in `SELECT`.
     pub database: u64,
-    /// `None` if it has more than a MiB.
+    /// The key; `None` if it exceeds 1 MiB.
     pub key: Option<Vec<u8>>,
-    /// The value.
+    /// The key's decoded value.
     pub value: Value,
     /// When the key expires, in milliseconds since the Unix epoch.
     pub expiry_ms: Option<i64>,
@@ -54,10 +54,10 @@ impl<R: Read> Reader<R> {
     /// Reads the header.
     ///
     /// # Errors
-    /// If there is none, or its version is impossible.
+    /// If the header is missing or has an invalid version.
     pub fn new(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source);
-        let header: [u8; 9] = input.array()?;
+        let header: [u8; 9] = input.read_array()?;
         let (digits, known) = match header.strip_prefix(b"VALKEY") {
             Some(digits) => (Some(digits), VALKEY_VERSION..u16::MAX),
             None => (header.strip_prefix(b"REDIS"), 1..VALKEY_VERSION),
@@ -81,40 +81,39 @@ impl<R: Read> Reader<R> {
         self.input.position
     }
 
-    /// Whether the snapshot has said that it begins an append-only log whose commands are in other files. Redis says
-    /// so before the first item.
+    /// Returns whether the file is marked as the base of a multi-part AOF. The mark precedes the first item.
     pub const fn is_aof_base(&self) -> bool {
         self.is_aof_base
     }
 
-    /// The database in which the stream of writes after this snapshot begins. Only a replica's may begin without `SELECT`.
+    /// Returns the initial database of the replication stream that follows. Only a replica's stream may omit `SELECT`.
     pub const fn stream_database(&self) -> u64 {
         self.stream_database
     }
 
-    /// The version of the format, if it is newer than those that are known.
+    /// Returns the file's RDB version if it is newer than all known versions.
     pub fn newer_version(&self) -> Option<u16> {
         (self.version > REDIS_8_8 && self.version != VALKEY_VERSION).then_some(self.version)
     }
 
-    /// After an error: the key at which it arose, if that is known.
+    /// Returns the key at which the last error occurred, if known.
     pub fn failed_key(&self) -> Option<&[u8]> {
         self.failed_key.as_deref()
     }
 
-    /// The next item, or `None` at the end. Only then has the checksum been verified.
+    /// Returns the next item, or `None` at the end of the file. The checksum is verified only at the end.
     ///
     /// # Errors
     /// If the source fails or the snapshot is damaged. Do not call again after an error or the end.
     pub fn next_item(&mut self) -> Result<Option<Item>, Error> {
         let (input, mut expiry_ms, mut metadata) = (&mut self.input, None, None);
         let item = loop {
-            match input.byte()? {
-                code::END => return self.verify().map(|()| None),
+            match input.read_byte()? {
+                code::END => return self.verify_checksum().map(|()| None),
                 code::DATABASE => self.database = input.length()?,
-                code::EXPIRY_MS => expiry_ms = Some(i64::from_le_bytes(input.array()?)),
+                code::EXPIRY_MS => expiry_ms = Some(i64::from_le_bytes(input.read_array()?)),
                 code::EXPIRY_SECONDS => {
-                    expiry_ms = Some(i64::from(i32::from_le_bytes(input.array()?)) * 1_000);
+                    expiry_ms = Some(i64::from(i32::from_le_bytes(input.read_array()?)) * 1_000);
                 }
                 code::TABLE_SIZES => skip(input, &[Lengths(2)])?,
                 code::PROPERTY => {
@@ -131,22 +130,22 @@ impl<R: Read> Reader<R> {
                 code::SLOT_INFO => skip(input, &[Lengths(3)])?,
                 code::MODULE_DATA => break Item::ModuleData(skip_module(input)?),
                 code::FUNCTIONS => {
-                    break input.string()?.map_or(Item::Functions(Vec::new()), Item::Library);
+                    break input.string()?.map_or(Item::SkippedLibrary(Vec::new()), Item::Library);
                 }
                 code::FUNCTIONS_PRERELEASE => {
                     let name = first_line(input)?;
-                    // The engine, an optional description and the code.
+                    // Skip the engine name, an optional description and the source code.
                     skip(input, &[Text, Repeated(&[Text]), Text])?;
-                    break Item::Functions(name);
+                    break Item::SkippedLibrary(name);
                 }
                 code::SLOT_IMPORT if self.version >= VALKEY_VERSION => {
                     skip(input, &[Text, Repeated(&[Lengths(2)])])?;
                     break Item::SlotImport;
                 }
                 code::KEY_METADATA if is_redis_8(self.version) => {
-                    metadata = Some(with_metadata(input)?);
+                    metadata = Some(skip_key_metadata(input)?);
                 }
-                // Opcodes count down from 255, and have no key.
+                // This is an unknown opcode (opcodes count down from 255), so no key follows.
                 code @ 0x80.. => return Err(Error::UnknownType(code)),
                 code if code > code::ARRAY => {
                     self.failed_key = input.string_within(VALUE_MAX).ok().flatten();
@@ -164,10 +163,11 @@ impl<R: Read> Reader<R> {
         Ok(Some(item))
     }
 
-    /// Checksums came with version 5, and `rdbchecksum no` writes zero.
-    fn verify(&mut self) -> Result<(), Error> {
+    /// Verifies the checksum, if any: files before version 5 have none, and `rdbchecksum no` writes zero.
+    fn verify_checksum(&mut self) -> Result<(), Error> {
         let computed = self.input.checksum();
-        let stored = if self.version < 5 { 0 } else { u64::from_le_bytes(self.input.array()?) };
+        let stored =
+            if self.version < 5 { 0 } else { u64::from_le_bytes(self.input.read_array()?) };
         if stored == 0 || stored == computed { Ok(()) } else { Err(Error::Checksum) }
     }
 }

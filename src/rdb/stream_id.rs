@@ -12,27 +12,27 @@ impl StreamId {
     /// The highest ID.
     pub const MAX: Self = Self(u128::MAX);
 
-    /// Bytes of its text, at most.
+    /// The maximum length of a formatted ID, in bytes.
     pub const TEXT_MAX: usize = 41;
 
-    /// The ID `ms-sequence`.
+    /// Creates the ID `ms-sequence`.
     pub const fn new(ms: u64, sequence: u64) -> Self {
         Self((ms as u128) << 64 | sequence as u128)
     }
 
-    /// Its milliseconds and its sequence number.
+    /// Returns the ID's milliseconds and sequence number.
     #[expect(clippy::cast_possible_truncation, reason = "takes the lower half")]
     pub const fn parts(self) -> [u64; 2] {
         [(self.0 >> 64) as u64, self.0 as u64]
     }
 
-    /// The lowest ID above it.
+    /// Returns the next higher ID, or `None` on overflow.
     #[inline]
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    /// Its text, at the end of `buffer`. Replies have one for each entry, and `fmt` takes several times as long.
+    /// Formats the ID at the end of `buffer`. Replies have one ID per entry, and `fmt` is several times slower.
     pub fn write_text(self, buffer: &mut [u8; Self::TEXT_MAX]) -> &[u8] {
         let [ms, sequence] = self.parts();
         let dash = write_digits(sequence, buffer) - 1;
@@ -41,12 +41,12 @@ impl StreamId {
         &buffer[start..]
     }
 
-    /// Bytes that sort as IDs do.
+    /// Returns the big-endian bytes, which sort in ID order.
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// The ID in the first 16 bytes; zero if there are fewer.
+    /// Decodes an ID from the first 16 bytes. Returns zero if there are fewer.
     #[inline]
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(bytes.first_chunk().map_or(0, |id| u128::from_be_bytes(*id)))
@@ -63,7 +63,7 @@ impl fmt::Display for StreamId {
 /// Writes a number at the end of `buffer`, and returns where it begins.
 fn write_digits(mut number: u64, buffer: &mut [u8]) -> usize {
     let mut start = buffer.len();
-    // Each division waits for the last, so it yields two digits.
+    // Produce two digits per division, because each division depends on the previous one.
     while number >= 10 {
         let pair = (number % 100) as u8;
         start -= 2;

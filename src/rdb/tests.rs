@@ -28,10 +28,10 @@ fn other(name: &str, kind: &str) -> Item {
     key(name, Value::Unsupported(Kind(kind.into())), None)
 }
 
-/// A hash whose field `a` expires.
-fn expiring(a: &str) -> Collection {
+/// Returns a hash whose field `a` expires.
+fn expiring_hash(a: &str) -> Collection {
     let mut hash = Collection::new(Type::Hash);
-    hash.push_until(b"a", a.as_bytes(), 4_102_444_800_123);
+    hash.push_expiring(b"a", a.as_bytes(), 4_102_444_800_123);
     hash.push(b"b", b"2");
     hash
 }
@@ -40,18 +40,18 @@ fn expiring(a: &str) -> Collection {
 fn deadlines_are_written_for_redis_or_for_valkey() {
     for (is_for_valkey, header) in [(false, b"REDIS0012"), (true, b"VALKEY080")] {
         let mut writer = Writer::new(std::io::Cursor::new(Vec::new())).for_valkey(is_for_valkey);
-        writer.collection(b"k", &expiring("1"), None).unwrap();
+        writer.collection(b"k", &expiring_hash("1"), None).unwrap();
         let file = writer.finish_file().unwrap().into_inner();
-        let expected = [key("k", Value::Collection(expiring("1")), None)];
+        let expected = [key("k", Value::Collection(expiring_hash("1")), None)];
         assert_eq!((&file[..9], &items(&file).unwrap()[..]), (&header[..], &expected[..]));
     }
-    let dumped = payload::of_collection(&expiring("1"));
-    assert_eq!(payload::read(&dumped).unwrap(), Value::Collection(expiring("1")));
+    let dumped = payload::dump_collection(&expiring_hash("1"));
+    assert_eq!(payload::read(&dumped).unwrap(), Value::Collection(expiring_hash("1")));
     assert_eq!(payload::read_long(&dumped, 3, u16::MAX).unwrap(), Value::TooLarge);
 }
 
-/// `elements`: each `name=value`.
-fn holding(name: &str, kind: Type, elements: &str) -> Item {
+/// Returns a key that holds a collection. `elements` is a space-separated list of `name=value`.
+fn key_with(name: &str, kind: Type, elements: &str) -> Item {
     let mut collection = Collection::new(kind);
     for (name, value) in elements.split(' ').filter_map(|element| element.split_once('=')) {
         match kind {
@@ -64,26 +64,26 @@ fn holding(name: &str, kind: Type, elements: &str) -> Item {
     key(name, Value::Collection(collection), None)
 }
 
-/// Servers write the elements of hash tables in any order.
-fn by_name(mut item: Item) -> Item {
+/// Sorts a collection's elements by name, because servers write hash tables in arbitrary order.
+fn sorted_by_name(mut item: Item) -> Item {
     if let Item::Key(Record { value: Value::Collection(collection), .. }) = &mut item {
         let unsorted = std::mem::replace(collection, Collection::new(collection.kind()));
         let mut elements: Vec<_> = unsorted.elements().zip(unsorted.deadlines()).collect();
         elements.sort_by_key(|([name, _], _)| *name);
         for ([name, value], deadline) in elements {
-            collection.push_until(name, value, deadline);
+            collection.push_expiring(name, value, deadline);
         }
     }
     item
 }
 
-/// A snapshot of version 12 without a checksum.
+/// Wraps `body` in an RDB file of version 12 without a checksum.
 fn snapshot(body: &[u8]) -> Vec<u8> {
     [b"REDIS0012", body, b"\xff\0\0\0\0\0\0\0\0"].concat()
 }
 
 #[test]
-fn real_snapshots_give_their_values_and_name_all_else() {
+fn real_snapshots_yield_values_and_report_unsupported_types() {
     let string = |name, value: &str, expiry| key(name, Value::String(value.into()), expiry);
     let mut expected = vec![
         string("string:plain", "hello", None),
@@ -95,15 +95,15 @@ fn real_snapshots_give_their_values_and_name_all_else() {
     ];
     let long = "x".repeat(100);
     expected.extend([
-        holding("list:a", Type::List, "=1 =b"),
-        holding("set:numbers", Type::Set, "1= 2="),
-        holding("set:small", Type::Set, "a= b="),
-        holding("set:large", Type::Set, &format!("a= {long}=")),
-        holding("zset:small", Type::SortedSet, "a=1"),
-        holding("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
-        holding("hash:small", Type::Hash, "a=1"),
-        holding("hash:large", Type::Hash, &format!("a={long}")),
-        by_name(key("stream:a", Value::Collection(stream_in(FIXTURES[0])), None)),
+        key_with("list:a", Type::List, "=1 =b"),
+        key_with("set:numbers", Type::Set, "1= 2="),
+        key_with("set:small", Type::Set, "a= b="),
+        key_with("set:large", Type::Set, &format!("a= {long}=")),
+        key_with("zset:small", Type::SortedSet, "a=1"),
+        key_with("zset:large", Type::SortedSet, &format!("a=1.5 {long}=inf")),
+        key_with("hash:small", Type::Hash, "a=1"),
+        key_with("hash:large", Type::Hash, &format!("a={long}")),
+        sorted_by_name(key("stream:a", Value::Collection(find_stream(FIXTURES[0])), None)),
     ]);
     let traits =
         [(0, 3, false), (1, 3, false), (1, 0, true), (1, 3, true), (1, 3, true), (1, 3, true)];
@@ -112,13 +112,13 @@ fn real_snapshots_give_their_values_and_name_all_else() {
         expected.extend([("hash:small-expiring", "1"), ("hash:large-expiring", &long)].map(
             |(name, a)| {
                 if fields_expire {
-                    key(name, Value::Collection(expiring(a)), None)
+                    key(name, Value::Collection(expiring_hash(a)), None)
                 } else {
-                    holding(name, Type::Hash, &format!("a={a} b=2"))
+                    key_with(name, Type::Hash, &format!("a={a} b=2"))
                 }
             },
         ));
-        let mut found: Vec<_> = items(fixture).unwrap().into_iter().map(by_name).collect();
+        let mut found: Vec<_> = items(fixture).unwrap().into_iter().map(sorted_by_name).collect();
         assert!(expected.iter().all(|item| found.contains(item)), "{found:?}");
         found.retain(|item| !expected.contains(item));
         assert!(matches!(found.pop(), Some(Item::Key(last)) if last.database == database));
@@ -127,7 +127,7 @@ fn real_snapshots_give_their_values_and_name_all_else() {
     }
 }
 
-fn stream_in(file: &[u8]) -> Collection {
+fn find_stream(file: &[u8]) -> Collection {
     let stream = |item| match item {
         Item::Key(Record { value: Value::Collection(it), .. }) if it.kind() == Type::Stream => {
             Some(it)
@@ -138,20 +138,23 @@ fn stream_in(file: &[u8]) -> Collection {
 }
 
 #[test]
-fn consumer_groups_are_read_and_written_back_unless_they_disagree() {
-    for mut stream in FIXTURES.map(stream_in) {
+fn consumer_groups_round_trip_unless_inconsistent() {
+    for mut stream in FIXTURES.map(find_stream) {
         let mut state = stream.stream_state().clone();
         let [group] = &mut state.groups[..] else { panic!("{stream:?}") };
         let (entry, id) = (group.pending[0], StreamId::new(1, 1));
-        assert_eq!((group.last, entry.id, entry.owner, entry.count), (id, id, Some(0), 1));
+        assert_eq!((group.last_id, entry.id, entry.owner, entry.count), (id, id, Some(0), 1));
         assert_eq!([&group.name[..], &group.consumers[0].name], [&b"group"[..], b"reader"]);
         let mut writer = Writer::new(std::io::Cursor::new(Vec::new()));
         writer.collection(b"k", &stream, None).unwrap();
         let file = writer.finish_file().unwrap().into_inner();
-        assert_eq!((&file[..9], &stream_in(&file)), (&b"REDIS0011"[..], &stream));
+        assert_eq!((&file[..9], &find_stream(&file)), (&b"REDIS0011"[..], &stream));
         group.pending.push(entry);
         stream.set_stream_state(state);
-        assert!(matches!(payload::read(&payload::of_collection(&stream)), Err(Error::Invalid(_))));
+        assert!(matches!(
+            payload::read(&payload::dump_collection(&stream)),
+            Err(Error::Invalid(_))
+        ));
     }
 }
 
@@ -160,21 +163,21 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
     const MODULE: &[u8] =
         b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x02\x02\x01\x05\x03four\x04eight...\x05\x01s\0";
     let cases: [(&[u8], Item); 10] = [
-        (b"\x01\x01k\x02\x01a\xc0\x01", holding("k", Type::List, "=a =1")),
-        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", holding("k", Type::SortedSet, "a=1.5 b=inf")),
-        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", holding("k", Type::Hash, "f=v")),
+        (b"\x01\x01k\x02\x01a\xc0\x01", key_with("k", Type::List, "=a =1")),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xfe", key_with("k", Type::SortedSet, "a=1.5 b=inf")),
+        (b"\x09\x01k\x08\x01\x01f\x01\x01v.\xff", key_with("k", Type::Hash, "f=v")),
         (
             b"\x0a\x01k\x14\x14\0\0\0\x0f\0\0\0\x02\0\0\xf0\xfe\xff\xff\x05\x40\x01x\xff",
-            holding("k", Type::List, "=-2 =x"),
+            key_with("k", Type::List, "=-2 =x"),
         ),
-        (b"\x16\x01k\x01\0\x01f\x01v", holding("k", Type::Hash, "f=v")),
+        (b"\x16\x01k\x01\0\x01f\x01v", key_with("k", Type::Hash, "f=v")),
         (
             b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\0\x01\xff",
-            holding("k", Type::Hash, "f=v"),
+            key_with("k", Type::Hash, "f=v"),
         ),
         (&[b"\x07\x01k", MODULE].concat(), other("k", "ReJSON-RL")),
         (&[b"\xf7", MODULE].concat(), Item::ModuleData(Kind("ReJSON-RL".into()))),
-        (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::Functions(b"n".into())),
+        (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::SkippedLibrary(b"n".into())),
         (b"\xfd\x02\0\0\0\0\x01k\0", key("k", Value::String(Vec::new()), Some(2_000))),
     ];
     for (body, item) in cases {
@@ -185,9 +188,9 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
     assert_eq!(items(b"REDIS0004\xff").unwrap(), []);
 }
 
-/// The layouts are those of `DUMP` in Redis 8.6 and 8.8. Another key follows each value, and is spoiled by any byte too many.
+/// The layouts come from `DUMP` in Redis 8.6 and 8.8. Another key follows each value, to detect reading too far.
 #[test]
-fn what_redis_8_has_added_is_read_or_named() {
+fn redis_8_types_are_read_or_reported_as_unsupported() {
     const NODE: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81f\x02\0\x01\
         \x02\x01\0\x01\0\x01\x81v\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01";
     const ID: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01";
@@ -200,11 +203,11 @@ fn what_redis_8_has_added_is_read_or_named() {
     let (name, entries_read, consumers) = ("g".into(), Some(1), Vec::new());
     let groups = vec![ConsumerGroup {
         name,
-        last: id,
+        last_id: id,
         entries_read,
         consumers,
         pending,
-        released: vec![id],
+        unowned_pending: vec![id],
     }];
     grouped.set_stream_state(StreamState { groups, ..StreamState::default() });
     let stream = key("k", Value::Collection(stream), None);
@@ -217,7 +220,7 @@ fn what_redis_8_has_added_is_read_or_named() {
         ),
         (&[b"\x1b\x01k", NODE, &released, NO_PRODUCER], key("k", Value::Collection(grouped), None)),
         (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], other("k", "array")),
-        // This one is made up, since only modules attach metadata.
+        // This case is synthetic, since only modules attach metadata.
         (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], other("k", "key with a module's metadata")),
     ];
     for (parts, item) in cases {
@@ -227,7 +230,7 @@ fn what_redis_8_has_added_is_read_or_named() {
     }
 }
 
-/// A list of `a`, so many `x` and `b`, in one listpack. `repeated`: the size after the second element.
+/// Encodes a listpack list of `a`, `length` bytes of `x`, and `b`. `repeated` is the second element's trailing size.
 fn packed_list(length: u32, repeated: &[u8]) -> Vec<u8> {
     let long = [&[0xF0][..], &length.to_le_bytes(), &vec![b'x'; length as usize]].concat();
     let entries = [b"\x03\0\x81a\x02", &long[..], repeated, b"\x81b\x02\xff"].concat();
@@ -236,11 +239,11 @@ fn packed_list(length: u32, repeated: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn both_ways_to_repeat_an_entrys_size_are_read_and_no_third() {
+fn only_the_two_known_backlen_encodings_are_accepted() {
     for (length, wide) in [(16_378, &b"\0\xff\xff"[..]), (2_097_146, b"\0\xff\xff\xff")] {
         let read =
             |size| items(&snapshot(&[b"\x12\x01k", &packed_list(length, size)[..]].concat()));
-        let list = [holding("k", Type::List, &format!("=a ={} =b", "x".repeat(length as usize)))];
+        let list = [key_with("k", Type::List, &format!("=a ={} =b", "x".repeat(length as usize)))];
         let (narrow, wrong) = ([b"\x7f", &wide[2..]].concat(), [b"\x01", &wide[1..]].concat());
         assert!(read(wide).unwrap() == list && read(&narrow).unwrap() == list, "{length}");
         assert!(matches!(read(&wrong), Err(Error::Invalid(_))));
@@ -248,7 +251,7 @@ fn both_ways_to_repeat_an_entrys_size_are_read_and_no_third() {
 }
 
 #[test]
-fn restore_before_cluster_version_4_skips_repeated_sizes_unread() {
+fn restore_before_cluster_version_4_does_not_check_backlens() {
     let mut payload = [b"\x12", &packed_list(16_378, b"\x7f\xff")[..], b"\x0c\0"].concat();
     payload.extend(CRC.checksum(&payload).to_le_bytes());
     let last = |version_max| match payload::read_up_to(&payload, usize::MAX, version_max) {
@@ -271,7 +274,7 @@ fn a_newer_version_is_read_up_to_the_first_unknown_type() {
 }
 
 #[test]
-fn damage_is_refused_wherever_it_is() {
+fn corruption_is_rejected_at_every_offset() {
     let fixture = FIXTURES[2];
     for at in 0..fixture.len() {
         assert!(matches!(items(&fixture[..at]), Err(Error::Truncated)), "cut at {at}");
@@ -286,14 +289,14 @@ fn damage_is_refused_wherever_it_is() {
 }
 
 #[test]
-fn what_is_written_is_read_at_every_boundary() {
+fn values_round_trip_at_every_encoding_boundary() {
     let numbers = "0 -0 01 127 128 -128 -129 32767 32768 -32769 2147483647 2147483648";
     let lengths = [0, 63, 64, 16_383, 16_384, VALUE_MAX, VALUE_MAX + 1, 2 * VALUE_MAX + 9];
     let (mut writer, mut expected) = (Writer::new(Vec::new()), Vec::new());
     for text in
         lengths.map(|length| vec![7; length]).into_iter().chain(numbers.split(' ').map(Vec::from))
     {
-        let (value, dumped) = (Value::String(text.clone()), payload::of_string(&text));
+        let (value, dumped) = (Value::String(text.clone()), payload::dump_string(&text));
         assert!(payload::read(&dumped).unwrap() == value);
         let old = payload::read_within(&dumped, usize::MAX).unwrap();
         assert!(old == if text.len() > VALUE_MAX { Value::TooLarge } else { value.clone() });
@@ -305,7 +308,7 @@ fn what_is_written_is_read_at_every_boundary() {
 }
 
 #[test]
-fn encoding_a_stream_fills_slices_by_its_plain_size() {
+fn stream_encoding_is_paced_by_its_expanded_size() {
     let mut stream = Collection::new(Type::Stream);
     let (id, fields) = (
         |ms| StreamId::new(ms, 0).to_bytes(),
@@ -314,7 +317,7 @@ fn encoding_a_stream_fills_slices_by_its_plain_size() {
     stream.push(&id(0), &id(100));
     (1..=100).for_each(|ms| stream.push(&id(ms), &fields));
     sunstar_meter::begin_call(u64::MAX);
-    let before = sunstar_meter::spent();
-    payload::of_collection(&stream);
-    assert!(sunstar_meter::spent() - before - sunstar_meter::used() >= 10_000);
+    let before = sunstar_meter::total_used();
+    payload::dump_collection(&stream);
+    assert!(sunstar_meter::total_used() - before - sunstar_meter::used() >= 10_000);
 }

@@ -6,18 +6,18 @@ use std::io::Read;
 use crate::collection::{self, Collection};
 use crate::input::Input;
 use crate::{Error, VALKEY_VERSION, code, fields, is_redis_8, stream};
-use Field::{Bytes, Lengths, Repeated, Text};
+use LayoutField::{Bytes, Lengths, Repeated, Text};
 
-/// What a key holds.
+/// A key's decoded value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// A string, which includes counters and bitmaps.
     String(Vec<u8>),
     /// A hash, list, set, sorted set or stream.
     Collection(Collection),
-    /// A string or an element above the limit for values. It was skipped.
+    /// The value was skipped because it, or one of its elements, exceeds the size limit.
     TooLarge,
-    /// A type that is not decoded. It was skipped.
+    /// The value was skipped because its type is not supported.
     Unsupported(Kind),
 }
 
@@ -31,25 +31,25 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A part of an encoding.
+/// A component of an encoding's layout, used for skipping values.
 #[derive(Clone, Copy)]
-pub(crate) enum Field {
-    /// So many raw bytes.
+pub(crate) enum LayoutField {
+    /// The given number of raw bytes.
     Bytes(u64),
-    /// So many numbers, each encoded as a length.
+    /// The given number of length-encoded integers.
     Lengths(u8),
     /// A string, which may hold a packed collection.
     Text,
-    /// A count, and so many times these fields.
+    /// A count, followed by that many repetitions of the given fields.
     Repeated(&'static [Self]),
 }
 
 const EXPIRING_HASH: &str = "hash with expiring fields";
-const MODULE: u8 = 7;
-const DATE: Field = Bytes(8);
-const EXPIRING_FIELDS: Field = Repeated(&[Lengths(1), Text, Text]);
+const MODULE_CODE: u8 = 7;
+const DATE: LayoutField = Bytes(8);
+const EXPIRING_FIELDS: LayoutField = Repeated(&[Lengths(1), Text, Text]);
 
-/// Reads a value whose type has this code in this version of the format.
+/// Reads a value with type code `code` in RDB version `version`.
 pub(crate) fn read(
     input: &mut Input<impl Read>,
     code: u8,
@@ -61,14 +61,14 @@ pub(crate) fn read(
     }
     match code {
         code::STRING => Ok(input.string()?.map_or(Value::TooLarge, Value::String)),
-        22..=25 if input.rules.has_expiring_fields() => {
+        22..=25 if input.version_rules.has_expiring_fields() => {
             fields::read(input, code, version, size_max)
         }
         15 | 19 | 21 => stream::read(input, code, size_max),
         26 | 27 if is_redis_8(version) => stream::read(input, code, size_max),
         code::ARRAY if is_redis_8(version) => skip_array(input),
-        code::KEY_METADATA if is_redis_8(version) => with_metadata(input),
-        MODULE => skip_module(input).map(Value::Unsupported),
+        code::KEY_METADATA if is_redis_8(version) => skip_key_metadata(input),
+        MODULE_CODE => skip_module(input).map(Value::Unsupported),
         _ => {
             let (name, fields) = layout(code, version).ok_or(Error::UnknownType(code))?;
             skip(input, fields)?;
@@ -77,8 +77,9 @@ pub(crate) fn read(
     }
 }
 
-/// What cluster versions before 5 skip. Type 6 is absent: only the module that wrote such a value, in a release candidate of Redis 4, knows its length.
-fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
+/// Returns the name and layout of a type that cluster versions before 5 skip. Type 6 (from release candidates of
+/// Redis 4) is absent, because only the module that wrote the value can determine its length.
+fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [LayoutField])> {
     Some(match code {
         22 if version >= VALKEY_VERSION => (EXPIRING_HASH, &[Repeated(&[Text, Text, DATE])]),
         _ if version >= VALKEY_VERSION => return None,
@@ -90,8 +91,8 @@ fn layout(code: u8, version: u16) -> Option<(&'static str, &'static [Field])> {
     })
 }
 
-/// Every field takes at least a byte, so a damaged count ends with the input.
-pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[Field]) -> Result<(), Error> {
+/// Skips `fields`. Every field takes at least a byte, so a corrupt count fails at the end of the input.
+pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[LayoutField]) -> Result<(), Error> {
     fields.iter().try_for_each(|field| match *field {
         Bytes(count) => input.skip(count),
         Lengths(count) => (0..count).try_for_each(|_| input.length().map(drop)),
@@ -100,7 +101,7 @@ pub(crate) fn skip(input: &mut Input<impl Read>, fields: &[Field]) -> Result<(),
     })
 }
 
-/// An array of Redis 8.8: a count, an optional cursor, and each element's index, tag and value.
+/// Skips a Redis 8.8 array: a count, an optional cursor, and each element's index, tag and value.
 fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
     let count = input.length()?;
     skip(input, &[Repeated(&[Lengths(1)])])?;
@@ -115,8 +116,8 @@ fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
     Ok(Value::Unsupported(Kind("array".to_owned())))
 }
 
-/// Skips what modules have attached to the key that follows, and returns what that key then counts as.
-pub(crate) fn with_metadata(input: &mut Input<impl Read>) -> Result<Value, Error> {
+/// Skips the module metadata of the next key, and returns the `Unsupported` value to report for that key.
+pub(crate) fn skip_key_metadata(input: &mut Input<impl Read>) -> Result<Value, Error> {
     for _ in 0..input.length()? {
         input.skip(4)?;
         skip_module_fields(input)?;
@@ -124,11 +125,11 @@ pub(crate) fn with_metadata(input: &mut Input<impl Read>) -> Result<Value, Error
     Ok(Value::Unsupported(Kind("key with a module's metadata".to_owned())))
 }
 
-/// Skips what a module saved: its ID, which is nine 6-bit letters and a 10-bit version, and tagged fields.
+/// Skips a module's data: its ID (nine 6-bit letters and a 10-bit version) and tagged fields. Returns the type name.
 pub(crate) fn skip_module(input: &mut Input<impl Read>) -> Result<Kind, Error> {
-    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    const ID_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.length()?;
-    let name = (0..9).map(|at| char::from(LETTERS[(id >> (58 - 6 * at) & 63) as usize]));
+    let name = (0..9).map(|at| char::from(ID_ALPHABET[(id >> (58 - 6 * at) & 63) as usize]));
     skip_module_fields(input).map(|()| Kind(name.collect()))
 }
 

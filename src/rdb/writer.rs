@@ -4,16 +4,16 @@ use std::io::{self, Read, Seek, Write};
 
 use crate::groups::{WITH_ACTIVITY, WITH_RELEASES};
 use crate::output::{Output, push_length, push_string};
-use crate::{CRC, Collection, Digest, Element, Outline, StreamState, code, fields};
+use crate::{CRC, Collection, CollectionSummary, Digest, Element, StreamState, code, fields};
 
-/// Writes version 9, which Redis 5 and later and every Valkey load. It buffers its output.
+/// A buffered writer of RDB version 9, which Redis 5 and later and every Valkey can load.
 pub struct Writer<W> {
-    out: Buffered<W>,
+    out: BufferedSink<W>,
     database: u8,
     is_for_redis_8_8: bool,
     is_for_valkey: bool,
-    /// The header that the keys so far need, if that is not the one which was written.
-    later_header: Option<&'static [u8; 9]>,
+    /// The header of a newer RDB version, if the keys written so far require one.
+    required_header: Option<&'static [u8; 9]>,
 }
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -23,15 +23,15 @@ impl<W: Write> Writer<W> {
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::DATABASE, 0]].concat();
         Self {
-            out: Buffered { sink, digest: CRC.digest(), buffer, result: Ok(()) },
+            out: BufferedSink { sink, digest: CRC.digest(), buffer, result: Ok(()) },
             database: 0,
             is_for_redis_8_8: false,
             is_for_valkey: false,
-            later_header: None,
+            required_header: None,
         }
     }
 
-    /// Begins a snapshot with these libraries of functions. If there are any, it has version 10, which takes Redis 7.
+    /// Begins a snapshot with these function libraries. If there are any, it has version 10, which requires Redis 7.
     pub fn with_libraries<'a>(sink: W, codes: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let (mut writer, mut start) = (Self::new(sink), Vec::new());
         for code in codes {
@@ -44,19 +44,19 @@ impl<W: Write> Writer<W> {
         writer
     }
 
-    /// Chooses who can read [disputed](Element::is_disputed) streams: Redis 8.8 or, by default, all others.
+    /// Chooses who can read [disputed](Element::depends_on_version) streams: Redis 8.8 or, by default, all others.
     #[must_use]
     pub fn for_redis_8_8(self, is_for_redis_8_8: bool) -> Self {
         Self { is_for_redis_8_8, ..self }
     }
 
-    /// Chooses who can read fields that expire: Valkey 9 or, by default, Redis 7.4 and later.
+    /// Selects the encoding of expiring hash fields: Valkey 9's or, by default, that of Redis 7.4 and later.
     #[must_use]
     pub fn for_valkey(self, is_for_valkey: bool) -> Self {
         Self { is_for_valkey, ..self }
     }
 
-    /// Puts the keys that follow into this database. Redis accepts any order.
+    /// Selects the database for the keys that follow. Redis accepts databases in any order.
     pub fn select(&mut self, database: u8) {
         if std::mem::replace(&mut self.database, database) != database {
             self.out.put(&[code::DATABASE]);
@@ -71,22 +71,22 @@ impl<W: Write> Writer<W> {
     pub fn string(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) -> io::Result<()> {
         self.begin_record(code::STRING, key, expiry_ms);
         push_string(&mut self.out, value);
-        self.out.check()
+        self.out.take_result()
     }
 
-    /// Begins a string of `length` bytes, all of which must follow by [`Self::string_bytes`].
+    /// Begins a string of `length` bytes, which the caller must then supply through [`Self::string_bytes`].
     pub fn begin_string(&mut self, key: &[u8], length: usize, expiry_ms: Option<i64>) {
         self.begin_record(code::STRING, key, expiry_ms);
         push_length(&mut self.out, length);
     }
 
-    /// Adds the next bytes of the string that was begun.
+    /// Appends bytes to the string started by `begin_string`.
     ///
     /// # Errors
     /// If the sink fails.
     pub fn string_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.put(bytes);
-        self.out.check()
+        self.out.take_result()
     }
 
     /// Adds a collection, with its expiry. If it has consumer groups or deadlines, end with [`Self::finish_file`].
@@ -99,32 +99,32 @@ impl<W: Write> Writer<W> {
         value: &Collection,
         expiry_ms: Option<i64>,
     ) -> io::Result<()> {
-        let (outline, state) = (value.outline(), value.stream_state());
+        let (outline, state) = (value.summary(), value.stream_state());
         let mut open = self.begin_collection(key, &outline, state, expiry_ms);
-        open.add(value.run())?;
+        open.add(value.output_elements())?;
         open.end(state)
     }
 
-    /// Begins a collection that is not in memory as a whole. `state` is that of a stream, and empty otherwise.
+    /// Begins a collection that is written in chunks. `state` must be empty unless the collection is a stream.
     pub fn begin_collection<'a>(
         &'a mut self,
         key: &[u8],
-        outline: &'a Outline,
+        summary: &'a CollectionSummary,
         state: &StreamState,
         expiry_ms: Option<i64>,
-    ) -> OpenCollection<'a, W> {
-        let (code, header) = match outline.code(state) {
-            fields::OF_REDIS if self.is_for_valkey => (fields::OF_VALKEY, Some(b"VALKEY080")),
-            fields::OF_REDIS => (fields::OF_REDIS, Some(b"REDIS0012")),
-            // A stream's counters alone are not worth a file that older servers refuse.
-            _ if state.groups.is_empty() => (outline.kind() as u8, None),
+    ) -> CollectionWriter<'a, W> {
+        let (type_code, header) = match summary.type_code(state) {
+            fields::REDIS_CODE if self.is_for_valkey => (fields::VALKEY_CODE, Some(b"VALKEY080")),
+            fields::REDIS_CODE => (fields::REDIS_CODE, Some(b"REDIS0012")),
+            // Without consumer groups, omit a stream's counters, so that older servers can still load the file.
+            _ if state.groups.is_empty() => (summary.kind() as u8, None),
             WITH_RELEASES if self.is_for_redis_8_8 => (WITH_RELEASES, Some(b"REDIS0014")),
             _ => (WITH_ACTIVITY, Some(b"REDIS0011")),
         };
-        self.later_header = self.later_header.max(header);
-        self.begin_record(code, key, expiry_ms);
-        outline.write_start(code, &mut self.out);
-        OpenCollection { writer: self, outline, code }
+        self.required_header = self.required_header.max(header);
+        self.begin_record(type_code, key, expiry_ms);
+        summary.write_start(type_code, &mut self.out);
+        CollectionWriter { writer: self, summary, type_code }
     }
 
     fn begin_record(&mut self, kind: u8, key: &[u8], expiry_ms: Option<i64>) {
@@ -141,8 +141,8 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn finish(mut self) -> io::Result<W> {
-        self.out.drain(&[code::END]);
-        let Buffered { mut sink, digest, result, .. } = self.out;
+        self.out.flush_with(&[code::END]);
+        let BufferedSink { mut sink, digest, result, .. } = self.out;
         result?;
         sink.write_all(&digest.finalize().to_le_bytes())?;
         Ok(sink)
@@ -150,16 +150,16 @@ impl<W: Write> Writer<W> {
 }
 
 impl<W: Read + Write + Seek> Writer<W> {
-    /// As [`Self::finish`], but first raises the version in the header if a key has needed that. So a file gets the oldest
-    /// version that can hold it, without a look at all keys beforehand.
+    /// Like [`Self::finish`], but first raises the header's version if a key requires it. A file thus gets the oldest
+    /// possible version without a prior pass over all keys.
     ///
     /// # Errors
     /// If the sink fails.
     pub fn finish_file(mut self) -> io::Result<W> {
-        if let Some(header) = self.later_header {
-            self.out.drain(&[]);
-            self.out.check()?;
-            let Buffered { sink, digest, buffer, .. } = &mut self.out;
+        if let Some(header) = self.required_header {
+            self.out.flush_with(&[]);
+            self.out.take_result()?;
+            let BufferedSink { sink, digest, buffer, .. } = &mut self.out;
             sink.rewind()?;
             sink.write_all(header)?;
             *digest = CRC.digest();
@@ -174,50 +174,50 @@ impl<W: Read + Write + Seek> Writer<W> {
 }
 
 /// A collection whose elements are being written.
-pub struct OpenCollection<'a, W> {
+pub struct CollectionWriter<'a, W> {
     writer: &'a mut Writer<W>,
-    outline: &'a Outline,
-    code: u8,
+    summary: &'a CollectionSummary,
+    type_code: u8,
 }
 
-impl<W: Write> OpenCollection<'_, W> {
-    /// Adds the next of the runs that the outline was given.
+impl<W: Write> CollectionWriter<'_, W> {
+    /// Writes the next chunk of elements. The chunks must match those passed to `CollectionSummary::add`.
     ///
     /// # Errors
     /// If the sink fails.
     pub fn add<'e>(&mut self, run: impl Iterator<Item = Element<'e>>) -> io::Result<()> {
         let Writer { out, is_for_redis_8_8, .. } = &mut *self.writer;
-        self.outline.write_run(self.code, run, out, *is_for_redis_8_8);
-        out.check()
+        self.summary.write_chunk(self.type_code, run, out, *is_for_redis_8_8);
+        out.take_result()
     }
 
-    /// Follows the last run.
+    /// Finishes the collection after its last chunk.
     ///
     /// # Errors
     /// If the sink fails.
     pub fn end(self, state: &StreamState) -> io::Result<()> {
-        self.outline.write_end(self.code, state, &mut self.writer.out);
-        self.writer.out.check()
+        self.summary.write_end(self.type_code, state, &mut self.writer.out);
+        self.writer.out.take_result()
     }
 }
 
-/// The sink behind its buffer.
-struct Buffered<W> {
+/// A buffered sink that computes the checksum of its output.
+struct BufferedSink<W> {
     sink: W,
-    /// The checksum of the bytes that have left `buffer`.
+    /// The checksum of the bytes flushed so far.
     digest: Digest,
     buffer: Vec<u8>,
-    /// The first failure since the last `check`. Nothing is written after it.
+    /// The first error since the last `take_result`. Nothing is written after an error.
     result: io::Result<()>,
 }
 
-impl<W: Write> Buffered<W> {
-    fn check(&mut self) -> io::Result<()> {
+impl<W: Write> BufferedSink<W> {
+    fn take_result(&mut self) -> io::Result<()> {
         std::mem::replace(&mut self.result, Ok(()))
     }
 
     /// Writes the buffer, and then `more`.
-    fn drain(&mut self, more: &[u8]) {
+    fn flush_with(&mut self, more: &[u8]) {
         for bytes in [&self.buffer[..], more] {
             self.digest.update(bytes);
             if self.result.is_ok() {
@@ -228,10 +228,10 @@ impl<W: Write> Buffered<W> {
     }
 }
 
-impl<W: Write> Output for Buffered<W> {
+impl<W: Write> Output for BufferedSink<W> {
     fn buffer(&mut self) -> &mut Vec<u8> {
         if self.buffer.len() >= BUFFER_BYTES {
-            self.drain(&[]);
+            self.flush_with(&[]);
         }
         &mut self.buffer
     }
@@ -240,7 +240,7 @@ impl<W: Write> Output for Buffered<W> {
         if bytes.len() < BUFFER_BYTES {
             self.buffer().extend_from_slice(bytes);
         } else {
-            self.drain(bytes);
+            self.flush_with(bytes);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The settings of one core's reactor, and what it starts from.
+//! The configuration of one core's reactor, and the errors of its recovery from disk.
 
 use sunstar_base::limits::ENTRY_BYTES_MAX;
 use sunstar_base::{
@@ -13,19 +13,19 @@ use sunstar_wal as wal;
 pub struct ReactorConfig {
     /// The cluster this node belongs to.
     pub cluster: ClusterId,
-    /// This node.
+    /// The ID of this node.
     pub node: NodeId,
-    /// This data directory's incarnation of the node.
+    /// The ID of this node's data directory, which changes when the disk is replaced.
     pub incarnation: Incarnation,
-    /// This core.
+    /// The ID of the core that runs this reactor.
     pub core: CoreId,
-    /// Cores of this node.
+    /// The number of cores of this node.
     pub smp: u16,
     /// The shard map that the core starts with.
     pub shard_map: ShardMap,
     /// The seed of all randomness in the reactor.
     pub seed: u64,
-    /// The µs to add to `Time` to get the wall clock, at the start. `Input::WallClock` changes it.
+    /// The initial offset from the monotonic `Time` to the wall clock, in µs. `Input::WallClockChanged` updates it.
     pub wall_offset: u64,
     /// How long a follower waits for its leader: see `raft::RaftConfig`.
     pub election_timeout: Micros,
@@ -33,23 +33,22 @@ pub struct ReactorConfig {
     pub heartbeat_interval: Micros,
     /// Whether and how leaders read under a lease: see `raft::RaftConfig`.
     pub lease: Option<Lease>,
-    /// Bytes of one log segment.
+    /// The bytes of one log segment.
     pub segment_bytes: u64,
-    /// Where the log's salts come from: see `wal::LogConfig`.
-    pub log_seed: u64,
-    /// Log writes in flight at once, at most. More let a slow disk overlap flushes; fewer let
-    /// batches grow.
+    /// The seed of the log's checksum salts: see `wal::LogConfig`.
+    pub log_salt_seed: u64,
+    /// The maximum number of log writes in flight. More let a slow disk overlap flushes; fewer let batches grow.
     pub log_writes_in_flight_max: usize,
-    /// Live segments past which the groups that hold the oldest are made to take a snapshot. A core with a larger
-    /// state may have more: see [`Reactor::note_free_space`](crate::Reactor::note_free_space).
+    /// The number of live segments above which groups with entries in the oldest one must take a snapshot. A core with
+    /// a larger state may have more: see [`Reactor::note_free_space`](crate::Reactor::note_free_space).
     pub live_segments_max: usize,
-    /// Bytes of applied entries kept in memory for followers a little behind; those further behind
-    /// have entries read back from the log.
+    /// The bytes of applied entries kept in memory for followers a little behind; those further behind have entries
+    /// read back from the log.
     pub entries_memory_max: u64,
-    /// Bytes of state that the node may hold, on all its cores together.
+    /// The bytes of state that the node may hold, on all its cores together.
     pub memory_max: u64,
-    /// Bytes of a piece of a slot that moves to another group, about. A slot of this size is sent
-    /// frozen. A larger one is sent while it is served, followed by what changed meanwhile.
+    /// The approximate chunk size, in bytes, for moving a slot to another group. A slot of up to this size is sent
+    /// frozen. A larger one is sent while it is served, followed by the changes made meanwhile.
     pub piece_bytes: usize,
 }
 
@@ -59,8 +58,8 @@ impl ReactorConfig {
         WallTime(now.0.saturating_add(self.wall_offset))
     }
 
-    /// The bytes that the core's log may have however small its state is.
-    pub(crate) const fn short_log_bytes(&self) -> u64 {
+    /// Returns the log size, in bytes, that is always allowed, however small the core's state is.
+    pub(crate) const fn base_log_bytes(&self) -> u64 {
         self.segment_bytes.saturating_mul(self.live_segments_max as u64)
     }
 
@@ -69,12 +68,12 @@ impl ReactorConfig {
         wal::LogConfig {
             identity: self.identity(),
             segment_bytes: self.segment_bytes,
-            seed: self.log_seed,
+            seed: self.log_salt_seed,
         }
     }
 
-    /// Bytes that are gathered into one entry, at most. An entry must fit an empty segment, and simulated segments are
-    /// smaller than the bound in service.
+    /// Returns the maximum bytes of commands batched into one entry. An entry must fit an empty segment, and simulated
+    /// segments are smaller than `ENTRY_BYTES_MAX`.
     #[inline]
     pub(crate) fn entry_bytes_max(&self) -> usize {
         usize::try_from(self.segment_bytes / 2)
@@ -82,8 +81,8 @@ impl ReactorConfig {
     }
 
     /// The identity that the core's log and snapshots carry.
-    pub(crate) fn identity(&self) -> wal::Identity {
-        wal::Identity {
+    pub(crate) fn identity(&self) -> wal::LogOwner {
+        wal::LogOwner {
             cluster: self.cluster,
             node: self.node,
             incarnation: self.incarnation,
@@ -91,14 +90,15 @@ impl ReactorConfig {
         }
     }
 
-    /// The size that the node's states may reach through entries for which it has reserved nothing.
-    pub(crate) const fn overdrawn_max(&self) -> u64 {
-        self.memory_max.saturating_add(self.memory_max / OVERDRAFT_PART + OVERDRAFT_BYTES)
+    /// Returns the size that the node's states may reach by applying entries for which no memory was reserved.
+    pub(crate) const fn overcommit_bytes_max(&self) -> u64 {
+        self.memory_max.saturating_add(self.memory_max / OVERCOMMIT_DIVISOR + OVERCOMMIT_BYTES)
     }
 
     /// The most bytes of commands, reads and unapplied entries that may be in flight on the core.
     pub(crate) fn in_flight_bytes_max(&self) -> u64 {
-        (self.memory_max / u64::from(self.smp) / 2).clamp(IN_FLIGHT_RANGE.0, IN_FLIGHT_RANGE.1)
+        (self.memory_max / u64::from(self.smp) / 2)
+            .clamp(IN_FLIGHT_BYTES_RANGE.0, IN_FLIGHT_BYTES_RANGE.1)
     }
 }
 
@@ -107,11 +107,11 @@ impl ReactorConfig {
 pub enum RecoverError {
     /// A snapshot file is damaged.
     #[error("a snapshot cannot be read: {0}")]
-    Snapshot(#[from] wal::SnapshotError),
+    DamagedSnapshot(#[from] wal::SnapshotError),
     /// A snapshot's contents are not what this version writes.
     #[error("the snapshot of {group} cannot be restored: {reason}")]
-    Contents {
-        /// The group.
+    BadSnapshotContents {
+        /// The group that the snapshot belongs to.
         group: GroupId,
         /// What is wrong with the contents.
         reason: String,
@@ -122,7 +122,7 @@ pub enum RecoverError {
          install the version of sunstar that ran here last, or a newer one"
     )]
     LaterVersion {
-        /// The group.
+        /// The group whose log has the entry.
         group: GroupId,
     },
     /// The disk holds a group that was added after the only map that the node has.
@@ -131,7 +131,7 @@ pub enum RecoverError {
          directory. Nothing was deleted. Put it back, or save another node's answer to `GET /map` there"
     )]
     MapLost {
-        /// The group.
+        /// The group that is missing from the map.
         group: GroupId,
     },
     /// Entries are missing between the snapshot and the log.
@@ -139,8 +139,8 @@ pub enum RecoverError {
         "the log of {group} begins at index {first}, but its newest snapshot ends at {snapshot}: \
          entries are missing; restore the snapshot file or replace this node"
     )]
-    Gap {
-        /// The group.
+    LogGap {
+        /// The group whose entries are missing.
         group: GroupId,
         /// The log's first index.
         first: Index,
@@ -149,12 +149,12 @@ pub enum RecoverError {
     },
 }
 
-/// The node's states may exceed its memory by that memory divided by this, plus `OVERDRAFT_BYTES`,
-/// through entries for which it has reserved nothing: replicas catch up at different paces.
-const OVERDRAFT_PART: u64 = 4;
+/// Entries without a memory reservation may push a node over its limit by `limit / OVERCOMMIT_DIVISOR` plus
+/// `OVERCOMMIT_BYTES`. This slack is needed because replicas catch up at different speeds.
+const OVERCOMMIT_DIVISOR: u64 = 4;
 
-const OVERDRAFT_BYTES: u64 = 8 << 20;
+const OVERCOMMIT_BYTES: u64 = 8 << 20;
 
 /// The lower and upper bound on a core's limit of bytes in flight. The lower one fits a few of the
 /// largest frames.
-const IN_FLIGHT_RANGE: (u64, u64) = (16 << 20, 128 << 20);
+const IN_FLIGHT_BYTES_RANGE: (u64, u64) = (16 << 20, 128 << 20);

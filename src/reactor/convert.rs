@@ -11,39 +11,39 @@ use sunstar_wire::client as wire_client;
 use sunstar_wire::client::{EXPECT_ABSENT, OperationKind};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{
-    AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerMessage, PeerRefusal, RoomMessage,
-    SharedEntry, StateMessage, UsersMessage,
+    AppendHead, Entries, HashMessage, MemoryMessage, PeerBatchBuilder, PeerBody, PeerMessage,
+    PeerRefusal, SharedEntry, UsersMessage,
 };
 
 use crate::messages::chunk::{Chunk, ChunkAck};
-use crate::messages::whereabouts::Whereabouts;
+use crate::messages::whereabouts::GroupLocation;
 
-pub(crate) fn record_of(entry: raft::Entry) -> wal::EntryRecord {
+pub(crate) fn entry_to_record(entry: raft::Entry) -> wal::EntryRecord {
     let raft::Entry { term, index, timestamp, kind, payload } = entry;
     wal::EntryRecord { term, index, timestamp, kind: entry_kind(kind, &payload), payload }
 }
 
-/// The entry a log record holds; an unknown kind is another version's and is refused by recovery.
-pub(crate) fn entry_of(record: wal::EntryRecord) -> Option<raft::Entry> {
+/// Converts a log record to a Raft entry; `None` if its kind is unknown, which makes recovery fail.
+pub(crate) fn record_to_entry(record: wal::EntryRecord) -> Option<raft::Entry> {
     let wal::EntryRecord { term, index, timestamp, kind, payload } = record;
-    Some(raft::Entry { term, index, timestamp, kind: kind_of(kind)?, payload })
+    Some(raft::Entry { term, index, timestamp, kind: kind_from_number(kind)?, payload })
 }
 
-/// The number of an entry's kind on disk and on the wire. An entry that raises its group's version
-/// has a number for each version, because a program that does not know the version must neither
-/// take nor skip it.
+/// Returns the number of an entry's kind on disk and on the wire. Each version upgrade has its own number, because a
+/// program that does not know the version must neither accept nor skip the entry.
 fn entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
-    let raised = Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::raises);
-    raised.map_or(kind_number(kind), kind_of_raise)
+    let raised =
+        Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::raised_version);
+    raised.map_or(kind_number(kind), upgrade_entry_kind)
 }
 
-/// The kind of an entry that raises its group to `version`, the second or a later one.
-const fn kind_of_raise(version: ClusterVersion) -> u8 {
+/// Returns the kind number of an entry that upgrades its group to `version`, which is at least 2.
+const fn upgrade_entry_kind(version: ClusterVersion) -> u8 {
     version.0 + 1
 }
 
 /// The highest kind of entry that this program knows.
-const KIND_MAX: u8 = kind_of_raise(ClusterVersion::NEWEST);
+const ENTRY_KIND_MAX: u8 = upgrade_entry_kind(ClusterVersion::NEWEST);
 
 /// The numbers of `EntryKind` in `schema/peer.fbs` and `schema/log.md`.
 pub(crate) fn kind_number(kind: EntryKind) -> u8 {
@@ -54,9 +54,9 @@ pub(crate) fn kind_number(kind: EntryKind) -> u8 {
     }
 }
 
-fn kind_of(number: u8) -> Option<EntryKind> {
+fn kind_from_number(number: u8) -> Option<EntryKind> {
     match number {
-        0 | 3..=KIND_MAX => Some(EntryKind::Command),
+        0 | 3..=ENTRY_KIND_MAX => Some(EntryKind::Command),
         1 => Some(EntryKind::Noop),
         2 => Some(EntryKind::Configuration),
         _ => None,
@@ -70,7 +70,7 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
         MessageBody::Append { previous_index, previous_term, commit_index, entries } => {
             let (previous_index, previous_term) = (*previous_index, *previous_term);
             let head = AppendHead { previous_index, previous_term, commit_index: *commit_index };
-            batch.push_shared_append(group, term, head, entries.iter().map(peer_entry_of));
+            batch.push_shared_append(group, term, head, entries.iter().map(entry_to_wire));
             return;
         }
         MessageBody::PreVote { last_index, last_term } => {
@@ -103,7 +103,7 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
             PeerBody::Propose { request: *request, kind: kind_number(*kind), payload }
         }
         MessageBody::ProposeResponse { request, result } => {
-            PeerBody::ProposeResponse { request: *request, result: result.map_err(refusal_sent) }
+            PeerBody::ProposeResponse { request: *request, result: result.map_err(refusal_to_wire) }
         }
         &MessageBody::Survey { request } => PeerBody::Survey { request },
         &MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } } => {
@@ -113,7 +113,7 @@ pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message
     batch.push(group, term, &body);
 }
 
-fn peer_entry_of(entry: &raft::Entry) -> SharedEntry {
+fn entry_to_wire(entry: &raft::Entry) -> SharedEntry {
     SharedEntry {
         term: entry.term,
         timestamp: entry.timestamp.0,
@@ -122,8 +122,8 @@ fn peer_entry_of(entry: &raft::Entry) -> SharedEntry {
     }
 }
 
-/// The numbers of `Refusal` in `schema/peer.fbs`.
-fn refusal_sent(refusal: Refusal) -> PeerRefusal {
+/// Converts a refusal to its wire form, with the reason codes of `schema/peer.fbs`.
+fn refusal_to_wire(refusal: Refusal) -> PeerRefusal {
     let (reason, leader) = match refusal {
         Refusal::NotLeader { leader } => (1, leader),
         Refusal::Overloaded => (2, None),
@@ -137,7 +137,7 @@ fn refusal_sent(refusal: Refusal) -> PeerRefusal {
 
 /// Converts a refusal from the wire. A newer node's reason that is unknown here counts as
 /// `Invalid`.
-fn refusal_received(refusal: PeerRefusal) -> Refusal {
+fn refusal_from_wire(refusal: PeerRefusal) -> Refusal {
     match refusal.reason {
         1 => Refusal::NotLeader { leader: refusal.leader },
         2 => Refusal::Overloaded,
@@ -152,28 +152,28 @@ fn refusal_received(refusal: PeerRefusal) -> Refusal {
 pub(crate) enum Incoming<'a> {
     /// A message for the group's Raft.
     Raft(raft::Message),
-    /// A piece of a snapshot.
+    /// A chunk of a snapshot.
     SnapshotChunk(Chunk<'a>),
-    /// The acknowledgement of a piece of a snapshot.
+    /// The acknowledgement of a chunk of a snapshot.
     SnapshotAck(ChunkAck),
     /// An announcement of the group's members and leader.
-    Whereabouts(Whereabouts),
+    GroupLocation(GroupLocation),
     /// An administrator's request for the group's leader.
     AdminRequest { request: u64, body: &'a [u8] },
     /// The leader's reply to an administrator's request.
     AdminReply { request: u64, body: &'a [u8] },
-    /// A message of the comparison of state hashes.
-    State(StateMessage),
+    /// A message for comparing the replicas' state hashes.
+    StateHash(HashMessage),
     /// A message about reserving memory or evicting keys.
-    Room(RoomMessage<'a>),
-    /// A message about the table of users.
-    Users(UsersMessage<'a>),
+    MemoryControl(MemoryMessage<'a>),
+    /// A message about the user table.
+    UserSync(UsersMessage<'a>),
     /// A packet for the Pub/Sub broker.
     PubSub(&'a [u8]),
     /// The shard map of an epoch.
     Map { epoch: u64, body: &'a [u8] },
     /// A message about slots from the leader of another group.
-    Movement { body: &'a [u8], sender: GroupId, sent: u8 },
+    SlotMigration { body: &'a [u8], sender: GroupId, hops: u8 },
 }
 
 /// Converts a peer's message; `None` if the message or one of its entries is of an unknown kind, or
@@ -190,8 +190,8 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
         }
         PeerBody::Whereabouts { committed, leader, configuration } => {
             let configuration = Configuration::decode(configuration).ok()?;
-            let told = Whereabouts { committed, configuration, term, leader };
-            return Some(Incoming::Whereabouts(told));
+            let told = GroupLocation { committed, configuration, term, leader };
+            return Some(Incoming::GroupLocation(told));
         }
         PeerBody::AdminRequest { request, body } => {
             return Some(Incoming::AdminRequest { request, body });
@@ -199,13 +199,13 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
         PeerBody::AdminReply { request, body } => {
             return Some(Incoming::AdminReply { request, body });
         }
-        PeerBody::State(message) => return Some(Incoming::State(message)),
-        PeerBody::Room(message) => return Some(Incoming::Room(message)),
-        PeerBody::Users(message) => return Some(Incoming::Users(message)),
+        PeerBody::State(message) => return Some(Incoming::StateHash(message)),
+        PeerBody::Room(message) => return Some(Incoming::MemoryControl(message)),
+        PeerBody::Users(message) => return Some(Incoming::UserSync(message)),
         PeerBody::PubSub(body) => return Some(Incoming::PubSub(body)),
         PeerBody::Map { epoch, body } => return Some(Incoming::Map { epoch, body }),
         PeerBody::Movement { body, sender, sent } => {
-            return Some(Incoming::Movement { body, sender, sent });
+            return Some(Incoming::SlotMigration { body, sender, hops: sent });
         }
         PeerBody::Unknown { .. } => return None,
         PeerBody::Append { previous_index, previous_term, commit_index, entries } => {
@@ -213,7 +213,7 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
                 previous_index,
                 previous_term,
                 commit_index,
-                entries: entries_of(previous_index, entries)?,
+                entries: copy_entries(previous_index, entries)?,
             }
         }
         PeerBody::PreVote { last_index, last_term } => {
@@ -244,10 +244,10 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
         PeerBody::WhoLeads => MessageBody::WhoLeads,
         PeerBody::Propose { request, kind, payload } => {
             let payload = Bytes::copy_of(payload);
-            MessageBody::Propose { request, kind: kind_of(kind)?, payload }
+            MessageBody::Propose { request, kind: kind_from_number(kind)?, payload }
         }
         PeerBody::ProposeResponse { request, result } => {
-            MessageBody::ProposeResponse { request, result: result.map_err(refusal_received) }
+            MessageBody::ProposeResponse { request, result: result.map_err(refusal_from_wire) }
         }
         PeerBody::Survey { request } => MessageBody::Survey { request },
         PeerBody::SurveyResponse { request, certain, blank, last } => {
@@ -259,7 +259,7 @@ pub(crate) fn incoming(from: NodeId, to: NodeId, message: PeerMessage<'_>) -> Op
 
 /// Copies an append's entries out of the frame. This is a follower's only copy: the log and the
 /// state machine share it.
-fn entries_of(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entry>> {
+fn copy_entries(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entry>> {
     let mut index = previous_index;
     let mut entries = Vec::with_capacity(view.len());
     for entry in view {
@@ -268,7 +268,7 @@ fn entries_of(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entr
             term: entry.term,
             index,
             timestamp: WallTime(entry.timestamp),
-            kind: kind_of(entry.kind)?,
+            kind: kind_from_number(entry.kind)?,
             payload: Bytes::copy_of(entry.payload),
         });
     }
@@ -300,16 +300,16 @@ pub(crate) fn command_of<'a>(operation: &wire_client::Operation<'a>) -> Option<k
 }
 
 /// Converts a write's answer to the wire's form.
-pub(crate) fn row_of(answer: &kv::Answer) -> wire_client::Answer {
+pub(crate) fn answer_to_wire(answer: &kv::Answer) -> wire_client::Answer {
     wire_client::Answer {
-        status: status_of(answer.status),
+        status: status_to_wire(answer.status),
         number: answer.number,
-        index: answer.place.index,
-        position: answer.place.position,
+        index: answer.logged_at.index,
+        position: answer.logged_at.position,
     }
 }
 
-pub(crate) fn status_of(status: kv::Status) -> wire_client::Status {
+pub(crate) fn status_to_wire(status: kv::Status) -> wire_client::Status {
     match status {
         kv::Status::Ok => wire_client::Status::Ok,
         kv::Status::NotFound => wire_client::Status::NotFound,
@@ -335,8 +335,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether an append of one entry behind `previous` is taken from a frame.
-    fn is_taken(previous: u64) -> bool {
+    /// Whether decoding accepts an append of one entry after index `previous`.
+    fn accepts_append_after(previous: u64) -> bool {
         let (previous_index, term) = (Index(previous), Term(1));
         let head = AppendHead { previous_index, previous_term: term, commit_index: Index(0) };
         let entry = PeerEntry { term, timestamp: 0, kind: 0, payload: b"x" };
@@ -352,8 +352,8 @@ mod tests {
     }
 
     #[test]
-    fn entries_behind_the_last_index_there_is_are_not_taken() {
-        assert!(is_taken(0) && is_taken(u64::MAX - 1));
-        assert!(!is_taken(u64::MAX));
+    fn an_append_whose_index_overflows_is_rejected() {
+        assert!(accepts_append_after(0) && accepts_append_after(u64::MAX - 1));
+        assert!(!accepts_append_after(u64::MAX));
     }
 }

@@ -3,67 +3,67 @@
 use std::rc::Rc;
 
 use sunstar_base::{ClusterVersion, CoreId, GroupId, Micros, NodeId, Time, WallTime};
-use sunstar_kv::Remains;
+use sunstar_kv::GarbageQueue;
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::peer::PeerBody;
 
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::messages::whereabouts::Whereabouts;
+use crate::messages::whereabouts::GroupLocation;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
 use crate::pubsub::routes::Nodes;
 use crate::state::agreement::Divergences;
 use crate::state::clients::Outbox;
-use crate::state::clients::beat::Beat;
+use crate::state::clients::beat::BatchTimer;
 use crate::state::clients::read_copies::ReadCopies;
 use crate::state::clients::suspension::LongCalls;
 use crate::state::directory::Directory;
-use crate::state::memory::{Holdings, Memory};
+use crate::state::memory::{CoreMemory, MemoryUsage};
 use crate::state::snapshots::Snapshots;
-use crate::state::storage::Retention;
+use crate::state::storage::LogRetention;
 use crate::state::storage::persistence::Persistence;
 use crate::state::storage::stall::DiskStall;
 
-/// Keys of discarded states that one turn frees, about: some tenths of a millisecond.
-const TURN_KEYS: usize = 4_096;
+/// Roughly how many keys of discarded states one event-loop turn frees: a few tenths of a millisecond of work.
+const KEYS_FREED_PER_TURN: usize = 4_096;
 
 /// How soon to try again to free states that a snapshot still holds.
-const HELD_FOR: Micros = Micros::from_secs(1);
+const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 
-/// Everything of a core but its replicas.
+/// The state that all replicas of one core share.
 pub(crate) struct Core {
     pub config: ReactorConfig,
-    /// The disk was formatted for a cluster that was running already.
+    /// Whether the data directory was created to join a cluster that was already running.
     pub has_joined: bool,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
-    /// A newer map that is overdue at the disk. It is used for moving slots, and for nothing else.
+    /// A newer shard map whose write to disk is overdue. It is used only for moving slots.
     pub overdue_map: Option<Rc<ShardMap>>,
-    /// This turn's messages for other cores of this node.
-    pub forwards: Vec<CoreSend>,
-    /// Bytes of messages about slots that wait for the end of the turn.
+    /// The messages to send to other cores of this node at the end of the event-loop turn.
+    pub core_sends: Vec<CoreSend>,
+    /// The bytes of slot migration messages that are queued until the end of the event-loop turn.
     pub inbox_bytes: usize,
-    /// The bytes that all replicas hold together: the sum of their `counted`.
-    pub held: Holdings,
+    /// The memory used by all replicas: the sum of their `counted`.
+    pub usage: MemoryUsage,
     /// Discarded states whose memory is not freed yet.
-    pub remains: Remains,
-    /// When to free more of `remains`.
+    pub garbage: GarbageQueue,
+    /// When to free the next batch of discarded states in `garbage`.
     reclaim_at: Option<Time>,
-    /// Numbers snapshots, transfers, questions to lanes and the lives of replicas.
-    numbered: u64,
+    /// The last ID assigned to a snapshot, a transfer, a lane request or a replica instance.
+    last_unique_id: u64,
 
-    // The topics' own state.
+    // The remaining fields hold the state of the reactor's subsystems.
     pub outbox: Outbox,
-    pub beat: Beat,
-    pub memory: Memory,
+    pub batcher: BatchTimer,
+    pub memory: CoreMemory,
     pub long_calls: LongCalls,
     pub read_copies: ReadCopies,
     pub peers: Peers,
     pub persistence: Persistence,
-    /// Whether the log's disk answers.
-    pub stall: DiskStall,
-    pub retention: Retention,
+    /// Detects stalls of the log's disk.
+    pub disk_stall: DiskStall,
+    pub retention: LogRetention,
     pub snapshots: Snapshots,
     pub broker: Broker,
     pub directory: Directory,
@@ -81,53 +81,53 @@ impl Core {
                 config.smp,
                 config.seed.rotate_left(32) ^ config.wall_offset,
             ),
-            memory: Memory::new(&config),
+            memory: CoreMemory::new(&config),
             config,
             map,
             overdue_map: None,
-            forwards: Vec::new(),
+            core_sends: Vec::new(),
             inbox_bytes: 0,
             directory,
             persistence,
-            stall: DiskStall::default(),
+            disk_stall: DiskStall::default(),
             peers: Peers::default(),
             outbox: Outbox::default(),
-            beat: Beat::default(),
+            batcher: BatchTimer::default(),
             long_calls: LongCalls::default(),
             read_copies: ReadCopies::default(),
-            held: Holdings::default(),
-            retention: Retention::default(),
-            remains: Remains::default(),
+            usage: MemoryUsage::default(),
+            retention: LogRetention::default(),
+            garbage: GarbageQueue::default(),
             reclaim_at: None,
-            numbered: 0,
+            last_unique_id: 0,
             snapshots: Snapshots::default(),
             divergences: Divergences::default(),
         }
     }
 
     /// The wall clock of `node`, which may be this one, if it is known.
-    pub(crate) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
+    pub(crate) fn wall_clock_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
         let own = node == self.config.node;
-        if own { Some(self.config.wall(now)) } else { self.peers.wall_of(node, now) }
+        if own { Some(self.config.wall(now)) } else { self.peers.wall_clock_of(node, now) }
     }
 
-    /// Who leads `group`, as far as this core was told.
+    /// Returns the last known leader of `group`.
     pub(crate) fn known_leader(&self, group: GroupId) -> Option<NodeId> {
         self.directory.find(group).map(|known| known.leader)
     }
 
-    /// A number that this core has not used since the process started.
-    pub(crate) fn next_number(&mut self) -> u64 {
-        self.numbered += 1;
-        self.numbered
+    /// Returns an ID that this core has not used since the process started.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        self.last_unique_id += 1;
+        self.last_unique_id
     }
 
-    /// When waiting requests, the log, the snapshots or the freeing of memory want a turn.
+    /// Returns the earliest timer of batched requests, the log, snapshots and memory reclamation.
     pub(crate) fn deadline(&self) -> Option<Time> {
         [
-            self.beat.due(),
+            self.batcher.release_at(),
             self.persistence.deadline(),
-            self.stall.deadline(),
+            self.disk_stall.deadline(),
             self.snapshots.deadline(),
             self.reclaim_at,
             self.read_copies.sweep_at,
@@ -137,18 +137,19 @@ impl Core {
         .min()
     }
 
-    /// Frees the memory of discarded states, as much as one turn may.
-    pub(crate) fn reclaim(&mut self, now: Time) {
-        self.snapshots.discard_ended(&mut self.remains);
-        if !self.remains.is_empty() && self.reclaim_at.is_none_or(|at| at <= now) {
-            let more = self.remains.free(TURN_KEYS);
-            let held = !self.remains.is_empty();
-            self.reclaim_at = held.then_some(if more { Time(0) } else { now + HELD_FOR });
+    /// Frees the memory of discarded states, up to the limit for one event-loop turn.
+    pub(crate) fn reclaim_memory(&mut self, now: Time) {
+        self.snapshots.discard_ended(&mut self.garbage);
+        if !self.garbage.is_empty() && self.reclaim_at.is_none_or(|at| at <= now) {
+            let more = self.garbage.free(KEYS_FREED_PER_TURN);
+            let held = !self.garbage.is_empty();
+            self.reclaim_at =
+                held.then_some(if more { Time(0) } else { now + RECLAIM_RETRY_DELAY });
         }
     }
 
-    /// The map that slots move by.
-    pub(crate) fn map_for_slots(&self) -> &Rc<ShardMap> {
+    /// Returns the shard map that drives slot migration.
+    pub(crate) fn migration_map(&self) -> &Rc<ShardMap> {
         self.overdue_map.as_ref().unwrap_or(&self.map)
     }
 
@@ -157,62 +158,62 @@ impl Core {
         self.peers.versions.in_force
     }
 
-    /// The cluster version that the groups led here are to go by.
-    pub(crate) fn version_wanted(&self) -> ClusterVersion {
+    /// Returns the cluster version to which the groups led by this core should be upgraded.
+    pub(crate) fn target_version(&self) -> ClusterVersion {
         self.cluster_version().min(self.peers.versions.knows)
     }
 
     /// Sends a message to every other core of this node.
-    pub(crate) fn tell_other_cores(&mut self, message: impl Fn() -> CoreMessage) {
+    pub(crate) fn broadcast_to_cores(&mut self, message: impl Fn() -> CoreMessage) {
         let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
-        self.forwards.extend(others.map(|to| CoreSend { to, message: message() }));
+        self.core_sends.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
-    /// Asks all nodes but strangers for a group's members and leader, by sending what is known
-    /// here. A node that knows better answers.
-    pub(crate) fn inquire(&mut self, group: GroupId) {
+    /// Asks all monitored nodes for a group's members and leader, by sending them this core's view. A node with a newer
+    /// view replies.
+    pub(crate) fn query_location(&mut self, group: GroupId) {
         let Some(known) = self.directory.find(group).cloned() else { return };
-        for node in self.peers.audience() {
-            self.send_whereabouts(node, group, &known);
+        for node in self.peers.broadcast_targets() {
+            self.send_location(node, group, &known);
         }
     }
 
-    pub(crate) fn send_whereabouts(&mut self, node: NodeId, group: GroupId, told: &Whereabouts) {
+    pub(crate) fn send_location(&mut self, node: NodeId, group: GroupId, told: &GroupLocation) {
         let configuration = &told.configuration.encode();
         let (committed, leader) = (told.committed, told.leader);
         let body = PeerBody::Whereabouts { committed, leader, configuration };
         self.peers.send_body(node, group, told.term, &body);
     }
 
-    /// The nodes that hold group 0, or that the map wants to. Some are listed twice.
-    pub(crate) fn hubs(&self) -> impl Iterator<Item = NodeId> {
+    /// Returns the nodes that host group 0 or are assigned to it by the map, possibly with duplicates.
+    pub(crate) fn meta_nodes(&self) -> impl Iterator<Item = NodeId> {
         let known = self.directory.find(META).into_iter();
         let placed = self.map.meta.members.iter().copied();
         placed.chain(known.flat_map(|known| known.configuration.members()))
     }
 
     /// The broker, and the nodes that it may send to.
-    pub(crate) fn pubsub(&mut self) -> (&mut Broker, Nodes<'_>) {
+    pub(crate) fn broker_and_nodes(&mut self) -> (&mut Broker, Nodes<'_>) {
         (&mut self.broker, Nodes { own: self.config.node, map: &self.map, peers: &self.peers })
     }
 
-    /// Bytes of all states of the node; those of other cores as of the last round.
-    pub(crate) const fn node_state(&self) -> u64 {
-        self.held.state + self.memory.share.others().state
+    /// Returns the total size of the node's states, using the last reported values for other cores.
+    pub(crate) const fn node_bytes(&self) -> u64 {
+        self.usage.state + self.memory.share.other_cores().state
     }
 
-    /// Bytes of snapshots on their way in on other cores.
-    pub(crate) const fn received_elsewhere(&self) -> u64 {
-        self.memory.share.others().received
+    /// Returns the bytes of the snapshots that other cores are receiving.
+    pub(crate) const fn other_cores_received_bytes(&self) -> u64 {
+        self.memory.share.other_cores().incoming_snapshots
     }
 
-    /// The bytes that the node's states, received snapshots and images may take together. Images
-    /// get a minimum even beyond it.
+    /// Returns the limit on the total bytes of the node's states, received snapshots and copy-on-write images. Images
+    /// get a minimum budget even beyond the limit.
     pub(crate) const fn footprint_max(&self) -> u64 {
-        self.config.memory_max.saturating_add(self.config.memory_max / 5 * EXTRA_FIFTHS)
+        self.config.memory_max.saturating_add(self.config.memory_max / 5 * MEMORY_OVERSHOOT_FIFTHS)
     }
 }
 
-/// The fifths of the node's memory by which states, received snapshots and images may exceed it.
-/// The rest of twice the memory is for entries, buffers, journals and the allocator.
-const EXTRA_FIFTHS: u64 = 2;
+/// By how many fifths states, received snapshots and copy-on-write images may exceed the node's memory limit. The
+/// remainder, up to twice the limit, is for entries, buffers, journals and the allocator.
+const MEMORY_OVERSHOOT_FIFTHS: u64 = 2;

@@ -1,4 +1,4 @@
-//! What a turn asks of the outside.
+//! The reactor's outputs: the I/O that its driver must perform after each event-loop turn.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -17,25 +17,24 @@ use crate::messages::lanes::LaneMessage;
 use crate::messages::master::PlacementAnswer;
 use crate::messages::memory::MemoryMessage;
 use crate::messages::users::UsersUpdate;
-use crate::messages::whereabouts::Whereabouts;
+use crate::messages::whereabouts::GroupLocation;
 
-/// All that one turn asks of the outside. The order between kinds does not matter: a reply or
-/// message that depends on a write is only handed out once that write's completion came in.
+/// The I/O requested by one event-loop turn. The order between fields does not matter: a reply or message that depends
+/// on a write is only emitted after that write has completed.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Writes to the log: one batch, unless the turn was huge. The head of a new segment comes
-    /// before it.
+    /// The log writes: usually one batch, preceded by the segment header if the batch starts a new segment.
     pub log_writes: Vec<LogWrite>,
-    /// Bytes of segments to read back.
+    /// The ranges of log segments to read back.
     pub log_reads: Vec<LogRead>,
-    /// Entries that the start has verified, and that are not applied yet, cannot be read again. The process is to end:
-    /// the next start finds the damage, and has it repaired from peers.
+    /// Set if unapplied entries that were verified at startup can no longer be read. The process must exit: the next
+    /// startup detects the damage and repairs it from peers.
     pub log_unreadable: Option<sunstar_wal::LogError>,
     /// Segment files to create.
     pub prepare_segments: Vec<PrepareSegment>,
     /// A segment being created that the log waits for. Zeroing it may stop early, provided that all
     /// its blocks are allocated. The first writes to those blocks then cost more.
-    pub hurried_segment: Option<SegmentId>,
+    pub urgent_segment: Option<SegmentId>,
     /// Surplus segment files to remove when there is time. Nothing waits for their removal, and one
     /// that is still there after a crash does no harm.
     pub segment_removals: Vec<SegmentId>,
@@ -49,33 +48,29 @@ pub struct Effects {
     pub local_replies: Vec<LocalReplies>,
     /// Connections to close, after their reply if any.
     pub closes: Vec<Close>,
-    /// Pieces of snapshots to write.
+    /// Chunks of snapshots to write.
     pub snapshot_writes: Vec<SnapshotWrite>,
     /// Answers to administrators.
     pub admin_answers: Vec<AdminAnswer>,
-    /// Tickets of changes whose leader was lost: they get no answer, and may have begun.
+    /// The tickets of admin changes that get no answer because the leader was lost. The changes may have begun.
     pub admin_unanswered: Vec<u64>,
-    /// The shard map to store in place of the last one. Of several that are not written yet only
-    /// the newest matters. From core 0 only.
+    /// The shard map to persist in place of the last one. Only the newest pending write matters. Core 0 only.
     pub map_write: Option<MapWrite>,
-    /// The shard map that the core goes by from now on. Nodes may have come, gone, or changed their
-    /// addresses.
+    /// The newly adopted shard map. Nodes may have been added or removed, or have changed their addresses.
     pub map_adopted: Option<Rc<ShardMap>>,
     /// The users by which clients are authenticated from now on, and how current that table is.
-    pub users: Option<(UserTable, Freshness)>,
-    /// The users to store, like `map_write`; `Input::UsersWritten` tells when it is done.
+    pub user_table: Option<(UserTable, Freshness)>,
+    /// The user table to persist, like `map_write`. `Input::UsersWritten` reports completion.
     pub users_write: Option<UserTable>,
-    /// The nodes that from now on need watching only while this core sends to them
-    /// (`Input::LimitMesh`).
-    pub strangers: Option<BTreeSet<NodeId>>,
-    /// Groups whose snapshot files are to be removed, durably, finished or not: they left this node.
-    /// `Input::SnapshotsRemoved` tells when it is done.
+    /// The new set of nodes that are monitored only while this core sends to them (`Input::LimitFullMesh`).
+    pub unwatched_nodes: Option<BTreeSet<NodeId>>,
+    /// The groups that left this node, whose complete and partial snapshot files must be removed durably.
+    /// `Input::SnapshotsRemoved` reports completion.
     pub snapshot_removals: Vec<GroupId>,
-    /// Invalidations for clients that cache values, in order, to be passed on after the turn's
-    /// replies (`Input::TellChanges`).
-    pub changes: Vec<Change>,
+    /// Client cache invalidations, to be delivered in order after the replies (`Input::TrackChanges`).
+    pub invalidations: Vec<Change>,
     /// Pub/Sub messages for this core's Redis gateway, in order. A core without one answers with
-    /// `ToGateway::unserved`.
+    /// `ToGateway::empty_response`.
     pub pubsub: Vec<ToGateway>,
 }
 
@@ -86,7 +81,7 @@ impl Effects {
             && self.log_reads.is_empty()
             && self.log_unreadable.is_none()
             && self.prepare_segments.is_empty()
-            && self.hurried_segment.is_none()
+            && self.urgent_segment.is_none()
             && self.segment_removals.is_empty()
             && self.peer_sends.is_empty()
             && self.core_sends.is_empty()
@@ -98,11 +93,11 @@ impl Effects {
             && self.admin_unanswered.is_empty()
             && self.map_write.is_none()
             && self.map_adopted.is_none()
-            && self.users.is_none()
+            && self.user_table.is_none()
             && self.users_write.is_none()
-            && self.strangers.is_none()
+            && self.unwatched_nodes.is_none()
             && self.snapshot_removals.is_empty()
-            && self.changes.is_empty()
+            && self.invalidations.is_empty()
             && self.pubsub.is_empty()
     }
 }
@@ -110,8 +105,8 @@ impl Effects {
 /// A durable write into a segment of this core's log. Offset and length are multiples of 4096.
 #[derive(Debug)]
 pub struct LogWrite {
-    /// Returned in `Input::LogWritten`.
-    pub write: WriteId,
+    /// The ID of this write, returned in `Input::LogWritten`.
+    pub write_id: WriteId,
     /// The segment file to write to.
     pub segment: SegmentId,
     /// The byte offset in the segment.
@@ -120,11 +115,11 @@ pub struct LogWrite {
     pub bytes: Vec<u8>,
 }
 
-/// A read of a segment of this core's log, durable bytes that no write touches until it is done.
+/// A request to read durable bytes from a log segment. No write touches the range until the read completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRead {
-    /// Returned in `Input::LogReadDone`.
-    pub read: u64,
+    /// The ID of this read, returned in `Input::LogReadDone`.
+    pub read_id: u64,
     /// The segment file to read from.
     pub segment: SegmentId,
     /// The byte offset in the segment; a multiple of 4096.
@@ -155,7 +150,7 @@ pub struct PrepareSegment {
 pub struct PeerSend {
     /// The node and core that get the bytes.
     pub to: PeerCore,
-    /// Whole frames.
+    /// One or more complete encoded frames.
     pub bytes: Vec<u8>,
 }
 
@@ -164,7 +159,7 @@ pub struct PeerSend {
 pub struct CoreSend {
     /// The core that gets the message.
     pub to: CoreId,
-    /// The message.
+    /// The message to deliver to the core `to`.
     pub message: CoreMessage,
 }
 
@@ -180,39 +175,39 @@ pub enum CoreMessage {
     },
     /// The reply to a forwarded `Request`.
     Reply {
-        /// The connection that the request named.
+        /// The client connection from which the forwarded request came.
         connection: ConnectionId,
-        /// Whole frames.
+        /// One or more complete reply frames.
         bytes: Vec<u8>,
     },
-    /// A connection is closed whose writes the sender has forwarded.
+    /// A client connection has closed, and the sending core had forwarded writes from it.
     ClientClosed {
-        /// The sender's connection.
+        /// The closed client connection, on the sending core.
         connection: ConnectionId,
     },
     /// The replies to forwarded requests of a gateway's connection.
     LocalReplies(LocalReplies),
     /// An announcement of a group's members and leader.
-    Whereabouts {
-        /// The group.
+    GroupLocation {
+        /// The group that the announcement describes.
         group: GroupId,
         /// The group's members and leader, as the sender has learnt them.
-        told: Whereabouts,
+        location: GroupLocation,
     },
-    /// The shard map to go by.
-    Map {
+    /// A new shard map to adopt.
+    NewShardMap {
         /// The map, encoded.
         bytes: Vec<u8>,
     },
-    /// From core 0: a newer shard map that the disk does not take.
+    /// From core 0: a newer shard map whose write to disk is overdue.
     MapOverdue {
         /// The map, encoded as in `schema/map.fbs`.
         bytes: Vec<u8>,
     },
     /// A message about the node's memory.
-    Memory(Box<MemoryMessage>),
-    /// A message about the table of users.
-    Users(Box<UsersUpdate>),
+    MemoryControl(Box<MemoryMessage>),
+    /// A message about the user table.
+    UserSync(Box<UsersUpdate>),
     /// A packet from one Pub/Sub broker to another.
     PubSub(Box<Packet>),
     /// A newer cluster version is in force.
@@ -220,34 +215,33 @@ pub enum CoreMessage {
         /// The version in force.
         version: ClusterVersion,
     },
-    /// A cluster version is in force, and the sender has confirmed that it is not merely what its
-    /// snapshots said at the start.
+    /// A cluster version is in force, and the sender has confirmed it rather than only read it from snapshots.
     VersionTrusted {
         /// The version in force.
         version: ClusterVersion,
     },
-    /// A message from a lane to the state of its group, or back.
-    Lane {
-        /// The lane.
+    /// A message between a lane and the replica that has its group's state machine.
+    LaneTraffic {
+        /// The lane that sends or receives the message.
         lane: GroupId,
-        /// The message.
+        /// The message from or to the lane.
         body: Box<LaneMessage>,
     },
     /// A message from the leader of one group to that of another.
-    Movement {
+    SlotMigration {
         /// The group whose leader gets the message.
         group: GroupId,
-        /// A frame of kind `Movement`.
+        /// A frame of kind `SlotMigration`.
         bytes: AlignedBuf,
     },
 }
 
-/// Bytes for a client.
+/// Encoded replies to send to one client.
 #[derive(Debug)]
 pub struct Reply {
     /// The client's connection.
     pub connection: ConnectionId,
-    /// Whole frames.
+    /// One or more complete reply frames.
     pub bytes: Vec<u8>,
 }
 
@@ -269,27 +263,26 @@ pub struct Close {
     pub reason: String,
 }
 
-/// A piece of a snapshot file: `<group>-<index>.snap`, built under a temporary name.
+/// A chunk of a snapshot file: `<group>-<index>.snap`, built under a temporary name.
 #[derive(Debug)]
 pub struct SnapshotWrite {
     /// Identifies the snapshot on this core. Returned in `Input::SnapshotWritten` or
     /// `Input::SnapshotFailed`.
     pub snapshot: u64,
-    /// The group.
+    /// The group that the snapshot belongs to.
     pub group: GroupId,
     /// The last entry that the snapshot covers.
     pub index: Index,
-    /// Where the piece goes: the pieces' lengths so far.
+    /// The file offset of this chunk: the total length of the earlier chunks.
     pub offset: u64,
-    /// The piece; any length.
+    /// The chunk's data, of any length.
     pub bytes: Vec<u8>,
-    /// Whether this is the last piece: then sync, rename, sync the directory, and remove the
-    /// group's other snapshots. One with a higher index is damaged, and would hide this one at the
-    /// next start.
+    /// Whether this is the last chunk. If so, the driver syncs and renames the file, syncs the directory, and removes
+    /// the group's other snapshots. Any with a higher index is damaged, and would hide this one at the next start.
     pub last: bool,
 }
 
-/// The answer to `Input::Administer` or `Input::Govern`.
+/// The answer to `Input::AdminGroup` or `Input::Placement`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminAnswer {
     /// The ticket of the request.

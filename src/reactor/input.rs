@@ -1,4 +1,4 @@
-//! What can happen to a core.
+//! The reactor's inputs: the events that its driver reports.
 
 use sunstar_base::{
     ClusterVersion, ConnectionId, CoreId, GroupId, Incarnation, NodeId, PeerCore, Time, UserTable,
@@ -24,7 +24,7 @@ pub enum Input<'a> {
     },
     /// A client connection is gone; replies to it are dropped.
     ClientClosed {
-        /// The connection.
+        /// The closed connection.
         connection: ConnectionId,
     },
     /// A whole, checksummed `PeerBatch` frame from another node's core.
@@ -36,32 +36,31 @@ pub enum Input<'a> {
     },
     /// A message from another core of this node.
     CoreMessage {
-        /// The sender.
+        /// The core that sent the message.
         from: CoreId,
-        /// The message.
+        /// The message received from the other core.
         message: CoreMessage,
     },
-    /// A client's frame was not forwarded to its group's core, because too much waits there.
+    /// A client's frame was not forwarded to its group's core, because that core's queue is full.
     NotForwarded {
-        /// The connection.
+        /// The client connection that sent the frame.
         connection: ConnectionId,
-        /// The frame, as it was to be sent.
+        /// The client frame that could not be forwarded.
         frame: &'a [u8],
     },
     /// A log write is durable. Completions may come in any order.
     LogWritten {
         /// The write, as given in `LogWrite`.
-        write: WriteId,
+        write_id: WriteId,
     },
     /// A read of the log is done. Reads may be done in any order.
     LogReadDone {
         /// The read, as given in `LogRead`.
-        read: u64,
+        id: u64,
         /// The bytes read; empty if the read failed.
         bytes: &'a [u8],
     },
-    /// A segment file exists at its full length, every block of it written, or allocated at least if it
-    /// was hurried.
+    /// A segment file exists at its full length, with every block zeroed, or only allocated if it was urgent.
     SegmentReady {
         /// The segment, as given in `PrepareSegment`.
         segment: SegmentId,
@@ -72,53 +71,51 @@ pub enum Input<'a> {
         /// The segment, as given in `PrepareSegment`.
         segment: SegmentId,
     },
-    /// A piece of a snapshot was handed to the disk; with the last piece: the file is durable under
-    /// its final name and older snapshots of the group are gone.
+    /// A snapshot chunk was written. After the last chunk, the file is durable under its final name, and the group's
+    /// older snapshots are removed.
     SnapshotWritten {
         /// The snapshot, as given in `SnapshotWrite`.
         snapshot: u64,
     },
-    /// A piece of a snapshot found no room on the disk; nothing is left of the file.
+    /// A snapshot chunk could not be written because the disk is full. The partial file was removed.
     SnapshotFailed {
         /// The snapshot, as given in `SnapshotWrite`.
         snapshot: u64,
     },
     /// The snapshot files of a group that left are gone (`Effects::snapshot_removals`).
     SnapshotsRemoved {
-        /// The group.
+        /// The group whose files were removed.
         group: GroupId,
     },
-    /// An administrator asks something of a group whose home is this core.
-    Administer {
-        /// Identifies the request in its answer. There is none if the group's leader does not
-        /// answer.
+    /// An admin request for a group that is assigned to this core.
+    AdminGroup {
+        /// The ID that the answer will carry. No answer is emitted if the group's leader does not reply.
         ticket: u64,
-        /// The group.
+        /// The target group.
         group: GroupId,
         /// The operation on the group.
         operation: GroupOperation,
     },
-    /// An administrator asks something of the shard master. On core 0 only.
-    Govern {
-        /// Identifies the request in its answer. There is none if group 0's leader does not answer.
+    /// An admin request for the shard master. On core 0 only.
+    Placement {
+        /// The ID that the answer will carry. No answer is emitted if group 0's leader does not reply.
         ticket: u64,
         /// The operation on the shard map.
         operation: PlacementOperation,
     },
-    /// This node sends any kind of request to the shard master. On core 0 only.
+    /// A request of any kind from this node to the shard master. On core 0 only.
     AskMaster {
-        /// Identifies the request in its answer, as in `Govern`.
+        /// The ID that the answer will carry, as in `Placement`.
         ticket: u64,
-        /// The request.
+        /// The request to send to the shard master.
         request: Box<MasterRequest>,
     },
-    /// The table of users that the node has stored. Every core must get it before it hears another
-    /// node.
-    UsersFound {
+    /// The user table loaded from disk. Every core must receive it before any message from another node.
+    UsersLoaded {
         /// The table, as last written for `Effects::users_write`.
         table: &'a UserTable,
     },
-    /// A table of users is durable (`Effects::users_write`). On core 0 only.
+    /// A user table is durable (`Effects::users_write`). On core 0 only.
     UsersWritten {
         /// The table's version.
         version: u64,
@@ -128,9 +125,8 @@ pub enum Input<'a> {
         /// The map's epoch.
         epoch: u64,
     },
-    /// Another node has sent the shard map in refusing this one, which was removed from the
-    /// cluster. On core 0 only.
-    MapTold {
+    /// A peer rejected this node as removed from the cluster, and sent its shard map. On core 0 only.
+    MapReceived {
         /// The map's epoch.
         epoch: u64,
         /// The map, encoded.
@@ -138,19 +134,19 @@ pub enum Input<'a> {
     },
     /// The failure detector reached another node.
     NodeUp {
-        /// The node.
+        /// The node that became reachable.
         node: NodeId,
         /// The node's incarnation.
         incarnation: Incarnation,
-        /// Whether no earlier incarnation of the node is known. If one is, the node's answers count
-        /// only in groups whose members name this one.
-        first: bool,
+        /// Whether no earlier incarnation of the node is known. Otherwise its responses count only in groups whose
+        /// configuration names this incarnation.
+        is_first: bool,
         /// How many cores the node runs: its group `g` lives on core `g mod smp`.
         smp: u16,
     },
     /// The failure detector lost another node.
     NodeDown {
-        /// The node.
+        /// The node that became unreachable.
         node: NodeId,
     },
     /// A peer link was opened anew, so messages sent on it before may be lost.
@@ -160,49 +156,48 @@ pub enum Input<'a> {
     },
     /// The node is about to stop: groups led here are handed to other nodes
     /// (`Reactor::has_handed_over`). Everything else goes on meanwhile.
-    HandOver,
-    /// Turns reports of changed keys (`Effects::changes`) on or off, for clients of this node that
-    /// cache values. If it is repeated, the groups are reported again.
-    TellChanges {
+    HandOverLeadership,
+    /// Turns invalidations (`Effects::invalidations`) on or off, for clients of this node that cache values. Repeating
+    /// the input reports each group's tracking status again.
+    TrackChanges {
         /// Whether changes are to be reported.
-        wanted: bool,
+        enabled: bool,
     },
     /// This node's Redis clients are paused. The groups led here remove no keys, except to make
     /// room for other nodes' writes.
-    KeepData {
-        /// When the pause ends. It replaces the end that was told before.
+    ClientsPaused {
+        /// When the pause ends. Replaces any earlier end time.
         until: Time,
     },
     /// A Pub/Sub message from this core's Redis gateway.
     PubSub(ToBroker),
-    /// Caps the cluster version, because the nodes may have to run an older program again. To be
-    /// given before any other input, and again to lift the cap. A version that is in force stays.
-    HoldVersion {
-        /// The highest version that the cluster may go by.
-        newest: ClusterVersion,
+    /// Caps the cluster version, so that nodes can still be downgraded. Must precede all other inputs, and is sent
+    /// again to lift the cap. A version that is already in force is not lowered.
+    CapClusterVersion {
+        /// The highest version that the cluster may activate.
+        version_max: ClusterVersion,
     },
-    /// The nodes in the zone that is to lead. Groups whose preferred leader is missing go to one of them.
+    /// The nodes of the preferred leader zone. A group whose preferred leader is down hands over to one of them.
     LeaderZone {
         /// The zone's nodes; empty if any zone may lead.
         nodes: &'a [NodeId],
     },
-    /// If this node founds the shard master, the new cluster is to gather its slots. To be given
-    /// before the first turn.
-    GatherAtFirstStart,
-    /// If this node founds the shard master, the new cluster is to replace nodes that stay down.
+    /// If this node bootstraps the shard master, the new cluster concentrates its slots in few groups. Must be sent
+    /// before the first event-loop turn.
+    GatherSlotsAtBootstrap,
+    /// If this node bootstraps the shard master, the new cluster automatically replaces nodes that stay down.
     SuperviseAtFirstStart {
-        /// Whether the cluster also evens out bytes and load.
-        balances: bool,
+        /// Whether the cluster also rebalances data and load.
+        auto_balance: bool,
     },
-    /// In a larger cluster, nodes that share nothing stop watching each other (`Effects::strangers`). Without this
-    /// input there is no limit. The nodes that hold group 0 must have it if any node has.
-    LimitMesh {
-        /// The most nodes of a full mesh.
-        nodes: usize,
+    /// Above this cluster size, nodes that share no group stop monitoring each other (`Effects::unwatched_nodes`).
+    /// There is no limit by default. If any node sets one, the nodes that host group 0 must too.
+    LimitFullMesh {
+        /// The largest cluster in which every node monitors all others.
+        nodes_max: usize,
     },
-    /// The wall clock was set, or has drifted from the monotonic clock.
-    /// `ReactorConfig::wall_offset` holds no longer.
-    WallClock {
+    /// The wall clock was set, or has drifted from the monotonic clock. `ReactorConfig::wall_offset` holds no longer.
+    WallClockChanged {
         /// What to add to `Time` to get the wall clock from now on, µs.
         offset: u64,
     },

@@ -1,13 +1,13 @@
-//! One core's whole machine, without I/O.
+//! All server logic of one core, as a state machine without I/O.
 //!
 //! A [`Reactor`] hosts the replicas of one core: Raft, state machines, sessions, the log's
 //! bookkeeping, routing. It sees no socket, file, clock, thread or runtime; the same type runs under
 //! `io` and under a test or simulator in one thread.
 //!
 //! # How to drive it
-//! - *Inputs*: [`Reactor::step`], any number of times: each takes one [`Input`] in, cheaply.
-//! - *Outputs*: [`Reactor::finish_turn`] ends the turn: what came in is proposed, replicated, made
-//!   durable, applied and answered together; the [`Effects`] are to be performed, in any order.
+//! - *Inputs*: [`Reactor::step`], any number of times: each call handles one [`Input`], cheaply.
+//! - *Outputs*: [`Reactor::finish_turn`] ends an event-loop turn: requests are proposed, replicated, made durable,
+//!   applied and answered together; the [`Effects`] are to be performed, in any order.
 //! - *Queries*: [`Reactor::deadline`], [`Reactor::status`], [`Reactor::is_quiescent`].
 //!
 //! ```text
@@ -19,14 +19,14 @@
 //!                                            one buffer per connection
 //! ```
 //!
-//! Batching is the turn: what arrives while the effects of one turn are performed forms the next.
-//! While the log has as many writes in flight as it may, commands wait in their queues, so batches
-//! grow by themselves under load. On a core that is short of CPU time, small requests also wait for
-//! a beat that all cores share (`state/clients/beat.rs`).
+//! Each turn is one batch: the inputs that arrive while its effects are performed form the next turn. While the log has
+//! as many writes in flight as it may, commands wait in their queues, so batches grow by themselves under load. On a
+//! core that is short of CPU time, small requests also wait for a batching tick that all cores share
+//! (`state/clients/beat.rs`).
 //!
 //! # Determinism
-//! Same configuration, same recovered state, same inputs at the same times: same effects, byte for
-//! byte. Nothing iterates a hash map, nothing reads a clock; what is random comes from the seed.
+//! Same configuration, same recovered state, same inputs at the same times: same effects, byte for byte. Nothing
+//! iterates a hash map, nothing reads a clock; all randomness comes from the seed.
 //!
 //! # Layout
 //! Imports point down:
@@ -37,11 +37,11 @@
 //!  host                      the replicas of a core, in tables
 //!  replica, core.rs          one replica; what all replicas share
 //!  state, pubsub, peers      what those two hold, by topic
-//!  messages, convert         what is said to others
+//!  messages, convert         messages to other cores and nodes
 //! ```
 //!
-//! A topic's `mod.rs` explains it. What it keeps in a `Replica` or the `Core` is in `state`, under the topic's name.
-//! What only the topic needs is private to its folder, and the [`Reactor`] passes it in.
+//! A topic's `mod.rs` explains it. Its state in a `Replica` or the `Core` is in `state`, under the topic's name. State
+//! that only the topic needs is private to its folder, and the [`Reactor`] passes it in.
 
 mod admin;
 mod agreement;
@@ -92,11 +92,11 @@ pub use messages::master::{
 };
 pub use messages::memory::MemoryMessage;
 pub use messages::users::UsersUpdate;
-pub use messages::whereabouts::Whereabouts;
+pub use messages::whereabouts::GroupLocation;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
-pub use recovery::lost_quorum::{Forcing, Offline, Survivor};
-pub use recovery::outline::outlines_beyond;
+pub use recovery::lost_quorum::{Offline, Override, Survivor};
+pub use recovery::outline::payload_budget;
 pub use state::catching_up::Replay;
 pub use state::clients::locality::Locality;
 pub use state::current_entry::CurrentEntry;

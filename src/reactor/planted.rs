@@ -1,79 +1,79 @@
 //! Bugs planted in the reactor, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// Messages that wait for a batch to be durable leave as soon as it is issued.
+    /// Messages that must wait for a log write to be durable are sent as soon as the write is issued.
     ReleasedWhenIssued,
-    /// A snapshot counts when its first piece is on the disk.
+    /// A snapshot counts as complete when its first chunk is on disk.
     SnapshotDoneTooSoon,
-    /// A read is answered as soon as it is confirmed.
+    /// A read is answered as soon as its read index is confirmed, before that index is applied.
     ReadBeforeApplied,
-    /// Writes are taken although the disk is full.
+    /// Writes are accepted although the disk is full.
     WritesWhenFull,
-    /// Leaders' entries use up the room that is kept for votes.
+    /// Entries from leaders use up the log space that is reserved for votes.
     ReserveUsedUp,
     /// Hashes of states are not compared.
     StatesNotCompared,
     /// A quarantined replica serves reads.
     QuarantinedServes,
-    /// A damaged snapshot is taken for none.
+    /// A damaged snapshot is treated as if no snapshot existed.
     LostSnapshotIgnored,
-    /// Answers of a replaced member's old disk count.
+    /// Responses from an old incarnation of a replaced member are counted.
     AnyIncarnationCounts,
-    /// A replica with a blank disk is sure that it never voted.
+    /// A replica with a blank disk wrongly assumes that it never voted.
     BlankDiskVotes,
     /// A follower ignores that its leader remembers more acknowledgements than its disk has.
     RollbackUnnoticed,
-    /// A waiting client is given the answer to another leader's entry in the place of its own.
+    /// A client whose entry was overwritten by another leader's gets the result of that other entry.
     SettledByIndex,
     /// A deposed leader tells clients that the entries which it proposed will not be applied.
     StepDownSettles,
     /// A replica answers reads from what it has applied, without a read index.
     ReadsUnasked,
-    /// A core goes by a shard map before it is durable.
+    /// A core adopts a shard map before it is durable.
     MapUnkept,
     /// A change of users is answered before a majority of every group has stored it.
     UsersAnsweredEarly,
-    /// A node that reaches no majority trusts its table of users.
+    /// A node that reaches no majority trusts its user table.
     UsersTrustedAlone,
     /// A node is not ready while a group without slots lacks a leader.
     IdleGroupBlocksReadiness,
-    /// A new leader goes on from what its own wall clock shows.
+    /// A new leader takes log time from its own wall clock.
     StampsWallClock,
-    /// After an outage of all members log time is what the wall clocks show.
+    /// After an outage of all members, log time jumps to the wall clock.
     OutageSetsClock,
-    /// A group takes the next epoch before it has done all of the last one.
+    /// A group begins the next epoch before it has finished the slot moves of the previous one.
     EpochBeginsTooSoon,
     /// A slot's old owner drops it before the new one serves it.
     DropsBeforeTaken,
     /// The changes to a slot during its export are not sent.
     SkipsLastRound,
-    /// Messages between two leaders go by the direct link, or not at all.
+    /// Messages between two leaders are never relayed when their direct link is broken.
     NothingPassedOn,
     /// Two leaders of one group keep their lanes although they do not reach each other.
     LanesStayApart,
-    /// A frozen slot is fetched only while its new owner has room.
+    /// A frozen slot is fetched only while its new owner has free memory.
     FrozenAwaitsMemory,
     /// Slots are asked for, and so frozen, although the new owner's disks are full.
     FreezesForFullDisk,
-    /// A group without room refuses writes to slots that another group still serves for it.
+    /// A group that is out of memory or disk rejects writes to slots that it has not imported yet, without a redirect.
     FullOwnerHidesSlots,
     /// Groups ask the shard master for every epoch, although it forgets them.
     EpochsOneByOne,
-    /// A slot is asked only of the owner that the map named before.
+    /// A slot is requested only from its previous owner in the map; other holders do not offer it.
     NothingOffered,
-    /// A slot stays frozen although its taker has refused it.
+    /// A slot stays frozen although the destination group has refused it.
     NeverThaws,
-    /// A taker that has passed a slot on says that it never had it.
+    /// A destination group that has since moved a slot on claims that it never received the slot.
     PassedOnIsRefused,
-    /// A taker that awaits a slot again accepts a freeze that it has refused.
+    /// A destination group that awaits a slot again accepts a frozen export that it refused earlier.
     RefusedIsTaken,
     /// After a lost majority, groups serve whatever slots their survivors remember.
     RecoveryKeepsOwners,
-    /// A quarantined replica with the newest log neither leads nor lets another.
+    /// A quarantined replica with the newest log neither becomes leader nor lets another replica be elected.
     QuarantinedWithholdsLog,
     /// A node promises the same memory to each of its groups.
     RoomPromisedTwice,
-    /// Images are kept however much of the state has been overwritten since.
+    /// Copy-on-write images are never dropped, however much memory they retain.
     ImagesOutgrowRoom,
     /// With full memory, a delete is refused with the writes that share its frame.
     FullMemoryRefusesFrames,
@@ -82,10 +82,10 @@ sunstar_base::planted_bugs! {
     /// A replica applies entries without commands at its own wall clock, not at the leader's
     /// timestamp.
     OwnTime,
-    /// A key is gone when the replica's clock says so, not the log.
+    /// Keys expire by the replica's local clock instead of by log time.
     ExpiresByOwnClock,
     /// Each entry removes only some hundred due keys, and no extra entry is proposed for the rest.
     DueKeysPileUp,
-    /// Reads that have waited for a beat get no round until something else wakes their group.
+    /// Reads delayed for the batching tick get no read-index round until another event wakes their group.
     BeatForgetsReads,
 }

@@ -1,15 +1,15 @@
-//! The state of one core's gateway: what its topics share, and each topic's own.
+//! The state of one core's gateway: the shared context and the state of each subsystem.
 
 use sunstar_base::{SessionOwner, WallTime};
 use sunstar_wire::resp::Writer;
 
-use crate::access::Access;
-use crate::blocking::{Blocking, RETURN_TIMEOUT};
+use crate::access::AccessControl;
+use crate::blocking::{PUSH_BACK_TIMEOUT, PopDelivery};
 use crate::connection::Connection;
-use crate::context::{Context, Part, Question};
+use crate::context::{Context, CoreQuery, CoreReply};
 use crate::node::{Parameter, Settings, View};
-use crate::node_wide::{Inquiries, Monitors, Sentinel};
-use crate::plan::{Steps, Way};
+use crate::node_wide::{Broadcasts, Monitors, Sentinel};
+use crate::plan::{AccessMode, Steps};
 use crate::protocol::Verdict;
 use crate::pubsub::PubSub;
 use crate::routing::{MultiStep, Router};
@@ -19,21 +19,22 @@ use crate::tracking::{Barriers, Tracker};
 /// One core's gateway for Redis clients.
 ///
 /// Call order:
-/// - **Events**: `connected`, `received`, `ended`, `unsent`, `written`, `closed` for clients; `core_*` for the connections that the
-///   gateway asked for; `heard` for the node's other cores; `tick`; `begin_turn`; `see` when the view of the cluster changed;
-///   `changed` behind the replies of a turn of the reactor's, and `end_turn` behind that of every core.
+/// - **Events**: `connected`, `received`, `input_ended`, `unsent`, `written`, `closed` for clients; `core_*` for the
+///   connections that the gateway asked for; `on_message` for the node's other cores; `tick`; `begin_turn`;
+///   `update_view` when the view of the cluster changed; `keys_changed` after the replies of a reactor turn, and
+///   `end_turn` after every core has done so.
 /// - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
 #[derive(Debug)]
 pub struct Gateway {
     pub(crate) cx: Context,
-    pub(crate) access: Access,
+    pub(crate) access: AccessControl,
     pub(crate) scripts: Scripts,
-    pub(crate) inquiries: Inquiries,
+    pub(crate) broadcasts: Broadcasts,
     pub(crate) monitors: Monitors,
     pub(crate) sentinel: Sentinel,
     pub(crate) tracker: Tracker,
     pub(crate) barriers: Barriers,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: PopDelivery,
     pub(crate) router: Router,
     pub(crate) pubsub: PubSub,
 }
@@ -45,51 +46,51 @@ impl Gateway {
         cx.calls.core.set_owner(SessionOwner {
             node: cx.view.node,
             core: cx.settings.core.into(),
-            started: WallTime(cx.settings.wall_offset.saturating_add(cx.settings.started.0)),
+            started: WallTime(cx.settings.wall_offset.saturating_add(cx.settings.started_at.0)),
         });
-        cx.calls.core.linger_for(RETURN_TIMEOUT);
+        cx.calls.core.linger_for(PUSH_BACK_TIMEOUT);
         cx.stats
             .parameters
             .preset(Parameter::KeepaliveSeconds, cx.settings.keepalive_seconds.into());
         Self {
             router: Router::new(&cx),
             cx,
-            access: Access::default(),
+            access: AccessControl::default(),
             scripts: Scripts::default(),
-            inquiries: Inquiries::default(),
+            broadcasts: Broadcasts::default(),
             monitors: Monitors::default(),
             sentinel: Sentinel::default(),
             tracker: Tracker::default(),
             barriers: Barriers::default(),
-            blocking: Blocking::default(),
+            blocking: PopDelivery::default(),
             pubsub: PubSub::default(),
         }
     }
 
-    /// Sends a question to every core of the node; `compose` writes the reply once all have answered.
-    pub(crate) fn ask(
+    /// Sends a request to every core of the node; `compose` writes the reply once all have responded.
+    pub(crate) fn query_all_cores(
         &mut self,
         state: &mut Connection,
-        question: Question,
-        compose: impl FnOnce(&Context, Vec<Part>, &mut Writer<'_>) + 'static,
+        question: CoreQuery,
+        compose: impl FnOnce(&Context, Vec<CoreReply>, &mut Writer<'_>) + 'static,
     ) -> Verdict {
-        self.inquiries.ask(state.begin_alone(self.cx.now), question, Box::new(compose));
-        Verdict::Begun
+        self.broadcasts.enqueue(state.begin_exclusive(self.cx.now), question, Box::new(compose));
+        Verdict::InFlight
     }
 
-    /// Has every core do something, and then answers `+OK`.
-    pub(crate) fn broadcast(&mut self, state: &mut Connection, question: Question) -> Verdict {
-        self.ask(state, question, |_, _, writer| writer.ok())
+    /// Sends a request to every core, and replies `+OK` once all have executed it.
+    pub(crate) fn broadcast(&mut self, state: &mut Connection, question: CoreQuery) -> Verdict {
+        self.query_all_cores(state, question, |_, _, writer| writer.ok())
     }
 
-    /// Begins a multi-step command, whose first steps `ask` asks for.
-    pub(crate) fn begin_steps(
+    /// Starts a multi-step command. `ask` submits its first steps.
+    pub(crate) fn begin_multi_step(
         &mut self,
         state: &mut Connection,
-        way: Way,
+        way: AccessMode,
         job: impl MultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        self.router.begin_steps(&mut self.cx, state, way, job, ask)
+        self.router.begin_multi_step(&mut self.cx, state, way, job, ask)
     }
 }

@@ -4,8 +4,8 @@
 //! that owns its keys, however often leaders change meanwhile.
 //!
 //! ```text
-//!  bytes ─▶ Connection ─▶ dispatch ─┬─ commands: what concerns connection or node is answered here
-//!               ▲                   └─ plan: the planner chooses a route for what concerns keys
+//!  bytes ─▶ Connection ─▶ dispatch ─┬─ commands: answers commands about the connection or node
+//!               ▲                   └─ plan: the planner chooses a route for commands on keys
 //!               │                         │ routing: sends the route's calls
 //!      replies in order ◀── outcomes ── client core: one session per group, frames, retries
 //!                                         │ this node's reactors      │ other nodes
@@ -17,8 +17,8 @@
 //! |---|---|
 //! | `protocol`, `node`, `plan`, `scripts` | Arguments and reply texts; settings and the view; the planner and its routes; cached scripts |
 //! | `connection`, `stats` | One client's input, burst, queue and replies; counters |
-//! | `context` | What all topics share: connections, calls in flight, outputs |
-//! | `access`, `node_wide`, `tracking`, `blocking`, `routing`, `pubsub` | The topics, each with its own state |
+//! | `context` | State shared by all subsystems: connections, calls in flight, outputs |
+//! | `access`, `node_wide`, `tracking`, `blocking`, `routing`, `pubsub` | The subsystems, each with its own state |
 //! | `gateway.rs`, `commands`, `dispatch` | All of that state; handlers; the entry points |
 //!
 //! **Routes.** `plan/planner.rs` decides how a command on keys reaches its groups. Its table shows the route of each kind of work.
@@ -35,13 +35,13 @@
 //! will not run. At its deadline a write is answered `-UNCERTAIN outcome unknown`, and no connection is closed instead. Only a
 //! command that waits for an element waits on (`blocking`), and an element that was popped for a client that has left goes back.
 //!
-//! **Bounds.** A connection holds an incomplete command, a burst, and what its client has not taken. With a burst in
-//! flight it is read no further than [`AHEAD_MAX`]; with more than [`REPLIES_MAX`] not taken, its next commands wait,
-//! and it is read on only if it takes nothing (`context/flow.rs`).
+//! **Bounds.** A connection holds an incomplete command, a burst, and the replies that its client has not read. With a
+//! burst in flight it is read no further than [`READ_AHEAD_MAX`]; with more than [`UNREAD_MAX`] unread, its next commands
+//! wait, and reading continues only if the client reads nothing (`context/flow.rs`).
 //!
-//! **Long things** count against one budget (`protocol/budget.rs`), and no turn copies one whole. A long command is
-//! collected in the buffer that the client core then sends (`connection/long_command.rs`), calls and replies are made
-//! of shared buffers (`protocol/rope.rs`), and a long reply is converted as its client takes it
+//! **Long commands and replies** count against one budget (`protocol/budget.rs`), and no turn copies one whole. A long
+//! command is collected in the buffer that the client core then sends (`connection/long_command.rs`), calls and replies
+//! are made of shared buffers (`protocol/rope.rs`), and a long reply is converted as its client takes it
 //! (`connection/long_reply.rs`).
 //!
 //! Sources: the documentation of Redis 7.4; "Redis Cluster specification".
@@ -67,12 +67,12 @@ mod tests;
 mod tracking;
 mod transport;
 
-pub use access::{NativeClient, Screened, catalogue};
+pub use access::{Decision, NativeClient, acl_lookup};
 pub use commands::{checked_setting, unusable_settings};
-pub use connection::{AHEAD_MAX, REPLIES_MAX};
-pub use context::{CutReason, Loading, Message, Output};
+pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
+pub use context::{DropReason, Loading, Message, Output};
 pub use gateway::Gateway;
-pub use node::{NodeFigures, NodeView, Settings, View};
+pub use node::{NodeStats, NodeView, Settings, View};
 pub use planted::PLANTED_BUGS;
-pub use stats::{CommandTotals, CrossTotals, Totals};
+pub use stats::{CommandTotals, CrossGroupTotals, Totals};
 pub use transport::{Transport, TransportOutput};

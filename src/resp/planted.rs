@@ -7,20 +7,20 @@ sunstar_base::planted_bugs! {
     ReadOvertakesWrite,
     /// Changes that another core applied do not invalidate this core's cached copies.
     ChangesStayOnCore,
-    /// An element that was popped for a client that has left is dropped.
+    /// An element that was popped for a disconnected client is dropped.
     PoppedForNobody,
     /// A client that closes its sending half is cut off at once.
     HalfCloseDropsCommands,
     /// A read of several groups does not check whether its keys have changed between its two rounds.
     ReadsNotCompared,
-    /// The commands of a locked batch are sent whether or not their locks were granted.
+    /// Pipelined commands that need key locks are sent whether or not the locks were granted.
     ClaimsIgnored,
-    /// The reads of a locked batch are accepted although their keys have changed too recently.
+    /// A pipeline's lock-free reads are accepted even if their keys changed too recently for them to stay ordered.
     AgesIgnored,
     /// Clients that share a commit get each other's replies.
     MergedRepliesSwapped,
     /// The primary slot of a shared commit is in a group that some of its clients do not need.
     PrimaryOfStranger,
-    /// A closed-loop client that does not come back is waited for without an end.
+    /// The gateway waits forever for the next pipeline of a client that usually sends it at once.
     RegularAwaitedForEver,
 }

@@ -15,10 +15,10 @@ use sunstar_wire::client::{LOCAL, LocalReply};
 
 use crate::context::Output;
 use crate::gateway::Gateway;
-use crate::node::NodeFigures;
+use crate::node::NodeStats;
 
-/// The local connection for the reads of tracking barriers. The client core's own connection IDs never get this high.
-const BARRIERS: ConnectionId = ConnectionId(LOCAL | (LOCAL >> 1));
+/// The local connection that client tracking reads on to await invalidations. No other connection ID is this high.
+const BARRIER_CONNECTION: ConnectionId = ConnectionId(LOCAL | (LOCAL >> 1));
 
 /// One core's gateway, with the links over which its client core reaches the nodes. `S` names a socket.
 #[derive(Debug)]
@@ -38,13 +38,13 @@ enum Link<S> {
 /// The next action that the transport asks of its driver.
 #[derive(Debug)]
 pub enum TransportOutput<S> {
-    /// Any output of the gateway but [`Output::Core`].
+    /// Any output of the gateway but [`Output::Native`].
     Gateway(Output),
-    /// Pass what [`Transport::lend_frames`] shows to this core's reactor, as frames of this connection.
+    /// Pass the frames from [`Transport::lend_frames`] to this core's reactor, as input on this connection.
     Local(ConnectionId),
     /// Tell the reactor that this connection is gone.
     LocalClosed(ConnectionId),
-    /// Connect to this `host:port`, then call [`Transport::dialled`].
+    /// Connect to this `host:port`, then call [`Transport::finish_dial`].
     Dial(ConnectionId, String),
     /// Send these frames to another node, once the connection is established.
     Forward(S, Vec<u8>),
@@ -59,20 +59,20 @@ impl<S: Copy> Transport<S> {
         Self { gateway, links: VecMap::new() }
     }
 
-    /// Shows `receive` the frames of a [`TransportOutput::Local`], in order.
+    /// Calls `receive` with each frame of a [`TransportOutput::Local`], in order.
     pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
-        if connection == BARRIERS {
+        if connection == BARRIER_CONNECTION {
             while let Some(frame) = self.gateway.take_barrier_read() {
                 receive(&frame);
             }
             return;
         }
-        self.gateway.cx.calls.core.lend_frames(own_name(connection), receive);
+        self.gateway.cx.calls.core.lend_frames(to_client_core_id(connection), receive);
     }
 
     /// Passes replies from this core's reactor to the client core, or to the tracking barriers.
     pub fn local_replies(&mut self, connection: ConnectionId, replies: Vec<LocalReply>, now: Time) {
-        if connection == BARRIERS {
+        if connection == BARRIER_CONNECTION {
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
                     self.gateway.barrier_answered(&reply.view().head);
@@ -80,9 +80,9 @@ impl<S: Copy> Transport<S> {
             }
             return;
         }
-        let (core, now) = self.core_at(now);
+        let (core, now) = self.client_core_at(now);
         for reply in replies {
-            core.handle_local_reply(own_name(connection), reply, now);
+            core.handle_local_reply(to_client_core_id(connection), reply, now);
         }
     }
 
@@ -91,10 +91,10 @@ impl<S: Copy> Transport<S> {
         self.gateway.core_received(connection, bytes, now);
     }
 
-    /// The reactor or another node has closed a connection, or it could not be made.
-    pub fn route_closed(&mut self, connection: ConnectionId, now: Time) {
-        self.links.remove(&own_name(connection));
-        self.gateway.core_closed(own_name(connection), now);
+    /// Handles a link that the reactor or another node has closed, or that could not be established.
+    pub fn link_closed(&mut self, connection: ConnectionId, now: Time) {
+        self.links.remove(&to_client_core_id(connection));
+        self.gateway.core_closed(to_client_core_id(connection), now);
     }
 
     /// Whether a [`TransportOutput::Dial`] is still wanted.
@@ -103,29 +103,29 @@ impl<S: Copy> Transport<S> {
     }
 
     /// Completes a [`TransportOutput::Dial`] with a socket that is connecting, or with `None` if that failed.
-    pub fn dialled(&mut self, connection: ConnectionId, socket: Option<S>, now: Time) {
-        let Some(socket) = socket else { return self.route_closed(connection, now) };
+    pub fn finish_dial(&mut self, connection: ConnectionId, socket: Option<S>, now: Time) {
+        let Some(socket) = socket else { return self.link_closed(connection, now) };
         self.links.insert(connection, Link::Remote(socket));
         self.gateway.core_connected(connection, now);
     }
 
-    /// Returns the driver's next action. `figures` is as for [`Gateway::poll_with`].
+    /// Returns the driver's next action. `figures` is as for [`Gateway::poll_with_stats`].
     pub fn poll(
         &mut self,
         now: Time,
-        figures: &dyn Fn() -> NodeFigures,
+        figures: &dyn Fn() -> NodeStats,
     ) -> Option<TransportOutput<S>> {
         loop {
-            let Some(output) = self.gateway.poll_with(figures) else {
+            let Some(output) = self.gateway.poll_with_stats(figures) else {
                 let has_reads = self.gateway.barriers.has_reads();
-                return has_reads.then_some(TransportOutput::Local(BARRIERS));
+                return has_reads.then_some(TransportOutput::Local(BARRIER_CONNECTION));
             };
             let output = match output {
-                Output::Core(Action::Connect { connection, address }) => {
+                Output::Native(Action::Connect { connection, address }) => {
                     self.connect(connection, address, now)
                 }
-                Output::Core(Action::Send { connection }) => self.send(connection),
-                Output::Core(Action::Close { connection }) => self.close(connection),
+                Output::Native(Action::Send { connection }) => self.send(connection),
+                Output::Native(Action::Close { connection }) => self.close(connection),
                 other => return Some(TransportOutput::Gateway(other)),
             };
             if output.is_some() {
@@ -145,7 +145,7 @@ impl<S: Copy> Transport<S> {
         if is_here || address == self.gateway.client_address() {
             let node = (view.node, self.gateway.cx.settings.smp);
             self.links.insert(connection, Link::Local);
-            let (core, now) = self.core_at(now);
+            let (core, now) = self.client_core_at(now);
             core.handle_connected_locally(connection, node, now);
             return None;
         }
@@ -160,7 +160,7 @@ impl<S: Copy> Transport<S> {
                 socket,
                 self.gateway.cx.calls.core.take_unsent(connection),
             )),
-            Link::Local => Some(TransportOutput::Local(reactors_name(connection))),
+            Link::Local => Some(TransportOutput::Local(to_reactor_id(connection))),
         }
     }
 
@@ -168,22 +168,22 @@ impl<S: Copy> Transport<S> {
         match self.links.remove(&connection)? {
             Link::Dialling => None,
             Link::Remote(socket) => Some(TransportOutput::HangUp(socket)),
-            Link::Local => Some(TransportOutput::LocalClosed(reactors_name(connection))),
+            Link::Local => Some(TransportOutput::LocalClosed(to_reactor_id(connection))),
         }
     }
 
-    /// The client core, and the gateway's time, which never goes back.
-    fn core_at(&mut self, now: Time) -> (&mut Core, Time) {
+    /// Advances the gateway's monotonic time to `now`, and returns the client core and that time.
+    fn client_core_at(&mut self, now: Time) -> (&mut Core, Time) {
         self.gateway.cx.now = self.gateway.cx.now.max(now);
         (&mut self.gateway.cx.calls.core, self.gateway.cx.now)
     }
 }
 
 /// The ID under which the reactor knows a local connection of the client core.
-const fn reactors_name(connection: ConnectionId) -> ConnectionId {
+const fn to_reactor_id(connection: ConnectionId) -> ConnectionId {
     ConnectionId(connection.0 | LOCAL)
 }
 
-const fn own_name(connection: ConnectionId) -> ConnectionId {
+const fn to_client_core_id(connection: ConnectionId) -> ConnectionId {
     ConnectionId(connection.0 & !LOCAL)
 }

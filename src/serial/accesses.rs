@@ -4,16 +4,16 @@
 //! enough because `lists` checks that all reads of a list are prefixes of one sequence.
 
 use crate::anomaly::{Findings, Kind};
-use crate::history::{Action, History, Step, Usage};
+use crate::history::{Action, History, KeyType, Step};
 use crate::transaction::Outcome;
 
-/// What one transaction did with one key.
+/// One transaction's observation of one key, and its net effect on that key.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Access {
     pub(crate) transaction: usize,
     pub(crate) key: usize,
-    /// The state before the transaction, if its results tell.
-    pub(crate) found: Option<i64>,
+    /// The key's state before the transaction, if the transaction's results reveal it.
+    pub(crate) observed: Option<i64>,
     pub(crate) effect: Option<Effect>,
 }
 
@@ -25,24 +25,24 @@ pub(crate) enum Effect {
     Write {
         item: usize,
     },
-    /// Never by 0.
+    /// Adds a non-zero amount to a counter.
     Add {
         by: i64,
     },
 }
 
-/// Where a reader can have got an item from.
+/// The possible writers of a value that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    Nobody,
-    /// Only failed transactions wrote it, this one among them.
+    Unwritten,
+    /// Only failed transactions wrote the value. Holds one of them.
     Failed(usize),
-    /// Every transaction that wrote it failed or overwrote it itself, as this one did.
+    /// Every writer of the value failed or overwrote it itself. Holds one that overwrote it.
     Overwritten(usize),
-    /// The absence of a key that nobody deletes.
+    /// The value is the initial absence of a key that no transaction deletes.
     Initial,
-    /// One access. For an element, `ordinal` counts that access's earlier appends.
-    Only {
+    /// Exactly one access wrote the value. For a list element, `ordinal` counts that access's earlier appends.
+    Unique {
         access: usize,
         ordinal: usize,
     },
@@ -52,27 +52,27 @@ pub(crate) enum Origin {
 /// The accesses of all transactions that did not fail.
 pub(crate) struct Accesses<'a> {
     pub(crate) history: &'a History,
-    /// Sorted by transaction, then by key.
+    /// All accesses, sorted by transaction and then by key.
     pub(crate) all: Vec<Access>,
-    /// By item.
+    /// The origin of each value, indexed like `History::items`.
     pub(crate) origins: Vec<Origin>,
-    /// By transaction: it is ok, or `lists` or `registers` has found a read that proves its effect.
+    /// Whether each transaction is known to have committed, by its outcome or by a read of its effect.
     pub(crate) is_committed: Vec<bool>,
-    /// The transactions that did not fail, by their start.
+    /// The transactions that did not fail, sorted by start time.
     pub(crate) by_start: Vec<usize>,
-    /// The transactions that are ok, by their end.
+    /// The successful transactions, sorted by end time.
     pub(crate) by_end: Vec<usize>,
     /// By key: indexes into `all`, in the order of `by_start`.
     pub(crate) by_key: Vec<Vec<usize>>,
-    /// By key: no increment is negative, so no value of this counter can return.
+    /// For each key, whether no increment is negative, so that the counter never repeats a value.
     only_grows: Vec<bool>,
     /// Where each transaction's accesses begin in `all`, and where the last ones end.
-    firsts: Vec<usize>,
+    transaction_offsets: Vec<usize>,
 }
 
 impl<'a> Accesses<'a> {
-    /// Reports the transactions that contradict themselves.
-    pub(crate) fn of(history: &'a History, findings: &mut Findings<'_>) -> Self {
+    /// Summarizes a history, and reports the transactions that contradict themselves.
+    pub(crate) fn new(history: &'a History, findings: &mut Findings<'_>) -> Self {
         let records = &history.records;
         let sorted = |keep: fn(Outcome) -> bool, time: &dyn Fn(usize) -> u64| {
             let kept = (0..records.len()).filter(|&it| keep(records[it].outcome));
@@ -83,20 +83,20 @@ impl<'a> Accesses<'a> {
         let mut accesses = Self {
             history,
             all: Vec::new(),
-            origins: vec![Origin::Nobody; history.items.len()],
+            origins: vec![Origin::Unwritten; history.items.len()],
             is_committed: records.iter().map(|it| it.outcome == Outcome::Ok).collect(),
             by_start: sorted(|outcome| outcome != Outcome::Failed, &|it| records[it].start),
             by_end: sorted(|outcome| outcome == Outcome::Ok, &|it| records[it].end),
             by_key: vec![Vec::new(); history.keys.len()],
             only_grows: vec![true; history.keys.len()],
-            firsts: vec![0],
+            transaction_offsets: vec![0],
         };
         for key in &history.keys {
-            accesses.origins[key.absent] = Origin::Initial;
+            accesses.origins[key.nil_id] = Origin::Initial;
         }
         for transaction in 0..records.len() {
             accesses.add_transaction(transaction, findings);
-            accesses.firsts.push(accesses.all.len());
+            accesses.transaction_offsets.push(accesses.all.len());
         }
         for &transaction in &accesses.by_start {
             for index in accesses.indexes(transaction) {
@@ -107,7 +107,7 @@ impl<'a> Accesses<'a> {
     }
 
     pub(crate) fn indexes(&self, transaction: usize) -> std::ops::Range<usize> {
-        self.firsts[transaction]..self.firsts[transaction + 1]
+        self.transaction_offsets[transaction]..self.transaction_offsets[transaction + 1]
     }
 
     pub(crate) fn of_transaction(&self, transaction: usize) -> &[Access] {
@@ -118,11 +118,11 @@ impl<'a> Accesses<'a> {
         self.by_key[key].iter().map(|&index| &self.all[index])
     }
 
-    /// Whether `key` can be in `state` for only one stretch of any order.
-    pub(crate) fn is_unique(&self, key: usize, state: i64) -> bool {
-        match self.history.keys[key].usage {
-            Usage::List => true,
-            Usage::Counter => self.only_grows[key],
+    /// Whether `key` can never return to `state` after leaving it, in any serial order.
+    pub(crate) fn is_unique_state(&self, key: usize, state: i64) -> bool {
+        match self.history.keys[key].kind {
+            KeyType::List => true,
+            KeyType::Counter => self.only_grows[key],
             _ => self.origins[item_of(state)] != Origin::Several,
         }
     }
@@ -132,7 +132,7 @@ impl<'a> Accesses<'a> {
         if history.records[transaction].outcome == Outcome::Failed {
             for step in history.steps_of(transaction) {
                 if let Action::Append(item) | Action::Write(item) = step.action
-                    && self.origins[item] == Origin::Nobody
+                    && self.origins[item] == Origin::Unwritten
                 {
                     self.origins[item] = Origin::Failed(transaction);
                 }
@@ -143,10 +143,10 @@ impl<'a> Accesses<'a> {
         steps.sort_by_key(|step| step.key);
         for steps in steps.chunk_by(|one, other| one.key == other.key) {
             let key = steps[0].key;
-            let mut access = Access { transaction, key, found: None, effect: None };
-            let is_consistent = match history.keys[key].usage {
-                Usage::List => self.fold_list(&mut access, steps),
-                Usage::Counter => self.fold_counter(&mut access, steps, findings),
+            let mut access = Access { transaction, key, observed: None, effect: None };
+            let is_consistent = match history.keys[key].kind {
+                KeyType::List => self.fold_list(&mut access, steps),
+                KeyType::Counter => self.fold_counter(&mut access, steps, findings),
                 _ => self.fold_register(&mut access, steps),
             };
             if !is_consistent {
@@ -165,8 +165,8 @@ impl<'a> Accesses<'a> {
             let list = match &step.action {
                 Action::Append(item) => {
                     let ordinal = appended.len();
-                    self.origins[*item] = Origin::Only { access: self.all.len(), ordinal };
-                    appended.push(crate::history::narrow(*item));
+                    self.origins[*item] = Origin::Unique { access: self.all.len(), ordinal };
+                    appended.push(crate::history::to_u32(*item));
                     access.effect = Some(Effect::Append { count: appended.len() });
                     continue;
                 }
@@ -174,7 +174,7 @@ impl<'a> Accesses<'a> {
                 _ => &[],
             };
             let before = list.strip_suffix(appended.as_slice());
-            is_consistent &= before.is_some_and(|before| access.finds(state_of(before.len())));
+            is_consistent &= before.is_some_and(|before| access.observe(state_of(before.len())));
         }
         is_consistent
     }
@@ -185,21 +185,21 @@ impl<'a> Accesses<'a> {
             match (&step.action, written) {
                 (&Action::Write(item), _) => {
                     if let Some(earlier) = written.replace(item)
-                        && matches!(self.origins[earlier], Origin::Nobody | Origin::Failed(_))
+                        && matches!(self.origins[earlier], Origin::Unwritten | Origin::Failed(_))
                     {
                         self.origins[earlier] = Origin::Overwritten(access.transaction);
                     }
                 }
                 (&Action::Read(item), Some(own)) => is_consistent &= item == own,
-                (&Action::Read(item), None) => is_consistent &= access.finds(state_of(item)),
+                (&Action::Read(item), None) => is_consistent &= access.observe(state_of(item)),
                 (action, _) => unreachable!("{action:?} on a register"),
             }
         }
         if let Some(item) = written {
             access.effect = Some(Effect::Write { item });
             self.origins[item] = match self.origins[item] {
-                Origin::Initial | Origin::Only { .. } | Origin::Several => Origin::Several,
-                _ => Origin::Only { access: self.all.len(), ordinal: 0 },
+                Origin::Initial | Origin::Unique { .. } | Origin::Several => Origin::Several,
+                _ => Origin::Unique { access: self.all.len(), ordinal: 0 },
             };
         }
         is_consistent
@@ -218,21 +218,21 @@ impl<'a> Accesses<'a> {
                     sum += by;
                     result
                 }
-                Action::Read(item) => self.history.number(item).or_else(|| {
+                Action::Read(item) => self.history.counter_value(item).or_else(|| {
                     self.report_origin(access.transaction, access.key, item, findings);
                     None
                 }),
                 ref action => unreachable!("{action:?} on a counter"),
             };
             // A value that saturates is far beyond all increments, and is reported as a wrong count.
-            is_consistent &= seen.is_none_or(|seen| access.finds(seen.saturating_sub(sum)));
+            is_consistent &= seen.is_none_or(|seen| access.observe(seen.saturating_sub(sum)));
         }
         access.effect = (sum != 0).then_some(Effect::Add { by: sum });
         self.only_grows[access.key] &= sum >= 0;
         is_consistent
     }
 
-    /// Reports that `reader` saw `item`, if no transaction can have left it. Returns whether it did.
+    /// Reports an anomaly if `reader` saw a value that no transaction can have committed. Returns whether it reported one.
     pub(crate) fn report_origin(
         &self,
         reader: usize,
@@ -241,7 +241,7 @@ impl<'a> Accesses<'a> {
         findings: &mut Findings<'_>,
     ) -> bool {
         let (kind, writer, flaw) = match self.origins[item] {
-            Origin::Nobody => (Kind::UnwrittenValue, None, ""),
+            Origin::Unwritten => (Kind::UnwrittenValue, None, ""),
             Origin::Failed(writer) => (Kind::AbortedRead, Some(writer), "failed"),
             Origin::Overwritten(writer) => {
                 (Kind::IntermediateRead, Some(writer), "overwrote it before it committed")
@@ -264,13 +264,13 @@ impl<'a> Accesses<'a> {
 }
 
 impl Access {
-    /// Notes the state before the transaction. Returns whether earlier results agree.
-    fn finds(&mut self, state: i64) -> bool {
-        *self.found.get_or_insert(state) == state
+    /// Records the key's state before the transaction. Returns whether that agrees with earlier observations.
+    fn observe(&mut self, state: i64) -> bool {
+        *self.observed.get_or_insert(state) == state
     }
 
-    /// Reports that its transaction saw a write which it made only later.
-    pub(crate) fn report_own_future(&self, findings: &mut Findings<'_>) {
+    /// Reports that the transaction read a value before writing that value itself.
+    pub(crate) fn report_future_read(&self, findings: &mut Findings<'_>) {
         findings.add(Kind::Internal, |names| {
             let (name, key) = (names.transaction(self.transaction), names.key(self.key));
             format!("{name} read a value in {key} before it wrote that value itself.")
@@ -278,12 +278,12 @@ impl Access {
     }
 }
 
-/// The state of a list of this length, or of a register with this item.
+/// Converts a list's length or a register's value ID into a key state.
 pub(crate) fn state_of(index: usize) -> i64 {
     i64::try_from(index).expect("an index into memory")
 }
 
-/// The item of a register, or the length of a list.
+/// Converts a key state back into a register's value ID or a list's length.
 pub(crate) fn item_of(state: i64) -> usize {
     usize::try_from(state).expect("only a counter's state is negative")
 }

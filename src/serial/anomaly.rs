@@ -1,28 +1,28 @@
-//! What is wrong with a history, for people.
+//! Human-readable reports of the anomalies in a history.
 
 use std::fmt;
 
 use crate::history::{Action, History, Step};
 
-/// Transactions that no strictly serializable database can have answered so.
+/// A set of transaction results that no strictly serializable database can produce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Anomaly {
-    /// Its name in the literature.
+    /// The kind of anomaly.
     pub kind: Kind,
-    /// Why it cannot be, in one or more lines. `T1` is the first of `transactions`.
+    /// The explanation, in one or more lines. `T1` is the first of `transactions`.
     pub text: String,
     /// The transactions that the text names.
-    pub transactions: Vec<Cited>,
+    pub transactions: Vec<TxnRef>,
 }
 
 /// A transaction that a report names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Cited {
-    /// How many transactions were pushed before it.
+pub struct TxnRef {
+    /// The transaction's zero-based position in the history.
     pub index: usize,
-    /// Its client, times, outcome and operations, shortened if they are many.
+    /// The transaction's client, times, outcome and operations, truncated if there are many.
     pub description: String,
 }
 
@@ -30,7 +30,7 @@ pub struct Cited {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Kind {
-    /// G0: the writes of transactions are in no one order.
+    /// G0: a cycle of write-write dependencies.
     WriteCycle,
     /// G1a: a read shows the write of a failed transaction.
     AbortedRead,
@@ -67,7 +67,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Its name for programs, and a few words for people.
+    /// Returns the machine-readable name and a short description.
     const fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::WriteCycle => ("G0", "write cycle"),
@@ -90,7 +90,7 @@ impl Kind {
         }
     }
 
-    /// Its name in the manual and in JSON, such as `G2-item`.
+    /// Returns the kind's name in the manual and in JSON, such as `G2-item`.
     pub const fn name(self) -> &'static str {
         self.names().0
     }
@@ -112,11 +112,11 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// The anomalies found so far. One bug can cause millions, so only a few of each kind are put in words.
+/// The anomalies found so far. One bug can cause millions, so only a few of each kind are described.
 pub(crate) struct Findings<'a> {
     history: &'a History,
     pub(crate) anomalies: Vec<Anomaly>,
-    /// Includes those that were left out of `anomalies`.
+    /// The total number of anomalies, including those omitted from `anomalies`.
     pub(crate) count: usize,
 }
 
@@ -125,24 +125,24 @@ impl<'a> Findings<'a> {
         Self { history, anomalies: Vec::new(), count: 0 }
     }
 
-    pub(crate) fn add(&mut self, kind: Kind, text: impl FnOnce(&mut Names<'_>) -> String) {
+    pub(crate) fn add(&mut self, kind: Kind, text: impl FnOnce(&mut Labels<'_>) -> String) {
         self.count += 1;
         if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
-            let mut names = Names::new(self.history);
+            let mut names = Labels::new(self.history);
             let text = text(&mut names);
             self.anomalies.push(Anomaly { kind, text, transactions: names.cited() });
         }
     }
 }
 
-/// Gives names for one anomaly's text, and remembers what it has named.
-pub(crate) struct Names<'a> {
+/// Labels transactions and keys for one anomaly's text, and records which ones were mentioned.
+pub(crate) struct Labels<'a> {
     history: &'a History,
     transactions: Vec<usize>,
     keys: Vec<usize>,
 }
 
-impl<'a> Names<'a> {
+impl<'a> Labels<'a> {
     pub(crate) const fn new(history: &'a History) -> Self {
         Self { history, transactions: Vec::new(), keys: Vec::new() }
     }
@@ -164,11 +164,11 @@ impl<'a> Names<'a> {
         self.history.items[item].value.as_ref().map_or_else(|| "null".into(), ToString::to_string)
     }
 
-    pub(crate) fn cited(&self) -> Vec<Cited> {
+    pub(crate) fn cited(&self) -> Vec<TxnRef> {
         self.transactions.iter().map(|&index| self.cite(index)).collect()
     }
 
-    pub(crate) fn cite(&self, index: usize) -> Cited {
+    pub(crate) fn cite(&self, index: usize) -> TxnRef {
         let (record, steps) = (&self.history.records[index], self.history.steps_of(index));
         let is_named = |step: &Step| self.keys.contains(&step.key);
         let shows_all = steps.len() <= STEPS_SHOWN_MAX || !steps.iter().any(is_named);
@@ -179,7 +179,10 @@ impl<'a> Names<'a> {
         }
         let (client, start, end) = (&record.client, record.start, record.end);
         let (outcome, parts) = (record.outcome.name(), parts.join(", "));
-        Cited { index, description: format!("client {client} [{start}..{end}] {outcome}: {parts}") }
+        TxnRef {
+            index,
+            description: format!("client {client} [{start}..{end}] {outcome}: {parts}"),
+        }
     }
 
     fn step(&self, step: &Step) -> String {
@@ -202,7 +205,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Anomalies of one kind that are put in words, at most.
+/// The maximum number of described anomalies of each kind.
 const EXAMPLES_MAX: usize = 2;
 
 const STEPS_SHOWN_MAX: usize = 12;

@@ -1,24 +1,25 @@
-//! Keys whose states never return, such as a list's length. The states order the writers and the readers.
+//! Orders the readers and writers of keys whose states never repeat, such as a list's length.
 
 use crate::accesses::Accesses;
 use crate::anomaly::{Findings, Kind};
 use crate::graph::{Builder, Dependency};
 
-/// The writers of one key whose place is known: the state before each, and its transaction. Sorted.
-pub(crate) type Chain = Vec<(i64, usize)>;
+/// The writers of one key whose order is known, as sorted pairs of the previous state and the transaction.
+pub(crate) type WriterChain = Vec<(i64, usize)>;
 
-/// The writers of `key` whose results tell that they changed a unique state.
-pub(crate) fn of_results(accesses: &Accesses<'_>, key: usize) -> Chain {
+/// Returns the writers of `key` whose results show that they changed a state which occurs only once.
+pub(crate) fn from_results(accesses: &Accesses<'_>, key: usize) -> WriterChain {
     let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
-    let placed = writers.filter_map(|access| Some((access.found?, access.transaction)));
-    let mut chain: Chain = placed.filter(|&(state, _)| accesses.is_unique(key, state)).collect();
+    let placed = writers.filter_map(|access| Some((access.observed?, access.transaction)));
+    let mut chain: WriterChain =
+        placed.filter(|&(state, _)| accesses.is_unique_state(key, state)).collect();
     chain.sort_unstable();
     chain
 }
 
 /// Reports pairs of transactions that both changed the same state of `key`.
-pub(crate) fn check_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
-    for pair in of_results(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
+pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
+    for pair in from_results(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         findings.add(Kind::LostUpdate, |names| {
             let (one, other) = (names.transaction(pair[0].1), names.transaction(pair[1].1));
             let key = names.key(key);
@@ -27,8 +28,8 @@ pub(crate) fn check_updates(accesses: &Accesses<'_>, key: usize, findings: &mut 
     }
 }
 
-/// Orders the writers of `chain`, and puts each reader of `key` between two of them. The junction `beyond`
-/// follows them all.
+/// Adds edges that order the writers of `chain`, and put each reader of `key` between two of them. The auxiliary node
+/// `beyond` follows them all.
 pub(crate) fn link(
     accesses: &Accesses<'_>,
     key: usize,
@@ -41,7 +42,7 @@ pub(crate) fn link(
         graph.add(earlier, later, Dependency::WriteWrite, key);
     }
     for access in accesses.of_key(key) {
-        let (reader, Some(found)) = (access.transaction, access.found) else { continue };
+        let (reader, Some(found)) = (access.transaction, access.observed) else { continue };
         let seen = chain.partition_point(|&(before, _)| before < found);
         if let Some(&(_, writer)) = chain[..seen].last() {
             graph.add(writer, reader, Dependency::WriteRead, key);

@@ -1,4 +1,4 @@
-//! Which transactions are worth trying next.
+//! Chooses the transactions that the search tries next.
 //!
 //! Of the remaining transactions, the one that ended first is *due*, and only those that began by then can
 //! precede it. Among them, a set is grown from the due one. For a member with an obstacle it takes in all that
@@ -12,23 +12,23 @@ use crate::schedule::{Obstacle, Role, Schedule};
 
 /// Scratch space that is kept between calls, so that one call costs only what it looks at.
 #[derive(Default)]
-pub(crate) struct Choices {
-    /// Counts the calls. A mark that equals it was made in this call.
+pub(crate) struct CandidateFinder {
+    /// The number of the current call to `list`. A mark with this value was set in this call.
     round: u64,
-    /// By transaction: it is in `members`.
+    /// For each transaction, the last `round` in which it was added to `members`.
     member_marks: Vec<u64>,
-    /// By key and role: those accesses were taken in.
+    /// For each key and role, the last `round` in which its accesses were added to `members`.
     key_marks: Vec<[u64; 2]>,
     members: Vec<usize>,
-    /// The end of the due transaction.
+    /// The earliest end time among the remaining transactions.
     deadline: u64,
-    /// The keys on which the last call met an obstacle.
-    pub(crate) obstructed: Vec<usize>,
-    /// The work done. It only grows.
+    /// The keys that blocked a transaction in the last call to `list`.
+    pub(crate) blocking_keys: Vec<usize>,
+    /// The cumulative number of work steps.
     pub(crate) steps: u64,
 }
 
-impl Choices {
+impl CandidateFinder {
     pub(crate) fn new(schedule: &Schedule<'_>) -> Self {
         let history = schedule.accesses.history;
         Self {
@@ -44,24 +44,24 @@ impl Choices {
         self.round += 1;
         self.deadline = accesses.history.records[due].end;
         self.members.clear();
-        self.obstructed.clear();
-        self.take(schedule, due);
+        self.blocking_keys.clear();
+        self.add_member(schedule, due);
         let (mut possible, mut looked_at) = (Vec::new(), 0);
         while let Some(&member) = self.members.get(looked_at) {
             looked_at += 1;
             self.steps += accesses.indexes(member).len() as u64;
             match schedule.obstacle(member) {
-                Some(Obstacle::Predecessor) => self.take_predecessor(schedule, member),
+                Some(Obstacle::Predecessor) => self.add_predecessor(schedule, member),
                 Some(Obstacle::Key(key, role)) => {
-                    self.obstructed.push(key);
-                    self.take_key(schedule, key, role);
+                    self.blocking_keys.push(key);
+                    self.add_key_accessors(schedule, key, role);
                 }
-                None if schedule.is_harmless(member) => return vec![member],
+                None if schedule.is_safe_to_place(member) => return vec![member],
                 None => {
                     possible.push(member);
                     for access in accesses.of_transaction(member) {
-                        for &role in schedule.rivals(access) {
-                            self.take_key(schedule, access.key, role);
+                        for &role in schedule.conflicting_roles(access) {
+                            self.add_key_accessors(schedule, access.key, role);
                         }
                     }
                 }
@@ -71,8 +71,8 @@ impl Choices {
         possible
     }
 
-    /// The lowest is tried first: transactions that are known to have committed, by their end, and then the
-    /// others, by how many of their effects a reader is waiting for, the latest first.
+    /// Returns a sort key; lowest is tried first. Transactions known to have committed come first, by end time. The
+    /// others follow by how many of their effects a reader needs, and then latest first.
     fn rank(&mut self, schedule: &Schedule<'_>, transaction: usize) -> (usize, u64) {
         let records = &schedule.accesses.history.records;
         if schedule.accesses.is_committed[transaction] {
@@ -83,14 +83,14 @@ impl Choices {
             let readers = schedule.remaining(access.key, Role::Reader);
             readers.take_while(|it| records[it.transaction].start <= self.deadline).any(|reader| {
                 self.steps += 1;
-                reader.found == state
+                reader.observed == state
             })
         });
         (usize::MAX - awaited.count(), u64::MAX - records[transaction].start)
     }
 
-    /// Takes in one transaction that the graph puts before `node`.
-    fn take_predecessor(&mut self, schedule: &Schedule<'_>, mut node: usize) {
+    /// Adds one unplaced predecessor of `node` to `members`.
+    fn add_predecessor(&mut self, schedule: &Schedule<'_>, mut node: usize) {
         loop {
             let predecessors = schedule.graph.predecessors(node);
             let at = predecessors.iter().position(|&it| !schedule.is_placed[it as usize]);
@@ -98,24 +98,24 @@ impl Choices {
             self.steps += at as u64 + 1;
             node = predecessors[at] as usize;
             if !schedule.graph.is_junction(node) {
-                self.take(schedule, node);
+                self.add_member(schedule, node);
                 return;
             }
         }
     }
 
-    fn take_key(&mut self, schedule: &Schedule<'_>, key: usize, role: Role) {
+    fn add_key_accessors(&mut self, schedule: &Schedule<'_>, key: usize, role: Role) {
         if std::mem::replace(&mut self.key_marks[key][role as usize], self.round) != self.round {
             for access in schedule.remaining(key, role) {
-                if !self.take(schedule, access.transaction) {
+                if !self.add_member(schedule, access.transaction) {
                     break;
                 }
             }
         }
     }
 
-    /// Returns whether `transaction` began early enough to be a member.
-    fn take(&mut self, schedule: &Schedule<'_>, transaction: usize) -> bool {
+    /// Adds `transaction` to `members` if it started early enough, and returns whether it did.
+    fn add_member(&mut self, schedule: &Schedule<'_>, transaction: usize) -> bool {
         self.steps += 1;
         let is_early = schedule.accesses.history.records[transaction].start <= self.deadline;
         if is_early

@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use crate::accesses::{Access, Accesses, Effect};
 use crate::anomaly::{Findings, Kind};
-use crate::history::{History, Usage};
+use crate::history::{History, KeyType};
 
-/// What one transaction found in a counter, or in a sum of counters, and what it added.
+/// One transaction's observed value of, and increment to, a counter or a sum of counters.
 #[derive(Clone, Copy)]
 struct Entry {
     transaction: usize,
-    found: Option<i128>,
-    by: i128,
+    observed: Option<i128>,
+    delta: i128,
 }
 
 /// Reports values of the counter `key` that are out of bounds.
@@ -32,7 +32,7 @@ pub(crate) fn check(accesses: &Accesses<'_>, key: usize, findings: &mut Findings
 /// Reports transactions that saw all counters of a bank, and a sum that is out of bounds. A *bank* is a set
 /// of counters that transfers connect.
 pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>) {
-    let banks = banks(accesses);
+    let banks = group_by_transfers(accesses);
     let mut sizes = vec![0_usize; banks.len()];
     for &bank in &banks {
         sizes[bank] += 1;
@@ -44,10 +44,10 @@ pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>)
         own.sort_by_key(|access| banks[access.key]);
         for accounts in own.chunk_by(|one, other| banks[one.key] == banks[other.key]) {
             let (bank, entries) = (banks[accounts[0].key], accounts.iter().map(|it| entry(it)));
-            let found: Option<i128> = entries.clone().map(|it| it.found).sum();
+            let found: Option<i128> = entries.clone().map(|it| it.observed).sum();
             let found = found.filter(|_| accounts.len() == sizes[bank]);
-            let by = entries.map(|it| it.by).sum();
-            ledgers.entry(bank).or_default().push(Entry { transaction, found, by });
+            let delta = entries.map(|it| it.delta).sum();
+            ledgers.entry(bank).or_default().push(Entry { transaction, observed: found, delta });
         }
     }
     for (bank, entries) in ledgers {
@@ -66,11 +66,15 @@ pub(crate) fn check_totals(accesses: &Accesses<'_>, findings: &mut Findings<'_>)
 
 fn entry(access: &Access) -> Entry {
     let by = if let Some(Effect::Add { by }) = access.effect { by } else { 0 };
-    Entry { transaction: access.transaction, found: access.found.map(i128::from), by: by.into() }
+    Entry {
+        transaction: access.transaction,
+        observed: access.observed.map(i128::from),
+        delta: by.into(),
+    }
 }
 
-/// For each key, the first key of its bank. A transfer is a transaction whose increments add up to 0.
-fn banks(accesses: &Accesses<'_>) -> Vec<usize> {
+/// Maps each key to the first key of its bank: the counters connected by transfers, whose increments sum to 0.
+fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
     fn root(parents: &mut [usize], mut key: usize) -> usize {
         while parents[key] != key {
             parents[key] = parents[parents[key]];
@@ -82,8 +86,8 @@ fn banks(accesses: &Accesses<'_>) -> Vec<usize> {
     let mut parents: Vec<usize> = (0..keys.len()).collect();
     for &transaction in &accesses.by_start {
         let own = accesses.of_transaction(transaction).iter();
-        let changed = own.filter(|it| keys[it.key].usage == Usage::Counter && it.effect.is_some());
-        if changed.clone().map(|it| entry(it).by).sum::<i128>() == 0 {
+        let changed = own.filter(|it| keys[it.key].kind == KeyType::Counter && it.effect.is_some());
+        if changed.clone().map(|it| entry(it).delta).sum::<i128>() == 0 {
             for (one, other) in changed.clone().zip(changed.skip(1)) {
                 let (one, other) = (root(&mut parents, one.key), root(&mut parents, other.key));
                 parents[one.max(other)] = one.min(other);
@@ -93,18 +97,18 @@ fn banks(accesses: &Accesses<'_>) -> Vec<usize> {
     (0..keys.len()).map(|key| root(&mut parents, key)).collect()
 }
 
-/// Each reader whose value is impossible, that value, and the possible ones.
+/// Returns each reader that saw an impossible value, with that value and the possible range.
 fn out_of_bounds(history: &History, entries: &[Entry]) -> Vec<(usize, i128, Bounds)> {
     let record = |entry: &Entry| &history.records[entry.transaction];
-    let begun = Sums::new(entries, |entry| record(entry).start);
-    let ended = Sums::new(entries, |entry| record(entry).deadline());
+    let begun = PrefixSums::new(entries, |entry| record(entry).start);
+    let ended = PrefixSums::new(entries, |entry| record(entry).deadline());
     let impossible = entries.iter().filter_map(|entry| {
-        let found = entry.found?;
+        let found = entry.observed?;
         let may = begun.sum_while(|start| start <= record(entry).end);
         let must = ended.sum_while(|end| end < record(entry).start);
-        // `may` includes the reader's own increment, which comes after what it found.
-        let low = must.up + may.down - entry.by.min(0);
-        let high = must.down + may.up - entry.by.max(0);
+        // Subtract the reader's own increment from `may`, because the reader observed the value before incrementing it.
+        let low = must.positive + may.negative - entry.delta.min(0);
+        let high = must.negative + may.positive - entry.delta.max(0);
         (found < low || high < found).then_some((entry.transaction, found, Bounds { low, high }))
     });
     impossible.collect()
@@ -122,23 +126,23 @@ impl std::fmt::Display for Bounds {
     }
 }
 
-/// The positive and the negative increments, added apart.
+/// The separate sums of the positive and the negative increments.
 #[derive(Clone, Copy, Default)]
 struct Sum {
-    up: i128,
-    down: i128,
+    positive: i128,
+    negative: i128,
 }
 
 /// Times in order, each with the sum of the increments up to it.
-struct Sums(Vec<(u64, Sum)>);
+struct PrefixSums(Vec<(u64, Sum)>);
 
-impl Sums {
+impl PrefixSums {
     fn new(entries: &[Entry], time: impl Fn(&Entry) -> u64) -> Self {
         let mut timed: Vec<(u64, i128)> =
-            entries.iter().filter(|it| it.by != 0).map(|it| (time(it), it.by)).collect();
+            entries.iter().filter(|it| it.delta != 0).map(|it| (time(it), it.delta)).collect();
         timed.sort_unstable();
         let sums = timed.into_iter().scan(Sum::default(), |sum, (time, by)| {
-            *sum = Sum { up: sum.up + by.max(0), down: sum.down + by.min(0) };
+            *sum = Sum { positive: sum.positive + by.max(0), negative: sum.negative + by.min(0) };
             Some((time, *sum))
         });
         Self(sums.collect())

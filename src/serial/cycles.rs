@@ -16,7 +16,7 @@ pub(crate) fn find(graph: &Graph) -> Vec<Vec<Edge>> {
         return cycles;
     }
     let mut is_explained = vec![false; graph.nodes];
-    let mut walk = Walk { graph, marks: vec![Mark::Outside; graph.nodes], steps: 0 };
+    let mut walk = CycleSearch { graph, marks: vec![Mark::Outside; graph.nodes], steps: 0 };
     for last in [WriteWrite, WriteRead, ReadWrite, RealTime] {
         let mut components = components(graph, last);
         components.retain(|nodes| !nodes.iter().any(|&node| is_explained[node]));
@@ -38,7 +38,7 @@ pub(crate) fn find(graph: &Graph) -> Vec<Vec<Edge>> {
 fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
     const NEW: usize = 0;
     const DONE: usize = usize::MAX;
-    // For a node in `open`: the lowest position there, from 1, that it is known to reach.
+    // Tarjan's lowlink: for each node in `open`, the lowest 1-based position in `open` that it is known to reach.
     let mut lowest = vec![NEW; graph.nodes];
     let (mut open, mut path, mut found) = (Vec::new(), Vec::new(), Vec::new());
     for root in 0..graph.nodes {
@@ -51,7 +51,7 @@ fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
             }
             let Some((node, position, edges)) = path.last_mut() else { break };
             match edges.split_first().filter(|(edge, _)| edge.dependency <= last) {
-                // The edge stays, and is looked at again on the way back.
+                // Do not consume the edge, because it is examined again after the child returns.
                 Some((edge, _)) if lowest[edge.to()] == NEW => entered = Some(edge.to()),
                 Some((edge, rest)) => {
                     lowest[*node] = lowest[*node].min(lowest[edge.to()]);
@@ -78,9 +78,9 @@ fn components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
 }
 
 /// Breadth-first searches within one component at a time.
-struct Walk<'a> {
+struct CycleSearch<'a> {
     graph: &'a Graph,
-    /// By node. Between two components, all are `Outside`.
+    /// The search state of each node. All are `Outside` between two components.
     marks: Vec<Mark<'a>>,
     /// Edges followed in this component.
     steps: usize,
@@ -93,7 +93,7 @@ enum Mark<'a> {
     ReachedBy(&'a Edge),
 }
 
-impl<'a> Walk<'a> {
+impl<'a> CycleSearch<'a> {
     /// The shortest cycle through any of the first transactions of a component. Trying all could be quadratic.
     fn short_cycle(&mut self, nodes: &[usize], last: Dependency) -> Vec<Edge> {
         let graph = self.graph;
@@ -133,7 +133,7 @@ impl<'a> Walk<'a> {
                 if matches!(self.marks[edge.to()], Mark::Unreached) {
                     self.marks[edge.to()] = Mark::ReachedBy(edge);
                     reached.push(edge.to());
-                    // A junction adds nothing to the length.
+                    // An auxiliary junction node does not count towards the cycle's length.
                     if graph.is_junction(edge.to()) {
                         queue.push_front((edge.to(), distance));
                     } else {
@@ -161,9 +161,9 @@ fn length(graph: &Graph, cycle: &[Edge]) -> usize {
     cycle.iter().filter(|edge| !graph.is_junction(edge.from())).count()
 }
 
-/// Components that are explained for each kind of dependency, at most.
+/// The maximum number of components that are explained for each kind of dependency.
 const COMPONENTS_MAX: usize = 100;
 
-/// What may be spent on a shorter cycle in one component.
+/// The step budget for finding a shorter cycle in one component: a base amount, plus an amount per node.
 const STEPS_MIN: usize = 100_000;
 const STEPS_PER_NODE: usize = 20;

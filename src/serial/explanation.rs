@@ -1,9 +1,9 @@
-//! A cycle's name, and its steps in words.
+//! Classifies a dependency cycle, and describes its edges.
 
-use crate::anomaly::{Findings, Kind, Names};
+use crate::anomaly::{Findings, Kind, Labels};
 use crate::graph::{Dependency, Edge, Evidence, Graph};
 
-/// One transaction precedes another: an edge, or a path through junctions.
+/// A dependency between two transactions: one edge, or a path through auxiliary junction nodes.
 struct Link {
     from: usize,
     to: usize,
@@ -21,13 +21,13 @@ pub(crate) fn report(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>)
         Link { from: first.from(), to: last.to(), dependency, key: first.key(), evidence }
     };
     let links: Vec<Link> = paths.map(link).collect();
-    findings.add(kind(&links), |names| {
+    findings.add(classify(&links), |names| {
         let shown = &links[..links.len().min(LINKS_SHOWN_MAX)];
-        // The cycle's own transactions get the first numbers.
+        // Label the cycle's transactions first, so that they get the lowest numbers in the report.
         for link in shown {
             names.transaction(link.from);
         }
-        let mut text: Vec<String> = shown.iter().map(|link| sentence(link, names)).collect();
+        let mut text: Vec<String> = shown.iter().map(|link| describe_link(link, names)).collect();
         if shown.len() < links.len() {
             text.push(format!("{} more steps lead back to T1.", links.len() - shown.len()));
         }
@@ -35,7 +35,7 @@ pub(crate) fn report(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>)
     });
 }
 
-fn kind(links: &[Link]) -> Kind {
+fn classify(links: &[Link]) -> Kind {
     let count = |dependency| links.iter().filter(|link| link.dependency == dependency).count();
     let (missed, seen) = (count(Dependency::ReadWrite), count(Dependency::WriteRead));
     let is_timed = count(Dependency::RealTime) > 0;
@@ -58,14 +58,14 @@ fn kind(links: &[Link]) -> Kind {
     }
 }
 
-fn sentence(link: &Link, names: &mut Names<'_>) -> String {
+fn describe_link(link: &Link, names: &mut Labels<'_>) -> String {
     let (from, to) = (names.transaction(link.from), names.transaction(link.to));
     let reason = match link.dependency {
         Dependency::WriteWrite => format!("{to} wrote {} after {from} did", names.key(link.key)),
         Dependency::WriteRead => format!("{to} saw {from}'s write to {}", names.key(link.key)),
         Dependency::ReadWrite => format!("{from} missed {to}'s write to {}", names.key(link.key)),
         Dependency::RealTime => format!("{from} ended before {to} began"),
-        Dependency::Onward => unreachable!("a link begins at a transaction"),
+        Dependency::FromJunction => unreachable!("a link begins at a transaction"),
     };
     let evidence = link.evidence.map(|evidence| {
         format!("\n  {to}'s value is the newer one: {}.", justification(evidence, link, names))
@@ -73,7 +73,7 @@ fn sentence(link: &Link, names: &mut Names<'_>) -> String {
     format!("{from} precedes {to}, because {reason}.{}", evidence.unwrap_or_default())
 }
 
-fn justification(evidence: Evidence, link: &Link, names: &mut Names<'_>) -> String {
+fn justification(evidence: Evidence, link: &Link, names: &mut Labels<'_>) -> String {
     match evidence {
         Evidence::Time { ended, began } => {
             let deed = if began == link.to { "wrote" } else { "read" };

@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::history::InputError;
 use crate::transaction::{Operation, Outcome, Transaction, Value};
 
-/// The first line of a file.
+/// The first line of a history file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Header {
@@ -17,50 +17,53 @@ pub struct Header {
 
 impl Header {
     /// Whether a file that begins with `line` is meant to hold transactions, even if it lacks its header.
-    pub fn is_meant(line: &str) -> bool {
-        !line.contains("\"sunstar_history\"") && (line.contains(MARK) || line.contains("\"ops\""))
+    pub fn is_transaction_file(line: &str) -> bool {
+        !line.contains("\"sunstar_history\"")
+            && (line.contains(VERSION_FIELD) || line.contains("\"ops\""))
     }
 
-    /// Reads a first line.
+    /// Parses a header line.
     ///
     /// # Errors
-    /// If it is no header, or one of another version.
+    /// If the line is not a header, or has another version.
     pub fn from_json(line: &str) -> Result<Self, InputError> {
         const REMEDY: &str = r#"begin the file with the line {"sunstar_transactions":1}"#;
-        let mut fields = object(line)?;
-        match fields.remove(MARK) {
+        let mut fields = parse_object(line)?;
+        match fields.remove(VERSION_FIELD) {
             None => return Err(InputError::new("the header is missing", REMEDY)),
             Some(version) if version == VERSION => {}
             Some(version) => {
-                let cause = format!("the format has version {}", shown(&version));
+                let cause = format!("the format has version {}", excerpt(&version));
                 return Err(InputError::new(cause, "this checker reads only version 1"));
             }
         }
         let clock = match fields.remove("clock") {
             None => None,
             Some(Json::String(clock)) => Some(clock),
-            Some(other) => return Err(wrong("`clock`", &other, "give a string, or leave it out")),
+            Some(other) => {
+                return Err(invalid("`clock`", &other, "give a string, or leave it out"));
+            }
         };
-        refuse_others(&fields, "a header has only `sunstar_transactions` and `clock`")?;
+        deny_unknown(&fields, "a header has only `sunstar_transactions` and `clock`")?;
         Ok(Self { clock })
     }
 
-    /// Its line, without the line break.
+    /// Encodes the header as a JSON line, without the line break.
     pub fn to_json(&self) -> String {
         let clock = self.clock.as_ref().map(|clock| format!(",\"clock\":{}", json!(clock)));
-        format!("{{\"{MARK}\":{VERSION}{}}}", clock.unwrap_or_default())
+        format!("{{\"{VERSION_FIELD}\":{VERSION}{}}}", clock.unwrap_or_default())
     }
 }
 
 impl Transaction {
-    /// Reads any line but the first.
+    /// Parses a transaction line.
     ///
     /// # Errors
-    /// If it is not a transaction.
+    /// If the line is not a valid transaction.
     pub fn from_json(line: &str) -> Result<Self, InputError> {
         const FIELDS: &str = "a transaction has `client`, `start`, `end`, `outcome` and `ops`";
-        let mut fields = object(line)?;
-        if fields.contains_key(MARK) {
+        let mut fields = parse_object(line)?;
+        if fields.contains_key(VERSION_FIELD) {
             let remedy = "write it only once, and name several files one by one";
             return Err(InputError::new("this is a second header", remedy));
         }
@@ -69,12 +72,12 @@ impl Transaction {
                 let missing = || InputError::new(format!("`{name}` is missing"), FIELDS);
                 fields.remove(name).ok_or_else(missing)
             });
-        refuse_others(&fields, FIELDS)?;
+        deny_unknown(&fields, FIELDS)?;
         let outcome = outcome?;
         let outcome = [Outcome::Ok, Outcome::Failed, Outcome::Unknown]
             .into_iter()
             .find(|it| outcome == it.name())
-            .ok_or_else(|| wrong("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#))?;
+            .ok_or_else(|| invalid("`outcome`", &outcome, r#"give "ok", "failed" or "unknown""#))?;
         let start = time("`start`", &start?)?;
         let end = match end {
             Err(_) | Ok(Json::Null) if outcome != Outcome::Ok => start,
@@ -82,19 +85,19 @@ impl Transaction {
         };
         let operations = match operations? {
             Json::Array(operations) => operations,
-            other => return Err(wrong("`ops`", &other, "give an array of operations")),
+            other => return Err(invalid("`ops`", &other, "give an array of operations")),
         };
         let operations = (1..).zip(&operations).filter_map(|(number, it)| {
             let located = |error: InputError| {
                 InputError::new(format!("in operation {number}, {}", error.cause), error.remedy)
             };
-            operation(it, outcome).map_err(located).transpose()
+            parse_operation(it, outcome).map_err(located).transpose()
         });
         let operations = operations.collect::<Result<_, _>>()?;
         Ok(Self { client: value("`client`", &client?)?, start, end, outcome, operations })
     }
 
-    /// Its line, without the line break.
+    /// Encodes the transaction as a JSON line, without the line break.
     pub fn to_json(&self) -> String {
         let operations = self.operations.iter().map(|operation| {
             let key = to_json(operation.key());
@@ -119,10 +122,10 @@ impl Transaction {
     }
 }
 
-/// Returns nothing for a read whose result does not count.
-fn operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, InputError> {
+/// Parses an operation. Returns `None` for a read in a transaction that did not succeed.
+fn parse_operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, InputError> {
     const FORMS: &str = r#"give ["append",KEY,VALUE], ["write",KEY,VALUE], ["read",KEY,RESULT], ["increment",KEY,BY] or ["increment",KEY,BY,RESULT]"#;
-    let malformed = || InputError::new(format!("{} is no operation", shown(json)), FORMS);
+    let malformed = || InputError::new(format!("{} is no operation", excerpt(json)), FORMS);
     let Some([Json::String(name), key, rest @ ..]) = json.as_array().map(Vec::as_slice) else {
         return Err(malformed());
     };
@@ -152,11 +155,11 @@ fn operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, InputEr
     }))
 }
 
-fn object(line: &str) -> Result<Map<String, Json>, InputError> {
+fn parse_object(line: &str) -> Result<Map<String, Json>, InputError> {
     const REMEDY: &str = "write one JSON object on each line, and only one thread at a time";
     match serde_json::from_str(line) {
         Ok(Json::Object(fields)) => Ok(fields),
-        Ok(other) => Err(wrong("the line", &other, REMEDY)),
+        Ok(other) => Err(invalid("the line", &other, REMEDY)),
         Err(error) if error.is_eof() => Err(InputError::new(
             "the line is cut short",
             "write each transaction on one line, and flush the file before the client exits",
@@ -168,7 +171,7 @@ fn object(line: &str) -> Result<Map<String, Json>, InputError> {
     }
 }
 
-fn refuse_others(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), InputError> {
+fn deny_unknown(fields: &Map<String, Json>, remedy: &'static str) -> Result<(), InputError> {
     let unknown = |name| InputError::new(format!("the field `{name}` is unknown"), remedy);
     fields.keys().next().map_or(Ok(()), |name| Err(unknown(name)))
 }
@@ -176,19 +179,19 @@ fn refuse_others(fields: &Map<String, Json>, remedy: &'static str) -> Result<(),
 fn time(what: &str, json: &Json) -> Result<u64, InputError> {
     let remedy =
         "give a whole number that is not negative, such as a monotonic clock's nanoseconds";
-    json.as_u64().ok_or_else(|| wrong(what, json, remedy))
+    json.as_u64().ok_or_else(|| invalid(what, json, remedy))
 }
 
 fn integer(what: &str, json: &Json) -> Result<i64, InputError> {
     match value(what, json).map(Value::canonical) {
         Ok(Value::Integer(number)) => Ok(number),
-        _ => Err(wrong(what, json, "give a signed 64-bit integer")),
+        _ => Err(invalid(what, json, "give a signed 64-bit integer")),
     }
 }
 
 fn value(what: &str, json: &Json) -> Result<Value, InputError> {
     let value = json.as_str().map(Value::from).or_else(|| json.as_i64().map(Value::from));
-    value.ok_or_else(|| wrong(what, json, "give a string or a signed 64-bit integer"))
+    value.ok_or_else(|| invalid(what, json, "give a string or a signed 64-bit integer"))
 }
 
 fn to_json(value: &Value) -> Json {
@@ -198,11 +201,11 @@ fn to_json(value: &Value) -> Json {
     }
 }
 
-fn wrong(what: &str, json: &Json, remedy: &'static str) -> InputError {
-    InputError::new(format!("{what} is {}", shown(json)), remedy)
+fn invalid(what: &str, json: &Json, remedy: &'static str) -> InputError {
+    InputError::new(format!("{what} is {}", excerpt(json)), remedy)
 }
 
-fn shown(json: &Json) -> String {
+fn excerpt(json: &Json) -> String {
     let text = json.to_string();
     match text.char_indices().nth(CHARACTERS_SHOWN_MAX) {
         None => text,
@@ -210,8 +213,7 @@ fn shown(json: &Json) -> String {
     }
 }
 
-/// The field of the header that holds the version.
-const MARK: &str = "sunstar_transactions";
+const VERSION_FIELD: &str = "sunstar_transactions";
 
 const VERSION: u64 = 1;
 

@@ -1,23 +1,23 @@
-//! Which transaction must precede which.
+//! The dependency graph between transactions.
 //!
 //! The first nodes are the transactions. The others are *junctions*: where each of m transactions precedes
 //! each of n, a junction between them needs m + n edges instead of m × n.
 
 use crate::accesses::Accesses;
-use crate::history::narrow;
+use crate::history::to_u32;
 
 /// Why an edge exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Dependency {
-    /// The edge leaves a junction. The one that entered it says why.
-    Onward,
-    /// Both wrote the key, in this order.
+    /// The edge leaves an auxiliary junction node. The edge into that node has the actual dependency.
+    FromJunction,
+    /// The source transaction wrote the key before the target did.
     WriteWrite,
-    /// The second saw the first one's write.
+    /// The target transaction read the source's write.
     WriteRead,
-    /// The first did not see the second one's write.
+    /// The source transaction did not see the target's write (an anti-dependency).
     ReadWrite,
-    /// The first ended before the second began.
+    /// The source transaction ended before the target began.
     RealTime,
 }
 
@@ -34,9 +34,9 @@ pub(crate) enum Evidence {
 pub(crate) struct Edge {
     from: u32,
     to: u32,
-    /// Means nothing for real time.
+    /// The key that causes the dependency; unused for real-time edges.
     key: u32,
-    /// An index into the graph's evidence, or beyond it.
+    /// An index into the graph's `evidence`, or `u32::MAX` if there is none.
     evidence: u32,
     pub(crate) dependency: Dependency,
 }
@@ -55,7 +55,7 @@ impl Edge {
     }
 }
 
-/// A graph that still takes edges.
+/// A dependency graph under construction.
 pub(crate) struct Builder {
     transactions: usize,
     nodes: usize,
@@ -68,20 +68,20 @@ impl Builder {
         Self { transactions, nodes: transactions, edges: Vec::new(), evidence: Vec::new() }
     }
 
-    pub(crate) const fn junction(&mut self) -> usize {
+    pub(crate) const fn add_junction(&mut self) -> usize {
         self.nodes += 1;
         self.nodes - 1
     }
 
     pub(crate) fn add(&mut self, from: usize, to: usize, dependency: Dependency, key: usize) {
         assert_ne!(from, to, "{dependency:?} on key {key}");
-        let (from, to, key) = (narrow(from), narrow(to), narrow(key));
+        let (from, to, key) = (to_u32(from), to_u32(to), to_u32(key));
         self.edges.push(Edge { from, to, key, evidence: u32::MAX, dependency });
     }
 
     /// Attaches `evidence` to the edge that was added last.
-    pub(crate) fn justify(&mut self, evidence: Evidence) {
-        self.edges.last_mut().expect("an edge was added").evidence = narrow(self.evidence.len());
+    pub(crate) fn attach_evidence(&mut self, evidence: Evidence) {
+        self.edges.last_mut().expect("an edge was added").evidence = to_u32(self.evidence.len());
         self.evidence.push(evidence);
     }
 
@@ -94,9 +94,9 @@ impl Builder {
             let start = records[transaction].start;
             let count = running.iter().take_while(|&&it| records[it].end < start).count();
             if count > 0 {
-                let next = self.junction();
+                let next = self.add_junction();
                 if let Some(previous) = moment.replace(next) {
-                    self.add(previous, next, Dependency::Onward, 0);
+                    self.add(previous, next, Dependency::FromJunction, 0);
                 }
                 for &ended in &running[..count] {
                     self.add(ended, next, Dependency::RealTime, 0);
@@ -104,23 +104,23 @@ impl Builder {
                 running = &running[count..];
             }
             if let Some(moment) = moment {
-                self.add(moment, transaction, Dependency::Onward, 0);
+                self.add(moment, transaction, Dependency::FromJunction, 0);
             }
         }
     }
 
     pub(crate) fn finish(mut self) -> Graph {
-        // Of two edges between the same transactions, a report shows the first: the plainer dependency.
+        // Sort the simpler dependency first, because a report shows the first edge between two transactions.
         self.edges.sort_unstable_by_key(|edge| (edge.from, edge.dependency, edge.to, edge.key));
-        let out_firsts = firsts(self.nodes, self.edges.iter().map(Edge::from));
-        let in_firsts = firsts(self.nodes, self.edges.iter().map(Edge::to));
-        let (mut sources, mut free) = (vec![0; self.edges.len()], in_firsts.clone());
+        let out_offsets = edge_offsets(self.nodes, self.edges.iter().map(Edge::from));
+        let in_offsets = edge_offsets(self.nodes, self.edges.iter().map(Edge::to));
+        let (mut sources, mut free) = (vec![0; self.edges.len()], in_offsets.clone());
         for edge in &self.edges {
             sources[free[edge.to()] as usize] = edge.from;
             free[edge.to()] += 1;
         }
         let Self { transactions, nodes, edges, evidence } = self;
-        Graph { transactions, nodes, edges, out_firsts, sources, in_firsts, evidence }
+        Graph { transactions, nodes, edges, out_offsets, sources, in_offsets, evidence }
     }
 }
 
@@ -128,12 +128,12 @@ impl Builder {
 pub(crate) struct Graph {
     transactions: usize,
     pub(crate) nodes: usize,
-    /// Sorted by source. Those of node n begin at `out_firsts[n]`.
+    /// All edges, sorted by source. Those of node n begin at `out_offsets[n]`.
     edges: Vec<Edge>,
-    out_firsts: Vec<u32>,
-    /// The sources of all edges, sorted by target. Those of node n begin at `in_firsts[n]`.
+    out_offsets: Vec<u32>,
+    /// The sources of all edges, sorted by target. Those of node n begin at `in_offsets[n]`.
     sources: Vec<u32>,
-    in_firsts: Vec<u32>,
+    in_offsets: Vec<u32>,
     evidence: Vec<Evidence>,
 }
 
@@ -143,11 +143,11 @@ impl Graph {
     }
 
     pub(crate) fn edges_from(&self, node: usize) -> &[Edge] {
-        &self.edges[self.out_firsts[node] as usize..self.out_firsts[node + 1] as usize]
+        &self.edges[self.out_offsets[node] as usize..self.out_offsets[node + 1] as usize]
     }
 
     pub(crate) fn predecessors(&self, node: usize) -> &[u32] {
-        &self.sources[self.in_firsts[node] as usize..self.in_firsts[node + 1] as usize]
+        &self.sources[self.in_offsets[node] as usize..self.in_offsets[node + 1] as usize]
     }
 
     pub(crate) fn evidence(&self, edge: &Edge) -> Option<Evidence> {
@@ -155,8 +155,8 @@ impl Graph {
     }
 }
 
-/// For each node and one more, how many of `ends` are smaller.
-fn firsts(nodes: usize, ends: impl Iterator<Item = usize>) -> Vec<u32> {
+/// Returns the offset of each node's edges in an array sorted by `ends`, followed by the total count.
+fn edge_offsets(nodes: usize, ends: impl Iterator<Item = usize>) -> Vec<u32> {
     let mut firsts = vec![0; nodes + 1];
     for node in ends {
         firsts[node + 1] += 1;

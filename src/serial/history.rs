@@ -20,25 +20,25 @@ pub struct History {
     elements: Vec<u32>,
     key_numbers: Map<Value, usize>,
     item_numbers: Map<(usize, Value), usize>,
-    /// The sum of the sizes of all increments. It is bounded, so that no sum of them overflows.
-    increments_size: u64,
+    /// The sum of the absolute values of all increments. It is bounded, so that no sum of increments overflows.
+    abs_increment_sum: u64,
 }
 
-/// How much a history holds.
+/// The counts of a history's transactions, clients and keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
     /// Transactions of any outcome.
     pub transactions: usize,
-    /// Those that took effect.
+    /// The number of transactions that took effect.
     pub ok: usize,
-    /// Those that did not.
+    /// The number of transactions that did not take effect.
     pub failed: usize,
-    /// Those that may have.
+    /// The number of transactions with an unknown outcome.
     pub unknown: usize,
-    /// Different clients.
+    /// The number of distinct clients.
     pub clients: usize,
-    /// Different keys.
+    /// The number of distinct keys.
     pub keys: usize,
 }
 
@@ -47,9 +47,9 @@ pub struct Summary {
 #[error("{cause}: {remedy}")]
 #[non_exhaustive]
 pub struct InputError {
-    /// What is wrong.
+    /// The problem with the input.
     pub cause: String,
-    /// What to do about it.
+    /// Advice on how to fix the input.
     pub remedy: &'static str,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// The time by which it had taken effect, if it ever did.
+    /// Returns the latest time at which the transaction can have taken effect.
     pub(crate) fn deadline(&self) -> u64 {
         if self.outcome == Outcome::Ok { self.end } else { u64::MAX }
     }
@@ -78,18 +78,18 @@ impl Record {
 #[derive(Debug)]
 pub(crate) struct Key {
     pub(crate) name: Value,
-    pub(crate) usage: Usage,
-    /// The item that stands for no value.
-    pub(crate) absent: usize,
+    pub(crate) kind: KeyType,
+    /// The ID of the value that represents this key's absence.
+    pub(crate) nil_id: usize,
 }
 
-/// What the operations so far show a key to be.
+/// A key's type, as inferred from the operations so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Usage {
-    /// It was only found absent.
-    Any,
-    /// It was only read, and is no list.
-    Single,
+pub(crate) enum KeyType {
+    /// The key has only been read as absent.
+    Unknown,
+    /// The key has only been read, and is not a list.
+    Scalar,
     List,
     Register,
     Counter,
@@ -98,7 +98,7 @@ pub(crate) enum Usage {
 #[derive(Debug)]
 pub(crate) struct Item {
     pub(crate) value: Option<Value>,
-    /// Whether a transaction that did not fail appends it.
+    /// Whether a transaction that did not fail appends this value.
     is_appended: bool,
 }
 
@@ -108,7 +108,7 @@ pub(crate) struct Step {
     pub(crate) action: Action,
 }
 
-/// An [`Operation`] with items for values. Only transactions that are ok keep their results.
+/// An [`Operation`] with interned values. Only successful transactions keep their results.
 #[derive(Debug)]
 pub(crate) enum Action {
     Append(usize),
@@ -134,7 +134,7 @@ impl History {
         for operation in operations {
             let is_read = matches!(operation, Operation::Read { .. } | Operation::ReadList { .. });
             if outcome == Outcome::Ok || !is_read {
-                let step = self.step(operation, outcome)?;
+                let step = self.intern(operation, outcome)?;
                 self.steps.push(step);
             }
         }
@@ -142,7 +142,7 @@ impl History {
         Ok(())
     }
 
-    /// Counts what it holds.
+    /// Counts the history's transactions, clients and keys.
     pub fn summary(&self) -> Summary {
         let count = |outcome| self.records.iter().filter(|it| it.outcome == outcome).count();
         Summary {
@@ -164,7 +164,7 @@ impl History {
     }
 
     /// The value of a counter that was read as `item`, unless that is no number.
-    pub(crate) fn number(&self, item: usize) -> Option<i64> {
+    pub(crate) fn counter_value(&self, item: usize) -> Option<i64> {
         match self.items[item].value {
             None => Some(0),
             Some(Value::Integer(number)) => Some(number),
@@ -172,58 +172,62 @@ impl History {
         }
     }
 
-    fn step(&mut self, operation: Operation, outcome: Outcome) -> Result<Step, InputError> {
-        let key = self.key(operation.key().clone());
+    fn intern(&mut self, operation: Operation, outcome: Outcome) -> Result<Step, InputError> {
+        let key = self.intern_key(operation.key().clone());
         let (usage, action) = match operation {
             Operation::Append { value, .. } => {
-                let item = self.item(key, Some(value));
+                let item = self.intern_item(key, Some(value));
                 if outcome != Outcome::Failed {
-                    self.note_append(key, item)?;
+                    self.record_append(key, item)?;
                 }
-                (Usage::List, Action::Append(item))
+                (KeyType::List, Action::Append(item))
             }
             Operation::Write { value, .. } => {
-                (Usage::Register, Action::Write(self.item(key, value)))
+                (KeyType::Register, Action::Write(self.intern_item(key, value)))
             }
             Operation::Increment { by, result, .. } => {
-                self.note_increment(by)?;
+                self.record_increment(by)?;
                 let result = result.filter(|_| outcome == Outcome::Ok);
-                (Usage::Counter, Action::Increment { by, result })
+                (KeyType::Counter, Action::Increment { by, result })
             }
             Operation::Read { value, .. } => {
-                let usage = if value.is_some() { Usage::Single } else { Usage::Any };
-                (usage, Action::Read(self.item(key, value)))
+                let usage = if value.is_some() { KeyType::Scalar } else { KeyType::Unknown };
+                (usage, Action::Read(self.intern_item(key, value)))
             }
             Operation::ReadList { values, .. } => {
                 let first = self.elements.len();
                 for value in values {
-                    let item = self.item(key, Some(value));
-                    self.elements.push(narrow(item));
+                    let item = self.intern_item(key, Some(value));
+                    self.elements.push(to_u32(item));
                 }
-                (Usage::List, Action::ReadList(first..self.elements.len()))
+                (KeyType::List, Action::ReadList(first..self.elements.len()))
             }
         };
-        self.note_usage(key, usage)?;
+        self.infer_type(key, usage)?;
         Ok(Step { key, action })
     }
 
-    fn key(&mut self, name: Value) -> usize {
+    fn intern_key(&mut self, name: Value) -> usize {
         *self.key_numbers.entry(name.canonical()).or_insert_with_key(|name| {
-            self.keys.push(Key { name: name.clone(), usage: Usage::Any, absent: self.items.len() });
+            self.keys.push(Key {
+                name: name.clone(),
+                kind: KeyType::Unknown,
+                nil_id: self.items.len(),
+            });
             self.items.push(Item { value: None, is_appended: false });
             self.keys.len() - 1
         })
     }
 
-    fn item(&mut self, key: usize, value: Option<Value>) -> usize {
-        let Some(value) = value else { return self.keys[key].absent };
+    fn intern_item(&mut self, key: usize, value: Option<Value>) -> usize {
+        let Some(value) = value else { return self.keys[key].nil_id };
         *self.item_numbers.entry((key, value.canonical())).or_insert_with_key(|(_, value)| {
             self.items.push(Item { value: Some(value.clone()), is_appended: false });
             self.items.len() - 1
         })
     }
 
-    fn note_append(&mut self, key: usize, item: usize) -> Result<(), InputError> {
+    fn record_append(&mut self, key: usize, item: usize) -> Result<(), InputError> {
         let Item { value, is_appended } = &mut self.items[item];
         if std::mem::replace(is_appended, true) {
             let value = value.as_ref().expect("an element is a value");
@@ -235,20 +239,22 @@ impl History {
         Ok(())
     }
 
-    fn note_increment(&mut self, by: i64) -> Result<(), InputError> {
-        self.increments_size = self.increments_size.saturating_add(by.unsigned_abs());
-        if self.increments_size > INCREMENTS_SIZE_MAX {
+    fn record_increment(&mut self, by: i64) -> Result<(), InputError> {
+        self.abs_increment_sum = self.abs_increment_sum.saturating_add(by.unsigned_abs());
+        if self.abs_increment_sum > ABS_INCREMENT_SUM_MAX {
             let cause = "the sizes of all increments add up to more than 2^61";
             return Err(InputError::new(cause, "use smaller increments"));
         }
         Ok(())
     }
 
-    fn note_usage(&mut self, key: usize, new: Usage) -> Result<(), InputError> {
-        let Key { name, usage, .. } = &mut self.keys[key];
-        match (*usage, new) {
-            (Usage::Any, _) | (Usage::Single, Usage::Register | Usage::Counter) => *usage = new,
-            (_, Usage::Any) | (Usage::Register | Usage::Counter, Usage::Single) => {}
+    fn infer_type(&mut self, key: usize, new: KeyType) -> Result<(), InputError> {
+        let Key { name, kind, .. } = &mut self.keys[key];
+        match (*kind, new) {
+            (KeyType::Unknown, _) | (KeyType::Scalar, KeyType::Register | KeyType::Counter) => {
+                *kind = new
+            }
+            (_, KeyType::Unknown) | (KeyType::Register | KeyType::Counter, KeyType::Scalar) => {}
             (old, _) if old == new => {}
             (old, _) => {
                 return Err(InputError::new(
@@ -262,10 +268,10 @@ impl History {
     }
 }
 
-impl Usage {
+impl KeyType {
     const fn name(self) -> &'static str {
         match self {
-            Self::Any | Self::Single => "a single value",
+            Self::Unknown | Self::Scalar => "a single value",
             Self::List => "a list",
             Self::Register => "a register",
             Self::Counter => "a counter",
@@ -273,9 +279,9 @@ impl Usage {
     }
 }
 
-/// An index in half the space, for the largest arrays.
-pub(crate) fn narrow(index: usize) -> u32 {
+/// Converts an index to `u32`, which halves the size of the largest arrays.
+pub(crate) fn to_u32(index: usize) -> u32 {
     u32::try_from(index).expect("a history in memory has fewer than 2^32 parts")
 }
 
-const INCREMENTS_SIZE_MAX: u64 = 1 << 61;
+const ABS_INCREMENT_SUM_MAX: u64 = 1 << 61;

@@ -1,4 +1,4 @@
-//! Whether transactions over several keys were strictly serializable.
+//! Checks whether transactions over several keys were strictly serializable.
 //!
 //! They were if one order of them explains every result, and puts a transaction that ended before another
 //! began first. A failed transaction is not in that order. One of unknown outcome may be anywhere after its
@@ -11,10 +11,10 @@
 //!                └──────────────────┴─ Verdict::Violated ─┴────────┘└─ out of steps: Verdict::Undecided
 //! ```
 //!
-//! The graph holds only edges that every valid order obeys, so a cycle is a proof. The absence of a cycle is
-//! none: the search has to find an order, and the replay executes it. For lists the graph leaves no choice
-//! that matters, so they are always decided, in O(n log n). In general the problem is NP-complete, and the
-//! search has a limit.
+//! The graph holds only edges that every valid order obeys, so a cycle is a proof. The absence of a cycle proves
+//! nothing: the search has to find an order, and the replay executes it. For lists the graph leaves no choice that
+//! matters, so they are always decided, in O(n log n). In general the problem is NP-complete, and the search has a
+//! limit.
 //!
 //! ```
 //! use sunstar_serial::{History, Kind, Operation, Outcome, Transaction, Verdict, check};
@@ -32,7 +32,7 @@
 //! The dependencies and the names G0 to G2 are from Adya's thesis, "Weak Consistency" (1999). Reading the
 //! order of writes from lists is the idea of Kingsbury and Alvaro's Elle (2020).
 //!
-//! Absent on purpose: reads by predicate, weaker isolation levels, and the order within a client's pipeline.
+//! Out of scope: reads by predicate, weaker isolation levels, and the order within a client's pipeline.
 
 mod accesses;
 mod anomaly;
@@ -55,9 +55,9 @@ mod tests;
 mod transaction;
 mod verdict;
 
-pub use anomaly::{Anomaly, Cited, Kind};
+pub use anomaly::{Anomaly, Kind, TxnRef};
 pub use file::Header;
 pub use history::{History, InputError, Summary};
-pub use model::{Flaw, Shape, Workload, generate};
+pub use model::{Config, Flaw, Workload, generate};
 pub use transaction::{Operation, Outcome, Transaction, Value};
 pub use verdict::{Verdict, check, check_with_effort};

@@ -3,9 +3,9 @@
 
 use crate::accesses::{Accesses, Effect, Origin, item_of, state_of};
 use crate::anomaly::{Findings, Kind};
-use crate::chain::{self, Chain};
+use crate::chain::{self, WriterChain};
 use crate::graph::{Builder, Dependency};
-use crate::history::{Action, History, Usage};
+use crate::history::{Action, History, KeyType};
 
 #[derive(Clone, Copy, Default)]
 struct Read<'a> {
@@ -24,13 +24,13 @@ struct Element {
 
 /// The longest read of each list.
 pub(crate) struct Lists<'a> {
-    /// By key. It has no elements for keys of other types.
+    /// The longest read of each key; empty for keys that are not lists.
     longest: Vec<Read<'a>>,
 }
 
 impl<'a> Lists<'a> {
-    /// Reports reads that no sequence of whole transactions explains, and notes that the writers of all
-    /// elements that were read have committed.
+    /// Reports reads that no sequence of whole transactions explains, and records that the writers of all elements that
+    /// were read have committed.
     pub(crate) fn check(accesses: &mut Accesses<'a>, findings: &mut Findings<'_>) -> Self {
         let history = accesses.history;
         let mut longest = vec![Read::default(); history.keys.len()];
@@ -53,7 +53,7 @@ impl<'a> Lists<'a> {
             }
         }
         for (key, read) in longest.iter().enumerate() {
-            if is_sound[key] && history.keys[key].usage == Usage::List {
+            if is_sound[key] && history.keys[key].kind == KeyType::List {
                 check_ends(accesses, key, read.elements, findings);
                 for &item in read.elements {
                     let writer = element(accesses, item).writer;
@@ -64,12 +64,12 @@ impl<'a> Lists<'a> {
         Self { longest }
     }
 
-    /// Adds the dependencies through the list `key`. They order every pair of accesses but the appends that
-    /// nobody read, whose order does not matter.
-    pub(crate) fn link(&self, accesses: &Accesses<'_>, key: usize, graph: &mut Builder) {
+    /// Adds the dependency edges for the list `key`. They order all accesses except unread appends, whose order is
+    /// irrelevant.
+    pub(crate) fn add_edges(&self, accesses: &Accesses<'_>, key: usize, graph: &mut Builder) {
         let elements = self.longest[key].elements;
         let placed = (0..).zip(elements.iter().map(|&item| element(accesses, item)));
-        let mut chain: Chain =
+        let mut chain: WriterChain =
             placed.filter(|(_, it)| it.ordinal == 0).map(|(at, it)| (at, it.writer)).collect();
         let mut seen: Vec<usize> = chain.iter().map(|&(_, writer)| writer).collect();
         seen.sort_unstable();
@@ -80,11 +80,11 @@ impl<'a> Lists<'a> {
                 continue;
             }
             let end = state_of(elements.len());
-            if access.found == Some(end) {
+            if access.observed == Some(end) {
                 chain.push((end, writer));
             } else {
-                let junction = *beyond.get_or_insert_with(|| graph.junction());
-                graph.add(junction, writer, Dependency::Onward, key);
+                let junction = *beyond.get_or_insert_with(|| graph.add_junction());
+                graph.add(junction, writer, Dependency::FromJunction, key);
             }
         }
         chain::link(accesses, key, &chain, beyond, graph);
@@ -103,7 +103,7 @@ fn reads(history: &History) -> impl Iterator<Item = Read<'_>> {
 }
 
 fn element(accesses: &Accesses<'_>, item: u32) -> Element {
-    let Origin::Only { access, ordinal } = accesses.origins[item as usize] else {
+    let Origin::Unique { access, ordinal } = accesses.origins[item as usize] else {
         unreachable!("the origin of element {item} was checked");
     };
     let access = &accesses.all[access];
@@ -111,8 +111,8 @@ fn element(accesses: &Accesses<'_>, item: u32) -> Element {
     Element { writer: access.transaction, ordinal, count }
 }
 
-/// Checks that each element was appended, appears once, and stands with the rest of its transaction.
-/// Returns whether all is well.
+/// Checks that each element was appended, appears once, and is adjacent to its transaction's other appends. Returns
+/// whether the read is valid.
 fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findings<'_>) -> bool {
     let &Read { reader, key, elements } = read;
     if elements.iter().any(|&item| accesses.report_origin(reader, key, item as usize, findings)) {
@@ -129,7 +129,7 @@ fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findi
         });
         return false;
     }
-    let Some(torn) = first_torn(accesses, elements) else { return true };
+    let Some(torn) = first_split_append(accesses, elements) else { return true };
     let present =
         elements.iter().filter(|&&it| element(accesses, it).writer == torn.writer).count();
     let (kind, flaw) = if present == torn.count {
@@ -147,8 +147,8 @@ fn check_elements(accesses: &Accesses<'_>, read: &Read<'_>, findings: &mut Findi
     false
 }
 
-/// An element of the first transaction whose appends do not follow each other. The last may be cut short.
-fn first_torn(accesses: &Accesses<'_>, elements: &[u32]) -> Option<Element> {
+/// Returns an element of the first transaction whose appends are not contiguous. The last transaction may be incomplete.
+fn first_split_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option<Element> {
     let mut unfinished: Option<Element> = None;
     for &item in elements {
         let next = element(accesses, item);
@@ -163,15 +163,15 @@ fn first_torn(accesses: &Accesses<'_>, elements: &[u32]) -> Option<Element> {
     None
 }
 
-/// Checks that each reader found the list as another transaction left it.
+/// Checks that no reader saw only some of another transaction's appends to the list.
 fn check_ends(accesses: &Accesses<'_>, key: usize, elements: &[u32], findings: &mut Findings<'_>) {
     for access in accesses.of_key(key) {
-        let Some(&item) = access.found.and_then(|it| elements[..item_of(it)].last()) else {
+        let Some(&item) = access.observed.and_then(|it| elements[..item_of(it)].last()) else {
             continue;
         };
         let last = element(accesses, item);
         if last.writer == access.transaction {
-            access.report_own_future(findings);
+            access.report_future_read(findings);
         } else if last.ordinal + 1 < last.count {
             findings.add(Kind::IntermediateRead, |names| {
                 let (reader, key) = (names.transaction(access.transaction), names.key(key));

@@ -7,29 +7,29 @@ use fastrand::Rng;
 
 use crate::transaction::{Operation, Outcome, Transaction, Value};
 
-/// What to generate.
+/// The parameters of a generated history.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Shape {
-    /// What the clients do.
+pub struct Config {
+    /// The kind of transactions that the clients run.
     pub workload: Workload,
-    /// How many transactions they run.
+    /// The total number of transactions.
     pub transactions: usize,
-    /// At least 1.
+    /// The number of concurrent clients; at least 1.
     pub clients: usize,
     /// Keys in use at one time, at least 1. Lists are replaced before they grow long.
     pub keys: u32,
     /// How many of a thousand transactions have an unknown outcome. Half of those take effect, later.
     pub unknown_per_mille: u32,
-    /// How many of a thousand fail.
+    /// How many of a thousand transactions fail.
     pub failed_per_mille: u32,
-    /// What the database does wrong.
+    /// The bug to plant in the model database, if any.
     pub flaw: Option<Flaw>,
-    /// Equal shapes with equal seeds give equal histories.
+    /// The random seed. Equal parameters give equal histories.
     pub seed: u64,
 }
 
-impl Shape {
+impl Config {
     /// A correct database with a few clients and keys, which answers every transaction.
     pub const fn new(workload: Workload, transactions: usize, seed: u64) -> Self {
         let (unknown_per_mille, failed_per_mille, flaw) = (0, 0, None);
@@ -46,7 +46,7 @@ impl Shape {
     }
 }
 
-/// What the clients do.
+/// The kind of transactions that the clients run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Workload {
@@ -62,64 +62,64 @@ pub enum Workload {
     Mixed,
 }
 
-/// What the database does wrong.
+/// A bug that can be planted in the model database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Flaw {
-    /// It executes a transaction key by key, with others in between.
+    /// Executes a transaction key by key, interleaved with other transactions.
     SplitByKey,
-    /// It executes a transaction operation by operation, with others in between.
+    /// Executes a transaction operation by operation, interleaved with other transactions.
     SplitByOperation,
-    /// It reads from a snapshot, and fails a transaction whose written keys have changed since.
+    /// Reads from a snapshot, and fails a transaction whose written keys have changed since.
     SnapshotIsolation,
-    /// It reads from a snapshot, and always commits.
+    /// Reads from a snapshot, and always commits.
     UncheckedSnapshot,
-    /// It answers transactions that only read from a copy that lags.
+    /// Answers read-only transactions from a lagging replica.
     StaleReplica,
-    /// It sometimes executes a transaction twice.
-    Repeats,
-    /// It sometimes loses the last operation of a transaction.
-    LosesPart,
-    /// It executes transactions that it reports as failed.
+    /// Sometimes executes a transaction twice.
+    ExecutesTwice,
+    /// Sometimes loses the last operation of a transaction.
+    LosesLastOperation,
+    /// Executes transactions that are reported as failed.
     NoRollback,
 }
 
 /// The transactions of one run, in the order of their ends.
-pub fn generate(shape: &Shape) -> impl Iterator<Item = Transaction> + use<> {
+pub fn generate(shape: &Config) -> impl Iterator<Item = Transaction> + use<> {
     let mut model = Model {
         shape: shape.clone(),
         random: Rng::with_seed(shape.seed),
         now: 0,
-        begun: 0,
+        started_count: 0,
         last_value: 0,
         store: Store::new(),
         replica: Store::new(),
         running: (0..shape.clients).map(|_| None).collect(),
-        late: Vec::new(),
+        delayed: Vec::new(),
     };
     std::iter::repeat_with(move || model.tick()).flatten().take(shape.transactions)
 }
 
-type Store = BTreeMap<Value, Held>;
+type Store = BTreeMap<Value, StoredValue>;
 
 /// A list, or a register's or a counter's only value.
-type Held = Vec<Value>;
+type StoredValue = Vec<Value>;
 
 struct Model {
-    shape: Shape,
+    shape: Config,
     random: Rng,
     now: u64,
-    begun: usize,
+    started_count: usize,
     last_value: i64,
     store: Store,
     replica: Store,
-    /// By client.
-    running: Vec<Option<Running>>,
+    /// Each client's running transaction.
+    running: Vec<Option<OpenTxn>>,
     /// Transactions whose clients have given up, and which will still be executed.
-    late: Vec<Vec<Operation>>,
+    delayed: Vec<Vec<Operation>>,
 }
 
-struct Running {
+struct OpenTxn {
     transaction: Transaction,
     /// The positions of the operations that are still to be executed, in atomic pieces, the last first.
     pieces: Vec<Vec<usize>>,
@@ -131,8 +131,8 @@ impl Model {
     fn tick(&mut self) -> Option<Transaction> {
         // Time sometimes stands still, as a coarse clock does.
         self.now += self.random.u64(..3);
-        if !self.late.is_empty() && self.random.usize(..4 * self.shape.clients) == 0 {
-            let mut operations = self.late.swap_remove(self.random.usize(..self.late.len()));
+        if !self.delayed.is_empty() && self.random.usize(..4 * self.shape.clients) == 0 {
+            let mut operations = self.delayed.swap_remove(self.random.usize(..self.delayed.len()));
             execute_all(&mut self.store, &mut operations);
         }
         if self.shape.flaw == Some(Flaw::StaleReplica) && self.random.u8(..20) == 0 {
@@ -141,7 +141,7 @@ impl Model {
         let client = self.random.usize(..self.running.len());
         let Some(mut running) = self.running[client].take() else {
             self.running[client] =
-                (self.begun < self.shape.transactions).then(|| self.begin(client));
+                (self.started_count < self.shape.transactions).then(|| self.begin(client));
             return None;
         };
         let Some(piece) = running.pieces.pop() else {
@@ -152,10 +152,10 @@ impl Model {
         None
     }
 
-    fn begin(&mut self, client: usize) -> Running {
-        self.begun += 1;
+    fn begin(&mut self, client: usize) -> OpenTxn {
+        self.started_count += 1;
         let operations = self.operations();
-        let Shape { unknown_per_mille, failed_per_mille, flaw, .. } = self.shape;
+        let Config { unknown_per_mille, failed_per_mille, flaw, .. } = self.shape;
         let outcome = match self.random.u32(..1_000) {
             draw if draw < unknown_per_mille => Outcome::Unknown,
             draw if draw - unknown_per_mille < failed_per_mille => Outcome::Failed,
@@ -172,7 +172,7 @@ impl Model {
         }
         let mut pieces: Vec<Vec<usize>> = pieces.into_values().rev().collect();
         if outcome == Outcome::Unknown && self.random.bool() {
-            self.late.push(operations.clone());
+            self.delayed.push(operations.clone());
         }
         if outcome == Outcome::Unknown
             || outcome == Outcome::Failed && flaw != Some(Flaw::NoRollback)
@@ -182,10 +182,10 @@ impl Model {
         let has_snapshot = matches!(flaw, Some(Flaw::SnapshotIsolation | Flaw::UncheckedSnapshot));
         let client = i64::try_from(client).expect("an index into memory");
         let transaction = Transaction::new(client, self.now..=self.now, outcome, operations);
-        Running { transaction, pieces, snapshot: has_snapshot.then(|| self.store.clone()) }
+        OpenTxn { transaction, pieces, snapshot: has_snapshot.then(|| self.store.clone()) }
     }
 
-    fn execute_piece(&mut self, running: &mut Running, piece: &[usize]) {
+    fn execute_piece(&mut self, running: &mut OpenTxn, piece: &[usize]) {
         let Transaction { operations, outcome, .. } = &mut running.transaction;
         let (flaw, strikes) = (self.shape.flaw, self.random.u8(..8) == 0);
         if let Some(snapshot) = &mut running.snapshot {
@@ -199,7 +199,7 @@ impl Model {
             }
         } else if flaw == Some(Flaw::StaleReplica) && operations.iter().all(is_read) {
             execute_all(&mut self.replica, operations);
-        } else if flaw == Some(Flaw::LosesPart) && strikes {
+        } else if flaw == Some(Flaw::LosesLastOperation) && strikes {
             let mut kept = operations[..operations.len() - 1].to_vec();
             execute_all(&mut self.store.clone(), operations);
             execute_all(&mut self.store, &mut kept);
@@ -207,7 +207,7 @@ impl Model {
             for &at in piece {
                 execute(&mut self.store, &mut operations[at]);
             }
-            if flaw == Some(Flaw::Repeats) && strikes {
+            if flaw == Some(Flaw::ExecutesTwice) && strikes {
                 execute_all(&mut self.store, &mut operations.clone());
             }
         }
@@ -218,7 +218,7 @@ impl Model {
         if self.shape.workload != Workload::Transfers {
             return (0..self.random.u8(1..=4)).map(|_| self.operation()).collect();
         }
-        // The more accounts an audit reads, the rarer it is.
+        // A transaction that reads all accounts becomes rarer as their number grows.
         if self.random.i64(0..=keys) == 0 {
             return (0..keys).map(|key| Operation::Read { key: key.into(), value: None }).collect();
         }
@@ -272,7 +272,7 @@ fn execute_all(store: &mut Store, operations: &mut [Operation]) {
     }
 }
 
-/// Also fills in the result.
+/// Executes an operation, and fills in its result.
 fn execute(store: &mut Store, operation: &mut Operation) {
     let held = store.entry(operation.key().clone()).or_default();
     match operation {
@@ -288,5 +288,5 @@ fn execute(store: &mut Store, operation: &mut Operation) {
     }
 }
 
-/// Every read returns the whole list, so long lists would make a history quadratic.
+/// The operations after which a list is replaced. Every read returns the whole list, so long ones would be quadratic.
 const OPERATIONS_PER_LIST: i64 = 32;

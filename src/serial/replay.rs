@@ -1,20 +1,20 @@
-//! Executes an order, operation by operation. It shares nothing with the graph and the search, so a mistake
-//! in those cannot pass a history.
+//! Verifies a serial order by executing it. It shares no code with the graph and the search, so their bugs cannot pass
+//! a history.
 
-use crate::history::{Action, History, Usage, narrow};
+use crate::history::{Action, History, KeyType, to_u32};
 use crate::transaction::Outcome;
 
-/// What a key holds. Its type decides which field is used.
+/// A key's value. The key's type decides which field is used.
 #[derive(Clone, Default)]
-struct Held {
+struct KeyState {
     list: Vec<u32>,
     register: Option<usize>,
     counter: i64,
 }
 
 /// Whether `order` shows that `history` is strictly serializable.
-pub(crate) fn explains(history: &History, order: &[usize]) -> bool {
-    let mut keys = vec![Held::default(); history.keys.len()];
+pub(crate) fn is_valid_order(history: &History, order: &[usize]) -> bool {
+    let mut keys = vec![KeyState::default(); history.keys.len()];
     let (mut has_run, mut now) = (vec![false; history.records.len()], 0);
     for &transaction in order {
         let record = &history.records[transaction];
@@ -35,11 +35,11 @@ pub(crate) fn explains(history: &History, order: &[usize]) -> bool {
     })
 }
 
-/// Returns whether the result is the recorded one.
-fn execute(history: &History, key: usize, action: &Action, held: &mut Held) -> bool {
+/// Executes one action, and returns whether its result matches the recorded one.
+fn execute(history: &History, key: usize, action: &Action, held: &mut KeyState) -> bool {
     let key = &history.keys[key];
     match action {
-        Action::Append(item) => held.list.push(narrow(*item)),
+        Action::Append(item) => held.list.push(to_u32(*item)),
         Action::Write(item) => held.register = Some(*item),
         Action::Increment { by, result } => {
             held.counter += by;
@@ -47,10 +47,10 @@ fn execute(history: &History, key: usize, action: &Action, held: &mut Held) -> b
         }
         Action::ReadList(elements) => return held.list == history.list(elements),
         Action::Read(item) => {
-            return match key.usage {
-                Usage::List => held.list.is_empty(),
-                Usage::Counter => history.number(*item) == Some(held.counter),
-                _ => held.register.unwrap_or(key.absent) == *item,
+            return match key.kind {
+                KeyType::List => held.list.is_empty(),
+                KeyType::Counter => history.counter_value(*item) == Some(held.counter),
+                _ => held.register.unwrap_or(key.nil_id) == *item,
             };
         }
     }

@@ -1,8 +1,8 @@
-//! The beginning of a serial order, which grows and shrinks at its end.
+//! A partial serial order, which the search extends and truncates at its end.
 
 use crate::accesses::{Access, Accesses, Effect, item_of, state_of};
 use crate::graph::Graph;
-use crate::history::{Usage, narrow};
+use crate::history::{KeyType, to_u32};
 
 /// The two ways in which an access can involve its key. One access may do both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,33 +23,34 @@ pub(crate) enum Obstacle {
 pub(crate) struct Schedule<'a> {
     pub(crate) accesses: &'a Accesses<'a>,
     pub(crate) graph: &'a Graph,
-    /// The nodes so far, junctions included.
+    /// The graph nodes that are in the order so far, including auxiliary junctions.
     pub(crate) placed: Vec<usize>,
     pub(crate) is_placed: Vec<bool>,
-    /// By key, after `placed`.
+    /// Each key's state after the transactions in `placed`.
     pub(crate) states: Vec<i64>,
-    /// Of the set `placed` and the registers' values, which together determine all that can follow.
+    /// A hash of the set `placed` and of the registers' values, which together determine all possible continuations.
     pub(crate) fingerprint: u128,
-    /// The work done. It only grows.
+    /// The cumulative number of work steps.
     pub(crate) steps: u64,
-    /// By node: edges from nodes that are not placed.
+    /// For each node, the number of edges from nodes that are not placed yet.
     blockers: Vec<u32>,
-    /// By item: readers that are not placed. All readers of a list count for its absence.
-    awaiting: Vec<u32>,
-    /// The state before each effect of `placed`.
-    replaced: Vec<i64>,
-    /// Rings of the accesses that are not placed, by start: one for each key and role. Each holds its
-    /// previous and next member. A member that has left keeps both, so it can return in constant time.
-    rings: Vec<[u32; 2]>,
+    /// For each value, the number of its readers that are not placed yet. A list's readers all count under its absent
+    /// value.
+    pending_readers: Vec<u32>,
+    /// The key state before each effect of `placed`, for undoing it.
+    undo_log: Vec<i64>,
+    /// Circular lists of the unplaced accesses by start time, one per key and role. Each entry holds its previous and
+    /// next member, and keeps both when it is unlinked, so that it can be relinked in constant time.
+    unplaced: Vec<[u32; 2]>,
 }
 
 impl<'a> Schedule<'a> {
-    /// Begins with all that needs no choice.
+    /// Creates a schedule, and places all nodes that need no choice.
     pub(crate) fn new(accesses: &'a Accesses<'a>, graph: &'a Graph) -> Self {
         let keys = &accesses.history.keys;
-        let initial = keys.iter().map(|key| match key.usage {
-            Usage::List | Usage::Counter => 0,
-            _ => state_of(key.absent),
+        let initial = keys.iter().map(|key| match key.kind {
+            KeyType::List | KeyType::Counter => 0,
+            _ => state_of(key.nil_id),
         });
         let members = 2 * (accesses.all.len() + keys.len());
         let mut schedule = Self {
@@ -60,22 +61,23 @@ impl<'a> Schedule<'a> {
             states: initial.collect(),
             fingerprint: 0,
             steps: 0,
-            blockers: (0..graph.nodes).map(|node| narrow(graph.predecessors(node).len())).collect(),
-            awaiting: vec![0; accesses.history.items.len()],
-            replaced: Vec::new(),
-            rings: (0..members).map(|member| [narrow(member); 2]).collect(),
+            blockers: (0..graph.nodes).map(|node| to_u32(graph.predecessors(node).len())).collect(),
+            pending_readers: vec![0; accesses.history.items.len()],
+            undo_log: Vec::new(),
+            unplaced: (0..members).map(|member| [to_u32(member); 2]).collect(),
         };
-        for &transaction in accesses.by_start.iter().filter(|&&it| can_matter(accesses, it)) {
+        for &transaction in accesses.by_start.iter().filter(|&&it| may_be_needed(accesses, it)) {
             for index in accesses.indexes(transaction) {
                 for role in roles(&accesses.all[index]) {
-                    let head = schedule.head(accesses.all[index].key, role);
-                    schedule.rings[member(index, role)] = [schedule.rings[head][0], narrow(head)];
+                    let head = schedule.ring_head(accesses.all[index].key, role);
+                    schedule.unplaced[ring_index(index, role)] =
+                        [schedule.unplaced[head][0], to_u32(head)];
                 }
-                schedule.enter(index);
+                schedule.relink(index);
             }
         }
         let ready = (0..graph.nodes).filter(|&node| schedule.blockers[node] == 0).collect();
-        schedule.place_harmless(ready);
+        schedule.place_safe_nodes(ready);
         schedule
     }
 
@@ -85,17 +87,18 @@ impl<'a> Schedule<'a> {
         }
         self.accesses.of_transaction(transaction).iter().find_map(|access| {
             let (key, state) = (access.key, self.states[access.key]);
-            if access.found.is_some_and(|found| found != state) {
+            if access.observed.is_some_and(|found| found != state) {
                 return Some(Obstacle::Key(key, Role::Writer));
             }
             let spoils_a_read = match access.effect? {
                 Effect::Write { .. } => {
-                    let own = u32::from(access.found.is_some());
-                    self.accesses.is_unique(key, state) && self.awaiting[item_of(state)] > own
+                    let own = u32::from(access.observed.is_some());
+                    self.accesses.is_unique_state(key, state)
+                        && self.pending_readers[item_of(state)] > own
                 }
-                // No read shows this element, or its transaction would be known to have committed.
+                // No read contains this uncommitted append, so all readers of the list must be placed before it.
                 Effect::Append { .. } if !self.accesses.is_committed[transaction] => {
-                    self.awaiting[self.accesses.history.keys[key].absent] > 0
+                    self.pending_readers[self.accesses.history.keys[key].nil_id] > 0
                 }
                 _ => false,
             };
@@ -103,10 +106,11 @@ impl<'a> Schedule<'a> {
         })
     }
 
-    /// The roles in which others can be harmed if `access`, which has no obstacle, overtakes them.
-    pub(crate) fn rivals(&self, access: &Access) -> &'static [Role] {
-        // The graph has put the other readers of a unique state first, and no other writer can precede.
-        if access.found.is_some_and(|found| self.accesses.is_unique(access.key, found)) {
+    /// Returns the roles of other accesses that may conflict with placing the unblocked `access` before them.
+    pub(crate) fn conflicting_roles(&self, access: &Access) -> &'static [Role] {
+        // No conflict is possible for a state that never repeats: the graph puts its other readers first, and no writer
+        // can precede.
+        if access.observed.is_some_and(|found| self.accesses.is_unique_state(access.key, found)) {
             return &[];
         }
         match access.effect {
@@ -116,49 +120,50 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Whether a transaction without an obstacle can come next in some valid order, if there is any.
-    pub(crate) fn is_harmless(&self, transaction: usize) -> bool {
+    /// Whether placing this unblocked transaction next cannot rule out a valid order.
+    pub(crate) fn is_safe_to_place(&self, transaction: usize) -> bool {
         let mut own = self.accesses.of_transaction(transaction).iter();
-        self.accesses.is_committed[transaction] && own.all(|access| self.rivals(access).is_empty())
+        self.accesses.is_committed[transaction]
+            && own.all(|access| self.conflicting_roles(access).is_empty())
     }
 
     /// The accesses of `key` in `role` that are not placed, by start.
     pub(crate) fn remaining(&self, key: usize, role: Role) -> impl Iterator<Item = &Access> {
-        let head = self.head(key, role);
-        let next = move |&at: &usize| Some(self.rings[at][1] as usize).filter(|&it| it != head);
+        let head = self.ring_head(key, role);
+        let next = move |&at: &usize| Some(self.unplaced[at][1] as usize).filter(|&it| it != head);
         std::iter::successors(next(&head), next).map(|member| &self.accesses.all[member / 2])
     }
 
-    /// Adds a transaction that has no obstacle, and then all that needs no choice.
+    /// Appends an unblocked transaction, and then all nodes that need no choice.
     pub(crate) fn place(&mut self, transaction: usize) {
         let mut ready = Vec::new();
         self.push(transaction, &mut ready);
-        self.place_harmless(ready);
+        self.place_safe_nodes(ready);
     }
 
-    /// Takes back all but the first `length` nodes.
+    /// Removes all but the first `length` nodes, and undoes their effects.
     pub(crate) fn truncate(&mut self, length: usize) {
         while self.placed.len() > length {
             let node = self.placed.pop().expect("longer than something");
             self.is_placed[node] = false;
-            self.fingerprint ^= scatter(2 * node);
+            self.fingerprint ^= hash128(2 * node);
             for edge in self.graph.edges_from(node) {
                 self.blockers[edge.to()] += 1;
             }
             for index in self.indexes(node).rev() {
-                self.enter(index);
+                self.relink(index);
                 if self.accesses.all[index].effect.is_some() {
-                    let state = self.replaced.pop().expect("one for each effect");
-                    self.set(&self.accesses.all[index], state);
+                    let state = self.undo_log.pop().expect("one for each effect");
+                    self.set_state(&self.accesses.all[index], state);
                 }
             }
         }
     }
 
-    fn place_harmless(&mut self, mut ready: Vec<usize>) {
+    fn place_safe_nodes(&mut self, mut ready: Vec<usize>) {
         while let Some(node) = ready.pop() {
             if self.graph.is_junction(node)
-                || self.is_harmless(node) && self.obstacle(node).is_none()
+                || self.is_safe_to_place(node) && self.obstacle(node).is_none()
             {
                 self.push(node, &mut ready);
             }
@@ -168,7 +173,7 @@ impl<'a> Schedule<'a> {
     fn push(&mut self, node: usize, ready: &mut Vec<usize>) {
         self.placed.push(node);
         self.is_placed[node] = true;
-        self.fingerprint ^= scatter(2 * node);
+        self.fingerprint ^= hash128(2 * node);
         for edge in self.graph.edges_from(node) {
             self.steps += 1;
             self.blockers[edge.to()] -= 1;
@@ -178,11 +183,11 @@ impl<'a> Schedule<'a> {
         }
         for index in self.indexes(node) {
             self.steps += 1;
-            self.leave(index);
+            self.unlink(index);
             let access = &self.accesses.all[index];
             if let Some(state) = self.state_after(access) {
-                self.replaced.push(self.states[access.key]);
-                self.set(access, state);
+                self.undo_log.push(self.states[access.key]);
+                self.set_state(access, state);
             }
         }
     }
@@ -196,40 +201,40 @@ impl<'a> Schedule<'a> {
         })
     }
 
-    fn set(&mut self, access: &Access, state: i64) {
+    fn set_state(&mut self, access: &Access, state: i64) {
         let old = std::mem::replace(&mut self.states[access.key], state);
         if matches!(access.effect, Some(Effect::Write { .. })) {
-            self.fingerprint ^= scatter(2 * item_of(old) + 1) ^ scatter(2 * item_of(state) + 1);
+            self.fingerprint ^= hash128(2 * item_of(old) + 1) ^ hash128(2 * item_of(state) + 1);
         }
     }
 
-    fn enter(&mut self, index: usize) {
+    fn relink(&mut self, index: usize) {
         for role in roles(&self.accesses.all[index]) {
-            let [previous, next] = self.rings[member(index, role)];
-            self.rings[previous as usize][1] = narrow(member(index, role));
-            self.rings[next as usize][0] = narrow(member(index, role));
+            let [previous, next] = self.unplaced[ring_index(index, role)];
+            self.unplaced[previous as usize][1] = to_u32(ring_index(index, role));
+            self.unplaced[next as usize][0] = to_u32(ring_index(index, role));
         }
-        if let Some(item) = self.awaited(index) {
-            self.awaiting[item] += 1;
+        if let Some(item) = self.item_read(index) {
+            self.pending_readers[item] += 1;
         }
     }
 
-    fn leave(&mut self, index: usize) {
+    fn unlink(&mut self, index: usize) {
         for role in roles(&self.accesses.all[index]) {
-            let [previous, next] = self.rings[member(index, role)];
-            self.rings[previous as usize][1] = next;
-            self.rings[next as usize][0] = previous;
+            let [previous, next] = self.unplaced[ring_index(index, role)];
+            self.unplaced[previous as usize][1] = next;
+            self.unplaced[next as usize][0] = previous;
         }
-        if let Some(item) = self.awaited(index) {
-            self.awaiting[item] -= 1;
+        if let Some(item) = self.item_read(index) {
+            self.pending_readers[item] -= 1;
         }
     }
 
-    fn awaited(&self, index: usize) -> Option<usize> {
+    fn item_read(&self, index: usize) -> Option<usize> {
         let access = &self.accesses.all[index];
         let key = &self.accesses.history.keys[access.key];
-        access.found.map(|found| match key.usage {
-            Usage::List | Usage::Counter => key.absent,
+        access.observed.map(|found| match key.kind {
+            KeyType::List | KeyType::Counter => key.nil_id,
             _ => item_of(found),
         })
     }
@@ -238,17 +243,17 @@ impl<'a> Schedule<'a> {
         if self.graph.is_junction(node) { 0..0 } else { self.accesses.indexes(node) }
     }
 
-    fn head(&self, key: usize, role: Role) -> usize {
-        member(self.accesses.all.len() + key, role)
+    fn ring_head(&self, key: usize, role: Role) -> usize {
+        ring_index(self.accesses.all.len() + key, role)
     }
 }
 
 /// Whether an order may need `transaction`. One of unknown outcome is needed only to explain a read, and a
 /// read of a unique value would have shown that it committed.
-fn can_matter(accesses: &Accesses<'_>, transaction: usize) -> bool {
+fn may_be_needed(accesses: &Accesses<'_>, transaction: usize) -> bool {
     let is_anonymous = |access: &Access| match access.effect {
         Some(Effect::Add { .. }) => true,
-        Some(Effect::Write { item }) => !accesses.is_unique(access.key, state_of(item)),
+        Some(Effect::Write { item }) => !accesses.is_unique_state(access.key, state_of(item)),
         _ => false,
     };
     accesses.is_committed[transaction]
@@ -256,15 +261,15 @@ fn can_matter(accesses: &Accesses<'_>, transaction: usize) -> bool {
 }
 
 fn roles(access: &Access) -> impl Iterator<Item = Role> + use<> {
-    access.found.map(|_| Role::Reader).into_iter().chain(access.effect.map(|_| Role::Writer))
+    access.observed.map(|_| Role::Reader).into_iter().chain(access.effect.map(|_| Role::Writer))
 }
 
-const fn member(index: usize, role: Role) -> usize {
+const fn ring_index(index: usize, role: Role) -> usize {
     2 * index + role as usize
 }
 
-/// 128 bits that look random. Two schedules share a fingerprint by accident about once in 2^128 pairs.
-fn scatter(number: usize) -> u128 {
+/// Hashes `number` to 128 pseudorandom bits. Two schedules' fingerprints collide with a probability of about 2^-128.
+fn hash128(number: usize) -> u128 {
     let mut random =
         fastrand::Rng::with_seed((number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     random.u128(..)

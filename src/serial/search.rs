@@ -8,79 +8,79 @@
 use sunstar_base::collections::Set;
 
 use crate::accesses::Accesses;
-use crate::choices::Choices;
+use crate::choices::CandidateFinder;
 use crate::graph::Graph;
 use crate::schedule::Schedule;
 
-pub(crate) enum Ending {
-    /// All transactions that are ok, and those of unknown outcome that they need.
+pub(crate) enum SearchResult {
+    /// A valid order of all successful transactions, and of those with unknown outcome that it needs.
     Order(Vec<usize>),
-    /// No order exists. None that was tried included this transaction and all that ended before it.
+    /// No valid order exists. Holds the transaction that the search could not get past.
     Exhausted(usize),
-    /// The steps are spent. No order so far included this transaction and all that ended before it.
+    /// The step limit was reached. Holds the transaction that the search could not get past.
     Stopped(usize),
 }
 
-/// `graph` has no cycle. `effort` multiplies the limits.
-pub(crate) fn search(accesses: &Accesses<'_>, graph: &Graph, effort: u32) -> Ending {
-    let first = match Pass::new(accesses, graph, Retreat::ToSuspect).run(effort) {
-        Ending::Exhausted(furthest) | Ending::Stopped(furthest) => furthest,
-        order @ Ending::Order(_) => return order,
+/// Searches for a valid serial order. `graph` must be acyclic, and `effort` multiplies the step limits.
+pub(crate) fn search(accesses: &Accesses<'_>, graph: &Graph, effort: u32) -> SearchResult {
+    let first = match SearchPass::new(accesses, graph, Backtracking::Backjump).run(effort) {
+        SearchResult::Exhausted(furthest) | SearchResult::Stopped(furthest) => furthest,
+        order @ SearchResult::Order(_) => return order,
     };
     let later =
         |second| std::cmp::max_by_key(first, second, |&it| accesses.history.records[it].end);
-    match Pass::new(accesses, graph, Retreat::ToLast).run(effort) {
-        Ending::Stopped(second) => Ending::Stopped(later(second)),
+    match SearchPass::new(accesses, graph, Backtracking::Chronological).run(effort) {
+        SearchResult::Stopped(second) => SearchResult::Stopped(later(second)),
         ending => ending,
     }
 }
 
 /// Which choice is changed after a dead end.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Retreat {
-    ToSuspect,
-    ToLast,
+enum Backtracking {
+    Backjump,
+    Chronological,
 }
 
-struct Pass<'a> {
-    retreat: Retreat,
+struct SearchPass<'a> {
+    backtracking: Backtracking,
     schedule: Schedule<'a>,
-    choices: Choices,
+    choices: CandidateFinder,
     /// The choices that led to `schedule`.
     decisions: Vec<Decision>,
     /// The fingerprints of the schedules that were given up.
     dead_ends: Set<u128>,
-    /// The highest position in `by_end` that a due transaction has had.
-    furthest: usize,
-    /// By key: `furthest` when a dead end last had an obstacle on it. While that is so, the key is a suspect.
+    /// The search's best progress: the highest position in `by_end` that the first unplaced transaction has had.
+    best_progress: usize,
+    /// For each key, the value of `furthest` when it last blocked the search. Keys with the current value guide backjumps.
     stuck_at: Vec<Option<usize>>,
 }
 
-/// A choice that can be taken back.
+/// A choice of the search that can be undone.
 struct Decision {
-    /// The length of the schedule before it.
-    length: usize,
-    /// The position of the due transaction in `by_end`.
-    due: usize,
+    /// The length of the schedule before the choice.
+    schedule_len: usize,
+    /// The position in `by_end` of the first unplaced transaction.
+    first_unplaced: usize,
     /// The position of the next choice in the list, if there is one. The list is computed again.
     alternative: Option<usize>,
 }
 
-impl<'a> Pass<'a> {
-    fn new(accesses: &'a Accesses<'a>, graph: &'a Graph, retreat: Retreat) -> Self {
+impl<'a> SearchPass<'a> {
+    fn new(accesses: &'a Accesses<'a>, graph: &'a Graph, backtracking: Backtracking) -> Self {
         let schedule = Schedule::new(accesses, graph);
         Self {
-            retreat,
-            choices: Choices::new(&schedule),
+            backtracking,
+            choices: CandidateFinder::new(&schedule),
             schedule,
             decisions: Vec::new(),
             dead_ends: Set::default(),
-            furthest: 0,
+            best_progress: 0,
             stuck_at: vec![None; accesses.history.keys.len()],
         }
     }
 
-    fn run(mut self, effort: u32) -> Ending {
+    fn run(mut self, effort: u32) -> SearchResult {
         let (accesses, graph) = (self.schedule.accesses, self.schedule.graph);
         let stalled_max = STALLED_STEPS_MAX.saturating_mul(effort.into());
         let earned = (STEPS_PER_ACCESS * accesses.all.len() as u64).saturating_mul(effort.into());
@@ -91,56 +91,57 @@ impl<'a> Pass<'a> {
             due += accesses.by_end[due..].iter().take_while(|&&it| is_placed[it]).count();
             let Some(&transaction) = accesses.by_end.get(due) else {
                 self.schedule.placed.retain(|&node| !graph.is_junction(node));
-                return Ending::Order(self.schedule.placed);
+                return SearchResult::Order(self.schedule.placed);
             };
             let steps = self.steps();
-            if due > self.furthest {
-                (self.furthest, steps_to_furthest) = (due, steps);
+            if due > self.best_progress {
+                (self.best_progress, steps_to_furthest) = (due, steps);
             }
             if steps >= steps_max || steps - steps_to_furthest >= stalled_max {
-                return Ending::Stopped(accesses.by_end[self.furthest]);
+                return SearchResult::Stopped(accesses.by_end[self.best_progress]);
             }
             let list = self.choices.list(&self.schedule, transaction);
             let is_dead = self.dead_ends.contains(&self.schedule.fingerprint);
             if let Some(&chosen) = list.get(choice).filter(|_| !is_dead) {
                 let alternative = Some(choice + 1).filter(|&next| next < list.len());
                 self.decisions.push(Decision {
-                    length: self.schedule.placed.len(),
-                    due,
+                    schedule_len: self.schedule.placed.len(),
+                    first_unplaced: due,
                     alternative,
                 });
                 self.schedule.place(chosen);
                 choice = 0;
-            } else if let Some(resumed) = self.back_up() {
+            } else if let Some(resumed) = self.backtrack() {
                 (due, choice) = resumed;
             } else {
-                return Ending::Exhausted(accesses.by_end[self.furthest]);
+                return SearchResult::Exhausted(accesses.by_end[self.best_progress]);
             }
         }
     }
 
-    /// Takes choices back until one has an alternative. Returns its `due`, and that alternative.
-    fn back_up(&mut self) -> Option<(usize, usize)> {
-        let now = Some(self.furthest);
-        for &key in &self.choices.obstructed {
+    /// Undoes choices until one has an alternative. Returns that choice's `first_unplaced`, and the alternative.
+    fn backtrack(&mut self) -> Option<(usize, usize)> {
+        let now = Some(self.best_progress);
+        for &key in &self.choices.blocking_keys {
             self.stuck_at[key] = now;
         }
         loop {
             self.dead_ends.insert(self.schedule.fingerprint);
-            let Decision { length, due, alternative } = self.decisions.pop()?;
-            let chosen = self.schedule.accesses.of_transaction(self.schedule.placed[length]);
-            self.schedule.truncate(length);
+            let Decision { schedule_len, first_unplaced, alternative } = self.decisions.pop()?;
+            let chosen = self.schedule.accesses.of_transaction(self.schedule.placed[schedule_len]);
+            self.schedule.truncate(schedule_len);
             let is_suspect = chosen.iter().any(|it| self.stuck_at[it.key] == now);
             if is_suspect {
-                // Perhaps this choice was forced by an earlier one on its other keys.
+                // Suspect all of this transaction's keys, because an earlier choice on any of them may have forced this
+                // choice.
                 for access in chosen {
                     self.stuck_at[access.key] = now;
                 }
             }
             if let Some(alternative) = alternative
-                && (is_suspect || self.retreat == Retreat::ToLast)
+                && (is_suspect || self.backtracking == Backtracking::Chronological)
             {
-                return Some((due, alternative));
+                return Some((first_unplaced, alternative));
             }
         }
     }
@@ -150,11 +151,11 @@ impl<'a> Pass<'a> {
     }
 }
 
-/// Steps without getting further, at most: about a second.
+/// The maximum number of steps without progress, which take about a second.
 const STALLED_STEPS_MAX: u64 = 50_000_000;
 
-/// Keeps the whole search linear in the history.
+/// The step budget per access, which keeps the search linear in the history's size.
 const STEPS_PER_ACCESS: u64 = 1_000;
 
-/// A dead end costs memory, which this bounds too.
+/// The steps charged for each remembered dead end, so that the step limit also bounds memory.
 const STEPS_PER_DEAD_END: u64 = 50;

@@ -1,4 +1,4 @@
-//! What a client asked for in one transaction, and what it was told.
+//! The input of the checker: transactions with their operations and results.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -7,15 +7,15 @@ use std::ops::RangeInclusive;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Transaction {
-    /// Who sent it. Only reports use this: the order of a client's transactions follows from their times.
+    /// The client that sent the transaction. Only reports use it; a client's order follows from the times.
     pub client: Value,
-    /// A time before its first command was sent. All transactions use one clock, in any unit.
+    /// A time before the transaction's first command was sent. All transactions use one clock, in any unit.
     pub start: u64,
-    /// A time after its last reply arrived. It constrains nothing unless the outcome is [`Outcome::Ok`].
+    /// A time after the transaction's last reply arrived. It constrains nothing unless the outcome is [`Outcome::Ok`].
     pub end: u64,
-    /// Whether it took effect.
+    /// Whether the transaction took effect.
     pub outcome: Outcome,
-    /// In the order of execution. Their results count only if the outcome is [`Outcome::Ok`].
+    /// The operations, in execution order. Their results count only if the outcome is [`Outcome::Ok`].
     pub operations: Vec<Operation>,
 }
 
@@ -36,16 +36,16 @@ impl Transaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It did, between its start and its end.
+    /// The transaction took effect between its start and its end.
     Ok,
-    /// It did not and will not.
+    /// The transaction did not and will not take effect.
     Failed,
-    /// It may take effect once, at any time after its start, or never.
+    /// The transaction may take effect once, at any time after its start, or never.
     Unknown,
 }
 
 impl Outcome {
-    /// Its name in files and reports.
+    /// Returns the outcome's name in files and reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -61,45 +61,45 @@ impl Outcome {
 pub enum Operation {
     /// Adds an element to the end of a list.
     Append {
-        /// The list.
+        /// The list's key.
         key: Value,
-        /// Among the transactions that did not fail, it is appended to this list only once.
+        /// The element, which must be unique among this list's appends by transactions that did not fail.
         value: Value,
     },
     /// Sets or deletes a register.
     Write {
-        /// The register.
+        /// The register's key.
         key: Value,
-        /// `None` deletes. Values may repeat, but unique ones make the check faster and more exact.
+        /// The new value, or `None` to delete. Values may repeat, but unique ones make the check faster and more exact.
         value: Option<Value>,
     },
     /// Adds to a counter.
     Increment {
-        /// The counter.
+        /// The counter's key.
         key: Value,
-        /// May be negative.
+        /// The amount to add, which may be negative.
         by: i64,
-        /// The new value, if the client was told.
+        /// The new value, if the client received it.
         result: Option<i64>,
     },
     /// Reads a register or a counter, or finds any key absent.
     Read {
-        /// The key.
+        /// The key that was read.
         key: Value,
-        /// `None` if it was absent, which equals an empty list and a counter of 0.
+        /// The value read, or `None` if the key was absent, which equals an empty list and a counter of 0.
         value: Option<Value>,
     },
     /// Reads a whole list.
     ReadList {
-        /// The list.
+        /// The list's key.
         key: Value,
-        /// Its elements, oldest first.
+        /// The list's elements, oldest first.
         values: Vec<Value>,
     },
 }
 
 impl Operation {
-    /// The key that it reads or changes.
+    /// Returns the key that the operation reads or changes.
     pub const fn key(&self) -> &Value {
         match self {
             Self::Append { key, .. }
@@ -111,13 +111,13 @@ impl Operation {
     }
 }
 
-/// A key, a value or a client's name. A history takes `5` and `"5"` for the same, as Redis does.
+/// A key, a value or a client's name. A history treats `5` and `"5"` as equal, as Redis does.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Value {
     /// A number.
     Integer(i64),
-    /// Anything else.
+    /// A string.
     Text(Box<str>),
 }
 
@@ -154,5 +154,5 @@ impl fmt::Display for Value {
     }
 }
 
-/// Characters of one value in a report, at most.
+/// The maximum number of characters of one value in a report.
 const CHARACTERS_SHOWN_MAX: usize = 60;

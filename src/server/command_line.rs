@@ -1,4 +1,4 @@
-//! The command line: its subcommands, each of which is defined beside the code that reads it.
+//! Assembles the command line. Each subcommand is defined in the module that implements it.
 
 use std::ffi::OsString;
 use std::sync::LazyLock;
@@ -14,7 +14,7 @@ use crate::base::ClusterVersion;
 use crate::load;
 use crate::wire::frame::PROTOCOL_VERSION;
 
-/// The version, and the commit if whoever built it said which (`SUNSTAR_COMMIT`).
+/// The package version, followed by the commit if `SUNSTAR_COMMIT` was set at build time.
 pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     let version = env!("CARGO_PKG_VERSION");
     match option_env!("SUNSTAR_COMMIT") {
@@ -23,28 +23,28 @@ pub(crate) static VERSION: LazyLock<String> = LazyLock::new(|| {
     }
 });
 
-/// What `--version` prints. The disk formats belong to the cluster version.
+/// The output of `--version`. Disk formats are not listed, because the cluster version determines them.
 static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
     let (version, first, newest) = (&*VERSION, ClusterVersion::FIRST, ClusterVersion::NEWEST);
     format!("{version}\nwire protocol: {PROTOCOL_VERSION}\ncluster versions: {first} to {newest}")
 });
 
-/// Reads this process's arguments. Exits if they cannot be used, or ask for help.
-pub(crate) fn read() -> ArgMatches {
+/// Parses this process's arguments. Exits if they are invalid or ask for help.
+pub(crate) fn parse_args() -> ArgMatches {
     command()
         .try_get_matches()
-        .unwrap_or_else(|error| with_meant_flag(error, std::env::args_os()).exit())
+        .unwrap_or_else(|error| with_flag_suggestion(error, std::env::args_os()).exit())
 }
 
-/// Has the error about an unknown flag suggest the setting that people mean by it, if the subcommand takes that one.
-fn with_meant_flag(
+/// Makes an unknown-flag error suggest the setting for which that flag is a synonym, if the subcommand has it.
+fn with_flag_suggestion(
     mut error: clap::Error,
     mut words: impl Iterator<Item = OsString>,
 ) -> clap::Error {
     let Some(ContextValue::String(unknown)) = error.get(ContextKind::InvalidArg) else {
         return error;
     };
-    let meant = unknown.strip_prefix("--").and_then(synonyms::meant_by);
+    let meant = unknown.strip_prefix("--").and_then(synonyms::find_setting);
     let all = command();
     let subcommand = words.find_map(|word| all.find_subcommand(word));
     if let Some((meant, subcommand)) = meant.zip(subcommand)
@@ -52,13 +52,13 @@ fn with_meant_flag(
         && subcommand.get_arguments().any(|it| it.get_long() == Some(meant.flag))
     {
         error.insert(ContextKind::SuggestedArg, ContextValue::String(format!("--{}", meant.flag)));
-        // It shows the flag with the nearest spelling.
+        // Drop the usage line, because it shows clap's own guess, the flag with the closest spelling.
         error.remove(ContextKind::Usage);
     }
     error
 }
 
-/// The whole command line.
+/// Builds the definition of the whole command line.
 pub(crate) fn command() -> Command {
     Command::new("sunstar")
         .version(VERSION.as_str())
@@ -67,7 +67,10 @@ pub(crate) fn command() -> Command {
         .after_help(EXAMPLES)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .arg(sources::file().help("Read settings from this TOML file; may also follow the command"))
+        .arg(
+            sources::config_flag()
+                .help("Read settings from this TOML file; may also follow the command"),
+        )
         .subcommand(start::command())
         .subcommand(dev::command())
         .subcommands(keys::commands())
@@ -83,12 +86,17 @@ pub(crate) fn command() -> Command {
         .subcommand(generate::command())
         .subcommand(Command::new("version").about("Show the version"))
         .mut_subcommands(|it| {
-            if CALLERS.contains(&it.get_name()) { AccessFlags::augment_args(it) } else { it }
+            if REMOTE_COMMANDS.contains(&it.get_name()) {
+                AccessFlags::augment_args(it)
+            } else {
+                it
+            }
         })
 }
 
-/// The commands that call a cluster through `remote`, and so take a user and certificates.
-pub(crate) const CALLERS: &[&str] = &["ctl", "export", "import", "put", "append", "get", "delete"];
+/// The subcommands that connect to a cluster, and therefore accept credential and TLS flags.
+pub(crate) const REMOTE_COMMANDS: &[&str] =
+    &["ctl", "export", "import", "put", "append", "get", "delete"];
 
 const EXAMPLES: &str = "\
 Try it:
@@ -121,7 +129,7 @@ mod tests {
     use clap::Arg;
 
     use super::config::layers::Layers;
-    use super::sources::{add_flags, file_of};
+    use super::sources::{add_flags, config_path};
     use super::*;
 
     #[test]
@@ -129,8 +137,8 @@ mod tests {
         command().debug_assert();
     }
 
-    /// Gives each flag of `command` and of its subcommands the largest spans and sizes, which must not panic.
-    fn parse_extremes(command: &Command) {
+    /// Passes the largest durations and sizes to every flag of `command` and its subcommands. None may panic.
+    fn parse_extreme_values(command: &Command) {
         let max = u64::MAX;
         let units = ["", "s", "s1000ms", "s 0.5s 500ms", "years", ".9h", "TiB", "9"];
         for flag in command.get_arguments().filter(|it| it.get_action().takes_values()) {
@@ -147,14 +155,14 @@ mod tests {
                 }
             }
         }
-        command.get_subcommands().for_each(parse_extremes);
+        command.get_subcommands().for_each(parse_extreme_values);
     }
 
     #[test]
-    fn no_span_or_size_overflows() {
+    fn no_duration_or_size_overflows() {
         let mut command = command();
         command.build();
-        parse_extremes(&command);
+        parse_extreme_values(&command);
     }
 
     #[test]
@@ -165,13 +173,13 @@ mod tests {
             ("sunstar get --cores 2", false),
         ] {
             let error = command().try_get_matches_from(line.split(' ')).expect_err(line);
-            let text = with_meant_flag(error, line.split(' ').map(OsString::from)).to_string();
+            let text = with_flag_suggestion(error, line.split(' ').map(OsString::from)).to_string();
             assert_eq!(text.contains("--smp"), is_meant, "{text}");
         }
     }
 
     #[test]
-    fn what_a_newcomer_types_is_understood() {
+    fn common_command_lines_parse() {
         let name = |line: &str| {
             let matches = command().try_get_matches_from(line.split(' ')).ok()?;
             matches.subcommand_name().map(str::to_owned)
@@ -188,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_may_be_named_anywhere() {
+    fn config_flag_is_accepted_in_any_position() {
         for line in [
             "sunstar --config a config check",
             "sunstar config --config a check",
@@ -196,7 +204,7 @@ mod tests {
             "sunstar --config b start --config a",
         ] {
             let matches = command().try_get_matches_from(line.split(' ')).expect(line);
-            assert_eq!(file_of(&matches), Some(PathBuf::from("a")), "{line}");
+            assert_eq!(config_path(&matches), Some(PathBuf::from("a")), "{line}");
         }
     }
 

@@ -30,14 +30,16 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(program: Command, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match matches.subcommand().expect("a command is required") {
-        ("man", matches) => man(program, matches.get_one::<PathBuf>("DIR").expect("required"))?,
-        (_, matches) => completions(program, *matches.get_one("SHELL").expect("required"))?,
+        ("man", matches) => {
+            man_pages(program, matches.get_one::<PathBuf>("DIR").expect("required"))?
+        }
+        (_, matches) => print_completions(program, *matches.get_one("SHELL").expect("required"))?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn completions(mut program: Command, shell: Shell) -> Result<(), Failure> {
-    // The generator panics if a write fails.
+fn print_completions(mut program: Command, shell: Shell) -> Result<(), Failure> {
+    // Generate into a buffer, because the generator panics if a write fails.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut program, "sunstar", &mut script);
     match io::stdout().write_all(&script) {
@@ -46,7 +48,7 @@ fn completions(mut program: Command, shell: Shell) -> Result<(), Failure> {
     }
 }
 
-fn man(program: Command, directory: &Path) -> Result<(), Failure> {
+fn man_pages(program: Command, directory: &Path) -> Result<(), Failure> {
     fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(program, directory))
         .map_err(|error| {

@@ -10,12 +10,12 @@
 //! | `backup`, `migration` | data out and in: `ctl backup`, `ctl restore`, `export`, `import` |
 //! | `inspect`, `ctl`, `dev` | the subcommands of these names |
 //!
-//! Each imports only from those before it. `cli`, `remote`, `backup`, `migration` and `ctl` are crates, which build beside
-//! `io`.
+//! Each folder imports only from the folders listed before it. `cli`, `remote`, `backup`, `migration` and `ctl` are
+//! crates, which compile in parallel with `io`.
 //!
-//! Exit codes: 0 done; 1 it failed or is refused, a load met errors, an inspection found damage, or the
-//! cluster is not healthy; 2 the command line or the configuration cannot be used; 3 nobody answers, or it is
-//! not done in time; 4 the key of `get` or `delete` does not exist.
+//! Exit codes: 0 success; 1 the command failed or was rejected, a benchmark had errors, an inspection found damage, or
+//! the cluster is not healthy; 2 the command line or the configuration is invalid; 3 no node responds, or the command
+//! timed out; 4 the key of `get` or `delete` does not exist.
 
 mod command_line;
 mod config;
@@ -36,13 +36,13 @@ use {sunstar_backup_driver as backup, sunstar_ctl as ctl, sunstar_migration as m
 pub use self::config::settings::{SETTINGS, Setting};
 use crate::load;
 
-/// Runs what the command line asks for.
+/// Parses the command line and runs the subcommand.
 pub fn main() -> ExitCode {
     if let Some(code) = backup::maybe_run_worker() {
         return code;
     }
-    let all = command_line::read();
-    let file = config::sources::file_of(&all);
+    let all = command_line::parse_args();
+    let file = config::sources::config_path(&all);
     let (name, matches) = all.subcommand().expect("a command is required");
     if all.contains_id("config")
         && !["start", "check", "config", "recover-password", "recover-quorum"].contains(&name)
@@ -50,14 +50,16 @@ pub fn main() -> ExitCode {
         let cause = format!("--config is for settings of a node, and `{name}` has none: drop it");
         return Failure::usage(cause).report();
     }
-    if command_line::CALLERS.contains(&name) {
+    if command_line::REMOTE_COMMANDS.contains(&name) {
         match AccessFlags::from_arg_matches(matches).expect("it has these flags").read() {
-            Ok(access) => sunstar_remote::connection::use_access(access),
+            Ok(access) => sunstar_remote::connection::set_auth_and_tls(access),
             Err(cause) => return Failure::usage(cause).report(),
         }
     }
     let done = match (name, matches.subcommand()) {
-        ("start", _) => node::start::run(file, matches, backup::export_for_sync, backup::ARCHIVER),
+        ("start", _) => {
+            node::start::run(file, matches, backup::export_for_sync, backup::BACKEND_FACTORY)
+        }
         ("dev", _) => dev::run(matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("import", _) => migration::import(matches),
@@ -73,13 +75,13 @@ pub fn main() -> ExitCode {
         ("recover-quorum", _) => node::recover_quorum::run(file.as_deref(), matches),
         ("check", _) => node::check::run(file.as_deref(), matches),
         ("generate", _) => generate::run(command_line::command(), matches),
-        ("version", _) => Ok(version()),
+        ("version", _) => Ok(print_version()),
         _ => unreachable!("every command is matched above"),
     };
     done.unwrap_or_else(|failure| failure.report())
 }
 
-fn version() -> ExitCode {
+fn print_version() -> ExitCode {
     println!("sunstar {}", *command_line::VERSION);
     ExitCode::SUCCESS
 }

@@ -1,8 +1,9 @@
-//! Delays that strike a transaction across groups at its commit, or at the `RUN` behind it.
+//! Network delays aimed at the commit of a cross-group transaction, or at the `RUN` that follows it.
 //!
-//! These steps are in flight for milliseconds, and leases and deadlines take seconds. Faults at random times would hardly
-//! ever make a commit late for its fence, or leave a gateway in doubt. So now and then such a step *jams* the connections from
-//! its node's gateways to the node that it goes to, in one direction. They lose nothing, and the links between nodes are spared.
+//! These steps are in flight for milliseconds, while leases and deadlines take seconds. Random faults would hardly ever
+//! make a commit miss its fence, or leave a gateway unsure of the outcome. So such a step occasionally *jams* (stalls)
+//! one direction of the connections from its node's gateways to its destination. No data is lost, and peer links are
+//! unaffected.
 
 use std::ops::Range;
 
@@ -11,67 +12,71 @@ use sunstar_base::{Micros, Time};
 use sunstar_txn::envelope::transaction_step;
 use sunstar_txn::{NO_FENCE, Step};
 
-use super::network::{Network, Side, Way, Wire};
+use super::network::{Network, Route, Side, WireId};
 
-/// One of so many steps of each kind is ambushed. Most commits have several `RUN`s behind them.
-const AMBUSHED_IN: [(Step, u32); 3] = [(Step::Try, 3), (Step::TryHolding, 3), (Step::Run, 12)];
+/// The odds (one in N) of delaying each kind of transaction step. Most commits are followed by several `RUN`s.
+const DELAY_ONE_IN: [(Step, u32); 3] = [(Step::Try, 3), (Step::TryHolding, 3), (Step::Run, 12)];
 
-/// Tellers catch up for so long after a jam.
-const RESPITE: Micros = Micros::from_millis(500);
+/// The minimum time between two injected delays, in which the clients catch up.
+const COOLDOWN: Micros = Micros::from_millis(500);
 
-/// How long a jam lasts, µs: about as long as a lease, or a gateway's patience.
-const JAM: Range<u64> = 1_500_000..4_500_000;
+/// The length of an injected delay in µs: about as long as a lease or a gateway's timeout.
+const DELAY_MICROS: Range<u64> = 1_500_000..4_500_000;
 
 #[derive(Debug, Default)]
-pub(super) struct Ambushes {
-    /// No jam lasts beyond this.
-    pub(super) end: Time,
-    /// The last one.
-    jam: Option<Jam>,
+pub(super) struct CommitDelays {
+    /// The time at which all injected delays end.
+    pub(super) ends_at: Time,
+    /// The most recent injected delay.
+    last_delay: Option<RouteDelay>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Jam {
-    /// From the gateways' host to the other.
-    way: Way,
-    /// The end at which nothing arrives.
-    to: Side,
+pub(super) struct RouteDelay {
+    /// The gateway's host and the destination host.
+    route: Route,
+    /// The end of the connection that receives nothing during the delay.
+    delayed_side: Side,
     until: Time,
 }
 
-impl Ambushes {
-    /// A gateway is about to send `bytes` to another node. Returns the jam that begins with them, if one does.
-    pub(super) fn strike(
+impl CommitDelays {
+    /// Possibly delays the `bytes` that a gateway is about to send to another node. Returns a newly started delay.
+    pub(super) fn maybe_delay(
         &mut self,
-        wire: Wire,
+        wire: WireId,
         bytes: &[u8],
         now: Time,
         network: &mut Network,
         random: &mut Rng,
-    ) -> Option<Jam> {
-        let way = network.way_of(wire).filter(|_| now < self.end)?;
-        let is_due = self.jam.is_none_or(|jam| jam.until + RESPITE <= now);
+    ) -> Option<RouteDelay> {
+        let route = network.route_of(wire).filter(|_| now < self.ends_at)?;
+        let is_due = self.last_delay.is_none_or(|jam| jam.until + COOLDOWN <= now);
         let begins = is_due
-            && AMBUSHED_IN
+            && DELAY_ONE_IN
                 .iter()
-                .any(|&(step, among)| has_step(bytes, step) && random.u32(..among) == 0);
+                .any(|&(step, among)| contains_txn_step(bytes, step) && random.u32(..among) == 0);
         if begins {
-            // A late reply matters only to a commit.
-            let to = if !has_step(bytes, Step::Run) && random.bool() {
+            // Delay the reply direction only for a commit, because a late reply does not affect a `RUN` step.
+            let delayed_side = if !contains_txn_step(bytes, Step::Run) && random.bool() {
                 Side::Caller
             } else {
                 Side::Callee
             };
-            self.jam = Some(Jam { way, to, until: self.end.min(now + Micros(random.u64(JAM))) });
+            self.last_delay = Some(RouteDelay {
+                route,
+                delayed_side,
+                until: self.ends_at.min(now + Micros(random.u64(DELAY_MICROS))),
+            });
         }
-        let jam = self.jam.filter(|jam| jam.way == way && now < jam.until)?;
-        network.hold_back(wire, jam.to, jam.until);
+        let jam = self.last_delay.filter(|jam| jam.route == route && now < jam.until)?;
+        network.delay_until(wire, jam.delayed_side, jam.until);
         begins.then_some(jam)
     }
 }
 
-/// Whether frames have such a step, and it is not its transaction's first.
-fn has_step(bytes: &[u8], step: Step) -> bool {
+/// Whether `bytes` contain `step`, other than as the first step of its transaction.
+fn contains_txn_step(bytes: &[u8], step: Step) -> bool {
     [step.head(), step.grouped_head()].iter().any(|head| {
         let at = bytes.windows(head.len()).position(|it| it == head);
         at.and_then(|at| transaction_step(&bytes[at..])).is_some_and(|(_, it)| it.fence != NO_FENCE)

@@ -1,9 +1,9 @@
-//! The fault atlas: which nodes' disks may be harmed now, so that what is promised can be kept.
+//! The fault atlas: which nodes' disks may be damaged now without exceeding the cluster's fault tolerance.
 //!
-//! Repair takes a majority that remembers. So of the voters of each group, in each configuration that may
-//! be in force, at most a minority is *ill* at any time: its disk was harmed, emptied or taken away, and
-//! the others have not made up for it yet. Who is ill already may be harmed again. Crashes and power
-//! losses take nothing away that was promised, and are not asked about here.
+//! Repair needs a majority with intact data. So of the voters of each group, in each configuration that may be in
+//! force, at most a minority is *ill* at any time: its disk was harmed, emptied or taken away, and has not been
+//! repaired yet. An ill node may be damaged again. Crashes and power losses destroy no durable data, and are not
+//! restricted here.
 //!
 //! ```text
 //!             harmed                    certain, and a start would be
@@ -13,7 +13,7 @@
 //!     └──────────────────▶ lost ───────────────────────────────────────▶ sound
 //! ```
 //!
-//! It only keeps the books: the caller looks at disks and replicas, and tells.
+//! The atlas only records state: the caller inspects disks and replicas.
 //!
 //! Source: the fault atlas of `TigerBeetle`'s simulator (`storage.zig`, `ClusterFaultAtlas`).
 
@@ -22,74 +22,74 @@ use sunstar_base::collections::VecMap;
 
 /// What is wrong with a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Illness {
-    /// Something on it is not what was written, or is gone.
-    Harmed,
-    /// All of it is gone, with the node's identity: an administrator has to let the node in again.
+pub enum DiskDamage {
+    /// Some data on the disk is corrupt or missing.
+    Corrupted,
+    /// The whole disk is lost, including the node's identity, so an operator must readmit the node.
     Lost,
 }
 
-/// Who is ill.
+/// Tracks the nodes whose disk damage is not repaired yet.
 #[derive(Clone, Debug, Default)]
-pub struct Atlas {
-    ill: VecMap<NodeId, Illness>,
+pub struct DamageTracker {
+    damaged: VecMap<NodeId, DiskDamage>,
 }
 
-/// What is known of a node that is ill.
+/// The repair progress of a node with a damaged disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Condition {
-    /// It runs, and none of its replicas doubts anything.
-    pub certain: bool,
-    /// Nor would they, were it started from what is on its disk now; and no harm is pending there.
-    pub would_be_certain: bool,
-    /// In the configuration of each group that it is to vote in, its disk is named and it votes.
-    pub votes: bool,
+pub struct Progress {
+    /// Whether the node is running and none of its replicas may have lost data.
+    pub is_intact: bool,
+    /// Whether a restart from the current disk would find no data loss, and no injected damage is pending.
+    pub would_restart_intact: bool,
+    /// Whether the node votes with its current disk in every group in which it should.
+    pub is_voter: bool,
 }
 
-impl Atlas {
-    /// Whether a node's disk may be harmed. `voters`: the voters of every configuration of every group
-    /// that some node goes by, or may yet.
-    pub fn may_harm<'a>(
+impl DamageTracker {
+    /// Whether a node's disk may be damaged. `voters` lists the voters of every group configuration that is in use or
+    /// may come into use.
+    pub fn may_damage<'a>(
         &self,
         node: NodeId,
         voters: impl IntoIterator<Item = &'a [NodeId]>,
     ) -> bool {
-        let ill = |voter: &&NodeId| **voter == node || self.ill.contains_key(voter);
+        let ill = |voter: &&NodeId| **voter == node || self.damaged.contains_key(voter);
         voters.into_iter().all(|voters| {
             !voters.contains(&node) || 2 * voters.iter().filter(ill).count() < voters.len()
         })
     }
 
-    /// A node's disk was harmed.
-    pub fn harmed(&mut self, node: NodeId) {
-        self.ill.entry(node).or_insert(Illness::Harmed);
+    /// Records that a node's disk was damaged.
+    pub fn mark_damaged(&mut self, node: NodeId) {
+        self.damaged.entry(node).or_insert(DiskDamage::Corrupted);
     }
 
-    /// A node's disk was lost.
-    pub fn lost(&mut self, node: NodeId) {
-        self.ill.insert(node, Illness::Lost);
+    /// Records that a node's disk was lost.
+    pub fn mark_lost(&mut self, node: NodeId) {
+        self.damaged.insert(node, DiskDamage::Lost);
     }
 
-    /// What is wrong with a node.
-    pub fn illness(&self, node: NodeId) -> Option<Illness> {
-        self.ill.get(&node).copied()
+    /// Returns a node's unrepaired disk damage, if any.
+    pub fn damage_of(&self, node: NodeId) -> Option<DiskDamage> {
+        self.damaged.get(&node).copied()
     }
 
-    /// Who is ill, ascending.
-    pub fn ill(&self) -> impl Iterator<Item = (NodeId, Illness)> {
-        self.ill.iter().map(|(&node, &illness)| (node, illness))
+    /// Iterates over the nodes with unrepaired disk damage, ascending.
+    pub fn damaged_nodes(&self) -> impl Iterator<Item = (NodeId, DiskDamage)> {
+        self.damaged.iter().map(|(&node, &illness)| (node, illness))
     }
 
-    /// Takes in how an ill node does; whether it is sound again.
-    pub fn examine(&mut self, node: NodeId, condition: Condition) -> bool {
-        let Condition { certain, would_be_certain, votes } = condition;
-        let sound = match self.illness(node) {
+    /// Clears a node's damage if `condition` shows that it is repaired, and returns whether it did.
+    pub fn recheck(&mut self, node: NodeId, condition: Progress) -> bool {
+        let Progress { is_intact, would_restart_intact, is_voter } = condition;
+        let sound = match self.damage_of(node) {
             None => false,
-            Some(Illness::Harmed) => certain && would_be_certain,
-            Some(Illness::Lost) => certain && would_be_certain && votes,
+            Some(DiskDamage::Corrupted) => is_intact && would_restart_intact,
+            Some(DiskDamage::Lost) => is_intact && would_restart_intact && is_voter,
         };
         if sound {
-            self.ill.remove(&node);
+            self.damaged.remove(&node);
         }
         sound
     }
@@ -99,42 +99,43 @@ impl Atlas {
 mod tests {
     use super::*;
 
-    const SOUND: Condition = Condition { certain: true, would_be_certain: true, votes: true };
+    const HEALTHY: Progress =
+        Progress { is_intact: true, would_restart_intact: true, is_voter: true };
 
     fn nodes(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
     #[test]
-    fn a_minority_of_each_configuration_is_ill_at_most() {
+    fn at_most_a_minority_of_each_configuration_is_damaged() {
         let three = [nodes(&[1, 2, 3]), nodes(&[3, 4, 5])];
-        let may = |atlas: &Atlas, id, sets: &[Vec<NodeId>]| {
-            atlas.may_harm(NodeId(id), sets.iter().map(Vec::as_slice))
+        let may = |atlas: &DamageTracker, id, sets: &[Vec<NodeId>]| {
+            atlas.may_damage(NodeId(id), sets.iter().map(Vec::as_slice))
         };
-        let mut atlas = Atlas::default();
+        let mut atlas = DamageTracker::default();
         assert!((1..=6).all(|id| may(&atlas, id, &three)));
-        atlas.harmed(NodeId(1));
+        atlas.mark_damaged(NodeId(1));
         let allowed: Vec<u64> = (1..=6).filter(|&id| may(&atlas, id, &three)).collect();
         assert_eq!(allowed, [1, 4, 5, 6], "two and three vote with one; six votes nowhere");
         let five = [nodes(&[1, 2, 3, 4, 5])];
         assert!(may(&atlas, 2, &five));
-        atlas.lost(NodeId(2));
+        atlas.mark_lost(NodeId(2));
         assert!(!may(&atlas, 3, &five) && may(&atlas, 2, &five));
         let alone = [nodes(&[7]), nodes(&[8, 9])];
         assert!(!may(&atlas, 7, &alone) && !may(&atlas, 8, &alone));
     }
 
     #[test]
-    fn who_is_ill_is_sound_again_once_all_was_made_up_for() {
-        let (mut atlas, node) = (Atlas::default(), NodeId(1));
-        atlas.harmed(node);
-        assert!(!atlas.examine(node, Condition { would_be_certain: false, ..SOUND }));
-        assert!(!atlas.examine(node, Condition { certain: false, ..SOUND }));
-        atlas.lost(node);
-        atlas.harmed(node);
-        assert_eq!(atlas.ill().collect::<Vec<_>>(), [(node, Illness::Lost)]);
-        assert!(!atlas.examine(node, Condition { votes: false, ..SOUND }));
-        assert!(atlas.examine(node, SOUND));
-        assert_eq!(atlas.illness(node), None);
+    fn damage_is_cleared_only_after_a_full_repair() {
+        let (mut atlas, node) = (DamageTracker::default(), NodeId(1));
+        atlas.mark_damaged(node);
+        assert!(!atlas.recheck(node, Progress { would_restart_intact: false, ..HEALTHY }));
+        assert!(!atlas.recheck(node, Progress { is_intact: false, ..HEALTHY }));
+        atlas.mark_lost(node);
+        atlas.mark_damaged(node);
+        assert_eq!(atlas.damaged_nodes().collect::<Vec<_>>(), [(node, DiskDamage::Lost)]);
+        assert!(!atlas.recheck(node, Progress { is_voter: false, ..HEALTHY }));
+        assert!(atlas.recheck(node, HEALTHY));
+        assert_eq!(atlas.damage_of(node), None);
     }
 }

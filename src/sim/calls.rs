@@ -1,11 +1,11 @@
-//! Commands that clients of the simulator send as Redis' commands: in the guise of those that histories have
-//! words for, and others beside them.
+//! Redis commands (calls) that the simulator's native clients send. Some encode operations of the checked history, and
+//! the others are not recorded.
 //!
 //! | what | how it is checked |
 //! |---|---|
 //! | an operation of a history, as a call, perhaps within `EXEC` and `ONCE` | like the operation: the reply says the same |
 //! | a compare-and-set as `WATCH`, `GET`, and later `EXEC` of a `SET` | if it is carried out, the key held what was read |
-//! | the same `ONCE` again, later, wherever its slot is by then | it is told what it was told first |
+//! | the same `ONCE` again, later, wherever its slot is by then | it gets the same reply as the first time |
 //! | keys that expire, bits, decimals, transactions | replicas' states are compared |
 
 use sunstar_base::call::{arguments_of, call_of};
@@ -13,125 +13,124 @@ use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
 use sunstar_history::Operation;
 
-/// A call that stands in no history.
+/// The purpose of a request that is not recorded in the checked history.
 #[derive(Clone, Debug)]
-pub(super) enum Aside {
-    /// Asks for a token.
+pub(super) enum Purpose {
+    /// Requests a session token for exactly-once (`ONCE`) commands.
     Open,
-    /// Asks again what was told this before.
-    Again(Vec<u8>),
-    /// Has to be told something.
-    Any,
-    /// A witness's.
-    Witness,
-    /// The trial of this number.
-    Trial(usize),
-    /// Prepares a transaction.
-    Watching(Watching),
+    /// Retries an exactly-once (`ONCE`) command, which must return this earlier reply.
+    Retry(Vec<u8>),
+    /// A random command, for which any reply is valid.
+    RandomCommand,
+    /// A request from the client's `Probe`, which checks a guarantee such as availability or TTL accuracy.
+    Probe,
+    /// The test of a request limit with this number.
+    LimitTest(usize),
+    /// A `WATCH` or read that precedes a transaction.
+    WatchRequest(WatchTransaction),
 }
 
-/// A compare-and-set as programs written for Redis make it, call by call.
+/// A compare-and-set in progress, done the Redis way: `WATCH`, `GET`, then `EXEC`.
 #[derive(Clone, Debug)]
-pub(super) struct Watching {
-    /// When its next call is made.
-    pub(super) at: Time,
+pub(super) struct WatchTransaction {
+    /// When the next request is due.
+    pub(super) due_at: Time,
     pub(super) key: Vec<u8>,
-    /// What is to be written.
+    /// The value to write.
     value: Vec<u8>,
     step: WatchStep,
 }
 
-/// The call that comes next, and what those before it were told: the key's sign, and its value.
+/// The next request of a compare-and-set, with the key's version and value from the earlier replies.
 #[derive(Clone, Debug)]
 enum WatchStep {
-    Version,
-    Mark,
+    ReadVersion,
+    Watch,
     Get(Vec<u8>),
     Exec(Vec<u8>, Option<Vec<u8>>),
 }
 
-impl Watching {
-    pub(super) const fn new(key: Vec<u8>, value: Vec<u8>, at: Time) -> Self {
-        Self { at, key, value, step: WatchStep::Version }
+impl WatchTransaction {
+    pub(super) const fn new(key: Vec<u8>, value: Vec<u8>, due_at: Time) -> Self {
+        Self { due_at, key, value, step: WatchStep::ReadVersion }
     }
 
-    /// Its next call. The last one stands in the history, in that guise.
-    pub(super) fn call(&self) -> (Vec<u8>, Option<Guise>) {
+    /// Returns the next request. The final `EXEC` comes with the operation to record in the history.
+    pub(super) fn next_call(&self) -> (Vec<u8>, Option<RedisCall>) {
         let (key, value) = (&self.key[..], self.value.clone());
         match &self.step {
-            WatchStep::Version => (call_of([b"VERSION", key]), None),
-            WatchStep::Mark => (call_of([b"WATCH", key]), None),
+            WatchStep::ReadVersion => (call_of([b"VERSION", key]), None),
+            WatchStep::Watch => (call_of([b"WATCH", key]), None),
             WatchStep::Get(_) => (call_of([b"GET", key]), None),
             WatchStep::Exec(sign, held) => {
                 let call =
                     call_of([b"EXEC", &b"1"[..], key, sign, &call_of([b"SET", key, &value])]);
                 let operation = Operation::CompareAndSet { expected: held.clone(), value };
-                (call, Some(Guise { operation, in_transaction: true, once: None }))
+                (call, Some(RedisCall { operation, in_transaction: true, retry: None }))
             }
         }
     }
 
-    /// How it goes on at `at` after this reply. In the cluster's first version, which has no signs, it does not.
-    pub(super) fn told(self, reply: Reply, at: Time) -> Option<Self> {
+    /// Advances to the next step, due at `due_at`. Returns `None` under cluster version 1, which has no key versions.
+    pub(super) fn handle_reply(self, reply: Reply, due_at: Time) -> Option<Self> {
         let step = match (self.step, reply) {
             (WatchStep::Get(sign), Reply::Bulk(held)) => WatchStep::Exec(sign, Some(held)),
             (WatchStep::Get(sign), Reply::Null) => WatchStep::Exec(sign, None),
             (_, Reply::Array(mut signs)) => match signs.pop()? {
                 Reply::Bulk(sign) => WatchStep::Get(sign),
-                Reply::Null => WatchStep::Mark,
+                Reply::Null => WatchStep::Watch,
                 _ => return None,
             },
             _ => return None,
         };
-        Some(Self { at, step, ..self })
+        Some(Self { due_at, step, ..self })
     }
 }
 
-/// A command in the guise of a call.
+/// An operation of the checked history that was sent as a Redis command.
 #[derive(Clone, Debug)]
-pub(super) struct Guise {
-    /// The operation that it is.
+pub(super) struct RedisCall {
+    /// The operation to record in the history.
     pub(super) operation: Operation,
-    /// Whether it is the only command of a transaction.
+    /// Whether the command is wrapped in a transaction of its own.
     in_transaction: bool,
-    /// What it is, if it may be sent again, and which number it has.
-    pub(super) once: Option<(Vec<u8>, u64)>,
+    /// The encoded command and its sequence number, if it was sent as an exactly-once (`ONCE`) command.
+    pub(super) retry: Option<(Vec<u8>, u64)>,
 }
 
-/// A `ONCE` that is sent again some time, as by a library that lost its answer.
+/// A scheduled retry of an exactly-once (`ONCE`) command, as a library would send after losing the reply.
 #[derive(Clone, Debug)]
-pub(super) struct Repeat {
-    pub(super) at: Time,
+pub(super) struct OnceRetry {
+    pub(super) due_at: Time,
     pub(super) key: Vec<u8>,
     pub(super) call: Vec<u8>,
-    pub(super) number: u64,
-    /// What it was told first.
-    pub(super) told: Vec<u8>,
+    pub(super) sequence: u64,
+    pub(super) first_reply: Vec<u8>,
 }
 
-impl Repeat {
-    /// After so long it may come, at most: slots move meanwhile.
-    const AFTER_MAX: Micros = Micros::from_secs(8);
+impl OnceRetry {
+    /// The longest delay of a retry; long enough for slots to move meanwhile.
+    const DELAY_MAX: Micros = Micros::from_secs(8);
 
-    /// So many later ones leave it remembered in any slot, and some are under way.
-    const REMEMBERED: u64 = 64;
+    /// The server keeps an exactly-once command's reply for at least this many later ones, allowing for some in flight.
+    const RETAINED_REPLIES: u64 = 64;
 
-    /// At once, or at any time from now on.
-    pub(super) fn time(now: Time, random: &mut fastrand::Rng) -> Time {
+    /// Picks the retry's time: either `now` or after a random delay.
+    pub(super) fn random_due_time(now: Time, random: &mut fastrand::Rng) -> Time {
         let waits = random.bool();
-        now + Micros(if waits { random.u64(0..Self::AFTER_MAX.0) } else { 0 })
+        now + Micros(if waits { random.u64(0..Self::DELAY_MAX.0) } else { 0 })
     }
 
-    /// Whether the answer is certainly remembered, the next `ONCE` having the number `next`.
-    pub(super) const fn is_remembered(&self, next: u64) -> bool {
-        next <= self.number + Self::REMEMBERED
+    /// Whether the server must still have the stored reply, given the client's `next` sequence number.
+    pub(super) const fn is_reply_retained(&self, next: u64) -> bool {
+        next <= self.sequence + Self::RETAINED_REPLIES
     }
 }
 
-impl Guise {
-    /// The call for `operation` on `key`, if it has one, and whether it reads; with a token and a number it
-    /// is to be carried out once.
-    pub(super) fn of(
+impl RedisCall {
+    /// Encodes `operation` as a Redis command if possible, and returns whether it only reads. With a `token` and
+    /// sequence number, a write is wrapped in `ONCE`.
+    pub(super) fn encode(
         key: &[u8],
         operation: &Operation,
         in_transaction: bool,
@@ -147,7 +146,7 @@ impl Guise {
             }
             Operation::CompareAndSet { .. } | Operation::Compare { .. } => return None,
         };
-        // What is read within a transaction is a write to its client, whose outcome may be unknown.
+        // Reads stay outside transactions, which the client treats as writes whose outcome may be unknown.
         let in_transaction = in_transaction && *operation != Operation::Get;
         let call = if in_transaction { call_of([b"EXEC", &b"0"[..], &plain]) } else { plain };
         let reads = *operation == Operation::Get;
@@ -160,12 +159,12 @@ impl Guise {
             }
             None => call,
         };
-        let once = token.map(|(_, number)| (call.clone(), number));
-        Some((Self { operation: operation.clone(), in_transaction, once }, call, reads))
+        let retry = token.map(|(_, number)| (call.clone(), number));
+        Some((Self { operation: operation.clone(), in_transaction, retry }, call, reads))
     }
 
-    /// What the reply to it says of the operation; `None` if it can be no reply to it.
-    pub(super) fn unmask<'a>(
+    /// Converts a Redis reply to the operation's outcome. Returns `None` if the reply is invalid for the operation.
+    pub(super) fn decode_reply<'a>(
         &self,
         reply: &'a Reply,
         applied: &Applied<'_>,
@@ -211,14 +210,14 @@ impl Guise {
     }
 }
 
-/// A key in the slot of another, which no history has.
-pub(super) fn beside(key: &[u8]) -> Vec<u8> {
+/// Returns another key in the slot of `key`, which the checked history does not use.
+pub(super) fn sibling_key(key: &[u8]) -> Vec<u8> {
     if key.contains(&b'{') { [key, b"~"].concat() } else { [b"{", key, b"}~"].concat() }
 }
 
-/// A call that changes keys beside `key` in one of many ways.
-pub(super) fn any(key: &[u8], random: &mut fastrand::Rng) -> Vec<u8> {
-    let (key, other) = (beside(key), beside(&beside(key)));
+/// Returns a random write command on other keys in the slot of `key`.
+pub(super) fn random_write(key: &[u8], random: &mut fastrand::Rng) -> Vec<u8> {
+    let (key, other) = (sibling_key(key), sibling_key(&sibling_key(key)));
     let span = (1_u64 << random.u32(0..14)).to_string();
     let number = random.u32(0..200).to_string();
     let (span, number) = (span.as_bytes(), number.as_bytes());

@@ -1,4 +1,4 @@
-//! A client of a simulated cluster: the client that ships, driven by the world instead of sockets.
+//! A client of a simulated cluster: the production client, driven by the simulator instead of sockets.
 //!
 //! ```text
 //!   Chooser ──command──▶ client::core::Core ──actions──▶ World (connect, send, close, timer)
@@ -6,9 +6,9 @@
 //!      └──answer── Record ◀────┘     └──bytes, time─────────┘
 //! ```
 //!
-//! Each client is a process of its own in the history: it has its number, its sessions, and values that
-//! nobody else writes. It may end in the middle of everything, as processes do; then nobody ever hears
-//! of what it had outstanding, and another client takes its place.
+//! Each client is a process of its own in the history: it has its number, its sessions, and values that nobody else
+//! writes. It may crash at any time; the outcomes of its pending commands then stay unknown, and another client takes
+//! its place.
 
 mod outcomes;
 
@@ -19,69 +19,69 @@ use sunstar_client::core::{Action, Core};
 use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
-use super::calls::{self, Aside, Guise, Repeat, Watching};
-use super::trials::Told;
+use super::calls::{self, OnceRetry, Purpose, RedisCall, WatchTransaction};
+use super::trials::Status;
 use super::verdict::Failure;
-use super::witness::Witness;
-use super::workload::{Chooser, Habits};
-use super::world::{Happened, World};
+use super::witness::Probe;
+use super::workload::{CommandGenerator, Workload};
+use super::world::{ClientEvent, World};
 
-/// One client.
+/// A simulated client of the native protocol.
 #[derive(Debug)]
 pub(super) struct Client {
-    /// Unique in the run.
-    number: u64,
+    /// The client's ID, unique within the run.
+    id: u64,
     core: Core,
-    chooser: Chooser,
-    /// Commands without an outcome, by ticket.
-    begun: VecMap<u64, Begun>,
-    /// Those of them that were sent in the guise of calls.
-    guises: VecMap<u64, Guise>,
-    /// Calls without an outcome that stand in no history, by ticket.
-    asides: VecMap<u64, Aside>,
-    /// What is to be sent again.
-    repeats: Vec<Repeat>,
-    /// Transactions between two of their calls.
-    watchings: Vec<Watching>,
-    /// What makes its calls, if it is a witness.
-    pub(super) witness: Option<Witness>,
-    /// What became of trials, which the run takes.
-    told: Vec<(usize, Told)>,
-    /// Names this client to `ONCE`.
-    token: Option<Vec<u8>>,
-    /// The number of its next `ONCE`.
-    next_once: u64,
-    /// Chooses guises, and what is done beside.
+    generator: CommandGenerator,
+    /// The commands that have no outcome yet, by request ID.
+    pending: VecMap<u64, Begun>,
+    /// The pending operations that were sent as Redis commands, by ticket.
+    redis_operations: VecMap<u64, RedisCall>,
+    /// Pending requests that are not recorded in the history, by ticket.
+    unrecorded_calls: VecMap<u64, Purpose>,
+    /// The exactly-once (`ONCE`) commands that are scheduled for a retry.
+    retries: Vec<OnceRetry>,
+    /// The `WATCH` transactions that are waiting to send their next request.
+    watch_transactions: Vec<WatchTransaction>,
+    /// The probe that generates this client's requests, if any.
+    pub(super) probe: Option<Probe>,
+    /// The outcomes of limit tests, until the run collects them.
+    trial_outcomes: Vec<(usize, Status)>,
+    /// The client's session token for exactly-once (`ONCE`) commands.
+    session_token: Option<Vec<u8>>,
+    /// The sequence number of the next exactly-once (`ONCE`) command.
+    next_sequence: u64,
+    /// Chooses how operations are encoded, and which unrecorded commands are sent.
     random: fastrand::Rng,
-    /// The ticket of the next command.
+    /// The request ID of the next command.
     next_ticket: u64,
-    /// Whether it begins commands by itself.
-    busy: bool,
-    /// None before this.
-    rests_until: Time,
-    /// When its process ends.
+    /// Whether the client generates its own commands.
+    is_active: bool,
+    /// The earliest time to generate the next command.
+    next_command_at: Time,
+    /// When the client's process exits.
     ends_at: Time,
-    /// It says goodbye first: nothing is begun any more.
-    leaving: bool,
-    /// Connections that the world knows, by the core's number.
+    /// Whether the client is shutting down gracefully, and so starts no more commands.
+    stopping: bool,
+    /// The open connections, by the client's local IDs.
     connections: VecSet<ConnectionId>,
 }
 
-/// Where records go.
+/// The recorded history of all clients' commands.
 pub(super) type Records = Vec<Record>;
 
-/// A connection's number in the world has its client's above this, and the core's own below.
-pub(super) const OWN_BITS: u32 = 32;
+/// The low bits of a global connection ID that hold the client's local ID. The high bits hold the client's number.
+pub(super) const LOCAL_ID_BITS: u32 = 32;
 
-/// The number of the client whose connection this is.
-pub(super) const fn owner(connection: ConnectionId) -> u64 {
-    connection.0 >> OWN_BITS
+/// Returns the number of the client that owns the connection.
+pub(super) const fn client_of(connection: ConnectionId) -> u64 {
+    connection.0 >> LOCAL_ID_BITS
 }
 
 impl Client {
-    /// One that lives until `ends_at`.
+    /// Creates a client that exits at `ends_at`.
     pub(super) fn new(
-        number: u64,
+        id: u64,
         addresses: &[String],
         options: Options,
         mut random: fastrand::Rng,
@@ -89,103 +89,106 @@ impl Client {
     ) -> Self {
         let options = Options { seed: random.u64(..), ..options };
         Self {
-            number,
+            id,
             core: Core::new(addresses, options),
-            guises: VecMap::new(),
-            asides: VecMap::new(),
-            repeats: Vec::new(),
-            watchings: Vec::new(),
-            witness: None,
-            told: Vec::new(),
-            token: None,
-            next_once: 1,
+            redis_operations: VecMap::new(),
+            unrecorded_calls: VecMap::new(),
+            retries: Vec::new(),
+            watch_transactions: Vec::new(),
+            probe: None,
+            trial_outcomes: Vec::new(),
+            session_token: None,
+            next_sequence: 1,
             random: random.fork(),
-            chooser: Chooser::new(number, random),
-            begun: VecMap::new(),
+            generator: CommandGenerator::new(id, random),
+            pending: VecMap::new(),
             next_ticket: 1,
-            busy: false,
-            rests_until: Time(0),
+            is_active: false,
+            next_command_at: Time(0),
             ends_at,
-            leaving: false,
+            stopping: false,
             connections: VecSet::new(),
         }
     }
 
-    /// From now on it stages all but its shortest commands, and fetches long replies in several pieces.
-    pub(super) fn shrink_pieces(&mut self) {
+    /// Shrinks the chunk sizes, so that all but the shortest commands, and long replies, are transferred in chunks.
+    pub(super) fn use_small_chunks(&mut self) {
         self.core.shrink_pieces(8 << self.random.u32(..5), 4 << self.random.u32(..5));
     }
 
-    /// The reverse.
-    pub(super) fn restore_pieces(&mut self) {
+    /// Undoes `use_small_chunks`.
+    pub(super) fn use_default_chunks(&mut self) {
         self.core.shrink_pieces(usize::MAX, usize::MAX);
     }
 
     /// Commands without an outcome, the oldest first.
     pub(super) fn outstanding(&self) -> impl ExactSizeIterator<Item = &Begun> {
-        self.begun.values()
+        self.pending.values()
     }
 
-    /// Whether its process is to end: it is time to, or it has said goodbye.
+    /// Whether the client's lifetime is over or its shutdown is complete.
     pub(super) fn has_ended(&self, now: Time) -> bool {
-        now >= self.ends_at || self.leaving && self.core.is_closed()
+        now >= self.ends_at || self.stopping && self.core.is_closed()
     }
 
-    /// It takes its leave of the cluster, and waits for answers no longer than `until`.
-    pub(super) fn leave(&mut self, now: Time, until: Time) {
-        self.leaving = true;
+    /// Starts a graceful shutdown that waits for replies until `until` at the latest.
+    pub(super) fn shut_down(&mut self, now: Time, until: Time) {
+        self.stopping = true;
         self.ends_at = self.ends_at.min(until);
         self.core.shut_down(now);
     }
 
-    /// Takes in what has happened to one of its connections, or to its timer.
-    pub(super) fn handle(&mut self, happened: &Happened, now: Time) {
+    /// Handles an event of the client's connections or timer.
+    pub(super) fn handle(&mut self, happened: &ClientEvent, now: Time) {
         match *happened {
-            Happened::Timer { .. } => self.core.handle_timeout(now),
-            Happened::Connected { connection } => self.core.handle_connected(own(connection), now),
-            Happened::Received { connection, ref bytes } => {
-                self.core.handle_bytes(own(connection), bytes, now);
+            ClientEvent::Timer { .. } => self.core.handle_timeout(now),
+            ClientEvent::Connected { connection } => {
+                self.core.handle_connected(local_id(connection), now)
             }
-            Happened::Closed { connection } => {
-                self.connections.remove(&own(connection));
-                self.core.handle_closed(own(connection), now);
+            ClientEvent::Received { connection, ref bytes } => {
+                self.core.handle_bytes(local_id(connection), bytes, now);
+            }
+            ClientEvent::Closed { connection } => {
+                self.connections.remove(&local_id(connection));
+                self.core.handle_closed(local_id(connection), now);
             }
         }
     }
 
-    /// Begins one command.
-    pub(super) fn begin(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
+    /// Submits one operation, to be recorded in the history.
+    pub(super) fn submit(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         let command = command(&key, &operation);
         self.core.submit(now, ticket, command).expect("within the limits of key and value");
-        self.note_begun(ticket, key, operation, now);
+        self.add_pending(ticket, key, operation, now);
     }
 
-    /// Begins one command in the guise of a call, if it has one.
-    fn begin_in_guise(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
+    /// Submits an operation as a Redis command, if it has a Redis equivalent.
+    fn submit_as_redis(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
         if let Operation::CompareAndSet { value, .. } = operation {
-            return self.watchings.push(Watching::new(key, value, now));
+            return self.watch_transactions.push(WatchTransaction::new(key, value, now));
         }
         let in_transaction = self.random.u32(0..3) == 0;
         let once = self.random.bool();
-        let token = self.token.as_deref().filter(|_| once).map(|token| (token, self.next_once));
-        let guise = Guise::of(&key, &operation, in_transaction, token);
-        let Some((guise, call, reads)) = guise else { return self.begin(key, operation, now) };
-        self.next_once += 1;
+        let token =
+            self.session_token.as_deref().filter(|_| once).map(|token| (token, self.next_sequence));
+        let guise = RedisCall::encode(&key, &operation, in_transaction, token);
+        let Some((guise, call, reads)) = guise else { return self.submit(key, operation, now) };
+        self.next_sequence += 1;
         let ticket = self.submit_call(&key, &call, reads, now);
-        self.guises.insert(ticket, guise);
-        self.note_begun(ticket, key, operation, now);
+        self.redis_operations.insert(ticket, guise);
+        self.add_pending(ticket, key, operation, now);
     }
 
-    /// Begins a call that stands in no history.
-    fn begin_aside(&mut self, key: &[u8], call: &[u8], aside: Aside, now: Time) {
+    /// Submits a request that is not recorded in the history.
+    fn submit_unrecorded(&mut self, key: &[u8], call: &[u8], aside: Purpose, now: Time) {
         let ticket = self.submit_call(key, call, false, now);
-        self.asides.insert(ticket, aside);
+        self.unrecorded_calls.insert(ticket, aside);
     }
 
-    /// Begins the trial of this number: a key, a call, and whether it reads.
-    pub(super) fn begin_trial(
+    /// Submits limit test `number`. `trial` holds its key, its command, and whether it only reads.
+    pub(super) fn submit_trial(
         &mut self,
         number: usize,
         key: &str,
@@ -194,22 +197,22 @@ impl Client {
         now: Time,
     ) {
         let ticket = self.submit_call(key.as_bytes(), call, reads, now);
-        self.asides.insert(ticket, Aside::Trial(number));
+        self.unrecorded_calls.insert(ticket, Purpose::LimitTest(number));
     }
 
-    pub(super) fn awaits_trials(&self) -> bool {
-        self.asides.values().any(|aside| matches!(aside, Aside::Trial(_)))
+    pub(super) fn has_pending_trials(&self) -> bool {
+        self.unrecorded_calls.values().any(|aside| matches!(aside, Purpose::LimitTest(_)))
     }
 
-    pub(super) fn take_told(&mut self) -> Vec<(usize, Told)> {
-        std::mem::take(&mut self.told)
+    pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, Status)> {
+        std::mem::take(&mut self.trial_outcomes)
     }
 
-    pub(super) const fn is_leaving(&self) -> bool {
-        self.leaving
+    pub(super) const fn is_shutting_down(&self) -> bool {
+        self.stopping
     }
 
-    /// Returns its ticket.
+    /// Submits an encoded Redis command, and returns its ticket.
     fn submit_call(&mut self, key: &[u8], call: &[u8], reads: bool, now: Time) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -218,133 +221,136 @@ impl Client {
         ticket
     }
 
-    /// Makes the next call of each transaction that has waited long enough.
-    fn go_on_watching(&mut self, now: Time) {
-        let is_due = |watching: &mut Watching| watching.at <= now && !self.leaving;
-        for watching in self.watchings.extract_if(.., is_due).collect::<Vec<_>>() {
-            let (call, guise) = watching.call();
+    /// Sends the next request of each `WATCH` transaction that is due.
+    fn advance_transactions(&mut self, now: Time) {
+        let is_due = |watching: &mut WatchTransaction| watching.due_at <= now && !self.stopping;
+        for watching in self.watch_transactions.extract_if(.., is_due).collect::<Vec<_>>() {
+            let (call, guise) = watching.next_call();
             let ticket = self.submit_call(&watching.key, &call, false, now);
             if let Some(guise) = guise {
-                self.note_begun(ticket, watching.key, guise.operation.clone(), now);
-                self.guises.insert(ticket, guise);
+                self.add_pending(ticket, watching.key, guise.operation.clone(), now);
+                self.redis_operations.insert(ticket, guise);
             } else {
-                self.asides.insert(ticket, Aside::Watching(watching));
+                self.unrecorded_calls.insert(ticket, Purpose::WatchRequest(watching));
             }
         }
     }
 
-    /// Sends again what is to be, unless its answer may be forgotten by now.
-    fn repeat(&mut self, now: Time) {
-        if self.leaving {
+    /// Sends the due retries of exactly-once commands, unless the server may have dropped their stored replies.
+    fn send_retries(&mut self, now: Time) {
+        if self.stopping {
             return;
         }
-        for repeat in self.repeats.extract_if(.., |repeat| repeat.at <= now).collect::<Vec<_>>() {
-            if repeat.is_remembered(self.next_once) {
-                let Repeat { key, call, told, .. } = repeat;
-                self.begin_aside(&key, &call, Aside::Again(told), now);
+        for repeat in self.retries.extract_if(.., |repeat| repeat.due_at <= now).collect::<Vec<_>>()
+        {
+            if repeat.is_reply_retained(self.next_sequence) {
+                let OnceRetry { key, call, first_reply, .. } = repeat;
+                self.submit_unrecorded(&key, &call, Purpose::Retry(first_reply), now);
             }
         }
     }
 
-    fn note_begun(&mut self, ticket: u64, key: Vec<u8>, operation: Operation, now: Time) {
-        let client = self.number;
-        self.begun.insert(ticket, Begun { client, key, operation, invoked: now });
+    fn add_pending(&mut self, ticket: u64, key: Vec<u8>, operation: Operation, now: Time) {
+        let client = self.id;
+        self.pending.insert(ticket, Begun { client, key, operation, invoked: now });
     }
 
-    /// Begins commands that are to happen all or not at all.
-    fn begin_batch(&mut self, commands: Vec<(Vec<u8>, Operation)>, now: Time) {
+    /// Submits `commands` as one atomic batch.
+    fn submit_batch(&mut self, commands: Vec<(Vec<u8>, Operation)>, now: Time) {
         let ticket = self.next_ticket;
         let batch: Vec<_> = commands.iter().map(|(key, it)| command(key, it)).collect();
         self.core.submit_multi(now, ticket, &batch).expect("within all limits, and of one slot");
-        let client = self.number;
+        let client = self.id;
         for (key, operation) in commands {
             let begun = Begun { client, key, operation, invoked: now };
-            self.begun.insert(self.next_ticket, begun);
+            self.pending.insert(self.next_ticket, begun);
             self.next_ticket += 1;
         }
     }
 
-    /// From now on it begins commands by itself, whenever it is served with habits.
-    pub(super) fn becomes_busy(&mut self) {
-        self.busy = true;
+    /// Makes the client generate its own commands whenever it is polled with a workload.
+    pub(super) fn activate(&mut self) {
+        self.is_active = true;
     }
 
-    /// Whether it does.
-    pub(super) fn is_busy(&self) -> bool {
-        self.busy
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
     }
 
-    /// Lets it do all that it wants to do now, and says when it wants to be woken.
+    /// Performs all of the client's due work, and sets its timer.
     ///
     /// # Errors
-    /// If it hears what no client may hear.
+    /// If the client receives an invalid outcome.
     pub(super) fn serve(
         &mut self,
-        habits: Option<&Habits>,
+        habits: Option<&Workload>,
         world: &mut World,
         records: &mut Records,
     ) -> Result<(), Failure> {
-        let habits = habits.filter(|_| self.busy);
+        let habits = habits.filter(|_| self.is_active);
         self.pump(world, records)?;
         if let Some(habits) = habits {
-            self.repeat(world.now());
-            self.go_on_watching(world.now());
-            self.begin_chosen(habits, world.now());
+            self.send_retries(world.now());
+            self.advance_transactions(world.now());
+            self.submit_generated(habits, world.now());
             self.pump(world, records)?;
         }
         if let Some((key, call, reads)) =
-            self.witness.as_mut().and_then(|it| it.poll_call(world.now()))
+            self.probe.as_mut().and_then(|it| it.poll_request(world.now()))
         {
             let ticket = self.submit_call(&key, &call, reads, world.now());
-            self.asides.insert(ticket, Aside::Witness);
+            self.unrecorded_calls.insert(ticket, Purpose::Probe);
             self.pump(world, records)?;
         }
         if let Some(at) = self.deadline(habits) {
-            world.set_timer(self.number, at);
+            world.set_timer(self.id, at);
         }
         Ok(())
     }
 
-    /// Begins a command if it is time to, and there may be one more.
-    fn begin_chosen(&mut self, habits: &Habits, now: Time) {
-        if self.leaving || now < self.rests_until || self.begun.len() >= habits.outstanding_max {
+    /// Generates and submits a command, if one is due and the in-flight limit allows it.
+    fn submit_generated(&mut self, habits: &Workload, now: Time) {
+        if self.stopping
+            || now < self.next_command_at
+            || self.pending.len() >= habits.outstanding_max
+        {
             return;
         }
-        let mut commands = self.chooser.choose(habits);
+        let mut commands = self.generator.generate(habits);
         match commands.pop() {
             Some((key, operation)) if commands.is_empty() => {
-                self.begin_chosen_one(habits, key, operation, now);
+                self.submit_single(habits, key, operation, now);
             }
             last => {
                 commands.extend(last);
-                self.begin_batch(commands, now);
+                self.submit_batch(commands, now);
             }
         }
-        self.rests_until = now + Micros(self.chooser.pause_us(habits));
+        self.next_command_at = now + Micros(self.generator.pause_us(habits));
     }
 
-    /// Begins one command, perhaps in a guise, and perhaps something beside it.
-    fn begin_chosen_one(&mut self, habits: &Habits, key: Vec<u8>, operation: Operation, now: Time) {
-        let is_call = self.random.u32(0..100) < habits.call_percent;
-        if is_call && self.asides.len() < habits.outstanding_max {
-            if self.token.is_none() {
-                self.begin_aside(&key, &call_of(["SESSION", "OPEN"]), Aside::Open, now);
+    /// Submits one generated operation, sometimes as a Redis command along with an unrecorded random write.
+    fn submit_single(&mut self, habits: &Workload, key: Vec<u8>, operation: Operation, now: Time) {
+        let is_call = self.random.u32(0..100) < habits.redis_percent;
+        if is_call && self.unrecorded_calls.len() < habits.outstanding_max {
+            if self.session_token.is_none() {
+                self.submit_unrecorded(&key, &call_of(["SESSION", "OPEN"]), Purpose::Open, now);
             }
-            let call = calls::any(&key, &mut self.random);
-            self.begin_aside(&key, &call, Aside::Any, now);
+            let call = calls::random_write(&key, &mut self.random);
+            self.submit_unrecorded(&key, &call, Purpose::RandomCommand, now);
         }
         if is_call {
-            self.begin_in_guise(key, operation, now);
+            self.submit_as_redis(key, operation, now);
         } else {
-            self.begin(key, operation, now);
+            self.submit(key, operation, now);
         }
     }
 
-    /// Does what the core wants done, and takes the outcomes it has.
+    /// Performs the client library's I/O actions and records its outcomes, until neither is left.
     fn pump(&mut self, world: &mut World, records: &mut Records) -> Result<(), Failure> {
         loop {
             while let Some(action) = self.core.poll_action() {
-                self.perform(action, world);
+                self.perform_action(action, world);
             }
             if !self.take_outcomes(world, records)? {
                 return Ok(());
@@ -352,51 +358,51 @@ impl Client {
         }
     }
 
-    /// When it wants to be woken: for the core's sake, or to begin another command.
-    fn deadline(&self, habits: Option<&Habits>) -> Option<Time> {
-        let room = |habits: &Habits| self.begun.len() < habits.outstanding_max;
-        let may_begin = !self.leaving && habits.is_some_and(room);
-        let begins = may_begin.then_some(self.rests_until);
-        let calls = self.witness.as_ref().and_then(Witness::deadline);
+    /// Returns when the client must next be polled.
+    fn deadline(&self, habits: Option<&Workload>) -> Option<Time> {
+        let room = |habits: &Workload| self.pending.len() < habits.outstanding_max;
+        let may_begin = !self.stopping && habits.is_some_and(room);
+        let begins = may_begin.then_some(self.next_command_at);
+        let calls = self.probe.as_ref().and_then(Probe::deadline);
         [self.core.deadline(), begins, calls, Some(self.ends_at)].into_iter().flatten().min()
     }
 
-    /// The process ends: nobody ever hears of what is outstanding.
-    pub(super) fn die(self, world: &mut World, records: &mut Records) {
+    /// Ends the client's process, and records its pending commands as unanswered.
+    pub(super) fn terminate(self, world: &mut World, records: &mut Records) {
         for &connection in &self.connections {
-            world.close(self.outer(connection));
+            world.close(self.global_id(connection));
         }
         let now = world.now();
-        records.extend(self.begun.into_values().map(|begun| begun.unanswered(now)));
+        records.extend(self.pending.into_values().map(|begun| begun.unanswered(now)));
     }
 
-    fn perform(&mut self, action: Action, world: &mut World) {
+    fn perform_action(&mut self, action: Action, world: &mut World) {
         match action {
             Action::Connect { connection, address } => {
                 self.connections.insert(connection);
-                world.connect(self.outer(connection), &address);
+                world.connect(self.global_id(connection), &address);
             }
             Action::Send { connection } => {
                 let bytes = self.core.unsent(connection);
-                world.send(self.outer(connection), bytes);
+                world.send(self.global_id(connection), bytes);
                 let count = bytes.len();
                 self.core.handle_sent(connection, count);
             }
             Action::Close { connection } => {
                 self.connections.remove(&connection);
-                world.close(self.outer(connection));
+                world.close(self.global_id(connection));
             }
         }
     }
 
-    fn outer(&self, own: ConnectionId) -> ConnectionId {
-        assert!(own.0 >> OWN_BITS == 0, "{own:?}: more connections than can be numbered");
-        ConnectionId((self.number << OWN_BITS) | own.0)
+    fn global_id(&self, own: ConnectionId) -> ConnectionId {
+        assert!(own.0 >> LOCAL_ID_BITS == 0, "{own:?}: more connections than can be numbered");
+        ConnectionId((self.id << LOCAL_ID_BITS) | own.0)
     }
 }
 
-fn own(connection: ConnectionId) -> ConnectionId {
-    ConnectionId(connection.0 & ((1 << OWN_BITS) - 1))
+fn local_id(connection: ConnectionId) -> ConnectionId {
+    ConnectionId(connection.0 & ((1 << LOCAL_ID_BITS) - 1))
 }
 
 fn command<'a>(key: &'a [u8], operation: &'a Operation) -> Command<'a> {

@@ -4,69 +4,69 @@
 //!   what it shows = what it showed at its last change + (true time since) × rate
 //! ```
 //!
-//! Its monotonic time never goes back; it may run fast or slow and jump ahead. The wall clock stands at a
-//! distance from it that changes when it is set.
+//! Its monotonic time never goes back; it may run fast or slow and jump ahead. The wall clock has an offset from it,
+//! which changes when the clock is set.
 
 use sunstar_base::{Micros, Time};
 
-/// Parts of a rate: so many are the rate of true time.
-pub(super) const TRUE_RATE: u64 = 1_000;
+/// The rate of an accurate clock. Rates are in thousandths.
+pub(super) const ACCURATE_RATE: u64 = 1_000;
 
-/// What every clock shows at the beginning: a time "long before" can be subtracted from any moment.
-const ORIGIN: u64 = 3_600_000_000;
+/// The initial reading of every clock; large enough that long durations can be subtracted from it.
+const INITIAL_READING_US: u64 = 3_600_000_000;
 
-/// What every wall clock shows then, without skew: some day in 2023.
-const WALL_ORIGIN: u64 = 1_700_000_000_000_000;
+/// The initial wall-clock time without skew: a day in 2023.
+const INITIAL_WALL_US: u64 = 1_700_000_000_000_000;
 
 /// One node's clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeClock {
-    /// When it was last set to run at another rate, or jumped, in true time.
-    since: Time,
-    /// What it showed then.
-    shown: Time,
-    /// Its micro-seconds in `TRUE_RATE` true ones.
+    /// The true time of the last rate change or jump.
+    changed_at: Time,
+    /// The clock's reading at `changed_at`.
+    base_reading: Time,
+    /// The clock's microseconds per `ACCURATE_RATE` true microseconds.
     rate: u64,
-    /// What to add for the wall clock.
+    /// The offset from the monotonic reading to the wall-clock time, in µs.
     wall_offset: u64,
 }
 
 impl NodeClock {
-    /// A clock that runs true, and shows something of its own.
+    /// Creates a clock that runs at the true rate, with its origin shifted by `ahead`.
     pub(super) fn new(now: Time, ahead: Micros) -> Self {
-        let shown = Time(ORIGIN) + ahead;
-        Self { since: now, shown, rate: TRUE_RATE, wall_offset: WALL_ORIGIN }
+        let base_reading = Time(INITIAL_READING_US) + ahead;
+        Self { changed_at: now, base_reading, rate: ACCURATE_RATE, wall_offset: INITIAL_WALL_US }
     }
 
-    /// What it shows at the true time `now`.
+    /// Returns the clock's reading at the true time `now`.
     pub(super) fn read(&self, now: Time) -> Time {
-        self.shown + Micros(now.since(self.since).0 * self.rate / TRUE_RATE)
+        self.base_reading + Micros(now.since(self.changed_at).0 * self.rate / ACCURATE_RATE)
     }
 
-    /// When it will show `shown`, or more, in true time.
-    pub(super) fn when(&self, shown: Time) -> Time {
+    /// Returns the earliest true time at which the clock reads at least `shown`.
+    pub(super) fn true_time_of(&self, shown: Time) -> Time {
         if shown == Time(u64::MAX) {
             return shown;
         }
-        let span = u128::from(shown.since(self.shown).0) * u128::from(TRUE_RATE);
+        let span = u128::from(shown.since(self.base_reading).0) * u128::from(ACCURATE_RATE);
         let span = span.div_ceil(u128::from(self.rate));
-        self.since + Micros(u64::try_from(span).unwrap_or(u64::MAX))
+        self.changed_at + Micros(u64::try_from(span).unwrap_or(u64::MAX))
     }
 
-    /// From now on it runs at another rate, in parts of `TRUE_RATE`.
-    pub(super) fn run_at(&mut self, now: Time, rate: u64) {
+    /// Changes the clock's rate, which is relative to `ACCURATE_RATE`.
+    pub(super) fn set_rate(&mut self, now: Time, rate: u64) {
         assert!(rate > 0, "a clock that stands still");
-        (self.shown, self.since, self.rate) = (self.read(now), now, rate);
+        (self.base_reading, self.changed_at, self.rate) = (self.read(now), now, rate);
     }
 
-    /// It jumps ahead.
+    /// Moves the clock forward by `by`.
     pub(super) fn jump(&mut self, now: Time, by: Micros) {
-        (self.shown, self.since) = (self.read(now) + by, now);
+        (self.base_reading, self.changed_at) = (self.read(now) + by, now);
     }
 
-    /// The wall clock is set to so much more than the true time.
+    /// Sets the wall clock to `ahead` µs after the true time.
     pub(super) fn set_wall(&mut self, now: Time, ahead: i64) {
-        let right = WALL_ORIGIN + ORIGIN + now.0 - self.read(now).0;
+        let right = INITIAL_WALL_US + INITIAL_READING_US + now.0 - self.read(now).0;
         self.wall_offset = right.saturating_add_signed(ahead);
     }
 
@@ -82,28 +82,28 @@ mod tests {
     #[test]
     fn a_clock_runs_at_its_rate_jumps_and_never_goes_back() {
         let mut clock = NodeClock::new(Time(0), Micros(7));
-        let at = |span| Time(ORIGIN + 7 + span);
+        let at = |span| Time(INITIAL_READING_US + 7 + span);
         assert_eq!(clock.read(Time(1_000)), at(1_000));
-        clock.run_at(Time(1_000), 2 * TRUE_RATE);
+        clock.set_rate(Time(1_000), 2 * ACCURATE_RATE);
         assert_eq!(clock.read(Time(1_500)), at(2_000));
-        clock.run_at(Time(1_500), TRUE_RATE / 2);
+        clock.set_rate(Time(1_500), ACCURATE_RATE / 2);
         assert_eq!(clock.read(Time(2_500)), at(2_500));
         clock.jump(Time(2_500), Micros(100));
         assert_eq!(clock.read(Time(2_500)), at(2_600));
     }
 
     #[test]
-    fn when_is_the_first_moment_at_which_it_shows_that() {
+    fn true_time_of_returns_the_earliest_matching_time() {
         let mut clock = NodeClock::new(Time(0), Micros(0));
         for rate in [500, 700, 1_000, 1_333, 2_000] {
-            clock.run_at(Time(10), rate);
+            clock.set_rate(Time(10), rate);
             for shown in (0..300).map(|span| clock.read(Time(10)) + Micros(span)) {
-                let when = clock.when(shown);
+                let when = clock.true_time_of(shown);
                 assert!(clock.read(when) >= shown, "{rate}: {shown:?}");
                 let before = when - Micros(1);
                 assert!(when == Time(10) || clock.read(before) < shown, "{rate}: {shown:?}");
             }
         }
-        assert_eq!(clock.when(Time(u64::MAX)), Time(u64::MAX));
+        assert_eq!(clock.true_time_of(Time(u64::MAX)), Time(u64::MAX));
     }
 }

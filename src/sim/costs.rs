@@ -1,47 +1,47 @@
-//! Counts what a cluster costs its nodes: at rest, for one change of the shard map, and for one crash.
+//! Measures a node's traffic, sockets and memory: when idle, for one shard map change, and for one crash.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Micros, NodeId, Slot};
 use sunstar_placement::META;
 use sunstar_reactor::{Input, PlacementOperation};
 
-use super::letter::Letter;
+use super::letter::Queued;
 use super::process::Core;
 use super::shape::Shape;
 use super::world::World;
 
-/// Long enough for a cluster to come to rest, and for strangers to close their connections.
-const SETTLING: Micros = Micros::from_secs(8);
+/// Long enough for a cluster to become idle, and for nodes that share no group to disconnect.
+const SETTLE_TIME: Micros = Micros::from_secs(8);
 
-/// What a node sent to other nodes.
+/// The messages and bytes that a node sent to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Handshakes, pings, pongs and batches.
+    /// The number of handshakes, pings, pongs and message batches.
     pub messages: u64,
-    /// Their size.
+    /// The total size of the messages.
     pub bytes: u64,
 }
 
-/// What a process has sent.
+/// The traffic that a process has sent, by kind.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Sent {
+pub(super) struct SentTraffic {
     /// Handshakes, pings and pongs.
     pub(super) peering: Traffic,
     pub(super) batches: Traffic,
 }
 
-/// What one node spends.
+/// The resources that one node uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCosts {
-    /// Open connections at rest.
+    /// Open connections while the cluster is idle.
     pub sockets: usize,
-    /// Messages sent in a second at rest.
+    /// Messages sent per second while the cluster is idle.
     pub idle_messages: u64,
-    /// Batches sent because one slot moves between two groups elsewhere.
-    pub change: Traffic,
-    /// Batches sent because a node elsewhere crashes.
-    pub crash: Traffic,
-    /// Heap bytes of its process afterwards.
+    /// The peer traffic that the node sends when a slot moves between two groups on other nodes.
+    pub per_move: Traffic,
+    /// The peer traffic that the node sends when an unrelated node crashes.
+    pub per_crash: Traffic,
+    /// The heap bytes of the node's process at the end.
     pub memory: usize,
 }
 
@@ -50,10 +50,10 @@ pub struct NodeCosts {
 /// # Panics
 /// If the slot does not move, or a node does not learn every group's leader. The shape needs at least eight nodes,
 /// and a group for each.
-pub fn costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
+pub fn measure_costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
     let (count, last) = (shape.cores.len() as u64, GroupId(shape.groups));
     let mut world = World::new(seed, shape);
-    world.pass(SETTLING);
+    world.run_for(SETTLE_TIME);
     let master = world.invariants.leader_of(META).expect("the cluster has started");
     let nodes = [NodeId(count / 2), master];
     let mut costs = [NodeCosts::default(); 2];
@@ -62,12 +62,13 @@ pub fn costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [NodeCosts; 2
     let idle = world.count_sent(nodes, Micros::from_secs(seconds));
     let sockets = nodes.map(|id| world.nodes[&id].process.as_ref().expect("it runs").sockets.len());
 
-    let slot = world.map().owned(GroupId(last.0 * 3 / 4)).iter().next().expect("it has slots");
-    world.order_move(master, slot, last);
-    let change = world.count_sent(nodes, SETTLING);
-    assert!(world.serves(last).contains(slot), "{slot:?} has not moved");
+    let slot =
+        world.map().owned_slots(GroupId(last.0 * 3 / 4)).iter().next().expect("it has slots");
+    world.request_move(master, slot, last);
+    let change = world.count_sent(nodes, SETTLE_TIME);
+    assert!(world.served_slots(last).contains(slot), "{slot:?} has not moved");
 
-    world.nodes.get_mut(&NodeId(count)).expect("the last one").kill(&mut world.out);
+    world.nodes.get_mut(&NodeId(count)).expect("the last one").kill(&mut world.env);
     let crash = world.count_sent(nodes, Micros::from_secs(2));
     world.check_leaders_known();
 
@@ -77,8 +78,8 @@ pub fn costs(seed: u64, shape: Shape, heap: &dyn Fn() -> usize) -> [NodeCosts; 2
         costs[i] = NodeCosts {
             sockets: sockets[i],
             idle_messages: (idle[i].peering.messages + idle[i].batches.messages) / seconds,
-            change: change[i].batches,
-            crash: crash[i].batches,
+            per_move: change[i].batches,
+            per_crash: crash[i].batches,
             memory: before - heap(),
         };
     }
@@ -93,43 +94,43 @@ impl Traffic {
 }
 
 impl Shape {
-    /// Lets nodes be strangers, and adds enough nodes for some to be.
+    /// Disables the full mesh, and adds enough nodes that some share no group.
     pub(super) fn make_sparse(&mut self) {
         let nodes = self.cores.len().max(7);
         self.cores = self.cores.iter().copied().cycle().take(nodes).collect();
-        self.mesh_max = 0;
+        self.full_mesh_nodes_max = 0;
     }
 }
 
 impl World {
-    fn pass(&mut self, span: Micros) {
+    fn run_for(&mut self, span: Micros) {
         let end = self.now() + span;
         while self.now() < end {
             self.step();
         }
     }
 
-    fn count_sent(&mut self, nodes: [NodeId; 2], span: Micros) -> [Sent; 2] {
+    fn count_sent(&mut self, nodes: [NodeId; 2], span: Micros) -> [SentTraffic; 2] {
         let take = |world: &mut Self| {
             nodes.map(|id| {
                 let process = world.nodes.get_mut(&id).and_then(|node| node.process.as_mut());
-                std::mem::take(&mut process.expect("it runs").sent)
+                std::mem::take(&mut process.expect("it runs").sent_traffic)
             })
         };
         take(self);
-        self.pass(span);
+        self.run_for(span);
         take(self)
     }
 
-    fn order_move(&mut self, at: NodeId, slot: Slot, to: GroupId) {
+    fn request_move(&mut self, at: NodeId, slot: Slot, to: GroupId) {
         let slot = u16::try_from(slot.position()).expect("slots are numbered by u16");
         let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
-        let letter = Letter::Input(Input::Govern { ticket: 0, operation });
+        let letter = Queued::Input(Input::Placement { ticket: 0, operation });
         let process = self.nodes.get_mut(&at).and_then(|node| node.process.as_mut());
-        process.expect("it runs").give(&mut self.out, CoreId(0), letter);
+        process.expect("it runs").push(&mut self.env, CoreId(0), letter);
     }
 
-    /// Every core can redirect a client: it knows each group's leader, and takes it for up.
+    /// Asserts that every core can redirect clients: it knows each group's leader, and considers that node up.
     fn check_leaders_known(&self) {
         let leader = |group| (group, self.invariants.leader_of(group).expect("it was led"));
         let leaders: VecMap<_, _> = self.map().groups.iter().map(|it| leader(it.id)).collect();

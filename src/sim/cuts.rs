@@ -1,144 +1,144 @@
-//! What goes wrong between nodes: ways that are cut, and connections that break.
+//! Network faults: partitions and broken connections.
 
 use sunstar_base::{Micros, NodeId};
 
-use super::event::{Event, Relief};
+use super::event::{Event, FaultEnd};
 use super::faults::Fault;
-use super::network::{CLIENTS, Way};
-use super::swarm::span;
+use super::network::{CLIENT_HOST, Route};
+use super::swarm::period;
 use super::world::World;
 
-/// How long a way is cut.
-const CUT: (Micros, Micros) = (Micros::from_millis(20), Micros::from_secs(8));
-/// How long each part of a flapping takes.
-const FLAP: (Micros, Micros) = (Micros::from_millis(50), Micros::from_millis(1_500));
+/// The range of a partition's duration.
+const CUT_DURATION: (Micros, Micros) = (Micros::from_millis(20), Micros::from_secs(8));
+/// The range of the duration of each up or down phase of a flapping link.
+const FLAP_DURATION: (Micros, Micros) = (Micros::from_millis(50), Micros::from_millis(1_500));
 
-/// Whether a host is one of those whose bits are set. There are more ids than bits when many nodes came and went.
-const fn is_in(hosts: u64, host: NodeId) -> bool {
+/// Whether the bit for `host` is set in the mask `hosts`. IDs wrap, since a long run has more IDs than bits.
+const fn is_in_mask(hosts: u64, host: NodeId) -> bool {
     hosts >> (host.0 % u64::BITS as u64) & 1 == 1
 }
 
 impl World {
-    /// From now on nothing arrives from the one node at the other.
-    pub fn cut(&mut self, from: NodeId, to: NodeId) {
-        self.cut_ways(Fault::OneWayCut, &[(from, to)]);
+    /// Blocks all traffic from `from` to `to`.
+    pub fn cut_link(&mut self, from: NodeId, to: NodeId) {
+        self.cut_links(Fault::OneWayCut, &[(from, to)]);
     }
 
-    /// Undoes every cut.
-    pub fn mend_all(&mut self) {
-        self.out.trace.say(self.out.now, || "all ways are mended".to_owned());
-        self.out.network.mend_all(self.out.now);
+    /// Heals all network partitions.
+    pub fn heal_partitions(&mut self) {
+        self.env.trace.log(self.env.now, || "all ways are mended".to_owned());
+        self.env.network.restore_all_routes(self.env.now);
     }
 
-    /// All connections between two nodes break.
-    pub fn break_between(&mut self, one: NodeId, other: NodeId) {
-        for wire in self.out.network.between(one, other) {
-            self.tally.count(Fault::Break);
-            self.out.trace.say(self.out.now, || format!("{wire:?} of {one} and {other} breaks"));
-            self.out.network.break_down(self.out.now, wire);
+    /// Breaks all connections between two nodes.
+    pub fn break_connections(&mut self, one: NodeId, other: NodeId) {
+        for wire in self.env.network.connections_between(one, other) {
+            self.fault_counts.increment(Fault::Break);
+            self.env.trace.log(self.env.now, || format!("{wire:?} of {one} and {other} breaks"));
+            self.env.network.break_connection(self.env.now, wire);
         }
     }
 
-    /// Ways are cut for a while.
-    pub(super) fn cut_somewhere(&mut self, fault: Fault, id: NodeId) {
+    /// Injects a random partition of kind `fault`, and schedules its end.
+    pub(super) fn inject_partition(&mut self, fault: Fault, id: NodeId) {
         let ways = match fault {
-            Fault::Partition => self.between_two_sides(),
-            Fault::Bridge => self.around_a_bridge(id),
-            Fault::OneWayCut => self.one_way(id),
-            _ => self.all_of(id),
+            Fault::Partition => self.partition_links(),
+            Fault::Bridge => self.bridge_links(id),
+            Fault::OneWayCut => self.one_way_links(id),
+            _ => self.links_of(id),
         };
-        let random = self.swarm.random(fault);
-        let (long, times) = (span(random, CUT), random.u32(2..8));
-        self.cut_ways(fault, &ways);
+        let random = self.fault_mix.random(fault);
+        let (long, times) = (period(random, CUT_DURATION), random.u32(2..8));
+        self.cut_links(fault, &ways);
         let relief = match fault {
-            Fault::Flap => Relief::Flap(ways, times),
-            _ => Relief::Mend(ways),
+            Fault::Flap => FaultEnd::Flap(ways, times),
+            _ => FaultEnd::RestoreLinks(ways),
         };
-        self.out.plan_in(long, Event::Relief(relief));
+        self.env.schedule_in(long, Event::EndFault(relief));
     }
 
-    /// Ways that were cut are mended, and cut again after a while, so often.
-    pub(super) fn flap(&mut self, ways: Vec<Way>, left: u32) {
+    /// Restores flapping links, and schedules `left` more cycles of cutting and restoring them.
+    pub(super) fn flap_links(&mut self, ways: Vec<Route>, left: u32) {
         for &way in &ways {
-            self.out.network.mend(self.out.now, way);
+            self.env.network.restore_route(self.env.now, way);
         }
-        if left == 0 || !self.swarm.storms {
+        if left == 0 || !self.fault_mix.is_active {
             return;
         }
-        let random = self.swarm.random(Fault::Flap);
-        let (pause, long) = (span(random, FLAP), span(random, FLAP));
-        self.out.plan_in(pause, Event::Cut(ways.clone()));
+        let random = self.fault_mix.random(Fault::Flap);
+        let (pause, long) = (period(random, FLAP_DURATION), period(random, FLAP_DURATION));
+        self.env.schedule_in(pause, Event::CutLinks(ways.clone()));
         let after = Micros(pause.0 + long.0);
-        self.out.plan_in(after, Event::Relief(Relief::Flap(ways, left - 1)));
+        self.env.schedule_in(after, Event::EndFault(FaultEnd::Flap(ways, left - 1)));
     }
 
-    pub(super) fn cut_ways(&mut self, fault: Fault, ways: &[Way]) {
-        self.tally.count(fault);
-        self.out.trace.say(self.out.now, || format!("{fault}: {ways:?}"));
+    pub(super) fn cut_links(&mut self, fault: Fault, ways: &[Route]) {
+        self.fault_counts.increment(fault);
+        self.env.trace.log(self.env.now, || format!("{fault}: {ways:?}"));
         for &way in ways {
-            self.out.network.cut(way);
+            self.env.network.cut_route(way);
         }
     }
 
-    /// One connection of a node's breaks, or all to some other host.
-    pub(super) fn break_somewhere(&mut self, id: NodeId) {
+    /// Breaks one or all of the connections between node `id` and a random other host.
+    pub(super) fn break_random_connection(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self.hosts().filter(|&other| other != id).collect();
-        let random = self.swarm.random(Fault::Break);
+        let random = self.fault_mix.random(Fault::Break);
         let (nth, which) = (random.usize(..) % others.len(), random.usize(..));
         let other = others[nth];
-        let wires = self.out.network.between(id, other);
+        let wires = self.env.network.connections_between(id, other);
         if wires.is_empty() {
             return;
         }
         if which.is_multiple_of(8) {
-            return self.break_between(id, other);
+            return self.break_connections(id, other);
         }
-        self.tally.count(Fault::Break);
+        self.fault_counts.increment(Fault::Break);
         let wire = wires[which % wires.len()];
-        self.out.trace.say(self.out.now, || format!("{wire:?} of {id} and {other} breaks"));
-        self.out.network.break_down(self.out.now, wire);
+        self.env.trace.log(self.env.now, || format!("{wire:?} of {id} and {other} breaks"));
+        self.env.network.break_connection(self.env.now, wire);
     }
 
-    /// All nodes, and where the clients are.
+    /// Returns all nodes and the clients' host.
     fn hosts(&self) -> impl Iterator<Item = NodeId> {
-        [CLIENTS].into_iter().chain(self.nodes.keys().copied())
+        [CLIENT_HOST].into_iter().chain(self.nodes.keys().copied())
     }
 
-    /// Each host is on one side, or the clients on both.
-    fn between_two_sides(&mut self) -> Vec<Way> {
-        let sides = self.swarm.random(Fault::Partition).u64(..);
-        let side = |host| is_in(sides, host);
+    /// Returns the links between two random sets of hosts. Sometimes the clients keep access to both sets.
+    fn partition_links(&mut self) -> Vec<Route> {
+        let sides = self.fault_mix.random(Fault::Partition).u64(..);
+        let side = |host| is_in_mask(sides, host);
         let everywhere = sides >> 63 == 1;
-        let cut = |&(from, to): &Way| {
-            side(from) != side(to) && !(everywhere && (from == CLIENTS || to == CLIENTS))
+        let cut = |&(from, to): &Route| {
+            side(from) != side(to) && !(everywhere && (from == CLIENT_HOST || to == CLIENT_HOST))
         };
-        self.ways().filter(cut).collect()
+        self.all_links().filter(cut).collect()
     }
 
-    /// Two halves of the nodes see each other only through one.
-    fn around_a_bridge(&mut self, bridge: NodeId) -> Vec<Way> {
-        let sides = self.swarm.random(Fault::Bridge).u64(..);
-        let side = |host| is_in(sides, host);
-        let whole = |host| host == bridge || host == CLIENTS;
-        let cut = |&(from, to): &Way| !whole(from) && !whole(to) && side(from) != side(to);
-        self.ways().filter(cut).collect()
+    /// Returns the links to cut so that two sets of nodes are connected only through `bridge`.
+    fn bridge_links(&mut self, bridge: NodeId) -> Vec<Route> {
+        let sides = self.fault_mix.random(Fault::Bridge).u64(..);
+        let side = |host| is_in_mask(sides, host);
+        let whole = |host| host == bridge || host == CLIENT_HOST;
+        let cut = |&(from, to): &Route| !whole(from) && !whole(to) && side(from) != side(to);
+        self.all_links().filter(cut).collect()
     }
 
-    fn one_way(&mut self, id: NodeId) -> Vec<Way> {
+    fn one_way_links(&mut self, id: NodeId) -> Vec<Route> {
         let (there, with) = {
-            let random = self.swarm.random(Fault::OneWayCut);
+            let random = self.fault_mix.random(Fault::OneWayCut);
             (random.bool(), random.u64(..))
         };
         let others = self.hosts().filter(|&other| other != id);
-        let meant = others.filter(|&other| is_in(with, other));
+        let meant = others.filter(|&other| is_in_mask(with, other));
         meant.map(|other| if there { (id, other) } else { (other, id) }).collect()
     }
 
-    fn all_of(&self, id: NodeId) -> Vec<Way> {
-        self.ways().filter(|&(from, to)| from == id || to == id).collect()
+    fn links_of(&self, id: NodeId) -> Vec<Route> {
+        self.all_links().filter(|&(from, to)| from == id || to == id).collect()
     }
 
-    fn ways(&self) -> impl Iterator<Item = Way> {
+    fn all_links(&self) -> impl Iterator<Item = Route> {
         let hosts: Vec<NodeId> = self.hosts().collect();
         let from = hosts.clone();
         from.into_iter().flat_map(move |from| {

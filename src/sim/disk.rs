@@ -1,4 +1,4 @@
-//! The disk of a simulated node: what `io` makes of the files of a data directory, in virtual time.
+//! The disk of a simulated node: a model of how `io` uses a data directory, in virtual time.
 //!
 //! ```text
 //!   effects ──▶ operations under way, each with the time it is due ──▶ poll: completions, in any order
@@ -6,16 +6,17 @@
 //!                        ▼ power loss: any sectors of it are
 //!               volumes: root, one for each core ──▶ start: what `io::data_dir` would find
 //! ```
-//! A log write is on the medium when it completes, as with `O_DSYNC`; a segment and a snapshot bear
-//! their names only once they are whole, and count once the directory was synced; all of a core's
-//! snapshots are written by one task, in order. Nothing is promised beyond that: what a process that
-//! died had written may be in a cache only, names that were not synced may be lost with the power.
+//! A log write is on the medium when it completes, as with `O_DSYNC`; a segment or snapshot gets its final name only
+//! when complete, and is durable once the directory was synced; all of a core's snapshots are written by one task, in
+//! order. Nothing is promised beyond that: what a process that died had written may be in a cache only, names that were
+//! not synced may be lost with the power.
 //!
 //! Deliberately absent: reads of whole snapshots in service (there are none), and the time that a start
 //! takes.
 //!
-//! *In*: `write`, `read`, `mark_end`, `prepare`, `hurry`, `snapshot`, `remove_snapshots`, `keep_map`, as `io::disk` takes them;
-//! `kill`, `power_loss`, `wipe` and the faults. *Out*: `poll`, when `deadline` says so; `start`.
+//! *In*: `write`, `read`, `mark_end`, `create_segment`, `expedite_segment`, `write_snapshot`, `remove_snapshots`,
+//! `write_map`, as `io::disk` takes them; `crash_process`, `power_loss`, `wipe` and the faults. *Out*: `poll`, when `deadline`
+//! says so; `start`.
 
 mod contents;
 mod end_mark;
@@ -34,51 +35,50 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use contents::{SECTOR, pieces};
-pub use harm::{FilePosition, WriteHarm};
-use map::MapTask;
+use contents::{SECTOR, chunks};
+pub use harm::{FilePosition, WriteFault};
+use map::MapWriter;
 use segments::Segments;
 use snapshots::{SnapshotStep, SnapshotTask, Snapshots};
-pub use speed::Speed;
-pub use start::{Refusal, Settings, Start};
+pub use speed::DiskSpeed;
+pub use start::{OpenError, RecoveredDisk, Settings};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
 use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, EndMark, EndMarkWrite, SegmentId, WriteId};
 
-use crate::hardware::Bottleneck;
+use crate::hardware::BandwidthLimit;
 use volume::{FileId, Volume};
-pub use volume::{FileName, Lost};
+pub use volume::{FileName, PowerLossDamage};
 
 /// A node's disk, with everything on it.
 #[derive(Debug)]
 pub struct Disk {
-    speed: Speed,
-    /// What the reads and writes of all cores wait for, before each takes its own time.
-    pub(super) bandwidth: Bottleneck,
+    speed: DiskSpeed,
+    /// The bandwidth limit shared by all cores' reads and writes. Each operation's own latency is added to it.
+    pub(super) bandwidth: BandwidthLimit,
     random: fastrand::Rng,
-    /// What is not a core's: the superblock, the shard map, and what is known of other nodes.
+    /// The node-wide files: the superblock, the shard map and the known peers.
     root: Volume,
-    /// The shard map on its way there.
-    map: MapTask,
-    /// The cores' directories, by layout: one layout, but for what a change of it left over; none before
-    /// the first start.
+    /// The state of pending shard map writes.
+    map_writer: MapWriter,
+    /// The cores' directories, by layout number. Empty before the first start, and has several entries only if a change
+    /// of the core count left some behind.
     layouts: VecMap<u32, Vec<CoreFiles>>,
-    /// The layout that the last start went by.
+    /// The number of the directory layout that the last start used.
     layout: u32,
-    /// What is under way, by when it is due and then by when it began.
-    under_way: VecMap<(Time, u64), (CoreId, Operation)>,
-    /// Operations begun so far.
-    begun: u64,
-    /// Of each segment, as the superblock says.
+    /// The operations in flight, ordered by completion time and then by start order.
+    in_flight: VecMap<(Time, u64), (CoreId, Operation)>,
+    operations_started: u64,
+    /// The size of each log segment, from the superblock.
     segment_bytes: u64,
-    /// Nothing completes.
-    held: bool,
-    /// There is no room for another segment or a snapshot.
+    /// Whether the disk is stalled, so that no operation completes.
+    is_stalled: bool,
+    /// Whether the disk has no space for another segment or snapshot.
     full: bool,
 }
 
-/// All that a disk holds, while it is not mounted.
+/// The contents of an unmounted disk.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     root: Volume,
@@ -92,46 +92,45 @@ struct CoreFiles {
     volume: Volume,
     segments: Segments,
     snapshots: Snapshots,
-    /// The log's end mark, while a process runs.
+    /// The marker file that records the log's durable end; open while a process runs.
     end_mark: Option<EndMark>,
-    /// What is to become of the next log writes, in order.
-    harms: VecDeque<WriteHarm>,
-    /// Writes that were acknowledged and are not where they should be, so long as the log itself cannot
-    /// know that they were durable.
-    owed: Vec<LogWrite>,
-    /// A byte that went bad in a batch of which the same is true.
-    rotten_tail: Option<(SegmentId, u64)>,
-    /// Bytes of snapshots that went bad, and which of their bits.
-    rotten_snapshots: Vec<(FileId, u64, u8)>,
+    /// The faults to inject into the next log writes, in order.
+    write_faults: VecDeque<WriteFault>,
+    /// Acknowledged writes that were lost or misdirected, kept while the log could not yet detect their loss.
+    missing_writes: Vec<LogWrite>,
+    /// A corrupted byte in a batch at the log's tail, where the log could not yet detect the damage.
+    corrupt_tail: Option<(SegmentId, u64)>,
+    /// The corrupted bytes of snapshots: file, offset and bit mask.
+    corrupt_snapshots: Vec<(FileId, u64, u8)>,
 }
 
-/// What the disk is doing for a core.
+/// A disk operation in flight.
 #[derive(Debug)]
 enum Operation {
-    /// With what becomes of it, if that is not what should.
-    Write(LogWrite, Option<WriteHarm>),
+    /// A log write, with the fault to inject into it, if any.
+    Write(LogWrite, Option<WriteFault>),
     Read(LogRead),
-    /// Never lands if the process ends first.
-    EndMark(EndMarkWrite),
-    /// A segment under its temporary name is full of zeros, and durable.
-    Zeroed(SegmentId),
-    /// A segment's name is durable.
-    Named(SegmentId),
-    NoRoom(SegmentId),
+    /// A write of the log's end marker. It is lost if the process ends first.
+    WriteEndMark(EndMarkWrite),
+    /// Durably fills a new segment with zeros, under its temporary name.
+    ZeroSegment(SegmentId),
+    /// Makes a new segment's final name durable.
+    SyncName(SegmentId),
+    NoSpace(SegmentId),
     Snapshot(SnapshotStep),
-    Map(MapWrite),
+    WriteMap(MapWrite),
 }
 
-/// What the disk has done for a core.
+/// The result of a disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum Output {
     /// See `Input::LogWritten`.
     LogWritten(WriteId),
     /// See `Input::LogReadDone`.
     LogRead {
-        /// As given in `LogRead`.
+        /// The ID from the `LogRead` request.
         read: u64,
-        /// What was read; nothing if it could not be.
+        /// The data, or empty if the read failed.
         bytes: Vec<u8>,
     },
     /// See `Input::SegmentReady`.
@@ -146,17 +145,17 @@ pub enum Done {
     SnapshotsRemoved(GroupId),
     /// See `Input::MapWritten`.
     MapWritten(u64),
-    /// A log write failed: the process is to die at once, as `io` has it do.
+    /// A log write failed, so the process must exit at once, as it does in `io`.
     WriteFailed,
 }
 
-impl Done {
-    /// What the reactor is to be given; nothing if its process dies of it.
-    pub fn input(&self) -> Option<Input<'_>> {
+impl Output {
+    /// Converts the completion to a reactor input. Returns `None` if it is fatal to the process.
+    pub fn to_input(&self) -> Option<Input<'_>> {
         let input = match self {
             Self::WriteFailed => return None,
-            Self::LogWritten(write) => Input::LogWritten { write: *write },
-            Self::LogRead { read, bytes } => Input::LogReadDone { read: *read, bytes },
+            Self::LogWritten(write) => Input::LogWritten { write_id: *write },
+            Self::LogRead { read, bytes } => Input::LogReadDone { id: *read, bytes },
             Self::SegmentReady(segment) => Input::SegmentReady { segment: *segment },
             Self::SegmentFailed(segment) => Input::SegmentFailed { segment: *segment },
             Self::SnapshotWritten(snapshot) => Input::SnapshotWritten { snapshot: *snapshot },
@@ -168,85 +167,84 @@ impl Done {
     }
 }
 
-/// In service.
+/// Normal disk operations.
 impl Disk {
     /// A blank disk.
-    pub fn new(speed: Speed, random: fastrand::Rng) -> Self {
+    pub fn new(speed: DiskSpeed, random: fastrand::Rng) -> Self {
         Self {
             speed,
-            bandwidth: Bottleneck::default(),
+            bandwidth: BandwidthLimit::default(),
             random,
             root: Volume::default(),
-            map: MapTask::default(),
+            map_writer: MapWriter::default(),
             layouts: VecMap::new(),
             layout: 0,
-            under_way: VecMap::new(),
-            begun: 0,
+            in_flight: VecMap::new(),
+            operations_started: 0,
             segment_bytes: 0,
-            held: false,
+            is_stalled: false,
             full: false,
         }
     }
 
-    /// Begins a log write; `Done::LogWritten` follows once it is durable.
+    /// Starts a log write; `LogWritten` follows once it is durable.
     ///
     /// # Panics
-    /// If the segment was never ready or the write leaves it.
+    /// If the segment is not ready or the write exceeds it.
     pub fn write(&mut self, now: Time, core: CoreId, write: LogWrite) {
         let segment = write.segment;
-        let file = self.segment(core, segment);
+        let file = self.segment_file(core, segment);
         let length = self.core(core).volume.file(file).length();
         let end = write.offset + write.bytes.len() as u64;
         assert!(end <= length, "{segment} is written up to {end}");
         assert!(write.offset.is_multiple_of(BLOCK as u64), "at {} of {segment}", write.offset);
         assert!(write.bytes.len().is_multiple_of(BLOCK), "{} bytes", write.bytes.len());
-        let unwritten = self.core(core).segments.is_unwritten(segment);
+        let unwritten = self.core(core).segments.is_unzeroed(segment);
         let took = self.speed.write(write.bytes.len(), unwritten, &mut self.random);
-        let harm = self.core_mut(core).harms.pop_front();
-        let due = self.bandwidth.pass(now, write.bytes.len()) + took;
-        self.begin(due, core, Operation::Write(write, harm));
+        let harm = self.core_mut(core).write_faults.pop_front();
+        let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
+        self.schedule(due, core, Operation::Write(write, harm));
     }
 
-    /// Begins to read a part of a segment; `Done::LogRead` follows.
+    /// Starts reading part of a segment; `LogRead` follows.
     ///
     /// # Panics
-    /// If the segment was never ready or the read leaves it.
+    /// If the segment is not ready or the read exceeds it.
     pub fn read(&mut self, now: Time, core: CoreId, read: LogRead) {
-        let file = self.segment(core, read.segment);
+        let file = self.segment_file(core, read.segment);
         let length = self.core(core).volume.file(file).length();
         let end = read.offset + read.length as u64;
         assert!(end <= length, "{} is read up to {end}", read.segment);
-        let took = self.speed.read(read.length, &mut self.random);
-        let due = self.bandwidth.pass(now, read.length) + took;
-        self.begin(due, core, Operation::Read(read));
+        let took = self.speed.read_time(read.length, &mut self.random);
+        let due = self.bandwidth.enqueue(now, read.length) + took;
+        self.schedule(due, core, Operation::Read(read));
     }
 
-    /// Begins to create a segment; `Done::SegmentReady` or `Done::SegmentFailed` follows.
-    pub fn prepare(&mut self, now: Time, core: CoreId, segment: SegmentId) {
+    /// Starts creating a segment; `SegmentReady` or `SegmentFailed` follows.
+    pub fn create_segment(&mut self, now: Time, core: CoreId, segment: SegmentId) {
         let bytes = self.segment_bytes;
         if self.full {
-            let took = self.speed.flush(&mut self.random);
-            return self.begin(now + took, core, Operation::NoRoom(segment));
+            let took = self.speed.flush_time(&mut self.random);
+            return self.schedule(now + took, core, Operation::NoSpace(segment));
         }
         let files = self.core_mut(core);
         files.segments.create(&mut files.volume, segment, bytes);
-        let hurried = files.segments.is_hurried(segment);
+        let hurried = files.segments.is_expedited(segment);
         let zeroes = if hurried { 0 } else { usize::try_from(bytes).expect("it fits memory") };
-        let took = self.speed.create(zeroes, &mut self.random);
-        self.begin(now + took, core, Operation::Zeroed(segment));
+        let took = self.speed.create_time(zeroes, &mut self.random);
+        self.schedule(now + took, core, Operation::ZeroSegment(segment));
     }
 
-    /// The log waits for a segment that is being created.
-    pub fn hurry(&mut self, now: Time, core: CoreId, segment: SegmentId) {
-        self.core_mut(core).segments.hurry(segment);
-        let zeroed =
-            |operation: &Operation| matches!(operation, Operation::Zeroed(id) if *id == segment);
-        let later = self.under_way.iter().skip_while(|&(&(due, _), _)| due < now);
+    /// Skips the rest of a new segment's zeroing, because the log is waiting for it.
+    pub fn expedite_segment(&mut self, now: Time, core: CoreId, segment: SegmentId) {
+        self.core_mut(core).segments.expedite(segment);
+        let zeroed = |operation: &Operation| matches!(operation, Operation::ZeroSegment(id) if *id == segment);
+        let later = self.in_flight.iter().skip_while(|&(&(due, _), _)| due < now);
         let mut found = later.filter(|(_, (of, operation))| *of == core && zeroed(operation));
         if let Some((&key, _)) = found.next() {
-            let took = self.speed.flush(&mut self.random);
-            let (core, operation) = self.under_way.remove(&key).expect("just found");
-            self.begin(key.0.min(now + took), core, operation);
+            let took = self.speed.flush_time(&mut self.random);
+            let (core, operation) = self.in_flight.remove(&key).expect("just found");
+            self.schedule(key.0.min(now + took), core, operation);
         }
     }
 
@@ -260,29 +258,28 @@ impl Disk {
         files.segments.remove(&mut files.volume, segment);
     }
 
-    /// Begins to write a piece of a snapshot, after what the core's task has to do before;
-    /// `Done::SnapshotWritten` or `Done::SnapshotFailed` follows.
-    pub fn snapshot(&mut self, now: Time, core: CoreId, write: SnapshotWrite) {
+    /// Queues a snapshot chunk on the core's snapshot task; `SnapshotWritten` or `SnapshotFailed` follows.
+    pub fn write_snapshot(&mut self, now: Time, core: CoreId, write: SnapshotWrite) {
         self.core_mut(core).snapshots.push(SnapshotTask::Write(write));
-        self.go_on_with_snapshots(now, core);
+        self.start_snapshot_task(now, core);
     }
 
-    /// Begins to remove a group's snapshots, likewise; `Done::SnapshotsRemoved` follows.
+    /// Queues the removal of a group's snapshots; `SnapshotsRemoved` follows.
     pub fn remove_snapshots(&mut self, now: Time, core: CoreId, group: GroupId) {
         self.core_mut(core).snapshots.push(SnapshotTask::Remove(group));
-        self.go_on_with_snapshots(now, core);
+        self.start_snapshot_task(now, core);
     }
 
-    /// When to poll next; nothing if nothing is under way, or all of it is held.
+    /// Returns when to poll next, or `None` if the disk is idle or stalled.
     pub fn deadline(&self) -> Option<Time> {
-        let &(due, _) = self.under_way.keys().next().filter(|_| !self.held)?;
+        let &(due, _) = self.in_flight.keys().next().filter(|_| !self.is_stalled)?;
         Some(due)
     }
 
-    /// Something that is done by now, and for which core. To be called until there is nothing more.
-    pub fn poll(&mut self, now: Time) -> Option<(CoreId, Done)> {
+    /// Returns an operation that has completed by `now`, with its core. Call it until it returns `None`.
+    pub fn poll(&mut self, now: Time) -> Option<(CoreId, Output)> {
         while self.deadline().is_some_and(|due| due <= now) {
-            let (_, (core, operation)) = self.under_way.pop_first().expect("it has a deadline");
+            let (_, (core, operation)) = self.in_flight.pop_first().expect("it has a deadline");
             if let Some(done) = self.complete(now, core, operation) {
                 return Some((core, done));
             }
@@ -290,41 +287,41 @@ impl Disk {
         None
     }
 
-    /// Carries out what is due.
-    fn complete(&mut self, now: Time, core: CoreId, operation: Operation) -> Option<Done> {
+    /// Applies an operation whose completion time has been reached.
+    fn complete(&mut self, now: Time, core: CoreId, operation: Operation) -> Option<Output> {
         match operation {
             Operation::Write(write, harm) => Some(self.complete_write(core, &write, harm)),
-            Operation::Read(LogRead { read, segment, offset, length }) => {
+            Operation::Read(LogRead { read_id: read, segment, offset, length }) => {
                 let range = offset..offset + length as u64;
                 let bytes = self.file_of(core, segment).read(range).unwrap_or_default();
-                Some(Done::LogRead { read, bytes })
+                Some(Output::LogRead { read, bytes })
             }
-            Operation::EndMark(write) => {
+            Operation::WriteEndMark(write) => {
                 self.core_mut(core).write_end_mark(&write);
                 None
             }
-            Operation::Zeroed(segment) => {
+            Operation::ZeroSegment(segment) => {
                 let files = self.core_mut(core);
-                files.segments.name(&mut files.volume, segment);
-                let took = self.speed.flush(&mut self.random);
-                self.begin(now + took, core, Operation::Named(segment));
+                files.segments.rename_to_final(&mut files.volume, segment);
+                let took = self.speed.flush_time(&mut self.random);
+                self.schedule(now + took, core, Operation::SyncName(segment));
                 None
             }
-            Operation::Named(segment) => {
+            Operation::SyncName(segment) => {
                 let files = self.core_mut(core);
                 files.volume.sync();
                 files.segments.open(&files.volume, segment);
-                Some(Done::SegmentReady(segment))
+                Some(Output::SegmentReady(segment))
             }
-            Operation::NoRoom(segment) => Some(Done::SegmentFailed(segment)),
+            Operation::NoSpace(segment) => Some(Output::SegmentFailed(segment)),
             Operation::Snapshot(step) => self.snapshot_step(now, core, step),
-            Operation::Map(write) => self.map_written(now, write),
+            Operation::WriteMap(write) => self.map_written(now, write),
         }
     }
 
-    fn begin(&mut self, due: Time, core: CoreId, operation: Operation) {
-        self.begun += 1;
-        self.under_way.insert((due, self.begun), (core, operation));
+    fn schedule(&mut self, due: Time, core: CoreId, operation: Operation) {
+        self.operations_started += 1;
+        self.in_flight.insert((due, self.operations_started), (core, operation));
     }
 
     fn core(&self, core: CoreId) -> &CoreFiles {
@@ -335,7 +332,7 @@ impl Disk {
         &mut self.cores_mut()[usize::from(core.0)]
     }
 
-    /// Of the layout that counts.
+    /// Returns each core's files in the current directory layout.
     fn cores(&self) -> &[CoreFiles] {
         self.layouts.get(&self.layout).map(Vec::as_slice).unwrap_or_default()
     }
@@ -344,41 +341,39 @@ impl Disk {
         self.layouts.get_mut(&self.layout).map(Vec::as_mut_slice).unwrap_or_default()
     }
 
-    fn segment(&self, core: CoreId, segment: SegmentId) -> FileId {
+    fn segment_file(&self, core: CoreId, segment: SegmentId) -> FileId {
         self.core(core).segments.file(segment)
     }
 
-    fn file_of(&mut self, core: CoreId, segment: SegmentId) -> &mut contents::Contents {
-        let file = self.segment(core, segment);
+    fn file_of(&mut self, core: CoreId, segment: SegmentId) -> &mut contents::FileContents {
+        let file = self.segment_file(core, segment);
         self.core_mut(core).volume.file_mut(file)
     }
 }
 
-/// What goes wrong.
+/// Fault injection.
 impl Disk {
-    /// The process dies. Each log write under way is in the disk's cache, or never was; the same goes for a
-    /// shard map.
-    pub fn kill(&mut self) {
-        for (_, (core, operation)) in std::mem::take(&mut self.under_way) {
+    /// Simulates a process crash. Each log or shard map write in flight either reaches the disk's cache or is lost.
+    pub fn crash_process(&mut self) {
+        for (_, (core, operation)) in std::mem::take(&mut self.in_flight) {
             match operation {
                 Operation::Write(write, _) if self.random.bool() => {
                     self.file_of(core, write.segment).write(write.offset, &write.bytes);
                 }
-                Operation::Map(write) => self.leave_map(&write),
+                Operation::WriteMap(write) => self.interrupt_map_write(&write),
                 _ => {}
             }
         }
         self.close();
     }
 
-    /// The power fails, whether a process runs or not. Of each log write under way any sectors are on
-    /// the medium; what was not synced may be lost.
-    pub fn power_loss(&mut self) -> Lost {
-        let mut lost = Lost::default();
-        for (_, (core, operation)) in std::mem::take(&mut self.under_way) {
+    /// Simulates a power loss. Log writes in flight are torn at sector level, and unsynced data may be lost.
+    pub fn power_loss(&mut self) -> PowerLossDamage {
+        let mut lost = PowerLossDamage::default();
+        for (_, (core, operation)) in std::mem::take(&mut self.in_flight) {
             match operation {
-                Operation::Write(write, _) => lost.sectors += self.tear(core, &write),
-                Operation::Map(write) => self.leave_map(&write),
+                Operation::Write(write, _) => lost.sectors += self.tear_write(core, &write),
+                Operation::WriteMap(write) => self.interrupt_map_write(&write),
                 _ => {}
             }
         }
@@ -386,31 +381,31 @@ impl Disk {
         let volumes = cores.map(|core| &mut core.volume).chain([&mut self.root]);
         for volume in volumes {
             let its = volume.lose_power(&mut self.random);
-            lost.names += its.names;
+            lost.directory_changes += its.directory_changes;
             lost.sectors += its.sectors;
         }
         self.close();
         lost
     }
 
-    /// Another disk, a blank one, is put in the place of this one, whose process does not run.
+    /// Replaces the disk with a blank one. The node's process must not be running.
     ///
     /// # Panics
-    /// If something is under way.
+    /// If an operation is in flight.
     pub fn wipe(&mut self) {
         self.mount(Files::default());
     }
 
-    /// Likewise, but the other disk has `files`. Returns those that this one had.
+    /// Replaces the disk's contents with `files`, and returns the previous contents.
     pub(super) fn mount(&mut self, mut files: Files) -> Files {
-        assert!(self.under_way.is_empty(), "a process writes to it");
+        assert!(self.in_flight.is_empty(), "a process writes to it");
         std::mem::swap(&mut self.root, &mut files.root);
         std::mem::swap(&mut self.layouts, &mut files.layouts);
         std::mem::swap(&mut self.layout, &mut files.layout);
         files
     }
 
-    /// A copy of all files, without the writes that are under way.
+    /// Copies all files, without the writes in flight.
     pub(super) fn copy(&self) -> Files {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
@@ -419,36 +414,36 @@ impl Disk {
         Files { root: self.root.clone(), layouts: layouts.collect(), layout: self.layout }
     }
 
-    /// Nothing completes, or all goes on.
-    pub fn hold(&mut self, held: bool) {
-        self.held = held;
+    /// Stalls or resumes all disk operations.
+    pub fn set_stalled(&mut self, held: bool) {
+        self.is_stalled = held;
     }
 
-    /// There is no room for more segments or snapshots, or there is again.
-    pub fn fill(&mut self, full: bool) {
+    /// Sets whether the disk is out of space for new segments and snapshots.
+    pub fn set_full(&mut self, full: bool) {
         self.full = full;
     }
 
-    /// Whether there is no room for more.
+    /// Whether the disk is out of space.
     pub fn is_full(&self) -> bool {
         self.full
     }
 
-    /// Cores that it holds logs of; none before the first start.
-    pub fn cores_laid_out(&self) -> u16 {
+    /// Returns the number of cores with a log on this disk; 0 before the first start.
+    pub fn core_count(&self) -> u16 {
         u16::try_from(self.cores().len()).expect("cores are numbered by u16")
     }
 
-    /// How fast it is.
-    pub fn speed_mut(&mut self) -> &mut Speed {
+    /// Returns the disk's latency settings.
+    pub fn speed_mut(&mut self) -> &mut DiskSpeed {
         &mut self.speed
     }
 
-    /// Puts some sectors of a write on the medium; returns how many it did not.
-    fn tear(&mut self, core: CoreId, write: &LogWrite) -> usize {
+    /// Persists a random subset of a write's sectors, and returns the number of lost sectors.
+    fn tear_write(&mut self, core: CoreId, write: &LogWrite) -> usize {
         let odds = self.random.u32(0..=100);
         let mut lost = 0;
-        for (at, sector) in pieces(write.offset, &write.bytes, SECTOR) {
+        for (at, sector) in chunks(write.offset, &write.bytes, SECTOR) {
             if self.random.u32(0..100) < odds {
                 lost += 1;
             } else {
@@ -458,13 +453,13 @@ impl Disk {
         lost
     }
 
-    /// What a process had open is closed.
+    /// Closes the files that the process had open.
     fn close(&mut self) {
-        self.map = MapTask::default();
+        self.map_writer = MapWriter::default();
         for core in self.cores_mut() {
             (core.segments, core.snapshots, core.end_mark) = Default::default();
-            core.harms.clear();
-            core.deliver_owed();
+            core.write_faults.clear();
+            core.restore_missing_writes();
         }
     }
 }

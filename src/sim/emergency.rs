@@ -1,24 +1,24 @@
-//! Emergencies that sieges bring about: a lost majority and its recovery, and a full session table.
+//! Emergencies in runs with a lasting fault: a lost majority and its recovery, and a full session table.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::SESSIONS_MAX;
 use sunstar_base::{AlignedBuf, ConnectionId, GroupId, Micros, NodeId};
 use sunstar_placement::{META, ShardMap};
-use sunstar_reactor::{Effects, Forcing, GroupOperation, Input, Offline, Survivor};
+use sunstar_reactor::{Effects, GroupOperation, Input, Offline, Override, Survivor};
 use sunstar_wire::client::encode_open_session;
 
-use super::disk::Done;
+use super::disk::Output;
 use super::faults::Fault;
 use super::world::World;
 
 /// How long the operator keeps all nodes stopped.
-const STOPPED: Micros = Micros::from_millis(300);
+const DOWNTIME: Micros = Micros::from_millis(300);
 
-/// Sessions that are opened in one turn, at most.
-const OPENINGS_MAX: u64 = 1_024;
+/// The maximum number of sessions opened in one event-loop turn.
+const SESSIONS_PER_TURN: u64 = 1_024;
 
-/// No socket has this name, so its replies are dropped.
-const NOBODY: ConnectionId = ConnectionId(0);
+/// A connection ID that no socket has, so replies to it are dropped.
+const NO_SOCKET: ConnectionId = ConnectionId(0);
 
 impl World {
     /// Two of three nodes lose their disks, and the operator runs `recover-quorum` on the third. Returns whether that
@@ -31,7 +31,7 @@ impl World {
         let mut logs: VecMap<NodeId, Vec<Survivor>> = VecMap::new();
         for &id in &nodes {
             self.kill(id);
-            self.restart_in(STOPPED, id);
+            self.restart_in(DOWNTIME, id);
             logs.insert(id, self.offline(id).iter().flat_map(Offline::survivors).collect());
         }
         let could_win = |own: &Survivor| {
@@ -45,11 +45,11 @@ impl World {
         let Some((&survivor, _)) = logs.iter().find(|(_, logs)| logs.iter().all(could_win)) else {
             return false;
         };
-        self.tally.count(Fault::QuorumLost);
-        self.out.trace.say(self.out.now, || format!("only {survivor} survives"));
-        let forcing = Forcing::new(&[survivor], &[], &logs[&survivor]);
+        self.fault_counts.increment(Fault::QuorumLost);
+        self.env.trace.log(self.env.now, || format!("only {survivor} survives"));
+        let forcing = Override::new(&[survivor], &[], &logs[&survivor]);
         for log in &logs[&survivor] {
-            self.force(survivor, log.group, &forcing);
+            self.force_quorum(survivor, log.group, &forcing);
         }
         for id in nodes.into_iter().filter(|&id| id != survivor) {
             self.lose_disk(id);
@@ -57,66 +57,66 @@ impl World {
         true
     }
 
-    /// The operator's last step after `recover-quorum`. Returns whether every node votes in every group again.
+    /// Re-adds voters after `recover-quorum`, as an operator would. Returns whether every node votes in every group.
     pub(super) fn restore_voters(&mut self) -> bool {
-        let (voters, map) = (self.members(), self.out.map.clone());
+        let (voters, map) = (self.members(), self.env.map.clone());
         let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
         let replicas = processes.flat_map(|it| it.cores().flat_map(|core| core.reactor.replicas()));
         let restored: Vec<GroupId> =
-            replicas.filter(|it| it.votes && it.certain).map(|it| it.group).collect();
+            replicas.filter(|it| it.is_voter && it.is_intact).map(|it| it.group).collect();
         let mut short: Vec<GroupId> = map.all_groups().map(|info| info.id).collect();
         short.retain(|group| restored.iter().filter(|it| *it == group).count() < voters.len());
         for &group in short.iter().filter(|&&group| group != META && group.lane() == 0) {
-            self.ask(group, GroupOperation::Set { voters: voters.clone() });
+            self.send_group_request(group, GroupOperation::Set { voters: voters.clone() });
         }
         short.is_empty()
     }
 
     /// Opens sessions that nobody will use or close. Returns whether the group's table is full.
     pub(super) fn leak_sessions(&mut self, group: GroupId) -> bool {
-        let Self { nodes, out, invariants, .. } = self;
+        let Self { nodes, env, invariants, .. } = self;
         let Some(node) = invariants.leader_of(group).and_then(|id| nodes.get_mut(&id)) else {
             return false;
         };
-        let now = node.time(out);
+        let now = node.time(env);
         let Some(process) = &mut node.process else { return false };
-        let home = ShardMap::home_core(group, process.smp());
+        let home = ShardMap::home_core(group, process.core_count());
         let core = process.core(home);
         let status = core.reactor.status(false).groups.into_iter().find(|it| it.group == group);
         let room = SESSIONS_MAX as u64 - status.map_or(0, |it| it.sessions);
-        for request in 1..=room.min(OPENINGS_MAX) {
+        for request in 1..=room.min(SESSIONS_PER_TURN) {
             let mut frame = Vec::new();
             encode_open_session(request, group, &mut frame);
             core.step(
                 now,
-                Input::ClientFrame { connection: NOBODY, frame: &AlignedBuf::copy_of(&frame) },
+                Input::ClientFrame { connection: NO_SOCKET, frame: &AlignedBuf::copy_of(&frame) },
             );
         }
-        process.wake(out, home);
+        process.wake(env, home);
         room == 0
     }
 
     /// Makes a stopped node the only voter of a group, durably.
-    fn force(&mut self, id: NodeId, group: GroupId, forcing: &Forcing) {
-        let core = ShardMap::home_core(group, self.nodes[&id].smp());
+    fn force_quorum(&mut self, id: NodeId, group: GroupId, forcing: &Override) {
+        let core = ShardMap::home_core(group, self.nodes[&id].core_count());
         let mut offline = self.offline(id).swap_remove(usize::from(core.0));
         offline.force(group, forcing).expect("the survivor is a voter");
-        let now = self.out.now;
+        let now = self.env.now;
         let disk = &mut self.node_mut(id).disk;
         while !offline.is_durable() {
             let mut effects = Effects::default();
-            offline.issue(&mut effects);
+            offline.issue_writes(&mut effects);
             assert!(!effects.is_empty(), "{group} is neither durable nor being written");
             for prepare in effects.prepare_segments {
-                disk.prepare(now, core, prepare.segment);
+                disk.create_segment(now, core, prepare.segment);
             }
             for write in effects.log_writes {
                 disk.write(now, core, write);
             }
             while let Some(due) = disk.deadline() {
                 match disk.poll(due) {
-                    Some((_, Done::SegmentReady(segment))) => offline.segment_ready(segment),
-                    Some((_, Done::LogWritten(write))) => offline.written(write),
+                    Some((_, Output::SegmentReady(segment))) => offline.segment_ready(segment),
+                    Some((_, Output::LogWritten(write))) => offline.write_completed(write),
                     other => assert_eq!(other, None, "nothing else was asked"),
                 }
             }
@@ -125,6 +125,6 @@ impl World {
 
     fn offline(&mut self, id: NodeId) -> Vec<Offline> {
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
-        node.open_offline(&self.out, &self.shape).expect("its disk was not harmed")
+        node.open_offline(&self.env, &self.shape).expect("its disk was not harmed")
     }
 }

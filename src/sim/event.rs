@@ -1,95 +1,95 @@
-//! What can happen in a world, at a moment.
+//! The events of the simulation.
 
 use sunstar_base::{CoreId, NodeId, Time};
 
 use super::faults::Fault;
-use super::letter::Letter;
-use super::network::Way;
+use super::letter::Queued;
+use super::network::Route;
 
-/// What happens by itself; what arrives on the network is the network's.
+/// A scheduled event. Packet arrivals are scheduled separately, by the network.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A core takes a turn, if its process still runs.
-    Turn(CoreAddress),
-    /// A letter from another core of the same process arrives.
-    Letter(CoreAddress, Box<Letter>),
-    /// A process looks at its clock.
-    Tick { node: NodeId, life: Life },
-    /// A disk is done with something, unless it is later by now.
-    Disk { node: NodeId, at: Time },
-    /// A client wanted to be woken, unless it wants to be at another time by now.
+    /// A core runs one event-loop turn, if its process is still alive.
+    RunCore(CoreAddress),
+    /// A message from another core of the same process arrives.
+    CoreMessage(CoreAddress, Box<Queued>),
+    /// A process's periodic timer fires.
+    Tick { node: NodeId, process_id: Pid },
+    /// A disk operation completes. Ignored if the disk's deadline has changed.
+    DiskCompletion { node: NodeId, at: Time },
+    /// A client's timer fires. Ignored if the client has reset it.
     Timer { client: u64, at: Time },
     /// A node's process is started, if none runs.
-    Start { node: NodeId },
+    StartNode { node: NodeId },
     /// A process that was told to stop ends, if it still runs.
-    Stop { node: NodeId, life: Life },
-    /// Ways are cut again.
-    Cut(Vec<Way>),
-    /// Something goes wrong.
-    Harm(Fault),
-    /// Something is well again.
-    Relief(Relief),
-    /// Somebody looks after nodes whose disks were harmed.
-    Round,
-    /// Somebody looks after changes of the shard map.
-    Govern,
-    /// The cluster is held at its first version no longer.
+    StopNode { node: NodeId, process_id: Pid },
+    /// Flapping links are cut again.
+    CutLinks(Vec<Route>),
+    /// A fault is injected.
+    InjectFault(Fault),
+    /// An injected fault ends.
+    EndFault(FaultEnd),
+    /// The repair of nodes with damaged disks is checked and advanced.
+    CheckRepairs,
+    /// The simulated operator retries pending shard map changes.
+    PollMapAdmin,
+    /// The cluster may now upgrade from its first version.
     Upgrade,
 }
 
-/// What ends a fault.
+/// The action that ends a fault.
 #[derive(Clone, Debug)]
-pub(super) enum Relief {
-    /// These ways are mended.
-    Mend(Vec<Way>),
-    /// These ways, cut just now, are mended and cut again, so often.
-    Flap(Vec<Way>, u32),
-    /// A process goes on.
-    Resume(NodeId, Life),
-    /// The weather is fair.
-    Fair,
-    /// A disk has room again.
-    Room(NodeId),
-    /// A disk completes what it was asked.
-    Release(NodeId),
-    /// Cores pass on what they are given.
-    Drained(NodeId),
-    /// A disk is as fast as it was.
-    Fast(NodeId),
+pub(super) enum FaultEnd {
+    /// Restores these network links.
+    RestoreLinks(Vec<Route>),
+    /// Restores these links, and then cuts them again this many times.
+    Flap(Vec<Route>, u32),
+    /// Resumes a paused process.
+    Resume(NodeId, Pid),
+    /// Restores normal network latency and loss.
+    NormalNetwork,
+    /// Gives a full disk free space again.
+    FreeDiskSpace(NodeId),
+    /// Resumes a stalled disk.
+    ResumeDisk(NodeId),
+    /// Lets a node's cores forward client commands to each other again.
+    UnblockCoreQueues(NodeId),
+    /// Restores a slow disk's speed.
+    RestoreDiskSpeed(NodeId),
 }
 
-/// One run of one process: never used again.
+/// The unique ID of one process, from its start to its exit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Life(pub(super) u64);
+pub(super) struct Pid(pub(super) u64);
 
 /// A core of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CoreAddress {
     pub(super) node: NodeId,
-    pub(super) life: Life,
+    pub(super) process_id: Pid,
     pub(super) core: CoreId,
 }
 
 impl Event {
-    /// What distinguishes it, for the trace.
-    pub(super) fn mark(&self) -> [u64; 3] {
+    /// Returns the numbers that identify the event in the trace hash.
+    pub(super) fn fingerprint(&self) -> [u64; 3] {
         match *self {
-            Self::Turn(CoreAddress { node, life, core }) => {
-                [1 + (u64::from(core.0) << 8), node.0, life.0]
+            Self::RunCore(CoreAddress { node, process_id, core }) => {
+                [1 + (u64::from(core.0) << 8), node.0, process_id.0]
             }
-            Self::Letter(CoreAddress { node, life, core }, _) => {
-                [2 + (u64::from(core.0) << 8), node.0, life.0]
+            Self::CoreMessage(CoreAddress { node, process_id, core }, _) => {
+                [2 + (u64::from(core.0) << 8), node.0, process_id.0]
             }
-            Self::Tick { node, life } => [3, node.0, life.0],
-            Self::Disk { node, at } => [4, node.0, at.0],
+            Self::Tick { node, process_id } => [3, node.0, process_id.0],
+            Self::DiskCompletion { node, at } => [4, node.0, at.0],
             Self::Timer { client, at } => [5, client, at.0],
-            Self::Start { node } => [6, node.0, 0],
-            Self::Harm(fault) => [7, fault as u64, 0],
-            Self::Relief(_) => [8, 0, 0],
-            Self::Stop { node, life } => [9, node.0, life.0],
-            Self::Cut(_) => [10, 0, 0],
-            Self::Round => [11, 0, 0],
-            Self::Govern => [12, 0, 0],
+            Self::StartNode { node } => [6, node.0, 0],
+            Self::InjectFault(fault) => [7, fault as u64, 0],
+            Self::EndFault(_) => [8, 0, 0],
+            Self::StopNode { node, process_id } => [9, node.0, process_id.0],
+            Self::CutLinks(_) => [10, 0, 0],
+            Self::CheckRepairs => [11, 0, 0],
+            Self::PollMapAdmin => [12, 0, 0],
             Self::Upgrade => [13, 0, 0],
         }
     }

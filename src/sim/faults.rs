@@ -1,8 +1,8 @@
-//! Every kind of fault there is, and how often each happened.
+//! The kinds of faults, and counters for them.
 
 use std::fmt;
 
-/// Makes the enumeration, its list and its names from one table.
+/// Generates the `Fault` enum, its list of variants and their names from one table.
 macro_rules! faults {
     ($($(#[$doc:meta])* $kind:ident = $name:literal,)+) => {
         /// A kind of fault.
@@ -12,10 +12,10 @@ macro_rules! faults {
         }
 
         impl Fault {
-            /// All kinds.
+            /// All kinds of faults.
             pub const ALL: &[Self] = &[$(Self::$kind,)+];
 
-            /// Its name, for people and programs.
+            /// Returns the fault's name, as used in reports and flags.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$kind => $name,)+
@@ -26,27 +26,27 @@ macro_rules! faults {
 }
 
 faults! {
-    /// A process dies between any two of its effects.
+    /// A process crashes between any two of its I/O actions.
     Crash = "crash",
     /// All processes die at once.
     CrashAll = "crash-all",
-    /// A machine loses its power, and its disk what was not durable.
+    /// A machine loses power, and with it all data that was not durable.
     PowerLoss = "power-loss",
     /// All machines lose their power at once.
     PowerLossAll = "power-loss-all",
-    /// A process stands still for a while.
+    /// A process is paused for a while.
     Pause = "pause",
-    /// A core takes no turn for a while.
+    /// A core's event loop stalls for a while.
     Stall = "stall",
-    /// A process is told to stop, hands over what it leads, and is gone.
+    /// A process shuts down gracefully, handing over its leaderships.
     Stop = "stop",
-    /// Nothing arrives between two sets of nodes.
+    /// All traffic between two sets of nodes is blocked.
     Partition = "partition",
-    /// Two sets of nodes have but one node in common.
+    /// Two sets of nodes are connected only through one node.
     Bridge = "bridge",
-    /// Nothing arrives one way between two nodes.
+    /// Traffic between nodes is blocked in one direction.
     OneWayCut = "one-way-cut",
-    /// A node is cut off, and not, and cut off again.
+    /// A node is repeatedly disconnected and reconnected.
     Flap = "flap",
     /// A connection breaks.
     Break = "break",
@@ -60,7 +60,7 @@ faults! {
     ClockSet = "clock-set",
     /// An administrator moves a leader.
     Transfer = "transfer",
-    /// An administrator changes who belongs to a group.
+    /// An administrator changes a group's members.
     Reconfigure = "reconfigure",
     /// An administrator adds groups.
     Join = "join",
@@ -72,15 +72,15 @@ faults! {
     AddNode = "add-node",
     /// An administrator has a node give up its replicas.
     Drain = "drain",
-    /// A node that was to hold nothing may again.
+    /// An administrator lets a draining node hold replicas again.
     Undrain = "undrain",
     /// A drained node is removed, and switched off.
     RemoveNode = "remove-node",
-    /// A group that has left is listed no longer.
+    /// A group that has left is removed from the map.
     Forget = "forget",
-    /// The cores of a process pass no clients' commands on for a while.
+    /// A process's cores cannot forward client commands to each other for a while.
     MeshFull = "mesh-full",
-    /// A disk has no room for a while.
+    /// A disk is out of space for a while.
     DiskFull = "disk-full",
     /// A disk is slow for a while.
     DiskSlow = "disk-slow",
@@ -94,35 +94,35 @@ faults! {
     BitRot = "bit-rot",
     /// A disk cannot read a block.
     SectorUnreadable = "sector-unreadable",
-    /// A log write is acknowledged and was never there.
+    /// A log write is acknowledged but not stored.
     WriteLost = "write-lost",
-    /// A log write is acknowledged and is elsewhere.
+    /// A log write is acknowledged but stored at the wrong position.
     WriteMisdirected = "write-misdirected",
     /// A core's directory is empty, as if it had never been written to.
     DiskForgot = "disk-forgot",
-    /// A disk is gone; its node has a blank one.
+    /// A node's disk is replaced with a blank one.
     DiskLost = "disk-lost",
-    /// A node cannot start from what harm left of its disk, which is replaced.
+    /// A node cannot start from its damaged disk, which is then replaced.
     StartRefused = "start-refused",
-    /// Sectors of unfinished writes that a power loss took.
+    /// A power loss destroyed a sector of an unfinished write.
     SectorTorn = "sector-torn",
-    /// Names of files that a power loss took.
+    /// A power loss undid an unsynced directory change.
     NameLost = "name-lost",
     /// A packet was lost, and sent again late.
     PacketResent = "packet-resent",
-    /// A single batch was lost.
+    /// A batch of peer messages was lost.
     BatchLost = "batch-lost",
-    /// A single batch came twice.
+    /// A batch of peer messages was duplicated.
     BatchDoubled = "batch-doubled",
-    /// A single batch came before one sent earlier.
+    /// A batch of peer messages overtook an earlier one.
     BatchOvertaken = "batch-overtaken",
-    /// A packet waited for a way to be mended.
+    /// A packet was held up by a partition.
     PacketStalled = "packet-stalled",
     /// A bit changes in what a client sends.
     FlippedBit = "flipped-bit",
     /// All machines are suspended for longer than an idle session lasts.
     Suspend = "suspend",
-    /// A group has as many sessions as it may.
+    /// A group's session table is full.
     SessionsFull = "sessions-full",
     /// A majority of the nodes is lost, and an operator runs `recover-quorum`.
     QuorumLost = "quorum-lost",
@@ -131,8 +131,8 @@ faults! {
 }
 
 impl Fault {
-    /// Whether it only comes of others, or of a siege.
-    pub const fn follows(self) -> bool {
+    /// Whether the fault is never scheduled at random, but results from other faults or from a lasting-fault run.
+    pub const fn is_secondary(self) -> bool {
         matches!(
             self,
             Self::Undrain
@@ -153,40 +153,38 @@ impl Fault {
     }
 }
 
-/// How often each kind happened.
+/// The number of occurrences of each kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tally {
+pub struct Counts {
     counts: Vec<u64>,
 }
 
-impl Tally {
-    /// Counts one.
-    pub(super) fn count(&mut self, fault: Fault) {
+impl Counts {
+    pub(super) fn increment(&mut self, fault: Fault) {
         self.add(fault, 1);
     }
 
-    /// Counts several.
     pub(super) fn add(&mut self, fault: Fault, count: u64) {
         self.counts[fault as usize] += count;
     }
 
-    /// How often this kind happened.
-    pub fn of(&self, fault: Fault) -> u64 {
+    /// Returns how often `fault` occurred.
+    pub fn get(&self, fault: Fault) -> u64 {
         self.counts[fault as usize]
     }
 
-    /// All kinds, and how often each happened.
+    /// Iterates over all kinds of faults with their counts.
     pub fn iter(&self) -> impl Iterator<Item = (Fault, u64)> {
-        Fault::ALL.iter().map(|&fault| (fault, self.of(fault)))
+        Fault::ALL.iter().map(|&fault| (fault, self.get(fault)))
     }
 
-    /// How many there were.
+    /// Returns the total number of faults.
     pub fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 }
 
-impl Default for Tally {
+impl Default for Counts {
     fn default() -> Self {
         Self { counts: vec![0; Fault::ALL.len()] }
     }
@@ -203,11 +201,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_are_counted_by_kind_and_every_name_is_another() {
-        let mut tally = Tally::default();
-        tally.count(Fault::Crash);
+    fn faults_are_counted_by_kind_and_have_unique_names() {
+        let mut tally = Counts::default();
+        tally.increment(Fault::Crash);
         tally.add(Fault::Break, 3);
-        assert_eq!((tally.of(Fault::Crash), tally.of(Fault::Break), tally.total()), (1, 3, 4));
+        assert_eq!((tally.get(Fault::Crash), tally.get(Fault::Break), tally.total()), (1, 3, 4));
         let names: std::collections::BTreeSet<_> = Fault::ALL.iter().map(|it| it.name()).collect();
         assert_eq!(names.len(), Fault::ALL.len());
     }

@@ -1,13 +1,12 @@
-//! Administrators who change the shard map while all else goes on: groups come and leave, slots are moved,
-//! nodes come and go.
+//! A simulated operator who changes the shard map during a run: adds and removes groups and nodes, and moves slots.
 //!
 //! ```text
 //!   fault ──▶ intent ──asked of any node, again and again──▶ answered: done, or refused for good
 //!                ▲                                                │
 //!                └── a drained node is undrained or removed, a group that left is forgotten ──┘
 //! ```
-//! Nothing is asked twice after it was answered, but what was not answered may have been done: so it is with
-//! people. When the faults have stopped, what is begun is brought to its end: the run waits for that.
+//! A request is retried until it is answered, although an unanswered attempt may have succeeded. After the faults stop,
+//! the run waits for all started changes to finish.
 
 use std::collections::BTreeMap;
 
@@ -21,219 +20,217 @@ use sunstar_reactor::{
 use super::clock::NodeClock;
 use super::event::Event;
 use super::faults::Fault;
-use super::letter::Letter;
-use super::node::{Node, Standing};
+use super::letter::Queued;
+use super::node::{Membership, Node};
 use super::process::Process;
 use super::shape::node_info;
-use super::swarm::span;
+use super::swarm::period;
 use super::world::World;
 
-/// In every ticket of one who changes the map.
-const TICKET: u64 = 1 << 61;
-/// The ticket of all reports.
-const REPORT_TICKET: u64 = 1 << 60;
-/// How often what is not answered is asked again.
-const ROUND: Micros = Micros::from_millis(300);
-/// How long until what follows a change is asked for.
-const LATER: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
+/// The request ID bit that marks requests to change the shard map.
+const REQUEST_ID_TAG: u64 = 1 << 61;
+/// The request ID used for all node reports.
+const REPORT_REQUEST_ID: u64 = 1 << 60;
+/// The interval at which unanswered requests are retried.
+const RETRY_INTERVAL: Micros = Micros::from_millis(300);
+/// The range of the delay before a follow-up change, such as removing a drained node.
+const DELAY: (Micros, Micros) = (Micros::from_millis(100), Micros::from_secs(8));
 /// How long it takes to start a node that was added.
-const START: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
-/// Nodes and groups of a run, at most.
+const START_DELAY: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
+/// The maximum numbers of nodes and groups that random changes create.
 const NODES_MAX: usize = 6;
 const GROUPS_MAX: usize = 6;
 
-/// Who changes the map, and what they want.
+/// A simulated operator who changes the shard map.
 #[derive(Debug)]
-pub(super) struct Governor {
-    /// What is not done yet, by its number.
-    intents: BTreeMap<u64, Intent>,
-    /// The next intent's.
-    next: u64,
-    /// Another round is planned: there is one while anything is to be done.
-    planned: bool,
-    /// Slots in which there is something.
-    slots: Vec<Slot>,
-    /// Changes that the shard master said are made.
+pub(super) struct MapAdmin {
+    /// The unfinished tasks, by ID.
+    tasks: BTreeMap<u64, AdminTask>,
+    last_id: u64,
+    /// Whether the next poll is scheduled, as it is while any task is unfinished.
+    scheduled: bool,
+    /// The slots that contain clients' keys.
+    used_slots: Vec<Slot>,
+    /// The number of changes that the shard master has confirmed.
     changes: u64,
-    /// The latest epoch that it spoke of.
+    /// The highest epoch in any response from the shard master.
     epoch: u64,
     random: fastrand::Rng,
 }
 
-/// Something that somebody wants.
+/// An unfinished task of the simulated operator.
 #[derive(Clone, Debug)]
-struct Intent {
-    wish: Wish,
-    /// Not before.
-    from: Time,
-    /// How often it was asked.
-    asked: u32,
+struct AdminTask {
+    action: AdminAction,
+    not_before: Time,
+    attempts: u32,
 }
 
 #[derive(Clone, Debug)]
-enum Wish {
-    /// That the map is changed, as this kind of fault, or asked for.
-    Ask(Option<Fault>, PlacementOperation),
-    /// That a node that was added is started, as soon as there is a map with it.
-    Start(NodeId),
+enum AdminAction {
+    /// Sends a request to the shard master. A change is counted as the given fault; a query has none.
+    SendRequest(Option<Fault>, PlacementOperation),
+    /// Starts an added node as soon as the shard map lists it.
+    StartNode(NodeId),
 }
 
-impl Governor {
+impl MapAdmin {
     pub(super) fn new(random: fastrand::Rng) -> Self {
-        let (intents, slots) = Default::default();
-        Self { intents, next: 0, planned: false, slots, changes: 0, epoch: 0, random }
+        let (tasks, used_slots) = Default::default();
+        Self { tasks, last_id: 0, scheduled: false, used_slots, changes: 0, epoch: 0, random }
     }
 
-    /// Whether nobody wants anything, and the newest epoch they heard of is this one or an earlier one.
-    pub(super) fn is_content(&self, epoch: u64) -> bool {
-        self.intents.is_empty() && self.epoch <= epoch
+    /// Whether all tasks are finished, and no response has mentioned an epoch after `epoch`.
+    pub(super) fn is_done(&self, epoch: u64) -> bool {
+        self.tasks.is_empty() && self.epoch <= epoch
     }
 
-    fn wants(&mut self, wish: Wish, from: Time) {
-        self.next += 1;
-        self.intents.insert(self.next, Intent { wish, from, asked: 0 });
+    fn add_task(&mut self, action: AdminAction, not_before: Time) {
+        self.last_id += 1;
+        self.tasks.insert(self.last_id, AdminTask { action, not_before, attempts: 0 });
     }
 
-    fn wants_to_ask(&self, wanted: impl Fn(&PlacementOperation) -> bool) -> bool {
-        self.intents.values().any(|intent| match &intent.wish {
-            Wish::Ask(_, operation) => wanted(operation),
-            Wish::Start(_) => false,
+    fn has_pending(&self, wanted: impl Fn(&PlacementOperation) -> bool) -> bool {
+        self.tasks.values().any(|intent| match &intent.action {
+            AdminAction::SendRequest(_, operation) => wanted(operation),
+            AdminAction::StartNode(_) => false,
         })
     }
 }
 
 impl World {
-    /// These slots are worth moving, from now on.
-    pub fn name_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
-        self.governor.slots.extend(slots);
+    /// Registers slots that contain keys, which random moves then prefer.
+    pub fn add_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
+        self.map_admin.used_slots.extend(slots);
     }
 
-    /// Changes of the map that the shard master said are made.
+    /// Returns the number of map changes that the shard master has confirmed.
     pub fn map_changes(&self) -> u64 {
-        self.governor.changes
+        self.map_admin.changes
     }
 
-    /// How often a slot was served by another group than before.
+    /// Returns how many times a slot has moved to another group.
     pub fn slots_moved(&self) -> u64 {
-        self.invariants.owners.moved()
+        self.invariants.owners.move_count()
     }
 
-    /// Where clients reach the nodes that belong to the cluster.
+    /// Returns the client addresses of the cluster's nodes.
     pub fn addresses(&self) -> Vec<String> {
         self.members().into_iter().map(|id| node_info(id).client_address).collect()
     }
 
-    /// What is still wanted of the shard master.
-    pub(super) fn describe_wishes(&self) -> Vec<String> {
-        let intents = self.governor.intents.values();
+    /// Describes the simulated operator's unfinished tasks.
+    pub(super) fn describe_admin_tasks(&self) -> Vec<String> {
+        let intents = self.map_admin.tasks.values();
         intents
-            .map(|intent| format!("wanted: {:?}, asked {} times", intent.wish, intent.asked))
+            .map(|intent| format!("wanted: {:?}, asked {} times", intent.action, intent.attempts))
             .collect()
     }
 
-    /// Somebody wants the map changed.
-    pub(super) fn govern(&mut self, fault: Fault) {
+    /// Requests a random shard map change of kind `fault`.
+    pub(super) fn random_map_change(&mut self, fault: Fault) {
         let Some(operation) = self.choose_operation(fault) else { return };
-        self.wish(fault, operation);
+        self.edit_map(fault, operation);
     }
 
-    /// Somebody wants this change of the map.
-    pub(super) fn wish(&mut self, fault: Fault, operation: PlacementOperation) {
-        self.governor.wants(Wish::Ask(Some(fault), operation), self.out.now);
-        self.governor_round();
+    /// Requests a shard map change, and retries until it is answered.
+    pub(super) fn edit_map(&mut self, fault: Fault, operation: PlacementOperation) {
+        self.map_admin.add_task(AdminAction::SendRequest(Some(fault), operation), self.env.now);
+        self.poll_map_admin();
     }
 
-    /// Every node that runs reports to the shard master, at the time that its clock shows. Returns the answers to the
-    /// reports before.
-    pub(super) fn report(
+    /// Sends a report from every running node to the shard master. Returns the responses to the previous reports.
+    pub(super) fn send_reports(
         &mut self,
         report_of: impl Fn(&Process, Time) -> MasterRequest,
     ) -> Vec<(NodeId, PlacementView)> {
         let mut views = Vec::new();
         for node in self.nodes.values_mut() {
-            for answer in node.answers.extract_if(.., |answer| answer.ticket == REPORT_TICKET) {
+            for answer in node.answers.extract_if(.., |answer| answer.ticket == REPORT_REQUEST_ID) {
                 if let AdminOutcome::Placement(Ok(view)) = answer.answer {
                     views.push((node.id, view));
                 }
             }
-            let now = node.time(&self.out);
+            let now = node.time(&self.env);
             let Some(process) = &mut node.process else { continue };
             let request = Box::new(report_of(process, now));
-            process.give(
-                &mut self.out,
+            process.push(
+                &mut self.env,
                 CoreId(0),
-                Letter::Input(Input::AskMaster { ticket: REPORT_TICKET, request }),
+                Queued::Input(Input::AskMaster { ticket: REPORT_REQUEST_ID, request }),
             );
         }
         views
     }
 
-    /// Whether all that was wanted of the shard master is answered.
-    pub(super) fn is_governed(&mut self) -> bool {
+    /// Whether the shard master has answered all of the simulated operator's requests.
+    pub(super) fn admin_tasks_done(&mut self) -> bool {
         self.take_placement_answers();
-        self.governor.intents.is_empty()
+        self.map_admin.tasks.is_empty()
     }
 
-    /// No fault happens from now on: what is begun is brought to its end at once.
-    pub(super) fn bring_to_an_end(&mut self) {
-        let now = self.out.now;
-        for intent in self.governor.intents.values_mut() {
-            intent.from = now;
+    /// Makes all pending map changes due at once. Called when the faults stop.
+    pub(super) fn finish_map_changes(&mut self) {
+        let now = self.env.now;
+        for intent in self.map_admin.tasks.values_mut() {
+            intent.not_before = now;
         }
-        // What was never answered may have been done. And people wait until all is where it belongs.
+        // An unanswered request may have succeeded, so query the map until all groups follow it.
         let query = PlacementOperation::Query { epoch: None };
-        self.governor.wants(Wish::Ask(None, query), now);
-        self.governor_round();
+        self.map_admin.add_task(AdminAction::SendRequest(None, query), now);
+        self.poll_map_admin();
     }
 
-    /// Takes answers in, and asks for what is not done.
-    pub(super) fn governor_round(&mut self) {
+    /// Handles the shard master's responses, and sends or retries the due requests.
+    pub(super) fn poll_map_admin(&mut self) {
         self.take_placement_answers();
-        let now = self.out.now;
-        let due = self.governor.intents.iter().filter(|(_, intent)| intent.from <= now);
-        let due: Vec<(u64, Wish)> = due.map(|(&number, it)| (number, it.wish.clone())).collect();
+        let now = self.env.now;
+        let due = self.map_admin.tasks.iter().filter(|(_, intent)| intent.not_before <= now);
+        let due: Vec<(u64, AdminAction)> =
+            due.map(|(&number, it)| (number, it.action.clone())).collect();
         for (number, wish) in due {
             match wish {
-                Wish::Ask(_, operation) => self.ask_shard_master(number, operation),
-                Wish::Start(id) => self.start_newcomer(number, id),
+                AdminAction::SendRequest(_, operation) => self.ask_shard_master(number, operation),
+                AdminAction::StartNode(id) => self.start_added_node(number, id),
             }
         }
-        self.plan_governor_round();
+        self.schedule_map_admin();
     }
 
-    /// The round that was planned is this one.
-    pub(super) fn planned_governor_round(&mut self) {
-        self.governor.planned = false;
-        self.governor_round();
+    /// Handles the simulated operator's retry timer.
+    pub(super) fn on_map_admin_timer(&mut self) {
+        self.map_admin.scheduled = false;
+        self.poll_map_admin();
     }
 
-    fn plan_governor_round(&mut self) {
-        if !self.governor.intents.is_empty() && !std::mem::replace(&mut self.governor.planned, true)
+    fn schedule_map_admin(&mut self) {
+        if !self.map_admin.tasks.is_empty()
+            && !std::mem::replace(&mut self.map_admin.scheduled, true)
         {
-            self.out.plan_in(ROUND, Event::Govern);
+            self.env.schedule_in(RETRY_INTERVAL, Event::PollMapAdmin);
         }
     }
 
-    /// Asks any node that runs.
+    /// Sends a request to the shard master through a random running node.
     fn ask_shard_master(&mut self, number: u64, operation: PlacementOperation) {
         let running = self.nodes.values().filter(|node| node.process.is_some());
         let running: Vec<NodeId> =
-            running.map(|node| node.id).filter(|&id| self.victims.is_reached(id)).collect();
-        let Some(asked) = self.governor.random.choice(running) else { return };
-        let Self { nodes, out, governor, .. } = self;
+            running.map(|node| node.id).filter(|&id| self.targets.is_reachable(id)).collect();
+        let Some(asked) = self.map_admin.random.choice(running) else { return };
+        let Self { nodes, env, map_admin, .. } = self;
         let process = nodes.get_mut(&asked).and_then(|node| node.process.as_mut());
         let Some(process) = process else { return };
-        out.trace.say(out.now, || format!("{asked} is asked for {operation:?}"));
-        let ticket = TICKET | number;
-        process.give(out, CoreId(0), Letter::Input(Input::Govern { ticket, operation }));
-        governor.intents.get_mut(&number).expect("it is not done").asked += 1;
+        env.trace.log(env.now, || format!("{asked} is asked for {operation:?}"));
+        let ticket = REQUEST_ID_TAG | number;
+        process.push(env, CoreId(0), Queued::Input(Input::Placement { ticket, operation }));
+        map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
 
     fn take_placement_answers(&mut self) {
         let mut answers = Vec::new();
         for node in self.nodes.values_mut() {
-            let its = node.answers.extract_if(.., |answer| answer.ticket & TICKET != 0);
-            answers.extend(its.map(|answer| (answer.ticket & !TICKET, answer.answer)));
+            let its = node.answers.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0);
+            answers.extend(its.map(|answer| (answer.ticket & !REQUEST_ID_TAG, answer.answer)));
         }
         for (number, answer) in answers {
             if let AdminOutcome::Placement(answer) = answer {
@@ -243,106 +240,106 @@ impl World {
     }
 
     fn take_placement_answer(&mut self, number: u64, answer: PlacementAnswer) {
-        // Asked twice and answered twice, perhaps.
-        let Some(intent) = self.governor.intents.remove(&number) else { return };
-        let Wish::Ask(fault, operation) = &intent.wish else { return };
+        // The task may already be finished, because a retried request can be answered twice.
+        let Some(intent) = self.map_admin.tasks.remove(&number) else { return };
+        let AdminAction::SendRequest(fault, operation) = &intent.action else { return };
         match answer {
-            Ok(view) if operation.is_question() && !view.is_followed() => {
-                self.out.trace.say(self.out.now, || format!("not everybody follows: {view:?}"));
-                self.governor.intents.insert(number, intent);
+            Ok(view) if operation.is_query() && !view.has_converged() => {
+                self.env.trace.log(self.env.now, || format!("not everybody follows: {view:?}"));
+                self.map_admin.tasks.insert(number, intent);
             }
             Ok(view) => {
-                self.governor.epoch = self.governor.epoch.max(view.epoch);
-                self.governor.changes += u64::from(fault.is_some());
-                self.out.trace.say(self.out.now, || format!("done: {operation:?}"));
+                self.map_admin.epoch = self.map_admin.epoch.max(view.epoch);
+                self.map_admin.changes += u64::from(fault.is_some());
+                self.env.trace.log(self.env.now, || format!("done: {operation:?}"));
                 if let Some(fault) = *fault {
-                    self.tally.count(fault);
+                    self.fault_counts.increment(fault);
                 }
-                self.follow_up(operation);
+                self.schedule_follow_up(operation);
             }
             Err(refusal) => {
-                self.out.trace.say(self.out.now, || format!("{operation:?}: {refusal:?}"));
+                self.env.trace.log(self.env.now, || format!("{operation:?}: {refusal:?}"));
                 match refusal.reason {
                     GroupReason::NoLeader
                     | GroupReason::NotReady
                     | GroupReason::UnderWay
                     | GroupReason::NodeDown
                     | GroupReason::NoRoom => {
-                        self.governor.intents.insert(number, intent);
+                        self.map_admin.tasks.insert(number, intent);
                     }
-                    // An earlier try was not answered, and did it.
-                    GroupReason::NoChange => self.follow_up(operation),
-                    _ => self.give_up(operation),
+                    // An earlier attempt made the change, but its response was lost.
+                    GroupReason::NoChange => self.schedule_follow_up(operation),
+                    _ => self.abandon_change(operation),
                 }
             }
         }
     }
 
-    /// A change is refused for good.
-    fn give_up(&mut self, operation: &PlacementOperation) {
+    /// Cleans up after a change that was permanently rejected.
+    fn abandon_change(&mut self, operation: &PlacementOperation) {
         if let PlacementOperation::AddNode { node, .. } = operation {
-            self.node_mut(*node).standing = Standing::Retired;
+            self.node_mut(*node).membership = Membership::Retired;
         }
     }
 
-    /// What is to be done after a change.
-    fn follow_up(&mut self, operation: &PlacementOperation) {
-        let random = &mut self.governor.random;
-        let later = if self.swarm.storms { span(random, LATER) } else { Micros(0) };
-        let from = self.out.now + later;
+    /// Schedules the follow-up to a completed change, such as removing a drained node.
+    fn schedule_follow_up(&mut self, operation: &PlacementOperation) {
+        let random = &mut self.map_admin.random;
+        let later = if self.fault_mix.is_active { period(random, DELAY) } else { Micros(0) };
+        let from = self.env.now + later;
         let wish = match operation {
-            PlacementOperation::AddNode { node, .. } => Wish::Start(*node),
+            PlacementOperation::AddNode { node, .. } => AdminAction::StartNode(*node),
             PlacementOperation::Drain { node } if random.bool() => {
                 let operation = PlacementOperation::Undrain { node: *node };
-                Wish::Ask(Some(Fault::Undrain), operation)
+                AdminAction::SendRequest(Some(Fault::Undrain), operation)
             }
             PlacementOperation::Drain { node } => {
                 let operation = PlacementOperation::RemoveNode { node: *node };
-                Wish::Ask(Some(Fault::RemoveNode), operation)
+                AdminAction::SendRequest(Some(Fault::RemoveNode), operation)
             }
             PlacementOperation::Leave { groups } if random.bool() => {
                 let operation = PlacementOperation::Forget { group: groups[0] };
-                Wish::Ask(Some(Fault::Forget), operation)
+                AdminAction::SendRequest(Some(Fault::Forget), operation)
             }
-            PlacementOperation::RemoveNode { node } => return self.retire(*node),
+            PlacementOperation::RemoveNode { node } => return self.retire_node(*node),
             _ => return,
         };
-        self.governor.wants(wish, from);
+        self.map_admin.add_task(wish, from);
     }
 
-    /// A node was removed: its machine is switched off.
-    fn retire(&mut self, id: NodeId) {
-        self.out.trace.say(self.out.now, || format!("{id} belongs to the cluster no longer"));
-        let Self { nodes, out, .. } = self;
-        nodes.get_mut(&id).expect("a node of the cluster").retire(out);
+    /// Switches off the machine of a removed node.
+    fn retire_node(&mut self, id: NodeId) {
+        self.env.trace.log(self.env.now, || format!("{id} belongs to the cluster no longer"));
+        let Self { nodes, env, .. } = self;
+        nodes.get_mut(&id).expect("a node of the cluster").retire(env);
     }
 
-    /// A node that was added is started with the first map that names it.
-    fn start_newcomer(&mut self, number: u64, id: NodeId) {
-        let map = ShardMap::clone(&self.out.map);
-        let removed = self.node_mut(id).standing == Standing::Retired;
+    /// Starts an added node with the first map that lists it.
+    fn start_added_node(&mut self, number: u64, id: NodeId) {
+        let map = ShardMap::clone(&self.env.map);
+        let removed = self.node_mut(id).membership == Membership::Retired;
         if map.node(id).is_none() && !removed {
             return;
         }
-        self.governor.intents.remove(&number);
-        let after = span(&mut self.governor.random, START);
+        self.map_admin.tasks.remove(&number);
+        let after = period(&mut self.map_admin.random, START_DELAY);
         let node = self.node_mut(id);
-        if node.standing == Standing::Newcomer {
-            node.is_told(map);
+        if node.membership == Membership::Newcomer {
+            node.set_join_map(map);
             self.restart_in(after, id);
         }
     }
 
-    /// What is to be asked for, if anything can be.
+    /// Picks a random map change of kind `fault`, if one is possible.
     fn choose_operation(&mut self, fault: Fault) -> Option<PlacementOperation> {
-        let map = self.out.map.clone();
+        let map = self.env.map.clone();
         let staying = map.groups.iter().map(|group| group.id);
         let staying: Vec<GroupId> = staying.filter(|id| !map.leaving.contains(id)).collect();
         let hosts = map.nodes.iter().map(|node| node.id);
         let hosts: Vec<NodeId> = hosts.filter(|id| !map.draining.contains(id)).collect();
         match fault {
             Fault::Join => {
-                let random = self.swarm.random(fault);
+                let random = self.fault_mix.random(fault);
                 let room = GROUPS_MAX.saturating_sub(map.groups.len()).min(2);
                 (room > 0).then(|| {
                     let groups = random.u32(1..=u32::try_from(room).expect("a few"));
@@ -352,18 +349,18 @@ impl World {
                 })
             }
             Fault::Leave => {
-                let random = self.swarm.random(fault);
+                let random = self.fault_mix.random(fault);
                 let group = random.choice(staying.iter().copied());
                 let groups = group.filter(|_| staying.len() > 1).into_iter().collect::<Vec<_>>();
                 (!groups.is_empty()).then_some(PlacementOperation::Leave { groups })
             }
-            Fault::Move => self.some_move(&map, &staying),
+            Fault::Move => self.random_move(&map, &staying),
             Fault::AddNode => self.add_node(),
             Fault::Drain => {
-                let busy = self.governor.wants_to_ask(|operation| {
+                let busy = self.map_admin.has_pending(|operation| {
                     matches!(operation, PlacementOperation::RemoveNode { .. })
                 });
-                let random = self.swarm.random(fault);
+                let random = self.fault_mix.random(fault);
                 let node = random.choice(hosts.iter().copied())?;
                 (hosts.len() > REPLICAS && !busy).then_some(PlacementOperation::Drain { node })
             }
@@ -371,20 +368,20 @@ impl World {
         }
     }
 
-    /// A few slots, most of them with something in them, half a group, any run, or all.
-    fn some_move(&mut self, map: &ShardMap, staying: &[GroupId]) -> Option<PlacementOperation> {
-        let named = self.governor.slots.clone();
-        let random = self.swarm.random(Fault::Move);
+    /// Picks slots to move: a few (mostly with keys), half of a group's, a random range, or all.
+    fn random_move(&mut self, map: &ShardMap, staying: &[GroupId]) -> Option<PlacementOperation> {
+        let named = self.map_admin.used_slots.clone();
+        let random = self.fault_mix.random(Fault::Move);
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
         let any = |random: &mut fastrand::Rng| random.u16(0..SLOT_COUNT);
         let slots = match random.u32(0..10) {
-            3 if self.shape.gathers => {
+            3 if self.shape.gathers_slots => {
                 return Some(PlacementOperation::Gather { auto: random.bool() });
             }
-            4 if self.shape.gathers => return Some(PlacementOperation::Spread {}),
+            4 if self.shape.gathers_slots => return Some(PlacementOperation::Spread {}),
             0 => {
                 let owned: Vec<u16> = map
-                    .owned(map.groups[random.usize(0..map.groups.len())].id)
+                    .owned_slots(map.groups[random.usize(0..map.groups.len())].id)
                     .iter()
                     .map(Slot::number)
                     .collect();
@@ -407,24 +404,25 @@ impl World {
         Some(PlacementOperation::Move { slots, to })
     }
 
-    /// A machine that was not there before.
+    /// Adds a machine unless the node limit is reached, and returns the operation by which it joins.
     fn add_node(&mut self) -> Option<PlacementOperation> {
-        let there = self.nodes.values().filter(|node| node.standing != Standing::Retired).count();
+        let there =
+            self.nodes.values().filter(|node| node.membership != Membership::Retired).count();
         if there >= NODES_MAX {
             return None;
         }
-        let smp = self.swarm.random(Fault::AddNode).u16(1..=2);
+        let smp = self.fault_mix.random(Fault::AddNode).u16(1..=2);
         Some(self.add_machine(smp))
     }
 
-    /// Adds a machine with so many cores, and returns the operation by which it joins.
+    /// Adds a machine with `smp` cores, and returns the operation by which it joins.
     pub(super) fn add_machine(&mut self, smp: u16) -> PlacementOperation {
         let id = NodeId(self.nodes.keys().map(|id| id.0).max().unwrap_or_default() + 1);
-        let random = self.swarm.random(Fault::AddNode);
+        let random = self.fault_mix.random(Fault::AddNode);
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
         let mut seed = random.fork();
-        let mut node = Node::new(id, smp, ShardMap::clone(&self.out.map), clock, &mut seed);
-        node.standing = Standing::Newcomer;
+        let mut node = Node::new(id, smp, ShardMap::clone(&self.env.map), clock, &mut seed);
+        node.membership = Membership::Newcomer;
         self.nodes.insert(id, node);
         let NodeInfo { client_address, peer_address, .. } = node_info(id);
         PlacementOperation::AddNode {

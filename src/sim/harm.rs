@@ -1,42 +1,42 @@
-//! What goes wrong in a world: machines, processes, clocks and disks. `cuts.rs` has the network.
+//! Injects faults into machines, processes, clocks and disks. Network partitions have their own module.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_reactor::Input;
 
-use super::clock::TRUE_RATE;
-use super::disk::WriteHarm;
-use super::event::{Event, Life, Relief};
-use super::faults::{Fault, Tally};
-use super::letter::Letter;
-use super::network::Mishaps;
-use super::node::{Node, Standing};
+use super::clock::ACCURATE_RATE;
+use super::disk::WriteFault;
+use super::event::{Event, FaultEnd, Pid};
+use super::faults::{Counts, Fault};
+use super::letter::Queued;
+use super::network::PacketFaults;
+use super::node::{Membership, Node};
 use super::process::Process;
-use super::swarm::span;
-use super::weather::Weather;
+use super::swarm::period;
+use super::weather::Quality;
 use super::world::World;
 
-/// How long a process is down.
-const DOWN: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(4));
-/// How long it is down when faults stop.
-const SOON: Micros = Micros::from_millis(50);
-/// How long a process stands still.
-const PAUSED: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(6));
-/// How long a core is busy with something else.
-const STALLED: (Micros, Micros) = (Micros(100), Micros::from_millis(500));
-/// How long a process has to hand over before it is gone.
-const STOPPING: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
-/// How long a disk is full, slow or held.
-const DISK_ILL: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(8));
+/// The range of a crashed process's downtime.
+const DOWNTIME: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(4));
+/// The delay before a process restarts once faults have stopped.
+const QUICK_RESTART: Micros = Micros::from_millis(50);
+/// The range of a process pause's duration.
+const PAUSE_DURATION: (Micros, Micros) = (Micros::from_millis(5), Micros::from_secs(6));
+/// The range of a core stall's duration.
+const STALL_DURATION: (Micros, Micros) = (Micros(100), Micros::from_millis(500));
+/// The range of the time that a stopping process gets to hand over its leaderships.
+const SHUTDOWN_GRACE: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(2));
+/// The range of the time for which a disk is full, slow or stalled.
+const DISK_FAULT_DURATION: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(8));
 /// How far a clock jumps.
-const JUMP: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(20));
+const CLOCK_JUMP: (Micros, Micros) = (Micros::from_millis(1), Micros::from_secs(20));
 
-/// How long machines are suspended: a session may be idle for an hour.
-const SUSPENDED: Micros = Micros::from_secs(3_700);
+/// How long machines are suspended: just over the one-hour idle timeout of sessions.
+const SUSPEND_DURATION: Micros = Micros::from_secs(3_700);
 
-/// What happens while the shard map changes all the time, and how often.
-const UPHEAVAL: &[(Fault, Micros)] = &[
+/// The faults of a run with constant shard map changes, each with its mean interval.
+const MAP_CHURN: &[(Fault, Micros)] = &[
     (Fault::Move, Micros::from_millis(500)),
     (Fault::Join, Micros::from_secs(4)),
     (Fault::Leave, Micros::from_secs(5)),
@@ -55,318 +55,318 @@ const UPHEAVAL: &[(Fault, Micros)] = &[
 ];
 
 impl World {
-    /// From now on faults happen by themselves, as the seed chooses, but none of these.
-    pub fn begin_storm(&mut self, without: &BTreeSet<String>) {
-        self.swarm.storms = true;
+    /// Starts injecting the random faults that the seed selects, except those named in `without`.
+    pub fn start_faults(&mut self, without: &BTreeSet<String>) {
+        self.fault_mix.is_active = true;
         for &fault in Fault::ALL {
             if without.contains(fault.name()) {
-                self.swarm.spare(fault);
+                self.fault_mix.disable(fault);
             }
-            self.plan_harm(fault);
+            self.schedule_fault(fault);
         }
     }
 
-    /// From now on the shard map changes all the time, and what happens beside that concerns those who carry
-    /// it out; but none of these.
-    pub fn begin_upheaval(&mut self, without: &BTreeSet<String>) {
+    /// Starts constant shard map changes and the faults that disrupt them, except those named in `without`.
+    pub fn start_map_churn(&mut self, without: &BTreeSet<String>) {
         for &fault in Fault::ALL {
-            self.swarm.spare(fault);
+            self.fault_mix.disable(fault);
         }
-        for &(fault, every) in UPHEAVAL.iter().filter(|(it, _)| !without.contains(it.name())) {
-            self.demand(fault, every);
+        for &(fault, every) in MAP_CHURN.iter().filter(|(it, _)| !without.contains(it.name())) {
+            self.enable_fault(fault, every);
         }
     }
 
-    /// From now on faults of this kind happen too, so often on average.
-    pub fn demand(&mut self, fault: Fault, every: Micros) {
-        self.swarm.storms = true;
-        self.swarm.demand(fault, every);
-        self.plan_harm(fault);
+    /// Starts injecting `fault` at a mean interval of `every`.
+    pub fn enable_fault(&mut self, fault: Fault, every: Micros) {
+        self.fault_mix.is_active = true;
+        self.fault_mix.enable(fault, every);
+        self.schedule_fault(fault);
     }
 
-    /// No fault happens from now on, and what can be mended is: every process runs before long.
+    /// Stops injecting faults, ends the current ones, and restarts stopped processes.
     pub fn heal(&mut self) {
-        self.swarm.storms = false;
-        self.out.flips_bit = false;
-        self.mend_all();
-        self.relieve(Relief::Fair);
+        self.fault_mix.is_active = false;
+        self.env.corrupt_next_send = false;
+        self.heal_partitions();
+        self.end_fault(FaultEnd::NormalNetwork);
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         for id in ids {
             self.heal_node(id);
         }
-        self.bring_to_an_end();
+        self.finish_map_changes();
     }
 
     fn heal_node(&mut self, id: NodeId) {
-        let reliefs = [Relief::Room(id), Relief::Release(id), Relief::Fast(id)];
-        for relief in reliefs.into_iter().chain([Relief::Drained(id)]) {
-            self.relieve(relief);
+        let reliefs =
+            [FaultEnd::FreeDiskSpace(id), FaultEnd::ResumeDisk(id), FaultEnd::RestoreDiskSpeed(id)];
+        for relief in reliefs.into_iter().chain([FaultEnd::UnblockCoreQueues(id)]) {
+            self.end_fault(relief);
         }
         self.resume(id, None);
-        let Self { nodes, out, shape, .. } = self;
+        let Self { nodes, env, shape, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         if shape.lease.is_none() {
-            node.clock.run_at(out.now, TRUE_RATE);
+            node.clock.set_rate(env.now, ACCURATE_RATE);
         }
-        if node.process.as_ref().is_none_or(Process::is_to_end) {
-            node.kill(out);
-            self.restart_in(SOON, id);
+        if node.process.as_ref().is_none_or(Process::will_exit) {
+            node.kill(env);
+            self.restart_in(QUICK_RESTART, id);
         }
     }
 
     /// How often each fault happened so far.
-    pub fn faults(&self) -> Tally {
-        let mut tally = self.tally.clone();
-        let Mishaps { resent, lost, doubled, overtaken, stalled } = self.out.network.mishaps;
+    pub fn faults(&self) -> Counts {
+        let mut tally = self.fault_counts.clone();
+        let PacketFaults { resent, lost, duplicated, reordered, stalled } =
+            self.env.network.packet_faults;
         tally.add(Fault::PacketResent, resent);
         tally.add(Fault::BatchLost, lost);
-        tally.add(Fault::BatchDoubled, doubled);
-        tally.add(Fault::BatchOvertaken, overtaken);
+        tally.add(Fault::BatchDoubled, duplicated);
+        tally.add(Fault::BatchOvertaken, reordered);
         tally.add(Fault::PacketStalled, stalled);
         tally
     }
 
-    /// A node's process dies, if it runs.
+    /// Kills a node's process, if it is running.
     pub fn kill(&mut self, id: NodeId) {
-        let Self { nodes, out, .. } = self;
-        if nodes.get_mut(&id).expect("a node of the cluster").kill(out) {
-            self.died(id, Fault::Crash);
+        let Self { nodes, env, .. } = self;
+        if nodes.get_mut(&id).expect("a node of the cluster").kill(env) {
+            self.on_process_death(id, Fault::Crash);
         }
     }
 
-    /// A machine loses its power.
+    /// Cuts the power of a node's machine.
     pub fn lose_power(&mut self, id: NodeId) {
-        let Self { nodes, out, tally, .. } = self;
-        let lost = nodes.get_mut(&id).expect("a node of the cluster").lose_power(out);
-        out.trace.say(out.now, || format!("{id} loses its power: {lost:?}"));
-        tally.add(Fault::SectorTorn, lost.sectors as u64);
-        tally.add(Fault::NameLost, lost.names as u64);
-        self.died(id, Fault::PowerLoss);
+        let Self { nodes, env, fault_counts, .. } = self;
+        let lost = nodes.get_mut(&id).expect("a node of the cluster").lose_power(env);
+        env.trace.log(env.now, || format!("{id} loses its power: {lost:?}"));
+        fault_counts.add(Fault::SectorTorn, lost.sectors as u64);
+        fault_counts.add(Fault::NameLost, lost.directory_changes as u64);
+        self.on_process_death(id, Fault::PowerLoss);
     }
 
-    /// A node's process is started after a while, if none runs then.
+    /// Schedules a start of the node's process, which is skipped if one is running by then.
     pub fn restart_in(&mut self, after: Micros, node: NodeId) {
-        self.out.plan_in(after, Event::Start { node });
+        self.env.schedule_in(after, Event::StartNode { node });
     }
 
-    /// A node's clock runs at another rate from now on, in thousandths of the true one.
-    pub fn run_clock(&mut self, node: NodeId, rate: u64) {
-        self.tally.count(Fault::ClockRate);
-        let now = self.out.now;
-        self.node_mut(node).clock.run_at(now, rate);
+    /// Sets a node's clock rate, in thousandths of the true rate.
+    pub fn set_clock_rate(&mut self, node: NodeId, rate: u64) {
+        self.fault_counts.increment(Fault::ClockRate);
+        let now = self.env.now;
+        self.node_mut(node).clock.set_rate(now, rate);
     }
 
-    /// A node's clock jumps ahead.
+    /// Moves a node's clock forward.
     pub fn jump_clock(&mut self, node: NodeId, by: Micros) {
-        self.tally.count(Fault::ClockJump);
-        let now = self.out.now;
+        self.fault_counts.increment(Fault::ClockJump);
+        let now = self.env.now;
         self.node_mut(node).clock.jump(now, by);
     }
 
-    /// A node's wall clock is so far ahead of the true time from now on.
+    /// Sets a node's wall clock to `ahead` µs after the true time.
     pub fn set_wall_clock(&mut self, node: NodeId, ahead: i64) {
-        self.tally.count(Fault::ClockSet);
-        let Self { nodes, out, .. } = self;
+        self.fault_counts.increment(Fault::ClockSet);
+        let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&node).expect("it is one of ours");
-        out.trace.say(out.now, || format!("the wall clock of {} is {ahead} µs ahead", node.id));
-        node.clock.set_wall(out.now, ahead);
+        env.trace.log(env.now, || format!("the wall clock of {} is {ahead} µs ahead", node.id));
+        node.clock.set_wall(env.now, ahead);
         let offset = node.clock.wall_offset();
         if let Some(process) = &mut node.process {
-            process.tell_cores(out, || Letter::Input(Input::WallClock { offset }));
+            process.broadcast(env, || Queued::Input(Input::WallClockChanged { offset }));
         }
     }
 
-    /// A process ended: it is started again, while there are faults.
-    pub(super) fn died(&mut self, id: NodeId, fault: Fault) {
-        self.out.trace.say(self.out.now, || format!("{id} is down: {fault}"));
-        self.tally.count(fault);
-        if self.swarm.storms {
-            let down = span(self.swarm.random(fault), DOWN);
+    /// Counts a process's death, and schedules its restart while faults are being injected.
+    pub(super) fn on_process_death(&mut self, id: NodeId, fault: Fault) {
+        self.env.trace.log(self.env.now, || format!("{id} is down: {fault}"));
+        self.fault_counts.increment(fault);
+        if self.fault_mix.is_active {
+            let down = period(self.fault_mix.random(fault), DOWNTIME);
             self.restart_in(down, id);
         } else if fault == Fault::WriteError {
-            // It was coming since before the faults stopped.
-            self.restart_in(SOON, id);
+            // This write error was queued before the faults stopped, so the node still needs a restart.
+            self.restart_in(QUICK_RESTART, id);
         }
     }
 
-    /// A fault of this kind happens.
-    pub(super) fn harm(&mut self, fault: Fault) {
-        if !self.swarm.storms {
+    /// Injects one fault of the given kind, and schedules the next.
+    pub(super) fn inject_fault(&mut self, fault: Fault) {
+        if !self.fault_mix.is_active {
             return;
         }
-        self.plan_harm(fault);
-        let id = self.some_node(fault);
+        self.schedule_fault(fault);
+        let id = self.pick_target_node(fault);
         match fault {
-            Fault::Crash => self.doom(id),
-            Fault::CrashAll => self.all_at_once(fault, Self::kill),
+            Fault::Crash => self.crash_soon(id),
+            Fault::CrashAll => self.inject_on_all_nodes(fault, Self::kill),
             Fault::PowerLoss => self.lose_power(id),
-            Fault::PowerLossAll => self.all_at_once(fault, Self::lose_power),
+            Fault::PowerLossAll => self.inject_on_all_nodes(fault, Self::lose_power),
             Fault::Pause => self.pause(id),
-            Fault::Suspend => self.suspend(),
-            Fault::FlippedBit => self.out.flips_bit = true,
-            Fault::Stall => self.stall(id),
-            Fault::Stop => self.stop(id),
+            Fault::Suspend => self.suspend_all(),
+            Fault::FlippedBit => self.env.corrupt_next_send = true,
+            Fault::Stall => self.stall_core(id),
+            Fault::Stop => self.stop_gracefully(id),
             Fault::Partition | Fault::Bridge | Fault::OneWayCut | Fault::Flap => {
-                self.cut_somewhere(fault, id);
+                self.inject_partition(fault, id);
             }
-            Fault::Break => self.break_somewhere(id),
-            Fault::BadWeather => self.spoil_weather(),
-            Fault::ClockRate | Fault::ClockJump | Fault::ClockSet => self.harm_clock(fault, id),
-            Fault::DiskFull | Fault::DiskSlow | Fault::DiskHeld => self.harm_disk(fault, id),
-            Fault::WriteError => self.harm_write(id),
-            Fault::Transfer | Fault::Reconfigure => self.change_something(fault, id),
+            Fault::Break => self.break_random_connection(id),
+            Fault::BadWeather => self.degrade_network(),
+            Fault::ClockRate | Fault::ClockJump | Fault::ClockSet => self.clock_fault(fault, id),
+            Fault::DiskFull | Fault::DiskSlow | Fault::DiskHeld => self.disk_fault(fault, id),
+            Fault::WriteError => self.inject_write_error(id),
+            Fault::Transfer | Fault::Reconfigure => self.change_random_group(fault, id),
             Fault::Join | Fault::Leave | Fault::Move | Fault::AddNode | Fault::Drain => {
-                self.govern(fault);
+                self.random_map_change(fault);
             }
-            Fault::MeshFull => self.fill_mesh(id),
+            Fault::MeshFull => self.block_core_forwarding(id),
             Fault::CoresChange => self.change_cores(id),
             Fault::BitRot
             | Fault::SectorUnreadable
             | Fault::WriteLost
             | Fault::WriteMisdirected
             | Fault::DiskForgot
-            | Fault::DiskLost => self.harm_bytes(fault, id),
+            | Fault::DiskLost => self.damage_disk(fault, id),
             follows => unreachable!("{follows} follows from others"),
         }
     }
 
-    /// A fault ends.
-    pub(super) fn relieve(&mut self, relief: Relief) {
-        let now = self.out.now;
+    pub(super) fn end_fault(&mut self, relief: FaultEnd) {
+        let now = self.env.now;
         match relief {
-            Relief::Mend(ways) => {
+            FaultEnd::RestoreLinks(ways) => {
                 for way in ways {
-                    self.out.network.mend(now, way);
+                    self.env.network.restore_route(now, way);
                 }
             }
-            Relief::Flap(ways, left) => self.flap(ways, left),
-            Relief::Resume(id, life) => self.resume(id, Some(life)),
-            Relief::Fair => self.out.network.weather = self.shape.weather,
-            Relief::Room(id) => self.node_mut(id).disk.fill(false),
-            Relief::Release(id) => {
-                let Self { nodes, out, .. } = self;
-                nodes.get_mut(&id).expect("a node of the cluster").release_disk(out);
+            FaultEnd::Flap(ways, left) => self.flap_links(ways, left),
+            FaultEnd::Resume(id, life) => self.resume(id, Some(life)),
+            FaultEnd::NormalNetwork => self.env.network.conditions = self.shape.network,
+            FaultEnd::FreeDiskSpace(id) => self.node_mut(id).disk.set_full(false),
+            FaultEnd::ResumeDisk(id) => {
+                let Self { nodes, env, .. } = self;
+                nodes.get_mut(&id).expect("a node of the cluster").resume_disk(env);
             }
-            Relief::Drained(id) => self.set_mesh_full(id, false),
-            Relief::Fast(id) => self.node_mut(id).disk.speed_mut().slowness = 1,
+            FaultEnd::UnblockCoreQueues(id) => self.set_core_queues_full(id, false),
+            FaultEnd::RestoreDiskSpeed(id) => self.node_mut(id).disk.speed_mut().slowdown = 1,
         }
     }
 
-    fn resume(&mut self, id: NodeId, life: Option<Life>) {
-        let Self { nodes, out, .. } = self;
-        nodes.get_mut(&id).expect("a node of the cluster").resume(out, life);
+    fn resume(&mut self, id: NodeId, life: Option<Pid>) {
+        let Self { nodes, env, .. } = self;
+        nodes.get_mut(&id).expect("a node of the cluster").resume(env, life);
     }
 
-    /// The next fault of this kind is planned, if there is one.
-    fn plan_harm(&mut self, fault: Fault) {
-        if let Some(after) = self.swarm.next(fault) {
-            self.out.plan_in(after, Event::Harm(fault));
+    /// Schedules the next occurrence of `fault`, if that kind is enabled.
+    fn schedule_fault(&mut self, fault: Fault) {
+        if let Some(after) = self.fault_mix.next_delay(fault) {
+            self.env.schedule_in(after, Event::InjectFault(fault));
         }
     }
 
-    fn all_at_once(&mut self, fault: Fault, harm: impl Fn(&mut Self, NodeId)) {
-        self.tally.count(fault);
+    fn inject_on_all_nodes(&mut self, fault: Fault, harm: impl Fn(&mut Self, NodeId)) {
+        self.fault_counts.increment(fault);
         for id in self.members() {
             harm(self, id);
         }
     }
 
-    /// The process dies within what it does next, or at once.
-    fn doom(&mut self, id: NodeId) {
-        let random = self.swarm.random(Fault::Crash);
+    /// Crashes a node's process, either at once or after a few more I/O actions.
+    fn crash_soon(&mut self, id: NodeId) {
+        let random = self.fault_mix.random(Fault::Crash);
         let after = random.u32(0..40);
         if random.u32(0..4) == 0 {
             return self.kill(id);
         }
         if let Some(process) = &mut self.node_mut(id).process {
-            process.doom(after);
+            process.crash_after(after);
         }
     }
 
     fn pause(&mut self, id: NodeId) {
-        let long = span(self.swarm.random(Fault::Pause), PAUSED);
+        let long = period(self.fault_mix.random(Fault::Pause), PAUSE_DURATION);
         self.pause_for(id, long);
     }
 
-    /// A process stands still for a while.
+    /// Pauses a node's process for the duration `long`.
     pub(super) fn pause_for(&mut self, id: NodeId, long: Micros) {
         if let Some(life) = self.node_mut(id).pause() {
-            self.tally.count(Fault::Pause);
-            self.out.trace.say(self.out.now, || format!("{id} stands still for {long}"));
-            self.out.plan_in(long, Event::Relief(Relief::Resume(id, life)));
+            self.fault_counts.increment(Fault::Pause);
+            self.env.trace.log(self.env.now, || format!("{id} stands still for {long}"));
+            self.env.schedule_in(long, Event::EndFault(FaultEnd::Resume(id, life)));
         }
     }
 
     /// All machines are suspended together. Their clocks count that time, so leases and sessions run out.
-    pub(super) fn suspend(&mut self) {
-        self.tally.count(Fault::Suspend);
-        self.out.trace.say(self.out.now, || "all machines are suspended".to_owned());
+    pub(super) fn suspend_all(&mut self) {
+        self.fault_counts.increment(Fault::Suspend);
+        self.env.trace.log(self.env.now, || "all machines are suspended".to_owned());
         for node in self.nodes.values_mut() {
-            node.clock.jump(self.out.now, SUSPENDED);
+            node.clock.jump(self.env.now, SUSPEND_DURATION);
         }
     }
 
-    fn stall(&mut self, id: NodeId) {
-        let random = self.swarm.random(Fault::Stall);
-        let (long, core) = (span(random, STALLED), random.u16(..));
-        let until = self.out.now + long;
+    fn stall_core(&mut self, id: NodeId) {
+        let random = self.fault_mix.random(Fault::Stall);
+        let (long, core) = (period(random, STALL_DURATION), random.u16(..));
+        let until = self.env.now + long;
         let Some(process) = &mut self.node_mut(id).process else { return };
-        let core = CoreId(core % process.smp());
+        let core = CoreId(core % process.core_count());
         process.core(core).busy_until = until;
-        self.tally.count(Fault::Stall);
+        self.fault_counts.increment(Fault::Stall);
     }
 
-    /// A process is told to stop, and ends after a while.
-    fn stop(&mut self, id: NodeId) {
-        let long = span(self.swarm.random(Fault::Stop), STOPPING);
-        let Self { nodes, out, .. } = self;
+    /// Starts a graceful shutdown of a node's process, and schedules its exit.
+    fn stop_gracefully(&mut self, id: NodeId) {
+        let long = period(self.fault_mix.random(Fault::Stop), SHUTDOWN_GRACE);
+        let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let Some(process) = &mut node.process else { return };
-        for core in (0..process.smp()).map(CoreId) {
-            process.give(out, core, Letter::Input(Input::HandOver));
+        for core in (0..process.core_count()).map(CoreId) {
+            process.push(env, core, Queued::Input(Input::HandOverLeadership));
         }
-        out.trace.say(out.now, || format!("{id} is to stop in {long}"));
-        process.leave();
-        let life = process.life;
-        out.plan_in(long, Event::Stop { node: id, life });
-        self.tally.count(Fault::Stop);
+        env.trace.log(env.now, || format!("{id} is to stop in {long}"));
+        process.begin_shutdown();
+        let process_id = process.id;
+        env.schedule_in(long, Event::StopNode { node: id, process_id });
+        self.fault_counts.increment(Fault::Stop);
     }
 
-    fn fill_mesh(&mut self, id: NodeId) {
-        let long = span(self.swarm.random(Fault::MeshFull), DISK_ILL);
-        if self.nodes[&id].smp() > 1 {
-            self.tally.count(Fault::MeshFull);
-            self.set_mesh_full(id, true);
-            self.out.plan_in(long, Event::Relief(Relief::Drained(id)));
+    fn block_core_forwarding(&mut self, id: NodeId) {
+        let long = period(self.fault_mix.random(Fault::MeshFull), DISK_FAULT_DURATION);
+        if self.nodes[&id].core_count() > 1 {
+            self.fault_counts.increment(Fault::MeshFull);
+            self.set_core_queues_full(id, true);
+            self.env.schedule_in(long, Event::EndFault(FaultEnd::UnblockCoreQueues(id)));
         }
     }
 
-    fn set_mesh_full(&mut self, id: NodeId, full: bool) {
+    fn set_core_queues_full(&mut self, id: NodeId, full: bool) {
         if let Some(process) = &mut self.node_mut(id).process {
-            process.mesh_full = full;
+            process.core_queues_full = full;
         }
     }
 
-    fn spoil_weather(&mut self) {
-        let random = self.swarm.random(Fault::BadWeather);
-        let long = span(random, (Micros::from_millis(100), Micros::from_secs(8)));
-        self.out.network.weather = Weather::bad(random);
-        self.tally.count(Fault::BadWeather);
-        self.out.plan_in(long, Event::Relief(Relief::Fair));
+    fn degrade_network(&mut self) {
+        let random = self.fault_mix.random(Fault::BadWeather);
+        let long = period(random, (Micros::from_millis(100), Micros::from_secs(8)));
+        self.env.network.conditions = Quality::degraded(random);
+        self.fault_counts.increment(Fault::BadWeather);
+        self.env.schedule_in(long, Event::EndFault(FaultEnd::NormalNetwork));
     }
 
-    fn harm_clock(&mut self, fault: Fault, id: NodeId) {
+    fn clock_fault(&mut self, fault: Fault, id: NodeId) {
         let runs = self.node_mut(id).process.is_some();
         let leases = self.shape.lease.is_some();
-        let random = self.swarm.random(fault);
+        let random = self.fault_mix.random(fault);
         match fault {
             Fault::ClockRate if leases && runs => {}
             Fault::ClockRate => {
-                let rate = random.u64(TRUE_RATE / 2..=2 * TRUE_RATE);
-                self.run_clock(id, rate);
+                let rate = random.u64(ACCURATE_RATE / 2..=2 * ACCURATE_RATE);
+                self.set_clock_rate(id, rate);
             }
             Fault::ClockJump => {
-                let by = span(random, JUMP);
+                let by = period(random, CLOCK_JUMP);
                 self.jump_clock(id, by);
             }
             _ => {
@@ -376,54 +376,54 @@ impl World {
         }
     }
 
-    fn harm_disk(&mut self, fault: Fault, id: NodeId) {
-        let random = self.swarm.random(fault);
-        let (long, slowness) = (span(random, DISK_ILL), 1 << random.u32(1..7));
+    fn disk_fault(&mut self, fault: Fault, id: NodeId) {
+        let random = self.fault_mix.random(fault);
+        let (long, slowness) = (period(random, DISK_FAULT_DURATION), 1 << random.u32(1..7));
         let disk = &mut self.node_mut(id).disk;
         let relief = match fault {
             Fault::DiskFull => {
-                disk.fill(true);
-                Relief::Room(id)
+                disk.set_full(true);
+                FaultEnd::FreeDiskSpace(id)
             }
             Fault::DiskSlow => {
-                disk.speed_mut().slowness = slowness;
-                Relief::Fast(id)
+                disk.speed_mut().slowdown = slowness;
+                FaultEnd::RestoreDiskSpeed(id)
             }
             _ => {
-                disk.hold(true);
-                Relief::Release(id)
+                disk.set_stalled(true);
+                FaultEnd::ResumeDisk(id)
             }
         };
-        self.tally.count(fault);
-        self.out.trace.say(self.out.now, || format!("{id}: {fault} for {long}"));
-        self.out.plan_in(long, Event::Relief(relief));
+        self.fault_counts.increment(fault);
+        self.env.trace.log(self.env.now, || format!("{id}: {fault} for {long}"));
+        self.env.schedule_in(long, Event::EndFault(relief));
     }
 
-    /// The next log write of a core fails.
-    fn harm_write(&mut self, id: NodeId) {
-        let core = self.swarm.random(Fault::WriteError).u16(..);
+    /// Makes the next log write of a random core fail.
+    fn inject_write_error(&mut self, id: NodeId) {
+        let core = self.fault_mix.random(Fault::WriteError).u16(..);
         let node = self.node_mut(id);
         let Some(process) = &node.process else { return };
-        node.disk.harm_write(CoreId(core % process.smp()), WriteHarm::Failed);
+        node.disk.fail_write(CoreId(core % process.core_count()), WriteFault::Failed);
     }
 
-    fn some_node(&mut self, fault: Fault) -> NodeId {
-        let (members, movers) = (self.members(), self.movers());
-        let random = self.swarm.random(fault);
+    fn pick_target_node(&mut self, fault: Fault) -> NodeId {
+        let (members, movers) = (self.members(), self.migration_leaders());
+        let random = self.fault_mix.random(fault);
         let among = if random.bool() && !movers.is_empty() { movers } else { members };
         random.choice(among).expect("a cluster has members")
     }
 
-    /// Those who lead groups that have slots on their way: worth harming.
-    fn movers(&self) -> Vec<NodeId> {
-        let mut movers = self.invariants.movers();
+    /// Returns the running leaders of groups with migrating slots, which are good fault targets.
+    fn migration_leaders(&self) -> Vec<NodeId> {
+        let mut movers = self.invariants.migration_leaders();
         movers.retain(|id| self.nodes[id].process.is_some());
         movers
     }
 
     /// The nodes that belong to the cluster, running or not.
     pub(super) fn members(&self) -> Vec<NodeId> {
-        let members = self.nodes.values().filter(|node| node.standing == Standing::Member);
+        let members = self.nodes.values().filter(|node| node.membership == Membership::Member);
         members.map(|node| node.id).collect()
     }
 
@@ -431,11 +431,11 @@ impl World {
         self.nodes.get_mut(&id).expect("a node of the cluster")
     }
 
-    /// A process that was told to stop ends.
-    pub(super) fn stopped(&mut self, id: NodeId) {
-        let Self { nodes, out, .. } = self;
-        nodes.get_mut(&id).expect("a node of the cluster").kill(out);
-        let down = span(self.swarm.random(Fault::Stop), DOWN);
+    /// Ends a process whose shutdown grace period is over, and schedules its restart.
+    pub(super) fn finish_shutdown(&mut self, id: NodeId) {
+        let Self { nodes, env, .. } = self;
+        nodes.get_mut(&id).expect("a node of the cluster").kill(env);
+        let down = period(self.fault_mix.random(Fault::Stop), DOWNTIME);
         self.restart_in(down, id);
     }
 }

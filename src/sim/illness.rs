@@ -1,98 +1,97 @@
-//! Disks that do what no disk should, and what is done about it: nodes that are ill, until the others have
-//! made up for what they lost.
+//! Injects disk corruption and loss, and tracks each damaged node until the cluster has repaired it.
 //!
-//! Harm comes only to who may be harmed ([`Atlas`]). From then on the node is looked at every half second:
-//! it is sound again once it doubts nothing, and would not if it were started from its disk. A start that is
-//! refused is answered as an administrator would: with a blank disk, and a replacement (`replacement`).
+//! Only nodes that the [`DamageTracker`] allows are damaged. They are then checked every half second. A node is repaired
+//! once it suspects no data loss, and would not after a restart. If it refuses to start, it gets a blank disk and is
+//! readmitted (`replacement`), as an operator would do.
 
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_placement::ShardMap;
 
-use super::atlas::{Atlas, Condition, Illness};
-use super::disk::{Refusal, WriteHarm};
+use super::atlas::{DamageTracker, DiskDamage, Progress};
+use super::disk::{OpenError, WriteFault};
 use super::event::Event;
 use super::faults::Fault;
-use super::node::{Failure, Standing};
+use super::node::{Membership, StartError};
 use super::replacement::Replacements;
-use super::swarm::span;
+use super::swarm::period;
 use super::volumes::Volumes;
 use super::world::World;
 
-/// How often nodes that are ill are looked at.
-const ROUND: Micros = Micros::from_millis(500);
-/// Cores of a node, at most.
+/// How often nodes with damaged disks are checked.
+const CHECK_INTERVAL: Micros = Micros::from_millis(500);
+/// The maximum number of cores per node.
 const CORES_MAX: u16 = 3;
-/// How long it takes to put another disk in.
-const ABSENCE: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(6));
-/// The odds that a member which has lost its disk starts without being told the shard map.
-const UNTOLD_ONE_IN: u32 = 4;
+/// The range of the time that replacing a disk takes.
+const DISK_SWAP_TIME: (Micros, Micros) = (Micros::from_millis(50), Micros::from_secs(6));
+/// The odds that a member which has lost its disk starts without the current shard map.
+const STALE_MAP_ONE_IN: u32 = 4;
 
-/// Who is ill, and what is done about it.
+/// The nodes with damaged disks, and the state of their repair.
 #[derive(Debug)]
-pub(super) struct Ward {
-    pub(super) atlas: Atlas,
+pub(super) struct DiskRepairs {
+    pub(super) tracker: DamageTracker,
     pub(super) replacements: Replacements,
-    /// In a run in which no administrator replaces nodes.
+    /// The state of unmounted volumes; set only in runs where the cluster readmits nodes by itself.
     pub(super) volumes: Option<Volumes>,
-    /// Another round is planned: there is one while anybody is ill.
-    planned: bool,
+    /// Whether the next check is scheduled, as it is while any node is damaged.
+    is_check_scheduled: bool,
     pub(super) random: fastrand::Rng,
 }
 
-impl Ward {
+impl DiskRepairs {
     pub(super) fn new(random: fastrand::Rng) -> Self {
-        let (atlas, replacements) = Default::default();
-        Self { atlas, replacements, volumes: None, planned: false, random }
+        let (tracker, replacements) = Default::default();
+        Self { tracker, replacements, volumes: None, is_check_scheduled: false, random }
     }
 
-    /// Whether no node waits for being let in.
-    pub(super) fn nobody_is_lost(&self) -> bool {
-        self.atlas.ill().all(|(_, illness)| illness != Illness::Lost)
+    /// Whether no node with a lost disk is waiting for readmission.
+    pub(super) fn no_disk_is_lost(&self) -> bool {
+        self.tracker.damaged_nodes().all(|(_, illness)| illness != DiskDamage::Lost)
     }
 }
 
 impl World {
-    /// A node's disk is harmed, if it may be.
-    pub(super) fn harm_bytes(&mut self, fault: Fault, id: NodeId) {
-        if self.ward.volumes.is_some() {
-            return self.take_volume(id);
+    /// Damages a node's disk, if the cluster can tolerate that.
+    pub(super) fn damage_disk(&mut self, fault: Fault, id: NodeId) {
+        if self.repairs.volumes.is_some() {
+            return self.detach_volume(id);
         }
-        if !self.may_harm(id) {
+        if !self.may_damage(id) {
             return;
         }
-        let Some(what) = self.harm_somehow(fault, id) else { return };
-        self.tally.count(fault);
-        self.out.trace.say(self.out.now, || format!("{id}: {fault}{what}"));
-        self.ward.atlas.harmed(id);
-        self.plan_round();
+        let Some(what) = self.apply_disk_damage(fault, id) else { return };
+        self.fault_counts.increment(fault);
+        self.env.trace.log(self.env.now, || format!("{id}: {fault}{what}"));
+        self.repairs.tracker.mark_damaged(id);
+        self.schedule_repair_check();
     }
 
-    /// Does the harm; returns where, if there was anything to harm.
-    fn harm_somehow(&mut self, fault: Fault, id: NodeId) -> Option<String> {
-        let core = self.swarm.random(fault).u16(..);
+    /// Applies a disk fault. Returns a description of its location, or `None` if there was nothing to damage.
+    fn apply_disk_damage(&mut self, fault: Fault, id: NodeId) -> Option<String> {
+        let core = self.fault_mix.random(fault).u16(..);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         let disk = &mut node.disk;
-        let core = CoreId(core.checked_rem(disk.cores_laid_out())?);
+        let core = CoreId(core.checked_rem(disk.core_count())?);
         match fault {
             Fault::BitRot => {
-                let place = disk.choose_place().filter(|&place| disk.rot(place))?;
+                let place = disk.random_position().filter(|&place| disk.flip_bit(place))?;
                 Some(format!(" {place:?}"))
             }
             Fault::SectorUnreadable => {
-                let place = disk.choose_place()?;
+                let place = disk.random_position()?;
                 disk.make_unreadable(place);
                 Some(format!(" {place:?}"))
             }
             Fault::WriteLost | Fault::WriteMisdirected => {
                 let lost = fault == Fault::WriteLost;
-                let harm = if lost { WriteHarm::Lost } else { WriteHarm::Misdirected };
-                let is_to_come = node.process.is_some() && disk.harm_write(core, harm);
+                let harm = if lost { WriteFault::Lost } else { WriteFault::Misdirected };
+                let is_to_come = node.process.is_some() && disk.fail_write(core, harm);
                 is_to_come.then(|| format!(" of {core}, the next"))
             }
             Fault::DiskForgot => {
-                disk.examine().ok()?;
+                disk.inspect().ok()?;
                 self.lose_power(id);
-                self.node_mut(id).disk.forget(core);
+                self.node_mut(id).disk.wipe_core(core);
                 Some(format!(" all of {core}"))
             }
             _ => {
@@ -103,107 +102,108 @@ impl World {
         }
     }
 
-    /// Whether the others would make up for it, if a node's disk were harmed. Who doubts something, be it
-    /// at its first start, can help nobody.
-    fn may_harm(&self, id: NodeId) -> bool {
-        let mut atlas = self.ward.atlas.clone();
-        if atlas.illness(id) == Some(Illness::Lost) {
+    /// Whether the other nodes could repair damage to this node's disk. A node that may have lost data, even one at its
+    /// first start, cannot help.
+    fn may_damage(&self, id: NodeId) -> bool {
+        let mut atlas = self.repairs.tracker.clone();
+        if atlas.damage_of(id) == Some(DiskDamage::Lost) {
             return false;
         }
         for (&other, node) in self.nodes.iter().filter(|(other, _)| **other != id) {
-            if !node.would_be_certain(&self.out, &self.shape) {
-                atlas.harmed(other);
+            if !node.would_restart_intact(&self.env, &self.shape) {
+                atlas.mark_damaged(other);
             }
         }
-        atlas.may_harm(id, self.out.map.all_groups().map(|group| group.members.as_slice()))
+        atlas.may_damage(id, self.env.map.all_groups().map(|group| group.members.as_slice()))
     }
 
-    /// A node's process dies, and the next one has another number of cores.
+    /// Kills a node's process, and restarts it with a different number of cores.
     pub(super) fn change_cores(&mut self, id: NodeId) {
-        let random = self.swarm.random(Fault::CoresChange);
+        let random = self.fault_mix.random(Fault::CoresChange);
         let (smp, dies) = (random.u16(1..=CORES_MAX), random.u32(0..3) == 0);
-        let Self { nodes, out, .. } = self;
+        let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
-        if node.smp() == smp || !node.kill(out) {
+        if node.core_count() == smp || !node.kill(env) {
             return;
         }
-        node.set_smp(smp, dies);
-        out.trace.say(out.now, || format!("{id} is to have {smp} cores"));
-        self.died(id, Fault::CoresChange);
+        node.set_core_count(smp, dies);
+        env.trace.log(env.now, || format!("{id} is to have {smp} cores"));
+        self.on_process_death(id, Fault::CoresChange);
     }
 
-    /// A node's disk, whose process does not run, is gone; it has a blank one.
+    /// Replaces a stopped node's disk with a blank one.
     ///
-    /// As a rule its peers then tell it the map, as in `io::node::bootstrap`. Otherwise it goes by the map of its last blank
-    /// disk, as a founder does that reaches no peer in time.
+    /// The node usually gets the current map from its peers, as in `io::node::bootstrap`. Otherwise it reuses its
+    /// previous initial map, like a founding node that reaches no peer in time.
     pub(super) fn lose_disk(&mut self, id: NodeId) {
         self.node_mut(id).disk.wipe();
         let is_member =
-            self.nodes[&id].standing == Standing::Member && self.out.map.node(id).is_some();
-        if is_member && self.ward.random.u32(..UNTOLD_ONE_IN) > 0 {
-            let map = ShardMap::clone(&self.out.map);
-            self.out.trace.say(self.out.now, || format!("{id} is told the map of {}", map.epoch));
-            self.node_mut(id).is_told(map);
+            self.nodes[&id].membership == Membership::Member && self.env.map.node(id).is_some();
+        if is_member && self.repairs.random.u32(..STALE_MAP_ONE_IN) > 0 {
+            let map = ShardMap::clone(&self.env.map);
+            self.env.trace.log(self.env.now, || format!("{id} is told the map of {}", map.epoch));
+            self.node_mut(id).set_join_map(map);
         }
-        self.ward.atlas.lost(id);
-        self.ward.replacements.forget();
-        self.plan_round();
+        self.repairs.tracker.mark_lost(id);
+        self.repairs.replacements.clear();
+        self.schedule_repair_check();
     }
 
-    /// A node cannot start from what is on its disk.
+    /// Handles a node that cannot start from its disk.
     ///
     /// # Panics
-    /// If nothing was done to it that nodes are not promised to bear.
-    pub(super) fn refused(&mut self, id: NodeId, failure: &Failure) {
-        if let Failure::Disk(Refusal::Died | Refusal::NoRoom) = failure {
-            // Nothing is lost: it is tried again.
-            self.out.trace.say(self.out.now, || format!("{id} does not get far: {failure}"));
-            let absence = span(&mut self.ward.random, (ABSENCE.0, Micros::from_millis(500)));
+    /// If no injected disk damage explains the failure.
+    pub(super) fn on_start_failure(&mut self, id: NodeId, failure: &StartError) {
+        if let StartError::Disk(OpenError::Crashed | OpenError::NoSpace) = failure {
+            // These failures lose no data, so retry the start.
+            self.env.trace.log(self.env.now, || format!("{id} does not get far: {failure}"));
+            let absence =
+                period(&mut self.repairs.random, (DISK_SWAP_TIME.0, Micros::from_millis(500)));
             return self.restart_in(absence, id);
         }
-        let harmed = self.ward.atlas.illness(id) == Some(Illness::Harmed);
+        let harmed = self.repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);
         assert!(harmed, "{id} does not start, and its disk was not harmed: {failure}");
-        self.out.trace.say(self.out.now, || format!("{id} cannot start: {failure}"));
-        self.tally.count(Fault::StartRefused);
+        self.env.trace.log(self.env.now, || format!("{id} cannot start: {failure}"));
+        self.fault_counts.increment(Fault::StartRefused);
         self.lose_disk(id);
-        let absence = span(&mut self.ward.random, ABSENCE);
+        let absence = period(&mut self.repairs.random, DISK_SWAP_TIME);
         self.restart_in(absence, id);
     }
 
-    /// Looks at all who are ill.
-    pub(super) fn round(&mut self) {
-        self.ward.planned = false;
-        self.take_answers();
-        let ill: Vec<(NodeId, Illness)> = self.ward.atlas.ill().collect();
+    /// Checks and advances the repair of every damaged node.
+    pub(super) fn check_repairs(&mut self) {
+        self.repairs.is_check_scheduled = false;
+        self.collect_memberships();
+        let ill: Vec<(NodeId, DiskDamage)> = self.repairs.tracker.damaged_nodes().collect();
         for (id, illness) in ill {
-            let is_unattended = self.ward.volumes.is_some();
-            let votes = illness == Illness::Lost
+            let is_unattended = self.repairs.volumes.is_some();
+            let votes = illness == DiskDamage::Lost
                 && if is_unattended { self.has_recovered(id) } else { self.replace(id) };
-            let condition = self.condition(id, votes);
-            let sound = self.ward.atlas.examine(id, condition);
+            let condition = self.repair_progress(id, votes);
+            let sound = self.repairs.tracker.recheck(id, condition);
             if sound {
-                self.node_mut(id).disk.make_snapshots_good();
+                self.node_mut(id).disk.repair_snapshots();
             }
             let now = if sound { "is sound again" } else { "is still ill" };
-            self.out.trace.say(self.out.now, || format!("{id} {now}: {illness:?}, {condition:?}"));
+            self.env.trace.log(self.env.now, || format!("{id} {now}: {illness:?}, {condition:?}"));
         }
-        if self.ward.atlas.ill().next().is_some() {
-            self.plan_round();
+        if self.repairs.tracker.damaged_nodes().next().is_some() {
+            self.schedule_repair_check();
         }
     }
 
-    fn condition(&mut self, id: NodeId, votes: bool) -> Condition {
-        let Self { nodes, out, shape, .. } = self;
+    fn repair_progress(&mut self, id: NodeId, is_voter: bool) -> Progress {
+        let Self { nodes, env, shape, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
-        let pending = node.disk.is_harm_pending();
-        let certain = node.is_certain();
-        let would_be_certain = certain && !pending && node.would_be_certain(out, shape);
-        Condition { certain, would_be_certain, votes }
+        let pending = node.disk.has_pending_damage();
+        let is_intact = node.is_intact();
+        let would_restart_intact = is_intact && !pending && node.would_restart_intact(env, shape);
+        Progress { is_intact, would_restart_intact, is_voter }
     }
 
-    fn plan_round(&mut self) {
-        if !std::mem::replace(&mut self.ward.planned, true) {
-            self.out.plan_in(ROUND, Event::Round);
+    fn schedule_repair_check(&mut self) {
+        if !std::mem::replace(&mut self.repairs.is_check_scheduled, true) {
+            self.env.schedule_in(CHECK_INTERVAL, Event::CheckRepairs);
         }
     }
 }

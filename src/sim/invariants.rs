@@ -1,9 +1,9 @@
-//! What must hold between replicas after every turn, beside what each reactor asserts of itself.
+//! Cross-replica invariants, checked after every event-loop turn in addition to each reactor's own assertions.
 //!
 //! - One leader at most per group and term.
 //! - Within the life of a process no term and no commit index falls.
 //! - After the same entry all replicas of a group hold the same: keys, values, sessions.
-//! - Never two groups serve one slot (`owners`).
+//! - No slot is served by two groups (`owners`).
 
 use std::collections::BTreeMap;
 
@@ -11,88 +11,88 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
 use sunstar_reactor::ReplicaView;
 
-use super::event::Life;
+use super::event::Pid;
 use super::node::Node;
-use super::owners::Owners;
-use super::surroundings::Surroundings;
+use super::owners::SlotOwners;
+use super::surroundings::Environment;
 
-/// What was seen of the replicas so far.
+/// The observed history of all replicas, against which the invariants are checked.
 #[derive(Debug, Default)]
 pub(super) struct Invariants {
-    /// Who led in each term.
+    /// The leader of each group in each term.
     leaders: BTreeMap<(GroupId, Term), NodeId>,
-    /// The state after each entry, as the first replica that applied it had it.
-    states: BTreeMap<(GroupId, Index), (u64, NodeId)>,
-    /// How far each replica was when it was last seen, in the life of its process.
-    latest: VecMap<(NodeId, GroupId), Progress>,
-    /// Who serves what.
-    pub(super) owners: Owners,
-    /// The last entry of each group that clients may have heard of. One that is applied in slices answers before its end.
-    pub(super) begun: VecMap<GroupId, Index>,
-    /// Who leads a group that has slots on their way, and of which group.
-    movers: VecMap<NodeId, VecSet<GroupId>>,
+    /// The state hash after each entry, with the first node that applied the entry.
+    state_hashes: BTreeMap<(GroupId, Index), (u64, NodeId)>,
+    /// The last observed progress of each replica.
+    progress: VecMap<(NodeId, GroupId), ReplicaProgress>,
+    /// The group that serves each slot.
+    pub(super) owners: SlotOwners,
+    /// Each group's last entry whose results clients may have seen. A partly applied entry can already have replied.
+    pub(super) visible_index: VecMap<GroupId, Index>,
+    /// The groups with migrating slots, by their leader.
+    migrations: VecMap<NodeId, VecSet<GroupId>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Progress {
-    life: Life,
+struct ReplicaProgress {
+    process_id: Pid,
     term: Term,
     commit_index: Index,
     applied_index: Index,
 }
 
 impl Invariants {
-    /// Looks at the replicas of a core that took a turn.
+    /// Checks a core's replicas after an event-loop turn.
     ///
     /// # Panics
-    /// If they contradict what was seen of others, or of themselves before.
-    pub(super) fn observe(&mut self, out: &mut Surroundings, node: &Node, core: CoreId) {
+    /// If a replica contradicts another replica or its own earlier state.
+    pub(super) fn observe(&mut self, out: &mut Environment, node: &Node, core: CoreId) {
         let Some(process) = &node.process else { return };
         let Some(core) = process.cores().nth(usize::from(core.0)) else { return };
         for replica in core.reactor.replicas() {
-            if self.observe_replica(out, node.id, process.life, &replica) {
+            if self.observe_replica(out, node.id, process.id, &replica) {
                 let served = core.reactor.served_slots(replica.group);
                 let served = served.expect("a group of this core");
                 self.owners.observe(out.now, replica.group, replica.applied_index, served);
             }
-            let begun = self.begun.entry(replica.group).or_default();
+            let begun = self.visible_index.entry(replica.group).or_default();
             *begun = (*begun).max(Index(replica.applied_index.0 + replica.unapplied.min(1)));
-            self.note_mover(node.id, &replica);
+            self.track_migration(node.id, &replica);
         }
     }
 
-    /// Who led a group in its latest term that had a leader.
+    /// Returns the most recent leader of `group`.
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let mut terms = self.leaders.range((group, Term(0))..=(group, Term(u64::MAX)));
         terms.next_back().map(|(_, &leader)| leader)
     }
 
-    fn note_mover(&mut self, id: NodeId, replica: &ReplicaView) {
+    fn track_migration(&mut self, id: NodeId, replica: &ReplicaView) {
         let moves = replica.leads && replica.arriving + replica.leaving > 0;
         if moves {
-            self.movers.entry(id).or_default().insert(replica.group);
-        } else if let Some(groups) = self.movers.get_mut(&id) {
+            self.migrations.entry(id).or_default().insert(replica.group);
+        } else if let Some(groups) = self.migrations.get_mut(&id) {
             groups.remove(&replica.group);
         }
     }
 
-    /// Who leads groups that have slots on their way, as far as was seen.
-    pub(super) fn movers(&self) -> Vec<NodeId> {
-        let moving = self.movers.iter().filter(|(_, groups)| !groups.is_empty());
+    /// Returns the nodes last seen leading a group with migrating slots.
+    pub(super) fn migration_leaders(&self) -> Vec<NodeId> {
+        let moving = self.migrations.iter().filter(|(_, groups)| !groups.is_empty());
         moving.map(|(&id, _)| id).collect()
     }
 
-    /// The groups that have slots on their way, as far as was seen.
-    pub(super) fn moving(&self) -> Vec<GroupId> {
-        self.movers.values().flatten().copied().collect::<VecSet<_>>().into_iter().collect()
+    /// Returns the groups last seen with migrating slots.
+    pub(super) fn migrating_groups(&self) -> Vec<GroupId> {
+        self.migrations.values().flatten().copied().collect::<VecSet<_>>().into_iter().collect()
     }
 
-    /// Returns whether it is further than it was.
+    /// Checks one replica, and returns whether its progress has changed.
     fn observe_replica(
         &mut self,
-        out: &mut Surroundings,
+        out: &mut Environment,
         id: NodeId,
-        life: Life,
+        process_id: Pid,
         replica: &ReplicaView,
     ) -> bool {
         let ReplicaView { group, term, commit_index, applied_index, .. } = *replica;
@@ -100,12 +100,12 @@ impl Invariants {
             let first = *self.leaders.entry((group, term)).or_insert(id);
             assert_eq!(first, id, "two leaders of {group} in {term}");
         }
-        let seen = Progress { life, term, commit_index, applied_index };
-        let before = self.latest.insert((id, group), seen);
+        let seen = ReplicaProgress { process_id, term, commit_index, applied_index };
+        let before = self.progress.insert((id, group), seen);
         if before == Some(seen) {
             return false;
         }
-        out.trace.say(out.now, || {
+        out.trace.log(out.now, || {
             let ReplicaView { leads, last_index, state_hash, .. } = *replica;
             let leads = if leads { ", leads" } else { "" };
             format!(
@@ -113,19 +113,20 @@ impl Invariants {
                  ({state_hash:016x}), last {last_index}"
             )
         });
-        if let Some(before) = before.filter(|before| before.life == life) {
-            // One that was put out and taken in again begins with nothing.
+        if let Some(before) = before.filter(|before| before.process_id == process_id) {
+            // A replica that was removed and added again restarts at commit index 0.
             let behind = commit_index < before.commit_index && commit_index > Index(0);
             let falls = term < before.term || behind;
             assert!(!falls, "{id}, {group}: {seen:?} after {before:?}");
         }
-        self.compare(id, replica);
+        self.check_state_hash(id, replica);
         true
     }
 
-    fn compare(&mut self, id: NodeId, replica: &ReplicaView) {
+    fn check_state_hash(&mut self, id: NodeId, replica: &ReplicaView) {
         let ReplicaView { group, applied_index, state_hash, .. } = *replica;
-        let (first, by) = *self.states.entry((group, applied_index)).or_insert((state_hash, id));
+        let (first, by) =
+            *self.state_hashes.entry((group, applied_index)).or_insert((state_hash, id));
         let same = state_hash == first;
         assert!(same, "{id} and {by} hold different states of {group} after entry {applied_index}");
     }

@@ -1,26 +1,26 @@
-//! What waits for a core's next turn.
+//! The items in a simulated core's inbox.
 
 use sunstar_base::CoreId;
-use sunstar_peering::News;
+use sunstar_peering::PeerEvent;
 use sunstar_reactor::Input;
 use sunstar_resp::Message;
 
-use super::disk::Done;
-use super::network::Wire;
+use super::disk::Output;
+use super::network::WireId;
 
-/// What waits for a core's next turn.
+/// An input that waits for a core's next event-loop turn.
 #[derive(Debug)]
-pub(super) enum Letter {
-    /// Something for the reactor as it is.
+pub(super) enum Queued {
+    /// An input that is passed to the reactor unchanged.
     Input(Input<'static>),
-    /// The disk is done with something.
-    Disk(Done),
-    /// From the peering of core 0.
-    News(News),
-    /// From another core's gateway.
+    /// A completed disk operation.
+    Disk(Output),
+    /// An update about other nodes, broadcast by core 0.
+    PeerUpdate(PeerEvent),
+    /// A message from another core's gateway.
     Gateway(CoreId, Box<Message>),
-    /// This socket is the core's from now on.
-    Socket(Wire),
+    /// A socket that is handed over to this core.
+    Socket(WireId),
     /// Something has arrived on a socket.
-    Readable(Wire),
+    Readable(WireId),
 }

@@ -1,4 +1,4 @@
-//! A whole cluster in one thread, from one seed: the reactors that ship, under virtual time, on a
+//! Deterministic simulation of a whole cluster in one thread: the production reactors, under virtual time, on a
 //! simulated network and simulated disks.
 //!
 //! ```text
@@ -8,11 +8,11 @@
 //!                                                         disk · clock
 //! ```
 //!
-//! - Time jumps from event to event ([`World::step`]): there are no rounds, and what sleeps costs nothing.
+//! - Time jumps from event to event ([`World::step`]): there are no rounds, and idle time costs nothing.
 //! - Everything random comes from the seed; a run is the same every time, which [`World::trace_hash`]
 //!   shows.
-//! - Handshakes, links, failure detection and the Redis gateway are the server's own code. The simulator supplies
-//!   what `io` does: turns, sockets, and what is durable when.
+//! - Handshakes, links, failure detection and the Redis gateway are the server's own code. The simulator supplies what
+//!   `io` does: event-loop turns, sockets and durability.
 //!
 //! Sources: "`FoundationDB`: A Distributed Unbundled Transactional Key Value Store" (SIGMOD 2021), section
 //! 4; `TigerBeetle`'s simulator.
@@ -68,14 +68,14 @@ mod witness;
 mod workload;
 mod world;
 
-pub use costs::{NodeCosts, Traffic, costs};
-pub use faults::{Fault, Tally};
+pub use costs::{NodeCosts, Traffic, measure_costs};
+pub use faults::{Counts, Fault};
 pub use hardware::Hardware;
-pub use run::{Seen, Watch, crosses_groups, has_gateways, run};
-pub use scale::{PhaseCosts, Scale};
+pub use run::{Monitor, RunUpdate, has_cross_group_txns, has_gateways, run};
+pub use scale::{PhaseCosts, ScaleRun};
 pub use shape::Shape;
-pub use shrink::{Smallest, shrink};
+pub use shrink::{MinimizedRun, shrink};
 pub use siege::Siege;
-pub use verdict::{Commands, Failure, Limits, Report};
-pub use weather::Weather;
-pub use world::{Happened, World};
+pub use verdict::{CommandCounts, Failure, Limits, Report};
+pub use weather::Quality;
+pub use world::{ClientEvent, World};

@@ -1,8 +1,8 @@
-//! Lives: what operators do to two clusters over the years, on one pool of addresses.
+//! Lifecycle runs ("lives"): years of operator actions on two clusters that share a pool of addresses.
 //!
-//! A storm harms one cluster quickly and at random. A life is a sequence of `episodes`: nodes join, retire, boot again
-//! with their old flags, lose their disks or go back to a copy, and a cluster is rebuilt. Nodes find their cluster by
-//! the server's own `Bootstrap`, and both clusters number their nodes from 1.
+//! An ordinary run injects rapid random faults into one cluster. A life is a sequence of `episodes`: nodes join,
+//! retire, boot again with their old flags, lose their disks or go back to a copy, and a cluster is rebuilt. Nodes find
+//! their cluster by the server's own `Bootstrap`, and both clusters number their nodes from 1.
 //!
 //! Each episode harms at most a minority of every group that has keys. So a life demands that:
 //!
@@ -26,44 +26,44 @@ use sunstar_base::{ClusterId, Micros, NodeId, Time};
 use sunstar_peering::InitialState;
 
 use self::clients::Clients;
-use crate::gateway::Gateways;
-use crate::node::{Standing, Unmounted};
-use crate::run::{Seen, Watch};
+use crate::gateway::GatewayConfig;
+use crate::node::{Membership, UnmountedDisk};
+use crate::run::{Monitor, RunUpdate};
 use crate::shape::Shape;
 use crate::verdict::{Failure, Limits, Report};
 use crate::world::World;
 
-/// The machines that the clusters share.
+/// The number of machines that the clusters share.
 const HOSTS: usize = 12;
 
-/// The episodes of one life.
-const EPISODES: usize = 8;
+/// The number of operator scenarios in one run.
+const EPISODES_PER_RUN: usize = 8;
 
 /// How often the operator and the clients act.
-const ROUND: Micros = Micros::from_millis(50);
+const ROUND_INTERVAL: Micros = Micros::from_millis(50);
 
 /// How often the nodes report to their shard masters.
 const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 
 /// The longest that the operator waits for anything.
-const PATIENCE: Micros = Micros::from_secs(60);
+const OPERATOR_TIMEOUT: Micros = Micros::from_secs(60);
 
-/// The timer of the rounds, among those of clients.
+/// The timer ID that ends each round. Clients use the other IDs.
 const ROUND_TIMER: u64 = 0;
 
-/// A machine, by the number in its addresses.
+/// A machine, identified by the number in its addresses.
 type Host = NodeId;
 
 /// A node as its operator has configured it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Instance {
-    /// The position of its cluster in `Story::clusters`.
+    /// The index of the node's cluster in `LifecycleRun::clusters`.
     cluster: usize,
-    name: NodeId,
+    node_id: NodeId,
     host: Host,
 }
 
-/// What the operator knows of a cluster.
+/// The operator's record of a cluster.
 #[derive(Debug, Default)]
 struct Cluster {
     identity: ClusterId,
@@ -71,44 +71,44 @@ struct Cluster {
     first_nodes: Vec<Instance>,
     /// The members' `--initial-cluster-state`.
     state: InitialState,
-    /// The nodes that were added and not removed; none once the cluster is given up.
+    /// The current members; empty once the cluster is abandoned.
     members: Vec<Instance>,
     /// The highest node ID so far.
-    last_name: u64,
+    last_node_id: u64,
 }
 
-/// One seed's life.
-struct Story<'a, 'b> {
+/// The state of one seed's lifecycle run.
+struct LifecycleRun<'a, 'b> {
     world: World,
-    watch: &'a mut Watch<'b>,
+    observer: &'a mut Monitor<'b>,
     random: Rng,
     clusters: Vec<Cluster>,
     /// The node that is installed on each host in use. A node that is no member is a *stray*.
     installed: VecMap<Host, Instance>,
     /// Former members that are switched off, with their disks.
-    retired: Vec<(Instance, Unmounted)>,
+    retired_nodes: Vec<(Instance, UnmountedDisk)>,
     /// Earlier copies of the members' present disks.
-    copies: Vec<(Instance, Unmounted)>,
-    /// When a member is to crash and start again, in the middle of a procedure.
-    crash: Option<(Time, Instance)>,
+    disk_copies: Vec<(Instance, UnmountedDisk)>,
+    /// A scheduled crash and restart of a member, which interrupts an operator's procedure.
+    pending_crash: Option<(Time, Instance)>,
     /// When the nodes report next.
     report_at: Time,
     clients: Clients,
     /// The number of the operator's last request.
-    ticket: u64,
-    /// What has happened, in order, each with its cluster.
+    last_request_id: u64,
+    /// The names of the events so far, in order, each with its cluster.
     events: Vec<(usize, &'static str)>,
 }
 
-/// Runs the life of `seed`, without the episodes that `limits` names.
-pub(super) fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
-    let mut story = Story::new(seed, watch);
-    let failure = story.tell(limits).err();
+/// Runs the lifecycle simulation of `seed`, without the scenarios that `limits` excludes.
+pub(super) fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
+    let mut story = LifecycleRun::new(seed, watch);
+    let failure = story.run_episodes(limits).err();
     let mut faults = BTreeMap::new();
     for &(_, event) in &story.events {
         *faults.entry(event.to_owned()).or_default() += 1;
     }
-    let Shape { groups, gathers, lanes, .. } = story.world.shape;
+    let Shape { groups, gathers_slots: gathers, lanes, .. } = story.world.shape;
     let founders: Vec<usize> = story.clusters.iter().map(|it| it.first_nodes.len()).collect();
     let simulated = Micros(story.world.now().0);
     Report {
@@ -127,53 +127,53 @@ pub(super) fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
     }
 }
 
-impl<'a, 'b> Story<'a, 'b> {
-    fn new(seed: u64, watch: &'a mut Watch<'b>) -> Self {
+impl<'a, 'b> LifecycleRun<'a, 'b> {
+    fn new(seed: u64, observer: &'a mut Monitor<'b>) -> Self {
         let mut random = Rng::with_seed(seed ^ 0x0073_746f_7279);
-        let gathers = random.bool();
+        let gathers_slots = random.bool();
         let shape = Shape {
             cores: (0..HOSTS).map(|_| 1 + u16::from(random.u8(..4) == 0)).collect(),
-            gathers,
+            gathers_slots,
             is_supervised: true,
             lanes: 1 + u16::from(random.u8(..6) == 0),
-            ..Shape::small(HOSTS, if gathers { random.u32(3..=6) } else { random.u32(1..=3) })
+            ..Shape::small(HOSTS, if gathers_slots { random.u32(3..=6) } else { random.u32(1..=3) })
         };
         let mut world = World::new(seed, shape);
-        world.out.gateways = Some(Gateways { forward: true, patience: Micros::from_secs(2) });
-        world.nodes.values_mut().for_each(|node| node.standing = Standing::Newcomer);
-        if watch.lines {
+        world.env.gateways = Some(GatewayConfig { forward: true, timeout: Micros::from_secs(2) });
+        world.nodes.values_mut().for_each(|node| node.membership = Membership::Newcomer);
+        if observer.trace {
             world.begin_trace();
         }
-        let (clusters, installed, retired, copies, clients, events) = Default::default();
+        let (clusters, installed, retired_nodes, disk_copies, clients, events) = Default::default();
         Self {
             world,
-            watch,
+            observer,
             random,
             clusters,
             installed,
-            retired,
-            copies,
+            retired_nodes,
+            disk_copies,
             clients,
-            crash: None,
+            pending_crash: None,
             report_at: Time(0),
-            ticket: 0,
+            last_request_id: 0,
             events,
         }
     }
 
-    fn tell(&mut self, limits: &Limits) -> Result<(), Failure> {
+    fn run_episodes(&mut self, limits: &Limits) -> Result<(), Failure> {
         for sizes in [[1, 3, 4, 5], [1, 1, 3, 4]] {
             let mut hosts = self.free_hosts();
             hosts.truncate(sizes[self.random.usize(..sizes.len())]);
-            self.found(&hosts)?;
+            self.create_cluster(&hosts)?;
         }
-        for _ in 0..EPISODES {
+        for _ in 0..EPISODES_PER_RUN {
             self.play_episode(limits)?;
         }
         self.clients.check_histories(&mut self.world)
     }
 
-    /// The clusters that were not given up.
+    /// Returns the clusters that have not been abandoned.
     fn live_clusters(&self) -> Vec<usize> {
         (0..self.clusters.len()).filter(|&it| !self.clusters[it].members.is_empty()).collect()
     }
@@ -186,22 +186,22 @@ impl<'a, 'b> Story<'a, 'b> {
         self.clusters[node.cluster].members.contains(&node)
     }
 
-    fn note(&mut self, cluster: usize, event: &'static str) {
-        self.world.out.trace.say(self.world.out.now, || format!("cluster {cluster}: {event}"));
+    fn record_event(&mut self, cluster: usize, event: &'static str) {
+        self.world.env.trace.log(self.world.env.now, || format!("cluster {cluster}: {event}"));
         self.events.push((cluster, event));
     }
 
     fn wait(&mut self, millis: u64) -> Result<(), Failure> {
-        (0..Micros::from_millis(millis).0 / ROUND.0).try_for_each(|_| self.round())
+        (0..Micros::from_millis(millis).0 / ROUND_INTERVAL.0).try_for_each(|_| self.run_round())
     }
 
-    /// Repeats `attempt` until it succeeds. If that takes too long, fails with `promise` and the last obstacle.
-    fn until<T>(
+    /// Repeats `attempt` until it succeeds. On timeout, fails with the message `promise` and the last error.
+    fn retry<T>(
         &mut self,
         promise: &str,
         mut attempt: impl FnMut(&mut Self) -> Result<T, String>,
     ) -> Result<T, Failure> {
-        let deadline = self.world.now() + PATIENCE;
+        let deadline = self.world.now() + OPERATOR_TIMEOUT;
         loop {
             match attempt(self) {
                 Ok(value) => return Ok(value),
@@ -214,32 +214,32 @@ impl<'a, 'b> Story<'a, 'b> {
         }
     }
 
-    fn round(&mut self) -> Result<(), Failure> {
-        let end = self.world.now() + ROUND;
+    fn run_round(&mut self) -> Result<(), Failure> {
+        let end = self.world.now() + ROUND_INTERVAL;
         self.world.set_timer(ROUND_TIMER, end);
         while self.world.now() < end {
             let happened = self.world.step();
             for line in self.world.take_trace() {
-                (self.watch.see)(Seen::Line(line));
+                (self.observer.hook)(RunUpdate::TraceLine(line));
             }
             if let Some(happened) = happened {
                 self.clients.handle(happened, &mut self.world)?;
             }
         }
-        (self.watch.see)(Seen::Moment(Micros(end.0)));
-        if let Some((_, node)) = self.crash.take_if(|(at, _)| *at <= end)
+        (self.observer.hook)(RunUpdate::Elapsed(Micros(end.0)));
+        if let Some((_, node)) = self.pending_crash.take_if(|(at, _)| *at <= end)
             && self.is_member(node)
             && self.process(node).is_some()
         {
-            self.note(node.cluster, "crash");
+            self.record_event(node.cluster, "crash");
             self.restart(node);
         }
         if self.report_at <= end {
             self.report_at = end + REPORT_INTERVAL;
-            self.report();
+            self.send_reports();
         }
         let installed: Vec<Instance> = self.installed.values().copied().collect();
-        installed.iter().try_for_each(|&node| self.supervise(node))?;
+        installed.iter().try_for_each(|&node| self.drive_bootstrap(node))?;
         match self.random.choice(installed) {
             Some(node) if self.random.bool() => self.clients.write(node, &mut self.world),
             _ => Ok(()),

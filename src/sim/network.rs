@@ -5,33 +5,31 @@
 //!          ◀── lane: [packet due 1.1 ms]                    ◀──
 //! ```
 //!
-//! - A packet arrives when it is due, never before one sent earlier. One that the way loses is sent
-//!   again by the sender's system: it, and all behind it, is late.
-//! - A *way* is a direction between two hosts. What is due on a way that is cut waits, with all behind it,
-//!   until the way is mended: neither end is told. It is the failure detector that gives up.
-//! - A connection that *breaks* loses what is on its way, and both ends hear of it.
-//! - A host without power answers nothing and tells nobody; one that has no such process answers that the
-//!   connection is no more.
+//! - A packet arrives when it is due, never before one sent earlier. A lost packet is retransmitted, which delays it
+//!   and all later packets.
+//! - A `Route` is one direction between two hosts. Packets on a cut route wait until it is restored. Neither end is
+//!   notified, so only the failure detector reacts.
+//! - A connection that *breaks* loses packets in flight, and both ends are notified.
+//! - A host without power is silent; a host without a process resets the connection.
 //!
-//! With harsh links, which no system's sockets are, single batches of one connection between nodes are
-//! lost, doubled, or overtaken.
+//! With `lossy_links`, unlike on real sockets, single batches of peer messages are lost, duplicated or reordered.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Time};
 
-use super::hardware::Bottleneck;
+use super::hardware::BandwidthLimit;
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
-use super::weather::{Weather, befalls};
+use super::weather::{Quality, percent_chance};
 
 /// The host that all clients are on.
-pub(super) const CLIENTS: NodeId = NodeId(0);
+pub(super) const CLIENT_HOST: NodeId = NodeId(0);
 
-/// A connection's number, never used again.
+/// The unique ID of a simulated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Wire(pub(super) u64);
+pub(super) struct WireId(pub(super) u64);
 
 /// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,282 +38,279 @@ pub(super) enum Side {
     Callee,
 }
 
-/// A direction between two hosts.
-pub(super) type Way = (NodeId, NodeId);
+/// One direction between two hosts: source and destination.
+pub(super) type Route = (NodeId, NodeId);
 
-/// What arrives.
+/// A packet that has reached its destination.
 #[derive(Debug)]
 pub(super) struct Delivery {
-    pub(super) wire: Wire,
-    /// Who receives.
+    pub(super) wire: WireId,
+    /// The receiving end of the connection.
     pub(super) side: Side,
-    /// On which host.
+    /// The receiving host.
     pub(super) host: NodeId,
     pub(super) packet: Packet,
 }
 
-/// All connections, and the ways between the hosts.
+/// The simulated network: all connections and partitions.
 #[derive(Debug)]
 pub(super) struct Network {
-    connections: BTreeMap<Wire, Connection>,
-    /// Connections so far.
-    made: u64,
-    /// When to look at a lane: at least once for each packet in it that is not stalled.
-    arrivals: Schedule<(Wire, Side)>,
-    /// How often each way is cut at present.
-    cuts: VecMap<Way, u32>,
-    /// The links of the hosts whose speed is limited: outward, and inward.
-    links: VecMap<NodeId, [Bottleneck; 2]>,
-    pub(super) weather: Weather,
-    /// Whether batches are lost, doubled and overtaken one by one.
-    harsh: bool,
+    connections: BTreeMap<WireId, Connection>,
+    connections_opened: u64,
+    /// The times at which to poll each stream: at least one for each packet that is not stalled.
+    arrivals: Schedule<(WireId, Side)>,
+    /// The number of active partitions that block each route.
+    blocked_routes: VecMap<Route, u32>,
+    /// The outbound and inbound bandwidth limits of the hosts that have any.
+    links: VecMap<NodeId, [BandwidthLimit; 2]>,
+    pub(super) conditions: Quality,
+    /// Whether single batches of peer messages can be lost, duplicated and reordered.
+    is_lossy: bool,
     random: fastrand::Rng,
-    /// Packets that were sent again, and single batches that were lost, doubled and overtaken.
-    pub(super) mishaps: Mishaps,
+    pub(super) packet_faults: PacketFaults,
 }
 
-/// What befell packets.
+/// Counts of the faults that affected packets.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mishaps {
+pub(super) struct PacketFaults {
     pub(super) resent: u64,
     pub(super) lost: u64,
-    pub(super) doubled: u64,
-    pub(super) overtaken: u64,
+    pub(super) duplicated: u64,
+    pub(super) reordered: u64,
     pub(super) stalled: u64,
 }
 
 #[derive(Debug)]
 struct Connection {
     hosts: [NodeId; 2],
-    /// Whether that end is done with it.
+    /// Whether each end has closed the connection.
     closed: [bool; 2],
-    /// Whether that end lost its power: it has not told the other.
-    dark: [bool; 2],
-    /// What is on its way to that end.
-    lanes: [Lane; 2],
+    /// Whether each end lost power, and so has not notified the other.
+    lost_power: [bool; 2],
+    /// The packets in flight to each end.
+    streams: [Stream; 2],
 }
 
 #[derive(Debug, Default)]
-struct Lane {
-    /// Each with the time it is due, which never falls.
+struct Stream {
+    /// The packets in flight, with non-decreasing arrival times.
     packets: VecDeque<(Time, Packet)>,
     /// When the last packet ever sent is due.
     last_due: Time,
-    /// The first packet found the way cut.
+    /// Whether a partition blocks the first packet.
     stalled: bool,
 }
 
 impl Network {
-    pub(super) fn new(weather: Weather, harsh: bool, random: fastrand::Rng) -> Self {
+    pub(super) fn new(conditions: Quality, is_lossy: bool, random: fastrand::Rng) -> Self {
         Self {
             connections: BTreeMap::new(),
-            made: 0,
+            connections_opened: 0,
             arrivals: Schedule::new(),
-            cuts: VecMap::new(),
+            blocked_routes: VecMap::new(),
             links: VecMap::new(),
-            weather,
-            harsh,
+            conditions,
+            is_lossy,
             random,
-            mishaps: Mishaps::default(),
+            packet_faults: PacketFaults::default(),
         }
     }
 
     /// Limits the speed of a host's link.
-    pub(super) fn set_link(&mut self, host: NodeId, bytes_per_us: u64) {
-        self.links.insert(host, [Bottleneck::new(bytes_per_us); 2]);
+    pub(super) fn limit_bandwidth(&mut self, host: NodeId, bytes_per_us: u64) {
+        self.links.insert(host, [BandwidthLimit::new(bytes_per_us); 2]);
     }
 
     /// Whether the speed of a host's link is limited.
-    pub(super) fn has_link(&self, host: NodeId) -> bool {
+    pub(super) fn has_bandwidth_limit(&self, host: NodeId) -> bool {
         self.links.contains_key(&host)
     }
 
-    /// Begins a connection: `Packet::Call` is on its way.
-    pub(super) fn open(&mut self, now: Time, from: NodeId, to: NodeId, port: Port) -> Wire {
-        self.made += 1;
-        let wire = Wire(self.made);
-        let lanes = [Lane::default(), Lane::default()];
+    /// Opens a connection by sending `Packet::Connect`.
+    pub(super) fn open(&mut self, now: Time, from: NodeId, to: NodeId, port: Port) -> WireId {
+        self.connections_opened += 1;
+        let wire = WireId(self.connections_opened);
+        let streams = [Stream::default(), Stream::default()];
         self.connections.insert(
             wire,
-            Connection { hosts: [from, to], closed: [false; 2], dark: [false; 2], lanes },
+            Connection { hosts: [from, to], closed: [false; 2], lost_power: [false; 2], streams },
         );
-        self.send(now, wire, Side::Caller, Packet::Call(port));
+        self.send(now, wire, Side::Caller, Packet::Connect(port));
         wire
     }
 
-    /// Sends from one side; nothing if that connection is no more.
-    pub(super) fn send(&mut self, now: Time, wire: Wire, from: Side, packet: Packet) {
+    /// Sends a packet from one end. Does nothing if that end is closed.
+    pub(super) fn send(&mut self, now: Time, wire: WireId, from: Side, packet: Packet) {
         let Some(connection) = self.connections.get(&wire) else { return };
         if connection.closed[from.index()] {
             return;
         }
-        let single = self.harsh && matches!(packet, Packet::Batch(_));
-        if single && befalls(&mut self.random, self.weather.lost_percent) {
-            self.mishaps.lost += 1;
+        let single = self.is_lossy && matches!(packet, Packet::Batch(_));
+        if single && percent_chance(&mut self.random, self.conditions.lost_percent) {
+            self.packet_faults.lost += 1;
             return;
         }
-        if single && befalls(&mut self.random, self.weather.doubled_percent) {
-            self.mishaps.doubled += 1;
-            self.put(now, wire, from, packet.clone());
+        if single && percent_chance(&mut self.random, self.conditions.duplicated_percent) {
+            self.packet_faults.duplicated += 1;
+            self.enqueue(now, wire, from, packet.clone());
         }
-        self.put(now, wire, from, packet);
-        if single && befalls(&mut self.random, self.weather.overtaken_percent) {
-            self.overtake(wire, from.other());
+        self.enqueue(now, wire, from, packet);
+        if single && percent_chance(&mut self.random, self.conditions.reordered_percent) {
+            self.reorder_last(wire, from.other());
         }
     }
 
-    fn put(&mut self, now: Time, wire: Wire, from: Side, packet: Packet) {
+    fn enqueue(&mut self, now: Time, wire: WireId, from: Side, packet: Packet) {
         let to = from.other();
-        let mut delay = self.weather.delay(&mut self.random);
-        if !self.harsh && befalls(&mut self.random, self.weather.lost_percent) {
-            self.mishaps.resent += 1;
-            delay.0 += self.weather.resend(&mut self.random).0;
+        let mut delay = self.conditions.delay(&mut self.random);
+        if !self.is_lossy && percent_chance(&mut self.random, self.conditions.lost_percent) {
+            self.packet_faults.resent += 1;
+            delay.0 += self.conditions.resend_delay(&mut self.random).0;
         }
         let Some(connection) = self.connections.get_mut(&wire) else { return };
         let mut passed = now;
         for (direction, side) in [from, to].into_iter().enumerate() {
             if let Some(link) = self.links.get_mut(&connection.hosts[side.index()]) {
-                passed = passed.max(link[direction].pass(now, packet.bytes().len()));
+                passed = passed.max(link[direction].enqueue(now, packet.bytes().len()));
             }
         }
-        let lane = &mut connection.lanes[to.index()];
+        let lane = &mut connection.streams[to.index()];
         lane.last_due = lane.last_due.max(passed + delay);
         lane.packets.push_back((lane.last_due, packet));
         if !lane.stalled {
-            self.arrivals.plan(lane.last_due, (wire, to));
+            self.arrivals.push(lane.last_due, (wire, to));
         }
     }
 
-    /// The last batch comes before the one sent before it.
-    fn overtake(&mut self, wire: Wire, to: Side) {
+    /// Swaps the last two message batches in flight.
+    fn reorder_last(&mut self, wire: WireId, to: Side) {
         let Some(connection) = self.connections.get_mut(&wire) else { return };
-        let packets = connection.lanes[to.index()].packets.make_contiguous();
+        let packets = connection.streams[to.index()].packets.make_contiguous();
         if let [.., (_, before @ Packet::Batch(_)), (_, last)] = packets {
             std::mem::swap(before, last);
-            self.mishaps.overtaken += 1;
+            self.packet_faults.reordered += 1;
         }
     }
 
-    /// One side is done with a connection: what it sent arrives, then its end.
-    pub(super) fn close(&mut self, now: Time, wire: Wire, side: Side) {
-        self.send(now, wire, side, Packet::End);
-        self.abandon(wire, side);
+    /// Closes one end gracefully: the data that it sent arrives first, then `Packet::Closed`.
+    pub(super) fn close(&mut self, now: Time, wire: WireId, side: Side) {
+        self.send(now, wire, side, Packet::Closed);
+        self.mark_closed(wire, side);
     }
 
-    /// The host at one end loses its power: nobody is told.
-    pub(super) fn darken(&mut self, wire: Wire, side: Side) {
+    /// Closes one end without notifying the other, because its host lost power.
+    pub(super) fn close_silently(&mut self, wire: WireId, side: Side) {
         if let Some(connection) = self.connections.get_mut(&wire) {
-            connection.dark[side.index()] = true;
+            connection.lost_power[side.index()] = true;
         }
-        self.abandon(wire, side);
+        self.mark_closed(wire, side);
     }
 
-    /// A host has power again: who still sends on a connection of its past is told that it is no more.
-    pub(super) fn lighten(&mut self, now: Time, host: NodeId) {
+    /// Resets the connections that `host` had before it lost power.
+    pub(super) fn on_power_restored(&mut self, now: Time, host: NodeId) {
         let mut forgotten = Vec::new();
         for (&wire, connection) in &mut self.connections {
             for side in [Side::Caller, Side::Callee] {
                 let is_meant = connection.hosts[side.index()] == host;
-                if is_meant && std::mem::take(&mut connection.dark[side.index()]) {
+                if is_meant && std::mem::take(&mut connection.lost_power[side.index()]) {
                     forgotten.push((wire, side));
                 }
             }
         }
         for (wire, side) in forgotten {
-            self.put(now, wire, side, Packet::End);
+            self.enqueue(now, wire, side, Packet::Closed);
         }
     }
 
-    fn abandon(&mut self, wire: Wire, side: Side) {
+    fn mark_closed(&mut self, wire: WireId, side: Side) {
         let Some(connection) = self.connections.get_mut(&wire) else { return };
         connection.closed[side.index()] = true;
-        connection.lanes[side.index()].packets.clear();
+        connection.streams[side.index()].packets.clear();
         if connection.closed == [true; 2] {
             self.connections.remove(&wire);
         }
     }
 
-    /// A process is gone, and its system ends its connections: some of what it sent last is lost.
-    pub(super) fn close_abruptly(&mut self, now: Time, wire: Wire, side: Side) {
-        self.lose_last(wire, side.other());
+    /// Closes one end after its process died. Some of the last packets that it sent are lost.
+    pub(super) fn close_abruptly(&mut self, now: Time, wire: WireId, side: Side) {
+        self.drop_last_packets(wire, side.other());
         self.close(now, wire, side);
     }
 
-    /// A connection breaks: of what is on its way the last part is lost, and both ends are told.
-    pub(super) fn break_down(&mut self, now: Time, wire: Wire) {
+    /// Breaks a connection: drops some of the last packets in flight, and notifies both ends.
+    pub(super) fn break_connection(&mut self, now: Time, wire: WireId) {
         for side in [Side::Caller, Side::Callee] {
-            self.lose_last(wire, side);
-            // Of an end that has closed as well: that it did may be what was lost.
-            self.put(now, wire, side.other(), Packet::End);
+            self.drop_last_packets(wire, side);
+            // Send `Closed` even from a closed end, because its original `Closed` may just have been dropped.
+            self.enqueue(now, wire, side.other(), Packet::Closed);
         }
     }
 
-    fn lose_last(&mut self, wire: Wire, to: Side) {
+    fn drop_last_packets(&mut self, wire: WireId, to: Side) {
         if let Some(connection) = self.connections.get_mut(&wire) {
-            let packets = &mut connection.lanes[to.index()].packets;
+            let packets = &mut connection.streams[to.index()].packets;
             packets.truncate(self.random.usize(0..=packets.len()));
         }
     }
 
-    /// Connections between two hosts, either way.
-    pub(super) fn between(&self, one: NodeId, other: NodeId) -> Vec<Wire> {
+    /// Returns the connections between two hosts, in both directions.
+    pub(super) fn connections_between(&self, one: NodeId, other: NodeId) -> Vec<WireId> {
         let meant = |it: &Connection| it.hosts == [one, other] || it.hosts == [other, one];
         self.connections.iter().filter(|(_, it)| meant(it)).map(|(&wire, _)| wire).collect()
     }
 
-    /// From the caller's host to the callee's, unless the connection is no more.
-    pub(super) fn way_of(&self, wire: Wire) -> Option<Way> {
+    /// Returns the connecting and the accepting host, if the connection still exists.
+    pub(super) fn route_of(&self, wire: WireId) -> Option<Route> {
         self.connections.get(&wire).map(|connection| connection.hosts.into())
     }
 
-    /// What is sent to one end from now on arrives no sooner than `until`.
-    pub(super) fn hold_back(&mut self, wire: Wire, to: Side, until: Time) {
+    /// Delays all further packets to one end until at least `until`.
+    pub(super) fn delay_until(&mut self, wire: WireId, to: Side, until: Time) {
         if let Some(connection) = self.connections.get_mut(&wire) {
-            let lane = &mut connection.lanes[to.index()];
+            let lane = &mut connection.streams[to.index()];
             lane.last_due = lane.last_due.max(until);
-            self.mishaps.stalled += 1;
+            self.packet_faults.stalled += 1;
         }
     }
 
-    /// From now on nothing arrives on this way.
-    pub(super) fn cut(&mut self, way: Way) {
-        *self.cuts.entry(way).or_default() += 1;
+    /// Blocks all traffic on one route.
+    pub(super) fn cut_route(&mut self, way: Route) {
+        *self.blocked_routes.entry(way).or_default() += 1;
     }
 
-    /// Undoes one `cut`. What waited is sent again soon.
-    pub(super) fn mend(&mut self, now: Time, way: Way) {
-        let Some(count) = self.cuts.get_mut(&way) else { return };
+    /// Undoes one `cut_route`. Blocked packets are retransmitted shortly.
+    pub(super) fn restore_route(&mut self, now: Time, way: Route) {
+        let Some(count) = self.blocked_routes.get_mut(&way) else { return };
         *count -= 1;
         if *count > 0 {
             return;
         }
-        self.cuts.remove(&way);
+        self.blocked_routes.remove(&way);
         for (&wire, connection) in &mut self.connections {
             for to in [Side::Caller, Side::Callee] {
                 let is_meant =
                     (connection.hosts[to.other().index()], connection.hosts[to.index()]) == way;
-                let lane = &mut connection.lanes[to.index()];
+                let lane = &mut connection.streams[to.index()];
                 if !is_meant || !std::mem::take(&mut lane.stalled) {
                     continue;
                 }
-                let resumed = now + self.weather.resend(&mut self.random);
+                let resumed = now + self.conditions.resend_delay(&mut self.random);
                 for (due, _) in &mut lane.packets {
                     *due = resumed.max(*due);
-                    self.arrivals.plan(*due, (wire, to));
+                    self.arrivals.push(*due, (wire, to));
                 }
                 lane.last_due = resumed.max(lane.last_due);
             }
         }
     }
 
-    /// Undoes every `cut`.
-    pub(super) fn mend_all(&mut self, now: Time) {
-        for (way, count) in self.cuts.clone() {
-            (0..count).for_each(|_| self.mend(now, way));
+    pub(super) fn restore_all_routes(&mut self, now: Time) {
+        for (way, count) in self.blocked_routes.clone() {
+            (0..count).for_each(|_| self.restore_route(now, way));
         }
     }
 
-    /// When `poll` has something to do.
+    /// Returns the time of the next packet arrival, if any.
     pub(super) fn deadline(&self) -> Option<Time> {
         self.arrivals.next_at()
     }
@@ -324,23 +319,23 @@ impl Network {
     pub(super) fn poll(&mut self, now: Time) -> Option<Delivery> {
         while self.arrivals.next_at().is_some_and(|at| at <= now) {
             let (_, (wire, side)) = self.arrivals.pop().expect("just seen");
-            if let Some(delivery) = self.arrive(now, wire, side) {
+            if let Some(delivery) = self.try_deliver(now, wire, side) {
                 return Some(delivery);
             }
         }
         None
     }
 
-    fn arrive(&mut self, now: Time, wire: Wire, side: Side) -> Option<Delivery> {
+    fn try_deliver(&mut self, now: Time, wire: WireId, side: Side) -> Option<Delivery> {
         let connection = self.connections.get_mut(&wire)?;
         let (host, from) = (connection.hosts[side.index()], connection.hosts[side.other().index()]);
-        let lane = &mut connection.lanes[side.index()];
+        let lane = &mut connection.streams[side.index()];
         if lane.stalled || lane.packets.front().is_none_or(|(due, _)| *due > now) {
             return None;
         }
-        if self.cuts.contains_key(&(from, host)) {
+        if self.blocked_routes.contains_key(&(from, host)) {
             lane.stalled = true;
-            self.mishaps.stalled += 1;
+            self.packet_faults.stalled += 1;
             return None;
         }
         let (_, packet) = lane.packets.pop_front()?;
@@ -368,15 +363,15 @@ impl Side {
 mod tests {
     use super::*;
 
-    const A: NodeId = NodeId(1);
-    const B: NodeId = NodeId(2);
+    const HOST_A: NodeId = NodeId(1);
+    const HOST_B: NodeId = NodeId(2);
 
     fn network(harsh: bool) -> Network {
-        Network::new(Weather::fair(), harsh, fastrand::Rng::with_seed(1))
+        Network::new(Quality::healthy(), harsh, fastrand::Rng::with_seed(1))
     }
 
-    /// What arrives at one side by `until`, by the first byte of its bytes.
-    fn arrived(network: &mut Network, until: u64, side: Side) -> Vec<u8> {
+    /// Returns the first byte of each packet that reaches `side` by `until`.
+    fn received(network: &mut Network, until: u64, side: Side) -> Vec<u8> {
         let mut arrived = Vec::new();
         while let Some(delivery) = network.poll(Time(until)) {
             if delivery.side == side {
@@ -386,8 +381,8 @@ mod tests {
         arrived
     }
 
-    fn send_ten(network: &mut Network, now: u64) -> Wire {
-        let wire = network.open(Time(now), A, B, Port::Peer);
+    fn send_ten(network: &mut Network, now: u64) -> WireId {
+        let wire = network.open(Time(now), HOST_A, HOST_B, Port::Peer);
         for number in 0..10 {
             network.send(Time(now), wire, Side::Caller, Packet::Batch(vec![number]));
         }
@@ -395,41 +390,41 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_keeps_its_order_whatever_becomes_of_its_packets() {
+    fn a_stream_stays_ordered_despite_packet_loss() {
         let mut network = network(false);
-        network.weather.lost_percent = 30;
+        network.conditions.lost_percent = 30;
         for _ in 0..20 {
             send_ten(&mut network, 0);
             assert_eq!(
-                arrived(&mut network, 10_000_000, Side::Callee),
+                received(&mut network, 10_000_000, Side::Callee),
                 (0..10).collect::<Vec<_>>()
             );
         }
-        assert!(network.mishaps.resent > 20, "{:?}", network.mishaps);
+        assert!(network.packet_faults.resent > 20, "{:?}", network.packet_faults);
     }
 
     #[test]
-    fn what_comes_to_a_cut_waits_for_it_to_be_mended() {
+    fn packets_wait_until_a_partition_heals() {
         let mut network = network(false);
-        network.cut((A, B));
-        network.cut((A, B));
+        network.cut_route((HOST_A, HOST_B));
+        network.cut_route((HOST_A, HOST_B));
         let wire = send_ten(&mut network, 0);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
-        assert!(arrived(&mut network, 5_000_000, Side::Callee).is_empty());
-        network.mend(Time(5_000_000), (A, B));
-        assert!(arrived(&mut network, 9_000_000, Side::Callee).is_empty(), "cut twice");
-        network.mend(Time(9_000_000), (A, B));
-        assert_eq!(arrived(&mut network, 19_000_000, Side::Callee), (0..10).collect::<Vec<_>>());
-        assert!(network.deadline().is_none() && network.mishaps.stalled > 0);
+        assert!(received(&mut network, 5_000_000, Side::Callee).is_empty());
+        network.restore_route(Time(5_000_000), (HOST_A, HOST_B));
+        assert!(received(&mut network, 9_000_000, Side::Callee).is_empty(), "cut twice");
+        network.restore_route(Time(9_000_000), (HOST_A, HOST_B));
+        assert_eq!(received(&mut network, 19_000_000, Side::Callee), (0..10).collect::<Vec<_>>());
+        assert!(network.deadline().is_none() && network.packet_faults.stalled > 0);
     }
 
     #[test]
-    fn the_other_way_is_not_cut() {
+    fn a_cut_blocks_only_one_direction() {
         let mut network = network(false);
-        network.cut((A, B));
-        let wire = network.open(Time(0), A, B, Port::Peer);
+        network.cut_route((HOST_A, HOST_B));
+        let wire = network.open(Time(0), HOST_A, HOST_B, Port::Peer);
         network.send(Time(0), wire, Side::Callee, Packet::Batch(vec![77]));
-        assert_eq!(arrived(&mut network, 5_000_000, Side::Caller), [77]);
+        assert_eq!(received(&mut network, 5_000_000, Side::Caller), [77]);
     }
 
     #[test]
@@ -438,12 +433,12 @@ mod tests {
         let mut counts = std::collections::BTreeSet::new();
         for _ in 0..50 {
             let wire = send_ten(&mut network, 0);
-            network.break_down(Time(0), wire);
+            network.break_connection(Time(0), wire);
             let mut batches: Vec<u8> = Vec::new();
             let mut ends = 0;
             while let Some(delivery) = network.poll(Time(10_000_000)) {
                 batches.extend(delivery.packet.bytes().first());
-                ends += usize::from(matches!(delivery.packet, Packet::End));
+                ends += usize::from(matches!(delivery.packet, Packet::Closed));
             }
             assert_eq!(ends, 2);
             assert_eq!(batches, (0..10).take(batches.len()).collect::<Vec<u8>>(), "a prefix");
@@ -452,32 +447,32 @@ mod tests {
         assert!(counts.len() > 3, "{counts:?}");
     }
 
-    /// One that stays open for ever at one end would never be made anew.
+    /// A connection that stayed half open forever would never be reestablished.
     #[test]
-    fn an_end_hears_of_a_break_though_the_other_has_closed() {
+    fn a_break_is_reported_even_if_the_other_end_has_closed() {
         for _ in 0..50 {
             let mut network = network(false);
             let wire = send_ten(&mut network, 0);
             network.close(Time(0), wire, Side::Caller);
-            network.break_down(Time(0), wire);
+            network.break_connection(Time(0), wire);
             let deliveries = std::iter::from_fn(|| network.poll(Time(10_000_000)));
-            let mut ends = deliveries.filter(|it| matches!(it.packet, Packet::End));
+            let mut ends = deliveries.filter(|it| matches!(it.packet, Packet::Closed));
             assert!(ends.any(|end| end.side == Side::Callee));
         }
     }
 
     #[test]
-    fn harsh_links_lose_double_and_reorder_single_batches() {
+    fn lossy_links_drop_duplicate_and_reorder_batches() {
         let mut network = network(true);
-        network.weather.lost_percent = 20;
-        network.weather.doubled_percent = 20;
-        network.weather.overtaken_percent = 20;
+        network.conditions.lost_percent = 20;
+        network.conditions.duplicated_percent = 20;
+        network.conditions.reordered_percent = 20;
         for _ in 0..20 {
             send_ten(&mut network, 0);
-            arrived(&mut network, 10_000_000, Side::Callee);
+            received(&mut network, 10_000_000, Side::Callee);
         }
-        let Mishaps { lost, doubled, overtaken, .. } = network.mishaps;
-        assert!(lost > 10 && doubled > 10 && overtaken > 10, "{:?}", network.mishaps);
+        let PacketFaults { lost, duplicated, reordered, .. } = network.packet_faults;
+        assert!(lost > 10 && duplicated > 10 && reordered > 10, "{:?}", network.packet_faults);
     }
 
     #[test]
@@ -485,7 +480,7 @@ mod tests {
         let mut network = network(false);
         let wire = send_ten(&mut network, 0);
         network.close(Time(0), wire, Side::Caller);
-        assert_eq!(arrived(&mut network, 10_000_000, Side::Callee).len(), 10, "sent before");
+        assert_eq!(received(&mut network, 10_000_000, Side::Callee).len(), 10, "sent before");
         assert!(!network.connections.is_empty(), "the other end has not closed");
         network.close(Time(0), wire, Side::Callee);
         assert!(network.connections.is_empty());

@@ -1,97 +1,98 @@
-//! A node: a machine with a clock and a disk, and a process that runs on it or does not.
+//! A simulated node: a machine with a clock, a disk and possibly a running process.
 
 use std::rc::Rc;
 
 use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Founding, Known, Peering};
+use sunstar_peering::{Accepted, Founding, Peering};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{AdminAnswer, Input, Offline, Reactor, ReactorConfig, RecoverError};
 use sunstar_wal::Superblock;
 
 use super::clock::NodeClock;
-use super::disk::{Disk, Done, Files, Lost, Refusal, Settings, Speed, Start};
-use super::event::{Event, Life};
-use super::hardware::{Bottleneck, Intake};
-use super::letter::Letter;
+use super::disk::{
+    Disk, DiskSpeed, Files, OpenError, Output, PowerLossDamage, RecoveredDisk, Settings,
+};
+use super::event::{Event, Pid};
+use super::hardware::{BandwidthLimit, InputMeter};
+use super::letter::Queued;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored;
 use super::process::{Core, Process};
-use super::seeker::Seeker;
+use super::seeker::Bootstrapper;
 use super::shape::Shape;
-use super::surroundings::Surroundings;
-use super::turn::{Reach, Turned};
+use super::surroundings::Environment;
+use super::turn::{IoContext, TurnEnd};
 
-/// The cluster of a world's first nodes.
+/// The cluster ID of the simulation's initial nodes.
 pub(super) const CLUSTER: ClusterId = ClusterId(0x5075_a235);
 
-/// A machine.
+/// A simulated machine.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// The number in the machine's addresses. Outside `lives` it is also the node's name.
+    /// The number in the machine's addresses. Except in lifecycle runs, it is also the node ID.
     pub(super) id: NodeId,
     pub(super) identity: Identity,
     pub(super) clock: NodeClock,
     pub(super) disk: Disk,
-    /// What it goes by as long as its disk keeps no later one: of the first start, or what it was told when
-    /// it joined or returned with a blank disk.
+    /// The shard map to use until the disk has a later one: the cluster's initial map, or the map received when the
+    /// node joined or returned with a blank disk.
     first_map: ShardMap,
-    /// Whether a running cluster has told it that map.
-    was_told: bool,
-    /// Cores that its processes are started with.
-    smp: u16,
-    /// Whether the next one dies while it moves the groups to other cores, if it does that.
-    dies_on_the_way: bool,
+    /// Whether `first_map` was received from a running cluster.
+    has_joined: bool,
+    /// The number of cores with which the node's process starts.
+    core_count: u16,
+    /// Whether the next process crashes while it moves groups between cores, after a change of the core count.
+    crashes_in_reshard: bool,
     /// Whether the machine has power.
     powered: bool,
     pub(super) process: Option<Process>,
-    /// A process that has not found its cluster yet, in the place of `process`.
-    pub(super) seeker: Option<Seeker>,
-    /// What administrators are answered.
+    /// The node's process while it is still discovering its cluster; `process` is unset meanwhile.
+    pub(super) bootstrapper: Option<Bootstrapper>,
+    /// The responses to admin requests that have not been collected yet.
     pub(super) answers: Vec<AdminAnswer>,
-    /// What it is to the cluster.
-    pub(super) standing: Standing,
-    /// The memory that it is started with, for all its cores, if it is not the shape's.
+    pub(super) membership: Membership,
+    /// Overrides `Shape::memory_max` for this node.
     pub(super) memory_max: Option<u64>,
 }
 
-/// The node that a machine runs.
+/// The cluster and node ID under which a machine runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Identity {
     pub(super) cluster: ClusterId,
-    pub(super) name: NodeId,
-    /// The founding settings, if `Bootstrap` has let this disk take part in a first start.
+    pub(super) node_id: NodeId,
+    /// The cluster's initial settings, if `Bootstrap` let this disk take part in creating the cluster.
     pub(super) founding: Option<Founding>,
 }
 
 /// A node's data directory while it is not mounted, with the first map that it had been given.
 #[derive(Debug)]
-pub(super) struct Unmounted {
+pub(super) struct UnmountedDisk {
     files: Files,
     identity: Identity,
     first_map: ShardMap,
-    was_told: bool,
+    has_joined: bool,
 }
 
-/// What a node is to the cluster.
+/// A node's membership status in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
-    /// It was asked to join, and has not been started.
+pub(super) enum Membership {
+    /// The node is being added, and has not started yet.
     Newcomer,
-    /// It belongs to it.
+    /// The node belongs to the cluster.
     Member,
-    /// It was removed, and never starts again.
+    /// The node was removed, and never starts again.
     Retired,
 }
 
 /// Why a process does not start.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
-    /// What is on the disk cannot be used.
+pub(super) enum StartError {
+    /// The disk's contents are unusable.
     #[error(transparent)]
-    Disk(#[from] Refusal),
-    /// A reactor cannot start from it.
+    Disk(#[from] OpenError),
+    /// A reactor cannot recover from the stored data.
     #[error(transparent)]
     Reactor(#[from] RecoverError),
 }
@@ -99,7 +100,7 @@ pub(super) enum Failure {
 impl Node {
     pub(super) fn new(
         id: NodeId,
-        smp: u16,
+        core_count: u16,
         first_map: ShardMap,
         clock: NodeClock,
         random: &mut fastrand::Rng,
@@ -107,34 +108,34 @@ impl Node {
         Self {
             id,
             clock,
-            disk: Disk::new(Speed::default(), random.fork()),
+            disk: Disk::new(DiskSpeed::default(), random.fork()),
             first_map,
-            was_told: false,
-            smp,
-            dies_on_the_way: false,
+            has_joined: false,
+            core_count,
+            crashes_in_reshard: false,
             powered: true,
             process: None,
-            seeker: None,
-            identity: Identity { cluster: CLUSTER, name: id, founding: None },
+            bootstrapper: None,
+            identity: Identity { cluster: CLUSTER, node_id: id, founding: None },
             answers: Vec::new(),
-            standing: Standing::Member,
+            membership: Membership::Member,
             memory_max: None,
         }
     }
 
-    /// What its clock shows.
-    pub(super) fn time(&self, out: &Surroundings) -> Time {
+    /// Returns the reading of the node's clock.
+    pub(super) fn time(&self, out: &Environment) -> Time {
         self.clock.read(out.now)
     }
 
-    /// Starts its process from what its disk holds.
+    /// Starts the node's process from its disk.
     ///
     /// # Errors
-    /// If it cannot start from that.
-    pub(super) fn start(&mut self, out: &mut Surroundings, shape: &Shape) -> Result<(), Failure> {
+    /// If recovery from the disk fails.
+    pub(super) fn start(&mut self, out: &mut Environment, shape: &Shape) -> Result<(), StartError> {
         assert!(self.process.is_none(), "{} runs", self.id);
         let now = self.time(out);
-        let Start { superblock, map, cores, formatted, .. } = self.open_disk(shape)?;
+        let RecoveredDisk { superblock, map, cores, formatted, .. } = self.open_disk(shape)?;
         let (map, mut started) = (Rc::new(map), Vec::new());
         for (core, recovered) in (0..).map(CoreId).zip(cores) {
             let config = self.config(core, now, shape, &map, &superblock);
@@ -145,53 +146,54 @@ impl Node {
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_limits(shape.limits);
             reactor.note_cpu_wait(shape.cpu_wait);
-            reactor.step(now, Input::LimitMesh { nodes: shape.mesh_max });
-            reactor.step(now, Input::HoldVersion { newest: out.version_max });
-            if shape.gathers {
-                reactor.step(now, Input::GatherAtFirstStart);
+            reactor.step(now, Input::LimitFullMesh { nodes_max: shape.full_mesh_nodes_max });
+            reactor.step(now, Input::CapClusterVersion { version_max: out.version_max });
+            if shape.gathers_slots {
+                reactor.step(now, Input::GatherSlotsAtBootstrap);
             }
             if shape.is_supervised {
-                reactor.step(now, Input::SuperviseAtFirstStart { balances: false });
+                reactor.step(now, Input::SuperviseAtFirstStart { auto_balance: false });
             }
-            let intake = shape.hardware.map(Intake::new);
-            started.push(Core { intake, ..Core::new(reactor, peering, transport) });
+            let meter = shape.hardware.map(InputMeter::new);
+            started.push(Core { meter, ..Core::new(reactor, peering, transport) });
         }
-        if let Some(hardware) = shape.hardware.filter(|_| !out.network.has_link(self.id)) {
-            out.network.set_link(self.id, hardware.link_bytes_per_us);
-            self.disk.bandwidth = Bottleneck::new(hardware.disk_bytes_per_us);
+        if let Some(hardware) = shape.hardware.filter(|_| !out.network.has_bandwidth_limit(self.id))
+        {
+            out.network.limit_bandwidth(self.id, hardware.link_bytes_per_us);
+            self.disk.bandwidth = BandwidthLimit::new(hardware.disk_bytes_per_us);
         }
         if !std::mem::replace(&mut self.powered, true) {
-            out.network.lighten(out.now, self.id);
+            out.network.on_power_restored(out.now, self.id);
         }
-        let life = out.next_life();
-        let process = Process::new(self.id, superblock.incarnation, life, started);
+        let process_id = out.next_process_id();
+        let process = Process::new(self.id, superblock.incarnation, process_id, started);
         let process = self.process.insert(process);
         (process.has_formatted, process.free_bytes) = (formatted, shape.free_bytes);
-        out.trace.say(out.now, || format!("{} starts", self.id));
-        out.plan_in(Micros(1), Event::Tick { node: self.id, life });
+        out.trace.log(out.now, || format!("{} starts", self.id));
+        out.schedule_in(Micros(1), Event::Tick { node: self.id, process_id });
         Ok(())
     }
 
-    /// Its cores as `recover-quorum` finds them while no process runs.
+    /// Opens the data of each core of a stopped node, as `recover-quorum` does.
     pub(super) fn open_offline(
         &mut self,
-        out: &Surroundings,
+        out: &Environment,
         shape: &Shape,
-    ) -> Result<Vec<Offline>, Failure> {
-        let Start { superblock, map, cores, .. } = self.open_disk(shape)?;
+    ) -> Result<Vec<Offline>, StartError> {
+        let RecoveredDisk { superblock, map, cores, .. } = self.open_disk(shape)?;
         let config = |core| self.config(CoreId(core), self.time(out), shape, &map, &superblock);
         (0..).zip(cores).map(|(core, found)| Ok(Offline::recover(config(core), found)?)).collect()
     }
 
-    fn open_disk(&mut self, shape: &Shape) -> Result<Start, Refusal> {
+    fn open_disk(&mut self, shape: &Shape) -> Result<RecoveredDisk, OpenError> {
         let settings = Settings {
             cluster: self.identity.cluster,
-            node: self.identity.name,
+            node: self.identity.node_id,
             map: &self.first_map,
-            joins: self.was_told,
-            smp: self.smp,
+            joins: self.has_joined,
+            cores: self.core_count,
             segment_bytes: shape.segment_bytes,
-            dies_on_the_way: std::mem::take(&mut self.dies_on_the_way),
+            crashes_in_reshard: std::mem::take(&mut self.crashes_in_reshard),
         };
         self.disk.start(&settings)
     }
@@ -208,10 +210,10 @@ impl Node {
         let incarnation = superblock.incarnation;
         ReactorConfig {
             cluster: self.identity.cluster,
-            node: self.identity.name,
+            node: self.identity.node_id,
             incarnation,
             core,
-            smp: superblock.smp,
+            smp: superblock.cores,
             shard_map: map.clone(),
             seed: wall_offset ^ now.0 ^ incarnation.0.rotate_left(u32::from(core.0)),
             wall_offset,
@@ -219,243 +221,243 @@ impl Node {
             heartbeat_interval: shape.heartbeat_interval,
             lease: shape.lease,
             segment_bytes: shape.segment_bytes,
-            log_seed: superblock.log_seed,
+            log_salt_seed: superblock.log_seed,
             log_writes_in_flight_max: 4,
             live_segments_max: shape.live_segments_max,
             entries_memory_max: shape.entries_memory_max,
             memory_max: self.memory_max.unwrap_or(shape.memory_max),
-            piece_bytes: shape.piece_bytes,
+            piece_bytes: shape.chunk_bytes,
         }
     }
 
-    pub(super) fn smp(&self) -> u16 {
-        self.smp
+    pub(super) fn core_count(&self) -> u16 {
+        self.core_count
     }
 
-    /// Its next process has so many cores, and perhaps dies on the way to having them.
-    pub(super) fn set_smp(&mut self, smp: u16, dies_on_the_way: bool) {
-        (self.smp, self.dies_on_the_way) = (smp, dies_on_the_way);
+    /// Sets the next process's core count, and whether it crashes while moving groups between cores.
+    pub(super) fn set_core_count(&mut self, smp: u16, dies_on_the_way: bool) {
+        (self.core_count, self.crashes_in_reshard) = (smp, dies_on_the_way);
     }
 
-    /// Its process and what that acts on, if it runs and does not stand still.
-    fn attentive<'a>(
+    /// Returns the node's process and its I/O context, unless it is stopped or paused.
+    fn active_process<'a>(
         &'a mut self,
-        out: &'a mut Surroundings,
-    ) -> Option<(&'a mut Process, Reach<'a>)> {
-        let (now, wall_offset) = (self.time(out), self.clock.wall_offset());
+        env: &'a mut Environment,
+    ) -> Option<(&'a mut Process, IoContext<'a>)> {
+        let (now, wall_offset) = (self.time(env), self.clock.wall_offset());
         let Self { process, disk, answers, .. } = self;
-        let process = process.as_mut().filter(|process| !process.stands_still())?;
-        Some((process, Reach { out, disk, answers, now, wall_offset }))
+        let process = process.as_mut().filter(|process| !process.is_paused())?;
+        Some((process, IoContext { env, disk, admin_responses: answers, now, wall_offset }))
     }
 
-    /// Whether it runs, and none of its replicas doubts anything.
-    pub(super) fn is_certain(&self) -> bool {
+    /// Whether the node is running and none of its replicas may have lost data.
+    pub(super) fn is_intact(&self) -> bool {
         let process = self.process.as_ref();
-        process.is_some_and(|process| process.cores().all(|core| is_certain(&core.reactor)))
+        process
+            .is_some_and(|process| process.cores().all(|core| replicas_are_intact(&core.reactor)))
     }
 
-    /// Whether it would run, and none of its replicas would doubt anything, were it started from what its
-    /// disk holds now.
-    pub(super) fn would_be_certain(&self, out: &Surroundings, shape: &Shape) -> bool {
-        let Ok((superblock, cores)) = self.disk.examine() else { return false };
-        let Ok(kept) = self.disk.kept_map() else { return false };
+    /// Whether a restart from the current disk would succeed, with no replica suspecting data loss.
+    pub(super) fn would_restart_intact(&self, out: &Environment, shape: &Shape) -> bool {
+        let Ok((superblock, cores)) = self.disk.inspect() else { return false };
+        let Ok(kept) = self.disk.stored_map() else { return false };
         let map = kept.as_ref().unwrap_or(&self.first_map);
         let now = self.time(out);
         (0..).map(CoreId).zip(cores).all(|(core, recovered)| {
             let config = self.config(core, now, shape, map, &superblock);
             let reactor = Reactor::new(now, config, recovered);
-            reactor.is_ok_and(|reactor| is_certain(&reactor))
+            reactor.is_ok_and(|reactor| replicas_are_intact(&reactor))
         })
     }
 
-    /// Lets another node's new disk in, durably. Returns whether it counts here from now on.
-    pub(super) fn let_in(
+    /// Durably accepts another node's new disk. Returns whether that succeeded.
+    pub(super) fn readmit_peer(
         &mut self,
-        out: &mut Surroundings,
+        out: &mut Environment,
         node: NodeId,
         incarnation: Incarnation,
     ) -> bool {
-        let Some((process, mut reach)) = self.attentive(out) else { return false };
+        let Some((process, mut reach)) = self.active_process(out) else { return false };
         let peering = &mut process.core(CoreId(0)).peering;
-        let stored = peering.replace(reach.clocks(), node, incarnation, reach.disk);
+        let stored = peering.replace_incarnation(reach.clocks(), node, incarnation, reach.disk);
         process.pump_peering(CoreId(0), &mut reach);
-        process.wake(reach.out, CoreId(0));
+        process.wake(reach.env, CoreId(0));
         stored.is_ok()
     }
 
-    /// Whether its process, or the next one, knows that this disk of another node counts.
-    pub(super) fn counts(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let known = |known: Known| known.incarnation == incarnation && known.generation > 0;
+    /// Whether this node has durably accepted `incarnation` as the replacement disk of `node`.
+    pub(super) fn has_readmitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        let known = |known: Accepted| known.incarnation == incarnation && known.generation > 0;
         stored(&self.disk).known(node).is_some_and(known)
     }
 
-    /// It joins, or returns with a blank disk: this is what it is told before it formats that.
-    pub(super) fn is_told(&mut self, map: ShardMap) {
+    /// Gives a stopped node the map with which it joins, or rejoins with a blank disk.
+    pub(super) fn set_join_map(&mut self, map: ShardMap) {
         assert!(self.process.is_none(), "{} runs", self.id);
-        (self.first_map, self.was_told, self.standing) = (map, true, Standing::Member);
+        (self.first_map, self.has_joined, self.membership) = (map, true, Membership::Member);
     }
 
-    /// Has the next start format the blank disk as this node, with this map.
-    pub(super) fn enrol(&mut self, identity: Identity, map: ShardMap) {
-        (self.identity, self.first_map, self.was_told) =
+    /// Sets the identity and map with which the next start formats the blank disk.
+    pub(super) fn set_identity(&mut self, identity: Identity, map: ShardMap) {
+        (self.identity, self.first_map, self.has_joined) =
             (identity, map, identity.founding.is_none());
     }
 
-    /// A copy of its data directory, as a snapshot of the volume would have it.
-    pub(super) fn copy_disk(&self) -> Unmounted {
-        self.directory(self.disk.copy())
+    /// Copies the node's data directory, like a volume snapshot.
+    pub(super) fn copy_disk(&self) -> UnmountedDisk {
+        self.unmounted_disk(self.disk.copy())
     }
 
-    /// Takes its data directory away, and leaves a blank one.
-    pub(super) fn unmount(&mut self) -> Unmounted {
+    /// Detaches the node's data directory, and leaves a blank one.
+    pub(super) fn unmount(&mut self) -> UnmountedDisk {
         let files = self.disk.mount(Files::default());
-        self.directory(files)
+        self.unmounted_disk(files)
     }
 
-    fn directory(&self, files: Files) -> Unmounted {
-        Unmounted {
+    fn unmounted_disk(&self, files: Files) -> UnmountedDisk {
+        UnmountedDisk {
             files,
             identity: self.identity,
             first_map: self.first_map.clone(),
-            was_told: self.was_told,
+            has_joined: self.has_joined,
         }
     }
 
-    /// Gives it that directory back. The one that it had meanwhile is lost.
+    /// Reattaches a data directory, and discards the current one.
     pub(super) fn remount(
         &mut self,
-        Unmounted { files, identity, first_map, was_told }: Unmounted,
+        UnmountedDisk { files, identity, first_map, has_joined }: UnmountedDisk,
     ) {
         self.disk.mount(files);
-        (self.identity, self.first_map, self.was_told) = (identity, first_map, was_told);
+        (self.identity, self.first_map, self.has_joined) = (identity, first_map, has_joined);
     }
 
-    /// It was removed: its process ends, and there will be no other.
-    pub(super) fn retire(&mut self, out: &mut Surroundings) {
+    /// Stops a removed node permanently.
+    pub(super) fn retire(&mut self, out: &mut Environment) {
         self.kill(out);
-        self.standing = Standing::Retired;
+        self.membership = Membership::Retired;
     }
 
-    /// The process of that life, if it runs.
-    fn alive(&mut self, life: Life) -> Option<&mut Process> {
-        self.process.as_mut().filter(|process| process.life == life)
+    /// Returns the running process if its ID is `life`.
+    fn process_with_id(&mut self, life: Pid) -> Option<&mut Process> {
+        self.process.as_mut().filter(|process| process.id == life)
     }
 
-    /// Its process dies, if it runs. Returns whether it did.
-    pub(super) fn kill(&mut self, out: &mut Surroundings) -> bool {
-        if let Some(seeker) = self.seeker.take() {
-            seeker.end(out);
+    /// Kills the node's process, and returns whether one was running.
+    pub(super) fn kill(&mut self, out: &mut Environment) -> bool {
+        if let Some(seeker) = self.bootstrapper.take() {
+            seeker.close_all(out);
         }
         let Some(process) = self.process.take() else { return false };
-        self.disk.kill();
-        for (wire, side) in process.all_wires() {
+        self.disk.crash_process();
+        for (wire, side) in process.connections() {
             out.network.close_abruptly(out.now, wire, side);
         }
         true
     }
 
-    /// The machine loses its power, whether a process runs or not. Returns what the disk lost.
-    pub(super) fn lose_power(&mut self, out: &mut Surroundings) -> Lost {
+    /// Cuts the machine's power, and returns what the disk lost.
+    pub(super) fn lose_power(&mut self, out: &mut Environment) -> PowerLossDamage {
         self.powered = false;
         if let Some(process) = self.process.take() {
-            for (wire, side) in process.all_wires() {
-                out.network.darken(wire, side);
+            for (wire, side) in process.connections() {
+                out.network.close_silently(wire, side);
             }
         }
         self.disk.power_loss()
     }
 
-    /// The process stands still from now on. Returns whether it ran before.
-    pub(super) fn pause(&mut self) -> Option<Life> {
+    /// Pauses the process. Returns its ID, unless it was already paused or stopped.
+    pub(super) fn pause(&mut self) -> Option<Pid> {
         let process = self.process.as_mut()?;
-        process.pause().then_some(process.life)
+        process.pause().then_some(process.id)
     }
 
-    /// The process of that life goes on.
-    pub(super) fn resume(&mut self, out: &mut Surroundings, life: Option<Life>) {
+    /// Resumes the paused process, unless `life` identifies a different process.
+    pub(super) fn resume(&mut self, out: &mut Environment, process_id: Option<Pid>) {
         let Self { process: Some(process), id, .. } = self else { return };
-        let meant = life.is_none_or(|life| process.life == life);
+        let meant = process_id.is_none_or(|process_id| process.id == process_id);
         if meant && process.resume(out) {
-            out.trace.say(out.now, || format!("{id} goes on"));
-            let life = process.life;
-            out.plan_in(Micros(1), Event::Tick { node: *id, life });
+            out.trace.log(out.now, || format!("{id} goes on"));
+            let process_id = process.id;
+            out.schedule_in(Micros(1), Event::Tick { node: *id, process_id });
         }
     }
 
-    /// The disk completes what it was asked, and is held no longer.
-    pub(super) fn release_disk(&mut self, out: &mut Surroundings) {
-        self.disk.hold(false);
-        plan_disk(self.id, &self.disk, out);
+    /// Resumes a stalled disk.
+    pub(super) fn resume_disk(&mut self, out: &mut Environment) {
+        self.disk.set_stalled(false);
+        schedule_disk(self.id, &self.disk, out);
     }
 
-    /// A core takes a turn. Returns what became of it.
-    pub(super) fn turn(&mut self, out: &mut Surroundings, life: Life, core: CoreId) -> Turned {
-        // An earlier life's turn: this one may not even have such a core.
-        let Some(process) = self.alive(life) else { return Turned::Nothing };
-        process.core(core).waking = false;
-        let Some((process, mut reach)) = self.attentive(out) else { return Turned::Nothing };
+    /// Runs one event-loop turn of a core.
+    pub(super) fn turn(&mut self, out: &mut Environment, life: Pid, core: CoreId) -> TurnEnd {
+        // Ignore a turn scheduled for an earlier process, since the current one may not even have this core.
+        let Some(process) = self.process_with_id(life) else { return TurnEnd::Idle };
+        process.core(core).is_turn_scheduled = false;
+        let Some((process, mut reach)) = self.active_process(out) else { return TurnEnd::Idle };
         let disk_due = reach.disk.deadline();
-        let turned = process.turn(core, &mut reach);
-        if turned != Turned::Nothing || self.disk.deadline() != disk_due {
-            plan_disk(self.id, &self.disk, out);
+        let turned = process.run_turn(core, &mut reach);
+        if turned != TurnEnd::Idle || self.disk.deadline() != disk_due {
+            schedule_disk(self.id, &self.disk, out);
         }
         turned
     }
 
-    /// A letter from another core arrives.
-    pub(super) fn letter(
+    /// Delivers a message from another core.
+    pub(super) fn deliver_to_core(
         &mut self,
-        out: &mut Surroundings,
-        life: Life,
+        out: &mut Environment,
+        life: Pid,
         core: CoreId,
-        letter: Letter,
+        letter: Queued,
     ) {
-        if let Some(process) = self.alive(life) {
-            process.give(out, core, letter);
+        if let Some(process) = self.process_with_id(life) {
+            process.push(out, core, letter);
         }
     }
 
-    /// The process looks at its clock.
-    pub(super) fn tick(&mut self, out: &mut Surroundings, life: Life) {
-        let attentive = self.attentive(out).filter(|(process, _)| process.life == life);
+    /// Runs the process's periodic timer, and schedules the next tick.
+    pub(super) fn tick(&mut self, out: &mut Environment, process_id: Pid) {
+        let attentive = self.active_process(out).filter(|(process, _)| process.id == process_id);
         let Some((process, mut reach)) = attentive else { return };
         let disk_due = reach.disk.deadline();
         let next = process.tick(&mut reach);
         if self.disk.deadline() != disk_due {
-            plan_disk(self.id, &self.disk, out);
+            schedule_disk(self.id, &self.disk, out);
         }
-        let at = self.clock.when(next).max(out.now + Micros(1));
-        out.schedule.plan(at, Event::Tick { node: self.id, life });
+        let at = self.clock.true_time_of(next).max(out.now + Micros(1));
+        out.schedule.push(at, Event::Tick { node: self.id, process_id });
     }
 
-    /// The disk is done with something. Returns whether the process died of it.
-    pub(super) fn disk_done(&mut self, out: &mut Surroundings, at: Time) -> bool {
+    /// Delivers completed disk operations. Returns whether a write error killed the process.
+    pub(super) fn poll_disk(&mut self, out: &mut Environment, at: Time) -> bool {
         if self.disk.deadline() != Some(at) {
             return false;
         }
         while let Some((core, done)) = self.disk.poll(out.now) {
-            if done == Done::WriteFailed {
+            if done == Output::WriteFailed {
                 return self.kill(out);
             }
             if let Some(process) = &mut self.process {
-                process.give(out, core, Letter::Disk(done));
+                process.push(out, core, Queued::Disk(done));
             }
         }
-        plan_disk(self.id, &self.disk, out);
+        schedule_disk(self.id, &self.disk, out);
         false
     }
 
-    /// Something arrives from the network.
-    pub(super) fn deliver(&mut self, out: &mut Surroundings, delivery: Delivery) {
+    /// Delivers a packet from the network.
+    pub(super) fn deliver(&mut self, out: &mut Environment, delivery: Delivery) {
         let Delivery { wire, side, packet, .. } = delivery;
         if !self.powered {
-            return out.network.darken(wire, side);
+            return out.network.close_silently(wire, side);
         }
-        if let Some(seeker) = &mut self.seeker {
+        if let Some(seeker) = &mut self.bootstrapper {
             return seeker.receive(out, wire, side, &packet);
         }
         let Some(process) = &mut self.process else { return out.close(wire, side) };
-        if let Packet::Call(port) = packet {
+        if let Packet::Connect(port) = packet {
             process.accept(out, wire, port);
         } else if !process.receive(out, wire, &packet) {
             out.close(wire, side);
@@ -465,7 +467,7 @@ impl Node {
 
 fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::Settings {
     let ReactorConfig { cluster, node, incarnation, core, smp, election_timeout, .. } = *config;
-    let resp_address = Some(Port::Redis.of(machine.id));
+    let resp_address = Some(Port::Redis.address(machine.id));
     sunstar_peering::Settings {
         cluster,
         node,
@@ -480,14 +482,14 @@ fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::
     }
 }
 
-fn is_certain(reactor: &Reactor) -> bool {
-    reactor.replicas().all(|replica| replica.certain)
+fn replicas_are_intact(reactor: &Reactor) -> bool {
+    reactor.replicas().all(|replica| replica.is_intact)
 }
 
-/// Has the disk looked at when it is done with something.
-fn plan_disk(node: NodeId, disk: &Disk, out: &mut Surroundings) {
+/// Schedules an event for the disk's next completion.
+fn schedule_disk(node: NodeId, disk: &Disk, out: &mut Environment) {
     if let Some(at) = disk.deadline() {
-        out.schedule.plan(at.max(out.now), Event::Disk { node, at });
+        out.schedule.push(at.max(out.now), Event::DiskCompletion { node, at });
     }
 }
 
@@ -497,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_of_an_earlier_life_means_nothing_to_one_with_fewer_cores() {
+    fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
         let mut shape = Shape::small(1, 1);
         shape.cores = vec![3];
@@ -509,16 +511,16 @@ mod tests {
         };
         step_until(&mut world, &|node| node.process.is_some());
         let late = world.now() + Micros::from_secs(1);
-        let World { nodes, out, .. } = &mut world;
+        let World { nodes, env, .. } = &mut world;
         let node = nodes.get_mut(&id).expect("the only one");
         let process = node.process.as_mut().expect("it runs");
         process.core(CoreId(2)).busy_until = late;
-        process.wake(out, CoreId(2));
-        let earlier = process.life;
-        node.set_smp(1, false);
+        process.wake(env, CoreId(2));
+        let earlier = process.id;
+        node.set_core_count(1, false);
         world.kill(id);
         world.restart_in(Micros(1), id);
-        let runs_anew = |process: &Process| process.life != earlier && process.smp() == 1;
+        let runs_anew = |process: &Process| process.id != earlier && process.core_count() == 1;
         step_until(&mut world, &|node| node.process.as_ref().is_some_and(runs_anew));
         assert!(world.now() < late, "the turn is still to come");
         while world.now() <= late {

@@ -1,25 +1,25 @@
-//! What travels between processes.
+//! The packets and ports of the simulated network.
 //!
 //! Connections carry the bytes that the real programs exchange, in pieces of any length.
 
 use sunstar_base::NodeId;
 
-/// What travels on a connection, in order.
+/// A unit of data or control on a connection. Packets arrive in order.
 #[derive(Clone, Debug)]
 pub(super) enum Packet {
-    /// The first to the one who is called.
-    Call(Port),
-    /// The system at the other end has accepted the call.
+    /// The connection request, like TCP's SYN.
+    Connect(Port),
+    /// The remote kernel has accepted the connection.
     Accepted,
-    /// Any part of the stream.
+    /// An arbitrary chunk of the connection's byte stream.
     Bytes(Vec<u8>),
-    /// What a reactor sends to a peer in one turn: whole frames, so a harsh link can lose them.
+    /// A reactor's messages to a peer from one event-loop turn. They are whole frames, so a lossy link can drop them.
     Batch(Vec<u8>),
     /// Nothing follows: the connection is closed or broken.
-    End,
+    Closed,
 }
 
-/// Where a node listens.
+/// The ports on which a node listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Port {
     Client = 7000,
@@ -29,11 +29,11 @@ pub(super) enum Port {
 
 impl Port {
     /// The address of this port of `node`.
-    pub(super) fn of(self, node: NodeId) -> String {
+    pub(super) fn address(self, node: NodeId) -> String {
         format!("{node}:{}", self as u16)
     }
 
-    /// The inverse of [`of`](Self::of).
+    /// Parses an address made by [`address`](Self::address).
     pub(super) fn resolve(address: &str) -> Option<(NodeId, Self)> {
         let (host, number) = address.split_once(':')?;
         let mut ports = [Self::Client, Self::Peer, Self::Redis].into_iter();
@@ -42,18 +42,18 @@ impl Port {
 }
 
 impl Packet {
-    /// A few words, for traces.
+    /// Returns the packet's kind, for traces.
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Call(_) => "call",
+            Self::Connect(_) => "call",
             Self::Accepted => "accepted",
             Self::Bytes(_) => "bytes",
             Self::Batch(_) => "batch",
-            Self::End => "end",
+            Self::Closed => "end",
         }
     }
 
-    /// The bytes that it carries.
+    /// Returns the packet's payload.
     pub(super) fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) | Self::Batch(bytes) => bytes,

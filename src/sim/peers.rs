@@ -1,60 +1,60 @@
 //! Drives a core's [`Peering`](sunstar_peering::Peering), which makes every decision about other nodes.
 
 use sunstar_base::CoreId;
-use sunstar_peering::{Incarnations, Output, Reached, Store};
+use sunstar_peering::{Incarnations, Output, ReachedNode, Store};
 use sunstar_reactor::{Input, PeerSend};
 
 use super::disk::{Disk, FileName};
-use super::letter::Letter;
+use super::letter::Queued;
 use super::packet::Packet;
 use super::process::Process;
 use super::sockets::Role;
-use super::turn::Reach;
+use super::turn::IoContext;
 
 impl Process {
-    /// Performs the peering's outputs. This follows every call that changes it.
-    pub(super) fn pump_peering(&mut self, core: CoreId, reach: &mut Reach<'_>) {
+    /// Performs the outputs of the core's `Peering`. Must be called after every change to it.
+    pub(super) fn pump_peering(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
         let (me, now) = (self.node, reach.now);
         while let Some(output) = self.core(core).peering.poll() {
-            let out = &mut *reach.out;
+            let out = &mut *reach.env;
             match output {
                 Output::Dial(dial, address) => {
                     let wire = self.dial(out, core, &address, Role::Peering);
-                    self.core(core).peering.dialled(now, dial, Some(wire));
+                    self.core(core).peering.handle_dial(now, dial, Some(wire));
                 }
                 Output::Send(wire, bytes) => {
-                    self.sent.peering.add(&bytes);
+                    self.sent_traffic.peering.add(&bytes);
                     self.send_bytes(out, wire, &bytes);
                 }
                 Output::Close(wire, ending) => {
-                    out.trace.say(out.now, || format!("{me} closes {wire:?}: {ending}"));
-                    self.hang_up(out, wire);
+                    out.trace.log(out.now, || format!("{me} closes {wire:?}: {ending}"));
+                    self.drop_socket(out, wire);
                 }
                 Output::Broadcast(news) => {
-                    out.trace.say(out.now, || format!("{me} announces {news:?}"));
-                    for other in (0..self.smp()).map(CoreId).filter(|&other| other != core) {
-                        out.post(self.place(other), Letter::News(news.clone()));
+                    out.trace.log(out.now, || format!("{me} announces {news:?}"));
+                    for other in (0..self.core_count()).map(CoreId).filter(|&other| other != core) {
+                        out.post(self.address(other), Queued::PeerUpdate(news.clone()));
                     }
                 }
-                Output::NodeUp(Reached { node, incarnation, first, smp }) => {
-                    self.core(core).step(now, Input::NodeUp { node, incarnation, first, smp });
+                Output::NodeUp(ReachedNode { node, incarnation, is_first, smp }) => {
+                    self.core(core).step(now, Input::NodeUp { node, incarnation, is_first, smp });
                 }
                 Output::NodeDown(node) => {
                     self.core(core).step(now, Input::NodeDown { node });
                 }
                 Output::LinkReset(peer) => self.core(core).step(now, Input::PeerLinkReset { peer }),
-                Output::MapTold(epoch, bytes) => {
-                    self.core(core).step(now, Input::MapTold { epoch, bytes: &bytes });
+                Output::MapReceived(epoch, bytes) => {
+                    self.core(core).step(now, Input::MapReceived { epoch, bytes: &bytes });
                 }
-                Output::Rival(rival) => self.rival = Some(rival),
+                Output::RivalCluster(rival) => self.conflict = Some(rival),
             }
         }
     }
 
-    pub(super) fn send_to_peer(&mut self, core: CoreId, reach: &mut Reach<'_>, send: PeerSend) {
-        self.sent.batches.add(&send.bytes);
+    pub(super) fn send_to_peer(&mut self, core: CoreId, reach: &mut IoContext<'_>, send: PeerSend) {
+        self.sent_traffic.batches.add(&send.bytes);
         if let Some((wire, bytes)) = self.core(core).peering.route(reach.now, send.to, send.bytes) {
-            self.send(reach.out, wire, Packet::Batch(bytes));
+            self.send(reach.env, wire, Packet::Batch(bytes));
         }
         self.pump_peering(core, reach);
     }
@@ -65,15 +65,15 @@ impl Store for Disk {
         if self.is_full() {
             return false;
         }
-        self.put(FileName::Peers, text.as_bytes());
+        self.write_root_file(FileName::Peers, text.as_bytes());
         self.sync_root();
         true
     }
 }
 
-/// The incarnations that a node has accepted.
+/// Reads the peer incarnations that a node has accepted from its disk.
 pub(super) fn stored(disk: &Disk) -> Incarnations {
-    let bytes = disk.get(FileName::Peers).unwrap_or_default();
+    let bytes = disk.read_root_file(FileName::Peers).unwrap_or_default();
     let text = String::from_utf8(bytes).expect("written as text");
     Incarnations::parse(&text).expect("as it was written")
 }

@@ -1,8 +1,8 @@
-//! What a seed chooses for its run: the cluster, its clients, and how long it storms.
+//! Derives a run's configuration from its seed: the cluster, the clients and the length of the fault phase.
 //!
-//! Everything is small, so that much happens in little time: segments fill within seconds, so that logs
-//! are recycled, snapshots made and followers sent them; memory holds a few entries, so that old ones are
-//! read back; clients lose patience within seconds.
+//! Everything is small, so that much happens in little time: segments fill within seconds, so that logs are recycled,
+//! snapshots made and followers sent them; memory holds a few entries, so that old ones are read back; clients time out
+//! within seconds.
 
 use std::fmt;
 
@@ -11,88 +11,97 @@ use sunstar_client::Options;
 use sunstar_kv::Limits;
 use sunstar_raft::Lease;
 
-use super::gateway::Gateways;
+use super::gateway::GatewayConfig;
 use super::shape::Shape;
 use super::siege::Siege;
-use super::workload::Habits;
+use super::workload::Workload;
 
-/// What a seed chooses for its run.
+/// A run's configuration, derived from its seed.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) shape: Shape,
-    pub(super) habits: Habits,
-    /// Without clients, unless there are `gateways`.
-    pub(super) redis_habits: Habits,
-    pub(super) gateways: Option<Gateways>,
-    /// How clients behave; each has a seed of its own.
+    pub(super) workload: Workload,
+    /// The Redis clients' workload. It has no clients unless `gateways` is set.
+    pub(super) redis_load: Workload,
+    pub(super) gateways: Option<GatewayConfig>,
+    /// The native clients' options. Each client gets its own seed.
     pub(super) options: Options,
-    /// So long there are faults.
-    pub(super) stormy: Micros,
-    /// So long a client lives, on average.
+    /// How long faults are injected.
+    pub(super) duration: Micros,
+    /// The mean lifetime of a client.
     pub(super) lifetime: Micros,
-    /// So long the cluster keeps to its first version, if it does.
+    /// How long the cluster stays at its first version, in runs that test an upgrade.
     pub(super) upgrade_after: Option<Micros>,
 }
 
-/// Commands of a run, about: what its time is spent on.
-const COMMANDS: std::ops::Range<u64> = 300..2_500;
+/// The approximate number of commands per run, which dominates the run's cost.
+const COMMANDS_PER_RUN: std::ops::Range<u64> = 300..2_500;
 
-/// Pauses between the pipelines of all Redis clients of a run, about.
+/// The approximate total number of pauses between Redis pipelines in a run.
 const PIPELINE_PAUSES: u64 = 100;
 
-/// How long a change of the shard map takes in a long run of them, about and at most.
-const CHANGE: Micros = Micros::from_millis(400);
-const CHANGE_MAX: Micros = Micros::from_secs(20);
+/// The typical and maximum duration of one shard map change in a run with many of them.
+const MAP_CHANGE_TIME: Micros = Micros::from_millis(400);
+const MAP_CHANGE_TIME_MAX: Micros = Micros::from_secs(20);
 
-/// Instructions in which a script can exhaust its memory. That takes every replica a tenth of a second, so only one
-/// of so many runs allows them.
-pub(super) const AMPLE_WORK: u64 = 50_000_000;
-const AMPLE_WORK_IN: u8 = 32;
+/// An instruction limit high enough for a script to exhaust its memory. That costs every replica a tenth of a second,
+/// so only one in `HIGH_WORK_ONE_IN` runs uses it.
+pub(super) const HIGH_WORK_LIMIT: u64 = 50_000_000;
+const HIGH_WORK_ONE_IN: u8 = 32;
 
-/// Instructions that the clients of collections need.
-const COLLECTIONS_WORK: u64 = 3_000_000;
+/// The instruction limit that the clients which test collections need.
+const COLLECTIONS_WORK_LIMIT: u64 = 3_000_000;
 
-/// One of so many runs has little memory, if its values are small and it has allowances from the start.
-const LITTLE_MEMORY_IN: u8 = 3;
+/// The odds that a run has little memory, if its values are small and it starts at the newest cluster version.
+const LOW_MEMORY_ONE_IN: u8 = 3;
 
-/// One of so many runs with forwarded Redis clients gathers its slots.
-const GATHERS_IN: u8 = 4;
+/// The odds that a run with forwarding gateways starts with its slots in one group.
+const SINGLE_OWNER_ONE_IN: u8 = 4;
 
-/// One of so many runs tells its cores that they are short of CPU time, so that they begin rounds on a beat.
-const SHORT_OF_CPU_IN: u8 = 4;
+/// One run in this many reports CPU contention to its cores, which makes them pace their replication rounds.
+const CPU_WAIT_ONE_IN: u8 = 4;
 
 impl Plan {
-    /// What `seed` chooses.
-    pub(super) fn of(seed: u64) -> Self {
+    pub(super) fn from_seed(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x70_6c61_6e00);
-        let mut shape = shape(&mut random);
-        shape.lanes = lanes(seed);
-        let mut habits = Habits::choose(&mut random, &shape.map());
-        shape.segment_bytes = segment_bytes(&mut random, &habits);
-        let stormy = Micros::from_secs(random.u64(15..60));
-        habits.pause_us = stormy.0 * habits.clients as u64 / random.u64(COMMANDS);
+        let mut shape = random_shape(&mut random);
+        shape.lanes = random_lane_count(seed);
+        let mut habits = Workload::random(&mut random, &shape.map());
+        shape.segment_bytes = random_segment_bytes(&mut random, &habits);
+        let duration = Micros::from_secs(random.u64(15..60));
+        habits.pause_us = duration.0 * habits.clients as u64 / random.u64(COMMANDS_PER_RUN);
         let lifetime = Micros::from_secs(random.u64(5..60));
-        let options = options(&mut random, shape.election_timeout);
-        let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * stormy.0)));
-        let (redis_habits, gateways) = redis(&mut random, &habits, stormy);
-        shape.limits = limits(seed, gateways.is_some());
-        if upgrade_after.is_none() && habits.value_max < 1_000 {
+        let options = client_options(&mut random, shape.election_timeout);
+        let upgrade_after = (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * duration.0)));
+        let (redis_load, gateways) = redis(&mut random, &habits, duration);
+        shape.limits = random_limits(seed, gateways.is_some());
+        if upgrade_after.is_none() && habits.value_bytes_max < 1_000 {
             maybe_shrink_memory(&mut shape, &mut random);
         }
-        shape.gathers = gateways.is_some_and(|it| it.forward) && random.u8(..GATHERS_IN) == 0;
-        if random.u8(..SHORT_OF_CPU_IN) == 0 {
+        shape.gathers_slots =
+            gateways.is_some_and(|it| it.forward) && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
+        if random.u8(..CPU_WAIT_ONE_IN) == 0 {
             shape.cpu_wait = Micros::from_millis(1);
         }
         if random.bool() {
             shape.free_bytes = 1 << 40;
         }
-        Self { shape, habits, redis_habits, gateways, options, stormy, lifetime, upgrade_after }
+        Self {
+            shape,
+            workload: habits,
+            redis_load,
+            gateways,
+            options,
+            duration,
+            lifetime,
+            upgrade_after,
+        }
     }
 
-    /// What `seed` chooses for a siege: enough nodes for a fault to spare some groups.
-    pub(super) fn of_siege(seed: u64, kind: Siege) -> Self {
+    /// Derives the plan of a lasting-fault run, with enough nodes that some groups are unaffected.
+    pub(super) fn for_lasting_fault(seed: u64, kind: Siege) -> Self {
         let mut random = fastrand::Rng::with_seed(seed ^ 0x73_6965_6765);
-        let mut shape = shape(&mut random);
+        let mut shape = random_shape(&mut random);
         let (nodes, groups) = match kind {
             Siege::Laggard if random.u32(..4) == 0 => (20, 60),
             Siege::Laggard | Siege::Loss => (8, 8),
@@ -101,75 +110,77 @@ impl Plan {
             _ => (7, 7),
         };
         shape.cores = shape.cores.iter().copied().cycle().take(nodes).collect();
-        (shape.groups, shape.lanes) = (groups, lanes(seed));
-        (shape.segment_bytes, shape.harsh_links) = (2 << 20, false);
-        let mut habits = Habits::choose(&mut random, &shape.map());
-        let stormy = Micros::from_secs(random.u64(20..30));
-        habits.pause_us = stormy.0 * habits.clients as u64 / COMMANDS.start;
-        let mut options = options(&mut random, shape.election_timeout);
+        (shape.groups, shape.lanes) = (groups, random_lane_count(seed));
+        (shape.segment_bytes, shape.lossy_links) = (2 << 20, false);
+        let mut workload = Workload::random(&mut random, &shape.map());
+        let duration = Micros::from_secs(random.u64(20..30));
+        workload.pause_us = duration.0 * workload.clients as u64 / COMMANDS_PER_RUN.start;
+        let mut options = client_options(&mut random, shape.election_timeout);
         (options.request_timeout, options.connect_timeout) =
             (shape.election_timeout, shape.election_timeout);
-        // A write in doubt stays with the group that was asked, whatever becomes of that one.
+        // Keep the timeout short: a write of unknown outcome is retried only at the same group, even if that group is lost.
         options.operation_timeout = Micros::from_secs(4);
-        let (redis_habits, gateways) = redis(&mut random, &habits, stormy);
-        shape.limits = limits(seed, gateways.is_some());
+        let (redis_load, gateways) = redis(&mut random, &workload, duration);
+        shape.limits = random_limits(seed, gateways.is_some());
         if kind == Siege::Memory {
-            // The witness of litter sets thousands of keys in one transaction.
+            // The probe of expired-key removal sets thousands of keys in one transaction.
             shape.limits = Limits { work_max: 16_000_000, ..shape.limits };
             set_reply_max(&mut shape.limits, 64 << 10);
             shape.limits.slice_work = shape.limits.slice_work.max(10_000);
         }
         Self {
             shape,
-            habits,
-            redis_habits,
+            workload,
+            redis_load,
             gateways,
             options,
-            stormy,
-            lifetime: stormy,
+            duration,
+            lifetime: duration,
             upgrade_after: None,
         }
     }
 
-    /// Gives it all that the first spreading needs: one owner, idle groups, and pipelines that are ordered.
-    pub(super) fn make_spreading(&mut self) {
+    /// Configures the run to test the first spreading of slots: one owner, idle groups and ordered pipelines.
+    pub(super) fn enable_spreading(&mut self) {
         self.shape.cores.truncate(3);
-        (self.shape.groups, self.shape.gathers) = (self.shape.groups.max(2), true);
+        (self.shape.groups, self.shape.gathers_slots) = (self.shape.groups.max(2), true);
         self.add_plain_clients();
     }
 
-    /// Spreads the slots over so many groups from the start, for plain Redis clients.
+    /// Spreads the slots over `groups` groups from the start, and adds non-cluster Redis clients.
     pub(super) fn spread_over(&mut self, groups: u32) {
-        (self.shape.groups, self.shape.gathers) = (groups, false);
+        (self.shape.groups, self.shape.gathers_slots) = (groups, false);
         self.add_plain_clients();
     }
 
     fn add_plain_clients(&mut self) {
-        let patience = self.gateways.map_or(Micros::from_secs(4), |it| it.patience);
-        (self.gateways, self.upgrade_after) = (Some(Gateways { forward: true, patience }), None);
-        self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK);
-        self.stormy = Micros::from_secs(15);
-        self.redis_habits = self.habits.for_redis(2, 2 * self.stormy.0 / PIPELINE_PAUSES);
+        let timeout = self.gateways.map_or(Micros::from_secs(4), |it| it.timeout);
+        (self.gateways, self.upgrade_after) =
+            (Some(GatewayConfig { forward: true, timeout }), None);
+        self.shape.limits.work_max = self.shape.limits.work_max.max(COLLECTIONS_WORK_LIMIT);
+        self.duration = Micros::from_secs(15);
+        self.redis_load = self.workload.for_redis(2, 2 * self.duration.0 / PIPELINE_PAUSES);
     }
 
-    /// Gives it nodes to spare, and time for many steps.
+    /// Adds spare nodes, and enough time for many automatic steps.
     pub(super) fn make_supervised(&mut self) {
         self.shape.cores = self.shape.cores.iter().copied().cycle().take(6).collect();
-        (self.shape.groups, self.stormy) = (self.shape.groups.max(2), Micros::from_secs(60));
+        (self.shape.groups, self.duration) = (self.shape.groups.max(2), Micros::from_secs(60));
     }
 
-    /// Makes it long enough for so many changes of the shard map, and as large as they need it.
-    pub(super) fn stretch(&mut self, changes: u64) {
+    /// Makes the run long and large enough for `changes` shard map changes.
+    pub(super) fn extend_for_map_changes(&mut self, changes: u64) {
         self.shape.groups = self.shape.groups.max(2);
-        self.stormy = Micros(changes * CHANGE_MAX.0);
-        let expected = changes * CHANGE.0;
-        self.habits.pause_us = expected * self.habits.clients as u64 / (COMMANDS.end + 3 * changes);
-        self.redis_habits.pause_us =
-            expected * self.redis_habits.clients as u64 / (PIPELINE_PAUSES + changes);
+        self.duration = Micros(changes * MAP_CHANGE_TIME_MAX.0);
+        let expected = changes * MAP_CHANGE_TIME.0;
+        self.workload.pause_us =
+            expected * self.workload.clients as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
+        self.redis_load.pause_us =
+            expected * self.redis_load.clients as u64 / (PIPELINE_PAUSES + changes);
     }
 }
 
-fn shape(random: &mut fastrand::Rng) -> Shape {
+fn random_shape(random: &mut fastrand::Rng) -> Shape {
     let nodes = if random.u32(0..4) == 0 { 5 } else { 3 };
     let groups = random.u32(1..=4);
     let election_timeout = Micros::from_millis(random.u64(3..=10) * 100);
@@ -181,17 +192,17 @@ fn shape(random: &mut fastrand::Rng) -> Shape {
     shape.lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
     shape.live_segments_max = random.usize(2..6);
     shape.entries_memory_max = 16 << (10 + random.u32(0..6));
-    shape.harsh_links = random.u32(0..4) == 0;
-    shape.piece_bytes = 64 << random.u32(0..13);
+    shape.lossy_links = random.u32(0..4) == 0;
+    shape.chunk_bytes = 64 << random.u32(0..13);
     shape
 }
 
-/// Small enough for trials to reach, and large enough for all that other clients send. In half of the runs a slice
-/// ends within an ordinary frame.
-fn limits(seed: u64, has_collections: bool) -> Limits {
+/// Picks per-command limits that limit tests can reach but other clients do not. In half of the runs, even an ordinary
+/// frame takes more than one time slice.
+fn random_limits(seed: u64, has_collections: bool) -> Limits {
     let mut random = fastrand::Rng::with_seed(seed ^ 0x6c69_6d69_7473);
-    let is_ample = random.u8(..AMPLE_WORK_IN) == 0;
-    let work_min = if has_collections { COLLECTIONS_WORK } else { 200_000 };
+    let is_ample = random.u8(..HIGH_WORK_ONE_IN) == 0;
+    let work_min = if has_collections { COLLECTIONS_WORK_LIMIT } else { 200_000 };
     let slice_bits = if is_ample {
         15..20
     } else if random.bool() {
@@ -200,13 +211,13 @@ fn limits(seed: u64, has_collections: bool) -> Limits {
         10..20
     };
     let mut limits = Limits {
-        work_max: if is_ample { AMPLE_WORK } else { work_min + random.u64(..200_000) },
+        work_max: if is_ample { HIGH_WORK_LIMIT } else { work_min + random.u64(..200_000) },
         reply_max: 16 << random.u32(10..13),
         journal_max: 1 << random.u32(10..24),
-        reserve_min: 1 << random.u32(12..17),
+        reserve_bytes_min: 1 << random.u32(12..17),
         slice_work: 1 << random.u32(slice_bits),
-        // In half of the runs ordinary replies are fetched in pieces.
-        inline_reply_max: if random.bool() { 64 << random.u32(..6) } else { usize::MAX },
+        // In half of the runs, the inline limit is so low that even ordinary replies are fetched in chunks.
+        inline_reply_bytes_max: if random.bool() { 64 << random.u32(..6) } else { usize::MAX },
         long_reply_max: 0,
     };
     let reply_max = limits.reply_max;
@@ -214,50 +225,50 @@ fn limits(seed: u64, has_collections: bool) -> Limits {
     limits
 }
 
-/// Trials expect one limit, whichever way a reply travels.
+/// Sets the same size limit for inline and chunked replies, as the limit tests expect.
 fn set_reply_max(limits: &mut Limits, bytes: usize) {
     (limits.reply_max, limits.long_reply_max) = (bytes, bytes);
-    limits.inline_reply_max = limits.inline_reply_max.min(bytes);
+    limits.inline_reply_bytes_max = limits.inline_reply_bytes_max.min(bytes);
 }
 
 fn maybe_shrink_memory(shape: &mut Shape, random: &mut fastrand::Rng) {
-    if random.u8(..LITTLE_MEMORY_IN) == 0 {
+    if random.u8(..LOW_MEMORY_ONE_IN) == 0 {
         shape.memory_max = random.u64(512..768) << 10;
         set_reply_max(&mut shape.limits, 16 << 10);
-        // The pieces of a slot that holds all of that must fit into a segment.
-        shape.piece_bytes = shape.piece_bytes.min(16 << 10);
+        // The migration chunks of a slot that fills the whole memory must fit into a log segment.
+        shape.chunk_bytes = shape.chunk_bytes.min(16 << 10);
     }
 }
 
-/// Half of the runs have Redis clients.
+/// Picks the Redis workload and gateway settings. Half of the runs have Redis clients.
 fn redis(
     random: &mut fastrand::Rng,
-    habits: &Habits,
+    habits: &Workload,
     stormy: Micros,
-) -> (Habits, Option<Gateways>) {
+) -> (Workload, Option<GatewayConfig>) {
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
     let gateways =
-        Gateways { forward: random.bool(), patience: Micros::from_secs(random.u64(1..=4)) };
+        GatewayConfig { forward: random.bool(), timeout: Micros::from_secs(random.u64(1..=4)) };
     (
         habits.for_redis(clients, stormy.0 * clients as u64 / PIPELINE_PAUSES),
         (clients > 0).then_some(gateways),
     )
 }
 
-/// One of three runs has groups with several leaders.
-fn lanes(seed: u64) -> u16 {
+/// Picks the number of lanes. One run in three has multi-leader groups.
+fn random_lane_count(seed: u64) -> u16 {
     [1, 1, 1, 1, 2, 3][fastrand::Rng::with_seed(seed ^ 0x006c_616e_6573).usize(0..6)]
 }
 
-/// Bytes of a log segment. Reactors gather at most half of that into an entry, so only a single frame of these clients
-/// has to fit.
-fn segment_bytes(random: &mut fastrand::Rng, habits: &Habits) -> u64 {
-    let least = if habits.value_max > 1_000 { 2 << 20 } else { 256 << 10 };
+/// Picks the log segment size. Reactors batch at most half a segment into an entry, so only the clients' largest single
+/// frame has to fit.
+fn random_segment_bytes(random: &mut fastrand::Rng, habits: &Workload) -> u64 {
+    let least = if habits.value_bytes_max > 1_000 { 2 << 20 } else { 256 << 10 };
     least << random.u32(0..3)
 }
 
-/// Patience of a few election timeouts, so that each of its limits is met.
-fn options(random: &mut fastrand::Rng, election_timeout: Micros) -> Options {
+/// Picks client options whose timeouts are a few election timeouts long, so that each of them is reached.
+fn client_options(random: &mut fastrand::Rng, election_timeout: Micros) -> Options {
     let times = |count: u64| Micros(election_timeout.0 * count);
     Options {
         operation_timeout: times(random.u64(3..16)),
@@ -271,7 +282,7 @@ fn options(random: &mut fastrand::Rng, election_timeout: Micros) -> Options {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { shape, habits, options, stormy, .. } = self;
+        let Self { shape, workload, options, duration, .. } = self;
         let cores: Vec<String> = shape.cores.iter().map(u16::to_string).collect();
         write!(
             f,
@@ -289,15 +300,15 @@ impl fmt::Display for Plan {
             shape.election_timeout.0 / 1_000,
             if shape.lease.is_some() { "leases" } else { "no leases" },
             shape.segment_bytes >> 10,
-            habits.keys().count(),
-            habits.clients,
-            habits.outstanding_max,
+            workload.keys().count(),
+            workload.clients,
+            workload.outstanding_max,
             options.operation_timeout.0 / 1_000,
-            stormy.0 / 1_000_000,
-            if shape.harsh_links { ", harsh links" } else { "" },
+            duration.0 / 1_000_000,
+            if shape.lossy_links { ", harsh links" } else { "" },
             match self.gateways {
-                Some(_) if shape.gathers => ", forwarded Redis clients, gathered slots",
-                Some(Gateways { forward: true, .. }) => ", forwarded Redis clients",
+                Some(_) if shape.gathers_slots => ", forwarded Redis clients, gathered slots",
+                Some(GatewayConfig { forward: true, .. }) => ", forwarded Redis clients",
                 Some(_) => ", redirected Redis clients",
                 None => "",
             },
@@ -316,10 +327,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_choose_differently_and_the_same_each_time() {
-        let plans: BTreeSet<String> = (0..50).map(|seed| Plan::of(seed).to_string()).collect();
+    fn plans_are_deterministic_and_differ_between_seeds() {
+        let plans: BTreeSet<String> =
+            (0..50).map(|seed| Plan::from_seed(seed).to_string()).collect();
         assert_eq!(plans.len(), 50);
-        assert!((0..50).all(|seed| plans.contains(&Plan::of(seed).to_string())));
+        assert!((0..50).all(|seed| plans.contains(&Plan::from_seed(seed).to_string())));
         let some = |word: &str| plans.iter().filter(|plan| plan.contains(word)).count();
         for word in [
             "3 nodes",

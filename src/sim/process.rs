@@ -1,104 +1,97 @@
 //! A running process of a node: its cores and its sockets.
 //!
-//! It does to the reactors what `io` does: hands them what arrives, in turns, and performs what they ask.
+//! It replaces `io`: it passes inputs to the reactors in event-loop turns, and performs their effects.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Deadlines, Peering, Rival};
+use sunstar_peering::{Deadlines, Peering, RivalCluster};
 use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Transport;
 
-use super::costs::Sent;
-use super::event::{CoreAddress, Event, Life};
-use super::hardware::Intake;
-use super::letter::Letter;
-use super::network::Wire;
+use super::costs::SentTraffic;
+use super::event::{CoreAddress, Event, Pid};
+use super::hardware::InputMeter;
+use super::letter::Queued;
+use super::network::WireId;
 use super::sockets::Socket;
-use super::surroundings::Surroundings;
-use super::turn::Reach;
+use super::surroundings::Environment;
+use super::turn::IoContext;
 
-/// How often a process looks at its clock while it has something to do, and while it has not.
+/// The tick intervals of a busy and of an idle process.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);
 const IDLE_TICK_INTERVAL: Micros = Micros::from_millis(40);
-/// How long a core takes to wake up, at most.
-const WAKING_MAX: u64 = 20;
+/// A core's maximum wake-up latency, in µs.
+const WAKE_MICROS_MAX: u64 = 20;
 
 /// A running process.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the conditions are independent")]
 pub(super) struct Process {
     pub(super) node: NodeId,
-    pub(super) life: Life,
+    pub(super) id: Pid,
     pub(super) incarnation: Incarnation,
     cores: Vec<Core>,
-    pub(super) sockets: VecMap<Wire, Socket>,
-    /// A core did something since the last tick.
-    busy: bool,
-    /// It stands still (SIGSTOP): what arrives waits in its sockets.
+    pub(super) sockets: VecMap<WireId, Socket>,
+    /// Whether any core has done work since the last tick.
+    worked_since_tick: bool,
+    /// Whether the process is paused, as by SIGSTOP. Incoming data waits in its sockets.
     is_paused: bool,
-    /// It dies before it has done so many things more.
-    doom: Option<u32>,
-    /// It was told to stop.
-    pub(super) leaving: bool,
-    /// Too much waits between its cores: none is given a client's command for another.
-    pub(super) mesh_full: bool,
-    pub(super) sent: Sent,
+    /// The number of I/O actions left before an injected crash.
+    crash_countdown: Option<u32>,
+    pub(super) is_shutting_down: bool,
+    /// Whether the queues between cores are full, so that client commands cannot be forwarded.
+    pub(super) core_queues_full: bool,
+    pub(super) sent_traffic: SentTraffic,
     /// See `Shape::free_bytes`.
     pub(super) free_bytes: u64,
     /// This process has formatted its disk.
     pub(super) has_formatted: bool,
-    /// The other cluster to which this process must yield.
-    pub(super) rival: Option<Rival>,
+    /// A conflicting cluster that this process has discovered, and must yield to.
+    pub(super) conflict: Option<RivalCluster>,
 }
 
-/// One core.
+/// One simulated core, with its reactor and inbox.
 pub(super) struct Core {
     pub(super) reactor: Reactor,
-    /// What its next turn takes in.
-    pub(super) inbox: Vec<Letter>,
-    /// A turn is planned.
-    pub(super) waking: bool,
-    /// The reactor was given something since its last turn ended.
-    pub(super) stepped: bool,
-    /// The last turn takes until then, in true time.
+    /// The inputs for the core's next event-loop turn.
+    pub(super) inbox: Vec<Queued>,
+    pub(super) is_turn_scheduled: bool,
+    /// Whether the reactor has received input since its last event-loop turn.
+    pub(super) has_input: bool,
+    /// The true time at which the core's latest event-loop turn ends.
     pub(super) busy_until: Time,
-    /// A tick came while it was busy.
+    /// Whether a tick was deferred because the core was busy.
     pub(super) tick_is_due: bool,
-    pub(super) peering: Peering<Wire>,
-    /// In runs with Redis clients.
-    pub(super) transport: Option<Transport<Wire>>,
-    /// Of native clients' handshakes.
-    pub(super) greetings: Deadlines<Wire>,
-    /// What the core has taken in, on `Hardware` with limits.
-    pub(super) intake: Option<Intake>,
-    /// The core's turns so far, and their number when the gateway's view of the leaders was last compared.
+    pub(super) peering: Peering<WireId>,
+    /// The core's gateway, in runs with Redis clients.
+    pub(super) transport: Option<Transport<WireId>>,
+    /// The deadlines of native clients' handshakes.
+    pub(super) handshakes: Deadlines<WireId>,
+    /// The core's input counters, in runs with `Hardware` limits.
+    pub(super) meter: Option<InputMeter>,
+    /// The number of event-loop turns so far, and its value when the gateway's view of the leaders was last checked.
     pub(super) turns: u64,
-    pub(super) viewed_at: Option<u64>,
+    pub(super) view_checked_turn: Option<u64>,
 }
 
 impl Process {
-    /// A process whose cores have recovered.
-    pub(super) fn new(
-        node: NodeId,
-        incarnation: Incarnation,
-        life: Life,
-        cores: Vec<Core>,
-    ) -> Self {
+    /// Creates a process from cores that have recovered their state from disk.
+    pub(super) fn new(node: NodeId, incarnation: Incarnation, id: Pid, cores: Vec<Core>) -> Self {
         Self {
             node,
-            life,
+            id,
             incarnation,
             cores,
             sockets: VecMap::new(),
-            busy: true,
+            worked_since_tick: true,
             is_paused: false,
-            doom: None,
-            leaving: false,
-            mesh_full: false,
-            sent: Sent::default(),
+            crash_countdown: None,
+            is_shutting_down: false,
+            core_queues_full: false,
+            sent_traffic: SentTraffic::default(),
             free_bytes: 0,
             has_formatted: false,
-            rival: None,
+            conflict: None,
         }
     }
 
@@ -110,106 +103,105 @@ impl Process {
         self.cores.iter()
     }
 
-    pub(super) fn intakes(&mut self) -> impl Iterator<Item = &mut Intake> {
-        self.cores.iter_mut().filter_map(|core| core.intake.as_mut())
+    pub(super) fn input_meters(&mut self) -> impl Iterator<Item = &mut InputMeter> {
+        self.cores.iter_mut().filter_map(|core| core.meter.as_mut())
     }
 
-    /// Core 0's, which watches the other nodes and knows their disks.
-    pub(super) fn peering(&self) -> &Peering<Wire> {
+    /// Returns the `Peering` of core 0, which monitors the other nodes and tracks their incarnations.
+    pub(super) fn peering(&self) -> &Peering<WireId> {
         &self.cores[0].peering
     }
 
-    pub(super) fn smp(&self) -> u16 {
+    pub(super) fn core_count(&self) -> u16 {
         u16::try_from(self.cores.len()).expect("cores are numbered by u16")
     }
 
-    pub(super) fn place(&self, core: CoreId) -> CoreAddress {
-        CoreAddress { node: self.node, life: self.life, core }
+    pub(super) fn address(&self, core: CoreId) -> CoreAddress {
+        CoreAddress { node: self.node, process_id: self.id, core }
     }
 
-    /// Gives a core something for its next turn.
-    pub(super) fn give(&mut self, out: &mut Surroundings, core: CoreId, letter: Letter) {
+    /// Adds an item to a core's inbox, and wakes the core.
+    pub(super) fn push(&mut self, out: &mut Environment, core: CoreId, letter: Queued) {
         self.core(core).inbox.push(letter);
         self.wake(out, core);
     }
 
-    /// Gives every core something: core 0 at once, the others by letter.
-    pub(super) fn tell_cores(&mut self, out: &mut Surroundings, letter: impl Fn() -> Letter) {
-        for core in (1..self.smp()).map(CoreId) {
-            out.post(self.place(core), letter());
+    /// Sends an item to every core: directly to core 0, and with the inter-core delay to the others.
+    pub(super) fn broadcast(&mut self, out: &mut Environment, letter: impl Fn() -> Queued) {
+        for core in (1..self.core_count()).map(CoreId) {
+            out.post(self.address(core), letter());
         }
-        self.give(out, CoreId(0), letter());
+        self.push(out, CoreId(0), letter());
     }
 
-    /// Has a core take a turn soon.
-    pub(super) fn wake(&mut self, out: &mut Surroundings, core: CoreId) {
-        let place = self.place(core);
+    /// Schedules an event-loop turn of `core`, unless one is already scheduled.
+    pub(super) fn wake(&mut self, out: &mut Environment, core: CoreId) {
+        let place = self.address(core);
         let own = self.core(core);
-        if !std::mem::replace(&mut own.waking, true) {
-            let soon = out.now + Micros(out.random.u64(1..=WAKING_MAX));
-            out.schedule.plan(soon.max(own.busy_until), Event::Turn(place));
+        if !std::mem::replace(&mut own.is_turn_scheduled, true) {
+            let soon = out.now + Micros(out.random.u64(1..=WAKE_MICROS_MAX));
+            out.schedule.push(soon.max(own.busy_until), Event::RunCore(place));
         }
     }
 
-    /// Looks at its clock. Returns by what time of that clock to do so again.
-    pub(super) fn tick(&mut self, reach: &mut Reach<'_>) -> Time {
+    /// Runs the timers of all cores. Returns the time of the next tick, by the node's clock.
+    pub(super) fn tick(&mut self, reach: &mut IoContext<'_>) -> Time {
         let now = reach.now;
-        for core in (0..self.smp()).map(CoreId) {
-            // Most ticks change nothing, and are not worth the event of a turn.
-            let is_busy = self.core(core).busy_until > reach.out.now;
+        for core in (0..self.core_count()).map(CoreId) {
+            // Handle the tick inline, because most ticks change nothing and do not justify an event-loop turn.
+            let is_busy = self.core(core).busy_until > reach.env.now;
             if !is_busy {
                 self.on_tick(core, reach);
                 self.pump_gateway(core, reach);
             }
             let own = self.core(core);
             own.tick_is_due = is_busy;
-            if is_busy || own.stepped || own.reactor.deadline() <= now {
-                self.wake(reach.out, core);
+            if is_busy || own.has_input || own.reactor.deadline() <= now {
+                self.wake(reach.env, core);
             }
         }
-        let busy = std::mem::take(&mut self.busy);
+        let busy = std::mem::take(&mut self.worked_since_tick);
         now + if busy { TICK_INTERVAL } else { IDLE_TICK_INTERVAL }
     }
 
-    pub(super) fn keep_busy(&mut self) {
-        self.busy = true;
+    pub(super) fn mark_busy(&mut self) {
+        self.worked_since_tick = true;
     }
 
-    /// It stands still from now on. Returns whether it ran before.
+    /// Pauses the process, and returns whether it was running.
     pub(super) fn pause(&mut self) -> bool {
         !std::mem::replace(&mut self.is_paused, true)
     }
 
-    /// It goes on, with what arrived meanwhile. Returns whether it stood still.
-    pub(super) fn resume(&mut self, out: &mut Surroundings) -> bool {
+    /// Resumes the process, and returns whether it was paused.
+    pub(super) fn resume(&mut self, out: &mut Environment) -> bool {
         if self.is_paused {
-            (0..self.smp()).for_each(|core| self.wake(out, CoreId(core)));
+            (0..self.core_count()).for_each(|core| self.wake(out, CoreId(core)));
         }
         std::mem::take(&mut self.is_paused)
     }
 
-    pub(super) fn stands_still(&self) -> bool {
+    pub(super) fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// It dies before it has done so many things more.
-    pub(super) fn doom(&mut self, after: u32) {
-        self.doom = Some(after);
+    /// Makes the process crash after `after` more I/O actions.
+    pub(super) fn crash_after(&mut self, after: u32) {
+        self.crash_countdown = Some(after);
     }
 
-    /// It was told to stop.
-    pub(super) fn leave(&mut self) {
-        self.leaving = true;
+    pub(super) fn begin_shutdown(&mut self) {
+        self.is_shutting_down = true;
     }
 
-    /// Whether it ends before long, by what was done to it.
-    pub(super) fn is_to_end(&self) -> bool {
-        self.leaving || self.doom.is_some()
+    /// Whether a shutdown or an injected crash is pending.
+    pub(super) fn will_exit(&self) -> bool {
+        self.is_shutting_down || self.crash_countdown.is_some()
     }
 
-    /// Whether it dies before it does one thing more.
-    pub(super) fn meets_its_doom(&mut self) -> bool {
-        match &mut self.doom {
+    /// Counts one I/O action, and returns whether the process must crash instead of performing it.
+    pub(super) fn count_down_to_crash(&mut self) -> bool {
+        match &mut self.crash_countdown {
             Some(0) => true,
             Some(after) => {
                 *after -= 1;
@@ -223,31 +215,31 @@ impl Process {
 impl Core {
     pub(super) fn new(
         reactor: Reactor,
-        peering: Peering<Wire>,
-        transport: Option<Transport<Wire>>,
+        peering: Peering<WireId>,
+        transport: Option<Transport<WireId>>,
     ) -> Self {
         Self {
             reactor,
             inbox: Vec::new(),
-            waking: false,
-            stepped: false,
+            is_turn_scheduled: false,
+            has_input: false,
             busy_until: Time(0),
             tick_is_due: false,
             peering,
             transport,
-            greetings: Deadlines::default(),
-            intake: None,
+            handshakes: Deadlines::default(),
+            meter: None,
             turns: 0,
-            viewed_at: None,
+            view_checked_turn: None,
         }
     }
 
     pub(super) fn step(&mut self, now: Time, input: Input<'_>) {
-        if let Some(intake) = &mut self.intake {
-            intake.note(&input);
+        if let Some(intake) = &mut self.meter {
+            intake.record(&input);
         }
         self.reactor.step(now, input);
-        self.stepped = true;
+        self.has_input = true;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Redis clients, which behave like cluster libraries: they pipeline, follow `MOVED` and retry when invited to.
+//! Redis clients, which behave like cluster libraries: they pipeline, follow `MOVED` and retry after retryable errors.
 //!
 //! | promise | check |
 //! |---|---|
@@ -7,12 +7,12 @@
 //! | `ONCE` makes any retry safe | the same, across broken connections and `UNCERTAIN` |
 //! | `EXEC` is atomic, and aborts if a watched key changed | a batch or a compare-and-set of the history |
 //! | pipelined commands on one slot run in order | `order` |
-//! | with forwarding, so do those on any slots | `relay` |
+//! | with forwarding, so do those on any slots | `pipelines` |
 //! | work across groups is atomic | `bank` |
-//! | any command does beside holds and claims what it does undisturbed | `samplers` |
+//! | concurrent transactions' locks change no command's result | `samplers` |
 //! | a cached value is invalidated | `cache` |
 //! | every command gets a reply | clients have no timeout, and the run waits for them |
-//! | a client that leaves loses no job, and one that only stops sending no reply | `leavers` |
+//! | a client that leaves loses no job, and one that half-closes loses no reply | `half_close` |
 //!
 //! They use keys of their own, because RESP replies lack the log positions that the replay of a key needs.
 
@@ -32,10 +32,10 @@ mod scripts;
 
 pub(super) use bank::Bank;
 pub(super) use client::RedisClient;
-pub(super) use collections::Collections;
-pub(super) use leavers::Leavers;
-pub(super) use ledger::Ledger;
-pub(super) use relay::Relay;
+pub(super) use collections::CollectionClients;
+pub(super) use leavers::HalfCloseClients;
+pub(super) use ledger::Results;
+pub(super) use relay::Checker;
 pub(super) use request::is_refusal;
-pub(super) use samplers::Samplers;
+pub(super) use samplers::Fuzzers;
 pub(super) use scripts::Scripts;

@@ -1,32 +1,32 @@
-//! An administrator who lets nodes in again that lost their disks, as `sunstar ctl member replace` does.
+//! A simulated operator who readmits nodes that lost their disks, as `sunstar ctl member replace` does.
 //!
 //! ```text
 //!   each group: the old incarnation is out, the new one a learner that is to vote     (committed)
 //!   any other node: the new incarnation is let in, which the others are told by its failure detector
 //!   each group: it has caught up and votes
 //! ```
-//! The order is the safety: `io::admin::replacement` says why.
+//! Safety depends on this order: `io::admin::replacement` says why.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 
-use super::letter::Letter;
+use super::letter::Queued;
 use super::world::World;
 
-/// In every ticket of an administrator who replaces nodes.
-const TICKET: u64 = 1 << 63;
+/// The request ID bit that marks admin requests for node replacement.
+const REQUEST_ID_TAG: u64 = 1 << 63;
 
-/// What an administrator was told who replaces nodes.
+/// The group memberships reported to the simulated operator who replaces nodes.
 #[derive(Debug, Default)]
 pub(super) struct Replacements {
-    /// Of each group, what it said with the most entries committed.
+    /// Each group's membership, from its response with the highest term and commit index.
     members: VecMap<GroupId, GroupMembers>,
 }
 
 impl Replacements {
-    fn hear(&mut self, told: GroupMembers) {
+    fn record_members(&mut self, told: GroupMembers) {
         let known = self.members.get(&told.group);
         let place = |members: &GroupMembers| (members.term, members.commit_index);
         if known.is_none_or(|known| place(known) <= place(&told)) {
@@ -34,14 +34,13 @@ impl Replacements {
         }
     }
 
-    /// A disk is lost: what was told before is no longer so.
-    pub(super) fn forget(&mut self) {
+    /// Discards the recorded memberships, which a disk loss has made stale.
+    pub(super) fn clear(&mut self) {
         self.members.clear();
     }
 
-    /// Whether a group has committed that this incarnation is the one that counts; or the node does not belong
-    /// to it yet, though the map has it so.
-    pub(super) fn names(&self, group: GroupId, node: NodeId, incarnation: Incarnation) -> bool {
+    /// Whether `group` has committed a configuration that either has `incarnation` for `node` or omits the node.
+    pub(super) fn accepts(&self, group: GroupId, node: NodeId, incarnation: Incarnation) -> bool {
         self.members.get(&group).is_some_and(|members| {
             let named = members.incarnations.get(&node) == Some(&incarnation);
             let is_out = members.replicas.iter().all(|replica| replica.node != node);
@@ -49,65 +48,66 @@ impl Replacements {
         })
     }
 
-    fn votes(&self, group: GroupId, node: NodeId) -> bool {
+    fn is_voter(&self, group: GroupId, node: NodeId) -> bool {
         self.members.get(&group).is_some_and(|members| members.voters.contains(&node))
     }
 }
 
 impl World {
-    /// Takes the replacement of a node a step further. Returns whether all is done.
+    /// Advances the replacement of a node's disk, and returns whether it is complete.
     pub(super) fn replace(&mut self, node: NodeId) -> bool {
         let process = self.nodes.get(&node).and_then(|node| node.process.as_ref());
         let Some(incarnation) = process.map(|process| process.incarnation) else { return false };
-        let groups = self.out.map.all_groups().filter(|group| group.members.contains(&node));
+        let groups = self.env.map.all_groups().filter(|group| group.members.contains(&node));
         let groups: Vec<GroupId> = groups.map(|group| group.id).collect();
         for &group in &groups {
-            self.ask(group, GroupOperation::Replace { node, incarnation });
-            self.ask(group, GroupOperation::Members {});
+            self.send_group_request(group, GroupOperation::Replace { node, incarnation });
+            self.send_group_request(group, GroupOperation::Members {});
         }
-        let replacements = &self.ward.replacements;
-        if !groups.iter().all(|&group| replacements.names(group, node, incarnation)) {
+        let replacements = &self.repairs.replacements;
+        if !groups.iter().all(|&group| replacements.accepts(group, node, incarnation)) {
             return false;
         }
-        if !self.let_in_somewhere(node, incarnation) {
+        if !self.readmit_at_any_node(node, incarnation) {
             return false;
         }
-        // Were the only one lost that knows it, the others would refuse it, though it votes.
+        // Wait until all nodes know the new disk. If the only one that knew it were lost, the rest would reject a voter.
         let mut others = self.nodes.values().filter(|other| other.id != node);
-        others.all(|other| other.counts(node, incarnation))
-            && groups.iter().all(|&group| self.ward.replacements.votes(group, node))
+        others.all(|other| other.has_readmitted(node, incarnation))
+            && groups.iter().all(|&group| self.repairs.replacements.is_voter(group, node))
     }
 
-    /// Any other node lets a new disk in: the others hear of it from there. Returns whether it counts there.
-    fn let_in_somewhere(&mut self, node: NodeId, incarnation: Incarnation) -> bool {
+    /// Readmits a new disk at a random other node, which informs the rest. Returns whether that succeeded.
+    fn readmit_at_any_node(&mut self, node: NodeId, incarnation: Incarnation) -> bool {
         let others: Vec<NodeId> =
             self.nodes.keys().copied().filter(|&other| other != node).collect();
-        let Some(by) = self.ward.random.choice(others) else { return false };
-        let Self { nodes, out, .. } = self;
-        nodes.get_mut(&by).is_some_and(|by| by.let_in(out, node, incarnation))
+        let Some(by) = self.repairs.random.choice(others) else { return false };
+        let Self { nodes, env, .. } = self;
+        nodes.get_mut(&by).is_some_and(|by| by.readmit_peer(env, node, incarnation))
     }
 
-    /// Takes in what groups answered.
-    pub(super) fn take_answers(&mut self) {
+    /// Records the groups' responses to replacement requests.
+    pub(super) fn collect_memberships(&mut self) {
         for node in self.nodes.values_mut() {
-            for answer in node.answers.extract_if(.., |answer| answer.ticket & TICKET != 0) {
+            for answer in node.answers.extract_if(.., |answer| answer.ticket & REQUEST_ID_TAG != 0)
+            {
                 if let AdminOutcome::Group(Ok(members)) = answer.answer {
-                    self.ward.replacements.hear(members);
+                    self.repairs.replacements.record_members(members);
                 }
             }
         }
     }
 
-    /// Asks something of a group at any node that runs.
-    pub(super) fn ask(&mut self, group: GroupId, operation: GroupOperation) {
+    /// Sends an admin request for `group` to a random running node.
+    pub(super) fn send_group_request(&mut self, group: GroupId, operation: GroupOperation) {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
-        let Some(asked) = self.ward.random.choice(running) else { return };
-        let Self { nodes, out, .. } = self;
+        let Some(asked) = self.repairs.random.choice(running) else { return };
+        let Self { nodes, env, .. } = self;
         let process = nodes.get_mut(&asked).and_then(|node| node.process.as_mut());
         let Some(process) = process else { return };
-        let core = ShardMap::home_core(group, process.smp());
-        let ticket = TICKET | u64::from(group.0);
-        process.give(out, core, Letter::Input(Input::Administer { ticket, group, operation }));
+        let core = ShardMap::home_core(group, process.core_count());
+        let ticket = REQUEST_ID_TAG | u64::from(group.0);
+        process.push(env, core, Queued::Input(Input::AdminGroup { ticket, group, operation }));
     }
 }

@@ -1,16 +1,16 @@
-//! What a simulated node tells the shard master of itself. Whom it reaches and what it leads are real; sizes are made up.
+//! A simulated node's reports to the shard master. Reachability and leadership are real; sizes are made up.
 
 use sunstar_base::{GroupId, Time};
-use sunstar_placement::{GroupUsage, NodeState, Part, ShardMap, SlotRange};
+use sunstar_placement::{GroupUsage, NodeState, RangeUsage, ShardMap, SlotRange};
 
 use crate::process::Process;
 
-/// Slots in one part of a report. Low slots are the heavy ones, so that nodes differ.
-const PART: u16 = 512;
-const HEAVY: u16 = 2_048;
+/// The slots per reported range, and the number of low slots reported as large so that the nodes' sizes differ.
+const SLOTS: u16 = 512;
+const LARGE_SLOTS: u16 = 2_048;
 
 /// The state of a node with default settings and ample memory.
-pub(crate) fn state_of(process: &Process, map: &ShardMap, now: Time) -> NodeState {
+pub(crate) fn node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState {
     let (peers, ranges) = (process.peering().nodes(), map.ranges());
     let replicas = process.cores().flat_map(|core| core.reactor.replicas());
     let usage = replicas.filter(|it| it.leads && it.group.lane() == 0).map(|replica| {
@@ -22,7 +22,7 @@ pub(crate) fn state_of(process: &Process, map: &ShardMap, now: Time) -> NodeStat
                 .copied()
                 .filter(|it| peers.get(it).is_none_or(|peer| peer.up))
                 .collect(),
-            parts: parts_of(replica.group, &ranges),
+            parts: range_usages(replica.group, &ranges),
         }
     });
     let down = peers.iter().filter(|(_, peer)| !peer.up);
@@ -35,14 +35,14 @@ pub(crate) fn state_of(process: &Process, map: &ShardMap, now: Time) -> NodeStat
     }
 }
 
-fn parts_of(group: GroupId, ranges: &[SlotRange]) -> Vec<Part> {
+fn range_usages(group: GroupId, ranges: &[SlotRange]) -> Vec<RangeUsage> {
     let part = |(first, last): (u16, u16)| {
-        let weight = if first < HEAVY { 1_024 } else { 128 };
-        Part { run: (first, last), bytes: u64::from(last - first + 1) * weight, commands: 0 }
+        let weight = if first < LARGE_SLOTS { 1_024 } else { 128 };
+        RangeUsage { run: (first, last), bytes: u64::from(last - first + 1) * weight, commands: 0 }
     };
     let owned = ranges.iter().copied().filter(|range| range.2 == group);
     let runs = owned.flat_map(|(first, last, _)| {
-        (first..=last).step_by(PART.into()).map(move |at| (at, last.min(at + PART - 1)))
+        (first..=last).step_by(SLOTS.into()).map(move |at| (at, last.min(at + SLOTS - 1)))
     });
     runs.map(part).collect()
 }

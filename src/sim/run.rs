@@ -1,4 +1,4 @@
-//! One seed's run: what it does, one phase after another, and what it demands.
+//! The phases and checks of one seed's run. The "storm" is the phase with random faults.
 //!
 //! ```text
 //!   storm ─────────── heal ── probe ─────── calm ─────── drain ─────── settle ─── judge
@@ -7,12 +7,12 @@
 //!                             time                                    state      the history
 //! ```
 //!
-//! Where there are transactions across groups, they go on for a while on the settled cluster, under `ambushes`.
+//! Cross-group transactions, if any, continue for a while on the settled cluster, with injected commit delays.
 //!
-//! Safety is watched all the time: by the asserts of what runs, by the world after each turn, by clients
-//! with every outcome, and by the history in the end. A siege demands service while its fault lasts. Afterwards:
-//! within ten election timeouts each group takes a write, every command gets an outcome, and in the end all
-//! replicas hold the same, and every slot is where the newest shard map has it.
+//! Safety is checked throughout: by the server's assertions, by the world after each turn, by clients with every
+//! outcome, and by the history in the end. A `Siege` run also requires service during its fault. Afterwards: within ten
+//! election timeouts each group takes a write, every command gets an outcome, and in the end all replicas hold the
+//! same, and every slot is where the newest shard map has it.
 
 mod besieged;
 mod ending;
@@ -30,51 +30,55 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Options;
 use sunstar_history::Outcome;
 
-use self::spreading::Spreading;
-use self::supervision::Supervision;
-use self::trials::{TAGS, Tester};
+use self::spreading::LoadReporter;
+use self::supervision::StateReporter;
+use self::trials::{LimitTester, TAGS};
 use super::client::{Client, Records};
-use super::faults::{Fault, Tally};
+use super::faults::{Counts, Fault};
 use super::plan::Plan;
-use super::redis::{Bank, Collections, Leavers, Ledger, RedisClient, Relay, Samplers, Scripts};
-use super::siege::{Besieger, Siege};
-use super::verdict::{Commands, Failure, Limits, Report};
-use super::workload::OPEN_WRITES_MAX;
-use super::world::{Happened, World};
+use super::redis::{
+    Bank, Checker, CollectionClients, Fuzzers, HalfCloseClients, RedisClient, Results, Scripts,
+};
+use super::siege::{LastingFaultInjector, Siege};
+use super::verdict::{CommandCounts, Failure, Limits, Report};
+use super::workload::UNKNOWN_WRITES_MAX;
+use super::world::{ClientEvent, World};
 
-/// What a run tells while it goes on.
+/// A progress update from a running simulation.
 #[derive(Debug)]
-pub enum Seen {
-    /// So far it is, in its own time.
-    Moment(Micros),
-    /// Something happened.
-    Line(String),
+pub enum RunUpdate {
+    /// The simulated time that the run has reached.
+    Elapsed(Micros),
+    /// A line of the trace.
+    TraceLine(String),
 }
 
-/// Who watches a run.
-pub struct Watch<'a> {
-    /// Whether lines are wanted: they cost time.
-    pub lines: bool,
-    /// Told of everything.
-    pub see: &'a mut dyn FnMut(Seen),
+/// Receives a run's progress updates.
+pub struct Monitor<'a> {
+    /// Whether to generate trace lines, which slows the run down.
+    pub trace: bool,
+    /// The callback for every update.
+    pub hook: &'a mut dyn FnMut(RunUpdate),
 }
 
-/// Runs what `seed` chooses, within `limits`.
+/// Runs the simulation of `seed` within `limits`.
 ///
 /// # Panics
-/// If what is simulated panics: its own asserts are part of what is checked. Whoever calls this catches it.
-pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
+/// If the simulated code panics. Its assertions are part of the check, so the caller should catch the panic.
+pub fn run(seed: u64, limits: &Limits, watch: &mut Monitor<'_>) -> Report {
     sunstar_lua::close_interpreters();
     if limits.lives {
         return crate::lives::run(seed, limits, watch);
     }
-    let limits = &Limits { siege: limits.siege.map(|kind| kind.of(seed)), ..limits.clone() };
-    let mut plan = limits.siege.map_or_else(|| Plan::of(seed), |kind| Plan::of_siege(seed, kind));
+    let limits = &Limits { siege: limits.siege.map(|kind| kind.resolve(seed)), ..limits.clone() };
+    let mut plan = limits
+        .siege
+        .map_or_else(|| Plan::from_seed(seed), |kind| Plan::for_lasting_fault(seed, kind));
     if let Some(changes) = limits.map_changes {
-        plan.stretch(changes);
+        plan.extend_for_map_changes(changes);
     }
     if limits.spreading {
-        plan.make_spreading();
+        plan.enable_spreading();
     }
     if limits.supervised {
         plan.make_supervised();
@@ -86,187 +90,187 @@ pub fn run(seed: u64, limits: &Limits, watch: &mut Watch<'_>) -> Report {
         plan.shape.make_sparse();
     }
     let mut run = Run::new(seed, plan, limits, watch);
-    let failure = run.all_phases().err();
+    let failure = run.run_phases().err();
     run.report(seed, failure)
 }
 
 struct Run<'a, 'b> {
     plan: Plan,
     limits: &'a Limits,
-    watch: &'a mut Watch<'b>,
+    observer: &'a mut Monitor<'b>,
     world: World,
     clients: VecMap<u64, Client>,
     redis_clients: VecMap<u64, RedisClient>,
-    collections: Collections,
-    leavers: Leavers,
+    collections: CollectionClients,
+    closers: HalfCloseClients,
     scripts: Option<Scripts>,
     bank: Bank,
-    relay: Relay,
-    samplers: Samplers,
-    spreading: Spreading,
-    supervision: Supervision,
-    /// The mean pause of tellers, while they alone are busy.
-    tellers_pause_us: Option<u64>,
-    tester: Tester,
-    ledger: Ledger,
-    /// Of the next client; zero is the run itself.
+    pipelines: Checker,
+    fuzzers: Fuzzers,
+    load_reporter: LoadReporter,
+    state_reporter: StateReporter,
+    /// The mean pause of the bank workload's clients, during the phase in which only they are active.
+    bank_pause_us: Option<u64>,
+    tester: LimitTester,
+    observations: Results,
+    /// The number of the next client. Zero is reserved for the run itself.
     next_client: u64,
-    /// Whether clients begin commands by themselves, and new ones come for those that went.
-    busy: bool,
+    /// Whether clients generate commands, and ended clients are replaced.
+    is_load_on: bool,
     records: Records,
-    /// Of `records`, those that `open_writes` counts.
-    counted: usize,
+    /// The number of `records` already counted in `unknown_writes`.
+    records_counted: usize,
     /// Writes of unknown outcome, by key.
-    open_writes: BTreeMap<Vec<u8>, usize>,
-    /// Of clients' lives.
+    unknown_writes: BTreeMap<Vec<u8>, usize>,
+    /// The generator for the clients' lifetimes and seeds.
     random: fastrand::Rng,
     /// When faults stopped.
-    healed: Time,
-    /// While a siege lasts.
-    besieger: Option<Besieger>,
+    healed_at: Time,
+    /// The injector of the lasting fault, while that fault is active.
+    lasting_fault: Option<LastingFaultInjector>,
 }
 
-/// The run itself, among those who have timers.
-const RUN: u64 = 0;
+/// The ID of the run's own timer. Clients use the other IDs.
+const RUN_TIMER: u64 = 0;
 
-/// Whose connections send the trials of Redis clients.
+/// The client number of the Redis connections that send limit tests.
 const TESTER: u64 = 1;
 
-/// When those end who are ended by the run.
+/// The end time of clients that only the run itself terminates.
 const NEVER: Time = Time(u64::MAX / 2);
 
-/// How often the run looks after its clients.
-const ROUND: Micros = Micros::from_millis(200);
+/// How often the run checks and replaces its clients.
+const ROUND_INTERVAL: Micros = Micros::from_millis(200);
 
-/// A group with a healthy majority takes a write within so many election timeouts of the last fault.
-const LIVE_WITHIN: u64 = 10;
+/// A group with a healthy majority must accept a write within this many election timeouts of the last fault.
+const ELECTION_TIMEOUTS_MAX: u64 = 10;
 
 impl<'a, 'b> Run<'a, 'b> {
-    fn new(seed: u64, plan: Plan, limits: &'a Limits, watch: &'a mut Watch<'b>) -> Self {
+    fn new(seed: u64, plan: Plan, limits: &'a Limits, observer: &'a mut Monitor<'b>) -> Self {
         let mut world = World::new(seed, plan.shape.clone());
-        world.out.gateways = plan.gateways;
-        world.out.ambushes.end = end_of_ambushes(&plan, limits);
-        world.name_slots(plan.habits.keys().chain(plan.redis_habits.keys()).map(Slot::of_key));
-        world.name_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
+        world.env.gateways = plan.gateways;
+        world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
+        world.add_slots(plan.workload.keys().chain(plan.redis_load.keys()).map(Slot::of_key));
+        world.add_slots(TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
         if let Some(after) = plan.upgrade_after {
             world.upgrade_in(after);
         }
         if limits.supervised {
-            world.leave_disks_to_the_cluster(&limits.without);
+            world.enable_unattended_disk_loss(&limits.without);
         }
-        if watch.lines {
+        if observer.trace {
             world.begin_trace();
         }
         Self {
             plan,
             limits,
-            watch,
+            observer,
             world,
             clients: VecMap::new(),
             redis_clients: VecMap::new(),
-            collections: Collections::default(),
-            leavers: Leavers::default(),
+            collections: CollectionClients::default(),
+            closers: HalfCloseClients::default(),
             scripts: None,
             bank: Bank::default(),
-            relay: Relay::default(),
-            samplers: Samplers::default(),
-            spreading: Spreading::default(),
-            supervision: Supervision::default(),
-            tellers_pause_us: None,
-            tester: Tester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
-            ledger: Ledger::default(),
+            pipelines: Checker::default(),
+            fuzzers: Fuzzers::default(),
+            load_reporter: LoadReporter::default(),
+            state_reporter: StateReporter::default(),
+            bank_pause_us: None,
+            tester: LimitTester::new(TESTER, fastrand::Rng::with_seed(seed ^ 0x7472_6961_6c73)),
+            observations: Results::default(),
             next_client: TESTER + 1,
-            busy: false,
+            is_load_on: false,
             records: Records::new(),
-            counted: 0,
-            open_writes: BTreeMap::new(),
+            records_counted: 0,
+            unknown_writes: BTreeMap::new(),
             random: fastrand::Rng::with_seed(seed ^ 0x006c_6976_6573),
-            healed: Time(0),
-            besieger: None,
+            healed_at: Time(0),
+            lasting_fault: None,
         }
     }
 
-    fn all_phases(&mut self) -> Result<(), Failure> {
-        self.add_patient_clients();
+    fn run_phases(&mut self) -> Result<(), Failure> {
+        self.add_retrying_clients();
         match self.limits.siege {
-            Some(kind) => self.siege(kind)?,
-            None => self.storm()?,
+            Some(kind) => self.run_lasting_fault(kind)?,
+            None => self.run_fault_phase()?,
         }
         if self.limits.siege == Some(Siege::Loss) {
-            self.drain()?;
-            return self.judge();
+            self.drain_clients()?;
+            return self.check_history();
         }
         self.check_hashes()?;
-        self.unload()?;
-        self.probe()?;
-        self.drain()?;
-        self.settle()?;
+        self.delete_filler()?;
+        self.check_liveness()?;
+        self.drain_clients()?;
+        self.await_convergence()?;
         self.check_voters()?;
-        self.probe_redis()?;
-        self.ambush_tellers()?;
-        self.audit_patient_clients()?;
-        self.let_redis_clients_leave()?;
+        self.check_redis_liveness()?;
+        self.run_commit_delay_phase()?;
+        self.audit_retrying_clients()?;
+        self.check_half_close()?;
         self.audit_trials()?;
         self.fill_memory()?;
         self.check_hashes()?;
-        self.judge()
+        self.check_history()
     }
 
-    /// Clients and faults.
-    fn storm(&mut self) -> Result<(), Failure> {
-        let stormy = Time(self.plan.stormy.0);
+    /// Runs the clients under random faults.
+    fn run_fault_phase(&mut self) -> Result<(), Failure> {
+        let stormy = Time(self.plan.duration.0);
         let faults = self.limits.faults_until.map_or(stormy, |until| Time(until.0).min(stormy));
-        self.busy = true;
+        self.is_load_on = true;
         if let Some(changes) = self.limits.map_changes {
-            self.world.begin_upheaval(&self.limits.without);
+            self.world.start_map_churn(&self.limits.without);
             let under_way = |run: &Self| run.world.map_changes() < changes;
-            self.go_on_while(faults, under_way)?;
+            self.run_while(faults, under_way)?;
         } else {
-            self.world.begin_storm(&self.limits.without);
-            self.go_on_until(faults)?;
+            self.world.start_faults(&self.limits.without);
+            self.run_until(faults)?;
         }
         self.world.heal();
-        self.healed = self.world.now();
+        self.healed_at = self.world.now();
         if self.limits.map_changes.is_some() {
             return Ok(());
         }
-        self.go_on_until(stormy)
+        self.run_until(stormy)
     }
 
-    fn go_on_until(&mut self, until: Time) -> Result<(), Failure> {
-        self.go_on_while(until, |_| true)
+    fn run_until(&mut self, until: Time) -> Result<(), Failure> {
+        self.run_while(until, |_| true)
     }
 
-    /// Lets the world go on, until then or as long as `more` says.
-    fn go_on_while(&mut self, until: Time, more: impl Fn(&Self) -> bool) -> Result<(), Failure> {
-        self.look_after_clients()?;
+    /// Advances the simulation while `more` holds, but not beyond `until`.
+    fn run_while(&mut self, until: Time, more: impl Fn(&Self) -> bool) -> Result<(), Failure> {
+        self.maintain_clients()?;
         while self.world.now() < until && more(self) {
-            let round = (self.world.now() + ROUND).min(until);
-            self.world.set_timer(RUN, round);
+            let round = (self.world.now() + ROUND_INTERVAL).min(until);
+            self.world.set_timer(RUN_TIMER, round);
             while self.world.now() < round {
                 let happened = self.world.step();
-                if self.watch.lines {
-                    self.tell();
+                if self.observer.trace {
+                    self.notify_observer();
                 }
                 if let Some(happened) = happened {
-                    self.handle(&happened)?;
+                    self.handle_event(&happened)?;
                 }
-                if let Some(besieger) = &mut self.besieger {
-                    besieger.go_on(&mut self.world);
+                if let Some(besieger) = &mut self.lasting_fault {
+                    besieger.poll(&mut self.world);
                 }
             }
-            if self.besieger.is_some() {
-                self.demand_service()?;
+            if self.lasting_fault.is_some() {
+                self.check_service()?;
             }
-            self.look_after_clients()?;
-            self.look_after_trials()?;
-            self.check_overdraft()?;
-            self.tell();
+            self.maintain_clients()?;
+            self.drive_trials()?;
+            self.check_memory_bound()?;
+            self.notify_observer();
         }
         Ok(())
     }
 
-    fn handle(&mut self, happened: &Happened) -> Result<(), Failure> {
+    fn handle_event(&mut self, happened: &ClientEvent) -> Result<(), Failure> {
         let now = self.world.now();
         let number = happened.client();
         let Some(client) = self.clients.get_mut(&number) else {
@@ -277,70 +281,70 @@ impl<'a, 'b> Run<'a, 'b> {
             self.end_client(number);
             return Ok(());
         }
-        self.serve(number)
+        self.poll_client(number)
     }
 
-    /// Lets a client do what it wants to do now.
-    fn serve(&mut self, number: u64) -> Result<(), Failure> {
+    /// Performs a native client's due work.
+    fn poll_client(&mut self, number: u64) -> Result<(), Failure> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
-        let habits = self.busy.then_some(&self.plan.habits);
+        let habits = self.is_load_on.then_some(&self.plan.workload);
         client.serve(habits, &mut self.world, &mut self.records)?;
-        self.hear_native_trials(number)
+        self.collect_native_trials(number)
     }
 
-    /// Ends clients whose time has come, and has others take their place.
-    fn look_after_clients(&mut self) -> Result<(), Failure> {
+    /// Terminates clients whose lifetime is over, and starts replacements.
+    fn maintain_clients(&mut self) -> Result<(), Failure> {
         let now = self.world.now();
-        self.refuse_overdue(now)?;
-        self.renew_keys();
+        self.check_overdue(now)?;
+        self.rotate_keys();
         let ended = |(&number, client): (&u64, &Client)| client.has_ended(now).then_some(number);
         let ended: Vec<u64> = self.clients.iter().filter_map(ended).collect();
         for number in ended {
             self.end_client(number);
         }
         let until = self.limits.commands_until.map_or(NEVER, |until| Time(until.0));
-        self.busy &= now < until;
-        self.look_after_spreading();
-        self.look_after_supervision();
-        self.look_after_redis_clients();
-        while self.busy && self.clients.len() < self.plan.habits.clients {
+        self.is_load_on &= now < until;
+        self.report_fake_load();
+        self.drive_supervision();
+        self.maintain_redis_clients();
+        while self.is_load_on && self.clients.len() < self.plan.workload.clients {
             let lifetime = self.random.u64(0..=2 * self.plan.lifetime.0);
             let number = self.add_client(self.plan.options, now + Micros(lifetime));
-            self.client(number).becomes_busy();
-            self.serve(number)?;
+            self.client(number).activate();
+            self.poll_client(number)?;
         }
-        if self.busy && self.random.u64(0..=self.plan.lifetime.0 / ROUND.0) == 0 {
-            return self.one_leaves(now);
+        if self.is_load_on && self.random.u64(0..=self.plan.lifetime.0 / ROUND_INTERVAL.0) == 0 {
+            return self.stop_random_client(now);
         }
         Ok(())
     }
 
-    /// Keys that were given too many writes of unknown outcome are given no more.
-    fn renew_keys(&mut self) {
-        let new = &self.records[self.counted..];
+    /// Replaces keys that have too many writes of unknown outcome.
+    fn rotate_keys(&mut self) {
+        let new = &self.records[self.records_counted..];
         for record in new.iter().filter(|record| record.is_open()) {
-            let count = self.open_writes.entry(record.key.clone()).or_default();
+            let count = self.unknown_writes.entry(record.key.clone()).or_default();
             *count += 1;
-            if *count == OPEN_WRITES_MAX {
-                self.plan.habits.renew(&record.key);
-                self.plan.redis_habits.renew(&record.key);
+            if *count == UNKNOWN_WRITES_MAX {
+                self.plan.workload.rotate_key(&record.key);
+                self.plan.redis_load.rotate_key(&record.key);
             }
         }
-        self.counted = self.records.len();
+        self.records_counted = self.records.len();
     }
 
-    /// A client closes its sessions and goes.
-    fn one_leaves(&mut self, now: Time) -> Result<(), Failure> {
+    /// Shuts down a random client gracefully.
+    fn stop_random_client(&mut self, now: Time) -> Result<(), Failure> {
         let nth = self.random.usize(0..self.clients.len());
-        let mut busy = self.clients.iter_mut().filter(|(_, client)| client.is_busy());
+        let mut busy = self.clients.iter_mut().filter(|(_, client)| client.is_active());
         let Some((&number, client)) = busy.nth(nth) else { return Ok(()) };
-        client.leave(now, now + self.plan.options.request_timeout);
-        self.serve(number)
+        client.shut_down(now, now + self.plan.options.request_timeout);
+        self.poll_client(number)
     }
 
-    /// No command goes without an outcome for ever, whatever happens to servers.
-    fn refuse_overdue(&self, now: Time) -> Result<(), Failure> {
-        let patience = self.patience();
+    /// Fails if a command has no outcome long after its deadline, which no server fault excuses.
+    fn check_overdue(&self, now: Time) -> Result<(), Failure> {
+        let patience = self.command_time_max();
         let oldest = self.clients.values().filter_map(|client| client.outstanding().next());
         match oldest.into_iter().find(|begun| begun.invoked + patience < now) {
             None => Ok(()),
@@ -351,10 +355,10 @@ impl<'a, 'b> Run<'a, 'b> {
         }
     }
 
-    /// So long a command may take: what is sent to another group or in another session may wait with
-    /// later ones.
-    fn patience(&self) -> Micros {
-        let bound = self.times_election_timeout(LIVE_WITHIN);
+    /// Returns the longest that a command may take. One that is resent to another group or in another session may wait
+    /// along with later commands.
+    fn command_time_max(&self) -> Micros {
+        let bound = self.election_timeouts(ELECTION_TIMEOUTS_MAX);
         Micros(2 * self.plan.options.operation_timeout.0.max(2 * bound.0) + 1_000_000)
     }
 
@@ -364,12 +368,12 @@ impl<'a, 'b> Run<'a, 'b> {
         let addresses = self.world.addresses();
         let random = self.random.fork();
         let mut client = Client::new(number, &addresses, options, random, ends_at);
-        if self.plan.shape.limits.inline_reply_max < self.plan.shape.limits.reply_max
+        if self.plan.shape.limits.inline_reply_bytes_max < self.plan.shape.limits.reply_max
             && number.is_multiple_of(2)
-            && self.all_groups_undo_calls()
+            && self.all_groups_roll_back()
         {
-            client.shrink_pieces();
-            self.world.out.shrinks_pieces = true;
+            client.use_small_chunks();
+            self.world.env.uses_small_chunks = true;
         }
         self.clients.insert(number, client);
         number
@@ -381,19 +385,19 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn end_client(&mut self, number: u64) {
         if let Some(client) = self.clients.remove(&number) {
-            client.die(&mut self.world, &mut self.records);
+            client.terminate(&mut self.world, &mut self.records);
         }
     }
 
-    fn times_election_timeout(&self, count: u64) -> Micros {
+    fn election_timeouts(&self, count: u64) -> Micros {
         Micros(count * self.plan.shape.election_timeout.0)
     }
 
-    /// Tells who watches how far it is, and what happened.
-    fn tell(&mut self) {
-        (self.watch.see)(Seen::Moment(Micros(self.world.now().0)));
+    /// Sends the current time and the new trace lines to the observer.
+    fn notify_observer(&mut self) {
+        (self.observer.hook)(RunUpdate::Elapsed(Micros(self.world.now().0)));
         for line in self.world.take_trace() {
-            (self.watch.see)(Seen::Line(line));
+            (self.observer.hook)(RunUpdate::TraceLine(line));
         }
     }
 
@@ -403,8 +407,8 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     fn report(mut self, seed: u64, failure: Option<Failure>) -> Report {
-        self.tell();
-        let mut commands = Commands::default();
+        self.notify_observer();
+        let mut commands = CommandCounts::default();
         for record in &self.records {
             match record.outcome {
                 Outcome::Applied(_) => commands.applied += 1,
@@ -416,13 +420,13 @@ impl<'a, 'b> Run<'a, 'b> {
             seed,
             shape: self.plan.to_string(),
             simulated: Micros(self.world.now().0),
-            stormy: Micros(self.healed.0),
-            faults: counts(&self.world.faults()),
+            stormy: Micros(self.healed_at.0),
+            faults: counts_by_name(&self.world.faults()),
             map_changes: self.world.map_changes(),
             slots_moved: self.world.slots_moved(),
             commands,
             redis: self
-                .ledger
+                .observations
                 .events
                 .iter()
                 .map(|(&kind, &count)| (kind.to_owned(), count))
@@ -433,31 +437,31 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 }
 
-/// Of the kinds that happened, by name.
-fn counts(tally: &Tally) -> BTreeMap<String, u64> {
+/// Returns the non-zero fault counts by name.
+fn counts_by_name(tally: &Counts) -> BTreeMap<String, u64> {
     let happened = tally.iter().filter(|&(_, count)| count > 0);
     happened.map(|(fault, count)| (fault.name().to_owned(), count)).collect()
 }
 
-/// They are part of ordinary storms, and count as one-way cuts where a run is to go without those.
-fn end_of_ambushes(plan: &Plan, limits: &Limits) -> Time {
+/// Returns when injected commit delays end. Only ordinary runs have them, and excluding one-way cuts disables them.
+fn commit_delays_end(plan: &Plan, limits: &Limits) -> Time {
     let is_storm = limits.siege.is_none() && limits.map_changes.is_none();
     if !is_storm || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
     }
-    Time(limits.faults_until.map_or(plan.stormy, |until| until.min(plan.stormy)).0)
+    Time(limits.faults_until.map_or(plan.duration, |until| until.min(plan.duration)).0)
 }
 
-/// Whether the storm of `seed` has transactions across groups from its start, as about one in seven has.
-pub fn crosses_groups(seed: u64) -> bool {
-    let Plan { gateways, shape, upgrade_after, .. } = Plan::of(seed);
+/// Whether the run of `seed` has cross-group transactions from its start, as about one in seven does.
+pub fn has_cross_group_txns(seed: u64) -> bool {
+    let Plan { gateways, shape, upgrade_after, .. } = Plan::from_seed(seed);
     gateways.is_some_and(|it| it.forward)
         && shape.groups > 1
-        && !shape.gathers
+        && !shape.gathers_slots
         && upgrade_after.is_none()
 }
 
 /// Whether the run of `seed` has Redis clients.
 pub fn has_gateways(seed: u64) -> bool {
-    Plan::of(seed).gateways.is_some()
+    Plan::from_seed(seed).gateways.is_some()
 }

@@ -1,34 +1,33 @@
-//! What is to happen when: virtual time moves from one event to the next, however far that is.
+//! The event queue. Virtual time jumps directly from one event to the next.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use sunstar_base::Time;
 
-/// Events by time; of equal times in the order they were planned.
+/// A priority queue of events, ordered by time and then by insertion.
 #[derive(Debug)]
 pub(super) struct Schedule<E> {
-    heap: BinaryHeap<Planned<E>>,
-    /// Events planned so far: breaks ties.
-    planned: u64,
+    heap: BinaryHeap<ScheduledEvent<E>>,
+    /// The number of events pushed so far, used to break ties.
+    push_count: u64,
 }
 
 #[derive(Debug)]
-struct Planned<E> {
+struct ScheduledEvent<E> {
     at: Time,
-    number: u64,
+    sequence: u64,
     event: E,
 }
 
 impl<E> Schedule<E> {
     pub(super) fn new() -> Self {
-        Self { heap: BinaryHeap::new(), planned: 0 }
+        Self { heap: BinaryHeap::new(), push_count: 0 }
     }
 
-    /// Plans `event`.
-    pub(super) fn plan(&mut self, at: Time, event: E) {
-        self.planned += 1;
-        self.heap.push(Planned { at, number: self.planned, event });
+    pub(super) fn push(&mut self, at: Time, event: E) {
+        self.push_count += 1;
+        self.heap.push(ScheduledEvent { at, sequence: self.push_count, event });
     }
 
     /// Takes the next event.
@@ -36,42 +35,42 @@ impl<E> Schedule<E> {
         self.heap.pop().map(|planned| (planned.at, planned.event))
     }
 
-    /// When the next event is.
+    /// Returns the time of the next event.
     pub(super) fn next_at(&self) -> Option<Time> {
         self.heap.peek().map(|planned| planned.at)
     }
 }
 
-impl<E> Ord for Planned<E> {
-    /// The earliest is the greatest: a heap gives out the greatest.
+impl<E> Ord for ScheduledEvent<E> {
+    /// Reverses the order, so that the max-heap yields the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.number).cmp(&(self.at, self.number))
+        (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }
 }
 
-impl<E> PartialOrd for Planned<E> {
+impl<E> PartialOrd for ScheduledEvent<E> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<E> PartialEq for Planned<E> {
+impl<E> PartialEq for ScheduledEvent<E> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl<E> Eq for Planned<E> {}
+impl<E> Eq for ScheduledEvent<E> {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn events_come_by_time_and_then_in_the_order_of_planning() {
+    fn events_are_ordered_by_time_then_insertion() {
         let mut schedule = Schedule::new();
         for (at, event) in [(5, "late"), (1, "first"), (3, "a"), (3, "b"), (3, "c")] {
-            schedule.plan(Time(at), event);
+            schedule.push(Time(at), event);
         }
         assert_eq!(schedule.next_at(), Some(Time(1)));
         let order: Vec<_> = std::iter::from_fn(|| schedule.pop()).map(|it| it.1).collect();

@@ -1,4 +1,4 @@
-//! What a simulated cluster consists of.
+//! The configuration of a simulated cluster.
 
 use sunstar_base::{Micros, NodeId};
 use sunstar_kv::Limits;
@@ -7,30 +7,30 @@ use sunstar_raft::Lease;
 
 use super::hardware::Hardware;
 use super::packet::Port;
-use super::trials::BALLAST_BYTES;
-use super::weather::Weather;
+use super::trials::FILLER_BYTES;
+use super::weather::Quality;
 
-/// Memory that no run fills.
+/// A memory limit that no run reaches.
 const AMPLE_MEMORY: u64 = 1 << 30;
 
-/// What a simulated cluster consists of; what is not said here is as in production.
+/// The configuration of a simulated cluster. All other settings are as in production.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Cores of each node, in the order of their ids from 1.
+    /// The core count of each node, in order of node ID from 1.
     pub cores: Vec<u16>,
-    /// Groups.
+    /// The number of data groups.
     pub groups: u32,
-    /// See `reactor::Input::GatherAtFirstStart`.
-    pub gathers: bool,
-    /// See `reactor::Input::SuperviseAtFirstStart`. The nodes must then report.
+    /// Whether a new cluster puts its slots in few groups (`reactor::Input::GatherSlotsAtBootstrap`).
+    pub gathers_slots: bool,
+    /// Whether the cluster repairs itself (`reactor::Input::SuperviseAtFirstStart`). The nodes must then send reports.
     pub is_supervised: bool,
-    /// Lanes of every second group, the first included; the others have one.
+    /// The lane count of every second group, starting with the first. The other groups have one lane.
     pub lanes: u16,
-    /// See `raft::RaftConfig`.
+    /// The Raft election timeout; see `raft::RaftConfig`.
     pub election_timeout: Micros,
-    /// See `raft::RaftConfig`.
+    /// The time between a leader's heartbeats; see `raft::RaftConfig`.
     pub heartbeat_interval: Micros,
-    /// See `raft::RaftConfig`. With leases, no clock is made to run beyond the drift.
+    /// The settings of lease reads, if enabled. Injected clock faults then stay within the allowed drift.
     pub lease: Option<Lease>,
     /// Bytes of one log segment.
     pub segment_bytes: u64,
@@ -40,22 +40,22 @@ pub struct Shape {
     pub entries_memory_max: u64,
     /// See `reactor::ReactorConfig`.
     pub memory_max: u64,
-    /// What one call may take, on every core.
+    /// The resource limits of a single request, on every core.
     pub limits: Limits,
-    /// See `reactor::ReactorConfig`. Small ones have slots that hold little moved in many rounds.
-    pub piece_bytes: usize,
-    /// See `reactor::Input::LimitMesh`.
-    pub mesh_max: usize,
+    /// The chunk size of slot migrations. With small chunks, even small slots take many rounds to move.
+    pub chunk_bytes: usize,
+    /// See `reactor::Input::LimitFullMesh`.
+    pub full_mesh_nodes_max: usize,
     /// See `reactor::Reactor::note_cpu_wait`.
     pub cpu_wait: Micros,
-    /// Whether single batches between nodes may be lost, doubled and overtaken by later ones, which no
-    /// link of `io` does: there whole connections are.
-    pub harsh_links: bool,
-    /// How packets fare when nothing goes wrong.
-    pub weather: Weather,
-    /// See `reactor::Reactor::note_free_space`. A disk that is full has none.
+    /// Whether single batches of peer messages can be lost, duplicated and reordered. With real sockets, that happens
+    /// only to whole connections.
+    pub lossy_links: bool,
+    /// The network's latency and loss in the absence of faults.
+    pub network: Quality,
+    /// The free disk space reported to the reactors, unless the disk is full.
     pub free_bytes: u64,
-    /// The speeds of each node. Without them, bytes and messages never wait for each other.
+    /// The hardware speeds of each node. `None` means unlimited bandwidth.
     pub hardware: Option<Hardware>,
 }
 
@@ -66,7 +66,7 @@ impl Shape {
         Self {
             cores: vec![1; nodes],
             groups,
-            gathers: false,
+            gathers_slots: false,
             is_supervised: false,
             lanes: 1,
             election_timeout: Micros::from_millis(1_000),
@@ -77,40 +77,40 @@ impl Shape {
             entries_memory_max: 64 << 10,
             memory_max: AMPLE_MEMORY,
             limits: Limits::STANDARD,
-            piece_bytes: 256 << 10,
-            mesh_max: usize::MAX,
+            chunk_bytes: 256 << 10,
+            full_mesh_nodes_max: usize::MAX,
             cpu_wait: Micros(0),
-            harsh_links: false,
-            weather: Weather::fair(),
+            lossy_links: false,
+            network: Quality::healthy(),
             free_bytes: 0,
             hardware: None,
         }
     }
 
-    /// How many values of ballast fill a node's memory; none if it is not to be filled.
-    pub(super) fn ballast_values(&self) -> usize {
+    /// Returns how many filler values exhaust a node's memory, or 0 if the run does not fill it.
+    pub(super) fn filler_values(&self) -> usize {
         let bytes = Some(self.memory_max).filter(|&bytes| bytes < AMPLE_MEMORY).unwrap_or(0);
-        usize::try_from(bytes).expect("less than ample") / BALLAST_BYTES
+        usize::try_from(bytes).expect("less than ample") / FILLER_BYTES
     }
 
-    /// Where clients reach the nodes.
+    /// Returns the nodes' client addresses.
     pub fn addresses(&self) -> Vec<String> {
         self.map().nodes.into_iter().map(|node| node.client_address).collect()
     }
 
-    /// Its first shard map.
+    /// Returns the cluster's initial shard map.
     ///
     /// # Panics
     /// If there are no nodes or groups.
     pub fn map(&self) -> ShardMap {
         let nodes = (1..=self.cores.len() as u64).map(NodeId).map(node_info).collect();
-        let mut parts = ShardMap::initial(nodes, self.groups).expect("nodes and groups").parts();
+        let mut parts = ShardMap::initial(nodes, self.groups).expect("nodes and groups").to_parts();
         let merged: Vec<GroupInfo> = parts.groups.iter().step_by(2).cloned().collect();
         parts.groups.extend(merged.iter().flat_map(|group| self.other_lanes(group)));
         ShardMap::from_parts(parts).expect("as many nodes as lanes")
     }
 
-    /// As the shard master places them when such a group joins.
+    /// Returns a group's additional lanes, placed as the shard master would place them.
     fn other_lanes(&self, group: &GroupInfo) -> impl Iterator<Item = GroupInfo> {
         let leader = group.members.iter().position(|member| *member == group.preferred_leader);
         let leader = leader.expect("who leads is a member");
@@ -122,7 +122,7 @@ impl Shape {
     }
 }
 
-/// Where a node listens, whenever it comes.
+/// Returns the addresses of node `id`, which depend only on its ID.
 pub(super) fn node_info(id: NodeId) -> NodeInfo {
-    NodeInfo { id, client_address: Port::Client.of(id), peer_address: Port::Peer.of(id) }
+    NodeInfo { id, client_address: Port::Client.address(id), peer_address: Port::Peer.address(id) }
 }

@@ -1,49 +1,48 @@
-//! What all nodes share: time, the plan of what happens next, the network, and who keeps account.
+//! The state that all simulated nodes share: time, the event queue, the network and the trace.
 
 use std::rc::Rc;
 
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Time};
 use sunstar_placement::ShardMap;
 
-use super::ambushes::Ambushes;
-use super::event::{CoreAddress, Event, Life};
-use super::gateway::Gateways;
-use super::letter::Letter;
-use super::network::{Network, Side, Wire};
+use super::ambushes::CommitDelays;
+use super::event::{CoreAddress, Event, Pid};
+use super::gateway::GatewayConfig;
+use super::letter::Queued;
+use super::network::{Network, Side, WireId};
 use super::packet::{Packet, Port};
 use super::schedule::Schedule;
 use super::trace::Trace;
 
-/// What all nodes share.
+/// The state that all simulated nodes share.
 #[derive(Debug)]
-pub(super) struct Surroundings {
-    /// The true time.
+pub(super) struct Environment {
+    /// The simulation's global time, free of any node's clock skew.
     pub(super) now: Time,
     pub(super) schedule: Schedule<Event>,
     pub(super) network: Network,
-    pub(super) ambushes: Ambushes,
+    pub(super) commit_delays: CommitDelays,
     pub(super) trace: Trace,
-    /// The newest shard map that any core goes by, or did.
+    /// The newest shard map that any core has adopted.
     pub(super) map: Rc<ShardMap>,
-    /// How long a letter takes from core to core of one process.
+    /// The latency of a message between two cores of a process.
     pub(super) mesh_delay: Micros,
-    /// How long small things take.
+    /// The generator for small delays and other minor choices.
     pub(super) random: fastrand::Rng,
-    /// The newest version that nodes say they know.
+    /// The newest cluster version that nodes advertise.
     pub(super) version_max: ClusterVersion,
-    /// When a gateway last worked that kept no order between the slots of a pipeline.
+    /// The last time at which a gateway ran without ordering a pipeline's commands across slots.
     pub(super) unordered_at: Time,
-    /// How nodes serve Redis clients, if they do.
-    pub(super) gateways: Option<Gateways>,
-    /// From now on they stage their longer calls.
-    pub(super) shrinks_pieces: bool,
-    /// The next bytes of a native client are damaged on their way.
-    pub(super) flips_bit: bool,
-    /// Processes started so far.
-    lives: u64,
+    /// The gateway settings, or `None` if the run has no Redis clients.
+    pub(super) gateways: Option<GatewayConfig>,
+    /// Whether gateways send their longer requests in small chunks.
+    pub(super) uses_small_chunks: bool,
+    /// Whether to flip a bit in the next bytes that a native client sends.
+    pub(super) corrupt_next_send: bool,
+    processes_started: u64,
 }
 
-impl Surroundings {
+impl Environment {
     pub(super) fn new(
         network: Network,
         mesh_delay: Micros,
@@ -54,7 +53,7 @@ impl Surroundings {
             now: Time(0),
             schedule: Schedule::new(),
             network,
-            ambushes: Ambushes::default(),
+            commit_delays: CommitDelays::default(),
             trace: Trace::default(),
             map,
             mesh_delay,
@@ -62,38 +61,37 @@ impl Surroundings {
             version_max: ClusterVersion::NEWEST,
             unordered_at: Time(0),
             gateways: None,
-            shrinks_pieces: false,
-            flips_bit: false,
-            lives: 0,
+            uses_small_chunks: false,
+            corrupt_next_send: false,
+            processes_started: 0,
         }
     }
 
-    /// One that no process had before.
-    pub(super) fn next_life(&mut self) -> Life {
-        self.lives += 1;
-        Life(self.lives)
+    pub(super) fn next_process_id(&mut self) -> Pid {
+        self.processes_started += 1;
+        Pid(self.processes_started)
     }
 
-    /// Plans what happens `after` from now.
-    pub(super) fn plan_in(&mut self, after: Micros, event: Event) {
-        self.schedule.plan(self.now + after, event);
+    /// Schedules `event` at the delay `after` from now.
+    pub(super) fn schedule_in(&mut self, after: Micros, event: Event) {
+        self.schedule.push(self.now + after, event);
     }
 
-    /// A core goes by this map from now on.
-    pub(super) fn adopted(&mut self, map: Rc<ShardMap>) {
+    /// Records a map that a core has adopted, if it is the newest so far.
+    pub(super) fn record_map(&mut self, map: Rc<ShardMap>) {
         if map.epoch > self.map.epoch {
             self.map = map;
         }
     }
 
     /// Sends from one end of a connection.
-    pub(super) fn send(&mut self, wire: Wire, from: Side, packet: Packet) {
-        self.trace.note_bytes(packet.bytes());
+    pub(super) fn send(&mut self, wire: WireId, from: Side, packet: Packet) {
+        self.trace.hash_bytes(packet.bytes());
         self.network.send(self.now, wire, from, packet);
     }
 
     /// Sends bytes, perhaps in two pieces.
-    pub(super) fn send_bytes(&mut self, wire: Wire, from: Side, bytes: &[u8]) {
+    pub(super) fn send_bytes(&mut self, wire: WireId, from: Side, bytes: &[u8]) {
         let split = self.random.u32(0..8) == 0;
         let at = if split { self.random.usize(0..=bytes.len()) } else { bytes.len() };
         for piece in [&bytes[..at], &bytes[at..]] {
@@ -103,28 +101,28 @@ impl Surroundings {
         }
     }
 
-    /// A gateway is about to send these bytes to another node.
-    pub(super) fn ambush(&mut self, wire: Wire, bytes: &[u8]) {
+    /// Possibly delays a transaction step in the `bytes` that a gateway is about to send to another node.
+    pub(super) fn maybe_delay_commit(&mut self, wire: WireId, bytes: &[u8]) {
         let Self { now, network, random, .. } = self;
-        if let Some(jam) = self.ambushes.strike(wire, bytes, *now, network, random) {
-            self.trace.say(self.now, || format!("a transaction is ambushed: {jam:?}"));
+        if let Some(jam) = self.commit_delays.maybe_delay(wire, bytes, *now, network, random) {
+            self.trace.log(self.now, || format!("a transaction is ambushed: {jam:?}"));
         }
     }
 
     /// Ends a connection from one end.
-    pub(super) fn close(&mut self, wire: Wire, side: Side) {
+    pub(super) fn close(&mut self, wire: WireId, side: Side) {
         self.network.close(self.now, wire, side);
     }
 
     /// Begins a connection.
-    pub(super) fn open(&mut self, from: NodeId, address: &str) -> Wire {
+    pub(super) fn open(&mut self, from: NodeId, address: &str) -> WireId {
         let (to, port) = Port::resolve(address).unwrap_or_else(|| panic!("no address: {address}"));
         self.network.open(self.now, from, to, port)
     }
 
-    /// Sends a letter from core to core.
-    pub(super) fn post(&mut self, to: CoreAddress, letter: Letter) {
-        self.plan_in(self.mesh_delay, Event::Letter(to, Box::new(letter)));
+    /// Sends a message to another core of the same process.
+    pub(super) fn post(&mut self, to: CoreAddress, letter: Queued) {
+        self.schedule_in(self.mesh_delay, Event::CoreMessage(to, Box::new(letter)));
     }
 }
 
@@ -132,12 +130,12 @@ pub(super) fn flip_bit(bytes: &mut [u8], random: &mut fastrand::Rng) {
     bytes[random.usize(..bytes.len())] ^= 1 << random.u32(..8);
 }
 
-/// The name by which a reactor knows a client's connection.
-pub(super) fn token(wire: Wire) -> ConnectionId {
+/// Returns the reactor's ID for a simulated connection.
+pub(super) fn token(wire: WireId) -> ConnectionId {
     ConnectionId(wire.0)
 }
 
-/// The connection that a reactor knows by this name.
-pub(super) fn wire_of(token: ConnectionId) -> Wire {
-    Wire(token.0)
+/// Returns the simulated connection for a reactor's connection ID.
+pub(super) fn wire_of(token: ConnectionId) -> WireId {
+    WireId(token.0)
 }

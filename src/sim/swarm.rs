@@ -1,8 +1,8 @@
-//! Which faults there are in a run, and how often: each run has some kinds and not others, so that rare
-//! combinations come up.
+//! Selects a run's kinds of faults and their rates: each run has some kinds and not others, so that rare combinations
+//! come up.
 //!
-//! Each kind has a generator of its own: a run without one kind has the others as they were, as long as
-//! what happens to the cluster allows.
+//! Each kind has a generator of its own: disabling one kind leaves the others unchanged, as far as the cluster's state
+//! allows.
 //!
 //! Source: Groce et al., "Swarm Testing" (ISSTA 2012).
 
@@ -11,26 +11,25 @@ use sunstar_base::Micros;
 use super::faults::Fault;
 use super::shape::Shape;
 
-/// What goes wrong by itself.
+/// The enabled kinds of random faults and their rates.
 #[derive(Debug)]
-pub(super) struct Swarm {
-    /// By `Fault as usize`.
-    kinds: Vec<Kind>,
-    /// Faults begin.
-    pub(super) storms: bool,
+pub(super) struct FaultMix {
+    /// The settings of each kind, indexed by `Fault as usize`.
+    kinds: Vec<Source>,
+    /// Whether faults are currently being injected.
+    pub(super) is_active: bool,
 }
 
-/// A kind of fault in one run.
+/// The rate and random generator of one kind of fault.
 #[derive(Debug)]
-struct Kind {
-    /// Time between two of them, on average; nothing if there are none.
-    every: Option<Micros>,
+struct Source {
+    /// The mean time between two faults, or `None` if the kind is disabled.
+    interval: Option<Micros>,
     random: fastrand::Rng,
 }
 
-/// Kinds that begin by themselves, and the time between two of them at the least, on average. The others
-/// follow from these.
-const CALENDAR: &[(Fault, Micros)] = &[
+/// The randomly scheduled kinds of faults, each with its shortest mean interval. Other kinds result from these.
+const FAULT_INTERVALS: &[(Fault, Micros)] = &[
     (Fault::Crash, Micros::from_millis(1_500)),
     (Fault::CrashAll, Micros::from_secs(15)),
     (Fault::PowerLoss, Micros::from_secs(2)),
@@ -70,8 +69,8 @@ const CALENDAR: &[(Fault, Micros)] = &[
     (Fault::Suspend, Micros::from_secs(8)),
 ];
 
-/// What takes away from a disk what was promised to be there.
-pub(super) const HARMS: &[Fault] = &[
+/// The faults that destroy durable data.
+pub(super) const DATA_LOSS_FAULTS: &[Fault] = &[
     Fault::BitRot,
     Fault::SectorUnreadable,
     Fault::WriteLost,
@@ -80,78 +79,76 @@ pub(super) const HARMS: &[Fault] = &[
     Fault::DiskLost,
 ];
 
-/// Kinds that change who is to have what. Each has thousands of slots on their way, and a run that has any
-/// takes as long as ten others.
-const CHANGES: &[Fault] = &[Fault::Join, Fault::Leave, Fault::Move, Fault::AddNode, Fault::Drain];
+/// The faults that change the shard map. Each moves thousands of slots, and makes a run ten times slower.
+const MAP_CHANGES: &[Fault] =
+    &[Fault::Join, Fault::Leave, Fault::Move, Fault::AddNode, Fault::Drain];
 
-/// One of so many runs has some of them.
-const CHANGES_IN: u32 = 4;
+/// The odds that a run has shard map changes.
+const MAP_CHANGES_ONE_IN: u32 = 4;
 
-/// Kinds of which a run has those of one row at most.
-const EXCLUSIVE: &[&[Fault]] = &[
-    HARMS,
+/// Mutually exclusive sets of faults: a run uses at most one row.
+const EXCLUSIVE_SETS: &[&[Fault]] = &[
+    DATA_LOSS_FAULTS,
     &[Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain],
     &[Fault::Join, Fault::AddNode, Fault::Drain],
 ];
 
-impl Swarm {
-    /// What a run has.
+impl FaultMix {
+    /// Randomly selects a run's kinds of faults and their rates.
     pub(super) fn new(shape: &Shape, mut random: fastrand::Rng) -> Self {
-        let mut kinds: Vec<Kind> =
-            Fault::ALL.iter().map(|_| Kind { every: None, random: random.fork() }).collect();
-        for &(fault, every) in CALENDAR {
+        let mut kinds: Vec<Source> =
+            Fault::ALL.iter().map(|_| Source { interval: None, random: random.fork() }).collect();
+        for &(fault, every) in FAULT_INTERVALS {
             let rarely = 1 << random.u32(0..5);
             let chosen = random.bool();
-            // A lease rests on clocks that keep their pace: only who starts anew may have another.
+            // Leases assume steady clocks, so a running process's clock must not jump.
             let spared = shape.lease.is_some() && fault == Fault::ClockJump;
             if chosen && !spared {
-                kinds[fault as usize].every = Some(Micros(every.0 * rarely));
+                kinds[fault as usize].interval = Some(Micros(every.0 * rarely));
             }
         }
-        let mut swarm = Self { kinds, storms: false };
-        if random.u32(0..CHANGES_IN) > 0 {
-            for &fault in CHANGES {
-                swarm.spare(fault);
+        let mut swarm = Self { kinds, is_active: false };
+        if random.u32(0..MAP_CHANGES_ONE_IN) > 0 {
+            for &fault in MAP_CHANGES {
+                swarm.disable(fault);
             }
         }
-        // Who may be harmed is known by the members that the map names, and those must not change meanwhile.
-        let mine = EXCLUSIVE[random.usize(0..EXCLUSIVE.len())];
-        for &fault in EXCLUSIVE.concat().iter().filter(|fault| !mine.contains(fault)) {
-            swarm.spare(fault);
+        // Disk damage is limited by the members in the map, so it must not be combined with membership changes.
+        let mine = EXCLUSIVE_SETS[random.usize(0..EXCLUSIVE_SETS.len())];
+        for &fault in EXCLUSIVE_SETS.concat().iter().filter(|fault| !mine.contains(fault)) {
+            swarm.disable(fault);
         }
         swarm
     }
 
-    /// There are none of this kind.
-    pub(super) fn spare(&mut self, fault: Fault) {
-        self.kinds[fault as usize].every = None;
+    pub(super) fn disable(&mut self, fault: Fault) {
+        self.kinds[fault as usize].interval = None;
     }
 
-    /// Whether there is this kind.
-    pub(super) fn has(&self, fault: Fault) -> bool {
-        self.kinds[fault as usize].every.is_some()
+    pub(super) fn is_enabled(&self, fault: Fault) -> bool {
+        self.kinds[fault as usize].interval.is_some()
     }
 
-    /// There is this kind, so often.
-    pub(super) fn demand(&mut self, fault: Fault, every: Micros) {
-        self.kinds[fault as usize].every = Some(every);
+    /// Enables `fault` with a mean interval of `every`.
+    pub(super) fn enable(&mut self, fault: Fault, every: Micros) {
+        self.kinds[fault as usize].interval = Some(every);
     }
 
     /// How long until the next fault of this kind, if there is one.
-    pub(super) fn next(&mut self, fault: Fault) -> Option<Micros> {
-        let Kind { every, random } = &mut self.kinds[fault as usize];
-        let every = every.filter(|_| self.storms)?;
-        Some(Micros(random.u64(1..=2 * every.0)))
+    pub(super) fn next_delay(&mut self, fault: Fault) -> Option<Micros> {
+        let Source { interval, random } = &mut self.kinds[fault as usize];
+        let interval = interval.filter(|_| self.is_active)?;
+        Some(Micros(random.u64(1..=2 * interval.0)))
     }
 
-    /// Where what is random about faults of this kind comes from.
+    /// Returns the random generator dedicated to `fault`.
     pub(super) fn random(&mut self, fault: Fault) -> &mut fastrand::Rng {
         &mut self.kinds[fault as usize].random
     }
 }
 
-/// A span between these, small ones as likely as large ones.
-pub(super) fn span(random: &mut fastrand::Rng, (least, most): (Micros, Micros)) -> Micros {
+/// Returns a roughly log-uniform duration between `least` and `most`.
+pub(super) fn period(random: &mut fastrand::Rng, (least, most): (Micros, Micros)) -> Micros {
     let doublings = (most.0 / least.0).max(1).ilog2();
     let about = least.0 << random.u32(0..=doublings);
     Micros((about + random.u64(0..=about)).min(most.0))

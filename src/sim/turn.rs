@@ -1,5 +1,4 @@
-//! A turn of one core: it takes in what waits, its reactor works, and what that asks is done, one thing
-//! after the other.
+//! One event-loop turn of a core: drain the inbox, run the reactor, and perform its effects one by one.
 
 use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
 use sunstar_reactor::{
@@ -12,143 +11,145 @@ use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
 use super::event::Event;
-use super::letter::Letter;
+use super::letter::Queued;
 use super::process::Process;
-use super::surroundings::{Surroundings, wire_of};
+use super::surroundings::{Environment, wire_of};
 
-/// How long a turn takes, at most, µs.
-const TURN_MAX: u64 = 50;
+/// The maximum base duration of an event-loop turn, in µs.
+const TURN_MICROS_MAX: u64 = 50;
 
 /// How soon a service manager starts a process that has ended itself.
 const RESTART_AFTER: Micros = Micros::from_millis(100);
 
-/// One thing that a reactor asks.
+/// One I/O action that a reactor requests.
 #[derive(Debug)]
 enum Effect {
-    Peer(PeerSend),
+    SendToPeer(PeerSend),
     Write(LogWrite),
     Read(LogRead),
-    Core(CoreSend),
+    ToCore(CoreSend),
     Reply(Reply),
     LocalReplies(LocalReplies),
-    Changes(Vec<Change>),
+    KeyChanges(Vec<Change>),
     PubSub(ToGateway),
     Close(Close),
-    Prepare(SegmentId),
-    Hurry(SegmentId),
+    CreateSegment(SegmentId),
+    ExpediteSegment(SegmentId),
     RemoveSegment(SegmentId),
     Snapshot(SnapshotWrite),
     RemoveSnapshots(GroupId),
-    Answer(AdminAnswer),
-    KeepMap(MapWrite),
+    AdminResponse(AdminAnswer),
+    WriteMap(MapWrite),
 }
 
-/// Where a core's effects go.
-pub(super) struct Reach<'a> {
-    pub(super) out: &'a mut Surroundings,
+/// The network, disk and clock on which a core performs its I/O.
+pub(super) struct IoContext<'a> {
+    pub(super) env: &'a mut Environment,
     pub(super) disk: &'a mut Disk,
-    pub(super) answers: &'a mut Vec<AdminAnswer>,
-    /// By the node's clock.
+    pub(super) admin_responses: &'a mut Vec<AdminAnswer>,
+    /// The current time by the node's clock.
     pub(super) now: Time,
-    /// What to add to that for the node's wall clock.
+    /// The offset from `now` to the node's wall-clock time, in µs.
     pub(super) wall_offset: u64,
 }
 
-impl Reach<'_> {
+impl IoContext<'_> {
     pub(super) const fn clocks(&self) -> (Time, WallTime) {
         (self.now, WallTime(self.now.0 + self.wall_offset))
     }
 }
 
-/// What became of a turn.
+/// The result of an event-loop turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turned {
+pub(super) enum TurnEnd {
     /// The reactor did not run.
-    Nothing,
-    /// It ran.
+    Idle,
+    /// The reactor ran, and all of its effects were performed.
     Done,
-    /// The process dies before all is done that the turn asked: it is to be killed.
-    Died,
+    /// The process crashed before all effects were performed. The caller must kill it.
+    Crashed,
 }
 
 impl Process {
-    /// One turn.
-    pub(super) fn turn(&mut self, core: CoreId, reach: &mut Reach<'_>) -> Turned {
+    /// Runs one event-loop turn of `core`.
+    pub(super) fn run_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnEnd {
         if std::mem::take(&mut self.core(core).tick_is_due) {
             self.on_tick(core, reach);
         }
         for letter in std::mem::take(&mut self.core(core).inbox) {
-            self.open_letter(core, reach, letter);
+            self.handle_inbox_item(core, reach, letter);
         }
         self.pump_gateway(core, reach);
         let turned = self.finish_turn(core, reach);
-        if turned != Turned::Died
+        if turned != TurnEnd::Crashed
             && let Some(transport) = &mut self.core(core).transport
         {
             transport.gateway.end_turn();
             self.pump_gateway(core, reach);
         }
         let own = self.core(core);
-        if own.stepped || own.reactor.deadline() == Time(0) {
-            self.wake(reach.out, core);
+        if own.has_input || own.reactor.deadline() == Time(0) {
+            self.wake(reach.env, core);
         }
         turned
     }
 
-    pub(super) fn on_tick(&mut self, core: CoreId, reach: &mut Reach<'_>) {
-        self.expire_greetings(core, reach);
+    pub(super) fn on_tick(&mut self, core: CoreId, reach: &mut IoContext<'_>) {
+        self.expire_handshakes(core, reach);
         self.core(core).peering.tick(reach.now);
         self.pump_peering(core, reach);
         self.tick_gateway(core, reach);
         let free_bytes = if reach.disk.is_full() { 0 } else { self.free_bytes };
         self.core(core).reactor.note_free_space(free_bytes);
-        reach.disk.mark_end(reach.out.now, core, self.core(core).reactor.durable_log_end());
+        reach.disk.mark_end(reach.env.now, core, self.core(core).reactor.durable_log_end());
     }
 
-    fn open_letter(&mut self, core: CoreId, reach: &mut Reach<'_>, letter: Letter) {
+    fn handle_inbox_item(&mut self, core: CoreId, reach: &mut IoContext<'_>, letter: Queued) {
         let (own, now) = (self.core(core), reach.now);
         match letter {
-            Letter::Input(input) => own.step(now, input),
-            Letter::Disk(done) => {
-                own.step(now, done.input().expect("who dies of it takes no turn"));
+            Queued::Input(input) => own.step(now, input),
+            Queued::Disk(done) => {
+                own.step(now, done.to_input().expect("who dies of it takes no turn"));
             }
-            Letter::News(news) => {
-                own.peering.told(now, news);
+            Queued::PeerUpdate(news) => {
+                own.peering.handle_event(now, news);
                 self.pump_peering(core, reach);
             }
-            Letter::Gateway(from, message) => own.transport().gateway.heard(from.0, *message, now),
-            Letter::Socket(wire) => self.adopt(core, reach, wire),
-            Letter::Readable(wire) => self.read(core, reach, wire),
+            Queued::Gateway(from, message) => {
+                own.transport().gateway.on_message(from.0, *message, now)
+            }
+            Queued::Socket(wire) => self.adopt_socket(core, reach, wire),
+            Queued::Readable(wire) => self.read(core, reach, wire),
         }
     }
 
-    fn finish_turn(&mut self, core: CoreId, reach: &mut Reach<'_>) -> Turned {
+    fn finish_turn(&mut self, core: CoreId, reach: &mut IoContext<'_>) -> TurnEnd {
         let (me, now) = (self.node, reach.now);
         let own = self.core(core);
         if own.reactor.deadline() <= now {
             own.step(now, Input::Tick);
         }
-        if !std::mem::take(&mut own.stepped) {
-            return Turned::Nothing;
+        if !std::mem::take(&mut own.has_input) {
+            return TurnEnd::Idle;
         }
         let mut effects = Effects::default();
         own.reactor.finish_turn(now, &mut effects);
         own.reactor.check_invariants();
         own.turns += 1;
-        let spent = own.intake.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.spent));
-        own.busy_until = reach.out.now + spent + Micros(reach.out.random.u64(1..=TURN_MAX));
+        let spent = own.meter.as_mut().map_or(Micros(0), |it| std::mem::take(&mut it.turn_time));
+        own.busy_until = reach.env.now + spent + Micros(reach.env.random.u64(1..=TURN_MICROS_MAX));
         if effects.log_unreadable.is_some() {
-            reach.out.plan_in(RESTART_AFTER, Event::Start { node: me });
-            return Turned::Died;
+            reach.env.schedule_in(RESTART_AFTER, Event::StartNode { node: me });
+            return TurnEnd::Crashed;
         }
-        // First, because the other effects may concern the nodes that it adds.
+        // Adopt the new map first, because the other effects may address nodes that it adds.
         if let Some(map) = effects.map_adopted.take() {
             reach
-                .out
+                .env
                 .trace
-                .say(reach.out.now, || format!("{me} {core} goes by epoch {}", map.epoch));
-            // A node that restarted with an older map could undo what it did by this one.
-            if let Ok(kept) = reach.disk.kept_map() {
+                .log(reach.env.now, || format!("{me} {core} goes by epoch {}", map.epoch));
+            // The map must already be stored: a node that restarted with an older map could undo its own actions.
+            if let Ok(kept) = reach.disk.stored_map() {
                 let kept = kept.map(|kept| kept.epoch);
                 assert!(
                     kept >= Some(map.epoch),
@@ -156,57 +157,61 @@ impl Process {
                     map.epoch
                 );
             }
-            reach.out.adopted(map.clone());
+            reach.env.record_map(map.clone());
             own.peering.adopt_map(now, map);
             self.pump_peering(core, reach);
         }
-        if let Some(strangers) = effects.strangers.take() {
-            self.core(core).peering.set_strangers(now, &strangers);
+        if let Some(strangers) = effects.unwatched_nodes.take() {
+            self.core(core).peering.set_unwatched_nodes(now, &strangers);
             self.pump_peering(core, reach);
         }
-        if let Some((_, freshness)) = effects.users.take() {
-            self.core(core).trust_users(freshness);
+        if let Some((_, freshness)) = effects.user_table.take() {
+            self.core(core).set_users_freshness(freshness);
         }
-        self.keep_busy();
-        for effect in in_some_order(effects, &mut reach.out.random) {
-            if self.meets_its_doom() {
-                return Turned::Died;
+        self.mark_busy();
+        for effect in order_effects(effects, &mut reach.env.random) {
+            if self.count_down_to_crash() {
+                return TurnEnd::Crashed;
             }
-            self.perform(core, reach, effect);
+            self.perform_effect(core, reach, effect);
         }
-        Turned::Done
+        TurnEnd::Done
     }
 
-    fn perform(&mut self, core: CoreId, reach: &mut Reach<'_>, effect: Effect) {
-        let true_now = reach.out.now;
+    fn perform_effect(&mut self, core: CoreId, reach: &mut IoContext<'_>, effect: Effect) {
+        let true_now = reach.env.now;
         match effect {
-            Effect::Peer(send) => self.send_to_peer(core, reach, send),
-            Effect::Core(CoreSend { to, message }) => self.send_to_core(core, reach, to, message),
+            Effect::SendToPeer(send) => self.send_to_peer(core, reach, send),
+            Effect::ToCore(CoreSend { to, message }) => self.send_to_core(core, reach, to, message),
             Effect::Reply(Reply { connection, bytes }) => {
-                self.send_bytes(reach.out, wire_of(connection), &bytes);
+                self.send_bytes(reach.env, wire_of(connection), &bytes);
             }
             Effect::LocalReplies(LocalReplies { connection, replies }) => {
                 self.core(core).transport().local_replies(connection, replies, reach.now);
             }
-            Effect::Changes(changes) => self.core(core).transport().gateway.changed(changes),
+            Effect::KeyChanges(changes) => {
+                self.core(core).transport().gateway.keys_changed(changes)
+            }
             Effect::PubSub(message) => self.pass_to_gateway(core, message, reach.now),
             Effect::Close(Close { connection, reason }) => {
                 assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
                 self.close(core, reach, wire_of(connection));
             }
-            Effect::Answer(answer) => reach.answers.push(answer),
-            Effect::KeepMap(write) => reach.disk.keep_map(true_now, write),
+            Effect::AdminResponse(answer) => reach.admin_responses.push(answer),
+            Effect::WriteMap(write) => reach.disk.write_map(true_now, write),
             Effect::Write(write) => {
-                reach.out.trace.note_bytes(&write.bytes);
+                reach.env.trace.hash_bytes(&write.bytes);
                 reach.disk.write(true_now, core, write);
             }
             Effect::Read(read) => reach.disk.read(true_now, core, read),
-            Effect::Prepare(segment) => reach.disk.prepare(true_now, core, segment),
-            Effect::Hurry(segment) => reach.disk.hurry(true_now, core, segment),
+            Effect::CreateSegment(segment) => reach.disk.create_segment(true_now, core, segment),
+            Effect::ExpediteSegment(segment) => {
+                reach.disk.expedite_segment(true_now, core, segment)
+            }
             Effect::RemoveSegment(segment) => reach.disk.remove_segment(core, segment),
             Effect::Snapshot(write) => {
-                reach.out.trace.note_bytes(&write.bytes);
-                reach.disk.snapshot(true_now, core, write);
+                reach.env.trace.hash_bytes(&write.bytes);
+                reach.disk.write_snapshot(true_now, core, write);
             }
             Effect::RemoveSnapshots(group) => reach.disk.remove_snapshots(true_now, core, group),
         }
@@ -215,44 +220,44 @@ impl Process {
     fn send_to_core(
         &mut self,
         core: CoreId,
-        reach: &mut Reach<'_>,
+        reach: &mut IoContext<'_>,
         to: CoreId,
         message: CoreMessage,
     ) {
         match message {
-            CoreMessage::Request { connection, frame } if self.mesh_full => {
+            CoreMessage::Request { connection, frame } if self.core_queues_full => {
                 let input = Input::NotForwarded { connection, frame: &frame };
                 self.core(core).step(reach.now, input);
             }
             message => {
-                let place = self.place(to);
-                reach.out.post(place, Letter::Input(Input::CoreMessage { from: core, message }));
+                let place = self.address(to);
+                reach.env.post(place, Queued::Input(Input::CoreMessage { from: core, message }));
             }
         }
     }
 }
 
-/// What a turn asks, mostly in the order in which `io` does it. No order between kinds is promised, so
-/// any must do.
-fn in_some_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
-    // A connection is closed after what is still to be said on it.
+/// Lists the effects, usually in the order in which `io` performs them. The kinds are sometimes shuffled, because no
+/// order between them is guaranteed.
+fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
+    // Keep replies and closes in one list, so that a connection is closed only after its replies are sent.
     let replies = effects.replies.into_iter().map(Effect::Reply);
     let replies = replies.chain(effects.local_replies.into_iter().map(Effect::LocalReplies));
-    let changes = Some(effects.changes).filter(|it| !it.is_empty()).map(Effect::Changes);
+    let changes = Some(effects.invalidations).filter(|it| !it.is_empty()).map(Effect::KeyChanges);
     let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
     let mut kinds: [Vec<Effect>; 12] = [
-        effects.peer_sends.into_iter().map(Effect::Peer).collect(),
+        effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
         effects.log_writes.into_iter().map(Effect::Write).collect(),
         effects.log_reads.into_iter().map(Effect::Read).collect(),
-        effects.core_sends.into_iter().map(Effect::Core).collect(),
+        effects.core_sends.into_iter().map(Effect::ToCore).collect(),
         replies.chain(changes).chain(effects.closes.into_iter().map(Effect::Close)).collect(),
-        effects.prepare_segments.into_iter().map(|it| Effect::Prepare(it.segment)).collect(),
-        effects.hurried_segment.into_iter().map(Effect::Hurry).collect(),
+        effects.prepare_segments.into_iter().map(|it| Effect::CreateSegment(it.segment)).collect(),
+        effects.urgent_segment.into_iter().map(Effect::ExpediteSegment).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),
         effects.snapshot_writes.into_iter().map(Effect::Snapshot).collect(),
         effects.snapshot_removals.into_iter().map(Effect::RemoveSnapshots).collect(),
-        effects.admin_answers.into_iter().map(Effect::Answer).collect(),
-        effects.map_write.into_iter().map(Effect::KeepMap).collect(),
+        effects.admin_answers.into_iter().map(Effect::AdminResponse).collect(),
+        effects.map_write.into_iter().map(Effect::WriteMap).collect(),
     ];
     if random.u32(0..4) == 0 {
         random.shuffle(&mut kinds);

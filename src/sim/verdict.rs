@@ -1,4 +1,4 @@
-//! What a run was like, and what was wrong with it.
+//! A run's options, its report and its failure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,7 +8,7 @@ use sunstar_base::Micros;
 
 use super::siege::Siege;
 
-/// What a run may leave out of what its seed would have it do: how a failure is made small.
+/// Options that select the kind of run or restrict it, for example to minimize a failure.
 ///
 /// A run with the same seed and the same limits is the same run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,83 +23,83 @@ pub struct Limits {
     /// No command is begun later than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commands_until: Option<Micros>,
-    /// The cluster has at least seven nodes, and those that share nothing do not watch each other.
+    /// Uses at least seven nodes, of which those that share no group do not monitor each other.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sparse: bool,
-    /// The cluster gathers its slots and spreads them under load, while Redis clients pipeline without a pause.
+    /// Starts with the slots in one group and spreads them under load, while Redis clients pipeline continuously.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spreading: bool,
     /// Six nodes in three zones repair and balance by themselves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub supervised: bool,
-    /// The cluster has so many groups, and its Redis clients use keys of any.
+    /// Sets the number of groups. Redis clients use keys in all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups: Option<u32>,
-    /// Two clusters go through what operators do over the years, in the place of a storm.
+    /// Simulates years of operator actions on two clusters, instead of random faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lives: bool,
-    /// Faults go on until so many changes of the shard map are made, and are those that matter to it.
+    /// Runs until this many shard map changes are done, with the faults that disrupt them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
-    /// One fault lasts, in the place of a storm.
+    /// Injects one lasting fault instead of random faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub siege: Option<Siege>,
 }
 
-/// One run.
+/// The results of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// What it began from.
+    /// The run's random seed.
     pub seed: u64,
-    /// What its seed chose, in words.
+    /// A description of the configuration derived from the seed.
     pub shape: String,
-    /// How much time passed in it.
+    /// The total simulated time.
     pub simulated: Micros,
-    /// The part of it in which there were faults.
+    /// The simulated time during which faults were injected.
     pub stormy: Micros,
-    /// Faults by kind, in the order of their names.
+    /// The number of faults of each kind, by name.
     pub faults: BTreeMap<String, u64>,
-    /// Changes of the shard map that were made.
+    /// The number of completed shard map changes.
     pub map_changes: u64,
-    /// How often a slot was served by another group than before.
+    /// How many times a slot moved to another group.
     pub slots_moved: u64,
-    /// What became of the clients' commands.
-    pub commands: Commands,
-    /// What Redis clients and trials met, by kind: redirects, invalidations, committed transactions, limits and so on.
+    /// The counts of the clients' commands by outcome.
+    pub commands: CommandCounts,
+    /// Counts of the events seen by Redis clients and limit tests, such as redirects, invalidations and commits.
     #[serde(default)]
     pub redis: BTreeMap<String, u64>,
-    /// From everything observable. Two runs of one seed have the same.
+    /// A hash of everything observable. It is equal for two runs of one seed.
     pub trace_hash: u64,
-    /// What was wrong, if anything.
+    /// The violation that ended the run, if any.
     pub failure: Option<Failure>,
 }
 
-/// What became of commands.
+/// Counts of commands by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Commands {
-    /// Executed.
+pub struct CommandCounts {
+    /// Commands that were executed.
     pub applied: u64,
-    /// Certainly not executed.
+    /// Commands that were certainly not executed.
     pub rejected: u64,
-    /// Perhaps.
+    /// Commands whose outcome is unknown.
     pub unknown: u64,
 }
 
-/// A promise that was broken.
+/// A violated guarantee.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// Which promise: a few words, equal for equal failures.
+    /// A short description of the violation, identical for failures of the same kind.
     pub what: String,
-    /// Where: a phase of the run, or a place in the source.
+    /// The phase of the run or the source location that detected the failure.
     pub place: String,
-    /// When, in the run's time.
+    /// The simulated time of the failure.
     pub at: Micros,
-    /// All that there is to say.
+    /// The full diagnostic details.
     pub detail: String,
 }
 
 impl Limits {
-    /// Whether nothing is left out.
+    /// Whether no option is set.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
@@ -108,7 +108,7 @@ impl Limits {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, place, at, detail } = self;
-        write!(f, "{what}\n  at {} ({place})", Moment(*at))?;
+        write!(f, "{what}\n  at {} ({place})", DisplayTime(*at))?;
         detail.lines().try_for_each(|line| write!(f, "\n  {line}"))
     }
 }
@@ -117,10 +117,10 @@ impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         if let Some(until) = self.faults_until {
-            parts.push(format!("no fault after {}", Moment(until)));
+            parts.push(format!("no fault after {}", DisplayTime(until)));
         }
         if let Some(until) = self.commands_until {
-            parts.push(format!("no command after {}", Moment(until)));
+            parts.push(format!("no command after {}", DisplayTime(until)));
         }
         let modes = [
             (self.sparse, "sparse"),
@@ -145,10 +145,10 @@ impl fmt::Display for Limits {
     }
 }
 
-/// A moment of a run, as text: seconds and microseconds.
-pub(super) struct Moment(pub(super) Micros);
+/// Displays a simulated time as seconds with six decimals.
+pub(super) struct DisplayTime(pub(super) Micros);
 
-impl fmt::Display for Moment {
+impl fmt::Display for DisplayTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Micros(us) = self.0;
         write!(f, "{}.{:06} s", us / 1_000_000, us % 1_000_000)
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_say_what_is_left_out() {
+    fn limits_are_displayed_readably() {
         assert_eq!(Limits::default().to_string(), "all of it");
         let wide = Limits { spreading: true, groups: Some(12), ..Limits::default() };
         assert_eq!(wide.to_string(), "spreading; 12 groups");

@@ -1,46 +1,45 @@
-//! How packets fare on the network.
+//! The latency and loss model of the simulated network.
 
 use sunstar_base::Micros;
 
-/// How packets fare, on all ways alike.
+/// The latency and loss rates of all network links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Weather {
-    /// What every packet takes.
+pub struct Quality {
+    /// The base latency of every packet.
     pub latency: Micros,
-    /// What it may take beyond that.
+    /// The maximum random delay added to `latency`.
     pub jitter: Micros,
-    /// Of a hundred packets, so many take `spike` beyond that.
+    /// The percentage of packets that get a latency spike.
     pub spike_percent: u32,
-    /// At most.
-    pub spike: Micros,
-    /// Of a hundred packets, so many are lost: sent again by the sender's system, or lost for good with
-    /// harsh links.
+    /// The maximum extra delay of a latency spike.
+    pub spike_max: Micros,
+    /// The percentage of lost packets. They are retransmitted, except with `Shape::lossy_links`.
     pub lost_percent: u32,
-    /// With harsh links: of a hundred batches, so many arrive twice.
-    pub doubled_percent: u32,
-    /// With harsh links: so many come before one that was sent before.
-    pub overtaken_percent: u32,
+    /// The percentage of peer message batches that are duplicated, with `Shape::lossy_links`.
+    pub duplicated_percent: u32,
+    /// The percentage of peer message batches that are reordered, with `Shape::lossy_links`.
+    pub reordered_percent: u32,
 }
 
-/// What a system waits at least before it sends a packet again.
-const RESEND_MIN: Micros = Micros::from_millis(200);
+/// The minimum retransmission timeout.
+const RESEND_DELAY_MIN: Micros = Micros::from_millis(200);
 
-impl Weather {
-    /// A quiet network in one room.
-    pub fn fair() -> Self {
+impl Quality {
+    /// Returns the conditions of a healthy local network.
+    pub fn healthy() -> Self {
         Self {
             latency: Micros(50),
             jitter: Micros(50),
             spike_percent: 0,
-            spike: Micros(0),
+            spike_max: Micros(0),
             lost_percent: 0,
-            doubled_percent: 0,
-            overtaken_percent: 0,
+            duplicated_percent: 0,
+            reordered_percent: 0,
         }
     }
 
-    /// Any other.
-    pub(super) fn bad(random: &mut fastrand::Rng) -> Self {
+    /// Returns random degraded conditions.
+    pub(super) fn degraded(random: &mut fastrand::Rng) -> Self {
         let percent = |random: &mut fastrand::Rng, most| match random.u32(0..3) {
             0 => 0,
             _ => random.u32(0..most),
@@ -49,27 +48,27 @@ impl Weather {
             latency: Micros(20 << random.u32(0..10)),
             jitter: Micros(20 << random.u32(0..10)),
             spike_percent: percent(random, 20),
-            spike: Micros(1_000 << random.u32(0..10)),
+            spike_max: Micros(1_000 << random.u32(0..10)),
             lost_percent: percent(random, 10),
-            doubled_percent: percent(random, 20),
-            overtaken_percent: percent(random, 20),
+            duplicated_percent: percent(random, 20),
+            reordered_percent: percent(random, 20),
         }
     }
 
-    /// What one packet takes.
+    /// Samples the latency of one packet.
     pub(super) fn delay(&self, random: &mut fastrand::Rng) -> Micros {
-        let spike = befalls(random, self.spike_percent);
-        let spike = if spike { random.u64(0..=self.spike.0) } else { 0 };
+        let spike = percent_chance(random, self.spike_percent);
+        let spike = if spike { random.u64(0..=self.spike_max.0) } else { 0 };
         Micros(self.latency.0 + random.u64(0..=self.jitter.0) + spike)
     }
 
-    /// What one that was lost takes beyond that.
-    pub(super) fn resend(&self, random: &mut fastrand::Rng) -> Micros {
-        Micros(RESEND_MIN.0 + random.u64(0..=RESEND_MIN.0) + self.latency.0)
+    /// Samples the extra delay of a retransmitted packet.
+    pub(super) fn resend_delay(&self, random: &mut fastrand::Rng) -> Micros {
+        Micros(RESEND_DELAY_MIN.0 + random.u64(0..=RESEND_DELAY_MIN.0) + self.latency.0)
     }
 }
 
-/// Whether something that happens so often in a hundred times does now.
-pub(super) fn befalls(random: &mut fastrand::Rng, percent: u32) -> bool {
+/// Returns `true` with a probability of `percent` in 100.
+pub(super) fn percent_chance(random: &mut fastrand::Rng, percent: u32) -> bool {
     percent > 0 && random.u32(0..100) < percent
 }

@@ -1,102 +1,102 @@
-//! Clients that each hold the cluster to one promise which no history has words for. A witness has one call under way at a
-//! time, on keys of its own, so it knows what the answer has to be.
+//! Probes: clients that each check one guarantee which the history cannot express. A probe has one request in flight at
+//! a time, on keys of its own, so it knows what the answer has to be.
 //!
-//! | witness | promise |
+//! | probe | guarantee |
 //! |---|---|
-//! | service | a write gets done while a fault lasts, wherever the slot is on its way |
-//! | lifetime | a key with `PX n` lives n ms of true time, whatever clocks show and wherever its slot goes |
+//! | availability | a write gets done while a fault lasts, wherever the slot is on its way |
+//! | TTL | a key with `PX n` lives n ms of true time, whatever clocks show and wherever its slot goes |
 //! | watch | `EXEC` fails if and only if the watched key was changed, even if it came and went |
-//! | litter | keys that have expired take no memory for long |
+//! | expiry cleanup | keys that have expired take no memory for long |
 
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
-use super::calls::beside;
+use super::calls::sibling_key;
 use super::world::World;
 
-/// So long a write may take that is owed: a slot's five seconds, and as much for the client to find it.
-const SERVED_WITHIN: Micros = Micros::from_secs(10);
+/// The deadline of a write that must succeed: five seconds of slot downtime, and five for the client to find the slot.
+const WRITE_TIMEOUT: Micros = Micros::from_secs(10);
 
-/// By so much a key's life may be too short or too long.
-const LIFE_WITHIN: Micros = Micros::from_millis(100);
+/// The tolerated error of a key's expiry time.
+const TTL_TOLERANCE: Micros = Micros::from_millis(100);
 
-/// So many keys expire at once, many times what one entry removes; and so soon they are to be gone.
-const LITTER_KEYS: usize = 4_000;
-const SWEPT_WITHIN: Micros = Micros::from_millis(400);
+/// The number of keys that expire at once (far more than one log entry removes), and the deadline for their removal.
+const EXPIRING_KEYS: usize = 4_000;
+const CLEANUP_TIMEOUT: Micros = Micros::from_millis(400);
 
-/// Which promise.
+/// The guarantee that a probe checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Promise {
-    Service,
-    Lifetime,
+pub(super) enum Guarantee {
+    Availability,
+    Ttl,
     Watch,
-    Litter,
+    ExpiryCleanup,
 }
 
-/// What was broken, and all there is to say.
-pub(super) type Broken = (&'static str, String);
+/// A violated guarantee: a short description, and the details.
+pub(super) type Violation = (&'static str, String);
 
-/// One witness.
+/// A client that repeatedly checks one guarantee on its own keys.
 #[derive(Debug)]
-pub(super) struct Witness {
-    promise: Promise,
-    /// Keys of others, in whose slots it has its own.
-    neighbours: Vec<Vec<u8>>,
-    /// The key of the present trial. No other trial has it: a call whose outcome is unknown may happen at any time.
+pub(super) struct Probe {
+    guarantee: Guarantee,
+    /// Other clients' keys, in whose slots the probe puts its own keys.
+    other_keys: Vec<Vec<u8>>,
+    /// The key of the current check. It is never reused, since a request of unknown outcome may execute at any time.
     key: Vec<u8>,
     step: Step,
-    /// When the next call is made; nothing while one is under way.
+    /// When the next request is due; `None` while one is in flight.
     next_at: Option<Time>,
-    /// When the last one was.
-    called_at: Time,
+    /// When the last request was sent.
+    sent_at: Time,
     random: fastrand::Rng,
 }
 
-/// The call that is under way, or comes next.
+/// The probe's current or next request.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A write that has been owed since then.
+    /// A write that checks availability. Its deadline counts from `since`, when its slot had to be available.
     Write {
-        since: Time,
+        required_since: Time,
     },
     Set {
-        life: Micros,
-        unserved: Micros,
+        ttl: Micros,
+        prior_downtime: Micros,
     },
-    /// The key goes between these two moments, or as much later as its slot's last piece was on its way.
+    /// Reads a key that must expire within `expiry_range`, plus any time for which its slot was frozen for migration.
     Get {
-        ends: (Time, Time),
-        unserved: Micros,
+        expiry_range: (Time, Time),
+        prior_downtime: Micros,
     },
-    Create,
+    CreateKey,
     Watch {
         exists: bool,
     },
-    Disturb {
+    Interfere {
         exists: bool,
-        sign: Vec<u8>,
-        changes: bool,
+        version: Vec<u8>,
+        changes_key: bool,
     },
     Exec {
-        sign: Vec<u8>,
-        changed: bool,
+        version: Vec<u8>,
+        key_changed: bool,
     },
-    Litter,
+    SetExpiringKeys,
     Count,
 }
 
-impl Witness {
+impl Probe {
     pub(super) fn new(
-        promise: Promise,
-        neighbours: Vec<Vec<u8>>,
+        guarantee: Guarantee,
+        other_keys: Vec<Vec<u8>>,
         world: &World,
         random: fastrand::Rng,
     ) -> Self {
-        let (key, step, now) = (Vec::new(), Step::Create, world.now());
+        let (key, step, now) = (Vec::new(), Step::CreateKey, world.now());
         let mut witness =
-            Self { promise, neighbours, key, step, next_at: Some(now), called_at: now, random };
-        witness.step = witness.next_trial(world);
+            Self { guarantee, other_keys, key, step, next_at: Some(now), sent_at: now, random };
+        witness.step = witness.start_check(world);
         witness
     }
 
@@ -104,32 +104,32 @@ impl Witness {
         self.next_at
     }
 
-    /// The key, the call and whether it reads, if it is time for one.
-    pub(super) fn poll_call(&mut self, now: Time) -> Option<(Vec<u8>, Vec<u8>, bool)> {
+    /// Returns the next request if it is due: its key, its command, and whether it only reads.
+    pub(super) fn poll_request(&mut self, now: Time) -> Option<(Vec<u8>, Vec<u8>, bool)> {
         self.next_at.take_if(|at| *at <= now)?;
-        self.called_at = now;
+        self.sent_at = now;
         let key = &self.key[..];
         let (set, delete) = (call_of([b"SET", key, b"v"]), call_of([b"DEL", key]));
         let call = match &self.step {
             Step::Write { .. }
-            | Step::Create
-            | Step::Disturb { exists: true, changes: true, .. } => set,
-            Step::Set { life, .. } => {
-                call_of([b"SET", key, b"v", b"PX", (life.0 / 1_000).to_string().as_bytes()])
+            | Step::CreateKey
+            | Step::Interfere { exists: true, changes_key: true, .. } => set,
+            Step::Set { ttl, .. } => {
+                call_of([b"SET", key, b"v", b"PX", (ttl.0 / 1_000).to_string().as_bytes()])
             }
             Step::Get { .. } => call_of([b"GET", key]),
             Step::Watch { .. } => call_of([b"WATCH", key]),
-            Step::Disturb { exists: false, changes: true, .. } => {
+            Step::Interfere { exists: false, changes_key: true, .. } => {
                 call_of([&b"EXEC"[..], b"0", &set, &delete])
             }
-            // That bit of `v` is not set.
-            Step::Disturb { exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
-            Step::Disturb { .. } => delete,
-            Step::Exec { sign, .. } => call_of([b"EXEC", &b"1"[..], key, sign, &delete]),
-            Step::Litter => {
+            // The key's value `v` already has bit 0 clear, so this `SETBIT` does not modify the watched key.
+            Step::Interfere { exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
+            Step::Interfere { .. } => delete,
+            Step::Exec { version, .. } => call_of([b"EXEC", &b"1"[..], key, version, &delete]),
+            Step::SetExpiringKeys => {
                 let name = |number: usize| [key, number.to_string().as_bytes()].concat();
                 let sets =
-                    (0..LITTER_KEYS).map(|it| call_of([b"SET", &name(it)[..], b"", b"PX", b"1"]));
+                    (0..EXPIRING_KEYS).map(|it| call_of([b"SET", &name(it)[..], b"", b"PX", b"1"]));
                 call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(sets))
             }
             Step::Count => call_of(["COUNTSLOT"]),
@@ -137,88 +137,103 @@ impl Witness {
         Some((self.key.clone(), call, matches!(self.step, Step::Get { .. } | Step::Count)))
     }
 
-    /// Looks whether a write is overdue.
-    pub(super) fn look(&mut self, world: &World) -> Result<(), Broken> {
+    /// Fails if a write that must succeed is overdue.
+    pub(super) fn check_overdue(&mut self, world: &World) -> Result<(), Violation> {
         let (slot, now) = (self.slot(), world.now());
-        let Step::Write { since } = &mut self.step else { return Ok(()) };
-        if !world.owes_service(slot) {
-            *since = now;
+        let Step::Write { required_since } = &mut self.step else { return Ok(()) };
+        if !world.must_serve(slot) {
+            *required_since = now;
         }
-        if *since + SERVED_WITHIN >= now {
+        if *required_since + WRITE_TIMEOUT >= now {
             return Ok(());
         }
-        let (holder, owner) = (world.invariants.owners.server(slot), world.map().group_of(slot));
+        let (holder, owner) =
+            (world.invariants.owners.serving_group(slot), world.map().group_of(slot));
         let detail = format!("{slot} is with {holder:?}, for {owner}\n{}", world.describe());
         Err(("a slot takes no write while a fault lasts elsewhere", detail))
     }
 
-    /// The call has this reply; none if it was refused, or its outcome is unknown.
-    pub(super) fn told(&mut self, reply: Option<Reply>, world: &World) -> Result<(), Broken> {
+    /// Checks a reply, and advances to the next step. `reply` is `None` for a rejection or an unknown outcome.
+    pub(super) fn on_reply(
+        &mut self,
+        reply: Option<Reply>,
+        world: &World,
+    ) -> Result<(), Violation> {
         let now = world.now();
         let mut next_at = now + Micros(self.random.u64(1_000..600_000));
         self.step = match (self.step.clone(), reply) {
-            (step @ Step::Write { .. }, None) if world.owes_service(self.slot()) => step,
+            (step @ Step::Write { .. }, None) if world.must_serve(self.slot()) => step,
             (Step::Write { .. }, _)
             | (_, None)
-            | (Step::Exec { changed: true, .. }, Some(Reply::Null))
-            | (Step::Exec { changed: false, .. }, Some(Reply::Array(_))) => self.next_trial(world),
-            (Step::Set { life, unserved }, Some(Reply::Simple(_))) => {
-                Step::Get { ends: (self.called_at + life, now + life), unserved }
+            | (Step::Exec { key_changed: true, .. }, Some(Reply::Null))
+            | (Step::Exec { key_changed: false, .. }, Some(Reply::Array(_))) => {
+                self.start_check(world)
             }
-            (step @ Step::Get { ends: (_, last), unserved }, Some(Reply::Bulk(_))) => {
-                let moving = Micros(self.unserved(world).0 - unserved.0);
-                if self.called_at > last + moving + LIFE_WITHIN {
+            (Step::Set { ttl, prior_downtime }, Some(Reply::Simple(_))) => {
+                Step::Get { expiry_range: (self.sent_at + ttl, now + ttl), prior_downtime }
+            }
+            (
+                step @ Step::Get { expiry_range: (_, last), prior_downtime },
+                Some(Reply::Bulk(_)),
+            ) => {
+                let moving = Micros(self.slot_downtime(world).0 - prior_downtime.0);
+                if self.sent_at > last + moving + TTL_TOLERANCE {
                     return Err(
-                        self.broken("a key is read after its time", self.called_at.since(last))
+                        self.failure("a key is read after its time", self.sent_at.since(last))
                     );
                 }
-                // Most is to be seen around its end.
-                next_at = next_at.min((now + Micros(30_000)).max(Time(last.0 - 2 * LIFE_WITHIN.0)));
+                // Read more often near the expiry time, where errors show.
+                next_at =
+                    next_at.min((now + Micros(30_000)).max(Time(last.0 - 2 * TTL_TOLERANCE.0)));
                 step
             }
-            (Step::Get { ends: (first, _), .. }, Some(Reply::Null)) => {
-                if now + LIFE_WITHIN < first {
-                    return Err(self.broken("a key is gone before its time", first.since(now)));
+            (Step::Get { expiry_range: (first, _), .. }, Some(Reply::Null)) => {
+                if now + TTL_TOLERANCE < first {
+                    return Err(self.failure("a key is gone before its time", first.since(now)));
                 }
-                self.next_trial(world)
+                self.start_check(world)
             }
-            (Step::Create, Some(Reply::Simple(_))) => Step::Watch { exists: true },
+            (Step::CreateKey, Some(Reply::Simple(_))) => Step::Watch { exists: true },
             (Step::Watch { exists }, Some(Reply::Array(signs))) => match &signs[..] {
-                [Reply::Bulk(sign)] => {
-                    Step::Disturb { exists, sign: sign.clone(), changes: self.random.bool() }
-                }
-                _ => return Err(self.broken("a watched key has no sign", signs)),
+                [Reply::Bulk(version)] => Step::Interfere {
+                    exists,
+                    version: version.clone(),
+                    changes_key: self.random.bool(),
+                },
+                _ => return Err(self.failure("a watched key has no sign", signs)),
             },
-            (Step::Disturb { sign, changes, .. }, _) => Step::Exec { sign, changed: changes },
-            (Step::Exec { .. }, reply) => {
-                return Err(self.broken("a transaction misjudges its watched key", reply));
+            (Step::Interfere { version, changes_key, .. }, _) => {
+                Step::Exec { version, key_changed: changes_key }
             }
-            (Step::Litter, Some(Reply::Array(_))) => {
-                next_at = now + SWEPT_WITHIN;
+            (Step::Exec { .. }, reply) => {
+                return Err(self.failure("a transaction misjudges its watched key", reply));
+            }
+            (Step::SetExpiringKeys, Some(Reply::Array(_))) => {
+                next_at = now + CLEANUP_TIMEOUT;
                 Step::Count
             }
-            // Once is enough, before any fault.
+            // The cleanup check runs only once, before any fault.
             (Step::Count, Some(Reply::Integer(0))) => return Ok(()),
-            (Step::Count, reply) => return Err(self.broken("expired keys pile up", reply)),
-            (_, reply) => return Err(self.broken("a call has a reply that is none to it", reply)),
+            (Step::Count, reply) => return Err(self.failure("expired keys pile up", reply)),
+            (_, reply) => return Err(self.failure("a call has a reply that is none to it", reply)),
         };
         self.next_at = Some(next_at);
         Ok(())
     }
 
-    fn next_trial(&mut self, world: &World) -> Step {
-        self.key = beside(&self.neighbours[self.random.usize(..self.neighbours.len())]);
+    fn start_check(&mut self, world: &World) -> Step {
+        self.key = sibling_key(&self.other_keys[self.random.usize(..self.other_keys.len())]);
         self.key.extend_from_slice(format!("{:x}.", self.random.u64(..)).as_bytes());
-        match self.promise {
-            Promise::Service => Step::Write { since: world.now() },
-            Promise::Lifetime => {
+        match self.guarantee {
+            Guarantee::Availability => Step::Write { required_since: world.now() },
+            Guarantee::Ttl => {
                 let life_max = if self.random.bool() { 1_500 } else { 12_000 };
-                let life = Micros::from_millis(self.random.u64(1..life_max));
-                Step::Set { life, unserved: self.unserved(world) }
+                let ttl = Micros::from_millis(self.random.u64(1..life_max));
+                Step::Set { ttl, prior_downtime: self.slot_downtime(world) }
             }
-            Promise::Watch if self.random.bool() => Step::Create,
-            Promise::Watch => Step::Watch { exists: false },
-            Promise::Litter => Step::Litter,
+            Guarantee::Watch if self.random.bool() => Step::CreateKey,
+            Guarantee::Watch => Step::Watch { exists: false },
+            Guarantee::ExpiryCleanup => Step::SetExpiringKeys,
         }
     }
 
@@ -226,11 +241,11 @@ impl Witness {
         Slot::of_key(&self.key)
     }
 
-    fn unserved(&self, world: &World) -> Micros {
-        world.invariants.owners.unserved_in_all(self.slot())
+    fn slot_downtime(&self, world: &World) -> Micros {
+        world.invariants.owners.total_downtime(self.slot())
     }
 
-    fn broken(&self, what: &'static str, seen: impl std::fmt::Debug) -> Broken {
+    fn failure(&self, what: &'static str, seen: impl std::fmt::Debug) -> Violation {
         (what, format!("{} in {}, {:?}: {seen:?}", self.key.escape_ascii(), self.slot(), self.step))
     }
 }

@@ -1,19 +1,19 @@
-//! What the clients of a simulated cluster ask, and how eagerly.
+//! The workload of the simulated clients: their keys, commands and rates.
 //!
 //! A run has a few keys, some of them hot, in four families, so that each command there is meets every
 //! value it can meet and every answer it can get:
 //!
 //! | family | commands besides get | what it shows |
 //! |---|---|---|
-//! | register | put, compare-and-set, delete | lost, stale and doubled writes: every value written is another |
-//! | list | append | exactly once: every token appended is another |
+//! | register | put, compare-and-set, delete | lost, stale and doubled writes: every written value is unique |
+//! | list | append | exactly once: every appended token is unique |
 //! | counter | increment | exactly once, without any value that names its writer |
 //! | mixed | all of them, and numbers at the edge of what fits | every refusal a command can meet |
 //!
-//! Some commands come several at a time, on keys of one slot, to happen all or not at all. What such a batch
-//! appends to lists is one token for all of them: in the end it is in each, or in none ([`parted`]).
+//! Some commands form an atomic batch on keys of one slot. A batch appends the same token to all of its lists, so the
+//! token must end up in all or none ([`find_torn_batch`]).
 //!
-//! To add a command: a variant of `history::Operation` and an arm in [`Chooser::choose`]'s families.
+//! To add a command: a variant of `history::Operation` and an arm in [`CommandGenerator::generate`]'s families.
 
 use std::collections::BTreeMap;
 
@@ -22,48 +22,48 @@ use sunstar_base::{Slot, SlotSet};
 use sunstar_history::{Answer, Operation, Record, Status};
 use sunstar_placement::ShardMap;
 
-/// What clients do in one run; chosen by its seed.
+/// The clients' keys, command mix and rates in one run, derived from its seed.
 #[derive(Clone, Debug)]
-pub(super) struct Habits {
-    /// Clients at any time.
+pub(super) struct Workload {
+    /// The number of concurrent clients.
     pub(super) clients: usize,
-    /// Commands that one client has outstanding, at most.
+    /// The maximum number of commands in flight per client.
     pub(super) outstanding_max: usize,
-    /// Between two commands of a client, on average, µs.
+    /// The mean pause between two commands of a client, in µs.
     pub(super) pause_us: u64,
-    /// Of a hundred commands, how many go to the hot keys.
+    /// The percentage of commands that use the hot keys.
     pub(super) hot_percent: u32,
-    /// Of a hundred commands, how many read.
+    /// The percentage of commands that are reads.
     pub(super) read_percent: u32,
-    /// Of a hundred choices, how many are a batch.
+    /// The percentage of requests that are atomic batches.
     pub(super) batch_percent: u32,
-    /// Of a hundred single commands, how many are sent as calls, with others beside them.
-    pub(super) call_percent: u32,
-    /// Bytes of a value written, at most.
-    pub(super) value_max: usize,
+    /// The percentage of single operations that are sent as Redis commands, along with unrecorded writes.
+    pub(super) redis_percent: u32,
+    /// The maximum size of a written value, in bytes.
+    pub(super) value_bytes_max: usize,
     /// The keys; the first [`HOT_KEYS`] are the hot ones.
     keys: Vec<Key>,
-    /// Names of keys that others took the place of.
-    given_up: Vec<Vec<u8>>,
+    /// The names of keys that have been replaced.
+    retired_keys: Vec<Vec<u8>>,
 }
 
-/// Writes of unknown outcome that one key is given, about: the search for an order tries them wherever an
-/// answer might need one.
-pub(super) const OPEN_WRITES_MAX: usize = 12;
+/// The approximate limit on writes of unknown outcome per key. The linearizability search must try each of them
+/// wherever a reply might depend on it.
+pub(super) const UNKNOWN_WRITES_MAX: usize = 12;
 
-/// What the names of Redis clients' lists begin with.
+/// The key prefix of the Redis clients' lists.
 pub(super) const REDIS_LIST: &str = "redis-list";
 
-/// So many keys are hot.
+/// The number of hot keys.
 const HOT_KEYS: usize = 3;
 
-/// Keys of one batch, at most.
+/// The maximum number of keys in one batch.
 const BATCH_KEYS_MAX: usize = 4;
 
-/// What a batch's tokens end with, and no others.
-const OF_A_BATCH: &[u8] = b"+>";
+/// The suffix that marks tokens appended by a batch.
+const BATCH_TOKEN_SUFFIX: &[u8] = b"+>";
 
-/// A list is read, not appended to, once it has so many bytes: checks look at every one of them.
+/// The size beyond which a list is only read, because the checks scan all of its bytes.
 const LIST_BYTES_MAX: i64 = 4 << 10;
 
 #[derive(Clone, Debug)]
@@ -82,12 +82,12 @@ enum Family {
 
 const FAMILIES: [Family; 4] = [Family::Register, Family::List, Family::Counter, Family::Mixed];
 
-impl Habits {
-    /// The habits of the run with this generator's seed, for a cluster with this map.
-    pub(super) fn choose(random: &mut fastrand::Rng, map: &ShardMap) -> Self {
+impl Workload {
+    /// Generates a random workload for a cluster with `map`.
+    pub(super) fn random(random: &mut fastrand::Rng, map: &ShardMap) -> Self {
         let keys = random.usize(6..24);
-        // Most runs have small values; where they are large the log goes round quickly.
-        let value_max = if random.u32(0..3) == 0 { 8 << 10 } else { 200 };
+        // Most runs have small values. Large ones make the log recycle its segments quickly.
+        let value_bytes_max = if random.u32(0..3) == 0 { 8 << 10 } else { 200 };
         Self {
             clients: random.usize(2..8),
             outstanding_max: random.usize(1..5),
@@ -95,21 +95,21 @@ impl Habits {
             hot_percent: random.u32(0..80),
             read_percent: random.u32(10..60),
             batch_percent: random.u32(0..30),
-            call_percent: random.u32(0..60),
-            value_max,
+            redis_percent: random.u32(0..60),
+            value_bytes_max,
             keys: keys_of_every_group(keys, random, map),
-            given_up: Vec::new(),
+            retired_keys: Vec::new(),
         }
     }
 
-    /// The habits of so many Redis clients beside these. They have keys of their own, in three of the same slots.
+    /// Derives a workload for `clients` Redis clients. They get their own keys in three of this workload's slots.
     pub(super) fn for_redis(&self, clients: usize, pause_us: u64) -> Self {
         let mut keys = Vec::new();
         for Key { name, .. } in self.keys.iter().take(if clients == 0 { 0 } else { 3 }) {
             for family in [Family::List, Family::List, Family::Register, Family::Counter] {
                 let prefix = if family == Family::List { REDIS_LIST } else { "redis" };
                 let name =
-                    [format!("{prefix}{}", keys.len()).into_bytes(), successor(name)].concat();
+                    [format!("{prefix}{}", keys.len()).into_bytes(), next_key_name(name)].concat();
                 keys.push(Key { name, family });
             }
         }
@@ -117,16 +117,16 @@ impl Habits {
             clients,
             outstanding_max: 8,
             pause_us,
-            value_max: 40,
+            value_bytes_max: 40,
             keys,
-            given_up: Vec::new(),
+            retired_keys: Vec::new(),
             ..*self
         }
     }
 
-    /// The names of all keys that there are or were.
+    /// Returns the names of all current and retired keys.
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
-        self.keys.iter().map(|key| &key.name).chain(&self.given_up).map(Vec::as_slice)
+        self.keys.iter().map(|key| &key.name).chain(&self.retired_keys).map(Vec::as_slice)
     }
 
     /// The hash tags of the hot keys' slots, in their braces.
@@ -137,11 +137,11 @@ impl Habits {
         })
     }
 
-    /// Another key, like this one and in the same slot, takes its place.
-    pub(super) fn renew(&mut self, name: &[u8]) {
+    /// Replaces the key `name` with a fresh key of the same family and slot.
+    pub(super) fn rotate_key(&mut self, name: &[u8]) {
         if let Some(key) = self.keys.iter_mut().find(|key| key.name == name) {
-            let next = successor(&key.name);
-            self.given_up.push(std::mem::replace(&mut key.name, next));
+            let next = next_key_name(&key.name);
+            self.retired_keys.push(std::mem::replace(&mut key.name, next));
         }
     }
 }
@@ -169,19 +169,19 @@ fn keys_of_every_group(count: usize, random: &mut fastrand::Rng, map: &ShardMap)
     keys.extend(
         missing
             .into_iter()
-            .filter_map(|group| key_in(&map.owned(group), "only"))
+            .filter_map(|group| key_in(&map.owned_slots(group), "only"))
             .map(|name| Key { name, family: Family::List }),
     );
     random.shuffle(&mut keys);
     keys
 }
 
-/// Another key in the same slot: what its tag says.
-fn successor(name: &[u8]) -> Vec<u8> {
+/// Returns a new key name with a hash tag that keeps it in the slot of `name`.
+fn next_key_name(name: &[u8]) -> Vec<u8> {
     if name.contains(&b'{') { [name, b"'"].concat() } else { [b"{", name, b"}'"].concat() }
 }
 
-/// A key in one of these slots, if there are any.
+/// Returns a key that hashes to one of the given slots, or `None` if there are no slots.
 pub(super) fn key_in(slots: &SlotSet, prefix: &str) -> Option<Vec<u8>> {
     let mut names = (0_u64..1 << 20).map(|i| format!("{prefix}{i}").into_bytes());
     if slots.is_empty() { None } else { names.find(|name| slots.contains(Slot::of_key(name))) }
@@ -189,31 +189,30 @@ pub(super) fn key_in(slots: &SlotSet, prefix: &str) -> Option<Vec<u8>> {
 
 /// Chooses one client's commands.
 #[derive(Clone, Debug)]
-pub(super) struct Chooser {
+pub(super) struct CommandGenerator {
     random: fastrand::Rng,
-    /// Whose commands they are: in every value and token, so that no two clients write the same.
+    /// The client's number. Every value and token includes it, so no two clients write the same bytes.
     client: u64,
     /// The number of the next value or token; each is used once.
     next_value: u64,
-    /// What this client last saw or wrote, by key: what a compare-and-set had best expect.
-    seen: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// The bytes that lists are known to have.
+    /// The value that this client last read or wrote for each key, which a compare-and-set then expects.
+    values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// The last known size of each list, in bytes.
     lengths: BTreeMap<Vec<u8>, i64>,
 }
 
-impl Chooser {
-    /// Of the client numbered `client`.
+impl CommandGenerator {
     pub(super) fn new(client: u64, random: fastrand::Rng) -> Self {
-        Self { random, client, next_value: 0, seen: BTreeMap::new(), lengths: BTreeMap::new() }
+        Self { random, client, next_value: 0, values: BTreeMap::new(), lengths: BTreeMap::new() }
     }
 
-    /// The next command and its key; several are to happen all or not at all.
-    pub(super) fn choose(&mut self, habits: &Habits) -> Vec<(Vec<u8>, Operation)> {
+    /// Generates the next command with its key, or several that form an atomic batch.
+    pub(super) fn generate(&mut self, habits: &Workload) -> Vec<(Vec<u8>, Operation)> {
         let hot = self.random.u32(0..100) < habits.hot_percent;
         let among = if hot { HOT_KEYS.min(habits.keys.len()) } else { habits.keys.len() };
         let Key { name, family } = &habits.keys[self.random.usize(0..among)];
         if self.random.u32(0..100) < habits.batch_percent {
-            let batch = self.batch(Slot::of_key(name), habits);
+            let batch = self.generate_batch(Slot::of_key(name), habits);
             if batch.len() > 1 {
                 return batch;
             }
@@ -221,23 +220,23 @@ impl Chooser {
         let operation = if self.random.u32(0..100) < habits.read_percent {
             Operation::Get
         } else {
-            self.write(name, *family, habits.value_max)
+            self.random_write(name, *family, habits.value_bytes_max)
         };
         vec![(name.clone(), operation)]
     }
 
-    /// Writes to some keys of a slot, each in its own way, and perhaps only if one holds what is expected.
-    fn batch(&mut self, slot: Slot, habits: &Habits) -> Vec<(Vec<u8>, Operation)> {
+    /// Generates an atomic batch of writes to keys of `slot`, sometimes conditional on one key's value.
+    fn generate_batch(&mut self, slot: Slot, habits: &Workload) -> Vec<(Vec<u8>, Operation)> {
         let ours = habits.keys.iter().filter(|key| Slot::of_key(&key.name) == slot);
         let mut keys: Vec<&Key> = ours.collect();
         self.random.shuffle(&mut keys);
         keys.truncate(BATCH_KEYS_MAX);
-        let mut token = self.fresh(0);
+        let mut token = self.unique_value(0);
         token.pop();
-        token.extend_from_slice(OF_A_BATCH);
+        token.extend_from_slice(BATCH_TOKEN_SUFFIX);
         let mut commands = Vec::new();
         for Key { name, family } in keys.iter().copied() {
-            let operation = match self.write(name, *family, habits.value_max) {
+            let operation = match self.random_write(name, *family, habits.value_bytes_max) {
                 Operation::Get => continue,
                 Operation::Append { .. } if *family == Family::List => {
                     Operation::Append { value: token.clone() }
@@ -250,19 +249,19 @@ impl Chooser {
         if let Some(Key { name, .. }) = keys.iter().find(comparable)
             && self.random.u32(0..3) == 0
         {
-            let expected = self.expectation(name);
+            let expected = self.expected_value(name);
             commands.push((name.clone(), Operation::Compare { expected }));
         }
         commands
     }
 
-    /// How long to wait before the next one, µs.
-    pub(super) fn pause_us(&mut self, habits: &Habits) -> u64 {
+    /// Samples the pause before the next command, in µs.
+    pub(super) fn pause_us(&mut self, habits: &Workload) -> u64 {
         self.random.u64(0..=2 * habits.pause_us)
     }
 
-    /// Learns from the answer to one of its commands.
-    pub(super) fn learn(&mut self, key: &[u8], operation: &Operation, answer: &Answer) {
+    /// Updates the known values and lengths from a command's reply.
+    pub(super) fn record_answer(&mut self, key: &[u8], operation: &Operation, answer: &Answer) {
         if let Operation::Append { .. } = operation {
             self.lengths.insert(key.to_vec(), answer.number);
         }
@@ -274,42 +273,42 @@ impl Chooser {
             (Operation::Delete, _) => None,
             _ => return,
         };
-        self.seen.insert(key.to_vec(), holds);
+        self.values.insert(key.to_vec(), holds);
     }
 
-    fn write(&mut self, key: &[u8], family: Family, value_max: usize) -> Operation {
+    fn random_write(&mut self, key: &[u8], family: Family, value_max: usize) -> Operation {
         match (family, self.random.u32(0..100)) {
             (Family::List, _) if self.lengths.get(key) > Some(&LIST_BYTES_MAX) => Operation::Get,
             (Family::List, _) | (Family::Mixed, 0..20) => {
-                Operation::Append { value: self.fresh(0) }
+                Operation::Append { value: self.unique_value(0) }
             }
             (Family::Counter, _) => Operation::Increment { delta: self.random.i64(-9..=9) },
-            (Family::Mixed, 20..45) => Operation::Increment { delta: self.edge() },
+            (Family::Mixed, 20..45) => Operation::Increment { delta: self.edge_case_integer() },
             (Family::Mixed, 45..60) => {
-                Operation::Put { value: self.edge().to_string().into_bytes() }
+                Operation::Put { value: self.edge_case_integer().to_string().into_bytes() }
             }
             (Family::Register | Family::Mixed, 60..75) => Operation::Delete,
             (Family::Register, 0..30) | (Family::Mixed, 75..85) => {
-                let expected = self.expectation(key);
-                Operation::CompareAndSet { expected, value: self.fresh(value_max) }
+                let expected = self.expected_value(key);
+                Operation::CompareAndSet { expected, value: self.unique_value(value_max) }
             }
             (Family::Register | Family::Mixed, _) => {
-                Operation::Put { value: self.fresh(value_max) }
+                Operation::Put { value: self.unique_value(value_max) }
             }
         }
     }
 
-    /// What a compare-and-set expects: mostly what was there a while ago.
-    fn expectation(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+    /// Picks the expected value of a compare-and-set: usually the last value seen.
+    fn expected_value(&mut self, key: &[u8]) -> Option<Vec<u8>> {
         match self.random.u32(0..10) {
             0 => None,
             1 => Some(b"never".to_vec()),
-            _ => self.seen.get(key).cloned().flatten(),
+            _ => self.values.get(key).cloned().flatten(),
         }
     }
 
-    /// A number near the edge of what fits, now and then.
-    fn edge(&mut self) -> i64 {
+    /// Returns a small integer, or in half of the cases one near the limits of `i64`.
+    fn edge_case_integer(&mut self) -> i64 {
         match self.random.u32(0..4) {
             0 => i64::MAX - self.random.i64(0..3),
             1 => i64::MIN + self.random.i64(0..3),
@@ -317,8 +316,8 @@ impl Chooser {
         }
     }
 
-    /// Bytes that nobody wrote before: `<client.number>`, and up to `length_max` bytes of padding.
-    fn fresh(&mut self, length_max: usize) -> Vec<u8> {
+    /// Returns a unique value: `<client.number>`, padded to at most `length_max` bytes.
+    fn unique_value(&mut self, length_max: usize) -> Vec<u8> {
         self.next_value += 1;
         let mut value = format!("<{}.{}>", self.client, self.next_value).into_bytes();
         let padding = self.random.usize(0..=length_max).saturating_sub(value.len());
@@ -327,16 +326,16 @@ impl Chooser {
     }
 }
 
-/// A token that a batch appended to several lists, and that is in some of them only, as `held` has it; and
-/// the lists in which it is not.
-pub(super) fn parted<'a>(
+/// Finds a batch whose token is in only some of its lists, given their final values in `held`. Returns the token and
+/// the lists that lack it.
+pub(super) fn find_torn_batch<'a>(
     records: &'a [Record],
     held: &BTreeMap<&[u8], Vec<u8>>,
 ) -> Option<(&'a [u8], Vec<&'a [u8]>)> {
     let mut lists: BTreeMap<&[u8], Vec<&[u8]>> = BTreeMap::new();
     for Record { key, operation, .. } in records {
         if let Operation::Append { value } = operation
-            && value.ends_with(OF_A_BATCH)
+            && value.ends_with(BATCH_TOKEN_SUFFIX)
         {
             lists.entry(value).or_default().push(key);
         }
@@ -370,18 +369,18 @@ mod tests {
     }
 
     #[test]
-    fn every_group_has_a_key_and_every_command_comes_up() {
+    fn every_group_has_a_key_and_every_command_is_generated() {
         let (mut seen, mut batches) = (BTreeSet::new(), 0);
         for seed in 0..50 {
             let mut random = fastrand::Rng::with_seed(seed);
             let map = map(4);
-            let habits = Habits::choose(&mut random, &map);
+            let habits = Workload::random(&mut random, &map);
             let owners: BTreeSet<GroupId> =
                 habits.keys().map(|key| map.group_of(Slot::of_key(key))).collect();
             assert_eq!(owners.len(), 4, "seed {seed}");
-            let mut chooser = Chooser::new(1, random.fork());
+            let mut chooser = CommandGenerator::new(1, random.fork());
             for _ in 0..200 {
-                let commands = chooser.choose(&habits);
+                let commands = chooser.generate(&habits);
                 let slot = Slot::of_key(&commands[0].0);
                 for (key, operation) in &commands {
                     assert_eq!(Slot::of_key(key), slot, "seed {seed}");
@@ -398,16 +397,16 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_takes_the_place_of_another_is_in_its_slot() {
-        let mut habits = Habits::choose(&mut fastrand::Rng::with_seed(7), &map(4));
+    fn a_rotated_key_stays_in_its_slot() {
+        let mut habits = Workload::random(&mut fastrand::Rng::with_seed(7), &map(4));
         let before: Vec<Vec<u8>> = habits.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
             let names: Vec<Vec<u8>> = habits.keys.iter().map(|key| key.name.clone()).collect();
             for name in &names {
-                habits.renew(name);
+                habits.rotate_key(name);
             }
         }
-        habits.renew(b"nobody's");
+        habits.rotate_key(b"nobody's");
         let after: BTreeSet<&[u8]> = habits.keys().collect();
         assert_eq!(after.len(), 3 * before.len(), "{after:?}");
         assert!(before.iter().all(|name| after.contains(name.as_slice())), "still read in the end");
@@ -419,12 +418,12 @@ mod tests {
     #[test]
     fn no_value_is_written_twice() {
         let mut random = fastrand::Rng::with_seed(7);
-        let habits = Habits::choose(&mut random, &map(1));
+        let habits = Workload::random(&mut random, &map(1));
         let mut written = BTreeSet::new();
         for client in 1..4 {
-            let mut chooser = Chooser::new(client, random.fork());
+            let mut chooser = CommandGenerator::new(client, random.fork());
             for _ in 0..500 {
-                for (key, operation) in chooser.choose(&habits) {
+                for (key, operation) in chooser.generate(&habits) {
                     if let Operation::Append { value } = operation {
                         assert!(written.insert((key, value.clone())), "{value:?}");
                     }

@@ -13,84 +13,84 @@ use sunstar_base::{ClusterId, ClusterVersion, ConnectionId, Micros, NodeId, Time
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Input;
 
-use super::client::owner;
+use super::client::client_of;
 use super::clock::NodeClock;
 use super::event::Event;
-use super::faults::{Fault, Tally};
-use super::governor::Governor;
-use super::illness::Ward;
+use super::faults::{Counts, Fault};
+use super::governor::MapAdmin;
+use super::illness::DiskRepairs;
 use super::invariants::Invariants;
-use super::letter::Letter;
-use super::network::{CLIENTS, Delivery, Network, Side, Wire};
-use super::node::{CLUSTER, Node, Standing};
+use super::letter::Queued;
+use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
+use super::node::{CLUSTER, Membership, Node};
 use super::packet::Packet;
 use super::shape::Shape;
-use super::siege::Victims;
-use super::surroundings::{Surroundings, flip_bit};
-use super::swarm::Swarm;
-use super::turn::Turned;
+use super::siege::FaultTargets;
+use super::surroundings::{Environment, flip_bit};
+use super::swarm::FaultMix;
+use super::turn::TurnEnd;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
 pub struct World {
     pub(super) shape: Shape,
-    pub(super) out: Surroundings,
+    pub(super) env: Environment,
     pub(super) nodes: VecMap<NodeId, Node>,
-    /// Clients' connections, by the clients' names for them.
-    wires: VecMap<ConnectionId, Wire>,
-    /// The same by the network's.
-    connections: VecMap<Wire, ConnectionId>,
+    /// Maps the clients' connection IDs to the network's.
+    wire_ids: VecMap<ConnectionId, WireId>,
+    /// Maps the network's connection IDs to the clients'.
+    connections: VecMap<WireId, ConnectionId>,
     /// When each client wants to be woken.
     timers: VecMap<u64, Time>,
     pub(super) invariants: Invariants,
-    /// The invariants of the clusters that nodes have founded themselves (`lives`).
-    founded: VecMap<ClusterId, Invariants>,
-    /// Faults done to it; the network keeps its own account.
-    pub(super) tally: Tally,
-    /// What goes wrong by itself, and how often.
-    pub(super) swarm: Swarm,
-    /// Whose disks were harmed, and what is done about it.
-    pub(super) ward: Ward,
-    /// Who changes the shard map.
-    pub(super) governor: Governor,
-    /// Whom a lasting fault has struck.
-    pub(super) victims: Victims,
+    /// The invariant checkers of the clusters that nodes bootstrap in lifecycle runs.
+    cluster_invariants: VecMap<ClusterId, Invariants>,
+    /// The counts of injected faults. The network counts packet faults separately.
+    pub(super) fault_counts: Counts,
+    /// The enabled kinds of random faults and their rates.
+    pub(super) fault_mix: FaultMix,
+    /// The nodes with damaged disks, and the state of their repair.
+    pub(super) repairs: DiskRepairs,
+    /// The simulated operator who changes the shard map.
+    pub(super) map_admin: MapAdmin,
+    /// The nodes, groups and slots that a lasting fault affects.
+    pub(super) targets: FaultTargets,
 }
 
-/// What a client is told.
+/// A connection or timer event for a simulated client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Happened {
-    /// A connection stands.
+pub enum ClientEvent {
+    /// A connection was established.
     Connected {
-        /// Which.
+        /// The established connection.
         connection: ConnectionId,
     },
-    /// Bytes came.
+    /// Bytes arrived on a connection.
     Received {
-        /// On which connection.
+        /// The receiving connection.
         connection: ConnectionId,
-        /// In order.
+        /// The next bytes of the stream.
         bytes: Vec<u8>,
     },
-    /// A connection ended, or never came to be; it is forgotten.
+    /// A connection was closed or could not be established. Its ID is no longer valid.
     Closed {
-        /// Which.
+        /// The closed connection.
         connection: ConnectionId,
     },
-    /// The time has come that a client had set.
+    /// A client's timer fired.
     Timer {
-        /// Whose.
+        /// The number of the client that set the timer.
         client: u64,
     },
 }
 
-impl Happened {
-    /// The number of the client that is to be told.
+impl ClientEvent {
+    /// Returns the number of the client that the event is for.
     pub(super) const fn client(&self) -> u64 {
         match *self {
             Self::Connected { connection }
             | Self::Received { connection, .. }
-            | Self::Closed { connection } => owner(connection),
+            | Self::Closed { connection } => client_of(connection),
             Self::Timer { client } => client,
         }
     }
@@ -106,14 +106,13 @@ impl Happened {
 }
 
 impl World {
-    /// A cluster of that shape about to start for the first time; everything random in it comes from
-    /// `seed`.
+    /// Creates a cluster that is about to start for the first time. All of its randomness derives from `seed`.
     pub fn new(seed: u64, shape: Shape) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let map = Rc::new(shape.map());
-        let network = Network::new(shape.weather, shape.harsh_links, random.fork());
+        let network = Network::new(shape.network, shape.lossy_links, random.fork());
         let mesh_delay = Micros(random.u64(1..20));
-        let mut out = Surroundings::new(network, mesh_delay, random.fork(), map.clone());
+        let mut env = Environment::new(network, mesh_delay, random.fork(), map.clone());
         let mut nodes = VecMap::new();
         for (info, &smp) in map.nodes.iter().zip(&shape.cores) {
             let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));
@@ -121,232 +120,233 @@ impl World {
                 info.id,
                 Node::new(info.id, smp, ShardMap::clone(&map), clock, &mut random),
             );
-            out.plan_in(Micros(random.u64(0..200_000)), Event::Start { node: info.id });
+            env.schedule_in(Micros(random.u64(0..200_000)), Event::StartNode { node: info.id });
         }
-        let (wires, connections, timers) = Default::default();
+        let (wire_ids, connections, timers) = Default::default();
         let invariants = Invariants::default();
-        let (tally, swarm) = (Tally::default(), Swarm::new(&shape, random.fork()));
-        let ward = Ward::new(random.fork());
-        let governor = Governor::new(random.fork());
+        let (fault_counts, fault_mix) = (Counts::default(), FaultMix::new(&shape, random.fork()));
+        let repairs = DiskRepairs::new(random.fork());
+        let map_admin = MapAdmin::new(random.fork());
         Self {
             shape,
-            out,
+            env,
             nodes,
-            wires,
+            wire_ids,
             connections,
             timers,
             invariants,
-            founded: VecMap::new(),
-            tally,
-            swarm,
-            ward,
-            governor,
-            victims: Victims::default(),
+            cluster_invariants: VecMap::new(),
+            fault_counts,
+            fault_mix,
+            repairs,
+            map_admin,
+            targets: FaultTargets::default(),
         }
     }
 
-    /// The true time: no clock of any node shows it.
+    /// Returns the simulation's global time, which differs from every node's clock.
     pub fn now(&self) -> Time {
-        self.out.now
+        self.env.now
     }
 
-    /// The newest map that any node goes by, or did.
+    /// Returns the newest shard map that any node has adopted.
     pub fn map(&self) -> &ShardMap {
-        &self.out.map
+        &self.env.map
     }
 
-    /// From everything observable so far.
+    /// Returns the hash of everything observable so far.
     pub fn trace_hash(&self) -> u64 {
-        self.out.trace.hash()
+        self.env.trace.hash()
     }
 
-    /// From now on a readable account is kept.
+    /// Starts recording readable trace lines.
     pub fn begin_trace(&mut self) {
-        self.out.trace.begin();
+        self.env.trace.enable_logging();
     }
 
-    /// What was added to the account since this was last asked.
+    /// Returns the trace lines recorded since the last call.
     pub fn take_trace(&mut self) -> Vec<String> {
-        self.out.trace.take_lines()
+        self.env.trace.take_lines()
     }
 
-    /// Begins a connection of a client to a node's address. `Happened::Connected` or
-    /// `Happened::Closed` may follow.
+    /// Connects a client to a node's address. A `Connected` or `Closed` event may follow.
     ///
     /// # Panics
-    /// If no node has that address, or the name is in use.
+    /// If no node has that address, or the connection ID is in use.
     pub fn connect(&mut self, connection: ConnectionId, address: &str) {
-        let wire = self.out.open(CLIENTS, address);
-        let before = self.wires.insert(connection, wire);
+        let wire = self.env.open(CLIENT_HOST, address);
+        let before = self.wire_ids.insert(connection, wire);
         assert!(before.is_none(), "{connection} is in use");
         self.connections.insert(wire, connection);
     }
 
-    /// Sends on a connection; nothing if that is no more.
+    /// Sends bytes on a connection, possibly with an injected bit flip. Does nothing if the connection is closed.
     pub fn send(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        if bytes.is_empty() || !std::mem::take(&mut self.out.flips_bit) {
+        if bytes.is_empty() || !std::mem::take(&mut self.env.corrupt_next_send) {
             return self.send_intact(connection, bytes);
         }
         let mut bytes = bytes.to_vec();
-        flip_bit(&mut bytes, self.swarm.random(Fault::FlippedBit));
-        self.tally.count(Fault::FlippedBit);
+        flip_bit(&mut bytes, self.fault_mix.random(Fault::FlippedBit));
+        self.fault_counts.increment(Fault::FlippedBit);
         self.send_intact(connection, &bytes);
     }
 
-    /// The same for a protocol without checksums, in which damage would make another command.
+    /// Sends bytes without bit flips, for a protocol without checksums, where damage would form a different command.
     pub(super) fn send_intact(&mut self, connection: ConnectionId, bytes: &[u8]) {
-        if let Some(&wire) = self.wires.get(&connection) {
-            self.out.send_bytes(wire, Side::Caller, bytes);
+        if let Some(&wire) = self.wire_ids.get(&connection) {
+            self.env.send_bytes(wire, Side::Caller, bytes);
         }
     }
 
-    /// Says that nothing more is sent on a connection. What comes back is still told.
+    /// Half-closes a connection. Incoming data is still delivered.
     pub(super) fn close_sending(&mut self, connection: ConnectionId) {
-        if let Some(&wire) = self.wires.get(&connection) {
-            self.out.send(wire, Side::Caller, Packet::End);
+        if let Some(&wire) = self.wire_ids.get(&connection) {
+            self.env.send(wire, Side::Caller, Packet::Closed);
         }
     }
 
-    /// Ends a connection; nothing more is told of it.
+    /// Closes a connection. It produces no further events.
     pub fn close(&mut self, connection: ConnectionId) {
-        if let Some(wire) = self.wires.remove(&connection) {
+        if let Some(wire) = self.wire_ids.remove(&connection) {
             self.connections.remove(&wire);
-            self.out.close(wire, Side::Caller);
+            self.env.close(wire, Side::Caller);
         }
     }
 
-    /// Has a client woken at `at`, instead of when it said before.
+    /// Sets a client's timer to `at`, replacing any earlier setting.
     pub fn set_timer(&mut self, client: u64, at: Time) {
         if self.timers.get(&client) != Some(&at) {
             self.timers.insert(client, at);
-            self.out.schedule.plan(at.max(self.out.now), Event::Timer { client, at });
+            self.env.schedule.push(at.max(self.env.now), Event::Timer { client, at });
         }
     }
 
-    /// Lets the next event happen. Returns what a client is to be told of it, if anything.
+    /// Processes the next event, and returns it if it is for a client.
     ///
     /// # Panics
-    /// If a promise between replicas is broken, or the product panics.
-    pub fn step(&mut self) -> Option<Happened> {
-        let arrives = self.out.network.deadline();
-        let planned = self.out.schedule.next_at();
+    /// If a cross-replica invariant is violated, or the server code panics.
+    pub fn step(&mut self) -> Option<ClientEvent> {
+        let arrives = self.env.network.deadline();
+        let planned = self.env.schedule.next_at();
         match (arrives, planned) {
             (Some(arrives), planned) if planned.is_none_or(|planned| arrives <= planned) => {
-                self.out.now = arrives.max(self.out.now);
-                let delivery = self.out.network.poll(arrives)?;
+                self.env.now = arrives.max(self.env.now);
+                let delivery = self.env.network.poll(arrives)?;
                 self.deliver(delivery)
             }
             (_, Some(at)) => {
-                let (_, event) = self.out.schedule.pop().expect("just seen");
-                self.out.now = at.max(self.out.now);
-                self.happen(event)
+                let (_, event) = self.env.schedule.pop().expect("just seen");
+                self.env.now = at.max(self.env.now);
+                self.handle_event(event)
             }
             (_, None) => None,
         }
     }
 
-    fn deliver(&mut self, delivery: Delivery) -> Option<Happened> {
+    fn deliver(&mut self, delivery: Delivery) -> Option<ClientEvent> {
         let Delivery { wire, host, ref packet, .. } = delivery;
-        self.out.trace.note(&[self.out.now.0, wire.0, host.0, packet.bytes().len() as u64]);
-        self.out.trace.say(self.out.now, || format!("{host}: {} on {wire:?}", packet.name()));
-        if host == CLIENTS {
+        self.env.trace.hash_words(&[self.env.now.0, wire.0, host.0, packet.bytes().len() as u64]);
+        self.env.trace.log(self.env.now, || format!("{host}: {} on {wire:?}", packet.name()));
+        if host == CLIENT_HOST {
             return self.deliver_to_client(wire, delivery.packet);
         }
         let node = self.nodes.get_mut(&host).expect("only nodes are called");
-        node.deliver(&mut self.out, delivery);
+        node.deliver(&mut self.env, delivery);
         None
     }
 
-    fn deliver_to_client(&mut self, wire: Wire, packet: Packet) -> Option<Happened> {
+    fn deliver_to_client(&mut self, wire: WireId, packet: Packet) -> Option<ClientEvent> {
         let &connection = self.connections.get(&wire)?;
         match packet {
-            Packet::Accepted => Some(Happened::Connected { connection }),
-            Packet::Bytes(bytes) => Some(Happened::Received { connection, bytes }),
-            Packet::End => {
+            Packet::Accepted => Some(ClientEvent::Connected { connection }),
+            Packet::Bytes(bytes) => Some(ClientEvent::Received { connection, bytes }),
+            Packet::Closed => {
                 self.close(connection);
-                Some(Happened::Closed { connection })
+                Some(ClientEvent::Closed { connection })
             }
             packet => panic!("{packet:?} for a client"),
         }
     }
 
-    fn happen(&mut self, event: Event) -> Option<Happened> {
-        self.out.trace.note(&[self.out.now.0]);
-        self.out.trace.note(&event.mark());
+    fn handle_event(&mut self, event: Event) -> Option<ClientEvent> {
+        self.env.trace.hash_words(&[self.env.now.0]);
+        self.env.trace.hash_words(&event.fingerprint());
         match event {
-            Event::Turn(place) => {
+            Event::RunCore(place) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                let turned = node.turn(&mut self.out, place.life, place.core);
-                if turned != Turned::Nothing {
+                let turned = node.turn(&mut self.env, place.process_id, place.core);
+                if turned != TurnEnd::Idle {
                     let invariants = match node.identity.cluster {
                         CLUSTER => &mut self.invariants,
-                        cluster => self.founded.entry(cluster).or_default(),
+                        cluster => self.cluster_invariants.entry(cluster).or_default(),
                     };
-                    invariants.observe(&mut self.out, node, place.core);
+                    invariants.observe(&mut self.env, node, place.core);
                 }
-                if turned == Turned::Died {
-                    node.kill(&mut self.out);
-                    self.died(place.node, Fault::Crash);
+                if turned == TurnEnd::Crashed {
+                    node.kill(&mut self.env);
+                    self.on_process_death(place.node, Fault::Crash);
                 }
             }
-            Event::Letter(place, letter) => {
+            Event::CoreMessage(place, letter) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                node.letter(&mut self.out, place.life, place.core, *letter);
+                node.deliver_to_core(&mut self.env, place.process_id, place.core, *letter);
             }
-            Event::Tick { node, life } => {
-                self.nodes.get_mut(&node).expect("a node's tick").tick(&mut self.out, life);
+            Event::Tick { node, process_id } => {
+                self.nodes.get_mut(&node).expect("a node's tick").tick(&mut self.env, process_id);
             }
-            Event::Disk { node, at } => {
+            Event::DiskCompletion { node, at } => {
                 let died =
-                    self.nodes.get_mut(&node).expect("a node's disk").disk_done(&mut self.out, at);
+                    self.nodes.get_mut(&node).expect("a node's disk").poll_disk(&mut self.env, at);
                 if died {
-                    self.died(node, Fault::WriteError);
+                    self.on_process_death(node, Fault::WriteError);
                 }
             }
             Event::Timer { client, at } => {
                 if self.timers.get(&client) == Some(&at) {
                     self.timers.remove(&client);
-                    return Some(Happened::Timer { client });
+                    return Some(ClientEvent::Timer { client });
                 }
             }
-            Event::Start { node } => self.start(node),
-            Event::Stop { node, life } => {
-                let running = self.nodes[&node].process.as_ref().map(|process| process.life);
-                if running == Some(life) {
-                    self.stopped(node);
+            Event::StartNode { node } => self.start_node(node),
+            Event::StopNode { node, process_id } => {
+                let running = self.nodes[&node].process.as_ref().map(|process| process.id);
+                if running == Some(process_id) {
+                    self.finish_shutdown(node);
                 }
             }
-            Event::Cut(ways) if self.swarm.storms => self.cut_ways(Fault::Flap, &ways),
-            Event::Cut(_) => {}
-            Event::Harm(fault) => self.harm(fault),
-            Event::Relief(relief) => self.relieve(relief),
+            Event::CutLinks(ways) if self.fault_mix.is_active => self.cut_links(Fault::Flap, &ways),
+            Event::CutLinks(_) => {}
+            Event::InjectFault(fault) => self.inject_fault(fault),
+            Event::EndFault(relief) => self.end_fault(relief),
             Event::Upgrade => self.upgrade(),
-            Event::Round => self.round(),
-            Event::Govern => self.planned_governor_round(),
+            Event::CheckRepairs => self.check_repairs(),
+            Event::PollMapAdmin => self.on_map_admin_timer(),
         }
         None
     }
 
-    /// The cluster, which has not started yet, keeps to its first version for so long.
+    /// Keeps the cluster at its first version for the duration `after`. Call before the cluster starts.
     pub(super) fn upgrade_in(&mut self, after: Micros) {
-        self.out.version_max = ClusterVersion::FIRST;
-        self.out.plan_in(after, Event::Upgrade);
+        self.env.version_max = ClusterVersion::FIRST;
+        self.env.schedule_in(after, Event::Upgrade);
     }
 
     fn upgrade(&mut self) {
-        let newest = ClusterVersion::NEWEST;
-        self.out.version_max = newest;
+        let version_max = ClusterVersion::NEWEST;
+        self.env.version_max = version_max;
         for process in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
-            process.tell_cores(&mut self.out, || Letter::Input(Input::HoldVersion { newest }));
+            process.broadcast(&mut self.env, || {
+                Queued::Input(Input::CapClusterVersion { version_max })
+            });
         }
     }
 
-    fn start(&mut self, id: NodeId) {
+    fn start_node(&mut self, id: NodeId) {
         let node = self.nodes.get_mut(&id).expect("a node that is to start");
-        if node.process.is_none() && node.standing == Standing::Member {
-            let started = node.start(&mut self.out, &self.shape);
+        if node.process.is_none() && node.membership == Membership::Member {
+            let started = node.start(&mut self.env, &self.shape);
             if let Err(failure) = started {
-                self.refused(id, &failure);
+                self.on_start_failure(id, &failure);
             }
         }
     }

@@ -1,62 +1,62 @@
-//! Counts of memory, and how the server's allocator rounds sizes. Replicas refuse commands by these counts, so they
-//! belong to the cluster version.
+//! Memory accounting, including the allocator's size rounding. Replicas reject commands based on these estimates, so
+//! changing them requires a new cluster version.
 
 use std::ops::{Add, Sub};
 
 use sunstar_base::Rules;
 
-/// A count steps by so much at most when a value grows by one byte.
-pub const STEP_MAX: u64 = 64 << 10;
+/// The largest increase in a memory estimate when a value grows by one byte.
+pub const GROWTH_MAX: u64 = 64 << 10;
 
-/// The block that holds so many bytes, more than one: allocators have four sizes between two powers of two.
+/// Rounds `bytes` (at least 2) up to the allocator's size class. There are four classes per power of two.
 #[inline]
-pub(crate) fn allocated(bytes: u64) -> u64 {
+pub(crate) fn allocated_size(bytes: u64) -> u64 {
     let last = bytes - 1;
-    let step = (1 << last.ilog2() >> 2).clamp(16, STEP_MAX);
+    let step = (1 << last.ilog2() >> 2).clamp(16, GROWTH_MAX);
     (last | (step - 1)) + 1
 }
 
-/// An amount of memory by two counts, so that a group can change from one to the other at any entry.
+/// A memory estimate under both the current and the legacy accounting, so a group can switch at any log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Bytes {
-    /// What it takes in this program, about.
+pub struct MemoryCost {
+    /// The approximate memory use in this release, in bytes.
     pub actual: u64,
-    /// What it took in the programs of cluster versions 4 and 5, whose entries go by that count.
-    pub former: u64,
+    /// The memory use under cluster versions 4 and 5, which is needed to apply their log entries.
+    pub legacy: u64,
 }
 
-impl Bytes {
-    /// An amount that is equal by both counts.
+impl MemoryCost {
+    /// Returns an estimate that is `bytes` under both the current and the legacy accounting.
     #[inline]
-    pub const fn alike(bytes: u64) -> Self {
-        Self { actual: bytes, former: bytes }
+    pub const fn uniform(bytes: u64) -> Self {
+        Self { actual: bytes, legacy: bytes }
     }
 
-    /// The count that entries of these rules go by.
+    /// Returns the estimate that applies under a cluster version's `rules`.
     #[inline]
-    pub const fn by(self, rules: Rules) -> u64 {
-        if rules.counts_compact_storage() { self.actual } else { self.former }
+    pub const fn new(self, rules: Rules) -> u64 {
+        if rules.counts_compact_storage() { self.actual } else { self.legacy }
     }
 }
 
-// These wrap, because every write does them several times and no count comes near the end of a word.
-impl Add for Bytes {
+// Addition and subtraction skip overflow checks: they run several times per write, and never approach `u64::MAX`.
+impl Add for MemoryCost {
     type Output = Self;
 
     #[inline]
     fn add(self, other: Self) -> Self {
         let actual = self.actual.wrapping_add(other.actual);
-        Self { actual, former: self.former.wrapping_add(other.former) }
+        Self { actual, legacy: self.legacy.wrapping_add(other.legacy) }
     }
 }
 
-impl Sub for Bytes {
+impl Sub for MemoryCost {
     type Output = Self;
 
     #[inline]
     fn sub(self, other: Self) -> Self {
-        debug_assert!(self.actual >= other.actual && self.former >= other.former);
+        debug_assert!(self.actual >= other.actual && self.legacy >= other.legacy);
         let actual = self.actual.wrapping_sub(other.actual);
-        Self { actual, former: self.former.wrapping_sub(other.former) }
+        Self { actual, legacy: self.legacy.wrapping_sub(other.legacy) }
     }
 }

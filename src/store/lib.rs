@@ -4,17 +4,17 @@
 //! SlotTables ─┬ Page ── Table ── Entry ─┬ short string or small collection, in the entry's own bytes
 //!             │ (Rc)    (Rc)            └ LongString or large Collection, shared block by block
 //!             ├ Ownership               which slots are served, frozen or arriving
-//!             └ indexes, journal        what follows from the entries; how to undo a call
+//!             └ indexes, journal        data derived from the entries; the undo log
 //! ```
 //!
 //! | To | Use |
 //! |---|---|
-//! | Set the version and the time of what follows | [`SlotTables::set_moment`](slots::SlotTables::set_moment) |
+//! | Set the version and the time for subsequent operations | [`SlotTables::set_log_context`](slots::SlotTables::set_log_context) |
 //! | Read a key | [`SlotTables::live`](slots::SlotTables::live), which gives an [`Entry`](table::Entry) |
 //! | Change a key | [`SlotTables::live_cursor`](slots::SlotTables::live_cursor), which gives a [`KeyCursor`](slots::KeyCursor) |
 //! | Undo changes | [`SlotTables::begin_journal`](slots::SlotTables::begin_journal), then `commit` or `undo` |
 //! | Learn what has changed | [`effects`] |
-//! | Take a snapshot | [`SlotTables::share`](slots::SlotTables::share) |
+//! | Take a snapshot | [`SlotTables::share_pages`](slots::SlotTables::share_pages) |
 //! | Move or back up a slot | [`transfer`] |
 //!
 //! **Invariant:** other crates can read tables and entries, but change a key only through a cursor. So hashes, counts,
@@ -24,8 +24,8 @@
 //! order of a table is that of insertion, with the last key moved into a deleted one's place.
 //!
 //! Snapshots pause nothing: pages, tables and large values are reference-counted, and a write to a shared one copies
-//! what it touches. A slot's hash index is not shared in parts: the first key that comes or goes beside a snapshot
-//! copies some 16 bytes for each key of the slot, which is felt where one `{tag}` gathers millions of keys.
+//! what it touches. A slot's hash index is not shared in parts: the first insertion or removal during a snapshot copies
+//! some 16 bytes for each key of the slot, which is noticeable if one `{tag}` has millions of keys.
 //!
 //! Release builds have no link-time optimisation, so the small functions on the path of every command are `#[inline]`.
 

@@ -1,16 +1,16 @@
 //! Bugs planted in the store, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// A read finds a key whose time is over, if no entry has said so yet.
+    /// A read returns an expired key if no log entry has expired it yet.
     ReadsWhatIsDue,
-    /// A key that came and went passes for one that was never there.
+    /// `WATCH` on an absent key misses that the key was created and deleted again.
     MarkOutlivesKey,
-    /// A round of changes leaves out what was removed from a large collection.
+    /// An incremental slot transfer omits the removals from a large collection.
     RoundMissesElements,
     /// Changing a collection leaves its key's version as it was.
     EditKeepsVersion,
-    /// A call that meets a limit keeps what it has written.
+    /// A call that exceeds a limit is not rolled back.
     LimitLeavesTrace,
-    /// Keys of a held slot expire before its requests have run.
+    /// Keys of a locked slot expire before the prepared requests have run.
     HeldKeysExpire,
 }

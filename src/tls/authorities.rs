@@ -7,9 +7,9 @@
 //! ```
 //!
 //! `webpki` ends a path at the first listed authority, and knows only its name, key and name constraints. So each path
-//! is continued by that authority's lineages, and [judged](crate::path) as a whole, at the time of the handshake. One
-//! good path is enough. Giving `webpki` only the roots would refuse intermediates that OpenSSL accepts, such as those
-//! with critical policies.
+//! is extended by that authority's *lineages* (its issuer chains within the CA file), and [validated](crate::path) as a
+//! whole, at the time of the handshake. One good path is enough. Giving `webpki` only the roots would refuse
+//! intermediates that OpenSSL accepts, such as those with critical policies.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,40 +19,40 @@ use rustls::{CertificateError, DistinguishedName, Error};
 use webpki::VerifiedPath;
 
 use crate::certificate::Certificate;
-use crate::error::is_of_purpose;
+use crate::error::is_wrong_purpose;
 use crate::leaf::Leaf;
 use crate::names::canonical;
 use crate::path;
 use crate::powers::Purpose;
 
-/// Bounds the search for one certificate's lineages, in a file of authorities that all sign each other.
-const LINEAGE_STEPS_MAX: usize = 256;
+/// Limits the search for one certificate's issuer chains, in case all CAs in a file sign each other.
+const CHAIN_SEARCH_STEPS_MAX: usize = 256;
 
 /// The certificates of CA files, or of the system.
 #[derive(Debug)]
 pub(crate) struct Authorities {
-    pub(crate) listed: Vec<Listed>,
+    pub(crate) trusted: Vec<TrustedCert>,
 }
 
-/// A trusted certificate.
+/// A certificate from a CA file or the system's trust store.
 #[derive(Clone, Debug)]
-pub(crate) struct Listed {
+pub(crate) struct TrustedCert {
     pub(crate) der: CertificateDer<'static>,
     pub(crate) anchor: TrustAnchor<'static>,
-    /// Otherwise it vouches only for itself.
+    /// Whether the certificate may sign others. If not, it is trusted only as itself.
     pub(crate) is_authority: bool,
-    /// Each leads from this certificate to one whose issuer is not listed, by indices into [`Authorities::listed`].
-    /// Renewed and cross-signed issuers give several. Set by [`Authorities::new`].
-    lineages: Vec<Vec<usize>>,
+    /// The chains from this certificate up to one whose issuer is not trusted, as indexes into `Authorities::trusted`.
+    /// Renewed and cross-signed issuers yield several. Set by [`Authorities::new`].
+    chains: Vec<Vec<usize>>,
 }
 
-impl Listed {
+impl TrustedCert {
     pub(crate) fn new(der: CertificateDer<'static>) -> Result<Self, Error> {
         let anchor = webpki::anchor_from_trusted_cert(&der).ok().map(|it| it.to_owned());
         let is_authority = Certificate::parse(&der).map(|it| it.is_authority());
         let (anchor, is_authority) =
             anchor.zip(is_authority).ok_or(CertificateError::BadEncoding)?;
-        Ok(Self { der, anchor, is_authority, lineages: Vec::new() })
+        Ok(Self { der, anchor, is_authority, chains: Vec::new() })
     }
 
     pub(crate) fn certificate(&self) -> Certificate<'_> {
@@ -69,17 +69,17 @@ impl Listed {
 }
 
 impl Authorities {
-    pub(crate) fn new(mut listed: Vec<Listed>) -> Self {
-        let all: Vec<_> = listed.iter().map(Listed::certificate).collect();
+    pub(crate) fn new(mut trusted: Vec<TrustedCert>) -> Self {
+        let all: Vec<_> = trusted.iter().map(TrustedCert::certificate).collect();
         let issuers = issuers_among(&all);
-        let found: Vec<_> = (0..all.len()).map(|it| find_lineages(it, &all, &issuers)).collect();
-        for (one, lineages) in listed.iter_mut().zip(found) {
-            one.lineages = lineages;
+        let found: Vec<_> = (0..all.len()).map(|it| find_chains(it, &all, &issuers)).collect();
+        for (one, lineages) in trusted.iter_mut().zip(found) {
+            one.chains = lineages;
         }
-        Self { listed }
+        Self { trusted }
     }
 
-    /// Finds a path that is good for `purpose` at `now`, and returns its last valid second.
+    /// Finds a certification path that is valid for `purpose` at `now`, and returns when it expires.
     pub(crate) fn verify(
         &self,
         leaf: &Leaf<'_>,
@@ -87,16 +87,16 @@ impl Authorities {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<UnixTime, Error> {
-        let authorities = self.listed.iter().filter(|it| it.is_authority);
+        let authorities = self.trusted.iter().filter(|it| it.is_authority);
         let ends: Vec<_> = self.find(leaf).into_iter().chain(authorities).collect();
         let anchors: Vec<_> = ends.iter().map(|it| it.borrow_anchor()).collect();
         let (until, refusals) = (Cell::new(now), RefCell::new(Vec::new()));
         let accept = |found: &VerifiedPath<'_>| {
-            // By address, because twins have equal anchors.
+            // Compare pointers, because a renewed certificate and its predecessor have equal trust anchors.
             let end = anchors.iter().position(|it| std::ptr::eq(it, found.anchor()));
             let end = ends[end.expect("one of the anchors")];
             let sent: Vec<_> = found.intermediate_certificates().map(webpki::Cert::der).collect();
-            let judged = self.judge(leaf, &sent, end, purpose, now);
+            let judged = self.validate_path(leaf, &sent, end, purpose, now);
             judged.map(|it| until.set(it)).map_err(|error| {
                 refusals.borrow_mut().push(error);
                 webpki::Error::UnknownIssuer
@@ -104,59 +104,61 @@ impl Authorities {
         };
         match leaf.find_path(intermediates, &anchors, purpose, now, &accept) {
             Ok(()) => Ok(until.get()),
-            Err(error) => Err(most_telling(refusals.take().into_iter().chain([error]))),
+            Err(error) => Err(most_relevant_error(refusals.take().into_iter().chain([error]))),
         }
     }
 
-    /// The entry of a leaf that is listed itself. An authority under name constraints has none: it is listed to be
-    /// held to them.
-    pub(crate) fn pin_of(&self, leaf: &Leaf<'_>) -> Option<&Listed> {
+    /// Returns the entry for `leaf` if the leaf itself is trusted. A CA under name constraints is never pinned, because
+    /// that would bypass the constraints.
+    pub(crate) fn find_pinned(&self, leaf: &Leaf<'_>) -> Option<&TrustedCert> {
         self.find(leaf).filter(|own| {
-            let is_bound = self.lineages(own).flatten().any(|it| it.constraints().is_some());
+            let is_bound = self.chains(own).flatten().any(|it| it.constraints().is_some());
             !(own.is_authority && is_bound) && own.anchor.name_constraints.is_none()
         })
     }
 
-    /// Judges the path from `leaf` over `sent` to `end`, which may be the leaf itself, with each lineage of `end`.
-    pub(crate) fn judge(
+    /// Validates the path from `leaf` through `sent` to `end` (possibly the leaf), trying each issuer chain of `end`.
+    pub(crate) fn validate_path(
         &self,
         leaf: &Leaf<'_>,
         sent: &[CertificateDer<'_>],
-        end: &Listed,
+        end: &TrustedCert,
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<UnixTime, Error> {
-        let mut start = vec![leaf.named()];
+        let mut start = vec![leaf.with_added_names()];
         for der in sent {
             start.push(Certificate::parse(der).ok_or(CertificateError::BadEncoding)?);
         }
         let repeated = usize::from(sent.is_empty() && *end.der == *leaf.der);
         let mut refusals = Vec::new();
-        for lineage in self.lineages(end) {
+        for lineage in self.chains(end) {
             match path::check(&[&start, &lineage[repeated..]].concat(), purpose, now) {
                 Ok(until) => return Ok(until),
                 Err(error) => refusals.push(error),
             }
         }
-        Err(most_telling(refusals.into_iter()))
+        Err(most_relevant_error(refusals.into_iter()))
     }
 
-    pub(crate) fn lineages(&self, of: &Listed) -> impl Iterator<Item = Vec<Certificate<'_>>> {
-        of.lineages.iter().map(|all| all.iter().map(|&it| self.listed[it].certificate()).collect())
+    pub(crate) fn chains(&self, of: &TrustedCert) -> impl Iterator<Item = Vec<Certificate<'_>>> {
+        of.chains.iter().map(|all| all.iter().map(|&it| self.trusted[it].certificate()).collect())
     }
 
     pub(crate) fn subjects(&self) -> Vec<DistinguishedName> {
-        self.listed.iter().map(|it| DistinguishedName::in_sequence(&it.anchor.subject)).collect()
+        self.trusted.iter().map(|it| DistinguishedName::in_sequence(&it.anchor.subject)).collect()
     }
 
-    fn find(&self, leaf: &Leaf<'_>) -> Option<&Listed> {
-        self.listed.iter().find(|it| *it.der == *leaf.der)
+    fn find(&self, leaf: &Leaf<'_>) -> Option<&TrustedCert> {
+        self.trusted.iter().find(|it| *it.der == *leaf.der)
     }
 }
 
-/// The first, unless a path failed only for its purpose: callers then try the other purpose.
-fn most_telling(refusals: impl Iterator<Item = Error>) -> Error {
-    refusals.min_by_key(|it| !is_of_purpose(it)).unwrap_or(CertificateError::UnknownIssuer.into())
+/// Returns the first error, but prefers a wrong-purpose error, after which callers try the other purpose.
+fn most_relevant_error(refusals: impl Iterator<Item = Error>) -> Error {
+    refusals
+        .min_by_key(|it| !is_wrong_purpose(it))
+        .unwrap_or(CertificateError::UnknownIssuer.into())
 }
 
 /// For each certificate, the indices of those that have signed it. A root has none.
@@ -165,25 +167,26 @@ fn issuers_among(all: &[Certificate<'_>]) -> Vec<Vec<usize>> {
     let issuers_of = |own: &Certificate<'_>| {
         let (issuer, is_self_issued) = (canonical(own.issuer()), own.is_self_issued());
         let mut named: Vec<_> = (0..all.len())
-            .filter(|&it| subjects[it] == issuer && !all[it].is_twin_of(own))
+            .filter(|&it| subjects[it] == issuer && !all[it].has_same_identity(own))
             .collect();
         if named.is_empty() || (is_self_issued && own.is_signed_by(own) == Some(true)) {
             return Vec::new();
         }
-        // In doubt the name decides, so that no limit is lost, but a root is not bound by its namesakes.
+        // Keep an unverifiable issuer, so that its constraints apply, unless the certificate is self-issued.
         named.retain(|&it| own.is_signed_by(&all[it]).unwrap_or(!is_self_issued));
         named
     };
     all.iter().map(issuers_of).collect()
 }
 
-/// The shortest first. A circle is no lineage, or it would lead around the limits of a root.
-fn find_lineages(own: usize, all: &[Certificate<'_>], issuers: &[Vec<usize>]) -> Vec<Vec<usize>> {
+/// Finds a certificate's issuer chains, shortest first. Cycles are dropped, as they would bypass a root's constraints.
+fn find_chains(own: usize, all: &[Certificate<'_>], issuers: &[Vec<usize>]) -> Vec<Vec<usize>> {
     let (mut open, mut whole) = (VecDeque::from([vec![own]]), Vec::new());
-    for _ in 0..LINEAGE_STEPS_MAX {
+    for _ in 0..CHAIN_SEARCH_STEPS_MAX {
         let Some(lineage) = open.pop_front() else { break };
         let above = &issuers[lineage[lineage.len() - 1]];
-        let is_new = |next: &&usize| !lineage.iter().any(|&it| all[it].is_twin_of(&all[**next]));
+        let is_new =
+            |next: &&usize| !lineage.iter().any(|&it| all[it].has_same_identity(&all[**next]));
         open.extend(above.iter().filter(is_new).map(|&next| [&lineage[..], &[next]].concat()));
         if above.is_empty() {
             whole.push(lineage);

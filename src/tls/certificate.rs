@@ -9,37 +9,38 @@ use der::asn1::{GeneralizedTime, UtcTime};
 use rustls::pki_types::UnixTime;
 
 use crate::elements::{
-    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, content, items, value_of,
+    EXTENSIONS, GENERALIZED_TIME, SEQUENCE, UTC_TIME, VERSION_3, children, content, value_of,
 };
 use crate::names::canonical;
 
-/// Parsed, but not verified. Each field is a whole element.
+/// A parsed but unverified X.509 certificate. Each field is a complete DER element.
 #[derive(Clone)]
 pub(crate) struct Certificate<'a> {
-    /// What the signature covers.
-    pub(crate) signed: &'a [u8],
+    /// The `TBSCertificate`, which the signature covers.
+    pub(crate) signed_bytes: &'a [u8],
     pub(crate) algorithm: &'a [u8],
     pub(crate) signature: &'a [u8],
     pub(crate) is_v3: bool,
-    /// From the serial number to the key.
+    /// The serial number, signature algorithm, issuer, validity, subject and public key.
     pub(crate) fields: [&'a [u8]; 6],
     pub(crate) extensions: Vec<&'a [u8]>,
 }
 
 impl<'a> Certificate<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
-        let ([SEQUENCE, ..], &[signed, algorithm, signature]) = (der, &items(der)?[..]) else {
+        let ([SEQUENCE, ..], &[signed_bytes, algorithm, signature]) = (der, &children(der)?[..])
+        else {
             return None;
         };
-        let all = items(signed)?;
+        let all = children(signed_bytes)?;
         let is_v3 = all.first() == Some(&VERSION_3);
         let (&fields, rest) = all[usize::from(is_v3)..].split_first_chunk()?;
         let extensions = match rest {
             [] => Vec::new(),
-            [wrapped @ [EXTENSIONS, ..]] if is_v3 => items(content(wrapped)?)?,
+            [wrapped @ [EXTENSIONS, ..]] if is_v3 => children(content(wrapped)?)?,
             _ => return None,
         };
-        Some(Self { signed, algorithm, signature, is_v3, fields, extensions })
+        Some(Self { signed_bytes, algorithm, signature, is_v3, fields, extensions })
     }
 
     pub(crate) const fn issuer(&self) -> &'a [u8] {
@@ -54,32 +55,32 @@ impl<'a> Certificate<'a> {
         self.fields[5]
     }
 
-    /// The element within an extension. That of a damaged one is empty, so that it does not pass for absent.
+    /// Returns an extension's value. A malformed value is returned as empty, so that it does not look absent.
     pub(crate) fn extension(&self, identifier: &[u8]) -> Option<&'a [u8]> {
         let value = self.extensions.iter().find_map(|it| value_of(it, identifier))?;
         Some(content(value).unwrap_or_default())
     }
 
-    /// The first and the last second in which it is valid.
-    pub(crate) fn dates(&self) -> Option<(UnixTime, UnixTime)> {
-        let dates = items(self.fields[3])?;
+    /// Returns the certificate's `notBefore` and `notAfter` times.
+    pub(crate) fn validity(&self) -> Option<(UnixTime, UnixTime)> {
+        let dates = children(self.fields[3])?;
         date(dates.first()?).zip(date(dates.get(1)?))
     }
 
-    /// True of a root, and of an authority's new key that its old key has signed.
+    /// Returns whether issuer and subject match, as for a root or a CA's new key signed by its old key.
     pub(crate) fn is_self_issued(&self) -> bool {
         canonical(self.issuer()) == canonical(self.subject())
     }
 
-    /// Whether both are for one name and key, as a renewed certificate and its predecessor are.
-    pub(crate) fn is_twin_of(&self, other: &Certificate<'_>) -> bool {
+    /// Returns whether `other` has the same subject and key, as a renewed certificate does.
+    pub(crate) fn has_same_identity(&self, other: &Certificate<'_>) -> bool {
         self.key() == other.key() && self.subject() == other.subject()
     }
 }
 
 fn date(element: &[u8]) -> Option<UnixTime> {
     let since = match element {
-        // `der` knows no year before 1970, where some roots begin.
+        // The `der` crate cannot parse years before 1970, which some roots use for `notBefore`.
         [UTC_TIME, _, b'5' | b'6', ..] => Duration::ZERO,
         [GENERALIZED_TIME, _, digits @ ..] if digits < &b"1970"[..] => Duration::ZERO,
         [UTC_TIME, ..] => UtcTime::from_der(element).ok()?.to_unix_duration(),

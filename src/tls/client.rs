@@ -1,4 +1,4 @@
-//! The side that connects.
+//! Client-side TLS configuration.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,34 +9,34 @@ use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection};
 
-use crate::authorities::{Authorities, Listed};
+use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
-use crate::error::{TlsError, refused};
+use crate::error::{TlsError, handshake_error};
 use crate::pem::{authorities, identity};
-use crate::trust::{Party, Trust};
+use crate::trust::{Mode, Verifier};
 use crate::tunnel::Tunnel;
 
-/// Whom a client trusts, and its own certificate if it has one. Cheap to clone.
+/// A client's trusted CAs and optional client certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls(Arc<ClientConfig>);
 
 impl ClientTls {
-    /// Trusts the authorities in the PEM file `ca`. `own` names a certificate's file and its key's.
+    /// Trusts the authorities in the PEM file `ca`. `own` holds the paths of a client certificate and its key.
     ///
     /// The file may also hold the server's own certificate. If that has no `subjectAltName`, it is good for any host.
     ///
     /// # Errors
     /// If a file cannot be used.
     pub fn from_files(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::trusting(Trust::new(authorities(ca)?, Party::Any), own)
+        Self::with_trust(Verifier::new(authorities(ca)?, Mode::Standard), own)
     }
 
-    /// The same, but a server that shows one of the certificates in `ca` is accepted whatever hosts that names.
+    /// Like `from_files`, but skips the host name check for a server that presents a certificate from `ca`.
     ///
     /// # Errors
     /// If a file cannot be used.
     pub fn pinning(ca: &Path, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
-        Self::trusting(Trust::new(authorities(ca)?, Party::Pinned), own)
+        Self::with_trust(Verifier::new(authorities(ca)?, Mode::Pinned), own)
     }
 
     /// Trusts the system's authorities.
@@ -45,12 +45,12 @@ impl ClientTls {
     /// If a file of `own` cannot be used.
     pub fn from_system(own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
         let found = rustls_native_certs::load_native_certs().certs;
-        // Systems have ancient certificates, which must not keep the others from working.
-        let listed = found.into_iter().flat_map(Listed::new).collect();
-        Self::trusting(Trust::new(Authorities::new(listed).into(), Party::Public), own)
+        // Skip unparsable certificates, because system stores contain very old ones.
+        let listed = found.into_iter().flat_map(TrustedCert::new).collect();
+        Self::with_trust(Verifier::new(Authorities::new(listed).into(), Mode::SystemRoots), own)
     }
 
-    fn trusting(trust: Arc<Trust>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+    fn with_trust(trust: Arc<Verifier>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
         Ok(config(trust, own.map(|(chain, key)| identity(chain, key)).transpose()?).into())
     }
 
@@ -60,8 +60,8 @@ impl ClientTls {
     /// If no certificate can name such a host.
     pub fn connect(&self, address: &str) -> io::Result<Tunnel> {
         let connection =
-            name_of(address).and_then(|name| ClientConnection::new(self.0.clone(), name));
-        Ok(Tunnel::new(connection.map_err(|error| refused(&error))?.into()))
+            server_name(address).and_then(|name| ClientConnection::new(self.0.clone(), name));
+        Ok(Tunnel::new(connection.map_err(|error| handshake_error(&error))?.into()))
     }
 }
 
@@ -77,7 +77,7 @@ impl fmt::Debug for ClientTls {
     }
 }
 
-pub(crate) fn config(trust: Arc<Trust>, own: Option<Arc<CertifiedKey>>) -> ClientConfig {
+pub(crate) fn config(trust: Arc<Verifier>, own: Option<Arc<CertifiedKey>>) -> ClientConfig {
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions");
@@ -97,7 +97,7 @@ pub fn host_of(address: &str) -> &str {
     parts.map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-pub(crate) fn name_of(address: &str) -> Result<ServerName<'static>, rustls::Error> {
+pub(crate) fn server_name(address: &str) -> Result<ServerName<'static>, rustls::Error> {
     let name = ServerName::try_from(host_of(address).to_owned());
     name.map_err(|_| rustls::Error::General(format!("`{address}` has no valid host name")))
 }

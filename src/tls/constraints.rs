@@ -1,33 +1,35 @@
-//! Name constraints. `webpki` applies none from above the authority at which it ends a path. It also reads no subject,
-//! and cannot compare directory names, mailboxes or URIs, which the roots of companies constrain.
+//! Name constraints. `webpki` ignores those of CAs above its trust anchor. It also ignores the subject, and cannot
+//! compare directory names, mailboxes or URIs, which corporate root CAs constrain.
 //!
 //! Source: RFC 5280, section 4.2.1.10.
 
 use crate::certificate::Certificate;
 use crate::elements::{
-    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, content, element, items, value_of,
+    COMMON_NAME, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, children, content, element, value_of,
 };
-use crate::names::{canonical, text, values};
+use crate::names::{attribute_values, canonical, decode_string};
 
-/// Whether all names of a certificate are within `constraints`. What cannot be read or compared is not.
-pub(crate) fn allow(constraints: &[u8], certificate: &Certificate<'_>, is_leaf: bool) -> bool {
-    names_of(certificate, is_leaf).and_then(|names| compare(constraints, &names)) == Some(true)
+/// Returns whether all of a certificate's names satisfy `constraints`. Unparsable or incomparable names fail.
+pub(crate) fn permits(constraints: &[u8], certificate: &Certificate<'_>, is_leaf: bool) -> bool {
+    names_of(certificate, is_leaf).and_then(|names| satisfies(constraints, &names)) == Some(true)
 }
 
-/// Each as a `GeneralName`.
+/// Returns all of a certificate's names, each encoded as a `GeneralName`.
 fn names_of(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>> {
     let (mut names, subject) = (Vec::new(), certificate.subject());
-    for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), items)? {
+    for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), children)? {
         names.push(match value_of(name, UTF8_MAILBOX).filter(|_| name[0] == OTHER_NAME) {
             Some(wrapped) => element(MAILBOX, &[content(content(wrapped)?)?]),
             None => name.to_vec(),
         });
     }
     if is_leaf && !names.iter().any(|it| it[0] == DNS_NAME) {
-        let hosts = values(subject, COMMON_NAME).filter_map(text).filter(|it| is_like_a_host(it));
+        let hosts = attribute_values(subject, COMMON_NAME)
+            .filter_map(decode_string)
+            .filter(|it| looks_like_hostname(it));
         names.extend(hosts.map(|it| element(DNS_NAME, &[it.as_bytes()])));
     }
-    for mailbox in values(subject, EMAIL_ADDRESS) {
+    for mailbox in attribute_values(subject, EMAIL_ADDRESS) {
         names.push(element(MAILBOX, &[content(mailbox)?]));
     }
     if !content(subject)?.is_empty() {
@@ -36,8 +38,8 @@ fn names_of(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>
     Some(names)
 }
 
-/// As in OpenSSL, a CN without a dot or with a space is that of a person or program, which no constraint is meant for.
-fn is_like_a_host(name: &str) -> bool {
+/// Returns whether a CN looks like a host name. As in OpenSSL, one without a dot or with a space is not constrained.
+fn looks_like_hostname(name: &str) -> bool {
     let is_label = |label: &str| {
         let is_plain = label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
         is_plain && !label.is_empty() && label.trim_matches('-') == label
@@ -45,19 +47,19 @@ fn is_like_a_host(name: &str) -> bool {
     name.contains('.') && name.split('.').all(is_label)
 }
 
-fn compare(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
-    for list in items(constraints)? {
-        let is_excluded = list[0] != PERMITTED;
-        let subtrees = items(list)?.into_iter().map(items).collect::<Option<Vec<_>>>()?;
+fn satisfies(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
+    for list in children(constraints)? {
+        let is_excluded = list[0] != PERMITTED_SUBTREES;
+        let subtrees = children(list)?.into_iter().map(children).collect::<Option<Vec<_>>>()?;
         if subtrees.len() * names.len() > COMPARISONS_MAX {
             return None;
         }
         for name in names {
-            // A list says nothing about a kind of name that it does not mention.
+            // A subtree list constrains only the kinds of name that it mentions.
             let mut is_listed = None;
             for subtree in &subtrees {
                 match subtree[..] {
-                    [base, ..] if kind(base) != kind(name) => {}
+                    [base, ..] if name_type(base) != name_type(name) => {}
                     [base] => *is_listed.get_or_insert(false) |= covers(base, name, is_excluded)?,
                     _ => return None,
                 }
@@ -70,8 +72,8 @@ fn compare(constraints: &[u8], names: &[Vec<u8>]) -> Option<bool> {
     Some(true)
 }
 
-fn kind(name: &[u8]) -> (u8, Option<&[u8]>) {
-    (name[0], (name[0] == OTHER_NAME).then(|| items(name)?.first().copied()).flatten())
+fn name_type(name: &[u8]) -> (u8, Option<&[u8]>) {
+    (name[0], (name[0] == OTHER_NAME).then(|| children(name)?.first().copied()).flatten())
 }
 
 fn covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
@@ -86,7 +88,7 @@ fn covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
         }
         DNS_NAME => {
             let (base, name) = texts()?;
-            // A wildcard is excluded if any host that it stands for is.
+            // A wildcard name violates an exclusion if any host that it matches is excluded.
             let parents = name.strip_prefix("*.").zip(base.split_once('.'));
             let overlaps = parents.is_some_and(|(own, (_, other))| own.eq_ignore_ascii_case(other));
             let is_within = covers_host(base, name) || covers_host(&format!(".{base}"), name);
@@ -108,17 +110,17 @@ fn covers(base: &[u8], name: &[u8], is_excluded: bool) -> Option<bool> {
     }
 }
 
-/// `base` is a host, or with a leading dot all hosts of a domain.
+/// Returns whether `host` equals `base` or, if `base` starts with a dot, is in that domain.
 fn covers_host(base: &str, host: &str) -> bool {
     let start = if base.starts_with('.') { host.len().saturating_sub(base.len()) } else { 0 };
     host.as_bytes()[start..].eq_ignore_ascii_case(base.as_bytes())
 }
 
-/// A handshake must not hold up its core. `webpki` has the same limit.
+/// Limits name comparisons, so that a handshake cannot stall its core. `webpki` has the same limit.
 const COMPARISONS_MAX: usize = 250_000;
 
-// Tags.
-const PERMITTED: u8 = 0xa0;
+// DER tags.
+const PERMITTED_SUBTREES: u8 = 0xa0;
 const OTHER_NAME: u8 = 0xa0;
 const MAILBOX: u8 = 0x81;
 const DIRECTORY_NAME: u8 = 0xa4;

@@ -1,4 +1,4 @@
-//! The cryptography: `ring`, and from the `RustCrypto` crates what it lacks, which is P-521 and ECDSA with SHA-512.
+//! The crypto provider: `ring`, plus P-521 and ECDSA with SHA-512 from the `RustCrypto` crates.
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,19 +20,20 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 
 type Verifier = &'static dyn SignatureVerificationAlgorithm;
 
-/// Bytes of a number of P-521.
+/// The size of a P-521 scalar, in bytes.
 const P521_BYTES: usize = 66;
 
 #[expect(
     deprecated,
     reason = "for lack of post-quantum key exchange; the other provider is a large C build"
 )]
-static RING: LazyLock<CryptoProvider> = LazyLock::new(ring::default_provider);
+static RING_PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(ring::default_provider);
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    let WebPkiSupportedAlgorithms { all, mapping } = RING.signature_verification_algorithms;
+    let WebPkiSupportedAlgorithms { all, mapping } =
+        RING_PROVIDER.signature_verification_algorithms;
     let added = || ECDSA.iter().map(|it| (it.hash.scheme(), it as Verifier));
-    // Last, so that the other side chooses what `ring` computes faster if it can.
+    // List P-521 last, so that the peer prefers the faster algorithms of `ring`.
     let schemes =
         mapping.iter().copied().chain([(SignatureScheme::ECDSA_NISTP521_SHA512, &[][..])]);
     let mapping = schemes.map(|(scheme, own)| {
@@ -44,8 +45,8 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
             all: all.iter().copied().chain(added().map(|it| it.1)).collect::<Vec<_>>().leak(),
             mapping: mapping.collect::<Vec<_>>().leak(),
         },
-        key_provider: &Keys,
-        ..RING.clone()
+        key_provider: &KeyLoader,
+        ..RING_PROVIDER.clone()
     };
     provider.kx_groups.push(&P521Group);
     Arc::new(provider)
@@ -60,7 +61,7 @@ pub(crate) fn algorithms() -> &'static WebPkiSupportedAlgorithms {
     &PROVIDER.signature_verification_algorithms
 }
 
-/// P-521 comes first: TLS 1.3 takes the first verifier of a scheme, and only TLS 1.2 tries the others.
+/// The verifiers that `ring` lacks. P-521 is first, because TLS 1.3 tries only a scheme's first verifier.
 static ECDSA: [Ecdsa; 5] = [
     Ecdsa { curve: Curve::P521, hash: Hash::Sha512 },
     Ecdsa { curve: Curve::P521, hash: Hash::Sha384 },
@@ -90,7 +91,7 @@ enum Hash {
 }
 
 impl Hash {
-    /// The scheme under which TLS 1.2 uses it, with any curve.
+    /// Returns the signature scheme under which TLS 1.2 uses this hash, with any curve.
     const fn scheme(self) -> SignatureScheme {
         match self {
             Self::Sha256 => SignatureScheme::ECDSA_NISTP256_SHA256,
@@ -99,8 +100,8 @@ impl Hash {
         }
     }
 
-    /// As 64 bytes. Zeros in front do not change the number, and the verifier for P-521 refuses 32 bytes as too few.
-    fn of(self, message: &[u8]) -> [u8; 64] {
+    /// Hashes `message`, left-padded with zeros to 64 bytes, because the P-521 verifier rejects a 32-byte digest.
+    fn padded_digest(self, message: &[u8]) -> [u8; 64] {
         let mut digest = [0; 64];
         match self {
             Self::Sha256 => digest[32..].copy_from_slice(&Sha256::digest(message)),
@@ -118,7 +119,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let digest = self.hash.of(message);
+        let digest = self.hash.padded_digest(message);
         macro_rules! verify {
             ($curve:ident) => {
                 $curve::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
@@ -152,9 +153,9 @@ impl SignatureVerificationAlgorithm for Ecdsa {
 }
 
 #[derive(Debug)]
-struct Keys;
+struct KeyLoader;
 
-impl KeyProvider for Keys {
+impl KeyProvider for KeyLoader {
     fn load_private_key(&self, der: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
         macro_rules! secret {
             ($curve:ident) => {
@@ -166,12 +167,12 @@ impl KeyProvider for Keys {
                 }
             };
         }
-        RING.key_provider.load_private_key(der.clone_key()).or_else(|error| {
+        RING_PROVIDER.key_provider.load_private_key(der.clone_key()).or_else(|error| {
             // `ring` demands the optional public point, which Java leaves out. Encoding the key again adds it.
             let whole = (secret!(p256).and_then(|it| it.to_pkcs8_der().ok()))
                 .or_else(|| secret!(p384)?.to_pkcs8_der().ok());
             match whole {
-                Some(whole) => RING
+                Some(whole) => RING_PROVIDER
                     .key_provider
                     .load_private_key(PrivateKeyDer::Pkcs8(whole.as_bytes().to_vec().into())),
                 None => Ok(Arc::new(P521Key(secret!(p521).ok_or(error)?.into()))),
@@ -209,15 +210,15 @@ impl Signer for P521Key {
     }
 }
 
-/// Under TLS 1.2, a server shows a P-521 certificate only to clients that offer this key exchange (RFC 8422, 5.1).
+/// The P-521 key exchange. TLS 1.2 servers present a P-521 certificate only to clients that offer it (RFC 8422, 5.1).
 #[derive(Debug)]
 struct P521Group;
 
 impl SupportedKxGroup for P521Group {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         let mut bytes = p521::elliptic_curve::zeroize::Zeroizing::new([0; P521_BYTES]);
-        RING.secure_random.fill(&mut *bytes)?;
-        // Of the numbers with 521 bits, one in 2^260 is no valid key.
+        RING_PROVIDER.secure_random.fill(&mut *bytes)?;
+        // Truncate the random bytes to 521 bits. The result is an invalid key with a probability of only 2^-260.
         bytes[0] &= 1;
         let secret =
             p521::SecretKey::from_slice(&*bytes).map_err(|_| Error::FailedToGetRandomBytes)?;
@@ -237,7 +238,7 @@ struct P521Exchange {
 
 impl ActiveKeyExchange for P521Exchange {
     fn complete(self: Box<Self>, theirs: &[u8]) -> Result<SharedSecret, Error> {
-        // TLS allows only the uncompressed form, which has the length of our own.
+        // TLS allows only uncompressed points, which have the same length as the local public key.
         let point = p521::PublicKey::from_sec1_bytes(theirs).ok();
         let point = point.filter(|_| theirs.len() == self.public.len());
         let point = point.ok_or(PeerMisbehaved::InvalidKeyShare)?;

@@ -1,18 +1,18 @@
-//! The elements of a certificate in DER, each with its tag and length.
+//! Reads and builds DER elements. An element includes its tag and length.
 
 use der::asn1::AnyRef;
 use der::{Decode, Encode, Length, Reader, SliceReader};
 
-/// The value of an extension or attribute, if it has this identifier.
+/// Returns the value of an extension or attribute if its OID is `identifier`.
 pub(crate) fn value_of<'a>(element: &'a [u8], identifier: &[u8]) -> Option<&'a [u8]> {
-    match items(element)?[..] {
+    match children(element)?[..] {
         [found, .., value] if found == identifier => Some(value),
         _ => None,
     }
 }
 
-/// The elements within an element.
-pub(crate) fn items(element: &[u8]) -> Option<Vec<&[u8]>> {
+/// Returns the child elements of a constructed DER element.
+pub(crate) fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
     let (mut reader, mut items) = (SliceReader::new(content(element)?).ok()?, Vec::new());
     while !reader.is_finished() {
         items.push(reader.tlv_bytes().ok()?);
@@ -30,9 +30,9 @@ pub(crate) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [&[tag][..], &length.expect("a certificate has at most a few megabytes"), &content].concat()
 }
 
-// Tags.
-/// UTF-8, printable, Teletex and IA5: the strings in which ASCII stands for itself.
-pub(crate) const TEXTS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
+// DER tags.
+/// The tags of the ASCII-compatible string types: UTF-8, printable, Teletex and IA5.
+pub(crate) const TEXT_TAGS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const UTC_TIME: u8 = 0x17;
 pub(crate) const GENERALIZED_TIME: u8 = 0x18;
@@ -42,7 +42,7 @@ pub(crate) const DNS_NAME: u8 = 0x82;
 pub(crate) const IP_ADDRESS: u8 = 0x87;
 pub(crate) const EXTENSIONS: u8 = 0xa3;
 
-// Whole elements.
+// Complete DER elements, including tag and length.
 pub(crate) const TRUE: &[u8] = &[0x01, 1, 0xff];
 pub(crate) const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
 pub(crate) const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];

@@ -1,4 +1,4 @@
-//! What is wrong with a certificate, and the remedy.
+//! Certificate errors, with advice on how to fix them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, 
 #[derive(Debug, thiserror::Error)]
 #[error("`{}`: {cause}", path.display())]
 pub struct TlsError {
-    /// The file.
+    /// The path of the unusable file.
     pub path: PathBuf,
-    /// Cause and remedy. Of the file it quotes only names and dates of certificates.
+    /// The cause and the remedy. Quotes nothing from the file except certificate names and dates.
     pub cause: String,
 }
 
@@ -23,14 +23,14 @@ impl TlsError {
         Self { path: path.to_owned(), cause: cause.into() }
     }
 
-    pub(crate) fn at(path: &Path) -> impl Fn(Error) -> Self {
+    pub(crate) fn for_path(path: &Path) -> impl Fn(Error) -> Self {
         move |error| Self::new(path, describe(&error))
     }
 }
 
-/// What is wrong with a certificate, where rustls has no name for it. Each text ends before a command.
+/// Certificate errors that rustls has no variant for. An `openssl` command is appended to each message.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum CertError {
     #[error(
         "the node's certificate has no subjectAltName, and this node's has: set tls.lenient_peers, or make one with"
     )]
@@ -49,23 +49,23 @@ pub(crate) enum Refusal {
          nsCertType is a server's), but tls.client_ca_file asks nodes for client certificates too: \
          keep it for clients, and make one for tls.peer_cert_file with"
     )]
-    CannotForward,
+    ClientAuthRequired,
     #[error(
         "the key must be plain RSA (not RSA-PSS) of 2048, 3072 or 4096 bits with an exponent of at least 65537, Ed25519, \
          or an uncompressed point on the named curve P-256, P-384 or P-521: make a new key and certificate with"
     )]
-    Key,
+    UnsupportedKey,
     #[error(
         "the certificate is signed with an algorithm that is unsafe, as SHA-1 and MD5 are, or unknown: have it signed \
          with SHA-256, SHA-384 or SHA-512 and an RSA, Ed25519 or NIST key (RSA-PSS needs \
          `-sigopt rsa_pss_saltlen:digest`), as by"
     )]
-    Algorithm,
+    BadAlgorithm,
     #[error(
         "an intermediate certificate is not marked as an authority (X.509 v3 with basicConstraints=CA:TRUE, and \
          keyCertSign in any keyUsage): have the authority itself sign, with"
     )]
-    Intermediate,
+    IntermediateNotCa,
     #[error(
         "the certificate is not for servers or clients: its keyUsage lacks digitalSignature, or it is an authority with \
          nameConstraints. Make one with"
@@ -79,22 +79,22 @@ pub(crate) enum Refusal {
     Other(webpki::Error),
 }
 
-impl From<Refusal> for Error {
-    fn from(refusal: Refusal) -> Self {
+impl From<CertError> for Error {
+    fn from(refusal: CertError) -> Self {
         Certificate::Other(OtherError(Arc::new(refusal))).into()
     }
 }
 
-/// An authority that cannot vouch for a certificate.
+/// The error for a CA that may not issue a certificate.
 #[derive(Debug, thiserror::Error)]
 #[error("the issuer {name:?} {flaw}")]
-pub(crate) struct Unfit {
+pub(crate) struct InvalidIssuer {
     pub(crate) name: String,
-    pub(crate) flaw: Flaw,
+    pub(crate) flaw: IssuerDefect,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Flaw {
+pub(crate) enum IssuerDefect {
     #[error(
         "expired at {0}: renew it and add it to the CA file. A root keeps its key with \
          `openssl x509 -in ca.crt -key ca.key -days 3650 -out renewed.crt`"
@@ -106,7 +106,7 @@ pub(crate) enum Flaw {
         "is no authority: it needs basicConstraints=CA:TRUE, and keyCertSign in any keyUsage, as by \
          `openssl req -x509 -addext keyUsage=keyCertSign`"
     )]
-    NoAuthority,
+    NotCa,
     #[error("has an unknown extension that is marked critical: issue it again without that")]
     CriticalExtension,
     #[error("has invalid dates or an invalid path length: issue it again")]
@@ -127,21 +127,21 @@ pub(crate) enum Flaw {
         "has name constraints that forbid a name of {0:?}: use names that \
          `openssl x509 -in ca.crt -noout -ext nameConstraints` allows"
     )]
-    Name(String),
+    NameConstraint(String),
 }
 
-impl From<Unfit> for Error {
-    fn from(unfit: Unfit) -> Self {
+impl From<InvalidIssuer> for Error {
+    fn from(unfit: InvalidIssuer) -> Self {
         Certificate::Other(OtherError(Arc::new(unfit))).into()
     }
 }
 
-/// Whether verification failed only for the purpose, as far as it got.
-pub(crate) const fn is_of_purpose(error: &Error) -> bool {
+/// Returns whether verification failed because the certificate is not valid for its role as client or server.
+pub(crate) const fn is_wrong_purpose(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(Certificate::InvalidPurpose))
 }
 
-/// rustls chooses its alert by the error, and keeps its own translation private.
+/// Converts a `webpki` error. rustls picks its TLS alert from the error, but keeps its own conversion private.
 pub(crate) fn from_webpki(error: webpki::Error) -> Error {
     use webpki::Error as Found;
     match error {
@@ -155,24 +155,26 @@ pub(crate) fn from_webpki(error: webpki::Error) -> Error {
         Found::InvalidSignatureForPublicKey => Certificate::BadSignature.into(),
         Found::RequiredEkuNotFoundContext(_) => Certificate::InvalidPurpose.into(),
         Found::UnsupportedSignatureAlgorithmContext(_)
-        | Found::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Refusal::Algorithm.into(),
-        Found::EndEntityUsedAsCa => Refusal::Intermediate.into(),
-        Found::UnsupportedCriticalExtension => Refusal::CriticalExtension.into(),
-        other => Refusal::Other(other).into(),
+        | Found::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            CertError::BadAlgorithm.into()
+        }
+        Found::EndEntityUsedAsCa => CertError::IntermediateNotCa.into(),
+        Found::UnsupportedCriticalExtension => CertError::CriticalExtension.into(),
+        other => CertError::Other(other).into(),
     }
 }
 
-/// Gives an error of TLS its remedy and the kind `PermissionDenied`. Other errors stay as they are.
+/// Converts a TLS error to `PermissionDenied` and adds a remedy. Returns other errors unchanged.
 pub fn explain(error: io::Error) -> io::Error {
-    error.downcast::<Error>().map_or_else(|other| other, |error| refused(&error))
+    error.downcast::<Error>().map_or_else(|other| other, |error| handshake_error(&error))
 }
 
-pub(crate) fn refused(error: &Error) -> io::Error {
+pub(crate) fn handshake_error(error: &Error) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, format!("TLS: {}", describe(error)))
 }
 
-/// The failure of a session that both sides had accepted.
-pub(crate) fn broken(error: &Error) -> io::Error {
+/// Builds the error for a session that failed after a successful handshake.
+pub(crate) fn session_error(error: &Error) -> io::Error {
     let cause = match error {
         Error::EncryptError => {
             "the session has failed, or has sent all the records that TLS 1.2 allows".to_owned()
@@ -196,13 +198,13 @@ fn describe(error: &Error) -> String {
 }
 
 fn with_remedy(cause: &Certificate) -> String {
-    let any = command("DNS:HOST");
+    let any = openssl_command("DNS:HOST");
     let remedy = match cause {
-        Certificate::Other(OtherError(other)) if other.is::<Refusal>() => {
+        Certificate::Other(OtherError(other)) if other.is::<CertError>() => {
             return format!("{other} {any}");
         }
-        Certificate::Other(OtherError(other)) if other.is::<Unfit>() => return other.to_string(),
-        // From parsing by rustls.
+        Certificate::Other(OtherError(other)) if other.is::<InvalidIssuer>() => return other.to_string(),
+        // rustls wraps the `webpki` errors that occur while it parses a certificate.
         Certificate::Other(OtherError(other)) if let Some(found) = other.downcast_ref::<webpki::Error>() => {
             return describe(&from_webpki(found.clone()));
         }
@@ -221,7 +223,7 @@ fn with_remedy(cause: &Certificate) -> String {
         ),
         Certificate::NotValidForNameContext { expected, .. } => {
             let kind = if matches!(expected, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
-            let named = command(&format!("{kind}:{}", expected.to_str()));
+            let named = openssl_command(&format!("{kind}:{}", expected.to_str()));
             format!("use a host that it names, or add the host to its subjectAltName with {named}")
         }
         Certificate::InvalidPurpose | Certificate::InvalidPurposeContext { .. } => format!(
@@ -233,8 +235,8 @@ fn with_remedy(cause: &Certificate) -> String {
     format!("{cause}: {remedy}")
 }
 
-/// Makes a certificate that is good for a node, a server and a client.
-fn command(name: &str) -> String {
+/// Returns an `openssl` command that creates a certificate valid for a node, a server and a client.
+fn openssl_command(name: &str) -> String {
     format!(
         "`openssl req -x509 -newkey ec -pkeyopt group:P-256 -noenc -days 365 -subj /CN=node -CA ca.crt -CAkey ca.key \
          -addext basicConstraints=CA:FALSE -addext subjectAltName={name} -keyout node.key -out node.crt`"

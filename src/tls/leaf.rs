@@ -1,8 +1,8 @@
 //! The first certificate of a chain, also in the forms that OpenSSL accepts and `webpki` does not: X.509 v1, marked as
 //! an authority, with critical policies, or with its name only in CN.
 //!
-//! Such a certificate is rewritten to the v3 certificate that says the same. `webpki` judges that one by all its rules,
-//! name constraints included, while the issuer's signature is checked against the original bytes.
+//! Such a certificate is rewritten to an equivalent v3 certificate. `webpki` validates that one by all its rules, name
+//! constraints included, while the issuer's signature is checked against the original bytes.
 //!
 //! Source: RFC 5280, section 4.1.
 
@@ -21,36 +21,36 @@ use crate::certificate::Certificate;
 use crate::crypto::algorithms;
 use crate::elements::{
     COMMON_NAME, DNS_NAME, EXTENSIONS, IP_ADDRESS, OCTET_STRING, POLICIES, SEQUENCE,
-    SUBJECT_ALT_NAME, TEXTS, TRUE, VERSION_3, content, element, items,
+    SUBJECT_ALT_NAME, TEXT_TAGS, TRUE, VERSION_3, children, content, element,
 };
 use crate::error::from_webpki;
-use crate::names::values;
+use crate::names::attribute_values;
 use crate::path::check_dates;
-use crate::powers::{Purpose, marks_authority};
+use crate::powers::{Purpose, sets_ca_flag};
 
 /// A certificate that has been parsed, but not verified.
 pub(crate) struct Leaf<'a> {
-    /// What `webpki` is shown: the original, unless that is of a form that it refuses.
-    pub(crate) standard: CertificateDer<'a>,
+    /// The certificate passed to `webpki`: the original, or a rewritten v3 form if `webpki` would reject it.
+    pub(crate) normalized: CertificateDer<'a>,
     /// Whether the original has a `subjectAltName`.
     pub(crate) has_alternative_names: bool,
-    /// As it was sent.
+    /// The certificate's bytes as the peer sent them.
     pub(crate) der: &'a [u8],
     original: Certificate<'a>,
-    /// The signed part of `standard`.
-    signed: Vec<u8>,
-    /// The `subjectAltName` that stands for the CNs, if they name the host.
+    /// The `TBSCertificate` of `normalized`.
+    signed_bytes: Vec<u8>,
+    /// A synthesized `subjectAltName` extension, if the host is named only in the CN.
     added_names: Option<Vec<u8>>,
 }
 
 impl<'a> Leaf<'a> {
-    /// For a certificate whose name does not matter. Its CN may be that of a person, which no constraint is meant for.
-    pub(crate) fn of_client(original: &'a [u8]) -> Result<Self, Error> {
+    /// Parses a certificate whose name is not checked. Its CN may name a person, so it is not treated as a host.
+    pub(crate) fn parse_client(original: &'a [u8]) -> Result<Self, Error> {
         Self::parse(original, false).ok_or(CertificateError::BadEncoding.into())
     }
 
-    /// For a certificate that names a host. Without a `subjectAltName` its CN does, as in OpenSSL.
-    pub(crate) fn of_host(original: &'a [u8]) -> Result<Self, Error> {
+    /// Parses a certificate that names a host. Without a `subjectAltName`, the CN is used, as in OpenSSL.
+    pub(crate) fn parse_host(original: &'a [u8]) -> Result<Self, Error> {
         Self::parse(original, true).ok_or(CertificateError::BadEncoding.into())
     }
 
@@ -58,28 +58,29 @@ impl<'a> Leaf<'a> {
         let original = Certificate::parse(der)?;
         let has_alternative_names = original.extension(SUBJECT_ALT_NAME).is_some();
         let mut kept: Vec<_> =
-            original.extensions.iter().copied().filter(|it| !is_dispensable(it)).collect();
+            original.extensions.iter().copied().filter(|it| !can_drop_extension(it)).collect();
         let added_names = (names_host && !has_alternative_names)
             .then(|| common_names(original.subject()))
             .flatten();
-        let (mut standard, mut signed) = (der.into(), original.signed.to_vec());
+        let (mut normalized, mut signed_bytes) = (der.into(), original.signed_bytes.to_vec());
         if !original.is_v3 || kept.len() < original.extensions.len() || added_names.is_some() {
             kept.extend(added_names.as_deref());
             let extensions = element(EXTENSIONS, &[&element(SEQUENCE, &kept)]);
-            signed = element(SEQUENCE, &[VERSION_3, &original.fields.concat(), &extensions]);
-            standard = element(SEQUENCE, &[&signed, original.algorithm, original.signature]).into();
+            signed_bytes = element(SEQUENCE, &[VERSION_3, &original.fields.concat(), &extensions]);
+            normalized =
+                element(SEQUENCE, &[&signed_bytes, original.algorithm, original.signature]).into();
         }
-        Some(Self { standard, has_alternative_names, der, original, signed, added_names })
+        Some(Self { normalized, has_alternative_names, der, original, signed_bytes, added_names })
     }
 
-    /// The original, with every name that it is accepted for in its `subjectAltName`.
-    pub(crate) fn named(&self) -> Certificate<'_> {
+    /// Returns the original certificate, plus any `subjectAltName` synthesized from its CN.
+    pub(crate) fn with_added_names(&self) -> Certificate<'_> {
         let mut named = self.original.clone();
         named.extensions.extend(self.added_names.as_deref());
         named
     }
 
-    /// Offers `accept` each path to one of `roots` that `webpki` finds good, until it takes one.
+    /// Calls `accept` on each valid path to one of `roots` that `webpki` finds, until one is accepted.
     pub(crate) fn find_path(
         &self,
         intermediates: &[CertificateDer<'_>],
@@ -88,11 +89,11 @@ impl<'a> Leaf<'a> {
         now: UnixTime,
         accept: &dyn Fn(&VerifiedPath<'_>) -> Result<(), webpki::Error>,
     ) -> Result<(), Error> {
-        let (rewritten, original) = (&self.signed[..], self.original.signed);
-        let redirect = |&algorithm| OnOriginal { algorithm, rewritten, original };
+        let (rewritten, original) = (&self.signed_bytes[..], self.original.signed_bytes);
+        let redirect = |&algorithm| RewrittenCertVerifier { algorithm, rewritten, original };
         let redirected: Vec<_> = algorithms().all.iter().map(redirect).collect();
         let algorithms: Vec<_> = redirected.iter().map(|it| it as _).collect();
-        let leaf = EndEntityCert::try_from(&self.standard).map_err(from_webpki)?;
+        let leaf = EndEntityCert::try_from(&self.normalized).map_err(from_webpki)?;
         let usage = match purpose {
             Purpose::Server => KeyUsage::server_auth(),
             Purpose::Client => KeyUsage::client_auth(),
@@ -103,25 +104,25 @@ impl<'a> Leaf<'a> {
     }
 
     pub(crate) fn verify_name(&self, name: &ServerName<'_>) -> Result<(), Error> {
-        verify_server_name(&ParsedCertificate::try_from(&self.standard)?, name)
+        verify_server_name(&ParsedCertificate::try_from(&self.normalized)?, name)
     }
 
-    /// Checks the dates alone, and returns the last.
+    /// Checks only the validity period, and returns its end.
     pub(crate) fn verify_dates(&self, time: UnixTime) -> Result<UnixTime, Error> {
         check_dates(&self.original, time)
     }
 }
 
-/// Checks the signature of the rewritten certificate against the original. Sending the rewritten one as an intermediate
-/// gains nothing: it is never an authority.
+/// Verifies the signature of a leaf that was rewritten for `webpki` against the leaf's original bytes. An attacker
+/// cannot use the rewritten form as an intermediate, because it is never a CA.
 #[derive(Debug)]
-struct OnOriginal<'a> {
+struct RewrittenCertVerifier<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
     rewritten: &'a [u8],
     original: &'a [u8],
 }
 
-impl SignatureVerificationAlgorithm for OnOriginal<'_> {
+impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
     fn verify_signature(
         &self,
         key: &[u8],
@@ -141,16 +142,17 @@ impl SignatureVerificationAlgorithm for OnOriginal<'_> {
     }
 }
 
-/// Whether `webpki` refuses an extension that restricts nothing. An authority that is [good for
-/// handshakes](Certificate::is_for_handshakes) could issue its own name to a leaf, and no policy is ever asked for.
-fn is_dispensable(extension: &[u8]) -> bool {
-    marks_authority(extension) || matches!(items(extension).as_deref(), Some([POLICIES, TRUE, _]))
+/// Returns whether an extension is `CA:TRUE` or critical policies, which `webpki` rejects in a leaf. Dropping them is
+/// safe: a CA [valid for handshakes](Certificate::is_for_handshakes) could issue itself a leaf, and no policy is
+/// required.
+fn can_drop_extension(extension: &[u8]) -> bool {
+    sets_ca_flag(extension) || matches!(children(extension).as_deref(), Some([POLICIES, TRUE, _]))
 }
 
 /// A `subjectAltName` extension with those CNs of `subject` that are host names or addresses.
 fn common_names(subject: &[u8]) -> Option<Vec<u8>> {
-    let texts = values(subject, COMMON_NAME)
-        .filter(|it| TEXTS.contains(&it[0]))
+    let texts = attribute_values(subject, COMMON_NAME)
+        .filter(|it| TEXT_TAGS.contains(&it[0]))
         .filter_map(|it| str::from_utf8(content(it)?).ok());
     let name = |text: &str| match text.parse() {
         Ok(IpAddr::V4(address)) => Some(element(IP_ADDRESS, &[&address.octets()])),

@@ -2,16 +2,16 @@
 //!
 //! Source: RFC 5280, sections 4.1.2.4 and 7.1.
 
-use crate::elements::{BMP_STRING, COMMON_NAME, TEXTS, content, items, value_of};
+use crate::elements::{BMP_STRING, COMMON_NAME, TEXT_TAGS, children, content, value_of};
 
-/// The parts of a name, each a set of attributes, without differences of encoding, case and spacing.
+/// Normalizes a distinguished name into sets of attributes, ignoring encoding, case and spacing.
 pub(crate) fn canonical(name: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let plain = |attribute: &[u8]| {
-        let [identifier, value] = items(attribute)?[..] else { return None };
-        let words = text(value)?.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
+        let [identifier, value] = children(attribute)?[..] else { return None };
+        let words = decode_string(value)?.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
         Some([identifier, words.to_ascii_lowercase().as_bytes()].concat())
     };
-    let within = |element| items(element).unwrap_or_else(|| vec![element]);
+    let within = |element| children(element).unwrap_or_else(|| vec![element]);
     let parts = within(name).into_iter().map(|part| {
         let mut attributes: Vec<_> =
             within(part).into_iter().map(|it| plain(it).unwrap_or_else(|| it.to_vec())).collect();
@@ -22,26 +22,31 @@ pub(crate) fn canonical(name: &[u8]) -> Vec<Vec<Vec<u8>>> {
 }
 
 /// The values of a name's attributes with this identifier.
-pub(crate) fn values<'a>(name: &'a [u8], identifier: &[u8]) -> impl Iterator<Item = &'a [u8]> {
+pub(crate) fn attribute_values<'a>(
+    name: &'a [u8],
+    identifier: &[u8],
+) -> impl Iterator<Item = &'a [u8]> {
     attributes(name).filter_map(move |it| value_of(it, identifier))
 }
 
-/// For messages: the CN, or else the last attribute.
+/// Returns a distinguished name's CN, or else its last attribute, for use in messages.
 pub(crate) fn label(name: &[u8]) -> String {
-    let value = values(name, COMMON_NAME).last().or_else(|| items(attributes(name).last()?)?.pop());
-    value.and_then(text).unwrap_or_default().chars().take(64).collect()
+    let value = attribute_values(name, COMMON_NAME)
+        .last()
+        .or_else(|| children(attributes(name).last()?)?.pop());
+    value.and_then(decode_string).unwrap_or_default().chars().take(64).collect()
 }
 
-pub(crate) fn text(value: &[u8]) -> Option<String> {
+pub(crate) fn decode_string(value: &[u8]) -> Option<String> {
     let (tag, bytes) = (*value.first()?, content(value)?);
     if tag == BMP_STRING {
         let units = bytes.as_chunks().0.iter().copied().map(u16::from_be_bytes);
         return char::decode_utf16(units).map(Result::ok).collect();
     }
     let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
-    TEXTS.contains(&tag).then(|| str::from_utf8(bytes).map_or_else(latin_1, str::to_owned))
+    TEXT_TAGS.contains(&tag).then(|| str::from_utf8(bytes).map_or_else(latin_1, str::to_owned))
 }
 
 fn attributes(name: &[u8]) -> impl Iterator<Item = &[u8]> {
-    items(name).into_iter().flatten().filter_map(items).flatten()
+    children(name).into_iter().flatten().filter_map(children).flatten()
 }

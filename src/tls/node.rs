@@ -14,138 +14,144 @@ use rustls::sign::CertifiedKey;
 use rustls::{Error, ServerConfig, ServerConnection};
 
 use crate::authorities::Authorities;
-use crate::client::{self, ClientTls, name_of};
+use crate::client::{self, ClientTls, server_name};
 use crate::crypto::provider;
-use crate::error::{Refusal, TlsError, is_of_purpose};
+use crate::error::{CertError, TlsError, is_wrong_purpose};
 use crate::leaf::Leaf;
-use crate::pem::{authorities, identity, listed};
+use crate::pem::{authorities, identity, trusted_certs};
 use crate::powers::Purpose;
-use crate::review::Review;
-use crate::trust::{Party, Trust};
+use crate::review::CertDiagnostics;
+use crate::trust::{Mode, Verifier};
 use crate::tunnel::Tunnel;
 
-/// Nodes call each other's client and administration ports too. They offer this protocol (ALPN) to be shown the
-/// certificate for nodes. It proves nothing, and is never agreed on.
-const NODE_PROTOCOL: &[u8] = b"sunstar-node";
+/// The ALPN protocol with which a node requests the peer certificate on another node's client or admin port. It
+/// authenticates nothing, and is never negotiated.
+const NODE_ALPN: &[u8] = b"sunstar-node";
 
 /// A node's PEM files.
 #[derive(Clone, Debug)]
 pub struct NodeFiles {
-    /// Its certificate, followed by intermediate ones.
+    /// The node's certificate, followed by any intermediates.
     pub certificate: PathBuf,
-    /// Its private key.
+    /// The private key of `certificate`.
     pub key: PathBuf,
-    /// The certificate and key that other nodes are shown instead.
-    pub for_nodes: Option<(PathBuf, PathBuf)>,
-    /// The authorities that sign nodes.
+    /// A separate certificate and key to present to other nodes, if configured.
+    pub peer_identity: Option<(PathBuf, PathBuf)>,
+    /// The CAs that sign node certificates.
     pub ca: PathBuf,
     /// The authorities that sign clients, if clients need certificates.
     pub client_ca: Option<PathBuf>,
 }
 
-/// Who reaches a node, and at which addresses.
+/// The addresses and peers for which a node's certificates must be valid.
 #[derive(Clone, Debug, Default)]
-pub struct Audience {
-    /// Where other nodes reach it.
+pub struct Requirements {
+    /// The addresses at which other nodes connect to this node.
     pub node_addresses: Vec<String>,
-    /// Where clients reach it.
+    /// The addresses at which clients connect to this node.
     pub client_addresses: Vec<String>,
-    /// Its settings name no other node.
-    pub is_alone: bool,
-    /// Other nodes may have [unusual](NodeTls::is_unusual) certificates, even if this one has not.
+    /// Whether this node's settings name no other node.
+    pub is_single_node: bool,
+    /// Whether to always accept peer certificates that are server-only or lack a `subjectAltName`.
     pub is_lenient: bool,
 }
 
 /// A node's checked certificates. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls {
-    for_nodes: Arc<ServerConfig>,
-    for_clients: Arc<ServerConfig>,
-    review: Arc<Review>,
-    /// For connections to other nodes.
-    pub outgoing: ClientTls,
-    /// When the first of its certificates expires, or an authority above the one for nodes, in Unix seconds.
+    peer_config: Arc<ServerConfig>,
+    client_config: Arc<ServerConfig>,
+    diagnostics: Arc<CertDiagnostics>,
+    /// The client configuration for connecting to other nodes.
+    pub connector: ClientTls,
+    /// The earliest expiry among the node's certificates and its peer certificate's CAs, in Unix seconds.
     pub expires_at: u64,
-    /// The certificate for nodes is for servers only, or has no `subjectAltName`. This node then accepts the like.
-    pub is_unusual: bool,
-    /// The certificate for nodes names this node's addresses. Only that of a single node may not.
-    pub names_node: bool,
+    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`. If so, similar ones are accepted.
+    pub is_nonstandard: bool,
+    /// Whether the peer certificate names this node's addresses. Can be false only for a single node.
+    pub covers_node_addresses: bool,
     /// Why some clients will refuse the certificate.
     pub warning: Option<Arc<TlsError>>,
 }
 
 impl NodeFiles {
-    /// All of them.
+    /// Iterates over the paths of all configured files.
     pub fn paths(&self) -> impl Iterator<Item = &PathBuf> {
-        let for_nodes = self.for_nodes.iter().flat_map(|(certificate, key)| [certificate, key]);
+        let for_nodes = self.peer_identity.iter().flat_map(|(certificate, key)| [certificate, key]);
         [&self.certificate, &self.key, &self.ca].into_iter().chain(for_nodes).chain(&self.client_ca)
     }
 }
 
 impl NodeTls {
-    /// Reads the files, and checks the certificates as `audience` will.
+    /// Reads the files, and validates the certificates as peers and clients will.
     ///
     /// # Errors
     /// If a file cannot be used, or others would refuse a certificate.
-    pub fn load(files: &NodeFiles, audience: &Audience) -> Result<Self, TlsError> {
+    pub fn load(files: &NodeFiles, audience: &Requirements) -> Result<Self, TlsError> {
         let public = identity(&files.certificate, &files.key)?;
-        let (own, own_path) = match &files.for_nodes {
+        let (own, own_path) = match &files.peer_identity {
             Some((certificate, key)) => (identity(certificate, key)?, certificate),
             None => (public.clone(), &files.certificate),
         };
         let of_nodes = authorities(&files.ca)?;
-        let form = Form::check(&own.cert, &of_nodes).map_err(TlsError::at(own_path))?;
-        if form.is_for_servers_only && files.client_ca.is_some() && !audience.is_alone {
-            return Err(TlsError::at(own_path)(Refusal::CannotForward.into()));
+        let form =
+            PeerCertInfo::check(&own.cert, &of_nodes).map_err(TlsError::for_path(own_path))?;
+        if form.is_for_servers_only && files.client_ca.is_some() && !audience.is_single_node {
+            return Err(TlsError::for_path(own_path)(CertError::ClientAuthRequired.into()));
         }
-        let (names_node, warning) = check_names(files, audience, [&own, &public], form.is_unusual)?;
-        let public_until = Leaf::of_client(&public.cert[0])
+        let (covers_node_addresses, warning) =
+            check_names(files, audience, [&own, &public], form.is_nonstandard)?;
+        let public_until = Leaf::parse_client(&public.cert[0])
             .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
-            .map_err(TlsError::at(&files.certificate))?;
+            .map_err(TlsError::for_path(&files.certificate))?;
 
-        let is_lenient = audience.is_lenient || form.is_unusual;
-        let mut review = Review::default();
+        let is_lenient = audience.is_lenient || form.is_nonstandard;
+        let mut review = CertDiagnostics::default();
         let purposes: &[_] =
             if is_lenient { &[Purpose::Server] } else { &[Purpose::Server, Purpose::Client] };
-        review.add(&files.ca, &of_nodes, of_nodes.listed.len(), purposes);
-        if form.is_for_servers_only && !audience.is_alone && !audience.is_lenient {
+        review.add(&files.ca, &of_nodes, of_nodes.trusted.len(), purposes);
+        if form.is_for_servers_only && !audience.is_single_node && !audience.is_lenient {
             let cause = "it is for servers only, so nodes whose own certificate is not will refuse it: \
                          if there are any, set tls.lenient_peers on all nodes";
             review.notes.push(TlsError::new(own_path, cause));
         }
         let clients = match &files.client_ca {
-            Some(path) => trust_in_clients(path, &of_nodes, &mut review)?,
+            Some(path) => client_verifier(path, &of_nodes, &mut review)?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        let nodes = Trust::new(of_nodes, if is_lenient { Party::LenientNode } else { Party::Node });
+        let nodes =
+            Verifier::new(of_nodes, if is_lenient { Mode::LenientNode } else { Mode::Node });
         let mut outgoing = client::config(nodes.clone(), Some(own.clone()));
-        // A proxy before an administration port refuses a client with which it shares no protocol.
-        outgoing.alpn_protocols = vec![NODE_PROTOCOL.to_vec(), b"http/1.1".to_vec()];
+        // Also offer HTTP, because a proxy in front of an admin port rejects clients with no common ALPN protocol.
+        outgoing.alpn_protocols = vec![NODE_ALPN.to_vec(), b"http/1.1".to_vec()];
         Ok(Self {
-            for_nodes: server(Choice { for_nodes: own.clone(), for_others: own.clone() }, nodes),
-            for_clients: server(Choice { for_nodes: own, for_others: public }, clients),
-            review: Arc::new(review),
-            outgoing: outgoing.into(),
+            peer_config: server_config(
+                Resolver { node_cert: own.clone(), public_cert: own.clone() },
+                nodes,
+            ),
+            client_config: server_config(Resolver { node_cert: own, public_cert: public }, clients),
+            diagnostics: Arc::new(review),
+            connector: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),
-            is_unusual: form.is_unusual,
-            names_node,
+            is_nonstandard: form.is_nonstandard,
+            covers_node_addresses,
             warning: warning.map(Arc::new),
         })
     }
 
-    /// What its files meant for others when they were loaded.
-    pub fn review(&self) -> &Review {
-        &self.review
+    /// Returns the warnings and notes produced when the certificate files were loaded.
+    pub fn diagnostics(&self) -> &CertDiagnostics {
+        &self.diagnostics
     }
 
-    /// Begins a session with a node, which has to show a certificate.
+    /// Starts a server-side session with another node, which must present a certificate.
     pub fn accept_node(&self) -> Tunnel {
-        accept(&self.for_nodes)
+        accept(&self.peer_config)
     }
 
-    /// Begins a session with anybody else.
+    /// Starts a server-side session with a client or an administrator.
     pub fn accept_client(&self) -> Tunnel {
-        accept(&self.for_clients)
+        accept(&self.client_config)
     }
 }
 
@@ -155,83 +161,83 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-/// What the check of the certificate for nodes has found.
-struct Form {
+/// The result of validating the certificate that is presented to other nodes.
+struct PeerCertInfo {
     is_for_servers_only: bool,
-    is_unusual: bool,
+    is_nonstandard: bool,
     expires_at: UnixTime,
 }
 
-impl Form {
+impl PeerCertInfo {
     fn check(chain: &[CertificateDer<'_>], authorities: &Authorities) -> Result<Self, Error> {
-        let (leaf, now) = (Leaf::of_host(&chain[0])?, UnixTime::now());
+        let (leaf, now) = (Leaf::parse_host(&chain[0])?, UnixTime::now());
         let verify = |purpose, at| authorities.verify(&leaf, &chain[1..], purpose, at);
         let mut expires_at = verify(Purpose::Server, now)?;
         let is_for_servers_only = match verify(Purpose::Client, now) {
-            Err(error) if is_of_purpose(&error) => true,
+            Err(error) if is_wrong_purpose(&error) => true,
             verified => verified.map(|_| false)?,
         };
-        // When one path ends, another may take over, through a renewed authority.
+        // When one certification path expires, another through a renewed CA may still be valid.
         let after =
             |time: UnixTime| UnixTime::since_unix_epoch(Duration::from_secs(time.as_secs() + 1));
         while let Ok(later) = verify(Purpose::Server, after(expires_at)) {
             expires_at = later;
         }
-        let is_unusual = is_for_servers_only || !leaf.has_alternative_names;
-        Ok(Self { is_for_servers_only, is_unusual, expires_at })
+        let is_nonstandard = is_for_servers_only || !leaf.has_alternative_names;
+        Ok(Self { is_for_servers_only, is_nonstandard, expires_at })
     }
 }
 
-/// Nodes are each other's clients when they forward commands, so their authorities count too.
-fn trust_in_clients(
+/// Builds the client certificate verifier. It also trusts the nodes' CAs, because nodes forward commands as clients.
+fn client_verifier(
     file: &Path,
     of_nodes: &Authorities,
-    review: &mut Review,
+    review: &mut CertDiagnostics,
 ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let own = listed(file)?;
-    let all = Authorities::new([&own[..], &of_nodes.listed].concat());
+    let own = trusted_certs(file)?;
+    let all = Authorities::new([&own[..], &of_nodes.trusted].concat());
     review.add(file, &all, own.len(), &[Purpose::Client]);
-    Ok(Trust::new(all.into(), Party::Any))
+    Ok(Verifier::new(all.into(), Mode::Standard))
 }
 
-/// A missing name is an error in a certificate that was made for a node. In one that was made for Redis clients it is
-/// a warning: public authorities name no inner addresses, and many Redis clients check no name. The only
-/// certificate of a single node counts as such. Also returns whether the node's own addresses are named.
+/// Checks that the certificates name the node's addresses. A missing name is an error in a peer certificate. It is a
+/// warning in one meant for Redis clients, or a single node's only one: public CAs do not certify internal addresses,
+/// and many clients check no name. Also returns whether the peer certificate names the node.
 fn check_names(
     files: &NodeFiles,
-    audience: &Audience,
+    audience: &Requirements,
     [own, public]: [&CertifiedKey; 2],
     is_unusual: bool,
 ) -> Result<(bool, Option<TlsError>), TlsError> {
     let check = |identity: &CertifiedKey, path: &Path, addresses: &[String]| {
-        let leaf = Leaf::of_host(&identity.cert[0]).map_err(TlsError::at(path))?;
-        let named = addresses.iter().try_for_each(|it| leaf.verify_name(&name_of(it)?));
-        named.map_err(TlsError::at(path))
+        let leaf = Leaf::parse_host(&identity.cert[0]).map_err(TlsError::for_path(path))?;
+        let named = addresses.iter().try_for_each(|it| leaf.verify_name(&server_name(it)?));
+        named.map_err(TlsError::for_path(path))
     };
-    let own_path = files.for_nodes.as_ref().map_or(&files.certificate, |it| &it.0);
+    let own_path = files.peer_identity.as_ref().map_or(&files.certificate, |it| &it.0);
     let for_nodes = check(own, own_path, &audience.node_addresses);
     let for_clients = check(public, &files.certificate, &audience.client_addresses);
-    if audience.is_alone && (is_unusual || files.for_nodes.is_none()) {
+    if audience.is_single_node && (is_unusual || files.peer_identity.is_none()) {
         return Ok((for_nodes.is_ok(), for_clients.and(for_nodes).err()));
     }
     for_nodes?;
-    if files.for_nodes.is_some() || is_unusual {
+    if files.peer_identity.is_some() || is_unusual {
         return Ok((true, for_clients.err()));
     }
     for_clients.map(|()| (true, None))
 }
 
-/// The certificates of one port.
+/// Selects which certificate a port presents, depending on whether the client is a node.
 #[derive(Debug)]
-struct Choice {
-    for_nodes: Arc<CertifiedKey>,
-    for_others: Arc<CertifiedKey>,
+struct Resolver {
+    node_cert: Arc<CertifiedKey>,
+    public_cert: Arc<CertifiedKey>,
 }
 
-impl ResolvesServerCert for Choice {
+impl ResolvesServerCert for Resolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let is_node = hello.alpn().into_iter().flatten().any(|it| it == NODE_PROTOCOL);
-        Some(if is_node { &self.for_nodes } else { &self.for_others }.clone())
+        let is_node = hello.alpn().into_iter().flatten().any(|it| it == NODE_ALPN);
+        Some(if is_node { &self.node_cert } else { &self.public_cert }.clone())
     }
 }
 
@@ -241,7 +247,7 @@ fn accept(config: &Arc<ServerConfig>) -> Tunnel {
     )
 }
 
-fn server(own: Choice, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
+fn server_config(own: Resolver, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions").with_client_cert_verifier(clients);

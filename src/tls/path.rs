@@ -1,4 +1,4 @@
-//! The limits that each authority sets for the certificates below it. A path runs from a leaf upwards, and its
+//! Enforces the constraints that each CA places on the certificates below it. A path runs from a leaf upwards, and its
 //! signatures are checked elsewhere.
 //!
 //! Source: RFC 5280, section 6.1. As in OpenSSL, a root is bound like any other authority.
@@ -11,11 +11,11 @@ use rustls::{CertificateError, Error};
 
 use crate::certificate::Certificate;
 use crate::constraints;
-use crate::error::{Flaw, Refusal, Unfit};
+use crate::error::{CertError, InvalidIssuer, IssuerDefect};
 use crate::names::label;
 use crate::powers::Purpose;
 
-/// Returns the last second in which the whole path is valid.
+/// Validates a certification path for `purpose`, and returns the last second in which it is valid.
 pub(crate) fn check(
     path: &[Certificate<'_>],
     purpose: Purpose,
@@ -24,21 +24,21 @@ pub(crate) fn check(
     let (leaf, signers) = path.split_first().expect("a path has a leaf");
     let until = check_dates(leaf, now)?.min(check_authorities(path, 1, now)?);
     if !leaf.is_for_handshakes() {
-        return Err(Refusal::NotForHandshakes.into());
+        return Err(CertError::NotForHandshakes.into());
     }
-    if leaf.has_unknown_limits() {
-        return Err(Refusal::CriticalExtension.into());
+    if leaf.has_unhandled_extension() {
+        return Err(CertError::CriticalExtension.into());
     }
-    // Last, so that this error means a path that is good but for its purpose.
-    if !(leaf.may_be_shown_for(purpose) && signers.iter().all(|it| it.may_sign_for(purpose))) {
+    // Check the purpose last, so that this error implies that the path is otherwise valid.
+    if !(leaf.is_valid_leaf_for(purpose) && signers.iter().all(|it| it.may_sign_for(purpose))) {
         return Err(CertificateError::InvalidPurpose.into());
     }
     Ok(until)
 }
 
-/// Checks a leaf's dates alone, and returns the last.
+/// Checks only a leaf's validity period, and returns its end.
 pub(crate) fn check_dates(leaf: &Certificate<'_>, time: UnixTime) -> Result<UnixTime, Error> {
-    match leaf.dates().ok_or(CertificateError::BadEncoding)? {
+    match leaf.validity().ok_or(CertificateError::BadEncoding)? {
         (not_before, _) if time < not_before => {
             Err(CertificateError::NotValidYetContext { time, not_before }.into())
         }
@@ -49,54 +49,55 @@ pub(crate) fn check_dates(leaf: &Certificate<'_>, time: UnixTime) -> Result<Unix
     }
 }
 
-/// Checks all but the purpose of a path that begins with `leaf_count` leaves: one or none. Returns when the first
-/// authority expires.
+/// Validates the CAs of a path that starts with `leaf_count` (0 or 1) leaves, ignoring the purpose. Returns the
+/// earliest CA expiry.
 pub(crate) fn check_authorities(
     path: &[Certificate<'_>],
     leaf_count: usize,
     now: UnixTime,
-) -> Result<UnixTime, Unfit> {
+) -> Result<UnixTime, InvalidIssuer> {
     let mut until = UnixTime::since_unix_epoch(Duration::MAX);
     for (index, authority) in path.iter().enumerate().skip(leaf_count) {
-        let unfit = |flaw| Unfit { name: label(authority.subject()), flaw };
-        until = until.min(check_itself(authority, now).map_err(unfit)?);
-        check_below(authority, &path[..index], leaf_count).map_err(unfit)?;
+        let unfit = |flaw| InvalidIssuer { name: label(authority.subject()), flaw };
+        until = until.min(check_authority(authority, now).map_err(unfit)?);
+        check_issued_certs(authority, &path[..index], leaf_count).map_err(unfit)?;
     }
     Ok(until)
 }
 
-fn check_itself(authority: &Certificate<'_>, now: UnixTime) -> Result<UnixTime, Flaw> {
+fn check_authority(authority: &Certificate<'_>, now: UnixTime) -> Result<UnixTime, IssuerDefect> {
     let date = |time: UnixTime| {
         DateTime::from_unix_duration(Duration::from_secs(time.as_secs())).expect("read as a date")
     };
-    match authority.dates().ok_or(Flaw::Malformed)? {
-        (first, _) if now < first => Err(Flaw::NotValidYet(date(first))),
-        (_, last) if now > last => Err(Flaw::Expired(date(last))),
-        _ if !authority.is_authority() => Err(Flaw::NoAuthority),
-        _ if authority.has_unknown_limits() => Err(Flaw::CriticalExtension),
-        _ if authority.has_weak_key() => Err(Flaw::WeakKey),
+    match authority.validity().ok_or(IssuerDefect::Malformed)? {
+        (first, _) if now < first => Err(IssuerDefect::NotValidYet(date(first))),
+        (_, last) if now > last => Err(IssuerDefect::Expired(date(last))),
+        _ if !authority.is_authority() => Err(IssuerDefect::NotCa),
+        _ if authority.has_unhandled_extension() => Err(IssuerDefect::CriticalExtension),
+        _ if authority.has_weak_key() => Err(IssuerDefect::WeakKey),
         (_, last) => Ok(last),
     }
 }
 
-fn check_below(
+fn check_issued_certs(
     authority: &Certificate<'_>,
     below: &[Certificate<'_>],
     leaf_count: usize,
-) -> Result<(), Flaw> {
+) -> Result<(), IssuerDefect> {
     if below.last().is_some_and(Certificate::has_weak_digest) {
-        return Err(Flaw::WeakDigest);
+        return Err(IssuerDefect::WeakDigest);
     }
     let (leaves, between) = below.split_at(leaf_count);
-    // An authority that changes its key adds neither a level nor a name.
+    // Self-issued certificates, as in a key rollover, are exempt from path length and name constraints.
     let between = || between.iter().filter(|it| !it.is_self_issued());
-    if let Some(max) = authority.path_length_max().transpose().map_err(|_| Flaw::Malformed)?
+    if let Some(max) =
+        authority.path_length_max().transpose().map_err(|_| IssuerDefect::Malformed)?
         && between().count() as u64 > max
     {
-        return Err(Flaw::PathLength(max));
+        return Err(IssuerDefect::PathLength(max));
     }
     let Some(allowed) = authority.constraints() else { return Ok(()) };
     let mut bound = leaves.iter().map(|it| (it, true)).chain(between().map(|it| (it, false)));
-    let beyond = bound.find(|(it, is_leaf)| !constraints::allow(allowed, it, *is_leaf));
-    beyond.map_or(Ok(()), |(it, _)| Err(Flaw::Name(label(it.subject()))))
+    let beyond = bound.find(|(it, is_leaf)| !constraints::permits(allowed, it, *is_leaf));
+    beyond.map_or(Ok(()), |(it, _)| Err(IssuerDefect::NameConstraint(label(it.subject()))))
 }

@@ -11,16 +11,16 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
-use crate::authorities::{Authorities, Listed};
+use crate::authorities::{Authorities, TrustedCert};
 use crate::crypto::provider;
-use crate::elements::{content, items};
-use crate::error::{Refusal, TlsError};
+use crate::elements::{children, content};
+use crate::error::{CertError, TlsError};
 use crate::leaf::Leaf;
 
-/// Twenty times a system's bundle of authorities.
-const FILE_MAX: u64 = 4 << 20;
+/// The size limit of a PEM file, about twenty times a system's CA bundle.
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// A chain, leaf first, with its key. Both may be in one file.
+/// Loads a certificate chain, leaf first, and its private key. The two paths may name the same file.
 pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, TlsError> {
     let certificates = certificates(chain)?;
     let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| {
@@ -31,32 +31,37 @@ pub(crate) fn identity(chain: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Tl
         )
     })?;
     let signer = provider().key_provider.load_private_key(secret);
-    let signer = signer.map_err(|_| TlsError::at(key)(Refusal::Key.into()))?;
-    let public = Leaf::of_client(&certificates[0])
-        .and_then(|leaf| Ok(ParsedCertificate::try_from(&leaf.standard)?.subject_public_key_info()))
-        .map_err(TlsError::at(chain))?;
+    let signer = signer.map_err(|_| TlsError::for_path(key)(CertError::UnsupportedKey.into()))?;
+    let public = Leaf::parse_client(&certificates[0])
+        .and_then(|leaf| {
+            Ok(ParsedCertificate::try_from(&leaf.normalized)?.subject_public_key_info())
+        })
+        .map_err(TlsError::for_path(chain))?;
     if is_compressed(&public) {
-        return Err(TlsError::at(chain)(Refusal::Key.into()));
+        return Err(TlsError::for_path(chain)(CertError::UnsupportedKey.into()));
     }
     if signer.public_key() != Some(public) {
-        return Err(TlsError::at(key)(InconsistentKeys::KeyMismatch.into()));
+        return Err(TlsError::for_path(key)(InconsistentKeys::KeyMismatch.into()));
     }
     Ok(Arc::new(CertifiedKey::new(certificates, signer)))
 }
 
-/// At least one authority.
+/// Loads a CA file, which must hold at least one certificate.
 pub(crate) fn authorities(path: &Path) -> Result<Arc<Authorities>, TlsError> {
-    Ok(Arc::new(Authorities::new(listed(path)?)))
+    Ok(Arc::new(Authorities::new(trusted_certs(path)?)))
 }
 
-pub(crate) fn listed(path: &Path) -> Result<Vec<Listed>, TlsError> {
-    certificates(path)?.into_iter().map(|it| Listed::new(it).map_err(TlsError::at(path))).collect()
+pub(crate) fn trusted_certs(path: &Path) -> Result<Vec<TrustedCert>, TlsError> {
+    certificates(path)?
+        .into_iter()
+        .map(|it| TrustedCert::new(it).map_err(TlsError::for_path(path)))
+        .collect()
 }
 
 /// Whether a public key is a point without its second coordinate, which TLS 1.3 does not allow.
 fn is_compressed(public: &[u8]) -> bool {
-    let key = items(public).and_then(|parts| content(parts.get(1)?));
-    // A key of Ed25519 is shorter, and begins with any byte.
+    let key = children(public).and_then(|parts| content(parts.get(1)?));
+    // The length check excludes Ed25519 keys, which are shorter and can start with any byte.
     matches!(key, Some([0, 2 | 3, x @ ..]) if x.len() >= 32)
 }
 
@@ -71,19 +76,20 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     })
 }
 
-/// The text without byte order marks and indentation, which editors and templates add.
+/// Reads a PEM file, stripping the byte order marks and indentation that editors and templates add.
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes));
+    let read =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| TlsError::new(path, format!("it cannot be read: {error}")))? as u64
-        > FILE_MAX
+        > FILE_BYTES_MAX
     {
         return Err(TlsError::new(
             path,
-            format!("it has more than {FILE_MAX} bytes: is it the right file?"),
+            format!("it has more than {FILE_BYTES_MAX} bytes: is it the right file?"),
         ));
     }
-    // PEM is ASCII, so this reads UTF-16 as well.
+    // PEM is ASCII, so dropping zero and non-ASCII bytes also decodes UTF-16.
     bytes.retain(|byte| (1..0x80).contains(byte));
     Ok(bytes
         .split(|byte| b"\r\n".contains(byte))

@@ -1,5 +1,5 @@
-//! What a certificate lets its key do. `webpki` reads neither `keyUsage` nor `nsCertType`, and takes every trusted
-//! certificate for an authority without limits. The rules here are those that OpenSSL applies.
+//! Checks the permitted uses of a certificate's key. `webpki` reads neither `keyUsage` nor `nsCertType`, and takes
+//! every trusted certificate for an authority without limits. The rules here are those that OpenSSL applies.
 //!
 //! Source: RFC 5280, section 4.2.1.
 
@@ -7,11 +7,11 @@ use der::Decode;
 
 use crate::certificate::Certificate;
 use crate::elements::{
-    BASIC_CONSTRAINTS, KEY_USAGE, NAME_CONSTRAINTS, POLICIES, SUBJECT_ALT_NAME, TRUE, content,
-    items, value_of,
+    BASIC_CONSTRAINTS, KEY_USAGE, NAME_CONSTRAINTS, POLICIES, SUBJECT_ALT_NAME, TRUE, children,
+    content, value_of,
 };
 
-/// The side of a handshake that shows a certificate.
+/// The role, server or client, in which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Server,
@@ -19,69 +19,69 @@ pub(crate) enum Purpose {
 }
 
 impl<'a> Certificate<'a> {
-    /// Whether it may sign certificates.
+    /// Returns whether this certificate may sign other certificates.
     pub(crate) fn is_authority(&self) -> bool {
-        (self.is_marked() || self.is_old_root()) && self.allows(KEY_USAGE, KEY_CERT_SIGN)
+        (self.has_ca_flag() || self.is_old_root()) && self.allows_usage(KEY_USAGE, KEY_CERT_SIGN)
     }
 
-    /// Whether it may stand for a server or client. An authority with name constraints may not: they do not cover its
-    /// own name, which it could not issue.
+    /// Returns whether this certificate may identify a server or client. A CA with name constraints may not, because
+    /// its own name would bypass those constraints.
     pub(crate) fn is_for_handshakes(&self) -> bool {
-        self.allows(KEY_USAGE, DIGITAL_SIGNATURE | KEY_ENCIPHERMENT | KEY_AGREEMENT)
-            && !(self.is_marked() && self.constraints().is_some())
+        self.allows_usage(KEY_USAGE, DIGITAL_SIGNATURE | KEY_ENCIPHERMENT | KEY_AGREEMENT)
+            && !(self.has_ca_flag() && self.constraints().is_some())
     }
 
-    /// Whether it may be the first certificate of a path for this purpose.
-    pub(crate) fn may_be_shown_for(&self, purpose: Purpose) -> bool {
+    /// Returns whether this certificate may be the leaf of a path for `purpose`.
+    pub(crate) fn is_valid_leaf_for(&self, purpose: Purpose) -> bool {
         self.may_sign_for(purpose)
             && match purpose {
-                Purpose::Server => self.allows(NETSCAPE_TYPE, NETSCAPE_SERVER),
+                Purpose::Server => self.allows_usage(NETSCAPE_TYPE, NETSCAPE_SERVER),
                 Purpose::Client => {
-                    self.allows(NETSCAPE_TYPE, NETSCAPE_CLIENT)
-                        && self.allows(KEY_USAGE, DIGITAL_SIGNATURE | KEY_AGREEMENT)
+                    self.allows_usage(NETSCAPE_TYPE, NETSCAPE_CLIENT)
+                        && self.allows_usage(KEY_USAGE, DIGITAL_SIGNATURE | KEY_AGREEMENT)
                 }
             }
     }
 
-    /// An authority's `extendedKeyUsage` binds all certificates below it.
+    /// Returns whether `extendedKeyUsage` permits `purpose`. In a CA, it restricts all certificates below.
     pub(crate) fn may_sign_for(&self, purpose: Purpose) -> bool {
         let needed = if purpose == Purpose::Server { SERVER_AUTH } else { CLIENT_AUTH };
         let usages = self.extension(EXTENDED_KEY_USAGE);
-        usages.is_none_or(|it| items(it).is_some_and(|all| all.contains(&needed)))
+        usages.is_none_or(|it| children(it).is_some_and(|all| all.contains(&needed)))
     }
 
-    /// How many authorities may stand between it and a leaf, if that is limited.
+    /// Returns the maximum number of intermediate CAs below this certificate, if it is limited.
     pub(crate) fn path_length_max(&self) -> Option<der::Result<u64>> {
-        Some(u64::from_der(items(self.extension(BASIC_CONSTRAINTS)?)?.get(1)?))
+        Some(u64::from_der(children(self.extension(BASIC_CONSTRAINTS)?)?.get(1)?))
     }
 
     pub(crate) fn constraints(&self) -> Option<&'a [u8]> {
         self.extension(NAME_CONSTRAINTS)
     }
 
-    /// Whether an extension may restrict it in a way that nothing here enforces.
-    pub(crate) fn has_unknown_limits(&self) -> bool {
-        self.extensions.iter().any(|it| match items(it).as_deref() {
-            None | Some([PROXY, ..]) => true,
-            Some([identifier, TRUE, _]) => !KNOWN.contains(identifier),
+    /// Returns whether this certificate has a restricting extension that is not enforced, such as an unknown critical one.
+    pub(crate) fn has_unhandled_extension(&self) -> bool {
+        self.extensions.iter().any(|it| match children(it).as_deref() {
+            None | Some([PROXY_CERT_INFO, ..]) => true,
+            Some([identifier, TRUE, _]) => !KNOWN_EXTENSIONS.contains(identifier),
             Some(_) => false,
         })
     }
 
-    fn is_marked(&self) -> bool {
-        self.extensions.iter().any(|it| marks_authority(it))
+    fn has_ca_flag(&self) -> bool {
+        self.extensions.iter().any(|it| sets_ca_flag(it))
     }
 
-    /// A root from before `basicConstraints`.
+    /// Returns whether this is a legacy root certificate that predates `basicConstraints`.
     fn is_old_root(&self) -> bool {
         let has = |identifier| self.extension(identifier).is_some();
         let says_so =
-            has(KEY_USAGE) || (has(NETSCAPE_TYPE) && self.allows(NETSCAPE_TYPE, NETSCAPE_CA));
+            has(KEY_USAGE) || (has(NETSCAPE_TYPE) && self.allows_usage(NETSCAPE_TYPE, NETSCAPE_CA));
         !has(BASIC_CONSTRAINTS) && self.issuer() == self.subject() && (!self.is_v3 || says_so)
     }
 
-    /// Whether an extension is absent or has one of these bits.
-    fn allows(&self, identifier: &[u8], bits: u8) -> bool {
+    /// Returns whether the extension with the OID `identifier` is absent or has any of `bits` set.
+    fn allows_usage(&self, identifier: &[u8], bits: u8) -> bool {
         // The first byte of a bit string counts its unused bits.
         let has_bit = |it| matches!(content(it), Some([_, first, ..]) if first & bits != 0);
         self.extension(identifier).is_none_or(has_bit)
@@ -89,7 +89,7 @@ impl<'a> Certificate<'a> {
 }
 
 /// Whether an extension says `CA:TRUE`.
-pub(crate) fn marks_authority(extension: &[u8]) -> bool {
+pub(crate) fn sets_ca_flag(extension: &[u8]) -> bool {
     let constraints = value_of(extension, BASIC_CONSTRAINTS).and_then(content).and_then(content);
     constraints.is_some_and(|it| it.starts_with(TRUE))
 }
@@ -109,10 +109,10 @@ const NETSCAPE_TYPE: &[u8] = &[0x06, 9, 0x60, 0x86, 0x48, 1, 0x86, 0xf8, 0x42, 1
 const EXTENDED_KEY_USAGE: &[u8] = &[0x06, 3, 0x55, 29, 37];
 const SERVER_AUTH: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
-const PROXY: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 1, 14];
+const PROXY_CERT_INFO: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 1, 14];
 
-/// The extensions that may be critical. Those on policies and revocation matter only to a verifier that asks for these.
-const KNOWN: [&[u8]; 12] = [
+/// The extensions that may be critical. Policy and revocation extensions matter only to verifiers that use them.
+const KNOWN_EXTENSIONS: [&[u8]; 12] = [
     BASIC_CONSTRAINTS,
     KEY_USAGE,
     EXTENDED_KEY_USAGE,

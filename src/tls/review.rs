@@ -1,29 +1,29 @@
-//! Whom the authorities of a CA file will refuse. A node sees the certificates of others only when they connect, so
-//! this is all that an operator can be told beforehand.
+//! Predicts which certificates the CAs in a CA file will reject. A node sees other certificates only when their owners
+//! connect, so this is the only advance warning that an operator can get.
 
 use std::path::Path;
 
 use rustls::pki_types::UnixTime;
 
-use crate::authorities::{Authorities, Listed};
+use crate::authorities::{Authorities, TrustedCert};
 use crate::certificate::Certificate;
 use crate::error::TlsError;
 use crate::names::label;
 use crate::path::check_authorities;
 use crate::powers::Purpose;
 
-/// What a node's files mean for others. None of it keeps the node from running.
+/// Non-fatal findings about a node's certificate and CA files.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-pub struct Review {
-    /// Who is refused, for example all whom an expired authority has signed.
+pub struct CertDiagnostics {
+    /// Problems that cause certificates to be rejected, such as an expired CA.
     pub warnings: Vec<TlsError>,
-    /// Limits that may refuse somebody, such as path lengths and name constraints.
+    /// Restrictions that may cause certificates to be rejected, such as path lengths and name constraints.
     pub notes: Vec<TlsError>,
 }
 
-impl Review {
-    /// Reviews the first `count` of `all`, which come from `file` and have to sign for `purposes`.
+impl CertDiagnostics {
+    /// Reviews the first `count` certificates in `all`, which come from `file` and must be able to sign for `purposes`.
     pub(crate) fn add(
         &mut self,
         file: &Path,
@@ -32,10 +32,10 @@ impl Review {
         purposes: &[Purpose],
     ) {
         let now = UnixTime::now();
-        for listed in all.listed[..count].iter().filter(|it| it.is_authority) {
+        for listed in all.trusted[..count].iter().filter(|it| it.is_authority) {
             let name = label(listed.certificate().subject());
             let (mut good, mut flaw) = (Vec::new(), None);
-            for lineage in twins(all, listed).flat_map(|it| all.lineages(it)) {
+            for lineage in equivalents(all, listed).flat_map(|it| all.chains(it)) {
                 match check_authorities(&lineage, 0, now) {
                     Ok(_) => good.push(lineage),
                     Err(unfit) => flaw = Some(unfit.to_string()),
@@ -49,10 +49,10 @@ impl Review {
             };
             for &purpose in purposes {
                 if !good.iter().any(|lineage| lineage.iter().all(|it| it.may_sign_for(purpose))) {
-                    add_once(&mut self.warnings, file, lacking(&name, purpose));
+                    add_once(&mut self.warnings, file, missing_usage_message(&name, purpose));
                 }
             }
-            for limit in first.iter().flat_map(limits) {
+            for limit in first.iter().flat_map(describe_limits) {
                 let text = format!("certificates from {name:?} are refused beyond {limit}");
                 add_once(&mut self.notes, file, text);
             }
@@ -60,13 +60,16 @@ impl Review {
     }
 }
 
-/// With itself. An expired authority beside its renewal refuses nobody.
-fn twins<'a>(all: &'a Authorities, of: &Listed) -> impl Iterator<Item = &'a Listed> {
-    let namesakes = all.listed.iter().filter(|it| it.anchor.subject == of.anchor.subject);
-    namesakes.filter(|it| it.certificate().is_twin_of(&of.certificate()))
+/// Returns `of` and all certificates with its subject and key, since an expired CA is harmless beside its renewal.
+fn equivalents<'a>(
+    all: &'a Authorities,
+    of: &TrustedCert,
+) -> impl Iterator<Item = &'a TrustedCert> {
+    let namesakes = all.trusted.iter().filter(|it| it.anchor.subject == of.anchor.subject);
+    namesakes.filter(|it| it.certificate().has_same_identity(&of.certificate()))
 }
 
-fn lacking(name: &str, purpose: Purpose) -> String {
+fn missing_usage_message(name: &str, purpose: Purpose) -> String {
     let (side, usage) = match purpose {
         Purpose::Server => ("servers", "serverAuth"),
         Purpose::Client => ("clients", "clientAuth"),
@@ -77,7 +80,7 @@ fn lacking(name: &str, purpose: Purpose) -> String {
     )
 }
 
-fn limits(authority: &Certificate<'_>) -> impl Iterator<Item = String> + use<> {
+fn describe_limits(authority: &Certificate<'_>) -> impl Iterator<Item = String> + use<> {
     let name = label(authority.subject());
     let length = authority.path_length_max().and_then(Result::ok);
     let length = length.map(|max| format!("the path length of {name:?} (pathlen:{max})"));

@@ -1,26 +1,26 @@
-//! Signatures between the certificates of a CA file. Both sides are trusted already, so a signature only says whose
-//! limits apply, and its algorithm may be one that no handshake could use. It must not be a weak one, which as in
-//! OpenSSL's security level 2 means below 112 bits.
+//! Checks signatures between the certificates of a CA file. All are already trusted, so a signature only determines
+//! which issuer's constraints apply. Any algorithm is allowed, even one unusable in handshakes, if it has at least 112
+//! bits of strength (OpenSSL's security level 2).
 
 use crate::certificate::Certificate;
 use crate::crypto::algorithms;
-use crate::elements::{content, items};
+use crate::elements::{children, content};
 
 impl Certificate<'_> {
-    /// Whether the key of `issuer` has signed it, or `None` if nothing tells.
+    /// Returns whether the key of `issuer` signed this certificate, or `None` if that cannot be determined.
     pub(crate) fn is_signed_by(&self, issuer: &Certificate<'_>) -> Option<bool> {
         self.verify_signature(issuer).or_else(|| {
-            let wanted = items(self.extension(AUTHORITY_KEY_ID)?)?;
+            let wanted = children(self.extension(AUTHORITY_KEY_ID)?)?;
             let wanted = wanted.first().filter(|it| it[0] == KEY_ID)?;
             Some(content(wanted)? == content(issuer.extension(SUBJECT_KEY_ID)?)?)
         })
     }
 
-    /// Whether it is signed with SHA-1 or an older digest.
+    /// Returns whether this certificate is signed with SHA-1 or an older digest.
     pub(crate) fn has_weak_digest(&self) -> bool {
-        let parts = items(self.algorithm).unwrap_or_default();
+        let parts = children(self.algorithm).unwrap_or_default();
         match parts.into_iter().filter_map(content).collect::<Vec<_>>()[..] {
-            // SHA-1 is the default, which DER leaves out.
+            // RSA-PSS parameters that omit the digest mean the default, SHA-1.
             [RSA_PSS, parameters] => parameters.first() != Some(&PSS_DIGEST),
             [identifier, ..] => WEAK_ALGORITHMS.contains(&identifier),
             [] => true,
@@ -33,30 +33,31 @@ impl Certificate<'_> {
 
     fn has_strong_key(&self) -> Option<bool> {
         let (algorithm, key) = self.key_parts()?;
-        let algorithm = items(algorithm)?;
-        let begins_with_2048_bits = |numbers| Some(content(items(numbers)?.first()?)?.len() >= 256);
+        let algorithm = children(algorithm)?;
+        let begins_with_2048_bits =
+            |numbers| Some(content(children(numbers)?.first()?)?.len() >= 256);
         match content(algorithm.first()?)? {
             RSA | RSA_PSS => begins_with_2048_bits(key),
             DSA => begins_with_2048_bits(algorithm.get(1)?),
             ELLIPTIC_CURVE => {
                 let coordinates = if matches!(key, [2 | 3, ..]) { 1 } else { 2 };
-                // A curve that is spelt out instead of named could be any.
-                Some(algorithm.get(1)?[0] == IDENTIFIER && key.len() > coordinates * 224 / 8)
+                // Require a named curve, because explicit parameters could describe a weak one.
+                Some(algorithm.get(1)?[0] == OID_TAG && key.len() > coordinates * 224 / 8)
             }
             _ => Some(true),
         }
     }
 
     fn verify_signature(&self, issuer: &Certificate<'_>) -> Option<bool> {
-        // `ring` calls every signature of a short key wrong.
+        // `ring` rejects every signature made with a short key, so its verdict would mean nothing.
         let (kind, key) = issuer.key_parts().filter(|_| !issuer.has_weak_key())?;
         let wanted = (content(kind)?, content(self.algorithm)?);
         let mut all = algorithms().all.iter();
         let verifier =
             all.find(|it| (&*it.public_key_alg_id(), &*it.signature_alg_id()) == wanted)?;
         let signature = content(self.signature)?.get(1..)?;
-        let is_right = verifier.verify_signature(key, self.signed, signature).is_ok();
-        // Nor does it read compressed points, or RSA keys beyond 8,192 bits.
+        let is_right = verifier.verify_signature(key, self.signed_bytes, signature).is_ok();
+        // `ring` cannot read compressed points or RSA keys over 8,192 bits, so a failure with those is inconclusive.
         let is_unreadable =
             (matches!(key, [2 | 3, ..]) && key.len() > 32) || signature.len() > 1024;
         (is_right || !is_unreadable).then_some(is_right)
@@ -64,20 +65,20 @@ impl Certificate<'_> {
 
     /// The key's algorithm, and its bytes.
     fn key_parts(&self) -> Option<(&[u8], &[u8])> {
-        let [algorithm, bits] = items(self.key())?[..] else { return None };
+        let [algorithm, bits] = children(self.key())?[..] else { return None };
         Some((algorithm, content(bits)?.get(1..)?))
     }
 }
 
-// Tags.
-const IDENTIFIER: u8 = 0x06;
+// DER tags.
+const OID_TAG: u8 = 0x06;
 const KEY_ID: u8 = 0x80;
 const PSS_DIGEST: u8 = 0xa0;
 
 const SUBJECT_KEY_ID: &[u8] = &[0x06, 3, 0x55, 29, 14];
 const AUTHORITY_KEY_ID: &[u8] = &[0x06, 3, 0x55, 29, 35];
 
-// Identifiers without tag and length.
+// Object identifiers, without DER tag and length.
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 const RSA_PSS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 10];
 const DSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38, 4, 1];

@@ -1,4 +1,4 @@
-//! Certificates that are refused, and sessions without sockets.
+//! Tests of certificate rejection, and of TLS sessions without sockets.
 
 use std::io::ErrorKind::ConnectionAborted;
 use std::path::Path;
@@ -22,18 +22,18 @@ fn load(certificate: &Path, key: &Path, ca: &Authority) -> Result<NodeTls, TlsEr
     let files = NodeFiles {
         certificate: certificate.into(),
         key: key.into(),
-        for_nodes: None,
+        peer_identity: None,
         ca: ca.file.clone(),
         client_ca: None,
     };
     let node_addresses = vec!["a.example:1".to_owned(), "[::1]:2".to_owned()];
-    NodeTls::load(&files, &Audience { node_addresses, ..Audience::default() })
+    NodeTls::load(&files, &Requirements { node_addresses, ..Requirements::default() })
 }
 
 const HOSTS: &[&str] = &["a.example", "::1"];
 
-/// What the server gets of `message`, with the records cut into small pieces.
-fn carry(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<Vec<u8>> {
+/// Sends `message` from client to server in small fragments, and returns what the server decrypts.
+fn transfer(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<Vec<u8>> {
     let mut received = Vec::new();
     client.encrypt(message)?;
     let (mut from, mut to) = (&mut client, server);
@@ -49,7 +49,7 @@ fn carry(mut client: Tunnel, server: &mut Tunnel, message: &[u8]) -> io::Result<
 }
 
 #[test]
-fn a_certificate_that_others_would_refuse_is_not_loaded() {
+fn invalid_node_certificates_fail_to_load() {
     let directory = tempfile::tempdir().unwrap();
     let [ca, other] = ["ca", "other"].map(|name| Authority::new(directory.path(), name));
     let good = ca.issue("good", HOSTS);
@@ -72,7 +72,7 @@ fn a_certificate_that_others_would_refuse_is_not_loaded() {
 }
 
 #[test]
-fn files_are_read_as_editors_save_them() {
+fn pem_files_with_bom_or_indentation_are_read() {
     let directory = tempfile::tempdir().unwrap();
     let ca = Authority::new(directory.path(), "ca");
     let file = ca.issue("node", HOSTS);
@@ -91,13 +91,13 @@ fn nodes_verify_each_other() {
     let node = load(&file, &file, &ca).unwrap();
     let (mut server, message) = (node.accept_node(), vec![7; 100_000]);
     assert_eq!(
-        carry(node.outgoing.connect("a.example:1").unwrap(), &mut server, &message).unwrap(),
+        transfer(node.connector.connect("a.example:1").unwrap(), &mut server, &message).unwrap(),
         message
     );
     assert!(server.check_name("[::1]:9").is_ok() && server.check_name("b.example:1").is_err());
 
     let bare = ClientTls::from_files(&ca.file, None).unwrap();
-    let attempt = |address, mut server| carry(bare.connect(address).unwrap(), &mut server, b"x");
+    let attempt = |address, mut server| transfer(bare.connect(address).unwrap(), &mut server, b"x");
     assert_eq!(attempt("a.example:1", node.accept_client()).unwrap(), b"x");
     assert!(
         attempt("a.example:1", node.accept_node()).unwrap_err().to_string().contains("required")
@@ -107,10 +107,10 @@ fn nodes_verify_each_other() {
     );
 }
 
-/// Records that the keys of [`pair`] are good for.
+/// The number of records that a session from [`pair`] may encrypt with one key.
 const RECORDS_MAX: u64 = 1_024;
 
-fn short_lived(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+fn with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     let common =
         |own: &CipherSuiteCommon| CipherSuiteCommon { confidentiality_limit: RECORDS_MAX, ..*own };
     match suite {
@@ -126,13 +126,13 @@ fn short_lived(suite: SupportedCipherSuite) -> SupportedCipherSuite {
 }
 
 /// A client and a server that have exchanged one record of content each.
-fn pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
+fn tunnel_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
     let directory = tempfile::tempdir().unwrap();
     let ca = Authority::new(directory.path(), "ca");
     let file = ca.issue("node", HOSTS);
-    let cipher_suites = provider().cipher_suites.iter().copied().map(short_lived).collect();
+    let cipher_suites = provider().cipher_suites.iter().copied().map(with_record_limit).collect();
     let provider = Arc::new(CryptoProvider { cipher_suites, ..(*provider()).clone() });
-    let roots = vec![pem::listed(&ca.file).unwrap().remove(0).anchor];
+    let roots = vec![pem::trusted_certs(&ca.file).unwrap().remove(0).anchor];
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[version])
         .unwrap()
@@ -164,7 +164,7 @@ fn send(from: &mut Tunnel, to: &mut Tunnel, content: &[u8]) -> io::Result<Vec<u8
 fn a_damaged_record_fails_the_session_in_both_directions() {
     for version in [&version::TLS12, &version::TLS13] {
         for victim in 0..2 {
-            let mut both = pair(version);
+            let mut both = tunnel_pair(version);
             both.rotate_left(victim);
             let ([victim, other], mut records, mut received) = (&mut both, Vec::new(), Vec::new());
             for content in [b"sound", b"flaws"] {
@@ -186,14 +186,14 @@ fn a_damaged_record_fails_the_session_in_both_directions() {
 }
 
 #[test]
-fn tls_12_ends_at_its_last_record_and_tls_13_goes_on() {
+fn record_limit_ends_tls_12_but_not_tls_13() {
     let count = |from: &mut Tunnel, to: &mut Tunnel| {
         (0..3 * RECORDS_MAX).take_while(|_| send(from, to, b"x").is_ok_and(|it| it == b"x")).count()
     };
-    let [mut client, mut server] = pair(&version::TLS13);
+    let [mut client, mut server] = tunnel_pair(&version::TLS13);
     assert_eq!([count(&mut client, &mut server), count(&mut server, &mut client)], [3_072; 2]);
     for sender in 0..2 {
-        let mut both = pair(&version::TLS12);
+        let mut both = tunnel_pair(&version::TLS12);
         both.rotate_left(sender);
         let [from, to] = &mut both;
         assert_eq!(count(from, to), 1_022, "the handshake and `pair` took one each");
@@ -202,18 +202,18 @@ fn tls_12_ends_at_its_last_record_and_tls_13_goes_on() {
 }
 
 #[test]
-fn nothing_follows_content_that_did_not_fit_the_last_records() {
-    let [mut client, mut server] = pair(&version::TLS12);
+fn no_data_is_sent_after_the_record_limit_drops_some() {
+    let [mut client, mut server] = tunnel_pair(&version::TLS12);
     assert!(server.encrypt(&vec![0; 1_024 << 14]).is_err() && server.encrypt(b"x").is_err());
     assert_eq!(send(&mut server, &mut client, b"").unwrap(), b"");
 }
 
 #[test]
 fn a_server_takes_no_request_that_it_could_not_answer() {
-    let [mut client, mut server] = pair(&version::TLS12);
+    let [mut client, mut server] = tunnel_pair(&version::TLS12);
     let mut answered = 0;
     while send(&mut client, &mut server, b"?").unwrap() == b"?" {
-        // Answers are longer than requests, so the server is the first to run out.
+        // Replies are longer than requests, so the server reaches the record limit first.
         let answer = vec![b'!'; 20_000];
         assert!(send(&mut server, &mut client, &answer).unwrap() == answer);
         answered += 1;
@@ -222,13 +222,13 @@ fn a_server_takes_no_request_that_it_could_not_answer() {
 }
 
 #[test]
-fn a_blocking_session_that_fails_is_no_refusal() {
-    let [client, mut server] = pair(&version::TLS13);
+fn blocking_session_failure_is_not_a_handshake_error() {
+    let [client, mut server] = tunnel_pair(&version::TLS13);
     let (own, mut other) = std::os::unix::net::UnixStream::pair().unwrap();
     let (mut stream, mut records) = (client.over(own), Vec::new());
     server.encrypt(b"x").unwrap();
     server.flush(&mut records);
-    // The second time it is a replay.
+    // Sending the same records a second time is a replay, which must fail.
     let results = [(); 2].map(|()| {
         io::Write::write_all(&mut other, &records).unwrap();
         stream.read(&mut [0; 8]).map_err(|error| error.kind())

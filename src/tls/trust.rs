@@ -1,4 +1,4 @@
-//! Whose certificates are accepted.
+//! The certificate verifiers for servers, clients and nodes.
 
 use std::sync::Arc;
 
@@ -10,51 +10,51 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use crate::authorities::Authorities;
 use crate::crypto::algorithms;
-use crate::error::{Refusal, is_of_purpose};
+use crate::error::{CertError, is_wrong_purpose};
 use crate::leaf::Leaf;
 use crate::powers::Purpose;
 
-/// Who is on the other side.
+/// The kind of remote party, which determines how its certificate is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Party {
-    /// A client, or a client's server. A server's certificate that is listed itself needs no issuer, and no name unless
-    /// it has a `subjectAltName`.
-    Any,
-    /// The same, but a listed certificate is good for any name.
+pub(crate) enum Mode {
+    /// A client, or the server that a client connects to. A server certificate that is itself in the CA file needs no
+    /// issuer, and its name is checked only if it has a `subjectAltName`.
+    Standard,
+    /// Like `Standard`, but a certificate that is in the CA file is valid for any host name.
     Pinned,
-    /// A server that the system's authorities vouch for. Nothing is pinned.
-    Public,
-    /// A node. Its certificate has a `subjectAltName`, and is good for clients too.
+    /// A server verified against the system's CAs, without pinning.
+    SystemRoots,
+    /// Another node, whose certificate must have a `subjectAltName` and also be valid for client authentication.
     Node,
-    /// A node whose certificate may be for servers only, or have its name in CN. An authority may have given those to
-    /// web servers and people, without meaning them to be nodes.
+    /// A node whose certificate may be server-only or name its host only in the CN. This is less safe, because a CA may
+    /// have issued such certificates to web servers or people that are not meant to be nodes.
     LenientNode,
 }
 
 /// Verifies the other side of a handshake.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub(crate) struct Verifier {
     authorities: Arc<Authorities>,
-    party: Party,
-    /// Tells a client which of its certificates to show.
+    party: Mode,
+    /// The CA names sent to a client, so that it can choose which certificate to present.
     subjects: Vec<DistinguishedName>,
 }
 
-impl Trust {
-    pub(crate) fn new(authorities: Arc<Authorities>, party: Party) -> Arc<Self> {
+impl Verifier {
+    pub(crate) fn new(authorities: Arc<Authorities>, party: Mode) -> Arc<Self> {
         Arc::new(Self { subjects: authorities.subjects(), authorities, party })
     }
 
-    fn host<'a>(&self, certificate: &'a CertificateDer<'_>) -> Result<Leaf<'a>, Error> {
-        let leaf = Leaf::of_host(certificate)?;
-        if self.party == Party::Node && !leaf.has_alternative_names {
-            return Err(Refusal::NoAlternativeNames.into());
+    fn parse_host_cert<'a>(&self, certificate: &'a CertificateDer<'_>) -> Result<Leaf<'a>, Error> {
+        let leaf = Leaf::parse_host(certificate)?;
+        if self.party == Mode::Node && !leaf.has_alternative_names {
+            return Err(CertError::NoAlternativeNames.into());
         }
         Ok(leaf)
     }
 }
 
-/// The part that both of rustls' traits have.
+/// Implements the signature methods that `ServerCertVerifier` and `ClientCertVerifier` share.
 macro_rules! handshake_signatures {
     () => {
         fn verify_tls12_signature(
@@ -63,8 +63,8 @@ macro_rules! handshake_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let leaf = Leaf::of_client(certificate)?;
-            verify_tls12_signature(message, &leaf.standard, signed, algorithms())
+            let leaf = Leaf::parse_client(certificate)?;
+            verify_tls12_signature(message, &leaf.normalized, signed, algorithms())
         }
 
         fn verify_tls13_signature(
@@ -73,8 +73,8 @@ macro_rules! handshake_signatures {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            let leaf = Leaf::of_client(certificate)?;
-            verify_tls13_signature(message, &leaf.standard, signed, algorithms())
+            let leaf = Leaf::parse_client(certificate)?;
+            verify_tls13_signature(message, &leaf.normalized, signed, algorithms())
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -83,7 +83,7 @@ macro_rules! handshake_signatures {
     };
 }
 
-impl ServerCertVerifier for Trust {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -92,14 +92,14 @@ impl ServerCertVerifier for Trust {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let leaf = self.host(certificate)?;
-        let may_pin = matches!(self.party, Party::Any | Party::Pinned);
-        let pin = may_pin.then(|| self.authorities.pin_of(&leaf)).flatten();
+        let leaf = self.parse_host_cert(certificate)?;
+        let may_pin = matches!(self.party, Mode::Standard | Mode::Pinned);
+        let pin = may_pin.then(|| self.authorities.find_pinned(&leaf)).flatten();
         match pin {
-            Some(own) => self.authorities.judge(&leaf, &[], own, Purpose::Server, now)?,
+            Some(own) => self.authorities.validate_path(&leaf, &[], own, Purpose::Server, now)?,
             None => self.authorities.verify(&leaf, intermediates, Purpose::Server, now)?,
         };
-        if pin.is_none() || (leaf.has_alternative_names && self.party == Party::Any) {
+        if pin.is_none() || (leaf.has_alternative_names && self.party == Mode::Standard) {
             leaf.verify_name(name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -108,30 +108,34 @@ impl ServerCertVerifier for Trust {
     handshake_signatures!();
 }
 
-impl ClientCertVerifier for Trust {
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }
 
-    /// A node's name is checked once it has said which node it is.
+    /// Verifies the chain only. A node's host name is checked later, once the node has identified itself.
     fn verify_client_cert(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let is_node = matches!(self.party, Party::Node | Party::LenientNode);
-        let leaf = if is_node { self.host(certificate) } else { Leaf::of_client(certificate) }?;
+        let is_node = matches!(self.party, Mode::Node | Mode::LenientNode);
+        let leaf = if is_node {
+            self.parse_host_cert(certificate)
+        } else {
+            Leaf::parse_client(certificate)
+        }?;
         let verify =
             |purpose| self.authorities.verify(&leaf, intermediates, purpose, now).map(drop);
         match verify(Purpose::Client) {
-            Err(error) if is_of_purpose(&error) => {
+            Err(error) if is_wrong_purpose(&error) => {
                 verify(Purpose::Server)?;
                 match self.party {
-                    Party::LenientNode => {}
-                    Party::Node => return Err(Refusal::NodeForServersOnly.into()),
-                    Party::Any | Party::Pinned | Party::Public => {
-                        return Err(Refusal::ClientForServersOnly.into());
+                    Mode::LenientNode => {}
+                    Mode::Node => return Err(CertError::NodeForServersOnly.into()),
+                    Mode::Standard | Mode::Pinned | Mode::SystemRoots => {
+                        return Err(CertError::ClientForServersOnly.into());
                     }
                 }
             }

@@ -1,53 +1,59 @@
-//! One connection's session.
+//! The TLS session of one connection.
 //!
 //! A session can fail at any time, and then refuses all further bytes: a record may be damaged, and TLS 1.2 cannot
-//! renew its keys, which with AES-GCM are good for 2^24 records. Whoever holds it then closes the connection.
+//! renew its keys, which with AES-GCM are good for 2^24 records. The session's owner must then close the connection.
 
 use std::io::{self, BufRead, Read, Write};
 
 use rustls::{Connection, Error, StreamOwned, SupportedCipherSuite};
 
-use crate::client::name_of;
-use crate::error::{broken, refused};
+use crate::client::server_name;
+use crate::error::{handshake_error, session_error};
 use crate::leaf::Leaf;
 
-/// The first byte of every TLS connection. No plain one begins so: commands and HTTP are text, and the length of a
-/// greeting's frame is a multiple of four.
+/// The first byte of every TLS connection. No plaintext connection starts with it: Redis commands and HTTP are text,
+/// and the length of a native handshake frame is a multiple of four.
 pub const HANDSHAKE_BYTE: u8 = 22;
 
-/// Plain bytes of one record, at most.
+/// The maximum plaintext size of one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 
-/// A server keeps this share of its records for the answers to what it has already received.
-const RESERVE_DIVISOR: u64 = 256;
+/// A server reserves 1/N of its TLS 1.2 record limit for replies to requests that it has already received.
+const RECORD_RESERVE_DIVISOR: u64 = 256;
 
 /// A blocking connection, with or without TLS.
 pub trait Stream: Read + Write + Send {}
 
 impl<S: Read + Write + Send> Stream for S {}
 
-/// Turns plain bytes into records and back.
+/// A TLS session without I/O, which converts between plaintext and TLS records.
 #[derive(Debug)]
 pub struct Tunnel {
     connection: Connection,
     is_ended: bool,
-    /// The other side has sent content, so it has accepted this side, and a failure is no refusal.
-    is_accepted: bool,
-    /// Records of content that were queued.
-    records: u64,
-    /// Content was lost. Were any to follow it, the other side would read a stream with a hole.
+    /// Whether the peer has sent application data. If so, a later failure is not a rejected handshake.
+    received_data: bool,
+    /// The number of application data records queued so far.
+    record_count: u64,
+    /// Whether a write has failed. No later data may be sent, or the peer would see a gap in the stream.
     has_failed: bool,
 }
 
 impl Tunnel {
     pub(crate) fn new(mut connection: Connection) -> Self {
-        // Callers limit what they send.
+        // No buffer limit is needed, because callers limit how much they send.
         connection.set_buffer_limit(None);
-        Self { connection, is_ended: false, is_accepted: false, records: 0, has_failed: false }
+        Self {
+            connection,
+            is_ended: false,
+            received_data: false,
+            record_count: 0,
+            has_failed: false,
+        }
     }
 
-    /// Takes received bytes and hands their content to `take`. Call [`flush`](Self::flush) afterwards, also on error:
-    /// the other side then learns why.
+    /// Decrypts received bytes and passes the plaintext to `take`. Call [`flush`](Self::flush) afterwards, also on
+    /// error: the other side then learns why.
     ///
     /// A server that is running out of records [ends](Self::is_ended) its input here. The request that it drops has not
     /// run, so its client can safely send it again; one that ran and could not be answered might run twice.
@@ -55,25 +61,25 @@ impl Tunnel {
     /// # Errors
     /// `PermissionDenied` if either side refuses the other, `ConnectionAborted` if the session fails later.
     pub fn decrypt(&mut self, mut records: &[u8], mut take: impl FnMut(&[u8])) -> io::Result<()> {
-        self.is_ended |= self.is_in_reserve();
+        self.is_ended |= self.is_near_record_limit();
         while !records.is_empty() && !self.is_ended {
             self.connection.read_tls(&mut records)?;
             let processed = self.connection.process_new_packets();
-            // Also after an error: the records before the damaged one are authentic.
+            // Deliver plaintext even after an error, because the records before the damaged one are authentic.
             let mut reader = self.connection.reader();
             while let Ok(plain @ [_, ..]) = reader.fill_buf() {
-                self.is_accepted = true;
+                self.received_data = true;
                 take(plain);
                 let length = plain.len();
                 reader.consume(length);
             }
-            let explain = if self.is_accepted { broken } else { refused };
+            let explain = if self.received_data { session_error } else { handshake_error };
             self.is_ended = processed.map_err(|error| explain(&error))?.peer_has_closed();
         }
         Ok(())
     }
 
-    /// Queues bytes. They leave by [`flush`](Self::flush), but not before the handshake is complete.
+    /// Queues plaintext. Its records are emitted by [`flush`](Self::flush), but not before the handshake is complete.
     ///
     /// # Errors
     /// If there are bytes, and the session has failed or has no records left. Close the connection, after a `flush`.
@@ -81,38 +87,38 @@ impl Tunnel {
         if plain.is_empty() {
             return Ok(());
         }
-        self.records += plain.len().div_ceil(RECORD_BYTES) as u64;
+        self.record_count += plain.len().div_ceil(RECORD_BYTES) as u64;
         self.has_failed = self.has_failed || self.connection.writer().write_all(plain).is_err();
-        if self.has_failed { Err(broken(&Error::EncryptError)) } else { Ok(()) }
+        if self.has_failed { Err(session_error(&Error::EncryptError)) } else { Ok(()) }
     }
 
-    fn is_in_reserve(&self) -> bool {
+    fn is_near_record_limit(&self) -> bool {
         let Connection::Server(server) = &self.connection else { return false };
         let Some(SupportedCipherSuite::Tls12(suite)) = server.negotiated_cipher_suite() else {
             return false;
         };
         let limit = suite.common.confidentiality_limit;
-        self.records >= limit - limit / RESERVE_DIVISOR
+        self.record_count >= limit - limit / RECORD_RESERVE_DIVISOR
     }
 
-    /// Queues the notice that nothing follows.
+    /// Queues a `close_notify` alert.
     pub fn end(&mut self) {
         self.connection.send_close_notify();
     }
 
-    /// Appends what is to be sent.
+    /// Appends the pending outgoing TLS records to `records`.
     pub fn flush(&mut self, records: &mut Vec<u8>) {
         while self.connection.wants_write() {
             self.connection.write_tls(records).expect("a vector takes everything");
         }
     }
 
-    /// Whether the other side is not verified yet.
+    /// Returns whether the handshake is still in progress, so that the peer is not verified yet.
     pub fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
     }
 
-    /// Whether no more content will be received: the other side has said so, or the session is nearly used up.
+    /// Returns whether no more data will be received: the peer sent `close_notify`, or the record limit is near.
     pub const fn is_ended(&self) -> bool {
         self.is_ended
     }
@@ -127,54 +133,55 @@ impl Tunnel {
             .peer_certificates()
             .and_then(<[_]>::first)
             .ok_or(Error::NoCertificatesPresented);
-        let checked = leaf.and_then(|leaf| Leaf::of_host(leaf)?.verify_name(&name_of(address)?));
-        checked.map_err(|error| refused(&error))
+        let checked =
+            leaf.and_then(|leaf| Leaf::parse_host(leaf)?.verify_name(&server_name(address)?));
+        checked.map_err(|error| handshake_error(&error))
     }
 
     /// Runs the session over a blocking connection. Pass its errors through [`explain`](crate::explain).
     pub fn over(self, socket: impl Stream + 'static) -> Box<dyn Stream> {
         match self.connection {
-            Connection::Client(client) => Blocking::boxed(StreamOwned::new(client, socket)),
-            Connection::Server(server) => Blocking::boxed(StreamOwned::new(server, socket)),
+            Connection::Client(client) => BlockingSession::boxed(StreamOwned::new(client, socket)),
+            Connection::Server(server) => BlockingSession::boxed(StreamOwned::new(server, socket)),
         }
     }
 }
 
-/// Tells a session that fails from one that was never accepted, since only the first is worth another connection.
-struct Blocking<S> {
+/// A blocking TLS stream that distinguishes a broken session, which merits a reconnect, from a rejected handshake.
+struct BlockingSession<S> {
     session: S,
-    is_accepted: bool,
+    received_data: bool,
 }
 
-impl<S: Stream + 'static> Blocking<S> {
+impl<S: Stream + 'static> BlockingSession<S> {
     fn boxed(session: S) -> Box<dyn Stream> {
-        Box::new(Self { session, is_accepted: false })
+        Box::new(Self { session, received_data: false })
     }
 }
 
-impl<S> Blocking<S> {
-    fn judge(&self, error: io::Error) -> io::Error {
+impl<S> BlockingSession<S> {
+    fn classify_error(&self, error: io::Error) -> io::Error {
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-            Some(cause) if self.is_accepted => broken(cause),
+            Some(cause) if self.received_data => session_error(cause),
             _ => error,
         }
     }
 }
 
-impl<S: Read> Read for Blocking<S> {
+impl<S: Read> Read for BlockingSession<S> {
     fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-        let count = self.session.read(room).map_err(|error| self.judge(error))?;
-        self.is_accepted |= count > 0;
+        let count = self.session.read(room).map_err(|error| self.classify_error(error))?;
+        self.received_data |= count > 0;
         Ok(count)
     }
 }
 
-impl<S: Write> Write for Blocking<S> {
+impl<S: Write> Write for BlockingSession<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.session.write(bytes).map_err(|error| self.judge(error))
+        self.session.write(bytes).map_err(|error| self.classify_error(error))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.session.flush().map_err(|error| self.judge(error))
+        self.session.flush().map_err(|error| self.classify_error(error))
     }
 }

@@ -1,4 +1,4 @@
-//! What slots answer to a coordinator's steps.
+//! The responses of slots to a transaction coordinator's steps.
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
@@ -12,21 +12,22 @@ use crate::locks::ANY_OWNER;
 pub const STRAYED: u8 = 13;
 
 /// The encoding of [`Answer::Foreign`]. No reply of a command is the same.
-pub const FOREIGN: &[u8] = &[1];
+pub const FOREIGN_KEY_ANSWER: &[u8] = &[1];
 
-/// The encoding of [`Answer::Foreign`] for a grouped step whose receipt or reply is too large.
-pub const LARGE_REPLY: &[u8] = &[1, 1];
+/// The encoding of [`Answer::Foreign`] when a per-group step's prepare result or reply is too large.
+pub const REPLY_TOO_LARGE: &[u8] = &[1, 1];
 
 /// A slot's answer to a step. No RESP reply begins like one of these, so a script cannot forge one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// Nothing was executed, because a key is in another group or is locked. To a grouped step: it must be taken slot by slot.
+    /// Nothing was executed, because a key is in another group or locked. A per-group step must be retried per slot.
     Foreign,
-    /// A stamp of the keys that were read, and the reply unless only the stamp was asked for.
+    /// A version stamp of the keys that were read, and the reply unless only the stamp was requested.
     Stamped(u64, &'a [u8]),
-    /// Nothing was executed. The primary's fence, and the requests of each slot whose receipt does not fit.
+    /// Nothing was executed. Holds the primary slot's fencing counter, and the requests that other slots must still
+    /// prepare.
     Needs(u64, Vec<(Slot, &'a [u8])>),
-    /// The slot is prepared. The receipt holds the replies to its requests.
+    /// The slot is prepared. Holds its *receipt*: the replies that its requests will give.
     Receipt(&'a [u8]),
     /// A key is locked. `true`: by an older transaction, so this one must release its own locks before it waits.
     Busy(bool),
@@ -34,15 +35,15 @@ pub enum Answer<'a> {
     Committed(Vec<Slot>, &'a [u8]),
     /// The transaction has not committed, and never will.
     Aborted,
-    /// The transaction's coordinator is still at work on it.
+    /// The transaction's coordinator is still active.
     Alive,
     /// Nothing was executed. The call uses the whole keyspace, so it must lock ranges of slots instead of single slots.
     NeedsRuns,
-    /// The range takes no new locks, but earlier locks in it have yet to be released.
+    /// The slot range accepts no new locks, but earlier locks in it are not released yet.
     Draining,
-    /// The range was not locked, because the group lacks this slot of it.
+    /// The slot range was not locked, because this group does not own the given slot.
     Lacks(Slot),
-    /// Cluster version 4 has locked a pipeline's keys, except these.
+    /// A pipeline's keys were locked, except for the listed ones. Only in cluster version 4.
     Claimed(Vec<LockedKey>),
     /// Nothing was read. Holds the nonces of the pipeline locks that must end first.
     Claims(&'a [u8]),
@@ -52,7 +53,7 @@ impl<'a> Answer<'a> {
     /// Encodes the answer. The caller may instead append the last field of `Stamped`, `Receipt` and `Committed` itself.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
-            Self::Foreign => FOREIGN.to_vec(),
+            Self::Foreign => FOREIGN_KEY_ANSWER.to_vec(),
             Self::Stamped(stamp, reply) => {
                 let mut bytes = Vec::with_capacity(9 + reply.len());
                 Self::begin_stamped(*stamp, &mut bytes);
@@ -100,13 +101,13 @@ impl<'a> Answer<'a> {
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
     }
 
-    /// The slot of the first key that a coordinator must [wait for](Self::wanted).
+    /// Returns the slot of the first key that the coordinator must [wait for](Self::wanted).
     pub(crate) fn wanted_slot(bytes: &[u8]) -> Option<Slot> {
-        // A key lock ends with its slot.
+        // The slot number is in the last two of a key lock's eight bytes.
         take_slot(&mut Self::wanted(bytes)?.get(ANY_OWNER.len() + 6..)?)
     }
 
-    /// The primary's fence, which follows `Aborted` in the answer to `COMMIT`.
+    /// Returns the primary slot's fencing counter, which follows `Aborted` in the answer to `COMMIT`.
     pub fn fence(bytes: &[u8]) -> Option<u64> {
         take_word(&mut bytes.strip_prefix(&[7])?)
     }
@@ -114,8 +115,8 @@ impl<'a> Answer<'a> {
     /// Decodes an answer. `None` if the bytes are something else, such as a RESP reply.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (&(mut sign), mut rest) = bytes.split_first()?;
-        if Timing::of(bytes).is_some() {
-            (sign, rest) = (sign - Timing::MARK, &rest[..rest.len() - Timing::BYTES]);
+        if Timing::from_answer(bytes).is_some() {
+            (sign, rest) = (sign - Timing::PRESENT_BIT, &rest[..rest.len() - Timing::BYTES]);
         }
         Some(match sign {
             1 => Self::Foreign,
@@ -148,7 +149,7 @@ mod tests {
     const SLOT: Slot = Slot::new(0x1234).expect("below the count");
 
     #[test]
-    fn answers_come_back_and_no_reply_is_one() {
+    fn answers_round_trip_and_differ_from_resp_replies() {
         for answer in [
             Answer::Foreign,
             Answer::Stamped(7, b"+OK\r\n"),

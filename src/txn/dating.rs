@@ -1,55 +1,56 @@
-//! How a transaction gets one date, although each group has a clock of its own. Dates are milliseconds since 1970.
+//! Gives a transaction one timestamp (*date*, in Unix milliseconds), although each group has its own clock.
 //!
-//! The coordinator proposes the date, and every slot runs its commands at it. A key may have expired between that date and the
-//! moment at which the last key was locked. Others may have seen that, so the primary then moves the date to that moment,
-//! and the slots are asked again. Locked keys stay as they are, so this ends.
+//! The coordinator proposes the date, and every slot runs its commands at it. A key may expire, visibly to other
+//! clients, before the last key is locked. The primary slot then advances the date to the locking time and the slots
+//! are prepared again. Locked keys do not change, so this terminates.
 
 use crate::encoding::{take, take_word};
 
-/// A group whose clock is further than this from the proposed date uses its own date, or keys would get wrong lifetimes.
+/// A group whose clock differs more than this from the proposed timestamp uses its own, to keep TTLs correct.
 pub const SKEW_MAX_MS: u64 = 250;
 
-/// The dates at which the replies of a transaction's commands are true.
+/// The time interval in which the replies to a transaction's commands are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     /// When the last key was locked.
     pub locked_at: u64,
-    /// When the first of the keys that were seen expires.
+    /// The earliest expiry of the keys that the commands accessed.
     pub expiry: u64,
-    /// A command has used the date itself.
+    /// Whether a command's result depends on the timestamp itself.
     pub is_dated: bool,
 }
 
-/// The dates that a slot appends to its answer.
+/// The timestamps that a slot appends to its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The present date by the group's clock.
+    /// The current time on the group's clock.
     pub now: u64,
-    /// The date at which the commands ran.
-    pub date: u64,
-    /// The dates at which the commands' replies are true.
+    /// The timestamp at which the commands ran.
+    pub ran_at: u64,
+    /// The interval in which the commands' replies are valid.
     pub validity: Validity,
 }
 
-/// What a coordinator appends to its [`Transaction`](crate::Transaction) in a step. Groups before cluster version 5 ignore it.
+/// Extra parameters sent after the [`Transaction`](crate::Transaction) in a step. Ignored before cluster version 5.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the format")]
 pub struct Terms {
-    /// Names the transaction's places in lock queues. All its attempts have the same ticket.
+    /// Identifies the transaction's lock queue entries. All attempts use the same ticket.
     pub ticket: u64,
     /// The transaction is the command of a blocked client for which a key is reserved.
     pub is_woken: bool,
-    /// Several calls share the transaction, and none may use a key that an earlier one has filled for a blocked client.
+    /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call pushed to
+    /// for a blocked client.
     pub is_shared: bool,
-    /// The proposed date, or 0 if the coordinator knows no group's clock.
+    /// The proposed timestamp in Unix milliseconds, or 0 if the coordinator knows no group's clock.
     pub date: u64,
     /// The milliseconds that have passed since `date`.
     pub age: u64,
-    /// The primary slot has confirmed the date.
+    /// Whether the primary slot has confirmed the timestamp.
     pub is_confirmed: bool,
-    /// The step is a read whose keys a later step looks at again. So a leader may answer without asking whether it still leads.
+    /// Whether the step is a read that is validated later, so a leader may answer without confirming its leadership.
     pub is_provisional: bool,
-    /// The dates at which all receipts so far are true.
+    /// The interval in which all prepare results so far are valid.
     pub validity: Validity,
 }
 
@@ -60,7 +61,7 @@ impl Default for Validity {
 }
 
 impl Validity {
-    /// The dates at which both sets of replies are true.
+    /// Returns the interval in which both sets of replies are valid.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -70,7 +71,7 @@ impl Validity {
         }
     }
 
-    /// The validity of a slot that runs at another date than the transaction. Its own dates mean nothing to the other slots.
+    /// Returns the validity to report for a slot that ran on its own clock, whose times other slots cannot use.
     #[must_use]
     pub fn apart(self) -> Self {
         Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
@@ -81,7 +82,7 @@ impl Validity {
         self.expiry <= self.locked_at
     }
 
-    /// Appends the encoding.
+    /// Appends the encoded validity interval.
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend(self.locked_at.to_le_bytes());
         out.extend(self.expiry.to_le_bytes());
@@ -96,44 +97,44 @@ impl Validity {
 }
 
 impl Timing {
-    /// The length of the encoding.
+    /// The size of an encoded `Timing`, in bytes.
     pub const BYTES: usize = 33;
 
     /// The bit that is set in the first byte of an answer which ends with a timing.
-    pub const MARK: u8 = 16;
+    pub const PRESENT_BIT: u8 = 16;
 
     /// Encodes the timing.
     pub fn to_bytes(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(Self::BYTES);
-        bytes.extend([self.now, self.date].into_iter().flat_map(u64::to_le_bytes));
+        bytes.extend([self.now, self.ran_at].into_iter().flat_map(u64::to_le_bytes));
         self.validity.write(&mut bytes);
         bytes
     }
 
     /// The timing that an answer ends with, if any.
-    pub fn of(answer: &[u8]) -> Option<Self> {
+    pub fn from_answer(answer: &[u8]) -> Option<Self> {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
         Some(Self {
             now: take_word(bytes)?,
-            date: take_word(bytes)?,
+            ran_at: take_word(bytes)?,
             validity: Validity::take(bytes)?,
         })
     }
 }
 
 impl Terms {
-    /// Whether a group whose clock shows `now` accepts the proposed date.
+    /// Returns whether a group whose clock reads `now` accepts the proposed timestamp.
     pub const fn suits(&self, now: u64) -> bool {
         self.date != 0 && now.abs_diff(self.date.saturating_add(self.age)) <= SKEW_MAX_MS
     }
 
-    /// Whether the receipts are true at this date too.
+    /// Returns whether the prepare results so far are also valid at time `date`.
     pub const fn holds_at(&self, date: u64) -> bool {
         date == self.date || !self.validity.is_dated && date < self.validity.expiry
     }
 
-    /// Appends the encoding.
+    /// Appends the encoded step parameters.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend([self.ticket, self.date, self.age].into_iter().flat_map(u64::to_le_bytes));
         out.push(
@@ -145,7 +146,7 @@ impl Terms {
         self.validity.write(out);
     }
 
-    /// Decodes terms from the front of `bytes`.
+    /// Decodes the step parameters from the front of `bytes`.
     pub fn take(bytes: &mut &[u8]) -> Option<Self> {
         let (ticket, date, age, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);

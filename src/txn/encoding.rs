@@ -1,4 +1,4 @@
-//! The fields that steps, answers and records are made of. Numbers are little-endian.
+//! Encodes and decodes the fields of transaction steps, answers and records. Numbers are little-endian.
 
 use sunstar_base::Slot;
 
@@ -12,22 +12,22 @@ pub fn slots_of(bytes: &[u8]) -> Option<Vec<Slot>> {
     bytes.chunks(2).map(|mut bytes| take_slot(&mut bytes)).collect()
 }
 
-/// Takes `N` bytes from the front.
+/// Reads `N` bytes from the front of the input.
 pub fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
     bytes.split_off(..N)?.try_into().ok()
 }
 
-/// Takes a number of eight bytes from the front.
+/// Reads a little-endian `u64` from the front of `bytes`.
 pub fn take_word(bytes: &mut &[u8]) -> Option<u64> {
     take(bytes).map(u64::from_le_bytes)
 }
 
-/// Takes a slot from the front.
+/// Reads a slot number from the front of the input.
 pub fn take_slot(bytes: &mut &[u8]) -> Option<Slot> {
     Slot::new(u16::from_le_bytes(take(bytes)?))
 }
 
-/// Takes an argument of a call from the front.
+/// Reads a length-prefixed argument from the front of `bytes`.
 pub fn take_argument<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(u32::from_le_bytes(take(bytes)?)).ok()?;
     bytes.split_off(..length)

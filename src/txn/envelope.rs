@@ -26,34 +26,34 @@ use crate::dating::Terms;
 use crate::encoding::{take_argument, take_slot, take_word};
 use crate::guests::SERVE;
 use crate::locks::{LOCKS, Verb};
-use crate::reads::READS;
+use crate::reads::TRACK_READS_PREFIX;
 use crate::step::{CROSS, EACH, GROUPED, RUNS, Step};
 use crate::transaction::Transaction;
 
 /// The arguments of a call, the name first.
-pub type Words<'a> = &'a [&'a [u8]];
+pub type CallArgs<'a> = &'a [&'a [u8]];
 
-/// A call that is not an ordinary command.
+/// An internal call that wraps or coordinates client commands, such as a transaction step or a lock request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Envelope<'a> {
-    /// `CROSS step …`.
+    /// `CROSS step …`: a step of a cross-group transaction or read.
     Step(StepCall<'a>),
-    /// `LOCKS verb …`.
+    /// `LOCKS verb …`: a request to the group's lock table.
     Locks(LockCall<'a>),
-    /// `RUNS firsts call…`: a call that may use the whole keyspace, after the first slots of its ranges.
-    Ranges(&'a [u8], Words<'a>),
+    /// `RUNS firsts call…`: the first slot of each locked range, then a call that may use the whole keyspace.
+    WholeKeyspace(&'a [u8], CallArgs<'a>),
     /// `EACH call…`: the calls of several clients that share one transaction, each as an argument.
-    Each(Words<'a>),
+    SharedCalls(CallArgs<'a>),
     /// `READS call…`: a call whose reply is followed by the keys that its scripts have read.
-    Reads(Words<'a>),
+    TrackReads(CallArgs<'a>),
     /// `SERVE id call…`: a blocked client's ID and its pop, which also serves the clients queued behind it.
-    Serve(&'a [u8], Words<'a>),
+    Serve(&'a [u8], CallArgs<'a>),
     /// `SOURCES list call…`: the encoded list of scripts that a call needs, and the call.
-    Sources(&'a [u8], Words<'a>),
+    Sources(&'a [u8], CallArgs<'a>),
     /// `UNTOUCHED call…`: a read that eviction does not count as a use of its keys.
-    Untouched(Words<'a>),
+    Untouched(CallArgs<'a>),
     /// `ONCE key token sequence call…`: a call that runs at most once.
-    Once(Words<'a>),
+    Once(CallArgs<'a>),
     /// `BLOCK step id call…`: starts, renews or ends the wait of a blocking command.
     Block {
         /// The action, such as `START` or `CANCEL`.
@@ -61,80 +61,81 @@ pub enum Envelope<'a> {
         /// The ID of the blocked client.
         id: &'a [u8],
         /// The blocking command. For `JOIN`, the client's place in the queue precedes it.
-        call: Words<'a>,
+        call: CallArgs<'a>,
     },
 }
 
 /// A [`Step`] with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepCall<'a> {
-    /// [`Step::Local`] of this call.
-    Local(Words<'a>),
-    /// [`Step::Peek`] of this call.
-    Peek(Words<'a>),
-    /// [`Step::Stamp`] of this call.
-    Stamp(Words<'a>),
-    /// [`Step::Age`] of this call.
-    Age(Words<'a>),
-    /// [`Step::Past`].
-    Past {
-        /// The nonces of the pipeline locks to wait for: empty on the first try, and `None` if the call is all there is.
-        earlier: Option<&'a [u8]>,
-        /// The read.
-        call: Words<'a>,
+    /// [`Step::Local`]: executes the wrapped call if this group has all its keys.
+    RunIfLocal(CallArgs<'a>),
+    /// [`Step::Peek`]: runs the wrapped read, and also returns a version stamp of its keys.
+    Peek(CallArgs<'a>),
+    /// [`Step::Stamp`]: returns only the version stamp of the wrapped read's keys.
+    Version(CallArgs<'a>),
+    /// [`Step::Age`]: runs the wrapped read, and also returns the log index of its keys' last possible change.
+    ReadAge(CallArgs<'a>),
+    /// [`Step::Past`]: reads many slots after earlier pipeline locks are released.
+    ReadAfter {
+        /// The nonces of the pipeline locks to wait for. Empty on the first try, and `None` if the argument is missing.
+        awaited: Option<&'a [u8]>,
+        /// The read command to run.
+        call: CallArgs<'a>,
     },
-    /// [`Step::Within`].
-    Within {
-        /// The nonce of the pipeline's lock. `None` if it is cut short, which the group refuses.
+    /// [`Step::Within`]: executes a command under a pipeline's lock.
+    UnderLock {
+        /// The nonce of the pipeline's lock. `None` if it is truncated, which the group rejects.
         nonce: Option<u64>,
-        /// The command.
-        call: Words<'a>,
+        /// The command to run under the lock.
+        call: CallArgs<'a>,
     },
-    /// [`Step::Release`] of the pipeline's lock with this nonce.
-    Release(u64),
-    /// [`Step::Claim`] with this nonce, of these encoded keys.
-    Claim(u64, &'a [u8]),
-    /// [`Step::Try`] or [`Step::TryHolding`].
+    /// [`Step::Release`]: releases the pipeline lock with this nonce.
+    UnlockPipeline(u64),
+    /// [`Step::Claim`]: locks the encoded keys for the pipeline with this nonce.
+    LockPipeline(u64, &'a [u8]),
+    /// [`Step::Try`] or [`Step::TryHolding`]: attempts to execute the transaction at its primary slot.
     Try {
-        /// The transaction.
+        /// The ID and parameters of the transaction that this step belongs to.
         header: Header,
-        /// Whether the primary slot locks its keys if receipts are missing.
+        /// Whether the primary slot locks its own keys if other slots still have to be prepared.
         locks_primary: bool,
-        /// The receipts of the other slots, each as an argument.
-        receipts: &'a [u8],
-        /// The transaction's [`Keepers`](crate::Keepers), encoded. Empty unless the step is grouped.
-        keepers: &'a [u8],
-        /// The transaction's call.
-        call: Words<'a>,
+        /// The prepare results of the other slots, each encoded as an argument.
+        votes: &'a [u8],
+        /// The encoded [`Keepers`](crate::Keepers), which map slots to their groups' representatives. Empty for a
+        /// per-slot step.
+        delegates: &'a [u8],
+        /// The encoded command that the transaction executes.
+        call: CallArgs<'a>,
     },
-    /// [`Step::Hold`] of these requests, each as an argument.
-    Hold(Header, &'a [u8], Extent),
-    /// [`Step::Ask`] with this body.
-    Ask(Header, &'a [u8], Extent),
-    /// [`Step::Prepare`] with this body.
+    /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
+    Stage(Header, &'a [u8], Extent),
+    /// [`Step::RequestChunk`]: reads keys for a trial run at the gateway.
+    TrialRead(Header, &'a [u8], Extent),
+    /// [`Step::Prepare`]: locks and validates the keys of a trial run at the gateway.
     Prepare(Header, &'a [u8], Extent),
-    /// [`Step::Commit`].
+    /// [`Step::Commit`]: validates and commits a trial run at the primary slot.
     Commit {
-        /// The transaction.
+        /// The ID and parameters of the transaction that this step belongs to.
         header: Header,
         /// The other slots that have writes, encoded.
         writers: &'a [u8],
         /// The calls that the primary slot runs after its writes, each as an argument.
         closing: &'a [u8],
-        /// The primary slot's own body, as in `Prepare`.
+        /// The reads to validate and the writes to apply at the primary slot, encoded as for `Prepare`.
         body: &'a [u8],
         /// The slots that the step locks.
         extent: Extent,
     },
-    /// [`Step::Run`].
-    Run(Transaction),
-    /// [`Step::Drop`].
-    Drop(Transaction),
-    /// [`Step::Resolve`].
+    /// [`Step::Run`]: commits a prepared slot.
+    Apply(Transaction),
+    /// [`Step::Drop`]: aborts a prepared slot.
+    Abort(Transaction),
+    /// [`Step::Resolve`]: returns the transaction's decision, aborting it if there is none.
     Resolve(Transaction),
-    /// [`Step::Forget`].
+    /// [`Step::Forget`]: removes the record of the transaction's decision.
     Forget(Transaction),
-    /// The arguments do not suit this step, or no step has the name.
+    /// The step's arguments are invalid, or (`None`) its name is unknown.
     Malformed(Option<Step>),
 }
 
@@ -143,81 +144,81 @@ pub enum StepCall<'a> {
 pub struct Header {
     /// The attempt that the step belongs to.
     pub transaction: Transaction,
-    /// The ticket and the date. Coordinators before cluster version 5 send none.
+    /// The lock queue ticket and the timestamp. Absent before cluster version 5.
     pub terms: Option<Terms>,
-    /// The step follows [`GROUPED`].
+    /// Whether the step has the [`GROUPED`] prefix, and so covers all of the transaction's slots in the group.
     pub is_grouped: bool,
 }
 
-/// The slots that a step is about, from the one that it is sent to.
+/// The slots that a step covers, starting at the slot that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// Only that slot.
+    /// Only the receiving slot.
     Slot,
-    /// The range up to this slot.
+    /// The range from the receiving slot to this slot, inclusive.
     Range(Slot),
-    /// A range whose end is no slot. `COMMIT` checks its fence first, so this is not yet a malformed step.
+    /// A range with an invalid end. It is not rejected during decoding, because `COMMIT` must check its fence first.
     Malformed,
 }
 
 /// A [`Verb`] with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockCall<'a> {
-    /// [`Verb::Queue`] with this ticket, for these encoded keys.
-    Queue(u64, &'a [u8]),
-    /// [`Verb::Await`] with this ticket, for these encoded keys.
-    Await(u64, &'a [u8]),
-    /// [`Verb::Leave`] with this ticket.
-    Leave(u64),
-    /// [`Verb::Take`].
-    Take {
-        /// Names the lock.
+    /// [`Verb::Queue`]: queues commands under this ticket until the encoded keys are free.
+    QueueCommands(u64, &'a [u8]),
+    /// [`Verb::QueueForLock`]: queues a request under this ticket to lock the encoded keys.
+    QueueForLock(u64, &'a [u8]),
+    /// [`Verb::LeaveQueue`]: removes the lock queue entry with this ticket.
+    LeaveQueue(u64),
+    /// [`Verb::Lock`]: locks the keys of pipelines, where they are free.
+    Acquire {
+        /// The lock's unique ID.
         nonce: u64,
-        /// Names the place in the queue that the pipelines may have.
+        /// The ID of the pipelines' lock queue entry, if they have one.
         ticket: u64,
         /// The keys to lock, encoded.
         keys: &'a [u8],
         /// The keys among `keys` that several commands use.
-        recurring: &'a [u8],
+        repeated_keys: &'a [u8],
     },
     /// [`Verb::Watch`] for a blocking command.
     Watch {
-        /// Names the watcher.
+        /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
         /// When the client began to wait.
-        since: u64,
+        start: u64,
         /// The milliseconds until the client's timeout.
         left_ms: u64,
-        /// The command, on those of its keys that are in this group.
-        command: Words<'a>,
+        /// The blocking command, restricted to its keys in this group.
+        command: CallArgs<'a>,
     },
-    /// [`Verb::Watch`] for the record of a `ONCE`, which another copy of the command may settle.
+    /// [`Verb::Watch`] for the result record of a `ONCE`, which a duplicate of the command may complete.
     WatchOnce {
-        /// Names the watcher.
+        /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
         /// The milliseconds until the client's timeout.
-        left_ms: u64,
-        /// The token of the `ONCE`.
+        remaining_ms: u64,
+        /// The idempotency token of the `ONCE` command.
         token: &'a [u8],
-        /// The sequence of the `ONCE`, in decimal.
+        /// The sequence number of the `ONCE` command, in decimal.
         sequence: &'a [u8],
     },
     /// [`Verb::Unwatch`] of the watcher with this ID.
     Unwatch(&'a [u8]),
-    /// The arguments do not suit this verb, or no verb has the name.
+    /// The verb's arguments are invalid, or (`None`) its name is unknown.
     Malformed(Option<Verb>),
 }
 
 impl<'a> Envelope<'a> {
     /// Decodes a call. `None` for an ordinary command, which costs only a look at its name.
     #[inline]
-    pub fn read(args: Words<'a>) -> Option<Self> {
+    pub fn read(args: CallArgs<'a>) -> Option<Self> {
         Some(match args {
             [CROSS, rest @ ..] => Self::Step(StepCall::read(rest)),
             [LOCKS, rest @ ..] => Self::Locks(LockCall::read(rest)),
-            [RUNS, firsts, call @ ..] if !call.is_empty() => Self::Ranges(firsts, call),
-            [EACH, calls @ ..] => Self::Each(calls),
-            [READS, call @ ..] if !call.is_empty() => Self::Reads(call),
+            [RUNS, firsts, call @ ..] if !call.is_empty() => Self::WholeKeyspace(firsts, call),
+            [EACH, calls @ ..] => Self::SharedCalls(calls),
+            [TRACK_READS_PREFIX, call @ ..] if !call.is_empty() => Self::TrackReads(call),
             [SERVE, id, call @ ..] => Self::Serve(id, call),
             [SOURCES, list, call @ ..] => Self::Sources(list, call),
             [UNTOUCHED, call @ ..] if !call.is_empty() => Self::Untouched(call),
@@ -227,14 +228,16 @@ impl<'a> Envelope<'a> {
         })
     }
 
-    /// The client's call, if the envelope only says how to run it.
-    pub const fn wrapped_call(&self) -> Option<Words<'a>> {
-        use StepCall::{Age, Local, Peek, Within};
+    /// Returns the client's command inside this envelope, if the envelope is only a wrapper around one.
+    pub const fn wrapped_call(&self) -> Option<CallArgs<'a>> {
+        use StepCall::{Peek, ReadAge, RunIfLocal, UnderLock};
         match *self {
-            Self::Ranges(_, call)
-            | Self::Reads(call)
+            Self::WholeKeyspace(_, call)
+            | Self::TrackReads(call)
             | Self::Once(call)
-            | Self::Step(Local(call) | Peek(call) | Age(call) | Within { call, .. }) => Some(call),
+            | Self::Step(RunIfLocal(call) | Peek(call) | ReadAge(call) | UnderLock { call, .. }) => {
+                Some(call)
+            }
             _ => None,
         }
     }
@@ -242,21 +245,21 @@ impl<'a> Envelope<'a> {
 
 impl<'a> StepCall<'a> {
     /// Decodes the arguments after `CROSS`.
-    fn read(args: Words<'a>) -> Self {
+    fn read(args: CallArgs<'a>) -> Self {
         let Some(step) = args.first().and_then(|name| Step::named(name)) else {
             return Self::read_grouped(args).unwrap_or(Self::Malformed(None));
         };
         Self::read_step(step, &args[1..]).unwrap_or(Self::Malformed(Some(step)))
     }
 
-    fn read_grouped(args: Words<'a>) -> Option<Self> {
+    fn read_grouped(args: CallArgs<'a>) -> Option<Self> {
         let [GROUPED, name, header, rest @ ..] = args else { return None };
         let (step, header) =
             (Step::named(name)?, Header { is_grouped: true, ..Header::read(header)? });
         match (step, rest) {
-            (Step::Try | Step::TryHolding, [receipts, keepers, call @ ..]) if !call.is_empty() => {
+            (Step::Try | Step::TryHolding, [votes, delegates, call @ ..]) if !call.is_empty() => {
                 let locks_primary = step == Step::TryHolding;
-                Some(Self::Try { header, locks_primary, receipts, keepers, call })
+                Some(Self::Try { header, locks_primary, votes, delegates, call })
             }
             (Step::Hold | Step::Prepare, [_]) | (Step::Commit, [_, _, _]) => {
                 Self::read_transaction_step(step, header, rest)
@@ -265,49 +268,49 @@ impl<'a> StepCall<'a> {
         }
     }
 
-    /// How the step names its transaction, if it may lock keys for one.
+    /// Returns the transaction header of a step that may lock keys.
     pub const fn header(&self) -> Option<&Header> {
         match self {
             Self::Try { header, .. }
-            | Self::Hold(header, ..)
+            | Self::Stage(header, ..)
             | Self::Prepare(header, ..)
             | Self::Commit { header, .. } => Some(header),
             _ => None,
         }
     }
 
-    fn read_step(step: Step, args: Words<'a>) -> Option<Self> {
+    fn read_step(step: Step, args: CallArgs<'a>) -> Option<Self> {
         let (&first, rest) = args.split_first()?;
         Some(match (step, rest) {
-            (Step::Local, _) => Self::Local(args),
+            (Step::Local, _) => Self::RunIfLocal(args),
             (Step::Peek, _) => Self::Peek(args),
-            (Step::Stamp, _) => Self::Stamp(args),
-            (Step::Age, _) => Self::Age(args),
-            (Step::Past, []) => Self::Past { earlier: None, call: args },
-            (Step::Past, call) => Self::Past { earlier: Some(first), call },
-            (Step::Within, call @ [_, ..]) => Self::Within { nonce: number(first), call },
-            (Step::Release, []) => Self::Release(number(first)?),
-            (Step::Claim, [keys]) => Self::Claim(number(first)?, keys),
+            (Step::Stamp, _) => Self::Version(args),
+            (Step::Age, _) => Self::ReadAge(args),
+            (Step::Past, []) => Self::ReadAfter { awaited: None, call: args },
+            (Step::Past, call) => Self::ReadAfter { awaited: Some(first), call },
+            (Step::Within, call @ [_, ..]) => Self::UnderLock { nonce: number(first), call },
+            (Step::Release, []) => Self::UnlockPipeline(number(first)?),
+            (Step::Claim, [keys]) => Self::LockPipeline(number(first)?, keys),
             _ => Self::read_transaction_step(step, Header::read(first)?, rest)?,
         })
     }
 
-    fn read_transaction_step(step: Step, header: Header, args: Words<'a>) -> Option<Self> {
+    fn read_transaction_step(step: Step, header: Header, args: CallArgs<'a>) -> Option<Self> {
         Some(match (step, args) {
-            (Step::Try | Step::TryHolding, [receipts, call @ ..]) if !call.is_empty() => {
+            (Step::Try | Step::TryHolding, [votes, call @ ..]) if !call.is_empty() => {
                 let locks_primary = step == Step::TryHolding;
-                Self::Try { header, locks_primary, receipts, keepers: &[], call }
+                Self::Try { header, locks_primary, votes, delegates: &[], call }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
-                Self::Hold(header, requests, Extent::read(last))
+                Self::Stage(header, requests, Extent::read(last))
             }
-            (Step::Ask, [body, last @ ..]) => Self::Ask(header, body, Extent::read(last)),
+            (Step::Ask, [body, last @ ..]) => Self::TrialRead(header, body, Extent::read(last)),
             (Step::Prepare, [body, last @ ..]) => Self::Prepare(header, body, Extent::read(last)),
             (Step::Commit, [writers, closing, body, last @ ..]) => {
                 Self::Commit { header, writers, closing, body, extent: Extent::read(last) }
             }
-            (Step::Run, []) => Self::Run(header.transaction),
-            (Step::Drop, []) => Self::Drop(header.transaction),
+            (Step::Run, []) => Self::Apply(header.transaction),
+            (Step::Drop, []) => Self::Abort(header.transaction),
             (Step::Resolve, []) => Self::Resolve(header.transaction),
             (Step::Forget, []) => Self::Forget(header.transaction),
             _ => return None,
@@ -323,7 +326,7 @@ impl Header {
 }
 
 impl Extent {
-    fn read(args: Words<'_>) -> Self {
+    fn read(args: CallArgs<'_>) -> Self {
         match *args {
             [] => Self::Slot,
             [mut last, ..] => take_slot(&mut last).map_or(Self::Malformed, Self::Range),
@@ -333,24 +336,27 @@ impl Extent {
 
 impl<'a> LockCall<'a> {
     /// Decodes the arguments after `LOCKS`.
-    fn read(args: Words<'a>) -> Self {
-        let verb = args.first().and_then(|name| Verb::named(name));
+    fn read(args: CallArgs<'a>) -> Self {
+        let verb = args.first().and_then(|name| Verb::parse(name));
         verb.and_then(|verb| Self::read_verb(verb, &args[1..])).unwrap_or(Self::Malformed(verb))
     }
 
-    fn read_verb(verb: Verb, args: Words<'a>) -> Option<Self> {
+    fn read_verb(verb: Verb, args: CallArgs<'a>) -> Option<Self> {
         Some(match (verb, args) {
-            (Verb::Queue, [ticket, keys]) => Self::Queue(number(ticket)?, keys),
-            (Verb::Await, [ticket, keys]) => Self::Await(number(ticket)?, keys),
-            (Verb::Leave, [ticket]) => Self::Leave(number(ticket)?),
-            (Verb::Take, [nonce, ticket, keys, recurring]) => {
-                Self::Take { nonce: number(nonce)?, ticket: number(ticket)?, keys, recurring }
-            }
+            (Verb::Queue, [ticket, keys]) => Self::QueueCommands(number(ticket)?, keys),
+            (Verb::QueueForLock, [ticket, keys]) => Self::QueueForLock(number(ticket)?, keys),
+            (Verb::LeaveQueue, [ticket]) => Self::LeaveQueue(number(ticket)?),
+            (Verb::Lock, [nonce, ticket, keys, repeated_keys]) => Self::Acquire {
+                nonce: number(nonce)?,
+                ticket: number(ticket)?,
+                keys,
+                repeated_keys,
+            },
             (Verb::Watch, [id, _, left_ms, b"ONCE", token, sequence]) => {
-                Self::WatchOnce { id, left_ms: number(left_ms)?, token, sequence }
+                Self::WatchOnce { id, remaining_ms: number(left_ms)?, token, sequence }
             }
             (Verb::Watch, [id, since, left_ms, command @ ..]) if !command.is_empty() => {
-                Self::Watch { id, since: number(since)?, left_ms: number(left_ms)?, command }
+                Self::Watch { id, start: number(since)?, left_ms: number(left_ms)?, command }
             }
             (Verb::Unwatch, [id]) => Self::Unwatch(id),
             _ => return None,
@@ -358,30 +364,29 @@ impl<'a> LockCall<'a> {
     }
 }
 
-/// The step and the transaction that encoded bytes begin with, whatever follows them. It is for callers that have not split
-/// the call into its arguments.
+/// Parses only the step and transaction at the start of an encoded call, without splitting it into arguments.
 pub fn transaction_step(call: &[u8]) -> Option<(Step, Transaction)> {
     let (step, mut rest) = Step::split(call)?;
     Some((step, Transaction::take(&mut take_argument(&mut rest)?)?))
 }
 
-/// The nonce and the call within an encoded `IN`, for a caller that has not split it into its arguments.
+/// Splits an encoded `CROSS IN` call into its lock nonce and the wrapped call.
 #[inline]
-pub fn split_within(call: &[u8]) -> Option<(u64, &[u8])> {
+pub fn split_locked_call(call: &[u8]) -> Option<(u64, &[u8])> {
     let (nonce, rest) =
         call.strip_prefix(b"\x05\0\0\0CROSS\x02\0\0\0IN\x08\0\0\0")?.split_first_chunk()?;
     Some((u64::from_le_bytes(*nonce), rest))
 }
 
-/// The call within an encoded `AGE`.
+/// Returns the call wrapped in an encoded `CROSS AGE`.
 #[inline]
-pub fn split_aged(call: &[u8]) -> Option<&[u8]> {
+pub fn strip_age_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x03\0\0\0AGE")
 }
 
-/// The call within an encoded `LOCAL`.
+/// Returns the call wrapped in an encoded `CROSS LOCAL`.
 #[inline]
-pub fn split_local(call: &[u8]) -> Option<&[u8]> {
+pub fn strip_local_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x05\0\0\0LOCAL")
 }
 
@@ -392,13 +397,13 @@ pub fn is_provisional_read(call: &[u8]) -> bool {
     terms.is_some_and(|it| it.is_provisional)
 }
 
-/// The ID that a call of `BLOCK` or `LOCKS` gives its waiting client, whatever the call asks for.
+/// Returns the waiter ID argument of any `BLOCK` or `LOCKS` call.
 pub const fn waiter_id<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
     if let [b"BLOCK" | LOCKS, _, id, ..] = *args { Some(id) } else { None }
 }
 
 /// Returns the call inside a `ONCE` envelope, or `args` if there is no such envelope.
-pub fn without_once(args: Words<'_>) -> Words<'_> {
+pub fn without_once(args: CallArgs<'_>) -> CallArgs<'_> {
     if let Some(Envelope::Once(call)) = Envelope::read(args) { call } else { args }
 }
 

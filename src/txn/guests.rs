@@ -1,46 +1,48 @@
-//! How blocked clients share the transaction of the first one in their line, from cluster version 6 on (`schema/across.md`).
+//! Lets blocked clients (*guests*) join the transaction of the first client in their queue. From cluster version 6
+//! (`schema/across.md`).
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, call_of};
 
 use crate::encoding::take_slot;
 
-/// What the ID of a watcher ends with if its client can be a guest, and can serve guests.
-pub const SOCIABLE: &str = "+";
+/// The watcher ID suffix of a blocked client that can join another's transaction, or serve others in its own.
+pub const JOINABLE: &str = "+";
 
-/// What such a watcher gets in place of [`READY`](crate::locks::READY), from a group that knows [`SERVE`].
+/// Replaces [`READY`](crate::locks::READY) for a watcher that can share transactions, if the group supports [`SERVE`].
 pub const FIRST: &[u8] = b"+FIRST ";
 
-/// What the notice to such a watcher begins with if a key has an element for it, but is reserved for a client ahead of it.
-/// The key's position follows, in decimal.
+/// The prefix of the notice that invites a blocked client to join a transaction: a key has an element for it, but is
+/// reserved for an earlier client. The key's position follows, in decimal.
 pub const INVITED: &[u8] = b"+INVITED ";
 
-/// The step of `BLOCK` that makes a client a guest. An encoded [`Seat`] stands between its ID and its command.
+/// The `BLOCK` step by which a client joins another's transaction. A [`JoinRequest`] lies between its ID and command.
 pub const JOIN: &[u8] = b"JOIN";
 
-/// The first argument of a transaction's call that serves guests. The ID of its own client's wait and that client's pop follow.
+/// The first argument of a blocking pop's transaction that also serves other blocked clients. A waiter ID and the pop
+/// follow.
 pub const SERVE: &[u8] = b"SERVE";
 
-/// A guest's place in a line, and the condition on which it may be served there.
+/// The queue position of a blocked client that joins another's transaction, and the condition for serving it.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Seat<'a> {
-    /// The slot and the ID of the client's watcher, whose turn the guest takes.
+pub struct JoinRequest<'a> {
+    /// The slot and ID of the client's watcher, which holds its position in the queue.
     pub watcher: (Slot, &'a [u8]),
-    /// The keys that the client has named before the one that it is invited to. They must have no element for it.
-    pub earlier: Vec<&'a [u8]>,
+    /// The keys that the client listed before the offered key. They must have no element for the client.
+    pub earlier_keys: Vec<&'a [u8]>,
 }
 
-impl<'a> Seat<'a> {
-    /// Encodes the seat. It begins with a length, so no check of rights can take it for a command's name.
+impl<'a> JoinRequest<'a> {
+    /// Encodes the request. It starts with a length, so a permission check cannot mistake it for a command name.
     pub fn encode(&self) -> Vec<u8> {
         let (slot, id) = self.watcher;
-        call_of([&slot.number().to_le_bytes()[..], id].iter().chain(&self.earlier))
+        call_of([&slot.number().to_le_bytes()[..], id].iter().chain(&self.earlier_keys))
     }
 
-    /// Decodes a seat; `None` if it is malformed.
+    /// Decodes a request, or returns `None` if it is malformed.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let [mut slot, id, ref earlier @ ..] = arguments_of(bytes)?[..] else { return None };
         let watcher = (take_slot(&mut slot).filter(|_| slot.is_empty())?, id);
-        Some(Self { watcher, earlier: earlier.to_vec() })
+        Some(Self { watcher, earlier_keys: earlier.to_vec() })
     }
 }

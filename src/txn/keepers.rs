@@ -8,26 +8,26 @@ use sunstar_base::Slot;
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// The keeper of each slot that a transaction names. The primary slot is the keeper of its group.
+/// Maps each slot of a transaction to the slot that represents its group (its *keeper*). The primary slot is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keepers {
     primary: Slot,
-    /// Each slot with its keeper, sorted.
+    /// Sorted pairs of a slot and the slot that represents its group.
     slots: Vec<[Slot; 2]>,
-    /// The keeper for each number of a group. Only the coordinator knows these.
+    /// The representative slot of each group, by group number. Only the coordinator fills this in.
     groups: BTreeMap<u32, Slot>,
 }
 
 impl Keepers {
-    /// The most slots. A larger transaction prepares slot by slot, so that each of its steps stays short.
+    /// The most slots of a transaction that prepares per group. Larger ones prepare per slot, to keep each step short.
     pub(crate) const SLOTS_MAX: usize = 2_048;
 
-    /// The keepers of a transaction that has no slot but its primary, which is in this group.
+    /// Creates a mapping that contains only the `primary` slot, which belongs to `group`.
     pub fn new(primary: Slot, group: u32) -> Self {
         Self { primary, slots: vec![[primary; 2]], groups: BTreeMap::from([(group, primary)]) }
     }
 
-    /// Adds a slot of this group, and returns its keeper. A slot that is known already stays with its keeper, which may have locked it.
+    /// Adds a slot of `group` and returns its representative. A known slot keeps its old one, which may have locked it.
     pub fn add(&mut self, slot: Slot, group: u32) -> Slot {
         match self.slots.binary_search_by_key(&slot, |it| it[0]) {
             Ok(at) => self.slots[at][1],
@@ -39,22 +39,22 @@ impl Keepers {
         }
     }
 
-    /// The primary slot.
+    /// Returns the transaction's primary slot.
     pub const fn primary(&self) -> Slot {
         self.primary
     }
 
-    /// The keeper of a slot; `None` if the transaction has not named the slot.
-    pub fn keeper_of(&self, slot: Slot) -> Option<Slot> {
+    /// Returns the slot that represents the group of `slot`, or `None` if `slot` is not part of the transaction.
+    pub fn delegate_of(&self, slot: Slot) -> Option<Slot> {
         self.slots.binary_search_by_key(&slot, |it| it[0]).ok().map(|at| self.slots[at][1])
     }
 
-    /// The slots whose keepers are `chosen`, in ascending order.
-    pub fn slots_of(&self, chosen: impl Fn(Slot) -> bool) -> Vec<Slot> {
+    /// Returns the slots whose representative satisfies `chosen`, in ascending order.
+    pub fn represented_slots(&self, chosen: impl Fn(Slot) -> bool) -> Vec<Slot> {
         self.slots.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
     }
 
-    /// Encodes each slot and its keeper.
+    /// Encodes each slot with its representative.
     pub fn to_bytes(&self) -> Vec<u8> {
         bytes_of(self.slots.as_flattened())
     }
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_slot_of_a_group_keeps_the_others_whatever_the_map_says_later() {
+    fn a_slot_keeps_its_representative_when_the_map_changes() {
         let mut keepers = Keepers::new(slot(50), 1);
         let added =
             [(90, 2), (7, 1), (80, 2), (80, 1)].map(|(it, group)| keepers.add(slot(it), group));
@@ -85,10 +85,10 @@ mod tests {
 
         let read = Keepers::read(&keepers.to_bytes(), slot(50)).unwrap();
         assert_eq!(
-            [7, 8, 80].map(|it| read.keeper_of(slot(it))),
+            [7, 8, 80].map(|it| read.delegate_of(slot(it))),
             [Some(slot(50)), None, Some(slot(90))]
         );
-        assert_eq!(read.slots_of(|it| it == slot(90)), [80, 90].map(slot));
+        assert_eq!(read.represented_slots(|it| it == slot(90)), [80, 90].map(slot));
         assert_eq!(Keepers::read(&bytes_of(&[9, 9, 8, 8].map(slot)), slot(9)), None);
         assert_eq!(Keepers::read(&bytes_of(&[slot(9)]), slot(9)), None);
     }

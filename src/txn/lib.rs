@@ -36,10 +36,10 @@ mod step;
 pub mod traces;
 mod transaction;
 
-pub use answer::{Answer, FOREIGN, LARGE_REPLY, STRAYED};
+pub use answer::{Answer, FOREIGN_KEY_ANSWER, REPLY_TOO_LARGE, STRAYED};
 pub use keepers::Keepers;
 pub use planted::PLANTED_BUGS;
-pub use reads::{READS, ReadKeys};
+pub use reads::{ReadKeys, TRACK_READS_PREFIX};
 pub use slot_ranges::SlotRanges;
 pub use step::{CLAIMED_MAX, CROSS, EACH, GROUPED, RUNS, Step, WITHIN};
 pub use transaction::{NO_FENCE, Transaction, Unfinished};

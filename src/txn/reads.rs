@@ -2,11 +2,11 @@
 
 use sunstar_base::call::{arguments_of, push_argument};
 
-/// The word that precedes such a call, in `LOCAL` or in a rehearsal.
-pub const READS: &[u8] = b"READS";
+/// The prefix that makes a call report the keys that its scripts read, in `LOCAL` or in a trial run at the gateway.
+pub const TRACK_READS_PREFIX: &[u8] = b"READS";
 
-/// About the most bytes of keys that are reported. Beyond that, the client must drop its whole cache.
-const BYTES_MAX: usize = 1 << 20;
+/// The approximate size limit of the reported keys. Beyond it, the client must drop its whole cache.
+const READ_KEYS_BYTES_MAX: usize = 1 << 20;
 
 /// The keys that were read, or `None` if they were too many.
 type Keys<'a> = Option<Vec<&'a [u8]>>;
@@ -16,16 +16,16 @@ type Keys<'a> = Option<Vec<&'a [u8]>>;
 pub struct ReadKeys(Vec<u8>);
 
 impl ReadKeys {
-    /// Adds a key, if there is room.
+    /// Adds a key, unless the size limit has been exceeded.
     pub fn add(&mut self, key: &[u8]) {
-        if self.0.len() <= BYTES_MAX {
+        if self.0.len() <= READ_KEYS_BYTES_MAX {
             push_argument(&mut self.0, key);
         }
     }
 
-    /// What follows the reply: the keys, and their length. Too many are one byte that is no argument.
+    /// Encodes the reply's trailer: the keys, then their total length. One zero byte replaces too many keys.
     pub fn into_bytes(self) -> Vec<u8> {
-        let mut bytes = if self.0.len() > BYTES_MAX { vec![0] } else { self.0 };
+        let mut bytes = if self.0.len() > READ_KEYS_BYTES_MAX { vec![0] } else { self.0 };
         bytes.extend(u32::try_from(bytes.len()).expect("it is bounded").to_le_bytes());
         bytes
     }

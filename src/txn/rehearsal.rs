@@ -1,7 +1,7 @@
-//! What passes between a coordinator and a call that its host *rehearses*: runs on copies of the keys.
+//! The interface between a coordinator and a *rehearsal*: a trial run of a call at the gateway, on copies of its keys.
 //!
 //! ```text
-//! rehearsal ──ASK──────▶ each slot that it meets     a read: small values, or replies from a copy of large ones
+//! rehearsal ──ASK──────▶ each slot that it reads     a read: small values, or replies from a copy of large ones
 //!           ──PREPARE──▶ each but the primary        its keys are locked, and compared with what it has found
 //!           ──COMMIT───▶ the primary                 the same, and the decision;  then RUN and FORGET
 //! ```
@@ -10,41 +10,41 @@
 
 use sunstar_base::Slot;
 
-/// The receipt of a slot whose keys have changed since the rehearsal read them. Otherwise the receipt is empty.
-pub const CHANGED: &[u8] = &[1];
+/// The prepare result of a slot whose keys changed after the trial run read them. Otherwise the result is empty.
+pub const KEYS_CHANGED: &[u8] = &[1];
 
-/// One body for each of some slots: the body of a step, or of its receipt.
-pub type Bodies = Vec<(Slot, Vec<u8>)>;
+/// Per-slot payloads of a step or of its responses.
+pub type SlotPayloads = Vec<(Slot, Vec<u8>)>;
 
-/// What a rehearsal needs next.
+/// The next action that a trial run at the gateway (rehearsal) needs from the coordinator.
 #[derive(Debug)]
 pub enum Cue {
-    /// The rehearsal needs the receipts of these `ASK`s. They may be out of date, because it validates its keys at the end.
-    Ask(Bodies),
-    /// The rehearsal has only read, and validates its keys by these `ASK`s. Their receipts must be up to date.
-    Validate(Bodies),
-    /// A part of a value must be stored in this slot, by `PREPARE`.
+    /// Send these `ASK` reads. Their results may be stale, because the keys are validated at the end.
+    Ask(SlotPayloads),
+    /// Validate the keys of a read-only trial run with these `ASK` reads, whose results must be up to date.
+    Validate(SlotPayloads),
+    /// Store this chunk of a large value in the given slot, with a `PREPARE` step.
     Stage(Slot, Vec<u8>),
-    /// The rehearsal must begin again with all slots locked.
+    /// Restart the trial run with all slots locked.
     Ranges,
-    /// The rehearsal needs another slice of its core's time.
+    /// Yield to the event loop, then resume the trial run.
     Pause,
-    /// The rehearsal has run, and its plan must be committed. It is resumed only if a key has changed.
+    /// Commit the finished trial run's plan. The run is resumed only if a key has changed.
     Commit(Plan),
-    /// The rehearsal needs nothing more: it has only read, and has its reply.
+    /// The trial run was read-only and has its reply, so there is nothing to commit.
     Done,
 }
 
-/// What a rehearsal has read and written.
+/// The reads to validate and the writes to commit after a trial run at the gateway.
 #[derive(Debug)]
 pub struct Plan {
     /// The body of `PREPARE` for each slot, beginning with the `writers`.
-    pub parts: Bodies,
-    /// The slots that the rehearsal has written.
+    pub parts: SlotPayloads,
+    /// The slots that the trial run wrote.
     pub writers: Vec<Slot>,
-    /// What the primary does at the commit, whichever slot that is.
+    /// The calls that the primary slot runs at commit, whichever slot is chosen as primary.
     pub closing: Vec<u8>,
-    /// The date at which the rehearsal has run.
+    /// The timestamp at which the trial run executed, in Unix milliseconds.
     pub date: u64,
     /// A key has changed, so the slots are only locked for the next run, and nothing commits.
     pub is_stale: bool,

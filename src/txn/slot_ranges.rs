@@ -6,8 +6,8 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// The length of the shortest range that is cut off behind a slot which has turned out to be in another group.
-const AHEAD_MIN: u16 = 16;
+/// The length of the first extra range that is split off after a slot found to be in another group.
+const LOOKAHEAD_MIN: u16 = 16;
 
 /// The first slot of each range. Slot 0 is always among them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,11 +46,11 @@ impl SlotRanges {
         Slot::new(next.map_or(SLOT_COUNT, |next| next.number()) - 1).expect("below the count")
     }
 
-    /// Begins a range at `slot`. Slots move in their order, so more are begun ahead of it: once those are locked they stay,
-    /// and the transaction does not chase the move to its end.
+    /// Starts a new range at `slot`, and more after it. Slots migrate in order and locked ranges cannot migrate, so the
+    /// extra ranges keep the transaction from chasing a migration to its end.
     pub fn cut(&mut self, slot: Slot) {
         let last = self.last_of(slot);
-        let distances = std::iter::successors(Some(AHEAD_MIN), |it| it.checked_mul(4));
+        let distances = std::iter::successors(Some(LOOKAHEAD_MIN), |it| it.checked_mul(4));
         let ahead = distances.map_while(|distance| Slot::new(slot.number() + distance));
         self.0.extend(ahead.filter(|&first| first <= last).chain([slot]));
     }

@@ -17,7 +17,7 @@ pub const RUNS: &[u8] = b"RUNS";
 /// The word that precedes several calls which share one transaction, each as an argument. Their replies are an array.
 pub const EACH: &[u8] = b"EACH";
 
-/// The word that precedes the name of a step which may use all of a transaction's slots in its group.
+/// The prefix of a step that covers all of a transaction's slots in one group.
 pub const GROUPED: &[u8] = b"GROUPED";
 
 /// The name of [`Step::Within`].
@@ -27,20 +27,20 @@ pub const WITHIN: &[u8] = b"IN";
 pub const CLAIMED_MAX: usize = 4_096;
 
 /// `CROSS`, encoded as the first argument of a call.
-const HEAD: &[u8] = b"\x05\0\0\0CROSS";
+const CROSS_PREFIX: &[u8] = b"\x05\0\0\0CROSS";
 
-/// What a coordinator asks of a slot.
+/// A request from a transaction coordinator to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Executes the call if this group has all its keys, and none is locked.
     Local,
-    /// Reads, and returns a stamp of the keys with the reply.
+    /// Runs a read, and returns its reply with a version stamp of the keys.
     Peek,
-    /// Returns only the stamp that `Peek` would.
+    /// Returns only the version stamp that `Peek` would return.
     Stamp,
-    /// Executes the call at its primary, if the receipts answer all that it asks of other slots.
+    /// Executes the call at its primary slot, if the attached prepare results cover all its requests to other slots.
     Try,
-    /// Like `Try`, but also locks the keys of the primary slot if receipts are missing.
+    /// Like `Try`, but also locks the primary slot's keys if other slots still have to be prepared.
     TryHolding,
     /// Prepare: locks the keys of some requests in a slot, and returns the replies that they will get.
     Hold,
@@ -52,7 +52,7 @@ pub enum Step {
     Resolve,
     /// Removes the record of the decision.
     Forget,
-    /// Locks whole slots for the commands of pipelines, as far as their keys are free. Only in cluster version 4.
+    /// Locks whole slots for pipelined commands, skipping keys that are already locked. Only in cluster version 4.
     Claim,
     /// Executes a call under a pipeline's lock.
     Within,
@@ -60,11 +60,11 @@ pub enum Step {
     Release,
     /// Reads, and returns the index of the last entry that may have changed the keys.
     Age,
-    /// Reads many slots, once the pipeline locks that its first try has met are released.
+    /// Reads many slots, after the pipeline locks that blocked its first try are released.
     Past,
-    /// Reads for a rehearsal: describes keys, and executes commands on scratch copies of them.
+    /// Reads for a trial run at the gateway: describes keys, and executes commands on scratch copies of them.
     Ask,
-    /// Locks a rehearsal's keys, and reports whether they have changed since it read them.
+    /// Locks the keys of a trial run at the gateway, and reports whether they changed after the run read them.
     Prepare,
     /// Like `Prepare` at the primary slot, but executes the writes and so decides the transaction.
     Commit,
@@ -92,35 +92,35 @@ const NAMES: [(Step, &[u8]); 18] = [
 ];
 
 impl Step {
-    /// The step of this name.
+    /// Looks up a step by its wire name.
     pub fn named(name: &[u8]) -> Option<Self> {
         NAMES.iter().find(|(_, own)| *own == name).map(|&(step, _)| step)
     }
 
-    /// The beginning of this step's call: `CROSS` and the step's name.
+    /// Encodes the start of this step's call: `CROSS` and the step's name.
     pub fn head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(160);
-        call.extend_from_slice(HEAD);
+        call.extend_from_slice(CROSS_PREFIX);
         push_argument(&mut call, NAMES[self as usize].1);
         call
     }
 
-    /// The beginning of this step's call, followed by its transaction.
+    /// Encodes the start of this step's call, followed by `transaction`.
     pub fn of(self, transaction: &Transaction) -> Vec<u8> {
         let mut call = self.head();
         push_argument(&mut call, &transaction.to_bytes());
         call
     }
 
-    /// The beginning of this step's call, followed by its transaction with these terms.
+    /// Encodes the start of this step's call, followed by `transaction` and `terms`.
     pub fn on_terms(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
-        named(self.head(), transaction, terms)
+        with_header(self.head(), transaction, terms)
     }
 
     /// The beginning of this step's call for a whole group: `CROSS`, [`GROUPED`] and the step's name.
     pub fn grouped_head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(256);
-        call.extend_from_slice(HEAD);
+        call.extend_from_slice(CROSS_PREFIX);
         push_argument(&mut call, GROUPED);
         push_argument(&mut call, NAMES[self as usize].1);
         call
@@ -128,7 +128,7 @@ impl Step {
 
     /// Like [`Self::on_terms`], for a whole group.
     pub fn grouped(self, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
-        named(self.grouped_head(), transaction, terms)
+        with_header(self.grouped_head(), transaction, terms)
     }
 
     /// The beginning of this step's call, followed by the nonce of a pipeline's lock.
@@ -138,7 +138,7 @@ impl Step {
         call
     }
 
-    /// Whether a call may overtake earlier commands that wait for a lock in its slot. Steps that end locks must.
+    /// Returns whether a call may overtake commands that wait for a lock in its slot, as lock-releasing steps must.
     pub fn passes_holds(call: &[u8]) -> bool {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
         if take_argument(&mut &*call) == Some(LOCKS) {
@@ -151,15 +151,15 @@ impl Step {
 
     /// The step that an encoded call begins with, and the bytes after its name.
     pub(crate) fn split(call: &[u8]) -> Option<(Self, &[u8])> {
-        let mut rest = call.strip_prefix(HEAD)?;
+        let mut rest = call.strip_prefix(CROSS_PREFIX)?;
         let first = take_argument(&mut rest)?;
         let name = if first == GROUPED { take_argument(&mut rest)? } else { first };
         Some((Self::named(name)?, rest))
     }
 }
 
-/// Appends the argument that names a transaction with its terms.
-fn named(mut call: Vec<u8>, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
+/// Appends the header argument, which encodes `transaction` and `terms`.
+fn with_header(mut call: Vec<u8>, transaction: &Transaction, terms: &Terms) -> Vec<u8> {
     let mut header = Vec::with_capacity(80);
     header.extend(transaction.to_bytes());
     terms.write(&mut header);
@@ -177,7 +177,7 @@ mod tests {
     const SLOT: Slot = Slot::new(0x1234).expect("below the count");
 
     #[test]
-    fn steps_come_back() {
+    fn steps_round_trip() {
         let transaction =
             Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
         for (step, _) in NAMES {

@@ -6,10 +6,10 @@ use sunstar_base::call::{arguments_of, push_argument};
 use crate::encoding::{bytes_of, slots_of, take_slot};
 use crate::transaction::Transaction;
 
-/// The most bytes of a group's traces. They travel in one message.
+/// The size limit of a group's report of unfinished transactions, which must fit in one message.
 const BYTES_MAX: usize = 2 << 20;
 
-/// Beyond this many bytes, traces do not describe their writes. That leaves room for a trace of every slot.
+/// The report size beyond which write descriptions are omitted, so that a record for every slot still fits.
 const DESCRIBED_MAX: usize = 512 << 10;
 
 /// A record of an unfinished transaction.
@@ -17,18 +17,18 @@ const DESCRIBED_MAX: usize = 512 << 10;
 pub enum Trace {
     /// The transaction is prepared in one slot, or in the range from `first` to `last`.
     Hold {
-        /// The slot that has the record.
+        /// The first prepared slot, which stores the transaction's prepare record.
         first: Slot,
         /// The last slot of the range, or `first` if only one slot is prepared.
         last: Slot,
-        /// Commands and keys, for an operator to read.
+        /// A human-readable description of the prepared commands and their keys, for the operator.
         writes: String,
     },
     /// The transaction has committed at its primary slot, and these slots must execute their writes.
     Decision(Vec<Slot>),
 }
 
-/// Encodes as many traces as fit one message.
+/// Encodes as many records of unfinished transactions as fit in one message.
 pub fn encode(traces: impl Iterator<Item = (Transaction, Trace)>) -> Vec<u8> {
     let mut all = Vec::new();
     for (transaction, trace) in traces {
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_s_hold_comes_back_and_the_first_ones_with_their_writes() {
+    fn all_prepares_round_trip_and_the_first_keep_their_writes() {
         let home = Slot::default();
         let transaction = Transaction { since: 1, nonce: 2, home, fence: 3, lease_ms: 4, joins: 0 };
         let hold = |first| Trace::Hold { first, last: first, writes: "SET k ".repeat(50) };

@@ -1,26 +1,26 @@
-//! What names an attempt at a transaction in every step and record.
+//! The identity of a transaction attempt, which every step and record carries.
 
 use sunstar_base::Slot;
 
 use crate::encoding::{take, take_slot, take_word};
 
-/// The fence of a transaction that has not heard from its primary yet.
+/// The placeholder for `Transaction::fence` until the primary slot's value is known.
 pub const NO_FENCE: u64 = u64::MAX;
 
 /// One attempt at a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// When the first attempt began, in microseconds. The older of two transactions waits for the younger, which gives way.
+    /// When the first attempt began, in microseconds. In a conflict, the older transaction waits and the younger restarts.
     pub since: u64,
-    /// A number that no other attempt has.
+    /// The unique ID of this transaction attempt.
     pub nonce: u64,
     /// The primary slot, whose log decides the transaction.
     pub home: Slot,
-    /// The attempt can commit only while its primary slot's fence has this value.
+    /// The fencing token: the attempt can commit only while its primary slot's fencing counter has this value.
     pub fence: u64,
-    /// How long resolvers leave the attempt alone before they abort it.
+    /// How long the attempt may run before another node's recovery may abort it.
     pub lease_ms: u32,
-    /// A prepared slot reads its clock anew when this changes. Only gateways of cluster version 4 count here.
+    /// A counter whose change makes a prepared slot reread its clock. Only cluster version 4 gateways increment it.
     pub joins: u8,
 }
 
@@ -34,15 +34,15 @@ pub struct Unfinished {
 }
 
 impl Transaction {
-    /// The length of the encoding.
+    /// The size of an encoded `Transaction`, in bytes.
     pub const BYTES: usize = 31;
 
-    /// Whether this transaction goes before `other` where both want a key.
+    /// Returns whether this transaction has priority over `other` in a lock conflict.
     pub fn is_older_than(&self, other: &Self) -> bool {
         (self.since, self.nonce) < (other.since, other.nonce)
     }
 
-    /// Whether the transaction locks ranges of all slots. It then counts as the oldest.
+    /// Returns whether the transaction locks the whole keyspace, which gives it top priority in lock conflicts.
     pub const fn is_wide(&self) -> bool {
         self.since == 0
     }

@@ -2,31 +2,31 @@
 
 use super::EntryRecord;
 
-/// Has recovery keep only a part of the payloads. The caller reads the others back from the running log.
+/// Limits the payload bytes that recovery keeps in memory. The caller reads the rest from the running log.
 #[derive(Clone, Copy, Debug)]
-pub struct Abridgement {
-    /// The bytes of payload that are still kept whole.
-    whole_bytes: u64,
-    abridge: fn(&mut EntryRecord),
+pub struct PayloadBudget {
+    /// The payload bytes that may still be kept in full.
+    remaining_bytes: u64,
+    shrink_entry: fn(&mut EntryRecord),
 }
 
-impl Abridgement {
-    /// Keeps the first `whole_bytes` of payloads. Each later entry passes through `abridge`, which may change its kind and
+impl PayloadBudget {
+    /// Keeps the first `remaining_bytes` of payloads. Each later entry passes through `shrink_entry`, which may change its kind and
     /// its payload.
-    pub const fn new(whole_bytes: u64, abridge: fn(&mut EntryRecord)) -> Self {
-        Self { whole_bytes, abridge }
+    pub const fn new(remaining_bytes: u64, shrink_entry: fn(&mut EntryRecord)) -> Self {
+        Self { remaining_bytes, shrink_entry }
     }
 
-    pub(super) fn apply(&mut self, entry: &mut EntryRecord) {
-        self.whole_bytes = self.whole_bytes.saturating_sub(entry.payload.len() as u64);
-        if self.whole_bytes == 0 {
-            (self.abridge)(entry);
+    pub(super) fn charge_entry(&mut self, entry: &mut EntryRecord) {
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(entry.payload.len() as u64);
+        if self.remaining_bytes == 0 {
+            (self.shrink_entry)(entry);
         }
     }
 }
 
-/// Keeps everything.
-impl Default for Abridgement {
+/// Keeps every payload in full.
+impl Default for PayloadBudget {
     fn default() -> Self {
         Self::new(u64::MAX, |_| {})
     }

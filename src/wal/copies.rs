@@ -1,8 +1,8 @@
-//! Copies of one group's entries, as recovery finds them: entries written again, so that the segments
-//! they lay in before could be given up (`ledger`).
+//! Copies of one group's entries, as found by recovery. A copy is an entry that was rewritten so that its old segment
+//! could be released (see `ledger`).
 //!
-//! A copy changes nothing of what the log says. It matters only where the original is gone: then it
-//! stands in its place, and if it is damaged, the entry is lost.
+//! A copy does not change the log's contents. It matters only if the original is gone: it then replaces the original,
+//! and if the copy is damaged, the entry is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,42 +10,41 @@ use sunstar_base::Index;
 
 use super::EntryRecord;
 
-/// Copies of one group's entries.
+/// The rewritten entries of one group that recovery has found.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
-    whole: BTreeMap<Index, EntryRecord>,
-    /// Entries of which a copy is damaged.
+pub(super) struct RewrittenEntries {
+    intact: BTreeMap<Index, EntryRecord>,
+    /// The indices of entries with a damaged copy.
     damaged: BTreeSet<Index>,
 }
 
-impl Copies {
+impl RewrittenEntries {
     pub(super) fn add(&mut self, copy: EntryRecord) {
-        self.whole.insert(copy.index, copy);
+        self.intact.insert(copy.index, copy);
     }
 
-    /// A copy of the entry at `index` cannot be read.
+    /// Records that a copy of the entry at `index` is unreadable.
     pub(super) fn add_damaged(&mut self, index: Index) {
         self.damaged.insert(index);
     }
 
-    /// The group's entries from `index` on are replaced or dropped.
-    pub(super) fn cut_from(&mut self, index: Index) {
-        self.whole.split_off(&index);
+    /// Drops the copies from `index` on, because those entries were replaced or dropped.
+    pub(super) fn truncate_from(&mut self, index: Index) {
+        self.intact.split_off(&index);
         self.damaged.split_off(&index);
     }
 
-    /// What was lost is said elsewhere.
+    /// Forgets the damaged entry copies, once a data-loss record in the log accounts for them.
     pub(super) fn forget_damage(&mut self) {
         self.damaged.clear();
     }
 
-    /// Puts those whose originals are gone before the `entries` written once; those with a gap behind
-    /// them are covered by a snapshot, like what lay in the gap. Returns whether an entry is lost: a copy
-    /// of it is damaged, and nothing else holds it.
-    pub(super) fn join(mut self, entries: &mut Vec<EntryRecord>) -> bool {
+    /// Prepends to `entries` the copies whose originals are gone. Copies before a gap are skipped, because a snapshot
+    /// covers them and the gap. Returns whether an entry is lost, i.e. exists only as a damaged copy.
+    pub(super) fn prepend_to(mut self, entries: &mut Vec<EntryRecord>) -> bool {
         let mut front = Vec::new();
         let mut next = entries.first().map(|entry| entry.index);
-        while let Some((index, entry)) = self.whole.pop_last() {
+        while let Some((index, entry)) = self.intact.pop_last() {
             self.damaged.remove(&index);
             if next.is_some_and(|next| index >= next) {
                 continue;

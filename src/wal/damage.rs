@@ -1,11 +1,11 @@
-//! Damage: what of a log is lost, and how a damaged write is told from one that never finished.
+//! Describes lost parts of a log, and distinguishes a damaged write from a torn one.
 //!
-//! Up to W, whatever cannot be read is damaged. Above W it may be the end of a write that a power loss cut
-//! short: some of its sectors are there, the others hold what they held before. Such a write was never
-//! acknowledged, and is cut off. But the last writes before a crash may also have been finished,
+//! Let W be the last batch known to be durable. Up to W, anything unreadable is damaged. Above W it may be the end of a
+//! write that a power loss cut short: some of its sectors are there, the others hold what they held before. Such a
+//! write was never acknowledged, and is cut off. But the last writes before a crash may also have been finished,
 //! acknowledged, and damaged afterwards; so what looks *finished but wrong* counts as damaged too:
 //!
-//! | found behind the last whole batch | it is |
+//! | found after the last intact batch | verdict |
 //! |---|---|
 //! | nothing of the batch that comes next: another salt, other numbers, zeros | a write that never finished |
 //! | its header within one sector, the checksum wrong: a disk writes a sector whole or not at all | damaged |
@@ -24,24 +24,24 @@ use super::batch::{self, Batch};
 use super::segment::scramble;
 use super::{BatchNumber, SegmentId};
 
-/// Batches of a log that are lost.
+/// A range of lost batches in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Where.
+    /// The segment that contains the damage.
     pub segment: SegmentId,
-    /// Where in it the damage begins.
+    /// The offset in the segment at which the damage begins.
     pub offset: u64,
     /// The first batch that is lost.
-    pub first: BatchNumber,
-    /// The last one.
-    pub last: BatchNumber,
-    /// The entries in it, if its header could be read: then nothing else is lost.
+    pub first_batch: BatchNumber,
+    /// The last batch that is lost.
+    pub last_batch: BatchNumber,
+    /// The lost entries, if the batch header was readable. In that case nothing else is lost.
     pub entries: Option<Vec<(GroupId, Index)>>,
 }
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { segment, offset, first, last, .. } = self;
+        let Self { segment, offset, first_batch: first, last_batch: last, .. } = self;
         write!(f, "{segment}, offset {offset}: batches {first} to {last} are damaged; ")?;
         let Some(entries) = &self.entries else {
             return write!(f, "what they held of any group is not known");
@@ -51,58 +51,58 @@ impl fmt::Display for Damage {
     }
 }
 
-/// One damage, as a number, by which a doubt says that it knows of it. 0 is none.
+/// A fingerprint of one `Damage`, by which a data-loss record names the damage that it covers. 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Loss(pub(super) u64);
+pub(super) struct LossId(pub(super) u64);
 
-impl Loss {
+impl LossId {
     pub(super) const NONE: Self = Self(0);
 }
 
 impl Damage {
-    pub(super) fn loss(&self) -> Loss {
-        let last = self.last.0 << 1 | u64::from(self.entries.is_some());
-        Loss(scramble(scramble(self.first.0) ^ last).max(1))
+    pub(super) fn loss_id(&self) -> LossId {
+        let last = self.last_batch.0 << 1 | u64::from(self.entries.is_some());
+        LossId(scramble(scramble(self.first_batch.0) ^ last).max(1))
     }
 
-    /// Whether anything of `group` may be lost by it.
-    pub(super) fn concerns(&self, group: GroupId) -> bool {
+    /// Whether this damage may have destroyed a record of `group`.
+    pub(super) fn may_affect(&self, group: GroupId) -> bool {
         let named = self.entries.as_ref();
         named.is_none_or(|entries| entries.iter().any(|&(its, _)| its == group))
     }
 }
 
-/// Whether what is at the front of `bytes`, where the batch `number` would follow with this `chain`, is
-/// that batch, written to the end and damaged since.
+/// Whether `bytes` starts with the expected batch (`number`, `chain`), fully written but corrupted afterwards.
 pub(super) fn is_damaged(bytes: &[u8], salt: u64, number: BatchNumber, chain: u32) -> bool {
     match Batch::parse(bytes, salt) {
         Some(batch) => {
             let header = batch.header;
-            (header.number, header.chain) == (number, chain) && batch.payload_differs_by_one_byte()
+            (header.number, header.prev_crc) == (number, chain)
+                && batch.payload_differs_by_one_byte()
         }
-        None => batch::resembles(bytes, salt, number, chain) && is_header_damaged(bytes),
+        None => batch::resembles_header(bytes, salt, number, chain) && is_header_damaged(bytes),
     }
 }
 
 fn is_header_damaged(bytes: &[u8]) -> bool {
-    let table_end = batch::claimed_table_end(bytes);
+    let table_end = batch::peek_table_end(bytes);
     if table_end <= SECTOR {
         return true;
     }
-    let right = |bytes: &[u8]| batch::header_is_whole(bytes);
-    // The byte that is wrong may be of the number of records: then the table ends elsewhere.
-    let miscounted = batch::COUNT_BYTES.into_iter().any(|at| {
+    let right = |bytes: &[u8]| batch::header_is_intact(bytes);
+    // The wrong byte may be in the record count, in which case the table ends elsewhere.
+    let miscounted = batch::RECORD_COUNT_RANGE.into_iter().any(|at| {
         let mut head = bytes.to_vec();
         (0..=u8::MAX).any(|value| {
             head[at] = value;
             right(&head)
         })
     });
-    let (checked, crc) = batch::checked_header(bytes);
+    let (checked, crc) = batch::header_and_crc(bytes);
     miscounted || checked.is_some_and(|checked| differs_by_one_byte(checked, crc))
 }
 
-/// Whether `bytes` differ in exactly one byte from some that have this checksum; or the checksum does.
+/// Whether a single wrong byte, in `bytes` or in `expected`, explains the checksum mismatch.
 pub(super) fn differs_by_one_byte(bytes: &[u8], expected: u32) -> bool {
     let mut difference = crc32c(bytes) ^ expected;
     if difference == 0 {
@@ -111,24 +111,24 @@ pub(super) fn differs_by_one_byte(bytes: &[u8], expected: u32) -> bool {
     if difference.to_le_bytes().iter().filter(|&&byte| byte != 0).count() == 1 {
         return true;
     }
-    // The checksum register before the last byte, before the one before that, and so on.
+    // Run the CRC register backwards from the end, one byte at a time.
     bytes.iter().any(|_| {
-        let byte = TOP_BYTES[(difference >> 24) as usize];
-        difference = (difference ^ TABLE[byte as usize]) << 8 | u32::from(byte);
+        let byte = CRC_INVERSE[(difference >> 24) as usize];
+        difference = (difference ^ CRC_TABLE[byte as usize]) << 8 | u32::from(byte);
         difference < 256
     })
 }
 
-/// What a disk writes whole or not at all.
+/// The number of bytes that a disk writes atomically.
 const SECTOR: usize = 512;
 
 /// How one byte changes the register of CRC32C (RFC 3720, B.4: reflected, polynomial 0x1EDC6F41).
-const TABLE: [u32; 256] = table();
+const CRC_TABLE: [u32; 256] = crc_table();
 
-/// Which byte it was, by the register's highest byte afterwards.
-const TOP_BYTES: [u8; 256] = top_bytes();
+/// The inverse of `CRC_TABLE`: maps the top byte of a table value to its index.
+const CRC_INVERSE: [u8; 256] = crc_inverse();
 
-const fn table() -> [u32; 256] {
+const fn crc_table() -> [u32; 256] {
     let mut table = [0; 256];
     let mut byte: u32 = 0;
     while byte < 256 {
@@ -145,11 +145,11 @@ const fn table() -> [u32; 256] {
     table
 }
 
-const fn top_bytes() -> [u8; 256] {
+const fn crc_inverse() -> [u8; 256] {
     let mut bytes = [0; 256];
     let mut byte: u8 = 0;
     loop {
-        bytes[(TABLE[byte as usize] >> 24) as usize] = byte;
+        bytes[(CRC_TABLE[byte as usize] >> 24) as usize] = byte;
         if byte == u8::MAX {
             return bytes;
         }
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_wrong_byte_is_told_from_a_wrong_sector() {
+    fn distinguishes_a_wrong_byte_from_a_wrong_sector() {
         let mut random = fastrand::Rng::with_seed(3);
         for _ in 0..200 {
             let mut bytes: Vec<u8> = (0..random.usize(1..9_000)).map(|_| random.u8(..)).collect();

@@ -1,16 +1,17 @@
-//! The end mark: a second place that says how far a log was durable.
+//! The end mark: a separate file that records how far a log was durable.
 //!
-//! A batch says that those before it were durable, but nothing in a log speaks for its last batches. If a disk loses
-//! them all, the log seems to have ended earlier, and its replicas would vote as if they had never acknowledged more.
-//! So a small file beside the segments holds the number of a durable batch, and a log that ends before it is damaged.
+//! A batch proves that earlier ones were durable, but nothing in a log proves this for its last batches. If a disk
+//! loses them all, the log seems to have ended earlier, and its replicas would vote as if they had never acknowledged
+//! more. So a small file beside the segments holds the number of a durable batch, and a log that ends before it is
+//! damaged.
 //!
 //! ```text
 //!   log    ──801──802──803──804──805──806──────────────   acknowledged when durable
 //!   mark      └▶ slot 0: 801      └▶ slot 1: 805  └▶ slot 0: 806      nothing waits for these
 //! ```
 //!
-//! The mark is only a lower bound. One that is old, missing or damaged therefore accuses no sound log, and a program
-//! that knows nothing of it may write the log in between. The byte table is in `schema/log.md`.
+//! The mark is only a lower bound. One that is old, missing or damaged therefore never fails an intact log, and a
+//! program that knows nothing of it may write the log in between. The byte table is in `schema/log.md`.
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Micros, Time};
@@ -18,10 +19,10 @@ use sunstar_base::{Micros, Time};
 use super::field::{put, u32_at, u64_at};
 use super::{BLOCK, BatchNumber, LogConfig};
 
-/// What a log's end mark holds, and what to write to it next.
+/// Tracks the file that records the log's last durable batch, and produces the writes to it.
 ///
-/// *At a start*: [`Self::read`], then [`super::Recovery::with_mark`]. *In service*: [`Self::poll`] at each tick, and
-/// [`Self::written`] or [`Self::failed`] after each write. *At a stop*: [`Self::next_write`].
+/// *At a start*: [`Self::read`], then [`super::Recovery::with_end_mark`]. *In service*: [`Self::poll`] at each tick, and
+/// [`Self::write_completed`] or [`Self::write_failed`] after each write. *At a stop*: [`Self::next_write`].
 #[derive(Clone, Debug)]
 pub struct EndMark {
     config: LogConfig,
@@ -30,9 +31,9 @@ pub struct EndMark {
     /// Why a slot that is not blank was ignored when the file was read.
     fault: Option<EndMarkFault>,
     /// The slot and the batch of the write in flight.
-    writing: Option<(usize, BatchNumber)>,
+    in_flight: Option<(usize, BatchNumber)>,
     /// The earliest time of the next write; advanced by `poll`.
-    due: Time,
+    due_at: Time,
 }
 
 /// A write to the end mark's file, to perform durably.
@@ -40,7 +41,7 @@ pub struct EndMark {
 pub struct EndMarkWrite {
     /// The offset in the file; a multiple of [`BLOCK`].
     pub offset: u64,
-    /// One block.
+    /// The data to write: exactly one block.
     pub bytes: Vec<u8>,
 }
 
@@ -52,25 +53,26 @@ pub enum EndMarkFault {
     Damaged,
     /// The slot has this unknown format version.
     #[error("a slot of the log's end mark has the unknown format version {0}")]
-    Version(u32),
+    UnknownVersion(u32),
     /// The slot was written for another log.
     #[error("a slot of the log's end mark belongs to another log")]
-    Stranger,
+    ForeignLog,
 }
 
 impl EndMark {
     /// The name of the mark's file, in the directory of the log's segments.
-    pub const FILE: &str = "log-end";
+    pub const FILE_NAME: &str = "log-end";
 
     /// The length of the mark's file.
-    pub const BYTES: u64 = 2 * BLOCK as u64;
+    pub const FILE_BYTES: u64 = 2 * BLOCK as u64;
 
     /// The least time between two writes. A batch is marked within a second if a write takes less than this.
-    pub const PERIOD: Micros = Micros::from_millis(400);
+    pub const WRITE_INTERVAL: Micros = Micros::from_millis(400);
 
     /// Reads the mark of the log with this configuration. `file` is empty if there is none.
     pub fn read(config: LogConfig, file: &[u8]) -> Self {
-        let mut mark = Self { config, slots: [None; 2], fault: None, writing: None, due: Time(0) };
+        let mut mark =
+            Self { config, slots: [None; 2], fault: None, in_flight: None, due_at: Time(0) };
         for (slot, block) in mark.slots.iter_mut().zip(file.chunks(BLOCK)) {
             match decode(&config, block) {
                 Ok(batch) => *slot = batch,
@@ -80,8 +82,8 @@ impl EndMark {
         mark
     }
 
-    /// The batch up to which the log was durable, at least; 0 if the mark says nothing. Never falls.
-    pub fn batch(&self) -> BatchNumber {
+    /// Returns a batch up to which the log is known to be durable, or 0 if the mark is empty. Never decreases.
+    pub fn durable_batch(&self) -> BatchNumber {
         self.slots[0].max(self.slots[1]).unwrap_or_default()
     }
 
@@ -90,27 +92,27 @@ impl EndMark {
         self.fault
     }
 
-    /// Returns [`Self::next_write`] if no write is in flight, and the last one began a [`Self::PERIOD`] ago.
+    /// Returns [`Self::next_write`] if no write is in flight, and the last one began a [`Self::WRITE_INTERVAL`] ago.
     pub fn poll(&mut self, now: Time, end: BatchNumber) -> Option<EndMarkWrite> {
-        if self.writing.is_some() || now < self.due {
+        if self.in_flight.is_some() || now < self.due_at {
             return None;
         }
         let write = self.next_write(end)?;
-        self.due = now + Self::PERIOD;
+        self.due_at = now + Self::WRITE_INTERVAL;
         Some(write)
     }
 
-    /// Returns the write that raises the mark to `end`, which is [`super::Log::durable_end`]. There is none if the mark
-    /// has come that far and both slots are valid: from then on the file needs no more room.
+    /// Returns the write that raises the mark to `end`, which is [`super::Log::durable_data_batch`]. There is none if the mark
+    /// has reached `end` and both slots are valid: from then on the file needs no more disk space.
     pub fn next_write(&mut self, end: BatchNumber) -> Option<EndMarkWrite> {
-        if end <= self.batch() && !self.slots.contains(&None) {
+        if end <= self.durable_batch() && !self.slots.contains(&None) {
             return None;
         }
         let older = usize::from(self.slots[1] < self.slots[0]);
-        // A write that is still in flight at a stop could land after this one.
-        let slot = self.writing.map_or(older, |(busy, _)| 1 - busy);
-        let batch = end.max(self.batch());
-        self.writing = Some((slot, batch));
+        // If a write is still in flight at shutdown, use the other slot, because that write could complete last.
+        let slot = self.in_flight.map_or(older, |(busy, _)| 1 - busy);
+        let batch = end.max(self.durable_batch());
+        self.in_flight = Some((slot, batch));
         Some(EndMarkWrite { offset: (slot * BLOCK) as u64, bytes: encode(&self.config, batch) })
     }
 
@@ -118,14 +120,14 @@ impl EndMark {
     ///
     /// # Panics
     /// If no write is in flight.
-    pub fn written(&mut self) {
-        let (slot, batch) = self.writing.take().expect("a write of the mark is in flight");
+    pub fn write_completed(&mut self) {
+        let (slot, batch) = self.in_flight.take().expect("a write of the mark is in flight");
         self.slots[slot] = Some(batch);
     }
 
     /// Notes that the last write found the disk full. The next one goes to the same slot.
-    pub fn failed(&mut self) {
-        self.writing = None;
+    pub fn write_failed(&mut self) {
+        self.in_flight = None;
     }
 }
 
@@ -134,7 +136,7 @@ fn encode(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
     put(&mut block, 0, MAGIC);
     put(&mut block, AT_VERSION, &VERSION.to_le_bytes());
     put(&mut block, AT_INCARNATION, &config.identity.incarnation.0.to_le_bytes());
-    put(&mut block, AT_SEED, &config.seed_of_core().to_le_bytes());
+    put(&mut block, AT_SEED, &config.core_seed().to_le_bytes());
     put(&mut block, AT_BATCH, &batch.0.to_le_bytes());
     let crc = crc32c(&block[AT_VERSION..SLOT_BYTES]);
     put(&mut block, AT_CRC, &crc.to_le_bytes());
@@ -153,11 +155,11 @@ fn decode(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, EndMa
     }
     let version = u32_at(bytes, AT_VERSION);
     if version != VERSION {
-        return Err(EndMarkFault::Version(version));
+        return Err(EndMarkFault::UnknownVersion(version));
     }
     let owner = (u64_at(bytes, AT_INCARNATION), u64_at(bytes, AT_SEED));
-    if owner != (config.identity.incarnation.0, config.seed_of_core()) {
-        return Err(EndMarkFault::Stranger);
+    if owner != (config.identity.incarnation.0, config.core_seed()) {
+        return Err(EndMarkFault::ForeignLog);
     }
     Ok(Some(BatchNumber(u64_at(bytes, AT_BATCH))))
 }
@@ -170,5 +172,5 @@ const AT_VERSION: usize = 12;
 const AT_INCARNATION: usize = 16;
 const AT_SEED: usize = 24;
 const AT_BATCH: usize = 32;
-/// The bytes of a block that count. They lie in one sector, which a disk writes whole or not at all.
+/// The used bytes of a slot's block. They fit one sector, which a disk writes atomically.
 const SLOT_BYTES: usize = 40;

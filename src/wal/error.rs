@@ -4,88 +4,88 @@ use sunstar_base::{GroupId, Index};
 
 use super::{BatchNumber, SegmentId};
 
-/// Why a log cannot be read. None of these is ever answered by forgetting what is there.
+/// Why a log cannot be read. Recovery never handles these errors by discarding data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
-    /// The file does not begin as a segment does, and is not blank either.
+    /// The file has no valid segment header, and is not blank either.
     #[error("{segment} has a damaged header")]
     DamagedHeader {
-        /// The segment.
+        /// The segment with the damaged header.
         segment: SegmentId,
     },
-    /// Written by a version this one does not know.
+    /// The segment has an unknown format version.
     #[error("{segment} has format version {found}, this version of sunstar reads {expected}")]
-    Version {
-        /// The segment.
+    UnknownVersion {
+        /// The segment with the unknown version.
         segment: SegmentId,
-        /// What it says.
+        /// The version in the segment header.
         found: u32,
-        /// What is known here.
+        /// The version that this program reads.
         expected: u32,
     },
     /// The segment belongs to another cluster, node, incarnation or core.
     #[error("{segment} belongs to {what} {found}, not to {what} {expected}")]
-    Stranger {
-        /// The segment.
+    ForeignSegment {
+        /// The segment that belongs to another log.
         segment: SegmentId,
         /// Which part of the identity differs.
         what: &'static str,
-        /// What it says.
+        /// The value in the segment header.
         found: u64,
-        /// What it ought to say.
+        /// The value in this log's identity.
         expected: u64,
     },
     /// The file's length is not that of a segment.
     #[error("{segment} has {found} bytes instead of {expected}")]
-    Length {
-        /// The segment.
+    WrongLength {
+        /// The segment whose file has the wrong length.
         segment: SegmentId,
-        /// The file's.
+        /// The file's length, in bytes.
         found: u64,
-        /// A segment's.
+        /// The configured segment size, in bytes.
         expected: u64,
     },
-    /// What was durable once is damaged or gone: bit rot, a lost or misdirected write.
+    /// A batch that was durable is damaged or missing, through bit rot or a lost or misdirected write.
     #[error(
         "batch {batch} was durable and is damaged: {segment}, offset {offset}, entries {entries:?}"
     )]
     Corrupt {
-        /// Where it is, or ought to be.
+        /// The segment that should contain the batch.
         segment: SegmentId,
-        /// Where in it.
+        /// The batch's offset in the segment.
         offset: u64,
-        /// The batch.
+        /// The damaged batch.
         batch: BatchNumber,
-        /// The entries in it, as far as its header can be read.
+        /// The batch's entries, if its header is readable.
         entries: Vec<(GroupId, Index)>,
     },
-    /// No segment begins with the batch that the log is known to begin with: a file is missing.
+    /// A segment file is missing: no segment starts with the log's first batch.
     #[error(
         "no segment begins with batch {start}, where the log begins: a segment file is missing or blank"
     )]
-    Missing {
-        /// The batch.
+    MissingSegment {
+        /// The batch that the missing segment starts with.
         start: BatchNumber,
     },
-    /// Two files say to be the same segment: the header of one went to the other as well.
+    /// Two files have the same segment header, for example after a misdirected write.
     #[error(
         "{segment} and {other} bear the same header: it was written to the wrong file as well, or a file \
          was copied"
     )]
-    Twice {
-        /// One of them.
+    DuplicateSegment {
+        /// The file that was being inspected.
         segment: SegmentId,
-        /// The other.
+        /// The file with the same header.
         other: SegmentId,
     },
-    /// The checksums are right and the contents make no sense: written by a faulty process.
+    /// A batch has valid checksums but invalid contents, so a faulty process wrote it.
     #[error("batch {batch} in {segment} makes no sense: {reason}")]
-    Nonsense {
-        /// The segment.
+    InvalidBatch {
+        /// The segment that contains the invalid batch.
         segment: SegmentId,
-        /// The batch.
+        /// The invalid batch.
         batch: BatchNumber,
-        /// What is wrong with it.
+        /// Why the batch is invalid.
         reason: String,
     },
 }

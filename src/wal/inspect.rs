@@ -1,8 +1,7 @@
-//! A look at segments as they lie on a disk, for people: nothing is replayed, everything is shown.
+//! Raw views of segment files, for inspection tools. Nothing is replayed.
 //!
-//! [`super::Recovery`] says what a log *means*. Here is what is *there*: each header, each batch that can
-//! be told to be one, part of the log or left behind, and what is wrong with it. Whether a bad batch is
-//! damage or an unfinished write takes knowledge of all segments ([`LogView::durable_upto`]).
+//! [`super::Recovery`] interprets a log. This module lists every header and recognizable batch, current or stale, with
+//! its defects. Distinguishing damage from a torn write requires all segments ([`LogView::durable_upto`]).
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{GroupId, Index, Term, WallTime};
@@ -10,127 +9,126 @@ use sunstar_base::{GroupId, Index, Term, WallTime};
 use super::batch::Batch;
 use super::record::Descriptor;
 use super::segment::SegmentHeader;
-use super::{BLOCK, BatchNumber, Identity, LogError, SegmentId};
+use super::{BLOCK, BatchNumber, LogError, LogOwner, SegmentId};
 
-/// What a segment's header says.
+/// The fields of a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeaderView {
-    /// Whose log.
-    pub identity: Identity,
-    /// Its place among the segments of the log's life.
-    pub order: u64,
-    /// What its batches must carry.
+    /// The owner of the log.
+    pub identity: LogOwner,
+    /// The segment's sequence number in the log.
+    pub sequence: u64,
+    /// The salt that every batch in the segment must carry.
     pub salt: u64,
-    /// The number of its preamble.
+    /// The number of the segment's first batch (its preamble).
     pub first_batch: BatchNumber,
-    /// Which life of the process began it.
-    pub run: u32,
+    /// The process run (counted over restarts) that started the segment.
+    pub run_number: u32,
 }
 
-/// A batch whose header and descriptor table are whole.
+/// A batch whose header and descriptor table are intact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchView {
-    /// Where it begins in its segment.
+    /// The batch's offset in its segment.
     pub offset: u64,
-    /// Its number.
+    /// The batch's sequence number.
     pub number: BatchNumber,
-    /// All batches up to this one were durable when it was made.
+    /// All batches up to this number were durable when this batch was sealed.
     pub durable_upto: BatchNumber,
-    /// The first batch wanted when it was made.
-    pub start: BatchNumber,
-    /// Which life of the process wrote it.
-    pub run: u32,
-    /// Its header's checksum.
+    /// The oldest batch still needed when this batch was sealed.
+    pub log_start: BatchNumber,
+    /// The process run (counted over restarts) that wrote the batch.
+    pub run_number: u32,
+    /// The checksum of the batch header.
     pub crc: u32,
-    /// The header checksum of the batch it follows.
-    pub chain: u32,
+    /// The header checksum of the previous batch.
+    pub prev_crc: u32,
     /// Bytes on disk, padding included.
     pub bytes: u64,
-    /// Whether its payload is what was written.
-    pub payload_is_whole: bool,
-    /// What it holds, by the descriptor table: right even where the payload is not.
+    /// Whether the payload matches its checksum.
+    pub payload_is_intact: bool,
+    /// The batch's records according to the descriptor table. Valid even if the payload is damaged.
     pub records: Vec<RecordView>,
 }
 
-/// A record, by its line of the descriptor table.
+/// A record, as described by its row in the descriptor table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView {
-    /// The group.
+    /// The Raft group that the record belongs to.
     pub group: GroupId,
-    /// What it is: `entry`, `hard state` and so on.
+    /// The name of the record's kind, such as `entry` or `hard state`.
     pub kind: &'static str,
-    /// What the entry is for, if it is one; opaque here.
+    /// The entry's kind, if the record is an entry. Opaque to the log.
     pub entry_kind: Option<u8>,
-    /// What may be forgotten, if it is a doubt: a kind of `DoubtRecord`.
-    pub doubt_kind: Option<u8>,
-    /// The term.
+    /// The kind of data that may be lost, if the record is a `LossRecord`.
+    pub data_loss_kind: Option<u8>,
+    /// The Raft term stored in the record.
     pub term: Term,
-    /// The index; of a hard state the node voted for, 0 for none; of a doubt the entry after which the
-    /// group's log goes on.
+    /// The log index. For a hard state, the node voted for (0 for none); for a `LossRecord`, its `resume_after`.
     pub index: Index,
-    /// The leader's time stamp, if it is an entry.
+    /// The leader's timestamp, if the record is an entry.
     pub timestamp: Option<WallTime>,
     /// Bytes of payload.
     pub bytes: u64,
 }
 
-/// A segment file, looked at by itself.
+/// The contents of one segment file, parsed independently of other segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentView {
-    /// Which.
+    /// The id of the segment file.
     pub id: SegmentId,
-    /// Its header; nothing if the file was never used. Without a header nothing behind it can be read.
+    /// The segment header, or `None` if the file was never used. Batches cannot be read without a header.
     pub header: Result<Option<HeaderView>, LogError>,
-    /// Its batches, as they lie.
+    /// The segment's batches, in file order.
     pub batches: Vec<BatchView>,
 }
 
 impl SegmentView {
-    /// Looks at a whole segment file, or at its first block alone.
-    pub fn of(id: SegmentId, bytes: &[u8]) -> Self {
-        let header = SegmentHeader::decode_any(id, bytes);
+    /// Parses a whole segment file, or only its first block.
+    pub fn parse(id: SegmentId, bytes: &[u8]) -> Self {
+        let header = SegmentHeader::decode_any_owner(id, bytes);
         let batches = match &header {
-            Ok(Some(header)) => batches(bytes, header.salt),
+            Ok(Some(header)) => scan_batches(bytes, header.salt),
             _ => Vec::new(),
         };
-        Self { id, header: header.map(|header| header.as_ref().map(view)), batches }
+        Self { id, header: header.map(|header| header.as_ref().map(header_view)), batches }
     }
 }
 
 /// All of a core's segments together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogView {
-    /// The segments, in their order, those never used at the end.
+    /// The segments in log order, with unused ones last.
     pub segments: Vec<SegmentView>,
 }
 
 impl LogView {
-    /// Takes in a segment.
+    /// Adds a segment, keeping the segments sorted.
     pub fn push(&mut self, segment: SegmentView) {
         self.segments.push(segment);
         self.segments.cold_sort_by_key(|segment| match &segment.header {
-            Ok(Some(header)) => (0, header.order, segment.id),
+            Ok(Some(header)) => (0, header.sequence, segment.id),
             Err(_) => (1, 0, segment.id),
             Ok(None) => (2, 0, segment.id),
         });
     }
 
-    /// W: everything up to this batch was durable, as the batches themselves say.
+    /// Returns the highest batch that any batch header reports as durable.
     pub fn durable_upto(&self) -> BatchNumber {
         self.batches().map(|(_, batch)| batch.durable_upto).max().unwrap_or_default()
     }
 
-    /// S: the first batch that is wanted.
-    pub fn start(&self) -> BatchNumber {
-        self.batches().map(|(_, batch)| batch.start).max().unwrap_or_default()
+    /// Returns the oldest batch that the log still needs.
+    pub fn log_start(&self) -> BatchNumber {
+        self.batches().map(|(_, batch)| batch.log_start).max().unwrap_or_default()
     }
 
-    /// Whether the batch before `batch` is there, and is the one that it follows.
-    pub fn is_chained(&self, batch: &BatchView) -> bool {
+    /// Whether the predecessor of `batch` exists and has the checksum that `batch` expects.
+    pub fn has_predecessor(&self, batch: &BatchView) -> bool {
         let before = |other: &BatchView| {
             other.number.next() == batch.number
-                && other.crc == batch.chain
-                && other.run <= batch.run
+                && other.crc == batch.prev_crc
+                && other.run_number <= batch.run_number
         };
         batch.number <= BatchNumber(1) || self.batches().any(|(_, other)| before(other))
     }
@@ -141,33 +139,33 @@ impl LogView {
     }
 }
 
-/// Looks for batches at every block: behind a damaged one there may be others.
-fn batches(bytes: &[u8], salt: u64) -> Vec<BatchView> {
+/// Scans every block for batches, because valid batches may follow a damaged one.
+fn scan_batches(bytes: &[u8], salt: u64) -> Vec<BatchView> {
     let (mut found, mut offset) = (Vec::new(), BLOCK);
     while offset < bytes.len() {
         let Some(batch) = Batch::parse(&bytes[offset..], salt) else {
             offset += BLOCK;
             continue;
         };
-        let whole = batch.payload_is_whole();
+        let whole = batch.payload_is_intact();
         found.push(batch_view(&batch, offset as u64, whole));
-        offset += if whole { batch.extent() } else { BLOCK };
+        offset += if whole { batch.disk_bytes() } else { BLOCK };
     }
     found
 }
 
-fn batch_view(batch: &Batch<'_>, offset: u64, payload_is_whole: bool) -> BatchView {
+fn batch_view(batch: &Batch<'_>, offset: u64, payload_is_intact: bool) -> BatchView {
     let header = batch.header;
     BatchView {
         offset,
         number: header.number,
         durable_upto: header.durable_upto,
-        start: header.start,
-        run: header.run,
+        log_start: header.log_start,
+        run_number: header.run_id,
         crc: batch.crc,
-        chain: header.chain,
-        bytes: batch.extent() as u64,
-        payload_is_whole,
+        prev_crc: header.prev_crc,
+        bytes: batch.disk_bytes() as u64,
+        payload_is_intact,
         records: batch.descriptors().map(record_view).collect(),
     }
 }
@@ -178,7 +176,7 @@ fn record_view(descriptor: Descriptor<'_>) -> RecordView {
         group: descriptor.group(),
         kind: descriptor.kind_name(),
         entry_kind: is_entry.then(|| descriptor.entry_kind()),
-        doubt_kind: descriptor.is_doubt().then(|| descriptor.entry_kind()),
+        data_loss_kind: descriptor.is_data_loss().then(|| descriptor.entry_kind()),
         term: descriptor.term(),
         index: descriptor.index(),
         timestamp: is_entry.then(|| descriptor.timestamp()),
@@ -186,7 +184,7 @@ fn record_view(descriptor: Descriptor<'_>) -> RecordView {
     }
 }
 
-fn view(header: &SegmentHeader) -> HeaderView {
-    let SegmentHeader { identity, order, salt, first_batch, run, .. } = *header;
-    HeaderView { identity, order, salt, first_batch, run }
+fn header_view(header: &SegmentHeader) -> HeaderView {
+    let SegmentHeader { identity, sequence, salt, first_batch, run_number, .. } = *header;
+    HeaderView { identity, sequence, salt, first_batch, run_number }
 }

@@ -1,10 +1,10 @@
-//! One core's log, and the superblock and snapshot formats: bytes in, bytes out, no files.
+//! One core's write-ahead log, and the superblock and snapshot formats. Performs no I/O.
 //!
 //! # The problem
-//! All Raft groups of a core share one log, so that a turn costs one durable write whatever the
-//! number of groups. Several writes are in flight, and a power loss keeps any subset of their
-//! 512-byte sectors. After it, everything acknowledged must be found again, and what is damaged
-//! must be told apart from what was merely never finished.
+//! All Raft groups of a core share one log, so that an event-loop turn costs one durable write whatever the number of
+//! groups. Several writes are in flight, and a power loss keeps any subset of their 512-byte sectors. After it,
+//! everything acknowledged must be found again, and what is damaged must be told apart from what was merely never
+//! finished.
 //!
 //! # The model
 //! ```text
@@ -15,34 +15,32 @@
 //! └────────┴──────────┴─────┴─────┴───────┘  └────────┴──────────┴─────┴── ─ ─
 //!               ◀─chain──◀──chain──◀────────────chain─────┘ ◀─chain─┘
 //! ```
-//! - A *batch* holds the records of one turn: entries, hard states, restarts of groups. Batches are
-//!   numbered from 1 over the log's whole life, and each carries the checksum of the header before
-//!   it (the chain), the number up to which all batches were durable when it was made
-//!   (`durable_upto`), and the number of the oldest batch still wanted (`start`).
-//! - A *segment* is a preallocated file. It begins with a header and a preamble: a batch that repeats
-//!   the hard state of every group, so that every older segment can be given up as soon as its
-//!   entries are covered by snapshots. Segments are given up oldest first, and used again.
-//! - A group that is written rarely would keep old segments for a few entries: these are written again
-//!   at the head, as *copies*. [`Log`] knows where each entry lies, so that those no longer in memory can
-//!   be read back ([`Stretch`]), for a copy or for a follower that is behind.
-//! - [`Log`] writes, [`Recovery`] reads. Let W be the highest `durable_upto` found anywhere: a bad
-//!   batch with a number up to W is damaged. It is never cut off: reading goes on behind it, and says
-//!   which groups have lost what ([`Damage`], [`RecoveredGroup`]). Above W it is a write that never
-//!   finished, and the log ends before it, unless it shows that it was finished.
-//! - The [`EndMark`] keeps a recent W outside the segments, so that a log cannot lose its end together with
-//!   all that told of it.
-//! - A group that lost something is in doubt, in the log's own words too ([`DoubtRecord`]), until its
-//!   peers have repaired it: what is repaired is written at the head, like anything else.
+//! - A *batch* holds the records of one turn: entries, hard states, log resets. Batches are numbered from 1 over the
+//!   log's whole life, and each carries the checksum of the header before it (the chain), the number up to which all
+//!   batches were durable when it was made (`durable_upto`), and the number of the oldest batch still wanted (`start`).
+//! - A *segment* is a preallocated file. It begins with a header and a preamble: a batch that repeats the hard state of
+//!   every group, so that every older segment can be released as soon as its entries are covered by snapshots. Segments
+//!   are released oldest first, and reused.
+//! - A group that is written rarely would keep old segments for a few entries: these are written again at the head, as
+//!   *copies*. [`Log`] knows where each entry lies, so that those no longer in memory can be read back ([`ReadSpan`]),
+//!   for a copy or for a follower that is behind.
+//! - [`Log`] writes, [`Recovery`] reads. Let W be the highest `durable_upto` found anywhere: a bad batch with a number
+//!   up to W is damaged. It is never truncated: recovery continues past it, and reports which groups have lost what
+//!   ([`Damage`], [`RecoveredGroup`]). Above W it is a write that never finished, and the log ends before it, unless it
+//!   shows that it was finished.
+//! - The [`EndMark`] keeps a recent W outside the segments, so that a log cannot lose its end together with all
+//!   evidence of that end.
+//! - A group that lost data is *in doubt*, which the log records ([`LossRecord`]), until its peers have repaired it:
+//!   what is repaired is written at the head, like anything else.
 //!
-//! A stale batch is never taken for a new one: one of a recycled segment has another salt; one that
-//! an earlier process left behind its own unfinished write hangs on a batch that is no more, and its
-//! `run` is lower than that of the batches before it.
+//! A stale batch is never taken for a new one: one of a recycled segment has another salt; one that an earlier process
+//! left behind its own unfinished write chains to a batch that no longer exists, and its `run` is lower than that of
+//! the batches before it.
 //!
 //! The byte tables are in `schema/log.md`, `schema/snapshot.md`, `schema/superblock.md` and
 //! `schema/map-file.md`.
 //!
-//! Deliberately absent: files, syncing and repair from peers; whoever performs the writes stops the
-//! process when one fails.
+//! Deliberately absent: files, syncing and repair from peers; the caller stops the process when a write fails.
 //!
 //! Sources: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST '18) for telling damage from
 //! unfinished writes; "Can Applications Recover from fsync Failures?" (ATC '20).
@@ -77,49 +75,48 @@ mod window;
 #[cfg(test)]
 mod tests;
 
-pub use abridgement::Abridgement;
+pub use abridgement::PayloadBudget;
 pub use config::LogConfig;
 pub use damage::Damage;
 pub use end_mark::{EndMark, EndMarkFault, EndMarkWrite};
 pub use error::LogError;
 pub use inspect::{BatchView, HeaderView, LogView, RecordView, SegmentView};
-pub use ledger::Holder;
+pub use ledger::PinningGroup;
 pub use log::{Log, Write};
 pub use map_file::{MapFile, MapFileError};
 pub use planted::PLANTED_BUGS;
-pub use record::{DoubtRecord, EntryRecord, HardStateRecord, SnapshotMark};
+pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotMark};
 pub use recovery::{LogState, Recovered, RecoveredGroup, Recovery};
-pub use reserve::Reserve;
+pub use reserve::DiskReserve;
 pub use snapshot::{SnapshotError, SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
-pub use stretch::Stretch;
+pub use stretch::ReadSpan;
 pub use superblock::{SlotView, Superblock, SuperblockError};
-pub use transcript::{Transcript, TranscriptStep};
+pub use transcript::{BuildStep, LogBuilder};
 
 use std::fmt;
 
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
-/// Every write's offset and length are multiples of this, and no block is written twice while it
-/// holds acknowledged bytes.
+/// The alignment of every write's offset and length. A block that holds acknowledged bytes is never rewritten.
 pub const BLOCK: usize = 4096;
 
-/// Bytes of a batch, about at most, unless its one record is larger.
+/// The approximate size limit of a batch. A batch with a single record may exceed it.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes a segment should have at least in service: any entry that a frame from a peer can carry
-/// fits an empty segment beside the preamble of 100,000 groups, those that have left included. [`Log`] itself takes less, for tests.
+/// The minimum segment size in production: any entry that a peer frame can carry fits an empty segment beside the
+/// preamble of 100,000 groups, including retired ones. [`Log`] accepts less, for tests.
 pub const SEGMENT_BYTES_MIN: u64 = 2 * PEER_FRAME_BODY_MAX as u64;
 
-/// One segment file of one core's log: `segment-<id>.log`; the number is the file's, not the order's.
+/// Identifies the file `segment-<id>.log` of one core's log. Ids are unrelated to the order of segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentId(pub u32);
 
-/// One log write, in order of issue.
+/// Identifies a log write. Ids increase in the order of issue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// A batch's place in the log: from 1, consecutive over the log's life. Zero is before the first.
+/// A batch's sequence number, consecutive from 1 over the log's lifetime. Zero precedes the first batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchNumber(pub u64);
 
@@ -143,15 +140,15 @@ impl fmt::Display for SegmentId {
     }
 }
 
-/// Whose log or snapshot it is: written into every segment and snapshot, checked when read.
+/// The owner of a log or snapshot. Written into every segment and snapshot, and checked on reading.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster.
+pub struct LogOwner {
+    /// The ID of the owner's cluster.
     pub cluster: ClusterId,
-    /// The node.
+    /// The ID of the owning node.
     pub node: NodeId,
-    /// The formatting of the node's data directory.
+    /// Changes whenever the node's data directory is formatted.
     pub incarnation: Incarnation,
-    /// The core.
+    /// The CPU core that writes the log or snapshot.
     pub core: CoreId,
 }

@@ -5,82 +5,81 @@ mod reading;
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, BatchHeader};
-use super::damage::Loss;
-use super::ledger::{Holder, Ledger};
+use super::damage::LossId;
+use super::ledger::{PinningGroup, SegmentIndex};
 use super::planted::{PlantedBug, is_planted};
-use super::pool::{Pool, Position, SPARES_MAX};
+use super::pool::{SPARES_MAX, SegmentPool, WritePosition};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;
-use super::window::Window;
+use super::window::WriteWindow;
 use super::{
-    BATCH_BYTES_MAX, BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, LogConfig,
-    LogState, SegmentId, SnapshotMark, WriteId,
+    BATCH_BYTES_MAX, BLOCK, BatchNumber, EntryRecord, HardStateRecord, LogConfig, LogState,
+    LossRecord, SegmentId, SnapshotMark, WriteId,
 };
 
 /// A write to perform durably.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// To be given back to [`Log::written`].
-    pub write: WriteId,
-    /// The file.
+    /// The id to pass to [`Log::write_completed`].
+    pub id: WriteId,
+    /// The segment file to write to.
     pub segment: SegmentId,
-    /// Where in it; a multiple of [`BLOCK`].
+    /// The offset in the file; a multiple of [`BLOCK`].
     pub offset: u64,
-    /// What to write; whole blocks.
+    /// The data to write, in whole blocks.
     pub bytes: Vec<u8>,
 }
 
 /// The writing side of a core's log.
 ///
-/// *In*: `stage_*` (records, in the order of replay), `written`, `segment_ready`, `segment_failed`,
-/// `trim`. *Out*: `seal`, `seal_idle` (writes), `segments_wanted` (files). *Back*: `begin_read`,
-/// `end_read` (entries). The rest are queries.
-/// Once a turn: stage, then `seal` until nothing is staged or it returns nothing, then
+/// *In*: `stage_*` (records, in the order of replay), `write_completed`, `segment_ready`, `segment_failed`, `trim`.
+/// *Out*: `seal_batch`, `seal_closing_batch` (writes), `segments_wanted` (files). *Reading*: `begin_read`, `end_read` (entries). The
+/// rest are queries. Once per event-loop turn: stage, then `seal_batch` until nothing is staged or it returns nothing, then
 /// `segments_wanted`.
 #[derive(Debug)]
 pub struct Log {
     config: LogConfig,
-    /// Which life of the process this is; higher than any found on disk.
-    run: u32,
-    /// What of it was found lost when it was read.
-    losses: Vec<Loss>,
-    /// What is in the log, by what was sealed (not by what is staged).
-    ledger: Ledger,
+    /// The number of this process run. Higher than any found on disk.
+    run_number: u32,
+    /// The fingerprints of the damage that recovery found.
+    known_losses: Vec<LossId>,
+    /// The index of all sealed records. Excludes staged ones.
+    ledger: SegmentIndex,
     /// Records of the next batches, in order.
     staged: Vec<GroupRecord>,
-    /// Bytes these take in a batch.
+    /// The encoded size of the staged records.
     staged_bytes: usize,
-    /// How many of them are copies.
+    /// The number of staged records that are rewritten entries.
     staged_copies: usize,
-    /// Kept for its storage: the records of a preamble while it is encoded.
-    preamble: Vec<GroupRecord>,
-    /// Where the next batch goes; nothing before the first segment.
-    head: Option<Head>,
-    /// The order of the next segment; higher than any found on disk.
-    next_order: u64,
+    /// A reusable buffer for the records of a segment's first batch.
+    preamble_buffer: Vec<GroupRecord>,
+    /// The position of the next batch, or `None` before the first segment.
+    head: Option<WriteHead>,
+    /// The sequence number of the next segment. Higher than any found on disk.
+    next_sequence: u64,
     /// The header checksum of the last batch issued.
-    chain: u32,
-    /// The `durable_upto` of the last batch issued; below its number.
-    told: BatchNumber,
-    /// The last batch issued that holds records a preamble does not repeat.
-    last_filled: BatchNumber,
-    /// What is durable and what is on its way.
-    window: Window,
+    last_crc: u32,
+    /// The `durable_upto` in the header of the last batch issued. Always below that batch's number.
+    logged_durable_upto: BatchNumber,
+    /// The last issued batch with new records, as opposed to those repeated at the start of each segment.
+    last_data_batch: BatchNumber,
+    /// Tracks which batches are durable and which are in flight.
+    window: WriteWindow,
     /// Segment files not in use.
-    pool: Pool,
+    pool: SegmentPool,
 }
 
-/// Where the next batch goes, in the ledger's last segment.
+/// The position of the next batch, in the last segment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
+pub(super) struct WriteHead {
     pub(super) segment: SegmentId,
     pub(super) salt: u64,
     pub(super) offset: u64,
 }
 
 impl Log {
-    /// The log of a first start: there are no segments at all.
+    /// Creates an empty log without any segments.
     ///
     /// # Panics
     /// If the configuration breaks the rules its fields state.
@@ -88,7 +87,7 @@ impl Log {
         Self::resume(config, LogState::default())
     }
 
-    /// A log that goes on where [`super::Recovery`] found its end.
+    /// Resumes a log at the end that [`super::Recovery`] found.
     ///
     /// # Panics
     /// If the configuration breaks the rules its fields state.
@@ -97,25 +96,25 @@ impl Log {
         assert!(config.segment_bytes.is_multiple_of(BLOCK as u64), "{config:?}");
         let mut log = Self {
             config,
-            run: recovered.run + u32::from(!is_planted(PlantedBug::RunReused)),
-            losses: recovered.losses,
+            run_number: recovered.run_number + u32::from(!is_planted(PlantedBug::RunReused)),
+            known_losses: recovered.known_losses,
             ledger: recovered.ledger,
             staged: Vec::new(),
             staged_bytes: 0,
             staged_copies: 0,
-            preamble: Vec::new(),
+            preamble_buffer: Vec::new(),
             head: recovered.head,
-            next_order: recovered.next_order,
-            chain: recovered.chain,
-            told: recovered.told,
-            last_filled: recovered.last_filled,
-            window: Window::new(recovered.end),
-            pool: Pool::new(recovered.spares, recovered.next_id),
+            next_sequence: recovered.next_sequence,
+            last_crc: recovered.last_crc,
+            logged_durable_upto: recovered.logged_durable_upto,
+            last_data_batch: recovered.last_data_batch,
+            window: WriteWindow::new(recovered.last_batch),
+            pool: SegmentPool::new(recovered.spares, recovered.next_id),
         };
-        for segment in recovered.released {
-            log.pool.release(segment, recovered.end.next());
+        for segment in recovered.released_segments {
+            log.pool.release(segment, recovered.last_batch.next());
         }
-        log.release();
+        log.release_segments();
         log
     }
 
@@ -124,51 +123,50 @@ impl Log {
         self.stage(group, Record::HardState(record));
     }
 
-    /// Stages an entry. One at or below an earlier index replaces everything from there on.
+    /// Stages an entry. If its index is already in the log, it replaces that entry and all later ones.
     pub fn stage_entry(&mut self, group: GroupId, record: EntryRecord) {
         self.stage(group, Record::Entry(record));
     }
 
-    /// Stages an entry that is in the log already, so that the segment it lies in is not needed for it
-    /// any more. The entry must be the one in force: committed, or not replaced by what is staged.
+    /// Stages a copy of an entry that is already in the log, so that the entry no longer pins its old segment. The
+    /// entry must be current: committed, or not replaced by a staged record.
     pub fn stage_copy(&mut self, group: GroupId, record: EntryRecord) {
-        self.stage(group, Record::Copy(record));
+        self.stage(group, Record::EntryCopy(record));
     }
 
-    /// Stages the restart of a group's log after an installed snapshot: all its entries are dropped.
+    /// Stages the reset of a group's log after an installed snapshot, which drops all its entries.
     pub fn stage_reset(&mut self, group: GroupId, mark: SnapshotMark) {
         self.stage(group, Record::Reset(mark));
     }
 
-    /// Stages that a group is not held here any more: its entries are dropped, and its snapshots may
-    /// be removed once this is durable. Its hard state is kept for ever, lest a node that comes back
-    /// vote twice in a term. A reset, be it at index 0, takes the group in again, in doubt of its entries
-    /// until [`Self::stage_certainty`].
+    /// Stages that a group has left this node: its entries are dropped, and its snapshots may be removed once the
+    /// record is durable. Its hard state is kept, so that a returning replica cannot vote twice in a term. A reset,
+    /// even at index 0, readmits the group, marked as possibly missing entries until [`Self::stage_loss_repaired`].
     pub fn stage_retirement(&mut self, group: GroupId) {
         self.stage(group, Record::Retired);
     }
 
-    /// Leaves the groups whose retirement is sealed out of later preambles, which would otherwise grow with every
-    /// group that ever left. Their votes and doubts go with the segments that hold them, so this is only for callers
-    /// that start a returning group afresh.
+    /// Stops repeating the state of groups that have left this node at the start of each segment, where it would
+    /// accumulate forever. Applies once their retirement is sealed. Their votes and data-loss records are lost with the
+    /// old segments, so the caller must start a returning group afresh.
     pub fn forget_retired(&mut self) {
         self.ledger.forget_retired();
     }
 
-    /// Stages what the group's replica may have forgotten. Repeated in preambles, until
-    /// [`Self::stage_certainty`].
-    pub fn stage_doubt(&mut self, group: GroupId, record: DoubtRecord) {
-        // It says what was lost before it, so long as nothing else is.
-        let knows = DoubtRecord { resume_after: Index(u64::MAX), ..record };
-        for loss in self.losses.clone() {
-            self.stage(group, Record::Doubt(knows, loss));
+    /// Stages a record that the group's replica may have lost data. Every new segment repeats the record until
+    /// [`Self::stage_loss_repaired`].
+    pub fn stage_data_loss(&mut self, group: GroupId, record: LossRecord) {
+        // Write one record per known loss, so that a later recovery can distinguish those losses from new damage.
+        let knows = LossRecord { resume_after: Index(u64::MAX), ..record };
+        for loss in self.known_losses.clone() {
+            self.stage(group, Record::DataLoss(knows, loss));
         }
-        self.stage(group, Record::Doubt(record, Loss::NONE));
+        self.stage(group, Record::DataLoss(record, LossId::NONE));
     }
 
-    /// Stages that the group's replica is certain again.
-    pub fn stage_certainty(&mut self, group: GroupId) {
-        self.stage(group, Record::Certain);
+    /// Stages a record that the group's replica has recovered from possible data loss.
+    pub fn stage_loss_repaired(&mut self, group: GroupId) {
+        self.stage(group, Record::LossRepaired);
     }
 
     pub(super) fn stage(&mut self, group: GroupId, record: Record) {
@@ -178,7 +176,7 @@ impl Log {
         self.staged.push(record);
     }
 
-    /// Bytes that what is staged will take, about.
+    /// Returns the approximate encoded size of the staged records.
     pub fn staged_bytes(&self) -> usize {
         self.staged_bytes
     }
@@ -188,38 +186,37 @@ impl Log {
         !self.staged.is_empty()
     }
 
-    /// Whether copies are staged: until they are sealed, the segment they are to free counts as needed.
+    /// Whether rewritten entries are staged. Their old segment stays pinned until they are sealed.
     pub fn has_staged_copies(&self) -> bool {
         self.staged_copies > 0
     }
 
-    /// Makes one batch of what is staged and appends its write to `writes`; before it that of a new
-    /// segment's head, if one is begun. Returns the batch's number.
+    /// Encodes staged records as one batch and appends its write to `writes`, preceded by the header write of a new
+    /// segment if one is started. Returns the batch's number.
     ///
-    /// A batch is bounded by [`BATCH_BYTES_MAX`]: what does not fit stays staged, in order, so what was
-    /// staged is in this batch only if [`Self::has_staged`] is false afterwards. Without a segment to
-    /// write to, everything stays staged and nothing is returned (even so, a write may be appended: one
-    /// that makes a given-up segment usable).
+    /// Records beyond [`BATCH_BYTES_MAX`] stay staged, in order; check [`Self::has_staged`] afterwards. If no segment
+    /// is available, all records stay staged and `None` is returned, although a write that makes a released segment
+    /// reusable may still be appended.
     ///
     /// # Panics
     /// If entries of a group are not consecutive, or one entry is too large for a segment.
-    pub fn seal(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
-        let count = self.batch_count();
+    pub fn seal_batch(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+        let count = self.next_batch_len();
         if count == 0 {
             return None;
         }
-        let length = batch::length(&self.staged[..count]);
-        if !self.make_room(length + RESERVE, writes) {
-            self.tell_release(writes);
+        let length = batch::encoded_len(&self.staged[..count]);
+        if !self.ensure_space(length + RESERVED_TAIL_BYTES, writes) {
+            self.persist_release(writes);
             return None;
         }
         let mut staged = std::mem::take(&mut self.staged);
-        self.note(&staged[..count], length);
-        let number = self.issue(Vec::with_capacity(length), &staged[..count], writes);
-        // Entries are read back from the extent that was noted.
+        self.index_batch(&staged[..count], length);
+        let number = self.issue_batch(Vec::with_capacity(length), &staged[..count], writes);
+        // Reads rely on the extent recorded in the ledger, so the write must match it.
         let written = writes.last().map(|write| write.bytes.len());
         assert_eq!(written, Some(length), "batch {number} differs from its extent");
-        self.last_filled = number;
+        self.last_data_batch = number;
         for record in staged.drain(..count) {
             self.staged_bytes -= record.length();
             self.staged_copies -= usize::from(record.is_copy());
@@ -231,31 +228,30 @@ impl Log {
         Some(number)
     }
 
-    /// Writes a batch without records, which tells that all before it are durable, if no later batch
-    /// does. To be called when idle for a while: until then, damage to the last batch cannot be told
-    /// from a write that never finished.
-    pub fn seal_idle(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
-        if !self.needs_idle_seal() || !self.make_room(BLOCK, writes) {
+    /// Writes an empty batch to record that all earlier batches are durable, if needed. Call it when the log has been
+    /// idle for a while: until then, damage to the last batch is indistinguishable from a torn write.
+    pub fn seal_closing_batch(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+        if !self.needs_closing_batch() || !self.ensure_space(BLOCK, writes) {
             return None;
         }
-        Some(self.issue(Vec::with_capacity(BLOCK), &[], writes))
+        Some(self.issue_batch(Vec::with_capacity(BLOCK), &[], writes))
     }
 
-    /// Whether [`Self::seal_idle`] has something to tell: nothing is in flight, and no batch tells yet
-    /// that the last one with records is durable.
-    pub fn needs_idle_seal(&self) -> bool {
-        self.window.durable() == self.window.issued()
-            && self.told < self.last_filled
+    /// Whether [`Self::seal_closing_batch`] is due: no write is in flight, and no batch header yet marks the last non-empty
+    /// batch as durable.
+    pub fn needs_closing_batch(&self) -> bool {
+        self.window.durable_upto() == self.window.last_issued()
+            && self.logged_durable_upto < self.last_data_batch
             && !is_planted(PlantedBug::NoClosingBatch)
     }
 
-    /// A write completed; they may do so in any order. Returns what [`Self::durable`] does.
+    /// Records a completed write and returns [`Self::durable`]. Writes may complete in any order.
     ///
     /// # Panics
     /// If no such write is in flight.
-    pub fn written(&mut self, write: WriteId) -> BatchNumber {
+    pub fn write_completed(&mut self, write: WriteId) -> BatchNumber {
         let durable = self.window.complete(BatchNumber(write.0));
-        self.release();
+        self.release_segments();
         if is_planted(PlantedBug::AcksOutOfOrder) {
             return durable.max(BatchNumber(write.0));
         }
@@ -263,13 +259,14 @@ impl Log {
     }
 
     /// The highest batch such that it and all before it are durable.
-    pub fn durable(&self) -> BatchNumber {
-        self.window.durable()
+    pub fn durable_batch(&self) -> BatchNumber {
+        self.window.durable_upto()
     }
 
-    /// The batch for the [`super::EndMark`]: [`Self::durable`], but for closing batches, whose loss does no harm.
-    pub fn durable_end(&self) -> BatchNumber {
-        self.window.durable().min(self.last_filled)
+    /// Returns the batch for the [`super::EndMark`]: [`Self::durable`] without trailing empty batches, whose loss is
+    /// harmless.
+    pub fn durable_data_batch(&self) -> BatchNumber {
+        self.window.durable_upto().min(self.last_data_batch)
     }
 
     /// How many writes have not completed.
@@ -280,97 +277,94 @@ impl Log {
 
     /// Appends the segment files to create, so that spares are ready when the current one is full.
     ///
-    /// Each is named once, until it is ready or failed. One that failed is named again by the next
-    /// call: the caller sees to it that some time passes.
+    /// Each file is requested once. After a failure the next call requests it again, so the caller must back off.
     pub fn segments_wanted(&mut self, out: &mut Vec<SegmentId>) {
-        out.extend(self.pool.want(self.position()));
+        out.extend(self.pool.replenish(self.write_position()));
     }
 
-    /// The segment file on its way that what is staged waits for: nothing can be written before it is
-    /// ready, so it had better be soon. None while the log has no segment at all: nobody is served yet.
+    /// Returns the segment file being created, if staged records are blocked on it, which makes it urgent. Returns
+    /// `None` while the log has no segment at all, because no client is being served yet.
     pub fn awaited_segment(&self) -> Option<SegmentId> {
-        let has_begun = self.next_order > 0;
+        let has_begun = self.next_sequence > 0;
         let blocked = has_begun && self.has_staged() && !self.has_spare() && {
-            let length = batch::length(&self.staged[..self.batch_count()]);
-            self.room() < length + RESERVE
+            let length = batch::encoded_len(&self.staged[..self.next_batch_len()]);
+            self.segment_space() < length + RESERVED_TAIL_BYTES
         };
-        if blocked { self.pool.asked() } else { None }
+        if blocked { self.pool.requested_segment() } else { None }
     }
 
-    /// The segment file on its way, if there is one.
-    pub fn asked_segment(&self) -> Option<SegmentId> {
-        self.pool.asked()
+    /// Returns the segment file being created, if any.
+    pub fn requested_segment(&self) -> Option<SegmentId> {
+        self.pool.requested_segment()
     }
 
-    /// A segment file exists at its full length, every block of it written.
+    /// Records that a segment file has been created at full length, with every block written.
     ///
     /// # Panics
-    /// If it was not asked for.
+    /// If the segment was not requested.
     pub fn segment_ready(&mut self, segment: SegmentId) {
-        let at = self.position();
-        self.pool.ready(segment, at);
+        let at = self.write_position();
+        self.pool.segment_ready(segment, at);
     }
 
-    /// A segment file could not be made.
+    /// Records that a segment file could not be created.
     ///
     /// # Panics
-    /// If it was not asked for.
+    /// If the segment was not requested.
     pub fn segment_failed(&mut self, segment: SegmentId) {
-        self.pool.failed(segment);
+        self.pool.segment_failed(segment);
     }
 
-    /// A spare segment that is to be removed for want of room: never the last one.
-    pub fn give_back_spare(&mut self) -> Option<SegmentId> {
-        self.pool.give_back(1)
+    /// Returns a spare segment to delete because disk space is short. Never returns the last spare.
+    pub fn discard_spare(&mut self) -> Option<SegmentId> {
+        self.pool.discard_spare(1)
     }
 
-    /// Keeps a spare segment that was given back, but could not be removed.
-    pub fn keep_spare(&mut self, segment: SegmentId) {
-        self.pool.keep(segment);
+    /// Restores a discarded spare segment whose file could not be deleted.
+    pub fn restore_spare(&mut self, segment: SegmentId) {
+        self.pool.restore_spare(segment);
     }
 
-    /// A spare segment that is to be removed since there are many and nobody touched it since the last
-    /// call.
-    pub fn give_back_untouched(&mut self) -> Option<SegmentId> {
-        self.pool.give_back_untouched()
+    /// Returns a spare segment to delete, if many spares have been unused since the last call.
+    pub fn discard_idle_spare(&mut self) -> Option<SegmentId> {
+        self.pool.discard_idle_spare()
     }
 
-    /// A spare segment that is to be removed since the log has more than `files_max`, beside the usual few spares.
-    pub fn give_back_beyond(&mut self, files_max: u64) -> Option<SegmentId> {
-        self.pool.give_back(self.spares_within(files_max))
+    /// Returns a spare segment to delete, if the log has more than `files_max` files plus the usual spares.
+    pub fn discard_excess_spare(&mut self, files_max: u64) -> Option<SegmentId> {
+        self.pool.discard_spare(self.spares_allowed(files_max))
     }
 
-    /// Whether [`Self::give_back_beyond`] would have more to give after [`Self::seal_releases`].
-    pub fn has_releases_beyond(&self, files_max: u64) -> bool {
-        self.pool.has_untold_release(self.window.issued())
-            && self.pool.unused() > self.spares_within(files_max)
+    /// Whether [`Self::discard_excess_spare`] would return more segments after [`Self::seal_release_batch`].
+    pub fn has_excess_releases(&self, files_max: u64) -> bool {
+        self.pool.has_unrecorded_release(self.window.last_issued())
+            && self.pool.unused_count() > self.spares_allowed(files_max)
     }
 
-    /// Writes a batch without records if the log is idle. Once that is durable, the segments given up are spares.
-    pub fn seal_releases(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
+    /// Writes an empty batch if the log is idle. Released segments become spares once that batch is durable.
+    pub fn seal_release_batch(&mut self, writes: &mut Vec<Write>) -> Option<BatchNumber> {
         let is_idle = self.in_flight() == 0 && !self.has_staged();
-        (is_idle && self.make_room(BLOCK + RESERVE, writes))
-            .then(|| self.issue(Vec::with_capacity(BLOCK), &[], writes))
+        (is_idle && self.ensure_space(BLOCK + RESERVED_TAIL_BYTES, writes))
+            .then(|| self.issue_batch(Vec::with_capacity(BLOCK), &[], writes))
     }
 
-    fn spares_within(&self, files_max: u64) -> usize {
+    fn spares_allowed(&self, files_max: u64) -> usize {
         let spares = files_max.saturating_sub(self.live_segments() as u64);
-        // A file that is being made has its full size already, and beside an idle log its zeros take long.
-        let usual = SPARES_MAX - u64::from(self.pool.asked().is_some());
+        // Count the file being created: it already has its full size, and zeroing it is slow while the log is idle.
+        let usual = SPARES_MAX - u64::from(self.pool.requested_segment().is_some());
         usize::try_from(spares.saturating_add(usual)).unwrap_or(usize::MAX)
     }
 
-    /// Entries of `group` up to `index` are covered by a durable snapshot. Segments that no group
-    /// needs any longer are used again.
+    /// Records that a durable snapshot covers the entries of `group` up to `index`, and releases unneeded segments.
     pub fn trim(&mut self, group: GroupId, index: Index) {
         let index = if is_planted(PlantedBug::TrimsTooFar) { index.next() } else { index };
         self.ledger.trim(group, index);
-        self.release();
+        self.release_segments();
     }
 
-    /// Bytes that can still be written without another segment file, about.
+    /// Returns roughly how many bytes can be written without creating another segment file.
     pub fn free_bytes(&self) -> u64 {
-        self.room() as u64 + self.pool.spares() as u64 * self.config.segment_bytes
+        self.segment_space() as u64 + self.pool.spares() as u64 * self.config.segment_bytes
     }
 
     /// Whether a segment is ready for when the current one is full.
@@ -378,7 +372,7 @@ impl Log {
         self.pool.spares() > 0
     }
 
-    /// Bytes of each segment.
+    /// Returns the size of each segment file.
     pub fn segment_bytes(&self) -> u64 {
         self.config.segment_bytes
     }
@@ -395,13 +389,13 @@ impl Log {
 
     /// Appends the groups whose entries keep the oldest segment in use, in order: a snapshot of each
     /// would free it, and so would writing the entries again.
-    pub fn groups_holding_oldest(&self, out: &mut Vec<Holder>) {
-        self.ledger.holding_oldest(out);
+    pub fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
+        self.ledger.groups_pinning_oldest(out);
     }
 
     /// The oldest segment that is needed, if it is not the one being written.
     pub fn oldest_segment(&self) -> Option<SegmentId> {
-        self.ledger.oldest().map(|oldest| oldest.id)
+        self.ledger.oldest_segment().map(|oldest| oldest.id)
     }
 
     /// The segment being written.
@@ -412,7 +406,7 @@ impl Log {
 
     /// How many of the staged records go into the next batch: at least one, if there is any.
     #[inline]
-    fn batch_count(&self) -> usize {
+    fn next_batch_len(&self) -> usize {
         let bytes_max = BATCH_BYTES_MAX.min(self.segment_length() / 4);
         if self.staged_bytes <= bytes_max {
             return self.staged.len();
@@ -425,13 +419,12 @@ impl Log {
         fitting.count().max(1)
     }
 
-    /// Sees to it that `length` bytes fit at the head, beginning a segment if need be; false if there
-    /// is none to begin.
-    fn make_room(&mut self, length: usize, writes: &mut Vec<Write>) -> bool {
-        self.room() >= length || self.begin_segment(length, writes)
+    /// Ensures that `length` bytes fit, starting a new segment if necessary. Returns false if there is no spare.
+    fn ensure_space(&mut self, length: usize, writes: &mut Vec<Write>) -> bool {
+        self.segment_space() >= length || self.begin_segment(length, writes)
     }
 
-    fn room(&self) -> usize {
+    fn segment_space(&self) -> usize {
         let free = self.head.map_or(0, |head| self.config.segment_bytes - head.offset);
         usize::try_from(free).expect("a segment fits memory")
     }
@@ -441,64 +434,72 @@ impl Log {
         assert_ne!(Some(segment), self.head.map(|head| head.segment), "overwrites the log's end");
         let header = SegmentHeader {
             identity: self.config.identity,
-            order: self.next_order,
-            salt: self.config.salt(self.next_order, self.run),
-            first_batch: self.window.issued().next(),
-            run: self.run,
-            durable_upto: self.window.durable(),
+            sequence: self.next_sequence,
+            salt: self.config.salt(self.next_sequence, self.run_number),
+            first_batch: self.window.last_issued().next(),
+            run_number: self.run_number,
+            durable_upto: self.window.durable_upto(),
         };
-        self.next_order += 1;
-        let mut records = std::mem::take(&mut self.preamble);
-        self.ledger.preamble(&mut records);
-        self.ledger.begin(segment, header.first_batch, header.salt);
-        self.head = Some(Head { segment, salt: header.salt, offset: 0 });
+        self.next_sequence += 1;
+        let mut records = std::mem::take(&mut self.preamble_buffer);
+        self.ledger.build_preamble(&mut records);
+        self.ledger.begin_segment(segment, header.first_batch, header.salt);
+        self.head = Some(WriteHead { segment, salt: header.salt, offset: 0 });
 
-        let mut bytes = Vec::with_capacity(BLOCK + batch::length(&records));
+        let mut bytes = Vec::with_capacity(BLOCK + batch::encoded_len(&records));
         header.encode(&mut bytes);
-        let preamble = self.issue(bytes, &records, writes);
+        let preamble = self.issue_batch(bytes, &records, writes);
         assert_eq!(preamble, header.first_batch, "a segment's header names another batch");
         assert!(
-            length <= self.room(),
+            length <= self.segment_space(),
             "{length} bytes do not fit an empty segment of {} bytes, whose preamble has {} records",
             self.config.segment_bytes,
             records.len()
         );
         records.clear();
-        self.preamble = records;
+        self.preamble_buffer = records;
         true
     }
 
-    /// Enters `records`, the next batch, into the books; it takes `bytes`.
-    fn note(&mut self, records: &[GroupRecord], bytes: usize) {
-        let number = self.window.issued().next();
+    /// Adds the next batch, which contains `records` and occupies `bytes`, to the ledger.
+    fn index_batch(&mut self, records: &[GroupRecord], bytes: usize) {
+        let number = self.window.last_issued().next();
         let offset = self.head.expect("room was made").offset;
-        self.ledger.place(number, Extent { offset, bytes });
+        self.ledger.record_extent(number, Extent { offset, bytes });
         for record in records {
             self.ledger
-                .note(number, record)
+                .apply(number, record)
                 .unwrap_or_else(|gap| panic!("staged out of order: {gap}"));
         }
     }
 
-    /// Appends `records` as a batch to `bytes`, and the whole as a write at the head.
-    fn issue(
+    /// Encodes `records` as a batch at the end of `bytes`, and queues the buffer as the log's next write.
+    fn issue_batch(
         &mut self,
         mut bytes: Vec<u8>,
         records: &[GroupRecord],
         writes: &mut Vec<Write>,
     ) -> BatchNumber {
         let early = is_planted(PlantedBug::DurableUptoOfIssued);
-        let durable_upto = if early { self.window.issued() } else { self.window.durable() };
+        let durable_upto =
+            if early { self.window.last_issued() } else { self.window.durable_upto() };
         let number = self.window.issue();
-        let start = self.ledger.start();
+        let start = self.ledger.log_start();
         assert!(durable_upto < number && start <= number, "{start} {durable_upto} {number}");
         let head = self.head.as_mut().expect("room was made");
-        let (run, chain) = (self.run, self.chain);
-        let header = BatchHeader { salt: head.salt, number, durable_upto, start, run, chain };
-        self.chain = batch::encode(&mut bytes, &header, records);
-        self.told = durable_upto;
+        let (run_id, prev_crc) = (self.run_number, self.last_crc);
+        let header = BatchHeader {
+            salt: head.salt,
+            number,
+            durable_upto,
+            log_start: start,
+            run_id,
+            prev_crc,
+        };
+        self.last_crc = batch::encode(&mut bytes, &header, records);
+        self.logged_durable_upto = durable_upto;
         let write =
-            Write { write: WriteId(number.0), segment: head.segment, offset: head.offset, bytes };
+            Write { id: WriteId(number.0), segment: head.segment, offset: head.offset, bytes };
         // Recovery looks for batches at block boundaries only.
         assert!(write.offset.is_multiple_of(BLOCK as u64), "batch {number} at {}", write.offset);
         head.offset += write.bytes.len() as u64;
@@ -507,26 +508,32 @@ impl Log {
         number
     }
 
-    /// Writes a batch without records if a segment was given up since the last batch, which makes that segment a spare.
-    /// Every segment keeps a block for this, lest a full disk be final.
-    pub fn tell_release(&mut self, writes: &mut Vec<Write>) {
-        if self.pool.has_untold_release(self.window.issued()) && self.room() >= BLOCK {
-            self.issue(Vec::with_capacity(BLOCK), &[], writes);
+    /// Writes an empty batch if a segment was released since the last batch, which makes that segment a spare. Every
+    /// segment reserves a block for this, so that the log can recover from a full disk.
+    pub fn persist_release(&mut self, writes: &mut Vec<Write>) {
+        if self.pool.has_unrecorded_release(self.window.last_issued())
+            && self.segment_space() >= BLOCK
+        {
+            self.issue_batch(Vec::with_capacity(BLOCK), &[], writes);
         }
     }
 
-    /// Gives up segments that nobody needs, and makes usable again those that are known as such.
-    fn release(&mut self) {
-        let (issued, durable) = (self.window.issued(), self.window.durable());
-        while let Some(segment) = self.ledger.take_unneeded(issued, durable) {
+    /// Releases unneeded segments, and recycles those whose release is durable.
+    fn release_segments(&mut self) {
+        let (issued, durable) = (self.window.last_issued(), self.window.durable_upto());
+        while let Some(segment) = self.ledger.pop_free_segment(issued, durable) {
             self.pool.release(segment, issued.next());
         }
         self.pool.recycle(durable);
     }
 
-    fn position(&self) -> Position {
-        let room = self.head.map_or(0, |head| self.config.segment_bytes - head.offset);
-        Position { segment_bytes: self.config.segment_bytes, begun: self.next_order, room }
+    fn write_position(&self) -> WritePosition {
+        let free_bytes = self.head.map_or(0, |head| self.config.segment_bytes - head.offset);
+        WritePosition {
+            segment_bytes: self.config.segment_bytes,
+            segments_started: self.next_sequence,
+            free_bytes,
+        }
     }
 
     fn segment_length(&self) -> usize {
@@ -534,8 +541,8 @@ impl Log {
     }
 }
 
-/// The last block of a segment holds no records: see `Log::tell_release`.
-const RESERVE: usize = BLOCK;
+/// The bytes reserved at the end of each segment for the empty batch that `Log::persist_release` writes.
+const RESERVED_TAIL_BYTES: usize = BLOCK;
 
-/// Header, preamble, a batch, the reserve, and as much again.
+/// Twice the blocks needed for a header, a preamble, one batch and the reserved block.
 const SEGMENT_BLOCKS_MIN: u64 = 8;

@@ -1,53 +1,53 @@
 //! Bugs planted in the log, for the tests to find (`base::planted`).
 //!
-//! Not planted, since nothing comes of it: a batch's run left unchecked when it follows another. The run is in
-//! the header that the chain is made of, so that a batch of an earlier life hangs on another one anyway.
+//! Skipping the check of a batch's process run is not planted, because it has no effect: the chained header checksum
+//! covers the run, so a batch from an earlier run fails the chain check anyway.
 
 sunstar_base::planted_bugs! {
-    /// A batch counts as durable when its own write completes, be those before it what they may.
+    /// A batch counts as durable when its own write completes, even if earlier writes are in flight.
     AcksOutOfOrder,
-    /// A batch says that all issued before it were durable.
+    /// A batch header reports all earlier batches as durable, even those in flight.
     DurableUptoOfIssued,
-    /// No closing batch when the log falls idle: damage to the last one passes for a torn write.
+    /// An idle log writes no closing batch, so damage to its last batch looks like a torn write.
     NoClosingBatch,
-    /// The salt of a segment is that of every other: a recycled segment's old batches look like new ones.
+    /// All segments have the same salt, so a recycled segment's old batches look like new ones.
     SaltReused,
-    /// The next life of the process goes by the number of the last.
+    /// A restarted process reuses the previous run number.
     RunReused,
-    /// A segment that was given up is written over before a batch says so.
+    /// A released segment is overwritten before its release is durable.
     RecycledTooSoon,
-    /// A segment is given up before what freed it is durable.
+    /// A segment is released before the records that freed it are durable.
     GivenUpTooSoon,
-    /// One entry more than the snapshot covers is given up.
+    /// Trimming releases one entry more than the snapshot covers.
     TrimsTooFar,
     /// A new segment does not repeat the votes of the old ones.
     PreambleWithoutVotes,
-    /// A new segment does not repeat the restarts of groups.
+    /// A new segment does not repeat the groups' log resets.
     PreambleWithoutResets,
-    /// A new segment does not repeat the doubts.
+    /// A new segment does not repeat the records of possible data loss.
     PreambleWithoutDoubts,
-    /// Headers are believed whatever their checksum.
+    /// Batch header checksums are not verified.
     HeaderUnchecked,
-    /// Payloads are believed whatever their checksum.
+    /// Payload checksums are not verified.
     PayloadUnchecked,
-    /// Batches of other segments' lives are believed.
+    /// Salts are not verified, so stale batches in a recycled segment are accepted.
     SaltUnchecked,
-    /// A batch follows any that has the number before it.
+    /// A batch is accepted by its number alone, without checking its predecessor's checksum.
     ChainUnchecked,
-    /// Damage to what was durable is cut off like a torn write.
+    /// Damaged durable batches are truncated like a torn write.
     DamageCutOff,
     /// The end mark is ignored: a log whose last batches are gone passes for one that ended earlier.
     TailLossUnnoticed,
-    /// Entries behind a lost one count.
+    /// Recovery keeps the entries that follow a lost entry.
     HolesIgnored,
-    /// A reset drops nothing.
+    /// Replaying a log reset does not drop the group's entries.
     ResetForgotten,
-    /// Entries written again are not found.
+    /// Recovery ignores rewritten entries.
     CopiesForgotten,
-    /// An entry written again replaces what follows it, like one written first.
+    /// A rewritten entry truncates the entries after it, as a new entry does.
     CopyReplaces,
-    /// A snapshot's parts are believed whatever the footer says of them.
+    /// A snapshot's parts are not verified against its footer.
     FooterUnchecked,
-    /// A replica that left its group and comes back is sure of all that it has.
+    /// A replica that left its group and returns is not marked as having lost entries.
     LeavesWithoutDoubt,
 }

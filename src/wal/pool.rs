@@ -1,9 +1,8 @@
-//! Segment files that are not in use: ready, given up, or asked for.
+//! Segment files that are not in use: spare, released, or being created.
 //!
-//! A log that reaches the end of its segment before the next file is there stands still, and all
-//! its groups with it. How long a file takes to make depends on a disk that others use too, so it is
-//! measured, in the one unit that matters: by how far the log went on meanwhile. Files are asked
-//! for early enough that twice that much could still be written.
+//! A log that reaches the end of its segment before the next file exists stalls all its groups. How long a file takes
+//! to make depends on a disk that others use too, so it is measured, in the one unit that matters: the bytes that the
+//! log wrote meanwhile. Files are requested early enough that twice that much could still be written.
 //!
 //! ```text
 //!          room in the current segment     spares
@@ -12,53 +11,52 @@
 //!               │◀─ 1½ segments + 2 · what was written while the last file was made ─▶ asks for one
 //! ```
 //!
-//! A log that once grew, since no snapshot could be written, has many spares when it is cut at last. Of
-//! those, what nobody touched from one snapshot to the next goes back to the disk; and where a snapshot
-//! finds no room, as many as it takes, but for one: when it is durable, more are free than that.
+//! A log that grew because no snapshot could be written has many spares once it is trimmed. Spares that stay unused
+//! between two snapshots are deleted. If a snapshot lacks disk space, as many spares as needed are deleted, except for
+//! one: the finished snapshot frees more than it took.
 
 use std::collections::VecDeque;
 
 use super::planted::{PlantedBug, is_planted};
 use super::{BatchNumber, SegmentId};
 
-/// How far the log has come.
+/// The log's write position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
-    /// Bytes of a segment.
+pub(super) struct WritePosition {
     pub(super) segment_bytes: u64,
-    /// Segments begun over the log's life.
-    pub(super) begun: u64,
-    /// Bytes left in the last of them.
-    pub(super) room: u64,
+    /// The number of segments started over the log's lifetime.
+    pub(super) segments_started: u64,
+    /// The free bytes in the current segment.
+    pub(super) free_bytes: u64,
 }
 
-impl Position {
-    /// Bytes that the log went on since `earlier`.
-    fn since(self, earlier: Self) -> u64 {
-        (self.begun - earlier.begun) * self.segment_bytes + earlier.room - self.room
+impl WritePosition {
+    /// Returns how many bytes the log has advanced since `earlier`.
+    fn bytes_since(self, earlier: Self) -> u64 {
+        (self.segments_started - earlier.segments_started) * self.segment_bytes + earlier.free_bytes
+            - self.free_bytes
     }
 }
 
 /// Segment files that are not in use.
 #[derive(Debug, Default)]
-pub(super) struct Pool {
-    /// Ready to be written over; taken from the front.
+pub(super) struct SegmentPool {
+    /// Segments that are ready to be overwritten; taken from the front.
     spares: VecDeque<SegmentId>,
-    /// Given up, and the first batch that says so. Until that is durable a crash would send recovery
-    /// to such a segment, so it may not be written over.
+    /// Released segments, each with the first batch that records its release. Recovery would still read the segment
+    /// until that batch is durable, so it must not be overwritten yet.
     released: VecDeque<(SegmentId, BatchNumber)>,
-    /// The file being created, and how far the log was when it was asked for.
-    asked: Option<(SegmentId, Position)>,
-    /// Bytes that the log wrote while a file was made: the last one, or half of what it was for the
-    /// one before if that is more.
-    written_meanwhile: u64,
-    /// No file has this id or a higher one, but for `asked`.
+    /// The file being created, and the log's position when it was requested.
+    pending_creation: Option<(SegmentId, WritePosition)>,
+    /// The bytes that the log wrote while the last file was created, or half the previous value if that is more.
+    creation_lag_bytes: u64,
+    /// The id of the next file. Only the file being created has an id this high.
     next_id: u32,
-    /// The fewest spares there were since it was last looked: so many were not touched.
-    untouched: usize,
+    /// The minimum number of spares since the last `discard_idle_spare`, i.e. how many stayed unused.
+    idle_spares: usize,
 }
 
-impl Pool {
+impl SegmentPool {
     /// A pool of `spares`; new files get ids from `next_id` on.
     pub(super) fn new(spares: VecDeque<SegmentId>, next_id: u32) -> Self {
         Self { spares, next_id, ..Self::default() }
@@ -69,43 +67,42 @@ impl Pool {
         self.spares.len()
     }
 
-    /// How many segments are spares, or were given up and will be.
-    pub(super) fn unused(&self) -> usize {
+    /// Returns the number of spare segments plus released segments that will become spares.
+    pub(super) fn unused_count(&self) -> usize {
         self.spares.len() + self.released.len()
     }
 
     /// Takes a segment to write over, if one is ready.
     pub(super) fn take(&mut self) -> Option<SegmentId> {
         let taken = self.spares.pop_front();
-        self.untouched = self.untouched.min(self.spares.len());
+        self.idle_spares = self.idle_spares.min(self.spares.len());
         taken
     }
 
-    /// Gives a spare back to the disk, unless that would leave fewer than `kept`. Its file is to be
-    /// removed; whether it is there after a crash makes no difference.
-    pub(super) fn give_back(&mut self, kept: usize) -> Option<SegmentId> {
+    /// Returns a spare to delete, unless that would leave fewer than `kept`. The deletion need not be durable.
+    pub(super) fn discard_spare(&mut self, kept: usize) -> Option<SegmentId> {
         let given = if self.spares.len() > kept { self.spares.pop_back() } else { None };
-        self.untouched = self.untouched.min(self.spares.len());
+        self.idle_spares = self.idle_spares.min(self.spares.len());
         given
     }
 
-    /// Keeps a spare that was given back, but whose file is still there.
-    pub(super) fn keep(&mut self, segment: SegmentId) {
+    /// Restores a discarded spare whose file still exists.
+    pub(super) fn restore_spare(&mut self, segment: SegmentId) {
         self.spares.push_back(segment);
     }
 
-    /// Gives a spare back that nobody touched since this was last asked, if there are many of them.
-    pub(super) fn give_back_untouched(&mut self) -> Option<SegmentId> {
-        let untouched = std::mem::replace(&mut self.untouched, self.spares.len());
-        if untouched as u64 > SPARES_MAX { self.give_back(0) } else { None }
+    /// Returns a spare to delete, if more than `SPARES_MAX` have been unused since the last call.
+    pub(super) fn discard_idle_spare(&mut self) -> Option<SegmentId> {
+        let untouched = std::mem::replace(&mut self.idle_spares, self.spares.len());
+        if untouched as u64 > SPARES_MAX { self.discard_spare(0) } else { None }
     }
 
-    /// `segment` was given up; `told_by` is the first batch that says so.
+    /// Adds a released segment. `told_by` is the first batch that records the release.
     pub(super) fn release(&mut self, segment: SegmentId, told_by: BatchNumber) {
         self.released.push_back((segment, told_by));
     }
 
-    /// Everything up to `durable` is: what these batches gave up can be written over.
+    /// Turns the segments whose release is recorded in batches up to `durable` into spares.
     pub(super) fn recycle(&mut self, durable: BatchNumber) {
         let told = |by: BatchNumber| by <= durable || is_planted(PlantedBug::RecycledTooSoon);
         while let Some((segment, _)) = self.released.pop_front_if(|(_, by)| told(*by)) {
@@ -113,147 +110,151 @@ impl Pool {
         }
     }
 
-    /// Whether a segment was given up and no batch up to `issued` says so.
-    pub(super) fn has_untold_release(&self, issued: BatchNumber) -> bool {
+    /// Whether a segment's release is not yet recorded in any batch up to `issued`.
+    pub(super) fn has_unrecorded_release(&self, issued: BatchNumber) -> bool {
         self.released.back().is_some_and(|(_, told_by)| *told_by > issued)
     }
 
-    /// The file to create, if there is too little to be written over and none is on its way.
-    pub(super) fn want(&mut self, at: Position) -> Option<SegmentId> {
-        if self.asked.is_some() || !self.is_short(at) {
+    /// Returns the file to create, if space is running low and no file is being created.
+    pub(super) fn replenish(&mut self, at: WritePosition) -> Option<SegmentId> {
+        if self.pending_creation.is_some() || !self.is_running_low(at) {
             return None;
         }
         let segment = SegmentId(self.next_id);
-        self.asked = Some((segment, at));
+        self.pending_creation = Some((segment, at));
         Some(segment)
     }
 
-    /// Whether the log might come to its end before another file is made.
-    fn is_short(&self, at: Position) -> bool {
-        let spares = self.unused() as u64;
-        let ahead = at.room + spares * at.segment_bytes;
-        let wanted = at.segment_bytes + at.segment_bytes / 2 + 2 * self.written_meanwhile;
+    /// Whether the log might run out of space before another file is created.
+    fn is_running_low(&self, at: WritePosition) -> bool {
+        let spares = self.unused_count() as u64;
+        let ahead = at.free_bytes + spares * at.segment_bytes;
+        let wanted = at.segment_bytes + at.segment_bytes / 2 + 2 * self.creation_lag_bytes;
         self.spares.is_empty() || (spares < SPARES_MAX && ahead < wanted)
     }
 
     /// The file being created.
-    pub(super) fn asked(&self) -> Option<SegmentId> {
-        self.asked.map(|(segment, _)| segment)
+    pub(super) fn requested_segment(&self) -> Option<SegmentId> {
+        self.pending_creation.map(|(segment, _)| segment)
     }
 
-    /// The file asked for is there.
-    pub(super) fn ready(&mut self, segment: SegmentId, at: Position) {
-        let since = self.take_asked(segment);
-        self.written_meanwhile = at.since(since).max(self.written_meanwhile / 2);
+    /// Adds the requested file, now created, to the spares.
+    pub(super) fn segment_ready(&mut self, segment: SegmentId, at: WritePosition) {
+        let since = self.take_request(segment);
+        self.creation_lag_bytes = at.bytes_since(since).max(self.creation_lag_bytes / 2);
         self.next_id += 1;
         self.spares.push_back(segment);
     }
 
-    /// The file asked for could not be made; it will be asked for again.
-    pub(super) fn failed(&mut self, segment: SegmentId) {
-        self.take_asked(segment);
+    /// Records that the requested file could not be created, so that it is requested again.
+    pub(super) fn segment_failed(&mut self, segment: SegmentId) {
+        self.take_request(segment);
     }
 
-    fn take_asked(&mut self, segment: SegmentId) -> Position {
-        let asked = self.asked.take().filter(|&(asked, _)| asked == segment);
+    fn take_request(&mut self, segment: SegmentId) -> WritePosition {
+        let asked = self.pending_creation.take().filter(|&(asked, _)| asked == segment);
         let (_, since) = asked.unwrap_or_else(|| panic!("{segment} was not asked for"));
         since
     }
 }
 
-/// Files in waiting at most, unless segments given up make them more.
+/// The number of spares at which no more files are created. Released segments may exceed it.
 pub(super) const SPARES_MAX: u64 = 3;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const SEGMENT: u64 = 64;
+    const SEGMENT_BYTES: u64 = 64;
 
-    fn at(begun: u64, room: u64) -> Position {
-        Position { segment_bytes: SEGMENT, begun, room }
+    fn position(segments_started: u64, free_bytes: u64) -> WritePosition {
+        WritePosition { segment_bytes: SEGMENT_BYTES, segments_started, free_bytes }
     }
 
     #[test]
-    fn the_next_segment_is_wanted_when_one_is_begun_and_another_when_it_is_half_full() {
-        let mut pool = Pool::new(VecDeque::new(), 5);
-        assert_eq!(pool.want(at(1, SEGMENT)), Some(SegmentId(5)));
-        assert_eq!(pool.want(at(1, 1)), None, "one is on its way");
-        pool.ready(SegmentId(5), at(1, SEGMENT));
-        assert_eq!(pool.want(at(1, SEGMENT / 2)), None);
-        assert_eq!(pool.want(at(1, SEGMENT / 2 - 1)), Some(SegmentId(6)));
-        pool.ready(SegmentId(6), at(1, SEGMENT / 2 - 1));
-        assert_eq!(pool.want(at(1, 0)), None, "two are enough");
+    fn requests_a_file_at_segment_start_and_at_half_full() {
+        let mut pool = SegmentPool::new(VecDeque::new(), 5);
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES)), Some(SegmentId(5)));
+        assert_eq!(pool.replenish(position(1, 1)), None, "one is on its way");
+        pool.segment_ready(SegmentId(5), position(1, SEGMENT_BYTES));
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2)), None);
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2 - 1)), Some(SegmentId(6)));
+        pool.segment_ready(SegmentId(6), position(1, SEGMENT_BYTES / 2 - 1));
+        assert_eq!(pool.replenish(position(1, 0)), None, "two are enough");
     }
 
     #[test]
-    fn the_slower_files_are_made_the_earlier_they_are_wanted() {
-        let mut pool = Pool::new(VecDeque::new(), 0);
-        assert_eq!(pool.want(at(1, SEGMENT)), Some(SegmentId(0)));
-        // Half a segment was written meanwhile: two and a half are wanted ahead.
-        pool.ready(SegmentId(0), at(1, SEGMENT / 2));
-        assert_eq!(pool.want(at(1, SEGMENT / 2)), Some(SegmentId(1)));
-        pool.ready(SegmentId(1), at(1, SEGMENT / 2));
-        // The next one took no time; half of what was seen before is remembered.
-        assert_eq!(pool.want(at(1, SEGMENT / 2)), None);
-        assert_eq!(pool.want(at(1, 0)), None);
+    fn slow_file_creation_causes_earlier_requests() {
+        let mut pool = SegmentPool::new(VecDeque::new(), 0);
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
+        // Half a segment was written during the creation, so the pool now aims for 2.5 segments of space.
+        pool.segment_ready(SegmentId(0), position(1, SEGMENT_BYTES / 2));
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
+        pool.segment_ready(SegmentId(1), position(1, SEGMENT_BYTES / 2));
+        // The second file was created instantly, so the lag estimate is halved.
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES / 2)), None);
+        assert_eq!(pool.replenish(position(1, 0)), None);
         assert_eq!(pool.take(), Some(SegmentId(0)));
-        assert_eq!(pool.want(at(2, SEGMENT)), None);
-        assert_eq!(pool.want(at(2, SEGMENT - 1)), Some(SegmentId(2)));
+        assert_eq!(pool.replenish(position(2, SEGMENT_BYTES)), None);
+        assert_eq!(pool.replenish(position(2, SEGMENT_BYTES - 1)), Some(SegmentId(2)));
     }
 
     #[test]
-    fn there_are_never_many_files_in_waiting() {
-        let mut pool = Pool::new(VecDeque::new(), 0);
-        assert_eq!(pool.want(at(1, SEGMENT)), Some(SegmentId(0)));
-        pool.ready(SegmentId(0), at(90, 0));
+    fn the_number_of_spares_is_bounded() {
+        let mut pool = SegmentPool::new(VecDeque::new(), 0);
+        assert_eq!(pool.replenish(position(1, SEGMENT_BYTES)), Some(SegmentId(0)));
+        pool.segment_ready(SegmentId(0), position(90, 0));
         for file in 1..3 {
-            assert_eq!(pool.want(at(90, 0)), Some(SegmentId(file)));
-            pool.ready(SegmentId(file), at(90, 0));
+            assert_eq!(pool.replenish(position(90, 0)), Some(SegmentId(file)));
+            pool.segment_ready(SegmentId(file), position(90, 0));
         }
-        assert_eq!(pool.want(at(90, 0)), None);
+        assert_eq!(pool.replenish(position(90, 0)), None);
     }
 
     #[test]
-    fn a_segment_given_up_counts_beside_a_spare_but_not_alone() {
-        let mut pool = Pool::new([SegmentId(3)].into(), 9);
+    fn released_segments_count_only_if_a_spare_exists() {
+        let mut pool = SegmentPool::new([SegmentId(3)].into(), 9);
         pool.release(SegmentId(1), BatchNumber(7));
-        assert_eq!(pool.want(at(4, 0)), None);
+        assert_eq!(pool.replenish(position(4, 0)), None);
         assert_eq!(pool.take(), Some(SegmentId(3)));
         assert!(pool.spares() == 0);
-        assert_eq!(pool.want(at(5, SEGMENT)), Some(SegmentId(9)), "until it is known to be free");
+        assert_eq!(
+            pool.replenish(position(5, SEGMENT_BYTES)),
+            Some(SegmentId(9)),
+            "until it is known to be free"
+        );
         pool.recycle(BatchNumber(7));
         assert_eq!(pool.take(), Some(SegmentId(1)));
     }
 
     #[test]
-    fn what_nobody_touches_goes_back_one_at_a_time() {
-        let mut pool = Pool::new((0..6).map(SegmentId).collect(), 6);
-        assert_eq!(pool.give_back_untouched(), None, "nothing is known yet");
+    fn idle_spares_are_discarded_one_at_a_time() {
+        let mut pool = SegmentPool::new((0..6).map(SegmentId).collect(), 6);
+        assert_eq!(pool.discard_idle_spare(), None, "nothing is known yet");
         assert_eq!(pool.take(), Some(SegmentId(0)));
-        assert_eq!(pool.give_back_untouched(), Some(SegmentId(5)), "five were not touched");
+        assert_eq!(pool.discard_idle_spare(), Some(SegmentId(5)), "five were not touched");
         pool.release(SegmentId(0), BatchNumber(1));
         pool.recycle(BatchNumber(1));
-        assert_eq!(pool.give_back_untouched(), Some(SegmentId(0)), "the one given up last");
+        assert_eq!(pool.discard_idle_spare(), Some(SegmentId(0)), "the one given up last");
         assert_eq!(pool.take(), Some(SegmentId(1)));
-        assert_eq!((pool.give_back_untouched(), pool.spares()), (None, 3), "three were not");
+        assert_eq!((pool.discard_idle_spare(), pool.spares()), (None, 3), "three were not");
     }
 
     #[test]
-    fn where_room_is_scarce_all_but_one_go_back() {
-        let mut pool = Pool::new((0..3).map(SegmentId).collect(), 3);
-        assert_eq!(pool.give_back(1), Some(SegmentId(2)));
-        assert_eq!(pool.give_back(1), Some(SegmentId(1)));
-        assert_eq!(pool.give_back(1), None, "or the log could not go on");
+    fn low_disk_space_discards_all_spares_but_one() {
+        let mut pool = SegmentPool::new((0..3).map(SegmentId).collect(), 3);
+        assert_eq!(pool.discard_spare(1), Some(SegmentId(2)));
+        assert_eq!(pool.discard_spare(1), Some(SegmentId(1)));
+        assert_eq!(pool.discard_spare(1), None, "or the log could not go on");
         assert_eq!(pool.take(), Some(SegmentId(0)));
     }
 
     #[test]
     fn a_file_that_could_not_be_made_is_asked_for_again() {
-        let mut pool = Pool::new(VecDeque::new(), 0);
-        assert_eq!(pool.want(at(0, 0)), Some(SegmentId(0)));
-        pool.failed(SegmentId(0));
-        assert_eq!(pool.asked(), None);
-        assert_eq!(pool.want(at(0, 0)), Some(SegmentId(0)));
+        let mut pool = SegmentPool::new(VecDeque::new(), 0);
+        assert_eq!(pool.replenish(position(0, 0)), Some(SegmentId(0)));
+        pool.segment_failed(SegmentId(0));
+        assert_eq!(pool.requested_segment(), None);
+        assert_eq!(pool.replenish(position(0, 0)), Some(SegmentId(0)));
     }
 }

@@ -1,71 +1,70 @@
-//! What a log keeps of a group: entries, hard states, restarts.
+//! The per-group records of a log: entries, hard states and resets.
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::damage::Loss;
+use super::damage::LossId;
 use super::field::{put, u32_at, u64_at};
 use super::planted::{PlantedBug, is_planted};
 
 /// One entry of a group's Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntryRecord {
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: Term,
-    /// Its position in the group's log.
+    /// The entry's position in the group's log.
     pub index: Index,
     /// The leader's time stamp.
     pub timestamp: WallTime,
-    /// What it is for; opaque here.
+    /// The entry's kind. Opaque to the log.
     pub kind: u8,
-    /// Its bytes; opaque here.
+    /// The entry's data. Opaque to the log.
     pub payload: Bytes,
 }
 
 impl EntryRecord {
-    /// Whether programs of the cluster's first version must not read on behind it.
-    fn is_of_later_version(&self) -> bool {
-        self.kind > FIRST_ENTRY_KINDS_END
+    /// Whether the entry's kind is unknown to programs of the first cluster version, which must not read past it.
+    fn has_extended_kind(&self) -> bool {
+        self.kind > LEGACY_ENTRY_KIND_MAX
     }
 }
 
-/// What a replica must not forget beside its entries. Source: Raft, figure 2, "Persistent state".
+/// A replica's persistent term and vote. Source: Raft, figure 2, "Persistent state".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardStateRecord {
     /// The latest term seen.
     pub term: Term,
-    /// Who got this replica's vote in it.
+    /// The candidate that this replica voted for in `term`.
     pub vote: Option<NodeId>,
 }
 
 /// The last entry that an installed snapshot covers: the group's log restarts after it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMark {
-    /// The entry's position.
+    /// The log index of the snapshot's last entry.
     pub index: Index,
-    /// The entry's term.
+    /// The term of the snapshot's last entry.
     pub term: Term,
 }
 
-/// What a group's replica may have forgotten, noted until its peers have made up for it.
+/// Records that a replica may have lost data. Stays in effect until its peers have repaired it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DoubtRecord {
-    /// Of what: [`Self::ENTRIES`], [`Self::VOTES`] or [`Self::EVERYTHING`].
+pub struct LossRecord {
+    /// The kind of data that may be lost: [`Self::ENTRIES`], [`Self::VOTES`] or [`Self::LOST_ALL`].
     pub kind: u8,
-    /// The group's log goes on after this entry: what was read behind it is dropped. The highest
-    /// there is: nothing is.
+    /// The index after which the group's log resumes. Later entries are dropped; `u64::MAX` drops none.
     pub resume_after: Index,
 }
 
-impl DoubtRecord {
-    /// Entries it acknowledged.
+impl LossRecord {
+    /// The replica may have lost entries that it acknowledged.
     pub const ENTRIES: u8 = 1;
-    /// Votes it gave, and perhaps entries.
+    /// The replica may have lost votes, and perhaps entries.
     pub const VOTES: u8 = 2;
-    /// All of it, if there was anything: the disk was blank.
-    pub const EVERYTHING: u8 = 3;
+    /// The disk was blank, so any earlier state of the replica is lost.
+    pub const LOST_ALL: u8 = 3;
 
-    /// What a group is in doubt about that left, `before` being what it was in doubt about then.
-    pub fn of_retired(before: Option<Self>) -> Option<Self> {
+    /// Returns the data-loss record for a group that left this node: `before` if set, otherwise lost entries.
+    pub fn for_retired_group(before: Option<Self>) -> Option<Self> {
         let entries = Self { kind: Self::ENTRIES, resume_after: Index(u64::MAX) };
         before.or(Some(entries).filter(|_| !is_planted(PlantedBug::LeavesWithoutDoubt)))
     }
@@ -78,29 +77,26 @@ pub(super) struct GroupRecord {
     pub(super) record: Record,
 }
 
-/// What a record says.
+/// The contents of a log record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Record {
-    /// An entry; one at or below an earlier index replaces everything from there on.
+    /// A Raft entry. If its index is already in the log, it replaces that entry and all later ones.
     Entry(EntryRecord),
-    /// An entry that is in the log already, written again so that the segment it lies in can be given
-    /// up: replaces nothing, and changes nothing of what the log says.
-    Copy(EntryRecord),
-    /// The hard state from here on.
+    /// An existing entry, rewritten so that its old segment can be released. Does not change the log's contents.
+    EntryCopy(EntryRecord),
+    /// The group's new term and vote.
     HardState(HardStateRecord),
-    /// All earlier entries are gone; the log restarts after the mark.
+    /// Drops all of the group's entries. Its log restarts after the given snapshot position.
     Reset(SnapshotMark),
-    /// A reset that happened before this segment, repeated in its preamble; entries stay. Where that
-    /// reset is lost, this one does what it did.
-    Standing(SnapshotMark),
-    /// The group is not held here any more: all earlier entries are gone, the hard state stays. Ends
-    /// with the next reset, but for the doubt: what it had acknowledged is forgotten.
+    /// An earlier reset, repeated in a segment's preamble. Drops entries only if the original reset record is lost.
+    RepeatedReset(SnapshotMark),
+    /// The group has left this node: its entries are dropped and its hard state stays. The next reset readmits the
+    /// group, still marked as having lost acknowledged entries.
     Retired,
-    /// The group's replica may have forgotten something; and one loss that was known when it was written:
-    /// damage done since is not.
-    Doubt(DoubtRecord, Loss),
-    /// It has forgotten nothing any more that matters.
-    Certain,
+    /// The replica may have lost data. Names one loss known at the time of writing, to distinguish later damage.
+    DataLoss(LossRecord, LossId),
+    /// The replica has recovered from possible data loss.
+    LossRepaired,
 }
 
 impl GroupRecord {
@@ -109,49 +105,49 @@ impl GroupRecord {
         DESCRIPTOR_BYTES + self.payload().len()
     }
 
-    /// Whether it is an entry written again.
+    /// Whether the record is a rewritten entry.
     pub(super) fn is_copy(&self) -> bool {
-        matches!(self.record, Record::Copy(_))
+        matches!(self.record, Record::EntryCopy(_))
     }
 
     /// The record's bytes in the payload section.
     pub(super) fn payload(&self) -> &[u8] {
         match &self.record {
-            Record::Entry(entry) | Record::Copy(entry) => &entry.payload,
+            Record::Entry(entry) | Record::EntryCopy(entry) => &entry.payload,
             _ => &[],
         }
     }
 
-    /// The record's line in the descriptor table.
+    /// Encodes the record's row in the descriptor table.
     pub(super) fn descriptor(&self) -> [u8; DESCRIPTOR_BYTES] {
         let (kind, term, index) = match &self.record {
-            Record::Entry(entry) if entry.is_of_later_version() => {
-                (KIND_LATER_ENTRY, entry.term, entry.index.0)
+            Record::Entry(entry) if entry.has_extended_kind() => {
+                (KIND_EXTENDED_ENTRY, entry.term, entry.index.0)
             }
-            Record::Copy(entry) if entry.is_of_later_version() => {
-                (KIND_LATER_COPY, entry.term, entry.index.0)
+            Record::EntryCopy(entry) if entry.has_extended_kind() => {
+                (KIND_EXTENDED_COPY, entry.term, entry.index.0)
             }
             Record::Entry(entry) => (KIND_ENTRY, entry.term, entry.index.0),
-            Record::Copy(entry) => (KIND_COPY, entry.term, entry.index.0),
+            Record::EntryCopy(entry) => (KIND_COPY, entry.term, entry.index.0),
             Record::HardState(state) => {
                 (KIND_HARD_STATE, state.term, state.vote.map_or(0, |vote| vote.0))
             }
             Record::Reset(mark) => (KIND_RESET, mark.term, mark.index.0),
-            Record::Standing(mark) => (KIND_STANDING, mark.term, mark.index.0),
+            Record::RepeatedReset(mark) => (KIND_REPEATED_RESET, mark.term, mark.index.0),
             Record::Retired => (KIND_RETIRED, Term(0), 0),
-            Record::Doubt(doubt, _) => (KIND_DOUBT, Term(0), doubt.resume_after.0),
-            Record::Certain => (KIND_CERTAIN, Term(0), 0),
+            Record::DataLoss(doubt, _) => (KIND_DATA_LOSS, Term(0), doubt.resume_after.0),
+            Record::LossRepaired => (KIND_LOSS_REPAIRED, Term(0), 0),
         };
         let mut bytes = [0; DESCRIPTOR_BYTES];
         put(&mut bytes, AT_GROUP, &self.group.0.to_le_bytes());
         bytes[AT_KIND] = kind;
         put(&mut bytes, AT_TERM, &term.0.to_le_bytes());
         put(&mut bytes, AT_INDEX, &index.to_le_bytes());
-        if let Record::Doubt(doubt, loss) = &self.record {
+        if let Record::DataLoss(doubt, loss) = &self.record {
             bytes[AT_ENTRY_KIND] = doubt.kind;
             put(&mut bytes, AT_TIMESTAMP, &loss.0.to_le_bytes());
         }
-        if let Record::Entry(entry) | Record::Copy(entry) = &self.record {
+        if let Record::Entry(entry) | Record::EntryCopy(entry) = &self.record {
             let length = u32::try_from(entry.payload.len()).expect("an entry fits a segment");
             bytes[AT_ENTRY_KIND] = entry.kind;
             put(&mut bytes, AT_TIMESTAMP, &entry.timestamp.0.to_le_bytes());
@@ -163,54 +159,53 @@ impl GroupRecord {
     }
 }
 
-/// A line of the descriptor table, as read.
+/// An encoded row of a batch's descriptor table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Descriptor<'a>(pub(super) &'a [u8]);
 
 impl Descriptor<'_> {
-    /// The group.
     pub(super) fn group(self) -> GroupId {
         GroupId(u32_at(self.0, AT_GROUP))
     }
 
-    /// The entry's index, if it is an entry, be it written again.
+    /// Returns the log index, if the record is an entry or a copy of one.
     pub(super) fn entry_index(self) -> Option<Index> {
-        let entries = [KIND_ENTRY, KIND_COPY, KIND_LATER_ENTRY, KIND_LATER_COPY];
+        let entries = [KIND_ENTRY, KIND_COPY, KIND_EXTENDED_ENTRY, KIND_EXTENDED_COPY];
         entries.contains(&self.0[AT_KIND]).then(|| self.index())
     }
 
-    /// Whether it is an entry written again.
+    /// Whether the record is a rewritten entry.
     pub(super) fn is_copy(self) -> bool {
-        matches!(self.0[AT_KIND], KIND_COPY | KIND_LATER_COPY)
+        matches!(self.0[AT_KIND], KIND_COPY | KIND_EXTENDED_COPY)
     }
 
-    /// Whether it says that something may be forgotten.
-    pub(super) fn is_doubt(self) -> bool {
-        self.0[AT_KIND] == KIND_DOUBT
+    /// Whether the record marks possible data loss.
+    pub(super) fn is_data_loss(self) -> bool {
+        self.0[AT_KIND] == KIND_DATA_LOSS
     }
 
-    /// Bytes in the payload section.
+    /// Returns the size of the record's payload, in bytes.
     pub(super) fn payload_length(self) -> usize {
         u32_at(self.0, AT_LENGTH) as usize
     }
 
-    /// The record, or nothing if its kind is unknown.
+    /// Decodes the record. Returns `None` if its kind is unknown.
     pub(super) fn record(self, payload: &[u8]) -> Option<GroupRecord> {
         let record = match self.0[AT_KIND] {
-            KIND_ENTRY | KIND_LATER_ENTRY => Record::Entry(self.entry(payload)),
-            KIND_COPY | KIND_LATER_COPY => Record::Copy(self.entry(payload)),
+            KIND_ENTRY | KIND_EXTENDED_ENTRY => Record::Entry(self.entry(payload)),
+            KIND_COPY | KIND_EXTENDED_COPY => Record::EntryCopy(self.entry(payload)),
             KIND_HARD_STATE => Record::HardState(HardStateRecord {
                 term: self.term(),
                 vote: (self.index().0 != 0).then(|| NodeId(self.index().0)),
             }),
-            KIND_RESET => Record::Reset(self.mark()),
-            KIND_STANDING => Record::Standing(self.mark()),
+            KIND_RESET => Record::Reset(self.snapshot_mark()),
+            KIND_REPEATED_RESET => Record::RepeatedReset(self.snapshot_mark()),
             KIND_RETIRED => Record::Retired,
-            KIND_DOUBT => {
-                let doubt = DoubtRecord { kind: self.0[AT_ENTRY_KIND], resume_after: self.index() };
-                Record::Doubt(doubt, Loss(u64_at(self.0, AT_TIMESTAMP)))
+            KIND_DATA_LOSS => {
+                let doubt = LossRecord { kind: self.0[AT_ENTRY_KIND], resume_after: self.index() };
+                Record::DataLoss(doubt, LossId(u64_at(self.0, AT_TIMESTAMP)))
             }
-            KIND_CERTAIN => Record::Certain,
+            KIND_LOSS_REPAIRED => Record::LossRepaired,
             _ => return None,
         };
         Some(GroupRecord { group: self.group(), record })
@@ -226,22 +221,22 @@ impl Descriptor<'_> {
         }
     }
 
-    /// What it is, for people.
+    /// Returns a human-readable name for the record's kind.
     pub(super) fn kind_name(self) -> &'static str {
         match self.0[AT_KIND] {
-            KIND_ENTRY | KIND_LATER_ENTRY => "entry",
-            KIND_COPY | KIND_LATER_COPY => "copy",
+            KIND_ENTRY | KIND_EXTENDED_ENTRY => "entry",
+            KIND_COPY | KIND_EXTENDED_COPY => "copy",
             KIND_HARD_STATE => "hard state",
             KIND_RESET => "reset",
-            KIND_STANDING => "standing reset",
+            KIND_REPEATED_RESET => "standing reset",
             KIND_RETIRED => "retired",
-            KIND_DOUBT => "doubt",
-            KIND_CERTAIN => "certain",
+            KIND_DATA_LOSS => "doubt",
+            KIND_LOSS_REPAIRED => "certain",
             _ => "unknown",
         }
     }
 
-    /// What an entry is for; of a doubt, what may be forgotten.
+    /// Returns the `kind` field of an `EntryRecord` or a `LossRecord`.
     pub(super) fn entry_kind(self) -> u8 {
         self.0[AT_ENTRY_KIND]
     }
@@ -251,22 +246,21 @@ impl Descriptor<'_> {
         WallTime(u64_at(self.0, AT_TIMESTAMP))
     }
 
-    fn mark(self) -> SnapshotMark {
+    fn snapshot_mark(self) -> SnapshotMark {
         SnapshotMark { index: self.index(), term: self.term() }
     }
 
-    /// The term.
     pub(super) fn term(self) -> Term {
         Term(u64_at(self.0, AT_TERM))
     }
 
-    /// The index, or what stands in its place.
+    /// Returns the index field, which holds the vote in a hard state record.
     pub(super) fn index(self) -> Index {
         Index(u64_at(self.0, AT_INDEX))
     }
 }
 
-/// Bytes of a line of the descriptor table.
+/// The size of one row of the descriptor table.
 pub(super) const DESCRIPTOR_BYTES: usize = 40;
 
 const AT_GROUP: usize = 0;
@@ -281,14 +275,14 @@ const _: () = assert!(AT_LENGTH + size_of::<u32>() <= DESCRIPTOR_BYTES);
 const KIND_ENTRY: u8 = 1;
 const KIND_HARD_STATE: u8 = 2;
 const KIND_RESET: u8 = 3;
-const KIND_STANDING: u8 = 4;
+const KIND_REPEATED_RESET: u8 = 4;
 const KIND_RETIRED: u8 = 5;
 const KIND_COPY: u8 = 6;
-const KIND_DOUBT: u8 = 7;
-const KIND_CERTAIN: u8 = 8;
-const KIND_LATER_ENTRY: u8 = 9;
-const KIND_LATER_COPY: u8 = 10;
+const KIND_DATA_LOSS: u8 = 7;
+const KIND_LOSS_REPAIRED: u8 = 8;
+const KIND_EXTENDED_ENTRY: u8 = 9;
+const KIND_EXTENDED_COPY: u8 = 10;
 
-/// The highest kind of entry that programs of the cluster's first version know. They would cut the log off at
-/// an entry of a later kind, so such an entry lies in a record that they refuse by name.
-const FIRST_ENTRY_KINDS_END: u8 = 2;
+/// The highest entry kind that programs of the first cluster version know. They would truncate the log at a higher
+/// kind, so such entries use a record kind that those programs reject explicitly.
+const LEGACY_ENTRY_KIND_MAX: u8 = 2;

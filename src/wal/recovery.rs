@@ -1,4 +1,4 @@
-//! The reading side of a core's log: what is there after a restart, and whether it is all.
+//! Reads a core's log after a restart, and detects lost data.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,133 +6,127 @@ use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
-use super::damage::{Damage, Loss};
-use super::ledger::Ledger;
-use super::log::Head;
+use super::damage::{Damage, LossId};
+use super::ledger::SegmentIndex;
+use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
 use super::segment::SegmentHeader;
-use super::strand::{Bounds, Strand};
+use super::strand::{BatchChain, Bounds};
 use super::{
-    Abridgement, BLOCK, BatchNumber, DoubtRecord, EndMark, EntryRecord, HardStateRecord, LogConfig,
-    LogError, SegmentId, SnapshotMark,
+    BLOCK, BatchNumber, EndMark, EntryRecord, HardStateRecord, LogConfig, LogError, LossRecord,
+    PayloadBudget, SegmentId, SnapshotMark,
 };
 
 /// Reads a core's log after a restart.
 ///
-/// 1. [`Self::inspect_head`] with the first block of every segment file;
-/// 2. [`Self::feed`] with each whole file, in ascending order of the number that gave; those for which
-///    it gave none at any time;
-/// 3. if [`Self::second_reading`] gives another recovery, the same again with that one;
+/// 1. [`Self::inspect_header`] with the first block of every segment file;
+/// 2. [`Self::feed_segment`] with each whole file, sorted by the number that step 1 returned (blank files at any time);
+/// 3. if [`Self::salvage_pass`] returns another recovery, steps 1 and 2 again with that one;
 /// 4. [`Self::finish`].
 ///
-/// The caller sees to it that files are of full length (one whose creation was cut short is removed
-/// first), and syncs each file it has read before anything is done on the strength of its contents:
-/// the last batches may have been read from a disk's cache.
+/// The caller ensures that files are of full length (one whose creation was cut short is removed first), and syncs each
+/// file it has read before acting on its contents: the last batches may have been read from a disk's cache.
 #[derive(Debug)]
 pub struct Recovery {
     config: LogConfig,
-    abridgement: Abridgement,
-    /// Files without a header.
-    blank: Vec<SegmentId>,
-    /// Files with one.
+    payload_budget: PayloadBudget,
+    blank_segments: Vec<SegmentId>,
+    /// The header of each file that has one.
     headers: VecMap<SegmentId, SegmentHeader>,
-    /// Files fed, by ascending order.
-    fed: Vec<SegmentId>,
-    /// Rows of batches found so far.
-    strands: Vec<Strand>,
-    /// What the batches found so far say, whatever row they belong to. Each of them told the truth when
-    /// it was made, and none of it has become untrue since.
-    told: Told,
-    /// Bytes of batches found in each fed segment after the end of its row.
-    loose: VecMap<SegmentId, u64>,
-    /// At the second reading: W and S, as the first one found them. All there is is one row then.
-    damaged: Option<Told>,
+    /// The segments passed to `feed_segment`, in log order.
+    replayed: Vec<SegmentId>,
+    /// The chains of checksum-linked batches found so far.
+    chains: Vec<BatchChain>,
+    /// The highest watermarks in any batch found so far. Even a stale batch's values remain valid lower bounds.
+    watermarks: Watermarks,
+    /// For each segment, the bytes of batches found after the end of its batch chain.
+    orphan_bytes: VecMap<SegmentId, u64>,
+    /// In the salvage pass, the watermarks that the first pass found. The salvage pass builds a single chain.
+    salvage_watermarks: Option<Watermarks>,
 }
 
-/// What batches say of the log.
+/// The highest values found in the log's batch headers.
 #[derive(Clone, Copy, Debug, Default)]
-struct Told {
-    /// W: everything up to here was durable.
+struct Watermarks {
+    /// The highest batch known to have been durable.
     durable_upto: BatchNumber,
-    /// The first batch of the oldest segment that is wanted.
-    start: BatchNumber,
-    /// The last life of the process.
-    run: u32,
+    /// The first batch of the oldest segment still needed.
+    log_start: BatchNumber,
+    /// The number of the latest process run.
+    run_number: u32,
 }
 
-/// What a core's log was found to hold.
+/// The result of recovering a core's log.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// What it holds of each group.
+    /// The recovered state of each group.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// What [`super::Log::resume`] needs.
+    /// The state to pass to [`super::Log::resume`].
     pub state: LogState,
-    /// Batches replayed.
-    pub batches: u64,
-    /// Bytes of them.
+    /// The number of batches replayed.
+    pub batch_count: u64,
+    /// The total size of the replayed batches.
     pub bytes: u64,
     /// Bytes of batches after the end of the log: never acknowledged, and ignored.
     pub torn_bytes: u64,
-    /// What of it is lost.
+    /// The damaged parts of the log.
     pub damage: Vec<Damage>,
-    /// Whether groups of which the log says nothing may have lost something, too.
-    pub lost_any: bool,
+    /// Whether groups without any record in the log may also have lost data.
+    pub has_unknown_loss: bool,
 }
 
-/// What a log was found to hold of one group.
+/// The recovered state of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredGroup {
     /// The last hard state.
     pub hard_state: Option<HardStateRecord>,
-    /// The last restart, if there was one: a snapshot that covers this much must exist.
-    pub reset: Option<SnapshotMark>,
-    /// What its replica may have forgotten, as the log says.
-    pub doubt: Option<DoubtRecord>,
-    /// Entries are lost: those here are what came before.
+    /// The last log reset, if any. A snapshot that covers this position must exist.
+    pub last_reset: Option<SnapshotMark>,
+    /// The logged record of possible data loss, if one is in effect.
+    pub data_loss: Option<LossRecord>,
+    /// Whether entries were lost. If so, `entries` holds those before the loss.
     pub entries_lost: bool,
-    /// Hard states are lost, after the one here.
+    /// Whether hard states newer than `hard_state` may be lost.
     pub votes_lost: bool,
-    /// The group left this node: snapshots of it that are still here count no more.
+    /// Whether the group has left this node, which makes its remaining snapshots obsolete.
     pub retired: bool,
-    /// What is in force of the entries, consecutive by index. Those at the front may be covered by a
-    /// snapshot.
+    /// The group's current entries, with consecutive indices. A snapshot may cover the first ones.
     pub entries: Vec<EntryRecord>,
 }
 
-/// Where a log goes on. The default is a log without segments.
+/// The state from which a recovered log resumes. The default is a log without segments.
 #[derive(Debug, Default)]
 pub struct LogState {
-    pub(super) ledger: Ledger,
-    pub(super) head: Option<Head>,
-    /// The last batch.
-    pub(super) end: BatchNumber,
-    /// Its header's checksum.
-    pub(super) chain: u32,
-    /// W: up to here damage is known as such.
-    pub(super) told: BatchNumber,
+    pub(super) ledger: SegmentIndex,
+    pub(super) head: Option<WriteHead>,
+    pub(super) last_batch: BatchNumber,
+    /// The header checksum of the last batch.
+    pub(super) last_crc: u32,
+    /// The highest batch recorded on disk as durable. Damage up to this batch is detectable.
+    pub(super) logged_durable_upto: BatchNumber,
     /// The last batch with records.
-    pub(super) last_filled: BatchNumber,
-    /// The highest run found.
-    pub(super) run: u32,
-    /// One more than the highest order found.
-    pub(super) next_order: u64,
+    pub(super) last_data_batch: BatchNumber,
+    /// The highest process run number found on disk.
+    pub(super) run_number: u32,
+    /// One more than the highest segment sequence number found.
+    pub(super) next_sequence: u64,
     /// One more than the highest segment id found.
     pub(super) next_id: u32,
-    /// What of it is lost.
-    pub(super) losses: Vec<Loss>,
+    /// The fingerprints of the damage found.
+    pub(super) known_losses: Vec<LossId>,
     /// Segments that can be written over.
     pub(super) spares: VecDeque<SegmentId>,
-    /// Segments given up, as a batch says that may itself be no part of the log: they can be written
-    /// over once a batch that is says so.
-    pub(super) released: Vec<SegmentId>,
+    /// Segments whose release may be recorded only in a batch outside the log. They can be overwritten once a new batch
+    /// records the release.
+    pub(super) released_segments: Vec<SegmentId>,
 }
 
 impl LogState {
-    /// A log that has no segment gets its first one: blank, whole, and made since the directory was read.
+    /// Gives an empty log its first segment: a blank, full-size file created after the directory was read.
     ///
     /// # Panics
-    /// If there is one.
-    pub fn begin_with(&mut self, segment: SegmentId) {
+    /// If the log already has a segment.
+    pub fn add_first_segment(&mut self, segment: SegmentId) {
         assert!(self.next_id == 0 && self.spares.is_empty(), "{segment} beside {self:?}");
         self.next_id = segment.0 + 1;
         self.spares.push_back(segment);
@@ -141,199 +135,211 @@ impl LogState {
 
 impl Recovered {
     /// The last batch of the log; 0 if there is none.
-    pub fn end(&self) -> BatchNumber {
-        self.state.end
+    pub fn last_batch(&self) -> BatchNumber {
+        self.state.last_batch
     }
 }
 
 impl RecoveredGroup {
-    /// A group of which a log says nothing that may have lost what it said of any: votes, at least.
-    /// `here`: it is known from elsewhere to have a replica here; else all that can matter is its votes.
+    /// Returns the state of a group that has no records in a log with unknown losses, so its votes may be lost. `here`
+    /// is whether the group is known to have a replica on this node; if not, only its votes matter.
     #[must_use]
-    pub fn unrecorded(here: bool) -> Self {
+    pub fn with_votes_lost(here: bool) -> Self {
         Self { votes_lost: true, retired: !here, ..Self::default() }
     }
 
-    /// What its replica may have forgotten, noted or found: a kind of `DoubtRecord`.
-    pub fn doubt_kind(&self) -> Option<u8> {
-        match self.doubt.map(|doubt| doubt.kind) {
-            Some(DoubtRecord::EVERYTHING) => Some(DoubtRecord::EVERYTHING),
-            _ if self.votes_lost => Some(DoubtRecord::VOTES),
-            None => self.entries_lost.then_some(DoubtRecord::ENTRIES),
+    /// Returns the kind of `LossRecord` that covers both logged and newly found data loss, if any.
+    pub fn loss_kind(&self) -> Option<u8> {
+        match self.data_loss.map(|doubt| doubt.kind) {
+            Some(LossRecord::LOST_ALL) => Some(LossRecord::LOST_ALL),
+            _ if self.votes_lost => Some(LossRecord::VOTES),
+            None => self.entries_lost.then_some(LossRecord::ENTRIES),
             noted => noted,
         }
     }
 }
 
 impl Recovery {
-    /// A recovery of the log that was written with this configuration.
+    /// Starts recovering the log that was written with `config`.
     pub fn new(config: LogConfig) -> Self {
         Self {
             config,
-            abridgement: Abridgement::default(),
-            blank: Vec::new(),
+            payload_budget: PayloadBudget::default(),
+            blank_segments: Vec::new(),
             headers: VecMap::new(),
-            fed: Vec::new(),
-            strands: Vec::new(),
-            told: Told::default(),
-            loose: VecMap::new(),
-            damaged: None,
+            replayed: Vec::new(),
+            chains: Vec::new(),
+            watermarks: Watermarks::default(),
+            orphan_bytes: VecMap::new(),
+            salvage_watermarks: None,
         }
     }
 
-    /// A recovery that finds the log damaged if it ends before `mark`.
-    pub fn with_mark(config: LogConfig, mark: &EndMark) -> Self {
+    /// Starts a recovery that reports damage if the log ends before the batch recorded in `mark`.
+    pub fn with_end_mark(config: LogConfig, mark: &EndMark) -> Self {
         let mut recovery = Self::new(config);
         if !is_planted(PlantedBug::TailLossUnnoticed) {
-            recovery.told.durable_upto = mark.batch();
+            recovery.watermarks.durable_upto = mark.durable_batch();
         }
         recovery
     }
 
-    /// Has the recovery keep only the payloads that `abridgement` allows.
+    /// Limits the payloads that recovery keeps in memory.
     #[must_use]
-    pub fn abridged(self, abridgement: Abridgement) -> Self {
-        Self { abridgement, ..self }
+    pub fn with_payload_budget(self, payload_budget: PayloadBudget) -> Self {
+        Self { payload_budget, ..self }
     }
 
-    /// Another reading, if something that was durable is damaged: to go on behind it takes knowing up
-    /// to where things were durable. Nothing if the log is whole, or damaged at its very beginning.
+    /// Returns a second recovery pass if durable data is damaged, because reading past damage requires knowing the
+    /// durable end in advance. Returns `None` if the log is intact, or damaged at its very start.
     #[must_use]
-    pub fn second_reading(&self) -> Option<Self> {
-        let first = self.first_segment().filter(|_| self.damaged.is_none())?;
-        let strand = self.strands.iter().find(|strand| strand.holds(first))?;
+    pub fn salvage_pass(&self) -> Option<Self> {
+        let first = self.first_segment().filter(|_| self.salvage_watermarks.is_none())?;
+        let strand = self.chains.iter().find(|strand| strand.contains(first))?;
         let damaged = strand.fault.is_none()
-            && strand.end < self.told.durable_upto
+            && strand.last_batch < self.watermarks.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
         damaged.then(|| Self {
-            damaged: Some(self.told),
-            told: self.told,
-            abridgement: self.abridgement,
+            salvage_watermarks: Some(self.watermarks),
+            watermarks: self.watermarks,
+            payload_budget: self.payload_budget,
             ..Self::new(self.config)
         })
     }
 
-    /// The segment that the log begins with. An abandoned one may begin with a batch of the same number;
-    /// the newest one is the log's.
+    /// Returns the log's first segment. If several segments start with the same batch number, the older ones were
+    /// abandoned, so the newest is returned.
     fn first_segment(&self) -> Option<SegmentId> {
-        let begins = |segment: &&SegmentId| self.headers[*segment].first_batch == self.told.start;
-        self.fed.iter().rfind(begins).copied()
+        let begins =
+            |segment: &&SegmentId| self.headers[*segment].first_batch == self.watermarks.log_start;
+        self.replayed.iter().rfind(begins).copied()
     }
 
-    /// Takes in the first block of a segment file. Returns the segment's place in the order, if its
-    /// header says that it was ever used.
+    /// Parses the first block of a segment file. Returns the segment's sequence number, or `None` if it is blank.
     ///
     /// # Errors
     /// If the header is damaged, of an unknown version, of another log, or that of another file too.
-    pub fn inspect_head(
+    pub fn inspect_header(
         &mut self,
         segment: SegmentId,
         first_block: &[u8],
     ) -> Result<Option<u64>, LogError> {
         let Some(header) = SegmentHeader::decode(segment, first_block, &self.config.identity)?
         else {
-            self.blank.push(segment);
+            self.blank_segments.push(segment);
             return Ok(None);
         };
         let same = |(other, known): (&SegmentId, &SegmentHeader)| {
-            (*other != segment && known.order == header.order).then_some(*other)
+            (*other != segment && known.sequence == header.sequence).then_some(*other)
         };
         if let Some(other) = self.headers.iter().find_map(same) {
-            return Err(LogError::Twice { segment, other });
+            return Err(LogError::DuplicateSegment { segment, other });
         }
-        self.told.run = self.told.run.max(header.run);
-        self.told.durable_upto = self.told.durable_upto.max(header.durable_upto);
+        self.watermarks.run_number = self.watermarks.run_number.max(header.run_number);
+        self.watermarks.durable_upto = self.watermarks.durable_upto.max(header.durable_upto);
         self.headers.insert(segment, header);
-        Ok(Some(header.order))
+        Ok(Some(header.sequence))
     }
 
-    /// Takes in a whole segment file.
+    /// Replays a whole segment file.
     ///
     /// # Errors
     /// If the file's length is not a segment's.
     ///
     /// # Panics
     /// If its head was not inspected, or a segment of a higher order was fed before.
-    pub fn feed(&mut self, segment: SegmentId, bytes: &[u8]) -> Result<(), LogError> {
+    pub fn feed_segment(&mut self, segment: SegmentId, bytes: &[u8]) -> Result<(), LogError> {
         let (found, expected) = (bytes.len() as u64, self.config.segment_bytes);
         if found != expected {
-            return Err(LogError::Length { segment, found, expected });
+            return Err(LogError::WrongLength { segment, found, expected });
         }
         let Some(&header) = self.headers.get(&segment) else {
-            assert!(self.blank.contains(&segment), "{segment} fed before its head was inspected");
-            self.scan(segment, None, bytes, 0);
+            assert!(
+                self.blank_segments.contains(&segment),
+                "{segment} fed before its head was inspected"
+            );
+            self.scan_orphans(segment, None, bytes, 0);
             return Ok(());
         };
-        let previous = self.fed.last().map(|fed| self.headers[fed].order);
-        assert!(previous < Some(header.order), "{segment} fed out of order");
-        self.fed.push(segment);
-        if let Some(told) = self.damaged {
+        let previous = self.replayed.last().map(|fed| self.headers[fed].sequence);
+        assert!(previous < Some(header.sequence), "{segment} fed out of order");
+        self.replayed.push(segment);
+        if let Some(told) = self.salvage_watermarks {
             self.salvage(segment, &header, bytes, told);
             return Ok(());
         }
         let end = self.replay(segment, &header, bytes);
-        self.scan(segment, Some(&header), bytes, end);
+        self.scan_orphans(segment, Some(&header), bytes, end);
         Ok(())
     }
 
     /// Reads a segment of a damaged log.
-    fn salvage(&mut self, segment: SegmentId, header: &SegmentHeader, bytes: &[u8], told: Told) {
+    fn salvage(
+        &mut self,
+        segment: SegmentId,
+        header: &SegmentHeader,
+        bytes: &[u8],
+        told: Watermarks,
+    ) {
         let newest = |first: BatchNumber| {
             let begins = self.headers.values().filter(|header| header.first_batch == first);
-            begins.map(|header| header.order).max()
+            begins.map(|header| header.sequence).max()
         };
-        if Some(header.order) < newest(told.start)
-            || Some(header.order) < newest(header.first_batch)
+        if Some(header.sequence) < newest(told.log_start)
+            || Some(header.sequence) < newest(header.first_batch)
         {
             return;
         }
-        if self.strands.is_empty() {
-            self.strands.push(Strand::new(self.abridgement));
+        if self.chains.is_empty() {
+            self.chains.push(BatchChain::new(self.payload_budget));
         }
-        let strand = &mut self.strands[0];
-        let before = strand.ledger.segments.back().map(|last| self.headers[&last.id].order);
-        let has_order = |order| self.headers.values().any(|header| header.order == order);
-        let gone = before.is_some_and(|before| !(before..header.order).all(has_order));
-        let behind =
-            header.first_batch > strand.end.next() && header.first_batch <= told.durable_upto;
-        // After a lost end the log goes on from its last whole batch, perhaps over a segment of that end.
+        let strand = &mut self.chains[0];
+        let before = strand.ledger.segments.back().map(|last| self.headers[&last.id].sequence);
+        let has_order = |order| self.headers.values().any(|header| header.sequence == order);
+        let gone = before.is_some_and(|before| !(before..header.sequence).all(has_order));
+        let behind = header.first_batch > strand.last_batch.next()
+            && header.first_batch <= told.durable_upto;
+        // After losing its tail, the log resumes from its last intact batch, and may overwrite a segment of that tail.
         let preamble = Batch::parse(&bytes[BLOCK..], header.salt);
-        let follows_another = preamble.is_some_and(|it| it.header.chain != strand.chain);
+        let follows_another = preamble.is_some_and(|it| it.header.prev_crc != strand.last_crc);
         if gone && behind && follows_another {
-            strand.fault = Some(LogError::Missing { start: strand.end.next() });
+            strand.fault = Some(LogError::MissingSegment { start: strand.last_batch.next() });
             return;
         }
-        let later = self.headers.values().filter(|later| later.order > header.order);
-        let later = later.map(|later| (later.first_batch, later.run)).collect();
-        strand.suspect(segment, header.salt, bytes, BLOCK);
-        strand.salvage(segment, header, bytes, &Bounds { upto: told.durable_upto, later });
+        let later = self.headers.values().filter(|later| later.sequence > header.sequence);
+        let later = later.map(|later| (later.first_batch, later.run_number)).collect();
+        strand.check_next(segment, header.salt, bytes, BLOCK);
+        strand.salvage(
+            segment,
+            header,
+            bytes,
+            &Bounds { durable_upto: told.durable_upto, later_segments: later },
+        );
     }
 
-    /// Replays the row of batches at the segment's beginning, which goes on with a known row or is a new
-    /// one, and returns where it ends.
+    /// Replays the batches at the start of a segment, extending a known chain or starting one. Returns their end offset.
     fn replay(&mut self, segment: SegmentId, header: &SegmentHeader, bytes: &[u8]) -> usize {
         let first = Batch::parse(&bytes[BLOCK..], header.salt);
         let first = first.filter(|first| first.header.number == header.first_batch);
-        let Some(first) = first.filter(Batch::payload_is_whole) else {
-            for strand in &mut self.strands {
-                strand.suspect(segment, header.salt, bytes, BLOCK);
+        let Some(first) = first.filter(Batch::payload_is_intact) else {
+            for strand in &mut self.chains {
+                strand.check_next(segment, header.salt, bytes, BLOCK);
             }
             return BLOCK;
         };
-        let position = self.strands.iter().position(|strand| strand.is_followed_by(&first.header));
+        let position = self.chains.iter().position(|strand| strand.is_followed_by(&first.header));
         let strand = match position {
-            Some(position) => &mut self.strands[position],
-            None => self.strands.push_mut(Strand::new(self.abridgement)),
+            Some(position) => &mut self.chains[position],
+            None => self.chains.push_mut(BatchChain::new(self.payload_budget)),
         };
-        let told = &mut self.told;
-        strand.follow(segment, header, bytes, |batch| told.hear(batch));
+        let told = &mut self.watermarks;
+        strand.replay_segment(segment, header, bytes, |batch| told.observe_batch(batch));
         let end = strand.head.expect("a strand that followed a segment ends in it").offset;
         usize::try_from(end).expect("an offset within bytes")
     }
 
-    /// Looks for batches anywhere in `bytes` from `offset` on: they are no part of the log as far as it
-    /// is known, but what they say counts.
-    fn scan(
+    /// Scans `bytes` from `offset` on for batches outside any known chain, whose headers still raise the watermarks.
+    fn scan_orphans(
         &mut self,
         segment: SegmentId,
         header: Option<&SegmentHeader>,
@@ -341,168 +347,176 @@ impl Recovery {
         mut offset: usize,
     ) {
         while offset < bytes.len() {
-            let Some(batch) = self.loose_batch(header, &bytes[offset..]) else {
+            let Some(batch) = self.parse_orphan_batch(header, &bytes[offset..]) else {
                 offset += BLOCK;
                 continue;
             };
-            self.told.hear(&batch);
+            self.watermarks.observe_batch(&batch);
             // Another batch may lie within one that was half written over.
-            let whole = batch.payload_is_whole();
-            let extent = if whole { batch.extent() } else { BLOCK };
-            *self.loose.entry(segment).or_default() += extent as u64;
+            let whole = batch.payload_is_intact();
+            let extent = if whole { batch.disk_bytes() } else { BLOCK };
+            *self.orphan_bytes.entry(segment).or_default() += extent as u64;
             offset += extent;
         }
     }
 
-    /// The batch at the front of `bytes`, if it belongs to this segment; or to one begun later than its
-    /// header says, if it has one: the write of the later header, and whatever else is missing of that
-    /// segment, went astray.
-    fn loose_batch<'a>(
+    /// Parses the batch at the start of `bytes`, if its salt belongs to this segment or to a newer one. A newer salt
+    /// means that the file was reused, but the write of its new header was lost.
+    fn parse_orphan_batch<'a>(
         &self,
         header: Option<&SegmentHeader>,
         bytes: &'a [u8],
     ) -> Option<Batch<'a>> {
-        let (salt, run) = batch::claimed_salt(bytes)?;
+        let (salt, run) = batch::peek_salt_and_run(bytes)?;
         let belongs = header.is_some_and(|header| header.salt == salt);
         let later = || {
-            let order = self.config.order_of(salt, run);
-            order.is_some_and(|order| header.is_none_or(|header| header.order < order))
+            let order = self.config.sequence_from_salt(salt, run);
+            order.is_some_and(|order| header.is_none_or(|header| header.sequence < order))
         };
         if belongs || later() { Batch::parse(bytes, salt) } else { None }
     }
 
-    /// Says what the log holds.
+    /// Completes the recovery and returns the log's contents.
     ///
     /// # Errors
     /// If anything that was durable is damaged or missing.
     pub fn finish(mut self) -> Result<Recovered, LogError> {
-        if self.told.start == BatchNumber(0) || self.never_began() {
+        if self.watermarks.log_start == BatchNumber(0) || self.first_batch_is_torn() {
             return self.finish_empty();
         }
-        let mut strand = self.take_log()?;
-        self.lose_the_end(&mut strand);
-        let (damage, lost_any) = (std::mem::take(&mut strand.damage), strand.lost_any);
+        let mut strand = self.take_log_chain()?;
+        self.record_tail_damage(&mut strand);
+        let (damage, has_unknown_loss) =
+            (std::mem::take(&mut strand.damage), strand.has_unknown_loss);
         let groups = strand.take_groups();
-        doubt_lost_votes(&mut strand.ledger, &groups);
-        let (batches, bytes) = (strand.batches, strand.bytes);
-        let losses = damage.iter().map(Damage::loss).collect();
-        let torn_bytes = strand.head.and_then(|head| self.loose.get(&head.segment).copied());
+        flag_lost_votes(&mut strand.ledger, &groups);
+        let (batch_count, bytes) = (strand.batches, strand.bytes);
+        let known_losses = damage.iter().map(Damage::loss_id).collect();
+        let torn_bytes = strand.head.and_then(|head| self.orphan_bytes.get(&head.segment).copied());
         let torn_bytes = torn_bytes.unwrap_or(0);
-        let state = LogState { losses, ..self.state(strand) };
-        Ok(Recovered { groups, state, batches, bytes, torn_bytes, damage, lost_any })
+        let state = LogState { known_losses, ..self.into_state(strand) };
+        Ok(Recovered { groups, state, batch_count, bytes, torn_bytes, damage, has_unknown_loss })
     }
 
-    /// What is damaged at the end of the log. Nothing is written over it: the log goes on in another
-    /// segment, and shows the damage until it says itself who is in doubt.
-    fn lose_the_end(&self, strand: &mut Strand) {
+    /// Records damage at the end of the log. Writing resumes in another segment, so that the damage stays visible until
+    /// the affected groups' data loss has been logged.
+    fn record_tail_damage(&self, strand: &mut BatchChain) {
         let head = strand.head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
-        let Some(Head { segment, offset, .. }) = head else { return };
-        let upto = self.told.durable_upto;
-        if strand.end < upto {
-            strand.lose_batches(segment, offset, upto.0);
-            strand.end = upto;
+        let Some(WriteHead { segment, offset, .. }) = head else { return };
+        let upto = self.watermarks.durable_upto;
+        if strand.last_batch < upto {
+            strand.mark_batches_lost(segment, offset, upto.0);
+            strand.last_batch = upto;
             strand.head = None;
-        } else if let Some((segment, offset)) = strand.damaged_next {
-            strand.lose_batches(segment, offset, strand.end.next().0);
+        } else if let Some((segment, offset)) = strand.damaged_successor {
+            strand.mark_batches_lost(segment, offset, strand.last_batch.next().0);
             strand.head = None;
         }
     }
 
-    /// Whether the very first batch was never finished, though later ones, in flight at the same time,
-    /// may have been, even in later segments: none of them was ever acknowledged.
-    fn never_began(&self) -> bool {
+    /// Whether the log's very first batch was never completed. Later batches that were in flight with it may exist,
+    /// even in later segments, but none was acknowledged.
+    fn first_batch_is_torn(&self) -> bool {
         let first = BatchNumber(1);
         let is_first = |segment: &&SegmentId| self.headers[*segment].first_batch == first;
-        let segment = self.fed.iter().rfind(is_first);
-        self.told.start == first
-            && self.told.durable_upto < first
-            && !segment.is_some_and(|&first| self.strands.iter().any(|strand| strand.holds(first)))
+        let segment = self.replayed.iter().rfind(is_first);
+        self.watermarks.log_start == first
+            && self.watermarks.durable_upto < first
+            && !segment
+                .is_some_and(|&first| self.chains.iter().any(|strand| strand.contains(first)))
     }
 
-    /// No batch was found: the log never got as far as its first, or all of it is gone.
+    /// Completes a recovery that found no batch: the log was never written, or is entirely lost.
     fn finish_empty(self) -> Result<Recovered, LogError> {
         let start = BatchNumber(1);
-        if self.told.durable_upto >= start {
-            return Err(LogError::Missing { start });
+        if self.watermarks.durable_upto >= start {
+            return Err(LogError::MissingSegment { start });
         }
-        Ok(Recovered { state: self.state(Strand::default()), ..Recovered::default() })
+        Ok(Recovered { state: self.into_state(BatchChain::default()), ..Recovered::default() })
     }
 
-    /// The row of batches that is the log, complete as far as can be known.
-    fn take_log(&mut self) -> Result<Strand, LogError> {
-        let start = self.told.start;
-        let first = self.first_segment().ok_or(LogError::Missing { start })?;
-        let Some(position) = self.strands.iter().position(|strand| strand.holds(first)) else {
+    /// Removes and returns the batch chain that forms the log, after checking that it is complete.
+    fn take_log_chain(&mut self) -> Result<BatchChain, LogError> {
+        let start = self.watermarks.log_start;
+        let first = self.first_segment().ok_or(LogError::MissingSegment { start })?;
+        let Some(position) = self.chains.iter().position(|strand| strand.contains(first)) else {
             let (segment, offset) = (first, BLOCK as u64);
             return Err(LogError::Corrupt { segment, offset, batch: start, entries: Vec::new() });
         };
-        let mut strand = self.strands.swap_remove(position);
+        let mut strand = self.chains.swap_remove(position);
         if let Some(fault) = strand.fault {
             return Err(fault);
         }
-        let short = strand.end < self.told.durable_upto && !is_planted(PlantedBug::DamageCutOff);
-        if short && self.damaged.is_none() {
-            return Err(self.corruption(strand));
+        let short = strand.last_batch < self.watermarks.durable_upto
+            && !is_planted(PlantedBug::DamageCutOff);
+        if short && self.salvage_watermarks.is_none() {
+            return Err(self.corruption_error(strand));
         }
-        strand.given_up = strand.ledger.begin_with(first);
+        strand.released_upto = strand.ledger.drop_segments_before(first);
         Ok(strand)
     }
 
-    /// Names the batch that `strand` lacks.
-    fn corruption(&self, strand: Strand) -> LogError {
-        let batch = strand.end.next();
+    /// Builds the error for the missing batch that should follow `strand`.
+    fn corruption_error(&self, strand: BatchChain) -> LogError {
+        let batch = strand.last_batch.next();
         let head = strand.head.expect("a strand lies in a segment");
-        // If a segment begins with that batch, the damage is there.
-        let next = self.fed.iter().rfind(|segment| self.headers[*segment].first_batch == batch);
+        // If a segment starts with the missing batch, the damage is in that segment.
+        let next =
+            self.replayed.iter().rfind(|segment| self.headers[*segment].first_batch == batch);
         let (segment, offset) = match next {
             Some(&segment) => (segment, BLOCK as u64),
             None => (head.segment, head.offset),
         };
-        LogError::Corrupt { segment, offset, batch, entries: strand.damaged }
+        LogError::Corrupt { segment, offset, batch, entries: strand.damaged_entries }
     }
 
-    /// How the log goes on after `strand`.
-    fn state(self, strand: Strand) -> LogState {
-        let start = strand.ledger.segments.front().map(|oldest| self.headers[&oldest.id].order);
-        let all = || self.headers.keys().chain(&self.blank).copied();
-        let order = |id: &SegmentId| self.headers.get(id).map(|header| header.order);
+    /// Builds the state from which the log resumes after the batch chain `strand`.
+    fn into_state(self, strand: BatchChain) -> LogState {
+        let start = strand.ledger.segments.front().map(|oldest| self.headers[&oldest.id].sequence);
+        let all = || self.headers.keys().chain(&self.blank_segments).copied();
+        let order = |id: &SegmentId| self.headers.get(id).map(|header| header.sequence);
         let given_up = |id: &SegmentId| order(id).is_some() && order(id) < start;
-        let (released, mut spares): (Vec<_>, Vec<_>) =
-            all().filter(|&id| !strand.holds(id)).partition(given_up);
-        // Abandoned segments before blank ones, so that what is in them vanishes soon.
+        let (released_segments, mut spares): (Vec<_>, Vec<_>) =
+            all().filter(|&id| !strand.contains(id)).partition(given_up);
+        // Reuse abandoned segments before blank ones, so that their stale batches are overwritten soon.
         spares.cold_sort_by_key(|id| std::cmp::Reverse(order(id)));
         LogState {
             next_id: all().map(|id| id.0 + 1).max().unwrap_or(0),
-            next_order: self.headers.values().map(|header| header.order + 1).max().unwrap_or(0),
+            next_sequence: self
+                .headers
+                .values()
+                .map(|header| header.sequence + 1)
+                .max()
+                .unwrap_or(0),
             spares: spares.into(),
-            released,
-            run: self.told.run,
-            told: self.told.durable_upto,
-            losses: Vec::new(),
-            end: strand.end,
-            chain: strand.chain,
-            last_filled: strand.last_filled,
+            released_segments,
+            run_number: self.watermarks.run_number,
+            logged_durable_upto: self.watermarks.durable_upto,
+            known_losses: Vec::new(),
+            last_batch: strand.last_batch,
+            last_crc: strand.last_crc,
+            last_data_batch: strand.last_data_batch,
             head: strand.head,
             ledger: strand.ledger,
         }
     }
 }
 
-/// Has the next preamble say which groups have lost votes. It repeats their last known votes, and may be durable before
-/// the caller's doubts are: after a crash in between, those votes would pass for the latest.
-fn doubt_lost_votes(ledger: &mut Ledger, groups: &BTreeMap<GroupId, RecoveredGroup>) {
+/// Makes the next preamble flag the groups that lost votes. The preamble repeats their last known votes and may be
+/// durable before the caller logs the loss. After a crash in between, those votes would look current.
+fn flag_lost_votes(ledger: &mut SegmentIndex, groups: &BTreeMap<GroupId, RecoveredGroup>) {
     for (group, found) in groups.iter().filter(|(_, found)| found.votes_lost) {
         if let Some(book) = ledger.groups.get_mut(group) {
             let resume_after = Index(u64::MAX);
-            book.doubt = found.doubt_kind().map(|kind| DoubtRecord { kind, resume_after });
+            book.data_loss = found.loss_kind().map(|kind| LossRecord { kind, resume_after });
         }
     }
 }
 
-impl Told {
-    fn hear(&mut self, batch: &Batch<'_>) {
+impl Watermarks {
+    fn observe_batch(&mut self, batch: &Batch<'_>) {
         self.durable_upto = self.durable_upto.max(batch.header.durable_upto);
-        self.start = self.start.max(batch.header.start);
-        self.run = self.run.max(batch.header.run);
+        self.log_start = self.log_start.max(batch.header.log_start);
+        self.run_number = self.run_number.max(batch.header.run_id);
     }
 }

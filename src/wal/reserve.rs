@@ -1,51 +1,50 @@
-//! What a log does when its disk has no room for another segment.
+//! Handles a disk that has no space for another log segment.
 //!
-//! A log always has a spare segment, or is having one made. If none is left and none can be made, the disk is *full*, and
-//! the rest of the present segment is the *reserve*. The log's owner then refuses commands, and keeps the reserve for
-//! terms, votes and the records that free segments. A segment is asked for again every second, so room is noticed
-//! without a restart.
+//! A log always has a spare segment, or is having one made. If none is left and none can be made, the disk is *full*,
+//! and the rest of the present segment is the *reserve*. The log's owner then refuses commands, and keeps the reserve
+//! for terms, votes and the records that free segments. Segment creation is retried every second, so free space is
+//! noticed without a restart.
 //!
-//! A snapshot that finds no room gets that of the spare segments, but for one: once it is durable, it frees more of them
-//! than it took.
+//! If a snapshot lacks space, spare segments are deleted, except for one: the finished snapshot frees more than it took.
 
 use sunstar_base::{Micros, Time};
 
 use super::{Log, SegmentId};
 
-/// How long after a failure a segment is asked for again.
-const RETRY_AFTER: Micros = Micros::from_secs(1);
+/// The delay before a failed segment creation is retried.
+const CREATE_RETRY_DELAY: Micros = Micros::from_secs(1);
 
-/// Decides when a log asks for segments, and whether its disk is full. Call its methods in place of the log's own of the
-/// same names.
+/// Decides when a log requests segments, and whether its disk is full. Its methods wrap the `Log` methods of the same
+/// names.
 #[derive(Debug, Default)]
-pub struct Reserve {
-    /// The disk had no room for the only spare. Ends when a spare is ready, or none is wanted any more.
+pub struct DiskReserve {
+    /// Whether the only spare segment could not be created. Cleared when a spare is ready or no longer needed.
     is_full: bool,
-    /// The disk had no room for a segment or a snapshot. Ends when a segment is made, or none is wanted any more.
-    lacks_room: bool,
+    /// Whether a segment or snapshot ran out of disk space. Cleared when a segment is created or no longer needed.
+    lacks_space: bool,
     /// When to ask for a segment again, after one could not be made.
     retry_at: Option<Time>,
-    /// A snapshot found no room. Until one succeeds, no segment is asked for while a spare is left.
-    gives_way: bool,
+    /// Whether a snapshot ran out of disk space. Until one succeeds, no segment is requested while a spare is left.
+    yields_to_snapshot: bool,
 }
 
-impl Reserve {
-    /// Whether the log has only its reserve left, and cannot grow.
+impl DiskReserve {
+    /// Whether the log cannot grow beyond its current segment.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.is_full
     }
 
-    /// Whether the disk lacks room, and the log will have only its reserve left once the staged records are written. An
-    /// owner whose writes can take most of a segment must not wait for [`Self::is_full`].
-    pub fn is_reached(&self, log: &Log) -> bool {
-        self.lacks_room && unclaimed_bytes(log) < log.segment_bytes()
+    /// Whether the disk lacks space, and less than one segment will be free once the staged records are written. A
+    /// caller whose writes can fill most of a segment must not wait for [`Self::is_full`].
+    pub fn is_nearly_full(&self, log: &Log) -> bool {
+        self.lacks_space && free_after_staged(log) < log.segment_bytes()
     }
 
     /// Whether the disk is full and half of the reserve is used. The rest is kept for terms and votes.
     #[inline]
     pub fn is_low(&self, log: &Log) -> bool {
-        self.is_full && unclaimed_bytes(log) < log.segment_bytes() / 2
+        self.is_full && free_after_staged(log) < log.segment_bytes() / 2
     }
 
     /// When [`Self::segments_wanted`] is to be called again, after a failure.
@@ -57,48 +56,48 @@ impl Reserve {
     /// Appends the segment files to create now.
     #[inline]
     pub fn segments_wanted(&mut self, log: &mut Log, now: Time, out: &mut Vec<SegmentId>) {
-        // With no spare left, the owner must learn at once whether another can be made.
+        // Skip the retry delay when the last spare is used up, so that a full disk is detected at once.
         let is_urgent = !self.is_full && !log.has_spare();
         if !is_urgent && self.retry_at.is_some_and(|at| now < at) {
             return;
         }
-        // Segments that were given up may have made a new one needless.
+        // Recycled segments may have made a new file unnecessary.
         self.is_full &= !log.has_spare();
         self.retry_at = None;
-        if !(self.gives_way && log.has_spare()) {
+        if !(self.yields_to_snapshot && log.has_spare()) {
             log.segments_wanted(out);
-            self.lacks_room &= log.asked_segment().is_some();
+            self.lacks_space &= log.requested_segment().is_some();
         }
     }
 
     /// Notes that a segment file could not be made.
     pub fn segment_failed(&mut self, log: &mut Log, segment: SegmentId, now: Time) {
         log.segment_failed(segment);
-        // One spare is enough to go on with; more are only asked for early.
-        (self.is_full, self.lacks_room) = (!log.has_spare(), true);
-        self.retry_at = Some(now + RETRY_AFTER);
+        // The disk counts as full only without any spare, because further spares are merely requested in advance.
+        (self.is_full, self.lacks_space) = (!log.has_spare(), true);
+        self.retry_at = Some(now + CREATE_RETRY_DELAY);
     }
 
-    /// Notes that a segment file is ready, which ends a full disk.
+    /// Records that a segment file is ready, which clears the disk-full state.
     pub fn segment_ready(&mut self, log: &mut Log, segment: SegmentId) {
         log.segment_ready(segment);
-        (self.is_full, self.lacks_room, self.retry_at) = (false, false, None);
+        (self.is_full, self.lacks_space, self.retry_at) = (false, false, None);
     }
 
-    /// Appends the spare segments to remove for a snapshot of about `bytes`, which has found no room.
-    pub fn give_way(&mut self, log: &mut Log, bytes: u64, removals: &mut Vec<SegmentId>) {
-        (self.gives_way, self.lacks_room) = (true, true);
-        removals.extend((0..=bytes / log.segment_bytes()).map_while(|_| log.give_back_spare()));
+    /// Appends the spare segments to delete so that a snapshot of about `bytes` fits on the disk.
+    pub fn yield_to_snapshot(&mut self, log: &mut Log, bytes: u64, removals: &mut Vec<SegmentId>) {
+        (self.yields_to_snapshot, self.lacks_space) = (true, true);
+        removals.extend((0..=bytes / log.segment_bytes()).map_while(|_| log.discard_spare()));
     }
 
     /// Notes that a snapshot is durable, so that the log may have its spares again.
-    pub fn snapshot_made(&mut self) {
-        self.gives_way = false;
+    pub fn snapshot_completed(&mut self) {
+        self.yields_to_snapshot = false;
     }
 }
 
-/// The bytes that the log can take beyond its staged records, without another file.
-fn unclaimed_bytes(log: &Log) -> u64 {
+/// Returns the bytes that remain free in the existing segment files once the staged records are written.
+fn free_after_staged(log: &Log) -> u64 {
     log.free_bytes().saturating_sub(log.staged_bytes() as u64)
 }
 
@@ -107,60 +106,60 @@ mod tests {
     use sunstar_base::GroupId;
 
     use super::*;
-    use crate::{Identity, LogConfig};
+    use crate::{LogConfig, LogOwner};
 
-    fn wanted(reserve: &mut Reserve, log: &mut Log, now: Time) -> Option<SegmentId> {
+    fn wanted_segment(reserve: &mut DiskReserve, log: &mut Log, now: Time) -> Option<SegmentId> {
         let mut wanted = Vec::new();
         reserve.segments_wanted(log, now, &mut wanted);
         wanted.pop()
     }
 
-    /// A log with one spare, whose second has failed at the time 0.
-    fn cramped() -> (Reserve, Log) {
-        let config = LogConfig { identity: Identity::default(), segment_bytes: 1 << 20, seed: 1 };
-        let (mut reserve, mut log) = (Reserve::default(), Log::new(config));
-        let first = wanted(&mut reserve, &mut log, Time(0)).expect("a first segment");
+    /// Returns a log with one spare, where creating a second spare failed at time 0.
+    fn log_short_of_space() -> (DiskReserve, Log) {
+        let config = LogConfig { identity: LogOwner::default(), segment_bytes: 1 << 20, seed: 1 };
+        let (mut reserve, mut log) = (DiskReserve::default(), Log::new(config));
+        let first = wanted_segment(&mut reserve, &mut log, Time(0)).expect("a first segment");
         reserve.segment_ready(&mut log, first);
-        let second = wanted(&mut reserve, &mut log, Time(0)).expect("a second segment");
+        let second = wanted_segment(&mut reserve, &mut log, Time(0)).expect("a second segment");
         reserve.segment_failed(&mut log, second, Time(0));
         (reserve, log)
     }
 
     #[test]
     fn the_disk_is_full_from_the_last_spare_until_a_retry_succeeds() {
-        let (reserve, log) = &mut cramped();
-        assert!(!reserve.is_reached(log));
-        log.stage_certainty(GroupId(1));
-        assert!(reserve.is_reached(log) && !reserve.is_full());
-        log.seal(&mut Vec::new()).unwrap();
-        let segment = wanted(reserve, log, Time(1)).unwrap();
+        let (reserve, log) = &mut log_short_of_space();
+        assert!(!reserve.is_nearly_full(log));
+        log.stage_loss_repaired(GroupId(1));
+        assert!(reserve.is_nearly_full(log) && !reserve.is_full());
+        log.seal_batch(&mut Vec::new()).unwrap();
+        let segment = wanted_segment(reserve, log, Time(1)).unwrap();
         reserve.segment_failed(log, segment, Time(1));
-        assert_eq!(wanted(reserve, log, Time(2)), None);
-        assert_eq!(wanted(reserve, log, Time(1) + RETRY_AFTER), Some(segment));
-        assert!(reserve.is_reached(log) && reserve.is_full() && !reserve.is_low(log));
+        assert_eq!(wanted_segment(reserve, log, Time(2)), None);
+        assert_eq!(wanted_segment(reserve, log, Time(1) + CREATE_RETRY_DELAY), Some(segment));
+        assert!(reserve.is_nearly_full(log) && reserve.is_full() && !reserve.is_low(log));
         reserve.segment_ready(log, segment);
-        assert!(!reserve.is_reached(log) && !reserve.is_full());
+        assert!(!reserve.is_nearly_full(log) && !reserve.is_full());
     }
 
     #[test]
-    fn a_log_that_gives_way_keeps_one_spare_and_no_deadline_that_is_over() {
-        let ((reserve, log), mut removals) = (&mut cramped(), Vec::new());
-        reserve.give_way(log, u64::MAX, &mut removals);
-        assert_eq!(wanted(reserve, log, Time(0) + RETRY_AFTER), None);
+    fn yielding_keeps_one_spare_and_clears_an_expired_retry() {
+        let ((reserve, log), mut removals) = (&mut log_short_of_space(), Vec::new());
+        reserve.yield_to_snapshot(log, u64::MAX, &mut removals);
+        assert_eq!(wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY), None);
         assert_eq!((removals.len(), reserve.retry_at()), (0, None));
-        reserve.snapshot_made();
-        assert!(wanted(reserve, log, Time(0) + RETRY_AFTER).is_some());
+        reserve.snapshot_completed();
+        assert!(wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY).is_some());
     }
 
     #[test]
-    fn a_segment_that_is_being_made_counts_among_the_spares_that_are_kept() {
-        let (reserve, log) = &mut cramped();
-        let asked = wanted(reserve, log, Time(0) + RETRY_AFTER).unwrap();
+    fn a_segment_being_created_counts_towards_the_spare_limit() {
+        let (reserve, log) = &mut log_short_of_space();
+        let asked = wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY).unwrap();
         for id in 100..109 {
-            log.keep_spare(SegmentId(id));
+            log.restore_spare(SegmentId(id));
         }
-        assert_eq!(std::iter::from_fn(|| log.give_back_beyond(2)).count(), 6);
+        assert_eq!(std::iter::from_fn(|| log.discard_excess_spare(2)).count(), 6);
         reserve.segment_ready(log, asked);
-        assert_eq!(log.give_back_beyond(2), None);
+        assert_eq!(log.discard_excess_spare(2), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The container of a snapshot: a header that says of what, chunks that are opaque here, a footer.
+//! The snapshot file format: a header with metadata, opaque chunks, and a footer.
 //!
 //! ```text
 //! header ─ chunk ─ chunk ─ ... ─ footer     every part begins at a multiple of eight
@@ -12,34 +12,34 @@ pub use header::SnapshotHeader;
 
 use sunstar_base::checksum::{crc32c, crc32c_append};
 
-use self::header::{AT_CRC, CHECKED_FROM, decode_header, encode_header};
+use self::header::{AT_CRC, CRC_INPUT_START, decode_header, encode_header};
 use super::field::{put, u32_at, u64_at};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Why bytes are not a snapshot.
+/// Why a snapshot cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// It does not begin as one does.
+    /// The data does not start with a snapshot header.
     #[error("not a snapshot")]
     NotASnapshot,
-    /// Written by a version this one does not know.
+    /// The snapshot has an unknown format version.
     #[error("the snapshot has format version {found}, this sunstar reads {expected}")]
-    Version {
-        /// What it says.
+    UnknownVersion {
+        /// The version in the snapshot header.
         found: u32,
-        /// What is known here.
+        /// The version that this program reads.
         expected: u32,
     },
-    /// It ends before its footer.
+    /// The snapshot ends before its footer.
     #[error("the snapshot ends early, in the part at offset {offset}")]
     Truncated {
-        /// Where the part begins that is not there.
+        /// The file offset of the incomplete header, chunk or footer.
         offset: usize,
     },
-    /// A part is damaged.
+    /// The header, a chunk or the footer is damaged.
     #[error("the snapshot is damaged in the part at offset {offset}")]
     Damaged {
-        /// Where the part begins.
+        /// The file offset of the damaged header, chunk or footer.
         offset: usize,
     },
 }
@@ -49,30 +49,30 @@ pub enum SnapshotError {
 #[derive(Clone, Debug)]
 pub struct SnapshotWriter {
     header: Vec<u8>,
-    /// Chunks so far.
+    /// The number of chunks written.
     chunks: u64,
-    /// Bytes of their contents.
-    total: u64,
-    /// Over the checksums of the parts so far, in order.
+    /// The total size of the chunks' contents.
+    content_bytes: u64,
+    /// A running checksum over the checksums of the parts written so far.
     crc: u32,
-    /// Whether the footer was made: readers refuse anything behind it.
+    /// Whether the footer has been written. Readers reject any data after it.
     finished: bool,
 }
 
 impl SnapshotWriter {
-    /// A writer of a snapshot of what `header` says.
+    /// Creates a writer for the snapshot that `header` describes.
     pub fn new(header: &SnapshotHeader) -> Self {
         let header = encode_header(header);
-        let crc = crc32c(&header[AT_CRC..CHECKED_FROM]);
-        Self { header, chunks: 0, total: 0, crc, finished: false }
+        let crc = crc32c(&header[AT_CRC..CRC_INPUT_START]);
+        Self { header, chunks: 0, content_bytes: 0, crc, finished: false }
     }
 
-    /// The first part.
+    /// Returns the encoded header, which starts the file.
     pub fn header(&self) -> Vec<u8> {
         self.header.clone()
     }
 
-    /// The part that holds `bytes`.
+    /// Encodes `bytes` as the next chunk.
     ///
     /// # Panics
     /// If there are [`u32::MAX`] bytes or more, or the footer was made.
@@ -82,24 +82,25 @@ impl SnapshotWriter {
         let length = length.expect("a chunk is of moderate size").to_le_bytes();
         let crc = crc32c_append(crc32c(&length), bytes).to_le_bytes();
         self.chunks += 1;
-        self.total += bytes.len() as u64;
+        self.content_bytes += bytes.len() as u64;
         self.crc = crc32c_append(self.crc, &crc);
 
-        let mut part = Vec::with_capacity(PART_BYTES + bytes.len().next_multiple_of(WORD));
+        let mut part =
+            Vec::with_capacity(CHUNK_HEADER_BYTES + bytes.len().next_multiple_of(ALIGNMENT));
         part.extend_from_slice(&length);
         part.extend_from_slice(&crc);
         part.extend_from_slice(bytes);
-        part.resize(part.len().next_multiple_of(WORD), 0);
+        part.resize(part.len().next_multiple_of(ALIGNMENT), 0);
         part
     }
 
-    /// The last part.
+    /// Encodes the footer, which ends the file.
     pub fn footer(&mut self) -> Vec<u8> {
         self.finished = true;
         let mut part = vec![0; FOOTER_BYTES];
         put(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
         put(&mut part, AT_FOOTER_CHUNKS, &self.chunks.to_le_bytes());
-        put(&mut part, AT_FOOTER_TOTAL, &self.total.to_le_bytes());
+        put(&mut part, AT_FOOTER_TOTAL, &self.content_bytes.to_le_bytes());
         put(&mut part, AT_FOOTER_PARTS_CRC, &self.crc.to_le_bytes());
         let crc = crc32c(&part[AT_FOOTER_CHUNKS..]);
         put(&mut part, AT_FOOTER_CRC, &crc.to_le_bytes());
@@ -111,91 +112,90 @@ impl SnapshotWriter {
 /// multiples of eight in `bytes`.
 ///
 /// # Errors
-/// If anything about it is not as it was written.
+/// If the snapshot is damaged, truncated or of an unknown version.
 pub fn read_snapshot(bytes: &[u8]) -> Result<(SnapshotHeader, Vec<&[u8]>), SnapshotError> {
-    let mut parts = Parts::default();
+    let mut parts = SectionParser::default();
     let header = parts.header(bytes)?;
     let mut chunks = Vec::new();
-    while let Part::Chunk(chunk) = parts.next(&bytes[parts.offset..])? {
+    while let Section::Chunk(chunk) = parts.next(&bytes[parts.offset..])? {
         chunks.push(chunk);
     }
-    parts.end(bytes.len())?;
+    parts.check_end(bytes.len())?;
     Ok((header, chunks))
 }
 
-/// Reads a snapshot and verifies it, as its bytes come.
+/// Reads and verifies a snapshot incrementally.
 ///
-/// *In*: [`Self::feed`], in pieces of any size. *Out*: [`Self::chunk`], after each piece until there is no
-/// more. [`Self::finish`] says whether it was all there: nothing that was read may count before.
+/// Call [`Self::feed`] with pieces of any size, and after each call [`Self::chunk`] until it returns `None`. Do not
+/// rely on the data until [`Self::finish`] confirms that the snapshot is complete.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
-    /// Of what it is, once that was read.
+    /// The snapshot's header, once parsed.
     header: Option<SnapshotHeader>,
-    parts: Parts,
-    /// Bytes that came; those before `parts.offset - begins` are read.
-    bytes: Vec<u8>,
-    /// Where in the snapshot `bytes` begin.
-    begins: usize,
-    /// Whether the footer was read.
-    whole: bool,
+    parser: SectionParser,
+    /// The buffered input. Bytes before `parser.offset - buffer_offset` are already parsed.
+    buffer: Vec<u8>,
+    /// The offset of `buffer` in the snapshot.
+    buffer_offset: usize,
+    footer_seen: bool,
 }
 
 impl SnapshotReader {
-    /// Takes in the bytes that come next.
+    /// Buffers the next bytes of the snapshot.
     pub fn feed(&mut self, bytes: &[u8]) {
-        self.bytes.drain(..self.parts.offset - self.begins);
-        self.begins = self.parts.offset;
-        self.bytes.extend_from_slice(bytes);
+        self.buffer.drain(..self.parser.offset - self.buffer_offset);
+        self.buffer_offset = self.parser.offset;
+        self.buffer.extend_from_slice(bytes);
     }
 
-    /// Of what it is; nothing if that has not come yet.
+    /// Returns the snapshot's header, or `None` if more input is needed.
     ///
     /// # Errors
-    /// If it is damaged, or of a version this one does not know.
+    /// If the header is damaged or has an unknown version.
     pub fn header(&mut self) -> Result<Option<&SnapshotHeader>, SnapshotError> {
         if self.header.is_none() {
-            self.header = if_there(self.parts.header(&self.bytes))?;
+            self.header = none_if_truncated(self.parser.header(&self.buffer))?;
         }
         Ok(self.header.as_ref())
     }
 
-    /// The next chunk; nothing if it has not come yet, or there is none.
+    /// Returns the next chunk, or `None` if more input is needed or the snapshot has ended.
     ///
     /// # Errors
-    /// If anything about it is not as it was written.
+    /// If the snapshot is damaged or has an unknown version.
     pub fn chunk(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
-        if self.whole || self.header()?.is_none() {
+        if self.footer_seen || self.header()?.is_none() {
             return Ok(None);
         }
-        let rest = &self.bytes[self.parts.offset - self.begins..];
-        match if_there(self.parts.next(rest))? {
-            Some(Part::Chunk(chunk)) => Ok(Some(chunk)),
-            Some(Part::Footer) => {
-                self.whole = true;
+        let rest = &self.buffer[self.parser.offset - self.buffer_offset..];
+        match none_if_truncated(self.parser.next(rest))? {
+            Some(Section::Chunk(chunk)) => Ok(Some(chunk)),
+            Some(Section::Footer) => {
+                self.footer_seen = true;
                 Ok(None)
             }
             None => Ok(None),
         }
     }
 
-    /// Of what it is, if it was whole.
+    /// Checks that the snapshot is complete, and returns its header.
     ///
     /// # Errors
-    /// If something is missing, or something follows.
+    /// If the snapshot is truncated or has trailing bytes.
     pub fn finish(mut self) -> Result<SnapshotHeader, SnapshotError> {
         let Some(header) = self.header.take() else {
-            return self.parts.header(&self.bytes);
+            return self.parser.header(&self.buffer);
         };
-        if !self.whole {
-            return Err(SnapshotError::Truncated { offset: self.parts.offset });
+        if !self.footer_seen {
+            return Err(SnapshotError::Truncated { offset: self.parser.offset });
         }
-        self.parts.end(self.begins + self.bytes.len())?;
+        self.parser.check_end(self.buffer_offset + self.buffer.len())?;
         Ok(header)
     }
 }
 
-/// What was read, unless some of it has not come yet.
-fn if_there<T>(read: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotError> {
+/// Maps a `Truncated` error to `None`, because more input may follow.
+fn none_if_truncated<T>(read: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotError> {
     match read {
         Ok(read) => Ok(Some(read)),
         Err(SnapshotError::Truncated { .. }) => Ok(None),
@@ -203,50 +203,50 @@ fn if_there<T>(read: Result<T, SnapshotError>) -> Result<Option<T>, SnapshotErro
     }
 }
 
-/// A part behind the header.
-enum Part<'a> {
+/// A chunk or the footer of a snapshot file.
+enum Section<'a> {
     Chunk(&'a [u8]),
     Footer,
 }
 
-/// The parts of a snapshot that were read.
+/// Parses the parts of a snapshot in order, and keeps the totals to check against the footer.
 #[derive(Debug, Default)]
-struct Parts {
-    /// Where the next one begins.
+struct SectionParser {
+    /// The file offset of the next chunk or footer.
     offset: usize,
-    /// Over the checksums of those before, in order.
+    /// A running checksum over the checksums of the parts parsed so far.
     crc: u32,
-    /// Chunks among them.
+    /// The number of chunks parsed.
     chunks: u64,
-    /// Bytes of their contents.
-    total: u64,
+    /// The total size of the chunks' contents.
+    content_bytes: u64,
 }
 
-impl Parts {
-    /// Reads the header, with which `bytes` begin.
+impl SectionParser {
+    /// Parses the header at the start of `bytes`.
     fn header(&mut self, bytes: &[u8]) -> Result<SnapshotHeader, SnapshotError> {
         let (header, end) = decode_header(bytes)?;
-        self.crc = crc32c(&bytes[AT_CRC..CHECKED_FROM]);
+        self.crc = crc32c(&bytes[AT_CRC..CRC_INPUT_START]);
         self.offset = end;
         Ok(header)
     }
 
-    /// Reads the next part, with which `bytes` begin.
-    fn next<'a>(&mut self, bytes: &'a [u8]) -> Result<Part<'a>, SnapshotError> {
+    /// Parses the chunk or footer at the start of `bytes`.
+    fn next<'a>(&mut self, bytes: &'a [u8]) -> Result<Section<'a>, SnapshotError> {
         let offset = self.offset;
-        assert!(offset.is_multiple_of(WORD), "a part at {offset}");
-        let part = bytes.get(..PART_BYTES).ok_or(SnapshotError::Truncated { offset })?;
+        assert!(offset.is_multiple_of(ALIGNMENT), "a part at {offset}");
+        let part = bytes.get(..CHUNK_HEADER_BYTES).ok_or(SnapshotError::Truncated { offset })?;
         let tag = u32_at(part, 0);
         if tag == FOOTER_TAG {
             self.footer(bytes)?;
-            return Ok(Part::Footer);
+            return Ok(Section::Footer);
         }
         let chunk = read_chunk(bytes, offset, tag as usize)?;
         self.crc = crc32c_append(self.crc, &part[4..]);
         self.chunks += 1;
-        self.total += chunk.len() as u64;
-        self.offset += PART_BYTES + chunk.len().next_multiple_of(WORD);
-        Ok(Part::Chunk(chunk))
+        self.content_bytes += chunk.len() as u64;
+        self.offset += CHUNK_HEADER_BYTES + chunk.len().next_multiple_of(ALIGNMENT);
+        Ok(Section::Chunk(chunk))
     }
 
     fn footer(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
@@ -254,7 +254,7 @@ impl Parts {
         let footer = bytes.get(..FOOTER_BYTES).ok_or(SnapshotError::Truncated { offset })?;
         let right = crc32c(&footer[AT_FOOTER_CHUNKS..]) == u32_at(footer, AT_FOOTER_CRC)
             && u64_at(footer, AT_FOOTER_CHUNKS) == self.chunks
-            && u64_at(footer, AT_FOOTER_TOTAL) == self.total
+            && u64_at(footer, AT_FOOTER_TOTAL) == self.content_bytes
             && u32_at(footer, AT_FOOTER_PARTS_CRC) == self.crc;
         if !right && !is_planted(PlantedBug::FooterUnchecked) {
             return Err(SnapshotError::Damaged { offset });
@@ -263,8 +263,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Whether a snapshot of `length` bytes ends behind the footer just read.
-    fn end(&self, length: usize) -> Result<(), SnapshotError> {
+    /// Checks that a snapshot of `length` bytes ends with the footer just parsed.
+    fn check_end(&self, length: usize) -> Result<(), SnapshotError> {
         let offset = self.offset - FOOTER_BYTES;
         if self.offset == length || is_planted(PlantedBug::FooterUnchecked) {
             Ok(())
@@ -274,22 +274,23 @@ impl Parts {
     }
 }
 
-/// The contents of the chunk with which `bytes` begin; `offset`: of that part in the snapshot.
+/// Verifies the chunk at the start of `bytes` and returns its contents. `offset` is reported in errors.
 fn read_chunk(bytes: &[u8], offset: usize, length: usize) -> Result<&[u8], SnapshotError> {
-    let end = PART_BYTES.checked_add(length).ok_or(SnapshotError::Damaged { offset })?;
-    let padded = end.next_multiple_of(WORD);
-    let contents = bytes.get(PART_BYTES..padded).ok_or(SnapshotError::Truncated { offset })?;
+    let end = CHUNK_HEADER_BYTES.checked_add(length).ok_or(SnapshotError::Damaged { offset })?;
+    let padded = end.next_multiple_of(ALIGNMENT);
+    let contents =
+        bytes.get(CHUNK_HEADER_BYTES..padded).ok_or(SnapshotError::Truncated { offset })?;
     let (chunk, padding) = contents.split_at(length);
     let crc = crc32c_append(crc32c(&bytes[..4]), chunk);
     let right = crc == u32_at(bytes, 4) && padding.iter().all(|&byte| byte == 0);
     if right { Ok(chunk) } else { Err(SnapshotError::Damaged { offset }) }
 }
 
-const WORD: usize = 8;
+const ALIGNMENT: usize = 8;
 
-/// A chunk's length and checksum.
-const PART_BYTES: usize = 8;
-/// In the place of a chunk's length.
+/// The size of a chunk's length and checksum fields.
+const CHUNK_HEADER_BYTES: usize = 8;
+/// The value in a chunk's length field that marks the footer.
 const FOOTER_TAG: u32 = u32::MAX;
 
 const AT_FOOTER_TAG: usize = 0;
@@ -305,11 +306,11 @@ mod tests {
 
     use super::header::HEADER_BYTES;
     use super::*;
-    use crate::Identity;
+    use crate::LogOwner;
 
     fn header() -> SnapshotHeader {
         SnapshotHeader {
-            identity: Identity {
+            identity: LogOwner {
                 cluster: ClusterId(1),
                 node: NodeId(2),
                 incarnation: Incarnation(3),
@@ -324,27 +325,27 @@ mod tests {
             learners: vec![NodeId(9), NodeId(10)],
             voters_next: vec![NodeId(1), NodeId(9)],
             incarnations: vec![(NodeId(2), Incarnation(77))],
-            cut: Vec::new(),
+            merge_position: Vec::new(),
         }
     }
 
     fn snapshot(chunks: &[&[u8]]) -> Vec<u8> {
-        snapshot_of(&header(), chunks)
+        snapshot_with_header(&header(), chunks)
     }
 
-    fn snapshot_of(header: &SnapshotHeader, chunks: &[&[u8]]) -> Vec<u8> {
+    fn snapshot_with_header(header: &SnapshotHeader, chunks: &[&[u8]]) -> Vec<u8> {
         let mut writer = SnapshotWriter::new(header);
         let mut bytes = writer.header();
         for chunk in chunks {
             bytes.extend(writer.chunk(chunk));
-            assert!(bytes.len().is_multiple_of(WORD));
+            assert!(bytes.len().is_multiple_of(ALIGNMENT));
         }
         bytes.extend(writer.footer());
         bytes
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn snapshot_round_trips() {
         let large = [7; 5000];
         let cases: [&[&[u8]]; 4] = [&[], &[b""], &[b"one", b"", b"eight by"], &[&large]];
         for chunks in cases {
@@ -354,24 +355,27 @@ mod tests {
     }
 
     #[test]
-    fn the_places_of_lanes_are_part_of_the_header() {
+    fn lane_positions_are_stored_in_the_header() {
         let plain = snapshot(&[b"one"]);
         for length in [1, 7, 8, 65] {
-            let header = SnapshotHeader { cut: vec![9; length], ..header() };
-            let good = snapshot_of(&header, &[b"one"]);
+            let header = SnapshotHeader { merge_position: vec![9; length], ..header() };
+            let good = snapshot_with_header(&header, &[b"one"]);
             assert_eq!(read_snapshot(&good), Ok((header.clone(), vec![&b"one"[..]])));
-            assert_eq!(in_pieces(&good, 7), Ok((header, vec![b"one".to_vec()])));
+            assert_eq!(read_in_pieces(&good, 7), Ok((header, vec![b"one".to_vec()])));
             for at in 0..good.len() {
                 let mut bad = good.clone();
                 bad[at] ^= 16;
-                assert!(read_snapshot(&bad).is_err() && in_pieces(&bad, 64).is_err(), "byte {at}");
+                assert!(
+                    read_snapshot(&bad).is_err() && read_in_pieces(&bad, 64).is_err(),
+                    "byte {at}"
+                );
             }
             assert!(good.len() > plain.len());
         }
     }
 
-    /// What a reader makes of bytes that come in pieces.
-    fn in_pieces(
+    /// Reads a snapshot through `SnapshotReader`, `piece` bytes at a time.
+    fn read_in_pieces(
         bytes: &[u8],
         piece: usize,
     ) -> Result<(SnapshotHeader, Vec<Vec<u8>>), SnapshotError> {
@@ -386,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_are_read_like_the_whole() {
+    fn incremental_reading_matches_reading_at_once() {
         let good = snapshot(&[b"one", b"", b"eight by", &[7; 300]]);
         let mut bad: Vec<Vec<u8>> = (0..good.len())
             .map(|at| {
@@ -399,17 +403,17 @@ mod tests {
         bad.push([&good[..], &[0; 8]].concat());
         for bytes in bad.iter().chain([&good]) {
             for piece in [1, 7, 64, 1_000] {
-                let found = in_pieces(bytes, piece);
+                let found = read_in_pieces(bytes, piece);
                 match read_snapshot(bytes) {
-                    Ok((header, chunks)) => assert_eq!(found, Ok((header, owned(&chunks)))),
+                    Ok((header, chunks)) => assert_eq!(found, Ok((header, owned_chunks(&chunks)))),
                     Err(_) => assert!(found.is_err(), "{} bytes, {piece} at a time", bytes.len()),
                 }
             }
         }
-        assert!(in_pieces(&good, 7).is_ok());
+        assert!(read_in_pieces(&good, 7).is_ok());
     }
 
-    fn owned(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
+    fn owned_chunks(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
         chunks.iter().map(|chunk| chunk.to_vec()).collect()
     }
 
@@ -424,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_end_is_found_wherever_it_begins() {
+    fn detects_truncation_at_any_length() {
         let good = snapshot(&[b"one", b"two"]);
         for length in 0..good.len() {
             assert!(read_snapshot(&good[..length]).is_err(), "{length}");
@@ -436,7 +440,7 @@ mod tests {
     #[test]
     fn missing_repeated_and_exchanged_chunks_are_found() {
         let good = snapshot(&[b"chunk 01", b"chunk 02"]);
-        let (head, rest) = good.split_at(HEADER_BYTES + 10 * WORD);
+        let (head, rest) = good.split_at(HEADER_BYTES + 10 * ALIGNMENT);
         let (one, rest) = rest.split_at(16);
         let (two, foot) = rest.split_at(16);
         assert_eq!([head, one, two, foot].concat(), good);

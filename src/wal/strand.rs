@@ -1,8 +1,7 @@
-//! A row of batches that hang together by their chain, replayed.
+//! Replays a chain of batches linked by their header checksums.
 //!
-//! Recovery may find several: the log itself; rows that an earlier process left behind a write that
-//! never finished; remains of segments that were being written over. Each is replayed by itself, and
-//! in the end it is known which one is the log.
+//! Recovery may find several chains: the log itself, batches that an earlier process wrote after a torn write, and
+//! remains of partly overwritten segments. It replays each separately, and picks the log at the end.
 
 use std::collections::BTreeMap;
 
@@ -10,150 +9,154 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{Batch, BatchHeader};
-use super::copies::Copies;
-use super::damage::{self, Damage, Loss};
-use super::ledger::Ledger;
-use super::log::Head;
+use super::copies::RewrittenEntries;
+use super::damage::{self, Damage, LossId};
+use super::ledger::SegmentIndex;
+use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
 use super::stretch::Extent;
 use super::{
-    Abridgement, BLOCK, BatchNumber, DoubtRecord, EntryRecord, LogError, RecoveredGroup, SegmentId,
+    BLOCK, BatchNumber, EntryRecord, LogError, LossRecord, PayloadBudget, RecoveredGroup, SegmentId,
 };
 
-/// A row of batches that hang together.
+/// A sequence of batches linked by their header checksums, and the state replayed from them.
 #[derive(Debug, Default)]
-pub(super) struct Strand {
-    /// The segments in it and who needs them.
-    pub(super) ledger: Ledger,
-    /// What its records add up to, but for copies.
+pub(super) struct BatchChain {
+    /// The chain's segments, and the groups that need them.
+    pub(super) ledger: SegmentIndex,
+    /// The replayed state of each group, excluding rewritten entries.
     groups: BTreeMap<GroupId, RecoveredGroup>,
-    /// How much of their payloads is kept.
-    abridgement: Abridgement,
-    /// Groups whose entries do not count at present, since some are lost before them.
+    payload_budget: PayloadBudget,
+    /// The groups whose entries are currently ignored, because earlier entries are lost.
     holes: VecMap<GroupId, Hole>,
-    /// Losses that doubts of the groups know of.
-    known: VecMap<GroupId, VecSet<Loss>>,
-    /// What is lost.
+    /// The losses that each group's `LossRecord`s already account for.
+    known_losses: VecMap<GroupId, VecSet<LossId>>,
+    /// The damage found so far.
     pub(super) damage: Vec<Damage>,
-    /// Whether batches are lost of which nothing is known: any group may have lost something.
-    pub(super) lost_any: bool,
-    /// Where the batch after its end lies, if that was finished and is damaged.
-    pub(super) damaged_next: Option<(SegmentId, u64)>,
-    /// Entries that were written again.
-    copies: VecMap<GroupId, Copies>,
-    /// Each group's last entry in the segments before the log's beginning. They are written over next, so what is
-    /// still read there must not count: a replica that lost its snapshot would go by it.
-    pub(super) given_up: VecMap<GroupId, Index>,
-    /// Its last batch.
-    pub(super) end: BatchNumber,
-    /// That batch's header checksum.
-    pub(super) chain: u32,
-    /// That batch's run.
-    run: u32,
-    /// Its last batch with records.
-    pub(super) last_filled: BatchNumber,
-    /// Where it ends.
-    pub(super) head: Option<Head>,
-    /// The entries of the damaged batch it ends before, as far as known.
-    pub(super) damaged: Vec<(GroupId, Index)>,
-    /// Sums for the progress line.
+    /// Whether batches with unknown contents are lost, so that any group may have lost data.
+    pub(super) has_unknown_loss: bool,
+    /// The position of the batch after the chain's end, if that batch was fully written and then damaged.
+    pub(super) damaged_successor: Option<(SegmentId, u64)>,
+    /// Each group's entries that were rewritten to free old segments.
+    copies: VecMap<GroupId, RewrittenEntries>,
+    /// Each group's last entry in the segments before the log's start. Those segments are about to be overwritten, so
+    /// their entries must be dropped. Otherwise a replica that lost its snapshot would rely on them.
+    pub(super) released_upto: VecMap<GroupId, Index>,
+    pub(super) last_batch: BatchNumber,
+    /// The header checksum of the last batch.
+    pub(super) last_crc: u32,
+    /// The process run that wrote the last batch.
+    run_number: u32,
+    /// The last batch that contains records.
+    pub(super) last_data_batch: BatchNumber,
+    /// The position just after the last batch.
+    pub(super) head: Option<WriteHead>,
+    /// The entries of the damaged batch that follows the chain, if known.
+    pub(super) damaged_entries: Vec<(GroupId, Index)>,
+    /// The number of batches replayed, for progress reports.
     pub(super) batches: u64,
-    /// See above.
+    /// The total size of the replayed batches.
     pub(super) bytes: u64,
-    /// Why it cannot be the log, though its checksums are right.
+    /// The error that disqualifies this batch chain from being the log, despite valid checksums.
     pub(super) fault: Option<LogError>,
 }
 
-/// What is known of a damaged log before it is read again.
+/// The first recovery pass's findings that guide the salvage of a damaged log.
 pub(super) struct Bounds {
-    /// Everything up to here was durable.
-    pub(super) upto: BatchNumber,
-    /// The first batch and the run of each segment begun later than the one being read.
-    pub(super) later: Vec<(BatchNumber, u32)>,
+    /// The highest batch known to have been durable.
+    pub(super) durable_upto: BatchNumber,
+    /// The first batch and the process run of each segment newer than the one being read.
+    pub(super) later_segments: Vec<(BatchNumber, u32)>,
 }
 
 impl Bounds {
-    /// Whether a later life of the process began a segment with the number of this batch, or a lower one:
-    /// to that life the log ended before it, since its write never finished, or was damaged.
-    fn gave_up(&self, header: &BatchHeader) -> bool {
-        self.later.iter().any(|&(first, run)| first <= header.number && run > header.run)
+    /// Whether a later process run started a segment at or before this batch's number, and so discarded the batch as
+    /// torn or damaged.
+    fn is_superseded(&self, header: &BatchHeader) -> bool {
+        self.later_segments
+            .iter()
+            .any(|&(first, run)| first <= header.number && run > header.run_id)
     }
 }
 
-/// Why a group's entries do not count.
+/// A loss that makes recovery ignore a group's later entries.
 #[derive(Clone, Copy, Debug)]
 enum Hole {
-    /// The entry at this index is lost; one there or before it takes its place.
-    At(Index),
-    /// Nobody knows: entries may have been replaced before what was read since. Until the log is
-    /// said to go on somewhere.
-    Unknown,
+    /// The entry at this index is lost. A new entry at or before the index closes the hole.
+    LostEntry(Index),
+    /// Unknown records are lost, which may have replaced entries. Lasts until a record states where the log resumes.
+    UnknownRecords,
 }
 
-impl Strand {
-    pub(super) fn new(abridgement: Abridgement) -> Self {
-        Self { abridgement, ..Self::default() }
+impl BatchChain {
+    pub(super) fn new(payload_budget: PayloadBudget) -> Self {
+        Self { payload_budget, ..Self::default() }
     }
 
-    /// Whether a batch with this header comes next.
+    /// Whether the batch with this header directly follows the chain's last batch.
     pub(super) fn is_followed_by(&self, header: &BatchHeader) -> bool {
-        header.number == self.end.next()
-            && (header.chain == self.chain || is_planted(PlantedBug::ChainUnchecked))
-            && header.run >= self.run
+        header.number == self.last_batch.next()
+            && (header.prev_crc == self.last_crc || is_planted(PlantedBug::ChainUnchecked))
+            && header.run_id >= self.run_number
     }
 
-    /// Whether `segment` is part of it.
-    pub(super) fn holds(&self, segment: SegmentId) -> bool {
+    pub(super) fn contains(&self, segment: SegmentId) -> bool {
         self.ledger.segments.iter().any(|held| held.id == segment)
     }
 
-    /// Goes on with a segment, whose first batch is known to be whole and to come next (or to be the
-    /// first of all), and replays it as far as the chain goes. Calls `seen` for each batch.
-    pub(super) fn follow(
+    /// Replays a segment until the checksum chain breaks, calling `seen` for each batch. The segment's first batch must
+    /// be intact, and must continue or start this chain.
+    pub(super) fn replay_segment(
         &mut self,
         segment: SegmentId,
         header: &SegmentHeader,
         bytes: &[u8],
         mut seen: impl FnMut(&Batch<'_>),
     ) {
-        self.ledger.begin(segment, header.first_batch, header.salt);
+        self.ledger.begin_segment(segment, header.first_batch, header.salt);
         let salt = header.salt;
         let mut offset = BLOCK;
         loop {
-            self.head = Some(Head { segment, salt, offset: offset as u64 });
-            self.damaged.clear();
+            self.head = Some(WriteHead { segment, salt, offset: offset as u64 });
+            self.damaged_entries.clear();
             let Some(batch) = Batch::parse(&bytes[offset..], salt) else { break };
             if self.batches > 0 && !self.is_followed_by(&batch.header) {
                 break;
             }
-            if !batch.payload_is_whole() {
-                self.damaged = batch.entries();
+            if !batch.payload_is_intact() {
+                self.damaged_entries = batch.entries();
                 break;
             }
-            if let Err(reason) = self.take(offset as u64, &batch, true) {
+            if let Err(reason) = self.replay_batch(offset as u64, &batch, true) {
                 let batch = batch.header.number;
-                self.fault = Some(LogError::Nonsense { segment, batch, reason });
+                self.fault = Some(LogError::InvalidBatch { segment, batch, reason });
                 break;
             }
             seen(&batch);
-            offset += batch.extent();
+            offset += batch.disk_bytes();
         }
-        self.damaged_next = None;
-        self.suspect(segment, salt, bytes, offset);
+        self.damaged_successor = None;
+        self.check_next(segment, salt, bytes, offset);
     }
 
-    /// Looks whether the batch that comes next lies at `offset` of a segment, finished and damaged since.
-    pub(super) fn suspect(&mut self, segment: SegmentId, salt: u64, bytes: &[u8], offset: usize) {
+    /// Checks whether the next batch is at `offset`, fully written but damaged, and records its position if so.
+    pub(super) fn check_next(
+        &mut self,
+        segment: SegmentId,
+        salt: u64,
+        bytes: &[u8],
+        offset: usize,
+    ) {
         let rest = bytes.get(offset..).unwrap_or_default();
-        if self.batches > 0 && damage::is_damaged(rest, salt, self.end.next(), self.chain) {
-            self.damaged_next = Some((segment, offset as u64));
+        if self.batches > 0 && damage::is_damaged(rest, salt, self.last_batch.next(), self.last_crc)
+        {
+            self.damaged_successor = Some((segment, offset as u64));
         }
     }
 
-    /// Goes on with a segment of a damaged log: what cannot be read of what was durable is lost, and what
-    /// comes behind it counts.
+    /// Replays a segment of a damaged log. Records unreadable durable batches as lost, and continues after them.
     pub(super) fn salvage(
         &mut self,
         segment: SegmentId,
@@ -161,47 +164,47 @@ impl Strand {
         bytes: &[u8],
         bounds: &Bounds,
     ) {
-        let (salt, upto) = (header.salt, bounds.upto);
+        let (salt, upto) = (header.salt, bounds.durable_upto);
         let (mut offset, mut suspect) = (BLOCK, None);
         let mut begun = false;
         while offset < bytes.len() && self.fault.is_none() {
             let batch = Batch::parse(&bytes[offset..], salt);
-            let Some(batch) = batch.filter(|batch| self.goes_on_with(batch, bounds)) else {
+            let Some(batch) = batch.filter(|batch| self.can_salvage(batch, bounds)) else {
                 suspect.get_or_insert(offset);
                 offset += BLOCK;
                 continue;
             };
             if !std::mem::replace(&mut begun, true) {
-                self.ledger.begin(segment, header.first_batch, salt);
-                if batch.header.number != header.first_batch || !batch.payload_is_whole() {
-                    self.ledger.lose_preamble();
+                self.ledger.begin_segment(segment, header.first_batch, salt);
+                if batch.header.number != header.first_batch || !batch.payload_is_intact() {
+                    self.ledger.mark_preamble_damaged();
                 }
             }
             let (number, before) = (batch.header.number, suspect.take().unwrap_or(offset));
-            if self.batches > 0 && number > self.end.next() {
-                self.lose_batches(segment, before as u64, number.0 - 1);
+            if self.batches > 0 && number > self.last_batch.next() {
+                self.mark_batches_lost(segment, before as u64, number.0 - 1);
             }
-            if let Err(reason) = self.take_what_is_there(segment, offset, &batch, upto) {
-                self.fault = Some(LogError::Nonsense { segment, batch: number, reason });
+            if let Err(reason) = self.salvage_batch(segment, offset, &batch, upto) {
+                self.fault = Some(LogError::InvalidBatch { segment, batch: number, reason });
             }
-            offset += batch.extent();
-            self.head = Some(Head { segment, salt, offset: offset as u64 });
-            self.damaged_next = None;
-            self.suspect(segment, salt, bytes, offset);
+            offset += batch.disk_bytes();
+            self.head = Some(WriteHead { segment, salt, offset: offset as u64 });
+            self.damaged_successor = None;
+            self.check_next(segment, salt, bytes, offset);
         }
     }
 
-    /// Whether a batch comes next in a damaged log: either right behind, or behind batches that are lost.
-    fn goes_on_with(&self, batch: &Batch<'_>, bounds: &Bounds) -> bool {
-        let (header, upto) = (&batch.header, bounds.upto);
+    /// Whether `batch` continues a damaged log, either directly or after lost batches.
+    fn can_salvage(&self, batch: &Batch<'_>, bounds: &Bounds) -> bool {
+        let (header, upto) = (&batch.header, bounds.durable_upto);
         let follows = self.batches == 0 || self.is_followed_by(header);
-        let behind = header.number > self.end.next() && header.number <= upto.next();
-        let readable = header.number <= upto || batch.payload_is_whole();
-        let counts = readable && !bounds.gave_up(header);
-        counts && (follows || behind && header.run >= self.run)
+        let behind = header.number > self.last_batch.next() && header.number <= upto.next();
+        let readable = header.number <= upto || batch.payload_is_intact();
+        let counts = readable && !bounds.is_superseded(header);
+        counts && (follows || behind && header.run_id >= self.run_number)
     }
 
-    fn take_what_is_there(
+    fn salvage_batch(
         &mut self,
         segment: SegmentId,
         offset: usize,
@@ -209,67 +212,73 @@ impl Strand {
         upto: BatchNumber,
     ) -> Result<(), String> {
         let at = offset as u64;
-        if batch.payload_is_whole() {
-            return self.take(at, batch, batch.header.number <= upto);
+        if batch.payload_is_intact() {
+            return self.replay_batch(at, batch, batch.header.number <= upto);
         }
         let number = batch.header.number;
         let entries = Some(batch.entries());
-        self.damage.push(Damage { segment, offset: at, first: number, last: number, entries });
-        self.place(at, batch)?;
+        self.damage.push(Damage {
+            segment,
+            offset: at,
+            first_batch: number,
+            last_batch: number,
+            entries,
+        });
+        self.record_extent(at, batch)?;
         for descriptor in batch.descriptors() {
             if let Some(index) = descriptor.entry_index() {
-                self.lose(descriptor.group(), index, descriptor.is_copy());
+                self.mark_entry_lost(descriptor.group(), index, descriptor.is_copy());
                 continue;
             }
             let record = descriptor.record(&[]).ok_or("a record of unknown kind")?;
-            self.take_record(number, record, true)?;
+            self.replay_record(number, record, true)?;
         }
-        self.count(batch);
+        self.advance_past_batch(batch);
         Ok(())
     }
 
-    /// The batches up to `last` are lost, with whatever they held of any group.
-    pub(super) fn lose_batches(&mut self, segment: SegmentId, offset: u64, last: u64) {
-        let (first, last) = (self.end.next(), BatchNumber(last));
-        self.damage.push(Damage { segment, offset, first, last, entries: None });
-        self.lost_any = true;
+    /// Records the batches up to `last` as lost. Their contents are unknown, so every group is affected.
+    pub(super) fn mark_batches_lost(&mut self, segment: SegmentId, offset: u64, last_batch: u64) {
+        let (first_batch, last_batch) = (self.last_batch.next(), BatchNumber(last_batch));
+        self.damage.push(Damage { segment, offset, first_batch, last_batch, entries: None });
+        self.has_unknown_loss = true;
         for (&group, recovered) in &mut self.groups {
-            self.holes.insert(group, Hole::Unknown);
+            self.holes.insert(group, Hole::UnknownRecords);
             recovered.entries_lost = true;
             recovered.votes_lost = true;
         }
     }
 
-    /// One entry is lost.
-    fn lose(&mut self, group: GroupId, index: Index, copy: bool) {
+    /// Records the loss of one entry, or of a copy of it.
+    fn mark_entry_lost(&mut self, group: GroupId, index: Index, copy: bool) {
         if copy {
             self.group(group);
-            if !self.ledger.is_past(group, index) {
+            if !self.ledger.is_entry_dropped(group, index) {
                 self.copies.entry(group).or_default().add_damaged(index);
             }
             return;
         }
         self.group(group).entries_lost = true;
         match self.holes.get(&group) {
-            Some(Hole::Unknown) => return,
-            Some(Hole::At(first)) if *first <= index => return,
-            _ => _ = self.holes.insert(group, Hole::At(index)),
+            Some(Hole::UnknownRecords) => return,
+            Some(Hole::LostEntry(first)) if *first <= index => return,
+            _ => _ = self.holes.insert(group, Hole::LostEntry(index)),
         }
-        self.cut(group, index.previous());
+        self.truncate_after(group, index.previous());
     }
 
-    /// The group's entries after `index` do not count.
-    fn cut(&mut self, group: GroupId, index: Index) {
-        self.ledger.cut(group, index);
-        self.copies.entry(group).or_default().cut_from(index.next());
+    /// Drops the group's entries after `index`.
+    fn truncate_after(&mut self, group: GroupId, index: Index) {
+        self.ledger.truncate_after(group, index);
+        self.copies.entry(group).or_default().truncate_from(index.next());
         let entries = &mut self.group(group).entries;
         entries.truncate(entries.partition_point(|entry| entry.index <= index));
     }
 
     fn group(&mut self, group: GroupId) -> &mut RecoveredGroup {
-        let lost = self.lost_any;
+        let lost = self.has_unknown_loss;
         if lost && !self.groups.contains_key(&group) {
-            self.holes.insert(group, Hole::Unknown);
+            self.holes.insert(group, Hole::UnknownRecords);
         }
         self.groups.entry(group).or_insert_with(|| RecoveredGroup {
             entries_lost: lost,
@@ -278,69 +287,74 @@ impl Strand {
         })
     }
 
-    fn take(&mut self, offset: u64, batch: &Batch<'_>, durable: bool) -> Result<(), String> {
+    fn replay_batch(
+        &mut self,
+        offset: u64,
+        batch: &Batch<'_>,
+        durable: bool,
+    ) -> Result<(), String> {
         let number = batch.header.number;
-        self.place(offset, batch)?;
+        self.record_extent(offset, batch)?;
         for record in batch.records() {
-            self.take_record(number, record?, durable)?;
+            self.replay_record(number, record?, durable)?;
         }
-        self.count(batch);
+        self.advance_past_batch(batch);
         Ok(())
     }
 
-    /// Notes where the batch lies. Its number comes from the disk, so it need not be one of its segment.
-    fn place(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
+    /// Records the batch's position. Its number was read from disk, so it is validated against the segment first.
+    fn record_extent(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
         let number = batch.header.number;
-        if !self.ledger.may_hold(number) {
+        if !self.ledger.batch_number_fits(number) {
             return Err("its number is none of its segment".to_owned());
         }
-        self.ledger.place(number, Extent { offset, bytes: batch.extent() });
+        self.ledger.record_extent(number, Extent { offset, bytes: batch.disk_bytes() });
         Ok(())
     }
 
-    /// `durable`: whether the record was, for certain.
-    fn take_record(
+    /// Replays one record unless an earlier loss voids it. `durable` is whether it is known to have been durable.
+    fn replay_record(
         &mut self,
         batch: BatchNumber,
         record: GroupRecord,
         durable: bool,
     ) -> Result<(), String> {
         self.group(record.group);
-        if let Record::Doubt(_, loss) = &record.record {
-            self.known.entry(record.group).or_default().insert(*loss);
+        if let Record::DataLoss(_, loss) = &record.record {
+            self.known_losses.entry(record.group).or_default().insert(*loss);
         }
-        if !self.counts(&record) {
+        if !self.admit_record(&record) {
             return Ok(());
         }
-        if self.ledger.note(batch, &record).map_err(|gap| gap.to_string())? {
-            self.replay(record, durable);
+        if self.ledger.apply(batch, &record).map_err(|gap| gap.to_string())? {
+            self.apply_record(record, durable);
         }
         Ok(())
     }
 
-    /// Whether doubts of the group know of all that is lost of it so far.
-    fn losses_are_known(&self, group: GroupId) -> bool {
+    /// Whether the group's `LossRecord`s account for all damage to the group found so far.
+    fn all_losses_logged(&self, group: GroupId) -> bool {
         let known = |damage: &Damage| {
-            self.known.get(&group).is_some_and(|known| known.contains(&damage.loss()))
+            self.known_losses.get(&group).is_some_and(|known| known.contains(&damage.loss_id()))
         };
-        self.damage.iter().filter(|damage| damage.concerns(group)).all(known)
+        self.damage.iter().filter(|damage| damage.may_affect(group)).all(known)
     }
 
-    /// Whether a record counts in spite of what is lost before it; and closes the hole, if it does.
-    fn counts(&mut self, written: &GroupRecord) -> bool {
+    /// Returns whether a record is valid despite earlier losses. Closes the group's hole if the record repairs it.
+    fn admit_record(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
         let hole = self.holes.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
         let Some(&hole) = hole else { return true };
         let closes = match (&written.record, hole) {
-            (Record::Entry(entry), Hole::At(index)) if entry.index <= index => true,
-            (Record::Copy(entry), Hole::At(index)) if entry.index < index => false,
-            (Record::Entry(_) | Record::Copy(_), _) => return false,
-            (Record::Doubt(doubt, _), Hole::At(index)) => doubt.resume_after < index,
-            (Record::Doubt(doubt, _), Hole::Unknown) => {
-                doubt.resume_after < Index(u64::MAX) && self.losses_are_known(group)
+            (Record::Entry(entry), Hole::LostEntry(index)) if entry.index <= index => true,
+            (Record::EntryCopy(entry), Hole::LostEntry(index)) if entry.index < index => false,
+            (Record::Entry(_) | Record::EntryCopy(_), _) => return false,
+            (Record::DataLoss(doubt, _), Hole::LostEntry(index)) => doubt.resume_after < index,
+            (Record::DataLoss(doubt, _), Hole::UnknownRecords) => {
+                doubt.resume_after < Index(u64::MAX) && self.all_losses_logged(group)
             }
             (Record::Reset(_) | Record::Retired, _) => true,
-            (Record::HardState(_) | Record::Standing(_) | Record::Certain, _) => false,
+            (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
         };
         if closes {
             self.holes.remove(&group);
@@ -349,81 +363,81 @@ impl Strand {
         true
     }
 
-    fn count(&mut self, batch: &Batch<'_>) {
+    fn advance_past_batch(&mut self, batch: &Batch<'_>) {
         let number = batch.header.number;
-        self.end = number;
-        self.chain = batch.crc;
-        self.run = batch.header.run;
+        self.last_batch = number;
+        self.last_crc = batch.crc;
+        self.run_number = batch.header.run_id;
         if !batch.is_empty() {
-            self.last_filled = self.end;
+            self.last_data_batch = self.last_batch;
         }
         self.batches += 1;
-        self.bytes += batch.extent() as u64;
+        self.bytes += batch.disk_bytes() as u64;
     }
 
-    fn replay(&mut self, mut record: GroupRecord, durable: bool) {
-        if let Record::Entry(entry) | Record::Copy(entry) = &mut record.record {
-            self.abridgement.apply(entry);
+    fn apply_record(&mut self, mut record: GroupRecord, durable: bool) {
+        if let Record::Entry(entry) | Record::EntryCopy(entry) = &mut record.record {
+            self.payload_budget.charge_entry(entry);
         }
         let known =
-            matches!(record.record, Record::Doubt(..)) && self.losses_are_known(record.group);
+            matches!(record.record, Record::DataLoss(..)) && self.all_losses_logged(record.group);
         let group = self.groups.entry(record.group).or_default();
         let copies = self.copies.entry(record.group).or_default();
         match record.record {
             Record::Entry(entry) => {
-                copies.cut_from(entry.index);
+                copies.truncate_from(entry.index);
                 append(&mut group.entries, entry);
             }
-            Record::Copy(entry) if is_planted(PlantedBug::CopyReplaces) => {
+            Record::EntryCopy(entry) if is_planted(PlantedBug::CopyReplaces) => {
                 append(&mut group.entries, entry);
             }
-            Record::Copy(entry) => copies.add(entry),
+            Record::EntryCopy(entry) => copies.add(entry),
             Record::HardState(state) => {
                 group.hard_state = Some(state);
                 group.votes_lost &= !durable;
             }
-            // A standing one only if the restart itself is not there.
-            Record::Standing(mark) | Record::Reset(mark) => {
-                group.reset = Some(mark);
+            // A repeated reset reaches this point only if the original reset record is missing.
+            Record::RepeatedReset(mark) | Record::Reset(mark) => {
+                group.last_reset = Some(mark);
                 group.retired = false;
                 if !is_planted(PlantedBug::ResetForgotten) {
                     group.entries.clear();
                 }
-                *copies = Copies::default();
+                *copies = RewrittenEntries::default();
             }
             Record::Retired => {
-                group.reset = None;
+                group.last_reset = None;
                 group.retired = true;
-                group.doubt = DoubtRecord::of_retired(group.doubt);
+                group.data_loss = LossRecord::for_retired_group(group.data_loss);
                 group.entries.clear();
-                *copies = Copies::default();
+                *copies = RewrittenEntries::default();
             }
-            Record::Doubt(doubt, _) => {
-                group.doubt = Some(doubt);
+            Record::DataLoss(doubt, _) => {
+                group.data_loss = Some(doubt);
                 if doubt.resume_after < Index(u64::MAX) {
                     if known {
-                        // It says all that was lost before it.
+                        // The data-loss record accounts for all of the group's earlier losses.
                         (group.entries_lost, group.votes_lost) = (false, false);
                         copies.forget_damage();
                     }
-                    group.reset.take_if(|mark| mark.index > doubt.resume_after);
+                    group.last_reset.take_if(|mark| mark.index > doubt.resume_after);
                     let kept = |entry: &EntryRecord| entry.index <= doubt.resume_after;
                     group.entries.truncate(group.entries.partition_point(kept));
-                    copies.cut_from(doubt.resume_after.next());
+                    copies.truncate_from(doubt.resume_after.next());
                 }
             }
-            Record::Certain => group.doubt = None,
+            Record::LossRepaired => group.data_loss = None,
         }
     }
 
-    /// What its records add up to.
+    /// Takes the replayed state of each group, with rewritten entries merged in.
     pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
         let copies = std::mem::take(&mut self.copies).into_iter();
         for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
             let recovered = self.groups.entry(group).or_default();
-            recovered.entries_lost |= copies.join(&mut recovered.entries);
+            recovered.entries_lost |= copies.prepend_to(&mut recovered.entries);
         }
-        for (group, last) in std::mem::take(&mut self.given_up) {
+        for (group, last) in std::mem::take(&mut self.released_upto) {
             let entries = &mut self.groups.entry(group).or_default().entries;
             entries.drain(..entries.partition_point(|entry| entry.index <= last));
         }
@@ -431,7 +445,7 @@ impl Strand {
     }
 }
 
-/// Appends `entry`, in the place of everything from its index on.
+/// Appends `entry`, replacing all entries from its index on.
 fn append(entries: &mut Vec<EntryRecord>, entry: EntryRecord) {
     let first = entries.first().map_or(entry.index, |first| first.index);
     let keep = entry.index.0.saturating_sub(first.0);

@@ -1,42 +1,40 @@
-//! Entries read back from a log that is being written: which bytes hold them, and what the bytes say.
+//! Locates and decodes entries that are read back from a running log.
 //!
-//! [`super::Log::begin_read`] names a stretch of a segment, whole batches that are durable; whoever has
-//! read it asks the stretch for the entries. Nothing is believed that is not proven by header and
-//! payload checksum, salt and number: a disk that returns old or foreign bytes is found out.
+//! [`super::Log::begin_read`] returns a span of whole, durable batches in one segment. The caller reads the bytes, and
+//! the span decodes them. Checksums, salt and batch number are verified, to detect stale or misdirected data.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Index};
 
 use super::batch::Batch;
-use super::places::Run;
+use super::places::EntryRun;
 use super::record::Record;
 use super::{BLOCK, BatchNumber, EntryRecord, LogError, SegmentId};
 
-/// Bytes of a segment that hold entries. Until it is given back ([`super::Log::end_read`]) its segment
-/// is not written over.
+/// A byte range of a segment to read entries from. Pins the segment until [`super::Log::end_read`].
 #[derive(Debug)]
-pub struct Stretch {
-    /// The file.
+pub struct ReadSpan {
+    /// The segment file to read.
     pub segment: SegmentId,
-    /// Where in it; a multiple of [`BLOCK`].
+    /// The offset in the file; a multiple of [`BLOCK`].
     pub offset: u64,
-    /// How many bytes; whole blocks.
+    /// The number of bytes to read, in whole blocks.
     pub length: usize,
     /// The salt of the segment.
     salt: u64,
-    /// The entries in it; batches ascend.
-    parts: Vec<Part>,
+    /// The wanted entries, in batch order.
+    wanted_entries: Vec<BatchEntries>,
 }
 
-/// Entries in one batch of a stretch.
+/// The wanted entries of one group in one batch.
 #[derive(Clone, Copy, Debug)]
-struct Part {
-    /// Where the batch begins, from the stretch's beginning.
-    at: usize,
+struct BatchEntries {
+    /// The batch's offset from the start of the span.
+    offset: usize,
     group: GroupId,
-    /// Which entries of it are wanted: others in it may have been replaced.
-    run: Run,
+    /// The wanted entries. Others in the batch may have been replaced.
+    entry_run: EntryRun,
 }
 
 /// Where a batch lies in its segment: byte offset and length.
@@ -46,109 +44,114 @@ pub(super) struct Extent {
     pub(super) bytes: usize,
 }
 
-impl Stretch {
-    /// The stretch of one batch.
+impl ReadSpan {
+    /// Creates a span that covers one batch.
     pub(super) fn new(
         segment: SegmentId,
         salt: u64,
         extent: Extent,
-        (group, run): (GroupId, Run),
+        (group, entry_run): (GroupId, EntryRun),
     ) -> Self {
         let Extent { offset, bytes: length } = extent;
-        Self { segment, offset, length, salt, parts: vec![Part { at: 0, group, run }] }
+        Self {
+            segment,
+            offset,
+            length,
+            salt,
+            wanted_entries: vec![BatchEntries { offset: 0, group, entry_run }],
+        }
     }
 
-    /// Takes entries of the last batch, or of one behind it, in, if all stays within `bytes_max`. Returns
-    /// whether it did.
+    /// Adds entries from the last batch or a later one, if the span stays within `bytes_max`. Returns true if added.
     pub(super) fn extend(
         &mut self,
         segment: SegmentId,
         extent: Extent,
-        (group, run): (GroupId, Run),
+        (group, entry_run): (GroupId, EntryRun),
         bytes_max: usize,
     ) -> bool {
-        if segment != self.segment || run.batch < self.last_batch() {
+        if segment != self.segment || entry_run.batch < self.last_batch() {
             return false;
         }
-        let at = usize::try_from(extent.offset - self.offset).expect("a segment fits memory");
-        if run.batch > self.last_batch() && at + extent.bytes > bytes_max {
+        let offset = usize::try_from(extent.offset - self.offset).expect("a segment fits memory");
+        if entry_run.batch > self.last_batch() && offset + extent.bytes > bytes_max {
             return false;
         }
-        self.length = at + extent.bytes;
-        self.parts.push(Part { at, group, run });
+        self.length = offset + extent.bytes;
+        self.wanted_entries.push(BatchEntries { offset, group, entry_run });
         true
     }
 
-    /// The last batch in it.
+    /// Returns the last batch in the span.
     pub fn last_batch(&self) -> BatchNumber {
-        self.parts.last().expect("at least one").run.batch
+        self.wanted_entries.last().expect("at least one").entry_run.batch
     }
 
-    /// The last entry in it.
-    pub(super) fn last(&self) -> Index {
-        self.parts.last().expect("at least one").run.last()
+    /// Returns the index of the last entry in the span.
+    pub(super) fn last_index(&self) -> Index {
+        self.wanted_entries.last().expect("at least one").entry_run.last()
     }
 
-    /// The entries in it, as read in `bytes`; those of a group in order.
+    /// Decodes the wanted entries from `bytes`. Each group's entries are in order.
     ///
     /// # Errors
-    /// If `bytes` are not what was written.
+    /// If `bytes` are corrupt.
     pub fn decode(&self, bytes: &[u8]) -> Result<Vec<(GroupId, EntryRecord)>, LogError> {
         let mut entries = Vec::new();
         let mut last: Option<(usize, Batch<'_>)> = None;
-        for part in &self.parts {
-            // Of a batch with many groups the checksums are looked at once.
-            let batch = match last.filter(|(at, _)| *at == part.at) {
+        for part in &self.wanted_entries {
+            // Reuse the parsed batch, so that its checksums are verified once for all groups.
+            let batch = match last.filter(|(at, _)| *at == part.offset) {
                 Some((_, batch)) => Some(batch),
-                None => self.batch(part, bytes),
+                None => self.verified_batch(part, bytes),
             };
-            let batch = batch.ok_or_else(|| self.corruption(part))?;
-            last = Some((part.at, batch));
-            entries.extend(part.entries(&batch).ok_or_else(|| self.corruption(part))?);
+            let batch = batch.ok_or_else(|| self.corruption_error(part))?;
+            last = Some((part.offset, batch));
+            entries.extend(part.entries(&batch).ok_or_else(|| self.corruption_error(part))?);
         }
         Ok(entries)
     }
 
-    fn batch<'a>(&self, part: &Part, bytes: &'a [u8]) -> Option<Batch<'a>> {
-        let batch = Batch::parse(bytes.get(part.at..)?, self.salt)?;
-        (batch.header.number == part.run.batch && batch.payload_is_whole()).then_some(batch)
+    fn verified_batch<'a>(&self, part: &BatchEntries, bytes: &'a [u8]) -> Option<Batch<'a>> {
+        let batch = Batch::parse(bytes.get(part.offset..)?, self.salt)?;
+        (batch.header.number == part.entry_run.batch && batch.payload_is_intact()).then_some(batch)
     }
 
-    fn corruption(&self, part: &Part) -> LogError {
-        let run = part.run;
+    fn corruption_error(&self, part: &BatchEntries) -> LogError {
+        let run = part.entry_run;
         LogError::Corrupt {
             segment: self.segment,
-            offset: self.offset + part.at as u64,
+            offset: self.offset + part.offset as u64,
             batch: run.batch,
             entries: (run.first.0..=run.last().0).map(|i| (part.group, Index(i))).collect(),
         }
     }
 }
 
-impl Part {
-    /// The entries wanted of `batch`; nothing if one is not there.
+impl BatchEntries {
+    /// Extracts the wanted entries from `batch`. Returns `None` if any is missing.
     fn entries(
         &self,
         batch: &Batch<'_>,
     ) -> Option<impl Iterator<Item = (GroupId, EntryRecord)> + use<>> {
         let mut entries = BTreeMap::new();
-        for record in batch.records_of(self.group) {
+        for record in batch.group_records(self.group) {
             match record.ok()?.record {
                 Record::Entry(entry) => {
                     entries.split_off(&entry.index);
                     entries.insert(entry.index, entry);
                 }
-                Record::Copy(entry) => {
+                Record::EntryCopy(entry) => {
                     entries.insert(entry.index, entry);
                 }
                 Record::Reset(_) | Record::Retired => entries.clear(),
                 Record::HardState(_)
-                | Record::Standing(_)
-                | Record::Doubt(..)
-                | Record::Certain => {}
+                | Record::RepeatedReset(_)
+                | Record::DataLoss(..)
+                | Record::LossRepaired => {}
             }
         }
-        let (group, first, last) = (self.group, self.run.first, self.run.last());
+        let (group, first, last) = (self.group, self.entry_run.first, self.entry_run.last());
         let wanted = entries.split_off(&first).into_values().take_while(|e| e.index <= last);
         let wanted: Vec<_> = wanted.collect();
         let complete = wanted.len() as u64 == last.0 + 1 - first.0;
@@ -156,45 +159,46 @@ impl Part {
     }
 }
 
-/// Where the batches of a segment that hold entries lie: one line per batch, ascending.
+/// The positions of a segment's batches that contain entries, in ascending order.
 #[derive(Debug, Default)]
 pub(super) struct Extents {
-    lines: Vec<Line>,
+    batches: Vec<PackedExtent>,
 }
 
-/// Twelve bytes per batch.
+/// The position of one batch, packed into twelve bytes.
 #[derive(Clone, Copy, Debug)]
-struct Line {
-    /// Number of the batch, from the segment's first.
+struct PackedExtent {
+    /// The batch's number, relative to the segment's first batch.
     number: u32,
-    /// Its first block in the segment.
-    block: u32,
-    blocks: u32,
+    first_block: u32,
+    block_count: u32,
 }
 
 impl Extents {
-    /// A batch was placed behind the others; `first`: the segment's first batch.
+    /// Appends the position of batch `number`. `first` is the segment's first batch.
     pub(super) fn push(&mut self, first: BatchNumber, number: BatchNumber, extent: Extent) {
         let small = |value: u64| u32::try_from(value).expect("within a segment");
-        self.lines.push(Line {
+        self.batches.push(PackedExtent {
             number: small(number.0 - first.0),
-            block: small(extent.offset / BLOCK as u64),
-            blocks: small(extent.bytes as u64 / BLOCK as u64),
+            first_block: small(extent.offset / BLOCK as u64),
+            block_count: small(extent.bytes as u64 / BLOCK as u64),
         });
     }
 
     /// Where the last batch ends in the segment.
     pub(super) fn end(&self) -> u64 {
-        let end = |line: &Line| (u64::from(line.block) + u64::from(line.blocks)) * BLOCK as u64;
-        self.lines.last().map_or(0, end)
+        let end = |line: &PackedExtent| {
+            (u64::from(line.first_block) + u64::from(line.block_count)) * BLOCK as u64
+        };
+        self.batches.last().map_or(0, end)
     }
 
-    /// Where `number` lies.
+    /// Returns the position of batch `number`. `first` is the segment's first batch.
     pub(super) fn find(&self, first: BatchNumber, number: BatchNumber) -> Option<Extent> {
         let wanted = number.0.checked_sub(first.0)?;
-        let at = self.lines.binary_search_by_key(&wanted, |line| u64::from(line.number)).ok()?;
-        let Line { block, blocks, .. } = self.lines[at];
-        let bytes = blocks as usize * BLOCK;
-        Some(Extent { offset: u64::from(block) * BLOCK as u64, bytes })
+        let at = self.batches.binary_search_by_key(&wanted, |line| u64::from(line.number)).ok()?;
+        let PackedExtent { first_block, block_count, .. } = self.batches[at];
+        let bytes = block_count as usize * BLOCK;
+        Some(Extent { offset: u64::from(first_block) * BLOCK as u64, bytes })
     }
 }

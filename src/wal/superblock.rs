@@ -1,47 +1,46 @@
-//! The superblock: which node's data directory this is.
+//! The superblock, which identifies the node that owns a data directory.
 //!
 //! Two slots of one block each, written in turn: an unfinished write damages one at most. Each names
 //! its own slot, so that a misdirected write is not taken for the other slot's.
 //!
-//! One damaged slot is what an interrupted change leaves behind, and the other one counts. Two damaged
-//! slots mean a lost node, never a new one.
+//! An interrupted update leaves one damaged slot, and the other slot is used. Two damaged slots mean a lost node, never
+//! a new one.
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
 use super::field::{put, u16_at, u32_at, u64_at};
-use super::{BLOCK, Identity, LogConfig};
+use super::{BLOCK, LogConfig, LogOwner};
 
-/// What a data directory says of itself.
+/// The identity and layout of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Superblock {
-    /// Grows by one with each write; the slot with the higher one counts.
+    /// Incremented with each write. The slot with the higher sequence is current.
     pub sequence: u64,
-    /// The cluster.
+    /// The ID of the cluster that the data directory belongs to.
     pub cluster: ClusterId,
-    /// The node.
+    /// The ID of the node that owns the data directory.
     pub node: NodeId,
-    /// This formatting of the node's data directory.
+    /// Changes whenever the node's data directory is formatted.
     pub incarnation: Incarnation,
-    /// Cores that the directory holds logs of.
-    pub smp: u16,
-    /// Groups of the cluster at its first start; 0 if the node joined later.
-    pub groups: u32,
+    /// The number of cores that have a log in this directory.
+    pub cores: u16,
+    /// The number of groups at the cluster's first start, or 0 if this node joined later.
+    pub initial_groups: u32,
     /// Bytes of each log segment.
     pub segment_bytes: u64,
-    /// Which layout of the cores' directories counts: one more with each change of `smp` or
-    /// `segment_bytes`.
-    pub layout: u32,
-    /// Where the salts of this layout's logs come from; random.
+    /// The generation of the per-core directories. Incremented when `cores` or `segment_bytes` changes.
+    pub generation: u32,
+    /// The random seed for the segment salts of this layout's logs.
     pub log_seed: u64,
-    /// By which rule groups are at home on cores: [`Superblock::HOMES`], or an earlier one.
-    pub homes: u8,
+    /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING`] or older.
+    pub core_mapping: u8,
 }
 
 /// Why a superblock cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SuperblockError {
-    /// Nothing was ever written here: the formatting of the directory did not get this far.
+    /// The superblock was never written, because formatting the directory did not finish.
     #[error("the superblock is blank: the data directory was never formatted to the end")]
     Blank,
     /// Neither slot can be read.
@@ -49,44 +48,44 @@ pub enum SuperblockError {
         "both slots of the superblock are damaged: this node's data is lost, and it must join the \
          cluster as a new node"
     )]
-    Lost,
-    /// Written by a version this one does not know.
+    Corrupt,
+    /// The superblock has an unknown format version.
     #[error("the data directory has format version {found}, this sunstar reads {expected}")]
-    Version {
-        /// What it says.
+    UnknownVersion {
+        /// The version in the superblock.
         found: u32,
-        /// What is known here.
+        /// The version that this program reads.
         expected: u32,
     },
-    /// The slots tell of two data directories, or of two states under one sequence number.
+    /// The two slots have different identities, or different contents with the same sequence number.
     #[error("the slots of the superblock contradict each other")]
-    Contradiction,
+    SlotsDisagree,
 }
 
-/// A slot of a superblock, looked at by itself.
+/// The state of one of the superblock's two slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotView {
-    /// Nothing was ever written there.
+    /// The slot was never written.
     Blank,
-    /// What is there is not what was written, or belongs into the other slot.
+    /// The slot is corrupt, or contains a block meant for the other slot.
     Damaged,
-    /// What is there cannot be read by this version.
-    Refused(SuperblockError),
-    /// What was written.
-    Whole(Superblock),
+    /// The slot has a format that this program cannot read.
+    Unsupported(SuperblockError),
+    /// The slot contains this valid superblock.
+    Valid(Superblock),
 }
 
 impl Superblock {
-    /// Each lane of a group has its log on a core of its own. Before, with 0, all had it on their group's core, and no
-    /// snapshots.
-    pub const HOMES: u8 = 1;
+    /// The current rule for assigning logs to cores: each lane of a group has its own core. Under rule 0, all lanes use
+    /// their group's core and have no snapshots.
+    pub const CORE_MAPPING: u8 = 1;
 
     /// The block to write into `slot`, 0 or 1: the one that does not hold the newest sequence.
     ///
     /// # Panics
     /// If there is no such slot.
     pub fn encode(&self, slot: u8) -> Vec<u8> {
-        assert!(usize::from(slot) < SLOTS, "no slot {slot}");
+        assert!(usize::from(slot) < SLOT_COUNT, "no slot {slot}");
         let mut bytes = vec![0; BLOCK];
         put(&mut bytes, AT_MAGIC, MAGIC);
         put(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
@@ -95,21 +94,21 @@ impl Superblock {
         put(&mut bytes, AT_NODE, &self.node.0.to_le_bytes());
         put(&mut bytes, AT_INCARNATION, &self.incarnation.0.to_le_bytes());
         put(&mut bytes, AT_SEGMENT_BYTES, &self.segment_bytes.to_le_bytes());
-        put(&mut bytes, AT_GROUPS, &self.groups.to_le_bytes());
-        put(&mut bytes, AT_SMP, &self.smp.to_le_bytes());
-        put(&mut bytes, AT_LAYOUT, &self.layout.to_le_bytes());
+        put(&mut bytes, AT_GROUPS, &self.initial_groups.to_le_bytes());
+        put(&mut bytes, AT_CORE_COUNT, &self.cores.to_le_bytes());
+        put(&mut bytes, AT_LAYOUT, &self.generation.to_le_bytes());
         put(&mut bytes, AT_LOG_SEED, &self.log_seed.to_le_bytes());
-        (bytes[AT_SLOT], bytes[AT_HOMES]) = (slot, self.homes);
-        let crc = crc32c(&bytes[CHECKED_FROM..]);
+        (bytes[AT_SLOT], bytes[AT_CORE_MAPPING]) = (slot, self.core_mapping);
+        let crc = crc32c(&bytes[CRC_INPUT_START..]);
         put(&mut bytes, AT_CRC, &crc.to_le_bytes());
         assert_eq!(Self::decode_slot(&bytes, slot), Ok(Some(*self)), "does not read back");
         bytes
     }
 
-    /// The log of one of its cores.
+    /// Returns the log configuration for `core`.
     pub fn log_config(&self, core: CoreId) -> LogConfig {
         let Self { cluster, node, incarnation, segment_bytes, log_seed, .. } = *self;
-        let identity = Identity { cluster, node, incarnation, core };
+        let identity = LogOwner { cluster, node, incarnation, core };
         LogConfig { identity, segment_bytes, seed: log_seed }
     }
 
@@ -118,45 +117,45 @@ impl Superblock {
     ///
     /// # Errors
     /// If neither slot is readable, one is of an unknown version, or they contradict each other.
-    pub fn decode(slots: [&[u8]; SLOTS]) -> Result<(Self, u8), SuperblockError> {
+    pub fn decode(slots: [&[u8]; SLOT_COUNT]) -> Result<(Self, u8), SuperblockError> {
         if slots.iter().all(|slot| slot.iter().all(|&byte| byte == 0)) {
             return Err(SuperblockError::Blank);
         }
         match (Self::decode_slot(slots[0], 0)?, Self::decode_slot(slots[1], 1)?) {
-            (Some(first), Some(second)) => first.newer(second),
+            (Some(first), Some(second)) => first.pick_newer(second),
             (Some(first), None) => Ok((first, 0)),
             (None, Some(second)) => Ok((second, 1)),
-            (None, None) => Err(SuperblockError::Lost),
+            (None, None) => Err(SuperblockError::Corrupt),
         }
     }
 
-    /// Looks at one slot by itself.
+    /// Decodes one slot without comparing it with the other.
     ///
     /// # Panics
     /// If there is no such slot.
-    pub fn look_at(bytes: &[u8], slot: u8) -> SlotView {
-        assert!(usize::from(slot) < SLOTS, "no slot {slot}");
+    pub fn inspect_slot(bytes: &[u8], slot: u8) -> SlotView {
+        assert!(usize::from(slot) < SLOT_COUNT, "no slot {slot}");
         if bytes.iter().all(|&byte| byte == 0) {
             return SlotView::Blank;
         }
         match Self::decode_slot(bytes, slot) {
-            Ok(Some(superblock)) => SlotView::Whole(superblock),
+            Ok(Some(superblock)) => SlotView::Valid(superblock),
             Ok(None) => SlotView::Damaged,
-            Err(error) => SlotView::Refused(error),
+            Err(error) => SlotView::Unsupported(error),
         }
     }
 
-    /// Reads one slot; nothing if it is damaged.
+    /// Decodes one slot. Returns `None` if it is damaged.
     fn decode_slot(bytes: &[u8], slot: u8) -> Result<Option<Self>, SuperblockError> {
         let whole = bytes.len() == BLOCK
             && bytes.starts_with(MAGIC)
-            && crc32c(&bytes[CHECKED_FROM..]) == u32_at(bytes, AT_CRC);
+            && crc32c(&bytes[CRC_INPUT_START..]) == u32_at(bytes, AT_CRC);
         if !whole || bytes[AT_SLOT] != slot {
             return Ok(None);
         }
         let (found, expected) = (u32_at(bytes, AT_VERSION), VERSION);
         if found != expected {
-            return Err(SuperblockError::Version { found, expected });
+            return Err(SuperblockError::UnknownVersion { found, expected });
         }
         Ok(Some(Self {
             sequence: u64_at(bytes, AT_SEQUENCE),
@@ -164,34 +163,34 @@ impl Superblock {
             node: NodeId(u64_at(bytes, AT_NODE)),
             incarnation: Incarnation(u64_at(bytes, AT_INCARNATION)),
             segment_bytes: u64_at(bytes, AT_SEGMENT_BYTES),
-            groups: u32_at(bytes, AT_GROUPS),
-            smp: u16_at(bytes, AT_SMP),
-            layout: u32_at(bytes, AT_LAYOUT),
+            initial_groups: u32_at(bytes, AT_GROUPS),
+            cores: u16_at(bytes, AT_CORE_COUNT),
+            generation: u32_at(bytes, AT_LAYOUT),
             log_seed: u64_at(bytes, AT_LOG_SEED),
-            homes: bytes[AT_HOMES],
+            core_mapping: bytes[AT_CORE_MAPPING],
         }))
     }
 
-    /// The newer of what slots 0 and 1 say, and its slot.
-    fn newer(self, second: Self) -> Result<(Self, u8), SuperblockError> {
+    /// Returns the newer of `self` (slot 0) and `second` (slot 1), with its slot number.
+    fn pick_newer(self, second: Self) -> Result<(Self, u8), SuperblockError> {
         let identity = |block: &Self| (block.cluster, block.node, block.incarnation);
         if identity(&self) != identity(&second)
             || (self.sequence == second.sequence && self != second)
         {
-            return Err(SuperblockError::Contradiction);
+            return Err(SuperblockError::SlotsDisagree);
         }
         Ok(if self.sequence >= second.sequence { (self, 0) } else { (second, 1) })
     }
 }
 
-const SLOTS: usize = 2;
+const SLOT_COUNT: usize = 2;
 const MAGIC: &[u8; 8] = b"SUNSTSUP";
 const VERSION: u32 = 1;
 
 const AT_MAGIC: usize = 0;
 const AT_CRC: usize = 8;
 /// The checksum covers everything after itself, to the end of the block.
-const CHECKED_FROM: usize = 12;
+const CRC_INPUT_START: usize = 12;
 const AT_VERSION: usize = 12;
 const AT_SEQUENCE: usize = 16;
 const AT_CLUSTER: usize = 24;
@@ -199,9 +198,9 @@ const AT_NODE: usize = 32;
 const AT_INCARNATION: usize = 40;
 const AT_SEGMENT_BYTES: usize = 48;
 const AT_GROUPS: usize = 56;
-const AT_SMP: usize = 60;
+const AT_CORE_COUNT: usize = 60;
 const AT_SLOT: usize = 62;
-const AT_HOMES: usize = 63;
+const AT_CORE_MAPPING: usize = 63;
 const AT_LAYOUT: usize = 64;
 const AT_LOG_SEED: usize = 72;
 
@@ -215,30 +214,30 @@ mod tests {
             cluster: ClusterId(7),
             node: NodeId(2),
             incarnation: Incarnation(3),
-            smp: 4,
-            groups: 12,
+            cores: 4,
+            initial_groups: 12,
             segment_bytes: 64 << 20,
-            layout: 5,
+            generation: 5,
             log_seed: 0xA1B2_C3D4_E5F6_0718,
-            homes: Superblock::HOMES,
+            core_mapping: Superblock::CORE_MAPPING,
         }
     }
 
     #[test]
-    fn the_newer_slot_counts() {
+    fn the_newer_slot_wins() {
         let (old, new) = (superblock(8), superblock(9));
         assert_eq!(Superblock::decode([&old.encode(0), &new.encode(1)]), Ok((new, 1)));
         assert_eq!(Superblock::decode([&new.encode(0), &old.encode(1)]), Ok((new, 0)));
     }
 
     #[test]
-    fn a_lost_slot_leaves_the_other() {
+    fn a_damaged_slot_falls_back_to_the_other() {
         let (old, new) = (superblock(8), superblock(9));
         let mut torn = new.encode(1);
         torn[AT_SEQUENCE] ^= 1;
         assert_eq!(Superblock::decode([&old.encode(0), &torn]), Ok((old, 0)));
         assert_eq!(Superblock::decode([&[], &new.encode(1)]), Ok((new, 1)));
-        assert_eq!(Superblock::decode([&[], &torn]), Err(SuperblockError::Lost));
+        assert_eq!(Superblock::decode([&[], &torn]), Err(SuperblockError::Corrupt));
         assert_eq!(Superblock::decode([&[0; 4096], &[]]), Err(SuperblockError::Blank));
     }
 
@@ -248,33 +247,37 @@ mod tests {
         for position in 0..good.len() {
             let mut bad = good.clone();
             bad[position] ^= 0x10;
-            assert_eq!(Superblock::decode([&bad, &[]]), Err(SuperblockError::Lost), "{position}");
+            assert_eq!(
+                Superblock::decode([&bad, &[]]),
+                Err(SuperblockError::Corrupt),
+                "{position}"
+            );
         }
     }
 
     #[test]
-    fn a_slot_in_the_wrong_place_is_lost() {
+    fn a_misdirected_slot_counts_as_damaged() {
         let block = superblock(1).encode(0);
-        assert_eq!(Superblock::decode([&[], &block]), Err(SuperblockError::Lost));
+        assert_eq!(Superblock::decode([&[], &block]), Err(SuperblockError::Corrupt));
     }
 
     #[test]
     fn contradicting_slots_are_refused() {
         let other = Superblock { node: NodeId(9), ..superblock(2) };
         let slots = [&superblock(1).encode(0)[..], &other.encode(1)];
-        assert_eq!(Superblock::decode(slots), Err(SuperblockError::Contradiction));
-        let other = Superblock { smp: 5, ..superblock(1) };
+        assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
+        let other = Superblock { cores: 5, ..superblock(1) };
         let slots = [&superblock(1).encode(0)[..], &other.encode(1)];
-        assert_eq!(Superblock::decode(slots), Err(SuperblockError::Contradiction));
+        assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
     }
 
     #[test]
-    fn an_unknown_version_is_refused_by_name() {
+    fn an_unknown_version_is_reported() {
         let mut block = superblock(1).encode(0);
         block[AT_VERSION] = 2;
-        let crc = crc32c(&block[CHECKED_FROM..]);
+        let crc = crc32c(&block[CRC_INPUT_START..]);
         put(&mut block, AT_CRC, &crc.to_le_bytes());
         let refused = Superblock::decode([&block, &[]]);
-        assert_eq!(refused, Err(SuperblockError::Version { found: 2, expected: 1 }));
+        assert_eq!(refused, Err(SuperblockError::UnknownVersion { found: 2, expected: 1 }));
     }
 }

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{ClusterId, CoreId, Incarnation, NodeId};
 
 use crate::{
-    BLOCK, BatchNumber, EndMark, Identity, Log, LogConfig, LogError, Recovered, Recovery,
+    BLOCK, BatchNumber, EndMark, Log, LogConfig, LogError, LogOwner, Recovered, Recovery,
     SegmentId, Write, WriteId,
 };
 
 /// The number of bytes that a disk writes atomically.
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
 /// Returns an arbitrary, fixed owner of a log.
-pub fn identity() -> Identity {
-    Identity {
+pub fn identity() -> LogOwner {
+    LogOwner {
         cluster: ClusterId(0xC1),
         node: NodeId(2),
         incarnation: Incarnation(3),
@@ -37,13 +37,13 @@ pub struct Disk {
     pub files: BTreeMap<SegmentId, Vec<u8>>,
     /// The file of the end mark.
     pub end_mark: Vec<u8>,
-    /// Issued and not completed.
+    /// The writes that were issued and have not completed.
     pub in_flight: Vec<Write>,
 }
 
 impl Disk {
-    /// Creates what the log asks for.
-    pub fn prepare(&mut self, log: &mut Log, segment_bytes: u64) {
+    /// Creates the segment files that the log requests.
+    pub fn create_segments(&mut self, log: &mut Log, segment_bytes: u64) {
         let mut wanted = Vec::new();
         log.segments_wanted(&mut wanted);
         for segment in wanted {
@@ -54,21 +54,21 @@ impl Disk {
     }
 
     /// Performs all of `writes`, in order.
-    pub fn perform(&mut self, log: &mut Log, writes: &mut Vec<Write>) {
+    pub fn perform_writes(&mut self, log: &mut Log, writes: &mut Vec<Write>) {
         for write in writes.drain(..) {
             self.apply(&write, |_| true);
-            log.written(write.write);
+            log.write_completed(write.id);
         }
     }
 
     /// Raises the end mark to `end`.
-    pub fn mark(&mut self, config: LogConfig, end: BatchNumber) {
+    pub fn write_end_mark(&mut self, config: LogConfig, end: BatchNumber) {
         let mut mark = EndMark::read(config, &self.end_mark);
         self.end_mark.resize(2 * BLOCK, 0);
         while let Some(write) = mark.next_write(end) {
             let start = usize::try_from(write.offset).expect("it fits in memory");
             self.end_mark[start..start + BLOCK].copy_from_slice(&write.bytes);
-            mark.written();
+            mark.write_completed();
         }
     }
 
@@ -76,10 +76,10 @@ impl Disk {
     pub fn complete(&mut self, position: usize) -> WriteId {
         let write = self.in_flight.swap_remove(position);
         self.apply(&write, |_| true);
-        write.write
+        write.id
     }
 
-    /// The power fails: of each sector of what is in flight, `survives` says whether it got there.
+    /// Simulates a power loss. `survives` decides for each sector in flight whether it reached the disk.
     pub fn lose_power(&mut self, mut survives: impl FnMut() -> bool) {
         for write in std::mem::take(&mut self.in_flight) {
             self.apply(&write, |_| survives());
@@ -92,9 +92,9 @@ impl Disk {
         assert!(write.bytes.len().is_multiple_of(BLOCK));
         let start = usize::try_from(write.offset).expect("it fits in memory");
         let file = &mut self.files.get_mut(&write.segment).expect("the file exists")[start..];
-        for (number, sector) in write.bytes.chunks(SECTOR).enumerate() {
+        for (number, sector) in write.bytes.chunks(SECTOR_BYTES).enumerate() {
             if survives(number) {
-                file[number * SECTOR..(number + 1) * SECTOR].copy_from_slice(sector);
+                file[number * SECTOR_BYTES..(number + 1) * SECTOR_BYTES].copy_from_slice(sector);
             }
         }
     }
@@ -104,7 +104,7 @@ impl Disk {
     /// # Errors
     /// If recovery rejects the log.
     pub fn recover(&self, config: &LogConfig) -> Result<Recovered, LogError> {
-        self.recover_with(Recovery::with_mark(*config, &EndMark::read(*config, &self.end_mark)))
+        self.recover_with(Recovery::with_end_mark(*config, &EndMark::read(*config, &self.end_mark)))
     }
 
     /// Feeds all segment files to `recovery`, twice if it needs a second pass.
@@ -113,7 +113,7 @@ impl Disk {
     /// If recovery rejects the log.
     pub fn recover_with(&self, mut recovery: Recovery) -> Result<Recovered, LogError> {
         self.read(&mut recovery)?;
-        if let Some(mut second) = recovery.second_reading() {
+        if let Some(mut second) = recovery.salvage_pass() {
             self.read(&mut second)?;
             recovery = second;
         }
@@ -123,11 +123,11 @@ impl Disk {
     fn read(&self, recovery: &mut Recovery) -> Result<(), LogError> {
         let mut ordered = BTreeSet::new();
         for (&segment, bytes) in &self.files {
-            let order = recovery.inspect_head(segment, &bytes[..BLOCK])?;
+            let order = recovery.inspect_header(segment, &bytes[..BLOCK])?;
             ordered.insert((order.unwrap_or(u64::MAX), segment));
         }
         for (_, segment) in ordered {
-            recovery.feed(segment, &self.files[&segment])?;
+            recovery.feed_segment(segment, &self.files[&segment])?;
         }
         Ok(())
     }

@@ -1,51 +1,48 @@
-//! A log written anew from what others were found to hold: for another number of cores, or segments of
-//! another size.
+//! Builds a new log from recovered groups, to change the number of cores or the segment size.
 //!
 //! ```text
-//!   Recovered::groups of any logs ──▶ Transcript ──▶ create, write, write, … ──▶ Recovered::groups
+//!   Recovered::groups of any logs ──▶ LogBuilder ──▶ create, write, write, … ──▶ Recovered::groups
 //! ```
-//! The new log has everything that the old ones have of the groups given to it, whether snapshots cover
-//! it or not: what recovery made of a group before, it makes of it afterwards. Restarts are written as
-//! *standing* ones, as a preamble repeats them: the entries behind a restart may begin later than it
-//! says, where a snapshot covers what lay between.
+//! The new log has everything that the old ones have of the groups given to it, whether snapshots cover it or not:
+//! recovery yields the same state from both. Resets are written as *repeated* resets, as in a preamble, because a
+//! snapshot may cover a gap between a reset and the first entry.
 //!
-//! Nothing of it counts until the caller has synced every file and says durably that these are the
-//! logs. So batches claim all before them to be durable, and the last one closes the window: in a
-//! finished transcript any damage is told as such.
+//! The new logs take effect only once the caller has synced every file and durably switched to them. So batches claim
+//! all before them to be durable, and an empty batch ends the log, so that damage is never mistaken for a torn write.
 
 use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index};
 
-use super::damage::Loss;
+use super::damage::LossId;
 use super::record::{GroupRecord, Record};
-use super::{BATCH_BYTES_MAX, DoubtRecord, Log, LogConfig, RecoveredGroup, SegmentId, Write};
+use super::{BATCH_BYTES_MAX, Log, LogConfig, LossRecord, RecoveredGroup, SegmentId, Write};
 
-/// What to do next for a [`Transcript`], in order.
+/// An I/O operation that a [`LogBuilder`] needs. Steps must be performed in order.
 #[derive(Debug, PartialEq, Eq)]
-pub enum TranscriptStep {
+pub enum BuildStep {
     /// Create the segment's file, full of zeros.
     Create(SegmentId),
-    /// Write to it; it need not be durable before all is done.
+    /// Write to a segment. The write need not be durable until the log is complete.
     Write(Write),
 }
 
-/// Makes a log of `groups`, step by step: see [`TranscriptStep`].
+/// Writes recovered groups into a new log, as a sequence of [`BuildStep`]s.
 #[derive(Debug)]
-pub struct Transcript<I> {
+pub struct LogBuilder<I> {
     log: Log,
     /// The groups that are not staged yet.
     groups: I,
-    /// Records of the group that comes next.
+    /// The current group's records that are not staged yet.
     records: VecDeque<GroupRecord>,
-    /// What was made and not given out yet.
-    steps: VecDeque<TranscriptStep>,
-    /// Reused: empty between steps.
+    /// The steps not yet returned to the caller.
+    steps: VecDeque<BuildStep>,
+    /// A reusable buffer for the log's writes. Empty between steps.
     writes: Vec<Write>,
 }
 
-impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Transcript<I> {
-    /// A log of `groups`, each of which comes once. It has no segment at all if there are none.
+impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
+    /// Starts a log for `groups`, which must be distinct. Without groups, no segment is created.
     ///
     /// # Panics
     /// If the configuration breaks the rules its fields state, or an entry fits no segment.
@@ -73,38 +70,38 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Transcript<I> {
         self.log.has_staged()
     }
 
-    /// Makes a batch of what is staged, or asks for the segment it needs.
+    /// Seals the staged records as a batch, or requests the segment needed for that.
     fn seal(&mut self) {
-        if self.log.seal(&mut self.writes).is_none() {
+        if self.log.seal_batch(&mut self.writes).is_none() {
             let mut wanted = Vec::new();
             self.log.segments_wanted(&mut wanted);
             assert!(!wanted.is_empty(), "what is staged fits a segment, and none is there");
             for segment in wanted {
-                self.steps.push_back(TranscriptStep::Create(segment));
+                self.steps.push_back(BuildStep::Create(segment));
                 self.log.segment_ready(segment);
             }
         }
-        self.give_out();
+        self.queue_writes();
     }
 
-    /// The caller performs what it is given in order, so it counts as done.
-    fn give_out(&mut self) {
+    /// Queues the writes as steps and marks them complete, because the caller performs steps in order.
+    fn queue_writes(&mut self) {
         for write in self.writes.drain(..) {
-            self.log.written(write.write);
-            self.steps.push_back(TranscriptStep::Write(write));
+            self.log.write_completed(write.id);
+            self.steps.push_back(BuildStep::Write(write));
         }
     }
 }
 
-impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for Transcript<I> {
-    type Item = TranscriptStep;
+impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
+    type Item = BuildStep;
 
-    fn next(&mut self) -> Option<TranscriptStep> {
+    fn next(&mut self) -> Option<BuildStep> {
         while self.steps.is_empty() {
             if self.stage() {
                 self.seal();
-            } else if self.log.seal_idle(&mut self.writes).is_some() {
-                self.give_out();
+            } else if self.log.seal_closing_batch(&mut self.writes).is_some() {
+                self.queue_writes();
             } else {
                 return None;
             }
@@ -113,14 +110,14 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for Transcript<I> {
     }
 }
 
-/// What replays to `found`.
+/// Returns records whose replay reproduces `found`.
 fn records(found: RecoveredGroup) -> impl Iterator<Item = Record> {
-    let kind = found.doubt_kind();
-    let RecoveredGroup { hard_state, reset, retired, entries, .. } = found;
-    let doubt = kind.map(|kind| DoubtRecord { kind, resume_after: Index(u64::MAX) });
-    let doubt = doubt.map(|doubt| Record::Doubt(doubt, Loss::NONE));
+    let kind = found.loss_kind();
+    let RecoveredGroup { hard_state, last_reset, retired, entries, .. } = found;
+    let doubt = kind.map(|kind| LossRecord { kind, resume_after: Index(u64::MAX) });
+    let doubt = doubt.map(|doubt| Record::DataLoss(doubt, LossId::NONE));
     let state = hard_state.map(Record::HardState).into_iter();
-    let standing = reset.map(Record::Standing).into_iter();
+    let standing = last_reset.map(Record::RepeatedReset).into_iter();
     let retired = retired.then_some(Record::Retired).into_iter();
     let entries = entries.into_iter().map(Record::Entry);
     state.chain(standing).chain(retired).chain(entries).chain(doubt)

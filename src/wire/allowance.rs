@@ -1,141 +1,143 @@
-//! The frame by which an entry says how large it may make its group's state. Format: `schema/README.md`.
+//! The allowance frame, which limits how large a log entry may make its group's state. Format: `schema/README.md`.
 
 use sunstar_base::NodeId;
 
-use crate::frame::{Frame, FrameKind, append_written, last_of_kind};
+use crate::frame::{Frame, FrameKind, append_with, last_of_kind};
 
-/// Bytes of the fields before the sponsors.
-const FIXED: usize = 12;
+/// The size of the frame's fixed fields.
+const FIXED_FIELDS_BYTES: usize = 12;
 
-/// Bytes of one sponsor.
-const SPONSOR: usize = 4;
+/// The encoded size of one sponsor: a member that has reserved the memory.
+const RESERVATION_BYTES: usize = 4;
 
-/// Bits of a sponsor's memory that are kept behind the highest one.
-const FRACTION_BITS: u32 = 8;
+/// The mantissa bits with which a node's memory size is encoded.
+const MANTISSA_BITS: u32 = 8;
 
-/// Flags: a command that needs more is refused; a limit on data follows; keys without an expiry count against it; others do.
-const FINAL: u8 = 1;
-const LIMITED: u8 = 2;
-const COUNTS_LASTING: u8 = 4;
+/// Flag bits: reject excess commands; a data limit follows; keys without a TTL count against it; keys with a TTL do.
+const REJECTS_EXCESS: u8 = 1;
+const HAS_DATA_LIMIT: u8 = 2;
+const COUNTS_PERSISTENT: u8 = 4;
 const COUNTS_EXPIRING: u8 = 8;
 
-/// Flags: a command beyond the limit on data is put off; the entry renews the locks of pipelines.
-const DATA_PUT_OFF: u8 = 16;
+/// Flag bits: defer commands that exceed the data limit; the entry renews the locks of pipelines.
+const DEFERS_DATA_EXCESS: u8 = 16;
 const RENEWS_LOCKS: u8 = 32;
 
-/// What becomes of a command that exceeds its entry's allowance.
+/// How a command is handled that would grow the state beyond its entry's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Excess {
-    /// It is put off, and its client sends it again.
-    PutOff,
-    /// It is put off, perhaps for seconds, so the entry renews the locks of pipelines. From cluster version 6 on.
-    PutOffWithLocks,
-    /// It is refused, because some member has no more to give.
-    Refused,
+pub enum OnFull {
+    /// The command is deferred, and its client resends it.
+    Defer,
+    /// The command is deferred, and the entry renews pipeline locks because the wait may take seconds. Since cluster
+    /// version 6.
+    DeferWithLocks,
+    /// The command is rejected, because some member cannot reserve more memory.
+    Reject,
 }
 
-/// What `maxmemory` leaves to an entry, from cluster version 6 on.
+/// The limit that `maxmemory` imposes on an entry. Since cluster version 6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataBound {
-    /// What the keys that count and the growth of one command may come to.
+pub struct DataLimit {
+    /// The limit on the size of the counted keys plus the growth from one command.
     pub bytes_max: u64,
     /// Whether keys without an expiry count.
-    pub counts_lasting: bool,
-    /// Whether the other keys count too.
+    pub counts_persistent: bool,
+    /// Whether keys with an expiry count too.
     pub counts_expiring: bool,
-    /// Whether a command that exceeds the bound is refused. Otherwise it is put off.
-    pub is_final: bool,
+    /// Whether a command that exceeds the limit is rejected rather than deferred.
+    pub is_hard: bool,
 }
 
-/// An entry's allowance, read in place.
+/// A log entry's limit on the growth of its group's state, parsed in place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AllowanceView<'a> {
-    /// The size that the entry's commands may give the state.
+pub struct GrowthLimitView<'a> {
+    /// The size to which the entry's commands may grow the state.
     pub bytes_max: u64,
-    /// What becomes of a command that needs more.
-    pub excess: Excess,
-    /// `None` without `maxmemory`.
-    pub data: Option<DataBound>,
-    sponsors: &'a [u8],
+    /// How a command that would exceed `bytes_max` is handled.
+    pub excess: OnFull,
+    /// The limit from `maxmemory`, if that is set.
+    pub data: Option<DataLimit>,
+    reservations: &'a [u8],
 }
 
-impl<'a> AllowanceView<'a> {
-    /// The allowance of the entry with this payload: the last one in it.
+impl<'a> GrowthLimitView<'a> {
+    /// Parses the last state growth limit (`Allowance` frame) in a log entry's payload.
     #[inline]
-    pub fn of_entry(payload: &'a [u8]) -> Option<Self> {
-        Self::of(&last_of_kind(payload, FrameKind::Allowance)?)
+    pub fn from_entry(payload: &'a [u8]) -> Option<Self> {
+        Self::parse(&last_of_kind(payload, FrameKind::Allowance)?)
     }
 
-    /// What a frame of this kind says; nothing if it is too short.
+    /// Parses an `Allowance` frame, which limits the state's growth; `None` if it is too short.
     #[inline]
-    pub fn of(frame: &Frame<'a>) -> Option<Self> {
-        let (fixed, mut sponsors) = frame.body.split_first_chunk::<FIXED>()?;
+    pub fn parse(frame: &Frame<'a>) -> Option<Self> {
+        let (fixed, mut reservations) = frame.body.split_first_chunk::<FIXED_FIELDS_BYTES>()?;
         let (bytes_max, has) = (u64::from_le_bytes(*fixed.first_chunk()?), |it| fixed[8] & it != 0);
         let mut data = None;
-        if has(LIMITED) {
+        if has(HAS_DATA_LIMIT) {
             let bytes_max;
-            (bytes_max, sponsors) = sponsors.split_first_chunk()?;
-            data = Some(DataBound {
+            (bytes_max, reservations) = reservations.split_first_chunk()?;
+            data = Some(DataLimit {
                 bytes_max: u64::from_le_bytes(*bytes_max),
-                counts_lasting: has(COUNTS_LASTING),
+                counts_persistent: has(COUNTS_PERSISTENT),
                 counts_expiring: has(COUNTS_EXPIRING),
-                is_final: !has(DATA_PUT_OFF),
+                is_hard: !has(DEFERS_DATA_EXCESS),
             });
         }
-        let excess = match (has(FINAL), has(RENEWS_LOCKS)) {
-            (true, _) => Excess::Refused,
-            (false, true) => Excess::PutOffWithLocks,
-            (false, false) => Excess::PutOff,
+        let excess = match (has(REJECTS_EXCESS), has(RENEWS_LOCKS)) {
+            (true, _) => OnFull::Reject,
+            (false, true) => OnFull::DeferWithLocks,
+            (false, false) => OnFull::Defer,
         };
-        Some(Self { bytes_max, excess, data, sponsors })
+        Some(Self { bytes_max, excess, data, reservations })
     }
 
-    /// If `node` had reserved the room: its `--memory` then, rounded down by less than a 256th.
+    /// Returns the `--memory` that `node` had when it reserved memory, rounded down by under 1/256; `None` if it
+    /// reserved none.
     pub fn memory_of(&self, node: NodeId) -> Option<u64> {
-        let name = name_of(node);
-        let sponsors = self.sponsors.as_chunks::<SPONSOR>().0;
+        let name = short_id(node);
+        let sponsors = self.reservations.as_chunks::<RESERVATION_BYTES>().0;
         let &[.., fraction, exponent] = sponsors.iter().find(|it| it[..2] == name)?;
-        let mantissa = 1 << FRACTION_BITS | u128::from(fraction);
-        u64::try_from(mantissa << (exponent % 64) >> FRACTION_BITS).ok()
+        let mantissa = 1 << MANTISSA_BITS | u128::from(fraction);
+        u64::try_from(mantissa << (exponent % 64) >> MANTISSA_BITS).ok()
     }
 }
 
 /// Appends an allowance's frame to `out`, which holds whole frames only.
 ///
-/// `sponsors`: the members that have reserved the room, each with its `--memory`.
+/// `sponsors`: the members that have reserved the memory, each with its `--memory`.
 pub fn encode_allowance(
     bytes_max: u64,
-    excess: Excess,
-    data: Option<DataBound>,
+    excess: OnFull,
+    data: Option<DataLimit>,
     sponsors: impl Iterator<Item = (NodeId, u64)>,
     out: &mut Vec<u8>,
 ) {
-    append_written(FrameKind::Allowance, out, |out| {
+    append_with(FrameKind::Allowance, out, |out| {
         out.extend_from_slice(&bytes_max.to_le_bytes());
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         let of_data = data.map_or(0, |it| {
-            LIMITED
-                | flag(COUNTS_LASTING, it.counts_lasting)
+            HAS_DATA_LIMIT
+                | flag(COUNTS_PERSISTENT, it.counts_persistent)
                 | flag(COUNTS_EXPIRING, it.counts_expiring)
-                | flag(DATA_PUT_OFF, !it.is_final)
+                | flag(DEFERS_DATA_EXCESS, !it.is_hard)
         });
         let of_excess = match excess {
-            Excess::PutOff => 0,
-            Excess::PutOffWithLocks => RENEWS_LOCKS,
-            Excess::Refused => FINAL,
+            OnFull::Defer => 0,
+            OnFull::DeferWithLocks => RENEWS_LOCKS,
+            OnFull::Reject => REJECTS_EXCESS,
         };
         out.extend_from_slice(&[of_excess | of_data, 0, 0, 0]);
         out.extend(data.into_iter().flat_map(|it| it.bytes_max.to_le_bytes()));
         for (node, memory) in sponsors {
             let exponent = memory.max(1).ilog2();
-            let mantissa = u128::from(memory) << FRACTION_BITS >> exponent;
-            out.extend_from_slice(&name_of(node));
+            let mantissa = u128::from(memory) << MANTISSA_BITS >> exponent;
+            out.extend_from_slice(&short_id(node));
             out.extend_from_slice(&[mantissa.to_le_bytes()[0], exponent.to_le_bytes()[0]]);
         }
     });
 }
 
-fn name_of(node: NodeId) -> [u8; 2] {
+fn short_id(node: NodeId) -> [u8; 2] {
     let bytes = node.0.to_le_bytes();
     bytes.as_chunks::<2>().0.iter().fold([0; 2], |name, it| [name[0] ^ it[0], name[1] ^ it[1]])
 }
@@ -152,19 +154,19 @@ mod tests {
         let sponsors = [(NodeId(1), 512 << 20), (NodeId(70_000), 3_000_000_001), (NodeId(3), 1)];
         let mut payload = Vec::new();
         append_frame(FrameKind::Write, b"commands", &mut payload);
-        assert_eq!(AllowanceView::of_entry(&AlignedBuf::copy_of(&payload)), None);
-        encode_allowance(5, Excess::PutOff, None, std::iter::empty(), &mut payload);
-        let data = Some(DataBound {
+        assert_eq!(GrowthLimitView::from_entry(&AlignedBuf::copy_of(&payload)), None);
+        encode_allowance(5, OnFull::Defer, None, std::iter::empty(), &mut payload);
+        let data = Some(DataLimit {
             bytes_max: 7,
-            counts_lasting: true,
+            counts_persistent: true,
             counts_expiring: false,
-            is_final: false,
+            is_hard: false,
         });
-        encode_allowance(u64::MAX, Excess::Refused, data, sponsors.into_iter(), &mut payload);
+        encode_allowance(u64::MAX, OnFull::Reject, data, sponsors.into_iter(), &mut payload);
         append_frame(FrameKind::Write, b"more", &mut payload);
         let payload = AlignedBuf::copy_of(&payload);
-        let read = AllowanceView::of_entry(&payload).expect("it has one");
-        assert_eq!((read.bytes_max, read.excess, read.data), (u64::MAX, Excess::Refused, data));
+        let read = GrowthLimitView::from_entry(&payload).expect("it has one");
+        assert_eq!((read.bytes_max, read.excess, read.data), (u64::MAX, OnFull::Reject, data));
         for (node, memory) in sponsors {
             let said = read.memory_of(node).expect("it is a sponsor");
             assert!(said <= memory && said >= memory - memory / 256, "{said} for {memory}");
@@ -177,27 +179,31 @@ mod tests {
         let mut frame = Vec::new();
         encode_allowance(
             0x0102,
-            Excess::Refused,
+            OnFull::Reject,
             None,
             [(NodeId(3), 3 << 29)].into_iter(),
             &mut frame,
         );
         assert_eq!(frame[4], 66);
         assert_eq!(frame[16..], [2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 3, 0, 128, 30]);
-        let data =
-            DataBound { bytes_max: 9, counts_lasting: true, counts_expiring: true, is_final: true };
+        let data = DataLimit {
+            bytes_max: 9,
+            counts_persistent: true,
+            counts_expiring: true,
+            is_hard: true,
+        };
         frame.clear();
         encode_allowance(
             1,
-            Excess::PutOff,
+            OnFull::Defer,
             Some(data),
             [(NodeId(3), 3 << 29)].into_iter(),
             &mut frame,
         );
         assert_eq!(frame[24..40], [14, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 128, 30]);
-        let data = Some(DataBound { is_final: false, ..data });
+        let data = Some(DataLimit { is_hard: false, ..data });
         frame.clear();
-        encode_allowance(1, Excess::PutOffWithLocks, data, std::iter::empty(), &mut frame);
+        encode_allowance(1, OnFull::DeferWithLocks, data, std::iter::empty(), &mut frame);
         assert_eq!(frame[24], 62);
     }
 }

@@ -1,4 +1,4 @@
-//! What `sunstar ctl backup` and a replica say to each other. Format: `schema/backup.md`.
+//! The protocol between `sunstar ctl backup` and a replica. Format: `schema/backup.md`.
 //!
 //! A request is a `Backup` frame. Its result is the value of the only answer in a `Reply` frame.
 
@@ -6,69 +6,69 @@ use sunstar_base::{GroupId, Index, Micros, Slot};
 
 use super::WireError;
 use super::error::check_count;
-use super::frame::{Frame, FrameKind, append_written};
+use super::frame::{Frame, FrameKind, append_with};
 
-/// Slots that one [`Fetch`] names, at most.
+/// The maximum number of slots in one [`Fetch`].
 pub const FETCH_SLOTS_MAX: usize = 1_024;
 
-/// The longest pause that a [`BackupStep::Pin`] gets.
+/// The longest pause of proposals that a [`BackupStep::PinSnapshot`] is granted.
 pub const PAUSE_MAX: Micros = Micros::from_secs(1);
 
-/// How long a core keeps a group's images after the backup's last request for that group.
-pub const IMAGE_LIFETIME: Micros = Micros::from_secs(120);
+/// How long a core keeps a group's in-memory snapshots after the backup's last request for that group.
+pub const SNAPSHOT_LIFETIME: Micros = Micros::from_secs(120);
 
 /// A request to one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRequest {
-    /// Returned in the reply.
+    /// The request ID, which the reply echoes.
     pub request: u64,
     /// The replica's group.
     pub group: GroupId,
     /// The backup's ID.
     pub backup: u64,
-    /// What to do.
+    /// The operation to perform.
     pub step: BackupStep,
 }
 
-/// What a backup asks of a replica.
+/// An operation that a backup requests from a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupStep {
-    /// Take an image and describe it: [`Pinned`].
-    Pin {
-        /// How long the core is to propose nothing; 0 leaves a running pause as it is.
+    /// Take an in-memory snapshot, and describe it with a [`PinInfo`].
+    PinSnapshot {
+        /// How long the core must stop proposing; 0 leaves a running pause unchanged.
         pause: Micros,
     },
-    /// End the pause.
+    /// Resume proposing after a `PinSnapshot`.
     Resume {
-        /// The pinned image is kept if it has this index, and dropped otherwise.
+        /// The pinned snapshot is kept if it has this log index, and dropped otherwise.
         keep: Option<Index>,
     },
-    /// Send slots of the newest image: [`Fetched`].
-    Fetch(Fetch),
-    /// Keep only the newest images, for another [`IMAGE_LIFETIME`].
-    Keep {
-        /// How many.
-        images: u8,
+    /// Send slots of the newest snapshot, as a [`Fetched`].
+    Fetch(FetchRequest),
+    /// Keep only the newest snapshots, for another [`SNAPSHOT_LIFETIME`].
+    KeepSnapshots {
+        /// The number of snapshots to keep.
+        count: u8,
     },
 }
 
-/// Asks for what a backup lacks.
+/// A request for the slot data that a backup does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetch {
-    /// The index of the image.
+pub struct FetchRequest {
+    /// The log index of the snapshot to read.
     pub index: Index,
     /// About how many bytes to send.
     pub bytes: u32,
-    /// The next piece of the first slot; 0 begins a round.
-    pub piece: u64,
+    /// The number of the next chunk to send of the first requested slot; 0 starts a new round.
+    pub next_chunk: u64,
     /// Slots, each with the hash of the content that the backup has.
     pub slots: Vec<(Slot, u64)>,
 }
 
 impl BackupRequest {
-    /// Appends its frame to `out`.
+    /// Appends the request's frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        append_written(FrameKind::Backup, out, |out| {
+        append_with(FrameKind::Backup, out, |out| {
             out.extend(self.request.to_le_bytes());
             out.extend(self.group.0.to_le_bytes());
             out.extend(self.backup.to_le_bytes());
@@ -76,12 +76,12 @@ impl BackupRequest {
         });
     }
 
-    /// Reads a frame.
+    /// Parses a `Backup` frame.
     ///
     /// # Errors
-    /// If it is not such a request.
+    /// If the frame is not a valid backup request.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let mut fields = Fields(frame.body_of(FrameKind::Backup)?);
+        let mut fields = FieldReader(frame.body_of(FrameKind::Backup)?);
         let (request, group, backup) = (fields.u64()?, GroupId(fields.u32()?), fields.u64()?);
         Ok(Self { request, group, backup, step: BackupStep::parse(fields)? })
     }
@@ -90,16 +90,16 @@ impl BackupRequest {
 impl BackupStep {
     fn encode(&self, out: &mut Vec<u8>) {
         let (kind, argument) = match self {
-            Self::Pin { pause } => (1, pause.0),
+            Self::PinSnapshot { pause } => (1, pause.0),
             Self::Resume { keep } => (2, keep.map_or(0, |index| index.0)),
             Self::Fetch(fetch) => (3, fetch.index.0),
-            Self::Keep { images } => (4, u64::from(*images)),
+            Self::KeepSnapshots { count } => (4, u64::from(*count)),
         };
         out.push(kind);
         out.extend(argument.to_le_bytes());
-        if let Self::Fetch(Fetch { bytes, piece, slots, .. }) = self {
+        if let Self::Fetch(FetchRequest { bytes, next_chunk, slots, .. }) = self {
             out.extend(bytes.to_le_bytes());
-            out.extend(piece.to_le_bytes());
+            out.extend(next_chunk.to_le_bytes());
             let mut pairs = Vec::new();
             for (slot, hash) in slots {
                 pairs.extend(slot.number().to_le_bytes());
@@ -109,62 +109,62 @@ impl BackupStep {
         }
     }
 
-    fn parse(mut fields: Fields<'_>) -> Result<Self, WireError> {
+    fn parse(mut fields: FieldReader<'_>) -> Result<Self, WireError> {
         Ok(match (fields.u8()?, fields.u64()?) {
-            (1, pause) => Self::Pin { pause: Micros(pause) },
+            (1, pause) => Self::PinSnapshot { pause: Micros(pause) },
             (2, index) => Self::Resume { keep: (index != 0).then_some(Index(index)) },
             (3, index) => {
-                let (bytes, piece, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
+                let (bytes, next_chunk, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
                 check_count("slots", pairs.len() / 10, FETCH_SLOTS_MAX)?;
-                let slots = Fields(pairs).list(|pair| Ok((pair.slot()?, pair.u64()?)))?;
-                Self::Fetch(Fetch { index: Index(index), bytes, piece, slots })
+                let slots = FieldReader(pairs).list(|pair| Ok((pair.slot()?, pair.u64()?)))?;
+                Self::Fetch(FetchRequest { index: Index(index), bytes, next_chunk, slots })
             }
-            (4, images) => Self::Keep { images: u8::try_from(images).unwrap_or(u8::MAX) },
-            _ => return Err(WireError::Structure("an unknown step of a backup".into())),
+            (4, images) => Self::KeepSnapshots { count: u8::try_from(images).unwrap_or(u8::MAX) },
+            _ => return Err(WireError::Malformed("an unknown step of a backup".into())),
         })
     }
 }
 
-/// Describes an image.
+/// The description of a snapshot that a replica has pinned for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pinned {
-    /// The last entry applied to it.
+pub struct PinInfo {
+    /// The index of the last entry in the snapshot.
     pub index: Index,
     /// The epoch of the shard map that the group had reached.
     pub epoch: u64,
-    /// The wrapping sum of its slots' content hashes.
-    pub content: u64,
-    /// Whether the pause still lasts.
+    /// The wrapping sum of the content hashes of the snapshot's slots.
+    pub content_hash: u64,
+    /// Whether proposals are still paused.
     pub is_paused: bool,
     /// The slots that the group served.
-    pub served: TimedSlots,
-    /// The slots that it had frozen for another group.
-    pub frozen: TimedSlots,
+    pub served_slots: SlotOffsets,
+    /// The slots that the group had frozen for migration to another group.
+    pub frozen_slots: SlotOffsets,
 }
 
-impl Pinned {
-    /// Its bytes.
+impl PinInfo {
+    /// Encodes the description.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = [self.index.0, self.epoch, self.content].map(u64::to_le_bytes).concat();
+        let mut out = [self.index.0, self.epoch, self.content_hash].map(u64::to_le_bytes).concat();
         out.push(self.is_paused.into());
-        self.served.encode(&mut out);
-        self.frozen.encode(&mut out);
+        self.served_slots.encode(&mut out);
+        self.frozen_slots.encode(&mut out);
         out
     }
 
-    /// Reads those bytes.
+    /// Parses an encoded description.
     ///
     /// # Errors
-    /// If they are malformed.
+    /// If the bytes are malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         Ok(Self {
             index: Index(fields.u64()?),
             epoch: fields.u64()?,
-            content: fields.u64()?,
+            content_hash: fields.u64()?,
             is_paused: fields.u8()? != 0,
-            served: TimedSlots::parse(&mut fields)?,
-            frozen: TimedSlots::parse(&mut fields)?,
+            served_slots: SlotOffsets::parse(&mut fields)?,
+            frozen_slots: SlotOffsets::parse(&mut fields)?,
         })
     }
 }
@@ -172,42 +172,42 @@ impl Pinned {
 /// The result of a [`Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched<P> {
-    /// How many of the named slots, from the first, are complete with these pieces.
-    pub complete: u16,
-    /// Pieces of those slots and of the next one.
-    pub pieces: Vec<P>,
+    /// The number of leading requested slots that this response completes.
+    pub completed: u16,
+    /// The chunks of the completed slots, and of the slot after them.
+    pub chunks: Vec<P>,
 }
 
 impl Fetched<Vec<u8>> {
-    /// Its bytes.
+    /// Encodes the response.
     pub fn encode(&self) -> Vec<u8> {
-        let length: usize = self.pieces.iter().map(|piece| 4 + piece.len()).sum();
+        let length: usize = self.chunks.iter().map(|piece| 4 + piece.len()).sum();
         let mut out = Vec::with_capacity(2 + length);
-        out.extend(self.complete.to_le_bytes());
-        self.pieces.iter().for_each(|piece| push_blob(&mut out, piece));
+        out.extend(self.completed.to_le_bytes());
+        self.chunks.iter().for_each(|piece| push_blob(&mut out, piece));
         out
     }
 }
 
 impl<'a> Fetched<&'a [u8]> {
-    /// Reads those bytes.
+    /// Parses an encoded response.
     ///
     /// # Errors
-    /// If they are malformed.
+    /// If the bytes are malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, WireError> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         Ok(Self {
-            complete: u16::from_le_bytes(fields.array()?),
-            pieces: fields.list(Fields::blob)?,
+            completed: u16::from_le_bytes(fields.array()?),
+            chunks: fields.list(FieldReader::blob)?,
         })
     }
 }
 
-/// Ascending slots, each with the milliseconds to add to its expiries to get dates. Stored as runs.
+/// Ascending slots, each with the offset in milliseconds that converts its expiries to wall time. Stored as ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TimedSlots(Vec<(Slot, Slot, i64)>);
+pub struct SlotOffsets(Vec<(Slot, Slot, i64)>);
 
-impl FromIterator<(Slot, i64)> for TimedSlots {
+impl FromIterator<(Slot, i64)> for SlotOffsets {
     fn from_iter<I: IntoIterator<Item = (Slot, i64)>>(slots: I) -> Self {
         let mut runs: Vec<(Slot, Slot, i64)> = Vec::new();
         for (slot, ahead) in slots {
@@ -220,21 +220,21 @@ impl FromIterator<(Slot, i64)> for TimedSlots {
     }
 }
 
-impl TimedSlots {
-    /// The slots with their milliseconds.
+impl SlotOffsets {
+    /// Returns each slot with its time offset in milliseconds.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, i64)> {
         self.0.iter().flat_map(|&(first, last, ahead)| {
             (first.number()..=last.number()).filter_map(Slot::new).map(move |slot| (slot, ahead))
         })
     }
 
-    /// The milliseconds of one slot; 0 if it is not listed.
-    pub fn of(&self, slot: Slot) -> i64 {
+    /// Returns a slot's time offset in milliseconds; 0 if it is not listed.
+    pub fn get(&self, slot: Slot) -> i64 {
         let run = self.0.get(self.0.partition_point(|run| run.1 < slot));
         run.filter(|run| run.0 <= slot).map_or(0, |run| run.2)
     }
 
-    /// Appends them to `out`.
+    /// Appends the encoded slot ranges to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut runs = Vec::new();
         for (first, last, ahead) in &self.0 {
@@ -245,46 +245,46 @@ impl TimedSlots {
         push_blob(out, &runs);
     }
 
-    /// Reads them.
+    /// Parses encoded slot ranges.
     ///
     /// # Errors
-    /// If the runs are truncated or do not ascend.
-    pub fn parse(fields: &mut Fields<'_>) -> Result<Self, WireError> {
-        let runs = Fields(fields.blob()?)
+    /// If the ranges are truncated or do not ascend.
+    pub fn parse(fields: &mut FieldReader<'_>) -> Result<Self, WireError> {
+        let runs = FieldReader(fields.blob()?)
             .list(|run| Ok((run.slot()?, run.slot()?, run.u64()?.cast_signed())))?;
         if runs.iter().all(|run| run.0 <= run.1) && runs.is_sorted_by(|a, b| a.1 < b.0) {
             Ok(Self(runs))
         } else {
-            Err(WireError::Structure("runs of slots do not ascend".into()))
+            Err(WireError::Malformed("runs of slots do not ascend".into()))
         }
     }
 }
 
-/// Appends bytes behind their length, which is how a call holds an argument.
+/// Appends length-prefixed bytes, in the format of a call's argument.
 pub use sunstar_base::call::push_argument as push_blob;
 
-/// Unread little-endian fields. Every method fails if the bytes end too soon.
+/// A reader of little-endian fields. Every method fails if the input is truncated.
 #[derive(Debug)]
-pub struct Fields<'a>(pub &'a [u8]);
+pub struct FieldReader<'a>(pub &'a [u8]);
 
 #[expect(clippy::missing_errors_doc, reason = "said once, of the type")]
-impl<'a> Fields<'a> {
-    /// One byte.
+impl<'a> FieldReader<'a> {
+    /// Reads a `u8`.
     pub fn u8(&mut self) -> Result<u8, WireError> {
         self.array().map(u8::from_le_bytes)
     }
 
-    /// Four bytes.
+    /// Reads a `u32`.
     pub fn u32(&mut self) -> Result<u32, WireError> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Eight bytes.
+    /// Reads a `u64`.
     pub fn u64(&mut self) -> Result<u64, WireError> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// What [`push_blob`] wrote.
+    /// Reads length-prefixed bytes, as [`push_blob`] writes them.
     pub fn blob(&mut self) -> Result<&'a [u8], WireError> {
         let length = self.u32()?;
         self.take(length as usize)
@@ -292,10 +292,10 @@ impl<'a> Fields<'a> {
 
     fn slot(&mut self) -> Result<Slot, WireError> {
         Slot::new(u16::from_le_bytes(self.array()?))
-            .ok_or_else(|| WireError::Structure("a slot that does not exist".into()))
+            .ok_or_else(|| WireError::Malformed("a slot that does not exist".into()))
     }
 
-    /// Items up to the end.
+    /// Reads items until the input ends.
     fn list<T>(
         mut self,
         item: impl Fn(&mut Self) -> Result<T, WireError>,
@@ -308,7 +308,7 @@ impl<'a> Fields<'a> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], WireError> {
-        self.0.split_off(..length).ok_or_else(|| WireError::Structure("it is truncated".into()))
+        self.0.split_off(..length).ok_or_else(|| WireError::Malformed("it is truncated".into()))
     }
 }
 
@@ -327,15 +327,15 @@ mod tests {
     }
 
     #[test]
-    fn requests_come_back_unless_truncated_or_too_long() {
+    fn requests_round_trip_unless_truncated_or_too_long() {
         let fetch = |count| {
             let slots = Slot::all().zip(7..).take(count).collect();
-            BackupStep::Fetch(Fetch { index: Index(4), bytes: 5, piece: 6, slots })
+            BackupStep::Fetch(FetchRequest { index: Index(4), bytes: 5, next_chunk: 6, slots })
         };
         for step in [
-            BackupStep::Pin { pause: Micros(4) },
+            BackupStep::PinSnapshot { pause: Micros(4) },
             BackupStep::Resume { keep: Some(Index(4)) },
-            BackupStep::Keep { images: 4 },
+            BackupStep::KeepSnapshots { count: 4 },
             fetch(FETCH_SLOTS_MAX),
         ] {
             assert_eq!(round_trip(step, usize::MAX), Ok(()));

@@ -1,4 +1,4 @@
-//! What clients and servers say to each other. Format: `schema/client.fbs`.
+//! The native protocol between clients and servers. Format: `schema/client.fbs`.
 //!
 //! A frame carries a batch: fixed-size structs beside one blob of bytes, so that thousands of
 //! commands cost one check of offsets and one pass over their lengths, and no allocation.

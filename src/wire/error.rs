@@ -8,20 +8,20 @@ use super::frame::FrameKind;
 /// An intact frame whose body breaks the protocol: a fault in the program that sent it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A frame of another kind belongs here.
+    /// The frame is not of the expected kind.
     #[error("a frame of kind {0:?} does not belong here")]
     UnexpectedKind(FrameKind),
-    /// The body is not what its kind says.
+    /// The body is not a valid message of the frame's kind.
     #[error("the body is not a valid message: {0}")]
-    Structure(Box<str>),
-    /// More of something than one frame may hold.
+    Malformed(Box<str>),
+    /// A list in the frame exceeds its limit.
     #[error("{count} {what} in one frame; at most {max} are accepted")]
     TooMany {
-        /// Of what.
+        /// The name of the list's items.
         what: &'static str,
-        /// How many.
+        /// The number of items.
         count: usize,
-        /// The limit.
+        /// The maximum number of items.
         max: usize,
     },
     /// A key, value or expected value of impossible length.
@@ -29,29 +29,29 @@ pub enum WireError {
         "command {position} of the frame: its {what} has {length} bytes; {min} to {max} are accepted"
     )]
     Length {
-        /// The command's place in the frame, from 0.
+        /// The command's zero-based position in the frame.
         position: usize,
-        /// `key`, `value` or `expected value`.
+        /// The invalid field: `key`, `value` or `expected value`.
         what: &'static str,
-        /// Its length.
+        /// The field's length in bytes.
         length: usize,
         /// The smallest length accepted.
         min: usize,
-        /// The largest.
+        /// The largest length accepted.
         max: usize,
     },
-    /// Lengths do not add up.
+    /// The declared lengths do not match the size of the frame's data.
     #[error("the lengths in the frame add up to {claimed} bytes, but it holds {present}")]
     DataLength {
-        /// What the lengths add up to.
+        /// The sum of the declared lengths.
         claimed: usize,
-        /// The bytes there.
+        /// The actual size of the data.
         present: usize,
     },
-    /// A frame of reads holds something else.
+    /// A `Read` frame contains a command that is not a read.
     #[error("command {position} of a frame of reads is not a read")]
     NotARead {
-        /// The command's place in the frame, from 0.
+        /// The command's zero-based position in the frame.
         position: usize,
     },
     /// An atomic batch whose keys lie in more than one slot.
@@ -60,54 +60,54 @@ pub enum WireError {
          one {{tag}}"
     )]
     CrossSlot {
-        /// The command's place in the frame, from 0.
+        /// The command's zero-based position in the frame.
         position: usize,
     },
-    /// A command that names its slot is no call, or that is no slot.
+    /// A command is addressed by slot, but is not a call or has an invalid slot number.
     #[error("command {position} of the frame names its slot: only a call may, in two bytes")]
     BadSlot {
-        /// The command's place in the frame, from 0.
+        /// The command's zero-based position in the frame.
         position: usize,
     },
-    /// An atomic batch whose sequences do not follow one another.
+    /// The sequence numbers of an atomic batch are not consecutive.
     #[error("command {position} of an atomic batch does not follow the one before it")]
     SequenceGap {
-        /// The command's place in the frame, from 0.
+        /// The command's zero-based position in the frame.
         position: usize,
     },
-    /// The slots of a map do not fit together.
+    /// A slot range overlaps another, is out of bounds, or has no group.
     #[error(
         "the shard map's slots {first} to {last} overlap others, are no slots, or have no group"
     )]
     SlotRange {
-        /// The first slot of the offending run.
+        /// The first slot of the invalid range.
         first: u16,
-        /// The last.
+        /// The last slot of the invalid range.
         last: u16,
     },
-    /// A number that stands for nothing known here: from a newer program.
+    /// An unknown enum value, sent by a newer release.
     #[error("{what} {number} is not known here: let the older nodes be upgraded first")]
     Unknown {
-        /// What it would stand for.
+        /// The name of the enum.
         what: &'static str,
-        /// The number.
+        /// The unknown value.
         number: u8,
     },
-    /// An address that is longer than any.
+    /// An address exceeds the maximum length.
     #[error("an address of {length} bytes; at most {ADDRESS_MAX} are accepted")]
     LongAddress {
-        /// Its bytes.
+        /// The address's length in bytes.
         length: usize,
     },
-    /// A peer connection for something unknown.
+    /// A peer connection has an unknown purpose.
     #[error("a peer connection of purpose {0} is not known here")]
     UnknownPurpose(u8),
 }
 
-/// The root table of `body`, every offset in it checked.
+/// Verifies every offset in `body`, and returns its root table.
 ///
-/// Offsets may share what they point to, so that little would unfold into much: tables are counted
-/// as often as they are reached, and all bytes reached are bounded by a multiple of the length.
+/// Several offsets may point to the same data, so a small body could expand hugely. Tables are therefore counted each
+/// time they are reached, and the bytes reached are limited to a multiple of the body's length.
 pub(super) fn verified_root<'a, T>(body: &'a [u8]) -> Result<T::Inner, WireError>
 where
     T: Follow<'a> + Verifiable + 'a,
@@ -115,29 +115,29 @@ where
     let options = VerifierOptions {
         max_depth: DEPTH_MAX,
         max_tables: body.len() / TABLE_BYTES_MIN + 1,
-        max_apparent_size: body.len() * UNFOLDING_MAX + UNFOLDING_SLACK,
+        max_apparent_size: body.len() * EXPANSION_MAX + EXPANSION_SLACK,
         ignore_missing_null_terminator: false,
     };
     flatbuffers::root_with_opts::<T>(&options, body)
-        .map_err(|error| WireError::Structure(summary(&error)))
+        .map_err(|error| WireError::Malformed(first_error_line(&error)))
 }
 
-/// The deepest message: batch, message, append, entry.
+/// The nesting depth of the deepest message: batch, message, append, entry.
 const DEPTH_MAX: usize = 4;
 
-/// A table takes its own offset, its vtable's, and the padding between.
+/// The minimum bytes per table: the offset to it, its vtable offset, and any padding.
 const TABLE_BYTES_MIN: usize = 8;
 
 /// The verifier counts a table's vtable twice and once more for each table that shares it.
-const UNFOLDING_MAX: usize = 8;
-const UNFOLDING_SLACK: usize = 256;
+const EXPANSION_MAX: usize = 8;
+const EXPANSION_SLACK: usize = 256;
 
-/// That there are no more than `max` of something.
+/// Fails if `count` exceeds `max`. `what` names the items in the error.
 pub(super) fn check_count(what: &'static str, count: usize, max: usize) -> Result<(), WireError> {
     if count <= max { Ok(()) } else { Err(WireError::TooMany { what, count, max }) }
 }
 
-/// One line of the several that the library says.
-fn summary(error: &InvalidFlatbuffer) -> Box<str> {
+/// Returns the first line of the verifier's error.
+fn first_error_line(error: &InvalidFlatbuffer) -> Box<str> {
     error.to_string().lines().next().unwrap_or_default().into()
 }

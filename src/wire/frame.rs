@@ -5,23 +5,23 @@
 //!  | length | kind | version| 0 0     | body CRC | header CRC  | body … | zeros |
 //! ```
 //!
-//! The header has a checksum of its own, so that a length is believed before the body is there; the
-//! body's covers the padding too, so that no byte of a frame goes unchecked. A frame's length is a
-//! multiple of eight: frames laid end to end in an aligned buffer are all aligned.
+//! The header has a checksum of its own, so that a length can be trusted before the body arrives; the body's covers the
+//! padding too, so that no byte of a frame goes unchecked. A frame's length is a multiple of eight: frames laid end to
+//! end in an aligned buffer are all aligned.
 
 mod encoder;
 
 pub use encoder::append_frame;
-pub(super) use encoder::{FrameEncoder, add_checksums, append_written, finish_frame};
+pub(super) use encoder::{FrameEncoder, add_checksums, append_with, finish_frame};
 
 use sunstar_base::checksum::crc32c;
 
 use super::WireError;
 
-/// Bytes of a header.
+/// The size of a frame header in bytes.
 pub const HEADER: usize = 16;
 
-/// What both sides of a handshake must speak.
+/// The protocol version that both sides of a handshake must have.
 pub const PROTOCOL_VERSION: u32 = 2;
 
 /// The `version` byte of every header.
@@ -30,13 +30,13 @@ const FRAME_VERSION: u8 = 1;
 /// Frames begin and end at multiples of this many bytes.
 const ALIGNMENT: usize = 8;
 
-/// What a frame's body is.
+/// The type of a frame's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum FrameKind {
-    /// First from a client.
+    /// A client's handshake request.
     ClientHello = 1,
-    /// First to a client.
+    /// The server's handshake response to a client.
     ClientHelloReply = 2,
     /// A client asks for the shard map.
     MapRequest = 3,
@@ -46,7 +46,7 @@ pub enum FrameKind {
     Write = 5,
     /// Linearizable reads.
     Read = 6,
-    /// The fate of a `Write`, `Read`, `OpenSession` or `CloseSession`.
+    /// The response to a `Write`, `Read`, `OpenSession` or `CloseSession`.
     Reply = 7,
     /// Opens a session.
     OpenSession = 8,
@@ -54,21 +54,21 @@ pub enum FrameKind {
     CloseSession = 9,
     /// A step of a backup.
     Backup = 16,
-    /// First from the node that connects.
+    /// The handshake request of a node that connects to another.
     PeerHello = 32,
-    /// First from the node that accepts.
+    /// The handshake response of the node that accepts a peer connection.
     PeerHelloReply = 33,
-    /// One turn's messages of one core to one other.
+    /// The messages from one core to another in one event-loop turn.
     PeerBatch = 34,
-    /// The failure detector's question.
+    /// The failure detector's probe.
     Ping = 35,
-    /// And its answer.
+    /// The response to a `Ping`.
     Pong = 36,
-    /// In an entry: what the host of a replica, and no client, has its group do.
+    /// In a log entry: an internal command that a server, not a client, has proposed.
     Order = 64,
-    /// Between the leaders of two groups.
+    /// A slot migration message between the leaders of two groups.
     Movement = 65,
-    /// In an entry: how large its commands may make the state.
+    /// In a log entry: the size to which the entry's commands may grow the state.
     Allowance = 66,
 }
 
@@ -100,72 +100,70 @@ impl FrameKind {
     }
 }
 
-/// A whole frame in somebody's buffer.
+/// A complete frame, borrowed from a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// What the body is.
+    /// The type of the body.
     pub kind: FrameKind,
     /// The body, without padding.
     pub body: &'a [u8],
-    /// Header, body and padding: what to copy to pass the frame on.
+    /// The whole frame: header, body and padding.
     pub bytes: &'a [u8],
 }
 
 impl<'a> Frame<'a> {
-    /// The body, if it is a `wanted`.
+    /// Returns the body if the frame is of the kind `wanted`.
     pub(super) fn body_of(&self, wanted: FrameKind) -> Result<&'a [u8], WireError> {
         if self.kind == wanted { Ok(self.body) } else { Err(WireError::UnexpectedKind(self.kind)) }
     }
 }
 
-/// What a buffer begins with.
+/// The result of scanning a buffer for its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scan<'a> {
-    /// A part of a frame.
+    /// The buffer holds only a part of a frame.
     Incomplete {
-        /// Bytes the buffer must hold for the next scan to get further: those of the whole frame, or
-        /// of its header.
+        /// The buffer length that the next scan needs: the size of the header, or of the whole frame.
         needed: usize,
     },
-    /// A frame; the next begins `bytes.len()` further on.
+    /// A complete frame. The next one starts `bytes.len()` bytes later.
     Frame(Frame<'a>),
 }
 
-/// Why bytes are not a frame. What follows them in the stream cannot be trusted: close it.
+/// Why bytes are not a valid frame. The rest of the stream cannot be trusted, so it must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Not a header of ours.
+    /// The header is corrupt, or belongs to another protocol.
     #[error("these bytes are not a frame header (another protocol, or damage on the way)")]
     BadHeader,
-    /// From a program that speaks another version.
+    /// The header has an unsupported frame version.
     #[error("frame version {0}; this program speaks version {FRAME_VERSION}")]
     UnknownVersion(u8),
-    /// From a newer program.
+    /// The frame kind is unknown, presumably because a newer release sent it.
     #[error("frame kind {0} is not known here")]
     UnknownKind(u8),
-    /// Longer than this connection may send.
+    /// The body exceeds this connection's limit.
     #[error("a frame body of {length} bytes; at most {max} are accepted here")]
     TooLarge {
-        /// What the header says.
+        /// The body length that the header declares.
         length: usize,
-        /// The limit.
+        /// The maximum body length.
         max: usize,
     },
-    /// Damaged on the way.
+    /// The body does not match its checksum.
     #[error("the frame's body does not match its checksum")]
     BadChecksum,
-    /// The caller's buffer cannot hold frames.
+    /// The caller's buffer is not aligned to eight bytes.
     #[error("frames must lie at a multiple of {ALIGNMENT} bytes in memory")]
     Misaligned,
 }
 
-/// What the front of `buffer` holds. Each body byte is read once, when the whole frame is there.
+/// Verifies the first frame in `buffer`. Each body byte is read once, when the frame is complete.
 ///
-/// `buffer`: begins where a frame begins, aligned to eight bytes.
-/// `body_max`: bytes of a body, at most.
+/// `buffer` must start at a frame boundary, and be aligned to eight bytes.
 ///
 /// # Errors
-/// If the buffer cannot begin with an intact frame of at most `body_max` bytes.
+/// If the buffer cannot begin with an intact frame whose body has at most `body_max` bytes.
 pub fn scan(buffer: &[u8], body_max: usize) -> Result<Scan<'_>, FrameError> {
     if buffer.as_ptr().align_offset(ALIGNMENT) != 0 {
         return Err(FrameError::Misaligned);
@@ -185,9 +183,9 @@ pub fn scan(buffer: &[u8], body_max: usize) -> Result<Scan<'_>, FrameError> {
     }
 }
 
-/// The frame at the front of `bytes`, whose checksums were verified before: inside a log entry.
+/// Returns the first frame in `bytes` without verifying checksums, for data that was verified before, such as a log entry.
 ///
-/// Nothing at the end of `bytes`, and if what follows is not a frame.
+/// Returns `None` if `bytes` does not begin with a frame.
 pub fn scan_trusted(bytes: &[u8]) -> Option<Frame<'_>> {
     let header = Header::read(bytes.first_chunk()?);
     header.frame(FrameKind::from_number(header.kind)?, bytes)
@@ -203,7 +201,7 @@ pub fn trusted_frames(bytes: &[u8]) -> impl Iterator<Item = Frame<'_>> {
     })
 }
 
-/// The last of those frames that is of this kind. Reads nothing of the others but their lengths and kinds.
+/// Returns the last frame of this kind in already verified `bytes`. Reads only the headers of the other frames.
 #[inline]
 pub(super) fn last_of_kind(bytes: &[u8], kind: FrameKind) -> Option<Frame<'_>> {
     let (mut rest, mut last) = (bytes, None);
@@ -216,23 +214,23 @@ pub(super) fn last_of_kind(bytes: &[u8], kind: FrameKind) -> Option<Frame<'_>> {
     last
 }
 
-/// A header's fields as read, nothing of them checked.
+/// A frame header's raw, unvalidated fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Header {
     /// Bytes of the body without padding.
     length: u32,
     kind: u8,
     version: u8,
-    /// Zero.
+    /// Reserved bytes, which must be zero.
     reserved: u16,
-    /// Of the body with its padding.
+    /// The checksum of the body and its padding.
     body_crc: u32,
-    /// Of the header's bytes before it.
-    own_crc: u32,
+    /// The checksum of the preceding header fields.
+    header_crc: u32,
 }
 
 /// Bytes of a header that its own checksum covers.
-const HEADER_CHECKED: usize = 12;
+const HEADER_CHECKSUMMED_BYTES: usize = 12;
 
 impl Header {
     #[inline]
@@ -246,12 +244,12 @@ impl Header {
             version: bytes[5],
             reserved: u16::from_le_bytes([bytes[6], bytes[7]]),
             body_crc: word(8),
-            own_crc: word(HEADER_CHECKED),
+            header_crc: word(HEADER_CHECKSUMMED_BYTES),
         }
     }
 
     /// The header of a frame whose body has `length` bytes, without its checksums.
-    fn of(kind: FrameKind, length: usize) -> [u8; HEADER] {
+    fn encode(kind: FrameKind, length: usize) -> [u8; HEADER] {
         let length = u32::try_from(length).expect("bodies are limited to megabytes");
         assert_eq!(FrameKind::from_number(kind as u8), Some(kind), "no receiver knows this kind");
         let mut bytes = [0; HEADER];
@@ -261,9 +259,9 @@ impl Header {
         bytes
     }
 
-    /// The kind of a header that can be believed. `bytes` are what it was read from.
+    /// Validates the header, which was parsed from `bytes`, and returns its kind.
     fn check(&self, bytes: &[u8; HEADER], body_max: usize) -> Result<FrameKind, FrameError> {
-        if crc32c(&bytes[..HEADER_CHECKED]) != self.own_crc {
+        if crc32c(&bytes[..HEADER_CHECKSUMMED_BYTES]) != self.header_crc {
             return Err(FrameError::BadHeader);
         }
         if self.version != FRAME_VERSION {
@@ -289,7 +287,7 @@ impl Header {
         HEADER + self.body_length().next_multiple_of(ALIGNMENT)
     }
 
-    /// The frame of this header at the front of `buffer`, if it is there to its end.
+    /// Returns this header's frame at the front of `buffer`, if it is complete.
     fn frame<'a>(&self, kind: FrameKind, buffer: &'a [u8]) -> Option<Frame<'a>> {
         let bytes = buffer.get(..self.frame_length())?;
         Some(Frame { kind, body: &bytes[HEADER..HEADER + self.body_length()], bytes })

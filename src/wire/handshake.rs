@@ -1,7 +1,6 @@
-//! The first frames of a connection, and the failure detector's. Format: `schema/handshake.fbs`.
+//! Handshake frames, and the failure detector's pings. Format: `schema/handshake.fbs`.
 //!
-//! Each side says who it is before anything else is believed: protocol, cluster, node and
-//! incarnation. Whether these are the right ones is the reader's to judge.
+//! Each side first identifies itself by protocol, cluster, node and incarnation. The caller must validate these.
 
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, NodeId, WallTime};
 
@@ -10,28 +9,28 @@ use super::error::verified_root;
 use super::frame::{Frame, FrameEncoder, FrameKind};
 use super::generated::handshake as schema;
 
-/// First from a client.
+/// A client's handshake request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientHello {
-    /// `PROTOCOL_VERSION`.
+    /// The sender's `PROTOCOL_VERSION`.
     pub protocol: u32,
-    /// The cluster wanted; 0: whichever.
+    /// The cluster that the client expects, or 0 for any.
     pub cluster: ClusterId,
-    /// The group the connection is mostly for: the socket goes to its core. 0: any core.
+    /// The group that the connection mainly serves, whose core takes over the socket; 0 for any core.
     pub group: GroupId,
 }
 
 /// A user's name and password, in a [`ClientHello`]'s frame.
 pub type Credentials<'a> = (&'a [u8], &'a [u8]);
 
-/// First to a client.
+/// The server's handshake response to a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientHelloReply {
-    /// `PROTOCOL_VERSION`.
+    /// The sender's `PROTOCOL_VERSION`.
     pub protocol: u32,
-    /// The cluster reached.
+    /// The server's cluster.
     pub cluster: ClusterId,
-    /// The node reached.
+    /// The server's node ID.
     pub node: NodeId,
     /// The core that holds the connection.
     pub core: CoreId,
@@ -41,52 +40,52 @@ pub struct ClientHelloReply {
     pub refusal: Option<String>,
 }
 
-/// What a connection between nodes is for.
+/// The purpose of a connection between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PeerPurpose {
     /// Messages between the replicas on two cores.
     #[default]
     Link = 0,
-    /// The failure detector's, from core 0 to core 0.
+    /// The failure detector's pings, between core 0 of both nodes.
     Detector = 1,
 }
 
-/// First from the node that connects.
+/// The handshake request of a node that connects to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerHello {
-    /// `PROTOCOL_VERSION`.
+    /// The sender's `PROTOCOL_VERSION`.
     pub protocol: u32,
-    /// The sender's cluster; 0 in the inquiry of a node that has none yet.
+    /// The sender's cluster, or 0 if it has none yet and is only inquiring.
     pub cluster: ClusterId,
-    /// The sender.
+    /// The sender's node ID.
     pub node: NodeId,
     /// The sender's incarnation.
     pub incarnation: Incarnation,
     /// The sender's core.
     pub core: CoreId,
-    /// The core wanted at the other end.
+    /// The core that the sender wants to reach.
     pub wanted_core: CoreId,
     /// How many cores the sender runs.
     pub smp: u16,
-    /// The node the sender believes to be talking to.
+    /// The node that the sender expects to reach.
     pub wanted_node: NodeId,
-    /// What the connection is for.
+    /// The purpose of the connection.
     pub purpose: PeerPurpose,
-    /// Of the sender's shard map.
+    /// The epoch of the sender's shard map.
     pub epoch: u64,
-    /// The sender's peer address in that map.
+    /// The sender's peer address in its shard map.
     pub address: Option<String>,
 }
 
-/// First from the node that accepts.
+/// The handshake response of the node that accepts a peer connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerHelloReply {
-    /// `PROTOCOL_VERSION`.
+    /// The sender's `PROTOCOL_VERSION`.
     pub protocol: u32,
     /// The sender's cluster.
     pub cluster: ClusterId,
-    /// The sender.
+    /// The sender's node ID.
     pub node: NodeId,
     /// The sender's incarnation.
     pub incarnation: Incarnation,
@@ -94,41 +93,43 @@ pub struct PeerHelloReply {
     pub smp: u16,
     /// Why the connection is about to be closed.
     pub refusal: Option<String>,
-    /// With a refusal, to a removed node whose map is older or to a member that inquires: a map's epoch and the map.
+    /// The epoch and bytes of the shard map. Sent with a refusal, to a removed node with an older map or to an
+    /// inquiring member.
     pub map: Option<(u64, Vec<u8>)>,
     /// Where clients of Redis reach the sender, `host:port`, with commas between several.
     pub resp_address: Option<String>,
-    /// The same of the listeners that serve every key.
+    /// The addresses of the sender's standalone-mode listeners, in the format of `resp_address`.
     pub plain_address: Option<String>,
-    /// In the answer to an inquiry: the sender has met a data directory of the inquirer.
+    /// For an inquiring node without a cluster: whether the sender has seen a data directory of that node before.
     pub has_met: bool,
-    /// In the answer to an inquiry: the sender's data directory came after the first start.
+    /// For an inquiring node without a cluster: whether the sender's data directory was created after the cluster's
+    /// first start.
     pub came_later: bool,
 }
 
-/// The failure detector's question; its answer bears the same number.
+/// The failure detector's ping, or the pong that answers it with the same number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ping {
-    /// The asking node's own number.
+    /// A number that the pinging node chooses, and the pong echoes.
     pub number: u64,
-    /// All replaced nodes that the sender knows of; in a question.
+    /// In a ping: all replaced nodes that the sender knows of.
     pub replaced: Vec<Replaced>,
-    /// What the sender's clock shows; in an answer.
+    /// In a pong: the sender's wall clock.
     pub clock: WallTime,
-    /// Asks for `digest`; in a question.
+    /// In a ping: whether the pong should include `digest`.
     pub wants_digest: bool,
-    /// The sender's part of the status page; in an answer, if it was asked for.
+    /// In a pong: the sender's part of the status page, if the ping requested it.
     pub digest: Vec<u8>,
 }
 
-/// Another incarnation was put in the place of a node's first one.
+/// The record that a node's original incarnation was replaced by another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replaced {
-    /// The node.
+    /// The replaced node.
     pub node: NodeId,
-    /// What it is now.
+    /// The node's current incarnation.
     pub incarnation: Incarnation,
-    /// When, in seconds since 1970, as far as clocks can be trusted; the higher one holds. Never 0.
+    /// The approximate Unix time of the replacement in seconds; never 0. Of two records, the higher one wins.
     pub generation: u64,
 }
 
@@ -138,7 +139,7 @@ impl ClientHello {
         self.encode_with(None, out);
     }
 
-    /// The same, for a user.
+    /// Appends the frame to `out`, with optional credentials.
     pub fn encode_with(&self, credentials: Option<Credentials<'_>>, out: &mut Vec<u8>) {
         let mut encoder = FrameEncoder::default();
         let args = schema::ClientHelloArgs {
@@ -152,10 +153,10 @@ impl ClientHello {
         encoder.finish(FrameKind::ClientHello, root, out);
     }
 
-    /// Reads a frame.
+    /// Parses a `ClientHello` frame.
     ///
     /// # Errors
-    /// If the frame is none of these or breaks the schema.
+    /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let body = frame.body_of(FrameKind::ClientHello)?;
         let hello = verified_root::<schema::ClientHello<'_>>(body)?;
@@ -174,8 +175,8 @@ impl ClientHello {
     }
 }
 
-/// Whether trying again will not help after this refusal, or this error of Redis.
-pub fn is_lasting_refusal(text: &str) -> bool {
+/// Whether this handshake refusal or Redis error is permanent, so that retrying cannot help.
+pub fn is_permanent_refusal(text: &str) -> bool {
     ["NOAUTH ", "WRONGPASS ", "DENIED "].iter().any(|code| text.starts_with(code))
 }
 
@@ -196,10 +197,10 @@ impl ClientHelloReply {
         encoder.finish(FrameKind::ClientHelloReply, root, out);
     }
 
-    /// Reads a frame.
+    /// Parses a `ClientHelloReply` frame.
     ///
     /// # Errors
-    /// If the frame is none of these or breaks the schema.
+    /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let body = frame.body_of(FrameKind::ClientHelloReply)?;
         let reply = verified_root::<schema::ClientHelloReply<'_>>(body)?;
@@ -245,10 +246,10 @@ impl PeerHello {
         encoder.finish(FrameKind::PeerHello, root, out);
     }
 
-    /// Reads a frame.
+    /// Parses a `PeerHello` frame.
     ///
     /// # Errors
-    /// If the frame is none of these, breaks the schema, or its purpose is unknown.
+    /// If the frame is of another kind or malformed, or its purpose is unknown.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let body = frame.body_of(FrameKind::PeerHello)?;
         let hello = verified_root::<schema::PeerHello<'_>>(body)?;
@@ -291,10 +292,10 @@ impl PeerHelloReply {
         encoder.finish(FrameKind::PeerHelloReply, root, out);
     }
 
-    /// Reads a frame.
+    /// Parses a `PeerHelloReply` frame.
     ///
     /// # Errors
-    /// If the frame is none of these or breaks the schema.
+    /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let body = frame.body_of(FrameKind::PeerHelloReply)?;
         let reply = verified_root::<schema::PeerHelloReply<'_>>(body)?;
@@ -315,12 +316,12 @@ impl PeerHelloReply {
 }
 
 impl Ping {
-    /// Appends the frame to `out`: the question.
+    /// Appends a `Ping` frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_as(FrameKind::Ping, out);
     }
 
-    /// Appends the frame to `out`: the answer.
+    /// Appends a `Pong` frame to `out`.
     pub fn encode_pong(&self, out: &mut Vec<u8>) {
         self.encode_as(FrameKind::Pong, out);
     }
@@ -339,10 +340,10 @@ impl Ping {
         encoder.finish(kind, root, out);
     }
 
-    /// Reads a question or an answer: `frame.kind` says which.
+    /// Parses a `Ping` or `Pong` frame.
     ///
     /// # Errors
-    /// If the frame is none of these or breaks the schema.
+    /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let kind = if frame.kind == FrameKind::Pong { FrameKind::Pong } else { FrameKind::Ping };
         let ping = verified_root::<schema::Ping<'_>>(frame.body_of(kind)?)?;

@@ -1,15 +1,15 @@
 //! Frames, handshakes and messages: bytes in, typed values out.
 //!
-//! Problem: bytes come from anyone, and a server must read millions of commands a second out of
-//! them. So a frame is checked once, from the outside in, and then read in place:
+//! Input is untrusted, and a server must parse millions of commands a second. So a frame is checked once, from the
+//! outside in, and then read in place:
 //!
 //! ```text
 //! bytes ──scan──▶ Frame (header and body intact) ──parse_*──▶ view (fields, lengths and limits hold)
 //! values ──*Builder / encode──▶ whole frames appended to a Vec<u8>
 //! ```
 //!
-//! Nothing here panics on what others sent, follows an unchecked offset, or allocates more than a
-//! small multiple of the frame it reads. Formats: `schema/README.md` and `schema/*.fbs`.
+//! Nothing here panics on received bytes, follows an unchecked offset, or allocates more than a small multiple of the
+//! frame it reads. Formats: `schema/README.md` and `schema/*.fbs`.
 //!
 //! Sources: `FlatBuffers`, "Internals"; RFC 3720, appendix B.4 (CRC32C).
 
@@ -29,7 +29,7 @@ pub mod resp;
 
 pub use error::WireError;
 
-/// What `flatc` makes of `schema/`; `tools/xtask/check-schema` compares.
+/// The code that `flatc` generates from `schema/`. `tools/xtask/check-schema` checks that it is current.
 #[expect(
     warnings,
     unsafe_code,

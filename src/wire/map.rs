@@ -9,57 +9,57 @@ use super::error::{check_count, verified_root};
 use super::frame::{Frame, FrameEncoder, FrameKind};
 use super::generated::client as schema;
 
-/// Who serves what, as one node knows it.
+/// One node's view of the cluster's nodes, groups and slot owners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterView {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
     /// The map's number: a higher one is newer.
     pub epoch: u64,
-    /// The nodes.
+    /// The cluster's nodes.
     pub nodes: Vec<NodeView>,
-    /// The groups.
+    /// The cluster's groups.
     pub groups: Vec<GroupView>,
-    /// Which group owns which slots: ascending, not overlapping. Slots in no run have no owner.
+    /// The slot ranges and their owners, ascending and disjoint. Slots in no range have no owner.
     pub slots: Vec<SlotRun>,
 }
 
-/// One node.
+/// A node in the clients' shard map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
     /// Where clients connect: `host:port`.
     pub client_address: String,
-    /// How many cores it runs: its replica of group `g` lives on core `g mod smp`.
+    /// The node's number of cores. Its replica of group `g` runs on core `g mod smp`.
     pub smp: u16,
 }
 
-/// One group.
+/// A group in the clients' shard map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupView {
-    /// The group.
+    /// The group's ID.
     pub group: GroupId,
-    /// Who holds a replica.
+    /// The nodes that hold a replica.
     pub members: Vec<NodeId>,
-    /// Who leads as far as the answering node knows; else who leads by preference.
+    /// The leader if the responding node knows it, or else the preferred leader.
     pub leader: NodeId,
-    /// Of a group with several leaders: the others. Any of them takes any command.
+    /// The remaining leaders of a multi-leader group. Any leader accepts any command.
     pub other_leaders: Vec<NodeId>,
 }
 
-/// A run of slots of one group.
+/// A range of slots that belong to one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlotRun {
-    /// The first.
+    /// The first slot.
     pub first: u16,
-    /// The last, inclusive.
+    /// The last slot, inclusive.
     pub last: u16,
-    /// Whose they are.
+    /// The group that owns the slots.
     pub group: GroupId,
 }
 
-/// Groups in a map, at most.
+/// The maximum number of groups in a map.
 const GROUPS_MAX: usize = NODES_MAX * CORES_MAX;
 
 impl ClusterView {
@@ -87,16 +87,16 @@ impl ClusterView {
     }
 }
 
-type Body = flatbuffers::FlatBufferBuilder<'static>;
+type Builder = flatbuffers::FlatBufferBuilder<'static>;
 
 impl NodeView {
-    fn encode(&self, body: &mut Body) -> flatbuffers::WIPOffset<schema::Node<'static>> {
+    fn encode(&self, body: &mut Builder) -> flatbuffers::WIPOffset<schema::Node<'static>> {
         let client_address = Some(body.create_string(&self.client_address));
         let args = schema::NodeArgs { id: self.node.0, client_address, smp: self.smp };
         schema::Node::create(body, &args)
     }
 
-    fn of(node: &schema::Node<'_>) -> Self {
+    fn decode(node: &schema::Node<'_>) -> Self {
         Self {
             node: NodeId(node.id()),
             client_address: node.client_address().to_owned(),
@@ -106,7 +106,7 @@ impl NodeView {
 }
 
 impl GroupView {
-    fn encode(&self, body: &mut Body) -> flatbuffers::WIPOffset<schema::Group<'static>> {
+    fn encode(&self, body: &mut Builder) -> flatbuffers::WIPOffset<schema::Group<'static>> {
         let members = self.members.iter().map(|member| member.0);
         let members = Some(body.create_vector_from_iter(members));
         let others = self.other_leaders.iter().map(|leader| leader.0);
@@ -116,7 +116,7 @@ impl GroupView {
         schema::Group::create(body, &args)
     }
 
-    fn of(group: &schema::Group<'_>) -> Result<Self, WireError> {
+    fn new(group: &schema::Group<'_>) -> Result<Self, WireError> {
         check_count("members of a group", group.members().len(), NODES_MAX)?;
         let others = group.other_leaders().unwrap_or_default();
         check_count("leaders of a group", others.len(), NODES_MAX)?;
@@ -129,11 +129,11 @@ impl GroupView {
     }
 }
 
-/// Reads a map and the number of the request it answers.
+/// Parses a `MapReply` frame into its request ID and its map.
 ///
 /// # Errors
-/// If the frame is no map, breaks the schema or a limit, or its runs of slots are out of order,
-/// overlap, lie beyond the last slot or name a group that is not in it.
+/// If the frame is of another kind, is malformed or exceeds a limit, or if its slot ranges are unordered, overlap, are
+/// out of bounds or name an unknown group.
 pub fn parse_map_reply(frame: &Frame<'_>) -> Result<(u64, ClusterView), WireError> {
     let body = frame.body_of(FrameKind::MapReply)?;
     let map = verified_root::<schema::MapReply<'_>>(body)?;
@@ -143,16 +143,20 @@ pub fn parse_map_reply(frame: &Frame<'_>) -> Result<(u64, ClusterView), WireErro
     let view = ClusterView {
         cluster: ClusterId(map.cluster()),
         epoch: map.epoch(),
-        nodes: map.nodes().iter().map(|node| NodeView::of(&node)).collect(),
-        groups: map.groups().iter().map(|group| GroupView::of(&group)).collect::<Result<_, _>>()?,
-        slots: map.slots().iter().copied().map(SlotRun::of).collect(),
+        nodes: map.nodes().iter().map(|node| NodeView::decode(&node)).collect(),
+        groups: map
+            .groups()
+            .iter()
+            .map(|group| GroupView::new(&group))
+            .collect::<Result<_, _>>()?,
+        slots: map.slots().iter().copied().map(SlotRun::decode).collect(),
     };
     check_slots(&view)?;
     Ok((map.request(), view))
 }
 
 impl SlotRun {
-    fn of(range: schema::SlotRange) -> Self {
+    fn decode(range: schema::SlotRange) -> Self {
         Self { first: range.first(), last: range.last(), group: GroupId(range.group()) }
     }
 }

@@ -1,8 +1,7 @@
-//! What the cores of different nodes say to each other. Format: `schema/peer.fbs`.
+//! Messages between the cores of different nodes. Format: `schema/peer.fbs`.
 //!
-//! One frame carries all that one core has to say to one other in a turn: messages of many groups,
-//! read in place. The types mirror Raft's messages but are not Raft's: `wire` and `raft` do not know
-//! each other.
+//! One frame carries all messages from one core to another in an event-loop turn, for many groups, and is read in
+//! place. The types mirror Raft's messages but are separate, because `wire` and `raft` do not depend on each other.
 
 mod batch_builder;
 mod batch_view;
@@ -12,44 +11,44 @@ mod room;
 pub use batch_builder::{AppendHead, PeerBatchBuilder};
 pub use batch_view::{Messages, PeerBatchView, parse_peer_batch};
 pub use packed::Entries;
-pub use room::{RoomAsk, RoomMessage, RoomOffer, Verdict};
+pub use room::{MemoryMessage, MemoryOffer, Reserve, Verdict};
 
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
 /// One group's message.
 #[derive(Clone, Debug)]
 pub struct PeerMessage<'a> {
-    /// The group.
+    /// The group that the message is for.
     pub group: GroupId,
-    /// The sender's term; for a pre-vote request the term it would stand in.
+    /// The sender's term; in a pre-vote request, the term in which it would campaign.
     pub term: Term,
-    /// What is said.
+    /// The message's type and content.
     pub body: PeerBody<'a>,
 }
 
-/// What a node knows of the time.
+/// A sample of the sender's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerClock {
-    /// The group whose log time it is.
+    /// The group that `log_time` belongs to.
     pub group: GroupId,
-    /// That time, if the sender has counted it without a gap.
+    /// The group's log time, if the sender has tracked it without a gap.
     pub log_time: Option<WallTime>,
     /// The sender's wall clock.
     pub wall: WallTime,
-    /// Its monotonic clock at the same moment.
+    /// The sender's monotonic clock, sampled together with `wall`.
     pub clock: Time,
 }
 
 /// One entry of a Raft log; its index follows from its place in the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerEntry<'a> {
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: Term,
     /// The group's log time.
     pub timestamp: u64,
-    /// 0: command, 1: no-op, 2: configuration; from a newer node perhaps others.
+    /// The entry type. 0: command, 1: no-op, 2: configuration. Newer nodes may send others.
     pub kind: u8,
-    /// Opaque.
+    /// The entry's opaque bytes.
     pub payload: &'a [u8],
 }
 
@@ -66,14 +65,14 @@ pub struct SharedEntry {
     pub payload: Bytes,
 }
 
-/// What is said.
+/// The type and content of a peer message.
 #[derive(Clone, Debug)]
 pub enum PeerBody<'a> {
-    /// Would you vote for me?
+    /// Asks whether the receiver would vote for the sender.
     PreVote {
-        /// The candidate's last entry.
+        /// The index of the candidate's last log entry.
         last_index: Index,
-        /// That entry's term.
+        /// The term of the candidate's last entry.
         last_term: Term,
     },
     /// Answer to `PreVote`.
@@ -81,11 +80,11 @@ pub enum PeerBody<'a> {
         /// Whether the vote would be given.
         granted: bool,
     },
-    /// Vote for me.
+    /// Requests a vote.
     Vote {
-        /// The candidate's last entry.
+        /// The index of the candidate's last log entry.
         last_index: Index,
-        /// That entry's term.
+        /// The term of the candidate's last entry.
         last_term: Term,
         /// The leader itself asked for this election (`TimeoutNow`).
         transfer: bool,
@@ -95,252 +94,252 @@ pub enum PeerBody<'a> {
         /// Whether the vote is given.
         granted: bool,
     },
-    /// Entries to append, none to probe.
+    /// Replicates log entries. An append without entries is a probe.
     Append {
-        /// The entry before the first.
+        /// The index of the entry that precedes `entries`.
         previous_index: Index,
-        /// That entry's term.
+        /// The term of the entry at `previous_index`.
         previous_term: Term,
         /// The leader's commit index.
         commit_index: Index,
-        /// Consecutive, the first at `previous_index + 1`.
+        /// Consecutive entries, starting at `previous_index + 1`.
         entries: Entries<'a>,
     },
-    /// Everything up to `match_index` is durable here and equal to the leader's log.
+    /// The sender's log is durable and matches the leader's up to `match_index`.
     AppendResponse {
-        /// See above.
+        /// The last durable index that matches the leader's log.
         match_index: Index,
-        /// It counts nowhere.
+        /// Whether the response must not count towards any quorum.
         provisional: bool,
-        /// The sender's state lacks what its log has.
+        /// Whether the sender's state machine lacks data that its log covers.
         partial: bool,
     },
-    /// The append at `rejected_index` did not fit.
+    /// The append at `rejected_index` did not match the follower's log.
     AppendReject {
         /// The refused `previous_index`.
         rejected_index: Index,
-        /// Where the leader had better try.
+        /// The index at which the leader should retry.
         hint_index: Index,
-        /// The term of the entry there.
+        /// The term of the entry at `hint_index`.
         hint_term: Term,
-        /// The sender may lack what it acknowledged.
+        /// Whether the sender may have lost entries that it acknowledged.
         provisional: bool,
     },
-    /// I lead; and, by its answer, I still do.
+    /// The leader's heartbeat. Its response confirms the leadership.
     Heartbeat {
-        /// What the follower may commit.
+        /// The index up to which the follower may commit.
         commit_index: Index,
-        /// The leader's read round, 0 if none.
+        /// The number of the leader's round of confirming its leadership for reads; 0 if none.
         round: u64,
     },
     /// Answer to `Heartbeat`.
     HeartbeatResponse {
-        /// The heartbeat's round.
+        /// The read confirmation round, echoed from the heartbeat.
         round: u64,
-        /// What the sender knows to be committed.
+        /// The sender's commit index.
         commit_index: Index,
-        /// For how long a leader's lease may rest on this answer.
+        /// How long the leader's lease may rely on this response.
         promised: Micros,
-        /// What the sender's clock shows.
+        /// The sender's monotonic clock.
         clock: Time,
-        /// It counts nowhere.
+        /// Whether the response must not count towards any quorum.
         provisional: bool,
     },
     /// A follower asks its leader for a read index.
     ReadIndex {
-        /// The follower's own counter, returned as is.
+        /// The request ID, which the response echoes.
         request: u64,
     },
     /// Answer to `ReadIndex`.
     ReadIndexResponse {
-        /// The follower's counter.
+        /// The ID of the request.
         request: u64,
-        /// What must be applied before reading; nothing if the leader could not say.
+        /// The index that must be applied before reading; `None` if the leader could not provide one.
         index: Option<Index>,
     },
-    /// Stand for election at once.
+    /// Makes the receiver start an election at once.
     TimeoutNow,
     /// A member looks for its leader.
     WhoLeads,
     /// A member forwards a command or a configuration to its leader.
     Propose {
-        /// The member's own counter, returned as is.
+        /// The request ID, which the response echoes.
         request: u64,
-        /// As in `PeerEntry`.
+        /// The entry type, as in `PeerEntry`.
         kind: u8,
-        /// Opaque.
+        /// The entry's opaque bytes.
         payload: &'a [u8],
     },
     /// Answer to `Propose`.
     ProposeResponse {
-        /// The member's counter.
+        /// The ID of the request.
         request: u64,
-        /// Where the entry stands, or why there is none.
+        /// The term and index of the new entry, or why the proposal was rejected.
         result: Result<(Term, Index), PeerRefusal>,
     },
-    /// A voter asks what it may have forgotten.
+    /// A voter that may have lost data asks another for its term and log position.
     Survey {
-        /// The asker's own number, returned as is.
+        /// The request ID, which the response echoes.
         request: u64,
     },
     /// Answer to `Survey`.
     SurveyResponse {
-        /// The asker's number.
+        /// The ID of the request.
         request: u64,
-        /// The sender has forgotten no term.
+        /// Whether the sender is sure that data loss has not rolled back its term.
         certain: bool,
-        /// It was never in a term, or would not know.
+        /// Whether the sender has no record of ever being in a term.
         blank: bool,
-        /// The last entry's term and index, if it leads.
+        /// The term and index of the sender's last entry, if it is the leader.
         last: Option<(Term, Index)>,
     },
-    /// A piece of a snapshot of the group's state. Pieces come in order.
+    /// A chunk of a snapshot of the group's state. Chunks are sent in order.
     SnapshotChunk {
-        /// Names this sending; a new one begins again at offset 0.
+        /// The transfer's ID. A new transfer restarts at offset 0.
         transfer: u64,
         /// The last entry the snapshot covers.
         index: Index,
-        /// That entry's term.
+        /// The term of the snapshot's last entry.
         term: Term,
-        /// Where the piece belongs in the snapshot.
+        /// The chunk's offset in the snapshot.
         offset: u64,
-        /// Whether it is the last piece.
+        /// Whether this is the last chunk.
         last: bool,
-        /// The piece.
+        /// The chunk's bytes.
         data: &'a [u8],
     },
-    /// Everything below `next_offset` arrived.
+    /// Acknowledges the snapshot's bytes below `next_offset`.
     SnapshotAck {
-        /// The sending.
+        /// The transfer's ID.
         transfer: u64,
-        /// See above.
+        /// The offset of the first byte that has not arrived.
         next_offset: u64,
-        /// The snapshot is of no use: begin again.
+        /// The snapshot is unusable, so the transfer must restart.
         failed: bool,
     },
-    /// Where a group is, as its leader says.
+    /// A group's leader and members, as announced by its leader.
     Whereabouts {
         /// The last entry that was known to be committed, by term and index.
         committed: (Term, Index),
-        /// Who leads.
+        /// The group's leader.
         leader: NodeId,
         /// The configuration, encoded.
         configuration: &'a [u8],
     },
     /// An administrator's request to the leader of the group.
     AdminRequest {
-        /// The asking core's own number, returned as is.
+        /// The request ID, which the response echoes.
         request: u64,
-        /// What is asked for, as JSON.
+        /// The request, as JSON.
         body: &'a [u8],
     },
     /// Answer to `AdminRequest`.
     AdminReply {
-        /// The asking core's number.
+        /// The ID of the request.
         request: u64,
         /// The answer, as JSON.
         body: &'a [u8],
     },
     /// Members of a group compare their states.
-    State(StateMessage),
+    State(HashMessage),
     /// Members of a group reserve memory for it.
-    Room(RoomMessage<'a>),
-    /// How far the sender is with the table of users.
+    Room(MemoryMessage<'a>),
+    /// Synchronizes the table of ACL users.
     Users(UsersMessage<'a>),
     /// An encoded [`Packet`](crate::pubsub::Packet).
     PubSub(&'a [u8]),
     /// The shard map of an epoch.
     Map {
-        /// Which.
+        /// The map's epoch.
         epoch: u64,
         /// The map, encoded.
         body: &'a [u8],
     },
-    /// What the leader of another group says to this one's.
+    /// A slot migration message from another group's leader to this group's.
     Movement {
         /// A frame: see [`parse_message`](crate::movement::parse_message).
         body: &'a [u8],
-        /// The other group.
+        /// The sending group.
         sender: GroupId,
-        /// How often it was sent: once by that leader, and again by each node that passed it on. 0: by an older
-        /// program, which does not say whose it is.
+        /// The hop count: 1 from the sending leader, plus 1 for each forwarding node. 0 from an older release, which
+        /// does not set `sender`.
         sent: u8,
     },
-    /// From a newer node: to be ignored, as if it were lost.
+    /// An unknown message type from a newer node. It is ignored, as if it were lost.
     Unknown {
-        /// Its number.
+        /// The number of the message type.
         kind: u8,
     },
 }
 
-/// What replicas say of their states.
+/// A message with which replicas compare the hashes of their states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StateMessage {
+pub enum HashMessage {
     /// The leader asks for the hash of the state after an entry.
     Ask {
-        /// The entry.
+        /// The log index at which the states are compared.
         index: Index,
     },
-    /// The answer.
+    /// A replica's response to `Ask`.
     Answer {
-        /// The entry.
+        /// The log index at which the states are compared.
         index: Index,
-        /// The hash after it.
+        /// The hash of the replica's state at `index`.
         hash: u64,
     },
-    /// The answer of one whose state is known to be wrong.
+    /// The response of a replica whose state is known to be wrong.
     Quarantined {
-        /// The entry.
+        /// The log index at which the states are compared.
         index: Index,
     },
-    /// What a majority of the voters has, said to one that has something else.
+    /// Informs a replica that its hash differs from that of a majority of the voters.
     Verdict {
-        /// The entry.
+        /// The log index at which the states are compared.
         index: Index,
-        /// The majority's hash after it.
+        /// The majority's hash at `index`.
         hash: u64,
     },
     /// Hashes differ, and none has a majority.
     Undecided {
-        /// The entry.
+        /// The log index at which the states are compared.
         index: Index,
-        /// The leader's hash after it.
+        /// The leader's hash at `index`.
         hash: u64,
     },
     /// A member whose state is wrong asks its leader for a snapshot.
     Wants,
 }
 
-/// How far a node is with the table of users.
+/// A node's versions of the table of ACL users, and perhaps the table itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UsersMessage<'a> {
-    /// The version that it has.
+    /// The newest version that the sender has.
     pub held: u64,
-    /// The version that all its cores enforce.
+    /// The version that all the sender's cores enforce.
     pub applied: u64,
-    /// The version on its disk.
+    /// The version on the sender's disk.
     pub stored: u64,
-    /// The receiver is to answer, with its table if that is newer.
+    /// Whether the receiver must respond, including its table if that is newer.
     pub asks: bool,
-    /// Version `held`, or nothing.
+    /// The encoded table of version `held`, or empty.
     pub table: &'a [u8],
 }
 
-/// What one core tells another of the cluster's versions.
+/// The cluster versions that one core reports to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
-    /// The newest one that its program knows, or that it was told to go up to.
+    /// The newest version that the sender's release supports, or its configured maximum.
     pub knows: ClusterVersion,
-    /// The highest one that it knows to be in force.
+    /// The highest version that the sender knows to be in force.
     pub in_force: ClusterVersion,
 }
 
 /// Why a forwarded proposal was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerRefusal {
-    /// The numbers of `Refusal` in `schema/peer.fbs`; never 0; from a newer node perhaps others.
+    /// A value of `Refusal` in `schema/peer.fbs`; never 0. Newer nodes may send others.
     pub reason: u8,
-    /// Who leads instead, if that is the reason and it is known.
+    /// The actual leader, if the receiver of the proposal was not the leader and knows it.
     pub leader: Option<NodeId>,
 }
 

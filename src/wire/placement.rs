@@ -1,4 +1,4 @@
-//! The shard master's words: maps, commands, answers, and all that it keeps. Format: `schema/map.fbs`.
+//! Encodes the shard master's maps, commands, responses and state. Format: `schema/map.fbs`.
 //!
 //! Each `encode_*` gives the bytes of one `FlatBuffer`, the same for the same value, and each `decode_*` reads
 //! them at any alignment. The caller chooses the frame, entry or annex that carries them. This module checks
@@ -15,7 +15,7 @@ mod state;
 pub use answer::{Answer, decode_answer, encode_answer};
 pub use command::{author_of_command, decode_command, encode_command, encode_command_by};
 pub use state::{decode_master, encode_master};
-// What is encoded, under the names of the schema's tables.
+// The encoded types, re-exported under the names of the schema's tables.
 pub use sunstar_placement::{
     Change, Command, GroupInfo as Group, Handover, Layout, MapParts as Map, MasterParts as Master,
     NodeInfo as Node, Reason, Refusal,
@@ -26,28 +26,28 @@ use sunstar_base::limits::{ADDRESS_MAX, EPOCHS_MAX, NODES_MAX};
 use sunstar_base::{AlignedBuf, GroupId, Incarnation, NodeId, SLOT_COUNT};
 use sunstar_placement::{PlacementError, ShardMap, SlotRange};
 
-use self::layout::{layout_built, layout_of};
+use self::layout::{build_layout, parse_layout};
 use super::WireError;
 use super::error::{check_count, verified_root};
 use super::generated::map as schema;
 
-/// Why bytes are no map, and nothing of the shard master's.
+/// Why a shard map or other shard master data cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MapBytesError {
-    /// They are not what they should be.
+    /// The encoding is malformed.
     #[error("the bytes of the shard map are not of this version, or damaged: {0}")]
     Wire(#[from] WireError),
-    /// They are, but what they say cannot be.
+    /// The encoding is well-formed, but its content is invalid.
     #[error("a shard map that cannot be: {0}")]
     Placement(#[from] PlacementError),
 }
 
-/// Groups and runs of slots in one list, at most.
+/// The maximum number of groups or slot ranges in one list.
 const SLOTS_MAX: usize = SLOT_COUNT as usize;
 
-/// The bytes of a map.
+/// Encodes a shard map.
 pub fn encode_map(map: &ShardMap) -> Vec<u8> {
-    encode_map_parts(&map.parts())
+    encode_map_parts(&map.to_parts())
 }
 
 /// Reads a map.
@@ -60,20 +60,20 @@ pub fn decode_map(bytes: &[u8]) -> Result<ShardMap, MapBytesError> {
 
 fn encode_map_parts(map: &Map) -> Vec<u8> {
     let mut body = Body::new();
-    let root = map_built(map, &mut body);
+    let root = build_map(map, &mut body);
     finish(body, root)
 }
 
 fn decode_map_parts(bytes: &[u8]) -> Result<Map, WireError> {
-    map_of(&verified_root::<schema::Map<'_>>(&aligned(bytes))?)
+    parse_map(&verified_root::<schema::Map<'_>>(&aligned(bytes))?)
 }
 
-fn map_built(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
-    let nodes = nodes_built(&map.nodes, body);
-    let groups = groups_built(&map.groups, body);
-    let meta = group_built(&map.meta, body);
+fn build_map(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
+    let nodes = build_nodes(&map.nodes, body);
+    let groups = build_groups(&map.groups, body);
+    let meta = build_group(&map.meta, body);
     let handovers = (!map.handovers.is_empty()).then(|| {
-        let built: Vec<_> = map.handovers.iter().map(|it| handover_built(it, body)).collect();
+        let built: Vec<_> = map.handovers.iter().map(|it| build_handover(it, body)).collect();
         body.create_vector(&built)
     });
     let args = schema::MapArgs {
@@ -81,45 +81,45 @@ fn map_built(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
         nodes: Some(nodes),
         meta: Some(meta),
         groups: Some(groups),
-        slots: Some(runs_built(&map.ranges, body)),
-        draining: Some(node_ids_built(&map.draining, body)),
-        leaving: Some(group_ids_built(&map.leaving, body)),
+        slots: Some(build_ranges(&map.ranges, body)),
+        draining: Some(build_node_ids(&map.draining, body)),
+        leaving: Some(build_group_ids(&map.leaving, body)),
         handovers,
-        layout: layout_built(map.layout, body),
+        layout: build_layout(map.layout, body),
     };
     schema::Map::create(body, &args)
 }
 
-fn map_of(map: &schema::Map<'_>) -> Result<Map, WireError> {
+fn parse_map(map: &schema::Map<'_>) -> Result<Map, WireError> {
     Ok(Map {
         epoch: map.epoch(),
-        nodes: nodes_of(Some(map.nodes()))?,
-        meta: group_of(&map.meta())?,
-        groups: groups_of(Some(map.groups()))?,
-        ranges: runs_of(Some(map.slots()))?,
+        nodes: parse_nodes(Some(map.nodes()))?,
+        meta: parse_group(&map.meta())?,
+        groups: parse_groups(Some(map.groups()))?,
+        ranges: parse_ranges(Some(map.slots()))?,
         draining: node_ids_of(Some(map.draining()))?,
-        leaving: group_ids_of(Some(map.leaving()))?,
-        handovers: handovers_of(map.handovers())?,
-        layout: layout_of(map.layout())?,
+        leaving: parse_group_ids(Some(map.leaving()))?,
+        handovers: parse_handovers(map.handovers())?,
+        layout: parse_layout(map.layout())?,
     })
 }
 
-fn handover_built(handover: &Handover, body: &mut Body) -> WIPOffset<schema::Handover<'static>> {
-    let slots = Some(runs_built(&handover.ranges, body));
+fn build_handover(handover: &Handover, body: &mut Body) -> WIPOffset<schema::Handover<'static>> {
+    let slots = Some(build_ranges(&handover.ranges, body));
     schema::Handover::create(body, &schema::HandoverArgs { epoch: handover.epoch, slots })
 }
 
-fn handovers_of(all: Tables<'_, schema::Handover<'_>>) -> Result<Vec<Handover>, WireError> {
+fn parse_handovers(all: Tables<'_, schema::Handover<'_>>) -> Result<Vec<Handover>, WireError> {
     check_count("epochs", all.map_or(0, |all| all.len()), EPOCHS_MAX)?;
     let handover = |it: schema::Handover<'_>| {
-        Ok(Handover { epoch: it.epoch(), ranges: runs_of(Some(it.slots()))? })
+        Ok(Handover { epoch: it.epoch(), ranges: parse_ranges(Some(it.slots()))? })
     };
     all.into_iter().flatten().map(handover).collect()
 }
 
 type Body = FlatBufferBuilder<'static>;
-type Built<T> = WIPOffset<Vector<'static, T>>;
-type BuiltTables<T> = Built<ForwardsUOffset<T>>;
+type VectorOffset<T> = WIPOffset<Vector<'static, T>>;
+type TablesOffset<T> = VectorOffset<ForwardsUOffset<T>>;
 type Tables<'a, T> = Option<Vector<'a, ForwardsUOffset<T>>>;
 
 fn finish<T>(mut body: Body, root: WIPOffset<T>) -> Vec<u8> {
@@ -127,26 +127,26 @@ fn finish<T>(mut body: Body, root: WIPOffset<T>) -> Vec<u8> {
     body.finished_data().to_vec()
 }
 
-/// The same bytes where integers of eight bytes can be read in place.
+/// Copies `bytes` into an eight-byte aligned buffer, so that integers can be read in place.
 fn aligned(bytes: &[u8]) -> AlignedBuf {
     AlignedBuf::copy_of(bytes)
 }
 
-fn node_built(node: &Node, body: &mut Body) -> WIPOffset<schema::Node<'static>> {
+fn build_node(node: &Node, body: &mut Body) -> WIPOffset<schema::Node<'static>> {
     let client_address = Some(body.create_string(&node.client_address));
     let peer_address = Some(body.create_string(&node.peer_address));
     schema::Node::create(body, &schema::NodeArgs { id: node.id.0, client_address, peer_address })
 }
 
-fn node_of(node: &schema::Node<'_>) -> Result<Node, WireError> {
+fn parse_node(node: &schema::Node<'_>) -> Result<Node, WireError> {
     Ok(Node {
         id: NodeId(node.id()),
-        client_address: address_of(node.client_address())?,
-        peer_address: address_of(node.peer_address())?,
+        client_address: parse_address(node.client_address())?,
+        peer_address: parse_address(node.peer_address())?,
     })
 }
 
-fn address_of(address: &str) -> Result<String, WireError> {
+fn parse_address(address: &str) -> Result<String, WireError> {
     let length = address.len();
     if length <= ADDRESS_MAX {
         Ok(address.to_owned())
@@ -155,21 +155,21 @@ fn address_of(address: &str) -> Result<String, WireError> {
     }
 }
 
-fn group_built(group: &Group, body: &mut Body) -> WIPOffset<schema::Group<'static>> {
+fn build_group(group: &Group, body: &mut Body) -> WIPOffset<schema::Group<'static>> {
     let have_changed = group.founders != group.members;
     let args = schema::GroupArgs {
         id: group.id.0,
-        members: Some(node_ids_built(&group.members, body)),
+        members: Some(build_node_ids(&group.members, body)),
         leader: group.preferred_leader.0,
-        founders: have_changed.then(|| node_ids_built(&group.founders, body)),
+        founders: have_changed.then(|| build_node_ids(&group.founders, body)),
         born: group.born,
         members_epoch: group.members_epoch,
-        incarnations: identities_built(&group.incarnations, body),
+        incarnations: build_identities(&group.incarnations, body),
     };
     schema::Group::create(body, &args)
 }
 
-fn group_of(group: &schema::Group<'_>) -> Result<Group, WireError> {
+fn parse_group(group: &schema::Group<'_>) -> Result<Group, WireError> {
     Ok(Group {
         id: GroupId(group.id()),
         members: node_ids_of(Some(group.members()))?,
@@ -177,43 +177,43 @@ fn group_of(group: &schema::Group<'_>) -> Result<Group, WireError> {
         founders: node_ids_of(Some(group.founders().unwrap_or(group.members())))?,
         born: group.born(),
         members_epoch: group.members_epoch(),
-        incarnations: identities_of(group.incarnations())?,
+        incarnations: parse_identities(group.incarnations())?,
     })
 }
 
-fn nodes_built(nodes: &[Node], body: &mut Body) -> BuiltTables<schema::Node<'static>> {
-    let nodes: Vec<_> = nodes.iter().map(|node| node_built(node, body)).collect();
+fn build_nodes(nodes: &[Node], body: &mut Body) -> TablesOffset<schema::Node<'static>> {
+    let nodes: Vec<_> = nodes.iter().map(|node| build_node(node, body)).collect();
     body.create_vector(&nodes)
 }
 
-fn nodes_of(nodes: Tables<'_, schema::Node<'_>>) -> Result<Vec<Node>, WireError> {
+fn parse_nodes(nodes: Tables<'_, schema::Node<'_>>) -> Result<Vec<Node>, WireError> {
     check_count("nodes", nodes.map_or(0, |nodes| nodes.len()), NODES_MAX)?;
-    nodes.into_iter().flatten().map(|node| node_of(&node)).collect()
+    nodes.into_iter().flatten().map(|node| parse_node(&node)).collect()
 }
 
-fn groups_built(groups: &[Group], body: &mut Body) -> BuiltTables<schema::Group<'static>> {
-    let groups: Vec<_> = groups.iter().map(|group| group_built(group, body)).collect();
+fn build_groups(groups: &[Group], body: &mut Body) -> TablesOffset<schema::Group<'static>> {
+    let groups: Vec<_> = groups.iter().map(|group| build_group(group, body)).collect();
     body.create_vector(&groups)
 }
 
-fn groups_of(groups: Tables<'_, schema::Group<'_>>) -> Result<Vec<Group>, WireError> {
+fn parse_groups(groups: Tables<'_, schema::Group<'_>>) -> Result<Vec<Group>, WireError> {
     check_count("groups", groups.map_or(0, |groups| groups.len()), SLOTS_MAX)?;
-    groups.into_iter().flatten().map(|group| group_of(&group)).collect()
+    groups.into_iter().flatten().map(|group| parse_group(&group)).collect()
 }
 
-fn runs_built(runs: &[SlotRange], body: &mut Body) -> Built<schema::SlotRun> {
+fn build_ranges(runs: &[SlotRange], body: &mut Body) -> VectorOffset<schema::SlotRun> {
     let runs = runs.iter().map(|&(first, last, group)| schema::SlotRun::new(first, last, group.0));
     let runs: Vec<_> = runs.collect();
     body.create_vector(&runs)
 }
 
-fn runs_of(runs: Option<Vector<'_, schema::SlotRun>>) -> Result<Vec<SlotRange>, WireError> {
+fn parse_ranges(runs: Option<Vector<'_, schema::SlotRun>>) -> Result<Vec<SlotRange>, WireError> {
     check_count("runs of slots", runs.map_or(0, |runs| runs.len()), SLOTS_MAX)?;
     let run = |run: &schema::SlotRun| (run.first(), run.last(), GroupId(run.group()));
     Ok(runs.into_iter().flatten().map(run).collect())
 }
 
-fn node_ids_built(ids: &[NodeId], body: &mut Body) -> Built<u64> {
+fn build_node_ids(ids: &[NodeId], body: &mut Body) -> VectorOffset<u64> {
     body.create_vector_from_iter(ids.iter().map(|id| id.0))
 }
 
@@ -222,18 +222,18 @@ fn node_ids_of(ids: Option<Vector<'_, u64>>) -> Result<Vec<NodeId>, WireError> {
     Ok(ids.into_iter().flatten().map(NodeId).collect())
 }
 
-/// Nothing takes no room.
-fn identities_built(
+/// Encodes a list of node incarnations. An empty list is omitted.
+fn build_identities(
     list: &[(NodeId, Incarnation)],
     body: &mut Body,
-) -> Option<Built<schema::Identity>> {
+) -> Option<VectorOffset<schema::Identity>> {
     let identity =
         |&(node, incarnation): &(NodeId, Incarnation)| schema::Identity::new(node.0, incarnation.0);
     let list: Vec<_> = list.iter().map(identity).collect();
     (!list.is_empty()).then(|| body.create_vector(&list))
 }
 
-fn identities_of(
+fn parse_identities(
     list: Option<Vector<'_, schema::Identity>>,
 ) -> Result<Vec<(NodeId, Incarnation)>, WireError> {
     check_count("nodes", list.map_or(0, |list| list.len()), NODES_MAX)?;
@@ -241,11 +241,11 @@ fn identities_of(
     Ok(list.into_iter().flatten().map(identity).collect())
 }
 
-fn group_ids_built(ids: &[GroupId], body: &mut Body) -> Built<u32> {
+fn build_group_ids(ids: &[GroupId], body: &mut Body) -> VectorOffset<u32> {
     body.create_vector_from_iter(ids.iter().map(|id| id.0))
 }
 
-fn group_ids_of(ids: Option<Vector<'_, u32>>) -> Result<Vec<GroupId>, WireError> {
+fn parse_group_ids(ids: Option<Vector<'_, u32>>) -> Result<Vec<GroupId>, WireError> {
     check_count("groups", ids.map_or(0, |ids| ids.len()), SLOTS_MAX)?;
     Ok(ids.into_iter().flatten().map(GroupId).collect())
 }

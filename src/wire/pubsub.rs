@@ -1,4 +1,5 @@
-//! Pub/Sub: what the brokers of cores exchange with each other and with their gateways. Format: `schema/pubsub.md`.
+//! The Pub/Sub messages that the cores' brokers exchange with each other and with their gateways. Format:
+//! `schema/pubsub.md`.
 
 use std::collections::BTreeSet;
 
@@ -9,55 +10,55 @@ use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 use sunstar_base::{CoreId, GroupId, Micros};
 
 use super::WireError;
-use super::backup::Fields;
+use super::backup::FieldReader;
 
-/// Bytes of names in one acknowledgement, at most: the lines of some 25,000 clients.
-pub const NAMES_MAX: usize = 8 << 20;
+/// The maximum bytes of names in one acknowledgement: enough for the `CLIENT LIST` lines of about 25,000 clients.
+pub const NAMES_BYTES_MAX: usize = 8 << 20;
 
-/// Bytes of a batch, at most, apart from a [long message](Batch::long_message): well within a frame between nodes.
-pub const BATCH_MAX: usize = 6 << 20;
+/// The maximum bytes of a batch, not counting a [long message](Batch::long_message). It easily fits a peer frame.
+pub const BATCH_BYTES_MAX: usize = 6 << 20;
 
-/// What a client subscribes to. Each kind has its own names.
+/// The kind of a subscription. Each kind has its own namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `SUBSCRIBE`.
+    /// A channel of `SUBSCRIBE`.
     Channel,
-    /// `PSUBSCRIBE`.
+    /// A pattern of `PSUBSCRIBE`.
     Pattern,
-    /// `SSUBSCRIBE`.
+    /// A shard channel of `SSUBSCRIBE`.
     Shard,
 }
 
 impl Kind {
-    /// In the order of their numbers.
+    /// All kinds, in the order of their discriminants.
     pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 }
 
 /// The value of `notify-keyspace-events`. The greater of two values wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Notifications {
-    /// When it was set, in microseconds since 1970; zero if never.
-    pub stamp: u64,
-    /// For each of its letters, the bit with that ASCII code.
-    pub letters: u128,
+    /// When the value was set, in microseconds since 1970; zero if never.
+    pub set_at: u64,
+    /// The enabled event classes, as a bit set indexed by the ASCII codes of their letters.
+    pub classes: u128,
     /// Events go to all nodes, not only to the one that leads their group.
-    pub spread: bool,
+    pub to_all_nodes: bool,
 }
 
 impl Notifications {
-    /// What this version of the cluster's settings says, if anything. It wins over every value that was not stored.
-    pub fn stored(version: u64, settings: &ClusterSettings) -> Option<Self> {
+    /// Returns the value in this version of the cluster's settings, if any. It wins over every value that was not stored.
+    pub fn from_settings(version: u64, settings: &ClusterSettings) -> Option<Self> {
         let letters = settings.get(KEYSPACE_EVENTS)?.bytes().filter(u8::is_ascii);
         Some(Self {
-            stamp: 1 << 63 | version,
-            letters: letters.fold(0, |letters, letter| letters | 1 << letter),
-            spread: settings.get(SPREAD_EVENTS) == Some("yes"),
+            set_at: 1 << 63 | version,
+            classes: letters.fold(0, |letters, letter| letters | 1 << letter),
+            to_all_nodes: settings.get(SPREAD_EVENTS) == Some("yes"),
         })
     }
 
-    /// Whether it has this ASCII letter.
+    /// Whether the event class with this ASCII letter is enabled.
     pub const fn has(&self, letter: u8) -> bool {
-        self.letters >> letter & 1 == 1
+        self.classes >> letter & 1 == 1
     }
 }
 
@@ -66,14 +67,14 @@ impl Notifications {
 pub struct Interest(pub [u8; Interest::BYTES]);
 
 impl Interest {
-    /// Its size. A core with a hundred channels gets one in forty of the other messages.
+    /// The filter's size. With a hundred subscribed channels, one in forty other messages is a false positive.
     pub const BYTES: usize = 512;
     /// Matches no message.
     pub const NONE: Self = Self([0; Self::BYTES]);
     /// Matches every message.
     pub const ALL: Self = Self([u8::MAX; Self::BYTES]);
 
-    /// The bit of a subscription.
+    /// Returns the filter bit that represents a subscription.
     pub fn bit_of(kind: Kind, name: &[u8]) -> usize {
         if kind == Kind::Pattern { 0 } else { 1 + crc32c(name) as usize % (8 * Self::BYTES - 1) }
     }
@@ -92,24 +93,25 @@ impl Interest {
 /// One request to a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request<'a> {
-    /// Deliver to this channel this message, and count the receivers.
+    /// Deliver a message to a channel, and count the receivers. The fields are the kind, the channel and the message.
     Publish(Kind, &'a [u8], &'a [u8]),
     /// Count this channel's subscribers.
-    Count(Kind, &'a [u8]),
+    CountSubscribers(Kind, &'a [u8]),
     /// List the names that have subscribers and match this pattern.
     List(Kind, &'a [u8]),
-    /// Adopt this setting.
+    /// Adopt this value of `notify-keyspace-events`.
     Configure(Notifications),
-    /// Requests were dropped, the last of which was made this long ago.
-    Lost(Micros),
-    /// A message of so many bytes follows for this channel. Count its subscribers: without any, nothing follows.
+    /// Reports that requests were dropped. Holds the age of the last dropped request.
+    MessagesLost(Micros),
+    /// Announce a long message of the given length for this channel. Its chunks follow only if the response counts a
+    /// subscriber.
     Begin(BatchId, Kind, &'a [u8], u32),
-    /// Its bytes from this offset on. With the last ones, deliver it and count the receivers.
-    Piece(BatchId, u32, &'a [u8]),
-    /// Do to your clients what this `CLIENT` command does, which the client with this ID has sent as these bytes.
-    Clients(u64, &'a [u8]),
-    /// For the brokers of one node: from now on, this core needs only the messages that match this [`Interest`].
-    Listen(CoreId, &'a [u8; Interest::BYTES]),
+    /// A chunk of a long message, at this offset. After the last chunk, deliver the message and count the receivers.
+    Chunk(BatchId, u32, &'a [u8]),
+    /// Execute a forwarded command, such as `CLIENT KILL`. The fields are its sender's client ID and its RESP bytes.
+    Command(u64, &'a [u8]),
+    /// For the brokers of one node: from now on, this core needs only the messages that match this filter.
+    SetFilter(CoreId, &'a [u8; Interest::BYTES]),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -122,44 +124,44 @@ pub struct Batch {
 /// The answer to one request, of one gateway or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
-    /// Receivers or subscribers.
+    /// The number of receivers or subscribers.
     pub count: u32,
     /// The result of [`Request::List`], or the lines of [`Request::Clients`].
     pub names: BTreeSet<Vec<u8>>,
-    /// Names were left out, for [`NAMES_MAX`].
+    /// Whether names were omitted because they exceed [`NAMES_BYTES_MAX`].
     pub is_partial: bool,
 }
 
 /// Identifies a batch among those that one core sends to another, or a long message among all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId {
-    /// Differs for each start of the sender.
-    pub run: u64,
-    /// Ascends within a run.
+    /// An ID that changes whenever the sender restarts.
+    pub run_id: u64,
+    /// A sequence number, which increases while `run_id` stays the same.
     pub number: u64,
 }
 
-/// From one broker to another.
+/// A message from one broker to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Packet {
-    /// Requests.
+    /// A batch of requests.
     Batch(BatchId, Batch),
-    /// Their answers, in order. Missing ones are empty.
+    /// The responses to a batch, in order. Missing ones count as empty.
     Ack(BatchId, Vec<Answer>),
 }
 
 /// Which nodes' gateways get a batch. The submitter's node always does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Audience {
-    /// No other.
+    /// Only the submitter's node.
     Node,
     /// The members of this group.
     Group(GroupId),
-    /// All.
+    /// All nodes of the cluster.
     Cluster,
 }
 
-/// From a gateway to its core's broker.
+/// A message from a gateway to its core's broker.
 #[derive(Debug)]
 pub enum ToBroker {
     /// Requests, under a ticket that comes back with their outcome.
@@ -168,10 +170,10 @@ pub enum ToBroker {
     Served(BatchId, Vec<Answer>),
 }
 
-/// From a broker to its core's gateway.
+/// A message from a broker to its core's gateway.
 #[derive(Debug)]
 pub enum ToGateway {
-    /// Requests. No more follow until they are answered.
+    /// Requests for the gateway to serve. No more follow until they are answered.
     Serve(BatchId, Batch),
     /// The sums of all answers for this ticket, one for each request.
     Done(u64, Vec<Answer>),
@@ -181,7 +183,7 @@ pub enum ToGateway {
 
 impl ToGateway {
     /// The answer of a core that has no gateway.
-    pub const fn unserved(&self) -> Option<ToBroker> {
+    pub const fn empty_response(&self) -> Option<ToBroker> {
         match self {
             Self::Serve(id, _) => Some(ToBroker::Served(*id, Vec::new())),
             _ => None,
@@ -202,14 +204,14 @@ impl Batch {
         };
         match request {
             Request::Publish(kind, channel, message) => named(0, kind, &[channel, message]),
-            Request::Count(kind, channel) => named(1, kind, &[channel]),
+            Request::CountSubscribers(kind, channel) => named(1, kind, &[channel]),
             Request::List(kind, pattern) => named(2, kind, &[pattern]),
-            Request::Configure(Notifications { stamp, letters, spread }) => {
-                out.extend([3, spread.into()]);
-                out.extend(stamp.to_le_bytes());
-                out.extend(letters.to_le_bytes());
+            Request::Configure(Notifications { set_at, classes, to_all_nodes }) => {
+                out.extend([3, to_all_nodes.into()]);
+                out.extend(set_at.to_le_bytes());
+                out.extend(classes.to_le_bytes());
             }
-            Request::Lost(age) => {
+            Request::MessagesLost(age) => {
                 out.push(4);
                 out.extend(age.0.to_le_bytes());
             }
@@ -218,18 +220,18 @@ impl Batch {
                 id.write(out);
                 out.extend(length.to_le_bytes());
             }
-            Request::Piece(id, offset, bytes) => {
+            Request::Chunk(id, offset, bytes) => {
                 out.push(6);
                 id.write(out);
                 out.extend(offset.to_le_bytes());
                 push_blob(out, bytes);
             }
-            Request::Clients(asker, command) => {
+            Request::Command(asker, command) => {
                 out.push(7);
                 out.extend(asker.to_le_bytes());
                 push_blob(out, command);
             }
-            Request::Listen(core, interest) => {
+            Request::SetFilter(core, interest) => {
                 out.push(8);
                 out.extend(core.0.to_le_bytes());
                 push_blob(out, interest);
@@ -238,7 +240,7 @@ impl Batch {
         self.count += 1;
     }
 
-    /// Adds all of another batch.
+    /// Appends all requests of another batch.
     pub fn append(&mut self, other: &Self) {
         self.bytes.extend_from_slice(&other.bytes);
         self.count += other.count;
@@ -249,12 +251,12 @@ impl Batch {
         self.count
     }
 
-    /// Their size in bytes.
+    /// The encoded size of the requests in bytes.
     pub const fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Kind, channel and message, if the batch is one message that must travel in pieces.
+    /// Returns the kind, channel and payload, if the batch is a single message that must be sent in chunks.
     pub fn long_message(&self) -> Option<(Kind, &[u8], &[u8])> {
         if self.count != 1 || self.size() <= VALUE_MAX {
             return None;
@@ -269,7 +271,7 @@ impl Batch {
 
     /// The requests, in order.
     pub fn requests(&self) -> impl Iterator<Item = Request<'_>> {
-        let mut fields = Fields(&self.bytes);
+        let mut fields = FieldReader(&self.bytes);
         (0..self.count).map_while(move |_| read_request(&mut fields).ok())
     }
 }
@@ -290,11 +292,11 @@ impl From<Request<'_>> for Batch {
 
 impl BatchId {
     fn write(self, out: &mut Vec<u8>) {
-        out.extend([self.run, self.number].into_iter().flat_map(u64::to_le_bytes));
+        out.extend([self.run_id, self.number].into_iter().flat_map(u64::to_le_bytes));
     }
 
-    fn read(fields: &mut Fields<'_>) -> Result<Self, WireError> {
-        Ok(Self { run: fields.u64()?, number: fields.u64()? })
+    fn read(fields: &mut FieldReader<'_>) -> Result<Self, WireError> {
+        Ok(Self { run_id: fields.u64()?, number: fields.u64()? })
     }
 }
 
@@ -306,7 +308,7 @@ impl Answer {
         self.is_partial |= other.is_partial;
     }
 
-    /// Writes it, without its names if they exceed `room`.
+    /// Encodes the response. Its names are omitted if they exceed the `room` bytes that remain.
     fn write(&self, room: &mut usize, out: &mut Vec<u8>) {
         let size = self.names.iter().map(|name| size_of::<u32>() + name.len()).sum();
         let left = room.checked_sub(size).filter(|_| !self.is_partial);
@@ -317,7 +319,7 @@ impl Answer {
         self.names.iter().for_each(|name| push_blob(out, name));
     }
 
-    fn read(fields: &mut Fields<'_>) -> Result<Self, WireError> {
+    fn read(fields: &mut FieldReader<'_>) -> Result<Self, WireError> {
         let (count, names) = (fields.u32()?, fields.u32()?);
         let is_partial = names == u32::MAX;
         let names = (0..if is_partial { 0 } else { names }).map(|_| fields.blob().map(Vec::from));
@@ -326,12 +328,12 @@ impl Answer {
 }
 
 impl Packet {
-    /// Its bytes.
+    /// Encodes the packet.
     pub fn encode(&self) -> Vec<u8> {
         let (Self::Batch(id, _) | Self::Ack(id, _)) = self;
         let mut out = vec![matches!(self, Self::Ack(..)).into()];
         id.write(&mut out);
-        let mut room = NAMES_MAX;
+        let mut room = NAMES_BYTES_MAX;
         match self {
             Self::Batch(_, batch) => out.extend_from_slice(&batch.bytes),
             Self::Ack(_, answers) => answers.iter().for_each(|it| it.write(&mut room, &mut out)),
@@ -339,83 +341,84 @@ impl Packet {
         out
     }
 
-    /// Reads those bytes.
+    /// Parses an encoded packet.
     ///
     /// # Errors
-    /// If they are malformed.
+    /// If the bytes are malformed.
     pub fn parse(bytes: &[u8]) -> Result<Self, WireError> {
-        let mut fields = Fields(bytes);
+        let mut fields = FieldReader(bytes);
         let (tag, id) = (fields.u8()?, BatchId::read(&mut fields)?);
         match tag {
             0 => Ok(Self::Batch(id, read_all(fields, read_request)?)),
             1 => Ok(Self::Ack(id, read_all(fields, Answer::read)?)),
-            _ => Err(unknown("packet", tag)),
+            _ => Err(unknown_tag("packet", tag)),
         }
     }
 }
 
 fn read_all<'a, T, C: FromIterator<T>>(
-    mut fields: Fields<'a>,
-    read: impl Fn(&mut Fields<'a>) -> Result<T, WireError>,
+    mut fields: FieldReader<'a>,
+    read: impl Fn(&mut FieldReader<'a>) -> Result<T, WireError>,
 ) -> Result<C, WireError> {
     std::iter::from_fn(|| (!fields.0.is_empty()).then(|| read(&mut fields))).collect()
 }
 
-fn read_request<'a>(fields: &mut Fields<'a>) -> Result<Request<'a>, WireError> {
-    let kind = |tag| Kind::ALL.get(usize::from(tag)).copied().ok_or_else(|| unknown("kind", tag));
+fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireError> {
+    let kind =
+        |tag| Kind::ALL.get(usize::from(tag)).copied().ok_or_else(|| unknown_tag("kind", tag));
     Ok(match fields.u8()? {
         0 => Request::Publish(kind(fields.u8()?)?, fields.blob()?, fields.blob()?),
-        1 => Request::Count(kind(fields.u8()?)?, fields.blob()?),
+        1 => Request::CountSubscribers(kind(fields.u8()?)?, fields.blob()?),
         2 => Request::List(kind(fields.u8()?)?, fields.blob()?),
         3 => Request::Configure(Notifications {
-            spread: fields.u8()? != 0,
-            stamp: fields.u64()?,
-            letters: u128::from(fields.u64()?) | u128::from(fields.u64()?) << 64,
+            to_all_nodes: fields.u8()? != 0,
+            set_at: fields.u64()?,
+            classes: u128::from(fields.u64()?) | u128::from(fields.u64()?) << 64,
         }),
-        4 => Request::Lost(Micros(fields.u64()?)),
+        4 => Request::MessagesLost(Micros(fields.u64()?)),
         5 => {
             let (kind, channel) = (kind(fields.u8()?)?, fields.blob()?);
             Request::Begin(BatchId::read(fields)?, kind, channel, fields.u32()?)
         }
-        6 => Request::Piece(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
-        7 => Request::Clients(fields.u64()?, fields.blob()?),
+        6 => Request::Chunk(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
+        7 => Request::Command(fields.u64()?, fields.blob()?),
         8 => {
             let core = CoreId(u16::from_le_bytes([fields.u8()?, fields.u8()?]));
-            Request::Listen(
+            Request::SetFilter(
                 core,
-                fields.blob()?.try_into().map_err(|_| unknown("form of request", 8))?,
+                fields.blob()?.try_into().map_err(|_| unknown_tag("form of request", 8))?,
             )
         }
-        tag => return Err(unknown("request", tag)),
+        tag => return Err(unknown_tag("request", tag)),
     })
 }
 
-fn unknown(what: &str, tag: u8) -> WireError {
-    WireError::Structure(format!("Pub/Sub {what} {tag} is not known here").into())
+fn unknown_tag(what: &str, tag: u8) -> WireError {
+    WireError::Malformed(format!("Pub/Sub {what} {tag} is not known here").into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ID: BatchId = BatchId { run: 1, number: 2 };
+    const ID: BatchId = BatchId { run_id: 1, number: 2 };
 
     #[test]
-    fn requests_come_back_unless_truncated() {
+    fn requests_round_trip_unless_truncated() {
         for request in [
             Request::Publish(Kind::Shard, b"", b"message"),
-            Request::Count(Kind::Channel, b"news"),
+            Request::CountSubscribers(Kind::Channel, b"news"),
             Request::List(Kind::Pattern, b"*"),
             Request::Configure(Notifications {
-                stamp: 3,
-                letters: 1 << b'$' | 1 << b'x',
-                spread: true,
+                set_at: 3,
+                classes: 1 << b'$' | 1 << b'x',
+                to_all_nodes: true,
             }),
-            Request::Lost(Micros(4)),
+            Request::MessagesLost(Micros(4)),
             Request::Begin(ID, Kind::Channel, b"news", 5 << 20),
-            Request::Piece(ID, 1 << 20, b"bytes"),
-            Request::Clients(5, b"command"),
-            Request::Listen(CoreId(300), &Interest::ALL.0),
+            Request::Chunk(ID, 1 << 20, b"bytes"),
+            Request::Command(5, b"command"),
+            Request::SetFilter(CoreId(300), &Interest::ALL.0),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
             let packet = Packet::Batch(ID, request.into());
@@ -428,7 +431,7 @@ mod tests {
     #[test]
     fn an_acknowledgement_says_which_names_did_not_fit() {
         let answer = |size| Answer { count: 7, names: [vec![0; size]].into(), is_partial: false };
-        let half = || answer(NAMES_MAX / 2);
+        let half = || answer(NAMES_BYTES_MAX / 2);
         let bytes = Packet::Ack(ID, vec![half(), half(), answer(1)]).encode();
         let partial = Answer { count: 7, is_partial: true, ..Answer::default() };
         assert!(Packet::parse(&bytes) == Ok(Packet::Ack(ID, vec![half(), partial, answer(1)])));

@@ -1,14 +1,14 @@
-//! Frames of every kind, honest and damaged, through every parser.
+//! Runs valid and corrupted frames of every kind through every parser.
 
-use crate::peer::{RoomAsk, RoomMessage, RoomOffer, Verdict};
+use crate::peer::{MemoryMessage, MemoryOffer, Reserve, Verdict};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{
     AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
     SessionId, Slot, Term, Time,
 };
 
-use super::allowance::{AllowanceView, Excess, encode_allowance};
-use super::backup::{BackupRequest, BackupStep, Fetch};
+use super::allowance::{GrowthLimitView, OnFull, encode_allowance};
+use super::backup::{BackupRequest, BackupStep, FetchRequest};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
     RequestBuilder, Status,
@@ -20,7 +20,7 @@ use super::handshake::{
 use super::map::{ClusterView, GroupView, NodeView, SlotRun, parse_map_reply};
 use super::movement;
 use super::peer::{
-    AppendHead, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal, StateMessage, parse_peer_batch,
+    AppendHead, HashMessage, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal, parse_peer_batch,
 };
 
 /// The one frame in `buffer`.
@@ -32,7 +32,7 @@ pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
     frame
 }
 
-/// What `encode` appends.
+/// Returns the bytes that `encode` appends, in an aligned buffer.
 pub(super) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> AlignedBuf {
     let mut out = Vec::new();
     encode(&mut out);
@@ -65,19 +65,20 @@ pub(super) fn sample_map() -> ClusterView {
 
 pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last_index, last_term) = (Index(8), Term(3));
-    let ask = RoomAsk { number: 1, size: 2, least: 3, needed: 4, wanted: 5, ..RoomAsk::default() };
-    let offer = |verdict| RoomMessage::Offer(RoomOffer { number: 1, bytes: 2, verdict, memory: 3 });
+    let ask = Reserve { number: 1, size: 2, least: 3, needed: 4, wanted: 5, ..Reserve::default() };
+    let offer =
+        |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
     vec![
-        PeerBody::Room(RoomMessage::Ask(ask)),
-        PeerBody::Room(RoomMessage::Ask(RoomAsk { fence: Some(last_index), ..ask })),
-        PeerBody::Room(RoomMessage::Ask(RoomAsk { spares_keys: true, ..ask })),
+        PeerBody::Room(MemoryMessage::Ask(ask)),
+        PeerBody::Room(MemoryMessage::Ask(Reserve { fence: Some(last_index), ..ask })),
+        PeerBody::Room(MemoryMessage::Ask(Reserve { spares_keys: true, ..ask })),
         PeerBody::Room(offer(Verdict::Enough)),
         PeerBody::Room(offer(Verdict::Pending)),
         PeerBody::Room(offer(Verdict::Exhausted)),
         PeerBody::Room(offer(Verdict::Evicting)),
-        PeerBody::Room(RoomMessage::Reclaim),
-        PeerBody::Room(RoomMessage::Survey { number: 3 }),
-        PeerBody::Room(RoomMessage::Report {
+        PeerBody::Room(MemoryMessage::Reclaim),
+        PeerBody::Room(MemoryMessage::Survey { number: 3 }),
+        PeerBody::Room(MemoryMessage::Report {
             number: 3,
             data: 4,
             unsure: 5,
@@ -85,8 +86,8 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
             spared: 7,
             ranks: &[8; 16],
         }),
-        PeerBody::Room(RoomMessage::Evict { bytes: 3, data: 4, rank_min: 5 }),
-        PeerBody::Room(RoomMessage::Stalled { bytes: 6 }),
+        PeerBody::Room(MemoryMessage::Evict { bytes: 3, data: 4, rank_min: 5 }),
+        PeerBody::Room(MemoryMessage::Stalled { bytes: 6 }),
         PeerBody::PreVote { last_index, last_term },
         PeerBody::PreVoteResponse { granted: true },
         PeerBody::Vote { last_index, last_term, transfer: true },
@@ -143,12 +144,12 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         },
         PeerBody::AdminRequest { request: 17, body: b"{}" },
         PeerBody::AdminReply { request: 17, body: b"{\"ok\":true}" },
-        PeerBody::State(StateMessage::Ask { index: Index(18) }),
-        PeerBody::State(StateMessage::Answer { index: Index(18), hash: 19 }),
-        PeerBody::State(StateMessage::Quarantined { index: Index(18) }),
-        PeerBody::State(StateMessage::Verdict { index: Index(18), hash: 20 }),
-        PeerBody::State(StateMessage::Undecided { index: Index(18), hash: 19 }),
-        PeerBody::State(StateMessage::Wants),
+        PeerBody::State(HashMessage::Ask { index: Index(18) }),
+        PeerBody::State(HashMessage::Answer { index: Index(18), hash: 19 }),
+        PeerBody::State(HashMessage::Quarantined { index: Index(18) }),
+        PeerBody::State(HashMessage::Verdict { index: Index(18), hash: 20 }),
+        PeerBody::State(HashMessage::Undecided { index: Index(18), hash: 19 }),
+        PeerBody::State(HashMessage::Wants),
         PeerBody::Map { epoch: 3, body: b"map" },
         PeerBody::Movement { body: b"said", sender: GroupId(4), sent: 1 },
         PeerBody::SnapshotChunk {
@@ -272,7 +273,7 @@ fn sample_batch() -> AlignedBuf {
     encoded(|out| builder.finish(out))
 }
 
-/// A batch of nothing but what replicas say all the time.
+/// Returns a peer batch with only appends and acknowledgements, which use the packed encoding.
 fn sample_packed_batch() -> AlignedBuf {
     let mut builder = PeerBatchBuilder::new();
     let (previous_index, previous_term, commit_index) = (Index(3), Term(1), Index(2));
@@ -298,18 +299,18 @@ fn sample_frames() -> Vec<AlignedBuf> {
     let (gained, lost) = (vec![run], vec![SlotRun { first: 11, last: 11, ..run }]);
     let order = movement::Order::BeginEpoch { epoch: 3, gained, lost };
     frames.push(encoded(|out| order.encode(out)));
-    let (slot, arrival) = (Slot::default(), Index(8));
-    let message = movement::Message::PieceSent { epoch: 3, slot, arrival, bytes: b"piece" };
+    let (slot, transfer) = (Slot::default(), Index(8));
+    let message = movement::Message::PieceSent { epoch: 3, slot, transfer, bytes: b"piece" };
     frames.push(encoded(|out| message.encode(out)));
-    let fetch = Fetch { index: Index(8), bytes: 9, piece: 1, slots: vec![(slot, 7)] };
+    let fetch = FetchRequest { index: Index(8), bytes: 9, next_chunk: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
     frames.push(encoded(|out| BackupRequest { request: 1, group, backup: 2, step }.encode(out)));
-    // Sponsors fill the rest of the body, so only the frame's header can tell that one is missing.
-    frames.push(encoded(|out| encode_allowance(9, Excess::Refused, None, std::iter::empty(), out)));
+    // Use no sponsors (reserving nodes): they fill the rest of the body, so a truncated list would go undetected.
+    frames.push(encoded(|out| encode_allowance(9, OnFull::Reject, None, std::iter::empty(), out)));
     frames
 }
 
-/// Parses `frame` and reads all that is in it; the text is equal for equal contents.
+/// Parses `frame` and formats all its content, so that equal contents give equal text.
 fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
     Ok(match frame.kind {
         FrameKind::Write
@@ -349,8 +350,8 @@ fn read_all(frame: &Frame<'_>) -> Result<String, super::WireError> {
         FrameKind::Order => format!("{:?}", movement::parse_order(frame)?),
         FrameKind::Movement => format!("{:?}", movement::parse_message(frame)?),
         FrameKind::Allowance => {
-            let too_short = || super::WireError::Structure("it is too short".into());
-            format!("{:?}", AllowanceView::of(frame).ok_or_else(too_short)?)
+            let too_short = || super::WireError::Malformed("it is too short".into());
+            format!("{:?}", GrowthLimitView::parse(frame).ok_or_else(too_short)?)
         }
         FrameKind::MapReply => format!("{:?}", parse_map_reply(frame)?),
         FrameKind::ClientHello => format!("{:?}", ClientHello::parse(frame)?),
@@ -403,14 +404,14 @@ fn a_frame_is_incomplete_until_its_last_byte() {
 }
 
 #[test]
-fn a_body_cut_short_is_refused_or_says_the_same() {
+fn a_truncated_body_is_rejected_or_parses_identically() {
     for sample in sample_frames() {
         let whole = sole_frame(&sample);
         let said = read_all(&whole).expect("an honest frame");
         for length in 0..whole.body.len() {
             let cut = Frame { body: &whole.body[..length], ..whole };
             if let Ok(read) = read_all(&cut) {
-                // Only what nothing points to may be missing: the zero after a vector of bytes.
+                // Only unreferenced bytes may be missing, such as the zero after a byte vector.
                 assert_eq!(read, said, "cut to {length} of {}", whole.body.len());
                 assert!(whole.body[length..].iter().all(|&byte| byte == 0));
             }
@@ -418,7 +419,7 @@ fn a_body_cut_short_is_refused_or_says_the_same() {
     }
 }
 
-/// Damage that a sender with a fault puts under a good checksum.
+/// Covers a faulty sender, whose corrupt bodies have valid checksums.
 #[test]
 fn a_body_of_any_content_is_read_or_refused() {
     let mut random = fastrand::Rng::with_seed(20_251_219);
@@ -448,7 +449,7 @@ fn a_body_of_any_content_is_read_or_refused() {
 }
 
 #[test]
-fn noise_is_refused() {
+fn random_bytes_are_rejected() {
     let mut random = fastrand::Rng::with_seed(4);
     let samples = sample_frames();
     for _ in 0..20_000 {

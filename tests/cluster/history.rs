@@ -30,7 +30,7 @@ fn what_clients_of_redis_see_of_it_is_linearizable_too() {
     };
     let (report, findings) = load_and_check(&mut cluster, options);
     assert_eq!(report.errors, 0, "{report}");
-    let search = findings.iter().find(|finding| finding.check == "search").expect("a check");
+    let search = findings.iter().find(|finding| finding.name == "search").expect("a check");
     assert!(search.checked >= report.ops, "{search}");
 }
 

@@ -198,7 +198,7 @@ impl Group {
         for finding in check(history) {
             assert!(finding.is_clean(), "{finding}");
             // The search covers every key. The other checks need places in the log, or appends, or counters.
-            match finding.check {
+            match finding.name {
                 "search" => assert_eq!(finding.checked, history.len() as u64, "{finding}"),
                 "appends" => assert!(finding.checked > appends as u64, "{finding}"),
                 _ => {}

@@ -158,7 +158,7 @@ fn verify(history: &[Record]) {
     for finding in check(history) {
         assert!(finding.is_clean(), "{finding}");
         // The other checks need places in the log, or appends.
-        if matches!(finding.check, "search" | "counters") {
+        if matches!(finding.name, "search" | "counters") {
             assert_eq!(finding.checked, answered.len() as u64, "{finding}");
         }
     }

@@ -4,8 +4,8 @@ mod clients;
 mod world;
 
 use sunstar::base::{GroupId, Micros};
-use sunstar::wire::backup::{BackupStep, IMAGE_LIFETIME};
-use sunstar_backup::{BackupError, Host, Question, Replica};
+use sunstar::wire::backup::{BackupStep, SNAPSHOT_LIFETIME};
+use sunstar_backup::{BackupError, BackupIo, Replica, Request};
 
 use self::world::World;
 use super::cluster::seeds;
@@ -15,7 +15,7 @@ fn storm(mut world: World) -> Result<(), String> {
     let mut backup = world.open_backup();
     world.is_stormy = true;
     for _ in 0..25 {
-        match backup.add_cut(&mut world) {
+        match backup.add_point(&mut world) {
             Err(BackupError::Fatal(cause)) => panic!("{cause}"),
             // After a failure the program is sometimes restarted.
             Err(_) if world.random.bool() => backup = world.open_backup(),
@@ -67,13 +67,13 @@ fn a_pause_is_renewed_once_late_pins_have_outlasted_two() {
     world.run(100);
     world.pin_rounds = 1_250;
     let mut backup = world.open_backup();
-    assert_eq!([(); 3].map(|()| backup.add_cut(&mut world).is_ok()), [false, false, true]);
+    assert_eq!([(); 3].map(|()| backup.add_point(&mut world).is_ok()), [false, false, true]);
     assert_eq!(world.check_cuts(), Ok(()));
     let group = GroupId(1);
     let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
     let [before, after] = [0, 100].map(|rounds| {
         world.run(rounds);
-        world.exchange(&[(replica, Question::Read)]).remove(0).expect("reads go on").index
+        world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
     });
     assert!(after > before, "the pause ends with the cut");
 }
@@ -83,7 +83,7 @@ fn a_value_that_does_not_match_its_hash_ends_the_backup() {
     let mut world = World::new(1);
     world.run(100);
     world.corrupts_values = true;
-    let result = world.open_backup().add_cut(&mut world);
+    let result = world.open_backup().add_point(&mut world);
     assert!(matches!(result, Err(BackupError::Fatal(_))), "{result:?}");
 }
 
@@ -93,8 +93,8 @@ fn pauses_and_images_of_abandoned_backups_end_by_themselves() {
     let group = GroupId(1);
     let replica = Replica { group, node: world.cluster.leader(group).expect("settled") };
     let pin = |world: &mut World, backup| {
-        let step = BackupStep::Pin { pause: Micros(u64::MAX) };
-        world.exchange(&[(replica, Question::Step(backup, step))])[0].is_ok()
+        let step = BackupStep::PinSnapshot { pause: Micros(u64::MAX) };
+        world.exchange(&[(replica, Request::Backup(backup, step))])[0].is_ok()
     };
     assert_eq!(
         [1, 2, 3, 4, 5].map(|backup| pin(&mut world, backup)),
@@ -102,12 +102,12 @@ fn pauses_and_images_of_abandoned_backups_end_by_themselves() {
     );
     let applied = |world: &mut World, rounds| {
         world.run(rounds);
-        world.exchange(&[(replica, Question::Read)]).remove(0).expect("reads go on").index
+        world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
     };
     let paused = applied(&mut world, 0);
     assert_eq!(applied(&mut world, 500), paused);
     assert!(applied(&mut world, 600) > paused);
-    world.cluster.now = world.cluster.now + IMAGE_LIFETIME;
+    world.cluster.now = world.cluster.now + SNAPSHOT_LIFETIME;
     world.run(1);
     assert!(pin(&mut world, 5));
 }

@@ -172,7 +172,7 @@ fn clients_are_told_the_former_owner_until_the_new_group_has_a_leader() {
     assert_eq!(served(&cluster, G1), SlotSet::full());
     cluster.held.clear();
     cluster.run_until(5_000, |cluster| has_half(cluster, G2));
-    let owned = cluster.map_of(N1).owned(G2);
+    let owned = cluster.map_of(N1).owned_slots(G2);
     for node in cluster.ids() {
         let view = map_told(&mut cluster, node, 200 + node.0);
         assert_eq!(told_of(&view, G2), owned, "{node}");

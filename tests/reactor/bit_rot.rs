@@ -49,7 +49,7 @@ impl BitRot {
         let first = batches.iter().any(|(of, batch)| {
             let begin = offset(batch);
             let there = *of == segment && (begin..begin + length(batch)).contains(&at);
-            there && batch.number == view.start()
+            there && batch.number == view.log_start()
         });
         let refusable = at < SECTOR || first;
         Some(Self { place: Target::Segment(segment, at), mask, refusable })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::reactor::{
-    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, outlines_beyond,
+    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, payload_budget,
 };
 use sunstar::wal::{
     LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, Write, testing,
@@ -52,15 +52,15 @@ impl Disk {
 
     /// Puts those sectors of a write on the disk that `survives` names.
     pub(super) fn write(&mut self, write: &LogWrite, survives: impl Fn(usize) -> bool) {
-        let LogWrite { write, segment, offset, ref bytes } = *write;
-        self.log.apply(&Write { write, segment, offset, bytes: bytes.clone() }, survives);
+        let LogWrite { write_id: write, segment, offset, ref bytes } = *write;
+        self.log.apply(&Write { id: write, segment, offset, bytes: bytes.clone() }, survives);
     }
 
     /// Parses all log segments for inspection.
     pub(crate) fn log_view(&self) -> LogView {
         let mut view = LogView::default();
         for (&segment, bytes) in &self.log.files {
-            view.push(SegmentView::of(segment, bytes));
+            view.push(SegmentView::parse(segment, bytes));
         }
         view
     }
@@ -69,8 +69,8 @@ impl Disk {
 impl Completion {
     pub(super) fn input(self, bytes: &[u8]) -> Input<'_> {
         match self {
-            Self::Log(write) => Input::LogWritten { write: write.write },
-            Self::Read(read) => Input::LogReadDone { read: read.read, bytes },
+            Self::Log(write) => Input::LogWritten { write_id: write.write_id },
+            Self::Read(read) => Input::LogReadDone { id: read.read_id, bytes },
             Self::Segment(segment) => Input::SegmentReady { segment },
             Self::NoSegment(segment) => Input::SegmentFailed { segment },
             Self::Snapshot(snapshot) => Input::SnapshotWritten { snapshot },
@@ -84,12 +84,14 @@ impl Completion {
 
 /// What a start finds on a disk.
 pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogError> {
-    let recovery = Recovery::new(config).abridged(outlines_beyond(64 << 10));
+    let recovery = Recovery::new(config).with_payload_budget(payload_budget(64 << 10));
     let mut recovered = Recovered { log: disk.log.recover_with(recovery)?, ..Recovered::default() };
     for (&group, (index, file)) in &disk.snapshots {
         match LoadedSnapshot::load(file) {
             Ok(loaded) => recovered.snapshots.push(loaded),
-            Err(RecoverError::Snapshot(_)) => recovered.lose_snapshot(group, Index(*index)),
+            Err(RecoverError::DamagedSnapshot(_)) => {
+                recovered.mark_snapshot_lost(group, Index(*index))
+            }
             Err(error) => panic!("{error}"),
         }
     }

@@ -97,7 +97,7 @@ fn nobody_waits_for_an_election_while_a_node_is_drained() {
         };
         (0..200).for_each(|_| round(&mut cluster));
         let operation = PlacementOperation::Drain { node: NodeId(1) };
-        cluster.step(NodeId(1), Input::Govern { ticket: 1, operation });
+        cluster.step(NodeId(1), Input::Placement { ticket: 1, operation });
         let mut rounds = 0;
         while !cluster.replicas(NodeId(1)).is_empty() {
             round(&mut cluster);

@@ -12,7 +12,7 @@ use sunstar::base::{
 };
 use sunstar::client::core::Action;
 use sunstar::reactor::{GroupStatus, Input};
-use sunstar::resp::{Gateway, NodeFigures, NodeView, Output, Settings, View};
+use sunstar::resp::{Gateway, NodeStats, NodeView, Output, Settings, View};
 use sunstar::wire::client::parse_reply;
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, trusted_frames};
 use sunstar::wire::handshake::ClientHelloReply;
@@ -88,18 +88,18 @@ impl Door {
         Self::once_ready(Cluster::new(nodes, groups, 4 << 20, 7), forward, newest)
     }
 
-    fn once_ready(mut cluster: Cluster, forward: bool, newest: ClusterVersion) -> Self {
-        for node in cluster.ids().into_iter().filter(|_| newest != ClusterVersion::NEWEST) {
-            cluster.step(node, Input::HoldVersion { newest });
+    fn once_ready(mut cluster: Cluster, forward: bool, version_max: ClusterVersion) -> Self {
+        for node in cluster.ids().into_iter().filter(|_| version_max != ClusterVersion::NEWEST) {
+            cluster.step(node, Input::CapClusterVersion { version_max });
         }
         cluster.run_until(ROUNDS, |cluster| {
             // A further lane has no state, and so no version.
-            let is_newest = |it: &GroupStatus| it.version == newest.0 || it.group.lane() > 0;
+            let is_newest = |it: &GroupStatus| it.version == version_max.0 || it.group.lane() > 0;
             cluster.map().groups.iter().all(|group| cluster.leader(group.id).is_some())
                 && cluster.groups().iter().all(|(_, status)| is_newest(status))
                 && cluster.is_settled()
         });
-        Self::before(cluster, forward, newest)
+        Self::before(cluster, forward, version_max)
     }
 
     /// A new gateway for a cluster that is running.
@@ -112,17 +112,17 @@ impl Door {
             forward,
             timeout: Micros::from_secs(5),
             seed: 1,
-            started: Time(0),
+            started_at: Time(0),
             wall_offset: 1_000_000,
             memory: 1 << 30,
-            process: 42,
-            run: "0".repeat(40),
+            process_id: 42,
+            run_id: "0".repeat(40),
             directory: "/data".to_owned(),
             keepalive_seconds: 300,
-            unguessable: |bytes| bytes.fill(0),
+            secure_random: |bytes| bytes.fill(0),
         };
         let mut gateway = Gateway::new(settings.clone(), view(&cluster));
-        gateway.see_version(newest);
+        gateway.set_version(newest);
         gateway.enable_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
         let (others, homes, links, links_made, stalled, delay_max) = Default::default();
@@ -174,7 +174,7 @@ impl Door {
         view.nodes.iter_mut().for_each(|(&id, node)| node.is_up = self.cluster.is_up(id));
         for node in self.gateways() {
             let map = self.cluster.map_of(node).into();
-            self.at(node).see(View { node, map, ..view.clone() });
+            self.at(node).update_view(View { node, map, ..view.clone() });
         }
     }
 
@@ -297,9 +297,9 @@ impl Door {
     pub(crate) fn restart(&mut self, is_noticed: bool) {
         self.drop_links(FIRST, is_noticed);
         self.keepers.remove(&FIRST);
-        self.settings.started = self.cluster.now;
+        self.settings.started_at = self.cluster.now;
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
-        self.gateway.see_version(self.cluster.reactor(NodeId(1)).cluster_version());
+        self.gateway.set_version(self.cluster.reactor(NodeId(1)).cluster_version());
         self.gateway.enable_barriers();
         if self.is_atomic {
             self.gateway.commit_cross_group();
@@ -331,7 +331,7 @@ impl Door {
         let gateway = self.others.get_mut(&at).unwrap_or(&mut self.gateway);
         gateway.tick(now);
         if self.resolves {
-            gateway.resolve(&self.cluster.reactor(at).unfinished(), now);
+            gateway.resolve_abandoned(&self.cluster.reactor(at).open_txns(), now);
         }
         for (&(_, connection), link) in self.links.iter_mut().filter(|((own, _), _)| *own == at) {
             if now < link.stalled_until || self.stalled.contains(&(at, link.node)) {
@@ -353,9 +353,9 @@ impl Door {
                 gateway.barrier_answered(&parse_reply(&frame).expect("a reply").head);
             }
         }
-        gateway.changed(self.cluster.changes.remove(&at).unwrap_or_default());
+        gateway.keys_changed(self.cluster.changes.remove(&at).unwrap_or_default());
         for message in self.cluster.gateways.entry(at).or_default().drain(..) {
-            gateway.brokered(message, now);
+            gateway.on_broker(message, now);
         }
         gateway.end_turn();
     }
@@ -374,8 +374,8 @@ impl Door {
                     let (author, edit) = *request;
                     self.keepers.entry(at).or_default().editor.request(ticket, author, edit, now);
                 }
-                Output::Export { .. } => unreachable!("no client sends SYNC"),
-                Output::Core(Action::Connect { connection, address }) => {
+                Output::ExportRdb { .. } => unreachable!("no client sends SYNC"),
+                Output::Native(Action::Connect { connection, address }) => {
                     let mut nodes = self.cluster.map().nodes.iter();
                     let node = nodes.find(|node| node.client_address == address);
                     let node = node.expect("a node of the cluster").id;
@@ -389,34 +389,36 @@ impl Door {
                         self.at(at).core_closed(connection, now);
                     }
                 }
-                Output::Core(Action::Send { connection }) => self.send(at, connection),
-                Output::Core(Action::Close { connection }) => {
+                Output::Native(Action::Send { connection }) => self.send(at, connection),
+                Output::Native(Action::Close { connection }) => {
                     self.links.remove(&(at, connection));
                 }
                 Output::Send { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
                 }
-                Output::Deliver { connection, .. } if self.stuck.contains(&connection) => {}
-                Output::Deliver { connection, bytes } => {
+                Output::SendAndConfirm { connection, .. } if self.stuck.contains(&connection) => {}
+                Output::SendAndConfirm { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
-                    self.at(at).written(connection);
+                    self.at(at).on_reply_written(connection);
                 }
-                Output::Close { connection } | Output::Cut { connection, .. } => {
+                Output::Close { connection } | Output::Disconnect { connection, .. } => {
                     self.closed.push(connection);
                     self.at(at).closed(connection);
                 }
                 Output::Pause { .. }
                 | Output::Resume { .. }
-                | Output::Hold { .. }
-                | Output::Purge => {}
-                Output::KeepData { until } => self.cluster.step(at, Input::KeepData { until }),
-                Output::TellChanges { wanted } => {
-                    self.cluster.step(at, Input::TellChanges { wanted });
+                | Output::Memory { .. }
+                | Output::PurgeMemory => {}
+                Output::PauseKeyRemoval { until } => {
+                    self.cluster.step(at, Input::ClientsPaused { until })
+                }
+                Output::ReportChanges { enabled } => {
+                    self.cluster.step(at, Input::TrackChanges { enabled });
                 }
                 Output::PubSub(message) => {
                     self.cluster.step(at, Input::PubSub(message));
                 }
-                Output::Tell { core, .. } => panic!("there is no core {core}"),
+                Output::ToCore { core, .. } => panic!("there is no core {core}"),
             }
         }
         self.at(at).check_invariants();
@@ -432,7 +434,7 @@ impl Door {
         let Link { node, remote, stalled_until, .. } = self.links[&(at, connection)];
         let (now, lost) = (self.cluster.now, self.lost);
         let is_stalled = now < stalled_until || self.stalled.contains(&(at, node));
-        let frames = AlignedBuf::copy_of(self.at(at).core_unsent(connection));
+        let frames = AlignedBuf::copy_of(self.at(at).core_unsent_bytes(connection));
         self.at(at).core_sent(connection, frames.len());
         self.frames.extend_from_slice(&frames);
         self.is_deaf |= contains(&frames, self.deaf_after);
@@ -476,6 +478,6 @@ fn view(cluster: &Cluster) -> View {
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
         nodes: map.nodes.iter().map(|info| node(info.id)).collect(),
         map: std::rc::Rc::new(map),
-        figures: NodeFigures::default(),
+        stats: NodeStats::default(),
     }
 }

@@ -91,7 +91,8 @@ fn an_answer_to_an_earlier_life_is_not_taken_for_another() {
     assert!(cluster.govern(others[0], &wrong).is_none(), "the log stands still");
     cluster.restart(others[0]);
     cluster.run_rounds(3);
-    let query = Input::Govern { ticket: 9, operation: PlacementOperation::Query { epoch: None } };
+    let query =
+        Input::Placement { ticket: 9, operation: PlacementOperation::Query { epoch: None } };
     cluster.admin_answers.clear();
     cluster.step(others[0], query);
     cluster.run_rounds(3);
@@ -110,10 +111,10 @@ fn reads_that_a_lost_leader_was_to_answer_are_refused_at_once_and_changes_are_no
         (1..=3).map(GroupId).find(|&it| cluster.leader(it) == Some(leader)).expect("one each");
     let other = cluster.ids().into_iter().find(|id| *id != leader).expect("three");
     for input in [
-        Input::Govern { ticket: 1, operation: PlacementOperation::Query { epoch: None } },
-        Input::Govern { ticket: 2, operation: add_node(4) },
-        Input::Administer { ticket: 3, group, operation: GroupOperation::Members {} },
-        Input::Administer { ticket: 4, group, operation: GroupOperation::Transfer { node: other } },
+        Input::Placement { ticket: 1, operation: PlacementOperation::Query { epoch: None } },
+        Input::Placement { ticket: 2, operation: add_node(4) },
+        Input::AdminGroup { ticket: 3, group, operation: GroupOperation::Members {} },
+        Input::AdminGroup { ticket: 4, group, operation: GroupOperation::Transfer { node: other } },
     ] {
         cluster.step(other, input);
     }
@@ -239,7 +240,7 @@ fn nothing_goes_while_another_change_is_on_its_way_through_the_log() {
     ];
     // All of them at once: when the leader looks at one, those before it are in its log.
     for (ticket, operation) in (100..).zip(&changes) {
-        cluster.step(leader, Input::Govern { ticket, operation: operation.clone() });
+        cluster.step(leader, Input::Placement { ticket, operation: operation.clone() });
     }
     cluster.run_until(2_000, |cluster| cluster.admin_answers.len() == changes.len());
     let answers = format!("{:?}", cluster.admin_answers);
@@ -353,13 +354,13 @@ fn the_shard_master_hears_of_new_members_however_late_they_come() {
     let after = members(&cluster);
     assert!(after.contains(&NodeId(1)) && !before.contains(&NodeId(1)), "{before:?}, {after:?}");
     cluster.run_rounds(3_000);
-    assert!(!view(&mut cluster, leaders[0].0).is_followed(), "it has not come yet");
+    assert!(!view(&mut cluster, leaders[0].0).has_converged(), "it has not come yet");
     cluster.held.remove(&NodeId(1));
     cluster.run_until(5_000, |cluster| cluster.replicas(drained).is_empty());
     cluster.run_rounds(1_000);
     assert_eq!([META, group].map(|group| cluster.leader(group)), leaders.map(Some));
     let view = view(&mut cluster, leaders[0].0);
-    assert!(view.is_followed(), "{view:?}");
+    assert!(view.has_converged(), "{view:?}");
 }
 
 #[test]

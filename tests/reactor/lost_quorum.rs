@@ -116,7 +116,7 @@ impl Past {
         let last = |cluster: &Cluster, group| cluster.brief(survivor(group))[0].last_index;
         let mut seen = [A, B].map(|group| last(&self.cluster, group));
         let operation = moving_to(to);
-        self.cluster.step(NodeId(1), Input::Govern { ticket: 0, operation });
+        self.cluster.step(NodeId(1), Input::Placement { ticket: 0, operation });
         while servers(&self.cluster) != [to] || !is_at_rest(&self.cluster) {
             let appended = [A, B].map(|group| last(&self.cluster, group));
             self.cluster.round();

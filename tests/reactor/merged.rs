@@ -3,7 +3,7 @@
 use sunstar::base::{CoreId, GroupId, Index, Micros, NodeId, Slot, Term};
 use sunstar::raft::Configuration;
 use sunstar::reactor::{
-    CoreMessage, GroupOperation, GroupStatus, Input, PlacementOperation, Whereabouts,
+    CoreMessage, GroupLocation, GroupOperation, GroupStatus, Input, PlacementOperation,
 };
 use sunstar::wire::client::{Answer, OperationKind, Outcome, Status};
 use sunstar_testbed::extent;
@@ -407,8 +407,8 @@ fn a_key_that_another_lane_takes_after_an_outage_lives_its_time() {
 fn tell_members(cluster: &mut Cluster, node: NodeId, voters: &[NodeId], committed: u64, term: u64) {
     let (committed, configuration) =
         ((Term(committed), Index(1)), Configuration::new(voters.to_vec()));
-    let told = Whereabouts { committed, configuration, term: Term(term), leader: node };
-    let message = CoreMessage::Whereabouts { group: G2, told };
+    let location = GroupLocation { committed, configuration, term: Term(term), leader: node };
+    let message = CoreMessage::GroupLocation { group: G2, location };
     cluster.step(node, Input::CoreMessage { from: CoreId(1), message });
     cluster.run_rounds(300);
 }

@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use sunstar::acl::{Edit, Guard, Policy};
+use sunstar::acl::{Acl, Edit, Policy};
 use sunstar::base::{ClusterVersion, Freshness, GroupId, NodeId, Slot, UserTable};
 use sunstar::reactor::PlacementOperation;
-use sunstar::resp::catalogue;
+use sunstar::resp::acl_lookup;
 
 use super::front_door::Door;
 use super::redis_databases::{play, with_keys};
@@ -87,12 +87,12 @@ fn a_script_inside_once_runs_once() {
 #[test]
 fn a_script_is_bound_by_the_rights_of_its_user() {
     let mut door = Door::new(3, true);
-    let mut guard = Guard::new(Policy::default(), Freshness::Current);
+    let mut guard = Acl::new(Policy::default(), Freshness::Current);
     let rules = with_keys(&door, "on >pw ~$a &news +@all -@keyspace");
     let edit = Edit::Set(b"u".to_vec(), rules.split(' ').map(Vec::from).collect());
-    let (bytes, _) = guard.users().edited(&edit, catalogue, [1; 32]).expect("valid rules");
+    let (bytes, _) = guard.users().apply(&edit, acl_lookup, [1; 32]).expect("valid rules");
     guard.update(&UserTable { version: 1, bytes }, Freshness::Current);
-    door.gateway.follow_guard(&Rc::new(guard.into()));
+    door.gateway.set_guard(&Rc::new(guard.into()));
     let eval = r#"EVAL "return redis.pcall(unpack(ARGV))" 1"#;
     let lines = format!(
         "1 AUTH u pw; MULTI; {eval} $a incr $a; {eval} $a publish news x; EXEC => +OK +OK *2 :1 :0
@@ -220,7 +220,7 @@ fn a_source_outlives_a_leader_and_follows_a_slot() {
 fn a_call_by_name_waits_until_its_group_knows_names() {
     let mut door = Door::of_version(3, true, ClusterVersion::THIRD);
     let push = load(&mut door, PUSH);
-    door.gateway.see_version(ClusterVersion::FOURTH);
+    door.gateway.set_version(ClusterVersion::FOURTH);
     let client = door.connect(1);
     assert_eq!(door.say_briefly(client, &format!("EVALSHA {push} 1 k 1\r\nRPUSH k 2")), "");
     door.cluster.hold_version(ClusterVersion::FOURTH);

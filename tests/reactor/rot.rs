@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, NodeId};
 use sunstar::reactor::{PlacementOperation, Recovered};
-use sunstar::wal::{BLOCK, DoubtRecord, LogError, RecordView, SegmentId};
+use sunstar::wal::{BLOCK, LogError, LossRecord, RecordView, SegmentId};
 
 use super::client::{Client, key_of};
 use super::cluster::Cluster;
@@ -46,7 +46,7 @@ fn heals(cluster: &mut Cluster, node: NodeId, what: &str) {
 /// What was found, so that equal losses are repaired once only.
 fn losses(found: &Recovered) -> String {
     let groups = found.log.groups.iter();
-    let groups: Vec<_> = groups.map(|(g, it)| (g, it.doubt_kind(), it.entries.len())).collect();
+    let groups: Vec<_> = groups.map(|(g, it)| (g, it.loss_kind(), it.entries.len())).collect();
     format!("{:?} {groups:?}", found.log.damage)
 }
 
@@ -275,7 +275,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
     // The header: what the batch held, nobody knows.
     cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at + 20] ^= 0x10;
     let found = cluster.found(node).expect("a batch among others");
-    assert!(found.log.lost_any && found.log.groups[&group].entries.is_empty());
+    assert!(found.log.has_unknown_loss && found.log.groups[&group].entries.is_empty());
     heals(&mut cluster, node, "a restart");
     cluster.start(node);
     write(&mut cluster, 3);
@@ -294,7 +294,7 @@ fn batch_with(disk: &Disk, kind: &str) -> (SegmentId, usize) {
 /// The payloads of batches with copies: where they begin.
 fn copies(disk: &Disk) -> Vec<(SegmentId, usize)> {
     let view = disk.log_view();
-    let (start, upto) = (view.start(), view.durable_upto());
+    let (start, upto) = (view.log_start(), view.durable_upto());
     let counts = view.batches().filter(|(_, batch)| (start..=upto).contains(&batch.number));
     let with_copies = counts.filter(|(_, batch)| batch.records.iter().any(|r| r.kind == "copy"));
     let payload = |records: usize| 64 + 40 * records;
@@ -326,10 +326,10 @@ fn a_damaged_copy_costs_its_group_a_doubt_only_where_the_original_is_gone() {
         cluster.disk_mut(node).log.files.get_mut(&segment).expect("it is there")[at] ^= 0x10;
         let found = cluster.found(node).expect("a batch among others");
         assert_eq!(found.log.damage.len(), 1, "{segment}, byte {at}");
-        assert_ne!(found.log.groups[&busy].doubt_kind(), Some(DoubtRecord::VOTES));
-        match found.log.groups[&one].doubt_kind() {
+        assert_ne!(found.log.groups[&busy].loss_kind(), Some(LossRecord::VOTES));
+        match found.log.groups[&one].loss_kind() {
             None => harmless += 1,
-            Some(DoubtRecord::ENTRIES) => lost += 1,
+            Some(LossRecord::ENTRIES) => lost += 1,
             other => panic!("{segment}, byte {at}: {other:?}"),
         }
         heals(&mut cluster, node, &format!("{segment}, byte {at}: {}", losses(&found)));
@@ -349,7 +349,7 @@ fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
     cluster.crash(successor);
     cluster.disk_mut(successor).log.files.values_mut().next().unwrap()[10 * BLOCK..][..BLOCK]
         .fill(7);
-    assert!(cluster.found(successor).unwrap().log.lost_any);
+    assert!(cluster.found(successor).unwrap().log.has_unknown_loss);
     heals(&mut cluster, successor, "a lost batch");
     cluster.start(successor);
 
@@ -357,6 +357,6 @@ fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
     cluster.governed(asked, &PlacementOperation::Drain { node: dead });
     cluster.governed(asked, &PlacementOperation::RemoveNode { node: dead });
     cluster.run_until(5_000, |cluster| {
-        cluster.reactor(successor).replicas().filter(|it| it.votes && it.certain).count() == 3
+        cluster.reactor(successor).replicas().filter(|it| it.is_voter && it.is_intact).count() == 3
     });
 }

@@ -17,7 +17,7 @@ const LONG: usize = 4_000;
 /// all others to g1.
 fn cluster(version: ClusterVersion, owner: GroupId) -> Cluster {
     let mut cluster = Cluster::new(3, 2, 1 << 20, 1);
-    cluster.step(N1, Input::HoldVersion { newest: version });
+    cluster.step(N1, Input::CapClusterVersion { version_max: version });
     cluster.run_until(LONG, |it| it.reactor(N1).cluster_version() == version);
     cluster.governed(N1, &PlacementOperation::Move { slots: vec![(1, 16_383)], to: G1 });
     cluster.governed(N1, &PlacementOperation::Move { slots: vec![(0, 0)], to: owner });
@@ -38,7 +38,7 @@ fn cluster(version: ClusterVersion, owner: GroupId) -> Cluster {
 }
 
 fn settle(cluster: &mut Cluster) {
-    cluster.run_until(LONG, |it| view(it, 1).is_followed());
+    cluster.run_until(LONG, |it| view(it, 1).has_converged());
 }
 
 fn lose_spares(cluster: &mut Cluster) {
@@ -76,7 +76,7 @@ fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
     assert_eq!(cluster.users[&SPARES[0]].1, Freshness::Unconfirmed, "they have missed a change");
     cluster.crash_each(SPARES);
     cluster.start_each(HOLDERS);
-    cluster.run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay().left == 0);
+    cluster.run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay().rest == 0);
 
     drain_spares(&mut cluster);
     cluster.governed(N1, &PlacementOperation::RemoveNode { node: SPARES[1] });
@@ -106,11 +106,11 @@ fn a_change_just_after_a_restart_gives_a_stranded_group_no_slots() {
     cluster.crash_each(SPARES.into_iter().chain(HOLDERS));
     for node in HOLDERS {
         cluster.start(node);
-        cluster.step(node, Input::SuperviseAtFirstStart { balances: false });
+        cluster.step(node, Input::SuperviseAtFirstStart { auto_balance: false });
     }
     cluster.run_until(LONG, |it| unready(it).is_empty());
     let operation = PlacementOperation::Move { slots: vec![(0, 0)], to: G2 };
-    cluster.step(N1, Input::Govern { ticket: 7, operation });
+    cluster.step(N1, Input::Placement { ticket: 7, operation });
     let is_refused =
         |it: &Cluster| format!("{:?}", it.admin_answers).contains("g2 would get slots");
     cluster.run_until(2 * LONG, |it| is_refused(it));

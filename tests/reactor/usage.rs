@@ -20,8 +20,8 @@ fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
     assert_eq!(door.say(client, &with_keys(&door, "SETRANGE $a 9999 x")), ":10000");
     let leader = door.cluster.leader(G1).expect("it has answered");
     let bytes = |door: &mut Door| {
-        let CoreUsage { groups, largest, .. } = usage(&mut door.cluster, leader);
-        assert!(!largest.is_empty());
+        let CoreUsage { groups, largest_keys, .. } = usage(&mut door.cluster, leader);
+        assert!(!largest_keys.is_empty());
         let slots = groups.into_iter().filter(|it| it.0 == G1).flat_map(|it| it.1);
         slots.map(|it| it.bytes).sum::<u64>()
     };
@@ -43,11 +43,11 @@ fn a_follower_counts_the_reads_that_it_serves_and_no_writes() {
     client.append_times(&mut cluster, &key, 64, b"x");
     cluster.run_until(1_000, |cluster| cluster.is_settled());
     let written = usage(&mut cluster, follower);
-    assert!(written.followed.is_empty() && written.hottest.is_empty(), "{written:?}");
+    assert!(written.follower_reads.is_empty() && written.hot_keys.is_empty(), "{written:?}");
     for _ in 0..160 {
         client.read(&mut cluster, follower, &key);
     }
     let read = usage(&mut cluster, follower);
-    assert_eq!(read.followed, [(G1, Slot::of_key(key.as_bytes()), 160)]);
-    assert_eq!(read.hottest[0].key, key.as_bytes());
+    assert_eq!(read.follower_reads, [(G1, Slot::of_key(key.as_bytes()), 160)]);
+    assert_eq!(read.hot_keys[0].key, key.as_bytes());
 }

@@ -102,7 +102,7 @@ fn scatter(cluster: &mut Cluster) -> Option<GroupRefusal> {
 fn await_newest_map(cluster: &mut Cluster) {
     cluster.run_rounds(100);
     let map = cluster.map_of(NodeId(1));
-    let owned = [G1, GroupId(2)].map(|group| (group, map.owned(group)));
+    let owned = [G1, GroupId(2)].map(|group| (group, map.owned_slots(group)));
     cluster.run_until(4 * ROUNDS, |cluster| {
         let reactor = cluster.reactor(NodeId(1));
         owned.iter().all(|(group, slots)| reactor.served_slots(*group) == Some(slots))
@@ -127,7 +127,7 @@ fn an_idle_cluster_takes_up_a_version_that_is_held_back_no_longer() {
     for id in cluster.ids() {
         cluster.run_rounds(1_000);
         assert_eq!(versions(&cluster), [ClusterVersion::FIRST.0]);
-        cluster.step(id, Input::HoldVersion { newest: ClusterVersion::NEWEST });
+        cluster.step(id, Input::CapClusterVersion { version_max: ClusterVersion::NEWEST });
     }
     await_version(&mut cluster, ClusterVersion::NEWEST);
 }
@@ -156,14 +156,14 @@ fn a_core_without_replicas_splits_nothing_and_hears_the_version_from_its_neighbo
     let (now, mut effects) = (cluster.now, Effects::default());
     let mut reactor = cluster.start_core(node, idle, Recovered::default());
     reactor.finish_turn(now, &mut Effects::default());
-    assert_eq!(reactor.can_commit_across(now), None);
+    assert_eq!(reactor.supports_atomic_commit(now), None);
     let found = cluster.found(node).expect("undamaged");
     cluster.start_core(node, informed, found).finish_turn(now, &mut effects);
     for sent in effects.core_sends.into_iter().filter(|it| it.to == idle) {
         reactor.step(now, Input::CoreMessage { from: informed, message: sent.message });
     }
     assert_eq!(reactor.cluster_version(), ClusterVersion::NEWEST);
-    assert_eq!(reactor.can_commit_across(now), Some(true));
+    assert_eq!(reactor.supports_atomic_commit(now), Some(true));
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_node_without_replicas_splits_only_once_it_has_met_an_older_program() {
         let (mut cluster, spare) = (Cluster::new(4, 1, 8 << 20, 9), NodeId(4));
         cluster.older.extend(is_older.then_some(NodeId(1)));
         cluster.restart_blank();
-        let advice = |cluster: &Cluster| cluster.reactor(spare).can_commit_across(cluster.now);
+        let advice = |cluster: &Cluster| cluster.reactor(spare).supports_atomic_commit(cluster.now);
         cluster.await_led(ROUNDS, 1);
         assert!(cluster.replicas(spare).is_empty());
         cluster.restart(spare);

@@ -1,10 +1,11 @@
 //! Clusters in which most pairs of nodes share nothing.
 
-use sunstar::sim::{NodeCosts, Shape, costs};
+use sunstar::sim::{NodeCosts, Shape, measure_costs};
 
-fn ordinary_node(nodes: u16, mesh_max: usize) -> NodeCosts {
+fn ordinary_node(nodes: u16, full_mesh_nodes_max: usize) -> NodeCosts {
     let cores = vec![2; nodes.into()];
-    costs(1, Shape { cores, mesh_max, ..Shape::small(1, nodes.into()) }, &|| 0)[0]
+    measure_costs(1, Shape { cores, full_mesh_nodes_max, ..Shape::small(1, nodes.into()) }, &|| 0)
+        [0]
 }
 
 #[test]

@@ -13,7 +13,7 @@ use sunstar::base::{ConnectionId, Micros, NodeId, Time};
 use sunstar::client::core::{Action, Core};
 use sunstar::client::{Command, Options, Outcome};
 use sunstar::raft::Lease;
-use sunstar::sim::{Fault, Happened, Shape, World};
+use sunstar::sim::{ClientEvent, Fault, Shape, World};
 use sunstar_testbed::extent;
 
 /// A world with one client in it that does one thing after the other.
@@ -56,12 +56,14 @@ impl Trial {
         let now = self.world.now();
         match happened {
             None => return,
-            Some(Happened::Connected { connection }) => self.core.handle_connected(connection, now),
-            Some(Happened::Received { connection, bytes }) => {
+            Some(ClientEvent::Connected { connection }) => {
+                self.core.handle_connected(connection, now)
+            }
+            Some(ClientEvent::Received { connection, bytes }) => {
                 self.core.handle_bytes(connection, &bytes, now);
             }
-            Some(Happened::Closed { connection }) => self.core.handle_closed(connection, now),
-            Some(Happened::Timer { .. }) => self.core.handle_timeout(now),
+            Some(ClientEvent::Closed { connection }) => self.core.handle_closed(connection, now),
+            Some(ClientEvent::Timer { .. }) => self.core.handle_timeout(now),
         }
         self.pump();
     }
@@ -181,7 +183,7 @@ fn processes_die_and_everything_acknowledged_is_there() {
     trial.world.heal();
     assert_eq!(trial.get("key").len(), 24);
     assert!(trial.run_until(Micros::from_secs(10), |trial| trial.world.is_steady()));
-    assert_eq!(trial.world.faults().of(Fault::Crash), 14, "the last one was still down");
+    assert_eq!(trial.world.faults().get(Fault::Crash), 14, "the last one was still down");
 }
 
 #[test]
@@ -191,10 +193,10 @@ fn a_node_that_is_cut_off_is_not_waited_for_and_comes_back() {
         trial.append("key");
         for other in nodes().skip(1) {
             if way != 1 {
-                trial.world.cut(NodeId(1), other);
+                trial.world.cut_link(NodeId(1), other);
             }
             if way != 2 {
-                trial.world.cut(other, NodeId(1));
+                trial.world.cut_link(other, NodeId(1));
             }
         }
         (0..5).for_each(|_| trial.append("key"));
@@ -212,26 +214,26 @@ fn connections_that_break_are_made_again() {
     for round in 0..20 {
         trial.append("key");
         let (one, other) = (NodeId(round % 3 + 1), NodeId((round + 1) % 3 + 1));
-        trial.world.break_between(one, other);
+        trial.world.break_connections(one, other);
     }
     assert_eq!(trial.get("key").len(), 20);
-    assert!(trial.world.faults().of(Fault::Break) >= 40);
+    assert!(trial.world.faults().get(Fault::Break) >= 40);
 }
 
 /// A storm of all that a seed chooses, or of one kind, then calm. Returns faults and the hash.
-fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::Tally, u64) {
+fn storm(seed: u64, only: &[Fault]) -> (sunstar::sim::Counts, u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut shape = Shape::small(if seed.is_multiple_of(4) { 5 } else { 3 }, 1 + (seed % 3) as u32);
     shape.cores.iter_mut().for_each(|cores| *cores = random.u16(1..=3));
     shape.lease = seed.is_multiple_of(3).then_some(Lease { drift_percent: 10 });
-    shape.harsh_links = seed % 4 == 1;
+    shape.lossy_links = seed % 4 == 1;
     let mut trial = Trial::new(seed, shape);
     if std::env::var("SUNSTAR_SIM_TRACE").is_ok() {
         trial.world.begin_trace();
     }
     match only {
-        [] => trial.world.begin_storm(&BTreeSet::new()),
-        some => some.iter().for_each(|&it| trial.world.demand(it, Micros::from_millis(700))),
+        [] => trial.world.start_faults(&BTreeSet::new()),
+        some => some.iter().for_each(|&it| trial.world.enable_fault(it, Micros::from_millis(700))),
     }
     let (mut begun, mut fillers) = (0, BTreeSet::new());
     let filler = [7; 3_000];
@@ -280,7 +282,7 @@ fn storms_break_no_promise() {
 fn power_losses_tear_writes_and_take_names() {
     let storms = (1..6).map(|seed| storm(seed, &[Fault::PowerLoss, Fault::DiskHeld]).0);
     let lost =
-        |faults: sunstar::sim::Tally| [faults.of(Fault::SectorTorn), faults.of(Fault::NameLost)];
+        |faults: sunstar::sim::Counts| [faults.get(Fault::SectorTorn), faults.get(Fault::NameLost)];
     let [sectors, names] = storms.map(lost).fold([0, 0], |a, b| [a[0] + b[0], a[1] + b[1]]);
     assert!(sectors > 10 && names > 2, "{sectors} sectors, {names} names");
 }
@@ -289,18 +291,18 @@ fn power_losses_tear_writes_and_take_names() {
 #[test]
 fn what_cannot_be_repaired_is_replaced() {
     let refused =
-        |seed| storm(seed, &[Fault::SectorUnreadable, Fault::Crash]).0.of(Fault::StartRefused);
+        |seed| storm(seed, &[Fault::SectorUnreadable, Fault::Crash]).0.get(Fault::StartRefused);
     assert!((1..20).any(|seed| refused(seed) > 0));
 }
 
 #[test]
 fn every_kind_of_fault_happens_by_itself() {
     for &fault in Fault::ALL {
-        if !fault.follows() {
+        if !fault.is_secondary() {
             // Where there are only as many nodes as replicas, none can be drained.
             let beside = [Fault::AddNode].into_iter().filter(|_| fault == Fault::Drain);
             let (faults, _) = storm(2, &beside.chain([fault]).collect::<Vec<_>>());
-            assert!(faults.of(fault) > 1, "{fault}: {}", faults.of(fault));
+            assert!(faults.get(fault) > 1, "{fault}: {}", faults.get(fault));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use sunstar::io::bench::{FloorRing, Mailbox};
+use sunstar::io::bench::{BaselineRing, SocketBuffers};
 
 use super::Load;
 use super::protocol::{REQUEST, WORD};
@@ -16,8 +16,8 @@ use crate::cpu;
 
 /// Times are microseconds since the start of a run. Each request begins with the time at which it was due.
 pub(super) struct Client {
-    ring: FloorRing,
-    mailboxes: Vec<Mailbox>,
+    ring: BaselineRing,
+    mailboxes: Vec<SocketBuffers>,
     load: Load,
     /// Requests in flight on each connection.
     in_flight: Vec<usize>,
@@ -30,8 +30,8 @@ impl Client {
         let sockets =
             (0..load.connections).map(|_| TcpStream::connect((Ipv4Addr::LOCALHOST, port)));
         Ok(Self {
-            ring: FloorRing::new(sockets.collect::<Result<_, _>>()?, None)?,
-            mailboxes: vec![Mailbox::default(); load.connections],
+            ring: BaselineRing::new(sockets.collect::<Result<_, _>>()?, None)?,
+            mailboxes: vec![SocketBuffers::default(); load.connections],
             load,
             in_flight: vec![0; load.connections],
             next: 0,
@@ -52,7 +52,7 @@ impl Client {
             if timeout.is_none() && self.in_flight.iter().all(|&count| count == 0) {
                 break;
             }
-            if !self.ring.turn(&mut self.mailboxes, None, 1, timeout)? {
+            if !self.ring.poll(&mut self.mailboxes, None, 1, timeout)? {
                 return Err(io::Error::other("the leader closed a connection"));
             }
             now = micros(start.elapsed());
@@ -108,7 +108,8 @@ impl Client {
     }
 
     fn take_replies(&mut self, now: u64, latencies: &mut Histogram<u64>) {
-        for (Mailbox { inbox, .. }, in_flight) in self.mailboxes.iter_mut().zip(&mut self.in_flight)
+        for (SocketBuffers { inbox, .. }, in_flight) in
+            self.mailboxes.iter_mut().zip(&mut self.in_flight)
         {
             for reply in inbox.as_chunks::<REQUEST>().0 {
                 let (&due, rest) = reply.split_first_chunk().expect("longer than a word");

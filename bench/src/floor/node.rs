@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use serde_json::json;
-use sunstar::io::bench::{FloorCounts, FloorRing, Mailbox};
+use sunstar::io::bench::{BaselineRing, RingCounters, SocketBuffers};
 
 use super::protocol::{FOLLOWERS, Follower, Leader, Next};
 use super::report::Counters;
@@ -57,15 +57,15 @@ impl Node {
     /// # Errors
     /// If the system refuses the ring, a socket or the log.
     pub(crate) fn run(&self) -> Result<(), BenchError> {
-        let FloorCounts { turns, system_calls, begun, .. } =
+        let RingCounters { turns, system_calls, writes_started, .. } =
             self.serve().map_err(BenchError::io("a node of the floor, which needs Linux 6.1"))?;
         let counters =
-            Counters { turns, log_writes: begun as u64, system_calls: Some(system_calls) };
+            Counters { turns, log_writes: writes_started as u64, system_calls: Some(system_calls) };
         println!("{}", json!(counters));
         Ok(())
     }
 
-    fn serve(&self) -> io::Result<FloorCounts> {
+    fn serve(&self) -> io::Result<RingCounters> {
         let log = open_log(&self.log)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         println!("{}", listener.local_addr()?.port());
@@ -73,8 +73,8 @@ impl Node {
             self.followers.iter().map(|&port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)));
         let sockets: Vec<_> =
             followers.chain(listener.incoming().take(self.accept)).collect::<Result<_, _>>()?;
-        let mut mailboxes = vec![Mailbox::default(); sockets.len()];
-        let mut ring = FloorRing::new(sockets, Some(log))?;
+        let mut mailboxes = vec![SocketBuffers::default(); sockets.len()];
+        let mut ring = BaselineRing::new(sockets, Some(log))?;
         let mut role = if self.followers.is_empty() {
             Role::Follower(Follower::default())
         } else {
@@ -87,9 +87,9 @@ impl Node {
                 Role::Follower(follower) => follower.step(&mut mailboxes[0], ring.counts()),
             };
             let open = match next {
-                Next::Wait => ring.turn(&mut mailboxes, None, 1, None),
-                Next::Write(record) => ring.turn(&mut mailboxes, Some(record), 1, None),
-                Next::Gather(clients, time) => ring.turn(&mut mailboxes, None, clients, Some(time)),
+                Next::Wait => ring.poll(&mut mailboxes, None, 1, None),
+                Next::Write(record) => ring.poll(&mut mailboxes, Some(record), 1, None),
+                Next::Gather(clients, time) => ring.poll(&mut mailboxes, None, clients, Some(time)),
             }?;
             if !open {
                 return Ok(ring.counts());

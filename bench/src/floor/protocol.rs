@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use sunstar::io::bench::{FloorCounts, Mailbox};
+use sunstar::io::bench::{RingCounters, SocketBuffers};
 
 /// Bytes of a request: about what a key and a value of 16 bytes take with their header.
 pub(super) const REQUEST: usize = 64;
@@ -67,18 +67,18 @@ impl Leader {
     pub(super) fn step(
         &mut self,
         now: Duration,
-        mailboxes: &mut [Mailbox],
-        log: FloorCounts,
+        mailboxes: &mut [SocketBuffers],
+        log: RingCounters,
     ) -> Next<'_> {
         let (followers, clients) = mailboxes.split_at_mut(FOLLOWERS);
         self.take_requests(clients);
         self.take_acknowledgements(followers);
-        let mut durable = [log.durable, self.acknowledged[0], self.acknowledged[1]];
+        let mut durable = [log.writes_durable, self.acknowledged[0], self.acknowledged[1]];
         durable.sort_unstable();
         if durable[1] > self.answered {
             self.answer(now, clients);
         }
-        if log.begun > self.answered || !log.can_write() {
+        if log.writes_started > self.answered || !log.can_write() {
             return Next::Wait;
         }
         let awaited = self.awaited.iter().filter(|&&awaited| awaited).count();
@@ -92,9 +92,9 @@ impl Leader {
         }
     }
 
-    fn take_requests(&mut self, clients: &mut [Mailbox]) {
+    fn take_requests(&mut self, clients: &mut [SocketBuffers]) {
         let Batch { record, owners } = &mut self.open;
-        for (client, Mailbox { inbox, .. }) in clients.iter_mut().enumerate() {
+        for (client, SocketBuffers { inbox, .. }) in clients.iter_mut().enumerate() {
             let bytes = inbox.len().min(RECORD_MAX - record.len()) / REQUEST * REQUEST;
             if bytes > 0 {
                 record.extend_from_slice(&inbox[..bytes]);
@@ -105,8 +105,8 @@ impl Leader {
         }
     }
 
-    fn take_acknowledgements(&mut self, followers: &mut [Mailbox]) {
-        for (Mailbox { inbox, .. }, acknowledged) in
+    fn take_acknowledgements(&mut self, followers: &mut [SocketBuffers]) {
+        for (SocketBuffers { inbox, .. }, acknowledged) in
             followers.iter_mut().zip(&mut self.acknowledged)
         {
             if let Some(&newest) = inbox.as_chunks().0.last() {
@@ -116,7 +116,7 @@ impl Leader {
         }
     }
 
-    fn answer(&mut self, now: Duration, clients: &mut [Mailbox]) {
+    fn answer(&mut self, now: Duration, clients: &mut [SocketBuffers]) {
         let Batch { record, owners } = &mut self.in_flight;
         let mut start = WORD;
         for (client, bytes) in owners.drain(..) {
@@ -130,7 +130,7 @@ impl Leader {
     }
 
     /// Closes the open batch, sends it to the followers and returns it.
-    fn replicate(&mut self, followers: &mut [Mailbox]) -> &[u8] {
+    fn replicate(&mut self, followers: &mut [SocketBuffers]) -> &[u8] {
         std::mem::swap(&mut self.open, &mut self.in_flight);
         let record = &mut self.in_flight.record;
         let length = record.len() - WORD;
@@ -153,8 +153,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    pub(super) fn step(&mut self, leader: &mut Mailbox, log: FloorCounts) -> Next<'_> {
-        let completed = self.writes.len() - (log.begun - log.durable);
+    pub(super) fn step(&mut self, leader: &mut SocketBuffers, log: RingCounters) -> Next<'_> {
+        let completed = self.writes.len() - (log.writes_started - log.writes_durable);
         if let Some(durable) = self.writes.drain(..completed).next_back() {
             leader.outbox.extend_from_slice(&durable.to_le_bytes());
         }
@@ -188,8 +188,8 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(1);
 
-    fn log(begun: usize, durable: usize) -> FloorCounts {
-        FloorCounts { begun, durable, ..FloorCounts::default() }
+    fn log(writes_started: usize, writes_durable: usize) -> RingCounters {
+        RingCounters { writes_started, writes_durable, ..RingCounters::default() }
     }
 
     fn batch(requests: &[u8]) -> Vec<u8> {
@@ -198,8 +198,8 @@ mod tests {
     }
 
     /// A leader with one request of each of two clients in flight.
-    fn replicating() -> (Leader, Vec<Mailbox>) {
-        let (mut leader, mut mail) = (Leader::new(2), vec![Mailbox::default(); 4]);
+    fn replicating() -> (Leader, Vec<SocketBuffers>) {
+        let (mut leader, mut mail) = (Leader::new(2), vec![SocketBuffers::default(); 4]);
         mail[2].inbox.extend([7; REQUEST]);
         mail[3].inbox.extend([8; REQUEST]);
         assert_eq!(leader.step(NOW, &mut mail, log(0, 0)), Next::Write(&batch(&[7, 8])));
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_follower_acknowledges_whole_batches_once_they_are_durable() {
-        let (mut follower, mut mail) = (Follower::default(), Mailbox::default());
+        let (mut follower, mut mail) = (Follower::default(), SocketBuffers::default());
         let (two, third) = ([batch(&[1]), batch(&[2, 3])].concat(), batch(&[4]));
         mail.inbox = [&two, &third[..20]].concat();
         assert_eq!(follower.step(&mut mail, log(0, 0)), Next::Write(&two));

@@ -76,7 +76,7 @@ impl Cluster {
         for node in &mut cluster.nodes {
             for other in ids.clone().filter(|&other| other != node.id) {
                 let incarnation = Incarnation(other.0);
-                let up = Input::NodeUp { node: other, incarnation, first: true, smp: 1 };
+                let up = Input::NodeUp { node: other, incarnation, is_first: true, smp: 1 };
                 node.reactor.step(now, up);
             }
         }
@@ -180,17 +180,17 @@ impl Cluster {
             to.expect("one of the map's").inbox.push(Arrival::Peer(from, bytes));
         }
         let inbox = &mut self.nodes[at].inbox;
-        let written = effects.log_writes.drain(..).map(|write| Arrival::Written(write.write));
+        let written = effects.log_writes.drain(..).map(|write| Arrival::Written(write.write_id));
         inbox.extend(written);
         let segments = effects.prepare_segments.drain(..);
         inbox.extend(segments.map(|prepare| Arrival::Segment(prepare.segment)));
         let snapshots = effects.snapshot_writes.drain(..);
         inbox.extend(snapshots.map(|write| Arrival::Snapshot(write.snapshot)));
         inbox.extend(effects.map_write.take().map(|write| Arrival::Map(write.epoch)));
-        effects.hurried_segment = None;
+        effects.urgent_segment = None;
         effects.segment_removals.clear();
         effects.map_adopted = None;
-        effects.users = None;
+        effects.user_table = None;
         self.replies.append(&mut effects.replies);
         self.local_replies.append(&mut effects.local_replies);
         assert!(effects.is_empty(), "nothing else is asked for here: {effects:?}");
@@ -213,7 +213,7 @@ impl Node {
             heartbeat_interval: Micros::from_millis(100),
             lease: None,
             segment_bytes: 64 << 20,
-            log_seed: id.0,
+            log_salt_seed: id.0,
             log_writes_in_flight_max: 4,
             // Disks keep nothing here: nothing is to be read back to free them.
             live_segments_max: usize::MAX,
@@ -236,7 +236,7 @@ impl Node {
                 Arrival::Peer(from, bytes) => for_each_frame(&bytes, |frame| {
                     reactor.step(now, Input::PeerFrame { from, frame: frame.bytes });
                 }),
-                Arrival::Written(write) => reactor.step(now, Input::LogWritten { write }),
+                Arrival::Written(write_id) => reactor.step(now, Input::LogWritten { write_id }),
                 Arrival::Segment(segment) => reactor.step(now, Input::SegmentReady { segment }),
                 Arrival::Snapshot(snapshot) => {
                     reactor.step(now, Input::SnapshotWritten { snapshot });

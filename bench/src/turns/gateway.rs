@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use sunstar::base::{ClusterId, ConnectionId, CoreId, Micros, NodeId, Time};
 use sunstar::resp::{
-    Gateway, NodeFigures, NodeView, Output, Settings, Transport, TransportOutput, View,
+    Gateway, NodeStats, NodeView, Output, Settings, Transport, TransportOutput, View,
 };
 use sunstar::wire::frame::{FrameKind, PROTOCOL_VERSION, scan_trusted};
 use sunstar::wire::handshake::ClientHelloReply;
@@ -82,14 +82,14 @@ impl Clients {
             forward: true,
             timeout: Micros::from_secs(4),
             seed: 1,
-            started: Time(0),
+            started_at: Time(0),
             wall_offset: 0,
             memory: 1 << 30,
-            process: 1,
-            run: "0".repeat(40),
+            process_id: 1,
+            run_id: "0".repeat(40),
             directory: String::new(),
             keepalive_seconds: 300,
-            unguessable: |bytes| bytes.fill(0),
+            secure_random: |bytes| bytes.fill(0),
         };
         let (leaders, own) = (cluster.groups(), map.nodes[0].id);
         let is_led_here = |key: &String| leaders.contains(&(cluster.group_of(key.as_bytes()), own));
@@ -103,7 +103,7 @@ impl Clients {
             leaders: leaders.into_iter().collect(),
             nodes: map.nodes.iter().map(|node| (node.id, up.clone())).collect(),
             map: Rc::new(map),
-            figures: NodeFigures::default(),
+            stats: NodeStats::default(),
         };
         let (mut gateway, address) =
             (Gateway::new(settings, view), SocketAddr::from(([127, 0, 0, 1], 1)));
@@ -164,7 +164,7 @@ impl Clients {
             transport.gateway.received(connection, &bytes, now);
         }
         transport.gateway.end_turn();
-        while let Some(output) = transport.poll(now, &NodeFigures::default) {
+        while let Some(output) = transport.poll(now, &NodeStats::default) {
             match output {
                 TransportOutput::Gateway(Output::Send { connection, bytes }) => {
                     self.replies.push((connection, bytes));
@@ -176,7 +176,7 @@ impl Clients {
                 TransportOutput::Dial(connection, address) => {
                     let node = cluster.map().nodes.iter().find(|it| it.client_address == address);
                     let socket = (connection, node.expect("one of the map's").id);
-                    transport.dialled(connection, Some(socket), now);
+                    transport.finish_dial(connection, Some(socket), now);
                 }
                 TransportOutput::Forward((connection, node), bytes) => {
                     if scan_trusted(&bytes).is_some_and(|it| it.kind == FrameKind::ClientHello) {

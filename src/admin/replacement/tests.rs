@@ -14,24 +14,24 @@ fn reason(refused: Result<Incarnation, GroupRefusal>) -> GroupReason {
 }
 
 #[test]
-fn the_one_that_is_refused_is_meant_and_of_several_the_one_named() {
+fn sole_rejected_incarnation_is_chosen_and_several_need_a_name() {
     let third = Incarnation(0xC);
-    assert_eq!(chosen(&identity(OLD, 0, &[NEW]), None), Ok(NEW));
-    assert_eq!(reason(chosen(&identity(OLD, 0, &[NEW, third]), None)), GroupReason::Invalid);
-    assert_eq!(chosen(&identity(OLD, 0, &[NEW, third]), Some(third)), Ok(third));
-    assert_eq!(reason(chosen(&identity(OLD, 0, &[NEW]), Some(third))), GroupReason::Invalid);
-    assert_eq!(reason(chosen(&identity(OLD, 0, &[]), None)), GroupReason::NoChange);
-    assert_eq!(chosen(&identity(NEW, 1, &[]), None), Ok(NEW), "an interrupted one goes on");
-    assert_eq!(chosen(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));
-    assert_eq!(chosen(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
+    assert_eq!(choose(&identity(OLD, 0, &[NEW]), None), Ok(NEW));
+    assert_eq!(reason(choose(&identity(OLD, 0, &[NEW, third]), None)), GroupReason::Invalid);
+    assert_eq!(choose(&identity(OLD, 0, &[NEW, third]), Some(third)), Ok(third));
+    assert_eq!(reason(choose(&identity(OLD, 0, &[NEW]), Some(third))), GroupReason::Invalid);
+    assert_eq!(reason(choose(&identity(OLD, 0, &[]), None)), GroupReason::NoChange);
+    assert_eq!(choose(&identity(NEW, 1, &[]), None), Ok(NEW), "an interrupted one goes on");
+    assert_eq!(choose(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));
+    assert_eq!(choose(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
     let alive = MemberIdentity { up: true, ..identity(OLD, 0, &[NEW]) };
-    assert_eq!(reason(chosen(&alive, None)), GroupReason::NodeUp);
+    assert_eq!(reason(choose(&alive, None)), GroupReason::NodeUp);
     let back = MemberIdentity { refused: Vec::new(), ..alive };
-    assert_eq!(chosen(&back, None), Ok(OLD), "groups may have put it out");
+    assert_eq!(choose(&back, None), Ok(OLD), "groups may have put it out");
 }
 
 #[test]
-fn the_old_one_is_out_when_that_is_committed() {
+fn old_incarnation_is_out_only_once_its_removal_is_committed() {
     let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     let before =
         GroupMembers { committed: true, voters: nodes(&[1, 2, 3]), ..GroupMembers::default() };
@@ -63,13 +63,13 @@ fn the_old_one_is_out_when_that_is_committed() {
         (&uncommitted(&done), ReplacementStep::OldOut),
         (&done, ReplacementStep::Done),
     ] {
-        assert_eq!(step_of(members, N2, NEW), step, "{members:?}");
-        assert_eq!(step_of(members, N2, OLD), ReplacementStep::Begun, "{members:?}");
+        assert_eq!(current_step(members, N2, NEW), step, "{members:?}");
+        assert_eq!(current_step(members, N2, OLD), ReplacementStep::Begun, "{members:?}");
     }
 }
 
 #[test]
-fn one_that_was_let_in_and_is_down_may_be_lost_once_more() {
+fn replacement_is_not_done_while_the_accepted_node_is_down() {
     let group = GroupReplacement { group: GroupId(1), step: ReplacementStep::Done, trouble: None };
     let groups = vec![group];
     let done = Replacement { node: N2, incarnation: NEW, accepted: true, up: true, groups };

@@ -1,4 +1,4 @@
-//! Each against its model in the standard library.
+//! Tests each collection against its standard library equivalent.
 
 use std::collections::{BTreeMap, BTreeSet};
 

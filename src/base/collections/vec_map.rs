@@ -6,13 +6,13 @@ use std::{fmt, mem, slice, vec};
 
 /// A `BTreeMap` for keys whose number the cluster bounds: nodes, cores, groups, segments.
 ///
-/// Every type of `BTreeMap` is compiled anew, with all its splitting and merging of nodes; this map is a binary search.
-/// Inserting and removing move the entries behind the key, so keys that clients choose belong in a `BTreeMap`.
+/// Each instantiation of `BTreeMap` generates a lot of code, whereas this map only needs a binary search. Inserting and
+/// removing move the entries behind the key, so keys that clients choose belong in a `BTreeMap`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct VecMap<K, V> {
-    /// Strictly ascending. Apart from the values, so that a search reads few cache lines.
+    /// The keys, strictly ascending. They are stored separately so that a search touches few cache lines.
     keys: Vec<K>,
-    /// One for each key, at its position.
+    /// The values, at the same indexes as their keys.
     values: Vec<V>,
 }
 
@@ -27,7 +27,7 @@ impl<K, V> VecMap<K, V> {
         self.keys.len()
     }
 
-    /// Whether it has no entry.
+    /// Whether the map is empty.
     pub const fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
@@ -67,7 +67,7 @@ impl<K, V> VecMap<K, V> {
         (!self.is_empty()).then(|| self.remove_at(0))
     }
 
-    /// Keeps the entries that `keeps` accepts, asking in order.
+    /// Retains only the entries for which `keeps` returns true, visiting them in order.
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {
         let mut kept = 0;
         for at in 0..self.len() {
@@ -113,7 +113,7 @@ impl<K, V> VecMap<K, V> {
 }
 
 impl<K: Ord, V> VecMap<K, V> {
-    /// Whether it has `key`.
+    /// Whether the map contains `key`.
     pub fn contains_key(&self, key: &K) -> bool {
         self.keys.binary_search(key).is_ok()
     }
@@ -128,7 +128,7 @@ impl<K: Ord, V> VecMap<K, V> {
         self.values.get_mut(self.keys.binary_search(key).ok()?)
     }
 
-    /// Returns the value that `key` had.
+    /// Inserts an entry, and returns the key's previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.keys.binary_search(&key) {
             Ok(at) => Some(mem::replace(&mut self.values[at], value)),
@@ -139,19 +139,19 @@ impl<K: Ord, V> VecMap<K, V> {
         }
     }
 
-    /// Returns the value that `key` had.
+    /// Removes `key`, and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let at = self.keys.binary_search(key).ok()?;
         Some(self.remove_at(at).1)
     }
 
-    /// The place of `key`, which may be vacant.
+    /// Returns the entry of `key`, which may be vacant.
     pub const fn entry(&mut self, key: K) -> Entry<'_, K, V> {
         Entry { map: self, key }
     }
 }
 
-/// The place of one key in a [`VecMap`].
+/// A possibly vacant entry of a [`VecMap`].
 #[must_use]
 pub struct Entry<'a, K, V> {
     map: &'a mut VecMap<K, V>,
@@ -159,7 +159,7 @@ pub struct Entry<'a, K, V> {
 }
 
 impl<'a, K: Ord, V> Entry<'a, K, V> {
-    /// The key's value, which `make` gives if there is none.
+    /// Returns the value, inserting the result of `make` if the entry is vacant.
     pub fn or_insert_with(self, make: impl FnOnce() -> V) -> &'a mut V {
         let Self { map, key } = self;
         let at = map.keys.binary_search(&key).unwrap_or_else(|at| {
@@ -169,12 +169,12 @@ impl<'a, K: Ord, V> Entry<'a, K, V> {
         &mut map.values[at]
     }
 
-    /// The key's value, which becomes `value` if there is none.
+    /// Returns the value, inserting `value` if the entry is vacant.
     pub fn or_insert(self, value: V) -> &'a mut V {
         self.or_insert_with(|| value)
     }
 
-    /// The key's value, which becomes the default if there is none.
+    /// Returns the value, inserting the default if the entry is vacant.
     pub fn or_default(self) -> &'a mut V
     where
         V: Default,

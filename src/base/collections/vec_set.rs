@@ -5,7 +5,7 @@ use std::{fmt, slice, vec};
 /// A `BTreeSet` for few keys; see [`VecMap`](super::VecMap).
 #[derive(Clone, PartialEq, Eq)]
 pub struct VecSet<K>(
-    /// Strictly ascending.
+    /// The keys, strictly ascending.
     Vec<K>,
 );
 
@@ -20,7 +20,7 @@ impl<K> VecSet<K> {
         self.0.len()
     }
 
-    /// Whether it has no key.
+    /// Whether the set is empty.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -35,7 +35,7 @@ impl<K> VecSet<K> {
         (!self.is_empty()).then(|| self.0.remove(0))
     }
 
-    /// Keeps the keys that `keeps` accepts, asking in order.
+    /// Retains only the keys for which `keeps` returns true, visiting them in order.
     pub fn retain(&mut self, keeps: impl FnMut(&K) -> bool) {
         self.0.retain(keeps);
     }
@@ -47,7 +47,7 @@ impl<K> VecSet<K> {
 }
 
 impl<K: Ord> VecSet<K> {
-    /// Whether it has `key`.
+    /// Whether the set contains `key`.
     pub fn contains(&self, key: &K) -> bool {
         self.0.binary_search(key).is_ok()
     }
@@ -62,14 +62,14 @@ impl<K: Ord> VecSet<K> {
         all.filter(|key| self.contains(key) != other.contains(key)).collect()
     }
 
-    /// Returns whether `key` is new.
+    /// Inserts `key`, and returns whether it was absent.
     pub fn insert(&mut self, key: K) -> bool {
         let Err(at) = self.0.binary_search(&key) else { return false };
         self.0.insert(at, key);
         true
     }
 
-    /// Returns whether it had `key`.
+    /// Removes `key`, and returns whether it was present.
     pub fn remove(&mut self, key: &K) -> bool {
         let Ok(at) = self.0.binary_search(key) else { return false };
         self.0.remove(at);

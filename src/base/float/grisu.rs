@@ -5,18 +5,18 @@
 //!
 //! Source: F. Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", PLDI 2010.
 
-/// `significand` × 2 to the `exponent`.
+/// The number `significand` × 2^`exponent`.
 #[derive(Clone, Copy)]
-struct Wide {
+struct ExtendedFloat {
     significand: u64,
     exponent: i32,
 }
 
-/// `POWERS` holds every eighth power of ten from this one on, which is enough for all doubles.
+/// The lowest exponent in `POWERS`, which holds every eighth power of ten and covers all doubles.
 const POWER_MIN: i32 = -348;
 
-static POWERS: [Wide; 87] = {
-    let mut powers = [Wide { significand: 0, exponent: 0 }; 87];
+static POWERS_OF_TEN: [ExtendedFloat; 87] = {
+    let mut powers = [ExtendedFloat { significand: 0, exponent: 0 }; 87];
     let (mut at, mut power) = (0, POWER_MIN);
     while at < powers.len() {
         powers[at] = power_of_ten(power);
@@ -25,8 +25,8 @@ static POWERS: [Wide; 87] = {
     powers
 };
 
-/// Rounded to 64 bits. The steps keep 124, so their errors do not reach those.
-const fn power_of_ten(mut power: i32) -> Wide {
+/// Returns 10^`power`, rounded to 64 bits. Intermediate results keep 124 bits, so their errors do not affect it.
+const fn power_of_ten(mut power: i32) -> ExtendedFloat {
     let (mut significand, mut exponent) = (1_u128 << 123, -123);
     while power != 0 {
         significand = if power > 0 { significand * 10 } else { (significand << 4) / 10 };
@@ -36,25 +36,25 @@ const fn power_of_ten(mut power: i32) -> Wide {
             (significand, exponent) = (significand >> 1, exponent + 1);
         }
     }
-    Wide { significand: upper_half(significand << 4), exponent: exponent + 60 }
+    ExtendedFloat { significand: upper_half(significand << 4), exponent: exponent + 60 }
 }
 
-/// Rounded to the nearest.
+/// Returns the high 64 bits of `number`, rounded to nearest.
 const fn upper_half(number: u128) -> u64 {
     ((number + (1 << 63)) >> 64) as u64
 }
 
-/// Digits and the power of ten of the last, for a finite number above zero.
+/// Returns the decimal digits of a finite positive number, and the last digit's power of ten.
 pub(super) fn digits_of(number: f64) -> (u128, i32) {
-    let (exponent, neighbourhood) = neighbourhood(number);
-    let (scale, power) = scale_for(exponent);
+    let (exponent, neighbourhood) = rounding_interval(number);
+    let (scale, power) = cached_power_of_ten(exponent);
     let [low, exact, high] = neighbourhood
         .map(|it| u128::from(upper_half(u128::from(it) * u128::from(scale.significand))));
-    // Each product may be off by one, so the bounds move inwards.
+    // Narrow the interval by one at each end, because the scaled bounds have rounding errors.
     let (mut rest, mut room, mut excess) = (high - 1, high - low - 2, high - 1 - exact);
     let (mut unit, mut place) = (1_000_000_000_u128 << -(exponent + scale.exponent + 64), 9);
     let mut digits = 0;
-    // Digits of the upper bound, until what is left out fits between the bounds.
+    // Generate digits of the upper bound until the remainder fits between the bounds.
     loop {
         (digits, rest) = (digits * 10 + rest / unit, rest % unit);
         if rest < room || rest == room && place >= 0 {
@@ -73,23 +73,24 @@ pub(super) fn digits_of(number: f64) -> (u128, i32) {
     (digits, place - power)
 }
 
-/// An exponent, and the significands of the number and of the midpoints to the doubles below and above it.
-fn neighbourhood(number: f64) -> (i32, [u64; 3]) {
-    const HIDDEN: u64 = 1 << 52;
-    let (fraction, biased) = (number.to_bits() % HIDDEN, (number.to_bits() >> 52) as i32);
-    let significand = 4 * if biased == 0 { fraction } else { fraction + HIDDEN };
-    // Below a power of two, doubles lie twice as close.
+/// Returns a shared exponent and the significands of `number`'s rounding interval: `[lower, exact, upper]`.
+fn rounding_interval(number: f64) -> (i32, [u64; 3]) {
+    const HIDDEN_BIT: u64 = 1 << 52;
+    let (fraction, biased) = (number.to_bits() % HIDDEN_BIT, (number.to_bits() >> 52) as i32);
+    let significand = 4 * if biased == 0 { fraction } else { fraction + HIDDEN_BIT };
+    // Just below a power of two, the spacing of doubles is halved.
     let low = significand - if fraction == 0 { 1 } else { 2 };
     let shift = (significand + 2).leading_zeros();
     let exponent = biased.max(1) - 1_077 - shift.cast_signed();
     (exponent, [low, significand, significand + 2].map(|it| it << shift))
 }
 
-/// A power of ten that leaves 32 to 60 bits of a product behind the point. Where two do, the guess chooses as Redis does.
-fn scale_for(exponent: i32) -> (Wide, i32) {
+/// Returns a power of ten that scales a number with this binary `exponent` to 32 to 60 fractional bits. If two powers
+/// qualify, picks the same one as Redis.
+fn cached_power_of_ten(exponent: i32) -> (ExtendedFloat, i32) {
     let mut at = (-(exponent + 87) * 30_103 / 100_000 - POWER_MIN) / 8;
     loop {
-        let scale = POWERS[at.unsigned_abs() as usize];
+        let scale = POWERS_OF_TEN[at.unsigned_abs() as usize];
         match -(exponent + scale.exponent + 64) {
             ..32 => at -= 1,
             61.. => at += 1,

@@ -1,4 +1,4 @@
-//! The matcher against Redis' examples and against a second algorithm, and what it costs.
+//! Tests the glob matcher's results against Redis' examples and a reference matcher, and its cost.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn case_matters_unless_it_is_ignored() {
 }
 
 #[test]
-fn patterns_fit_what_they_do_in_redis() {
+fn patterns_match_as_in_redis() {
     let fitting = [
         ("*", ""),
         ("h?llo", "hallo"),
@@ -43,23 +43,23 @@ fn patterns_fit_what_they_do_in_redis() {
 }
 
 #[test]
-fn results_are_those_of_backtracking() {
-    const BYTES: &[u8] = b"aaab**??[[]]^-\\\0\x3f\x40\xc0\xff";
+fn results_match_the_backtracking_reference() {
+    const ALPHABET: &[u8] = b"aaab**??[[]]^-\\\0\x3f\x40\xc0\xff";
     let mut random = fastrand::Rng::with_seed(1);
     let mut word = |bytes: &[u8], length_max| -> Vec<u8> {
         (0..random.usize(..=length_max)).map(|_| bytes[random.usize(..bytes.len())]).collect()
     };
     for _ in 0..100_000 {
-        let (pattern, text) = (word(BYTES, 9), word(BYTES, 4));
+        let (pattern, text) = (word(ALPHABET, 9), word(ALPHABET, 4));
         assert_eq!(
             matches(&pattern, &text),
-            by_backtracking(&pattern, &text),
+            backtracking_match(&pattern, &text),
             "{pattern:?} {text:?}"
         );
     }
 }
 
-/// Segments are cut from a monotonous text, so they nearly fit everywhere and the plain search gives up.
+/// Patterns come from repetitive text, so they almost match everywhere and exhaust the naive search.
 #[test]
 fn long_segments_are_found_where_backtracking_finds_them() {
     let mut fitting = 0;
@@ -83,14 +83,14 @@ fn long_segments_are_found_where_backtracking_finds_them() {
             }
             pattern.push(b'*');
         }
-        let expected = by_backtracking(&pattern, &text);
+        let expected = backtracking_match(&pattern, &text);
         assert_eq!(matches(&pattern, &text), expected, "seed {seed}");
         fitting += usize::from(expected);
     }
     assert!((100..350).contains(&fitting), "{fitting}");
 }
 
-fn steps(pattern: &str, text: &str) -> u64 {
+fn count_steps(pattern: &str, text: &str) -> u64 {
     let mut total = 0;
     let fits = matches_metered(pattern.as_bytes(), text.as_bytes(), &mut |steps| {
         assert!(steps <= 4_096);
@@ -114,14 +114,14 @@ fn work_is_linear_but_for_long_segments_with_wildcards() {
         format!("{}b*", "*a".repeat(10_000)),
         format!("{}b*", "*".repeat(20_000)),
     ] {
-        let steps = steps(&pattern, &text);
+        let steps = count_steps(&pattern, &text);
         assert!(steps < 12 * 40_000, "{steps} steps for {}", &pattern[..20]);
     }
-    assert!(steps(&format!("*{}b*", "a?".repeat(1_000)), &text) < 40_000 * 2_000 / 50);
+    assert!(count_steps(&format!("*{}b*", "a?".repeat(1_000)), &text) < 40_000 * 2_000 / 50);
 }
 
 #[test]
-fn nothing_is_done_after_a_refused_charge() {
+fn matching_stops_when_the_callback_returns_false() {
     let (pattern, text) = (format!("*{}b*", "a?".repeat(1_000)), "a".repeat(40_000));
     let mut charges = 0;
     let mut charge = |_| {
@@ -135,23 +135,23 @@ fn nothing_is_done_after_a_refused_charge() {
 
 #[test]
 fn a_budget_is_shared_by_its_comparisons() {
-    let (mut budget, text) = (Budget { steps: 1_500 }, [b'a'; 1_000]);
+    let (mut budget, text) = (Budget { remaining_steps: 1_500 }, [b'a'; 1_000]);
     assert_eq!(budget.matches(b"*b*", &text), Some(false));
     assert_eq!((budget.matches(b"*b*", &text), budget.matches(b"*", &text)), (None, None));
     budget.top_up(100);
     assert_eq!((budget.matches(b"a*", &text), budget.matches(b"*b*", &text)), (Some(true), None));
 }
 
-/// The matcher by which entries of cluster versions 1 to 3 were first applied.
-fn by_backtracking(pattern: &[u8], text: &[u8]) -> bool {
+/// The reference matcher, which originally applied the entries of cluster versions 1 to 3.
+fn backtracking_match(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut read) = (0, 0);
-    // Behind the last star, and how much of the text it has taken.
+    // The pattern position after the last star, and the text position up to which the star matches.
     let mut star: Option<(usize, usize)> = None;
     while read < text.len() {
         if pattern.get(at) == Some(&b'*') {
             star = Some((at + 1, read));
             at += 1;
-        } else if let Some(next) = step(pattern, at, text[read]) {
+        } else if let Some(next) = match_token(pattern, at, text[read]) {
             (at, read) = (next, read + 1);
         } else if let Some((behind, taken)) = star {
             star = Some((behind, taken + 1));
@@ -163,12 +163,12 @@ fn by_backtracking(pattern: &[u8], text: &[u8]) -> bool {
     pattern[at..].iter().all(|&byte| byte == b'*')
 }
 
-/// Where the pattern goes on if its next part, at `at`, fits `byte`.
-fn step(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
+/// Returns the next pattern position if the token at `at` matches `byte`.
+fn match_token(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     match *pattern.get(at)? {
         b'?' => Some(at + 1),
         b'[' => {
-            let (fits, next) = set(pattern, at + 1, byte);
+            let (fits, next) = match_class(pattern, at + 1, byte);
             fits.then_some(next)
         }
         b'\\' if at + 1 < pattern.len() => (pattern[at + 1] == byte).then_some(at + 2),
@@ -176,9 +176,9 @@ fn step(pattern: &[u8], at: usize, byte: u8) -> Option<usize> {
     }
 }
 
-/// Whether a set that begins at `at` has `byte`, and what follows it. One without an end goes on to the
-/// pattern's.
-fn set(pattern: &[u8], mut at: usize, byte: u8) -> (bool, usize) {
+/// Returns whether the character class at `at` contains `byte`, and the position after it. An unterminated class
+/// extends to the pattern's end.
+fn match_class(pattern: &[u8], mut at: usize, byte: u8) -> (bool, usize) {
     let negated = pattern.get(at) == Some(&b'^');
     at += usize::from(negated);
     let mut found = false;

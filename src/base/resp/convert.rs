@@ -1,14 +1,14 @@
-//! Turns a stored reply into what a connection speaks.
+//! Converts a stored, protocol-independent reply to RESP2 or RESP3.
 
 use super::{Protocol, ReadError, Reader, Token, Writer};
 
-/// Levels of nesting, at most: the 100 of a script's reply, and what may surround it.
+/// The maximum nesting depth: 100 levels for a script's reply, plus enclosing aggregates.
 const DEPTH_MAX: usize = 116;
 
-/// Appends `reply`, which is in the stored form, to `out` in `protocol`.
+/// Converts a stored, protocol-independent `reply` to `protocol`, and appends it to `out`.
 ///
 /// # Errors
-/// If it is not one whole reply; then `out` is as before.
+/// If `reply` is not exactly one complete reply. `out` is left unchanged.
 pub fn convert(reply: &[u8], protocol: Protocol, out: &mut Vec<u8>) -> Result<(), ReadError> {
     // Most replies to writes are one line that both protocols share.
     if let [b'+' | b':', text @ .., b'\r', b'\n'] = reply
@@ -19,33 +19,33 @@ pub fn convert(reply: &[u8], protocol: Protocol, out: &mut Vec<u8>) -> Result<()
     }
     let before = out.len();
     let (reader, writer) = (Reader::new(reply), Writer::new(out, protocol));
-    let done = Converter { reply, reader, writer, written: 0 }.run();
+    let done = Converter { reply, reader, writer, consumed_bytes: 0 }.run();
     if done.is_err() {
         out.truncate(before);
     }
     done
 }
 
-/// Most tokens are the same in all forms. Runs of those are copied at once.
+/// The state of one reply conversion. Consecutive tokens that need no change are copied in bulk.
 struct Converter<'a> {
     reply: &'a [u8],
     reader: Reader<'a>,
     writer: Writer<'a>,
     /// Bytes of `reply` that have been copied or replaced.
-    written: usize,
+    consumed_bytes: usize,
 }
 
 impl<'a> Converter<'a> {
     fn run(&mut self) -> Result<(), ReadError> {
-        self.values(1, 0)?;
+        self.convert_values(1, 0)?;
         if self.reader.position() < self.reply.len() {
             return Err(self.reader.malformed());
         }
-        self.writer.encoded(&self.reply[self.written..]);
+        self.writer.encoded(&self.reply[self.consumed_bytes..]);
         Ok(())
     }
 
-    fn values(&mut self, count: usize, depth: usize) -> Result<(), ReadError> {
+    fn convert_values(&mut self, count: usize, depth: usize) -> Result<(), ReadError> {
         if depth > DEPTH_MAX {
             return Err(self.reader.malformed());
         }
@@ -61,25 +61,25 @@ impl<'a> Converter<'a> {
                 Token::Boolean(truth) => self.replace(start).boolean(truth),
                 Token::Null => self.replace(start).null(),
                 Token::NullArray => self.replace(start).null_array(),
-                Token::Array(count) => self.values(count, depth + 1)?,
+                Token::Array(count) => self.convert_values(count, depth + 1)?,
                 Token::Set(count) => {
                     self.replace(start).set(count);
-                    self.values(count, depth + 1)?;
+                    self.convert_values(count, depth + 1)?;
                 }
                 Token::NestedMap(count) if is_resp2 => {
                     self.replace(start).array(count);
                     for _ in 0..count {
                         self.replace(self.reader.position()).array(2);
-                        self.values(2, depth + 1)?;
+                        self.convert_values(2, depth + 1)?;
                     }
                 }
                 Token::Map(count) | Token::NestedMap(count) => {
                     self.replace(start).map(count);
-                    self.values(2 * count, depth + 1)?;
+                    self.convert_values(2 * count, depth + 1)?;
                 }
                 Token::Pairs(count) => {
                     self.replace(start).array(if is_resp2 { 2 * count } else { count });
-                    (0..count).try_for_each(|_| self.pair(is_resp2, depth + 1))?;
+                    (0..count).try_for_each(|_| self.convert_pair(is_resp2, depth + 1))?;
                 }
                 Token::Verbatim(_) | Token::Push(_) => return Err(ReadError::Malformed(start)),
             }
@@ -87,8 +87,8 @@ impl<'a> Converter<'a> {
         Ok(())
     }
 
-    /// An array of two, without its head if it `is_flat`.
-    fn pair(&mut self, is_flat: bool, depth: usize) -> Result<(), ReadError> {
+    /// Converts a two-element array, omitting its header if `is_flat`.
+    fn convert_pair(&mut self, is_flat: bool, depth: usize) -> Result<(), ReadError> {
         let start = self.reader.position();
         if self.reader.token()? != Token::Array(2) {
             return Err(ReadError::Malformed(start));
@@ -96,16 +96,16 @@ impl<'a> Converter<'a> {
         if is_flat {
             self.replace(start);
         }
-        self.values(2, depth)
+        self.convert_values(2, depth)
     }
 
-    /// Drops what was read since `start`, and returns the writer for what takes its place.
+    /// Discards the input read since `start`, and returns the writer for its replacement.
     #[inline]
     fn replace(&mut self, start: usize) -> &mut Writer<'a> {
-        if self.written < start {
-            self.writer.encoded(&self.reply[self.written..start]);
+        if self.consumed_bytes < start {
+            self.writer.encoded(&self.reply[self.consumed_bytes..start]);
         }
-        self.written = self.reader.position();
+        self.consumed_bytes = self.reader.position();
         &mut self.writer
     }
 }

@@ -1,7 +1,7 @@
-//! Replies in RESP2 and RESP3, the protocols of Redis: the one reader and the one writer.
+//! The shared reader and writer of RESP2 and RESP3 replies.
 //!
-//! A call's reply is written once, remembered by its session, and may be sent to a client of either protocol. So it is
-//! kept in a *stored form*: RESP3 with three additions that say what RESP2 makes of it (`schema/values.md`).
+//! A command's reply is encoded once, cached by its session, and may be sent to a client of either protocol. So it is
+//! kept in a *stored form*: RESP3 with three additions that determine its RESP2 encoding (`schema/values.md`).
 //!
 //! | stored | RESP3 | RESP2 |
 //! |---|---|---|
@@ -9,7 +9,7 @@
 //! | `*+N` | an array of N arrays of two | a flat array of 2N values |
 //! | `%+N` | a map | an array of N arrays of two |
 //!
-//! State hashes cover stored replies, so the bytes of that form belong to the cluster version.
+//! State hashes cover stored replies, so the bytes of that form may change only with the cluster version.
 //!
 //! Source: "Redis serialization protocol specification".
 

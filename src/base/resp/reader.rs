@@ -10,7 +10,7 @@ pub enum Token<'a> {
     Simple(&'a [u8]),
     /// `-`: an error, which begins with its code.
     Error(&'a [u8]),
-    /// `:`.
+    /// `:`: an integer.
     Integer(i64),
     /// `$`: a bulk string.
     Bulk(&'a [u8]),
@@ -18,30 +18,30 @@ pub enum Token<'a> {
     Verbatim(&'a [u8]),
     /// `,`: a double, as text.
     Double(&'a [u8]),
-    /// `(`.
+    /// `(`: a big number, as text.
     BigNumber(&'a [u8]),
-    /// `#`.
+    /// `#`: a boolean.
     Boolean(bool),
-    /// `_` or `$-1`.
+    /// `_` or `$-1`: a null.
     Null,
-    /// `*-1`.
+    /// `*-1`: a null array.
     NullArray,
-    /// `*`: an array of so many values.
+    /// `*`: an array header, with the number of elements.
     Array(usize),
-    /// `~`: a set of so many members.
+    /// `~`: a set header, with the number of members.
     Set(usize),
-    /// `>`: a push of so many values.
+    /// `>`: a push header, with the number of elements.
     Push(usize),
-    /// `%`: a map of so many keys, each followed by its value.
+    /// `%`: a map header, with the number of key-value pairs.
     Map(usize),
-    /// `*+`, only in the stored form: so many arrays of two.
+    /// `*+`, only in stored replies: the header of an array of pairs, which RESP2 flattens.
     Pairs(usize),
-    /// `%+`, only in the stored form: so many keys, each followed by its value.
+    /// `%+`, only in stored replies: the header of a map, which RESP2 encodes as an array of pairs.
     NestedMap(usize),
 }
 
 impl Token<'_> {
-    /// How many values follow as its direct children.
+    /// Returns the number of values nested directly in this token.
     #[inline]
     const fn children(self) -> usize {
         match self {
@@ -52,20 +52,20 @@ impl Token<'_> {
     }
 }
 
-/// What the first line of a token says. For readers of a stream, which fetch a string's bytes themselves.
+/// The parsed first line of a token, for stream readers that fetch string payloads themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Line<'a> {
     /// The line is the whole token.
     Token(Token<'a>),
-    /// A bulk string of so many bytes follows, and a line end.
+    /// A bulk string of the given length follows, terminated by CRLF.
     Bulk(usize),
-    /// The same for a verbatim string.
+    /// A verbatim string of the given length follows, terminated by CRLF.
     Verbatim(usize),
 }
 
 impl<'a> Line<'a> {
-    /// Parses a line without its end; `None` if it is not RESP.
+    /// Parses a line without its CRLF; `None` if it is not valid RESP.
     #[expect(
         clippy::inline_always,
         reason = "merges with the caller's match, so that no token is built in memory"
@@ -73,7 +73,7 @@ impl<'a> Line<'a> {
     #[inline(always)]
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let length = |text| usize::try_from(decimal::read(text)?).ok();
-        // Callers double counts and add them up, which cannot overflow with 32 bits.
+        // Limit counts to 32 bits, so that callers can double and sum them without overflow.
         let count = |text| usize::try_from(u32::try_from(decimal::read(text)?).ok()?).ok();
         Some(Self::Token(match line.split_first()? {
             (b'_', []) | (b'$', b"-1") => Token::Null,
@@ -101,15 +101,15 @@ impl<'a> Line<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// More bytes may complete it.
+    /// The input ends before the reply is complete.
     #[error("the reply is incomplete")]
     Incomplete,
-    /// They are not the expected RESP, at this offset.
+    /// The input is invalid or unexpected RESP at the given offset.
     #[error("not a reply, at byte {0}")]
     Malformed(usize),
 }
 
-/// A position in replies of RESP2, RESP3 or the stored form.
+/// A cursor over RESP2, RESP3 or stored replies.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -117,7 +117,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the first byte.
+    /// Creates a reader at the start of `bytes`.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, position: 0 }
     }
@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
     /// Reads the next token.
     ///
     /// # Errors
-    /// If there is no whole one. The position stays.
+    /// If the token is incomplete or malformed. The position is unchanged.
     #[expect(
         clippy::inline_always,
         reason = "merges with the caller's match, so that no token is built in memory"
@@ -157,10 +157,10 @@ impl<'a> Reader<'a> {
         Ok(token)
     }
 
-    /// Passes over the next value with everything that is nested in it, and returns its bytes.
+    /// Skips the next value, including nested values, and returns its bytes.
     ///
     /// # Errors
-    /// If there is no whole one.
+    /// If the value is incomplete or malformed.
     pub fn value(&mut self) -> Result<&'a [u8], ReadError> {
         let (start, mut missing) = (self.position, 1_usize);
         while missing > 0 {
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
         Ok(&self.bytes[start..self.position])
     }
 
-    /// The first `length` bytes, and what follows the line end after them.
+    /// Splits `bytes` at the CRLF that must follow the first `length` bytes.
     #[inline]
     fn split_line(
         &self,
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_malformed() {
+    fn invalid_lines_are_reported_as_malformed() {
         let lines = ["", "OK", ":x", "$-2", "$1\r\nab", "+a\rb", "#x", "_x", "%4294967296"];
         for bytes in lines.map(|line| format!("{line}\r\n")) {
             let read = Reader::new(bytes.as_bytes()).token();

@@ -1,20 +1,20 @@
-//! Writes replies, and the arrays of bulk strings that commands are.
+//! Encodes RESP replies, and commands as arrays of bulk strings.
 
 use super::{ReadError, convert};
 use crate::decimal::Decimal;
 
-/// What a connection speaks.
+/// The RESP version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// What every connection begins with.
+    /// RESP2, the initial protocol of every connection.
     #[default]
     Resp2,
-    /// After `HELLO 3`.
+    /// RESP3, selected with `HELLO 3`.
     Resp3,
 }
 
 impl Protocol {
-    /// As `HELLO` says it.
+    /// Returns the protocol version number, as used by `HELLO`.
     pub const fn number(self) -> i64 {
         match self {
             Self::Resp2 => 2,
@@ -31,83 +31,83 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Appends to `out`.
+    /// Creates a writer that appends to `out`.
     pub const fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Self {
         Self { out, protocol }
     }
 
-    /// What the connection speaks.
+    /// Returns the RESP version being written.
     pub const fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     #[inline]
     pub fn ok(&mut self) {
         self.out.extend_from_slice(b"+OK\r\n");
     }
 
-    /// A simple string. Line ends in it become spaces.
+    /// Writes a simple string, replacing CR and LF with spaces.
     pub fn simple(&mut self, text: &str) {
         self.simple_bytes(text.as_bytes());
     }
 
-    /// The same in any encoding.
+    /// Writes a simple string that need not be UTF-8, replacing CR and LF with spaces.
     pub fn simple_bytes(&mut self, text: &[u8]) {
-        self.clean_line(b'+', text);
+        self.sanitized_line(b'+', text);
     }
 
-    /// An error, which begins with its code. Line ends in it become spaces.
+    /// Writes an error, which must start with its code. CR and LF become spaces.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
-    /// The same in any encoding.
+    /// Writes an error that need not be UTF-8, replacing CR and LF with spaces.
     pub fn error_bytes(&mut self, text: &[u8]) {
-        self.clean_line(b'-', text);
+        self.sanitized_line(b'-', text);
     }
 
-    /// An integer.
+    /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, number: i64) {
-        self.number(b':', number);
+        self.number_line(b':', number);
     }
 
-    /// How many there are of something, as an integer.
+    /// Writes a count as an integer.
     #[inline]
     pub fn amount(&mut self, count: usize) {
-        self.count(b':', count);
+        self.count_line(b':', count);
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.count(b'$', bytes.len());
+        self.count_line(b'$', bytes.len());
         self.out.extend_from_slice(bytes);
-        self.end();
+        self.end_line();
     }
 
-    /// A bulk string.
+    /// Writes `text` as a bulk string.
     pub fn text(&mut self, text: &str) {
         self.bulk(text.as_bytes());
     }
 
-    /// A text for people: verbatim in RESP3.
+    /// Writes human-readable text: a verbatim string in RESP3, and a bulk string in RESP2.
     pub fn verbatim(&mut self, text: &str) {
         self.verbatim_as(*b"txt", text.as_bytes());
     }
 
-    /// The same in any format.
+    /// Writes a verbatim string with the given `format`, or a bulk string in RESP2.
     pub fn verbatim_as(&mut self, format: [u8; 3], text: &[u8]) {
         if self.protocol == Protocol::Resp2 {
             return self.bulk(text);
         }
-        self.count(b'=', text.len() + 4);
+        self.count_line(b'=', text.len() + 4);
         self.out.extend_from_slice(&format);
         self.line(b':', text);
     }
 
-    /// A double, given as its text: a bulk string in RESP2.
+    /// Writes an already formatted double. RESP2 uses a bulk string.
     #[inline]
     pub fn double(&mut self, text: &str) {
         match self.protocol {
@@ -116,28 +116,28 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A big number: a bulk string in RESP2.
+    /// Writes a big number. RESP2 uses a bulk string.
     pub fn big_number(&mut self, text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
-            Protocol::Resp3 => self.clean_line(b'(', text),
+            Protocol::Resp3 => self.sanitized_line(b'(', text),
         }
     }
 
-    /// What is not there: a null bulk string in RESP2.
+    /// Writes a null. RESP2 uses a null bulk string.
     #[inline]
     pub fn null(&mut self) {
         let bytes: &[u8] = if self.protocol == Protocol::Resp2 { b"$-1\r\n" } else { b"_\r\n" };
         self.out.extend_from_slice(bytes);
     }
 
-    /// An array that is not there.
+    /// Writes a null. RESP2 uses a null array.
     pub fn null_array(&mut self) {
         let bytes: &[u8] = if self.protocol == Protocol::Resp2 { b"*-1\r\n" } else { b"_\r\n" };
         self.out.extend_from_slice(bytes);
     }
 
-    /// Yes or no: 1 or 0 in RESP2.
+    /// Writes a boolean. RESP2 uses the integers 1 and 0.
     pub fn boolean(&mut self, truth: bool) {
         match (self.protocol, truth) {
             (Protocol::Resp2, _) => self.integer(i64::from(truth)),
@@ -146,20 +146,20 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The beginning of an array; its elements follow.
+    /// Writes an array header. The caller writes the elements.
     #[inline]
     pub fn array(&mut self, elements: usize) {
-        self.count(b'*', elements);
+        self.count_line(b'*', elements);
     }
 
-    /// The beginning of a set; its elements follow.
+    /// Writes a set header. The caller writes the elements.
     #[inline]
     pub fn set(&mut self, elements: usize) {
         let kind = if self.protocol == Protocol::Resp2 { b'*' } else { b'~' };
-        self.count(kind, elements);
+        self.count_line(kind, elements);
     }
 
-    /// A set of simple strings.
+    /// Writes a set of simple strings.
     pub fn simple_set(&mut self, texts: &[&str]) {
         self.set(texts.len());
         for text in texts {
@@ -167,69 +167,69 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The beginning of a map; a key and a value for each of its entries follow.
+    /// Writes a map header. The caller writes each entry's key and value.
     #[inline]
     pub fn map(&mut self, entries: usize) {
         match self.protocol {
-            Protocol::Resp2 => self.count(b'*', entries * 2),
-            Protocol::Resp3 => self.count(b'%', entries),
+            Protocol::Resp2 => self.count_line(b'*', entries * 2),
+            Protocol::Resp3 => self.count_line(b'%', entries),
         }
     }
 
-    /// The beginning of what was not asked for; its elements follow.
+    /// Writes the header of a push message. The caller writes the elements.
     pub fn push(&mut self, elements: usize) {
         let kind = if self.protocol == Protocol::Resp2 { b'*' } else { b'>' };
-        self.count(kind, elements);
+        self.count_line(kind, elements);
     }
 
-    /// For the stored form only: a null that is a null array in RESP2.
+    /// Writes a null that converts to a null array in RESP2. Only for stored replies.
     #[inline]
     pub fn stored_null_array(&mut self) {
         self.out.extend_from_slice(b"*-1\r\n");
     }
 
-    /// For the stored form only: the beginning of so many arrays of two, which are one flat array in RESP2.
+    /// Writes the header of `pairs` two-element arrays, which RESP2 flattens. Only for stored replies.
     #[inline]
     pub fn stored_pairs(&mut self, pairs: usize) {
         self.out.push(b'*');
-        self.count(b'+', pairs);
+        self.count_line(b'+', pairs);
     }
 
-    /// For the stored form only: the beginning of a map whose entries are arrays of two in RESP2.
+    /// Writes the header of a map that converts to an array of pairs in RESP2. Only for stored replies.
     #[inline]
     pub fn stored_nested_map(&mut self, entries: usize) {
         self.out.push(b'%');
-        self.count(b'+', entries);
+        self.count_line(b'+', entries);
     }
 
-    /// A whole reply as it is: it was written for the same protocol.
+    /// Appends a reply that is already encoded in this writer's protocol.
     #[inline]
     pub fn encoded(&mut self, reply: &[u8]) {
         self.out.extend_from_slice(reply);
     }
 
-    /// A whole reply that is in the stored form.
+    /// Converts a stored reply to this writer's protocol, and appends it.
     ///
     /// # Errors
-    /// If it is none; then nothing was written.
+    /// If `reply` is incomplete or malformed. Nothing is written in that case.
     pub fn resp3(&mut self, reply: &[u8]) -> Result<(), ReadError> {
         convert(reply, self.protocol, self.out)
     }
 
-    fn clean_line(&mut self, kind: u8, text: &[u8]) {
+    fn sanitized_line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
         let clean = |byte: &u8| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte };
         self.out.extend(text.iter().map(clean));
-        self.end();
+        self.end_line();
     }
 
     #[inline]
-    fn count(&mut self, kind: u8, count: usize) {
-        self.number(kind, (count as u64).cast_signed());
+    fn count_line(&mut self, kind: u8, count: usize) {
+        self.number_line(kind, (count as u64).cast_signed());
     }
 
     #[inline]
-    fn number(&mut self, kind: u8, number: i64) {
+    fn number_line(&mut self, kind: u8, number: i64) {
         match u8::try_from(number) {
             Ok(digit @ ..10) => self.out.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']),
             _ => self.line(kind, Decimal::new(number).as_slice()),
@@ -240,11 +240,11 @@ impl<'a> Writer<'a> {
     fn line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
         self.out.extend_from_slice(text);
-        self.end();
+        self.end_line();
     }
 
     #[inline]
-    fn end(&mut self) {
+    fn end_line(&mut self) {
         self.out.extend_from_slice(b"\r\n");
     }
 }
@@ -254,7 +254,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_as_each_protocol_has_them() {
+    fn replies_are_encoded_per_protocol() {
         let write = |protocol| {
             let mut out = Vec::new();
             let mut writer = Writer::new(&mut out, protocol);

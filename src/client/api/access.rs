@@ -1,4 +1,4 @@
-//! What a client presents to be let in.
+//! Authentication and TLS settings of a client.
 
 use std::fmt;
 
@@ -11,26 +11,26 @@ pub struct Credentials {
     password: Vec<u8>,
 }
 
-/// Credentials, TLS, and the cluster that is meant. The default has none of them.
+/// Credentials, TLS settings and the expected cluster ID. All are unset by default.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Access {
-    /// Without them the client is the default user, and is refused if that has a password.
+    /// The login credentials. With `None` the client is the default user, and is rejected if that user has a password.
     pub credentials: Option<Credentials>,
-    /// Without it connections are not encrypted. Needs the feature `tls`.
+    /// The TLS settings. With `None`, connections are not encrypted. Needs the feature `tls`.
     #[cfg(feature = "tls")]
     pub tls: Option<sunstar_tls::ClientTls>,
-    /// The only cluster that the client uses. With zero, that is the first one that answers.
+    /// The ID of the only cluster that the client accepts. Zero accepts the first cluster that answers.
     pub cluster: ClusterId,
 }
 
 impl Credentials {
-    /// The user of a cluster that only has a password is called `default`.
+    /// Creates credentials. On a cluster that has only a password, the user is `default`.
     pub fn new(user: impl Into<Vec<u8>>, password: impl Into<Vec<u8>>) -> Self {
         Self { user: user.into(), password: password.into() }
     }
 
-    /// The name and the password.
+    /// Returns the user name and the password.
     pub fn parts(&self) -> (&[u8], &[u8]) {
         (&self.user, &self.password)
     }

@@ -1,4 +1,4 @@
-//! Commands as callers give them, and why one may be invalid.
+//! The commands that callers submit, and their validation errors.
 
 use sunstar_base::Slot;
 use sunstar_base::limits::{LONG_CALL_MAX, LONG_KEY_MAX, LONG_VALUE_MAX};
@@ -8,69 +8,69 @@ use sunstar_base::limits::{LONG_CALL_MAX, LONG_KEY_MAX, LONG_VALUE_MAX};
 pub enum Command<'a> {
     /// Reads the value, linearizably.
     Get {
-        /// The key.
+        /// The key to read.
         key: &'a [u8],
     },
     /// Sets the value.
     Put {
-        /// The key.
+        /// The key to set.
         key: &'a [u8],
-        /// The value.
+        /// The value to store.
         value: &'a [u8],
     },
-    /// Adds to the value's end; an absent key counts as empty. Answers with the new length.
+    /// Appends to the value and returns the new length. An absent key counts as empty.
     Append {
-        /// The key.
+        /// The key whose value is appended to.
         key: &'a [u8],
-        /// What to add.
+        /// The bytes to append.
         value: &'a [u8],
     },
     /// Removes the key.
     Delete {
-        /// The key.
+        /// The key to remove.
         key: &'a [u8],
     },
     /// Sets the value if the key holds `expected`.
     CompareAndSet {
-        /// The key.
+        /// The key to set.
         key: &'a [u8],
-        /// What the key must hold; `None`: the key must be absent.
+        /// The expected value, or `None` if the key must be absent.
         expected: Option<&'a [u8]>,
         /// The value to set.
         value: &'a [u8],
     },
     /// Adds to a decimal integer value; an absent key counts as zero. Answers with the sum.
     Increment {
-        /// The key.
+        /// The key whose value is incremented.
         key: &'a [u8],
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
     /// Changes nothing, and fails unless the key holds `expected`: a condition of the other commands of
     /// a [`Multi`](super::Multi).
     Compare {
-        /// The key.
+        /// The key whose value is compared.
         key: &'a [u8],
-        /// What the key must hold; `None`: the key must be absent.
+        /// The expected value, or `None` if the key must be absent.
         expected: Option<&'a [u8]>,
     },
-    /// One of Redis' commands; its reply is the value of the answer. No part of a [`Multi`](super::Multi).
+    /// A Redis command, whose reply becomes the answer's value. Not allowed in a [`Multi`](super::Multi).
     Call {
-        /// The first of its keys, or another of their slot.
+        /// The routing key: the command's first key, or any key in the same slot.
         key: &'a [u8],
-        /// Its arguments, the name in upper case first: see [`call_of`](sunstar_base::call::call_of).
+        /// The encoded arguments, starting with the upper-case name: see [`call_of`](sunstar_base::call::call_of).
         call: &'a [u8],
-        /// Whether it changes nothing: then it is read, linearizably, and has no place in the log. One that
-        /// may change something is unknown there.
+        /// Whether to run the command as a linearizable read, without a log entry. If this is set for a command that
+        /// may write, the server reports an unknown command.
         reads: bool,
     },
-    /// The same of a command that concerns a whole slot.
+    /// A Redis command that is addressed to a slot instead of a key.
     CallSlot {
-        /// Which.
+        /// The target slot.
         slot: Slot,
-        /// As above.
+        /// The encoded arguments, starting with the upper-case command name.
         call: &'a [u8],
-        /// As above.
+        /// Whether to run the command as a linearizable read, without a log entry.
         reads: bool,
     },
 }
@@ -87,10 +87,10 @@ pub enum CommandError {
     /// The value, or the value expected, is too long.
     #[error("the value has {0} bytes: a value has at most {LONG_VALUE_MAX} bytes")]
     ValueTooLong(usize),
-    /// A call is too long.
+    /// The arguments of a Redis command exceed the size limit.
     #[error("the arguments have {0} bytes together: a call has at most {LONG_CALL_MAX} bytes")]
     CallTooLong(usize),
-    /// An atomic batch has no command, or one that reads, or a call.
+    /// An atomic batch is empty, or contains a `Get` or a Redis command (`Call`).
     #[error("an atomic batch is made of one command or more, none of them a get or a call")]
     NotABatch,
     /// An atomic batch concerns keys of different slots.
@@ -102,18 +102,18 @@ pub enum CommandError {
     /// An atomic batch is too long.
     #[error(
         "the batch has {commands} commands and {bytes} bytes of keys and values: with \
-         {OPERATION_BYTES} bytes more for each command, it may have {LONG_CALL_MAX} bytes at most"
+         {OPERATION_OVERHEAD_BYTES} bytes more for each command, it may have {LONG_CALL_MAX} bytes at most"
     )]
     BatchTooLarge {
-        /// How many commands.
+        /// The number of commands in the batch.
         commands: usize,
-        /// How many bytes of keys, values and expected values.
+        /// The total size of the keys, values and expected values.
         bytes: usize,
     },
 }
 
 impl<'a> Command<'a> {
-    /// The command's key; no bytes if it concerns a whole slot.
+    /// Returns the command's key, which is empty for `CallSlot`.
     pub const fn key(&self) -> &'a [u8] {
         match *self {
             Self::Get { key }
@@ -129,5 +129,5 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Bytes of a command in a call of `OPERATIONS`, beside its key, value and expected value.
-pub(crate) const OPERATION_BYTES: usize = 18;
+/// The encoding overhead per command in an `OPERATIONS` call, excluding key, value and expected value.
+pub(crate) const OPERATION_OVERHEAD_BYTES: usize = 18;

@@ -1,4 +1,4 @@
-//! What callers give and get, whichever driver they use. Nothing here knows of connections or sessions.
+//! The request and result types shared by all drivers. They are independent of connections and sessions.
 
 mod access;
 mod answer;
@@ -14,10 +14,10 @@ pub(crate) mod transaction;
 
 pub use access::{Access, Credentials};
 pub use answer::{Answer, At, ClientError};
-pub(crate) use command::OPERATION_BYTES;
+pub(crate) use command::OPERATION_OVERHEAD_BYTES;
 pub use command::{Command, CommandError};
 pub use multi::{Multi, MultiAnswer};
 pub use options::Options;
 pub use outcome::{Applied, Completion, Doubt, Effect, Evidence, Outcome, Place, Rejection};
 pub use reply::Reply;
-pub(crate) use seed::seeded;
+pub(crate) use seed::ensure_seed;

@@ -1,11 +1,11 @@
-//! Commands that happen all, or none of them.
+//! Atomic batches of commands.
 
 use super::answer::{Answer, ClientError};
 use super::command::Command;
 use super::outcome::{Effect, Rejection};
 
-/// Commands on keys of one slot that happen all or not at all, in this order and with nothing between
-/// them: a transaction on one slot. Keys share a slot if they are the same or have a common `{tag}`.
+/// Commands on keys of one slot that execute atomically, in order and in isolation: a transaction on one slot. Keys
+/// share a slot if they are the same or have a common `{tag}`.
 ///
 /// Conditions are commands like the others ([`compare`](Self::compare),
 /// [`compare_and_set`](Self::compare_and_set)): if one does not hold, nothing happens.
@@ -24,23 +24,23 @@ pub struct Multi<'a> {
     commands: Vec<Command<'a>>,
 }
 
-/// What became of a batch that was executed.
+/// The result of an executed atomic batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MultiAnswer {
-    /// All of it happened: an answer for each command, in order.
+    /// The whole batch took effect. Holds one answer per command, in order.
     Done(Vec<Answer>),
-    /// Nothing happened: a key did not hold what the command at this position, from 0, expects.
+    /// The batch had no effect, because the comparison at this zero-based position failed.
     CompareFailed(usize),
 }
 
 impl<'a> Multi<'a> {
-    /// A batch without commands.
+    /// Creates an empty batch.
     #[must_use]
     pub const fn new() -> Self {
         Self { commands: Vec::new() }
     }
 
-    /// Only if the key then holds `expected` (`None`: is absent).
+    /// Adds the condition that the key holds `expected` (`None`: is absent) at this point in the batch.
     #[must_use]
     pub fn compare(self, key: &'a [u8], expected: Option<&'a [u8]>) -> Self {
         self.and(Command::Compare { key, expected })
@@ -52,19 +52,19 @@ impl<'a> Multi<'a> {
         self.and(Command::Put { key, value })
     }
 
-    /// Adds to a value's end.
+    /// Appends to a value.
     #[must_use]
     pub fn append(self, key: &'a [u8], value: &'a [u8]) -> Self {
         self.and(Command::Append { key, value })
     }
 
-    /// Removes a key; an absent one is no failure.
+    /// Removes a key. An absent key does not fail the batch.
     #[must_use]
     pub fn delete(self, key: &'a [u8]) -> Self {
         self.and(Command::Delete { key })
     }
 
-    /// Sets a value, and only if the key then holds `expected` (`None`: is absent).
+    /// Sets a value if the key holds `expected` (`None`: is absent), and otherwise fails the batch.
     #[must_use]
     pub fn compare_and_set(
         self,
@@ -75,13 +75,13 @@ impl<'a> Multi<'a> {
         self.and(Command::CompareAndSet { key, expected, value })
     }
 
-    /// Adds to a decimal integer value; what is no such value, or leaves its range, fails the batch.
+    /// Adds to a decimal integer value. A non-integer value or an overflow fails the batch.
     #[must_use]
     pub fn increment(self, key: &'a [u8], delta: i64) -> Self {
         self.and(Command::Increment { key, delta })
     }
 
-    /// One more command; a batch with a get is refused.
+    /// Adds a command. A batch that contains a get is rejected.
     #[must_use]
     pub fn and(mut self, command: Command<'a>) -> Self {
         self.commands.push(command);
@@ -95,7 +95,7 @@ impl<'a> Multi<'a> {
 }
 
 impl MultiAnswer {
-    /// Of the outcomes of a batch's commands, in order.
+    /// Combines the outcomes of a batch's commands, given in order.
     ///
     /// # Errors
     /// If the batch was not, or not certainly, executed, or failed for another reason than a compare.
@@ -118,19 +118,19 @@ mod tests {
     use super::*;
     use crate::{Doubt, Place};
 
-    fn answer(effect: Effect) -> Answer {
+    fn answer_with_effect(effect: Effect) -> Answer {
         Answer { effect, number: 0, value: Vec::new(), place: Place::default() }
     }
 
     #[test]
-    fn the_command_that_fails_speaks_for_all() {
+    fn a_batch_reports_the_error_of_its_failing_command() {
         let aborted = || Err(ClientError::Rejected(Rejection::Aborted));
         let overflow = || Err(ClientError::Rejected(Rejection::Overflow));
         let unknown = || Err(ClientError::Unknown(Doubt::TimedOut));
-        let done = vec![answer(Effect::Done), answer(Effect::NotFound)];
+        let done = vec![answer_with_effect(Effect::Done), answer_with_effect(Effect::NotFound)];
         let outcomes = done.iter().cloned().map(Ok).collect();
         assert_eq!(MultiAnswer::of(outcomes), Ok(MultiAnswer::Done(done)));
-        let failed = vec![aborted(), Ok(answer(Effect::CompareFailed)), aborted()];
+        let failed = vec![aborted(), Ok(answer_with_effect(Effect::CompareFailed)), aborted()];
         assert_eq!(MultiAnswer::of(failed), Ok(MultiAnswer::CompareFailed(1)));
         let failed = vec![aborted(), overflow(), aborted()];
         assert_eq!(MultiAnswer::of(failed), Err(ClientError::Rejected(Rejection::Overflow)));

@@ -9,28 +9,26 @@ use sunstar_base::limits::FRAME_COMMANDS_MAX;
 /// How a client behaves. `Options::default()` suits most programs.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// How long a command may take, retries included, before its caller is told that it was
-    /// rejected or that its outcome is unknown. For one that travels in pieces, how long each piece may take.
+    /// How long a command may take, including retries, before it completes as rejected or unknown. For a command sent
+    /// in chunks, the timeout applies to each chunk.
     pub operation_timeout: Micros,
-    /// How long one frame may go unanswered before its connection is given up and it is sent
-    /// elsewhere.
+    /// How long a frame may go unanswered before its connection is closed and another node is tried.
     pub request_timeout: Micros,
     /// How long a connection may take to be established, handshake included.
     pub connect_timeout: Micros,
-    /// The pause after a first refusal without a hint of who leads; it doubles up to
-    /// `backoff_max`, each pause being drawn from its upper half.
+    /// The back-off after the first rejection without a leader hint. It doubles up to `backoff_max`, and each actual
+    /// pause is a random 50 to 100 % of it.
     pub backoff_min: Micros,
     /// The longest pause between attempts.
     pub backoff_max: Micros,
-    /// Frames of one group without a reply, at most: what is submitted meanwhile gathers into the
-    /// next frame.
+    /// The maximum number of unanswered frames per group. Further commands accumulate in the next frame.
     pub frames_in_flight_max: usize,
-    /// Commands in one frame, at most; never above `limits::FRAME_COMMANDS_MAX`.
+    /// The maximum number of commands per frame, capped at `limits::FRAME_COMMANDS_MAX`.
     pub frame_commands_max: usize,
     /// Bytes of keys and values at which a frame is full; a larger command has a frame of its own.
     pub frame_bytes_max: usize,
-    /// Whether writes submitted between two polls for one group happen in that order. Where they need
-    /// more than one frame, each is sent once the one before is settled.
+    /// Whether writes submitted to one group between two polls execute in submission order. If they span several
+    /// frames, each frame is sent after the previous one has completed.
     pub in_order: bool,
     /// Seeds the choice of nodes and pauses: equal seeds and inputs give equal behaviour. The
     /// default is [`SEED_UNSET`](Self::SEED_UNSET).
@@ -40,7 +38,7 @@ pub struct Options {
 impl Options {
     /// The default seed, which `connect` replaces with a random one for each client.
     /// [`Core`](crate::core::Core) has no source of randomness and treats it as 1.
-    // Not 0, 1 or the maximum: programs pass those as seeds and expect repeatable runs.
+    // The value avoids 0, 1 and `u64::MAX`, because programs pass those as seeds and expect repeatable runs.
     pub const SEED_UNSET: u64 = 0x5eed_9e37_79b9_7f4a;
 
     /// Sets [`operation_timeout`](Self::operation_timeout).

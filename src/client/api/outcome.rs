@@ -1,4 +1,4 @@
-//! What became of a command, with certainty stated.
+//! Command outcomes: applied, definitely rejected, or unknown.
 
 use std::fmt;
 
@@ -7,49 +7,49 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId};
 /// The outcome of one submitted command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Completion<'a> {
-    /// As given to `submit`.
+    /// The ticket that the caller passed to `submit`.
     pub ticket: u64,
-    /// What became of it.
+    /// Whether the command was applied or rejected, or has an unknown outcome.
     pub outcome: Outcome<'a>,
-    /// How that was decided.
+    /// The command's session, sequence number and log position.
     pub evidence: Evidence,
 }
 
-/// What became of a command.
+/// The final outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome<'a> {
-    /// It was executed, once.
+    /// The command was executed exactly once.
     Applied(Applied<'a>),
-    /// It did not and will not happen: safe to submit again.
+    /// The command did not and will not take effect, so it is safe to retry.
     Rejected(Rejection),
-    /// It may or may not have happened. Never said of a read.
+    /// The command may or may not have taken effect. Never reported for a read.
     Unknown(Doubt),
 }
 
 /// The answer to an executed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied<'a> {
-    /// What it found.
+    /// Whether the command succeeded, found no key, or failed a comparison.
     pub effect: Effect,
-    /// Append: the new length. Increment: the sum. Delete: 1 if the key existed. Call, the first time: in the
-    /// lower half how many keys it read, in the upper half how many it looked for in vain. Otherwise 0.
+    /// Append: the new length. Increment: the sum. Delete: 1 if the key existed. Call, on its first execution: the keys
+    /// read in the low 32 bits, and the keyspace misses in the high 32 bits. Otherwise 0.
     pub number: i64,
     /// Get: the value; empty if the key is absent. Call: the reply, in RESP3.
     pub value: &'a [u8],
-    /// Where in the order of all commands it stands.
+    /// The command's position in its group's execution order.
     pub place: Place,
 }
 
 impl Applied<'_> {
-    /// The `number` of a call of `BLOCK` whose waiter was served later. The group keeps the reply until it is told
-    /// `BLOCK CANCEL`, or for a minute.
+    /// The `number` of a blocking command that was served after waiting. The group keeps the reply until the client
+    /// releases it with the internal `BLOCK CANCEL` call, or for a minute.
     pub const SERVED: i64 = -1;
 }
 
-/// What an executed command found.
+/// The status of an executed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// It did what it says; a read found its key.
+    /// The command succeeded. For a read, the key exists.
     Done,
     /// Get, delete: the key is absent.
     NotFound,
@@ -57,29 +57,30 @@ pub enum Effect {
     CompareFailed,
 }
 
-/// Where a command stands in its group's order: writes by (index, position) of their first
-/// execution; a read after every write up to `index`. A read that is too long for a frame runs in an entry, and stands
-/// there like a write. Only such a read has a session in its [`Evidence`].
+/// A command's position in its group's execution order.
+///
+/// Writes are ordered by the (index, position) of their first execution, and a read follows every write up to `index`.
+/// A read too large for a frame is logged and ordered like a write; no other read has a session in its [`Evidence`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The group that executed it.
+    /// The group that executed the command.
     pub group: GroupId,
     /// The log entry, or for a read the applied index.
     pub index: Index,
-    /// The place within the entry, from 0.
+    /// The command's zero-based position within the log entry.
     pub position: u32,
 }
 
-/// What is known of how a command was decided, beside its outcome: for those who keep records.
+/// Details of a command's execution, for callers that record histories.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// The session it travelled in; zero: none, as for reads that are in no entry and what was never sent.
+    /// The command's session. Zero for unlogged reads and for commands that were never sent.
     pub session: SessionId,
-    /// Its number in that session; zero with `session`.
+    /// The command's sequence number in its session. Zero if `session` is zero.
     pub sequence: Sequence,
-    /// Where the group executed it, refusals for what the key held included; zero if it was not.
+    /// The position at which the command executed, even if it failed on the key's value. Zero if not executed.
     pub place: Place,
-    /// Whether it was part of an atomic batch.
+    /// Whether the command was part of an atomic batch.
     pub atomic: bool,
 }
 
@@ -94,27 +95,27 @@ pub enum Rejection {
     /// The group had no leader in time.
     #[error("the group had no leader in time: is a majority of its nodes up?")]
     NoLeader,
-    /// The key's slot was on its way from one group to another all the time, or held by a transaction.
+    /// The key's slot was migrating, or locked by a transaction, until the deadline.
     #[error(
         "the key's slot was on its way from one group to another all the time, or held by a transaction"
     )]
     SlotMoving,
-    /// A read, or a write that was certainly not taken, had no answer in time.
+    /// A read, or a write that was definitely not accepted, timed out.
     #[error("no answer in time")]
     TimedOut,
-    /// The servers had more to do than they may hold.
+    /// The servers are overloaded.
     #[error("the servers are overloaded")]
     Overloaded,
-    /// The group holds as many sessions as it may.
+    /// The group has reached its session limit.
     #[error("the group holds as many client sessions as it may: close unused clients")]
     SessionsFull,
-    /// The group's leader holds as many bytes as it may.
+    /// The group's leader has reached its memory limit.
     #[error(
         "the group's leader holds as much as its --memory allows: delete keys, or give the nodes \
          more; reads and deletes still work"
     )]
     MemoryFull,
-    /// The disk of the group's leader is full, and so are those it could hand over to.
+    /// The disks of the group's leader and of all its possible successors are full.
     #[error(
         "the disks of the group's nodes are full: make room in their data directories, it is \
          noticed within seconds; reads still work"
@@ -123,22 +124,22 @@ pub enum Rejection {
     /// Increment: the value is not a decimal 64-bit integer.
     #[error("the value is not a decimal 64-bit integer")]
     NotANumber,
-    /// Increment: the sum leaves the 64-bit range.
+    /// The increment would overflow a 64-bit integer.
     #[error("the sum leaves the 64-bit range")]
     Overflow,
-    /// The value would exceed the limit.
+    /// The resulting value would exceed the size limit.
     #[error("the value would exceed the limit")]
     ValueTooLarge,
-    /// Another command of its atomic batch failed.
+    /// Another command in the same atomic batch failed.
     #[error("another command of its atomic batch failed")]
     Aborted,
     /// The server has no such command for the type of the key's value, or is older than the client.
     #[error("the key holds another type of value, or the server does not know this command")]
     UnknownCommand,
-    /// The server refused the frame: the user lacks a right, or client and server differ in version.
+    /// The server rejected the frame: the user lacks a permission, or client and server differ in version.
     #[error("the user lacks the right (see ACL LOG), or client and server differ in version")]
     Malformed,
-    /// The client was closed first.
+    /// The client was closed before the command could execute.
     #[error("the client was closed")]
     Closed,
 }
@@ -161,16 +162,16 @@ impl Rejection {
 /// Why the outcome of a command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Doubt {
-    /// It was sent and not answered in time.
+    /// The command was sent but not answered in time.
     #[error("sent, but not answered in time")]
     TimedOut,
-    /// Its session ended while an attempt was in doubt.
+    /// The session expired while the outcome of an attempt was unknown.
     #[error("the session ended while the outcome was in doubt")]
     SessionExpired,
-    /// The group had already forgotten its result, or the result was too large to be sent.
+    /// The group had already discarded the command's result, or the result was too large to send.
     #[error("the group had forgotten the result, or could not send it")]
     Forgotten,
-    /// The client was closed while it was outstanding.
+    /// The client was closed while the command was outstanding.
     #[error("the client was closed while the command was outstanding")]
     Closed,
 }

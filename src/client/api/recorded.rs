@@ -1,4 +1,4 @@
-//! Commands and outcomes as a history records them.
+//! Converts commands and outcomes into history records for consistency checking.
 
 use sunstar_base::Time;
 use sunstar_history as history;
@@ -7,16 +7,16 @@ use super::command::Command;
 use super::outcome::{Applied, Completion, Effect, Evidence, Outcome, Place, Rejection};
 
 impl Command<'_> {
-    /// The command as a history records its beginning.
+    /// Returns the history record of this command's invocation.
     ///
     /// # Panics
-    /// If it is a call: histories have no words for those.
+    /// For `Call` and `CallSlot`, which histories cannot represent.
     pub fn begun(&self, client: u64, invoked: Time) -> history::Begun {
-        let (key, operation) = (self.key().to_vec(), self.recorded());
+        let (key, operation) = (self.key().to_vec(), self.history_operation());
         history::Begun { client, key, operation, invoked }
     }
 
-    fn recorded(&self) -> history::Operation {
+    fn history_operation(&self) -> history::Operation {
         match *self {
             Self::Get { .. } => history::Operation::Get,
             Self::Put { value, .. } => history::Operation::Put { value: value.to_vec() },
@@ -36,23 +36,23 @@ impl Command<'_> {
 }
 
 impl Completion<'_> {
-    /// The record of the command that was `begun` under this ticket and has now come to its end.
+    /// Returns the history record of this completed command, whose invocation is `begun`.
     ///
-    /// `completed` is to be read off the clock after the completion was taken, `invoked` before the command
-    /// was submitted: a command that seems shorter than it was is taken for one that came before others.
+    /// Read `completed` from the clock after taking the completion, and `invoked` before submitting. An interval that
+    /// is too short implies a false real-time order between commands.
     pub fn record(&self, begun: history::Begun, completed: Time) -> history::Record {
         let Evidence { session, sequence, place, atomic } = self.evidence;
-        let outcome = match refusal(&self.outcome) {
+        let outcome = match failure_reason(&self.outcome) {
             Some(reason) if atomic => history::Outcome::Rejected { reason },
-            _ => recorded(&self.outcome, place, begun.operation.is_read()),
+            _ => history_outcome(&self.outcome, place, begun.operation.is_read()),
         };
         begun.ended(session, sequence, completed, outcome)
     }
 }
 
-/// Why a command was executed and failed, if it did. Of one in an atomic batch that is no answer: it was
-/// judged by what the commands before it would have left, and says nothing of what the key held.
-fn refusal(outcome: &Outcome<'_>) -> Option<String> {
+/// Returns why a command failed, if it did. In an atomic batch, a failure reveals nothing about the key's stored value,
+/// because it depends on earlier commands that were rolled back.
+fn failure_reason(outcome: &Outcome<'_>) -> Option<String> {
     match outcome {
         Outcome::Applied(Applied { effect: Effect::CompareFailed, .. }) => {
             Some("the key holds something else".to_owned())
@@ -62,9 +62,9 @@ fn refusal(outcome: &Outcome<'_>) -> Option<String> {
     }
 }
 
-/// An outcome as a history records it. A refusal for what the key held was decided at a place of its own
-/// and is an answer like any other: it says something of the key.
-fn recorded(outcome: &Outcome<'_>, place: Place, is_read: bool) -> history::Outcome {
+/// Converts an outcome for a history. A failure caused by the key's value counts as an answer, because it has a log
+/// position and reveals something about the key.
+fn history_outcome(outcome: &Outcome<'_>, place: Place, is_read: bool) -> history::Outcome {
     let answer = |status, number, value| {
         let place =
             history::Place { group: place.group, index: place.index, position: place.position };
@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    fn record(command: Command<'_>, outcome: Outcome<'_>) -> history::Record {
+    fn history_record(command: Command<'_>, outcome: Outcome<'_>) -> history::Record {
         let place = Place { group: GroupId(1), index: Index(7), position: 2 };
         let (session, sequence) = (SessionId(5), Sequence(3));
         let evidence = Evidence { session, sequence, place, atomic: false };
@@ -101,11 +101,11 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_keeps_its_identity_and_place() {
+    fn a_record_keeps_session_sequence_and_log_position() {
         let place = Place { group: GroupId(1), index: Index(7), position: 2 };
         let applied = Applied { effect: Effect::Done, number: 3, value: b"", place };
         let record =
-            record(Command::Append { key: b"k", value: b"abc" }, Outcome::Applied(applied));
+            history_record(Command::Append { key: b"k", value: b"abc" }, Outcome::Applied(applied));
         assert_eq!((record.client, record.key.as_slice()), (4, &b"k"[..]));
         assert_eq!((record.session, record.sequence), (SessionId(5), Sequence(3)));
         assert_eq!((record.invoked, record.completed), (Time(10), Time(20)));
@@ -119,18 +119,18 @@ mod tests {
     fn an_empty_value_is_not_an_absent_one() {
         let place = Place::default();
         let applied = |effect| Outcome::Applied(Applied { effect, number: 0, value: b"", place });
-        let found = record(Command::Get { key: b"k" }, applied(Effect::Done));
+        let found = history_record(Command::Get { key: b"k" }, applied(Effect::Done));
         assert_eq!(found.answer().expect("applied").value, Some(Vec::new()));
-        let absent = record(Command::Get { key: b"k" }, applied(Effect::NotFound));
+        let absent = history_record(Command::Get { key: b"k" }, applied(Effect::NotFound));
         assert_eq!(absent.answer().expect("applied").value, None);
     }
 
     #[test]
-    fn what_the_key_refused_is_an_answer_and_what_never_ran_is_none() {
+    fn value_errors_are_answers_but_unexecuted_commands_are_not() {
         let increment = Command::Increment { key: b"k", delta: 1 };
-        let refused = record(increment, Outcome::Rejected(Rejection::Overflow));
+        let refused = history_record(increment, Outcome::Rejected(Rejection::Overflow));
         assert_eq!(refused.answer().expect("executed").status, history::Status::Overflow);
-        let rejected = record(increment, Outcome::Rejected(Rejection::DiskFull));
+        let rejected = history_record(increment, Outcome::Rejected(Rejection::DiskFull));
         assert_eq!(rejected.answer(), None);
         assert!(!rejected.is_open());
     }

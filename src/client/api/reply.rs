@@ -1,40 +1,40 @@
-//! What a call is told, read.
+//! Parsed replies to Redis commands.
 
 use sunstar_base::resp::{Reader, Token};
 
-/// A value in RESP3, as far as calls are told any: see `schema/values.md`.
+/// A RESP3 value, limited to the types that replies use: see `schema/values.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// A short text.
+    /// A simple string.
     Simple(String),
-    /// An error: a code, and words for people.
+    /// An error code followed by a human-readable message.
     Error(String),
-    /// A number.
+    /// An integer.
     Integer(i64),
     /// Bytes, or a floating-point number as text.
     Bulk(Vec<u8>),
-    /// Nothing.
+    /// The null reply.
     Null,
     /// Values in order, or the members of a set.
     Array(Vec<Self>),
-    /// Pairs in order.
+    /// Key-value pairs, in reply order.
     Map(Vec<(Self, Self)>),
 }
 
-/// How deep values may lie within others.
+/// The maximum nesting depth of a reply.
 const DEPTH_MAX: usize = 16;
 
 impl Reply {
-    /// Reads a value that is all of `bytes`; `None` if they are none.
+    /// Parses `bytes`. Returns `None` unless they are exactly one valid value.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
-        Self::take(&mut reader, DEPTH_MAX).filter(|_| reader.position() == bytes.len())
+        Self::parse_value(&mut reader, DEPTH_MAX).filter(|_| reader.position() == bytes.len())
     }
 
-    fn take(reader: &mut Reader<'_>, depth: usize) -> Option<Self> {
+    fn parse_value(reader: &mut Reader<'_>, depth: usize) -> Option<Self> {
         let depth = depth.checked_sub(1)?;
         let token = reader.token().ok()?;
-        let mut next = || Self::take(reader, depth);
+        let mut next = || Self::parse_value(reader, depth);
         Some(match token {
             Token::Simple(text) => Self::Simple(String::from_utf8_lossy(text).into_owned()),
             Token::Error(text) => Self::Error(String::from_utf8_lossy(text).into_owned()),
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_and_parts_of_them_are_none() {
+    fn complete_values_parse_and_truncated_ones_do_not() {
         let bytes = b"*3\r\n:-1\r\n%1\r\n+a\r\n$3\r\n\r\nb\r\n*2\r\n_\r\n-ERR no\r\n";
         let map = Reply::Map(vec![(Reply::Simple("a".into()), Reply::Bulk(b"\r\nb".to_vec()))]);
         let last = Reply::Array(vec![Reply::Null, Reply::Error("ERR no".into())]);

@@ -1,25 +1,25 @@
-//! What the core asks of its driver.
+//! The I/O actions that the client core requests from its driver.
 
 use sunstar_base::ConnectionId;
 
-/// What the driver is to do.
+/// An I/O action for the driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Begin a connection; report `handle_connected` or `handle_closed`.
+    /// Open a connection, then call `handle_connected` or `handle_closed`.
     Connect {
-        /// Names the connection from now on.
+        /// The ID that identifies the connection in later events and actions.
         connection: ConnectionId,
-        /// `host:port`.
+        /// The node's address, as `host:port`.
         address: String,
     },
-    /// There are bytes in `unsent`.
+    /// Write the bytes that `Core::unsent` returns for the connection.
     Send {
-        /// On which connection.
+        /// The connection to write to.
         connection: ConnectionId,
     },
-    /// Close the connection, without reporting it.
+    /// Close the connection, without calling `handle_closed`.
     Close {
-        /// Which.
+        /// The connection to close.
         connection: ConnectionId,
     },
 }

@@ -10,28 +10,27 @@ use sunstar_wire::frame::scan_trusted;
 
 use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
-use super::stray::{Caller, Stray};
+use super::stray::{Caller, Unrouted};
 use crate::api::{Evidence, Options, Place};
 
-/// Commands gathered for one frame that is not yet made.
+/// Commands accumulated for a frame that is not yet sealed.
 #[derive(Default)]
-pub(super) struct Staged {
+pub(super) struct StagedBatch {
     pub(super) builder: RequestBuilder,
-    /// One per command, in order.
+    /// The caller of each command, in order.
     pub(super) callers: Vec<Caller>,
-    /// Of the first command (zero: reads). The others follow without gaps.
+    /// The first command's sequence number, or zero for reads. Later commands are numbered consecutively.
     pub(super) first_sequence: Sequence,
-    /// When the patience of the first command's caller ends.
+    /// The deadline of the frame's first command.
     pub(super) deadline: Time,
-    /// Whether its commands happen all or not at all: nothing joins them.
+    /// Whether this is an atomic batch, to which no further command may be added.
     pub(super) atomic: bool,
-    /// Whether what was staged before it may have to come before it: it is sent once all writes before
-    /// it are settled.
-    pub(super) follows: bool,
+    /// Whether this batch must wait until all earlier writes have completed, to preserve their order.
+    pub(super) must_wait: bool,
 }
 
-impl Staged {
-    /// Whether a command of `size` bytes belongs into the next frame.
+impl StagedBatch {
+    /// Returns whether this batch is too full for a command of `size` bytes.
     pub(super) fn is_full_for(&self, size: usize, options: &Options) -> bool {
         self.atomic
             || !self.callers.is_empty()
@@ -54,83 +53,76 @@ impl Staged {
     pub(super) fn clear(&mut self) {
         self.builder.clear();
         self.callers.clear();
-        (self.atomic, self.follows) = (false, false);
+        (self.atomic, self.must_wait) = (false, false);
     }
 }
 
-impl fmt::Debug for Staged {
+impl fmt::Debug for StagedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Staged({} from {})", self.callers.len(), self.first_sequence)
     }
 }
 
-/// A frame from its making until each of its commands has an outcome.
+/// A sealed frame, kept until each of its commands has an outcome.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// The client's number for the frame; kept when it is sent again.
-    pub(super) request: u64,
-    /// Writes: the session and the sequence of the first command. `None`: reads.
-    pub(super) identity: Option<(SessionId, Sequence)>,
-    /// The whole frame: what is sent, and sent again.
+    /// The frame's request ID, which stays the same across retries.
+    pub(super) request_id: u64,
+    /// The session and the first command's sequence number, or `None` for reads.
+    pub(super) write_id: Option<(SessionId, Sequence)>,
+    /// The encoded frame, which is reused for retries.
     pub(super) frame: SealedRequest,
-    /// One per command, in order.
+    /// The caller of each command, in order.
     pub(super) callers: Vec<Caller>,
-    /// When the patience of the first command's caller ends.
+    /// The deadline of the frame's first command.
     pub(super) deadline: Time,
     pub(super) state: BatchState,
-    /// Whether its commands happen all or not at all.
+    /// Whether the frame is an atomic batch.
     pub(super) atomic: bool,
-    /// Whether an earlier attempt may have happened: its reply was lost. From then on no refusal of
-    /// a later attempt can make it `Rejected`.
-    pub(super) in_doubt: bool,
-    /// Whether the staged writes must come after it (`Staged::follows`). They stay staged while it is in flight,
-    /// and are routed again with any of its commands that are.
-    pub(super) is_followed: bool,
+    /// Whether the reply to an earlier attempt was lost. If so, the frame may have executed, and a rejected retry must
+    /// not be reported as `Rejected`.
+    pub(super) maybe_ran: bool,
+    /// Whether unsent writes must wait for this frame. If one of the frame's commands is rerouted, those writes are too.
+    pub(super) blocks_staged_writes: bool,
 }
 
-/// Where a frame is.
+/// The send state of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchState {
-    /// To be sent, or sent again.
+    /// The frame is waiting to be sent or resent.
     Waiting,
-    /// Sent and not answered.
-    Sent {
-        /// On which connection.
-        on: ConnectionId,
-        /// When.
-        at: Time,
-    },
+    /// The frame is in flight.
+    Sent { connection: ConnectionId, sent_at: Time },
 }
 
 impl Batch {
-    /// Whether it awaits a reply on `link`.
     pub(super) fn is_on(&self, link: ConnectionId) -> bool {
-        matches!(self.state, BatchState::Sent { on, .. } if on == link)
+        matches!(self.state, BatchState::Sent { connection, .. } if connection == link)
     }
 
-    /// What is known of each of its commands, in order, before it is answered.
-    pub(super) fn evidence(&self) -> impl Iterator<Item = Evidence> + use<> {
-        let Self { identity, atomic, .. } = *self;
+    /// Returns the session and sequence number of each command, in order, without a log position.
+    pub(super) fn command_identities(&self) -> impl Iterator<Item = Evidence> + use<> {
+        let Self { write_id, atomic, .. } = *self;
         (0..).map(move |offset| {
-            identity.map_or_else(Evidence::default, |(session, first)| {
+            write_id.map_or_else(Evidence::default, |(session, first)| {
                 let sequence = Sequence(first.0 + offset);
                 Evidence { session, sequence, place: Place::default(), atomic }
             })
         })
     }
 
-    /// The reply will not come: it may have happened.
-    pub(super) fn lose(&mut self) {
+    /// Marks the frame for resending after its reply was lost. The frame may have executed.
+    pub(super) fn mark_reply_lost(&mut self) {
         self.state = BatchState::Waiting;
-        self.in_doubt = !is_planted(PlantedBug::DoubtForgotten);
+        self.maybe_ran = !is_planted(PlantedBug::DoubtForgotten);
     }
 }
 
-/// Reads a frame of our own making back into commands: off the steady path, when what was never
-/// executed needs another session or another group.
-pub(super) fn strays_of(frame: &SealedRequest, callers: &[Caller], strays: &mut Vec<Stray>) {
+/// Decodes one of this client's frames back into commands. This slow path moves unexecuted commands to another session
+/// or group.
+pub(super) fn decode_all(frame: &SealedRequest, callers: &[Caller], strays: &mut Vec<Unrouted>) {
     let frame = scan_trusted(frame.bytes()).expect("a frame of our own encoding");
-    let (operations, atomic, reads) =
+    let (operations, atomic, is_read) =
         match parse_request(&frame).expect("a frame of our own encoding") {
             Request::Write(batch) => (batch.operations(), batch.atomic, false),
             Request::Read(batch) => (batch.operations(), false, true),
@@ -138,11 +130,20 @@ pub(super) fn strays_of(frame: &SealedRequest, callers: &[Caller], strays: &mut 
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        Fields { kind, flags: flags & !(FOLLOWS | APART), key, value, tail: None, expected, reads }
+        Fields {
+            kind,
+            flags: flags & !(FOLLOWS | APART),
+            key,
+            value,
+            suffix: None,
+            expected,
+            is_read,
+        }
     });
     if atomic {
-        strays.push(Stray::new(&fields.collect::<Vec<_>>(), callers[0]));
+        strays.push(Unrouted::new(&fields.collect::<Vec<_>>(), callers[0]));
     } else {
-        strays.extend(fields.zip(callers).map(|(fields, &caller)| Stray::new(&[fields], caller)));
+        strays
+            .extend(fields.zip(callers).map(|(fields, &caller)| Unrouted::new(&[fields], caller)));
     }
 }

@@ -1,84 +1,85 @@
-//! Outcomes on their way to the caller: rows that point into the values of their replies, so that a command costs no
-//! allocation and its value is not copied.
+//! The queue of outcomes for the caller. Rows point into reply buffers, so a command needs no allocation and its value
+//! is not copied.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use super::stray::Stray;
+use super::stray::Unrouted;
 use crate::api::{Applied, Completion, Effect, Evidence, Outcome};
 
-/// Tickets from here on, 2^40 of them, are the core's own. Callers count from zero or down from the largest.
-pub(super) const FIRST_STEP: u64 = 0xa5c3_9e00_0000_0000;
+/// The first of 2^40 tickets (request IDs) reserved for internal requests. Callers count up from 0 or down from the
+/// maximum.
+pub(super) const FIRST_INTERNAL_TICKET: u64 = 0xa5c3_9e00_0000_0000;
 
-/// The ticket of steps whose outcome concerns nobody.
-pub(super) const UNAWAITED: u64 = FIRST_STEP;
+/// The ticket for internal requests whose outcome is discarded.
+pub(super) const IGNORED_TICKET: u64 = FIRST_INTERNAL_TICKET;
 
-/// Whether a ticket is that of a step of a transfer, or of a place in a queue.
+/// Returns whether `ticket` belongs to a chunked transfer or to a lock queue entry.
 #[inline]
-pub(super) const fn is_step(ticket: u64) -> bool {
-    ticket >> 40 == FIRST_STEP >> 40
+pub(super) const fn is_internal_ticket(ticket: u64) -> bool {
+    ticket >> 40 == FIRST_INTERNAL_TICKET >> 40
 }
 
-/// An outcome that is for a transfer, not for a caller.
+/// The outcome of an internal request, such as a step of a chunked transfer.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) ticket: u64,
-    /// `Applied::value` is empty here.
+    /// The outcome, with an empty `Applied::value`; the bytes are in `value`.
     pub(super) outcome: Outcome<'static>,
     pub(super) evidence: Evidence,
     pub(super) value: Vec<u8>,
-    /// A caller's command whose answer did not fit its frame. The transfer has yet to begin.
-    pub(super) command: Option<Stray>,
+    /// A caller's command whose reply did not fit in a frame, and whose chunked transfer has not started yet.
+    pub(super) command: Option<Unrouted>,
 }
 
-/// A row with its value elsewhere.
+/// A queued completion whose value is a range of a separate buffer.
 #[derive(Debug)]
 struct Row {
     ticket: u64,
-    /// `Applied::value` is empty here.
+    /// The outcome, with an empty `Applied::value`; `value` locates the bytes.
     outcome: Outcome<'static>,
     evidence: Evidence,
     value: Range<usize>,
-    /// Whether `value` lies in the next buffer, rather than in that of the rows before.
-    begins_buffer: bool,
-    /// Whether that buffer was fetched in pieces, and holds no other row's value.
-    is_long: bool,
+    /// Whether `value` refers to the next queued buffer instead of the previous row's buffer.
+    starts_buffer: bool,
+    /// Whether the value was fetched in chunks and has its buffer to itself.
+    chunked: bool,
 }
 
 /// A queue of outcomes.
 #[derive(Debug, Default)]
 pub(super) struct Completions {
     rows: VecDeque<Row>,
-    /// One for each row that begins a buffer.
+    /// The reply buffers, one for each row with `starts_buffer` set.
     buffers: VecDeque<Vec<u8>>,
-    /// The buffer of the rows that were taken last.
-    current: Vec<u8>,
-    /// Whether the newest rows point into a buffer that `supply` has yet to bring.
+    /// The reply buffer that holds the values of the most recently taken completions.
+    current_buffer: Vec<u8>,
+    /// Whether the newest completions refer to a reply buffer that `attach_values` has not provided yet.
     awaits_buffer: bool,
-    /// The value of the row that was taken last, if it is long.
-    long: Option<Range<usize>>,
-    pub(super) steps: Vec<Step>,
+    /// The range of the most recently taken value, if it was fetched in chunks.
+    long_value: Option<Range<usize>>,
+    pub(super) step_outcomes: Vec<Step>,
 }
 
 impl Completions {
-    /// Queues an execution's answer. `value` is a range of the buffer that is supplied next.
+    /// Queues the result of an executed command. `value` is a range of the buffer that is attached next.
     #[inline]
-    pub(super) fn applied(
+    pub(super) fn push_applied(
         &mut self,
         ticket: u64,
         (effect, number): (Effect, i64),
         evidence: Evidence,
         value: Range<usize>,
     ) {
-        let begins_buffer = !value.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
+        let starts_buffer = !value.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
         let place = evidence.place;
         let outcome = Outcome::Applied(Applied { effect, number, value: &[], place });
-        let row = Row { ticket, outcome, evidence, value, begins_buffer, is_long: false };
+        let row = Row { ticket, outcome, evidence, value, starts_buffer, chunked: false };
         self.rows.push_back(row);
     }
 
-    /// Queues an execution's answer whose value is a range of a buffer of its own.
-    pub(super) fn applied_in(
+    /// Queues the result of an executed command together with the buffer that holds its value.
+    pub(super) fn push_with_buffer(
         &mut self,
         ticket: u64,
         result: (Effect, i64),
@@ -87,43 +88,43 @@ impl Completions {
         value: Range<usize>,
         is_long: bool,
     ) {
-        self.applied(ticket, result, evidence, value);
+        self.push_applied(ticket, result, evidence, value);
         let row = self.rows.back_mut().expect("pushed just now");
-        row.is_long = is_long && row.begins_buffer;
-        self.supply(|| buffer);
+        row.chunked = is_long && row.starts_buffer;
+        self.attach_values(|| buffer);
     }
 
-    /// Brings the values of the answers that were queued since the last call, if they have any.
-    pub(super) fn supply(&mut self, values: impl FnOnce() -> Vec<u8>) {
+    /// Attaches the value buffer for the results queued since the last call, if any of them has a value.
+    pub(super) fn attach_values(&mut self, values: impl FnOnce() -> Vec<u8>) {
         if std::mem::take(&mut self.awaits_buffer) {
             self.buffers.push_back(values());
         }
     }
 
     /// Queues an outcome without a value.
-    pub(super) fn failed(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
-        if is_step(ticket) {
+    pub(super) fn fail(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
+        if is_internal_ticket(ticket) {
             let step = Step { ticket, outcome, evidence, value: Vec::new(), command: None };
-            return self.steps.push(step);
+            return self.step_outcomes.push(step);
         }
-        let (begins_buffer, is_long) = (false, false);
-        self.rows.push_back(Row { ticket, outcome, evidence, value: 0..0, begins_buffer, is_long });
+        let (starts_buffer, chunked) = (false, false);
+        self.rows.push_back(Row { ticket, outcome, evidence, value: 0..0, starts_buffer, chunked });
     }
 
-    /// Takes the oldest.
+    /// Removes and returns the oldest completion.
     #[inline]
     pub(super) fn take(&mut self) -> Option<Completion<'_>> {
-        if self.long.take().is_some() {
-            self.current = Vec::new();
+        if self.long_value.take().is_some() {
+            self.current_buffer = Vec::new();
         }
-        // Field by field: moving a whole row also moves its padding, in pieces that stall the processor.
-        let Row { ticket, ref outcome, ref evidence, ref value, begins_buffer, is_long } =
+        // Copy field by field, because moving a whole row also copies its padding in small moves that stall the CPU.
+        let Row { ticket, ref outcome, ref evidence, ref value, starts_buffer, chunked } =
             *self.rows.front()?;
-        self.long = is_long.then(|| value.clone());
-        if begins_buffer {
-            self.current = self.buffers.pop_front().expect("supplied with its rows");
+        self.long_value = chunked.then(|| value.clone());
+        if starts_buffer {
+            self.current_buffer = self.buffers.pop_front().expect("supplied with its rows");
         }
-        let value = if value.is_empty() { &[] } else { &self.current[value.clone()] };
+        let value = if value.is_empty() { &[] } else { &self.current_buffer[value.clone()] };
         let outcome = match *outcome {
             Outcome::Applied(Applied { effect, number, place, .. }) => {
                 Outcome::Applied(Applied { effect, number, value, place })
@@ -140,16 +141,16 @@ impl Completions {
         })
     }
 
-    /// The ticket of the oldest.
+    /// Returns the ticket of the oldest completion.
     #[inline]
     pub(super) fn next_ticket(&self) -> Option<u64> {
         self.rows.front().map(|row| row.ticket)
     }
 
-    /// The buffer of the row that was taken last, if its value is long, and where in it that lies.
+    /// Takes the buffer and range of the most recently taken value, if it was fetched in chunks.
     #[inline]
-    pub(super) fn take_long(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
-        self.long.take().map(|value| (std::mem::take(&mut self.current), value))
+    pub(super) fn take_long_value(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
+        self.long_value.take().map(|value| (std::mem::take(&mut self.current_buffer), value))
     }
 
     #[inline]
@@ -167,14 +168,14 @@ mod tests {
     fn values_stay_with_their_rows() {
         let mut queue = Completions::default();
         let (done, evidence) = ((Effect::Done, 0), Evidence::default());
-        queue.applied(0, done, evidence, 0..5);
-        queue.failed(1, Outcome::Rejected(Rejection::TimedOut), evidence);
-        queue.applied(2, done, evidence, 7..10);
-        queue.supply(|| b"first, 2nd".to_vec());
-        queue.applied(3, done, evidence, 20..20);
-        queue.supply(|| unreachable!("no row needs these values"));
-        queue.applied(4, done, evidence, 1..4);
-        queue.supply(|| b" 3rd".to_vec());
+        queue.push_applied(0, done, evidence, 0..5);
+        queue.fail(1, Outcome::Rejected(Rejection::TimedOut), evidence);
+        queue.push_applied(2, done, evidence, 7..10);
+        queue.attach_values(|| b"first, 2nd".to_vec());
+        queue.push_applied(3, done, evidence, 20..20);
+        queue.attach_values(|| unreachable!("no row needs these values"));
+        queue.push_applied(4, done, evidence, 1..4);
+        queue.attach_values(|| b" 3rd".to_vec());
         let expected = [Some(&b"first"[..]), None, Some(b"2nd"), Some(b""), Some(b"3rd")];
         for (ticket, expected) in (0..).zip(expected) {
             let completion = queue.take().expect("queued");

@@ -1,4 +1,4 @@
-//! Commands as they travel, and the limits that they must keep.
+//! The wire representation of commands, and their size limits.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use sunstar_base::stage::ANY_OWNER;
 use sunstar_base::{Sequence, Slot};
 use sunstar_wire::client::{BY_SLOT, EXPECT_ABSENT, Operation, OperationKind};
 
-use crate::api::{Command, CommandError, OPERATION_BYTES};
+use crate::api::{Command, CommandError, OPERATION_OVERHEAD_BYTES};
 
 /// The end of a command's value, which the caller writes straight into the frame instead of gathering it first.
 #[doc(hidden)]
@@ -19,7 +19,7 @@ pub struct Tail<'a> {
 }
 
 impl<'a> Tail<'a> {
-    /// `write` appends `length` bytes, and changes nothing before them.
+    /// Creates a value suffix. `write` must append exactly `length` bytes and leave existing bytes unchanged.
     pub const fn new(length: usize, write: &'a dyn Fn(&mut Vec<u8>)) -> Self {
         Self { length, write }
     }
@@ -31,26 +31,26 @@ impl fmt::Debug for Tail<'_> {
     }
 }
 
-/// A command's fields as they travel: kind, flags and three runs of bytes.
+/// A command's wire fields: kind, flags, key, value and expected value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fields<'a> {
     pub(super) kind: OperationKind,
     pub(super) flags: u8,
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
-    /// The rest of the value.
-    pub(super) tail: Option<&'a Tail<'a>>,
+    /// A suffix of `value` that is written directly into the frame.
+    pub(super) suffix: Option<&'a Tail<'a>>,
     pub(super) expected: &'a [u8],
-    /// Whether it is read: no part of the log.
-    pub(super) reads: bool,
+    /// Whether the command is a read, which bypasses the log.
+    pub(super) is_read: bool,
 }
 
 impl<'a> Command<'a> {
-    /// The fields as they travel. `number` is where the bytes of an increment or of a slot are put.
+    /// Returns the wire fields. `number` is scratch space for encoding an increment or a slot number.
     pub(crate) fn fields(self, number: &'a mut [u8; 8]) -> Fields<'a> {
         let plain = |kind, key, value| {
             let reads = kind == OperationKind::Get;
-            Fields { kind, flags: 0, key, value, tail: None, expected: &[], reads }
+            Fields { kind, flags: 0, key, value, suffix: None, expected: &[], is_read: reads }
         };
         match self {
             Self::Get { key } => plain(OperationKind::Get, key, &[]),
@@ -62,9 +62,9 @@ impl<'a> Command<'a> {
                 flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
                 key,
                 value,
-                tail: None,
+                suffix: None,
                 expected: expected.unwrap_or(&[]),
-                reads: false,
+                is_read: false,
             },
             Self::Increment { key, delta: by } => {
                 *number = by.to_le_bytes();
@@ -75,59 +75,61 @@ impl<'a> Command<'a> {
                 flags: if expected.is_none() { EXPECT_ABSENT } else { 0 },
                 key,
                 value: &[],
-                tail: None,
+                suffix: None,
                 expected: expected.unwrap_or(&[]),
-                reads: false,
+                is_read: false,
             },
-            Self::Call { key, call, reads } => {
-                Fields { reads, expected: ANY_OWNER, ..plain(OperationKind::Call, key, call) }
-            }
+            Self::Call { key, call, reads } => Fields {
+                is_read: reads,
+                expected: ANY_OWNER,
+                ..plain(OperationKind::Call, key, call)
+            },
             Self::CallSlot { slot, call, reads } => {
                 let place = &mut number[..2];
                 place.copy_from_slice(&slot.number().to_le_bytes());
                 let call = plain(OperationKind::Call, place, call);
-                Fields { reads, flags: BY_SLOT, expected: ANY_OWNER, ..call }
+                Fields { is_read: reads, flags: BY_SLOT, expected: ANY_OWNER, ..call }
             }
         }
     }
 }
 
 impl<'a> Fields<'a> {
-    /// Has a call name the length of the longest string, if there is one.
+    /// Attaches the maximum string length, if one is set, to a `Call` operation.
     #[inline]
-    pub(super) fn limited(self, string_max: Option<&'a [u8; 4]>) -> Self {
+    pub(super) fn with_limit(self, string_max: Option<&'a [u8; 4]>) -> Self {
         match string_max {
             Some(expected) if self.kind == OperationKind::Call => Self { expected, ..self },
             _ => self,
         }
     }
 
-    /// Refuses what exceeds the limits of key and value.
+    /// Checks the key and the value against their size limits.
     #[inline]
-    pub(crate) fn check(&self) -> Result<(), CommandError> {
+    pub(crate) fn check_limits(&self) -> Result<(), CommandError> {
         if self.key.len() > LONG_KEY_MAX {
             return Err(CommandError::KeyTooLong(self.key.len()));
         }
-        match (self.kind, self.longest()) {
+        match (self.kind, self.longest_value_len()) {
             (OperationKind::Call, ..=LONG_CALL_MAX) | (_, ..=LONG_VALUE_MAX) => Ok(()),
             (OperationKind::Call, length) => Err(CommandError::CallTooLong(length)),
             (_, length) => Err(CommandError::ValueTooLong(length)),
         }
     }
 
-    /// Whether a frame takes it as it is, if it takes calls of up to `call_max` bytes.
+    /// Returns whether the command can be sent directly in a frame that accepts calls of up to `call_max` bytes.
     #[inline]
     pub(super) fn fits_frame(&self, call_max: usize) -> bool {
         let value_max = if self.kind == OperationKind::Call { CALL_MAX } else { VALUE_MAX };
-        (1..=KEY_MAX).contains(&self.key.len()) && self.longest() <= value_max.min(call_max)
+        (1..=KEY_MAX).contains(&self.key.len())
+            && self.longest_value_len() <= value_max.min(call_max)
     }
 
     #[inline]
-    fn longest(&self) -> usize {
+    fn longest_value_len(&self) -> usize {
         (self.value.len() + self.tail_length()).max(self.expected.len())
     }
 
-    /// The slot it concerns.
     pub(super) fn slot(&self) -> Slot {
         let Self { kind, flags, key, value, expected, .. } = *self;
         let operation = Operation { sequence: Sequence(0), kind, flags, key, value, expected };
@@ -140,21 +142,21 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn tail_length(&self) -> usize {
-        self.tail.map_or(0, |tail| tail.length)
+        self.suffix.map_or(0, |tail| tail.length)
     }
 
     pub(super) fn write_tail(&self, out: &mut Vec<u8>) {
-        if let Some(tail) = self.tail {
+        if let Some(tail) = self.suffix {
             (tail.write)(out);
         }
     }
 
     pub(crate) const fn is_read(&self) -> bool {
-        self.reads
+        self.is_read
     }
 }
 
-/// Refuses what cannot be an atomic batch.
+/// Checks that `commands` form a valid atomic batch.
 pub(crate) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
     let is_single = |command: &Fields<'_>| command.is_read() || command.kind == OperationKind::Call;
     if commands.is_empty() || commands.iter().any(is_single) {
@@ -162,31 +164,31 @@ pub(crate) fn check_batch(commands: &[Fields<'_>]) -> Result<(), CommandError> {
     }
     let slot = Slot::of_key(commands[0].key);
     for (position, command) in commands.iter().enumerate() {
-        command.check()?;
+        command.check_limits()?;
         if Slot::of_key(command.key) != slot {
             return Err(CommandError::CrossSlot(position));
         }
     }
     let bytes = commands.iter().map(Fields::size).sum();
-    if bytes + commands.len() * OPERATION_BYTES < LONG_CALL_MAX {
+    if bytes + commands.len() * OPERATION_OVERHEAD_BYTES < LONG_CALL_MAX {
         return Ok(());
     }
     Err(CommandError::BatchTooLarge { commands: commands.len(), bytes })
 }
 
-/// Fields that own their bytes.
+/// An owned copy of a command's wire fields.
 #[derive(Clone, Debug)]
-pub(crate) struct Owned {
+pub(crate) struct OwnedWireFields {
     pub(super) kind: OperationKind,
     flags: u8,
     key: Vec<u8>,
     pub(super) value: Vec<u8>,
     expected: Vec<u8>,
-    pub(super) reads: bool,
+    pub(super) read_only: bool,
 }
 
-impl Owned {
-    pub(crate) fn of(fields: &Fields<'_>) -> Self {
+impl OwnedWireFields {
+    pub(crate) fn from_fields(fields: &Fields<'_>) -> Self {
         let mut value = fields.value.to_vec();
         fields.write_tail(&mut value);
         Self {
@@ -195,12 +197,20 @@ impl Owned {
             key: fields.key.to_vec(),
             value,
             expected: fields.expected.to_vec(),
-            reads: fields.reads,
+            read_only: fields.is_read,
         }
     }
 
     pub(crate) fn fields(&self) -> Fields<'_> {
-        let Self { kind, flags, key, value, expected, reads } = self;
-        Fields { kind: *kind, flags: *flags, key, value, tail: None, expected, reads: *reads }
+        let Self { kind, flags, key, value, expected, read_only } = self;
+        Fields {
+            kind: *kind,
+            flags: *flags,
+            key,
+            value,
+            suffix: None,
+            expected,
+            is_read: *read_only,
+        }
     }
 }

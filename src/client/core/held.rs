@@ -1,7 +1,7 @@
-//! Outcomes of calls that left their client waiting for an element (`schema/collections.md`).
+//! Deferred outcomes of blocking calls that are still waiting for an element (`schema/collections.md`).
 //!
-//! Such an outcome is held back until the wait is to be renewed, so callers need no timer. If the group serves the
-//! waiter first, the call completes with that result instead.
+//! The outcome is deferred until the wait needs renewing, so callers need no timer. If the group serves the waiter
+//! first, the call completes with that result instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -9,35 +9,36 @@ use std::ops::Range;
 use sunstar_base::{Micros, Time};
 
 use super::completions::Completions;
-use crate::api::collections::pause_of;
+use crate::api::collections::renewal_delay;
 use crate::api::{Applied, Effect, Evidence};
 
-/// Ticket and token.
+/// A blocked call's ticket, and the token that the group assigned to its waiter.
 pub(super) type Key = (u64, i64);
 
 #[derive(Debug, Default)]
-pub(super) struct Held {
-    calls: BTreeMap<Key, Call>,
-    /// The keys of `calls`, by token and by time.
-    tickets: BTreeMap<i64, u64>,
-    due: BTreeSet<(Time, Key)>,
-    /// Tickets whose outcomes are not to be held.
-    hurried: BTreeSet<u64>,
-    /// How long past its deadline a call of `BLOCK` stays in doubt; by default for the whole seconds of its own timeout.
-    pub(super) lingering: Option<Micros>,
+pub(super) struct BlockedCalls {
+    calls: BTreeMap<Key, BlockedCall>,
+    /// Indexes into `calls`, by waiter token and by renewal time.
+    ticket_by_token: BTreeMap<i64, u64>,
+    by_renewal_time: BTreeSet<(Time, Key)>,
+    /// The tickets whose outcomes are delivered immediately instead of being deferred.
+    undeferred_tickets: BTreeSet<u64>,
+    /// How long a blocking command with an unknown outcome is retried past its deadline. Defaults to the command's own
+    /// timeout in whole seconds.
+    pub(super) grace_period: Option<Micros>,
 }
 
 #[derive(Debug)]
-struct Call {
-    until: Time,
+struct BlockedCall {
+    renew_at: Time,
     evidence: Evidence,
-    notice: Vec<u8>,
+    waiting_reply: Vec<u8>,
 }
 
-impl Held {
-    /// `notice` is the call's reply, and `range` where that lies in the values of its frame.
-    /// Returns until when the outcome is held, unless it completes at once.
-    pub(super) fn hold(
+impl BlockedCalls {
+    /// Defers a blocked call's outcome and returns its renewal time, or `None` if the call completes at once. `notice`
+    /// is the call's reply, and `range` its position in the frame's values.
+    pub(super) fn defer(
         &mut self,
         key @ (ticket, token): Key,
         evidence: Evidence,
@@ -46,66 +47,67 @@ impl Held {
         now: Time,
         out: &mut Completions,
     ) -> Option<Time> {
-        if self.hurried.contains(&ticket) || self.tickets.contains_key(&token) {
-            out.applied(ticket, (Effect::Done, 0), evidence, range);
+        if self.undeferred_tickets.contains(&ticket) || self.ticket_by_token.contains_key(&token) {
+            out.push_applied(ticket, (Effect::Done, 0), evidence, range);
             return None;
         }
-        let until = now + pause_of(notice);
-        self.calls.insert(key, Call { until, evidence, notice: notice.to_vec() });
-        self.tickets.insert(token, ticket);
-        self.due.insert((until, key));
-        Some(until)
+        let renew_at = now + renewal_delay(notice);
+        self.calls.insert(key, BlockedCall { renew_at, evidence, waiting_reply: notice.to_vec() });
+        self.ticket_by_token.insert(token, ticket);
+        self.by_renewal_time.insert((renew_at, key));
+        Some(renew_at)
     }
 
-    /// The group has served a waiter.
+    /// Completes the blocked call with `token` after the group has served it.
     pub(super) fn serve(&mut self, token: i64, reply: &[u8], out: &mut Completions) {
-        if let Some(&ticket) = self.tickets.get(&token) {
-            self.release((ticket, token), Some(reply), out);
+        if let Some(&ticket) = self.ticket_by_token.get(&token) {
+            self.complete((ticket, token), Some(reply), out);
         }
     }
 
-    /// Completes the calls that are held until `time` at the latest. Returns when the next is due.
-    pub(super) fn release_due(&mut self, time: Time, out: &mut Completions) -> Option<Time> {
-        while let Some(&(until, key)) = self.due.first() {
+    /// Completes the calls that are due for renewal by `time`. Returns the next renewal time.
+    pub(super) fn complete_due(&mut self, time: Time, out: &mut Completions) -> Option<Time> {
+        while let Some(&(until, key)) = self.by_renewal_time.first() {
             if until > time {
                 return Some(until);
             }
-            self.release(key, None, out);
+            self.complete(key, None, out);
         }
         None
     }
 
-    pub(super) fn hurry(&mut self, ticket: u64, is_hurried: bool, out: &mut Completions) {
+    pub(super) fn set_undeferred(&mut self, ticket: u64, is_hurried: bool, out: &mut Completions) {
         if !is_hurried {
-            self.hurried.remove(&ticket);
+            self.undeferred_tickets.remove(&ticket);
             return;
         }
-        self.hurried.insert(ticket);
-        if let Some(key) = self.key_of(ticket) {
-            self.release(key, None, out);
+        self.undeferred_tickets.insert(ticket);
+        if let Some(key) = self.waiter_key(ticket) {
+            self.complete(key, None, out);
         }
     }
 
-    /// Drops a held call without an outcome; returns whether it was held.
+    /// Drops a blocked call without completing it. Returns whether the call existed.
     pub(super) fn withdraw(&mut self, ticket: u64) -> bool {
-        self.key_of(ticket).map(|key| self.remove(key)).is_some()
+        self.waiter_key(ticket).map(|key| self.remove(key)).is_some()
     }
 
-    fn release(&mut self, key @ (ticket, _): Key, served: Option<&[u8]>, out: &mut Completions) {
-        let Call { evidence, notice, .. } = self.remove(key);
-        let (number, reply) = served.map_or((0, notice), |reply| (Applied::SERVED, reply.to_vec()));
-        out.applied(ticket, (Effect::Done, number), evidence, 0..reply.len());
-        out.supply(|| reply);
+    fn complete(&mut self, key @ (ticket, _): Key, served: Option<&[u8]>, out: &mut Completions) {
+        let BlockedCall { evidence, waiting_reply, .. } = self.remove(key);
+        let (number, reply) =
+            served.map_or((0, waiting_reply), |reply| (Applied::SERVED, reply.to_vec()));
+        out.push_applied(ticket, (Effect::Done, number), evidence, 0..reply.len());
+        out.attach_values(|| reply);
     }
 
-    fn key_of(&self, ticket: u64) -> Option<Key> {
+    fn waiter_key(&self, ticket: u64) -> Option<Key> {
         self.calls.range((ticket, i64::MIN)..=(ticket, i64::MAX)).next().map(|(&key, _)| key)
     }
 
-    fn remove(&mut self, key @ (_, token): Key) -> Call {
+    fn remove(&mut self, key @ (_, token): Key) -> BlockedCall {
         let call = self.calls.remove(&key).expect("it is indexed");
-        self.tickets.remove(&token);
-        self.due.remove(&(call.until, key));
+        self.ticket_by_token.remove(&token);
+        self.by_renewal_time.remove(&(call.renew_at, key));
         call
     }
 }

@@ -10,96 +10,94 @@ use crate::api::Credentials;
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// Asking for the shard map.
-    Map,
-    /// The commands of all channels whose frames this core takes: it has their groups, or relays to them.
+    /// The connection fetches the shard map.
+    MapFetch,
+    /// The connection carries commands for all groups that this server core hosts or relays to.
     Commands(PeerCore),
 }
 
-/// How far a connection has come.
+/// The handshake state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The driver is establishing it.
+    /// The driver is establishing the connection.
     Connecting,
-    /// Our hello is sent, the node's is awaited.
-    Greeting,
-    /// Requests may be sent.
+    /// The client has sent its hello message and is waiting for the node's.
+    Handshaking,
+    /// The handshake is complete, so requests may be sent.
     Ready,
 }
 
-/// A connection that no channel uses is kept for so long: leaders come back, and answers come late.
-pub(super) const LINGER: Micros = Micros::from_secs(1);
+/// How long an unused connection stays open, because leadership may return and replies may arrive late.
+pub(super) const IDLE_TIMEOUT: Micros = Micros::from_secs(1);
 
-/// One connection.
+/// The state and buffers of one connection to a node.
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) purpose: Purpose,
-    /// The group it was begun for, which the hello names; zero: none.
+    /// The group that the connection was opened for, sent in the hello. Zero if none.
     pub(super) group: GroupId,
     pub(super) phase: Phase,
-    /// When it was begun.
-    pub(super) begun_at: Time,
-    /// When patience with the current phase, or with a map request, ends. For commands, once ready:
-    /// when it is closed if no channel uses it; each frame has a deadline of its own.
+    pub(super) opened_at: Time,
+    /// The deadline of the current handshake phase or map request. For a ready command connection, the time at which it
+    /// is closed if unused; frames have their own deadlines.
     pub(super) deadline: Time,
-    /// Channels that send on it.
-    pub(super) users: usize,
-    /// When bytes came last.
-    pub(super) heard_at: Time,
-    /// When the map was asked for on a connection for commands, until it comes.
-    pub(super) map_asked_at: Option<Time>,
-    /// Received and not yet a whole frame; begins at a frame.
+    /// The number of channels that use this connection.
+    pub(super) channel_count: usize,
+    pub(super) last_received_at: Time,
+    /// The send time of the map request in flight on this command connection, if any.
+    pub(super) map_requested_at: Option<Time>,
+    /// Received bytes that do not yet form a complete frame. Starts at a frame boundary.
     pub(super) input: AlignedBuf,
-    /// Whole frames to send, of which the driver has taken the first `sent` bytes.
+    /// The frames to send, of which the driver has already written the first `sent` bytes.
     pub(super) output: Vec<u8>,
-    /// Advanced by `consume`; `sent <= output.len()`.
+    /// The length of the prefix of `output` that has been written.
     pub(super) sent: usize,
-    /// Whether a `Send` action is queued for it.
-    pub(super) announced: bool,
-    /// Present on a local connection: the frames of commands to send, which are not copied to `output`.
-    pub(super) loans: Option<Vec<Loan>>,
+    /// Whether a `Send` action is queued for this connection.
+    pub(super) send_queued: bool,
+    /// On a local connection, the command frames to send by reference instead of copying them to `output`.
+    pub(super) frame_refs: Option<Vec<FrameRef>>,
 }
 
-/// A frame of commands that is sent from where its channel keeps it.
+/// A reference to a command frame that is sent directly from its channel's buffer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Loan {
-    /// The channel's position.
+pub(super) struct FrameRef {
+    /// The index of the channel that owns the frame.
     pub(super) channel: usize,
-    pub(super) request: u64,
-    /// Bytes of the link's `output` that go before it.
-    pub(super) behind: usize,
+    pub(super) request_id: u64,
+    /// The number of bytes in the link's `output` that precede this frame.
+    pub(super) offset: usize,
 }
 
 impl Link {
-    pub(super) fn new(purpose: Purpose, group: GroupId, begun_at: Time, deadline: Time) -> Self {
+    pub(super) fn new(purpose: Purpose, group: GroupId, opened_at: Time, deadline: Time) -> Self {
         Self {
             purpose,
             group,
             phase: Phase::Connecting,
-            begun_at,
+            opened_at,
             deadline,
-            users: 0,
-            heard_at: Time(0),
-            map_asked_at: None,
+            channel_count: 0,
+            last_received_at: Time(0),
+            map_requested_at: None,
             input: AlignedBuf::new(),
             output: Vec::new(),
             sent: 0,
-            announced: false,
-            loans: None,
+            send_queued: false,
+            frame_refs: None,
         }
     }
 
-    /// The connection stands: says hello.
-    pub(super) fn greet(&mut self, cluster: ClusterId, credentials: Option<&Credentials>) {
-        self.phase = Phase::Greeting;
+    /// Queues the client hello on a newly established connection.
+    pub(super) fn send_hello(&mut self, cluster: ClusterId, credentials: Option<&Credentials>) {
+        self.phase = Phase::Handshaking;
         let group = self.group;
         ClientHello { protocol: PROTOCOL_VERSION, cluster, group }
             .encode_with(credentials.map(Credentials::parts), &mut self.output);
     }
 
-    /// The connection has reached this core of this node; returns whether that is the node it was meant for. On which
-    /// core it ended, the node knows better than whoever began it.
-    pub(super) fn welcome(&mut self, node: NodeId, core: CoreId) -> bool {
+    /// Completes the handshake and records the core that the server reported. Returns false if `node` is not the
+    /// intended node.
+    pub(super) fn finish_handshake(&mut self, node: NodeId, core: CoreId) -> bool {
         if let Purpose::Commands(home) = &mut self.purpose {
             if home.node != node {
                 return false;
@@ -112,29 +110,32 @@ impl Link {
 
     /// Queues a frame of the channel at position `channel`.
     pub(super) fn send(&mut self, batch: &mut Batch, channel: usize) {
-        // Writes are stored as they are, and the log's format gives every frame its checksums.
-        if self.loans.is_none() || batch.identity.is_some() {
+        // Even local writes need checksums, because the log stores their frames verbatim.
+        if self.frame_refs.is_none() || batch.write_id.is_some() {
             batch.frame.add_checksums();
         }
-        match &mut self.loans {
+        match &mut self.frame_refs {
             Some(loans) => {
-                loans.push(Loan { channel, request: batch.request, behind: self.output.len() });
+                loans.push(FrameRef {
+                    channel,
+                    request_id: batch.request_id,
+                    offset: self.output.len(),
+                });
             }
             None => self.output.extend_from_slice(batch.frame.bytes()),
         }
     }
 
-    /// Whether it stands and channels send on it: then it has no deadline.
+    /// Returns whether the connection is ready and used by a channel, in which case it has no deadline.
     pub(super) fn is_used(&self) -> bool {
-        self.phase == Phase::Ready && self.purpose != Purpose::Map && self.users > 0
+        self.phase == Phase::Ready && self.purpose != Purpose::MapFetch && self.channel_count > 0
     }
 
-    /// What remains to be sent.
     pub(super) fn unsent(&self) -> &[u8] {
         &self.output[self.sent..]
     }
 
-    /// Removes what the driver sent.
+    /// Discards `count` bytes of output that the driver has written.
     pub(super) fn consume(&mut self, count: usize) {
         self.sent += count;
         assert!(self.sent <= self.output.len(), "{} sent of {}", self.sent, self.output.len());

@@ -1,4 +1,4 @@
-//! Commands that no frame takes as they are: the calls that stand for them, and what the replies to those mean.
+//! Converts commands that do not fit in a frame into equivalent calls, and their replies into outcomes.
 
 use std::ops::Range;
 
@@ -10,46 +10,46 @@ use sunstar_wire::client::{OperationKind, Status};
 
 use super::completions::Completions;
 use super::fields::Fields;
-use crate::api::{Effect, Evidence, OPERATION_BYTES, Outcome, Rejection};
+use crate::api::{Effect, Evidence, OPERATION_OVERHEAD_BYTES, Outcome, Rejection};
 
-/// Bytes of a staged call that go with its last step instead of being staged, at most.
-pub(super) const ENVELOPE_MAX: usize = 512 << 10;
+/// The maximum number of bytes of a chunked call that are sent with its final step instead of in chunks.
+pub(super) const UNCHUNKED_MAX: usize = 512 << 10;
 
-/// A call in three runs of bytes, of which the middle one is staged if the call is long. A group stores it without a
-/// copy if it is exactly the value of a `SET`.
+/// A call split into prefix, body and suffix. If the call is long, the body is uploaded in chunks. A group stores the
+/// body without a copy if it is exactly the value of a `SET`.
 #[derive(Debug, Default)]
 pub struct LongCall {
-    /// That of its keys.
+    /// The slot of the call's keys.
     pub slot: Slot,
-    /// Whether it changes nothing.
+    /// Whether the call is read-only.
     pub reads: bool,
-    /// The first run. With the last one, 512 KiB at most.
+    /// The encoded call's bytes before its large body. Together with `after`, at most 512 KiB.
     pub before: Vec<u8>,
-    /// Holds the middle one.
+    /// The buffer that contains the call's large body.
     pub buffer: Vec<u8>,
-    /// Where.
+    /// The body's range within `buffer`.
     pub body: Range<usize>,
-    /// The last run.
+    /// The encoded call's bytes after its large body.
     pub after: Vec<u8>,
 }
 
-/// What a call stands for, and so what its reply means.
+/// The kind of command that a long call replaces, which determines how its reply is decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum CommandKind {
     Call,
-    /// A get, as `GET`.
+    /// A native get, sent as a `GET` call.
     Get,
-    /// A put, as `SET`.
+    /// A native put, sent as a `SET` call.
     Put,
-    /// So many other commands, as `OPERATIONS`.
+    /// The given number of native commands, sent as one `OPERATIONS` call.
     Operations(usize),
 }
 
 impl LongCall {
-    /// The call that stands for one command, or for an atomic batch. `call_max`: beyond so many bytes it is staged.
-    pub(super) fn of(commands: &[Fields<'_>], call_max: usize) -> (Self, Shape) {
-        let size: usize = commands.iter().map(|it| it.size() + OPERATION_BYTES).sum();
-        let mut call = Vec::with_capacity(size + OPERATION_BYTES);
+    /// Builds the call for one command or an atomic batch. A call above `call_max` bytes is sent in chunks.
+    pub(super) fn new(commands: &[Fields<'_>], call_max: usize) -> (Self, CommandKind) {
+        let size: usize = commands.iter().map(|it| it.size() + OPERATION_OVERHEAD_BYTES).sum();
+        let mut call = Vec::with_capacity(size + OPERATION_OVERHEAD_BYTES);
         let mut push = |arguments: &[&[u8]]| {
             for argument in arguments {
                 push_argument(&mut call, argument);
@@ -59,27 +59,27 @@ impl LongCall {
             [fields @ Fields { kind: OperationKind::Call, value, .. }] => {
                 call.extend_from_slice(value);
                 fields.write_tail(&mut call);
-                Shape::Call
+                CommandKind::Call
             }
             [Fields { kind: OperationKind::Get, key, .. }] => {
                 call = call_of([b"GET", key]);
-                Shape::Get
+                CommandKind::Get
             }
-            // Only if it is staged: a group of an earlier version must refuse it, and knows `SET`.
+            // Use `SET` only for a chunked put: an older group must reject the put, but would accept a plain `SET`.
             [Fields { kind: OperationKind::Put, key, value, .. }] if value.len() > call_max => {
                 push(&[b"SET", key, value]);
-                Shape::Put
+                CommandKind::Put
             }
             _ => {
                 push(&[OPERATIONS]);
                 for &Fields { kind, flags, key, value, expected, .. } in commands {
                     push(&[&[kind.number(), flags], key, value, expected]);
                 }
-                Shape::Operations(commands.len())
+                CommandKind::Operations(commands.len())
             }
         };
         let body = longest_argument(&call)
-            .filter(|body| call.len() - body.len() <= ENVELOPE_MAX.min(call_max))
+            .filter(|body| call.len() - body.len() <= UNCHUNKED_MAX.min(call_max))
             .unwrap_or(0..call.len());
         let (before, after) = (call[..body.start].to_vec(), call[body.end..].to_vec());
         let (slot, reads) = (commands[0].slot(), commands[0].is_read());
@@ -112,17 +112,17 @@ fn longest_argument(call: &[u8]) -> Option<Range<usize>> {
 }
 
 /// The reply to a call that was executed.
-pub(super) struct Replied {
+pub(super) struct CallReply {
     pub(super) bytes: Vec<u8>,
-    /// As in [`Applied`](crate::api::Applied).
+    /// The numeric result, as described for [`Applied`](crate::api::Applied).
     pub(super) number: i64,
     pub(super) evidence: Evidence,
-    /// Whether it was fetched in pieces.
-    pub(super) is_long: bool,
+    /// Whether the reply was fetched in chunks.
+    pub(super) is_chunked: bool,
 }
 
-impl Shape {
-    /// Gives the outcome to the callers from `ticket` on, whose commands have no reply.
+impl CommandKind {
+    /// Fails all of the call's commands with `outcome`. Their tickets start at `ticket`.
     pub(super) fn fail(
         self,
         ticket: u64,
@@ -131,12 +131,12 @@ impl Shape {
         completions: &mut Completions,
     ) {
         let count = if let Self::Operations(count) = self { count } else { 1 };
-        (ticket..).take(count).for_each(|ticket| completions.failed(ticket, outcome, evidence));
+        (ticket..).take(count).for_each(|ticket| completions.fail(ticket, outcome, evidence));
     }
 
-    /// Gives them what a reply means.
-    pub(super) fn complete(self, ticket: u64, replied: Replied, completions: &mut Completions) {
-        let Replied { bytes, number, evidence, is_long } = replied;
+    /// Decodes the reply and completes the call's commands, whose tickets start at `ticket`.
+    pub(super) fn complete(self, ticket: u64, replied: CallReply, completions: &mut Completions) {
+        let CallReply { bytes, number, evidence, is_chunked } = replied;
         let (result, value) = match (self, &bytes[..]) {
             (Self::Call, all) => ((Effect::Done, number), 0..all.len()),
             (Self::Get, all @ [b'$', .., b'\r', b'\n']) => {
@@ -149,37 +149,37 @@ impl Shape {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (ticket, [status, number @ ..]) in (ticket..).zip(rows.as_chunks::<9>().0) {
                     let number = i64::from_le_bytes(*number);
-                    settle(ticket, Status::from_number(*status), number, evidence, completions);
+                    finish(ticket, Status::from_number(*status), number, evidence, completions);
                 }
                 return;
             }
-            (Self::Operations(count), reply) if let Some((failed, status)) = aborted_by(reply) => {
+            (Self::Operations(count), reply) if let Some((failed, status)) = parse_abort(reply) => {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (at, ticket) in (ticket..).take(count).enumerate() {
                     let status = if at == failed { status } else { Status::Aborted };
-                    settle(ticket, status, 0, evidence, completions);
+                    finish(ticket, status, 0, evidence, completions);
                 }
                 return;
             }
             (_, error) => {
-                let outcome = Outcome::Rejected(rejection_by(error));
+                let outcome = Outcome::Rejected(error_to_rejection(error));
                 return self.fail(ticket, outcome, evidence, completions);
             }
         };
-        completions.applied_in(ticket, result, evidence, bytes, value, is_long);
+        completions.push_with_buffer(ticket, result, evidence, bytes, value, is_chunked);
     }
 }
 
-fn settle(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut Completions) {
-    match meaning_of(status) {
-        Ok(effect) => to.applied(ticket, (effect, number), evidence, 0..0),
-        Err(rejection) => to.failed(ticket, Outcome::Rejected(rejection), evidence),
+fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut Completions) {
+    match status_to_result(status) {
+        Ok(effect) => to.push_applied(ticket, (effect, number), evidence, 0..0),
+        Err(rejection) => to.fail(ticket, Outcome::Rejected(rejection), evidence),
     }
 }
 
-/// What a status that is final says of its command.
+/// Converts a final wire status into an effect or a rejection.
 #[inline]
-pub(super) const fn meaning_of(status: Status) -> Result<Effect, Rejection> {
+pub(super) const fn status_to_result(status: Status) -> Result<Effect, Rejection> {
     match status {
         Status::Ok => Ok(Effect::Done),
         Status::NotFound => Ok(Effect::NotFound),
@@ -189,23 +189,23 @@ pub(super) const fn meaning_of(status: Status) -> Result<Effect, Rejection> {
         Status::ValueTooLarge => Err(Rejection::ValueTooLarge),
         Status::MemoryFull => Err(Rejection::MemoryFull),
         Status::Aborted => Err(Rejection::Aborted),
-        // Also `WrongType`: released programs match the variants exhaustively.
+        // `WrongType` gets no variant of its own, because existing programs match `Rejection` exhaustively.
         _ => Err(Rejection::UnknownCommand),
     }
 }
 
-/// The position and the status of the operation that has failed.
-fn aborted_by(reply: &[u8]) -> Option<(usize, Status)> {
+/// Parses an aborted batch's reply into the position and status of the operation that failed.
+fn parse_abort(reply: &[u8]) -> Option<(usize, Status)> {
     let Signal::BatchAborted { position, status } = Signal::in_reply(reply)? else { return None };
     Some((position, Status::from_number(status)))
 }
 
-/// The rejection for the error reply to a call that stands for native commands.
-pub(super) fn rejection_by(error: &[u8]) -> Rejection {
+/// Converts the error reply to a call that wraps native commands into a rejection.
+pub(super) fn error_to_rejection(error: &[u8]) -> Rejection {
     match Signal::in_reply(error) {
         Some(Signal::WrongType) => Rejection::UnknownCommand,
         Some(Signal::Denied) => Rejection::Malformed,
-        // What is left are limits, and groups that take no long values yet.
+        // The remaining errors are size limits, or come from groups that do not support long values yet.
         _ => Rejection::ValueTooLarge,
     }
 }

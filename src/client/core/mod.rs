@@ -1,13 +1,13 @@
-//! The client as a pure machine.
+//! The client as a sans-I/O state machine.
 //!
 //! Call order, as for any protocol state machine:
 //! - **Commands**: `submit`, `shut_down`.
-//! - **Events**, from the driver: `handle_connected`, `handle_bytes`, `handle_closed`,
-//!   `handle_timeout`. Each names the moment; moments never go back.
+//! - **Events**, from the driver: `handle_connected`, `handle_bytes`, `handle_closed`, `handle_timeout`. Each takes the
+//!   current time, which must not decrease.
 //! - **Actions**, after any of these: `poll_action` until `None`, then `poll_completion` until
 //!   `None`; submit more; poll again; then wait for events until `deadline`.
 //!
-//! For `Action::Send` the driver writes from `unsent` and says by `handle_sent` how much went.
+//! For `Action::Send` the driver writes from `unsent` and reports the byte count to `handle_sent`.
 
 mod action;
 mod batch;
@@ -33,7 +33,7 @@ pub use action::Action;
 #[doc(hidden)]
 pub use fields::Tail;
 #[cfg(feature = "tokio")]
-pub(crate) use fields::{Fields, Owned, check_batch};
+pub(crate) use fields::{Fields, OwnedWireFields, check_batch};
 #[doc(hidden)]
 pub use long::LongCall;
 pub use machine::Core;

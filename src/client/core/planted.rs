@@ -1,22 +1,22 @@
 //! Bugs planted in the client, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// What was sent on a lost connection is not in doubt.
+    /// A frame sent on a lost connection is assumed not to have executed.
     DoubtForgotten,
-    /// A later attempt's refusal is taken for the first one's.
+    /// A rejected retry is treated as proof that the first attempt did not execute.
     RefusalEndsDoubt,
-    /// What was in doubt when its session ended is sent again in the next.
+    /// A write with an unknown outcome is resent in a new session after its own session expires.
     ExpiryEndsDoubt,
-    /// What was sent on a lost connection is sent again as something new.
+    /// A write sent on a lost connection is retried under a new sequence number.
     RetriedAsNew,
-    /// A reply is taken for that of the first frame with as many commands.
+    /// A reply is matched to the first frame with the same command count.
     ReplyToAnyFrame,
-    /// Groups may forget what is still awaited.
+    /// The client lets groups discard results that it is still waiting for.
     AwaitedForgotten,
-    /// A write whose reply did not fit is sent again as something new.
+    /// A write whose reply did not fit in a frame is resent as a new command.
     ExecutedSentAgain,
-    /// Only the first command that meets a hold waits, and those behind it are sent again at once.
+    /// Only the first command that hits a lock waits; later pipelined commands are resent at once.
     PipelinePassesHold,
-    /// An ordered client takes a former target's late answer to reads that it has sent elsewhere since.
+    /// An in-order client accepts a previous node's late reply to reads that it has since resent elsewhere.
     AbandonedReadCounts,
 }

@@ -15,16 +15,17 @@ use sunstar_base::{GroupId, NodeId, PeerCore};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Relay {
     /// The gateway's node, which it reaches without sockets.
-    pub(super) own: NodeId,
-    /// A group whose home would be that core. It need not exist: a hello can name a core only by a group.
+    pub(super) local_node: NodeId,
+    /// A group ID that maps to the relay core. The group need not exist: a hello can select a core only by group.
     pub(super) group: GroupId,
 }
 
 impl Relay {
-    /// Numbers the gateways of all nodes consecutively, so that they also spread evenly over a node with more cores than `smp`.
-    pub(super) fn of(gateway: PeerCore, smp: u16) -> Self {
+    /// Chooses a gateway's relay core. Gateways are numbered across all nodes, so they spread evenly even over larger
+    /// nodes.
+    pub(super) fn for_gateway(gateway: PeerCore, smp: u16) -> Self {
         let number = gateway.node.0.wrapping_mul(smp.into()).wrapping_add(gateway.core.0.into());
         let number = u32::try_from(number % u64::from(GroupId::END.0 - 1)).expect("below a u32");
-        Self { own: gateway.node, group: GroupId(number + 1) }
+        Self { local_node: gateway.node, group: GroupId(number + 1) }
     }
 }

@@ -1,26 +1,26 @@
-//! Where commands go: slot → channel, node → address, as the newest shard map says.
+//! Routing tables built from the latest shard map: slot → channel and node → address.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Slot};
 
-/// What the newest shard map says.
+/// The routing table derived from the latest shard map.
 #[derive(Debug, Default)]
 pub(super) struct Routing {
-    /// The map's number.
+    /// The shard map's epoch.
     pub(super) epoch: u64,
     /// Each node's address for clients.
     pub(super) addresses: VecMap<NodeId, String>,
-    /// Runs of slots in order, without overlap.
-    pub(super) runs: Vec<SlotRun>,
+    /// Sorted, non-overlapping slot ranges.
+    pub(super) ranges: Vec<SlotRoute>,
 }
 
-/// A run of slots that belong to one group.
+/// A contiguous range of slots owned by one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SlotRun {
-    pub(super) first: u16,
-    /// Inclusive.
-    pub(super) last: u16,
-    /// The position of the group's channel.
+pub(super) struct SlotRoute {
+    pub(super) first_slot: u16,
+    /// The last slot of the range, inclusive.
+    pub(super) last_slot: u16,
+    /// The index of the channel to the group that owns these slots.
     pub(super) channel: usize,
 }
 
@@ -28,8 +28,8 @@ impl Routing {
     /// The channel of the group that owns `slot`, if any does.
     pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
         let number = slot.number();
-        let run = self.runs.get(self.runs.partition_point(|run| run.last < number))?;
-        (run.first <= number).then_some(run.channel)
+        let run = self.ranges.get(self.ranges.partition_point(|run| run.last_slot < number))?;
+        (run.first_slot <= number).then_some(run.channel)
     }
 }
 
@@ -38,13 +38,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_belongs_to_its_run_or_to_nobody() {
-        let runs = vec![
-            SlotRun { first: 0, last: 99, channel: 2 },
-            SlotRun { first: 100, last: 100, channel: 0 },
-            SlotRun { first: 200, last: 16_383, channel: 1 },
+    fn a_slot_routes_to_its_range_or_nowhere() {
+        let ranges = vec![
+            SlotRoute { first_slot: 0, last_slot: 99, channel: 2 },
+            SlotRoute { first_slot: 100, last_slot: 100, channel: 0 },
+            SlotRoute { first_slot: 200, last_slot: 16_383, channel: 1 },
         ];
-        let routing = Routing { runs, ..Routing::default() };
+        let routing = Routing { ranges, ..Routing::default() };
         let channel = |number| routing.channel_of(Slot::new(number).expect("below SLOT_COUNT"));
         assert_eq!(channel(0), Some(2));
         assert_eq!(channel(99), Some(2));

@@ -1,70 +1,69 @@
-//! Commands that are in no channel, and the callers who wait for them.
+//! Commands that are not assigned to a group's channel, and the callers waiting for them.
 
 use sunstar_base::{Slot, Time};
 use sunstar_wire::client::OperationKind;
 
-use super::fields::{Fields, Owned};
+use super::fields::{Fields, OwnedWireFields};
 
-/// One command, or several that happen all or not at all, on the way to a channel: before the shard map is
-/// known, or again because their first channel certainly did not execute them. Off the steady path, so they
-/// may own their bytes.
+/// A command or atomic batch that awaits routing, because the shard map is not known yet or because its previous group
+/// definitely did not execute it. This is a slow path, so it owns its bytes.
 #[derive(Clone, Debug)]
-pub(super) struct Stray {
-    /// Not empty; of keys in one slot.
-    commands: Vec<Owned>,
-    /// Of the first command.
+pub(super) struct Unrouted {
+    /// One or more commands, all for the same slot.
+    commands: Vec<OwnedWireFields>,
+    /// The ticket and deadline of the first command.
     pub(super) caller: Caller,
 }
 
-/// Who waits for a command's outcome. The commands of an atomic batch have tickets that follow one
-/// another and a common deadline.
+/// The ticket, deadline and ordering of a submitted command. The commands of an atomic batch have consecutive tickets
+/// and share a deadline.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
-    /// As given to `submit`.
+    /// The ticket passed to `submit`.
     pub(super) ticket: u64,
-    /// When patience ends; the same on whatever way the command takes.
+    /// The command's deadline, which rerouting does not change.
     pub(super) deadline: Time,
-    /// With `Options::in_order`, counts submissions: strays are routed in this order. Otherwise zero.
-    pub(super) serial: u64,
-    /// Commands of one stream keep their order within a slot, also if one of them waits for a lock.
+    /// The submission number, which orders rerouted commands if `Options::in_order` is set. Otherwise zero.
+    pub(super) submit_order: u64,
+    /// The ID of an ordered command sequence. Its commands keep their order within a slot, even if one waits for a lock.
     pub(super) stream: u64,
-    /// It is sent only right behind the command with the serial before its own (`machine/chains`).
-    pub(super) follows: bool,
-    /// Its reply is that of a call, not a value.
-    pub(super) is_call: bool,
+    /// Whether the command may only be sent directly after the previously submitted one (`machine/chains`).
+    pub(super) follows_previous: bool,
+    /// Whether the command is a Redis command, whose reply is RESP instead of a raw value.
+    pub(super) is_redis_command: bool,
 }
 
 /// A command that has had no effect, and is not sent until its caller resumes it.
 #[derive(Debug)]
-pub struct Parked(pub(super) Stray);
+pub struct Parked(pub(super) Unrouted);
 
 impl Parked {
-    /// As given to `submit`.
+    /// Returns the ticket that was passed to `submit`.
     pub const fn ticket(&self) -> u64 {
         self.0.caller.ticket
     }
 
-    /// The slot that it is sent to.
+    /// Returns the command's target slot.
     pub fn slot(&self) -> Slot {
         self.0.slot()
     }
 
-    /// It is a call that changes nothing, and is to be sent as a read.
+    /// Marks the parked call as read-only, so that it is sent as a read and bypasses the log.
     pub fn keep_out_of_log(&mut self) {
-        self.0.commands[0].reads = true;
+        self.0.commands[0].read_only = true;
     }
 }
 
 impl Caller {
-    /// Of this and the following commands of an atomic batch.
-    pub(super) fn and_following(self) -> impl Iterator<Item = Self> {
+    /// Returns callers with consecutive tickets, starting at this one, for the commands of an atomic batch.
+    pub(super) fn batch_callers(self) -> impl Iterator<Item = Self> {
         (self.ticket..).map(move |ticket| Self { ticket, ..self })
     }
 }
 
-impl Stray {
+impl Unrouted {
     pub(super) fn new(commands: &[Fields<'_>], caller: Caller) -> Self {
-        Self { commands: commands.iter().map(Owned::of).collect(), caller }
+        Self { commands: commands.iter().map(OwnedWireFields::from_fields).collect(), caller }
     }
 
     pub(super) fn slot(&self) -> Slot {
@@ -72,20 +71,20 @@ impl Stray {
     }
 
     pub(super) fn fields(&self) -> Vec<Fields<'_>> {
-        self.commands.iter().map(Owned::fields).collect()
+        self.commands.iter().map(OwnedWireFields::fields).collect()
     }
 
-    /// How many commands.
+    /// Returns the number of commands.
     pub(super) const fn len(&self) -> usize {
         self.commands.len()
     }
 
-    /// That of the first.
+    /// Returns the operation kind of the first command.
     pub(super) fn kind(&self) -> OperationKind {
         self.commands[0].kind
     }
 
-    /// Its bytes, if it is a call.
+    /// Returns the encoded arguments if this is a `Call` operation.
     pub(super) fn call(&self) -> Option<&[u8]> {
         (self.kind() == OperationKind::Call).then(|| &self.commands[0].value[..])
     }
@@ -94,8 +93,8 @@ impl Stray {
         self.commands[0].value = call;
     }
 
-    /// One for each command.
+    /// Returns the ticket and deadline of each command.
     pub(super) fn callers(&self) -> impl Iterator<Item = Caller> {
-        self.caller.and_following().take(self.commands.len())
+        self.caller.batch_callers().take(self.commands.len())
     }
 }

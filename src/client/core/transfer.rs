@@ -1,4 +1,4 @@
-//! The state of commands and replies that travel in pieces. `machine/transfers.rs` takes their steps.
+//! The state of chunked transfers of long commands and replies. `machine/transfers.rs` drives them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,109 +6,109 @@ use sunstar_base::Time;
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Handle, Token};
 
-use super::completions::FIRST_STEP;
-use super::long::{LongCall, Shape};
-use super::stray::Stray;
+use super::completions::FIRST_INTERNAL_TICKET;
+use super::long::{CommandKind, LongCall};
+use super::stray::Unrouted;
 use crate::api::Evidence;
 
-/// Other commands of the group wait for one piece at most: a few milliseconds.
-pub(super) const PIECE_BYTES: usize = 512 << 10;
+/// The maximum chunk size. It limits the delay for the group's other commands to a few milliseconds.
+pub(super) const CHUNK_BYTES_MAX: usize = 512 << 10;
 
-/// All transfers of a client.
+/// All chunked transfers of a client.
 #[derive(Debug)]
 pub(super) struct Transfers {
-    /// By the ticket of their steps, so oldest first.
-    pub(super) all: BTreeMap<u64, Transfer>,
+    /// The active transfers, keyed by internal ticket and therefore oldest first.
+    pub(super) active: BTreeMap<u64, Transfer>,
     pub(super) last_ticket: u64,
-    /// A longer call is staged.
-    pub(super) call_max: usize,
-    pub(super) piece_min: usize,
-    /// The serial and the ticket of those whose reply waits for room.
-    pub(super) queued: BTreeSet<(u64, u64)>,
-    /// Bytes of the replies that are being fetched, how many they may be now, and how many at most.
-    pub(super) fetching: usize,
-    pub(super) room: usize,
-    pub(super) fetching_max: usize,
-    /// Until then reads wait for room. Every reply that has been fetched moves it.
-    pub(super) patient_until: Time,
-    /// What calls name as the length of the longest string, if that is lowered.
-    pub(super) string_max: Option<[u8; 4]>,
-    /// With `Options::in_order`, the staged write that was submitted last since the last poll.
-    pub(super) newest: Option<u64>,
+    /// Calls longer than this many bytes are uploaded in chunks.
+    pub(super) chunk_threshold: usize,
+    pub(super) chunk_bytes_min: usize,
+    /// The submission number and internal ticket of each transfer that waits for memory to fetch its reply.
+    pub(super) fetch_queue: BTreeSet<(u64, u64)>,
+    /// The total size of the replies being fetched, the current budget for them, and the largest possible budget.
+    pub(super) fetching_bytes: usize,
+    pub(super) fetch_budget: usize,
+    pub(super) fetch_budget_max: usize,
+    /// The time until which queued reads keep waiting for memory. Each completed fetch extends it.
+    pub(super) queue_deadline: Time,
+    /// The encoded maximum string length to attach to calls, if it is below the default.
+    pub(super) string_bytes_max: Option<[u8; 4]>,
+    /// With `Options::in_order`, the latest chunked write submitted since the last poll.
+    pub(super) last_chunked_write: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(super) struct Transfer {
-    /// Of its first caller.
+    /// The caller's ticket for the transfer's first command.
     pub(super) ticket: u64,
     pub(super) serial: u64,
-    pub(super) shape: Shape,
-    /// A write lets go of its bytes once they are sent.
+    pub(super) kind: CommandKind,
+    /// The call to execute. A write frees its body once the upload is complete.
     pub(super) call: LongCall,
-    /// Whether it runs in an entry, so that a long reply is kept in the group's state.
+    /// Whether the call runs in a log entry, in which case a long reply is stored in the group's state.
     pub(super) is_logged: bool,
     pub(super) phase: Phase,
-    /// Until then a read is tried again, and a reply waits for room. Every piece that arrives moves it.
+    /// The deadline for retrying a read or waiting for memory. Each received chunk extends it.
     pub(super) deadline: Time,
-    /// Writes that must come after it.
-    pub(super) followers: Vec<Stray>,
+    /// The writes that must execute after this transfer.
+    pub(super) later_writes: Vec<Unrouted>,
 }
 
 #[derive(Debug)]
 pub(super) enum Phase {
     Opening,
-    /// With the bytes that are staged once this step is done.
-    Putting(Token, usize),
+    /// A chunk is being uploaded. Holds the number of bytes uploaded once it is acknowledged.
+    Uploading(Token, usize),
     Running(Option<Token>),
-    /// Other replies take all the room.
-    Queued(Handle, Answered),
-    Fetching(Handle, Answered, Vec<u8>),
-    Pausing(Time),
+    /// The reply cannot be fetched yet, because other replies use up the memory budget.
+    Queued(Handle, ReplyMetadata),
+    Fetching(Handle, ReplyMetadata, Vec<u8>),
+    BackingOff(Time),
 }
 
-/// The number and the evidence of the answer that brought a handle.
-pub(super) type Answered = (i64, Evidence);
+/// The numeric result and execution details of a call whose reply is fetched in chunks.
+pub(super) type ReplyMetadata = (i64, Evidence);
 
 impl Default for Transfers {
     fn default() -> Self {
         Self {
-            all: BTreeMap::new(),
-            last_ticket: FIRST_STEP,
-            call_max: CALL_MAX,
-            piece_min: PIECE_BYTES,
-            queued: BTreeSet::new(),
-            fetching: 0,
-            room: usize::MAX,
-            patient_until: Time(0),
-            fetching_max: usize::MAX,
-            string_max: None,
-            newest: None,
+            active: BTreeMap::new(),
+            last_ticket: FIRST_INTERNAL_TICKET,
+            chunk_threshold: CALL_MAX,
+            chunk_bytes_min: CHUNK_BYTES_MAX,
+            fetch_queue: BTreeSet::new(),
+            fetching_bytes: 0,
+            fetch_budget: usize::MAX,
+            queue_deadline: Time(0),
+            fetch_budget_max: usize::MAX,
+            string_bytes_max: None,
+            last_chunked_write: None,
         }
     }
 }
 
 impl Transfers {
-    /// Bytes that one step moves of so many.
-    pub(super) fn piece_of(&self, bytes: usize) -> usize {
-        (bytes / 4).clamp(self.piece_min, PIECE_BYTES)
+    /// Returns the chunk size for a transfer of `bytes` bytes.
+    pub(super) fn chunk_size(&self, bytes: usize) -> usize {
+        (bytes / 4).clamp(self.chunk_bytes_min, CHUNK_BYTES_MAX)
     }
 
-    /// The transfer whose reply is fetched next, and its length. That of a write expires, so it is not held up for long.
+    /// Returns the next reply to fetch, as transfer ID and length. Overdue writes go first, since their replies expire.
     pub(super) fn next_queued(&self, now: Time) -> Option<(u64, usize)> {
-        let mut queued = self.queued.iter().map(|&(_, id)| (id, &self.all[&id]));
+        let mut queued = self.fetch_queue.iter().map(|&(_, id)| (id, &self.active[&id]));
         let overdue = queued.clone().find(|(_, it)| !it.call.reads && now >= it.deadline);
         let (id, transfer) = overdue.or_else(|| queued.next())?;
         let Phase::Queued(handle, _) = transfer.phase else { unreachable!("it is queued") };
-        Some((id, length_of(handle)))
+        Some((id, reply_length(handle)))
     }
 
     pub(super) fn take_queued(&mut self, id: u64) -> Transfer {
-        let transfer = self.all.remove(&id).expect("it is queued");
-        self.queued.remove(&(transfer.serial, id));
+        let transfer = self.active.remove(&id).expect("it is queued");
+        self.fetch_queue.remove(&(transfer.serial, id));
         transfer
     }
 }
 
-pub(super) fn length_of(handle: Handle) -> usize {
+pub(super) fn reply_length(handle: Handle) -> usize {
     usize::try_from(handle.length).unwrap_or(usize::MAX)
 }

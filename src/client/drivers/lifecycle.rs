@@ -1,27 +1,27 @@
-//! How the blocking client and the tokio client begin and end.
+//! Connection errors and the close timeout, shared by the blocking client and the tokio client.
 
 use std::io;
 
 use sunstar_base::Micros;
 
-/// No cluster was reached.
+/// Why the client could not connect to a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// No address was given.
     #[error("no address was given: name at least one node as host:port")]
     NoAddress,
-    /// The system refuses to give what a client needs.
+    /// The operating system could not provide a resource that the client needs.
     #[error("cannot wait for sockets: {0} (is the limit of open files reached?)")]
     System(#[from] io::Error),
-    /// Nobody answered.
+    /// No node answered before the timeout.
     #[error(
         "none of {addresses} answered as a Sunstar node within {seconds} s: are the addresses \
          those given to --client-addr, and do the nodes run?"
     )]
     Unreachable {
-        /// Who was asked.
+        /// The addresses that were tried.
         addresses: String,
-        /// For how long.
+        /// How long the client tried, in seconds.
         seconds: u64,
     },
     /// The credentials or a certificate are missing or wrong.
@@ -30,4 +30,4 @@ pub enum ConnectError {
 }
 
 /// How long a client that is dropped waits for its sessions to be closed.
-pub(super) const FAREWELL: Micros = Micros::from_millis(200);
+pub(super) const CLOSE_TIMEOUT: Micros = Micros::from_millis(200);

@@ -1,27 +1,27 @@
-//! What a driver needs of a client.
+//! The interface between an I/O driver and a sans-I/O client.
 
 use sunstar_base::{ConnectionId, Time};
 
 use crate::core::{Action, Core};
 
-/// A client as a pure machine, for [`Sockets`](super::blocking::Sockets) to drive: see [`Core`] for what each call means.
+/// A sans-I/O client for [`Sockets`](super::blocking::Sockets) to drive: see [`Core`] for what each call means.
 pub trait Machine {
-    /// The next thing to do, if any.
+    /// Returns the next I/O action for the driver, if any.
     fn poll_action(&mut self) -> Option<Action>;
 
-    /// What is to be sent on `connection`; empty if it is gone.
+    /// Returns the bytes waiting to be sent on `connection`, or none if it is closed.
     fn unsent(&self, connection: ConnectionId) -> &[u8];
 
-    /// The first `count` bytes of `unsent` went out.
+    /// Records that the driver wrote the first `count` bytes of `unsent`.
     fn handle_sent(&mut self, connection: ConnectionId, count: usize);
 
-    /// The connection stands.
+    /// Handles a newly established connection.
     fn handle_connected(&mut self, connection: ConnectionId, now: Time);
 
-    /// Bytes came in, in order.
+    /// Handles the next bytes received on `connection`.
     fn handle_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time);
 
-    /// The connection is gone, or never came to be.
+    /// Handles a connection that was closed or could not be established.
     fn handle_closed(&mut self, connection: ConnectionId, now: Time);
 
     /// A TLS handshake has failed for this reason. `handle_closed` follows.

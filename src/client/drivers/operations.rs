@@ -1,8 +1,8 @@
 //! The operations that the runtime-neutral client and the tokio client share.
 
-/// Defines them as methods of a client whose `execute` returns a future [`Answer`](crate::api::Answer). The names that
-/// they use must be in scope.
-// Not a trait: callers would have to import it, and only one client's futures are `Send`.
+/// Defines `get`, `put` and the other operations for a client whose `execute` returns a future
+/// [`Answer`](crate::api::Answer). The names that the methods use must be in scope.
+// This is a macro because callers would have to import a trait, and only the tokio client's futures are `Send`.
 macro_rules! operations {
     () => {
         /// Reads a value linearizably; `None` if the key is absent.
@@ -109,7 +109,7 @@ macro_rules! operations {
             loop {
                 let outcome = self.execute(request.command()).await;
                 let Some(answer) = request.advance(outcome)? else { continue };
-                if request.release(&answer) {
+                if request.prepare_release(&answer) {
                     drop(self.execute(request.command()));
                 }
                 return request.result(answer);

@@ -1,7 +1,7 @@
 //! The transactions that the runtime-neutral client and the tokio client share.
 
-/// Defines `transaction` for a client with `execute`, `now`, `pause` and `conclude`, and the methods of its
-/// `Transaction`. The names that they use must be in scope, with `handover` and its `Giver`.
+/// Defines `Transaction` and the `transaction` method for a client with `execute`, `now`, `pause` and `run_commit`. The
+/// names that they use must be in scope, including `oneshot_cell` and its `CellSender`.
 // The closure owns its `Transaction`. With an `AsyncFnMut` that borrows it, rustc cannot prove that the future is `Send`.
 macro_rules! transactions {
     ($($runtime:ident: $bound:ident)?) => {
@@ -9,19 +9,19 @@ macro_rules! transactions {
         pub struct Transaction<$($runtime: $bound)?> {
             client: Client<$($runtime)?>,
             attempt: Attempt,
-            /// Takes the attempt back to `transaction` when this is dropped.
-            giver: Option<Giver<Ended<$($runtime)?>>>,
+            /// Returns the attempt to `Client::transaction` when this value is dropped.
+            giver: Option<CellSender<Ended<$($runtime)?>>>,
         }
 
-        /// An attempt whose marks are released unless it is taken out for its commit.
+        /// A finished attempt. Dropping it unwatches its keys, unless the attempt was taken out to be committed.
         struct Ended<$($runtime: $bound)?>(Client<$($runtime)?>, Attempt);
 
         impl<$($runtime: $bound)?> Client<$($runtime)?> {
-            /// Runs `body` and commits its writes, on keys of any slots, at a moment when all that it has read is still true.
+            /// Runs `body` and commits its writes, on keys of any slots, provided that no key that it read has changed.
             ///
-            /// If a key that it read has changed, `body` runs again, until the operation timeout. So it may see values that
-            /// never existed together, and should have no effects of its own. An error that it returns discards its writes,
-            /// and is passed on only if its reads were true at one moment.
+            /// If a key that it read has changed, `body` runs again, until the operation timeout. So it may see values
+            /// that never existed together, and should have no effects of its own. An error that it returns discards
+            /// its writes, and is passed on only if its reads formed a consistent snapshot.
             ///
             /// `body` is written `|mut tx| async move { … }`, and must not keep `tx` beyond its end. Dropping the future leaves
             /// the outcome unknown.
@@ -34,15 +34,15 @@ macro_rules! transactions {
             ) -> Result<Committed<T>, E> {
                 let mut retries = Retries::new(self.now(), self.operation_timeout());
                 loop {
-                    let (giver, take) = handover();
+                    let (giver, take) = oneshot_cell();
                     let (client, attempt) = (self.clone(), Attempt::default());
                     let returned = body(Transaction { client, attempt, giver: Some(giver) }).await;
                     let attempt = take().map(|mut ended| std::mem::take(&mut ended.1));
                     let attempt = attempt.ok_or(TransactionError::Unsupported("the closure has kept its argument"))?;
                     let (now, wall) = (self.now(), wall_time());
-                    let commit = Commit::begin(attempt, returned.is_ok(), now, wall, retries.patience());
-                    let verdict = self.conclude(commit).await;
-                    let pause = match retries.judge(returned, verdict, self.now()) {
+                    let commit = Commit::begin(attempt, returned.is_ok(), now, wall, retries.wait_timeout());
+                    let verdict = self.run_commit(commit).await;
+                    let pause = match retries.finish_attempt(returned, verdict, self.now()) {
                         ControlFlow::Break(result) => return result,
                         ControlFlow::Continue(pause) => pause,
                     };
@@ -66,12 +66,12 @@ macro_rules! transactions {
         }
 
         impl<$($runtime: $bound)?> Transaction<$($runtime)?> {
-            /// Reads a value; `None` if the key is absent. After a put or a delete of the key, it is what they leave.
+            /// Reads a value; `None` if the key is absent. Sees this transaction's queued put or delete of the key.
             ///
             /// # Errors
             /// If the read failed, or another write of the key is queued.
             pub async fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, TransactionError> {
-                match self.attempt.own_value(key) {
+                match self.attempt.queued_value(key) {
                     Some(value) => Ok(value),
                     None => self.read(Request::get(key)).await,
                 }
@@ -91,14 +91,14 @@ macro_rules! transactions {
             /// # Errors
             /// If the read failed, or a write of one of its keys is queued.
             pub async fn read<T>(&mut self, request: Request<'_, T>) -> Result<T, TransactionError> {
-                let answer = self.answer(request.call().to_vec()).await?;
+                let answer = self.answer(request.encoded_call().to_vec()).await?;
                 Ok(request.result(answer)?.value)
             }
 
             writes!();
 
             async fn answer(&mut self, call: Vec<u8>) -> Result<Answer, TransactionError> {
-                let mut reading = Reading::begin(&mut self.attempt, call)?;
+                let mut reading = WatchedRead::begin(&mut self.attempt, call)?;
                 self.client.drive(&mut reading).await;
                 reading.finish()
             }
@@ -107,14 +107,14 @@ macro_rules! transactions {
         impl<$($runtime: $bound)?> Drop for Transaction<$($runtime)?> {
             fn drop(&mut self) {
                 if let Some(giver) = self.giver.take() {
-                    giver.give(Ended(self.client.clone(), std::mem::take(&mut self.attempt)));
+                    giver.send(Ended(self.client.clone(), std::mem::take(&mut self.attempt)));
                 }
             }
         }
 
         impl<$($runtime: $bound)?> Drop for Ended<$($runtime)?> {
             fn drop(&mut self) {
-                for call in self.1.releases() {
+                for call in self.1.unwatch_calls() {
                     drop(self.0.execute(call.command()));
                 }
             }

@@ -1,4 +1,4 @@
-//! What lies between a client's machine and one socket: nothing, or TLS.
+//! The transport between a client's state machine and one socket: plain TCP or TLS.
 
 use std::io;
 
@@ -13,7 +13,7 @@ pub(super) enum Transport {
     #[cfg(feature = "tls")]
     Tls {
         tunnel: Box<sunstar_tls::Tunnel>,
-        /// Records that the socket has not taken.
+        /// TLS records not yet written to the socket.
         output: Vec<u8>,
     },
 }
@@ -23,7 +23,7 @@ pub(super) enum Transport {
     expect(unused_variables, clippy::unnecessary_wraps, reason = "only TLS can fail")
 )]
 impl Transport {
-    pub(super) fn to(address: &str, access: &Access) -> io::Result<Self> {
+    pub(super) fn new(address: &str, access: &Access) -> io::Result<Self> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &access.tls {
             return Ok(Self::Tls { tunnel: Box::new(tls.connect(address)?), output: Vec::new() });
@@ -31,7 +31,7 @@ impl Transport {
         Ok(Self::Plain)
     }
 
-    /// What to write to the socket next. An error ends the connection.
+    /// Returns the bytes to write to the socket next. An error ends the connection.
     pub(super) fn unsent<'a>(
         &'a mut self,
         machine: &'a mut impl Machine,
@@ -41,10 +41,10 @@ impl Transport {
             Self::Plain => Ok(machine.unsent(id)),
             #[cfg(feature = "tls")]
             Self::Tls { tunnel, output } => {
-                // First what the session itself has to say: after a failure, that is its alert.
+                // Flush the TLS session's own records first, such as the alert after a failure.
                 tunnel.flush(output);
                 if output.is_empty() && !tunnel.is_handshaking() {
-                    // In portions, so that the machine knows what has certainly not left.
+                    // Encrypt in chunks, so that the state machine knows which bytes were definitely not sent.
                     let portion = machine.unsent(id).chunks(64 << 10).next().unwrap_or_default();
                     tunnel.encrypt(portion)?;
                     machine.handle_sent(id, portion.len());
@@ -55,8 +55,8 @@ impl Transport {
         }
     }
 
-    /// The socket has taken so many of those bytes.
-    pub(super) fn sent(&mut self, machine: &mut impl Machine, id: ConnectionId, count: usize) {
+    /// Records that `count` bytes from `unsent` were written to the socket.
+    pub(super) fn on_sent(&mut self, machine: &mut impl Machine, id: ConnectionId, count: usize) {
         match self {
             Self::Plain => machine.handle_sent(id, count),
             #[cfg(feature = "tls")]
@@ -64,8 +64,8 @@ impl Transport {
         }
     }
 
-    /// Takes what was read. There may be something to write afterwards. An error ends the connection.
-    pub(super) fn received(
+    /// Passes received bytes to the state machine, which may produce output. An error ends the connection.
+    pub(super) fn on_received(
         &mut self,
         machine: &mut impl Machine,
         id: ConnectionId,

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Bitmap(BitmapCommand), Command::on_keys("bitmap", Categories::BITMAP);
+    Bitmap(BitmapCommand), Command::keyed_defaults("bitmap", Categories::BITMAP);
 
     BITCOUNT("bitcount", -2, [READONLY], Safe, "2.6.0",
         "Counts the number of set bits (population counting) in a string.")
@@ -12,7 +12,7 @@ family! {
         "Performs arbitrary bitfield integer operations on strings.")
         { synopsis: "key [operation: GET <get-block: encoding offset> | <write: OVERFLOW [overflow-block: WRAP | \
               SAT | FAIL] <write-operation: SET <set-block: encoding offset value> | INCRBY <incrby-block: encoding \
-              offset increment>>>] ...", keys: &[first(VARIABLE)],
+              offset increment>>>] ...", keys: &[first(VARIABLE_ACCESS)],
           key_notes: Some("This command allows both access and modification of the key"), narrower: bitfield_access,
           event: Edit(string("setbit")) }
     BITFIELD_RO("bitfield_ro", -2, [READONLY FAST], Safe, "6.0.0",
@@ -21,7 +21,7 @@ family! {
     BITOP("bitop", -4, [WRITE DENYOOM], Safe, "2.6.0",
         "Performs bitwise operations on multiple strings, and stores the result.")
         { synopsis: "<operation: AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key ...",
-          keys: &[second(OW_UPDATE), from(3, RO_ACCESS)], event: Store(string("set")) }
+          keys: &[second(OW_UPDATE), keys_from(3, RO_ACCESS)], event: Store(string("set")) }
     BITPOS("bitpos", -3, [READONLY UNLOGGED], Safe, "2.8.7", "Finds the first set (1) or clear (0) bit in a string.")
         { synopsis: "key bit [range: start [end-unit-block: end [unit: BYTE | BIT]]]", keys: &[first(RO_ACCESS)] }
     GETBIT("getbit", 3, [READONLY FAST], Safe, "2.2.0", "Returns a bit value by offset.")
@@ -31,13 +31,13 @@ family! {
         { synopsis: "key offset value", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("setbit")) }
 }
 
-/// As in Redis, a malformed `BITFIELD` counts as a write.
+/// Returns read-only access if a `BITFIELD` only reads. As in Redis, a malformed one counts as a write.
 fn bitfield_access(args: &[&[u8]]) -> Option<Access> {
     let mut options = args.get(2..).unwrap_or_default();
     loop {
         options = match options {
-            [name, _, _, rest @ ..] if is(name, &["GET"]) => rest,
-            [name, _, rest @ ..] if is(name, &["OVERFLOW"]) => rest,
+            [name, _, _, rest @ ..] if is_any(name, &["GET"]) => rest,
+            [name, _, rest @ ..] if is_any(name, &["OVERFLOW"]) => rest,
             _ => return options.is_empty().then_some(RO_ACCESS),
         };
     }

@@ -1,19 +1,19 @@
-//! The calls that gateways and scripts compose (`schema/values.md`). Clients' commands of the same names have other
-//! rows, and rights are checked by those.
+//! The internal calls that gateways and scripts send to groups (`schema/values.md`). Clients' commands of the same
+//! names have other rows, and permissions are checked against those.
 //!
 //! `PUBLISH` counts as a write, because only an entry can have events. `BLOCK` has no row, so that no call can
 //! contain it.
 
 use super::prelude::*;
 
-/// It counts as a write where a script calls `OBJECT` or `MEMORY`.
-const UNSTATED: Access = Access::empty();
+/// The key access of internal calls, which declare none. It counts as a write when a script calls `OBJECT` or `MEMORY`.
+const UNSPECIFIED_ACCESS: Access = Access::empty();
 
 family! {
-    Call(CallCommand), Command::of_group("", Categories::empty());
+    Call(CallCommand), Command::defaults("", Categories::empty());
 
     CALL_CLOCK("clock", 2, [READONLY], Safe, "", "Returns the date in a key's slot.")
-        { keys: &[first(UNSTATED)], version: ClusterVersion::FIFTH }
+        { keys: &[first(UNSPECIFIED_ACCESS)], version: ClusterVersion::FIFTH }
     CALL_COUNTSLOT("countslot", 1, [READONLY], Safe, "", "Counts the keys of a slot.")
         { stands_for: Some(Id::DBSIZE) }
     CALL_COUNTSLOTS("countslots", 2, [READONLY], Safe, "", "Counts the keys from a slot on.")
@@ -27,13 +27,13 @@ family! {
         { stands_for: Some(Id::KEYS) }
     CALL_LOADSLOT("loadslot", -1, [WRITE DENYOOM], Safe, "", "Restores a slot from a backup.") {}
     CALL_MEMORY("memory", -2, [READONLY], Safe, "", "MEMORY USAGE.")
-        { keys: &[second(UNSTATED)] }
+        { keys: &[second(UNSPECIFIED_ACCESS)] }
     CALL_OBJECT("object", -2, [READONLY], Safe, "", "The subcommands of OBJECT.")
-        { keys: &[second(UNSTATED)] }
+        { keys: &[second(UNSPECIFIED_ACCESS)] }
     CALL_ONCE("once", -5, [WRITE], Safe, "", "Executes a call unless its result is remembered.")
-        { keys: &[first(UNSTATED)] }
+        { keys: &[first(UNSPECIFIED_ACCESS)] }
     CALL_PUBLISH("publish", 3, [WRITE ELEMENTS], Safe, "", "PUBLISH from a script.")
-        { channels: Channels::First, version: ClusterVersion::THIRD }
+        { channels: ChannelArgs::First, version: ClusterVersion::THIRD }
     CALL_RANDOMSLOT("randomslot", -1, [READONLY], Safe, "", "Picks a key of a slot.")
         { stands_for: Some(Id::RANDOMKEY) }
     CALL_REGISTRY("registry", -2, [WRITE], Safe, "", "Changes the stored scripts and libraries.")
@@ -41,26 +41,26 @@ family! {
     CALL_REGISTRY_RO("registry_ro", -2, [READONLY], Safe, "", "Reads the stored scripts and libraries.")
         { version: ClusterVersion::THIRD }
     CALL_RUN("run", -6, [WRITE NO_MANDATORY_KEYS], Safe, "", "Runs a script.")
-        { keys: &[counted(5, UNSTATED)], version: ClusterVersion::THIRD }
+        { keys: &[counted_keys(5, UNSPECIFIED_ACCESS)], version: ClusterVersion::THIRD }
     CALL_RUN_RO("run_ro", -6, [READONLY NO_MANDATORY_KEYS], Safe, "", "Runs a script that only reads.")
-        { keys: &[counted(5, UNSTATED)], version: ClusterVersion::THIRD }
+        { keys: &[counted_keys(5, UNSPECIFIED_ACCESS)], version: ClusterVersion::THIRD }
     CALL_SCANSLOT("scanslot", -2, [READONLY], Safe, "", "Lists the keys of a slot in steps.")
         { stands_for: Some(Id::SCAN) }
     CALL_SCANSLOTS("scanslots", -2, [READONLY], Safe, "", "Lists the keys from a slot on in steps.")
         { stands_for: Some(Id::SCAN) }
     CALL_SESSION("session", -2, [WRITE], Safe, "", "The subcommands of SESSION.")
-        { keys: &[second(UNSTATED)] }
+        { keys: &[second(UNSPECIFIED_ACCESS)] }
     CALL_SLOTHASH("slothash", -1, [READONLY], Safe, "", "Returns the hash of a slot's content.") {}
     CALL_SPUBLISH("spublish", 3, [WRITE ELEMENTS], Safe, "", "SPUBLISH from a script.")
-        { channels: Channels::First, version: ClusterVersion::THIRD }
+        { channels: ChannelArgs::First, version: ClusterVersion::THIRD }
     CALL_STOPPED("stopped", 1, [READONLY], Safe, "", "Says how long ago a script was stopped at its limit.")
         { version: ClusterVersion::FIFTH }
     CALL_SWAPSLOTS("swapslots", 3, [WRITE], Safe, "", "Swaps two databases from a slot on.")
         { version: ClusterVersion::THIRD }
     CALL_UNWATCH("unwatch", -3, [WRITE], Safe, "", "Releases the marks of watched keys.")
-        { keys: &[pairs(UNSTATED)], version: ClusterVersion::SECOND }
+        { keys: &[key_value_pairs(UNSPECIFIED_ACCESS)], version: ClusterVersion::SECOND }
     CALL_VERSION("version", -2, [READONLY], Safe, "", "Returns the signs of keys.")
-        { keys: &[from(1, UNSTATED)], stands_for: Some(Id::WATCH) }
+        { keys: &[keys_from(1, UNSPECIFIED_ACCESS)], stands_for: Some(Id::WATCH) }
     CALL_WATCH("watch", -2, [WRITE], Safe, "", "Returns the signs of keys, and marks those that are absent.")
-        { keys: &[from(1, UNSTATED)], version: ClusterVersion::SECOND }
+        { keys: &[keys_from(1, UNSPECIFIED_ACCESS)], version: ClusterVersion::SECOND }
 }

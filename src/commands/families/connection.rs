@@ -14,7 +14,7 @@ macro_rules! client_filters {
 }
 
 family! {
-    Connection(ConnectionCommand), Command::of_group("connection", Categories::CONNECTION);
+    Connection(ConnectionCommand), Command::defaults("connection", Categories::CONNECTION);
 
     AUTH("auth", -2, [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY], Safe, "1.0.0", "Authenticates the connection.")
         { synopsis: "[username] password" }

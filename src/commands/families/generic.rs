@@ -1,20 +1,20 @@
-//! Commands on keys, whatever they hold.
+//! Commands on keys of any type.
 
 use super::prelude::*;
 
 family! {
-    Generic(GenericCommand), Command::on_keys("generic", Categories::KEYSPACE);
+    Generic(GenericCommand), Command::keyed_defaults("generic", Categories::KEYSPACE);
 
     COPY("copy", -3, [WRITE DENYOOM], Safe, "6.2.0", "Copies the value of a key to a new key.")
         { synopsis: "source destination [DB destination-db] [REPLACE]", keys: &[first(RO_ACCESS), second(OW_UPDATE)],
           event: Replace(generic("copy_to")) }
     DEL("del", -2, [WRITE REMOVES_KEYS PER_KEY], Safe, "1.0.0", "Deletes one or more keys.")
-        { synopsis: "key ...", keys: &[from(1, RM_DELETE)], event: Store(generic("del")),
+        { synopsis: "key ...", keys: &[keys_from(1, RM_DELETE)], event: Store(generic("del")),
           tips: &[MULTI_SHARD, AGG_SUM] }
     DUMP("dump", 2, [READONLY], Safe, "2.6.0", "Serializes the value of a key.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC], version: ClusterVersion::THIRD }
     EXISTS("exists", -2, [READONLY FAST PER_KEY], Safe, "1.0.0", "Determines whether one or more keys exist.")
-        { synopsis: "key ...", keys: &[from(1, RO)], tips: &[MULTI_SHARD, AGG_SUM] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO)], tips: &[MULTI_SHARD, AGG_SUM] }
     EXPIRE("expire", -3, [WRITE FAST], Safe, "1.0.0", "Sets the expiration time of a key in seconds.")
         { synopsis: "key seconds [condition: NX | XX | GT | LT]", keys: &[first(RW_UPDATE)],
           event: Store(generic("expire")) }
@@ -53,24 +53,24 @@ family! {
     SORT("sort", -2, [WRITE DENYOOM ELEMENTS KEY_PATTERNS], Dangerous, "1.0.0", "Sorts a list, set or sorted set.")
         { synopsis: "key [BY pattern] [LIMIT <limit: offset count>] [GET pattern ...] [order: ASC | DESC] [ALPHA] \
               [STORE destination]",
-          keys: &[first(RO_ACCESS), searched(Search::SortPatterns, 2, RO_ACCESS),
-              searched(Search::SortStore, 2, OW_UPDATE)], event: Store(list("sortstore")), topics: COLLECTIONS,
+          keys: &[first(RO_ACCESS), keys_by_search(Search::SortPatterns, 2, RO_ACCESS),
+              keys_by_search(Search::SortStore, 2, OW_UPDATE)], event: Store(list("sortstore")), topics: SORT_CATEGORIES,
           version: ClusterVersion::THIRD }
     SORT_RO("sort_ro", -2, [READONLY ELEMENTS KEY_PATTERNS], Dangerous, "7.0.0", "SORT without STORE.")
         { synopsis: "key [BY pattern] [LIMIT <limit: offset count>] [GET pattern ...] [order: ASC | DESC] [ALPHA]",
-          keys: &[first(RO_ACCESS), searched(Search::SortPatterns, 2, RO_ACCESS)], topics: COLLECTIONS,
+          keys: &[first(RO_ACCESS), keys_by_search(Search::SortPatterns, 2, RO_ACCESS)], topics: SORT_CATEGORIES,
           version: ClusterVersion::THIRD }
     TOUCH("touch", -2, [READONLY FAST PER_KEY], Safe, "3.2.1",
         "Returns the number of existing keys out of those specified after updating the time they were last accessed.")
-        { synopsis: "key ...", keys: &[from(1, RO)], tips: &[MULTI_SHARD, AGG_SUM] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO)], tips: &[MULTI_SHARD, AGG_SUM] }
     TTL("ttl", 2, [READONLY FAST], Safe, "1.0.0", "Returns the expiration time in seconds of a key.")
         { synopsis: "key", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
     TYPE("type", 2, [READONLY FAST], Safe, "1.0.0", "Determines the type of value stored at a key.")
         { synopsis: "key", keys: &[first(RO)] }
     UNLINK("unlink", -2, [WRITE FAST REMOVES_KEYS PER_KEY], Safe, "4.0.0", "Asynchronously deletes one or more keys.")
-        { synopsis: "key ...", keys: &[from(1, RM_DELETE)], event: Store(generic("del")),
+        { synopsis: "key ...", keys: &[keys_from(1, RM_DELETE)], event: Store(generic("del")),
           tips: &[MULTI_SHARD, AGG_SUM] }
 }
 
-const COLLECTIONS: Categories =
+const SORT_CATEGORIES: Categories =
     Categories::SET.union(Categories::SORTEDSET).union(Categories::LIST);

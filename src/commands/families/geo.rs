@@ -1,9 +1,9 @@
-//! Commands on positions.
+//! Geospatial commands.
 
 use super::prelude::*;
 
 family! {
-    Geo(GeoCommand), Command::on_elements("geo", Categories::GEO);
+    Geo(GeoCommand), Command::collection_defaults("geo", Categories::GEO);
 
     GEOADD("geoadd", -5, [WRITE DENYOOM], Safe, "3.2.0", "Adds members with their coordinates.")
         { synopsis: "key [condition: NX | XX] [CH] <data: longitude latitude member> ...", keys: &[first(RW_UPDATE)],
@@ -17,16 +17,16 @@ family! {
     GEORADIUS("georadius", -6, [WRITE DENYOOM], Safe, "3.2.0", "Finds members around a point.")
         { synopsis: "key longitude latitude radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
               [count-block: COUNT count [ANY]] [order: ASC | DESC] [store: STORE key | STOREDIST key]",
-          keys: &[first(RO_ACCESS), searched(Search::Keyword("STORE"), 6, OW_UPDATE),
-                  searched(Search::Keyword("STOREDIST"), 6, OW_UPDATE)], event: Store(sorted_set("georadiusstore")) }
+          keys: &[first(RO_ACCESS), keys_by_search(Search::Keyword("STORE"), 6, OW_UPDATE),
+                  keys_by_search(Search::Keyword("STOREDIST"), 6, OW_UPDATE)], event: Store(sorted_set("georadiusstore")) }
     GEORADIUS_RO("georadius_ro", -6, [READONLY], Safe, "3.2.10", "GEORADIUS without STORE.")
         { synopsis: "key longitude latitude radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
               [count-block: COUNT count [ANY]] [order: ASC | DESC]", keys: &[first(RO_ACCESS)] }
     GEORADIUSBYMEMBER("georadiusbymember", -5, [WRITE DENYOOM], Safe, "3.2.0", "Finds members around another.")
         { synopsis: "key member radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [count-block: \
               COUNT count [ANY]] [order: ASC | DESC] [store: STORE key | STOREDIST key]",
-          keys: &[first(RO_ACCESS), searched(Search::Keyword("STORE"), 5, OW_UPDATE),
-                  searched(Search::Keyword("STOREDIST"), 5, OW_UPDATE)], event: Store(sorted_set("georadiusstore")) }
+          keys: &[first(RO_ACCESS), keys_by_search(Search::Keyword("STORE"), 5, OW_UPDATE),
+                  keys_by_search(Search::Keyword("STOREDIST"), 5, OW_UPDATE)], event: Store(sorted_set("georadiusstore")) }
     GEORADIUSBYMEMBER_RO("georadiusbymember_ro", -5, [READONLY], Safe, "3.2.10", "Read-only GEORADIUSBYMEMBER.")
         { synopsis: "key member radius <unit: M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [count-block: \
               COUNT count [ANY]] [order: ASC | DESC]", keys: &[first(RO_ACCESS)] }

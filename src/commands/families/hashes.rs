@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Hash(HashCommand), Command::on_elements("hash", Categories::HASH);
+    Hash(HashCommand), Command::collection_defaults("hash", Categories::HASH);
 
     HDEL("hdel", -3, [WRITE FAST], Safe, "2.0.0", "Removes fields.")
         { synopsis: "key field ...", keys: &[first(RW_DELETE)], event: Edit(hash("hdel")) }
@@ -11,10 +11,10 @@ family! {
         { synopsis: "key field", keys: &[first(RO)] }
     HEXPIRE("hexpire", -6, [WRITE FAST], Safe, "7.4.0", "Sets the lifetime of fields in seconds.")
         { synopsis: "key seconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
-          keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
+          keys: &[first(RW_UPDATE)], event: ByHandler, version: ClusterVersion::FIFTH }
     HEXPIREAT("hexpireat", -6, [WRITE FAST], Safe, "7.4.0", "Sets the deadline of fields in seconds.")
         { synopsis: "key unix-time-seconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
-          keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
+          keys: &[first(RW_UPDATE)], event: ByHandler, version: ClusterVersion::FIFTH }
     HEXPIRETIME("hexpiretime", -5, [READONLY FAST], Safe, "7.4.0", "Reads the deadline of fields in seconds.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RO_ACCESS)],
           version: ClusterVersion::FIFTH }
@@ -28,7 +28,7 @@ family! {
     HGETEX("hgetex", -5, [WRITE FAST], Safe, "8.0.0", "Reads fields and sets their lifetime.")
         { synopsis: "key [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
               unix-time-milliseconds | PERSIST] FIELDS <fields: numfields field ...>", keys: &[first(RW_ACCESS_UPDATE)],
-          key_notes: Some("RW and UPDATE because it changes the TTL"), event: Named, version: ClusterVersion::FIFTH }
+          key_notes: Some("RW and UPDATE because it changes the TTL"), event: ByHandler, version: ClusterVersion::FIFTH }
     HINCRBY("hincrby", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Adds an integer to a field.")
         { synopsis: "key field increment", keys: &[first(RW_ACCESS_UPDATE)], event: Always(hash("hincrby")) }
     HINCRBYFLOAT("hincrbyfloat", 4, [WRITE DENYOOM FAST], Safe, "2.6.0", "Adds a decimal to a field.")
@@ -42,14 +42,14 @@ family! {
     HMSET("hmset", -4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes fields.")
         { synopsis: "key <data: field value> ...", keys: &[first(RW_UPDATE)], event: Always(hash("hset")) }
     HPERSIST("hpersist", -5, [WRITE FAST], Safe, "7.4.0", "Makes fields last.")
-        { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_UPDATE)], event: Named,
+        { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RW_UPDATE)], event: ByHandler,
           version: ClusterVersion::FIFTH }
     HPEXPIRE("hpexpire", -6, [WRITE FAST], Safe, "7.4.0", "Sets the lifetime of fields in milliseconds.")
         { synopsis: "key milliseconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
-          keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
+          keys: &[first(RW_UPDATE)], event: ByHandler, version: ClusterVersion::FIFTH }
     HPEXPIREAT("hpexpireat", -6, [WRITE FAST], Safe, "7.4.0", "Sets the deadline of fields in milliseconds.")
         { synopsis: "key unix-time-milliseconds [condition: NX | XX | GT | LT] FIELDS <fields: numfields field ...>",
-          keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
+          keys: &[first(RW_UPDATE)], event: ByHandler, version: ClusterVersion::FIFTH }
     HPEXPIRETIME("hpexpiretime", -5, [READONLY FAST], Safe, "7.4.0", "Reads the deadline of fields in milliseconds.")
         { synopsis: "key FIELDS <fields: numfields field ...>", keys: &[first(RO_ACCESS)],
           version: ClusterVersion::FIFTH }
@@ -66,7 +66,7 @@ family! {
     HSETEX("hsetex", -6, [WRITE DENYOOM FAST], Safe, "8.0.0", "Writes fields and sets their lifetime.")
         { synopsis: "key [key-condition: NX | XX] [condition: FNX | FXX] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS <fields: numfields <data: field value> ...>",
-          keys: &[first(RW_UPDATE)], event: Named, version: ClusterVersion::FIFTH }
+          keys: &[first(RW_UPDATE)], event: ByHandler, version: ClusterVersion::FIFTH }
     HSETNX("hsetnx", 4, [WRITE DENYOOM FAST], Safe, "2.0.0", "Writes a field unless it exists.")
         { synopsis: "key field value", keys: &[first(RW_INSERT)], event: Edit(hash("hset")) }
     HSTRLEN("hstrlen", 3, [READONLY FAST], Safe, "3.2.0", "Measures a field's value.")

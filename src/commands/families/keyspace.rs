@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Keyspace(KeyspaceCommand), Command::of_group("generic", Categories::KEYSPACE);
+    Keyspace(KeyspaceCommand), Command::defaults("generic", Categories::KEYSPACE);
 
     KEYS("keys", 2, [READONLY KEYSPACE], Dangerous, "1.0.0", "Returns all key names that match a pattern.")
         { synopsis: "pattern", tips: &[UNORDERED, ALL_SHARDS], in_scripts: Runs }

@@ -3,18 +3,18 @@
 use super::prelude::*;
 
 family! {
-    List(ListCommand), Command::on_elements("list", Categories::LIST);
+    List(ListCommand), Command::collection_defaults("list", Categories::LIST);
 
     BLMOVE("blmove", 6, [WRITE DENYOOM BLOCKING NO_NEW_DATA], Safe, "6.2.0", "LMOVE that waits for an element.")
         { synopsis: "source destination <wherefrom: LEFT | RIGHT> <whereto: LEFT | RIGHT> timeout",
           keys: &[first(RW_ACCESS_DELETE), second(RW_INSERT)], event: ByOptions(move_event) }
     BLMPOP("blmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "LMPOP that waits for an element.")
         { synopsis: "timeout numkeys key ... <where: LEFT | RIGHT> [COUNT count]",
-          keys: &[counted(2, RW_ACCESS_DELETE)], event: ByOptions(pop_event) }
+          keys: &[counted_keys(2, RW_ACCESS_DELETE)], event: ByOptions(pop_event) }
     BLPOP("blpop", -3, [WRITE BLOCKING PLAIN_POP], Safe, "2.0.0", "LPOP that waits on several lists.")
-        { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("lpop")) }
+        { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("lpop")) }
     BRPOP("brpop", -3, [WRITE BLOCKING PLAIN_POP], Safe, "2.0.0", "RPOP that waits on several lists.")
-        { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("rpop")) }
+        { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)], event: Edit(list("rpop")) }
     BRPOPLPUSH("brpoplpush", 4, [WRITE DENYOOM BLOCKING NO_NEW_DATA], Safe, "2.2.0", "RPOPLPUSH that waits.")
         { synopsis: "source destination timeout", keys: &[first(RW_ACCESS_DELETE), second(RW_INSERT)],
           event: Transfer(list("lpush"), list("rpop")) }
@@ -29,7 +29,7 @@ family! {
         { synopsis: "source destination <wherefrom: LEFT | RIGHT> <whereto: LEFT | RIGHT>",
           keys: &[first(RW_ACCESS_DELETE), second(RW_INSERT)], event: ByOptions(move_event) }
     LMPOP("lmpop", -4, [WRITE], Safe, "7.0.0", "Pops from the first list that exists.")
-        { synopsis: "numkeys key ... <where: LEFT | RIGHT> [COUNT count]", keys: &[counted(1, RW_ACCESS_DELETE)],
+        { synopsis: "numkeys key ... <where: LEFT | RIGHT> [COUNT count]", keys: &[counted_keys(1, RW_ACCESS_DELETE)],
           event: ByOptions(pop_event) }
     LPOP("lpop", -2, [WRITE FAST], Safe, "1.0.0", "Pops from the head.")
         { synopsis: "key [count]", keys: &[first(RW_ACCESS_DELETE)], event: Edit(list("lpop")) }
@@ -59,11 +59,12 @@ family! {
 }
 
 fn move_event(args: &[&[u8]]) -> Event {
-    let side = |at: usize, left, right| list(if is(args[at], &["LEFT"]) { left } else { right });
+    let side =
+        |at: usize, left, right| list(if is_any(args[at], &["LEFT"]) { left } else { right });
     Transfer(side(4, "lpush", "rpush"), side(3, "lpop", "rpop"))
 }
 
-/// Of `LMPOP` and `ZMPOP`. Searches from the back, because a key may be named like an end.
+/// Selects the keyspace event of `LMPOP` or `ZMPOP`. Searches backwards, because a key may be named `LEFT` or `MIN`.
 pub(super) fn pop_event(args: &[&[u8]]) -> Event {
     let ends = [
         ("LEFT", list("lpop")),
@@ -71,6 +72,6 @@ pub(super) fn pop_event(args: &[&[u8]]) -> Event {
         ("MIN", sorted_set("zpopmin")),
         ("MAX", sorted_set("zpopmax")),
     ];
-    let end = args.iter().rev().find_map(|word| ends.iter().find(|end| is(word, &[end.0])));
+    let end = args.iter().rev().find_map(|word| ends.iter().find(|end| is_any(word, &[end.0])));
     end.map_or(Silent, |end| Edit(end.1))
 }

@@ -1,4 +1,4 @@
-//! The rows, and the ids that are made of them.
+//! The rows of the command table, and the command IDs generated from them.
 //!
 //! ```text
 //! HDEL("hdel", -3, [WRITE FAST], Safe, "2.0.0", "Removes fields.")
@@ -12,7 +12,7 @@ mod prelude;
 
 use crate::Command;
 
-/// Makes a family's rows, its enum of ids, and a constant of [`Id`] for each.
+/// Generates a command family's table rows, its enum of IDs, and an [`Id`] constant for each command.
 macro_rules! family {
     (
         $family:ident($ids:ident), $defaults:expr;
@@ -35,7 +35,7 @@ macro_rules! family {
 
         const DEFAULTS: Command = $defaults;
 
-        /// In the order of the ids.
+        /// The family's table rows, in the order of their IDs.
         pub(super) static ROWS: &[Command] = &[$(
             family!(@row $id in $id with [$($($sub)*)?] $head $fields),
             $($(family!(@row $sub in $id with [] $sub_head $sub_fields),)*)?
@@ -59,7 +59,7 @@ macro_rules! family {
             $($field: $value,)*
             ..DEFAULTS
         }
-        .completed()
+        .with_derived_flags()
     };
 }
 
@@ -82,13 +82,13 @@ mod streams;
 mod strings;
 mod transactions;
 
-/// Makes [`Id`] of the families.
+/// Generates the [`Id`] enum from the list of command families.
 macro_rules! families {
     ($($family:ident($module:ident::$ids:ident))*) => {
         $(pub use $module::$ids;)*
 
-        /// A row of the table. Each has a constant, such as [`Id::GET`] or [`Id::CLIENT_LIST`], which also serves as a
-        /// pattern. It is exhaustive so that a command without a handler does not compile.
+        /// The ID of a command. Each has a constant, such as [`Id::GET`] or [`Id::CLIENT_LIST`], which also works as a
+        /// pattern. The enum is exhaustive, so that a command without a handler does not compile.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[expect(missing_docs, reason = "each family's file describes it")]
         pub enum Id {
@@ -102,7 +102,7 @@ macro_rules! families {
         pub(crate) const FAMILIES: &[&[Command]] = &[$($module::ROWS),*];
 
         impl Id {
-            /// The position of its family, and its own in the family.
+            /// Returns the index of the command's family, and the command's index within that family.
             #[inline]
             const fn position(self) -> (usize, usize) {
                 match self {
@@ -124,9 +124,9 @@ families! {
     SortedSet(sorted_sets::SortedSetCommand)
     Stream(streams::StreamCommand)
     String(strings::StringCommand)
-    // Groups execute the families above as clients send them.
+    // The command families above are forwarded unchanged to the Raft group that owns their keys.
     Call(calls::CallCommand)
-    // Gateways execute those below.
+    // Gateways execute the families below.
     Cluster(cluster::ClusterCommand)
     Connection(connection::ConnectionCommand)
     Keyspace(keyspace::KeyspaceCommand)
@@ -136,8 +136,8 @@ families! {
     Transaction(transactions::TransactionCommand)
 }
 
-/// How many rows precede each family, and at the end how many there are.
-const OFFSETS: [usize; FAMILIES.len() + 1] = {
+/// The index of each family's first row, followed by the total number of rows.
+const FAMILY_OFFSETS: [usize; FAMILIES.len() + 1] = {
     let (mut offsets, mut family) = ([0; _], 0);
     while family < FAMILIES.len() {
         offsets[family + 1] = offsets[family] + FAMILIES[family].len();
@@ -147,24 +147,24 @@ const OFFSETS: [usize; FAMILIES.len() + 1] = {
 };
 
 impl Id {
-    /// How many there are.
-    pub const COUNT: usize = OFFSETS[FAMILIES.len()];
+    /// The total number of command IDs.
+    pub const COUNT: usize = FAMILY_OFFSETS[FAMILIES.len()];
 
-    /// Its row.
+    /// Returns the command's table row.
     #[inline]
     pub const fn command(self) -> &'static Command {
         let (family, row) = self.position();
         &FAMILIES[family][row]
     }
 
-    /// A number of its own below [`COUNT`](Self::COUNT), for arrays in memory.
+    /// Returns a unique index below [`COUNT`](Self::COUNT), for in-memory arrays.
     #[inline]
     pub const fn index(self) -> usize {
         let (family, row) = self.position();
-        OFFSETS[family] + row
+        FAMILY_OFFSETS[family] + row
     }
 
-    /// Whether the group of its keys executes it as the client sent it.
+    /// Returns whether the command is executed unchanged by the group that owns its keys.
     #[inline]
     pub const fn is_keyed(self) -> bool {
         self.position().0 < Family::Call as usize

@@ -3,23 +3,23 @@
 use super::prelude::*;
 
 family! {
-    Scripting(ScriptingCommand), Command::of_group("scripting", Categories::SCRIPTING);
+    Scripting(ScriptingCommand), Command::defaults("scripting", Categories::SCRIPTING);
 
     EVAL("eval", -3, [NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "2.6.0", "Runs a Lua script.")
-        { synopsis: "script numkeys [key ...] [arg ...]", keys: &[counted(2, RW_ACCESS_UPDATE)] }
+        { synopsis: "script numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RW_ACCESS_UPDATE)] }
     EVAL_RO("eval_ro", -3, [READONLY NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "7.0.0",
         "Runs a Lua script that only reads.")
-        { synopsis: "script numkeys [key ...] [arg ...]", keys: &[counted(2, RO_ACCESS)] }
+        { synopsis: "script numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RO_ACCESS)] }
     EVALSHA("evalsha", -3, [NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "2.6.0", "Runs a stored script.")
-        { synopsis: "sha1 numkeys [key ...] [arg ...]", keys: &[counted(2, RW_ACCESS_UPDATE)] }
+        { synopsis: "sha1 numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RW_ACCESS_UPDATE)] }
     EVALSHA_RO("evalsha_ro", -3, [READONLY NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "7.0.0",
         "Runs a stored script that only reads.")
-        { synopsis: "sha1 numkeys [key ...] [arg ...]", keys: &[counted(2, RO_ACCESS)] }
+        { synopsis: "sha1 numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RO_ACCESS)] }
     FCALL("fcall", -3, [NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "7.0.0", "Calls a function.")
-        { synopsis: "function numkeys [key ...] [arg ...]", keys: &[counted(2, RW_ACCESS_UPDATE)] }
+        { synopsis: "function numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RW_ACCESS_UPDATE)] }
     FCALL_RO("fcall_ro", -3, [READONLY NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "7.0.0",
         "Calls a function that only reads.")
-        { synopsis: "function numkeys [key ...] [arg ...]", keys: &[counted(2, RO_ACCESS)] }
+        { synopsis: "function numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RO_ACCESS)] }
     FUNCTION("function", -2, [], Safe, "7.0.0", "A container for function commands.") {} [
         FUNCTION_DELETE("function|delete", 3, [WRITE NOSCRIPT], Safe, "7.0.0", "Deletes a library.")
             { synopsis: "library-name", tips: &[ALL_SHARDS, ALL_SUCCEEDED] }

@@ -1,11 +1,11 @@
-//! Commands on the server.
+//! Server management commands.
 //!
-//! Those that change users have no tips, because users belong to the whole cluster.
+//! The commands that change users have no routing tips, because users are cluster-wide.
 
 use super::prelude::*;
 
 family! {
-    Server(ServerCommand), Command::of_group("server", Categories::empty());
+    Server(ServerCommand), Command::defaults("server", Categories::empty());
 
     ACL("acl", -2, [], Safe, "6.0.0", "A container for Access List Control commands.") {} [
         ACL_CAT("acl|cat", -2, [NOSCRIPT LOADING STALE], Safe, "6.0.0",

@@ -3,23 +3,23 @@
 use super::prelude::*;
 
 family! {
-    Set(SetCommand), Command::on_elements("set", Categories::SET);
+    Set(SetCommand), Command::collection_defaults("set", Categories::SET);
 
     SADD("sadd", -3, [WRITE DENYOOM FAST], Safe, "1.0.0", "Adds members.")
         { synopsis: "key member ...", keys: &[first(RW_INSERT)], event: Edit(set("sadd")) }
     SCARD("scard", 2, [READONLY FAST], Safe, "1.0.0", "Counts the members.")
         { synopsis: "key", keys: &[first(RO)] }
     SDIFF("sdiff", -2, [READONLY], Safe, "1.0.0", "Lists a difference.")
-        { synopsis: "key ...", keys: &[from(1, RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED] }
     SDIFFSTORE("sdiffstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores a difference.")
-        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), from(2, RO_ACCESS)],
+        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), keys_from(2, RO_ACCESS)],
           event: Store(set("sdiffstore")) }
     SINTER("sinter", -2, [READONLY], Safe, "1.0.0", "Lists an intersection.")
-        { synopsis: "key ...", keys: &[from(1, RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED] }
     SINTERCARD("sintercard", -3, [READONLY], Safe, "7.0.0", "Counts an intersection.")
-        { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted(1, RO_ACCESS)] }
+        { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted_keys(1, RO_ACCESS)] }
     SINTERSTORE("sinterstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores an intersection.")
-        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), from(2, RO_ACCESS)],
+        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), keys_from(2, RO_ACCESS)],
           event: Store(set("sinterstore")) }
     SISMEMBER("sismember", 3, [READONLY FAST], Safe, "1.0.0", "Tests for a member.")
         { synopsis: "key member", keys: &[first(RO)] }
@@ -40,8 +40,8 @@ family! {
     SSCAN("sscan", -3, [READONLY], Safe, "2.8.0", "Lists members in steps.")
         { synopsis: "key cursor [MATCH pattern] [COUNT count]", keys: &[first(RO_ACCESS)], tips: &[NONDETERMINISTIC] }
     SUNION("sunion", -2, [READONLY], Safe, "1.0.0", "Lists a union.")
-        { synopsis: "key ...", keys: &[from(1, RO_ACCESS)], tips: &[UNORDERED] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[UNORDERED] }
     SUNIONSTORE("sunionstore", -3, [WRITE DENYOOM], Safe, "1.0.0", "Stores a union.")
-        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), from(2, RO_ACCESS)],
+        { synopsis: "destination key ...", keys: &[first(OW_UPDATE), keys_from(2, RO_ACCESS)],
           event: Store(set("sunionstore")) }
 }

@@ -4,16 +4,16 @@ use super::lists::pop_event;
 use super::prelude::*;
 
 family! {
-    SortedSet(SortedSetCommand), Command::on_elements("sorted-set", Categories::SORTEDSET);
+    SortedSet(SortedSetCommand), Command::collection_defaults("sorted-set", Categories::SORTEDSET);
 
     BZMPOP("bzmpop", -5, [WRITE BLOCKING], Safe, "7.0.0", "ZMPOP that waits.")
-        { synopsis: "timeout numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted(2, RW_ACCESS_DELETE)],
+        { synopsis: "timeout numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted_keys(2, RW_ACCESS_DELETE)],
           event: ByOptions(pop_event) }
     BZPOPMAX("bzpopmax", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMAX that waits.")
-        { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)],
+        { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)],
           event: Edit(sorted_set("zpopmax")) }
     BZPOPMIN("bzpopmin", -3, [WRITE BLOCKING FAST PLAIN_POP], Safe, "5.0.0", "ZPOPMIN that waits.")
-        { synopsis: "key ... timeout", keys: &[Keys::range(1, -2, RW_ACCESS_DELETE)],
+        { synopsis: "key ... timeout", keys: &[KeySpec::range(1, -2, RW_ACCESS_DELETE)],
           event: Edit(sorted_set("zpopmin")) }
     ZADD("zadd", -4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds members or sets their scores.")
         { synopsis: "key [condition: NX | XX] [comparison: GT | LT] [CH] [INCR] <data: score member> ...",
@@ -23,24 +23,24 @@ family! {
     ZCOUNT("zcount", 4, [READONLY FAST], Safe, "2.0.0", "Counts a range of scores.")
         { synopsis: "key min max", keys: &[first(RO_ACCESS)] }
     ZDIFF("zdiff", -3, [READONLY], Safe, "6.2.0", "Lists a difference.")
-        { synopsis: "numkeys key ... [WITHSCORES]", keys: &[counted(1, RO_ACCESS)] }
+        { synopsis: "numkeys key ... [WITHSCORES]", keys: &[counted_keys(1, RO_ACCESS)] }
     ZDIFFSTORE("zdiffstore", -4, [WRITE DENYOOM], Safe, "6.2.0", "Stores a difference.")
-        { synopsis: "destination numkeys key ...", keys: &[first(OW_UPDATE), counted(2, RO_ACCESS)],
+        { synopsis: "destination numkeys key ...", keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)],
           event: Store(sorted_set("zdiffstore")) }
     ZINCRBY("zincrby", 4, [WRITE DENYOOM FAST], Safe, "1.2.0", "Adds to a score.")
         { synopsis: "key increment member", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(sorted_set("zincr")) }
     ZINTER("zinter", -3, [READONLY], Safe, "6.2.0", "Lists an intersection.")
         { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-          keys: &[counted(1, RO_ACCESS)] }
+          keys: &[counted_keys(1, RO_ACCESS)] }
     ZINTERCARD("zintercard", -3, [READONLY], Safe, "7.0.0", "Counts an intersection.")
-        { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted(1, RO_ACCESS)] }
+        { synopsis: "numkeys key ... [LIMIT limit]", keys: &[counted_keys(1, RO_ACCESS)] }
     ZINTERSTORE("zinterstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores an intersection.")
         { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-          keys: &[first(OW_UPDATE), counted(2, RO_ACCESS)], event: Store(sorted_set("zinterstore")) }
+          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: Store(sorted_set("zinterstore")) }
     ZLEXCOUNT("zlexcount", 4, [READONLY FAST], Safe, "2.8.9", "Counts a range of names.")
         { synopsis: "key min max", keys: &[first(RO_ACCESS)] }
     ZMPOP("zmpop", -4, [WRITE], Safe, "7.0.0", "Pops from the first key that exists.")
-        { synopsis: "numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted(1, RW_ACCESS_DELETE)],
+        { synopsis: "numkeys key ... <where: MIN | MAX> [COUNT count]", keys: &[counted_keys(1, RW_ACCESS_DELETE)],
           event: ByOptions(pop_event) }
     ZMSCORE("zmscore", -3, [READONLY FAST], Safe, "6.2.0", "Reads several scores.")
         { synopsis: "key member ...", keys: &[first(RO_ACCESS)] }
@@ -85,13 +85,17 @@ family! {
         { synopsis: "key member", keys: &[first(RO_ACCESS)] }
     ZUNION("zunion", -3, [READONLY], Safe, "6.2.0", "Lists a union.")
         { synopsis: "numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>] [WITHSCORES]",
-          keys: &[counted(1, RO_ACCESS)] }
+          keys: &[counted_keys(1, RO_ACCESS)] }
     ZUNIONSTORE("zunionstore", -4, [WRITE DENYOOM], Safe, "2.0.0", "Stores a union.")
         { synopsis: "destination numkeys key ... [WEIGHTS weight ...] [AGGREGATE <aggregate: SUM | MIN | MAX | COUNT>]",
-          keys: &[first(OW_UPDATE), counted(2, RO_ACCESS)], event: Store(sorted_set("zunionstore")) }
+          keys: &[first(OW_UPDATE), counted_keys(2, RO_ACCESS)], event: Store(sorted_set("zunionstore")) }
 }
 
 fn add_event(args: &[&[u8]]) -> Event {
-    let other = args[2..].iter().find(|word| !is(word, &["NX", "XX", "GT", "LT", "CH"]));
-    Edit(sorted_set(if other.is_some_and(|word| is(word, &["INCR"])) { "zincr" } else { "zadd" }))
+    let other = args[2..].iter().find(|word| !is_any(word, &["NX", "XX", "GT", "LT", "CH"]));
+    Edit(sorted_set(if other.is_some_and(|word| is_any(word, &["INCR"])) {
+        "zincr"
+    } else {
+        "zadd"
+    }))
 }

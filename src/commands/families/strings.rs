@@ -1,11 +1,11 @@
 //! Commands on strings.
 //!
-//! `MSETNX` has no tips, although it once had in Redis: spread over slots it would not be all or nothing.
+//! `MSETNX` has no routing tips, unlike in older Redis versions: split across slots it would not be atomic.
 
 use super::prelude::*;
 
 family! {
-    String(StringCommand), Command::on_keys("string", Categories::STRING);
+    String(StringCommand), Command::keyed_defaults("string", Categories::STRING);
 
     APPEND("append", 3, [WRITE DENYOOM FAST], Safe, "2.0.0",
         "Appends a string to the value of a key. Creates the key if it doesn't exist.")
@@ -56,35 +56,35 @@ family! {
           event: ByOptions(increx_event), version: ClusterVersion::FIFTH }
     LCS("lcs", -3, [READONLY UNLOGGED], Safe, "7.0.0", "Finds the longest common substring.")
         { synopsis: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
-          keys: &[Keys::range(1, 2, RO_ACCESS)] }
+          keys: &[KeySpec::range(1, 2, RO_ACCESS)] }
     MGET("mget", -2, [READONLY FAST PER_KEY], Safe, "1.0.0", "Atomically returns the string values of one or more keys.")
-        { synopsis: "key ...", keys: &[from(1, RO_ACCESS)], tips: &[MULTI_SHARD] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[MULTI_SHARD] }
     MSET("mset", -3, [WRITE DENYOOM PER_KEY], Safe, "1.0.1",
         "Atomically creates or modifies the string values of one or more keys.")
-        { synopsis: "<data: key value> ...", keys: &[pairs(OW_UPDATE)], event: StoreEach(string("set")),
+        { synopsis: "<data: key value> ...", keys: &[key_value_pairs(OW_UPDATE)], event: StoreEach(string("set")),
           tips: &[MULTI_SHARD, ALL_SUCCEEDED] }
     MSETEX("msetex", -4, [WRITE DENYOOM], Safe, "8.4.0", "Sets several strings with one expiry, all or none.")
         { synopsis: "numkeys <data: key value> ... [condition: NX | XX] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-          keys: &[Keys { step: 2, ..counted(1, OW_UPDATE) }], event: ByOptions(msetex_event),
+          keys: &[KeySpec { step: 2, ..counted_keys(1, OW_UPDATE) }], event: ByOptions(msetex_event),
           tips: &[MULTI_SHARD, ALL_SUCCEEDED], version: ClusterVersion::FIFTH }
     MSETNX("msetnx", -3, [WRITE DENYOOM], Safe, "1.0.1",
         "Atomically modifies the string values of one or more keys only when all keys don't exist.")
-        { synopsis: "<data: key value> ...", keys: &[pairs(OW_INSERT)], event: StoreEach(string("set")) }
+        { synopsis: "<data: key value> ...", keys: &[key_value_pairs(OW_INSERT)], event: StoreEach(string("set")) }
     PSETEX("psetex", 4, [WRITE DENYOOM], Safe, "2.6.0",
         "Sets both string value and expiration time in milliseconds of a key. The key is created if it doesn't exist.")
         { synopsis: "key milliseconds value", keys: &[first(OW_UPDATE)],
-          event: Both(string("set"), generic("expire")) }
+          event: Pair(string("set"), generic("expire")) }
     SET("set", -3, [WRITE DENYOOM], Safe, "1.0.0",
         "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.")
         { synopsis: "key value [condition: NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \
               [GET] [expiration: EX seconds | PX milliseconds | EXAT \
-              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(VARIABLE)],
+              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(VARIABLE_ACCESS)],
           key_notes: Some("RW and ACCESS due to the optional `GET` argument"), narrower: set_access,
           event: ByOptions(set_event) }
     SETEX("setex", 4, [WRITE DENYOOM], Safe, "2.0.0",
         "Sets the string value and expiration time of a key. Creates the key if it doesn't exist.")
-        { synopsis: "key seconds value", keys: &[first(OW_UPDATE)], event: Both(string("set"), generic("expire")) }
+        { synopsis: "key seconds value", keys: &[first(OW_UPDATE)], event: Pair(string("set"), generic("expire")) }
     SETNX("setnx", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Set the string value of a key only when the key doesn't exist.")
         { synopsis: "key value", keys: &[first(OW_INSERT)], event: Store(string("set")) }
@@ -97,29 +97,30 @@ family! {
         { synopsis: "key start end", keys: &[first(RO_ACCESS)] }
 }
 
-const EXPIRIES: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
+const EXPIRY_OPTIONS: &[&str] = &["EX", "PX", "EXAT", "PXAT"];
 const COMPARISONS: &[&str] = &["IFEQ", "IFNE", "IFDEQ", "IFDNE"];
 
-/// Whether one of these options stands from `position` on.
-fn has(args: &[&[u8]], position: usize, options: &[&str]) -> bool {
-    args.iter().skip(position).any(|word| is(word, options))
+/// Returns whether any argument from `position` on is one of `options`.
+fn has_option(args: &[&[u8]], position: usize, options: &[&str]) -> bool {
+    args.iter().skip(position).any(|word| is_any(word, options))
 }
 
 fn set_access(args: &[&[u8]]) -> Option<Access> {
-    (!has(args, 3, &["GET"])).then(|| if has(args, 3, COMPARISONS) { RW_UPDATE } else { OW_UPDATE })
+    (!has_option(args, 3, &["GET"]))
+        .then(|| if has_option(args, 3, COMPARISONS) { RW_UPDATE } else { OW_UPDATE })
 }
 
 fn delex_access(args: &[&[u8]]) -> Option<Access> {
-    (!has(args, 2, COMPARISONS)).then_some(RM_DELETE)
+    (!has_option(args, 2, COMPARISONS)).then_some(RM_DELETE)
 }
 
 fn set_event(args: &[&[u8]]) -> Event {
     let mut words = args[3..].iter();
     while let Some(word) = words.next() {
-        if is(word, EXPIRIES) {
-            return Both(string("set"), generic("expire"));
-        } else if is(word, COMPARISONS) {
-            // The value may read like an option.
+        if is_any(word, EXPIRY_OPTIONS) {
+            return Pair(string("set"), generic("expire"));
+        } else if is_any(word, COMPARISONS) {
+            // Skip the comparison value, which may look like an option.
             words.next();
         }
     }
@@ -128,16 +129,16 @@ fn set_event(args: &[&[u8]]) -> Event {
 
 fn msetex_event(args: &[&[u8]]) -> Event {
     let pairs = Id::MSETEX.command().keys[0].find(args.len(), |at| args[at]).len();
-    let expires = has(args, 2 + 2 * pairs, EXPIRIES);
-    if expires { Both(string("set"), generic("expire")) } else { StoreEach(string("set")) }
+    let expires = has_option(args, 2 + 2 * pairs, EXPIRY_OPTIONS);
+    if expires { Pair(string("set"), generic("expire")) } else { StoreEach(string("set")) }
 }
 
 fn increx_event(args: &[&[u8]]) -> Event {
-    let added = string(if has(args, 2, &["BYFLOAT"]) { "incrbyfloat" } else { "incrby" });
-    let always_expires = has(args, 2, EXPIRIES) && !has(args, 2, &["ENX"]);
-    if always_expires { Both(added, generic("expire")) } else { Event::StoreTimed(added) }
+    let added = string(if has_option(args, 2, &["BYFLOAT"]) { "incrbyfloat" } else { "incrby" });
+    let always_expires = has_option(args, 2, EXPIRY_OPTIONS) && !has_option(args, 2, &["ENX"]);
+    if always_expires { Pair(added, generic("expire")) } else { Event::StoreTtl(added) }
 }
 
 fn getex_event(args: &[&[u8]]) -> Event {
-    Store(generic(if has(args, 2, EXPIRIES) { "expire" } else { "persist" }))
+    Store(generic(if has_option(args, 2, EXPIRY_OPTIONS) { "expire" } else { "persist" }))
 }

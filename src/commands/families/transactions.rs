@@ -1,9 +1,9 @@
-//! Commands that are executed together, or once.
+//! Transaction commands, and `ONCE` with its sessions.
 
 use super::prelude::*;
 
 family! {
-    Transaction(TransactionCommand), Command::of_group("transactions", Categories::TRANSACTION);
+    Transaction(TransactionCommand), Command::defaults("transactions", Categories::TRANSACTION);
 
     DISCARD("discard", 1, [NOSCRIPT LOADING STALE FAST ALLOW_BUSY], Safe, "2.0.0", "Discards a transaction.") {}
     EXEC("exec", 1, [NOSCRIPT LOADING STALE SKIP_SLOWLOG], Safe, "1.2.0", "Executes all commands in a transaction.") {}
@@ -27,5 +27,5 @@ family! {
         "Forgets about watched keys of a transaction.") {}
     WATCH("watch", -2, [NOSCRIPT LOADING STALE FAST ALLOW_BUSY], Safe, "2.2.0",
         "Monitors changes to keys to determine the execution of a transaction.")
-        { synopsis: "key ...", keys: &[from(1, RO)] }
+        { synopsis: "key ...", keys: &[keys_from(1, RO)] }
 }

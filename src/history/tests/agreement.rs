@@ -1,15 +1,15 @@
-//! Thousands of random histories: right as they were made, wrong once something in them is changed, and
-//! the checks of one mind, also with one that tries every order there is.
+//! Tests thousands of random histories: valid as generated, and invalid once mutated. The checks must agree with each
+//! other and with a brute-force search.
 
 use sunstar_base::Time;
 
 use crate::specification::Execution;
 use crate::{
-    Answer, Finding, Keys, Outcome, Record, Shape, Status, check, check_appends, check_counters,
-    check_order, check_replay, check_search, generate,
+    Answer, Finding, Outcome, Record, RecordsByKey, Shape, Status, check, check_appends,
+    check_counters, check_order, check_replay, check_search, generate,
 };
 
-const STEPS: u64 = 200_000;
+const SEARCH_STEPS: u64 = 200_000;
 
 fn shape(seed: u64) -> Shape {
     let mut random = fastrand::Rng::with_seed(seed);
@@ -26,38 +26,38 @@ fn shape(seed: u64) -> Shape {
 }
 
 #[test]
-fn histories_of_the_specification_are_right() {
+fn generated_histories_pass_all_checks() {
     let mut undecided = Vec::new();
     for seed in 0..3_000 {
         let records = generate(&shape(seed));
-        for finding in checked(&records) {
+        for finding in run_checks(&records) {
             assert!(
                 finding.contradictions.is_empty(),
                 "seed {seed}: {finding}\n{}",
                 listing(&records)
             );
             if finding.unchecked > 0 {
-                undecided.push((seed, finding.check));
+                undecided.push((seed, finding.name));
             }
         }
     }
     assert!(undecided.len() < 10, "not wholly decided: {undecided:?}");
 }
 
-/// All checks, and what the search cannot find soon left open.
-fn checked(records: &[Record]) -> [Finding; 5] {
-    let keys = Keys::of(records);
+/// Runs all checks, with a low step limit for the search.
+fn run_checks(records: &[Record]) -> [Finding; 5] {
+    let keys = RecordsByKey::from_records(records);
     [
         check_order(&keys),
         check_replay(&keys),
-        check_search(&keys, STEPS),
+        check_search(&keys, SEARCH_STEPS),
         check_appends(&keys),
         check_counters(&keys),
     ]
 }
 
-/// A change of an answer may give another history that is right: a length that an unknown append
-/// explains. What the checks say then must fit together, and most changes must be found.
+/// A mutated answer may still be valid, such as a length that an unknown append explains. The checks must be consistent
+/// with each other, and must detect most mutations.
 #[test]
 fn changed_answers_are_found_and_the_checks_agree() {
     let (mut changed, mut found, mut undecided) = (0, 0, Vec::new());
@@ -68,10 +68,10 @@ fn changed_answers_are_found_and_the_checks_agree() {
             continue;
         }
         changed += 1;
-        let keys = Keys::of(&records);
+        let keys = RecordsByKey::from_records(&records);
         let [order, replay, search] =
-            [check_order(&keys), check_replay(&keys), check_search(&keys, STEPS)];
-        if replay.unchecked > 0 || !search.unfinished.is_empty() {
+            [check_order(&keys), check_replay(&keys), check_search(&keys, SEARCH_STEPS)];
+        if replay.unchecked > 0 || !search.unfinished_keys.is_empty() {
             undecided.push(seed);
             continue;
         }
@@ -86,9 +86,9 @@ fn changed_answers_are_found_and_the_checks_agree() {
     assert!(changed > 5_000 && found * 10 > changed * 8, "{found} of {changed} found");
 }
 
-/// With every write answered, and one client, only one order is possible: all must see the same.
+/// With one client and no unknown outcomes only one order is possible, so the checks must agree.
 #[test]
-fn without_doubt_or_overlap_replay_and_search_say_the_same() {
+fn replay_and_search_agree_on_sequential_histories() {
     let mut found = 0;
     for seed in 0..3_000 {
         let shape = Shape { clients: 1, unknown_per_mille: 0, ..shape(seed) };
@@ -97,13 +97,13 @@ fn without_doubt_or_overlap_replay_and_search_say_the_same() {
         for _ in 0..random.u32(..2) {
             change_answer(&mut records, &mut random);
         }
-        // One moment may be the end of one command and the beginning of the next: pull them apart.
+        // Separate the timestamps, because a command may end at the same time as the next one starts.
         for (record, turn) in records.iter_mut().zip(1_u64..) {
             record.invoked = Time(turn * 10);
             record.completed = Time(turn * 10 + 5);
         }
-        let keys = Keys::of(&records);
-        let (replay, search) = (check_replay(&keys), check_search(&keys, STEPS));
+        let keys = RecordsByKey::from_records(&records);
+        let (replay, search) = (check_replay(&keys), check_search(&keys, SEARCH_STEPS));
         assert_eq!(replay.is_clean(), search.is_clean(), "seed {seed}: {replay}\n{search}");
         found += u32::from(!search.is_clean());
     }
@@ -111,7 +111,7 @@ fn without_doubt_or_overlap_replay_and_search_say_the_same() {
 }
 
 #[test]
-fn changed_places_are_found() {
+fn swapped_log_positions_are_detected() {
     let (mut changed, mut found) = (0, 0);
     for seed in 0..2_000 {
         let mut records = generate(&Shape { unknown_per_mille: 0, groups: 1, ..shape(seed) });
@@ -121,7 +121,7 @@ fn changed_places_are_found() {
         if answered.len() < 8 {
             continue;
         }
-        // Two that lie far enough apart to have been one after the other exchange their places.
+        // Swap the log positions of two commands that did not overlap in time.
         let first = answered[random.usize(..answered.len() / 2)];
         let second = answered[answered.len() - 1];
         if !records[first].precedes(&records[second])
@@ -134,7 +134,7 @@ fn changed_places_are_found() {
         answer_mut(&mut records[first]).place = other;
         answer_mut(&mut records[second]).place = one;
         changed += 1;
-        found += u32::from(!check_order(&Keys::of(&records)).is_clean());
+        found += u32::from(!check_order(&RecordsByKey::from_records(&records)).is_clean());
     }
     assert!(changed > 1_000);
     assert_eq!(changed, found);
@@ -145,9 +145,9 @@ fn same_rank(one: &Record, other: &Record) -> bool {
     index(one) == index(other)
 }
 
-/// The search and the replay against one that tries all orders, on histories of a few commands.
+/// Compares the search and the replay with brute force, on histories of a few commands.
 #[test]
-fn trying_every_order_says_the_same() {
+fn checks_agree_with_brute_force() {
     let (mut right, mut wrong, mut misplaced) = (0, 0, 0);
     for seed in 0..6_000 {
         let mut random = fastrand::Rng::with_seed(seed);
@@ -162,7 +162,7 @@ fn trying_every_order_says_the_same() {
             seed,
         };
         let mut records = generate(&shape);
-        // All on one key: the answers then mostly make no sense, but sometimes they do.
+        // Sometimes move all records to one key, which makes most of these histories invalid.
         let mix = random.bool();
         for record in records.iter_mut().filter(|_| mix) {
             record.key = b"key-0".to_vec();
@@ -170,13 +170,13 @@ fn trying_every_order_says_the_same() {
         if random.bool() {
             change_answer(&mut records, &mut random);
         }
-        let keys = Keys::of(&records);
+        let keys = RecordsByKey::from_records(&records);
         let (mut any_order, mut placed_order) = (true, true);
         for (_, records) in keys.iter() {
-            any_order &= Orders { records, by_place: false }.exist();
-            placed_order &= Orders { records, by_place: true }.exist();
+            any_order &= BruteForce { records, by_index: false }.has_valid_order();
+            placed_order &= BruteForce { records, by_index: true }.has_valid_order();
         }
-        let (replay, search) = (check_replay(&keys), check_search(&keys, STEPS));
+        let (replay, search) = (check_replay(&keys), check_search(&keys, SEARCH_STEPS));
         assert_eq!(search.is_clean(), any_order, "seed {seed}: {search}\n{}", listing(&records));
         if check_order(&keys).is_clean() {
             let text = || format!("seed {seed}: {replay}\n{}", listing(&records));
@@ -189,18 +189,18 @@ fn trying_every_order_says_the_same() {
     assert!(right > 1_000 && wrong > 1_000 && misplaced > 50, "{right} {wrong} {misplaced}");
 }
 
-/// All orders of one key's records that time allows, or time and place.
-struct Orders<'a> {
+/// A brute-force search over the orders of one key's records that respect real time, and optionally log positions.
+struct BruteForce<'a> {
     records: &'a [&'a Record],
-    by_place: bool,
+    by_index: bool,
 }
 
-impl Orders<'_> {
-    fn exist(&self) -> bool {
-        self.extend(&mut Vec::new(), None)
+impl BruteForce<'_> {
+    fn has_valid_order(&self) -> bool {
+        self.can_complete(&mut Vec::new(), None)
     }
 
-    fn extend(&self, done: &mut Vec<usize>, held: Option<&[u8]>) -> bool {
+    fn can_complete(&self, done: &mut Vec<usize>, held: Option<&[u8]>) -> bool {
         let is_left = |at: &usize| !done.contains(at);
         let left: Vec<usize> = (0..self.records.len()).filter(is_left).collect();
         if left.iter().all(|&at| self.records[at].answer().is_none()) {
@@ -210,25 +210,26 @@ impl Orders<'_> {
             let record = self.records[at];
             let may_be_next = left.iter().all(|&other| !self.records[other].precedes(record));
             let is_void = record.answer().is_none() && !record.is_open();
-            if is_void || !may_be_next || self.by_place && !self.is_in_place(done, &left, at) {
+            if is_void || !may_be_next || self.by_index && !self.respects_log_order(done, &left, at)
+            {
                 return false;
             }
-            let execution = Execution::of(&record.operation, held);
-            let agrees = |answer| execution.agrees(&record.operation, held, answer);
+            let execution = Execution::compute(&record.operation, held);
+            let agrees = |answer| execution.matches(&record.operation, held, answer);
             if !record.answer().is_none_or(agrees) {
                 return false;
             }
             let mut after = held.map(<[u8]>::to_vec);
             execution.change.apply(&mut after);
             done.push(at);
-            let exists = self.extend(done, after.as_deref());
+            let exists = self.can_complete(done, after.as_deref());
             done.pop();
             exists
         })
     }
 
-    /// Whether no place is passed over, and no open write comes between neighbours.
-    fn is_in_place(&self, done: &[usize], left: &[usize], at: usize) -> bool {
+    /// Whether record `at` is next by log position, with no unknown write between two adjacent positions.
+    fn respects_log_order(&self, done: &[usize], left: &[usize], at: usize) -> bool {
         let rank = |at: usize| {
             let record = self.records[at];
             let place = record.answer()?.place;
@@ -245,7 +246,7 @@ impl Orders<'_> {
     }
 }
 
-/// Changes one answer that says something.
+/// Mutates one random answer that reveals something about its key. Returns whether there was one.
 fn change_answer(records: &mut [Record], random: &mut fastrand::Rng) -> bool {
     let telling = |record: &Record| {
         let answer = record.answer()?;
@@ -289,7 +290,7 @@ fn listing(records: &[Record]) -> String {
     lines.join("\n")
 }
 
-/// What is measured must be what was meant.
+/// Benchmarks rely on generated histories being reproducible and fully checked.
 #[test]
 fn equal_seeds_make_equal_histories() {
     assert_eq!(generate(&shape(5)), generate(&shape(5)));

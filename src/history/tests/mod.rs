@@ -1,4 +1,4 @@
-//! Histories known to be right and known to be wrong.
+//! Tests the checkers on known valid and invalid histories.
 
 mod agreement;
 mod notation;

@@ -1,4 +1,4 @@
-//! Histories in a few characters a record.
+//! A compact text notation for test histories.
 //!
 //! `client begin..end command key [value] -> answer @index.position`: the answer is `ok`, `ok N`,
 //! `ok "value"`, another status, `unknown` or `rejected`. One record a line; group 1, unless the place names another, as in `@g2:5.0`;
@@ -8,7 +8,7 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Time};
 
 use crate::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 
-/// Reads a history.
+/// Parses a history in the test notation.
 pub(super) fn history(text: &str) -> Vec<Record> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     lines.map(|line| read_line(line).unwrap_or_else(|| panic!("unreadable: {line}"))).collect()

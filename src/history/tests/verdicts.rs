@@ -1,20 +1,20 @@
-//! Small histories and who must find fault with them.
+//! Small histories, and the checks that must reject each of them.
 
 use std::fmt::Write as _;
 
 use sunstar_base::{Sequence, SessionId};
 
 use super::notation::history;
-use crate::{Finding, Keys, check, check_search};
+use crate::{Finding, RecordsByKey, check, check_search};
 
-/// The names of the checks that find fault.
-fn objections(text: &str) -> Vec<&'static str> {
+/// Returns the names of the checks that reject the history.
+fn failing_checks(text: &str) -> Vec<&'static str> {
     let findings = check(&history(text));
-    findings.iter().filter(|finding| !finding.is_clean()).map(|finding| finding.check).collect()
+    findings.iter().filter(|finding| !finding.is_clean()).map(|finding| finding.name).collect()
 }
 
 #[track_caller]
-fn right(text: &str) {
+fn assert_valid(text: &str) {
     let findings = check(&history(text));
     let wrong: Vec<&Finding> = findings.iter().filter(|finding| !finding.is_clean()).collect();
     assert!(wrong.is_empty(), "{}", wrong[0]);
@@ -22,13 +22,13 @@ fn right(text: &str) {
 }
 
 #[track_caller]
-fn wrong(text: &str, expected: &[&str]) {
-    assert_eq!(objections(text), expected, "{:#?}", check(&history(text)));
+fn invalid(text: &str, expected: &[&str]) {
+    assert_eq!(failing_checks(text), expected, "{:#?}", check(&history(text)));
 }
 
 #[test]
-fn one_client_after_another_is_right() {
-    right(
+fn a_sequential_history_is_valid() {
+    assert_valid(
         "
         1 0..1 get k -> not_found @0
         1 2..3 put k x -> ok @1.0
@@ -50,7 +50,7 @@ fn a_read_with_a_session_stands_where_it_ran_in_its_entry() {
         let writes = "1 0..1 add k 1 -> ok 1 @1.0 \n 1 2..9 add k 5 -> ok 6 @2.2";
         let mut records = history(&format!("2 2..9 get k -> ok {read} \n {writes}"));
         (records[0].session, records[0].sequence) = (SessionId(7), Sequence(1));
-        check(&records).into_iter().filter(|it| !it.is_clean()).map(|it| it.check).collect()
+        check(&records).into_iter().filter(|it| !it.is_clean()).map(|it| it.name).collect()
     };
     assert!(objections("1 @2.1").is_empty() && objections("6 @2.3").is_empty());
     assert_eq!(objections("6 @2.1"), ["replay"]);
@@ -59,7 +59,7 @@ fn a_read_with_a_session_stands_where_it_ran_in_its_entry() {
 }
 
 #[test]
-fn what_has_no_place_is_searched_all_the_same() {
+fn answers_without_log_positions_are_still_searched() {
     let text = "
         1 0..10 put k a -> ok
         2 0..10 append k b -> ok 2
@@ -67,16 +67,16 @@ fn what_has_no_place_is_searched_all_the_same() {
     ";
     let findings = check(&history(text));
     assert!(findings.iter().all(Finding::is_clean), "{findings:?}");
-    let of = |name| findings.iter().find(|finding| finding.check == name).expect("a check");
+    let of = |name| findings.iter().find(|finding| finding.name == name).expect("a check");
     assert_eq!((of("order").checked, of("order").unchecked), (0, 3));
     assert_eq!((of("replay").checked, of("replay").unchecked), (0, 3));
     assert_eq!((of("search").checked, of("search").unchecked), (3, 0));
-    wrong(&text.replace("ok ab", "ok a"), &["search"]);
+    invalid(&text.replace("ok ab", "ok a"), &["search"]);
 }
 
 #[test]
-fn what_overlaps_may_be_in_either_order() {
-    right(
+fn concurrent_commands_may_run_in_either_order() {
+    assert_valid(
         "
         1 0..10 put k a -> ok @2.0
         2 0..10 put k b -> ok @1.0
@@ -84,8 +84,8 @@ fn what_overlaps_may_be_in_either_order() {
         3 20..30 get k -> ok a @2
     ",
     );
-    // Equal moments overlap.
-    right(
+    // Commands whose end and start times are equal count as concurrent.
+    assert_valid(
         "
         1 0..10 put k a -> ok @2.0
         2 10..20 put k b -> ok @1.0
@@ -94,8 +94,8 @@ fn what_overlaps_may_be_in_either_order() {
 }
 
 #[test]
-fn a_put_of_what_is_there_may_bring_it_back_later() {
-    right(
+fn a_put_of_the_current_value_may_take_effect_later() {
+    assert_valid(
         "
         1 0..1 put k a -> ok @1.0
         2 2..9 put k a -> ok @3.0
@@ -112,20 +112,20 @@ fn a_stale_read_is_wrong() {
         1 2..3 put k b -> ok @2.0
         2 4..5 get k -> ok a @1
     ";
-    wrong(stale, &["order", "search"]);
-    wrong(&stale.replace("@1\n", "@2\n"), &["replay", "search"]);
+    invalid(stale, &["order", "search"]);
+    invalid(&stale.replace("@1\n", "@2\n"), &["replay", "search"]);
 }
 
 #[test]
 fn a_read_from_the_future_is_wrong() {
-    wrong(
+    invalid(
         "
         2 0..1 get k -> ok a @1
         1 2..3 put k a -> ok @1.0
     ",
         &["order", "search"],
     );
-    wrong(
+    invalid(
         "
         2 0..1 get k -> ok a; @1
         1 2..3 append k a; -> unknown
@@ -135,8 +135,8 @@ fn a_read_from_the_future_is_wrong() {
 }
 
 #[test]
-fn reads_that_go_back_are_wrong() {
-    wrong(
+fn non_monotonic_reads_are_wrong() {
+    invalid(
         "
         1 0..9 put k a -> ok @1.0
         2 1..2 get k -> ok a @1
@@ -148,14 +148,14 @@ fn reads_that_go_back_are_wrong() {
 
 #[test]
 fn a_lost_write_is_wrong() {
-    wrong(
+    invalid(
         "
         1 0..1 put k a -> ok @1.0
         2 2..3 get k -> not_found @1
     ",
         &["replay", "search"],
     );
-    wrong(
+    invalid(
         "
         1 0..1 append k a; -> ok 2 @1.0
         1 2..3 append k b; -> ok 2 @2.0
@@ -167,7 +167,7 @@ fn a_lost_write_is_wrong() {
 
 #[test]
 fn a_double_append_is_wrong() {
-    wrong(
+    invalid(
         "
         1 0..1 append k a; -> ok 2 @1.0
         2 2..3 get k -> ok a;a; @2
@@ -183,9 +183,9 @@ fn writes_against_the_order_of_time_are_wrong() {
         2 2..3 append k b; -> ok 2 @1.0
         3 4..5 get k -> ok b;a; @2
     ";
-    wrong(reversed, &["order", "search", "appends"]);
-    // The place of a group's other key tells as much.
-    wrong(
+    invalid(reversed, &["order", "search", "appends"]);
+    // The reversed order is also detected across different keys of a group.
+    invalid(
         "
         1 0..1 put k a -> ok @2.0
         2 2..3 put l b -> ok @1.0
@@ -195,8 +195,8 @@ fn writes_against_the_order_of_time_are_wrong() {
 }
 
 #[test]
-fn two_writes_in_one_place_are_wrong() {
-    wrong(
+fn two_writes_at_one_log_position_are_wrong() {
+    invalid(
         "
         1 0..9 put k a -> ok @1.0
         2 0..9 put l b -> ok @1.0
@@ -223,22 +223,22 @@ fn two_writes_under_one_sequence_are_wrong() {
 }
 
 #[test]
-fn an_unknown_write_may_have_happened_or_not_soon_or_late() {
+fn an_unknown_write_may_run_early_late_or_never() {
     let before = "1 0..1 put k a -> ok @1.0\n";
     let unknown = "2 2..9 append k b; -> unknown\n";
-    right(&format!("{before}{unknown} 3 4..5 get k -> ok a @1"));
-    right(&format!("{before}{unknown} 3 4..5 get k -> ok ab; @2"));
+    assert_valid(&format!("{before}{unknown} 3 4..5 get k -> ok a @1"));
+    assert_valid(&format!("{before}{unknown} 3 4..5 get k -> ok ab; @2"));
     let late =
         "3 4..5 get k -> ok a @1\n 3 20..30 append k c -> ok 2 @2.0\n 3 40..50 get k -> ok acb; @3";
-    right(&format!("{before}{unknown} {late}"));
-    right(&format!(
+    assert_valid(&format!("{before}{unknown} {late}"));
+    assert_valid(&format!(
         "{before}{unknown} 3 4..5 append k c -> ok 4 @7.0\n 3 6..7 get k -> ok ab;c @8"
     ));
 }
 
 #[test]
 fn an_unknown_write_happens_once() {
-    wrong(
+    invalid(
         "
         2 0..9 append k a; -> unknown
         3 4..5 get k -> ok a; @1
@@ -246,7 +246,7 @@ fn an_unknown_write_happens_once() {
     ",
         &["replay", "search", "appends"],
     );
-    wrong(
+    invalid(
         "
         1 0..1 put k x -> ok @1.0
         2 0..9 put k a -> unknown
@@ -256,7 +256,7 @@ fn an_unknown_write_happens_once() {
     ",
         &["replay", "search"],
     );
-    wrong(
+    invalid(
         "
         2 0..9 add k 1 -> unknown
         3 4..5 add k 1 -> ok 2 @3.0
@@ -267,8 +267,8 @@ fn an_unknown_write_happens_once() {
 }
 
 #[test]
-fn an_unknown_write_that_showed_does_not_vanish() {
-    wrong(
+fn an_observed_unknown_write_does_not_vanish() {
+    invalid(
         "
         1 0..1 put k x -> ok @1.0
         2 2..9 put k a -> unknown
@@ -281,7 +281,7 @@ fn an_unknown_write_that_showed_does_not_vanish() {
 
 #[test]
 fn an_unknown_write_does_not_happen_before_it_begins() {
-    wrong(
+    invalid(
         "
         1 0..1 get k -> ok a @3
         2 2..9 put k a -> unknown
@@ -291,9 +291,9 @@ fn an_unknown_write_does_not_happen_before_it_begins() {
 }
 
 #[test]
-fn nothing_happens_between_neighbours() {
+fn no_write_fits_between_adjacent_log_positions() {
     // Entry 1 has no room for the unknown write between its two commands.
-    wrong(
+    invalid(
         "
         1 0..9 put k a -> ok @1.0
         3 0..9 append k c -> ok 1 @1.1
@@ -301,7 +301,7 @@ fn nothing_happens_between_neighbours() {
     ",
         &["replay"],
     );
-    right(
+    assert_valid(
         "
         1 0..9 put k a -> ok @1.0
         3 0..9 append k c -> ok 1 @1.2
@@ -311,8 +311,8 @@ fn nothing_happens_between_neighbours() {
 }
 
 #[test]
-fn what_was_rejected_never_shows() {
-    wrong(
+fn a_rejected_write_is_never_visible() {
+    invalid(
         "
         1 0..1 append k a; -> rejected
         2 2..3 get k -> ok a; @1
@@ -322,8 +322,8 @@ fn what_was_rejected_never_shows() {
 }
 
 #[test]
-fn a_refusal_speaks_of_the_key() {
-    wrong(
+fn an_error_status_must_match_the_value() {
+    invalid(
         "
         1 0..1 put k 7 -> ok @1.0
         1 2..3 add k 1 -> not_a_number @2.0
@@ -334,7 +334,7 @@ fn a_refusal_speaks_of_the_key() {
 
 #[test]
 fn a_counter_counts_each_increment_once() {
-    right(
+    assert_valid(
         "
         1 0..9 add k 2 -> ok 2 @1.0
         2 0..9 add k 3 -> ok 5 @2.0
@@ -342,14 +342,14 @@ fn a_counter_counts_each_increment_once() {
         1 20..21 get k -> ok 9 @3
     ",
     );
-    wrong(
+    invalid(
         "
         1 0..1 add k 2 -> ok 2 @1.0
         2 2..3 add k 3 -> ok 8 @2.0
     ",
         &["replay", "search", "counters"],
     );
-    wrong(
+    invalid(
         "
         1 0..9 add k 2 -> ok 2 @1.0
         2 0..9 add k 2 -> ok 2 @2.0
@@ -360,18 +360,18 @@ fn a_counter_counts_each_increment_once() {
 }
 
 #[test]
-fn equal_unknown_writes_are_not_told_apart() {
+fn identical_unknown_writes_are_interchangeable() {
     let mut text = String::new();
     for client in 0..60 {
         writeln!(text, "{client} 0..1 add k 1 -> unknown").expect("memory");
     }
-    right(&format!("{text} 99 2..3 get k -> ok 30 @70"));
-    wrong(&format!("{text} 99 2..3 get k -> ok 61 @70"), &["replay", "search", "counters"]);
+    assert_valid(&format!("{text} 99 2..3 get k -> ok 30 @70"));
+    invalid(&format!("{text} 99 2..3 get k -> ok 61 @70"), &["replay", "search", "counters"]);
 }
 
-/// Many writes of unknown outcome, all different, that no answer needs: their orders are not tried.
+/// The search must not try all orders of many distinct unknown writes that no answer depends on.
 #[test]
-fn unknown_writes_that_nobody_needs_are_left_alone() {
+fn unobserved_unknown_writes_are_not_searched() {
     let mut text = String::from("0 0..1 put k a -> ok @1\n");
     for client in 1..12 {
         writeln!(text, "{client} 0..1 append k <{client}> -> unknown").expect("memory");
@@ -381,8 +381,8 @@ fn unknown_writes_that_nobody_needs_are_left_alone() {
     }
     let search = |answer: &str| {
         let records = history(&format!("{text} 99 2..3 get k -> {answer} @70"));
-        let finding = check_search(&Keys::of(&records), 200_000);
-        assert!(finding.unfinished.is_empty(), "{finding}");
+        let finding = check_search(&RecordsByKey::from_records(&records), 200_000);
+        assert!(finding.unfinished_keys.is_empty(), "{finding}");
         finding.is_clean()
     };
     for possible in ["not_found", "ok a", "ok <7>", "ok a<3><11><2>", "ok <5><6>", "ok 23<4>"] {
@@ -422,14 +422,14 @@ fn a_search_that_gives_up_has_failed() {
         2 0..9 put k b -> ok @2.0
     ",
     );
-    let keys = Keys::of(&records);
+    let keys = RecordsByKey::from_records(&records);
     let finding = check_search(&keys, 1);
     assert!(!finding.is_clean() && finding.contradictions.is_empty());
-    assert_eq!(finding.unfinished, [b"k".to_vec()]);
+    assert_eq!(finding.unfinished_keys, [b"k".to_vec()]);
 }
 
 #[test]
-fn a_key_may_change_its_group_and_has_one_history_still() {
+fn a_key_is_checked_across_a_move_between_groups() {
     let found = |last: &str| {
         let text = format!(
             "
@@ -442,12 +442,12 @@ fn a_key_may_change_its_group_and_has_one_history_still() {
         );
         let findings = check(&history(&text));
         let undecided: u64 = findings.iter().map(|finding| finding.unchecked).sum();
-        (objections(&text), undecided)
+        (failing_checks(&text), undecided)
     };
     assert_eq!(found("c"), (vec![], 5), "the replay says nothing of it");
     assert_eq!(found("a"), (vec!["search"], 5), "what was there before it left is old");
-    // Each group has its order for itself.
-    wrong(
+    // Log positions are compared only within one group.
+    invalid(
         "
         1 0..1 put k a -> ok @g2:7.0
         1 2..3 put k b -> ok @3.0

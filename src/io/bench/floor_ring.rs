@@ -1,4 +1,5 @@
-//! The ring of the floor, the minimal replicated log that `sunstar-bench floor` compares the server with.
+//! The `io_uring` loop of the baseline ("floor"): a minimal replicated log that `sunstar-bench floor` compares the
+//! server with.
 //!
 //! It shares no code with the server's loop, so that a change to the server cannot move the baseline. It is
 //! here because only `io` may use `unsafe`. The ring owns every byte whose address the kernel has, and frees
@@ -15,59 +16,59 @@ use std::time::Duration;
 use io_uring::types::{BufRingEntry, Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 
-/// Sockets and a circular log on one ring. Each turn is one `io_uring_enter`, which submits and waits.
-pub struct FloorRing {
+/// An `io_uring` that drives sockets and a circular log file, with one `io_uring_enter` per loop iteration.
+pub struct BaselineRing {
     ring: IoUring,
     connections: Vec<Connection>,
     /// One page with the ring of provided buffers, then the buffers. Accessed through pointers only, since
     /// the kernel writes to it.
-    pool: Vec<Page>,
-    /// Buffers provided so far, wrapping.
+    buffer_pool: Vec<Page>,
+    /// The wrapping count of receive buffers provided to the kernel.
     pool_tail: u16,
     /// The log's file and its length.
     log: Option<(File, u64)>,
     log_offset: u64,
     /// Write `n` uses slot `n % WRITES_MAX`.
     writes: [WriteSlot; Self::WRITES_MAX],
-    /// Operations whose last completion has not been taken.
-    pending: usize,
-    counts: FloorCounts,
+    /// The number of operations whose final completion has not been consumed.
+    pending_operations: usize,
+    counts: RingCounters,
 }
 
-/// The bytes of one connection between two turns.
+/// The input and output buffers of one connection.
 #[derive(Clone, Debug, Default)]
-pub struct Mailbox {
+pub struct SocketBuffers {
     /// Received bytes; the ring appends, the caller removes.
     pub inbox: Vec<u8>,
     /// Bytes to be sent; the caller appends, the ring removes.
     pub outbox: Vec<u8>,
 }
 
-/// What a ring has done since it was made.
+/// A ring's cumulative operation counters.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct FloorCounts {
-    /// Calls of [`FloorRing::turn`].
+pub struct RingCounters {
+    /// Calls of [`BaselineRing::poll`].
     pub turns: u64,
     /// Calls of `io_uring_enter`.
     pub system_calls: u64,
-    /// Log writes begun.
-    pub begun: usize,
-    /// Log writes completed, without a gap. `durable <= begun`.
-    pub durable: usize,
+    /// The number of log writes started.
+    pub writes_started: usize,
+    /// The number of log writes completed without a gap; at most `writes_started`.
+    pub writes_durable: usize,
 }
 
-impl FloorCounts {
+impl RingCounters {
     /// Whether another log write may begin.
     pub const fn can_write(&self) -> bool {
-        self.begun - self.durable < FloorRing::WRITES_MAX
+        self.writes_started - self.writes_durable < BaselineRing::WRITES_MAX
     }
 }
 
 struct Connection {
     socket: TcpStream,
     /// The bytes of the send in flight; empty if there is none.
-    sending: Vec<u8>,
-    receiving: bool,
+    send_buffer: Vec<u8>,
+    is_receiving: bool,
 }
 
 #[derive(Default)]
@@ -80,41 +81,45 @@ struct WriteSlot {
 /// A page, aligned as `O_DIRECT` and the ring of provided buffers require.
 #[derive(Clone)]
 #[repr(C, align(4096))]
-struct Page([u8; PAGE]);
+struct Page([u8; PAGE_BYTES]);
 
-impl FloorRing {
-    /// Log writes in flight, at most.
+impl BaselineRing {
+    /// The maximum number of log writes in flight.
     pub const WRITES_MAX: usize = 2;
 
-    /// Makes a ring for the calling thread. Writes wrap around at the present end of `log`.
+    /// Creates a ring for the calling thread. Writes wrap around at the current length of `log`.
     ///
     /// # Errors
-    /// If the system refuses, as Linux before 6.1 does.
+    /// If the kernel rejects the setup, as Linux before 6.1 does.
     #[expect(unsafe_code, reason = "the kernel is given the address of the provided buffers' ring")]
     pub fn new(sockets: Vec<TcpStream>, log: Option<File>) -> io::Result<Self> {
         sockets.iter().try_for_each(|socket| socket.set_nodelay(true))?;
-        let connection = |socket| Connection { socket, sending: Vec::new(), receiving: false };
+        let connection =
+            |socket| Connection { socket, send_buffer: Vec::new(), is_receiving: false };
         let log = log.map(|file| file.metadata().map(|data| (file, data.len()))).transpose()?;
         let mut this = Self {
-            ring: IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(ENTRIES)?,
+            ring: IoUring::builder()
+                .setup_single_issuer()
+                .setup_defer_taskrun()
+                .build(QUEUE_SIZE)?,
             connections: sockets.into_iter().map(connection).collect(),
-            pool: vec![Page([0; PAGE]); 1 + usize::from(BUFFERS) * BUFFER_PAGES],
+            buffer_pool: vec![Page([0; PAGE_BYTES]); 1 + usize::from(BUFFER_COUNT) * BUFFER_PAGES],
             pool_tail: 0,
             log,
             log_offset: 0,
             writes: Default::default(),
-            pending: 0,
-            counts: FloorCounts::default(),
+            pending_operations: 0,
+            counts: RingCounters::default(),
         };
-        let address = this.pool.as_mut_ptr() as u64;
+        let address = this.buffer_pool.as_mut_ptr() as u64;
         // SAFETY: the page is aligned, holds `BUFFERS` entries, never moves and is dropped after the ring.
-        unsafe { this.ring.submitter().register_buf_ring_with_flags(address, BUFFERS, 0, 0)? };
-        (0..BUFFERS).for_each(|buffer| this.provide(buffer));
+        unsafe { this.ring.submitter().register_buf_ring_with_flags(address, BUFFER_COUNT, 0, 0)? };
+        (0..BUFFER_COUNT).for_each(|buffer| this.provide_buffer(buffer));
         Ok(this)
     }
 
-    /// What the ring has done so far.
-    pub const fn counts(&self) -> FloorCounts {
+    /// Returns the ring's operation counters.
+    pub const fn counts(&self) -> RingCounters {
         self.counts
     }
 
@@ -126,17 +131,17 @@ impl FloorRing {
     ///
     /// # Panics
     /// Unless there is one mailbox per socket; if there is a record, but no log or no room for another write.
-    pub fn turn(
+    pub fn poll(
         &mut self,
-        mailboxes: &mut [Mailbox],
+        mailboxes: &mut [SocketBuffers],
         record: Option<&[u8]>,
         mut events: usize,
         timeout: Option<Duration>,
     ) -> io::Result<bool> {
         assert_eq!(mailboxes.len(), self.connections.len(), "one mailbox per socket");
         for (number, mailbox) in mailboxes.iter_mut().enumerate() {
-            self.keep_receiving(number)?;
-            // A send nearly always completes at once, which must not end the wait.
+            self.arm_receive(number)?;
+            // Wait for one more completion per send, because sends usually complete immediately.
             events += usize::from(self.maybe_send(number, &mut mailbox.outbox)?);
         }
         if let Some(record) = record {
@@ -146,19 +151,21 @@ impl FloorRing {
         self.counts.turns += 1;
         let mut open = true;
         while let Some(completion) = self.take_completion() {
-            let number = usize::try_from(completion.user_data() / KINDS).expect("was a usize");
-            match completion.user_data() % KINDS {
-                RECEIVE => open &= self.received(number, &completion, &mut mailboxes[number].inbox),
-                SEND => open &= self.sent(number, completion.result()),
-                _ => self.written(number, completion.result())?,
+            let number = usize::try_from(completion.user_data() / OP_KINDS).expect("was a usize");
+            match completion.user_data() % OP_KINDS {
+                RECEIVE => {
+                    open &= self.on_receive(number, &completion, &mut mailboxes[number].inbox)
+                }
+                SEND => open &= self.complete_send(number, completion.result()),
+                _ => self.complete_write(number, completion.result())?,
             }
         }
         Ok(open)
     }
 
-    fn keep_receiving(&mut self, number: usize) -> io::Result<()> {
+    fn arm_receive(&mut self, number: usize) -> io::Result<()> {
         let connection = &mut self.connections[number];
-        if mem::replace(&mut connection.receiving, true) {
+        if mem::replace(&mut connection.is_receiving, true) {
             return Ok(());
         }
         let receive = opcode::RecvMulti::new(Fd(connection.socket.as_raw_fd()), 0);
@@ -166,13 +173,13 @@ impl FloorRing {
     }
 
     fn maybe_send(&mut self, number: usize, outbox: &mut Vec<u8>) -> io::Result<bool> {
-        let Connection { socket, sending, .. } = &mut self.connections[number];
-        if outbox.is_empty() || !sending.is_empty() {
+        let Connection { socket, send_buffer, .. } = &mut self.connections[number];
+        if outbox.is_empty() || !send_buffer.is_empty() {
             return Ok(false);
         }
-        mem::swap(sending, outbox);
-        let length = u32::try_from(sending.len()).map_err(io::Error::other)?;
-        let send = opcode::Send::new(Fd(socket.as_raw_fd()), sending.as_ptr(), length);
+        mem::swap(send_buffer, outbox);
+        let length = u32::try_from(send_buffer.len()).map_err(io::Error::other)?;
+        let send = opcode::Send::new(Fd(socket.as_raw_fd()), send_buffer.as_ptr(), length);
         self.push(send.flags(libc::MSG_WAITALL).build(), SEND, number)?;
         Ok(true)
     }
@@ -180,31 +187,31 @@ impl FloorRing {
     fn write(&mut self, record: &[u8]) -> io::Result<()> {
         assert!(self.counts.can_write(), "the kernel still reads the slot: {:?}", self.counts);
         let (file, file_length) = self.log.as_ref().expect("a record needs a log");
-        let slot = self.counts.begun % Self::WRITES_MAX;
+        let slot = self.counts.writes_started % Self::WRITES_MAX;
         let pages = &mut self.writes[slot].pages;
-        pages.resize_with(record.len().div_ceil(PAGE), || Page([0; PAGE]));
-        for (Page(page), bytes) in pages.iter_mut().zip(record.chunks(PAGE)) {
+        pages.resize_with(record.len().div_ceil(PAGE_BYTES), || Page([0; PAGE_BYTES]));
+        for (Page(page), bytes) in pages.iter_mut().zip(record.chunks(PAGE_BYTES)) {
             page[..bytes.len()].copy_from_slice(bytes);
             page[bytes.len()..].fill(0);
         }
-        let length = u32::try_from(pages.len() * PAGE).map_err(io::Error::other)?;
+        let length = u32::try_from(pages.len() * PAGE_BYTES).map_err(io::Error::other)?;
         let fits = self.log_offset + u64::from(length) <= *file_length;
         let offset = if fits { self.log_offset } else { 0 };
         let write = opcode::Write::new(Fd(file.as_raw_fd()), pages.as_ptr().cast(), length);
         self.log_offset = offset + u64::from(length);
-        self.counts.begun += 1;
+        self.counts.writes_started += 1;
         self.push(write.offset(offset).build(), WRITE, slot)
     }
 
     #[expect(unsafe_code, reason = "the kernel is given the addresses of what it sends and writes")]
     fn push(&mut self, entry: squeue::Entry, kind: u64, number: usize) -> io::Result<()> {
-        let entry = entry.user_data(number as u64 * KINDS + kind);
+        let entry = entry.user_data(number as u64 * OP_KINDS + kind);
         // SAFETY: an entry points into `sending` or a write slot. Neither is touched until its completion is
         // taken, and `drop` waits for that.
         while unsafe { self.ring.submission().push(&entry) }.is_err() {
             self.enter(0, None)?;
         }
-        self.pending += 1;
+        self.pending_operations += 1;
         Ok(())
     }
 
@@ -227,14 +234,19 @@ impl FloorRing {
 
     fn take_completion(&mut self) -> Option<cqueue::Entry> {
         let completion = self.ring.completion().next()?;
-        self.pending -= usize::from(!cqueue::more(completion.flags()));
+        self.pending_operations -= usize::from(!cqueue::more(completion.flags()));
         Some(completion)
     }
 
     /// Appends the bytes of a completed receive to `inbox`. Returns whether the connection is open.
     #[expect(unsafe_code, reason = "reads what the kernel has put into a provided buffer")]
-    fn received(&mut self, number: usize, completion: &cqueue::Entry, inbox: &mut Vec<u8>) -> bool {
-        self.connections[number].receiving = cqueue::more(completion.flags());
+    fn on_receive(
+        &mut self,
+        number: usize,
+        completion: &cqueue::Entry,
+        inbox: &mut Vec<u8>,
+    ) -> bool {
+        self.connections[number].is_receiving = cqueue::more(completion.flags());
         let length = usize::try_from(completion.result()).unwrap_or(0);
         if let Some(buffer) = cqueue::buffer_select(completion.flags()) {
             // SAFETY: the kernel has filled `length` bytes of this buffer, and leaves it alone until it is
@@ -242,43 +254,43 @@ impl FloorRing {
             inbox.extend_from_slice(unsafe {
                 std::slice::from_raw_parts(self.buffer(buffer), length)
             });
-            self.provide(buffer);
+            self.provide_buffer(buffer);
         }
-        // If all buffers were in use, the next turn receives again.
+        // `ENOBUFS` only means that all buffers were in use. The next turn retries.
         length > 0 || completion.result() == -libc::ENOBUFS
     }
 
-    /// Finishes a send. Returns whether the connection is open: `MSG_WAITALL` sends less only if it
-    /// is not.
-    fn sent(&mut self, number: usize, result: i32) -> bool {
-        let sending = &mut self.connections[number].sending;
+    /// Completes a send and returns whether the connection is open. With `MSG_WAITALL`, a short send means that it is
+    /// closed.
+    fn complete_send(&mut self, number: usize, result: i32) -> bool {
+        let sending = &mut self.connections[number].send_buffer;
         let whole = usize::try_from(result) == Ok(sending.len());
         sending.clear();
         whole
     }
 
-    fn written(&mut self, slot: usize, result: i32) -> io::Result<()> {
+    fn complete_write(&mut self, slot: usize, result: i32) -> io::Result<()> {
         let length = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
-        if length != self.writes[slot].pages.len() * PAGE {
+        if length != self.writes[slot].pages.len() * PAGE_BYTES {
             return Err(io::Error::other("a short write to the log"));
         }
         self.writes[slot].completed = true;
-        while mem::take(&mut self.writes[self.counts.durable % Self::WRITES_MAX].completed) {
-            self.counts.durable += 1;
+        while mem::take(&mut self.writes[self.counts.writes_durable % Self::WRITES_MAX].completed) {
+            self.counts.writes_durable += 1;
         }
         Ok(())
     }
 
     /// Gives the kernel a buffer to receive into.
     #[expect(unsafe_code, reason = "the ring of provided buffers is shared with the kernel")]
-    fn provide(&mut self, buffer: u16) {
+    fn provide_buffer(&mut self, buffer: u16) {
         let address = self.buffer(buffer) as u64;
-        let entries = self.pool.as_mut_ptr().cast::<BufRingEntry>();
+        let entries = self.buffer_pool.as_mut_ptr().cast::<BufRingEntry>();
         // SAFETY: the entry lies in the first page. With `DEFER_TASKRUN` the kernel reads that page only while
         // this thread is in `enter`.
-        let entry = unsafe { &mut *entries.add(usize::from(self.pool_tail % BUFFERS)) };
+        let entry = unsafe { &mut *entries.add(usize::from(self.pool_tail % BUFFER_COUNT)) };
         entry.set_addr(address);
-        entry.set_len(u32::try_from(BUFFER_PAGES * PAGE).expect("a few pages"));
+        entry.set_len(u32::try_from(BUFFER_PAGES * PAGE_BYTES).expect("a few pages"));
         entry.set_bid(buffer);
         self.pool_tail = self.pool_tail.wrapping_add(1);
         // SAFETY: the tail is an aligned field of the first entry, and only this thread writes it.
@@ -287,23 +299,23 @@ impl FloorRing {
     }
 
     fn buffer(&mut self, buffer: u16) -> *mut u8 {
-        assert!(buffer < BUFFERS, "buffer {buffer} was never provided");
-        self.pool.as_mut_ptr().wrapping_add(1 + usize::from(buffer) * BUFFER_PAGES).cast()
+        assert!(buffer < BUFFER_COUNT, "buffer {buffer} was never provided");
+        self.buffer_pool.as_mut_ptr().wrapping_add(1 + usize::from(buffer) * BUFFER_PAGES).cast()
     }
 }
 
-impl Drop for FloorRing {
+impl Drop for BaselineRing {
     fn drop(&mut self) {
         for connection in &self.connections {
-            // This ends the connection's receive and send. It fails only if the peer has ended them
-            // already.
+            // Shutting down completes the pending receive and send. It fails only if the peer has already closed the
+            // connection.
             _ = connection.socket.shutdown(Shutdown::Both);
         }
-        while self.pending > 0 {
+        while self.pending_operations > 0 {
             if self.take_completion().is_none() && self.enter(1, None).is_err() {
-                // The kernel may still use this memory.
+                // Leak the buffers, because the kernel may still use them.
                 mem::forget(mem::take(&mut self.connections));
-                mem::forget(mem::take(&mut self.pool));
+                mem::forget(mem::take(&mut self.buffer_pool));
                 mem::forget(mem::take(&mut self.writes));
                 return;
             }
@@ -311,16 +323,16 @@ impl Drop for FloorRing {
     }
 }
 
-const PAGE: usize = 4096;
+const PAGE_BYTES: usize = 4096;
 /// The size of the submission queue.
-const ENTRIES: u32 = 256;
-const BUFFERS: u16 = 64;
+const QUEUE_SIZE: u32 = 256;
+const BUFFER_COUNT: u16 = 64;
 const BUFFER_PAGES: usize = 4;
-const _: () = assert!(BUFFERS.is_power_of_two());
-const _: () = assert!(BUFFERS as usize * size_of::<BufRingEntry>() <= PAGE);
+const _: () = assert!(BUFFER_COUNT.is_power_of_two());
+const _: () = assert!(BUFFER_COUNT as usize * size_of::<BufRingEntry>() <= PAGE_BYTES);
 
-/// An operation's `user_data` is its connection or write slot times this, plus its kind.
-const KINDS: u64 = 4;
+/// The multiplier in `user_data`, which is `connection or write slot * OP_KINDS + kind`.
+const OP_KINDS: u64 = 4;
 const RECEIVE: u64 = 0;
 const SEND: u64 = 1;
 const WRITE: u64 = 2;

@@ -27,13 +27,13 @@ pub enum DataDirError {
          directory of its own with --data-dir", path.display()
     )]
     Locked {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
     },
     /// The directory holds no node's data.
     #[error("`{}` holds no node's data: check --data-dir", path.display())]
-    Blank {
-        /// The directory.
+    Unformatted {
+        /// The data directory.
         path: PathBuf,
     },
     /// A formatted directory without its superblock.
@@ -44,7 +44,7 @@ pub enum DataDirError {
         path.display()
     )]
     SuperblockMissing {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
     },
     /// Neither slot of the superblock can be read.
@@ -55,19 +55,19 @@ pub enum DataDirError {
         path.display()
     )]
     Superblock {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
         /// What is wrong with the superblock.
         source: SuperblockError,
     },
-    /// The directory keeps all lanes of a group on one core, as an earlier release did.
+    /// The directory was written by an earlier release, which stored all lanes of a group on one core.
     #[error(
         "the data directory `{}` was written when all lanes of a group were kept on one core, and has some of \
          {group}: start the version that wrote it, have {group} give its slots away (`sunstar ctl leave {group} \
          --wait`, `sunstar ctl forget {group}`), and come back", path.display()
     )]
-    LanesTogether {
-        /// The directory.
+    LegacyLaneLayout {
+        /// The data directory.
         path: PathBuf,
         /// The group with several lanes.
         group: GroupId,
@@ -80,7 +80,7 @@ pub enum DataDirError {
         path.display()
     )]
     OtherCluster {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
         /// The cluster that the data belongs to.
         found: u64,
@@ -93,44 +93,43 @@ pub enum DataDirError {
          --node-id", path.display()
     )]
     OtherNode {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
         /// The node that the data belongs to.
         found: NodeId,
-        /// This node.
+        /// The configured ID of this node.
         expected: NodeId,
     },
-    /// The directory belongs to a node that joined its cluster, but the node is started as one of
-    /// the first.
+    /// The directory belongs to a node that joined its cluster later, but the node is configured as an initial node.
     #[error(
         "the data directory `{}` belongs to a node that joined its cluster: start it with --join \
          HOST:PORT, the administration address of any other node, and without --initial-nodes and \
          --groups; or check --data-dir", path.display()
     )]
-    Joined {
-        /// The directory.
+    NotInitialNode {
+        /// The data directory.
         path: PathBuf,
     },
-    /// The directory belongs to one of a cluster's first nodes, but the node is started to join.
+    /// The directory belongs to an initial node, but the node was started with `--join`.
     #[error(
         "the data directory `{}` belongs to one of its cluster's first nodes: start it as at its first \
          start, with the same --initial-nodes and without --join; or check --data-dir", path.display()
     )]
-    DidNotJoin {
-        /// The directory.
+    JoinOnInitialNode {
+        /// The data directory.
         path: PathBuf,
     },
-    /// Another cluster with the same founding settings knows the node as its member.
+    /// Another cluster with the same bootstrap settings claims this node as a member.
     #[error(
         "this node serves nothing: its cluster was founded on an empty data directory, but {rival}, has the same \
          name and first nodes, and has had this node as a member. To return to that cluster, move the data directory \
          aside and start again; writes that were acknowledged here stay behind. To keep this one, delete `{}` \
          and start with --initial-cluster-state existing", path.display()
     )]
-    Rival {
+    RivalCluster {
         /// The file that records the other cluster.
         path: PathBuf,
-        /// The other cluster, and its node that has called.
+        /// A description of the other cluster and of its node that connected to this one.
         rival: String,
     },
     /// The node was removed from the cluster.
@@ -140,9 +139,9 @@ pub enum DataDirError {
          address of another node, and let it in with `sunstar ctl member replace {node}`", path.display()
     )]
     Removed {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// This node.
+        /// The ID of the removed node.
         node: NodeId,
         /// The epoch of the map that no longer lists the node.
         epoch: u64,
@@ -152,24 +151,24 @@ pub enum DataDirError {
         "the shard map `{}` cannot be used: {source}. Move the file aside, save another node's answer to \
          `GET /map` in its place, and start again", path.display()
     )]
-    Map {
-        /// The file.
+    BadMap {
+        /// The path of the shard map file.
         path: PathBuf,
         /// What is wrong with the map.
-        source: KeptMapError,
+        source: StoredMapError,
     },
     /// The table of users cannot be used.
     #[error(
         "the users in `{}` cannot be used: {cause}. Move the file aside and start again: the node then fetches them \
          from the shard master or another node", path.display()
     )]
-    Users {
-        /// The file.
+    InvalidUserTable {
+        /// The path of the user table file.
         path: PathBuf,
         /// What is wrong with the table.
         cause: String,
     },
-    /// The directory of a core is not there.
+    /// A core's directory is missing.
     #[error(
         "`{}` is missing, with a part of this node's log: restore it from a copy, or keep the whole data \
          directory aside, start the node without it, and let it in anew with `sunstar ctl member \
@@ -179,22 +178,22 @@ pub enum DataDirError {
         /// The core's directory.
         path: PathBuf,
     },
-    /// The logs cannot be written anew beside the old ones.
+    /// The disk lacks the space to rewrite the logs next to the old ones.
     #[error(
         "the data directory `{}` holds logs for --smp {smp} and --log-segment-bytes {segment_bytes}. To \
          write them anew for other values takes {needed} bytes more on its disk, and {available} are \
          free: make room, or start with the values above", path.display()
     )]
-    NoRoom {
-        /// The directory.
+    InsufficientSpace {
+        /// The data directory.
         path: PathBuf,
-        /// Bytes that the new logs take.
+        /// The size of the new logs in bytes.
         needed: u64,
-        /// Bytes that are free.
+        /// The free disk space in bytes.
         available: u64,
-        /// The number of cores that the present logs are for.
+        /// The number of cores that the existing logs were written for.
         smp: u16,
-        /// Bytes of a segment of the present logs.
+        /// The segment size of the existing logs, in bytes.
         segment_bytes: u64,
     },
     /// A setting that is fixed at the first start has changed.
@@ -203,10 +202,10 @@ pub enum DataDirError {
          for: start with {setting} {found}, which is fixed at the first start",
         path.display()
     )]
-    Changed {
-        /// The directory.
+    SettingChanged {
+        /// The data directory.
         path: PathBuf,
-        /// The flag.
+        /// The name of the setting's command-line flag.
         setting: &'static str,
         /// The setting's value at the first start.
         found: u64,
@@ -217,24 +216,24 @@ pub enum DataDirError {
 
 /// Why the stored shard map cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeptMapError {
-    /// The file is not whole.
+pub enum StoredMapError {
+    /// The map file is truncated or corrupt.
     #[error(transparent)]
-    File(#[from] MapFileError),
-    /// The file's contents are no shard map.
+    CorruptFile(#[from] MapFileError),
+    /// The file's payload is not a valid shard map.
     #[error(transparent)]
-    Map(#[from] MapBytesError),
+    InvalidMap(#[from] MapBytesError),
     /// The map belongs to another cluster.
     #[error("it belongs to cluster {:016x}, not to {:016x}", found.0, expected.0)]
-    Cluster {
+    WrongCluster {
         /// The cluster that the map belongs to.
         found: ClusterId,
         /// The cluster of this node.
         expected: ClusterId,
     },
-    /// The file's header names another epoch than the map in it has.
+    /// The epoch in the file's header differs from the map's epoch.
     #[error("it is of epoch {said}, and the map in it of {found}")]
-    Epoch {
+    EpochMismatch {
         /// The epoch in the file's header.
         said: u64,
         /// The epoch of the map.
@@ -280,7 +279,7 @@ pub(crate) enum LoadError {
 }
 
 /// Wraps an I/O error with the `action` and `path` that were attempted.
-pub(super) fn at(action: &'static str, path: &Path) -> impl Fn(io::Error) -> DataDirError {
+pub(super) fn io_error(action: &'static str, path: &Path) -> impl Fn(io::Error) -> DataDirError {
     let path = path.to_path_buf();
     move |source| DataDirError::Io { action, path: path.clone(), source }
 }

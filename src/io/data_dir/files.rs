@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
-use super::error::{DataDirError, at};
+use super::error::{DataDirError, io_error};
 
 /// Creates the directory `path` and its missing parents, each durably.
 pub(crate) fn create_directory(path: &Path) -> Result<(), DataDirError> {
@@ -21,22 +21,22 @@ pub(crate) fn create_directory(path: &Path) -> Result<(), DataDirError> {
     create_directory(parent)?;
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(at("create the directory", path)(error));
+            return Err(io_error("create the directory", path)(error));
         }
         Err(_) => {}
         Ok(()) => {
             if let Ok(directory) = File::open(path) {
-                overwrite_in_place(&directory);
+                disable_copy_on_write(&directory);
             }
         }
     }
     sync_directory(parent)
 }
 
-/// Turns off copy-on-write (btrfs) for an empty file, or for all that a directory will hold: a log
-/// that has its blocks must never lack room to overwrite them. That also ends the file system's
-/// checksums, but all that a node keeps has its own. Other file systems ignore the request.
-pub(crate) fn overwrite_in_place(file: &File) {
+/// Disables copy-on-write (btrfs) for an empty file, or for a directory's future files, so that overwriting allocated
+/// log blocks never needs free space. This also disables the file system's checksums, but a node's data has its own.
+/// Other file systems ignore the request.
+pub(crate) fn disable_copy_on_write(file: &File) {
     if let Ok(flags) = ioctl_getflags(file) {
         let _ = ioctl_setflags(file, flags | IFlags::NOCOW);
     }
@@ -44,18 +44,22 @@ pub(crate) fn overwrite_in_place(file: &File) {
 
 /// Makes the entries of a directory durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), DataDirError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(at("sync", path))
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(io_error("sync", path))
 }
 
-/// Replaces the file `name` in `directory` whole: after a crash it is the old one or the new one.
+/// Replaces the file `name` in `directory` atomically and durably.
 pub(crate) fn replace_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
-    put_file(directory, name, bytes)?;
+    replace_unsynced(directory, name, bytes)?;
     sync_directory(directory)
 }
 
-/// Replaces the file `name` whole, but does not sync the directory, so a crash may bring the old
-/// one back. On error the old file is in its place, and the unfinished new one takes no room.
-pub(crate) fn put_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
+/// Replaces the file `name` atomically without syncing the directory, so a crash may restore the old one. On error, the
+/// old file is unchanged and the temporary file is removed.
+pub(crate) fn replace_unsynced(
+    directory: &Path,
+    name: &str,
+    bytes: &[u8],
+) -> Result<(), DataDirError> {
     let temporary = directory.join(format!("{name}.tmp"));
     let write = || -> io::Result<()> {
         let mut file = File::create(&temporary)?;
@@ -64,8 +68,8 @@ pub(crate) fn put_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(),
     };
     let path = directory.join(name);
     let put = write()
-        .map_err(at("write", &temporary))
-        .and_then(|()| fs::rename(&temporary, &path).map_err(at("rename to", &path)));
+        .map_err(io_error("write", &temporary))
+        .and_then(|()| fs::rename(&temporary, &path).map_err(io_error("rename to", &path)));
     if put.is_err() {
         // A temporary file that cannot be removed is overwritten the next time.
         let _ = fs::remove_file(&temporary);

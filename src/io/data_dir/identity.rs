@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use sunstar_base::{ClusterId, Incarnation};
 use sunstar_wal::{BLOCK, Superblock};
 
-use super::error::{DataDirError, at};
+use super::error::{DataDirError, io_error};
 use super::files::{create_directory, replace_file, sync_directory};
 use super::layout::{Layout, holds_log};
 use super::rival::check_no_rival;
@@ -23,10 +23,10 @@ pub(crate) struct DataDir {
     /// The lock file. Dropping it unlocks the directory.
     _lock: File,
     path: PathBuf,
-    /// The superblock as it is on the disk; changed by `move_to` alone.
+    /// The superblock as stored on disk. Only `switch_superblock` changes it.
     superblock: Superblock,
     /// Whether this start formatted the directory.
-    pub(crate) formatted: bool,
+    pub(crate) newly_formatted: bool,
 }
 
 const LOCK: &str = "lock";
@@ -36,7 +36,7 @@ const SUPERBLOCK: &str = "superblock";
 #[derive(Debug)]
 pub(crate) struct LockedDir {
     lock: File,
-    found: Option<Superblock>,
+    superblock: Option<Superblock>,
 }
 
 impl LockedDir {
@@ -47,27 +47,26 @@ impl LockedDir {
     pub(crate) fn new(config: &NodeConfig) -> Result<Self, DataDirError> {
         create_directory(&config.data_dir)?;
         let lock = lock(&config.data_dir)?;
-        Ok(Self { lock, found: read_superblock(config)? })
+        Ok(Self { lock, superblock: read_superblock(config)? })
     }
 
     pub(crate) fn is_formatted(&self) -> bool {
-        self.found.is_some()
+        self.superblock.is_some()
     }
 
     /// Formats the directory if it is empty. Removes what an interrupted change of layout left behind.
     ///
     /// # Errors
-    /// If the directory belongs to another cluster than `config` has by now, or the file system
-    /// fails.
+    /// If the directory belongs to a different cluster than the one in `config`, or the file system fails.
     pub(crate) fn open(self, config: &NodeConfig) -> Result<DataDir, DataDirError> {
-        let formatted = self.found.is_none();
-        let superblock = self.found.map_or_else(|| format(config), Ok)?;
-        verify(config, &superblock)?;
+        let newly_formatted = self.superblock.is_none();
+        let superblock = self.superblock.map_or_else(|| format(config), Ok)?;
+        verify_identity(config, &superblock)?;
         let path = config.data_dir.clone();
-        // A process that died may have left file names that only the cache knows: `superblock` and
-        // `peers`. They count from now on, so they must be durable.
+        // After a process crash, the directory entries of `superblock` and `peers` may exist only in the page cache.
+        // The node relies on them from now on, so they must be durable.
         sync_directory(&path)?;
-        let data_dir = DataDir { _lock: self.lock, path, superblock, formatted };
+        let data_dir = DataDir { _lock: self.lock, path, superblock, newly_formatted };
         data_dir.discard_other_layouts()?;
         Ok(data_dir)
     }
@@ -79,17 +78,18 @@ impl DataDir {
         LockedDir::new(config)?.open(config)
     }
 
-    /// Undoes the formatting of this start. The superblock goes last, so a crash leaves a directory that starts.
+    /// Undoes the formatting done during this startup. The superblock is removed last, so that the node can still start
+    /// after a crash.
     ///
     /// # Errors
     /// If the file system fails.
-    pub(crate) fn unformat(self) -> Result<(), DataDirError> {
-        assert!(self.formatted, "only a directory of this start is known to hold nothing");
-        let remove = |path: &Path| fs::remove_file(path).map_err(at("remove", path));
+    pub(crate) fn undo_format(self) -> Result<(), DataDirError> {
+        assert!(self.newly_formatted, "only a directory of this start is known to hold nothing");
+        let remove = |path: &Path| fs::remove_file(path).map_err(io_error("remove", path));
         for core in 0..self.cores() {
             let directory = self.layout().core_dir(core);
-            for entry in fs::read_dir(&directory).map_err(at("read", &directory))? {
-                remove(&entry.map_err(at("read", &directory))?.path())?;
+            for entry in fs::read_dir(&directory).map_err(io_error("read", &directory))? {
+                remove(&entry.map_err(io_error("read", &directory))?.path())?;
             }
             sync_directory(&directory)?;
         }
@@ -103,19 +103,19 @@ impl DataDir {
     /// As for `LockedDir::new`, and if the directory is blank.
     pub(crate) fn open_formatted(config: &NodeConfig) -> Result<Self, DataDirError> {
         let path = config.data_dir.clone();
-        let blank = || DataDirError::Blank { path: path.clone() };
+        let blank = || DataDirError::Unformatted { path: path.clone() };
         if !path.exists() {
             return Err(blank());
         }
         let lock = lock(&path)?;
         let superblock = read_superblock(config)?.ok_or_else(blank)?;
-        Ok(Self { _lock: lock, path, superblock, formatted: false })
+        Ok(Self { _lock: lock, path, superblock, newly_formatted: false })
     }
 
     /// Checks that a node could start on the directory as it is now. Changes nothing.
     ///
     /// # Errors
-    /// As for `LockedDir::new`, and if another cluster has called the node as its member.
+    /// As for `LockedDir::new`, and if another cluster claims the node as a member.
     pub(crate) fn check(config: &NodeConfig) -> Result<(), DataDirError> {
         if !config.data_dir.exists() {
             return Ok(());
@@ -131,24 +131,24 @@ impl DataDir {
         &self.path
     }
 
-    /// The superblock, which says whose data the directory holds and how it is laid out.
+    /// Returns the superblock, which records the directory's owner and layout.
     pub(crate) fn superblock(&self) -> Superblock {
         self.superblock
     }
 
-    /// The number of cores that the directory holds logs of.
+    /// Returns the number of cores that the directory's logs were written for.
     pub(crate) fn cores(&self) -> u16 {
-        self.superblock.smp
+        self.superblock.cores
     }
 
-    /// Bytes of a segment of the directory's logs.
+    /// Returns the segment size of the directory's logs, in bytes.
     pub(crate) fn segment_bytes(&self) -> u64 {
         self.superblock.segment_bytes
     }
 
     /// The layout that holds the cores' directories.
     pub(crate) fn layout(&self) -> Layout {
-        Layout::new(&self.path, self.superblock.layout)
+        Layout::new(&self.path, self.superblock.generation)
     }
 
     /// Stores `superblock` with the next sequence number, which switches to the layout that it
@@ -156,8 +156,8 @@ impl DataDir {
     /// bring back a removed layout.
     ///
     /// # Errors
-    /// If the file system fails; either layout may count then, at the next start.
-    pub(crate) fn move_to(&mut self, superblock: Superblock) -> Result<(), DataDirError> {
+    /// If the file system fails; either layout may then be active at the next start.
+    pub(crate) fn switch_superblock(&mut self, superblock: Superblock) -> Result<(), DataDirError> {
         let sequence = self.superblock.sequence;
         self.superblock = write_superblock(&self.path, Superblock { sequence, ..superblock })?;
         Ok(())
@@ -166,7 +166,7 @@ impl DataDir {
     /// Removes all layouts but the one that the superblock names.
     ///
     /// # Errors
-    /// If the superblock's layout is not whole, or the file system fails.
+    /// If the superblock's layout is incomplete, or the file system fails.
     pub(crate) fn discard_other_layouts(&self) -> Result<(), DataDirError> {
         let layout = self.layout();
         layout.check(self.cores())?;
@@ -181,11 +181,11 @@ fn lock(data_dir: &Path) -> Result<File, DataDirError> {
         .truncate(false)
         .write(true)
         .open(&path)
-        .map_err(at("open", &path))?;
+        .map_err(io_error("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(DataDirError::Locked { path: data_dir.into() }),
-        Err(TryLockError::Error(error)) => Err(at("lock", &path)(error)),
+        Err(TryLockError::Error(error)) => Err(io_error("lock", &path)(error)),
     }
 }
 
@@ -201,37 +201,37 @@ fn read_superblock(config: &NodeConfig) -> Result<Option<Superblock>, DataDirErr
                 Ok(None)
             };
         }
-        Err(error) => return Err(at("read", &path)(error)),
+        Err(error) => return Err(io_error("read", &path)(error)),
         Ok(_) => {}
     }
     bytes.resize(2 * BLOCK, 0);
     let (superblock, _) = Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]])
         .map_err(|source| DataDirError::Superblock { path: config.data_dir.clone(), source })?;
-    verify(config, &superblock)?;
+    verify_identity(config, &superblock)?;
     Ok(Some(superblock))
 }
 
-/// The superblock that says whose data `data_dir` holds; `None` if none can be read.
-pub fn identity_of(data_dir: &Path) -> Option<Superblock> {
+/// Reads the superblock that identifies the owner of `data_dir`; `None` if it is unreadable.
+pub fn read_identity(data_dir: &Path) -> Option<Superblock> {
     let mut bytes = fs::read(data_dir.join(SUPERBLOCK)).ok()?;
     bytes.resize(2 * BLOCK, 0);
     let (superblock, _) = Superblock::decode([&bytes[..BLOCK], &bytes[BLOCK..]]).ok()?;
     Some(superblock)
 }
 
-fn verify(config: &NodeConfig, found: &Superblock) -> Result<(), DataDirError> {
+fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDirError> {
     let path = || config.data_dir.clone();
     if found.node != config.node {
         let (found, expected) = (found.node, config.node);
         return Err(DataDirError::OtherNode { path: path(), found, expected });
     }
-    match (found.groups, config.groups) {
+    match (found.initial_groups, config.initial_groups) {
         (found, expected) if found == expected => {}
-        (0, _) => return Err(DataDirError::Joined { path: path() }),
-        (_, 0) => return Err(DataDirError::DidNotJoin { path: path() }),
+        (0, _) => return Err(DataDirError::NotInitialNode { path: path() }),
+        (_, 0) => return Err(DataDirError::JoinOnInitialNode { path: path() }),
         (found, expected) => {
             let (setting, found, expected) = ("--groups", found.into(), expected.into());
-            return Err(DataDirError::Changed { path: path(), setting, found, expected });
+            return Err(DataDirError::SettingChanged { path: path(), setting, found, expected });
         }
     }
     let (ClusterId(found), ClusterId(expected)) = (found.cluster, config.cluster);
@@ -251,13 +251,13 @@ fn format(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         sequence: 0,
         cluster: config.cluster,
         node: config.node,
-        incarnation: Incarnation(random()?),
-        smp: config.cores(),
-        groups: config.groups,
+        incarnation: Incarnation(random_nonzero()?),
+        cores: config.cores(),
+        initial_groups: config.initial_groups,
         segment_bytes: config.segment_bytes,
-        layout: layout.number(),
-        log_seed: random()?,
-        homes: Superblock::HOMES,
+        generation: layout.number(),
+        log_seed: random_nonzero()?,
+        core_mapping: Superblock::CORE_MAPPING,
     };
     write_superblock(&config.data_dir, superblock)
 }
@@ -272,11 +272,12 @@ fn write_superblock(data_dir: &Path, before: Superblock) -> Result<Superblock, D
     Ok(second)
 }
 
-/// A random number that is not zero.
-pub(crate) fn random() -> Result<u64, DataDirError> {
+pub(crate) fn random_nonzero() -> Result<u64, DataDirError> {
     let path = Path::new("/dev/urandom");
     let mut bytes = [0; 8];
-    File::open(path).and_then(|mut file| file.read_exact(&mut bytes)).map_err(at("read", path))?;
+    File::open(path)
+        .and_then(|mut file| file.read_exact(&mut bytes))
+        .map_err(io_error("read", path))?;
     Ok(u64::from_le_bytes(bytes).max(1))
 }
 

@@ -11,41 +11,41 @@ use sunstar_reactor::MapWrite;
 use sunstar_reactor::map_bytes::{decode_map, encode_map};
 use sunstar_wal::MapFile;
 
-use super::error::{DataDirError, KeptMapError, at};
+use super::error::{DataDirError, StoredMapError, io_error};
 use super::files::replace_file;
 
-const FILE: &str = "map";
+const FILE_NAME: &str = "map";
 
 /// A shard map and the cluster that it belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptMap {
-    /// The cluster.
+pub struct StoredMap {
+    /// The ID of the cluster that the map belongs to.
     pub cluster: ClusterId,
-    /// The map.
+    /// The shard map.
     pub map: ShardMap,
 }
 
-impl KeptMap {
+impl StoredMap {
     /// Encodes the map as it is stored, and as it is sent to nodes that join.
     pub fn encode(&self) -> Vec<u8> {
         let bytes = encode_map(&self.map);
         MapFile { cluster: self.cluster, epoch: self.map.epoch, map: bytes }.encode()
     }
 
-    /// Reads what `encode` wrote.
+    /// Decodes a map file written by `encode`.
     ///
     /// # Errors
-    /// If the bytes are no whole map file.
-    pub fn decode(bytes: &[u8]) -> Result<Self, KeptMapError> {
+    /// If the bytes are truncated or corrupt.
+    pub fn decode(bytes: &[u8]) -> Result<Self, StoredMapError> {
         let MapFile { cluster, epoch, map } = MapFile::decode(bytes)?;
         let map = decode_map(&map)?;
         if map.epoch != epoch {
-            return Err(KeptMapError::Epoch { said: epoch, found: map.epoch });
+            return Err(StoredMapError::EpochMismatch { said: epoch, found: map.epoch });
         }
         Ok(Self { cluster, map })
     }
 
-    /// The map as JSON, for people and for programs that are no nodes.
+    /// Returns the map as JSON, for operators and external tools.
     pub fn to_json(&self) -> Value {
         let ShardMap { epoch, nodes, meta, groups, draining, leaving, .. } = &self.map;
         let run = |(first, last, group): (u16, u16, GroupId)| json!([first, last, group]);
@@ -60,14 +60,14 @@ impl KeptMap {
     /// Reads the map that is stored in `data_dir`, if there is one.
     ///
     /// # Errors
-    /// If the file cannot be read or is not whole.
+    /// If the file cannot be read or is corrupt.
     pub fn read(data_dir: &Path) -> Result<Option<Self>, DataDirError> {
-        let path = data_dir.join(FILE);
+        let path = data_dir.join(FILE_NAME);
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(at("read", &path))?,
+            read => read.map_err(io_error("read", &path))?,
         };
-        Self::decode(&bytes).map(Some).map_err(|source| DataDirError::Map { path, source })
+        Self::decode(&bytes).map(Some).map_err(|source| DataDirError::BadMap { path, source })
     }
 
     /// Stores the map in `data_dir`, durably.
@@ -75,19 +75,19 @@ impl KeptMap {
     /// # Errors
     /// If the file system fails.
     pub(crate) fn write(&self, data_dir: &Path) -> Result<(), DataDirError> {
-        replace_file(data_dir, FILE, &self.encode())
+        replace_file(data_dir, FILE_NAME, &self.encode())
     }
 
     /// Returns the map after checking that it belongs to `cluster`, whose data is in `data_dir`.
     ///
     /// # Errors
     /// If the map belongs to another cluster.
-    fn of(self, cluster: ClusterId, data_dir: &Path) -> Result<ShardMap, DataDirError> {
+    fn verify(self, cluster: ClusterId, data_dir: &Path) -> Result<ShardMap, DataDirError> {
         if self.cluster == cluster {
             return Ok(self.map);
         }
-        let source = KeptMapError::Cluster { found: self.cluster, expected: cluster };
-        Err(DataDirError::Map { path: data_dir.join(FILE), source })
+        let source = StoredMapError::WrongCluster { found: self.cluster, expected: cluster };
+        Err(DataDirError::BadMap { path: data_dir.join(FILE_NAME), source })
     }
 }
 
@@ -95,15 +95,15 @@ impl KeptMap {
 ///
 /// # Errors
 /// If the map cannot be read, or does not belong to `cluster`, whose data the directory holds.
-pub(crate) fn kept_map(
+pub(crate) fn load_map(
     data_dir: &Path,
     cluster: ClusterId,
 ) -> Result<Option<ShardMap>, DataDirError> {
-    KeptMap::read(data_dir)?.map(|kept| kept.of(cluster, data_dir)).transpose()
+    StoredMap::read(data_dir)?.map(|kept| kept.verify(cluster, data_dir)).transpose()
 }
 
 /// The map to start with: the stored one, unless `given` is newer.
-pub(crate) fn newer(kept: Option<ShardMap>, given: &ShardMap) -> ShardMap {
+pub(crate) fn newer_map(kept: Option<ShardMap>, given: &ShardMap) -> ShardMap {
     kept.filter(|kept| kept.epoch >= given.epoch).unwrap_or_else(|| given.clone())
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn write_map(
     write: &MapWrite,
 ) -> Result<(), DataDirError> {
     let file = MapFile { cluster, epoch: write.epoch, map: write.bytes.clone() };
-    replace_file(data_dir, FILE, &file.encode())
+    replace_file(data_dir, FILE_NAME, &file.encode())
 }
 
 #[cfg(test)]
@@ -123,7 +123,7 @@ mod tests {
     use sunstar_base::NodeId;
     use sunstar_placement::NodeInfo;
 
-    const OURS: ClusterId = ClusterId(7);
+    const OWN_CLUSTER: ClusterId = ClusterId(7);
 
     fn map(epoch: u64) -> ShardMap {
         let (client_address, peer_address) = ("a:1".to_owned(), "a:2".to_owned());
@@ -134,31 +134,33 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_found_and_the_newer_map_counts() {
+    fn stored_map_is_read_back_and_the_newer_map_wins() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let found = || kept_map(directory.path(), OURS).expect("whole");
-        assert_eq!((found(), newer(None, &map(1))), (None, map(1)));
+        let found = || load_map(directory.path(), OWN_CLUSTER).expect("whole");
+        assert_eq!((found(), newer_map(None, &map(1))), (None, map(1)));
         for epoch in [4, 9] {
-            KeptMap { cluster: OURS, map: map(epoch) }.write(directory.path()).expect("room");
+            StoredMap { cluster: OWN_CLUSTER, map: map(epoch) }
+                .write(directory.path())
+                .expect("room");
             assert_eq!(found(), Some(map(epoch)));
         }
-        assert_eq!(newer(found(), &map(8)), map(9));
-        assert_eq!(newer(found(), &map(10)), map(10));
+        assert_eq!(newer_map(found(), &map(8)), map(9));
+        assert_eq!(newer_map(found(), &map(10)), map(10));
     }
 
     #[test]
-    fn what_is_damaged_or_another_clusters_is_refused_with_a_remedy() {
+    fn corrupt_or_foreign_map_is_rejected_with_a_remedy() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        KeptMap { cluster: ClusterId(8), map: map(2) }.write(directory.path()).expect("room");
-        let refused = || kept_map(directory.path(), OURS).expect_err("not ours").to_string();
+        StoredMap { cluster: ClusterId(8), map: map(2) }.write(directory.path()).expect("room");
+        let refused = || load_map(directory.path(), OWN_CLUSTER).expect_err("not ours").to_string();
         assert!(refused().contains("0000000000000008"), "{}", refused());
         for bytes in [&b""[..], b"SUNSTMAP", &[7; 4096]] {
-            fs::write(directory.path().join(FILE), bytes).expect("room");
+            fs::write(directory.path().join(FILE_NAME), bytes).expect("room");
             assert!(refused().contains("aside"), "{}", refused());
         }
         let second = map(2);
-        let lies = MapFile { cluster: OURS, epoch: 3, map: encode_map(&second) };
-        let error = KeptMap::decode(&lies.encode()).expect_err("two epochs");
-        assert_eq!(error, KeptMapError::Epoch { said: 3, found: 2 });
+        let lies = MapFile { cluster: OWN_CLUSTER, epoch: 3, map: encode_map(&second) };
+        let error = StoredMap::decode(&lies.encode()).expect_err("two epochs");
+        assert_eq!(error, StoredMapError::EpochMismatch { said: 3, found: 2 });
     }
 }

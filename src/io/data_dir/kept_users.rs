@@ -7,16 +7,16 @@ use sunstar_acl::Users;
 use sunstar_base::{ClusterId, UserTable};
 use sunstar_wal::MapFile;
 
-use super::error::{DataDirError, at};
+use super::error::{DataDirError, io_error};
 use super::files::replace_file;
 
-const FILE: &str = "users";
+const FILE_NAME: &str = "users";
 
 pub(crate) fn read_users(data_dir: &Path, cluster: ClusterId) -> Result<UserTable, DataDirError> {
-    let path = data_dir.join(FILE);
+    let path = data_dir.join(FILE_NAME);
     let bytes = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(UserTable::default()),
-        read => read.map_err(at("read", &path))?,
+        read => read.map_err(io_error("read", &path))?,
     };
     let cause = match MapFile::decode(&bytes) {
         Err(error) => error.to_string(),
@@ -26,7 +26,7 @@ pub(crate) fn read_users(data_dir: &Path, cluster: ClusterId) -> Result<UserTabl
         }
         Ok(file) => return Ok(UserTable { version: file.epoch, bytes: file.map }),
     };
-    Err(DataDirError::Users { path, cause })
+    Err(DataDirError::InvalidUserTable { path, cause })
 }
 
 pub(crate) fn write_users(
@@ -35,5 +35,5 @@ pub(crate) fn write_users(
     table: &UserTable,
 ) -> Result<(), DataDirError> {
     let file = MapFile { cluster, epoch: table.version, map: table.bytes.clone() };
-    replace_file(data_dir, FILE, &file.encode())
+    replace_file(data_dir, FILE_NAME, &file.encode())
 }

@@ -1,13 +1,13 @@
-//! Where a node's cores have their directories: which ones count, and which are left over.
+//! Locates the cores' directories, and distinguishes the active layout from stale ones.
 //!
 //! ```text
 //! <data>/core-<c>/            layout 0, made at the first start
 //! <data>/layout-<n>/core-<c>/  layout n, written when the number of cores changed (`rehoming`)
-//! <data>/*.old                 what was a layout once, being removed
+//! <data>/*.old                 a former layout that is being removed
 //! ```
-//! The superblock says which layout counts; the others are left-overs of a change that a crash cut
-//! short, before or after the switch. They are removed only when the one that counts was seen to be
-//! there: a superblock older than the data beside it, brought back from a copy, must cost nothing.
+//! The superblock names the active layout. Any other was left by a crash during a layout change. Stale layouts are
+//! removed only after the active one is verified to exist, so that restoring an outdated superblock from a copy cannot
+//! destroy data.
 
 use std::fs;
 use std::io;
@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 
 use sunstar_base::collections::ColdSort;
 
-use super::error::{DataDirError, at};
+use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 
-/// One of the layouts of a data directory.
+/// One numbered generation of the per-core directories in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     data_dir: PathBuf,
@@ -43,19 +43,19 @@ impl Layout {
     pub(crate) fn root(&self) -> PathBuf {
         match self.number {
             0 => self.data_dir.clone(),
-            number => self.data_dir.join(format!("{LAYOUT}{number}")),
+            number => self.data_dir.join(format!("{LAYOUT_PREFIX}{number}")),
         }
     }
 
     /// The directory of core number `core`.
     pub(crate) fn core_dir(&self, core: u16) -> PathBuf {
-        self.root().join(format!("{CORE}{core}"))
+        self.root().join(format!("{CORE_PREFIX}{core}"))
     }
 
     /// Checks that the directories of `cores` cores exist.
     ///
     /// # Errors
-    /// If one is missing. No other layout may then be taken for a left-over.
+    /// If a directory is missing. Other layouts must not be removed in that case.
     pub(crate) fn check(&self, cores: u16) -> Result<(), DataDirError> {
         match (0..cores).map(|core| self.core_dir(core)).find(|path| !path.is_dir()) {
             Some(path) => Err(DataDirError::CoreMissing { path }),
@@ -63,36 +63,36 @@ impl Layout {
         }
     }
 
-    /// Removes all layouts but this one. A crash on the way leaves nothing that looks like one.
+    /// Removes all other layouts. Each is renamed first, so a crash leaves no partial layout.
     ///
     /// # Errors
     /// If the file system fails.
     pub(crate) fn discard_others(&self) -> Result<(), DataDirError> {
-        let others = self.others()?;
+        let others = self.other_layout_dirs()?;
         if others.is_empty() {
             return Ok(());
         }
         let mut doomed = Vec::new();
         for path in others {
-            let old = path.with_extension(OLD);
+            let old = path.with_extension(OLD_EXTENSION);
             if path != old {
                 tracing::info!(path = %path.display(), "removing a layout that does not count");
-                fs::rename(&path, &old).map_err(at("rename", &path))?;
+                fs::rename(&path, &old).map_err(io_error("rename", &path))?;
             }
             doomed.push(old);
         }
         sync_directory(&self.data_dir)?;
         for path in doomed {
-            fs::remove_dir_all(&path).map_err(at("remove", &path))?;
+            fs::remove_dir_all(&path).map_err(io_error("remove", &path))?;
         }
         sync_directory(&self.data_dir)
     }
 
     /// The directories of other layouts.
-    fn others(&self) -> Result<Vec<PathBuf>, DataDirError> {
+    fn other_layout_dirs(&self) -> Result<Vec<PathBuf>, DataDirError> {
         let ours = self.root();
         let is_other = |path: &PathBuf| {
-            // A directory of this layout that ends in `.old` is one that the operator has moved aside.
+            // Keep `.old` directories of the active layout: the operator renamed those, not the server.
             let first_name =
                 if kind(path) == Some(Kind::Old) { path.with_extension("") } else { path.clone() };
             match kind(&first_name) {
@@ -105,19 +105,21 @@ impl Layout {
     }
 }
 
-/// The directory that holds the cores' directories in the layout of this number.
+/// Returns the parent of the cores' directories in layout number `layout`.
 pub fn core_root(data_dir: &Path, layout: u32) -> PathBuf {
     Layout::new(data_dir, layout).root()
 }
 
-/// Whether any core's directory, of any layout, holds something.
+/// Returns whether any core directory in any layout is non-empty.
 ///
 /// # Errors
 /// If the file system fails.
 pub(crate) fn holds_log(data_dir: &Path) -> Result<bool, DataDirError> {
     for path in directories(data_dir)? {
         let holds = match kind(&path) {
-            Some(Kind::Core) => fs::read_dir(&path).map_err(at("list", &path))?.next().is_some(),
+            Some(Kind::Core) => {
+                fs::read_dir(&path).map_err(io_error("list", &path))?.next().is_some()
+            }
             Some(Kind::Layout) => holds_log(&path)?,
             Some(Kind::Old) | None => false,
         };
@@ -128,7 +130,7 @@ pub(crate) fn holds_log(data_dir: &Path) -> Result<bool, DataDirError> {
     Ok(false)
 }
 
-/// What a directory is, by its name.
+/// The kind of a subdirectory, as determined from its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Core,
@@ -145,7 +147,7 @@ fn kind(path: &Path) -> Option<Kind> {
     let is_numbered = |prefix| {
         name.strip_prefix(prefix).is_some_and(|number: &str| number.parse::<u32>().is_ok())
     };
-    let kind = match (is_numbered(CORE), is_numbered(LAYOUT)) {
+    let kind = match (is_numbered(CORE_PREFIX), is_numbered(LAYOUT_PREFIX)) {
         (true, _) => Kind::Core,
         (_, true) => Kind::Layout,
         _ => return None,
@@ -165,18 +167,18 @@ fn directories(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
         paths.cold_sort();
         Ok(paths)
     };
-    list().map_err(at("list", path))
+    list().map_err(io_error("list", path))
 }
 
-const CORE: &str = "core-";
-const LAYOUT: &str = "layout-";
-const OLD: &str = "old";
+const CORE_PREFIX: &str = "core-";
+const LAYOUT_PREFIX: &str = "layout-";
+const OLD_EXTENSION: &str = "old";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn made(paths: &[&str]) -> tempfile::TempDir {
+    fn create_dirs(paths: &[&str]) -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a temporary directory");
         for path in paths {
             fs::create_dir_all(directory.path().join(path)).expect("made");
@@ -184,30 +186,30 @@ mod tests {
         directory
     }
 
-    fn left(directory: &Path) -> Vec<String> {
+    fn remaining_dirs(directory: &Path) -> Vec<String> {
         let name = |path: PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
         directories(directory).expect("listed").into_iter().map(name).collect()
     }
 
-    const ALL: [&str; 7] =
+    const ALL_DIRS: [&str; 7] =
         ["core-0", "core-1", "core-2.old", "core-x", "layout-1/core-0", "layout-2/core-0", "lost"];
 
     #[test]
-    fn only_other_layouts_are_left_over() {
+    fn only_other_layouts_are_discarded() {
         for (number, expected) in [
             (0, vec!["core-0", "core-1", "core-2.old", "core-x", "lost"]),
             (1, vec!["core-x", "layout-1", "lost"]),
             (2, vec!["core-x", "layout-2", "lost"]),
         ] {
-            let directory = made(&ALL);
+            let directory = create_dirs(&ALL_DIRS);
             Layout::new(directory.path(), number).discard_others().expect("removed");
-            assert_eq!(left(directory.path()), expected);
+            assert_eq!(remaining_dirs(directory.path()), expected);
         }
     }
 
     #[test]
-    fn a_layout_is_there_with_all_its_cores() {
-        let directory = made(&ALL);
+    fn check_requires_every_core_directory() {
+        let directory = create_dirs(&ALL_DIRS);
         let layout = |number| Layout::new(directory.path(), number);
         layout(0).check(2).expect("both are there");
         let error = layout(0).check(3).expect_err("the third is not");
@@ -223,7 +225,11 @@ mod tests {
             (&["core-0", "layout-1/core-1/1-1.snap"], true),
             (&["core-0.old/segment-0.log"], false),
         ] {
-            assert_eq!(holds_log(made(paths).path()).expect("listed"), expected, "{paths:?}");
+            assert_eq!(
+                holds_log(create_dirs(paths).path()).expect("listed"),
+                expected,
+                "{paths:?}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A log's files on a node that does not run: every write is durable before the next.
+//! Writes log files while the node is not running. Each write is durable before the next starts.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -7,14 +7,13 @@ use std::path::Path;
 
 use sunstar_wal::SegmentId;
 
-use super::error::{DataDirError, at};
+use super::error::{DataDirError, io_error};
 use super::files::sync_directory;
 use crate::disk::segment_name;
 
-/// Bytes of zeros written at a time.
-const ZEROES: usize = 1 << 20;
+const ZERO_CHUNK_BYTES: usize = 1 << 20;
 
-/// Creates a segment of zeros, durable with its name.
+/// Creates a zero-filled segment, and syncs the file and its directory.
 ///
 /// # Errors
 /// If the file system fails.
@@ -25,18 +24,18 @@ pub(crate) fn create_segment(
 ) -> Result<(), DataDirError> {
     let name = segment_name(segment);
     let (temporary, path) = (directory.join(format!("{name}.tmp")), directory.join(name));
-    write_zeroes(&temporary, length).map_err(at("write", &temporary))?;
-    fs::rename(&temporary, &path).map_err(at("rename to", &path))?;
+    write_zeroes(&temporary, length).map_err(io_error("write", &temporary))?;
+    fs::rename(&temporary, &path).map_err(io_error("rename to", &path))?;
     sync_directory(directory)
 }
 
 fn write_zeroes(path: &Path, length: u64) -> io::Result<()> {
     let file = File::create(path)?;
-    let zeroes = vec![0; ZEROES];
+    let zeroes = vec![0; ZERO_CHUNK_BYTES];
     let mut offset = 0;
     while offset < length {
         let rest = usize::try_from(length - offset).unwrap_or(usize::MAX);
-        let bytes = &zeroes[..ZEROES.min(rest)];
+        let bytes = &zeroes[..ZERO_CHUNK_BYTES.min(rest)];
         file.write_all_at(bytes, offset)?;
         offset += bytes.len() as u64;
     }
@@ -58,5 +57,5 @@ pub(crate) fn write_durably(
         file.write_all_at(bytes, offset)?;
         file.sync_data()
     });
-    written.map_err(at("write", &path))
+    written.map_err(io_error("write", &path))
 }

@@ -6,31 +6,31 @@ use std::path::Path;
 
 use sunstar_peering::{Incarnations, Store};
 
-use super::error::{DataDirError, at};
-use super::files::{put_file, sync_directory};
+use super::error::{DataDirError, io_error};
+use super::files::{replace_unsynced, sync_directory};
 use crate::system::{die, is_disk_full};
 
-const FILE: &str = "peers";
+const FILE_NAME: &str = "peers";
 
 /// The file `peers` in a data directory.
 pub(crate) struct PeersFile<'a>(pub(crate) &'a Path);
 
 impl PeersFile<'_> {
     pub(crate) fn read(&self) -> Result<Incarnations, DataDirError> {
-        let path = self.0.join(FILE);
+        let path = self.0.join(FILE_NAME);
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            read => read.map_err(at("read", &path))?,
+            read => read.map_err(io_error("read", &path))?,
         };
         Incarnations::parse(&text)
-            .ok_or_else(|| at("make sense of", &path)(io::ErrorKind::InvalidData.into()))
+            .ok_or_else(|| io_error("make sense of", &path)(io::ErrorKind::InvalidData.into()))
     }
 }
 
 impl Store for PeersFile<'_> {
     fn store(&mut self, text: &str) -> bool {
-        let written = match put_file(self.0, FILE, text.as_bytes()) {
-            // Until the new file has the name, the old one is unchanged.
+        let written = match replace_unsynced(self.0, FILE_NAME, text.as_bytes()) {
+            // A full disk is harmless before the rename, because the old file is unchanged.
             Err(DataDirError::Io { source, .. }) if is_disk_full(&source) => return false,
             put => put.and_then(|()| sync_directory(self.0)),
         };

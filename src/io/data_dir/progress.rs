@@ -1,5 +1,5 @@
-//! How far a node's recovery is. Its cores count it, and before them a change of layout; any thread
-//! may read it.
+//! The progress of a node's recovery. The cores update it, as does a layout change before they start. Any thread may
+//! read it.
 //!
 //! A core is *loaded* when it has read its snapshots and its log and runs its loop. It has *recovered* when it has also
 //! applied that log, which takes longer and needs each group's leader.
@@ -10,90 +10,89 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use sunstar_base::{CoreId, Micros};
 use sunstar_reactor::Replay;
 
-/// How far a node's recovery is.
+/// The shared counters of a node's recovery progress.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// Cores of the node.
+    /// The node's number of cores.
     cores: usize,
-    /// How many cores are loaded, and how many have recovered.
-    loaded: AtomicUsize,
-    recovered: AtomicUsize,
-    /// Each core's replay, as the core last reported it.
-    replays: Vec<CoreReplay>,
-    /// How many cores are making the first segment of their log, having nothing to recover.
-    beginning: AtomicUsize,
-    /// Bytes that there are to read (or to write, when logs are written anew), as far as is known.
-    expected: AtomicU64,
-    /// The part of `expected` that is read or written.
-    done: AtomicU64,
+    loaded_cores: AtomicUsize,
+    recovered_cores: AtomicUsize,
+    /// The log replay progress that each core last reported.
+    core_replays: Vec<CoreReplay>,
+    /// The number of cores that have nothing to recover and are creating their first segment.
+    initializing_cores: AtomicUsize,
+    /// The total bytes that recovery must read or rewrite, as far as known yet.
+    total_bytes: AtomicU64,
+    /// The bytes read or written so far.
+    done_bytes: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct CoreReplay {
     entries: AtomicU64,
-    left: AtomicU64,
-    holds_commands: AtomicBool,
+    entries_left: AtomicU64,
+    blocks_commands: AtomicBool,
 }
 
-/// The percentage of a recovery that reading counts for. Applying counts for the rest.
+/// The share of recovery progress attributed to reading the disk. The rest is for applying the log.
 const READING_PERCENT: u64 = 20;
 
 impl Progress {
     pub(crate) fn new(cores: usize) -> Self {
-        let replays = (0..cores).map(|_| CoreReplay::default()).collect();
-        Self { cores, replays, ..Self::default() }
+        let core_replays = (0..cores).map(|_| CoreReplay::default()).collect();
+        Self { cores, core_replays, ..Self::default() }
     }
 
-    /// Adds `bytes` to those that are to be read or written.
-    pub(crate) fn expect(&self, bytes: u64) {
-        self.expected.fetch_add(bytes, Ordering::Relaxed);
+    /// Adds `bytes` to the total that recovery must read or write.
+    pub(crate) fn add_expected(&self, bytes: u64) {
+        self.total_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Counts `bytes` as read or written.
     pub(crate) fn advance(&self, bytes: u64) {
-        self.done.fetch_add(bytes, Ordering::Relaxed);
+        self.done_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Notes that a core begins to make its log's first segment.
-    pub(crate) fn log_begins(&self) {
-        self.beginning.fetch_add(1, Ordering::Relaxed);
+    /// Records that a core has started creating its first log segment.
+    pub(crate) fn start_log_creation(&self) {
+        self.initializing_cores.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Notes that a core has made its log's first segment.
-    pub(crate) fn log_begun(&self) {
-        self.beginning.fetch_sub(1, Ordering::Relaxed);
+    /// Records that a core has created its first log segment.
+    pub(crate) fn finish_log_creation(&self) {
+        self.initializing_cores.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Notes that a core has read its disk, and has reported what it has to apply.
+    /// Records that a core has read its files and reported how many entries it must apply.
     pub(crate) fn core_loaded(&self) {
-        self.loaded.fetch_add(1, Ordering::SeqCst);
+        self.loaded_cores.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Records how far a core is in applying its log.
-    pub(crate) fn replayed(&self, core: CoreId, replay: Replay) {
-        let known = &self.replays[usize::from(core.0)];
+    pub(crate) fn record_replay(&self, core: CoreId, replay: Replay) {
+        let known = &self.core_replays[usize::from(core.0)];
         known.entries.store(replay.entries, Ordering::SeqCst);
-        known.left.store(replay.left, Ordering::SeqCst);
-        known.holds_commands.store(replay.holds_commands, Ordering::SeqCst);
+        known.entries_left.store(replay.rest, Ordering::SeqCst);
+        known.blocks_commands.store(replay.blocks_commands, Ordering::SeqCst);
     }
 
     /// Entries that the loaded cores have not applied.
     pub(crate) fn entries_left(&self) -> u64 {
-        self.replays.iter().map(|core| core.left.load(Ordering::SeqCst)).sum()
+        self.core_replays.iter().map(|core| core.entries_left.load(Ordering::SeqCst)).sum()
     }
 
-    fn entries(&self) -> u64 {
-        self.replays.iter().map(|core| core.entries.load(Ordering::SeqCst)).sum()
+    fn total_entries(&self) -> u64 {
+        self.core_replays.iter().map(|core| core.entries.load(Ordering::SeqCst)).sum()
     }
 
     /// Whether a group that this node leads has entries left to apply, so that its commands wait.
-    pub(crate) fn holds_commands(&self) -> bool {
-        self.replays.iter().any(|core| core.holds_commands.load(Ordering::SeqCst))
+    pub(crate) fn blocks_commands(&self) -> bool {
+        self.core_replays.iter().any(|core| core.blocks_commands.load(Ordering::SeqCst))
     }
 
-    /// Whether the cores make the first segments of their logs, so that there is nothing to recover.
+    /// Whether a core is creating its first log segment, which means there is nothing to recover.
     pub(crate) fn is_first_start(&self) -> bool {
-        self.beginning.load(Ordering::Relaxed) > 0
+        self.initializing_cores.load(Ordering::Relaxed) > 0
     }
 
     /// The recovery's progress in percent, roughly, for Redis clients.
@@ -101,9 +100,10 @@ impl Progress {
         let share = |percent: u64, done: u64, all: u64| percent * done.min(all) / all.max(1);
         let percent = if self.is_loaded() {
             let rest = 100 - READING_PERCENT;
-            100 - share(rest, self.entries_left(), self.entries())
+            100 - share(rest, self.entries_left(), self.total_entries())
         } else {
-            let [done, all] = [&self.done, &self.expected].map(|it| it.load(Ordering::Relaxed));
+            let [done, all] =
+                [&self.done_bytes, &self.total_bytes].map(|it| it.load(Ordering::Relaxed));
             share(READING_PERCENT, done, all)
         };
         u8::try_from(percent).expect("at most 100")
@@ -111,90 +111,91 @@ impl Progress {
 
     /// Notes that a core has recovered. Returns whether it was the last one.
     pub(crate) fn core_recovered(&self) -> bool {
-        self.recovered.fetch_add(1, Ordering::SeqCst) + 1 == self.cores
+        self.recovered_cores.fetch_add(1, Ordering::SeqCst) + 1 == self.cores
     }
 
     /// Whether all cores have recovered.
     pub(crate) fn is_recovered(&self) -> bool {
-        self.recovered.load(Ordering::SeqCst) == self.cores
+        self.recovered_cores.load(Ordering::SeqCst) == self.cores
     }
 
     /// Whether all cores have read their disks.
     pub(crate) fn is_loaded(&self) -> bool {
-        self.loaded.load(Ordering::SeqCst) == self.cores
+        self.loaded_cores.load(Ordering::SeqCst) == self.cores
     }
 
     /// Whether no core is loaded yet, so that none serves.
-    pub(crate) fn nobody_serves(&self) -> bool {
-        self.loaded.load(Ordering::SeqCst) == 0
+    pub(crate) fn no_core_loaded(&self) -> bool {
+        self.loaded_cores.load(Ordering::SeqCst) == 0
     }
 
-    /// The recovery's standing now, at a time `since` after it began.
-    pub(crate) fn at(&self, since: Micros) -> Standing {
-        Standing {
+    /// Returns the current progress. `elapsed` is the time elapsed since recovery began.
+    pub(crate) fn report(&self, elapsed: Micros) -> ProgressReport {
+        ProgressReport {
             cores: self.cores,
-            loaded: self.loaded.load(Ordering::Relaxed),
-            entries: self.entries(),
+            loaded_cores: self.loaded_cores.load(Ordering::Relaxed),
+            entries: self.total_entries(),
             entries_left: self.entries_left(),
-            beginning: self.beginning.load(Ordering::Relaxed),
-            expected: self.expected.load(Ordering::Relaxed),
-            done: self.done.load(Ordering::Relaxed),
-            since,
+            initializing_cores: self.initializing_cores.load(Ordering::Relaxed),
+            total_bytes: self.total_bytes.load(Ordering::Relaxed),
+            done_bytes: self.done_bytes.load(Ordering::Relaxed),
+            elapsed,
         }
     }
 }
 
-/// How far a recovery is at one moment.
+/// A point-in-time copy of the recovery progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct ProgressReport {
     cores: usize,
-    loaded: usize,
+    loaded_cores: usize,
     entries: u64,
     entries_left: u64,
-    beginning: usize,
-    expected: u64,
-    done: u64,
-    since: Micros,
+    initializing_cores: usize,
+    total_bytes: u64,
+    done_bytes: u64,
+    elapsed: Micros,
 }
 
-impl Standing {
+impl ProgressReport {
     /// The rate of reading, in megabytes (10⁶) per second.
-    pub(crate) fn rate(&self) -> u64 {
-        self.done / self.since.0.max(1)
+    pub(crate) fn mb_per_second(&self) -> u64 {
+        self.done_bytes / self.elapsed.0.max(1)
     }
 
-    /// The seconds left at the present rate, at least; `None` before anything was read.
-    fn left_seconds(&self) -> Option<u64> {
-        let left = self.expected.saturating_sub(self.done);
-        let micros = u128::from(left) * u128::from(self.since.0) / u128::from(self.done.max(1));
-        (self.done > 0).then(|| u64::try_from(micros / 1_000_000).unwrap_or(u64::MAX))
+    /// Returns the minimum seconds remaining at the current rate; `None` before the first read.
+    fn remaining_seconds(&self) -> Option<u64> {
+        let left = self.total_bytes.saturating_sub(self.done_bytes);
+        let micros =
+            u128::from(left) * u128::from(self.elapsed.0) / u128::from(self.done_bytes.max(1));
+        (self.done_bytes > 0).then(|| u64::try_from(micros / 1_000_000).unwrap_or(u64::MAX))
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
-        self.done
+    pub(crate) fn done_bytes(&self) -> u64 {
+        self.done_bytes
     }
 }
 
 /// Formats as `recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left`, and later as
 /// `recovering: applied 10 of 80 log entries`.
-impl fmt::Display for Standing {
+impl fmt::Display for ProgressReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("recovering: ")?;
-        if self.beginning > 0 {
-            let (beginning, cores) = (self.beginning, self.cores);
+        if self.initializing_cores > 0 {
+            let (beginning, cores) = (self.initializing_cores, self.cores);
             return write!(
                 f,
                 "the disk makes the first segment of the log of {beginning} of {cores} cores"
             );
         }
-        if self.loaded == self.cores && self.entries_left > 0 {
+        if self.loaded_cores == self.cores && self.entries_left > 0 {
             let (applied, entries) = (self.entries.saturating_sub(self.entries_left), self.entries);
             return write!(f, "applied {applied} of {entries} log entries");
         }
-        let (done, expected) = (self.done / MB, self.expected / MB);
-        write!(f, "{} of {} cores", self.loaded, self.cores)?;
-        write!(f, ", {done} of {expected} MB, {} MB/s", self.rate())?;
-        match self.left_seconds() {
+        let (done, expected) = (self.done_bytes / MB, self.total_bytes / MB);
+        write!(f, "{} of {} cores", self.loaded_cores, self.cores)?;
+        write!(f, ", {done} of {expected} MB, {} MB/s", self.mb_per_second())?;
+        match self.remaining_seconds() {
             Some(seconds) => write!(f, ", {seconds} s left"),
             None => Ok(()),
         }
@@ -208,24 +209,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_first_start_is_told_from_a_recovery() {
+    fn first_start_is_distinguished_from_recovery() {
         let progress = Progress::new(2);
-        let text = || progress.at(Micros::from_secs(1)).to_string();
-        progress.log_begins();
+        let text = || progress.report(Micros::from_secs(1)).to_string();
+        progress.start_log_creation();
         assert_eq!(
             text(),
             "recovering: the disk makes the first segment of the log of 1 of 2 cores"
         );
-        progress.log_begun();
+        progress.finish_log_creation();
         assert!(text().starts_with("recovering: 0 of 2 cores"), "{}", text());
     }
 
     #[test]
-    fn the_line_says_what_is_done_and_what_is_left() {
+    fn report_shows_completed_and_remaining_work() {
         let progress = Progress::new(4);
-        let text = |seconds| progress.at(Micros::from_secs(seconds)).to_string();
+        let text = |seconds| progress.report(Micros::from_secs(seconds)).to_string();
         assert_eq!(text(0), "recovering: 0 of 4 cores, 0 of 0 MB, 0 MB/s");
-        progress.expect(2_048 * MB);
+        progress.add_expected(2_048 * MB);
         progress.advance(512 * MB);
         progress.core_loaded();
         assert!(!progress.core_recovered());
@@ -233,15 +234,15 @@ mod tests {
         assert_eq!(text(2), "recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left");
         progress.advance(1_536 * MB);
         let mut replay = Replay::default();
-        (replay.entries, replay.left) = (80, 60);
-        progress.replayed(CoreId(3), replay);
+        (replay.entries, replay.rest) = (80, 60);
+        progress.record_replay(CoreId(3), replay);
         (0..3).for_each(|_| progress.core_loaded());
         assert_eq!(text(7), "recovering: applied 20 of 80 log entries");
         assert!(progress.is_loaded() && progress.percent() == 40);
         assert!(!progress.core_recovered() && !progress.core_recovered());
         assert!(!progress.is_recovered());
-        replay.left = 0;
-        progress.replayed(CoreId(3), replay);
+        replay.rest = 0;
+        progress.record_replay(CoreId(3), replay);
         assert!(progress.core_recovered() && progress.is_recovered());
         assert_eq!(text(8), "recovering: 4 of 4 cores, 2048 of 2048 MB, 256 MB/s, 0 s left");
     }

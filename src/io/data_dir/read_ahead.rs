@@ -1,8 +1,7 @@
-//! Reads files ahead of the thread that works on them.
+//! Prefetches files for the thread that processes them.
 //!
-//! A thread of its own reads, past the page cache, into two buffers that go round: while one piece
-//! is worked on, the next is read. Recovery is then as slow as the slower of disk and core, not as
-//! both together.
+//! A dedicated thread reads into two alternating buffers, bypassing the page cache. It reads the next chunk while the
+//! current one is processed, so disk time and CPU time overlap during recovery.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,80 +15,78 @@ use sunstar_wal::BLOCK;
 
 use crate::system::{BlockMemory, Clock, direct_io, threads};
 
-/// The most pieces that wait for the consumer, beside the one being read. With none, two buffers go
-/// round.
-const AHEAD_MAX: usize = 0;
+/// The maximum number of chunks queued for the consumer. Zero results in double buffering.
+const QUEUED_CHUNKS_MAX: usize = 0;
 
-/// Bytes asked of the disk at a time.
+/// The size of one disk read in bytes.
 const READ_BYTES: usize = 4 << 20;
 
-/// Files that a thread is reading ahead, to be taken piece by piece.
+/// A sequence of files that a background thread prefetches in chunks.
 pub(super) struct ReadAhead {
-    contents: Receiver<io::Result<Content>>,
-    /// How long the disk was waited for.
-    waited: Micros,
+    chunks: Receiver<io::Result<Chunk>>,
+    /// The total time spent waiting for the disk.
+    wait_time: Micros,
     clock: Clock,
 }
 
-/// A piece of a file. Its memory is given back for another when it is dropped.
-pub(super) struct Content {
+/// A chunk of a file. Dropping it returns its buffer to the reading thread.
+pub(super) struct Chunk {
     memory: BlockMemory,
     length: usize,
-    /// Whether this is the file's last piece.
-    pub(super) last: bool,
-    used: Sender<BlockMemory>,
+    /// Whether this is the file's last chunk.
+    pub(super) is_last: bool,
+    recycler: Sender<BlockMemory>,
 }
 
 impl ReadAhead {
-    /// Begins to read `files` in this order, each in pieces of `piece_bytes` and a shorter last
-    /// one. An empty file is one piece. `durably`: each file is flushed first, so that what is
-    /// handed out is on the disk.
+    /// Starts reading `files` in order, in chunks of at most `piece_bytes`. An empty file yields one chunk. With
+    /// `durably`, each file is synced first, so that the returned data is durable.
     ///
     /// # Errors
-    /// If the system refuses a thread.
+    /// If the thread cannot be spawned.
     ///
     /// # Panics
-    /// If `piece_bytes` is zero or no multiple of a block.
-    pub(super) fn begin(
+    /// If `piece_bytes` is zero or not a multiple of the block size.
+    pub(super) fn start(
         files: Vec<PathBuf>,
         piece_bytes: usize,
         durably: bool,
     ) -> io::Result<Self> {
         assert!(piece_bytes > 0 && piece_bytes.is_multiple_of(BLOCK), "{piece_bytes}");
-        let (filled, contents) = mpsc::sync_channel(AHEAD_MAX);
-        let (used, free) = mpsc::channel();
+        let (filled_chunks, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
+        let (recycler, free_buffers) = mpsc::channel();
         threads::spawn("read-ahead", move || {
-            let pieces = Pieces { bytes_max: piece_bytes, filled, free, used };
+            let pieces =
+                ChunkReader { bytes_max: piece_bytes, filled_chunks, free_buffers, recycler };
             let read = files.iter().try_for_each(|path| pieces.read(path, durably));
-            if let Err(Stop::Failed(error)) = read {
-                // The receiver is gone if recovery was given up.
-                let _ = pieces.filled.send(Err(error));
+            if let Err(StopReason::Failed(error)) = read {
+                // The receiver has been dropped if recovery was aborted.
+                let _ = pieces.filled_chunks.send(Err(error));
             }
         })?;
-        Ok(Self { contents, waited: Micros(0), clock: Clock::start() })
+        Ok(Self { chunks, wait_time: Micros(0), clock: Clock::start() })
     }
 
-    /// The next piece.
+    /// Waits for the next chunk.
     ///
     /// # Errors
-    /// If the piece cannot be read.
+    /// If the chunk cannot be read.
     ///
     /// # Panics
-    /// If all pieces were handed out, or one could not be read before.
-    pub(super) fn next(&mut self) -> io::Result<Content> {
+    /// If called after the last chunk or after an error.
+    pub(super) fn next(&mut self) -> io::Result<Chunk> {
         let began = self.clock.now();
-        let content = self.contents.recv().expect("only as many are asked for as were named");
-        self.waited.0 += self.clock.now().since(began).0;
+        let content = self.chunks.recv().expect("only as many are asked for as were named");
+        self.wait_time.0 += self.clock.now().since(began).0;
         content
     }
 
-    /// How long the disk was waited for so far.
-    pub(super) fn waited(&self) -> Micros {
-        self.waited
+    pub(super) fn wait_time(&self) -> Micros {
+        self.wait_time
     }
 }
 
-impl Deref for Content {
+impl Deref for Chunk {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -97,37 +94,36 @@ impl Deref for Content {
     }
 }
 
-impl Drop for Content {
+impl Drop for Chunk {
     fn drop(&mut self) {
-        // There may be no file left to read.
-        let _ = self.used.send(std::mem::take(&mut self.memory));
+        // The send fails if the reading thread has already finished.
+        let _ = self.recycler.send(std::mem::take(&mut self.memory));
     }
 }
 
 /// The reading thread's end of a `ReadAhead`.
-struct Pieces {
-    /// The most bytes of a piece; whole blocks.
+struct ChunkReader {
+    /// The maximum chunk size in bytes; a multiple of the block size.
     bytes_max: usize,
-    filled: SyncSender<io::Result<Content>>,
-    free: Receiver<BlockMemory>,
-    used: Sender<BlockMemory>,
+    filled_chunks: SyncSender<io::Result<Chunk>>,
+    free_buffers: Receiver<BlockMemory>,
+    recycler: Sender<BlockMemory>,
 }
 
 /// Why the reading thread stops early.
-enum Stop {
+enum StopReason {
     Failed(io::Error),
-    /// The consumer has gone.
-    Unwanted,
+    ConsumerDropped,
 }
 
-impl From<io::Error> for Stop {
+impl From<io::Error> for StopReason {
     fn from(error: io::Error) -> Self {
         Self::Failed(error)
     }
 }
 
-impl Pieces {
-    fn read(&self, path: &Path, durably: bool) -> Result<(), Stop> {
+impl ChunkReader {
+    fn read(&self, path: &Path, durably: bool) -> Result<(), StopReason> {
         let mut file = direct_io::open(File::options().read(true), 0, path)?;
         if durably {
             // The process that wrote the file is gone, so nothing changes it after this flush.
@@ -138,13 +134,14 @@ impl Pieces {
         let mut left = usize::try_from(file.metadata()?.len()).expect("a file that fits memory");
         loop {
             let length = left.min(self.bytes_max);
-            let mut memory = self.free.try_recv().unwrap_or_default();
+            let mut memory = self.free_buffers.try_recv().unwrap_or_default();
             let whole = length.next_multiple_of(BLOCK);
-            memory.make_room(whole);
-            fill(&mut memory[..whole], &mut file, length)?;
+            memory.ensure_len(whole);
+            read_exact_aligned(&mut memory[..whole], &mut file, length)?;
             left -= length;
-            let content = Content { memory, length, last: left == 0, used: self.used.clone() };
-            self.filled.send(Ok(content)).map_err(|_| Stop::Unwanted)?;
+            let content =
+                Chunk { memory, length, is_last: left == 0, recycler: self.recycler.clone() };
+            self.filled_chunks.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
             if left == 0 {
                 return Ok(());
             }
@@ -152,8 +149,8 @@ impl Pieces {
     }
 }
 
-/// Reads the next `length` bytes of a file; `bytes`: aligned, with room for whole blocks.
-fn fill(bytes: &mut [u8], file: &mut File, length: usize) -> io::Result<()> {
+/// Reads the next `length` bytes of `file` into `bytes`, which must be whole, aligned blocks.
+fn read_exact_aligned(bytes: &mut [u8], file: &mut File, length: usize) -> io::Result<()> {
     let mut filled = 0;
     while filled < length {
         let end = (filled + READ_BYTES).min(bytes.len());
@@ -161,7 +158,7 @@ fn fill(bytes: &mut [u8], file: &mut File, length: usize) -> io::Result<()> {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             read => filled += read,
         }
-        // Past a read that was cut short in the file, `O_DIRECT` cannot go on.
+        // `O_DIRECT` cannot continue from the unaligned offset after a short read.
         if filled < length && !filled.is_multiple_of(BLOCK) {
             return Err(io::Error::other("the file changed while it was read"));
         }
@@ -174,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_of_any_length_come_whole_and_in_order() {
+    fn files_of_any_length_are_read_fully_and_in_order() {
         let directory = sunstar_testbed::machine::directory_on_disk();
         let lengths = [0, 1, BLOCK, 3 * BLOCK - 1, READ_BYTES + 5, 7];
         let content = |length: usize| (0..=250).cycle().take(length).collect::<Vec<u8>>();
@@ -184,13 +181,13 @@ mod tests {
             std::fs::write(path, content(length)).expect("written");
         }
         for piece_bytes in [BLOCK, 2 * BLOCK, 2 * READ_BYTES] {
-            let mut files = ReadAhead::begin(paths.clone(), piece_bytes, true).expect("a thread");
+            let mut files = ReadAhead::start(paths.clone(), piece_bytes, true).expect("a thread");
             for &length in &lengths {
                 let (mut found, mut last) = (Vec::new(), false);
                 while !last {
                     let piece = files.next().expect("it is there");
                     found.extend_from_slice(&piece);
-                    last = piece.last;
+                    last = piece.is_last;
                     assert!(last || piece.len() == piece_bytes, "{} bytes", piece.len());
                 }
                 assert!(found == content(length), "the file of {length} bytes");
@@ -199,12 +196,12 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_an_error_in_its_turn() {
+    fn missing_file_fails_only_when_reached() {
         let directory = sunstar_testbed::machine::directory_on_disk();
         let there = directory.path().join("there");
         std::fs::write(&there, b"something").expect("written");
         let files = vec![there, directory.path().join("missing")];
-        let mut files = ReadAhead::begin(files, BLOCK, false).expect("a thread");
+        let mut files = ReadAhead::start(files, BLOCK, false).expect("a thread");
         assert_eq!(&files.next().expect("it is there")[..], b"something");
         let missing = files.next().map(|_| ());
         assert_eq!(missing.expect_err("it is not").kind(), io::ErrorKind::NotFound);

@@ -1,23 +1,22 @@
-//! A node's groups move to other cores: after the number of cores changed between two starts, or the
-//! size of the log's segments.
+//! Redistributes a node's groups among its cores at startup, after the number of cores or the segment size has changed.
 //!
-//! A group's home follows from its number and `smp` (`ShardMap::home_core`), so with another `smp` most
-//! groups find their log and snapshots in another core's directory. Before any core starts, the next
-//! layout of the data directory (`layout`) is written whole, beside the one that counts:
+//! A group's home core follows from its number and `smp` (`ShardMap::home_core`), so with another `smp` most groups
+//! find their log and snapshots in another core's directory. Before any core starts, the next layout of the data
+//! directory (`layout`) is written in full, next to the active one:
 //!
 //! ```text
 //!   read all logs ─▶ room? ─▶ write the next layout ─▶ superblock ─▶ remove the one before
 //!    nothing is changed         left over, if cut short   the switch     left over, if cut short
 //! ```
-//! - Logs are written anew (`wal::Transcript`), by the same code that writes them in service; snapshots
-//!   are the same files under a second name, since nothing in them depends on the core.
-//! - A crash before the switch leaves the old layout and a piece of the new one, which the next start
-//!   removes; a crash after it leaves the new layout and a piece of the old one, likewise.
-//! - Every checksum is verified on the way. What a log has lost is in doubt in the new one too,
-//!   also for groups that it no longer mentions.
-//! - One core after the other, on one thread: it is done once in a while, and mostly waits for the disk.
+//! - Logs are rewritten (`wal::LogBuilder`), by the same code that writes them in service; snapshots are hard-linked,
+//!   since nothing in them depends on the core.
+//! - A crash before the switch leaves the old layout and part of the new one; a crash after it leaves the new layout
+//!   and part of the old one. The next start removes the partial layout.
+//! - Every checksum is verified. Possible data loss in an old log is recorded in the new one, even for groups that the
+//!   old log no longer mentions.
+//! - One thread processes the cores sequentially, since the operation is rare and disk-bound.
 //!
-//! Other nodes learn of the change with the next handshake: each tells how many cores it runs.
+//! Other nodes learn of the change in the next handshake, which includes the number of cores.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -26,35 +25,38 @@ use std::path::{Path, PathBuf};
 
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
-use sunstar_wal::{Abridgement, LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+use sunstar_wal::{BuildStep, LogBuilder, LogConfig, PayloadBudget, RecoveredGroup, Superblock};
 
-use super::error::{DataDirError, LoadError, RecoverFilesError, at};
+use super::error::{DataDirError, LoadError, RecoverFilesError, io_error};
 use super::files::{create_directory, sync_directory};
-use super::identity::{DataDir, random};
+use super::identity::{DataDir, random_nonzero};
 use super::layout::Layout;
 use super::offline_log::{create_segment, write_durably};
 use super::progress::Progress;
-use super::recover::{list, read_log};
+use super::recover::{list_core_dir, read_log};
 use crate::config::NodeConfig;
 use crate::disk::snapshot_name;
 
-/// Lays the data directory out for the cores and segments of `config`, unless it is so already.
+/// Rewrites the data directory if its core count or segment size differs from `config`.
 ///
 /// # Errors
-/// If the logs cannot be read, there is no room, or the file system fails. Nothing is lost then.
-pub(crate) fn rehome(
+/// If the logs are unreadable, the disk is too full, or the file system fails. No data is lost.
+pub(crate) fn migrate(
     config: &NodeConfig,
     mut data_dir: DataDir,
     progress: &Progress,
 ) -> Result<DataDir, LoadError> {
-    if data_dir.superblock().homes != Superblock::HOMES {
+    if data_dir.superblock().core_mapping != Superblock::CORE_MAPPING {
         if let Some(lane) = config.shard_map.lanes.first() {
             let (path, group) = (data_dir.path().into(), lane.id.base());
-            return Err(DataDirError::LanesTogether { path, group }.into());
+            return Err(DataDirError::LegacyLaneLayout { path, group }.into());
         }
-        data_dir.move_to(Superblock { homes: Superblock::HOMES, ..data_dir.superblock() })?;
+        data_dir.switch_superblock(Superblock {
+            core_mapping: Superblock::CORE_MAPPING,
+            ..data_dir.superblock()
+        })?;
     }
-    if is_at_home(config, &data_dir) {
+    if layout_matches(config, &data_dir) {
         return Ok(data_dir);
     }
     tracing::info!(
@@ -65,36 +67,36 @@ pub(crate) fn rehome(
         segment_bytes = config.segment_bytes,
         "the groups' logs are written anew for other cores or segments"
     );
-    let rehoming = Rehoming::plan(config, &data_dir, progress)?;
-    progress.expect(rehoming.check_room(&data_dir)?);
+    let rehoming = LayoutMigration::plan(config, &data_dir, progress)?;
+    progress.add_expected(rehoming.check_disk_space(&data_dir)?);
     if let Err(error) = rehoming.write(progress) {
-        // This frees the room. Whatever stays is removed at the next start.
+        // Free the partial layout's disk space. If this fails, the next start removes it.
         let _ = data_dir.discard_other_layouts();
         return Err(error);
     }
-    // If this fails, either layout may count from now on: both stay.
+    // If the switch fails, either the old or the new layout may be active, so neither is removed.
     rehoming.switch(&mut data_dir)?;
     data_dir.discard_other_layouts()?;
-    tracing::info!(node = %config.node, groups = rehoming.groups(), "the groups are at home");
+    tracing::info!(node = %config.node, groups = rehoming.group_count(), "the groups are at home");
     Ok(data_dir)
 }
 
-fn is_at_home(config: &NodeConfig, data_dir: &DataDir) -> bool {
+fn layout_matches(config: &NodeConfig, data_dir: &DataDir) -> bool {
     data_dir.cores() == config.cores() && data_dir.segment_bytes() == config.segment_bytes
 }
 
 /// A change of layout in progress.
-struct Rehoming {
-    /// The new superblock, but for its sequence number.
+struct LayoutMigration {
+    /// The new superblock. Its sequence number is assigned when it is stored.
     superblock: Superblock,
     /// The layout that the new superblock names.
     layout: Layout,
     /// The contents of each core's new directory, by core.
-    homes: Vec<Home>,
+    core_dirs: Vec<NewCoreDir>,
 }
 
 /// The contents of one core's new directory.
-struct Home {
+struct NewCoreDir {
     directory: PathBuf,
     log: LogConfig,
     groups: BTreeMap<GroupId, RecoveredGroup>,
@@ -102,17 +104,17 @@ struct Home {
     snapshots: Vec<(PathBuf, String)>,
 }
 
-/// What a core's directory holds.
-struct Found {
+/// The contents of a core's directory in the old layout.
+struct OldCoreDir {
     groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The newest snapshot of each group: its path and its file name.
     snapshots: Vec<(GroupId, PathBuf, String)>,
-    /// Whether groups that the log does not mention may have lost something, too.
-    lost_any: bool,
+    /// Whether groups that the log does not mention may also have lost data.
+    has_unattributed_loss: bool,
 }
 
-impl Rehoming {
-    /// Reads every core's log.
+impl LayoutMigration {
+    /// Reads every core's log, and assigns its groups and snapshots to their new cores.
     fn plan(
         config: &NodeConfig,
         data_dir: &DataDir,
@@ -120,45 +122,46 @@ impl Rehoming {
     ) -> Result<Self, LoadError> {
         let layout = data_dir.layout().next();
         let superblock = Superblock {
-            layout: layout.number(),
-            smp: config.cores(),
+            generation: layout.number(),
+            cores: config.cores(),
             segment_bytes: config.segment_bytes,
-            log_seed: random()?,
+            log_seed: random_nonzero()?,
             ..data_dir.superblock()
         };
-        let empty = |core| Home::empty(layout.core_dir(core), superblock.log_config(CoreId(core)));
-        let mut homes: Vec<Home> = (0..config.cores()).map(empty).collect();
+        let empty =
+            |core| NewCoreDir::empty(layout.core_dir(core), superblock.log_config(CoreId(core)));
+        let mut core_dirs: Vec<NewCoreDir> = (0..config.cores()).map(empty).collect();
         let home = |group| usize::from(ShardMap::home_core(group, config.cores()).0);
         for core in (0..data_dir.cores()).map(CoreId) {
-            let found = read(data_dir, core, progress);
+            let found = read_core(data_dir, core, progress);
             let mut found = found.map_err(|source| LoadError::RecoverFiles { core, source })?;
-            if found.lost_any {
-                found.add_unrecorded(config, |group| is_home(group, data_dir, core));
+            if found.has_unattributed_loss {
+                found.add_unrecorded_groups(config, |group| is_home_core(group, data_dir, core));
             }
             for (group, its) in found.groups {
-                homes[home(group)].groups.insert(group, its);
+                core_dirs[home(group)].groups.insert(group, its);
             }
             for (group, path, name) in found.snapshots {
-                homes[home(group)].snapshots.push((path, name));
+                core_dirs[home(group)].snapshots.push((path, name));
             }
         }
-        Ok(Self { superblock, layout, homes })
+        Ok(Self { superblock, layout, core_dirs })
     }
 
-    fn groups(&self) -> usize {
-        self.homes.iter().map(|home| home.groups.len()).sum()
+    fn group_count(&self) -> usize {
+        self.core_dirs.iter().map(|home| home.groups.len()).sum()
     }
 
     /// Returns how many bytes the new layout takes, if it fits on the disk beside the old one.
-    fn check_room(&self, data_dir: &DataDir) -> Result<u64, LoadError> {
+    fn check_disk_space(&self, data_dir: &DataDir) -> Result<u64, LoadError> {
         let path = data_dir.path();
-        let segments: u64 = self.homes.iter().map(Home::segments).sum();
+        let segments: u64 = self.core_dirs.iter().map(NewCoreDir::segment_count).sum();
         let needed = segments * self.superblock.segment_bytes;
         let status = rustix::fs::statvfs(path);
-        let status = status.map_err(|error| at("look at the room on", path)(error.into()))?;
+        let status = status.map_err(|error| io_error("look at the room on", path)(error.into()))?;
         let available = status.f_bavail.saturating_mul(status.f_frsize);
         if needed > available {
-            return Err(DataDirError::NoRoom {
+            return Err(DataDirError::InsufficientSpace {
                 path: path.into(),
                 needed,
                 available,
@@ -170,11 +173,11 @@ impl Rehoming {
         Ok(needed)
     }
 
-    /// Writes the new layout; when this is done, all of it is durable.
+    /// Writes the new layout durably.
     fn write(&self, progress: &Progress) -> Result<(), LoadError> {
         let root = self.layout.root();
         create_directory(&root)?;
-        for home in &self.homes {
+        for home in &self.core_dirs {
             home.write(progress)?;
         }
         Ok(sync_directory(&root)?)
@@ -182,83 +185,87 @@ impl Rehoming {
 
     /// Switches the superblock to the new layout.
     fn switch(&self, data_dir: &mut DataDir) -> Result<(), LoadError> {
-        Ok(data_dir.move_to(self.superblock)?)
+        Ok(data_dir.switch_superblock(self.superblock)?)
     }
 }
 
-impl Home {
+impl NewCoreDir {
     fn empty(directory: PathBuf, log: LogConfig) -> Self {
         Self { directory, log, groups: BTreeMap::new(), snapshots: Vec::new() }
     }
 
-    fn transcript(&self) -> impl Iterator<Item = TranscriptStep> {
-        // Payloads are shared by pointer.
+    fn log_rewrite_steps(&self) -> impl Iterator<Item = BuildStep> {
+        // Cloning is cheap, because payloads are reference-counted.
         let groups = self.groups.iter().map(|(&group, found)| (group, found.clone()));
-        Transcript::new(self.log, groups)
+        LogBuilder::new(self.log, groups)
     }
 
     /// How many segments the core's new log will have.
-    fn segments(&self) -> u64 {
-        self.transcript().filter(|step| matches!(step, TranscriptStep::Create(_))).count() as u64
+    fn segment_count(&self) -> u64 {
+        self.log_rewrite_steps().filter(|step| matches!(step, BuildStep::Create(_))).count() as u64
     }
 
     fn write(&self, progress: &Progress) -> Result<(), DataDirError> {
         create_directory(&self.directory)?;
-        for step in self.transcript() {
+        for step in self.log_rewrite_steps() {
             match step {
-                TranscriptStep::Create(segment) => {
+                BuildStep::Create(segment) => {
                     create_segment(&self.directory, segment, self.log.segment_bytes)?;
                     progress.advance(self.log.segment_bytes);
                 }
-                TranscriptStep::Write(write) => {
+                BuildStep::Write(write) => {
                     write_durably(&self.directory, write.segment, write.offset, &write.bytes)?;
                 }
             }
         }
         for (path, name) in &self.snapshots {
-            take_over(path, &self.directory.join(name))?;
+            link_or_copy(path, &self.directory.join(name))?;
         }
         sync_directory(&self.directory)
     }
 }
 
-fn read(data_dir: &DataDir, core: CoreId, progress: &Progress) -> Result<Found, RecoverFilesError> {
+fn read_core(
+    data_dir: &DataDir,
+    core: CoreId,
+    progress: &Progress,
+) -> Result<OldCoreDir, RecoverFilesError> {
     let directory = data_dir.layout().core_dir(core.0);
-    let listed = list(&directory)?;
+    let listed = list_core_dir(&directory)?;
     let log = data_dir.superblock().log_config(core);
-    let (log, _) = read_log(&directory, &listed.segments, log, Abridgement::default(), progress)?;
-    // Records of a group whose home is another core never counted here.
-    let is_ours = |group: GroupId| is_home(group, data_dir, core);
-    let (mut groups, lost_any) = (log.groups, log.lost_any);
+    let (log, _) = read_log(&directory, &listed.segments, log, PayloadBudget::default(), progress)?;
+    // A core ignores the records of groups that are assigned to another core.
+    let is_ours = |group: GroupId| is_home_core(group, data_dir, core);
+    let (mut groups, has_unattributed_loss) = (log.groups, log.has_unknown_loss);
     groups.retain(|&group, _| is_ours(group));
     let newest = listed.snapshots.into_iter().filter(|&(group, _)| is_ours(group));
     let named = newest.map(|(group, index)| {
         let name = snapshot_name(group, index);
         (group, directory.join(&name), name)
     });
-    Ok(Found { groups, snapshots: named.collect(), lost_any })
+    Ok(OldCoreDir { groups, snapshots: named.collect(), has_unattributed_loss })
 }
 
-/// Whether `core` is the home of a group in the layout that counts.
-fn is_home(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
+/// Whether `group` is assigned to `core` in the active layout.
+fn is_home_core(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
     ShardMap::home_core(group, data_dir.cores()) == core
 }
 
-impl Found {
-    /// Adds the groups of this core that a damaged log may have lost all records of. A node has the
-    /// groups that it founded until a log says that they left, whatever the map says by now, since
-    /// the map runs ahead of the groups. A core that starts from such a log judges the same way.
-    fn add_unrecorded(&mut self, config: &NodeConfig, is_ours: impl Fn(GroupId) -> bool) {
+impl OldCoreDir {
+    /// Adds this core's groups whose records a damaged log may have lost entirely. As in normal recovery, the node is
+    /// assumed to host each group of which it was an initial member until its log records the removal, because the
+    /// shard map changes before the actual membership does.
+    fn add_unrecorded_groups(&mut self, config: &NodeConfig, is_ours: impl Fn(GroupId) -> bool) {
         for info in config.shard_map.all_groups().filter(|info| is_ours(info.id)) {
             let has_snapshot = self.snapshots.iter().any(|snapshot| snapshot.0 == info.id);
             let here = has_snapshot || info.founders.contains(&config.node);
-            self.groups.entry(info.id).or_insert_with(|| RecoveredGroup::unrecorded(here));
+            self.groups.entry(info.id).or_insert_with(|| RecoveredGroup::with_votes_lost(here));
         }
     }
 }
 
-/// Gives a durable file a second name, or copies it where that cannot be.
-fn take_over(from: &Path, to: &Path) -> Result<(), DataDirError> {
+/// Hard-links a durable file, or copies and syncs it if linking fails.
+fn link_or_copy(from: &Path, to: &Path) -> Result<(), DataDirError> {
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
     }
@@ -266,7 +273,7 @@ fn take_over(from: &Path, to: &Path) -> Result<(), DataDirError> {
         fs::copy(from, to)?;
         File::open(to)?.sync_all()
     };
-    copy().map_err(at("copy a snapshot to", to))
+    copy().map_err(io_error("copy a snapshot to", to))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! `<data>/rival`: another cluster with the same founding settings has called this node as its member.
+//! `<data>/rival`: records that another cluster with the same bootstrap settings claims this node as a member.
 //!
-//! The file keeps the node from serving again until the operator has decided which cluster counts. It holds one line
-//! for people: `cluster 5f3a…, through n2`.
+//! The file prevents the node from serving until the operator has chosen a cluster. It holds one human-readable line:
+//! `cluster 5f3a…, through n2`.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -9,29 +9,29 @@ use std::path::Path;
 
 use sunstar_base::{ClusterId, NodeId};
 
-use super::error::{DataDirError, at};
+use super::error::{DataDirError, io_error};
 use super::files::replace_file;
 
-const FILE: &str = "rival";
+const FILE_NAME: &str = "rival";
 
-/// Notes the rival durably, and returns why the node stops.
-pub(crate) fn note_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) -> DataDirError {
+/// Durably records that `cluster` claims this node, and returns the error that stops the node.
+pub(crate) fn record_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) -> DataDirError {
     let rival = format!("cluster {:016x}, through {caller}", cluster.0);
-    if let Err(error) = replace_file(data_dir, FILE, format!("{rival}\n").as_bytes()) {
+    if let Err(error) = replace_file(data_dir, FILE_NAME, format!("{rival}\n").as_bytes()) {
         tracing::error!(%error, "after a restart this node serves until the other cluster calls again");
     }
-    DataDirError::Rival { path: data_dir.join(FILE), rival }
+    DataDirError::RivalCluster { path: data_dir.join(FILE_NAME), rival }
 }
 
-/// Checks that no rival is noted.
+/// Checks that no other cluster has claimed this node.
 ///
 /// # Errors
-/// If a rival is noted, or the file cannot be read.
+/// If a claim is recorded, or the file cannot be read.
 pub(crate) fn check_no_rival(data_dir: &Path) -> Result<(), DataDirError> {
-    let path = data_dir.join(FILE);
+    let path = data_dir.join(FILE_NAME);
     match fs::read_to_string(&path) {
-        Ok(text) => Err(DataDirError::Rival { path, rival: text.trim().to_owned() }),
+        Ok(text) => Err(DataDirError::RivalCluster { path, rival: text.trim().to_owned() }),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(at("read", &path)(error)),
+        Err(error) => Err(io_error("read", &path)(error)),
     }
 }

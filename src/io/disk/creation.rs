@@ -1,21 +1,19 @@
-//! How a log segment comes to be: a file of zeros, made beside the log without holding it up.
+//! Creates zero-filled log segments in the background, without delaying log writes.
 //!
-//! A segment appears under its name only at its full length with every block written, because a durable
-//! write into blocks written before is the cheapest there is. But zeros fill the disk's queue, and the log's
-//! own writes wait behind them. So they are written a little at a time with long rests between, and faster only
-//! while the log itself is fast:
+//! A segment appears under its name only at its full length with every block written, because a durable write into
+//! blocks written before is the cheapest there is. But zeros fill the disk's queue, and the log's own writes wait
+//! behind them. So they are written a little at a time with long pauses, and faster only while the log itself is fast:
 //!
 //! ```text
 //!  log    ──▂──▂──▂──▂──▂──      zeros  █────────────────█──────    a seventeenth of the time
 //!  log    ▆▆▆▆▆▆▆▆▆▆▆▆▆▆▆▆▆      zeros  ██─███─██─██──███─███─    as much as the log writes
 //! ```
 //!
-//! When the log stands still for want of the file, it is taken into use at once, with blocks that are allocated and
-//! not written: slower writes are better than none.
+//! If the log is blocked on the new file, the file is used at once, with blocks that are allocated and not written:
+//! slower writes are better than none.
 //!
-//! Before a core's first segment exists no client is served, and there is no log to hold up. So its
-//! zeros are written without rests, and after [`FIRST_TIME_MAX`] it is taken into use as it is
-//! ([`create_first_segment`]).
+//! Before a core's first segment exists no client is served, and there is no log to hold up. So its zeros are written
+//! without pauses, and after [`STARTUP_ZEROING_TIME`] it is used as it is ([`create_first_segment`]).
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -30,107 +28,106 @@ use sunstar_wal::SegmentId;
 
 use super::files::{create_direct, open_segment, segment_name, sync_directory, write_blocks};
 use crate::system::{
-    Bell, BlockMemory, Clock, Flag, Mailbox, Worker, die, direct_io, is_disk_full,
+    BlockMemory, CancelFlag, Clock, Mailbox, Notifier, Worker, die, direct_io, is_disk_full,
 };
 
-/// Bytes zeroed at a time: a log write that comes meanwhile waits for them.
-pub(super) const ZEROES: usize = 64 << 10;
+/// The size of one write of zeros. A concurrent log write has to wait for it.
+pub(super) const ZERO_CHUNK_BYTES: usize = 64 << 10;
 
-/// The rest after each write of zeros, as a multiple of the time that the write took.
-const RESTS: u64 = 16;
+/// The pause after each write of zeros, as a multiple of the write's duration.
+const PAUSE_FACTOR: u64 = 16;
 
-/// The longest rest between two writes of zeros: after a slow write the log may be faster again.
-const REST_MAX: Micros = Micros::from_millis(50);
+/// The longest pause between writes of zeros, because the log may speed up after a slow write.
+const PAUSE_MAX: Micros = Micros::from_millis(50);
 
-/// Bytes zeroed at a time while there is no log yet: as fast as the disk goes.
-const FIRST_ZEROES: usize = 1 << 20;
+/// The size of one write of zeros for a core's first segment, which is not throttled.
+const STARTUP_CHUNK_BYTES: usize = 1 << 20;
 
-/// How long the zeros of a first segment may keep a node from serving. A usual disk needs less; on a slow one the
-/// rest of the segment is allocated only.
-const FIRST_TIME_MAX: Micros = Micros::from_millis(300);
+/// How long zeroing the first segment may delay startup. A typical disk needs less; on a slow one the rest of the
+/// segment is only allocated.
+const STARTUP_ZEROING_TIME: Micros = Micros::from_millis(300);
 
 /// Creates a core's segments in the background, in the order they were asked for.
-pub(super) struct Creator {
-    /// Bytes that the log has written. Shared because the worker paces each write by it; only the core changes it.
-    written: Arc<AtomicU64>,
+pub(super) struct SegmentCreator {
+    /// The total bytes written to the log. The core updates it, and the worker reads it to throttle zeroing.
+    log_bytes: Arc<AtomicU64>,
     /// The unfinished segments, each with the flag that ends its zeroing.
-    ordered: VecDeque<(SegmentId, Flag)>,
-    worker: Worker<(SegmentId, Pace)>,
-    /// The finished segments' files; `None` for one that found the disk full.
-    done: Receiver<Option<File>>,
+    pending: VecDeque<(SegmentId, CancelFlag)>,
+    worker: Worker<(SegmentId, Throttle)>,
+    /// The files of finished segments; `None` if the disk was full.
+    created_files: Receiver<Option<File>>,
 }
 
-/// How fast a segment is zeroed beside a running log.
-struct Pace {
-    written: Arc<AtomicU64>,
-    /// `written` when the segment was asked for.
-    written_before: u64,
-    hurry: Flag,
+/// Throttles the zeroing of a segment according to the log's write rate.
+struct Throttle {
+    log_bytes: Arc<AtomicU64>,
+    /// The value of `log_bytes` when the segment was requested.
+    log_bytes_at_start: u64,
+    cancel: CancelFlag,
 }
 
-impl Creator {
-    pub(super) fn start(directory: &Path, length: u64, bell: &Arc<Bell>) -> io::Result<Self> {
-        let ((mailbox, done), directory) = (Mailbox::new(bell), directory.to_owned());
-        let worker = Worker::start("segments", move |(segment, pace): (SegmentId, Pace), stop| {
-            let go_on = |zeroed, took| {
-                pace.hurry.rest(pace.rest_after(zeroed, took));
-                // A segment that is not zeroed would slow the log down after the next start.
-                if stop.is_raised() {
-                    Err(io::ErrorKind::Interrupted.into())
-                } else {
-                    Ok(!pace.hurry.is_raised())
+impl SegmentCreator {
+    pub(super) fn start(directory: &Path, length: u64, bell: &Arc<Notifier>) -> io::Result<Self> {
+        let ((mailbox, created_files), directory) = (Mailbox::new(bell), directory.to_owned());
+        let worker =
+            Worker::start("segments", move |(segment, pace): (SegmentId, Throttle), stop| {
+                let go_on = |zeroed, took| {
+                    pace.cancel.sleep(pace.pause_after(zeroed, took));
+                    // On shutdown, discard the partly zeroed segment: it would slow the log after a restart.
+                    if stop.is_raised() {
+                        Err(io::ErrorKind::Interrupted.into())
+                    } else {
+                        Ok(!pace.cancel.is_raised())
+                    }
+                };
+                match create_segment(&directory, segment, length, ZERO_CHUNK_BYTES, go_on) {
+                    Ok(file) => mailbox.post(Some(file)),
+                    Err(_) if stop.is_raised() => {}
+                    Err(error) if is_disk_full(&error) => {
+                        // Log only at debug level: creation is retried every second, and the status shows the full disk.
+                        tracing::debug!(%segment, %error, "no room for a log segment");
+                        mailbox.post(None);
+                    }
+                    Err(error) => die("creating a log segment", &error),
                 }
-            };
-            match create_segment(&directory, segment, length, ZEROES, go_on) {
-                Ok(file) => mailbox.post(Some(file)),
-                Err(_) if stop.is_raised() => {}
-                Err(error) if is_disk_full(&error) => {
-                    // The segment is tried again every second, and the status reports the full
-                    // disk.
-                    tracing::debug!(%segment, %error, "no room for a log segment");
-                    mailbox.post(None);
-                }
-                Err(error) => die("creating a log segment", &error),
-            }
-        })?;
-        Ok(Self { written: Arc::default(), ordered: VecDeque::new(), worker, done })
+            })?;
+        Ok(Self { log_bytes: Arc::default(), pending: VecDeque::new(), worker, created_files })
     }
 
-    pub(super) fn note_written(&self, bytes: usize) {
-        self.written.fetch_add(bytes as u64, Ordering::Relaxed);
+    pub(super) fn record_log_write(&self, bytes: usize) {
+        self.log_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn order(&mut self, segment: SegmentId) {
-        let (written, hurry) = (self.written.clone(), Flag::default());
-        let written_before = written.load(Ordering::Relaxed);
-        self.ordered.push_back((segment, hurry.clone()));
-        self.worker.give((segment, Pace { written, written_before, hurry }));
+    pub(super) fn request(&mut self, segment: SegmentId) {
+        let (log_bytes, cancel) = (self.log_bytes.clone(), CancelFlag::default());
+        let log_bytes_at_start = log_bytes.load(Ordering::Relaxed);
+        self.pending.push_back((segment, cancel.clone()));
+        self.worker.submit((segment, Throttle { log_bytes, log_bytes_at_start, cancel }));
     }
 
     /// Ends the zeroing of `segment`, and of the segments queued before it.
-    pub(super) fn hurry(&self, segment: SegmentId) {
-        let ahead = self.ordered.iter().rev().skip_while(|(other, _)| *other != segment);
+    pub(super) fn skip_zeroing(&self, segment: SegmentId) {
+        let ahead = self.pending.iter().rev().skip_while(|(other, _)| *other != segment);
         ahead.for_each(|(_, hurry)| hurry.raise());
     }
 
     pub(super) fn poll(&mut self) -> Option<(SegmentId, Option<File>)> {
-        let file = self.done.try_recv().ok()?;
-        let (segment, _) = self.ordered.pop_front().expect("it was ordered");
+        let file = self.created_files.try_recv().ok()?;
+        let (segment, _) = self.pending.pop_front().expect("it was ordered");
         Some((segment, file))
     }
 }
 
-impl Pace {
-    /// The rest after a write of zeros: none while the log has written more than is zeroed. A file
-    /// is asked for when the log has room for one and a half others, so at the log's own pace it is
-    /// ready in time.
-    fn rest_after(&self, zeroed: u64, took: Micros) -> Micros {
-        let is_behind = zeroed < self.written.load(Ordering::Relaxed) - self.written_before;
-        if is_behind { Micros(0) } else { Micros(took.0 * RESTS).min(REST_MAX) }
+impl Throttle {
+    /// Returns the pause after a write of zeros, which is zero while zeroing lags behind the log. A segment is
+    /// requested when the log has 1.5 segments of space left, so matching the log's rate finishes it in time.
+    fn pause_after(&self, zeroed: u64, took: Micros) -> Micros {
+        let is_behind = zeroed < self.log_bytes.load(Ordering::Relaxed) - self.log_bytes_at_start;
+        if is_behind { Micros(0) } else { Micros(took.0 * PAUSE_FACTOR).min(PAUSE_MAX) }
     }
 }
 
-/// Creates the segment that a core's log begins with, before anything runs that it could hold up.
+/// Creates a core's first log segment. Zeroing is not throttled, because no log is running yet.
 pub(crate) fn create_first_segment(
     directory: &Path,
     segment: SegmentId,
@@ -138,15 +135,15 @@ pub(crate) fn create_first_segment(
     is_zeroed: bool,
 ) -> io::Result<()> {
     let clock = Clock::start();
-    let until = clock.now() + FIRST_TIME_MAX;
-    create_segment(directory, segment, length, FIRST_ZEROES, |_, _| {
+    let until = clock.now() + STARTUP_ZEROING_TIME;
+    create_segment(directory, segment, length, STARTUP_CHUNK_BYTES, |_, _| {
         Ok(is_zeroed && clock.now() < until)
     })
     .map(drop)
 }
 
-/// Creates a segment durably, or leaves nothing of it. After each slice of zeros `go_on` is told how many bytes are
-/// zeroed and how long the slice took.
+/// Creates a segment durably, or leaves no file behind. After each write of zeros, `go_on` gets the bytes zeroed so far
+/// and the write's duration, and returns whether to continue.
 fn create_segment(
     directory: &Path,
     segment: SegmentId,
@@ -157,7 +154,7 @@ fn create_segment(
     let path = directory.join(segment_name(segment));
     let temporary = path.with_extension("log.tmp");
     if let Err(error) = write_zeroes(&temporary, length, slice, go_on) {
-        // This frees the room. A file that stays does no harm.
+        // Free the disk space. A leftover temporary file is harmless.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
@@ -177,7 +174,7 @@ fn write_zeroes(
     let file = create_direct(path)?;
     let is_allocated = direct_io::allocate(&file, length)?;
     let (clock, mut zeroes) = (Clock::start(), BlockMemory::default());
-    zeroes.make_room(slice);
+    zeroes.ensure_len(slice);
     for offset in (0..length).step_by(slice) {
         let count = usize::try_from(length - offset).map_or(slice, |left| left.min(slice));
         let began = clock.now();
@@ -194,21 +191,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_rest_unless_the_log_catches_up_with_them() {
-        let pace =
-            Pace { written: Arc::new(1_500.into()), written_before: 1_000, hurry: Flag::default() };
-        assert_eq!(pace.rest_after(500, Micros(10)), Micros(10 * RESTS));
-        assert_eq!(pace.rest_after(500, REST_MAX), REST_MAX);
-        assert_eq!(pace.rest_after(499, Micros(10)), Micros(0));
+    fn zeroing_pauses_unless_it_lags_behind_the_log() {
+        let pace = Throttle {
+            log_bytes: Arc::new(1_500.into()),
+            log_bytes_at_start: 1_000,
+            cancel: CancelFlag::default(),
+        };
+        assert_eq!(pace.pause_after(500, Micros(10)), Micros(10 * PAUSE_FACTOR));
+        assert_eq!(pace.pause_after(500, PAUSE_MAX), PAUSE_MAX);
+        assert_eq!(pace.pause_after(499, Micros(10)), Micros(0));
     }
 
     #[test]
-    fn a_hurried_segment_does_not_wait_for_the_zeros_of_those_before_it() {
+    fn skipping_zeroing_also_applies_to_earlier_segments() {
         let directory = sunstar_testbed::machine::directory_on_disk();
-        let mut creator =
-            Creator::start(directory.path(), ZEROES as u64, &Bell::new().unwrap()).unwrap();
-        (1..=3).for_each(|segment| creator.order(SegmentId(segment)));
-        creator.hurry(SegmentId(2));
-        assert!(creator.ordered.iter().map(|(_, hurry)| hurry.is_raised()).eq([true, true, false]));
+        let mut creator = SegmentCreator::start(
+            directory.path(),
+            ZERO_CHUNK_BYTES as u64,
+            &Notifier::new().unwrap(),
+        )
+        .unwrap();
+        (1..=3).for_each(|segment| creator.request(SegmentId(segment)));
+        creator.skip_zeroing(SegmentId(2));
+        assert!(creator.pending.iter().map(|(_, hurry)| hurry.is_raised()).eq([true, true, false]));
     }
 }

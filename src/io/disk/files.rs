@@ -10,18 +10,18 @@ use sunstar_wal::{EndMark, SegmentId};
 
 use crate::system::direct_io;
 
-/// The flag that makes each log write durable when it completes. Into blocks written before, one
-/// operation is cheaper than a write and a flush. Not `O_SYNC`, which `rustix` calls by this name:
-/// it would have ext4 commit its journal for the timestamp of every write.
-const SYNCING: i32 = libc::O_DSYNC;
+/// The flag that makes each log write durable on completion. For previously written blocks, that is cheaper than a
+/// write and a flush. The `DSYNC` flag of `rustix` is really `O_SYNC`, which would make ext4 commit its journal for the
+/// timestamp of every write.
+const DSYNC_FLAG: i32 = libc::O_DSYNC;
 
 /// The name of a segment's file.
 pub(crate) fn segment_name(segment: SegmentId) -> String {
     format!("segment-{}.log", segment.0)
 }
 
-/// The segment that a file of this `name` holds.
-pub fn segment_of(name: &str) -> Option<SegmentId> {
+/// Parses the segment ID from a file name.
+pub fn parse_segment_name(name: &str) -> Option<SegmentId> {
     let number = name.strip_prefix("segment-")?.strip_suffix(".log")?;
     Some(SegmentId(number.parse().ok()?))
 }
@@ -31,21 +31,21 @@ pub(crate) fn snapshot_name(group: GroupId, index: Index) -> String {
     format!("{}-{}.snap", group.0, index.0)
 }
 
-/// The group and index of the snapshot that a file of this `name` holds.
-pub fn snapshot_of(name: &str) -> Option<(GroupId, Index)> {
+/// Parses the group and index from a snapshot's file name.
+pub fn parse_snapshot_name(name: &str) -> Option<(GroupId, Index)> {
     let (group, index) = name.strip_suffix(".snap")?.split_once('-')?;
     Some((GroupId(group.parse().ok()?), Index(index.parse().ok()?)))
 }
 
 pub(super) fn open_segment(directory: &Path, segment: SegmentId) -> io::Result<File> {
     let path = directory.join(segment_name(segment));
-    direct_io::open(File::options().read(true).write(true), SYNCING, &path)
+    direct_io::open(File::options().read(true).write(true), DSYNC_FLAG, &path)
 }
 
 /// Opens the log's end mark for durable writes, and creates it empty if it is missing.
 pub(super) fn open_end_mark(directory: &Path) -> io::Result<File> {
-    let path = directory.join(EndMark::FILE);
-    direct_io::open(File::options().write(true).create(true).truncate(false), SYNCING, &path)
+    let path = directory.join(EndMark::FILE_NAME);
+    direct_io::open(File::options().write(true).create(true).truncate(false), DSYNC_FLAG, &path)
 }
 
 /// Creates an empty file for direct writes.

@@ -1,7 +1,7 @@
-//! Removes a file a little at a time.
+//! Removes a file incrementally.
 //!
-//! A disk that is told which blocks are free (`discard`, mount(8)) may serve nobody meanwhile. For a whole log
-//! segment that can be tens of milliseconds in which nothing becomes durable; for one MiB it is hardly felt.
+//! A disk may stall all I/O while it discards freed blocks (`discard`, mount(8)). For a whole log segment that can take
+//! tens of milliseconds; for one MiB it is negligible.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,23 +10,23 @@ use std::path::Path;
 use sunstar_base::Micros;
 
 use super::files::sync_directory;
-use crate::system::{Clock, Flag};
+use crate::system::{CancelFlag, Clock};
 
-/// Bytes that one step cuts off a file.
-pub(super) const STEP: u64 = 1 << 20;
+/// The bytes truncated from a file per step.
+pub(super) const STEP_BYTES: u64 = 1 << 20;
 
-/// The rest after each step, as a multiple of the time that the step took.
-const RESTS: u64 = 4;
+/// The pause after each truncation, as a multiple of its duration.
+const PAUSE_FACTOR: u64 = 4;
 
-/// Removes a file that is not in use. The next start removes what a crash leaves of it.
+/// Removes an unused file incrementally. After a crash, the next start removes the remainder.
 ///
 /// # Errors
-/// If the file system fails; then the file may be there under another name until the next start.
-pub(super) fn remove_gently(directory: &Path, name: &str, stop: &Flag) -> io::Result<()> {
-    // A shortened file must never be found under its own name.
+/// If the file system fails. The file may remain under a temporary name until the next start.
+pub(super) fn remove_gradually(directory: &Path, name: &str, stop: &CancelFlag) -> io::Result<()> {
+    // Rename first, so that recovery never finds a truncated file under its original name.
     let (path, leaving) = (directory.join(name), directory.join(format!("{name}.gone.tmp")));
     if fs::rename(&path, &leaving).is_err() {
-        // A full disk may have no room for a longer name.
+        // Renaming can fail on a full disk, so delete the file directly.
         return fs::remove_file(&path);
     }
     sync_directory(directory)?;
@@ -37,17 +37,17 @@ pub(super) fn remove_gently(directory: &Path, name: &str, stop: &Flag) -> io::Re
 }
 
 /// Shortens a file step by step, until at most one step is left.
-fn shrink(path: &Path, stop: &Flag) -> io::Result<()> {
+fn shrink(path: &Path, stop: &CancelFlag) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let mut length = file.metadata()?.len();
     let clock = Clock::start();
-    while length > STEP && !stop.is_raised() {
-        // A cut within a block would have that block read, and written again with zeros at its end.
-        length = (length - 1) / STEP * STEP;
+    while length > STEP_BYTES && !stop.is_raised() {
+        // Truncate at a block boundary. Otherwise the last block would be read and rewritten.
+        length = (length - 1) / STEP_BYTES * STEP_BYTES;
         let began = clock.now();
         file.set_len(length)?;
         let took = clock.now().since(began);
-        stop.rest(Micros(took.0 * RESTS));
+        stop.sleep(Micros(took.0 * PAUSE_FACTOR));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The few segment files of a core that are open. A node's logs may have thousands.
+//! A small cache of a core's open segment files. A node's logs may have thousands of segments.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,8 +10,8 @@ use sunstar_wal::SegmentId;
 
 use super::files::open_segment;
 
-/// The segment being written, and a few that are being read or come next.
-const OPEN_MAX: usize = 4;
+/// The maximum number of open segments: the one being written, and a few for reads or upcoming writes.
+const OPEN_FILES_MAX: usize = 4;
 
 /// The most recently used segments, the latest first.
 pub(super) struct OpenSegments {
@@ -24,12 +24,12 @@ impl OpenSegments {
         Self { directory: directory.to_owned(), files: VecDeque::new() }
     }
 
-    /// A segment's file. A transfer keeps it open until it ends.
+    /// Returns a segment's file, opening it if needed. I/O in flight keeps the file open.
     pub(super) fn get(&mut self, segment: SegmentId) -> io::Result<Arc<File>> {
         if self.files.front().is_none_or(|it| it.0 != segment) {
             let open = self.close(segment);
-            // Closing comes first, so that a process at its limit has a descriptor for this.
-            self.files.truncate(OPEN_MAX - 1);
+            // Evict before opening, so that a process at its descriptor limit can still open the file.
+            self.files.truncate(OPEN_FILES_MAX - 1);
             let file =
                 open.map_or_else(|| open_segment(&self.directory, segment).map(Arc::new), Ok);
             self.files.push_front((segment, file?));
@@ -37,9 +37,9 @@ impl OpenSegments {
         Ok(self.files[0].1.clone())
     }
 
-    /// Takes a segment that was just created.
+    /// Adds the file of a newly created segment to the cache.
     pub(super) fn add(&mut self, segment: SegmentId, file: File) {
-        self.files.truncate(OPEN_MAX - 1);
+        self.files.truncate(OPEN_FILES_MAX - 1);
         self.files.push_back((segment, Arc::new(file)));
     }
 
@@ -48,8 +48,8 @@ impl OpenSegments {
         self.files.remove(at).map(|it| it.1)
     }
 
-    /// Some file on the log's volume.
-    pub(super) fn any(&self) -> Option<&File> {
+    /// Returns any open segment file, for querying the log's volume.
+    pub(super) fn any_file(&self) -> Option<&File> {
         self.files.front().map(|it| &*it.1)
     }
 }
@@ -60,7 +60,7 @@ mod tests {
     use crate::disk::segment_name;
 
     #[test]
-    fn a_long_log_keeps_few_files_open_and_among_them_its_head() {
+    fn long_log_keeps_few_files_open_including_the_active_one() {
         let directory = sunstar_testbed::machine::directory_on_disk();
         let mut open = OpenSegments::new(directory.path());
         let mut used = |number| {
@@ -69,7 +69,7 @@ mod tests {
         };
         let head = used(0);
         let others: Vec<_> = (1..50).map(|number| (used(number), used(0)).0).collect();
-        assert_eq!(others.iter().filter(|it| it.strong_count() > 0).count(), OPEN_MAX - 1);
+        assert_eq!(others.iter().filter(|it| it.strong_count() > 0).count(), OPEN_FILES_MAX - 1);
         assert_eq!(head.strong_count(), 1);
     }
 }

@@ -5,15 +5,15 @@ use std::os::unix::fs::MetadataExt;
 use std::thread;
 
 use sunstar_base::{CoreId, Index, Micros};
-use sunstar_wal::{Identity, LogConfig};
+use sunstar_wal::{LogConfig, LogOwner};
 
-use super::creation::ZEROES;
-use super::removal::STEP;
+use super::creation::ZERO_CHUNK_BYTES;
+use super::removal::STEP_BYTES;
 use super::*;
 use crate::data_dir::{Progress, recover};
-use crate::system::{Completion, Features, Flag, Wait};
+use crate::system::{CancelFlag, Completion, Features, WaitParams};
 
-const SEGMENT_BYTES: u64 = (ZEROES + 3 * BLOCK) as u64;
+const SEGMENT_BYTES: u64 = (ZERO_CHUNK_BYTES + 3 * BLOCK) as u64;
 
 /// Runs `test` with a disk in a directory of its own.
 fn with_disk(test: impl FnOnce(&Path, Disk)) {
@@ -22,10 +22,10 @@ fn with_disk(test: impl FnOnce(&Path, Disk)) {
 }
 
 fn open(path: &Path, segments: &[SegmentId]) -> Disk {
-    Disk::open(path, SEGMENT_BYTES, true, segments, &Bell::new().unwrap()).unwrap()
+    Disk::open(path, SEGMENT_BYTES, true, segments, &Notifier::new().unwrap()).unwrap()
 }
 
-fn next(disk: &mut Disk) -> Input<'static> {
+fn await_input(disk: &mut Disk) -> Input<'static> {
     loop {
         match disk.poll() {
             Some(input) => return input,
@@ -34,21 +34,21 @@ fn next(disk: &mut Disk) -> Input<'static> {
     }
 }
 
-fn prepared(disk: &mut Disk, wanted: SegmentId) {
-    disk.prepare(wanted);
-    assert!(matches!(next(disk), Input::SegmentReady { segment } if segment == wanted));
+fn prepare_and_wait(disk: &mut Disk, wanted: SegmentId) {
+    disk.prepare_segment(wanted);
+    assert!(matches!(await_input(disk), Input::SegmentReady { segment } if segment == wanted));
 }
 
 /// Carries out the queued writes and reads on a small ring.
-fn transfer(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
+fn run_transfers(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
     let (mut ring, mut completions) = (Ring::for_test(Features::ALL), Vec::new());
-    let mut left = disk.queued.len();
+    let mut left = disk.queued_transfers.len();
     disk.submit(&mut ring);
     while left > 0 {
-        ring.wait(Wait { events: 1, at_most: Micros::from_secs(1) });
+        ring.wait(WaitParams { min_events: 1, timeout: Micros::from_secs(1) });
         ring.take_completions(&mut completions);
         for completion in completions.drain(..) {
-            let Completion::Transferred(transfer, result) = completion else {
+            let Completion::FileIoDone(transfer, result) = completion else {
                 panic!("not asked for")
             };
             disk.complete(transfer, result, &mut take);
@@ -57,10 +57,10 @@ fn transfer(disk: &mut Disk, mut take: impl FnMut(Input<'_>)) {
     }
 }
 
-fn written(disk: &mut Disk) -> Vec<u64> {
+fn complete_writes(disk: &mut Disk) -> Vec<u64> {
     let mut writes = Vec::new();
-    transfer(disk, |input| match input {
-        Input::LogWritten { write } => writes.push(write.0),
+    run_transfers(disk, |input| match input {
+        Input::LogWritten { write_id } => writes.push(write_id.0),
         other => panic!("{other:?}"),
     });
     writes.sort_unstable();
@@ -69,10 +69,10 @@ fn written(disk: &mut Disk) -> Vec<u64> {
 
 /// With `O_SYNC` every write would commit the file system's journal too.
 #[test]
-fn segments_are_written_with_dsync_and_no_more() {
+fn segments_use_o_dsync_rather_than_o_sync() {
     with_disk(|_, mut disk| {
         let segment = SegmentId(1);
-        prepared(&mut disk, segment);
+        prepare_and_wait(&mut disk, segment);
         let descriptor = disk.files.get(segment).expect("it is ready").as_raw_fd();
         let told = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).expect("proc(5)");
         let flags = told.lines().find_map(|line| line.strip_prefix("flags:")).expect("proc(5)");
@@ -82,17 +82,17 @@ fn segments_are_written_with_dsync_and_no_more() {
 }
 
 #[test]
-fn a_removed_segment_gives_its_room_back() {
+fn removing_a_segment_frees_its_disk_space() {
     with_disk(|path, mut disk| {
         for segment in [1, 2].map(SegmentId) {
-            prepared(&mut disk, segment);
+            prepare_and_wait(&mut disk, segment);
         }
         disk.remove_segment(SegmentId(1));
         while fs::read_dir(path).expect("there").count() > 1 {
             thread::yield_now();
         }
         assert!(path.join(segment_name(SegmentId(2))).exists());
-        // Nothing holds the file any longer, or its blocks would still be taken.
+        // No descriptor may refer to the removed file, or its blocks would stay allocated.
         let names = fs::read_dir("/proc/self/fd").expect("proc(5)");
         let open = names.filter_map(|entry| fs::read_link(entry.ok()?.path()).ok());
         let held: Vec<_> = open.filter(|file| file.starts_with(path)).collect();
@@ -100,51 +100,52 @@ fn a_removed_segment_gives_its_room_back() {
     });
 }
 
-/// A start that finds it half gone must not take it for what it was.
+/// Recovery must not mistake a partly truncated file for the original.
 #[test]
-fn a_file_loses_its_name_before_its_end() {
+fn file_is_renamed_before_it_is_truncated() {
     with_disk(|path, _| {
-        let (name, length) = ("4-10.snap", 3 * STEP + 5);
+        let (name, length) = ("4-10.snap", 3 * STEP_BYTES + 5);
         File::create(path.join(name)).and_then(|file| file.set_len(length)).expect("room");
         let file = File::open(path.join(name)).unwrap();
         thread::scope(|scope| {
-            let removal = scope.spawn(|| remove_gently(path, name, &Flag::default()).unwrap());
+            let removal =
+                scope.spawn(|| remove_gradually(path, name, &CancelFlag::default()).unwrap());
             while !removal.is_finished() {
                 assert!(file.metadata().unwrap().len() == length || !path.join(name).exists());
             }
         });
-        assert_eq!(file.metadata().unwrap().len(), STEP, "it was shortened by whole steps");
+        assert_eq!(file.metadata().unwrap().len(), STEP_BYTES, "it was shortened by whole steps");
         assert_eq!(fs::read_dir(path).unwrap().count(), 0);
     });
 }
 
 #[test]
-fn a_prepared_segment_is_whole_and_keeps_what_is_written() {
+fn prepared_segment_has_full_length_and_stores_writes() {
     with_disk(|path, mut disk| {
         let segment = SegmentId(3);
-        prepared(&mut disk, segment);
+        prepare_and_wait(&mut disk, segment);
         let file = path.join(segment_name(segment));
         let zeroes = vec![0; usize::try_from(SEGMENT_BYTES).expect("small")];
         assert!(fs::read(&file).expect("there") == zeroes, "zeros throughout");
 
         let bytes: Vec<u8> = (0..2 * BLOCK).map(|_| fastrand::u8(..)).collect();
         let offset = SEGMENT_BYTES - bytes.len() as u64;
-        disk.write(LogWrite { write: WriteId(9), segment, offset, bytes: bytes.clone() });
-        assert_eq!(written(&mut disk), [9]);
+        disk.write(LogWrite { write_id: WriteId(9), segment, offset, bytes: bytes.clone() });
+        assert_eq!(complete_writes(&mut disk), [9]);
         let found = fs::read(&file).expect("there");
         assert!(found[zeroes.len() - bytes.len()..] == bytes, "the bytes are in the file");
         assert_eq!(found.len(), zeroes.len(), "and it has not grown");
 
         let mut reopened = open(path, &[segment]);
-        reopened.read(LogRead { read: 10, segment, offset, length: bytes.len() });
-        transfer(&mut reopened, |input| {
-            assert!(matches!(input, Input::LogReadDone { read: 10, bytes: read } if read == bytes));
+        reopened.read(LogRead { read_id: 10, segment, offset, length: bytes.len() });
+        run_transfers(&mut reopened, |input| {
+            assert!(matches!(input, Input::LogReadDone { id: 10, bytes: read } if read == bytes));
         });
     });
 }
 
 #[test]
-fn a_first_segment_is_there_before_the_disk_is_opened() {
+fn first_segment_exists_before_the_disk_is_opened() {
     with_disk(|path, _| {
         let segment = SegmentId(0);
         create_first_segment(path, segment, SEGMENT_BYTES, true).expect("room");
@@ -152,32 +153,32 @@ fn a_first_segment_is_there_before_the_disk_is_opened() {
         assert_eq!(metadata.len(), SEGMENT_BYTES);
         assert!(metadata.blocks() * 512 >= SEGMENT_BYTES, "all of it is allocated");
         let mut disk = open(path, &[segment]);
-        let write = LogWrite { write: WriteId(1), segment, offset: 0, bytes: vec![1; BLOCK] };
+        let write = LogWrite { write_id: WriteId(1), segment, offset: 0, bytes: vec![1; BLOCK] };
         disk.write(write);
-        assert_eq!(written(&mut disk), [1]);
+        assert_eq!(complete_writes(&mut disk), [1]);
     });
 }
 
-/// More than the ring has places, one for each block.
+/// Issues one write per block, which is more than the ring has entries.
 #[test]
 fn each_of_many_writes_in_flight_completes_once() {
     with_disk(|path, mut disk| {
         let segment = SegmentId(1);
-        prepared(&mut disk, segment);
+        prepare_and_wait(&mut disk, segment);
         let blocks = usize::try_from(SEGMENT_BYTES).expect("small") / BLOCK;
-        let block = |write: usize| vec![u8::try_from(write % 251 + 1).expect("small"); BLOCK];
+        let block = |write_id: usize| vec![u8::try_from(write_id % 251 + 1).expect("small"); BLOCK];
         for at in 0..blocks {
-            let (write, offset) = (WriteId(at as u64), (at * BLOCK) as u64);
-            disk.write(LogWrite { write, segment, offset, bytes: block(at) });
+            let (write_id, offset) = (WriteId(at as u64), (at * BLOCK) as u64);
+            disk.write(LogWrite { write_id, segment, offset, bytes: block(at) });
         }
-        assert!(written(&mut disk).into_iter().eq(0..blocks as u64), "each once");
+        assert!(complete_writes(&mut disk).into_iter().eq(0..blocks as u64), "each once");
         let found = fs::read(path.join(segment_name(segment))).expect("there");
         assert!(found == (0..blocks).flat_map(block).collect::<Vec<_>>(), "each in its place");
     });
 }
 
 #[test]
-fn a_snapshot_appears_whole_and_replaces_the_others() {
+fn snapshot_appears_atomically_and_replaces_older_ones() {
     with_disk(|path, mut disk| {
         let piece = |snapshot, index, offset, bytes: &[u8], last| SnapshotWrite {
             snapshot,
@@ -197,26 +198,26 @@ fn a_snapshot_appears_whole_and_replaces_the_others() {
         };
         fs::write(path.join("4-27.snap"), b"damaged, and not gone by").expect("written");
         for (snapshot, index) in [(1, 10), (2, 25)] {
-            disk.snapshot(piece(snapshot, index, 0, b"begin", false));
-            assert!(matches!(next(&mut disk), Input::SnapshotWritten { .. }));
+            disk.write_snapshot(piece(snapshot, index, 0, b"begin", false));
+            assert!(matches!(await_input(&mut disk), Input::SnapshotWritten { .. }));
             assert!(!names().contains(&format!("4-{index}.snap")), "not before it is whole");
-            disk.snapshot(piece(snapshot, index, 5, b"end", true));
-            assert!(matches!(next(&mut disk), Input::SnapshotWritten { .. }));
+            disk.write_snapshot(piece(snapshot, index, 5, b"end", true));
+            assert!(matches!(await_input(&mut disk), Input::SnapshotWritten { .. }));
         }
         assert_eq!(names(), ["4-25.snap"]);
         fs::write(path.join("4-30.snap.tmp"), b"unfinished").expect("written");
         let progress = Progress::default();
         let log =
-            LogConfig { identity: Identity::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
+            LogConfig { identity: LogOwner::default(), segment_bytes: SEGMENT_BYTES, seed: 0 };
         let mut found = recover(path, log, &progress).expect("readable");
         assert_eq!(found.snapshots, [(GroupId(4), Index(25), path.join("4-25.snap"))]);
         assert_eq!(names(), ["4-25.snap"], "what a crash left is removed");
-        // Its pieces make no snapshot: it counts as damaged, and a copy is kept.
+        // The chunks do not form a valid snapshot, so it is treated as damaged and copied.
         let recovered = found.restore(CoreId(0), &progress).expect("readable");
         assert_eq!(recovered.snapshots_lost, [GroupId(4)]);
         assert_eq!(fs::read(path.join("4-25.snap")).expect("there"), b"beginend");
         assert_eq!(names(), ["4-25.snap", "4-25.snap.damaged"]);
-        // Without room for the copy the node starts as well: the name leads to where there never is any.
+        // The node also starts if the disk is too full for the copy, which `/dev/full` simulates.
         fs::remove_file(path.join("4-25.snap.damaged")).expect("there");
         std::os::unix::fs::symlink("/dev/full", path.join("4-25.snap.damaged"))
             .expect("a new name");
@@ -228,31 +229,31 @@ fn a_snapshot_appears_whole_and_replaces_the_others() {
 }
 
 #[test]
-fn file_names_read_back() {
-    assert_eq!(segment_of(&segment_name(SegmentId(12))), Some(SegmentId(12)));
+fn file_names_round_trip() {
+    assert_eq!(parse_segment_name(&segment_name(SegmentId(12))), Some(SegmentId(12)));
     for other in ["segment-.log", "segment-1.log.tmp", "1-2.snap", "segment-x.log"] {
-        assert_eq!(segment_of(other), None, "{other}");
+        assert_eq!(parse_segment_name(other), None, "{other}");
     }
     let name = snapshot_name(GroupId(7), Index(99));
-    assert_eq!(snapshot_of(&name), Some((GroupId(7), Index(99))));
-    assert_eq!(snapshot_of("7-99.snap.tmp"), None);
+    assert_eq!(parse_snapshot_name(&name), Some((GroupId(7), Index(99))));
+    assert_eq!(parse_snapshot_name("7-99.snap.tmp"), None);
 }
 
 #[test]
-fn a_hurried_segment_is_as_long_and_as_blank_as_any() {
+fn segment_with_skipped_zeroing_is_full_length_and_blank() {
     with_disk(|path, mut disk| {
         let segment = SegmentId(1);
-        disk.prepare(segment);
-        disk.hurry(segment);
-        assert!(matches!(next(&mut disk), Input::SegmentReady { .. }));
+        disk.prepare_segment(segment);
+        disk.skip_zeroing(segment);
+        assert!(matches!(await_input(&mut disk), Input::SegmentReady { .. }));
         let file = path.join(segment_name(segment));
         let blocks = fs::metadata(&file).expect("there");
         assert_eq!(blocks.len(), SEGMENT_BYTES);
         assert!(blocks.blocks() * 512 >= SEGMENT_BYTES, "all of it is allocated");
         assert!(fs::read(&file).expect("there").iter().all(|&byte| byte == 0));
         let offset = SEGMENT_BYTES - BLOCK as u64;
-        disk.write(LogWrite { write: WriteId(2), segment, offset, bytes: vec![7; BLOCK] });
-        assert_eq!(written(&mut disk), [2]);
+        disk.write(LogWrite { write_id: WriteId(2), segment, offset, bytes: vec![7; BLOCK] });
+        assert_eq!(complete_writes(&mut disk), [2]);
         assert!(fs::read(&file).expect("there").ends_with(&[7; BLOCK]));
     });
 }

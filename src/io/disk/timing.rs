@@ -32,7 +32,7 @@ impl WriteTimer {
     }
 
     /// The age of the oldest write in flight, or zero.
-    pub(crate) fn oldest(&self) -> Micros {
+    pub(crate) fn oldest_write_age(&self) -> Micros {
         self.in_flight.front().map_or(Micros(0), |&(_, began)| self.clock.now().since(began))
     }
 }

@@ -1,6 +1,7 @@
-//! The peer port before the cores run: drives [`Bootstrap`], and calls a founder that may be doing so.
+//! Serves the peer port before the cores run: drives [`Bootstrap`], and contacts the founding node in case it is
+//! bootstrapping.
 //!
-//! Each call and each inquiry has a thread of its own, which blocks for at most [`ANSWER_TIME`] at a time.
+//! Each inbound and outbound connection has its own thread, which blocks for at most `IO_TIMEOUT` at a time.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use sunstar_base::limits::{HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, Incarnation, NodeId};
-use sunstar_peering::{Blueprint, Bootstrap, Founding, Home, InitialState, Origin};
+use sunstar_peering::{Bootstrap, Cluster, Founding, InitialState, NewCluster, StartMode};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_tls::{HANDSHAKE_BYTE, Stream};
 use sunstar_wire::WireError;
@@ -20,31 +21,30 @@ use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
 use super::error::RunError;
 use crate::config::NodeConfig;
-use crate::data_dir::{KeptMap, LockedDir, Progress, random};
+use crate::data_dir::{LockedDir, Progress, StoredMap, random_nonzero};
 use crate::security::{Port, Security};
-use crate::starting::Starting;
+use crate::starting::Reporter;
 use crate::system::{Clock, threads};
 
 /// How often the peer port is polled.
-const TICK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long another node may take to accept a connection, or to send the next bytes.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
-/// The pause before each call of a node that reads its disk. Founders listen for much longer.
-const CALL_PAUSE: Duration = Duration::from_millis(500);
-/// The most calls that are read at once. Further ones wait in the listener's queue.
-const CALLS_MAX: usize = 64;
+const IO_TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay before each attempt to contact the bootstrapping node; far shorter than its wait for peers.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The maximum number of inbound handshakes read concurrently. Others wait in the listen queue.
+const HANDSHAKES_MAX: usize = 64;
 
 enum Event {
-    Called(PeerHello),
-    Answered(NodeId, String, Result<PeerHelloReply, String>),
+    HelloReceived(PeerHello),
+    ReplyReceived(NodeId, String, Result<PeerHelloReply, String>),
 }
 
-/// The settings with which the node is to find its cluster; `None` if its data directory says all
-/// that it needs.
+/// Returns the settings for discovering the cluster, or `None` if the data directory already identifies it.
 ///
 /// # Errors
-/// If the kept map cannot be read.
-pub(super) fn wanted(
+/// If the stored map cannot be read.
+pub(super) fn discovery_settings(
     config: &NodeConfig,
     directory: &LockedDir,
 ) -> Result<Option<Founding>, RunError> {
@@ -52,24 +52,24 @@ pub(super) fn wanted(
     if !directory.is_formatted() {
         return Ok(Some(founding));
     }
-    // A first node that has returned on a new disk knows its peers only by the kept map.
-    let lacks_map = config.groups == 0 && KeptMap::read(&config.data_dir)?.is_none();
+    // An initial node that rejoined with a new disk knows its peers only from the stored map.
+    let lacks_map = config.initial_groups == 0 && StoredMap::read(&config.data_dir)?.is_none();
     Ok(lacks_map.then_some(Founding { state: InitialState::Existing, ..founding }))
 }
 
 /// Waits until the node knows its cluster, and returns `config` with that cluster's identity, groups and map.
 ///
 /// # Errors
-/// If the cluster does not fit the settings, or the system refuses a thread.
+/// If the cluster does not match the settings, or a thread cannot be spawned.
 pub(super) fn run(
     mut config: NodeConfig,
     founding: Founding,
     peer_port: &TcpListener,
-    starting: &Starting,
+    starting: &Reporter,
     clock: Clock,
 ) -> Result<NodeConfig, RunError> {
     let listed = config.shard_map.nodes.iter().map(|node| (node.id, node.peer_address.clone()));
-    let lanes = config.first_lanes.clone();
+    let lanes = config.initial_lanes.clone();
     let mut bootstrap =
         Bootstrap::new(clock.now(), config.node, listed, founding, lanes, config.election_timeout);
     let ((report, events), mut calls) = (channel(), Vec::new());
@@ -78,61 +78,68 @@ pub(super) fn run(
         if let Some(security) = config.reloader.poll() {
             config.security = security;
         }
-        accept_calls(peer_port, &config.security, &report, &mut calls)?;
+        accept_peers(peer_port, &config.security, &report, &mut calls)?;
         for (address, inquiry) in bootstrap.tick(clock.now()) {
             let (security, report) = (config.security.clone(), report.clone());
             threads::spawn("inquiry", move || {
-                let reply = greet(&address, &inquiry, &security);
+                let reply = exchange_hello(&address, &inquiry, &security);
                 let reply = reply.map_err(|error| format!("{address}: {error}"));
-                _ = report.send(Event::Answered(inquiry.wanted_node, address, reply));
+                _ = report.send(Event::ReplyReceived(inquiry.wanted_node, address, reply));
             })?;
         }
-        for event in events.recv_timeout(TICK).into_iter().chain(events.try_iter()) {
+        for event in events.recv_timeout(POLL_INTERVAL).into_iter().chain(events.try_iter()) {
             match event {
-                Event::Called(hello) => bootstrap.called(clock.now(), hello),
-                Event::Answered(node, address, reply) => {
-                    bootstrap.answered(clock.now(), node, &address, reply);
+                Event::HelloReceived(hello) => bootstrap.handle_hello(clock.now(), hello),
+                Event::ReplyReceived(node, address, reply) => {
+                    bootstrap.handle_reply(clock.now(), node, &address, reply);
                 }
             }
         }
-        if let Some(origin) = bootstrap.origin()? {
-            return with_origin(config, &bootstrap, origin);
+        if let Some(origin) = bootstrap.decision()? {
+            return complete_config(config, &bootstrap, origin);
         }
-        starting.seeks_cluster(bootstrap.obstacle());
+        starting.report_discovering(bootstrap.blocker());
     }
 }
 
 /// Completes `config` for the cluster that was found or founded.
-fn with_origin(
+fn complete_config(
     config: NodeConfig,
     bootstrap: &Bootstrap,
-    origin: Origin,
+    origin: StartMode,
 ) -> Result<NodeConfig, RunError> {
-    if matches!(origin, Origin::Member(..)) {
+    if matches!(origin, StartMode::Member(..)) {
         let node = config.node;
         tracing::warn!(
             "the cluster knows {node} by another data directory. If that one is lost, let this one in with \
              `sunstar ctl member replace {node}`, or wait for --replace-after"
         );
     }
-    let random = u32::try_from(random()? >> 32).expect("half of the bits");
-    let blueprint = Blueprint {
+    let random = u32::try_from(random_nonzero()? >> 32).expect("half of the bits");
+    let blueprint = NewCluster {
         nodes: config.shard_map.nodes.clone(),
-        groups: config.groups,
+        groups: config.initial_groups,
         random: config.version_max.rules().draws_identity().then_some(random),
     };
-    let Home { cluster, founding, groups, map, .. } =
-        bootstrap.home(origin, blueprint, decode_map).map_err(io::Error::other)?;
-    Ok(NodeConfig { cluster, founding: Some(founding), shard_map: map, groups, ..config })
+    let Cluster { cluster, founding, groups, map, .. } =
+        bootstrap.cluster(origin, blueprint, decode_map).map_err(io::Error::other)?;
+    Ok(NodeConfig {
+        cluster,
+        founding: Some(founding),
+        shard_map: map,
+        initial_groups: groups,
+        ..config
+    })
 }
 
-/// Calls the cluster's founder while this node reads its disk, until the founder answers or the cores call it themselves.
+/// Repeatedly contacts the cluster's founding node during recovery, until it responds or the cores are loaded.
 ///
-/// After a power failure a founder that has lost its disk is up long before the others, and would take them for absent.
+/// After a power failure, a founder that lost its disk starts long before the other nodes, and would otherwise assume
+/// that they do not exist.
 ///
 /// # Errors
-/// If the system refuses a thread.
-pub(super) fn call_founder(
+/// If the thread cannot be spawned.
+pub(super) fn dial_founder(
     config: &NodeConfig,
     incarnation: Incarnation,
     progress: Arc<Progress>,
@@ -157,7 +164,9 @@ pub(super) fn call_founder(
     let call = move || {
         loop {
             pause();
-            if progress.is_loaded() || greet(&founder.peer_address, &hello, &security).is_ok() {
+            if progress.is_loaded()
+                || exchange_hello(&founder.peer_address, &hello, &security).is_ok()
+            {
                 return;
             }
         }
@@ -167,30 +176,30 @@ pub(super) fn call_founder(
 
 #[expect(clippy::disallowed_methods, reason = "the cores do not run yet, and tell nobody")]
 fn pause() {
-    std::thread::sleep(CALL_PAUSE);
+    std::thread::sleep(RETRY_DELAY);
 }
 
-fn accept_calls(
+fn accept_peers(
     peer_port: &TcpListener,
     security: &Security,
     report: &Sender<Event>,
     calls: &mut Vec<JoinHandle<()>>,
 ) -> io::Result<()> {
     calls.retain(|call| !call.is_finished());
-    while calls.len() < CALLS_MAX
+    while calls.len() < HANDSHAKES_MAX
         && let Ok((stream, address)) = peer_port.accept()
     {
         let (security, report) = (security.clone(), report.clone());
-        calls.push(threads::spawn("call", move || match read_call(stream, &security) {
-            Ok(hello) => _ = report.send(Event::Called(hello)),
+        calls.push(threads::spawn("call", move || match read_hello(stream, &security) {
+            Ok(hello) => _ = report.send(Event::HelloReceived(hello)),
             Err(error) => tracing::debug!(%address, %error, "peer connection closed"),
         })?);
     }
     Ok(())
 }
 
-fn read_call(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
-    limit_waits(&stream)?;
+fn read_hello(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
+    set_timeouts(&stream)?;
     let mut first = [0];
     stream.peek(&mut first)?;
     let stream: Box<dyn Stream> = match &security.tls {
@@ -201,13 +210,17 @@ fn read_call(stream: TcpStream, security: &Security) -> io::Result<PeerHello> {
     read_frame(stream, HANDSHAKE_BODY_MAX, PeerHello::parse)
 }
 
-fn greet(address: &str, hello: &PeerHello, security: &Security) -> io::Result<PeerHelloReply> {
+fn exchange_hello(
+    address: &str,
+    hello: &PeerHello,
+    security: &Security,
+) -> io::Result<PeerHelloReply> {
     let mut connected = Err(ErrorKind::NotFound.into());
     for candidate in address.to_socket_addrs()? {
-        connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, ANSWER_TIME));
+        connected = connected.or_else(|_| TcpStream::connect_timeout(&candidate, IO_TIMEOUT));
     }
     let stream = connected?;
-    limit_waits(&stream)?;
+    set_timeouts(&stream)?;
     let mut stream: Box<dyn Stream> = match security.outgoing() {
         Some(tls) => tls.connect(address)?.over(stream),
         None => Box::new(stream),
@@ -219,10 +232,10 @@ fn greet(address: &str, hello: &PeerHello, security: &Security) -> io::Result<Pe
     read_frame(stream, PEER_FRAME_BODY_MAX, PeerHelloReply::parse)
 }
 
-fn limit_waits(stream: &TcpStream) -> io::Result<()> {
+fn set_timeouts(stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(ANSWER_TIME))?;
-    stream.set_write_timeout(Some(ANSWER_TIME))
+    stream.set_read_timeout(Some(IO_TIMEOUT))?;
+    stream.set_write_timeout(Some(IO_TIMEOUT))
 }
 
 fn read_frame<T>(
@@ -249,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_reads_its_disk_keeps_calling_a_founder_that_does_not_answer() {
+    fn recovering_node_retries_an_unresponsive_founder() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let peer_address = listener.local_addr().unwrap().to_string();
         let info = |id, peer_address| NodeInfo {
@@ -261,9 +274,9 @@ mod tests {
         let shard_map = ShardMap::initial(nodes, 1).unwrap();
         let config = NodeConfig { node: NodeId(2), shard_map, ..NodeConfig::default() };
         let progress = Arc::new(Progress::new(1));
-        call_founder(&config, Incarnation(9), progress.clone()).unwrap();
+        dial_founder(&config, Incarnation(9), progress.clone()).unwrap();
         for _ in 0..2 {
-            let hello = read_call(listener.accept().unwrap().0, &config.security).unwrap();
+            let hello = read_hello(listener.accept().unwrap().0, &config.security).unwrap();
             assert_eq!((hello.cluster, hello.wanted_node), (config.cluster, NodeId(1)));
             assert_eq!(hello.address.as_deref(), Some("n2:2"));
         }

@@ -15,37 +15,36 @@ use super::backend::core_io_uring;
 use super::disk_profile::LOG_WRITES_IN_FLIGHT_MAX;
 use super::error::RunError;
 use crate::config::NodeConfig;
-use crate::data_dir::{Found, recover};
+use crate::data_dir::{RecoveredFiles, recover};
 use crate::disk::{Disk, create_first_segment};
-use crate::ring::{Core, Listeners, Mesh, Node, Parts};
+use crate::ring::{Core, CoreParts, Listeners, Mesh, Node};
 use crate::system::fatal_signals::reserve_signal_stack;
-use crate::system::scheduling::{finish_turns_undisturbed, pin_to};
+use crate::system::scheduling::{pin_to, use_batch_scheduling};
 use crate::system::{Clock, Features, Ring, is_disk_full};
 
-/// Log segments of a core past which its groups are made to take snapshots.
+/// The number of live log segments above which a core forces its groups to take snapshots.
 pub(super) const LIVE_SEGMENTS_MAX: usize = 4;
 /// Bytes of applied entries that a core keeps in memory for followers a little behind.
-const ENTRIES_MEMORY_MAX: u64 = 32 << 20;
-/// Bytes of a piece of a moving slot (`ReactorConfig::piece_bytes`). All that follows a piece waits
-/// for it, on three cores and their disks: with four times as much, clients of other slots waited
-/// up to twice as long.
-const PIECE_BYTES: usize = 64 << 10;
+const ENTRY_CACHE_BYTES: u64 = 32 << 20;
+/// The chunk size for slot migration. Each chunk delays other work on three cores and their disks; in measurements, 256
+/// KiB chunks raised the latency of other slots by up to 2x.
+const MIGRATION_CHUNK_BYTES: usize = 64 << 10;
 
-/// Everything that a core's thread starts from.
-pub(super) struct Start {
+/// The inputs needed to start a core's thread.
+pub(super) struct CoreStartup {
     pub(super) id: CoreId,
     pub(super) node: Arc<Node>,
     pub(super) directory: PathBuf,
-    /// Log writes in flight at once, at most.
+    /// The maximum number of log writes in flight.
     pub(super) writes_in_flight: usize,
     pub(super) mesh: Mesh,
     pub(super) users: UserTable,
-    pub(super) skipped: Vec<CommandId>,
+    pub(super) skipped_commands: Vec<CommandId>,
     pub(super) listeners: Listeners,
     pub(super) incarnations: Incarnations,
 }
 
-impl Start {
+impl CoreStartup {
     pub(super) fn run(self) -> Result<(), RunError> {
         let node = self.node.clone();
         self.into_core().map(Core::run).inspect_err(|_| node.core_failed())
@@ -53,18 +52,18 @@ impl Start {
 
     fn into_core(self) -> Result<Core, RunError> {
         let (core, config) = (self.id, &self.node.config);
-        let system = |source| RunError::Core { core, source };
+        let system = |source| RunError::CoreStartFailed { core, source };
         if !config.overprovisioned {
             pin_to(config.cpuset[usize::from(core.0)]).map_err(system)?;
-        } else if let Err(error) = finish_turns_undisturbed() {
+        } else if let Err(error) = use_batch_scheduling() {
             tracing::debug!(%core, %error, "no batch scheduling");
         }
         reserve_signal_stack().map_err(system)?;
-        let ring = self.ring()?;
+        let ring = self.open_ring()?;
         let began = self.node.clock.now();
         let mut found = self.read_log()?;
         if found.segments.is_empty() {
-            self.begin_log(&mut found).map_err(system)?;
+            self.create_log(&mut found).map_err(system)?;
         }
         let reactor = self.recover(&mut found, began)?;
         let mut disk = Disk::open(
@@ -72,99 +71,98 @@ impl Start {
             config.segment_bytes,
             config.zeroes_segments,
             &found.segments,
-            self.node.bell(core),
+            self.node.notifier(core),
         )
         .map_err(system)?;
         disk.open_end_mark(&self.directory, self.node.superblock.log_config(core))
             .map_err(system)?;
         let Self { node, mesh, listeners, incarnations, .. } = self;
-        Core::new(core, node, Parts { reactor, ring, mesh, disk, listeners, incarnations })
+        Core::new(core, node, CoreParts { reactor, ring, mesh, disk, listeners, incarnations })
             .map_err(system)
     }
 
-    fn ring(&self) -> Result<Ring, RunError> {
+    fn open_ring(&self) -> Result<Ring, RunError> {
         let Some(ring) = core_io_uring(&self.node.config)? else {
-            return Ring::epoll().map_err(|source| RunError::Core { core: self.id, source });
+            return Ring::epoll()
+                .map_err(|source| RunError::CoreStartFailed { core: self.id, source });
         };
-        let Features { messages, multishot, deferred } = ring.features();
+        let Features { msg_ring: messages, multishot, defer_taskrun: deferred } = ring.features();
         tracing::debug!(core = %self.id, messages, multishot, deferred, "io_uring");
         Ok(ring)
     }
 
-    fn read_log(&self) -> Result<Found, RunError> {
+    fn read_log(&self) -> Result<RecoveredFiles, RunError> {
         let (node, core) = (&self.node, self.id);
-        let progress = &node.starting.progress;
+        let progress = &node.startup.progress;
         recover(&self.directory, node.superblock.log_config(core), progress)
             .map_err(|source| RunError::RecoverFiles { core, source })
     }
 
-    /// Makes the first segment of a log that has none. Nothing can be served without it, so clients
-    /// wait meanwhile and the node reports why.
-    fn begin_log(&self, found: &mut Found) -> io::Result<()> {
+    /// Creates the first segment of an empty log. Until it exists, clients wait and the node reports the reason.
+    fn create_log(&self, found: &mut RecoveredFiles) -> io::Result<()> {
         let node = &self.node;
-        let progress = &node.starting.progress;
-        progress.log_begins();
+        let progress = &node.startup.progress;
+        progress.start_log_creation();
         let segment = SegmentId(0);
         let NodeConfig { segment_bytes, zeroes_segments, .. } = node.config;
         let made = create_first_segment(&self.directory, segment, segment_bytes, zeroes_segments);
-        progress.log_begun();
+        progress.finish_log_creation();
         match made {
-            // The reactor asks for a segment until there is room, and reports the full disk
-            // meanwhile.
+            // The reactor retries until the disk has space, and reports the full disk meanwhile.
             Err(error) if is_disk_full(&error) => Ok(()),
-            made => made.map(|()| found.begin_with(segment)),
+            made => made.map(|()| found.add_first_segment(segment)),
         }
     }
 
     /// Restores the core's snapshots, and builds its reactor from them and the log.
-    fn recover(&self, found: &mut Found, began: Time) -> Result<Reactor, RunError> {
+    fn recover(&self, found: &mut RecoveredFiles, began: Time) -> Result<Reactor, RunError> {
         let (node, core) = (&self.node, self.id);
-        let progress = &node.starting.progress;
+        let progress = &node.startup.progress;
         let config = ReactorConfig {
             log_writes_in_flight_max: self.writes_in_flight,
             ..reactor_config(&node.config, &node.superblock, &node.clock, core)
         };
         let writes_in_flight = config.log_writes_in_flight_max;
         let mut recovered = found.restore(core, progress)?;
-        recovered.has_joined = node.superblock.groups == 0;
-        let (batches, torn_bytes) = (recovered.log.batches, recovered.log.torn_bytes);
+        recovered.has_joined = node.superblock.initial_groups == 0;
+        let (batches, torn_bytes) = (recovered.log.batch_count, recovered.log.torn_bytes);
         let snapshots = recovered.snapshots.len();
         let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
             RunError::Recover { core, directory: self.directory.clone(), source }
         })?;
-        reactor.skip(&self.skipped);
+        reactor.skip_commands(&self.skipped_commands);
         self.await_wall_clock(&mut reactor);
-        let newest = node.config.version_max;
-        reactor.step(node.clock.now(), Input::HoldVersion { newest });
-        reactor.step(node.clock.now(), Input::LimitMesh { nodes: FIRST_NODES_MAX });
-        if node.config.gathers() {
-            reactor.step(node.clock.now(), Input::GatherAtFirstStart);
+        let version_max = node.config.version_max;
+        reactor.step(node.clock.now(), Input::CapClusterVersion { version_max });
+        reactor.step(node.clock.now(), Input::LimitFullMesh { nodes_max: FIRST_NODES_MAX });
+        if node.config.consolidates_slots() {
+            reactor.step(node.clock.now(), Input::GatherSlotsAtBootstrap);
         }
         reactor.step(
             node.clock.now(),
-            Input::SuperviseAtFirstStart { balances: node.config.balances },
+            Input::SuperviseAtFirstStart { auto_balance: node.config.auto_balance },
         );
-        reactor.step(node.clock.now(), Input::UsersFound { table: &self.users });
+        reactor.step(node.clock.now(), Input::UsersLoaded { table: &self.users });
         let replay = reactor.replay();
-        let state = if replay.left == 0 { "recovered" } else { "loaded: the log is applied next" };
+        let state = if replay.rest == 0 { "recovered" } else { "loaded: the log is applied next" };
         tracing::info!(
             %core,
             segments = found.segments.len(),
             snapshots,
             batches,
             torn_bytes,
-            read_bytes = found.spent.bytes,
-            waited_for_disk_ms = found.spent.waited.0 / 1_000,
-            log_ms = found.spent.log.0 / 1_000,
-            snapshots_ms = found.spent.snapshots.0 / 1_000,
+            read_bytes = found.stats.bytes,
+            waited_for_disk_ms = found.stats.wait_time.0 / 1_000,
+            log_ms = found.stats.log_time.0 / 1_000,
+            snapshots_ms = found.stats.snapshot_time.0 / 1_000,
             took_ms = node.clock.now().since(began).0 / 1_000,
             writes_in_flight,
             entries = replay.entries,
             "{state}"
         );
-        progress.replayed(core, replay);
-        if replay.left == 0 {
-            node.starting.core_recovered(node.config.node);
+        progress.record_replay(core, replay);
+        if replay.rest == 0 {
+            node.startup.core_recovered(node.config.node);
         }
         progress.core_loaded();
         Ok(reactor)
@@ -196,7 +194,7 @@ pub(super) fn reactor_config(
         core,
         smp: config.cores(),
         shard_map: config.shard_map.clone(),
-        // The seed differs in every run, so that nodes do not go on colliding in elections.
+        // The seed differs in every run, so that election timeouts do not keep colliding.
         seed: clock.wall_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
         wall_offset: clock.wall_offset(),
         election_timeout: config.election_timeout,
@@ -204,11 +202,11 @@ pub(super) fn reactor_config(
         lease: (config.lease_drift_percent > 0)
             .then_some(Lease { drift_percent: config.lease_drift_percent }),
         segment_bytes: config.segment_bytes,
-        log_seed: superblock.log_seed,
+        log_salt_seed: superblock.log_seed,
         log_writes_in_flight_max: LOG_WRITES_IN_FLIGHT_MAX,
         live_segments_max: LIVE_SEGMENTS_MAX,
-        entries_memory_max: ENTRIES_MEMORY_MAX,
-        memory_max: config.memory,
-        piece_bytes: PIECE_BYTES,
+        entries_memory_max: ENTRY_CACHE_BYTES,
+        memory_max: config.memory_bytes,
+        piece_bytes: MIGRATION_CHUNK_BYTES,
     }
 }

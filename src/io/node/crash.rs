@@ -1,4 +1,4 @@
-//! What a node says when a bug ends it: the panic, and the entry and command that it was applying.
+//! Crash reporting: logs the panic, and the entry and command that were being applied.
 
 use std::io::{self, Cursor, Write};
 use std::{panic, process};
@@ -7,8 +7,7 @@ use sunstar_reactor::CurrentEntry;
 
 use crate::system::fatal_signals::on_fatal_signal;
 
-/// Installs hooks that log any panic and end the process: a dead core would leave its groups in
-/// doubt.
+/// Installs hooks that log any panic and abort the process, because a dead core would leave its groups in an unknown state.
 pub(super) fn report_crashes() {
     on_fatal_signal(report_entry);
     let before = panic::take_hook();
@@ -19,13 +18,13 @@ pub(super) fn report_crashes() {
     }));
 }
 
-/// Reports the entry that the crashing thread was applying. Runs in a signal handler. The log needs
-/// the heap, which may be exhausted or damaged, so a plain line with all that recovery needs goes
-/// first. The process ends anyway, so nothing is lost by trying the log after that.
+/// Reports the entry that the crashing thread was applying. Runs in a signal handler. Logging needs the heap, which may
+/// be exhausted or corrupt, so the essentials are first written to stderr without allocating. Trying to log afterwards
+/// is harmless, as the process ends anyway.
 fn report_entry(signal: i32) {
     let Some(entry) = CurrentEntry::take() else { return };
-    // A failure to write could not be reported either.
-    _ = write_plainly(&entry);
+    // There is nowhere to report a failed write to stderr.
+    _ = write_to_stderr(&entry);
     tracing::error!(
         group = %entry.group(),
         index = entry.index().0,
@@ -38,7 +37,7 @@ fn report_entry(signal: i32) {
     );
 }
 
-fn write_plainly(entry: &CurrentEntry) -> io::Result<usize> {
+fn write_to_stderr(entry: &CurrentEntry) -> io::Result<usize> {
     let mut line = Cursor::new([0; 256]);
     write!(line, "sunstar: aborted in entry {} of {}, ", entry.index().0, entry.group())?;
     match entry.command() {

@@ -17,27 +17,27 @@ use super::file_system::create_durable;
 use crate::data_dir::{DataDirError, create_directory, replace_file};
 use crate::system::{BlockMemory, Clock};
 
-/// Log writes of a core in flight at once, unless the profile says that fewer are enough.
+/// The maximum number of log writes in flight per core. The disk profile may lower it.
 pub(super) const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
 
-const FILE: &str = "disk.json";
+const FILE_NAME: &str = "disk.json";
 /// Bytes of the scratch file that each writer overwrites.
-const REGION: usize = 1 << 20;
+const BYTES_PER_WRITER: usize = 1 << 20;
 /// Fewer writes in flight are preferred if they reach this percentage of the best rate.
-const ENOUGH_PERCENT: u64 = 80;
-/// From this rate on, a full queue delays a write by at most a millisecond, and what limited the measurement may
-/// have been the CPUs.
-const FAST_PER_SECOND: u64 = 4_000;
+const SATURATION_PERCENT: u64 = 80;
+/// The writes per second at which a disk counts as fast. At this rate, queueing delays a write by at most 1 ms, and the
+/// measurement may have been CPU-bound.
+const FAST_WRITE_RATE: u64 = 4_000;
 
 /// How fast a disk makes single blocks durable.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DiskProfile {
     /// The measurements, in ascending order of `in_flight`, from 1.
-    pub(super) durable_writes: [Sample; 3],
+    pub(super) durable_writes: [WriteStats; 3],
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Sample {
+pub(super) struct WriteStats {
     pub(super) in_flight: usize,
     pub(super) per_second: u64,
     pub(super) p50_us: u64,
@@ -45,15 +45,17 @@ pub(super) struct Sample {
 }
 
 impl DiskProfile {
-    /// Overwrites blocks of a nameless file in `directory` as the log does, for `duration` in all.
+    /// Measures durable block overwrites of a temporary file in `directory` for `duration`.
     pub(super) fn measure(directory: &Path, duration: Micros) -> io::Result<Self> {
         let file = tempfile::Builder::new().make_in(directory, create_durable)?.into_file();
-        let (mut memory, length) = (BlockMemory::default(), REGION * LOG_WRITES_IN_FLIGHT_MAX);
-        memory.make_room(length);
-        // Some virtual disks skip zeros.
+        let (mut memory, length) =
+            (BlockMemory::default(), BYTES_PER_WRITER * LOG_WRITES_IN_FLIGHT_MAX);
+        memory.ensure_len(length);
+        // Use random data, because some virtual disks skip writes of zeros.
         fastrand::fill(&mut memory[..length]);
         file.write_all_at(&memory[..length], 0)?;
-        let with = |writers| sample(&file, &memory[..BLOCK], writers, Micros(duration.0 / 3));
+        let with =
+            |writers| measure_writes(&file, &memory[..BLOCK], writers, Micros(duration.0 / 3));
         Ok(Self { durable_writes: [with(1)?, with(2)?, with(LOG_WRITES_IN_FLIGHT_MAX)?] })
     }
 
@@ -64,26 +66,27 @@ impl DiskProfile {
     pub fn save(&self, data_dir: &Path) -> Result<PathBuf, DataDirError> {
         let text = serde_json::to_string_pretty(self).expect("numbers only") + "\n";
         create_directory(data_dir)?;
-        replace_file(data_dir, FILE, text.as_bytes())?;
-        Ok(data_dir.join(FILE))
+        replace_file(data_dir, FILE_NAME, text.as_bytes())?;
+        Ok(data_dir.join(FILE_NAME))
     }
 
     /// The fewest writes in flight that saturate a slow disk.
     pub(super) fn writes_in_flight(&self) -> usize {
         let samples = self.durable_writes.iter();
         let best = samples.clone().map(|sample| sample.per_second).max().unwrap_or(0);
-        if best >= FAST_PER_SECOND {
+        if best >= FAST_WRITE_RATE {
             return LOG_WRITES_IN_FLIGHT_MAX;
         }
-        let enough = best * ENOUGH_PERCENT / 100;
+        let enough = best * SATURATION_PERCENT / 100;
         let saturating = samples.filter(|sample| sample.per_second >= enough);
         saturating.map(|sample| sample.in_flight.max(1)).fold(LOG_WRITES_IN_FLIGHT_MAX, usize::min)
     }
 }
 
-/// How many log writes each core may have in flight. The profile only tunes, so a bad one does not stop the node.
+/// Returns how many log writes each core may have in flight. An invalid disk profile is ignored, since it only affects
+/// performance.
 pub(super) fn log_writes_in_flight(data_dir: &Path) -> usize {
-    let path = data_dir.join(FILE);
+    let path = data_dir.join(FILE_NAME);
     match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<DiskProfile>(&bytes)?)) {
         Ok(profile) => return profile.writes_in_flight(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -96,11 +99,16 @@ pub(super) fn log_writes_in_flight(data_dir: &Path) -> usize {
     LOG_WRITES_IN_FLIGHT_MAX
 }
 
-fn sample(file: &File, block: &[u8], in_flight: usize, duration: Micros) -> io::Result<Sample> {
+fn measure_writes(
+    file: &File,
+    block: &[u8],
+    in_flight: usize,
+    duration: Micros,
+) -> io::Result<WriteStats> {
     let clock = Clock::start();
     let began = clock.now();
     let of_writers = thread::scope(|scope| {
-        let start = |region| scope.spawn(move || overwrite(file, block, region, duration));
+        let start = |region| scope.spawn(move || time_writes(file, block, region, duration));
         let writers: Vec<_> = (0..in_flight).map(start).collect();
         let results = writers.into_iter().map(|writer| writer.join().expect("it does not panic"));
         results.collect::<io::Result<Vec<_>>>()
@@ -108,7 +116,7 @@ fn sample(file: &File, block: &[u8], in_flight: usize, duration: Micros) -> io::
     let elapsed = clock.now().since(began);
     let mut latencies = of_writers.concat();
     latencies.cold_sort();
-    Ok(Sample {
+    Ok(WriteStats {
         in_flight,
         per_second: latencies.len() as u64 * 1_000_000 / elapsed.0.max(1),
         p50_us: latencies[latencies.len() / 2],
@@ -117,11 +125,11 @@ fn sample(file: &File, block: &[u8], in_flight: usize, duration: Micros) -> io::
 }
 
 /// Writes at least one block, and returns the latency of each in µs.
-fn overwrite(file: &File, block: &[u8], region: usize, duration: Micros) -> io::Result<Vec<u64>> {
+fn time_writes(file: &File, block: &[u8], region: usize, duration: Micros) -> io::Result<Vec<u64>> {
     let (clock, mut latencies) = (Clock::start(), Vec::new());
     let end = clock.now() + duration;
     while latencies.is_empty() || clock.now() < end {
-        let offset = region * REGION + latencies.len() * BLOCK % REGION;
+        let offset = region * BYTES_PER_WRITER + latencies.len() * BLOCK % BYTES_PER_WRITER;
         let began = clock.now();
         file.write_all_at(block, offset as u64)?;
         latencies.push(clock.now().since(began).0);
@@ -136,13 +144,13 @@ mod tests {
     #[test]
     fn a_core_uses_the_fewest_writes_that_saturate_the_disk() {
         let sample =
-            |(in_flight, per_second)| Sample { in_flight, per_second, p50_us: 1, p99_us: 1 };
+            |(in_flight, per_second)| WriteStats { in_flight, per_second, p50_us: 1, p99_us: 1 };
         for (samples, expected) in [
             ([(1, 9_000), (2, 9_000), (4, 9_000)], 4),
             ([(1, 900), (2, 1_700), (4, 3_000)], 4),
             ([(1, 1_600), (2, 2_900), (4, 3_000)], 2),
             ([(1, 118), (2, 120), (4, 121)], 1),
-            // Edited files.
+            // The following values occur only in hand-edited profiles.
             ([(0, 0); 3], 1),
             ([(99, 100); 3], 4),
         ] {

@@ -4,22 +4,22 @@ use std::io;
 use std::path::PathBuf;
 
 use sunstar_base::CoreId;
-use sunstar_peering::OtherSetting;
+use sunstar_peering::SettingMismatch;
 use sunstar_reactor::RecoverError;
 
 use super::preflight::PreflightError;
 use crate::data_dir::{DataDirError, LoadError, RecoverFilesError};
 
-/// Why a node did not start, or did not go on.
+/// Why a node failed to start or to keep running.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The machine, the settings or the data directory are unfit.
+    /// A preflight check of the machine, the settings or the data directory failed.
     #[error(transparent)]
     Preflight(#[from] PreflightError),
     /// A core cannot read its data.
     #[error("core {core}: {source}")]
     RecoverFiles {
-        /// The core.
+        /// The core that failed.
         core: CoreId,
         /// Why the data cannot be read.
         source: RecoverFilesError,
@@ -27,28 +27,28 @@ pub enum RunError {
     /// A core's reactor cannot start from its data.
     #[error("core {core} cannot go on from what is in `{}`: {source}", directory.display())]
     Recover {
-        /// The core.
+        /// The core that failed.
         core: CoreId,
         /// The core's directory.
         directory: PathBuf,
         /// Why the reactor cannot start.
         source: RecoverError,
     },
-    /// The system refused something a core needs.
+    /// An operating system error prevented a core from starting.
     #[error("core {core} cannot start: {source}")]
-    Core {
-        /// The core.
+    CoreStartFailed {
+        /// The core that failed.
         core: CoreId,
         /// The system's error.
         source: io::Error,
     },
-    /// The running cluster began with another number of groups or lanes.
+    /// The existing cluster was bootstrapped with a different number of groups or lanes.
     #[error(transparent)]
-    OtherSetting(#[from] OtherSetting),
-    /// The node had begun to found a cluster that exists already. Its data directory is empty again.
+    SettingMismatch(#[from] SettingMismatch),
+    /// The node began to bootstrap a cluster that already exists. Its data directory was cleared.
     #[error("the cluster exists already: start this node again")]
-    StartOver,
-    /// The system refused something the process needs.
+    ClusterExists,
+    /// An operating system error prevented the process from starting.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
 }

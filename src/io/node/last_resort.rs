@@ -1,8 +1,7 @@
-//! Ends the process when a node that was told to stop by a signal does not.
+//! A watchdog that terminates the process if a graceful shutdown takes too long.
 //!
-//! Cores stop by themselves, in order and within a few seconds. One that still recovers, or hangs,
-//! does not notice the signal, and the sender of SIGTERM must not wait for it for ever. What was
-//! acknowledged is durable, so the process may end at any time.
+//! Cores normally stop within a few seconds. A core that is recovering or hung does not notice the signal, and the
+//! sender of SIGTERM must not wait forever. Acknowledged writes are durable, so the process may exit at any time.
 
 use std::io;
 use std::process;
@@ -12,36 +11,36 @@ use std::time::Duration;
 
 use sunstar_base::{Micros, Time};
 
-use crate::ring::{Node, STOP_TIME};
+use crate::ring::{Node, SHUTDOWN_TIME_MAX};
 use crate::system::threads;
 
-/// How often the thread checks whether the process is overdue.
-const INTERVAL: Duration = Duration::from_millis(50);
+/// How often the watchdog checks whether the shutdown is overdue.
+const WATCHDOG_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time that cores may take to stop beyond their own timeouts.
-const GRACE: Micros = Micros::from_secs(3);
+const SHUTDOWN_GRACE: Micros = Micros::from_secs(3);
 
 /// The exit code of a process whose cores did not stop.
 const EXIT_STUCK: i32 = 1;
 
-/// Starts a thread that ends the process if it has not stopped by itself in time.
+/// Starts a thread that terminates the process if the shutdown times out.
 ///
 /// # Errors
-/// If the system refuses a thread.
-pub(super) fn begin(node: Arc<Node>) -> io::Result<()> {
+/// If the thread cannot be spawned.
+pub(super) fn start_watchdog(node: Arc<Node>) -> io::Result<()> {
     let since = node.clock.now();
     let wait = move || {
         loop {
-            end_if_overdue(&node, since);
+            exit_if_overdue(&node, since);
             pause();
         }
     };
     threads::spawn("last resort", wait).map(drop)
 }
 
-fn end_if_overdue(node: &Node, since: Time) {
-    let progress = &node.starting.progress;
-    if progress.nobody_serves() {
+fn exit_if_overdue(node: &Node, since: Time) {
+    let progress = &node.startup.progress;
+    if progress.no_core_loaded() {
         tracing::info!("stopped before any core had recovered");
         process::exit(0);
     }
@@ -57,12 +56,12 @@ fn end_if_overdue(node: &Node, since: Time) {
     process::exit(EXIT_STUCK);
 }
 
-/// How long a node may take to stop: it hands over, and then finishes what is in flight.
+/// Returns the shutdown timeout, which covers leadership transfer and draining requests.
 fn stop_timeout(election_timeout: Micros) -> Micros {
-    Micros(election_timeout.0 * 2 + STOP_TIME.0 + GRACE.0)
+    Micros(election_timeout.0 * 2 + SHUTDOWN_TIME_MAX.0 + SHUTDOWN_GRACE.0)
 }
 
 #[expect(clippy::disallowed_methods, reason = "cores that hang tell nobody")]
 fn pause() {
-    thread::sleep(INTERVAL);
+    thread::sleep(WATCHDOG_INTERVAL);
 }

@@ -1,14 +1,15 @@
-//! Gives the default user a new password and all rights, on a stopped node. The others fetch the table when it starts.
+//! Gives the default user a new password and all permissions, on a stopped node. The other nodes fetch the user table
+//! when this node starts.
 
 use sunstar_acl::{DEFAULT_USER, Digest, Edit, Users};
 use sunstar_base::UserTable;
-use sunstar_resp::catalogue;
+use sunstar_resp::acl_lookup;
 
 use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, read_users, write_users};
 
 /// Added to the table's version, to put it ahead of any changes that the node has missed.
-const VERSION_LEAP: u64 = 1 << 32;
+const VERSION_INCREMENT: u64 = 1 << 32;
 
 /// Resets the default user in the node's stored table.
 ///
@@ -25,11 +26,11 @@ pub fn reset_default_user(
     let _lock = DataDir::open_formatted(config)?;
     let rules = format!("reset on ~* &* +@all #{}", password.to_hex().escape_ascii());
     let edit = Edit::Set(DEFAULT_USER.to_vec(), rules.split(' ').map(Vec::from).collect());
-    // A stored table has its node key already.
-    let (bytes, _) = users.edited(&edit, catalogue, [0; 32])?;
+    // Pass a dummy key for node-to-node logins, because a stored user table already has a real one.
+    let (bytes, _) = users.apply(&edit, acl_lookup, [0; 32])?;
     Ok(write_users(
         &config.data_dir,
         config.cluster,
-        &UserTable { version: stored.version + VERSION_LEAP, bytes },
+        &UserTable { version: stored.version + VERSION_INCREMENT, bytes },
     )?)
 }

@@ -1,32 +1,31 @@
-//! Works on the data directory of a node that does not run: the last resort after a lost quorum.
+//! Offline changes to a stopped node's data directory: the last resort after losing a quorum.
 //!
-//! Everything here blocks, one write after the other, each flushed before the next: it is done once
-//! in a cluster's life, if ever.
+//! All I/O blocks, and each write is flushed before the next. The operation is too rare for speed to matter.
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, GroupId};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ForceError;
-use sunstar_reactor::{Effects, Forcing, Offline, Survivor};
+use sunstar_reactor::{Effects, Offline, Override, Survivor};
 
 use super::core_start::reactor_config;
 use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{
-    DataDir, DataDirError, Progress, create_segment, kept_map, newer, recover, write_durably,
+    DataDir, DataDirError, Progress, create_segment, load_map, newer_map, recover, write_durably,
 };
 use crate::system::Clock;
 
 /// Why a group's members could not be rewritten.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverQuorumError {
-    /// The directory cannot be used, or its data not be read.
+    /// The data directory is unusable or unreadable.
     #[error(transparent)]
-    Data(#[from] RunError),
+    UnusableDataDir(#[from] RunError),
     /// The replica cannot be given the requested voters.
     #[error("group {group}: {source}")]
-    Force {
-        /// The group.
+    ForceVoters {
+        /// The group whose voters were to be replaced.
         group: GroupId,
         /// Why the voters cannot be forced.
         source: ForceError,
@@ -35,27 +34,27 @@ pub enum RecoverQuorumError {
 
 impl From<DataDirError> for RecoverQuorumError {
     fn from(error: DataDirError) -> Self {
-        Self::Data(error.into())
+        Self::UnusableDataDir(error.into())
     }
 }
 
-/// The data directory of a node that does not run, locked so that the node cannot be started
-/// meanwhile.
+/// A stopped node's data directory, locked so that the node cannot be started.
 pub struct OfflineNode {
-    /// The node's settings, with as many cores as the directory has logs of, whatever was given.
+    /// The node's settings, with the core count overridden by the data directory's.
     config: NodeConfig,
     data_dir: DataDir,
     clock: Clock,
 }
 
 impl OfflineNode {
-    /// Locks the directory; changes nothing in it.
+    /// Locks the data directory without modifying it.
     ///
     /// # Errors
-    /// If a node runs on the directory, or it is another node's or blank.
+    /// If the directory is in use, is blank, or belongs to another node.
     pub fn open(mut config: NodeConfig) -> Result<Self, RecoverQuorumError> {
         let data_dir = DataDir::open_formatted(&config)?;
-        config.shard_map = newer(kept_map(&config.data_dir, config.cluster)?, &config.shard_map);
+        config.shard_map =
+            newer_map(load_map(&config.data_dir, config.cluster)?, &config.shard_map);
         config.smp = usize::from(data_dir.cores());
         config.segment_bytes = data_dir.segment_bytes();
         Ok(Self { config, data_dir, clock: Clock::start() })
@@ -66,11 +65,11 @@ impl OfflineNode {
         &self.config.shard_map
     }
 
-    /// What each replica of the node has, by group.
+    /// Returns the stored state of each of the node's replicas, sorted by group.
     ///
     /// # Errors
     /// If a core's data cannot be read.
-    pub fn survivors(&self) -> Result<Vec<Survivor>, RecoverQuorumError> {
+    pub fn surviving_replicas(&self) -> Result<Vec<Survivor>, RecoverQuorumError> {
         let mut survivors = Vec::new();
         for core in (0..self.config.cores()).map(CoreId) {
             survivors.extend(self.recover(core)?.survivors());
@@ -79,23 +78,26 @@ impl OfflineNode {
         Ok(survivors)
     }
 
-    /// Makes the voters of `forcing` the whole of `group`, durably. Returns what the replica has
-    /// then.
+    /// Durably replaces the membership of `group` with the voters in `forcing`. Returns the replica's new state.
     ///
     /// # Errors
     /// If the voters cannot be forced. Unless writing failed, nothing has changed.
     ///
     /// # Panics
     /// If `group` is not among the survivors.
-    pub fn force(&self, group: GroupId, forcing: &Forcing) -> Result<Survivor, RecoverQuorumError> {
+    pub fn force_voters(
+        &self,
+        group: GroupId,
+        forcing: &Override,
+    ) -> Result<Survivor, RecoverQuorumError> {
         let core = ShardMap::home_core(group, self.config.cores());
         let mut offline = self.recover(core)?;
         let forced = offline.force(group, forcing);
-        let forced = forced.map_err(|source| RecoverQuorumError::Force { group, source })?;
+        let forced = forced.map_err(|source| RecoverQuorumError::ForceVoters { group, source })?;
         let directory = self.data_dir.layout().core_dir(core.0);
         while !offline.is_durable() {
             let mut effects = Effects::default();
-            offline.issue(&mut effects);
+            offline.issue_writes(&mut effects);
             assert!(!effects.is_empty(), "what is staged can be written, or a segment is missing");
             for prepare in effects.prepare_segments {
                 create_segment(&directory, prepare.segment, self.config.segment_bytes)?;
@@ -103,7 +105,7 @@ impl OfflineNode {
             }
             for write in effects.log_writes {
                 write_durably(&directory, write.segment, write.offset, &write.bytes)?;
-                offline.written(write.write);
+                offline.write_completed(write.write_id);
             }
         }
         Ok(forced)

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::{io, thread};
 
 pub use self::check::{Finding, Grade, check_machine};
-use self::core_start::Start;
+use self::core_start::CoreStartup;
 pub use self::disk_profile::DiskProfile;
 pub use self::error::RunError;
 pub use self::file_system::memory_file_system;
@@ -34,15 +34,14 @@ use sunstar_reactor::CommandId;
 
 use super::config::NodeConfig;
 use super::data_dir::{
-    DataDir, DataDirError, KeptMap, LockedDir, PeersFile, check_no_rival, create_directory,
-    kept_map, newer, read_users, rehome, with_kept_skips,
+    DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival, create_directory,
+    load_map, merge_stored_skips, migrate, newer_map, read_users,
 };
-use super::ring::{Listeners, Node, Sleeper, mesh};
-use super::starting::{Ports, Starting};
+use super::ring::{CoreWaker, Listeners, Node, mesh};
+use super::starting::{Ports, Reporter};
 use super::system::{Clock, is_disk_full};
 
-/// Checks that a node could start with `config`. Changes nothing but the existence of the data
-/// directory.
+/// Checks that a node could start with `config`. The only side effect is creating the data directory.
 ///
 /// # Errors
 /// If the node could not start.
@@ -64,7 +63,7 @@ pub fn preflight(config: &NodeConfig) -> Result<(), PreflightError> {
 /// # Errors
 /// If the node cannot start, with cause and remedy.
 pub fn run(config: NodeConfig) -> Result<(), RunError> {
-    run_skipping(config, &[])
+    run_skipping_commands(config, &[])
 }
 
 /// Runs a node like [`run`], but has it refuse the `skipped` commands of its logs instead of
@@ -72,13 +71,13 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
 ///
 /// # Errors
 /// As for [`run`].
-pub fn run_skipping(config: NodeConfig, skipped: &[CommandId]) -> Result<(), RunError> {
+pub fn run_skipping_commands(config: NodeConfig, skipped: &[CommandId]) -> Result<(), RunError> {
     crash::report_crashes();
     serve(config, skipped, |node| signals::watch(node).map(|handle| move || handle.close()))
 }
 
-/// Runs a node until it is told to stop. `started` gets the node, by which it can be stopped, and
-/// returns a function to call at the end.
+/// Runs a node until it is stopped. `started` receives the node as a handle for stopping it, and returns a cleanup
+/// function.
 fn serve<F: FnOnce()>(
     mut config: NodeConfig,
     skipped: &[CommandId],
@@ -101,72 +100,72 @@ fn serve<F: FnOnce()>(
         resp: listeners.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
         security: config.security.clone(),
     };
-    let starting = Starting::begin(config.node, config.smp, clock, ports)?;
+    let starting = Reporter::spawn(config.node, config.smp, clock, ports)?;
     let mut early_signals = None;
-    if let Some(founding) = bootstrap::wanted(&config, &locked)? {
-        early_signals = Some(signals::exit_at_once()?);
+    if let Some(founding) = bootstrap::discovery_settings(&config, &locked)? {
+        early_signals = Some(signals::exit_on_signal()?);
         let peer_port = listeners.peer.as_ref().expect("no core has taken it");
         config = bootstrap::run(config, founding, peer_port, &starting, clock)?;
     }
     let data_dir = locked.open(&config)?;
-    let config = with_kept_map(config)?;
-    starting.knows_cluster(config.shard_map.nodes.len());
-    bootstrap::call_founder(&config, data_dir.superblock().incarnation, starting.progress.clone())?;
+    let config = with_stored_map(config)?;
+    starting.report_loading(config.shard_map.nodes.len());
+    bootstrap::dial_founder(&config, data_dir.superblock().incarnation, starting.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
     let users = read_users(&config.data_dir, config.cluster)?;
-    let skipped = with_kept_skips(&config.data_dir, skipped)?;
-    let data_dir = rehome(&config, data_dir, &starting.progress)?;
+    let skipped = merge_stored_skips(&config.data_dir, skipped)?;
+    let data_dir = migrate(&config, data_dir, &starting.progress)?;
     let sleepers =
-        (0..config.smp).map(|_| Sleeper::new()).collect::<io::Result<Arc<[Sleeper]>>>()?;
+        (0..config.smp).map(|_| CoreWaker::new()).collect::<io::Result<Arc<[CoreWaker]>>>()?;
     let meshes = mesh(&sleepers);
     let node = Arc::new(Node::new(config, &data_dir, clock, starting, sleepers));
-    announce(&node, &listeners);
+    log_startup(&node, &listeners);
     let finished = started(node.clone())?;
     early_signals.inspect(signal_hook::iterator::Handle::close);
     let writes_in_flight =
         write_path.writes_in_flight(|| disk_profile::log_writes_in_flight(&node.config.data_dir));
     let mut cores = Vec::new();
     for (id, mesh) in (0..).map(CoreId).zip(meshes) {
-        let start = Start {
+        let start = CoreStartup {
             id,
             node: node.clone(),
             directory: data_dir.layout().core_dir(id.0),
             writes_in_flight,
             mesh,
             users: users.clone(),
-            skipped: skipped.clone(),
-            listeners: listeners.share()?,
+            skipped_commands: skipped.clone(),
+            listeners: listeners.for_next_core()?,
             incarnations: std::mem::take(&mut incarnations),
         };
         let thread = thread::Builder::new().name(format!("core-{}", id.0)).spawn(|| start.run());
-        cores.push(thread.map_err(|source| RunError::Core { core: id, source })?);
+        cores.push(thread.map_err(|source| RunError::CoreStartFailed { core: id, source })?);
     }
     drop(listeners);
     let mut result = Ok(());
     for thread in cores {
         result = result.and(thread.join().expect("a panic ends the process"));
     }
-    if node.starts_over() {
-        data_dir.unformat()?;
-        result = result.and(Err(RunError::StartOver));
+    if node.needs_reset() {
+        data_dir.undo_format()?;
+        result = result.and(Err(RunError::ClusterExists));
     }
     finished();
     tracing::info!(node = %node.config.node, "stopped");
     result
 }
 
-/// Returns `config` with the newer of its map and the stored one. The map that a node was given
-/// when it joined is stored here: nothing else leads it back to its cluster.
-fn with_kept_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
+/// Returns `config` with the newer of its map and the stored one. Stores the map that a joining node received, since
+/// the node has no other way to find its cluster after a restart.
+fn with_stored_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     let directory = &config.data_dir;
-    let kept = kept_map(directory, config.cluster)?;
+    let kept = load_map(directory, config.cluster)?;
     let is_kept = kept.as_ref().is_some_and(|kept| kept.epoch >= config.shard_map.epoch);
-    let mut shard_map = newer(kept.clone(), &config.shard_map);
-    if config.groups == 0 && !is_kept {
-        let written = KeptMap { cluster: config.cluster, map: shard_map.clone() }.write(directory);
+    let mut shard_map = newer_map(kept.clone(), &config.shard_map);
+    if config.initial_groups == 0 && !is_kept {
+        let written =
+            StoredMap { cluster: config.cluster, map: shard_map.clone() }.write(directory);
         match (written, kept) {
-            // No core may go by a map that is not stored. Other nodes resend it until there is
-            // room.
+            // The disk is full, so keep the old map: cores may only use a persisted one. Peers resend the new map.
             (Err(DataDirError::Io { source, .. }), Some(kept)) if is_disk_full(&source) => {
                 shard_map = kept;
             }
@@ -180,7 +179,7 @@ fn with_kept_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     Ok(NodeConfig { shard_map, ..config })
 }
 
-fn announce(node: &Node, listeners: &Listeners) {
+fn log_startup(node: &Node, listeners: &Listeners) {
     let address = |listener: &TcpListener| {
         listener.local_addr().map_or_else(|error| error.to_string(), |address| address.to_string())
     };

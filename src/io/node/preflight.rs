@@ -1,4 +1,4 @@
-//! What must hold before a node starts: each failure names its cause and its remedy.
+//! Checks that must pass before a node starts. Each error names its cause and remedy.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -26,7 +26,7 @@ pub enum PreflightError {
          container a seccomp profile may hide it: use one that allows it, such as Sunstar's seccomp.json"
     )]
     IoUringMissing,
-    /// Something forbids `io_uring`.
+    /// A seccomp profile or a sysctl forbids `io_uring`.
     #[error(
         "io_uring is forbidden here. In a container: Docker's and containerd's default seccomp \
          profiles block it; run with `--security-opt seccomp=unconfined` or a profile that allows \
@@ -34,7 +34,7 @@ pub enum PreflightError {
          kernel.io_uring_disabled`, it must be 0 (or 1 for members of kernel.io_uring_group)"
     )]
     IoUringForbidden,
-    /// The memory that may be locked is too little even for a small ring.
+    /// The locked memory limit is too low even for a small ring.
     #[error(
         "io_uring cannot lock the memory it needs ({limit} bytes are allowed): raise the limit with \
          `ulimit -l unlimited`, LimitMEMLOCK=infinity in a systemd unit, or `--ulimit memlock=-1` \
@@ -44,26 +44,26 @@ pub enum PreflightError {
         /// The bytes that may be locked.
         limit: u64,
     },
-    /// Something forbids another system call that a node cannot do without.
+    /// A required system call other than `io_uring` is forbidden.
     #[error(
         "the system call {call} fails here ({source}). In a container a seccomp profile blocks it: allow it, or \
          run with `--security-opt seccomp=unconfined`{instead}"
     )]
-    CallForbidden {
+    SyscallForbidden {
         /// The system call's name.
         call: &'static str,
-        /// Another remedy, if there is one.
+        /// An alternative to allowing the system call, for the error message; may be empty.
         instead: &'static str,
         /// The system's error.
         source: io::Error,
     },
-    /// Too few files and sockets may be open at once.
+    /// The file descriptor limit is too low.
     #[error(
         "{cores} cores need at least {needed} open files and sockets, and {limit} are allowed: raise the limit \
          with `ulimit -n`, LimitNOFILE= in a systemd unit, or `--ulimit nofile=` for a container; or lower --smp"
     )]
-    Descriptors {
-        /// Cores of the node.
+    DescriptorLimit {
+        /// The node's number of cores.
         cores: usize,
         /// The descriptors that the node needs to serve at all.
         needed: u64,
@@ -73,24 +73,24 @@ pub enum PreflightError {
     /// `io_uring` fails for another reason.
     #[error("io_uring cannot be set up: {0}")]
     IoUring(io::Error),
-    /// The data directory lies in memory.
+    /// The data directory is on an in-memory file system.
     #[error(
         "`{}` lies on {file_system}, which keeps nothing through a power loss: choose a directory \
          on a disk with --data-dir (ext4 and xfs are tested)", path.display()
     )]
     NotADisk {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
         /// The file system's name.
         file_system: &'static str,
     },
-    /// A write like those of the log has failed.
+    /// A durable test write in the data directory failed.
     #[error(
         "cannot write a file in `{}` ({source}): make it writable for this user, or choose another \
          with --data-dir", path.display()
     )]
     NoDirectIo {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
         /// The system's error.
         source: io::Error,
@@ -103,40 +103,40 @@ pub enum PreflightError {
     AddressInUse {
         /// The flag that sets the address.
         flag: &'static str,
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
     },
     /// The address cannot be listened on.
     #[error("cannot listen on {flag} {address}: {source}")]
-    Address {
+    ListenFailed {
         /// The flag that sets the address.
         flag: &'static str,
-        /// The address.
+        /// The listen address.
         address: SocketAddr,
         /// The system's error.
         source: io::Error,
     },
     /// A setting is invalid.
     #[error("{0}")]
-    Setting(String),
+    InvalidSetting(String),
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
 }
 
-/// Checks that the system gives what the cores need, raising limits as far as that is allowed.
+/// Checks the required resource limits and system calls, raising limits where allowed.
 ///
 /// # Errors
-/// Names what the system refuses. Trying again would not help.
+/// If a requirement is not met. Retrying would not help.
 pub(super) fn check_system(config: &NodeConfig) -> Result<(), PreflightError> {
     raise_descriptor_limit(config.smp)?;
-    check_calls(config.overprovisioned)
+    check_syscalls(config.overprovisioned)
 }
 
 /// Binds the listening sockets of a node, without `SO_REUSEPORT`, so that a second server fails.
 pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     let listeners = config.resp.iter().flat_map(|resp| {
-        let plain = resp.plain_listeners.iter().map(|listener| ("--resp-plain-addr", listener));
+        let plain = resp.proxy_listeners.iter().map(|listener| ("--resp-plain-addr", listener));
         resp.listeners.iter().map(|listener| ("--resp-addr", listener)).chain(plain)
     });
     Ok(Listeners {
@@ -149,15 +149,14 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     })
 }
 
-/// How often a busy port or locked memory is tried, and the pause between attempts: three seconds
-/// in all.
-pub(super) const ATTEMPTS: u32 = 150;
-const PAUSE: Duration = Duration::from_millis(20);
+/// The number of attempts to get a busy port or locked memory, and the delay between them: three seconds in total.
+pub(super) const RETRY_ATTEMPTS: u32 = 150;
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Connections that may wait to be accepted; the system may allow fewer (`net.core.somaxconn`).
 const BACKLOG: i32 = 4_096;
 
 fn listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
-    with_retries(ATTEMPTS, || listen_now(flag, address))
+    with_retries(RETRY_ATTEMPTS, || try_listen(flag, address))
 }
 
 /// Retries `attempt` while a port or locked memory is busy. The kernel frees those only a while
@@ -177,10 +176,10 @@ pub(super) fn with_retries<T>(
 
 #[expect(clippy::disallowed_methods, reason = "nothing runs yet, and the kernel tells nobody")]
 fn pause() {
-    std::thread::sleep(PAUSE);
+    std::thread::sleep(RETRY_DELAY);
 }
 
-fn listen_now(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
+fn try_listen(flag: &'static str, address: SocketAddr) -> Result<TcpListener, PreflightError> {
     let listener = TcpListener::bind(address).and_then(|listener| {
         listener.set_nonblocking(true)?;
         // The standard library's backlog is 128, and further clients would retry only a second
@@ -190,13 +189,13 @@ fn listen_now(flag: &'static str, address: SocketAddr) -> Result<TcpListener, Pr
     });
     listener.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => PreflightError::AddressInUse { flag, address },
-        _ => PreflightError::Address { flag, address, source },
+        _ => PreflightError::ListenFailed { flag, address, source },
     })
 }
 
 /// Checks that the settings make sense together.
 pub(super) fn check_settings(config: &NodeConfig) -> Result<(), PreflightError> {
-    let wrong = |text: String| Err(PreflightError::Setting(text));
+    let wrong = |text: String| Err(PreflightError::InvalidSetting(text));
     if config.smp == 0 || config.smp > CORES_MAX {
         return wrong(format!("--smp {}: between 1 and {CORES_MAX} cores", config.smp));
     }
@@ -225,10 +224,10 @@ pub(super) fn check_settings(config: &NodeConfig) -> Result<(), PreflightError> 
     Ok(())
 }
 
-/// Tries the calls beside `io_uring` that profiles of containers are known to block, as the cores make them.
-pub(super) fn check_calls(overprovisioned: bool) -> Result<(), PreflightError> {
+/// Tries the system calls, other than `io_uring`, that container profiles are known to block.
+pub(super) fn check_syscalls(overprovisioned: bool) -> Result<(), PreflightError> {
     let forbidden = |call, instead| {
-        move |error: Errno| PreflightError::CallForbidden { call, instead, source: error.into() }
+        move |error: Errno| PreflightError::SyscallForbidden { call, instead, source: error.into() }
     };
     if !overprovisioned {
         let instead = "; or share the CPUs with others, --overprovisioned";
@@ -244,12 +243,11 @@ pub(super) fn check_calls(overprovisioned: bool) -> Result<(), PreflightError> {
     Ok(())
 }
 
-/// Descriptors that a node takes beside those of its cores: files, listeners, and a few
-/// connections.
-const DESCRIPTORS: u64 = 64;
+/// The file descriptors needed regardless of core count: files, listeners and a few connections.
+const BASE_DESCRIPTORS: u64 = 64;
 /// Descriptors that a core takes before any client connects: its rings, its log, its share of the
 /// listeners.
-const DESCRIPTORS_OF_CORE: u64 = 32;
+const DESCRIPTORS_PER_CORE: u64 = 32;
 
 /// Raises the limit of descriptors as far as is allowed, and returns it. Fails if that is too few
 /// to serve clients.
@@ -260,9 +258,9 @@ pub(super) fn raise_descriptor_limit(cores: usize) -> Result<u64, PreflightError
         tracing::warn!(%error, "cannot raise the limit of open descriptors");
     }
     let limit = if raised.is_ok() { maximum } else { current }.unwrap_or(u64::MAX);
-    let needed = DESCRIPTORS + DESCRIPTORS_OF_CORE * cores as u64;
+    let needed = BASE_DESCRIPTORS + DESCRIPTORS_PER_CORE * cores as u64;
     if limit < needed {
-        return Err(PreflightError::Descriptors { cores, needed, limit });
+        return Err(PreflightError::DescriptorLimit { cores, needed, limit });
     }
     Ok(limit)
 }

@@ -1,4 +1,5 @@
-//! SIGTERM and SIGINT: the first stops the node in order, the second at once. SIGHUP ends nothing.
+//! Signal handling. The first SIGTERM or SIGINT stops the node gracefully, and a second one immediately. SIGHUP does
+//! not stop it.
 
 use std::io;
 use std::process;
@@ -14,10 +15,10 @@ use crate::system::{service_manager, threads};
 /// The exit code of a process that was interrupted twice.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// Watches for signals until closed.
+/// Handles SIGTERM and SIGINT until the returned handle is closed.
 ///
 /// # Errors
-/// If the system refuses a thread or a handler.
+/// If the thread or the signal handler cannot be set up.
 pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let handle = signals.handle();
@@ -29,7 +30,7 @@ pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
             tracing::info!(signal, "stopping; a second signal stops at once");
             service_manager::stopping();
             node.stop();
-            if let Err(error) = last_resort::begin(node.clone()) {
+            if let Err(error) = last_resort::start_watchdog(node.clone()) {
                 tracing::warn!(%error, "nobody sees to it that the node stops in time");
             }
         }
@@ -37,11 +38,11 @@ pub(super) fn watch(node: Arc<Node>) -> io::Result<Handle> {
     Ok(handle)
 }
 
-/// Ends the process at the first signal, until closed. For a node that has no data and no clients yet.
+/// Exits on the first signal, until the returned handle is closed. Used while the node has no data or clients.
 ///
 /// # Errors
-/// If the system refuses a thread or a handler.
-pub(super) fn exit_at_once() -> io::Result<Handle> {
+/// If the thread or the signal handler cannot be set up.
+pub(super) fn exit_on_signal() -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let handle = signals.handle();
     threads::spawn("signals", move || {
@@ -57,7 +58,7 @@ pub(super) fn exit_at_once() -> io::Result<Handle> {
 /// waiting clients would lose their answers.
 ///
 /// # Errors
-/// If the system refuses a thread or a handler.
+/// If the thread or the signal handler cannot be set up.
 pub fn on_hangup(read_anew: impl Fn() + Send + 'static) -> io::Result<()> {
     let mut signals = Signals::new([SIGHUP])?;
     let take = move || signals.forever().for_each(|_| read_anew());

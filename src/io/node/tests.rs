@@ -1,4 +1,4 @@
-//! A whole node in this process, spoken to through its ports.
+//! Tests of a complete in-process node through its network ports.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -20,16 +20,16 @@ use sunstar_wire::handshake::{
 use super::*;
 
 /// A node that serves in threads of this process.
-struct Served {
+struct TestNode {
     config: NodeConfig,
     node: Arc<Node>,
     thread: JoinHandle<Result<(), RunError>>,
-    /// Removed when the test is over.
+    /// The temporary data directory, which is removed after the test.
     directory: Option<tempfile::TempDir>,
 }
 
-impl Served {
-    /// Node n1 of two; the other is not there.
+impl TestNode {
+    /// Starts node n1 of a two-node cluster whose other node is absent.
     fn start() -> Self {
         let directory = sunstar_testbed::machine::directory_on_disk();
         let config = config(directory.path().join("data"));
@@ -51,8 +51,8 @@ impl Served {
         let Ok(node) = starting.recv() else {
             panic!("it does not start: {:?}", thread.join());
         };
-        // Before that its port says no more than how far it is.
-        while !node.starting.progress.is_loaded() {
+        // Until the cores are loaded, the node's ports only report recovery progress.
+        while !node.startup.progress.is_loaded() {
             thread::yield_now();
         }
         Self { config, node, thread, directory: None }
@@ -63,12 +63,12 @@ impl Served {
         self.thread.join().expect("no panic").expect("stopped in order");
     }
 
-    fn client(&self) -> Line {
-        Line::to(self.config.client_addr)
+    fn client(&self) -> Connection {
+        Connection::connect(self.config.client_addr)
     }
 
-    fn peer(&self) -> Line {
-        Line::to(self.config.peer_addr)
+    fn peer(&self) -> Connection {
+        Connection::connect(self.config.peer_addr)
     }
 }
 
@@ -90,20 +90,20 @@ fn config(data_dir: PathBuf) -> NodeConfig {
         peer_addr: free_address(),
         admin_addr: Some(free_address()),
         shard_map: ShardMap::initial(vec![node(1), node(2)], 4).expect("two nodes"),
-        groups: 4,
+        initial_groups: 4,
         segment_bytes: SEGMENT_BYTES_MIN,
         ..NodeConfig::default()
     }
 }
 
-/// One connection of the test's.
-struct Line {
+/// A test connection to the node.
+struct Connection {
     stream: TcpStream,
     received: AlignedBuf,
 }
 
-impl Line {
-    fn to(address: SocketAddr) -> Self {
+impl Connection {
+    fn connect(address: SocketAddr) -> Self {
         Self {
             stream: TcpStream::connect(address).expect("it listens"),
             received: AlignedBuf::new(),
@@ -114,7 +114,7 @@ impl Line {
         self.stream.write_all(bytes).expect("it takes what it is sent");
     }
 
-    /// The next frame's kind and bytes; nothing once the node has closed the connection.
+    /// Returns the next frame, or `None` once the node has closed the connection.
     fn receive(&mut self) -> Option<AlignedBuf> {
         loop {
             let scanned = scan(&self.received, HANDSHAKE_BODY_MAX).expect("the node speaks well");
@@ -189,7 +189,7 @@ fn with_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&sunstar_wire::frame::Fra
 
 #[test]
 fn a_client_is_served_by_the_core_of_the_group_it_names() {
-    let served = Served::start();
+    let served = TestNode::start();
     for group in [1, 2, 3, 4, 1] {
         let mut line = served.client();
         let reply = line.greet_client(7, group);
@@ -197,7 +197,7 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
         assert_eq!((reply.node, reply.smp), (NodeId(1), 2));
         assert_eq!(u32::from(reply.core.0), group % 2, "the home of group {group}");
         let mut request = Vec::new();
-        // A request that breaks the schema, to see that the frame reached a reactor.
+        // Send a malformed request: the resulting disconnect shows that a reactor received it.
         append_frame(FrameKind::MapRequest, b"no such table", &mut request);
         line.send(&request);
         assert!(line.is_closed());
@@ -213,14 +213,14 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
     clippy::disallowed_methods,
     reason = "the client waits while this thread starts the cores"
 )]
-fn a_client_that_waits_before_the_cores_run_is_let_in() {
+fn client_that_connects_before_the_cores_run_is_accepted() {
     let directory = sunstar_testbed::machine::directory_on_disk();
     let config = NodeConfig { smp: 8, ..config(directory.path().join("data")) };
     let (address, mut client) = (config.client_addr, None);
     let served = serve(config, &[], |node| {
-        // The first core that runs passes them to cores that are still starting.
+        // The first running core passes these connections to cores that are still starting.
         let lines = [1, 2, 3, 4, 5, 6, 7, 8].map(|group| {
-            let mut line = Line::to(address);
+            let mut line = Connection::connect(address);
             line.send_hello(7, group);
             line
         });
@@ -236,8 +236,8 @@ fn a_client_that_waits_before_the_cores_run_is_let_in() {
 }
 
 #[test]
-fn frames_are_found_whatever_the_pieces_they_arrive_in() {
-    let served = Served::start();
+fn frames_are_parsed_regardless_of_fragmentation() {
+    let served = TestNode::start();
     let mut stream = Vec::new();
     ClientHello { protocol: PROTOCOL_VERSION, cluster: ClusterId(7), group: GroupId(1) }
         .encode(&mut stream);
@@ -253,7 +253,7 @@ fn frames_are_found_whatever_the_pieces_they_arrive_in() {
 
 #[test]
 fn malformed_bytes_close_the_connection_on_every_port() {
-    let served = Served::start();
+    let served = TestNode::start();
     let mut oversized = Vec::new();
     append_frame(FrameKind::ClientHello, &[0; HANDSHAKE_BODY_MAX + 1], &mut oversized);
     let mut misplaced = Vec::new();
@@ -269,8 +269,8 @@ fn malformed_bytes_close_the_connection_on_every_port() {
 }
 
 #[test]
-fn a_node_is_known_by_its_incarnation_also_after_a_restart() {
-    let mut served = Served::start();
+fn peer_incarnation_is_remembered_across_restarts() {
+    let mut served = TestNode::start();
     let mut line = served.peer();
     let reply = line.greet_peer(|_| {});
     assert_eq!((reply.refusal, reply.node, reply.smp), (None, NodeId(1), 2));
@@ -288,7 +288,7 @@ fn a_node_is_known_by_its_incarnation_also_after_a_restart() {
 
     let (config, directory) = (served.config.clone(), served.directory.take());
     served.stop();
-    let again = Served::start_with(config);
+    let again = TestNode::start_with(config);
     assert!(again.peer().greet_peer(other).refusal.is_some(), "it remembers");
     let to_core_1 = |hello: &mut PeerHello| {
         hello.purpose = PeerPurpose::Link;
@@ -300,8 +300,8 @@ fn a_node_is_known_by_its_incarnation_also_after_a_restart() {
 }
 
 #[test]
-fn the_administration_port_tells_how_the_node_is() {
-    let served = Served::start();
+fn admin_port_reports_node_status() {
+    let served = TestNode::start();
     let get = |path: &str| {
         let address = served.config.admin_addr.expect("given");
         let mut stream = TcpStream::connect(address).expect("it listens");
@@ -325,8 +325,8 @@ fn the_administration_port_tells_how_the_node_is() {
 }
 
 #[test]
-fn a_second_node_in_the_same_place_does_not_start() {
-    let served = Served::start();
+fn second_node_on_the_same_directory_or_port_fails_to_start() {
+    let served = TestNode::start();
     let mut config = served.config.clone();
     let refused = |config: &NodeConfig| {
         let started = serve(config.clone(), &[], |_| Ok(|| {}));

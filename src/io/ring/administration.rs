@@ -1,132 +1,134 @@
-//! How cores answer the administration port. Every question arrives on core 0.
+//! Handles queries from the administration port. Every query arrives on core 0.
 
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use sunstar_admin::{Detail, Identified, MapCopy, MemberIdentity, Names, Query};
+use sunstar_admin::{Detail, HostNames, IdentityResult, MapCopy, MemberIdentity, Query};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
 use sunstar_metrics::{
-    CoreMeters, CoreReport, KeysReport, NodeReport, PeerReport, RefusedReport, Survey,
+    ClusterHealth, CoreMetrics, CoreReport, KeysReport, NodeReport, PeerReport, RejectedNode,
 };
 use sunstar_placement::ShardMap;
 use sunstar_reactor::{AdminAnswer, CoreUsage, Input, MasterRequest};
 
-use super::authentication::EditAsker;
+use super::authentication::Requester;
 use super::core::Core;
-use super::letter::Letter;
-use super::questions::Questions;
+use super::letter::MeshMessage;
+use super::questions::Queries;
 use crate::config::RespConfig;
-use crate::data_dir::{KeptMap, PeersFile};
+use crate::data_dir::{PeersFile, StoredMap};
 use crate::security::Port;
 use crate::system::calls;
 
 impl Core {
-    pub(super) fn admit_administrator(&mut self, stream: TcpStream) {
+    pub(super) fn serve_admin_connection(&mut self, stream: TcpStream) {
         let own = self.peering.map().node(self.node.config.node);
         let own = own.into_iter().flat_map(|node| [&node.client_address, &node.peer_address]);
-        let names = Names::new(own.map(String::as_str));
+        let names = HostNames::new(own.map(String::as_str));
         let security = &self.auth.security;
         let (tls, accepts_plain) = (security.tls.clone(), security.accepts_plain(Port::Admin));
-        self.questions().server.serve(stream, names, tls, accepts_plain);
+        self.queries().server.serve(stream, names, tls, accepts_plain);
     }
 
-    pub(super) fn take_query(&mut self, query: Query) {
+    pub(super) fn handle_query(&mut self, query: Query) {
         match query {
-            Query::Admit(admission, asker) => self.admit_request(admission, asker),
-            Query::Source(asker) => asker.answer(self.source()),
-            Query::EditUsers { author, edit, asker } => {
-                self.edit_users(EditAsker::Admin(asker), (author, edit));
+            Query::Authorize(admission, asker) => self.authorize_admin_request(admission, asker),
+            Query::BackupSource(asker) => asker.answer(self.export_source()),
+            Query::EditUsers { author, edit, responder: asker } => {
+                self.edit_users(Requester::Admin(asker), (author, edit));
             }
-            Query::Reloader(asker) => {
+            Query::GetReloadJob(asker) => {
                 let reloader = self.node.config.reloader.clone();
                 asker.answer(Box::new(move || reloader.reload()));
             }
-            Query::IgnoresPassword(asker) => {
-                asker.answer(self.auth.guard.borrow().ignores_first_password());
+            Query::IsPasswordIgnored(asker) => {
+                asker.answer(self.auth.acl.borrow().ignores_first_password());
             }
-            Query::HandshakeFailed => self.auth.handshakes.failed += 1,
-            Query::Status { detail, asker } => {
-                let ticket = self.questions().reports.issue((asker, Vec::new()));
-                self.mesh.broadcast(|| Letter::StatusRequest { ticket, detail });
+            Query::HandshakeFailed => self.auth.handshakes.failure_count += 1,
+            Query::Status { detail, responder: asker } => {
+                let ticket = self.queries().reports.register((asker, Vec::new()));
+                self.mesh.broadcast(|| MeshMessage::StatusRequest { ticket, detail });
                 let report = self.report(detail);
-                self.take_report(ticket, report);
+                self.collect_report(ticket, report);
             }
-            Query::Group { group, operation, author, asker } => {
-                let ticket = self.questions().operations.issue(asker);
+            Query::Membership { group, operation, author, reply: asker } => {
+                let ticket = self.queries().operations.register(asker);
                 if let Some(author) = author {
-                    self.attribute(ticket, group, author);
+                    self.record_change_author(ticket, group, author);
                 }
                 match ShardMap::home_core(group, self.node.config.cores()) {
                     home if home == self.id => {
-                        self.step(Input::Administer { ticket, group, operation });
+                        self.step(Input::AdminGroup { ticket, group, operation });
                     }
-                    home => self.mesh.send(home, Letter::Administer { ticket, group, operation }),
+                    home => {
+                        self.mesh.send(home, MeshMessage::AdminRequest { ticket, group, operation })
+                    }
                 }
             }
-            Query::Master { operation, author, asker } => {
-                let ticket = self.questions().operations.issue(asker);
+            Query::Placement { operation, author, responder: asker } => {
+                let ticket = self.queries().operations.register(asker);
                 self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
             }
             Query::Report(request, asker) => {
-                let ticket = self.questions().operations.issue(asker);
+                let ticket = self.queries().operations.register(asker);
                 self.ask_master(ticket, request);
             }
             Query::Map(asker) => {
                 let map = ShardMap::clone(self.peering.map());
-                asker.answer(Box::new(KeptMap { cluster: self.node.config.cluster, map }));
+                asker.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
             }
             Query::Version(asker) => asker.answer(self.reactor.cluster_version()),
-            Query::Publish { observation, encoded } => {
+            Query::PublishSample { observation, encoded_digest } => {
                 let nodes = observation.leader_zone();
-                if nodes != self.questions().observation.leader_zone() {
-                    self.mesh.broadcast(|| Letter::LeaderZone(nodes.clone()));
+                if nodes != self.queries().last_sample.leader_zone() {
+                    self.mesh.broadcast(|| MeshMessage::LeaderZone(nodes.clone()));
                     self.step(Input::LeaderZone { nodes: &nodes });
                 }
-                self.questions().observation = observation;
-                self.peering.publish_digest(encoded);
+                self.queries().last_sample = observation;
+                self.peering.publish_digest(encoded_digest);
             }
-            Query::Observation(asker) => asker.answer(self.questions().observation.clone()),
-            Query::Survey { refreshes, asker } => {
-                if refreshes {
+            Query::LatestSample(asker) => asker.answer(self.queries().last_sample.clone()),
+            Query::ClusterHealth { refresh_stale, responder: asker } => {
+                if refresh_stale {
                     self.peering.request_digests(self.now);
                     self.pump_peering();
                 }
-                asker.answer(self.survey());
+                asker.answer(self.cluster_health());
             }
-            Query::Member { node, accept, asker } => {
+            Query::NodeIdentity { node, new_incarnation, responder: asker } => {
                 let is_other = self.peering.nodes().contains_key(&node);
-                asker.answer(is_other.then(|| self.identify(node, accept)));
+                asker.answer(is_other.then(|| self.member_identity(node, new_incarnation)));
             }
         }
     }
 
-    /// Passes a reactor's answer on to the administrator or the editor of users, through core 0.
+    /// Routes the response to an admin operation via core 0 to the HTTP request or user change that awaits it.
     pub(super) fn answer_administrator(&mut self, answer: AdminAnswer) {
         if self.id != CoreId(0) {
-            return self.mesh.send(CoreId(0), Letter::AdminAnswer(Box::new(answer)));
+            return self.mesh.send(CoreId(0), MeshMessage::AdminAnswer(Box::new(answer)));
         }
-        self.note_answer(&answer);
+        self.handle_admin_answer(&answer);
         if let Some(asker) =
-            self.questions.as_mut().and_then(|it| it.operations.pending.remove(&answer.ticket))
+            self.queries.as_mut().and_then(|it| it.operations.pending.remove(&answer.ticket))
         {
             asker.answer(answer.answer);
         }
     }
 
-    /// Ends the wait for an answer that will not come.
-    pub(super) fn give_up_question(&mut self, ticket: u64) {
+    /// Drops the pending admin query `ticket`, which will never be answered.
+    pub(super) fn abandon_query(&mut self, ticket: u64) {
         if self.id != CoreId(0) {
-            self.mesh.send(CoreId(0), Letter::AdminUnanswered(ticket));
-        } else if let Some(questions) = &mut self.questions {
+            self.mesh.send(CoreId(0), MeshMessage::AdminQueryDropped(ticket));
+        } else if let Some(questions) = &mut self.queries {
             questions.operations.pending.remove(&ticket);
         }
     }
 
-    /// Takes a core's report, and answers once all are there.
-    pub(super) fn take_report(&mut self, ticket: u64, report: CoreReport) {
+    /// Collects one core's status report, and responds once all cores have reported.
+    pub(super) fn collect_report(&mut self, ticket: u64, report: CoreReport) {
         let cores = self.mesh.cores();
-        let pending = &mut self.questions().reports.pending;
+        let pending = &mut self.queries().reports.pending;
         let Some((asker, mut reports)) = pending.remove(&ticket) else { return };
         reports.push(report);
         if reports.len() < cores {
@@ -144,26 +146,26 @@ impl Core {
         CoreReport {
             status: self.reactor.status(detail == Detail::Hashes),
             io_backend: self.ring.backend(),
-            system_calls: calls::so_far(),
+            system_calls: calls::syscall_total(),
             connections: self.sockets.len(),
-            client_buffers_bytes: self.sockets.buffers.clients(),
-            client_buffers_max: self.buffers_max,
-            link_buffers_bytes: self.sockets.buffers.peers(),
+            client_buffers_bytes: self.sockets.buffers.client_bytes(),
+            client_buffers_max: self.client_bytes_max,
+            link_buffers_bytes: self.sockets.buffers.peer_bytes(),
             stalls: self.ticks.stalls(),
-            stall_max_ms: self.ticks.longest_millis(),
-            meters: CoreMeters { usage, ..self.read_meters() },
+            stall_max_ms: self.ticks.longest_gap_ms(),
+            meters: CoreMetrics { usage, ..self.collect_metrics() },
         }
     }
 
     fn node_report(&mut self, cores: Vec<CoreReport>) -> NodeReport {
-        let refused = |(node, incarnation)| RefusedReport {
+        let refused = |(node, incarnation)| RejectedNode {
             node,
             incarnation,
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
         let map = self.shared_map();
-        let outlook = self.questions().observation.outlook.clone();
-        let keys = KeysReport::new(&map, self.questions().observation.forecast, outlook.as_deref());
+        let outlook = self.queries().last_sample.plan_status.clone();
+        let keys = KeysReport::new(&map, self.queries().last_sample.forecast, outlook.as_deref());
         let config = &self.node.config;
         NodeReport {
             node: config.node,
@@ -171,7 +173,7 @@ impl Core {
             incarnation: self.node.superblock.incarnation,
             version: env!("CARGO_PKG_VERSION"),
             smp: config.cores(),
-            version_at_hand: self.reactor.version_at_hand(self.node.clock.now()),
+            version_at_hand: self.reactor.imminent_version(self.node.clock.now()),
             uptime_s: self.node.clock.uptime_seconds(),
             epoch: map.epoch,
             removed: map.node(config.node).is_none(),
@@ -189,17 +191,17 @@ impl Core {
         }
     }
 
-    fn survey(&mut self) -> Survey {
-        let (map, own) = (self.shared_map(), self.questions().observation.digest.clone());
-        let outlook = self.questions().observation.outlook.clone();
+    fn cluster_health(&mut self) -> ClusterHealth {
+        let (map, own_digest) = (self.shared_map(), self.queries().last_sample.digest.clone());
+        let plan_status = self.queries().last_sample.plan_status.clone();
         let peers = self.peer_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
-        Survey {
+        ClusterHealth {
             node: self.node.config.node,
             cluster: self.node.config.cluster,
-            wall: self.node.clock.wall(self.now),
+            wall_time: self.node.clock.wall_time(self.now),
             map,
-            own,
-            outlook,
+            own_digest,
+            plan_status,
             peers: peers.collect(),
             is_complete: !self.peering.awaits_digests(),
         }
@@ -214,7 +216,7 @@ impl Core {
             clock: peer.clock,
             round_trip: peer.round_trip,
             down_s: self.now.since(peer.lost_at).0 / 1_000_000,
-            losses: peer.losses,
+            losses: peer.down_count,
             knows: self.reactor.version_known_by(node).map(|it| it.0),
             serves_redis: peer.resp_address.is_some(),
         })
@@ -222,14 +224,14 @@ impl Core {
 
     fn shared_map(&mut self) -> Arc<ShardMap> {
         let map = self.peering.map().clone();
-        self.questions().share(&map)
+        self.queries().shared_map(&map)
     }
 
-    /// Returns a node's identity, after accepting the incarnation `accept` of it if one is given.
-    fn identify(&mut self, node: NodeId, accept: Option<Incarnation>) -> Identified {
+    /// Returns a node's identity. If `accept` is given, first accepts it as the node's incarnation.
+    fn member_identity(&mut self, node: NodeId, accept: Option<Incarnation>) -> IdentityResult {
         if let Some(incarnation) = accept {
-            let time = (self.now, self.node.clock.wall(self.now));
-            self.peering.replace(
+            let time = (self.now, self.node.clock.wall_time(self.now));
+            self.peering.replace_incarnation(
                 time,
                 node,
                 incarnation,
@@ -250,12 +252,12 @@ impl Core {
         Ok((identity, self.peering.map().all_groups().map(|info| info.id).collect()))
     }
 
-    fn questions(&mut self) -> &mut Questions {
-        self.questions.as_mut().expect("only the administration port asks")
+    fn queries(&mut self) -> &mut Queries {
+        self.queries.as_mut().expect("only the administration port asks")
     }
 }
 
-impl MapCopy for KeptMap {
+impl MapCopy for StoredMap {
     fn encode(&self) -> Vec<u8> {
         self.encode()
     }

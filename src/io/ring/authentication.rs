@@ -1,77 +1,77 @@
-//! What a core needs to decide who is let in.
+//! A core's authentication state.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use sunstar_acl::{EditAnswer, Editor, Guard};
-use sunstar_admin::{Asker, Query};
+use sunstar_acl::{Acl, EditAnswer, Editor};
+use sunstar_admin::{Query, Responder};
 use sunstar_base::collections::{Map, VecMap};
 use sunstar_base::{CoreId, Freshness, GroupId};
-use sunstar_resp::{NativeClient, catalogue};
+use sunstar_resp::{NativeClient, acl_lookup};
 
 use super::sockets::Token;
 use crate::security::Security;
-use crate::system::process::fill_unguessable;
+use crate::system::process::fill_secure_random;
 
 pub(super) struct Authentication {
     pub(super) security: Arc<Security>,
-    /// The users and the log of refusals, shared with the gateway.
-    pub(super) guard: Rc<RefCell<Guard>>,
+    /// The user table and the log of denied requests, shared with the gateway.
+    pub(super) acl: Rc<RefCell<Acl>>,
     /// The login of each socket of `Role::Client`.
-    pub(super) clients: Map<Token, NativeClient>,
+    pub(super) logins: Map<Token, NativeClient>,
     pub(super) handshakes: Handshakes,
 
     // The following fields are used on core 0 only.
-    pub(super) editor: Editor<EditAsker>,
-    /// Administrators' requests that wait until the users are no longer outdated.
-    pub(super) parked: Vec<Query>,
-    /// Who has asked for each unanswered change of a group, by ticket.
-    pub(super) authors: VecMap<u64, (GroupId, String)>,
-    /// The node has logged the warning that it has no password.
-    pub(super) has_warned: bool,
-    /// The password that the node was started with has been compared with the stored users.
+    pub(super) user_editor: Editor<Requester>,
+    /// Admin requests deferred until the user table is up to date.
+    pub(super) deferred_queries: Vec<Query>,
+    /// The group and requesting user of each pending membership change, by request ID.
+    pub(super) change_authors: VecMap<u64, (GroupId, String)>,
+    /// Whether the warning about a missing password has been logged.
+    pub(super) warned_no_password: bool,
+    /// Whether the configured password has been compared with the stored users.
     pub(super) has_compared_password: bool,
-    /// The version of the table whose unusable settings the log has named.
-    pub(super) reviewed_version: u64,
+    /// The user table version that was last checked for invalid settings.
+    pub(super) checked_version: u64,
 }
 
-/// Who waits for an edit of the users.
-pub(super) enum EditAsker {
-    /// A core's gateway, with its ticket.
+/// The requester of a pending change to the user table.
+pub(super) enum Requester {
+    /// The gateway of the given core, with its request ID.
     Gateway(CoreId, u64),
-    Admin(Asker<EditAnswer>),
+    Admin(Responder<EditAnswer>),
 }
 
-/// Accepted connections that have not finished TLS and their greeting.
+/// Accepted connections that have not finished their TLS and protocol handshakes.
 #[derive(Default)]
 pub(super) struct Handshakes {
     /// The sockets in their handshake, by order of arrival.
     sockets: BTreeMap<u64, Token>,
-    numbers: BTreeMap<Token, u64>,
-    /// TLS handshakes that have read in this turn.
-    pub(super) steps: usize,
-    /// TLS handshakes that have failed, and plain connections that were refused.
-    pub(super) failed: u64,
+    arrival_order: BTreeMap<Token, u64>,
+    /// The number of TLS handshake reads in this event-loop turn.
+    pub(super) reads_this_turn: usize,
+    /// The number of failed TLS handshakes and rejected plaintext connections.
+    pub(super) failure_count: u64,
 }
 
 impl Authentication {
     pub(super) fn new(security: &Security) -> Self {
         let mut random = [0; 32];
-        fill_unguessable(&mut random);
+        fill_secure_random(&mut random);
         Self {
             security: Arc::new(security.clone()),
-            // The users count as outdated until the reactor's first turn tells what was stored.
-            guard: Rc::new(Guard::new(security.policy, Freshness::Outdated).into()),
-            clients: Map::default(),
+            // The user table is considered outdated until the reactor's first turn reports the stored one.
+            acl: Rc::new(Acl::new(security.policy, Freshness::Outdated).into()),
+            logins: Map::default(),
             handshakes: Handshakes::default(),
-            editor: Editor::new(catalogue, random),
-            parked: Vec::new(),
-            authors: VecMap::new(),
-            has_warned: false,
+            user_editor: Editor::new(acl_lookup, random),
+            deferred_queries: Vec::new(),
+            change_authors: VecMap::new(),
+            warned_no_password: false,
             has_compared_password: false,
-            reviewed_version: 0,
+            checked_version: 0,
         }
     }
 }
@@ -82,16 +82,16 @@ impl Handshakes {
     pub(super) fn begin(&mut self, token: Token, max: usize) -> Option<Token> {
         let number = self.sockets.last_key_value().map_or(0, |(last, _)| last + 1);
         self.sockets.insert(number, token);
-        self.numbers.insert(token, number);
+        self.arrival_order.insert(token, number);
         self.sockets.values().next().copied().filter(|_| self.sockets.len() > max)
     }
 
     pub(super) fn contains(&self, token: Token) -> bool {
-        self.numbers.contains_key(&token)
+        self.arrival_order.contains_key(&token)
     }
 
     pub(super) fn end(&mut self, token: Token) {
-        if let Some(number) = self.numbers.remove(&token) {
+        if let Some(number) = self.arrival_order.remove(&token) {
             self.sockets.remove(&number);
         }
     }

@@ -1,19 +1,19 @@
-//! What the connections of a core hold, and how much of it they may hold.
+//! Tracks and limits the memory buffered by a core's connections.
 //!
-//! | what | one | all of a core | past it |
+//! | buffer | per connection | per core | when exceeded |
 //! |---|---|---|---|
-//! | clients: beginnings of frames | 4 MiB | a quarter of `--memory` by the number of cores, but 32 MiB at least | the client that holds most is closed |
-//! | clients: replies not taken | 16 MiB; not read past 1 MiB | the same, together | the same |
-//! | clients of Redis: commands in flight or not carried out, replies not taken | a burst each; nothing more is carried out past 1 MiB | the same, together | the same |
+//! | clients: partial frames | 4 MiB | a quarter of `--memory` by the number of cores, but 32 MiB at least | the client that holds most is closed |
+//! | clients: unsent replies | 16 MiB; not read past 1 MiB | the same, together | the same |
+//! | clients of Redis: commands in flight or queued, unsent replies | one pipelined batch; execution pauses past 1 MiB | the same, together | the same |
 //! | clients of Redis: long commands and replies, pipelines that are read ahead | `client-query-buffer-limit` | counted by the gateway: half of `--memory` for all cores | the command is refused, or the pipeline's client is closed |
-//! | links to other nodes' cores: not taken | 64 MiB | 256 MiB | what is over a link's share is dropped: Raft sends it again |
-//! | links being made | 1 MiB, or one frame | | dropped |
-//! | links from other nodes' cores: beginnings of frames | 16 MiB | | |
+//! | links to other nodes' cores: unsent data | 64 MiB | 256 MiB | what is over a link's share is dropped: Raft sends it again |
+//! | links that are connecting | 1 MiB, or one frame | | dropped |
+//! | links from other nodes' cores: partial frames | 16 MiB | | |
 //! | frames for another core of this node | 64 MiB by the number of cores, 4 MiB at least | | `Overloaded` |
 //!
-//! Closing a connection costs its client time and nothing else: it connects again, and its sessions
-//! tell what was done. The connection that holds most is chosen, so that many small ones do not
-//! displace each other, and a client that reads nothing does not block others.
+//! Closing a connection costs its client time and nothing else: it reconnects, and its sessions record which commands
+//! were executed. The connection that holds most is chosen, so that many small ones do not displace each other, and a
+//! client that reads nothing does not block others.
 //!
 //! The reactor's own bounds are at the top of `reactor/host/holdings.rs`.
 
@@ -23,52 +23,47 @@ use std::rc::Rc;
 use super::role::Role;
 
 /// The lowest limit on the bytes that a core's client connections may hold.
-const CLIENTS_MIN: u64 = 32 << 20;
+const CLIENT_LIMIT_MIN: u64 = 32 << 20;
 
-/// The bytes that may wait for all links to other nodes' cores. Past it, each link is held to its
-/// equal share.
-const LINKS_MAX: usize = 256 << 20;
+/// The total unsent bytes allowed on peer links. Above it, each link is limited to an equal share.
+const LINK_BYTES_MAX: usize = 256 << 20;
 
-/// The bytes that all connections of a core hold.
+/// The total bytes buffered by a core's connections.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Buffers {
-    clients: Rc<Cell<usize>>,
-    peers: Rc<Cell<usize>>,
+pub(super) struct BufferTotals {
+    client_bytes: Rc<Cell<usize>>,
+    peer_bytes: Rc<Cell<usize>>,
 }
 
-/// The bytes that one connection holds. They count in the core's sum until this is dropped.
+/// The bytes buffered by one connection, included in the core's total until this is dropped.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct BufferUsage {
     total: Rc<Cell<usize>>,
     bytes: usize,
 }
 
-impl Buffers {
-    /// The account for a new connection with `role`. Roles change, but a client never becomes a
-    /// node.
-    pub(super) fn begin(&self, role: Role) -> Held {
-        let total = if role.is_client() { &self.clients } else { &self.peers };
-        Held { total: total.clone(), bytes: 0 }
+impl BufferTotals {
+    /// Creates the usage counter for a new connection. Its role may change, but never from client to peer.
+    pub(super) fn track(&self, role: Role) -> BufferUsage {
+        let total = if role.is_client() { &self.client_bytes } else { &self.peer_bytes };
+        BufferUsage { total: total.clone(), bytes: 0 }
     }
 
-    /// Bytes that clients' connections hold.
-    pub(super) fn clients(&self) -> usize {
-        self.clients.get()
+    pub(super) fn client_bytes(&self) -> usize {
+        self.client_bytes.get()
     }
 
-    /// Bytes that connections with other nodes hold.
-    pub(super) fn peers(&self) -> usize {
-        self.peers.get()
+    pub(super) fn peer_bytes(&self) -> usize {
+        self.peer_bytes.get()
     }
 
-    /// Whether a link for which `waiting` bytes wait may be given no more. `links`: how many links
-    /// the core has.
+    /// Whether a link with `waiting` unsent bytes is over its share, if the core has `links` links.
     pub(super) fn is_link_full(&self, waiting: usize, links: usize) -> bool {
-        self.peers() > LINKS_MAX && waiting > LINKS_MAX / links.max(1)
+        self.peer_bytes() > LINK_BYTES_MAX && waiting > LINK_BYTES_MAX / links.max(1)
     }
 }
 
-impl Held {
+impl BufferUsage {
     pub(super) fn set(&mut self, bytes: usize) {
         self.total.set(self.total.get() - self.bytes + bytes);
         self.bytes = bytes;
@@ -79,15 +74,15 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for BufferUsage {
     fn drop(&mut self) {
         self.set(0);
     }
 }
 
 /// The most bytes that a core's client connections may hold, given its share of `--memory`.
-pub(super) fn clients_max(memory: u64) -> usize {
-    usize::try_from((memory / 4).max(CLIENTS_MIN)).unwrap_or(usize::MAX)
+pub(super) fn client_bytes_max(memory: u64) -> usize {
+    usize::try_from((memory / 4).max(CLIENT_LIMIT_MIN)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -95,29 +90,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_is_summed_up_until_it_is_dropped() {
-        let buffers = Buffers::default();
-        let mut one = buffers.begin(Role::ClientGreeting);
-        let mut other = buffers.begin(Role::Client);
+    fn usage_counts_toward_the_total_until_dropped() {
+        let buffers = BufferTotals::default();
+        let mut one = buffers.track(Role::ClientGreeting);
+        let mut other = buffers.track(Role::Client);
         one.set(100);
         other.set(50);
         one.set(30);
-        assert_eq!((buffers.clients(), buffers.peers(), one.bytes()), (80, 0, 30));
+        assert_eq!((buffers.client_bytes(), buffers.peer_bytes(), one.bytes()), (80, 0, 30));
         drop(one);
-        assert_eq!(buffers.clients(), 50);
+        assert_eq!(buffers.client_bytes(), 50);
     }
 
     #[test]
-    fn a_link_has_its_share_whatever_others_hold() {
-        let buffers = Buffers::default();
-        let mut slow = buffers.begin(Role::Peer);
-        assert!(!buffers.is_link_full(LINKS_MAX, 4));
-        slow.set(LINKS_MAX + 1);
-        assert!(buffers.is_link_full(LINKS_MAX + 1, 4) && !buffers.is_link_full(LINKS_MAX / 4, 4));
+    fn link_keeps_its_share_when_other_links_are_full() {
+        let buffers = BufferTotals::default();
+        let mut slow = buffers.track(Role::Peer);
+        assert!(!buffers.is_link_full(LINK_BYTES_MAX, 4));
+        slow.set(LINK_BYTES_MAX + 1);
+        assert!(
+            buffers.is_link_full(LINK_BYTES_MAX + 1, 4)
+                && !buffers.is_link_full(LINK_BYTES_MAX / 4, 4)
+        );
     }
 
     #[test]
-    fn a_little_memory_is_enough_for_some_frames() {
-        assert_eq!([1 << 20, 4 << 30].map(clients_max), [32 << 20, 1 << 30]);
+    fn client_buffer_limit_has_a_minimum() {
+        assert_eq!([1 << 20, 4 << 30].map(client_bytes_max), [32 << 20, 1 << 30]);
     }
 }

@@ -1,4 +1,4 @@
-//! New connections. A native client is greeted, and moves to the core of the group that it names.
+//! Accepts connections. After its handshake, a native client moves to the core of the group that it names.
 
 use std::io::Write;
 use std::net::Shutdown;
@@ -10,106 +10,111 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::ClientHello;
 
 use super::core::Core;
-use super::letter::Letter;
+use super::letter::MeshMessage;
 use super::role::{CloseReason, Role};
-use super::socket::Handed;
+use super::socket::Detached;
 use super::sockets::Token;
 use crate::security::Port;
 
-const TOO_MANY: &str = "max number of clients reached";
+const TOO_MANY_CLIENTS: &str = "max number of clients reached";
 
 impl Core {
     /// Accepts the connections that wait at any port.
     pub(super) fn accept(&mut self) {
-        // Until every core can be asked, `Starting` answers at the administration port.
-        let not_yet = (!self.node.starting.progress.is_loaded()).then_some(Port::Admin);
+        // Until all cores are loaded, the startup thread serves the administration port.
+        let not_yet = (!self.node.startup.progress.is_loaded()).then_some(Port::Admin);
         let budget = self.descriptor_budget();
-        let keep = |port, Handed { stream, permit, .. }: &mut Handed| {
-            let has_room = budget.admits(port, stream);
+        let keep = |port, Detached { stream, permit, .. }: &mut Detached| {
+            let has_room = budget.allows_socket(port, stream);
             if has_room && matches!(port, Port::Client | Port::Resp) {
-                *permit = self.node.permits.take(1, budget);
+                *permit = self.node.fd_permits.try_acquire(1, budget);
             }
-            // At the client port only the greeting tells a client from a node, which needs no permit.
+            // Do not enforce the client limit on the native port yet: the handshake may reveal another node, which is
+            // exempt.
             let refusal = match port {
                 Port::Client if !has_room => {
-                    self.peering.client_reply(self.id, Some(TOO_MANY.to_owned()))
+                    self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()))
                 }
-                Port::Resp if permit.is_none() => format!("-ERR {TOO_MANY}\r\n").into_bytes(),
+                Port::Resp if permit.is_none() => {
+                    format!("-ERR {TOO_MANY_CLIENTS}\r\n").into_bytes()
+                }
                 _ => return has_room,
             };
-            // A new socket takes the refusal at once, unless its client has left.
+            // A new socket's send buffer is empty, so this write fails only if the client has left.
             let _ = stream.set_nonblocking(true).and_then(|()| stream.write_all(&refusal));
             let _ = stream.shutdown(Shutdown::Write);
             false
         };
-        for (port, handed) in self.listening.accept(self.now, not_yet, keep) {
+        for (port, handed) in self.acceptor.accept(self.now, not_yet, keep) {
             let config = &self.node.config;
             let core = match port {
                 Port::Admin => {
-                    self.admit_administrator(handed.stream);
+                    self.serve_admin_connection(handed.stream);
                     continue;
                 }
                 // A core that is still loading would leave the connection unanswered.
                 Port::Resp if not_yet.is_none() => {
-                    self.dealer.deal(self.peering.map(), config.node, config.cores())
+                    self.balancer.next_core(self.peering.map(), config.node, config.cores())
                 }
                 _ => self.id,
             };
             if core == self.id {
-                self.admit(handed, port);
+                self.start_handshake(handed, port);
             } else {
-                self.mesh.send(core, Letter::RespClient(handed));
+                self.mesh.send(core, MeshMessage::RespClient(handed));
             }
         }
     }
 
     /// Begins the handshake of a new connection.
-    pub(super) fn admit(&mut self, handed: Handed, port: Port) {
+    pub(super) fn start_handshake(&mut self, handed: Detached, port: Port) {
         let is_stranger = handed.permit.is_none();
         let Some(token) = self.sockets.insert(handed, Role::Arriving(port)) else { return };
         if is_stranger {
-            self.add_stranger(token, port);
+            self.track_pending_socket(token, port);
         }
         if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
-            self.end_handshake(oldest, &CloseReason::Displaced);
+            self.abort_handshake(oldest, &CloseReason::HandshakeLimit);
         }
-        self.deadlines.begin(self.now, token);
+        self.client_deadlines.begin(self.now, token);
         if self.auth.security.tls.is_none() {
-            self.enter(token, port);
+            self.start_protocol(token, port);
         }
     }
 
-    /// Notes a connection that has no permit, and closes an older one that has not greeted if they are too many.
-    fn add_stranger(&mut self, token: Token, port: Port) {
+    /// Tracks a connection that has no file descriptor reservation. If too many such connections are still in their
+    /// handshake, closes the oldest.
+    fn track_pending_socket(&mut self, token: Token, port: Port) {
         let budget = self.descriptor_budget();
         let is_silent = |token| self.auth.handshakes.contains(token);
-        if let Some(oldest) = self.strangers.add(token, port, budget, is_silent) {
-            self.close_for_descriptors(oldest);
+        if let Some(oldest) = self.unidentified_sockets.add(token, port, budget, is_silent) {
+            self.close_over_fd_limit(oldest);
         }
     }
 
-    fn close_for_descriptors(&mut self, token: Token) {
+    fn close_over_fd_limit(&mut self, token: Token) {
         if let Some(socket) = self.sockets.get(token) {
-            self.listening.complaints.note_refusal(self.now, socket.address);
+            self.acceptor.warnings.warn_rejected(self.now, socket.address);
         }
         self.close(token, &CloseReason::NoDescriptor);
     }
 
-    /// Stops waiting for a handshake. A plain Redis client owes none, and may be silent for as long as it likes.
-    fn end_handshake(&mut self, token: Token, reason: &CloseReason) {
+    /// Stops waiting for a handshake and closes the connection, except for a plaintext Redis client, which has no
+    /// handshake and may stay idle.
+    fn abort_handshake(&mut self, token: Token, reason: &CloseReason) {
         let is_silent_resp = self
             .sockets
             .get(token)
-            .is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tunnel.is_none());
+            .is_some_and(|it| it.role == Role::Arriving(Port::Resp) && it.tls.is_none());
         if is_silent_resp && self.auth.security.accepts_plain(Port::Resp) {
-            self.enter(token, Port::Resp);
+            self.start_protocol(token, Port::Resp);
         } else {
             self.close(token, reason);
         }
     }
 
-    /// Has a connection speak its port's protocol from now on.
-    pub(super) fn enter(&mut self, token: Token, port: Port) {
+    /// Switches a connection to the application protocol of its port.
+    pub(super) fn start_protocol(&mut self, token: Token, port: Port) {
         match port {
             Port::Client => self.sockets.set_role(token, Role::ClientGreeting),
             Port::Resp => {
@@ -119,24 +124,24 @@ impl Core {
             }
             Port::Peer => {
                 self.sockets.set_role(token, Role::Peer);
-                self.peering.accepted(self.now, token);
+                self.peering.handle_accept(self.now, token);
             }
             Port::Admin => unreachable!("its connections leave the core at once"),
         }
     }
 
-    /// Takes out a socket whose greeting was just read, with the `rest` of what was read.
-    pub(super) fn hand_over(&mut self, token: Token, rest: &[u8]) -> Option<Handed> {
+    /// Detaches a socket after its handshake. `rest` holds the bytes read beyond the handshake.
+    pub(super) fn detach_socket(&mut self, token: Token, rest: &[u8]) -> Option<Detached> {
         self.auth.handshakes.end(token);
         if let Some(socket) = self.sockets.get(token).filter(|socket| !socket.is_drained()) {
             self.close(token, &CloseReason::TooSlow(socket.unsent()));
         }
-        self.sockets.hand_over(token, rest)
+        self.sockets.detach(token, rest)
     }
 
     /// Handles a native client's first frame, and moves its socket to the core that it names.
     /// `rest` is what was read after the frame.
-    pub(super) fn greet_client(
+    pub(super) fn handle_client_hello(
         &mut self,
         token: Token,
         frame: &Frame<'_>,
@@ -149,48 +154,51 @@ impl Core {
         })?;
         let credentials = ClientHello::credentials(frame)
             .map(|(user, password)| Credentials::new(user, password));
-        match self.hand_over(token, rest) {
+        match self.detach_socket(token, rest) {
             Some(handed) if home == self.id => self.adopt_client(handed, credentials.as_ref()),
-            Some(handed) => self.mesh.send(home, Letter::Client(handed, credentials.map(Box::new))),
+            Some(handed) => {
+                self.mesh.send(home, MeshMessage::ClientSocket(handed, credentials.map(Box::new)))
+            }
             None => {}
         }
         Ok(())
     }
 
-    pub(super) fn adopt_client(&mut self, mut handed: Handed, credentials: Option<&Credentials>) {
+    pub(super) fn adopt_client(&mut self, mut handed: Detached, credentials: Option<&Credentials>) {
         let address = handed.address;
-        // The budget has room for other nodes' connections. One that only claims to be a node's fails to log in.
-        let (node_user, _) = self.auth.guard.borrow().node_credentials();
+        // Other nodes' connections have reserved descriptors and need no permit. A client that falsely claims to be a
+        // node fails to log in.
+        let (node_user, _) = self.auth.acl.borrow().node_credentials();
         let is_node = credentials.is_some_and(|it| it.parts().0 == node_user);
         handed.permit.take_if(|_| is_node);
         let has_room = is_node || handed.permit.is_some();
         let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
         if !has_room {
-            self.send(token, self.peering.client_reply(self.id, Some(TOO_MANY.to_owned())));
-            return self.close_for_descriptors(token);
+            self.send(token, self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned())));
+            return self.close_over_fd_limit(token);
         }
         match self.log_in(credentials, address, "native") {
             Ok(login) => {
-                let client = NativeClient::new(&self.auth.guard.borrow(), login, address);
-                self.auth.clients.insert(token, client);
+                let client = NativeClient::new(&self.auth.acl.borrow(), login, address);
+                self.auth.logins.insert(token, client);
                 self.send(token, self.peering.client_reply(self.id, None));
             }
             Err(error) => {
                 self.send(token, self.peering.client_reply(self.id, Some(error.to_string())));
-                self.close(token, &CloseReason::Login(error));
+                self.close(token, &CloseReason::LoginFailed(error));
             }
         }
     }
 
-    /// Closes clients that neither greeted nor left in time, and those that send no more and were not answered in time.
+    /// Closes clients whose deadline passed during the handshake or while half-closed.
     pub(super) fn expire_clients(&mut self) {
-        while let Some(token) = self.deadlines.pop_due(self.now) {
-            match self.sockets.get(token).map(|it| (it.role, it.exhausted.is_some())) {
+        while let Some(token) = self.client_deadlines.pop_due(self.now) {
+            match self.sockets.get(token).map(|it| (it.role, it.reported_eof.is_some())) {
                 Some((Role::Arriving(_) | Role::ClientGreeting | Role::Parted, _)) => {
-                    self.end_handshake(token, &Ending::Silent.into());
+                    self.abort_handshake(token, &Ending::HandshakeTimeout.into());
                 }
-                Some((Role::Client, true)) => self.write(token, |socket| {
-                    socket.unanswered = 0;
+                Some((Role::Client, true)) => self.update_output(token, |socket| {
+                    socket.pending_replies = 0;
                     Ok(())
                 }),
                 _ => {}

@@ -1,25 +1,26 @@
-//! Measures how long a core that shares its CPUs has to queue for one, by which the reactor chooses its beat.
+//! Measures how long a core on shared CPUs waits in the run queue. The reactor derives its batching interval from that.
 
 use sunstar_base::{Micros, Time};
 use sunstar_placement::ShardMap;
 
-/// The shortest time and the fewest turns of one measurement. Reading the kernel's count costs as much as a turn.
-const SPAN_MIN: Micros = Micros::from_millis(100);
-const TURNS_MIN: u64 = 64;
+/// The minimum duration and event-loop turns per measurement. Reading the kernel's counter costs as much as a turn.
+const SAMPLE_TIME_MIN: Micros = Micros::from_millis(100);
+const SAMPLE_TURNS_MIN: u64 = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Contention {
-    /// The turns of the measurement in progress. The core counts them.
+pub(super) struct CpuContention {
+    /// The event-loop turns in the current measurement, incremented by the core.
     pub(super) turns: u64,
-    began: Time,
-    /// How long the thread had queued when the measurement began, if that is known.
-    queued: Option<Micros>,
-    /// A map's epoch, and whether several groups own slots by it.
-    is_spread: Option<(u64, bool)>,
+    started_at: Time,
+    /// The thread's total run-queue wait at the start of the measurement, if known.
+    wait_at_start: Option<Micros>,
+    /// Caches, for one map epoch, whether more than one group owns slots.
+    is_multi_group: Option<(u64, bool)>,
 }
 
-impl Contention {
-    /// Ends a measurement if it is long enough, and returns the wait per turn. `queued` reads the thread's total.
+impl CpuContention {
+    /// Ends a measurement if it is long enough, and returns the run-queue wait per event-loop turn. `queued` reads the
+    /// thread's total wait.
     ///
     /// While one group owns all slots the wait counts as zero: each gateway's commands then share a frame anyway.
     pub(super) fn maybe_measure(
@@ -28,23 +29,23 @@ impl Contention {
         map: &ShardMap,
         queued: impl FnOnce() -> Option<Micros>,
     ) -> Option<Micros> {
-        if self.turns < TURNS_MIN || now.since(self.began) < SPAN_MIN {
+        if self.turns < SAMPLE_TURNS_MIN || now.since(self.started_at) < SAMPLE_TIME_MIN {
             return None;
         }
-        let queued = self.is_spread(map).then(queued).flatten();
+        let queued = self.is_multi_group(map).then(queued).flatten();
         Some(self.end_measurement(now, queued))
     }
 
     fn end_measurement(&mut self, now: Time, queued: Option<Micros>) -> Micros {
-        let (before, turns) = (self.queued, self.turns);
-        (self.began, self.queued, self.turns) = (now, queued, 0);
+        let (before, turns) = (self.wait_at_start, self.turns);
+        (self.started_at, self.wait_at_start, self.turns) = (now, queued, 0);
         let waited = before.zip(queued).map_or(0, |(before, it)| it.0.saturating_sub(before.0));
         Micros(waited / turns)
     }
 
-    fn is_spread(&mut self, map: &ShardMap) -> bool {
-        self.is_spread.take_if(|(epoch, _)| *epoch != map.epoch);
-        self.is_spread.get_or_insert_with(|| (map.epoch, map.owning_groups().len() > 1)).1
+    fn is_multi_group(&mut self, map: &ShardMap) -> bool {
+        self.is_multi_group.take_if(|(epoch, _)| *epoch != map.epoch);
+        self.is_multi_group.get_or_insert_with(|| (map.epoch, map.owning_groups().len() > 1)).1
     }
 }
 
@@ -53,8 +54,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wait_is_known_only_between_two_readings_in_a_row() {
-        let mut contention = Contention::default();
+    fn wait_time_needs_two_consecutive_readings() {
+        let mut contention = CpuContention::default();
         let waits = [Some(9_000), Some(29_000), None, Some(99_000), Some(99_500)].map(|queued| {
             contention.turns += 100;
             contention.end_measurement(Time(0), queued.map(Micros)).0

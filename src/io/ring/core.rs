@@ -1,4 +1,4 @@
-//! Everything one core owns.
+//! The state of one core.
 
 use std::io;
 use std::rc::Rc;
@@ -11,21 +11,21 @@ use sunstar_reactor::map_bytes::encode_map;
 use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
 
 use super::authentication::Authentication;
-use super::buffers::clients_max;
-use super::contention::Contention;
-use super::dealer::Dealer;
-use super::descriptors::{Budget, Demand, Strangers};
+use super::buffers::client_bytes_max;
+use super::contention::CpuContention;
+use super::dealer::ConnectionBalancer;
+use super::descriptors::{ClusterSize, FdBudget, UnidentifiedSockets};
 use super::dialling::Dialler;
-use super::exports::Download;
-use super::gather::Gather;
-use super::keeper::Keeper;
-use super::listeners::{Listeners, Listening};
-use super::lookout::Lookout;
+use super::exports::RdbDownload;
+use super::gather::RequestBatcher;
+use super::keeper::BackgroundWriter;
+use super::listeners::{Acceptor, Listeners};
+use super::lookout::AbandonedTxnDetector;
 use super::mesh::Mesh;
-use super::meters::Meters;
-use super::purging::Purging;
-use super::questions::Questions;
-use super::replaying::Replaying;
+use super::meters::MetricCounters;
+use super::purging::PurgePolicy;
+use super::questions::Queries;
+use super::replaying::ReplayState;
 use super::resp_listener::RespListener;
 use super::role::Role;
 use super::shared::Node;
@@ -37,66 +37,67 @@ use crate::data_dir::{write_map, write_users};
 use crate::disk::Disk;
 use crate::system::{Completion, Ring};
 
-/// Bytes that one plain read of a socket takes, at most.
+/// The maximum size of one `read` call on a socket.
 const READ_BYTES: usize = 1 << 20;
 
 pub(crate) struct Core {
     pub(super) id: CoreId,
     pub(super) node: Arc<Node>,
-    /// The core's present time: no earlier than the arrival of any input taken in.
+    /// The core's current time. Never earlier than the arrival of any processed input.
     pub(super) now: Time,
     /// What to add to `now` to get the wall clock, as this core knows it.
     pub(super) wall_offset: u64,
     pub(super) ticks: Ticks,
-    pub(super) meters: Meters,
-    /// Absent if the core has a CPU of its own, or is the node's only one.
-    pub(super) contention: Option<Contention>,
+    pub(super) metrics: MetricCounters,
+    /// Measures waiting for a CPU. `None` if the core has a dedicated CPU or is the only core.
+    pub(super) contention: Option<CpuContention>,
 
     pub(super) reactor: Reactor,
-    /// The reactor was given an input since its last turn ended.
-    pub(super) stepped: bool,
-    /// The reactor's deadline, which holds until it is `stepped`. Many turns only hold a request, and need not ask again.
-    pub(super) reactor_due: Time,
+    /// Whether the reactor has received input since its last turn ended.
+    pub(super) reactor_has_input: bool,
+    /// The cached time of the reactor's next timer, valid until the reactor receives input. Many event-loop turns only
+    /// queue a request and need not recompute it.
+    pub(super) reactor_deadline: Time,
     pub(super) peering: Peering<Token>,
-    /// The gateway for Redis clients. On a node that serves none it is absent until `lookout` asks
-    /// for it.
+    /// The gateway for Redis clients. On a node without Redis ports, it is created only when an abandoned transaction
+    /// is detected.
     pub(super) resp: Option<Box<RespListener>>,
-    pub(super) lookout: Lookout,
-    pub(super) downloads: Vec<Download>,
-    pub(super) purging: Purging,
-    pub(super) gather: Gather<(Token, Role)>,
-    /// Set until all cores have applied their logs.
-    pub(super) replaying: Option<Replaying>,
+    pub(super) abandoned_txn_detector: AbandonedTxnDetector,
+    pub(super) rdb_downloads: Vec<RdbDownload>,
+    pub(super) purge_policy: PurgePolicy,
+    pub(super) batcher: RequestBatcher<(Token, Role)>,
+    /// The log replay state; `None` once all cores have applied their logs.
+    pub(super) replay_state: Option<ReplayState>,
     pub(super) stop_progress: StopProgress,
     pub(super) auth: Authentication,
 
     pub(super) ring: Ring,
     pub(super) mesh: Mesh,
     pub(super) disk: Disk,
-    pub(super) listening: Listening,
-    pub(super) dealer: Dealer,
+    pub(super) acceptor: Acceptor,
+    pub(super) balancer: ConnectionBalancer,
     pub(super) dialler: Dialler,
     pub(super) sockets: Sockets,
-    pub(super) strangers: Strangers<Token>,
-    /// Bytes that clients' sockets may hold.
-    pub(super) buffers_max: usize,
-    /// The deadlines of clients that have to greet, or to leave.
-    pub(super) deadlines: Deadlines<Token>,
-    /// Writes the shard map. On core 0 only, like `users_keeper`.
-    pub(super) map_keeper: Option<Keeper<MapWrite>>,
-    pub(super) users_keeper: Option<Keeper<UserTable>>,
-    /// Administrators' open questions; on core 0, if the node has an administration port.
-    pub(super) questions: Option<Questions>,
+    pub(super) unidentified_sockets: UnidentifiedSockets<Token>,
+    /// The maximum total bytes buffered for client connections.
+    pub(super) client_bytes_max: usize,
+    /// The deadlines by which clients must finish their handshake or disconnect.
+    pub(super) client_deadlines: Deadlines<Token>,
+    /// Persists the shard map. On core 0 only, like `users_writer`.
+    pub(super) map_writer: Option<BackgroundWriter<MapWrite>>,
+    pub(super) users_writer: Option<BackgroundWriter<UserTable>>,
+    /// Pending admin queries. Only on core 0 of a node with an administration port.
+    pub(super) queries: Option<Queries>,
 
-    // Storage that is reused from turn to turn.
+    // The following buffers are reused across event-loop turns.
     pub(super) effects: Option<Box<Effects>>,
     pub(super) completions: Vec<Completion>,
     pub(super) read_buffer: AlignedBuf,
-    pub(super) plain_buffer: AlignedBuf,
+    pub(super) plaintext_buffer: AlignedBuf,
 }
 
-/// What a core is made of.
-pub(crate) struct Parts {
+/// The components from which a `Core` is constructed.
+pub(crate) struct CoreParts {
     pub(crate) reactor: Reactor,
     pub(crate) ring: Ring,
     pub(crate) mesh: Mesh,
@@ -106,25 +107,27 @@ pub(crate) struct Parts {
 }
 
 impl Core {
+    /// Creates a core. Fails if a descriptor or a thread cannot be created.
+    ///
     /// # Errors
     /// If the system refuses a descriptor or a thread.
-    pub(crate) fn new(id: CoreId, node: Arc<Node>, parts: Parts) -> io::Result<Self> {
-        let Parts { reactor, mut ring, mesh, disk, listeners, incarnations } = parts;
-        let (config, bell) = (&node.config, node.bell(id));
+    pub(crate) fn new(id: CoreId, node: Arc<Node>, parts: CoreParts) -> io::Result<Self> {
+        let CoreParts { reactor, mut ring, mesh, disk, listeners, incarnations } = parts;
+        let (config, bell) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let settings = Settings {
             cluster: config.cluster,
-            founding: config.founding.filter(|_| config.groups > 0),
+            founding: config.founding.filter(|_| config.initial_groups > 0),
             node: config.node,
             incarnation: node.superblock.incarnation,
             core: id,
             smp: config.cores(),
             election_timeout: config.election_timeout,
-            resp_address: config.resp.as_ref().and_then(RespConfig::advertised),
-            plain_address: config.resp.as_ref().and_then(RespConfig::advertised_plain),
+            resp_address: config.resp.as_ref().and_then(RespConfig::advertised_addresses),
+            plain_address: config.resp.as_ref().and_then(RespConfig::sentinel_addresses),
             encode_map,
         };
-        mesh.listen_on(&ring)?;
+        mesh.register_ring(&ring)?;
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(READ_BYTES);
         let auth = Authentication::new(&config.security);
@@ -133,84 +136,84 @@ impl Core {
             now: node.clock.now(),
             wall_offset: node.clock.wall_offset(),
             ticks: Ticks::default(),
-            meters: Meters::default(),
-            contention: (config.overprovisioned && config.cores() > 1).then(Contention::default),
-            replaying: Some(Replaying::new(node.clock.now(), reactor.replay().left == 0)),
+            metrics: MetricCounters::default(),
+            contention: (config.overprovisioned && config.cores() > 1).then(CpuContention::default),
+            replay_state: Some(ReplayState::new(node.clock.now(), reactor.replay().rest == 0)),
             reactor,
-            stepped: true,
-            reactor_due: Time(0),
+            reactor_has_input: true,
+            reactor_deadline: Time(0),
             resp: config
                 .resp
                 .as_ref()
                 .map(|resp| Box::new(RespListener::new(&node, resp, id.0, map.clone(), &auth))),
-            lookout: Lookout::default(),
-            downloads: Vec::new(),
-            purging: Purging::default(),
+            abandoned_txn_detector: AbandonedTxnDetector::default(),
+            rdb_downloads: Vec::new(),
+            purge_policy: PurgePolicy::default(),
             peering: Peering::new(node.clock.now(), settings, map, incarnations),
-            gather: Gather::new(),
+            batcher: RequestBatcher::new(),
             stop_progress: StopProgress::default(),
-            map_keeper: (id == CoreId(0))
-                .then(|| Keeper::start("shard map", write_map, config, bell))
+            map_writer: (id == CoreId(0))
+                .then(|| BackgroundWriter::start("shard map", write_map, config, bell))
                 .transpose()?,
-            users_keeper: (id == CoreId(0))
-                .then(|| Keeper::start("users", write_users, config, bell))
+            users_writer: (id == CoreId(0))
+                .then(|| BackgroundWriter::start("users", write_users, config, bell))
                 .transpose()?,
             auth,
-            questions: listeners.admin.is_some().then(|| Questions::start(&node)).transpose()?,
-            listening: Listening::new(listeners, bell, &mut ring)?,
+            queries: listeners.admin.is_some().then(|| Queries::start(&node)).transpose()?,
+            acceptor: Acceptor::new(listeners, bell, &mut ring)?,
             ring,
             mesh,
             disk,
-            dealer: Dealer::new(id),
+            balancer: ConnectionBalancer::new(id),
             dialler: Dialler::new(bell),
             sockets: Sockets::default(),
-            strangers: Strangers::new(),
-            buffers_max: clients_max(config.core_memory()),
-            deadlines: Deadlines::default(),
+            unidentified_sockets: UnidentifiedSockets::new(),
+            client_bytes_max: client_bytes_max(config.core_memory()),
+            client_deadlines: Deadlines::default(),
             effects: None,
             completions: Vec::new(),
             read_buffer,
-            plain_buffer: AlignedBuf::new(),
+            plaintext_buffer: AlignedBuf::new(),
             node,
         })
     }
 
-    /// Takes turns until the node has stopped.
+    /// Runs the event loop until the node has stopped.
     pub(crate) fn run(mut self) {
-        // Clients may be waiting already, and the guard lets nobody in until the reactor has told it the users.
+        // Clients may already be waiting, and none can log in until the reactor has published the user table.
         self.finish_turn();
         loop {
-            let has_worked = self.turn();
+            let has_worked = self.run_turn();
             if self.is_finished() {
                 break;
             }
             self.wait(has_worked);
         }
         self.sockets.close_all(&mut self.ring);
-        // A disk that still owes log writes would hold up the stop.
+        // Record the log's end position only if no writes are pending, so that the disk cannot delay shutdown.
         if self.reactor.is_quiescent() {
             self.disk.close_end_mark(self.reactor.durable_log_end());
         }
     }
 
-    /// How the process's descriptors are divided now. Both the limit and the cluster can change while the node runs.
-    pub(super) fn descriptor_budget(&self) -> Budget {
+    /// Computes the current file descriptor budget. The limit and the cluster size can both change at runtime.
+    pub(super) fn descriptor_budget(&self) -> FdBudget {
         let config = &self.node.config;
-        // A node that was never reached is taken to be like this one.
+        // Assume that a node that was never reached has as many cores as this one.
         let cores_of = |smp| u64::from(if smp == 0 { config.cores() } else { smp });
-        let demand = Demand {
+        let demand = ClusterSize {
             cores: config.cores().into(),
             other_nodes: self.peering.nodes().len() as u64,
             other_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
             groups: self.peering.map().groups.len() as u64,
-            has_relays: self.reactor.cluster_version().rules().relays_hang_ups(),
+            connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
         };
-        Budget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)
+        FdBudget::new(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), demand)
     }
 
     /// Passes an input to the reactor.
     pub(super) fn step(&mut self, input: Input<'_>) {
-        self.stepped = true;
+        self.reactor_has_input = true;
         self.reactor.step(self.now, input);
     }
 }

@@ -1,4 +1,4 @@
-//! Divides the process's file descriptors, so that no use of a port takes those that files and other nodes need.
+//! Divides the process's file descriptors, so that connections cannot exhaust the ones reserved for files and other nodes.
 //!
 //! ```text
 //! 0                                                                                  limit
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The system gives out the lowest free number. A socket is closed at once if its number reaches the *ceiling* of its port,
-//! so the numbers above are always left to more important uses. Clients are also counted, by [`Permit`]s, because they
+//! so the numbers above are always left to more important uses. Clients are also counted, by [`FdPermit`]s, because they
 //! must leave room below their ceiling for the connections that will forward their commands.
 
 use std::collections::VecDeque;
@@ -17,79 +17,82 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::security::Port;
 
-/// About how many descriptors a node has open without any connection: these, and `FIXED_PER_CORE` for each core.
-const FIXED: u64 = 24;
-const FIXED_PER_CORE: u64 = 8;
+/// The approximate number of descriptors that are open without any connection, per node and per core.
+const BASE_FDS_PER_NODE: u64 = 24;
+const BASE_FDS_PER_CORE: u64 = 8;
 
-/// The files that a node opens for a while, and each of its cores: a few log segments, snapshots and directories.
-const FILES: u64 = 8;
+/// The descriptors reserved per node and per core for log segments, snapshots and directories.
+const FILES_PER_NODE: u64 = 8;
 const FILES_PER_CORE: u64 = 12;
 
 /// The connections that the administration port serves at once.
-const ADMINISTRATORS: u64 = 64;
+const ADMIN_CONNECTIONS: u64 = 64;
 
-/// The connections with nodes that are not in the shard map yet.
-const JOINERS: u64 = 16;
+/// The descriptors reserved for connections with nodes that are not yet in the shard map.
+const JOIN_CONNECTIONS: u64 = 16;
 
-/// The fewest connections that may wait at a port of one core until they say who they are.
-const STRANGERS_MIN: u64 = 8;
+/// The lowest limit on connections that await their handshake, per port and core.
+const HANDSHAKE_LIMIT_MIN: u64 = 8;
 
-/// What decides how many descriptors a node needs for itself.
+/// The cluster dimensions that determine how many descriptors a node needs internally.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Demand {
+pub(super) struct ClusterSize {
     pub(super) cores: u64,
     pub(super) other_nodes: u64,
     /// The cores of all other nodes together.
     pub(super) other_cores: u64,
     pub(super) groups: u64,
     /// Whether gateways have two connections to each node, rather than one to each core.
-    pub(super) has_relays: bool,
+    pub(super) connects_per_node: bool,
 }
 
-/// The division of one limit on descriptors.
+/// The allocation of the process's descriptor limit to its uses.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Budget {
-    peer_ceiling: u64,
-    admin_ceiling: u64,
-    client_ceiling: u64,
-    /// The most descriptors of all clients together.
+pub(super) struct FdBudget {
+    peer_fd_limit: u64,
+    admin_fd_limit: u64,
+    client_fd_limit: u64,
+    /// The maximum number of descriptors for all clients combined.
     clients_max: u64,
-    /// The most connections of a port that may turn out to be a node's.
-    strangers_max: u64,
+    /// The maximum number of connections per port that are not yet identified as client or node.
+    unidentified_max: u64,
     cores: u64,
 }
 
-impl Budget {
-    /// Divides `limit`. Demands are worst cases, so under a low limit each gets only a part, and clients are still served.
-    pub(super) fn new(limit: u64, demand: Demand) -> Self {
-        let Demand { cores, other_nodes, other_cores, groups, has_relays } = demand;
-        let spare = limit.saturating_sub(FIXED + FIXED_PER_CORE * cores);
-        // Each core here with each other node, and each core there with this node.
+impl FdBudget {
+    /// Allocates `limit` descriptors. The reserves are worst-case estimates, so under a low limit each is capped to
+    /// leave descriptors for clients.
+    pub(super) fn new(limit: u64, demand: ClusterSize) -> Self {
+        let ClusterSize { cores, other_nodes, other_cores, groups, connects_per_node } = demand;
+        let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
+        // Count the (core, node) pairs between this node and all others, in both directions.
         let ends = cores * other_nodes + other_cores;
-        // Two nodes have a failure detector in each direction, and two cores that talk a link. A core talks to its counterpart,
-        // and to further cores for groups that exchange slots or whose nodes differ in size.
-        let links = JOINERS + 2 * other_nodes + 2 * (cores * other_cores).min(ends + groups);
+        // Each node pair has a failure detector connection per direction, and each communicating core pair has a link.
+        // A core communicates with its counterpart, and with other cores if groups exchange slots or nodes differ in
+        // core count.
+        let links =
+            JOIN_CONNECTIONS + 2 * other_nodes + 2 * (cores * other_cores).min(ends + groups);
         let direct = cores * other_cores.min(groups) + other_cores * cores.min(groups);
-        let forwards = if has_relays { direct.min(2 * ends) } else { direct };
-        let files = (FILES + FILES_PER_CORE * cores).min(spare / 4);
-        let (peers, admin) = (links.min(spare / 16), ADMINISTRATORS.min(spare / 16));
+        let forwards = if connects_per_node { direct.min(2 * ends) } else { direct };
+        let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
+        let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTIONS.min(spare / 16));
         let shared = spare - files - peers - admin;
         Self {
-            peer_ceiling: limit - files,
-            admin_ceiling: limit - files - peers,
-            client_ceiling: limit - files - peers - admin,
+            peer_fd_limit: limit - files,
+            admin_fd_limit: limit - files - peers,
+            client_fd_limit: limit - files - peers - admin,
             clients_max: shared - (links + forwards).min(shared / 3 * 2),
-            strangers_max: spare / 8,
+            unidentified_max: spare / 8,
             cores,
         }
     }
 
-    /// Whether a socket that belongs to this kind of port, here or at another node, may keep its descriptor.
-    pub(super) fn admits(self, port: Port, socket: &impl AsRawFd) -> bool {
+    /// Whether the descriptor number of an inbound or outbound `socket` is below the limit for `port`.
+    pub(super) fn allows_socket(self, port: Port, socket: &impl AsRawFd) -> bool {
         let ceiling = match port {
-            Port::Peer => self.peer_ceiling,
-            Port::Admin => self.admin_ceiling,
-            Port::Client | Port::Resp => self.client_ceiling,
+            Port::Peer => self.peer_fd_limit,
+            Port::Admin => self.admin_fd_limit,
+            Port::Client | Port::Resp => self.client_fd_limit,
         };
         u64::try_from(socket.as_raw_fd()).is_ok_and(|number| number < ceiling)
     }
@@ -97,58 +100,59 @@ impl Budget {
 
 /// Counts the descriptors of a node's clients, on all cores.
 #[derive(Debug, Default)]
-pub(super) struct Permits(Arc<AtomicU64>);
+pub(super) struct FdPermits(Arc<AtomicU64>);
 
-/// A client's right to some descriptors, until this is dropped.
+/// A client's reservation of file descriptors, released on drop.
 #[derive(Debug)]
-pub(super) struct Permit {
-    taken: Arc<AtomicU64>,
+pub(super) struct FdPermit {
+    total_in_use: Arc<AtomicU64>,
     count: u64,
 }
 
-impl Permits {
-    /// A permit for `count` descriptors, unless clients would then have more than the budget gives them.
-    pub(super) fn take(&self, count: u64, budget: Budget) -> Option<Permit> {
+impl FdPermits {
+    /// Reserves `count` descriptors. Returns `None` if that would exceed the client budget.
+    pub(super) fn try_acquire(&self, count: u64, budget: FdBudget) -> Option<FdPermit> {
         let before = self.0.fetch_add(count, Ordering::Relaxed);
-        let permit = Permit { taken: self.0.clone(), count };
+        let permit = FdPermit { total_in_use: self.0.clone(), count };
         (before + count <= budget.clients_max).then_some(permit)
     }
 }
 
-impl Drop for Permit {
+impl Drop for FdPermit {
     fn drop(&mut self) {
-        self.taken.fetch_sub(self.count, Ordering::Relaxed);
+        self.total_in_use.fetch_sub(self.count, Ordering::Relaxed);
     }
 }
 
-/// A core's latest connections that were let in without a permit, because they may be another node's. `S` names a socket.
-pub(super) struct Strangers<S> {
+/// A core's recent connections that were accepted without a descriptor permit, because they may come from another node.
+/// `S` identifies a socket.
+pub(super) struct UnidentifiedSockets<S> {
     at_peer_port: VecDeque<S>,
     at_client_port: VecDeque<S>,
 }
 
-impl<S: Copy> Strangers<S> {
+impl<S: Copy> UnidentifiedSockets<S> {
     pub(super) const fn new() -> Self {
         Self { at_peer_port: VecDeque::new(), at_client_port: VecDeque::new() }
     }
 
-    /// Adds a connection. Returns the oldest that `is_silent`, to be closed, if too many have come since. Refusing the
-    /// newest instead would let idle sockets lock the other nodes out.
+    /// Adds a connection. Over the limit, returns the oldest one that `is_silent`, for the caller to close. Rejecting
+    /// the newest instead would let idle sockets lock out other nodes.
     pub(super) fn add(
         &mut self,
         socket: S,
         port: Port,
-        budget: Budget,
+        budget: FdBudget,
         is_silent: impl Fn(S) -> bool,
     ) -> Option<S> {
-        // Only core 0 accepts at the peer port.
+        // The peer port's limit is not divided among the cores, because only core 0 accepts there.
         let (queue, max) = match port {
-            Port::Peer => (&mut self.at_peer_port, budget.strangers_max),
-            _ => (&mut self.at_client_port, budget.strangers_max / budget.cores),
+            Port::Peer => (&mut self.at_peer_port, budget.unidentified_max),
+            _ => (&mut self.at_client_port, budget.unidentified_max / budget.cores),
         };
         while queue.pop_front_if(|oldest| !is_silent(*oldest)).is_some() {}
         queue.push_back(socket);
-        if queue.len() as u64 > max.max(STRANGERS_MIN) { queue.pop_front() } else { None }
+        if queue.len() as u64 > max.max(HANDSHAKE_LIMIT_MIN) { queue.pop_front() } else { None }
     }
 }
 
@@ -156,47 +160,61 @@ impl<S: Copy> Strangers<S> {
 mod tests {
     use super::*;
 
-    const DEMAND: Demand =
-        Demand { cores: 6, other_nodes: 2, other_cores: 12, groups: 18, has_relays: true };
+    const CLUSTER_SIZE: ClusterSize = ClusterSize {
+        cores: 6,
+        other_nodes: 2,
+        other_cores: 12,
+        groups: 18,
+        connects_per_node: true,
+    };
 
     #[test]
-    fn every_use_gets_a_part_of_any_limit_that_a_node_starts_with() {
+    fn every_use_gets_descriptors_under_any_valid_limit() {
         for limit in [256, 400, 1_024, 65_536, u64::MAX] {
-            let it = Budget::new(limit, DEMAND);
+            let it = FdBudget::new(limit, CLUSTER_SIZE);
             let steps = [
                 32,
                 it.clients_max,
-                it.client_ceiling,
-                it.admin_ceiling,
-                it.peer_ceiling,
+                it.client_fd_limit,
+                it.admin_fd_limit,
+                it.peer_fd_limit,
                 limit - 32,
             ];
             assert!(steps.is_sorted_by(|low, high| low < high), "{it:?}");
         }
-        assert!(Budget::new(65_536, DEMAND).clients_max > 64_000);
-        assert_eq!(Budget::new(3, DEMAND).clients_max, 0);
+        assert!(FdBudget::new(65_536, CLUSTER_SIZE).clients_max > 64_000);
+        assert_eq!(FdBudget::new(3, CLUSTER_SIZE).clients_max, 0);
     }
 
     #[test]
     fn thirty_large_nodes_leave_most_descriptors_to_clients() {
-        let large =
-            Demand { cores: 32, other_nodes: 29, other_cores: 29 * 32, groups: 960, ..DEMAND };
-        assert!(Budget::new(65_536, large).clients_max > 50_000);
-        assert!(Budget::new(65_536, Demand { has_relays: false, ..large }).clients_max < 25_000);
+        let large = ClusterSize {
+            cores: 32,
+            other_nodes: 29,
+            other_cores: 29 * 32,
+            groups: 960,
+            ..CLUSTER_SIZE
+        };
+        assert!(FdBudget::new(65_536, large).clients_max > 50_000);
+        assert!(
+            FdBudget::new(65_536, ClusterSize { connects_per_node: false, ..large }).clients_max
+                < 25_000
+        );
     }
 
     #[test]
-    fn a_permit_that_is_refused_or_dropped_takes_nothing() {
-        let (permits, budget) = (Permits::default(), Budget::new(400, DEMAND));
-        let all = permits.take(budget.clients_max, budget);
-        assert!(all.is_some() && permits.take(1, budget).is_none());
+    fn rejected_or_dropped_permit_reserves_nothing() {
+        let (permits, budget) = (FdPermits::default(), FdBudget::new(400, CLUSTER_SIZE));
+        let all = permits.try_acquire(budget.clients_max, budget);
+        assert!(all.is_some() && permits.try_acquire(1, budget).is_none());
         drop(all);
-        assert!(permits.take(budget.clients_max, budget).is_some());
+        assert!(permits.try_acquire(budget.clients_max, budget).is_some());
     }
 
     #[test]
-    fn only_a_stranger_that_is_still_silent_is_displaced() {
-        let (mut strangers, budget) = (Strangers::new(), Budget::new(400, DEMAND));
+    fn only_connections_without_a_handshake_are_evicted() {
+        let (mut strangers, budget) =
+            (UnidentifiedSockets::new(), FdBudget::new(400, CLUSTER_SIZE));
         let displaced =
             (0..100).filter_map(|it| strangers.add(it, Port::Peer, budget, |it| it % 30 == 0));
         assert_eq!(displaced.collect::<Vec<_>>(), [0, 30]);

@@ -1,4 +1,4 @@
-//! Finds the address to call another node at.
+//! Resolves the addresses for outbound connections to other nodes.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -7,31 +7,30 @@ use std::sync::mpsc::Receiver;
 use sunstar_base::{ConnectionId, Unreachable};
 use sunstar_peering::Dial;
 
-use crate::system::{Bell, Mailbox, threads};
+use crate::system::{Mailbox, Notifier, threads};
 
 /// The part of a core that wants a connection to another node.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Caller {
+pub(super) enum DialOrigin {
     Peering(Dial),
     Gateway(ConnectionId),
 }
 
 pub(super) struct Dialler {
-    /// The addresses that have failed. A name with several is called at the next one after a
-    /// failure.
+    /// The addresses that failed to connect. If a host name has several, the next one is tried.
     unreachable: Unreachable<SocketAddr>,
-    mailbox: Mailbox<(Caller, String, Vec<SocketAddr>)>,
-    resolved: Receiver<(Caller, String, Vec<SocketAddr>)>,
+    mailbox: Mailbox<(DialOrigin, String, Vec<SocketAddr>)>,
+    resolved: Receiver<(DialOrigin, String, Vec<SocketAddr>)>,
 }
 
 impl Dialler {
-    pub(super) fn new(bell: &Arc<Bell>) -> Self {
+    pub(super) fn new(bell: &Arc<Notifier>) -> Self {
         let (mailbox, resolved) = Mailbox::new(bell);
         Self { unreachable: Unreachable::default(), mailbox, resolved }
     }
 
     /// Looks up a `host:port`. Each name gets a thread, so that a slow one delays no other.
-    pub(super) fn look_up(&self, caller: Caller, name: String) {
+    pub(super) fn look_up(&self, caller: DialOrigin, name: String) {
         if let Ok(address) = name.parse() {
             return self.mailbox.post((caller, name, vec![address]));
         }
@@ -49,12 +48,12 @@ impl Dialler {
     }
 
     /// The next finished lookup.
-    pub(super) fn poll(&mut self) -> Option<(Caller, String, Option<SocketAddr>)> {
+    pub(super) fn poll(&mut self) -> Option<(DialOrigin, String, Option<SocketAddr>)> {
         let (caller, name, addresses) = self.resolved.try_recv().ok()?;
         Some((caller, name, self.unreachable.choose(&addresses)))
     }
 
-    pub(super) fn failed(&mut self, address: SocketAddr) {
+    pub(super) fn mark_unreachable(&mut self, address: SocketAddr) {
         self.unreachable.note(address);
     }
 }

@@ -1,166 +1,169 @@
-//! Sends a Redis client the RDB file that it has asked for, as fast as it takes it.
+//! Streams requested RDB files to Redis clients, as fast as each client reads.
 //!
-//! A core makes one file at a time, which does not depend on any client. It sends several at once, so no client waits for
-//! another to read.
+//! A core creates one file at a time, which no client can delay. It sends several concurrently, so a slow client does
+//! not block others.
 
-use sunstar_admin::{Roster, Source};
+use sunstar_admin::{BackupSource, UsersAndSettings};
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
 use super::core::Core;
-use super::descriptors::Permit;
+use super::descriptors::FdPermit;
 use super::role::CloseReason;
 use super::sockets::Token;
 use crate::exporting::{Chunk, Export};
 
-/// Bytes that may wait in the client's socket.
+/// The unsent bytes on a client's socket at which sending the RDB file pauses.
 const BACKLOG_MAX: usize = 1 << 20;
 
-/// How often the client gets an empty line while its file is made, as from Redis: proxies close
-/// silent connections.
+/// How often a newline is sent while the RDB file is being created. Redis does this too, because proxies close idle
+/// connections.
 const KEEPALIVE_INTERVAL: Micros = Micros::from_secs(1);
 
-/// The most clients of a core that wait for a file or get one. Each that gets one holds a thread, a
-/// file and some chunks.
+/// The maximum number of queued or active RDB downloads per core. Each active one uses a thread, a file and some chunks.
 const DOWNLOADS_MAX: usize = 8;
 
-/// The descriptors of an export beside its connections to the groups: temporary files, and a client of the cluster.
+/// The descriptors that an export needs for temporary files and its cluster client, excluding connections to groups.
 const EXPORT_DESCRIPTORS: u64 = 8;
 
-/// How long a client may read nothing before it is closed, as by Redis' `repl-timeout`. A newcomer
-/// that finds no place displaces one after the shorter time.
-const STALL_MAX: Micros = Micros::from_secs(60);
-const CROWDED_STALL_MAX: Micros = Micros::from_secs(2);
+/// How long a client may read nothing before it is closed, like Redis' `repl-timeout`. The shorter timeout applies when
+/// a new client arrives at the download limit.
+const STALL_TIMEOUT: Micros = Micros::from_secs(60);
+const STALL_TIMEOUT_AT_LIMIT: Micros = Micros::from_secs(2);
 
-/// One client's `SYNC`. It lasts while its file is being made, also if the client has left.
-pub(super) struct Download {
-    /// The file being made or sent; `None` while the client waits for its turn.
+/// One client's `SYNC`. It outlives a disconnected client until the file has been created.
+pub(super) struct RdbDownload {
+    /// The RDB file being created or sent; `None` while the download is queued.
     export: Option<Export>,
-    /// The descriptors that the export's thread opens, which no ceiling bounds.
-    permit: Option<Permit>,
-    ticket: u64,
+    /// Reserves descriptors for the export thread, to which the per-port limits do not apply.
+    permit: Option<FdPermit>,
+    request_id: u64,
     connection: ConnectionId,
-    /// When the last empty line was sent; `None` once the file has begun.
+    /// When the last keepalive newline was sent; `None` once the transfer has started.
     keepalive_at: Option<Time>,
-    stall: Stall,
+    stall_detector: StallDetector,
 }
 
-/// Since when a client has taken nothing.
-struct Stall {
+/// Tracks how long a client has not read from its socket.
+struct StallDetector {
     backlog: usize,
-    since: Time,
+    last_progress: Time,
 }
 
-impl Stall {
-    /// Notes that the socket holds `backlog` bytes. Nothing is added to a full one, so there any
-    /// change means that the client reads.
+impl StallDetector {
+    /// Records the socket's unsent bytes. Nothing is added to a full socket, so any change in its backlog means that
+    /// the client is reading.
     fn observe(&mut self, backlog: usize, now: Time) {
         if std::mem::replace(&mut self.backlog, backlog) != backlog || backlog < BACKLOG_MAX {
-            self.since = now;
+            self.last_progress = now;
         }
     }
 
-    fn has_lasted(&self, time: Micros, now: Time) -> bool {
-        now.since(self.since) >= time
+    fn is_stalled_for(&self, time: Micros, now: Time) -> bool {
+        now.since(self.last_progress) >= time
     }
 }
 
-impl Download {
-    fn is_making(&self) -> bool {
-        self.export.as_ref().is_some_and(Export::is_making)
+impl RdbDownload {
+    fn is_creating_file(&self) -> bool {
+        self.export.as_ref().is_some_and(Export::is_creating_file)
     }
 }
 
 impl Core {
-    pub(super) fn begin_export(&mut self, ticket: u64, connection: ConnectionId) {
+    pub(super) fn queue_export(&mut self, request_id: u64, connection: ConnectionId) {
         let now = self.now;
-        if self.downloads.len() >= DOWNLOADS_MAX {
-            let is_stalled =
-                |it: &Download| !it.is_making() && it.stall.has_lasted(CROWDED_STALL_MAX, now);
-            let Some(at) = self.downloads.iter().position(is_stalled) else {
+        if self.rdb_downloads.len() >= DOWNLOADS_MAX {
+            let is_stalled = |it: &RdbDownload| {
+                !it.is_creating_file()
+                    && it.stall_detector.is_stalled_for(STALL_TIMEOUT_AT_LIMIT, now)
+            };
+            let Some(at) = self.rdb_downloads.iter().position(is_stalled) else {
                 let cause =
                     format!("{DOWNLOADS_MAX} other clients are getting one: try again later");
-                return self.tell_exported(ticket, Err(cause));
+                return self.finish_export(request_id, Err(cause));
             };
-            let stalled = self.downloads.remove(at);
+            let stalled = self.rdb_downloads.remove(at);
             self.close_stalled(&stalled);
-            self.tell_exported(stalled.ticket, Ok(()));
+            self.finish_export(stalled.request_id, Ok(()));
         }
-        let stall = Stall { backlog: 0, since: now };
-        self.downloads.push(Download {
+        let stall_detector = StallDetector { backlog: 0, last_progress: now };
+        self.rdb_downloads.push(RdbDownload {
             export: None,
             permit: None,
-            ticket,
+            request_id,
             connection,
             keepalive_at: Some(now),
-            stall,
+            stall_detector,
         });
     }
 
-    fn start_export(&self) -> Result<(Export, Permit), String> {
+    fn start_export(&self) -> Result<(Export, FdPermit), String> {
         let exporter = self.node.config.exporter.ok_or("this node makes none")?;
-        let source = self.source();
-        // Both ends of a connection may be in this process.
+        let source = self.export_source();
+        // Count two descriptors per group, since both ends of a connection may be in this process.
         let count = EXPORT_DESCRIPTORS + 2 * self.peering.map().owning_groups().len() as u64;
-        let permit = self.node.permits.take(count, self.descriptor_budget());
+        let permit = self.node.fd_permits.try_acquire(count, self.descriptor_budget());
         let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
         Ok((Export::start(move || exporter(&source)).map_err(|error| error.to_string())?, permit))
     }
 
     /// The addresses and credentials with which a thread of this node reads the cluster.
-    pub(super) fn source(&self) -> Source {
+    pub(super) fn export_source(&self) -> BackupSource {
         let nodes =
             self.peering.map().nodes.iter().map(|it| (it.id, it.client_address.clone())).collect();
-        let guard = self.auth.guard.borrow();
+        let guard = self.auth.acl.borrow();
         let (name, key) = guard.node_credentials();
-        let roster =
-            Roster::of(guard.users(), self.reactor.cluster_version().rules().has_settings());
+        let users_and_settings = UsersAndSettings::from_users(
+            guard.users(),
+            self.reactor.cluster_version().rules().has_settings(),
+        );
         let tls = self.auth.security.outgoing().cloned();
-        Source {
+        BackupSource {
             cluster: self.node.config.cluster,
             nodes,
             credentials: Credentials::new(name, key),
             tls,
-            roster,
+            users_and_settings,
             backup_rate: self.node.config.backup_rate,
         }
     }
 
-    /// At each tick: goes on with every download, and reports those that have ended.
+    /// Advances every RDB download and reports finished ones to the gateway. Runs on each tick.
     pub(super) fn pump_exports(&mut self) {
-        let mut is_making = self.downloads.iter().any(Download::is_making);
-        for mut download in std::mem::take(&mut self.downloads) {
+        let mut is_making = self.rdb_downloads.iter().any(RdbDownload::is_creating_file);
+        for mut download in std::mem::take(&mut self.rdb_downloads) {
             match self.pump_export(&mut download, is_making) {
                 None => {
-                    is_making |= download.is_making();
-                    self.downloads.push(download);
+                    is_making |= download.is_creating_file();
+                    self.rdb_downloads.push(download);
                 }
                 Some(result) => {
                     if result.is_err() && download.keepalive_at.is_none() {
                         let reason =
-                            CloseReason::Export("its RDB file could not be read to the end");
+                            CloseReason::ExportFailed("its RDB file could not be read to the end");
                         self.close(Token(download.connection.0), &reason);
                     }
-                    self.tell_exported(download.ticket, result);
+                    self.finish_export(download.request_id, result);
                 }
             }
         }
     }
 
-    /// Sends a download's next chunks. Returns how it has ended, if it has. `must_wait`: another
-    /// file is being made.
+    /// Sends a download's next chunks, and returns its result once finished. `must_wait` is set while another file is
+    /// being created.
     fn pump_export(
         &mut self,
-        download: &mut Download,
+        download: &mut RdbDownload,
         must_wait: bool,
     ) -> Option<Result<(), String>> {
         loop {
             let Some(socket) = self.sockets.get(Token(download.connection.0)) else {
-                return (!download.is_making()).then_some(Ok(()));
+                return (!download.is_creating_file()).then_some(Ok(()));
             };
-            download.stall.observe(socket.unsent(), self.now);
+            download.stall_detector.observe(socket.unsent(), self.now);
             if socket.unsent() >= BACKLOG_MAX {
-                if !download.stall.has_lasted(STALL_MAX, self.now) {
+                if !download.stall_detector.is_stalled_for(STALL_TIMEOUT, self.now) {
                     return None;
                 }
                 self.close_stalled(download);
@@ -194,14 +197,14 @@ impl Core {
         }
     }
 
-    fn close_stalled(&mut self, download: &Download) {
-        let reason = CloseReason::Export("it has stopped reading its RDB file");
+    fn close_stalled(&mut self, download: &RdbDownload) {
+        let reason = CloseReason::ExportFailed("it has stopped reading its RDB file");
         self.close(Token(download.connection.0), &reason);
     }
 
-    fn tell_exported(&mut self, ticket: u64, result: Result<(), String>) {
+    fn finish_export(&mut self, ticket: u64, result: Result<(), String>) {
         let listener = self.resp.as_mut().expect("it has asked");
-        listener.transport.gateway.exported(ticket, result, self.now);
+        listener.transport.gateway.on_export(ticket, result, self.now);
     }
 }
 
@@ -210,8 +213,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_full_socket_from_which_nothing_is_taken_stalls() {
-        let mut stall = Stall { backlog: 0, since: Time(0) };
+    fn only_a_full_socket_without_progress_is_stalled() {
+        let mut stall = StallDetector { backlog: 0, last_progress: Time(0) };
         let full = BACKLOG_MAX + 9;
         let seen = [
             (100, 0),
@@ -225,7 +228,7 @@ mod tests {
         let stalled = seen.into_iter().filter(|&(seconds, backlog)| {
             let now = Time(seconds * 1_000_000);
             stall.observe(backlog, now);
-            stall.has_lasted(STALL_MAX, now)
+            stall.is_stalled_for(STALL_TIMEOUT, now)
         });
         assert_eq!(stalled.collect::<Vec<_>>(), [(420, full - 1)]);
     }

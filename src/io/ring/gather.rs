@@ -1,64 +1,64 @@
-//! Holds requests back for a moment when that lets them share a round of replication.
+//! Delays requests briefly when that lets them share a round of replication.
 //!
-//! A round costs about the same for one request as for a hundred. *Closed-loop* clients, which ask again as soon as they
-//! are answered, drift apart until each has a round of its own. Two waits bring them together again:
+//! A round costs about the same for one request as for a hundred. *Closed-loop* clients, which send a new request as
+//! soon as they get a reply, drift apart until each has a round of its own. Two waits bring them together again:
 //!
 //! ```text
 //!  round in flight ──answers──▶ its clients are away ──all are back, or late──▶ next round
 //!  └─ other clients' requests are held ────────────────────────────────────────┘
 //! ```
 //!
-//! The first wait alone would leave two halves that take turns. Clients that pause are never waited
-//! for, and their requests are held only in a *crowd*: a load that would have several rounds compete
-//! for the disk. A short absence in a crowd is no pause, because a program with many connections
-//! reads their answers one after another.
+//! The first wait alone would leave two alternating sets of clients. Clients that pause are never waited for, and their
+//! requests are held only under *high load*, at which several rounds would compete for the disk. Under high load a
+//! short gap does not count as a pause, because a program with many connections reads their answers one after another.
 //!
 //! Only timing depends on this: to the reactor, a held request is one that the network delayed.
 
 use sunstar_base::{AlignedBuf, Micros, Time};
 use sunstar_raft::hosting::RoundTime;
 
-use crate::system::Wait;
+use crate::system::WaitParams;
 
-/// The longest that a client of a crowd may stay away and still count as closed-loop.
-const CROWD_ABSENCE_MAX: Micros = Micros::from_millis(2);
-/// The score from which a client counts as closed-loop. It goes up to twice that.
-const CLOSED_LOOP: u8 = 8;
+/// Under high load, a client that sends within this time of a reply is assumed to have waited for it.
+const THINK_TIME_MAX: Micros = Micros::from_millis(2);
+/// The score at which a client is assumed to send right after each reply. Scores are capped at twice this.
+const CLOSED_LOOP_SCORE: u8 = 8;
 
-/// How one connection has behaved.
+/// The observed request timing of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Habit {
-    /// How surely the client is closed-loop. It rises when the client comes back sooner than it was
-    /// served, or soon enough for a crowd, and falls when it pauses or asks without an answer.
-    score: u8,
-    asked: Time,
-    /// When the client was answered and in which wave, until it asks again.
-    answered: Option<(Time, u64)>,
-    /// The last two rounds that the client took part in, newest first.
+pub(super) struct Pattern {
+    /// The confidence that the client is closed-loop. It rises when the gap after a reply is shorter than the request's
+    /// latency, or than `THINK_TIME_MAX` under high load. It falls when the client pauses or sends without waiting for
+    /// a reply.
+    closed_loop_score: u8,
+    last_request_at: Time,
+    /// The time and `ReplyBatch` number of the last reply, until the client's next request.
+    last_reply: Option<(Time, u64)>,
+    /// The last two replication rounds with a request from this client, newest first.
     rounds: [Option<u64>; 2],
 }
 
-/// Gathers one core's requests into rounds. `C` names a connection.
+/// Batches one core's requests into replication rounds. `C` identifies a connection.
 #[derive(Debug)]
-pub(super) struct Gather<C> {
-    held: Requests<C>,
-    /// The round being gathered, since its first request.
-    next: Round,
-    /// Some request of the next round is not to wait.
+pub(super) struct RequestBatcher<C> {
+    delayed: DelayedRequests<C>,
+    /// The replication round being collected, timed from its first request.
+    next_round: Round,
+    /// Whether the next round has a request that must not be delayed.
     is_urgent: bool,
-    /// The previous round, timed from its beginning, with the clients that have no answer yet.
+    /// The previous replication round, with its start time and the number of unanswered clients.
     in_flight: Round,
-    wave: Wave,
+    replies: ReplyBatch,
     round_time: RoundTime,
-    /// The time between requests, averaged like that of a round.
+    /// The moving average of the time between requests.
     interval: RoundTime,
     last_request: Time,
 }
 
-/// Requests in the order they came.
+/// Delayed requests in arrival order.
 #[derive(Debug)]
-pub(super) struct Requests<C> {
-    /// The requests' bytes. Each request begins at a word, as frames must.
+pub(super) struct DelayedRequests<C> {
+    /// The concatenated requests. Each is word-aligned, as frames must be.
     bytes: AlignedBuf,
     lengths: Vec<(C, usize)>,
 }
@@ -66,154 +66,176 @@ pub(super) struct Requests<C> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Round {
     number: u64,
-    since: Time,
-    clients: u32,
+    started_at: Time,
+    client_count: u32,
 }
 
-/// Answers that left at about the same time.
+/// A set of replies sent at about the same time.
 #[derive(Debug, Default)]
-struct Wave {
+struct ReplyBatch {
     number: u64,
-    /// Closed-loop clients that have not come back, and until when they are waited for.
-    away: u32,
-    until: Time,
+    /// The number of closed-loop clients whose next request is expected before `deadline`.
+    awaited_clients: u32,
+    deadline: Time,
 }
 
-impl<C: Copy> Gather<C> {
+impl<C: Copy> RequestBatcher<C> {
     pub(super) fn new() -> Self {
-        let (held, in_flight, wave, round_time, interval, last_request) = Default::default();
-        let next = Round { number: 1, ..in_flight };
-        Self { held, next, is_urgent: false, in_flight, wave, round_time, interval, last_request }
+        let (delayed, in_flight, replies, round_time, interval, last_request) = Default::default();
+        let next_round = Round { number: 1, ..in_flight };
+        Self {
+            delayed,
+            next_round,
+            is_urgent: false,
+            in_flight,
+            replies,
+            round_time,
+            interval,
+            last_request,
+        }
     }
 
-    /// Notes that a client is sent answers.
-    pub(super) fn answered(&mut self, now: Time, habit: &mut Habit) {
+    /// Records that a reply is being sent to a client.
+    pub(super) fn record_reply(&mut self, now: Time, habit: &mut Pattern) {
         let round = &mut self.in_flight;
         if habit.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
-            round.clients -= 1;
-            self.round_time.note(now.since(round.since));
-        } else if habit.answered.is_none() {
-            self.round_time.note(now.since(habit.asked));
+            round.client_count -= 1;
+            self.round_time.note(now.since(round.started_at));
+        } else if habit.last_reply.is_none() {
+            self.round_time.note(now.since(habit.last_request_at));
         }
-        if habit.answered.is_none() {
-            if self.wave.away == 0 || now >= self.wave.until {
-                let until = now + Micros(self.round_time.get().0 / 2);
-                self.wave = Wave { number: self.wave.number + 1, away: 0, until };
+        if habit.last_reply.is_none() {
+            if self.replies.awaited_clients == 0 || now >= self.replies.deadline {
+                let deadline = now + Micros(self.round_time.get().0 / 2);
+                self.replies =
+                    ReplyBatch { number: self.replies.number + 1, awaited_clients: 0, deadline };
             }
-            self.wave.away += u32::from(habit.is_closed_loop());
-            habit.answered = Some((now, self.wave.number));
+            self.replies.awaited_clients += u32::from(habit.is_closed_loop());
+            habit.last_reply = Some((now, self.replies.number));
         }
     }
 
-    /// Holds a client's `request` if that pays, and returns whether it did. If not, the caller
-    /// serves it after the held ones.
-    pub(super) fn hold(&mut self, now: Time, client: C, habit: &mut Habit, request: &[u8]) -> bool {
-        // A client that asks without an answer has a request waiting anyway.
-        let per_round = if habit.answered.is_none() { 1 } else { 2 };
-        self.observe(now, habit);
-        let is_crowded = self.is_crowded(per_round);
-        let fits = self.held.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
-        self.is_urgent = !((habit.is_closed_loop() || is_crowded) && fits && self.due() > now);
+    /// Delays `request` if batching is worthwhile, and returns whether it did. Otherwise the caller must serve it after
+    /// the already delayed requests.
+    pub(super) fn delay(
+        &mut self,
+        now: Time,
+        client: C,
+        habit: &mut Pattern,
+        request: &[u8],
+    ) -> bool {
+        // Use a lower load threshold for delaying a pipelining client, which is waiting for a reply anyway.
+        let per_round = if habit.last_reply.is_none() { 1 } else { 2 };
+        self.record_request(now, habit);
+        let is_crowded = self.is_high_load(per_round);
+        let fits = self.delayed.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
+        self.is_urgent = !((habit.is_closed_loop() || is_crowded) && fits && self.deadline() > now);
         if !self.is_urgent {
-            self.held.push(client, request);
+            self.delayed.push(client, request);
         }
         !self.is_urgent
     }
 
-    /// After a turn's input: returns whether a round begins, for which the caller serves the held
-    /// requests.
-    pub(super) fn begins_round(&mut self, now: Time) -> bool {
-        let begins = self.next.clients > 0 && self.due() <= now;
+    /// Starts the next replication round if it is due, after a turn's input. If this returns `true`, the caller must
+    /// serve the delayed requests.
+    pub(super) fn try_start_round(&mut self, now: Time) -> bool {
+        let begins = self.next_round.client_count > 0 && self.deadline() <= now;
         if begins {
-            self.in_flight = Round { since: now, ..self.next };
-            self.next = Round { number: self.next.number + 1, ..Round::default() };
+            self.in_flight = Round { started_at: now, ..self.next_round };
+            self.next_round = Round { number: self.next_round.number + 1, ..Round::default() };
             self.is_urgent = false;
         }
         begins
     }
 
-    pub(super) const fn held(&mut self) -> &mut Requests<C> {
-        &mut self.held
+    pub(super) const fn delayed_requests(&mut self) -> &mut DelayedRequests<C> {
+        &mut self.delayed
     }
 
-    /// How the core is to wait while clients are expected back or requests are held.
-    pub(super) fn wait(&self, now: Time) -> Option<Wait> {
-        let Wave { away, until, .. } = self.wave;
-        // Waking for each returning client would be in vain.
-        let expects_many = away > 1 && until > now && self.in_flight.clients == 0 && self.pays();
-        let events = if expects_many { away } else { 1 };
-        let due = (self.next.clients > 0).then(|| self.due()).or(expects_many.then_some(until))?;
-        Some(Wait { events, at_most: due.since(now) })
+    /// Returns the event loop's wait parameters while requests are expected or delayed.
+    pub(super) fn wait_hint(&self, now: Time) -> Option<WaitParams> {
+        let ReplyBatch { awaited_clients, deadline, .. } = self.replies;
+        // Wake only when all expected requests have arrived, since replication waits for them anyway.
+        let expects_many = awaited_clients > 1
+            && deadline > now
+            && self.in_flight.client_count == 0
+            && self.are_rounds_short();
+        let min_events = if expects_many { awaited_clients } else { 1 };
+        let due = (self.next_round.client_count > 0)
+            .then(|| self.deadline())
+            .or(expects_many.then_some(deadline))?;
+        Some(WaitParams { min_events, timeout: due.since(now) })
     }
 
-    fn observe(&mut self, now: Time, habit: &mut Habit) {
-        // Frames that arrive together are one request.
-        let is_new = habit.asked != now;
-        if let Some((at, wave)) = habit.answered.take() {
-            self.wave.away -= u32::from(wave == self.wave.number && habit.is_closed_loop());
+    fn record_request(&mut self, now: Time, habit: &mut Pattern) {
+        // Count a client's frames as one request if they arrive at the same time.
+        let is_new = habit.last_request_at != now;
+        if let Some((at, wave)) = habit.last_reply.take() {
+            self.replies.awaited_clients -=
+                u32::from(wave == self.replies.number && habit.is_closed_loop());
             let absence = now.since(at);
-            let is_prompt = absence <= at.since(habit.asked)
-                || absence <= CROWD_ABSENCE_MAX && self.is_crowded(2);
-            habit.score = habit
-                .score
+            let is_prompt = absence <= at.since(habit.last_request_at)
+                || absence <= THINK_TIME_MAX && self.is_high_load(2);
+            habit.closed_loop_score = habit
+                .closed_loop_score
                 .saturating_add_signed(if is_prompt { 1 } else { -1 })
-                .min(2 * CLOSED_LOOP);
+                .min(2 * CLOSED_LOOP_SCORE);
         } else if is_new {
-            habit.score /= 2;
+            habit.closed_loop_score /= 2;
         }
         if is_new {
             self.interval.note(now.since(self.last_request));
-            (self.last_request, habit.asked) = (now, now);
+            (self.last_request, habit.last_request_at) = (now, now);
         }
-        if habit.rounds[0] != Some(self.next.number) {
-            habit.rounds = [Some(self.next.number), habit.rounds[0]];
-            if self.next.clients == 0 {
-                self.next.since = now;
+        if habit.rounds[0] != Some(self.next_round.number) {
+            habit.rounds = [Some(self.next_round.number), habit.rounds[0]];
+            if self.next_round.client_count == 0 {
+                self.next_round.started_at = now;
             }
-            self.next.clients += 1;
+            self.next_round.client_count += 1;
         }
     }
 
-    /// When the next round begins if nothing else happens.
-    fn due(&self) -> Time {
-        let latest = self.next.since + RoundTime::HOLD_MAX;
-        match (self.in_flight.clients, self.wave.away) {
-            _ if self.is_urgent || !self.pays() => Time(0),
+    /// Returns when the next replication round starts if no further event occurs.
+    fn deadline(&self) -> Time {
+        let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
+        match (self.in_flight.client_count, self.replies.awaited_clients) {
+            _ if self.is_urgent || !self.are_rounds_short() => Time(0),
             (0, 0) => Time(0),
-            (0, _) => latest.min(self.wave.until),
-            // A client that has left, or whose group is stuck, is not waited for long.
-            _ => latest.min(self.in_flight.since + Micros(4 * self.round_time.get().0)),
+            (0, _) => latest.min(self.replies.deadline),
+            // Bound the wait, because a client may have disconnected or its group may be stuck.
+            _ => latest.min(self.in_flight.started_at + Micros(4 * self.round_time.get().0)),
         }
     }
 
-    /// Whether more than `per_round` requests come in the time of a round.
-    fn is_crowded(&self, per_round: u64) -> bool {
+    /// Whether more than `per_round` requests arrive during an average replication round.
+    fn is_high_load(&self, per_round: u64) -> bool {
         self.interval.get().0 * per_round < self.round_time.get().0
     }
 
-    fn pays(&self) -> bool {
+    fn are_rounds_short(&self) -> bool {
         self.round_time.is_short()
     }
 }
 
-impl Habit {
+impl Pattern {
     const fn is_closed_loop(&self) -> bool {
-        self.score >= CLOSED_LOOP
+        self.closed_loop_score >= CLOSED_LOOP_SCORE
     }
 }
 
-impl<C> Default for Requests<C> {
+impl<C> Default for DelayedRequests<C> {
     fn default() -> Self {
         Self { bytes: AlignedBuf::new(), lengths: Vec::new() }
     }
 }
 
-impl<C: Copy> Requests<C> {
+impl<C: Copy> DelayedRequests<C> {
     pub(super) fn is_empty(&self) -> bool {
         self.lengths.is_empty()
     }
 
-    /// Passes each request to `serve`, and keeps the storage.
+    /// Passes each request to `serve` and clears the queue, keeping its allocation.
     pub(super) fn drain(&mut self, mut serve: impl FnMut(C, &[u8])) {
         let mut start = 0;
         for (client, length) in self.lengths.drain(..) {

@@ -1,6 +1,6 @@
-//! Writes the shard map, or the users, for core 0's reactor.
+//! Persists the shard map or the user table in the background, for core 0's reactor.
 //!
-//! Of several versions that wait only the newest is written. A full disk is tried again until there is room.
+//! Only the newest pending version is written. A write to a full disk is retried until it succeeds.
 
 use std::io;
 use std::path::Path;
@@ -11,32 +11,32 @@ use sunstar_base::{ClusterId, Micros, Time};
 
 use crate::config::NodeConfig;
 use crate::data_dir::DataDirError;
-use crate::system::{Bell, Mailbox, Worker, die, is_disk_full};
+use crate::system::{Mailbox, Notifier, Worker, die, is_disk_full};
 
-/// How soon a write that found the disk full is tried again.
+/// The delay before retrying a write that failed on a full disk.
 const RETRY_AFTER: Micros = Micros::from_secs(1);
 
-pub(super) struct Keeper<W> {
-    what: &'static str,
+pub(super) struct BackgroundWriter<W> {
+    label: &'static str,
     worker: Worker<W>,
     /// The results of writes: `Ok` if durable, `Err` if the disk was full.
-    done: Receiver<Result<W, W>>,
+    results: Receiver<Result<W, W>>,
     /// A write is in flight.
     is_busy: bool,
     /// The version to write next. A newer one takes its place.
-    next: Option<W>,
+    pending: Option<W>,
     /// The earliest time of the next write, after the disk was full.
     not_before: Time,
 }
 
-impl<W: Clone + Send + 'static> Keeper<W> {
+impl<W: Clone + Send + 'static> BackgroundWriter<W> {
     pub(super) fn start(
         what: &'static str,
         store: fn(&Path, ClusterId, &W) -> Result<(), DataDirError>,
         config: &NodeConfig,
-        bell: &Arc<Bell>,
+        bell: &Arc<Notifier>,
     ) -> io::Result<Self> {
-        let (mailbox, done) = Mailbox::new(bell);
+        let (mailbox, results) = Mailbox::new(bell);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);
         let worker = Worker::start(what, move |write, _| {
             mailbox.post(match store(&directory, cluster, &write) {
@@ -45,31 +45,38 @@ impl<W: Clone + Send + 'static> Keeper<W> {
                 Err(error) => die(&format!("keeping the {what}"), &error),
             });
         })?;
-        Ok(Self { what, worker, done, is_busy: false, next: None, not_before: Time(0) })
+        Ok(Self {
+            label: what,
+            worker,
+            results,
+            is_busy: false,
+            pending: None,
+            not_before: Time(0),
+        })
     }
 
-    pub(super) fn keep(&mut self, now: Time, write: W) {
-        self.next = Some(write);
-        self.go_on(now);
+    pub(super) fn queue(&mut self, now: Time, write: W) {
+        self.pending = Some(write);
+        self.start_next_write(now);
     }
 
     /// Returns the version that has become durable, if any, and begins the next write.
     pub(super) fn poll(&mut self, now: Time) -> Option<W> {
-        let done = self.done.try_recv().ok();
+        let done = self.results.try_recv().ok();
         self.is_busy &= done.is_none();
         if let Some(Err(write)) = &done {
-            tracing::warn!("the disk is full: no room for the {}", self.what);
+            tracing::warn!("the disk is full: no room for the {}", self.label);
             self.not_before = now + RETRY_AFTER;
-            self.next.get_or_insert_with(|| write.clone());
+            self.pending.get_or_insert_with(|| write.clone());
         }
-        self.go_on(now);
+        self.start_next_write(now);
         done?.ok()
     }
 
-    fn go_on(&mut self, now: Time) {
-        if let Some(write) = self.next.take_if(|_| !self.is_busy && now >= self.not_before) {
+    fn start_next_write(&mut self, now: Time) {
+        if let Some(write) = self.pending.take_if(|_| !self.is_busy && now >= self.not_before) {
             self.is_busy = true;
-            self.worker.give(write);
+            self.worker.submit(write);
         }
     }
 }

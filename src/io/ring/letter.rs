@@ -1,4 +1,4 @@
-//! The messages that one core sends another over the mesh.
+//! The messages exchanged between the cores of a node.
 
 use std::sync::Arc;
 
@@ -7,54 +7,54 @@ use sunstar_admin::Detail;
 use sunstar_base::{GroupId, NodeId, PeerCore};
 use sunstar_client::Credentials;
 use sunstar_metrics::CoreReport;
-use sunstar_peering::News;
+use sunstar_peering::PeerEvent;
 use sunstar_reactor::{AdminAnswer, CoreMessage, GroupOperation};
 use sunstar_resp::Message;
 use sunstar_wire::client::LocalReply;
 
-use super::socket::Handed;
+use super::socket::Detached;
 use crate::security::Security;
 
-pub(super) enum Letter {
+pub(super) enum MeshMessage {
     /// A message from one core's reactor to another's.
-    Core(CoreMessage),
-    /// A client's socket, its handshake read, for the core that owns its group.
-    Client(Handed, Option<Box<Credentials>>),
+    ToReactor(CoreMessage),
+    /// A native client's socket after its handshake, sent to the core that owns its group.
+    ClientSocket(Detached, Option<Box<Credentials>>),
     /// A Redis client's socket, just accepted.
-    RespClient(Handed),
-    /// A peer's socket, its handshake done, for the core it named.
-    Link(Handed, PeerCore),
-    /// From core 0: news of other nodes.
-    News(News),
+    RespClient(Detached),
+    /// A peer's socket after its handshake, sent to the core that the peer requested.
+    PeerSocket(Detached, PeerCore),
+    /// From core 0: a change in the state of other nodes.
+    PeerUpdate(PeerEvent),
     /// A message from one Redis gateway to another.
-    Resp(Box<Message>),
-    /// From core 0: settings that were read again.
-    Security(Arc<Security>),
-    /// To core 0: a gateway's edit of the users, and its author.
+    ToGateway(Box<Message>),
+    /// From core 0: reloaded security settings.
+    SecurityUpdate(Arc<Security>),
+    /// To core 0: a gateway's change to the user table, with the requesting user.
     EditUsers { ticket: u64, request: Box<(String, Edit)> },
-    /// From core 0: the result of an edit of the users.
+    /// From core 0: the result of a change to the user table.
     UsersEdited { ticket: u64, answer: EditAnswer },
-    /// From core 0: the nodes in the zone that is to lead.
+    /// From core 0: the nodes in the preferred zone for leaders.
     LeaderZone(Vec<NodeId>),
-    /// Core 0 asks for a report.
+    /// From core 0: a request for this core's status report.
     StatusRequest { ticket: u64, detail: Detail },
     /// To core 0: a core's report for the status.
     Status { ticket: u64, report: Box<CoreReport> },
-    /// Core 0 passes a question to the group's home core.
-    Administer { ticket: u64, group: GroupId, operation: GroupOperation },
-    /// To core 0: the answer to an administrator's question.
+    /// From core 0: an admin operation, sent to the core that hosts the group.
+    AdminRequest { ticket: u64, group: GroupId, operation: GroupOperation },
+    /// To core 0: the response to an admin query.
     AdminAnswer(Box<AdminAnswer>),
-    /// To core 0: the question with this ticket gets no answer.
-    AdminUnanswered(u64),
+    /// To core 0: the admin query with this ticket will never be answered.
+    AdminQueryDropped(u64),
 }
 
-impl Letter {
-    /// The bytes of clients' requests or replies that the letter carries.
+impl MeshMessage {
+    /// Returns the size of the client requests or replies in this message.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Core(CoreMessage::Request { frame, .. }) => frame.len(),
-            Self::Core(CoreMessage::Reply { bytes, .. }) => bytes.len(),
-            Self::Core(CoreMessage::LocalReplies(it)) => {
+            Self::ToReactor(CoreMessage::Request { frame, .. }) => frame.len(),
+            Self::ToReactor(CoreMessage::Reply { bytes, .. }) => bytes.len(),
+            Self::ToReactor(CoreMessage::LocalReplies(it)) => {
                 it.replies.iter().map(LocalReply::size).sum()
             }
             _ => 0,

@@ -1,7 +1,7 @@
-//! A core's listening sockets and its bell, behind one epoll.
+//! A core's listening sockets and its wake-up eventfd, behind one epoll.
 //!
-//! The ring polls the epoll and not the listeners, because a ring holds on to what it polls for a while after its
-//! process has ended, and a restarted node would find its ports in use.
+//! The ring polls the epoll and not the listeners, because a ring keeps polled files open for a while after its process
+//! has ended, and a restarted node would find its ports in use.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -11,19 +11,19 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::event::{Timespec, epoll};
 use sunstar_base::{Micros, Time};
 
-use super::socket::Handed;
+use super::socket::Detached;
 use crate::security::Port;
-use crate::system::{Bell, Interest, Ring, calls, die};
+use crate::system::{Interest, Notifier, Ring, calls, die};
 
-/// The epoll's tag in the ring. No socket has it.
-pub(super) const EPOLL: u64 = Ring::TAG_MAX;
-const BELL: u64 = 0;
-const LISTENER: u64 = 1;
+/// The tag that identifies the epoll descriptor's I/O completions. No socket uses this value.
+pub(super) const EPOLL_TAG: u64 = Ring::TAG_MAX;
+const WAKEUP_TAG: u64 = 0;
+const LISTENER_TAG: u64 = 1;
 
-/// Connections accepted from one listener in a row, at most.
+/// The maximum number of consecutive accepts from one listener.
 const ACCEPTS_MAX: usize = 256;
 /// The shortest time between two log lines about connections that are not accepted.
-const COMPLAINT_INTERVAL: Micros = Micros::from_secs(10);
+const WARNING_INTERVAL: Micros = Micros::from_secs(10);
 
 /// Listening sockets, all non-blocking.
 #[derive(Debug, Default)]
@@ -35,8 +35,8 @@ pub(crate) struct Listeners {
 }
 
 impl Listeners {
-    /// A core's share of the node's listeners. The first share includes the peer and administration ports.
-    pub(crate) fn share(&mut self) -> io::Result<Self> {
+    /// Returns the listeners for one core. Only the first call gets the peer and administration ports.
+    pub(crate) fn for_next_core(&mut self) -> io::Result<Self> {
         Ok(Self {
             client: self.client.as_ref().map(TcpListener::try_clone).transpose()?,
             resp: self.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
@@ -56,36 +56,36 @@ impl Listeners {
     }
 }
 
-pub(super) struct Listening {
+pub(super) struct Acceptor {
     epoll: OwnedFd,
     listeners: Listeners,
-    /// Connections may be waiting. The epoll is edge-triggered and does not report them twice.
-    is_due: bool,
-    pub(super) complaints: Complaints,
+    /// Whether connections may be pending. The epoll is edge-triggered and reports them only once.
+    has_pending: bool,
+    pub(super) warnings: WarningLimiter,
 }
 
-/// Keeps the log's lines about refused connections rare.
+/// Rate-limits the warnings about rejected connections.
 #[derive(Default)]
-pub(super) struct Complaints {
-    last: Option<Time>,
+pub(super) struct WarningLimiter {
+    last_warning: Option<Time>,
 }
 
-impl Complaints {
-    /// Logs that a connection with `address` was given up for want of descriptors, unless that was said lately.
-    pub(super) fn note_refusal(&mut self, now: Time, address: SocketAddr) {
-        if self.maybe_begin(now) {
+impl WarningLimiter {
+    /// Logs a rate-limited warning that a connection was dropped for lack of descriptors.
+    pub(super) fn warn_rejected(&mut self, now: Time, address: SocketAddr) {
+        if self.try_acquire(now) {
             tracing::warn!(%address, "connections are refused: descriptors run out (ulimit -n)");
         }
     }
 
-    fn maybe_begin(&mut self, now: Time) -> bool {
-        self.last.take_if(|last| now.since(*last) >= COMPLAINT_INTERVAL);
-        self.last.is_none().then(|| self.last = Some(now)).is_some()
+    fn try_acquire(&mut self, now: Time) -> bool {
+        self.last_warning.take_if(|last| now.since(*last) >= WARNING_INTERVAL);
+        self.last_warning.is_none().then(|| self.last_warning = Some(now)).is_some()
     }
 }
 
-impl Listening {
-    pub(super) fn new(listeners: Listeners, bell: &Bell, ring: &mut Ring) -> io::Result<Self> {
+impl Acceptor {
+    pub(super) fn new(listeners: Listeners, bell: &Notifier, ring: &mut Ring) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let add = |what: BorrowedFd<'_>, data| {
             epoll::add(
@@ -95,64 +95,65 @@ impl Listening {
                 epoll::EventFlags::IN | epoll::EventFlags::ET,
             )
         };
-        add(bell.as_fd(), BELL)?;
-        listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER))?;
-        ring.watch(EPOLL, &epoll, Interest::Readable);
-        Ok(Self { epoll, listeners, is_due: true, complaints: Complaints::default() })
+        add(bell.as_fd(), WAKEUP_TAG)?;
+        listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER_TAG))?;
+        ring.watch(EPOLL_TAG, &epoll, Interest::Readable);
+        Ok(Self { epoll, listeners, has_pending: true, warnings: WarningLimiter::default() })
     }
 
-    /// Takes the epoll's events, and watches it again.
-    pub(super) fn acknowledge(&mut self, ring: &mut Ring) {
-        calls::count();
+    /// Drains the epoll's events and re-arms its watch in the ring.
+    pub(super) fn drain_events(&mut self, ring: &mut Ring) {
+        calls::count_syscall();
         let mut room = [MaybeUninit::uninit(); 16];
         match epoll::wait(&self.epoll, &mut room, Some(&Timespec::default())) {
             Ok((events, _)) => {
-                self.is_due |= events.iter().any(|event| { event.data }.u64() == LISTENER);
+                self.has_pending |= events.iter().any(|event| { event.data }.u64() == LISTENER_TAG);
             }
             Err(rustix::io::Errno::INTR) => {}
             Err(error) => die("asking for new connections", &error),
         }
-        ring.watch(EPOLL, &self.epoll, Interest::Readable);
+        ring.watch(EPOLL_TAG, &self.epoll, Interest::Readable);
     }
 
-    pub(super) const fn is_due(&self) -> bool {
-        self.is_due
+    pub(super) const fn has_pending(&self) -> bool {
+        self.has_pending
     }
 
-    /// Accepts at every port but `not_yet`. `keep` sees each connection before the next takes a descriptor.
+    /// Accepts connections on every port except `not_yet`. One that `keep` rejects is closed at once, to free its
+    /// descriptor.
     pub(super) fn accept(
         &mut self,
         now: Time,
         not_yet: Option<Port>,
-        mut keep: impl FnMut(Port, &mut Handed) -> bool,
-    ) -> Vec<(Port, Handed)> {
+        mut keep: impl FnMut(Port, &mut Detached) -> bool,
+    ) -> Vec<(Port, Detached)> {
         let mut accepted = Vec::new();
-        self.is_due = not_yet.is_some();
+        self.has_pending = not_yet.is_some();
         'listeners: for (port, listener) in
             self.listeners.all().filter(|(port, _)| Some(*port) != not_yet)
         {
             for _ in 0..ACCEPTS_MAX {
-                calls::count();
+                calls::count_syscall();
                 match listener.accept() {
                     Ok((stream, address)) => {
-                        let mut handed = Handed::new(stream, address);
+                        let mut handed = Detached::new(stream, address);
                         if keep(port, &mut handed) {
                             accepted.push((port, handed));
                         } else {
-                            self.complaints.note_refusal(now, address);
+                            self.warnings.warn_rejected(now, address);
                         }
                     }
                     Err(error) => match error.kind() {
                         io::ErrorKind::WouldBlock => continue 'listeners,
                         io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => {}
-                        _ if self.complaints.maybe_begin(now) => {
+                        _ if self.warnings.try_acquire(now) => {
                             tracing::warn!(%error, "cannot accept a connection");
                         }
                         _ => break,
                     },
                 }
             }
-            self.is_due = true;
+            self.has_pending = true;
         }
         accepted
     }

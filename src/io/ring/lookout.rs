@@ -1,44 +1,44 @@
-//! Gives a core without a Redis port a gateway once a transaction across groups seems abandoned there.
+//! Starts a gateway on a core without a Redis port when a cross-group transaction appears abandoned.
 //!
-//! Native clients coordinate such transactions too, and only a gateway finishes one whose
-//! coordinator is gone. The gateway is not there from the start, because it costs time in every
-//! turn.
+//! Native clients also coordinate cross-group transactions, and only a gateway can resolve one whose coordinator is
+//! gone. The gateway is created lazily, because it costs time in every event-loop turn.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{Micros, Time};
 use sunstar_reactor::Reactor;
 
-use crate::config::{CrossGroup, RespConfig};
+use crate::config::{CrossGroupMode, RespConfig};
 
-const INTERVAL: Micros = Micros::from_millis(500);
+const CHECK_INTERVAL: Micros = Micros::from_millis(500);
 
-/// The size limit of a command; unused, because such a gateway has no clients.
-const LIMIT: u64 = 512 << 20;
+/// The command size limit. It has no effect, because a gateway without a port has no clients.
+const COMMAND_BYTES_MAX: u64 = 512 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Lookout {
+pub(super) struct AbandonedTxnDetector {
     /// When the core last checked, and the nonces of the transactions that were unfinished then.
-    looked_at: Time,
-    seen: BTreeSet<u64>,
+    checked_at: Time,
+    unfinished_txns: BTreeSet<u64>,
 }
 
-impl Lookout {
-    /// The settings of the gateway to be started, if a transaction has stayed unfinished from one look to the next.
-    pub(super) fn look(&mut self, now: Time, reactor: &Reactor) -> Option<RespConfig> {
-        if now.since(self.looked_at) < INTERVAL {
+impl AbandonedTxnDetector {
+    /// Returns the settings for a new gateway if a transaction was unfinished in two consecutive checks.
+    pub(super) fn check(&mut self, now: Time, reactor: &Reactor) -> Option<RespConfig> {
+        if now.since(self.checked_at) < CHECK_INTERVAL {
             return None;
         }
-        let seen = reactor.unfinished().iter().map(|(left, _)| left.transaction.nonce).collect();
-        let before = std::mem::replace(self, Self { looked_at: now, seen });
-        (!before.seen.is_disjoint(&self.seen)).then(|| RespConfig {
+        let unfinished_txns =
+            reactor.open_txns().iter().map(|(left, _)| left.transaction.nonce).collect();
+        let before = std::mem::replace(self, Self { checked_at: now, unfinished_txns });
+        (!before.unfinished_txns.is_disjoint(&self.unfinished_txns)).then(|| RespConfig {
             listeners: Vec::new(),
-            forward: false,
-            plain_listeners: Vec::new(),
+            forwards_commands: false,
+            proxy_listeners: Vec::new(),
             unordered_pipelines: false,
-            cross_group: CrossGroup::Refuse,
-            argument_max: LIMIT,
-            command_max: LIMIT,
+            cross_group: CrossGroupMode::Refuse,
+            argument_bytes_max: COMMAND_BYTES_MAX,
+            command_bytes_max: COMMAND_BYTES_MAX,
         })
     }
 }

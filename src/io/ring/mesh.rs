@@ -1,12 +1,11 @@
-//! How the cores of one node talk: a ring for each ordered pair, and a bell for each core.
+//! Messaging between a node's cores: a ring buffer per ordered pair, and a waker per core.
 //!
-//! Letters are pushed during a turn and the receivers woken once, at its end. A core that is awake
-//! is not rung: it looks at its rings before it sleeps. A full ring queues at the sender and never
-//! makes it wait. Clients' requests are refused when too many bytes are in flight.
+//! Messages are pushed during an event-loop turn, and receivers are woken once, at its end. A running core is not
+//! woken, since it checks its rings before it sleeps. If a ring is full, messages queue at the sender, which never
+//! blocks. Client requests are rejected when too many bytes are in flight.
 //!
-//! The bell's protocol is Dekker's: the sleeper announces itself, then looks at the rings; the sender
-//! pushes, then looks for the announcement. With a full fence on both sides at least one of them sees
-//! the other.
+//! Wake-ups use Dekker's protocol: the receiver sets its sleep flag and then checks the rings, while the sender pushes
+//! and then checks the flag. With a full fence on both sides, at least one sees the other's write.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,167 +17,174 @@ use rtrb::{Consumer, Producer, PushError, RingBuffer};
 use sunstar_base::CoreId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 
-use super::letter::Letter;
-use crate::system::{Bell, Ring};
+use super::letter::MeshMessage;
+use crate::system::{Notifier, Ring};
 
-/// How one core is woken; shared by all.
-pub(crate) struct Sleeper {
-    pub(super) bell: Arc<Bell>,
-    /// The core's `io_uring`, if that takes messages: they cost no system call. Set before the core
+/// The shared handle with which any core can wake one particular core.
+pub(crate) struct CoreWaker {
+    pub(super) eventfd: Arc<Notifier>,
+    /// The core's `io_uring`, if it supports ring messages, which wake it without a system call. Set before the core
     /// first sleeps.
-    address: OnceLock<OwnedFd>,
-    /// The core sleeps or is about to; whoever resets this must wake it.
+    ring_fd: OnceLock<OwnedFd>,
+    /// Whether the core is asleep or about to sleep. A sender that clears this flag must wake it.
     asleep: AtomicBool,
 }
 
-impl Sleeper {
+impl CoreWaker {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self { bell: Bell::new()?, address: OnceLock::new(), asleep: AtomicBool::new(false) })
+        Ok(Self {
+            eventfd: Notifier::new()?,
+            ring_fd: OnceLock::new(),
+            asleep: AtomicBool::new(false),
+        })
     }
 
-    /// Wakes core number `core` if it sleeps. The letters for it must have been pushed before.
+    /// Wakes `core` if it is asleep. Its messages must already have been pushed.
     fn wake(&self, core: u64, ring: &mut Ring) {
         fence(Ordering::SeqCst);
         if self.asleep.load(Ordering::Relaxed) && self.asleep.swap(false, Ordering::SeqCst) {
-            match self.address.get() {
-                Some(address) if ring.features().messages => ring.wake(core, address),
-                _ => self.bell.ring(),
+            match self.ring_fd.get() {
+                Some(address) if ring.features().msg_ring => ring.wake(core, address),
+                _ => self.eventfd.notify(),
             }
         }
     }
 }
 
-/// One core's ends of all its rings.
+/// One core's endpoints of the message queues to and from all other cores.
 pub(crate) struct Mesh {
-    me: CoreId,
-    sleepers: Arc<[Sleeper]>,
+    own_core: CoreId,
+    wakers: Arc<[CoreWaker]>,
     /// The rings from other cores, by sender; `None` for this core.
-    incoming: Vec<Option<Inlet>>,
+    incoming: Vec<Option<RingReceiver>>,
     /// The rings to other cores, by receiver; `None` for this core.
-    outgoing: Vec<Option<Outlet>>,
-    /// Whether some outlet has letters pushed or waiting since the last `publish`.
-    any_sent: bool,
-    /// Letters sent so far.
-    pub(super) sent: u64,
+    outgoing: Vec<Option<RingSender>>,
+    /// Whether any message was pushed since the last `flush`, or is still in an overflow queue.
+    needs_flush: bool,
+    pub(super) messages_sent: u64,
 }
 
 /// The sending end of the ring to one other core.
-struct Outlet {
-    ring: Producer<Letter>,
-    /// The letters that the ring had no room for, oldest first; none overtakes them.
-    waiting: VecDeque<Letter>,
-    /// A letter was pushed since the last `publish`.
-    pushed: bool,
-    /// Clients' bytes in `ring` and `waiting` together.
-    load: Arc<AtomicUsize>,
+struct RingSender {
+    ring: Producer<MeshMessage>,
+    /// The messages that did not fit in the ring, oldest first. New messages queue behind them.
+    overflow: VecDeque<MeshMessage>,
+    /// Whether a message was pushed since the last `flush`.
+    needs_wake: bool,
+    /// The bytes of client requests and replies in `ring` and `overflow`.
+    queued_bytes: Arc<AtomicUsize>,
 }
 
 /// The receiving end of the ring from one other core.
-struct Inlet {
-    ring: Consumer<Letter>,
-    /// The sender's `Outlet::load`, which receiving lowers.
-    load: Arc<AtomicUsize>,
+struct RingReceiver {
+    ring: Consumer<MeshMessage>,
+    /// The counter shared with `RingSender::queued_bytes`, decremented on receipt.
+    queued_bytes: Arc<AtomicUsize>,
 }
 
-/// The most letters in the ring between two cores; further ones wait at the sender. All rings of a
-/// node together hold a bounded number.
+/// Returns the message capacity of the ring between two cores. It shrinks as the number of cores grows, to limit the
+/// total of all rings.
 fn ring_capacity(cores: usize) -> usize {
     (16_384 / cores).clamp(64, 1_024)
 }
 
 /// The most bytes of clients' frames in flight between two cores. A single frame may exceed it.
-fn load_max(cores: usize) -> usize {
+fn queued_bytes_max(cores: usize) -> usize {
     ((64 << 20) / cores).max(CLIENT_FRAME_BODY_MAX)
 }
 
-/// The meshes of all cores of a node with these `sleepers`.
-pub(crate) fn mesh(sleepers: &Arc<[Sleeper]>) -> Vec<Mesh> {
+/// Connects all cores pairwise, and returns each core's endpoints.
+pub(crate) fn mesh(sleepers: &Arc<[CoreWaker]>) -> Vec<Mesh> {
     let cores = sleepers.len();
     let mut meshes: Vec<Mesh> = (0..cores).map(|core| Mesh::unconnected(core, sleepers)).collect();
     for from in 0..cores {
         for to in (0..cores).filter(|&to| to != from) {
             let (ring, consumer) = RingBuffer::new(ring_capacity(cores));
-            let load = Arc::new(AtomicUsize::new(0));
-            meshes[to].incoming[from] = Some(Inlet { ring: consumer, load: load.clone() });
-            meshes[from].outgoing[to] =
-                Some(Outlet { ring, waiting: VecDeque::new(), pushed: false, load });
+            let queued_bytes = Arc::new(AtomicUsize::new(0));
+            meshes[to].incoming[from] =
+                Some(RingReceiver { ring: consumer, queued_bytes: queued_bytes.clone() });
+            meshes[from].outgoing[to] = Some(RingSender {
+                ring,
+                overflow: VecDeque::new(),
+                needs_wake: false,
+                queued_bytes,
+            });
         }
     }
     meshes
 }
 
 impl Mesh {
-    fn unconnected(core: usize, sleepers: &Arc<[Sleeper]>) -> Self {
+    fn unconnected(core: usize, sleepers: &Arc<[CoreWaker]>) -> Self {
         let cores = sleepers.len();
         Self {
-            me: CoreId(u16::try_from(core).expect("preflight limits the number of cores")),
-            sleepers: sleepers.clone(),
+            own_core: CoreId(u16::try_from(core).expect("preflight limits the number of cores")),
+            wakers: sleepers.clone(),
             incoming: (0..cores).map(|_| None).collect(),
             outgoing: (0..cores).map(|_| None).collect(),
-            any_sent: false,
-            sent: 0,
+            needs_flush: false,
+            messages_sent: 0,
         }
     }
 
-    /// Sends `letter` to `to` when the turn is published.
+    /// Queues a message for core `to`, which the next `flush` wakes.
     ///
     /// # Panics
-    /// If `to` is this core or none of this node's.
-    pub(super) fn send(&mut self, to: CoreId, letter: Letter) {
-        let me = self.me;
+    /// If `to` is this core or does not exist.
+    pub(super) fn send(&mut self, to: CoreId, letter: MeshMessage) {
+        let me = self.own_core;
         let outlet = self.outgoing[usize::from(to.0)]
             .as_mut()
             .unwrap_or_else(|| panic!("core {me} sent a letter to itself"));
-        self.any_sent = true;
-        self.sent += 1;
+        self.needs_flush = true;
+        self.messages_sent += 1;
         outlet.send(letter);
     }
 
-    /// Whether `bytes` more for core `to` would exceed the limit. Letters that cannot be refused
-    /// are still queued.
+    /// Whether `bytes` more for core `to` would exceed the limit. `send` does not enforce the limit, since some
+    /// messages cannot be rejected.
     pub(super) fn is_full(&self, to: CoreId, bytes: usize) -> bool {
         let outlet = self.outgoing[usize::from(to.0)].as_ref();
-        let load = outlet.map_or(0, |outlet| outlet.load.load(Ordering::Relaxed));
-        load > 0 && load + bytes > load_max(self.cores())
+        let load = outlet.map_or(0, |outlet| outlet.queued_bytes.load(Ordering::Relaxed));
+        load > 0 && load + bytes > queued_bytes_max(self.cores())
     }
 
-    /// Sends what `letter` makes to every other core.
-    pub(super) fn broadcast(&mut self, mut letter: impl FnMut() -> Letter) {
+    /// Sends every other core a message built by the given closure.
+    pub(super) fn broadcast(&mut self, mut letter: impl FnMut() -> MeshMessage) {
         for outlet in self.outgoing.iter_mut().flatten() {
-            self.any_sent = true;
-            self.sent += 1;
+            self.needs_flush = true;
+            self.messages_sent += 1;
             outlet.send(letter());
         }
     }
 
-    /// Wakes every core that was sent something and sleeps.
-    pub(super) fn publish(&mut self, ring: &mut Ring) {
-        if !std::mem::take(&mut self.any_sent) {
+    /// Pushes overflowed messages, and wakes every sleeping core that has new messages.
+    pub(super) fn flush(&mut self, ring: &mut Ring) {
+        if !std::mem::take(&mut self.needs_flush) {
             return;
         }
-        for ((outlet, sleeper), core) in self.outgoing.iter_mut().zip(self.sleepers.iter()).zip(0..)
-        {
+        for ((outlet, sleeper), core) in self.outgoing.iter_mut().zip(self.wakers.iter()).zip(0..) {
             let Some(outlet) = outlet else { continue };
-            outlet.push_waiting();
-            self.any_sent |= !outlet.waiting.is_empty();
-            if std::mem::take(&mut outlet.pushed) {
+            outlet.push_overflow();
+            self.needs_flush |= !outlet.overflow.is_empty();
+            if std::mem::take(&mut outlet.needs_wake) {
                 sleeper.wake(core, ring);
             }
         }
     }
 
-    /// Whether the other cores have taken all letters of this one.
-    pub(super) fn is_delivered(&self) -> bool {
+    /// Whether the other cores have received all messages from this core.
+    pub(super) fn all_delivered(&self) -> bool {
         self.outgoing.iter().flatten().all(|outlet| {
-            outlet.waiting.is_empty() && outlet.ring.slots() == outlet.ring.buffer().capacity()
+            outlet.overflow.is_empty() && outlet.ring.slots() == outlet.ring.buffer().capacity()
         })
     }
 
-    /// The next letter from `from`, if there is one.
-    pub(super) fn receive(&mut self, from: usize) -> Option<Letter> {
+    /// Returns the next message from core `from`, if any.
+    pub(super) fn receive(&mut self, from: usize) -> Option<MeshMessage> {
         let inlet = self.incoming[from].as_mut()?;
         let letter = inlet.ring.pop().ok()?;
-        inlet.load.fetch_sub(letter.bytes(), Ordering::Relaxed);
+        inlet.queued_bytes.fetch_sub(letter.bytes(), Ordering::Relaxed);
         Some(letter)
     }
 
@@ -187,55 +193,54 @@ impl Mesh {
         self.incoming.len()
     }
 
-    pub(super) fn has_letters(&self) -> bool {
+    pub(super) fn has_messages(&self) -> bool {
         self.incoming.iter().flatten().any(|inlet| !inlet.ring.is_empty())
     }
 
-    /// Has other cores wake this one through `ring`, if the kernel can do that.
-    pub(super) fn listen_on(&self, ring: &Ring) -> io::Result<()> {
-        if let Some(address) = ring.address()? {
-            self.sleepers[usize::from(self.me.0)]
-                .address
+    /// Registers `ring` as the target for waking this core, if the kernel supports ring messages.
+    pub(super) fn register_ring(&self, ring: &Ring) -> io::Result<()> {
+        if let Some(address) = ring.wake_fd()? {
+            self.wakers[usize::from(self.own_core.0)]
+                .ring_fd
                 .set(address)
                 .expect("a core has one ring");
         }
         Ok(())
     }
 
-    /// Announces that this core sleeps, so that senders wake it from now on. Returns `false` if a
-    /// letter came before.
-    pub(super) fn fall_asleep(&self) -> bool {
-        self.sleepers[usize::from(self.me.0)].asleep.store(true, Ordering::Relaxed);
+    /// Marks this core as asleep, so that senders wake it. Returns `false` if a message is pending.
+    pub(super) fn prepare_to_sleep(&self) -> bool {
+        self.wakers[usize::from(self.own_core.0)].asleep.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
-        !self.has_letters()
+        !self.has_messages()
     }
 
     /// Announces that this core is awake, so that senders need not wake it.
-    pub(super) fn wake_up(&self) {
-        self.sleepers[usize::from(self.me.0)].asleep.store(false, Ordering::Relaxed);
+    pub(super) fn mark_awake(&self) {
+        self.wakers[usize::from(self.own_core.0)].asleep.store(false, Ordering::Relaxed);
     }
 }
 
-impl Outlet {
-    fn send(&mut self, letter: Letter) {
-        self.load.fetch_add(letter.bytes(), Ordering::Relaxed);
-        if self.waiting.is_empty() {
+impl RingSender {
+    fn send(&mut self, letter: MeshMessage) {
+        self.queued_bytes.fetch_add(letter.bytes(), Ordering::Relaxed);
+        if self.overflow.is_empty() {
             self.push(letter);
         } else {
-            self.waiting.push_back(letter);
+            self.overflow.push_back(letter);
         }
     }
 
-    fn push(&mut self, letter: Letter) {
+    fn push(&mut self, letter: MeshMessage) {
         match self.ring.push(letter) {
-            Ok(()) => self.pushed = true,
-            Err(PushError::Full(letter)) => self.waiting.push_front(letter),
+            Ok(()) => self.needs_wake = true,
+            Err(PushError::Full(letter)) => self.overflow.push_front(letter),
         }
     }
 
-    fn push_waiting(&mut self) {
+    fn push_overflow(&mut self) {
         while !self.ring.is_full()
-            && let Some(letter) = self.waiting.pop_front()
+            && let Some(letter) = self.overflow.pop_front()
         {
             self.push(letter);
         }

@@ -1,11 +1,11 @@
-//! What a core counts only for metrics: plain integers, which it copies into its report when asked.
+//! A core's counters for metrics: plain integers that are copied into its report on request.
 
 use std::cell::Cell;
 
 use rustix::time::{ClockId, clock_gettime};
 use sunstar_acl::Reason;
 use sunstar_base::{ConnectionId, Micros};
-use sunstar_metrics::{CoreMeters, CoreReport, Dials, Requests, SecurityReport};
+use sunstar_metrics::{CoreMetrics, CoreReport, DialTracker, RequestTracker, SecurityReport};
 use sunstar_peering::Ending;
 use sunstar_resp::Gateway;
 
@@ -15,29 +15,28 @@ use super::sockets::Token;
 use crate::system::cpus;
 
 #[derive(Default)]
-pub(super) struct Meters {
-    pub(super) requests: Requests,
-    pub(super) dials: Dials,
+pub(super) struct MetricCounters {
+    pub(super) requests: RequestTracker,
+    pub(super) dials: DialTracker,
     /// Time spent spinning for work.
-    pub(super) polled: Micros,
-    /// The busy time reported last. It is the difference of two clocks, and a counter must not fall.
-    busy: Cell<Micros>,
-    /// The last reading of the thread's time without a CPU. Reading fails while descriptors are
-    /// short.
-    queued: Cell<Micros>,
+    pub(super) poll_time: Micros,
+    /// The last reported busy time (CPU time minus polling time), kept to make the metric monotonic.
+    busy_time: Cell<Micros>,
+    /// The last reading of the thread's run-queue wait, used if a read fails for lack of descriptors.
+    run_queue_time: Cell<Micros>,
     dropped_clients: u64,
     protocol_errors: u64,
 }
 
-impl Meters {
-    pub(super) fn closed(&mut self, token: Token, role: Role, reason: &CloseReason) {
+impl MetricCounters {
+    pub(super) fn record_close(&mut self, token: Token, role: Role, reason: &CloseReason) {
         if role == Role::Client {
-            self.requests.closed(ConnectionId(token.0));
+            self.requests.record_close(ConnectionId(token.0));
         }
         match reason {
-            CloseReason::TooSlow(_) | CloseReason::Crowded(_) => self.dropped_clients += 1,
-            CloseReason::Gateway(why) if why.is_for_buffers() => self.dropped_clients += 1,
-            CloseReason::Frame(_)
+            CloseReason::TooSlow(_) | CloseReason::BufferLimit(_) => self.dropped_clients += 1,
+            CloseReason::ByGateway(why) if why.is_for_buffers() => self.dropped_clients += 1,
+            CloseReason::InvalidFrame(_)
             | CloseReason::Protocol(Ending::Wire(_) | Ending::Unexpected | Ending::Refused(_)) => {
                 self.protocol_errors += 1;
             }
@@ -45,60 +44,60 @@ impl Meters {
         }
     }
 
-    /// The thread's CPU time without polling. The kernel keeps that time anyway, so no turn reads a
-    /// clock for it.
-    pub(super) fn busy(&self) -> Micros {
+    /// Returns the thread's CPU time excluding busy polling. The kernel tracks CPU time anyway, so this adds no cost to
+    /// the event loop.
+    pub(super) fn busy_time(&self) -> Micros {
         let cpu = clock_gettime(ClockId::ThreadCPUTime);
         let cpu = (cpu.tv_sec * 1_000_000 + cpu.tv_nsec / 1_000).cast_unsigned();
-        self.busy.update(|before| before.max(Micros(cpu.saturating_sub(self.polled.0))));
-        self.busy.get()
+        self.busy_time.update(|before| before.max(Micros(cpu.saturating_sub(self.poll_time.0))));
+        self.busy_time.get()
     }
 
-    fn queued(&self) -> Micros {
-        self.queued.update(|before| cpus::queued_time().unwrap_or(before));
-        self.queued.get()
+    fn run_queue_time(&self) -> Micros {
+        self.run_queue_time.update(|before| cpus::run_queue_time().unwrap_or(before));
+        self.run_queue_time.get()
     }
 }
 
 impl Core {
-    /// Notes that the gateway calls a client `address`, if that belongs to a node that is up.
+    /// Records the gateway's attempt to connect to `address`, if that belongs to a node that is up.
     pub(super) fn count_dial(&mut self, connection: ConnectionId, address: &str) {
         let node = self.peering.map().nodes.iter().find(|node| node.client_address == address);
         if let Some((node, since)) =
             node.and_then(|it| Some((it.id, self.reactor.up_since(it.id)?)))
         {
-            self.meters.dials.dialled(self.now, connection, node, since);
+            self.metrics.dials.record_attempt(self.now, connection, node, since);
         }
     }
 
-    pub(super) fn read_meters(&self) -> CoreMeters {
+    pub(super) fn collect_metrics(&self) -> CoreMetrics {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
-        CoreMeters {
-            busy: self.meters.busy(),
-            polled: self.meters.polled,
-            queued: self.meters.queued(),
-            locality: self.reactor.locality(),
-            letters: self.mesh.sent,
+        CoreMetrics {
+            busy_time: self.metrics.busy_time(),
+            poll_time: self.metrics.poll_time,
+            run_queue_time: self.metrics.run_queue_time(),
+            slot_locality: self.reactor.locality(),
+            messages_sent: self.mesh.messages_sent,
             log_writes: self.disk.timer.durations,
-            oldest_log_write: self.disk.timer.oldest(),
-            dropped_clients: self.meters.dropped_clients,
-            protocol_errors: self.meters.protocol_errors,
-            refusals: self.refusals(),
-            native: self.meters.requests.counts().clone(),
-            redis: gateway.map(Gateway::totals).unwrap_or_default(),
-            cross: gateway.map(Gateway::cross_totals).unwrap_or_default(),
+            oldest_log_write: self.disk.timer.oldest_write_age(),
+            dropped_clients: self.metrics.dropped_clients,
+            protocol_errors: self.metrics.protocol_errors,
+            denials: self.denial_counts(),
+            native_commands: self.metrics.requests.counts().clone(),
+            redis_commands: gateway.map(Gateway::totals).unwrap_or_default(),
+            cross_group: gateway.map(Gateway::cross_group_totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::clients),
-            unanswering: self.meters.dials.failing(self.now, |node| self.reactor.up_since(node)),
-            led: self.reactor.groups_led().collect(),
-            in_transit: self.reactor.slots_in_transit().collect(),
-            ..CoreMeters::default()
+            unresponsive: self.metrics.dials.failing(self.now, |node| self.reactor.up_since(node)),
+            led_groups: self.reactor.groups_led().collect(),
+            migrating_slots: self.reactor.slots_in_transit().collect(),
+            ..CoreMetrics::default()
         }
     }
 
     pub(super) fn security_report(&self, cores: &[CoreReport]) -> SecurityReport {
-        let refusals = || cores.iter().map(|core| core.meters.refusals);
+        let refusals = || cores.iter().map(|core| core.meters.denials);
         SecurityReport {
-            open: self.is_exposed(),
+            open: self.is_unprotected(),
             certificate_expires_at: self.auth.security.tls.as_ref().map(|tls| tls.expires_at),
             failed_logins: refusals().map(|it| it.failed_logins).sum(),
             denied_commands: refusals().map(|it| it.denied_commands).sum(),
@@ -106,14 +105,14 @@ impl Core {
         }
     }
 
-    fn refusals(&self) -> SecurityReport {
-        let log = &self.auth.guard.borrow().log;
+    fn denial_counts(&self) -> SecurityReport {
+        let log = &self.auth.acl.borrow().log;
         SecurityReport {
             failed_logins: log.total(Reason::Auth),
             denied_commands: log.total(Reason::Command)
                 + log.total(Reason::Key)
                 + log.total(Reason::Channel),
-            failed_handshakes: self.auth.handshakes.failed,
+            failed_handshakes: self.auth.handshakes.failure_count,
             ..SecurityReport::default()
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   ┌─▶ submit sends, log writes and wake-ups, and wait                     waiting.rs
-//!   │   take received bytes, durable writes, other cores' letters, the tick  turn.rs, receiving.rs
+//!   │   take received bytes, durable writes, cross-core messages, the tick  turn.rs, receiving.rs
 //!   │   reactor.step × n, reactor.finish_turn
 //!   └── queue its effects                                                    sending.rs
 //! ```
@@ -50,8 +50,8 @@ mod turn;
 mod users;
 mod waiting;
 
-pub(super) use self::core::{Core, Parts};
+pub(super) use self::core::{Core, CoreParts};
 pub(super) use listeners::Listeners;
-pub(super) use mesh::{Mesh, Sleeper, mesh};
+pub(super) use mesh::{CoreWaker, Mesh, mesh};
 pub(super) use shared::Node;
-pub(super) use stopping::STOP_TIME;
+pub(super) use stopping::SHUTDOWN_TIME_MAX;

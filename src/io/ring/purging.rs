@@ -1,44 +1,45 @@
-//! Gives freed memory back once a core is quiet. The allocator does so by itself only while it is being called.
+//! Returns freed memory to the OS when a core is idle. The allocator does that on its own only during allocator calls.
 
 use sunstar_base::{Micros, Time};
 
 /// The period over which a core's work is measured.
-const PERIOD: Micros = Micros::from_secs(2);
+const CHECK_INTERVAL: Micros = Micros::from_secs(2);
 
-/// A period is quiet if the core has worked for less than its length divided by this.
-const QUIET_PART: u64 = 20;
+/// A period counts as idle if the core's busy time is below the period's length divided by this.
+const IDLE_DIVISOR: u64 = 20;
 
-/// A purge walks all pages, so it needs a cause: the core holds `FREED_MIN` less than at its peak,
-/// or has worked for `WORK_MIN`.
-const FREED_MIN: u64 = 4 << 20;
-const WORK_MIN: Micros = Micros::from_millis(100);
+/// A purge scans all pages, so it runs only after usage has fallen `FREED_BYTES_MIN` bytes below its peak, or after
+/// `BUSY_TIME_MIN` of busy time.
+const FREED_BYTES_MIN: u64 = 4 << 20;
+const BUSY_TIME_MIN: Micros = Micros::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(super) struct Purging {
+pub(super) struct PurgePolicy {
     /// When the period began, and how long the core had worked by then.
-    began: (Time, Micros),
-    /// Since the last purge: the most bytes that the core has held, and its work in periods that were not quiet.
-    peak: u64,
-    work: u64,
+    period_start: (Time, Micros),
+    /// The peak memory usage and the busy time of non-idle periods, both since the last purge.
+    peak_bytes: u64,
+    busy_micros: u64,
 }
 
-impl Purging {
+impl PurgePolicy {
     pub(super) fn is_period_over(&self, now: Time) -> bool {
-        now.since(self.began.0) >= PERIOD
+        now.since(self.period_start.0) >= CHECK_INTERVAL
     }
 
-    /// Ends a period. `busy`: the core's work so far. Returns whether to purge.
+    /// Ends a measurement period and returns whether to purge. `busy` is the core's total busy time.
     pub(super) fn is_due(&mut self, now: Time, busy: Micros, held: u64) -> bool {
-        let (at, before) = std::mem::replace(&mut self.began, (now, busy));
+        let (at, before) = std::mem::replace(&mut self.period_start, (now, busy));
         let work = busy.0.saturating_sub(before.0);
-        self.peak = self.peak.max(held);
-        if work >= now.since(at).0 / QUIET_PART {
-            self.work += work;
+        self.peak_bytes = self.peak_bytes.max(held);
+        if work >= now.since(at).0 / IDLE_DIVISOR {
+            self.busy_micros += work;
             return false;
         }
-        let is_due = self.peak - held >= FREED_MIN || self.work >= WORK_MIN.0;
+        let is_due =
+            self.peak_bytes - held >= FREED_BYTES_MIN || self.busy_micros >= BUSY_TIME_MIN.0;
         if is_due {
-            (self.peak, self.work) = (held, 0);
+            (self.peak_bytes, self.busy_micros) = (held, 0);
         }
         is_due
     }
@@ -49,10 +50,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_core_purges_once_after_work_or_a_drop_and_never_while_busy() {
-        let (mut purging, mut now, mut busy) = (Purging::default(), Time(0), Micros(0));
+    fn purges_once_after_work_or_freeing_and_never_while_busy() {
+        let (mut purging, mut now, mut busy) = (PurgePolicy::default(), Time(0), Micros(0));
         let mut period = |work_ms: u64, held_mib: u64| {
-            (now, busy) = (now + PERIOD, Micros(busy.0 + 1_000 * work_ms));
+            (now, busy) = (now + CHECK_INTERVAL, Micros(busy.0 + 1_000 * work_ms));
             purging.is_due(now, busy, held_mib << 20)
         };
         let periods = [(5, 1), (900, 300), (900, 10), (5, 10), (5, 10), (5, 30), (5, 20), (5, 20)];

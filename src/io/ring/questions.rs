@@ -1,10 +1,10 @@
-//! On core 0: administrators' questions that wait for their answers.
+//! Pending admin queries, tracked on core 0.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use sunstar_admin::{Asker, Inbox, Observation, Query, Server};
+use sunstar_admin::{Inbox, Query, Responder, SamplerOutput, Server};
 use sunstar_base::CoreId;
 use sunstar_base::collections::VecMap;
 use sunstar_metrics::{CoreReport, NodeReport};
@@ -16,50 +16,50 @@ use crate::config::IoBackend;
 use crate::sampler::{Sampler, with_usage};
 use crate::system::Mailbox;
 
-/// Questions of one kind that are kept, at most. The oldest goes first: a group's leader may never answer.
-const PENDING_MAX: usize = 256;
+/// The maximum number of pending queries per kind. The oldest is evicted, since a group's leader may never respond.
+const PENDING_QUERIES_MAX: usize = 256;
 
-pub(super) struct Questions {
+pub(super) struct Queries {
     pub(super) server: Server,
-    queries: Receiver<Query>,
-    /// The questions that were put to groups and to the shard master.
-    pub(super) operations: Tickets<Asker<AdminOutcome>>,
-    /// The questions that were put to all cores, with the answers so far.
-    pub(super) reports: Tickets<(Asker<NodeReport>, Vec<CoreReport>)>,
+    incoming: Receiver<Query>,
+    /// Pending queries to groups and to the shard master.
+    pub(super) operations: PendingQueries<Responder<AdminOutcome>>,
+    /// Pending status queries to all cores, with the reports received so far.
+    pub(super) reports: PendingQueries<(Responder<NodeReport>, Vec<CoreReport>)>,
     /// The sampler's latest result.
-    pub(super) observation: Arc<Observation>,
+    pub(super) last_sample: Arc<SamplerOutput>,
     /// A copy of the shard map for other threads, made once per epoch.
     map: Arc<ShardMap>,
     _sampler: Sampler,
 }
 
-pub(super) struct Tickets<T> {
+pub(super) struct PendingQueries<T> {
     pub(super) pending: VecMap<u64, T>,
-    last: u64,
+    last_ticket: u64,
 }
 
-impl Questions {
+impl Queries {
     pub(super) fn start(node: &Node) -> io::Result<Self> {
-        let (mailbox, queries) = Mailbox::new(node.bell(CoreId(0)));
+        let (mailbox, incoming) = Mailbox::new(node.notifier(CoreId(0)));
         let inbox = Inbox::new(move |query| mailbox.post(query));
         let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
         Ok(Self {
             _sampler: Sampler::start(
                 &node.config,
                 node.clock,
-                node.starting.progress.clone(),
+                node.startup.progress.clone(),
                 inbox.clone(),
             )?,
             server: Server::start(node.config.cluster, inbox, with_usage, allows_io_uring)?,
-            queries,
-            operations: Tickets::new(),
-            reports: Tickets::new(),
-            observation: Arc::default(),
+            incoming,
+            operations: PendingQueries::new(),
+            reports: PendingQueries::new(),
+            last_sample: Arc::default(),
             map: Arc::new(node.config.shard_map.clone()),
         })
     }
 
-    pub(super) fn share(&mut self, map: &ShardMap) -> Arc<ShardMap> {
+    pub(super) fn shared_map(&mut self, map: &ShardMap) -> Arc<ShardMap> {
         if self.map.epoch != map.epoch {
             self.map = Arc::new(map.clone());
         }
@@ -67,21 +67,21 @@ impl Questions {
     }
 
     pub(super) fn poll(&self) -> Option<Query> {
-        self.queries.try_recv().ok()
+        self.incoming.try_recv().ok()
     }
 }
 
-impl<T> Tickets<T> {
+impl<T> PendingQueries<T> {
     const fn new() -> Self {
-        Self { pending: VecMap::new(), last: 0 }
+        Self { pending: VecMap::new(), last_ticket: 0 }
     }
 
-    pub(super) fn issue(&mut self, question: T) -> u64 {
-        self.last += 1;
-        self.pending.insert(self.last, question);
-        if self.pending.len() > PENDING_MAX {
+    pub(super) fn register(&mut self, question: T) -> u64 {
+        self.last_ticket += 1;
+        self.pending.insert(self.last_ticket, question);
+        if self.pending.len() > PENDING_QUERIES_MAX {
             self.pending.pop_first();
         }
-        self.last
+        self.last_ticket
     }
 }

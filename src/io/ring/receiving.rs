@@ -1,10 +1,10 @@
-//! From received bytes to frames and commands. They are consumed where the kernel put them, whenever possible.
+//! Parses received bytes into frames and commands, directly in the receive buffer where possible.
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_peering::{Ending, check_batch, check_request};
 use sunstar_reactor::Input;
-use sunstar_resp::Screened;
+use sunstar_resp::Decision;
 use sunstar_wire::frame::{Frame, Scan, scan};
 
 use super::core::Core;
@@ -18,125 +18,127 @@ impl Core {
     pub(super) fn read(&mut self, token: Token) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         if matches!(socket.role, Role::Arriving(_)) {
-            self.auth.handshakes.steps += 1;
-            if self.auth.handshakes.steps > HANDSHAKES_PER_TURN {
+            self.auth.handshakes.reads_this_turn += 1;
+            if self.auth.handshakes.reads_this_turn > HANDSHAKES_PER_TURN {
                 return socket.skip_read();
             }
         }
         let mut buffer = std::mem::take(&mut self.read_buffer);
         let bytes = socket.read(buffer.as_mut_slice());
-        // A promise to a leader begins when its message was read, not when the turn began.
+        // Refresh the time, because a follower must count its leader's lease from when it reads the message.
         self.now = self.node.clock.now();
         if !bytes.is_empty() {
-            self.received(token, bytes, false);
+            self.on_received(token, bytes, false);
         }
-        // The input is consumed now, or many sockets could hold a whole read each, and a client
-        // that has left could still be served.
-        self.take_input(token);
+        // Consume the input now. Otherwise many sockets could each buffer a full read, and a disconnected client could
+        // still be served.
+        self.process_input(token);
         self.read_buffer = buffer;
     }
 
-    /// Takes bytes that a socket has received. `continues`: more probably follows in this turn, and
-    /// a pipeline of commands is cheaper when it is seen whole.
-    pub(super) fn received(&mut self, token: Token, bytes: &[u8], continues: bool) {
+    /// Handles bytes received on a socket. `continues` means that more probably follow in this turn; a pipeline is
+    /// cheaper to process as a whole.
+    pub(super) fn on_received(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
         match socket.role {
-            _ if socket.tunnel.is_some() => {
+            _ if socket.tls.is_some() => {
                 self.decrypt(token, bytes, continues);
                 if self.sockets.get(token).is_some_and(Socket::has_ended) {
-                    self.take_input(token);
+                    self.process_input(token);
                 }
             }
-            Role::Arriving(port) => self.arrived(token, port, bytes),
-            _ => self.received_plain(token, bytes, continues),
+            Role::Arriving(port) => self.detect_tls(token, port, bytes),
+            _ => self.on_plaintext(token, bytes, continues),
         }
     }
 
-    pub(super) fn received_plain(&mut self, token: Token, bytes: &[u8], continues: bool) {
+    pub(super) fn on_plaintext(&mut self, token: Token, bytes: &[u8], continues: bool) {
         let Some(socket) = self.sockets.get(token) else { return };
         if matches!(socket.role, Role::LinkIn(_)) && !socket.has_ended() {
-            self.received_on_link(token, bytes);
-        } else if continues || socket.has_input() || !socket.takes_input() {
+            self.on_link_bytes(token, bytes);
+        } else if continues || socket.has_input() || !socket.accepts_input() {
             self.sockets.append_input(token, bytes);
         } else {
-            self.consume(token, bytes);
+            self.dispatch_input(token, bytes);
         }
     }
 
-    /// Takes a link's bytes frame by frame, so that a frame that spans receive buffers is copied once.
-    fn received_on_link(&mut self, token: Token, mut bytes: &[u8]) {
+    /// Handles a peer link's bytes frame by frame, so that a frame spanning receive buffers is copied only once.
+    fn on_link_bytes(&mut self, token: Token, mut bytes: &[u8]) {
         while !bytes.is_empty()
             && let Some(socket) = self.sockets.get(token)
         {
             let is_aligned = bytes.as_ptr().addr().is_multiple_of(size_of::<u64>());
-            if is_aligned && !socket.has_input() && socket.takes_input() {
-                return self.consume(token, bytes);
+            if is_aligned && !socket.has_input() && socket.accepts_input() {
+                return self.dispatch_input(token, bytes);
             }
-            let count = match socket.missing() {
+            let count = match socket.missing_bytes() {
                 0 => bytes.len(),
                 missing => missing.min(bytes.len()),
             };
             self.sockets.append_input(token, &bytes[..count]);
-            self.take_input(token);
+            self.process_input(token);
             bytes = &bytes[count..];
         }
     }
 
-    /// Consumes what a socket has kept, and then its end.
-    pub(super) fn take_input(&mut self, token: Token) {
-        while let Some(socket) = self.sockets.get_mut(token).filter(|socket| socket.is_unread()) {
+    /// Processes a socket's buffered input, and then its end of stream, if reached.
+    pub(super) fn process_input(&mut self, token: Token) {
+        while let Some(socket) =
+            self.sockets.get_mut(token).filter(|socket| socket.is_input_ready())
+        {
             match socket.take_input() {
-                Ok(input) => self.consume(token, &input),
+                Ok(input) => self.dispatch_input(token, &input),
                 Err(reason) => self.end_input(token, reason),
             }
         }
     }
 
-    /// Handles the end of a socket's input. A client may have closed only its sending half, so it
-    /// is closed when it has its answers.
+    /// Handles a socket's end of stream. A client may only have half-closed, so its connection stays open until all
+    /// replies are sent.
     fn end_input(&mut self, token: Token, reason: CloseReason) {
-        self.serve_held();
+        self.serve_delayed_requests();
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let connection = ConnectionId(token.0);
         match (socket.role, &mut self.resp) {
             (Role::Resp, Some(listener)) if reason.is_end_of_input() => {
-                socket.exhausted = Some(reason);
-                listener.transport.gateway.ended(connection, self.now);
+                socket.reported_eof = Some(reason);
+                listener.transport.gateway.input_ended(connection, self.now);
             }
             (Role::Client, _)
-                if reason.is_end_of_input() && socket.unanswered + socket.unsent() > 0 =>
+                if reason.is_end_of_input() && socket.pending_replies + socket.unsent() > 0 =>
             {
-                socket.exhausted = Some(reason);
-                // Some requests are never answered, such as those that a deposed leader has logged.
-                self.deadlines.begin(self.now, token);
-                // No element is to be popped for the client's blocked commands from now on.
+                socket.reported_eof = Some(reason);
+                // Set a deadline, because some requests, such as ones logged by a deposed leader, never get a reply.
+                self.client_deadlines.begin(self.now, token);
+                // Cancel the client's blocked commands, so that no list element is popped for them.
                 self.step(Input::ClientClosed { connection });
             }
             _ => self.close(token, &reason),
         }
     }
 
-    fn consume(&mut self, token: Token, bytes: &[u8]) {
+    fn dispatch_input(&mut self, token: Token, bytes: &[u8]) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let role = socket.role;
-        if !self.stop_progress.hears(role) {
+        if !self.stop_progress.accepts_input(role) {
             socket.is_paused = true;
             return socket.append_input(bytes);
         }
-        self.stop_progress.heard(role, self.now);
+        self.stop_progress.record_activity(role, self.now);
         match role {
             Role::Parted => {}
-            Role::Resp => self.take_request(token, bytes),
+            Role::Resp => self.handle_request(token, bytes),
             _ => {
-                if let Err(reason) = self.take_frames(token, bytes) {
+                if let Err(reason) = self.handle_frames(token, bytes) {
                     self.close(token, &reason);
                 }
             }
         }
     }
 
-    /// Handles the frames that `rest` begins with, and keeps an incomplete one with the socket.
-    fn take_frames(&mut self, token: Token, mut rest: &[u8]) -> Result<(), CloseReason> {
+    /// Handles the complete frames in `rest`, and buffers a trailing partial frame in the socket.
+    fn handle_frames(&mut self, token: Token, mut rest: &[u8]) -> Result<(), CloseReason> {
         while !rest.is_empty()
             && let Some(socket) = self.sockets.get_mut(token)
         {
@@ -150,18 +152,20 @@ impl Core {
                 }
             };
             match scan(rest, body_max)? {
-                Scan::Incomplete { needed } => socket.keep(std::mem::take(&mut rest), needed),
+                Scan::Incomplete { needed } => {
+                    socket.buffer_partial(std::mem::take(&mut rest), needed)
+                }
                 Scan::Frame(frame) => {
                     rest = &rest[frame.bytes.len()..];
-                    socket.unanswered += usize::from(role == Role::Client);
-                    self.take_frame(token, role, &frame, rest)?;
+                    socket.pending_replies += usize::from(role == Role::Client);
+                    self.handle_frame(token, role, &frame, rest)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn take_frame(
+    fn handle_frame(
         &mut self,
         token: Token,
         role: Role,
@@ -171,21 +175,21 @@ impl Core {
         match role {
             Role::Client => {
                 check_request(frame)?;
-                self.meters.requests.received(self.now, ConnectionId(token.0), frame);
-                self.screen(token, frame)?;
+                self.metrics.requests.record_request(self.now, ConnectionId(token.0), frame);
+                self.authorize_frame(token, frame)?;
             }
             Role::LinkIn(from) => {
                 check_batch(frame)?;
                 self.step(Input::PeerFrame { from, frame: frame.bytes });
             }
-            Role::ClientGreeting => self.greet_client(token, frame, rest)?,
+            Role::ClientGreeting => self.handle_client_hello(token, frame, rest)?,
             Role::Peer | Role::Calling => {
                 self.check_certificate(token, frame)?;
-                self.take_peer_frame(token, frame, rest);
+                self.handle_peer_frame(token, frame, rest);
             }
             Role::Forward(connection) => {
                 let listener = self.resp.as_mut().expect("it made the connection");
-                self.meters.dials.answered(self.now, connection);
+                self.metrics.dials.record_response(self.now, connection);
                 listener.transport.received(connection, frame.bytes, self.now);
             }
             Role::Arriving(_) | Role::Resp | Role::Parted => unreachable!("these send no frames"),
@@ -193,40 +197,40 @@ impl Core {
         Ok(())
     }
 
-    fn screen(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
-        let client = &self.auth.clients[&token];
+    fn authorize_frame(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
+        let client = &self.auth.logins[&token];
         let screened = if client.needs_no_check() {
-            Screened::Passed
+            Decision::Passed
         } else {
-            client.screen(&mut self.auth.guard.borrow_mut(), frame, self.now)?
+            client.authorize(&mut self.auth.acl.borrow_mut(), frame, self.now)?
         };
         match screened {
-            Screened::Passed => self.take_request(token, frame.bytes),
-            Screened::Replaced(frame) => self.take_request(token, &frame),
-            Screened::Refused(reply) => self.reply(ConnectionId(token.0), reply),
+            Decision::Passed => self.handle_request(token, frame.bytes),
+            Decision::Replaced(frame) => self.handle_request(token, &frame),
+            Decision::Refused(reply) => self.reply(ConnectionId(token.0), reply),
         }
         Ok(())
     }
 
-    /// Serves or holds a native client's frame, or any bytes of a Redis client.
-    fn take_request(&mut self, token: Token, request: &[u8]) {
+    /// Serves a native client's frame or a Redis client's bytes, or delays them for batching.
+    fn handle_request(&mut self, token: Token, request: &[u8]) {
         let socket = self.sockets.get_mut(token).expect("it was just read");
         let client = (token, socket.role);
-        if !self.gather.hold(self.now, client, &mut socket.habit, request) {
-            self.serve_held();
-            self.serve(client, request);
+        if !self.batcher.delay(self.now, client, &mut socket.request_pattern, request) {
+            self.serve_delayed_requests();
+            self.serve_request(client, request);
         }
     }
 
-    pub(super) fn serve_held(&mut self) {
-        if !self.gather.held().is_empty() {
-            let mut held = std::mem::take(self.gather.held());
-            held.drain(|client, request| self.serve(client, request));
-            *self.gather.held() = held;
+    pub(super) fn serve_delayed_requests(&mut self) {
+        if !self.batcher.delayed_requests().is_empty() {
+            let mut held = std::mem::take(self.batcher.delayed_requests());
+            held.drain(|client, request| self.serve_request(client, request));
+            *self.batcher.delayed_requests() = held;
         }
     }
 
-    fn serve(&mut self, (token, role): (Token, Role), request: &[u8]) {
+    fn serve_request(&mut self, (token, role): (Token, Role), request: &[u8]) {
         let connection = ConnectionId(token.0);
         match (role, &mut self.resp) {
             (Role::Resp, Some(listener)) => {

@@ -1,4 +1,4 @@
-//! Redis clients: carries out what their gateway asks for.
+//! Performs the I/O that the gateway requests for Redis clients.
 
 use sunstar_base::{ConnectionId, CoreId};
 use sunstar_peering::Ending;
@@ -6,11 +6,11 @@ use sunstar_reactor::Input;
 use sunstar_resp::{Output, TransportOutput};
 use sunstar_wire::pubsub::ToGateway;
 
-use super::authentication::EditAsker;
+use super::authentication::Requester;
 use super::core::Core;
-use super::dialling::Caller;
-use super::letter::Letter;
-use super::resp_listener::figures_of;
+use super::dialling::DialOrigin;
+use super::letter::MeshMessage;
+use super::resp_listener::core_stats;
 use super::role::CloseReason;
 use super::sockets::Token;
 use crate::system::allocator;
@@ -25,20 +25,20 @@ impl Core {
             tracing::warn!(core = %self.id, %address, %error, "a client may be gone unnoticed");
         }
         let (local, elsewhere) =
-            (socket.local_address().unwrap_or(address), listener.clients_elsewhere(&self.node));
+            (socket.local_address().unwrap_or(address), listener.other_core_clients(&self.node));
         listener.transport.gateway.connected(
             ConnectionId(token.0),
             (address, local),
             elsewhere,
             self.now,
         );
-        listener.tell_clients(&self.node);
+        listener.publish_client_count(&self.node);
     }
 
     pub(super) fn resp_closed(&mut self, token: Token) {
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.closed(ConnectionId(token.0));
-            listener.tell_clients(&self.node);
+            listener.publish_client_count(&self.node);
         }
     }
 
@@ -47,20 +47,20 @@ impl Core {
             listener
                 .transport
                 .gateway
-                .brokered_with(message, self.now, &|| figures_of(&self.reactor));
-        } else if let Some(answer) = message.unserved() {
+                .on_broker_message_with(message, self.now, &|| core_stats(&self.reactor));
+        } else if let Some(answer) = message.empty_response() {
             self.step(Input::PubSub(answer));
         }
     }
 
     pub(super) fn pump_gateway(&mut self) {
         while let Some(listener) = &mut self.resp
-            && let Some(output) = listener.transport.poll(self.now, &|| figures_of(&self.reactor))
+            && let Some(output) = listener.transport.poll(self.now, &|| core_stats(&self.reactor))
         {
             match output {
-                TransportOutput::Gateway(output) => self.obey_gateway(output),
+                TransportOutput::Gateway(output) => self.handle_gateway_output(output),
                 TransportOutput::Local(connection) => {
-                    self.stepped = true;
+                    self.reactor_has_input = true;
                     listener.transport.lend_frames(connection, |frame| {
                         self.reactor.step(self.now, Input::ClientFrame { connection, frame });
                     });
@@ -70,7 +70,7 @@ impl Core {
                 }
                 TransportOutput::Dial(connection, name) => {
                     self.count_dial(connection, &name);
-                    self.dialler.look_up(Caller::Gateway(connection), name);
+                    self.dialler.look_up(DialOrigin::Gateway(connection), name);
                 }
                 TransportOutput::Forward(token, bytes) => self.send(token, bytes),
                 TransportOutput::HangUp(token) => self.close(token, &Ending::Superseded.into()),
@@ -78,10 +78,12 @@ impl Core {
         }
     }
 
-    fn obey_gateway(&mut self, output: Output) {
+    fn handle_gateway_output(&mut self, output: Output) {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
-            Output::Deliver { connection, bytes } => self.deliver(Token(connection.0), bytes),
+            Output::SendAndConfirm { connection, bytes } => {
+                self.reply_with_receipt(Token(connection.0), bytes)
+            }
             Output::Pause { connection } | Output::Resume { connection } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
                     socket.is_paused = matches!(output, Output::Pause { .. });
@@ -90,29 +92,29 @@ impl Core {
             Output::Close { connection } => {
                 self.close_when_sent(Token(connection.0), "as agreed".to_owned());
             }
-            Output::Cut { connection, reason } => {
-                self.close(Token(connection.0), &CloseReason::Gateway(reason));
+            Output::Disconnect { connection, reason } => {
+                self.close(Token(connection.0), &CloseReason::ByGateway(reason));
             }
-            Output::Hold { connection, bytes } => {
+            Output::Memory { connection, bytes } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
-                    socket.hold_aside(bytes);
+                    socket.set_gateway_bytes(bytes);
                 }
             }
-            Output::Tell { core, message } => {
-                self.mesh.send(CoreId(core), Letter::Resp(Box::new(message)));
+            Output::ToCore { core, message } => {
+                self.mesh.send(CoreId(core), MeshMessage::ToGateway(Box::new(message)));
             }
             Output::EditUsers { ticket, request } if self.id == CoreId(0) => {
-                self.edit_users(EditAsker::Gateway(self.id, ticket), *request);
+                self.edit_users(Requester::Gateway(self.id, ticket), *request);
             }
             Output::EditUsers { ticket, request } => {
-                self.mesh.send(CoreId(0), Letter::EditUsers { ticket, request });
+                self.mesh.send(CoreId(0), MeshMessage::EditUsers { ticket, request });
             }
-            Output::Export { ticket, connection } => self.begin_export(ticket, connection),
-            Output::Purge => allocator::purge(),
-            Output::KeepData { until } => self.step(Input::KeepData { until }),
-            Output::TellChanges { wanted } => self.step(Input::TellChanges { wanted }),
+            Output::ExportRdb { ticket, connection } => self.queue_export(ticket, connection),
+            Output::PurgeMemory => allocator::purge(),
+            Output::PauseKeyRemoval { until } => self.step(Input::ClientsPaused { until }),
+            Output::ReportChanges { enabled } => self.step(Input::TrackChanges { enabled }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
-            Output::Core(_) => unreachable!("the transport routes the client core"),
+            Output::Native(_) => unreachable!("the transport routes the client core"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A core's listener for Redis clients: its gateway, and what it is told about the node and the cluster.
+//! A core's listener for Redis clients: owns the gateway and updates its view of the node and cluster.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,43 +8,42 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_peering::Peering;
 use sunstar_placement::ShardMap;
 use sunstar_reactor::Reactor;
-use sunstar_resp::{Gateway, NodeFigures, NodeView, Settings, Transport, View};
+use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, Transport, View};
 use tracing::level_filters::LevelFilter;
 
 use super::authentication::Authentication;
-use super::shared::{CoreFigures, Node};
+use super::shared::{Node, SharedStats};
 use super::sockets::Token;
-use crate::config::{CrossGroup, RespConfig};
+use crate::config::{CrossGroupMode, RespConfig};
 use crate::system::process;
 
-/// How long a command may take before its outcome is called unknown: shorter than most clients wait
-/// for a reply.
+/// The time after which a command's outcome is reported as unknown. It is shorter than most clients' own timeouts.
 const COMMAND_TIMEOUT: Micros = Micros::from_secs(4);
 
 /// The seconds of silence after which TCP probes whether a client is still there, as in Redis.
 const KEEPALIVE_SECONDS: u32 = 300;
 
-/// How often the figures of `INFO` are taken, and abandoned transactions are looked for.
-const FIGURES_INTERVAL: Micros = Micros::from_millis(500);
+/// How often `INFO` statistics are refreshed and abandoned transactions are checked for.
+const STATS_INTERVAL: Micros = Micros::from_millis(500);
 
-/// How long a view of the same map is kept, for each of its groups. So renewing views takes the same share of a core in a
-/// cluster of any size. Up to 200 groups, this is within one tick.
-const VIEW_KEPT_PER_GROUP: Micros = Micros(50);
+/// Multiplied by the number of groups, this gives the refresh interval of the gateway's cluster view while the map is
+/// unchanged. That keeps the CPU share of refreshing constant.
+const VIEW_TTL_PER_GROUP: Micros = Micros(50);
 
 pub(super) struct RespListener {
     pub(super) transport: Transport<Token>,
     core: usize,
-    /// Work across groups is to be atomic, if the cluster's version allows it.
-    wants_atomic: bool,
-    /// When the node's figures were last added up.
-    figures_at: Time,
-    /// When the gateway's view may be renewed, unless the map changes before.
-    view_due: Time,
-    /// The reactor has worked since the gateway's view, or this core's figures, were made. Making
-    /// either takes time for every group.
+    /// Whether cross-group commands should be atomic, if the cluster version supports that.
+    atomic_cross_group: bool,
+    /// When the node's statistics were last aggregated.
+    stats_updated_at: Time,
+    /// The earliest next refresh of the gateway's cluster view, unless the map changes first.
+    next_view_refresh: Time,
+    /// Whether the reactor has run since the cluster view, or this core's statistics, were last built. Building either
+    /// takes time proportional to the number of groups.
     is_view_stale: bool,
-    are_figures_stale: bool,
-    /// On core 0: the filter that the node's log was last given for `loglevel`.
+    are_stats_stale: bool,
+    /// The log filter last applied for the `loglevel` setting. Used on core 0 only.
     log_filter: Option<&'static str>,
 }
 
@@ -64,17 +63,21 @@ impl RespListener {
             smp: config.cores(),
             client_address: client_address.unwrap_or_default(),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
-            forward: resp.forward,
+            forward: resp.forwards_commands,
             timeout: COMMAND_TIMEOUT,
             seed: node.clock.wall_offset() ^ u64::from(core).rotate_left(32),
-            started: node.clock.now(),
+            started_at: node.clock.now(),
             wall_offset: node.clock.wall_offset(),
-            memory: config.memory,
-            process: std::process::id(),
-            run: format!("{:016x}{:024x}", node.superblock.incarnation.0, node.clock.wall_offset()),
+            memory: config.memory_bytes,
+            process_id: std::process::id(),
+            run_id: format!(
+                "{:016x}{:024x}",
+                node.superblock.incarnation.0,
+                node.clock.wall_offset()
+            ),
             directory: config.data_dir.display().to_string(),
             keepalive_seconds: KEEPALIVE_SECONDS,
-            unguessable: process::fill_unguessable,
+            secure_random: process::fill_secure_random,
         };
         let view = View {
             cluster: config.cluster,
@@ -82,36 +85,36 @@ impl RespListener {
             map,
             leaders: BTreeMap::new(),
             nodes: BTreeMap::new(),
-            figures: NodeFigures::default(),
+            stats: NodeStats::default(),
         };
         let mut transport = Transport::new(Gateway::new(settings, view));
-        for listener in &resp.plain_listeners {
+        for listener in &resp.proxy_listeners {
             transport.gateway.add_plain_listener(listener.addr);
         }
-        transport.gateway.follow_guard(&auth.guard);
-        transport.gateway.limit_sizes(resp.argument_max, resp.command_max);
+        transport.gateway.set_guard(&auth.acl);
+        transport.gateway.limit_sizes(resp.argument_bytes_max, resp.command_bytes_max);
         match resp.cross_group {
-            CrossGroup::Atomic => transport.gateway.commit_cross_group(),
-            CrossGroup::Split => {}
-            CrossGroup::Refuse => transport.gateway.refuse_cross_group(),
+            CrossGroupMode::Atomic => transport.gateway.commit_cross_group(),
+            CrossGroupMode::Split => {}
+            CrossGroupMode::Refuse => transport.gateway.refuse_cross_group(),
         }
         if resp.unordered_pipelines {
-            transport.gateway.unorder_pipelines();
+            transport.gateway.relax_pipeline_order();
         }
         Self {
             transport,
             core: core.into(),
-            wants_atomic: resp.cross_group == CrossGroup::Atomic,
-            figures_at: Time(0),
-            view_due: Time(0),
+            atomic_cross_group: resp.cross_group == CrossGroupMode::Atomic,
+            stats_updated_at: Time(0),
+            next_view_refresh: Time(0),
             is_view_stale: true,
-            are_figures_stale: true,
+            are_stats_stale: true,
             log_filter: None,
         }
     }
 
-    pub(super) const fn reactor_worked(&mut self) {
-        (self.is_view_stale, self.are_figures_stale) = (true, true);
+    pub(super) const fn mark_stale(&mut self) {
+        (self.is_view_stale, self.are_stats_stale) = (true, true);
     }
 
     pub(super) fn tick(
@@ -123,49 +126,49 @@ impl RespListener {
     ) {
         let gateway = &mut self.transport.gateway;
         let map = peering.map();
-        let is_due = now >= self.view_due || map.epoch != gateway.view().map.epoch;
+        let is_due = now >= self.next_view_refresh || map.epoch != gateway.view().map.epoch;
         if is_due && std::mem::take(&mut self.is_view_stale) {
-            self.view_due = now + Micros(VIEW_KEPT_PER_GROUP.0 * map.groups.len() as u64);
-            gateway.see(view(node, reactor, peering, &gateway.view().figures));
+            self.next_view_refresh = now + Micros(VIEW_TTL_PER_GROUP.0 * map.groups.len() as u64);
+            gateway.update_view(cluster_view(node, reactor, peering, &gateway.view().stats));
         }
-        if now.since(self.figures_at) >= FIGURES_INTERVAL {
-            self.figures_at = now;
-            gateway.resolve(&reactor.unfinished(), now);
-            if std::mem::take(&mut self.are_figures_stale) {
-                tell_figures(&node.figures[self.core], &totals_of(reactor));
+        if now.since(self.stats_updated_at) >= STATS_INTERVAL {
+            self.stats_updated_at = now;
+            gateway.resolve_abandoned(&reactor.open_txns(), now);
+            if std::mem::take(&mut self.are_stats_stale) {
+                publish_stats(&node.stats[self.core], &core_totals(reactor));
             }
-            gateway.see(View { figures: node_figures(node), ..gateway.view().clone() });
+            gateway.update_view(View { stats: node_stats(node), ..gateway.view().clone() });
         }
         let version = reactor.cluster_version();
-        // A new cluster begins with version 1, which its clients are not to meet. A version with
-        // transactions across groups refuses them nothing, so from then on gateways go by the
-        // version in force.
+        // A new cluster starts at version 1, so use the upcoming version to hide the old restrictions from clients.
+        // That is unnecessary once the active version has cross-group transactions.
         let version = if version.rules().has_holds() {
             version
         } else {
-            version.max(reactor.version_at_hand(now))
+            version.max(reactor.imminent_version(now))
         };
-        gateway.see_version(version);
-        match reactor.can_commit_across(now).filter(|_| self.wants_atomic) {
+        gateway.set_version(version);
+        match reactor.supports_atomic_commit(now).filter(|_| self.atomic_cross_group) {
             Some(true) => gateway.commit_cross_group(),
             Some(false) => gateway.split_cross_group(),
             None => {}
         }
-        let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
+        let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
         let elsewhere =
-            others.clone().map(|(_, core)| core.long_bytes.load(Ordering::Relaxed)).sum();
-        let (own, bytes) = (&node.figures[self.core].long_bytes, gateway.share_budget(elsewhere));
-        // A store takes the cache line from the other cores.
+            others.clone().map(|(_, core)| core.large_buffer_bytes.load(Ordering::Relaxed)).sum();
+        let (own, bytes) =
+            (&node.stats[self.core].large_buffer_bytes, gateway.sync_budget(elsewhere));
+        // Store only on change, because a store invalidates the other cores' cache line.
         if own.load(Ordering::Relaxed) != bytes {
             own.store(bytes, Ordering::Relaxed);
         }
-        let is_wanted = others.clone().any(|(_, core)| core.lacks_room.load(Ordering::Relaxed));
+        let is_wanted = others.clone().any(|(_, core)| core.lacks_memory.load(Ordering::Relaxed));
         let (own, lacks_room) =
-            (&node.figures[self.core].lacks_room, gateway.share_want(is_wanted));
+            (&node.stats[self.core].lacks_memory, gateway.sync_shortage(is_wanted));
         if own.load(Ordering::Relaxed) != lacks_room {
             own.store(lacks_room, Ordering::Relaxed);
         }
-        gateway.see_log_level(LevelFilter::current());
+        gateway.preset_log_level(LevelFilter::current());
         if let Some(filter) = gateway.log_filter().filter(|_| self.core == 0)
             && self.log_filter.replace(filter) != Some(filter)
         {
@@ -174,24 +177,29 @@ impl RespListener {
         gateway.tick(now);
     }
 
-    /// Tells the other cores how many Redis clients this one has.
-    pub(super) fn tell_clients(&self, node: &Node) {
-        node.figures[self.core].clients.store(self.transport.gateway.clients(), Ordering::Relaxed);
+    /// Publishes this core's number of Redis clients to the other cores.
+    pub(super) fn publish_client_count(&self, node: &Node) {
+        node.stats[self.core].clients.store(self.transport.gateway.clients(), Ordering::Relaxed);
     }
 
-    pub(super) fn clients_elsewhere(&self, node: &Node) -> usize {
-        let others = node.figures.iter().enumerate().filter(|&(core, _)| core != self.core);
+    pub(super) fn other_core_clients(&self, node: &Node) -> usize {
+        let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
         others.map(|(_, core)| core.clients.load(Ordering::Relaxed)).sum()
     }
 }
 
-fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: &NodeFigures) -> View {
+fn cluster_view(
+    node: &Node,
+    reactor: &Reactor,
+    peering: &Peering<Token>,
+    figures: &NodeStats,
+) -> View {
     let (config, map) = (&node.config, peering.map());
     let node_view = |id: NodeId| {
         if id == config.node {
             return NodeView {
-                resp_address: config.resp.as_ref().and_then(RespConfig::advertised),
-                plain_address: config.resp.as_ref().and_then(RespConfig::advertised_plain),
+                resp_address: config.resp.as_ref().and_then(RespConfig::advertised_addresses),
+                plain_address: config.resp.as_ref().and_then(RespConfig::sentinel_addresses),
                 is_up: true,
                 since: Time(0),
             };
@@ -201,7 +209,7 @@ fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: &Node
             resp_address: peer.resp_address,
             plain_address: peer.plain_address,
             is_up: peer.up,
-            since: peer.since,
+            since: peer.up_at,
         }
     };
     let leader = |group: GroupId| Some((group, reactor.nearest_leader_of(group)?));
@@ -211,68 +219,67 @@ fn view(node: &Node, reactor: &Reactor, peering: &Peering<Token>, figures: &Node
         map: map.clone(),
         leaders: map.groups.iter().filter_map(|group| leader(group.id)).collect(),
         nodes: map.nodes.iter().map(|node| (node.id, node_view(node.id))).collect(),
-        figures: *figures,
+        stats: *figures,
     }
 }
 
-/// Tells the other cores what this one holds.
-fn tell_figures(own: &CoreFigures, figures: &NodeFigures) {
+/// Publishes this core's key and memory statistics to the other cores.
+fn publish_stats(own: &SharedStats, figures: &NodeStats) {
     for (cell, figure) in [
         (&own.keys, figures.keys),
         (&own.expiring_keys, figures.expiring_keys),
-        (&own.held_keys, figures.held_keys),
+        (&own.stored_keys, figures.replica_keys),
         (&own.state_bytes, figures.state_bytes),
         (&own.working_bytes, figures.working_bytes),
-        (&own.disk_full, figures.full_cores),
+        (&own.disk_full, figures.disk_full_cores),
     ] {
         cell.store(figure, Ordering::Relaxed);
     }
 }
 
-/// The sum of all cores' figures, with the process's CPU time and memory.
-fn node_figures(node: &Node) -> NodeFigures {
-    let sum = |figure: fn(&CoreFigures) -> &AtomicU64| {
-        node.figures.iter().map(|core| figure(core).load(Ordering::Relaxed)).sum()
+/// Sums the statistics of all cores, and adds the process's CPU time and memory.
+fn node_stats(node: &Node) -> NodeStats {
+    let sum = |figure: fn(&SharedStats) -> &AtomicU64| {
+        node.stats.iter().map(|core| figure(core).load(Ordering::Relaxed)).sum()
     };
     let process::Usage { cpu_user, cpu_system, resident_bytes } = process::usage();
-    NodeFigures {
+    NodeStats {
         keys: sum(|core| &core.keys),
         expiring_keys: sum(|core| &core.expiring_keys),
-        held_keys: sum(|core| &core.held_keys),
+        replica_keys: sum(|core| &core.stored_keys),
         state_bytes: sum(|core| &core.state_bytes),
         working_bytes: sum(|core| &core.working_bytes),
-        full_cores: sum(|core| &core.disk_full),
+        disk_full_cores: sum(|core| &core.disk_full),
         resident_bytes,
         cpu_user,
         cpu_system,
-        ..NodeFigures::default()
+        ..NodeStats::default()
     }
 }
 
-/// A core's figures for `INFO`, with the sizes of the databases.
-pub(super) fn figures_of(reactor: &Reactor) -> NodeFigures {
-    NodeFigures { databases: reactor.database_sizes(), ..totals_of(reactor) }
+/// Returns a core's statistics for `INFO`, including database sizes.
+pub(super) fn core_stats(reactor: &Reactor) -> NodeStats {
+    NodeStats { databases: reactor.database_sizes(), ..core_totals(reactor) }
 }
 
-/// A core's figures for `INFO` without the sizes of the databases, which take too long to be
-/// gathered regularly.
-fn totals_of(reactor: &Reactor) -> NodeFigures {
+/// Returns a core's statistics for `INFO` without database sizes, which are too slow to collect periodically.
+fn core_totals(reactor: &Reactor) -> NodeStats {
     let status = reactor.status(false);
     let led = || status.groups.iter().filter(|group| group.role == "leader");
-    NodeFigures {
+    NodeStats {
         keys: led().map(|group| group.keys).sum(),
         expiring_keys: led().map(|group| group.expiring_keys).sum(),
-        expiring_in_ms: led()
+        ttl_sum_ms: led()
             .map(|group| group.expiring_keys.saturating_mul(group.expiring_in_ms))
             .fold(0, u64::saturating_add),
         expired_keys: status.expired_keys,
         evicted_keys: status.evicted_keys,
-        held_keys: status.groups.iter().map(|group| group.keys).sum(),
+        replica_keys: status.groups.iter().map(|group| group.keys).sum(),
         state_bytes: status.state_bytes,
         working_bytes: status.working_bytes,
-        full_cores: u64::from(status.disk_full),
+        disk_full_cores: u64::from(status.disk_full),
         log_bytes: status.log_size_bytes,
         unreclaimed_keys: status.unreclaimed_keys,
-        ..NodeFigures::default()
+        ..NodeStats::default()
     }
 }

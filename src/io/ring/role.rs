@@ -1,21 +1,21 @@
-//! What a socket is for, and why it is closed.
+//! Socket roles and close reasons.
 
 use std::io;
 
 use sunstar_acl::LoginError;
 use sunstar_base::{ConnectionId, PeerCore};
 use sunstar_peering::Ending;
-use sunstar_resp::CutReason;
+use sunstar_resp::DropReason;
 use sunstar_wire::frame::FrameError;
 
 use crate::security::Port;
 
-/// What a socket is for.
+/// The purpose and protocol state of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// A connection that was just accepted: it has sent nothing yet, or is in its TLS handshake.
     Arriving(Port),
-    /// The connection of a native client that has not sent its greeting yet.
+    /// A native client's connection that has not yet sent its handshake.
     ClientGreeting,
     /// A native client's connection.
     Client,
@@ -24,14 +24,13 @@ pub(super) enum Role {
     /// A Redis client's connection that has had its last reply and is half closed. Further input is
     /// discarded.
     Parted,
-    /// A connection of the gateway's client core, which carries Redis clients' commands to another
-    /// node.
+    /// An outbound connection on which the gateway forwards Redis commands to another node.
     Forward(ConnectionId),
     /// A link that carries batches from another node's core to this one.
     LinkIn(PeerCore),
-    /// A call to another node that is not answered yet.
+    /// An outbound connection to another node that awaits the handshake response.
     Calling,
-    /// Any other connection with a node; `peering` knows its purpose.
+    /// A connection to another node that has no more specific role. The `peering` crate manages it.
     Peer,
 }
 
@@ -48,16 +47,16 @@ impl Role {
     }
 
     /// Whether this core has opened the connection, so that the other side may be down.
-    pub(super) const fn is_call(self) -> bool {
+    pub(super) const fn is_outbound(self) -> bool {
         matches!(self, Self::Calling | Self::Forward(_))
     }
 
-    /// Whether a greeting may send the socket to another core.
-    pub(super) const fn may_move(self) -> bool {
+    /// Whether a handshake may still move the socket to another core.
+    pub(super) const fn may_change_core(self) -> bool {
         matches!(self, Self::Arriving(_) | Self::ClientGreeting | Self::Peer)
     }
 
-    /// The kind of port that a connection in use leads to.
+    /// Returns the kind of port that the connection uses; `None` if just accepted or half-closed.
     pub(super) const fn port(self) -> Option<Port> {
         match self {
             Self::Arriving(_) | Self::Parted => None,
@@ -72,7 +71,7 @@ impl Role {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CloseReason {
     #[error("closed by the other side")]
-    Ended,
+    Eof,
     #[error("ended in the middle of a frame, after {0} bytes of it")]
     Truncated(usize),
     #[error("{0}")]
@@ -80,17 +79,17 @@ pub(super) enum CloseReason {
     #[error("{0}")]
     Tls(io::Error),
     #[error("it does not use TLS, which this port requires")]
-    Plain,
+    TlsRequired,
     #[error("it was the oldest of too many handshakes (--handshakes-max)")]
-    Displaced,
+    HandshakeLimit,
     #[error("descriptors run out (ulimit -n)")]
     NoDescriptor,
     #[error("{0}")]
-    Login(LoginError),
+    LoginFailed(LoginError),
     #[error("its user is gone")]
-    Revoked,
+    UserRevoked,
     #[error("malformed bytes: {0}")]
-    Frame(#[from] FrameError),
+    InvalidFrame(#[from] FrameError),
     #[error(transparent)]
     Protocol(#[from] Ending),
     #[error("{0} bytes of replies were not taken")]
@@ -99,53 +98,55 @@ pub(super) enum CloseReason {
         "it held {0} bytes, more than any other, when clients' connections held more than they may \
          together: take replies sooner, or raise --memory"
     )]
-    Crowded(usize),
+    BufferLimit(usize),
     #[error("{0}")]
-    Export(&'static str),
+    ExportFailed(&'static str),
     #[error("{}", .0.text())]
-    Gateway(CutReason),
+    ByGateway(DropReason),
     #[error("{0}")]
-    Reactor(String),
+    ByReactor(String),
 }
 
-/// Whether the other side has closed its socket, with bytes unread or before they came.
+/// Whether `error` means that the remote end has closed its socket.
 pub(super) fn is_hang_up(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
 impl CloseReason {
-    /// Whether the other side has chosen to send no more. What it has sent counts.
+    /// Whether the remote end stopped sending voluntarily, so that its input is still processed.
     pub(super) fn is_end_of_input(&self) -> bool {
         match self {
             Self::Io(error) => is_hang_up(error),
-            other => matches!(other, Self::Ended | Self::Truncated(_)),
+            other => matches!(other, Self::Eof | Self::Truncated(_)),
         }
     }
 
-    /// Turns `Ended` into `Truncated` if the input ended after the first `kept` bytes of a frame.
-    pub(super) fn after(self, kept: usize) -> Self {
+    /// Turns `Eof` into `Truncated` if the input ended after the first `kept` bytes of a frame.
+    pub(super) fn with_partial_frame(self, kept: usize) -> Self {
         match self {
-            Self::Ended if kept > 0 => Self::Truncated(kept),
+            Self::Eof if kept > 0 => Self::Truncated(kept),
             other => other,
         }
     }
 
-    /// Whether this reason is part of normal operation for a socket with `role`: connections end,
-    /// and nodes that are down do not answer calls.
-    pub(super) fn is_ordinary(&self, role: Role) -> bool {
+    /// Whether this reason is part of normal operation for a socket with `role`, such as a regular disconnect or a
+    /// failure to reach a node that is down.
+    pub(super) fn is_expected(&self, role: Role) -> bool {
         match self {
             _ if role == Role::Parted => true,
-            Self::Ended
-            | Self::Revoked
+            Self::Eof
+            | Self::UserRevoked
             | Self::NoDescriptor
-            | Self::Login(LoginError::Outdated | LoginError::Throttled)
+            | Self::LoginFailed(LoginError::Outdated | LoginError::Throttled)
             | Self::Protocol(
                 Ending::Answered | Ending::Idle | Ending::Removed | Ending::Superseded,
             ) => true,
-            // A Redis client asks to be closed, as by `QUIT`, and is answered first.
-            Self::Reactor(_) => role == Role::Resp,
+            // A Redis client may request the close itself, for example with `QUIT`.
+            Self::ByReactor(_) => role == Role::Resp,
             Self::Io(error) if role.is_client() && is_hang_up(error) => true,
-            Self::Io(_) | Self::Protocol(Ending::Silent | Ending::Lost) => role.is_call(),
+            Self::Io(_) | Self::Protocol(Ending::HandshakeTimeout | Ending::Down) => {
+                role.is_outbound()
+            }
             _ => false,
         }
     }

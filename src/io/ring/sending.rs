@@ -12,52 +12,52 @@ use super::socket::Socket;
 use super::sockets::Token;
 
 /// The most bytes of unread replies before a native client is closed.
-const UNSENT_MAX: usize = 16 << 20;
+const UNSENT_BYTES_MAX: usize = 16 << 20;
 
 impl Core {
     pub(super) fn send(&mut self, token: Token, bytes: Vec<u8>) {
-        self.write(token, |socket| socket.send(bytes));
-        self.relieve_buffers();
+        self.update_output(token, |socket| socket.send(bytes));
+        self.enforce_buffer_limit();
     }
 
-    /// Sends a client its answers.
+    /// Sends replies to a client.
     pub(super) fn reply(&mut self, connection: ConnectionId, mut bytes: Vec<u8>) {
         let token = Token(connection.0);
         let Some(socket) = self.sockets.get_mut(token) else { return };
-        self.stop_progress.heard(socket.role, self.now);
-        self.gather.answered(self.now, &mut socket.habit);
+        self.stop_progress.record_activity(socket.role, self.now);
+        self.batcher.record_reply(self.now, &mut socket.request_pattern);
         if socket.role == Role::Client {
-            let notices = self.meters.requests.answered(self.now, connection, &bytes);
+            let notices = self.metrics.requests.record_replies(self.now, connection, &bytes);
             let answers = trusted_frames(&bytes).count() - notices;
-            socket.unanswered = socket.unanswered.saturating_sub(answers);
-            bytes = self.auth.clients[&token].conceal_sessions(bytes);
+            socket.pending_replies = socket.pending_replies.saturating_sub(answers);
+            bytes = self.auth.logins[&token].conceal_sessions(bytes);
         }
         self.send(token, bytes);
     }
 
-    /// Sends a Redis client answers, and tells the gateway when they are written.
-    pub(super) fn deliver(&mut self, token: Token, bytes: Vec<u8>) {
+    /// Sends replies to a Redis client, and notifies the gateway once they are written.
+    pub(super) fn reply_with_receipt(&mut self, token: Token, bytes: Vec<u8>) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
-        self.stop_progress.heard(socket.role, self.now);
-        self.gather.answered(self.now, &mut socket.habit);
-        self.write(token, |socket| socket.deliver(bytes));
-        self.relieve_buffers();
+        self.stop_progress.record_activity(socket.role, self.now);
+        self.batcher.record_reply(self.now, &mut socket.request_pattern);
+        self.update_output(token, |socket| socket.send_with_receipt(bytes));
+        self.enforce_buffer_limit();
     }
 
     /// Handles a completed send, in which the ring has sent some or all of `bytes`.
-    pub(super) fn sent(&mut self, token: Token, bytes: Vec<u8>, result: io::Result<usize>) {
+    pub(super) fn on_sent(&mut self, token: Token, bytes: Vec<u8>, result: io::Result<usize>) {
         let mut spare = None;
-        self.write(token, |socket| {
-            spare = socket.sent(bytes, result)?.filter(|_| socket.role == Role::Resp);
+        self.update_output(token, |socket| {
+            spare = socket.complete_send(bytes, result)?.filter(|_| socket.role == Role::Resp);
             Ok(())
         });
         if let (Some(spare), Some(listener)) = (spare, &mut self.resp) {
-            listener.transport.gateway.recycle(spare);
+            listener.transport.gateway.recycle_buffer(spare);
         }
     }
 
-    /// Changes a socket's output, and acts on what is left of it.
-    pub(super) fn write(
+    /// Applies `change` to a socket's output, then handles backpressure and any pending close.
+    pub(super) fn update_output(
         &mut self,
         token: Token,
         change: impl FnOnce(&mut Socket) -> io::Result<()>,
@@ -79,15 +79,16 @@ impl Core {
             (Role::Resp, Some(listener)) => {
                 let (gateway, connection) =
                     (&mut listener.transport.gateway, ConnectionId(token.0));
-                (0..socket.take_receipts()).for_each(|_| gateway.written(connection));
+                (0..socket.take_completed_sends())
+                    .for_each(|_| gateway.on_reply_written(connection));
                 if backlog != before {
-                    gateway.unsent(connection, backlog, self.now);
+                    gateway.set_unsent_bytes(connection, backlog, self.now);
                 }
             }
-            (Role::Client, _) if backlog > UNSENT_MAX => {
-                // A gateway's connection carries the replies of all cores.
+            (Role::Client, _) if backlog > UNSENT_BYTES_MAX => {
+                // A gateway's connection gets a higher limit, because it carries the replies of all cores.
                 let cores = if socket.permit.is_none() { self.mesh.cores() } else { 1 };
-                if backlog > UNSENT_MAX * cores {
+                if backlog > UNSENT_BYTES_MAX * cores {
                     return self.close(token, &CloseReason::TooSlow(backlog));
                 }
             }
@@ -96,85 +97,85 @@ impl Core {
         if socket.unsent() > 0 {
             return;
         }
-        if let Some(reason) = socket.closing.take() {
+        if let Some(reason) = socket.pending_close.take() {
             self.close_gracefully(token, reason);
         } else if socket.role == Role::Client
-            && socket.unanswered == 0
-            && let Some(reason) = socket.exhausted.take()
+            && socket.pending_replies == 0
+            && let Some(reason) = socket.reported_eof.take()
         {
             self.close(token, &reason);
         }
     }
 
-    /// Closes the clients that hold most until all together hold no more than they may.
-    pub(super) fn relieve_buffers(&mut self) {
-        while self.sockets.buffers.clients() > self.buffers_max
+    /// Closes the clients with the largest buffers until the total is within the limit.
+    pub(super) fn enforce_buffer_limit(&mut self) {
+        while self.sockets.buffers.client_bytes() > self.client_bytes_max
             && let Some((token, held)) = self.sockets.heaviest_client()
         {
-            self.close(token, &CloseReason::Crowded(held));
+            self.close(token, &CloseReason::BufferLimit(held));
         }
     }
 
     pub(super) fn close_when_sent(&mut self, token: Token, reason: String) {
-        self.write(token, |socket| {
-            socket.closing = Some(reason);
+        self.update_output(token, |socket| {
+            socket.pending_close = Some(reason);
             socket.flush()
         });
     }
 
-    /// Ends a connection that has all its answers. A Redis client may go on sending, so it is only
-    /// half closed. Closed with unread input, it would be reset, and might not see the last answer,
-    /// which says why.
+    /// Closes a connection whose replies are all sent. A Redis client may still be sending, so it is only half-closed:
+    /// closing with unread input causes a reset, which could lose the final reply that explains the close.
     fn close_gracefully(&mut self, token: Token, reason: String) {
         match self.sockets.get_mut(token) {
-            Some(socket) if socket.role == Role::Resp && socket.exhausted.is_some() => {
-                self.close(token, &CloseReason::Ended);
+            Some(socket) if socket.role == Role::Resp && socket.reported_eof.is_some() => {
+                self.close(token, &CloseReason::Eof);
             }
             Some(socket) if socket.role == Role::Resp => {
                 tracing::debug!(core = %self.id, address = %socket.address, reason, "parting");
                 (socket.role, socket.is_paused) = (Role::Parted, false);
-                socket.finish();
+                socket.shutdown_write();
                 self.resp_closed(token);
-                self.deadlines.begin(self.now, token);
+                self.client_deadlines.begin(self.now, token);
             }
             Some(socket) if socket.role == Role::Parted => {}
-            _ => self.close(token, &CloseReason::Reactor(reason)),
+            _ => self.close(token, &CloseReason::ByReactor(reason)),
         }
     }
 
-    /// Closes a socket, and tells the reactor, the gateway or the peering.
+    /// Closes a socket, and notifies its owner: the reactor, the gateway or `Peering`.
     pub(super) fn close(&mut self, token: Token, reason: &CloseReason) {
         let Some(socket) = self.sockets.remove(token) else { return };
         let (core, address, role) = (self.id, socket.address, socket.role);
         let receipts = socket.close(token.0, &mut self.ring);
         if let Some(listener) = &mut self.resp {
-            (0..receipts).for_each(|_| listener.transport.gateway.written(ConnectionId(token.0)));
+            (0..receipts)
+                .for_each(|_| listener.transport.gateway.on_reply_written(ConnectionId(token.0)));
         }
         self.auth.handshakes.end(token);
-        self.auth.clients.remove(&token);
-        self.meters.closed(token, role, reason);
-        // Health checks connect and hang up at any port.
-        let is_stranger = matches!(role, Role::Arriving(_)) || self.peering.awaits_greeting(token);
+        self.auth.logins.remove(&token);
+        self.metrics.record_close(token, role, reason);
+        // Health checks connect to any port and disconnect at once, which deserves no warning.
+        let is_stranger = matches!(role, Role::Arriving(_)) || self.peering.awaits_handshake(token);
         let is_check = is_stranger && matches!(reason, CloseReason::Io(it) if is_hang_up(it));
-        if is_check || reason.is_ordinary(role) {
+        if is_check || reason.is_expected(role) {
             tracing::debug!(%core, %address, ?role, %reason, "connection closed");
         } else {
             tracing::warn!(%core, %address, ?role, %reason, "connection closed");
         }
-        // A client may leave without waiting for its last answer.
-        self.serve_held();
-        if role.is_call() {
-            self.dialler.failed(address);
+        // Serve delayed requests first, because a client may disconnect without awaiting its reply.
+        self.serve_delayed_requests();
+        if role.is_outbound() {
+            self.dialler.mark_unreachable(address);
         }
         match role {
             Role::Client => self.step(Input::ClientClosed { connection: ConnectionId(token.0) }),
             Role::Resp => self.resp_closed(token),
             Role::Forward(connection) => {
                 let listener = self.resp.as_mut().expect("it made the connection");
-                listener.transport.route_closed(connection, self.now);
+                listener.transport.link_closed(connection, self.now);
             }
             Role::Peer | Role::Calling | Role::LinkIn(_) => {
-                self.peering.closed(self.now, token);
+                self.peering.handle_close(self.now, token);
                 self.pump_peering();
             }
             Role::Arriving(_) | Role::ClientGreeting | Role::Parted => {}

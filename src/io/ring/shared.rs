@@ -1,5 +1,5 @@
-//! What all cores of a node share. Only the signals to stop, the count of clients and the figures of `INFO` change: a signal handler
-//! has no place in the mesh, and a figure is not worth waking a core for.
+//! State shared by all cores of a node. Only the shutdown flags, the client count and the `INFO` statistics are
+//! mutable: a signal handler cannot send cross-core messages, and statistics do not justify waking a core.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use sunstar_base::CoreId;
 use sunstar_wal::Superblock;
 
-use super::descriptors::Permits;
-use super::mesh::Sleeper;
+use super::descriptors::FdPermits;
+use super::mesh::CoreWaker;
 use crate::config::NodeConfig;
 use crate::data_dir::DataDir;
-use crate::starting::Starting;
-use crate::system::{Bell, Clock};
+use crate::starting::Reporter;
+use crate::system::{Clock, Notifier};
 
 pub(crate) struct Node {
     pub(crate) config: NodeConfig,
@@ -22,34 +22,34 @@ pub(crate) struct Node {
     pub(crate) is_first_start: bool,
     pub(crate) clock: Clock,
     /// The progress of the node's start.
-    pub(crate) starting: Starting,
-    sleepers: Arc<[Sleeper]>,
+    pub(crate) startup: Reporter,
+    wakers: Arc<[CoreWaker]>,
     stopping: AtomicBool,
-    /// The node stops because it belongs to another cluster than the one that it has begun to found.
-    starts_over: AtomicBool,
-    /// How many cores owe no answer any more, while the node stops.
+    /// Whether the node is stopping because it began to bootstrap a cluster that already exists.
+    needs_reset: AtomicBool,
+    /// The number of cores without pending replies, during shutdown.
     pub(super) quiescent_cores: AtomicUsize,
-    pub(super) figures: Vec<CoreFigures>,
-    pub(super) permits: Permits,
+    pub(super) stats: Vec<SharedStats>,
+    pub(super) fd_permits: FdPermits,
 }
 
-/// What one core holds, for the others to add up.
+/// One core's statistics, published for the other cores to aggregate.
 #[derive(Debug, Default)]
-pub(super) struct CoreFigures {
+pub(super) struct SharedStats {
     /// How many Redis clients the core has.
     pub(super) clients: AtomicUsize,
-    /// Bytes of the long commands and replies of the core's Redis clients.
-    pub(super) long_bytes: AtomicUsize,
-    /// The core has lately lacked room for long commands or replies.
-    pub(super) lacks_room: AtomicBool,
-    /// Keys in the groups led here, and those of them that have an expiry.
+    /// The bytes buffered for large commands and replies of the core's Redis clients.
+    pub(super) large_buffer_bytes: AtomicUsize,
+    /// Whether the core recently lacked memory for large commands or replies.
+    pub(super) lacks_memory: AtomicBool,
+    /// The number of keys in groups that this core leads, and how many of them have a TTL.
     pub(super) keys: AtomicU64,
     pub(super) expiring_keys: AtomicU64,
-    /// Keys in all groups.
-    pub(super) held_keys: AtomicU64,
+    /// The number of keys in all of this core's replicas, including followers.
+    pub(super) stored_keys: AtomicU64,
     pub(super) state_bytes: AtomicU64,
     pub(super) working_bytes: AtomicU64,
-    /// 1 while writes are refused for want of room on the disk.
+    /// 1 while writes are rejected because the disk is full, otherwise 0.
     pub(super) disk_full: AtomicU64,
 }
 
@@ -58,45 +58,45 @@ impl Node {
         config: NodeConfig,
         data_dir: &DataDir,
         clock: Clock,
-        starting: Starting,
-        sleepers: Arc<[Sleeper]>,
+        startup: Reporter,
+        wakers: Arc<[CoreWaker]>,
     ) -> Self {
-        let figures = sleepers.iter().map(|_| CoreFigures::default()).collect();
-        let (stopping, starts_over, quiescent_cores) = Default::default();
-        let (superblock, is_first_start) = (data_dir.superblock(), data_dir.formatted);
+        let stats = wakers.iter().map(|_| SharedStats::default()).collect();
+        let (stopping, needs_reset, quiescent_cores) = Default::default();
+        let (superblock, is_first_start) = (data_dir.superblock(), data_dir.newly_formatted);
         Self {
             config,
             superblock,
             is_first_start,
             clock,
-            starting,
-            sleepers,
+            startup,
+            wakers,
             stopping,
-            starts_over,
+            needs_reset,
             quiescent_cores,
-            figures,
-            permits: Permits::default(),
+            stats,
+            fd_permits: FdPermits::default(),
         }
     }
 
-    pub(crate) fn bell(&self, core: CoreId) -> &Arc<Bell> {
-        &self.sleepers[usize::from(core.0)].bell
+    pub(crate) fn notifier(&self, core: CoreId) -> &Arc<Notifier> {
+        &self.wakers[usize::from(core.0)].eventfd
     }
 
     /// Asks all cores to finish.
     pub(crate) fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
-        self.ring_all();
+        self.wake_all();
     }
 
     /// Asks all cores to finish, so that the node can begin again with an empty data directory.
-    pub(super) fn start_over(&self) {
-        self.starts_over.store(true, Ordering::SeqCst);
+    pub(super) fn stop_for_reset(&self) {
+        self.needs_reset.store(true, Ordering::SeqCst);
         self.stop();
     }
 
-    pub(crate) fn starts_over(&self) -> bool {
-        self.starts_over.load(Ordering::SeqCst)
+    pub(crate) fn needs_reset(&self) -> bool {
+        self.needs_reset.load(Ordering::SeqCst)
     }
 
     /// Stops the node because a core could not start. The others do not wait for that core.
@@ -109,7 +109,7 @@ impl Node {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    pub(super) fn ring_all(&self) {
-        self.sleepers.iter().for_each(|sleeper| sleeper.bell.ring());
+    pub(super) fn wake_all(&self) {
+        self.wakers.iter().for_each(|sleeper| sleeper.eventfd.notify());
     }
 }

@@ -1,8 +1,7 @@
-//! One connection: the bytes that wait in either direction, and what the ring is doing for it.
+//! One connection's input and output buffers, and its pending ring operations.
 //!
-//! Small output waits for the end of the turn and is submitted with everything else. Large output
-//! is written at once, since one more system call hardly adds to its cost, and its producer has to
-//! know how much the socket took.
+//! Small output waits for the end of the turn and is submitted with everything else. Large output is written at once,
+//! since one more system call hardly adds to its cost, and its producer has to know how much the socket accepted.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
@@ -12,349 +11,358 @@ use std::time::Duration;
 use sunstar_base::AlignedBuf;
 use sunstar_tls::Tunnel;
 
-use super::buffers::Held;
-use super::descriptors::Permit;
-use super::gather::Habit;
+use super::buffers::BufferUsage;
+use super::descriptors::FdPermit;
+use super::gather::Pattern;
 use super::role::{CloseReason, Role};
 use crate::system::{Interest, Ring, calls};
 
-/// Output of up to this many bytes goes through the ring.
-const SMALL_BYTES: usize = 32 << 10;
+/// Output up to this size is sent through the ring; larger output is written directly.
+const RING_SEND_MAX: usize = 32 << 10;
 /// A socket with more unsent bytes than this is not read until it has less.
-pub(super) const PAUSE_BYTES: usize = 1 << 20;
-/// A Redis client that sends this many bytes at once *floods*: the ring would give it all receive
-/// buffers in every turn.
-pub(super) const FLOOD_BYTES: usize = 1 << 20;
-/// The bytes that a turn reads of a flooding client, until `FLOOD_READS` reads in a row have found
-/// less.
+pub(super) const BACKPRESSURE_BYTES: usize = 1 << 20;
+/// A Redis client that sends this many bytes at once is throttled, or it would occupy all receive buffers.
+pub(super) const THROTTLE_AT_BYTES: usize = 1 << 20;
+/// The read size per event-loop turn for a throttled client, and the number of consecutive shorter reads that end the
+/// throttling.
 pub(super) const FLOOD_READ_BYTES: usize = 256 << 10;
-const FLOOD_READS: u8 = 8;
-/// Unanswered probes after which a silent connection is given up.
-const KEEPALIVE_QUESTIONS: u32 = 3;
-/// Reads that discard a client's last bytes when the node stops, at most.
+const READS_TO_UNTHROTTLE: u8 = 8;
+/// The number of unanswered TCP keepalive probes after which a connection is dropped.
+const KEEPALIVE_PROBES: u32 = 3;
+/// The maximum number of reads that discard a client's remaining input at shutdown.
 const DRAIN_READS_MAX: usize = 1_024;
-/// Buffers handed to the system in one call.
-const SLICES_MAX: usize = 16;
+/// The maximum number of buffers per vectored write.
+const IO_SLICES_MAX: usize = 16;
 
-/// The most memory that a link is given for a frame before its bytes arrive.
-const RESERVED_BYTES_MAX: usize = 2 << 20;
+/// The maximum memory preallocated for an incomplete frame on a peer link.
+const PREALLOC_BYTES_MAX: usize = 2 << 20;
 
-/// A connection that belongs to no ring.
-pub(super) struct Handed {
+/// A connection that is not registered with any ring, so it can move between cores.
+pub(super) struct Detached {
     pub(super) stream: TcpStream,
     pub(super) address: SocketAddr,
-    /// The bytes that were read after the connection's greeting.
-    pub(super) rest: AlignedBuf,
-    pub(super) tunnel: Option<Box<Tunnel>>,
-    /// The permit, if the connection counts as a client's.
-    pub(super) permit: Option<Permit>,
+    /// The bytes read beyond the connection's handshake.
+    pub(super) buffered_input: AlignedBuf,
+    pub(super) tls: Option<Box<Tunnel>>,
+    /// The descriptor reservation, if the connection counts toward the client limit.
+    pub(super) permit: Option<FdPermit>,
 }
 
-impl Handed {
-    /// A connection on which nothing has happened.
+impl Detached {
+    /// Wraps a new connection with no buffered input or TLS session.
     pub(super) const fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self { stream, address, rest: AlignedBuf::new(), tunnel: None, permit: None }
+        Self { stream, address, buffered_input: AlignedBuf::new(), tls: None, permit: None }
     }
 }
 
 pub(super) struct Socket {
     stream: TcpStream,
-    /// Among native clients, only the gateways of other nodes have none.
-    pub(super) permit: Option<Permit>,
+    /// The client's descriptor reservation. A native client without one is another node's gateway.
+    pub(super) permit: Option<FdPermit>,
     /// The address of the other end.
     pub(super) address: SocketAddr,
     pub(super) role: Role,
-    pub(super) habit: Habit,
+    pub(super) request_pattern: Pattern,
     /// The TLS session, if any. With it, `input` is decrypted already and `output` encrypted.
-    pub(super) tunnel: Option<Box<Tunnel>>,
+    pub(super) tls: Option<Box<Tunnel>>,
 
-    /// Bytes received and not consumed. The buffer grows as bytes arrive. Only a link from a known
-    /// node gets room for the length that a header announces.
+    /// Bytes received but not consumed. The buffer grows as bytes arrive; only a link from a known node preallocates
+    /// the length in a frame header.
     input: AlignedBuf,
-    /// Bytes that `input` needs before it is worth looking at.
-    needed: usize,
-    /// Why nothing follows `input`.
-    ended: Option<CloseReason>,
-    /// Why the input has ended, once the consumer was told and goes on answering. The socket is not
-    /// read any more.
-    pub(super) exhausted: Option<CloseReason>,
+    /// The length that `input` must reach before parsing is retried.
+    needed_bytes: usize,
+    /// Why the input stream ended, until that is reported to the consumer.
+    pending_eof: Option<CloseReason>,
+    /// Why the input stream ended, after that was reported to a consumer that still has replies to send. The socket is
+    /// no longer read.
+    pub(super) reported_eof: Option<CloseReason>,
     /// Frames of a native client that have no reply yet.
-    pub(super) unanswered: usize,
-    reading: Reading,
-    /// How many short reads in a row are still needed before the client no longer counts as
-    /// flooding.
-    floods: u8,
-    /// The socket's consumer takes no input for now.
+    pub(super) pending_replies: usize,
+    read_state: ReadState,
+    /// The number of consecutive short reads still needed to end this client's read throttling.
+    throttled_reads: u8,
+    /// Whether the consumer has paused input from this socket.
     pub(super) is_paused: bool,
 
     /// The buffers that wait to be sent, oldest first.
     output: VecDeque<Vec<u8>>,
-    /// Bytes of the first of `output` already sent.
-    sent: usize,
+    /// The bytes already sent from the first buffer in `output`.
+    output_offset: usize,
     /// Bytes in `output` or in the ring.
-    unsent: usize,
-    writing: Writing,
-    /// Bytes that the system has taken so far, and the values of that count at which a receipt is
-    /// due, ascending.
-    taken: u64,
-    receipts: VecDeque<u64>,
-    /// The other side takes no more, and output is discarded. What it has sent is still read.
+    unsent_bytes: usize,
+    write_state: WriteState,
+    /// The total bytes sent, and the stream offsets at which the sends that need a confirmation end.
+    total_sent: u64,
+    tracked_send_ends: VecDeque<u64>,
+    /// Whether output is discarded because the remote end has closed. Its input is still read.
     discards_output: bool,
     /// The reason for closing the socket, if it is to be closed once all is sent.
-    pub(super) closing: Option<String>,
+    pub(super) pending_close: Option<String>,
 
     /// Bytes that the gateway holds for this connection.
-    aside: usize,
-    held: Held,
+    gateway_buffer_bytes: usize,
+    buffer_usage: BufferUsage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reading {
+enum ReadState {
     Unwatched,
     Watched(Interest),
-    /// The watch's last completion is still to come.
+    /// The read watch was cancelled, and its final completion is pending.
     Cancelled,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Writing {
-    Open,
-    /// The ring has the oldest output.
-    InRing,
+enum WriteState {
+    Ready,
+    /// The oldest output buffer has been submitted to the ring.
+    Submitted,
     /// The socket is full, or not connected yet.
     Blocked,
-    /// The socket is full or not connected yet, and the ring will tell when that changes.
+    /// The socket is full or still connecting, and the ring is polling it for writability.
     Watched,
 }
 
 impl Socket {
     pub(super) fn new(
-        Handed { stream, address, rest, tunnel, permit }: Handed,
+        Detached { stream, address, buffered_input, tls, permit }: Detached,
         role: Role,
-        held: Held,
+        buffer_usage: BufferUsage,
     ) -> io::Result<Self> {
         stream.set_nonblocking(true)?;
         stream.set_nodelay(true)?;
-        let ended = tunnel.as_ref().is_some_and(|it| it.is_ended()).then_some(CloseReason::Ended);
+        let pending_eof = tls.as_ref().is_some_and(|it| it.is_ended()).then_some(CloseReason::Eof);
         Ok(Self {
             stream,
             permit,
             address,
             role,
-            habit: Habit::default(),
-            tunnel,
-            input: rest,
-            needed: 1,
-            ended,
-            exhausted: None,
-            unanswered: 0,
-            reading: Reading::Unwatched,
-            floods: 0,
+            request_pattern: Pattern::default(),
+            tls,
+            input: buffered_input,
+            needed_bytes: 1,
+            pending_eof,
+            reported_eof: None,
+            pending_replies: 0,
+            read_state: ReadState::Unwatched,
+            throttled_reads: 0,
             is_paused: false,
             output: VecDeque::new(),
-            sent: 0,
-            unsent: 0,
-            writing: if role.is_call() { Writing::Blocked } else { Writing::Open },
-            taken: 0,
-            receipts: VecDeque::new(),
+            output_offset: 0,
+            unsent_bytes: 0,
+            write_state: if role.is_outbound() { WriteState::Blocked } else { WriteState::Ready },
+            total_sent: 0,
+            tracked_send_ends: VecDeque::new(),
             discards_output: false,
-            closing: None,
-            aside: 0,
-            held,
+            pending_close: None,
+            gateway_buffer_bytes: 0,
+            buffer_usage,
         })
     }
 
     /// Queues in the ring the sends and watches that this socket needs now.
     pub(super) fn submit(&mut self, tag: u64, ring: &mut Ring) {
-        match self.writing {
-            Writing::Open if let Some(bytes) = self.output.pop_front() => {
-                assert!(self.output.is_empty() && self.sent == 0, "small output is one buffer");
+        match self.write_state {
+            WriteState::Ready if let Some(bytes) = self.output.pop_front() => {
+                assert!(
+                    self.output.is_empty() && self.output_offset == 0,
+                    "small output is one buffer"
+                );
                 ring.send(tag, &self.stream, bytes);
-                self.writing = Writing::InRing;
+                self.write_state = WriteState::Submitted;
             }
-            Writing::Blocked => {
+            WriteState::Blocked => {
                 ring.watch(tag, &self.stream, Interest::Writable);
-                self.writing = Writing::Watched;
+                self.write_state = WriteState::Watched;
             }
             _ => {}
         }
-        match (self.reading, self.takes_input() && !self.has_ended()) {
-            (Reading::Unwatched, true) => {
-                // Bytes that this ring has received could not follow the socket to another core.
-                let streams =
-                    ring.features().multishot && !self.role.may_move() && self.floods == 0;
-                let interest = if streams { Interest::Bytes } else { Interest::Readable };
+        match (self.read_state, self.accepts_input() && !self.has_ended()) {
+            (ReadState::Unwatched, true) => {
+                // Avoid multishot receive if the socket may move: bytes received by this ring cannot follow it to
+                // another core.
+                let streams = ring.features().multishot
+                    && !self.role.may_change_core()
+                    && self.throttled_reads == 0;
+                let interest = if streams { Interest::Receive } else { Interest::Readable };
                 ring.watch(tag, &self.stream, interest);
-                self.reading = Reading::Watched(interest);
+                self.read_state = ReadState::Watched(interest);
             }
-            (Reading::Watched(Interest::Bytes), wants) if !wants || self.floods > 0 => {
-                ring.cancel(tag, Interest::Bytes);
-                self.reading = Reading::Cancelled;
+            (ReadState::Watched(Interest::Receive), wants)
+                if !wants || self.throttled_reads > 0 =>
+            {
+                ring.cancel(tag, Interest::Receive);
+                self.read_state = ReadState::Cancelled;
             }
             _ => {}
         }
     }
 
-    /// Closes the socket, after sending what it takes at once. Returns its last
-    /// [receipts](Self::take_receipts).
+    /// Closes the socket after a final non-blocking flush. Returns how many tracked sends have newly completed.
     pub(super) fn close(mut self, tag: u64, ring: &mut Ring) -> usize {
-        if self.writing == Writing::Watched {
+        if self.write_state == WriteState::Watched {
             ring.cancel(tag, Interest::Writable);
         }
-        if let Reading::Watched(interest) = self.reading {
+        if let ReadState::Watched(interest) = self.read_state {
             ring.cancel(tag, interest);
         }
         self.send_last_bytes();
-        if self.writing == Writing::InRing {
-            // The result of the send in the ring will never be seen, so its bytes count as taken.
-            self.taken += (self.unsent - self.output.iter().map(Vec::len).sum::<usize>()) as u64;
+        if self.write_state == WriteState::Submitted {
+            // The completion of the send in flight will never be handled, so count its bytes as sent.
+            self.total_sent +=
+                (self.unsent_bytes - self.output.iter().map(Vec::len).sum::<usize>()) as u64;
         }
-        let receipts = self.take_receipts();
+        let receipts = self.take_completed_sends();
         ring.close(self.stream.into());
         receipts
     }
 
-    /// Whether the ring has no send or watch for the socket's output. Only a TLS handshake can have
-    /// left some before the greeting.
+    /// Whether no send or writability poll is pending. Before the protocol handshake, only the TLS handshake can leave
+    /// one pending.
     pub(super) fn is_drained(&self) -> bool {
-        self.writing == Writing::Open
+        self.write_state == WriteState::Ready
     }
 
-    /// Gives up a socket whose greeting was just read, or drops it if it does not take its answer.
-    pub(super) fn hand_over(mut self, rest: &[u8]) -> Option<Handed> {
-        assert_eq!((self.reading, self.writing), (Reading::Unwatched, Writing::Open));
-        self.flush().ok().filter(|()| self.unsent == 0)?;
-        Some(Handed {
+    /// Detaches the socket after its handshake. Drops it if the response cannot be flushed at once.
+    pub(super) fn detach(mut self, rest: &[u8]) -> Option<Detached> {
+        assert_eq!((self.read_state, self.write_state), (ReadState::Unwatched, WriteState::Ready));
+        self.flush().ok().filter(|()| self.unsent_bytes == 0)?;
+        Some(Detached {
             stream: self.stream,
             address: self.address,
-            rest: AlignedBuf::copy_of(rest),
-            tunnel: self.tunnel,
+            buffered_input: AlignedBuf::copy_of(rest),
+            tls: self.tls,
             permit: self.permit,
         })
     }
 
-    /// Whether received bytes may be consumed. The gateway itself limits what Redis clients leave untaken.
-    pub(super) fn takes_input(&self) -> bool {
-        !self.is_paused && (self.unsent <= PAUSE_BYTES || self.role == Role::Resp)
+    /// Whether input may be processed now. Unsent output does not pause Redis clients, whose gateway applies backpressure.
+    pub(super) fn accepts_input(&self) -> bool {
+        !self.is_paused && (self.unsent_bytes <= BACKPRESSURE_BYTES || self.role == Role::Resp)
     }
 
-    /// Whether new bytes have to wait behind others.
+    /// Whether input is buffered, so that new bytes must be appended to it.
     pub(super) fn has_input(&self) -> bool {
         !self.input.is_empty()
     }
 
-    /// Whether nothing more will arrive.
+    /// Whether the input stream has ended.
     pub(super) const fn has_ended(&self) -> bool {
-        self.ended.is_some() || self.exhausted.is_some()
+        self.pending_eof.is_some() || self.reported_eof.is_some()
     }
 
-    /// Whether there is something to take: bytes, or the connection's end.
-    pub(super) fn is_unread(&self) -> bool {
-        (self.input.len() >= self.needed || self.ended.is_some()) && self.takes_input()
+    /// Whether buffered input or the end of the stream is ready to be processed.
+    pub(super) fn is_input_ready(&self) -> bool {
+        (self.input.len() >= self.needed_bytes || self.pending_eof.is_some())
+            && self.accepts_input()
     }
 
-    /// After `Completion::Readable`: reads what has arrived, unless input is not wanted.
+    /// Handles `Completion::Readable` by reading the available bytes, unless input is paused or ended.
     pub(super) fn read<'a>(&mut self, buffer: &'a mut [u8]) -> &'a [u8] {
-        self.reading = Reading::Unwatched;
-        if self.takes_input() && !self.has_ended() {
-            calls::count();
-            let wanted =
-                if self.floods > 0 { FLOOD_READ_BYTES } else { usize::MAX }.min(buffer.len());
-            self.floods = self.floods.saturating_sub(1);
+        self.read_state = ReadState::Unwatched;
+        if self.accepts_input() && !self.has_ended() {
+            calls::count_syscall();
+            let wanted = if self.throttled_reads > 0 { FLOOD_READ_BYTES } else { usize::MAX }
+                .min(buffer.len());
+            self.throttled_reads = self.throttled_reads.saturating_sub(1);
             match self.stream.read(&mut buffer[..wanted]) {
-                Ok(0) => self.end(CloseReason::Ended),
+                Ok(0) => self.end_input(CloseReason::Eof),
                 Ok(count) => {
-                    self.note_flood(count == wanted);
+                    self.throttle_if_flooding(count == wanted);
                     return &buffer[..count];
                 }
-                Err(error) if passes(&error) => {}
-                Err(error) => self.end(error.into()),
+                Err(error) if is_transient(&error) => {}
+                Err(error) => self.end_input(error.into()),
             }
         }
         &[]
     }
 
-    /// After `Completion::Readable`: leaves the bytes for a later turn.
+    /// Handles `Completion::Readable` by deferring the read to a later event-loop turn.
     pub(super) const fn skip_read(&mut self) {
-        self.reading = Reading::Unwatched;
+        self.read_state = ReadState::Unwatched;
     }
 
     pub(super) fn is_handshaking(&self) -> bool {
-        self.tunnel.as_ref().is_some_and(|tunnel| tunnel.is_handshaking())
+        self.tls.as_ref().is_some_and(|tunnel| tunnel.is_handshaking())
     }
 
-    /// Appends the content of received records to `plain`, and sends what the handshake answers.
+    /// Decrypts TLS `records` into `plain`, and sends any handshake response.
     pub(super) fn decrypt(&mut self, records: &[u8], plain: &mut AlignedBuf) -> io::Result<()> {
-        let tunnel = self.tunnel.as_mut().expect("checked by the caller");
+        let tunnel = self.tls.as_mut().expect("checked by the caller");
         tunnel.decrypt(records, |bytes| plain.extend_from_slice(bytes))?;
-        if tunnel.is_ended() && self.exhausted.is_none() {
-            self.ended = Some(CloseReason::Ended);
+        if tunnel.is_ended() && self.reported_eof.is_none() {
+            self.pending_eof = Some(CloseReason::Eof);
         }
-        let before = self.unsent;
+        let before = self.unsent_bytes;
         self.send(Vec::new())?;
-        if self.unsent > before { self.flush() } else { Ok(()) }
+        if self.unsent_bytes > before { self.flush() } else { Ok(()) }
     }
 
-    /// Notes that the watch for input is over, and that nothing more will arrive.
-    pub(super) fn end(&mut self, reason: CloseReason) {
-        (self.reading, self.ended) =
-            (Reading::Unwatched, self.exhausted.is_none().then_some(reason));
+    /// Records that the read watch has finished and the input stream has ended.
+    pub(super) fn end_input(&mut self, reason: CloseReason) {
+        (self.read_state, self.pending_eof) =
+            (ReadState::Unwatched, self.reported_eof.is_none().then_some(reason));
     }
 
     pub(super) fn append_input(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
-        self.note_flood(self.input.len() >= FLOOD_BYTES);
-        self.count();
+        self.throttle_if_flooding(self.input.len() >= THROTTLE_AT_BYTES);
+        self.update_usage();
     }
 
-    fn note_flood(&mut self, floods: bool) {
+    fn throttle_if_flooding(&mut self, floods: bool) {
         if floods && self.role == Role::Resp {
-            self.floods = FLOOD_READS;
+            self.throttled_reads = READS_TO_UNTHROTTLE;
         }
     }
 
-    /// Keeps the beginning of a frame that needs `needed` bytes.
-    pub(super) fn keep(&mut self, rest: &[u8], needed: usize) {
-        self.needed = needed;
+    /// Buffers a partial frame, which needs `needed` bytes in total.
+    pub(super) fn buffer_partial(&mut self, rest: &[u8], needed: usize) {
+        self.needed_bytes = needed;
         if matches!(self.role, Role::LinkIn(_)) && self.input.is_empty() && !rest.is_empty() {
-            // A buffer that grows would move a large frame several times.
-            self.input = AlignedBuf::with_capacity(needed.min(RESERVED_BYTES_MAX));
+            // Preallocate, because a growing buffer would copy a large frame several times.
+            self.input = AlignedBuf::with_capacity(needed.min(PREALLOC_BYTES_MAX));
         }
         self.append_input(rest);
     }
 
-    /// The bytes that the kept beginning of a frame lacks; 0 if none is kept.
-    pub(super) fn missing(&self) -> usize {
-        if self.has_input() { self.needed.saturating_sub(self.input.len()) } else { 0 }
+    /// Returns the bytes missing from the buffered partial frame, or 0 if there is none.
+    pub(super) fn missing_bytes(&self) -> usize {
+        if self.has_input() { self.needed_bytes.saturating_sub(self.input.len()) } else { 0 }
     }
 
-    /// Takes the input or the end that [`is_unread`](Self::is_unread) announces. The end comes
-    /// after the last whole frame.
+    /// Takes the buffered input once `is_input_ready`. Returns the close reason instead if the stream has ended and no
+    /// complete frame remains.
     pub(super) fn take_input(&mut self) -> Result<AlignedBuf, CloseReason> {
-        if self.input.len() < self.needed
-            && let Some(reason) = self.ended.take()
+        if self.input.len() < self.needed_bytes
+            && let Some(reason) = self.pending_eof.take()
         {
-            return Err(reason.after(self.input.len()));
+            return Err(reason.with_partial_frame(self.input.len()));
         }
         let input = std::mem::take(&mut self.input);
-        self.keep(&[], 1);
+        self.buffer_partial(&[], 1);
         Ok(input)
     }
 
     pub(super) const fn unsent(&self) -> usize {
-        self.unsent
+        self.unsent_bytes
     }
 
-    /// Bytes that wait because the other side does not take them.
+    /// Returns the unsent bytes if the socket is not writable, and 0 otherwise.
     pub(super) const fn backlog(&self) -> usize {
-        if matches!(self.writing, Writing::Blocked | Writing::Watched) { self.unsent } else { 0 }
+        if matches!(self.write_state, WriteState::Blocked | WriteState::Watched) {
+            self.unsent_bytes
+        } else {
+            0
+        }
     }
 
     pub(super) fn send(&mut self, mut bytes: Vec<u8>) -> io::Result<()> {
         if self.discards_output {
             return Ok(());
         }
-        if let Some(tunnel) = &mut self.tunnel {
+        if let Some(tunnel) = &mut self.tls {
             tunnel.encrypt(&bytes)?;
             bytes.clear();
             tunnel.flush(&mut bytes);
@@ -362,93 +370,98 @@ impl Socket {
         if bytes.is_empty() {
             return Ok(());
         }
-        self.unsent += bytes.len();
+        self.unsent_bytes += bytes.len();
         match self.output.back_mut() {
-            Some(last) if last.len() + bytes.len() <= SMALL_BYTES => last.extend_from_slice(&bytes),
+            Some(last) if last.len() + bytes.len() <= RING_SEND_MAX => {
+                last.extend_from_slice(&bytes)
+            }
             _ => self.output.push_back(bytes),
         }
-        self.count();
-        if self.unsent > SMALL_BYTES { self.flush() } else { Ok(()) }
+        self.update_usage();
+        if self.unsent_bytes > RING_SEND_MAX { self.flush() } else { Ok(()) }
     }
 
-    /// Sends `bytes`, and counts a receipt when the system has taken the last of them.
-    pub(super) fn deliver(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+    /// Sends `bytes`, and records a receipt once the kernel has accepted all of them.
+    pub(super) fn send_with_receipt(&mut self, bytes: Vec<u8>) -> io::Result<()> {
         self.send(bytes)?;
-        self.receipts.extend((!self.discards_output).then_some(self.taken + self.unsent as u64));
+        self.tracked_send_ends
+            .extend((!self.discards_output).then_some(self.total_sent + self.unsent_bytes as u64));
         Ok(())
     }
 
-    /// How many deliveries the system has taken since the last call.
-    pub(super) fn take_receipts(&mut self) -> usize {
-        std::iter::from_fn(|| self.receipts.pop_front_if(|end| *end <= self.taken)).count()
+    /// Returns how many `send_with_receipt` calls have completed since the last call.
+    pub(super) fn take_completed_sends(&mut self) -> usize {
+        std::iter::from_fn(|| self.tracked_send_ends.pop_front_if(|end| *end <= self.total_sent))
+            .count()
     }
 
     /// Discards all output from now on, after a write has failed because the other side is gone.
     pub(super) fn discard_output(&mut self) {
-        (self.output, self.sent, self.unsent) = (VecDeque::new(), 0, 0);
-        (self.writing, self.discards_output) = (Writing::Open, true);
-        self.count();
+        (self.output, self.output_offset, self.unsent_bytes) = (VecDeque::new(), 0, 0);
+        (self.write_state, self.discards_output) = (WriteState::Ready, true);
+        self.update_usage();
     }
 
-    /// Handles `Completion::Sent`. Returns the buffer if all of it was taken.
-    pub(super) fn sent(
+    /// Handles `Completion::Sent`. Returns the buffer for reuse if it was sent completely.
+    pub(super) fn complete_send(
         &mut self,
         mut bytes: Vec<u8>,
         result: io::Result<usize>,
     ) -> io::Result<Option<Vec<u8>>> {
-        // Whatever the result, the ring is done with these bytes.
-        self.writing = Writing::Blocked;
-        let taken = result.or_else(|error| if passes(&error) { Ok(0) } else { Err(error) })?;
-        self.unsent -= taken;
-        self.taken += taken as u64;
+        // The send is no longer in flight, so update the state before an error can return early.
+        self.write_state = WriteState::Blocked;
+        let taken =
+            result.or_else(|error| if is_transient(&error) { Ok(0) } else { Err(error) })?;
+        self.unsent_bytes -= taken;
+        self.total_sent += taken as u64;
         let is_whole = taken == bytes.len();
         if !is_whole {
-            self.sent = taken;
+            self.output_offset = taken;
             self.output.push_front(std::mem::take(&mut bytes));
         }
-        self.writable().map(|()| is_whole.then_some(bytes))
+        self.on_writable().map(|()| is_whole.then_some(bytes))
     }
 
     /// Handles `Completion::Writable` by writing the waiting output.
-    pub(super) fn writable(&mut self) -> io::Result<()> {
-        self.writing = Writing::Open;
+    pub(super) fn on_writable(&mut self) -> io::Result<()> {
+        self.write_state = WriteState::Ready;
         self.flush()
     }
 
-    /// Writes what waits now, as far as the socket takes it.
+    /// Writes queued output until it is empty or the socket would block.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        while self.unsent > 0 && self.writing == Writing::Open {
-            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let mut offset = self.sent;
+        while self.unsent_bytes > 0 && self.write_state == WriteState::Ready {
+            let mut slices = [IoSlice::new(&[]); IO_SLICES_MAX];
+            let mut offset = self.output_offset;
             for (slice, bytes) in slices.iter_mut().zip(&self.output) {
                 *slice = IoSlice::new(&bytes[std::mem::take(&mut offset)..]);
             }
-            calls::count();
-            match self.stream.write_vectored(&slices[..self.output.len().min(SLICES_MAX)]) {
-                Ok(taken) => self.forget_sent(taken),
-                Err(error) if passes(&error) => self.writing = Writing::Blocked,
+            calls::count_syscall();
+            match self.stream.write_vectored(&slices[..self.output.len().min(IO_SLICES_MAX)]) {
+                Ok(taken) => self.advance_output(taken),
+                Err(error) if is_transient(&error) => self.write_state = WriteState::Blocked,
                 Err(error) => {
-                    // The rest must not go to the ring if the caller keeps the socket.
-                    self.writing = Writing::Blocked;
+                    // Mark the socket as blocked, so that no further send is submitted after this error.
+                    self.write_state = WriteState::Blocked;
                     return Err(error);
                 }
             }
         }
-        self.count();
+        self.update_usage();
         Ok(())
     }
 
     /// Sends the last bytes, and shuts down the sending half.
-    pub(super) fn finish(&mut self) {
+    pub(super) fn shutdown_write(&mut self) {
         self.send_last_bytes();
-        // This fails if the other side has left, which needs no notice.
+        // The shutdown fails if the remote end has disconnected, which is harmless.
         let _ = self.stream.shutdown(Shutdown::Write);
     }
 
     /// Shuts down the sending half, and discards the input that has arrived. Unread bytes would
     /// make the system reset the connection, and answers in flight would be lost.
-    pub(super) fn finish_and_drain(&mut self) {
-        self.finish();
+    pub(super) fn shutdown_and_drain(&mut self) {
+        self.shutdown_write();
         for _ in 0..DRAIN_READS_MAX {
             if !matches!(self.stream.read(&mut [0; 4096]), Ok(1..)) {
                 return;
@@ -457,17 +470,16 @@ impl Socket {
     }
 
     /// Bytes of memory that the connection holds, here and in the gateway.
-    pub(super) fn held(&self) -> usize {
-        self.held.bytes()
+    pub(super) fn memory(&self) -> usize {
+        self.buffer_usage.bytes()
     }
 
     /// Records the `bytes` that the gateway holds for this connection.
-    pub(super) fn hold_aside(&mut self, bytes: usize) {
-        self.aside = bytes;
-        self.count();
+    pub(super) fn set_gateway_bytes(&mut self, bytes: usize) {
+        self.gateway_buffer_bytes = bytes;
+        self.update_usage();
     }
 
-    /// This end's address.
     pub(super) fn local_address(&self) -> io::Result<SocketAddr> {
         self.stream.local_addr()
     }
@@ -475,7 +487,7 @@ impl Socket {
     /// Turns on TCP keepalive after `seconds` of silence, unless that is 0.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If a socket option cannot be set.
     pub(super) fn keep_alive(&self, seconds: u64) -> io::Result<()> {
         use rustix::net::sockopt::{
             set_socket_keepalive, set_tcp_keepcnt, set_tcp_keepidle, set_tcp_keepintvl,
@@ -485,43 +497,43 @@ impl Socket {
         }
         // Linux takes whole seconds, from 1 to 32,767.
         let silence = Duration::from_secs(seconds.min(32_767));
-        let interval = (silence / KEEPALIVE_QUESTIONS).max(Duration::from_secs(1));
+        let interval = (silence / KEEPALIVE_PROBES).max(Duration::from_secs(1));
         set_socket_keepalive(&self.stream, true)?;
         set_tcp_keepidle(&self.stream, silence)?;
         set_tcp_keepintvl(&self.stream, interval)?;
-        set_tcp_keepcnt(&self.stream, KEEPALIVE_QUESTIONS)?;
+        set_tcp_keepcnt(&self.stream, KEEPALIVE_PROBES)?;
         Ok(())
     }
 
     fn send_last_bytes(&mut self) {
-        if let Some(tunnel) = &mut self.tunnel {
+        if let Some(tunnel) = &mut self.tls {
             tunnel.end();
         }
-        // This fails if the other side has left, which needs no notice.
+        // The send fails if the remote end has disconnected, which is harmless.
         let _ = self.send(Vec::new()).and_then(|()| self.flush());
     }
 
-    fn forget_sent(&mut self, mut taken: usize) {
-        self.unsent -= taken;
-        self.taken += taken as u64;
+    fn advance_output(&mut self, mut taken: usize) {
+        self.unsent_bytes -= taken;
+        self.total_sent += taken as u64;
         while let Some(first) = self.output.front() {
-            let left = first.len() - self.sent;
+            let left = first.len() - self.output_offset;
             if taken < left {
-                self.sent += taken;
+                self.output_offset += taken;
                 return;
             }
             taken -= left;
-            self.sent = 0;
+            self.output_offset = 0;
             self.output.pop_front();
         }
     }
 
-    fn count(&mut self) {
-        self.held.set(self.input.len() + self.unsent + self.aside);
+    fn update_usage(&mut self) {
+        self.buffer_usage.set(self.input.len() + self.unsent_bytes + self.gateway_buffer_bytes);
     }
 }
 
-/// Whether a failed system call is to be repeated when the socket is ready.
-fn passes(error: &io::Error) -> bool {
+/// Whether a failed system call should be retried when the socket is ready.
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

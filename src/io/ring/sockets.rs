@@ -1,4 +1,4 @@
-//! The table of a core's sockets. It remembers which were changed, so that a turn costs nothing for the others.
+//! A core's socket table. It tracks modified sockets, so that idle ones cost the event loop nothing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,21 +7,21 @@ use std::os::fd::OwnedFd;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, ipproto, socket_with};
 use sunstar_tls::Tunnel;
 
-use super::buffers::Buffers;
+use super::buffers::BufferTotals;
 use super::role::Role;
-use super::socket::{Handed, Socket};
-use crate::system::{Ring, Wait};
+use super::socket::{Detached, Socket};
+use crate::system::{Ring, WaitParams};
 
-/// A socket's name, and its tag in the ring: unique on its core for the life of the process.
+/// A socket's ID and ring tag, unique on its core for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Token(pub(super) u64);
 
-/// Low bits of a token: the index in the table. The rest counts the uses of that entry.
+/// The number of low token bits that hold the table index. The high bits are a generation counter.
 const INDEX_BITS: u32 = 16;
-/// Sockets of one core, at most.
+/// The maximum number of sockets per core.
 const SOCKETS_MAX: usize = 1 << INDEX_BITS;
-/// The entries of a core's table that clients leave to connections with other nodes.
-const KEPT_FOR_NODES: usize = 4_096;
+/// The number of socket table entries reserved for connections with other nodes.
+const RESERVED_FOR_PEERS: usize = 4_096;
 
 impl Token {
     fn index(self) -> usize {
@@ -32,15 +32,15 @@ impl Token {
 #[derive(Default)]
 pub(super) struct Sockets {
     entries: Vec<TableEntry>,
-    /// Entries not in use.
+    /// The indexes of unused table entries.
     free: Vec<usize>,
-    /// Sockets that were borrowed mutably since the last submission, each once.
-    changed_nodes: Vec<Token>,
-    changed_clients: Vec<Token>,
-    /// Sockets that may have input to take.
-    unread: Vec<Token>,
+    /// The sockets that may have changed since I/O was last submitted, without duplicates.
+    dirty_peers: Vec<Token>,
+    dirty_clients: Vec<Token>,
+    /// Sockets that may have buffered input ready to process.
+    input_ready: Vec<Token>,
     /// The bytes that all sockets hold.
-    pub(super) buffers: Buffers,
+    pub(super) buffers: BufferTotals,
 }
 
 struct TableEntry {
@@ -51,8 +51,8 @@ struct TableEntry {
 }
 
 impl Sockets {
-    /// Takes in a connection, or logs why not.
-    pub(super) fn insert(&mut self, handed: Handed, role: Role) -> Option<Token> {
+    /// Adds a connection to the table. Logs the error and returns `None` on failure.
+    pub(super) fn insert(&mut self, handed: Detached, role: Role) -> Option<Token> {
         let address = handed.address;
         let inserted = self.try_insert(handed, role);
         inserted
@@ -60,17 +60,17 @@ impl Sockets {
             .ok()
     }
 
-    /// Begins to connect, if the new socket `may_keep` its descriptor. Bytes sent meanwhile wait.
+    /// Starts connecting if `may_keep` accepts the new descriptor. Output is queued until connected.
     pub(super) fn connect(
         &mut self,
         address: SocketAddr,
-        tunnel: Option<Tunnel>,
+        tls: Option<Tunnel>,
         role: Role,
         may_keep: impl FnOnce(&OwnedFd) -> bool,
     ) -> Option<Token> {
-        let tunnel = tunnel.map(Box::new);
+        let tls = tls.map(Box::new);
         let inserted = connect(address, may_keep)
-            .and_then(|handed| self.try_insert(Handed { tunnel, ..handed }, role));
+            .and_then(|handed| self.try_insert(Detached { tls, ..handed }, role));
         inserted
             .inspect_err(|error| tracing::debug!(%address, ?role, %error, "cannot connect"))
             .ok()
@@ -80,15 +80,15 @@ impl Sockets {
         self.entries.get(token.index()).filter(|entry| entry.token == token)?.socket.as_ref()
     }
 
-    /// Borrows a socket to change it. The next submission acts on the change.
+    /// Borrows a socket mutably, and marks it for the next submission to the ring.
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Socket> {
         let entry = self.entries.get_mut(token.index()).filter(|entry| entry.token == token)?;
         let socket = entry.socket.as_mut()?;
         if !std::mem::replace(&mut entry.is_changed, true) {
             let list = if socket.role.is_client() {
-                &mut self.changed_clients
+                &mut self.dirty_clients
             } else {
-                &mut self.changed_nodes
+                &mut self.dirty_peers
             };
             list.push(token);
         }
@@ -101,52 +101,52 @@ impl Sockets {
         }
     }
 
-    /// Takes a socket out of the table. The caller is to [`close`](Socket::close) it.
+    /// Takes a socket out of the table. The caller must [`close`](Socket::close) it.
     pub(super) fn remove(&mut self, token: Token) -> Option<Socket> {
         self.get(token)?;
         self.free.push(token.index());
         self.entries[token.index()].socket.take()
     }
 
-    /// Takes out a socket whose greeting was just read, with the `rest` of what was read.
-    pub(super) fn hand_over(&mut self, token: Token, rest: &[u8]) -> Option<Handed> {
-        self.remove(token)?.hand_over(rest)
+    /// Detaches a socket after its handshake. `rest` holds the bytes read beyond the handshake.
+    pub(super) fn detach(&mut self, token: Token, rest: &[u8]) -> Option<Detached> {
+        self.remove(token)?.detach(rest)
     }
 
     pub(super) fn submit_to_nodes(&mut self, ring: &mut Ring) {
-        submit(&mut self.changed_nodes, &mut self.entries, &mut self.unread, ring);
+        submit(&mut self.dirty_peers, &mut self.entries, &mut self.input_ready, ring);
     }
 
     pub(super) fn submit_to_clients(&mut self, ring: &mut Ring) {
-        submit(&mut self.changed_clients, &mut self.entries, &mut self.unread, ring);
+        submit(&mut self.dirty_clients, &mut self.entries, &mut self.input_ready, ring);
     }
 
-    /// Keeps bytes that cannot be consumed yet.
+    /// Buffers received bytes that cannot be consumed yet.
     pub(super) fn append_input(&mut self, token: Token, bytes: &[u8]) {
         let Some(socket) = self.get_mut(token) else { return };
-        let was_unread = socket.is_unread();
+        let was_unread = socket.is_input_ready();
         socket.append_input(bytes);
-        if socket.is_unread() && !was_unread {
-            self.unread.push(token);
+        if socket.is_input_ready() && !was_unread {
+            self.input_ready.push(token);
         }
     }
 
-    pub(super) fn has_unread(&self) -> bool {
-        !self.unread.is_empty()
+    pub(super) fn has_input_ready(&self) -> bool {
+        !self.input_ready.is_empty()
     }
 
-    pub(super) fn pop_unread(&mut self) -> Option<Token> {
-        self.unread.pop()
+    pub(super) fn pop_input_ready(&mut self) -> Option<Token> {
+        self.input_ready.pop()
     }
 
-    /// Whether no client waits for bytes that were not sent.
+    /// Whether all output to clients has been sent.
     pub(super) fn all_sent(&self) -> bool {
         self.clients().all(|(_, socket)| socket.unsent() == 0)
     }
 
-    /// The client's socket that holds most, and how many bytes that is.
+    /// Returns the client socket with the most buffered bytes, and that byte count.
     pub(super) fn heaviest_client(&self) -> Option<(Token, usize)> {
-        self.clients().map(|(token, socket)| (token, socket.held())).max_by_key(|&(_, held)| held)
+        self.clients().map(|(token, socket)| (token, socket.memory())).max_by_key(|&(_, held)| held)
     }
 
     pub(super) fn select(&self, wanted: impl Fn(&Socket) -> bool) -> Vec<Token> {
@@ -162,11 +162,11 @@ impl Sockets {
         for TableEntry { token, socket, .. } in self.entries {
             let Some(mut socket) = socket else { continue };
             if socket.role.is_client() && socket.flush().is_ok() {
-                socket.finish_and_drain();
+                socket.shutdown_and_drain();
             }
             socket.close(token.0, ring);
         }
-        ring.wait(Wait::NOT);
+        ring.wait(WaitParams::NON_BLOCKING);
     }
 
     fn clients(&self) -> impl Iterator<Item = (Token, &Socket)> {
@@ -177,12 +177,12 @@ impl Sockets {
         self.entries.iter().filter_map(|entry| Some((entry.token, entry.socket.as_ref()?)))
     }
 
-    fn try_insert(&mut self, handed: Handed, role: Role) -> io::Result<Token> {
-        let max = SOCKETS_MAX - if role.is_client() { KEPT_FOR_NODES } else { 0 };
+    fn try_insert(&mut self, handed: Detached, role: Role) -> io::Result<Token> {
+        let max = SOCKETS_MAX - if role.is_client() { RESERVED_FOR_PEERS } else { 0 };
         if self.len() >= max {
             return Err(io::Error::other(format!("{max} connections on this core")));
         }
-        let socket = Some(Socket::new(handed, role, self.buffers.begin(role))?);
+        let socket = Some(Socket::new(handed, role, self.buffers.track(role))?);
         let number = self.free.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
             self.entries.push(TableEntry { token, is_changed: false, socket: None });
@@ -190,7 +190,7 @@ impl Sockets {
         });
         let token = Token(self.entries[number].token.0 + SOCKETS_MAX as u64);
         self.entries[number] = TableEntry { token, is_changed: false, socket };
-        // This marks the socket as changed, so that the next submission watches it.
+        // `get_mut` marks the socket as changed, so that the event loop starts polling it.
         self.get_mut(token);
         Ok(token)
     }
@@ -207,14 +207,14 @@ fn submit(
         if let Some(socket) = entry.socket.as_mut().filter(|_| entry.token == token) {
             entry.is_changed = false;
             socket.submit(token.0, ring);
-            if socket.is_unread() {
+            if socket.is_input_ready() {
                 unread.push(token);
             }
         }
     }
 }
 
-fn connect(address: SocketAddr, may_keep: impl FnOnce(&OwnedFd) -> bool) -> io::Result<Handed> {
+fn connect(address: SocketAddr, may_keep: impl FnOnce(&OwnedFd) -> bool) -> io::Result<Detached> {
     let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
     let socket = socket_with(family, SocketType::STREAM, flags, Some(ipproto::TCP))?;
@@ -222,7 +222,7 @@ fn connect(address: SocketAddr, may_keep: impl FnOnce(&OwnedFd) -> bool) -> io::
         return Err(rustix::io::Errno::MFILE.into());
     }
     match rustix::net::connect(&socket, &address) {
-        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => Ok(Handed::new(socket.into(), address)),
+        Ok(()) | Err(rustix::io::Errno::INPROGRESS) => Ok(Detached::new(socket.into(), address)),
         Err(error) => Err(error.into()),
     }
 }

@@ -1,43 +1,43 @@
-//! How far a core is with stopping; `stopping.rs` takes the steps.
+//! A core's shutdown state. `stopping.rs` advances it.
 
 use sunstar_base::Time;
 
 use super::role::Role;
 
-/// How far a core is with stopping.
+/// The progress of a core's graceful shutdown.
 #[derive(Debug, Default)]
 pub(super) struct StopProgress {
-    /// When a client was last heard or answered, or the core last could not have heard one.
-    pub(super) heard: Time,
-    /// When the last turn began.
-    pub(super) turned: Time,
+    /// The time of the last client request or reply, or of the last event-loop stall.
+    pub(super) last_activity: Time,
+    /// When the last event-loop turn began.
+    pub(super) last_turn_at: Time,
     /// When the core began to hand over the groups that it leads.
     pub(super) handover_began_at: Option<Time>,
     /// When the core stopped accepting connections.
     pub(super) stopped_accepting_at: Option<Time>,
     /// When the core stopped reading clients' requests.
     pub(super) stopped_reading_at: Option<Time>,
-    /// This core counts itself in `Node::quiescent_cores`, because it owes no answer.
+    /// Whether this core is counted in `Node::quiescent_cores` as having no pending replies.
     pub(super) reported_drained: bool,
-    /// No core of the node owes an answer.
-    pub(super) is_over: bool,
+    /// Whether no core of the node has pending replies.
+    pub(super) all_drained: bool,
 }
 
 impl StopProgress {
-    /// Whether the input of a socket with `role` is still consumed. At the end not even other nodes
-    /// are heard: the core would have to wait for their entries to be written.
-    pub(super) const fn hears(&self, role: Role) -> bool {
+    /// Whether input from a socket with `role` is still processed during shutdown. The final phase ignores peers too,
+    /// because new log entries would delay the exit.
+    pub(super) const fn accepts_input(&self, role: Role) -> bool {
         match role {
             Role::Client | Role::Resp => self.stopped_reading_at.is_none(),
-            Role::LinkIn(_) => !self.is_over,
+            Role::LinkIn(_) => !self.all_drained,
             _ => true,
         }
     }
 
-    /// Notes that a socket with `role` has sent something, or was sent a reply.
-    pub(super) const fn heard(&mut self, role: Role, now: Time) {
+    /// Records a request or reply on a socket, if `role` is a client's.
+    pub(super) const fn record_activity(&mut self, role: Role, now: Time) {
         if matches!(role, Role::Client | Role::Resp) {
-            self.heard = now;
+            self.last_activity = now;
         }
     }
 }

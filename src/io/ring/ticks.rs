@@ -2,27 +2,25 @@
 
 use sunstar_base::{Micros, Time};
 
-/// How often the tick is due while the core has something to do.
+/// The tick interval of a busy core.
 const TICK_INTERVAL: Micros = Micros::from_millis(10);
-/// How often the tick is due while the core is idle. Each tick of an idle core costs as much as a
-/// small turn.
+/// The tick interval of an idle core. It is longer because each tick costs an event-loop turn.
 const IDLE_TICK_INTERVAL: Micros = Micros::from_millis(40);
 
 /// The gap between two ticks above which the core counts as stalled.
-const STALL: Micros = Micros::from_secs(1);
+const STALL_THRESHOLD: Micros = Micros::from_secs(1);
 
-/// The gaps between ticks of one core.
+/// Schedules a core's ticks, and detects stalls from the gaps between them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Ticks {
     /// The time of the last tick.
-    last: Option<Time>,
+    last_tick_at: Option<Time>,
     /// Whether the core had work since the last tick, and in the interval before it.
     is_busy: bool,
     was_busy: bool,
-    /// How many gaps were longer than a second.
-    count: u64,
-    /// The longest gap.
-    longest: Micros,
+    /// The number of gaps between ticks that exceeded one second.
+    stall_count: u64,
+    longest_gap: Micros,
 }
 
 impl Ticks {
@@ -30,31 +28,31 @@ impl Ticks {
     pub(super) fn next(&self) -> Time {
         let interval =
             if self.is_busy || self.was_busy { TICK_INTERVAL } else { IDLE_TICK_INTERVAL };
-        self.last.map_or(Time(0), |last| last + interval)
+        self.last_tick_at.map_or(Time(0), |last| last + interval)
     }
 
-    pub(super) const fn keep_busy(&mut self) {
+    pub(super) const fn mark_busy(&mut self) {
         self.is_busy = true;
     }
 
-    /// Takes a tick; returns the gap before it if that was a stall.
+    /// Records a tick. Returns the gap since the previous tick if it counts as a stall.
     pub(super) fn tick(&mut self, now: Time) -> Option<Micros> {
         self.was_busy = std::mem::take(&mut self.is_busy);
-        let gap = now.since(self.last.replace(now)?);
-        self.longest = self.longest.max(gap);
-        (gap > STALL).then(|| {
-            self.count += 1;
+        let gap = now.since(self.last_tick_at.replace(now)?);
+        self.longest_gap = self.longest_gap.max(gap);
+        (gap > STALL_THRESHOLD).then(|| {
+            self.stall_count += 1;
             gap
         })
     }
 
     pub(super) fn stalls(&self) -> u64 {
-        self.count
+        self.stall_count
     }
 
-    /// The longest gap, ms.
-    pub(super) fn longest_millis(&self) -> u64 {
-        self.longest.0 / 1_000
+    /// Returns the longest gap between two ticks, in milliseconds.
+    pub(super) fn longest_gap_ms(&self) -> u64 {
+        self.longest_gap.0 / 1_000
     }
 }
 
@@ -69,6 +67,6 @@ mod tests {
         assert_eq!(ticks.tick(Time(11_000)), None);
         assert_eq!(ticks.tick(Time(1_511_000)), Some(Micros(1_500_000)));
         assert_eq!(ticks.tick(Time(1_521_000)), None);
-        assert_eq!((ticks.stalls(), ticks.longest_millis()), (1, 1_500));
+        assert_eq!((ticks.stalls(), ticks.longest_gap_ms()), (1, 1_500));
     }
 }

@@ -1,45 +1,45 @@
-//! A turn: everything that waits is taken in, the reactor does its work, and what it asks for is queued.
+//! One event-loop turn: processes pending input, runs the reactor, and queues the I/O that it requests.
 
 use sunstar_base::{CoreId, Time};
 use sunstar_reactor::{Close, CoreMessage, CoreSend, Effects, Input, LocalReplies, Reply};
 use sunstar_wire::client::is_local;
 
-use super::authentication::EditAsker;
+use super::authentication::Requester;
 use super::core::Core;
-use super::letter::Letter;
-use super::listeners::EPOLL;
-use super::questions::Questions;
+use super::letter::MeshMessage;
+use super::listeners::EPOLL_TAG;
+use super::questions::Queries;
 use super::resp_listener::RespListener;
 use super::socket::Socket;
 use super::sockets::Token;
 use crate::security::Port;
 use crate::system::{Completion, allocator, cpus, die};
 
-/// Letters taken from one core in one turn, at most.
-const LETTERS_MAX: usize = 1_024;
+/// The maximum number of messages received from each other core per event-loop turn.
+const MESSAGES_PER_TURN: usize = 1_024;
 
 impl Core {
-    /// Takes one turn. Returns whether the reactor had anything to do.
-    pub(super) fn turn(&mut self) -> bool {
+    /// Runs one event-loop turn. Returns whether the reactor had any work.
+    pub(super) fn run_turn(&mut self) -> bool {
         let began = self.node.clock.now();
         self.now = began;
-        self.auth.handshakes.steps = 0;
-        self.part();
+        self.auth.handshakes.reads_this_turn = 0;
+        self.advance_shutdown();
         let is_tick = began >= self.ticks.next();
-        self.follow_replay(is_tick);
+        self.report_replay(is_tick);
         if is_tick {
             self.on_tick();
         }
         if let Some(contention) = &mut self.contention {
             contention.turns += 1;
         }
-        self.take_letters();
-        self.take_completions();
-        if self.gather.begins_round(self.now) {
-            self.serve_held();
+        self.receive_messages();
+        self.handle_completions();
+        if self.batcher.try_start_round(self.now) {
+            self.serve_delayed_requests();
         }
         if let Some(gateway) = self.resp.as_mut().map(|it| &mut it.transport.gateway)
-            && (gateway.wants_turn() || gateway.turn_due().is_some_and(|due| due <= self.now))
+            && (gateway.wants_turn() || gateway.turn_deadline().is_some_and(|due| due <= self.now))
         {
             gateway.begin_turn(self.now);
         }
@@ -48,113 +48,113 @@ impl Core {
         if let Some(listener) = &mut self.resp {
             listener.transport.gateway.end_turn();
         }
-        // This turn's answers may let further commands begin, which the next turn takes.
+        // This turn's replies may unblock further commands, which the next turn executes.
         self.pump_gateway();
         self.now = self.node.clock.now();
-        self.complain_of_long_turn(began);
+        self.warn_if_slow_turn(began);
         has_worked
     }
 
-    fn take_completions(&mut self) {
+    fn handle_completions(&mut self) {
         let mut completions = std::mem::take(&mut self.completions);
         self.ring.take_completions(&mut completions);
         for completion in completions.drain(..) {
-            self.take_completion(completion);
+            self.handle_completion(completion);
         }
         self.completions = completions;
-        while let Some(token) = self.sockets.pop_unread() {
-            self.take_input(token);
+        while let Some(token) = self.sockets.pop_input_ready() {
+            self.process_input(token);
         }
-        self.relieve_buffers();
+        self.enforce_buffer_limit();
     }
 
-    fn take_completion(&mut self, completion: Completion) {
+    fn handle_completion(&mut self, completion: Completion) {
         match completion {
             Completion::Received(tag, buffer) => {
-                self.received(Token(tag), &buffer, buffer.is_full());
+                self.on_received(Token(tag), &buffer, buffer.is_full());
                 self.ring.recycle(buffer);
             }
-            Completion::Sent(tag, bytes, result) => self.sent(Token(tag), bytes, result),
-            Completion::Transferred(transfer, result) => {
+            Completion::Sent(tag, bytes, result) => self.on_sent(Token(tag), bytes, result),
+            Completion::FileIoDone(transfer, result) => {
                 self.disk.complete(transfer, result, |input| {
-                    self.stepped = true;
+                    self.reactor_has_input = true;
                     self.reactor.step(self.now, input);
                 });
             }
-            Completion::Readable(EPOLL) => {
-                self.listening.acknowledge(&mut self.ring);
-                self.take_rare_events();
+            Completion::Readable(EPOLL_TAG) => {
+                self.acceptor.drain_events(&mut self.ring);
+                self.poll_background();
             }
             Completion::Readable(tag) => self.read(Token(tag)),
-            Completion::Writable(tag) => self.write(Token(tag), Socket::writable),
-            Completion::Broken(tag, error) => {
+            Completion::Writable(tag) => self.update_output(Token(tag), Socket::on_writable),
+            Completion::ReceiveFailed(tag, error) => {
                 if let Some(socket) = self.sockets.get_mut(Token(tag)) {
-                    socket.end(error.into());
+                    socket.end_input(error.into());
                 }
-                self.take_input(Token(tag));
+                self.process_input(Token(tag));
             }
-            Completion::NotWoken(core) => {
-                self.node.bell(CoreId(core.try_into().expect("it was a core"))).ring();
+            Completion::WakeFailed(core) => {
+                self.node.notifier(CoreId(core.try_into().expect("it was a core"))).notify();
             }
         }
     }
 
-    /// Accepts new connections, and takes the results of background threads.
-    fn take_rare_events(&mut self) {
-        if self.listening.is_due() {
+    /// Accepts new connections, and handles the results of background threads.
+    fn poll_background(&mut self) {
+        if self.acceptor.has_pending() {
             self.accept();
         }
         while let Some(input) = self.disk.poll() {
             self.step(input);
         }
         while let Some((caller, name, address)) = self.dialler.poll() {
-            self.call(caller, &name, address);
+            self.dial(caller, &name, address);
         }
-        if let Some(map) = self.map_keeper.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+        if let Some(map) = self.map_writer.as_mut().and_then(|keeper| keeper.poll(self.now)) {
             self.step(Input::MapWritten { epoch: map.epoch });
         }
-        if let Some(users) = self.users_keeper.as_mut().and_then(|keeper| keeper.poll(self.now)) {
+        if let Some(users) = self.users_writer.as_mut().and_then(|keeper| keeper.poll(self.now)) {
             self.step(Input::UsersWritten { version: users.version });
         }
-        while let Some(query) = self.questions.as_ref().and_then(Questions::poll) {
-            self.take_reload();
-            self.take_query(query);
+        while let Some(query) = self.queries.as_ref().and_then(Queries::poll) {
+            self.poll_reload();
+            self.handle_query(query);
         }
     }
 
     pub(super) fn finish_turn(&mut self) -> bool {
-        // The time is read after all of this turn's input: a read must not be answered under a
-        // lease that had run out when it was sent.
+        // Read the time after all of this turn's input, so that no read is served under a lease that had expired when
+        // the read was sent.
         self.now = self.node.clock.now();
-        if self.reactor_due <= self.now {
+        if self.reactor_deadline <= self.now {
             self.step(Input::Tick);
         }
-        if !std::mem::take(&mut self.stepped) {
+        if !std::mem::take(&mut self.reactor_has_input) {
             return false;
         }
-        self.ticks.keep_busy();
+        self.ticks.mark_busy();
         if let Some(listener) = &mut self.resp {
-            listener.reactor_worked();
+            listener.mark_stale();
         }
         let mut effects = self.effects.take().unwrap_or_default();
         self.reactor.finish_turn(self.now, &mut effects);
-        self.reactor_due = self.reactor.deadline();
-        self.perform(&mut effects);
+        self.reactor_deadline = self.reactor.deadline();
+        self.apply_effects(&mut effects);
         self.effects = Some(effects);
         true
     }
 
-    /// Performs and empties `effects`. The map comes first, since it says who the other nodes are.
-    fn perform(&mut self, effects: &mut Effects) {
+    /// Executes and clears `effects`. A new shard map is applied first, since it defines the peers.
+    fn apply_effects(&mut self, effects: &mut Effects) {
         if let Some(map) = effects.map_adopted.take() {
             self.adopt_map(map);
         }
-        if let Some((table, freshness)) = effects.users.take() {
-            self.auth.guard.borrow_mut().update(&table, freshness);
-            self.guard_changed();
+        if let Some((table, freshness)) = effects.user_table.take() {
+            self.auth.acl.borrow_mut().update(&table, freshness);
+            self.refresh_permissions();
         }
-        if let Some(strangers) = effects.strangers.take() {
-            self.peering.set_strangers(self.now, &strangers);
+        if let Some(strangers) = effects.unwatched_nodes.take() {
+            self.peering.set_unwatched_nodes(self.now, &strangers);
             self.pump_peering();
         }
         for send in effects.peer_sends.drain(..) {
@@ -180,9 +180,9 @@ impl Core {
             listener.transport.local_replies(connection, replies, self.now);
         }
         if let Some(listener) = &mut self.resp
-            && !effects.changes.is_empty()
+            && !effects.invalidations.is_empty()
         {
-            listener.transport.gateway.changed(std::mem::take(&mut effects.changes));
+            listener.transport.gateway.keys_changed(std::mem::take(&mut effects.invalidations));
         }
         for message in effects.pubsub.drain(..) {
             self.pass_to_gateway(message);
@@ -191,47 +191,47 @@ impl Core {
             match &mut self.resp {
                 Some(listener) if is_local(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
-                    listener.transport.route_closed(connection, self.now);
+                    listener.transport.link_closed(connection, self.now);
                 }
                 _ => self.close_when_sent(Token(connection.0), reason),
             }
         }
         for prepare in effects.prepare_segments.drain(..) {
-            self.disk.prepare(prepare.segment);
+            self.disk.prepare_segment(prepare.segment);
         }
-        if let Some(segment) = effects.hurried_segment.take() {
-            self.disk.hurry(segment);
+        if let Some(segment) = effects.urgent_segment.take() {
+            self.disk.skip_zeroing(segment);
         }
         for segment in effects.segment_removals.drain(..) {
             self.disk.remove_segment(segment);
         }
         for write in effects.snapshot_writes.drain(..) {
-            self.disk.snapshot(write);
+            self.disk.write_snapshot(write);
         }
         for group in effects.snapshot_removals.drain(..) {
             self.disk.remove_snapshots(group);
         }
         if let Some(write) = effects.map_write.take() {
-            self.map_keeper.as_mut().expect("only core 0 writes maps").keep(self.now, write);
+            self.map_writer.as_mut().expect("only core 0 writes maps").queue(self.now, write);
         }
         if let Some(table) = effects.users_write.take() {
-            self.users_keeper.as_mut().expect("only core 0 writes users").keep(self.now, table);
+            self.users_writer.as_mut().expect("only core 0 writes users").queue(self.now, table);
         }
         for answer in effects.admin_answers.drain(..) {
             self.answer_administrator(answer);
         }
         for ticket in effects.admin_unanswered.drain(..) {
-            self.give_up_question(ticket);
+            self.abandon_query(ticket);
         }
     }
 
-    /// Sends to another core of this node, unless too much waits there already.
+    /// Sends a message to another core. A client request is rejected if that core's queue is full.
     fn send_to_core(&mut self, to: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } if self.mesh.is_full(to, frame.len()) => {
                 self.step(Input::NotForwarded { connection, frame: &frame });
             }
-            message => self.mesh.send(to, Letter::Core(message)),
+            message => self.mesh.send(to, MeshMessage::ToReactor(message)),
         }
     }
 
@@ -239,39 +239,43 @@ impl Core {
         if let Some(gap) = self.ticks.tick(self.now) {
             tracing::warn!(core = %self.id, gap_ms = gap.0 / 1_000, "the core stalled");
         }
-        self.look_at_wall_clock();
+        self.check_wall_clock();
         self.expire_clients();
         if self.id == CoreId(0) {
-            self.take_reload();
+            self.poll_reload();
             self.pump_editor();
         }
         self.peering.tick(self.now);
         self.pump_peering();
-        // What failed for want of descriptors or disk space is tried again.
-        self.take_rare_events();
+        // Retry operations that failed for lack of descriptors or disk space.
+        self.poll_background();
         self.pump_exports();
-        self.disk.mark_end(self.now, self.reactor.durable_log_end());
+        self.disk.advance_end_mark(self.now, self.reactor.durable_log_end());
         if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
             self.reactor.note_free_space(free_bytes);
-            self.reactor_due = self.reactor.deadline();
+            self.reactor_deadline = self.reactor.deadline();
         }
         if let Some(contention) = &mut self.contention
             && let Some(wait) =
-                contention.maybe_measure(self.now, self.peering.map(), cpus::queued_time)
+                contention.maybe_measure(self.now, self.peering.map(), cpus::run_queue_time)
         {
             self.reactor.note_cpu_wait(wait);
         }
-        if self.purging.is_period_over(self.now)
-            && self.purging.is_due(self.now, self.meters.busy(), self.reactor.held_bytes())
+        if self.purge_policy.is_period_over(self.now)
+            && self.purge_policy.is_due(
+                self.now,
+                self.metrics.busy_time(),
+                self.reactor.held_bytes(),
+            )
         {
             allocator::purge();
         }
         if let Some(listener) = &mut self.resp {
             listener.tick(self.now, &self.node, &self.reactor, &self.peering);
             if listener.transport.gateway.is_busy() {
-                self.ticks.keep_busy();
+                self.ticks.mark_busy();
             }
-        } else if let Some(resp) = self.lookout.look(self.now, &self.reactor) {
+        } else if let Some(resp) = self.abandoned_txn_detector.check(self.now, &self.reactor) {
             tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
             let map = self.peering.map().clone();
             self.resp =
@@ -279,66 +283,65 @@ impl Core {
         }
     }
 
-    /// Tells the reactor and the gateway if the wall clock was set or has drifted. The system gives
-    /// no notice of that.
-    fn look_at_wall_clock(&mut self) {
-        let Some(offset) = self.node.clock.moved_from(self.wall_offset) else { return };
+    /// Notifies the reactor and the gateway if the wall clock was set or has drifted, which has to be detected by polling.
+    fn check_wall_clock(&mut self) {
+        let Some(offset) = self.node.clock.changed_wall_offset(self.wall_offset) else { return };
         self.wall_offset = offset;
-        self.step(Input::WallClock { offset });
+        self.step(Input::WallClockChanged { offset });
         if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.wall_clock_set(offset);
+            listener.transport.gateway.set_wall_offset(offset);
         }
     }
 
-    fn take_letters(&mut self) {
+    fn receive_messages(&mut self) {
         for from in 0..self.mesh.cores() {
-            for _ in 0..LETTERS_MAX {
+            for _ in 0..MESSAGES_PER_TURN {
                 let Some(letter) = self.mesh.receive(from) else { break };
                 let from = CoreId(u16::try_from(from).expect("cores are numbered by u16"));
-                self.take_letter(from, letter);
+                self.handle_message(from, letter);
             }
         }
     }
 
-    fn take_letter(&mut self, from: CoreId, letter: Letter) {
+    fn handle_message(&mut self, from: CoreId, letter: MeshMessage) {
         match letter {
-            Letter::Core(message) => self.step(Input::CoreMessage { from, message }),
-            Letter::Client(handed, credentials) => {
+            MeshMessage::ToReactor(message) => self.step(Input::CoreMessage { from, message }),
+            MeshMessage::ClientSocket(handed, credentials) => {
                 self.adopt_client(handed, credentials.as_deref());
             }
-            Letter::RespClient(handed) => self.admit(handed, Port::Resp),
-            Letter::Security(security) => self.adopt_security(security),
-            Letter::EditUsers { ticket, request } => {
-                self.edit_users(EditAsker::Gateway(from, ticket), *request);
+            MeshMessage::RespClient(handed) => self.start_handshake(handed, Port::Resp),
+            MeshMessage::SecurityUpdate(security) => self.apply_security(security),
+            MeshMessage::EditUsers { ticket, request } => {
+                self.edit_users(Requester::Gateway(from, ticket), *request);
             }
-            Letter::UsersEdited { ticket, answer } => self.users_edited(ticket, answer),
-            Letter::Link(handed, from) => self.adopt_link(handed, from),
-            Letter::News(news) => {
-                self.peering.told(self.now, news);
+            MeshMessage::UsersEdited { ticket, answer } => self.users_edited(ticket, answer),
+            MeshMessage::PeerSocket(handed, from) => self.adopt_link(handed, from),
+            MeshMessage::PeerUpdate(news) => {
+                self.peering.handle_event(self.now, news);
                 self.pump_peering();
             }
-            Letter::Resp(message) => {
+            MeshMessage::ToGateway(message) => {
                 let listener = self
                     .resp
                     .as_mut()
                     .expect("only gateways with ports write, and all cores have one");
-                listener.transport.gateway.heard(from.0, *message, self.now);
+                listener.transport.gateway.on_message(from.0, *message, self.now);
             }
-            Letter::LeaderZone(nodes) => self.step(Input::LeaderZone { nodes: &nodes }),
-            Letter::StatusRequest { ticket, detail } => {
+            MeshMessage::LeaderZone(nodes) => self.step(Input::LeaderZone { nodes: &nodes }),
+            MeshMessage::StatusRequest { ticket, detail } => {
                 let report = Box::new(self.report(detail));
-                self.mesh.send(from, Letter::Status { ticket, report });
+                self.mesh.send(from, MeshMessage::Status { ticket, report });
             }
-            Letter::Status { ticket, report } => self.take_report(ticket, *report),
-            Letter::Administer { ticket, group, operation } => {
-                self.step(Input::Administer { ticket, group, operation });
+            MeshMessage::Status { ticket, report } => self.collect_report(ticket, *report),
+            MeshMessage::AdminRequest { ticket, group, operation } => {
+                self.step(Input::AdminGroup { ticket, group, operation });
             }
-            Letter::AdminAnswer(answer) => self.answer_administrator(*answer),
-            Letter::AdminUnanswered(ticket) => self.give_up_question(ticket),
+            MeshMessage::AdminAnswer(answer) => self.answer_administrator(*answer),
+            MeshMessage::AdminQueryDropped(ticket) => self.abandon_query(ticket),
         }
     }
 
-    fn complain_of_long_turn(&self, began: Time) {
+    fn warn_if_slow_turn(&self, began: Time) {
         let limit = self.node.config.blocked_reactor_notify_ms;
         if limit == 0 {
             return;

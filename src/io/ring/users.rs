@@ -1,55 +1,55 @@
-//! Connects a core's guard with its reactor, its clients and the node's editor of users.
+//! Connects a core's access control (`Guard`) to its reactor, its clients and the user table editor.
 
 use std::net::SocketAddr;
 
 use sunstar_acl::{Edit, EditAnswer, EditorOutput, Event, Login, LoginError, Reason};
-use sunstar_admin::{Admission, Asker, Denied, Query, Unchanged};
+use sunstar_admin::{AuthRequest, Denied, Query, Responder, UnappliedSetting};
 use sunstar_base::{CoreId, Freshness, GroupId};
 use sunstar_client::Credentials;
 use sunstar_reactor::{AdminAnswer, AdminOutcome, Input, MasterRequest};
 use sunstar_resp::{Gateway, unusable_settings};
 
-use super::authentication::EditAsker;
+use super::authentication::Requester;
 use super::core::Core;
-use super::letter::Letter;
+use super::letter::MeshMessage;
 use super::role::{CloseReason, Role};
 use crate::config::RespConfig;
 
-/// Marks the tickets of the editor's proposals.
-const EDITOR_TICKET: u64 = 1 << 63;
-/// No question has this ticket, so its answer is dropped.
+/// The bit that is set in the request IDs of proposed user table changes.
+const USER_EDIT_ID_BIT: u64 = 1 << 63;
+/// A request ID that no query uses, so that the response is discarded.
 const NO_TICKET: u64 = 0;
-/// Administrators' requests that are remembered while they wait, at most.
-const WAITING_MAX: usize = 256;
+/// The maximum number of deferred admin requests, and of tracked group changes.
+const PENDING_REQUESTS_MAX: usize = 256;
 
 impl Core {
-    /// Gives every connection its user's present rights, and closes those whose user is gone.
-    pub(super) fn guard_changed(&mut self) {
+    /// Refreshes every connection's permissions, and closes connections whose user no longer exists.
+    pub(super) fn refresh_permissions(&mut self) {
         if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.follow_guard(&self.auth.guard);
+            listener.transport.gateway.set_guard(&self.auth.acl);
         }
         for token in self.sockets.select(|socket| socket.role == Role::Client) {
             let renewed =
-                self.auth.clients.get(&token).and_then(|it| it.renewed(&self.auth.guard.borrow()));
+                self.auth.logins.get(&token).and_then(|it| it.refresh(&self.auth.acl.borrow()));
             match renewed {
-                Some(client) => _ = self.auth.clients.insert(token, client),
-                None => self.close(token, &CloseReason::Revoked),
+                Some(client) => _ = self.auth.logins.insert(token, client),
+                None => self.close(token, &CloseReason::UserRevoked),
             }
         }
         if self.id == CoreId(0) {
             self.warn_if_exposed();
             self.warn_of_ignored_password();
-            self.warn_of_settings();
-            for query in std::mem::take(&mut self.auth.parked) {
-                self.take_query(query);
+            self.warn_of_invalid_settings();
+            for query in std::mem::take(&mut self.auth.deferred_queries) {
+                self.handle_query(query);
             }
             self.pump_editor();
         }
     }
 
     /// Whether other hosts can use this node without a password.
-    pub(super) fn is_exposed(&self) -> bool {
-        let (guard, config) = (self.auth.guard.borrow(), &self.node.config);
+    pub(super) fn is_unprotected(&self) -> bool {
+        let (guard, config) = (self.auth.acl.borrow(), &self.node.config);
         let listeners = config
             .resp
             .iter()
@@ -62,8 +62,8 @@ impl Core {
     }
 
     fn warn_if_exposed(&mut self) {
-        let is_exposed = self.is_exposed();
-        if !std::mem::replace(&mut self.auth.has_warned, is_exposed) && is_exposed {
+        let is_exposed = self.is_unprotected();
+        if !std::mem::replace(&mut self.auth.warned_no_password, is_exposed) && is_exposed {
             tracing::warn!(
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
                  --password-file, or serve only this host with --protected-mode"
@@ -73,22 +73,22 @@ impl Core {
 
     /// Warns once if the node was started with a password that the cluster's users do not have.
     fn warn_of_ignored_password(&mut self) {
-        let guard = self.auth.guard.borrow();
+        let guard = self.auth.acl.borrow();
         if guard.freshness() == Freshness::Current
             && !std::mem::replace(&mut self.auth.has_compared_password, true)
             && guard.ignores_first_password()
         {
-            let Unchanged { setting, reason } = Unchanged::password();
+            let UnappliedSetting { setting, reason } = UnappliedSetting::password();
             tracing::warn!(setting, "the configured password is ignored: {reason}");
         }
     }
 
     /// Warns of stored settings that cannot be used. Earlier releases stored whatever `POST /users`
     /// was given.
-    fn warn_of_settings(&mut self) {
-        let guard = self.auth.guard.borrow();
+    fn warn_of_invalid_settings(&mut self) {
+        let guard = self.auth.acl.borrow();
         let users = guard.users();
-        if std::mem::replace(&mut self.auth.reviewed_version, users.version()) == users.version() {
+        if std::mem::replace(&mut self.auth.checked_version, users.version()) == users.version() {
             return;
         }
         for (setting, cause) in unusable_settings(users.settings()) {
@@ -107,8 +107,7 @@ impl Core {
         from: SocketAddr,
         context: &'static str,
     ) -> Result<Login, LoginError> {
-        let (mut guard, parts) =
-            (self.auth.guard.borrow_mut(), credentials.map(Credentials::parts));
+        let (mut guard, parts) = (self.auth.acl.borrow_mut(), credentials.map(Credentials::parts));
         let login = guard.admit(parts, from.ip(), self.now);
         if let (Err(LoginError::Wrong), Some((user, _))) = (&login, parts) {
             let event = Event {
@@ -122,57 +121,58 @@ impl Core {
         login
     }
 
-    pub(super) fn admit_request(
+    pub(super) fn authorize_admin_request(
         &mut self,
-        admission: Admission,
-        asker: Asker<Result<String, Denied>>,
+        admission: AuthRequest,
+        asker: Responder<Result<String, Denied>>,
     ) {
-        let freshness = self.auth.guard.borrow().freshness();
-        if freshness == Freshness::Outdated && self.auth.parked.len() < WAITING_MAX {
-            return self.auth.parked.push(Query::Admit(admission, asker));
+        let freshness = self.auth.acl.borrow().freshness();
+        if freshness == Freshness::Outdated
+            && self.auth.deferred_queries.len() < PENDING_REQUESTS_MAX
+        {
+            return self.auth.deferred_queries.push(Query::Authorize(admission, asker));
         }
-        let Admission { credentials, from, right, route } = admission;
+        let AuthRequest { credentials, from, permission, route } = admission;
         asker.answer(match self.log_in(credentials.as_ref(), from, "admin") {
-            Err(error) => Err(Denied::Login(error)),
-            Ok(login) if !right.is_held_by(login.user()) => {
+            Err(error) => Err(Denied::LoginFailed(error)),
+            Ok(login) if !permission.is_held_by(login.user()) => {
                 let (object, user) = (route.into_bytes(), login.user().name().to_vec());
                 let event = Event { reason: Reason::Command, context: "admin", object, user };
-                self.auth.guard.borrow_mut().log.add(event, format!("addr={from}"), self.now);
-                Err(Denied::Right(right))
+                self.auth.acl.borrow_mut().log.add(event, format!("addr={from}"), self.now);
+                Err(Denied::MissingPermission(permission))
             }
-            Ok(_) if right.changes_cluster() && freshness != Freshness::Current => {
-                Err(Denied::CutOff)
+            Ok(_) if permission.changes_cluster() && freshness != Freshness::Current => {
+                Err(Denied::NoQuorum)
             }
             Ok(login) => Ok(login.author(from)),
         });
     }
 
-    /// On core 0: passes an edit of the users to the editor.
-    pub(super) fn edit_users(&mut self, asker: EditAsker, (author, edit): (String, Edit)) {
-        self.auth.editor.request(asker, author, edit, self.now);
+    /// Submits a change to the user table editor. Runs on core 0.
+    pub(super) fn edit_users(&mut self, asker: Requester, (author, edit): (String, Edit)) {
+        self.auth.user_editor.request(asker, author, edit, self.now);
         self.pump_editor();
     }
 
-    /// On core 0: sends the editor's proposals to the shard master, and its answers to those who
-    /// asked.
+    /// Sends the user table editor's proposals to the shard master, and its results to the requesters. Runs on core 0.
     pub(super) fn pump_editor(&mut self) {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         if let Some(settings) = gateway.and_then(Gateway::unstored_settings) {
-            self.auth.editor.offer(settings, &self.auth.guard.borrow(), self.now);
+            self.auth.user_editor.auto_store_settings(settings, &self.auth.acl.borrow(), self.now);
         }
         loop {
-            let output = self.auth.editor.poll(&self.auth.guard.borrow(), self.now);
+            let output = self.auth.user_editor.poll(&self.auth.acl.borrow(), self.now);
             match output {
                 None => return,
                 Some(EditorOutput::Propose(attempt, table)) => {
-                    self.ask_master(EDITOR_TICKET | attempt, MasterRequest::SetUsers(table));
+                    self.ask_master(USER_EDIT_ID_BIT | attempt, MasterRequest::SetUsers(table));
                 }
-                Some(EditorOutput::Answer(EditAsker::Admin(asker), answer)) => asker.answer(answer),
-                Some(EditorOutput::Answer(EditAsker::Gateway(CoreId(0), ticket), answer)) => {
+                Some(EditorOutput::Answer(Requester::Admin(asker), answer)) => asker.answer(answer),
+                Some(EditorOutput::Answer(Requester::Gateway(CoreId(0), ticket), answer)) => {
                     self.users_edited(ticket, answer);
                 }
-                Some(EditorOutput::Answer(EditAsker::Gateway(core, ticket), answer)) => {
-                    self.mesh.send(core, Letter::UsersEdited { ticket, answer });
+                Some(EditorOutput::Answer(Requester::Gateway(core, ticket), answer)) => {
+                    self.mesh.send(core, MeshMessage::UsersEdited { ticket, answer });
                 }
             }
         }
@@ -187,22 +187,22 @@ impl Core {
             .users_edited(ticket, answer, self.now);
     }
 
-    /// Tells the shard master who is about to change a group.
-    pub(super) fn attribute(&mut self, ticket: u64, group: GroupId, author: String) {
-        self.auth.authors.insert(ticket, (group, author.clone()));
-        if self.auth.authors.len() > WAITING_MAX {
-            self.auth.authors.pop_first();
+    /// Reports to the shard master which user is about to change `group`.
+    pub(super) fn record_change_author(&mut self, ticket: u64, group: GroupId, author: String) {
+        self.auth.change_authors.insert(ticket, (group, author.clone()));
+        if self.auth.change_authors.len() > PENDING_REQUESTS_MAX {
+            self.auth.change_authors.pop_first();
         }
         self.ask_master(NO_TICKET, MasterRequest::Attribute { group, author, is_withdrawn: false });
     }
 
-    /// On core 0: passes an answer to the editor if it has asked, or withdraws the author of a
-    /// refused change.
-    pub(super) fn note_answer(&mut self, AdminAnswer { ticket, answer }: &AdminAnswer) {
-        match (answer, self.auth.authors.remove(ticket)) {
-            (AdminOutcome::Placement(answer), _) if ticket & EDITOR_TICKET != 0 => {
+    /// Handles the response to an admin operation on core 0: completes a user table change, or tells the shard master
+    /// to forget who requested a rejected membership change.
+    pub(super) fn handle_admin_answer(&mut self, AdminAnswer { ticket, answer }: &AdminAnswer) {
+        match (answer, self.auth.change_authors.remove(ticket)) {
+            (AdminOutcome::Placement(answer), _) if ticket & USER_EDIT_ID_BIT != 0 => {
                 let answer = answer.as_ref().map(drop).map_err(|refusal| refusal.message.clone());
-                self.auth.editor.answered(ticket ^ EDITOR_TICKET, answer, self.now);
+                self.auth.user_editor.handle_result(ticket ^ USER_EDIT_ID_BIT, answer, self.now);
                 self.pump_editor();
             }
             (AdminOutcome::Group(Err(_)), Some((group, author))) => {

@@ -1,7 +1,7 @@
 //! The Redis port while the cores read their disks: every command is answered with `LOADING`, as by Redis.
 //!
-//! Each connection gets a thread, and is closed once the cores can take it. Nobody is authenticated, because the
-//! answers say no more than a probe learns.
+//! Each connection gets a thread, and is closed once a core is loaded. Clients are not authenticated, because the
+//! replies reveal no more than a health probe.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -14,14 +14,15 @@ use crate::data_dir::Progress;
 
 /// The most bytes of a command. A longer one is answered before it is complete, and ends its
 /// connection.
-const REQUEST_MAX: usize = 1 << 20;
-const LIMITS: Limits = Limits { argument_max: REQUEST_MAX, arguments_max: REQUEST_MAX };
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+const PARSER_LIMITS: Limits =
+    Limits { argument_max: REQUEST_BYTES_MAX, arguments_max: REQUEST_BYTES_MAX };
 
-/// Answers until the client leaves or a core serves. Reads of `stream` must time out.
-pub(super) fn answer(mut stream: impl Stream, progress: &Arc<Progress>) -> io::Result<()> {
+/// Replies `LOADING` until the client disconnects or a core is loaded. `stream` needs a read timeout.
+pub(super) fn serve_client(mut stream: impl Stream, progress: &Arc<Progress>) -> io::Result<()> {
     let (mut parser, mut input) = (RequestParser::default(), Vec::new());
     let mut bytes = [0; 4_096];
-    while progress.nobody_serves() {
+    while progress.no_core_loaded() {
         match stream.read(&mut bytes) {
             Ok(0) => break,
             Ok(count) => input.extend_from_slice(&bytes[..count]),
@@ -30,14 +31,14 @@ pub(super) fn answer(mut stream: impl Stream, progress: &Arc<Progress>) -> io::R
         }
         let (loading, mut replies) = (Loading::new(progress.percent(), true), String::new());
         let step = loop {
-            let step = parser.step(&input, &LIMITS);
+            let step = parser.step(&input, &PARSER_LIMITS);
             let Ok(Step::Command(length)) = step else { break step };
             if !parser.is_empty() {
                 replies += &reply(parser.argument(&input, 0), loading);
             }
             input.drain(..length);
         };
-        let gives_up = step.is_err() || input.len() > REQUEST_MAX;
+        let gives_up = step.is_err() || input.len() > REQUEST_BYTES_MAX;
         if gives_up {
             replies += &reply(b"", loading);
         }

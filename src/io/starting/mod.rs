@@ -1,10 +1,9 @@
-//! A node that does not serve yet: tells how far it is, each second to the log and systemd and, at the
-//! administration port, whenever asked.
+//! Reports startup progress: every second to the log and systemd, and on request at the administration port.
 //!
-//! Cores block while they recover, so a plain thread does it. Orchestrators take a port that accepts and
-//! says nothing for a hung process: `/livez` is answered with 200 from the start, everything else with
-//! 503 and how far it is. Redis clients get `LOADING`. Once the cores are loaded they take the ports over, and
-//! the thread goes on telling how much of the log is applied.
+//! Cores block while they recover, so a separate thread does this. Orchestrators treat a port that accepts but does not
+//! respond as a hung process, so `/livez` returns 200 from the start, and other paths return 503 with the progress.
+//! Redis clients get `LOADING`. Once loaded, the cores take over the ports, and the thread continues to report how much
+//! of the log is applied.
 
 mod loading;
 
@@ -23,57 +22,56 @@ use crate::data_dir::Progress;
 use crate::security::{Port, Security};
 use crate::system::{Clock, service_manager, threads};
 
-/// The name by which log filters know this file's events.
+/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar_io::admin::starting";
 
 /// How often the ports are polled.
-const INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the progress is logged.
-const LINE_INTERVAL: Micros = Micros::from_secs(1);
-/// How often the progress is logged while nothing is applied, for want of a majority or of memory.
-const STILL_LINE_INTERVAL: Micros = Micros::from_secs(10);
-/// How long a start lasts before Redis clients get `LOADING`. Until then they only wait.
-const LOADING_AFTER: Micros = Micros::from_secs(1);
-/// Redis clients that are answered at once, at most. The others wait.
+const LOG_INTERVAL: Micros = Micros::from_secs(1);
+/// How often progress is logged while replay is stalled for lack of a quorum or memory.
+const STALLED_LOG_INTERVAL: Micros = Micros::from_secs(10);
+/// The startup time after which Redis clients get `LOADING` instead of waiting.
+const LOADING_REPLY_DELAY: Micros = Micros::from_secs(1);
+/// The maximum number of Redis clients served concurrently during startup.
 const CLIENTS_MAX: u64 = 128;
 /// How long a client may take to send its request.
-const REQUEST_TIME: Duration = Duration::from_millis(200);
-/// Bytes of a request, at most.
-const REQUEST_MAX: usize = 4096;
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
+/// The maximum size of an HTTP request in bytes.
+const REQUEST_BYTES_MAX: usize = 4096;
 
-/// Copies of the listeners that are answered until the cores are loaded.
+/// Clones of the listeners, which the startup thread serves until the cores are loaded.
 pub(crate) struct Ports {
     pub(crate) admin: Option<TcpListener>,
     pub(crate) resp: Vec<TcpListener>,
     pub(crate) security: Security,
 }
 
-/// Reports the progress of a start, until all cores have recovered or this is dropped.
-pub(crate) struct Starting {
+/// Reports startup progress until all cores have recovered or this is dropped.
+pub(crate) struct Reporter {
     pub(crate) progress: Arc<Progress>,
-    /// When the start began.
-    began: Time,
+    started_at: Time,
     clock: Clock,
-    /// Tells the thread of each new phase. Dropping the sender ends the thread.
+    /// Sends each new phase to the reporting thread, which exits when this is dropped.
     phases: Sender<Phase>,
 }
 
-/// What a node does before its cores are loaded.
+/// A node's startup phase before its cores are loaded.
 #[derive(PartialEq)]
 enum Phase {
-    /// The node does not know its cluster yet. The text says what it waits for, unless it only
-    /// listens for former peers.
-    Seeking(Option<String>),
-    /// The node reads its data directory. `is_alone`: it is the whole cluster.
-    Loading { is_alone: bool },
+    /// The node is discovering its cluster. The text says what it is waiting for; `None` while it only listens for
+    /// former peers.
+    Discovering(Option<String>),
+    /// The node is reading its data directory.
+    Loading { is_single_node: bool },
 }
 
-impl Starting {
-    /// Starts the thread that reports the progress and answers at the ports.
+impl Reporter {
+    /// Starts the thread that reports progress and serves the ports.
     ///
     /// # Errors
-    /// If the system refuses a thread.
-    pub(crate) fn begin(
+    /// If the thread cannot be spawned.
+    pub(crate) fn spawn(
         node: NodeId,
         cores: usize,
         clock: Clock,
@@ -81,67 +79,67 @@ impl Starting {
     ) -> io::Result<Self> {
         let progress = Arc::new(Progress::new(cores));
         let (phases, inbox) = channel();
-        let began = clock.now();
-        let teller = Teller {
+        let started_at = clock.now();
+        let teller = ReporterThread {
             node,
-            phase: Phase::Loading { is_alone: false },
+            phase: Phase::Loading { is_single_node: false },
             progress: progress.clone(),
-            began,
+            started_at,
             clock,
         };
-        let tell = move || teller.tell(ports, &inbox);
+        let tell = move || teller.run(ports, &inbox);
         threads::spawn("starting", tell)?;
-        Ok(Self { progress, began, clock, phases })
+        Ok(Self { progress, started_at, clock, phases })
     }
 
-    /// The node does not know its cluster yet. `obstacle`: what it waits for, unless it only listens for former peers.
-    pub(crate) fn seeks_cluster(&self, obstacle: Option<String>) {
-        _ = self.phases.send(Phase::Seeking(obstacle));
+    /// Reports that the node is discovering its cluster. `obstacle` says what it is waiting for, if anything.
+    pub(crate) fn report_discovering(&self, obstacle: Option<String>) {
+        _ = self.phases.send(Phase::Discovering(obstacle));
     }
 
-    /// The node knows its cluster, which has `nodes` nodes.
-    pub(crate) fn knows_cluster(&self, nodes: usize) {
-        _ = self.phases.send(Phase::Loading { is_alone: nodes == 1 });
+    /// Reports that the node has identified its cluster, which has `nodes` nodes, and is loading.
+    pub(crate) fn report_loading(&self, nodes: usize) {
+        _ = self.phases.send(Phase::Loading { is_single_node: nodes == 1 });
     }
 
     /// Notes that a core has applied its log. The last core logs a summary of the recovery.
     pub(crate) fn core_recovered(&self, node: NodeId) {
         if self.progress.core_recovered() {
-            let since = self.clock.now().since(self.began);
-            let standing = self.progress.at(since);
+            let since = self.clock.now().since(self.started_at);
+            let standing = self.progress.report(since);
             tracing::info!(
                 target: LOG_TARGET, %node,
-                bytes = standing.bytes(),
+                bytes = standing.done_bytes(),
                 took_ms = since.0 / 1_000,
-                mb_per_s = standing.rate(),
+                mb_per_s = standing.mb_per_second(),
                 "all cores have recovered"
             );
         }
     }
 }
 
-/// The state of the thread that reports the progress of a start.
-struct Teller {
+/// The state of the thread that reports startup progress.
+struct ReporterThread {
     node: NodeId,
     phase: Phase,
     progress: Arc<Progress>,
-    began: Time,
+    started_at: Time,
     clock: Clock,
 }
 
-impl Teller {
-    fn tell(mut self, ports: Ports, phases: &Receiver<Phase>) {
-        let (mut told_at, mut clients, mut interval) = (self.began, Vec::new(), LINE_INTERVAL);
-        service_manager::recovering(&self.standing());
-        while self.follow(phases) && !self.progress.is_loaded() {
-            let waits = matches!(self.phase, Phase::Seeking(Some(_)));
-            if self.is_due(&mut told_at, if waits { interval } else { LINE_INTERVAL }) {
-                tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.standing());
+impl ReporterThread {
+    fn run(mut self, ports: Ports, phases: &Receiver<Phase>) {
+        let (mut told_at, mut clients, mut interval) = (self.started_at, Vec::new(), LOG_INTERVAL);
+        service_manager::notify_recovering(&self.status_line());
+        while self.poll_phase(phases) && !self.progress.is_loaded() {
+            let waits = matches!(self.phase, Phase::Discovering(Some(_)));
+            if self.is_due(&mut told_at, if waits { interval } else { LOG_INTERVAL }) {
+                tracing::info!(target: LOG_TARGET, node = %self.node, "{}", self.status_line());
                 if waits {
-                    interval = STILL_LINE_INTERVAL;
-                    service_manager::ready(&self.standing());
+                    interval = STALLED_LOG_INTERVAL;
+                    service_manager::ready(&self.status_line());
                 } else {
-                    service_manager::recovering(&self.standing());
+                    service_manager::notify_recovering(&self.status_line());
                 }
             }
             self.answer_administrators(&ports);
@@ -149,19 +147,19 @@ impl Teller {
         }
         drop(ports);
         if self.progress.is_loaded() {
-            self.tell_replay(told_at, || {
-                phases.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Disconnected)
+            self.report_replay(told_at, || {
+                phases.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Disconnected)
             });
         }
     }
 
-    /// Waits a moment, and takes the newest phase. Returns whether the node still runs.
-    fn follow(&mut self, phases: &Receiver<Phase>) -> bool {
-        match phases.recv_timeout(INTERVAL) {
+    /// Waits up to one poll interval for a phase change. Returns whether the node is still running.
+    fn poll_phase(&mut self, phases: &Receiver<Phase>) -> bool {
+        match phases.recv_timeout(POLL_INTERVAL) {
             Ok(phase) => {
                 self.phase = phases.try_iter().last().unwrap_or(phase);
                 if matches!(self.phase, Phase::Loading { .. }) {
-                    self.began = self.clock.now();
+                    self.started_at = self.clock.now();
                 }
             }
             Err(RecvTimeoutError::Timeout) => {}
@@ -170,25 +168,25 @@ impl Teller {
         true
     }
 
-    /// Reports the progress of applying the log. Only a node that needs no other lets systemd wait
-    /// for its log to be applied, and only while that goes on.
-    fn tell_replay(&self, mut told_at: Time, goes_on: impl Fn() -> bool) {
+    /// Reports log replay progress. Only a single-node cluster delays systemd readiness until replay ends, and only
+    /// while replay advances.
+    fn report_replay(&self, mut told_at: Time, goes_on: impl Fn() -> bool) {
         let (mut told_left, mut is_awaited) =
-            (u64::MAX, self.phase == Phase::Loading { is_alone: true });
+            (u64::MAX, self.phase == Phase::Loading { is_single_node: true });
         if !is_awaited {
-            service_manager::ready(&self.standing());
+            service_manager::ready(&self.status_line());
         }
         while !self.progress.is_recovered() {
             let left = self.progress.entries_left();
             let is_still = left == told_left;
-            if self.is_due(&mut told_at, if is_still { STILL_LINE_INTERVAL } else { LINE_INTERVAL })
+            if self.is_due(&mut told_at, if is_still { STALLED_LOG_INTERVAL } else { LOG_INTERVAL })
             {
                 let why = if is_still { "; waiting for a leader or for memory" } else { "" };
-                let line = format!("{}{why}", self.standing());
+                let line = format!("{}{why}", self.status_line());
                 tracing::info!(target: LOG_TARGET, node = %self.node, "{line}");
                 (told_left, is_awaited) = (left, is_awaited && !is_still);
                 if is_awaited {
-                    service_manager::recovering(&line);
+                    service_manager::notify_recovering(&line);
                 } else {
                     service_manager::ready(&line);
                 }
@@ -209,15 +207,15 @@ impl Teller {
         is_due
     }
 
-    /// The progress of the start in one line. Programs recognize a starting node by its first word.
-    fn standing(&self) -> String {
+    /// Returns the startup progress as one line. Tools recognize a starting node by its first word.
+    fn status_line(&self) -> String {
         match &self.phase {
-            Phase::Seeking(Some(obstacle)) => format!("recovering: {obstacle}"),
-            Phase::Seeking(None) => {
+            Phase::Discovering(Some(obstacle)) => format!("recovering: {obstacle}"),
+            Phase::Discovering(None) => {
                 "recovering: listening for former peers before founding a cluster".to_owned()
             }
             Phase::Loading { .. } => {
-                self.progress.at(self.clock.now().since(self.began)).to_string()
+                self.progress.report(self.clock.now().since(self.started_at)).to_string()
             }
         }
     }
@@ -226,9 +224,9 @@ impl Teller {
         while let Some(admin) = &ports.admin
             && let Ok((stream, address)) = admin.accept()
         {
-            // Plain connections are answered in any mode: they learn no more than a probe does.
-            let opened = open(stream, ports.security.tls.as_ref(), true);
-            if let Err(error) = opened.and_then(|stream| self.answer(stream)) {
+            // Plaintext is accepted in every TLS mode, since the response reveals no more than a health probe.
+            let opened = open_stream(stream, ports.security.tls.as_ref(), true);
+            if let Err(error) = opened.and_then(|stream| self.respond_http(stream)) {
                 tracing::debug!(target: LOG_TARGET, %address, %error, "administration connection closed");
             }
         }
@@ -236,29 +234,30 @@ impl Teller {
 
     /// Gives each new Redis client a thread, until a core accepts them itself.
     fn answer_clients(&self, ports: &Ports, clients: &mut Vec<JoinHandle<()>>) {
-        // A new node is about to serve, and has nothing to load.
-        let is_new = self.phase == Phase::Seeking(None) || self.progress.is_first_start();
-        if self.clock.now().since(self.began) < LOADING_AFTER || is_new {
+        // Do not reply `LOADING` on a new node, which has nothing to load and will serve shortly.
+        let is_new = self.phase == Phase::Discovering(None) || self.progress.is_first_start();
+        if self.clock.now().since(self.started_at) < LOADING_REPLY_DELAY || is_new {
             return;
         }
         clients.retain(|client| !client.is_finished());
-        // Each client takes two descriptors, and the cores are about to open their segments.
+        // Limit the clients, at two descriptors each, so that the cores can still open their log segments.
         let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 16;
         for listener in &ports.resp {
             while (clients.len() as u64) < CLIENTS_MAX.min(share)
-                && self.progress.nobody_serves()
+                && self.progress.no_core_loaded()
                 && let Ok((stream, _)) = listener.accept()
             {
                 let (security, progress) = (ports.security.clone(), self.progress.clone());
                 let answer = move || {
                     let accepts_plain = security.accepts_plain(Port::Resp);
                     loop {
-                        match open(stream.try_clone()?, security.tls.as_ref(), accepts_plain) {
-                            // A client may connect long before its first command.
+                        match open_stream(stream.try_clone()?, security.tls.as_ref(), accepts_plain)
+                        {
+                            // Retry after a read timeout, because a client may connect long before its first command.
                             Err(error)
                                 if error.kind() == io::ErrorKind::WouldBlock
-                                    && progress.nobody_serves() => {}
-                            opened => return loading::answer(opened?, &progress),
+                                    && progress.no_core_loaded() => {}
+                            opened => return loading::serve_client(opened?, &progress),
                         }
                     }
                 };
@@ -267,12 +266,12 @@ impl Teller {
         }
     }
 
-    fn answer(&self, mut stream: impl Stream) -> io::Result<()> {
-        let request = request(&mut stream)?;
+    fn respond_http(&self, mut stream: impl Stream) -> io::Result<()> {
+        let request = read_request(&mut stream)?;
         let (method, path) = request.split_once(' ').unwrap_or_default();
         let (code, body) = match path.split([' ', '?']).next() {
             Some("/livez") => ("200 OK", "ok\n".to_owned()),
-            _ => ("503 Service Unavailable", format!("{}\n", self.standing())),
+            _ => ("503 Service Unavailable", format!("{}\n", self.status_line())),
         };
         let length = body.len();
         let body = if method == "HEAD" { "" } else { &body };
@@ -285,14 +284,14 @@ impl Teller {
 }
 
 /// Waits for the first byte, which says whether the connection uses TLS.
-fn open(
+fn open_stream(
     stream: TcpStream,
     tls: Option<&NodeTls>,
     accepts_plain: bool,
 ) -> io::Result<Box<dyn Stream>> {
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(Some(REQUEST_TIME))?;
-    stream.set_write_timeout(Some(REQUEST_TIME))?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    stream.set_write_timeout(Some(REQUEST_TIMEOUT))?;
     let mut first = [0];
     stream.peek(&mut first)?;
     Ok(match tls {
@@ -303,9 +302,9 @@ fn open(
 }
 
 /// Reads an HTTP request, or as much of it as arrives in time.
-fn request(stream: &mut impl Read) -> io::Result<String> {
+fn read_request(stream: &mut impl Read) -> io::Result<String> {
     let mut request = String::new();
-    while !is_whole(&request) && request.len() < REQUEST_MAX {
+    while !is_complete(&request) && request.len() < REQUEST_BYTES_MAX {
         let mut bytes = [0; 512];
         match stream.read(&mut bytes)? {
             0 => break,
@@ -317,7 +316,7 @@ fn request(stream: &mut impl Read) -> io::Result<String> {
 
 /// Whether an HTTP request is complete. The body counts, because closing with unread bytes would
 /// reset the connection before the answer is read.
-fn is_whole(request: &str) -> bool {
+fn is_complete(request: &str) -> bool {
     let Some((head, body)) = request.split_once("\r\n\r\n") else { return false };
     let mut fields = head.lines().filter_map(|line| line.split_once(':'));
     let length = fields.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
@@ -330,7 +329,7 @@ mod tests {
 
     use super::*;
 
-    fn ask(listener: &TcpListener, request: &str) -> String {
+    fn send_request(listener: &TcpListener, request: &str) -> String {
         let mut stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("taken");
         stream.write_all(request.as_bytes()).expect("taken");
         let mut answer = String::new();
@@ -344,31 +343,33 @@ mod tests {
         listener.set_nonblocking(true).expect("possible");
         let admin = Some(listener.try_clone().expect("descriptors are left"));
         let ports = Ports { admin, resp: Vec::new(), security: Security::default() };
-        let starting = Starting::begin(NodeId(1), 2, Clock::start(), ports).expect("a thread");
-        starting.progress.expect(3_000_000);
+        let starting = Reporter::spawn(NodeId(1), 2, Clock::start(), ports).expect("a thread");
+        starting.progress.add_expected(3_000_000);
         starting.progress.advance(1_000_000);
         starting.progress.core_loaded();
-        let request =
-            |path: &str| ask(&listener, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"));
+        let request = |path: &str| {
+            send_request(&listener, &format!("GET {path} HTTP/1.1\r\nhost: n\r\n\r\n"))
+        };
         assert!(request("/livez").starts_with("HTTP/1.1 200 OK\r\n"));
         let ready = request("/readyz");
         assert!(ready.starts_with("HTTP/1.1 503 "), "{ready}");
         assert!(ready.contains("recovering: 1 of 2 cores, 1 of 3 MB"), "{ready}");
-        let head = ask(&listener, "HEAD /livez HTTP/1.1\r\nhost: n\r\n\r\n");
+        let head = send_request(&listener, "HEAD /livez HTTP/1.1\r\nhost: n\r\n\r\n");
         assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && head.ends_with("\r\n\r\n"), "{head}");
-        assert!(ask(&listener, "\r\n\r\n").starts_with("HTTP/1.1 503 "));
-        let post = ask(&listener, "POST /placement HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}");
+        assert!(send_request(&listener, "\r\n\r\n").starts_with("HTTP/1.1 503 "));
+        let post =
+            send_request(&listener, "POST /placement HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}");
         assert!(post.contains("recovering: 1 of 2 cores"), "{post}");
     }
 
     #[test]
-    fn redis_clients_hear_of_the_loading_until_a_core_serves() {
+    fn redis_clients_get_loading_errors_until_a_core_serves() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         listener.set_nonblocking(true).expect("possible");
         let mut client = TcpStream::connect(listener.local_addr().expect("bound")).expect("taken");
         let ports = Ports { admin: None, resp: vec![listener], security: Security::default() };
-        let starting = Starting::begin(NodeId(1), 1, Clock::start(), ports).expect("a thread");
-        starting.progress.expect(1_000);
+        let starting = Reporter::spawn(NodeId(1), 1, Clock::start(), ports).expect("a thread");
+        starting.progress.add_expected(1_000);
         starting.progress.advance(500);
         let error = "-LOADING Redis is loading the dataset in memory (10% done)\r\n";
         let info = "$50\r\n# Persistence\r\nloading:1\r\nloading_loaded_perc:10\r\n\r\n";

@@ -6,10 +6,10 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use libmimalloc_sys::{mi_malloc, mi_zalloc};
 use mimalloc::MiMalloc;
 
-/// Every block of mimalloc has this alignment. Asking for it would take a slower path, which also pads the block.
-const WORD: usize = 8;
+/// The alignment of every mimalloc block. Requesting it explicitly would use a slower path that pads the block.
+const MIN_ALIGN: usize = 8;
 
-/// mimalloc, but for blocks that are aligned to a page, which the system's allocator gives.
+/// The global allocator: mimalloc, except that page-aligned blocks come from the system allocator.
 ///
 /// glommio registers such a block of 64 KiB with three rings. Within one of mimalloc's huge pages, that would lock 6 MiB
 /// of the 8 that all processes of a user usually share.
@@ -19,7 +19,7 @@ pub struct Allocator;
 /// Calls the allocator that owns the blocks of `$layout`.
 macro_rules! delegate {
     ($layout:ident, $($call:tt)+) => {
-        // SAFETY: the caller's promises are passed on unchanged.
+        // SAFETY: the caller upholds the `GlobalAlloc` contract, and the arguments are forwarded unchanged.
         unsafe { if $layout.align() < 4_096 { MiMalloc.$($call)+ } else { System.$($call)+ } }
     };
 }
@@ -28,7 +28,7 @@ macro_rules! delegate {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if layout.align() <= WORD {
+        if layout.align() <= MIN_ALIGN {
             // SAFETY: the function takes any size, and `MiMalloc` frees and resizes its blocks.
             return unsafe { mi_malloc(layout.size()) }.cast();
         }
@@ -37,7 +37,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        if layout.align() <= WORD {
+        if layout.align() <= MIN_ALIGN {
             // SAFETY: the function takes any size, and `MiMalloc` frees and resizes its blocks.
             return unsafe { mi_zalloc(layout.size()) }.cast();
         }
@@ -55,9 +55,9 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Gives this thread's free pages back to the system. It looks at every page that the thread has.
+/// Returns this thread's free pages to the OS. Scans all of the thread's pages.
 pub(crate) fn purge() {
-    // SAFETY: it takes no pointer, and any thread may call it outside the allocator's own functions.
+    // SAFETY: `mi_collect` takes no pointer, and any thread may call it from outside the allocator.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     /// The addresses and usable sizes of several blocks that are allocated at one time.
-    fn blocks_of(size: usize, alignment: usize) -> [(usize, usize); 9] {
+    fn allocate(size: usize, alignment: usize) -> [(usize, usize); 9] {
         let layout = Layout::from_size_align(size, alignment).unwrap();
         // SAFETY: no size is zero, and each block is freed once, after its last use.
         unsafe {
@@ -83,15 +83,18 @@ mod tests {
     #[test]
     fn words_are_aligned_without_padding() {
         for size in [8, 48, 80, 1_280, 20 << 10] {
-            assert_eq!(blocks_of(size, WORD).map(|it| (it.0 % WORD, it.1)), [(0, size); 9]);
+            assert_eq!(
+                allocate(size, MIN_ALIGN).map(|it| (it.0 % MIN_ALIGN, it.1)),
+                [(0, size); 9]
+            );
         }
     }
 
-    /// Otherwise the log's writes are copied once more.
+    /// Without block alignment, every log write would need an extra copy.
     #[test]
     fn a_buffer_of_whole_disk_blocks_is_aligned_for_the_disk() {
         for count in (1..40).chain([100, 129, 1_000]) {
-            assert_eq!(blocks_of(count * BLOCK, 1).map(|it| it.0 % BLOCK), [0; 9], "{count}");
+            assert_eq!(allocate(count * BLOCK, 1).map(|it| it.0 % BLOCK), [0; 9], "{count}");
         }
     }
 }

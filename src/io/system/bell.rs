@@ -1,4 +1,4 @@
-//! How one thread wakes another that waits for I/O.
+//! Wakes a thread that is waiting for I/O.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -10,62 +10,62 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::calls;
 
-/// An eventfd: readable from when it is rung until it is silenced.
+/// An eventfd that is readable from `notify` until `reset`.
 #[derive(Debug)]
-pub(crate) struct Bell(OwnedFd);
+pub(crate) struct Notifier(OwnedFd);
 
-impl Bell {
+impl Notifier {
     pub(crate) fn new() -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }
 
-    pub(crate) fn ring(&self) {
-        calls::count();
-        // Fails only when the counter is full, and then it is readable anyway.
+    pub(crate) fn notify(&self) {
+        calls::count_syscall();
+        // The write fails only if the counter is full, in which case the eventfd is already readable.
         let _ = rustix::io::write(&self.0, bytemuck::bytes_of(&1_u64));
     }
 
-    /// Silences the bell. Returns whether it was rung.
+    /// Resets the eventfd. Returns whether it had been notified.
     #[cfg(any(test, feature = "bench"))]
-    pub(crate) fn silence(&self) -> bool {
+    pub(crate) fn reset(&self) -> bool {
         rustix::io::read(&self.0, &mut [0; 8]).is_ok()
     }
 }
 
-impl AsFd for Bell {
+impl AsFd for Notifier {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
-impl Wake for Bell {
+impl Wake for Notifier {
     fn wake(self: Arc<Self>) {
-        self.ring();
+        self.notify();
     }
 }
 
-/// Where background threads leave results for a core. The core looks there only when its bell has rung.
+/// The sending half of a channel from background threads to a core. Each send wakes the core.
 pub(crate) struct Mailbox<T> {
     sender: Sender<T>,
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
 }
 
 impl<T> Mailbox<T> {
-    pub(crate) fn new(bell: &Arc<Bell>) -> (Self, Receiver<T>) {
+    pub(crate) fn new(bell: &Arc<Notifier>) -> (Self, Receiver<T>) {
         let (sender, receiver) = channel();
-        (Self { sender, bell: bell.clone() }, receiver)
+        (Self { sender, notifier: bell.clone() }, receiver)
     }
 
-    /// Leaves a result for the core, and rings its bell. Does nothing once the core has stopped.
+    /// Sends a result to the core and wakes it. Does nothing once the core has stopped.
     pub(crate) fn post(&self, item: T) {
         if self.sender.send(item).is_ok() {
-            self.bell.ring();
+            self.notifier.notify();
         }
     }
 }
 
 impl<T> Clone for Mailbox<T> {
     fn clone(&self) -> Self {
-        Self { sender: self.sender.clone(), bell: self.bell.clone() }
+        Self { sender: self.sender.clone(), notifier: self.notifier.clone() }
     }
 }

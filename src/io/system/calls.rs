@@ -1,4 +1,4 @@
-//! Counts the system calls with which a core waits, moves bytes and wakes others, for `/status`.
+//! Counts a core's system calls for waiting, I/O and wake-ups, as shown in `/status`.
 
 use std::cell::Cell;
 
@@ -7,11 +7,11 @@ thread_local! {
 }
 
 /// Counts one system call of this thread.
-pub(crate) fn count() {
+pub(crate) fn count_syscall() {
     CALLS.set(CALLS.get() + 1);
 }
 
 /// How many system calls this thread has counted.
-pub(crate) fn so_far() -> u64 {
+pub(crate) fn syscall_total() -> u64 {
     CALLS.get()
 }

@@ -15,13 +15,12 @@ pub(crate) struct Clock {
     wall_offset: u64,
 }
 
-/// The `Time` at which the process starts, in µs. It is not zero, so that an earlier time can be
-/// named at any moment.
-const ORIGIN: u64 = 3_600_000_000;
+/// The `Time` at process start, in µs. It is nonzero so that earlier times are representable.
+const START_TIME_US: u64 = 3_600_000_000;
 
-/// The smallest shift of the wall clock against the monotonic one that is reported, in µs: the two
-/// are not read at the same moment.
-const WALL_MOVED_MIN: u64 = 20_000;
+/// The smallest wall clock shift that is reported, in µs. Smaller ones may only reflect that the wall and monotonic
+/// clocks are not read atomically.
+const WALL_SHIFT_MIN: u64 = 20_000;
 
 impl Clock {
     pub(crate) fn start() -> Self {
@@ -30,7 +29,7 @@ impl Clock {
     }
 
     pub(crate) fn now(&self) -> Time {
-        Time(ORIGIN + micros(since_boot().saturating_sub(self.origin)))
+        Time(START_TIME_US + micros(since_boot().saturating_sub(self.origin)))
     }
 
     /// The offset from `Time` to the wall clock at the start. It differs for every run of a node.
@@ -38,20 +37,20 @@ impl Clock {
         self.wall_offset
     }
 
-    /// The present offset from `Time` to the wall clock, if it has moved away from `known`.
-    pub(crate) fn moved_from(&self, known: u64) -> Option<u64> {
+    /// Returns the current offset from `Time` to the wall clock, if it has shifted from `known`.
+    pub(crate) fn changed_wall_offset(&self, known: u64) -> Option<u64> {
         let offset = self.wall_offset_now();
-        (offset.abs_diff(known) >= WALL_MOVED_MIN).then_some(offset)
+        (offset.abs_diff(known) >= WALL_SHIFT_MIN).then_some(offset)
     }
 
-    /// The time of day at `now`, as far as that is known now.
-    pub(crate) fn wall(&self, now: Time) -> WallTime {
+    /// Converts `now` to wall-clock time, using the current offset.
+    pub(crate) fn wall_time(&self, now: Time) -> WallTime {
         WallTime(now.0.saturating_add(self.wall_offset_now()))
     }
 
     /// Seconds since the process began.
     pub(crate) fn uptime_seconds(&self) -> u64 {
-        (self.now().0 - ORIGIN) / 1_000_000
+        (self.now().0 - START_TIME_US) / 1_000_000
     }
 
     #[expect(clippy::disallowed_methods, reason = "the one place where the server reads clocks")]
@@ -65,7 +64,7 @@ impl Clock {
 #[expect(unsafe_code, reason = "by libc, so that tests can put wrong clocks in its place")]
 fn since_boot() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: it writes to `time` alone, which outlives the call.
+    // SAFETY: `clock_gettime` writes only to `time`, which outlives the call.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
     assert!(result == 0, "every Linux that has io_uring has this clock");
     let seconds = u64::try_from(time.tv_sec).expect("a machine runs for positive times");
@@ -76,15 +75,15 @@ fn since_boot() -> Duration {
 /// Whether a time daemon keeps the wall clock right. Source: adjtimex(2).
 #[expect(unsafe_code, reason = "no safe wrapper among our libraries has this call")]
 pub(crate) fn is_clock_synchronized() -> io::Result<bool> {
-    /// The kernel's bound on the error when nobody corrects the clock, µs.
-    const UNKNOWN_ERROR: libc::c_long = 16_000_000;
+    /// The maximum error that the kernel reports for an unsynchronized clock, in µs.
+    const UNSYNCHRONIZED_ERROR: libc::c_long = 16_000_000;
     // SAFETY: `timex` consists of integers.
     let mut state: libc::timex = unsafe { std::mem::zeroed() };
     // SAFETY: with `modes` zero the call sets nothing, and writes only to `state`, which outlives it.
     if unsafe { libc::adjtimex(&raw mut state) } < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(state.maxerror < UNKNOWN_ERROR)
+    Ok(state.maxerror < UNSYNCHRONIZED_ERROR)
 }
 
 fn micros(span: Duration) -> u64 {
@@ -96,13 +95,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wall_clock_that_was_set_is_told_of_and_one_that_was_not_is_not() {
+    fn wall_clock_shift_is_reported_only_if_it_happened() {
         let clock = Clock::start();
         let known = clock.wall_offset();
-        assert_eq!(clock.moved_from(known), None);
-        let before = known - 2 * WALL_MOVED_MIN;
-        let moved = clock.moved_from(before).expect("it was set ahead since");
-        assert!(moved.abs_diff(known) < WALL_MOVED_MIN);
-        assert!(clock.now() >= Time(ORIGIN));
+        assert_eq!(clock.changed_wall_offset(known), None);
+        let before = known - 2 * WALL_SHIFT_MIN;
+        let moved = clock.changed_wall_offset(before).expect("it was set ahead since");
+        assert!(moved.abs_diff(known) < WALL_SHIFT_MIN);
+        assert!(clock.now() >= Time(START_TIME_US));
     }
 }

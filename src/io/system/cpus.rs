@@ -1,13 +1,13 @@
-//! Whether the machine's CPUs have time to spare. Each function returns nothing where the system does not tell.
+//! CPU load statistics from `/proc`. Each function returns `None` if the data is unavailable.
 
 use std::fs::read_to_string;
 
 use sunstar_base::Micros;
 
-/// How long this thread has been ready to run without a CPU, because others had them or its quota was used up.
+/// Returns the total time that this thread was runnable but waiting, because of contention or its CPU quota.
 ///
 /// Source: the kernel's `scheduler/sched-stats`.
-pub(crate) fn queued_time() -> Option<Micros> {
+pub(crate) fn run_queue_time() -> Option<Micros> {
     let text = read_to_string("/proc/thread-self/schedstat").ok()?;
     Some(Micros(text.split(' ').nth(1)?.parse::<u64>().ok()? / 1_000))
 }
@@ -18,7 +18,7 @@ pub(crate) fn idle_time(cpus: &[usize]) -> Option<Micros> {
     Some(Micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second()))
 }
 
-/// A number that all processes under this kernel share, also in containers.
+/// Returns an ID derived from the kernel's boot ID, which containers on one machine share.
 pub(crate) fn machine_id() -> Option<u32> {
     u32::from_str_radix(read_to_string("/proc/sys/kernel/random/boot_id").ok()?.get(..8)?, 16).ok()
 }

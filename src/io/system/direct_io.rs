@@ -1,5 +1,5 @@
-//! Direct I/O and allocation, as far as a file system has them. Both only save time: `O_DSYNC` and flushes make writes
-//! durable.
+//! Direct I/O and preallocation, where the file system supports them. Both are only optimizations: durability comes
+//! from `O_DSYNC` and flushes.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -9,8 +9,8 @@ use std::path::Path;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-/// Opens a file with `flags`, and with `O_DIRECT` unless its file system refuses that. Such a refusal comes after the file
-/// is created, so `options` must not demand a new one.
+/// Opens a file with `flags`, plus `O_DIRECT` if supported. The file is created even if `O_DIRECT` is rejected, so
+/// `options` must not use `create_new`.
 pub(crate) fn open(options: &mut OpenOptions, flags: i32, path: &Path) -> io::Result<File> {
     match options.custom_flags(flags | libc::O_DIRECT).open(path) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {

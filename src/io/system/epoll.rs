@@ -1,7 +1,7 @@
-//! A core's [`Ring`](super::Ring) where `io_uring` is refused, as it is in most containers.
+//! A core's [`Ring`](super::Ring) for systems that forbid `io_uring`, as most containers do.
 //!
-//! Sends are made at once, each watch is a one-shot registration, and threads do the transfers of files. A registration
-//! that has fired reports nothing more, so an unwatched socket may be dropped or given to another core without notice.
+//! Sends are made at once, each watch is a one-shot registration, and threads perform file I/O. A registration that has
+//! fired reports nothing more, so an unwatched socket may be dropped or given to another core without notice.
 //!
 //! Source: `epoll(7)`.
 
@@ -18,15 +18,15 @@ use rustix::net::SendFlags;
 use sunstar_base::Micros;
 use sunstar_base::collections::Map;
 
-use super::bell::Bell;
+use super::bell::Notifier;
 use super::calls;
 use super::failure::die;
-use super::operations::{Completion, Interest, Transfer, Wait};
+use super::operations::{Completion, FileIo, Interest, WaitParams};
 use super::transfer_threads::TransferThreads;
 
-/// The tag of the bell that announces finished transfers. It lies above all tags of watches.
-const TRANSFERS: u64 = u64::MAX;
-/// The most events of one turn. The kernel keeps the others, in order, for the next.
+/// The tag of the eventfd that signals completed file I/O. It is above all watch tags.
+const FILE_IO_TAG: u64 = u64::MAX;
+/// The maximum number of events per `epoll_wait`. The kernel returns the remainder in later calls.
 const EVENTS_MAX: usize = 1_024;
 
 pub(crate) struct Epoll {
@@ -34,19 +34,19 @@ pub(crate) struct Epoll {
     /// The descriptor of each tag that is watched, and the events that are still awaited.
     watches: Map<u64, (RawFd, EventFlags)>,
     threads: TransferThreads,
-    /// The log has said that the kernel refuses watches.
+    /// Whether a failed epoll registration has already been logged.
     has_warned: bool,
-    /// Empty between waits.
+    /// A reusable buffer for the results of `epoll_wait`.
     events: Vec<Event>,
     pub(super) completions: Vec<Completion>,
 }
 
 impl Epoll {
     pub(super) fn new() -> io::Result<Self> {
-        let (descriptor, bell) = (epoll::create(CreateFlags::CLOEXEC)?, Bell::new()?);
+        let (descriptor, bell) = (epoll::create(CreateFlags::CLOEXEC)?, Notifier::new()?);
         let flags = EventFlags::IN | EventFlags::ET;
-        epoll::add(&descriptor, &*bell, EventData::new_u64(TRANSFERS), flags)?;
-        // By default a wait may end 50 µs late, which is as long as many of a core's waits are.
+        epoll::add(&descriptor, &*bell, EventData::new_u64(FILE_IO_TAG), flags)?;
+        // Reduce the timer slack: the default of 50 µs is as long as many of a core's waits.
         _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1_000));
         Ok(Self {
             descriptor,
@@ -60,34 +60,35 @@ impl Epoll {
 
     pub(super) fn watch(&mut self, tag: u64, what: BorrowedFd<'_>, interest: Interest) {
         let watch = self.watches.entry(tag).or_insert((what.as_raw_fd(), EventFlags::empty()));
-        watch.1 |= event_of(interest);
+        watch.1 |= epoll_flags(interest);
         self.register(tag);
     }
 
-    /// Leaves the registration in the kernel. Its one event finds no watch, and is ignored.
+    /// Cancels a watch. Its one-shot registration stays in the kernel, and a later event is ignored.
     pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
-        self.complete(tag, event_of(interest));
+        self.complete(tag, epoll_flags(interest));
     }
 
     pub(super) fn send(&mut self, tag: u64, socket: BorrowedFd<'_>, bytes: Vec<u8>) {
-        calls::count();
+        calls::count_syscall();
         let sent = rustix::net::send(socket, &bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
         self.completions.push(Completion::Sent(tag, bytes, sent.map_err(Into::into)));
     }
 
-    pub(super) fn transfer(&mut self, transfer: Transfer) {
-        self.threads.give(transfer);
+    pub(super) fn transfer(&mut self, transfer: FileIo) {
+        self.threads.submit(transfer);
     }
 
-    /// Returns at the first event, however many `wait` asks for.
-    pub(super) fn wait(&mut self, wait: Wait) -> bool {
-        let may_sleep = wait.events > 0 && !self.completions.iter().any(Completion::is_event);
-        match self.fetch_events(if may_sleep { wait.at_most } else { Micros(0) }) {
+    /// Waits for I/O. Returns after the first event, regardless of `wait.events`.
+    pub(super) fn wait(&mut self, wait: WaitParams) -> bool {
+        let may_sleep =
+            wait.min_events > 0 && !self.completions.iter().any(Completion::counts_toward_wait);
+        match self.fetch_events(if may_sleep { wait.timeout } else { Micros(0) }) {
             Ok(()) | Err(Errno::INTR) => {}
             Err(error) => die("waiting for I/O", &error),
         }
-        // Finished writes come first: their replies are the oldest.
-        self.completions.extend(std::iter::from_fn(|| self.threads.take()));
+        // Report completed file I/O first, because its clients have waited longest.
+        self.completions.extend(std::iter::from_fn(|| self.threads.take_completion()));
         let mut events = std::mem::take(&mut self.events);
         for Event { flags, data } in events.drain(..) {
             let has_ended = flags.intersects(EventFlags::ERR | EventFlags::HUP);
@@ -95,44 +96,46 @@ impl Epoll {
             self.register(data.u64());
         }
         self.events = events;
-        self.completions.iter().any(Completion::is_event)
+        self.completions.iter().any(Completion::counts_toward_wait)
     }
 
-    /// Lets the threads with transfers run. They share the CPU of a pinned core, which must not spin in their way.
+    /// Yields to busy file I/O threads, which share the CPU of a pinned, spinning core.
     pub(super) fn yield_to_transfers(&self) {
         if self.threads.is_busy() {
             std::thread::yield_now();
         }
     }
 
-    /// Before Linux 5.11, `epoll` counts in milliseconds. So a longer wait is rounded down, and `ppoll` times a shorter one.
+    /// Waits for events. Before Linux 5.11 `epoll` timeouts are whole milliseconds, so the timeout is rounded down, and
+    /// `ppoll` handles waits under 1 ms.
     fn fetch_events(&mut self, at_most: Micros) -> Result<(), Errno> {
         let timespec = |span: Duration| Timespec::try_from(span).expect("fewer than 2^63 seconds");
         if (1..1_000).contains(&at_most.0) {
-            calls::count();
+            calls::count_syscall();
             let mut watched = [PollFd::new(&self.descriptor, PollFlags::IN)];
             if poll(&mut watched, Some(&timespec(at_most.into())))? == 0 {
                 return Ok(());
             }
         }
-        calls::count();
+        calls::count_syscall();
         let timeout = timespec(Duration::from_millis(at_most.0 / 1_000));
         epoll::wait(&self.descriptor, spare_capacity(&mut self.events), Some(&timeout)).map(drop)
     }
 
-    /// Asks the kernel for the next of the events that `tag` awaits, if there are any.
+    /// Arms a one-shot registration for the events that `tag` awaits, if any.
     #[expect(unsafe_code, reason = "a watch knows its descriptor only by number, as on io_uring")]
     fn register(&mut self, tag: u64) {
         let Some(&(number, awaited)) = self.watches.get(&tag) else { return };
         // SAFETY: the owner keeps a descriptor open until its watches have completed or are cancelled.
         let watched = unsafe { BorrowedFd::borrow_raw(number) };
         let (data, flags) = (EventData::new_u64(tag), awaited | EventFlags::ONESHOT);
-        calls::count();
+        calls::count_syscall();
         let registered = match epoll::modify(&self.descriptor, watched, data, flags) {
             Err(Errno::NOENT) => epoll::add(&self.descriptor, watched, data, flags),
             modified => modified,
         };
-        // The kernel lacks memory or watches. The owner then tries its socket and watches it again, which loses nothing.
+        // The kernel is out of memory or watches. Report a spurious event, so that the socket's owner retries its I/O
+        // and registers again.
         if let Err(error) = registered {
             if !std::mem::replace(&mut self.has_warned, true) {
                 tracing::warn!(%error, "a socket cannot be watched, so the core spins: raise fs.epoll.max_user_watches");
@@ -156,10 +159,10 @@ impl Epoll {
     }
 }
 
-/// A watch for bytes may always end by saying that they can be read.
-const fn event_of(interest: Interest) -> EventFlags {
+/// Maps an interest to epoll flags. A multishot receive falls back to polling for readability.
+const fn epoll_flags(interest: Interest) -> EventFlags {
     match interest {
-        Interest::Readable | Interest::Bytes => EventFlags::IN,
+        Interest::Readable | Interest::Receive => EventFlags::IN,
         Interest::Writable => EventFlags::OUT,
     }
 }

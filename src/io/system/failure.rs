@@ -1,9 +1,9 @@
-//! Which failures pass, and which end the process.
+//! Handling of transient and fatal I/O errors.
 
 use std::fmt::Display;
 use std::io;
 
-/// Ends the process, after a failure of the environment that leaves no promise possible.
+/// Logs `error` and aborts, after a system failure that leaves the node unable to keep its guarantees.
 pub(crate) fn die(what: &str, error: &dyn Display) -> ! {
     tracing::error!(%error, "{what} failed: the process stops at once; restart it once the cause is removed");
     std::process::abort();

@@ -9,28 +9,27 @@ use std::{io, mem, ptr};
 
 use libc::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV, c_int, c_void};
 
-/// The signals that get a report. A panic and a failed allocation end in `SIGABRT`.
+/// The signals that trigger a crash report. Panics and failed allocations raise `SIGABRT`.
 const SIGNALS: [c_int; 5] = [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGSEGV];
 
-/// Bytes of each thread's stack for signals. The runtime's is too small for writing to the log.
+/// The size of each thread's signal stack. The Rust runtime's own is too small for logging.
 const STACK_BYTES: usize = 256 << 10;
 
-/// The seconds after which a report is cut short, since it may hang on a lock that the crash left
-/// behind.
+/// The timeout of a crash report in seconds, since it may deadlock on a lock held at the crash.
 const REPORT_SECONDS_MAX: u32 = 5;
 
-static HANDLING: OnceLock<Handling> = OnceLock::new();
+static HANDLER_STATE: OnceLock<HandlerState> = OnceLock::new();
 
-struct Handling {
+struct HandlerState {
     report: fn(c_int),
-    /// The earlier actions, in the order of [`SIGNALS`].
-    before: [libc::sigaction; SIGNALS.len()],
+    /// The previously installed signal actions, in the order of [`SIGNALS`].
+    previous_actions: [libc::sigaction; SIGNALS.len()],
 }
 
-/// Has the thread that gets a fatal signal call `report`. The signal then ends the process as it would have.
+/// Installs handlers that call `report` on the thread that gets a fatal signal, which then terminates the process as usual.
 pub(crate) fn on_fatal_signal(report: fn(c_int)) {
     let install = |signal| {
-        // SAFETY: zeros are a valid `sigaction`, both live through the call, and `handle` has the signature that
+        // SAFETY: zeros are a valid `sigaction`, both structs outlive the call, and `handle` has the signature that
         // `SA_SIGINFO` demands.
         unsafe {
             let [mut action, mut before]: [libc::sigaction; 2] = mem::zeroed();
@@ -41,11 +40,10 @@ pub(crate) fn on_fatal_signal(report: fn(c_int)) {
             before
         }
     };
-    HANDLING.get_or_init(|| Handling { report, before: SIGNALS.map(install) });
+    HANDLER_STATE.get_or_init(|| HandlerState { report, previous_actions: SIGNALS.map(install) });
 }
 
-/// Gives this thread a stack for a report. The memory is never freed, and not touched before a
-/// crash.
+/// Installs an alternate signal stack for this thread. It is never freed, and unused until a crash.
 pub(crate) fn reserve_signal_stack() -> io::Result<()> {
     let memory = Box::leak(Box::<[u8]>::new_uninit_slice(STACK_BYTES));
     let stack =
@@ -56,17 +54,17 @@ pub(crate) fn reserve_signal_stack() -> io::Result<()> {
 }
 
 extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _: *mut c_void) {
-    // SAFETY: it takes no pointer, and is safe in a handler (signal-safety(7)).
+    // SAFETY: `alarm` takes no pointer and is async-signal-safe (signal-safety(7)).
     unsafe { libc::alarm(REPORT_SECONDS_MAX) };
-    let before = HANDLING.get().and_then(|handling| {
+    let before = HANDLER_STATE.get().and_then(|handling| {
         (handling.report)(signal);
-        handling.before.get(SIGNALS.iter().position(|&it| it == signal)?)
+        handling.previous_actions.get(SIGNALS.iter().position(|&it| it == signal)?)
     });
     // SAFETY: the kernel passes a valid `info`, `before` is an action that it gave us, and all three calls are safe in
     // a handler.
     unsafe {
         if let Some(before) = before.filter(|_| signal == SIGSEGV && (*info).si_code > 0) {
-            // The fault repeats, and the runtime's handler says so if a stack has overflowed.
+            // Restore the Rust runtime's handler, which reports a stack overflow when the fault recurs.
             libc::sigaction(signal, before, ptr::null_mut());
         } else {
             libc::signal(signal, libc::SIG_DFL);

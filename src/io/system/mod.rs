@@ -21,11 +21,11 @@ mod transfer_threads;
 mod uring;
 mod worker;
 
-pub(super) use bell::{Bell, Mailbox};
+pub(super) use bell::{Mailbox, Notifier};
 pub(super) use block_memory::BlockMemory;
 pub(super) use clock::{Clock, is_clock_synchronized};
 pub(super) use failure::{die, is_disk_full};
-pub(super) use operations::{Completion, Interest, Transfer, Wait};
+pub(super) use operations::{Completion, FileIo, Interest, WaitParams};
 pub(super) use ring::Ring;
 pub(super) use uring::{Features, probe_io_uring};
-pub(super) use worker::{Flag, Worker};
+pub(super) use worker::{CancelFlag, Worker};

@@ -1,4 +1,4 @@
-//! What a core asks of its [`Ring`](super::Ring), and what it gets back.
+//! The operations and completions of a core's [`Ring`](super::Ring).
 
 use std::fs::File;
 use std::io;
@@ -9,7 +9,7 @@ use sunstar_base::Micros;
 use super::block_memory::BlockMemory;
 use super::receive_buffers::Buffer;
 
-/// The highest tag of a watch or a wake-up.
+/// The highest tag (caller-chosen ID) that a poll or wake-up operation may have.
 pub(super) const TAG_MAX: u64 = (1 << 60) - 1;
 
 /// What a descriptor is watched for.
@@ -18,11 +18,11 @@ pub(crate) enum Interest {
     Readable,
     Writable,
     /// Receives all bytes that arrive, until it is cancelled. Needs `Features::multishot`.
-    Bytes,
+    Receive,
 }
 
 /// A direct read or write of `memory[..length]`.
-pub(crate) struct Transfer {
+pub(crate) struct FileIo {
     pub(crate) tag: u64,
     pub(crate) is_write: bool,
     pub(crate) file: Arc<File>,
@@ -33,32 +33,32 @@ pub(crate) struct Transfer {
 
 /// The result of an operation, with the tag that it was given.
 pub(crate) enum Completion {
-    /// A read would not block, or a watch for input has ended for another reason.
+    /// The descriptor is readable, or its poll or receive operation has ended for another reason.
     Readable(u64),
     Writable(u64),
     Received(u64, Buffer),
-    /// A watch for bytes has ended because the connection failed.
-    Broken(u64, io::Error),
+    /// A multishot receive ended because the connection failed.
+    ReceiveFailed(u64, io::Error),
     Sent(u64, Vec<u8>, io::Result<usize>),
-    Transferred(Transfer, io::Result<usize>),
+    FileIoDone(FileIo, io::Result<usize>),
     /// A `Ring::wake` failed.
-    NotWoken(u64),
+    WakeFailed(u64),
 }
 
 impl Completion {
-    /// Whether this ends a wait. The result of a send does not.
-    pub(super) const fn is_event(&self) -> bool {
+    /// Whether this completion counts toward `WaitParams::min_events`. Send completions do not.
+    pub(super) const fn counts_toward_wait(&self) -> bool {
         !matches!(self, Self::Sent(..))
     }
 }
 
-/// When `Ring::wait` returns: after `events` events, or after the time `at_most`.
+/// When `Ring::wait` returns: after `min_events` events, or after `timeout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
-    pub(crate) events: u32,
-    pub(crate) at_most: Micros,
+pub(crate) struct WaitParams {
+    pub(crate) min_events: u32,
+    pub(crate) timeout: Micros,
 }
 
-impl Wait {
-    pub(crate) const NOT: Self = Self { events: 0, at_most: Micros(0) };
+impl WaitParams {
+    pub(crate) const NON_BLOCKING: Self = Self { min_events: 0, timeout: Micros(0) };
 }

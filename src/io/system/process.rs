@@ -16,15 +16,15 @@ pub(crate) struct Usage {
     pub(crate) resident_bytes: u64,
 }
 
-/// The process's CPU time and memory; zeros where the system does not tell.
+/// Returns the process's CPU time and memory usage, or zeros if they are unavailable.
 pub(crate) fn usage() -> Usage {
     let text = read_to_string("/proc/self/stat").unwrap_or_default();
-    usage_in(&text).unwrap_or_default()
+    parse_usage(&text).unwrap_or_default()
 }
 
 /// Parses the text of `/proc/self/stat`. Source: `proc_pid_stat(5)`.
-fn usage_in(text: &str) -> Option<Usage> {
-    // The name, which is in brackets, may hold anything.
+fn parse_usage(text: &str) -> Option<Usage> {
+    // Skip the parenthesized process name, which may contain any character.
     let (_, after_name) = text.rsplit_once(')')?;
     let field = |number: usize| after_name.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
     let time = |ticks: u64| Micros(ticks * 1_000_000 / rustix::param::clock_ticks_per_second());
@@ -36,7 +36,7 @@ fn usage_in(text: &str) -> Option<Usage> {
 }
 
 /// Fills `bytes` from the system's secure random source.
-pub(crate) fn fill_unguessable(bytes: &mut [u8]) {
+pub(crate) fn fill_secure_random(bytes: &mut [u8]) {
     let filled = File::open("/dev/urandom").and_then(|mut file| file.read_exact(bytes));
     filled.expect("the node would not have been formatted without this file");
 }
@@ -46,11 +46,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_has_some_memory_and_its_name_may_be_anything() {
+    fn usage_is_parsed_with_any_process_name() {
         assert!(usage().resident_bytes > 100_000, "{:?}", usage());
         let text = "7 (a) b) S 1 7 7 0 -1 4194560 90 0 0 0 300 200 0 0 20 0 1 0 5 9999 25 1 1";
         let ticks = rustix::param::clock_ticks_per_second();
-        let usage = usage_in(text).expect("all fields");
+        let usage = parse_usage(text).expect("all fields");
         assert_eq!(usage.cpu_user.0 * ticks, 300_000_000);
         assert_eq!(usage.cpu_system.0 * ticks, 200_000_000);
         assert_eq!(usage.resident_bytes, 25 * rustix::param::page_size() as u64);

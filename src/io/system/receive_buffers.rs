@@ -14,15 +14,15 @@ use io_uring::types::BufRingEntry;
 use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 
 /// The ID of the buffer group in the ring.
-pub(super) const GROUP: u16 = 0;
-/// The number of buffers. Their list fills one page, which is the only part of them that is locked.
+pub(super) const GROUP_ID: u16 = 0;
+/// The number of receive buffers. Their entry list fills one page, the only locked memory that they need.
 const COUNT: u16 = 256;
 /// Bytes of a buffer. Not a power of two, or the starts of all buffers would compete for the same
 /// cache sets.
-const BYTES: u16 = (16 << 10) + 192;
+const BUFFER_BYTES: u16 = (16 << 10) + 192;
 
 pub(super) struct ReceiveBuffers {
-    list: *mut BufRingEntry,
+    ring_entries: *mut BufRingEntry,
     memory: *mut u8,
     tail: u16,
 }
@@ -36,49 +36,53 @@ pub(crate) struct Buffer {
 
 impl ReceiveBuffers {
     pub(super) fn register(ring: &IoUring) -> io::Result<Self> {
-        let list = map(usize::from(COUNT) * size_of::<BufRingEntry>())?;
-        let memory = map(usize::from(COUNT) * usize::from(BYTES))?;
-        // SAFETY: the list is page-aligned, has COUNT entries and is never freed.
-        unsafe { ring.submitter().register_buf_ring_with_flags(list as u64, COUNT, GROUP, 0) }?;
-        let mut buffers = Self { list, memory, tail: 0 };
+        let ring_entries = map_anonymous(usize::from(COUNT) * size_of::<BufRingEntry>())?;
+        let memory = map_anonymous(usize::from(COUNT) * usize::from(BUFFER_BYTES))?;
+        // SAFETY: the list is page-aligned, has `COUNT` entries and is never freed.
+        unsafe {
+            ring.submitter().register_buf_ring_with_flags(ring_entries as u64, COUNT, GROUP_ID, 0)
+        }?;
+        let mut buffers = Self { ring_entries, memory, tail: 0 };
         (0..COUNT).for_each(|id| buffers.provide(id));
         Ok(buffers)
     }
 
+    /// Takes ownership of a buffer that the kernel has filled.
+    ///
     /// # Safety
     /// A completion must just have reported `length` bytes in buffer `id`.
     pub(super) unsafe fn take(&self, id: u16, length: usize) -> Buffer {
-        assert!(id < COUNT && length <= BYTES.into(), "{length} bytes in buffer {id}");
-        Buffer { start: self.start_of(id), length, id }
+        assert!(id < COUNT && length <= BUFFER_BYTES.into(), "{length} bytes in buffer {id}");
+        Buffer { start: self.buffer_ptr(id), length, id }
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "the kernel overwrites it from now on")]
     pub(super) fn recycle(&mut self, buffer: Buffer) {
-        assert_eq!(buffer.start, self.start_of(buffer.id), "a buffer of another ring");
+        assert_eq!(buffer.start, self.buffer_ptr(buffer.id), "a buffer of another ring");
         self.provide(buffer.id);
     }
 
     fn provide(&mut self, id: u16) {
-        // SAFETY: the index is within the list. Fewer than COUNT buffers are listed, so this entry is free.
-        let entry = unsafe { &mut *self.list.add(usize::from(self.tail % COUNT)) };
-        entry.set_addr(self.start_of(id) as u64);
-        entry.set_len(BYTES.into());
+        // SAFETY: the index is within the list. Fewer than `COUNT` buffers are listed, so this entry is free.
+        let entry = unsafe { &mut *self.ring_entries.add(usize::from(self.tail % COUNT)) };
+        entry.set_addr(self.buffer_ptr(id) as u64);
+        entry.set_len(BUFFER_BYTES.into());
         entry.set_bid(id);
         self.tail = self.tail.wrapping_add(1);
         // SAFETY: the tail is an aligned field of the first entry, which the kernel reads atomically.
-        let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(self.list).cast_mut()) };
+        let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(self.ring_entries).cast_mut()) };
         tail.store(self.tail, Ordering::Release);
     }
 
-    fn start_of(&self, id: u16) -> *mut u8 {
-        self.memory.wrapping_add(usize::from(id) * usize::from(BYTES))
+    fn buffer_ptr(&self, id: u16) -> *mut u8 {
+        self.memory.wrapping_add(usize::from(id) * usize::from(BUFFER_BYTES))
     }
 }
 
 impl Buffer {
-    /// Whether more of the same message probably follows in another buffer.
+    /// Whether the buffer is full, so that more data probably follows in another one.
     pub(crate) fn is_full(&self) -> bool {
-        self.length == usize::from(BYTES)
+        self.length == usize::from(BUFFER_BYTES)
     }
 }
 
@@ -91,7 +95,7 @@ impl Deref for Buffer {
     }
 }
 
-fn map<T>(bytes: usize) -> io::Result<*mut T> {
+fn map_anonymous<T>(bytes: usize) -> io::Result<*mut T> {
     let access = ProtFlags::READ | ProtFlags::WRITE;
     // SAFETY: the kernel chooses the address, so no existing mapping changes.
     Ok(unsafe { mmap_anonymous(std::ptr::null_mut(), bytes, access, MapFlags::PRIVATE) }?.cast())

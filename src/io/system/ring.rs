@@ -1,14 +1,14 @@
-//! The one place where a core asks for I/O and waits for it, on either of the kernel's two interfaces.
+//! A core's single interface for submitting and awaiting I/O, backed by `io_uring` or `epoll`.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
 use super::epoll::Epoll;
-use super::operations::{Completion, Interest, TAG_MAX, Transfer, Wait};
+use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
 use super::receive_buffers::Buffer;
 use super::uring::{Features, Uring};
 
-/// A thread's operations in flight. Each begins at the next [`wait`](Self::wait) at the latest.
+/// A thread's I/O queue. Each operation starts at the next [`wait`](Self::wait) at the latest.
 #[expect(clippy::large_enum_variant, reason = "a core has one, and never moves it")]
 pub(crate) enum Ring {
     Uring(Uring),
@@ -16,7 +16,7 @@ pub(crate) enum Ring {
 }
 
 impl Ring {
-    /// The highest tag.
+    /// The highest value that callers may use to tag an operation.
     pub(crate) const TAG_MAX: u64 = TAG_MAX;
 
     /// An `io_uring` for this thread, with those of the `wanted` features that the kernel has. More than `entries`
@@ -25,12 +25,12 @@ impl Ring {
         Uring::new(entries, wanted).map(Self::Uring)
     }
 
-    /// A ring for this thread that makes no call of `io_uring`.
+    /// Creates an epoll-backed ring for this thread, which makes no `io_uring` system calls.
     pub(crate) fn epoll() -> io::Result<Self> {
         Epoll::new().map(Self::Epoll)
     }
 
-    /// The interface's name, as `--io-backend` has it.
+    /// Returns the backend's name as spelled in `--io-backend`.
     pub(crate) const fn backend(&self) -> &'static str {
         match self {
             Self::Uring(_) => "io_uring",
@@ -45,15 +45,16 @@ impl Ring {
         }
     }
 
-    /// A descriptor by which other rings can [`wake`](Self::wake) this one, if it has [`Features::messages`].
-    pub(crate) fn address(&self) -> io::Result<Option<OwnedFd>> {
+    /// A descriptor by which other rings can [`wake`](Self::wake) this one, if it has [`Features::msg_ring`].
+    pub(crate) fn wake_fd(&self) -> io::Result<Option<OwnedFd>> {
         match self {
-            Self::Uring(ring) if ring.features().messages => ring.address().map(Some),
+            Self::Uring(ring) if ring.features().msg_ring => ring.wake_fd().map(Some),
             _ => Ok(None),
         }
     }
 
-    /// Watches a descriptor once. To end it sooner, [`cancel`](Self::cancel) the watch and then [`close`](Self::close) it.
+    /// Registers a one-shot watch on a descriptor. To drop the descriptor before that fires, [`cancel`](Self::cancel)
+    /// the watch and then [`close`](Self::close) it.
     pub(crate) fn watch(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
         match self {
             Self::Uring(ring) => ring.watch(tag, what, interest),
@@ -61,7 +62,7 @@ impl Ring {
         }
     }
 
-    /// Ends a watch. Its last completion still follows, and bytes may come before that.
+    /// Cancels a watch. Its final completion is still delivered, possibly after more received bytes.
     pub(crate) fn cancel(&mut self, tag: u64, interest: Interest) {
         match self {
             Self::Uring(ring) => ring.cancel(tag, interest),
@@ -69,7 +70,7 @@ impl Ring {
         }
     }
 
-    /// Closes a descriptor once the operations that name it have begun.
+    /// Closes a descriptor after the queued operations that refer to it have been submitted.
     pub(crate) fn close(&mut self, descriptor: OwnedFd) {
         match self {
             Self::Uring(ring) => ring.close(descriptor),
@@ -77,7 +78,7 @@ impl Ring {
         }
     }
 
-    /// Sends as much as the socket takes at once.
+    /// Queues a non-blocking send, which may write only part of `bytes`.
     pub(crate) fn send(&mut self, tag: u64, socket: impl AsFd, bytes: Vec<u8>) {
         match self {
             Self::Uring(ring) => ring.send(tag, socket, bytes),
@@ -85,15 +86,15 @@ impl Ring {
         }
     }
 
-    /// Reads or writes a file. Transfers complete in any order.
-    pub(crate) fn transfer(&mut self, transfer: Transfer) {
+    /// Queues a file read or write. File operations may complete in any order.
+    pub(crate) fn transfer(&mut self, transfer: FileIo) {
         match self {
             Self::Uring(ring) => ring.transfer(transfer),
             Self::Epoll(epoll) => epoll.transfer(transfer),
         }
     }
 
-    /// Gives another ring an event. Needs [`Features::messages`].
+    /// Wakes another ring by posting a completion to it. Needs [`Features::msg_ring`].
     pub(crate) fn wake(&mut self, tag: u64, address: &OwnedFd) {
         match self {
             Self::Uring(ring) => ring.wake(tag, address),
@@ -108,21 +109,22 @@ impl Ring {
         }
     }
 
-    /// Begins what is queued, and waits. Returns whether any event came; it may return early without one.
-    pub(crate) fn wait(&mut self, wait: Wait) -> bool {
+    /// Submits queued operations and waits. Returns whether an event occurred; it may return early without one.
+    pub(crate) fn wait(&mut self, wait: WaitParams) -> bool {
         match self {
             Self::Uring(ring) => ring.wait(wait),
             Self::Epoll(epoll) => epoll.wait(wait),
         }
     }
 
-    /// One round of a core that spins. Returns whether any event came. Until one does, `io_uring` takes no system call.
+    /// Checks for events without blocking, for busy polling. With `io_uring`, this makes no system call until an event
+    /// is ready.
     pub(crate) fn poll(&mut self) -> bool {
         match self {
-            Self::Uring(ring) => ring.is_ready() && ring.wait(Wait::NOT),
+            Self::Uring(ring) => ring.is_ready() && ring.wait(WaitParams::NON_BLOCKING),
             Self::Epoll(epoll) => {
                 epoll.yield_to_transfers();
-                epoll.wait(Wait::NOT)
+                epoll.wait(WaitParams::NON_BLOCKING)
             }
         }
     }

@@ -11,17 +11,16 @@ pub(crate) fn pin_to(cpu: usize) -> io::Result<()> {
     Ok(sched_setaffinity(None, &cpus)?)
 }
 
-/// Keeps a thread that this one wakes from preempting it in the middle of a turn.
+/// Selects `SCHED_BATCH` (sched(7)), so that a woken core does not preempt another in the middle of an event-loop turn.
 ///
-/// Cores that share CPUs (`--overprovisioned`) wake each other with every message they send. By
-/// default the one that is woken may run at once: in the middle of the other's turn, on the little
-/// that has been sent so far. `SCHED_BATCH` (sched(7)) leaves the turn whole, so that the other one
-/// finds all of it: turns are larger, and a write costs less CPU time.
+/// Cores that share CPUs (`--overprovisioned`) wake each other with every message. By default the woken core may run
+/// immediately, and process only the few messages sent so far. Letting the sender finish its turn yields larger batches
+/// and less CPU time per write.
 ///
 /// # Errors
-/// If the system refuses; nothing depends on it but efficiency.
+/// If the policy cannot be set, which only affects efficiency.
 #[expect(unsafe_code, reason = "no safe wrapper among our libraries sets a scheduling policy")]
-pub(crate) fn finish_turns_undisturbed() -> io::Result<()> {
+pub(crate) fn use_batch_scheduling() -> io::Result<()> {
     let this_thread = 0;
     let parameters = libc::sched_param { sched_priority: 0 };
     // SAFETY: `parameters` lives through the call, which only reads it, and concerns this thread.

@@ -8,17 +8,17 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 /// How far each progress report postpones the unit's start timeout.
-const EXTENSION: Duration = Duration::from_mins(1);
+const TIMEOUT_EXTENSION: Duration = Duration::from_mins(1);
 /// How long a full socket may block the sender.
-const SEND_TIME: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reports progress, so that a recovery of any length outlasts the start timeout.
-pub(crate) fn recovering(progress: &str) {
-    notify(&format!("STATUS={progress}\nEXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
+/// Reports recovery progress and extends systemd's start timeout, so that recovery never times out.
+pub(crate) fn notify_recovering(progress: &str) {
+    notify(&format!("STATUS={progress}\nEXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros()));
 }
 
-/// Reports that the node has done what it can alone. It does not wait for a quorum: `systemctl start` on the first host
-/// would block until the operator had started the others.
+/// Reports readiness once local startup is complete. Readiness does not wait for a quorum: `systemctl start` on the
+/// first host would block until the operator had started the others.
 pub(crate) fn ready(status: &str) {
     notify(&format!("READY=1\nSTATUS={status}"));
 }
@@ -41,6 +41,6 @@ fn send(name: &OsStr, message: &str) -> io::Result<()> {
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(SEND_TIME))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket.send_to_addr(message.as_bytes(), &address).map(drop)
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::thread::{Builder, JoinHandle};
 
-/// Starts a named thread. The box lets all callers share one copy of the standard library's code for that.
+/// Spawns a named thread. Boxing the closure avoids monomorphizing `spawn` for every caller.
 pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let run: Box<dyn FnOnce() + Send> = Box::new(run);
     Builder::new().name(name.to_owned()).spawn(run)

@@ -1,62 +1,62 @@
-//! The threads that read and write a core's log where no `io_uring` does.
+//! The threads that read and write a core's log when `io_uring` is unavailable.
 //!
-//! Each makes the call that the ring would make, on the same open file, so a write is just as durable when it completes.
+//! They perform the same operations on the same open files as `io_uring` would, so completed writes are equally durable.
 
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use super::bell::{Bell, Mailbox};
-use super::operations::{Completion, Transfer};
+use super::bell::{Mailbox, Notifier};
+use super::operations::{Completion, FileIo};
 use super::worker::Worker;
 
-/// Enough for the log's writes in flight, its end mark and a few reads. Further transfers queue.
+/// The maximum number of I/O threads: enough for the log writes in flight, the end mark and a few reads.
 const THREADS_MAX: usize = 8;
 
 pub(super) struct TransferThreads {
-    /// At least one. Another starts when all are busy.
+    /// The I/O threads. There is at least one, and another is spawned when all are busy.
     threads: Vec<Thread>,
-    mailbox: Mailbox<Finished>,
-    finished: Receiver<Finished>,
+    mailbox: Mailbox<FinishedIo>,
+    finished: Receiver<FinishedIo>,
 }
 
 struct Thread {
-    worker: Worker<Transfer>,
+    worker: Worker<FileIo>,
     in_flight: usize,
 }
 
-struct Finished {
-    /// The position of the thread that made the transfer.
+struct FinishedIo {
+    /// The index of the thread that performed the I/O.
     thread: usize,
-    transfer: Transfer,
+    transfer: FileIo,
     result: io::Result<usize>,
 }
 
 impl TransferThreads {
-    /// Starts the first thread. `bell` rings when there is something to [`take`](Self::take).
-    pub(super) fn start(bell: &Arc<Bell>) -> io::Result<Self> {
+    /// Starts the first I/O thread. `bell` is signalled whenever an operation completes.
+    pub(super) fn start(bell: &Arc<Notifier>) -> io::Result<Self> {
         let (mailbox, finished) = Mailbox::new(bell);
         let mut started = Self { threads: Vec::new(), mailbox, finished };
         started.add_thread()?;
         Ok(started)
     }
 
-    pub(super) fn give(&mut self, transfer: Transfer) {
+    pub(super) fn submit(&mut self, transfer: FileIo) {
         if self.threads.len() < THREADS_MAX && self.threads.iter().all(|it| it.in_flight > 0) {
-            // If the system refuses a thread, the transfer only waits longer.
+            // If no thread can be spawned, the operation queues behind a busy one.
             _ = self.add_thread();
         }
         let thread =
             self.threads.iter_mut().min_by_key(|it| it.in_flight).expect("one has started");
         thread.in_flight += 1;
-        thread.worker.give(transfer);
+        thread.worker.submit(transfer);
     }
 
-    pub(super) fn take(&mut self) -> Option<Completion> {
-        let Finished { thread, transfer, result } = self.finished.try_recv().ok()?;
+    pub(super) fn take_completion(&mut self) -> Option<Completion> {
+        let FinishedIo { thread, transfer, result } = self.finished.try_recv().ok()?;
         self.threads[thread].in_flight -= 1;
-        Some(Completion::Transferred(transfer, result))
+        Some(Completion::FileIoDone(transfer, result))
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -66,17 +66,17 @@ impl TransferThreads {
     fn add_thread(&mut self) -> io::Result<()> {
         let (mailbox, thread) = (self.mailbox.clone(), self.threads.len());
         let worker = Worker::start("log-io", move |mut transfer, _| {
-            let result = perform(&mut transfer);
-            mailbox.post(Finished { thread, transfer, result });
+            let result = read_or_write(&mut transfer);
+            mailbox.post(FinishedIo { thread, transfer, result });
         })?;
         self.threads.push(Thread { worker, in_flight: 0 });
         Ok(())
     }
 }
 
-/// A short or failed write is not continued: the log decides what that means.
-fn perform(transfer: &mut Transfer) -> io::Result<usize> {
-    let Transfer { is_write, file, offset, memory, length, .. } = transfer;
+/// Performs one read or write. A short or failed write is not retried; the log handles it.
+fn read_or_write(transfer: &mut FileIo) -> io::Result<usize> {
+    let FileIo { is_write, file, offset, memory, length, .. } = transfer;
     let bytes = &mut memory[..*length];
     if *is_write { file.write_at(bytes, *offset) } else { file.read_at(bytes, *offset) }
 }

@@ -19,44 +19,45 @@ use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
 
 use super::calls;
 use super::failure::die;
-use super::operations::{Completion, Interest, TAG_MAX, Transfer, Wait};
-use super::receive_buffers::{Buffer, GROUP, ReceiveBuffers};
+use super::operations::{Completion, FileIo, Interest, TAG_MAX, WaitParams};
+use super::receive_buffers::{Buffer, GROUP_ID, ReceiveBuffers};
 
-/// What a ring uses beyond Linux 5.11.
+/// The optional `io_uring` features, newer than Linux 5.11, that a ring uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Features {
     /// Cores wake each other by ring messages (Linux 5.18). Otherwise they use an eventfd.
-    pub(crate) messages: bool,
+    pub(crate) msg_ring: bool,
     /// Each socket has one multishot receive, into provided buffers (Linux 6.0). Otherwise each
     /// read takes a poll and a `recv`.
     pub(crate) multishot: bool,
     /// Completions wait for the next turn (`DEFER_TASKRUN`, Linux 6.1). Otherwise they interrupt
     /// the thread.
-    pub(crate) deferred: bool,
+    pub(crate) defer_taskrun: bool,
 }
 
 impl Features {
-    pub(crate) const ALL: Self = Self { messages: true, multishot: true, deferred: true };
-    pub(crate) const NONE: Self = Self { messages: false, multishot: false, deferred: false };
+    pub(crate) const ALL: Self = Self { msg_ring: true, multishot: true, defer_taskrun: true };
+    pub(crate) const NONE: Self = Self { msg_ring: false, multishot: false, defer_taskrun: false };
 }
 
-/// The top bits of `user_data` say what completed; the rest is a tag, or a place in `held`.
+/// The number of low `user_data` bits that hold a tag or an index into `in_flight`. The high bits give the operation's
+/// kind.
 const TAG_BITS: u32 = TAG_MAX.count_ones();
 const READABLE: u64 = Interest::Readable as u64;
 const WRITABLE: u64 = Interest::Writable as u64;
-const BYTES: u64 = Interest::Bytes as u64;
-const HELD: u64 = 3;
+const RECEIVE: u64 = Interest::Receive as u64;
+const OP_WITH_BUFFER: u64 = 3;
 const WAKE: u64 = 4;
 const IGNORED: u64 = 5;
 
-/// Linux 6.13 and later stop after this many deferred completions, unless the caller waits for more.
-const DEFERRED_AT_ONCE: usize = 20;
-/// The most system calls that fetch further deferred completions for the same turn.
-const FETCHES_MAX: usize = 8;
+/// The number of deferred completions that Linux 6.13+ processes per call, unless more are awaited.
+const COMPLETIONS_PER_ENTER: usize = 20;
+/// The maximum number of extra system calls per event-loop turn to fetch deferred completions.
+const EXTRA_ENTERS_MAX: usize = 8;
 
-enum Held {
+enum PendingOperation {
     Send(u64, Vec<u8>),
-    Transfer(Transfer),
+    Transfer(FileIo),
 }
 
 pub(crate) struct Uring {
@@ -65,14 +66,14 @@ pub(crate) struct Uring {
     enter_flags: u32,
     buffers: Option<ReceiveBuffers>,
     /// The buffers of operations in flight, which the kernel may still read or write.
-    held: Vec<Option<Held>>,
-    /// Empty places of `held`.
-    free: Vec<usize>,
-    /// How many queued operations complete while they are submitted. They must not end the wait.
-    immediate: u32,
+    in_flight: Vec<Option<PendingOperation>>,
+    /// The unused indexes of `in_flight`.
+    free_indexes: Vec<usize>,
+    /// The number of queued operations that complete during submission and must not end the wait.
+    inline_completions: u32,
     /// Descriptors to close after the next submission. Queued operations may name them, so their
     /// numbers must not be reused yet.
-    closing: Vec<OwnedFd>,
+    pending_closes: Vec<OwnedFd>,
     pub(super) completions: Vec<Completion>,
 }
 
@@ -88,27 +89,28 @@ impl Uring {
                 .build(entries)
                 .ok()
         };
-        let (queues, deferred): (IoUring, _) = match wanted.deferred.then(deferring).flatten() {
-            Some(queues) => (queues, true),
-            None => (plain.build(entries)?, false),
-        };
+        let (queues, defer_taskrun): (IoUring, _) =
+            match wanted.defer_taskrun.then(deferring).flatten() {
+                Some(queues) => (queues, true),
+                None => (plain.build(entries)?, false),
+            };
         let probe = probe(&queues)?;
-        // Multishot receives cannot be probed for, but came in the same release as this operation.
+        // Multishot receive cannot be probed, but was added in the same kernel release as `SendZc`.
         let multishot = wanted.multishot && probe.is_supported(opcode::SendZc::CODE);
         let buffers = multishot.then(|| ReceiveBuffers::register(&queues).ok()).flatten();
-        let messages = wanted.messages && probe.is_supported(opcode::MsgRingData::CODE);
+        let msg_ring = wanted.msg_ring && probe.is_supported(opcode::MsgRingData::CODE);
         let mut enter_flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
-        // Otherwise an idle core is accounted as waiting for the disk.
+        // Without `NO_IOWAIT`, the kernel accounts an idle core's time as iowait.
         enter_flags.set(EnterFlags::NO_IOWAIT, queues.params().is_feature_no_iowait());
         Ok(Self {
             queues,
-            features: Features { messages, multishot: buffers.is_some(), deferred },
+            features: Features { msg_ring, multishot: buffers.is_some(), defer_taskrun },
             enter_flags: enter_flags.bits(),
             buffers,
-            held: Vec::new(),
-            free: Vec::new(),
-            immediate: 0,
-            closing: Vec::new(),
+            in_flight: Vec::new(),
+            free_indexes: Vec::new(),
+            inline_completions: 0,
+            pending_closes: Vec::new(),
             completions: Vec::new(),
         })
     }
@@ -117,7 +119,7 @@ impl Uring {
         self.features
     }
 
-    pub(super) fn address(&self) -> io::Result<OwnedFd> {
+    pub(super) fn wake_fd(&self) -> io::Result<OwnedFd> {
         // SAFETY: the ring owns the descriptor, and outlives this borrow.
         unsafe { BorrowedFd::borrow_raw(self.queues.as_raw_fd()) }.try_clone_to_owned()
     }
@@ -127,7 +129,7 @@ impl Uring {
         let entry = match interest {
             Interest::Readable => opcode::PollAdd::new(fd, libc::POLLIN as u32).build(),
             Interest::Writable => opcode::PollAdd::new(fd, libc::POLLOUT as u32).build(),
-            Interest::Bytes => opcode::RecvMulti::new(fd, GROUP).build(),
+            Interest::Receive => opcode::RecvMulti::new(fd, GROUP_ID).build(),
         };
         self.push(&entry.user_data(user_data(interest as u64, tag)));
     }
@@ -138,20 +140,20 @@ impl Uring {
     }
 
     pub(super) fn close(&mut self, descriptor: OwnedFd) {
-        self.closing.push(descriptor);
+        self.pending_closes.push(descriptor);
     }
 
     pub(super) fn send(&mut self, tag: u64, socket: impl AsFd, bytes: Vec<u8>) {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let entry = opcode::Send::new(Fd(socket.as_fd().as_raw_fd()), bytes.as_ptr(), length);
-        self.hold(
+        self.push_with_buffer(
             entry.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build(),
-            Held::Send(tag, bytes),
+            PendingOperation::Send(tag, bytes),
         );
-        self.immediate += 1;
+        self.inline_completions += 1;
     }
 
-    pub(super) fn transfer(&mut self, mut transfer: Transfer) {
+    pub(super) fn transfer(&mut self, mut transfer: FileIo) {
         let (fd, memory) =
             (Fd(transfer.file.as_raw_fd()), transfer.memory[..transfer.length].as_mut_ptr());
         let length = u32::try_from(transfer.length).expect("a batch is far below 4 GiB");
@@ -160,7 +162,7 @@ impl Uring {
         } else {
             opcode::Read::new(fd, memory, length).offset(transfer.offset).build()
         };
-        self.hold(entry, Held::Transfer(transfer));
+        self.push_with_buffer(entry, PendingOperation::Transfer(transfer));
     }
 
     pub(super) fn wake(&mut self, tag: u64, address: &OwnedFd) {
@@ -173,13 +175,13 @@ impl Uring {
         self.buffers.as_mut().expect("it came from them").recycle(buffer);
     }
 
-    pub(super) fn wait(&mut self, wait: Wait) -> bool {
-        // `push` submits a full queue early, which may already have brought events.
-        let has_events = self.completions.iter().any(Completion::is_event);
-        let events = self.enter(if has_events { Wait::NOT } else { wait });
-        if self.features.deferred && events >= DEFERRED_AT_ONCE {
-            for _ in 0..FETCHES_MAX {
-                if self.enter(Wait::NOT) < DEFERRED_AT_ONCE {
+    pub(super) fn wait(&mut self, wait: WaitParams) -> bool {
+        // `push` submits early when the queue is full, so completions may already be pending.
+        let has_events = self.completions.iter().any(Completion::counts_toward_wait);
+        let events = self.enter(if has_events { WaitParams::NON_BLOCKING } else { wait });
+        if self.features.defer_taskrun && events >= COMPLETIONS_PER_ENTER {
+            for _ in 0..EXTRA_ENTERS_MAX {
+                if self.enter(WaitParams::NON_BLOCKING) < COMPLETIONS_PER_ENTER {
                     break;
                 }
             }
@@ -192,49 +194,49 @@ impl Uring {
         self.queues.submission().taskrun() || !self.queues.completion().is_empty()
     }
 
-    fn hold(&mut self, entry: Entry, held: Held) {
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.held.push(None);
-            self.held.len() - 1
+    fn push_with_buffer(&mut self, entry: Entry, held: PendingOperation) {
+        let place = self.free_indexes.pop().unwrap_or_else(|| {
+            self.in_flight.push(None);
+            self.in_flight.len() - 1
         });
-        self.held[place] = Some(held);
-        self.push(&entry.user_data(user_data(HELD, place as u64)));
+        self.in_flight[place] = Some(held);
+        self.push(&entry.user_data(user_data(OP_WITH_BUFFER, place as u64)));
     }
 
     fn push(&mut self, entry: &Entry) {
-        // SAFETY: an entry points only to heap memory in `held`, which stays untouched until its completion.
+        // SAFETY: an entry points only to heap memory in `in_flight`, which is untouched until it completes.
         while unsafe { self.queues.submission().push(entry) }.is_err() {
-            self.enter(Wait::NOT);
+            self.enter(WaitParams::NON_BLOCKING);
         }
     }
 
     /// Submits and waits in one system call. Returns the number of events.
-    fn enter(&mut self, wait: Wait) -> usize {
-        calls::count();
+    fn enter(&mut self, wait: WaitParams) -> usize {
+        calls::count_syscall();
         let queued = u32::try_from(self.queues.submission().len()).expect("the queue is small");
-        let immediate = std::mem::take(&mut self.immediate);
-        let wanted = if wait.events == 0 { 0 } else { wait.events + immediate };
+        let immediate = std::mem::take(&mut self.inline_completions);
+        let wanted = if wait.min_events == 0 { 0 } else { wait.min_events + immediate };
         let wanted = wanted.min(self.queues.params().cq_entries());
-        let timeout = Timespec::from(Duration::from_micros(wait.at_most.0));
+        let timeout = Timespec::from(Duration::from_micros(wait.timeout.0));
         let arguments = SubmitArgs::new().timespec(&timeout);
         // SAFETY: `SubmitArgs` is the `io_uring_getevents_arg` that EXT_ARG announces, and outlives the call.
         let entered = unsafe {
             self.queues.submitter().enter(queued, wanted, self.enter_flags, Some(&arguments))
         };
         if let Err(error) = entered
-            // The time is up, a signal came, or the kernel is short of something until completions are taken.
+            // These errors are transient: a timeout, a signal, or a kernel shortage until completions are reaped.
             && !matches!(error.raw_os_error(), Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY | libc::ENOMEM))
         {
             die("waiting for I/O", &error);
         }
         if self.queues.submission().is_empty() {
-            self.closing.clear();
+            self.pending_closes.clear();
         }
         self.reap().saturating_sub(immediate as usize)
     }
 
     fn reap(&mut self) -> usize {
-        let Self { queues, buffers, held, free, completions, .. } = self;
+        let Self { queues, buffers, in_flight, free_indexes, completions, .. } = self;
         let entries = queues.completion();
         let count = entries.len();
         for entry in entries {
@@ -242,22 +244,24 @@ impl Uring {
             match entry.user_data() >> TAG_BITS {
                 READABLE => completions.push(Completion::Readable(tag)),
                 WRITABLE => completions.push(Completion::Writable(tag)),
-                BYTES => received(tag, &entry, buffers.as_ref().expect("it was used"), completions),
-                HELD => {
+                RECEIVE => {
+                    on_receive(tag, &entry, buffers.as_ref().expect("it was used"), completions)
+                }
+                OP_WITH_BUFFER => {
                     let place = usize::try_from(tag).expect("it was a place");
-                    free.push(place);
+                    free_indexes.push(place);
                     completions.push(
-                        match held[place].take().expect("an operation completes once") {
-                            Held::Send(tag, bytes) => {
+                        match in_flight[place].take().expect("an operation completes once") {
+                            PendingOperation::Send(tag, bytes) => {
                                 Completion::Sent(tag, bytes, result_of(&entry))
                             }
-                            Held::Transfer(transfer) => {
-                                Completion::Transferred(transfer, result_of(&entry))
+                            PendingOperation::Transfer(transfer) => {
+                                Completion::FileIoDone(transfer, result_of(&entry))
                             }
                         },
                     );
                 }
-                WAKE => completions.push(Completion::NotWoken(tag)),
+                WAKE => completions.push(Completion::WakeFailed(tag)),
                 _ => {}
             }
         }
@@ -267,8 +271,8 @@ impl Uring {
 
 impl Drop for Uring {
     fn drop(&mut self) {
-        // The kernel may still be using these buffers.
-        self.held.drain(..).for_each(std::mem::forget);
+        // Leak the buffers of operations in flight, because the kernel may still use them.
+        self.in_flight.drain(..).for_each(std::mem::forget);
     }
 }
 
@@ -287,7 +291,7 @@ fn probe(ring: &IoUring) -> io::Result<Probe> {
     ring.submit().map(|_| probe)
 }
 
-fn received(
+fn on_receive(
     tag: u64,
     entry: &cqueue::Entry,
     buffers: &ReceiveBuffers,
@@ -295,7 +299,7 @@ fn received(
 ) {
     let result = result_of(entry);
     if let Some(id) = cqueue::buffer_select(entry.flags()) {
-        // SAFETY: this completion reports it.
+        // SAFETY: this completion has just reported that length for buffer `id`.
         let buffer = unsafe { buffers.take(id, *result.as_ref().unwrap_or(&0)) };
         completions.push(Completion::Received(tag, buffer));
     }
@@ -307,9 +311,9 @@ fn received(
                     Some(libc::ENOBUFS | libc::ECANCELED | libc::EAGAIN | libc::EINTR)
                 ) =>
             {
-                Completion::Broken(tag, error)
+                Completion::ReceiveFailed(tag, error)
             }
-            // A plain read finds the end of the stream, or the bytes for which no buffer was left.
+            // Fall back to a normal read, which finds the end of stream or the bytes that got no buffer.
             _ => Completion::Readable(tag),
         });
     }

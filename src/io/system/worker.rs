@@ -11,14 +11,14 @@ use sunstar_base::Micros;
 
 use super::threads;
 
-/// How often a resting thread looks at its flag, µs.
-const REST_SLICE: u64 = 4_000;
+/// How often a sleeping job checks its cancellation flag, in µs.
+const CHECK_INTERVAL_US: u64 = 4_000;
 
-/// A signal to a running job, which takes no messages.
+/// A shared flag that interrupts a running background job.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Flag(Arc<AtomicBool>);
+pub(crate) struct CancelFlag(Arc<AtomicBool>);
 
-impl Flag {
+impl CancelFlag {
     pub(crate) fn raise(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -29,9 +29,9 @@ impl Flag {
 
     /// Sleeps for `span`, or until the flag is raised.
     #[expect(clippy::disallowed_methods, reason = "it leaves the disk to others")]
-    pub(crate) fn rest(&self, Micros(mut left): Micros) {
+    pub(crate) fn sleep(&self, Micros(mut left): Micros) {
         while left > 0 && !self.is_raised() {
-            let slice = left.min(REST_SLICE);
+            let slice = left.min(CHECK_INTERVAL_US);
             thread::sleep(Duration::from_micros(slice));
             left -= slice;
         }
@@ -41,8 +41,8 @@ impl Flag {
 /// A thread that runs jobs in order. Dropping it discards the jobs that wait and joins the thread,
 /// so nothing touches a data directory after its lock is released.
 pub(crate) struct Worker<J> {
-    running: Option<(Sender<J>, JoinHandle<()>)>,
-    stop: Flag,
+    thread: Option<(Sender<J>, JoinHandle<()>)>,
+    stop: CancelFlag,
 }
 
 impl<J: Send + 'static> Worker<J> {
@@ -50,19 +50,19 @@ impl<J: Send + 'static> Worker<J> {
     /// raised.
     pub(crate) fn start(
         name: &str,
-        mut work: impl FnMut(J, &Flag) + Send + 'static,
+        mut work: impl FnMut(J, &CancelFlag) + Send + 'static,
     ) -> io::Result<Self> {
         let (sender, jobs) = channel();
-        let stop = Flag::default();
+        let stop = CancelFlag::default();
         let flag = stop.clone();
         let run =
             move || jobs.iter().take_while(|_| !flag.is_raised()).for_each(|job| work(job, &flag));
         let thread = threads::spawn(name, run)?;
-        Ok(Self { running: Some((sender, thread)), stop })
+        Ok(Self { thread: Some((sender, thread)), stop })
     }
 
-    pub(crate) fn give(&self, job: J) {
-        let (jobs, _) = self.running.as_ref().expect("it runs until it is dropped");
+    pub(crate) fn submit(&self, job: J) {
+        let (jobs, _) = self.thread.as_ref().expect("it runs until it is dropped");
         jobs.send(job).expect("a worker's panic ends the process");
     }
 }
@@ -70,7 +70,7 @@ impl<J: Send + 'static> Worker<J> {
 impl<J> Drop for Worker<J> {
     fn drop(&mut self) {
         self.stop.raise();
-        if let Some((jobs, thread)) = self.running.take() {
+        if let Some((jobs, thread)) = self.thread.take() {
             drop(jobs);
             // A panic of the thread was reported when it happened.
             let _ = thread.join();
@@ -83,15 +83,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dropping_a_worker_ends_its_rest_and_discards_what_waits() {
+    fn dropping_a_worker_interrupts_sleep_and_discards_queued_jobs() {
         let (report, begun) = channel();
-        let work = move |job: u32, stop: &Flag| {
+        let work = move |job: u32, stop: &CancelFlag| {
             report.send(job).unwrap();
-            stop.rest(Micros::from_secs(3_600));
+            stop.sleep(Micros::from_secs(3_600));
         };
         let worker = Worker::start("test", work).unwrap();
-        worker.give(1);
-        worker.give(2);
+        worker.submit(1);
+        worker.submit(2);
         assert_eq!(begun.recv(), Ok(1));
         drop(worker);
         assert!(begun.recv().is_err());

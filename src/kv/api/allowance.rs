@@ -1,4 +1,4 @@
-//! How large an entry may make the state.
+//! The memory *allowance* of a log entry: the size to which the entry may grow the state.
 //!
 //! Replicas have different amounts of memory, yet must refuse the same commands. So the leader writes into each entry
 //! a size that every member has room for, and replicas only count. The size is that of the whole state, not an amount
@@ -7,248 +7,264 @@
 //! That size stands for `--memory`, and bounds data and working memory together. A [`DataLimit`] stands for `maxmemory`,
 //! and bounds only data.
 
-use sunstar_store::allocation::STEP_MAX;
+use sunstar_store::allocation::GROWTH_MAX;
 use sunstar_store::slots::{Evictable, SlotTables};
 
 use super::limits::Limits;
 use crate::planted::{PlantedBug, is_planted};
 
-/// A reply of up to this many bytes is remembered whatever the allowance. A session's replies are bounded anyway.
-const SMALL_REPLY_MAX: usize = 1 << 10;
+/// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
+const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
 
-/// A call that came in pieces may use this multiple of their bytes, because a transaction across groups copies its data that often.
+/// A call uploaded in chunks may use this multiple of its size in memory, as a cross-group transaction copies it.
 const COPIES_MAX: u64 = 5;
 
-/// The size that the commands of one entry may give the state. A command that does not grow it always runs.
+/// The limit on the state's size during one log entry. A command that does not grow the state always runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Allowance {
+pub struct SizeLimit {
     /// The bound on [`Machine::bytes`](crate::Machine::bytes).
     pub bytes_max: u64,
-    /// Whether the leader has no more to give. A command that needs more is then refused for want of memory.
-    /// Otherwise it is put off, with those behind it in its frame, and the client sends them again.
-    pub is_final: bool,
+    /// Whether the leader cannot raise the limit. If so, a command that exceeds it is rejected as out of memory.
+    /// Otherwise the command and the rest of its frame are deferred, and the client resends them.
+    pub is_hard: bool,
 }
 
-impl Allowance {
-    /// The allowance of an entry that names none.
-    pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_final: true };
+impl SizeLimit {
+    /// No memory limit: the default for a log entry that specifies none.
+    pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_hard: true };
 }
 
-/// What `maxmemory` leaves to a group in one entry. A command that brings data is refused unless what it adds fits beside
-/// the keys that cannot be evicted. So eviction can always bring the node back, and no command evicts itself.
+/// A group's share of `maxmemory` during one log entry. A command that adds data is rejected unless the data fits next
+/// to the unevictable keys. So eviction can always restore the limit, and no command evicts its own data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataLimit {
-    /// The bound on the keys that cannot be evicted, together with the command's growth.
+    /// The limit, in bytes, on the size of the unevictable keys plus the data that the command adds.
     pub bytes_max: u64,
-    /// The keys that can be evicted, and so do not count.
-    pub evictable: Evictable,
-    /// Whether a command that exceeds the limit is refused. Otherwise it is put off, because slots may leave the node.
-    pub is_final: bool,
+    /// Which keys the eviction policy may evict. They do not count against `bytes_max`.
+    pub evictable_keys: Evictable,
+    /// Whether a command that exceeds the limit is rejected. Otherwise it is deferred, as slots may migrate away.
+    pub is_hard_limit: bool,
 }
 
 impl DataLimit {
-    /// By how much the next command may grow the data. The limit is that of [`SlotTables::all_data`].
+    /// Returns how many bytes the next command may add to [`SlotTables::total_data`].
     #[inline]
-    pub(crate) const fn growth_max(self, tables: &SlotTables) -> u64 {
-        self.bytes_max.saturating_sub(tables.all_data().kept(self.evictable))
+    pub(crate) const fn growth_bytes_max(self, tables: &SlotTables) -> u64 {
+        self.bytes_max.saturating_sub(tables.total_data().unevictable(self.evictable_keys))
     }
 }
 
-/// What a command that was stopped for its allowance has shown of its need.
+/// The memory requirement of a command that was stopped at its log entry's memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Need {
-    /// The least allowance with which the command gets further.
+pub struct MemoryNeed {
+    /// The smallest memory limit under which the command makes further progress.
     pub bytes: u64,
-    /// Whether the command had finished its work or announced its size, or held no more than its arguments explain.
-    /// Otherwise it may need any amount more.
-    pub is_bounded: bool,
+    /// Whether `bytes` is reliable: the command had finished, declared its size, or used memory in proportion to its
+    /// arguments. Otherwise it may need arbitrarily more.
+    pub is_size_known: bool,
 }
 
-/// The current entry's allowance, and the need of the commands that earlier allowances have stopped.
+/// The current log entry's memory limits, and the requirements of commands that earlier limits stopped.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Grant {
-    pub(crate) allowance: Allowance,
-    /// The limit on data, raised by the keys of moving slots, which no command changes.
+pub(crate) struct EntryMemoryLimits {
+    pub(crate) allowance: SizeLimit,
+    /// The group's share of `maxmemory`, plus the size of its migrating slots, which no command can change.
     pub(crate) data_limit: Option<DataLimit>,
-    /// The largest need of a command that was stopped. No part of the state.
-    pub(crate) need: Option<Need>,
-    /// The fewest bytes by which a command has exceeded its limit on data. No part of the state.
+    /// The largest memory requirement of a stopped command. Not replicated.
+    pub(crate) max_need: Option<MemoryNeed>,
+    /// The fewest bytes by which a command has exceeded the data limit. Not replicated.
     pub(crate) data_excess: Option<u64>,
 }
 
-impl Default for Grant {
+impl Default for EntryMemoryLimits {
     fn default() -> Self {
-        Self { allowance: Allowance::UNLIMITED, data_limit: None, need: None, data_excess: None }
+        Self {
+            allowance: SizeLimit::UNLIMITED,
+            data_limit: None,
+            max_need: None,
+            data_excess: None,
+        }
     }
 }
 
-impl Grant {
-    /// Notes that a command was undone for lack of memory. Returns whether the refusal is final.
-    pub(crate) fn note(&mut self, shortage: Shortage) -> bool {
+impl EntryMemoryLimits {
+    /// Records that a command was rolled back for lack of memory. Returns whether the rejection is final.
+    pub(crate) fn record_shortage(&mut self, shortage: Shortage) -> bool {
         match shortage {
-            Shortage::Memory(need) => {
-                self.need = self.need.max(Some(need));
-                self.allowance.is_final
+            Shortage::StateLimit(need) => {
+                self.max_need = self.max_need.max(Some(need));
+                self.allowance.is_hard
             }
-            Shortage::Data { excess } => {
-                self.data_excess = Some(self.data_excess.map_or(excess, |it| it.min(excess)));
-                self.data_limit.is_none_or(|it| it.is_final)
+            Shortage::DataLimit { excess_bytes } => {
+                self.data_excess =
+                    Some(self.data_excess.map_or(excess_bytes, |it| it.min(excess_bytes)));
+                self.data_limit.is_none_or(|it| it.is_hard_limit)
             }
         }
     }
 }
 
-/// Why a command has no room.
+/// The memory limit that a command exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
-    /// The command needs a larger allowance.
-    Memory(Need),
-    /// The command exceeds the [`DataLimit`] by `excess` bytes.
-    Data { excess: u64 },
+    /// The command exceeds its log entry's limit on the size of the state.
+    StateLimit(MemoryNeed),
+    /// The command exceeds the [`DataLimit`] by `excess_bytes` bytes.
+    DataLimit { excess_bytes: u64 },
 }
 
-/// The memory that an allowance leaves to the tables in one command. The methods take the tables' present size in bytes.
+/// The memory available to the tables during one command. The methods take the tables' current size in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct Budget {
     /// The size of the tables when the command began.
-    before: u64,
-    /// Bytes of the pieces in which the command came, if it did.
-    pieces: u64,
+    baseline: u64,
+    /// The total size of the chunks in which the command was uploaded, or 0.
+    staged_bytes: u64,
     /// The size of sessions and metadata.
-    others: u64,
-    /// The bound on the whole state.
+    overhead_bytes: u64,
+    /// The limit on the size of the whole state, in bytes.
     bytes_max: u64,
-    /// What commands that bring no data may add to `bytes_max`. Expiries, marks of `WATCH`, waiting clients, records of `ONCE`
-    /// and the target of an `LMOVE` take a little memory, and programs need them in order to free more.
+    /// Bytes beyond `bytes_max` for commands that add no user data. TTLs, `WATCH` marks, blocked clients, `ONCE`
+    /// records and the target of an `LMOVE` take a little memory, and applications need them in order to free more.
     reserve: u64,
-    journal_max: u64,
-    /// The size that a command which brings data may give [`SlotTables::all_data`].
-    data_max: u64,
-    /// No more memory is to be had, and the command runs only this once. So it may do less rather than be refused.
-    pub(crate) is_last_chance: bool,
+    journal_bytes_max: u64,
+    /// The limit on [`SlotTables::total_data`] for a command that adds user data.
+    data_bytes_max: u64,
+    /// Whether the memory limit cannot be raised and the command runs only once. If so, it may return a partial result.
+    pub(crate) is_final_attempt: bool,
 }
 
-impl Room {
-    /// The room of work that nothing may refuse.
+impl Budget {
+    /// The budget for work that must never be rejected.
     pub(crate) const UNLIMITED: Self = Self {
-        before: 0,
-        pieces: 0,
-        others: 0,
+        baseline: 0,
+        staged_bytes: 0,
+        overhead_bytes: 0,
         bytes_max: u64::MAX,
         reserve: 0,
-        journal_max: 0,
-        data_max: u64::MAX,
-        is_last_chance: false,
+        journal_bytes_max: 0,
+        data_bytes_max: u64::MAX,
+        is_final_attempt: false,
     };
 
-    /// The room under an allowance. `before`: the size of the tables. `others`: the size of sessions and metadata.
-    pub(crate) fn new(allowance: Allowance, limits: &Limits, before: u64, others: u64) -> Self {
+    /// Creates the budget for one command. `baseline`: the size of the tables. `others`: that of sessions and metadata.
+    pub(crate) fn new(
+        allowance: SizeLimit,
+        limits: &Limits,
+        baseline: u64,
+        overhead_bytes: u64,
+    ) -> Self {
         let bytes_max =
             if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { allowance.bytes_max };
-        let reserve = bytes_max / 16 + limits.reserve_min;
+        let reserve = bytes_max / 16 + limits.reserve_bytes_min;
         Self {
-            before,
-            others,
+            baseline,
+            overhead_bytes,
             bytes_max,
             reserve,
-            journal_max: limits.journal_max,
+            journal_bytes_max: limits.journal_max,
             ..Self::UNLIMITED
         }
     }
 
     /// Adds a limit on data, for the next command on these tables.
     #[inline]
-    pub(crate) const fn limit_data(&mut self, limit: DataLimit, tables: &SlotTables) {
-        self.data_max = tables.all_data().bytes.saturating_add(limit.growth_max(tables));
+    pub(crate) const fn set_data_limit(&mut self, limit: DataLimit, tables: &SlotTables) {
+        self.data_bytes_max =
+            tables.total_data().bytes.saturating_add(limit.growth_bytes_max(tables));
     }
 
-    /// Checks the limit on data at the end of a command that brings data.
+    /// Checks the data limit at the end of a command that adds user data.
     #[inline]
     pub(crate) const fn check_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
-        self.check_data_beside(tables, 0)
+        self.check_data_with_extra(tables, 0)
     }
 
     /// Like [`Self::check_data`], as if the tables had `more` bytes of data besides.
     #[inline]
-    pub(crate) const fn check_data_beside(
+    pub(crate) const fn check_data_with_extra(
         &self,
         tables: &SlotTables,
         more: u64,
     ) -> Result<(), Shortage> {
-        match (tables.all_data().bytes + more).saturating_sub(self.data_max) {
+        match (tables.total_data().bytes + more).saturating_sub(self.data_bytes_max) {
             0 => Ok(()),
-            excess => Err(Shortage::Data { excess }),
+            excess_bytes => Err(Shortage::DataLimit { excess_bytes }),
         }
     }
 
-    /// Checks the limit on data in the middle of a call that brings data, which may yet remove what it has added.
+    /// Checks the data limit in the middle of a call, with slack because the call may still remove data.
     #[inline]
-    pub(crate) const fn check_running_data(&self, tables: &SlotTables) -> Result<(), Shortage> {
-        let data_max = self.data_max.saturating_add(self.journal_max);
-        if tables.all_data().bytes <= data_max { Ok(()) } else { self.check_data(tables) }
+    pub(crate) const fn check_data_mid_call(&self, tables: &SlotTables) -> Result<(), Shortage> {
+        let data_max = self.data_bytes_max.saturating_add(self.journal_bytes_max);
+        if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_data(tables) }
     }
 
-    /// What a call that brings no data may leave in the tables beside `tables`, if it cannot have more.
-    pub(crate) fn left_at_last(&self, tables: u64) -> Option<u64> {
-        self.is_last_chance.then(|| self.tables_max().saturating_sub(tables))
+    /// On a final attempt, returns how many bytes a call that adds no user data may still store.
+    pub(crate) fn final_attempt_headroom(&self, tables: u64) -> Option<u64> {
+        self.is_final_attempt.then(|| self.table_bytes_max().saturating_sub(tables))
     }
 
-    /// The size of the tables below which a native command surely fits, after twice its own bytes are added.
-    pub(crate) const fn safe_bytes(allowance: Allowance, others: u64) -> u64 {
-        allowance.bytes_max.saturating_sub(others + 2 * STEP_MAX)
+    /// Returns a threshold: a native command needs no memory check if the tables plus twice its size stay below it.
+    pub(crate) const fn safe_table_bytes(allowance: SizeLimit, others: u64) -> u64 {
+        allowance.bytes_max.saturating_sub(others + 2 * GROWTH_MAX)
     }
 
-    /// Discounts `bytes` of the tables' first size, because they were the command's own staged pieces.
-    pub(crate) const fn leave_out(&mut self, bytes: u64) {
-        self.before = self.before.saturating_sub(bytes);
-        self.pieces = bytes;
+    /// Subtracts `bytes`, the size of the command's own uploaded chunks, from the tables' initial size.
+    pub(crate) const fn exclude_staged_bytes(&mut self, bytes: u64) {
+        self.baseline = self.baseline.saturating_sub(bytes);
+        self.staged_bytes = bytes;
     }
 
-    /// Accepts all that the tables have grown by so far. That is for the records without which a transaction across groups could not remove
-    /// keys, or not end: a full node would stay full. A slot has one prepare record and one fence, and a decision lasts little longer than
-    /// its prepares.
-    pub(crate) fn exempt(&mut self, tables: u64) {
-        self.before = self.before.max(tables);
+    /// Exempts the tables' growth so far from the memory limit. A cross-group transaction must store internal records
+    /// even to remove keys or to finish, so otherwise a full node would stay full. The records are bounded: a slot has
+    /// one prepare record and one abort fence, and commit decisions are short-lived.
+    pub(crate) fn exempt_growth(&mut self, tables: u64) {
+        self.baseline = self.baseline.max(tables);
     }
 
-    /// Checks the allowance at the end of a command.
+    /// Checks the memory limit at the end of a command.
     pub(crate) fn check(&self, tables: u64, brings_data: bool) -> Result<(), Shortage> {
         self.check_within(tables, if brings_data { 0 } else { self.reserve }, true)
     }
 
-    /// Checks the allowance in the middle of a call, which may yet remove what it has added. `held`: the tables with the call's journal.
-    pub(crate) fn check_running(&self, held: u64) -> Result<(), Shortage> {
-        let is_bounded = held.saturating_sub(self.before) <= COPIES_MAX * self.pieces;
-        self.check_within(held.saturating_sub(self.journal_max), self.reserve, is_bounded)
+    /// Checks the memory limit in the middle of a call, which may still remove data. `held`: the size of the tables
+    /// plus the call's journal.
+    pub(crate) fn check_mid_call(&self, held: u64) -> Result<(), Shortage> {
+        let is_bounded = held.saturating_sub(self.baseline) <= COPIES_MAX * self.staged_bytes;
+        self.check_within(held.saturating_sub(self.journal_bytes_max), self.reserve, is_bounded)
     }
 
-    /// The bytes that a call may use beyond `held` before [`Self::check_running`] fails.
-    pub(crate) fn left(&self, held: u64) -> u64 {
-        self.tables_max().saturating_add(self.journal_max).saturating_sub(held)
+    /// Returns the bytes that a call may use beyond `held` before [`Self::check_mid_call`] fails.
+    pub(crate) fn remaining_bytes(&self, held: u64) -> u64 {
+        self.table_bytes_max().saturating_add(self.journal_bytes_max).saturating_sub(held)
     }
 
-    /// The shortage of a call that has used up its room, and cannot tell how much it needs.
+    /// Returns the shortage for a call that has used up its budget and does not know how much more it needs.
     pub(crate) fn exhausted(&self) -> Shortage {
-        let bytes = self.tables_max().saturating_add(self.others + 1);
-        Shortage::Memory(Need { bytes, is_bounded: false })
+        let bytes = self.table_bytes_max().saturating_add(self.overhead_bytes + 1);
+        Shortage::StateLimit(MemoryNeed { bytes, is_size_known: false })
     }
 
-    fn tables_max(&self) -> u64 {
-        self.bytes_max.saturating_add(self.reserve).saturating_sub(self.others).max(self.before)
+    fn table_bytes_max(&self) -> u64 {
+        self.bytes_max
+            .saturating_add(self.reserve)
+            .saturating_sub(self.overhead_bytes)
+            .max(self.baseline)
     }
 
-    /// Checks that a call's session has room to remember its reply. Reads among a pipeline's writes are such calls, so
-    /// replies are refused only when the sessions hold a journal's worth already.
-    pub(crate) fn check_reply(&self, tables: u64, reply: usize) -> Result<(), Shortage> {
-        if reply <= SMALL_REPLY_MAX || self.others <= self.journal_max {
+    /// Checks that the session has memory to cache a call's reply. Reads among pipelined writes are cached too, so
+    /// replies are rejected only once the sessions already exceed `journal_max`.
+    pub(crate) fn check_reply_fits(&self, tables: u64, reply: usize) -> Result<(), Shortage> {
+        if reply <= SMALL_REPLY_BYTES_MAX || self.overhead_bytes <= self.journal_bytes_max {
             return Ok(());
         }
         self.check_within(tables + reply as u64, self.reserve, true)
     }
 
-    fn check_within(&self, tables: u64, extra: u64, is_bounded: bool) -> Result<(), Shortage> {
-        let bytes = tables + self.others;
-        let fits = tables <= self.before || bytes <= self.bytes_max.saturating_add(extra);
-        if fits { Ok(()) } else { Err(Shortage::Memory(Need { bytes, is_bounded })) }
+    fn check_within(&self, tables: u64, extra: u64, is_size_known: bool) -> Result<(), Shortage> {
+        let bytes = tables + self.overhead_bytes;
+        let fits = tables <= self.baseline || bytes <= self.bytes_max.saturating_add(extra);
+        if fits { Ok(()) } else { Err(Shortage::StateLimit(MemoryNeed { bytes, is_size_known })) }
     }
 }

@@ -1,9 +1,9 @@
-//! What can be asked of the machine, and what it answers.
+//! The state machine's commands and answers.
 
 use sunstar_base::call::split_argument;
 use sunstar_base::{Index, Sequence, Slot, sources};
-use sunstar_store::table::Located;
-use sunstar_txn::envelope::{split_aged, split_local, split_within};
+use sunstar_store::table::Location;
+use sunstar_txn::envelope::{split_locked_call, strip_age_prefix, strip_local_prefix};
 
 use super::reply_bytes::ReplyBytes;
 
@@ -12,47 +12,47 @@ use super::reply_bytes::ReplyBytes;
 pub enum Operation<'a> {
     /// Sets the key to the value.
     Put {
-        /// The key.
+        /// The key to set.
         key: &'a [u8],
         /// The key's new value.
         value: &'a [u8],
     },
     /// Appends bytes to the key's value; an absent key counts as an empty value.
     Append {
-        /// The key.
+        /// The key to append to.
         key: &'a [u8],
-        /// What to append.
+        /// The bytes to append.
         value: &'a [u8],
     },
     /// Removes the key.
     Delete {
-        /// The key.
+        /// The key to remove.
         key: &'a [u8],
     },
-    /// Sets the key to the value if it holds what is expected.
+    /// Sets the key to `value` if its current value equals `expected`.
     CompareAndSet {
-        /// The key.
+        /// The key to compare and set.
         key: &'a [u8],
-        /// What the key must hold; `None`: the key must be absent.
+        /// The expected current value; `None` if the key must be absent.
         expected: Option<&'a [u8]>,
         /// The key's new value.
         value: &'a [u8],
     },
     /// Adds to a decimal integer value; an absent key counts as 0.
     Increment {
-        /// The key.
+        /// The key to increment.
         key: &'a [u8],
-        /// What to add.
+        /// The amount to add.
         delta: i64,
     },
-    /// Changes nothing; fails unless the key holds what is expected.
+    /// Changes nothing; fails unless the key's value equals `expected`.
     Compare {
-        /// The key.
+        /// The key whose value is compared.
         key: &'a [u8],
-        /// What the key must hold; `None`: the key must be absent.
+        /// The expected current value; `None` if the key must be absent.
         expected: Option<&'a [u8]>,
     },
-    /// Carries out one of Redis' commands.
+    /// Executes a Redis command.
     Call {
         /// The slot of the command's keys.
         slot: Slot,
@@ -71,12 +71,12 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Where the operation's key is. For a call, where one of its keys probably is.
+    /// Returns the slot and hash of the operation's key. For a Redis call, the key is a best guess.
     #[inline]
-    pub(crate) fn locate(&self) -> Located {
+    pub(crate) fn locate_key(&self) -> Location {
         match *self {
-            Self::Call { slot, call } => locate_call(slot, call),
-            _ => Located::of_key(self.key()),
+            Self::Call { slot, call } => locate_call_key(slot, call),
+            _ => Location::of_key(self.key()),
         }
     }
 
@@ -106,18 +106,18 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// Where a key of a call probably is. Envelopes and the head of a script's call are not searched.
+/// Guesses the slot and hash of one of a call's keys, skipping envelopes and a script call's header.
 #[inline]
-pub(crate) fn locate_call(slot: Slot, call: &[u8]) -> Located {
+pub(crate) fn locate_call_key(slot: Slot, call: &[u8]) -> Location {
     let call = sources::split(call).map_or(call, |(_, rest)| rest);
-    let within = split_within(call).map(|(_, rest)| rest).or_else(|| split_aged(call));
-    let call = within.or_else(|| split_local(call)).unwrap_or(call);
-    Located::in_call(slot, from_key_count(call).unwrap_or(call))
+    let within = split_locked_call(call).map(|(_, rest)| rest).or_else(|| strip_age_prefix(call));
+    let call = within.or_else(|| strip_local_prefix(call)).unwrap_or(call);
+    Location::guess(slot, strip_script_header(call).unwrap_or(call))
 }
 
-/// A script's call from its number of keys on, without `RUN flags grants function source`.
+/// Strips `RUN flags grants function source` from a script call, so that it starts at the key count.
 #[inline]
-fn from_key_count(call: &[u8]) -> Option<&[u8]> {
+fn strip_script_header(call: &[u8]) -> Option<&[u8]> {
     let head =
         call.strip_prefix(b"\x03\0\0\0RUN").or_else(|| call.strip_prefix(b"\x06\0\0\0RUN_RO"))?;
     (0..4).try_fold(head, |rest, _| Some(split_argument(rest)?.1))
@@ -128,68 +128,68 @@ fn from_key_count(call: &[u8]) -> Option<&[u8]> {
 pub struct Command<'a> {
     /// The command's number, from 1 and without gaps. A retry carries the number of the first try.
     pub sequence: Sequence,
-    /// What to do.
+    /// The operation to execute.
     pub operation: Operation<'a>,
 }
 
-/// Where a command stands in its group's order.
+/// A command's position in its group's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    /// The log entry.
+pub struct Position {
+    /// The index of the log entry.
     pub index: Index,
-    /// The place within that entry, from 0.
+    /// The command's zero-based position within the log entry.
     pub position: u32,
 }
 
-/// The fate of one command. The numbers are those of `Status` in `schema/client.fbs`.
+/// The outcome of one command. The numbers match `Status` in `schema/client.fbs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Status {
-    /// Done.
+    /// The command succeeded.
     Ok = 0,
     /// Delete: the key was absent.
     NotFound = 1,
     /// Compare, compare-and-set: the key holds something else; nothing was written.
     CompareFailed = 2,
-    /// The group does not serve the key's slot; nothing was done. Remembered: should the slot come
-    /// back, a late copy of the command is still not executed.
+    /// The group does not serve the key's slot; nothing was done. The session caches this result, so a late duplicate
+    /// is not executed even if the slot migrates back.
     WrongSlot = 3,
     /// Increment: the value is not a decimal 64-bit integer.
     NotANumber = 4,
     /// Increment: the sum leaves the 64-bit range.
     Overflow = 5,
-    /// The value would exceed the limit, and nothing was written; or a read has met a long string.
+    /// The value would exceed the size limit, and nothing was written; or a read found a string too long to return.
     ValueTooLarge = 6,
-    /// The sequence lies below what the client still awaits: the client has had its result, which is forgotten. Nothing was done this time.
+    /// The client has already acknowledged this sequence number, so its result was discarded. Nothing was executed.
     Forgotten = 7,
-    /// The sequence lies `SESSION_WINDOW_MAX` or more above the lowest awaited: not executed and not
-    /// remembered, so the same sequence may be tried again once the window has moved. Or the
-    /// replies of the session's calls, or of those in the same frame, fill what is kept of them, or the command needs
-    /// more than an allowance that is not final: then this is said of it and of all commands behind it, none is executed, and that is remembered.
+    /// The command was not executed. Either its sequence is `SESSION_WINDOW_MAX` or more above the lowest awaited: that
+    /// is not cached, so the sequence may be retried once the window has moved. Or the reply space of the session or
+    /// frame is full, or the command exceeds a memory limit that is not final: then all following commands get this
+    /// status too, and it is cached.
     WindowExceeded = 8,
-    /// A command of this kind is not known here; not executed and not remembered.
+    /// The command's kind is unknown. It is not executed, and the result is not cached.
     UnknownCommand = 9,
-    /// Another command of its atomic batch failed; nothing was done. Remembered, unless that other one
-    /// is of an unknown kind.
+    /// Another command of the atomic batch failed; nothing was done. The result is cached unless the failed command's
+    /// kind is unknown.
     Aborted = 11,
     /// The command needs a string, and the key holds a collection; nothing was done.
     WrongType = 13,
-    /// The command would take the state beyond its entry's allowance, which is final; nothing was done.
+    /// The command would exceed its log entry's memory limit, which cannot be raised; nothing was done.
     MemoryFull = 15,
 }
 
 impl Status {
-    /// Whether the command did all that it says: an absent key is as good as deleted.
-    pub const fn is_done(self) -> bool {
+    /// Returns whether the command succeeded. Deleting an absent key counts as success.
+    pub const fn is_success(self) -> bool {
         matches!(self, Self::Ok | Self::NotFound)
     }
 
-    /// The number that stands for the status on the wire and in snapshots.
+    /// Returns the number that stands for the status on the wire and in snapshots.
     pub const fn code(self) -> u8 {
         self as u8
     }
 
-    /// The status of this number.
+    /// Decodes a status from its wire code.
     pub const fn from_code(code: u8) -> Option<Self> {
         Some(match code {
             0 => Self::Ok,
@@ -210,36 +210,36 @@ impl Status {
     }
 }
 
-/// What became of one command.
+/// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The command's fate.
+    /// The command's outcome.
     pub status: Status,
-    /// Append: the new length. Increment: the new value. Delete: 1 if the key existed. Call, the first time:
-    /// see [`Lookups::number`](crate::Lookups::number). Otherwise 0.
+    /// The numeric result: the new length for an append, the new value for an increment, 1 for a delete of an existing
+    /// key, and the packed keyspace hits and misses for a Redis call's first execution. Otherwise 0.
     pub number: i64,
-    /// Where the command was first executed; where it stands now if it was not executed at all.
-    pub place: Place,
-    /// Whether this comes from the session's memory, the command having been executed before.
-    pub repeated: bool,
+    /// The log position of the command's first execution, or its current position if it was never executed.
+    pub logged_at: Position,
+    /// Whether the command is a duplicate, answered from the session's cached results.
+    pub duplicate: bool,
     /// A call's reply, in RESP3; `None` unless the status is `Ok`.
     pub reply: Option<ReplyBytes>,
 }
 
 impl Answer {
-    /// The answer to a command for which nothing was done this time.
-    pub(crate) const fn refused(status: Status, place: Place) -> Self {
-        Self { status, number: 0, place, repeated: false, reply: None }
+    /// Creates the answer for a command that was rejected without being executed.
+    pub(crate) const fn refused(status: Status, logged_at: Position) -> Self {
+        Self { status, number: 0, logged_at, duplicate: false, reply: None }
     }
 }
 
-/// Why nothing can be done for a session.
+/// The reason that a session cannot be opened or used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// The session is not, or no longer, open in this group.
     #[error("the session is not, or no longer, open in this group")]
     Expired,
-    /// As many sessions are open as may be, and none of them is idle.
+    /// The session limit is reached, and no session is idle.
     #[error("the group holds as many sessions as it may")]
     Full,
 }
@@ -257,9 +257,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_of_a_script_is_located_and_no_part_of_its_head() {
-        // The function and the source have the key's slot, so a search of the head would stop at them.
-        let key = Located::of_key(b"{a}key");
+    fn locating_a_script_key_skips_the_call_header() {
+        // The function name and source share the key's hash tag, so they would be mistaken for the key unless skipped.
+        let key = Location::of_key(b"{a}key");
         for name in ["RUN", "RUN_RO"] {
             let run = call_of([name, "", "", "{a}function", "{a}source", "1", "{a}key", "value"]);
             let mut named = Vec::new();
@@ -267,10 +267,10 @@ mod tests {
             named.extend(Step::Local.head());
             named.extend(&run);
             for call in [run, named] {
-                assert_eq!(locate_call(key.slot, &call).hash, key.hash, "{name}");
+                assert_eq!(locate_call_key(key.slot, &call).hash, key.hash, "{name}");
                 assert!(
                     (0..call.len() - 9)
-                        .all(|cut| locate_call(key.slot, &call[..cut]).hash != key.hash)
+                        .all(|cut| locate_call_key(key.slot, &call[..cut]).hash != key.hash)
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! What one call may take, from cluster version 4 on.
+//! Resource limits of one call, from cluster version 4 on.
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 
@@ -8,32 +8,33 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 /// which belongs to the cluster version. Tests and the simulator choose smaller ones, to reach them cheaply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most instructions of a call in an entry. A read, which is begun anew when its client asks again, has half as many.
+    /// The instruction limit of a call in a log entry. A read gets half, because it restarts when its client retries.
     pub work_max: u64,
-    /// The most bytes of a call's reply, if its client takes no long replies. At most [`CALL_REPLY_MAX`].
+    /// The reply size limit in bytes for clients without support for chunked replies. At most [`CALL_REPLY_MAX`].
     pub reply_max: usize,
-    /// The most bytes of a call's reply, if its client takes long replies.
+    /// The reply size limit in bytes for clients that support chunked replies.
     pub long_reply_max: usize,
-    /// A client that takes long replies fetches a longer one than this in pieces. From 64, which a waiter's notice needs, to `reply_max`.
-    pub inline_reply_max: usize,
-    /// The bytes that a call may use beyond its allowance while it runs: new values beside the old ones in its journal.
+    /// The size in bytes above which a reply is fetched in chunks. At least 64, so that a notice to a blocked client
+    /// fits, and at most `reply_max`.
+    pub inline_reply_bytes_max: usize,
+    /// The bytes by which a running call may exceed its memory limit, since its undo journal holds the old values.
     pub journal_max: u64,
-    /// Bytes beyond its allowance, and beyond a sixteenth of that, which a group may use for calls that bring no data.
-    pub reserve_min: u64,
-    /// Instructions after which a group lets its core go on. It changes no result.
+    /// The fixed part of the memory reserve for calls that add no user data. A sixteenth of the limit is added to it.
+    pub reserve_bytes_min: u64,
+    /// The number of instructions after which a call yields to its core's event loop. Does not affect results.
     pub slice_work: u64,
 }
 
 impl Limits {
-    /// About two seconds of work, in slices of two milliseconds. That leaves time for an answer within a Redis client's
-    /// timeout of four seconds.
+    /// The production limits: about two seconds of work per call, in time slices of two milliseconds. That leaves time
+    /// to reply within a Redis client's timeout of four seconds.
     pub const STANDARD: Self = Self {
         work_max: 400_000_000,
         reply_max: CALL_REPLY_MAX,
         long_reply_max: usize::MAX,
-        inline_reply_max: CALL_REPLY_MAX,
+        inline_reply_bytes_max: CALL_REPLY_MAX,
         journal_max: 64 << 20,
-        reserve_min: 256 << 10,
+        reserve_bytes_min: 256 << 10,
         slice_work: 400_000,
     };
 }

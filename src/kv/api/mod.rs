@@ -1,4 +1,4 @@
-//! What the host gives a machine and gets back: commands, answers, and the limits under which they run.
+//! The state machine's inputs and outputs: commands, answers and execution limits.
 
 pub(crate) mod allowance;
 pub(crate) mod command;

@@ -1,9 +1,9 @@
-//! A call's reply, as a session remembers it.
+//! The bytes of a reply that a session caches for retries.
 
 use std::ops::Deref;
 use std::rc::Rc;
 
-const INLINE_MAX: usize = 22;
+const INLINE_BYTES_MAX: usize = 22;
 
 /// Bytes that are cheap to clone. Most writes reply with a number, which needs no allocation here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,14 +11,14 @@ pub struct ReplyBytes(Storage);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Storage {
-    Inline(u8, [u8; INLINE_MAX]),
+    Inline(u8, [u8; INLINE_BYTES_MAX]),
     Shared(Rc<[u8]>),
 }
 
 impl From<&[u8]> for ReplyBytes {
     #[inline]
     fn from(reply: &[u8]) -> Self {
-        let mut bytes = [0; INLINE_MAX];
+        let mut bytes = [0; INLINE_BYTES_MAX];
         match (u8::try_from(reply.len()), bytes.get_mut(..reply.len())) {
             (Ok(length), Some(used)) => {
                 used.copy_from_slice(reply);

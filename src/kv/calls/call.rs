@@ -1,34 +1,34 @@
-//! A call whose name has been looked up, and how one command runs another.
+//! Resolves a call's command name, and lets one command run another.
 
 use sunstar_base::Slot;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::ReadKeys;
-use sunstar_txn::envelope::{Envelope, Words, without_once};
+use sunstar_txn::envelope::{CallArgs, Envelope, without_once};
 
 use super::arguments::Args;
 use super::failure::{Outcome, unknown_command};
 use super::keyspace::{Handler, Keyspace};
 use super::reply::Reply;
 
-/// A call with its scope and its row in the table of commands.
+/// A command invocation: its arguments, its command table row, and its scope (the database and slots it may use).
 #[derive(Clone, Copy)]
 pub(crate) struct Call<'a> {
     pub(crate) scope: Scope,
-    /// The command's name and arguments, without the scope.
+    /// The command's name and arguments, without the prefix that selects the database and slots.
     pub(crate) args: &'a [&'a [u8]],
-    /// `None` if the rules of the current entry know no such command.
+    /// The command's table row; `None` if the current cluster version does not have the command.
     pub(crate) command: Option<&'static Command>,
 }
 
 impl<'a> Call<'a> {
     #[inline]
     pub(crate) fn resolve(space: &Keyspace<'_>, args: &'a [&'a [u8]]) -> Self {
-        let (scope, args) = space.enter(args);
-        Self { scope, args, command: Command::executed_for(args).filter(|it| space.knows(it)) }
+        let (scope, args) = space.split_scope(args);
+        Self { scope, args, command: Command::from_call(args).filter(|it| space.supports(it)) }
     }
 
-    /// The keys that the command names; none if it is unknown.
+    /// Returns the keys that the command names; none if it is unknown.
     pub(crate) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         self.command.into_iter().flat_map(move |command| Args { command, all: self.args }.keys())
     }
@@ -40,12 +40,12 @@ impl<'a> Call<'a> {
     /// Executes the call in its scope. A call that fails has changed nothing.
     #[inline]
     pub(crate) fn run(self, space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
-        self.run_by(space.dispatcher, space, reply)
+        self.run_with_dispatcher(space.dispatcher, space, reply)
     }
 
-    /// Like [`Self::run`], for a caller that can name the dispatcher, which saves the indirect call.
+    /// Like [`Self::run`], but takes the dispatch function as an argument, which avoids an indirect call.
     #[inline]
-    pub(crate) fn run_by(
+    pub(crate) fn run_with_dispatcher(
         self,
         dispatcher: Handler,
         space: &mut Keyspace<'_>,
@@ -53,43 +53,45 @@ impl<'a> Call<'a> {
     ) -> Outcome {
         let command = self.command.ok_or_else(|| unknown_command(self.args))?;
         let args = Args { command, all: self.args };
-        space.within(space.slot, self.scope, |space| dispatcher(space, args, reply))
+        space.in_scope(space.slot, self.scope, |space| dispatcher(space, args, reply))
     }
 
-    /// Whether a command may wait for an element, alone or inside `ONCE`.
+    /// Returns whether a command may wait for an element, alone or inside `ONCE`.
     pub(crate) fn blocks(self, space: &Keyspace<'_>) -> bool {
         let command = match self.id() {
             Some(Id::CALL_ONCE) if let [name, ..] = without_once(self.args) => {
-                Command::of_call(name)
+                Command::by_call(name)
             }
             _ => self.command,
         };
-        command.is_some_and(|it| it.has(Flags::BLOCKING) && space.knows(it))
+        command.is_some_and(|it| it.has(Flags::BLOCKING) && space.supports(it))
     }
 
-    /// Whether a call changes nothing, so that it may be executed between entries. Unknown commands of later cluster versions
-    /// count too, so that they get the reply that an entry would give.
-    pub(crate) fn reads(self) -> bool {
+    /// Returns whether a call is read-only, and so needs no log entry. A command from a later cluster version also
+    /// counts, so that it gets the same error as it would in the log.
+    pub(crate) fn is_read_only(self) -> bool {
         let args = if self.command.is_some() { self.args } else { unscoped(self.args) };
-        self.command.or_else(|| Command::executed_for(args)).is_some_and(|it| match (it.id, args) {
+        self.command.or_else(|| Command::from_call(args)).is_some_and(|it| match (it.id, args) {
             (Id::CALL_SESSION, [_, sub, ..]) => sub.eq_ignore_ascii_case(b"INFO"),
-            (Id::CALL_KEYSPACE, [_, name, ..]) => Command::named(name).is_some_and(Command::reads),
-            _ => it.reads(),
+            (Id::CALL_KEYSPACE, [_, name, ..]) => {
+                Command::named(name).is_some_and(Command::is_read)
+            }
+            _ => it.is_read(),
         })
     }
 
     /// Fails unless the group serves all the call's keys.
-    pub(crate) fn check_served(self, space: &Keyspace<'_>) -> Outcome {
-        self.keys().try_for_each(|key| space.check_served(Slot::of_key(key)))
+    pub(crate) fn check_keys_served(self, space: &Keyspace<'_>) -> Outcome {
+        self.keys().try_for_each(|key| space.check_slot_served(Slot::of_key(key)))
     }
 }
 
 impl Keyspace<'_> {
-    /// If a call begins with `READS`: notes from now on what its scripts read. Returns the rest.
+    /// Strips a `READS` envelope, if present, and starts recording the keys that the call's scripts read.
     #[inline]
-    pub(crate) fn maybe_note_reads<'a>(&mut self, args: Words<'a>) -> Words<'a> {
+    pub(crate) fn maybe_track_reads<'a>(&mut self, args: CallArgs<'a>) -> CallArgs<'a> {
         match Envelope::read(args) {
-            Some(Envelope::Reads(call)) if self.rules().reports_read_keys() => {
+            Some(Envelope::TrackReads(call)) if self.rules().reports_read_keys() => {
                 self.read_keys = Some(ReadKeys::default());
                 call
             }
@@ -101,7 +103,7 @@ impl Keyspace<'_> {
     #[inline]
     pub(crate) fn append_read_keys(&mut self, reply: &mut Reply) {
         if let Some(keys) = self.read_keys.take() {
-            reply.encoded(&keys.into_bytes());
+            reply.push_raw(&keys.into_bytes());
         }
     }
 
@@ -110,7 +112,7 @@ impl Keyspace<'_> {
         Call::resolve(self, args).run(self, reply)
     }
 
-    /// Executes a command in the present scope. It may leave the keyspace at another slot.
+    /// Executes a command in the current database and slot scope. May change the keyspace's current slot.
     pub(crate) fn dispatch(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
         (self.dispatcher)(self, args, reply)
     }

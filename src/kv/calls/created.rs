@@ -1,4 +1,4 @@
-//! The collections that a call has created and that somebody may wait for, in the order in which they are served.
+//! The collections that a call has created and that clients may be blocked on, in serving order.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -6,40 +6,40 @@ use std::rc::Rc;
 use sunstar_store::collection::Kind;
 
 /// A collection's type, database and key.
-type Note = (Kind, u8, Rc<[u8]>);
+type ReadyKey = (Kind, u8, Rc<[u8]>);
 
 #[derive(Default)]
-pub(crate) struct Created {
-    notes: VecDeque<Note>,
-    /// The notes' keys, each stored once: a script may store in two long keys by turns, which the journal records only the
-    /// first time. `None` in most calls, which then have no set to drop.
+pub(crate) struct ReadyKeys {
+    queue: VecDeque<ReadyKey>,
+    /// The interned key names, so that a long key that is queued repeatedly is stored once, as the undo journal
+    /// assumes. `None` in most calls, which saves dropping a set.
     keys: Option<BTreeSet<Rc<[u8]>>>,
 }
 
-impl Created {
+impl ReadyKeys {
     pub(crate) const fn new() -> Self {
-        Self { notes: VecDeque::new(), keys: None }
+        Self { queue: VecDeque::new(), keys: None }
     }
 
-    /// Adds a note, unless it repeats the last one.
+    /// Queues a key, unless it equals the last one queued.
     pub(crate) fn push(&mut self, kind: Kind, database: u8, key: &[u8]) {
         let keys = self.keys.get_or_insert_default();
         let note = (kind, database, keys.get(key).map_or_else(|| key.into(), Rc::clone));
-        if self.notes.back() != Some(&note) {
+        if self.queue.back() != Some(&note) {
             keys.insert(Rc::clone(&note.2));
-            self.notes.push_back(note);
+            self.queue.push_back(note);
         }
     }
 
-    pub(crate) fn pop_front(&mut self) -> Option<Note> {
-        self.notes.pop_front()
+    pub(crate) fn pop_front(&mut self) -> Option<ReadyKey> {
+        self.queue.pop_front()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.notes.len()
+        self.queue.len()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Note> {
-        self.notes.iter()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ReadyKey> {
+        self.queue.iter()
     }
 }

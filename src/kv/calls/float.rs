@@ -8,7 +8,7 @@ pub(crate) use sunstar_base::float::text;
 use super::{number, work};
 
 /// Parses a double as commands take it: no spaces, no NaN, and neither overflow nor underflow.
-pub(crate) fn read(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_strict(text: &[u8]) -> Option<f64> {
     work::charge_parsing(text);
     let number = parse(text)?;
     let mut digits = text.iter().take_while(|byte| !b"eEpP".contains(byte));
@@ -18,7 +18,7 @@ pub(crate) fn read(text: &[u8]) -> Option<f64> {
 }
 
 /// Parses the end of a range, which Redis checks less: it may be empty, out of range, or begin with spaces.
-pub(crate) fn read_leniently(text: &[u8]) -> Option<f64> {
+pub(crate) fn parse_lenient(text: &[u8]) -> Option<f64> {
     work::charge_parsing(text);
     let text = text.split(|&byte| byte == 0).next().unwrap_or_default();
     if text.is_empty() { Some(0.0) } else { parse(text.trim_ascii_start()) }

@@ -13,112 +13,113 @@ use sunstar_commands::Command;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Kind};
-use sunstar_store::effects::Label;
+use sunstar_store::effects::EventType;
 use sunstar_store::encoding::content_hash;
-use sunstar_store::slots::{AHEAD, Intent, KeyCursor, Mark, SlotTables, fetch};
+use sunstar_store::slots::{BATCH, Intent, KeyCursor, SlotTables, WatchMark, prefetch_keys};
 use sunstar_store::string::{LongString, Text};
-use sunstar_store::table::{Entry, Located, Name};
+use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::ReadKeys;
 
 use super::arguments::Args;
-use super::created::Created;
-use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit};
+use super::created::ReadyKeys;
+use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, over_limit};
 use super::remote::Remote;
 use super::reply::Reply;
-use super::usage::{Role, Usage};
+use super::usage::{KeyUsage, LockRole};
 use super::wait::Attempt;
 use super::work;
-use crate::api::allowance::Room;
-use crate::api::command::Place;
+use crate::api::allowance::Budget;
+use crate::api::command::Position;
 use crate::api::limits::Limits;
 use crate::locks::conflicts::Conflict;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::{CallSavepoint, State};
 
-/// Instructions to find a key.
-const LOOKUP_WORK: u64 = 20;
+/// The cost of one key lookup, in metered instructions.
+const KEY_LOOKUP_COST: u64 = 20;
 
-/// The keys of one database, in one slot or in all that are served.
+/// A command's view of the keys of one database, in one slot or in all slots that the group serves.
 #[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
 pub(crate) struct Keyspace<'a> {
-    access: Access<'a>,
-    /// Runs any command. Scripts and transactions go through it, so no handler imports the table that lists it.
+    state_access: StateAccess<'a>,
+    /// The function that runs any command. Scripts and transactions use it, so no handler imports the handler table.
     pub(crate) dispatcher: Handler,
-    /// The dispatcher that the call began with. A grouped step puts its own in front of it.
+    /// The call's original dispatcher. A multi-slot transaction step temporarily wraps it.
     pub(crate) base_dispatcher: Handler,
-    /// The call's slot. In a call across slots, that of the current command's first key. Times are this slot's.
+    /// The call's slot, whose clock is used. In a multi-slot call, the slot of the current command's first key.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
     pub(crate) origin: Origin,
     pub(crate) limits: &'a Limits,
-    pub(crate) room: Room,
-    /// The bytes that the call uses outside the tables and the journal, beside those of `remote` (`memory`).
+    pub(crate) budget: Budget,
+    /// The call's memory use outside the tables, the journal and `remote`, in bytes (see `memory`).
     pub(crate) working_bytes: usize,
-    /// Whether one of the call's commands stores what the client sent, so that the call may not use the reserve of memory.
-    pub(crate) brings_data: bool,
+    /// Whether a command of the call stores client data, which bars the call from the memory reserve.
+    pub(crate) adds_data: bool,
     /// Whether a script runs the current command.
     pub(crate) is_scripted: bool,
     /// Whether the call's keys count as used, for eviction (`uses`).
-    pub(crate) touches: bool,
+    pub(crate) touches_keys: bool,
     /// The keys that the call's scripts have read, if its client wants to know.
     pub(crate) read_keys: Option<ReadKeys>,
-    /// The sources that the call's scripts name.
-    pub(crate) sources: BTreeMap<sources::Name, Rc<[u8]>>,
+    /// The source code of the scripts that the call refers to, by SHA-1.
+    pub(crate) script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// Whether a blocking command may wait.
     pub(crate) attempt: Attempt,
     /// The stream IDs after which a blocked `XREAD` reads when it runs again; otherwise empty.
-    pub(crate) positions: Vec<StreamId>,
-    /// Set by a command that would block, if time alone will give it something: in how many milliseconds.
-    pub(crate) ready_in_ms: Option<u64>,
-    /// Collections that this call has created, with their databases, and that somebody may wait for.
-    pub(crate) created: Created,
-    /// The keyspace events of a command whose row leaves them to its handler.
-    pub(crate) named_events: &'static [Label],
-    /// The owner of the call's staged pieces, if its client takes long replies and the rules know them.
-    pub(crate) owner: Option<Owner>,
-    /// The `proto-max-bulk-len` of the call's gateway, if that is lowered.
+    pub(crate) stream_positions: Vec<StreamId>,
+    /// The milliseconds until a blocked command can be served, if the passage of time alone will unblock it.
+    pub(crate) unblocks_in_ms: Option<u64>,
+    /// The collections that this call has created and that clients may be blocked on.
+    pub(crate) ready_keys: ReadyKeys,
+    /// The keyspace events chosen by the handler, for a command whose table row does not specify them.
+    pub(crate) handler_events: &'static [EventType],
+    /// The owner ID under which the call's chunked data is stored; `None` unless client and cluster support chunked
+    /// replies.
+    pub(crate) owner_id: Option<Owner>,
+    /// The string length limit in bytes: the gateway's `proto-max-bulk-len`, if that is below the default.
     pub(crate) string_max: usize,
-    /// The value of a staged `SET`, which the next [`Self::put`] or [`Self::put_keeping`] stores instead of its own.
+    /// A `SET` value that was uploaded in chunks. The next string write stores it instead of its value argument.
     pub(crate) staged_value: Option<LongString>,
-    /// The call is undone at a key that is in another group or is locked, because its client can then run it across groups.
-    pub(crate) may_go_across: bool,
-    /// In the primary slot of a transaction across groups: the call's requests to other slots, and their receipts.
+    /// Whether a remote or locked key rolls the call back, so the client can rerun it as a cross-group transaction.
+    pub(crate) may_cross_groups: bool,
+    /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
     pub(crate) remote: Option<Box<Remote>>,
-    /// At a gateway, which has no keys: what its dispatcher needs to get at them (`commands/rehearsal`).
-    pub(crate) rehearsal: Option<Box<dyn Any>>,
-    /// The slots that stand for the whole keyspace, while a transaction works on one of its ranges.
+    /// During a trial run at a gateway: the state that the dispatcher needs to fetch keys (`commands/rehearsal`).
+    pub(crate) trial_run_state: Option<Box<dyn Any>>,
+    /// The slot range to which keyspace-wide commands are restricted during a transaction step.
     pub(crate) range: Option<RangeInclusive<Slot>>,
-    /// The bytes that a step of a transaction puts before the call's reply.
-    pub(crate) reply_head: usize,
-    pub(crate) usage: Usage,
-    /// A popped element was to go back to a key that is locked.
-    pub(crate) has_met_lock: bool,
-    /// The call has asked for a key of another slot than its own.
+    /// The length of the header that a transaction step writes before the call's reply.
+    pub(crate) reply_header_len: usize,
+    pub(crate) key_usage: KeyUsage,
+    /// Whether a popped element could not be pushed back because its key is locked.
+    pub(crate) has_lock_conflict: bool,
+    /// Whether the call has accessed a key outside its own slot.
     pub(crate) has_used_other_slots: Cell<bool>,
-    /// Random numbers drawn by this call.
-    draws: Cell<u64>,
-    /// Within a transaction's context: its answer to [`Self::separates_draws`], which holds even if the version is raised meanwhile.
-    pub(crate) context_separates_draws: Option<bool>,
+    /// The count of random numbers drawn by this call.
+    random_draw_count: Cell<u64>,
+    /// Whether random seeds include the slot, as fixed at a transaction's prepare so that an upgrade cannot change it.
+    pub(crate) pinned_seeds_per_slot: Option<bool>,
 }
 
-/// Executes a command whose arity and keys are checked. One that fails has changed nothing.
+/// Executes a command whose arity and keys were checked. A command that fails changes nothing.
 pub(crate) type Handler = fn(&mut Keyspace<'_>, Args<'_>, &mut Reply) -> Outcome;
 
-/// What may be done to the keys.
-enum Access<'a> {
-    /// A read between entries, which cannot change the keys.
+/// Read-only or mutable access to the state.
+enum StateAccess<'a> {
+    /// Shared access, for a read that runs outside the log.
     Read(&'a State),
-    /// A call within an entry, which can change the keys.
+    /// Mutable access, for a call in a log entry.
     Write(&'a mut State),
 }
 
-/// Where a command stands in the order of all commands.
+/// A command's group and its position in that group's log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Origin {
     /// The group whose log has the command.
     pub(crate) group: GroupId,
-    /// The command's place in that log. For a read, the last entry applied.
-    pub(crate) place: Place,
+    /// The command's position in the group's log. For a read, the last applied entry.
+    pub(crate) log_position: Position,
 }
 
 /// A key together with the number of its database.
@@ -128,87 +129,87 @@ pub(crate) struct DatabaseKey<'a> {
     pub(crate) key: &'a [u8],
 }
 
-/// A call's place in the log, its limits, and its room in memory.
+/// A call's log position, limits and memory budget.
 #[derive(Clone, Copy)]
 pub(crate) struct Bounds<'a> {
     pub(crate) origin: Origin,
     pub(crate) limits: &'a Limits,
-    pub(crate) room: Room,
+    pub(crate) room: Budget,
 }
 
 impl<'a> Keyspace<'a> {
-    /// A keyspace for a read.
-    pub(crate) const fn read(
+    /// Returns a keyspace for a read.
+    pub(crate) const fn for_read(
         state: &'a State,
         dispatcher: Handler,
         slot: Slot,
         origin: Origin,
         limits: &'a Limits,
     ) -> Self {
-        let bounds = Bounds { origin, limits, room: state.read_room };
-        Self::of(Access::Read(state), dispatcher, slot, bounds)
+        let bounds = Bounds { origin, limits, room: state.read_budget };
+        Self::with_access(StateAccess::Read(state), dispatcher, slot, bounds)
     }
 
     /// Returns the bounds of the current call, for running part of it on copied keys.
     pub(crate) const fn bounds(&self) -> Bounds<'a> {
-        Bounds { origin: self.origin, limits: self.limits, room: self.room }
+        Bounds { origin: self.origin, limits: self.limits, room: self.budget }
     }
 
-    /// A keyspace for a call that may write.
-    pub(crate) const fn write(
+    /// Returns a keyspace for a call that may write.
+    pub(crate) const fn for_write(
         state: &'a mut State,
         dispatcher: Handler,
         slot: Slot,
         bounds: Bounds<'a>,
     ) -> Self {
-        Self::of(Access::Write(state), dispatcher, slot, bounds)
+        Self::with_access(StateAccess::Write(state), dispatcher, slot, bounds)
     }
 
-    const fn of(
-        access: Access<'a>,
+    const fn with_access(
+        state_access: StateAccess<'a>,
         dispatcher: Handler,
         slot: Slot,
         Bounds { origin, limits, room }: Bounds<'a>,
     ) -> Self {
         Self {
-            access,
+            state_access,
             dispatcher,
             base_dispatcher: dispatcher,
             slot,
             scope: Scope::of(0),
             origin,
             limits,
-            room,
+            budget: room,
             working_bytes: 0,
-            brings_data: false,
+            adds_data: false,
             is_scripted: false,
-            touches: true,
+            touches_keys: true,
             read_keys: None,
-            sources: BTreeMap::new(),
-            attempt: Attempt::Only,
-            positions: Vec::new(),
-            ready_in_ms: None,
-            created: Created::new(),
-            named_events: &[],
-            owner: None,
+            script_sources: BTreeMap::new(),
+            attempt: Attempt::NoWait,
+            stream_positions: Vec::new(),
+            unblocks_in_ms: None,
+            ready_keys: ReadyKeys::new(),
+            handler_events: &[],
+            owner_id: None,
             string_max: usize::MAX,
             staged_value: None,
-            may_go_across: false,
+            may_cross_groups: false,
             remote: None,
-            rehearsal: None,
+            trial_run_state: None,
             range: None,
-            reply_head: 0,
-            usage: Usage::new(Role::Command),
-            has_met_lock: false,
+            reply_header_len: 0,
+            key_usage: KeyUsage::new(LockRole::Command),
+            has_lock_conflict: false,
             has_used_other_slots: Cell::new(false),
-            draws: Cell::new(0),
-            context_separates_draws: None,
+            random_draw_count: Cell::new(0),
+            pinned_seeds_per_slot: None,
         }
     }
 
     /// Runs `work` in another slot and scope.
     #[inline]
-    pub(crate) fn within<T>(
+    pub(crate) fn in_scope<T>(
         &mut self,
         slot: Slot,
         scope: Scope,
@@ -223,18 +224,18 @@ impl<'a> Keyspace<'a> {
 
     /// Runs `work` in another database.
     pub(crate) fn in_database<T>(&mut self, database: u8, work: impl FnOnce(&mut Self) -> T) -> T {
-        self.within(self.slot, Scope { database, ..self.scope }, work)
+        self.in_scope(self.slot, Scope { database, ..self.scope }, work)
     }
 
-    /// Whether the rules of the current entry know a command.
+    /// Returns whether the current log entry's cluster version supports `command`.
     #[inline]
-    pub(crate) fn knows(&self, command: &Command) -> bool {
+    pub(crate) fn supports(&self, command: &Command) -> bool {
         self.rules().knows_commands_of(command.version)
     }
 
-    /// The scope and the command of a call. Before cluster version 3, a scope is an unknown command.
+    /// Splits a call into its scope prefix and its command. Before cluster version 3, the prefix is an unknown command.
     #[inline]
-    pub(crate) fn enter<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
+    pub(crate) fn split_scope<'c, 'd>(&self, args: &'c [&'d [u8]]) -> (Scope, &'c [&'d [u8]]) {
         if self.rules().has_databases() { self.scope.enter(args) } else { (self.scope, args) }
     }
 
@@ -244,218 +245,224 @@ impl<'a> Keyspace<'a> {
         match Slot::of_key(key) {
             slot if slot == self.slot => Ok(()),
             _ if !self.scope.is_across || self.remote.is_some() => Err(CROSS_SLOT),
-            slot => self.check_served(slot),
+            slot => self.check_slot_served(slot),
         }
     }
 
     #[inline]
     pub(crate) fn check_key_length(&self, key: &[u8]) -> Outcome {
-        let (length, key_max) = (key.len(), self.tables().moment().key_max());
+        let (length, key_max) = (key.len(), self.tables().context().key_max());
         if length > key_max {
-            return Err(limit(format!("ERR the key has {length} bytes: {key_max} at most")));
+            return Err(over_limit(format!("ERR the key has {length} bytes: {key_max} at most")));
         }
         Ok(())
     }
 
-    pub(crate) fn check_served(&self, slot: Slot) -> Outcome {
+    pub(crate) fn check_slot_served(&self, slot: Slot) -> Outcome {
         if slot != self.slot && !self.has_used_other_slots.replace(true) {
             self.state().multi_slot_calls.update(|calls| calls + 1);
         }
         match self.tables() {
             _ if self.range.as_ref().is_some_and(|range| !range.contains(&slot)) => {
-                Err(Failure::Elsewhere)
+                Err(Failure::SlotNotServed)
             }
-            // A pipeline's lock keeps its order on the slots that its commands name, and on no other.
+            // A pipeline's lock guarantees ordering only on the slots that its commands declare.
             tables
-                if self.may_go_across && tables.entered_slot().is_some_and(|own| own != slot) =>
+                if self.may_cross_groups
+                    && tables.accessible_locked_slot().is_some_and(|own| own != slot) =>
             {
                 Err(Failure::Locked)
             }
             tables if tables.serves(slot) => Ok(()),
             tables if tables.owns(slot) && is_planted(PlantedBug::HeldNeighbourUsed) => Ok(()),
-            tables if tables.owns(slot) => Err(self.meet(Conflict::with_locked_slot(slot))),
-            _ => Err(Failure::Elsewhere),
+            tables if tables.owns(slot) => Err(self.conflict(Conflict::with_locked_slot(slot))),
+            _ => Err(Failure::SlotNotServed),
         }
     }
 
-    /// Records that the call has met a lock, and returns the failure. The call waits for the first lock that it meets.
+    /// Records a lock conflict and returns the failure. The call waits for its first conflict only.
     #[cold]
-    pub(crate) fn meet(&self, conflict: Conflict) -> Failure {
-        self.usage.conflict.update(|first| first.or(Some(conflict)));
+    pub(crate) fn conflict(&self, conflict: Conflict) -> Failure {
+        self.key_usage.conflict.update(|first| first.or(Some(conflict)));
         Failure::Locked
     }
 
-    /// Whether the call has met a lock for which it can wait in the queue.
-    pub(crate) fn may_queue(&self) -> bool {
-        self.usage.conflict.get().is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
+    /// Returns whether the call has a lock conflict for which it can join the lock queue.
+    pub(crate) fn may_queue_for_lock(&self) -> bool {
+        self.key_usage.conflict.get().is_some_and(|it| it.owner != 0 || self.rules().locks_keys())
     }
 
-    /// Goes to the slot of a key.
-    pub(crate) fn at_key(&mut self, key: &[u8]) -> &mut Self {
+    /// Makes the slot of `key` the current slot.
+    pub(crate) fn set_slot(&mut self, key: &[u8]) -> &mut Self {
         self.slot = Slot::of_key(key);
         self
     }
 
-    /// Accepts the record that was just stored, however full the memory is.
+    /// Exempts the internal record that was just stored from the memory limit.
     pub(crate) fn exempt_record(&mut self) {
         let tables = self.tables().bytes();
-        self.room.exempt(tables);
+        self.budget.exempt_growth(tables);
     }
 
-    /// Undoes what the call has done since `savepoint`, and the work that it has taken.
+    /// Rolls the call back to `savepoint` and resets its work meter.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
         self.state_mut().roll_back(savepoint);
-        self.created = Created::new();
-        self.brings_data = false;
-        self.begin_work();
+        self.ready_keys = ReadyKeys::new();
+        self.adds_data = false;
+        self.start_work_meter();
     }
 
     /// Starts the meter: work from now on counts towards the limits of this call.
     #[inline]
-    pub(crate) fn begin_work(&self) {
-        work::begin(self.work_max(), work::terms_of(self.rules()));
+    pub(crate) fn start_work_meter(&self) {
+        work::begin(self.work_max(), work::policy_for(self.rules()));
     }
 
     /// The rules of the cluster version under which the call runs.
     #[inline]
     pub(crate) fn rules(&self) -> Rules {
-        self.tables().moment().rules
+        self.tables().context().rules
     }
 
     /// Refuses a string or an element of `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_length(&self, length: usize) -> Outcome {
-        if length > self.tables().moment().value_max() { Err(Failure::TooLarge) } else { Ok(()) }
+        if length > self.tables().context().value_max() { Err(Failure::TooLarge) } else { Ok(()) }
     }
 
     /// Refuses to extend a string to `length` bytes, if that is too long.
     #[inline]
-    pub(crate) fn check_extension(&self, length: usize) -> Outcome {
+    pub(crate) fn check_extended_length(&self, length: usize) -> Outcome {
         if length > self.string_max { Err(Failure::TooLarge) } else { self.check_length(length) }
     }
 
-    /// The slot of a key that was checked.
+    /// Returns the slot of `key`, which must already have been validated.
     #[inline]
     pub(crate) fn slot_of(&self, key: &[u8]) -> Slot {
         if self.scope.is_across { Slot::of_key(key) } else { self.slot }
     }
 
-    /// The number under which the database is stored in a slot.
-    pub(crate) fn stored_database(&self, slot: Slot) -> u8 {
-        self.tables().order(slot).stored(self.scope.database)
+    /// Maps the selected database to its physical number in `slot`, which `SWAPDB` can change.
+    pub(crate) fn physical_database(&self, slot: Slot) -> u8 {
+        self.tables().database_map(slot).stored_number(self.scope.database)
     }
 
-    /// Has the processor fetch up to [`AHEAD`] keys together, which are about to be used one by one.
+    /// Prefetches up to [`BATCH`] keys into the CPU cache before they are used one by one.
     pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let mut located = [Located::default(); AHEAD];
+        let mut located = [Location::default(); BATCH];
         let count =
-            located.iter_mut().zip(keys).map(|(at, key)| *at = Located::of_key(key)).count();
-        let intent = if self.is_in_entry() { Intent::Write } else { Intent::Read };
-        fetch(self.tables(), &located[..count], intent);
+            located.iter_mut().zip(keys).map(|(at, key)| *at = Location::of_key(key)).count();
+        let intent = if self.is_in_log_entry() { Intent::Write } else { Intent::Read };
+        prefetch_keys(self.tables(), &located[..count], intent);
     }
 
     #[inline]
-    fn place_of<'k>(&self, key: &'k [u8]) -> (Slot, Name<'k>) {
+    fn slot_and_name<'k>(&self, key: &'k [u8]) -> (Slot, Name<'k>) {
         (self.slot_of(key), Name { database: self.scope.database, ..Name::of_key(key) })
     }
 
     #[inline]
-    fn cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
-        let (slot, name) = self.place_of(key);
+    fn key_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
+        let (slot, name) = self.slot_and_name(key);
         self.tables_mut().live_cursor(slot, name)
     }
 
-    /// A random number below `end`. Within an entry it follows from the call's place in the log.
-    pub(crate) fn draw(&self, end: usize) -> usize {
+    /// Returns a random number below `end`. In a log entry it is derived from the call's log position.
+    pub(crate) fn random_below(&self, end: usize) -> usize {
         meter::charge(40);
-        let draws = if let Access::Read(state) = self.access { &state.draws } else { &self.draws };
-        let Place { index, position } = self.origin.place;
+        let draws = if let StateAccess::Read(state) = self.state_access {
+            &state.random_draw_count
+        } else {
+            &self.random_draw_count
+        };
+        let Position { index, position } = self.origin.log_position;
         let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
         let mut seed = self.tables().now_ms(self.slot);
-        if self.separates_draws() {
-            // A plain time would cancel with the index, and two groups may reach one index at one time.
+        if self.seeds_rng_per_slot() {
+            // Hash the time, or it would cancel out against the log index. Add the slot, as two groups may share time
+            // and index.
             seed = content_hash::of_words(0, &[seed, self.slot.number().into()]);
         }
         usize::try_from(content_hash::of_words(seed, &words) % end as u64).expect("below `end`")
     }
 
-    /// Whether random numbers follow [`Rules::separates_draws`]. Those of a read always do, because no replica repeats it.
-    pub(crate) fn separates_draws(&self) -> bool {
-        self.context_separates_draws
-            .unwrap_or_else(|| self.rules().separates_draws() || !self.is_in_entry())
+    /// Returns whether the random seed includes the slot. Depends on the cluster version, but is always true for reads.
+    pub(crate) fn seeds_rng_per_slot(&self) -> bool {
+        self.pinned_seeds_per_slot
+            .unwrap_or_else(|| self.rules().separates_draws() || !self.is_in_log_entry())
     }
 
-    /// Makes the next random number the one of this ordinal.
-    pub(crate) fn draw_from(&self, ordinal: u64) {
-        self.draws.set(ordinal);
+    /// Seeks to position `ordinal` in the call's sequence of random numbers.
+    pub(crate) fn set_rng_position(&self, ordinal: u64) {
+        self.random_draw_count.set(ordinal);
     }
 
-    /// The slot's time, in milliseconds since the Unix epoch.
+    /// Returns the slot's time, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.usage.has_read_clock.set(true);
+        self.key_usage.has_read_clock.set(true);
         self.tables().now_ms(self.slot)
     }
 
-    /// The offset from the slot's time to the date, in milliseconds.
-    pub(crate) fn date_ahead(&self) -> i64 {
-        self.tables().date_ahead_ms(self.slot)
+    /// Returns the offset from the slot's log time to wall-clock time, in milliseconds.
+    pub(crate) fn wall_offset(&self) -> i64 {
+        self.tables().wall_offset_ms(self.slot)
     }
 
-    /// The date, in milliseconds since the Unix epoch. Unlike the slot's time it means the same in any slot, backup or payload.
-    pub(crate) fn date(&self) -> u64 {
-        self.now_ms().saturating_add_signed(self.date_ahead())
+    /// Returns the wall-clock time in Unix milliseconds. Unlike slot time, it is comparable across slots and backups.
+    pub(crate) fn unix_ms(&self) -> u64 {
+        self.now_ms().saturating_add_signed(self.wall_offset())
     }
 
-    /// The slot's time as a signed number, as Redis counts.
+    /// Returns the slot's time in Unix milliseconds, as the signed integer that Redis uses for expiries.
     pub(crate) fn now(&self) -> i64 {
         self.now_ms().cast_signed()
     }
 
-    /// A key's entry, unless the key does not exist or has expired.
+    /// Returns a key's entry, unless the key does not exist or has expired.
     pub(crate) fn entry(&self, key: &[u8]) -> Option<&Entry> {
-        let (slot, name) = self.place_of(key);
+        let (slot, name) = self.slot_and_name(key);
         self.tables().live(slot, name)
     }
 
-    /// An internal record of the call's slot.
+    /// Returns an internal record of the call's slot.
     pub(crate) fn record(&self, key: &[u8]) -> Option<&Entry> {
         self.tables().live(self.slot, Name::of_record(key))
     }
 
-    /// A key's string. Fails if the key holds another type.
+    /// Returns a key's string. Fails if the key holds another type.
     pub(crate) fn value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
-        string_of(self.entry(key))
+        entry_as_string(self.entry(key))
     }
 
-    /// A key's entry, counted as a hit or a miss. A command calls this once for each key that it reads.
+    /// Returns a key's entry, counted as a hit or a miss. A command calls this once for each key that it reads.
     pub(crate) fn look_up(&self, key: &[u8]) -> Option<&Entry> {
-        meter::charge_bytes(LOOKUP_WORK, key.len());
+        meter::charge_bytes(KEY_LOOKUP_COST, key.len());
         let entry = self.entry(key);
-        if self.tables().notes_use() {
-            self.note_lookup(key, entry);
+        if self.tables().tracks_usage() {
+            self.protect_from_eviction(key, entry);
         }
         let lookups = &self.state().lookups;
-        lookups.set(lookups.get().and(entry.is_some()));
+        lookups.set(lookups.get().with_lookup(entry.is_some()));
         entry
     }
 
-    /// A key's string, counted as [`Self::look_up`] does.
+    /// Returns a key's string, counted as [`Self::look_up`] does.
     pub(crate) fn look_up_value(&self, key: &[u8]) -> Result<Option<Text<'_>>, Failure> {
-        string_of(self.look_up(key))
+        entry_as_string(self.look_up(key))
     }
 
-    /// A key's collection; an empty one if the key is not there.
+    /// Returns a key's collection; an empty one if the key is not there.
     pub(crate) fn collection(&self, key: &[u8], kind: Kind) -> Result<Collection<'_>, Failure> {
-        self.collection_of(key, self.entry(key), kind, None)
+        self.entry_as_collection(key, self.entry(key), kind, None)
     }
 
-    /// A key's collection, counted as [`Self::look_up`] does.
+    /// Returns a key's collection, counted as [`Self::look_up`] does.
     pub(crate) fn look_up_collection(
         &self,
         key: &[u8],
         kind: Kind,
     ) -> Result<Collection<'_>, Failure> {
-        self.collection_of(key, self.look_up(key), kind, None)
+        self.entry_as_collection(key, self.look_up(key), kind, None)
     }
 
     /// Like [`Self::look_up_collection`], for a command that uses only the elements of these names.
@@ -465,10 +472,10 @@ impl<'a> Keyspace<'a> {
         kind: Kind,
         names: &[&[u8]],
     ) -> Result<Collection<'_>, Failure> {
-        self.collection_of(key, self.look_up(key), kind, Some(names))
+        self.entry_as_collection(key, self.look_up(key), kind, Some(names))
     }
 
-    fn collection_of<'e>(
+    fn entry_as_collection<'e>(
         &self,
         key: &[u8],
         entry: Option<&'e Entry>,
@@ -477,86 +484,86 @@ impl<'a> Keyspace<'a> {
     ) -> Result<Collection<'e>, Failure> {
         let Some(entry) = entry else { return Ok(Collection::new(kind)) };
         let held = entry.collection().filter(|held| held.kind() == kind).ok_or(WRONG_TYPE)?;
-        Ok(self.without_due(key, held, names))
+        Ok(self.without_expired_fields(key, held, names))
     }
 
-    /// The collection of a key as commands see it. `names`: the only fields that are used, if they are known.
+    /// Returns a key's collection without its expired fields. `names`: the only fields accessed, if known.
     #[inline]
-    pub(crate) fn without_due<'e>(
+    pub(crate) fn without_expired_fields<'e>(
         &self,
         key: &[u8],
         held: Collection<'e>,
         names: Option<&[&[u8]]>,
     ) -> Collection<'e> {
         if held.has_deadlines() {
-            self.tables().without_due(self.slot_of(key), held, names)
+            self.tables().hide_expired_fields(self.slot_of(key), held, names)
         } else {
             held
         }
     }
 
-    /// How many fields of a key's entry are due and not removed yet. Its version does not tell that they are gone.
-    pub(crate) fn hidden_fields(&self, key: &[u8], entry: &Entry) -> u64 {
-        self.tables().hidden_fields(self.slot_of(key), entry) as u64
+    /// Counts a key's fields that have expired but are not removed yet. The key's version does not reflect them.
+    pub(crate) fn expired_field_count(&self, key: &[u8], entry: &Entry) -> u64 {
+        self.tables().expired_field_count(self.slot_of(key), entry) as u64
     }
 
-    /// Changes a key's collection. The key is there afterwards unless the collection is empty.
+    /// Modifies a key's collection, creating the key if needed and removing it if the collection ends up empty.
     pub(crate) fn edit<T>(
         &mut self,
         key: &[u8],
         kind: Kind,
         edit: impl FnOnce(&mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
-        let mut cursor = self.cursor(key);
+        let mut cursor = self.key_cursor(key);
         let held = cursor.entry().map(Entry::kind);
         if held.is_some_and(|held| held != Some(kind)) {
             return Err(WRONG_TYPE);
         }
         let result = cursor.edit(kind, edit);
         if held.is_none() {
-            self.note_created(key, kind);
+            self.signal_key_ready(key, kind);
         }
         Ok(result)
     }
 
     /// Sets a key to a collection without an expiry, or removes the key if the collection is empty.
-    pub(crate) fn store(&mut self, key: &[u8], collection: Collection<'_>) {
+    pub(crate) fn store_collection(&mut self, key: &[u8], collection: Collection<'_>) {
         self.store_until(key, collection, 0);
     }
 
-    /// Like [`Self::store`], with an expiry.
+    /// Like [`Self::store_collection`], with an expiry.
     pub(crate) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
-        self.note_created(key, collection.kind());
-        self.cursor(key).put_collection(collection, expiry);
+        self.signal_key_ready(key, collection.kind());
+        self.key_cursor(key).put_collection(collection, expiry);
     }
 
-    /// Sets a key to the value of an entry from a slot whose time is `behind` milliseconds behind this slot's.
+    /// Copies `entry` from another slot to `key`. Expiries are shifted by `behind`, that slot's clock lag in milliseconds.
     pub(crate) fn store_copy(&mut self, key: &[u8], entry: &Entry, expiry: u64, behind: i64) {
         if let Some(kind) = entry.kind() {
-            self.note_created(key, kind);
+            self.signal_key_ready(key, kind);
         }
         let expiry = if expiry == 0 { 0 } else { expiry.saturating_add_signed(behind).max(1) };
-        self.cursor(key).put_copy(entry, behind, expiry);
+        self.key_cursor(key).put_copy(entry, behind, expiry);
     }
 
-    /// Has the waiters of a key served after the call.
-    pub(crate) fn note_created(&mut self, key: &[u8], kind: Kind) {
-        if self.tables().slot_sums(self.slot_of(key)).0.marks > 0 {
-            self.created.push(kind, self.scope.database, key);
+    /// Schedules the clients blocked on `key` to be served after the call.
+    pub(crate) fn signal_key_ready(&mut self, key: &[u8], kind: Kind) {
+        if self.tables().slot_sums(self.slot_of(key)).0.markers > 0 {
+            self.ready_keys.push(kind, self.scope.database, key);
         }
     }
 
-    /// The length of a key's string, or 0 if the key does not exist.
-    pub(crate) fn length(&self, key: &[u8]) -> Result<usize, Failure> {
+    /// Returns the length of a key's string, or 0 if the key does not exist.
+    pub(crate) fn string_len(&self, key: &[u8]) -> Result<usize, Failure> {
         Ok(self.value(key)?.map_or(0, Text::len))
     }
 
-    /// Whether a key is there.
-    pub(crate) fn has(&self, key: &[u8]) -> bool {
+    /// Returns whether `key` exists.
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.entry(key).is_some()
     }
 
-    /// When a key expires; 0 if it has no expiry or does not exist.
+    /// Returns when a key expires; 0 if it has no expiry or does not exist.
     pub(crate) fn expiry(&self, key: &[u8]) -> u64 {
         self.entry(key).map_or(0, Entry::expiry)
     }
@@ -564,30 +571,30 @@ impl<'a> Keyspace<'a> {
     /// Sets a key to a string that expires at `expiry`, or never if that is 0.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
         match self.staged_value.take() {
-            Some(string) => self.put_long(key, string, expiry),
-            None => self.cursor(key).put_until(value, expiry),
+            Some(string) => self.put_long_string(key, string, expiry),
+            None => self.key_cursor(key).put_with_expiry(value, expiry),
         }
     }
 
     /// Sets a key to a value, and leaves its expiry as it is.
-    pub(crate) fn put_keeping(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn put_keeping_ttl(&mut self, key: &[u8], value: &[u8]) {
         match self.staged_value.take() {
-            Some(string) => self.put_long(key, string, self.expiry(key)),
-            None => self.cursor(key).put_keeping(value),
+            Some(string) => self.put_long_string(key, string, self.expiry(key)),
+            None => self.key_cursor(key).put_keep_ttl(value),
         }
     }
 
-    /// As [`Self::put`], in constant time unless the string is short.
-    pub(crate) fn put_long(&mut self, key: &[u8], string: LongString, expiry: u64) {
-        self.cursor(key).put_long(string, expiry);
+    /// Like [`Self::put`], but takes ownership of a `LongString`, so a long value is stored without copying.
+    pub(crate) fn put_long_string(&mut self, key: &[u8], string: LongString, expiry: u64) {
+        self.key_cursor(key).put_long_string(string, expiry);
     }
 
     /// Sets an internal record of the call's slot.
     pub(crate) fn put_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
-        self.record_cursor(key).put_until(value, expiry);
+        self.record_cursor(key).put_with_expiry(value, expiry);
     }
 
-    /// A cursor for changing an internal record of the call's slot.
+    /// Returns a cursor for changing an internal record of the call's slot.
     pub(crate) fn record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
         let slot = self.slot;
         self.tables_mut().live_cursor(slot, Name::of_record(key))
@@ -595,135 +602,135 @@ impl<'a> Keyspace<'a> {
 
     /// Gives a key another expiry, or none if it is 0.
     pub(crate) fn set_expiry(&mut self, key: &[u8], expiry: u64) {
-        if self.has(key) {
-            self.cursor(key).set_expiry(expiry);
+        if self.contains(key) {
+            self.key_cursor(key).set_expiry(expiry);
         }
     }
 
     /// Appends bytes to a key's string.
     pub(crate) fn append(&mut self, key: &[u8], tail: &[u8]) {
-        self.cursor(key).append(tail);
+        self.key_cursor(key).append(tail);
     }
 
-    /// Fills a key's value up with zeros to `length` bytes, which is more than it has.
-    pub(crate) fn lengthen(&mut self, key: &[u8], length: usize) {
-        self.cursor(key).lengthen(length);
+    /// Pads a key's string with zeros to `length` bytes, which must exceed its current length.
+    pub(crate) fn zero_pad_string(&mut self, key: &[u8], length: usize) {
+        self.key_cursor(key).zero_extend(length);
     }
 
-    /// Writes over a key's value from byte `at` on, with zeros before it where there is none.
+    /// Overwrites a key's string starting at byte `at`, padding any gap with zeros.
     pub(crate) fn write_at(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
-        self.cursor(key).write_at(at, bytes);
+        self.key_cursor(key).write_at(at, bytes);
     }
 
     /// Like [`Self::write_at`], but a string that has these bytes there already does not count as changed.
-    pub(crate) fn write_over(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
+    pub(crate) fn write_if_changed(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
         let held = self.entry(key).and_then(Entry::text);
-        if !held.is_some_and(|held| held.has_at(at, bytes)) || !self.has_marks() {
+        if !held.is_some_and(|held| held.matches_at(at, bytes)) || !self.has_watch_marks() {
             self.write_at(key, at, bytes);
         }
     }
 
-    /// The mark of a key that is not there.
-    pub(crate) fn mark_of(&self, key: &[u8]) -> Option<Mark> {
-        let (slot, name) = self.place_of(key);
-        self.tables().mark_of(slot, name)
+    /// Returns the marker that `WATCH` stored to detect changes to a missing key.
+    pub(crate) fn watch_mark(&self, key: &[u8]) -> Option<WatchMark> {
+        let (slot, name) = self.slot_and_name(key);
+        self.tables().watch_mark(slot, name)
     }
 
-    /// Marks a watched key that does not exist, so that `EXEC` notices if it comes and goes.
-    pub(crate) fn mark(&mut self, key: &[u8]) {
-        let ((slot, name), position) = (self.place_of(key), self.origin.place.position);
-        self.cursor(key);
-        self.tables_mut().mark(slot, name, position);
+    /// Marks a watched key that does not exist, so that `EXEC` detects if it is created and deleted again.
+    pub(crate) fn mark_watched(&mut self, key: &[u8]) {
+        let ((slot, name), position) = (self.slot_and_name(key), self.origin.log_position.position);
+        self.key_cursor(key);
+        self.tables_mut().add_watcher(slot, name, position);
     }
 
-    /// Records that one client fewer relies on the mark of a key.
-    pub(crate) fn release(&mut self, key: &[u8]) {
-        let (slot, name) = self.place_of(key);
-        self.tables_mut().release(slot, name);
+    /// Decrements the reference count of a key's `WATCH` mark.
+    pub(crate) fn release_watch_mark(&mut self, key: &[u8]) {
+        let (slot, name) = self.slot_and_name(key);
+        self.tables_mut().remove_watcher(slot, name);
     }
 
-    /// Drops the mark of an absent key, because the key has existed for a moment.
-    pub(crate) fn unmark(&mut self, key: &[u8]) {
-        let (slot, name) = self.place_of(key);
+    /// Drops the `WATCH` mark of a missing key, because the key existed briefly.
+    pub(crate) fn remove_watch_mark(&mut self, key: &[u8]) {
+        let (slot, name) = self.slot_and_name(key);
         let hash = self.tables().stored_name(slot, name).hash();
-        self.tables_mut().unmark(slot, hash);
+        self.tables_mut().remove_watch_mark(slot, hash);
     }
 
-    /// Whether keys that are not there may have marks.
-    pub(crate) fn has_marks(&self) -> bool {
-        self.tables().moment().has_marks()
+    /// Returns whether `WATCH` marks for missing keys are enabled.
+    pub(crate) fn has_watch_marks(&self) -> bool {
+        self.tables().context().has_watch_marks()
     }
 
     /// Removes a key; returns whether it was there.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
-        let there = self.has(key);
-        self.cursor(key).remove();
+        let there = self.contains(key);
+        self.key_cursor(key).remove();
         there
     }
 
-    /// Whether to answer as Redis does where the cluster's first version answered otherwise. What an entry answers is
-    /// remembered, and so part of the state: there it depends on the entry's rules.
-    pub(crate) fn has_corrected_replies(&self) -> bool {
-        match &self.access {
-            Access::Read(_) => true,
-            Access::Write(state) => state.tables.moment().rules.corrects_first_replies(),
+    /// Returns whether to use the Redis-compatible replies where cluster version 1 differed. A log entry's replies are
+    /// cached in the replicated state, so they depend on the entry's cluster version.
+    pub(crate) fn uses_redis_reply_fixes(&self) -> bool {
+        match &self.state_access {
+            StateAccess::Read(_) => true,
+            StateAccess::Write(state) => state.tables.context().rules.corrects_first_replies(),
         }
     }
 
-    /// Whether a limit undoes the whole call. Under earlier rules it is an error of one command like any other.
+    /// Returns whether exceeding a limit rolls back the whole call. In older cluster versions only one command fails.
     pub(crate) fn is_undoable(&self) -> bool {
         self.rules().undoes_calls()
     }
 
-    /// The most bytes of the call's reply.
-    pub(crate) const fn reply_max(&self) -> usize {
-        if self.owner.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
+    /// Returns the size limit of the call's reply, in bytes.
+    pub(crate) const fn reply_bytes_max(&self) -> usize {
+        if self.owner_id.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
     }
 
-    /// The instructions that the call may take.
+    /// Returns the call's instruction limit.
     pub(crate) fn work_max(&self) -> u64 {
-        match self.access {
+        match self.state_access {
             _ if !self.rules().meters_calls() => u64::MAX,
-            Access::Read(_) => self.limits.work_max / 2,
-            Access::Write(_) => self.limits.work_max,
+            StateAccess::Read(_) => self.limits.work_max / 2,
+            StateAccess::Write(_) => self.limits.work_max,
         }
     }
 
-    /// Whether the call is part of an entry, and so runs on every replica.
-    pub(crate) const fn is_in_entry(&self) -> bool {
-        matches!(self.access, Access::Write(_))
+    /// Returns whether the call is part of a log entry, and so runs on every replica.
+    pub(crate) const fn is_in_log_entry(&self) -> bool {
+        matches!(self.state_access, StateAccess::Write(_))
     }
 
-    /// The keys of all slots.
+    /// Returns the keys of all slots.
     pub(crate) fn tables(&self) -> &SlotTables {
         &self.state().tables
     }
 
-    /// The keys of all slots, to be changed. Panics as [`Self::state_mut`] does.
+    /// Returns the keys of all slots, to be changed. Panics as [`Self::state_mut`] does.
     pub(crate) fn tables_mut(&mut self) -> &mut SlotTables {
         &mut self.state_mut().tables
     }
 
-    /// The state that the call runs on.
+    /// Returns the state that the call runs on.
     pub(crate) fn state(&self) -> &State {
-        match &self.access {
-            Access::Read(state) => state,
-            Access::Write(state) => state,
+        match &self.state_access {
+            StateAccess::Read(state) => state,
+            StateAccess::Write(state) => state,
         }
     }
 
-    /// The state that the call runs on, to be changed.
+    /// Returns the state that the call runs on, to be changed.
     ///
     /// # Panics
     /// In a read: a command that writes was mistaken for one that only reads.
     pub(crate) fn state_mut(&mut self) -> &mut State {
-        match &mut self.access {
-            Access::Write(state) => state,
-            Access::Read(_) => panic!("a read changes slot {}", self.slot),
+        match &mut self.state_access {
+            StateAccess::Write(state) => state,
+            StateAccess::Read(_) => panic!("a read changes slot {}", self.slot),
         }
     }
 }
 
-fn string_of(entry: Option<&Entry>) -> Result<Option<Text<'_>>, Failure> {
+fn entry_as_string(entry: Option<&Entry>) -> Result<Option<Text<'_>>, Failure> {
     entry.map(|entry| entry.text().ok_or(WRONG_TYPE)).transpose()
 }

@@ -10,29 +10,29 @@ use sunstar_base::decimal;
 use sunstar_commands::{Command, Flags};
 use sunstar_store::encoding::content_hash;
 
-/// Beyond `HINTS_MAX` hints, all are forgotten. A reply longer than `REPLY_MAX` is not kept.
-const HINTS_MAX: usize = 2_048;
-const REPLY_MAX: usize = 256;
+/// Exceeding `REPLY_HINTS_MAX` discards all hints. A reply longer than `HINT_REPLY_BYTES_MAX` is not stored.
+const REPLY_HINTS_MAX: usize = 2_048;
+const HINT_REPLY_BYTES_MAX: usize = 256;
 
-/// Replies by a hash of their request, or of its *kind*: its command and key.
+/// Earlier replies, indexed by a hash of the whole request or of just its command and key.
 #[derive(Debug, Default)]
-pub(crate) struct Hints {
+pub(crate) struct ReplyHints {
     replies: BTreeMap<u64, Vec<u8>>,
 }
 
-impl Hints {
-    /// Keeps a reply unless there is one. The last reply of a loop is the one that ends it, and would hide all the others.
-    pub(crate) fn note(&mut self, hash: u64, reply: &[u8]) {
+impl ReplyHints {
+    /// Stores a reply unless `hash` has one. Otherwise the reply that ends a script's loop would hide the earlier ones.
+    pub(crate) fn insert_if_absent(&mut self, hash: u64, reply: &[u8]) {
         if self.get(hash).is_none() {
             self.replace(hash, reply);
         }
     }
 
     pub(crate) fn replace(&mut self, hash: u64, reply: &[u8]) {
-        if self.replies.len() == HINTS_MAX {
+        if self.replies.len() == REPLY_HINTS_MAX {
             self.replies.clear();
         }
-        if reply.len() <= REPLY_MAX {
+        if reply.len() <= HINT_REPLY_BYTES_MAX {
             self.replies.insert(hash, reply.to_vec());
         }
     }
@@ -42,44 +42,47 @@ impl Hints {
     }
 }
 
-/// The length of the longest value that makes a hint. Longer ones need not be copied.
-const VALUE_MAX: usize = 200;
+/// The length limit of a `SET` value that is stored to predict a later `GET`.
+const HINT_VALUE_BYTES_MAX: usize = 200;
 
-/// A request of a script, as its hints know it.
-pub(crate) struct Request<'a> {
+/// A script's request to another slot, used to store and look up predicted replies.
+pub(crate) struct ScriptRequest<'a> {
     pub(crate) database: u8,
     /// The command's name, in upper case, and its arguments.
-    pub(crate) words: &'a [&'a [u8]],
+    pub(crate) args: &'a [&'a [u8]],
     pub(crate) digest: u64,
 }
 
-impl Request<'_> {
-    /// Notes what the request's reply suggests of later requests.
-    pub(crate) fn learn(&self, reply: &[u8], hints: &mut Hints) {
-        let own = self.kind(self.words[0], self.words.len());
-        match self.words {
+impl ScriptRequest<'_> {
+    /// Stores the predictions for later requests that follow from this request's reply.
+    pub(crate) fn record_reply_hints(&self, reply: &[u8], hints: &mut ReplyHints) {
+        let own = self.signature(self.args[0], self.args.len());
+        match self.args {
             [b"INCR", _] => return hints.replace(own, reply),
-            [b"SET", _, value, ..] if value.len() <= VALUE_MAX => {
+            [b"SET", _, value, ..] if value.len() <= HINT_VALUE_BYTES_MAX => {
                 let length = format!("${}\r\n", value.len());
-                hints.replace(self.kind(b"GET", 2), &[length.as_bytes(), value, b"\r\n"].concat());
+                hints.replace(
+                    self.signature(b"GET", 2),
+                    &[length.as_bytes(), value, b"\r\n"].concat(),
+                );
             }
             _ => {}
         }
-        if Command::of_call(self.words[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
-            hints.replace(self.kind(b"EXISTS", 2), b":1\r\n");
+        if Command::by_call(self.args[0]).is_some_and(|it| it.has(Flags::DENYOOM)) {
+            hints.replace(self.signature(b"EXISTS", 2), b":1\r\n");
         }
-        // A request with nothing but a key is covered by its kind, which later writes replace.
-        if self.words.len() > 2 {
-            hints.note(self.digest, reply);
+        // A request with no argument but its key needs no exact-match prediction: the one per command and key covers it.
+        if self.args.len() > 2 {
+            hints.insert_if_absent(self.digest, reply);
         }
-        hints.note(own, reply);
+        hints.insert_if_absent(own, reply);
     }
 
-    /// A guess from the same request, or else from one of its kind.
-    pub(crate) fn recall(&self, hints: &mut Hints) -> Option<Vec<u8>> {
-        let own = self.kind(self.words[0], self.words.len());
-        if let [b"INCR", _] = self.words {
-            // Guesses are counted apart from true replies.
+    /// Predicts the reply from an identical earlier request, or else from one with the same command and key.
+    pub(crate) fn predict_reply(&self, hints: &mut ReplyHints) -> Option<Vec<u8>> {
+        let own = self.signature(self.args[0], self.args.len());
+        if let [b"INCR", _] = self.args {
+            // The predicted counter value is stored separately from the last real reply.
             let last = hints.get(self.digest).or_else(|| hints.get(own))?;
             let last = decimal::read(last[1..].trim_ascii_end()).unwrap_or(0);
             let next = format!(":{}\r\n", last.saturating_add(1));
@@ -89,10 +92,10 @@ impl Request<'_> {
         hints.get(self.digest).or_else(|| hints.get(own)).map(<[u8]>::to_vec)
     }
 
-    /// The request's kind: a hash of its command and key. The number of words is included, as it often decides the type of the reply.
-    fn kind(&self, name: &[u8], words: usize) -> u64 {
+    /// Hashes a command name, the request's key and the argument count, which often determines the reply's type.
+    fn signature(&self, name: &[u8], words: usize) -> u64 {
         let seed = content_hash::of_words(self.database.into(), &[words as u64]);
-        let key = self.words.get(1).copied().unwrap_or_default();
+        let key = self.args.get(1).copied().unwrap_or_default();
         content_hash::of_bytes(content_hash::of_bytes(seed, name), key)
     }
 }

@@ -1,4 +1,4 @@
-//! The memory that a running call uses, and whether its room has that much.
+//! Accounts for the memory that a running call uses, and checks it against the call's budget.
 //!
 //! ```text
 //! used = tables + journal + working memory: requests and receipts of other slots, copies of values, a script's data
@@ -15,27 +15,27 @@ use sunstar_store::indexes::LockKind;
 
 use super::failure::Outcome;
 use super::keyspace::Keyspace;
-use super::reply::{Bound, Reply};
+use super::reply::{Reply, ReplyLimit};
 use super::work;
 use crate::state::State;
 
 /// The working memory that is never counted, so ordinary calls run however full the node is.
-const FREE_BYTES: usize = CALL_REPLY_MAX;
+const UNCOUNTED_WORKING_BYTES: usize = CALL_REPLY_MAX;
 
 impl Keyspace<'_> {
     #[inline]
     pub(crate) fn charges_working_memory(&self) -> bool {
-        self.rules().counts_working_memory() || !self.is_in_entry()
+        self.rules().counts_working_memory() || !self.is_in_log_entry()
     }
 
-    /// The call's working memory, as far as it counts.
+    /// Returns the part of the call's working memory that counts against its budget.
     #[inline]
     pub(crate) fn working_memory(&self) -> usize {
         if !self.charges_working_memory() {
             return 0;
         }
-        let remote = self.remote.as_ref().map_or(0, |remote| remote.memory());
-        (self.working_bytes + remote).saturating_sub(FREE_BYTES)
+        let remote = self.remote.as_ref().map_or(0, |remote| remote.memory_bytes());
+        (self.working_bytes + remote).saturating_sub(UNCOUNTED_WORKING_BYTES)
     }
 
     /// The bytes that the group's tables and the call use together.
@@ -56,120 +56,133 @@ impl Keyspace<'_> {
         result
     }
 
-    /// Refuses to build a result of `bytes` beside all that is used, if there is no room for it.
+    /// Fails unless the call's memory budget can hold `bytes` more.
     #[inline]
-    pub(crate) fn check_room(&self, bytes: usize) -> Outcome {
-        Ok(self.room.check_running(self.used_bytes() + bytes as u64)?)
+    pub(crate) fn check_memory(&self, bytes: usize) -> Outcome {
+        Ok(self.budget.check_mid_call(self.used_bytes() + bytes as u64)?)
     }
 
-    /// Like [`Self::check_room`], for working memory, where the rules count that.
+    /// Like [`Self::check_memory`], but for working memory, which older cluster versions do not count.
     pub(crate) fn check_working_memory(&self, bytes: usize) -> Outcome {
-        let bytes = bytes.saturating_sub(FREE_BYTES);
+        let bytes = bytes.saturating_sub(UNCOUNTED_WORKING_BYTES);
         let counts = self.charges_working_memory() && bytes + self.working_memory() > 0;
-        if counts { self.check_room(bytes) } else { Ok(()) }
+        if counts { self.check_memory(bytes) } else { Ok(()) }
     }
 
-    /// Refuses the data that the call has brought so far, if `maxmemory` has no room for it.
+    /// Fails if the data that the call has added so far exceeds `maxmemory`.
     #[inline]
-    pub(crate) fn check_data(&self) -> Outcome {
-        if self.brings_data { Ok(self.room.check_data(self.tables())?) } else { Ok(()) }
+    pub(crate) fn check_maxmemory(&self) -> Outcome {
+        if self.adds_data { Ok(self.budget.check_data(self.tables())?) } else { Ok(()) }
     }
 
-    /// Checks against `maxmemory` the writes that the transaction with this nonce has just tried out, before they are
-    /// undone and stored. `before`: the bytes of all data before them.
-    pub(crate) fn check_prepared_data(&mut self, nonce: u64, before: u64) -> Outcome {
+    /// Checks the trial writes of transaction `nonce` against `maxmemory`, before they are rolled back and stored as
+    /// prepared. `before`: the size of all data before the writes.
+    pub(crate) fn check_prepare_maxmemory(&mut self, nonce: u64, before: u64) -> Outcome {
         let slot = self.slot;
-        let State { tables, removals, .. } = self.state_mut();
-        let after = tables.all_data().bytes;
-        removals.note(tables, slot, nonce, before.saturating_sub(after));
-        self.check_data()?;
-        // Its records in other slots of the group are padded to what their writes will add. Only a group that is nearly
-        // full has to look for them among all its records.
-        let (tables, room) = (self.tables(), &self.room);
+        let State { tables, pending_removals, .. } = self.state_mut();
+        let after = tables.total_data().bytes;
+        pending_removals.record(tables, slot, nonce, before.saturating_sub(after));
+        self.check_maxmemory()?;
+        // The transaction's prepare records in the group's other slots are padded to the size that their writes will
+        // add. Only a nearly full group has to search for those records.
+        let (tables, room) = (self.tables(), &self.budget);
         let records = tables.bytes().saturating_sub(after);
-        if !self.brings_data || after <= before || room.check_data_beside(tables, records).is_ok() {
+        if !self.adds_data || after <= before || room.check_data_with_extra(tables, records).is_ok()
+        {
             return Ok(());
         }
         let own = tables.locks().filter(|it| it.kind == LockKind::Prepared && it.owner == nonce);
-        let prepared = own.filter_map(|it| tables.record_of(it)?.text()).map(|it| it.len() as u64);
-        Ok(room.check_data_beside(tables, prepared.sum())?)
+        let prepared =
+            own.filter_map(|it| tables.lock_record(it)?.text()).map(|it| it.len() as u64);
+        Ok(room.check_data_with_extra(tables, prepared.sum())?)
     }
 
-    /// The bytes of a reply that the call can surely keep, if it may choose to reply with less. A full node can then be drained.
-    pub(crate) fn keepable_reply_bytes(&self) -> usize {
-        // What is delivered may take thrice its bytes in a group's pending entries.
-        self.room.left_at_last(self.tables().bytes()).map_or(usize::MAX, |left| size(left / 4))
+    /// Returns a reply size that is sure to fit in memory, for commands that can return less. This lets clients drain a
+    /// full node.
+    pub(crate) fn affordable_reply_bytes(&self) -> usize {
+        // Use a quarter of the free memory: delivered stream entries may take three times their size in the pending list.
+        self.budget
+            .final_attempt_headroom(self.tables().bytes())
+            .map_or(usize::MAX, |left| size(left / 4))
     }
 
-    /// The most bytes that [`Self::check_room`] accepts.
+    /// Returns the largest size that [`Self::check_memory`] accepts.
     #[inline]
-    pub(crate) fn room_left(&self) -> usize {
-        size(self.room.left(self.used_bytes()))
+    pub(crate) fn free_bytes(&self) -> usize {
+        size(self.budget.remaining_bytes(self.used_bytes()))
     }
 
     /// Fails if a command that is building this collection has used up its work or its memory.
-    pub(crate) fn check_result(&self, result: &Collection<'_>) -> Outcome {
+    pub(crate) fn check_result_limits(&self, result: &Collection<'_>) -> Outcome {
         if !self.rules().meters_calls() {
             return Ok(());
         }
         work::check(0)?;
-        self.check_room(size(result.cost().by(self.rules())))
+        self.check_memory(size(result.cost().new(self.rules())))
     }
 
-    /// An empty reply in the storage of `buffer`, for a command whose reply is not sent as it is. It may fill half of the
-    /// room, because whoever reads it makes a copy.
+    /// Creates an empty reply in `buffer`, for a script or another command to read. It may use only half of the
+    /// available memory, because the reader makes a copy.
     #[inline]
     pub(crate) fn inner_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::inner(buffer, self.reply_bound(self.rules().has_long_values(), self.room_left() / 2))
+        Reply::new_nested(
+            buffer,
+            self.reply_limit(self.rules().has_long_values(), self.free_bytes() / 2),
+        )
     }
 
-    /// An empty reply for a blocked client. What it pops only moves into its record, so that needs no room.
-    pub(crate) fn waiter_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::inner(buffer, self.reply_bound(self.rules().has_long_values(), usize::MAX))
+    /// Creates an empty reply for a blocked client. It has no memory limit: popped elements only move to the client's
+    /// record.
+    pub(crate) fn new_waiter_reply(&self, buffer: Vec<u8>) -> Reply {
+        Reply::new_nested(buffer, self.reply_limit(self.rules().has_long_values(), usize::MAX))
     }
 
-    /// An empty reply for the call's client. It may always be as large as the state, or a full node could not give out its
-    /// values. Whether an entry has room to keep it is known only at the call's end.
+    /// Creates an empty reply for the call's client. It may always be as large as the state, or a full node could not
+    /// serve its values. Whether there is memory to cache it is checked when the call ends.
     #[inline]
-    pub(crate) fn outer_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::outer(buffer, self.outer_bound())
+    pub(crate) fn new_client_reply(&self, buffer: Vec<u8>) -> Reply {
+        Reply::for_client(buffer, self.client_reply_limit())
     }
 
-    fn outer_bound(&self) -> Bound {
-        let (may_be_long, room) = (self.owner.is_some(), self.room_left());
-        if self.is_in_entry() {
-            return self.reply_bound(may_be_long, room.max(size(self.tables().bytes())));
+    fn client_reply_limit(&self) -> ReplyLimit {
+        let (may_be_long, room) = (self.owner_id.is_some(), self.free_bytes());
+        if self.is_in_log_entry() {
+            return self.reply_limit(may_be_long, room.max(size(self.tables().bytes())));
         }
-        // A read's share of the memory has room for its state as stored. Unpacking that state may take the shares of groups without keys.
-        let share = size(self.state().read_reply_max);
-        let bound = self.reply_bound(may_be_long, share);
-        let part = || room / self.state().unpacking_reads;
-        if may_be_long { bound.growing_to(part().max(share), self.room.exhausted()) } else { bound }
+        // The reply gets this group's share of the read memory. Unpacking streams may also use the shares of empty groups.
+        let share = size(self.state().read_reply_bytes_max);
+        let bound = self.reply_limit(may_be_long, share);
+        let part = || room / self.state().reads_sharing_budget;
+        if may_be_long {
+            bound.with_ceiling(part().max(share), self.budget.exhausted())
+        } else {
+            bound
+        }
     }
 
-    /// Whether limits that follow from the state's size grow by what the call unpacks from streams.
+    /// Returns whether limits derived from the state's size are raised by the bytes that the call unpacks from streams.
     #[inline]
-    pub(crate) fn credits_unpacked(&self) -> bool {
-        self.rules().credits_unpacked_streams() || !self.is_in_entry()
+    pub(crate) fn unpacking_raises_limits(&self) -> bool {
+        self.rules().credits_unpacked_streams() || !self.is_in_log_entry()
     }
 
     #[inline]
-    fn reply_bound(&self, may_be_long: bool, room: usize) -> Bound {
-        let bound = Bound::of(may_be_long.then(|| self.state().data_bytes()));
+    fn reply_limit(&self, may_be_long: bool, room: usize) -> ReplyLimit {
+        let bound = ReplyLimit::for_state_size(may_be_long.then(|| self.state().data_bytes()));
         if !self.charges_working_memory() {
             return bound;
         }
-        let (room, shortage) = (room.max(FREE_BYTES), self.room.exhausted());
-        let bound = bound.within(room, shortage);
-        if may_be_long && self.credits_unpacked() {
-            bound.growing_to(room, shortage)
+        let (room, shortage) = (room.max(UNCOUNTED_WORKING_BYTES), self.budget.exhausted());
+        let bound = bound.capped_at(room, shortage);
+        if may_be_long && self.unpacking_raises_limits() {
+            bound.with_ceiling(room, shortage)
         } else {
             bound
         }
     }
 }
 
-/// A count of memory as a length.
+/// Converts a byte count to `usize`, saturating.
 #[inline]
 pub(crate) fn size(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)

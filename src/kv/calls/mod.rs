@@ -1,5 +1,5 @@
-//! What the handlers in `commands` work with: the keys that a call sees, its arguments, its reply or failure, and its
-//! limits.
+//! The execution context of the handlers in `commands`: the keys that a call sees, its arguments, its reply or failure,
+//! and its limits.
 //!
 //! A call's work is charged to the meter (`work`), and a call that meets a limit is undone (`whole`).
 

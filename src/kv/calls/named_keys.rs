@@ -1,50 +1,50 @@
-//! The keys that a call names, as far as that shows without running it.
+//! Extracts the keys that a call declares, without running the call.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
 use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
-use sunstar_store::table::{Located, Name};
-use sunstar_txn::envelope::{Envelope, Words, without_once};
+use sunstar_store::table::{Location, Name};
+use sunstar_txn::envelope::{CallArgs, Envelope, without_once};
 
-use super::arguments::{Args, split_exec};
+use super::arguments::{Args, split_exec_args};
 use super::words::Arguments;
 
-/// How deep calls within calls are followed. No gateway nests them so deep, and a made-up call must not exhaust the stack.
+/// The nesting limit for calls, so a crafted call cannot overflow the stack. Gateways never nest this deep.
 const NESTING_MAX: u32 = 12;
 
-/// The lock on a key of this slot.
+/// Returns the lock on `key` in `slot`.
 #[inline]
-pub fn lock_of(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
-    KeyLock::of_key(Located { slot, hash: Name::of_key(key).hash() }, mode)
+pub fn lock_for_key(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
+    KeyLock::of_key(Location { slot, hash: Name::of_key(key).hash() }, mode)
 }
 
-/// Adds to `locks` the keys that a command or a transaction names. Returns whether it can use no others.
+/// Adds the declared keys of a command or transaction to `locks`. Returns whether the call can use no other keys.
 pub fn named_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     let Some(args) = arguments_of(call) else { return false };
     let [b"EXEC", rest @ ..] = unscoped(&args) else {
-        return of_command(&args, locks);
+        return collect_command_locks(&args, locks);
     };
-    let Some((watched, queued)) = split_exec(rest) else { return false };
-    let watched = watched.iter().map(|[key, _]| Located::of_key(key));
+    let Some((watched, queued)) = split_exec_args(rest) else { return false };
+    let watched = watched.iter().map(|[key, _]| Location::of_key(key));
     locks.extend(watched.map(|at| KeyLock::of_key(at, LockMode::Exclusive)));
     let mut is_complete = true;
     for call in queued {
-        is_complete &= arguments_of(call).is_some_and(|args| of_command(&args, locks));
+        is_complete &= arguments_of(call).is_some_and(|args| collect_command_locks(&args, locks));
     }
     is_complete
 }
 
-pub(crate) fn of_command(mut all: Words<'_>, locks: &mut Vec<KeyLock>) -> bool {
+pub(crate) fn collect_command_locks(mut all: CallArgs<'_>, locks: &mut Vec<KeyLock>) -> bool {
     loop {
         all = unscoped(all);
-        let Some(command) = Command::executed_for(all).filter(|it| it.accepts(all.len())) else {
+        let Some(command) = Command::from_call(all).filter(|it| it.arity_ok(all.len())) else {
             return false;
         };
-        let mode = LockMode::of(command.reads());
+        let mode = LockMode::new(command.is_read());
         locks.extend(
-            Args { command, all }.keys().map(|key| KeyLock::of_key(Located::of_key(key), mode)),
+            Args { command, all }.keys().map(|key| KeyLock::of_key(Location::of_key(key), mode)),
         );
         match command.id {
             Id::CALL_ONCE => all = without_once(all),
@@ -62,14 +62,14 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
     let Some(depth_left) = depth_left.checked_sub(1) else { return };
     let all = unscoped(args);
     let calls = match (Envelope::read(all), all) {
-        (Some(Envelope::Each(calls)), _) => calls,
+        (Some(Envelope::SharedCalls(calls)), _) => calls,
         (Some(envelope), _) => {
             return visit_nested(envelope.wrapped_call().unwrap_or_default(), depth_left, visit);
         }
         (_, []) => return,
-        (_, [b"EXEC", rest @ ..]) => split_exec(rest).unwrap_or_default().1,
+        (_, [b"EXEC", rest @ ..]) => split_exec_args(rest).unwrap_or_default().1,
         _ => {
-            let command = Command::executed_for(all).filter(|it| it.accepts(all.len()));
+            let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()));
             return command
                 .into_iter()
                 .flat_map(|command| Args { command, all }.keys())
@@ -78,11 +78,11 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
     };
     let mut arguments = Arguments::new();
     for call in calls {
-        visit_nested(arguments.read(call).unwrap_or_default(), depth_left, visit);
+        visit_nested(arguments.parse(call).unwrap_or_default(), depth_left, visit);
     }
 }
 
-/// The first key of a slot that a call names.
+/// Returns the first key of a slot that a call names.
 pub fn first_key(call: &[u8], slot: Slot) -> Option<Vec<u8>> {
     let (call, mut first) = (sources::split(call).map_or(call, |(_, rest)| rest), None);
     visit_keys(&arguments_of(call)?, &mut |key| {

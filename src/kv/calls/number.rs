@@ -12,37 +12,36 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
 }
 
 /// Parses an integer like [`integer`], and refuses negative ones.
-pub(crate) fn natural(text: &[u8]) -> Option<u64> {
+pub(crate) fn unsigned(text: &[u8]) -> Option<u64> {
     integer(text).and_then(|number| u64::try_from(number).ok())
 }
 
-/// Whether a text is what Redis reads as an infinite number.
+/// Returns whether a text is what Redis reads as an infinite number.
 pub(crate) fn is_infinite(text: &[u8]) -> bool {
     let text = text.strip_prefix(b"-").or(text.strip_prefix(b"+")).unwrap_or(text);
     text.eq_ignore_ascii_case(b"inf") || text.eq_ignore_ascii_case(b"infinity")
 }
 
-/// Digits behind the point that are kept.
-const DECIMALS: i64 = 17;
+/// The number of fractional digits in a `Decimal`.
+const FRACTION_DIGITS: i64 = 17;
 
-/// One, in units of the last digit kept.
+/// The number 1 in fixed-point representation.
 const ONE: i128 = 10_i128.pow(17);
 
-/// The bound on a decimal's magnitude, in units of its last digit.
-const LIMIT: i128 = 10_i128.pow(38);
+/// The exclusive limit on a decimal's magnitude, in fixed-point representation.
+const MAGNITUDE_LIMIT: i128 = 10_i128.pow(38);
 
-/// A decimal with 17 digits behind the point, below 10²¹ in magnitude: exact, and the same on every
-/// machine, as no binary fraction is.
+/// A fixed-point decimal with 17 fractional digits, below 10²¹ in magnitude. Unlike binary floating point, it is exact
+/// and identical on every machine.
 ///
-/// Redis counts in the processor's long doubles and writes 17 digits behind the point as well: what it
-/// calls 0.1 + 0.2 is the same here. It goes on to larger numbers, with fewer digits that are right.
+/// Redis computes with long doubles and also prints 17 fractional digits, so 0.1 + 0.2 gives the same result. Redis
+/// accepts larger numbers, at lower precision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Decimal(i128);
 
 impl Decimal {
-    /// Reads digits with an optional sign, point and exponent. What comes behind the 17th digit is rounded,
-    /// half of one to the even.
-    pub(crate) fn read(text: &[u8]) -> Option<Self> {
+    /// Parses digits with an optional sign, point and exponent. Rounds to 17 fractional digits, ties to even.
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         work::charge_parsing(text);
         let text = std::str::from_utf8(text).ok()?;
         let negative = text.starts_with('-');
@@ -57,27 +56,27 @@ impl Decimal {
             return None;
         }
         let behind = i64::try_from(fraction.len()).ok()?;
-        let shift = i64::from(exponent) - behind + DECIMALS;
-        let units = shifted(digits.trim_start_matches('0').as_bytes(), shift)?;
+        let shift = i64::from(exponent) - behind + FRACTION_DIGITS;
+        let units = scale_digits(digits.trim_start_matches('0').as_bytes(), shift)?;
         Some(Self(if negative { -units } else { units }))
     }
 
-    /// The sum, if it is within the bounds.
+    /// Adds two decimals; `None` if the sum is out of range.
     pub(crate) fn plus(self, other: Self) -> Option<Self> {
-        Self::of_units(self.0.checked_add(other.0)?)
+        Self::from_fixed_point(self.0.checked_add(other.0)?)
     }
 
-    /// The decimal in units of its last digit.
-    pub(crate) const fn units(self) -> i128 {
+    /// Returns the fixed-point representation, in units of 10⁻¹⁷.
+    pub(crate) const fn to_fixed_point(self) -> i128 {
         self.0
     }
 
-    /// The decimal of this many units of its last digit, if it is within the bounds.
-    pub(crate) fn of_units(units: i128) -> Option<Self> {
-        (units.unsigned_abs() < LIMIT.unsigned_abs()).then_some(Self(units))
+    /// Creates a decimal from units of 10⁻¹⁷; `None` if it is out of range.
+    pub(crate) fn from_fixed_point(units: i128) -> Option<Self> {
+        (units.unsigned_abs() < MAGNITUDE_LIMIT.unsigned_abs()).then_some(Self(units))
     }
 
-    /// The decimal as text, without an exponent and without trailing zeros.
+    /// Returns the decimal as text, without an exponent and without trailing zeros.
     pub(crate) fn text(self) -> String {
         let sign = if self.0 < 0 { "-" } else { "" };
         let (whole, fraction) = (self.0.abs() / ONE, self.0.abs() % ONE);
@@ -89,7 +88,7 @@ impl Decimal {
 }
 
 /// `digits`, without leading zeros, times ten to the power of `shift`, rounded.
-fn shifted(digits: &[u8], shift: i64) -> Option<i128> {
+fn scale_digits(digits: &[u8], shift: i64) -> Option<i128> {
     let length = i64::try_from(digits.len()).ok()?;
     let number = |digits: &[u8]| {
         digits.iter().fold(0_i128, |number, digit| number * 10 + i128::from(digit - b'0'))
@@ -102,7 +101,7 @@ fn shifted(digits: &[u8], shift: i64) -> Option<i128> {
     }
     if shift >= 0 {
         let units = number(digits).checked_mul(10_i128.pow(u32::try_from(shift).ok()?))?;
-        return (units < LIMIT).then_some(units);
+        return (units < MAGNITUDE_LIMIT).then_some(units);
     }
     let (kept, cut) = digits.split_at(usize::try_from(length + shift).ok()?);
     let units = number(kept);
@@ -111,7 +110,7 @@ fn shifted(digits: &[u8], shift: i64) -> Option<i128> {
         order => order.is_ge(),
     };
     let units = units + i128::from(half);
-    (units < LIMIT).then_some(units)
+    (units < MAGNITUDE_LIMIT).then_some(units)
 }
 
 #[cfg(test)]
@@ -119,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_have_one_form() {
+    fn only_canonical_integers_parse() {
         for good in ["0", "-1", "10", "9223372036854775807", "-9223372036854775808"] {
             assert_eq!(integer(good.as_bytes()), good.parse().ok(), "{good}");
         }
@@ -130,7 +129,7 @@ mod tests {
     #[test]
     fn decimals_are_exact() {
         let sum = |a: &str, b: &str| {
-            Decimal::read(a.as_bytes())?.plus(Decimal::read(b.as_bytes())?).map(Decimal::text)
+            Decimal::parse(a.as_bytes())?.plus(Decimal::parse(b.as_bytes())?).map(Decimal::text)
         };
         let sums = [
             ("10.50", "0.1", "10.6"),
@@ -151,7 +150,7 @@ mod tests {
         }
         assert_eq!(sum("999999999999999999999", "1"), None);
         for bad in ["", ".", "e5", "1e", "1e5.0", "abc", "1 ", "--1", "inf", "nan", "1e21", "0x1"] {
-            assert_eq!(Decimal::read(bad.as_bytes()), None, "{bad}");
+            assert_eq!(Decimal::parse(bad.as_bytes()), None, "{bad}");
         }
     }
 }

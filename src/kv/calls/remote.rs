@@ -1,11 +1,11 @@
-//! What a call asks of other slots than its primary, and what their receipts answer.
+//! A transaction's requests to slots other than its primary slot, and their *receipts*: the slots' prepared replies.
 //!
 //! ```text
 //! receipt: slot (digest length reply)…        one for each request, in the order of the requests
 //! ```
 //!
 //! A reply depends on the slot's earlier requests, so it counts only if those were the same too. A request without a
-//! reply is noted, and the call goes on without one, to find further ones. All that it does is then undone.
+//! reply is recorded, and the call continues in order to discover further requests. It is then rolled back.
 
 use std::collections::BTreeMap;
 
@@ -15,63 +15,63 @@ use sunstar_store::encoding::content_hash;
 use sunstar_txn::encoding::{take_argument, take_slot, take_word};
 use sunstar_txn::{Keepers, SlotRanges};
 
-use super::failure::{Failure, fixed_limit, limit};
-use super::legacy::Hints;
+use super::failure::{Failure, over_limit, static_limit};
+use super::legacy::ReplyHints;
 
-/// The byte that stands in a receipt for a limit that the request has met. The error's text follows.
-pub(crate) const LIMIT: u8 = 0;
+/// The first byte of a prepared reply whose request exceeded a limit. The error message follows.
+pub(crate) const LIMIT_ERROR_TAG: u8 = 0;
 
-/// A script may guess this often, and twice more for each true reply. One that loops until a reply changes would never end.
-const GUESSES_MIN: usize = 256;
+/// The number of guessed replies allowed to a script, plus two per real reply. This ends loops that await a change.
+const GUESSED_REPLIES_BASE: usize = 256;
 
-/// How many replies of an outdated receipt are searched for a guess.
-const LOOKAHEAD: usize = 32;
+/// The number of a slot's stale prepared replies that are searched when guessing a reply.
+const REPLY_SEARCH_WINDOW: usize = 32;
 
-/// How many copies of a request, and of a receipt, are in memory before the primary slot's answer is stored.
-const REQUEST_COPIES: usize = 3;
-const RECEIPT_COPIES: usize = 2;
+/// The number of in-memory copies of a request, and of a prepared reply, before the primary slot's answer is stored.
+const REQUEST_MEMORY_FACTOR: usize = 3;
+const REPLY_MEMORY_FACTOR: usize = 2;
 
-/// The requests of one call so far.
+/// The requests that one call has made to other slots, and those slots' prepared replies.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each says something else of the call")]
 pub(crate) struct Remote {
-    /// All receipts.
-    bytes: Vec<u8>,
-    slots: BTreeMap<Slot, Asked>,
+    /// The encoded prepared replies of all slots.
+    prepared_replies: Vec<u8>,
+    slots: BTreeMap<Slot, SlotCalls>,
     /// The bytes of all requests, including one that is about to be made.
     pub(crate) request_bytes: usize,
-    answered: usize,
-    guessed: usize,
-    /// The ranges, if the transaction locks these instead of slots. Each is named by its first slot.
-    pub(crate) ranges: Option<SlotRanges>,
-    /// The keepers, if the transaction prepares by groups. They get the requests of their slots.
-    pub(crate) keepers: Option<Keepers>,
-    /// The call runs without any keys, only to find its requests.
-    pub(crate) is_draft: bool,
-    /// The call has met a command on the whole keyspace, and has no ranges.
-    pub(crate) needs_ranges: bool,
-    /// The call has met a command for which a draft saves no round.
-    pub(crate) needs_primary: bool,
-    /// A script has asked for the time.
-    pub(crate) has_read_time: bool,
-    /// What a script's guesses are made from. Only cluster version 4 runs scripts in the primary slot.
-    pub(crate) hints: Hints,
+    answered_count: usize,
+    guessed_reply_count: usize,
+    /// The slot ranges, if the transaction locks ranges instead of single slots. A range is identified by its first slot.
+    pub(crate) slot_ranges: Option<SlotRanges>,
+    /// The slots that store each group's prepare record and receive its requests, if the transaction prepares per group.
+    pub(crate) record_slots: Option<Keepers>,
+    /// Whether the call runs without any keys, only to discover its requests.
+    pub(crate) is_dry_run: bool,
+    /// Whether the call contains a keyspace-wide command but was given no slot ranges.
+    pub(crate) needs_slot_ranges: bool,
+    /// Whether the call should go straight to its primary slot, because predicting its requests saves no round trip.
+    pub(crate) needs_primary_slot: bool,
+    /// Whether a script has read the clock.
+    pub(crate) has_read_clock: bool,
+    /// Earlier replies, used to guess a script's missing replies. Only cluster version 4 runs scripts in the primary slot.
+    pub(crate) reply_hints: ReplyHints,
 }
 
 #[derive(Default)]
-struct Asked {
-    /// The requests to this slot, each as an argument.
+struct SlotCalls {
+    /// The requests to the slot, each encoded as a length-prefixed argument.
     requests: Vec<u8>,
-    /// What is left of the slot's receipt.
-    receipt: std::ops::Range<usize>,
-    has_guessed: bool,
-    /// How many requests the call had made before its first one here.
-    first_use: usize,
+    /// The byte range of the slot's prepared replies that have not been consumed.
+    unread_replies: std::ops::Range<usize>,
+    has_guessed_reply: bool,
+    /// The number of requests that the call had made before its first request to this slot.
+    first_request_index: usize,
 }
 
-impl Asked {
-    fn differs(&self) -> bool {
-        self.has_guessed || !self.receipt.is_empty()
+impl SlotCalls {
+    fn differs_from_prepared(&self) -> bool {
+        self.has_guessed_reply || !self.unread_replies.is_empty()
     }
 }
 
@@ -80,96 +80,101 @@ pub(crate) fn digest_of(request: &[u8]) -> u64 {
 }
 
 impl Remote {
-    /// A call's state before its first request. `receipts`: each as an argument.
+    /// Creates the initial state from `receipts`: each slot's prepared replies, as a length-prefixed argument.
     pub(crate) fn new(receipts: &[u8]) -> Option<Self> {
-        let mut remote = Self { bytes: receipts.to_vec(), ..Self::default() };
+        let mut remote = Self { prepared_replies: receipts.to_vec(), ..Self::default() };
         let mut end = 0;
         for mut receipt in if receipts.is_empty() { Vec::new() } else { arguments_of(receipts)? } {
             end += size_of::<u32>() + receipt.len();
             let slot = take_slot(&mut receipt)?;
-            let asked = Asked { receipt: end - receipt.len()..end, ..Asked::default() };
+            let asked =
+                SlotCalls { unread_replies: end - receipt.len()..end, ..SlotCalls::default() };
             remote.slots.insert(slot, asked);
         }
         Some(remote)
     }
 
-    /// The working memory that requests and receipts take.
-    pub(crate) const fn memory(&self) -> usize {
-        REQUEST_COPIES * self.request_bytes + RECEIPT_COPIES * self.bytes.len()
+    /// Returns the working memory used by the requests and prepared replies, in bytes.
+    pub(crate) const fn memory_bytes(&self) -> usize {
+        REQUEST_MEMORY_FACTOR * self.request_bytes
+            + REPLY_MEMORY_FACTOR * self.prepared_replies.len()
     }
 
-    /// The reply to a request, which may be an error; `None` if it has to be guessed.
-    pub(crate) fn ask(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
+    /// Records a request and returns its prepared reply, which may be an error; `None` if the reply must be guessed.
+    pub(crate) fn request(&mut self, slot: Slot, request: &[u8]) -> Result<Option<&[u8]>, Failure> {
         sunstar_meter::charge_bytes(30, request.len());
-        let slot = self.ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
+        let slot = self.slot_ranges.as_ref().map_or(slot, |ranges| ranges.first_of(slot));
         let asked = self.slots.entry(slot).or_default();
         if asked.requests.is_empty() {
-            asked.first_use = self.answered + self.guessed;
+            asked.first_request_index = self.answered_count + self.guessed_reply_count;
         }
         push_argument(&mut asked.requests, request);
-        let mut rest = &self.bytes[asked.receipt.clone()];
-        let is_same = !asked.has_guessed && take_word(&mut rest) == Some(digest_of(request));
+        let mut rest = &self.prepared_replies[asked.unread_replies.clone()];
+        let is_same = !asked.has_guessed_reply && take_word(&mut rest) == Some(digest_of(request));
         let Some(reply) = take_argument(&mut rest).filter(|_| is_same) else {
-            asked.has_guessed = true;
-            self.guessed += 1;
+            asked.has_guessed_reply = true;
+            self.guessed_reply_count += 1;
             return Ok(None);
         };
-        asked.receipt.start = asked.receipt.end - rest.len();
-        self.answered += 1;
+        asked.unread_replies.start = asked.unread_replies.end - rest.len();
+        self.answered_count += 1;
         match reply {
-            [LIMIT, text @ ..] => Err(limit(String::from_utf8_lossy(text).into_owned())),
+            [LIMIT_ERROR_TAG, text @ ..] => {
+                Err(over_limit(String::from_utf8_lossy(text).into_owned()))
+            }
             reply => Ok(Some(reply)),
         }
     }
 
-    /// A guess for a request that has just had no reply: what the rest of the slot's receipt says to the same one. Other
-    /// requests have come before it this time, but most of them change nothing for it.
+    /// Guesses a reply by searching the slot's remaining prepared replies for an identical request. Different requests
+    /// preceded it this time, but they rarely affect its reply.
     pub(crate) fn earlier_reply(&mut self, slot: Slot, digest: u64) -> Option<Vec<u8>> {
         let asked = self.slots.get_mut(&slot)?;
-        let mut rest = &self.bytes[asked.receipt.clone()];
+        let mut rest = &self.prepared_replies[asked.unread_replies.clone()];
         let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
-        let (_, reply) = replies.take(LOOKAHEAD).find(|&(own, _)| own == digest)?;
-        asked.receipt.start = asked.receipt.end - rest.len();
-        (!matches!(reply, [] | [LIMIT | b'-', ..])).then(|| reply.to_vec())
+        let (_, reply) = replies.take(REPLY_SEARCH_WINDOW).find(|&(own, _)| own == digest)?;
+        asked.unread_replies.start = asked.unread_replies.end - rest.len();
+        (!matches!(reply, [] | [LIMIT_ERROR_TAG | b'-', ..])).then(|| reply.to_vec())
     }
 
-    /// Ends a script that has guessed enough.
-    pub(crate) const fn check_guesses(&self) -> Result<(), Failure> {
-        if self.guessed > GUESSES_MIN + 2 * self.answered {
-            return Err(fixed_limit("ERR no client is told this"));
+    /// Fails if a script has exceeded its limit on guessed replies.
+    pub(crate) const fn check_guess_limit(&self) -> Result<(), Failure> {
+        if self.guessed_reply_count > GUESSED_REPLIES_BASE + 2 * self.answered_count {
+            return Err(static_limit("ERR no client is told this"));
         }
         Ok(())
     }
 
     pub(crate) const fn has_guessed(&self) -> bool {
-        self.guessed > 0
+        self.guessed_reply_count > 0
     }
 
-    /// The slots whose prepared requests differ from the call's, each with the call's requests. With `wants_all`, every
-    /// slot that was asked.
-    pub(crate) fn needs(&self, wants_all: bool) -> Vec<(Slot, &[u8])> {
-        self.asked()
-            .filter(|(_, it)| wants_all || it.differs())
+    /// Returns the call's requests for each slot that has prepared different ones, or for every slot if `wants_all`.
+    pub(crate) fn requests_to_prepare(&self, wants_all: bool) -> Vec<(Slot, &[u8])> {
+        self.requested_slots()
+            .filter(|(_, it)| wants_all || it.differs_from_prepared())
             .map(|(slot, it)| (slot, &it.requests[..]))
             .collect()
     }
 
-    /// Every slot that was asked, with its requests, in the order of first use.
-    pub(crate) fn needs_by_first_use(&self) -> Vec<(Slot, Vec<u8>)> {
-        let mut needs: Vec<_> = self.asked().collect();
-        needs.sort_by_key(|(_, it)| it.first_use);
+    /// Returns each slot's requests, with the slots in order of first use.
+    pub(crate) fn requests_by_first_use(&self) -> Vec<(Slot, Vec<u8>)> {
+        let mut needs: Vec<_> = self.requested_slots().collect();
+        needs.sort_by_key(|(_, it)| it.first_request_index);
         needs.into_iter().map(|(slot, it)| (slot, it.requests.clone())).collect()
     }
 
-    /// The slots of which the call has asked anything, and those that they are the keepers of.
+    /// Returns the slots that the call has sent requests to, including all slots that their prepare records cover.
     pub(crate) fn slots(&self) -> Vec<Slot> {
-        let asked: Vec<_> = self.asked().map(|(slot, _)| slot).collect();
-        let kept =
-            self.keepers.as_ref().map(|all| all.slots_of(|it| asked.binary_search(&it).is_ok()));
+        let asked: Vec<_> = self.requested_slots().map(|(slot, _)| slot).collect();
+        let kept = self
+            .record_slots
+            .as_ref()
+            .map(|all| all.represented_slots(|it| asked.binary_search(&it).is_ok()));
         kept.unwrap_or(asked)
     }
 
-    fn asked(&self) -> impl Iterator<Item = (Slot, &Asked)> {
+    fn requested_slots(&self) -> impl Iterator<Item = (Slot, &SlotCalls)> {
         self.slots.iter().filter(|(_, it)| !it.requests.is_empty()).map(|(&slot, it)| (slot, it))
     }
 }

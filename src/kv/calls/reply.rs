@@ -1,5 +1,5 @@
-//! The reply of a call, in the stored form of [`sunstar_base::resp`]. This adds what is replicated besides the
-//! bytes: what writing them costs, and how many there may be.
+//! Builds a call's reply in the stored form of [`sunstar_base::resp`], charging the work meter and enforcing size
+//! limits identically on every replica.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,117 +9,119 @@ use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 use sunstar_store::string::{LongString, Text};
 
-use super::failure::{Failure, fixed_limit, limit};
+use super::failure::{Failure, over_limit, static_limit};
 use super::float;
 use crate::api::allowance::Shortage;
 use crate::state::reply_parts::ReplyParts;
 
-/// The most bytes of a reply with elements that must fit a frame. The rest of the frame is left for what follows in a transaction.
+/// The size limit of a multi-element reply that must fit one frame. It leaves space for a transaction's later replies.
 const ELEMENTS_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
 
-const TOO_LONG: Failure = fixed_limit(
+const REPLY_TOO_LONG: Failure = static_limit(
     "ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN",
 );
 
-/// A long reply may copy `COPIES_MAX` times its group's state, which has room for all of any key, and `COPIED_MIN` more.
-/// What it unpacks from streams comes on top. So only a call that repeats the same bytes can get there.
-const COPIES_MAX: u64 = 4;
-const COPIED_MIN: u64 = 64 << 20;
+/// A long reply may copy `COPY_LIMIT_STATE_FACTOR` times its group's state, which covers any key, plus `COPY_LIMIT_BASE_BYTES` and the bytes
+/// unpacked from streams. So only a call that repeats the same data can reach the limit.
+const COPY_LIMIT_STATE_FACTOR: u64 = 4;
+const COPY_LIMIT_BASE_BYTES: u64 = 64 << 20;
 
-/// About how many bytes each part of a long reply has.
-const RUN_BYTES: usize = CALL_REPLY_MAX;
+/// The approximate size in bytes of each buffer into which a long reply is split.
+const REPLY_PART_BYTES: usize = CALL_REPLY_MAX;
 
 /// The most bytes that RESP puts around a bulk string.
 const BULK_OVERHEAD_MAX: usize = 16;
 
-/// A shorter range of a long string is copied into a reply rather than shared.
-const SHARED_MIN: usize = 64 << 10;
+/// The minimum length in bytes at which a reply references part of a long string instead of copying it.
+const ZERO_COPY_BYTES_MIN: usize = 64 << 10;
 
-/// A reply in the making: whole values, one after another within an array or a map that was begun.
+/// A builder for a RESP reply. An array or map is written as a header followed by its values.
 pub(crate) struct Reply {
-    /// The beginning of a long reply.
+    /// The filled buffers of a reply that is too long for a single buffer.
     parts: ReplyParts,
-    /// The bytes after `parts`.
+    /// The buffer that is being written, which follows the filled buffers.
     tail: Vec<u8>,
-    /// Whether the reply may have parts. One that a script or another command reads is a single buffer.
-    is_outer: bool,
-    bound: Bound,
+    /// Whether the reply goes to the client and may be split into parts. Other replies stay in a single buffer.
+    is_for_client: bool,
+    limit: ReplyLimit,
 }
 
-/// How much a reply may copy.
+/// The limit on the bytes copied into a reply.
 #[derive(Clone, Copy)]
-pub(crate) struct Bound {
+pub(crate) struct ReplyLimit {
     bytes: usize,
-    /// Up to here, `bytes` grows by what the call unpacks from streams. At least `bytes`.
-    ceiling: usize,
-    /// The call's room in memory, and the failure of a reply whose bound has reached that room.
-    memory: Option<(usize, Shortage)>,
+    /// The maximum to which `bytes` grows as the call unpacks stream entries. At least `bytes`.
+    ceiling_bytes: usize,
+    /// The call's available memory, and the shortage to report if that is what limits the reply.
+    memory_cap: Option<(usize, Shortage)>,
 }
 
-impl Bound {
-    pub(crate) const NONE: Self = Self { bytes: usize::MAX, ceiling: usize::MAX, memory: None };
+impl ReplyLimit {
+    pub(crate) const NONE: Self =
+        Self { bytes: usize::MAX, ceiling_bytes: usize::MAX, memory_cap: None };
 
-    /// The usual bound. The reply may be long if `state_bytes` says how large the state is.
+    /// Returns the default limit: proportional to `state_bytes` if given, otherwise one frame.
     #[inline]
-    pub(crate) fn of(state_bytes: Option<u64>) -> Self {
+    pub(crate) fn for_state_size(state_bytes: Option<u64>) -> Self {
         let bytes = state_bytes.map_or(ELEMENTS_BYTES_MAX, |bytes| {
-            usize::try_from(COPIES_MAX * bytes + COPIED_MIN).unwrap_or(usize::MAX)
+            usize::try_from(COPY_LIMIT_STATE_FACTOR * bytes + COPY_LIMIT_BASE_BYTES)
+                .unwrap_or(usize::MAX)
         });
-        Self { bytes, ceiling: bytes, memory: None }
+        Self { bytes, ceiling_bytes: bytes, memory_cap: None }
     }
 
-    /// Tightens the bound for a call that has room for `bytes`, and suffers `shortage` beyond them.
+    /// Lowers the limit to `bytes` of available memory; exceeding that fails with `shortage`.
     #[inline]
-    pub(crate) const fn within(self, bytes: usize, shortage: Shortage) -> Self {
+    pub(crate) const fn capped_at(self, bytes: usize, shortage: Shortage) -> Self {
         if bytes < self.bytes {
-            Self { bytes, ceiling: bytes, memory: Some((bytes, shortage)) }
+            Self { bytes, ceiling_bytes: bytes, memory_cap: Some((bytes, shortage)) }
         } else {
             self
         }
     }
 
-    /// Lets the bound grow by what the call unpacks from streams. The call suffers `shortage` beyond `ceiling`.
+    /// Lets the limit grow by the bytes unpacked from streams, up to `ceiling`; exceeding that fails with `shortage`.
     #[inline]
-    pub(crate) fn growing_to(self, ceiling: usize, shortage: Shortage) -> Self {
-        let memory = self.memory.or(Some((ceiling, shortage)));
-        Self { ceiling: ceiling.max(self.bytes), memory, ..self }
+    pub(crate) fn with_ceiling(self, ceiling: usize, shortage: Shortage) -> Self {
+        let memory_cap = self.memory_cap.or(Some((ceiling, shortage)));
+        Self { ceiling_bytes: ceiling.max(self.bytes), memory_cap, ..self }
     }
 
-    /// The bound, after what the call has unpacked so far.
-    fn grown(self) -> usize {
-        self.bytes.saturating_add(meter::unpacked()).min(self.ceiling)
+    /// Returns the current limit, including the bytes that the call has unpacked from streams.
+    fn current_bytes(self) -> usize {
+        self.bytes.saturating_add(meter::unpacked_bytes()).min(self.ceiling_bytes)
     }
 }
 
 impl Default for Reply {
     fn default() -> Self {
-        Self::inner(Vec::new(), Bound::of(None))
+        Self::new_nested(Vec::new(), ReplyLimit::for_state_size(None))
     }
 }
 
 impl Reply {
     /// An empty reply in the storage of `buffer`, for a script or another command to read. It stays one buffer.
     #[inline]
-    pub(crate) fn inner(mut buffer: Vec<u8>, bound: Bound) -> Self {
+    pub(crate) fn new_nested(mut buffer: Vec<u8>, limit: ReplyLimit) -> Self {
         buffer.clear();
-        Self { parts: ReplyParts::default(), tail: buffer, is_outer: false, bound }
+        Self { parts: ReplyParts::default(), tail: buffer, is_for_client: false, limit }
     }
 
     /// An empty reply in the storage of `buffer`, for the call's client.
     #[inline]
-    pub(crate) fn outer(buffer: Vec<u8>, bound: Bound) -> Self {
-        Self { is_outer: true, ..Self::inner(buffer, bound) }
+    pub(crate) fn for_client(buffer: Vec<u8>, bound: ReplyLimit) -> Self {
+        Self { is_for_client: true, ..Self::new_nested(buffer, bound) }
     }
 
     /// The whole reply in one buffer.
     #[inline]
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        if self.parts.len() == 0 { self.tail } else { self.since(0).into_owned() }
+        if self.parts.len() == 0 { self.tail } else { self.bytes_from(0).into_owned() }
     }
 
-    /// Takes the whole reply as parts, and leaves it empty.
+    /// Takes the whole reply as a list of buffers, leaving the reply empty.
     pub(crate) fn take_parts(&mut self) -> ReplyParts {
-        self.end_run();
+        self.finish_part();
         std::mem::take(&mut self.parts)
     }
 
@@ -128,25 +130,25 @@ impl Reply {
         self.parts.len() + self.tail.len()
     }
 
-    /// The bytes of the reply that take memory of their own.
+    /// Returns the number of bytes that were copied into the reply rather than shared.
     #[inline]
-    pub(crate) const fn copied(&self) -> usize {
-        self.parts.copied() + self.tail.len()
+    pub(crate) const fn copied_bytes(&self) -> usize {
+        self.parts.copied_bytes() + self.tail.len()
     }
 
-    /// The bytes that may still be copied into the reply.
-    pub(crate) fn room(&self) -> usize {
-        self.bound.grown().saturating_sub(self.copied())
+    /// Returns the bytes that may still be copied into the reply.
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.limit.current_bytes().saturating_sub(self.copied_bytes())
     }
 
-    /// Forgets what comes after the first `length` bytes.
+    /// Shortens the reply to `length` bytes.
     pub(crate) fn truncate(&mut self, length: usize) {
         self.tail.truncate(length.saturating_sub(self.parts.len()));
         self.parts.truncate(length);
     }
 
-    /// Replaces what a failed command has written from the byte `start` on by its error. A limit is passed on instead.
-    pub(crate) fn catch(
+    /// On failure, replaces the output from byte `start` with the error reply. Limit errors are propagated instead.
+    pub(crate) fn catch_error(
         &mut self,
         start: usize,
         outcome: Result<(), Failure>,
@@ -154,65 +156,65 @@ impl Reply {
         match outcome {
             Err(failure) if !failure.is_limit() => {
                 self.truncate(start);
-                self.error(failure.text());
+                self.error(failure.message());
                 Ok(())
             }
             outcome => outcome,
         }
     }
 
-    /// Replaces the reply's first byte, unless the reply is so long that this byte is in a finished part.
-    pub(crate) fn amend_first(&mut self, byte: u8) {
+    /// Replaces the reply's first byte. Does nothing if the reply has already been split into several buffers.
+    pub(crate) fn set_first_byte(&mut self, byte: u8) {
         if self.parts.len() == 0 {
             self.tail[0] = byte;
         }
     }
 
-    /// What comes after the first `length` bytes.
-    pub(crate) fn since(&self, length: usize) -> Cow<'_, [u8]> {
+    /// Returns the reply's bytes from offset `length` on.
+    pub(crate) fn bytes_from(&self, length: usize) -> Cow<'_, [u8]> {
         if let Some(start) = length.checked_sub(self.parts.len()) {
             return self.tail[start..].into();
         }
         let blocks: Vec<_> =
-            self.parts.blocks(length..usize::MAX).chain([&self.tail[..]]).collect();
+            self.parts.slices(length..usize::MAX).chain([&self.tail[..]]).collect();
         blocks.concat().into()
     }
 
     /// Appends bytes that are already encoded.
     #[inline]
-    pub(crate) fn encoded(&mut self, value: &[u8]) {
-        if self.tail.len() + value.len() <= RUN_BYTES {
+    pub(crate) fn push_raw(&mut self, value: &[u8]) {
+        if self.tail.len() + value.len() <= REPLY_PART_BYTES {
             return self.tail.extend_from_slice(value);
         }
-        self.copy_long(value);
+        self.append_in_chunks(value);
     }
 
-    /// Takes all of another outer reply.
+    /// Appends another client-facing reply, moving its completed parts.
     pub(crate) fn append(&mut self, other: Self) {
         if other.parts.len() > 0 {
-            self.end_run();
+            self.finish_part();
             self.parts.append(other.parts);
         }
-        self.encoded(&other.tail);
+        self.push_raw(&other.tail);
     }
 
     /// Appends many bytes in small steps, so that neither one copy nor the growth of a buffer takes long.
     #[cold]
-    fn copy_long(&mut self, bytes: &[u8]) {
-        if !self.is_outer {
+    fn append_in_chunks(&mut self, bytes: &[u8]) {
+        if !self.is_for_client {
             self.tail.reserve(bytes.len());
         }
-        for part in bytes.chunks(RUN_BYTES / 4) {
-            if self.is_outer && self.tail.len() + part.len() > RUN_BYTES {
-                self.end_run();
-                self.tail.reserve_exact(RUN_BYTES);
+        for part in bytes.chunks(REPLY_PART_BYTES / 4) {
+            if self.is_for_client && self.tail.len() + part.len() > REPLY_PART_BYTES {
+                self.finish_part();
+                self.tail.reserve_exact(REPLY_PART_BYTES);
             }
-            meter::pace(part.len() as u64 / 16);
+            meter::tick(part.len() as u64 / 16);
             self.tail.extend_from_slice(part);
         }
     }
 
-    fn end_run(&mut self) {
+    fn finish_part(&mut self) {
         self.parts.push(std::mem::take(&mut self.tail));
     }
 
@@ -224,7 +226,7 @@ impl Reply {
         self.writer().ok();
     }
 
-    /// Appends an error: a code, and words for people. Line ends in it become spaces.
+    /// Appends an error reply: a code and a message. Newlines are replaced with spaces.
     pub(crate) fn error(&mut self, text: &str) {
         self.writer().error(text);
     }
@@ -240,21 +242,21 @@ impl Reply {
 
     pub(crate) fn bulk(&mut self, bytes: &[u8]) {
         meter::charge_bytes(4, bytes.len());
-        if self.tail.len() + bytes.len() + BULK_OVERHEAD_MAX <= RUN_BYTES {
+        if self.tail.len() + bytes.len() + BULK_OVERHEAD_MAX <= REPLY_PART_BYTES {
             return self.writer().bulk(bytes);
         }
         self.begin_bulk(bytes.len());
-        self.encoded(bytes);
-        self.encoded(b"\r\n");
+        self.push_raw(bytes);
+        self.push_raw(b"\r\n");
     }
 
     fn begin_bulk(&mut self, length: usize) {
-        self.encoded(format!("${length}\r\n").as_bytes());
+        self.push_raw(format!("${length}\r\n").as_bytes());
     }
 
     /// Appends a range of a string, as a bulk string.
     #[inline]
-    pub(crate) fn text(&mut self, text: Text<'_>, range: Range<usize>) {
+    pub(crate) fn bulk_range(&mut self, text: Text<'_>, range: Range<usize>) {
         match text {
             Text::Short(bytes) => self.bulk(&bytes[range]),
             Text::Long(string) => self.long_text(string, range),
@@ -264,24 +266,24 @@ impl Reply {
     fn long_text(&mut self, string: &LongString, range: Range<usize>) {
         meter::charge(4);
         self.begin_bulk(range.len());
-        if self.is_outer && range.len() >= SHARED_MIN {
-            self.end_run();
-            self.parts.share(string, range);
+        if self.is_for_client && range.len() >= ZERO_COPY_BYTES_MIN {
+            self.finish_part();
+            self.parts.push_shared(string, range);
         } else {
             self.tail.reserve(range.len() + 2);
             for block in string.blocks(range) {
                 meter::charge_bytes(0, block.len());
-                self.encoded(block);
+                self.push_raw(block);
             }
         }
-        self.encoded(b"\r\n");
+        self.push_raw(b"\r\n");
     }
 
     /// Appends a whole string, or null.
     #[inline]
     pub(crate) fn maybe_text(&mut self, text: Option<Text<'_>>) {
         match text {
-            Some(text) => self.text(text, 0..text.len()),
+            Some(text) => self.bulk_range(text, 0..text.len()),
             None => self.null(),
         }
     }
@@ -297,27 +299,27 @@ impl Reply {
         }
     }
 
-    /// Begins an array of this many values.
+    /// Writes the header of an array with `values` elements.
     pub(crate) fn array(&mut self, values: usize) {
         self.writer().array(values);
     }
 
-    /// Begins a map of this many pairs.
+    /// Writes the header of a map with `pairs` entries.
     pub(crate) fn map(&mut self, pairs: usize) {
         self.writer().map(pairs);
     }
 
-    /// Begins a map of this many pairs, each of which is an array in RESP2.
+    /// Writes the header of a map whose entries become nested arrays in RESP2.
     pub(crate) fn nested_map(&mut self, pairs: usize) {
         self.writer().stored_nested_map(pairs);
     }
 
-    /// Begins a set of this many members.
+    /// Writes the header of a set with `members` elements.
     pub(crate) fn set(&mut self, members: usize) {
         self.writer().set(members);
     }
 
-    /// Begins an array of this many pairs, which is one flat array in RESP2.
+    /// Writes the header of an array of pairs, which becomes one flat array in RESP2.
     pub(crate) fn pairs(&mut self, pairs: usize) {
         self.writer().stored_pairs(pairs);
     }
@@ -343,27 +345,29 @@ impl Reply {
     #[inline]
     pub(crate) fn element(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         self.bulk(bytes);
-        self.check()
+        self.check_size()
     }
 
     /// Fails if the reply has become too long.
     #[inline]
-    pub(crate) fn check(&self) -> Result<(), Failure> {
-        if self.copied() > self.bound.bytes && self.copied() > self.bound.grown() {
-            return Err(self.too_long());
+    pub(crate) fn check_size(&self) -> Result<(), Failure> {
+        if self.copied_bytes() > self.limit.bytes
+            && self.copied_bytes() > self.limit.current_bytes()
+        {
+            return Err(self.too_long_error());
         }
         Ok(())
     }
 
-    /// The failure of a reply that has no [room](Self::room) left.
+    /// Returns the error for a reply that has exceeded its size limit.
     #[cold]
-    pub(crate) fn too_long(&self) -> Failure {
-        match self.bound.grown() {
-            bytes if let Some((_, shortage)) = self.bound.memory.filter(|it| it.0 <= bytes) => {
+    pub(crate) fn too_long_error(&self) -> Failure {
+        match self.limit.current_bytes() {
+            bytes if let Some((_, shortage)) = self.limit.memory_cap.filter(|it| it.0 <= bytes) => {
                 shortage.into()
             }
-            ELEMENTS_BYTES_MAX => TOO_LONG,
-            bytes => limit(format!(
+            ELEMENTS_BYTES_MAX => REPLY_TOO_LONG,
+            bytes => over_limit(format!(
                 "ERR the reply would exceed {bytes} bytes, several times all that its group holds: \
                  ask for less at a time"
             )),

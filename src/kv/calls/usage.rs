@@ -1,64 +1,64 @@
-//! What a call has used of keys and of the clock, for the lock table and for transactions.
+//! Tracks which keys a call has used and whether it has read the clock, for locking and transactions.
 
 use std::cell::{Cell, RefCell};
 
 use sunstar_store::indexes::KeyLock;
 
-use crate::locks::conflicts::{Conflict, Locker};
+use crate::locks::conflicts::{Conflict, LockRequester};
 
 /// How a call treats locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Role {
-    /// The call waits for the locks of others.
+pub(crate) enum LockRole {
+    /// The call waits for conflicting locks and takes none.
     Command,
-    /// The call waits for the locks of others, and will lock the keys that it uses.
+    /// The call waits for conflicting locks, and will lock the keys that it uses.
     Transaction,
-    /// The call ignores locks: it has all its keys already, or only looks whether they are worth a try.
+    /// The call ignores locks: it already holds its keys, or only probes whether an attempt could succeed.
     Exempt,
 }
 
-pub(crate) struct Usage {
-    pub(crate) role: Role,
-    pub(crate) locker: Locker,
-    /// The keys that the call's transaction has locked in this slot before. No later reservation takes them away.
-    pub(crate) owned: Vec<KeyLock>,
-    /// The keys that the call has used so far. A plain command's are noted only while there are locks.
+pub(crate) struct KeyUsage {
+    pub(crate) role: LockRole,
+    pub(crate) lock_requester: LockRequester,
+    /// The locks that the call's transaction holds in this slot. They take priority over keys reserved later for waiters.
+    pub(crate) owned_locks: Vec<KeyLock>,
+    /// The keys that the call has used so far. For a plain command, recorded only while any lock exists.
     pub(crate) keys: RefCell<Vec<KeyLock>>,
     pub(crate) conflict: Cell<Option<Conflict>>,
-    /// Among a transaction's keys, the last date of expiry that has passed, and the first that has not.
+    /// The latest past and the earliest future expiry time among a transaction's keys.
     pub(crate) expiries: Cell<(u64, u64)>,
     pub(crate) has_read_clock: Cell<bool>,
-    /// The call is of a blocked client, for which a key may be reserved while it queues for a lock.
+    /// Whether the call belongs to a blocked client, for which a key may be reserved while it queues for a lock.
     pub(crate) may_get_reservation: bool,
-    /// Present while a step runs requests for all slots of its group (`commands/cross/grouped.rs`).
-    pub(crate) grouped: Option<Box<Grouped>>,
+    /// The state of a transaction step that covers all slots of its group (`commands/cross/grouped.rs`), if one runs.
+    pub(crate) group_step: Option<Box<GroupWideStep>>,
 }
 
-/// What the requests of a grouped step have done so far.
+/// The progress of a transaction step that runs the requests for all slots of one group.
 #[derive(Default)]
-pub(crate) struct Grouped {
-    /// The writes, as the parts of a record. `None` in the primary slot, where they stand at once.
-    pub(crate) parts: Option<Vec<u8>>,
-    /// How many commands have run. Each draws its random numbers by its ordinal.
-    pub(crate) commands: u32,
-    /// A request has needed more than the group can do in such a step.
-    pub(crate) has_strayed: bool,
-    /// The step has strayed for the size of its receipt or its reply, and its answer is to say so.
+pub(crate) struct GroupWideStep {
+    /// The writes, encoded for the prepare record. `None` in the primary slot, where writes apply immediately.
+    pub(crate) writes: Option<Vec<u8>>,
+    /// The number of commands run so far. A command's ordinal selects its random numbers.
+    pub(crate) command_count: u32,
+    /// Whether a request could not run in a per-group step, so the transaction must prepare slot by slot.
+    pub(crate) needs_fallback: bool,
+    /// Whether the step was aborted because its replies were too large, which its answer must report.
     pub(crate) has_large_reply: bool,
 }
 
-impl Usage {
-    pub(crate) const fn new(role: Role) -> Self {
+impl KeyUsage {
+    pub(crate) const fn new(role: LockRole) -> Self {
         Self {
             role,
-            locker: Locker { owner: None, seniority: None },
-            owned: Vec::new(),
+            lock_requester: LockRequester { owner: None, priority: None },
+            owned_locks: Vec::new(),
             keys: RefCell::new(Vec::new()),
             conflict: Cell::new(None),
             expiries: Cell::new((0, u64::MAX)),
             has_read_clock: Cell::new(false),
             may_get_reservation: false,
-            grouped: None,
+            group_step: None,
         }
     }
 }

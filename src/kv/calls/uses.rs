@@ -1,20 +1,20 @@
-//! Notes which keys commands use, for eviction. Replicas differ in this, so it takes no work that counts, and no entry's
-//! reply depends on it.
+//! Records key accesses for eviction. Access statistics differ between replicas, so this is not metered, and no log
+//! entry's reply depends on it.
 
 use sunstar_commands::Id;
-use sunstar_store::slots::Use;
-use sunstar_store::table::{Entry, Located, Name};
+use sunstar_store::slots::Usage;
+use sunstar_store::table::{Entry, Location, Name};
 
 use super::arguments::Args;
 use super::keyspace::Keyspace;
 
 impl Keyspace<'_> {
-    /// Notes the use of a command's keys. This comes before the command runs, so that a key which it creates is not used twice.
+    /// Records an access to a command's keys. Called before the command runs, so that a new key is not counted twice.
     #[inline(never)]
     pub(crate) fn touch_keys(&self, args: Args<'_>) {
         let touches = match args.id() {
             Id::TOUCH => true,
-            // As in Redis, these only look at a key. Scripts and `ONCE` pass their commands on.
+            // As in Redis, these commands do not count as an access. For scripts and `ONCE`, the inner commands count.
             Id::EXISTS
             | Id::TYPE
             | Id::TTL
@@ -22,38 +22,38 @@ impl Keyspace<'_> {
             | Id::EXPIRETIME
             | Id::PEXPIRETIME
             | Id::Call(_) => false,
-            _ => self.touches,
+            _ => self.touches_keys,
         };
         if touches {
-            for (at, name) in args.keys().map(|key| self.located(key)) {
+            for (at, name) in args.keys().map(|key| self.locate_key(key)) {
                 self.tables().touch(at, name);
             }
-        } else if self.is_in_entry() {
-            args.keys().for_each(|key| self.note_lookup(key, self.entry(key)));
+        } else if self.is_in_log_entry() {
+            args.keys().for_each(|key| self.protect_from_eviction(key, self.entry(key)));
         }
     }
 
-    /// Spares the key of this entry from eviction, should the call have to wait for memory.
+    /// Protects `key` from eviction in case the call has to wait for memory.
     #[inline(never)]
-    pub(crate) fn note_lookup(&self, key: &[u8], entry: Option<&Entry>) {
+    pub(crate) fn protect_from_eviction(&self, key: &[u8], entry: Option<&Entry>) {
         if let Some(entry) = entry {
-            self.tables().note_lookup(self.slot_of(key), entry);
+            self.tables().record_lookup(self.slot_of(key), entry);
         }
     }
 
-    /// What this replica knows of a key's use; nothing within an entry.
-    pub(crate) fn use_of(&self, key: &[u8]) -> Option<Use> {
-        let (at, name) = self.located(key);
-        self.tables().use_of(at, name).filter(|_| !self.is_in_entry())
+    /// Returns this replica's access statistics for `key`; `None` while applying a log entry.
+    pub(crate) fn access_stats(&self, key: &[u8]) -> Option<Usage> {
+        let (at, name) = self.locate_key(key);
+        self.tables().key_usage(at, name).filter(|_| !self.is_in_log_entry())
     }
 
-    pub(crate) fn set_use(&self, key: &[u8], known: Use) {
-        let (at, name) = self.located(key);
-        self.tables().set_use(at, name, known);
+    pub(crate) fn set_access_stats(&self, key: &[u8], known: Usage) {
+        let (at, name) = self.locate_key(key);
+        self.tables().set_key_usage(at, name, known);
     }
 
-    fn located<'k>(&self, key: &'k [u8]) -> (Located, Name<'k>) {
+    fn locate_key<'k>(&self, key: &'k [u8]) -> (Location, Name<'k>) {
         let name = Name { database: self.scope.database, ..Name::of_key(key) };
-        (Located { slot: self.slot_of(key), hash: name.hash() }, name)
+        (Location { slot: self.slot_of(key), hash: name.hash() }, name)
     }
 }

@@ -1,61 +1,61 @@
-//! A call happens whole or not at all: from cluster version 4 on, one that meets a limit of Sunstar's own is undone.
+//! Makes calls atomic: from cluster version 4 on, a call that exceeds a Sunstar-specific limit is rolled back.
 //!
 //! ```text
 //! begin: meter, journal ─▶ command, command, … ─▶ waiters ─▶ within all limits? ─ yes ─▶ commit
 //!                             └─ after each: work, reply, memory ──────┴─ no ─▶ undo
 //! ```
 //!
-//! Errors that Redis has too undo nothing, as in Redis: a transaction goes on behind them, and a script keeps what it
+//! Errors that Redis has too undo nothing, as in Redis: a transaction continues after them, and a script keeps what it
 //! has written.
 
 use sunstar_meter as meter;
 
-use super::failure::{Failure, limit};
+use super::failure::{Failure, over_limit};
 use super::keyspace::Keyspace;
 use super::reply::Reply;
 use super::work;
 
-/// Runs a call that is part of an entry.
+/// Runs a call in a log entry, and rolls it back if it exceeds a limit.
 pub(crate) fn run(
     space: &mut Keyspace<'_>,
     reply: &mut Reply,
     call: impl FnOnce(&mut Keyspace<'_>, &mut Reply) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     space.tables_mut().begin_journal();
-    let served = space.state().served.len();
+    let served = space.state().wakeups.len();
     let mut outcome = call(space, reply);
     if !outcome.as_ref().is_err_and(Failure::is_limit) {
         outcome = check_work_and_reply(space, reply.len())
             .and_then(|()| {
-                let (room, tables) = (&space.room, space.tables());
-                space.check_data()?;
-                room.check(tables.bytes(), space.brings_data)?;
-                Ok(room.check_reply(tables.bytes(), reply.len())?)
+                let (room, tables) = (&space.budget, space.tables());
+                space.check_maxmemory()?;
+                room.check(tables.bytes(), space.adds_data)?;
+                Ok(room.check_reply_fits(tables.bytes(), reply.len())?)
             })
             .and(outcome);
     }
     if outcome.as_ref().is_err_and(Failure::is_limit) {
         space.tables_mut().undo();
-        space.state_mut().served.truncate(served);
+        space.state_mut().wakeups.truncate(served);
     } else {
         space.tables_mut().commit();
     }
     outcome
 }
 
-/// Fails if a transaction or a script, whose reply has `reply_bytes` by now, may not run another command.
-pub(crate) fn check_running(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
+/// Checks the work, reply and memory limits between the commands of a transaction or script.
+pub(crate) fn check_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Result<(), Failure> {
     check_work_and_reply(space, reply_bytes)?;
-    if space.brings_data {
-        space.room.check_running_data(space.tables())?;
+    if space.adds_data {
+        space.budget.check_data_mid_call(space.tables())?;
     }
-    space.check_room(0)
+    space.check_memory(0)
 }
 
-/// Like [`check_running`], after a command that has added to the call's reply.
+/// Like [`check_limits`], after a command that has added to the call's reply.
 pub(crate) fn check_reply(space: &Keyspace<'_>, reply: &Reply) -> Result<(), Failure> {
-    check_running(space, reply.len())?;
-    if space.owner.is_some() { reply.check() } else { Ok(()) }
+    check_limits(space, reply.len())?;
+    if space.owner_id.is_some() { reply.check_size() } else { Ok(()) }
 }
 
 pub(crate) fn check_work_and_reply(
@@ -63,11 +63,11 @@ pub(crate) fn check_work_and_reply(
     reply_bytes: usize,
 ) -> Result<(), Failure> {
     if meter::is_exhausted() {
-        return Err(work::exhausted());
+        return Err(work::exhausted_error());
     }
-    // Without an owner, a longer reply would fit no frame.
-    let head = if space.owner.is_some() { space.reply_head } else { 0 };
-    if reply_bytes.saturating_sub(head) > space.reply_max() {
+    // A reply that cannot be chunked must fit one frame, including its header.
+    let head = if space.owner_id.is_some() { space.reply_header_len } else { 0 };
+    if reply_bytes.saturating_sub(head) > space.reply_bytes_max() {
         Err(reply_too_long(space))
     } else {
         Ok(())
@@ -76,8 +76,8 @@ pub(crate) fn check_work_and_reply(
 
 #[cold]
 pub(crate) fn reply_too_long(space: &Keyspace<'_>) -> Failure {
-    limit(format!(
+    over_limit(format!(
         "ERR the reply would exceed {} bytes: ask for less in each call",
-        space.reply_max()
+        space.reply_bytes_max()
     ))
 }

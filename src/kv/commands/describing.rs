@@ -11,17 +11,17 @@ use sunstar_txn::guests::JOIN;
 
 use crate::api::command::Operation;
 use crate::calls::Args;
-use crate::calls::arguments::split_exec;
+use crate::calls::arguments::split_exec_args;
 
-/// A description names at most `NAMED_MAX` commands of a call, as many keys of each, and `KEY_BYTES_MAX` bytes of each key.
-const NAMED_MAX: usize = 8;
+/// A description lists at most `LISTED_ITEMS_MAX` commands and keys per command, and `KEY_BYTES_MAX` bytes of each key.
+const LISTED_ITEMS_MAX: usize = 8;
 const KEY_BYTES_MAX: usize = 100;
 
-/// How deep a description follows calls within calls.
+/// The nesting depth up to which calls are described.
 const DEPTH_MAX: u32 = 8;
 
 impl Operation<'_> {
-    /// One line for a log, with names and keys but no values.
+    /// Returns a one-line description for logging, with command names and keys but no values.
     pub fn describe(&self) -> String {
         let name = match *self {
             Self::Put { .. } => "SET",
@@ -32,29 +32,29 @@ impl Operation<'_> {
             Self::Compare { .. } => "compare",
             Self::Call { call, .. } => return describe_each([call].into_iter(), 0),
         };
-        format!("{name} \"{}\"", shown(self.key()))
+        format!("{name} \"{}\"", escape(self.key()))
     }
 }
 
 fn describe_each<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) -> String {
-    list(calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1)), ", ")
+    join(calls.map(|call| describe_call(&arguments_of(call).unwrap_or_default(), depth + 1)), ", ")
 }
 
-/// Looks through what gateways wrap around a client's command.
+/// Describes a call, skipping the envelopes that gateways wrap around a client's command.
 fn describe_call(args: &[&[u8]], depth: u32) -> String {
     let (scope, all) = Scope::default().enter(args);
     let what = match all {
         _ if depth > DEPTH_MAX => "...".to_owned(),
         [] => "a malformed call".to_owned(),
         _ if let Some(envelope) = Envelope::read(all) => describe_envelope(&envelope, all, depth),
-        [name @ (STAGE | b"BLOCK"), step, ..] => format!("{} {}", shown(name), shown(step)),
+        [name @ (STAGE | b"BLOCK"), step, ..] => format!("{} {}", escape(name), escape(step)),
         [b"EXEC", rest @ ..] => {
-            let calls = split_exec(rest).unwrap_or_default().1.iter();
+            let calls = split_exec_args(rest).unwrap_or_default().1.iter();
             format!("EXEC: {}", describe_each(calls.copied(), depth))
         }
-        [name, ..] => describe_command(all).unwrap_or_else(|| shown(name)),
+        [name, ..] => describe_command(all).unwrap_or_else(|| escape(name)),
     };
-    in_database(what, scope)
+    append_database(what, scope)
 }
 
 /// Describes an envelope. `all`: the arguments that it was decoded from.
@@ -69,11 +69,11 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
         | Envelope::Block { step: JOIN, call: [_, call @ ..], .. } => return inner(call),
         Envelope::Block { step: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
         Envelope::Block { step, call, .. } => {
-            return format!("BLOCK {}: {}", shown(step), inner(call));
+            return format!("BLOCK {}: {}", escape(step), inner(call));
         }
-        Envelope::Each(calls) => return describe_each(calls.iter().copied(), depth),
+        Envelope::SharedCalls(calls) => return describe_each(calls.iter().copied(), depth),
         Envelope::Step(StepCall::Try { call, .. }) => inner(call),
-        Envelope::Step(StepCall::Hold(_, requests, _)) => describe_all(requests),
+        Envelope::Step(StepCall::Stage(_, requests, _)) => describe_all(requests),
         Envelope::Step(
             StepCall::Prepare(header, body, _) | StepCall::Commit { header, body, .. },
         ) => {
@@ -82,10 +82,10 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
             let writes = plans.into_iter().filter_map(|plan| arguments_of(plan)?.get(3).copied());
             describe_all(&writes.collect::<Vec<_>>().concat())
         }
-        Envelope::Step(_) => return list(all.iter().take(2).map(|word| shown(word)), " "),
-        _ => return shown(all[0]),
+        Envelope::Step(_) => return join(all.iter().take(2).map(|word| escape(word)), " "),
+        _ => return escape(all[0]),
     };
-    format!("CROSS {}: {content}", shown(all[1 + usize::from(all[1] == GROUPED)]))
+    format!("CROSS {}: {content}", escape(all[1 + usize::from(all[1] == GROUPED)]))
 }
 
 /// Describes the requests of a prepared slot.
@@ -93,39 +93,39 @@ pub(super) fn describe_all(mut requests: &[u8]) -> String {
     let describe = |request| {
         let args = arguments_of(request)?;
         let (scope, all) = Scope::default().enter(&args);
-        Some(in_database(describe_command(all)?, scope))
+        Some(append_database(describe_command(all)?, scope))
     };
-    list(std::iter::from_fn(|| take_argument(&mut requests)).filter_map(describe), ", ")
+    join(std::iter::from_fn(|| take_argument(&mut requests)).filter_map(describe), ", ")
 }
 
 /// Describes one command. `None` for the check of a watched key, which changes no key.
 fn describe_command(all: &[&[u8]]) -> Option<String> {
     let ([b"INSTALL", _, _, _, _, all @ ..] | [b"VACATE", _, all @ ..] | all) = all;
-    let command = Command::executed_for(all).filter(|it| it.accepts(all.len()))?;
+    let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()))?;
     let name = match command.id {
         Id::CALL_EXEC => return None,
-        Id::CALL_KEYSPACE => return Some(list(all[1..].iter().map(|word| shown(word)), " ")),
+        Id::CALL_KEYSPACE => return Some(join(all[1..].iter().map(|word| escape(word)), " ")),
         Id::CALL_RUN | Id::CALL_RUN_RO if all[3].is_empty() => "EVAL".to_owned(),
-        Id::CALL_RUN | Id::CALL_RUN_RO => format!("FCALL {}", shown(all[3])),
-        _ => shown(all[0]),
+        Id::CALL_RUN | Id::CALL_RUN_RO => format!("FCALL {}", escape(all[3])),
+        _ => escape(all[0]),
     };
-    let keys = Args { command, all }.keys().map(|key| format!("\"{}\"", shown(key)));
-    Some(format!("{name} {}", list(keys, " ")).trim_end().to_owned())
+    let keys = Args { command, all }.keys().map(|key| format!("\"{}\"", escape(key)));
+    Some(format!("{name} {}", join(keys, " ")).trim_end().to_owned())
 }
 
-fn in_database(what: String, scope: Scope) -> String {
+fn append_database(what: String, scope: Scope) -> String {
     if scope.database == 0 { what } else { format!("{what} in database {}", scope.database) }
 }
 
-fn list(mut items: impl Iterator<Item = String>, between: &str) -> String {
-    let mut named: Vec<_> = items.by_ref().take(NAMED_MAX).collect();
+fn join(mut items: impl Iterator<Item = String>, between: &str) -> String {
+    let mut named: Vec<_> = items.by_ref().take(LISTED_ITEMS_MAX).collect();
     named.extend(
         Some(items.count()).filter(|&more| more > 0).map(|more| format!("and {more} more")),
     );
     named.join(between)
 }
 
-fn shown(word: &[u8]) -> String {
+fn escape(word: &[u8]) -> String {
     let (head, rest) = word.split_at(word.len().min(KEY_BYTES_MAX));
     format!("{}{}", head.escape_ascii(), if rest.is_empty() { "" } else { "..." })
 }

@@ -1,4 +1,4 @@
-//! From a call's name to its handler, after the checks that its row asks for.
+//! Dispatches a command to its handler, after checking its arity, keys and locks.
 
 use sunstar_base::Slot;
 use sunstar_commands::{CallCommand, Command, Flags, Id};
@@ -14,19 +14,19 @@ use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
 
-/// Executes a command in the present scope. It may leave `space` at another slot.
+/// Executes a command in the current database and slot scope. May change the current slot of `space`.
 #[inline]
 pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (command, handler) = (args.command, handler(args.id()));
     work::charge_command(&args);
-    if !command.accepts(args.len()) {
+    if !command.arity_ok(args.len()) {
         return Err(wrong_arity(if command.is_subcommand() {
             command.name.as_bytes()
         } else {
             args[0]
         }));
     }
-    space.brings_data |= brings_data(space, command);
+    space.adds_data |= adds_data(space, command);
     if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
         return match args.id() {
             _ if space.remote.is_none() => Err(failure),
@@ -37,7 +37,7 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
             _ => Err(failure),
         };
     }
-    space.use_keys(args)?;
+    space.check_key_locks(args)?;
     if command.has(Flags::ELEMENTS) {
         args.iter().try_for_each(|argument| space.check_length(argument.len()))?;
     }
@@ -46,23 +46,23 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     {
         space.slot = Slot::of_key(key);
     }
-    if space.tables().notes_use() {
+    if space.tables().tracks_usage() {
         space.touch_keys(args);
     }
-    let outcome = if space.tables().recorder().wants_keys() {
-        notifications::observe(space, args, |space| handler(space, args, reply))
+    let outcome = if space.tables().recorder().records_key_events() {
+        notifications::run_recording_events(space, args, |space| handler(space, args, reply))
     } else {
         handler(space, args, reply)
     };
-    if space.is_in_entry() {
-        space.tables_mut().reclaim_in_step();
+    if space.is_in_log_entry() {
+        space.tables_mut().reclaim_after_command();
     }
     outcome
 }
 
 /// Whether a command stores what its client has sent, and is refused when memory is full.
 #[inline]
-fn brings_data(space: &Keyspace<'_>, command: &Command) -> bool {
+fn adds_data(space: &Keyspace<'_>, command: &Command) -> bool {
     match command.id {
         _ if command.has(Flags::DENYOOM) => !command.has(Flags::NO_NEW_DATA),
         Id::HEXPIRE | Id::HEXPIREAT | Id::HPEXPIRE | Id::HPEXPIREAT => {
@@ -86,7 +86,7 @@ const fn handler(id: Id) -> Handler {
         Id::Stream(id) => streams::handler(id),
         Id::String(id) => strings::handler(id),
         Id::Call(id) => call_handler(id),
-        // No call names these commands, but scripts may run a few of them.
+        // These commands never arrive as top-level calls, but scripts may run a few of them.
         Id::Cluster(_)
         | Id::Connection(_)
         | Id::Keyspace(_)
@@ -99,28 +99,28 @@ const fn handler(id: Id) -> Handler {
 
 const fn call_handler(id: CallCommand) -> Handler {
     match id {
-        CallCommand::CALL_CLOCK => keys::clock,
+        CallCommand::CALL_CLOCK => keys::slot_wall_clock,
         CallCommand::CALL_COUNTSLOT => slots::count,
-        CallCommand::CALL_COUNTSLOTS => slots::count_on,
+        CallCommand::CALL_COUNTSLOTS => slots::count_slots,
         CallCommand::CALL_EXEC => exec::exec,
         CallCommand::CALL_FLUSHSLOT => slots::flush,
-        CallCommand::CALL_KEYSPACE => everywhere::call,
+        CallCommand::CALL_KEYSPACE => everywhere::handle,
         CallCommand::CALL_KEYSSLOT => slots::keys,
-        CallCommand::CALL_LOADSLOT => load::load,
+        CallCommand::CALL_LOADSLOT => load::load_slot,
         CallCommand::CALL_MEMORY => keys::memory,
         CallCommand::CALL_OBJECT => keys::object,
         CallCommand::CALL_ONCE => once::once,
         CallCommand::CALL_PUBLISH | CallCommand::CALL_SPUBLISH => notifications::publish,
-        CallCommand::CALL_RANDOMSLOT => slots::random,
+        CallCommand::CALL_RANDOMSLOT => slots::random_key,
         CallCommand::CALL_REGISTRY => registry::write,
         CallCommand::CALL_REGISTRY_RO => registry::read,
         CallCommand::CALL_RUN | CallCommand::CALL_RUN_RO => scripts::run,
         CallCommand::CALL_SCANSLOT => slots::scan,
-        CallCommand::CALL_SCANSLOTS => slots::scan_on,
+        CallCommand::CALL_SCANSLOTS => slots::scan_slots,
         CallCommand::CALL_SESSION => once::session,
-        CallCommand::CALL_SLOTHASH => load::hash,
-        CallCommand::CALL_STOPPED => scripts::stopped,
-        CallCommand::CALL_SWAPSLOTS => slots::swap_on,
+        CallCommand::CALL_SLOTHASH => load::slot_hash,
+        CallCommand::CALL_STOPPED => scripts::since_stop,
+        CallCommand::CALL_SWAPSLOTS => slots::swap_slots,
         CallCommand::CALL_UNWATCH => watch::unwatch,
         CallCommand::CALL_VERSION => watch::version,
         CallCommand::CALL_WATCH => watch::watch,

@@ -1,4 +1,4 @@
-//! Which calls a full node accepts in cluster versions 1 to 3, whose entries have no allowance of memory.
+//! Decides which calls a full node accepts in cluster versions 1 to 3, whose log entries carry no memory limit.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
@@ -6,23 +6,23 @@ use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::Step;
 use sunstar_txn::envelope::{Envelope, StepCall};
 
-/// Whether a call removes data, goes on with a wait or is a script with `allow-oom`. Before cluster version 4, only such
-/// calls are accepted when memory is full.
-pub fn only_shrinks(call: &[u8]) -> bool {
+/// Returns whether a call removes data, continues a blocking wait or is a script with `allow-oom`. Before cluster
+/// version 4, no other call is accepted when memory is full.
+pub fn is_allowed_when_full(call: &[u8]) -> bool {
     let args = arguments_of(call).unwrap_or_default();
     let args = unscoped(match Envelope::read(&args) {
         Some(
-            Envelope::Step(StepCall::Within { call, .. })
+            Envelope::Step(StepCall::UnderLock { call, .. })
             | Envelope::Block { step: b"START", call, .. },
         ) => call,
         _ => &args,
     });
     match args {
         _ if let Some(Envelope::Step(step)) = Envelope::read(args) => {
-            matches!(step, StepCall::Release(_) | StepCall::Malformed(Some(Step::Release)))
+            matches!(step, StepCall::UnlockPipeline(_) | StepCall::Malformed(Some(Step::Release)))
         }
         [b"BLOCK", b"RENEW" | b"CANCEL" | b"RETURN" | b"PUSH", ..] => true,
-        [name, rest @ ..] => Command::of_call(name).is_some_and(|it| match (it.id, rest) {
+        [name, rest @ ..] => Command::by_call(name).is_some_and(|it| match (it.id, rest) {
             (Id::CALL_RUN, [b"allow-oom", ..]) | (Id::CALL_REGISTRY, [b"FORGET", ..]) => true,
             _ if it.has(Flags::ELEMENTS) => !it.has(Flags::READONLY | Flags::DENYOOM),
             _ => it.has(Flags::REMOVES_KEYS),

@@ -1,4 +1,4 @@
-//! Each family against what Redis 7.4 says, and two machines that come to the same state by different ways.
+//! Tests each command family against Redis 7.4's replies, and that replicas with different histories agree.
 
 mod blocking;
 mod collections;
@@ -34,9 +34,9 @@ use sunstar_base::{
     ClusterVersion, GroupId, Index, SLOT_COUNT, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
 };
 
-use crate::{Answer, Command, Machine, Operation, Place, Restore, Status};
+use crate::{Answer, Command, Machine, Operation, Position, Restorer, Status};
 
-/// A machine, its clock and its one session.
+/// A test fixture: a state machine with a clock and one session.
 struct Host {
     machine: Machine,
     now_ms: u64,
@@ -46,65 +46,65 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        Self::of_version(ClusterVersion::NEWEST)
+        Self::at_version(ClusterVersion::NEWEST)
     }
 
-    fn of_version(version: ClusterVersion) -> Self {
-        let mut machine = Machine::of_version(version, GroupId(7), &SlotSet::full());
+    fn at_version(version: ClusterVersion) -> Self {
+        let mut machine = Machine::with_version(version, GroupId(7), &SlotSet::full());
         machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
         let session = machine.open_session(0).expect("the first");
         Self { machine, now_ms: 1_000, session, sequence: 0 }
     }
 
     /// Applies an entry of one command.
-    fn entry(&mut self, operation: Operation<'_>) -> Answer {
+    fn apply(&mut self, operation: Operation<'_>) -> Answer {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
         self.sequence += 1;
         let sequence = Sequence(self.sequence);
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }))
+        batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }))
     }
 
-    /// The reply to a call whose slot is that of its second argument, `{t}` if there is none.
+    /// Applies a call in the slot of `{t}`, and returns its reply.
     fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> String {
-        let answer = self.entry(Operation::Call { slot: slot(), call: &call_of(args) });
+        let answer = self.apply(Operation::Call { slot: slot(), call: &call_of(args) });
         assert_eq!(answer.status, Status::Ok);
         text(&answer.reply.expect("a call has a reply"))
     }
 
-    /// Runs a command that is given as words, with one space between them.
-    fn say(&mut self, words: &str) -> String {
+    /// Runs a command given as space-separated words, and returns its reply.
+    fn send(&mut self, words: &str) -> String {
         self.call(&words.split(' ').collect::<Vec<_>>())
     }
 
-    /// Each line's command, and behind `=>` the reply to it.
-    fn script(&mut self, lines: &str) {
+    /// Runs lines of the form `command => reply`, and asserts each reply.
+    fn assert_replies(&mut self, lines: &str) {
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (words, expected) = line.split_once(" => ").expect("a command and its reply");
-            assert_eq!(self.say(words), expected, "{words}");
-            self.check();
+            assert_eq!(self.send(words), expected, "{words}");
+            self.check_invariants();
         }
     }
 
-    /// The reply to a call between entries.
+    /// Runs a command as a read outside the log, and returns its status and reply.
     fn read(&self, words: &str) -> (Status, String) {
         let call = call_of(words.split(' '));
         let (status, reply) = self.machine.call(slot(), &call).expect("served");
         (status, text(&reply))
     }
 
-    fn check(&self) {
+    fn check_invariants(&self) {
         assert_eq!(self.machine.state_hash(), self.machine.recomputed_state_hash());
-        assert_eq!(self.machine.data(), self.machine.recounted_data());
+        assert_eq!(self.machine.data_size(), self.machine.recomputed_data_size());
     }
 
-    /// A machine restored from this one's snapshot.
+    /// Returns a machine restored from this one's snapshot.
     fn restored(&self) -> Self {
-        let mut restore = Restore::new(self.machine.group());
+        let mut restore = Restorer::new(self.machine.group());
         let mut snapshot = self.machine.snapshot();
         while let Some(chunk) = snapshot.next_chunk(64) {
-            restore.chunk(&chunk).expect("as it was written");
+            restore.read_chunk(&chunk).expect("as it was written");
         }
         let machine = restore.finish().expect("as it was written");
         assert_eq!(machine.state_hash(), self.machine.state_hash());
@@ -122,19 +122,19 @@ fn payload_of(host: &Host) -> Vec<u8> {
     reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
 }
 
-/// The slot of all keys with this tag.
+/// Returns the slot of the hash tag `{t}`.
 fn slot() -> Slot {
     Slot::of_key(b"{t}")
 }
 
-/// A reply in one line: line ends are spaces.
+/// Formats a reply on one line, with spaces for line endings.
 fn text(reply: &[u8]) -> String {
     String::from_utf8_lossy(reply).replace("\r\n", " ").trim_end().to_owned()
 }
 
 #[test]
-fn whole_values_and_ranges() {
-    Host::new().script(
+fn string_commands_get_and_set_values_and_ranges() {
+    Host::new().assert_replies(
         "GET {t}a => _
          SET {t}a one => +OK
          GET {t}a => $3 one
@@ -179,8 +179,8 @@ fn whole_values_and_ranges() {
 }
 
 #[test]
-fn numbers() {
-    Host::new().script(
+fn counter_commands_match_redis() {
+    Host::new().assert_replies(
         "INCR {t}a => :1
          INCRBY {t}a 10 => :11
          DECR {t}a => :10
@@ -201,8 +201,8 @@ fn numbers() {
 }
 
 #[test]
-fn bits() {
-    Host::new().script(
+fn bitmap_commands_match_redis() {
+    Host::new().assert_replies(
         "SETBIT {t}a 7 1 => :0
          SETBIT {t}a 7 0 => :1
          SETBIT {t}a 100 1 => :0
@@ -245,8 +245,8 @@ fn bits() {
 }
 
 #[test]
-fn common_subsequences() {
-    Host::new().script(
+fn lcs_matches_redis() {
+    Host::new().assert_replies(
         "MSET {t}a ohmytext {t}b mynewtext => +OK
          LCS {t}a {t}b => $6 mytext
          LCS {t}a {t}b LEN => :6
@@ -258,8 +258,8 @@ fn common_subsequences() {
 }
 
 #[test]
-fn keys_and_what_is_said_of_them() {
-    Host::new().script(
+fn generic_key_commands_match_redis() {
+    Host::new().assert_replies(
         "MSET {t}a 1 {t}b two => +OK
          EXISTS {t}a {t}a {t}none => :2
          TOUCH {t}a {t}b => :2
@@ -285,9 +285,9 @@ fn keys_and_what_is_said_of_them() {
 }
 
 #[test]
-fn keys_go_when_the_log_says_so() {
+fn keys_expire_by_log_time() {
     let mut host = Host::new();
-    host.script(
+    host.assert_replies(
         "SET {t}a 1 PX 500 => +OK
          PTTL {t}a => :500
          TTL {t}a => :1
@@ -328,61 +328,61 @@ fn keys_go_when_the_log_says_so() {
     );
     assert_eq!(host.machine.next_expiry(), Some(1_200));
     host.now_ms = 1_199;
-    assert_eq!(host.say("EXISTS {t}b {t}copy"), ":2");
+    assert_eq!(host.send("EXISTS {t}b {t}copy"), ":2");
     host.now_ms = 1_200;
-    assert_eq!(host.say("GET {t}s"), "$1 y");
+    assert_eq!(host.send("GET {t}s"), "$1 y");
     assert_eq!(host.read("EXISTS {t}b {t}copy"), (Status::Ok, ":0".to_owned()));
     assert_eq!(host.machine.keys(), 1, "the entry removed them");
     assert_eq!(host.machine.next_expiry(), None);
-    // A leader's clock that goes back brings nothing back.
+    // Expired keys stay expired when the leader's clock goes backwards.
     host.now_ms = 500;
-    assert_eq!(host.say("GET {t}b"), "_");
-    host.check();
+    assert_eq!(host.send("GET {t}b"), "_");
+    host.check_invariants();
 }
 
 #[test]
-fn what_is_due_is_gone_for_all_at_once_and_removed_little_by_little() {
+fn expired_keys_vanish_at_once_and_are_removed_incrementally() {
     let mut host = Host::new();
     for key in 0..1_000 {
-        assert_eq!(host.say(&format!("SET {{t}}{key} v PX 100")), "+OK");
+        assert_eq!(host.send(&format!("SET {{t}}{key} v PX 100")), "+OK");
     }
     host.now_ms += 100;
-    assert_eq!(host.say("GET {t}7"), "_");
+    assert_eq!(host.send("GET {t}7"), "_");
     assert!((1..=1_000 - 512).contains(&host.machine.keys()), "{}", host.machine.keys());
     assert_eq!(host.machine.get(b"{t}999"), Ok(None));
     assert_eq!(host.read("KEYSSLOT 10"), (Status::Ok, "*0".to_owned()));
     let mut restored = host.restored();
     for host in [&mut host, &mut restored] {
-        (0..5).for_each(|_| assert_eq!(host.say("EXISTS {t}1"), ":0"));
+        (0..5).for_each(|_| assert_eq!(host.send("EXISTS {t}1"), ":0"));
         assert_eq!(host.machine.keys(), 0);
-        host.check();
+        host.check_invariants();
     }
     assert_eq!(host.machine.state_hash(), restored.machine.state_hash());
 }
 
 #[test]
-fn dates_become_log_time_by_what_the_log_says_of_them() {
+fn absolute_expiries_use_the_logged_clock_offset() {
     let mut host = Host::new();
     host.now_ms = 10_000;
-    assert_eq!(host.say("SET {t}old x PXAT 10100"), "+OK");
-    assert!(host.machine.set_date(5_000_000));
-    assert_eq!(host.say("PTTL {t}old"), ":100");
-    assert_eq!(host.say("SET {t}new x PXAT 15200"), "+OK");
-    assert_eq!(host.say("PTTL {t}new"), ":200");
-    assert_eq!(host.say("PEXPIRETIME {t}new"), ":15200");
-    assert_eq!(host.say("PEXPIREAT {t}new 15300"), ":1");
-    assert_eq!(host.restored().say("PEXPIRETIME {t}new"), ":15300");
-    assert_eq!(host.say("SET {t}past x EXAT 1"), "+OK");
-    assert_eq!(host.say("EXISTS {t}past"), ":0");
-    host.check();
-    let mut first = Machine::of_version(ClusterVersion::FIRST, GroupId(1), &SlotSet::full());
-    assert!(!first.set_date(1), "dates are log time there");
+    assert_eq!(host.send("SET {t}old x PXAT 10100"), "+OK");
+    assert!(host.machine.set_wall_clock_offset(5_000_000));
+    assert_eq!(host.send("PTTL {t}old"), ":100");
+    assert_eq!(host.send("SET {t}new x PXAT 15200"), "+OK");
+    assert_eq!(host.send("PTTL {t}new"), ":200");
+    assert_eq!(host.send("PEXPIRETIME {t}new"), ":15200");
+    assert_eq!(host.send("PEXPIREAT {t}new 15300"), ":1");
+    assert_eq!(host.restored().send("PEXPIRETIME {t}new"), ":15300");
+    assert_eq!(host.send("SET {t}past x EXAT 1"), "+OK");
+    assert_eq!(host.send("EXISTS {t}past"), ":0");
+    host.check_invariants();
+    let mut first = Machine::with_version(ClusterVersion::FIRST, GroupId(1), &SlotSet::full());
+    assert!(!first.set_wall_clock_offset(1), "dates are log time there");
 }
 
 #[test]
-fn reads_change_nothing_and_writes_are_unknown_between_entries() {
+fn read_path_changes_nothing_and_rejects_writes() {
     let mut host = Host::new();
-    host.say("SET {t}a 1");
+    host.send("SET {t}a 1");
     assert_eq!(host.read("GET {t}a"), (Status::Ok, "$1 1".to_owned()));
     for write in ["SET {t}a 2", "SESSION OPEN", "NOSUCH", "EXEC 0", "FLUSHSLOT", "get {t}a"] {
         assert_eq!(host.read(write), (Status::UnknownCommand, String::new()), "{write}");
@@ -393,10 +393,10 @@ fn reads_change_nothing_and_writes_are_unknown_between_entries() {
 
 #[test]
 fn values_too_large_are_refused_and_change_nothing() {
-    let mut host = Host::of_version(ClusterVersion::THIRD);
+    let mut host = Host::at_version(ClusterVersion::THIRD);
     let mut status = |args: &[&[u8]]| {
         let call = call_of(args);
-        let answer = host.entry(Operation::Call { slot: slot(), call: &call });
+        let answer = host.apply(Operation::Call { slot: slot(), call: &call });
         assert_eq!(answer.reply, None);
         answer.status
     };
@@ -410,9 +410,9 @@ fn values_too_large_are_refused_and_change_nothing() {
 
 #[test]
 fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
-    // Since the second version, `watch` has the rules.
-    let mut host = Host::of_version(ClusterVersion::FIRST);
-    host.script("SET {t}a 1 => +OK\n SET {t}b x => +OK");
+    // This tests cluster version 1; later versions follow the rules in the `watch` module.
+    let mut host = Host::at_version(ClusterVersion::FIRST);
+    host.assert_replies("SET {t}a 1 => +OK\n SET {t}b x => +OK");
     let (incr, bad, get) =
         (call_of(["INCR", "{t}a"]), call_of(["INCR", "{t}b"]), call_of(["GET", "{t}a"]));
     let words =
@@ -421,7 +421,7 @@ fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
     let told = "*3 :2 -ERR value is not an integer or out of range $1 2";
     assert_eq!(host.call(&exec("2")), told);
     assert_eq!(host.call(&exec("2")), "_");
-    assert_eq!(host.say("GET {t}a"), "$1 2");
+    assert_eq!(host.send("GET {t}a"), "$1 2");
     let other = call_of(["GET", "elsewhere"]);
     let reply = host.call(&[&b"EXEC"[..], b"0", &other, &call_of(["EXEC", "0"])]);
     assert_eq!(
@@ -429,34 +429,34 @@ fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
         "*2 -CROSSSLOT Keys in request don't hash to the same slot \
          -ERR Command not allowed inside a transaction"
     );
-    assert_eq!(host.say("EXEC 3 {t}a"), "-ERR wrong number of arguments for 'exec' command");
-    // A key that has gone meanwhile has changed.
-    host.script("SET {t}e 1 PX 10 => +OK");
-    let version = host.say("VERSION {t}e").replace("*1 :", "");
+    assert_eq!(host.send("EXEC 3 {t}a"), "-ERR wrong number of arguments for 'exec' command");
+    // A watched key that has expired counts as changed.
+    host.assert_replies("SET {t}e 1 PX 10 => +OK");
+    let version = host.send("VERSION {t}e").replace("*1 :", "");
     host.now_ms += 10;
     let reply = host.call(&[&b"EXEC"[..], b"1", b"{t}e", version.as_bytes(), &get]);
     assert_eq!(reply, "_");
-    // A bit that is as it was has changed, and nobody knows of absent keys.
-    host.script(
+    // A `SETBIT` without effect still changes the version, and missing keys have version 0.
+    host.assert_replies(
         "SETBIT {t}a 0 0 => :0
          VERSION {t}a {t}none => *2 :12 :0
          WATCH {t}a => -ERR unknown command 'WATCH', with args beginning with: '{t}a'",
     );
 }
 
-/// A token, opened.
-fn open(host: &mut Host) -> String {
-    let opened = host.say("SESSION OPEN");
+/// Opens a `ONCE` session and returns its token.
+fn open_token(host: &mut Host) -> String {
+    let opened = host.send("SESSION OPEN");
     opened.split(' ').nth(1).expect("a length and the token").to_owned()
 }
 
 #[test]
-fn once_is_once_wherever_the_slot_is() {
+fn once_deduplicates_after_a_slot_migration() {
     let mut host = Host::new();
-    let token = open(&mut host);
+    let token = open_token(&mut host);
     let once = |seq: u64| format!("ONCE {{t}}a {token} {seq} INCR {{t}}a");
-    assert_eq!(host.say(&once(1)), ":1");
-    assert_eq!(host.say(&once(2)), ":2");
+    assert_eq!(host.send(&once(1)), ":1");
+    assert_eq!(host.send(&once(2)), ":2");
     let mut target = Machine::new(GroupId(8), &SlotSet::new());
     let mut index = Index(0);
     let mut entry = |machine: &mut Machine| {
@@ -466,129 +466,131 @@ fn once_is_once_wherever_the_slot_is() {
     entry(&mut target);
     let session = target.open_session(0).expect("the first");
     entry(&mut target);
-    let since = target.begin_arrival(slot()).expect("absent");
+    let since = target.begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
     let mut pieces = host.machine.export(slot()).expect("frozen").contents(since);
     while let Some(piece) = pieces.next_piece(50) {
         entry(&mut target);
-        target.take_piece(&piece).expect("the next one");
+        target.import_chunk(&piece).expect("the next one");
     }
     entry(&mut target);
     target.serve_slot(slot(), since).expect("it has arrived");
     let mut moved = Host { machine: target, now_ms: 1_000, session, sequence: 0 };
-    assert_eq!(moved.say(&once(2)), ":2");
-    assert_eq!(moved.say(&once(1)), ":1");
-    assert_eq!(moved.say(&once(3)), ":3");
-    moved.check();
+    assert_eq!(moved.send(&once(2)), ":2");
+    assert_eq!(moved.send(&once(1)), ":1");
+    assert_eq!(moved.send(&once(3)), ":3");
+    moved.check_invariants();
 }
 
 #[test]
-fn once_is_once() {
+fn once_executes_each_sequence_number_once() {
     let mut host = Host::new();
-    let token = open(&mut host);
+    let token = open_token(&mut host);
     assert_eq!(token, format!("1000-7-{}", 2_u64 << 24));
     let once = |seq: u64| format!("ONCE {{t}}a {token} {seq} INCR {{t}}a");
-    assert_eq!(host.say(&once(1)), ":1");
-    assert_eq!(host.say(&once(1)), ":1");
-    assert_eq!(host.say(&once(3)), ":2");
-    assert_eq!(host.say(&once(2)), ":3", "it came late and was never executed");
+    assert_eq!(host.send(&once(1)), ":1");
+    assert_eq!(host.send(&once(1)), ":1");
+    assert_eq!(host.send(&once(3)), ":2");
+    assert_eq!(host.send(&once(2)), ":3", "it came late and was never executed");
     assert_eq!(
-        host.say(&format!("ONCE {{t}}a {token} 4 NOSUCH x")).split(' ').next(),
+        host.send(&format!("ONCE {{t}}a {token} 4 NOSUCH x")).split(' ').next(),
         Some("-ERR")
     );
-    assert_eq!(host.say(&once(4)).split(' ').next(), Some("-ERR"), "what it was told first");
-    let info = host.say(&format!("SESSION INFO {{t}}a {token}"));
+    assert_eq!(host.send(&once(4)).split(' ').next(), Some("-ERR"), "what it was told first");
+    let info = host.send(&format!("SESSION INFO {{t}}a {token}"));
     let expected =
         "%4 $5 state $4 open $13 expires-at-ms :86401001 $5 floor :0 $9 sequences *4 :1 :2 :3 :4";
     assert_eq!(info, expected);
-    // A record is no key.
-    assert_eq!(host.say("COUNTSLOT"), ":1");
-    assert_eq!(host.say("KEYSSLOT 10"), "*1 $4 {t}a");
-    assert_eq!(host.say("EXISTS {t}a"), ":1");
+    // Internal records do not count as keys.
+    assert_eq!(host.send("COUNTSLOT"), ":1");
+    assert_eq!(host.send("KEYSSLOT 10"), "*1 $4 {t}a");
+    assert_eq!(host.send("EXISTS {t}a"), ":1");
     let mut restored = host.restored();
-    assert_eq!(restored.say(&once(3)), ":2");
+    assert_eq!(restored.send(&once(3)), ":2");
     for seq in 5..200 {
-        host.say(&once(seq));
+        host.send(&once(seq));
     }
-    assert!(host.say(&once(1)).starts_with("-UNCERTAIN"));
-    assert_eq!(host.say("GET {t}a"), "$3 198");
-    assert_eq!(host.say("FLUSHSLOT"), ":0");
-    assert_eq!(host.say(&once(199)), ":198");
-    host.check();
-    // At its end it is good for nothing, and its record goes.
+    assert!(host.send(&once(1)).starts_with("-UNCERTAIN"));
+    assert_eq!(host.send("GET {t}a"), "$3 198");
+    assert_eq!(host.send("FLUSHSLOT"), ":0");
+    assert_eq!(host.send(&once(199)), ":198");
+    host.check_invariants();
+    // An expired token is rejected, and its record is removed.
     host.now_ms = 1_000 + 24 * 3_600_000;
-    assert_eq!(host.say(&once(199)), ":198");
+    assert_eq!(host.send(&once(199)), ":198");
     host.now_ms += 1;
-    assert!(host.say(&once(199)).starts_with("-SESSION_EXPIRED"));
+    assert!(host.send(&once(199)).starts_with("-SESSION_EXPIRED"));
     assert_eq!(host.machine.records(), 0);
-    host.check();
+    host.check_invariants();
 }
 
 #[test]
-fn what_is_no_good_token_is_refused() {
+fn once_rejects_invalid_tokens() {
     let mut host = Host::new();
     for bad in ["x", "1-2", "1-2-3-4", "01-2-3", "1-2-", "-1-2-3"] {
-        let reply = host.say(&format!("ONCE {{t}}a {bad} 1 INCR {{t}}a"));
+        let reply = host.send(&format!("ONCE {{t}}a {bad} 1 INCR {{t}}a"));
         assert!(reply.starts_with("-ERR invalid session"), "{bad}: {reply}");
     }
-    let ahead = host.say("ONCE {t}a 86401001-1-1 1 INCR {t}a");
+    let ahead = host.send("ONCE {t}a 86401001-1-1 1 INCR {t}a");
     assert!(ahead.starts_with("-ERR invalid session: it begins 86400001 ms"), "{ahead}");
-    assert_eq!(host.say("ONCE {t}a 86401000-1-1 1 INCR {t}a"), ":1");
-    let token = open(&mut host);
-    assert_eq!(host.say(&format!("SESSION CLOSE {{t}}a {token}")), "+OK");
-    let closed = host.say(&format!("ONCE {{t}}a {token} 1 INCR {{t}}a"));
+    assert_eq!(host.send("ONCE {t}a 86401000-1-1 1 INCR {t}a"), ":1");
+    let token = open_token(&mut host);
+    assert_eq!(host.send(&format!("SESSION CLOSE {{t}}a {token}")), "+OK");
+    let closed = host.send(&format!("ONCE {{t}}a {token} 1 INCR {{t}}a"));
     assert!(closed.starts_with("-SESSION_EXPIRED"), "{closed}");
-    let nested = host
-        .say(&format!("ONCE {{t}}a {} 1 ONCE {{t}}a 1-1-1 1 INCR {{t}}a", open(&mut Host::new())));
+    let nested = host.send(&format!(
+        "ONCE {{t}}a {} 1 ONCE {{t}}a 1-1-1 1 INCR {{t}}a",
+        open_token(&mut Host::new())
+    ));
     assert!(nested.starts_with("-ERR Command not allowed"), "{nested}");
-    assert_eq!(host.say("GET {t}a"), "$1 1");
+    assert_eq!(host.send("GET {t}a"), "$1 1");
 }
 
 #[test]
-fn a_scan_meets_every_key_that_is_there_all_the_while() {
+fn scan_returns_every_key_present_throughout() {
     let mut rng = fastrand::Rng::with_seed(5);
     for keys in [0, 5, 40, 900] {
         let mut host = Host::new();
         let lasting: Vec<String> = (0..keys).map(|key| format!("{{t}}lasting{key}")).collect();
         for key in &lasting {
-            host.say(&format!("SET {key} v"));
+            host.send(&format!("SET {key} v"));
         }
         let (mut cursor, mut met) = ("0".to_owned(), std::collections::BTreeSet::new());
         loop {
-            let reply = host.say(&format!("SCANSLOT {cursor} COUNT 7 MATCH {{t}}l*"));
+            let reply = host.send(&format!("SCANSLOT {cursor} COUNT 7 MATCH {{t}}l*"));
             let mut words = reply.split(' ').skip(2).map(str::to_owned);
             cursor = words.next().expect("a cursor");
             met.extend(words.filter(|word| word.starts_with('{')));
             if cursor == "0" {
                 break;
             }
-            // Others come and go; the table grows and shrinks.
+            // Other keys are added and removed, so the table grows and shrinks.
             for _ in 0..rng.u8(..30) {
                 let other = rng.u16(..600);
                 let word = if rng.bool() { "SET {t}o%d v" } else { "DEL {t}o%d" };
-                host.say(&word.replace("%d", &other.to_string()));
+                host.send(&word.replace("%d", &other.to_string()));
             }
         }
         assert!(met.iter().eq(lasting.iter().collect::<std::collections::BTreeSet<_>>()), "{keys}");
         assert_eq!(
-            host.say("SCANSLOT 0 TYPE list"),
+            host.send("SCANSLOT 0 TYPE list"),
             "*2 $1 0 *0".replace("$1 0", &first_cursor(&mut host))
         );
     }
 }
 
-/// The cursor that comes after 0, as it is said.
+/// Returns the encoded cursor from the first reply of a scan.
 fn first_cursor(host: &mut Host) -> String {
-    let reply = host.say("SCANSLOT 0 TYPE list");
+    let reply = host.send("SCANSLOT 0 TYPE list");
     reply.split(' ').skip(1).take(2).collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_scan_goes_on_through_the_slots_and_meets_each_key_once() {
+fn scan_across_slots_returns_each_key_once() {
     let mut host = Host::new();
     let keys: Vec<String> = (0..500).map(|number| format!("key{number}")).collect();
     for key in &keys {
-        host.entry(Operation::Put { key: key.as_bytes(), value: b"v" });
+        host.apply(Operation::Put { key: key.as_bytes(), value: b"v" });
     }
     let read = |slot: u16, words: &str| {
         let slot = Slot::new(slot).expect("not the end");
@@ -620,29 +622,29 @@ fn a_scan_goes_on_through_the_slots_and_meets_each_key_once() {
     assert_eq!(read(slots[0] + 1, "COUNTSLOTS 0"), format!("*3 :16384 :{behind} *0"));
 }
 
-/// What a plain map would do.
+/// A reference model: a plain map from key to value and expiry.
 #[derive(Default)]
-struct Model(BTreeMap<String, (String, u64)>);
+struct KeyspaceModel(BTreeMap<String, (String, u64)>);
 
-impl Model {
-    fn live(&self, key: &str, now: u64) -> Option<&(String, u64)> {
+impl KeyspaceModel {
+    fn get_unexpired(&self, key: &str, now: u64) -> Option<&(String, u64)> {
         self.0.get(key).filter(|(_, expiry)| *expiry == 0 || *expiry > now)
     }
 }
 
 #[test]
-fn random_commands_do_what_they_do_to_a_plain_map_and_copies_stay_alike() {
+fn random_commands_match_the_model_and_replicas_agree() {
     for seed in 0..12 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut host, mut model) = (Host::new(), Model::default());
+        let (mut host, mut model) = (Host::new(), KeyspaceModel::default());
         let mut copy = host.restored();
-        let token = open(&mut host);
-        assert_eq!(open(&mut copy), token);
+        let token = open_token(&mut host);
+        assert_eq!(open_token(&mut copy), token);
         for step in 0..1_500 {
             host.now_ms += rng.u64(..40);
             let now = host.now_ms;
             let key = format!("{{t}}{}", rng.u8(..25));
-            let held = model.live(&key, now).cloned();
+            let held = model.get_unexpired(&key, now).cloned();
             let (words, expected) = match rng.u8(..9) {
                 0 => {
                     let span = rng.u64(1..500);
@@ -693,19 +695,19 @@ fn random_commands_do_what_they_do_to_a_plain_map_and_copies_stay_alike() {
                 }
             };
             copy.now_ms = host.now_ms;
-            let told = host.say(&words);
+            let told = host.send(&words);
             assert!(
                 expected.is_empty() || told == expected,
                 "seed {seed}: {words}: {told}, not {expected}"
             );
-            assert_eq!(copy.say(&words), told, "seed {seed}: {words}");
+            assert_eq!(copy.send(&words), told, "seed {seed}: {words}");
             assert_eq!(
                 copy.machine.state_hash(),
                 host.machine.state_hash(),
                 "seed {seed}: {words}"
             );
             if step % 50 == 0 {
-                host.check();
+                host.check_invariants();
                 copy = host.restored();
             }
         }
@@ -714,15 +716,15 @@ fn random_commands_do_what_they_do_to_a_plain_map_and_copies_stay_alike() {
 
 #[test]
 fn dump_and_restore_exist_from_the_third_version_on() {
-    let payload = sunstar_rdb::payload::of_string(b"value");
+    let payload = sunstar_rdb::payload::dump_string(b"value");
     let restore = [&b"RESTORE"[..], b"{t}a", b"500", &payload];
-    let mut old = Host::of_version(ClusterVersion::SECOND);
+    let mut old = Host::at_version(ClusterVersion::SECOND);
     assert!(old.call(&restore).starts_with("-ERR unknown command 'RESTORE'"));
-    assert!(old.say("DUMP {t}a").starts_with("-ERR unknown command 'DUMP'"));
+    assert!(old.send("DUMP {t}a").starts_with("-ERR unknown command 'DUMP'"));
     let mut host = Host::new();
     assert_eq!(host.call(&restore), "+OK");
     assert_eq!(host.read("DUMP {t}a").1, format!("$17 {}", text(&payload)));
-    host.script(
+    host.assert_replies(
         "PTTL {t}a => :500
          RESTORE {t}a 0 x => -BUSYKEY Target key name already exists.
          RESTORE {t}a 0 x REPLACE => -ERR DUMP payload version or checksum are wrong
@@ -730,7 +732,7 @@ fn dump_and_restore_exist_from_the_third_version_on() {
          GET {t}a => $5 value",
     );
     assert_eq!(host.call(&[&restore[..], &[b"REPLACE", b"ABSTTL"]].concat()), "+OK");
-    assert_eq!(host.say("DUMP {t}a"), "_");
+    assert_eq!(host.send("DUMP {t}a"), "_");
 }
 
 #[test]
@@ -739,9 +741,9 @@ fn restore_takes_a_stream_of_redis_8_8_from_the_fourth_version_on() {
         \x01\x02\x01\0\x01\0\x01\x81\x76\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01\0\x40\x64\
         \x40\x64\0\0\0\x0e\0\x57\x73\x06\xf1\x2d\x03\x6a\xd7";
     let restore = [&b"RESTORE"[..], b"{t}a", b"0", payload];
-    let mut old = Host::of_version(ClusterVersion::THIRD);
+    let mut old = Host::at_version(ClusterVersion::THIRD);
     assert_eq!(old.call(&restore), "-ERR DUMP payload version or checksum are wrong");
     let mut host = Host::new();
     assert_eq!(host.call(&restore), "+OK");
-    assert_eq!(host.say("XRANGE {t}a - +"), "*1 *2 $3 1-1 *2 $1 f $1 v");
+    assert_eq!(host.send("XRANGE {t}a - +"), "*1 *2 $3 1-1 *2 $1 f $1 v");
 }

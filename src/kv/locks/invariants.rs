@@ -1,26 +1,31 @@
-//! What must hold of a lock table between entries.
+//! The invariants of the lock table between log entries.
 
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_store::slots::SlotTables;
 
-use super::conflicts::{find, placeholder};
+use super::conflicts::{dummy_key_lock, find};
 use crate::state::transactions::transaction_of;
 
+/// Checks that the lock table is consistent with itself and with its records.
+///
 /// # Panics
-/// If the lock table contradicts its records or itself: a bug of ours.
+/// If it is not, which is a bug.
 pub(crate) fn check_invariants(tables: &SlotTables) {
     for lock in tables.locks() {
-        let record = tables.record_of(lock).unwrap_or_else(|| panic!("no record of {lock:?}"));
+        let record = tables.lock_record(lock).unwrap_or_else(|| panic!("no record of {lock:?}"));
         let is_prepared = lock.kind == LockKind::Prepared;
         assert!(is_prepared == (record.expiry() == 0), "only prepared locks never lapse: {lock:?}");
         let holder = transaction_of(record).map(|it| (it.nonce, it.since));
         assert!(
-            !is_prepared || holder == Some((lock.owner, lock.rank)),
+            !is_prepared || holder == Some((lock.owner, lock.age_order)),
             "{lock:?} is {holder:?}'s"
         );
         if is_prepared || !lock.kind.is_granted() {
-            let all = tables.locks_of(lock.keeper, lock.kind, lock.owner);
-            assert!(all.filter(|it| it.keeper == lock.keeper).count() == 1, "twice: {lock:?}");
+            let all = tables.locks_of(lock.home_slot, lock.kind, lock.owner);
+            assert!(
+                all.filter(|it| it.home_slot == lock.home_slot).count() == 1,
+                "twice: {lock:?}"
+            );
         }
         if matches!(lock.kind, LockKind::Prepared | LockKind::Pipeline) {
             check_exclusion(tables, lock);
@@ -28,13 +33,13 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
     }
 }
 
-/// Locks of different kinds may overlap: a key is reserved while it is locked, and a transaction whose date is ahead of the
-/// log sees a pipeline's lease end that much earlier.
+/// Asserts that no other lock of the same kind conflicts with `lock`. Different kinds may overlap: a locked key can be
+/// reserved, and a transaction whose timestamp is ahead of the log sees a pipeline's lease expire early.
 fn check_exclusion(tables: &SlotTables, lock: &Lock) {
-    let placeholder = placeholder(lock.keeper);
+    let placeholder = dummy_key_lock(lock.home_slot);
     for &key in lock.keys.iter().filter(|&&key| key != placeholder) {
         let rival = find(tables, key, |it| it.kind == lock.kind && it.owner != lock.owner);
-        // A lock on a whole slot meets the placeholder, which stands for no key.
+        // Ignore the dummy key that keyless transactions lock: a whole-slot lock may overlap it without a real conflict.
         let rival = rival.filter(|(it, _)| !it.keys.contains(&placeholder));
         assert!(rival.is_none(), "{lock:?} shares a key with {rival:?}");
     }
@@ -44,7 +49,7 @@ fn check_exclusion(tables: &SlotTables, lock: &Lock) {
 mod tests {
     use sunstar_base::{Slot, SlotSet};
     use sunstar_store::indexes::{KeyLock, LockMode};
-    use sunstar_store::table::{Located, Name};
+    use sunstar_store::table::{Location, Name};
     use sunstar_txn::Transaction;
 
     use super::*;
@@ -57,17 +62,19 @@ mod tests {
         let mut tables = State::new(&SlotSet::full()).tables;
         for &(kind, nonce, rank, hash, expiry) in records {
             let name =
-                kind.name(nonce, rank, &[KeyLock::of_key(Located { slot: SLOT, hash }, mode)]);
+                kind.name(nonce, rank, &[KeyLock::of_key(Location { slot: SLOT, hash }, mode)]);
             let value =
                 Transaction { since: 1, nonce, home: SLOT, fence: 0, lease_ms: 1, joins: 0 };
-            tables.live_cursor(SLOT, Name::of_record(&name)).put_until(&value.to_bytes(), expiry);
+            tables
+                .live_cursor(SLOT, Name::of_record(&name))
+                .put_with_expiry(&value.to_bytes(), expiry);
         }
         assert_eq!(tables.locks().count(), records.len());
         check_invariants(&tables);
     }
 
     #[test]
-    fn readers_share_a_key_and_writers_take_their_own() {
+    fn shared_locks_may_overlap_and_disjoint_writers_pass() {
         check(
             LockMode::Shared,
             &[(LockKind::Prepared, 1, 1, 8, 0), (LockKind::Prepared, 2, 1, 8, 0)],
@@ -101,7 +108,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "twice")]
-    fn two_places_of_one_ticket_are_caught() {
+    fn duplicate_queue_entries_of_one_ticket_are_caught() {
         check(
             LockMode::Shared,
             &[(LockKind::QueuedLock, 1, 1, 8, 99), (LockKind::QueuedLock, 1, 2, 8, 99)],

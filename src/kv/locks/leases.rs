@@ -1,4 +1,4 @@
-//! Locks that lapse if their owner dies: those of pipelines, and keys that are reserved for blocked clients.
+//! Locks that expire if their owner dies: pipeline locks, and key reservations for blocked clients.
 
 use sunstar_base::Slot;
 use sunstar_store::indexes::{Lock, LockKind};
@@ -13,19 +13,20 @@ pub(crate) const LEASE_MS: u64 = 2_000;
 /// Stores the record of a lock, or renews it.
 pub(crate) fn put(tables: &mut SlotTables, keeper: Slot, name: &[u8], value: &[u8], lease_ms: u64) {
     let expiry = tables.now_ms(keeper) + lease_ms;
-    tables.live_cursor(keeper, Name::of_record(name)).put_until(value, expiry);
+    tables.live_cursor(keeper, Name::of_record(name)).put_with_expiry(value, expiry);
 }
 
 /// Whether a lock has less than half of its lease left, and so is renewed when it is used.
 #[inline]
-pub(crate) fn is_due(tables: &SlotTables, lock: &Lock) -> bool {
-    tables.lease_left(lock) < LEASE_MS / 2
+pub(crate) fn needs_renewal(tables: &SlotTables, lock: &Lock) -> bool {
+    tables.remaining_lease_ms(lock) < LEASE_MS / 2
 }
 
-/// Renews each lock of a pipeline that is in force and [due](is_due).
+/// Renews each active pipeline lock with less than half of its lease left.
 pub(crate) fn renew_pipelines(tables: &mut SlotTables) {
-    let due = tables.locks().filter(|it| it.kind == LockKind::Pipeline && is_due(tables, it));
-    let due: Vec<_> = due.map(|it| (it.keeper, it.name.clone())).collect();
+    let due =
+        tables.locks().filter(|it| it.kind == LockKind::Pipeline && needs_renewal(tables, it));
+    let due: Vec<_> = due.map(|it| (it.home_slot, it.name.clone())).collect();
     for (keeper, name) in due {
         put(tables, keeper, &name, &[], LEASE_MS);
     }
@@ -37,14 +38,19 @@ pub(crate) fn remove(tables: &mut SlotTables, keeper: Slot, name: &[u8]) {
 
 /// A lock of this kind and owner that has keys or its record in the slot.
 #[inline]
-pub(crate) fn owned(tables: &SlotTables, slot: Slot, kind: LockKind, owner: u64) -> Option<&Lock> {
+pub(crate) fn by_owner(
+    tables: &SlotTables,
+    slot: Slot,
+    kind: LockKind,
+    owner: u64,
+) -> Option<&Lock> {
     tables.locks_of(slot, kind, owner).next()
 }
 
-/// The locks that keep a slot from leaving: each is one record for many slots, and would stay behind.
-pub(crate) fn binding(tables: &SlotTables, slot: Slot) -> impl Iterator<Item = &Lock> {
+/// Returns the locks that prevent migrating `slot`: each is one record for many slots, and would be left behind.
+pub(crate) fn migration_blockers(tables: &SlotTables, slot: Slot) -> impl Iterator<Item = &Lock> {
     tables.locks_on(slot).filter(|lock| {
         lock.kind == LockKind::Pipeline
-            || lock.is_grouped() && !is_planted(PlantedBug::GroupedSlotLeaves)
+            || lock.spans_slots() && !is_planted(PlantedBug::GroupedSlotLeaves)
     })
 }

@@ -1,12 +1,13 @@
-//! A group's lock table: who may use a key now, and who is next. Calls and records: `schema/across.md`.
+//! A group's lock table: granted locks and the queue of waiting requests. Calls and records: `schema/across.md`.
 //!
 //! ```text
 //! a command meets a lock ─▶ it is refused, with what it wants ─▶ its client takes a place in the queue
 //!                                                                 └─ the release wakes it ─▶ the command again
 //! ```
 //!
-//! A lock is on keys, shared or exclusive. Prepared transactions, pipelines and blocked clients take them. A command takes
-//! none, because it runs at one moment. Locks and places are records, so all replicas decide alike and a new leader has them.
+//! A lock is on keys, shared or exclusive. Prepared transactions, pipelines and blocked clients take them. A command
+//! takes none, because it runs at one moment. Locks and queue entries (*places*) are records, so all replicas decide
+//! alike and a new leader has them.
 //!
 //! **Nobody starves:** a new lock does not pass an earlier place in the queue.
 //!

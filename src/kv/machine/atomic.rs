@@ -1,4 +1,4 @@
-//! Commands that happen all, or none of them.
+//! Atomic batches of native commands.
 //!
 //! ```text
 //!   new to the session? ──▶ executed one after another, with a journal
@@ -8,9 +8,8 @@
 //!                                            are `Aborted`
 //! ```
 //!
-//! Nothing comes between two of the commands, because they stand in one entry. Nothing sees a part of them,
-//! because reads run between entries. They share one slot, hence one group and one fate when the
-//! slot moves: all get `WrongSlot`.
+//! The commands are isolated, because they are in one log entry. No read sees a partial batch, because reads run
+//! between entries. They share one slot, hence one group and one outcome when the slot moves: all get `WrongSlot`.
 //!
 //! The session remembers each by its own number, and all of them in one step: a retry finds all or none.
 //! A client that gives up some and asks for the others again breaks the protocol, and gets `Aborted` for
@@ -20,25 +19,29 @@ use sunstar_base::Slot;
 use sunstar_store::indexes::LockMode;
 
 use super::batch::{Batch, LOCKED};
-use crate::api::command::{Answer, Command, Operation, Place, Status};
+use crate::api::command::{Answer, Command, Operation, Position, Status};
 use crate::commands::native::execute::{Outcome, execute};
-use crate::locks::conflicts::is_open;
+use crate::locks::conflicts::is_unlocked;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::session::{Recall, Remembered};
+use crate::state::session::{Lookup, SavedResult};
 
 impl Batch<'_> {
     /// Executes all of the commands or none, unless the session has seen their sequences: then the
     /// answers are what the session remembers. `None` stands for a command of unknown kind. The first
     /// command's place is `first`, and the others follow it.
     ///
-    /// Any status but those of [`Status::is_done`] means that nothing was changed by any of them.
+    /// Any status but those of [`Status::is_success`] means that nothing was changed by any of them.
     ///
     /// # Panics
-    /// If `first` is not in the entry that was begun, or the keys lie in more than one slot, or a
-    /// sequence stands twice.
-    pub fn apply_atomic(&mut self, first: Place, commands: &[Option<Command<'_>>]) -> Vec<Answer> {
-        assert!(first.index == self.index, "{first:?} applied in entry {}", self.index);
-        let places = (first.position..).map(|position| Place { position, ..first });
+    /// If `first` is not in the entry that was begun, or the keys lie in more than one slot, or a sequence number
+    /// occurs twice.
+    pub fn apply_atomic(
+        &mut self,
+        first: Position,
+        commands: &[Option<Command<'_>>],
+    ) -> Vec<Answer> {
+        assert!(first.index == self.log_index, "{first:?} applied in entry {}", self.log_index);
+        let places = (first.position..).map(|position| Position { position, ..first });
         // A call cannot be part of an atomic batch: `EXEC` makes calls atomic.
         let known = |command: &Option<Command<'_>>| {
             command.is_some_and(|command| !matches!(command.operation, Operation::Call { .. }))
@@ -46,10 +49,10 @@ impl Batch<'_> {
         let all_known = commands.iter().all(known).then(|| commands.iter().copied().flatten());
         let Some(known) = all_known.map(Iterator::collect::<Vec<_>>) else {
             let rows = places.zip(commands);
-            return rows.map(|(place, command)| unknown_kind(place, known(command))).collect();
+            return rows.map(|(place, command)| reject_unknown(place, known(command))).collect();
         };
-        let mut recalls = known.iter().map(|command| self.session.recall(command.sequence));
-        let outcomes = if recalls.all(|recall| matches!(recall, Recall::New)) {
+        let mut recalls = known.iter().map(|command| self.session.look_up(command.sequence));
+        let outcomes = if recalls.all(|recall| matches!(recall, Lookup::New)) {
             self.execute_all(&known)
         } else {
             vec![(Status::Aborted, 0); known.len()]
@@ -58,26 +61,26 @@ impl Batch<'_> {
         let mut answers: Vec<_> =
             rows.map(|((place, command), outcome)| self.answer(place, command, outcome)).collect();
         if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED) {
-            last.reply = self.wanted_by(&known);
+            last.reply = self.locks_to_await(&known);
         }
         answers
     }
 
     fn execute_all(&mut self, commands: &[Command<'_>]) -> Vec<Outcome> {
         let slots = commands.iter().map(|command| command.operation.slot());
-        let Some(slot) = one_of(slots) else { return Vec::new() };
+        let Some(slot) = common_slot(slots) else { return Vec::new() };
         let tables = &self.state.tables;
         let is_free = |it: &Command<'_>| {
-            is_open(tables, it.operation.locate(), it.operation.key(), LockMode::Exclusive)
+            is_unlocked(tables, it.operation.locate_key(), it.operation.key(), LockMode::Exclusive)
         };
         if !tables.serves(slot) || tables.has_locks() && !commands.iter().all(is_free) {
             return vec![(Status::WrongSlot, self.state.tables.owns(slot).into()); commands.len()];
         }
-        let (room, mut outcomes) = (self.room(), Vec::with_capacity(commands.len()));
+        let (room, mut outcomes) = (self.memory_budget(), Vec::with_capacity(commands.len()));
         self.state.tables.begin_journal();
         for command in commands {
             let (status, number) = execute(&mut self.state.tables, &command.operation);
-            if !status.is_done() {
+            if !status.is_success() {
                 if is_planted(PlantedBug::HalfBatch) {
                     self.state.tables.commit();
                 } else {
@@ -88,33 +91,34 @@ impl Batch<'_> {
             }
             outcomes.push((status, number));
         }
-        self.commit_within(room).map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
+        self.commit_if_within_budget(room)
+            .map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
     }
 
-    /// Answers with what the session remembers of the command. A new command gets this outcome, which the session then remembers.
-    fn answer(&mut self, place: Place, command: &Command<'_>, outcome: Outcome) -> Answer {
+    /// Returns the session's cached answer for a duplicate command. For a new command, caches and returns `outcome`.
+    fn answer(&mut self, place: Position, command: &Command<'_>, outcome: Outcome) -> Answer {
         let refused = |status| Answer::refused(status, place);
-        match self.session.recall(command.sequence) {
-            Recall::Known(result) => result.answer(true),
-            Recall::Forgotten => refused(Status::Forgotten),
-            Recall::WindowExceeded => refused(Status::WindowExceeded),
-            Recall::New => {
-                let (Place { index, position }, (status, number)) = (place, outcome);
-                let result = Remembered { number, index, position, status };
-                self.sums.remember(self.session, command.sequence, result);
+        match self.session.look_up(command.sequence) {
+            Lookup::Executed(result) => result.answer(true),
+            Lookup::Forgotten => refused(Status::Forgotten),
+            Lookup::WindowExceeded => refused(Status::WindowExceeded),
+            Lookup::New => {
+                let (Position { index, position }, (status, number)) = (place, outcome);
+                let result = SavedResult { number, index, position, status };
+                self.session_totals.cache_result(self.session, command.sequence, result);
                 result.answer(false)
             }
         }
     }
 }
 
-/// The answer to a command of a batch that has a call or a command of unknown kind. `known`: this command is not the one at fault.
-const fn unknown_kind(place: Place, known: bool) -> Answer {
+/// Rejects one command of an atomic batch that contains an unsupported command. `known`: this command is supported.
+const fn reject_unknown(place: Position, known: bool) -> Answer {
     Answer::refused(if known { Status::Aborted } else { Status::UnknownCommand }, place)
 }
 
-/// The one slot that all of `slots` equal; `None` if there are none.
-fn one_of(mut slots: impl Iterator<Item = Slot>) -> Option<Slot> {
+/// Returns the common slot of `slots`, or `None` if there are none. Panics if they differ.
+fn common_slot(mut slots: impl Iterator<Item = Slot>) -> Option<Slot> {
     let first = slots.next()?;
     let other = slots.find(|&slot| slot != first);
     assert!(other.is_none(), "an atomic batch of slots {first} and {other:?}");

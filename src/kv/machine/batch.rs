@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use sunstar_base::limits::{CALL_REPLY_MAX, FRAME_REPLIES_MAX, SESSION_REPLIES_MAX};
 use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
-use sunstar_store::allocation::STEP_MAX;
+use sunstar_store::allocation::GROWTH_MAX;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{AHEAD, Intent, fetch_for_calls};
-use sunstar_store::table::Located;
-use sunstar_txn::{FOREIGN, Step};
+use sunstar_store::slots::{BATCH, Intent, prefetch_calls};
+use sunstar_store::table::Location;
+use sunstar_txn::{FOREIGN_KEY_ANSWER, Step};
 
 use super::{Content, Machine, SUSPENDED};
-use crate::api::allowance::{Allowance, DataLimit, Grant, Room, Shortage};
-use crate::api::command::{Answer, Command, Operation, Place, SessionError, Status};
+use crate::api::allowance::{Budget, DataLimit, EntryMemoryLimits, Shortage, SizeLimit};
+use crate::api::command::{Answer, Command, Operation, Position, SessionError, Status};
 use crate::api::limits::Limits;
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::{Bounds, Origin};
@@ -24,53 +24,53 @@ use crate::locks::queue::WantedKeys;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 use crate::state::applied::Applied;
-use crate::state::session::{Recall, Remembered, Session, Sums};
+use crate::state::session::{Lookup, SavedResult, Session, SessionTotals};
 
 /// How many expired keys each command removes, beyond those that its entry does. A command usually sets one key, so expired
 /// keys cannot pile up.
-const DUE_PER_COMMAND: usize = 2;
+const EXPIRED_KEYS_PER_COMMAND: usize = 2;
 
-/// The reply to a call that is skipped. Sessions remember it, so replicas of all releases must have the same bytes.
-const SKIPPED: &[u8] =
+/// The reply to a call that an operator has skipped. Sessions cache it, so it must be identical in all releases.
+const SKIPPED_REPLY: &[u8] =
     b"-ERR not executed: an operator had this command skipped, because it crashed the server\r\n";
 
-/// The outcome of a command whose slot is here, and that has met a lock.
+/// The outcome of a command whose slot is owned but whose key is locked.
 pub(super) const LOCKED: Outcome = (Status::WrongSlot, 1);
 
-/// Commands of one session within one entry.
+/// Applies one session's commands within one log entry.
 pub struct Batch<'a> {
     pub(super) state: &'a mut State,
     pub(super) session: &'a mut Session,
-    /// The totals of all sessions, kept up to date.
-    pub(super) sums: &'a mut Sums,
-    /// The index of the entry.
-    pub(super) index: Index,
+    /// The running size and hash totals over all sessions.
+    pub(super) session_totals: &'a mut SessionTotals,
+    /// The index of the log entry being applied.
+    pub(super) log_index: Index,
     /// The group whose log has the entry.
     group: GroupId,
-    /// The rules under which the entry is applied.
+    /// The cluster version's rules under which the log entry is applied.
     rules: Rules,
-    grant: &'a mut Grant,
+    memory_limits: &'a mut EntryMemoryLimits,
     limits: &'a Limits,
     /// The bytes of sessions and metadata when the batch began.
-    other_bytes: u64,
-    /// See [`Room::safe_bytes`].
-    safe_bytes: u64,
+    overhead_bytes: u64,
+    /// The table size up to which native commands need no memory check.
+    safe_table_bytes: u64,
     /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
-    replied: usize,
-    /// A command was put off for lack of memory or of a script's source, so the commands after it are not executed either.
-    is_full: bool,
-    /// The last command could not run here and now, or followed one that could not.
-    is_stopped: bool,
-    /// Whether the command at a place follows the one before it.
-    follows: &'a dyn Fn(Place) -> bool,
-    /// The slots in which a command of the current stream has met a lock. Its later commands there must not overtake that one.
+    reply_bytes: usize,
+    /// Whether a command was deferred for lack of memory or of a script's source, so all later commands are deferred too.
+    defers_later_commands: bool,
+    /// Whether the previous command could not run, or depended on a command that could not.
+    is_blocked: bool,
+    /// Returns whether the command at a log position may run only if the previous command did.
+    depends_on_previous: &'a dyn Fn(Position) -> bool,
+    /// The slots where a command of the current ordered sequence hit a lock. Its later commands must not overtake that one.
     locked_slots: BTreeSet<Slot>,
-    /// Whether the command at a place begins another stream of commands, which keeps no order with those before it.
-    is_apart: &'a dyn Fn(Place) -> bool,
-    /// The owner of the batch's staged pieces, if its client takes long replies.
-    owner: Option<Owner>,
+    /// Returns whether the command at a log position starts a new sequence, unordered relative to earlier commands.
+    starts_sequence: &'a dyn Fn(Position) -> bool,
+    /// The owner of the batch's staged chunks, if its client supports chunked replies.
+    staging_owner: Option<Owner>,
     /// The length beyond which the batch's calls may not extend a string.
-    string_max: usize,
+    string_bytes_max: usize,
     /// Storage that each call reuses for its reply.
     buffer: Vec<u8>,
 }
@@ -88,61 +88,63 @@ impl Machine {
     ) -> Result<Batch<'_>, SessionError> {
         let (Applied { index, timestamp, version, .. }, group) = (self.applied, self.group);
         let Content { sessions, state } = self.content.as_deref_mut().expect(SUSPENDED);
-        let (held, metadata) = (sessions.bytes_beside(session), self.metadata.bytes().len() as u64);
-        let (session, sums) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
-        let other_bytes = held + session.bytes() + metadata;
-        let mut safe_bytes = Room::safe_bytes(self.grant.allowance, other_bytes);
-        if let Some(limit) = self.grant.data_limit {
-            let bytes_max = state.tables.bytes().saturating_add(limit.growth_max(&state.tables));
-            safe_bytes =
-                safe_bytes.min(Room::safe_bytes(Allowance { bytes_max, is_final: true }, 0));
+        let (held, metadata) =
+            (sessions.bytes_excluding(session), self.metadata.bytes().len() as u64);
+        let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
+        let overhead_bytes = held + session.bytes() + metadata;
+        let mut safe_table_bytes = Budget::safe_table_bytes(self.budget.allowance, overhead_bytes);
+        if let Some(limit) = self.budget.data_limit {
+            let bytes_max =
+                state.tables.bytes().saturating_add(limit.growth_bytes_max(&state.tables));
+            safe_table_bytes = safe_table_bytes
+                .min(Budget::safe_table_bytes(SizeLimit { bytes_max, is_hard: true }, 0));
         }
         Ok(Batch {
             state,
             session,
-            sums,
-            index,
+            session_totals,
+            log_index: index,
             group,
             rules: version.rules(),
-            safe_bytes,
-            grant: &mut self.grant,
+            safe_table_bytes,
+            memory_limits: &mut self.budget,
             limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
-            other_bytes,
-            replied: 0,
-            is_full: false,
-            is_stopped: false,
-            follows: &|_| false,
+            overhead_bytes,
+            reply_bytes: 0,
+            defers_later_commands: false,
+            is_blocked: false,
+            depends_on_previous: &|_| false,
             locked_slots: BTreeSet::new(),
-            is_apart: &|_| false,
-            owner: None,
-            string_max: usize::MAX,
+            starts_sequence: &|_| false,
+            staging_owner: None,
+            string_bytes_max: usize::MAX,
             buffer: Vec::new(),
         })
     }
 }
 
 impl<'a> Batch<'a> {
-    /// From cluster version 5 on, a command that `follows` another is put off if that one cannot run here and now.
-    pub fn set_chains(&mut self, follows: &'a dyn Fn(Place) -> bool) {
+    /// Sets which commands depend on their predecessor, and are deferred if it cannot run. Needs cluster version 5.
+    pub fn set_dependencies(&mut self, follows: &'a dyn Fn(Position) -> bool) {
         if self.rules.stops_chains() && !is_planted(PlantedBug::ChainGoesOn) {
-            self.follows = follows;
+            self.depends_on_previous = follows;
         }
     }
 
-    /// Commands on one slot keep their order, except that one which `is_apart` keeps none with those before it.
-    pub fn set_streams(&mut self, is_apart: &'a dyn Fn(Place) -> bool) {
-        self.is_apart = is_apart;
+    /// Sets which commands start a new sequence. Commands on one slot are kept in order only within a sequence.
+    pub fn set_sequence_starts(&mut self, is_apart: &'a dyn Fn(Position) -> bool) {
+        self.starts_sequence = is_apart;
     }
 
-    /// Lets the batch's client take long replies, if it names their `owner`.
-    pub const fn set_owner(&mut self, owner: Option<Owner>) {
-        self.owner = owner;
+    /// Enables chunked replies for the batch if `owner` is given.
+    pub const fn set_staging_owner(&mut self, owner: Option<Owner>) {
+        self.staging_owner = owner;
     }
 
     /// Forbids the batch's calls to extend a string beyond `bytes`, from cluster version 4 on.
-    pub fn limit_strings(&mut self, bytes: usize) {
+    pub fn limit_string_length(&mut self, bytes: usize) {
         if self.rules.has_long_values() {
-            self.string_max = bytes;
+            self.string_bytes_max = bytes;
         }
     }
 
@@ -153,18 +155,18 @@ impl<'a> Batch<'a> {
     /// If `first` is not in the entry that was begun.
     pub fn apply_all<'c>(
         &mut self,
-        first: Place,
+        first: Position,
         commands: impl Iterator<Item = Option<Command<'c>>>,
         mut tell: impl FnMut(Option<Command<'c>>, Answer),
     ) {
         let (mut commands, mut place) = (commands.fuse(), first);
-        let (mut next, mut located) = ([None; AHEAD], [Located::default(); AHEAD]);
+        let (mut next, mut located) = ([None; BATCH], [Location::default(); BATCH]);
         loop {
-            // Most frames of a busy client with many groups have a command or two, so the loop does no work for unused places.
+            // With many groups, most frames have only one or two commands, so the loop skips the unused array elements.
             let mut count = 0;
             for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
                 *next = command;
-                *at = command.map_or_else(Located::default, |it| it.operation.locate());
+                *at = command.map_or_else(Location::default, |it| it.operation.locate_key());
                 count += 1;
             }
             if count > 1 {
@@ -172,13 +174,13 @@ impl<'a> Batch<'a> {
                     Some(Command { operation: Operation::Call { call, .. }, .. }) => call,
                     _ => &[],
                 };
-                fetch_for_calls(&self.state.tables, &located[..count], Intent::Write, &call_at);
+                prefetch_calls(&self.state.tables, &located[..count], Intent::Write, &call_at);
             }
             for (command, at) in next[..count].iter().zip(&located) {
                 tell(*command, self.apply_at(place, *command, *at));
                 place.position += 1;
             }
-            if count < AHEAD {
+            if count < BATCH {
                 return;
             }
         }
@@ -189,8 +191,8 @@ impl<'a> Batch<'a> {
     ///
     /// # Panics
     /// If `place` is not in the entry that was begun.
-    pub fn apply(&mut self, place: Place, command: Option<Command<'_>>) -> Answer {
-        let at = command.map_or_else(Located::default, |it| it.operation.locate());
+    pub fn apply(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
+        let at = command.map_or_else(Location::default, |it| it.operation.locate_key());
         self.apply_at(place, command, at)
     }
 
@@ -200,195 +202,210 @@ impl<'a> Batch<'a> {
     /// # Panics
     /// If `place` is not in the entry that was begun.
     #[cold]
-    pub fn skip(&mut self, place: Place, command: Option<Command<'_>>) -> Answer {
-        assert!(place.index == self.index, "{place:?} skipped in entry {}", self.index);
-        let is_new = |it: &Command<'_>| matches!(self.session.recall(it.sequence), Recall::New);
+    pub fn skip(&mut self, place: Position, command: Option<Command<'_>>) -> Answer {
+        assert!(place.index == self.log_index, "{place:?} skipped in entry {}", self.log_index);
+        let is_new = |it: &Command<'_>| matches!(self.session.look_up(it.sequence), Lookup::New);
         let Some(Command { sequence, operation }) = command.filter(is_new) else {
             return self.apply(place, command);
         };
-        let reply = matches!(operation, Operation::Call { .. }).then(|| ReplyBytes::from(SKIPPED));
+        let reply =
+            matches!(operation, Operation::Call { .. }).then(|| ReplyBytes::from(SKIPPED_REPLY));
         let status = if reply.is_some() { Status::Ok } else { Status::Aborted };
-        let result = Remembered { number: 0, index: place.index, position: place.position, status };
-        self.remember(sequence, result, reply.as_ref());
+        let result =
+            SavedResult { number: 0, index: place.index, position: place.position, status };
+        self.cache(sequence, result, reply.as_ref());
         Answer { reply, ..result.answer(false) }
     }
 
     /// Like [`Self::apply`], with the location `at` of the command's key already computed.
-    fn apply_at(&mut self, place: Place, command: Option<Command<'_>>, at: Located) -> Answer {
-        assert!(place.index == self.index, "{place:?} applied in entry {}", self.index);
+    fn apply_at(&mut self, place: Position, command: Option<Command<'_>>, at: Location) -> Answer {
+        assert!(place.index == self.log_index, "{place:?} applied in entry {}", self.log_index);
         let refused = |status| Answer::refused(status, place);
         let Some(command) = command else { return refused(Status::UnknownCommand) };
         let mut execute_again = || {
             let (status, number) = execute(&mut self.state.tables, &command.operation);
             Answer { number, ..Answer::refused(status, place) }
         };
-        match self.session.recall(command.sequence) {
-            Recall::New => self.execute(place, &command, at),
-            Recall::Known(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
-            Recall::Known(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
-                Answer { place, ..result.answer(true) }
+        match self.session.look_up(command.sequence) {
+            Lookup::New => self.execute(place, &command, at),
+            Lookup::Executed(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
+            Lookup::Executed(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
+                Answer { logged_at: place, ..result.answer(true) }
             }
-            Recall::Known(result) => {
+            Lookup::Executed(result) => {
                 let reply = self.session.reply(command.sequence).cloned();
-                self.replied += reply.as_ref().map_or(0, |reply| reply.len());
+                self.reply_bytes += reply.as_ref().map_or(0, |reply| reply.len());
                 Answer { reply, ..result.answer(true) }
             }
-            Recall::Forgotten if is_planted(PlantedBug::ForgottenExecuted) => execute_again(),
-            Recall::Forgotten => refused(Status::Forgotten),
-            Recall::WindowExceeded => refused(Status::WindowExceeded),
+            Lookup::Forgotten if is_planted(PlantedBug::ForgottenExecuted) => execute_again(),
+            Lookup::Forgotten => refused(Status::Forgotten),
+            Lookup::WindowExceeded => refused(Status::WindowExceeded),
         }
     }
 
-    fn execute(&mut self, place: Place, command: &Command<'_>, at: Located) -> Answer {
+    fn execute(&mut self, log_position: Position, command: &Command<'_>, at: Location) -> Answer {
         let is_call = matches!(command.operation, Operation::Call { .. });
-        self.is_full |= is_call && !self.has_room();
+        self.defers_later_commands |= is_call && !self.has_reply_capacity();
         let noted = self.state.tables.changes_mut().map_or(0, |changes| changes.position());
-        self.is_stopped = self.is_stopped && (self.follows)(place)
-            || !self.locked_slots.is_empty() && self.would_overtake(place, command);
+        self.is_blocked = self.is_blocked && (self.depends_on_previous)(log_position)
+            || !self.locked_slots.is_empty() && self.would_overtake_blocked(log_position, command);
         let (outcome, reply) = match command.operation {
-            // The refusal is remembered: a copy that comes late, when there is room, must not be executed either.
-            _ if self.is_full || self.is_stopped => ((Status::WindowExceeded, 0), None),
+            // The rejection is cached, so that a late duplicate is not executed once memory is available.
+            _ if self.defers_later_commands || self.is_blocked => {
+                ((Status::WindowExceeded, 0), None)
+            }
             Operation::Call { slot, call }
-                if self.surely_fits(call)
+                if self.fits_limits(call)
                     && let Some(reply) =
                         direct::maybe_execute(&mut self.state.tables, slot, call) =>
             {
                 ((Status::Ok, 0), Some(reply))
             }
             Operation::Call { slot, call } => {
-                let origin = Origin { group: self.group, place };
-                let bounds = Bounds { origin, limits: self.limits, room: self.room() };
-                let Self { state, owner, string_max, buffer, .. } = self;
-                match entry::execute(state, slot, *owner, *string_max, call, bounds, buffer) {
+                let origin = Origin { group: self.group, log_position };
+                let bounds = Bounds { origin, limits: self.limits, room: self.memory_budget() };
+                let Self { state, staging_owner, string_bytes_max, buffer, .. } = self;
+                match entry::execute(
+                    state,
+                    slot,
+                    *staging_owner,
+                    *string_bytes_max,
+                    call,
+                    bounds,
+                    buffer,
+                ) {
                     Ok(Status::Ok) => ((Status::Ok, 0), Some(ReplyBytes::from(&self.buffer[..]))),
                     Ok(Status::WindowExceeded) => {
-                        self.is_full = true;
+                        self.defers_later_commands = true;
                         ((Status::WindowExceeded, sources::MISSING), None)
                     }
                     Ok(Status::WrongSlot) => {
                         ((Status::WrongSlot, self.state.tables.owns(slot).into()), None)
                     }
                     Ok(status) => ((status, 0), None),
-                    Err(shortage) => (self.without_room(shortage), None),
+                    Err(shortage) => (self.reject_for_memory(shortage), None),
                 }
             }
             ref operation
-                if self.state.tables.bytes() + 2 * operation.size() as u64 <= self.safe_bytes =>
+                if self.state.tables.bytes() + 2 * operation.size() as u64
+                    <= self.safe_table_bytes =>
             {
                 (execute_at(&mut self.state.tables, operation, at), None)
             }
             ref operation => (self.execute_near_limit(operation), None),
         };
-        self.is_stopped |= outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN);
-        let looked_up = if is_call { self.state.lookups.take().number() } else { 0 };
-        let (Place { index, position }, (status, number)) = (place, outcome);
+        self.is_blocked |=
+            outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN_KEY_ANSWER);
+        let looked_up = if is_call { self.state.lookups.take().to_packed_i64() } else { 0 };
+        let (Position { index, position }, (status, number)) = (log_position, outcome);
         if let Some(changes) = self.state.tables.changes_mut() {
-            changes.made_by((self.group, index, position), noted);
+            changes.attribute_to_command((self.group, index, position), noted);
         }
         if self.rules.removes_due_keys_per_command() && !is_planted(PlantedBug::DueKeysPileUp) {
-            self.state.tables.remove_due(DUE_PER_COMMAND);
+            self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
-        let result = Remembered { number, index, position, status };
-        self.remember(command.sequence, result, reply.as_ref());
-        // The count of lookups and the keys to wait for are reported once, and not remembered.
-        let reply = if outcome == LOCKED { self.wanted_by(&[*command]) } else { reply };
+        let result = SavedResult { number, index, position, status };
+        self.cache(command.sequence, result, reply.as_ref());
+        // The lookup counts and the locks to wait for are reported once, and not cached in the session.
+        let reply = if outcome == LOCKED { self.locks_to_await(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
     }
 
     #[inline]
-    fn remember(&mut self, sequence: Sequence, result: Remembered, reply: Option<&ReplyBytes>) {
-        self.sums.remember(self.session, sequence, result);
+    fn cache(&mut self, sequence: Sequence, result: SavedResult, reply: Option<&ReplyBytes>) {
+        self.session_totals.cache_result(self.session, sequence, result);
         if let Some(reply) = reply {
-            self.replied += reply.len();
-            self.sums.remember_reply(self.session, sequence, reply.clone());
+            self.reply_bytes += reply.len();
+            self.session_totals.cache_reply(self.session, sequence, reply.clone());
         }
     }
 
-    /// Whether a call meets no limit if it stores no more than its arguments, under one key.
+    /// Returns whether a call is certain to stay within all limits, provided it only stores its arguments under one key.
     #[inline]
-    fn surely_fits(&self, call: &[u8]) -> bool {
+    fn fits_limits(&self, call: &[u8]) -> bool {
         let (tables, growth) = (&self.state.tables, 2 * call.len() as u64);
-        let fits_data = |limit: DataLimit| growth + 2 * STEP_MAX <= limit.growth_max(tables);
+        let fits_data =
+            |limit: DataLimit| growth + 2 * GROWTH_MAX <= limit.growth_bytes_max(tables);
         self.rules.undoes_calls()
-            && self.limits.work_max >= direct::WORK_MAX
-            && tables.bytes() + self.replied as u64 + growth <= self.safe_bytes
-            && self.grant.data_limit.is_none_or(fits_data)
+            && self.limits.work_max >= direct::FAST_PATH_WORK_MAX
+            && tables.bytes() + self.reply_bytes as u64 + growth <= self.safe_table_bytes
+            && self.memory_limits.data_limit.is_none_or(fits_data)
     }
 
     #[cold]
-    fn would_overtake(&mut self, place: Place, command: &Command<'_>) -> bool {
-        if (self.is_apart)(place) {
+    fn would_overtake_blocked(&mut self, place: Position, command: &Command<'_>) -> bool {
+        if (self.starts_sequence)(place) {
             self.locked_slots.clear();
         }
         self.locked_slots.contains(&command.operation.slot())
             && !matches!(command.operation, Operation::Call { call, .. } if Step::passes_holds(call))
     }
 
-    /// Returns what the client must wait for after one call, or native commands on one slot, have met a lock.
+    /// Encodes the locks that the client must wait for after a conflict of one call, or of native commands on one slot.
     #[cold]
-    pub(super) fn wanted_by(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
+    pub(super) fn locks_to_await(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =
             (&self.state.tables, commands.first().filter(|_| self.rules.locks_keys())?);
         self.locked_slots.insert(first.operation.slot());
         let wanted = match first.operation {
-            _ if !self.has_room() => return None,
+            _ if !self.has_reply_capacity() => return None,
             Operation::Call { .. } => std::mem::take(&mut self.buffer),
-            _ => WantedKeys::of_keys(
+            _ => WantedKeys::for_keys(
                 tables,
                 commands.iter().map(|it| it.operation.key()),
                 LockMode::Exclusive,
             )
             .into_bytes(tables),
         };
-        self.replied += wanted.len();
+        self.reply_bytes += wanted.len();
         Some(ReplyBytes::from(&wanted[..]))
     }
 
     #[cold]
     fn execute_near_limit(&mut self, operation: &Operation<'_>) -> Outcome {
-        let room = self.room();
+        let room = self.memory_budget();
         self.state.tables.begin_journal();
         let outcome = execute(&mut self.state.tables, operation);
-        self.commit_within(room).map_or_else(|refusal| refusal, |()| outcome)
+        self.commit_if_within_budget(room).map_or_else(|refusal| refusal, |()| outcome)
     }
 
-    /// Ends the journal of commands that are no calls: commits them if they fit `room`, or else undoes them and
-    /// returns their outcome.
-    pub(super) fn commit_within(&mut self, room: Room) -> Result<(), Outcome> {
+    /// Commits the journal of native commands if they fit `room`. Otherwise rolls back and returns their failure.
+    pub(super) fn commit_if_within_budget(&mut self, room: Budget) -> Result<(), Outcome> {
         let tables = &mut self.state.tables;
         if let Err(shortage) = room.check_data(tables).and(room.check(tables.bytes(), true)) {
             tables.undo();
-            return Err(self.without_room(shortage));
+            return Err(self.reject_for_memory(shortage));
         }
         tables.commit();
         Ok(())
     }
 
-    /// What the entry's allowance and limit leave to the next command.
-    pub(super) fn room(&self) -> Room {
-        let (before, others) = (self.state.tables.bytes(), self.other_bytes + self.replied as u64);
-        let mut room = Room::new(self.grant.allowance, self.limits, before, others);
-        room.is_last_chance = self.grant.allowance.is_final && self.rules.drains_when_full();
-        if let Some(limit) = self.grant.data_limit {
-            room.limit_data(limit, &self.state.tables);
+    /// Returns the memory budget of the next command.
+    pub(super) fn memory_budget(&self) -> Budget {
+        let (before, others) =
+            (self.state.tables.bytes(), self.overhead_bytes + self.reply_bytes as u64);
+        let mut room = Budget::new(self.memory_limits.allowance, self.limits, before, others);
+        room.is_final_attempt =
+            self.memory_limits.allowance.is_hard && self.rules.drains_when_full();
+        if let Some(limit) = self.memory_limits.data_limit {
+            room.set_data_limit(limit, &self.state.tables);
         }
         room
     }
 
-    /// The outcome of a command that was undone for want of memory.
-    fn without_room(&mut self, shortage: Shortage) -> Outcome {
-        self.is_full = !self.grant.note(shortage);
-        if self.is_full {
-            self.state.tables.spare_used_keys();
+    /// Records that a command was rolled back for lack of memory, and returns its outcome.
+    fn reject_for_memory(&mut self, shortage: Shortage) -> Outcome {
+        self.defers_later_commands = !self.memory_limits.record_shortage(shortage);
+        if self.defers_later_commands {
+            self.state.tables.protect_call_keys();
         }
-        (if self.is_full { Status::WindowExceeded } else { Status::MemoryFull }, 0)
+        (if self.defers_later_commands { Status::WindowExceeded } else { Status::MemoryFull }, 0)
     }
 
-    /// Whether another call's reply can be remembered, and sent with those before it. Both bounds shrink with the
-    /// limit of one reply.
-    const fn has_room(&self) -> bool {
+    /// Returns whether another reply fits both the frame and the session's cache. Both limits scale with `reply_max`.
+    const fn has_reply_capacity(&self) -> bool {
         let reply_max = self.limits.reply_max;
-        self.replied + reply_max <= FRAME_REPLIES_MAX * reply_max / CALL_REPLY_MAX
+        self.reply_bytes + reply_max <= FRAME_REPLIES_MAX * reply_max / CALL_REPLY_MAX
             && self.session.replies_bytes()
                 <= (SESSION_REPLIES_MAX * reply_max / CALL_REPLY_MAX) as u64
     }

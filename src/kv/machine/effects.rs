@@ -1,14 +1,14 @@
-//! What entries and reads leave for the host to take: events, changed keys, served waiters and counts.
+//! The side effects that the host collects after entries and reads: events, changed keys, served waiters and counts.
 
 use sunstar_base::{Change, WallTime};
-use sunstar_store::effects::{Changes, Event};
+use sunstar_store::effects::{Event, KeyChangeLog};
 use sunstar_txn::locks::FREE;
 
 use super::Machine;
-use crate::api::lookups::Lookups;
+use crate::api::lookups::LookupCounts;
 use crate::commands::blocking::{invitations, lost};
 use crate::locks::queue;
-use crate::state::script_notes::Stop;
+use crate::state::script_notes::ScriptStopTime;
 
 impl Machine {
     /// Chooses what is recorded from now on: nothing, or messages and these classes of keyspace events. Each class is the
@@ -28,66 +28,64 @@ impl Machine {
         events
     }
 
-    /// The token and the reply of each waiter that the current entry has served, or whose turn at a lock has come.
-    pub fn take_served(&mut self) -> Vec<(u64, Vec<u8>)> {
-        lost::wake(self.state_mut());
-        invitations::send(self.state_mut());
-        let mut served = std::mem::take(&mut self.state_mut().served);
+    /// Takes the token and reply of each client that the current log entry has unblocked, or whose awaited lock is free.
+    pub fn take_wakeups(&mut self) -> Vec<(u64, Vec<u8>)> {
+        lost::wake_stream_readers(self.state_mut());
+        invitations::send_invitations(self.state_mut());
+        let mut served = std::mem::take(&mut self.state_mut().wakeups);
         let woken = queue::take_woken(self.tables_mut());
         served.extend(woken.into_iter().map(|token| (token, FREE.to_vec())));
         served
     }
 
     /// Takes the hits and misses of calls since this was last asked.
-    pub fn take_lookups(&self) -> Lookups {
+    pub fn take_lookup_counts(&self) -> LookupCounts {
         self.state().lookups.take()
     }
 
-    /// Adds to `notes` what scripts have done since the last time, if somebody wants it (`schema/scripts.md`).
+    /// Moves the records of recent script activity to `notes`, or discards them if it is `None` (`schema/scripts.md`).
     #[inline]
     pub fn drain_script_notes(&mut self, notes: Option<&mut Vec<u8>>) {
         self.state_mut().script_notes.get_mut().drain(notes);
     }
 
-    /// Notes that suspended work has ended at the log time `now`. If a script was stopped, `SCRIPT KILL` wants to know when.
-    pub fn note_resumed(&mut self, now: WallTime) {
-        let last_stop = &mut self.state_mut().script_notes.get_mut().last_stop;
-        if *last_stop == Stop::JustNow {
-            *last_stop = Stop::At(now.0 / 1_000);
+    /// Records that suspended work ended at log time `now`, which `SCRIPT KILL` reports if a script was stopped.
+    pub fn record_script_stop_time(&mut self, now: WallTime) {
+        let last_stop = &mut self.state_mut().script_notes.get_mut().last_script_stop;
+        if *last_stop == ScriptStopTime::JustNow {
+            *last_stop = ScriptStopTime::At(now.0 / 1_000);
         }
     }
 
-    /// How many calls have used keys of several slots since this was last asked. The count is no part of the state.
+    /// Takes the count of multi-slot calls since the last call. The count is not replicated.
     #[inline]
     pub fn take_multi_slot_calls(&self) -> u64 {
         if self.is_suspended() { 0 } else { self.state().multi_slot_calls.take() }
     }
 
-    /// How many expired keys were removed since this was last asked. The count depends on where this replica began, and is
-    /// no part of the state.
-    pub fn take_expired(&mut self) -> u64 {
-        self.content.as_mut().map_or(0, |content| content.state.tables.take_expired())
+    /// Takes the count of expired keys removed since the last call. The count is local to this replica.
+    pub fn take_expired_count(&mut self) -> u64 {
+        self.content.as_mut().map_or(0, |content| content.state.tables.take_expired_count())
     }
 
-    /// Starts noting which keys change, and returns whether that is new. It has no effect while the machine is suspended,
-    /// so call it again then.
-    pub fn note_changes(&mut self) -> bool {
-        !self.is_suspended() && self.tables_mut().note_changes()
+    /// Starts tracking changed keys, and returns whether tracking was off. Has no effect while the machine is suspended.
+    pub fn track_changes(&mut self) -> bool {
+        !self.is_suspended() && self.tables_mut().track_changes()
     }
 
-    /// Stops noting which keys change.
-    pub fn ignore_changes(&mut self) {
+    /// Stops tracking changed keys.
+    pub fn stop_tracking_changes(&mut self) {
         self.pending_effects.changes.clear();
         if let Some(content) = &mut self.content {
-            content.state.tables.ignore_changes();
+            content.state.tables.untrack_changes();
         }
     }
 
-    /// Takes the changes since the last call, if they are being noted.
+    /// Takes the key changes tracked since the last call.
     pub fn take_changes(&mut self) -> Vec<Change> {
         let mut all = std::mem::take(&mut self.pending_effects.changes);
         let changes = self.content.as_mut().and_then(|content| content.state.tables.changes_mut());
-        all.extend(changes.map(Changes::take).unwrap_or_default());
+        all.extend(changes.map(KeyChangeLog::take).unwrap_or_default());
         all
     }
 }

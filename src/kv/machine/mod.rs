@@ -19,64 +19,63 @@ use sunstar_base::{
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    AHEAD, HasTables, Intent, Moment, Ownership, SlotState, SlotTables, fetch, fetch_for_calls,
+    BATCH, HasTables, Intent, LogContext, Ownership, SlotState, SlotTables, prefetch_calls,
+    prefetch_keys,
 };
-use sunstar_store::table::{Entry, Located, Name};
+use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Unfinished;
 
-use self::summary::{Counts, PendingEffects, Summary};
-use crate::api::allowance::{Allowance, Grant, Need, Room};
-use crate::api::command::{Place, SessionError, Status, WrongSlot, locate_call};
+use self::summary::{MachineSummary, PendingEffects, SizeCounts};
+use crate::api::allowance::{Budget, EntryMemoryLimits, MemoryNeed, SizeLimit};
+use crate::api::command::{Position, SessionError, Status, WrongSlot, locate_call_key};
 use crate::api::limits::Limits;
 use crate::calls::keyspace::Origin;
-use crate::commands::cross::traces::traces_in;
+use crate::commands::cross::traces::collect;
 use crate::commands::entry;
-use crate::locks::conflicts::is_open;
+use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
 use crate::locks::queue::WantedKeys;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::Applied;
 use crate::state::metadata::Metadata;
 use crate::state::session::{SessionView, Sessions};
-use crate::state::waiters::{Waiter, name_of};
+use crate::state::waiters::{Waiter, record_name};
 use crate::state::{State, transactions};
 
-/// The most expired keys that one entry removes. In cluster version 1 its commands remove no more.
-const DUE_PER_ENTRY: usize = 512;
+/// The limit on expired keys removed at the start of each log entry. After cluster version 1, commands remove more.
+const EXPIRED_KEYS_PER_ENTRY: usize = 512;
 
-/// Bits of a session id that tell sessions opened by one entry apart.
+/// The low bits of a session ID, which number the sessions opened by one log entry.
 const ORDINAL_BITS: u32 = 16;
 
 /// The deterministic state machine of one group's replica.
 ///
-/// Inputs, in the order of the log: [`begin_entry`](Self::begin_entry) for each entry, then for what
-/// it holds [`open_session`](Self::open_session), [`close_session`](Self::close_session),
-/// [`begin_batch`](Self::begin_batch) and [`Batch::apply`](crate::Batch::apply) or
-/// [`Batch::apply_atomic`](crate::Batch::apply_atomic),
-/// [`set_annex`](Self::set_annex), or for slots that come and go
-/// [`create_slot`](Self::create_slot), [`begin_arrival`](Self::begin_arrival), [`take_piece`](Self::take_piece),
-/// [`restart_arrival`](Self::restart_arrival), [`serve_slot`](Self::serve_slot),
-/// [`freeze_slot`](Self::freeze_slot), [`thaw_slot`](Self::thaw_slot),
-/// [`drop_slot`](Self::drop_slot). Between turns, whatever the log:
-/// [`reclaim`](Self::reclaim), and, to learn which keys change, [`note_changes`](Self::note_changes),
-/// [`take_changes`](Self::take_changes) and [`ignore_changes`](Self::ignore_changes). Everything else is a query.
+/// Inputs, in the order of the log: [`begin_entry`](Self::begin_entry) for each entry, then for what it holds
+/// [`open_session`](Self::open_session), [`close_session`](Self::close_session), [`begin_batch`](Self::begin_batch) and
+/// [`Batch::apply`](crate::Batch::apply) or [`Batch::apply_atomic`](crate::Batch::apply_atomic),
+/// [`set_host_metadata`](Self::set_host_metadata), or for slot migration [`create_slot`](Self::create_slot),
+/// [`begin_import`](Self::begin_import), [`import_chunk`](Self::import_chunk),
+/// [`restart_import`](Self::restart_import), [`serve_slot`](Self::serve_slot), [`freeze_slot`](Self::freeze_slot),
+/// [`thaw_slot`](Self::thaw_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
+/// [`reclaim`](Self::free_garbage), and, to learn which keys change, [`track_changes`](Self::track_changes),
+/// [`take_changes`](Self::take_changes) and [`stop_tracking_changes`](Self::stop_tracking_changes). Everything else is a query.
 ///
 /// While it [is suspended](Self::is_suspended), it takes no entry and answers no question about keys or sessions.
 pub struct Machine {
     group: GroupId,
-    /// Place and time of the last entry begun.
+    /// The index, term and time of the last log entry begun.
     applied: Applied,
-    /// The entry before `applied`, and the state's hash after it.
-    last_whole: (Applied, u64),
-    /// The keys and sessions. `None` while a suspended task has them; then, and only then, there is a `summary`.
+    /// The last fully applied log entry, which precedes `applied`, and the state hash after it.
+    last_completed_entry: (Applied, u64),
+    /// The keys and sessions. `None` while a suspended task owns them; a cached summary exists exactly during that time.
     content: Option<Box<Content>>,
-    summary: Option<Summary>,
+    summary: Option<MachineSummary>,
     pending_effects: PendingEffects,
     limits: Limits,
-    /// The bytes that the host keeps in the state.
+    /// Opaque replicated bytes that belong to the state machine's host.
     metadata: Metadata,
-    /// How large the current entry may make the state.
-    grant: Grant,
+    /// The memory limits of the current log entry.
+    budget: EntryMemoryLimits,
 }
 
 /// The keys and sessions, which calls read and change.
@@ -88,16 +87,15 @@ struct Content {
 const SUSPENDED: &str = "nothing reads or changes a state while one of its calls is suspended";
 
 impl Machine {
-    /// The state before the first entry, of a group that serves the slots `served`, all of them empty, and goes
-    /// by the newest rules.
+    /// Creates the initial state of a group that serves the empty slots `served`, at the newest cluster version.
     ///
-    /// Every replica that begins with the log's first entry must be given the same ones, whenever that is.
+    /// Every replica that starts from the log's first entry must be given the same slots, whenever it starts.
     pub fn new(group: GroupId, served: &SlotSet) -> Self {
-        Self::of_version(ClusterVersion::NEWEST, group, served)
+        Self::with_version(ClusterVersion::NEWEST, group, served)
     }
 
     /// Like [`Self::new`], with the rules of `version`.
-    pub fn of_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
+    pub fn with_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
         let (applied, sessions) = (Applied { version, ..Applied::default() }, Sessions::default());
         let state = State::new(served);
         Self::from_parts(group, applied, sessions, state, Metadata::default())
@@ -110,24 +108,24 @@ impl Machine {
         mut state: State,
         metadata: Metadata,
     ) -> Self {
-        state.tables.set_moment(applied.moment(group));
-        state.tables.note_upheaval();
+        state.tables.set_log_context(applied.entry_context(group));
+        state.tables.record_bulk_removal();
         let content = Some(Box::new(Content { sessions, state }));
-        let (last_whole, summary, pending_effects, limits, grant) = Default::default();
+        let (last_completed_entry, summary, pending_effects, limits, budget) = Default::default();
         Self {
             group,
             applied,
-            last_whole,
+            last_completed_entry,
             content,
             summary,
             pending_effects,
             limits,
             metadata,
-            grant,
+            budget,
         }
     }
 
-    /// The parts of the machine that take memory, to be freed.
+    /// Returns the tables and sessions, so that the caller can free them incrementally.
     pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
         let Content { sessions, state: State { tables, .. } } = *self.content.expect(SUSPENDED);
         (tables, sessions)
@@ -138,82 +136,81 @@ impl Machine {
         self.limits = limits;
     }
 
-    /// The group whose state this is.
+    /// Returns the group whose state this is.
     pub const fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Begins an entry of the log: what follows belongs to it. `timestamp` is the leader's; should it
-    /// lie before an earlier one, the earlier one stands.
+    /// Begins applying a log entry. `timestamp` is the leader's; log time never goes backwards.
     ///
     /// # Panics
-    /// If the index does not increase or the term decreases: a bug of the caller's.
+    /// If the index does not increase or the term decreases.
     pub fn begin_entry(&mut self, index: Index, term: Term, timestamp: WallTime) {
-        self.pass_time(index, term, timestamp);
-        self.tables_mut().remove_due(DUE_PER_ENTRY);
+        self.begin_entry_without_expiry(index, term, timestamp);
+        self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
     }
 
-    /// Begins an entry that hides the keys which are due, and leaves their removal to a later one.
+    /// Begins a log entry without removing expired keys. They become invisible, and a later entry removes them.
     ///
     /// # Panics
     /// As [`begin_entry`](Self::begin_entry).
-    pub fn pass_time(&mut self, index: Index, term: Term, timestamp: WallTime) {
+    pub fn begin_entry_without_expiry(&mut self, index: Index, term: Term, timestamp: WallTime) {
         let applied = self.applied;
         assert!(index > applied.index, "entry {index} begun after {}", applied.index);
         assert!(term >= applied.term, "entry of term {term} begun after {}", applied.term);
         let timestamp = timestamp.max(applied.timestamp);
         let clock = timestamp.max(applied.clock);
-        self.last_whole = (applied, self.state_hash());
+        self.last_completed_entry = (applied, self.state_hash());
         self.applied = Applied { index, term, timestamp, clock, ..applied };
-        (self.grant.allowance, self.grant.data_limit) = (Allowance::UNLIMITED, None);
-        self.tables().spare_written_keys();
-        self.state_mut().served.clear();
-        self.state_mut().stopped_lines.clear();
-        self.state_mut().overruns.clear();
-        self.expire_read_copies(clock);
-        self.tell_moment();
+        (self.budget.allowance, self.budget.data_limit) = (SizeLimit::UNLIMITED, None);
+        self.tables().protect_written_keys();
+        self.state_mut().wakeups.clear();
+        self.state_mut().paused_wait_queues.clear();
+        self.state_mut().over_limit_scripts.clear();
+        self.expire_read_buffers(clock);
+        self.sync_table_context();
     }
 
-    /// The cluster version of the next entry, to be negotiated, stored or shown.
+    /// Returns the cluster version under which the next log entry is applied.
     pub const fn version(&self) -> ClusterVersion {
         self.applied.version
     }
 
-    /// The rules under which the next entry is applied.
+    /// Returns the cluster version's rules under which the next log entry is applied.
     #[inline]
     pub const fn rules(&self) -> Rules {
         self.applied.version.rules()
     }
 
-    /// The entries after this one go by the rules of `version`, or of a later one that is in force.
+    /// Raises the cluster version to at least `version` for the following log entries.
     ///
     /// # Panics
-    /// If this program does not know the version: a bug of the caller's.
-    pub fn raise(&mut self, version: ClusterVersion) {
+    /// If this program does not know the version.
+    pub fn raise_version(&mut self, version: ClusterVersion) {
         assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
         self.applied.version = self.applied.version.max(version);
-        // Reads may come before the next entry does.
-        self.tell_moment();
+        // Update the tables now, because reads may run before the next log entry.
+        self.sync_table_context();
     }
 
-    /// The offset from log time to the date, in microseconds.
-    pub const fn date_ahead(&self) -> i64 {
-        self.applied.date_ahead
+    /// Returns the offset from log time to wall-clock time, in microseconds.
+    pub const fn wall_clock_offset(&self) -> i64 {
+        self.applied.wall_offset
     }
 
-    /// Sets the offset from log time to the date, in microseconds. Keys that expire at a date keep their expiries, which
-    /// are log time. Returns whether the group's rules have dates.
-    pub fn set_date(&mut self, ahead: i64) -> bool {
+    /// Sets the offset from log time to wall-clock time, in microseconds. Existing expiries are in log time and do not
+    /// change. Returns false if the cluster version has no such offset.
+    pub fn set_wall_clock_offset(&mut self, ahead: i64) -> bool {
         let is_known = self.rules().has_dates();
         if is_known {
-            self.applied.date_ahead = ahead;
-            self.tell_moment();
+            self.applied.wall_offset = ahead;
+            self.sync_table_context();
         }
         is_known
     }
 
-    /// The time by which keys expire: the latest time stamp. In cluster version 1 it is the time of a group from which a
-    /// slot came, if that is later; since then such a slot has a time of its own (`offsets`).
+    /// Returns the time by which keys expire: the latest log timestamp. In cluster version 1, importing a slot may
+    /// advance it to the source group's time; later versions keep a clock offset per slot (`offsets`).
     pub const fn clock(&self) -> WallTime {
         self.applied.clock
     }
@@ -221,12 +218,12 @@ impl Machine {
     /// Advances the clock to at least `time`, the time of another group from which a slot arrives.
     pub(crate) fn advance_clock(&mut self, time: WallTime) {
         self.applied.clock = self.applied.clock.max(time);
-        self.tell_moment();
+        self.sync_table_context();
     }
 
-    fn tell_moment(&mut self) {
-        let moment = self.applied.moment(self.group);
-        self.tables_mut().set_moment(moment);
+    fn sync_table_context(&mut self) {
+        let moment = self.applied.entry_context(self.group);
+        self.tables_mut().set_log_context(moment);
     }
 
     /// A planted bug: removes the keys that have expired by the replica's own clock.
@@ -234,16 +231,17 @@ impl Machine {
         if self.is_suspended() {
             return;
         }
-        let moment = Moment { now_ms: now.0 / 1_000, ..self.applied.moment(self.group) };
-        self.tables_mut().set_moment(moment);
-        self.tables_mut().remove_due(DUE_PER_ENTRY);
-        self.tell_moment();
+        let moment = LogContext { now_ms: now.0 / 1_000, ..self.applied.entry_context(self.group) };
+        self.tables_mut().set_log_context(moment);
+        self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
+        self.sync_table_context();
     }
 
-    /// When the next key expires, in log time of milliseconds since the Unix epoch. Any entry after that removes the key, with
-    /// at most some hundreds of others. Expired keys that stay in memory are invisible from that entry on.
+    /// Returns when the next key expires, in log time of milliseconds since the Unix epoch. Any entry after that
+    /// removes the key, with at most some hundreds of others. Expired keys that stay in memory are invisible from that
+    /// entry on.
     pub fn next_expiry(&self) -> Option<u64> {
-        self.tables_if_here()?.next_expiry()
+        self.tables_unless_suspended()?.next_expiry()
     }
 
     /// Opens a session: the `ordinal`-th, from 0, of the entry. Its id is never given again.
@@ -256,7 +254,7 @@ impl Machine {
     /// # Panics
     /// If the ordinal does not fit 16 bits or does not increase within the entry.
     pub fn open_session(&mut self, ordinal: u32) -> Result<SessionId, SessionError> {
-        self.open_session_for(None, ordinal)
+        self.open_owned_session(None, ordinal)
     }
 
     /// Like [`Self::open_session`], and closes the sessions of earlier runs of `owner`. Their commands that are still in flight
@@ -267,7 +265,7 @@ impl Machine {
     ///
     /// # Panics
     /// As [`Self::open_session`].
-    pub fn open_session_for(
+    pub fn open_owned_session(
         &mut self,
         owner: Option<SessionOwner>,
         ordinal: u32,
@@ -287,107 +285,106 @@ impl Machine {
 
     /// Ends the lease of the waiter `id`, whose client may be gone. To be called within an entry.
     pub fn suspend_waiter(&mut self, slot: Slot, id: &[u8]) {
-        let (tables, name) = (self.tables_mut(), name_of(id));
+        let (tables, name) = (self.tables_mut(), record_name(id));
         if let Some(waiter) = Waiter::find(tables, slot, &name).filter(|_| tables.owns(slot)) {
             let record = Waiter { lease: 0, ..waiter }.encode();
-            tables.live_cursor(slot, Name::of_record(&name)).put_keeping(&record);
+            tables.live_cursor(slot, Name::of_record(&name)).put_keep_ttl(&record);
         }
     }
 
-    /// Bounds the memory of the rest of the current entry. Before cluster version 4 this has no effect.
-    pub const fn allow(&mut self, allowance: Allowance) {
+    /// Sets the memory limit for the rest of the current log entry. Has no effect before cluster version 4.
+    pub const fn set_limit(&mut self, allowance: SizeLimit) {
         if self.rules().has_allowances() {
-            self.grant.allowance = allowance;
+            self.budget.allowance = allowance;
         }
     }
 
-    /// Renews the locks of pipelines in the entry that was begun. A command that is put off is undone, and cannot renew its own.
+    /// Renews pipeline locks in the current log entry. A deferred command is rolled back, so it cannot renew its own lock.
     pub fn renew_pipeline_locks(&mut self) {
         crate::locks::leases::renew_pipelines(self.tables_mut());
     }
 
-    /// Until the next entry, a read may use `bytes` of working memory, beside what any call may use beyond its allowance.
-    /// Its reply may exceed the state by `reply_bytes`.
-    pub fn allow_reads(&mut self, bytes: u64, reply_bytes: u64) {
-        let State { tables, read_room, read_reply_max, .. } = self.state_mut();
+    /// Sets the memory limits of reads until the next log entry: `bytes` of working memory beyond the usual slack, and
+    /// a reply of up to the state's size plus `reply_bytes`.
+    pub fn set_read_memory_limit(&mut self, bytes: u64, reply_bytes: u64) {
+        let State { tables, read_budget, read_reply_bytes_max, .. } = self.state_mut();
         let allowance =
-            Allowance { bytes_max: tables.bytes().saturating_add(bytes), is_final: true };
-        *read_room = Room::new(allowance, &Limits::STANDARD, tables.bytes(), 0);
-        *read_reply_max = tables.bytes().saturating_add(reply_bytes);
+            SizeLimit { bytes_max: tables.bytes().saturating_add(bytes), is_hard: true };
+        *read_budget = Budget::new(allowance, &Limits::STANDARD, tables.bytes(), 0);
+        *read_reply_bytes_max = tables.bytes().saturating_add(reply_bytes);
     }
 
-    /// A read that unpacks streams shares its room with one such read in each of the node's `groups` that have keys.
-    pub fn share_read_room(&mut self, groups: usize) {
-        self.state_mut().unpacking_reads = groups.max(1);
+    /// Divides the memory for reads that unpack streams evenly among the node's `groups` non-empty groups.
+    pub fn divide_read_memory(&mut self, groups: usize) {
+        self.state_mut().reads_sharing_budget = groups.max(1);
     }
 
-    /// If commands were put off or refused for their allowance since this was last asked: the largest of their needs.
-    pub const fn take_need(&mut self) -> Option<Need> {
-        self.grant.need.take()
+    /// Takes the largest memory requirement of the commands deferred or rejected for memory since the last call.
+    pub const fn take_memory_need(&mut self) -> Option<MemoryNeed> {
+        self.budget.max_need.take()
     }
 
-    /// Replaces the bytes that the host keeps in the state. This hashes all of them.
+    /// Replaces the host's opaque replicated metadata, and hashes all of it.
     ///
     /// # Panics
     /// If there are more than [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
-    pub fn set_annex(&mut self, metadata: Bytes) {
+    pub fn set_host_metadata(&mut self, metadata: Bytes) {
         self.metadata = Metadata::new(metadata);
     }
 
-    /// The bytes that the host keeps in the state; empty at first.
-    pub const fn annex(&self) -> &Bytes {
+    /// Returns the host's opaque replicated metadata, which is initially empty.
+    pub const fn host_metadata(&self) -> &Bytes {
         self.metadata.bytes()
     }
 
-    /// Reads at the log time `now`, which may be later than the latest time stamp: `read` is to ask for nothing but
-    /// this machine's content.
+    /// Runs `read` at the log time `now`, which may be after the latest entry. `read` must access only this machine.
     ///
     /// # Errors
-    /// If the read met a key that has expired by then, but not yet by the log. Only the log can say that the key is gone, so
-    /// the read must be repeated once [`clock`](Self::clock) shows the time returned.
-    pub fn read_at<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
+    /// If the read saw a key that has expired at `now` but not yet by the log. Only the log can expire a key, so the
+    /// read must be retried once [`clock`](Self::clock) reaches the returned time.
+    pub fn read_at_time<T>(&self, now: WallTime, read: impl FnOnce() -> T) -> Result<T, WallTime> {
         self.tables().begin_reading(now.0 / 1_000);
         let answer = read();
         let due_ms = self.tables().end_reading();
         if due_ms == 0 { Ok(answer) } else { Err(WallTime(due_ms.saturating_mul(1_000))) }
     }
 
-    /// The string under `key`; nothing if it holds a collection or a long string, or its expiry is not after the latest time stamp.
+    /// Returns the string at `key`; `None` if the key is missing, has expired, or holds a collection or a long string.
     ///
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the key's slot.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
-        Ok(self.get_at(Located::of_key(key), key)?.and_then(|entry| entry.text()?.short()))
+        Ok(self.get_at(Location::of_key(key), key)?.and_then(|entry| entry.text()?.short()))
     }
 
-    fn get_at(&self, at: Located, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
+    fn get_at(&self, at: Location, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
         let frozen = || matches!(self.slot_state(at.slot), SlotState::Frozen { .. });
         let read = self.tables().serves(at.slot)
-            && is_open(self.tables(), at, key, LockMode::Shared)
+            && is_unlocked(self.tables(), at, key, LockMode::Shared)
             || is_planted(PlantedBug::FrozenRead) && frozen()
             || is_planted(PlantedBug::HeldSlotRead) && self.tables().owns(at.slot);
         let value = || {
             self.tables().touch(at, Name::of_key(key));
-            self.tables().live_at(at, Name::of_key(key))
+            self.tables().live_entry_at(at, Name::of_key(key))
         };
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 
-    /// The values of several keys, given to `tell` in order; or `NotFound`, `WrongType` or `WrongSlot`; or
-    /// `ValueTooLarge` for a long string, which only a call can read.
+    /// Reads `keys` and passes each result to `tell`, in order. The errors are `NotFound`, `WrongType`, `WrongSlot`,
+    /// and `ValueTooLarge` for a long string, which only a Redis call can read.
     pub fn get_all<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
         mut tell: impl FnMut(Result<&[u8], Status>),
     ) {
-        let (mut keys, mut next) = (keys.fuse(), [&[][..]; AHEAD]);
-        let mut located = [Located::default(); AHEAD];
+        let (mut keys, mut next) = (keys.fuse(), [&[][..]; BATCH]);
+        let mut located = [Location::default(); BATCH];
         loop {
             let places = next.iter_mut().zip(&mut located).zip(&mut keys);
             let count =
-                places.map(|((next, at), key)| (*next, *at) = (key, Located::of_key(key))).count();
+                places.map(|((next, at), key)| (*next, *at) = (key, Location::of_key(key))).count();
             if count > 1 {
-                fetch(self.tables(), &located[..count], Intent::Read);
+                prefetch_keys(self.tables(), &located[..count], Intent::Read);
             }
             for (key, at) in next[..count].iter().zip(&located) {
                 tell(match self.get_at(*at, key) {
@@ -399,20 +396,20 @@ impl Machine {
                     Err(WrongSlot) => Err(Status::WrongSlot),
                 });
             }
-            if count < AHEAD {
+            if count < BATCH {
                 return;
             }
         }
     }
 
-    /// Has the processor prefetch the keys of the first few calls together. Returns how many calls those were.
+    /// Prefetches the keys of the first few calls into the CPU cache. Returns the number of calls covered.
     pub fn prefetch_calls<'c>(&self, calls: impl Iterator<Item = (Slot, &'c [u8])>) -> usize {
-        let (mut located, mut next) = ([Located::default(); AHEAD], [&[][..]; AHEAD]);
+        let (mut located, mut next) = ([Location::default(); BATCH], [&[][..]; BATCH]);
         let places = located.iter_mut().zip(&mut next).zip(calls);
         let count = places
-            .map(|((at, next), (slot, call))| (*at, *next) = (locate_call(slot, call), call))
+            .map(|((at, next), (slot, call))| (*at, *next) = (locate_call_key(slot, call), call))
             .count();
-        fetch_for_calls(self.tables(), &located[..count], Intent::Read, &|at| next[at]);
+        prefetch_calls(self.tables(), &located[..count], Intent::Read, &|at| next[at]);
         count
     }
 
@@ -427,45 +424,45 @@ impl Machine {
             .ok_or(WrongSlot)
     }
 
-    /// Like [`Self::call`], for a client that takes long replies if it names their `owner`, and with `WrongSlot` as a status.
-    /// If the cause is a lock, the bytes say what to wait for.
+    /// Like [`Self::call`], but an `owner` enables chunked replies, and `WrongSlot` is returned as a status. If its
+    /// cause is a lock, the bytes list the locks to wait for.
     #[doc(hidden)]
     pub fn answer_call(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {
             return (Status::WrongSlot, Vec::new());
         }
-        let place = Place { index: self.applied.index, position: 0 };
-        let origin = Origin { group: self.group, place };
+        let log_position = Position { index: self.applied.index, position: 0 };
+        let origin = Origin { group: self.group, log_position };
         entry::read(self.state(), slot, owner, call, origin, &self.limits)
     }
 
-    /// What a client must wait for after [`Self::get_all`] has refused a key because of a lock.
+    /// Encodes the locks that a client must wait for after [`Self::get_all`] found `key` locked.
     #[doc(hidden)]
-    pub fn wanted_to_get(&self, key: &[u8]) -> Vec<u8> {
+    pub fn locks_for_get(&self, key: &[u8]) -> Vec<u8> {
         let tables = self.tables();
         if !tables.owns(Slot::of_key(key)) {
             return Vec::new();
         }
-        WantedKeys::of_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
+        WantedKeys::for_keys(tables, [key].into_iter(), LockMode::Shared).into_bytes(tables)
     }
 
     /// The prepared slots and decisions of transactions across groups; none while the machine is suspended.
     #[doc(hidden)]
-    pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> {
-        self.tables_if_here().into_iter().flat_map(transactions::unfinished)
+    pub fn open_txns(&self) -> impl Iterator<Item = Unfinished> {
+        self.tables_unless_suspended().into_iter().flat_map(transactions::unfinished)
     }
 
     /// The unfinished transactions, encoded for the reconciliation after a lost majority (`txn::traces`).
     #[doc(hidden)]
-    pub fn traces(&self) -> Vec<u8> {
-        sunstar_txn::traces::encode(self.tables_if_here().into_iter().flat_map(traces_in))
+    pub fn txn_traces(&self) -> Vec<u8> {
+        sunstar_txn::traces::encode(self.tables_unless_suspended().into_iter().flat_map(collect))
     }
 
     /// Whether a transaction on the whole keyspace has locked a range of slots here.
     #[doc(hidden)]
     pub fn has_locked_range(&self) -> bool {
         let all = Slot::default()..=Slot::all().last().unwrap_or_default();
-        self.tables_if_here().is_some_and(|tables| tables.locked_range(all).is_some())
+        self.tables_unless_suspended().is_some_and(|tables| tables.locked_range(all).is_some())
     }
 
     /// Checks the lock table, unless the machine is suspended. It is for tests and the simulator.
@@ -473,7 +470,7 @@ impl Machine {
     /// # Panics
     /// If the table contradicts its records or itself: a bug of ours.
     pub fn check_invariants(&self) {
-        self.tables_if_here().into_iter().for_each(invariants::check_invariants);
+        self.tables_unless_suspended().into_iter().for_each(invariants::check_invariants);
     }
 
     /// Index and term of the last entry begun, and the latest time stamp so far.
@@ -523,94 +520,95 @@ impl Machine {
         self.applied
     }
 
-    /// The tables, unless the machine is suspended.
-    pub(crate) fn tables_if_here(&self) -> Option<&SlotTables> {
+    /// Returns the tables, unless the machine is suspended.
+    pub(crate) fn tables_unless_suspended(&self) -> Option<&SlotTables> {
         self.content.as_ref().map(|content| &content.state.tables)
     }
 
-    /// The states of all slots, which no call changes.
-    pub(crate) fn ownership(&self) -> &Ownership {
+    /// Returns the states of all slots, which no call changes.
+    pub(crate) fn slot_ownership(&self) -> &Ownership {
         self.summary.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
     }
 
     #[inline]
-    fn counts(&self) -> Counts {
+    fn size_counts(&self) -> SizeCounts {
         if let Some(summary) = &self.summary {
             return summary.counts;
         }
         let Content { sessions, state: State { tables, .. } } = self.content();
-        Counts {
-            keys: tables.keys() - tables.records(),
+        SizeCounts {
+            keys: tables.entry_count() - tables.record_count(),
             expiring_keys: tables.expiring_keys(),
-            records: tables.records() - tables.marks(),
-            bytes: tables.bytes() + sessions.bytes() + self.annex().len() as u64,
+            internal_records: tables.record_count() - tables.markers(),
+            bytes: tables.bytes() + sessions.bytes() + self.host_metadata().len() as u64,
             sessions: sessions.len(),
         }
     }
 
-    /// How many keys are in memory, including those of frozen and arriving slots, and expired ones that are not removed yet.
+    /// Returns how many keys are in memory, including those of frozen and arriving slots, and expired ones that are not
+    /// removed yet.
     pub fn keys(&self) -> u64 {
-        self.counts().keys
+        self.size_counts().keys
     }
 
-    /// How many of [`Self::keys`] have an expiry.
-    pub fn expiring_keys(&self) -> u64 {
-        self.counts().expiring_keys
+    /// Returns how many of [`Self::keys`] have an expiry.
+    pub fn expiring_key_count(&self) -> u64 {
+        self.size_counts().expiring_keys
     }
 
     /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`; none while the machine is suspended.
     pub fn add_database_sizes(&self, totals: &mut [(u64, u64); DATABASES as usize]) {
-        if let Some(tables) = self.tables_if_here() {
+        if let Some(tables) = self.tables_unless_suspended() {
             tables.add_database_sizes(totals);
         }
     }
 
-    /// How long expiring keys have on average, in milliseconds of log time, going by some of them; `None` if there are none.
-    pub fn mean_lifetime(&self) -> Option<u64> {
-        self.tables_if_here()?.mean_lifetime()
+    /// Estimates the average TTL of expiring keys from a sample, in milliseconds; `None` if no key expires.
+    pub fn average_ttl(&self) -> Option<u64> {
+        self.tables_unless_suspended()?.average_ttl_ms()
     }
 
-    /// How many records of `ONCE` replies there are: one for each session and slot.
+    /// Returns how many records of `ONCE` replies there are: one for each session and slot.
     pub fn records(&self) -> u64 {
-        self.counts().records
+        self.size_counts().internal_records
     }
 
     /// Bytes of keys, values and sessions, with a fixed overhead for each, and of the metadata: about the
     /// memory they take, the same on every replica.
     #[inline]
     pub fn bytes(&self) -> u64 {
-        self.counts().bytes
+        self.size_counts().bytes
     }
 
-    /// How many sessions are open.
-    pub fn sessions(&self) -> usize {
-        self.counts().sessions
+    /// Returns how many sessions are open.
+    pub fn session_count(&self) -> usize {
+        self.size_counts().sessions
     }
 
-    /// The open sessions, by id.
+    /// Returns the open sessions, by id.
     pub fn session_views(&self) -> impl Iterator<Item = SessionView> {
         self.content().sessions.views()
     }
 
-    /// How many slots are served.
-    pub fn slots(&self) -> u32 {
-        self.ownership().served_count()
+    /// Returns how many slots are served.
+    pub fn served_slot_count(&self) -> u32 {
+        self.slot_ownership().served_count()
     }
 
-    /// A hash of slots, keys, values, sessions with their remembered results, the metadata, and the applied
-    /// entry: equal on all replicas that have applied the same entries. Kept up to date with every
-    /// change, at the cost of what the change touches.
+    /// Returns a hash of slots, keys, values, sessions with their remembered results, the metadata, and the applied
+    /// entry: equal on all replicas that have applied the same entries. Kept up to date with every change, at the cost
+    /// of what the change touches.
     pub fn state_hash(&self) -> u64 {
-        self.hash_of(|Content { sessions, state: State { tables, sources, .. } }| {
+        self.hash_with(|Content { sessions, state: State { tables, sources, .. } }| {
             let slots = [tables.ownership().hash(), tables.offsets().hash(), sources.hash()];
             ([tables.content_hash(), sessions.content_hash(), self.metadata.hash()], slots)
         })
     }
 
-    /// The state hash, computed anew from all content. It differs from [`Self::state_hash`] only if memory changed by
-    /// itself, or we have a bug. A suspended machine computes nothing anew.
+    /// Recomputes the state hash from all content. It differs from [`Self::state_hash`] only after memory corruption or
+    /// a bug. A suspended machine returns the cached hash.
     pub fn recomputed_state_hash(&self) -> u64 {
-        self.hash_of(|Content { sessions, state: State { tables, sources, .. } }| {
+        self.hash_with(|Content { sessions, state: State { tables, sources, .. } }| {
             let (ownership, offsets) = (tables.ownership(), tables.offsets());
             let slots =
                 [ownership.recomputed_hash(), offsets.recomputed_hash(), sources.recomputed_hash()];
@@ -620,19 +618,20 @@ impl Machine {
         })
     }
 
-    /// The state hash. `parts` gives the hashes of keys, sessions and metadata, and those of slots' states, times and sources.
-    fn hash_of(&self, parts: impl FnOnce(&Content) -> ([u64; 3], [u64; 3])) -> u64 {
+    /// Computes the state hash. `parts` returns the hashes of the keys, sessions and metadata, then those of the slot
+    /// states, clock offsets and script sources.
+    fn hash_with(&self, parts: impl FnOnce(&Content) -> ([u64; 3], [u64; 3])) -> u64 {
         if let Some(summary) = &self.summary {
             return summary.state_hash;
         }
         let ([keys, sessions, metadata], slots) = parts(self.content());
         let parts = [keys, sessions, slots.into_iter().fold(0, u64::wrapping_add), metadata];
-        let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
+        let Applied { index, term, timestamp, clock, version, wall_offset } = self.applied;
         let place = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
-        let counts = [self.tables().keys(), self.sessions() as u64];
+        let counts = [self.tables().entry_count(), self.session_count() as u64];
         let mut seed = content_hash::of_words(content_hash::of_words(0, &place), &counts);
         if self.rules().stores_cluster_version() {
-            seed = content_hash::of_words(seed, &[version.0.into(), date_ahead.cast_unsigned()]);
+            seed = content_hash::of_words(seed, &[version.0.into(), wall_offset.cast_unsigned()]);
         }
         content_hash::of_words(seed, &parts)
     }

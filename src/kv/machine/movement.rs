@@ -1,43 +1,41 @@
-//! Slots that come and go: what the entries of a group's log do to the set of its slots.
+//! Slot migration: how log entries change the set of a group's slots.
 //!
-//! The calls that change something are made where entries are applied, like those for commands, and do
-//! the same on every replica, also when they refuse. Each may be made again: a leader that cannot know
-//! whether its predecessor's call is in the log makes it once more. States and names: `ownership`;
-//! pieces: `export`.
+//! The mutating methods are called while applying entries, and behave identically on every replica, also when they
+//! fail. They are idempotent, because a new leader may repeat its predecessor's step. See `ownership` for states and
+//! IDs, and `export` for chunks.
 
 use sunstar_base::{Index, Slot, SlotSet, WallTime};
-use sunstar_store::indexes::{Lock, Offsets};
-use sunstar_store::slots::{Arrival, SlotCounts, SlotState, SlotTables};
+use sunstar_store::indexes::{ClockOffsets, Lock};
+use sunstar_store::slots::{Import, SlotCounts, SlotState, SlotTables};
 use sunstar_store::transfer::{Change, Header, Piece, SlotError, SlotExport, set_time};
 
 use super::Machine;
 use crate::locks::{leases, queue};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Slots that come and go.
+/// Slot migration.
 impl Machine {
-    /// Whether a slot is absent, arriving, served or frozen.
+    /// Returns whether a slot is absent, arriving, served or frozen.
     pub fn slot_state(&self, slot: Slot) -> SlotState {
-        self.ownership().state(slot)
+        self.slot_ownership().state(slot)
     }
 
-    /// The slots on their way in or out, ascending. A new leader has to continue their moves.
+    /// Iterates over the slots migrating in or out, in ascending order. A new leader must continue their migrations.
     pub fn moving_slots(&self) -> impl Iterator<Item = (Slot, SlotState)> {
-        self.ownership().moving_from(Slot::default())
+        self.slot_ownership().migrating_slots_from(Slot::default())
     }
 
-    /// The slots that are served.
+    /// Returns the slots that are served.
     pub fn served_slots(&self) -> &SlotSet {
-        self.ownership().served()
+        self.slot_ownership().served()
     }
 
-    /// How many slots are in which state.
+    /// Returns how many slots are in which state.
     pub fn slot_counts(&self) -> SlotCounts {
-        self.ownership().counts()
+        self.slot_ownership().counts()
     }
 
-    /// The content of a slot as it is now, to be read out while it goes on changing. Takes
-    /// constant time.
+    /// Returns a snapshot of a slot's content, which can be read while the slot keeps changing. Takes constant time.
     ///
     /// # Errors
     /// [`SlotError::WrongState`] unless the slot is served or frozen.
@@ -48,20 +46,19 @@ impl Machine {
             state => return Err(SlotError::WrongState { slot, state }),
         };
         let table = self.tables().share_table(slot);
-        let export = SlotExport::new(slot, table, is_final, self.time_of(slot, self.clock()));
-        Ok(export.counted_by(self.rules()))
+        let export = SlotExport::new(slot, table, is_final, self.slot_time(slot, self.clock()));
+        Ok(export.with_rules(self.rules()))
     }
 
-    /// Stamps a piece of `slot` as sent at log time `now`, however long ago it was read out.
-    pub fn stamp_piece(&self, slot: Slot, piece: &mut [u8], now: WallTime) {
-        set_time(piece, self.time_of(slot, now.max(self.clock())));
+    /// Sets the timestamp of a transfer chunk of `slot` to the send time `now`, regardless of when it was exported.
+    pub fn set_chunk_timestamp(&self, slot: Slot, piece: &mut [u8], now: WallTime) {
+        set_time(piece, self.slot_time(slot, now.max(self.clock())));
     }
 
     /// Serves a slot that no group ever had: it begins empty. A slot that is served stays so.
     ///
-    /// Whoever decides on this must know that there was no owner, and make the call for nothing but the
-    /// entry that says so: a slot that was dropped is not remembered here, and one that is served by another
-    /// group by now would have two owners.
+    /// The caller must know that the slot had no owner, and call this only for the log entry that records that: a slot
+    /// that was dropped is not remembered here, and one that is served by another group by now would have two owners.
     ///
     /// # Errors
     /// [`SlotError::WrongState`] if the slot is frozen or arriving.
@@ -76,62 +73,59 @@ impl Machine {
         }
     }
 
-    /// Begins the arrival of a slot, and returns the index that names it. An arrival that is in progress
-    /// keeps its name.
+    /// Begins importing a slot, and returns the log index that identifies the import. An import in progress keeps its ID.
     ///
     /// # Errors
     /// [`SlotError::WrongState`] if the slot is here.
-    pub fn begin_arrival(&mut self, slot: Slot) -> Result<Index, SlotError> {
+    pub fn begin_import(&mut self, slot: Slot) -> Result<Index, SlotError> {
         match self.slot_state(slot) {
-            SlotState::Absent => Ok(self.arrive_anew(slot)),
-            SlotState::Arriving(arrival) => Ok(arrival.since),
+            SlotState::Absent => Ok(self.start_new_import(slot)),
+            SlotState::Arriving(arrival) => Ok(arrival.id),
             state => Err(SlotError::WrongState { slot, state }),
         }
     }
 
-    /// Drops what an arrival has brought, and begins it anew under the name that is returned.
+    /// Discards the data of a slot import, restarts it, and returns its new ID.
     ///
     /// # Errors
-    /// [`SlotError::Stale`] if another arrival is in progress: this one was restarted before.
-    /// [`SlotError::WrongState`] if none is.
-    pub fn restart_arrival(&mut self, slot: Slot, arrival: Index) -> Result<Index, SlotError> {
-        self.arrival(slot, arrival)?;
+    /// [`SlotError::StaleMigration`] if the import was already restarted. [`SlotError::WrongState`] if none is in progress.
+    pub fn restart_import(&mut self, slot: Slot, arrival: Index) -> Result<Index, SlotError> {
+        self.find_import(slot, arrival)?;
         if !is_planted(PlantedBug::RestartKeepsContent) {
             self.tables_mut().clear(slot);
         }
-        Ok(self.arrive_anew(slot))
+        Ok(self.start_new_import(slot))
     }
 
-    /// Takes in a piece, as [`SlotPieces::next_piece`](crate::SlotPieces::next_piece) gave it, and
-    /// returns how far its arrival is. A piece that was taken in before changes nothing.
+    /// Applies one chunk of a slot import, and returns the import's progress. Duplicate chunks are ignored.
     ///
     /// # Errors
-    /// If the bytes are not a piece, or not the one to come. Nothing was changed then.
-    pub fn take_piece(&mut self, bytes: &[u8]) -> Result<Arrival, SlotError> {
+    /// If the chunk is malformed or out of order. Nothing was changed.
+    pub fn import_chunk(&mut self, bytes: &[u8]) -> Result<Import, SlotError> {
         let piece = Piece::parse(bytes)?;
         let header = piece.header;
-        let arrival = self.arrival(header.slot, header.arrival)?;
-        if header.number < arrival.next {
+        let arrival = self.find_import(header.slot, header.import_id)?;
+        if header.sequence < arrival.next {
             return Ok(arrival);
         }
-        self.check_place(&header, &arrival)?;
-        // The piece's source goes by that version, so every node knows it.
-        if piece.version() > self.version() {
-            self.raise(piece.version());
+        self.check_order(&header, &arrival)?;
+        // The source group already runs the chunk's cluster version, so every node supports it.
+        if piece.min_cluster_version() > self.version() {
+            self.raise_version(piece.min_cluster_version());
         }
         for change in piece.changes() {
             match change {
                 Change::Put { name, meta, form, value } => {
-                    self.tables_mut().raw_cursor(header.slot, name).load(form, value, meta);
+                    self.tables_mut().raw_cursor(header.slot, name).load_encoded(form, value, meta);
                 }
                 Change::Remove { name } => {
                     self.tables_mut().raw_cursor(header.slot, name).remove();
                 }
             }
         }
-        self.take_time(&header);
-        let Header { is_last: is_whole, is_final, to: target, .. } = header;
-        let arrival = Arrival { next: arrival.next + 1, target, is_final, is_whole, ..arrival };
+        self.advance_slot_time(&header);
+        let Header { is_last: round_done, is_final, new_hash: hash, .. } = header;
+        let arrival = Import { next: arrival.next + 1, hash, is_final, round_done, ..arrival };
         self.set_slot(header.slot, SlotState::Arriving(arrival));
         Ok(arrival)
     }
@@ -139,20 +133,19 @@ impl Machine {
     /// Serves a slot that has arrived. A slot that is served stays so.
     ///
     /// # Errors
-    /// [`SlotError::NotArrived`] if pieces are missing, [`SlotError::WrongContent`] if what came is not
-    /// what the source had; [`SlotError::Stale`] and [`SlotError::WrongState`] if there is no such
-    /// arrival.
+    /// [`SlotError::MigrationIncomplete`] if chunks are missing, [`SlotError::WrongContent`] if the content differs from the
+    /// source's; [`SlotError::StaleMigration`] and [`SlotError::WrongState`] if there is no such arrival.
     pub fn serve_slot(&mut self, slot: Slot, arrival: Index) -> Result<(), SlotError> {
         if self.slot_state(slot) == SlotState::Served {
             return Ok(());
         }
-        let arrival = self.arrival(slot, arrival)?;
-        if !(arrival.is_whole && arrival.is_final) {
-            return Err(SlotError::NotArrived { slot });
+        let arrival = self.find_import(slot, arrival)?;
+        if !(arrival.round_done && arrival.is_final) {
+            return Err(SlotError::MigrationIncomplete { slot });
         }
-        self.check_content(slot, arrival.target)?;
+        self.check_content(slot, arrival.hash)?;
         if is_planted(PlantedBug::OnceLeftBehind) {
-            self.tables_mut().forget_records(slot);
+            self.tables_mut().remove_internal_records(slot);
         }
         self.set_slot(slot, SlotState::Served);
         Ok(())
@@ -165,165 +158,172 @@ impl Machine {
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         let tables = self.tables();
         let is_in_range = tables.locked_range(slot..=slot).is_some();
-        let is_stuck = leases::binding(tables, slot).any(|lock| queue::is_abandoned(tables, lock));
+        let is_stuck =
+            leases::migration_blockers(tables, slot).any(|lock| queue::is_abandoned(tables, lock));
         match self.slot_state(slot) {
-            // The slot may have to wait for a group that is down, and must not keep new locks away for that long.
+            // An abandoned lock may depend on a group that is down. Do not queue the migration, which would block new
+            // locks.
             state @ SlotState::Served if is_stuck => Err(SlotError::WrongState { slot, state }),
-            // The locks of pipelines, ranges and groups are records of another slot, and would stay behind.
+            // Locks that span several slots are stored in another slot's record, which would not migrate with this slot.
             state @ SlotState::Served
                 if is_in_range && !is_planted(PlantedBug::HeldRunFrozen)
-                    || self.tables().is_bound_by_slot_lock(slot)
-                    || leases::binding(self.tables(), slot).next().is_some() =>
+                    || self.tables().is_involved_in_slot_lock(slot)
+                    || leases::migration_blockers(self.tables(), slot).next().is_some() =>
             {
-                queue::announce_leaving(self.tables_mut(), slot);
+                queue::enqueue_migration(self.tables_mut(), slot);
                 Err(SlotError::WrongState { slot, state })
             }
             SlotState::Served => Ok(self.freeze(slot)),
-            SlotState::Frozen { since } => Ok(since),
+            SlotState::Frozen { index } => Ok(index),
             state => Err(SlotError::WrongState { slot, state }),
         }
     }
 
     fn freeze(&mut self, slot: Slot) -> Index {
-        let since = self.applied().0;
-        queue::end_leaving(self.tables_mut(), slot);
+        let index = self.applied().0;
+        queue::dequeue_migration(self.tables_mut(), slot);
         // This group will not see the slot's further changes, so caching clients must drop their keys.
         if let Some(changes) = self.tables_mut().changes_mut() {
-            changes.add_any();
+            changes.invalidate_all();
         }
-        self.set_slot(slot, SlotState::Frozen { since });
-        since
+        self.set_slot(slot, SlotState::Frozen { index });
+        index
     }
 
     /// Serves a frozen slot again. The caller must know that the receiving group has refused this freeze for good.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::Stale`] if the freeze has another name.
+    /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::StaleMigration`] if the freeze has another name.
     pub fn thaw_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         match self.slot_state(slot) {
-            SlotState::Frozen { since } if since == named => {
+            SlotState::Frozen { index: since } if since == named => {
                 self.set_slot(slot, SlotState::Served);
                 Ok(())
             }
-            SlotState::Frozen { since } => Err(SlotError::Stale { slot, named, since }),
+            SlotState::Frozen { index: since } => {
+                Err(SlotError::StaleMigration { slot, named, since })
+            }
             state => Err(SlotError::WrongState { slot, state }),
         }
     }
 
-    /// Drops the frozen slot or the arrival of that name, if the slot is here.
+    /// Drops a frozen or importing slot whose migration has the ID `named`. Does nothing if the slot is absent.
     ///
     /// Takes little time however many keys there are: [`Self::reclaim`] gives their memory back.
     ///
     /// # Errors
-    /// [`SlotError::WrongState`] if the slot is served, [`SlotError::Stale`] if it has another name.
+    /// [`SlotError::WrongState`] if the slot is served, [`SlotError::StaleMigration`] if it has another name.
     pub fn drop_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         let since = match self.slot_state(slot) {
             SlotState::Absent => return Ok(()),
-            SlotState::Frozen { since } | SlotState::Arriving(Arrival { since, .. }) => since,
+            SlotState::Frozen { index: since } | SlotState::Arriving(Import { id: since, .. }) => {
+                since
+            }
             state @ SlotState::Served => return Err(SlotError::WrongState { slot, state }),
         };
         if since != named {
-            return Err(SlotError::Stale { slot, named, since });
+            return Err(SlotError::StaleMigration { slot, named, since });
         }
         self.tables_mut().clear(slot);
-        self.tables_mut().set_offset(slot, 0);
+        self.tables_mut().set_clock_offset(slot, 0);
         self.set_slot(slot, SlotState::Absent);
         Ok(())
     }
 
-    /// Whether a round of a slot's arrival has ended with the content that its source had then.
-    pub fn has_copy(&self, slot: Slot) -> bool {
+    /// Returns whether an importing slot has completed a transfer round, and matches its source's content at that time.
+    pub fn has_complete_copy(&self, slot: Slot) -> bool {
         let SlotState::Arriving(arrival) = self.slot_state(slot) else { return false };
-        arrival.is_whole && arrival.next > 0 && self.check_content(slot, arrival.target).is_ok()
+        arrival.round_done && arrival.next > 0 && self.check_content(slot, arrival.hash).is_ok()
     }
 
-    /// Serves whatever there is of a slot: what was frozen, a [copy](Self::has_copy), or else nothing. The caller must
-    /// know that no other group serves it, or will.
-    pub fn keep_slot(&mut self, slot: Slot) {
+    /// Serves a slot with the best available data: its frozen content, a completely imported copy, or no keys. The
+    /// caller must know that no other group serves it, or will.
+    pub fn force_serve_slot(&mut self, slot: Slot) {
         let is_arriving = matches!(self.slot_state(slot), SlotState::Arriving(_));
-        if is_arriving && !self.has_copy(slot) {
-            // Part of a round may hold part of a collection.
+        if is_arriving && !self.has_complete_copy(slot) {
+            // An incomplete transfer round may contain a partial collection.
             self.discard_slot(slot);
         }
         self.set_slot(slot, SlotState::Served);
-        // A copy may have an old record with writes for other slots of its source. Any of those that are here have had them.
-        let is_copied = |it: &&Lock| is_arriving && it.keeper == slot && it.is_grouped();
+        // Remove imported multi-slot prepare records. They are stale: the other slots in this group already have their
+        // writes.
+        let is_copied = |it: &&Lock| is_arriving && it.home_slot == slot && it.spans_slots();
         let copied = self.tables().locks_on(slot).filter(is_copied);
         for name in copied.map(|it| it.name.clone()).collect::<Vec<_>>() {
             leases::remove(self.tables_mut(), slot, &name);
         }
     }
 
-    /// Drops whatever there is of a slot, even if it is served.
+    /// Drops a slot and its data in any state, even if it is served.
     pub fn discard_slot(&mut self, slot: Slot) {
         let name = match self.slot_state(slot) {
             SlotState::Absent => return,
-            SlotState::Arriving(arrival) => arrival.since,
-            SlotState::Frozen { since } => since,
+            SlotState::Arriving(arrival) => arrival.id,
+            SlotState::Frozen { index } => index,
             SlotState::Served => self.freeze(slot),
         };
         self.drop_slot(slot, name).expect("it has that name");
     }
 
-    /// Gives back the memory of about `keys_max` keys of slots that were dropped; returns whether there
-    /// is more to give back now. To be called between turns until there is not: some 50 ns a key.
+    /// Frees about `keys_max` keys of dropped slots, at about 50 ns per key, and returns whether more can be freed now.
+    /// Call it between event-loop turns.
     ///
-    /// No part of the state, which has lost the keys before; [`Self::bytes`] does not count them.
+    /// The keys are no longer part of the state, and [`Self::bytes`] does not count them.
     pub fn reclaim(&mut self, keys_max: usize) -> bool {
         !self.is_suspended() && self.tables_mut().reclaim(keys_max)
     }
 
-    /// How many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
+    /// Returns how many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
     pub fn unreclaimed_keys(&self) -> usize {
-        self.tables_if_here().map_or(0, SlotTables::unreclaimed_keys)
+        self.tables_unless_suspended().map_or(0, SlotTables::unreclaimed_keys)
     }
 
-    /// The time of a slot at a log time.
-    fn time_of(&self, slot: Slot, log_time: WallTime) -> WallTime {
-        let offset = self.tables().offsets().of(slot).saturating_mul(1_000);
+    /// Converts a log time to the slot's own time by adding its clock offset.
+    fn slot_time(&self, slot: Slot, log_time: WallTime) -> WallTime {
+        let offset = self.tables().offsets().get(slot).saturating_mul(1_000);
         WallTime(log_time.0.saturating_add_signed(offset))
     }
 
-    /// Advances the time of a piece's slot to at least the piece's stamp, so that keys which had expired stay expired.
-    fn take_time(&mut self, &Header { slot, number, time, .. }: &Header) {
+    /// Advances an importing slot's time to at least a chunk's timestamp, so that expired keys stay expired.
+    fn advance_slot_time(&mut self, &Header { slot, sequence, time, .. }: &Header) {
         if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
             return self.advance_clock(time);
         }
-        let offset = Offsets::between(time.0 / 1_000, self.clock().0 / 1_000);
-        let known = if number == 0 { offset } else { self.tables().offsets().of(slot) };
-        self.tables_mut().set_offset(slot, offset.max(known));
+        let offset = ClockOffsets::estimate(time.0 / 1_000, self.clock().0 / 1_000);
+        let known = if sequence == 0 { offset } else { self.tables().offsets().get(slot) };
+        self.tables_mut().set_clock_offset(slot, offset.max(known));
     }
 
-    fn arrive_anew(&mut self, slot: Slot) -> Index {
+    fn start_new_import(&mut self, slot: Slot) -> Index {
         let since = self.applied().0;
-        self.set_slot(slot, SlotState::Arriving(Arrival::new(since)));
+        self.set_slot(slot, SlotState::Arriving(Import::new(since)));
         since
     }
 
-    /// The slot's arrival of the name `named`.
-    fn arrival(&self, slot: Slot, named: Index) -> Result<Arrival, SlotError> {
+    /// Returns the slot's import, which must have the ID `named`.
+    fn find_import(&self, slot: Slot, named: Index) -> Result<Import, SlotError> {
         match self.slot_state(slot) {
-            SlotState::Arriving(arrival) if arrival.since == named => Ok(arrival),
-            SlotState::Arriving(Arrival { since, .. }) => {
-                Err(SlotError::Stale { slot, named, since })
+            SlotState::Arriving(arrival) if arrival.id == named => Ok(arrival),
+            SlotState::Arriving(Import { id: since, .. }) => {
+                Err(SlotError::StaleMigration { slot, named, since })
             }
             state => Err(SlotError::WrongState { slot, state }),
         }
     }
 
-    /// Fails unless a piece continues where the arrival has got to.
-    fn check_place(&self, header: &Header, arrival: &Arrival) -> Result<(), SlotError> {
-        let Header { slot, number, from, to, is_final, .. } = *header;
+    /// Fails unless a chunk is the next one that the import expects.
+    fn check_order(&self, header: &Header, arrival: &Import) -> Result<(), SlotError> {
+        let Header { slot, sequence: number, old_hash, new_hash, is_final, .. } = *header;
         if number > arrival.next {
-            return Err(SlotError::Early { slot, expected: arrival.next, found: number });
+            return Err(SlotError::TooEarly { slot, expected: arrival.next, found: number });
         }
-        if arrival.is_whole {
-            return self.check_content(slot, from);
+        if arrival.round_done {
+            return self.check_content(slot, old_hash);
         }
-        if (to, is_final) == (arrival.target, arrival.is_final) {
+        if (new_hash, is_final) == (arrival.hash, arrival.is_final) {
             Ok(())
         } else {
-            Err(SlotError::OtherRound { slot, number })
+            Err(SlotError::WrongTransferRound { slot, number })
         }
     }
 

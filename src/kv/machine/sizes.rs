@@ -6,34 +6,34 @@ use sunstar_store::table::{Name, cost_of};
 use super::Machine;
 
 impl Machine {
-    /// Each slot that the group owns, with the bytes of its keys and values.
+    /// Returns each slot that the group owns, with the bytes of its keys and values.
     pub fn slot_bytes(&self) -> impl Iterator<Item = (Slot, u64)> {
-        self.tables_if_here().into_iter().flat_map(|tables| {
+        self.tables_unless_suspended().into_iter().flat_map(|tables| {
             let owned = tables.ownership().served().iter();
-            owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes.by(tables.moment().rules)))
+            owned.map(|slot| (slot, tables.slot_sums(slot).0.bytes.new(tables.context().rules)))
         })
     }
 
-    /// Up to `count` keys of a slot, with their databases and bytes. Successive `round`s meet all of them.
-    pub fn some_keys(
+    /// Returns up to `count` keys of a slot, with their databases and sizes. Successive `round`s cover all keys.
+    pub fn sample_keys(
         &self,
         slot: Slot,
         round: usize,
         count: usize,
     ) -> impl Iterator<Item = (u8, &[u8], u64)> {
-        self.tables_if_here().into_iter().flat_map(move |tables| {
+        self.tables_unless_suspended().into_iter().flat_map(move |tables| {
             let rounds = tables.slot_sums(slot).1.div_ceil(count).max(1);
             let entries = tables.slot_entries(slot, round % rounds * count).take(count);
             entries.filter(|it| !it.is_record()).map(|it| {
-                (it.name().database, it.name().key, cost_of(it).by(tables.moment().rules))
+                (it.name().database, it.name().key, cost_of(it).new(tables.context().rules))
             })
         })
     }
 
-    /// The bytes of one key, if it is there.
+    /// Returns the bytes of one key, if it is there.
     pub fn key_bytes(&self, slot: Slot, database: u8, key: &[u8]) -> Option<u64> {
-        let tables = self.tables_if_here()?;
+        let tables = self.tables_unless_suspended()?;
         let entry = tables.live(slot, Name { database, ..Name::of_key(key) })?;
-        Some(cost_of(entry).by(tables.moment().rules))
+        Some(cost_of(entry).new(tables.context().rules))
     }
 }

@@ -1,4 +1,4 @@
-//! Long work on a machine, in slices between which its core does other things.
+//! Runs long calls in time slices, yielding to the core's event loop between them.
 //!
 //! ```text
 //! Machine ──keys and sessions──▶ task on a stack of its own ──▶ Done: they come back
@@ -13,113 +13,113 @@
 
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
-use sunstar_store::effects::Changes;
+use sunstar_store::effects::KeyChangeLog;
 
 use super::Machine;
-use super::summary::{PendingEffects, Summary};
+use super::summary::{MachineSummary, PendingEffects};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::Applied;
 
-/// Work on a machine that has used up a slice. The machine is [suspended](Machine::is_suspended) until it ends.
-pub struct Suspended<T>(Task<(Machine, T)>);
+/// A task that has used up its time slice. Its machine is [suspended](Machine::is_suspended) until the task ends.
+pub struct SuspendedTask<T>(Task<(Machine, T)>);
 
-/// The result of work on a machine, or the rest of the work.
-pub type Sliced<T> = Progress<T, Suspended<T>>;
+/// The result of a task on a machine, or the suspended task.
+pub type TaskProgress<T> = Progress<T, SuspendedTask<T>>;
 
 impl Machine {
     /// Begins a slice: work from now on is suspended after [`Limits::slice_work`](crate::Limits::slice_work).
-    pub fn begin_slice(&self) {
+    pub fn begin_time_slice(&self) {
         let is_endless = is_planted(PlantedBug::LongCallHoldsCore);
         meter::begin_slice(if is_endless { u64::MAX } else { self.limits.slice_work });
     }
 
-    /// Whether the slice is used up, so that further work should be of a kind that can be suspended.
+    /// Returns whether the current time slice is used up. If so, further work should run as a suspendable task.
     #[inline]
-    pub fn is_slice_over(&self) -> bool {
-        meter::is_slice_over()
+    pub fn is_time_slice_over(&self) -> bool {
+        meter::is_time_slice_over()
     }
 
-    /// The instructions that machines have done on this thread so far. Only differences mean anything.
+    /// Returns the metered instructions executed on this thread so far. Only differences are meaningful.
     #[inline]
     pub fn work_done() -> u64 {
-        meter::spent()
+        meter::total_used()
     }
 
-    /// Whether a [`Suspended`] has this machine's content.
+    /// Returns whether a suspended task currently owns this machine's keys and sessions.
     #[inline]
     pub const fn is_suspended(&self) -> bool {
         self.summary.is_some()
     }
 
-    /// Has `apply` go on with the current entry. While the work is suspended, the entry does not count as applied.
+    /// Runs `apply` on the current log entry as a suspendable task. While suspended, the entry does not count as applied.
     pub fn apply_in_slices<T: 'static>(
         &mut self,
         apply: impl FnOnce(&mut Self) -> T + 'static,
-    ) -> Sliced<T> {
-        self.lend(self.last_whole, apply)
+    ) -> TaskProgress<T> {
+        self.start_task(self.last_completed_entry, apply)
     }
 
-    /// Has `read` look at the machine between two entries. While the work is suspended, no entry can be begun.
+    /// Runs `read` between log entries as a suspendable task. While it is suspended, no entry can begin.
     pub fn read_in_slices<T: 'static>(
         &mut self,
         read: impl FnOnce(&Self) -> T + 'static,
-    ) -> Sliced<T> {
-        self.lend((self.applied, self.state_hash()), |machine| read(machine))
+    ) -> TaskProgress<T> {
+        self.start_task((self.applied, self.state_hash()), |machine| read(machine))
     }
 
-    fn lend<T: 'static>(
+    fn start_task<T: 'static>(
         &mut self,
         (applied, state_hash): (Applied, u64),
         work: impl FnOnce(&mut Self) -> T + 'static,
-    ) -> Sliced<T> {
-        let (ownership, counts) = (self.tables().share_ownership(), self.counts());
-        let data = self.data();
+    ) -> TaskProgress<T> {
+        let (ownership, counts) = (self.tables().share_ownership(), self.size_counts());
+        let data_size = self.data_size();
         let mut content = self.content.take();
         let tables = &mut content.as_deref_mut().expect("its counts were read").state.tables;
         tables.recorder_mut().move_events(&mut self.pending_effects.events);
         self.pending_effects
             .changes
-            .extend(tables.changes_mut().into_iter().flat_map(Changes::take));
+            .extend(tables.changes_mut().into_iter().flat_map(KeyChangeLog::take));
         let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
         let mut twin = Self { content, metadata, pending_effects, summary: None, ..*self };
         (self.applied, self.summary) =
-            (applied, Some(Summary { ownership, counts, data, state_hash }));
+            (applied, Some(MachineSummary { ownership, counts, data_size, state_hash }));
         let progress = Task::start(move || {
             let result = work(&mut twin);
             (twin, result)
         });
-        self.go_on(progress)
+        self.proceed(progress)
     }
 
-    fn go_on<T>(&mut self, progress: Progress<(Self, T), Task<(Self, T)>>) -> Sliced<T> {
+    fn proceed<T>(&mut self, progress: Progress<(Self, T), Task<(Self, T)>>) -> TaskProgress<T> {
         match progress {
             Progress::Done((twin, result)) => {
-                self.take_back(twin);
+                self.restore_content(twin);
                 Progress::Done(result)
             }
-            Progress::Suspended(task) => Progress::Suspended(Suspended(task)),
+            Progress::Suspended(task) => Progress::Suspended(SuspendedTask(task)),
         }
     }
 
-    fn take_back(&mut self, twin: Self) {
+    fn restore_content(&mut self, twin: Self) {
         assert!(self.summary.take().is_some(), "{}: the work is another machine's", self.group);
-        (self.content, self.applied, self.grant) = (twin.content, twin.applied, twin.grant);
+        (self.content, self.applied, self.budget) = (twin.content, twin.applied, twin.budget);
     }
 }
 
-impl<T> Suspended<T> {
-    /// Goes on for the rest of the slice. `machine` is the one that the work was begun on.
-    pub fn resume(self, machine: &mut Machine) -> Sliced<T> {
-        machine.go_on(self.0.resume())
+impl<T> SuspendedTask<T> {
+    /// Resumes the task for the rest of the time slice. `machine` must be the one that started it.
+    pub fn resume(self, machine: &mut Machine) -> TaskProgress<T> {
+        machine.proceed(self.0.resume())
     }
 
-    /// The instructions that the suspended call has taken so far.
-    pub const fn call_work(&self) -> u64 {
-        self.0.used()
+    /// Returns the instructions that the suspended call has taken so far.
+    pub const fn call_work_used(&self) -> u64 {
+        self.0.call_work_used()
     }
 
-    /// Ends the work as soon as it can. `machine` is then good only for being freed.
+    /// Cancels the task as soon as possible. Afterwards `machine` may only be freed.
     pub fn abandon(self, machine: &mut Machine) {
-        machine.take_back(self.0.cancel().0);
+        machine.restore_content(self.0.cancel().0);
     }
 }

@@ -1,24 +1,24 @@
-//! What a machine keeps while a suspended task has its keys and sessions (`slices`).
+//! The state that a machine retains while a suspended task owns its keys and sessions (`slices`).
 
 use std::rc::Rc;
 
 use sunstar_base::Change;
 use sunstar_store::effects::Event;
-use sunstar_store::slots::{Data, Ownership};
+use sunstar_store::slots::{DataSize, Ownership};
 
 /// The counts and slot states that a machine reports while a task has its content.
-pub(super) struct Summary {
+pub(super) struct MachineSummary {
     pub(super) ownership: Rc<Ownership>,
-    pub(super) counts: Counts,
-    pub(super) data: Data,
+    pub(super) counts: SizeCounts,
+    pub(super) data_size: DataSize,
     pub(super) state_hash: u64,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Counts {
+pub(super) struct SizeCounts {
     pub(super) keys: u64,
     pub(super) expiring_keys: u64,
-    pub(super) records: u64,
+    pub(super) internal_records: u64,
     pub(super) bytes: u64,
     pub(super) sessions: usize,
 }

@@ -6,30 +6,30 @@ use std::rc::Rc;
 use sunstar_base::Sequence;
 use sunstar_base::limits::SESSIONS_MAX;
 
-use self::model::{Histories, Model, Told, apply};
+use self::model::{EntryGenerator, Model, Output, apply};
 use super::*;
-use crate::{Answer, Command, Operation, Restore, SESSION_IDLE_MAX, Snapshot};
+use crate::{Answer, Command, Operation, Restorer, SESSION_IDLE_MAX, Snapshot};
 
 const GROUP: GroupId = GroupId(3);
 
 impl Machine {
-    /// Gives reads the room that an entry has now, and none for replies beyond the state.
-    pub(crate) fn limit_reads_as_entries(&mut self) {
+    /// Gives reads the current log entry's memory budget, and limits their replies to the state's size.
+    pub(crate) fn use_entry_limit_for_reads(&mut self) {
         let bytes = self.tables().bytes();
-        let room = Room::new(self.grant.allowance, &self.limits, bytes, 0);
-        (self.state_mut().read_room, self.state_mut().read_reply_max) = (room, bytes);
+        let room = Budget::new(self.budget.allowance, &self.limits, bytes, 0);
+        (self.state_mut().read_budget, self.state_mut().read_reply_bytes_max) = (room, bytes);
     }
 
-    /// The bytes of [`Self::take_need`].
-    pub(crate) fn take_wanted_bytes(&mut self) -> Option<u64> {
-        self.take_need().map(|need| need.bytes)
+    /// Takes the largest memory requirement of the stopped commands, in bytes.
+    pub(crate) fn take_needed_memory_bytes(&mut self) -> Option<u64> {
+        self.take_memory_need().map(|need| need.bytes)
     }
 
-    /// Like [`Self::call`], for a client that takes long replies, if it names their `owner`.
+    /// Like [`Self::call`], with chunked replies enabled if `owner` is given.
     ///
     /// # Errors
     /// As [`Self::call`].
-    pub(crate) fn call_for(
+    pub(crate) fn call_with_owner(
         &self,
         owner: Option<Owner>,
         slot: Slot,
@@ -40,7 +40,7 @@ impl Machine {
     }
 }
 
-/// All slots but every fifth.
+/// Returns all slots but every fifth.
 fn owned() -> SlotSet {
     SlotSet::full().iter().filter(|slot| slot.number() % 5 != 0).collect()
 }
@@ -50,30 +50,30 @@ fn chunks(snapshot: &mut Snapshot, about_bytes: usize) -> Vec<Vec<u8>> {
 }
 
 fn restore(chunks: &[Vec<u8>]) -> Machine {
-    let mut restore = Restore::new(GROUP);
+    let mut restore = Restorer::new(GROUP);
     for chunk in chunks {
-        restore.chunk(chunk).expect("as it was written");
+        restore.read_chunk(chunk).expect("as it was written");
     }
     restore.finish().expect("all of it")
 }
 
 #[test]
-fn agrees_with_the_specification() {
+fn machine_matches_the_reference_model() {
     let mut seen = BTreeSet::new();
     for seed in 0..30 {
         let (mut machine, mut model) = (Machine::new(GROUP, &owned()), Model::new(&owned()));
-        let mut histories = Histories::new(seed);
+        let mut histories = EntryGenerator::new(seed);
         for _ in 0..600 {
             let entry = histories.next_entry();
             let told = apply(&mut machine, &entry);
             assert_eq!(told, model.apply(&entry), "seed {seed}: {entry:?}");
-            if let Told::Answers(answers) = told {
-                seen.extend(answers.iter().map(|answer| (answer.status, answer.repeated)));
+            if let Output::Answers(answers) = told {
+                seen.extend(answers.iter().map(|answer| (answer.status, answer.duplicate)));
             }
             assert_eq!(machine.slot_counts(), model.slot_counts(), "seed {seed}: {entry:?}");
             assert_eq!(machine.keys(), model.keys.len() as u64, "seed {seed}: {entry:?}");
-            assert_eq!(machine.sessions(), model.open_sessions(), "seed {seed}: {entry:?}");
-            assert_eq!(machine.annex(), &model.annex, "seed {seed}: {entry:?}");
+            assert_eq!(machine.session_count(), model.open_sessions(), "seed {seed}: {entry:?}");
+            assert_eq!(machine.host_metadata(), &model.metadata, "seed {seed}: {entry:?}");
             assert_eq!(machine.bytes(), model.bytes(), "seed {seed}: {entry:?}");
             assert_eq!(machine.applied(), (entry.index, entry.term, model.now()));
             if entry.index.0.is_multiple_of(4) {
@@ -85,19 +85,19 @@ fn agrees_with_the_specification() {
             assert_eq!(machine.get(&key), expected.ok_or(WrongSlot), "seed {seed}: {entry:?}");
         }
     }
-    // Seven statuses come of an execution and are repeated; the largest value has a test of its own.
+    // Seven statuses occur both for a first execution and for a duplicate. `ValueTooLarge` has its own test.
     let never_executed = [Status::Forgotten, Status::WindowExceeded, Status::UnknownCommand];
     assert_eq!(seen.len(), 7 * 2 + never_executed.len(), "{seen:?}");
     assert!(never_executed.iter().all(|&status| seen.contains(&(status, false))), "{seen:?}");
 }
 
-/// One replica goes on while its snapshot is written out between its entries; another starts from the
-/// snapshot. They must not be told apart: by hash, by what they answer, by their own snapshots.
+/// One replica keeps applying entries while its snapshot is written; another starts from that snapshot. Their hashes,
+/// answers and later snapshots must be identical.
 #[test]
-fn a_replica_that_starts_from_a_snapshot_cannot_be_told_apart() {
+fn replica_restored_from_a_snapshot_is_identical() {
     for seed in 0..20 {
         let mut machine = Machine::new(GROUP, &owned());
-        let mut histories = Histories::new(seed);
+        let mut histories = EntryGenerator::new(seed);
         for _ in 0..300 {
             apply(&mut machine, &histories.next_entry());
         }
@@ -130,7 +130,7 @@ fn a_replica_that_starts_from_a_snapshot_cannot_be_told_apart() {
 }
 
 #[test]
-fn the_hash_sees_every_part_of_the_state() {
+fn state_hash_covers_every_part_of_the_state() {
     let mut machine = Machine::new(GROUP, &owned());
     let mut seen = vec![machine.state_hash(), Machine::new(GroupId(4), &owned()).state_hash()];
     let mut changed = |machine: &Machine, what: &str| {
@@ -144,7 +144,7 @@ fn the_hash_sees_every_part_of_the_state() {
     changed(&machine, "session");
     let put = |machine: &mut Machine, sequence: u64, key: &[u8], value: &[u8]| {
         let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
-        let place = Place { index: batch.index, position: 0 };
+        let place = Position { index: batch.log_index, position: 0 };
         let operation = Operation::Put { key, value };
         batch.apply(place, Some(Command { sequence: Sequence(sequence), operation }))
     };
@@ -163,22 +163,22 @@ fn the_hash_sees_every_part_of_the_state() {
     machine.create_slot(Slot::of_key(b"")).expect("absent");
     changed(&machine, "slot created");
     for annex in [&b"a"[..], b"b", b"a\0"] {
-        machine.set_annex(Bytes::copy_of(annex));
+        machine.set_host_metadata(Bytes::copy_of(annex));
         changed(&machine, "annex");
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
     }
 }
 
-/// Commands move what those behind them were looked up for.
+/// Earlier commands of a batch may move the table entries that were prefetched for later commands.
 #[test]
-fn commands_looked_up_together_do_what_each_does_alone() {
+fn batched_commands_match_commands_applied_singly() {
     let mut random = fastrand::Rng::with_seed(3);
     let mut machines = [Machine::new(GROUP, &owned()), Machine::new(GROUP, &owned())];
     let keys: Vec<String> =
         (0..60).map(|number| format!("{{tag{}}}{number}", number % 3)).collect();
     let mut sequence = 0;
     for index in 1..200 {
-        let first = Place { index: Index(index), position: 0 };
+        let first = Position { index: Index(index), position: 0 };
         let count = random.usize(..50);
         let commands = std::iter::repeat_with(|| {
             sequence += 1;
@@ -200,7 +200,7 @@ fn commands_looked_up_together_do_what_each_does_alone() {
                 .expect("open")
         });
         let [mut alone, mut together] = told;
-        let one = |(position, command)| alone.apply(Place { position, ..first }, command);
+        let one = |(position, command)| alone.apply(Position { position, ..first }, command);
         let expected: Vec<_> = (0..).zip(commands.iter().copied()).map(one).collect();
         let mut answers = Vec::new();
         together.apply_all(first, commands.iter().copied(), |_, answer| answers.push(answer));
@@ -226,29 +226,29 @@ fn a_command_for_another_groups_slot_is_refused_for_good() {
     let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
     let operation = Operation::Put { key, value: b"v" };
     let command = Some(Command { sequence: Sequence(1), operation });
-    let first = batch.apply(Place { index: Index(1), position: 0 }, command);
-    let again = batch.apply(Place { index: Index(1), position: 1 }, command);
-    assert_eq!((first.status, first.repeated), (Status::WrongSlot, false));
-    assert_eq!(again, Answer { repeated: true, ..first });
-    assert_eq!(machine.slots(), owned().len());
+    let first = batch.apply(Position { index: Index(1), position: 0 }, command);
+    let again = batch.apply(Position { index: Index(1), position: 1 }, command);
+    assert_eq!((first.status, first.duplicate), (Status::WrongSlot, false));
+    assert_eq!(again, Answer { duplicate: true, ..first });
+    assert_eq!(machine.served_slot_count(), owned().len());
 }
 
 #[test]
 fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
     for (version, closed) in [(ClusterVersion::SIXTH, 0), (ClusterVersion::NEWEST, 2)] {
-        let mut machine = Machine::of_version(version, GROUP, &owned());
+        let mut machine = Machine::with_version(version, GROUP, &owned());
         machine.begin_entry(Index(1), Term(1), WallTime(5));
-        // The last request comes late, from a run that has ended.
+        // The last request arrives late, from a gateway process that has since restarted.
         let owners = [[1, 0, 7], [1, 0, 7], [1, 1, 7], [2, 0, 7], [0; 3], [2, 0, 6]];
         let open = |(ordinal, owner)| {
-            machine.open_session_for(SessionOwner::from_words(owner), ordinal).expect("room")
+            machine.open_owned_session(SessionOwner::from_words(owner), ordinal).expect("room")
         };
         let sessions: Vec<_> = (0..).zip(owners).map(open).collect();
-        assert_eq!(machine.sessions(), owners.len());
+        assert_eq!(machine.session_count(), owners.len());
         let mut machines = [restore(&chunks(&mut machine.snapshot(), 4_096)), machine];
         for machine in &mut machines {
             machine.begin_entry(Index(2), Term(1), WallTime(6));
-            machine.open_session_for(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
+            machine.open_owned_session(SessionOwner::from_words([1, 0, 8]), 0).expect("room");
             for (at, &session) in sessions.iter().enumerate() {
                 assert_eq!(machine.begin_batch(session, Sequence(1)).is_err(), at < closed, "{at}");
             }
@@ -258,7 +258,7 @@ fn a_gateway_closes_only_the_sessions_of_its_own_earlier_runs() {
 }
 
 #[test]
-fn many_idle_sessions_make_room_on_every_replica_alike() {
+fn idle_sessions_are_evicted_identically_on_all_replicas() {
     let mut machines = [Machine::new(GROUP, &owned()), Machine::new(GROUP, &owned())];
     for machine in &mut machines {
         machine.begin_entry(Index(1), Term(1), WallTime(5));
@@ -272,38 +272,38 @@ fn many_idle_sessions_make_room_on_every_replica_alike() {
     for machine in &mut machines {
         machine.begin_entry(Index(3), Term(1), WallTime(SESSION_IDLE_MAX.0 + 6));
         machine.open_session(0).expect("all others are idle");
-        assert_eq!(machine.sessions(), 1);
+        assert_eq!(machine.session_count(), 1);
     }
     assert_eq!(machines[0].state_hash(), machines[1].state_hash());
 }
 
 #[test]
-fn a_snapshot_has_the_annex_of_its_entry_and_shares_it() {
+fn snapshot_shares_the_host_metadata_of_its_entry() {
     let mut machine = Machine::new(GROUP, &owned());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
-    assert_eq!(machine.annex(), &Bytes::new());
+    assert_eq!(machine.host_metadata(), &Bytes::new());
     let bytes = vec![9; 200_000];
-    machine.set_annex(Bytes::copy_of(&bytes));
-    let (hash, at) = (machine.state_hash(), machine.annex().as_ptr());
+    machine.set_host_metadata(Bytes::copy_of(&bytes));
+    let (hash, at) = (machine.state_hash(), machine.host_metadata().as_ptr());
     let mut snapshot = machine.snapshot();
-    assert_eq!(machine.annex().as_ptr(), at, "nothing was copied");
-    machine.set_annex(Bytes::copy_of(b"later"));
+    assert_eq!(machine.host_metadata().as_ptr(), at, "nothing was copied");
+    machine.set_host_metadata(Bytes::copy_of(b"later"));
     let pieces = chunks(&mut snapshot, 1_000);
     assert!(pieces.iter().all(|piece| piece.len() < 70_000), "written in parts");
     let restored = restore(&pieces);
-    assert_eq!((restored.state_hash(), &restored.annex()[..]), (hash, &bytes[..]));
+    assert_eq!((restored.state_hash(), &restored.host_metadata()[..]), (hash, &bytes[..]));
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
 }
 
 #[test]
 #[should_panic(expected = "an annex of 14680065 bytes")]
-fn an_annex_has_a_bound() {
+fn oversized_host_metadata_panics() {
     let bytes = vec![0; sunstar_base::limits::ANNEX_MAX + 1];
-    Machine::new(GROUP, &owned()).set_annex(Bytes::copy_of(&bytes));
+    Machine::new(GROUP, &owned()).set_host_metadata(Bytes::copy_of(&bytes));
 }
 
 #[test]
-fn writing_out_lets_go_of_what_is_shared() {
+fn writing_a_snapshot_releases_shared_data() {
     let mut machine = Machine::new(GROUP, &owned());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
     let session = machine.open_session(0).expect("there is room");
@@ -312,11 +312,11 @@ fn writing_out_lets_go_of_what_is_shared() {
         let key = format!("key-{sequence}");
         let operation = Operation::Put { key: key.as_bytes(), value: b"v" };
         let command = Some(Command { sequence: Sequence(sequence), operation });
-        batch.apply(Place { index: Index(1), position: 0 }, command);
+        batch.apply(Position { index: Index(1), position: 0 }, command);
     }
     let mut snapshot = machine.snapshot();
     let shared = |machine: &Machine| {
-        let pages = machine.tables().share();
+        let pages = machine.tables().share_pages();
         pages.iter().flatten().filter(|page| Rc::strong_count(page) > 2).count()
     };
     let all = shared(&machine);

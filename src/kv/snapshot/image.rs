@@ -1,95 +1,94 @@
-//! A group's slots at one entry, for a backup to read while they go on changing.
+//! A point-in-time view of a group's slots, which a backup reads while writes continue.
 
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_store::slots::{Overwritten, PAGE_SLOTS, Pages};
+use sunstar_store::slots::{PAGE_SLOTS, Pages, RetainedMemory};
 use sunstar_store::table::Table;
 use sunstar_store::transfer::{SlotExport, SlotPieces};
 
-use super::remains::Remains;
+use super::remains::GarbageQueue;
 use crate::machine::Machine;
 
-/// A copy-on-write reference to all slots of a group. Hand it to [`Remains`] when it is no longer
-/// needed.
+/// A copy-on-write view of all slots of a group. Pass it to [`GarbageQueue`] when it is no longer needed.
 pub struct Image {
-    index: Index,
+    applied_index: Index,
     pages: Pages,
-    overwritten: Overwritten,
+    overwritten_sizes: RetainedMemory,
 }
 
 impl Machine {
-    /// The slots as they are now. Takes constant time.
-    pub fn image(&self) -> Image {
+    /// Returns a copy-on-write view of all slots, in constant time.
+    pub fn backup_view(&self) -> Image {
         Image {
-            index: self.applied().0,
-            pages: self.tables().share(),
-            overwritten: Overwritten::default(),
+            applied_index: self.applied().0,
+            pages: self.tables().share_pages(),
+            overwritten_sizes: RetainedMemory::default(),
         }
     }
 
     /// Hands all keys to `remains` to be freed, because this state is about to be replaced. The machine is useless afterwards.
-    pub fn discard_keys(&mut self, remains: &mut Remains) {
-        // While the image holds the tables, nothing is freed in one go.
-        let image = self.image();
+    pub fn discard_keys(&mut self, remains: &mut GarbageQueue) {
+        // The copy-on-write view keeps the tables alive, so clearing them frees nothing synchronously.
+        let image = self.backup_view();
         Slot::all().for_each(|slot| self.tables_mut().clear(slot));
-        remains.add_image(image);
+        remains.add_backup_view(image);
     }
 
-    /// The wrapping sum of the content hashes of all slots, moving ones included.
+    /// Returns the wrapping sum of the content hashes of all slots, moving ones included.
     pub const fn content_hash(&self) -> u64 {
         self.tables().content_hash()
     }
 
-    /// The offset from the slot's time, and so from its expiries, to the date, in milliseconds.
-    pub fn date_ahead_ms(&self, slot: Slot) -> i64 {
-        self.tables().date_ahead_ms(slot)
+    /// Returns the offset from the slot's time, in which its expiries are stored, to wall-clock time, in milliseconds.
+    pub fn wall_clock_offset_ms(&self, slot: Slot) -> i64 {
+        self.tables().wall_offset_ms(slot)
     }
 }
 
 impl Image {
-    /// The last entry that the image includes.
-    pub const fn index(&self) -> Index {
-        self.index
+    /// Returns the index of the last log entry that the view includes.
+    pub const fn applied_index(&self) -> Index {
+        self.applied_index
     }
 
-    /// The page that has a slot, of [`IMAGE_PAGES`](crate::IMAGE_PAGES).
-    pub const fn page_of(slot: Slot) -> usize {
+    /// Returns the index of the page that contains `slot`, below [`SNAPSHOT_PAGES`](crate::SNAPSHOT_PAGES).
+    pub const fn page_of_slot(slot: Slot) -> usize {
         slot.position() / PAGE_SLOTS
     }
 
-    /// Finds out how much of these pages `machine` has written over.
-    pub fn measure(&mut self, machine: &Machine, pages: Range<usize>) {
-        self.overwritten.measure(&self.pages, machine.tables(), pages);
+    /// Measures how much of `pages` the live `machine` has overwritten since the view was taken.
+    pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
+        self.overwritten_sizes.measure(&self.pages, machine.tables(), pages);
     }
 
-    /// The bytes that the image keeps alive and the state no longer has, as far as that was measured.
+    /// Returns the measured bytes that only this view keeps alive.
     pub const fn overwritten_bytes(&self) -> u64 {
-        self.overwritten.bytes()
+        self.overwritten_sizes.bytes()
     }
 
-    /// Releases those of these pages that keep memory alive, until about `bytes` are freed; their slots count as empty from
-    /// then on. Returns how many bytes are freed.
-    pub fn release(&mut self, pages: Range<usize>, bytes: u64, remains: &mut Remains) -> u64 {
+    /// Releases overwritten pages in `pages` until about `bytes` are freed, and returns the bytes freed. The slots of
+    /// released pages then read as empty.
+    pub fn release(&mut self, pages: Range<usize>, bytes: u64, remains: &mut GarbageQueue) -> u64 {
         let mut freed = 0;
         for page in pages {
-            let cost = self.overwritten.of_page(page);
+            let cost = self.overwritten_sizes.page_bytes(page);
             if freed < bytes && cost > 0 {
                 freed += cost;
-                self.overwritten.set(page, 0);
+                self.overwritten_sizes.set(page, 0);
                 remains.reclaimer.add_pages(vec![self.pages[page].take()]);
             }
         }
         freed
     }
 
-    /// The content hash of a slot; 0 if it is empty.
+    /// Returns the content hash of a slot; 0 if it is empty.
     pub fn content_hash(&self, slot: Slot) -> u64 {
-        self.table(slot).map_or(0, |table| table.sums().content)
+        self.table(slot).map_or(0, |table| table.totals().content_hash)
     }
 
-    /// The pieces that lead to this content of a slot, from that of `earlier` or from nothing.
-    pub fn pieces(&self, slot: Slot, earlier: Option<&Self>) -> SlotPieces {
+    /// Returns the chunks of a slot's content: the changes since `earlier`, or everything.
+    pub fn slot_chunks(&self, slot: Slot, earlier: Option<&Self>) -> SlotPieces {
         match earlier {
             Some(earlier) => self.export(slot).changes_since(&earlier.export(slot), Index::ZERO, 0),
             None => self.export(slot).contents(Index::ZERO),
@@ -97,7 +96,7 @@ impl Image {
     }
 
     fn export(&self, slot: Slot) -> SlotExport {
-        SlotExport::of_table(slot, self.table(slot))
+        SlotExport::for_backup(slot, self.table(slot))
     }
 
     fn table(&self, slot: Slot) -> Option<&Table> {
@@ -105,9 +104,9 @@ impl Image {
     }
 }
 
-impl Remains {
+impl GarbageQueue {
     /// Queues an image's pages to be freed, unless something else still refers to them.
-    pub fn add_image(&mut self, image: Image) {
+    pub fn add_backup_view(&mut self, image: Image) {
         self.reclaimer.add_pages(image.pages);
     }
 }
@@ -118,11 +117,11 @@ mod tests {
     use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
     use super::*;
-    use crate::{Command, IMAGE_PAGES, Operation, Place};
+    use crate::{Command, Operation, Position, SNAPSHOT_PAGES};
 
-    struct Writer(Machine, SessionId, u64);
+    struct TestWriter(Machine, SessionId, u64);
 
-    impl Writer {
+    impl TestWriter {
         fn new() -> Self {
             let mut machine = Machine::new(GroupId(1), &SlotSet::full());
             machine.begin_entry(Index(1), Term(1), WallTime(1));
@@ -136,36 +135,36 @@ mod tests {
             let operation = Operation::Call { slot: Slot::of_key(words[1]), call: &call };
             let mut batch = self.0.begin_batch(self.1, sequence).expect("open");
             batch.apply(
-                Place { index: Index(1), position: 0 },
+                Position { index: Index(1), position: 0 },
                 Some(Command { sequence, operation }),
             );
         }
 
-        /// The image's cost, in percent of the state.
-        fn percent(&self, image: &mut Image) -> u64 {
-            image.measure(&self.0, 0..IMAGE_PAGES);
+        /// Returns the memory that only `image` keeps alive, as a percentage of the state's size.
+        fn overwritten_percent(&self, image: &mut Image) -> u64 {
+            image.measure_overwritten(&self.0, 0..SNAPSHOT_PAGES);
             image.overwritten_bytes() * 100 / self.0.bytes()
         }
     }
 
     #[test]
-    fn a_long_member_costs_an_image_nothing_until_it_goes() {
-        let (mut writer, long) = (Writer::new(), vec![7; 900_000]);
+    fn image_retains_a_long_member_only_after_its_removal() {
+        let (mut writer, long) = (TestWriter::new(), vec![7; 900_000]);
         writer.call(&[b"SADD", b"set", &long, b"short"]);
-        let mut image = writer.0.image();
+        let mut image = writer.0.backup_view();
         writer.call(&[b"SADD", b"set", b"another"]);
-        assert!(writer.percent(&mut image) <= 50);
+        assert!(writer.overwritten_percent(&mut image) <= 50);
         writer.call(&[b"SREM", b"set", &long]);
-        assert!(writer.percent(&mut image) > 100);
+        assert!(writer.overwritten_percent(&mut image) > 100);
     }
 
     #[test]
-    fn a_write_costs_an_image_its_own_value_and_a_removal_two_at_most() {
-        let (mut writer, key) = (Writer::new(), |n: u32| format!("{{one}}{n}").into_bytes());
+    fn image_retains_one_value_per_write_and_two_per_removal() {
+        let (mut writer, key) = (TestWriter::new(), |n: u32| format!("{{one}}{n}").into_bytes());
         (0..36).for_each(|n| writer.call(&[b"SET", &key(n), &[7; 10_000]]));
-        let mut image = writer.0.image();
-        let mut values = |writer: &Writer| {
-            image.measure(&writer.0, 0..IMAGE_PAGES);
+        let mut image = writer.0.backup_view();
+        let mut values = |writer: &TestWriter| {
+            image.measure_overwritten(&writer.0, 0..SNAPSHOT_PAGES);
             image.overwritten_bytes() / 10_000
         };
         writer.call(&[b"SET", &key(10), &[8; 10_000]]);
@@ -175,25 +174,25 @@ mod tests {
     }
 
     #[test]
-    fn an_image_costs_what_was_written_over() {
-        type Write = fn(&mut Writer, u32);
+    fn image_retains_only_overwritten_data() {
+        type Write = fn(&mut TestWriter, u32);
         let shapes: [Write; 3] = [
             |it, n| it.call(&[b"SET", format!("k{n}").as_bytes(), &[7; 4_000]]),
             |it, n| it.call(&[b"SET", format!("{{one}}{n}").as_bytes(), &[7; 100]]),
             |it, n| it.call(&[b"HSET", b"hash", &n.to_le_bytes(), &[7; 1_500]]),
         ];
         for (shape, write) in shapes.into_iter().enumerate() {
-            let mut writer = Writer::new();
+            let mut writer = TestWriter::new();
             (0..2_000).for_each(|n| write(&mut writer, n));
-            let mut image = writer.0.image();
-            assert_eq!(writer.percent(&mut image), 0, "shape {shape}");
+            let mut image = writer.0.backup_view();
+            assert_eq!(writer.overwritten_percent(&mut image), 0, "shape {shape}");
             (0..40).for_each(|n| write(&mut writer, n));
-            assert!(writer.percent(&mut image) < 20, "shape {shape}");
+            assert!(writer.overwritten_percent(&mut image) < 20, "shape {shape}");
             (0..1_000).for_each(|n| write(&mut writer, n));
-            let half = writer.percent(&mut image);
+            let half = writer.overwritten_percent(&mut image);
             assert!((25..85).contains(&half), "shape {shape}: {half} %");
             (0..2_000).for_each(|n| write(&mut writer, n));
-            assert!(writer.percent(&mut image) > 70, "shape {shape}");
+            assert!(writer.overwritten_percent(&mut image) > 70, "shape {shape}");
         }
     }
 }

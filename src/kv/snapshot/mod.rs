@@ -1,4 +1,4 @@
-//! A machine's state outside the machine: written as a snapshot, restored from one, read by a backup, or being freed.
+//! Snapshots, restores and backup views of the state, and incremental freeing of discarded states.
 
 pub(crate) mod decisions;
 pub(crate) mod image;

@@ -1,28 +1,26 @@
-//! States that are of no use any more, freed in steps.
+//! Frees discarded states incrementally.
 //!
-//! A replica that leaves its group, one that is sent its leader's state, a snapshot given up halfway: each
-//! leaves a state of millions of keys behind. To free it in one go takes some 50 ns for each key whose storage
-//! is its own, during which the core would do nothing else.
+//! Leaving a group, installing a leader's snapshot or abandoning a snapshot can each discard millions of keys. Freeing
+//! them at once takes about 50 ns per separately allocated key, and would block the core.
 //!
-//! Pages that a snapshot still refers to stay. The snapshot releases them as it is written out, or comes
-//! here in its turn.
+//! Pages that a snapshot still refers to stay until that snapshot is written or is itself discarded.
 
 use sunstar_store::slots::Reclaimer;
 
-use super::restore::Restore;
+use super::restore::Restorer;
 use super::writer::Snapshot;
 use crate::machine::Machine;
 use crate::state::session::SessionList;
 
-/// What is left of states that are of no use any more.
+/// Discarded tables and sessions that are waiting to be freed.
 #[derive(Default)]
-pub struct Remains {
+pub struct GarbageQueue {
     pub(super) reclaimer: Reclaimer,
-    /// The sessions to free. Each counts as a key.
+    /// The sessions to free. Each counts as one key against the limit of a step.
     sessions: SessionList,
 }
 
-impl Remains {
+impl GarbageQueue {
     /// Queues a machine's state to be freed.
     pub fn add_machine(&mut self, machine: Machine) {
         let (tables, sessions) = machine.into_parts();
@@ -31,7 +29,7 @@ impl Remains {
     }
 
     /// Queues a partly restored state to be freed.
-    pub fn add_restore(&mut self, restore: Restore) {
+    pub fn add_restore(&mut self, restore: Restorer) {
         self.reclaimer.add_tables(restore.state.tables);
         self.sessions.extend(restore.sessions.into_list());
     }
@@ -51,12 +49,12 @@ impl Remains {
         self.reclaimer.free(left) || !self.sessions.is_empty()
     }
 
-    /// How many keys are not freed yet. Sessions do not count.
+    /// Returns how many keys are not freed yet. Sessions do not count.
     pub fn keys(&self) -> usize {
-        self.reclaimer.keys()
+        self.reclaimer.key_count()
     }
 
-    /// Whether everything is freed.
+    /// Returns whether everything is freed.
     pub fn is_empty(&self) -> bool {
         self.reclaimer.is_empty() && self.sessions.is_empty()
     }
@@ -67,7 +65,7 @@ mod tests {
     use sunstar_base::{GroupId, Index, Sequence, SlotSet, Term, WallTime};
 
     use super::*;
-    use crate::{Command, Operation, Place};
+    use crate::{Command, Operation, Position};
 
     const GROUP: GroupId = GroupId(1);
 
@@ -77,23 +75,23 @@ mod tests {
         machine.begin_entry(index, Term(1), WallTime(1));
         let session = machine.open_session(0).expect("there is room");
         for key in 1..=keys {
-            // Half of them in one slot.
+            // Put half of the keys in one slot.
             let name = if key % 2 == 0 { format!("{{t}}{key}") } else { format!("{key}") };
             let operation = Operation::Put { key: name.as_bytes(), value: &[7; 40] };
             let mut batch = machine.begin_batch(session, Sequence(key)).expect("open");
             let command = Command { sequence: Sequence(key), operation };
-            batch.apply(Place { index, position }, Some(command));
+            batch.apply(Position { index, position }, Some(command));
         }
         machine
     }
 
-    /// Frees until no more can be; asserts that no step takes more than it may.
-    fn free(remains: &mut Remains, keys_max: usize) -> usize {
+    /// Frees all that can be freed, asserting that no step exceeds `keys_max`. Returns the number of steps.
+    fn free(remains: &mut GarbageQueue, keys_max: usize) -> usize {
         let mut steps = 0;
         loop {
             let before = remains.keys();
             let more = remains.free(keys_max);
-            // A block of eight keys is freed as a whole or not.
+            // Keys are freed in blocks of eight, so a step may exceed its limit by that many.
             assert!(before - remains.keys() <= keys_max + 8, "{before} to {}", remains.keys());
             steps += 1;
             assert!(steps < 100_000, "ends");
@@ -105,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_state_is_freed_in_steps() {
-        let mut remains = Remains::default();
+        let mut remains = GarbageQueue::default();
         remains.add_machine(machine(20_000));
         assert_eq!(remains.keys(), 20_000);
         assert!(free(&mut remains, 1_000) >= 20);
@@ -113,8 +111,8 @@ mod tests {
     }
 
     #[test]
-    fn what_others_hold_is_left_alone_and_freed_when_they_are_done() {
-        let mut remains = Remains::default();
+    fn shared_pages_are_freed_only_after_their_last_user() {
+        let mut remains = GarbageQueue::default();
         let machine = machine(5_000);
         let mut snapshot = machine.snapshot();
         snapshot.next_chunk(1_000).expect("there is more");
@@ -130,13 +128,13 @@ mod tests {
     #[test]
     fn a_state_restored_halfway_is_freed_too() {
         let mut snapshot = machine(5_000).snapshot();
-        let mut restore = Restore::new(GROUP);
+        let mut restore = Restorer::new(GROUP);
         for _ in 0..10 {
             let chunk = snapshot.next_chunk(10_000).expect("there is more");
-            restore.chunk(&chunk).expect("as written");
+            restore.read_chunk(&chunk).expect("as written");
         }
         assert!(restore.bytes() > 100_000);
-        let mut remains = Remains::default();
+        let mut remains = GarbageQueue::default();
         remains.add_restore(restore);
         assert!(remains.keys() > 1_000);
         free(&mut remains, 1_000);

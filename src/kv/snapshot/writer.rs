@@ -1,4 +1,4 @@
-//! A state frozen at one entry, written out in pieces while the machine goes on.
+//! Writes a point-in-time snapshot in chunks, while the machine keeps applying entries.
 //!
 //! The bytes are laid out in `schema/state.md`. They are the same on every replica.
 
@@ -9,10 +9,10 @@ use std::rc::Rc;
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{GroupId, Index, Slot, Term, WallTime};
-use sunstar_store::collection::{Form, Progress};
-use sunstar_store::indexes::{Offsets, hash_of_offset};
+use sunstar_store::collection::{DiffCursor, Format};
+use sunstar_store::indexes::{ClockOffsets, hash_of_offset};
 use sunstar_store::slots::{
-    Arrival, Overwritten, Ownership, PAGE_SLOTS, PAGES, Page, Pages, SlotState, hash_of_state,
+    Import, Ownership, PAGE_SLOTS, PAGES, Page, Pages, RetainedMemory, SlotState, hash_of_state,
 };
 use sunstar_store::table::{Entry, Meta};
 
@@ -29,101 +29,101 @@ pub(crate) const FIRST_FORMAT: u16 = 4;
 /// The snapshot format from cluster version 2 on.
 pub(crate) const FORMAT: u16 = 5;
 
-/// Bytes after which a part of a large collection ends. Fixed, so that all replicas write the same records.
-const PART_BYTES: usize = 4 << 10;
+/// The size in bytes at which a large collection is split into records. Fixed, so that all replicas write the same ones.
+const COLLECTION_CHUNK_BYTES: usize = 4 << 10;
 
 /// Kinds of records; each begins with its kind in one byte.
 pub(crate) mod kind {
     pub(crate) const HEADER: u8 = 1;
     pub(crate) const SESSION: u8 = 2;
-    pub(crate) const RESULT: u8 = 3;
+    pub(crate) const CACHED_RESULT: u8 = 3;
     pub(crate) const SLOT: u8 = 4;
-    pub(crate) const ENTRY: u8 = 5;
+    pub(crate) const KEY_ENTRY: u8 = 5;
     pub(crate) const END: u8 = 6;
-    pub(crate) const SERVED: u8 = 7;
+    pub(crate) const SERVED_SLOTS: u8 = 7;
     pub(crate) const FROZEN: u8 = 8;
-    pub(crate) const ARRIVING: u8 = 9;
-    pub(crate) const ANNEX: u8 = 10;
-    pub(crate) const REPLY: u8 = 11;
-    pub(crate) const OFFSET: u8 = 12;
-    pub(crate) const SOURCE: u8 = 13;
+    pub(crate) const IMPORTING: u8 = 9;
+    pub(crate) const METADATA: u8 = 10;
+    pub(crate) const CACHED_REPLY: u8 = 11;
+    pub(crate) const CLOCK_OFFSET: u8 = 12;
+    pub(crate) const SCRIPT_SOURCE: u8 = 13;
     pub(crate) const OWNED_SESSION: u8 = 14;
 }
 
-/// Flags of an arriving slot, and of an entry.
+/// The flag bits in the records of importing slots and of keys.
 pub(crate) mod flag {
     pub(crate) const FINAL: u8 = 1;
-    pub(crate) const WHOLE: u8 = 2;
+    pub(crate) const COMPLETE: u8 = 2;
 
-    pub(crate) const EXPIRES: u8 = 2;
+    pub(crate) const HAS_EXPIRY: u8 = 2;
 }
 
 /// A state frozen at one entry. It releases the pages that it shares as they are written, or when it is dropped.
 pub struct Snapshot {
     group: GroupId,
     applied: Applied,
-    /// Entries in `pages`, for the end record.
-    keys: u64,
-    /// The bytes that the host keeps in the state, released once written.
+    /// The number of keys in `pages`, which is written to the snapshot's end record.
+    key_count: u64,
+    /// The host's metadata, released once written.
     metadata: Metadata,
     /// The states of all slots.
     ownership: Ownership,
-    /// The times of slots that came from other groups.
-    offsets: Offsets,
+    /// The clock offsets of slots that migrated from other groups.
+    clock_offsets: ClockOffsets,
     /// The tables. Each page is released once written.
     pub(super) pages: Pages,
-    overwritten: Overwritten,
+    overwritten_sizes: RetainedMemory,
     /// The sessions, released together once written.
     pub(super) sessions: SessionList,
     /// The sources of scripts that are not written yet.
-    sources: VecDeque<Rc<[u8]>>,
+    script_sources: VecDeque<Rc<[u8]>>,
     /// How many sessions there were, for the end record.
     session_count: u64,
     /// The hash of the state, for the end record.
     state_hash: u64,
-    /// What the hashes of the metadata, slots' states, sessions, keys and values add up to.
-    content: u64,
-    /// What the hashes of the records written so far add up to. It must equal `content` at the end.
-    written: u64,
-    /// What is to be written next.
-    next: Next,
+    /// The expected sum of the hashes of the metadata, slot states, sessions, keys and values.
+    expected_hash: u64,
+    /// The sum of the hashes of the records written so far. It must equal `expected_hash` at the end.
+    written_hash: u64,
+    /// The position of the next record to write.
+    next_record: Next,
     /// How much of the next entry is written, if it is a large collection or a long string.
-    progress: Progress,
+    value_progress: DiffCursor,
 }
 
-/// What is to be written next.
+/// The snapshot writer's position: the next record to write.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     Header,
     /// The metadata, from this byte on.
     Metadata(usize),
-    /// The first run of served slots at or after this one.
-    Served(Slot),
-    /// The first slot at or after this one that is frozen or arriving.
-    Moving(Slot),
-    /// The first slot at or after this one that has a time of its own.
-    Offset(Slot),
-    /// The session at this place of the list.
+    /// The first range of served slots at or after the given slot.
+    ServedSlots(Slot),
+    /// The first frozen or importing slot at or after the given slot.
+    MovingSlot(Slot),
+    /// The first slot with a clock offset at or after the given slot.
+    ClockOffset(Slot),
+    /// The session at the given index.
     Session(usize),
-    /// The results of that session, from this place of its window on.
-    Results(usize, usize),
-    /// The slot of this number, from this entry of its table on.
+    /// The cached results of a session: its index, and the starting position in its window.
+    CachedResults(usize, usize),
+    /// The keys of a slot: its number, and the starting position in its table.
     Slot(usize, usize),
-    /// The oldest source that is left.
-    Source,
+    /// The oldest script source that is not written yet.
+    ScriptSource,
     End,
-    Nothing,
+    Done,
 }
 
 impl Snapshot {
-    /// Finds out how much of these pages `machine` has written over.
-    pub fn measure(&mut self, machine: &Machine, pages: Range<usize>) {
-        self.overwritten.measure(&self.pages, machine.tables(), pages);
+    /// Measures how much of `pages` the live `machine` has overwritten since the snapshot was taken.
+    pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
+        self.overwritten_sizes.measure(&self.pages, machine.tables(), pages);
     }
 
-    /// The bytes that the snapshot keeps alive and the state no longer has, as far as that was measured.
+    /// Returns the measured bytes that only this snapshot keeps alive.
     pub const fn overwritten_bytes(&self) -> u64 {
-        self.overwritten.bytes()
+        self.overwritten_sizes.bytes()
     }
 
     /// Index and term of the last entry that the snapshot includes, and the latest time stamp up to there.
@@ -131,41 +131,42 @@ impl Snapshot {
         (self.applied.index, self.applied.term, self.applied.timestamp)
     }
 
-    /// The next piece: of at least `about_bytes` unless it is the last one, and longer than that by
-    /// one record at most. `None` after the last one.
+    /// Returns the next chunk, or `None` at the end. Every chunk but the last has at least `about_bytes`, and exceeds
+    /// that by at most one record.
     ///
     /// # Panics
-    /// If what was written is not what the machine's hash stands for: then memory is damaged, and such
-    /// a state must not take the place of what the disk holds.
+    /// If the written data does not match the machine's hash. Memory is then corrupt, and must not replace the state on
+    /// disk.
     pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         let mut chunk = Vec::with_capacity(about_bytes);
-        while !matches!(self.next, Next::Nothing) && (chunk.is_empty() || chunk.len() < about_bytes)
+        while !matches!(self.next_record, Next::Done)
+            && (chunk.is_empty() || chunk.len() < about_bytes)
         {
-            self.next = self.write_next(&mut chunk);
+            self.next_record = self.write_next(&mut chunk);
         }
         (!chunk.is_empty()).then_some(chunk)
     }
 
-    /// Writes one record or none, and says what comes after it.
+    /// Writes at most one record, and returns the next position.
     fn write_next(&mut self, out: &mut Vec<u8>) -> Next {
-        match self.next {
+        match self.next_record {
             Next::Header => self.write_header(out),
             Next::Metadata(at) => self.write_metadata(out, at),
-            Next::Served(from) => self.write_served(out, from),
-            Next::Moving(from) => self.write_moving(out, from),
-            Next::Offset(from) => self.write_offset(out, from),
+            Next::ServedSlots(from) => self.write_served_slots(out, from),
+            Next::MovingSlot(from) => self.write_moving_slot(out, from),
+            Next::ClockOffset(from) => self.write_clock_offset(out, from),
             Next::Session(at) => self.write_session(out, at),
-            Next::Results(at, from) => self.write_result(out, at, from),
+            Next::CachedResults(at, from) => self.write_result(out, at, from),
             Next::Slot(slot, from) => self.write_slot(out, slot, from),
-            Next::Source => self.write_source(out),
+            Next::ScriptSource => self.write_script_source(out),
             Next::End => self.write_end(out),
-            Next::Nothing => Next::Nothing,
+            Next::Done => Next::Done,
         }
     }
 
     fn write_header(&self, out: &mut Vec<u8>) -> Next {
         out.push(kind::HEADER);
-        let Applied { index, term, timestamp, clock, version, date_ahead } = self.applied;
+        let Applied { index, term, timestamp, clock, version, wall_offset } = self.applied;
         let is_first = !version.rules().stores_cluster_version();
         let format = if is_first { FIRST_FORMAT } else { FORMAT };
         out.extend_from_slice(&format.to_le_bytes());
@@ -175,55 +176,62 @@ impl Snapshot {
         }
         if !is_first {
             out.push(version.0);
-            out.extend_from_slice(&date_ahead.to_le_bytes());
+            out.extend_from_slice(&wall_offset.to_le_bytes());
         }
         Next::Metadata(0)
     }
 
     fn write_metadata(&mut self, out: &mut Vec<u8>, at: usize) -> Next {
-        let part = self.metadata.part(at);
+        let part = self.metadata.snapshot_chunk_at(at);
         if part.is_empty() {
-            self.written = self.written.wrapping_add(self.metadata.recomputed_hash());
+            self.written_hash = self.written_hash.wrapping_add(self.metadata.recomputed_hash());
             self.metadata = Metadata::default();
-            return Next::Served(Slot::default());
+            return Next::ServedSlots(Slot::default());
         }
-        out.push(kind::ANNEX);
+        out.push(kind::METADATA);
         push_argument(out, part);
         Next::Metadata(at + part.len())
     }
 
-    fn write_served(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
-        let Some((first, last)) = self.ownership.served_run(from) else {
-            return Next::Moving(Slot::default());
+    fn write_served_slots(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((first, last)) = self.ownership.next_served_range(from) else {
+            return Next::MovingSlot(Slot::default());
         };
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
-            self.written = self.written.wrapping_add(hash_of_state(slot, SlotState::Served));
+            self.written_hash =
+                self.written_hash.wrapping_add(hash_of_state(slot, SlotState::Served));
         }
-        encode(out, kind::SERVED, &[first.number(), last.number()], &[]);
-        Slot::new(last.number() + 1).map_or(Next::Moving(Slot::default()), Next::Served)
+        encode(out, kind::SERVED_SLOTS, &[first.number(), last.number()], &[]);
+        Slot::new(last.number() + 1).map_or(Next::MovingSlot(Slot::default()), Next::ServedSlots)
     }
 
-    fn write_moving(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
-        let Some((slot, state)) = self.ownership.moving_from(from).next() else {
-            return Next::Offset(Slot::default());
+    fn write_moving_slot(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((slot, state)) = self.ownership.migrating_slots_from(from).next() else {
+            return Next::ClockOffset(Slot::default());
         };
-        self.written = self.written.wrapping_add(hash_of_state(slot, state));
+        self.written_hash = self.written_hash.wrapping_add(hash_of_state(slot, state));
         match state {
             SlotState::Absent | SlotState::Served => {}
-            SlotState::Frozen { since } => encode(out, kind::FROZEN, &[slot.number()], &[since.0]),
-            SlotState::Arriving(Arrival { since, next, target, is_final, is_whole }) => {
-                encode(out, kind::ARRIVING, &[slot.number()], &[since.0, next, target]);
-                out.push((u8::from(is_final) * flag::FINAL) | (u8::from(is_whole) * flag::WHOLE));
+            SlotState::Frozen { index: since } => {
+                encode(out, kind::FROZEN, &[slot.number()], &[since.0])
+            }
+            SlotState::Arriving(Import { id: since, next, hash, is_final, round_done }) => {
+                encode(out, kind::IMPORTING, &[slot.number()], &[since.0, next, hash]);
+                out.push(
+                    (u8::from(is_final) * flag::FINAL) | (u8::from(round_done) * flag::COMPLETE),
+                );
             }
         }
-        Slot::new(slot.number() + 1).map_or(Next::Offset(Slot::default()), Next::Moving)
+        Slot::new(slot.number() + 1).map_or(Next::ClockOffset(Slot::default()), Next::MovingSlot)
     }
 
-    fn write_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
-        let Some((slot, offset)) = self.offsets.first_from(from) else { return Next::Session(0) };
-        self.written = self.written.wrapping_add(hash_of_offset(slot, offset));
-        encode(out, kind::OFFSET, &[slot.number()], &[offset.cast_unsigned()]);
-        Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::Offset)
+    fn write_clock_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> Next {
+        let Some((slot, offset)) = self.clock_offsets.next_slot(from) else {
+            return Next::Session(0);
+        };
+        self.written_hash = self.written_hash.wrapping_add(hash_of_offset(slot, offset));
+        encode(out, kind::CLOCK_OFFSET, &[slot.number()], &[offset.cast_unsigned()]);
+        Slot::new(slot.number() + 1).map_or(Next::Session(0), Next::ClockOffset)
     }
 
     fn write_session(&mut self, out: &mut Vec<u8>, at: usize) -> Next {
@@ -231,8 +239,8 @@ impl Snapshot {
             self.sessions = SessionList::new();
             return Next::Slot(0, 0);
         };
-        self.written = self.written.wrapping_add(session.recomputed_content_hash());
-        let head = [id.0, session.last_use().0, session.lowest().0];
+        self.written_hash = self.written_hash.wrapping_add(session.recomputed_content_hash());
+        let head = [id.0, session.last_use().0, session.lowest_sequence().0];
         match session.owner() {
             Some(owner) => {
                 encode(out, kind::OWNED_SESSION, &[], [head, owner.to_words()].as_flattened());
@@ -242,7 +250,7 @@ impl Snapshot {
         if is_planted(PlantedBug::SnapshotWithoutResults) {
             Next::Session(at + 1)
         } else {
-            Next::Results(at, 0)
+            Next::CachedResults(at, 0)
         }
     }
 
@@ -253,74 +261,75 @@ impl Snapshot {
         };
         encode(
             out,
-            kind::RESULT,
+            kind::CACHED_RESULT,
             &[],
             &[sequence.0, result.number.cast_unsigned(), result.index.0],
         );
         out.extend_from_slice(&result.position.to_le_bytes());
         out.push(result.status.code());
         if let Some(reply) = session.reply(sequence) {
-            out.push(kind::REPLY);
+            out.push(kind::CACHED_REPLY);
             push_argument(out, reply);
         }
-        Next::Results(at, place + 1)
+        Next::CachedResults(at, place + 1)
     }
 
     fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> Next {
         let (number, place) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
-        let Some(page) = self.pages.get_mut(number) else { return Next::Source };
+        let Some(page) = self.pages.get_mut(number) else { return Next::ScriptSource };
         match page.as_deref().and_then(|page| page.entry(place, from)) {
             Some(entry) => {
-                if from == 0 && self.progress == Progress::default() {
+                if from == 0 && self.value_progress == DiffCursor::default() {
                     let slot = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
                     encode(out, kind::SLOT, &[slot], &[]);
                 }
-                // Each part repeats the key.
+                // Each record of a split value repeats the key, so use larger records if the key is long.
                 let key_bytes = entry.key().len();
-                let part_bytes = if key_bytes > KEY_MAX { key_bytes } else { PART_BYTES };
-                let (form, value, rest) = entry.part(None, self.progress, part_bytes);
+                let part_bytes =
+                    if key_bytes > KEY_MAX { key_bytes } else { COLLECTION_CHUNK_BYTES };
+                let (form, value, rest) = entry.encode_part(None, self.value_progress, part_bytes);
                 encode_entry(out, entry, form, &value);
                 let hash = entry.name().record_hash(form, &value, entry.meta());
-                self.written = self.written.wrapping_add(hash);
-                self.progress = rest.unwrap_or_default();
+                self.written_hash = self.written_hash.wrapping_add(hash);
+                self.value_progress = rest.unwrap_or_default();
                 Next::Slot(slot, from + usize::from(rest.is_none()))
             }
             None if page.is_none() || place + 1 == PAGE_SLOTS => {
                 *page = None::<Rc<Page>>;
-                self.overwritten.set(number, 0);
+                self.overwritten_sizes.set(number, 0);
                 Next::Slot((number + 1) * PAGE_SLOTS, 0)
             }
             None => Next::Slot(slot + 1, 0),
         }
     }
 
-    fn write_source(&mut self, out: &mut Vec<u8>) -> Next {
-        let Some(source) = self.sources.pop_front() else { return Next::End };
-        self.written = self.written.wrapping_add(sources::hash_of(&source));
-        out.push(kind::SOURCE);
+    fn write_script_source(&mut self, out: &mut Vec<u8>) -> Next {
+        let Some(source) = self.script_sources.pop_front() else { return Next::End };
+        self.written_hash = self.written_hash.wrapping_add(sources::hash_of(&source));
+        out.push(kind::SCRIPT_SOURCE);
         push_argument(out, &source);
-        Next::Source
+        Next::ScriptSource
     }
 
     fn write_end(&self, out: &mut Vec<u8>) -> Next {
-        let (written, held) = (self.written, self.content);
+        let (written, held) = (self.written_hash, self.expected_hash);
         assert!(written == held, "{}: content changed by itself in memory", self.group);
-        encode(out, kind::END, &[], &[self.session_count, self.keys, self.state_hash]);
-        Next::Nothing
+        encode(out, kind::END, &[], &[self.session_count, self.key_count, self.state_hash]);
+        Next::Done
     }
 }
 
-/// Begins a record with its kind, the numbers of its slots, and its words.
+/// Appends a record's kind, slot numbers and 64-bit fields.
 fn encode(out: &mut Vec<u8>, kind: u8, slots: &[u16], words: &[u64]) {
     out.push(kind);
     out.extend(slots.iter().flat_map(|slot| slot.to_le_bytes()));
     out.extend(words.iter().flat_map(|word| word.to_le_bytes()));
 }
 
-fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Form, value: &[u8]) {
+fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Format, value: &[u8]) {
     let (name, Meta { version, expiry }) = (entry.name(), entry.meta());
-    let expires = if expiry == 0 { 0 } else { flag::EXPIRES };
-    out.extend_from_slice(&[kind::ENTRY, name.flags() | expires | form.flags()]);
+    let expires = if expiry == 0 { 0 } else { flag::HAS_EXPIRY };
+    out.extend_from_slice(&[kind::KEY_ENTRY, name.flags() | expires | form.flags()]);
     for length in [name.written_len(), value.len()] {
         let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
         out.extend_from_slice(&length.to_le_bytes());
@@ -336,31 +345,31 @@ fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: Form, value: &[u8]) {
 const _: () = assert!(PAGES * PAGE_SLOTS <= u16::MAX as usize, "a slot's number takes two bytes");
 
 impl Machine {
-    /// The state as it is now, for writing it out while it goes on changing. Takes time in
-    /// proportion to the number of sessions, not of keys.
+    /// Takes a copy-on-write snapshot. The time is proportional to the number of sessions, not of keys.
     pub fn snapshot(&self) -> Snapshot {
         let (tables, sessions, sources) =
             (self.tables(), self.open_sessions(), &self.state().sources);
-        let (ownership, offsets) = (tables.ownership().clone(), tables.offsets().clone());
+        let (ownership, clock_offsets) = (tables.ownership().clone(), tables.offsets().clone());
         let hashes = [tables.content_hash(), sessions.content_hash(), self.metadata().hash()];
-        let hashes = hashes.into_iter().chain([ownership.hash(), offsets.hash(), sources.hash()]);
+        let hashes =
+            hashes.into_iter().chain([ownership.hash(), clock_offsets.hash(), sources.hash()]);
         Snapshot {
             group: self.group(),
             applied: self.last_applied(),
-            keys: tables.keys(),
+            key_count: tables.entry_count(),
             metadata: self.metadata().clone(),
             ownership,
-            offsets,
-            pages: tables.share(),
-            overwritten: Overwritten::default(),
-            sessions: sessions.share(),
-            sources: sources.share(),
+            clock_offsets,
+            pages: tables.share_pages(),
+            overwritten_sizes: RetainedMemory::default(),
+            sessions: sessions.shared_list(),
+            script_sources: sources.all_oldest_first(),
             session_count: sessions.len() as u64,
             state_hash: self.state_hash(),
-            content: hashes.fold(0, u64::wrapping_add),
-            written: 0,
-            next: Next::Header,
-            progress: Progress::default(),
+            expected_hash: hashes.fold(0, u64::wrapping_add),
+            written_hash: 0,
+            next_record: Next::Header,
+            value_progress: DiffCursor::default(),
         }
     }
 }

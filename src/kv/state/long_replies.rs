@@ -7,24 +7,24 @@ use sunstar_base::stage::{Handle, Owner, Token};
 
 use super::reply_parts::ReplyParts;
 
-/// How long a reply stays after it was last asked for, in milliseconds.
-const KEPT_MS: u64 = 30_000;
+/// The time for which a long reply is kept after its last fetch, in milliseconds.
+const REPLY_TTL_MS: u64 = 30_000;
 
 /// The long replies that a replica keeps for one group.
 #[derive(Default)]
-pub(crate) struct LongReplies(Vec<Kept>);
+pub(crate) struct LongReplies(Vec<BufferedReply>);
 
-struct Kept {
+struct BufferedReply {
     token: Token,
     parts: ReplyParts,
     /// How many clients have yet to fetch the reply's end.
-    readers: u32,
-    until_ms: u64,
+    reader_count: u32,
+    expires_at_ms: u64,
 }
 
 impl LongReplies {
-    /// Keeps a reply, unless those before it take more than `bytes_max` already.
-    pub(crate) fn keep(
+    /// Buffers a reply. Returns false if the buffered replies already exceed `bytes_max`.
+    pub(crate) fn add(
         &mut self,
         parts: ReplyParts,
         handle: Handle,
@@ -32,11 +32,12 @@ impl LongReplies {
         now_ms: u64,
     ) -> bool {
         self.expire(now_ms);
-        let (token, until_ms) = (handle.token, now_ms + KEPT_MS);
+        let (token, expires_at_ms) = (handle.token, now_ms + REPLY_TTL_MS);
         if let Some(kept) = self.0.iter_mut().find(|kept| kept.token == token) {
-            (kept.readers, kept.until_ms) = (kept.readers.saturating_add(1), until_ms);
-        } else if self.0.iter().map(|kept| kept.parts.copied()).sum::<usize>() <= bytes_max {
-            self.0.push(Kept { token, parts, readers: 1, until_ms });
+            (kept.reader_count, kept.expires_at_ms) =
+                (kept.reader_count.saturating_add(1), expires_at_ms);
+        } else if self.0.iter().map(|kept| kept.parts.copied_bytes()).sum::<usize>() <= bytes_max {
+            self.0.push(BufferedReply { token, parts, reader_count: 1, expires_at_ms });
         } else {
             return false;
         }
@@ -54,9 +55,9 @@ impl LongReplies {
     ) -> bool {
         let Some(kept) = self.0.iter_mut().find(|kept| kept.token == *token) else { return false };
         let end = offset.saturating_add(length);
-        kept.parts.blocks(offset..end).for_each(|block| out.extend_from_slice(block));
-        kept.readers -= u32::from(end >= kept.parts.len());
-        kept.until_ms = now_ms + KEPT_MS;
+        kept.parts.slices(offset..end).for_each(|block| out.extend_from_slice(block));
+        kept.reader_count -= u32::from(end >= kept.parts.len());
+        kept.expires_at_ms = now_ms + REPLY_TTL_MS;
         self.expire(now_ms);
         true
     }
@@ -70,13 +71,13 @@ impl LongReplies {
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.0.is_empty() {
-            self.0.retain(|kept| kept.readers > 0 && now_ms < kept.until_ms);
+            self.0.retain(|kept| kept.reader_count > 0 && now_ms < kept.expires_at_ms);
         }
     }
 }
 
-/// The handle by which a client fetches a long reply.
-pub(crate) fn handle_of(owner: Owner, parts: &ReplyParts) -> Handle {
+/// Returns the handle by which a client fetches a long reply.
+pub(crate) fn reply_handle(owner: Owner, parts: &ReplyParts) -> Handle {
     let [first, second] = parts.hash().map(u64::to_le_bytes);
     let token = [owner, first, second].as_flattened().try_into().expect("three words");
     Handle { token, length: parts.len() as u64 }

@@ -1,33 +1,35 @@
-//! What the host of a machine keeps in its state: bytes that the machine does not look into.
+//! Opaque bytes that the host stores in the replicated state.
 //!
-//! Replicas agree on more than keys: how far the moves of their group's slots are, and in one group who owns
-//! what in the whole cluster. Those who apply entries see to that. Encoded, it is kept here, so that it is
-//! part of the state by which replicas are compared, and comes with every snapshot.
+//! Besides keys, replicas agree on the progress of their group's slot migrations and, in one group, on the whole
+//! cluster's slot ownership. The host maintains that data and stores it here, so that the state hash and every snapshot
+//! include it.
 //!
-//! The bytes are replaced whole and never written to: a snapshot holds a reference.
+//! The bytes are only ever replaced as a whole, so a snapshot can share them.
 
 use sunstar_base::Bytes;
 use sunstar_base::limits::ANNEX_MAX;
 use sunstar_store::encoding::content_hash;
 
 /// Seed of the metadata's hash.
-const SEED: u64 = 0x6d1f_0b83_c25e_97a4;
+const HASH_SEED: u64 = 0x6d1f_0b83_c25e_97a4;
 
 /// The bytes of each record of metadata in a snapshot, except the last.
-pub(crate) const PART_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
-/// The bytes and their hash.
+/// The host's opaque metadata and its hash.
 #[derive(Clone, Default)]
 pub(crate) struct Metadata {
-    /// At most `ANNEX_MAX` bytes.
+    /// The encoded metadata, whose size `new` checks.
     bytes: Bytes,
     /// The hash of `bytes`; 0 if there are none.
     hash: u64,
 }
 
 impl Metadata {
+    /// Wraps and hashes the host's metadata.
+    ///
     /// # Panics
-    /// If there are more than `ANNEX_MAX` bytes.
+    /// If `bytes` exceeds the size limit for metadata.
     pub(crate) fn new(bytes: Bytes) -> Self {
         let count = bytes.len();
         assert!(count <= ANNEX_MAX, "an annex of {count} bytes, more than {ANNEX_MAX}");
@@ -43,18 +45,18 @@ impl Metadata {
         self.hash
     }
 
-    /// The hash, computed anew from the bytes.
+    /// Returns the hash, computed anew from the bytes.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         hash_of(&self.bytes)
     }
 
-    /// The bytes of the snapshot's record that begins at `at`; empty at the end.
-    pub(crate) fn part(&self, at: usize) -> &[u8] {
+    /// Returns the bytes of the snapshot's record that begins at `at`; empty at the end.
+    pub(crate) fn snapshot_chunk_at(&self, at: usize) -> &[u8] {
         let rest = &self.bytes[at..];
-        &rest[..rest.len().min(PART_BYTES)]
+        &rest[..rest.len().min(CHUNK_BYTES)]
     }
 }
 
 fn hash_of(bytes: &[u8]) -> u64 {
-    if bytes.is_empty() { 0 } else { content_hash::of_bytes(SEED, bytes) }
+    if bytes.is_empty() { 0 } else { content_hash::of_bytes(HASH_SEED, bytes) }
 }

@@ -1,4 +1,4 @@
-//! What a replica holds beside its keys: sessions, sources of scripts, the host's metadata and long replies. Also the
+//! A replica's state other than its keys: sessions, sources of scripts, the host's metadata and long replies. Also the
 //! formats of the records that both commands and the machine read.
 
 pub(crate) mod applied;
@@ -17,119 +17,120 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use sunstar_base::SlotSet;
-use sunstar_store::slots::{Moment, Ownership, Savepoint, SlotTables};
+use sunstar_store::slots::{LogContext, Ownership, Savepoint, SlotTables};
 
 use self::long_replies::LongReplies;
-use self::removals::Removals;
-use self::scratches::Scratches;
-use self::script_notes::ScriptNotes;
-use self::sources::Sources;
-use self::waiters::StoppedLine;
-use crate::api::allowance::Room;
-use crate::api::lookups::Lookups;
+use self::removals::PendingRemovals;
+use self::scratches::ScratchCopies;
+use self::script_notes::ScriptActivity;
+use self::sources::ScriptSources;
+use self::waiters::PausedQueue;
+use crate::api::allowance::Budget;
+use crate::api::lookups::LookupCounts;
 
-/// What calls read and change. The keys and `sources` are replicated; the rest is this replica's own.
+/// The state that calls read and change. The keys and `sources` are replicated; the rest is local to this replica.
 pub(crate) struct State {
     pub(crate) tables: SlotTables,
-    /// The sources of the scripts that entries have brought.
-    pub(crate) sources: Sources,
-    /// The sources of the scripts that reads have brought to this replica.
-    pub(crate) read_sources: RefCell<Sources>,
-    /// The hits and misses of calls since the host last asked.
-    pub(crate) lookups: Cell<Lookups>,
-    pub(crate) script_notes: RefCell<ScriptNotes>,
+    /// The script sources received in log entries.
+    pub(crate) sources: ScriptSources,
+    /// The script sources that this replica has received in reads.
+    pub(crate) read_script_sources: RefCell<ScriptSources>,
+    /// The keyspace hits and misses since the host last collected them.
+    pub(crate) lookups: Cell<LookupCounts>,
+    pub(crate) script_notes: RefCell<ScriptActivity>,
     /// Calls that have used keys of several slots, since the host last asked. Only for statistics.
     pub(crate) multi_slot_calls: Cell<u64>,
     /// The token and reply of each waiter that the current entry has served.
-    pub(crate) served: Vec<(u64, Vec<u8>)>,
-    /// The lines that the current entry has stopped, and whose further waiters are invited at its end.
-    pub(crate) stopped_lines: BTreeSet<StoppedLine>,
+    pub(crate) wakeups: Vec<(u64, Vec<u8>)>,
+    /// The wait queues whose key this log entry reserved for one waiter. The others are then invited to share its
+    /// transaction.
+    pub(crate) paused_wait_queues: BTreeSet<PausedQueue>,
     /// Hashes of the scripts that have exceeded a limit in the current entry.
-    pub(crate) overruns: Vec<u64>,
-    /// Random numbers drawn by reads, so that two at the same entry differ.
-    pub(crate) draws: Cell<u64>,
-    /// The memory that a read may work with.
-    pub(crate) read_room: Room,
-    /// How many reads of the node may hold unpacked streams at once. They divide `read_room`.
-    pub(crate) unpacking_reads: usize,
+    pub(crate) over_limit_scripts: Vec<u64>,
+    /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
+    pub(crate) random_draw_count: Cell<u64>,
+    /// The memory budget of a read.
+    pub(crate) read_budget: Budget,
+    /// The number of reads on this node that may hold unpacked streams at once, and so share `read_budget`.
+    pub(crate) reads_sharing_budget: usize,
     /// The bytes that a read's reply may copy.
-    pub(crate) read_reply_max: u64,
-    /// Long replies to reads.
+    pub(crate) read_reply_bytes_max: u64,
+    /// The read replies that exceed a frame, buffered until their clients fetch them.
     pub(crate) long_replies: RefCell<LongReplies>,
-    /// Copies of keys on which gateways rehearse.
-    pub(crate) scratches: RefCell<Scratches>,
-    pub(crate) removals: Removals,
-    /// In a rehearsal, whose keys are in the groups: the bytes that those keys may have, and by how much their nominal cost has grown.
-    pub(crate) distant: (u64, i64),
+    /// The scratch copies of keys on which gateways' trial runs execute commands.
+    pub(crate) key_copies: RefCell<ScratchCopies>,
+    pub(crate) pending_removals: PendingRemovals,
+    /// During a trial run at a gateway: the assumed size of the remote data, and the run's net growth of its nominal size.
+    pub(crate) remote_size_and_growth: (u64, i64),
 }
 
-/// A point within a call to which it can go back.
+/// A savepoint to which a running call can roll back.
 pub(crate) struct CallSavepoint {
     tables: Savepoint,
-    served: usize,
-    overruns: usize,
+    wakeup_count: usize,
+    over_limit_script_count: usize,
 }
 
 impl State {
-    /// A state without keys that serves these slots.
+    /// Returns a state without keys that serves these slots.
     pub(crate) fn new(served: &SlotSet) -> Self {
-        Self::of(SlotTables::new(Ownership::new(served)))
+        Self::from_tables(SlotTables::new(Ownership::new(served)))
     }
 
-    /// An empty state with all slots, for a call to work on copies of keys.
-    pub(crate) fn scratch(moment: Moment) -> Self {
-        let mut tables = SlotTables::scratch();
-        tables.set_moment(moment);
-        Self::of(tables)
+    /// Returns an empty state with all slots, for a call to work on copies of keys.
+    pub(crate) fn new_scratch(moment: LogContext) -> Self {
+        let mut tables = SlotTables::new_scratch();
+        tables.set_log_context(moment);
+        Self::from_tables(tables)
     }
 
-    pub(crate) fn of(tables: SlotTables) -> Self {
+    pub(crate) fn from_tables(tables: SlotTables) -> Self {
         Self {
             tables,
-            sources: Sources::default(),
-            read_sources: RefCell::default(),
+            sources: ScriptSources::default(),
+            read_script_sources: RefCell::default(),
             lookups: Cell::default(),
             script_notes: RefCell::default(),
             multi_slot_calls: Cell::default(),
-            served: Vec::new(),
-            stopped_lines: BTreeSet::new(),
-            overruns: Vec::new(),
-            draws: Cell::default(),
-            read_room: Room::UNLIMITED,
-            unpacking_reads: 1,
-            read_reply_max: u64::MAX,
+            wakeups: Vec::new(),
+            paused_wait_queues: BTreeSet::new(),
+            over_limit_scripts: Vec::new(),
+            random_draw_count: Cell::default(),
+            read_budget: Budget::UNLIMITED,
+            reads_sharing_budget: 1,
+            read_reply_bytes_max: u64::MAX,
             long_replies: RefCell::default(),
-            scratches: RefCell::default(),
-            removals: Removals::default(),
-            distant: (0, 0),
+            key_copies: RefCell::default(),
+            pending_removals: PendingRemovals::default(),
+            remote_size_and_growth: (0, 0),
         }
     }
 
-    /// Bytes of the data that a call may meet.
+    /// Returns the size of the data that a call can access, in bytes.
     #[inline]
     pub(crate) const fn data_bytes(&self) -> u64 {
-        self.tables.bytes() + self.distant.0
+        self.tables.bytes() + self.remote_size_and_growth.0
     }
 
-    /// The data that a call may meet, by the count of [`SlotTables::nominal_bytes`].
+    /// Returns the size of the data that a call can access, as counted by [`SlotTables::v3_memory_bytes`].
     #[inline]
     pub(crate) const fn nominal_bytes(&self) -> i64 {
-        self.tables.nominal_bytes() + self.distant.1
+        self.tables.v3_memory_bytes() + self.remote_size_and_growth.1
     }
 
     /// Sets a savepoint, so that later changes can be undone without the earlier ones.
     pub(crate) fn savepoint(&mut self) -> CallSavepoint {
         CallSavepoint {
             tables: self.tables.savepoint(),
-            served: self.served.len(),
-            overruns: self.overruns.len(),
+            wakeup_count: self.wakeups.len(),
+            over_limit_script_count: self.over_limit_scripts.len(),
         }
     }
 
     /// Undoes everything since `savepoint`. The call goes on.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
         self.tables.roll_back(savepoint.tables);
-        self.served.truncate(savepoint.served);
-        self.overruns.truncate(savepoint.overruns);
+        self.wakeups.truncate(savepoint.wakeup_count);
+        self.over_limit_scripts.truncate(savepoint.over_limit_script_count);
     }
 }

@@ -1,7 +1,8 @@
 //! How much data the prepared transactions of a group are going to remove.
 //!
-//! A key that is renamed across groups is in both for a moment. It must count once against `maxmemory`, or eviction would
-//! take the new key to make room for the old one, and `noeviction` would refuse other writes. This is no part of the state.
+//! A key that is renamed across groups is in both for a moment. It must count once against `maxmemory`, or eviction
+//! would take the new key to make room for the old one, and `noeviction` would refuse other writes. These counts are
+//! not replicated.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +10,30 @@ use sunstar_base::Slot;
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 
-/// The bytes to be removed, by slot and transaction. Those of a transaction that has ended stay for a while, and do not count.
+/// The bytes that prepared writes will free, by slot and transaction. Finished transactions are ignored until swept.
 #[derive(Default)]
-pub(crate) struct Removals {
-    all: BTreeMap<(Slot, u64), u64>,
+pub(crate) struct PendingRemovals {
+    by_txn: BTreeMap<(Slot, u64), u64>,
     /// How many entries were left after ended transactions were last swept out.
-    swept: usize,
+    len_after_sweep: usize,
 }
 
-impl Removals {
+impl PendingRemovals {
     /// Records that the writes which the transaction with this nonce is preparing in `slot` will free `bytes`.
-    pub(crate) fn note(&mut self, tables: &SlotTables, slot: Slot, nonce: u64, bytes: u64) {
+    pub(crate) fn record(&mut self, tables: &SlotTables, slot: Slot, nonce: u64, bytes: u64) {
         if bytes == 0 {
-            self.all.remove(&(slot, nonce));
+            self.by_txn.remove(&(slot, nonce));
             return;
         }
-        if self.all.len() > 2 * self.swept {
-            self.all.retain(|&holder, _| is_prepared(tables, holder));
-            self.swept = self.all.len();
+        if self.by_txn.len() > 2 * self.len_after_sweep {
+            self.by_txn.retain(|&holder, _| is_prepared(tables, holder));
+            self.len_after_sweep = self.by_txn.len();
         }
-        self.all.insert((slot, nonce), bytes);
+        self.by_txn.insert((slot, nonce), bytes);
     }
 
     pub(crate) fn bytes(&self, tables: &SlotTables) -> u64 {
-        self.all.iter().filter(|it| is_prepared(tables, *it.0)).map(|it| it.1).sum()
+        self.by_txn.iter().filter(|it| is_prepared(tables, *it.0)).map(|it| it.1).sum()
     }
 }
 

@@ -1,68 +1,69 @@
-//! Copies of keys that a gateway's rehearsal has written, kept from one of its reads to the next.
+//! Scratch copies of the keys that a gateway's trial run has written, kept between its requests.
 //!
-//! They are no part of the state. A rehearsal that finds its copy gone, as after a change of leader, runs again.
+//! They are not replicated. A run that finds its copy gone, as after a leader change, is retried.
 //!
-//! A copy goes with the `PREPARE` of its slot, or when its gateway releases it. Only the copy of a gateway that is gone or
-//! out of reach waits for the end of its lease.
+//! A copy is freed by its slot's `PREPARE`, or when its gateway releases it. If the gateway is dead or unreachable, the
+//! copy's lease expires.
 
 use std::collections::BTreeMap;
 
-use sunstar_store::collection::Progress;
-use sunstar_store::slots::{IMAGE_PAGES, Overwritten, SlotTables};
+use sunstar_store::collection::DiffCursor;
+use sunstar_store::slots::{RetainedMemory, SNAPSHOT_PAGES, SlotTables};
 
-/// How long a copy stays after its last use, in milliseconds.
-const KEPT_MS: u64 = 30_000;
+/// The time for which a scratch copy is kept after its last use, in milliseconds.
+const SCRATCH_TTL_MS: u64 = 30_000;
 
 /// The scratch copies that a replica keeps for one group.
 #[derive(Default)]
-pub(crate) struct Scratches {
-    /// The copies by the number that their rehearsals have given them, each with the end of its lease.
-    all: BTreeMap<u64, (Box<Scratch>, u64)>,
+pub(crate) struct ScratchCopies {
+    /// The scratch copies by their gateway-assigned IDs, each with the end of its lease.
+    by_id: BTreeMap<u64, (Box<ScratchCopy>, u64)>,
     /// The sum of the copies' `bytes`.
     bytes: u64,
     next_sweep_ms: u64,
 }
 
 #[derive(Default)]
-pub(crate) struct Scratch {
+pub(crate) struct ScratchCopy {
     /// The copied keys. `None` until a query needs them.
     pub(crate) tables: Option<SlotTables>,
-    /// How many reads the copy has had, and the receipt of the last. Client cores may send a read again.
-    pub(crate) reads: u32,
-    pub(crate) receipt: Vec<u8>,
-    /// The beginning of queries that are longer than one read.
-    pub(crate) fragments: Vec<u8>,
-    /// Where to go on in a value that is fetched in parts.
-    pub(crate) export: Option<Progress>,
-    /// About how much memory the copy did not share with the keys when it was last kept.
+    /// The number of requests served, and the response to the last one, which the gateway may resend.
+    pub(crate) read_count: u32,
+    pub(crate) last_response: Vec<u8>,
+    /// The fragments received so far of queries that span several requests.
+    pub(crate) query_fragments: Vec<u8>,
+    /// The position of the next part of a value that is being fetched in parts.
+    pub(crate) export_position: Option<DiffCursor>,
+    /// The approximate memory that the copy does not share with the real keys, as of its last insertion.
     bytes: u64,
 }
 
-impl Scratches {
-    pub(crate) fn take(&mut self, number: u64) -> Option<Box<Scratch>> {
-        let (scratch, _) = self.all.remove(&number)?;
+impl ScratchCopies {
+    pub(crate) fn take(&mut self, number: u64) -> Option<Box<ScratchCopy>> {
+        let (scratch, _) = self.by_id.remove(&number)?;
         self.bytes -= scratch.bytes;
         Some(scratch)
     }
 
-    /// Keeps a copy that was taken, or a new one. `keys`: the tables that it was made from.
-    pub(crate) fn keep(&mut self, number: u64, mut scratch: Box<Scratch>, keys: &SlotTables) {
-        let (now_ms, mut own) = (keys.read_time_ms(), Overwritten::default());
+    /// Stores a scratch copy and renews its lease. `keys`: the tables that it was copied from.
+    pub(crate) fn insert(&mut self, number: u64, mut scratch: Box<ScratchCopy>, keys: &SlotTables) {
+        let (now_ms, mut own) = (keys.read_time_ms(), RetainedMemory::default());
         self.expire(now_ms);
         if let Some(tables) = &scratch.tables {
-            own.measure(&tables.share(), keys, 0..IMAGE_PAGES);
+            own.measure(&tables.share_pages(), keys, 0..SNAPSHOT_PAGES);
         }
-        scratch.bytes = own.bytes() + (scratch.receipt.len() + scratch.fragments.len()) as u64;
+        scratch.bytes =
+            own.bytes() + (scratch.last_response.len() + scratch.query_fragments.len()) as u64;
         self.bytes += scratch.bytes;
-        self.all.insert(number, (scratch, now_ms + KEPT_MS));
+        self.by_id.insert(number, (scratch, now_ms + SCRATCH_TTL_MS));
     }
 
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.by_id.is_empty()
     }
 
-    /// About how much memory the copies take beside the keys.
+    /// Returns about how much memory the copies take beside the keys.
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -70,10 +71,10 @@ impl Scratches {
     /// Frees the copies whose leases have ended.
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
-        if !self.all.is_empty() && now_ms >= self.next_sweep_ms {
-            self.next_sweep_ms = now_ms + KEPT_MS / 8;
-            self.all.retain(|_, (_, until_ms)| now_ms < *until_ms);
-            self.bytes = self.all.values().map(|(scratch, _)| scratch.bytes).sum();
+        if !self.by_id.is_empty() && now_ms >= self.next_sweep_ms {
+            self.next_sweep_ms = now_ms + SCRATCH_TTL_MS / 8;
+            self.by_id.retain(|_, (_, until_ms)| now_ms < *until_ms);
+            self.bytes = self.by_id.values().map(|(scratch, _)| scratch.bytes).sum();
         }
     }
 }

@@ -1,78 +1,79 @@
-//! Gathers what scripts do, for the replies of their frame. No part of the state.
+//! Collects scripts' command counts, `MONITOR` lines and ACL denials for the reply frame. Not replicated.
 
 use sunstar_commands::Command;
-use sunstar_commands::script_notes::Note;
+use sunstar_commands::script_notes::ScriptNote;
 
-/// About the most bytes of notes that are kept for a frame, besides the counts.
-const EVENTS_MAX: usize = 1 << 20;
+/// The approximate size limit of the script events in one frame, excluding the command counts.
+const EVENT_BYTES_MAX: usize = 1 << 20;
 
 /// Each command that was called, how often, and how often it has failed.
-type Counts = Vec<(&'static Command, u32, u32)>;
+type CommandCounts = Vec<(&'static Command, u32, u32)>;
 
 #[derive(Default)]
-pub(crate) struct ScriptNotes {
+pub(crate) struct ScriptActivity {
     /// The counts of the scripts that have ended, and those of the running script, which may yet be undone and run again.
-    counts: Counts,
-    running: Counts,
-    /// The encoded notes. Those from `settled` on are the running script's.
+    command_counts: CommandCounts,
+    running_counts: CommandCounts,
+    /// The encoded events. The bytes from `committed_len` on belong to the running script.
     events: Vec<u8>,
-    settled: usize,
-    pub(crate) last_stop: Stop,
+    committed_len: usize,
+    pub(crate) last_script_stop: ScriptStopTime,
 }
 
 /// When a script was last stopped at its limit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum ScriptStopTime {
     #[default]
     Never,
-    /// A script has just been stopped, and the host has yet to say what time it is.
+    /// A script has just been stopped, and the host has not supplied the time yet.
     JustNow,
     /// A script was stopped at this log time, in milliseconds.
     At(u64),
 }
 
-impl ScriptNotes {
+impl ScriptActivity {
     #[inline]
-    pub(crate) fn count(&mut self, command: &'static Command, has_failed: bool) {
-        add(&mut self.running, (command, 1, has_failed.into()));
+    pub(crate) fn count_command(&mut self, command: &'static Command, has_failed: bool) {
+        add(&mut self.running_counts, (command, 1, has_failed.into()));
     }
 
-    /// The bytes that further events may take.
-    pub(crate) const fn room(&self) -> usize {
-        EVENTS_MAX.saturating_sub(self.events.len())
+    /// Returns the bytes that further events may take.
+    pub(crate) const fn remaining_bytes(&self) -> usize {
+        EVENT_BYTES_MAX.saturating_sub(self.events.len())
     }
 
-    pub(crate) fn push(&mut self, note: Note<'_>) {
-        if self.room() > 0 {
+    pub(crate) fn push(&mut self, note: ScriptNote<'_>) {
+        if self.remaining_bytes() > 0 {
             note.write(&mut self.events);
         }
     }
 
-    /// Ends the running script's notes. They are kept if it `counts`, and dropped if it is going to run again.
+    /// Keeps the running script's counts and events if `counts`, or discards them because it will run again.
     pub(crate) fn end_script(&mut self, counts: bool) {
-        for count in self.running.drain(..).filter(|_| counts) {
-            add(&mut self.counts, count);
+        for count in self.running_counts.drain(..).filter(|_| counts) {
+            add(&mut self.command_counts, count);
         }
-        self.settled = if counts { self.events.len() } else { self.settled };
-        self.events.truncate(self.settled);
+        self.committed_len = if counts { self.events.len() } else { self.committed_len };
+        self.events.truncate(self.committed_len);
     }
 
-    /// Empties the notes, into `notes` if the host wants them.
+    /// Clears the collected counts and events, first encoding them into `notes` if given.
     #[inline]
     pub(crate) fn drain(&mut self, notes: Option<&mut Vec<u8>>) {
         if let Some(notes) = notes {
-            for &(command, calls, failed) in &self.counts {
-                Note::Called { name: command.name.as_bytes(), calls, failed }.write(notes);
+            for &(command, calls, failed_calls) in &self.command_counts {
+                ScriptNote::CommandStats { name: command.name.as_bytes(), calls, failed_calls }
+                    .write(notes);
             }
             notes.extend_from_slice(&self.events);
         }
-        self.counts.clear();
-        (self.events, self.settled) = (Vec::new(), 0);
+        self.command_counts.clear();
+        (self.events, self.committed_len) = (Vec::new(), 0);
     }
 }
 
 #[inline]
-fn add(counts: &mut Counts, (command, calls, failed): (&'static Command, u32, u32)) {
+fn add(counts: &mut CommandCounts, (command, calls, failed): (&'static Command, u32, u32)) {
     match counts.iter_mut().find(|it| it.0.id == command.id) {
         Some(it) => (it.1, it.2) = (it.1.saturating_add(calls), it.2.saturating_add(failed)),
         None => counts.push((command, calls, failed)),

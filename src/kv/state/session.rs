@@ -13,67 +13,67 @@ use sunstar_base::limits::{SESSION_WINDOW_MAX, SESSIONS_MAX};
 use sunstar_base::{Index, Micros, Sequence, SessionId, SessionOwner, WallTime};
 use sunstar_store::encoding::content_hash;
 
-use crate::api::command::{Answer, Place, SessionError, Status};
+use crate::api::command::{Answer, Position, SessionError, Status};
 use crate::api::reply_bytes::ReplyBytes;
 
-/// A session unused for longer than this, in log time, makes room when another one is opened.
+/// The idle time, in log time, after which a session is closed when another session is opened.
 pub const SESSION_IDLE_MAX: Micros = Micros::from_secs(3_600);
 
 /// About how many bytes a session takes besides its results.
 const SESSION_OVERHEAD: u64 = 128;
 
 /// The bytes that each sequence in the window takes.
-const RESULT_BYTES: u64 = size_of::<Option<Remembered>>() as u64;
+const RESULT_BYTES: u64 = size_of::<Option<SavedResult>>() as u64;
 
 const _: () = assert!(RESULT_BYTES == 24, "a result is three words");
 
 /// The result of a command's first and only execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Remembered {
+pub(crate) struct SavedResult {
     /// The result's [`Answer::number`].
     pub(crate) number: i64,
     /// The entry in which the command was executed.
     pub(crate) index: Index,
-    /// The command's place within that entry.
+    /// The command's position within its log entry.
     pub(crate) position: u32,
     /// The result's [`Answer::status`].
     pub(crate) status: Status,
 }
 
-impl Remembered {
-    /// The answer to the command, when it is executed or when it is `repeated`.
-    pub(crate) const fn answer(self, repeated: bool) -> Answer {
-        let place = Place { index: self.index, position: self.position };
-        Answer { status: self.status, number: self.number, place, repeated, reply: None }
+impl SavedResult {
+    /// Returns the answer to the command, when it is executed or when it is `repeated`.
+    pub(crate) const fn answer(self, duplicate: bool) -> Answer {
+        let logged_at = Position { index: self.index, position: self.position };
+        Answer { status: self.status, number: self.number, logged_at, duplicate, reply: None }
     }
 }
 
-/// What a session knows of a sequence.
-pub(crate) enum Recall {
+/// The result of looking up a sequence number in a session.
+pub(crate) enum Lookup {
     /// The sequence has not been executed yet.
     New,
     /// The sequence was executed, with this result.
-    Known(Remembered),
-    /// The sequence is below what the session remembers.
+    Executed(SavedResult),
+    /// The sequence number is below the session's window, so its result was discarded.
     Forgotten,
-    /// The sequence is above what the session can remember.
+    /// The sequence number is above the session's window.
     WindowExceeded,
 }
 
 /// One client's session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Session {
-    /// The session's name; never changes.
+    /// The session's ID; never changes.
     id: SessionId,
     /// The gateway that has opened the session, if one has; never changes.
     owner: Option<SessionOwner>,
     /// Log time of the last batch. Never decreases.
     last_use: WallTime,
-    /// Every sequence below this one is forgotten. At least 1, advanced by the client alone.
+    /// The start of the window: results of lower sequence numbers are discarded. At least 1; only the client advances it.
     lowest: Sequence,
-    /// The result of `lowest + position`, if it was executed; the last one always was. Not longer
-    /// than `SESSION_WINDOW_MAX`.
-    results: VecDeque<Option<Remembered>>,
+    /// The results by offset from `lowest_sequence`; `None` if not executed. The last is never `None`, and the length
+    /// is at most `SESSION_WINDOW_MAX`.
+    results: VecDeque<Option<SavedResult>>,
     /// The sum of the hashes of `results` and `replies`.
     results_hash: u64,
     /// The replies of the calls among `results`, by ascending sequence.
@@ -83,13 +83,13 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// A session of which nothing is remembered below `lowest`.
+    /// Creates a session without results, whose window starts at `lowest`.
     pub(crate) fn new(id: SessionId, last_use: WallTime, lowest: Sequence) -> Self {
         Self { id, last_use, lowest: lowest.max(Sequence(1)), ..Self::default() }
     }
 
-    /// This session as that of `owner`.
-    pub(crate) fn owned_by(self, owner: Option<SessionOwner>) -> Self {
+    /// Returns the session with its owner set to `owner`.
+    pub(crate) fn with_owner(self, owner: Option<SessionOwner>) -> Self {
         Self { owner, ..self }
     }
 
@@ -102,37 +102,37 @@ impl Session {
         self.last_use
     }
 
-    /// The lowest sequence that may still be executed or repeated.
-    pub(crate) const fn lowest(&self) -> Sequence {
+    /// Returns the lowest sequence that may still be executed or repeated.
+    pub(crate) const fn lowest_sequence(&self) -> Sequence {
         self.lowest
     }
 
-    /// How many sequences there are from `lowest` to the highest one executed.
-    pub(crate) fn span(&self) -> usize {
+    /// Returns the number of sequence numbers from the window's start to the highest one executed.
+    pub(crate) fn window_len(&self) -> usize {
         self.results.len()
     }
 
-    /// The remembered result that stands at or after `position` in the window, and where.
-    pub(crate) fn result_from(&self, position: usize) -> Option<(usize, Sequence, Remembered)> {
+    /// Returns the first cached result at or after `position` in the window, with its position and sequence number.
+    pub(crate) fn result_from(&self, position: usize) -> Option<(usize, Sequence, SavedResult)> {
         let mut rest = self.results.iter().enumerate().skip(position);
         let (position, result) = rest.find_map(|(at, result)| Some((at, (*result)?)))?;
         Some((position, Sequence(self.lowest.0 + position as u64), result))
     }
 
-    /// The remembered reply of the call with this sequence.
+    /// Returns the remembered reply of the call with this sequence.
     pub(crate) fn reply(&self, sequence: Sequence) -> Option<&ReplyBytes> {
         let at = self.replies.binary_search_by_key(&sequence, |&(its, _)| its).ok()?;
         Some(&self.replies[at].1)
     }
 
-    /// About how many bytes the remembered replies take.
+    /// Returns about how many bytes the remembered replies take.
     pub(crate) const fn replies_bytes(&self) -> u64 {
         self.replies_bytes
     }
 
-    /// About how many bytes the remembered results and replies take.
+    /// Returns about how many bytes the remembered results and replies take.
     pub(crate) fn bytes(&self) -> u64 {
-        self.span() as u64 * RESULT_BYTES + self.replies_bytes
+        self.window_len() as u64 * RESULT_BYTES + self.replies_bytes
     }
 
     /// Remembers the reply of a call whose result is remembered already.
@@ -140,7 +140,7 @@ impl Session {
     /// # Panics
     /// If there is a reply already.
     #[inline]
-    pub(crate) fn remember_reply(&mut self, sequence: Sequence, reply: ReplyBytes) {
+    pub(crate) fn cache_reply(&mut self, sequence: Sequence, reply: ReplyBytes) {
         let hash = self.reply_hash(sequence, &reply);
         self.results_hash = self.results_hash.wrapping_add(hash);
         self.replies_bytes += reply_cost(&reply);
@@ -151,26 +151,25 @@ impl Session {
         self.replies.insert(found.expect_err("a sequence has one reply"), (sequence, reply));
     }
 
-    /// What is known of `sequence`.
+    /// Looks up whether `sequence` is new, already executed, or outside the window.
     #[inline]
-    pub(crate) fn recall(&self, sequence: Sequence) -> Recall {
-        let Some(offset) = sequence.0.checked_sub(self.lowest.0) else { return Recall::Forgotten };
+    pub(crate) fn look_up(&self, sequence: Sequence) -> Lookup {
+        let Some(offset) = sequence.0.checked_sub(self.lowest.0) else { return Lookup::Forgotten };
         if offset >= SESSION_WINDOW_MAX {
-            return Recall::WindowExceeded;
+            return Lookup::WindowExceeded;
         }
         match usize::try_from(offset).ok().and_then(|offset| self.results.get(offset)) {
-            Some(Some(result)) => Recall::Known(*result),
-            _ => Recall::New,
+            Some(Some(result)) => Lookup::Executed(*result),
+            _ => Lookup::New,
         }
     }
 
-    /// Remembers the result of a sequence that [`Session::recall`] found new; returns by how many
-    /// sequences the span grew.
+    /// Caches the result of a new sequence number, and returns by how much the window grew.
     ///
     /// # Panics
-    /// If the sequence was not new: a second execution.
+    /// If the sequence number is not new, which means a second execution.
     #[inline]
-    pub(crate) fn remember(&mut self, sequence: Sequence, result: Remembered) -> usize {
+    pub(crate) fn cache_result(&mut self, sequence: Sequence, result: SavedResult) -> usize {
         let before = self.results.len();
         let offset = sequence.0.checked_sub(self.lowest.0).filter(|&at| at < SESSION_WINDOW_MAX);
         let offset = offset.and_then(|offset| usize::try_from(offset).ok());
@@ -186,20 +185,20 @@ impl Session {
         self.results.len() - before
     }
 
-    /// Forgets every result below `lowest_awaited` and notes the use; returns by how many sequences
-    /// the span shrank.
+    /// Discards the results below `lowest_awaited` and updates `last_use`. Returns by how much the window shrank.
     fn begin_batch(&mut self, lowest_awaited: Sequence, now: WallTime) -> usize {
         self.last_use = self.last_use.max(now);
         let passed = lowest_awaited.0.saturating_sub(self.lowest.0);
-        let dropped = usize::try_from(passed).map_or(self.span(), |passed| passed.min(self.span()));
-        if dropped == self.span() {
-            // Everything is forgotten, so the hash is 0 without a look at results that are in no cache by now. The next
-            // results reuse the same storage.
+        let dropped = usize::try_from(passed)
+            .map_or(self.window_len(), |passed| passed.min(self.window_len()));
+        if dropped == self.window_len() {
+            // All results are discarded, so reset the hash without reading them: they are no longer in the CPU cache.
+            // The next results reuse the storage.
             self.results.clear();
             self.replies.clear();
             (self.results_hash, self.replies_bytes) = (0, 0);
         }
-        for offset in 0..dropped.min(self.span()) {
+        for offset in 0..dropped.min(self.window_len()) {
             let Some(Some(result)) = self.results.pop_front() else { continue };
             let hash = self.result_hash(Sequence(self.lowest.0 + offset as u64), &result);
             self.results_hash = self.results_hash.wrapping_sub(hash);
@@ -213,15 +212,15 @@ impl Session {
             self.replies_bytes -= reply_cost(reply);
             self.replies.pop_front();
         }
-        // The storage of a peak in load is not kept for ever.
-        if self.results.capacity() > 1_024 && self.results.capacity() / 8 > self.span() {
-            self.results.shrink_to(2 * self.span());
-            self.replies.shrink_to(2 * self.span());
+        // Release the capacity left over from a load spike.
+        if self.results.capacity() > 1_024 && self.results.capacity() / 8 > self.window_len() {
+            self.results.shrink_to(2 * self.window_len());
+            self.replies.shrink_to(2 * self.window_len());
         }
         dropped
     }
 
-    /// A hash of all that is remembered.
+    /// Returns the hash of the session's state, including its cached results.
     fn content_hash(&self) -> u64 {
         let head = [self.last_use.0, self.lowest.0];
         let seed =
@@ -229,7 +228,7 @@ impl Session {
         content_hash::of_words(seed, &head).wrapping_add(self.results_hash)
     }
 
-    /// The session's hash, computed anew from every result.
+    /// Returns the session's hash, computed anew from every result.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.results.iter().enumerate().filter_map(|(offset, result)| {
             let sequence = Sequence(self.lowest.0 + offset as u64);
@@ -242,7 +241,7 @@ impl Session {
     }
 
     #[inline]
-    fn result_hash(&self, sequence: Sequence, result: &Remembered) -> u64 {
+    fn result_hash(&self, sequence: Sequence, result: &SavedResult) -> u64 {
         let kind = u64::from(result.position) << 8 | u64::from(result.status.code());
         let number = result.number.cast_unsigned();
         content_hash::of_words(self.id.0, &[sequence.0, result.index.0, kind, number])
@@ -253,7 +252,7 @@ impl Session {
     }
 }
 
-/// About how many bytes a remembered reply takes.
+/// Returns about how many bytes a remembered reply takes.
 const fn reply_cost(reply: &[u8]) -> u64 {
     reply.len() as u64 + 64
 }
@@ -261,68 +260,68 @@ const fn reply_cost(reply: &[u8]) -> u64 {
 /// A session, as operators see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionView {
-    /// The session's name.
+    /// The session's ID.
     pub id: SessionId,
     /// The log time of the session's last batch.
     pub last_use: WallTime,
     /// The lowest sequence that the session remembers.
-    pub lowest: Sequence,
+    pub lowest_sequence: Sequence,
     /// How many results the session remembers.
-    pub results: u64,
+    pub result_count: u64,
 }
 
 /// Sessions by id, shared with snapshots.
 pub(crate) type SessionList = Vec<(SessionId, Rc<Session>)>;
 
-/// The totals of all sessions. Whoever changes a session keeps them up to date.
+/// The running totals over all sessions. Code that changes a session must update them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sums {
-    /// The sum of the sessions' spans.
-    spans: u64,
+pub(crate) struct SessionTotals {
+    /// The sum of the sessions' window lengths.
+    window_len: u64,
     /// The bytes of the sessions' replies.
-    replies: u64,
+    reply_bytes: u64,
     /// The sum of the sessions' hashes.
     hash: u64,
 }
 
-impl Sums {
-    /// Has `session` remember a result: see [`Session::remember`].
+impl SessionTotals {
+    /// Caches a result in `session` and updates the totals.
     #[inline]
-    pub(crate) fn remember(
+    pub(crate) fn cache_result(
         &mut self,
         session: &mut Session,
         sequence: Sequence,
-        result: Remembered,
+        result: SavedResult,
     ) {
         let before = session.results_hash;
-        self.spans += session.remember(sequence, result) as u64;
+        self.window_len += session.cache_result(sequence, result) as u64;
         let gained = session.results_hash.wrapping_sub(before);
         self.hash = self.hash.wrapping_add(gained);
     }
 
-    /// Has `session` remember a reply: see [`Session::remember_reply`].
+    /// Caches a reply in `session` and updates the totals.
     #[inline]
-    pub(crate) fn remember_reply(
+    pub(crate) fn cache_reply(
         &mut self,
         session: &mut Session,
         sequence: Sequence,
         reply: ReplyBytes,
     ) {
         let before = session.results_hash;
-        self.replies += reply_cost(&reply);
-        session.remember_reply(sequence, reply);
+        self.reply_bytes += reply_cost(&reply);
+        session.cache_reply(sequence, reply);
         self.hash = self.hash.wrapping_add(session.results_hash.wrapping_sub(before));
     }
 
     fn add(&mut self, session: &Session) {
-        self.spans += session.span() as u64;
-        self.replies += session.replies_bytes;
+        self.window_len += session.window_len() as u64;
+        self.reply_bytes += session.replies_bytes;
         self.hash = self.hash.wrapping_add(session.content_hash());
     }
 
     fn subtract(&mut self, session: &Session) {
-        self.spans -= session.span() as u64;
-        self.replies -= session.replies_bytes;
+        self.window_len -= session.window_len() as u64;
+        self.reply_bytes -= session.replies_bytes;
         self.hash = self.hash.wrapping_sub(session.content_hash());
     }
 }
@@ -332,9 +331,9 @@ impl Sums {
 pub(crate) struct Sessions {
     /// The sessions, ascending by id; new ids are always the highest. At most `SESSIONS_MAX`.
     list: SessionList,
-    sums: Sums,
-    /// No session was last used before this time, which spares a search for idle ones at every opening.
-    used_since: WallTime,
+    totals: SessionTotals,
+    /// A lower bound on all sessions' `last_use`, which avoids searching for idle sessions on every open.
+    oldest_use: WallTime,
 }
 
 impl Sessions {
@@ -353,12 +352,12 @@ impl Sessions {
     ) -> Result<(), SessionError> {
         self.expire_idle(now);
         if let Some(owner) = owner {
-            self.close_all(|session| session.owner.is_some_and(|it| owner.succeeds(it)));
+            self.close_matching(|session| session.owner.is_some_and(|it| owner.succeeds(it)));
         }
         if self.list.len() >= SESSIONS_MAX {
             return Err(SessionError::Full);
         }
-        self.push(Session::new(id, now, Sequence(1)).owned_by(owner));
+        self.push(Session::new(id, now, Sequence(1)).with_owner(owner));
         Ok(())
     }
 
@@ -367,13 +366,13 @@ impl Sessions {
     /// # Panics
     /// If its id is not the highest.
     pub(crate) fn push(&mut self, session: Session) {
-        let (id, highest) = (session.id, self.highest());
+        let (id, highest) = (session.id, self.highest_id());
         assert!(highest < Some(id), "session {id} opened after {highest:?}");
-        self.used_since = self.used_since.min(session.last_use);
+        self.oldest_use = self.oldest_use.min(session.last_use);
         if self.list.is_empty() {
-            self.used_since = session.last_use;
+            self.oldest_use = session.last_use;
         }
-        self.sums.add(&session);
+        self.totals.add(&session);
         self.list.push((id, Rc::new(session)));
     }
 
@@ -381,12 +380,12 @@ impl Sessions {
     pub(crate) fn close(&mut self, id: SessionId) {
         if let Some(position) = self.position(id) {
             let (_, session) = self.list.remove(position);
-            self.sums.subtract(&session);
+            self.totals.subtract(&session);
         }
     }
 
-    /// The session `id`, shared with no snapshot, after forgetting what lies below `lowest_awaited`;
-    /// and the sums, for the caller to keep up to date.
+    /// Discards the results of session `id` below `lowest_awaited`. Returns the session, unshared from snapshots, and
+    /// the totals, which the caller must keep up to date.
     ///
     /// # Errors
     /// [`SessionError::Expired`] if it is not open.
@@ -395,17 +394,17 @@ impl Sessions {
         id: SessionId,
         lowest_awaited: Sequence,
         now: WallTime,
-    ) -> Result<(&mut Session, &mut Sums), SessionError> {
+    ) -> Result<(&mut Session, &mut SessionTotals), SessionError> {
         let position = self.position(id).ok_or(SessionError::Expired)?;
         let session = Rc::make_mut(&mut self.list[position].1);
-        self.sums.subtract(session);
+        self.totals.subtract(session);
         session.begin_batch(lowest_awaited, now);
-        self.sums.add(session);
-        Ok((session, &mut self.sums))
+        self.totals.add(session);
+        Ok((session, &mut self.totals))
     }
 
-    /// References to all sessions as they are now.
-    pub(crate) fn share(&self) -> SessionList {
+    /// Returns shared references to all sessions in their current state, for a snapshot.
+    pub(crate) fn shared_list(&self) -> SessionList {
         self.list.clone()
     }
 
@@ -413,49 +412,49 @@ impl Sessions {
         self.list
     }
 
-    /// The newest session, to fill it from a snapshot, and the sums.
-    pub(crate) fn newest_mut(&mut self) -> Option<(&mut Session, &mut Sums)> {
+    /// Returns the newest session and the totals, for restoring results from a snapshot.
+    pub(crate) fn newest_mut(&mut self) -> Option<(&mut Session, &mut SessionTotals)> {
         let (_, session) = self.list.last_mut()?;
-        Some((Rc::make_mut(session), &mut self.sums))
+        Some((Rc::make_mut(session), &mut self.totals))
     }
 
-    /// The highest id of an open session.
-    pub(crate) fn highest(&self) -> Option<SessionId> {
+    /// Returns the highest id of an open session.
+    pub(crate) fn highest_id(&self) -> Option<SessionId> {
         self.list.last().map(|&(id, _)| id)
     }
 
-    /// All open sessions, by id.
+    /// Returns all open sessions, by id.
     pub(crate) fn views(&self) -> impl Iterator<Item = SessionView> {
         self.list.iter().map(|(_, session)| SessionView {
             id: session.id,
             last_use: session.last_use,
-            lowest: session.lowest,
-            results: session.results.iter().flatten().count() as u64,
+            lowest_sequence: session.lowest,
+            result_count: session.results.iter().flatten().count() as u64,
         })
     }
 
-    /// How many sessions are open.
+    /// Returns how many sessions are open.
     pub(crate) const fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// About how many bytes the sessions take. It depends on content alone, so replicas agree.
+    /// Returns about how many bytes the sessions take. It depends on content alone, so replicas agree.
     pub(crate) const fn bytes(&self) -> u64 {
-        let results = self.sums.spans * RESULT_BYTES;
-        self.list.len() as u64 * SESSION_OVERHEAD + results + self.sums.replies
+        let results = self.totals.window_len * RESULT_BYTES;
+        self.list.len() as u64 * SESSION_OVERHEAD + results + self.totals.reply_bytes
     }
 
-    /// [`Self::bytes`] without what the session `id` remembers.
-    pub(crate) fn bytes_beside(&self, id: SessionId) -> u64 {
+    /// Returns [`Self::bytes`] minus the cached results of session `id`.
+    pub(crate) fn bytes_excluding(&self, id: SessionId) -> u64 {
         self.bytes() - self.position(id).map_or(0, |position| self.list[position].1.bytes())
     }
 
-    /// A hash of all that is remembered.
+    /// Returns the hash of all sessions and their cached results.
     pub(crate) const fn content_hash(&self) -> u64 {
-        self.sums.hash
+        self.totals.hash
     }
 
-    /// The hash of all sessions, computed anew from each of them.
+    /// Returns the hash of all sessions, computed anew from each of them.
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
         let hashes = self.list.iter().map(|(_, session)| session.recomputed_content_hash());
         hashes.fold(0, u64::wrapping_add)
@@ -468,16 +467,16 @@ impl Sessions {
     /// Closes every session that was not used for longer than `SESSION_IDLE_MAX`.
     fn expire_idle(&mut self, now: WallTime) {
         let idle = |last_use: WallTime| now.0.saturating_sub(last_use.0) > SESSION_IDLE_MAX.0;
-        if !idle(self.used_since) {
+        if !idle(self.oldest_use) {
             return;
         }
-        self.close_all(|session| idle(session.last_use));
-        self.used_since = self.list.iter().map(|(_, s)| s.last_use).min().unwrap_or(now);
+        self.close_matching(|session| idle(session.last_use));
+        self.oldest_use = self.list.iter().map(|(_, s)| s.last_use).min().unwrap_or(now);
     }
 
-    fn close_all(&mut self, is_over: impl Fn(&Session) -> bool) {
+    fn close_matching(&mut self, is_over: impl Fn(&Session) -> bool) {
         for (_, session) in self.list.extract_if(.., |(_, session)| is_over(session)) {
-            self.sums.subtract(&session);
+            self.totals.subtract(&session);
         }
     }
 }

@@ -6,20 +6,20 @@ use sunstar_store::table::Entry;
 use sunstar_txn::encoding::take_word;
 use sunstar_txn::{Transaction, Unfinished};
 
-/// The transaction with which the record of a prepare or a decision begins.
+/// Returns the transaction with which the record of a prepare or a decision begins.
 pub(crate) fn transaction_of(record: &Entry) -> Option<Transaction> {
     let text = record.text()?;
     Transaction::take(&mut text.blocks(0..text.len().min(Transaction::BYTES)).next()?)
 }
 
-/// Whether the lease of a transaction that is prepared in this slot has ended, so that its coordinator may be gone.
-pub(crate) fn is_overdue(tables: &SlotTables, slot: Slot, record: &Entry) -> bool {
+/// Returns whether the lease of a transaction that is prepared in this slot has ended, so that its coordinator may be gone.
+pub(crate) fn is_lease_expired(tables: &SlotTables, slot: Slot, record: &Entry) -> bool {
     let head = record.text().and_then(|text| text.blocks(0..text.len()).next());
     let until = head.and_then(|head| take_word(&mut head.get(Transaction::BYTES..)?));
     until.is_none_or(|until| until <= tables.now_ms(slot))
 }
 
-/// The prepared transactions and decisions in the slots that the group owns.
+/// Returns the prepared transactions and decisions in the slots that the group owns.
 pub(crate) fn unfinished(tables: &SlotTables) -> impl Iterator<Item = Unfinished> {
     let owned = tables.unfinished_records().filter(|(slots, ..)| tables.owns(*slots.start()));
     owned.filter_map(|(slots, is_prepared, record)| {

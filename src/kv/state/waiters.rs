@@ -1,8 +1,8 @@
-//! The records of clients that wait (`commands/blocking`), and what the machine's host needs to wake them.
+//! The records of blocked clients (`commands/blocking`), and the tokens by which the host wakes them.
 
 use sunstar_base::Slot;
 use sunstar_rdb::StreamId;
-use sunstar_store::encoding::{CutShort, Reader};
+use sunstar_store::encoding::{Reader, UnexpectedEnd};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
 use sunstar_store::table::records::WAITER;
@@ -11,108 +11,110 @@ use sunstar_store::table::records::WAITER;
 #[derive(Default)]
 pub(crate) struct Waiter {
     pub(crate) deadline: u64,
-    /// The waiter may be served before the time `lease`, and only under this `Moment::leadership`.
+    /// The waiter may be served only before the time `lease`, and only while the group and term match `leadership`.
     pub(crate) lease: u64,
     pub(crate) leadership: u64,
-    /// The lines that the waiter stands in; none once it is served.
-    pub(crate) lines: Vec<u64>,
+    /// The IDs of the wait queues that the waiter is in; empty once it is served.
+    pub(crate) queues: Vec<u64>,
     /// The IDs after which `XREAD` reads its streams. They keep what `$` meant when the wait began.
-    pub(crate) positions: Vec<StreamId>,
-    /// The encoded `Seat` of a guest that waits. Empty for all others.
-    pub(crate) seat: Vec<u8>,
+    pub(crate) stream_ids: Vec<StreamId>,
+    /// The encoded `BLOCK JOIN` details of a client waiting to share another's transaction; otherwise empty.
+    pub(crate) join: Vec<u8>,
     pub(crate) call: Vec<u8>,
     /// The waiter's reply. Empty until it is served.
     pub(crate) reply: Vec<u8>,
-    /// The key that the waiter was served from, under rules that return elements.
-    pub(crate) source: Option<Source>,
+    /// The key that the waiter was served from, if the cluster version can push elements back.
+    pub(crate) source: Option<PopOrigin>,
 }
 
-/// What a waiter was served from: enough to put its elements back as they were.
+/// The state of the key that a waiter popped from: enough to push its elements back.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Source {
-    /// The key's line, and its expiry before the pop.
-    pub(crate) line: u64,
+pub(crate) struct PopOrigin {
+    /// The ID of the key's wait queue, and the key's expiry before the pop.
+    pub(crate) queue: u64,
     pub(crate) expiry: u64,
-    pub(crate) stamp: Stamp,
+    pub(crate) order: PopOrder,
 }
 
 /// Orders the pops of a slot: the slot's time, the entry's index, and the place within the entry.
-pub(crate) type Stamp = [u64; 3];
+pub(crate) type PopOrder = [u64; 3];
 
-/// The bit that is set in a record's length of the command if a [`Source`] follows.
-const HAS_SOURCE: u64 = 1 << 63;
+/// The flag, stored in a waiter record's command length, that a [`PopOrigin`] follows.
+const HAS_POP_ORIGIN: u64 = 1 << 63;
 
-/// The bit that is set there if a seat precedes the command, behind its length.
-const HAS_SEAT: u64 = 1 << 62;
+/// The flag, stored in a waiter record's command length, that a length-prefixed `join` precedes the command.
+const HAS_JOIN_INFO: u64 = 1 << 62;
 
-/// A line whose key was reserved for its first waiter.
+/// A wait queue that is paused because its key is reserved for its first waiter.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct StoppedLine {
-    pub(crate) line: u64,
+pub(crate) struct PausedQueue {
+    pub(crate) queue_id: u64,
     pub(crate) database: u8,
     pub(crate) key: Vec<u8>,
 }
 
-pub(crate) fn name_of(id: &[u8]) -> Vec<u8> {
+pub(crate) fn record_name(id: &[u8]) -> Vec<u8> {
     [&[WAITER], id].concat()
 }
 
-pub(crate) fn token_of(name: &[u8]) -> u64 {
+pub(crate) fn wakeup_token(name: &[u8]) -> u64 {
     Name::of_record(name).hash()
 }
 
 impl Waiter {
-    /// The waiter whose record has this name.
+    /// Returns the waiter whose record has this name.
     pub(crate) fn find(tables: &SlotTables, slot: Slot, name: &[u8]) -> Option<Self> {
         Self::decode(&tables.live(slot, Name::of_record(name))?.text()?.bytes()).ok()
     }
 
-    pub(crate) const fn is_guest(&self) -> bool {
-        !self.seat.is_empty()
+    pub(crate) const fn has_joined_transaction(&self) -> bool {
+        !self.join.is_empty()
     }
 
-    /// Whether the waiter, whose record is in `slot`, may be served now.
+    /// Returns whether the waiter, whose record is in `slot`, may be served now.
     pub(crate) fn has_lease(&self, tables: &SlotTables, slot: Slot) -> bool {
-        tables.now_ms(slot) < self.lease && self.leadership == tables.moment().leadership
+        tables.now_ms(slot) < self.lease && self.leadership == tables.context().leader_term_id
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let [lines, positions, call] =
-            [self.lines.len(), self.positions.len(), self.call.len()].map(|count| count as u64);
-        let seat = (!self.seat.is_empty()).then_some(self.seat.len() as u64);
-        let call = call | self.source.map_or(0, |_| HAS_SOURCE) | seat.map_or(0, |_| HAS_SEAT);
+            [self.queues.len(), self.stream_ids.len(), self.call.len()].map(|count| count as u64);
+        let seat = (!self.join.is_empty()).then_some(self.join.len() as u64);
+        let call =
+            call | self.source.map_or(0, |_| HAS_POP_ORIGIN) | seat.map_or(0, |_| HAS_JOIN_INFO);
         let head = [self.deadline, self.lease, self.leadership, lines, positions, call];
-        let source =
-            self.source.map(|Source { line, expiry, stamp: [a, b, c] }| [line, expiry, a, b, c]);
-        let words = head.iter().chain(source.iter().flatten()).chain(&self.lines);
+        let source = self
+            .source
+            .map(|PopOrigin { queue, expiry, order: [a, b, c] }| [queue, expiry, a, b, c]);
+        let words = head.iter().chain(source.iter().flatten()).chain(&self.queues);
         let words = words.flat_map(|word| word.to_le_bytes());
-        let words = words.chain(self.positions.iter().flat_map(|id| id.to_bytes()));
+        let words = words.chain(self.stream_ids.iter().flat_map(|id| id.to_bytes()));
         let words = words.chain(seat.into_iter().flat_map(u64::to_le_bytes));
-        [&words.collect::<Vec<_>>()[..], &self.seat, &self.call, &self.reply].concat()
+        [&words.collect::<Vec<_>>()[..], &self.join, &self.call, &self.reply].concat()
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, CutShort> {
+    fn decode(bytes: &[u8]) -> Result<Self, UnexpectedEnd> {
         let mut reader = Reader(bytes);
-        let (deadline, lease, leadership) = (reader.word()?, reader.word()?, reader.word()?);
-        let (lines, positions, call) = (reader.word()?, reader.word()?, reader.word()?);
+        let (deadline, lease, leadership) = (reader.u64()?, reader.u64()?, reader.u64()?);
+        let (queues, stream_ids, call) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let mut source = None;
-        if call & HAS_SOURCE != 0 {
-            let (line, expiry) = (reader.word()?, reader.word()?);
-            source = Some(Source {
-                line,
+        if call & HAS_POP_ORIGIN != 0 {
+            let (queue, expiry) = (reader.u64()?, reader.u64()?);
+            source = Some(PopOrigin {
+                queue,
                 expiry,
-                stamp: [reader.word()?, reader.word()?, reader.word()?],
+                order: [reader.u64()?, reader.u64()?, reader.u64()?],
             });
         }
-        let lines = (0..lines).map(|_| reader.word()).collect::<Result<_, _>>()?;
-        let positions = (0..positions).map(|_| reader.take(16).map(StreamId::from_bytes));
-        let positions = positions.collect::<Result<_, _>>()?;
-        let seat = if call & HAS_SEAT == 0 { 0 } else { reader.word()? };
-        let mut take = |length| -> Result<_, CutShort> {
-            Ok(reader.take(usize::try_from(length).map_err(|_| CutShort)?)?.to_vec())
+        let queues = (0..queues).map(|_| reader.u64()).collect::<Result<_, _>>()?;
+        let stream_ids = (0..stream_ids).map(|_| reader.take(16).map(StreamId::from_bytes));
+        let stream_ids = stream_ids.collect::<Result<_, _>>()?;
+        let join = if call & HAS_JOIN_INFO == 0 { 0 } else { reader.u64()? };
+        let mut take = |length| -> Result<_, UnexpectedEnd> {
+            Ok(reader.take(usize::try_from(length).map_err(|_| UnexpectedEnd)?)?.to_vec())
         };
-        let (seat, call) = (take(seat)?, take(call & !(HAS_SOURCE | HAS_SEAT))?);
+        let (join, call) = (take(join)?, take(call & !(HAS_POP_ORIGIN | HAS_JOIN_INFO))?);
         let reply = reader.0.to_vec();
-        Ok(Self { deadline, lease, leadership, lines, positions, seat, call, reply, source })
+        Ok(Self { deadline, lease, leadership, queues, stream_ids, join, call, reply, source })
     }
 }

@@ -1,4 +1,4 @@
-//! One connection to a server that speaks as Redis does: commands out, replies in the same order.
+//! One pipelined connection to a Redis-protocol server.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -8,43 +8,42 @@ use sunstar_wire::resp::{Protocol, ReadError, Reader, Writer};
 
 /// A command whose reply is awaited.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Awaited {
-    pub(super) asks: Asks,
-    /// When patience ends.
+pub(super) struct PendingRequest {
+    pub(super) kind: RequestKind,
+    /// When the request times out.
     pub(super) deadline: Time,
-    /// How often a server named another one for it.
-    pub(super) moves: u8,
+    /// The number of `MOVED` replies that the request has received.
+    pub(super) redirects: u8,
 }
 
-/// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asks {
+pub(super) enum RequestKind {
     /// `AUTH`, first on each connection.
     Login,
-    /// Whether the server serves us, and of a cluster who has which slots.
-    Question,
-    /// One of the load's commands.
+    /// `PING`, or `CLUSTER SLOTS` in cluster mode.
+    Probe,
+    /// A benchmark command.
     Command {
         ticket: u64,
         slot: Slot,
-        /// It changes nothing: it may be sent again whatever became of it.
-        reads: bool,
+        /// Whether the command is read-only, and therefore always safe to retry.
+        is_read: bool,
     },
 }
 
-/// A command that goes to another server, or to the same on another connection.
+/// A command waiting to be sent to another server, or on a new connection.
 #[derive(Debug)]
-pub(super) struct Stray {
-    pub(super) awaited: Awaited,
-    /// As it is sent.
+pub(super) struct QueuedRetry {
+    pub(super) pending: PendingRequest,
+    /// The RESP-encoded command.
     pub(super) request: Vec<u8>,
 }
 
-impl Stray {
-    pub(super) fn new(awaited: Awaited, arguments: &[&[u8]]) -> Self {
+impl QueuedRetry {
+    pub(super) fn new(pending: PendingRequest, arguments: &[&[u8]]) -> Self {
         let mut request = Vec::new();
         write_request(arguments, &mut request);
-        Self { awaited, request }
+        Self { pending, request }
     }
 }
 
@@ -56,32 +55,31 @@ fn write_request(arguments: &[&[u8]], out: &mut Vec<u8>) {
     }
 }
 
-/// A reply, and the command it is to. Both are where they say until the link is used again.
+/// A reply and its request. The byte ranges are valid only until the link is next modified.
 #[derive(Debug)]
 pub(super) struct Reply {
-    pub(super) awaited: Awaited,
-    /// Where the command is.
+    pub(super) pending: PendingRequest,
+    /// The request's range in the link's send buffer.
     request: Range<usize>,
-    /// Where the reply is.
+    /// The reply's range in the link's receive buffer.
     bytes: Range<usize>,
 }
 
-/// One connection, or the wish for one.
+/// The buffers and pending requests for one server, whether or not it is connected.
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) address: String,
-    /// `None`: there is none now.
+    /// The current connection, or `None` while disconnected.
     pub(super) connection: Option<ConnectionId>,
-    /// Whether a `Send` action is queued for it.
-    pub(super) announced: bool,
-    /// Commands as they are sent, from the first awaited one on.
-    requests: Stream,
-    /// How much of `requests` the driver has taken.
-    sent: usize,
-    /// The commands in `requests`, each with its length there.
-    awaited: VecDeque<(Awaited, usize)>,
-    /// Replies, from the first one on that was not taken.
-    received: Stream,
+    pub(super) is_send_queued: bool,
+    /// The encoded requests, starting with the oldest unanswered one.
+    requests: ByteQueue,
+    /// The number of bytes of `requests` that have been sent.
+    sent_bytes: usize,
+    /// The unanswered requests, each with its encoded length.
+    pending: VecDeque<(PendingRequest, usize)>,
+    /// The received bytes, starting with the first unprocessed reply.
+    received: ByteQueue,
 }
 
 impl Link {
@@ -89,72 +87,71 @@ impl Link {
         Self { address, ..Self::default() }
     }
 
-    /// Adds a command to what is to be sent.
-    pub(super) fn ask(&mut self, awaited: Awaited, arguments: &[&[u8]]) {
-        let requests = self.requests.end();
+    /// Encodes a command and queues it for sending.
+    pub(super) fn enqueue(&mut self, awaited: PendingRequest, arguments: &[&[u8]]) {
+        let requests = self.requests.append_buffer();
         let before = requests.len();
         write_request(arguments, requests);
-        self.awaited.push_back((awaited, requests.len() - before));
+        self.pending.push_back((awaited, requests.len() - before));
     }
 
-    /// The same with one that was to be sent before.
-    pub(super) fn ask_again(&mut self, stray: &Stray) {
-        self.requests.end().extend_from_slice(&stray.request);
-        self.awaited.push_back((stray.awaited, stray.request.len()));
+    /// Queues an already encoded command for a retry.
+    pub(super) fn enqueue_retry(&mut self, stray: &QueuedRetry) {
+        self.requests.append_buffer().extend_from_slice(&stray.request);
+        self.pending.push_back((stray.pending, stray.request.len()));
     }
 
     pub(super) fn unsent(&self) -> &[u8] {
-        &self.requests.rest()[self.sent..]
+        &self.requests.unconsumed()[self.sent_bytes..]
     }
 
-    /// The first `count` bytes of `unsent` went out.
+    /// Marks the first `count` bytes of `unsent` as sent.
     pub(super) const fn consume(&mut self, count: usize) {
-        self.sent += count;
+        self.sent_bytes += count;
     }
 
-    /// When the patience of the command that is answered next ends: those behind it wait for it.
+    /// Returns the deadline of the oldest unanswered request, behind which all later ones wait.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.awaited.front().map(|(awaited, _)| awaited.deadline)
+        self.pending.front().map(|(awaited, _)| awaited.deadline)
     }
 
     pub(super) fn receive(&mut self, bytes: &[u8]) {
-        self.received.end().extend_from_slice(bytes);
+        self.received.append_buffer().extend_from_slice(bytes);
     }
 
-    /// The next reply, if it is whole.
+    /// Returns the next reply, if it has been received completely.
     ///
     /// # Errors
-    /// If it is none, or one to nothing that was asked.
+    /// If the data is malformed, or answers no request that was sent.
     pub(super) fn next_reply(&mut self) -> Result<Option<Reply>, ReadError> {
-        let length = match Reader::new(self.received.rest()).value() {
+        let length = match Reader::new(self.received.unconsumed()).value() {
             Err(ReadError::Incomplete) => return Ok(None),
             reply => reply?.len(),
         };
-        let asked = self.awaited.pop_front_if(|(_, request)| *request <= self.sent);
-        let (awaited, request) = asked.ok_or(ReadError::Malformed(0))?;
-        self.sent -= request;
+        let asked = self.pending.pop_front_if(|(_, request)| *request <= self.sent_bytes);
+        let (pending, request) = asked.ok_or(ReadError::Malformed(0))?;
+        self.sent_bytes -= request;
         let (request, bytes) = (self.requests.take(request), self.received.take(length));
-        Ok(Some(Reply { awaited, request, bytes }))
+        Ok(Some(Reply { pending, request, bytes }))
     }
 
-    /// What a reply says.
-    pub(super) fn bytes(&self, reply: &Reply) -> &[u8] {
+    pub(super) fn reply_bytes(&self, reply: &Reply) -> &[u8] {
         &self.received.bytes[reply.bytes.clone()]
     }
 
-    /// The command that a reply is to, for another server.
-    pub(super) fn stray(&self, reply: &Reply) -> Stray {
+    /// Copies the request that `reply` answers, so that it can be retried.
+    pub(super) fn copy_for_retry(&self, reply: &Reply) -> QueuedRetry {
         let request = self.requests.bytes[reply.request.clone()].to_vec();
-        Stray { awaited: reply.awaited, request }
+        QueuedRetry { pending: reply.pending, request }
     }
 
-    /// The connection is gone: what is awaited, and whether any of it was sent.
-    pub(super) fn lose(&mut self) -> Vec<(Stray, bool)> {
-        let mut lost = Vec::with_capacity(self.awaited.len());
-        let (mut requests, mut sent) = (self.requests.rest(), self.sent);
-        for (awaited, length) in self.awaited.drain(..) {
+    /// Resets the link after a disconnect. Returns each unanswered request, and whether any of its bytes were sent.
+    pub(super) fn reset(&mut self) -> Vec<(QueuedRetry, bool)> {
+        let mut lost = Vec::with_capacity(self.pending.len());
+        let (mut requests, mut sent) = (self.requests.unconsumed(), self.sent_bytes);
+        for (pending, length) in self.pending.drain(..) {
             let (request, rest) = requests.split_at(length);
-            lost.push((Stray { awaited, request: request.to_vec() }, sent > 0));
+            lost.push((QueuedRetry { pending, request: request.to_vec() }, sent > 0));
             requests = rest;
             sent = sent.saturating_sub(length);
         }
@@ -163,40 +160,39 @@ impl Link {
     }
 }
 
-/// Bytes that come at one end and are taken at the other.
+/// A FIFO byte buffer.
 #[derive(Debug, Default)]
-struct Stream {
+struct ByteQueue {
     bytes: Vec<u8>,
-    /// How many of them were taken.
-    taken: usize,
+    /// The number of bytes already consumed from the front.
+    consumed: usize,
 }
 
-/// Bytes taken that are kept, at most: the others are moved over them.
-const TAKEN_MAX: usize = 64 << 10;
+/// The buffer is compacted once more than this many bytes have been consumed.
+const CONSUMED_MAX: usize = 64 << 10;
 
-impl Stream {
-    /// Where to add to it.
-    fn end(&mut self) -> &mut Vec<u8> {
-        if self.taken == self.bytes.len() {
+impl ByteQueue {
+    /// Returns the buffer for appending, compacting it first if necessary.
+    fn append_buffer(&mut self) -> &mut Vec<u8> {
+        if self.consumed == self.bytes.len() {
             self.bytes.clear();
-            self.taken = 0;
-        } else if self.taken > TAKEN_MAX {
-            self.bytes.drain(..self.taken);
-            self.taken = 0;
+            self.consumed = 0;
+        } else if self.consumed > CONSUMED_MAX {
+            self.bytes.drain(..self.consumed);
+            self.consumed = 0;
         }
         &mut self.bytes
     }
 
-    /// What was not taken.
-    fn rest(&self) -> &[u8] {
-        &self.bytes[self.taken..]
+    fn unconsumed(&self) -> &[u8] {
+        &self.bytes[self.consumed..]
     }
 
-    /// Takes `count` bytes; where they stay until something is added.
+    /// Consumes `count` bytes and returns their range, which is valid until the next append.
     const fn take(&mut self, count: usize) -> Range<usize> {
-        let began = self.taken;
-        self.taken += count;
-        began..self.taken
+        let began = self.consumed;
+        self.consumed += count;
+        began..self.consumed
     }
 }
 
@@ -204,20 +200,20 @@ impl Stream {
 mod tests {
     use super::*;
 
-    fn awaited(ticket: u64) -> Awaited {
-        let asks = Asks::Command { ticket, slot: Slot::default(), reads: false };
-        Awaited { asks, deadline: Time(ticket), moves: 0 }
+    fn pending_write(ticket: u64) -> PendingRequest {
+        let kind = RequestKind::Command { ticket, slot: Slot::default(), is_read: false };
+        PendingRequest { kind, deadline: Time(ticket), redirects: 0 }
     }
 
     #[test]
-    fn replies_find_their_commands_however_the_bytes_come() {
+    fn replies_match_requests_for_any_fragmentation() {
         let mut link = Link::new("a:1".to_owned());
         let mut random = fastrand::Rng::with_seed(3);
         let (mut asked, mut answered) = (0, 0);
         let mut replies = Vec::new();
         while answered < 20_000 {
             for _ in 0..random.u64(0..40) {
-                link.ask(awaited(asked), &[b"SET", asked.to_string().as_bytes()]);
+                link.enqueue(pending_write(asked), &[b"SET", asked.to_string().as_bytes()]);
                 asked += 1;
             }
             let sent = link.unsent().len();
@@ -231,35 +227,36 @@ mod tests {
                 replies.drain(..count);
                 while let Some(reply) = link.next_reply().expect("well formed") {
                     let number = answered.to_string();
-                    assert_eq!(reply.awaited.deadline, Time(answered));
+                    assert_eq!(reply.pending.deadline, Time(answered));
                     assert!(
-                        link.bytes(&reply).starts_with(format!("*2\r\n:{number}\r").as_bytes())
+                        link.reply_bytes(&reply)
+                            .starts_with(format!("*2\r\n:{number}\r").as_bytes())
                     );
-                    let request = link.stray(&reply).request;
+                    let request = link.copy_for_retry(&reply).request;
                     assert!(request.ends_with(format!("\r\n{number}\r\n").as_bytes()));
                     answered += 1;
                 }
             }
         }
-        assert!(link.requests.bytes.len() < 2 * TAKEN_MAX, "{}", link.requests.bytes.len());
+        assert!(link.requests.bytes.len() < 2 * CONSUMED_MAX, "{}", link.requests.bytes.len());
     }
 
     #[test]
-    fn what_is_lost_tells_what_was_sent() {
+    fn reset_reports_which_requests_were_sent() {
         let mut link = Link::new("a:1".to_owned());
-        (0..3).for_each(|ticket| link.ask(awaited(ticket), &[b"SET"]));
+        (0..3).for_each(|ticket| link.enqueue(pending_write(ticket), &[b"SET"]));
         let one = link.unsent().len() / 3;
         link.consume(one + 1);
-        let lost = link.lose();
+        let lost = link.reset();
         assert_eq!(lost.iter().map(|(_, sent)| *sent).collect::<Vec<_>>(), [true, true, false]);
         assert!(lost.iter().all(|(stray, _)| stray.request == b"*1\r\n$3\r\nSET\r\n"));
         assert!(link.unsent().is_empty() && link.deadline().is_none());
     }
 
     #[test]
-    fn a_reply_to_nothing_is_refused() {
+    fn unsolicited_reply_is_rejected() {
         let mut link = Link::new("a:1".to_owned());
-        link.ask(awaited(1), &[b"SET"]);
+        link.enqueue(pending_write(1), &[b"SET"]);
         link.receive(b"+OK\r\n");
         assert!(link.next_reply().is_err(), "it was not sent yet");
     }

@@ -1,23 +1,22 @@
-//! Who has which slots, as a cluster says.
+//! Parses `CLUSTER SLOTS` replies and `MOVED` errors.
 
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_wire::resp::{ReadError, Reader, Token};
 
-/// Slots from the first to the last, and the server that has them.
+/// An inclusive range of slots, and the server that owns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct SlotRange {
     pub(crate) first: u16,
     pub(crate) last: u16,
-    /// `host:port`.
+    /// The server's address, as `host:port`.
     pub(crate) address: String,
 }
 
-/// The reply to `CLUSTER SLOTS`: of each run its first server, which takes writes. `asked`: the address of
-/// the server that says so.
+/// Parses a reply to `CLUSTER SLOTS`, keeping each range's primary. `asked` is the replying server's address.
 ///
 /// # Errors
-/// If it is something else.
-pub(crate) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, ReadError> {
+/// If the reply is malformed.
+pub(crate) fn parse_slots(reply: &[u8], asked: &str) -> Result<Vec<SlotRange>, ReadError> {
     let reader = &mut Reader::new(reply);
     let count = array(reader)?;
     let mut runs = Vec::new();
@@ -36,12 +35,12 @@ pub(crate) fn read_runs(reply: &[u8], asked: &str) -> Result<Vec<Run>, ReadError
         for _ in 0..of_server + others {
             reader.value()?;
         }
-        runs.push(Run { first, last, address: address_of(&host, &port.to_string(), asked) });
+        runs.push(SlotRange { first, last, address: address_of(&host, &port.to_string(), asked) });
     }
     Ok(runs)
 }
 
-/// The slot and the server that `MOVED slot host:port` names. `asked`: the server that says so.
+/// Parses `MOVED slot host:port`. `asked` is the replying server's address.
 pub(crate) fn read_moved(error: &[u8], asked: &str) -> Option<(Slot, String)> {
     let error = std::str::from_utf8(error).ok()?;
     let (slot, address) = error.strip_prefix("MOVED ")?.split_once(' ')?;
@@ -49,7 +48,7 @@ pub(crate) fn read_moved(error: &[u8], asked: &str) -> Option<(Slot, String)> {
     Some((Slot::new(slot.parse().ok()?)?, address_of(host, port, asked)))
 }
 
-/// No host: that of the server `asked`.
+/// Joins `host` and `port`. An empty or unknown host means the host of the server at `asked`.
 fn address_of(host: &str, port: &str, asked: &str) -> String {
     let own = || asked.rsplit_once(':').map_or(asked, |(host, _)| host);
     match host {
@@ -78,23 +77,24 @@ fn slot(reader: &mut Reader<'_>) -> Result<u16, ReadError> {
 mod tests {
     use super::*;
 
-    /// As Redis 7 says it: addresses, ids, and a map of other names as an array.
+    /// A `CLUSTER SLOTS` reply from Redis 7, with addresses, node IDs and extra metadata.
     const REPLY: &[u8] =
         b"*2\r\n*4\r\n:0\r\n:99\r\n*4\r\n$9\r\n127.0.0.1\r\n:30001\r\n$2\r\nid\r\n\
         *2\r\n$8\r\nhostname\r\n$1\r\na\r\n*4\r\n$9\r\n127.0.0.1\r\n:30004\r\n$2\r\nid\r\n*0\r\n\
         *3\r\n:100\r\n:16383\r\n*4\r\n$0\r\n\r\n:30002\r\n$2\r\nid\r\n*0\r\n";
 
     #[test]
-    fn a_cluster_says_who_has_which_slots() {
-        let run = |first, last, address: &str| Run { first, last, address: address.to_owned() };
+    fn parses_cluster_slots() {
+        let run =
+            |first, last, address: &str| SlotRange { first, last, address: address.to_owned() };
         let runs = vec![run(0, 99, "127.0.0.1:30001"), run(100, 16_383, "here:30002")];
-        assert_eq!(read_runs(REPLY, "here:7000"), Ok(runs));
-        assert!((0..REPLY.len()).all(|end| read_runs(&REPLY[..end], "here:7000").is_err()));
-        assert!(read_runs(b"*1\r\n*1\r\n:0\r\n", "here:7000").is_err());
+        assert_eq!(parse_slots(REPLY, "here:7000"), Ok(runs));
+        assert!((0..REPLY.len()).all(|end| parse_slots(&REPLY[..end], "here:7000").is_err()));
+        assert!(parse_slots(b"*1\r\n*1\r\n:0\r\n", "here:7000").is_err());
     }
 
     #[test]
-    fn a_server_names_another() {
+    fn parses_moved_errors() {
         let moved = |text: &str| read_moved(text.as_bytes(), "here:7000");
         let slot = Slot::new(3999).expect("below SLOT_COUNT");
         assert_eq!(moved("MOVED 3999 10.0.0.1:6381"), Some((slot, "10.0.0.1:6381".to_owned())));

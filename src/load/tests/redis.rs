@@ -1,4 +1,4 @@
-//! Servers that speak as Redis does, behind real sockets on loopback, served by one thread.
+//! Fake Redis servers on loopback sockets, all served by one thread.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -11,38 +11,38 @@ use rustix::event::{PollFd, PollFlags, poll};
 use sunstar_base::{SLOT_COUNT, Slot};
 use sunstar_wire::resp::{Limits, Protocol, RequestParser, Step, Writer};
 
-/// What the servers hold together, and how they behave.
+/// The shared data and configuration of the fake Redis servers.
 #[derive(Debug, Default)]
 pub(super) struct Redis {
     pub(super) store: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// Where they listen. Several: a cluster, of which each has as many slots as any other.
+    /// The listen addresses. Several form a cluster, with the slots divided evenly.
     pub(super) addresses: Vec<String>,
-    /// A connection ends after so many commands, the last one carried out and not answered; 0: never.
+    /// Closes a connection after this many commands, executing the last without replying. 0 means never.
     pub(super) commands_per_connection: usize,
-    /// Times that somebody was told who has the slots.
-    pub(super) maps: usize,
-    /// Commands that were sent to the server that has not their slot.
-    pub(super) moved: usize,
+    /// The number of `CLUSTER SLOTS` replies sent.
+    pub(super) slot_map_replies: usize,
+    /// The number of `MOVED` replies sent.
+    pub(super) moved_replies: usize,
 }
 
-/// Servers that serve until they are stopped.
-pub(super) struct Served {
+/// A handle to the running fake servers.
+pub(super) struct RunningServers {
     pub(super) addresses: Vec<String>,
-    /// Closed to stop the thread.
+    /// A socket that is closed to stop the server thread.
     stop: UnixStream,
     thread: JoinHandle<Redis>,
 }
 
 struct Connection {
     stream: TcpStream,
-    /// Which server's.
+    /// The index of the server that accepted the connection.
     server: usize,
     parser: RequestParser,
     received: Vec<u8>,
     commands: usize,
 }
 
-impl Served {
+impl RunningServers {
     #[expect(clippy::disallowed_methods, reason = "servers of their own beside the test")]
     pub(super) fn start(servers: usize, redis: Redis) -> Self {
         let listeners: Vec<TcpListener> =
@@ -56,7 +56,7 @@ impl Served {
         Self { addresses, stop, thread }
     }
 
-    /// Stops them; what they hold.
+    /// Stops the servers and returns their state.
     pub(super) fn stop(self) -> Redis {
         drop(self.stop);
         self.thread.join().expect("the servers do not panic")
@@ -98,7 +98,7 @@ fn serve(mut redis: Redis, listeners: &[TcpListener], stopped: &UnixStream) -> R
 }
 
 impl Connection {
-    /// Answers what came in; false once the connection is over.
+    /// Reads commands and replies to them. Returns false once the connection is closed.
     fn answer(&mut self, redis: &mut Redis) -> std::io::Result<bool> {
         const LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 8 };
         let mut buffer = vec![0; 64 << 10];
@@ -135,7 +135,7 @@ impl Redis {
             let slot = Slot::of_key(key);
             let owner = slot.position() * servers / usize::from(SLOT_COUNT);
             if owner != server {
-                self.moved += 1;
+                self.moved_replies += 1;
                 return writer.error(&format!("MOVED {slot} {}", self.addresses[owner]));
             }
         }
@@ -157,15 +157,15 @@ impl Redis {
             [b"CLUSTER", b"SLOTS"] if servers == 1 => {
                 writer.error("ERR This instance has cluster support disabled");
             }
-            [b"CLUSTER", b"SLOTS"] => self.tell_slots(writer),
+            [b"CLUSTER", b"SLOTS"] => self.write_slot_map(writer),
             other => panic!("the load has no {other:?}"),
         }
     }
 
-    /// The first to ask are told that the first server has all slots: it was so once.
-    fn tell_slots(&mut self, writer: &mut Writer<'_>) {
-        self.maps += 1;
-        let servers = if self.moved == 0 { 1 } else { self.addresses.len() };
+    /// Replies to `CLUSTER SLOTS`. Until the first `MOVED`, sends a stale map in which the first server has all slots.
+    fn write_slot_map(&mut self, writer: &mut Writer<'_>) {
+        self.slot_map_replies += 1;
+        let servers = if self.moved_replies == 0 { 1 } else { self.addresses.len() };
         writer.array(servers);
         let slots = usize::from(SLOT_COUNT);
         let first_of = |server: usize| (server * slots).div_ceil(servers);

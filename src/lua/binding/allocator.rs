@@ -5,31 +5,34 @@ use std::alloc::{self, Layout};
 use std::ffi::c_void;
 use std::ptr::{self, null_mut};
 
-/// Small blocks have a multiple of this size. Also the alignment of all blocks.
-const GRAIN: usize = 8;
+/// The size granularity of small blocks, and the alignment of all blocks.
+const GRANULARITY: usize = 8;
 
-const SMALL_MAX: usize = 256;
+const SMALL_BLOCK_BYTES_MAX: usize = 256;
 
-/// Bytes that are kept of each size, at most.
-const LIST_BYTES_MAX: usize = 16 << 10;
+/// The maximum bytes kept in each free list.
+const FREE_LIST_BYTES_MAX: usize = 16 << 10;
 
 /// Free blocks of one size. Each begins with the address of the next.
 #[derive(Clone, Copy)]
-struct List {
+struct FreeList {
     first: *mut u8,
     bytes: usize,
 }
 
 pub(super) struct Allocator {
-    /// By size in grains.
-    lists: [List; SMALL_MAX / GRAIN + 1],
-    /// Zero under stress, so that Valgrind sees every block freed.
+    /// The free lists, indexed by block size divided by `GRANULARITY`.
+    free_lists: [FreeList; SMALL_BLOCK_BYTES_MAX / GRANULARITY + 1],
+    /// The maximum bytes per free list. Zero in stress tests, so that Valgrind sees every block freed.
     pub(super) list_bytes_max: usize,
 }
 
 impl Allocator {
     pub(super) const fn new() -> Self {
-        Self { lists: [List { first: null_mut(), bytes: 0 }; _], list_bytes_max: LIST_BYTES_MAX }
+        Self {
+            free_lists: [FreeList { first: null_mut(), bytes: 0 }; _],
+            list_bytes_max: FREE_LIST_BYTES_MAX,
+        }
     }
 
     /// Lua's `lua_Alloc`. Returns null if there is no memory, and Lua then aborts.
@@ -42,28 +45,28 @@ impl Allocator {
         old_size: usize,
         size: usize,
     ) -> *mut u8 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `context` is an allocator that nothing else is using.
         let this = unsafe { &mut *context.cast::<Self>() };
         if block.is_null() {
             return if size == 0 { null_mut() } else { this.allocate(size) };
         }
         if size == 0 {
-            // SAFETY: the caller's promise.
+            // SAFETY: the caller guarantees that `block` is from this allocator and has `old_size` bytes.
             unsafe { this.free(block, old_size) };
             return null_mut();
         }
-        // SAFETY: the caller's promise.
+        // SAFETY: the caller guarantees that `block` is from this allocator and has `old_size` bytes.
         unsafe { this.resize(block, old_size, size) }
     }
 
-    /// `size` is not zero.
+    /// Allocates `size` bytes, which must not be zero, preferring a free list.
     #[inline]
     fn allocate(&mut self, size: usize) -> *mut u8 {
         let Some(layout) = layout_of(size) else { return null_mut() };
-        match self.lists.get_mut(layout.size() / GRAIN) {
+        match self.free_lists.get_mut(layout.size() / GRANULARITY) {
             Some(list) if !list.first.is_null() => {
                 let block = list.first;
-                // SAFETY: `free` has written the next address there.
+                // SAFETY: `free` stored the next block's address at the start of this block.
                 list.first = unsafe { block.cast::<*mut u8>().read_unaligned() };
                 list.bytes -= layout.size();
                 block
@@ -78,11 +81,11 @@ impl Allocator {
     #[inline]
     unsafe fn free(&mut self, block: *mut u8, size: usize) {
         let layout = layout_of(size).expect("it was allocated");
-        match self.lists.get_mut(layout.size() / GRAIN) {
+        match self.free_lists.get_mut(layout.size() / GRANULARITY) {
             Some(list) if list.bytes < self.list_bytes_max => {
-                // SAFETY: a block has at least one grain, and is ours now.
+                // SAFETY: every block is large enough for a pointer, and the caller has given this one up.
                 unsafe { block.cast::<*mut u8>().write_unaligned(list.first) };
-                *list = List { first: block, bytes: list.bytes + layout.size() };
+                *list = FreeList { first: block, bytes: list.bytes + layout.size() };
             }
             // SAFETY: every block comes from the global allocator with this layout.
             _ => unsafe { alloc::dealloc(block, layout) },
@@ -96,13 +99,13 @@ impl Allocator {
         let (Some(old), Some(new)) = (layout_of(old_size), layout_of(size)) else {
             return null_mut();
         };
-        if old_size.min(size) > SMALL_MAX {
+        if old_size.min(size) > SMALL_BLOCK_BYTES_MAX {
             // SAFETY: the block has the old layout, and the new size is that of a layout.
             return unsafe { alloc::realloc(block, old, new.size()) };
         }
         let moved = self.allocate(size);
         if !moved.is_null() {
-            // SAFETY: both blocks have the smaller size, and the old one is not free yet, so they differ.
+            // SAFETY: both blocks have at least the copied size, and cannot overlap because the old one is still allocated.
             unsafe {
                 ptr::copy_nonoverlapping(block, moved, old_size.min(size));
                 self.free(block, old_size);
@@ -115,11 +118,11 @@ impl Allocator {
 impl Drop for Allocator {
     fn drop(&mut self) {
         self.list_bytes_max = 0;
-        for grains in 1..self.lists.len() {
-            while !self.lists[grains].first.is_null() {
-                let block = self.allocate(grains * GRAIN);
+        for grains in 1..self.free_lists.len() {
+            while !self.free_lists[grains].first.is_null() {
+                let block = self.allocate(grains * GRANULARITY);
                 // SAFETY: allocated just now, with this size.
-                unsafe { self.free(block, grains * GRAIN) };
+                unsafe { self.free(block, grains * GRANULARITY) };
             }
         }
     }
@@ -127,5 +130,5 @@ impl Drop for Allocator {
 
 #[inline]
 fn layout_of(size: usize) -> Option<Layout> {
-    Layout::from_size_align(size, GRAIN).ok().map(|layout| layout.pad_to_align())
+    Layout::from_size_align(size, GRANULARITY).ok().map(|layout| layout.pad_to_align())
 }

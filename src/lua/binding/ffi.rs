@@ -1,4 +1,4 @@
-//! The declarations of `vm/`, in the order and with the names that they have there.
+//! The C declarations of `vm/`, with the same names and in the same order.
 
 use std::ffi::{c_char, c_int, c_void};
 
@@ -10,14 +10,14 @@ pub(super) struct Thread([u8; 0]);
 #[repr(C)]
 pub(super) struct Object([u8; 0]);
 
-/// `TString`. The bytes follow it.
+/// Lua's `TString` header, which the string's bytes follow in memory.
 #[repr(C)]
 pub(super) struct StringHeader {
     _lua: [u64; 3],
     pub(super) length: usize,
 }
 
-/// `TValue`.
+/// Lua's `TValue`: a value with its type tag.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub(super) struct Tagged {
@@ -33,7 +33,7 @@ pub(super) union Content {
     pub(super) truth: c_int,
 }
 
-/// The tags of `lua.h`. Nothing makes full userdata.
+/// The type tags of `lua.h`, except full userdata, which is never created.
 pub(super) mod tag {
     use std::ffi::c_int;
 
@@ -86,15 +86,15 @@ pub(super) struct Outcome {
     pub(super) ending: c_int,
 }
 
-/// The meter of the thread's current or last script.
+/// The meter values of this thread's current or last script.
 #[derive(Default)]
 #[repr(C)]
 pub(crate) struct Reading {
-    /// Left.
+    /// The instructions that the script has left.
     pub(crate) work: i64,
-    /// Held after the last collection, and requested since.
+    /// The bytes live after the last garbage collection, plus those allocated since.
     pub(crate) memory: i64,
-    /// What the script may hold, with its credits.
+    /// The script's memory limit in bytes, including increases granted during the run.
     pub(crate) memory_max: usize,
 }
 
@@ -102,7 +102,7 @@ type Allocate = unsafe extern "C" fn(*mut c_void, *mut u8, usize, usize) -> *mut
 
 // The functions that are `safe` touch only the thread's meter.
 unsafe extern "C" {
-    // sandbox.c
+    // Defined in `vm/sandbox.c`.
     pub(super) fn sandbox_compile(
         thread: *mut Thread,
         terms: &Terms,
@@ -138,15 +138,15 @@ unsafe extern "C" {
         outcome: *mut Outcome,
     );
 
-    // stress.c
+    // Defined in `vm/stress.c`.
     #[cfg(test)]
     pub(super) fn sandbox_stress(thread: *mut Thread);
 
-    // garbage.c
+    // Defined in `vm/garbage.c`.
     pub(super) safe fn sandbox_extend(work: u64, memory: u64);
     pub(super) fn sandbox_collect(thread: *mut Thread, in_slices: c_int);
 
-    // binding.c
+    // Defined in `vm/binding.c`.
     pub(super) fn sandbox_open(
         allocate: Allocate,
         context: *mut c_void,
@@ -198,10 +198,10 @@ unsafe extern "C" {
         context: *const c_void,
     );
 
-    // generation.c
+    // Defined in `vm/generation.c`.
     pub(super) fn sandbox_begin_generation(thread: *mut Thread);
     pub(super) fn sandbox_end_generation(thread: *mut Thread, kept: c_int, frees: c_int);
 
-    // Lua's own.
+    // Part of Lua's own C API.
     pub(super) fn lua_close(thread: *mut Thread);
 }

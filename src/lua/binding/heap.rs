@@ -1,28 +1,28 @@
-//! Makes, changes and keeps the values of a state, while no script runs in it or one waits for a native.
+//! Creates, modifies and roots Lua values, while no script is running or a script is calling a Rust function.
 
 use std::ffi::c_int;
 use std::marker::PhantomData;
 
 use super::ffi;
-use super::value::{Table, Text, Value};
+use super::value::{LuaString, Table, Value};
 
-/// A state that collects nothing for `'v`. None of its methods charges a script, but for the steps of lookups.
+/// A handle to a Lua state that collects no garbage during `'v`. Its methods charge a script only for lookup steps.
 #[derive(Clone, Copy)]
 pub(crate) struct Heap<'v>(*mut ffi::Thread, PhantomData<&'v ()>);
 
-/// The place of a value that outlasts collections. Kept values form a stack, and a place is reused once it is forgotten.
+/// The index of a value rooted against garbage collection. Roots form a stack, and released indexes are reused.
 #[derive(Clone, Copy)]
-pub(crate) struct Kept(pub(super) c_int);
+pub(crate) struct Root(pub(super) c_int);
 
-impl Kept {
-    /// The `pcall` of scripts.
+impl Root {
+    /// The `pcall` function that scripts see.
     pub(crate) const PCALL: Self = Self(1);
-    /// The `__index` of their globals.
+    /// The `__index` handler that is called when a script reads an undefined global.
     pub(crate) const MISSING_GLOBAL: Self = Self(2);
 }
 
-// Every call below needs the same: a live thread and live objects, which `'v` stands for, and that no error unwinds it.
-// Lua raises one here only for a bug, and aborts then, because no protected call is open (`call_native`).
+// Every FFI call below requires a live thread and live objects, which `'v` guarantees, and that no Lua error unwinds.
+// Lua raises an error here only for a bug, and then aborts, because no protected call is open (`call_native`).
 impl<'v> Heap<'v> {
     /// # Safety
     /// The thread lives for `'v`, and neither runs a script nor collects meanwhile.
@@ -31,9 +31,9 @@ impl<'v> Heap<'v> {
     }
 
     #[inline]
-    pub(crate) fn text(self, bytes: &[u8]) -> Text<'v> {
+    pub(crate) fn text(self, bytes: &[u8]) -> LuaString<'v> {
         // SAFETY: a live thread; the bytes are copied.
-        unsafe { Text::new(ffi::sandbox_string(self.0, bytes.as_ptr(), bytes.len())) }
+        unsafe { LuaString::new(ffi::sandbox_string(self.0, bytes.as_ptr(), bytes.len())) }
     }
 
     #[inline]
@@ -41,20 +41,20 @@ impl<'v> Heap<'v> {
         Value::String(self.text(bytes.as_ref()))
     }
 
-    /// A table with room for so many elements and fields. The room decides the order of its keys.
+    /// Creates a table with capacity for `elements` and `fields`. The capacity affects the iteration order.
     #[inline]
     pub(crate) fn table(self, elements: usize, fields: usize) -> Table<'v> {
         // SAFETY: a live thread.
-        unsafe { Table::new(ffi::sandbox_table(self.0, small(elements), small(fields))) }
+        unsafe { Table::new(ffi::sandbox_table(self.0, to_c_int(elements), to_c_int(fields))) }
     }
 
-    /// The function that [`Natives::call`](super::Natives::call) knows by this number.
-    pub(crate) fn native(self, number: usize) -> Value<'v> {
+    /// Creates the Lua function that invokes [`NativeFunctions::call`](super::NativeFunctions::call) with `number`.
+    pub(crate) fn native_function(self, number: usize) -> Value<'v> {
         // SAFETY: a live thread.
         unsafe { Value::read(ffi::sandbox_native(self.0, number)) }
     }
 
-    /// The globals of stock Lua, before the first run.
+    /// Returns the globals of stock Lua, before the first run.
     pub(crate) fn globals(self) -> Table<'v> {
         // SAFETY: a live thread, which always has globals.
         unsafe { Table::new(ffi::sandbox_globals(self.0)) }
@@ -65,21 +65,21 @@ impl<'v> Heap<'v> {
         unsafe { Table::new(ffi::sandbox_string_metatable(self.0)) }
     }
 
-    /// Aborts if the table is frozen, or the key is nil or NaN.
+    /// Sets `table[key] = value`. Aborts if the table is frozen, or the key is nil or NaN.
     #[inline]
     pub(crate) fn set(self, table: Table<'v>, key: Value<'v>, value: Value<'v>) {
         // SAFETY: a live thread and live objects.
         unsafe { ffi::sandbox_set(self.0, table.0, key.tagged(), value.tagged()) }
     }
 
-    /// Aborts if the table is frozen.
+    /// Sets `table[index] = value`. Aborts if the table is frozen.
     #[inline]
     pub(crate) fn set_element(self, table: Table<'v>, index: usize, value: Value<'v>) {
         // SAFETY: a live thread and live objects.
-        unsafe { ffi::sandbox_set_element(self.0, table.0, small(index), value.tagged()) }
+        unsafe { ffi::sandbox_set_element(self.0, table.0, to_c_int(index), value.tagged()) }
     }
 
-    /// Aborts if the table is frozen.
+    /// Sets a table's metatable. Aborts if the table is frozen.
     pub(crate) fn set_metatable(self, table: Table<'v>, metatable: Table<'v>) {
         // SAFETY: a live thread and live objects.
         unsafe { ffi::sandbox_set_metatable(self.0, table.0, metatable.0) }
@@ -95,41 +95,41 @@ impl<'v> Heap<'v> {
         })
     }
 
-    /// As Lua's `tostring`. Aborts for a table, which may have a script's `__tostring`.
-    pub(crate) fn describe(self, value: Value<'v>) -> Text<'v> {
+    /// Converts a value like Lua's `tostring`. Aborts for a table, which may have a script's `__tostring`.
+    pub(crate) fn stringify(self, value: Value<'v>) -> LuaString<'v> {
         // SAFETY: a live thread and value. No script runs, and with the meter off nothing is collected.
-        unsafe { Text::new(ffi::sandbox_to_string(self.0, value.tagged())) }
+        unsafe { LuaString::new(ffi::sandbox_to_string(self.0, value.tagged())) }
     }
 
-    /// Puts a result of the running native on its stack.
+    /// Pushes a return value of the running library function onto the Lua stack.
     #[inline]
     pub(crate) fn push(self, value: Value<'v>) {
         // SAFETY: a live thread and value. The stack grows as needed, and Rust holds no reference into it.
         unsafe { ffi::sandbox_push(self.0, value.tagged()) }
     }
 
-    pub(crate) fn keep(self, value: Value<'v>) -> Kept {
+    pub(crate) fn root(self, value: Value<'v>) -> Root {
         // SAFETY: a live thread and value.
-        Kept(unsafe { ffi::sandbox_keep(self.0, value.tagged()) })
+        Root(unsafe { ffi::sandbox_keep(self.0, value.tagged()) })
     }
 
-    pub(crate) fn kept(self, place: Kept) -> Value<'v> {
-        // SAFETY: a live thread. A place that is forgotten holds nil or a later value.
+    pub(crate) fn rooted_value(self, place: Root) -> Value<'v> {
+        // SAFETY: the thread is alive. A released root holds nil or a later value.
         unsafe { Value::read(ffi::sandbox_kept(self.0, place.0)) }
     }
 
-    pub(crate) fn last_kept(self) -> Kept {
+    pub(crate) fn last_root(self) -> Root {
         // SAFETY: a live thread.
-        Kept(unsafe { ffi::sandbox_kept_count(self.0) })
+        Root(unsafe { ffi::sandbox_kept_count(self.0) })
     }
 
-    /// Forgets all values that were kept after `last`.
-    pub(crate) fn forget_after(self, last: Kept) {
+    /// Releases all roots created after `last`.
+    pub(crate) fn unroot_after(self, last: Root) {
         // SAFETY: a live thread. Nothing is freed before `'v` ends.
         unsafe { ffi::sandbox_forget(self.0, last.0) }
     }
 }
 
-fn small(count: usize) -> c_int {
+fn to_c_int(count: usize) -> c_int {
     count.try_into().expect("the limits of a call keep tables far smaller")
 }

@@ -1,17 +1,17 @@
-//! The interpreter's meter (`vm/meter.h`), which belongs to the thread.
+//! The interpreter's thread-local meter (`vm/meter.h`).
 
 use std::ffi::c_void;
 
-use super::{Ending, ffi};
-use crate::Credit;
+use super::{ExitStatus, ffi};
+use crate::LimitIncrease;
 
 /// Charges the running script, which may suspend it.
 ///
 /// # Errors
 /// The limit that it has reached.
-pub(crate) fn spend(work: usize, memory: usize) -> Result<(), Ending> {
-    match Ending::of(ffi::sandbox_spend(work, memory)) {
-        Ending::Returned => Ok(()),
+pub(crate) fn spend(work: usize, memory: usize) -> Result<(), ExitStatus> {
+    match ExitStatus::from_code(ffi::sandbox_spend(work, memory)) {
+        ExitStatus::Returned => Ok(()),
         limit => Err(limit),
     }
 }
@@ -22,7 +22,7 @@ pub(crate) fn charge_lookup() {
 }
 
 /// Raises the limits of the running script.
-pub(crate) fn extend(credit: Credit) {
+pub(crate) fn raise_limits(credit: LimitIncrease) {
     ffi::sandbox_extend(credit.work, credit.memory);
 }
 
@@ -32,15 +32,15 @@ pub(crate) fn read() -> ffi::Reading {
     reading
 }
 
-/// Runs a native's `work`, which may be suspended. Other scripts then use the thread's meter, so it is put aside.
+/// Runs a library function's `work`, which may yield. The thread's Lua meter is saved while other scripts use it.
 #[inline]
 pub(crate) fn allow_pauses<T>(work: impl FnOnce() -> T) -> T {
-    sunstar_meter::around_pauses(&put_aside, work)
+    sunstar_meter::with_pause_hook(&with_meter_saved, work)
 }
 
-fn put_aside(pause: &dyn Fn()) {
+fn with_meter_saved(pause: &dyn Fn()) {
     unsafe extern "C" fn call(pause: *const c_void) {
-        // SAFETY: it points to the argument of `put_aside`, which is still running.
+        // SAFETY: `pause` points to the argument of `with_meter_saved`, which is still running.
         unsafe { (*pause.cast::<&dyn Fn()>())() }
     }
     // SAFETY: `call` gets the pointer that it expects. A pause never unwinds.

@@ -7,10 +7,10 @@
 //!   meter, which starts collections, is off during a native. So a [`Value`] is a plain pointer that borrows its state.
 //! - **No error of Lua passes through Rust.** A native returns its error, and `call_native` raises it. Lua's own errors
 //!   need the meter or a bug; a bug or a failed allocation aborts.
-//! - **No panic passes through Lua.** It stops the script, and goes on when the call of the script has returned.
+//! - **No panic passes through Lua.** It stops the script, and is resumed after the script's call has returned.
 //!
 //! The types leave two things to the rest of the crate. A value goes only to the state that made it, which holds because an
-//! interpreter has one state. And a native reports as many results as it has pushed, which `Meter::returns` sees to.
+//! interpreter has one state. And a native reports as many results as it has pushed, which `Meter::push_results` sees to.
 #![expect(unsafe_code, reason = "calls C and reads its values")]
 
 mod allocator;
@@ -24,32 +24,32 @@ use std::ffi::{CStr, c_int};
 use std::mem::MaybeUninit;
 
 use allocator::Allocator;
-pub(crate) use callbacks::{Conclusion, Natives, Returned, Status};
-pub(crate) use heap::{Heap, Kept};
-pub(crate) use value::{Table, Text, Value};
+pub(crate) use callbacks::{NativeFunctions, NativeResult, ResultCount, Status};
+pub(crate) use heap::{Heap, Root};
+pub(crate) use value::{LuaString, Table, Value};
 
 use crate::number;
 
-/// A Lua state, with the libraries of stock Lua that reach nothing outside.
+/// A Lua state with only those standard libraries that cannot access the outside world.
 pub(crate) struct State {
     main: *mut ffi::Thread,
-    /// Owned. Lua has the same pointer.
+    /// The state's allocator, owned by this struct. Lua holds the same pointer.
     allocator: *mut Allocator,
-    /// While a generation is open: the last value that was kept before it.
-    last_old: Option<Kept>,
+    /// During a run: the last value that was rooted before the run began.
+    last_root_before_run: Option<Root>,
 }
 
-/// The limits and rules of a run.
+/// The limits and metering rules of one script run.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub(crate) struct Budget {
     pub(crate) work: usize,
     pub(crate) memory: usize,
     pub(crate) meters_all_bytes: bool,
 }
 
-/// How a metered call has ended.
+/// The way in which a metered call into Lua ended.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Ending {
+pub(crate) enum ExitStatus {
     Returned,
     Failed,
     OutOfWork,
@@ -58,18 +58,18 @@ pub(crate) enum Ending {
 
 pub(crate) struct Outcome<'v> {
     pub(crate) heap: Heap<'v>,
-    pub(crate) ending: Ending,
-    /// The result or the error.
+    pub(crate) exit_status: ExitStatus,
+    /// The script's return value or error.
     pub(crate) value: Value<'v>,
-    /// Where the error was raised.
-    pub(crate) position: Option<Text<'v>>,
+    /// The source position at which the error was raised.
+    pub(crate) error_position: Option<LuaString<'v>>,
 }
 
 /// The tables of a run's keys and arguments.
-pub(crate) type Input = [Kept; 2];
+pub(crate) type KeysAndArgs = [Root; 2];
 
 impl State {
-    /// `collects_garbage`: also while a script runs (`vm/garbage.c`).
+    /// Opens a Lua state. With `collects_garbage`, it also collects while a script runs (`vm/garbage.c`).
     pub(crate) fn new(collects_garbage: bool) -> Self {
         let allocator = Box::into_raw(Box::new(Allocator::new()));
         let (allocate, callbacks) = (Allocator::reallocate, &callbacks::CALLBACKS);
@@ -77,15 +77,15 @@ impl State {
         let main = unsafe {
             ffi::sandbox_open(allocate, allocator.cast(), callbacks, collects_garbage.into())
         };
-        Self { main, allocator, last_old: None }
+        Self { main, allocator, last_root_before_run: None }
     }
 
     pub(crate) const fn heap(&self) -> Heap<'_> {
-        // SAFETY: whatever runs a script or collects takes `&mut self`.
+        // SAFETY: every method that runs a script or collects garbage takes `&mut self`.
         unsafe { Heap::new(self.main) }
     }
 
-    pub(crate) fn compile(&mut self, terms: Terms, source: &[u8], name: &CStr) -> Outcome<'_> {
+    pub(crate) fn compile(&mut self, terms: Budget, source: &[u8], name: &CStr) -> Outcome<'_> {
         let (terms, bytes, name) = (terms.into(), source.as_ptr(), name.as_ptr());
         // SAFETY: source and name outlive the call, which is protected.
         self.metered(|main, out| unsafe {
@@ -93,19 +93,19 @@ impl State {
         })
     }
 
-    /// Runs a script, which finds its input in the frozen `globals`.
+    /// Runs a script, with its `KEYS` and `ARGV` set in the read-only `globals`.
     pub(crate) fn eval(
         &mut self,
-        terms: Terms,
-        natives: &mut dyn Natives,
-        chunk: Kept,
-        globals: Kept,
-        input: Input,
+        terms: Budget,
+        natives: &mut dyn NativeFunctions,
+        chunk: Root,
+        globals: Root,
+        input: KeysAndArgs,
     ) -> Outcome<'_> {
         let (terms, input) = (terms.into(), input.map(|it| it.0));
         self.metered(|main, out| {
-            // SAFETY: the call is protected, and checks the types of the kept values.
-            callbacks::lend(natives, |natives| unsafe {
+            // SAFETY: the call is protected, and checks the types of the rooted values.
+            callbacks::with_natives(natives, |natives| unsafe {
                 ffi::sandbox_eval(main, &terms, natives, chunk.0, globals.0, &input, out);
             });
         })
@@ -114,15 +114,15 @@ impl State {
     /// Runs a library's top level. Its code is bound to `proxy`, whose metatable forwards to `globals`.
     pub(crate) fn load(
         &mut self,
-        terms: Terms,
-        natives: &mut dyn Natives,
-        chunk: Kept,
-        globals: Kept,
-        proxy: Kept,
+        terms: Budget,
+        natives: &mut dyn NativeFunctions,
+        chunk: Root,
+        globals: Root,
+        proxy: Root,
     ) -> Outcome<'_> {
         self.metered(|main, out| {
-            // SAFETY: the call is protected, and checks the types of the kept values.
-            callbacks::lend(natives, |natives| unsafe {
+            // SAFETY: the call is protected, and checks the types of the rooted values.
+            callbacks::with_natives(natives, |natives| unsafe {
                 ffi::sandbox_load(main, &terms.into(), natives, chunk.0, proxy.0, globals.0, out);
             });
         })
@@ -131,14 +131,14 @@ impl State {
     /// Continues the run that [`Self::load`] began, with one of the library's functions and other globals.
     pub(crate) fn invoke(
         &mut self,
-        natives: &mut dyn Natives,
-        function: Kept,
-        globals: Kept,
-        input: Input,
+        natives: &mut dyn NativeFunctions,
+        function: Root,
+        globals: Root,
+        input: KeysAndArgs,
     ) -> Outcome<'_> {
         self.metered(|main, out| {
-            // SAFETY: the call is protected, and checks the types of the kept values.
-            callbacks::lend(natives, |natives| unsafe {
+            // SAFETY: the call is protected, and checks the types of the rooted values.
+            callbacks::with_natives(natives, |natives| unsafe {
                 ffi::sandbox_invoke(
                     main,
                     natives,
@@ -157,27 +157,27 @@ impl State {
         // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.
         unsafe {
             let ffi::Outcome { value, position, ending } = outcome.assume_init();
-            let position = (!position.is_null()).then(|| Text::new(position));
+            let position = (!position.is_null()).then(|| LuaString::new(position));
             Outcome {
                 heap: self.heap(),
-                ending: Ending::of(ending),
+                exit_status: ExitStatus::from_code(ending),
                 value: Value::read(value),
-                position,
+                error_position: position,
             }
         }
     }
 
-    /// What is made or kept from now on belongs to one run (`vm/generation.c`). Every older table that the run can
-    /// reach must be frozen.
+    /// Starts a generation: objects created or rooted from now on belong to one run (`vm/generation.c`). Every older
+    /// table that the run can reach must be frozen.
     pub(crate) fn begin_generation(&mut self) {
-        self.last_old = Some(self.heap().last_kept());
+        self.last_root_before_run = Some(self.heap().last_root());
         // SAFETY: the state is open.
         unsafe { ffi::sandbox_begin_generation(self.main) }
     }
 
-    /// Forgets what the run has kept, if there was one. With `frees`, its objects need not wait for a collection.
+    /// Unroots the values of the current run, if any. With `frees`, also frees its objects immediately.
     pub(crate) fn end_generation(&mut self, frees: bool) {
-        if let Some(last_old) = self.last_old.take() {
+        if let Some(last_old) = self.last_root_before_run.take() {
             // SAFETY: no value is borrowed. Older tables are frozen, so only the registry refers to the run's objects.
             unsafe { ffi::sandbox_end_generation(self.main, last_old.0, frees.into()) }
         }
@@ -194,9 +194,9 @@ impl State {
         unsafe { ffi::sandbox_used_memory(self.main) }
     }
 
-    /// From now on it collects at every opportunity (`vm/stress.c`).
+    /// Makes the state collect garbage at every opportunity, for tests (`vm/stress.c`).
     #[cfg(test)]
-    pub(crate) fn stress(&mut self) {
+    pub(crate) fn enable_gc_stress(&mut self) {
         // SAFETY: the state is open, and is not allocating.
         unsafe {
             (*self.allocator).list_bytes_max = 0;
@@ -215,19 +215,19 @@ impl Drop for State {
     }
 }
 
-impl From<Terms> for ffi::Terms {
-    fn from(Terms { work, memory, meters_all_bytes }: Terms) -> Self {
+impl From<Budget> for ffi::Terms {
+    fn from(Budget { work, memory, meters_all_bytes }: Budget) -> Self {
         Self {
-            work: number::signed(number::count(work)),
+            work: number::to_i64(number::count_to_f64(work)),
             memory,
             meters_all_bytes: meters_all_bytes.into(),
         }
     }
 }
 
-impl Ending {
-    /// As `vm/sandbox.c` numbers them.
-    const fn of(number: c_int) -> Self {
+impl ExitStatus {
+    /// Decodes a status code of `vm/sandbox.c`.
+    const fn from_code(number: c_int) -> Self {
         match number {
             0 => Self::Returned,
             1 => Self::Failed,

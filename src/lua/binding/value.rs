@@ -13,26 +13,26 @@ pub(crate) enum Value<'v> {
     /// `cjson.null`, the only userdata.
     Null,
     Number(f64),
-    String(Text<'v>),
+    String(LuaString<'v>),
     Table(Table<'v>),
-    Function(Opaque<'v>),
-    Coroutine(Opaque<'v>),
+    Function(OpaqueObject<'v>),
+    Coroutine(OpaqueObject<'v>),
 }
 
-/// A string.
+/// A Lua string.
 #[derive(Clone, Copy)]
-pub(crate) struct Text<'v>(pub(super) *mut ffi::StringHeader, PhantomData<&'v ()>);
+pub(crate) struct LuaString<'v>(pub(super) *mut ffi::StringHeader, PhantomData<&'v ()>);
 
-/// All access to a table is raw. Lua charges the running script for the steps of a lookup.
+/// A Lua table. All access is raw, and Lua charges the running script for the steps of a lookup.
 #[derive(Clone, Copy)]
 pub(crate) struct Table<'v>(pub(super) *mut ffi::Object, PhantomData<&'v ()>);
 
-/// An object that Rust only passes on.
+/// A Lua function or coroutine, which Rust code passes around but never inspects.
 #[derive(Clone, Copy)]
-pub(crate) struct Opaque<'v>(*mut ffi::Object, PhantomData<&'v ()>);
+pub(crate) struct OpaqueObject<'v>(*mut ffi::Object, PhantomData<&'v ()>);
 
 impl Value<'_> {
-    /// As Lua's `type`.
+    /// Returns the value's type name, like Lua's `type`.
     pub(crate) const fn type_name(self) -> &'static str {
         match self {
             Self::Nil => "nil",
@@ -57,14 +57,14 @@ impl Value<'_> {
         // SAFETY: the tag says which field Lua has written.
         unsafe {
             match tag {
-                tag::STRING => Self::String(Text::new(content.object.cast())),
+                tag::STRING => Self::String(LuaString::new(content.object.cast())),
                 tag::NUMBER => Self::Number(content.number),
                 tag::TABLE => Self::Table(Table::new(content.object)),
                 tag::NIL => Self::Nil,
                 tag::BOOLEAN => Self::Boolean(content.truth != 0),
                 tag::LIGHT_USERDATA => Self::Null,
-                tag::FUNCTION => Self::Function(Opaque(content.object, PhantomData)),
-                tag::THREAD => Self::Coroutine(Opaque(content.object, PhantomData)),
+                tag::FUNCTION => Self::Function(OpaqueObject(content.object, PhantomData)),
+                tag::THREAD => Self::Coroutine(OpaqueObject(content.object, PhantomData)),
                 _ => unreachable!("no script has a value with the tag {tag}"),
             }
         }
@@ -88,7 +88,7 @@ impl Value<'_> {
     }
 }
 
-impl<'v> Text<'v> {
+impl<'v> LuaString<'v> {
     /// # Safety
     /// The string lives for `'v`.
     pub(super) const unsafe fn new(header: *mut ffi::StringHeader) -> Self {
@@ -101,7 +101,7 @@ impl<'v> Text<'v> {
         unsafe { std::slice::from_raw_parts(self.0.add(1).cast(), (*self.0).length) }
     }
 
-    /// As Lua converts it for arithmetic.
+    /// Converts the string to a number as Lua does for arithmetic.
     pub(crate) fn to_number(self) -> Option<f64> {
         let mut number = 0.0;
         // SAFETY: the string is alive, and the meter is off while Rust runs, so nothing is raised.
@@ -122,14 +122,14 @@ impl<'v> Table<'v> {
         unsafe { Value::read(ffi::sandbox_get(self.0, key.tagged())) }
     }
 
-    /// The elements from 1 up to the first nil.
-    pub(crate) fn sequence(self) -> impl Iterator<Item = Value<'v>> {
+    /// Returns the elements from 1 up to the first nil.
+    pub(crate) fn array_elements(self) -> impl Iterator<Item = Value<'v>> {
         (1..u32::MAX)
             .map(move |index| self.get(Value::Number(index.into())))
             .take_while(|it| !it.is_nil())
     }
 
-    /// Makes it read-only.
+    /// Makes the table read-only.
     pub(crate) fn freeze(self) {
         // SAFETY: the table is alive.
         unsafe { ffi::sandbox_freeze(self.0) }

@@ -1,13 +1,13 @@
 //! `bit`: operations on 32-bit integers, with signed results.
 
-use super::{Natives, Run};
-use crate::binding::{Returned, Value};
+use super::{LibraryState, Natives};
+use crate::binding::{ResultCount, Value};
 use crate::native::{Arguments, Result};
 use crate::number;
 
 pub(super) const NATIVES: Natives = &[
-    ("tobit", |_, args| Ok(result(args, word(args, 0)?))),
-    ("bnot", |_, args| Ok(result(args, !word(args, 0)?))),
+    ("tobit", |_, args| Ok(result(args, int32(args, 0)?))),
+    ("bnot", |_, args| Ok(result(args, !int32(args, 0)?))),
     ("band", |_, args| fold(args, |a, b| a & b)),
     ("bor", |_, args| fold(args, |a, b| a | b)),
     ("bxor", |_, args| fold(args, |a, b| a ^ b)),
@@ -16,32 +16,32 @@ pub(super) const NATIVES: Natives = &[
     ("arshift", |_, args| shift(args, i32::wrapping_shr)),
     ("rol", |_, args| shift(args, i32::rotate_left)),
     ("ror", |_, args| shift(args, i32::rotate_right)),
-    ("bswap", |_, args| Ok(result(args, word(args, 0)?.swap_bytes()))),
+    ("bswap", |_, args| Ok(result(args, int32(args, 0)?.swap_bytes()))),
     ("tohex", to_hex),
 ];
 
 fn fold(args: Arguments, operation: fn(i32, i32) -> i32) -> Result {
-    let step = |sum, index| Ok(operation(sum, word(args, index)?));
-    (1..args.values.len()).rev().try_fold(word(args, 0)?, step).map(|word| result(args, word))
+    let step = |sum, index| Ok(operation(sum, int32(args, index)?));
+    (1..args.values.len()).rev().try_fold(int32(args, 0)?, step).map(|word| result(args, word))
 }
 
 fn shift(args: Arguments, operation: fn(i32, u32) -> i32) -> Result {
-    Ok(result(args, operation(word(args, 0)?, word(args, 1)?.cast_unsigned())))
+    Ok(result(args, operation(int32(args, 0)?, int32(args, 1)?.cast_unsigned())))
 }
 
-fn to_hex(_: &mut Run, args: Arguments) -> Result {
-    let bits = word(args, 0)?;
-    let digits = if args.values.len() > 1 { word(args, 1)? } else { 8 };
+fn to_hex(_: &mut LibraryState, args: Arguments) -> Result {
+    let bits = int32(args, 0)?;
+    let digits = if args.values.len() > 1 { int32(args, 1)? } else { 8 };
     let text = if digits < 0 { format!("{bits:08X}") } else { format!("{bits:08x}") };
-    Ok(args.returns(args.meter.string(&text[8 - digits.unsigned_abs().min(8) as usize..])?))
+    Ok(args.set_result(args.meter.new_string(&text[8 - digits.unsigned_abs().min(8) as usize..])?))
 }
 
-/// Adding 2^52 + 2^51 rounds a number and leaves it, modulo 2^32, in the low bits.
+/// Converts an argument to 32 bits. Adding 2^52 + 2^51 rounds it and leaves it, modulo 2^32, in the low bits.
 #[expect(clippy::cast_possible_truncation, reason = "takes the low bits")]
-fn word(args: Arguments, index: usize) -> Result<i32> {
+fn int32(args: Arguments, index: usize) -> Result<i32> {
     Ok(number::double_bits(args.number(index)? + 6_755_399_441_055_744.0) as i32)
 }
 
-fn result(args: Arguments, word: i32) -> Returned {
-    args.returns(Value::Number(word.into()))
+fn result(args: Arguments, word: i32) -> ResultCount {
+    args.set_result(Value::Number(word.into()))
 }

@@ -1,6 +1,6 @@
 //! The functions of `math` whose results or cost would depend on the C library.
 
-use super::{Natives, Run};
+use super::{LibraryState, Natives};
 use crate::binding::Value;
 use crate::native::{Arguments, Result, check_argument};
 
@@ -45,32 +45,32 @@ impl Random {
 
 fn unary(args: Arguments, function: fn(f64) -> f64) -> Result {
     args.meter.charge(30, 0)?;
-    Ok(args.returns(Value::Number(function(args.number(0)?))))
+    Ok(args.set_result(Value::Number(function(args.number(0)?))))
 }
 
 fn binary(args: Arguments, function: fn(f64, f64) -> f64) -> Result {
     args.meter.charge(30, 0)?;
-    Ok(args.returns(Value::Number(function(args.number(0)?, args.number(1)?))))
+    Ok(args.set_result(Value::Number(function(args.number(0)?, args.number(1)?))))
 }
 
-fn frexp(_: &mut Run, args: Arguments) -> Result {
+fn frexp(_: &mut LibraryState, args: Arguments) -> Result {
     let (fraction, exponent) = libm::frexp(args.number(0)?);
-    Ok(args.meter.returns([fraction, exponent.into()].map(Value::Number)))
+    Ok(args.meter.push_results([fraction, exponent.into()].map(Value::Number)))
 }
 
-fn random(run: &mut Run, args: Arguments) -> Result {
-    let fraction = run.random.fraction();
+fn random(run: &mut LibraryState, args: Arguments) -> Result {
+    let fraction = run.rng.fraction();
     let (low, high) = match args.values.len() {
-        0 => return Ok(args.returns(Value::Number(fraction))),
+        0 => return Ok(args.set_result(Value::Number(fraction))),
         1 => (1.0, f64::from(args.int(0)?)),
         2 => (f64::from(args.int(0)?), f64::from(args.int(1)?)),
         _ => return Err("wrong number of arguments".into()),
     };
     check_argument(low <= high, args.values.len() - 1, "interval is empty")?;
-    Ok(args.returns(Value::Number((fraction * (high - low + 1.0)).floor() + low)))
+    Ok(args.set_result(Value::Number((fraction * (high - low + 1.0)).floor() + low)))
 }
 
-fn random_seed(run: &mut Run, args: Arguments) -> Result {
-    run.random = Random(u64::from(args.int(0)?.cast_unsigned()) << 16 | 0x330e);
-    Ok(args.meter.returns([]))
+fn random_seed(run: &mut LibraryState, args: Arguments) -> Result {
+    run.rng = Random(u64::from(args.int(0)?.cast_unsigned()) << 16 | 0x330e);
+    Ok(args.meter.push_results([]))
 }

@@ -1,8 +1,8 @@
 //! `cmsgpack`. As in Redis, it knows neither the binary nor the extension types.
 
-use super::{Natives, Run};
+use super::{LibraryState, Natives};
 use crate::binding::{Table, Value};
-use crate::native::{Arguments, Meter, RESULTS_MAX, Result, check_argument};
+use crate::native::{Arguments, Meter, RETURN_VALUES_MAX, Result, check_argument};
 use crate::number;
 
 pub(super) const NATIVES: Natives = &[
@@ -12,16 +12,16 @@ pub(super) const NATIVES: Natives = &[
     ("unpack_limit", |_, args| unpack(args, args.int(1)?, args.int_or(2, 0)?)),
 ];
 
-/// Deeper tables are packed as nil.
+/// The nesting depth beyond which `cmsgpack.pack` encodes tables as nil.
 const PACK_DEPTH_MAX: usize = 16;
 
-fn pack(_: &mut Run, args: Arguments) -> Result {
+fn pack(_: &mut LibraryState, args: Arguments) -> Result {
     if args.values.is_empty() {
         return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
     }
     let mut packer = Packer { meter: args.meter, out: Vec::with_capacity(128) };
     args.values.iter().try_for_each(|&value| packer.value(value, 0))?;
-    Ok(args.returns(args.meter.string(packer.out)?))
+    Ok(args.set_result(args.meter.new_string(packer.out)?))
 }
 
 struct Packer<'a> {
@@ -53,7 +53,7 @@ impl<'a> Packer<'a> {
     fn table(&mut self, table: Table<'a>, depth: usize) -> Result<()> {
         let entries = self.meter.entries(table)?;
         let size = entries.len();
-        if number::last_index(&entries) == Some(size) {
+        if number::max_array_index(&entries) == Some(size) {
             self.header(0x90, 0xdc, size);
             return (1..=size)
                 .try_for_each(|index| self.value(self.meter.element(table, index)?, depth));
@@ -66,14 +66,14 @@ impl<'a> Packer<'a> {
     }
 
     fn number(&mut self, number: f64) {
-        let Some(integer) = number::whole(number) else {
+        let Some(integer) = number::exact_integer(number) else {
             let single = number::single_bits(number);
             return if !number.is_nan()
                 && f64::from(f32::from_bits(single)).to_bits() == number.to_bits()
             {
-                self.marked(0xca, single.into(), 4);
+                self.write_with_marker(0xca, single.into(), 4);
             } else {
-                self.marked(0xcb, number::double_bits(number), 8);
+                self.write_with_marker(0xcb, number::double_bits(number), 8);
             };
         };
         let (marker, size) = match integer {
@@ -87,25 +87,25 @@ impl<'a> Packer<'a> {
             -0x8000_0000..-0x8000 => (0xd2, 4),
             _ => (0xd3, 8),
         };
-        self.marked(marker, integer.cast_unsigned(), size);
+        self.write_with_marker(marker, integer.cast_unsigned(), size);
     }
 
-    /// `short` is the marker that holds the size itself, `long` the one for a size of 16 bits.
+    /// Writes a size header. `short` is the marker that embeds the size, `long` the marker for a 16-bit size.
     fn header(&mut self, short: u8, long: u8, size: usize) {
         match size {
             0..16 => self.out.push(short + size.to_le_bytes()[0]),
-            16..0x1_0000 => self.marked(long, size as u64, 2),
-            _ => self.marked(long + 1, size as u64, 4),
+            16..0x1_0000 => self.write_with_marker(long, size as u64, 2),
+            _ => self.write_with_marker(long + 1, size as u64, 4),
         }
     }
 
-    fn marked(&mut self, marker: u8, bits: u64, size: usize) {
+    fn write_with_marker(&mut self, marker: u8, bits: u64, size: usize) {
         self.out.push(marker);
         self.out.extend(&bits.to_be_bytes()[8 - size..]);
     }
 }
 
-/// Without limit and offset, returns all values. Otherwise the next offset, or -1, comes first.
+/// Unpacks all values or, given a limit or offset, returns the next offset (-1 at the end) followed by the values.
 fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
     let data = args.text(0)?;
     let size = data.len();
@@ -119,15 +119,15 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
     let mut unpacker = Unpacker { meter: args.meter, rest: data.get(offset..).ok_or_else(beyond)? };
     let (takes_all, mut values) = ((limit, offset) == (0, 0), Vec::new());
     while !unpacker.rest.is_empty() && (takes_all || values.len() < limit) {
-        check_argument(values.len() < RESULTS_MAX, 0, "too many values: use unpack_limit")?;
+        check_argument(values.len() < RETURN_VALUES_MAX, 0, "too many values: use unpack_limit")?;
         values.push(unpacker.value()?);
     }
     match unpacker.rest.len() {
         _ if takes_all => {}
-        0 => values.insert(0, number::integer(-1)),
-        left => values.insert(0, number::value(size - left)),
+        0 => values.insert(0, number::from_integer(-1)),
+        left => values.insert(0, number::from_count(size - left)),
     }
-    Ok(args.meter.returns(values))
+    Ok(args.meter.push_results(values))
 }
 
 struct Unpacker<'a> {
@@ -136,7 +136,7 @@ struct Unpacker<'a> {
 }
 
 /// A table that is being filled. A map's keys and values count separately.
-struct Open<'a> {
+struct Partial<'a> {
     table: Table<'a>,
     is_map: bool,
     size: usize,
@@ -145,9 +145,9 @@ struct Open<'a> {
 }
 
 impl<'a> Unpacker<'a> {
-    /// Does not recurse, because the input decides the depth.
+    /// Decodes one value iteratively, because untrusted input controls the nesting depth.
     fn value(&mut self) -> Result<Value<'a>> {
-        let mut open: Vec<Open> = Vec::new();
+        let mut open: Vec<Partial> = Vec::new();
         loop {
             let value = match open.pop_if(|last| last.filled == last.size) {
                 Some(full) => Some(Value::Table(full.table)),
@@ -167,47 +167,47 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Reads a scalar, or opens a table.
-    fn item(&mut self, open: &mut Vec<Open<'a>>) -> Result<Option<Value<'a>>> {
+    fn item(&mut self, open: &mut Vec<Partial<'a>>) -> Result<Option<Value<'a>>> {
         self.meter.charge(8, 0)?;
         let marker = self.take(1)?[0];
         let (is_map, size) = match marker {
             0x80..=0x9f => (marker < 0x90, usize::from(marker & 15)),
-            0xdc..=0xdf => (marker >= 0xde, self.word(2 << (marker & 1))? as usize),
+            0xdc..=0xdf => (marker >= 0xde, self.read_u32(2 << (marker & 1))? as usize),
             _ => return self.scalar(marker).map(Some),
         };
         self.meter.charge(0, 128)?;
         let size = if is_map { 2 * size } else { size };
-        open.push(Open { table: self.meter.table()?, is_map, size, filled: 0, key: Value::Nil });
+        open.push(Partial { table: self.meter.table()?, is_map, size, filled: 0, key: Value::Nil });
         Ok(None)
     }
 
     fn scalar(&mut self, marker: u8) -> Result<Value<'a>> {
         Ok(match marker {
-            ..0x80 | 0xe0.. => number::integer(marker.cast_signed().into()),
-            0xa0..=0xbf => self.meter.string(self.take(usize::from(marker & 31))?)?,
+            ..0x80 | 0xe0.. => number::from_integer(marker.cast_signed().into()),
+            0xa0..=0xbf => self.meter.new_string(self.take(usize::from(marker & 31))?)?,
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(marker == 0xc3),
-            0xca => Value::Number(f32::from_bits(self.word(4)?).into()),
-            0xcb => Value::Number(f64::from_bits(number::big_endian(self.take(8)?))),
+            0xca => Value::Number(f32::from_bits(self.read_u32(4)?).into()),
+            0xcb => Value::Number(f64::from_bits(number::read_big_endian(self.take(8)?))),
             0xcc..=0xd3 => {
                 let size = 1 << (marker & 3);
                 // Redis reads an unsigned integer of 64 bits as signed.
                 Value::Number(number::from_integer_bits(
-                    number::big_endian(self.take(size)?),
+                    number::read_big_endian(self.take(size)?),
                     size,
                     marker >= 0xcf,
                 ))
             }
             0xd9..=0xdb => {
-                let size = self.word(1 << (marker - 0xd9))?;
-                self.meter.string(self.take(size as usize)?)?
+                let size = self.read_u32(1 << (marker - 0xd9))?;
+                self.meter.new_string(self.take(size as usize)?)?
             }
             _ => return Err("Bad data format in input.".into()),
         })
     }
 
-    fn word(&mut self, size: usize) -> Result<u32> {
-        Ok(number::big_endian(self.take(size)?).try_into().expect("at most four bytes"))
+    fn read_u32(&mut self, size: usize) -> Result<u32> {
+        Ok(number::read_big_endian(self.take(size)?).try_into().expect("at most four bytes"))
     }
 
     fn take(&mut self, size: usize) -> Result<&'a [u8]> {

@@ -14,27 +14,27 @@ mod string;
 mod structs;
 
 use crate::Host;
-use crate::binding::{self, Conclusion, Heap, Table, Value};
-use crate::native::{Arguments, Meter, Prices, Result};
+use crate::binding::{self, Heap, NativeResult, Table, Value};
+use crate::native::{Arguments, CostModel, Meter, Result};
 
-type Natives = &'static [(&'static str, fn(&mut Run, Arguments) -> Result)];
+type Natives = &'static [(&'static str, fn(&mut LibraryState, Arguments) -> Result)];
 
-/// Natives that are installed together. An index into [`GROUPS`].
+/// A set of library functions that are installed together. Also an index into [`LIBRARIES`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Group {
+pub(crate) enum LibraryKind {
     Bit,
     Json,
     Math,
     MessagePack,
     Redis,
-    Eval,
-    Loading,
+    RedisEval,
+    FunctionLoad,
     String,
     Struct,
     Os,
 }
 
-const GROUPS: [Natives; 10] = [
+const LIBRARIES: [Natives; 10] = [
     bit::NATIVES,
     json::NATIVES,
     math::NATIVES,
@@ -47,91 +47,91 @@ const GROUPS: [Natives; 10] = [
     os::NATIVES,
 ];
 
-/// All that natives can change. It lasts for one run.
-pub(crate) struct Run<'a> {
-    prices: Prices,
-    /// Absent while a library is only described.
+/// The mutable state of the library functions during one script run.
+pub(crate) struct LibraryState<'a> {
+    cost_model: CostModel,
+    /// The server that executes commands; `None` during `FUNCTION LOAD`.
     host: Option<&'a mut dyn Host>,
-    buffers: &'a mut Buffers,
-    /// The limit of work, with all credits so far.
+    buffers: &'a mut CallBuffers,
+    /// The script's instruction limit, including all increases so far.
     pub(crate) work_granted: u64,
-    /// Set by `redis.setresp`.
+    /// Whether the script has selected RESP3 with `redis.setresp`.
     pub(crate) is_resp3: bool,
     pub(crate) registry: registry::Registry,
-    random: math::Random,
+    rng: math::Random,
     /// Settings by instance of `cjson`; empty until it is used.
-    json: Vec<json::Settings>,
-    /// The instance that the running native belongs to. Only `cjson.new` makes others than 0.
-    instance: usize,
+    json_settings: Vec<json::Settings>,
+    /// The `cjson` instance of the running library function: 0 unless it was created by `cjson.new`.
+    json_instance: usize,
 }
 
-/// The storage of `redis.call`, which runs reuse. Its content means nothing between two calls.
+/// Scratch buffers for `redis.call`, reused across calls and runs.
 #[derive(Default)]
-pub(crate) struct Buffers {
-    /// The command's name in upper case, and its numbers as text.
-    words: Vec<u8>,
+pub(crate) struct CallBuffers {
+    /// The command's uppercase name, and its numeric arguments formatted as text.
+    argument_text: Vec<u8>,
     reply: Vec<u8>,
 }
 
-impl Buffers {
+impl CallBuffers {
     pub(crate) fn clear(&mut self, capacity_max: usize) {
-        for buffer in [&mut self.words, &mut self.reply] {
+        for buffer in [&mut self.argument_text, &mut self.reply] {
             buffer.clear();
             buffer.shrink_to(capacity_max);
         }
     }
 }
 
-impl<'a> Run<'a> {
+impl<'a> LibraryState<'a> {
     pub(crate) fn new(
-        prices: Prices,
-        buffers: &'a mut Buffers,
+        cost_model: CostModel,
+        buffers: &'a mut CallBuffers,
         host: Option<&'a mut dyn Host>,
         seed: u64,
     ) -> Self {
         Self {
-            prices,
+            cost_model,
             host,
             buffers,
             work_granted: 0,
             is_resp3: false,
             registry: registry::Registry::default(),
-            random: math::Random::new(seed),
-            json: Vec::new(),
-            instance: 0,
+            rng: math::Random::new(seed),
+            json_settings: Vec::new(),
+            json_instance: 0,
         }
     }
 
-    /// The host's present limit on the script's reply, if it sets one.
-    pub(crate) fn reply_max(&self) -> Option<usize> {
+    /// Returns the host's present limit on the script's reply, if it sets one.
+    pub(crate) fn reply_bytes_max(&self) -> Option<usize> {
         self.host.as_ref()?.reply_max()
     }
 }
 
-impl binding::Natives for Run<'_> {
-    /// `number` is from [`install`].
-    fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> Conclusion {
-        let meter = &Meter::new(heap, self.prices);
-        self.instance = number >> 16;
-        meter.conclude(GROUPS[number >> 8 & 0xff][number & 0xff].1(
+impl binding::NativeFunctions for LibraryState<'_> {
+    /// Dispatches to the library function that [`install`] registered as `number`.
+    fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> NativeResult {
+        let meter = &Meter::new(heap, self.cost_model);
+        self.json_instance = number >> 16;
+        meter.finish_call(LIBRARIES[number >> 8 & 0xff][number & 0xff].1(
             self,
             Arguments { values, meter },
         ))
     }
 }
 
-/// Puts a group's functions and constants into `table`.
-pub(crate) fn install<'v>(heap: Heap<'v>, table: Table<'v>, group: Group, instance: usize) {
+/// Registers one library's functions and constants in `table`.
+pub(crate) fn install<'v>(heap: Heap<'v>, table: Table<'v>, group: LibraryKind, instance: usize) {
     let set = |name: &str, value| heap.set(table, heap.string(name), value);
-    for (index, (name, _)) in GROUPS[group as usize].iter().enumerate() {
-        set(name, heap.native(instance << 16 | (group as usize) << 8 | index));
+    for (index, (name, _)) in LIBRARIES[group as usize].iter().enumerate() {
+        set(name, heap.native_function(instance << 16 | (group as usize) << 8 | index));
     }
     let (name, version) = match group {
-        Group::Json => {
+        LibraryKind::Json => {
             set("null", Value::Null);
             ("cjson", "2.1.0")
         }
-        Group::MessagePack => ("cmsgpack", "lua-cmsgpack 0.4.0"),
+        LibraryKind::MessagePack => ("cmsgpack", "lua-cmsgpack 0.4.0"),
         _ => return,
     };
     set("_NAME", heap.string(name));

@@ -1,6 +1,6 @@
-//! The `redis` table.
+//! The `redis` library of scripts: `redis.call`, `redis.log` and the rest.
 
-use super::{Buffers, Natives, Run};
+use super::{CallBuffers, LibraryState, Natives};
 use crate::binding::{Value, meter};
 use crate::native::{Arguments, Fault, Meter, Result, until_nul};
 use crate::{number, reply};
@@ -17,61 +17,64 @@ pub(super) const NATIVES: Natives = &[
     ("sha1hex", sha1),
 ];
 
-/// Functions do not have these.
+/// The `redis` functions that only `EVAL` scripts have, not function libraries.
 pub(super) const EVAL_NATIVES: Natives = &[
-    ("breakpoint", |_, args| Ok(args.returns(Value::Boolean(false)))),
-    ("debug", |_, args| Ok(args.meter.returns([]))),
-    ("replicate_commands", |_, args| Ok(args.returns(Value::Boolean(true)))),
+    ("breakpoint", |_, args| Ok(args.set_result(Value::Boolean(false)))),
+    ("debug", |_, args| Ok(args.meter.push_results([]))),
+    ("replicate_commands", |_, args| Ok(args.set_result(Value::Boolean(true)))),
 ];
 
-/// Bytes of each buffer that are kept between commands.
-const BUFFER_KEPT_MAX: usize = 1 << 20;
+/// The capacity in bytes that each reusable buffer retains between commands.
+const BUFFER_CAPACITY_MAX: usize = 1 << 20;
 
-/// More arguments of a command are gathered on the heap.
-const FEW_ARGUMENTS: usize = 12;
+/// The number of a command's arguments that fit on the stack; more are heap-allocated.
+const INLINE_ARGUMENTS: usize = 12;
 
 const LOG_MESSAGE_MAX: usize = 1024;
 const NO_HOST: &str = "commands cannot be called while a library loads";
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
-/// The error that the functions of `redis` raise.
-pub(super) fn refuse(message: &str) -> Fault {
-    Fault::Reply(format!("ERR {message}"))
+/// Returns the error that the functions of `redis` raise.
+pub(super) fn error(message: &str) -> Fault {
+    Fault::ErrorReply(format!("ERR {message}"))
 }
 
-fn call(run: &mut Run, args: Arguments, raises: bool) -> Result {
+fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
     let host = run.host.as_mut().ok_or(NO_HOST)?;
-    let Buffers { words, reply } = run.buffers;
+    let CallBuffers { argument_text, reply } = run.buffers;
     reply.clear();
-    let work = with_command(args, words, |command| match args.values[0] {
+    let work = with_command(args, argument_text, |command| match args.values[0] {
         Value::String(name) => host.call_as(name.bytes(), command, reply),
         _ => host.call(command, reply),
     })?;
     args.meter.charge(work.try_into().unwrap_or(usize::MAX), 0)?;
-    if run.prices.collects_garbage
+    if run.cost_model.collects_garbage
         && let Some(credit) = host.take_credit()
     {
-        meter::extend(credit);
+        meter::raise_limits(credit);
         run.work_granted += credit.work;
     }
     let value = reply::decode(args.meter, reply, run.is_resp3)?;
     let has_failed = reply.starts_with(b"-");
-    run.buffers.clear(BUFFER_KEPT_MAX);
-    if raises && has_failed { Err(args.meter.throw(value)) } else { Ok(args.returns(value)) }
+    run.buffers.clear(BUFFER_CAPACITY_MAX);
+    if raises && has_failed { Err(args.meter.throw(value)) } else { Ok(args.set_result(value)) }
 }
 
-fn pcall(run: &mut Run, args: Arguments) -> Result {
+fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
     match call(run, args, false) {
-        Err(Fault::Reply(text)) => Ok(args.returns(args.meter.error_reply(text.as_bytes())?)),
+        Err(Fault::ErrorReply(text)) => {
+            Ok(args.set_result(args.meter.error_reply(text.as_bytes())?))
+        }
         result => result,
     }
 }
 
-fn acl_check(run: &mut Run, args: Arguments) -> Result {
+fn acl_check(run: &mut LibraryState, args: Arguments) -> Result {
     let host = run.host.as_mut().ok_or(NO_HOST)?;
     args.meter.charge(200, 0)?;
-    let is_permitted = with_command(args, &mut run.buffers.words, |command| host.permits(command))?;
-    Ok(args.returns(Value::Boolean(is_permitted.map_err(Fault::Reply)?)))
+    let is_permitted =
+        with_command(args, &mut run.buffers.argument_text, |command| host.permits(command))?;
+    Ok(args.set_result(Value::Boolean(is_permitted.map_err(Fault::ErrorReply)?)))
 }
 
 /// Passes the arguments to `host` as a command. They count as memory, because the host may store them.
@@ -82,12 +85,12 @@ fn with_command<T>(
 ) -> Result<T> {
     let count = args.values.len();
     args.meter.charge(20 + 5 * count, 0)?;
-    let (mut few, mut many) = ([&[][..]; FEW_ARGUMENTS], Vec::new());
+    let (mut few, mut many) = ([&[][..]; INLINE_ARGUMENTS], Vec::new());
     let command = few.get_mut(..count).unwrap_or_else(|| {
         many.resize(count, &[][..]);
         &mut many
     });
-    // Lua's strings are lent. Each number is written behind its length, and is lent once the buffer no longer moves.
+    // Strings are borrowed from Lua. Numbers are formatted into `words`, and borrowed once that stops reallocating.
     words.clear();
     for (word, value) in command.iter_mut().zip(args.values) {
         match *value {
@@ -96,11 +99,11 @@ fn with_command<T>(
                 args.meter.charge_copy(2, word.len())?;
             }
             Value::Number(number) => push_number(args.meter, words, number)?,
-            _ => return Err(refuse("Lua redis lib command arguments must be strings or integers")),
+            _ => return Err(error("Lua redis lib command arguments must be strings or integers")),
         }
     }
     let Some(name) = command.first() else {
-        return Err(refuse("Please specify at least one argument for this redis lib call"));
+        return Err(error("Please specify at least one argument for this redis lib call"));
     };
     let numbers_size = words.len();
     words.extend(name.iter().map(u8::to_ascii_uppercase));
@@ -120,42 +123,42 @@ fn with_command<T>(
 
 /// Appends the length of the number's text in one byte, and the text.
 fn push_number(meter: &Meter, words: &mut Vec<u8>, number: f64) -> Result<()> {
-    meter.charge(number::print_work(number), 0)?;
+    meter.charge(number::format_cost(number), 0)?;
     let mut push = |text: &[u8]| {
         words.push(text.len().try_into().expect("a double has 17 digits"));
         meter.append(words, text)
     };
     // Adding zero turns -0 into 0.
-    match number::digits(number + 0.0) {
+    match number::format_small_integer(number + 0.0) {
         Some(digits) => push(digits.as_slice()),
-        None => push(number::as_in_reply(number).as_bytes()),
+        None => push(number::format_for_reply(number).as_bytes()),
     }
 }
 
-fn error_reply(_: &mut Run, args: Arguments) -> Result {
+fn error_reply(_: &mut LibraryState, args: Arguments) -> Result {
     let [Value::String(text)] = args.values else {
-        return Ok(args.returns(args.meter.error_reply(WRONG_ARGUMENTS)?));
+        return Ok(args.set_result(args.meter.error_reply(WRONG_ARGUMENTS)?));
     };
     let text = text.bytes();
-    Ok(args.returns(args.meter.error_reply(until_nul(text.strip_prefix(b"-").unwrap_or(text)))?))
+    Ok(args.set_result(args.meter.error_reply(until_nul(text.strip_prefix(b"-").unwrap_or(text)))?))
 }
 
-fn status_reply(_: &mut Run, args: Arguments) -> Result {
-    Ok(args.returns(match args.values {
-        [text @ Value::String(_)] => args.meter.tagged("ok", *text)?,
+fn status_reply(_: &mut LibraryState, args: Arguments) -> Result {
+    Ok(args.set_result(match args.values {
+        [text @ Value::String(_)] => args.meter.table_with("ok", *text)?,
         _ => args.meter.error_reply(WRONG_ARGUMENTS)?,
     }))
 }
 
-pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
+pub(super) fn log(run: &mut LibraryState, args: Arguments) -> Result {
     if args.values.len() < 2 {
-        return Err(refuse("redis.log() requires two arguments or more."));
+        return Err(error("redis.log() requires two arguments or more."));
     }
-    let level = args.int(0).map_err(|_| refuse("First argument must be a number (log level)."))?;
+    let level = args.int(0).map_err(|_| error("First argument must be a number (log level)."))?;
     args.meter.charge(if level < 2 { 500 } else { 5000 }, 0)?;
     let mut line = Vec::new();
     for &value in &args.values[1..] {
-        if let Some(word) = args.meter.text_of(value)? {
+        if let Some(word) = args.meter.to_text(value)? {
             line.extend(word.iter().chain(b" ").take(LOG_MESSAGE_MAX - line.len()));
         }
     }
@@ -166,48 +169,48 @@ pub(super) fn log(run: &mut Run, args: Arguments) -> Result {
         2 => tracing::info!(?text, "script log"),
         3 => tracing::warn!(?text, "script log"),
         _ if run.host.as_ref().is_none_or(|host| host.follows_redis_7_4()) => {
-            return Err(refuse("Invalid log level."));
+            return Err(error("Invalid log level."));
         }
-        _ => return Err(refuse("Invalid debug level.")),
+        _ => return Err(error("Invalid debug level.")),
     }
-    Ok(args.meter.returns([]))
+    Ok(args.meter.push_results([]))
 }
 
-/// Has no effect, because every replica runs the whole script.
-fn set_replication(_: &mut Run, args: Arguments) -> Result {
+/// Implements `redis.set_repl`, which only validates its argument, because every replica runs the whole script.
+fn set_replication(_: &mut LibraryState, args: Arguments) -> Result {
     if args.values.len() != 1 {
-        return Err(refuse("redis.set_repl() requires one argument."));
+        return Err(error("redis.set_repl() requires one argument."));
     }
     if !(0..=3).contains(&args.int(0).unwrap_or(0)) {
-        return Err(refuse(
+        return Err(error(
             "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
         ));
     }
-    Ok(args.meter.returns([]))
+    Ok(args.meter.push_results([]))
 }
 
-fn set_protocol(run: &mut Run, args: Arguments) -> Result {
+fn set_protocol(run: &mut LibraryState, args: Arguments) -> Result {
     if args.values.len() != 1 {
-        return Err(refuse("redis.setresp() requires one argument."));
+        return Err(error("redis.setresp() requires one argument."));
     }
     let Ok(version @ (2 | 3)) = args.int(0) else {
-        return Err(refuse("RESP version must be 2 or 3."));
+        return Err(error("RESP version must be 2 or 3."));
     };
     run.is_resp3 = version == 3;
-    Ok(args.meter.returns([]))
+    Ok(args.meter.push_results([]))
 }
 
-fn sha1(_: &mut Run, args: Arguments) -> Result {
-    let &[value] = args.values else { return Err(refuse("wrong number of arguments")) };
-    let bytes = args.meter.text_of(value)?.unwrap_or_default();
+fn sha1(_: &mut LibraryState, args: Arguments) -> Result {
+    let &[value] = args.values else { return Err(error("wrong number of arguments")) };
+    let bytes = args.meter.to_text(value)?.unwrap_or_default();
     args.meter.charge(100 + bytes.len(), 0)?;
     let mut digest = sha1_smol::Sha1::new();
-    // It has paid in advance, but others are to get their turns.
+    // The hashing is already charged, but it must still yield to other work.
     meter::allow_pauses(|| {
         for piece in bytes.chunks(64 << 10) {
-            sunstar_meter::pace(piece.len() as u64);
+            sunstar_meter::tick(piece.len() as u64);
             digest.update(piece);
         }
     });
-    Ok(args.returns(args.meter.string(digest.digest().to_string())?))
+    Ok(args.set_result(args.meter.new_string(digest.digest().to_string())?))
 }

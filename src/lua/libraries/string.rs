@@ -1,18 +1,18 @@
 //! `string.format` without the C library, and a `string.rep` that checks the size first.
 
-use super::{Natives, Run};
+use super::{LibraryState, Natives};
 use crate::native::{Arguments, Result, check_argument, until_nul};
 use crate::number;
 
 pub(super) const NATIVES: Natives = &[("format", format), ("rep", repeat)];
 
-fn repeat(_: &mut Run, args: Arguments) -> Result {
+fn repeat(_: &mut LibraryState, args: Arguments) -> Result {
     let (text, count) = (args.text(0)?, usize::try_from(args.int(1)?).unwrap_or(0));
     args.meter.charge(10, text.len().saturating_mul(count))?;
-    Ok(args.returns(args.meter.string(text.repeat(count))?))
+    Ok(args.set_result(args.meter.new_string(text.repeat(count))?))
 }
 
-fn format(_: &mut Run, args: Arguments) -> Result {
+fn format(_: &mut LibraryState, args: Arguments) -> Result {
     let template = args.text(0)?;
     let (mut rest, mut out, mut index) = (template, Vec::new(), 0);
     args.meter.charge(rest.len(), 0)?;
@@ -24,12 +24,12 @@ fn format(_: &mut Run, args: Arguments) -> Result {
         index += 1;
         check_argument(index < args.values.len(), index, "no value")?;
         args.meter.charge(40, 0)?;
-        args.meter.append(&mut out, &Directive::read(&mut rest)?.apply(args, index)?)?;
+        args.meter.append(&mut out, &Directive::parse(&mut rest)?.apply(args, index)?)?;
     }
-    Ok(args.returns(args.meter.string(out)?))
+    Ok(args.set_result(args.meter.new_string(out)?))
 }
 
-/// What follows a `%`.
+/// A `%` conversion specification of `string.format`.
 struct Directive<'a> {
     flags: &'a [u8],
     width: usize,
@@ -38,7 +38,7 @@ struct Directive<'a> {
 }
 
 impl<'a> Directive<'a> {
-    fn read(rest: &mut &'a [u8]) -> Result<Self> {
+    fn parse(rest: &mut &'a [u8]) -> Result<Self> {
         let flags;
         (flags, *rest) =
             rest.split_at(rest.iter().take_while(|byte| b"-+ #0".contains(byte)).count());
@@ -84,8 +84,8 @@ impl<'a> Directive<'a> {
     }
 
     fn integer(&self, number: f64) -> Vec<u8> {
-        let (signed, unsigned) = (number::signed(number), number::unsigned(number));
-        let marked = |prefix| if self.has(b'#') && unsigned != 0 { prefix } else { "" };
+        let (signed, unsigned) = (number::to_i64(number), number::to_u64(number));
+        let marked = |prefix| if self.has_flag(b'#') && unsigned != 0 { prefix } else { "" };
         let (prefix, digits) = match self.conversion {
             b'o' => ("", format!("{unsigned:o}")),
             b'u' => ("", unsigned.to_string()),
@@ -95,7 +95,7 @@ impl<'a> Directive<'a> {
         };
         let digits = digits.trim_start_matches('0');
         let octal_size =
-            if self.conversion == b'o' && self.has(b'#') { digits.len() + 1 } else { 0 };
+            if self.conversion == b'o' && self.has_flag(b'#') { digits.len() + 1 } else { 0 };
         let size = self.precision.unwrap_or(1).max(octal_size);
         self.pad(prefix, format!("{digits:0>size$}").as_bytes(), self.precision.is_none())
     }
@@ -104,12 +104,12 @@ impl<'a> Directive<'a> {
         let (magnitude, precision) = (number.abs(), self.precision.unwrap_or(6));
         let mut text = match self.conversion {
             _ if number.is_nan() => "nan".into(),
-            b'e' | b'E' => number::scientific(magnitude, precision).0,
+            b'e' | b'E' => number::format_scientific(magnitude, precision).0,
             b'f' => format!("{magnitude:.precision$}"),
-            _ if self.has(b'#') => number::general_with_zeros(magnitude, precision),
-            _ => number::general(magnitude, precision),
+            _ if self.has_flag(b'#') => number::format_keeping_zeros(magnitude, precision),
+            _ => number::format_general(magnitude, precision),
         };
-        if self.has(b'#') && number.is_finite() && !text.contains('.') {
+        if self.has_flag(b'#') && number.is_finite() && !text.contains('.') {
             text.insert(text.find('e').unwrap_or(text.len()), '.');
         }
         if self.conversion.is_ascii_uppercase() {
@@ -120,23 +120,23 @@ impl<'a> Directive<'a> {
     }
 
     fn sign(&self, is_negative: bool) -> &'static str {
-        let signs = [(is_negative, "-"), (self.has(b'+'), "+"), (self.has(b' '), " ")];
+        let signs = [(is_negative, "-"), (self.has_flag(b'+'), "+"), (self.has_flag(b' '), " ")];
         signs.into_iter().find_map(|(applies, sign)| applies.then_some(sign)).unwrap_or("")
     }
 
     fn pad(&self, prefix: &str, text: &[u8], allows_zeros: bool) -> Vec<u8> {
         let (prefix, missing) =
             (prefix.as_bytes(), self.width.saturating_sub(prefix.len() + text.len()));
-        if self.has(b'-') {
+        if self.has_flag(b'-') {
             [prefix, text, &b" ".repeat(missing)].concat()
-        } else if self.has(b'0') && allows_zeros {
+        } else if self.has_flag(b'0') && allows_zeros {
             [prefix, &b"0".repeat(missing), text].concat()
         } else {
             [&b" ".repeat(missing), prefix, text].concat()
         }
     }
 
-    fn has(&self, flag: u8) -> bool {
+    fn has_flag(&self, flag: u8) -> bool {
         self.flags.contains(&flag)
     }
 }

@@ -1,8 +1,8 @@
 //! `struct`: binary records, with the sizes and default byte order of x86-64.
 
-use super::{Natives, Run};
+use super::{LibraryState, Natives};
 use crate::binding::Value;
-use crate::native::{Arguments, Fault, RESULTS_MAX, Result, check_argument, until_nul};
+use crate::native::{Arguments, Fault, RETURN_VALUES_MAX, Result, check_argument, until_nul};
 use crate::number;
 
 pub(super) const NATIVES: Natives = &[("pack", pack), ("unpack", unpack), ("size", size)];
@@ -11,7 +11,7 @@ const INTEGER_SIZE_MAX: usize = 32;
 
 struct Field {
     letter: u8,
-    /// 0 for strings of variable size.
+    /// The field's size in bytes; 0 for variable-length strings.
     size: usize,
     alignment: usize,
     is_big_endian: bool,
@@ -27,7 +27,7 @@ impl Field {
         let bits = match self.letter {
             b'f' => number::single_bits(number).into(),
             b'd' => number::double_bits(number),
-            _ => number::unsigned(number),
+            _ => number::to_u64(number),
         };
         let mut bytes = bits.to_le_bytes().to_vec();
         bytes.resize(self.size, 0);
@@ -39,9 +39,9 @@ impl Field {
 
     fn decode(&self, bytes: &[u8]) -> f64 {
         let bits = if self.is_big_endian {
-            number::big_endian(bytes)
+            number::read_big_endian(bytes)
         } else {
-            number::big_endian(bytes.iter().rev())
+            number::read_big_endian(bytes.iter().rev())
         };
         match self.letter {
             b'f' => f32::from_bits((bits & 0xffff_ffff) as u32).into(),
@@ -53,10 +53,10 @@ impl Field {
     }
 }
 
-fn pack(_: &mut Run, args: Arguments) -> Result {
+fn pack(_: &mut LibraryState, args: Arguments) -> Result {
     // Redis reports a missing value as nil.
     let values = [args.values, &[Value::Nil]].concat();
-    let (fields, args) = (fields(args)?, Arguments { values: &values, ..args });
+    let (fields, args) = (parse_format(args)?, Arguments { values: &values, ..args });
     let (mut out, mut index) = (Vec::new(), 0);
     for field in fields {
         out.resize(out.len() + field.padding(out.len()), 0);
@@ -73,11 +73,11 @@ fn pack(_: &mut Run, args: Arguments) -> Result {
             _ => out.extend(field.encode(args.number(index)?)),
         }
     }
-    Ok(args.returns(args.meter.string(out)?))
+    Ok(args.set_result(args.meter.new_string(out)?))
 }
 
-fn unpack(_: &mut Run, args: Arguments) -> Result {
-    let (fields, data, start) = (fields(args)?, args.text(1)?, args.int_or(2, 1)?);
+fn unpack(_: &mut LibraryState, args: Arguments) -> Result {
+    let (fields, data, start) = (parse_format(args)?, args.text(1)?, args.int_or(2, 1)?);
     check_argument(start != 0, 2, "offset must be 1 or greater")?;
     let mut offset = start.cast_unsigned() as usize - 1;
     let too_short = || Fault::Argument(1, "data string too short".into());
@@ -87,8 +87,8 @@ fn unpack(_: &mut Run, args: Arguments) -> Result {
         let rest = data.get(offset..).ok_or_else(too_short)?;
         let size = match (field.letter, field.size) {
             (b'c', 0) => {
-                let size = args.meter.number_of(values.pop().unwrap_or_default())?;
-                let size = number::unsigned(size.ok_or("format 'c0' needs a previous size")?);
+                let size = args.meter.to_number(values.pop().unwrap_or_default())?;
+                let size = number::to_u64(size.ok_or("format 'c0' needs a previous size")?);
                 size.try_into().unwrap_or(usize::MAX)
             }
             (b's', _) => {
@@ -100,22 +100,22 @@ fn unpack(_: &mut Run, args: Arguments) -> Result {
         };
         let bytes = rest.get(..size).ok_or_else(too_short)?;
         match field.letter {
-            _ if values.len() == RESULTS_MAX => {
+            _ if values.len() == RETURN_VALUES_MAX => {
                 return Err("stack overflow (too many results)".into());
             }
             b'x' => {}
-            b'c' | b's' => values.push(args.meter.string(bytes)?),
+            b'c' | b's' => values.push(args.meter.new_string(bytes)?),
             _ => values.push(Value::Number(field.decode(bytes))),
         }
         offset += size + usize::from(field.letter == b's');
     }
-    values.push(number::value(offset + 1));
-    Ok(args.meter.returns(values))
+    values.push(number::from_count(offset + 1));
+    Ok(args.meter.push_results(values))
 }
 
-fn size(_: &mut Run, args: Arguments) -> Result {
+fn size(_: &mut LibraryState, args: Arguments) -> Result {
     let mut size = 0;
-    for field in fields(args)? {
+    for field in parse_format(args)? {
         check_argument(field.letter != b's', 0, "option 's' has no fixed size")?;
         check_argument(
             (field.letter, field.size) != (b'c', 0),
@@ -124,11 +124,11 @@ fn size(_: &mut Run, args: Arguments) -> Result {
         )?;
         size += field.padding(size) + field.size;
     }
-    Ok(args.returns(number::value(size)))
+    Ok(args.set_result(number::from_count(size)))
 }
 
 /// Parses the format, which is the first argument.
-fn fields(args: Arguments) -> Result<Vec<Field>> {
+fn parse_format(args: Arguments) -> Result<Vec<Field>> {
     let format = args.text(0)?;
     args.meter.charge(10 * format.len(), 32 * format.len())?;
     let (mut rest, mut fields) = (until_nul(format), Vec::new());
@@ -138,7 +138,7 @@ fn fields(args: Arguments) -> Result<Vec<Field>> {
             b' ' => {}
             b'<' | b'>' => is_big_endian = letter == b'>',
             b'!' => {
-                alignment_max = count(&mut rest, 8)?;
+                alignment_max = parse_count(&mut rest, 8)?;
                 if !alignment_max.is_power_of_two() {
                     return Err(format!("alignment {alignment_max} is not a power of 2").into());
                 }
@@ -160,8 +160,8 @@ fn field_size(letter: u8, rest: &mut &[u8]) -> Result<usize> {
         b'h' | b'H' => Ok(2),
         b'f' => Ok(4),
         b'l' | b'L' | b'T' | b'd' => Ok(8),
-        b'c' => count(rest, 1),
-        b'i' | b'I' => match count(rest, 4)? {
+        b'c' => parse_count(rest, 1),
+        b'i' | b'I' => match parse_count(rest, 4)? {
             size @ ..=INTEGER_SIZE_MAX => Ok(size),
             size => {
                 Err(format!("integral size {size} is larger than limit of {INTEGER_SIZE_MAX}")
@@ -172,7 +172,7 @@ fn field_size(letter: u8, rest: &mut &[u8]) -> Result<usize> {
     }
 }
 
-fn count(rest: &mut &[u8], default: usize) -> Result<usize> {
+fn parse_count(rest: &mut &[u8], default: usize) -> Result<usize> {
     let mut count = None;
     while let [digit @ b'0'..=b'9', after @ ..] = *rest {
         (count, *rest) = (Some(10 * count.unwrap_or(0) + usize::from(digit - b'0')), after);

@@ -1,9 +1,9 @@
-//! The inputs of `vm/ADVISORIES.md`, in interpreters of every cluster version.
+//! Runs the exploit inputs of `vm/ADVISORIES.md` in the interpreters of every cluster version.
 
-use super::{Case, Fixture, Interpreter, LIMITS, Limits, show};
+use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape};
 
-/// An advisory, a script, and a part of its reply.
-const PUBLISHED: &[(&str, &str, &str)] = &[
+/// Each case's CVE number, its script, and a substring of the expected reply.
+const CVE_CASES: &[(&str, &str, &str)] = &[
     (
         "CVE-2014-5461",
         "local f = loadstring('return function(' .. ('a,'):rep(190) .. '...) return #{...} end')()
@@ -43,13 +43,13 @@ const PUBLISHED: &[(&str, &str, &str)] = &[
 
 fn run(source: &str, collects_garbage: bool) -> String {
     let mut interpreter = Interpreter::new(Limits { collects_garbage, ..LIMITS });
-    show(&Case::script(source).run(&mut interpreter, &mut Fixture::default()))
+    escape(&Case::script(source).run(&mut interpreter, &mut MockHost::default()))
 }
 
 #[test]
-fn published_inputs_do_no_harm() {
+fn published_exploits_are_harmless() {
     for collects_garbage in [false, true] {
-        for (advisory, source, wanted) in PUBLISHED {
+        for (advisory, source, wanted) in CVE_CASES {
             let reply = run(source, collects_garbage);
             assert!(reply.contains(wanted), "{advisory}: {source}: {reply}");
         }
@@ -80,7 +80,7 @@ fn surplus_values_of_a_loop_show_no_stale_register() {
     }
 }
 
-/// The number of its last batch of 50 items, 16,387, reads as an instruction that sets register 0 to nil.
+/// The constructor's last batch number, 16,387, has the same encoding as an instruction that sets register 0 to nil.
 #[test]
 fn a_long_constructor_is_not_merged_with_a_nil() {
     let source = "local text = 'local t, absent = {' .. ('1,'):rep(50 * 16387) .. '} return #t'
@@ -88,12 +88,12 @@ fn a_long_constructor_is_not_merged_with_a_nil() {
     assert_eq!(run(source, true), ":1|");
 }
 
-/// Lua limits the variables of each assignment, but not those of all that are nested.
+/// Lua limits the variables of each assignment, but not the total across nested assignments.
 #[test]
 fn nested_assignments_fit_into_the_stack_of_a_thread() {
     let levels = (1..96).rev().map(|left| "a,".repeat(2 * left) + "a = function() local a ");
     let source = levels.collect::<String>() + &"end ".repeat(95);
     let thread = std::thread::Builder::new().stack_size(1792 << 10);
-    let checked = thread.spawn(move || crate::check(source.as_bytes()));
+    let checked = thread.spawn(move || crate::check_syntax(source.as_bytes()));
     assert_eq!(checked.unwrap().join().unwrap(), Ok(()));
 }

@@ -1,9 +1,9 @@
-//! No collection frees what is still in use, wherever it falls (`vm/stress.c`).
+//! Tests that garbage collection never frees a live object, whenever it runs (`vm/stress.c`).
 
-use super::{COLLECTED, Case, Fixture, Interpreter, LIMITS, Limits, show};
+use super::{Case, GC_LIMITS, Interpreter, LIMITS, Limits, MockHost, escape};
 
-/// In each of these, C code holds an object while it calls the script back or allocates.
-const CALLBACKS: &[&str] = &[
+/// Scripts in which C code holds an object while it calls back into Lua or allocates.
+const CALLBACK_SCRIPTS: &[&str] = &[
     "return {('abc'):rep(2):gsub('(%a)(%a)', function(a, b) return (b .. a):rep(1500) end)}",
     "return (string.gsub(12345, 3, setmetatable({}, {__index = function(_, key) return key .. key end})))",
     "local t = {} for i = 1, 9 do t[i] = {i * 5 % 9 .. ''} end
@@ -25,22 +25,22 @@ const CALLBACKS: &[&str] = &[
     "local words = (1 .. ' b c'):gmatch('%' .. 'w') return {words(), {}, words(), #string.dump(function() end)}",
 ];
 
-/// Each collection is charged as usual.
-const PATIENT: Limits = Limits { work: 1 << 40, memory: LIMITS.memory, ..COLLECTED };
+/// Very high limits, because each stress collection is charged as usual.
+const STRESS_LIMITS: Limits = Limits { work: 1 << 40, memory: LIMITS.memory, ..GC_LIMITS };
 
 fn stressed() -> Interpreter {
-    let mut interpreter = Interpreter::new(PATIENT);
-    interpreter.stress();
+    let mut interpreter = Interpreter::new(STRESS_LIMITS);
+    interpreter.enable_gc_stress();
     interpreter
 }
 
 fn run(case: &Case, interpreter: &mut Interpreter) -> String {
-    show(&case.run(interpreter, &mut Fixture::default()))
+    escape(&case.run(interpreter, &mut MockHost::default()))
 }
 
-/// CVE-2025-49844. Lua asks a reader again after a first `nil`, and has made the name in between.
+/// CVE-2025-49844: Lua calls a chunk reader again after its first `nil`, and creates the chunk's name in between.
 #[test]
-fn a_chunk_keeps_its_name() {
+fn chunk_name_survives_collection_during_load() {
     for (name, shown) in [("nil", "(load)"), ("'=cut\\0off'", "cut"), ("'=' .. 1", "1")] {
         let source = format!(
             "local calls = 0
@@ -64,24 +64,24 @@ fn a_function_may_drop_its_keys_and_arguments() {
 }
 
 fn cases() -> impl Iterator<Item = Case> {
-    Case::recorded().into_iter().chain(CALLBACKS.iter().copied().map(Case::script))
+    Case::recorded().into_iter().chain(CALLBACK_SCRIPTS.iter().copied().map(Case::script))
 }
 
-fn compare(cases: impl Iterator<Item = Case>) {
-    let (mut calm, mut stressed) = (Interpreter::new(PATIENT), stressed());
+fn compare_under_gc_stress(cases: impl Iterator<Item = Case>) {
+    let (mut calm, mut stressed) = (Interpreter::new(STRESS_LIMITS), stressed());
     for case in cases {
         assert_eq!(run(&case, &mut stressed), run(&case, &mut calm), "{}", case.source);
     }
 }
 
 #[test]
-fn collections_change_no_reply() {
-    compare(cases());
+fn garbage_collection_changes_no_reply() {
+    compare_under_gc_stress(cases());
 }
 
 #[test]
-fn collections_change_no_compiled_code() {
-    compare(cases().map(|Case { source, .. }| {
+fn garbage_collection_changes_no_compiled_code() {
+    compare_under_gc_stress(cases().map(|Case { source, .. }| {
         Case::script(&format!(
             "local chunk, text = load(([====[{source}]====]):gmatch('..?.?.?.?'))
              return text or string.dump(chunk)"

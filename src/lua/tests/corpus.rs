@@ -1,26 +1,26 @@
-//! Replies and charges of `corpus.txt`, as the releases have them. Their nodes run beside ours, so a difference in
-//! `corpus.recorded` needs a new cluster version.
+//! Tests that the scripts of `corpus.txt` have the same replies and charges as in released versions. Old and new nodes
+//! run together, so a change to `corpus.recorded` needs a new cluster version.
 
 use std::fmt::Write;
 
 use expect_test::expect_file;
 
-use super::{Case, Fixture, Interpreter, LIMITS, Limits, show};
-use crate::{Credit, Host};
+use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape};
+use crate::{Host, LimitIncrease};
 
-/// Also gives any reply that the script dictates, and credit.
+/// A mock host that also returns any reply that the script dictates (`RAW`), and raises its limits (`CREDIT`).
 #[derive(Default)]
-struct Obliging {
-    fixture: Fixture,
-    credit: Option<Credit>,
+struct ScriptableHost {
+    fixture: MockHost,
+    credit: Option<LimitIncrease>,
 }
 
-impl Host for Obliging {
+impl Host for ScriptableHost {
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
         let told: &[u8] = match args[0] {
             b"RAW" => args[1],
             b"CREDIT" => {
-                self.credit = Some(Credit { work: 3_000, memory: 20_000 });
+                self.credit = Some(LimitIncrease { work: 3_000, memory: 20_000 });
                 b":1\r\n"
             }
             name if !(3..=8).contains(&name.len()) => b"-ERR unknown\r\n",
@@ -35,7 +35,7 @@ impl Host for Obliging {
         self.fixture.permits(args)
     }
 
-    fn take_credit(&mut self) -> Option<Credit> {
+    fn take_credit(&mut self) -> Option<LimitIncrease> {
         self.credit.take()
     }
 
@@ -48,18 +48,18 @@ impl Host for Obliging {
     }
 }
 
-/// The work that the meter of the call was told, and everything else that a run shows.
-fn observe(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64, String) {
-    let mut host = Obliging::default();
-    host.fixture.meters_all_bytes = limits.has_clock;
+/// Runs a case. Returns the work charged to the call, and a summary of the reply, commands and meter readings.
+fn run_case(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64, String) {
+    let mut host = ScriptableHost::default();
+    host.fixture.meters_all_bytes = limits.has_os_clock;
     sunstar_meter::begin_call(u64::MAX);
-    let reply = show(&case.run(interpreter, &mut host));
-    let (used, calls) = (sunstar_meter::used(), show(&host.fixture.calls.join(&b'\n')));
-    (used, format!("{reply} {calls} {used} {:?}", interpreter.reading))
+    let reply = escape(&case.run(interpreter, &mut host));
+    let (used, calls) = (sunstar_meter::used(), escape(&host.fixture.calls.join(&b'\n')));
+    (used, format!("{reply} {calls} {used} {:?}", interpreter.last_meter_reading))
 }
 
-/// A script, and the same as a function.
-fn forms(source: &str) -> [Case; 2] {
+/// Returns `source` both as a script and wrapped in a library function.
+fn variants(source: &str) -> [Case; 2] {
     let library = format!(
         "#!lua name=a\nredis.register_function{{function_name = 'g', callback = function() end, flags = {{'no-writes'}}}}
          redis.register_function('f', function(KEYS, ARGV) {source} end)"
@@ -67,12 +67,12 @@ fn forms(source: &str) -> [Case; 2] {
     [Case::script(source), Case { is_library: true, ..Case::script(&library) }]
 }
 
-/// Each line has the work of a script in cluster versions 3, 4 and 5, and with a census at every opportunity. Each figure
-/// is followed by a digest of what script and function show, also under limits that end them at different points.
+/// Each recorded line has a script's work in cluster versions 3, 4 and 5, and under garbage collection stress. Each
+/// figure is followed by a digest of the observable behaviour as script and as function, also under tight limits.
 #[test]
-fn scripts_show_and_cost_what_they_did_in_the_releases() {
+fn replies_and_charges_match_released_versions() {
     let fourth = Limits { collects_garbage: true, ..LIMITS };
-    let fifth = Limits { has_clock: true, ..fourth };
+    let fifth = Limits { has_os_clock: true, ..fourth };
     let tight =
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
     let mut columns = Vec::from([LIMITS, fourth, fifth].map(|rules| {
@@ -81,14 +81,14 @@ fn scripts_show_and_cost_what_they_did_in_the_releases() {
     }));
     let patient = Limits { work: 1 << 40, ..fifth };
     columns.push(vec![(Interpreter::new(patient), patient)]);
-    columns[3][0].0.stress();
+    columns[3][0].0.enable_gc_stress();
 
     let mut table = String::new();
     for source in include_str!("corpus.txt").lines().skip(1) {
         for column in &mut columns {
             let mut seen = Vec::new();
             for (interpreter, limits) in column {
-                seen.extend(forms(source).map(|case| observe(&case, interpreter, *limits)));
+                seen.extend(variants(source).map(|case| run_case(&case, interpreter, *limits)));
             }
             let all: String = seen.iter().map(|(_, shown)| &shown[..]).collect();
             write!(table, "{:9} {:.8}", seen[0].0, crate::sha1_hex(all.as_bytes())).unwrap();

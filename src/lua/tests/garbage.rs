@@ -1,10 +1,10 @@
-//! A script's garbage is credited, what it holds is not, and it sees nothing else of a collection.
+//! Tests that only live data counts against a script's memory limit, and that collections are otherwise invisible.
 
 use super::{
-    COLLECTED, Case, Fixture, Interpreter, Invocation, Limits, eval, invocation, show, told,
+    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape, eval, invocation, render,
 };
 
-/// Each allocates more than `COLLECTED` allows, holds little of it, and returns 1 if all that it holds is intact.
+/// Scripts that allocate more than `GC_LIMITS` allows but retain little. Each returns 1 if its live data is intact.
 pub(super) const WASTEFUL: &[&str] = &[
     "local s = '' for n = 1, 1500 do s = s .. 'member:' .. n .. ',' end return #s == 16893",
     "local part = ('x'):rep(1e4) for i = 1, 600 do assert(redis.call('echo', part .. i) == part .. i) end return 1",
@@ -25,20 +25,20 @@ pub(super) const WASTEFUL: &[&str] = &[
 ];
 
 fn run(source: &str, limits: Limits) -> String {
-    show(&Case::script(source).run(&mut Interpreter::new(limits), &mut Fixture::default()))
+    escape(&Case::script(source).run(&mut Interpreter::new(limits), &mut MockHost::default()))
 }
 
 #[test]
-fn garbage_is_credited_only_from_version_4_on() {
+fn garbage_counts_against_the_limit_only_before_version_4() {
     for source in WASTEFUL {
-        assert_eq!(run(source, COLLECTED), ":1|", "{source}");
-        let before = run(source, Limits { collects_garbage: false, ..COLLECTED });
+        assert_eq!(run(source, GC_LIMITS), ":1|", "{source}");
+        let before = run(source, Limits { collects_garbage: false, ..GC_LIMITS });
         assert!(before.starts_with("-ERR Script exceeded"), "{source}: {before}");
     }
 }
 
 #[test]
-fn what_a_script_holds_is_counted_wherever_it_is() {
+fn all_live_data_counts_against_the_memory_limit() {
     for keep in [
         "all[i] = s",
         "all[s] = true",
@@ -53,8 +53,8 @@ fn what_a_script_holds_is_counted_wherever_it_is() {
         let source = format!(
             "local all, part = {{}}, ('x'):rep(2e4) for i = 1, 200 do local s = part .. i {keep} end return 1"
         );
-        assert!(run(&source, COLLECTED).contains("2 MiB of memory"), "{keep}");
-        assert_eq!(run(&source.replace("200", "75"), COLLECTED), ":1|", "{keep}");
+        assert!(run(&source, GC_LIMITS).contains("2 MiB of memory"), "{keep}");
+        assert_eq!(run(&source.replace("200", "75"), GC_LIMITS), ":1|", "{keep}");
     }
 }
 
@@ -65,16 +65,16 @@ fn functions_are_collected_but_not_the_top_level_of_their_library() {
         let source = format!(
             "#!lua name=a\nlocal part = 'x' {top} redis.register_function('f', function() {body} return 1 end)"
         );
-        let (case, limits) = (Case::script(&source), Limits { memory: 4 << 20, ..COLLECTED });
+        let (case, limits) = (Case::script(&source), Limits { memory: 4 << 20, ..GC_LIMITS });
         let case = Case { is_library: true, ..case };
-        show(&case.run(&mut Interpreter::new(limits), &mut Fixture::default()))
+        escape(&case.run(&mut Interpreter::new(limits), &mut MockHost::default()))
     };
     assert_eq!(library("", waste), ":1|");
     assert!(library(waste, "").contains("4 MiB of memory"));
 }
 
 #[test]
-fn a_script_may_ask_for_a_collection() {
+fn script_can_request_garbage_collection() {
     let source = "local function waste() return #('x'):rep(2e6) end waste()
         local before = collectgarbage('count') collectgarbage()
         return {before > 2000, collectgarbage('count') < 100}";
@@ -93,10 +93,11 @@ fn long_strings_are_equal_only_if_all_their_bytes_are() {
 fn arguments_raise_the_limit_and_a_reply_counts() {
     let long = vec![b'x'; 5 << 20];
     let run = |source| {
-        let invocation = Invocation { args: &[&long], reply_max: 1 << 30, ..invocation(source) };
-        told(Interpreter::new(COLLECTED).run(&invocation, &mut Fixture::default()))
+        let invocation =
+            Invocation { args: &[&long], reply_bytes_max: 1 << 30, ..invocation(source) };
+        render(Interpreter::new(GC_LIMITS).run(&invocation, &mut MockHost::default()))
     };
     assert!(run("return redis.call('echo', ARGV[1] .. '!')").ends_with(b"xx!\r\n"));
     let bomb = run("local t = {ARGV[1]} for i = 1, 60 do t = {t, t} end return t");
-    assert!(show(&bomb).contains("17 MiB of memory"));
+    assert!(escape(&bomb).contains("17 MiB of memory"));
 }

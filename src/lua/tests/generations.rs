@@ -3,13 +3,14 @@
 use std::rc::Rc;
 
 use super::{
-    Case, Fixture, Interpreter, Invocation, LIMITS, Limits, Source, invocation, show, told,
+    Case, Interpreter, Invocation, LIMITS, Limits, MockHost, Source, escape, invocation, render,
 };
 
-const NEWEST: Limits = Limits { collects_garbage: true, has_clock: true, ..LIMITS };
+const NEWEST_VERSION_LIMITS: Limits =
+    Limits { collects_garbage: true, has_os_clock: true, ..LIMITS };
 
-/// Each leaves objects that refer to each other, or that Lua links in another place than the rest.
-const UNTIDY: &[&str] = &[
+/// Scripts that leave reference cycles, or objects that Lua tracks in separate lists.
+const CYCLIC: &[&str] = &[
     "local t = {KEYS, ARGV} t.self, KEYS.t, ARGV[3] = t, t, 'new' .. math.random(1e9) return t[1]",
     "local get = {} for i = 1, 9 do coroutine.wrap(function() local t = {i .. 'x'}
      get[i] = function() return t end coroutine.yield() end)() end return get[9]()",
@@ -18,21 +19,21 @@ const UNTIDY: &[&str] = &[
     "return cjson.new().encode(setmetatable({a = redis.call('hgetall')}, {__mode = 'v'}))",
 ];
 
-fn stressed(limits: Limits) -> Interpreter {
+fn stress_interpreter(limits: Limits) -> Interpreter {
     let mut interpreter = Interpreter::new(limits);
-    interpreter.stress();
+    interpreter.enable_gc_stress();
     interpreter
 }
 
 fn run(case: &Case, interpreter: &mut Interpreter) -> String {
-    show(&case.run(interpreter, &mut Fixture::default()))
+    escape(&case.run(interpreter, &mut MockHost::default()))
 }
 
 #[test]
-fn a_run_leaves_nothing_behind() {
-    // The second overwrites what it frees, and does not collect while a script runs.
-    for mut interpreter in [Interpreter::new(NEWEST), stressed(LIMITS)] {
-        for source in UNTIDY {
+fn all_objects_of_a_run_are_freed_when_it_ends() {
+    // The stress interpreter overwrites freed memory, and with these limits does not collect while a script runs.
+    for mut interpreter in [Interpreter::new(NEWEST_VERSION_LIMITS), stress_interpreter(LIMITS)] {
+        for source in CYCLIC {
             let library = format!(
                 "#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)"
             );
@@ -45,17 +46,17 @@ fn a_run_leaves_nothing_behind() {
                 }
             }
         }
-        // A full collection would meet whatever still refers to a freed object.
+        // Trigger a full collection, which would hit any dangling reference to a freed object.
         let many_strings = Case::script("for i = 1, 20000 do local _ = 'x' .. i end return 1");
         assert_eq!(run(&many_strings, &mut interpreter), ":1|");
         assert!(interpreter.used_memory() < 1 << 20);
-        assert_eq!(run(&Case::script(UNTIDY[0]), &mut interpreter), "*1|$3|key|");
+        assert_eq!(run(&Case::script(CYCLIC[0]), &mut interpreter), "*1|$3|key|");
     }
 }
 
-/// Freeing a run's objects without marking is right only if this holds.
+/// Freeing a run's objects without marking is sound only if a script cannot modify any table that predates the run.
 #[test]
-fn no_older_table_can_be_changed() {
+fn script_cannot_modify_preexisting_tables() {
     let source = "local seen, count = {[KEYS] = true, [ARGV] = true}, 0
         local function visit(t)
             if type(t) ~= 'table' or seen[t] then return end
@@ -68,14 +69,14 @@ fn no_older_table_can_be_changed() {
     let library =
         format!("#!lua name=a\nredis.register_function('f', function(KEYS, ARGV) {source} end)");
     for case in [Case::script(source), Case { is_library: true, ..Case::script(&library) }] {
-        assert_eq!(run(&case, &mut Interpreter::new(NEWEST)), ":13|");
+        assert_eq!(run(&case, &mut Interpreter::new(NEWEST_VERSION_LIMITS)), ":13|");
     }
 }
 
-/// The sources are freed by their owner at once, and exceed the cache several times.
+/// Each source is dropped right after use, so addresses can be reused, and together they overflow the cache repeatedly.
 #[test]
 fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
-    let (mut interpreter, padding) = (Interpreter::new(NEWEST), " ".repeat(100_000));
+    let (mut interpreter, padding) = (Interpreter::new(NEWEST_VERSION_LIMITS), " ".repeat(100_000));
     let lasting: Rc<[u8]> = b"return 'lasting'"[..].into();
     for number in 100..250 {
         let passing: Rc<[u8]> = format!("return {number}{padding}").as_bytes().into();
@@ -85,7 +86,7 @@ fn a_shared_source_is_not_mistaken_for_an_earlier_one() {
             {
                 let invocation = Invocation { source: Source::Shared(source), ..invocation("") };
                 assert_eq!(
-                    show(&told(interpreter.run(&invocation, &mut Fixture::default()))),
+                    escape(&render(interpreter.run(&invocation, &mut MockHost::default()))),
                     expected
                 );
             }

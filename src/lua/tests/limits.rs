@@ -1,8 +1,8 @@
-//! Every way to use time, memory or stack ends in an error.
+//! Tests that unbounded use of time, memory or stack always ends in an error.
 
 use sunstar_base::resp::elements_of;
 
-use super::{Case, Fixture, Interpreter, Limits, SMALL, eval, invocation, show};
+use super::{Case, Interpreter, Limits, MockHost, SMALL, escape, eval, invocation};
 
 #[test]
 fn a_command_takes_all_that_unpack_gives() {
@@ -11,8 +11,8 @@ fn a_command_takes_all_that_unpack_gives() {
     assert!(eval(script).starts_with(":7999"), "{}", eval(script));
 }
 
-/// Each of these either never ends, or does far more than `SMALL` allows in few instructions.
-pub(super) const GREEDY: &[&str] = &[
+/// Scripts that never end, or that do far more work than `SMALL` allows in a few Lua instructions.
+pub(super) const RUNAWAY_SCRIPTS: &[&str] = &[
     "while true do end",
     "local function f() return f() end f()",
     "while true do redis.call('echo', 1) end",
@@ -63,12 +63,12 @@ fn try_to_catch(limits: Limits) {
         "coroutine.resume(coroutine.create(f))",
         "load(f)",
     ] {
-        for body in GREEDY {
+        for body in RUNAWAY_SCRIPTS {
             let source = format!(
                 "local function after() redis.call('ping') end local function f() {body} end {catcher} after()"
             );
-            let mut host = Fixture::default();
-            let reply = show(&Case::script(&source).run(&mut interpreter, &mut host));
+            let mut host = MockHost::default();
+            let reply = escape(&Case::script(&source).run(&mut interpreter, &mut host));
             assert!(reply.starts_with("-ERR Script exceeded the limit"), "{source}: {reply}");
             assert!(!host.calls.contains(&b"PING".to_vec()), "{source}");
         }
@@ -76,18 +76,18 @@ fn try_to_catch(limits: Limits) {
 }
 
 #[test]
-fn each_limit_is_named() {
+fn limit_errors_name_the_exceeded_limit() {
     assert!(eval("redis.call('keys')").contains("instructions"));
     assert!(eval("return ('a'):rep(2^30)").contains("64 MiB of memory"));
     assert!(eval("local t = {} for i = 1, 60 do t = {t, t} end return t").contains("65536 bytes"));
     let mut interpreter = Interpreter::new(SMALL);
     let complex = format!("return a{}", " and a".repeat(3000));
-    assert!(interpreter.check(complex.as_bytes()).unwrap_err().contains("too complex"));
+    assert!(interpreter.check_syntax(complex.as_bytes()).unwrap_err().contains("too complex"));
     let endless = interpreter.describe(b"#!lua name=a\nwhile true do end");
     assert!(endless.unwrap_err().contains("instructions"));
 }
 
-/// As in the releases, whose nodes must compile the same scripts.
+/// The nesting limit must match released versions, so that all nodes compile the same scripts.
 #[test]
 fn syntax_nests_197_levels() {
     let nested = |levels| eval(&format!("return {}1{}", "(".repeat(levels), ")".repeat(levels)));
@@ -97,7 +97,7 @@ fn syntax_nests_197_levels() {
 
 #[test]
 fn the_deepest_reply_fits_into_a_transaction() {
-    let reply = crate::run(&invocation("local t = {} t[1] = t return t"), &mut Fixture::default());
+    let reply = crate::run(&invocation("local t = {} t[1] = t return t"), &mut MockHost::default());
     let reply = reply.expect("within the limits");
     assert!(reply.ends_with(b"*1\r\n-ERR reached lua stack limit\r\n"));
     assert_eq!(elements_of(&[b"*1\r\n", &reply[..]].concat()), Some(vec![&reply[..]]));
@@ -125,7 +125,7 @@ fn the_deepest_recursion_fits_into_a_small_stack() {
 fn garbage_and_cached_chunks_are_bounded() {
     let (mut interpreter, text) = (Interpreter::new(SMALL), "a".repeat(50_000));
     for number in 0..250 {
-        interpreter.check(format!("return '{number}{text}'").as_bytes()).unwrap();
+        interpreter.check_syntax(format!("return '{number}{text}'").as_bytes()).unwrap();
         assert!(interpreter.used_memory() < 8 << 20, "after {number}");
     }
 }

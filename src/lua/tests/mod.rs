@@ -1,4 +1,4 @@
-//! Agreement with Redis, agreement between replicas, and limits.
+//! Tests that scripts match Redis, run identically on all replicas, and obey their limits.
 
 mod advisories;
 mod anchors;
@@ -12,25 +12,25 @@ mod replicas;
 use sunstar_base::resp::{Protocol, Writer, convert};
 
 use crate::interpreter::{Interpreter, LIMITS, Limits};
-use crate::{Exceeded, Host, Invocation, Source};
+use crate::{Host, Invocation, OverLimit, Source};
 
-/// Small enough to reach quickly without optimisation.
+/// Limits that are small enough to reach quickly in an unoptimised build.
 const SMALL: Limits = Limits { work: 500_000, compile_work: 500_000, memory: 2 << 20, ..LIMITS };
 
-/// The same from cluster version 4 on, with work enough for some collections.
-const COLLECTED: Limits = Limits { work: 4_000_000, collects_garbage: true, ..SMALL };
+/// Small limits with garbage collection, as from cluster version 4, and enough work for several collections.
+const GC_LIMITS: Limits = Limits { work: 4_000_000, collects_garbage: true, ..SMALL };
 
-/// Answers as Redis does with the data of `tests/system/lua/record.py`.
+/// A mock host that replies as Redis does with the data of `tests/system/lua/record.py`.
 #[derive(Default)]
-struct Fixture {
+struct MockHost {
     calls: Vec<Vec<u8>>,
     meters_all_bytes: bool,
 }
 
-impl Host for Fixture {
+impl Host for MockHost {
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64 {
         self.calls.push(args.join(&b' '));
-        sunstar_meter::pace(1_000);
+        sunstar_meter::tick(1_000);
         let fixed: &[u8] = match args[0] {
             b"ECHO" => {
                 Writer::new(reply, Protocol::Resp3).bulk(args[1]);
@@ -57,7 +57,7 @@ impl Host for Fixture {
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
-        sunstar_meter::pace(1_000);
+        sunstar_meter::tick(1_000);
         match args[0] {
             b"PING" => Ok(true),
             _ => Err("ERR Invalid command passed to redis.acl_check_cmd()".into()),
@@ -72,22 +72,22 @@ fn invocation(source: &str) -> Invocation<'_> {
         keys: &[b"key"],
         args: &[b"one", b"2"],
         seed: 7,
-        reply_max: 1 << 16,
+        reply_bytes_max: 1 << 16,
         work_max: LIMITS.work,
         collects_garbage: true,
     }
 }
 
 fn eval(source: &str) -> String {
-    show(&told(crate::run(&invocation(source), &mut Fixture::default())))
+    escape(&render(crate::run(&invocation(source), &mut MockHost::default())))
 }
 
-fn told(result: Result<Vec<u8>, Exceeded>) -> Vec<u8> {
+fn render(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
     result.unwrap_or_else(|limit| crate::reply::error(limit.into_text().as_bytes()))
 }
 
-/// As in `redis.txt`.
-fn show(reply: &[u8]) -> String {
+/// Formats a reply in the escaped notation of `redis.txt`.
+fn escape(reply: &[u8]) -> String {
     let byte = |&byte: &u8| match byte {
         32..127 => char::from(byte).to_string(),
         _ => format!("\\x{byte:02x}"),
@@ -131,7 +131,9 @@ impl Case {
         }
         let function = self.is_library.then_some(&b"f"[..]);
         let work_max = interpreter.work_max();
-        told(interpreter.run(&Invocation { function, work_max, ..invocation(&self.source) }, host))
+        render(
+            interpreter.run(&Invocation { function, work_max, ..invocation(&self.source) }, host),
+        )
     }
 }
 
@@ -147,11 +149,11 @@ fn compare_with_redis(limits: Limits) {
     assert!(cases.len() > 100);
     let mut differences = Vec::new();
     for case in cases {
-        let reply = case.run(&mut interpreter, &mut Fixture::default());
+        let reply = case.run(&mut interpreter, &mut MockHost::default());
         let mut replies = Vec::from([Protocol::Resp3, Protocol::Resp2].map(|protocol| {
             let mut out = Vec::new();
             convert(&reply, protocol, &mut out).unwrap();
-            show(&out)
+            escape(&out)
         }));
         replies.dedup();
         if replies != case.replies {
@@ -163,21 +165,21 @@ fn compare_with_redis(limits: Limits) {
 }
 
 #[test]
-fn a_library_is_described() {
+fn describe_lists_the_functions_of_a_library() {
     let source = b"#!lua name=lib\nlocal function f() end redis.register_function('b', f)
         server.register_function{function_name='A', callback=f, description='d', flags={'no-cluster', 'no-writes'}}";
-    let library = crate::describe(source).unwrap();
+    let library = crate::describe_library(source).unwrap();
     let [a, b] = &library.functions[..] else { panic!("{library:?}") };
     assert_eq!([&library.name, &a.name, &b.name], ["lib", "A", "b"]);
     assert_eq!((a.description.as_deref(), b.description.as_deref()), (Some(&b"d"[..]), None));
     assert_eq!((a.flags.names(), b.flags.names()), (vec!["no-writes", "no-cluster"], vec![]));
-    assert!(crate::check(source).is_err(), "a cached library is still no script");
+    assert!(crate::check_syntax(source).is_err(), "a cached library is still no script");
 }
 
 #[test]
 fn a_script_is_checked_without_running() {
     let source = b"#!lua flags=allow-oom\nerror()";
-    assert_eq!(crate::check(source), Ok(()));
+    assert_eq!(crate::check_syntax(source), Ok(()));
     assert_eq!(
         crate::flags_of(source),
         Ok(crate::Flags { allow_oom: true, ..crate::Flags::declared() })

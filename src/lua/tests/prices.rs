@@ -1,12 +1,12 @@
-//! Work on long values is charged by their length. The prices belong to the cluster version.
+//! Tests that operations on long values are charged by length. The costs are fixed per cluster version.
 
 use std::fmt::Write;
 
 use expect_test::expect;
 
-use super::{Case, Fixture, Interpreter, LIMITS, Limits, show};
+use super::{Case, Interpreter, LIMITS, Limits, MockHost, escape};
 
-/// What prepares an operation, and the operation. `s` has 64,000 bytes.
+/// Pairs of setup code and the operation to measure. The string `s` has 64,000 bytes.
 const OPERATIONS: &[(&str, &str)] = &[
     ("", "s:upper()"),
     ("", "s:reverse()"),
@@ -32,9 +32,9 @@ fn all_bytes_are_charged_from_version_5_on() {
             source = format!("#!lua name=a\nredis.register_function('f', function() {source} end)");
         }
         let case = Case { is_library, ..Case::script(&source) };
-        let mut host = Fixture { meters_all_bytes, ..Fixture::default() };
-        assert_eq!(show(&case.run(&mut interpreter, &mut host)), ":1|", "{source}");
-        interpreter.reading.0
+        let mut host = MockHost { meters_all_bytes, ..MockHost::default() };
+        assert_eq!(escape(&case.run(&mut interpreter, &mut host)), ":1|", "{source}");
+        interpreter.last_meter_reading.0
     };
     let mut table = String::new();
     for (setup, operation) in OPERATIONS {

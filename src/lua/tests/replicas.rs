@@ -1,16 +1,16 @@
-//! Interpreters with different pasts agree on replies, calls and the exact work.
+//! Tests that interpreters with different histories agree on replies, commands and the exact work.
 
 use expect_test::expect;
 use sunstar_meter::{Progress, Task, begin_slice};
 
 use super::garbage::WASTEFUL;
-use super::limits::GREEDY;
+use super::limits::RUNAWAY_SCRIPTS;
 use super::{
-    COLLECTED, Case, Fixture, Interpreter, Invocation, Limits, SMALL, eval, invocation, show,
+    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, SMALL, escape, eval, invocation,
 };
 
-/// With stock Lua, each of these shows an address, the collector's phase or an earlier run.
-const CURIOUS: &[&str] = &[
+/// Scripts that in stock Lua would reveal an address, the collector's phase or an earlier run.
+const PROBES: &[&str] = &[
     "local t, r = {[type] = 0, [redis] = 0, [cjson.null] = 0}, {}
      for i = 1, 50 do t[{}], t[function() end], t[coroutine.create(function() end)], t[2 * i] = i, i, i, i end
      for k, v in pairs(t) do r[#r + 1] = tostring(k) .. v end return {r, #t}",
@@ -28,24 +28,25 @@ const CURIOUS: &[&str] = &[
     "local r = KEYS.x KEYS.x = 1 setmetatable(ARGV, {}) return r",
 ];
 
-fn observe(case: &Case, interpreter: &mut Interpreter) -> String {
-    let mut host = Fixture::default();
-    let reply = show(&case.run(interpreter, &mut host));
-    // A bad shebang is refused before the meter is reset.
-    let reading = (!reply.contains("shebang")).then_some(std::mem::take(&mut interpreter.reading));
+fn run_and_summarize(case: &Case, interpreter: &mut Interpreter) -> String {
+    let mut host = MockHost::default();
+    let reply = escape(&case.run(interpreter, &mut host));
+    // Ignore the meter after a shebang error: the script never started, so the reading is from the previous run.
+    let reading =
+        (!reply.contains("shebang")).then_some(std::mem::take(&mut interpreter.last_meter_reading));
     format!("{reply} {} {reading:?}", crate::sha1_hex(&host.calls.concat()))
 }
 
-/// Returns a digest of all that was observed.
+/// Asserts that reused interpreters behave like fresh ones, and returns a digest of all results.
 fn compare(cases: &[Case], limits: Limits) -> String {
     let fresh: Vec<_> =
-        cases.iter().map(|case| observe(case, &mut Interpreter::new(limits))).collect();
+        cases.iter().map(|case| run_and_summarize(case, &mut Interpreter::new(limits))).collect();
     let mut used = Interpreter::new(limits);
     for seed in 0..3 {
         let mut order: Vec<_> = cases.iter().zip(&fresh).collect();
         fastrand::Rng::with_seed(seed).shuffle(&mut order);
         for (case, fresh) in order {
-            assert_eq!(&observe(case, &mut used), fresh, "seed {seed}: {}", case.source);
+            assert_eq!(&run_and_summarize(case, &mut used), fresh, "seed {seed}: {}", case.source);
         }
     }
     crate::sha1_hex(fresh.concat().as_bytes())
@@ -54,54 +55,55 @@ fn compare(cases: &[Case], limits: Limits) -> String {
 /// The digests must be the same in every build and on every machine. If one changes although the cases did not,
 /// perhaps with a dependency, then old and new nodes disagree, and the change needs a new cluster version.
 #[test]
-fn the_past_does_not_show() {
+fn earlier_runs_do_not_affect_results() {
     let mut cases = Case::recorded();
-    cases.extend(CURIOUS.iter().copied().map(Case::script));
+    cases.extend(PROBES.iter().copied().map(Case::script));
     expect!["32110227a078761bff545ef73463de634eec9c2c"]
         .assert_eq(&compare(&cases, Limits { work: 3_000_000, memory: 8 << 20, ..SMALL }));
-    let cases: Vec<_> = GREEDY.iter().copied().map(Case::script).collect();
+    let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();
     expect!["d1ac44f1f1dca311afa467e9294441b859adec47"].assert_eq(&compare(&cases, SMALL));
 }
 
-/// The same where garbage is collected. The digest covers the points of the collections, and what each one counted.
+/// With garbage collection, the digest also covers when each collection ran and how much memory it counted.
 #[test]
-fn the_past_does_not_show_in_collections() {
+fn earlier_runs_do_not_affect_garbage_collection() {
     let mut cases = Case::recorded();
-    cases.extend(CURIOUS.iter().chain(WASTEFUL).copied().map(Case::script));
+    cases.extend(PROBES.iter().chain(WASTEFUL).copied().map(Case::script));
     expect!["c333e8f1dac3c061c153980ed708551cf4ee7385"]
-        .assert_eq(&compare(&cases, Limits { memory: 256 << 10, ..COLLECTED }));
+        .assert_eq(&compare(&cases, Limits { memory: 256 << 10, ..GC_LIMITS }));
 }
 
 #[test]
-fn the_past_does_not_show_on_the_clock() {
+fn earlier_runs_do_not_affect_os_clock() {
     let timed = |body| format!("pcall(function() {body} end) return tostring(os.clock())");
-    let cases: Vec<_> = CURIOUS.iter().map(|body| Case::script(&timed(body))).collect();
+    let cases: Vec<_> = PROBES.iter().map(|body| Case::script(&timed(body))).collect();
     expect!["fb7bda6e596d2caf55be781cacc4f28dfd9e8cba"]
-        .assert_eq(&compare(&cases, Limits { has_clock: true, ..COLLECTED }));
+        .assert_eq(&compare(&cases, Limits { has_os_clock: true, ..GC_LIMITS }));
 }
 
-/// Another script runs in each pause, and leaves the thread's counts and identities as it likes.
+/// Another script runs during each suspension, and changes the thread's meter and object numbering.
 #[test]
-fn a_suspension_does_not_show() {
+fn suspension_does_not_affect_results() {
     let mut cases = Case::recorded();
-    cases.extend(CURIOUS.iter().chain(GREEDY).copied().map(Case::script));
+    cases.extend(PROBES.iter().chain(RUNAWAY_SCRIPTS).copied().map(Case::script));
     suspend_each(cases, SMALL, 500);
-    suspend_each(WASTEFUL.iter().copied().map(Case::script).collect(), COLLECTED, 100);
+    suspend_each(WASTEFUL.iter().copied().map(Case::script).collect(), GC_LIMITS, 100);
 }
 
-/// The host charges for comparing a command with the caller's rights, so a slice can end there.
+/// The host charges work for a permission check, so a time slice can end inside `redis.acl_check_cmd`.
 #[test]
-fn a_check_of_rights_can_be_suspended() {
+fn acl_check_can_be_suspended() {
     let source = "for i = 1, 200 do assert(redis.acl_check_cmd('ping')) end return tostring({})";
-    suspend_each(vec![Case::script(source)], COLLECTED, 10);
+    suspend_each(vec![Case::script(source)], GC_LIMITS, 10);
 }
 
 fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
     let (mut used, mut pauses) = (Interpreter::new(limits), 0);
     for case in cases {
-        let (alone, source) = (observe(&case, &mut Interpreter::new(limits)), case.source.clone());
+        let (alone, source) =
+            (run_and_summarize(&case, &mut Interpreter::new(limits)), case.source.clone());
         begin_slice(1);
-        let mut progress = Task::start(move || (observe(&case, &mut used), used));
+        let mut progress = Task::start(move || (run_and_summarize(&case, &mut used), used));
         let sliced;
         (sliced, used) = loop {
             match progress {
@@ -121,7 +123,7 @@ fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
 }
 
 #[test]
-fn the_sign_of_nan_does_not_show() {
+fn the_sign_of_nan_is_not_observable() {
     let shown = |nan| {
         eval(&format!(
             "local n = {nan} cjson.encode_invalid_numbers(true)
@@ -139,7 +141,7 @@ fn random_numbers_follow_the_seed() {
     let draw = |seed| {
         crate::run(
             &Invocation { seed, ..invocation("return math.random(1e9)") },
-            &mut Fixture::default(),
+            &mut MockHost::default(),
         )
     };
     assert_eq!(draw(1), draw(1));

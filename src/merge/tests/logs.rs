@@ -1,8 +1,7 @@
-//! One lane's log on every node: what Raft promises of it, without messages.
+//! Models one lane's Raft log on every node, without messages.
 //!
-//! The leader's log is copied piece by piece; what a majority has of the leader's own term is committed, with all
-//! before it. A new leader has at least as much as a majority, so nothing committed is lost; anything else may
-//! be.
+//! The leader's log is copied piece by piece. An entry of the leader's term is committed, with all earlier ones, once a
+//! majority has it. Elections preserve committed entries, but may lose any others.
 
 use sunstar_base::{GroupId, Index, Term, WallTime};
 
@@ -10,29 +9,28 @@ use crate::{Content, Entry};
 
 /// One lane's log on every node.
 #[derive(Debug)]
-pub(super) struct Logs {
+pub(super) struct ReplicatedLog {
     pub(super) lane: GroupId,
-    /// By node.
-    copies: Vec<Vec<Entry>>,
-    /// How much each node knows to be committed.
-    known: Vec<usize>,
+    /// Each node's copy of the log.
+    node_logs: Vec<Vec<Entry>>,
+    commit_indices: Vec<usize>,
     /// The node that leads.
     pub(super) leader: usize,
     term: Term,
 }
 
-impl Logs {
-    /// An empty log, to which its first leader has appended an entry without contents.
+impl ReplicatedLog {
+    /// Creates a log that contains only its first leader's empty entry.
     pub(super) fn new(lane: GroupId, nodes: usize, leader: usize) -> Self {
-        let (copies, known) = (vec![Vec::new(); nodes], vec![0; nodes]);
-        let mut logs = Self { lane, copies, known, leader, term: Term(0) };
-        logs.take_office(leader);
+        let (node_logs, commit_indices) = (vec![Vec::new(); nodes], vec![0; nodes]);
+        let mut logs = Self { lane, node_logs, commit_indices, leader, term: Term(0) };
+        logs.become_leader(leader);
         logs
     }
 
-    /// What a node knows to be committed.
+    /// Returns the entries that `node` knows to be committed.
     pub(super) fn committed(&self, node: usize) -> &[Entry] {
-        &self.copies[node][..self.known[node]]
+        &self.node_logs[node][..self.commit_indices[node]]
     }
 
     /// Whether a node knows the entry of this term to be committed at this index.
@@ -42,12 +40,12 @@ impl Logs {
 
     /// The timestamp with which a node's log ends.
     pub(super) fn last_timestamp(&self, node: usize) -> WallTime {
-        self.copies[node].last().map_or(WallTime(0), |entry| entry.timestamp)
+        self.node_logs[node].last().map_or(WallTime(0), |entry| entry.timestamp)
     }
 
     /// The leader appends an entry.
     pub(super) fn append(&mut self, content: Content, timestamp: WallTime) -> (Term, Index) {
-        let log = &mut self.copies[self.leader];
+        let log = &mut self.node_logs[self.leader];
         let (term, index) = (self.term, Index(log.len() as u64 + 1));
         log.push(Entry { index, term, timestamp, content });
         (term, index)
@@ -55,61 +53,63 @@ impl Logs {
 
     /// Up to `count` entries that `to` lacks are copied from the leader. Returns their timestamps.
     pub(super) fn replicate(&mut self, to: usize, count: usize) -> Vec<WallTime> {
-        let from = self.agreed(to);
+        let from = self.match_index(to);
         let new: Vec<Entry> =
-            self.copies[self.leader].iter().skip(from).take(count).cloned().collect();
+            self.node_logs[self.leader].iter().skip(from).take(count).cloned().collect();
         if !new.is_empty() {
-            self.copies[to].truncate(from);
+            self.node_logs[to].truncate(from);
         }
         let timestamps = new.iter().map(|entry| entry.timestamp).collect();
-        self.copies[to].extend(new);
+        self.node_logs[to].extend(new);
         timestamps
     }
 
-    /// The leader looks what a majority has.
-    pub(super) fn count(&mut self) {
-        let mut agreed: Vec<usize> = (0..self.copies.len()).map(|node| self.agreed(node)).collect();
+    /// Advances the leader's commit index to the last entry that a majority has.
+    pub(super) fn advance_commit(&mut self) {
+        let mut agreed: Vec<usize> =
+            (0..self.node_logs.len()).map(|node| self.match_index(node)).collect();
         agreed.sort_unstable();
         let reached = agreed[(agreed.len() - 1) / 2];
-        let known = &mut self.known[self.leader];
-        if reached > *known && self.copies[self.leader][reached - 1].term == self.term {
+        let known = &mut self.commit_indices[self.leader];
+        if reached > *known && self.node_logs[self.leader][reached - 1].term == self.term {
             *known = reached;
         }
     }
 
-    /// The leader tells a node how much is committed.
-    pub(super) fn announce(&mut self, to: usize) {
-        self.known[to] = self.known[to].max(self.known[self.leader].min(self.agreed(to)));
+    /// Sends the leader's commit index to node `to`.
+    pub(super) fn announce_commit(&mut self, to: usize) {
+        self.commit_indices[to] =
+            self.commit_indices[to].max(self.commit_indices[self.leader].min(self.match_index(to)));
     }
 
-    /// Whether the leader has committed something in its term: before, it answers no reads.
+    /// Whether the leader may serve reads, which requires a committed entry of its own term.
     pub(super) fn may_read(&self) -> bool {
         self.committed(self.leader).last().is_some_and(|entry| entry.term == self.term)
     }
 
-    /// A node stands for election. Returns whether a majority lets it; then it is the only leader.
+    /// Runs an election for `node`. Returns whether it won and became the only leader.
     pub(super) fn elect(&mut self, node: usize) -> bool {
         let place = |log: &Vec<Entry>| (log.last().map(|entry| entry.term), log.len());
-        let own = place(&self.copies[node]);
-        let votes = self.copies.iter().filter(|log| place(log) <= own).count();
-        let elected = votes * 2 > self.copies.len();
+        let own = place(&self.node_logs[node]);
+        let votes = self.node_logs.iter().filter(|log| place(log) <= own).count();
+        let elected = votes * 2 > self.node_logs.len();
         if elected {
-            self.take_office(node);
+            self.become_leader(node);
         }
         elected
     }
 
-    /// As Raft does it, which sees no clock then.
-    fn take_office(&mut self, node: usize) {
+    /// Starts a new term with an empty entry. As in the Raft implementation, its timestamp ignores the clock.
+    fn become_leader(&mut self, node: usize) {
         (self.leader, self.term) = (node, self.term.next());
         let last = self.last_timestamp(node);
         self.append(Content::Nothing, WallTime(last.0 + 1));
     }
 
     /// How many entries a node has in common with the leader.
-    fn agreed(&self, node: usize) -> usize {
-        let pairs = self.copies[node].iter().zip(&self.copies[self.leader]);
-        // A leader of one term writes one entry at an index.
+    fn match_index(&self, node: usize) -> usize {
+        let pairs = self.node_logs[node].iter().zip(&self.node_logs[self.leader]);
+        // Comparing terms suffices, because a leader writes at most one entry per index.
         pairs.take_while(|(one, other)| one.term == other.term).count()
     }
 }

@@ -1,4 +1,4 @@
-//! `rules`: one test for each rule. `model`: lanes, clients and faults at random, held against `specification`.
+//! `rules` has one test for each merge rule. `model` checks random runs against `specification`.
 
 mod logs;
 mod model;

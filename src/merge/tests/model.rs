@@ -1,4 +1,4 @@
-//! Random lanes, clients and faults on several replicas, held against the specification.
+//! Random lanes, clients and faults on several replicas, checked against the specification.
 //!
 //! ```text
 //!  clients ──▶ leaders of lanes ──pieces, in any order──▶ replicas: merge ──▶ state machine
@@ -6,15 +6,15 @@
 //!     └──────────── answers ◀──────────────┴───────────────────┘ that of the specification
 //! ```
 //!
-//! Clocks differ, jump and are set back. Leaders change and lose the ends of their logs. Replicas begin anew from
-//! their snapshots or take those of others. Lanes come and go.
+//! Clocks differ, jump and are set back. Leaders change and lose the ends of their logs. Replicas restart from their
+//! snapshots or take those of others. Lanes are added and removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Index, Micros, Term, WallTime};
 
-use super::logs::Logs;
-use super::specification::{Command, Tally, Write, specified};
+use super::logs::ReplicatedLog;
+use super::specification::{Command, Coverage, Write, reference_merge};
 use crate::{Content, Cut, Merge, MergeConfig, Merged};
 
 const NODES: usize = 3;
@@ -22,20 +22,20 @@ const CLIENTS: usize = 4;
 const STEPS: usize = 1_500;
 const LANES_MAX: usize = 5;
 
-/// Rounds in which everybody hears everything, until all is merged.
+/// The limit on fault-free replication rounds before all entries must be merged.
 const ROUNDS_MAX: usize = 50;
 
-/// True time at the beginning.
-const ORIGIN: u64 = 1_000_000;
+/// The real time at the start of a run.
+const START_TIME: u64 = 1_000_000;
 
 const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(50), backlog_bytes_max: 1 << 20 };
 
-/// The state that the merged order makes.
+/// The state machine that applies the merged order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Machine {
-    /// All that happened, in order.
-    order: Vec<(GroupId, Index)>,
-    /// What each session has executed, by the place at which it was opened.
+    /// The lane and index of each applied entry, in order.
+    applied_order: Vec<(GroupId, Index)>,
+    /// The write numbers that each session has executed, keyed by the merged index that opened the session.
     sessions: BTreeMap<Index, BTreeSet<u64>>,
     /// Writes in the order of their execution.
     writes: Vec<Write>,
@@ -43,7 +43,7 @@ struct Machine {
 
 impl Machine {
     fn apply(&mut self, merged: &Merged) {
-        self.order.push((merged.lane, merged.entry.index));
+        self.applied_order.push((merged.lane, merged.entry.index));
         let Content::Commands(bytes) = &merged.entry.content else { return };
         let Command { write, session } = Command::decode(bytes);
         if write.1 == 0 {
@@ -57,57 +57,56 @@ impl Machine {
 struct Replica {
     merge: Merge,
     machine: Machine,
-    /// Its newest snapshot.
-    saved: (Cut, Machine),
-    /// How much of each lane its merge was given.
-    given: BTreeMap<GroupId, usize>,
-    /// What clients await that asked here.
-    awaited: Vec<Awaited>,
-    /// Reads: when they were begun, and the lane and index that they were given.
+    latest_snapshot: (Cut, Machine),
+    /// The number of each lane's entries passed to the merge.
+    fed_entry_counts: BTreeMap<GroupId, usize>,
+    /// The unanswered writes that were submitted to this replica.
+    pending_writes: Vec<PendingWrite>,
+    /// The pending reads: start step, lane and read index.
     reads: Vec<(usize, GroupId, Index)>,
-    /// By how much its clock is ahead.
+    /// The offset of this replica's clock from real time.
     skew: i64,
 }
 
-/// A write that is in a lane's log, perhaps.
+/// A write that was appended to a lane's log, and may still be lost.
 #[derive(Clone, Copy)]
-struct Awaited {
+struct PendingWrite {
     lane: GroupId,
-    place: (Term, Index),
+    position: (Term, Index),
     write: Write,
-    /// Whether its reply says something of the state.
+    /// Whether the write's reply depends on the state.
     has_result: bool,
 }
 
 #[derive(Default)]
 struct Client {
     session: Index,
-    /// The number of its last write, and when it was begun.
-    number: u64,
-    /// Whether it waits for the answer.
-    waits: bool,
+    /// The sequence number of the client's last write.
+    sequence: u64,
+    /// Whether the client's last write is unanswered.
+    is_waiting: bool,
 }
 
 struct World {
     random: fastrand::Rng,
-    /// True time, and actions so far.
+    /// The simulated real time.
     now: u64,
     step: usize,
-    lanes: BTreeMap<GroupId, Logs>,
+    lanes: BTreeMap<GroupId, ReplicatedLog>,
     replicas: Vec<Replica>,
     clients: Vec<Client>,
     /// When each write was begun, and when it was answered.
     history: BTreeMap<Write, (usize, Option<usize>)>,
     /// When each read was begun, and how many writes it saw.
     reads: Vec<(usize, usize)>,
-    faults: Faults,
+    faults: Counts,
 }
 
-/// How often something happened that is worth trying.
+/// Counts of events that the test must cover.
 #[derive(Debug, Default)]
-struct Faults {
+struct Counts {
     elections: usize,
-    installed: usize,
+    snapshots_installed: usize,
     /// Writes answered before they were applied.
     answered_early: usize,
 }
@@ -116,103 +115,112 @@ struct Faults {
 fn all_replicas_merge_what_the_specification_does() {
     let mut counts = [0; 8];
     for seed in 0..300 {
-        // Printed if it fails.
+        // The test harness shows the seed if the test fails.
         println!("seed {seed}");
-        let (Faults { elections, installed, answered_early }, tally, reads) = run(seed);
-        let Tally { repeated, ties, came, left } = tally;
-        let of_seed = [elections, installed, answered_early, repeated, ties, came, left, reads];
+        let (Counts { elections, snapshots_installed, answered_early }, tally, reads) = run(seed);
+        let Coverage { duplicates, ties, lanes_added, lanes_removed } = tally;
+        let of_seed = [
+            elections,
+            snapshots_installed,
+            answered_early,
+            duplicates,
+            ties,
+            lanes_added,
+            lanes_removed,
+            reads,
+        ];
         counts.iter_mut().zip(of_seed).for_each(|(count, more)| *count += more);
     }
     println!("{counts:?}");
     assert!(counts.iter().all(|&count| count > 100), "too little happened: {counts:?}");
 }
 
-/// Runs what `seed` chooses. Returns what happened, and how many reads were answered.
-fn run(seed: u64) -> (Faults, Tally, usize) {
+/// Runs one simulation. Returns the event counts and the number of answered reads.
+fn run(seed: u64) -> (Counts, Coverage, usize) {
     let mut world = World::new(seed);
     let first: Vec<GroupId> = world.lanes.keys().copied().collect();
     while world.step < STEPS {
-        world.act();
+        world.random_step();
     }
-    world.come_to_rest();
+    world.run_until_idle();
     let logs = world.lanes.values().map(|logs| (logs.lane, logs.committed(logs.leader)));
-    let specified = specified(&logs.collect(), &first);
+    let specified = reference_merge(&logs.collect(), &first);
     for (node, replica) in world.replicas.iter().enumerate() {
-        assert_eq!(replica.machine.order, specified.order, "node {node}");
+        assert_eq!(replica.machine.applied_order, specified.order, "node {node}");
         assert_eq!(replica.machine.writes, specified.writes, "node {node}");
         assert_eq!(replica.merge.cut(), world.replicas[0].merge.cut(), "node {node}");
     }
     world.check_history(&specified.writes);
-    (world.faults, specified.tally, world.reads.len())
+    (world.faults, specified.coverage, world.reads.len())
 }
 
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let lanes = (1..=random.u32(1..=3)).map(GroupId);
-        let logs = |lane| (lane, Logs::new(lane, NODES, lane.0 as usize % NODES));
-        let lanes: BTreeMap<GroupId, Logs> = lanes.map(logs).collect();
+        let logs = |lane| (lane, ReplicatedLog::new(lane, NODES, lane.0 as usize % NODES));
+        let lanes: BTreeMap<GroupId, ReplicatedLog> = lanes.map(logs).collect();
         let first = Cut::first(lanes.keys().copied());
         let replica = |_| Replica {
             merge: Merge::new(CONFIG, first.clone()),
             machine: Machine::default(),
-            saved: (first.clone(), Machine::default()),
-            given: BTreeMap::new(),
-            awaited: Vec::new(),
+            latest_snapshot: (first.clone(), Machine::default()),
+            fed_entry_counts: BTreeMap::new(),
+            pending_writes: Vec::new(),
             reads: Vec::new(),
             skew: 0,
         };
         Self {
-            now: ORIGIN,
+            now: START_TIME,
             step: 0,
             replicas: (0..NODES).map(replica).collect(),
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             history: BTreeMap::new(),
             reads: Vec::new(),
-            faults: Faults::default(),
+            faults: Counts::default(),
             lanes,
             random,
         }
     }
 
-    /// Something happens.
-    fn act(&mut self) {
+    /// Performs one random action.
+    fn random_step(&mut self) {
         self.step += 1;
         self.now += self.random.u64(0..3);
-        let (lane, node) = (self.some_lane(), self.random.usize(0..NODES));
+        let (lane, node) = (self.random_lane(), self.random.usize(0..NODES));
         match self.random.u32(0..1_000) {
             0..300 => {
                 let count = self.random.usize(1..6);
                 self.replicate(lane, node, count);
             }
             300..450 => self.commit(lane, node),
-            450..600 => self.give(node),
+            450..600 => self.feed_committed(node),
             600..750 => {
                 let count = self.random.usize(1..6);
-                self.take(node, count);
+                self.apply_merged(node, count);
             }
-            750..850 => self.ask_to_write(),
-            850..900 => self.ask_to_read(lane, node),
-            900..950 => _ = self.fill(lane),
-            950..960 => self.tell_clock(lane, node),
+            750..850 => self.submit_write(),
+            850..900 => self.submit_read(lane, node),
+            900..950 => _ = self.append_empty_entry(lane),
+            950..960 => self.send_leader_clock(lane, node),
             960..970 => self.faults.elections += usize::from(self.logs(lane).elect(node)),
             970..975 => self.replicas[node].skew = self.random.i64(-100..100),
-            975..983 => self.save(node),
+            975..983 => self.save_snapshot(node),
             983..988 => self.restart(node),
-            988..994 => self.install(node),
+            988..994 => self.install_snapshot(node),
             994..997 => self.add_lane(lane),
             _ => {
-                let left = self.some_lane();
+                let left = self.random_lane();
                 self.write(lane, Content::RemoveLane(left));
             }
         }
     }
 
-    fn some_lane(&mut self) -> GroupId {
+    fn random_lane(&mut self) -> GroupId {
         self.random.choice(self.lanes.keys().copied()).expect("there are lanes")
     }
 
-    fn logs(&mut self, lane: GroupId) -> &mut Logs {
+    fn logs(&mut self, lane: GroupId) -> &mut ReplicatedLog {
         self.lanes.get_mut(&lane).expect("it was chosen of them")
     }
 
@@ -229,39 +237,39 @@ impl World {
 
     fn commit(&mut self, lane: GroupId, node: usize) {
         let logs = self.logs(lane);
-        logs.count();
-        logs.announce(node);
+        logs.advance_commit();
+        logs.announce_commit(node);
     }
 
-    /// A replica's merge is given what the node knows to be committed.
-    fn give(&mut self, node: usize) {
+    /// Passes the node's newly committed entries to its merge.
+    fn feed_committed(&mut self, node: usize) {
         let (now, replica) = (self.clock(node), &mut self.replicas[node]);
         for (&lane, logs) in &self.lanes {
-            let given = replica.given.entry(lane).or_default();
+            let given = replica.fed_entry_counts.entry(lane).or_default();
             for entry in &logs.committed(node)[*given..] {
                 replica.merge.committed(now, lane, entry.clone());
                 *given += 1;
             }
         }
-        self.answer_writes(node);
+        self.answer_before_apply(node);
     }
 
-    /// The state machine takes so many entries, if there are.
-    fn take(&mut self, node: usize, count: usize) -> usize {
+    /// Applies up to `count` merged entries, and returns how many were applied.
+    fn apply_merged(&mut self, node: usize, count: usize) -> usize {
         let (now, mut taken) = (self.clock(node), 0);
         while taken < count
             && let Some(merged) = self.replicas[node].merge.take_merged(now)
         {
             taken += 1;
             self.replicas[node].machine.apply(&merged);
-            self.answer_write(node, &merged);
+            self.answer_applied(node, &merged);
         }
-        self.answer_writes(node);
+        self.answer_before_apply(node);
         self.answer_reads(node);
         taken
     }
 
-    /// The leader of a lane appends an entry, if the lane takes any.
+    /// Appends an entry at the lane's leader, if the merge admits it.
     fn write(&mut self, lane: GroupId, content: Content) -> Option<(usize, (Term, Index))> {
         let leader = self.logs(lane).leader;
         let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
@@ -272,8 +280,8 @@ impl World {
         Some((leader, self.logs(lane).append(content, timestamp)))
     }
 
-    /// The leader of a lane writes how far it is, if others wait for that.
-    fn fill(&mut self, lane: GroupId) -> bool {
+    /// Appends an empty entry to the lane, if other lanes are waiting for it.
+    fn append_empty_entry(&mut self, lane: GroupId) -> bool {
         let leader = self.logs(lane).leader;
         let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
         let merge = &mut self.replicas[leader].merge;
@@ -283,56 +291,58 @@ impl World {
         true
     }
 
-    /// A client writes, or asks again, through any lane.
-    fn ask_to_write(&mut self) {
+    /// Makes a random client submit or retry a write through a random lane.
+    fn submit_write(&mut self) {
         let client = self.random.usize(0..CLIENTS);
         let asking = &mut self.clients[client];
-        if !asking.waits {
-            asking.waits = true;
-            asking.number += u64::from(asking.session > Index(0));
-            self.history.insert((client, asking.number), (self.step, None));
+        if !asking.is_waiting {
+            asking.is_waiting = true;
+            asking.sequence += u64::from(asking.session > Index(0));
+            self.history.insert((client, asking.sequence), (self.step, None));
         }
-        let (write, session) = ((client, asking.number), asking.session);
-        let (lane, has_result) = (self.some_lane(), write.1 == 0 || self.random.bool());
+        let (write, session) = ((client, asking.sequence), asking.session);
+        let (lane, has_result) = (self.random_lane(), write.1 == 0 || self.random.bool());
         let content = Command { write, session }.encode();
-        if let Some((leader, place)) = self.write(lane, content) {
-            let awaited = Awaited { lane, place, write, has_result };
-            self.replicas[leader].awaited.push(awaited);
+        if let Some((leader, position)) = self.write(lane, content) {
+            let awaited = PendingWrite { lane, position, write, has_result };
+            self.replicas[leader].pending_writes.push(awaited);
         }
     }
 
-    /// A replica has applied an entry: whoever awaits it is answered.
-    fn answer_write(&mut self, node: usize, merged: &Merged) {
-        let is_it = |awaited: &mut Awaited| {
-            awaited.lane == merged.lane && awaited.place.1 == merged.entry.index
+    /// Answers the pending write for an entry that the replica has just applied.
+    fn answer_applied(&mut self, node: usize, merged: &Merged) {
+        let is_it = |awaited: &mut PendingWrite| {
+            awaited.lane == merged.lane && awaited.position.1 == merged.entry.index
         };
-        let done: Vec<_> = self.replicas[node].awaited.extract_if(.., is_it).collect();
-        for awaited in done.iter().filter(|awaited| awaited.place.0 == merged.entry.term) {
-            self.answered(awaited.write, merged.index);
+        let done: Vec<_> = self.replicas[node].pending_writes.extract_if(.., is_it).collect();
+        for awaited in done.iter().filter(|awaited| awaited.position.0 == merged.entry.term) {
+            self.record_answer(awaited.write, merged.index);
         }
     }
 
-    /// Those whose replies say nothing of the state are answered as soon as may be.
-    fn answer_writes(&mut self, node: usize) {
-        let Replica { merge, awaited, machine, .. } = &mut self.replicas[node];
+    /// Answers the writes without a result as soon as their position in the order is final.
+    fn answer_before_apply(&mut self, node: usize) {
+        let Replica { merge, pending_writes: awaited, machine, .. } = &mut self.replicas[node];
         let lanes = &self.lanes;
-        let is_fixed = |awaited: &mut Awaited| {
-            let Awaited { lane, place, has_result, .. } = *awaited;
-            let fixed = place.1 <= merge.fixed_index(lane);
-            !has_result && fixed && lanes[&lane].has_committed(node, place)
+        let is_fixed = |awaited: &mut PendingWrite| {
+            let PendingWrite { lane, position, has_result, .. } = *awaited;
+            let fixed = position.1 <= merge.fixed_index(lane);
+            !has_result && fixed && lanes[&lane].has_committed(node, position)
         };
         let fixed: Vec<_> = awaited.extract_if(.., is_fixed).collect();
-        let early = |awaited: &&Awaited| !machine.order.contains(&(awaited.lane, awaited.place.1));
+        let early = |awaited: &&PendingWrite| {
+            !machine.applied_order.contains(&(awaited.lane, awaited.position.1))
+        };
         self.faults.answered_early += fixed.iter().filter(early).count();
-        for Awaited { write, .. } in fixed {
-            self.answered(write, Index(0));
+        for PendingWrite { write, .. } in fixed {
+            self.record_answer(write, Index(0));
         }
     }
 
-    fn answered(&mut self, write: Write, place: Index) {
+    fn record_answer(&mut self, write: Write, place: Index) {
         let client = &mut self.clients[write.0];
-        if client.waits && client.number == write.1 {
-            client.waits = false;
+        if client.is_waiting && client.sequence == write.1 {
+            client.is_waiting = false;
             if write.1 == 0 {
                 client.session = place;
             }
@@ -340,8 +350,8 @@ impl World {
         }
     }
 
-    /// A read at any replica is given its index by a lane's leader.
-    fn ask_to_read(&mut self, lane: GroupId, node: usize) {
+    /// Starts a read at `node`, with a read index from the lane's leader.
+    fn submit_read(&mut self, lane: GroupId, node: usize) {
         let logs = &self.lanes[&lane];
         if logs.may_read() {
             let index = Index(logs.committed(logs.leader).len() as u64);
@@ -361,7 +371,7 @@ impl World {
         });
     }
 
-    fn tell_clock(&mut self, lane: GroupId, to: usize) {
+    fn send_leader_clock(&mut self, lane: GroupId, to: usize) {
         let leader = self.logs(lane).leader;
         let last = self.logs(lane).last_timestamp(leader);
         let theirs = self.replicas[leader].merge.stamp(self.clock(leader), last);
@@ -369,28 +379,28 @@ impl World {
         self.replicas[to].merge.heard(now, lane, theirs);
     }
 
-    fn save(&mut self, node: usize) {
+    fn save_snapshot(&mut self, node: usize) {
         let replica = &mut self.replicas[node];
-        replica.saved = (replica.merge.cut(), replica.machine.clone());
+        replica.latest_snapshot = (replica.merge.cut(), replica.machine.clone());
     }
 
-    /// A replica begins anew with its newest snapshot and its logs.
+    /// Restarts a replica from its latest snapshot and its logs.
     fn restart(&mut self, node: usize) {
         let replica = &mut self.replicas[node];
-        let (cut, machine) = replica.saved.clone();
+        let (cut, machine) = replica.latest_snapshot.clone();
         (replica.merge, replica.machine) = (Merge::new(CONFIG, cut), machine);
-        replica.given.clear();
-        replica.awaited.clear();
+        replica.fed_entry_counts.clear();
+        replica.pending_writes.clear();
         replica.reads.clear();
     }
 
-    /// A replica is sent the state of another one.
-    fn install(&mut self, to: usize) {
+    /// Installs a random replica's state on replica `to`.
+    fn install_snapshot(&mut self, to: usize) {
         let from = &self.replicas[self.random.usize(0..NODES)];
         let (cut, machine) = (from.merge.cut(), from.machine.clone());
         if self.replicas[to].merge.install(cut) {
             self.replicas[to].machine = machine;
-            self.faults.installed += 1;
+            self.faults.snapshots_installed += 1;
         }
     }
 
@@ -400,25 +410,25 @@ impl World {
         let lane = GroupId(newest.0 + 1);
         if there < LANES_MAX && self.write(through, Content::AddLane(lane)).is_some() {
             let leader = self.random.usize(0..NODES);
-            self.lanes.insert(lane, Logs::new(lane, NODES, leader));
+            self.lanes.insert(lane, ReplicatedLog::new(lane, NODES, leader));
         }
     }
 
-    /// Everybody hears everything, until nobody has anything to write any more.
-    fn come_to_rest(&mut self) {
+    /// Replicates and merges everything, until no lane appends any more entries.
+    fn run_until_idle(&mut self) {
         let lanes: Vec<GroupId> = self.lanes.keys().copied().collect();
         let mut rested = 0;
         for _ in 0..ROUNDS_MAX {
             self.step += 1;
-            let written = lanes.iter().filter(|&&lane| self.fill(lane)).count();
+            let written = lanes.iter().filter(|&&lane| self.append_empty_entry(lane)).count();
             for &lane in &lanes {
                 (0..NODES).for_each(|node| self.replicate(lane, node, usize::MAX));
                 (0..NODES).for_each(|node| self.commit(lane, node));
             }
             let mut taken = 0;
             for node in 0..NODES {
-                self.give(node);
-                taken += self.take(node, usize::MAX);
+                self.feed_committed(node);
+                taken += self.apply_merged(node, usize::MAX);
             }
             rested = if written + taken == 0 { rested + 1 } else { 0 };
             if rested == 3 {
@@ -430,7 +440,7 @@ impl World {
         panic!("idle lanes write for ever");
     }
 
-    /// Whoever began after another was answered comes after him, and every read sees what was answered before.
+    /// Checks linearizability: an acknowledged write precedes all later writes, and is visible to all later reads.
     fn check_history(&self, writes: &[Write]) {
         let places = writes.iter().enumerate().map(|(place, &write)| (write, place));
         let places: BTreeMap<Write, usize> = places.collect();

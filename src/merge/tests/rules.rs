@@ -1,4 +1,4 @@
-//! What the module's documentation says, rule by rule.
+//! Tests each rule in the crate's documentation.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, Term, WallTime};
 
@@ -13,7 +13,7 @@ const NOW: WallTime = WallTime(1_000);
 
 const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(500), backlog_bytes_max: 400 };
 
-/// A replica that knows of no entry yet.
+/// Creates a merge of the given lanes, with no entries.
 fn merge(lanes: &[GroupId]) -> Merge {
     Merge::new(CONFIG, Cut::first(lanes.iter().copied()))
 }
@@ -26,11 +26,11 @@ fn commands(index: u64, timestamp: u64) -> Entry {
     entry(index, timestamp, Content::Commands(Bytes::copy_of(b"set")))
 }
 
-fn nothing(index: u64, timestamp: u64) -> Entry {
+fn empty_entry(index: u64, timestamp: u64) -> Entry {
     entry(index, timestamp, Content::Nothing)
 }
 
-/// Everything that can be handed out: lane and timestamp of each.
+/// Takes all entries that can be merged, and returns the lane and timestamp of each.
 fn drain(merge: &mut Merge) -> Vec<(GroupId, u64)> {
     let merged = std::iter::from_fn(|| merge.take_merged(NOW));
     merged.map(|Merged { lane, entry, .. }| (lane, entry.timestamp.0)).collect()
@@ -51,16 +51,16 @@ fn stamps_rise_along_a_log_whatever_the_clock_shows() {
 }
 
 #[test]
-fn only_what_is_committed_says_how_far_a_lane_is() {
+fn only_committed_entries_advance_a_lane() {
     let mut merge = merge(&[A, B]);
     merge.committed(NOW, A, commands(1, 100));
     merge.appended(NOW, B, WallTime(150));
     merge.heard(NOW, B, WallTime(200));
     assert_eq!(drain(&mut merge), []);
-    // That entry is lost with its leader; the next leader's clock is behind.
+    // B's uncommitted entry is lost with its leader, and the next leader's clock is behind.
     merge.committed(NOW, B, commands(1, 90));
     assert_eq!(drain(&mut merge), [(B, 90)]);
-    merge.committed(NOW, B, nothing(2, 100));
+    merge.committed(NOW, B, empty_entry(2, 100));
     assert_eq!(drain(&mut merge), [(A, 100), (B, 100)]);
 }
 
@@ -92,16 +92,16 @@ fn the_order_is_that_of_timestamps_and_then_of_lanes() {
 }
 
 #[test]
-fn idle_lanes_write_when_another_has_written_and_then_no_more() {
+fn an_idle_lane_appends_one_empty_entry_to_catch_up() {
     let mut merge = merge(&[A, B]);
     assert_eq!((merge.wanted(A, WallTime(0)), merge.wanted(B, WallTime(0))), (None, None));
-    // It need not be committed: B's leader writes while A's does.
+    // A's entry need not be committed yet, so the two leaders write concurrently.
     merge.appended(NOW, A, WallTime(100));
     assert_eq!(merge.wanted(A, WallTime(100)), None);
     assert_eq!(merge.wanted(B, WallTime(0)), Some(WallTime(100)));
     merge.appended(NOW, B, WallTime(100));
     assert_eq!((merge.wanted(A, WallTime(100)), merge.wanted(B, WallTime(100))), (None, None));
-    merge.committed(NOW, B, nothing(1, 100));
+    merge.committed(NOW, B, empty_entry(1, 100));
     merge.committed(NOW, A, commands(1, 100));
     assert_eq!(drain(&mut merge), [(A, 100), (B, 100)], "at rest nothing is left");
 }
@@ -114,13 +114,13 @@ fn a_write_may_be_answered_when_nothing_can_come_before_it() {
     assert_eq!(merge.fixed_index(A), Index(0), "what B stamps next may be lower");
     merge.committed(NOW, B, commands(1, 105));
     assert_eq!((merge.fixed_index(A), merge.fixed_index(B)), (Index(1), Index(1)));
-    // Before it is applied, that is.
+    // Merging the entries must not change `fixed_index`, because their order was already final.
     assert_eq!(drain(&mut merge), [(A, 100), (B, 105)]);
     assert_eq!((merge.fixed_index(A), merge.fixed_index(B)), (Index(1), Index(1)));
 }
 
 #[test]
-fn behind_a_change_of_the_lanes_nothing_is_certain_yet() {
+fn order_is_not_final_after_a_pending_lane_change() {
     let mut merge = merge(&[A, B]);
     merge.committed(NOW, A, entry(1, 50, Content::RemoveLane(B)));
     merge.committed(NOW, B, commands(1, 60));
@@ -129,7 +129,7 @@ fn behind_a_change_of_the_lanes_nothing_is_certain_yet() {
     assert_eq!(drain(&mut merge), [(A, 50), (A, 70)]);
     assert_eq!(merge.fixed_index(B), Index(0));
     assert_eq!(merge.admit(B, 1), Err(Refusal::NoPart(B)));
-    // What its log still brings is nothing to anybody.
+    // Later entries of the removed lane are ignored.
     merge.committed(NOW, B, commands(2, 80));
     merge.committed(NOW, A, entry(3, 80, Content::RemoveLane(A)));
     merge.committed(NOW, A, commands(4, 90));
@@ -137,12 +137,12 @@ fn behind_a_change_of_the_lanes_nothing_is_certain_yet() {
 }
 
 #[test]
-fn a_read_waits_for_all_of_its_moment() {
+fn a_read_waits_for_all_entries_up_to_its_timestamp() {
     let mut merge = merge(&[A, B, C]);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "not known here yet");
-    // Whoever wrote through C at 100 was answered once A and B had come so far.
-    merge.committed(NOW, B, nothing(1, 100));
-    merge.committed(NOW, A, nothing(1, 101));
+    // A write through C at timestamp 100 was acknowledged once A and B had reached 100.
+    merge.committed(NOW, B, empty_entry(1, 100));
+    merge.committed(NOW, A, empty_entry(1, 101));
     assert_eq!(drain(&mut merge), []);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None));
     merge.committed(NOW, C, commands(1, 100));
@@ -156,7 +156,7 @@ fn a_read_waits_for_all_of_its_moment() {
 }
 
 #[test]
-fn a_silent_lane_holds_all_up_until_no_more_is_taken() {
+fn a_stalled_lane_blocks_the_merge_and_then_admission() {
     let mut merge = merge(&[A, B]);
     let large = Content::Commands(Bytes::copy_of(&[7; 200]));
     assert_eq!(merge.admit(A, 1_000), Ok(()), "alone, anything passes");
@@ -177,19 +177,19 @@ fn a_silent_lane_holds_all_up_until_no_more_is_taken() {
         skew_us: Some(-100),
     };
     assert_eq!(merge.views().last(), Some(view));
-    // It has a leader again, which sees that it is waited for.
-    merge.committed(NOW, B, nothing(1, 100));
+    // Lane B has a leader again, which appends the empty entry that lane A waits for.
+    merge.committed(NOW, B, empty_entry(1, 100));
     let waited = merge.take_merged(WallTime(1_700)).map(|merged| merged.waited);
     assert_eq!((waited, merge.admit(A, 200)), (Some(Micros(700)), Ok(())));
 }
 
 #[test]
-fn a_cut_is_one_moment_of_all_lanes() {
+fn a_cut_is_consistent_across_lanes() {
     let mut merge = merge(&[A, B]);
     let members = Bytes::copy_of(b"n1 n2 n3");
     merge.committed(NOW, A, entry(1, 100, Content::Configuration(members.clone())));
     merge.committed(NOW, A, commands(2, 110));
-    merge.committed(NOW, B, nothing(1, 105));
+    merge.committed(NOW, B, empty_entry(1, 105));
     assert_eq!(drain(&mut merge), [(A, 100), (B, 105)]);
     let cut = merge.cut();
     assert_eq!(
@@ -197,37 +197,37 @@ fn a_cut_is_one_moment_of_all_lanes() {
         (Index(2), Index(1), Index(1))
     );
     assert_eq!((&cut.lanes[&A].configuration, cut.lanes[&A].timestamp), (&members, WallTime(100)));
-    // Who goes on from there is given what lies behind it, and passes over what does not.
+    // A replica that restarts from the cut merges later entries and skips earlier ones.
     let mut restarted = Merge::new(CONFIG, cut.clone());
     restarted.committed(NOW, A, entry(1, 100, Content::Configuration(members)));
     restarted.committed(NOW, A, commands(2, 110));
-    restarted.committed(NOW, B, nothing(2, 120));
+    restarted.committed(NOW, B, empty_entry(2, 120));
     assert_eq!(drain(&mut restarted), [(A, 110)]);
     assert!(!restarted.install(cut), "an older state is not wanted");
-    // Who was behind takes the state, and keeps what is known of the lanes behind it.
+    // A lagging replica installs the cut, and keeps the later entries that it has queued.
     merge.committed(NOW, A, commands(3, 130));
     assert!(merge.install(restarted.cut()));
-    merge.committed(NOW, B, nothing(2, 130));
+    merge.committed(NOW, B, empty_entry(2, 130));
     assert_eq!(drain(&mut merge), [(A, 130), (B, 130)]);
 }
 
 #[test]
-fn a_lane_comes_at_one_place_of_the_order() {
+fn a_lane_joins_at_a_fixed_merge_position() {
     let mut merge = merge(&[A, B]);
     assert_eq!(merge.admit(C, 1), Err(Refusal::NoPart(C)));
-    // Its first leader took office, which nobody merges.
-    merge.committed(NOW, C, nothing(1, 1));
+    // The empty entry of C's first leader precedes `AddLane`, so it is not merged.
+    merge.committed(NOW, C, empty_entry(1, 1));
     merge.committed(NOW, A, entry(1, 100, Content::AddLane(C)));
-    merge.committed(NOW, B, nothing(1, 120));
+    merge.committed(NOW, B, empty_entry(1, 120));
     assert_eq!(drain(&mut merge), [], "what C holds up to there is not known yet");
     assert_eq!(merge.wanted(C, WallTime(1)), Some(WallTime(100)));
     assert_eq!(merge.wanted(D, WallTime(1)), None);
-    merge.committed(NOW, C, nothing(2, 100));
+    merge.committed(NOW, C, empty_entry(2, 100));
     assert_eq!(drain(&mut merge), [(A, 100)]);
     assert_eq!((merge.admit(C, 1), merge.cut().lanes[&C].index), (Ok(()), Index(2)));
     merge.committed(NOW, C, commands(3, 110));
     merge.committed(NOW, A, entry(2, 120, Content::AddLane(C)));
     assert_eq!(drain(&mut merge), [(C, 110)]);
-    merge.committed(NOW, C, nothing(4, 120));
+    merge.committed(NOW, C, empty_entry(4, 120));
     assert_eq!(drain(&mut merge), [(A, 120), (B, 120), (C, 120)], "once is enough");
 }

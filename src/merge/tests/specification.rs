@@ -1,4 +1,4 @@
-//! What the merge of some logs is, said as plainly as possible, with all of them at hand.
+//! A reference implementation of the merge, which sorts complete logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,14 +6,14 @@ use sunstar_base::{Bytes, GroupId, Index, WallTime};
 
 use crate::{Content, Entry};
 
-/// A client, and the number of its write; 0 opens a session.
+/// A client ID and the sequence number of one of its writes. Number 0 opens a session.
 pub(super) type Write = (usize, u64);
 
-/// What the state machine of these tests is told.
+/// A command of the test state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Command {
     pub(super) write: Write,
-    /// The session's name; 0 where one is opened.
+    /// The session's id, or 0 in the command that opens a session.
     pub(super) session: Index,
 }
 
@@ -32,41 +32,40 @@ impl Command {
     }
 }
 
-/// What came of some logs.
+/// The expected result of merging a set of logs.
 #[derive(Debug, Default)]
-pub(super) struct Specified {
-    /// All that happened, in order.
+pub(super) struct ExpectedMerge {
+    /// The lane and index of each merged entry, in order.
     pub(super) order: Vec<(GroupId, Index)>,
     /// The writes of clients, in the order of their execution: each once.
     pub(super) writes: Vec<Write>,
-    /// How often something happened that is worth trying.
-    pub(super) tally: Tally,
+    pub(super) coverage: Coverage,
 }
 
-/// What makes a merge worth looking at.
+/// Counts of merge situations that the test must cover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Tally {
-    /// Writes that came a second time.
-    pub(super) repeated: usize,
-    /// Commands with the timestamp of another lane's entry before them.
+pub(super) struct Coverage {
+    pub(super) duplicates: usize,
+    /// The number of command entries whose timestamp equals that of the preceding entry from another lane.
     pub(super) ties: usize,
-    /// Lanes that came.
-    pub(super) came: usize,
-    /// Lanes that left.
-    pub(super) left: usize,
+    pub(super) lanes_added: usize,
+    pub(super) lanes_removed: usize,
 }
 
-/// Merges whole logs, of which the first lanes took part from the beginning.
-pub(super) fn specified(logs: &BTreeMap<GroupId, &[Entry]>, first: &[GroupId]) -> Specified {
+/// Merges complete logs. `first` lists the lanes that are active from the start.
+pub(super) fn reference_merge(
+    logs: &BTreeMap<GroupId, &[Entry]>,
+    first: &[GroupId],
+) -> ExpectedMerge {
     let all = logs.iter().flat_map(|(&lane, log)| log.iter().map(move |entry| (lane, entry)));
     let mut all: Vec<(GroupId, &Entry)> = all.collect();
     all.sort_by_key(|(lane, entry)| (entry.timestamp, *lane));
     let mut newest = first.iter().copied().max();
-    // Since when each takes part.
+    // Maps each active lane to the timestamp at which it joined.
     let mut lanes: BTreeMap<GroupId, WallTime> =
         first.iter().map(|&lane| (lane, WallTime(0))).collect();
-    let (mut specified, mut known) = (Specified::default(), BTreeSet::new());
-    let (mut tally, mut last) = (Tally::default(), WallTime(0));
+    let (mut specified, mut known) = (ExpectedMerge::default(), BTreeSet::new());
+    let (mut coverage, mut last) = (Coverage::default(), WallTime(0));
     for (lane, entry) in all {
         if lanes.get(&lane).is_none_or(|&since| entry.timestamp <= since) {
             continue;
@@ -76,24 +75,24 @@ pub(super) fn specified(logs: &BTreeMap<GroupId, &[Entry]>, first: &[GroupId]) -
         match &entry.content {
             Content::Commands(bytes) => {
                 let Command { write, .. } = Command::decode(bytes);
-                tally.ties += usize::from(tied);
-                // A client may open several sessions, and uses one.
+                coverage.ties += usize::from(tied);
+                // Skip write 0, which opens a session: a client may open several sessions, but uses only one.
                 if write.1 > 0 && known.insert(write) {
                     specified.writes.push(write);
                 } else {
-                    tally.repeated += usize::from(write.1 > 0);
+                    coverage.duplicates += usize::from(write.1 > 0);
                 }
             }
             Content::AddLane(new) if Some(*new) > newest => {
                 newest = Some(*new);
                 lanes.insert(*new, entry.timestamp);
-                tally.came += 1;
+                coverage.lanes_added += 1;
             }
             Content::RemoveLane(old) if lanes.len() > 1 => {
-                tally.left += usize::from(lanes.remove(old).is_some());
+                coverage.lanes_removed += usize::from(lanes.remove(old).is_some());
             }
             _ => {}
         }
     }
-    Specified { tally, ..specified }
+    ExpectedMerge { coverage, ..specified }
 }

@@ -1,9 +1,9 @@
-//! Rules about what clients do and get.
+//! Health rules about client commands, sessions and connections.
 
 use sunstar_base::limits::SESSIONS_MAX;
 
 use super::Severity::Warning;
-use super::{Check, Facts, Rule};
+use super::{Check, Rule, RuleInput};
 
 pub(super) const RULES: &[Rule] = &[
     Rule {
@@ -14,7 +14,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
         remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed.",
         check: Check::Core(|_, core| {
-            let millis = core.meters.cross.oldest_hold_ms;
+            let millis = core.meters.cross_group.oldest_hold_ms;
             (millis > 30_000)
                 .then(|| format!("has a slot that a transaction has held for {} s", millis / 1_000))
         }),
@@ -26,8 +26,8 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
         remedy: "Keep fewer commands in flight, or add capacity.",
-        check: Check::Count(100, "commands told to retry later", |it| {
-            it.commands.errors_of("overloaded") + it.commands.errors_of("TRYAGAIN")
+        check: Check::Rate(100, "commands told to retry later", |it| {
+            it.commands.count_for_error("overloaded") + it.commands.count_for_error("TRYAGAIN")
         }),
     },
     Rule {
@@ -67,7 +67,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A client was closed for its buffers within the last minute",
         remedy: "Make clients read their replies, or raise `--memory`.",
-        check: Check::Count(1, "clients closed for oversized buffers", |it| {
+        check: Check::Rate(1, "clients closed for oversized buffers", |it| {
             it.report.sum(|core| core.meters.dropped_clients)
         }),
     },
@@ -78,24 +78,25 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("10m"),
         condition: "10 connections in a minute sent malformed frames or were refused",
         remedy: "The log names their addresses. Check ports and cluster names.",
-        check: Check::Count(10, "malformed or refused connections", |it| {
+        check: Check::Rate(10, "malformed or refused connections", |it| {
             it.report.sum(|core| core.meters.protocol_errors)
         }),
     },
 ];
 
-fn failing_commands(Facts { node, minute, .. }: &Facts<'_>) -> Option<String> {
-    let errors = minute.growth(|it| it.commands.error_count());
-    if errors < 20 || errors <= minute.growth(|it| it.commands.count()) / 10 {
+fn failing_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
+    let errors = last_minute.delta(|it| it.commands.error_count());
+    if errors < 20 || errors <= last_minute.delta(|it| it.commands.count()) / 10 {
         return None;
     }
-    let names = minute.to.commands.errors.keys();
-    let name = names.max_by_key(|name| minute.growth(|it| it.commands.errors_of(name)))?;
+    let names = last_minute.to.commands.errors.keys();
+    let name =
+        names.max_by_key(|name| last_minute.delta(|it| it.commands.count_for_error(name)))?;
     Some(format!("{errors} commands failed on {node} in the last minute, most often with {name}"))
 }
 
-fn slow_commands(Facts { node, minute, .. }: &Facts<'_>) -> Option<String> {
-    let durations = minute.command_durations();
+fn slow_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Option<String> {
+    let durations = last_minute.command_durations();
     let millis = durations.percentile(90).filter(|_| durations.count() >= 20)?.0 / 1_000;
     (millis > 500).then(|| format!("a tenth of the commands on {node} take over {millis} ms"))
 }

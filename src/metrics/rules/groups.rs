@@ -6,11 +6,11 @@ use sunstar_placement::{FIRST_EPOCH, GroupInfo, META};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use super::Severity::{Critical, Notice, Warning};
-use super::{Check, Facts, Found, LedGroup, Rule, about, named};
+use super::{Check, LedGroup, Rule, RuleInput, Violations, short_list, with_subject};
 use crate::report::NodeReport;
 
-/// For so many seconds after its start, a node takes those that it has not met yet to be starting too.
-const STARTING_S: u64 = 300;
+/// For this many seconds after startup, a node assumes that peers it has never reached are still starting.
+const STARTUP_GRACE_S: u64 = 300;
 
 pub(super) const RULES: &[Rule] = &[
     MAJORITY_DOWN,
@@ -34,7 +34,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A leader has new entries and commits none",
         remedy: "Check the disks and links of the members.",
         check: Check::Leader(|facts, now| {
-            let before = facts.step.from.report.replica(now.group)?;
+            let before = facts.last_interval.from.report.replica(now.group)?;
             let stands =
                 before.commit_index == now.commit_index && before.last_index > now.commit_index;
             stands
@@ -57,7 +57,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("0s"),
         condition: "Replicas were found to differ within the last minute",
         remedy: "Find the differing node in the logs and test its RAM.",
-        check: Check::Count(1, "state mismatches between replicas", |it| {
+        check: Check::Rate(1, "state mismatches between replicas", |it| {
             it.report.sum(|core| core.status.divergences)
         }),
     },
@@ -130,7 +130,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A leader cannot reach a member of its group",
         remedy: "Bring the node back. `sunstar ctl plan` says when it is replaced.",
         check: Check::Members(|group| {
-            each_member(group, |it| (!it.up).then(|| "is down".to_owned()))
+            check_members(group, |it| (!it.up).then(|| "is down".to_owned()))
         }),
     },
     Rule {
@@ -141,7 +141,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A reachable member lacks over 1,000 entries",
         remedy: "Check its disk, load and network.",
         check: Check::Members(|group| {
-            each_member(group, |it| {
+            check_members(group, |it| {
                 (it.up && it.lag > 1_000).then(|| format!("lacks {} entries", it.lag))
             })
         }),
@@ -163,15 +163,17 @@ pub(super) const RULES: &[Rule] = &[
         condition: "None of a group's slots in transit has finished moving",
         remedy: "Check that both groups have leaders and the new owner has room.",
         check: Check::Leader(|facts, now| {
-            let before = facts.step.from.report.replica(now.group)?;
+            let before = facts.last_interval.from.report.replica(now.group)?;
             let stands = (before.arriving, before.leaving) == (now.arriving, now.leaving);
-            in_transit(now).filter(|_| stands).map(|text| format!("{text}, without progress"))
+            migration_message(now)
+                .filter(|_| stands)
+                .map(|text| format!("{text}, without progress"))
         }),
     },
     SLOTS_MOVING,
 ];
 
-/// `ctl health` also checks this by itself.
+/// The rule for a group without a reachable majority. `ctl health` also evaluates it directly.
 pub const MAJORITY_DOWN: Rule = Rule {
     name: "majority_down",
     severity: Critical,
@@ -183,7 +185,7 @@ pub const MAJORITY_DOWN: Rule = Rule {
     check: Check::Cluster(lost_majorities),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for an empty replica that awaits other members. `ctl health` also evaluates it directly.
 pub const AWAITING_MEMBERS: Rule = Rule {
     name: "awaiting_members",
     severity: Critical,
@@ -191,10 +193,10 @@ pub const AWAITING_MEMBERS: Rule = Rule {
     alert_after: Some("5m"),
     condition: "An empty replica waits to meet the other members",
     remedy: "Start all initial nodes, or replace this node if it lost its disk.",
-    check: Check::Readiness(|report| leaderless(report, true)),
+    check: Check::Readiness(|report| leaderless_replicas(report, true)),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for a replica that knows no leader. `ctl health` also evaluates it directly.
 pub const NO_LEADER: Rule = Rule {
     name: "no_leader",
     severity: Critical,
@@ -202,10 +204,10 @@ pub const NO_LEADER: Rule = Rule {
     alert_after: Some("30s"),
     condition: "A replica knows no leader",
     remedy: "Make sure that most members run and reach each other.",
-    check: Check::Readiness(without_leaders),
+    check: Check::Readiness(missing_leaders),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for a restarted node that is still applying its log. `ctl health` also evaluates it directly.
 pub const CATCHING_UP: Rule = Rule {
     name: "catching_up",
     severity: Warning,
@@ -216,7 +218,7 @@ pub const CATCHING_UP: Rule = Rule {
     check: Check::Readiness(catching_up),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for a group with migrating slots. `ctl health` also evaluates it directly.
 pub const SLOTS_MOVING: Rule = Rule {
     name: "slots_moving",
     severity: Notice,
@@ -224,19 +226,19 @@ pub const SLOTS_MOVING: Rule = Rule {
     alert_after: Some("6h"),
     condition: "A group has slots in transit",
     remedy: "Follow the progress with `sunstar ctl shards`.",
-    check: Check::Leader(|_, replica| in_transit(replica)),
+    check: Check::Leader(|_, replica| migration_message(replica)),
 };
 
-/// Every node checks every group, because a group whose members are all down has nobody to speak for it.
+/// Finds groups without a reachable majority. Every node checks every group, since all of a group's members may be down.
 ///
-/// A cluster that is starting has lost nothing, and must not be advised to force a quorum. The rules that make this
-/// node unready say what it waits for.
-fn lost_majorities(Facts { report, .. }: &Facts<'_>) -> Found {
+/// A starting cluster is exempt: it has lost nothing, and must not be advised to force a quorum. The readiness rules
+/// report what it is waiting for.
+fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     if report.needed_replicas().any(awaits_members) {
         return Vec::new();
     }
     let is_starting =
-        report.uptime_s < STARTING_S && report.replicas().any(|it| it.leader.is_none());
+        report.uptime_s < STARTUP_GRACE_S && report.replicas().any(|it| it.leader.is_none());
     let is_down = |node: &NodeId| report.peer(*node).is_some_and(|peer| !peer.up);
     let is_expected = |node: &NodeId| {
         is_starting && report.peer(*node).is_some_and(|peer| peer.incarnation == Incarnation(0))
@@ -244,9 +246,12 @@ fn lost_majorities(Facts { report, .. }: &Facts<'_>) -> Found {
     let check = |GroupInfo { id, members, .. }: &GroupInfo| {
         let down: Vec<_> = members.iter().copied().filter(is_down).collect();
         let is_lost = 2 * down.len() >= members.len() && !down.iter().all(is_expected);
-        about(id, is_lost.then(|| format!("{id} has no majority without {}", named(&down))))
+        with_subject(
+            id,
+            is_lost.then(|| format!("{id} has no majority without {}", short_list(&down))),
+        )
     };
-    // A group that owns no slots may still hold some that have to leave it.
+    // A group that owns no slots may still store slots that are migrating away.
     let owners = report.map.owning_groups();
     let slots_move = report.needed_replicas().any(|it| it.arriving + it.leaving > 0);
     let matters = |it: &&GroupInfo| {
@@ -259,15 +264,15 @@ fn awaits_members(replica: &GroupStatus) -> bool {
     replica.leader.is_none() && replica.doubt == Some("everything") && !replica.awaits.is_empty()
 }
 
-fn leaderless(report: &NodeReport, is_empty: bool) -> Found {
+fn leaderless_replicas(report: &NodeReport, is_empty: bool) -> Violations {
     let replicas = report.needed_replicas().filter(|it| awaits_members(it) == is_empty);
-    replicas.filter_map(|it| about(it.group, it.trouble())).collect()
+    replicas.filter_map(|it| with_subject(it.group, it.unready_reason())).collect()
 }
 
-/// A node without replicas has no leader to miss, so it is asked whether it should have some, and reaches the
-/// shard master.
-fn without_leaders(report: &NodeReport) -> Found {
-    // Leaders no longer talk to a removed node, and starting members would not change that.
+/// Finds replicas without a leader. For a node without replicas, checks instead whether it has lost them or cannot
+/// reach the shard master.
+fn missing_leaders(report: &NodeReport) -> Violations {
+    // Skip a removed node: leaders no longer contact it, and the rule's remedy would not help.
     if report.removed {
         return Vec::new();
     }
@@ -278,7 +283,7 @@ fn without_leaders(report: &NodeReport) -> Found {
     let was_here =
         |group: &GroupInfo| group.founders.contains(&node) && group.members.contains(&node);
     let message = if report.replicas().next().is_some() {
-        return leaderless(report, false);
+        return leaderless_replicas(report, false);
     } else if report.map.all_groups().any(was_here) {
         format!(
             "{node} has lost its replicas. If its data directory is new, let it in with `sunstar ctl member replace {node}`"
@@ -291,24 +296,28 @@ fn without_leaders(report: &NodeReport) -> Found {
     vec![(node.to_string(), message)]
 }
 
-/// A replica that knows no leader cannot catch up, which other rules say.
-fn catching_up(report: &NodeReport) -> Found {
-    let behind = report.replicas().filter(|it| it.catching_up > 0 && it.trouble().is_none());
+/// Reports replicas that are still applying their log. Leaderless ones are covered by other rules.
+fn catching_up(report: &NodeReport) -> Violations {
+    let behind = report.replicas().filter(|it| it.catching_up > 0 && it.unready_reason().is_none());
     let (groups, entries): (Vec<_>, Vec<_>) = behind.map(|it| (it.group, it.catching_up)).unzip();
     let (node, entries) = (report.node, entries.iter().sum::<u64>());
     let message = || {
-        format!("{node} is recovering: {entries} log entries left to apply in {}", named(&groups))
+        format!(
+            "{node} is recovering: {entries} log entries left to apply in {}",
+            short_list(&groups)
+        )
     };
-    Vec::from_iter(about(node, (entries > 0).then(message)))
+    Vec::from_iter(with_subject(node, (entries > 0).then(message)))
 }
 
-/// Only in a new cluster: an upgrade must not take all nodes out of service at once.
-fn changing_versions(report: &NodeReport) -> Found {
+/// Finds groups that are still adopting the cluster version. Applies only to a new cluster, since an upgrade must not
+/// make all nodes unready at once.
+fn changing_versions(report: &NodeReport) -> Violations {
     let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
     let version = report.version_at_hand;
     let check = |it: &GroupStatus| {
         let waits = is_new && it.leader.is_some() && it.group.lane() == 0 && it.version < version.0;
-        about(
+        with_subject(
             it.group,
             waits.then(|| format!("group {} is changing to version {version}", it.group)),
         )
@@ -316,14 +325,14 @@ fn changing_versions(report: &NodeReport) -> Found {
     report.replicas().filter_map(check).collect()
 }
 
-/// Every member checks, because no leader may last long enough.
-fn frequent_elections(facts: &Facts<'_>) -> Found {
+/// Finds groups with frequent elections. Every member checks, because no leader may last long enough to do so.
+fn frequent_elections(facts: &RuleInput<'_>) -> Violations {
     let check = |now: &GroupStatus| {
-        // A replica that knew no leader may only have caught up with the term.
+        // Skip a replica that knew no leader, because its term may have jumped only by catching up.
         let before =
-            facts.minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
+            facts.last_minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
         let (group, terms) = (now.group, now.term.0.saturating_sub(before.term.0));
-        about(
+        with_subject(
             group,
             (terms >= 5).then(|| format!("{group} had {terms} elections in the last minute")),
         )
@@ -331,28 +340,33 @@ fn frequent_elections(facts: &Facts<'_>) -> Found {
     facts.report.replicas().filter_map(check).collect()
 }
 
-fn changing_members(led: &LedGroup<'_>) -> Found {
+fn changing_members(led: &LedGroup<'_>) -> Violations {
     let GroupMembers { group, voters, outgoing, voters_next, .. } = led.members;
     let mut voters = voters.clone();
     voters.cold_sort();
-    let changes = voters != led.intended || !outgoing.is_empty() || !voters_next.is_empty();
-    let next = if voters_next.is_empty() { led.intended } else { voters_next };
-    let message =
-        || format!("{group} is changing its members from {} to {}", named(&voters), named(next));
-    Vec::from_iter(about(group, changes.then(message)))
+    let changes = voters != led.target_members || !outgoing.is_empty() || !voters_next.is_empty();
+    let next = if voters_next.is_empty() { led.target_members } else { voters_next };
+    let message = || {
+        format!(
+            "{group} is changing its members from {} to {}",
+            short_list(&voters),
+            short_list(next)
+        )
+    };
+    Vec::from_iter(with_subject(group, changes.then(message)))
 }
 
-fn missing_replicas(led: &LedGroup<'_>) -> Found {
-    let (group, has, could) = (led.members.group, led.intended.len(), led.replicas);
+fn missing_replicas(led: &LedGroup<'_>) -> Violations {
+    let (group, has, could) = (led.members.group, led.target_members.len(), led.replicas);
     let message = || {
         format!(
             "{group} has {has} of {could} replicas; `sunstar ctl group add {group} NODE` adds one"
         )
     };
-    Vec::from_iter(about(group, (has < could && group.lane() == 0).then(message)))
+    Vec::from_iter(with_subject(group, (has < could && group.lane() == 0).then(message)))
 }
 
-fn each_member(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String>) -> Found {
+fn check_members(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String>) -> Violations {
     let describe = |member: &MemberProgress| {
         let (group, node, what) = (led.members.group, member.node, check(member)?);
         Some((format!("{group}/{node}"), format!("{group}: the replica on {node} {what}")))
@@ -360,7 +374,9 @@ fn each_member(led: &LedGroup<'_>, check: fn(&MemberProgress) -> Option<String>)
     led.members.replicas.iter().filter_map(describe).collect()
 }
 
-fn in_transit(&GroupStatus { group, arriving, leaving, .. }: &GroupStatus) -> Option<String> {
+fn migration_message(
+    &GroupStatus { group, arriving, leaving, .. }: &GroupStatus,
+) -> Option<String> {
     (arriving + leaving > 0)
         .then(|| format!("{group} has {arriving} slots to receive and {leaving} to give up"))
 }

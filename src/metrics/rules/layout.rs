@@ -1,11 +1,11 @@
-//! Rules about gathering the slots.
+//! Health rules about consolidating (gathering) the slots in fewer groups.
 
 use sunstar_base::{ClusterVersion, SLOT_COUNT};
 use sunstar_placement::{FIRST_EPOCH, Layout, META};
 use sunstar_reactor::GroupStatus;
 
 use super::Severity::Notice;
-use super::{Check, Facts, Found, Rule, about};
+use super::{Check, Rule, RuleInput, Violations, with_subject};
 use crate::report::{CoreReport, NodeReport};
 
 pub(super) const RULES: &[Rule] = &[
@@ -16,7 +16,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: None,
         condition: "A new cluster is gathering its empty slots",
         remedy: "Wait a moment.",
-        check: Check::Readiness(gathering),
+        check: Check::Readiness(check_consolidation),
     },
     Rule {
         name: "keys_apart",
@@ -25,41 +25,43 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: None,
         condition: "A quarter of the commands in a minute crossed groups, at least 1,000, and fewer groups could hold the keys",
         remedy: "Run `sunstar ctl gather`, which makes such work faster.",
-        check: Check::Node(keys_apart),
+        check: Check::Node(check_cross_group_load),
     },
 ];
 
-fn gathering(report: &NodeReport) -> Found {
+fn check_consolidation(report: &NodeReport) -> Violations {
     let moves = |it: &GroupStatus| {
         let has_slots = it.group != META && it.group.lane() == 0;
         has_slots && (it.epoch < report.epoch || it.arriving + it.leaving > 0)
     };
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
     let gathers = report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
-    // A node that has clients already is not taken away from them.
+    // Report only an empty node as unready, so that a node with keys keeps serving its clients.
     let waits = gathers && report.replicas().all(|it| it.keys == 0);
-    about(META, waits.then(|| "the new cluster is gathering its slots".to_owned()))
+    with_subject(META, waits.then(|| "the new cluster is gathering its slots".to_owned()))
         .into_iter()
         .collect()
 }
 
-fn keys_apart(Facts { node, report, minute, .. }: &Facts<'_>) -> Option<String> {
+fn check_cross_group_load(
+    RuleInput { node, report, last_minute, .. }: &RuleInput<'_>,
+) -> Option<String> {
     let of_core = |core: &CoreReport| {
-        let cross = &core.meters.cross;
+        let cross = &core.meters.cross_group;
         cross.committed + cross.reads + cross.pipelined
     };
-    let crossing = minute.growth(|it| it.report.sum(of_core));
-    if crossing < 1_000 || crossing < minute.growth(|it| it.commands.count()) / 4 {
+    let crossing = last_minute.delta(|it| it.report.sum(of_core));
+    if crossing < 1_000 || crossing < last_minute.delta(|it| it.commands.count()) / 4 {
         return None;
     }
     let owners = report.keys.groups.len();
     let fewest =
-        if fits_in_one(report) { 1 } else { Layout::Pinned.owners_after(&report.map)?.len() };
+        if fits_in_one_group(report) { 1 } else { Layout::Pinned.owners_after(&report.map)?.len() };
     (fewest < owners).then(|| format!("{crossing} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
 }
 
-/// Whether all keys would take less than half of this node's memory, going by the slots that it has.
-fn fits_in_one(report: &NodeReport) -> bool {
+/// Whether all keys would fit in half of this node's memory, extrapolating from its own slots.
+fn fits_in_one_group(report: &NodeReport) -> bool {
     let slots: u64 = report.replicas().map(|it| u64::from(it.slots)).sum();
     let all = (report.sum(|it| it.status.state_bytes) * u64::from(SLOT_COUNT)).checked_div(slots);
     report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().gathers_in_one_group())

@@ -1,4 +1,4 @@
-//! The health rules: the one definition of what can be wrong, behind the probes, `ctl health`, the page and the alerts.
+//! The health rules: the single source for the probes, `ctl health`, the status page and the alerts.
 //!
 //! Each node applies every rule to itself, to its links and to the groups that it leads. A *finding* becomes a *problem*
 //! when it outlasts the rule's grace period, and an alert when the problem lasts. Rules that count events look back
@@ -20,27 +20,29 @@ use sunstar_placement::REPLICAS;
 use sunstar_reactor::{GroupMembers, GroupStatus};
 
 pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
-pub(crate) use self::nodes::{CORE_UNRESPONSIVE, differing_modes, not_reporting, unresponsive};
+pub(crate) use self::nodes::{
+    CORE_UNRESPONSIVE, check_redis_modes, missing_report_problem, stalled_core,
+};
 pub use self::nodes::{DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_text};
 use crate::digest::Problem;
-use crate::monitor::NAMED_MAX;
+use crate::monitor::LISTED_ITEMS_MAX;
 use crate::report::{CoreReport, NodeReport, PeerReport};
-use crate::sample::{Sample, Span};
+use crate::sample::{Sample, SampleSpan};
 
-/// One thing that can be wrong.
+/// A health rule: one condition that indicates a problem.
 #[derive(Debug)]
 pub struct Rule {
-    /// Its stable name, in labels and JSON.
+    /// The rule's stable name, used in metric labels and JSON.
     pub name: &'static str,
-    /// How urgent it is.
+    /// The urgency of a violation.
     pub severity: Severity,
-    /// For how many seconds a finding is ignored.
+    /// How many seconds a violation must last before it is reported.
     pub grace_s: u64,
     /// How long a problem lasts before its alert fires, in the notation of Prometheus; none if there is no alert.
     pub alert_after: Option<&'static str>,
-    /// When it applies.
+    /// A description of the condition that triggers the rule.
     pub condition: &'static str,
-    /// What to do then.
+    /// The suggested fix for operators.
     pub remedy: &'static str,
     check: Check,
 }
@@ -49,7 +51,7 @@ pub struct Rule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
-    /// Expected while an operator changes the cluster.
+    /// An expected condition while an operator changes the cluster.
     #[default]
     Notice,
     /// Redundancy, speed or security is reduced, or a limit is near.
@@ -58,25 +60,25 @@ pub enum Severity {
     Critical,
 }
 
-/// A rule applies to something at this moment.
+/// A current violation of a health rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
     /// The name of the rule.
     pub rule: &'static str,
-    /// What it applies to. This stays the same while the figures in the message change.
+    /// The affected object. It identifies the finding while the numbers in the message change.
     pub subject: String,
-    /// What is wrong.
+    /// A description of the violation.
     pub message: String,
 }
 
 /// A group as its leader reports it.
 #[derive(Clone, Copy, Debug)]
 pub struct LedGroup<'a> {
-    /// Its actual members.
+    /// The group's actual membership.
     pub members: &'a GroupMembers,
-    /// Its members by the shard map, ascending.
-    pub intended: &'a [NodeId],
-    /// How many it could have: as many as the policy wants, where there are the nodes.
+    /// The group's members according to the shard map, ascending.
+    pub target_members: &'a [NodeId],
+    /// The target replica count: the policy's, limited by the number of available nodes.
     pub replicas: usize,
 }
 
@@ -84,7 +86,7 @@ pub struct LedGroup<'a> {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Replica<'a> {
-    /// Its group.
+    /// The ID of the Raft group that the replica belongs to.
     pub group: GroupId,
     #[serde(borrow)]
     doubt: Option<&'a str>,
@@ -100,41 +102,41 @@ struct Lane {
     lag_us: u64,
 }
 
-/// What the rules see of a node.
-pub(crate) struct Facts<'a> {
+/// The data about one node on which the health rules are evaluated.
+pub(crate) struct RuleInput<'a> {
     pub node: NodeId,
     pub report: &'a NodeReport,
-    pub wall: WallTime,
-    /// Since the previous sample.
-    pub step: Span<'a>,
-    /// The last 50 to 60 seconds.
-    pub minute: Span<'a>,
+    pub wall_time: WallTime,
+    /// The interval since the previous sample.
+    pub last_interval: SampleSpan<'a>,
+    /// The interval covering the last 50 to 60 seconds.
+    pub last_minute: SampleSpan<'a>,
 }
 
-/// Subjects with their messages.
-type Found = Vec<(String, String)>;
+/// A rule's violations, as pairs of affected object and message.
+type Violations = Vec<(String, String)>;
 
-/// What a rule is applied to. The functions return a message for each thing that is wrong.
+/// The scope of a rule, and its function that returns a message for each violation.
 #[derive(Debug)]
 enum Check {
-    /// Needs no history, and makes the node unready at once.
-    Readiness(fn(&NodeReport) -> Found),
-    Cluster(fn(&Facts<'_>) -> Found),
-    Node(fn(&Facts<'_>) -> Option<String>),
-    /// The message is prefixed with the node and core.
-    Core(fn(&Facts<'_>, &CoreReport) -> Option<String>),
-    Peer(fn(&Facts<'_>, &PeerReport) -> Option<String>),
-    /// The message is prefixed with the node.
+    /// A check that needs no history, and whose violation makes the node unready at once.
+    Readiness(fn(&NodeReport) -> Violations),
+    Cluster(fn(&RuleInput<'_>) -> Violations),
+    Node(fn(&RuleInput<'_>) -> Option<String>),
+    /// A check of each core. The message is prefixed with the node and core.
+    Core(fn(&RuleInput<'_>, &CoreReport) -> Option<String>),
+    Peer(fn(&RuleInput<'_>, &PeerReport) -> Option<String>),
+    /// A check of each local replica. The message is prefixed with the node.
     Replica(fn(&Replica<'_>) -> Option<String>),
-    /// Each replica here that leads its group.
-    Leader(fn(&Facts<'_>, &GroupStatus) -> Option<String>),
-    Members(fn(&LedGroup<'_>) -> Found),
-    /// At least so many events within the last minute, and what to call them.
-    Count(u64, &'static str, fn(&Sample) -> u64),
-    /// Found by the absence of a report.
-    Silence,
-    /// Found by comparing the digests of all nodes, so only while somebody looks.
-    Comparison,
+    /// A check of each local replica that leads its group.
+    Leader(fn(&RuleInput<'_>, &GroupStatus) -> Option<String>),
+    Members(fn(&LedGroup<'_>) -> Violations),
+    /// A check of a counter's increase over the last minute: `(threshold, event name, counter getter)`.
+    Rate(u64, &'static str, fn(&Sample) -> u64),
+    /// A rule that fires when a core or node sends no status report. It has no check function.
+    MissingReport,
+    /// A rule that compares all nodes' summaries, so it runs only when an overview is requested.
+    CrossNode,
 }
 
 /// Every rule, causes before their effects.
@@ -175,7 +177,7 @@ pub fn is_about_members(name: &str) -> bool {
     all().any(|rule| rule.name == name && matches!(rule.check, Check::Members(_)))
 }
 
-/// Whether the rule with this name follows from a node's `/readyz` and the replicas in its `/status`.
+/// Whether the rule `name` can be evaluated from a node's `/readyz` and the replicas in its `/status`.
 pub fn shows_in_status(name: &str) -> bool {
     let shows = |rule: &Rule| matches!(rule.check, Check::Readiness(_) | Check::Replica(_));
     all().any(|rule| rule.name == name && shows(rule))
@@ -191,8 +193,8 @@ pub(crate) fn decides_readiness(name: &str) -> bool {
 }
 
 impl NodeReport {
-    /// What keeps the node from being ready.
-    pub fn reasons(&self) -> Vec<String> {
+    /// Returns the reasons why the node is not ready; empty if it is ready.
+    pub fn unready_reasons(&self) -> Vec<String> {
         let apply = |rule: &Rule| match rule.check {
             Check::Readiness(check) => check(self),
             _ => Vec::new(),
@@ -202,7 +204,7 @@ impl NodeReport {
 }
 
 impl Rule {
-    /// A finding that the caller has made by itself.
+    /// Creates a finding of this rule, for a violation that the caller detected itself.
     pub fn finding(&self, subject: impl Display, message: String) -> Finding {
         Finding { rule: self.name, subject: subject.to_string(), message }
     }
@@ -220,32 +222,32 @@ impl Rule {
         }
     }
 
-    pub(crate) fn apply(&self, facts: &Facts<'_>) -> Vec<Finding> {
-        let Facts { node, report, .. } = *facts;
+    pub(crate) fn apply(&self, facts: &RuleInput<'_>) -> Vec<Finding> {
+        let RuleInput { node, report, .. } = *facts;
         match self.check {
             Check::Readiness(check) => self.findings(check(report)),
             Check::Cluster(check) => self.findings(check(facts)),
-            Check::Node(check) => self.findings(about(node, check(facts))),
+            Check::Node(check) => self.findings(with_subject(node, check(facts))),
             Check::Core(check) => self.findings(report.cores.iter().filter_map(|core| {
                 let (message, core) = (check(facts, core)?, core.status.core.0);
                 Some((format!("{node}/c{core}"), format!("core {core} of {node} {message}")))
             })),
-            Check::Peer(check) => {
-                self.findings(report.peers.iter().filter_map(|it| about(it.node, check(facts, it))))
-            }
-            Check::Replica(check) => {
-                self.findings(report.replicas().filter_map(|it| Replica::of(it).check(node, check)))
-            }
-            Check::Leader(check) => {
-                self.findings(report.led().filter_map(|(_, it)| about(it.group, check(facts, it))))
-            }
+            Check::Peer(check) => self.findings(
+                report.peers.iter().filter_map(|it| with_subject(it.node, check(facts, it))),
+            ),
+            Check::Replica(check) => self.findings(
+                report.replicas().filter_map(|it| Replica::from_status(it).check(node, check)),
+            ),
+            Check::Leader(check) => self.findings(
+                report.led_groups().filter_map(|(_, it)| with_subject(it.group, check(facts, it))),
+            ),
             Check::Members(check) => self.findings(led_groups(report).flat_map(|it| check(&it))),
-            Check::Count(min, what, counter) => {
-                let count = facts.minute.growth(counter);
+            Check::Rate(min, what, counter) => {
+                let count = facts.last_minute.delta(counter);
                 let message = || format!("{node}: {what} in the last minute: {count}");
-                self.findings(about(node, (count >= min).then(message)))
+                self.findings(with_subject(node, (count >= min).then(message)))
             }
-            Check::Silence | Check::Comparison => Vec::new(),
+            Check::MissingReport | Check::CrossNode => Vec::new(),
         }
     }
 
@@ -258,7 +260,7 @@ impl Rule {
 }
 
 impl Finding {
-    /// The same as a problem that no node has reported.
+    /// Converts the finding into a `Problem` without reporting nodes.
     pub fn to_problem(&self) -> Problem {
         let rule = all().find(|rule| rule.name == self.rule);
         Problem {
@@ -284,7 +286,7 @@ impl Severity {
 }
 
 impl Replica<'_> {
-    fn of(status: &GroupStatus) -> Self {
+    fn from_status(status: &GroupStatus) -> Self {
         let GroupStatus { group, doubt, quarantined, recovering, stalled, .. } = *status;
         let lanes = status.lanes.iter().map(|it| Lane { lane: it.lane, lag_us: it.lag_us });
         Self { group, doubt, quarantined, recovering, stalled, lanes: lanes.collect() }
@@ -300,7 +302,7 @@ impl Replica<'_> {
 }
 
 fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
-    // Until the shard master has answered, the policy may be any.
+    // Until the shard master responds, the policy's replica count is unknown, so assume the minimum.
     let has_policy =
         report.cluster_version().is_some_and(|it| ClusterVersion(it).rules().has_policy());
     let wanted = report
@@ -308,18 +310,22 @@ fn led_groups(report: &NodeReport) -> impl Iterator<Item = LedGroup<'_>> {
         .as_ref()
         .map_or(if has_policy { 1 } else { REPLICAS }, |it| it.policy.replicas.into());
     let replicas = wanted.min(report.map.nodes.len() - report.map.draining.len());
-    report.led().filter_map(move |(members, _)| {
-        Some(LedGroup { members, intended: &report.map.group(members.group)?.members, replicas })
+    report.led_groups().filter_map(move |(members, _)| {
+        Some(LedGroup {
+            members,
+            target_members: &report.map.group(members.group)?.members,
+            replicas,
+        })
     })
 }
 
-fn about(subject: impl Display, message: Option<String>) -> Option<(String, String)> {
+fn with_subject(subject: impl Display, message: Option<String>) -> Option<(String, String)> {
     message.map(|message| (subject.to_string(), message))
 }
 
-/// The first few of `items`, as the command line takes them.
-pub(crate) fn named(items: &[impl Display]) -> String {
-    let names: Vec<String> = items.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+/// Joins the first few `items` with commas, as in command-line arguments, and counts the rest.
+pub(crate) fn short_list(items: &[impl Display]) -> String {
+    let names: Vec<String> = items.iter().take(LISTED_ITEMS_MAX).map(ToString::to_string).collect();
     match items.len() - names.len() {
         0 => names.join(","),
         others => format!("{} and {others} more", names.join(",")),

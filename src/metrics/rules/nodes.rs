@@ -7,9 +7,9 @@ use sunstar_peering::clocks_apart;
 use sunstar_placement::ShardMap;
 
 use super::Severity::{Critical, Notice, Warning};
-use super::{Check, Facts, Finding, Found, Rule, about, named};
+use super::{Check, Finding, Rule, RuleInput, Violations, short_list, with_subject};
 use crate::digest::{Problem, RedisListener};
-use crate::report::{PeerReport, REMOVED};
+use crate::report::{PeerReport, REMOVED_MESSAGE};
 
 pub(super) const RULES: &[Rule] = &[
     NODE_REMOVED,
@@ -25,7 +25,7 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "Look for crashes in its log, and for packet loss.",
         check: Check::Peer(|facts, peer| {
             let losses =
-                facts.minute.growth(|it| it.report.peer(peer.node).map_or(0, |it| it.losses));
+                facts.last_minute.delta(|it| it.report.peer(peer.node).map_or(0, |it| it.losses));
             (losses >= 3)
                 .then(|| format!("{} was lost {losses} times in the last minute", peer.node))
         }),
@@ -58,8 +58,8 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1m"),
         condition: "Another node is up, but commands cannot be forwarded to its client address",
         remedy: "Check its `--client-addr` and `--join-as`, its limit on clients, and the network to that port.",
-        check: Check::Peer(|Facts { report, .. }, &PeerReport { node, up, watched, .. }| {
-            let fails = report.cores.iter().any(|core| core.meters.unanswering.contains(&node));
+        check: Check::Peer(|RuleInput { report, .. }, &PeerReport { node, up, watched, .. }| {
+            let fails = report.cores.iter().any(|core| core.meters.unresponsive.contains(&node));
             let address = &report.map.node(node)?.client_address;
             (up && watched && fails).then(|| {
                 format!("{node} is up, but does not answer at its client address {address}")
@@ -108,16 +108,16 @@ pub(super) const RULES: &[Rule] = &[
     NODE_NOT_REPORTING,
 ];
 
-/// What keeps the nodes from using one version, the newest.
-fn pending_upgrade(facts: &Facts<'_>) -> Option<String> {
+/// Reports if the nodes do not all use the newest cluster version, and what prevents that.
+fn pending_upgrade(facts: &RuleInput<'_>) -> Option<String> {
     let (report, known) = (facts.report, ClusterVersion::NEWEST.0);
-    // A replica that has not applied its log does not know its version.
+    // The cluster version in use is known only once every replica has applied its log.
     let is_known = report.needed_replicas().all(|it| it.leader.is_some() && it.catching_up == 0);
     let used = report.cluster_version().filter(|_| is_known)?;
     let peers = |is_meant: &dyn Fn(&PeerReport) -> bool| {
         let nodes: Vec<_> =
             report.peers.iter().filter(|it| is_meant(it)).map(|it| it.node).collect();
-        (!nodes.is_empty()).then(|| named(&nodes))
+        (!nodes.is_empty()).then(|| short_list(&nodes))
     };
     let too_old = peers(&|it| it.knows.is_some_and(|knows| knows < used));
     if used == known && too_old.is_none() {
@@ -137,7 +137,7 @@ fn pending_upgrade(facts: &Facts<'_>) -> Option<String> {
     Some(format!("{} uses cluster version {used} and supports {known}{causes}", facts.node))
 }
 
-/// `ctl health` also checks this by itself.
+/// The rule for a removed node that is still running. `ctl health` also evaluates it directly.
 pub const NODE_REMOVED: Rule = Rule {
     name: "node_removed",
     severity: Warning,
@@ -146,11 +146,14 @@ pub const NODE_REMOVED: Rule = Rule {
     condition: "The node runs although it was removed from the cluster",
     remedy: "Stop it and remove it from `--admin-addr` and the scrape targets.",
     check: Check::Readiness(|it| {
-        Vec::from_iter(about(it.node, it.removed.then(|| format!("{} {REMOVED}", it.node))))
+        Vec::from_iter(with_subject(
+            it.node,
+            it.removed.then(|| format!("{} {REMOVED_MESSAGE}", it.node)),
+        ))
     }),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for a node rejected for a changed data directory. `ctl health` also evaluates it directly.
 pub const NODE_REFUSED: Rule = Rule {
     name: "node_refused",
     severity: Warning,
@@ -161,7 +164,7 @@ pub const NODE_REFUSED: Rule = Rule {
     check: Check::Cluster(refused_nodes),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for an unreachable node. `ctl health` also evaluates it directly.
 pub const NODE_DOWN: Rule = Rule {
     name: "node_down",
     severity: Warning,
@@ -179,7 +182,7 @@ pub const NODE_DOWN: Rule = Rule {
     }),
 };
 
-/// `ctl health` also checks this by itself.
+/// The rule for an unreachable drained node. `ctl health` also evaluates it directly.
 pub const DRAINED_NODE_DOWN: Rule = Rule {
     name: "drained_node_down",
     severity: Warning,
@@ -197,7 +200,7 @@ pub fn drained_text(node: NodeId) -> String {
     format!("{node} is drained and down")
 }
 
-/// A draining node keeps the replicas that no other node can take.
+/// Whether `node` is draining and has no replicas left. It keeps any that no other node can take.
 fn is_drained(map: &ShardMap, node: NodeId) -> bool {
     map.draining.contains(&node) && !map.all_groups().any(|it| it.members.contains(&node))
 }
@@ -209,7 +212,7 @@ pub(crate) const CORE_UNRESPONSIVE: Rule = Rule {
     alert_after: Some("30s"),
     condition: "A core does not answer",
     remedy: "Read the log of the node, and restart it.",
-    check: Check::Silence,
+    check: Check::MissingReport,
 };
 
 const NODE_NOT_REPORTING: Rule = Rule {
@@ -219,10 +222,11 @@ const NODE_NOT_REPORTING: Rule = Rule {
     alert_after: None,
     condition: "Another node is up but sends no figures for the status page",
     remedy: "Upgrade it, or give it an `--admin-addr`.",
-    check: Check::Silence,
+    check: Check::MissingReport,
 };
 
-/// Only a notice: a cluster may be mixed on purpose, or while its listeners are changed node by node.
+/// The rule for nodes with different Redis listener modes. It is only a notice, as that may be intended or part of a
+/// rolling change.
 const REDIS_MODES_DIFFER: Rule = Rule {
     name: "redis_modes_differ",
     severity: Notice,
@@ -230,10 +234,10 @@ const REDIS_MODES_DIFFER: Rule = Rule {
     alert_after: None,
     condition: "Some nodes have a listener for plain or for cluster clients that others lack. Only the page and `ctl health` show this",
     remedy: "Unless this is intended, restart the nodes with the same kinds of listener (`--resp-plain-addr`, `--resp-addr`, `--resp-forward`).",
-    check: Check::Comparison,
+    check: Check::CrossNode,
 };
 
-pub(crate) fn differing_modes<'a>(
+pub(crate) fn check_redis_modes<'a>(
     reporter: NodeId,
     nodes: impl Iterator<Item = (NodeId, &'a [RedisListener])>,
 ) -> Option<Problem> {
@@ -249,30 +253,33 @@ pub(crate) fn differing_modes<'a>(
         modes.entry(mode).or_default().push(node);
     }
     let odd = modes.values().min_by_key(|nodes| nodes.len()).filter(|_| modes.len() > 1)?;
-    let parts: Vec<_> =
-        modes.iter().rev().map(|(mode, nodes)| format!("{mode} by {}", named(nodes))).collect();
+    let parts: Vec<_> = modes
+        .iter()
+        .rev()
+        .map(|(mode, nodes)| format!("{mode} by {}", short_list(nodes)))
+        .collect();
     let message = format!("Redis commands are {} but {}", parts[0], parts[1..].join(" and "));
     Some(REDIS_MODES_DIFFER.problem(reporter, &odd[0].to_string(), &message))
 }
 
-pub(crate) fn unresponsive(node: NodeId) -> Finding {
+pub(crate) fn stalled_core(node: NodeId) -> Finding {
     let message = format!("a core of {node} does not answer");
     Finding { rule: CORE_UNRESPONSIVE.name, subject: node.to_string(), message }
 }
 
-pub(crate) fn not_reporting(reporter: NodeId, node: NodeId) -> Problem {
+pub(crate) fn missing_report_problem(reporter: NodeId, node: NodeId) -> Problem {
     let message = format!("{node} sends no figures, so its own problems are not shown");
     NODE_NOT_REPORTING.problem(reporter, &node.to_string(), &message)
 }
 
-fn refused_nodes(facts: &Facts<'_>) -> Found {
+fn refused_nodes(facts: &RuleInput<'_>) -> Violations {
     let refused = facts.report.refused.iter();
     refused
         .map(|it| (it.node.to_string(), format!("{} is refused; {}", it.node, it.remedy)))
         .collect()
 }
 
-fn skewed_clocks(facts: &Facts<'_>) -> Found {
+fn skewed_clocks(facts: &RuleInput<'_>) -> Violations {
     let peers = facts.report.peers.iter().filter(|peer| peer.up);
     let clocks: Vec<_> = peers.filter_map(|peer| Some((peer.node, peer.clock?))).collect();
     let describe = |(node, ahead): (NodeId, i64)| {

@@ -1,13 +1,13 @@
 //! Rules about a node's disk, memory, CPUs and file descriptors.
 
 use super::Severity::{Critical, Warning};
-use super::{Check, Facts, Rule, about};
+use super::{Check, Rule, RuleInput, with_subject};
 use crate::sample::Volume;
 
 const DISK_FULL: &str =
     "the disk is full: writes are refused until there is room, which is noticed within a second";
 
-/// About as many descriptors as a core needs besides its connections.
+/// The approximate number of descriptors that a core needs besides its connections.
 const FILES_PER_CORE: u64 = 32;
 
 pub(super) const RULES: &[Rule] = &[
@@ -20,7 +20,7 @@ pub(super) const RULES: &[Rule] = &[
         remedy: "Free space on the volume of the data directory.",
         check: Check::Readiness(|report| {
             let is_full = report.cores.iter().any(|core| core.status.disk_full);
-            Vec::from_iter(about(report.node, is_full.then(|| DISK_FULL.to_owned())))
+            Vec::from_iter(with_subject(report.node, is_full.then(|| DISK_FULL.to_owned())))
         }),
     },
     Rule {
@@ -52,7 +52,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "The median of 10 or more log writes in a minute is over 100 ms",
         remedy: "Check the device, its I/O limits and its other users.",
         check: Check::Node(|facts| {
-            let writes = facts.minute.log_writes();
+            let writes = facts.last_minute.log_writes();
             let millis = writes.percentile(50).filter(|_| writes.count() >= 10)?.0 / 1_000;
             (millis > 100).then(|| format!("log writes on {} take {millis} ms", facts.node))
         }),
@@ -79,7 +79,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A node has used 90% of its `--memory`",
         remedy: "Delete keys, raise `--memory` or add nodes.",
         check: Check::Node(|facts| {
-            let (used, max) = memory(facts);
+            let (used, max) = memory_usage(facts);
             let percent = (used * 100).checked_div(max).filter(|_| !is_memory_full(facts))?;
             (percent >= 90).then(|| format!("{} has used {percent}% of its memory", facts.node))
         }),
@@ -103,7 +103,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A core stalled for over a second three times within a minute",
         remedy: "Look for CPU throttling, swapping or a paused machine.",
         check: Check::Core(|facts, core| {
-            let stalls = facts.minute.core_growth(core, |it| it.stalls);
+            let stalls = facts.last_minute.core_growth(core, |it| it.stalls);
             (stalls >= 3).then(|| format!("stalled {stalls} times in the last minute"))
         }),
     },
@@ -115,7 +115,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A core was over 90% busy during the last minute",
         remedy: "Spread the load over more groups, cores or nodes.",
         check: Check::Core(|facts, core| {
-            let percent = facts.minute.busy_percent(core);
+            let percent = facts.last_minute.busy_percent(core);
             (percent > 90).then(|| format!("is {percent}% busy"))
         }),
     },
@@ -130,9 +130,10 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-/// Freeing a segment may take a new snapshot of every group first.
-fn low_disk(facts: &Facts<'_>) -> Option<String> {
-    let host = &facts.step.to.host;
+/// Reports low disk space. The threshold includes the state size, because freeing a segment may require new snapshots
+/// of all groups.
+fn low_disk(facts: &RuleInput<'_>) -> Option<String> {
+    let host = &facts.last_interval.to.host;
     let Volume { size, available } = host.volume.filter(|volume| volume.size > 0)?;
     let needed = facts.report.sum(|core| core.status.state_bytes + 2 * host.segment_bytes);
     (available < needed.max(size / 20)).then(|| {
@@ -140,21 +141,21 @@ fn low_disk(facts: &Facts<'_>) -> Option<String> {
     })
 }
 
-fn few_descriptors(facts: &Facts<'_>) -> Option<String> {
-    let (node, max) = (facts.node, facts.step.to.host.descriptors_max?);
+fn few_descriptors(facts: &RuleInput<'_>) -> Option<String> {
+    let (node, max) = (facts.node, facts.last_interval.to.host.descriptors_max?);
     let connections = facts.report.sum(|core| core.connections as u64);
     let files = facts.report.sum(|core| FILES_PER_CORE + core.status.log_segments);
     (connections + files >= max / 4 * 3)
         .then(|| format!("{node} has {connections} connections and may open {max} files"))
 }
 
-/// Bytes of the node's states, and its `--memory`.
-fn memory(facts: &Facts<'_>) -> (u64, u64) {
+/// Returns the total bytes of the node's replica states, and its `--memory` limit.
+fn memory_usage(facts: &RuleInput<'_>) -> (u64, u64) {
     let report = facts.report;
     (report.sum(|core| core.status.state_bytes), report.sum(|core| core.status.memory_max))
 }
 
-fn is_memory_full(facts: &Facts<'_>) -> bool {
-    let (used, max) = memory(facts);
+fn is_memory_full(facts: &RuleInput<'_>) -> bool {
+    let (used, max) = memory_usage(facts);
     used > max || facts.report.cores.iter().any(|core| core.status.memory_full)
 }

@@ -1,7 +1,7 @@
 //! Rules about passwords and certificates.
 
 use super::Severity::{Critical, Warning};
-use super::{Check, Facts, Rule};
+use super::{Check, Rule, RuleInput};
 
 const DAY_S: u64 = 24 * 60 * 60;
 
@@ -26,7 +26,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "The node's certificate or one of its authorities has expired",
         remedy: "Replace the certificate and send SIGHUP.",
         check: Check::Node(|facts| {
-            (seconds_left(facts)? == 0)
+            (certificate_seconds_left(facts)? == 0)
                 .then(|| format!("the certificate of {} has expired", facts.node))
         }),
     },
@@ -38,7 +38,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "The node's certificate or one of its authorities expires within 14 days",
         remedy: "Replace the certificate and send SIGHUP.",
         check: Check::Node(|facts| {
-            let (node, days) = (facts.node, seconds_left(facts)?.div_ceil(DAY_S));
+            let (node, days) = (facts.node, certificate_seconds_left(facts)?.div_ceil(DAY_S));
             let unit = if days == 1 { "day" } else { "days" };
             (1..=14)
                 .contains(&days)
@@ -52,7 +52,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "10 logins failed within a minute",
         remedy: "Look for an outdated password, or for somebody guessing.",
-        check: Check::Count(10, "failed logins", |it| it.report.security.failed_logins),
+        check: Check::Rate(10, "failed logins", |it| it.report.security.failed_logins),
     },
     Rule {
         name: "commands_denied",
@@ -61,7 +61,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "10 commands were denied within a minute",
         remedy: "Compare the user's rights with what the application does.",
-        check: Check::Count(10, "commands denied", |it| it.report.security.denied_commands),
+        check: Check::Rate(10, "commands denied", |it| it.report.security.denied_commands),
     },
     Rule {
         name: "handshakes_failing",
@@ -70,10 +70,12 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "10 TLS handshakes failed within a minute",
         remedy: "Check the certificates and authorities on both sides.",
-        check: Check::Count(10, "failed TLS handshakes", |it| it.report.security.failed_handshakes),
+        check: Check::Rate(10, "failed TLS handshakes", |it| it.report.security.failed_handshakes),
     },
 ];
 
-fn seconds_left(facts: &Facts<'_>) -> Option<u64> {
-    Some(facts.report.security.certificate_expires_at?.saturating_sub(facts.wall.0 / 1_000_000))
+fn certificate_seconds_left(facts: &RuleInput<'_>) -> Option<u64> {
+    Some(
+        facts.report.security.certificate_expires_at?.saturating_sub(facts.wall_time.0 / 1_000_000),
+    )
 }

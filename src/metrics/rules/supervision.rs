@@ -1,10 +1,10 @@
-//! Rules about zones, backups and the cluster's own steps. Every node applies them to the shard master's last answer.
+//! Health rules about zones, backups and automatic repair. Every node evaluates them on the shard master's latest response.
 
-use sunstar_placement::Outlook;
+use sunstar_placement::PlanStatus;
 
 use super::Severity::{Notice, Warning};
-use super::{Check, Facts, Found, Rule, about};
-use crate::supervision::exposure_text;
+use super::{Check, Rule, RuleInput, Violations, with_subject};
+use crate::supervision::zone_loss_text;
 
 pub(super) const RULES: &[Rule] = &[
     Rule {
@@ -14,7 +14,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("30m"),
         condition: "There are three zones or more, and a group of several replicas has no majority without one of them",
         remedy: "See `sunstar ctl plan`. Give every zone a node that is up.",
-        check: Check::Cluster(|facts| of_outlook(facts, indispensable_zones)),
+        check: Check::Cluster(|facts| check_master_status(facts, indispensable_zones)),
     },
     Rule {
         name: "backup_missing",
@@ -23,7 +23,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A scheduled backup has failed, or is late by half of its period and a minute; or `backup --follow` has added no cut for 30 seconds",
         remedy: "See `sunstar ctl backups`. Check the location, or start the command again.",
-        check: Check::Cluster(|facts| of_outlook(facts, |_, it| missing_backups(it))),
+        check: Check::Cluster(|facts| check_master_status(facts, |_, it| missing_backups(it))),
     },
     Rule {
         name: "plan_paused",
@@ -33,8 +33,8 @@ pub(super) const RULES: &[Rule] = &[
         condition: "The cluster's own steps are paused",
         remedy: "Run `sunstar ctl plan --resume`.",
         check: Check::Cluster(|facts| {
-            of_outlook(facts, |_, it| {
-                Vec::from_iter(about(
+            check_master_status(facts, |_, it| {
+                Vec::from_iter(with_subject(
                     "",
                     it.policy
                         .is_paused
@@ -51,7 +51,7 @@ pub(super) const RULES: &[Rule] = &[
         condition: "A node is marked as away, and would not be replaced",
         remedy: "When its maintenance is over, run `sunstar ctl back`.",
         check: Check::Cluster(|facts| {
-            of_outlook(facts, |_, it| {
+            check_master_status(facts, |_, it| {
                 it.policy
                     .away
                     .iter()
@@ -62,20 +62,23 @@ pub(super) const RULES: &[Rule] = &[
     },
 ];
 
-fn of_outlook(facts: &Facts<'_>, check: fn(&Facts<'_>, &Outlook) -> Found) -> Found {
+fn check_master_status(
+    facts: &RuleInput<'_>,
+    check: fn(&RuleInput<'_>, &PlanStatus) -> Violations,
+) -> Violations {
     facts.report.outlook.as_ref().map(|outlook| check(facts, outlook)).unwrap_or_default()
 }
 
-/// With fewer zones or one replica nothing can be done about it. `ctl health` and the page still say so. Nodes
-/// that are down have their own rule.
-fn indispensable_zones(facts: &Facts<'_>, outlook: &Outlook) -> Found {
-    let mut zones = outlook.policy.exposures(&facts.report.map, &[]);
+/// Finds zones whose loss would stop a group. Skipped with fewer than three zones or one replica, where that is
+/// unavoidable; `ctl health` and the status page still show it. Down nodes have their own rule.
+fn indispensable_zones(facts: &RuleInput<'_>, outlook: &PlanStatus) -> Violations {
+    let mut zones = outlook.policy.zone_exposures(&facts.report.map, &[]);
     let can_be_mended = zones.len() >= 3 && outlook.policy.replicas > 1;
     zones.retain(|zone| can_be_mended && !zone.stops.is_empty());
-    zones.iter().map(|zone| (zone.zone.clone(), exposure_text(zone))).collect()
+    zones.iter().map(|zone| (zone.zone.clone(), zone_loss_text(zone))).collect()
 }
 
-fn missing_backups(outlook: &Outlook) -> Found {
+fn missing_backups(outlook: &PlanStatus) -> Violations {
     let troubles = &outlook.backups.troubles;
-    Vec::from_iter(about("", (!troubles.is_empty()).then(|| troubles.join("; "))))
+    Vec::from_iter(with_subject("", (!troubles.is_empty()).then(|| troubles.join("; "))))
 }

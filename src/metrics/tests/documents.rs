@@ -1,15 +1,16 @@
-//! The files that follow from the tables. `UPDATE_EXPECT=1 cargo test -p sunstar-metrics` rewrites them.
+//! Checks the files generated from the metric and rule tables. `UPDATE_EXPECT=1 cargo test -p sunstar-metrics` rewrites
+//! them.
 
 use std::collections::BTreeSet;
 
 use expect_test::expect_file;
 use prometheus_client::metrics::MetricType;
 
-use crate::families::{Family, SECTIONS};
+use crate::families::{MetricFamily, SECTIONS};
 use crate::rules::{self, Rule};
 
-/// Ends the part of a file that is written by hand.
-const MARK: &str = "The rest is generated";
+/// The marker that ends the handwritten part of a generated file.
+const GENERATED_MARKER: &str = "The rest is generated";
 
 #[test]
 fn the_manual_lists_every_metric_and_rule() {
@@ -29,7 +30,7 @@ fn the_manual_lists_every_metric_and_rule() {
 }
 
 #[test]
-fn the_alerts_are_those_of_the_rules() {
+fn alert_file_matches_the_rules() {
     assert_generated(
         "tools/monitoring/alerts.yml",
         &rules::all().filter_map(alert).collect::<String>(),
@@ -53,7 +54,7 @@ fn the_dashboard_uses_only_metrics_that_exist() {
 
 fn assert_generated(file: &str, generated: &str) {
     let text = std::fs::read_to_string(path(file)).unwrap();
-    let mark = text.find(MARK).unwrap();
+    let mark = text.find(GENERATED_MARKER).unwrap();
     let head = &text[..=mark + text[mark..].find('\n').unwrap()];
     expect_file![path(file)].assert_eq(&format!("{head}{generated}"));
 }
@@ -62,11 +63,11 @@ fn path(file: &str) -> String {
     format!("{}/../../{file}", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn exposed_name(family: &Family) -> String {
+fn exposed_name(family: &MetricFamily) -> String {
     [family.name, if matches!(family.kind, MetricType::Counter) { "_total" } else { "" }].concat()
 }
 
-fn metric_row(family: &Family) -> String {
+fn metric_row(family: &MetricFamily) -> String {
     let labels: Vec<_> = family.source.labels().iter().map(|it| format!("`{it}`")).collect();
     let (name, kind) = (exposed_name(family), family.kind.as_str());
     format!("| `{name}` | {kind} | {} | {} |\n", labels.join(", "), family.help)

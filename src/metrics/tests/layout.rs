@@ -1,19 +1,19 @@
-//! The advice to gather, and the load that is reported for spreading.
+//! Tests the advice to consolidate slots, and the load reported to the shard master.
 
 use sunstar_base::Micros;
 
-use super::{healthy, map, observe};
-use crate::keys::load_of;
-use crate::sample::Span;
-use crate::{Host, KeysReport, Sample};
+use super::{healthy_report, map, run_monitor};
+use crate::keys::node_load;
+use crate::sample::SampleSpan;
+use crate::{HostStats, KeysReport, Sample};
 
 #[test]
-fn gathering_is_advised_where_work_crosses_groups_that_could_be_fewer() {
+fn cross_group_load_triggers_advice_to_use_fewer_groups() {
     let is_advised = |nodes, groups, per_sample| {
-        let digests = observe(30, |Sample { report, .. }, number| {
+        let digests = run_monitor(30, |Sample { report, .. }, number| {
             report.map = map(nodes, groups);
             report.keys = KeysReport::new(&report.map, None, None);
-            report.cores[0].meters.cross.committed = number * per_sample;
+            report.cores[0].meters.cross_group.committed = number * per_sample;
         });
         digests[29].problem_counts.contains_key("keys_apart")
     };
@@ -24,10 +24,13 @@ fn gathering_is_advised_where_work_crosses_groups_that_could_be_fewer() {
 #[test]
 fn idle_cpus_are_spare_only_within_the_quota() {
     let spare = |cpu_quota| {
-        let (cpu, idle) = (Micros::from_secs(3), Micros::from_secs(20));
-        let [from, to] = &[Host::default(), Host { cpu, cpu_quota, idle, ..Host::default() }]
-            .map(|host| Sample::new(healthy(), host));
-        load_of(&Span { from, to, length: Micros::from_secs(2) }).spare_cpu
+        let (cpu_time, idle_time) = (Micros::from_secs(3), Micros::from_secs(20));
+        let [from, to] = &[
+            HostStats::default(),
+            HostStats { cpu_time, cpu_quota, idle_time, ..HostStats::default() },
+        ]
+        .map(|host| Sample::new(healthy_report(), host));
+        node_load(&SampleSpan { from, to, length: Micros::from_secs(2) }).spare_cpu
     };
     assert_eq!([spare(None), spare(Some(2))], [10_000_000, 500_000]);
 }

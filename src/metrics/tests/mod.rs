@@ -13,12 +13,12 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use crate::{
-    CoreReport, Digest, Host, Monitor, NodeReport, PeerReport, SAMPLE_INTERVAL, Sample,
+    CoreReport, Digest, HostStats, Monitor, NodeReport, PeerReport, SAMPLE_INTERVAL, Sample,
     SecurityReport,
 };
 
 /// The Unix time of the first sample, in seconds.
-const START_S: u64 = 1_800_000_000;
+const START_UNIX_SECS: u64 = 1_800_000_000;
 
 fn map(nodes: u64, groups: u32) -> Arc<ShardMap> {
     let info = |id| NodeInfo {
@@ -33,8 +33,8 @@ fn peer(node: u64) -> PeerReport {
     PeerReport { node: NodeId(node), up: true, watched: true, ..PeerReport::default() }
 }
 
-/// A healthy n1 of three nodes, whose one core leads g1.
-fn healthy() -> NodeReport {
+/// Returns the report of a healthy node n1 in a three-node cluster, whose only core leads g1.
+fn healthy_report() -> NodeReport {
     let (node, group, voters) = (NodeId(1), GroupId(1), [1, 2, 3].map(NodeId).to_vec());
     let mut core = CoreReport::default();
     core.status.memory_max = 1_000;
@@ -49,7 +49,7 @@ fn healthy() -> NodeReport {
         .iter()
         .map(|&node| MemberProgress { node, up: true, ..MemberProgress::default() })
         .collect();
-    core.meters.led.push(GroupMembers {
+    core.meters.led_groups.push(GroupMembers {
         group,
         leader: node,
         voters,
@@ -80,14 +80,14 @@ fn healthy() -> NodeReport {
     }
 }
 
-/// The digests of `count` samples of a healthy node, to which `change` is applied with each sample's number.
-fn observe(count: u64, change: impl Fn(&mut Sample, u64)) -> Vec<Digest> {
+/// Feeds `count` healthy samples to a monitor and returns its results. `change` modifies each sample, given its number.
+fn run_monitor(count: u64, change: impl Fn(&mut Sample, u64)) -> Vec<Digest> {
     let mut monitor = Monitor::new(NodeId(1));
     let digest = |number| {
-        let mut sample = Sample::new(healthy(), Host::default());
+        let mut sample = Sample::new(healthy_report(), HostStats::default());
         change(&mut sample, number);
         let now = number * SAMPLE_INTERVAL.0;
-        monitor.observe(Time(now), WallTime(START_S * 1_000_000 + now), Some(sample))
+        monitor.observe(Time(now), WallTime(START_UNIX_SECS * 1_000_000 + now), Some(sample))
     };
     (0..count).map(digest).collect()
 }

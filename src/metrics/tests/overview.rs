@@ -1,4 +1,4 @@
-//! Merging the digests of several nodes.
+//! Tests merging the health summaries of several nodes.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use sunstar_base::{ClusterId, GroupId, NodeId, Term, WallTime};
 use sunstar_peering::ClockOffset;
 
-use super::{map, observe, peer};
-use crate::{Digest, PeerReport, RedisListener, Survey};
+use super::{map, peer, run_monitor};
+use crate::{ClusterHealth, Digest, PeerReport, RedisListener};
 
-/// A node that has answered 50 commands per second, and cannot reach n3.
-fn busy(samples: u64) -> Digest {
-    let mut digests = observe(samples, |it, n| {
+/// Returns the summary of a node that answers 50 commands per second and cannot reach n3.
+fn busy_digest(samples: u64) -> Digest {
+    let mut digests = run_monitor(samples, |it, n| {
         it.commands.outcomes.insert(("native", "get".to_owned(), "ok".to_owned()), 100 * n);
         it.commands.outcomes.insert(("native", "get".to_owned(), "not_leader".to_owned()), 9 * n);
         it.report.peers[1].up = false;
@@ -20,13 +20,13 @@ fn busy(samples: u64) -> Digest {
 }
 
 fn overview(own: Digest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
-    let survey = Survey {
-        outlook: None,
+    let survey = ClusterHealth {
+        plan_status: None,
         node: NodeId(1),
         cluster: ClusterId(7),
-        wall: WallTime(own.at_ms * 1_000),
+        wall_time: WallTime(own.at_ms * 1_000),
         map: map(peers.len() as u64 + 1, 1),
-        own: Arc::new(own),
+        own_digest: Arc::new(own),
         peers: peers.into_iter().map(|(peer, bytes)| (peer, Some(bytes.into()))).collect(),
         is_complete: true,
     };
@@ -38,11 +38,11 @@ fn command_rates(overview: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn rates_add_up_despite_a_wrong_clock_and_a_dead_node_keeps_only_its_past() {
+fn rates_sum_despite_clock_skew_and_down_nodes_add_only_history() {
     let clock = Some(ClockOffset { ahead_us: 3_600_000_000, within_us: 0 });
-    let ahead = (PeerReport { clock, ..peer(2) }, busy(5).shifted(3_600_000).encode());
-    let dead = (PeerReport { up: false, ..peer(3) }, busy(3).encode());
-    let overview = overview(busy(5), vec![ahead, dead]);
+    let ahead = (PeerReport { clock, ..peer(2) }, busy_digest(5).shift_times(3_600_000).encode());
+    let dead = (PeerReport { up: false, ..peer(3) }, busy_digest(3).encode());
+    let overview = overview(busy_digest(5), vec![ahead, dead]);
     assert_eq!(command_rates(&overview), [150, 150, 100, 100]);
     assert!(overview["nodes"][2]["load"].is_null());
     let problems = overview["problems"].as_array().unwrap();
@@ -52,23 +52,26 @@ fn rates_add_up_despite_a_wrong_clock_and_a_dead_node_keeps_only_its_past() {
 
 #[test]
 fn the_leader_with_the_highest_term_is_shown() {
-    let mut newer = busy(1);
+    let mut newer = busy_digest(1);
     (newer.groups[0].leader, newer.groups[0].term) = (NodeId(2), Term(9));
-    let overview = overview(busy(1), vec![(peer(2), newer.encode()), (peer(3), busy(1).encode())]);
+    let overview = overview(
+        busy_digest(1),
+        vec![(peer(2), newer.encode()), (peer(3), busy_digest(1).encode())],
+    );
     assert_eq!(overview["groups"][1]["led"]["leader"], 2);
 }
 
 #[test]
-fn unserved_keys_are_counted_by_whoever_is_left() {
+fn unserved_keys_are_counted_from_surviving_replicas() {
     let down = |node, digest: Digest| (PeerReport { up: false, ..peer(node) }, digest.encode());
     let unserved = |own, peers| overview(own, peers)["unserved"].take();
-    let (idle, mut leader) = (Digest::default, busy(1));
+    let (idle, mut leader) = (Digest::default, busy_digest(1));
     leader.groups[0].keys = 70;
     let survivor = || {
-        let mut digests = observe(1, |it, _| {
+        let mut digests = run_monitor(1, |it, _| {
             let core = &mut it.report.cores[0];
             (core.status.groups[0].leader, core.status.groups[0].keys) = (None, 90);
-            core.meters.led.clear();
+            core.meters.led_groups.clear();
         });
         digests.pop().unwrap()
     };
@@ -90,20 +93,20 @@ fn unserved_keys_are_counted_by_whoever_is_left() {
 #[test]
 fn a_move_that_both_ends_report_is_shown_once() {
     let (g1, g2) = (GroupId(1), GroupId(2));
-    let giver = Digest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy(1) };
-    let taker = Digest { in_transit: vec![(40, 59, g1)], ..busy(1) };
+    let giver = Digest { in_transit: vec![(0, 99, g1), (100, 109, g2)], ..busy_digest(1) };
+    let taker = Digest { in_transit: vec![(40, 59, g1)], ..busy_digest(1) };
     let overview = overview(giver, vec![(peer(2), taker.encode())]);
     assert_eq!(overview["in_transit"], json!([[0, 99, 1], [100, 109, 2]]));
 }
 
 #[test]
-fn work_across_groups_is_shown_of_the_nodes_that_have_any() {
-    let mut digests = observe(3, |it, n| {
-        let cross = &mut it.report.cores[0].meters.cross;
+fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
+    let mut digests = run_monitor(3, |it, n| {
+        let cross = &mut it.report.cores[0].meters.cross_group;
         (cross.committed, cross.conflicts) = (100 * n, 6 * n);
         (cross.held_slots, cross.oldest_hold_ms) = (4, 1_500);
     });
-    let overview = overview(busy(3), vec![(peer(2), digests.pop().unwrap().encode())]);
+    let overview = overview(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);
     assert_eq!(
         overview["nodes"][1]["load"]["cross_group"],
@@ -115,16 +118,16 @@ fn work_across_groups_is_shown_of_the_nodes_that_have_any() {
 }
 
 #[test]
-fn older_nodes_are_named_and_newer_ones_understood() {
+fn missing_digests_are_reported_and_unknown_fields_ignored() {
     let newer = br#"{"novelty":1,"problems":[{"rule":"new","severity":"critical"}]}"#.to_vec();
-    let overview = overview(busy(1), vec![(peer(2), Vec::new()), (peer(3), newer)]);
+    let overview = overview(busy_digest(1), vec![(peer(2), Vec::new()), (peer(3), newer)]);
     assert_eq!(overview["problems"][0]["rule"], "new");
     assert_eq!(overview["problems"][1]["rule"], "node_not_reporting");
 }
 
 #[test]
 fn digests_and_the_overview_of_the_largest_cluster_stay_small() {
-    let digest = busy(200);
+    let digest = busy_digest(200);
     let bytes = digest.encode();
     assert!(bytes.len() < 6_000, "{}", bytes.len());
     let overview = overview(digest, (2..=256).map(|node| (peer(node), bytes.clone())).collect());
@@ -133,9 +136,9 @@ fn digests_and_the_overview_of_the_largest_cluster_stay_small() {
 }
 
 #[test]
-fn only_known_modes_of_live_nodes_can_differ() {
+fn redis_mode_check_ignores_down_nodes_and_unknown_modes() {
     let serving = |modes: Option<&[bool]>| {
-        let mut digest = busy(1);
+        let mut digest = busy_digest(1);
         let listener = |&forward: &bool| RedisListener::new("a:1".to_owned(), forward);
         digest.load.redis_listeners = modes.map(|it| it.iter().map(listener).collect());
         digest
@@ -152,7 +155,10 @@ fn only_known_modes_of_live_nodes_can_differ() {
 }
 
 #[test]
-fn a_removed_node_is_not_missed() {
-    assert_eq!(busy(5).problems[0].subject, "n3");
-    assert_eq!(overview(busy(5), vec![(peer(2), busy(5).encode())])["problems"], json!([]));
+fn removed_node_is_not_reported_as_down() {
+    assert_eq!(busy_digest(5).problems[0].subject, "n3");
+    assert_eq!(
+        overview(busy_digest(5), vec![(peer(2), busy_digest(5).encode())])["problems"],
+        json!([])
+    );
 }

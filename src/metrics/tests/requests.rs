@@ -1,4 +1,4 @@
-//! From native frames to the lines of `/metrics`.
+//! Tests how native request and reply frames are reflected in `/metrics`.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use sunstar_wire::client::{
 };
 use sunstar_wire::frame::trusted_frames;
 
-use super::healthy;
-use crate::{Host, Requests, Sample, Scrape};
+use super::healthy_report;
+use crate::{HostStats, RequestTracker, Sample, Scrape};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -35,20 +35,21 @@ fn commands_are_counted_once_by_name_and_outcome() {
     reply(2, Outcome::Overloaded, &[], &mut replies);
     reply(1, Outcome::Ok, &[Status::Ok, Status::NotFound, Status::Ok], &mut replies);
 
-    let (mut requests, stays, leaves) = (Requests::default(), ConnectionId(1), ConnectionId(2));
+    let (mut requests, stays, leaves) =
+        (RequestTracker::default(), ConnectionId(1), ConnectionId(2));
     for frame in trusted_frames(&frames) {
-        requests.received(Time(1_000), stays, &frame);
-        requests.received(Time(1_000), leaves, &frame);
+        requests.record_request(Time(1_000), stays, &frame);
+        requests.record_request(Time(1_000), leaves, &frame);
     }
-    requests.closed(leaves);
+    requests.record_close(leaves);
     for connection in [stays, leaves, stays] {
-        assert_eq!(requests.answered(Time(1_500), connection, &replies), 1, "the notice");
+        assert_eq!(requests.record_replies(Time(1_500), connection, &replies), 1, "the notice");
     }
 
-    let mut report = healthy();
-    report.cores[0].meters.native = requests.counts().clone();
-    report.cores[0].meters.redis.errors.insert("A\"\\\n".to_owned(), 1);
-    let sample = Some(Sample::new(report, Host::default()));
+    let mut report = healthy_report();
+    report.cores[0].meters.native_commands = requests.counts().clone();
+    report.cores[0].meters.redis_commands.errors.insert("A\"\\\n".to_owned(), 1);
+    let sample = Some(Sample::new(report, HostStats::default()));
     let text = Scrape { sample, digest: Arc::default(), with_groups: false }.encode();
     let lines = text.lines().filter(|it| it.starts_with("sunstar_command") || it.contains("code="));
     let lines: Vec<_> = lines.filter(|it| !it.contains("le=") || it.contains("0.000512")).collect();

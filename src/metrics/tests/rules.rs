@@ -1,13 +1,13 @@
-//! When findings become problems, and when they end.
+//! Tests when health rule violations are reported and cleared.
 
 use sunstar_base::{GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::{GroupInfo, ShardMap};
 use sunstar_reactor::{GroupStatus, LaneStatus};
 
-use super::{START_S, healthy, map, observe, peer};
-use crate::{Digest, Host, Monitor, PeerReport, Sample};
+use super::{START_UNIX_SECS, healthy_report, map, peer, run_monitor};
+use crate::{Digest, HostStats, Monitor, PeerReport, Sample};
 
-fn rules(digest: &Digest) -> Vec<&str> {
+fn violations(digest: &Digest) -> Vec<&str> {
     digest.problem_counts.keys().map(String::as_str).collect()
 }
 
@@ -16,13 +16,14 @@ fn replica(sample: &mut Sample) -> &mut GroupStatus {
 }
 
 #[test]
-fn rules_apply_from_their_thresholds_on() {
-    type Change = fn(&mut Sample, u64, u64);
-    let expires: Change =
-        |it, _, seconds| it.report.security.certificate_expires_at = Some(START_S + seconds);
-    let cases: [(&str, u64, u64, Change); 21] = [
+fn rules_trigger_at_their_thresholds() {
+    type SampleMutator = fn(&mut Sample, u64, u64);
+    let expires: SampleMutator = |it, _, seconds| {
+        it.report.security.certificate_expires_at = Some(START_UNIX_SECS + seconds)
+    };
+    let cases: [(&str, u64, u64, SampleMutator); 21] = [
         ("client_port_unreachable", 9, 2, |it, _, node| {
-            it.report.cores[0].meters.unanswering.push(NodeId(node));
+            it.report.cores[0].meters.unresponsive.push(NodeId(node));
         }),
         ("catching_up", 0, 1, |it, _, entries| replica(it).catching_up = entries),
         ("redis_address_missing", 0, 1, |it, _, flag| it.report.redirects_redis = flag == 1),
@@ -42,10 +43,10 @@ fn rules_apply_from_their_thresholds_on() {
         ("memory_high", 899, 900, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("memory_full", 1_000, 1_001, |it, _, bytes| it.report.cores[0].status.state_bytes = bytes),
         ("core_saturated", 90, 91, |it, n, percent| {
-            it.report.cores[0].meters.busy = Micros(n * percent * 20_000);
+            it.report.cores[0].meters.busy_time = Micros(n * percent * 20_000);
         }),
         ("replica_lagging", 1_000, 1_001, |it, _, lag| {
-            it.report.cores[0].meters.led[0].replicas[1].lag = lag;
+            it.report.cores[0].meters.led_groups[0].replicas[1].lag = lag;
         }),
         ("group_recovering", 0, 1, |it, _, flag| replica(it).recovering = flag == 1),
         ("replica_quarantined", 0, 1, |it, _, flag| replica(it).quarantined = flag == 1),
@@ -60,28 +61,29 @@ fn rules_apply_from_their_thresholds_on() {
             replica(it).arriving = (100 - n * pace).try_into().unwrap();
         }),
         ("slot_held", 30_000, 30_500, |it, _, millis| {
-            it.report.cores[0].meters.cross.oldest_hold_ms = millis;
+            it.report.cores[0].meters.cross_group.oldest_hold_ms = millis;
         }),
         ("logins_failing", 9, 10, |it, n, count| it.report.security.failed_logins = n.min(count)),
         ("certificate_expiring", 15 * 86_400, 14 * 86_400, expires),
         ("certificate_expired", 100, 10, expires),
     ];
     for (rule, good, bad, change) in cases {
-        let applies = |value| rules(&observe(20, |it, n| change(it, n, value))[19]).contains(&rule);
+        let applies =
+            |value| violations(&run_monitor(20, |it, n| change(it, n, value))[19]).contains(&rule);
         assert_eq!((applies(good), applies(bad)), (false, true), "{rule}");
     }
 }
 
 #[test]
-fn nobody_is_told_to_start_a_node_that_was_drained() {
+fn drained_down_node_gets_no_advice_to_start_it() {
     let problems = |is_drained: bool| {
-        let digests = observe(5, |it, _| {
+        let digests = run_monitor(5, |it, _| {
             let mut map = ShardMap::clone(&map(4, 1));
             map.draining.extend(is_drained.then_some(NodeId(4)));
             it.report.map = map.into();
             it.report.peers.push(PeerReport { up: false, ..peer(4) });
         });
-        rules(&digests[4]).concat()
+        violations(&digests[4]).concat()
     };
     assert_eq!([false, true].map(problems), ["node_down", "drained_node_down"]);
 }
@@ -89,12 +91,12 @@ fn nobody_is_told_to_start_a_node_that_was_drained() {
 #[test]
 fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
     // g1 on n1,n2,n3 owns all slots, and g2 is on n1,n4,n5.
-    let mut parts = map(5, 2).parts();
+    let mut parts = map(5, 2).to_parts();
     parts.ranges = vec![(0, 16_383, GroupId(1))];
     parts.groups[1] = GroupInfo::new(GroupId(2), [1, 4, 5].map(NodeId).to_vec(), NodeId(1), 1);
     let map = std::sync::Arc::new(ShardMap::from_parts(parts).unwrap());
     let problems = |arriving: u16, slots, catching_up, is_cut_off: bool| {
-        let digests = observe(5, |it, _| {
+        let digests = run_monitor(5, |it, _| {
             (it.report.map, it.report.uptime_s) = (map.clone(), 1_000);
             let reached = |id| PeerReport { up: id < 4 && !is_cut_off, ..peer(id) };
             it.report.peers = (2..=5).map(reached).collect();
@@ -103,7 +105,7 @@ fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
             let idle = GroupStatus { group: GroupId(2), slots, catching_up, ..Default::default() };
             it.report.cores[0].status.groups.push(idle);
         });
-        ["no_leader", "majority_down"].map(|rule| rules(&digests[4]).contains(&rule))
+        ["no_leader", "majority_down"].map(|rule| violations(&digests[4]).contains(&rule))
     };
     assert_eq!(problems(0, 0, 0, false), [false; 2]);
     assert_eq!(problems(0, 9, 0, false), [false; 2], "the replica has missed the move");
@@ -113,27 +115,27 @@ fn a_group_without_a_majority_matters_only_while_it_holds_slots() {
 }
 
 #[test]
-fn a_node_without_replicas_is_not_ready_while_it_reaches_only_another_spare() {
-    let mut parts = map(5, 1).parts();
+fn spare_node_is_unready_if_it_reaches_only_another_spare() {
+    let mut parts = map(5, 1).to_parts();
     for info in [&mut parts.meta, &mut parts.groups[0]] {
         *info = GroupInfo::new(info.id, [2, 3, 4].map(NodeId).to_vec(), NodeId(2), 1);
     }
     let map = std::sync::Arc::new(ShardMap::from_parts(parts).unwrap());
     let is_unready = |first_up| {
-        let digests = observe(5, |it, _| {
+        let digests = run_monitor(5, |it, _| {
             it.report.map = map.clone();
             it.report.peers =
                 (2..=5).map(|id| PeerReport { up: id >= first_up, ..peer(id) }).collect();
             it.report.cores[0].status.groups.clear();
         });
-        rules(&digests[4]).contains(&"no_leader")
+        violations(&digests[4]).contains(&"no_leader")
     };
     assert_eq!([2, 5].map(is_unready), [false, true]);
 }
 
 #[test]
-fn one_long_stall_is_an_event_and_no_problem() {
-    let digests = observe(50, |it, n| {
+fn single_long_stall_is_recorded_but_triggers_no_health_rule() {
+    let digests = run_monitor(50, |it, n| {
         let has_stalled = u64::from(n >= 5);
         (it.report.stalls, it.report.cores[0].stalls) = (has_stalled, has_stalled);
         it.report.cores[0].meters.log_writes.record(Micros(500), 10 * n);
@@ -141,14 +143,14 @@ fn one_long_stall_is_an_event_and_no_problem() {
         (it.report.peers[0].up, it.report.peers[0].losses) = (n != 5, has_stalled);
         replica(it).leader.take_if(|_| n == 5);
     });
-    assert_eq!(digests.iter().flat_map(rules).next(), None);
+    assert_eq!(digests.iter().flat_map(violations).next(), None);
     assert!(digests[49].events.iter().any(|event| event.text.contains("stalled")));
 }
 
 #[test]
-fn a_burst_is_forgotten_within_a_minute() {
+fn failed_login_spike_clears_within_a_minute() {
     let digests =
-        observe(50, |it, n| it.report.security.failed_logins = if n > 5 { 99 } else { 0 });
+        run_monitor(50, |it, n| it.report.security.failed_logins = if n > 5 { 99 } else { 0 });
     assert_eq!(digests.iter().filter(|it| !it.warnings().is_empty()).count(), 30);
     let events: Vec<_> = digests[49].events[1..].iter().map(|it| it.text.as_str()).collect();
     let text = "n1: failed logins in the last minute: 99";
@@ -159,7 +161,7 @@ fn a_burst_is_forgotten_within_a_minute() {
 fn thousands_of_problems_are_counted_and_a_few_are_listed() {
     let leaderless = |group| GroupStatus { group: GroupId(group), ..GroupStatus::default() };
     let map = map(3, 4_001);
-    let digests = observe(3, |it, _| {
+    let digests = run_monitor(3, |it, _| {
         it.report.map = map.clone();
         it.report.cores[0].status.groups.extend((2..4_002).map(leaderless));
     });
@@ -171,22 +173,22 @@ fn thousands_of_problems_are_counted_and_a_few_are_listed() {
 #[test]
 fn a_silent_core_is_a_problem_until_it_answers() {
     let mut monitor = Monitor::new(NodeId(1));
-    let mut observe = |sample| rules(&monitor.observe(Time(0), WallTime(0), sample)).concat();
+    let mut observe = |sample| violations(&monitor.observe(Time(0), WallTime(0), sample)).concat();
     assert_eq!([None, None, None].map(&mut observe), ["", "", "core_unresponsive"]);
-    assert_eq!(observe(Some(Sample::new(healthy(), Host::default()))), "");
+    assert_eq!(observe(Some(Sample::new(healthy_report(), HostStats::default()))), "");
 }
 
 #[test]
-fn a_removed_node_misses_no_leader() {
-    let digests = observe(5, |it, _| (it.report.removed, replica(it).leader) = (true, None));
-    assert_eq!(rules(&digests[4]), ["node_removed"]);
+fn removed_node_does_not_report_missing_leaders() {
+    let digests = run_monitor(5, |it, _| (it.report.removed, replica(it).leader) = (true, None));
+    assert_eq!(violations(&digests[4]), ["node_removed"]);
 }
 
 #[test]
 fn a_pending_upgrade_names_the_nodes_that_hold_it_up() {
     let newest = sunstar_base::ClusterVersion::NEWEST.0;
     let said = |used, (up, knows)| {
-        let digests = observe(20, |it, _| {
+        let digests = run_monitor(20, |it, _| {
             replica(it).version = used;
             (it.report.peers[1].up, it.report.peers[1].knows) = (up, knows);
         });

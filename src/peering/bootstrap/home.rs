@@ -1,30 +1,30 @@
-//! What a node formats its empty data directory with, once it knows its [`Origin`].
+//! The cluster ID and map with which a node formats its empty data directory, once it knows its [`StartMode`].
 
 use sunstar_base::ClusterId;
 use sunstar_placement::{NodeInfo, ShardMap};
 
-use super::{Bootstrap, Founding, Origin};
+use super::{Bootstrap, Founding, StartMode};
 
 /// The cluster that a node would found, by its own settings.
 #[derive(Clone, Debug)]
-pub struct Blueprint {
-    /// The first nodes.
+pub struct NewCluster {
+    /// The cluster's initial nodes.
     pub nodes: Vec<NodeInfo>,
     /// The number of groups.
     pub groups: u32,
-    /// The random half of the identity; `None` if a release that derives the identity must be able to take over.
+    /// The random half of the cluster ID; `None` to allow a downgrade to a release that derives the ID from settings.
     pub random: Option<u32>,
 }
 
 /// The cluster in which a node starts.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Home {
+pub struct Cluster {
     /// The cluster's identity.
     pub cluster: ClusterId,
-    /// The node's settings, with the founders that fit the cluster's lanes.
+    /// The node's founding settings, with the founders' hash for the cluster's actual number of lanes.
     pub founding: Founding,
-    /// The number of first groups; 0 if this data directory must begin none of them.
+    /// The number of initial groups; 0 if this data directory must bootstrap none of them.
     pub groups: u32,
     /// The map to start with.
     pub map: ShardMap,
@@ -35,28 +35,27 @@ impl Bootstrap {
     ///
     /// # Errors
     /// If that map cannot be read, or the first nodes cannot have the cluster's groups and lanes.
-    pub fn home<E: ToString>(
+    pub fn cluster<E: ToString>(
         &self,
-        origin: Origin,
-        Blueprint { nodes, groups, random }: Blueprint,
+        origin: StartMode,
+        NewCluster { nodes, groups, random }: NewCluster,
         decode: impl FnOnce(&[u8]) -> Result<ShardMap, E>,
-    ) -> Result<Home, String> {
+    ) -> Result<Cluster, String> {
         let founders = self.founding.founders;
         let cluster = match origin {
-            Origin::Founder => {
-                random.map_or(founders.derived(groups), |random| founders.drawn(groups, random))
-            }
-            Origin::FirstStart(cluster) | Origin::Member(cluster, _) => cluster,
+            StartMode::Founder => random
+                .map_or(founders.derived_id(groups), |random| founders.random_id(groups, random)),
+            StartMode::FirstStart(cluster) | StartMode::Member(cluster, _) => cluster,
         };
-        let began = self.beginning_of(cluster).expect("only a cluster that fits is chosen");
-        let groups = if matches!(origin, Origin::Member(..)) { 0 } else { began.groups };
-        let map = if let Origin::Member(_, Some(bytes)) = origin {
+        let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");
+        let groups = if matches!(origin, StartMode::Member(..)) { 0 } else { began.groups };
+        let map = if let StartMode::Member(_, Some(bytes)) = origin {
             decode(&bytes).map_err(|error| error.to_string())?
         } else {
             let map = ShardMap::initial(nodes, began.groups).map_err(|error| error.to_string())?;
             map.with_lanes(began.lanes).map_err(|error| error.to_string())?
         };
         let founding = Founding { founders: began.founders, ..self.founding };
-        Ok(Home { cluster, founding, groups, map })
+        Ok(Cluster { cluster, founding, groups, map })
     }
 }

@@ -1,4 +1,4 @@
-//! First starts and lost disks: single decisions, and then whole clusters under seeded faults (`world.rs`).
+//! Tests of first starts and lost disks: single decisions here, and whole clusters under seeded faults in `world.rs`.
 
 mod world;
 
@@ -11,12 +11,12 @@ fn founders(count: u64) -> Founders {
     lanes(count).founders(1).unwrap()
 }
 
-fn lanes(count: u64) -> FirstLanes {
+fn lanes(count: u64) -> InitialLaneCounts {
     let nodes: Vec<_> = (1..=count).map(|id| (NodeId(id), "")).collect();
-    FirstLanes::new("sunstar", &nodes, None)
+    InitialLaneCounts::new("sunstar", &nodes, None)
 }
 
-/// One of `count` first nodes.
+/// Creates a node with an empty data directory, as one of `count` initial nodes.
 fn blank(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap {
     let listed = (1..=count).map(|id| (NodeId(id), format!("n{id}")));
     Bootstrap::new(
@@ -33,125 +33,131 @@ fn blank(node: NodeId, count: u64, state: InitialState, now: Time) -> Bootstrap 
 fn decide(
     node: &mut Bootstrap,
     reply: impl Fn(NodeId) -> Option<PeerHelloReply>,
-) -> Result<Option<Origin>, OtherSetting> {
+) -> Result<Option<StartMode>, SettingMismatch> {
     for _ in 0..1_000 {
         let now = node.ticked_at + Micros::from_millis(10);
         for (address, PeerHello { wanted_node, .. }) in node.tick(now) {
-            node.answered(
+            node.handle_reply(
                 now,
                 wanted_node,
                 &address,
                 reply(wanted_node).ok_or_else(|| "down".to_owned()),
             );
         }
-        if let Some(origin) = node.origin()? {
+        if let Some(origin) = node.decision()? {
             return Ok(Some(origin));
         }
     }
     Ok(None)
 }
 
-fn runs(node: NodeId, cluster: ClusterId, has_met: bool) -> PeerHelloReply {
+fn member(node: NodeId, cluster: ClusterId, has_met: bool) -> PeerHelloReply {
     PeerHelloReply { node, cluster, has_met, map: Some((1, vec![7])), ..PeerHelloReply::default() }
 }
 
 #[test]
-fn time_in_which_a_founder_stood_still_is_no_listening() {
+fn a_pause_does_not_count_towards_the_wait_for_peers() {
     let mut node = blank(N1, 1, InitialState::Auto, Time(0));
     node.tick(Time(60_000_000));
-    assert_eq!((node.origin(), node.obstacle()), (Ok(None), None));
-    assert_eq!(decide(&mut node, |_| None), Ok(Some(Origin::Founder)));
+    assert_eq!((node.decision(), node.blocker()), (Ok(None), None));
+    assert_eq!(decide(&mut node, |_| None), Ok(Some(StartMode::Founder)));
     assert_eq!(node.ticked_at, Time(62_000_000));
-    assert_eq!(blank(N1, 1, InitialState::New, Time(0)).origin(), Ok(Some(Origin::Founder)));
+    assert_eq!(blank(N1, 1, InitialState::New, Time(0)).decision(), Ok(Some(StartMode::Founder)));
 }
 
 #[test]
-fn a_call_of_an_older_release_prevents_a_founding_and_that_of_a_stranger_does_not() {
-    for (founders, origin) in [(founders(1), None), (founders(2), Some(Origin::Founder))] {
+fn an_older_peer_prevents_founding_but_a_foreign_node_does_not() {
+    for (founders, origin) in [(founders(1), None), (founders(2), Some(StartMode::Founder))] {
         let mut node = blank(N1, 1, InitialState::Auto, Time(0));
-        let cluster = founders.derived(4);
-        node.called(
+        let cluster = founders.derived_id(4);
+        node.handle_hello(
             Time(0),
             PeerHello { cluster, node: NodeId(2), wanted_node: N1, ..PeerHello::default() },
         );
-        assert_eq!(node.obstacle().is_some_and(|text| text.contains("--join")), origin.is_none());
+        assert_eq!(node.blocker().is_some_and(|text| text.contains("--join")), origin.is_none());
         assert_eq!(decide(&mut node, |_| None), Ok(origin));
     }
 }
 
 #[test]
-fn one_node_that_has_met_it_outweighs_those_that_have_not() {
-    let cluster = founders(3).drawn(6, 9);
+fn one_peer_that_knows_the_node_outweighs_those_that_do_not() {
+    let cluster = founders(3).random_id(6, 9);
     let origin = |state, has_met: bool| {
-        let reply = |node| Some(runs(node, cluster, has_met && node == NodeId(3)));
+        let reply = |node| Some(member(node, cluster, has_met && node == NodeId(3)));
         decide(&mut blank(NodeId(2), 3, state, Time(0)), reply).unwrap()
     };
     for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
-        assert_eq!(origin(state, true), Some(Origin::Member(cluster, Some(vec![7]))));
+        assert_eq!(origin(state, true), Some(StartMode::Member(cluster, Some(vec![7]))));
     }
-    assert_eq!(origin(InitialState::Auto, false), Some(Origin::FirstStart(cluster)));
+    assert_eq!(origin(InitialState::Auto, false), Some(StartMode::FirstStart(cluster)));
     assert_eq!(origin(InitialState::Existing, false), None);
 }
 
 #[test]
-fn a_node_that_cannot_go_on_says_why() {
+fn a_blocked_node_reports_the_reason() {
     let mut node = blank(NodeId(2), 2, InitialState::Auto, Time(0));
-    assert_eq!(decide(&mut node, |node| Some(runs(node, founders(3).derived(6), false))), Ok(None));
-    assert!(node.obstacle().unwrap().contains("--initial-nodes must be the same"));
+    assert_eq!(
+        decide(&mut node, |node| Some(member(node, founders(3).derived_id(6), false))),
+        Ok(None)
+    );
+    assert!(node.blocker().unwrap().contains("--initial-nodes must be the same"));
     node.founding.groups = Some(24);
-    let refused = decide(&mut node, |node| Some(runs(node, founders(2).drawn(6, 9), false)));
+    let refused = decide(&mut node, |node| Some(member(node, founders(2).random_id(6, 9), false)));
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("n1 runs with --groups 6") && refused.contains("set it to 6"));
 }
 
 #[test]
-fn a_first_node_that_was_removed_begins_nothing_even_after_its_cluster_falls_silent() {
-    for (cluster, has_met) in [(founders(4).drawn(1, 9), false), (founders(4).derived(1), true)] {
+fn a_removed_initial_node_never_founds_a_cluster() {
+    for (cluster, has_met) in
+        [(founders(4).random_id(1, 9), false), (founders(4).derived_id(1), true)]
+    {
         for state in [InitialState::Auto, InitialState::New, InitialState::Existing] {
             let mut node = blank(N1, 4, state, Time(0));
-            let removed = PeerHelloReply { map: None, ..runs(NodeId(4), cluster, has_met) };
+            let removed = PeerHelloReply { map: None, ..member(NodeId(4), cluster, has_met) };
             assert_eq!(decide(&mut node, |_| Some(removed.clone())), Ok(None));
             assert_eq!(decide(&mut node, |_| None), Ok(None));
-            assert!(node.obstacle().unwrap().contains("n1 was removed"));
+            assert!(node.blocker().unwrap().contains("n1 was removed"));
         }
     }
 }
 
 #[test]
 fn an_older_release_that_sends_no_map_is_no_first_start_of_a_cluster_that_exists() {
-    let cluster = founders(3).derived(6);
-    let reply = |node| Some(PeerHelloReply { map: None, ..runs(node, cluster, false) });
+    let cluster = founders(3).derived_id(6);
+    let reply = |node| Some(PeerHelloReply { map: None, ..member(node, cluster, false) });
     let origin = |state| decide(&mut blank(N1, 3, state, Time(0)), reply).unwrap();
-    assert_eq!(origin(InitialState::Auto), Some(Origin::FirstStart(cluster)));
-    assert_eq!(origin(InitialState::Existing), Some(Origin::Member(cluster, None)));
+    assert_eq!(origin(InitialState::Auto), Some(StartMode::FirstStart(cluster)));
+    assert_eq!(origin(InitialState::Existing), Some(StartMode::Member(cluster, None)));
 }
 
 #[test]
-fn a_disk_that_came_later_invites_nobody_to_a_first_start() {
-    let cluster = founders(3).drawn(6, 9);
-    let reply = |node| Some(PeerHelloReply { came_later: true, ..runs(node, cluster, false) });
+fn a_reply_from_a_replaced_disk_does_not_allow_a_first_start() {
+    let cluster = founders(3).random_id(6, 9);
+    let reply = |node| Some(PeerHelloReply { came_later: true, ..member(node, cluster, false) });
     assert_eq!(decide(&mut blank(N1, 3, InitialState::Auto, Time(0)), reply), Ok(None));
 }
 
 #[test]
 fn a_stray_node_does_not_lead_a_wiped_one_into_its_old_cluster() {
     for count in [1, 3] {
-        let (old, new) = (founders(count).drawn(2, 8), founders(count).drawn(6, 9));
+        let (old, new) = (founders(count).random_id(2, 8), founders(count).random_id(6, 9));
         let cluster_of = |node| if node == NodeId(4) { old } else { new };
         let mut wiped = blank(N1, count, InitialState::Existing, Time(0));
         wiped.founding.groups = Some(6);
         for node in [NodeId(4), NodeId(5)] {
             let (cluster, address) = (cluster_of(node), Some(node.to_string()));
-            wiped.called(
+            wiped.handle_hello(
                 Time(0),
                 PeerHello { cluster, node, wanted_node: N1, address, ..PeerHello::default() },
             );
         }
-        let mut origin = decide(&mut wiped, |node| Some(runs(node, cluster_of(node), true)));
+        let mut origin = decide(&mut wiped, |node| Some(member(node, cluster_of(node), true)));
         if count == 1 {
-            assert!(origin == Ok(None) && wiped.obstacle().unwrap().contains("two clusters"));
-            origin = decide(&mut wiped, |node| (node != NodeId(4)).then(|| runs(node, new, true)));
+            assert!(origin == Ok(None) && wiped.blocker().unwrap().contains("two clusters"));
+            origin =
+                decide(&mut wiped, |node| (node != NodeId(4)).then(|| member(node, new, true)));
         }
-        assert_eq!(origin, Ok(Some(Origin::Member(new, Some(vec![7])))));
+        assert_eq!(origin, Ok(Some(StartMode::Member(new, Some(vec![7])))));
     }
 }

@@ -1,7 +1,7 @@
 //! Failure detection: core 0 keeps a connection to core 0 of each other node, and tells the other cores the result.
 //!
 //! - A node that loses another closes that node's connection too, so both ends learn of it.
-//! - A restarted process needs a new connection, so it is always reported down between two lives.
+//! - A restarted process needs a new connection, so it is always reported down between two runs.
 //! - Pings name the nodes that were replaced, which spreads an administrator's decision.
 
 use sunstar_base::{CoreId, Incarnation, NodeId, Time, WallTime};
@@ -10,21 +10,21 @@ use sunstar_wire::handshake::{PeerHelloReply, Ping};
 
 use super::{PeerNode, Peering, Role};
 use crate::clock_offset::ClockOffset;
-use crate::detector::{Wish, silence_max};
-use crate::incarnations::Known;
-use crate::output::{Dial, Ending, News, Output, Reached};
-use crate::registry::{NoRoom, Store};
+use crate::detector::{Action, silence_max};
+use crate::incarnations::Accepted;
+use crate::output::{Dial, Ending, Output, PeerEvent, ReachedNode};
+use crate::registry::{NoSpace, Store};
 
 impl<S: Copy + Ord> Peering<S> {
-    /// News from another core.
-    pub fn told(&mut self, now: Time, news: News) {
+    /// Handles an event about a peer, sent by another core.
+    pub fn handle_event(&mut self, now: Time, news: PeerEvent) {
         match news {
-            News::Up(reached, [resp_address, plain_address]) => {
-                let Reached { node, incarnation, smp, .. } = reached;
+            PeerEvent::Up(reached, [resp_address, plain_address]) => {
+                let ReachedNode { node, incarnation, smp, .. } = reached;
                 let peer = PeerNode {
                     up: true,
                     dormant: false,
-                    since: now,
+                    up_at: now,
                     lost_at: now,
                     incarnation,
                     smp,
@@ -32,36 +32,37 @@ impl<S: Copy + Ord> Peering<S> {
                     plain_address,
                     clock: None,
                     round_trip: None,
-                    losses: self.nodes.get(&node).map_or(0, |before| before.losses),
+                    down_count: self.nodes.get(&node).map_or(0, |before| before.down_count),
                 };
                 if self.nodes.insert(node, peer).is_some_and(|before| before.dormant) {
-                    // It may have restarted unnoticed.
+                    // An unmonitored node may have restarted unnoticed, so report it down first.
                     self.outputs.push_back(Output::NodeDown(node));
                 }
-                self.note_use(now, node);
+                self.mark_used(now, node);
                 self.outputs.push_back(Output::NodeUp(reached));
             }
-            News::Down(node) => {
+            PeerEvent::Down(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
                     (peer.up, peer.dormant, peer.round_trip) = (false, false, None);
-                    (peer.lost_at, peer.losses) = (now, peer.losses + 1);
+                    (peer.lost_at, peer.down_count) = (now, peer.down_count + 1);
                 }
                 self.digests.cancel(node);
-                self.note_use(now, node);
+                self.mark_used(now, node);
                 self.drop_links(now, node);
                 self.outputs.push_back(Output::NodeDown(node));
             }
-            News::Dormant(node) => {
+            PeerEvent::Dormant(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
                     (peer.dormant, peer.clock, peer.round_trip) = (true, None, None);
                 }
                 self.digests.cancel(node);
             }
-            News::Released(_) | News::Needed(_) if self.settings.core != CoreId(0) => {}
-            News::Released(node) => self.node_released(now, node),
-            News::Needed(node) => self.node_needed(now, node),
-            // It has to say again who it is.
-            News::Replaced(node) => {
+            PeerEvent::MonitoringReleased(_) | PeerEvent::MonitoringNeeded(_)
+                if self.settings.core != CoreId(0) => {}
+            PeerEvent::MonitoringReleased(node) => self.node_released(now, node),
+            PeerEvent::MonitoringNeeded(node) => self.node_needed(now, node),
+            // Close the node's inbound connections, so that it must present its incarnation again.
+            PeerEvent::Replaced(node) => {
                 self.close_all(now, |role| role.caller() == Some(node), || Ending::Superseded);
             }
         }
@@ -71,13 +72,13 @@ impl<S: Copy + Ord> Peering<S> {
     ///
     /// # Errors
     /// If that cannot be stored. The earlier incarnation then stays.
-    pub fn replace(
+    pub fn replace_incarnation(
         &mut self,
         (now, wall): (Time, WallTime),
         node: NodeId,
         incarnation: Incarnation,
         store: &mut dyn Store,
-    ) -> Result<(), NoRoom> {
+    ) -> Result<(), NoSpace> {
         if self.registry.replace(wall.0 / 1_000_000, node, incarnation, store)? {
             self.node_replaced(now, node);
         }
@@ -86,17 +87,18 @@ impl<S: Copy + Ord> Peering<S> {
 
     pub(super) fn watch_nodes(&mut self, now: Time) {
         let silence_max = silence_max(self.settings.election_timeout);
-        let wishes = self.detectors.iter_mut().map(|(&node, it)| (node, it.wish(now, silence_max)));
-        for (node, wish) in wishes.filter(|(_, wish)| *wish != Wish::Nothing).collect::<Vec<_>>() {
+        let wishes = self.detectors.iter_mut().map(|(&node, it)| (node, it.poll(now, silence_max)));
+        for (node, wish) in wishes.filter(|(_, wish)| *wish != Action::Nothing).collect::<Vec<_>>()
+        {
             match wish {
-                Wish::Nothing => {}
-                Wish::Call => self.dial(now, Dial::Detector(node)),
-                Wish::GiveUp(socket) => self.close(now, socket, Ending::Lost),
-                Wish::Ask(socket, number) => {
+                Action::Nothing => {}
+                Action::Connect => self.dial(now, Dial::Detector(node)),
+                Action::Close(socket) => self.close(now, socket, Ending::Down),
+                Action::Ping(socket, number) => {
                     let ping = Ping {
                         number,
                         replaced: self.incarnations().replaced(),
-                        wants_digest: self.digests.asks(node, number),
+                        wants_digest: self.digests.should_request(node, number),
                         ..Ping::default()
                     };
                     self.send(socket, |bytes| ping.encode(bytes));
@@ -105,7 +107,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    pub(super) fn detector_answered(
+    pub(super) fn finish_detector_handshake(
         &mut self,
         now: Time,
         socket: S,
@@ -116,12 +118,12 @@ impl<S: Copy + Ord> Peering<S> {
         let mut reply = PeerHelloReply::parse(frame)?;
         let PeerHelloReply { incarnation, smp, .. } = reply;
         if let Some((epoch, bytes)) = reply.map.take()
-            && self.local().judge_answer(node, &reply).is_ok()
+            && self.local().check_reply(node, &reply).is_ok()
             && self.incarnations().known(node).is_some_and(|known| known.incarnation == incarnation)
         {
-            self.outputs.push_back(Output::MapTold(epoch, bytes));
+            self.outputs.push_back(Output::MapReceived(epoch, bytes));
         }
-        // A cluster that has removed this node never calls it, and shows itself only by its answer.
+        // A cluster that has removed this node never connects to it, so it can only be detected from its replies.
         if reply.node == node {
             self.check_cluster_of(node, reply.cluster);
         }
@@ -129,18 +131,18 @@ impl<S: Copy + Ord> Peering<S> {
         let admitted = self.registry.admit(now, node, incarnation, store);
         admitted.map_err(|error| Ending::Refused(error.to_string()))?;
         self.roles.insert(socket, Role::Answered(Dial::Detector(node)));
-        self.detectors
-            .get_mut(&node)
-            .expect("a detector outlives its socket")
-            .answered(now, socket);
+        self.detectors.get_mut(&node).expect("a detector outlives its socket").mark_up(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
-        let first = self.incarnations().is_first(node);
+        let is_first = self.incarnations().is_first(node);
         let addresses = [reply.resp_address, reply.plain_address];
-        self.announce(now, News::Up(Reached { node, incarnation, first, smp }, addresses));
+        self.announce(
+            now,
+            PeerEvent::Up(ReachedNode { node, incarnation, is_first, smp }, addresses),
+        );
         Ok(())
     }
 
-    pub(super) fn ping(
+    pub(super) fn handle_ping(
         &mut self,
         now: Time,
         clock: WallTime,
@@ -150,7 +152,7 @@ impl<S: Copy + Ord> Peering<S> {
         store: &mut dyn Store,
     ) -> Result<(), Ending> {
         let Ping { number, replaced, wants_digest, .. } = parse(FrameKind::Ping, frame)?;
-        if self.clones.pinged(from, socket) {
+        if self.clones.record_ping(from, socket) {
             tracing::error!(
                 node = %from,
                 "two processes run as this node, on copies of one data directory, and writes can be lost: stop the copy"
@@ -165,14 +167,14 @@ impl<S: Copy + Ord> Peering<S> {
                 if told.incarnation != self.settings.incarnation {
                     tracing::warn!(%from, incarnation = %told.incarnation, "this node was replaced");
                 }
-            } else if self.nodes.contains_key(&told.node) && self.registry.learn(&told, store) {
+            } else if self.nodes.contains_key(&told.node) && self.registry.merge(&told, store) {
                 self.node_replaced(now, told.node);
             }
         }
         Ok(())
     }
 
-    pub(super) fn pong(
+    pub(super) fn handle_pong(
         &mut self,
         now: Time,
         wall: WallTime,
@@ -181,46 +183,47 @@ impl<S: Copy + Ord> Peering<S> {
     ) -> Result<(), Ending> {
         let pong = parse(FrameKind::Pong, frame)?;
         let detector = self.detectors.get_mut(&node).expect("a detector outlives its socket");
-        detector.heard(now);
-        self.digests.answered(now, node, pong.number, pong.digest);
+        detector.record_pong(now);
+        self.digests.record_reply(now, node, pong.number, pong.digest);
         let Some(peer) = self.nodes.get_mut(&node) else { return Ok(()) };
-        peer.round_trip = Some(detector.took_at_least(now, pong.number));
-        if let Some(took) = detector.took(now, pong.number) {
-            let newer = ClockOffset::measured(pong.clock, wall, took);
-            peer.clock = Some(peer.clock.map_or(newer, |known| known.or(newer)));
+        peer.round_trip = Some(detector.round_trip_min(now, pong.number));
+        if let Some(took) = detector.round_trip(now, pong.number) {
+            let newer = ClockOffset::from_round_trip(pong.clock, wall, took);
+            peer.clock = Some(peer.clock.map_or(newer, |known| known.refine(newer)));
         }
         Ok(())
     }
 
     pub(super) fn detector_ended(&mut self, now: Time, node: NodeId) {
         let Some(detector) = self.detectors.get_mut(&node) else { return };
-        // A node is also up without a connection while it is dormant or redialled.
-        if detector.ended(now) || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.dormant)
+        // A node also counts as up without a connection while it is unmonitored or being redialled.
+        if detector.mark_down(now)
+            || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.dormant)
         {
             tracing::info!(%node, "node down");
-            self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::Lost);
-            self.announce(now, News::Down(node));
+            self.close_all(now, |role| role == Role::DetectorIn(node), || Ending::Down);
+            self.announce(now, PeerEvent::Down(node));
         }
     }
 
     fn node_replaced(&mut self, now: Time, node: NodeId) {
-        let Known { incarnation, generation } =
+        let Accepted { incarnation, generation } =
             self.incarnations().known(node).expect("just stored");
         tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
         if self.is_dormant(node) {
-            self.note_use(now, node);
-            self.announce(now, News::Down(node));
+            self.mark_used(now, node);
+            self.announce(now, PeerEvent::Down(node));
         }
         if let Some(detector) = self.detectors.get_mut(&node) {
-            detector.call_soon();
+            detector.reset_backoff();
         }
-        self.announce(now, News::Replaced(node));
+        self.announce(now, PeerEvent::Replaced(node));
         let Some(peer) = self.nodes.get(&node).filter(|peer| peer.up) else { return };
         if peer.incarnation == incarnation {
-            // This node had taken it for the first.
-            let reached = Reached { node, incarnation, first: false, smp: peer.smp };
+            // The incarnation was mistaken for the node's first one, so announce it again as a replacement.
+            let reached = ReachedNode { node, incarnation, is_first: false, smp: peer.smp };
             let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
-            self.announce(now, News::Up(reached, addresses));
+            self.announce(now, PeerEvent::Up(reached, addresses));
         } else {
             self.close_all(
                 now,
@@ -230,9 +233,9 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    pub(super) fn announce(&mut self, now: Time, news: News) {
+    pub(super) fn announce(&mut self, now: Time, news: PeerEvent) {
         self.outputs.push_back(Output::Broadcast(news.clone()));
-        self.told(now, news);
+        self.handle_event(now, news);
     }
 }
 

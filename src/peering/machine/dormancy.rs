@@ -1,4 +1,4 @@
-//! Closes the connections to strangers: nodes of a large cluster that the reactor has no lasting business with.
+//! Closes the connections to strangers: nodes of a large cluster that the reactor does not need to monitor.
 //!
 //! ```text
 //!   up ──every core has released it──▶ dormant ──needed, sent to, or it calls──▶ called ──▶ up or down
@@ -7,7 +7,7 @@
 //! - Only a node that is up becomes dormant, and it is presumed to stay up. Every node is therefore met once, which
 //!   gives its incarnation, cores and Redis address.
 //! - A process calls all nodes when it starts, and they call back, so what they know of it stays current.
-//! - Each side closes only the connections that it made. The other side takes that for no failure, and may go on
+//! - Each side closes only the connections that it made. The other side does not treat that as a failure, and may go on
 //!   watching.
 
 use std::collections::BTreeSet;
@@ -17,42 +17,42 @@ use sunstar_base::{CoreId, Micros, NodeId, Time};
 
 use super::Peering;
 use crate::detector::silence_max;
-use crate::output::{Dial, Ending, News, Output};
+use crate::output::{Dial, Ending, Output, PeerEvent};
 
-/// A stranger is released when it was not used for this many times the detector's timeout.
+/// A node that is monitored only on demand is released after being idle for this many failure detector timeouts.
 const IDLE_TIMEOUTS: u64 = 3;
 
-/// This core's strangers. Each is in `used` or in `released`.
+/// The nodes that this core monitors only on demand. Each is in either `last_used` or `released_nodes`.
 #[derive(Debug, Default)]
 pub(super) struct Dormancy {
-    /// When each was last used.
-    used: VecMap<NodeId, Time>,
-    /// This core has no link to these, and has told core 0.
-    released: BTreeSet<NodeId>,
-    /// On core 0: how many cores have released each node; never zero.
-    releases: VecMap<NodeId, u16>,
+    /// When each node that is still monitored was last used.
+    last_used: VecMap<NodeId, Time>,
+    /// The nodes to which this core has closed its links, as it has reported to core 0.
+    released_nodes: BTreeSet<NodeId>,
+    /// On core 0: for each node, how many cores no longer need it monitored; never zero.
+    release_counts: VecMap<NodeId, u16>,
 }
 
 impl<S: Copy + Ord> Peering<S> {
-    /// Names the nodes that this core needs watched only while it sends to them. At first there are none.
-    pub fn set_strangers(&mut self, now: Time, strangers: &BTreeSet<NodeId>) {
-        for node in &self.dormancy.released - strangers {
-            self.note_use(now, node);
+    /// Sets the nodes that need monitoring only while this core sends to them. Initially there are none.
+    pub fn set_unwatched_nodes(&mut self, now: Time, strangers: &BTreeSet<NodeId>) {
+        for node in &self.dormancy.released_nodes - strangers {
+            self.mark_used(now, node);
         }
-        let Dormancy { used, released, .. } = &mut self.dormancy;
-        used.retain(|node, _| strangers.contains(node));
-        for &node in strangers.difference(released) {
-            used.entry(node).or_insert(now);
+        let Dormancy { last_used, released_nodes, .. } = &mut self.dormancy;
+        last_used.retain(|node, _| strangers.contains(node));
+        for &node in strangers.difference(released_nodes) {
+            last_used.entry(node).or_insert(now);
         }
     }
 
-    /// Has a stranger watched for a while.
-    pub(super) fn note_use(&mut self, now: Time, node: NodeId) {
-        if let Some(at) = self.dormancy.used.get_mut(&node) {
+    /// Records a use of `node`, which resumes or extends its monitoring if that is on demand.
+    pub(super) fn mark_used(&mut self, now: Time, node: NodeId) {
+        if let Some(at) = self.dormancy.last_used.get_mut(&node) {
             *at = now;
-        } else if self.dormancy.released.remove(&node) {
-            self.dormancy.used.insert(node, now);
-            self.tell_core_0(now, News::Needed(node));
+        } else if self.dormancy.released_nodes.remove(&node) {
+            self.dormancy.last_used.insert(node, now);
+            self.send_to_core_0(now, PeerEvent::MonitoringNeeded(node));
         }
     }
 
@@ -61,35 +61,35 @@ impl<S: Copy + Ord> Peering<S> {
         let is_idle = |node: &NodeId, at: &mut Time| {
             now.since(*at) >= idle && self.nodes.get(node).is_some_and(|it| it.up && !it.dormant)
         };
-        for (node, _) in self.dormancy.used.take_if(is_idle) {
-            self.dormancy.released.insert(node);
+        for (node, _) in self.dormancy.last_used.take_if(is_idle) {
+            self.dormancy.released_nodes.insert(node);
             self.links.retain(|peer, _| peer.node != node);
             self.close_all(now, |role| role.is_link_to(node), || Ending::Idle);
-            self.tell_core_0(now, News::Released(node));
+            self.send_to_core_0(now, PeerEvent::MonitoringReleased(node));
         }
     }
 
-    /// On core 0, whose own release implies that the node is up: going down counts as a use.
+    /// On core 0: stops monitoring `node` once no core needs it. A node that goes down counts as needed.
     pub(super) fn node_released(&mut self, now: Time, node: NodeId) {
-        let releases = self.dormancy.releases.entry(node).or_default();
+        let releases = self.dormancy.release_counts.entry(node).or_default();
         *releases += 1;
         if *releases == self.settings.smp && self.detectors.remove(&node).is_some() {
             tracing::debug!(%node, "node dormant");
-            // Also a call that is not answered yet, as after `redial`: its answer would find no detector.
+            // Close a connection that is still in its handshake too, as after `redial`. Its reply would find no detector.
             self.close_all(now, |it| it.dial() == Some(Dial::Detector(node)), || Ending::Idle);
-            self.announce(now, News::Dormant(node));
+            self.announce(now, PeerEvent::Dormant(node));
         }
     }
 
-    /// On core 0. The next tick calls the node.
+    /// On core 0: resumes monitoring `node` because a core needs it. The next tick connects to it.
     pub(super) fn node_needed(&mut self, now: Time, node: NodeId) {
-        let releases = self.dormancy.releases.remove(&node).expect("it was released before");
+        let releases = self.dormancy.release_counts.remove(&node).expect("it was released before");
         if releases > 1 {
-            self.dormancy.releases.insert(node, releases - 1);
+            self.dormancy.release_counts.insert(node, releases - 1);
         }
         if self.is_dormant(node) {
             self.detectors.entry(node).or_default();
-            self.note_use(now, node);
+            self.mark_used(now, node);
         }
     }
 
@@ -97,9 +97,9 @@ impl<S: Copy + Ord> Peering<S> {
         self.nodes.get(&node).is_some_and(|peer| peer.dormant)
     }
 
-    fn tell_core_0(&mut self, now: Time, news: News) {
+    fn send_to_core_0(&mut self, now: Time, news: PeerEvent) {
         if self.settings.core == CoreId(0) {
-            self.told(now, news);
+            self.handle_event(now, news);
         } else {
             self.outputs.push_back(Output::Broadcast(news));
         }

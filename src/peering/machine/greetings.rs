@@ -8,25 +8,25 @@ use sunstar_wire::handshake::{
 };
 
 use super::{Peering, Role, Settings};
-use crate::handshake::Local;
-use crate::output::{Dial, Ending, Inbound, Output};
+use crate::handshake::LocalNode;
+use crate::output::{Dial, Ending, InboundLink, Output};
 use crate::registry::Store;
 
 impl<S: Copy + Ord> Peering<S> {
-    /// Judges a client's first frame, and returns the core that is to answer and serve it.
+    /// Checks a client's handshake, and returns the core that is to answer and serve it.
     ///
     /// # Errors
-    /// If the client cannot stay. The text of [`Ending::Refused`] is for [`client_reply`](Self::client_reply).
+    /// If the client is rejected. The text of [`Ending::Refused`] is for [`client_reply`](Self::client_reply).
     pub fn greet_client(&self, frame: &Frame<'_>) -> Result<CoreId, Ending> {
         let hello = ClientHello::parse(frame)?;
-        self.local().judge_client(&hello)?;
+        self.local().check_client(&hello)?;
         Ok(match hello.group {
             GroupId(0) => self.settings.core,
             group => ShardMap::home_core(group, self.settings.smp),
         })
     }
 
-    /// The answer to a client whose connection ends on `core`.
+    /// Encodes the handshake reply to a client whose connection is served by `core`.
     pub fn client_reply(&self, core: CoreId, refusal: Option<String>) -> Vec<u8> {
         let Settings { cluster, node, smp, .. } = self.settings;
         let mut bytes = Vec::new();
@@ -36,15 +36,15 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// Answers [`Output::Dial`] with a socket that is connecting, or with none if that failed.
-    pub fn dialled(&mut self, now: Time, dial: Dial, socket: Option<S>) {
-        let Some(socket) = socket else { return self.call_ended(now, dial) };
+    pub fn handle_dial(&mut self, now: Time, dial: Dial, socket: Option<S>) {
+        let Some(socket) = socket else { return self.outgoing_closed(now, dial) };
         let purpose = match dial {
             Dial::Link(peer) if let Some(link) = self.links.get_mut(&peer) => {
-                link.call.called(socket);
+                link.dialer.mark_connecting(socket);
                 PeerPurpose::Link
             }
             Dial::Detector(node) if let Some(detector) = self.detectors.get_mut(&node) => {
-                detector.called(now, socket);
+                detector.mark_connecting(now, socket);
                 PeerPurpose::Detector
             }
             _ => return self.outputs.push_back(Output::Close(socket, Ending::Removed)),
@@ -60,8 +60,8 @@ impl<S: Copy + Ord> Peering<S> {
             core,
             smp,
             purpose,
-            wanted_node: dial.to().node,
-            wanted_core: dial.to().core,
+            wanted_node: dial.target().node,
+            wanted_core: dial.target().core,
             epoch: self.map.epoch,
             address: self.map.node(node).map(|me| me.peer_address.clone()),
         };
@@ -76,30 +76,30 @@ impl<S: Copy + Ord> Peering<S> {
         self.outputs.push_back(Output::Close(socket, Ending::Superseded));
         match dial {
             Dial::Link(peer) => {
-                self.links.get_mut(&peer).expect("a link outlives its socket").call.begin_again();
+                self.links.get_mut(&peer).expect("a link outlives its socket").dialer.restart();
             }
             Dial::Detector(node) => {
-                self.detectors.get_mut(&node).expect("a detector outlives its socket").call_again();
+                self.detectors.get_mut(&node).expect("a detector outlives its socket").reconnect();
             }
         }
         self.dial(now, dial);
     }
 
     pub(super) fn dial(&mut self, now: Time, dial: Dial) {
-        match self.map.node(dial.to().node) {
+        match self.map.node(dial.target().node) {
             Some(node) => self.outputs.push_back(Output::Dial(dial, node.peer_address.clone())),
-            None => self.call_ended(now, dial),
+            None => self.outgoing_closed(now, dial),
         }
     }
 
-    /// Answers a node's first frame.
+    /// Checks another node's handshake, and replies to it.
     pub(super) fn greet_node(
         &mut self,
         now: Time,
         socket: S,
         frame: &Frame<'_>,
         store: &mut dyn Store,
-    ) -> Result<Option<Inbound>, Ending> {
+    ) -> Result<Option<InboundLink>, Ending> {
         let hello = PeerHello::parse(frame)?;
         self.check_caller(&hello);
         let refusal = self.admit(now, &hello, store).err();
@@ -130,36 +130,37 @@ impl<S: Copy + Ord> Peering<S> {
         }
         self.roles.remove(&socket);
         let from = PeerCore { node: hello.node, core: hello.core };
-        Ok(Some(Inbound { from, core: hello.wanted_core }))
+        Ok(Some(InboundLink { from, core: hello.wanted_core }))
     }
 
-    /// Checks that a call was accepted, by the node that was called.
+    /// Checks that an outgoing handshake was accepted, and by the node that was dialled.
     pub(super) fn check_answer(
         &self,
         called: NodeId,
         reply: &PeerHelloReply,
     ) -> Result<(), Ending> {
         match &reply.refusal {
-            Some(refusal) => Err(Ending::RefusedThere(refusal.clone())),
-            None => Ok(self.local().judge_answer(called, reply)?),
+            Some(refusal) => Err(Ending::RefusedByPeer(refusal.clone())),
+            None => Ok(self.local().check_reply(called, reply)?),
         }
     }
 
-    pub(super) fn local(&self) -> Local<'_> {
+    pub(super) fn local(&self) -> LocalNode<'_> {
         let Settings { cluster, node, smp, .. } = self.settings;
-        Local { cluster, node, smp, shard_map: &self.map }
+        LocalNode { cluster, node, smp, shard_map: &self.map }
     }
 
     fn admit(&mut self, now: Time, hello: &PeerHello, store: &mut dyn Store) -> Result<(), String> {
-        self.local().judge_peer(hello).map_err(|refusal| refusal.to_string())?;
-        // It may have restarted, even with another disk.
-        self.note_use(now, hello.node);
+        self.local().check_peer(hello).map_err(|refusal| refusal.to_string())?;
+        // Resume monitoring the node, because it may have restarted, possibly with another disk.
+        self.mark_used(now, hello.node);
         self.registry
             .admit(now, hello.node, hello.incarnation, store)
             .map_err(|error| error.to_string())
     }
 
-    /// A node that was removed while it was cut off is admitted nowhere, so only a refusal can bring it the new map.
+    /// Whether the connecting node was removed by a map that it lacks. No peer admits it, so the refusal must carry the
+    /// map.
     fn was_removed(&self, hello: &PeerHello) -> bool {
         let is_removed =
             hello.cluster == self.settings.cluster && self.map.node(hello.node).is_none();

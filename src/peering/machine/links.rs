@@ -9,19 +9,19 @@ use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::PeerHelloReply;
 
 use super::{Peering, Role};
-use crate::call::Call;
+use crate::call::Dialer;
 use crate::detector::silence_max;
 use crate::output::{Dial, Ending, Output};
 
-/// Bytes that may wait for a link's handshake, unless they are one batch.
-pub(super) const QUEUED_MAX: usize = 1 << 20;
+/// The maximum bytes queued during a link's handshake. A single batch may exceed it.
+pub(super) const QUEUED_BYTES_MAX: usize = 1 << 20;
 
-/// Unused links are looked for at this many times the detector's timeout.
+/// The interval between checks for unused links, in failure detector timeouts.
 const SWEEP_TIMEOUTS: u64 = 15;
 
 #[derive(Debug)]
 pub(super) struct Link<S> {
-    pub(super) call: Call<S>,
+    pub(super) dialer: Dialer<S>,
     /// Frames that wait for the handshake.
     queue: Vec<u8>,
     /// Whether anything was sent since the last sweep.
@@ -32,19 +32,19 @@ impl<S: Copy + Ord> Peering<S> {
     /// Returns `bytes` with the socket to send them on, if the link is up. Otherwise queues or drops them.
     pub fn route(&mut self, now: Time, to: PeerCore, bytes: Vec<u8>) -> Option<(S, Vec<u8>)> {
         self.nodes.get(&to.node).filter(|peer| peer.up)?;
-        self.note_use(now, to.node);
+        self.mark_used(now, to.node);
         let link = self.links.entry(to).or_insert_with(|| Link {
-            call: Call::default(),
+            dialer: Dialer::default(),
             queue: Vec::new(),
             is_used: true,
         });
         link.is_used = true;
-        if let Some(socket) = link.call.up() {
+        if let Some(socket) = link.dialer.ready() {
             return Some((socket, bytes));
         }
-        let begins = link.call.begin(now);
-        let fits = link.queue.is_empty() || link.queue.len() + bytes.len() <= QUEUED_MAX;
-        if fits && !link.call.is_down() {
+        let begins = link.dialer.try_start(now);
+        let fits = link.queue.is_empty() || link.queue.len() + bytes.len() <= QUEUED_BYTES_MAX;
+        if fits && !link.dialer.is_down() {
             link.queue.extend(bytes);
         }
         if begins {
@@ -53,19 +53,19 @@ impl<S: Copy + Ord> Peering<S> {
         None
     }
 
-    /// An admitted link has arrived on this core. From now on `from` is heard on this socket only.
-    pub fn link_in(&mut self, now: Time, socket: S, from: PeerCore) {
+    /// Registers an admitted inbound link on this core, and closes any earlier link from the same sender.
+    pub fn add_inbound_link(&mut self, now: Time, socket: S, from: PeerCore) {
         tracing::debug!(core = %self.settings.core, %from, "link in");
         self.close_all(now, |role| role == Role::LinkIn(from), || Ending::Superseded);
         self.roles.insert(socket, Role::LinkIn(from));
     }
 
     /// The number of outgoing links.
-    pub fn links(&self) -> usize {
+    pub fn link_count(&self) -> usize {
         self.links.len()
     }
 
-    pub(super) fn link_answered(
+    pub(super) fn finish_link_handshake(
         &mut self,
         socket: S,
         peer: PeerCore,
@@ -81,7 +81,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
         tracing::debug!(core = %self.settings.core, %peer, "link out");
         let link = self.links.get_mut(&peer).expect("a link outlives its socket");
-        link.call.answered(socket);
+        link.dialer.mark_up(socket);
         self.roles.insert(socket, Role::Answered(Dial::Link(peer)));
         self.outputs.push_back(Output::LinkReset(peer));
         if !link.queue.is_empty() {
@@ -92,13 +92,13 @@ impl<S: Copy + Ord> Peering<S> {
 
     pub(super) fn link_ended(&mut self, now: Time, peer: PeerCore) {
         if let Some(link) = self.links.get_mut(&peer) {
-            link.call.ended(now);
+            link.dialer.mark_down(now);
             link.queue = Vec::new();
         }
     }
 
-    /// Closes the unused links to cores of another number. A move of slots opens such links, and over many moves each core
-    /// would come to have one with every core of the cluster.
+    /// Closes the unused links to remote cores whose number differs from this core's. Slot moves open such links, and
+    /// each core would otherwise end up with one to every core of the cluster.
     pub(super) fn sweep_links(&mut self, now: Time) {
         if now < self.sweep_at {
             return;
@@ -116,9 +116,9 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Closes the links to a node that is down. They are tried without a pause when it is back.
     pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
-        self.close_all(now, |role| role.is_link_to(node), || Ending::Lost);
+        self.close_all(now, |role| role.is_link_to(node), || Ending::Down);
         for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
-            link.call.soon();
+            link.dialer.reset_backoff();
         }
     }
 }

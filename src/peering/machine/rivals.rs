@@ -1,29 +1,29 @@
 //! What a founder does when it meets a node of another cluster with the same founding settings.
 //!
-//! Either this node has founded its cluster by mistake, on a lost disk, or the stranger is left over from an earlier
+//! Either this node has founded its cluster by mistake, on a lost disk, or the other node is left over from an earlier
 //! cluster. A node that goes on in the first case acknowledges writes that the real cluster never sees. A node that
-//! stops in the second case takes a sound cluster down. So a node yields only while nothing shows that its own cluster
-//! is the intended one.
+//! stops in the second case takes a sound cluster down. So a node stops (*yields*) only while nothing shows that its
+//! own cluster is the intended one.
 
 use sunstar_base::{ClusterId, NodeId};
 use sunstar_wire::handshake::PeerHello;
 
 use super::Peering;
 use crate::bootstrap::{Founding, InitialState};
-use crate::output::{Output, Rival};
+use crate::output::{Output, RivalCluster};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The most foreign nodes that are remembered, so that each is logged only once.
-const FOREIGN_MAX: usize = 256;
+const FOREIGN_NODES_MAX: usize = 256;
 
 impl<S: Copy + Ord> Peering<S> {
-    /// Yields if a call shows that this node's cluster was founded by mistake.
+    /// Stops this node if an incoming handshake shows that its cluster was founded by mistake.
     pub(super) fn check_caller(&mut self, hello: &PeerHello) {
         if hello.wanted_node != self.settings.node {
             return;
         }
-        // Derived identities are equal, and so is that of a disk which has gone back to before anybody joined. But
-        // nobody has a map that a node which is alone has not made.
+        // Equal cluster IDs are no proof: they may be derived from settings, or this disk may be an early backup. A
+        // node that has never had peers has lost data if a peer's map is at least as new as its own.
         let knows_more = hello.cluster == self.settings.cluster
             && self.settings.founding.is_some()
             && self.incarnations().is_empty()
@@ -31,20 +31,20 @@ impl<S: Copy + Ord> Peering<S> {
             && hello.node != self.settings.node
             && hello.epoch >= self.map.epoch;
         if knows_more {
-            self.yield_to(hello.cluster, hello.node);
+            self.stop_for_rival(hello.cluster, hello.node);
         }
         self.check_cluster_of(hello.node, hello.cluster);
     }
 
-    /// Yields or warns if `node`, which has called or answered, belongs to another cluster.
+    /// Stops this node or logs a warning if the peer `node` belongs to another cluster.
     pub(super) fn check_cluster_of(&mut self, node: NodeId, cluster: ClusterId) {
-        if cluster.accepts(self.settings.cluster) || self.foreign.contains(&(cluster, node)) {
+        if cluster.accepts(self.settings.cluster) || self.foreign_nodes.contains(&(cluster, node)) {
             return;
         }
         if self.is_rival(node, cluster) {
-            self.yield_to(cluster, node);
-        } else if self.foreign.len() < FOREIGN_MAX {
-            self.foreign.push((cluster, node));
+            self.stop_for_rival(cluster, node);
+        } else if self.foreign_nodes.len() < FOREIGN_NODES_MAX {
+            self.foreign_nodes.push((cluster, node));
             tracing::warn!(
                 %node,
                 cluster = format!("{:016x}", cluster.0),
@@ -56,22 +56,22 @@ impl<S: Copy + Ord> Peering<S> {
 
     fn is_rival(&self, node: NodeId, cluster: ClusterId) -> bool {
         let Some(Founding { founders, state, .. }) = self.settings.founding else { return false };
-        // All single nodes with default settings have the same founders, so equal settings prove little. Whoever has
-        // added a node to such a cluster wants it.
+        // Single nodes with default settings all have the same founders, so a match proves little. A cluster to which
+        // the operator has added a node counts as the intended one.
         let has_grown = self.map.meta.founders.len() == 1 && !self.incarnations().is_empty();
         let is_intended = state == InitialState::Existing || has_grown;
-        // A stranger under the ID of a node that was met is a disk from before the cluster was rebuilt. A cluster with
-        // a derived identity is the older one.
+        // A foreign node with a known node's ID runs on a disk from before the cluster was rebuilt. If this cluster's
+        // ID is derived rather than random, this cluster is the older one.
         (!is_intended || is_planted(PlantedBug::StrangerStopsCluster))
             && self.incarnations().known(node).is_none()
             && founders.groups_of(cluster).is_some()
-            && founders.have_drawn(self.settings.cluster)
+            && founders.has_random_id(self.settings.cluster)
     }
 
-    fn yield_to(&mut self, cluster: ClusterId, caller: NodeId) {
+    fn stop_for_rival(&mut self, cluster: ClusterId, caller: NodeId) {
         let has_founders = self.map.all_groups().all(|group| group.founders.len() > 1);
-        let is_unformed = has_founders && self.incarnations().is_empty();
-        self.has_rival = true;
-        self.outputs.push_back(Output::Rival(Rival { cluster, caller, is_unformed }));
+        let has_no_acks = has_founders && self.incarnations().is_empty();
+        self.has_rival_cluster = true;
+        self.outputs.push_back(Output::RivalCluster(RivalCluster { cluster, caller, has_no_acks }));
     }
 }

@@ -1,10 +1,10 @@
-//! Two nodes on a network that delivers at once.
+//! Tests of two nodes on a simulated network without delay.
 
 use sunstar_base::AlignedBuf;
 use sunstar_placement::NodeInfo;
 use sunstar_wire::frame::trusted_frames;
 
-use super::links::QUEUED_MAX;
+use super::links::QUEUED_BYTES_MAX;
 use super::*;
 use crate::registry::tests::Disk;
 use crate::{Founders, InitialState};
@@ -15,13 +15,13 @@ const N2: PeerCore = PeerCore { node: NodeId(2), core: CoreId(0) };
 struct Pair {
     nodes: [Peering<u32>; 2],
     now: Time,
-    /// Both ends know a connection by the same number.
+    /// The last socket ID assigned. Both ends of a connection use the same ID.
     sockets: u32,
     is_cut: bool,
-    /// Bytes that arrived on links.
-    carried: usize,
-    /// What the reactors were told.
-    told: Vec<String>,
+    /// The bytes that arrived on links.
+    link_bytes: usize,
+    /// The events reported to the two nodes' reactors.
+    events: Vec<String>,
 }
 
 fn map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
@@ -52,10 +52,16 @@ fn node(id: u64, incarnation: u64) -> Peering<u32> {
 }
 
 impl Pair {
-    fn met() -> Self {
+    fn connected() -> Self {
         let nodes = [node(1, 1), node(2, 1)];
-        let mut pair =
-            Self { nodes, now: START, sockets: 0, is_cut: false, carried: 0, told: Vec::new() };
+        let mut pair = Self {
+            nodes,
+            now: START,
+            sockets: 0,
+            is_cut: false,
+            link_bytes: 0,
+            events: Vec::new(),
+        };
         assert_eq!(pair.run(5_000), ["n1 up", "n2 up"]);
         pair
     }
@@ -68,9 +74,9 @@ impl Pair {
                 self.perform(from, output);
             }
         }
-        self.told.sort();
-        self.told.dedup();
-        std::mem::take(&mut self.told)
+        self.events.sort();
+        self.events.dedup();
+        std::mem::take(&mut self.events)
     }
 
     fn perform(&mut self, from: usize, output: Output<u32>) {
@@ -78,58 +84,58 @@ impl Pair {
         match output {
             Output::Dial(dial, _) => {
                 self.sockets += 1;
-                other.accepted(now, self.sockets);
-                self.nodes[from].dialled(now, dial, Some(self.sockets));
+                other.handle_accept(now, self.sockets);
+                self.nodes[from].handle_dial(now, dial, Some(self.sockets));
             }
             Output::Send(..) | Output::Close(..) if self.is_cut => {}
             Output::Send(socket, bytes)
                 if matches!(other.roles.get(&socket), Some(Role::LinkIn(_))) =>
             {
-                self.carried += bytes.len();
+                self.link_bytes += bytes.len();
             }
             Output::Send(socket, bytes) => {
                 for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
                     if let Some(link) =
-                        other.frame((now, WallTime(now.0)), socket, &frame, &mut Disk::default())
+                        other.on_frame((now, WallTime(now.0)), socket, &frame, &mut Disk::default())
                     {
-                        other.link_in(now, socket, link.from);
+                        other.add_inbound_link(now, socket, link.from);
                     }
                 }
             }
-            Output::Close(socket, _) => other.closed(now, socket),
+            Output::Close(socket, _) => other.handle_close(now, socket),
             Output::Broadcast(_) => {}
-            Output::NodeUp(reached) => self.told.push(format!("{} up", reached.node)),
-            Output::NodeDown(node) => self.told.push(format!("{node} down")),
-            Output::LinkReset(peer) => self.told.push(format!("link to {}", peer.node)),
-            Output::MapTold(epoch, _) => self.told.push(format!("epoch {epoch}")),
-            Output::Rival(rival) => panic!("{rival:?}"),
+            Output::NodeUp(reached) => self.events.push(format!("{} up", reached.node)),
+            Output::NodeDown(node) => self.events.push(format!("{node} down")),
+            Output::LinkReset(peer) => self.events.push(format!("link to {}", peer.node)),
+            Output::MapReceived(epoch, _) => self.events.push(format!("epoch {epoch}")),
+            Output::RivalCluster(rival) => panic!("{rival:?}"),
         }
     }
 }
 
 #[test]
 fn a_bounded_queue_waits_for_a_new_link() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     for _ in 0..3 {
-        assert!(pair.nodes[0].route(pair.now, N2, vec![0; QUEUED_MAX / 2]).is_none());
+        assert!(pair.nodes[0].route(pair.now, N2, vec![0; QUEUED_BYTES_MAX / 2]).is_none());
     }
     assert_eq!(pair.run(10), ["link to n2"]);
-    assert_eq!(pair.carried, QUEUED_MAX);
+    assert_eq!(pair.link_bytes, QUEUED_BYTES_MAX);
     assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_some());
 }
 
 #[test]
-fn an_unused_link_to_a_core_of_another_number_is_closed_and_opens_again() {
-    let (mut pair, other) = (Pair::met(), PeerCore { core: CoreId(1), ..N2 });
+fn an_unused_cross_core_link_is_closed_and_reopened() {
+    let (mut pair, other) = (Pair::connected(), PeerCore { core: CoreId(1), ..N2 });
     pair.nodes[1].settings.smp = 2;
     for round in 0..8 {
         assert_eq!(pair.nodes[0].route(pair.now, other, vec![0]).is_some(), round > 0);
         pair.run(10_000);
     }
     assert!(pair.run(60_000).is_empty());
-    assert_eq!((pair.nodes[0].links(), pair.nodes[1].roles.len()), (0, 2));
+    assert_eq!((pair.nodes[0].link_count(), pair.nodes[1].roles.len()), (0, 2));
     pair.nodes[0].route(pair.now, other, vec![0]);
-    assert_eq!((pair.run(10).len(), pair.carried), (1, 2));
+    assert_eq!((pair.run(10).len(), pair.link_bytes), (1, 2));
     pair.nodes[0].route(pair.now, N2, vec![0]);
     pair.run(60_000);
     assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_some(), "that to its counterpart stays");
@@ -137,18 +143,18 @@ fn an_unused_link_to_a_core_of_another_number_is_closed_and_opens_again() {
 
 #[test]
 fn a_silent_node_is_down_until_it_answers_and_leaves_no_sockets_behind() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     pair.is_cut = true;
     assert_eq!(pair.run(4_000), ["n1 down", "n2 down"]);
     assert!(pair.nodes[0].route(pair.now, N2, vec![0]).is_none());
     pair.is_cut = false;
     assert_eq!(pair.run(6_000), ["n1 up", "n2 up"]);
-    assert_eq!((pair.carried, pair.nodes[0].roles.len()), (0, 2));
+    assert_eq!((pair.link_bytes, pair.nodes[0].roles.len()), (0, 2));
 }
 
 #[test]
 fn a_redialled_node_is_down_only_if_the_new_connection_fails() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     for is_cut in [false, true] {
         pair.is_cut = is_cut;
         let old = pair.sockets;
@@ -160,39 +166,39 @@ fn a_redialled_node_is_down_only_if_the_new_connection_fails() {
 
 #[test]
 fn a_wiped_node_is_refused_until_it_is_replaced() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     pair.nodes[1] = node(2, 2);
     assert_eq!(pair.run(5_000), ["n2 down"]);
     pair.nodes[0]
-        .replace((pair.now, WallTime(0)), N2.node, Incarnation(2), &mut Disk::default())
+        .replace_incarnation((pair.now, WallTime(0)), N2.node, Incarnation(2), &mut Disk::default())
         .unwrap();
     assert_eq!(pair.run(2_000), ["n1 up", "n2 up"]);
 }
 
 #[test]
 fn a_removed_node_learns_the_map_from_its_refusal() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     pair.nodes[0].adopt_map(pair.now, map(&[1], 2));
     assert_eq!(pair.run(1_000), ["epoch 2", "n1 down", "n2 down"]);
 }
 
-/// n1 has let n2 become dormant, while n2 goes on watching n1.
+/// Returns a pair in which n1 has stopped monitoring n2, while n2 still monitors n1.
 fn with_dormant_n2() -> Pair {
-    let mut pair = Pair::met();
-    pair.nodes[0].set_strangers(pair.now, &[N2.node].into());
+    let mut pair = Pair::connected();
+    pair.nodes[0].set_unwatched_nodes(pair.now, &[N2.node].into());
     assert_eq!(pair.run(10_000), [""; 0]);
     assert!(pair.nodes[0].is_dormant(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
     pair
 }
 
 #[test]
-fn strangers_are_connected_only_while_they_talk() {
+fn unwatched_nodes_are_connected_only_while_they_talk() {
     let mut pair = with_dormant_n2();
-    pair.nodes[1].set_strangers(pair.now, &[NodeId(1)].into());
+    pair.nodes[1].set_unwatched_nodes(pair.now, &[NodeId(1)].into());
     pair.run(4_000);
     pair.nodes[0].route(pair.now, N2, vec![0; 5]);
     assert_eq!(pair.run(100), ["link to n2", "n1 down", "n1 up", "n2 down", "n2 up"]);
-    assert_eq!(pair.carried, 5);
+    assert_eq!(pair.link_bytes, 5);
     assert_eq!(pair.run(4_000), [""; 0]);
     pair.nodes[0].adopt_map(pair.now, map(&[1, 2], 2));
     assert!(pair.nodes.iter().all(|it| it.roles.is_empty() && it.detectors.is_empty()));
@@ -200,13 +206,13 @@ fn strangers_are_connected_only_while_they_talk() {
 
 #[test]
 fn a_node_may_become_dormant_while_it_is_redialled() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     let (now, dial) = (pair.now, Dial::Detector(N2.node));
     let is_detector = |(_, role): &(&u32, &Role)| **role == Role::Answered(dial);
     let (&old, _) = pair.nodes[0].roles.iter().find(is_detector).unwrap();
-    pair.nodes[0].set_strangers(Time(0), &[N2.node].into());
+    pair.nodes[0].set_unwatched_nodes(Time(0), &[N2.node].into());
     pair.nodes[0].redial(now, old);
-    // The call is made, and the node is released before the answer comes.
+    // The connection attempt starts, and the node is released before the handshake reply arrives.
     for _ in 0..2 {
         let output = pair.nodes[0].poll().unwrap();
         pair.perform(0, output);
@@ -216,11 +222,11 @@ fn a_node_may_become_dormant_while_it_is_redialled() {
 }
 
 #[test]
-fn the_highest_generation_that_a_node_may_tell_does_not_overflow() {
+fn the_maximum_generation_does_not_overflow() {
     let mut incarnations =
         Incarnations::parse(&format!("n2 {} {}", Incarnation(1), u64::MAX)).unwrap();
     let next = incarnations.replacement(0, N2.node, Incarnation(2)).unwrap();
-    incarnations.believe(N2.node, next);
+    incarnations.accept(N2.node, next);
     assert_eq!(incarnations.admit(Time(0), N2.node, Incarnation(2)), Ok(None));
 }
 
@@ -235,9 +241,9 @@ fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
 }
 
 #[test]
-fn a_stranger_that_becomes_a_neighbour_is_watched_for_good() {
+fn a_node_removed_from_the_unwatched_set_stays_monitored() {
     let mut pair = with_dormant_n2();
-    pair.nodes[0].set_strangers(pair.now, &[].into());
+    pair.nodes[0].set_unwatched_nodes(pair.now, &[].into());
     assert_eq!(pair.run(10_000), ["n2 down", "n2 up"]);
     assert!(!pair.nodes[0].is_dormant(N2.node));
 }
@@ -263,7 +269,7 @@ fn fetch_digest(pair: &mut Pair) -> Vec<u8> {
 
 #[test]
 fn digests_travel_only_on_request_and_at_a_bounded_rate() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     pair.nodes[1].publish_digest(vec![1]);
     pair.run(2_000);
     assert_eq!(pair.nodes[0].digest_of(N2.node), None);
@@ -281,12 +287,12 @@ fn a_dormant_node_gives_its_digest_and_becomes_dormant_again() {
     assert_eq!(fetch_digest(&mut pair), [1]);
     pair.run(10_000);
     assert!(pair.nodes[0].is_dormant(N2.node));
-    assert_eq!(pair.nodes[0].nodes()[&N2.node].losses, 0);
+    assert_eq!(pair.nodes[0].nodes()[&N2.node].down_count, 0);
 }
 
 #[test]
 fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
-    let mut pair = Pair::met();
+    let mut pair = Pair::connected();
     pair.nodes[1].publish_digest(vec![1; PONG_BODY_MAX]);
     assert!(fetch_digest(&mut pair).is_empty());
     pair.run(1_000);
@@ -297,23 +303,23 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
     assert!(!pair.nodes[0].awaits_digests());
 }
 
-/// A clock may begin anywhere, and the time for which a node is down decides when it is replaced.
+/// The clock's origin is arbitrary, so downtime must count from startup: it decides when a node is replaced.
 #[test]
 fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
     assert_eq!(node(1, 1).nodes()[&N2.node].lost_at, START);
 }
 
 #[test]
-fn a_founder_yields_to_a_stranger_unless_its_cluster_is_declared_or_has_grown() {
+fn a_founder_stops_for_a_rival_unless_declared_or_grown() {
     let founders = Founders::new("sunstar", &[]);
     let yields = |state, first_nodes: &[u64], has_met: bool| {
-        let [met, _] = Pair::met().nodes;
+        let [met, _] = Pair::connected().nodes;
         let mut founder = if has_met { met } else { node(1, 1) };
         founder.map = map(first_nodes, 1);
-        founder.settings.cluster = founders.drawn(1, 9);
+        founder.settings.cluster = founders.random_id(1, 9);
         founder.settings.founding = Some(Founding { founders, groups: None, state });
-        founder.check_cluster_of(NodeId(4), founders.drawn(1, 8));
-        matches!(founder.poll(), Some(Output::Rival(_)))
+        founder.check_cluster_of(NodeId(4), founders.random_id(1, 8));
+        matches!(founder.poll(), Some(Output::RivalCluster(_)))
     };
     assert!(yields(InitialState::Auto, &[1], false) && yields(InitialState::Auto, &[1, 2], true));
     assert!(!yields(InitialState::Auto, &[1], true));

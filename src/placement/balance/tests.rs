@@ -2,8 +2,8 @@ use sunstar_base::GroupId;
 
 use super::*;
 
-/// Every way to give `items` items to `holders` holders.
-fn all_ways(items: usize, holders: &[u8]) -> Vec<Vec<u8>> {
+/// Returns every assignment of `items` items to `holders`.
+fn all_assignments(items: usize, holders: &[u8]) -> Vec<Vec<u8>> {
     let mut ways = vec![Vec::new()];
     for _ in 0..items {
         let longer = |way: &Vec<u8>| {
@@ -24,20 +24,20 @@ fn moves(before: &[u8], after: &[u8]) -> usize {
     before.iter().zip(after).filter(|(before, after)| before != after).count()
 }
 
-/// Every state of six items with four holders, one of which may be gone, against all ways there are.
+/// Compares with brute force, for every assignment of six items to four holders, of which some may be removed.
 #[test]
-fn no_way_of_evening_out_moves_less() {
+fn even_out_moves_the_fewest_items() {
     for holders in [&[1, 2, 3][..], &[1, 2, 3, 4], &[2, 4], &[3]] {
         let even: Vec<Vec<u8>> =
-            all_ways(6, holders).into_iter().filter(|way| is_even(way, holders)).collect();
-        for before in all_ways(6, &[1, 2, 3, 4]) {
+            all_assignments(6, holders).into_iter().filter(|way| is_even(way, holders)).collect();
+        for before in all_assignments(6, &[1, 2, 3, 4]) {
             let mut after = before.clone();
-            even_out(&mut after, holders);
+            assign_evenly(&mut after, holders);
             assert!(is_even(&after, holders), "{before:?} to {after:?}");
             let fewest = even.iter().map(|way| moves(&before, way)).min().expect("some way");
             assert_eq!(moves(&before, &after), fewest, "{before:?} to {after:?} of {holders:?}");
             let mut again = after.clone();
-            even_out(&mut again, holders);
+            assign_evenly(&mut again, holders);
             assert_eq!(again, after, "what is even stays");
         }
     }
@@ -71,11 +71,11 @@ fn a_group_grows_with_the_cluster() {
     assert!(groups.iter().all(|group| group.members.len() == 3), "{groups:?}");
 }
 
-fn replicas(groups: &[GroupInfo], node: u64) -> usize {
+fn replica_count(groups: &[GroupInfo], node: u64) -> usize {
     groups.iter().filter(|group| group.members.contains(&NodeId(node))).count()
 }
 
-fn leads(groups: &[GroupInfo], node: u64) -> usize {
+fn leader_count(groups: &[GroupInfo], node: u64) -> usize {
     groups.iter().filter(|group| group.preferred_leader == NodeId(node)).count()
 }
 
@@ -89,12 +89,12 @@ fn replicas_are_even_and_no_more_move_than_must() {
     let mut random = fastrand::Rng::with_seed(5);
     for round in 0..2_000 {
         let before = random_groups(&mut random, 5);
-        // One node comes, and perhaps one goes.
+        // One node is added, and in some rounds one is removed.
         let gone = round % 3;
         let nodes: Vec<NodeId> = (1..=6).filter(|&node| node != gone).map(NodeId).collect();
         let mut after = before.clone();
         spread_replicas(&mut after, &nodes, &Policy::default(), &BTreeMap::new());
-        assert!(spread(nodes.iter().map(|node| replicas(&after, node.0))) <= 1);
+        assert!(spread(nodes.iter().map(|node| replica_count(&after, node.0))) <= 1);
         let mut moved = 0;
         for (before, after) in before.iter().zip(&after) {
             assert_eq!(before.members.len(), after.members.len());
@@ -102,17 +102,17 @@ fn replicas_are_even_and_no_more_move_than_must() {
             assert!(after.members.iter().all(|member| nodes.contains(member)), "{after:?}");
             moved += after.members.iter().filter(|it| !before.members.contains(it)).count();
         }
-        // What each node has too little of has to come from somewhere: no way moves less than that.
+        // The sum of the nodes' deficits is a lower bound on the number of moves.
         let total: usize = before.iter().map(|group| group.members.len()).sum();
-        let had = |node: &NodeId| replicas(&before, node.0);
+        let had = |node: &NodeId| replica_count(&before, node.0);
         let must = fewest_moves(&nodes.iter().map(had).collect::<Vec<_>>(), total);
-        // Unless one node is gone: what it had cannot always go where there is most room.
-        let slack = if gone == 0 { 0 } else { replicas(&before, gone) };
+        // A removed node allows extra moves, because its replicas cannot always go to the emptiest nodes.
+        let slack = if gone == 0 { 0 } else { replica_count(&before, gone) };
         assert!((must..=must + slack).contains(&moved), "{moved}, {must}: {before:?} to {after:?}");
     }
 }
 
-/// How many replicas must come to nodes that have so many now, if each is to have its share of `total`.
+/// Returns how many replicas must be added to nodes with these `counts` for each to have its share of `total`.
 fn fewest_moves(counts: &[usize], total: usize) -> usize {
     let (each, rest) = (total / counts.len(), total % counts.len());
     let mut sorted = counts.to_vec();
@@ -140,17 +140,17 @@ fn leaders_are_even_wherever_members_allow_it() {
             assert_eq!(before.members, after.members);
             assert!(after.members.contains(&after.preferred_leader));
         }
-        // Where nothing stands in the way: every group on every node.
+        // With every group on every node, membership does not constrain the leaders.
         for group in &mut groups {
             group.members = (1..=6).map(NodeId).collect();
         }
         spread_leaders(&mut groups, &Policy::default());
-        assert!(spread((1..=6).map(|node| leads(&groups, node))) <= 1, "{groups:?}");
+        assert!(spread((1..=6).map(|node| leader_count(&groups, node))) <= 1, "{groups:?}");
     }
 }
 
 #[test]
-fn a_leadership_may_pass_through_a_node_that_leads_as_many_as_before() {
+fn leaders_are_balanced_through_intermediate_nodes() {
     let mut groups = [
         group(1, &[1, 2], 1),
         group(2, &[1, 2], 1),
@@ -159,24 +159,24 @@ fn a_leadership_may_pass_through_a_node_that_leads_as_many_as_before() {
         group(5, &[1, 2], 1),
     ];
     spread_leaders(&mut groups, &Policy::default());
-    assert_eq!([1, 2, 3].map(|node| leads(&groups, node)), [2, 2, 1], "{groups:?}");
+    assert_eq!([1, 2, 3].map(|node| leader_count(&groups, node)), [2, 2, 1], "{groups:?}");
 }
 
-/// Every way to choose `count` of `nodes`.
-fn choices(nodes: &[u64], count: usize) -> Vec<Vec<u64>> {
+/// Returns all subsets of `nodes` that have `count` elements.
+fn subsets(nodes: &[u64], count: usize) -> Vec<Vec<u64>> {
     let Some((&first, rest)) = nodes.split_first() else {
         return if count == 0 { vec![vec![]] } else { vec![] };
     };
-    let mut all = choices(rest, count);
+    let mut all = subsets(rest, count);
     if count > 0 {
         let with_first = |rest: Vec<u64>| [&[first][..], &rest].concat();
-        all.extend(choices(rest, count - 1).into_iter().map(with_first));
+        all.extend(subsets(rest, count - 1).into_iter().map(with_first));
     }
     all
 }
 
-/// Every way to take one of each of `options`.
-fn combinations<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
+/// Returns every combination of one element from each list in `options`.
+fn cartesian_product<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
     let mut all = vec![Vec::new()];
     for option in options {
         let longer = |way: &Vec<T>| {
@@ -188,12 +188,12 @@ fn combinations<T: Clone>(options: &[Vec<T>]) -> Vec<Vec<T>> {
     all
 }
 
-/// How many replicas must come to a node, at least, for all nodes to hold as many as each other.
+/// Finds by brute force the fewest replica moves that balance the nodes.
 fn fewest_replicas_to_move(before: &[GroupInfo], nodes: &[u64], replicas: usize) -> usize {
-    let sets = choices(nodes, replicas);
+    let sets = subsets(nodes, replicas);
     let holds = |way: &[Vec<u64>], node| way.iter().filter(|set| set.contains(node)).count();
     let is_even = |way: &[Vec<u64>]| spread(nodes.iter().map(|node| holds(way, node))) <= 1;
-    let ways = combinations(&vec![sets; before.len()]).into_iter().filter(|way| is_even(way));
+    let ways = cartesian_product(&vec![sets; before.len()]).into_iter().filter(|way| is_even(way));
     let moved = |way: Vec<Vec<u64>>| {
         let added = way.iter().zip(before).map(|(set, group)| {
             set.iter().filter(|&&node| !group.members.contains(&NodeId(node))).count()
@@ -204,10 +204,10 @@ fn fewest_replicas_to_move(before: &[GroupInfo], nodes: &[u64], replicas: usize)
 }
 
 #[test]
-fn no_way_of_spreading_replicas_moves_less() {
+fn spread_replicas_moves_the_fewest_replicas() {
     let mut random = fastrand::Rng::with_seed(7);
     for _ in 0..40 {
-        let sets = choices(&[1, 2, 3, 4], 2);
+        let sets = subsets(&[1, 2, 3, 4], 2);
         let one = |id| {
             let members = random.choice(&sets).expect("some").clone();
             group(id, &members, members[0])
@@ -221,7 +221,10 @@ fn no_way_of_spreading_replicas_moves_less() {
                 &Policy { replicas: 2, ..Policy::default() },
                 &BTreeMap::new(),
             );
-            assert!(spread(nodes.iter().map(|&node| replicas(&after, node))) <= 1, "{after:?}");
+            assert!(
+                spread(nodes.iter().map(|&node| replica_count(&after, node))) <= 1,
+                "{after:?}"
+            );
             let added = after.iter().zip(&before).map(|(after, before)| {
                 after.members.iter().filter(|member| !before.members.contains(member)).count()
             });
@@ -231,14 +234,14 @@ fn no_way_of_spreading_replicas_moves_less() {
     }
 }
 
-/// How uneven the leaders of `groups` are: the smaller, the more even.
+/// Returns the sum of the squared per-node leader counts, which is smaller for a better balance.
 fn unevenness(leaders: &[u64], nodes: u64) -> usize {
     let leads = |node| leaders.iter().filter(|&&leader| leader == node).count();
     (1..=nodes).map(|node| leads(node).pow(2)).sum()
 }
 
 #[test]
-fn no_way_of_choosing_leaders_is_more_even_or_changes_less() {
+fn spread_leaders_is_optimal_in_balance_and_changes() {
     let mut random = fastrand::Rng::with_seed(8);
     for round in 0..3_000 {
         let nodes = 3 + round % 4;
@@ -251,7 +254,7 @@ fn no_way_of_choosing_leaders_is_more_even_or_changes_less() {
         }
         let members =
             |group: &GroupInfo| group.members.iter().map(|node| node.0).collect::<Vec<_>>();
-        let ways = combinations(&before.iter().map(members).collect::<Vec<_>>());
+        let ways = cartesian_product(&before.iter().map(members).collect::<Vec<_>>());
         let leaders = |groups: &[GroupInfo]| -> Vec<u64> {
             groups.iter().map(|group| group.preferred_leader.0).collect()
         };

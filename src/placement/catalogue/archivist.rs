@@ -1,91 +1,91 @@
-//! One node's work for the schedule: it compares the list with the store, takes a backup, and deletes expired ones.
+//! One node's scheduled backup work: reconcile the catalogue with the store, take a backup, and delete expired ones.
 //!
-//! The list says what may go, but is no proof that anything exists. So a node deletes a backup only behind a later one
-//! of the same schedule that it has itself just read back whole. Every step follows from the list and the store, so
-//! any node can go on where another has stopped.
+//! The catalogue says what may be deleted, but does not prove that a backup exists. So a node deletes a backup only
+//! after it has itself just verified a later one of the same schedule. Every step follows from the catalogue and the
+//! store, so any node can resume another's work.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::NodeId;
 
-use super::list::KEPT_MAX;
+use super::list::KEPT_BACKUPS_MAX;
 use super::location::{check_root, has_ignored_suffix, is_directory};
 use super::{BackupEntry, Catalogue, CatalogueChange, Schedule, Stage};
-use crate::Chores;
+use crate::Tasks;
 
-/// Why a cluster is not backed up during a restore, with the remedy.
-pub const UNFINISHED_RESTORE: &str = "the cluster holds only a part of a restore, so no backup is taken or deleted; \
+/// The error message for a backup attempted during an unfinished restore.
+pub const RESTORING_ERROR: &str = "the cluster holds only a part of a restore, so no backup is taken or deleted; \
     complete `sunstar ctl restore`, or delete the key sunstar:restoring to keep the data as it is";
 
-/// After this many errors a survey looks for no older runs, since each error may have taken a timeout.
-const ERRORS_MAX: usize = 3;
+/// A scan of the store skips older backups after this many errors, since each may have cost a timeout.
+const SCAN_ERRORS_MAX: usize = 3;
 
-/// The shard master and the store, as one node reaches them. Calls block. An error says why, and the remedy.
+/// A node's blocking access to the shard master and the backup store. Errors include the cause and the remedy.
 #[expect(clippy::missing_errors_doc, reason = "each fails if the shard master or the store does")]
-pub trait Archive {
-    /// The list, with every change that was answered before.
+pub trait BackupAccess {
+    /// Fetches the catalogue, including every change acknowledged so far.
     fn catalogue(&mut self) -> Result<Catalogue, String>;
-    /// Asks for a change. One that the list does not admit is no error.
+    /// Submits a catalogue change. It is not an error if the catalogue ignores it.
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String>;
     /// Whether a restore into the cluster is unfinished.
     fn is_restoring(&mut self) -> Result<bool, String>;
-    /// A new location below `root`.
+    /// Generates the location for a new backup below `root`.
     fn name(&mut self, root: &str) -> Result<String, String>;
-    /// Takes a backup. Returns the Unix milliseconds of its cut, and its bytes.
+    /// Takes a backup. Returns its point in time in Unix milliseconds, and its size in bytes.
     fn take(&mut self, location: &str) -> Result<(u64, u64), String>;
-    /// Reads a backup back whole. Returns why it is no sound backup of this cluster, if it is none. An error proves nothing.
+    /// Reads a whole backup, and returns its defect if it is not a valid backup of this cluster. `Err` is inconclusive.
     fn verify(&mut self, location: &str) -> Result<Option<String>, String>;
-    /// The bytes of the parts at a location; 0 if there are none.
+    /// Returns the total size of the backup files at `location`, or 0 if there are none.
     fn size(&mut self, location: &str) -> Result<u64, String>;
-    /// Deletes the parts at a location, if there are any.
+    /// Deletes any backup files at `location`.
     fn delete(&mut self, location: &str) -> Result<(), String>;
-    /// Records what has become of a backup. `event` completes "a scheduled backup …".
+    /// Logs an event of a backup. `event` completes the sentence "a scheduled backup …".
     fn log(&mut self, location: &str, event: &str);
 }
 
-/// Why a node has not done all its work.
+/// The failure of a node's scheduled backup work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Setback {
-    /// With the remedy.
+pub struct Failure {
+    /// The error message, including the remedy.
     pub cause: String,
     /// See [`BackupWork::misses_backups`](crate::BackupWork::misses_backups).
     pub misses_backups: bool,
 }
 
-impl From<String> for Setback {
+impl From<String> for Failure {
     fn from(cause: String) -> Self {
         Self { cause, misses_backups: false }
     }
 }
 
-/// Does the chores of one node.
-pub struct Archivist<'a> {
+/// Takes and prunes scheduled backups on one node.
+pub struct BackupRunner<'a> {
     node: NodeId,
-    archive: &'a mut dyn Archive,
+    access: &'a mut dyn BackupAccess,
 }
 
-/// The list, and what this node finds of it.
-struct Survey {
+/// The catalogue, and the sizes that this node found for its backups in the store.
+struct Scan {
     catalogue: Catalogue,
-    /// The bytes at the location of each run. One that the store has failed to tell of is neither kept nor gone.
+    /// The stored bytes of each backup, by location. A backup whose lookup failed counts as neither kept nor gone.
     sizes: BTreeMap<String, u64>,
-    /// Why sizes are unknown.
+    /// The errors of failed size lookups.
     errors: Vec<String>,
 }
 
-impl<'a> Archivist<'a> {
-    /// For `node`.
-    pub fn new(node: NodeId, archive: &'a mut dyn Archive) -> Self {
-        Self { node, archive }
+impl<'a> BackupRunner<'a> {
+    /// Creates the backup runner of `node`.
+    pub fn new(node: NodeId, access: &'a mut dyn BackupAccess) -> Self {
+        Self { node, access }
     }
 
-    /// Takes a backup if the chores ask for one, and deletes what has expired.
+    /// Takes a backup if `chores` asks for one, and deletes expired backups.
     ///
     /// # Errors
     /// If the shard master or the store fails, or the store lacks the backups that are listed.
-    pub fn work(&mut self, chores: &Chores) -> Result<(), Setback> {
-        let mut survey = self.survey()?;
+    pub fn run(&mut self, chores: &Tasks) -> Result<(), Failure> {
+        let mut survey = self.scan_store()?;
         let Some(Schedule { to, .. }) = survey.catalogue.schedule.clone() else { return Ok(()) };
         check_root(&to)?;
         if is_directory(&to) {
@@ -93,57 +93,57 @@ impl<'a> Archivist<'a> {
         }
         let taken = chores.back_up.as_ref().map(|_| self.back_up(&survey, &to)).transpose();
         if let Ok(Some(_)) = taken {
-            survey = self.survey()?;
+            survey = self.scan_store()?;
         }
-        // Also after a failure: a lower retention may make the room that was lacking.
+        // Prune even if the backup failed, because a shorter retention may free the space that it needed.
         let pruned = self.prune(&survey, taken.as_ref().ok().and_then(Option::as_deref));
         taken.and(pruned)?;
-        // An old backup that cannot be looked at is reported, but prevents no new one.
-        survey.check_complete()
+        // An inaccessible old backup is reported last, so that it does not prevent a new one.
+        survey.check_no_errors()
     }
 
-    /// Looks for every run, and corrects the list where the store contradicts it.
-    fn survey(&mut self) -> Result<Survey, String> {
-        let mut survey = Survey {
-            catalogue: self.archive.catalogue()?,
+    /// Looks up every scheduled backup in the store, and corrects the catalogue where they disagree.
+    fn scan_store(&mut self) -> Result<Scan, String> {
+        let mut survey = Scan {
+            catalogue: self.access.catalogue()?,
             sizes: BTreeMap::new(),
             errors: Vec::new(),
         };
-        for entry in survey.catalogue.runs() {
-            match self.measure(entry) {
+        for entry in survey.catalogue.scheduled() {
+            match self.stored_size(entry) {
                 Ok(size) => _ = survey.sizes.insert(entry.location.clone(), size),
                 Err(cause) => survey.errors.push(cause),
             }
-            if survey.errors.len() >= ERRORS_MAX {
+            if survey.errors.len() >= SCAN_ERRORS_MAX {
                 break;
             }
         }
         for entry in survey.catalogue.backups.iter().filter(|it| it.node.is_some()) {
             if has_ignored_suffix(&entry.location) {
-                self.forget(entry, "shares its location with others, and is listed no longer")?;
+                self.unlist(entry, "shares its location with others, and is listed no longer")?;
             }
         }
-        for entry in survey.catalogue.complete_runs().filter(|it| survey.knows(it)) {
+        for entry in survey.catalogue.complete_backups().filter(|it| survey.has_size(it)) {
             match survey.size(entry) {
-                0 if self.is_gone(&survey, entry)? => {
-                    self.forget(entry, "is gone from the store")?;
+                0 if self.is_deleted(&survey, entry)? => {
+                    self.unlist(entry, "is gone from the store")?;
                 }
                 0 => {}
-                size if size < entry.bytes && survey.keeps_all() => {
-                    self.forget(entry, "has lost parts, and is listed no longer")?;
+                size if size < entry.bytes && survey.keeps_all_backups() => {
+                    self.unlist(entry, "has lost parts, and is listed no longer")?;
                 }
                 size if size < entry.bytes => {
-                    self.archive.log(&entry.location, "has lost parts");
+                    self.access.log(&entry.location, "has lost parts");
                     self.discard(entry, size)?;
                 }
                 size if size > entry.bytes => {
-                    self.forget(entry, "was continued by hand, and is left alone")?;
+                    self.unlist(entry, "was continued by hand, and is left alone")?;
                 }
                 _ => {}
             }
         }
-        // What others have deleted meanwhile is not missing. What they have added was not looked for.
-        let looked_for = std::mem::replace(&mut survey.catalogue, self.archive.catalogue()?);
+        // Ignore backups that other nodes deleted or added during the scan, so that they do not count as missing.
+        let looked_for = std::mem::replace(&mut survey.catalogue, self.access.catalogue()?);
         let was_so = |it: &BackupEntry| looked_for.find(&it.location).map(BackupEntry::stage);
         survey
             .catalogue
@@ -152,194 +152,194 @@ impl<'a> Archivist<'a> {
         Ok(survey)
     }
 
-    /// The bytes at a run's location. One short listing does not prove that a backup has lost parts: reading it must fail
-    /// too, and another listing must agree.
-    fn measure(&mut self, entry: &BackupEntry) -> Result<u64, String> {
-        let size = self.archive.size(&entry.location)?;
+    /// Returns a backup's stored size. One short listing does not prove that files are lost: verification must fail
+    /// too, and a second listing must agree.
+    fn stored_size(&mut self, entry: &BackupEntry) -> Result<u64, String> {
+        let size = self.access.size(&entry.location)?;
         if entry.stage() != Stage::Complete || !(1..entry.bytes).contains(&size) {
             return Ok(size);
         }
-        match self.archive.verify(&entry.location)? {
+        match self.access.verify(&entry.location)? {
             None => Ok(entry.bytes),
-            Some(_) => self.archive.size(&entry.location),
+            Some(_) => self.access.size(&entry.location),
         }
     }
 
-    /// Whether a backup that was not found is gone, and not on another node's disk or on a share that is away.
-    fn is_gone(&mut self, survey: &Survey, entry: &BackupEntry) -> Result<bool, String> {
+    /// Whether a backup that was not found is really deleted, rather than on another node's disk or an unmounted share.
+    fn is_deleted(&mut self, survey: &Scan, entry: &BackupEntry) -> Result<bool, String> {
         let is_beside = |it: &&BackupEntry| {
             !is_directory(&entry.location)
                 || it.node == entry.node
                 || entry.node == Some(self.node) && it.begun_ms < entry.begun_ms
         };
-        let Some(neighbour) = survey.found().find(is_beside) else { return Ok(false) };
-        Ok(self.archive.size(&entry.location)? == 0 && self.archive.size(&neighbour.location)? > 0)
+        let Some(neighbour) = survey.intact_backups().find(is_beside) else { return Ok(false) };
+        Ok(self.access.size(&entry.location)? == 0 && self.access.size(&neighbour.location)? > 0)
     }
 
-    /// A share that is not mounted leaves an empty directory. Backups there would fill the node's own disk, and be
-    /// hidden when the share returns.
-    fn check_mounted(&self, survey: &Survey, root: &str, doubts: bool) -> Result<(), Setback> {
+    /// Fails if `root` looks like an unmounted network share. Backups in the empty mount point would fill the node's
+    /// own disk, and be hidden once the share is mounted again.
+    fn check_mounted(&self, survey: &Scan, root: &str, doubts: bool) -> Result<(), Failure> {
         let is_own = |it: &&BackupEntry| it.node == Some(self.node);
-        let own = survey.catalogue.complete_runs().find(is_own);
+        let own = survey.catalogue.complete_backups().find(is_own);
         let missing = match own {
-            Some(_) if survey.found().any(|it| is_own(&it)) => None,
-            None if doubts && survey.found().next().is_none() => {
-                survey.catalogue.complete_runs().next()
+            Some(_) if survey.intact_backups().any(|it| is_own(&it)) => None,
+            None if doubts && survey.intact_backups().next().is_none() => {
+                survey.catalogue.complete_backups().next()
             }
             own => own,
         };
         let Some(BackupEntry { location, .. }) = missing else { return Ok(()) };
-        survey.check_complete()?;
+        survey.check_no_errors()?;
         let cause = format!(
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
              the schedule anew"
         );
-        Err(Setback { cause, misses_backups: own.is_some() })
+        Err(Failure { cause, misses_backups: own.is_some() })
     }
 
-    /// Returns its location. The list has a backup before its first file exists, so none is left behind if this node dies.
-    fn back_up(&mut self, survey: &Survey, root: &str) -> Result<String, String> {
-        self.check_restored()?;
-        let (location, node) = (self.archive.name(root)?, Some(self.node));
+    /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
+    fn back_up(&mut self, survey: &Scan, root: &str) -> Result<String, String> {
+        self.check_not_restoring()?;
+        let (location, node) = (self.access.name(root)?, Some(self.node));
         let entry = BackupEntry { location: location.clone(), node, ..BackupEntry::default() };
-        if !self.note(entry.clone())? {
+        if !self.record(entry.clone())? {
             return Err("the schedule has changed while a backup began".to_owned());
         }
-        let earlier = survey.found().next().map(|it| it.location.as_str());
-        let cause = match self.take(&location, earlier) {
+        let earlier = survey.intact_backups().next().map(|it| it.location.as_str());
+        let cause = match self.create(&location, earlier) {
             Ok((cut_ms, bytes)) => {
-                if self.note(BackupEntry { cut_ms: Some(cut_ms), bytes, ..entry.clone() })? {
-                    self.archive.log(&location, "is complete");
+                if self.record(BackupEntry { cut_ms: Some(cut_ms), bytes, ..entry.clone() })? {
+                    self.access.log(&location, "is complete");
                     return Ok(location);
                 }
                 format!("{location} was given up before it was complete")
             }
             Err(cause) => cause,
         };
-        // If this fails, the entry stays for the next run that succeeds.
+        // If the deletion fails, the entry stays listed, and the next successful backup cleans it up.
         _ = self.delete(&entry, earlier);
         Err(cause)
     }
 
-    /// Takes a backup and reads it back. If the `earlier` one is gone by then, the store was exchanged meanwhile.
-    fn take(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
-        let taken = self.archive.take(location)?;
-        self.check_sound(location)?;
-        self.check_still_there(earlier).map(|()| taken)
+    /// Takes a backup and verifies it. Fails if the `earlier` backup has vanished, which means the store was swapped.
+    fn create(&mut self, location: &str, earlier: Option<&str>) -> Result<(u64, u64), String> {
+        let taken = self.access.take(location)?;
+        self.verify_backup(location)?;
+        self.check_exists(earlier).map(|()| taken)
     }
 
-    /// `fresh`: the backup that this node has just taken and read back.
-    fn prune(&mut self, survey: &Survey, fresh: Option<&str>) -> Result<(), String> {
-        let Some(successor) = survey.found().next() else { return Ok(()) };
-        // Later ones that are not found are on other nodes' disks, and those nodes look after them.
+    /// Deletes expired backups. `fresh` is the backup that this node has just taken and verified.
+    fn prune(&mut self, survey: &Scan, fresh: Option<&str>) -> Result<(), String> {
+        let Some(successor) = survey.intact_backups().next() else { return Ok(()) };
+        // Newer backups that were not found are on other nodes' disks, and those nodes manage them.
         let exists = |it: &BackupEntry| {
             survey.size(it) == it.bytes
                 || it.begun_ms > successor.begun_ms
                     && it.node != Some(self.node)
-                    && survey.knows(it)
+                    && survey.has_size(it)
         };
         let earlier: Vec<_> =
-            survey.catalogue.runs().skip_while(|it| *it != successor).skip(1).collect();
+            survey.catalogue.scheduled().skip_while(|it| *it != successor).skip(1).collect();
         let mut expired = survey.catalogue.expired(exists);
-        expired.retain(|it| earlier.contains(it) && self.reaches(survey, it));
+        expired.retain(|it| earlier.contains(it) && self.can_access(survey, it));
         if !expired.is_empty() && fresh != Some(&successor.location) {
-            self.check_sound(&successor.location)?;
+            self.verify_backup(&successor.location)?;
         }
         for entry in expired.into_iter().rev() {
-            self.check_restored()?;
-            self.check_still_there(Some(&successor.location))?;
+            self.check_not_restoring()?;
+            self.check_exists(Some(&successor.location))?;
             if self.discard(entry, entry.bytes.max(survey.size(entry)))? {
                 self.delete(entry, Some(&successor.location))?;
             }
         }
-        if survey.keeps_all() {
-            for entry in survey.catalogue.complete_runs().skip(KEPT_MAX as usize) {
-                self.forget(entry, "is kept, but listed no longer")?;
+        if survey.keeps_all_backups() {
+            for entry in survey.catalogue.complete_backups().skip(KEPT_BACKUPS_MAX as usize) {
+                self.unlist(entry, "is kept, but listed no longer")?;
             }
         }
         Ok(())
     }
 
-    /// Whether this node finds a run's files, or would if it had any.
-    fn reaches(&self, survey: &Survey, entry: &BackupEntry) -> bool {
+    /// Whether this node has access to the storage that holds the backup `entry`.
+    fn can_access(&self, survey: &Scan, entry: &BackupEntry) -> bool {
         let shares_store = !is_directory(&entry.location)
             || entry.node == Some(self.node)
-            || survey.found().any(|it| it.node == entry.node);
+            || survey.intact_backups().any(|it| it.node == entry.node);
         survey.size(entry) > 0 || shares_store && entry.stage() != Stage::Complete
     }
 
-    /// Returns whether the run is now listed as discarded. It becomes this node's, which can reach its files.
+    /// Marks a backup as discarded and assigns it to this node, which can access its files. Returns whether that worked.
     fn discard(&mut self, entry: &BackupEntry, bytes: u64) -> Result<bool, String> {
         let (node, bytes) = (Some(self.node), bytes.max(1));
-        self.note(BackupEntry { node, cut_ms: None, bytes, ..entry.clone() })
+        self.record(BackupEntry { node, cut_ms: None, bytes, ..entry.clone() })
     }
 
-    /// `neighbour`: a backup in the same store. Without it, no files may only mean that the share is away.
+    /// Deletes a backup. It stays listed if the backup `neighbour` is missing too, since the storage may be unmounted.
     fn delete(&mut self, entry: &BackupEntry, neighbour: Option<&str>) -> Result<(), String> {
-        self.archive.delete(&entry.location)?;
-        self.check_still_there(neighbour)?;
-        self.forget(entry, "is deleted")
+        self.access.delete(&entry.location)?;
+        self.check_exists(neighbour)?;
+        self.unlist(entry, "is deleted")
     }
 
-    /// An unfinished restore has only a part of the keys, and any backup may be the one that it still needs.
-    fn check_restored(&mut self) -> Result<(), String> {
-        if self.archive.is_restoring()? { Err(UNFINISHED_RESTORE.to_owned()) } else { Ok(()) }
+    /// Fails during an unfinished restore: the data is incomplete, and the restore may still need any of the backups.
+    fn check_not_restoring(&mut self) -> Result<(), String> {
+        if self.access.is_restoring()? { Err(RESTORING_ERROR.to_owned()) } else { Ok(()) }
     }
 
-    fn check_sound(&mut self, location: &str) -> Result<(), String> {
-        self.archive.verify(location)?.map_or(Ok(()), Err)
+    fn verify_backup(&mut self, location: &str) -> Result<(), String> {
+        self.access.verify(location)?.map_or(Ok(()), Err)
     }
 
-    fn check_still_there(&mut self, location: Option<&str>) -> Result<(), String> {
+    fn check_exists(&mut self, location: Option<&str>) -> Result<(), String> {
         match location {
-            Some(location) if self.archive.size(location)? == 0 => {
+            Some(location) if self.access.size(location)? == 0 => {
                 Err(format!("{location} has vanished: check that its share is mounted"))
             }
             _ => Ok(()),
         }
     }
 
-    /// Returns whether the list now has the run at that stage. A shard master of release 0.1.3 would take any note, so
-    /// none is sent that the list does not admit.
-    fn note(&mut self, entry: BackupEntry) -> Result<bool, String> {
+    /// Records `entry` in the catalogue, and returns whether it is now listed at its stage. The change is checked here
+    /// first, because a shard master of release 0.1.3 would accept any.
+    fn record(&mut self, entry: BackupEntry) -> Result<bool, String> {
         let (location, stage) = (entry.location.clone(), entry.stage());
-        let (change, mut catalogue) = (CatalogueChange::Note(entry), self.archive.catalogue()?);
-        if catalogue.admits(&change) {
-            self.archive.change(&change)?;
-            catalogue = self.archive.catalogue()?;
+        let (change, mut catalogue) = (CatalogueChange::Note(entry), self.access.catalogue()?);
+        if catalogue.accepts(&change) {
+            self.access.change(&change)?;
+            catalogue = self.access.catalogue()?;
         }
         Ok(catalogue.find(&location).is_some_and(|it| it.node.is_some() && it.stage() == stage))
     }
 
-    fn forget(&mut self, entry: &BackupEntry, event: &str) -> Result<(), String> {
-        self.archive.log(&entry.location, event);
-        self.archive.change(&CatalogueChange::Forget(entry.location.clone()))
+    fn unlist(&mut self, entry: &BackupEntry, event: &str) -> Result<(), String> {
+        self.access.log(&entry.location, event);
+        self.access.change(&CatalogueChange::Forget(entry.location.clone()))
     }
 }
 
-impl Survey {
-    fn knows(&self, entry: &BackupEntry) -> bool {
+impl Scan {
+    fn has_size(&self, entry: &BackupEntry) -> bool {
         self.sizes.contains_key(&entry.location)
     }
 
-    fn check_complete(&self) -> Result<(), Setback> {
+    fn check_no_errors(&self) -> Result<(), Failure> {
         self.errors.first().map_or(Ok(()), |cause| {
             Err(format!("{cause}. If that backup is lost, run `sunstar ctl backups forget` on it")
                 .into())
         })
     }
 
-    fn keeps_all(&self) -> bool {
-        self.catalogue.schedule.as_ref().is_some_and(Schedule::keeps_all)
+    fn keeps_all_backups(&self) -> bool {
+        self.catalogue.schedule.as_ref().is_some_and(Schedule::keeps_all_backups)
     }
 
     fn size(&self, entry: &BackupEntry) -> u64 {
         self.sizes.get(&entry.location).copied().unwrap_or(0)
     }
 
-    /// The complete runs that are there with all their bytes, newest first.
-    fn found(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.catalogue.complete_runs().filter(|it| it.bytes > 0 && self.size(it) == it.bytes)
+    /// Returns the complete backups that the store has at their full size, newest first.
+    fn intact_backups(&self) -> impl Iterator<Item = &BackupEntry> {
+        self.catalogue.complete_backups().filter(|it| it.bytes > 0 && self.size(it) == it.bytes)
     }
 }
 

@@ -1,22 +1,22 @@
-//! Which of the runs in a schedule's location a reader may take.
+//! Selects which of the backups (runs) in a schedule's location to restore or read.
 //!
 //! Several clusters may write there: a rebuilt one, or a staging cluster that was given production's settings. The store
 //! cannot tell these cases apart, so a restore does not guess, and no reader falls back from one cluster's runs to another's.
 
 use sunstar_base::ClusterId;
 
-/// A run in a schedule's location.
+/// One scheduled backup found in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredRun {
-    /// The run's own location.
+pub struct StoredBackup {
+    /// The backup's directory or URL.
     pub location: String,
-    /// The backup's ID and its cluster, unless its first part cannot be read.
+    /// The backup's ID and cluster, or `None` if they cannot be read from the store.
     pub identity: Option<(u64, ClusterId)>,
 }
 
-/// What a reader of a schedule's location is after.
+/// The criteria for selecting one of a schedule's backups.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct RunQuery {
+pub struct Criteria {
     /// The cluster whose backup the operator has asked for.
     pub source: Option<ClusterId>,
     /// The cluster that is restored into; `None` for a reader that changes nothing.
@@ -25,35 +25,35 @@ pub struct RunQuery {
     pub resumed: Option<u64>,
 }
 
-/// The runs that a reader may take.
+/// The backups that match a `Criteria`.
 #[derive(Debug)]
-pub struct Candidates<'a> {
-    /// The runs to try, newest first.
-    pub runs: Vec<&'a StoredRun>,
-    /// The cluster that the chosen run must turn out to be of, or zero for any.
+pub struct BackupCandidates<'a> {
+    /// The backups to try, newest first.
+    pub backups: Vec<&'a StoredBackup>,
+    /// The cluster that the chosen backup must belong to, or zero for any.
     pub cluster: ClusterId,
-    /// Why the operator may have expected another backup.
+    /// A warning, if the operator may have expected a different backup.
     pub warning: Option<String>,
 }
 
-impl StoredRun {
+impl StoredBackup {
     /// The cluster that was backed up, if that is known.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.identity.map(|it| it.1)
     }
 }
 
-impl RunQuery {
+impl Criteria {
     /// Chooses among `runs`, which are ordered newest first.
     ///
     /// # Errors
     /// If a restore would have to guess the cluster.
-    pub fn candidates<'a>(&self, runs: &'a [StoredRun]) -> Result<Candidates<'a>, String> {
+    pub fn candidates<'a>(&self, runs: &'a [StoredBackup]) -> Result<BackupCandidates<'a>, String> {
         let of = |cluster: ClusterId| {
             runs.iter().filter(move |run| run.cluster().is_none_or(|it| cluster.accepts(it)))
         };
         let is_resumed =
-            |run: &&StoredRun| run.identity.is_some_and(|it| Some(it.0) == self.resumed);
+            |run: &&StoredBackup| run.identity.is_some_and(|it| Some(it.0) == self.resumed);
         if let Some(run) = of(self.source.unwrap_or_default()).find(is_resumed) {
             let warning = (runs.first() != Some(run)).then(|| {
                 format!(
@@ -61,11 +61,11 @@ impl RunQuery {
                     run.location
                 )
             });
-            return Ok(Candidates { runs: vec![run], cluster: ClusterId(0), warning });
+            return Ok(BackupCandidates { backups: vec![run], cluster: ClusterId(0), warning });
         }
         let cluster =
-            self.source.or_else(|| runs.iter().find_map(StoredRun::cluster)).unwrap_or_default();
-        let warning = match several_clusters(runs).filter(|_| self.source.is_none()) {
+            self.source.or_else(|| runs.iter().find_map(StoredBackup::cluster)).unwrap_or_default();
+        let warning = match describe_mixed_clusters(runs).filter(|_| self.source.is_none()) {
             Some(several) if self.target.is_some_and(|it| !it.accepts(cluster)) => {
                 return Err(format!(
                     "{several}; name one of these backups, or a cluster with --from-cluster"
@@ -73,12 +73,12 @@ impl RunQuery {
             }
             several => several.map(|it| format!("{it}; using cluster {:016x}", cluster.0)),
         };
-        Ok(Candidates { runs: of(cluster).collect(), cluster, warning })
+        Ok(BackupCandidates { backups: of(cluster).collect(), cluster, warning })
     }
 }
 
-/// Names each cluster and its newest run, if there are several.
-fn several_clusters(runs: &[StoredRun]) -> Option<String> {
+/// Describes each cluster and its newest backup, if the backups belong to several clusters.
+fn describe_mixed_clusters(runs: &[StoredBackup]) -> Option<String> {
     let (mut clusters, mut named) = (Vec::new(), Vec::new());
     for run in runs {
         if let Some(cluster) = run.cluster().filter(|it| !clusters.contains(it)) {

@@ -5,30 +5,30 @@ use sunstar_base::{ClusterVersion, NodeId};
 
 use super::location::{check_root, has_ignored_suffix};
 
-/// Backups that are listed, at most.
+/// The maximum number of backups in the catalogue.
 pub const BACKUPS_MAX: usize = 1_000;
 
-/// The most backups that a schedule keeps by number or span, and that are listed of one that keeps all.
-pub(super) const KEPT_MAX: u32 = 500;
+/// The maximum number of backups that a schedule retains by count or age, or lists if it never deletes any.
+pub(super) const KEPT_BACKUPS_MAX: u32 = 500;
 
-/// Bytes of a location, at most.
+/// The maximum length of a backup's location, in bytes.
 const LOCATION_MAX: usize = 1_024;
 
-/// Bytes of a schedule's location, at most, which leaves room for the name of a run.
-const ROOT_MAX: usize = LOCATION_MAX - 64;
+/// The maximum length of a schedule's location, in bytes. It leaves space to append a backup's name.
+const ROOT_BYTES_MAX: usize = LOCATION_MAX - 64;
 
-/// A command that follows the cluster says so several times within this span.
-const FOLLOWER_SILENCE_MS: u64 = 30_000;
+/// A continuous backup counts as stalled after this long without a progress report. It reports much more often.
+const STALL_TIMEOUT_MS: u64 = 30_000;
 
 /// The shard master's list of backups. Times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Catalogue {
-    /// None: the cluster takes no backups by itself.
+    /// The backup schedule, or `None` if the cluster takes no automatic backups.
     pub schedule: Option<Schedule>,
-    /// When the schedule was first set, if its period or retention was changed since. Earlier backups are not its own.
+    /// When the schedule was first set, if it has been modified since. Earlier backups do not belong to it.
     pub began_ms: Option<u64>,
-    /// Oldest first.
+    /// The known backups, oldest first.
     pub backups: Vec<BackupEntry>,
 }
 
@@ -36,35 +36,35 @@ pub struct Catalogue {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Schedule {
-    /// The directory or URL below which each gets a location of its own.
+    /// The directory or URL below which each backup gets its own location.
     pub to: String,
-    /// One is taken in each such period, counted from 1970.
+    /// The backup period in seconds, aligned to the Unix epoch.
     pub every_s: u32,
-    /// How many of the newest stay, or [`Self::KEEP_ALL`].
+    /// The number of newest backups to keep, or [`Self::KEEP_ALL`].
     pub keep: u32,
-    /// All that are younger than this stay too.
+    /// Backups younger than this many seconds are also kept.
     pub keep_s: u32,
-    /// When it was set. The shard master fills this in.
+    /// When the schedule was set. The shard master fills this in.
     pub since_ms: u64,
 }
 
-/// One backup.
+/// The catalogue's record of one backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupEntry {
-    /// Its directory or URL.
+    /// The backup's directory or URL.
     pub location: String,
-    /// The node that takes it by the schedule; none if somebody ran a command.
+    /// The node responsible for a scheduled backup; `None` for a manual backup.
     pub node: Option<NodeId>,
-    /// The moment of its newest cut; none while it has none, and once it is discarded.
+    /// The time of the backup's newest restore point; `None` before the first one and after the backup is discarded.
     pub cut_ms: Option<u64>,
-    /// What the last run has written.
+    /// The bytes written by the latest run of the backup.
     pub bytes: u64,
-    /// A command adds further cuts.
+    /// Whether this is a continuous backup that keeps adding restore points.
     pub follows: bool,
-    /// When it was first and last noted. The shard master fills these in.
+    /// When the backup was first recorded. The shard master fills this in.
     pub begun_ms: u64,
-    /// See `begun_ms`.
+    /// When the entry was last updated. The shard master fills this in.
     pub noted_ms: u64,
 }
 
@@ -72,15 +72,15 @@ pub struct BackupEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CatalogueChange {
-    /// Another schedule, or none.
+    /// Sets or removes the schedule.
     Schedule(Option<Schedule>),
-    /// A backup has begun, or has a new cut.
+    /// Adds or updates a backup's entry.
     Note(BackupEntry),
-    /// The backup at this location is listed no longer.
+    /// Removes the entry of the backup at this location.
     Forget(String),
 }
 
-/// What every node is told of the backups.
+/// The summary of backups that the shard master sends to every node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupStatus {
@@ -89,21 +89,21 @@ pub struct BackupStatus {
     /// See [`Catalogue::began_ms`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<u64>,
-    /// The moment of the newest cut of any backup.
+    /// The time of the newest restore point in any backup.
     pub newest_ms: Option<u64>,
-    /// Why newer ones are missing.
+    /// The problems that prevent newer backups.
     pub troubles: Vec<String>,
 }
 
 impl Catalogue {
-    /// Returns whether anything has changed. `now_ms`: the time in the log.
+    /// Applies `change` at log time `now_ms`, and returns whether the catalogue changed.
     pub(crate) fn apply(
         &mut self,
         change: &CatalogueChange,
         now_ms: u64,
         version: ClusterVersion,
     ) -> bool {
-        if version.rules().guards_backups() && !self.admits(change) {
+        if version.rules().guards_backups() && !self.accepts(change) {
             return false;
         }
         let before = self.clone();
@@ -118,32 +118,32 @@ impl Catalogue {
                 self.schedule = schedule.clone().map(|it| Schedule { since_ms: now_ms, ..it });
             }
             CatalogueChange::Forget(location) => self.backups.retain(|it| it.location != *location),
-            CatalogueChange::Note(entry) => self.note(entry, now_ms),
+            CatalogueChange::Note(entry) => self.upsert(entry, now_ms),
         }
         *self != before
     }
 
-    fn note(&mut self, entry: &BackupEntry, now_ms: u64) {
+    fn upsert(&mut self, entry: &BackupEntry, now_ms: u64) {
         let entry = BackupEntry { begun_ms: now_ms, noted_ms: now_ms, ..entry.clone() };
         if let Some(known) = self.backups.iter_mut().find(|it| it.location == entry.location) {
             *known = BackupEntry { begun_ms: known.begun_ms, ..entry };
             return;
         }
         if self.backups.len() >= BACKUPS_MAX {
-            // A complete one of the schedule would never be deleted.
+            // Avoid evicting a complete scheduled backup, because its files would then never be deleted.
             let spare = self.backups.iter().position(|it| it.node.is_none() || it.cut_ms.is_none());
             self.backups.remove(spare.unwrap_or(0));
         }
         self.backups.push(entry);
     }
 
-    /// When the schedule last had success, or was set.
+    /// Returns when the last scheduled backup completed, or when the schedule was set if that is later.
     pub(crate) fn last_success_ms(&self) -> u64 {
         let since_ms = self.schedule.as_ref().map_or(0, |it| it.since_ms);
-        self.complete_runs().next().map_or(0, |it| it.noted_ms).max(since_ms)
+        self.complete_backups().next().map_or(0, |it| it.noted_ms).max(since_ms)
     }
 
-    /// Where a backup is to be taken now. A new schedule is tried at once, so that its mistakes show.
+    /// Returns the schedule's location if a backup is due. A new schedule is due at once, to expose misconfiguration.
     pub(crate) fn due(&self, now_ms: u64) -> Option<&str> {
         let schedule = self.schedule.as_ref()?;
         let period = |ms: u64| ms / 1_000 / u64::from(schedule.every_s.max(1));
@@ -152,14 +152,14 @@ impl Catalogue {
                 && it.begun_ms >= schedule.since_ms
                 && period(it.begun_ms) >= period(now_ms)
         };
-        (!self.complete_runs().next().is_some_and(is_current)).then_some(&schedule.to)
+        (!self.complete_backups().next().is_some_and(is_current)).then_some(&schedule.to)
     }
 
-    /// Checks that a schedule's backups would not lie in another backup, which would hide them or be deleted around them.
+    /// Checks that a schedule's location is not inside another backup, which would hide its backups or be deleted.
     ///
     /// # Errors
-    /// Names that backup.
-    pub fn check_apart(&self, schedule: &Schedule) -> Result<(), String> {
+    /// If it is. The message names the enclosing backup.
+    pub fn check_not_nested(&self, schedule: &Schedule) -> Result<(), String> {
         let holds_it = |it: &&BackupEntry| match schedule.root().strip_prefix(&it.location) {
             Some(rest) => rest.is_empty() || it.node.is_some() && rest.starts_with('/'),
             None => false,
@@ -170,18 +170,19 @@ impl Catalogue {
         })
     }
 
-    /// `failure`: that of the schedule's last attempt.
+    /// Summarizes the state of the backups. `failure` is the error of the schedule's last attempt.
     pub(crate) fn status(&self, failure: Option<String>, now_ms: u64) -> BackupStatus {
         let late = self.schedule.as_ref().filter(|_| failure.is_none()).and_then(|schedule| {
             let waited_s = now_ms.saturating_sub(self.last_success_ms()) / 1_000;
             let every_s = u64::from(schedule.every_s);
-            (waited_s > every_s + (every_s / 2).max(60))
-                .then(|| format!("no backup to {} has ended for {}", schedule.to, span(waited_s)))
+            (waited_s > every_s + (every_s / 2).max(60)).then(|| {
+                format!("no backup to {} has ended for {}", schedule.to, duration(waited_s))
+            })
         });
-        let is_silent = |it: &&BackupEntry| it.noted_ms + FOLLOWER_SILENCE_MS < now_ms;
+        let is_silent = |it: &&BackupEntry| it.noted_ms + STALL_TIMEOUT_MS < now_ms;
         let follower = self.backups.iter().filter(|it| it.follows).max_by_key(|it| it.noted_ms);
         let silent = follower.filter(is_silent).map(|it| {
-            let silence = span((now_ms - it.noted_ms) / 1_000);
+            let silence = duration((now_ms - it.noted_ms) / 1_000);
             format!("the backup that follows in {} has added no cut for {silence}", it.location)
         });
         let is_credible =
@@ -196,10 +197,10 @@ impl Catalogue {
 }
 
 impl CatalogueChange {
-    /// Checks it before it is logged.
+    /// Validates the change before it is logged.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the schedule or location is invalid.
     pub fn check(&self) -> Result<(), String> {
         let location = match self {
             Self::Schedule(None) => return Ok(()),
@@ -218,8 +219,8 @@ impl Schedule {
     /// The value of [`Self::keep`] with which no complete backup is deleted.
     pub const KEEP_ALL: u32 = u32::MAX;
 
-    /// Whether it deletes no complete backup.
-    pub const fn keeps_all(&self) -> bool {
+    /// Whether the schedule keeps every complete backup.
+    pub const fn keeps_all_backups(&self) -> bool {
         self.keep == Self::KEEP_ALL
     }
 
@@ -229,25 +230,27 @@ impl Schedule {
 
     fn check(&self) -> Result<(), String> {
         check_root(&self.to)?;
-        if self.to.len() > ROOT_MAX || self.to.ends_with(char::is_whitespace) {
+        if self.to.len() > ROOT_BYTES_MAX || self.to.ends_with(char::is_whitespace) {
             return Err(format!(
-                "a schedule's location has at most {ROOT_MAX} bytes, and ends in no space"
+                "a schedule's location has at most {ROOT_BYTES_MAX} bytes, and ends in no space"
             ));
         }
         match self.keep_s.checked_div(self.every_s) {
             None => Err("backups are at least a second apart".to_owned()),
             Some(_) if self.keep == 0 && self.keep_s == 0 => Err("keep at least one".to_owned()),
-            Some(count) if count.max(self.keep) > KEPT_MAX && !self.keeps_all() => Err(format!(
-                "a schedule keeps at most {KEPT_MAX} backups, or all, and this one would keep {}",
-                count.max(self.keep)
-            )),
+            Some(count) if count.max(self.keep) > KEPT_BACKUPS_MAX && !self.keeps_all_backups() => {
+                Err(format!(
+                    "a schedule keeps at most {KEPT_BACKUPS_MAX} backups, or all, and this one would keep {}",
+                    count.max(self.keep)
+                ))
+            }
             Some(_) => Ok(()),
         }
     }
 }
 
-/// Seconds for people: `90 s`, `5 min`.
-pub fn span(seconds: u64) -> String {
+/// Formats a duration for humans, such as `90 s` or `5 min`.
+pub fn duration(seconds: u64) -> String {
     let units = [(86_400, "d"), (3_600, "h"), (60, "min")];
     let (length, unit) = units.into_iter().find(|it| seconds >= 2 * it.0).unwrap_or((1, "s"));
     format!("{} {unit}", seconds / length)

@@ -1,4 +1,4 @@
-//! The backups that the cluster knows of, the schedule by which it takes its own, and how long it keeps those.
+//! The backup catalogue: the known backups, the backup schedule and retention.
 
 mod archivist;
 mod choice;
@@ -8,10 +8,10 @@ mod retention;
 #[cfg(test)]
 mod tests;
 
-pub use self::archivist::{Archive, Archivist, Setback, UNFINISHED_RESTORE};
-pub use self::choice::{Candidates, RunQuery, StoredRun};
+pub use self::archivist::{BackupAccess, BackupRunner, Failure, RESTORING_ERROR};
+pub use self::choice::{BackupCandidates, Criteria, StoredBackup};
 pub use self::list::{
-    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, span,
+    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, duration,
 };
-pub use self::location::{RunName, has_ignored_suffix};
+pub use self::location::{BackupName, has_ignored_suffix};
 pub use self::retention::Stage;

@@ -1,4 +1,4 @@
-//! Which backups a schedule may give up, and which changes the list therefore admits.
+//! Backup retention: which backups expire, and which state changes the catalogue accepts.
 //!
 //! ```text
 //! not listed ──▶ running ──read back whole──▶ complete ──expired, or damaged──▶ discarded ──deleted──▶ not listed
@@ -7,23 +7,23 @@
 //!
 //! No arrow leads back. So a node that wakes from a pause cannot list what another has begun to delete.
 
-use super::location::RunName;
+use super::location::BackupName;
 use super::{BackupEntry, Catalogue, CatalogueChange, Schedule};
 
-/// How far a backup is.
+/// The lifecycle stage of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stage {
-    /// It is being taken, or its node has failed at that.
+    /// The backup is in progress, or its node failed while taking it.
     Running,
-    /// It has a cut.
+    /// The backup has a restore point.
     Complete,
-    /// Its files are to be deleted.
+    /// The backup's files await deletion.
     Discarded,
 }
 
 impl BackupEntry {
-    /// A run notes its bytes only with its cut. Bytes without a cut are what is left to delete.
+    /// Returns the backup's lifecycle stage. An entry with a size but no restore point (`cut_ms`) awaits deletion.
     pub const fn stage(&self) -> Stage {
         match (self.cut_ms, self.bytes) {
             (Some(_), _) => Stage::Complete,
@@ -32,48 +32,48 @@ impl BackupEntry {
         }
     }
 
-    /// Whether a schedule has taken it and read it back whole.
+    /// Whether this is a scheduled backup that was completely read back after it was taken.
     pub fn is_verified(&self) -> bool {
-        let has_serial = RunName::of(&self.location).is_some_and(|it| it.serial.is_some());
+        let has_serial = BackupName::parse(&self.location).is_some_and(|it| it.serial.is_some());
         self.node.is_some() && self.stage() == Stage::Complete && has_serial
     }
 }
 
 impl Schedule {
-    /// Whether `location` is that of a run directly below this schedule's.
-    fn has_run_at(&self, location: &str) -> bool {
-        RunName::of(location).is_some_and(|name| name.below(&self.to) == location)
+    /// Whether `location` names a scheduled backup directly below this schedule's location.
+    fn owns_location(&self, location: &str) -> bool {
+        BackupName::parse(location).is_some_and(|name| name.path_in(&self.to) == location)
             && !super::has_ignored_suffix(location)
     }
 }
 
 impl Catalogue {
-    /// The entries of the schedule in force, newest first. It touches no others.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = &BackupEntry> {
+    /// Returns the current schedule's backups, newest first. The schedule never touches other entries.
+    pub(crate) fn scheduled(&self) -> impl Iterator<Item = &BackupEntry> {
         self.backups.iter().rev().filter(|entry| {
             self.schedule.as_ref().is_some_and(|schedule| {
                 let began_ms = self.began_ms.unwrap_or(schedule.since_ms);
                 entry.node.is_some()
                     && entry.begun_ms >= began_ms
-                    && schedule.has_run_at(&entry.location)
+                    && schedule.owns_location(&entry.location)
             })
         })
     }
 
-    /// The runs that have a cut, newest first.
-    pub(crate) fn complete_runs(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.runs().filter(|it| it.stage() == Stage::Complete)
+    /// Returns the current schedule's complete backups, newest first.
+    pub(crate) fn complete_backups(&self) -> impl Iterator<Item = &BackupEntry> {
+        self.scheduled().filter(|it| it.stage() == Stage::Complete)
     }
 
-    /// The runs that later ones have made needless, newest first. `exists`: whether a complete one counts as kept.
+    /// Returns the backups that newer ones supersede, newest first. `exists` says whether a complete one counts as kept.
     ///
-    /// Age is measured from the newest backup, and a span keeps at least as many as fit into it. So neither a schedule
-    /// that fails nor a clock that jumps empties the list.
+    /// Age is measured from the newest backup, and a retention time keeps at least one backup per period in it. So
+    /// neither a failing schedule nor a clock jump expires all backups.
     pub(super) fn expired(&self, exists: impl Fn(&BackupEntry) -> bool) -> Vec<&BackupEntry> {
         let Some(Schedule { every_s, keep, keep_s, .. }) = self.schedule else { return Vec::new() };
         let (mut verified, mut complete, mut newest_ms) = (0, 0, 0);
         let mut expired = Vec::new();
-        for entry in self.runs() {
+        for entry in self.scheduled() {
             let is_surplus = verified >= keep
                 && complete >= keep_s / every_s.max(1)
                 && entry.begun_ms.saturating_add(1_000 * u64::from(keep_s)) <= newest_ms;
@@ -88,11 +88,11 @@ impl Catalogue {
         expired
     }
 
-    /// Whether a change follows from this list. One that does not is a repetition, or rests on an outdated list.
-    pub fn admits(&self, change: &CatalogueChange) -> bool {
+    /// Whether `change` is a valid transition. An invalid one is a duplicate, or is based on an outdated catalogue.
+    pub fn accepts(&self, change: &CatalogueChange) -> bool {
         let CatalogueChange::Note(note) = change else { return true };
         let Some(known) = self.find(&note.location) else {
-            let is_ours = self.schedule.as_ref().is_some_and(|it| it.has_run_at(&note.location));
+            let is_ours = self.schedule.as_ref().is_some_and(|it| it.owns_location(&note.location));
             return note.node.is_none() || is_ours && note.stage() == Stage::Running;
         };
         let is_expired = || self.expired(|_| true).contains(&known);

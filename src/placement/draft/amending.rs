@@ -1,23 +1,23 @@
-//! What an [`Amendment`] makes of the next epoch.
+//! Applies an [`MapAmendment`] to the working copy of the shard map.
 
-use super::Draft;
+use super::MapDraft;
 use crate::balance::place_lanes;
-use crate::{Amendment, Command, GroupInfo, Placed, Reason, Refusal};
+use crate::{AmendedGroup, Command, GroupInfo, MapAmendment, Reason, Refusal};
 
-impl Draft {
+impl MapDraft {
     pub(super) fn apply_amended(
         &mut self,
         plain: &Command,
-        amendment: &Amendment,
+        amendment: &MapAmendment,
     ) -> Result<Reason, Refusal> {
         let reason = match *plain {
-            Command::Arrange(layout) => Reason::Arrange(layout),
+            Command::Arrange(layout) => Reason::SetLayout(layout),
             _ => self.apply(plain)?,
         };
-        for Placed { group, members, leader } in &amendment.groups {
+        for AmendedGroup { group, members, leader } in &amendment.groups {
             self.check_members(members)?;
             if *group == self.next_group {
-                self.next_group = self.id_after(1, 1)?;
+                self.next_group = self.next_id_after(1, 1)?;
                 let info = GroupInfo::new(*group, members.clone(), *leader, self.map.epoch + 1);
                 let incarnations = amendment.incarnations.clone();
                 self.map.groups.push(GroupInfo { incarnations, ..info });
@@ -28,7 +28,7 @@ impl Draft {
             info.preferred_leader = *leader;
         }
         for &(first, last, to) in &amendment.slots {
-            let stays = self.map.staying().any(|it| it.id == to);
+            let stays = self.map.active().any(|it| it.id == to);
             let owners = self.map.owners_mut().get_mut(usize::from(first)..=usize::from(last));
             owners.filter(|_| stays).ok_or(Refusal::NoChange)?.fill(to);
         }

@@ -1,4 +1,4 @@
-//! What each command makes of the map. It works on a copy, so that a refusal half-way leaves no trace.
+//! Applies commands to a working copy of the shard map, so that a rejected command changes nothing.
 
 mod amending;
 mod steps;
@@ -9,28 +9,30 @@ use sunstar_base::collections::ColdSort;
 use sunstar_base::limits::{ADDRESS_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
-use super::balance::{even_out, keep_meta, place_lanes, spread_leaders, spread_replicas};
+use super::balance::{
+    assign_evenly, place_lanes, place_meta_group, spread_leaders, spread_replicas,
+};
 use super::{
     Command, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, Policy, Reason, Refusal, ShardMap,
 };
 
-/// The next epoch, being made.
+/// A working copy of the shard map and policy, from which the next epoch is built.
 #[derive(Clone)]
-pub(super) struct Draft {
+pub(super) struct MapDraft {
     pub(super) map: ShardMap,
     pub(super) next_group: GroupId,
     pub(super) policy: Policy,
-    /// The group that has the members already which the map gives it.
-    noted: Option<GroupId>,
+    /// The group that already has its new members, because an operator changed them directly.
+    reconfigured_group: Option<GroupId>,
 }
 
-impl Draft {
+impl MapDraft {
     pub(super) const fn new(map: ShardMap, next_group: GroupId, policy: Policy) -> Self {
-        Self { map, next_group, policy, noted: None }
+        Self { map, next_group, policy, reconfigured_group: None }
     }
 
     pub(super) fn apply(&mut self, command: &Command) -> Result<Reason, Refusal> {
-        self.note_hands(command);
+        self.track_manual_changes(command);
         match command {
             Command::Join { groups, lanes, incarnations } => {
                 self.join(*groups, *lanes, incarnations)
@@ -42,27 +44,27 @@ impl Draft {
             Command::Drain(node) => self.drain(*node),
             Command::Undrain(node) => self.undrain(*node),
             Command::RemoveNode(node) => self.remove_node(*node),
-            Command::Forget(group) => self.forget(*group),
-            Command::SetMembers { group, members, since } => {
-                self.set_members(*group, members, *since)
+            Command::Forget(group) => self.forget_group(*group),
+            Command::SetMembers { group, members, epoch } => {
+                self.set_members(*group, members, *epoch)
             }
             Command::SetLeader { group, leader } => self.set_leader(*group, *leader),
-            Command::Arrange(layout) => self.arrange(*layout),
+            Command::Arrange(layout) => self.set_layout(*layout),
             Command::SetPolicy(change) => self.set_policy(change),
-            Command::Take(step) => self.take_step(step),
+            Command::Take(step) => self.apply_step(step),
             Command::Amended(plain, amendment) => self.apply_amended(plain, amendment),
-            // It concerns no map.
+            // A catalogue change does not affect the map.
             Command::Catalogue(_) => Err(Refusal::NoChange),
         }
     }
 
-    /// Remembers which groups an operator has arranged, until a command arranges all anew. A cluster without a policy
-    /// stores none, as before cluster version 5.
-    fn note_hands(&mut self, command: &Command) {
+    /// Records which groups an operator has placed manually, until a command rebalances all groups. A cluster with the
+    /// default policy records none, as before cluster version 5.
+    fn track_manual_changes(&mut self, command: &Command) {
         let has_policy = self.policy != Policy::default();
         let (map, Policy { handled, pinned, .. }) = (&self.map, &mut self.policy);
         match command {
-            // A lane's leader follows from its group's unless this says otherwise, so it is noted in any cluster.
+            // Record this even with the default policy. Otherwise the lane's leader is recomputed from its group's.
             Command::SetLeader { group, .. } if group.lane() > 0 => {
                 handled.extend([*group, group.base()]);
             }
@@ -87,14 +89,15 @@ impl Draft {
         }
     }
 
-    /// Notes whose members are to be others than in the epoch before, and with whom new groups begin.
-    pub(super) fn date_members(&mut self, before: &ShardMap) {
+    /// Updates `members_epoch` of groups whose members changed, and records the founders of new groups.
+    pub(super) fn update_member_epochs(&mut self, before: &ShardMap) {
         let epoch = self.map.epoch;
         let ShardMap { meta, groups, lanes, .. } = &mut self.map;
         for info in std::iter::once(meta).chain(groups).chain(lanes) {
             match before.group(info.id) {
                 Some(known)
-                    if known.members == info.members || self.noted == Some(info.id.base()) => {}
+                    if known.members == info.members
+                        || self.reconfigured_group == Some(info.id.base()) => {}
                 Some(_) => info.members_epoch = epoch,
                 None => {
                     info.founders.clone_from(&info.members);
@@ -113,14 +116,14 @@ impl Draft {
         if groups == 0 || lanes == 0 {
             return Err(Refusal::NoChange);
         }
-        let replicas = self.hosts().len().min(self.policy.replicas.into());
+        let replicas = self.eligible_nodes().len().min(self.policy.replicas.into());
         if usize::from(lanes) > replicas {
             return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
         }
-        let after = self.id_after(groups, lanes)?;
+        let after = self.next_id_after(groups, lanes)?;
         let born = self.map.epoch + 1;
         let new = |id| {
-            // Its members are chosen below, its leader among them.
+            // The new group's members and leader are chosen below.
             let info = GroupInfo::new(id, Vec::new(), NodeId(0), born);
             GroupInfo { incarnations: incarnations.to_vec(), ..info }
         };
@@ -131,12 +134,12 @@ impl Draft {
         self.map.lanes.cold_sort_by_key(|lane| lane.id);
         self.next_group = after;
         self.place_replicas();
-        self.even_slots();
+        self.balance_slots();
         Ok(Reason::Join { groups })
     }
 
-    /// The next group's ID, once so many are added.
-    fn id_after(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
+    /// Returns the next free group ID after adding `groups` groups, or fails if they exceed the limits.
+    fn next_id_after(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
         let listed = self.map.groups.len() + self.map.lanes.len();
         let has_room = listed + groups as usize * usize::from(lanes) <= GROUPS_MAX;
         let after = self.next_group.0.checked_add(groups).map(GroupId);
@@ -156,7 +159,7 @@ impl Draft {
         if self.map.leaving.len() == self.map.groups.len() {
             return Err(Refusal::LastGroup);
         }
-        self.even_slots();
+        self.balance_slots();
         Ok(Reason::Leave { groups: new })
     }
 
@@ -165,7 +168,7 @@ impl Draft {
             return Err(Refusal::UnknownGroup(to));
         }
         if self.map.leaving.contains(&to) {
-            return Err(Refusal::Leaving(to));
+            return Err(Refusal::GroupLeaving(to));
         }
         self.map.layout = Layout::Manual;
         let mut moved = 0;
@@ -177,14 +180,14 @@ impl Draft {
         if moved == 0 { Err(Refusal::NoChange) } else { Ok(Reason::Move { slots: moved, to }) }
     }
 
-    fn arrange(&mut self, layout: Layout) -> Result<Reason, Refusal> {
+    fn set_layout(&mut self, layout: Layout) -> Result<Reason, Refusal> {
         let owners = layout.owners_after(&self.map).ok_or(Refusal::NoChange)?;
         if layout == self.map.layout && owners == self.map.owning_groups() {
             return Err(Refusal::NoChange);
         }
-        even_out(self.map.owners_mut(), &owners);
+        assign_evenly(self.map.owners_mut(), &owners);
         self.map.layout = layout;
-        Ok(Reason::Arrange(layout))
+        Ok(Reason::SetLayout(layout))
     }
 
     fn add_node(&mut self, node: &NodeInfo, zone: Option<&str>) -> Result<Reason, Refusal> {
@@ -203,7 +206,7 @@ impl Draft {
         Ok(Reason::AddNode(node.id))
     }
 
-    /// That a node could be one, and that nobody else listens where it does.
+    /// Checks that a node's ID and addresses are valid, and that no other node uses the addresses.
     fn check_node(&self, node: &NodeInfo) -> Result<(), Refusal> {
         if node.id == NodeId(0) {
             return Err(Refusal::ZeroNode);
@@ -228,14 +231,14 @@ impl Draft {
         if !self.map.draining.insert(node) {
             return Err(Refusal::NoChange);
         }
-        self.check_room()?;
+        self.check_enough_nodes()?;
         self.place_replicas();
         Ok(Reason::Drain(node))
     }
 
-    /// That every group finds as many nodes as it has members.
-    fn check_room(&self) -> Result<(), Refusal> {
-        let left = self.hosts().len();
+    /// Checks that enough eligible nodes remain for every group's replicas.
+    fn check_enough_nodes(&self) -> Result<(), Refusal> {
+        let left = self.eligible_nodes().len();
         let mut groups = self.map.groups.iter().chain([&self.map.meta]);
         groups.find(|group| group.members.len() > left).map_or(Ok(()), |group| {
             Err(Refusal::TooFewNodes { group: group.id, replicas: group.members.len(), left })
@@ -266,7 +269,7 @@ impl Draft {
         Ok(Reason::RemoveNode(node))
     }
 
-    fn forget(&mut self, group: GroupId) -> Result<Reason, Refusal> {
+    fn forget_group(&mut self, group: GroupId) -> Result<Reason, Refusal> {
         if !self.is_listed(group)? {
             return Err(Refusal::NoChange);
         }
@@ -281,8 +284,8 @@ impl Draft {
         Ok(Reason::Forget(group))
     }
 
-    /// Groups leave and are forgotten at once: nothing is left of them that could be asked.
-    pub(super) fn abandon(&mut self, groups: &[GroupId]) -> Result<(), Refusal> {
+    /// Removes lost groups in one step, since no replica remains that clients could query.
+    pub(super) fn remove_lost_groups(&mut self, groups: &[GroupId]) -> Result<(), Refusal> {
         let listed = self.map.groups.iter().map(|info| info.id);
         let (lost, left): (Vec<_>, Vec<_>) = listed.partition(|id| groups.contains(id));
         if left.is_empty() {
@@ -295,8 +298,8 @@ impl Draft {
             self.map.leaving.clear();
         }
         self.map.leaving.extend(&lost);
-        self.even_slots();
-        lost.into_iter().try_for_each(|group| self.forget(group).map(|_| ()))
+        self.balance_slots();
+        lost.into_iter().try_for_each(|group| self.forget_group(group).map(|_| ()))
     }
 
     fn set_members(
@@ -322,9 +325,9 @@ impl Draft {
         if can_be {
             spread_leaders(&mut self.map.groups, &self.policy);
             place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
-            self.noted = Some(group);
+            self.reconfigured_group = Some(group);
         } else {
-            // It has others, so that it has to be told even if the map comes to those it named before.
+            // The group's actual members are invalid, so it must reconfigure even if the map's members stay the same.
             info.members_epoch = epoch;
             self.place_replicas();
         }
@@ -345,7 +348,7 @@ impl Draft {
         Ok(Reason::SetLeader { group, leader })
     }
 
-    /// Whether the group, which may own slots, is listed still: it was once.
+    /// Whether a data group is still in the map. Fails for the meta group and for IDs that were never allocated.
     fn is_listed(&self, group: GroupId) -> Result<bool, Refusal> {
         if group == META {
             return Err(Refusal::MetaGroup);
@@ -356,29 +359,29 @@ impl Draft {
         Ok(self.map.group(group).is_some())
     }
 
-    fn hosts(&self) -> Vec<NodeId> {
+    fn eligible_nodes(&self) -> Vec<NodeId> {
         self.policy.hosts(&self.map)
     }
 
-    /// Each group is to have its number of replicas, on nodes that may hold some, over zones and evenly.
+    /// Spreads every group's replicas evenly over zones and eligible nodes, then chooses the leaders.
     fn place_replicas(&mut self) {
-        let hosts = self.hosts();
+        let hosts = self.eligible_nodes();
         let slots = if self.policy.balances { self.map.slot_counts() } else { BTreeMap::new() };
         spread_replicas(&mut self.map.groups, &hosts, &self.policy, &slots);
         self.place_leaders();
     }
 
     fn place_leaders(&mut self) {
-        let (hosts, map) = (self.hosts(), &mut self.map);
+        let (hosts, map) = (self.eligible_nodes(), &mut self.map);
         spread_leaders(&mut map.groups, &self.policy);
         place_lanes(&mut map.lanes, &map.groups, &self.policy.handled);
-        keep_meta(&mut map.meta, &map.groups, &hosts, &self.policy);
+        place_meta_group(&mut map.meta, &map.groups, &hosts, &self.policy);
     }
 
-    /// The slots are to be even over the groups that may own some.
-    fn even_slots(&mut self) {
-        let serving: Vec<GroupId> = self.map.staying().map(|group| group.id).collect();
+    /// Spreads the slots evenly over the groups that are not leaving.
+    fn balance_slots(&mut self) {
+        let serving: Vec<GroupId> = self.map.active().map(|group| group.id).collect();
         self.map.layout = Layout::Manual;
-        even_out(self.map.owners_mut(), &serving);
+        assign_evenly(self.map.owners_mut(), &serving);
     }
 }

@@ -18,31 +18,31 @@ fn master(nodes: u64, groups: u32) -> Master {
     Master::new(ShardMap::initial(nodes, groups).expect("valid"))
 }
 
-/// What a command does at no time in particular.
+/// Applies `command` at an arbitrary log time.
 fn apply(master: &mut Master, command: &Command) -> Result<u64, Refusal> {
     master.apply(command, WallTime(7))
 }
 
-fn owned(master: &Master) -> Vec<u32> {
+fn slot_counts(master: &Master) -> Vec<u32> {
     let map = master.latest();
-    map.groups.iter().map(|group| map.owned(group.id).len()).collect()
+    map.groups.iter().map(|group| map.owned_slots(group.id).len()).collect()
 }
 
-fn members(master: &Master, node: u64) -> usize {
+fn replica_count(master: &Master, node: u64) -> usize {
     let groups = master.latest().groups.iter();
     groups.filter(|group| group.members.contains(&NodeId(node))).count()
 }
 
 #[test]
-fn groups_come_and_go_and_the_slots_stay_even() {
+fn slots_stay_balanced_as_groups_join_and_leave() {
     let mut master = master(3, 3);
     assert_eq!(
         apply(&mut master, &Command::Join { groups: 2, lanes: 1, incarnations: vec![] }),
         Ok(2)
     );
-    assert_eq!(owned(&master), [3277, 3277, 3277, 3277, 3276]);
+    assert_eq!(slot_counts(&master), [3277, 3277, 3277, 3277, 3276]);
     assert_eq!(apply(&mut master, &Command::Leave { groups: vec![GroupId(1), GroupId(4)] }), Ok(3));
-    assert_eq!(owned(&master), [0, 5462, 5461, 0, 5461]);
+    assert_eq!(slot_counts(&master), [0, 5462, 5461, 0, 5461]);
     assert_eq!(master.latest().leaving, [GroupId(1), GroupId(4)].into());
     assert_eq!(apply(&mut master, &Command::Forget(GroupId(4))), Ok(4));
     assert_eq!(
@@ -54,7 +54,7 @@ fn groups_come_and_go_and_the_slots_stay_even() {
 
 /// A node's core for a group is the group's number modulo its cores.
 #[test]
-fn groups_that_join_are_led_by_all_cores_alike() {
+fn leaders_of_new_groups_are_spread_over_cores() {
     for (nodes, cores, at_once) in
         [(2, 2, 1), (2, 4, 1), (3, 3, 1), (3, 6, 1), (2, 2, 8), (3, 6, 8)]
     {
@@ -75,7 +75,7 @@ fn groups_that_join_are_led_by_all_cores_alike() {
     }
 }
 
-/// Who is to lead the lanes of g1.
+/// Returns the preferred leader of each lane of g1.
 fn lane_leaders(master: &Master) -> Vec<u64> {
     let map = master.latest();
     map.lanes_of(GroupId(1))
@@ -87,7 +87,7 @@ fn with_lanes(nodes: u64, groups: u32, lanes: u16) -> Result<ShardMap, Refusal> 
     master(nodes, groups).latest().clone().with_lanes(lanes)
 }
 
-fn lead(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
+fn elect(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
     apply(master, &Command::SetLeader { group: GroupId(1).with_lane(lane), leader: NodeId(leader) })
 }
 
@@ -95,7 +95,7 @@ fn lead(master: &mut Master, lane: u16, leader: u64) -> Result<u64, Refusal> {
 fn a_first_map_has_lanes_only_if_asked() {
     assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(master(3, 5_000).latest()));
     let map = with_lanes(5, 7, 3).expect("three replicas");
-    assert_eq!(ShardMap::from_parts(map.parts()).as_ref(), Ok(&map));
+    assert_eq!(ShardMap::from_parts(map.to_parts()).as_ref(), Ok(&map));
     for group in &map.groups {
         let leader = |lane| map.group(lane).expect("listed").preferred_leader;
         let leaders: BTreeSet<_> = map.lanes_of(group.id).map(leader).collect();
@@ -106,16 +106,16 @@ fn a_first_map_has_lanes_only_if_asked() {
 }
 
 #[test]
-fn a_lane_keeps_the_leader_it_was_given_until_all_is_arranged_anew() {
+fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
     let mut master = Master::new(with_lanes(3, 1, 2).expect("valid"));
     assert_eq!(lane_leaders(&master), [1, 2]);
-    assert_eq!(lead(&mut master, 1, 3), Ok(2));
+    assert_eq!(elect(&mut master, 1, 3), Ok(2));
     for first in [2, 1] {
-        lead(&mut master, 0, first).expect("a member");
+        elect(&mut master, 0, first).expect("a member");
         assert_eq!(lane_leaders(&master), [first, 3]);
     }
-    assert_eq!(lead(&mut master, 1, 4), Err(Refusal::UnknownNode(NodeId(4))));
-    assert_eq!(lead(&mut master, 2, 2), Err(Refusal::UnknownGroup(GroupId(1).with_lane(2))));
+    assert_eq!(elect(&mut master, 1, 4), Err(Refusal::UnknownNode(NodeId(4))));
+    assert_eq!(elect(&mut master, 2, 2), Err(Refusal::UnknownGroup(GroupId(1).with_lane(2))));
 
     for (is_pinned, leaders) in [(true, [1, 3]), (false, [1, 2])] {
         let mut master = master.clone();
@@ -130,23 +130,23 @@ fn a_lane_keeps_the_leader_it_was_given_until_all_is_arranged_anew() {
 }
 
 #[test]
-fn other_lanes_make_room_for_a_chosen_leader() {
+fn other_lanes_avoid_a_manually_chosen_leader() {
     let mut master = Master::new(with_lanes(3, 1, 3).expect("valid"));
-    lead(&mut master, 1, 3).expect("a member");
+    elect(&mut master, 1, 3).expect("a member");
     assert_eq!(lane_leaders(&master), [1, 3, 2]);
-    lead(&mut master, 2, 1).expect("a member");
+    elect(&mut master, 2, 1).expect("a member");
     assert_eq!(lane_leaders(&master), [1, 3, 1], "a node may be relieved of all lanes");
 }
 
 #[test]
-fn lanes_come_and_go_with_their_group_and_own_nothing() {
+fn lanes_are_added_and_removed_with_their_group() {
     let mut master = master(4, 2);
     let (group, lanes) = (GroupId(3), [1, 2].map(|lane| GroupId(3).with_lane(lane)));
     assert_eq!(
         apply(&mut master, &Command::Join { groups: 1, lanes: 3, incarnations: vec![] }),
         Ok(2)
     );
-    assert_eq!(owned(&master), [5462, 5461, 5461]);
+    assert_eq!(slot_counts(&master), [5462, 5461, 5461]);
     let map = master.latest();
     assert!(map.lanes_of(group).eq([group, lanes[0], lanes[1]]));
     for lane in lanes {
@@ -163,43 +163,43 @@ fn lanes_come_and_go_with_their_group_and_own_nothing() {
     apply(&mut master, &Command::Leave { groups: vec![group] }).expect("two are left");
     apply(&mut master, &Command::Forget(group)).expect("it has left");
     assert_eq!(master.latest().lanes, []);
-    assert!(master.query(2).expect("kept").group(lanes[1]).is_some(), "it was there");
+    assert!(master.map_at(2).expect("kept").group(lanes[1]).is_some(), "it was there");
 }
 
 #[test]
-fn moved_slots_stay_until_the_next_evening_out() {
+fn moved_slots_stay_until_the_next_rebalance() {
     let mut master = master(3, 2);
     let slots: Vec<Slot> = (0..100).filter_map(Slot::new).collect();
     let to = GroupId(2);
     assert_eq!(apply(&mut master, &Command::Move { slots: slots.clone(), to }), Ok(2));
-    assert_eq!(owned(&master), [8092, 8292]);
+    assert_eq!(slot_counts(&master), [8092, 8292]);
     assert_eq!(apply(&mut master, &Command::Move { slots, to }), Err(Refusal::NoChange));
     apply(&mut master, &Command::Join { groups: 1, lanes: 1, incarnations: vec![] })
         .expect("accepted");
-    assert_eq!(owned(&master), [5461, 5462, 5461]);
+    assert_eq!(slot_counts(&master), [5461, 5462, 5461]);
 }
 
 #[test]
-fn a_node_comes_another_goes() {
+fn a_node_can_be_drained_once_another_is_added() {
     let mut master = master(3, 4);
     let refusal = apply(&mut master, &Command::Drain(NodeId(1)));
     let expected = Refusal::TooFewNodes { group: GroupId(1), replicas: 3, left: 2 };
     assert_eq!(refusal, Err(expected));
     assert_eq!(master.latest().epoch, 1, "nothing changed");
     apply(&mut master, &Command::AddNode(node(4))).expect("accepted");
-    assert_eq!([1, 2, 3, 4].map(|id| members(&master, id)), [3, 3, 3, 3]);
+    assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [3, 3, 3, 3]);
     assert_eq!(
         apply(&mut master, &Command::RemoveNode(NodeId(1))),
         Err(Refusal::NotDrained(NodeId(1)))
     );
     apply(&mut master, &Command::Drain(NodeId(1))).expect("three are left");
-    assert_eq!([1, 2, 3, 4].map(|id| members(&master, id)), [0, 4, 4, 4]);
+    assert_eq!([1, 2, 3, 4].map(|id| replica_count(&master, id)), [0, 4, 4, 4]);
     apply(&mut master, &Command::RemoveNode(NodeId(1))).expect("drained");
     assert_eq!(master.latest().nodes.len(), 3);
 }
 
 #[test]
-fn a_lone_node_gets_company() {
+fn a_single_node_cluster_gains_replicas_as_nodes_join() {
     let mut master = master(1, 2);
     for id in 2..=3 {
         apply(&mut master, &Command::AddNode(node(id))).expect("accepted");
@@ -209,12 +209,12 @@ fn a_lone_node_gets_company() {
 }
 
 #[test]
-fn the_map_takes_note_of_members_and_leaders_that_were_set_by_hand() {
+fn the_map_records_manual_member_and_leader_changes() {
     let mut master = master(5, 2);
     let set = |members: &[u64], since| Command::SetMembers {
         group: GroupId(1),
         members: members.iter().copied().map(NodeId).collect(),
-        since,
+        epoch: since,
     };
     assert_eq!(apply(&mut master, &set(&[5, 4, 2], 1)), Ok(2));
     let group = master.latest().group(GroupId(1)).expect("listed").clone();
@@ -228,16 +228,16 @@ fn the_map_takes_note_of_members_and_leaders_that_were_set_by_hand() {
         assert_eq!(apply(&mut master, &lead(leader)), Err(Refusal::NoChange));
     }
     assert_eq!(apply(&mut master, &lead(1)), Err(Refusal::UnknownNode(NodeId(1))));
-    // What the map said meanwhile counts.
+    // A newer member assignment in the map overrides the manual change.
     apply(&mut master, &Command::Drain(NodeId(2))).expect("four are left");
     let epoch = master.latest().epoch;
     assert_eq!(apply(&mut master, &set(&[1], 1)), Err(Refusal::NoChange));
-    // Where a member may hold nothing, the group has to follow, even to those that the map named.
+    // If a manually chosen member is draining, the group must reconfigure, even back to the map's previous members.
     let named = master.latest().groups[0].members.clone();
     let set = Command::SetMembers {
         group: GroupId(1),
         members: named[1..].iter().copied().chain([NodeId(2)]).collect(),
-        since: epoch,
+        epoch,
     };
     assert_eq!(apply(&mut master, &set), Ok(epoch + 1));
     let group = &master.latest().groups[0];
@@ -246,7 +246,7 @@ fn the_map_takes_note_of_members_and_leaders_that_were_set_by_hand() {
 }
 
 #[test]
-fn refusals_say_why() {
+fn invalid_commands_are_rejected_with_a_reason() {
     let mut master = master(3, 2);
     let (g1, g2, g9) = (GroupId(1), GroupId(2), GroupId(9));
     let slot = Slot::new(7).expect("small");
@@ -307,7 +307,7 @@ fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
         7 => {
             let group = random.choice(&master.latest().groups).expect("a group");
             let members = (0..random.u32(1..4)).map(|_| NodeId(random.u64(1..9))).collect();
-            Command::SetMembers { group: group.id, members, since: group.members_epoch }
+            Command::SetMembers { group: group.id, members, epoch: group.members_epoch }
         }
         8 => {
             let group = random.choice(&master.latest().groups).expect("a group");
@@ -318,15 +318,15 @@ fn random_command(master: &Master, random: &mut fastrand::Rng) -> Command {
     }
 }
 
-/// `by_hand`: somebody chose members since the replicas were evened out last.
-fn check(master: &Master, by_hand: bool) {
+/// Checks the map's invariants. `by_hand` means that members were set manually since the last rebalance.
+fn check_invariants(master: &Master, by_hand: bool) {
     let map = master.latest();
     let hosts: Vec<NodeId> =
         map.nodes.iter().map(|node| node.id).filter(|id| !map.draining.contains(id)).collect();
     let owners: SlotSet = map
         .groups
         .iter()
-        .flat_map(|group| map.owned(group.id).iter().collect::<Vec<_>>())
+        .flat_map(|group| map.owned_slots(group.id).iter().collect::<Vec<_>>())
         .collect();
     assert_eq!(owners.len(), u32::from(SLOT_COUNT), "each slot has an owner that is listed");
     for group in map.all_groups() {
@@ -335,10 +335,10 @@ fn check(master: &Master, by_hand: bool) {
         assert!(group.members.is_sorted_by(|a, b| a < b), "{group:?}");
         assert!(by_hand || group.members.len() == hosts.len().min(REPLICAS), "{group:?}");
         assert!(group.members.contains(&group.preferred_leader), "{group:?}");
-        let owns = map.owned(group.id).len();
+        let owns = map.owned_slots(group.id).len();
         assert!(owns == 0 || !map.leaving.contains(&group.id), "{group:?} owns {owns}");
     }
-    assert_eq!(map.owned(META).len(), 0);
+    assert_eq!(map.owned_slots(META).len(), 0);
     for group in &map.groups {
         let lanes = map.lanes_of(group.id).map(|lane| map.group(lane).expect("listed"));
         let leaders: Vec<NodeId> = lanes.map(|lane| lane.preferred_leader).collect();
@@ -346,13 +346,13 @@ fn check(master: &Master, by_hand: bool) {
         let most = leaders.len().min(group.members.len());
         assert_eq!(distinct.len(), most, "{group:?}: as many lead as can: {leaders:?}");
     }
-    let replicas: Vec<usize> = hosts.iter().map(|host| members(master, host.0)).collect();
+    let replicas: Vec<usize> = hosts.iter().map(|host| replica_count(master, host.0)).collect();
     let gap = replicas.iter().max().expect("a host") - replicas.iter().min().expect("a host");
     assert!(by_hand || gap <= 1, "{replicas:?}");
 }
 
 #[test]
-fn whatever_is_asked_the_map_is_whole_and_every_replica_has_the_same() {
+fn random_commands_keep_the_map_valid_and_deterministic() {
     for seed in 0..20 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut first, mut second) = (master(3, 3), master(3, 3));
@@ -372,20 +372,20 @@ fn whatever_is_asked_the_map_is_whole_and_every_replica_has_the_same() {
                 };
                 maps.push(first.latest().clone());
             }
-            check(&first, by_hand);
+            check_invariants(&first, by_hand);
         }
         assert_eq!(first, second);
         for map in maps {
-            assert_eq!(first.query(map.epoch).as_ref(), Some(&map), "past epochs stay readable");
+            assert_eq!(first.map_at(map.epoch).as_ref(), Some(&map), "past epochs stay readable");
         }
-        assert_eq!(first.query(0), None);
-        assert_eq!(first.query(first.latest().epoch + 1), None);
+        assert_eq!(first.map_at(0), None);
+        assert_eq!(first.map_at(first.latest().epoch + 1), None);
     }
 }
 
-/// Who never had the answer asks again, and is told that nothing is left to do.
+/// A caller that retries after a lost response gets `NoChange`.
 #[test]
-fn what_is_done_twice_is_done_once() {
+fn commands_are_idempotent() {
     let mut master = master(4, 3);
     let slots: Vec<Slot> = Slot::all().take(10).collect();
     for command in [
@@ -410,7 +410,7 @@ fn what_is_done_twice_is_done_once() {
 }
 
 #[test]
-fn the_order_in_which_things_are_listed_does_not_matter() {
+fn input_order_does_not_affect_the_map() {
     let mut random = fastrand::Rng::with_seed(3);
     let mut shuffled = |mut parts: MapParts| {
         random.shuffle(&mut parts.nodes);
@@ -441,7 +441,7 @@ fn the_order_in_which_things_are_listed_does_not_matter() {
         apply(&mut expected, &command).expect("accepted");
     }
     for round in 0..20 {
-        let mut master = shuffled(first.parts());
+        let mut master = shuffled(first.to_parts());
         for command in commands(round % 2 == 1) {
             apply(&mut master, &command).expect("accepted");
         }
@@ -495,7 +495,7 @@ fn a_group_remembers_its_founders_and_when_its_members_changed() {
     assert!(founders.contains(&NodeId(4)) && !info.members.contains(&NodeId(4)), "{info:?}");
     assert_eq!((&info.founders, info.born, info.members_epoch), (&founders, 3, 4));
     for group in master.latest().all_groups() {
-        let before = master.query(3).expect("kept");
+        let before = master.map_at(3).expect("kept");
         let before = before.group(group.id).expect("listed").clone();
         let same = before.members == group.members;
         assert_eq!(group.members_epoch == 4, !same, "{group:?}, {before:?}");

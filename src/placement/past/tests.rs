@@ -10,23 +10,23 @@ fn master(groups: u32) -> Master {
 }
 
 #[test]
-fn scattered_moves_take_little_room_and_the_oldest_go_first() {
+fn scattered_moves_evict_the_oldest_history() {
     let mut master = master(2);
-    // Every second slot: as many runs as there can be.
+    // Moving every second slot produces the maximum number of ranges.
     let slots: Vec<Slot> = Slot::all().filter(|slot| slot.number() % 2 == 0).collect();
     for turn in 0..100 {
         let to = GroupId(1 + turn % 2);
         master.apply(&Command::Move { slots: slots.clone(), to }, WallTime(0)).expect("accepted");
     }
     let ranges: usize = master.history().map(|change| change.ranges.len()).sum();
-    assert!((PIECES_KEPT - slots.len()..=PIECES_KEPT).contains(&ranges), "{ranges}");
+    assert!((HISTORY_ITEMS_MAX - slots.len()..=HISTORY_ITEMS_MAX).contains(&ranges), "{ranges}");
     let oldest = master.history().next().expect("some").epoch - 1;
-    assert_eq!(master.query(oldest).map(|map| map.epoch), Some(oldest));
-    assert_eq!(master.query(oldest - 1), None);
+    assert_eq!(master.map_at(oldest).map(|map| map.epoch), Some(oldest));
+    assert_eq!(master.map_at(oldest - 1), None);
 }
 
 #[test]
-fn so_many_epochs_are_remembered() {
+fn history_is_limited_to_epochs_max() {
     let mut master = master(1);
     for turn in 0..EPOCHS_MAX as u64 {
         let node = NodeId(1);
@@ -36,12 +36,12 @@ fn so_many_epochs_are_remembered() {
     let latest = EPOCHS_MAX as u64 + 1;
     assert_eq!(master.latest().epoch, latest);
     assert_eq!(master.history().len(), EPOCHS_MAX - 1);
-    assert_eq!(master.query(1), None);
-    assert_eq!(master.query(2).map(|map| map.epoch), Some(2));
+    assert_eq!(master.map_at(1), None);
+    assert_eq!(master.map_at(2).map(|map| map.epoch), Some(2));
 }
 
 #[test]
-fn what_happened_is_told() {
+fn history_describes_each_change() {
     let mut master = master(2);
     let first = master.latest().clone();
     master
@@ -51,7 +51,7 @@ fn what_happened_is_told() {
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
     let told: Vec<_> = master
         .history()
-        .map(|change| (change.epoch, change.at.0, change.reason.to_string(), change.slots()))
+        .map(|change| (change.epoch, change.at.0, change.reason.to_string(), change.moved_slots()))
         .collect();
     let expected = [
         (2, 5, "join 1".to_owned(), 5461),
@@ -59,10 +59,10 @@ fn what_happened_is_told() {
         (4, 9, "drain n2".to_owned(), 0),
     ];
     assert_eq!(told, expected);
-    assert_eq!(master.query(1), Some(first));
+    assert_eq!(master.map_at(1), Some(first));
 }
 
-/// What another node tells is undone once before it is believed.
+/// A history received from another node is validated by undoing all of it.
 #[test]
 fn a_history_that_does_not_lead_to_the_map_is_refused() {
     let mut master = master(2);
@@ -74,8 +74,8 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         policy: crate::Policy::default(),
         catalogue: crate::Catalogue::default(),
         users: master.users().clone(),
-        recovered: None,
-        map: master.latest().parts(),
+        recovery: None,
+        map: master.latest().to_parts(),
         history: master.history().cloned().collect(),
         next_group: master.next_group(),
     };
@@ -95,9 +95,9 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
         let mut parts = parts.clone();
         harm(&mut parts.history);
         let refused = Master::from_parts(parts);
-        assert!(matches!(refused, Err(PlacementError::Past(_))), "{place}: {refused:?}");
+        assert!(matches!(refused, Err(PlacementError::InvalidHistory(_))), "{place}: {refused:?}");
     }
     let next = GroupId(3);
     let refused = Master::from_parts(MasterParts { next_group: next, ..parts });
-    assert_eq!(refused, Err(PlacementError::NextGroup { next, group: GroupId(3) }));
+    assert_eq!(refused, Err(PlacementError::UnallocatedGroupId { next, group: GroupId(3) }));
 }

@@ -1,140 +1,151 @@
-//! What becomes of a command before it is logged: it is fitted to the facts, and then checked.
+//! Prepares a command for the log: adjusts it to the actual sizes and node health, then checks that it is safe.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, GroupId, NodeId, SLOT_COUNT};
 
-use super::check::{Author, Objection, check};
+use super::check::{Initiator, Violation, check_safety};
 use super::evacuation;
-use super::refit::{Freedom, refit};
-use super::room::{Facts, Share};
-use crate::balance::even_out;
-use crate::draft::Draft;
-use crate::{Action, Amendment, Command, GroupInfo, Layout, Master, Step};
+use super::refit::{Options, improve};
+use super::room::{Facts, Ratio};
+use crate::balance::assign_evenly;
+use crate::draft::MapDraft;
+use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, Step};
 
-/// The shard master as its leader has it, with all of its log applied.
+/// The shard master's state as its leader sees it, with the whole log applied.
 #[derive(Clone, Copy, Debug)]
-pub struct Seat<'a> {
-    /// Its state.
+pub struct View<'a> {
+    /// The shard master's state machine.
     pub master: &'a Master,
-    /// The rules by which its next entry is applied.
+    /// The cluster version under which the next log entry is applied.
     pub version: ClusterVersion,
-    /// The node that leads it.
-    pub own: NodeId,
-    /// The groups that have the members which the map names.
-    pub settled: &'a BTreeSet<GroupId>,
+    /// The node that leads the shard master.
+    pub leader: NodeId,
+    /// The groups whose actual members match the map.
+    pub settled_groups: &'a BTreeSet<GroupId>,
 }
 
-/// A command as it is to be logged, the map that it leads to, and what the check says of that.
-pub(super) struct Fitted {
+/// A command ready to be logged, with the resulting map and the result of the safety check.
+pub(super) struct Adjusted {
     pub(super) command: Command,
-    pub(super) after: Draft,
-    pub(super) verdict: Result<(), Objection>,
+    pub(super) new_state: MapDraft,
+    pub(super) check_result: Result<(), Violation>,
 }
 
-/// The best that the cluster's version can make of a command. The command itself if the log is going to refuse it.
-pub(super) fn fit(facts: &Facts, seat: Seat<'_>, command: Command, author: Author) -> Fitted {
+/// Adjusts a command to sizes and health, as far as the cluster version allows. An invalid command is unchanged.
+pub(super) fn adjust(
+    facts: &Facts,
+    seat: View<'_>,
+    command: Command,
+    author: Initiator,
+) -> Adjusted {
     let (master, amends) = (seat.master, seat.version.rules().amends_placements());
-    let fitted = |command: Command, after: Draft| {
-        let verdict = check(facts, master, &after, author);
-        Fitted { command, after, verdict }
+    let fitted = |command: Command, after: MapDraft| {
+        let check_result = check_safety(facts, master, &after, author);
+        Adjusted { command, new_state: after, check_result }
     };
     if let Command::Arrange(layout) = command
         && amends
-        && let Some(after) = gather(facts, master, layout)
+        && let Some(after) = gather_in_one_group(facts, master, layout)
     {
-        return fitted(arrangement(master, command, &after), after);
+        return fitted(arrange_command(master, command, &after), after);
     }
-    let mut plain = master.draft();
+    let mut plain = master.working_copy();
     if plain.apply(&command).is_err() {
-        return fitted(command, master.draft());
+        return fitted(command, master.working_copy());
     }
-    if !amends || !chooses_by_counts(&command) {
+    if !amends || !places_by_counts(&command) {
         return fitted(command, plain);
     }
-    let moves_idle = !matches!(command, Command::Move { .. });
-    let avoiding = without_stranded(facts, master, &plain).filter(|_| moves_idle);
+    let moves_empty_groups = !matches!(command, Command::Move { .. });
+    let avoiding = avoid_quorumless(facts, master, &plain).filter(|_| moves_empty_groups);
     let refitted = |defers| {
         let chosen = avoiding.as_ref().unwrap_or(&plain);
-        let after = refit(facts, master, chosen, Freedom { moves_idle, defers });
-        let command = match Amendment::between(&plain.map, &after.map) {
+        let after = improve(facts, master, chosen, Options { moves_empty_groups, defers });
+        let command = match MapAmendment::from_diff(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {
-                arrangement(master, command.clone(), &after)
+                arrange_command(master, command.clone(), &after)
             }
-            amendment => command.clone().amended(amendment),
+            amendment => command.clone().with_amendment(amendment),
         };
         fitted(command, after)
     };
     let at_once = refitted(false);
-    if at_once.verdict.is_ok() || plain.map.draining.is_empty() {
+    if at_once.check_result.is_ok() || plain.map.draining.is_empty() {
         return at_once;
     }
     let deferred = refitted(true);
-    let would_end =
-        || !matches!(command, Command::Drain(_)) || evacuation::would_end(facts, &deferred.after);
-    if deferred.verdict.is_ok() && would_end() { deferred } else { at_once }
+    let would_end = || {
+        !matches!(command, Command::Drain(_))
+            || evacuation::would_finish_drain(facts, &deferred.new_state)
+    };
+    if deferred.check_result.is_ok() && would_end() { deferred } else { at_once }
 }
 
-/// An `Arrange` with the amendment that leads to `after`.
-fn arrangement(master: &Master, command: Command, after: &Draft) -> Command {
-    match Amendment::between(master.latest(), &after.map) {
-        // If the slots are there already, the map alone might choose other owners. It refuses `Manual` as no change.
+/// Returns the `Arrange` command, amended so that it produces the map `after`.
+fn arrange_command(master: &Master, command: Command, after: &MapDraft) -> Command {
+    match MapAmendment::from_diff(master.latest(), &after.map) {
+        // No slot needs to move, so return a command that is rejected as `NoChange`. The original one might move slots.
         None => Command::Arrange(Layout::Manual),
-        amendment => command.amended(amendment),
+        amendment => command.with_amendment(amendment),
     }
 }
 
-/// `plain` with its slots evened out over the other owners, if it gives some to stranded groups.
-fn without_stranded(facts: &Facts, master: &Master, plain: &Draft) -> Option<Draft> {
+/// If `plain` gives slots to groups without a majority, returns a copy that spreads them over the other owners.
+fn avoid_quorumless(facts: &Facts, master: &Master, plain: &MapDraft) -> Option<MapDraft> {
     let (stranded, others): (Vec<_>, Vec<_>) =
-        plain.map.owning_groups().into_iter().partition(|it| facts.stranded.contains(it));
+        plain.map.owning_groups().into_iter().partition(|it| facts.quorumless.contains(it));
     (!stranded.is_empty() && !others.is_empty()).then(|| {
         let mut draft = plain.clone();
         draft.map.owners_mut().copy_from_slice(master.latest().owners());
-        even_out(draft.map.owners_mut(), &others);
+        assign_evenly(draft.map.owners_mut(), &others);
         draft
     })
 }
 
-/// The command to log for the cluster's own step, unless it would make the cluster worse.
-pub(super) fn admit(facts: &Facts, seat: Seat<'_>, command: Command) -> Result<Command, Objection> {
-    let Fitted { command, verdict, .. } = fit(facts, seat, command, Author::Cluster);
-    verdict.map(|()| command)
+/// Returns the command to log for an automatic step, unless the step fails the safety check.
+pub(super) fn admit_step(
+    facts: &Facts,
+    seat: View<'_>,
+    command: Command,
+) -> Result<Command, Violation> {
+    let Adjusted { command, check_result, .. } = adjust(facts, seat, command, Initiator::Cluster);
+    check_result.map(|()| command)
 }
 
-/// Whether the command leaves it to the map which nodes get replicas or slots.
-fn chooses_by_counts(command: &Command) -> bool {
+/// Whether the command places replicas or slots by counts alone, rather than naming their destinations.
+fn places_by_counts(command: &Command) -> bool {
     match command {
-        Command::Take(Step { action, .. }) => matches!(action, Action::Welcome(_)),
+        Command::Take(Step { action, .. }) => matches!(action, Action::ReinstateNode(_)),
         Command::SetMembers { .. } | Command::SetLeader { .. } | Command::Amended(..) => false,
         _ => true,
     }
 }
 
-/// All slots in one group, if `layout` asks for that and a group has room. If the cluster may spread them again, they
-/// must leave it no reason to.
-fn gather(facts: &Facts, master: &Master, layout: Layout) -> Option<Draft> {
+/// Puts all slots in one group, if `layout` asks for that and they fit. Unless the layout is pinned, the result must
+/// not be so full that the balancer would spread the slots again.
+fn gather_in_one_group(facts: &Facts, master: &Master, layout: Layout) -> Option<MapDraft> {
     let map = master.latest();
-    let is_new = layout == Layout::New && map.is_untouched();
+    let is_new = layout == Layout::New && map.has_initial_owners();
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
         return None;
     }
-    let (counts, mut groups): (_, Vec<&GroupInfo>) = (map.slot_counts(), map.staying().collect());
+    let (counts, mut groups): (_, Vec<&GroupInfo>) = (map.slot_counts(), map.active().collect());
     let up = |group: &GroupInfo| group.members.iter().filter(|it| !facts.down.contains(it)).count();
-    // Less has to move to a group that has most of the slots, or some.
+    // Prefer a group that already owns most or some slots, because fewer have to move.
     let halves = |group: &GroupInfo| counts.get(&group.id).map(|it| it.div_ceil(SLOT_COUNT / 2));
     groups.sort_by_key(|group| Reverse((up(group), halves(group))));
     groups.into_iter().find_map(|group| {
-        let mut draft = master.draft();
+        let mut draft = master.working_copy();
         draft.map.owners_mut().fill(group.id);
         draft.map.layout = layout;
-        let bytes = facts.weights.by_group(&draft.map)[&group.id];
+        let bytes = facts.sizes.by_group(&draft.map)[&group.id];
         let would_stay = layout == Layout::Pinned
             || map.nodes.len() == group.members.len()
-            || group.members.iter().all(|&node| facts.share(node, bytes) <= Share::HALF);
-        // An unknown size does not show that the slots need several groups. It is the caller's objection.
-        let verdict = check(facts, master, &draft, Author::Operator);
-        (would_stay && matches!(verdict, Ok(()) | Err(Objection::UnknownSize(_)))).then_some(draft)
+            || group.members.iter().all(|&node| facts.usage(node, bytes) <= Ratio::HALF);
+        // If the data's size is unknown, do not assume that it needs several groups. The caller reports the unknown size.
+        let verdict = check_safety(facts, master, &draft, Initiator::Operator);
+        (would_stay && matches!(verdict, Ok(()) | Err(Violation::UnknownSize(_)))).then_some(draft)
     })
 }

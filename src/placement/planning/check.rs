@@ -1,4 +1,4 @@
-//! The one check that every change of the map passes, whoever asks for it: room, marks, and what each group survives.
+//! The safety check for every change of the shard map: memory, maintenance marks and fault tolerance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,160 +6,160 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::room::{FULL_PERCENT, Facts};
 use super::words::mebibytes;
-use crate::draft::Draft;
+use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, ShardMap};
 
-/// Why a change would make the cluster worse.
+/// Why a change of the shard map fails the safety check.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Objection {
+pub enum Violation {
     /// A node would be too full.
     #[error(
         "{node} would hold {} of its {}, and no change fills a node beyond {FULL_PERCENT}%",
         mebibytes(*bytes),
         mebibytes(*bytes_max)
     )]
-    NoRoom {
-        /// The node.
+    TooFull {
+        /// The node that would be too full.
         node: NodeId,
-        /// What it would hold.
+        /// The bytes that the node would hold.
         bytes: u64,
-        /// Its `--memory`, or a lower `maxmemory` plus what the policy may evict.
+        /// The node's `--memory`, or a lower `maxmemory` plus the evictable bytes.
         bytes_max: u64,
     },
-    /// The change fits only without the replicas that nodes hold beside the map.
+    /// The change fits only once nodes have dropped the replicas that the map does not assign to them.
     #[error(
         "{node} still holds {} of replicas that the map does not give it, and the change fits only without those",
         mebibytes(*bytes)
     )]
-    Leftovers {
-        /// The node that holds most of them.
+    LeftoverReplicas {
+        /// The node with the most data in leftover replicas.
         node: NodeId,
-        /// Their size on that node.
+        /// The size of the node's leftover replicas.
         bytes: u64,
     },
-    /// Nodes would get slots that may be of any size, or get more beside such slots.
+    /// A node would receive slots of unknown size, or more data while it holds such slots.
     #[error("the size of {0} is unknown: none of its members has loaded and reported it")]
     UnknownSize(GroupId),
-    /// An idle group would get slots that it cannot serve.
+    /// A group without a majority would get slots.
     #[error("{0} would get slots, and has no majority")]
-    Stranded(GroupId),
+    NoMajority(GroupId),
     /// A node under maintenance would get a replica.
     #[error("{node} would get a replica of {group}, and is marked as away")]
-    Away {
-        /// The node.
+    InMaintenance {
+        /// The node under maintenance.
         node: NodeId,
-        /// The group.
+        /// The group that would get a replica on the node under maintenance.
         group: GroupId,
     },
-    /// Fewer replicas would be up.
+    /// A group would have fewer live replicas.
     #[error("{group} would have {after} replicas that are up instead of {before}: {node} is down")]
     Down {
-        /// The group.
+        /// The group that would lose a live replica.
         group: GroupId,
-        /// A member that it would have, and that is down.
+        /// A member of the resulting group that is down.
         node: NodeId,
-        /// Its replicas that are up.
+        /// The number of live replicas before the change.
         before: usize,
-        /// Those that would be.
+        /// The number of live replicas after the change.
         after: usize,
     },
-    /// The loss of one zone would take more replicas.
+    /// Fewer replicas of a group would survive the loss of one zone.
     #[error(
         "the loss of zone {zone} would leave {group} with {after} of its replicas instead of {before}"
     )]
-    Zone {
-        /// The group.
+    ZoneLoss {
+        /// The group that would become more vulnerable to a zone loss.
         group: GroupId,
-        /// The zone that would have most of them.
+        /// The zone that would have the most replicas of the group.
         zone: String,
-        /// The replicas that the worst loss of a zone leaves now.
+        /// The number of replicas that survive the worst zone loss before the change.
         before: usize,
-        /// Those that it would leave.
+        /// The number of replicas that survive the worst zone loss after the change.
         after: usize,
     },
 }
 
-/// Who wants a change.
+/// The initiator of a shard map change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Author {
-    /// It never gives slots to a group that survives less than their owner.
+pub(super) enum Initiator {
+    /// An automatic step, which never moves slots to a less fault-tolerant group.
     Cluster,
-    /// It may give slots to any group.
+    /// An operator's command, which may move slots to any group.
     Operator,
 }
 
-impl Objection {
-    /// What an operator can do about it, short of forcing the change.
+impl Violation {
+    /// Returns advice on how to make the change safe without forcing it.
     pub const fn remedy(&self) -> &'static str {
         match self {
-            Self::NoRoom { .. } => "let another node join, raise the node's memory or delete keys",
-            Self::Leftovers { .. } => {
+            Self::TooFull { .. } => "let another node join, raise the node's memory or delete keys",
+            Self::LeftoverReplicas { .. } => {
                 "try again when the last change has ended (`sunstar ctl health`), or remove the node's learners"
             }
             Self::UnknownSize(_) => "start its members",
-            Self::Stranded(_) => "start its members, or decommission those that are lost",
-            Self::Away { .. } => {
+            Self::NoMajority(_) => "start its members, or decommission those that are lost",
+            Self::InMaintenance { .. } => {
                 "end its maintenance with `sunstar ctl back`, or let another node join"
             }
             Self::Down { .. } => "start it, or let another node join",
-            Self::Zone { .. } => "give every zone a node that is up, is not away and has room",
+            Self::ZoneLoss { .. } => "give every zone a node that is up, is not away and has room",
         }
     }
 }
 
-/// Whether `after` may follow the latest epoch of `master`.
-pub(super) fn check(
+/// Checks that changing from the latest map of `master` to `after` is safe.
+pub(super) fn check_safety(
     facts: &Facts,
     master: &Master,
-    after: &Draft,
-    author: Author,
-) -> Result<(), Objection> {
+    after: &MapDraft,
+    author: Initiator,
+) -> Result<(), Violation> {
     let before = master.latest();
     let is_silent = |group: &GroupInfo| {
         // Nodes without an admin port never report, and must not keep an operator from changing anything.
         let is_down = group.members.iter().all(|node| facts.down.contains(node));
-        facts.weights.unknown.contains(&group.id) && (is_down || author == Author::Cluster)
-            || facts.weights.loading.contains(&group.id)
+        facts.sizes.unknown.contains(&group.id) && (is_down || author == Initiator::Cluster)
+            || facts.sizes.loading.contains(&group.id)
     };
     let handovers = handovers(before, &after.map);
-    if let Some((old, _)) = handovers.iter().find(|it| reaches_others(it) && is_silent(it.0)) {
-        return Err(Objection::UnknownSize(old.id));
+    if let Some((old, _)) = handovers.iter().find(|it| has_new_members(it) && is_silent(it.0)) {
+        return Err(Violation::UnknownSize(old.id));
     }
-    if let Some((_, new)) = handovers.iter().find(|it| facts.stranded.contains(&it.1.id)) {
-        return Err(Objection::Stranded(new.id));
+    if let Some((_, new)) = handovers.iter().find(|it| facts.quorumless.contains(&it.1.id)) {
+        return Err(Violation::NoMajority(new.id));
     }
-    for group in groups(&after.map) {
+    for group in non_lane_groups(&after.map) {
         let former = members(before, group.id);
         let is_new = |node: &&NodeId| group.members.contains(node) && !former.contains(node);
         if let Some(&node) = after.policy.away.iter().find(is_new) {
-            return Err(Objection::Away { node, group: group.id });
+            return Err(Violation::InMaintenance { node, group: group.id });
         }
     }
-    check_room(facts, before, &after.map)?;
+    check_memory(facts, before, &after.map)?;
     if after.policy.replicas < master.policy().replicas {
         return Ok(());
     }
-    let kept = groups(&after.map).filter_map(|new| Some((before.group(new.id)?, new)));
-    let mut pairs = kept.chain(handovers.into_iter().filter(|_| author == Author::Cluster));
-    pairs.try_for_each(|(old, new)| check_survival(facts, after, old, new))
+    let kept = non_lane_groups(&after.map).filter_map(|new| Some((before.group(new.id)?, new)));
+    let mut pairs = kept.chain(handovers.into_iter().filter(|_| author == Initiator::Cluster));
+    pairs.try_for_each(|(old, new)| check_fault_tolerance(facts, after, old, new))
 }
 
-/// Whether some node is to get slots that it does not have.
-pub(super) fn gives_slots(before: &ShardMap, after: &ShardMap) -> bool {
-    handovers(before, after).iter().any(reaches_others)
+/// Whether any node would receive slots that it does not hold yet.
+pub(super) fn copies_slots(before: &ShardMap, after: &ShardMap) -> bool {
+    handovers(before, after).iter().any(has_new_members)
 }
 
-/// Group 0 and those that may own slots.
-pub(super) fn groups(map: &ShardMap) -> impl Iterator<Item = &GroupInfo> {
+/// Returns the meta group and the data groups, without additional lanes.
+pub(super) fn non_lane_groups(map: &ShardMap) -> impl Iterator<Item = &GroupInfo> {
     map.all_groups().filter(|group| group.id.lane() == 0)
 }
 
-/// None, if the group is not listed.
+/// Returns the members of `group`, or an empty slice if it is not in the map.
 pub(super) fn members(map: &ShardMap, group: GroupId) -> &[NodeId] {
     map.group(group).map_or(&[], |info| &info.members)
 }
 
-/// Each owner of slots with each that owns some of them afterwards, which may be the same group.
+/// Returns the distinct pairs of a slot's old and new owner, which may be the same group.
 fn handovers<'a>(before: &'a ShardMap, after: &'a ShardMap) -> Vec<(&'a GroupInfo, &'a GroupInfo)> {
     let mut owners: Vec<_> = before.owners().iter().zip(after.owners()).collect();
     owners.dedup();
@@ -167,15 +167,15 @@ fn handovers<'a>(before: &'a ShardMap, after: &'a ShardMap) -> Vec<(&'a GroupInf
     pairs.filter_map(|(&old, &new)| Some((before.group(old)?, after.group(new)?))).collect()
 }
 
-fn reaches_others((old, new): &(&GroupInfo, &GroupInfo)) -> bool {
+fn has_new_members((old, new): &(&GroupInfo, &GroupInfo)) -> bool {
     new.members.iter().any(|node| !old.members.contains(node))
 }
 
-/// A replica arrives whole before slots leave it, and before the node's other replicas go. So all that counts at once.
-fn check_room(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<(), Objection> {
-    let [old, new] = [before, after].map(|map| facts.weights.by_group(map));
+/// Checks each node's peak memory. A new replica is copied whole before it sheds slots or other replicas leave.
+fn check_memory(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<(), Violation> {
+    let [old, new] = [before, after].map(|map| facts.sizes.by_group(map));
     let mut held = BTreeMap::<NodeId, (u64, u64)>::new();
-    for group in groups(after) {
+    for group in non_lane_groups(after) {
         let [was, is] = [&old, &new].map(|it| it.get(&group.id).copied().unwrap_or(0));
         let former = members(before, group.id);
         for &node in former {
@@ -185,28 +185,28 @@ fn check_room(facts: &Facts, before: &ShardMap, after: &ShardMap) -> Result<(), 
         }
         for &node in group.members.iter().filter(|it| !former.contains(it)) {
             let bytes = was.max(is);
-            held.entry(node).or_default().1 += bytes - facts.has_already(node, group.id, bytes);
+            held.entry(node).or_default().1 += bytes - facts.leftover_bytes(node, group.id, bytes);
         }
     }
     let grows = |node: &NodeId| held.get(node).is_some_and(|(now, peak)| peak > now);
-    let mut loading = facts.weights.loading.iter();
+    let mut loading = facts.sizes.loading.iter();
     if let Some(&group) = loading.find(|&&it| members(before, it).iter().any(grows)) {
-        return Err(Objection::UnknownSize(group));
+        return Err(Violation::UnknownSize(group));
     }
     let is_overfull =
         |&(node, (now, peak)): &(NodeId, (u64, u64))| peak > now && !facts.fits(node, peak);
     held.into_iter().find(is_overfull).map_or(Ok(()), |(node, (_, peak))| {
-        let (bytes, bytes_max) = (facts.taken(node, peak), facts.capacity(node).bytes_max);
-        Err(Objection::NoRoom { node, bytes, bytes_max })
+        let (bytes, bytes_max) = (facts.used_bytes(node, peak), facts.capacity(node).bytes_max);
+        Err(Violation::TooFull { node, bytes, bytes_max })
     })
 }
 
-fn check_survival(
+fn check_fault_tolerance(
     facts: &Facts,
-    draft: &Draft,
+    draft: &MapDraft,
     old: &GroupInfo,
     new: &GroupInfo,
-) -> Result<(), Objection> {
+) -> Result<(), Violation> {
     let up = |group: &GroupInfo| -> Vec<NodeId> {
         group.members.iter().copied().filter(|node| !facts.down.contains(node)).collect()
     };
@@ -214,17 +214,17 @@ fn check_survival(
     let down = new.members.iter().filter(|node| facts.down.contains(node));
     let newest = down.min_by_key(|node| old.members.contains(node));
     if let Some(&node) = newest.filter(|_| is_up.len() < was_up.len()) {
-        return Err(Objection::Down { group, node, before: was_up.len(), after: is_up.len() });
+        return Err(Violation::Down { group, node, before: was_up.len(), after: is_up.len() });
     }
     let worst_loss = |up: &[NodeId]| {
-        let crowds = up.iter().map(|&node| (1 + draft.policy.crowd(up, node, node), node));
+        let crowds = up.iter().map(|&node| (1 + draft.policy.in_zone(up, node, node), node));
         crowds
             .max()
             .map_or((0, None), |(lost, node)| (up.len() - lost, draft.policy.zones.get(&node)))
     };
     match [worst_loss(&was_up), worst_loss(&is_up)] {
         [(before, _), (after, Some(zone))] if after < before => {
-            Err(Objection::Zone { group, zone: zone.clone(), before, after })
+            Err(Violation::ZoneLoss { group, zone: zone.clone(), before, after })
         }
         _ => Ok(()),
     }

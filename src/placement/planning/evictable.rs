@@ -1,7 +1,7 @@
-//! How much a node can be given beyond `maxmemory`, because the policy may evict it.
+//! Estimates how much data a node can be assigned beyond `maxmemory`, because it may be evicted.
 //!
-//! A `volatile` policy never evicts a key without a lifetime. Planning has one limit for each node, whichever groups it
-//! gets, so the limit presumes those groups that have the largest share of such keys.
+//! A `volatile` policy never evicts a key without a TTL. Planning uses one limit per node, whichever groups it gets, so
+//! the limit assumes the groups with the largest share of such keys.
 
 use std::collections::BTreeMap;
 
@@ -9,47 +9,49 @@ use sunstar_base::GroupId;
 
 use super::report::NodeState;
 
-/// The groups that have bytes which may not be evicted, those with the largest share of them first.
+/// The groups with unevictable bytes, sorted by descending unevictable share.
 #[derive(Debug)]
-pub(super) struct Evictable(Vec<Mix>);
+pub(super) struct EvictionEstimate(Vec<GroupBytes>);
 
 /// The bytes of one group, by whether the policy may evict them.
 #[derive(Clone, Copy, Debug)]
-struct Mix {
-    kept: u64,
+struct GroupBytes {
+    fixed: u64,
     evictable: u64,
 }
 
-impl Evictable {
-    /// `states`: the nodes' last reports, the latest last. A group of which no member says what it keeps, keeps all.
-    pub(super) fn of(states: &[&NodeState]) -> Self {
+impl EvictionEstimate {
+    /// Builds the estimate from the nodes' reports, oldest first. A group without eviction data counts as unevictable.
+    pub(super) fn from_reports(states: &[&NodeState]) -> Self {
         let (mut presumed, mut said) = (BTreeMap::new(), BTreeMap::new());
         for state in states.iter().filter(|it| it.evicts) {
-            let kept: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
-            for &(group, bytes) in state.whole_replicas() {
-                match kept.get(&group) {
-                    Some(&kept) => {
-                        said.insert(group, Mix { kept, evictable: bytes.saturating_sub(kept) })
-                    }
-                    None => presumed.insert(group, Mix { kept: bytes, evictable: 0 }),
+            let fixed: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
+            for &(group, bytes) in state.loaded_replicas() {
+                match fixed.get(&group) {
+                    Some(&fixed) => said.insert(
+                        group,
+                        GroupBytes { fixed, evictable: bytes.saturating_sub(fixed) },
+                    ),
+                    None => presumed.insert(group, GroupBytes { fixed: bytes, evictable: 0 }),
                 };
             }
         }
         presumed.extend(said);
-        let mut groups: Vec<Mix> = presumed.into_values().filter(|it| it.kept > 0).collect();
-        groups.sort_by_key(|it| (u128::from(it.evictable) << 64) / u128::from(it.kept));
+        let mut groups: Vec<GroupBytes> =
+            presumed.into_values().filter(|it| it.fixed > 0).collect();
+        groups.sort_by_key(|it| (u128::from(it.evictable) << 64) / u128::from(it.fixed));
         Self(groups)
     }
 
-    /// The fewest evictable bytes that come with `kept` bytes of others; `u64::MAX` if the cluster has no more of those.
-    pub(super) fn beside(&self, mut kept: u64) -> u64 {
+    /// Returns the minimum evictable bytes on a node with `kept` unevictable bytes; `u64::MAX` if all such data fits.
+    pub(super) fn minimum(&self, mut kept: u64) -> u64 {
         let mut sum = 0;
         for group in &self.0 {
-            if kept < group.kept {
-                let part = u128::from(group.evictable) * u128::from(kept) / u128::from(group.kept);
+            if kept < group.fixed {
+                let part = u128::from(group.evictable) * u128::from(kept) / u128::from(group.fixed);
                 return sum + u64::try_from(part).expect("a part of the group's bytes");
             }
-            (kept, sum) = (kept - group.kept, sum + group.evictable);
+            (kept, sum) = (kept - group.fixed, sum + group.evictable);
         }
         u64::MAX
     }

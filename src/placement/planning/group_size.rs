@@ -7,35 +7,35 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{CoreId, GroupId, NodeId};
 
-use super::situation::{Health, PATIENCE, Proposal, Situation};
-use super::split::{Split, may_shift};
-use super::words::{mebibytes, named};
+use super::situation::{COPY_DELAY, Health, PlanInput, Proposal};
+use super::split::{GroupSplit, may_move_slots};
+use super::words::{join, mebibytes};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
-/// The bound for keys that have spread, unless a node names one. A core loads that much in about a minute.
+/// The default size limit of a group once the slots are spread. A core loads this much in about a minute.
 const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 
-/// The next step in splitting the largest group that exceeds the bound and can be split.
-pub(super) fn split_largest(situation: &Situation<'_>) -> Option<Proposal> {
-    let (bytes_max, map) = (bound(situation)?, situation.map);
+/// Proposes the next step in splitting the largest splittable group that exceeds the size limit.
+pub(super) fn split_largest(situation: &PlanInput<'_>) -> Option<Proposal> {
+    let (bytes_max, map) = (size_limit(situation)?, situation.map);
     // Working memory and slots that are leaving do not count, since no split would move them.
     let mut sizes = BTreeMap::<GroupId, u64>::new();
     for (first, last, group) in map.ranges() {
-        *sizes.entry(group).or_default() += situation.facts.weights.of_run((first, last));
+        *sizes.entry(group).or_default() += situation.facts.sizes.range_bytes((first, last));
     }
     let mut large: Vec<_> = sizes.into_iter().filter(|it| it.1 > bytes_max).collect();
     large.sort_by_key(|it| std::cmp::Reverse(it.1));
     large.into_iter().find_map(|(group, bytes)| {
-        let info = map.group(group).filter(|_| may_shift(map, situation.policy, group))?;
-        let (what, action) = split(situation, info, bytes, bytes_max)?;
+        let info = map.group(group).filter(|_| may_move_slots(map, situation.policy, group))?;
+        let (what, action) = split_group(situation, info, bytes, bytes_max)?;
         let [size, most] = [bytes, bytes_max].map(mebibytes);
-        let why = format!("{group} holds {size}, and a group is to hold {most}: {what}");
-        Some(Proposal { why, action, patience: PATIENCE })
+        let reason = format!("{group} holds {size}, and a group is to hold {most}: {what}");
+        Some(Proposal { reason, action, delay: COPY_DELAY })
     })
 }
 
-/// The lowest bound that a node names. Without one, keys that are together stay so.
-fn bound(situation: &Situation<'_>) -> Option<u64> {
+/// Returns the lowest `--max-group-size` of any node. The default applies only if several groups own slots.
+fn size_limit(situation: &PlanInput<'_>) -> Option<u64> {
     let named = situation.health.values().filter_map(|health| match health {
         Health::Up(_, state) => state.group_bytes_max,
         _ => None,
@@ -43,34 +43,34 @@ fn bound(situation: &Situation<'_>) -> Option<u64> {
     named.min().or_else(|| (situation.slots.len() > 1).then_some(DEFAULT_BYTES_MAX))
 }
 
-fn split(
-    situation: &Situation<'_>,
+fn split_group(
+    situation: &PlanInput<'_>,
     group: &GroupInfo,
     bytes: u64,
     bytes_max: u64,
 ) -> Option<(String, Action)> {
-    let Situation { facts, map, policy, .. } = *situation;
+    let PlanInput { facts, map, policy, .. } = *situation;
     let (from, members) = (group.id, group.members.clone());
-    let split = Split { facts, map, policy, group: from, members: members.clone() };
-    // Each part has room to grow by a third.
+    let split = GroupSplit { facts, map, policy, group: from, members: members.clone() };
+    // Aim for three quarters of the size limit, so that each resulting group can grow by a third.
     let parts = bytes.div_ceil((bytes_max - bytes_max / 4).max(1));
-    let portion = split.portion(bytes / parts, &[]);
-    // A slot cannot be split, and the small ones beside a huge one are not worth a group.
+    let portion = split.select_slots(bytes / parts, &[]);
+    // Skip a very uneven split, as when one huge slot dominates: the small remainder is not worth its own group.
     if portion.bytes.min(bytes - portion.bytes) <= bytes_max / 8 {
         return None;
     }
     let loads = bytes_by_core(situation, &members);
-    let load = |id| members.iter().map(|&it| loads.get(&home(situation, id, it))).max();
-    let idle = split.takers().filter(|it| {
+    let load = |id| members.iter().map(|&it| loads.get(&home_core(situation, id, it))).max();
+    let idle = split.candidate_groups().filter(|it| {
         !situation.slots.contains_key(&it.id)
             && it.members.len() == members.len()
             && situation.has_majority(it)
     });
-    let place = named(&members);
+    let place = join(&members);
     match idle.min_by_key(|it| (load(it.id), it.members != members)) {
         Some(&GroupInfo { id: to, members: ref its, .. }) if *its == members => Some((
             format!("give {} to {to}", mebibytes(portion.bytes)),
-            Action::MoveSlots { from, to, runs: portion.runs },
+            Action::MoveSlots { from, to, ranges: portion.ranges },
         )),
         Some(idle) => Some((
             format!("put the idle {} on {place}", idle.id),
@@ -84,19 +84,19 @@ fn split(
     }
 }
 
-/// The bytes on each core of `nodes` that has slots.
-fn bytes_by_core(situation: &Situation<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
+/// Returns the bytes stored on each core of `nodes` that runs a slot-owning group.
+fn bytes_by_core(situation: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, CoreId), u64> {
     let mut loads = BTreeMap::new();
     for group in situation.groups().filter(|it| situation.slots.contains_key(&it.id)) {
         for &node in group.members.iter().filter(|it| nodes.contains(it)) {
-            *loads.entry(home(situation, group.id, node)).or_default() +=
-                situation.weight(group.id).bytes;
+            *loads.entry(home_core(situation, group.id, node)).or_default() +=
+                situation.footprint(group.id).bytes;
         }
     }
     loads
 }
 
-fn home(situation: &Situation<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
+fn home_core(situation: &PlanInput<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
     let cores = if let Health::Up(_, state) = situation.health[&node] { state.cores } else { 0 };
     (node, ShardMap::home_core(group, cores.max(1)))
 }

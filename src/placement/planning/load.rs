@@ -1,97 +1,103 @@
-//! Relieves the node that leads the most commands: by a change of leader, which copies nothing, or else of hot slots.
+//! Balances command load off the busiest node: by moving a leader, which copies nothing, or else hot slots.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId};
 
-use super::situation::{Health, Proposal, Situation};
+use super::situation::{Health, PlanInput, Proposal};
 use super::split;
 use crate::{Action, GroupInfo};
 
-/// A step must take this share of its commands off the busiest node, and so many a second.
-const GAIN_PERCENT: u64 = 20;
-const GAIN_MIN: u64 = 500;
+/// The least load that a step must take off the busiest node, in percent and in commands per second.
+const LOAD_DROP_PERCENT_MIN: u64 = 20;
+const RATE_DROP_MIN: u64 = 500;
 
-/// Slots move only from a node that has a core as busy as this,
-const BUSY_PERCENT: u64 = 50;
-/// and take at most this part of their group's bytes along.
-const BYTES_PART: u64 = 8;
+/// The core utilization that a node must reach before its hot slots are moved.
+const BUSY_CORE_PERCENT: u64 = 50;
+/// Hot slots that move may hold at most their group's bytes divided by this.
+const MOVED_BYTES_DIVISOR: u64 = 8;
 
-/// Load comes and goes faster than bytes do.
-const PATIENCE: Micros = Micros::from_secs(30);
+/// How long a load imbalance must persist. It is longer than for memory, because load fluctuates more.
+const LOAD_STEP_DELAY: Micros = Micros::from_secs(30);
 
-/// The commands a second of the groups that each node is to lead.
-struct Loads<'a> {
-    situation: &'a Situation<'a>,
-    led: BTreeMap<NodeId, u64>,
-    busiest: NodeId,
+/// The commands per second of the groups that each node is the preferred leader of.
+struct LeaderLoads<'a> {
+    cluster: &'a PlanInput<'a>,
+    rate_by_node: BTreeMap<NodeId, u64>,
+    busiest_node: NodeId,
 }
 
-/// Takes a step that gains clearly, if there is one.
-pub(super) fn even_out(situation: &Situation<'_>) -> Option<Proposal> {
-    let mut led: BTreeMap<_, _> = situation.takers().into_iter().map(|node| (node, 0)).collect();
+/// Proposes a step that clearly reduces the busiest node's load, if there is one.
+pub(super) fn balance_load(situation: &PlanInput<'_>) -> Option<Proposal> {
+    let mut rate_by_node: BTreeMap<_, _> =
+        situation.eligible().into_iter().map(|node| (node, 0)).collect();
     for group in &situation.map.groups {
-        led.entry(group.preferred_leader).and_modify(|sum| *sum += commands(situation, group));
+        rate_by_node
+            .entry(group.preferred_leader)
+            .and_modify(|sum| *sum += load_rate(situation, group));
     }
-    let (&busiest, &most) = led.iter().max_by_key(|(_, sum)| **sum)?;
+    let (&busiest, &most) = rate_by_node.iter().max_by_key(|(_, sum)| **sum)?;
     let is_led =
-        |it: &&GroupInfo| it.preferred_leader == busiest && !situation.policy.is_fixed(it.id);
+        |it: &&GroupInfo| it.preferred_leader == busiest && !situation.policy.is_exempt(it.id);
     let groups: Vec<_> = situation.map.groups.iter().filter(is_led).collect();
-    let loads = Loads { situation, led, busiest };
+    let loads = LeaderLoads { cluster: situation, rate_by_node, busiest_node: busiest };
     let (what, action) = loads.change_leader(&groups).or_else(|| loads.move_hot_slots(&groups))?;
-    let why = format!("{busiest} leads {most} commands a second: {what}");
-    Some(Proposal { why, action, patience: PATIENCE })
+    let reason = format!("{busiest} leads {most} commands a second: {what}");
+    Some(Proposal { reason, action, delay: LOAD_STEP_DELAY })
 }
 
-fn commands(situation: &Situation<'_>, group: &GroupInfo) -> u64 {
+fn load_rate(situation: &PlanInput<'_>, group: &GroupInfo) -> u64 {
     situation.usage.get(&group.id).map_or(0, |usage| usage.commands())
 }
 
-impl Loads<'_> {
-    /// By how much the busier of the two nodes is relieved if so many commands go to `to`, if that is clear.
-    fn gain(&self, commands: u64, to: NodeId) -> Option<u64> {
-        let most = self.led[&self.busiest];
-        let gain = commands.min(most.checked_sub(self.led.get(&to)? + commands)?);
-        (gain >= GAIN_MIN && gain * 100 >= most * GAIN_PERCENT).then_some(gain)
+impl LeaderLoads<'_> {
+    /// Returns how much the peak load drops if `commands` per second move to `to`, unless the drop is too small.
+    fn peak_reduction(&self, commands: u64, to: NodeId) -> Option<u64> {
+        let most = self.rate_by_node[&self.busiest_node];
+        let gain = commands.min(most.checked_sub(self.rate_by_node.get(&to)? + commands)?);
+        (gain >= RATE_DROP_MIN && gain * 100 >= most * LOAD_DROP_PERCENT_MIN).then_some(gain)
     }
 
     fn change_leader(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
-        let situation = self.situation;
+        let situation = self.cluster;
         let choices =
             groups.iter().filter(|it| !situation.map.has_lanes(it.id)).flat_map(|&group| {
                 let has_led =
-                    move |node| situation.formerly(group.id).any(|it| it.preferred_leader == node);
-                situation.policy.may_lead(&group.members).into_iter().filter_map(move |to| {
-                    let gain =
-                        self.gain(commands(situation, group), to).filter(|_| !has_led(to))?;
+                    move |node| situation.previous(group.id).any(|it| it.preferred_leader == node);
+                situation.policy.electable(&group.members).into_iter().filter_map(move |to| {
+                    let gain = self
+                        .peak_reduction(load_rate(situation, group), to)
+                        .filter(|_| !has_led(to))?;
                     Some((gain, group.id, to))
                 })
             });
         let (_, group, to) = choices.max()?;
-        Some((format!("have {to} lead {group}"), Action::Lead(group, to)))
+        Some((format!("have {to} lead {group}"), Action::SetLeader(group, to)))
     }
 
     fn move_hot_slots(&self, groups: &[&GroupInfo]) -> Option<(String, Action)> {
-        let situation = self.situation;
-        let Health::Up(_, state) = situation.health[&self.busiest] else { return None };
-        let from = groups.iter().max_by_key(|group| commands(situation, group))?.id;
-        // An idle group stays so: whether more groups pay is the forecast's question.
+        let situation = self.cluster;
+        let Health::Up(_, state) = situation.health[&self.busiest_node] else { return None };
+        let from = groups.iter().max_by_key(|group| load_rate(situation, group))?.id;
+        // Move hot slots only to groups that already own slots, because `Forecast` decides whether to use more groups.
         let may_shift = |group| {
-            split::may_shift(situation.map, situation.policy, group)
+            split::may_move_slots(situation.map, situation.policy, group)
                 && !situation.map.has_lanes(group)
         };
         let may_take = |it: &&GroupInfo| situation.slots.contains_key(&it.id) && may_shift(it.id);
         let owners = situation.map.groups.iter().filter(may_take);
         let (least, to) = owners
-            .filter_map(|it| Some((self.led.get(&it.preferred_leader)?, it)))
+            .filter_map(|it| Some((self.rate_by_node.get(&it.preferred_leader)?, it)))
             .min_by_key(|it| it.0)?;
         let (mut parts, given) =
-            (situation.usage.get(&from)?.parts.clone(), situation.just_given_by(Some(to.id)));
+            (situation.usage.get(&from)?.parts.clone(), situation.recently_moved_from(Some(to.id)));
         parts.retain(|part| given.iter().all(|it| it.1 < part.run.0 || part.run.1 < it.0));
         parts.sort_by_key(|part| Reverse(part.commands));
-        let (wanted, allowed) =
-            ((self.led[&self.busiest] - least) / 2, situation.weight(from).bytes / BYTES_PART);
+        let (wanted, allowed) = (
+            (self.rate_by_node[&self.busiest_node] - least) / 2,
+            situation.footprint(from).bytes / MOVED_BYTES_DIVISOR,
+        );
         let (mut moved, mut bytes) = (0, 0);
         parts.retain(|part| {
             let fits = part.commands > 0
@@ -102,13 +108,13 @@ impl Loads<'_> {
             }
             fits
         });
-        let held = situation.held();
+        let held = situation.node_footprints();
         let has_room =
             to.members.iter().all(|node| situation.facts.fits(*node, held[node].bytes + bytes));
-        let may = state.busy_percent >= BUSY_PERCENT && may_shift(from) && has_room;
-        self.gain(moved, to.preferred_leader).filter(|_| may)?;
-        let runs = parts.iter().map(|part| part.run).collect();
+        let may = state.busy_percent >= BUSY_CORE_PERCENT && may_shift(from) && has_room;
+        self.peak_reduction(moved, to.preferred_leader).filter(|_| may)?;
+        let ranges = parts.iter().map(|part| part.run).collect();
         let what = format!("give the slots of {from} with {moved} of them to {}", to.id);
-        Some((what, Action::MoveSlots { from, to: to.id, runs }))
+        Some((what, Action::MoveSlots { from, to: to.id, ranges }))
     }
 }

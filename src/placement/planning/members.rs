@@ -1,27 +1,27 @@
-//! Says where the groups' real members differ from the map, and why.
+//! Reports where the groups' actual members differ from the map, and why.
 //!
-//! It plans no step: each group's leader follows the map, and takes a member in with the disk that it has.
+//! It plans no step: each group's leader follows the map, and admits a member with its current data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::report::{Deviation, NodeState};
+use super::report::{Mismatch, NodeState};
 use super::situation::Health;
-use super::words::named;
+use super::words::join;
 use crate::ShardMap;
 
-/// How a node's place in a group differs from the map.
+/// How a node's actual membership in a group differs from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Difference {
-    OtherDirectory,
+enum MismatchCause {
+    WrongDataDirectory,
     Down,
     CatchingUp,
-    NoMember,
+    NotMember,
     StillVotes,
 }
 
-/// One sentence for each node and cause.
+/// Describes the membership differences, with one sentence for each node and cause.
 pub(super) fn differences(map: &ShardMap, health: &BTreeMap<NodeId, Health<'_>>) -> Vec<String> {
     let states: Vec<(NodeId, &NodeState)> = health
         .iter()
@@ -29,21 +29,21 @@ pub(super) fn differences(map: &ShardMap, health: &BTreeMap<NodeId, Health<'_>>)
             |(&node, it)| if let Health::Up(_, state) = it { Some((node, *state)) } else { None },
         )
         .collect();
-    let mut found = BTreeMap::<(NodeId, Difference), BTreeSet<GroupId>>::new();
+    let mut found = BTreeMap::<(NodeId, MismatchCause), BTreeSet<GroupId>>::new();
     for real in states.iter().flat_map(|(_, state)| &state.deviations) {
         let Some(info) = map.group(real.group) else { continue };
         for &node in info.members.iter().chain(&real.voters) {
             let is_down = matches!(health.get(&node), Some(Health::Down(_)));
-            if let Some(difference) = Difference::of(real, &info.members, node, is_down) {
+            if let Some(difference) = MismatchCause::find(real, &info.members, node, is_down) {
                 found.entry((node, difference)).or_default().insert(real.group.base());
             }
         }
     }
-    let lines = found.into_iter().map(|((node, it), groups)| it.text(node, &named(groups)));
+    let lines = found.into_iter().map(|((node, it), groups)| it.describe(node, &join(groups)));
     lines.chain(health.keys().filter_map(|&node| dispute(&states, node))).collect()
 }
 
-/// A node that first met another with a blank disk refuses the real one, which most nodes reach.
+/// Reports when only a minority of peers reject the disk of `node`, as when they first saw it with a blank disk.
 fn dispute(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
     let misses = |state: &NodeState| state.down.iter().any(|it| it.0 == node);
     let others = states.iter().filter(|it| it.0 != node);
@@ -55,17 +55,17 @@ fn dispute(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String> {
         format!(
             "the data directory of {node} is accepted by most nodes, but not by {0}; if that \
              lasts, stop {0}, delete the file `peers` in its data directory, and start it",
-            named(&refusers)
+            join(&refusers)
         )
     })
 }
 
-impl Difference {
-    fn of(real: &Deviation, placed: &[NodeId], node: NodeId, is_down: bool) -> Option<Self> {
+impl MismatchCause {
+    fn find(real: &Mismatch, placed: &[NodeId], node: NodeId, is_down: bool) -> Option<Self> {
         Some(if !placed.contains(&node) {
             Self::StillVotes
         } else if real.uncounted.contains(&node) {
-            Self::OtherDirectory
+            Self::WrongDataDirectory
         } else if real.voters.contains(&node) {
             return None;
         } else if is_down {
@@ -73,22 +73,22 @@ impl Difference {
         } else if real.learners.contains(&node) {
             Self::CatchingUp
         } else {
-            Self::NoMember
+            Self::NotMember
         })
     }
 
-    fn text(self, node: NodeId, groups: &str) -> String {
+    fn describe(self, node: NodeId, groups: &str) -> String {
         let cause = match self {
             Self::StillVotes => {
                 return format!("{node} still votes in {groups}, where the map does not name it");
             }
-            Self::OtherDirectory => &format!(
+            Self::WrongDataDirectory => &format!(
                 "another data directory is expected there; if that lasts, run `sunstar ctl member \
                  replace {node}`"
             ),
             Self::Down => "it is down, or not let in yet",
             Self::CatchingUp => "it is catching up",
-            Self::NoMember => "it is not taken in yet",
+            Self::NotMember => "it is not taken in yet",
         };
         format!("{node} does not vote in {groups}, where the map names it: {cause}")
     }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     /// The differences in a cluster of three nodes that hold g1, where n1 reports `state` and n3 is down if `is_down`.
-    fn said(state: &NodeState, is_down: bool) -> Vec<String> {
+    fn differences_for(state: &NodeState, is_down: bool) -> Vec<String> {
         let (map, silent) =
             (ShardMap::initial((1..=3).map(node).collect(), 1).unwrap(), NodeState::default());
         let third = if is_down { Health::Down(9) } else { Health::Up(9, &silent) };
@@ -116,8 +116,8 @@ mod tests {
     fn each_difference_from_the_map_is_named_with_its_cause() {
         let said = |voters, learners, uncounted, is_down| {
             let [voters, learners, uncounted] = [voters, learners, uncounted].map(nodes);
-            let deviations = vec![Deviation { group: GroupId(1), voters, learners, uncounted }];
-            said(&NodeState { deviations, ..NodeState::default() }, is_down).join("; ")
+            let deviations = vec![Mismatch { group: GroupId(1), voters, learners, uncounted }];
+            differences_for(&NodeState { deviations, ..NodeState::default() }, is_down).join("; ")
         };
         let lacks = "n3 does not vote in g1, where the map names it";
         assert_eq!(said(&[1, 2], &[3], &[], false), format!("{lacks}: it is catching up"));
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_only_a_minority_refuses_is_named() {
+    fn a_node_rejected_only_by_a_minority_is_reported() {
         let (n2, content) = (NodeId(2), NodeState::default());
         let refuses = NodeState { refused: vec![n2], down: vec![(n2, 9)], ..NodeState::default() };
         let states = |third| [(NodeId(1), &refuses), (NodeId(3), third), (NodeId(4), &content)];

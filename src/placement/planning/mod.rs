@@ -1,5 +1,5 @@
-//! How the cluster looks after itself. The leader of the shard master hears from every node, and takes one small step
-//! at a time.
+//! Automatic repair and balancing. The shard master's leader gets reports from every node, and takes one small step at
+//! a time.
 //!
 //! ```text
 //! nodes' states ──▶ Supervisor ──▶ Situation ──plan──▶ repair ─▶ return ─▶ zones ─▶ bytes ─▶ load
@@ -36,8 +36,8 @@ mod tests;
 mod words;
 mod zones;
 
-pub use admission::Seat;
-pub use check::Objection;
-pub use report::{BackupWork, Deviation, GroupUsage, NodeState, Outlook, Part};
+pub use admission::View;
+pub use check::Violation;
+pub use report::{BackupWork, GroupUsage, Mismatch, NodeState, PlanStatus, RangeUsage};
 pub use supervisor::{Request, Supervisor, Verdict};
 pub use words::mebibytes;

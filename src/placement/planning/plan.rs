@@ -1,44 +1,44 @@
-//! Which concern comes first, and when the cluster keeps still.
+//! Chooses the next automatic step by priority, and decides when no step is safe.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{Micros, NodeId};
 
-use super::admission::admit;
-use super::room::Share;
-use super::situation::{Health, Proposal, Situation};
-use super::words::named;
+use super::admission::admit_step;
+use super::room::Ratio;
+use super::situation::{Health, PlanInput, Proposal};
+use super::words::join;
 use super::{bytes, group_size, load, members, repair, zones};
 use crate::{Command, GroupInfo, META, Step};
 
-/// For so many seconds all nodes must have been up before anything is balanced.
-const STEADY_S: u64 = 4;
+/// How many seconds all nodes must have been up before balancing starts.
+const STABLE_UPTIME_S: u64 = 4;
 
-/// What is to be done.
+/// The next automatic step, the nodes to readmit, and the reasons why other work is blocked.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
-    pub(super) next: Option<Next>,
-    /// See [`Chores::readmit`](crate::Chores::readmit).
+    pub(super) next_step: Option<Checked>,
+    /// See [`Tasks::readmit`](crate::Tasks::readmit).
     pub(super) readmit: Vec<NodeId>,
-    /// See [`Outlook::waits`](super::Outlook::waits).
+    /// See [`PlanStatus::waits`](super::PlanStatus::waits).
     pub(super) waits: Vec<String>,
 }
 
-/// A step that has passed the check.
+/// An automatic step that has passed the safety check.
 #[derive(Clone, Debug)]
-pub(super) struct Next {
+pub(super) struct Checked {
     pub(super) command: Command,
-    /// See [`Proposal::patience`].
-    pub(super) patience: Micros,
+    /// See [`Proposal::delay`].
+    pub(super) delay: Micros,
 }
 
-/// Looks for a step, and says what it waits for.
-type Concern = fn(&Situation<'_>, &mut Vec<String>) -> Option<Proposal>;
+/// A function that proposes a step, and appends the reasons why other steps are blocked.
+type StepFinder = fn(&PlanInput<'_>, &mut Vec<String>) -> Option<Proposal>;
 
-impl Next {
-    pub(super) fn why(&self) -> Option<String> {
-        if let Command::Take(Step { why, .. }) = self.command.plain() {
-            Some(why.clone())
+impl Checked {
+    pub(super) fn description(&self) -> Option<String> {
+        if let Command::Take(Step { reason, .. }) = self.command.base() {
+            Some(reason.clone())
         } else {
             None
         }
@@ -46,8 +46,8 @@ impl Next {
 }
 
 impl Plan {
-    pub(super) fn of(situation: &Situation<'_>) -> Self {
-        if let Some(doubt) = doubt(situation) {
+    pub(super) fn compute(situation: &PlanInput<'_>) -> Self {
+        if let Some(doubt) = reason_to_pause(situation) {
             return Self {
                 waits: vec![format!("no step is taken while {doubt}")],
                 ..Self::default()
@@ -55,33 +55,33 @@ impl Plan {
         }
         let mut waits = Vec::new();
         let readmit = repair::readmissions(situation, &mut waits);
-        let is_down = |&node: &NodeId| situation.down_s(node).is_some();
+        let is_down = |&node: &NodeId| situation.downtime_s(node).is_some();
         let is_whole = !situation.groups().flat_map(|group| &group.members).any(is_down);
-        // The others can wait until every replica is up.
-        let concerns: &[Concern] = if is_whole {
+        // While any replica is down, only repairs and drains run.
+        let concerns: &[StepFinder] = if is_whole {
             &[
                 repair::repair,
                 repair::drain,
-                repair::write_off,
-                repair::welcome,
-                repair::complete,
+                repair::mark_lost,
+                repair::reinstate,
+                repair::add_missing,
                 zones::spread,
-                zones::gather_leaders,
+                zones::move_leaders,
             ]
         } else {
-            &[repair::repair, repair::drain, repair::write_off]
+            &[repair::repair, repair::drain, repair::mark_lost]
         };
-        let next = concerns
+        let next_step = concerns
             .iter()
-            .find_map(|concern| admitted(situation, &concern(situation, &mut waits)?, &mut waits))
+            .find_map(|concern| validate(situation, &concern(situation, &mut waits)?, &mut waits))
             .or_else(|| balance(situation, is_whole, &mut waits));
         waits.extend(members::differences(situation.map, &situation.health));
-        Self { next, readmit, waits }
+        Self { next_step, readmit, waits }
     }
 }
 
-/// Why what the shard master sees may be misleading.
-fn doubt(situation: &Situation<'_>) -> Option<String> {
+/// Returns why the shard master's view of the cluster may be misleading, in which case no step is taken.
+fn reason_to_pause(situation: &PlanInput<'_>) -> Option<String> {
     let expected =
         situation.health.iter().filter(|(node, _)| !situation.policy.lost.contains(node));
     let down = expected.clone().filter(|(_, health)| matches!(health, Health::Down(_))).count();
@@ -92,65 +92,70 @@ fn doubt(situation: &Situation<'_>) -> Option<String> {
             |health| if let Health::Up(_, state) = health { Some(&state.program) } else { None },
         )
         .collect();
-    if situation.seat.master.recovered().is_some() {
+    if situation.view.master.pending_recovery().is_some() {
         Some("the groups are being reconciled".to_owned())
     } else if 2 * down >= expected.count() {
         Some("half of the nodes are down".to_owned())
     } else {
         (programs.len() > 1)
-            .then(|| format!("an upgrade is under way: nodes run {}", named(programs)))
+            .then(|| format!("an upgrade is under way: nodes run {}", join(programs)))
     }
 }
 
-fn admitted(situation: &Situation<'_>, step: &Proposal, waits: &mut Vec<String>) -> Option<Next> {
-    match admit(situation.facts, situation.seat, step.command(situation.map)) {
-        Ok(command) => Some(Next { command, patience: step.patience }),
+fn validate(
+    situation: &PlanInput<'_>,
+    step: &Proposal,
+    waits: &mut Vec<String>,
+) -> Option<Checked> {
+    match admit_step(situation.facts, situation.view, step.to_command(situation.map)) {
+        Ok(command) => Some(Checked { command, delay: step.delay }),
         Err(objection) => {
-            waits.push(format!("{}; but {objection}", step.why));
+            waits.push(format!("{}; but {objection}", step.reason));
             None
         }
     }
 }
 
-/// Evens out bytes, splits large groups, and then evens out load.
-/// Without `--balance`, gathered slots still spread when memory asks for it.
-fn balance(situation: &Situation<'_>, is_whole: bool, waits: &mut Vec<String>) -> Option<Next> {
+/// Balances memory, splits large groups, and then balances load. Without `--balance`, slots are still spread over more
+/// groups under memory pressure.
+fn balance(situation: &PlanInput<'_>, is_whole: bool, waits: &mut Vec<String>) -> Option<Checked> {
     let balances = situation.policy.balances;
-    // A node that is about to refuse writes waits only for figures that are true.
-    let is_pressing = situation.fullest()?.0 > Share::PRESSING;
+    // A nearly full node is about to reject writes, so balancing then waits only for accurate sizes.
+    let is_pressing = situation.fullest_node()?.0 > Ratio::CRITICAL;
     let is_idle = |group: &GroupInfo| group.id != META && !situation.slots.contains_key(&group.id);
     let is_hurt = |group: &GroupInfo| {
-        situation.facts.stranded.contains(&group.id)
-            || group.members.iter().any(|&node| situation.down_s(node).is_some())
+        situation.facts.quorumless.contains(&group.id)
+            || group.members.iter().any(|&node| situation.downtime_s(node).is_some())
     };
     let holders_are_up = situation.groups().all(|group| is_idle(group) || !is_hurt(group));
     if !(balances || situation.map.layout.is_automatic()) || !(holders_are_up || is_pressing) {
         return None;
     }
-    let steady_s = if is_pressing { 0 } else { STEADY_S };
+    let steady_s = if is_pressing { 0 } else { STABLE_UPTIME_S };
     let is_steady =
         |node: &NodeId| matches!(situation.health[node], Health::Up(up_s, _) if up_s >= steady_s);
-    let unsteady: Vec<_> = situation.takers().into_iter().filter(|node| !is_steady(node)).collect();
+    let unsteady: Vec<_> =
+        situation.eligible().into_iter().filter(|node| !is_steady(node)).collect();
     let rests = |group: &&GroupInfo| {
         let is_current =
             situation.usage.get(&group.id).is_some_and(|it| it.epoch == situation.map.epoch);
-        situation.seat.settled.contains(&group.id) && (is_current || group.id == META)
+        situation.view.settled_groups.contains(&group.id) && (is_current || group.id == META)
             || is_idle(group) && is_hurt(group)
             || is_pressing && !situation.slots.contains_key(&group.id)
     };
     let moving: Vec<_> = situation.groups().filter(|group| !rests(group)).map(|it| it.id).collect();
     if !unsteady.is_empty() {
-        waits.push(format!("balancing waits for steady reports of {}", named(unsteady)));
+        waits.push(format!("balancing waits for steady reports of {}", join(unsteady)));
     } else if !moving.is_empty() {
-        waits.push(format!("balancing waits for the last change in {}", named(moving)));
+        waits.push(format!("balancing waits for the last change in {}", join(moving)));
     } else if let Some(step) =
-        bytes::even_out(situation).or_else(|| group_size::split_largest(situation))
+        bytes::balance_memory(situation).or_else(|| group_size::split_largest(situation))
     {
-        let all = bytes::at_once(situation, &step);
-        let all = all.map(|command| Next { command, patience: step.patience });
-        return all.or_else(|| admitted(situation, &step, waits));
+        let all = bytes::batch_steps(situation, &step);
+        let all = all.map(|command| Checked { command, delay: step.delay });
+        return all.or_else(|| validate(situation, &step, waits));
     } else if balances && is_whole {
-        return admitted(situation, &load::even_out(situation)?, waits);
+        return validate(situation, &load::balance_load(situation)?, waits);
     }
     None
 }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::report::{NodeState, Part};
+use super::report::{NodeState, RangeUsage};
 
-/// Makes the groups that `state` leads count the reads of its own past as a follower, and those of the `others`.
+/// Adds the follower reads reported by `state` and the `others` to the load of the groups that `state` leads.
 pub(super) fn add_reads<'a>(state: &mut NodeState, others: impl Iterator<Item = &'a NodeState>) {
     let mut led: BTreeMap<_, _> = state.groups.iter_mut().map(|it| (it.group, it)).collect();
-    let mut add = |reads: &[(_, Vec<Part>)]| {
+    let mut add = |reads: &[(_, Vec<RangeUsage>)]| {
         for (group, parts) in reads {
             if let Some(usage) = led.get_mut(group) {
                 for &part in parts {
-                    spread(part, &mut usage.parts);
+                    distribute_reads(part, &mut usage.parts);
                 }
             }
         }
@@ -20,8 +20,8 @@ pub(super) fn add_reads<'a>(state: &mut NodeState, others: impl Iterator<Item = 
     others.for_each(|other| add(&other.reads));
 }
 
-/// Shares the commands of `reads` evenly among the ascending `parts` that they overlap.
-fn spread(reads: Part, parts: &mut Vec<Part>) {
+/// Distributes the command rate of `reads` evenly over the overlapping slot ranges in the ascending `parts`.
+fn distribute_reads(reads: RangeUsage, parts: &mut Vec<RangeUsage>) {
     let first = parts.partition_point(|it| it.run.1 < reads.run.0);
     let count = parts[first..].iter().take_while(|it| it.run.0 <= reads.run.1).count();
     if count == 0 {
@@ -40,8 +40,9 @@ mod tests {
     use crate::GroupUsage;
 
     #[test]
-    fn reads_count_in_the_parts_that_have_their_slots() {
-        let (group, part) = (GroupId(1), |run, commands| Part { run, commands, ..Part::default() });
+    fn reads_are_added_to_overlapping_slot_ranges() {
+        let (group, part) =
+            (GroupId(1), |run, commands| RangeUsage { run, commands, ..RangeUsage::default() });
         let parts = vec![part((0, 9), 1), part((10, 19), 1), part((40, 49), 1)];
         let groups = vec![GroupUsage { group, parts, ..GroupUsage::default() }];
         let reads = vec![(group, vec![part((45, 45), 7)])];

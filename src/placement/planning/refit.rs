@@ -1,169 +1,177 @@
-//! Improves the members that a command has chosen by counts, with what the leader knows besides.
+//! Improves a command's count-based choice of members, using sizes and node health.
 //!
-//! Each place that the command gives to a new node is decided again. That node keeps it unless another is better, so a
-//! cluster with room to spare and all nodes up gets what the counts say.
+//! Each newly assigned replica is placed again. The chosen node keeps it unless another is better, so a healthy cluster
+//! with spare memory keeps the count-based result.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::check::{groups, members};
-use super::room::{Facts, Share};
-use crate::draft::Draft;
+use super::check::{members, non_lane_groups};
+use super::room::{Facts, Ratio};
+use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, Policy, ShardMap};
 
-/// A group with places to be decided.
-struct Vacancy<'a> {
-    /// As the command has left it.
-    plain: &'a GroupInfo,
-    former: &'a [NodeId],
-    /// Those that are decided.
+/// A group whose members are being chosen.
+struct PendingGroup<'a> {
+    /// The group's map entry as the command computed it, before any adjustment for sizes and health.
+    proposed_entry: &'a GroupInfo,
+    old_members: &'a [NodeId],
+    /// The members chosen so far.
     members: Vec<NodeId>,
-    /// Its bytes before the command, and after it.
+    /// The group's size before and after the command.
     bytes: (u64, u64),
-    /// It gets its first slots, so even its present members may lack room.
-    wakes: bool,
-    /// Its slots are to stay where they are, if they can.
+    /// Whether the group gets its first slots, in which case even its current members may lack memory.
+    gets_first_slots: bool,
+    /// Whether the layout keeps slots together, so that the group's data should stay on its nodes if possible.
     is_gathered: bool,
 }
 
-/// What the nodes hold by the decisions so far.
-struct Ledger<'a> {
+/// The nodes' memory use, given the placements chosen so far.
+struct MemoryUsage<'a> {
     facts: &'a Facts,
     policy: &'a Policy,
     /// The bytes that each node keeps.
-    held: BTreeMap<NodeId, u64>,
-    /// The bytes of replicas that leave each node, or may. They take room until the others have arrived.
-    leaving: BTreeMap<NodeId, u64>,
-    /// The part of `held` that each node has already, in replicas that it was about to delete.
-    regained: BTreeMap<NodeId, u64>,
+    kept_bytes: BTreeMap<NodeId, u64>,
+    /// The bytes of replicas that may leave each node. They occupy memory until the new replicas are copied.
+    leaving_bytes: BTreeMap<NodeId, u64>,
+    /// The part of `kept_bytes` that each node already has, in replicas that it was about to delete.
+    reused_bytes: BTreeMap<NodeId, u64>,
 }
 
-/// What else may differ from the command's result.
+/// The additional ways in which the chosen members may differ from the command's result.
 #[derive(Clone, Copy)]
-pub(super) struct Freedom {
-    /// Groups that get their first slots may get other members.
-    pub(super) moves_idle: bool,
-    /// A drained node may keep a replica that fits on no other, for `evacuation`.
+pub(super) struct Options {
+    /// Whether groups that get their first slots may get different members.
+    pub(super) moves_empty_groups: bool,
+    /// Whether a draining node may keep a replica that fits on no other node, until `evacuation` splits it.
     pub(super) defers: bool,
 }
 
-/// `plain` with better members.
-pub(super) fn refit(facts: &Facts, master: &Master, plain: &Draft, freedom: Freedom) -> Draft {
+/// Returns a copy of `plain` whose members are chosen by size and node health.
+pub(super) fn improve(
+    facts: &Facts,
+    master: &Master,
+    plain: &MapDraft,
+    freedom: Options,
+) -> MapDraft {
     let (before, hosts) = (master.latest(), plain.policy.hosts(&plain.map));
-    let [old, new] = [before, &plain.map].map(|map| facts.weights.by_group(map));
+    let [old, new] = [before, &plain.map].map(|map| facts.sizes.by_group(map));
     let [former_owners, owners] = [before, &plain.map].map(ShardMap::slot_counts);
-    let (held, leaving, regained) = Default::default();
-    let mut ledger = Ledger { facts, policy: &plain.policy, held, leaving, regained };
+    let (kept_bytes, leaving_bytes, reused_bytes) = Default::default();
+    let mut ledger =
+        MemoryUsage { facts, policy: &plain.policy, kept_bytes, leaving_bytes, reused_bytes };
     let mut vacancies = Vec::new();
-    for group in groups(&plain.map) {
+    for group in non_lane_groups(&plain.map) {
         let bytes = |all: &BTreeMap<GroupId, u64>| all.get(&group.id).copied().unwrap_or(0);
-        let is_free = freedom.moves_idle && !plain.policy.is_fixed(group.id);
-        let (owns, former) = (owners.contains_key(&group.id), members(before, group.id));
-        let mut vacancy = Vacancy {
-            plain: group,
-            former,
+        let is_free = freedom.moves_empty_groups && !plain.policy.is_exempt(group.id);
+        let (owns, old_members) = (owners.contains_key(&group.id), members(before, group.id));
+        let mut vacancy = PendingGroup {
+            proposed_entry: group,
+            old_members,
             members: Vec::new(),
             bytes: (bytes(&old), bytes(&new)),
-            wakes: is_free && owns && !former_owners.contains_key(&group.id),
-            is_gathered: owns && plain.map.layout.gathers(),
+            gets_first_slots: is_free && owns && !former_owners.contains_key(&group.id),
+            is_gathered: owns && plain.map.layout.keeps_slots_together(),
         };
-        for &node in former {
-            *ledger.leaving.entry(node).or_default() += vacancy.bytes.0;
-            if group.members.contains(&node) && !vacancy.wakes {
-                ledger.give(&mut vacancy, node);
+        for &node in old_members {
+            *ledger.leaving_bytes.entry(node).or_default() += vacancy.bytes.0;
+            if group.members.contains(&node) && !vacancy.gets_first_slots {
+                ledger.assign_replica(&mut vacancy, node);
             }
         }
         vacancies.push(vacancy);
     }
-    // Large groups are the hardest to place.
+    // Place large groups first, because they are the hardest to fit.
     vacancies.sort_by_key(|it| Reverse(it.bytes.1));
     let (mut draft, asks_for_more) =
         (plain.clone(), plain.policy.replicas > master.policy().replicas);
     for mut vacancy in vacancies {
-        let may_lack = !vacancy.former.is_empty() && !asks_for_more;
-        let drained =
-            vacancy.former.iter().filter(|it| freedom.defers && plain.map.draining.contains(it));
+        let may_lack = !vacancy.old_members.is_empty() && !asks_for_more;
+        let drained = vacancy
+            .old_members
+            .iter()
+            .filter(|it| freedom.defers && plain.map.draining.contains(it));
         let drained: Vec<_> = drained.copied().collect();
-        ledger.fill(&mut vacancy, &hosts, may_lack, &drained);
+        ledger.choose_members(&mut vacancy, &hosts, may_lack, &drained);
         let leader = vacancy.leader(before, &plain.policy, owners.len());
-        let info = draft.map.group_mut(vacancy.plain.id).expect("it is from this map");
+        let info = draft.map.group_mut(vacancy.proposed_entry.id).expect("it is from this map");
         vacancy.members.sort_unstable();
         (info.members, info.preferred_leader) = (vacancy.members, leader);
     }
     if draft.map != plain.map {
-        draft.mend_leaders();
+        draft.repair_leaders();
     }
     draft
 }
 
-impl Ledger<'_> {
-    /// `may_lack`: a replica that the group has lacked before can wait until a node may take it. `drained`: members that
-    /// stay if the best other node would not do.
-    fn fill(
+impl MemoryUsage<'_> {
+    /// Chooses a group's remaining members. With `may_lack`, a replica that was already missing may stay missing. The
+    /// `drained` members stay if the best other node is unsuitable.
+    fn choose_members(
         &mut self,
-        vacancy: &mut Vacancy<'_>,
+        vacancy: &mut PendingGroup<'_>,
         hosts: &[NodeId],
         may_lack: bool,
         mut drained: &[NodeId],
     ) {
-        while vacancy.members.len() < vacancy.plain.members.len() {
+        while vacancy.members.len() < vacancy.proposed_entry.members.len() {
             let free = hosts.iter().filter(|node| !vacancy.members.contains(node));
             let Some(&best) = free.min_by_key(|&&node| self.cost(vacancy, node)) else { return };
-            let crowd = |node| self.policy.crowd(&vacancy.members, node, node);
-            let is_barred = self.is_barred(vacancy, best);
+            let crowd = |node| self.policy.in_zone(&vacancy.members, node, node);
+            let is_barred = self.is_ineligible(vacancy, best);
             let is_worse = |&from: &NodeId| {
                 is_barred || self.facts.down.contains(&best) || crowd(best) > crowd(from)
             };
             if drained.first().is_some_and(is_worse) {
-                self.give(vacancy, drained[0]);
+                self.assign_replica(vacancy, drained[0]);
                 drained = &drained[1..];
-            } else if is_barred && may_lack && vacancy.members.len() >= vacancy.former.len() {
+            } else if is_barred && may_lack && vacancy.members.len() >= vacancy.old_members.len() {
                 return;
             } else {
-                self.give(vacancy, best);
+                self.assign_replica(vacancy, best);
             }
         }
     }
 
-    fn give(&mut self, vacancy: &mut Vacancy<'_>, node: NodeId) {
-        *self.held.entry(node).or_default() += vacancy.bytes_on(node);
-        *self.regained.entry(node).or_default() += self.has_already(vacancy, node);
-        if vacancy.former.contains(&node) {
-            *self.leaving.entry(node).or_default() -= vacancy.bytes.0;
+    fn assign_replica(&mut self, vacancy: &mut PendingGroup<'_>, node: NodeId) {
+        *self.kept_bytes.entry(node).or_default() += vacancy.bytes_on(node);
+        *self.reused_bytes.entry(node).or_default() += self.leftover_bytes(vacancy, node);
+        if vacancy.old_members.contains(&node) {
+            *self.leaving_bytes.entry(node).or_default() -= vacancy.bytes.0;
         }
         vacancy.members.push(node);
     }
 
-    fn held_with(&self, vacancy: &Vacancy<'_>, node: NodeId) -> u64 {
-        self.held.get(&node).copied().unwrap_or(0) + vacancy.bytes_on(node)
+    fn bytes_with_group(&self, vacancy: &PendingGroup<'_>, node: NodeId) -> u64 {
+        self.kept_bytes.get(&node).copied().unwrap_or(0) + vacancy.bytes_on(node)
     }
 
-    fn has_already(&self, vacancy: &Vacancy<'_>, node: NodeId) -> u64 {
-        self.facts.has_already(node, vacancy.plain.id, vacancy.bytes_on(node))
+    fn leftover_bytes(&self, vacancy: &PendingGroup<'_>, node: NodeId) -> u64 {
+        self.facts.leftover_bytes(node, vacancy.proposed_entry.id, vacancy.bytes_on(node))
     }
 
-    fn is_barred(&self, vacancy: &Vacancy<'_>, node: NodeId) -> bool {
-        let is_new = !vacancy.former.contains(&node);
+    fn is_ineligible(&self, vacancy: &PendingGroup<'_>, node: NodeId) -> bool {
+        let is_new = !vacancy.old_members.contains(&node);
         let [leaving, regained] =
-            [&self.leaving, &self.regained].map(|it| it.get(&node).copied().unwrap_or(0));
-        let has_already = self.has_already(vacancy, node);
-        let peak = self.held_with(vacancy, node) + leaving - regained - has_already;
-        let grows = (is_new || vacancy.wakes) && vacancy.bytes_on(node) > has_already;
+            [&self.leaving_bytes, &self.reused_bytes].map(|it| it.get(&node).copied().unwrap_or(0));
+        let has_already = self.leftover_bytes(vacancy, node);
+        let peak = self.bytes_with_group(vacancy, node) + leaving - regained - has_already;
+        let grows = (is_new || vacancy.gets_first_slots) && vacancy.bytes_on(node) > has_already;
         is_new && self.policy.away.contains(&node) || grows && !self.facts.fits(node, peak)
     }
 
-    /// The least is best.
-    fn cost(&self, vacancy: &Vacancy<'_>, node: NodeId) -> impl Ord + use<> {
-        let share = self.facts.share(node, self.held_with(vacancy, node));
-        let is_tight = share > Share::HALF && vacancy.bytes.1 > 0;
+    /// Ranks `node` as a member for the group; lower is better.
+    fn cost(&self, vacancy: &PendingGroup<'_>, node: NodeId) -> impl Ord + use<> {
+        let share = self.facts.usage(node, self.bytes_with_group(vacancy, node));
+        let is_tight = share > Ratio::HALF && vacancy.bytes.1 > 0;
         let (is_former, is_chosen) =
-            (vacancy.former.contains(&node), vacancy.plain.members.contains(&node));
+            (vacancy.old_members.contains(&node), vacancy.proposed_entry.members.contains(&node));
         (
-            self.is_barred(vacancy, node),
+            self.is_ineligible(vacancy, node),
             self.facts.down.contains(&node),
-            self.policy.crowd(&vacancy.members, node, node),
+            self.policy.in_zone(&vacancy.members, node, node),
             is_tight.then_some(share),
             !(is_former && vacancy.is_gathered),
             (!is_chosen, !is_former),
@@ -172,16 +180,17 @@ impl Ledger<'_> {
     }
 }
 
-impl Vacancy<'_> {
-    /// A new member first gets all that the group has now.
+impl PendingGroup<'_> {
+    /// Returns the group's peak size on `node`. A new member first copies all of the group's current data.
     fn bytes_on(&self, node: NodeId) -> u64 {
-        if self.former.contains(&node) { self.bytes.1 } else { self.bytes.0.max(self.bytes.1) }
+        if self.old_members.contains(&node) { self.bytes.1 } else { self.bytes.0.max(self.bytes.1) }
     }
 
-    /// Clients of gathered keys are fastest through the leader, so it stays.
+    /// Chooses the preferred leader. A group with all slots keeps its leader, since clients connected there are fastest.
     fn leader(&self, before: &ShardMap, policy: &Policy, owners: usize) -> NodeId {
-        let (chosen, may_lead) = (self.plain.preferred_leader, policy.may_lead(&self.members));
-        let former = before.group(self.plain.id).map(|it| it.preferred_leader);
+        let (chosen, may_lead) =
+            (self.proposed_entry.preferred_leader, policy.electable(&self.members));
+        let former = before.group(self.proposed_entry.id).map(|it| it.preferred_leader);
         let keeps = self.is_gathered && owners == 1 || !self.members.contains(&chosen);
         former.filter(|node| keeps && may_lead.contains(node)).unwrap_or(chosen)
     }

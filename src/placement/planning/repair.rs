@@ -1,6 +1,6 @@
-//! Rebuilds the replicas of nodes that stay down, and takes such nodes back.
+//! Rebuilds the replicas of nodes that stay down, and reinstates nodes that return.
 //!
-//! Machines die one by one. Several that fall silent together are more likely cut off, and will return with their data.
+//! Machines fail one by one. Several that fail together are more likely partitioned, and will return with their data.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,44 +8,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::evacuation::{self, Evacuation};
-use super::situation::{Batch, Health, PATIENCE, Proposal, Situation};
-use super::words::named;
-use crate::{Action, GroupInfo, Reason, span};
+use super::situation::{COPY_DELAY, Health, MoveBatch, PlanInput, Proposal};
+use super::words::join;
+use crate::{Action, GroupInfo, Reason, duration};
 
-/// Nodes that were lost within so many seconds have the same cause.
-pub(super) const TOGETHER_S: u64 = 4;
+/// Node failures within this many seconds of each other are assumed to have the same cause.
+pub(super) const CORRELATION_WINDOW_S: u64 = 4;
 
-/// Such nodes are waited for so many times longer: an hour, by default.
-const TOGETHER_FACTOR: u64 = 12;
+/// The factor by which replacement is delayed for nodes that failed together: to an hour, by default.
+const CORRELATED_WAIT_FACTOR: u64 = 12;
 
-/// For so many seconds a node that has returned must stay up, and a new leader must miss one that has not, at most.
-const PROBATION_MAX_S: u64 = 60;
+/// The cap, in seconds, on how long a returned node must stay up, and a new leader must observe a node as down.
+const OBSERVATION_MAX_S: u64 = 60;
 
-/// Whose place a replica takes that is added.
-const NOBODY: NodeId = NodeId(0);
+/// The placeholder for the replaced node when a replica is only added.
+const NO_NODE: NodeId = NodeId(0);
 
-/// The obstacle that passes with an election.
-const LEADERLESS: &str = "it has no leader";
+/// The reason given for a blocked repair that an election will unblock.
+const NO_LEADER_REASON: &str = "it has no leader";
 
-/// The obstacle that passes when the shard master replaces the whole group.
-const STRANDED: &str =
+/// The reason given for a blocked repair if the shard master will replace the whole group.
+const NO_MAJORITY_REASON: &str =
     "it has no majority and owns no slots, so a new group takes its place once it holds none";
 
-/// The nodes that are to be let in with their new data directories.
+/// Returns the nodes to readmit with their new data directories.
 ///
-/// An empty directory may be a volume that is not mounted, so the old one gets as long as a dead node.
-pub(super) fn readmissions(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
+/// An empty directory may be an unmounted volume, so the old directory is awaited as long as a dead node.
+pub(super) fn readmissions(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
     let after_s = u64::from(situation.policy.replace_after_s);
     let mut nodes = Vec::new();
-    for &node in situation.refused.iter().filter(|_| after_s > 0) {
-        let Some(down_s) = situation.down_s(node) else { continue };
+    for &node in situation.rejected_nodes.iter().filter(|_| after_s > 0) {
+        let Some(down_s) = situation.downtime_s(node) else { continue };
         let mut own = situation.groups().filter(|group| group.members.contains(&node));
         let note = if situation.policy.away.contains(&node) {
             "it is marked as away".to_owned()
         } else if let Some(group) = own.find(|group| !situation.has_majority(group)) {
             format!("{} has no majority without it", group.id)
         } else if down_s < after_s && !situation.policy.lost.contains(&node) {
-            format!("its old one may return for another {}", span(after_s - down_s))
+            format!("its old one may return for another {}", duration(after_s - down_s))
         } else {
             nodes.push(node);
             continue;
@@ -55,139 +55,142 @@ pub(super) fn readmissions(situation: &Situation<'_>, waits: &mut Vec<String>) -
     nodes
 }
 
-/// The replicas of some nodes on others, as far as they can be.
-struct Rebuilding<'a> {
-    batch: Batch<'a>,
-    /// Whether any has a place, if only after the copies that are under way.
-    has_any: bool,
+/// A plan for rebuilding the replicas of failed nodes on other nodes.
+struct RebuildPlan<'a> {
+    batch: MoveBatch<'a>,
+    /// Whether any replica has a destination, possibly only after the copies in progress.
+    can_rebuild: bool,
     /// The next step for a replica that fits on no single node.
-    split: Option<(String, Action)>,
-    /// Why some cannot be rebuilt, each cause with its groups.
-    obstacles: BTreeMap<&'static str, BTreeSet<GroupId>>,
+    split_step: Option<(String, Action)>,
+    /// The groups that cannot be rebuilt, by reason.
+    blocked: BTreeMap<&'static str, BTreeSet<GroupId>>,
 }
 
-impl<'a> Rebuilding<'a> {
-    fn of(situation: &'a Situation<'a>, gone: &[NodeId]) -> Self {
-        let (takers, batch) = (situation.takers(), Batch::new(situation));
-        let mut all = Self { batch, has_any: false, split: None, obstacles: BTreeMap::new() };
-        let evacuation = LazyCell::new(|| evacuation_in(situation));
-        let slots_rest = LazyCell::new(|| situation.slots_rest());
+impl<'a> RebuildPlan<'a> {
+    fn new(situation: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
+        let (takers, batch) = (situation.eligible(), MoveBatch::new(situation));
+        let mut all =
+            Self { batch, can_rebuild: false, split_step: None, blocked: BTreeMap::new() };
+        let evacuation = LazyCell::new(|| new_evacuation(situation));
+        let slots_rest = LazyCell::new(|| situation.slots_are_settled());
         for group in situation.groups() {
             let mut members = group.members.clone();
             for &from in gone.iter().filter(|node| group.members.contains(node)) {
                 let cause = if situation.policy.pinned.contains(&group.id) {
                     "it is pinned"
-                } else if situation.facts.stranded.contains(&group.id) {
-                    STRANDED
+                } else if situation.facts.quorumless.contains(&group.id) {
+                    NO_MAJORITY_REASON
                 } else if !situation.has_majority(group) {
                     "it has no majority; start its members, or see `sunstar recover-quorum`"
-                } else if let Some(to) = all.batch.taker(group.id, &members, from, &takers) {
-                    all.has_any = true;
-                    // Its leader's report says that it can change its members, and how large it is.
+                } else if let Some(to) = all.batch.target(group.id, &members, from, &takers) {
+                    all.can_rebuild = true;
+                    // A report from the group's leader shows that the group can change members, and gives its size.
                     if situation.usage.contains_key(&group.id) {
                         all.batch.replace(group.id, &mut members, from, to);
                         continue;
                     }
-                    LEADERLESS
+                    NO_LEADER_REASON
                 } else if let Some(step) = evacuation.step(group, from) {
-                    all.has_any = true;
-                    all.split = all.split.or(Some(step).filter(|_| *slots_rest));
+                    all.can_rebuild = true;
+                    all.split_step = all.split_step.or(Some(step).filter(|_| *slots_rest));
                     continue;
                 } else {
                     "no other node has room for a replica; let one join"
                 };
-                all.obstacles.entry(cause).or_default().insert(group.id);
+                all.blocked.entry(cause).or_default().insert(group.id);
             }
         }
         all
     }
 
-    /// `when`, such as `is replaced in 3 min`, as far as it is true.
-    fn promise(mut self, when: &str) -> String {
-        self.obstacles.remove(LEADERLESS);
+    /// Returns the phrase `when`, such as `is replaced in 3 min`, qualified by the groups that cannot be rebuilt.
+    fn describe(mut self, when: &str) -> String {
+        self.blocked.remove(NO_LEADER_REASON);
         let causes =
-            self.obstacles.iter().map(|(cause, groups)| format!("{}: {cause}", named(groups)));
+            self.blocked.iter().map(|(cause, groups)| format!("{}: {cause}", join(groups)));
         match causes.collect::<Vec<_>>().join("; nor in ") {
             causes if causes.is_empty() => when.to_owned(),
-            causes if self.has_any => format!("{when}, but not in {causes}"),
+            causes if self.can_rebuild => format!("{when}, but not in {causes}"),
             causes => format!("cannot be replaced in {causes}"),
         }
     }
 }
 
-fn evacuation_in<'a>(situation: &Situation<'a>) -> Evacuation<'a> {
+fn new_evacuation<'a>(situation: &PlanInput<'a>) -> Evacuation<'a> {
     Evacuation::new(situation.facts, situation.map, situation.policy)
 }
 
-/// Gives the replicas of nodes that have been down for too long to others.
-pub(super) fn repair(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let gone = overdue(situation, waits);
-    let Rebuilding { batch, split, obstacles, .. } = Rebuilding::of(situation, &gone);
+/// Proposes rebuilding, on other nodes, the replicas of nodes that have been down for too long.
+pub(super) fn repair(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let gone = overdue_nodes(situation, waits);
+    let RebuildPlan { batch, split_step, blocked, .. } = RebuildPlan::new(situation, &gone);
     waits.extend(
-        obstacles.iter().map(|(cause, groups)| format!("no repair of {}: {cause}", named(groups))),
+        blocked.iter().map(|(cause, groups)| format!("no repair of {}: {cause}", join(groups))),
     );
-    let is_all = obstacles.is_empty() && split.is_none();
-    if let Some((what, action)) = split.filter(|_| batch.groups.is_empty()) {
-        let why = format!("{} stayed down, and no node has room for all: {what}", named(&gone));
-        return Some(Proposal { why, action, patience: Micros(0) });
+    let is_all = blocked.is_empty() && split_step.is_none();
+    if let Some((what, action)) = split_step.filter(|_| batch.groups.is_empty()) {
+        let reason = format!("{} stayed down, and no node has room for all: {what}", join(&gone));
+        return Some(Proposal { reason, action, delay: Micros(0) });
     }
-    let why = format!("{} stayed down: rebuild {}", named(&gone), batch.text());
-    let suffice = others_suffice(situation, &gone);
+    let reason = format!("{} stayed down: rebuild {}", join(&gone), batch.describe());
+    let suffice = enough_nodes_remain(situation, &gone);
     let lost = gone.into_iter().filter(|_| suffice && is_all).collect();
     let has_any = !batch.groups.is_empty();
     let action = Action::Place { groups: batch.groups, lost };
-    has_any.then_some(Proposal { why, action, patience: Micros(0) })
+    has_any.then_some(Proposal { reason, action, delay: Micros(0) })
 }
 
-/// Counts the nodes as replaced that stay down and hold nothing, as after their stranded groups were forgotten.
-pub(super) fn write_off(situation: &Situation<'_>, _: &mut Vec<String>) -> Option<Proposal> {
+/// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
+pub(super) fn mark_lost(situation: &PlanInput<'_>, _: &mut Vec<String>) -> Option<Proposal> {
     let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
     let mut lost = policy.hosts(situation.map);
     lost.retain(|&node| {
-        situation.down_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
-            && !situation.holds_any(node)
+        situation.downtime_s(node).is_some_and(|down_s| (1..=down_s).contains(&after_s))
+            && !situation.has_replicas(node)
             && !policy.away.contains(&node)
-            && !situation.refused.contains(&node)
+            && !situation.rejected_nodes.contains(&node)
     });
-    (!lost.is_empty() && others_suffice(situation, &lost)).then(|| Proposal {
-        why: format!("{} stayed down, with no replica left to rebuild", named(&lost)),
+    (!lost.is_empty() && enough_nodes_remain(situation, &lost)).then(|| Proposal {
+        reason: format!("{} stayed down, with no replica left to rebuild", join(&lost)),
         action: Action::Place { groups: Vec::new(), lost },
-        patience: Micros(0),
+        delay: Micros(0),
     })
 }
 
-/// Whether there are enough other nodes for every group. Otherwise the next command would take members from one.
-fn others_suffice(situation: &Situation<'_>, gone: &[NodeId]) -> bool {
+/// Whether every group has enough nodes without the `gone` ones. Otherwise the next command would shrink a group.
+fn enough_nodes_remain(situation: &PlanInput<'_>, gone: &[NodeId]) -> bool {
     let others =
         situation.policy.hosts(situation.map).iter().filter(|it| !gone.contains(it)).count();
     situation.groups().all(|group| group.members.len() <= others)
 }
 
-/// The nodes with replicas that are waited for no longer.
-fn overdue(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
+/// Returns the nodes with replicas that have been down long enough to be replaced.
+fn overdue_nodes(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
     let (policy, after_s) = (situation.policy, u64::from(situation.policy.replace_after_s));
-    let down = situation.health.keys().filter_map(|&node| Some((node, situation.down_s(node)?)));
-    let down: Vec<_> = down.filter(|&(node, _)| situation.holds_any(node)).collect();
+    let down =
+        situation.health.keys().filter_map(|&node| Some((node, situation.downtime_s(node)?)));
+    let down: Vec<_> = down.filter(|&(node, _)| situation.has_replicas(node)).collect();
     let mut nodes = Vec::new();
     for &(node, down_s) in &down {
         let is_beside = |it: &&(NodeId, u64)| {
-            it.1.abs_diff(down_s) <= TOGETHER_S
+            it.1.abs_diff(down_s) <= CORRELATION_WINDOW_S
                 && !policy.away.contains(&it.0)
-                && !situation.refused.contains(&it.0)
+                && !situation.rejected_nodes.contains(&it.0)
         };
         let together: Vec<_> = down.iter().filter(is_beside).map(|it| it.0).collect();
-        // Letting a node in again copies no more, and leaves the cluster as it was.
-        let is_refused = situation.refused.contains(&node);
+        // Wait longer for a node with a new disk: readmitting it copies no more data, and preserves the placement.
+        let is_refused = situation.rejected_nodes.contains(&node);
         let factor =
-            if together.len() > 1 { TOGETHER_FACTOR } else { 1 + 2 * u64::from(is_refused) };
+            if together.len() > 1 { CORRELATED_WAIT_FACTOR } else { 1 + 2 * u64::from(is_refused) };
         let left_s = (after_s * factor + 4 * u64::from(is_refused)).saturating_sub(down_s);
-        // A new leader may not have seen that others, which were lost with this node, have just returned.
-        let left_s = left_s.max(after_s.min(PROBATION_MAX_S).saturating_sub(situation.watched_s));
+        // A new leader delays the replacement, because it may not know that a shared outage has just begun to end.
+        let left_s =
+            left_s.max(after_s.min(OBSERVATION_MAX_S).saturating_sub(situation.observed_s));
         let note = if after_s == 0 {
             format!("{node} is down, and replacing is off: `sunstar ctl policy --replace-after 5m`")
         } else if policy.away.contains(&node) {
             format!("{node} is down, and marked as away")
-        } else if let Some(zone) = zone_among(situation, &together) {
+        } else if let Some(zone) = failed_zone(situation, &together) {
             format!(
                 "zone {zone} is down, and is waited for; if it is gone for good, drain its nodes"
             )
@@ -197,12 +200,12 @@ fn overdue(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
         } else if is_refused {
             continue;
         } else if together.len() > 1 {
-            let when = format!("are replaced after {}", span(after_s * factor));
-            let fate = Rebuilding::of(situation, &together).promise(&when);
-            format!("{} were lost together, as by a partition, and {fate}", named(&together))
+            let when = format!("are replaced after {}", duration(after_s * factor));
+            let fate = RebuildPlan::new(situation, &together).describe(&when);
+            format!("{} were lost together, as by a partition, and {fate}", join(&together))
         } else {
-            let when = format!("is replaced in {}", span(left_s));
-            format!("{node} is down, and {}", Rebuilding::of(situation, &[node]).promise(&when))
+            let when = format!("is replaced in {}", duration(left_s));
+            format!("{node} is down, and {}", RebuildPlan::new(situation, &[node]).describe(&when))
         };
         if !waits.contains(&note) {
             waits.push(note);
@@ -211,24 +214,24 @@ fn overdue(situation: &Situation<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
     nodes
 }
 
-/// A zone that has several of these nodes, and no other one that is up.
-fn zone_among<'a>(situation: &Situation<'a>, nodes: &[NodeId]) -> Option<&'a String> {
+/// Returns a zone that is completely down and contains several of `nodes`.
+fn failed_zone<'a>(situation: &PlanInput<'a>, nodes: &[NodeId]) -> Option<&'a String> {
     let zones = &situation.policy.zones;
     nodes.iter().filter_map(|node| zones.get(node)).find(|&zone| {
         let own = zones.iter().filter(|it| it.1 == zone && situation.health.contains_key(it.0));
         own.clone().filter(|it| nodes.contains(it.0)).count() > 1
-            && own.clone().all(|it| situation.down_s(*it.0).is_some())
+            && own.clone().all(|it| situation.downtime_s(*it.0).is_some())
     })
 }
 
-/// Goes on with a drain that could not move all replicas at once.
-pub(super) fn drain(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let left = evacuation::left(situation.facts, situation.map);
-    if !left.is_empty() && !situation.slots_rest() {
+/// Continues a drain that could not move all replicas at once.
+pub(super) fn drain(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let left = evacuation::pending(situation.facts, situation.map);
+    if !left.is_empty() && !situation.slots_are_settled() {
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
         return None;
     }
-    let evacuation = LazyCell::new(|| evacuation_in(situation));
+    let evacuation = LazyCell::new(|| new_evacuation(situation));
     left.into_iter().find_map(|(group, from)| {
         let step = evacuation.step(group, from);
         if step.is_none() {
@@ -238,47 +241,47 @@ pub(super) fn drain(situation: &Situation<'_>, waits: &mut Vec<String>) -> Optio
             ));
         }
         let (what, action) = step?;
-        Some(Proposal { why: format!("{from} is drained: {what}"), action, patience: Micros(0) })
+        Some(Proposal { reason: format!("{from} is drained: {what}"), action, delay: Micros(0) })
     })
 }
 
-/// Gives groups the replicas for which no node had room, or none but one that was away.
-pub(super) fn complete(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let (policy, takers) = (situation.policy, situation.takers());
-    let (mut batch, mut homeless) = (Batch::new(situation), Vec::new());
+/// Adds the replicas that were left out because all candidate nodes were full or under maintenance.
+pub(super) fn add_missing(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let (policy, takers) = (situation.policy, situation.eligible());
+    let (mut batch, mut homeless) = (MoveBatch::new(situation), Vec::new());
     let is_short = |group: &&GroupInfo| {
         group.members.len() < policy.replicas.into()
             && takers.iter().any(|node| !group.members.contains(node))
-            && (!policy.is_fixed(group.id) || is_left_by_recovery(situation, group.id))
+            && (!policy.is_exempt(group.id) || is_left_by_recovery(situation, group.id))
             && situation.usage.contains_key(&group.id)
     };
     for group in situation.groups().filter(is_short) {
         let mut members = group.members.clone();
-        match batch.taker(group.id, &members, NOBODY, &takers) {
-            Some(to) => _ = batch.replace(group.id, &mut members, NOBODY, to),
+        match batch.target(group.id, &members, NO_NODE, &takers) {
+            Some(to) => _ = batch.replace(group.id, &mut members, NO_NODE, to),
             None => homeless.push(group.id),
         }
     }
     if !homeless.is_empty() {
-        let (groups, wanted) = (named(homeless), policy.replicas);
+        let (groups, wanted) = (join(homeless), policy.replicas);
         waits.push(format!(
             "{groups} cannot get {wanted} replicas: no other node has room; let one join"
         ));
     }
-    // Without repair the cluster may not have noted which members an operator has removed.
+    // With automatic repair off, a missing member may be an operator's removal that was not recorded.
     batch.groups.retain(|it| policy.replace_after_s > 0 || is_left_by_recovery(situation, it.0));
-    let why = format!("replicas are missing: put {}", batch.text());
+    let reason = format!("replicas are missing: put {}", batch.describe());
     let has_any = !batch.groups.is_empty();
     let is_free = batch.groups.iter().all(|it| is_left_by_recovery(situation, it.0));
-    let patience = if is_free { Micros(0) } else { PATIENCE };
+    let delay = if is_free { Micros(0) } else { COPY_DELAY };
     let action = Action::Place { groups: batch.groups, lost: Vec::new() };
-    has_any.then_some(Proposal { why, action, patience })
+    has_any.then_some(Proposal { reason, action, delay })
 }
 
-/// Whether an idle group got its members from `recover-quorum`. The map notes them like an operator's choice, but without
-/// an author.
-fn is_left_by_recovery(situation: &Situation<'_>, group: GroupId) -> bool {
-    let history = || situation.seat.master.history();
+/// Whether a group without slots got its members from `recover-quorum`. The history records that like a manual change,
+/// but without an author.
+fn is_left_by_recovery(situation: &PlanInput<'_>, group: GroupId) -> bool {
+    let history = || situation.view.master.history();
     !situation.slots.contains_key(&group)
         && !situation.policy.pinned.contains(&group)
         && history().any(|it| matches!(it.reason, Reason::Recover(_)))
@@ -287,20 +290,20 @@ fn is_left_by_recovery(situation: &Situation<'_>, group: GroupId) -> bool {
             .is_some_and(|it| it.author.is_none())
 }
 
-/// Fills a node that was replaced, once it has returned for good.
-pub(super) fn welcome(situation: &Situation<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
-    let probation_s = (situation.hold_s() / 2).min(PROBATION_MAX_S);
+/// Gives a replaced node replicas again once it has stayed up long enough.
+pub(super) fn reinstate(situation: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<Proposal> {
+    let probation_s = (situation.cooldown_s() / 2).min(OBSERVATION_MAX_S);
     situation.policy.lost.iter().find_map(|&node| {
         let Health::Up(up_s, _) = *situation.health.get(&node)? else { return None };
         let has_left = |group: &GroupInfo| {
-            situation.formerly(group.id).any(|former| former.members.contains(&node))
+            situation.previous(group.id).any(|former| former.members.contains(&node))
         };
         if up_s < probation_s || situation.groups().any(has_left) {
-            let hold = span(situation.hold_s());
+            let hold = duration(situation.cooldown_s());
             waits.push(format!("{node} has returned, and is filled {hold} after it was replaced"));
             return None;
         }
-        let why = format!("{node} has returned: give it its share");
-        Some(Proposal { why, action: Action::Welcome(node), patience: Micros(0) })
+        let reason = format!("{node} has returned: give it its share");
+        Some(Proposal { reason, action: Action::ReinstateNode(node), delay: Micros(0) })
     })
 }

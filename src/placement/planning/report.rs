@@ -1,4 +1,4 @@
-//! What a node tells the shard master every two seconds, and what it is answered.
+//! The report that a node sends to the shard master every two seconds, and the response.
 //!
 //! Nodes of different versions exchange this as JSON: add fields, but never change the type of one.
 
@@ -7,132 +7,132 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, NodeId};
 
-use crate::{BackupStatus, Choices, Chores, Policy};
+use crate::{BackupStatus, Overrides, Policy, Tasks};
 
-/// A node as it sees itself and others.
+/// A node's periodic report on itself and its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeState {
-    /// Its `--zone`, or empty.
+    /// The node's `--zone`, or empty.
     pub zone: String,
-    /// Its flags for the policy.
-    pub flags: Choices,
-    /// The version of its program.
+    /// The policy settings from the node's command line.
+    pub flags: Overrides,
+    /// The node's software version.
     pub program: String,
-    /// Seconds since it started.
+    /// Seconds since the node started.
     pub uptime_s: u64,
-    /// Its `--memory`.
+    /// The node's `--memory`, in bytes.
     pub memory: u64,
-    /// Its cores; 0 from a node that does not say.
+    /// The node's core count; 0 if not reported.
     pub cores: u16,
-    /// Its `--max-group-size`, if that is set.
+    /// The node's `--max-group-size`, if set.
     pub group_bytes_max: Option<u64>,
-    /// The cluster's `maxmemory`; 0: none.
+    /// The cluster's `maxmemory`; 0 means no limit.
     pub maxmemory: u64,
-    /// Whether the policy evicts any keys at that limit.
+    /// Whether the eviction policy evicts keys at `maxmemory`.
     pub evicts: bool,
-    /// The memory that each of its replicas takes. Nodes of release 0.1.3 do not say.
+    /// The memory used by each replica on the node. Not reported by release 0.1.3.
     pub replicas: Vec<(GroupId, u64)>,
-    /// If the policy evicts keys: the bytes of each replica that it may not evict. Nodes of release 0.1.4 do not say.
+    /// The unevictable bytes of each replica, if eviction is on. Not reported by release 0.1.4.
     pub kept: Vec<(GroupId, u64)>,
     /// The replicas that are still being loaded or copied, so that their groups may be of any size.
     pub partial: Vec<GroupId>,
-    /// That of its busiest core.
+    /// The utilization of the node's busiest core.
     pub busy_percent: u64,
-    /// The nodes that it cannot reach, and for how many seconds.
+    /// The peers that the node cannot reach, each with the seconds since it was lost.
     pub down: Vec<(NodeId, u64)>,
-    /// Those that call with one other data directory than they had.
+    /// The peers that were rejected because they connect with a single new data directory.
     pub refused: Vec<NodeId>,
-    /// The groups that it leads.
+    /// The usage of the groups that the node leads.
     pub groups: Vec<GroupUsage>,
-    /// Its part in the schedule of backups.
+    /// The state of the node's scheduled backup work.
     pub backup: BackupWork,
     /// The groups and lanes that this node leads, and whose members are not the map's.
-    pub deviations: Vec<Deviation>,
-    /// The reads that it serves as a follower, by group.
-    pub reads: Vec<(GroupId, Vec<Part>)>,
+    pub deviations: Vec<Mismatch>,
+    /// The reads that the node serves as a follower, by group.
+    pub reads: Vec<(GroupId, Vec<RangeUsage>)>,
 }
 
 /// A group's real members, where they differ from the map or from the nodes that are up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Deviation {
-    /// The group or lane.
+pub struct Mismatch {
+    /// The ID of the group or lane whose members differ.
     pub group: GroupId,
     /// The members that vote.
     pub voters: Vec<NodeId>,
-    /// The others.
+    /// The non-voting members.
     pub learners: Vec<NodeId>,
-    /// The members that are up with another data directory than the group names.
+    /// The live members whose data directory is not the one that the group expects.
     pub uncounted: Vec<NodeId>,
 }
 
-/// A group as its leader sees it.
+/// A group's size, load and health, as reported by its leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupUsage {
-    /// The group.
+    /// The ID of the reported group.
     pub group: GroupId,
-    /// The epoch whose slots it has; 0 while some move.
+    /// The epoch whose slot assignment the group has reached; 0 while slots are migrating.
     pub epoch: u64,
     /// The members that are up.
     pub reached: Vec<NodeId>,
-    /// Its keys, in a few dozen runs of slots.
-    pub parts: Vec<Part>,
+    /// The group's size and load, in a few dozen slot ranges.
+    pub parts: Vec<RangeUsage>,
 }
 
-/// A group's slots from one to another.
+/// The size and load of a group's slots in one range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Part {
-    /// The first slot and the last.
+pub struct RangeUsage {
+    /// The first and last slot of the range.
     pub run: (u16, u16),
-    /// Of their keys and values.
+    /// The total size of the keys and values in the range.
     pub bytes: u64,
-    /// A second.
+    /// Commands per second.
     pub commands: u64,
 }
 
-/// What a node does for the schedule of backups.
+/// The state of a node's scheduled backup work.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupWork {
-    /// It is taking or deleting one.
+    /// Whether the node is taking or deleting a backup.
     pub is_busy: bool,
-    /// Why its last attempt failed, and how many seconds ago.
+    /// The error of the node's last attempt, and its age in seconds.
     pub failure: Option<(String, u64)>,
-    /// It failed because its directory has none of the backups that it took.
+    /// Whether the attempt failed because the directory has none of the node's earlier backups.
     pub misses_backups: bool,
-    /// It reads backups back before it lists them or deletes others. Nodes of release 0.1.3 do not, and get no work.
+    /// Whether the node verifies a backup before listing it or deleting others. Release 0.1.3 does not, and gets no work.
     pub verifies: bool,
-    /// The [`Chores::tidy`] of its last work.
+    /// The [`Chores::tidy`] value of the node's last task.
     pub tidied: Option<u64>,
 }
 
-/// What the shard master makes of all nodes' states.
+/// The shard master's summary of automatic repair, balancing and backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Outlook {
-    /// The rules in force.
+pub struct PlanStatus {
+    /// The current placement policy.
     pub policy: Policy,
-    /// The next step, and why.
+    /// A description of the next automatic step.
     pub next: Option<String>,
-    /// What else is to be done, and what it waits for.
+    /// Descriptions of pending work and of what blocks it.
     pub waits: Vec<String>,
-    /// The last steps that were taken, newest first: each one's Unix milliseconds, and why.
+    /// The latest automatic steps, newest first, each with its time in Unix milliseconds and its reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<(u64, String)>,
-    /// When gathered slots will spread for memory.
+    /// A description of when memory use will cause the slots to be spread over more groups.
     pub spreading: Option<String>,
     /// See [`BackupStatus`].
     pub backups: BackupStatus,
-    /// What the node that is answered is to do.
-    #[serde(skip_serializing_if = "Chores::is_empty")]
-    pub chores: Chores,
+    /// The tasks for the node that receives this response.
+    #[serde(skip_serializing_if = "Tasks::is_empty")]
+    pub chores: Tasks,
 }
 
 impl NodeState {
-    /// The replicas whose sizes are those of their groups.
-    pub(super) fn whole_replicas(&self) -> impl Iterator<Item = &(GroupId, u64)> {
+    /// Returns the fully loaded replicas, whose sizes therefore equal those of their groups.
+    pub(super) fn loaded_replicas(&self) -> impl Iterator<Item = &(GroupId, u64)> {
         let partial: BTreeSet<GroupId> = self.partial.iter().copied().collect();
         self.replicas.iter().filter(move |it| !partial.contains(&it.0))
     }

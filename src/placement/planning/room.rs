@@ -1,64 +1,64 @@
-//! What the nodes can hold, and how full they are.
+//! The nodes' memory capacity and utilization.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::evictable::Evictable;
+use super::evictable::EvictionEstimate;
 use super::report::NodeState;
-use super::sizes::Weights;
+use super::sizes::SizeEstimates;
 use crate::{Policy, ShardMap};
 
 /// No change fills a node beyond this share of its memory.
 pub(super) const FULL_PERCENT: u64 = 90;
 
-/// A node's limits.
+/// A node's memory limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Capacity {
-    /// From here on it may refuse writes, even after evicting all that the policy allows.
+    /// The size at which the node may reject writes, even after evicting everything that the policy allows.
     pub(super) bytes_max: u64,
-    /// From here on it refuses writes or evicts keys. Nodes are compared by their share of this.
-    pub(super) whole: u64,
+    /// The size at which the node starts to evict keys or reject writes. Utilization is relative to this.
+    pub(super) soft_limit: u64,
 }
 
-/// A part of a node's [`Capacity::whole`], in units of 2^-64.
+/// A fraction of a node's [`Capacity::soft_limit`], in units of 2^-64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Share(pub(super) u128);
+pub(super) struct Ratio(pub(super) u128);
 
-/// What the map does not show, and a change must heed.
+/// The sizes, capacities and node health that a map change must respect, but that the map does not contain.
 #[derive(Debug)]
 pub(super) struct Facts {
-    pub(super) weights: Weights,
-    /// The limits of the nodes that have ever reported, or have named their memory when they joined.
+    pub(super) sizes: SizeEstimates,
+    /// The limits of the nodes that have reported, or that declared their memory when they joined.
     pub(super) capacities: BTreeMap<NodeId, Capacity>,
-    /// The bytes of replicas that a node has and the map does not name: learners, and those that are yet to go.
-    pub(super) unmapped: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
+    /// The sizes of each node's replicas that are not in the map: learners, and replicas awaiting deletion.
+    pub(super) leftover_sizes: BTreeMap<NodeId, BTreeMap<GroupId, u64>>,
     pub(super) down: BTreeSet<NodeId>,
     /// The groups that own no slots and have no majority. Slots that they were given would be unavailable.
-    pub(super) stranded: BTreeSet<GroupId>,
+    pub(super) quorumless: BTreeSet<GroupId>,
 }
 
 impl Capacity {
-    pub(super) fn of(state: &NodeState, evictable: &Evictable) -> Self {
+    pub(super) fn new(state: &NodeState, evictable: &EvictionEstimate) -> Self {
         let whole = state.memory.min(if state.maxmemory == 0 { u64::MAX } else { state.maxmemory });
-        let beside = if state.evicts { evictable.beside(whole / 100 * FULL_PERCENT) } else { 0 };
+        let beside = if state.evicts { evictable.minimum(whole / 100 * FULL_PERCENT) } else { 0 };
         let bytes_max = whole.saturating_add((beside / FULL_PERCENT).saturating_mul(100));
-        Self { bytes_max: bytes_max.min(state.memory), whole: whole.max(1) }
+        Self { bytes_max: bytes_max.min(state.memory), soft_limit: whole.max(1) }
     }
 }
 
-impl Share {
-    /// While no node is fuller, keys stay together and nothing moves for bytes.
+impl Ratio {
+    /// The utilization up to which slots stay together and no data is moved to balance memory.
     pub(super) const HALF: Self = Self(1 << 63);
 
-    /// A fuller node is relieved without delay.
-    pub(super) const PRESSING: Self = Self(3 << 62);
+    /// The utilization (75 %) above which data is moved off a node without delay.
+    pub(super) const CRITICAL: Self = Self(3 << 62);
 
-    pub(super) fn of(bytes: u64, whole: u128) -> Self {
+    pub(super) fn from_ratio(bytes: u64, whole: u128) -> Self {
         Self((u128::from(bytes) << 64) / whole.max(1))
     }
 
-    /// This share of `whole`, rounded.
+    /// Returns this fraction of `whole` bytes, rounded.
     pub(super) fn bytes(self, whole: u64) -> u64 {
         let bytes = self.0.saturating_mul(whole.into()).saturating_add(1 << 63) >> 64;
         u64::try_from(bytes).expect("128 bits less 64")
@@ -70,39 +70,40 @@ impl Share {
 }
 
 impl Facts {
-    /// A node that has never reported is presumed to be as small as the smallest other.
+    /// Returns a node's limits. A node that has never reported is assumed to be as small as the smallest known node.
     pub(super) fn capacity(&self, node: NodeId) -> Capacity {
         let known = self.capacities.get(&node).or_else(|| self.capacities.values().min());
-        known.copied().unwrap_or(Capacity { bytes_max: u64::MAX, whole: u64::MAX })
+        known.copied().unwrap_or(Capacity { bytes_max: u64::MAX, soft_limit: u64::MAX })
     }
 
     /// The nodes that may be given a replica now.
-    pub(super) fn takers(&self, map: &ShardMap, policy: &Policy) -> Vec<NodeId> {
+    pub(super) fn available_nodes(&self, map: &ShardMap, policy: &Policy) -> Vec<NodeId> {
         let is_there = |node: &NodeId| !self.down.contains(node) && !policy.away.contains(node);
         policy.hosts(map).into_iter().filter(is_there).collect()
     }
 
-    pub(super) fn share(&self, node: NodeId, bytes: u64) -> Share {
-        Share::of(bytes, self.capacity(node).whole.into())
+    pub(super) fn usage(&self, node: NodeId, bytes: u64) -> Ratio {
+        Ratio::from_ratio(bytes, self.capacity(node).soft_limit.into())
     }
 
-    /// What a node takes if the map gives it so many bytes.
-    pub(super) fn taken(&self, node: NodeId, bytes: u64) -> u64 {
-        bytes + self.unmapped.get(&node).map_or(0, |it| it.values().sum())
+    /// Returns a node's memory use, including leftover replicas, if the map assigns it `bytes`.
+    pub(super) fn used_bytes(&self, node: NodeId, bytes: u64) -> u64 {
+        bytes + self.leftover_sizes.get(&node).map_or(0, |it| it.values().sum())
     }
 
-    /// The part of a new member's `bytes` that [`Self::taken`] counts anyway, because the node still has that replica.
-    pub(super) fn has_already(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
-        self.unmapped.get(&node).and_then(|it| it.get(&group)).map_or(0, |&it| it.min(bytes))
+    /// Returns the size of an undeleted old replica of `group` on `node`, up to `bytes`. [`Self::used_bytes`] counts it.
+    pub(super) fn leftover_bytes(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
+        self.leftover_sizes.get(&node).and_then(|it| it.get(&group)).map_or(0, |&it| it.min(bytes))
     }
 
-    /// Whether the map may give a node so many bytes.
+    /// Whether the map may assign `bytes` in total to `node`.
     pub(super) fn fits(&self, node: NodeId, bytes: u64) -> bool {
-        self.room(node, bytes).is_some()
+        self.free_bytes(node, bytes).is_some()
     }
 
-    /// How much more it may give a node that has so many; nothing if they are too many.
-    pub(super) fn room(&self, node: NodeId, bytes: u64) -> Option<u64> {
-        (self.capacity(node).bytes_max / 100 * FULL_PERCENT).checked_sub(self.taken(node, bytes))
+    /// Returns how much more `node` may be assigned beyond `bytes`, or `None` if `bytes` already exceeds its limit.
+    pub(super) fn free_bytes(&self, node: NodeId, bytes: u64) -> Option<u64> {
+        (self.capacity(node).bytes_max / 100 * FULL_PERCENT)
+            .checked_sub(self.used_bytes(node, bytes))
     }
 }

@@ -1,122 +1,126 @@
-//! All that planning knows, and the questions that its parts share.
+//! The cluster state on which automatic steps are planned, with the queries that the planners share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId, WallTime};
 
-use super::admission::Seat;
-use super::check::groups;
+use super::admission::View;
+use super::check::non_lane_groups;
 use super::report::{GroupUsage, NodeState};
-use super::room::{Facts, Share};
-use super::split::replaced;
-use super::words::{listed, named};
-use crate::draft::Draft;
+use super::room::{Facts, Ratio};
+use super::split::with_member_replaced;
+use super::words::{join, join_truncated};
+use crate::draft::MapDraft;
 use crate::{Action, Change, Command, GroupInfo, META, Policy, Reason, ShardMap, Step};
 
-/// No step is undone within twice the time after which a node is replaced, or within so many seconds.
-const HOLD_MAX_S: u64 = 600;
+/// The maximum seconds before an automatic step may be reversed. Below it, the cooldown is twice the replacement delay.
+const COOLDOWN_MAX_S: u64 = 600;
 
-/// A node receives only one group of so many bytes at a time.
-const LARGE: u64 = 4 << 20;
+/// A node receives only one group of at least this size at a time.
+const LARGE_GROUP_BYTES: u64 = 4 << 20;
 
-/// How long a step that copies data must have been wanted: three reports.
-pub(super) const PATIENCE: Micros = Micros::from_secs(6);
+/// How long a step that copies data must remain necessary before it is taken: three report intervals.
+pub(super) const COPY_DELAY: Micros = Micros::from_secs(6);
 
-/// How a node is.
+/// A node's health, as the shard master's leader sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Health<'a> {
-    /// It has reported for so many seconds without a break.
+    /// The node has reported continuously for this many seconds.
     Up(u64, &'a NodeState),
-    /// It does not report, but somebody reaches it.
-    Silent,
-    /// Nobody has reached it for so many seconds.
+    /// The node sends no reports, but some peer reaches it.
+    NotReporting,
+    /// The node has been unreachable for this many seconds.
     Down(u64),
 }
 
-/// The cluster at one moment.
-pub(super) struct Situation<'a> {
-    pub(super) seat: Seat<'a>,
-    /// The latest, or one that planned steps lead to.
+/// A snapshot of everything that the planning of automatic steps uses.
+pub(super) struct PlanInput<'a> {
+    pub(super) view: View<'a>,
+    /// The latest shard map, or the result of the steps planned so far.
     pub(super) map: &'a ShardMap,
     pub(super) policy: &'a Policy,
-    /// By the clock of the shard master's log.
+    /// The shard master's current log time.
     pub(super) now: WallTime,
-    /// For so many seconds this leader has had reports.
-    pub(super) watched_s: u64,
-    /// Of every node of the map.
+    /// Seconds since this leader received its first report.
+    pub(super) observed_s: u64,
+    /// The health of every node in the map.
     pub(super) health: BTreeMap<NodeId, Health<'a>>,
-    /// The nodes that call with a new data directory.
-    pub(super) refused: BTreeSet<NodeId>,
-    /// Of the groups whose leaders report.
+    /// The nodes that are rejected because they connect with a new data directory.
+    pub(super) rejected_nodes: BTreeSet<NodeId>,
+    /// The usage of each group whose leader reports.
     pub(super) usage: BTreeMap<GroupId, &'a GroupUsage>,
     pub(super) facts: &'a Facts,
-    /// What a replica of each group takes.
+    /// The bytes of one replica of each group.
     pub(super) sizes: BTreeMap<GroupId, u64>,
-    /// How many each group owns that has any.
+    /// The slot count of each group that owns slots.
     pub(super) slots: BTreeMap<GroupId, u16>,
 }
 
-/// A step that could be taken.
+/// A candidate for the next automatic step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Proposal {
-    pub(super) why: String,
+    pub(super) reason: String,
     pub(super) action: Action,
-    /// So long it must have been wanted: a passing state is no reason to copy.
-    pub(super) patience: Micros,
+    /// How long the need for the step must persist, so that a transient state causes no copying.
+    pub(super) delay: Micros,
 }
 
 impl Proposal {
-    /// As it is logged, having been planned on `map`.
-    pub(super) fn command(&self, map: &ShardMap) -> Command {
-        Command::Take(Step { epoch: map.epoch, why: self.why.clone(), action: self.action.clone() })
+    /// Returns the command that logs this step, which was planned on `map`.
+    pub(super) fn to_command(&self, map: &ShardMap) -> Command {
+        Command::Take(Step {
+            epoch: map.epoch,
+            reason: self.reason.clone(),
+            action: self.action.clone(),
+        })
     }
 }
 
-/// What a node holds, or a group weighs. Where bytes are equal, as in a new cluster, slots decide, and then replicas.
+/// The size of a group, or a node's total. Ties in bytes, as in a new cluster, are broken by slots, then replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Weight {
+pub(super) struct Footprint {
     pub(super) bytes: u64,
     slots: u64,
     replicas: u64,
 }
 
 /// Replicas that move in one step, and what the nodes hold afterwards.
-pub(super) struct Batch<'a> {
-    situation: &'a Situation<'a>,
-    held: BTreeMap<NodeId, Weight>,
+pub(super) struct MoveBatch<'a> {
+    cluster: &'a PlanInput<'a>,
+    footprints: BTreeMap<NodeId, Footprint>,
     /// Nodes that are receiving a large group.
-    busy: BTreeSet<NodeId>,
-    /// The IDs in `groups`.
-    changed: BTreeSet<GroupId>,
+    busy_nodes: BTreeSet<NodeId>,
+    /// The IDs of the groups that this batch already changes.
+    changed_groups: BTreeSet<GroupId>,
     pub(super) groups: Vec<(GroupId, Vec<NodeId>)>,
 }
 
-impl<'a> Situation<'a> {
-    /// This situation as it would be under the map of `draft`.
-    pub(super) fn under<'b>(&self, draft: &'b Draft) -> Situation<'b>
+impl<'a> PlanInput<'a> {
+    /// Returns this state as it would be with the map and policy of `draft`.
+    pub(super) fn with_draft<'b>(&self, draft: &'b MapDraft) -> PlanInput<'b>
     where
         'a: 'b,
     {
-        let Draft { map, policy, .. } = draft;
-        Situation {
+        let MapDraft { map, policy, .. } = draft;
+        PlanInput {
             map,
             policy,
             health: self.health.clone(),
-            refused: self.refused.clone(),
+            rejected_nodes: self.rejected_nodes.clone(),
             usage: self.usage.clone(),
-            sizes: self.facts.weights.by_group(map),
+            sizes: self.facts.sizes.by_group(map),
             slots: map.slot_counts(),
             ..*self
         }
     }
 
-    /// Group 0 and those that may own slots.
+    /// Returns the meta group and the data groups, without additional lanes.
     pub(super) fn groups(&self) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
-        groups(self.map)
+        non_lane_groups(self.map)
     }
 
-    /// Whether all slots are where the map has them, so that each counts for one group.
-    pub(super) fn slots_rest(&self) -> bool {
+    /// Whether no slot is migrating, so that each slot's size is counted in exactly one group.
+    pub(super) fn slots_are_settled(&self) -> bool {
         self.slots
             .keys()
             .all(|group| self.usage.get(group).is_none_or(|it| it.epoch == self.map.epoch))
@@ -124,36 +128,36 @@ impl<'a> Situation<'a> {
 
     /// Whether a majority of a group's members is not down.
     pub(super) fn has_majority(&self, group: &GroupInfo) -> bool {
-        let up = group.members.iter().filter(|&&it| self.down_s(it).is_none()).count();
+        let up = group.members.iter().filter(|&&it| self.downtime_s(it).is_none()).count();
         2 * up > group.members.len()
     }
 
-    pub(super) fn down_s(&self, node: NodeId) -> Option<u64> {
+    pub(super) fn downtime_s(&self, node: NodeId) -> Option<u64> {
         if let Health::Down(seconds) = self.health[&node] { Some(seconds) } else { None }
     }
 
-    pub(super) fn holds_any(&self, node: NodeId) -> bool {
+    pub(super) fn has_replicas(&self, node: NodeId) -> bool {
         self.groups().any(|group| group.members.contains(&node))
     }
 
     /// The nodes that may be given a replica now.
-    pub(super) fn takers(&self) -> Vec<NodeId> {
-        self.facts.takers(self.map, self.policy)
+    pub(super) fn eligible(&self) -> Vec<NodeId> {
+        self.facts.available_nodes(self.map, self.policy)
     }
 
-    pub(super) fn weight(&self, group: GroupId) -> Weight {
-        Weight {
+    pub(super) fn footprint(&self, group: GroupId) -> Footprint {
+        Footprint {
             bytes: self.sizes.get(&group).copied().unwrap_or(0),
             slots: self.slots.get(&group).copied().unwrap_or(0).into(),
             replicas: (group != META).into(),
         }
     }
 
-    pub(super) fn held(&self) -> BTreeMap<NodeId, Weight> {
+    pub(super) fn node_footprints(&self) -> BTreeMap<NodeId, Footprint> {
         let mut held: BTreeMap<_, _> =
-            self.health.keys().map(|&it| (it, Weight::default())).collect();
+            self.health.keys().map(|&it| (it, Footprint::default())).collect();
         for group in self.groups() {
-            let weight = self.weight(group.id);
+            let weight = self.footprint(group.id);
             for node in &group.members {
                 held.entry(*node).or_default().add(weight);
             }
@@ -161,44 +165,44 @@ impl<'a> Situation<'a> {
         held
     }
 
-    /// The node that uses the largest share of its memory, of those that may be given a replica.
-    pub(super) fn fullest(&self) -> Option<(Share, NodeId)> {
-        let held = self.held();
-        self.takers()
+    /// Returns the node with the highest memory utilization among those that may receive a replica.
+    pub(super) fn fullest_node(&self) -> Option<(Ratio, NodeId)> {
+        let held = self.node_footprints();
+        self.eligible()
             .into_iter()
-            .map(|node| (self.facts.share(node, held[&node].bytes), node))
+            .map(|node| (self.facts.usage(node, held[&node].bytes), node))
             .max()
     }
 
-    /// For how many seconds no step is undone.
-    pub(super) fn hold_s(&self) -> u64 {
+    /// Returns for how many seconds an automatic step must not be undone.
+    pub(super) fn cooldown_s(&self) -> u64 {
         match self.policy.replace_after_s {
-            0 => HOLD_MAX_S,
-            seconds => (2 * u64::from(seconds)).min(HOLD_MAX_S),
+            0 => COOLDOWN_MAX_S,
+            seconds => (2 * u64::from(seconds)).min(COOLDOWN_MAX_S),
         }
     }
 
-    /// The cluster's own steps that are not to be undone yet, newest first. The history has them, so a new leader does.
+    /// Returns the automatic steps within the cooldown, newest first. The history preserves them across leader changes.
     pub(super) fn recent(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
-        let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.hold_s()));
-        let changes = self.seat.master.history().rev().take_while(move |change| change.at > since);
+        let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.cooldown_s()));
+        let changes = self.view.master.history().rev().take_while(move |change| change.at > since);
         changes.filter(|change| matches!(change.reason, Reason::Step(_)))
     }
 
-    /// Those groups as they were before such steps.
-    pub(super) fn formerly(&self, group: GroupId) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
+    /// Returns the entries that `group` had before each recent automatic step.
+    pub(super) fn previous(&self, group: GroupId) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
         let former = self.recent().flat_map(|change| change.groups.old.iter().chain(&change.meta));
         former.filter(move |info| info.id == group)
     }
 
-    /// The runs of slots that have just left a group, and so may not go there.
-    pub(super) fn just_given_by(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
+    /// Returns the slot ranges that recently left `group`, and so must not move back yet.
+    pub(super) fn recently_moved_from(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
         let ranges = self.recent().flat_map(|change| &change.ranges);
         ranges.filter(|range| Some(range.2) == group).map(|range| (range.0, range.1)).collect()
     }
 }
 
-impl Weight {
+impl Footprint {
     const fn add(&mut self, other: Self) {
         self.bytes += other.bytes;
         self.slots += other.slots;
@@ -212,49 +216,50 @@ impl Weight {
     }
 }
 
-impl<'a> Batch<'a> {
-    pub(super) fn new(situation: &'a Situation<'a>) -> Self {
+impl<'a> MoveBatch<'a> {
+    pub(super) fn new(situation: &'a PlanInput<'a>) -> Self {
         let is_copied = |group: &&GroupInfo| {
-            !situation.seat.settled.contains(&group.id)
-                && situation.weight(group.id).bytes >= LARGE
-                && group.members.iter().all(|&node| situation.down_s(node).is_none())
+            !situation.view.settled_groups.contains(&group.id)
+                && situation.footprint(group.id).bytes >= LARGE_GROUP_BYTES
+                && group.members.iter().all(|&node| situation.downtime_s(node).is_none())
         };
         let busy = situation.groups().filter(is_copied).flat_map(|it| &it.members).copied();
         Self {
-            situation,
-            held: situation.held(),
-            busy: busy.collect(),
-            changed: BTreeSet::new(),
+            cluster: situation,
+            footprints: situation.node_footprints(),
+            busy_nodes: busy.collect(),
+            changed_groups: BTreeSet::new(),
             groups: Vec::new(),
         }
     }
 
-    /// How full a node would be with a group of this weight. An idle one goes where few replicas are.
-    pub(super) fn fullness(&self, node: NodeId, group: Weight) -> (Share, u64, u64) {
-        let Weight { bytes, slots, replicas } = self.held[&node];
-        let share = self.situation.facts.share(node, bytes + group.bytes);
-        if group.slots == 0 { (Share(0), 0, replicas) } else { (share, slots, replicas) }
+    /// Ranks how full `node` would be with `group` added. For a group without slots, only the replica count matters.
+    pub(super) fn fullness(&self, node: NodeId, group: Footprint) -> (Ratio, u64, u64) {
+        let Footprint { bytes, slots, replicas } = self.footprints[&node];
+        let share = self.cluster.facts.usage(node, bytes + group.bytes);
+        if group.slots == 0 { (Ratio(0), 0, replicas) } else { (share, slots, replicas) }
     }
 
-    /// The least full of the `takers` that have room and share their zone with the fewest other members.
-    pub(super) fn taker(
+    /// Picks the node in `takers` with enough memory and the fewest group members in its zone; ties go to the emptiest.
+    pub(super) fn target(
         &self,
         group: GroupId,
         members: &[NodeId],
         from: NodeId,
         takers: &[NodeId],
     ) -> Option<NodeId> {
-        let (situation, weight) = (self.situation, self.situation.weight(group));
+        let (situation, weight) = (self.cluster, self.cluster.footprint(group));
         let has_room = |node: &NodeId| {
-            weight.bytes == 0 || situation.facts.fits(*node, self.held[node].bytes + weight.bytes)
+            weight.bytes == 0
+                || situation.facts.fits(*node, self.footprints[node].bytes + weight.bytes)
         };
         let free = takers.iter().copied().filter(|node| !members.contains(node)).filter(has_room);
         free.min_by_key(|&to| {
-            (situation.policy.crowd(members, to, from), self.fullness(to, weight))
+            (situation.policy.in_zone(members, to, from), self.fullness(to, weight))
         })
     }
 
-    /// Has `to` take the place of `from`, which need be none of `members`, unless it is busy. Returns whether it does.
+    /// Adds `to` to `members` and removes `from`, if present. Returns `false` if `to` is busy with another large group.
     pub(super) fn replace(
         &mut self,
         group: GroupId,
@@ -262,28 +267,28 @@ impl<'a> Batch<'a> {
         from: NodeId,
         to: NodeId,
     ) -> bool {
-        let weight = self.situation.weight(group);
-        if weight.bytes >= LARGE && !self.busy.insert(to) {
+        let weight = self.cluster.footprint(group);
+        if weight.bytes >= LARGE_GROUP_BYTES && !self.busy_nodes.insert(to) {
             return false;
         }
         if members.contains(&from) {
-            self.held.entry(from).or_default().remove(weight);
+            self.footprints.entry(from).or_default().remove(weight);
         }
-        self.held.entry(to).or_default().add(weight);
-        *members = replaced(members, from, to);
-        if !self.changed.insert(group) {
+        self.footprints.entry(to).or_default().add(weight);
+        *members = with_member_replaced(members, from, to);
+        if !self.changed_groups.insert(group) {
             self.groups.retain(|(known, _)| *known != group);
         }
         self.groups.push((group, members.clone()));
         true
     }
 
-    /// `g1 on n5, g4 on n2`: who gets what.
-    pub(super) fn text(&self) -> String {
+    /// Describes the new replicas, such as `g1 on n5, g4 on n2`.
+    pub(super) fn describe(&self) -> String {
         let place = |(group, members): &(GroupId, Vec<NodeId>)| {
-            let old = self.situation.map.group(*group).map_or(&[][..], |it| &it.members);
-            format!("{group} on {}", named(members.iter().filter(|it| !old.contains(it))))
+            let old = self.cluster.map.group(*group).map_or(&[][..], |it| &it.members);
+            format!("{group} on {}", join(members.iter().filter(|it| !old.contains(it))))
         };
-        listed(self.groups.iter().map(place), ", ")
+        join_truncated(self.groups.iter().map(place), ", ")
     }
 }

@@ -1,7 +1,7 @@
 //! How much memory the slots and the groups take.
 //!
-//! A group that is silent does not weigh zero: what it has last reported stands. Sizes are kept by slot, so they say what
-//! any other map would put on each node.
+//! A group that stops reporting keeps its last reported size. Sizes are kept by slot, so they say what any other map
+//! would put on each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,34 +10,34 @@ use sunstar_base::{GroupId, SLOT_COUNT};
 use super::report::{GroupUsage, NodeState};
 use crate::{ShardMap, SlotRange};
 
-/// A group's memory beside its keys counts from this size on. Less would keep empty groups off nodes that are nearly full.
-const EXCESS_MIN: u64 = 256 << 10;
+/// A group's memory overhead is ignored below this size, so that empty groups still fit on nearly full nodes.
+const OVERHEAD_BYTES_MIN: u64 = 256 << 10;
 
-/// The last sizes that were reported.
+/// The most recently reported sizes of slots and groups.
 #[derive(Debug)]
-pub(super) struct Sizes {
-    /// By the slot's number.
+pub(super) struct ReportedSizes {
+    /// The bytes of each slot, if known, indexed by slot number.
     slots: Vec<Option<u64>>,
-    /// With their working memory, as their leaders have said.
+    /// The bytes of each group including working memory, as reported by its leader.
     groups: BTreeMap<GroupId, u64>,
-    /// An epoch and its runs of slots by their groups, which every report is compared with.
+    /// A cache of one epoch's slot ranges, sorted by group, against which every report is matched.
     ranges: (u64, Vec<SlotRange>),
 }
 
-/// The sizes at one moment.
+/// A snapshot of the estimated sizes of slots and groups.
 #[derive(Debug)]
-pub(super) struct Weights {
-    /// For each slot, the bytes of those below it; and last, the bytes of all.
-    below: Vec<u64>,
-    /// What a group holds beside the slots that the map gives it: working memory, and slots that have yet to leave.
-    excess: BTreeMap<GroupId, u64>,
-    /// Groups with slots of which nothing was ever heard.
+pub(super) struct SizeEstimates {
+    /// The prefix sums of the slot sizes. The last element is the total.
+    prefix_sums: Vec<u64>,
+    /// Each group's bytes beyond its assigned slots: working memory, and slots that have yet to migrate away.
+    overhead: BTreeMap<GroupId, u64>,
+    /// The groups that own slots whose size was never reported.
     pub(super) unknown: BTreeSet<GroupId>,
-    /// The `unknown` groups of which some node reports a partial replica.
+    /// The `unknown` for which some node reports a partially loaded replica.
     pub(super) loading: BTreeSet<GroupId>,
 }
 
-impl Default for Sizes {
+impl Default for ReportedSizes {
     fn default() -> Self {
         Self {
             slots: vec![None; SLOT_COUNT.into()],
@@ -47,17 +47,17 @@ impl Default for Sizes {
     }
 }
 
-impl Sizes {
-    /// Takes the sizes of the groups that a node leads.
-    pub(super) fn note(&mut self, map: &ShardMap, state: &NodeState) {
+impl ReportedSizes {
+    /// Records the sizes of the groups that the reporting node leads.
+    pub(super) fn record_report(&mut self, map: &ShardMap, state: &NodeState) {
         if self.ranges.0 != map.epoch {
             self.ranges = (map.epoch, map.ranges());
             self.ranges.1.sort_by_key(|range| range.2);
             self.groups.retain(|group, _| map.group(*group).is_some());
         }
-        for (usage, bytes) in measured(state) {
+        for (usage, bytes) in led_group_sizes(state) {
             self.groups.insert(usage.group, bytes);
-            // While slots move, the map does not say which ones a group has, so its parts only fill gaps.
+            // During a migration the map does not show which slots a group has, so its report only fills in unknown sizes.
             let rests = usage.epoch == map.epoch;
             let from = self.ranges.1.partition_point(|it| it.2 < usage.group);
             for &(first, last, _) in
@@ -75,21 +75,21 @@ impl Sizes {
                     }
                 };
                 let slots: Vec<_> = run.filter(is_its).collect();
-                share_out(&mut self.slots, &slots, part.bytes);
+                distribute_bytes(&mut self.slots, &slots, part.bytes);
             }
         }
     }
 
-    /// The sizes in `map`. `fresh`: the reports that still count, the latest last.
-    pub(super) fn weights(&self, map: &ShardMap, fresh: &[&NodeState]) -> Weights {
+    /// Estimates the sizes under `map`. `fresh` holds the unexpired reports, oldest first.
+    pub(super) fn estimate(&self, map: &ShardMap, fresh: &[&NodeState]) -> SizeEstimates {
         let mut of_members = BTreeMap::<GroupId, u64>::new();
-        for &(group, bytes) in fresh.iter().flat_map(|state| state.whole_replicas()) {
+        for &(group, bytes) in fresh.iter().flat_map(|state| state.loaded_replicas()) {
             of_members.entry(group).and_modify(|it| *it = bytes.max(*it)).or_insert(bytes);
         }
         let mut sizes = self.groups.clone();
         sizes.extend(of_members);
         for state in fresh {
-            sizes.extend(measured(state).map(|(usage, bytes)| (usage.group, bytes)));
+            sizes.extend(led_group_sizes(state).map(|(usage, bytes)| (usage.group, bytes)));
         }
         let mut owned = BTreeMap::<GroupId, (u64, Vec<usize>)>::new();
         for (first, last, group) in map.ranges() {
@@ -101,12 +101,13 @@ impl Sizes {
                 }
             }
         }
-        let (mut slots, mut excess) = (self.slots.clone(), BTreeMap::new());
+        let (mut slots, mut overhead) = (self.slots.clone(), BTreeMap::new());
         for (&group, &bytes) in &sizes {
             let (known, gaps) = owned.remove(&group).unwrap_or_default();
             let rest = bytes.saturating_sub(known);
-            share_out(&mut slots, &gaps, rest);
-            excess.extend((gaps.is_empty() && rest >= EXCESS_MIN).then_some((group, rest)));
+            distribute_bytes(&mut slots, &gaps, rest);
+            overhead
+                .extend((gaps.is_empty() && rest >= OVERHEAD_BYTES_MIN).then_some((group, rest)));
         }
         let sums = slots.into_iter().scan(0, |sum, bytes| {
             *sum += bytes.unwrap_or(0);
@@ -116,28 +117,33 @@ impl Sizes {
         let unknown: BTreeSet<_> = unknown.collect();
         let partial = fresh.iter().flat_map(|state| &state.partial);
         let loading = partial.filter(|it| unknown.contains(it)).copied().collect();
-        Weights { below: [0].into_iter().chain(sums).collect(), excess, unknown, loading }
+        SizeEstimates {
+            prefix_sums: [0].into_iter().chain(sums).collect(),
+            overhead,
+            unknown,
+            loading,
+        }
     }
 }
 
-impl Weights {
+impl SizeEstimates {
     /// The bytes of the slots from `first` to `last`.
-    pub(super) fn of_run(&self, (first, last): (u16, u16)) -> u64 {
-        self.below[usize::from(last) + 1] - self.below[usize::from(first)]
+    pub(super) fn range_bytes(&self, (first, last): (u16, u16)) -> u64 {
+        self.prefix_sums[usize::from(last) + 1] - self.prefix_sums[usize::from(first)]
     }
 
-    /// What each replica of a group takes under `map`, which need not be in force. Empty groups may be missing.
+    /// Returns the bytes per replica of each group under `map`, which may be hypothetical. Empty groups may be missing.
     pub(super) fn by_group(&self, map: &ShardMap) -> BTreeMap<GroupId, u64> {
-        let mut groups = self.excess.clone();
+        let mut groups = self.overhead.clone();
         for (first, last, group) in map.ranges() {
-            *groups.entry(group).or_default() += self.of_run((first, last));
+            *groups.entry(group).or_default() += self.range_bytes((first, last));
         }
         groups
     }
 }
 
-/// The groups that a node leads and has loaded, each with its size there.
-fn measured(state: &NodeState) -> impl Iterator<Item = (&GroupUsage, u64)> {
+/// Returns the size of each fully loaded group that a node leads.
+fn led_group_sizes(state: &NodeState) -> impl Iterator<Item = (&GroupUsage, u64)> {
     let replicas: BTreeMap<GroupId, u64> = state.replicas.iter().copied().collect();
     let partial: BTreeSet<GroupId> = state.partial.iter().copied().collect();
     let loaded = state.groups.iter().filter(move |it| !partial.contains(&it.group));
@@ -145,7 +151,7 @@ fn measured(state: &NodeState) -> impl Iterator<Item = (&GroupUsage, u64)> {
 }
 
 /// Gives each of `slots` an even share of `bytes`.
-fn share_out(sizes: &mut [Option<u64>], slots: &[usize], mut bytes: u64) {
+fn distribute_bytes(sizes: &mut [Option<u64>], slots: &[usize], mut bytes: u64) {
     for (done, &slot) in slots.iter().enumerate() {
         let share = bytes / (slots.len() - done) as u64;
         (sizes[slot], bytes) = (Some(share), bytes - share);

@@ -1,314 +1,321 @@
-//! Remembers what the nodes have reported, decides when a step is taken, and admits what operators ask for.
+//! Tracks the nodes' reports, decides when to take an automatic step, and checks operators' commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
-use super::admission::{Fitted, Seat, admit, fit};
-use super::check::{Author, Objection, gives_slots, members};
-use super::evictable::Evictable;
-use super::plan::{Next, Plan};
-use super::repair::TOGETHER_S;
-use super::report::{GroupUsage, NodeState, Outlook};
+use super::admission::{Adjusted, View, adjust, admit_step};
+use super::check::{Initiator, Violation, copies_slots, members};
+use super::evictable::EvictionEstimate;
+use super::plan::{Checked, Plan};
+use super::repair::CORRELATION_WINDOW_S;
+use super::report::{GroupUsage, NodeState, PlanStatus};
 use super::room::{Capacity, Facts};
-use super::situation::{Health, Situation};
-use super::sizes::Sizes;
-use super::words::named;
+use super::situation::{Health, PlanInput};
+use super::sizes::ReportedSizes;
+use super::words::join;
 use super::{chores, flags};
-use crate::{Chores, Command, Layout, ShardMap, span};
+use crate::{Command, Layout, ShardMap, Tasks, duration};
 
-/// How long a report counts. Nodes send one every two seconds.
+/// How long a node's report stays valid. Nodes send one every two seconds.
 const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 
-/// Reports that arrive closer together share one review, so a large cluster costs no more reviews than a small one.
+/// The minimum time between planning passes, so that a large cluster needs no more of them than a small one.
 const REVIEW_INTERVAL: Micros = Micros::from_millis(500);
 
-/// A step that follows another so soon goes on with the same work, and does not wait to be wanted for long.
-const CONTINUATION: Micros = Micros::from_secs(15);
+/// A step within this time of the previous one continues the same work, and so skips its delay.
+const FOLLOW_UP_WINDOW: Micros = Micros::from_secs(15);
 
 /// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five
 /// seconds, and the shard master keeps a request for eight.
 const DELETION_TIMEOUT: Micros = Micros::from_secs(7);
 
-/// The bytes of state that a core restores in a second, with their log (`docs/sizing.md`), and the shortest restart that
-/// is worth telling of.
+/// The rate at which a core loads state and log (`docs/sizing.md`), and the shortest restart worth a warning.
 const LOADED_BYTES_PER_S: u64 = 128 << 20;
-const RESTART_TOLD_S: u64 = 20;
+const SLOW_RESTART_S: u64 = 20;
 
-/// What the shard master's leader remembers of the nodes. A new leader starts afresh.
+/// Plans repair and balancing on the shard master's leader, from the nodes' reports. Its state is not replicated.
 #[derive(Debug, Default)]
 pub struct Supervisor {
-    /// The idle groups whose real members have no majority, whichever the map names. The leader keeps this current.
-    pub stranded: BTreeSet<GroupId>,
-    /// Each node's last state, however old.
-    heard: BTreeMap<NodeId, Heard>,
-    sizes: Sizes,
-    /// What nodes have said of their memory when they joined, until they report.
-    declared: BTreeMap<NodeId, u64>,
-    /// When the first report came.
-    began: Option<Time>,
-    review_at: Time,
-    /// A command that waits for replicas to be deleted is not fitted again before this.
-    admit_at: Time,
-    /// A report has come since the last review.
-    has_news: bool,
-    /// The nodes that were down at the last review, and for how many seconds.
-    down: BTreeMap<NodeId, u64>,
-    /// When the time of such a node began anew.
-    reprieved: BTreeMap<NodeId, Time>,
-    /// Since when every review has wanted a step with this patience.
-    wanted: Option<(Micros, Time)>,
-    /// When the last step was taken, and its patience.
-    taken: Option<(Micros, Time)>,
-    /// The results of the last review.
-    outlook: Outlook,
-    readmit: Vec<NodeId>,
-    chores: BTreeMap<NodeId, Chores>,
+    /// The groups without slots whose actual members have no majority, whatever the map says. Updated by the leader.
+    pub quorumless: BTreeSet<GroupId>,
+    /// Each node's latest report, even if expired.
+    reports: BTreeMap<NodeId, LatestReport>,
+    sizes: ReportedSizes,
+    /// The memory that nodes declared when they joined; kept until their first report.
+    declared_memory: BTreeMap<NodeId, u64>,
+    first_report_at: Option<Time>,
+    next_review_at: Time,
+    /// The earliest time to recheck an operator's command that waits for replicas to be deleted or loaded.
+    recheck_at: Time,
+    /// Whether a report has arrived since the last planning pass.
+    has_new_reports: bool,
+    /// The nodes that were down at the last planning pass, with their downtime in seconds.
+    down_nodes: BTreeMap<NodeId, u64>,
+    /// When a down node's timer was restarted, because a node that failed with it returned.
+    downtime_reset_at: BTreeMap<NodeId, Time>,
+    /// The waiting time required by the proposed step, and since when steps with that waiting time have been proposed.
+    pending_step: Option<(Micros, Time)>,
+    /// The delay and time of the last step taken.
+    last_step: Option<(Micros, Time)>,
+    /// The results of the last planning pass.
+    status: PlanStatus,
+    nodes_to_readmit: Vec<NodeId>,
+    tasks: BTreeMap<NodeId, Tasks>,
 }
 
 /// An operator's command that may move slots or replicas.
 #[derive(Debug)]
 pub struct Request {
-    /// The command.
+    /// The command that the operator requested.
     pub command: Command,
-    /// When it came. A node gets slots only by sizes that were reported later.
-    pub at: Time,
-    /// It is to be logged whatever the check says.
+    /// When the request arrived. Slots are assigned only by sizes reported after this time.
+    pub time: Time,
+    /// Whether to log the command even if it fails the safety check.
     pub is_forced: bool,
-    /// The `--memory` of the node that it adds, if that has said so.
+    /// The `--memory` of the node that the command adds, if declared.
     pub memory: Option<u64>,
 }
 
-/// What becomes of a [`Request`].
+/// The supervisor's decision on a [`Request`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// This is to be logged.
+    /// The request is accepted, and this command should be logged.
     Admitted(Command),
-    /// It would make the cluster worse.
-    Refused(Objection),
-    /// It is to be asked for again, from when [`Supervisor::has_heard_since`] it came.
-    Waits,
+    /// The request fails the safety check.
+    Refused(Violation),
+    /// The request must be resubmitted once [`Supervisor::has_reports_since`] holds for its arrival time.
+    Deferred,
 }
 
 #[derive(Debug)]
-struct Heard {
+struct LatestReport {
     state: NodeState,
-    at: Time,
-    /// When its reports began without a break.
-    since: Time,
+    received_at: Time,
+    /// Since when the node has reported continuously.
+    up_since: Time,
 }
 
-impl Heard {
+impl LatestReport {
     fn is_fresh(&self, now: Time) -> bool {
-        now <= self.at + REPORT_LIFETIME
+        now <= self.received_at + REPORT_LIFETIME
     }
 }
 
 impl Supervisor {
-    /// Takes a node's report.
-    pub fn report(&mut self, now: Time, map: &ShardMap, node: NodeId, mut state: NodeState) {
-        self.sizes.note(map, &state);
-        let others = self.heard.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
+    /// Records a node's report.
+    pub fn record_report(&mut self, now: Time, map: &ShardMap, node: NodeId, mut state: NodeState) {
+        self.sizes.record_report(map, &state);
+        let others = self.reports.iter().filter(|it| *it.0 != node && it.1.is_fresh(now));
         super::reads::add_reads(&mut state, others.map(|it| &it.1.state));
-        let goes_on = |it: &&Heard| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
-        let since = self.heard.get(&node).filter(goes_on).map_or(now, |it| it.since);
-        self.heard.insert(node, Heard { state, at: now, since });
-        self.began.get_or_insert(now);
-        self.has_news = true;
+        let goes_on = |it: &&LatestReport| it.is_fresh(now) && it.state.uptime_s <= state.uptime_s;
+        let up_since = self.reports.get(&node).filter(goes_on).map_or(now, |it| it.up_since);
+        self.reports.insert(node, LatestReport { state, received_at: now, up_since });
+        self.first_report_at.get_or_insert(now);
+        self.has_new_reports = true;
     }
 
     /// Whether any node has reported to this leader.
     pub const fn has_reports(&self) -> bool {
-        self.began.is_some()
+        self.first_report_at.is_some()
     }
 
     /// Whether `node` has last reported that it refuses another node's new data directory.
-    pub fn refuses_any(&self, node: NodeId) -> bool {
-        self.heard.get(&node).is_some_and(|it| !it.state.refused.is_empty())
+    pub fn rejects_any_peer(&self, node: NodeId) -> bool {
+        self.reports.get(&node).is_some_and(|it| !it.state.refused.is_empty())
     }
 
-    /// When to review the reports that have come since the last review, if any has.
-    pub fn due_at(&self) -> Option<Time> {
-        self.has_news.then_some(self.review_at)
+    /// Returns when `review` is next due, or `None` if no new report has arrived.
+    pub fn review_due_at(&self) -> Option<Time> {
+        self.has_new_reports.then_some(self.next_review_at)
     }
 
-    /// The command to log now, if any.
-    pub fn review(&mut self, now: Time, wall: WallTime, seat: Seat<'_>) -> Option<Command> {
-        (self.review_at, self.has_news) = (now + REVIEW_INTERVAL, false);
+    /// Plans from the latest reports, and returns the command to log now, if any.
+    pub fn review(&mut self, now: Time, wall: WallTime, seat: View<'_>) -> Option<Command> {
+        (self.next_review_at, self.has_new_reports) = (now + REVIEW_INTERVAL, false);
         let map = seat.master.latest();
-        self.heard.retain(|node, _| map.node(*node).is_some());
-        self.declared.retain(|node, _| map.node(*node).is_some() && !self.heard.contains_key(node));
-        self.note_returns(now, down_in(&self.health(now, seat)).collect());
-        let facts = self.own_facts(now, seat);
-        let situation = self.situation(now, wall, seat, &facts);
-        let (plan, outlook) = Self::outlook_of(&situation);
-        // A new leader has not heard yet who is taking a backup.
-        let chores = if self.has_watched(now) { chores::next(&situation) } else { BTreeMap::new() };
+        self.reports.retain(|node, _| map.node(*node).is_some());
+        self.declared_memory
+            .retain(|node, _| map.node(*node).is_some() && !self.reports.contains_key(node));
+        self.update_down_nodes(now, down_nodes(&self.health(now, seat)).collect());
+        let facts = self.local_facts(now, seat);
+        let situation = self.cluster_state(now, wall, seat, &facts);
+        let (plan, outlook) = Self::plan_status(&situation);
+        // A new leader assigns no tasks at first, because it does not yet know whether a backup is in progress.
+        let chores =
+            if self.is_warmed_up(now) { chores::assign_tasks(&situation) } else { BTreeMap::new() };
         let change = flags::policy_change(&situation);
         let is_paused = seat.master.policy().is_paused;
-        (self.outlook, self.chores) = (outlook, chores);
-        self.readmit = plan.readmit.into_iter().filter(|_| !is_paused).collect();
+        (self.status, self.tasks) = (outlook, chores);
+        self.nodes_to_readmit = plan.readmit.into_iter().filter(|_| !is_paused).collect();
         if change.is_some() {
-            self.review_at = now;
+            self.next_review_at = now;
             return change;
         }
-        let wanted = self.wanted.take();
-        let next = plan.next.filter(|_| !is_paused)?;
+        let wanted = self.pending_step.take();
+        let next = plan.next_step.filter(|_| !is_paused)?;
         let since_of =
-            |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.patience).map(|it| it.1);
+            |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.delay).map(|it| it.1);
         let since = since_of(wanted).unwrap_or(now);
-        let goes_on = since_of(self.taken).is_some_and(|at| now < at + CONTINUATION);
+        let goes_on = since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_WINDOW);
         // A node that has not reported yet may be too small for what the step gives it.
-        let knows_all = self.has_watched(now)
+        let knows_all = self.is_warmed_up(now)
             || map
                 .nodes
                 .iter()
-                .all(|it| self.heard.contains_key(&it.id) || facts.down.contains(&it.id));
-        if now < since + next.patience && !goes_on || !knows_all {
-            self.wanted = Some((next.patience, since));
+                .all(|it| self.reports.contains_key(&it.id) || facts.down.contains(&it.id));
+        if now < since + next.delay && !goes_on || !knows_all {
+            self.pending_step = Some((next.delay, since));
             return None;
         }
-        self.taken = Some((next.patience, now));
+        self.last_step = Some((next.delay, now));
         Some(next.command)
     }
 
-    /// The command to log for a layout that the cluster takes by itself.
+    /// Returns the command to log for an automatic layout change.
     ///
     /// # Errors
-    /// If it would make the cluster worse.
-    pub fn arrange(&self, now: Time, seat: Seat<'_>, layout: Layout) -> Result<Command, Objection> {
-        let (facts, command) = (self.own_facts(now, seat), Command::Arrange(layout));
+    /// If the change fails the safety check.
+    pub fn relayout(
+        &self,
+        now: Time,
+        seat: View<'_>,
+        layout: Layout,
+    ) -> Result<Command, Violation> {
+        let (facts, command) = (self.local_facts(now, seat), Command::Arrange(layout));
         // A new cluster is empty, and its nodes may not have reported yet.
-        if layout == Layout::New || self.began.is_none() {
-            return Ok(fit(&facts, seat, command, Author::Cluster).command);
+        if layout == Layout::New || self.first_report_at.is_none() {
+            return Ok(adjust(&facts, seat, command, Initiator::Cluster).command);
         }
-        admit(&facts, seat, command)
+        admit_step(&facts, seat, command)
     }
 
-    /// Decides about an operator's command. `down`: the nodes that the leader does not reach.
+    /// Accepts, rejects or defers an operator's command. `down` holds the nodes that the leader cannot reach.
     pub fn admit(
         &mut self,
         now: Time,
-        seat: Seat<'_>,
+        seat: View<'_>,
         down: &BTreeSet<NodeId>,
         request: &Request,
     ) -> Verdict {
-        if now < self.admit_at {
-            return Verdict::Waits;
+        if now < self.recheck_at {
+            return Verdict::Deferred;
         }
         let map = seat.master.latest();
         if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
             && map.node(node.id).is_none()
         {
-            // A removed node may have had this ID.
-            self.heard.remove(&node.id);
-            self.declared.remove(&node.id);
-            self.declared.extend(request.memory.map(|memory| (node.id, memory)));
+            // Discard old reports for the new node's ID, because a removed node may have used the same ID.
+            self.reports.remove(&node.id);
+            self.declared_memory.remove(&node.id);
+            self.declared_memory.extend(request.memory.map(|memory| (node.id, memory)));
         }
         let facts = self.facts(now, map, down.clone());
-        let Fitted { command, after, verdict } =
-            fit(&facts, seat, request.command.clone(), Author::Operator);
-        let goes_by_sizes =
-            gives_slots(map, &after.map) || verdict.is_err() || after.map.has_drained_members();
-        if goes_by_sizes && !self.has_heard_since(now, request.at, map, down) {
-            return Verdict::Waits;
+        let Adjusted { command, new_state, check_result } =
+            adjust(&facts, seat, request.command.clone(), Initiator::Operator);
+        let goes_by_sizes = copies_slots(map, &new_state.map)
+            || check_result.is_err()
+            || new_state.map.has_drained_members();
+        if goes_by_sizes && !self.has_reports_since(now, request.time, map, down) {
+            return Verdict::Deferred;
         }
         let will_load = |group| {
             let all = members(map, group);
-            facts.weights.loading.contains(&group)
+            facts.sizes.loading.contains(&group)
                 && 2 * all.iter().filter(|it| !down.contains(it)).count() > all.len()
         };
-        match verdict {
-            Err(Objection::UnknownSize(group)) if !request.is_forced && will_load(group) => {
-                self.admit_at = now + REVIEW_INTERVAL;
-                Verdict::Waits
+        match check_result {
+            Err(Violation::UnknownSize(group)) if !request.is_forced && will_load(group) => {
+                self.recheck_at = now + REVIEW_INTERVAL;
+                Verdict::Deferred
             }
             Err(objection) if !request.is_forced => {
-                let Some(leftovers) = hindering_leftovers(facts, seat, &request.command) else {
+                let Some(leftovers) = blocked_by_leftovers(facts, seat, &request.command) else {
                     return Verdict::Refused(objection);
                 };
-                let until = request.at + DELETION_TIMEOUT;
-                self.admit_at = until.min(now + REVIEW_INTERVAL);
-                if now < until { Verdict::Waits } else { Verdict::Refused(leftovers) }
+                let until = request.time + DELETION_TIMEOUT;
+                self.recheck_at = until.min(now + REVIEW_INTERVAL);
+                if now < until { Verdict::Deferred } else { Verdict::Refused(leftovers) }
             }
             _ => Verdict::Admitted(command),
         }
     }
 
-    /// Whether every node that is up and reports has done so after `then`, or has had the time.
-    pub fn has_heard_since(
+    /// Whether every live, reporting node has reported after `then`, or has had enough time to.
+    pub fn has_reports_since(
         &self,
         now: Time,
         then: Time,
         map: &ShardMap,
         down: &BTreeSet<NodeId>,
     ) -> bool {
-        let is_awaited = |node: &NodeId| match self.heard.get(node) {
-            Some(heard) => heard.is_fresh(now) && heard.at <= then,
-            None => !self.has_watched(now),
+        let is_awaited = |node: &NodeId| match self.reports.get(node) {
+            Some(heard) => heard.is_fresh(now) && heard.received_at <= then,
+            None => !self.is_warmed_up(now),
         };
         let mut up = map.nodes.iter().map(|node| node.id).filter(|node| !down.contains(node));
         now >= then + REPORT_LIFETIME || !up.any(|node| is_awaited(&node))
     }
 
-    /// Whether every node that reports has had the time to.
-    fn has_watched(&self, now: Time) -> bool {
-        self.began.is_some_and(|began| began + REPORT_LIFETIME <= now)
+    /// Whether this leader has collected reports long enough for every node to have sent one.
+    fn is_warmed_up(&self, now: Time) -> bool {
+        self.first_report_at.is_some_and(|began| began + REPORT_LIFETIME <= now)
     }
 
-    /// A partition does not end for all nodes at once. So when one returns, those lost with it are waited for anew.
-    fn note_returns(&mut self, now: Time, down: BTreeMap<NodeId, u64>) {
-        let back = self.down.iter().filter(|(node, _)| !down.contains_key(node));
+    /// Restarts the downtime of nodes that failed together with one that returned, since a partition heals gradually.
+    fn update_down_nodes(&mut self, now: Time, down: BTreeMap<NodeId, u64>) {
+        let back = self.down_nodes.iter().filter(|(node, _)| !down.contains_key(node));
         for (_, &back_s) in back {
-            let others = self.down.iter().filter(|it| it.1.abs_diff(back_s) <= TOGETHER_S);
-            self.reprieved.extend(others.map(|(&node, _)| (node, now)));
+            let others =
+                self.down_nodes.iter().filter(|it| it.1.abs_diff(back_s) <= CORRELATION_WINDOW_S);
+            self.downtime_reset_at.extend(others.map(|(&node, _)| (node, now)));
         }
-        self.reprieved.retain(|node, _| down.contains_key(node));
-        self.down = down;
+        self.downtime_reset_at.retain(|node, _| down.contains_key(node));
+        self.down_nodes = down;
     }
 
-    /// What a node is told of the last review. Only the leader's own node lets others in, so that no two do.
-    pub fn answer(&mut self, node: NodeId, own: NodeId) -> Outlook {
-        let mut chores = self.chores.remove(&node).unwrap_or_default();
-        // Until its next report says so.
-        if let Some(heard) = self.heard.get_mut(&node).filter(|_| chores != Chores::default()) {
+    /// Builds the response to a node's report. Only the leader's node readmits others, so that no two nodes do.
+    pub fn respond(&mut self, node: NodeId, own: NodeId) -> PlanStatus {
+        let mut chores = self.tasks.remove(&node).unwrap_or_default();
+        // Treat the node as busy with its new tasks until its next report.
+        if let Some(heard) = self.reports.get_mut(&node).filter(|_| chores != Tasks::default()) {
             heard.state.backup.is_busy = true;
         }
         if node == own {
-            chores.readmit.clone_from(&self.readmit);
+            chores.readmit.clone_from(&self.nodes_to_readmit);
         }
-        Outlook { chores, ..self.outlook.clone() }
+        PlanStatus { chores, ..self.status.clone() }
     }
 
-    /// The outlook as of now, for an operator.
-    pub fn look(&self, now: Time, wall: WallTime, seat: Seat<'_>) -> Outlook {
-        Self::outlook_of(&self.situation(now, wall, seat, &self.own_facts(now, seat))).1
+    /// Computes the current plan status for an operator.
+    pub fn status(&self, now: Time, wall: WallTime, seat: View<'_>) -> PlanStatus {
+        Self::plan_status(&self.cluster_state(now, wall, seat, &self.local_facts(now, seat))).1
     }
 
-    fn outlook_of(situation: &Situation<'_>) -> (Plan, Outlook) {
-        let plan = Plan::of(situation);
+    fn plan_status(situation: &PlanInput<'_>) -> (Plan, PlanStatus) {
+        let plan = Plan::compute(situation);
         let readmits =
             plan.readmit.first().map(|node| format!("{node} has a new data directory: let it in"));
-        let outlook = Outlook {
+        let outlook = PlanStatus {
             policy: situation.policy.clone(),
-            next: plan.next.as_ref().and_then(Next::why).or(readmits),
-            waits: plan.waits.iter().cloned().chain(flags::unheeded_flag(situation)).collect(),
-            spreading: spreading(situation),
-            steps: situation.seat.master.last_steps(),
+            next: plan.next_step.as_ref().and_then(Checked::description).or(readmits),
+            waits: plan.waits.iter().cloned().chain(flags::flag_blocker(situation)).collect(),
+            spreading: describe_spreading(situation),
+            steps: situation.view.master.last_steps(),
             backups: situation
-                .seat
+                .view
                 .master
                 .catalogue()
-                .status(chores::failure(situation), situation.now.0 / 1_000),
-            chores: Chores::default(),
+                .status(chores::last_failure(situation), situation.now.0 / 1_000),
+            chores: Tasks::default(),
         };
         (plan, outlook)
     }
 
-    /// The reports that still count. Of two nodes that claim a group, the later comes last.
+    /// Returns the unexpired reports, oldest first, so that the newer one wins if two nodes claim to lead a group.
     fn fresh(&self, now: Time) -> Vec<&NodeState> {
-        let mut fresh: Vec<_> = self.heard.values().filter(|it| it.is_fresh(now)).collect();
-        fresh.sort_by_key(|it| it.at);
+        let mut fresh: Vec<_> = self.reports.values().filter(|it| it.is_fresh(now)).collect();
+        fresh.sort_by_key(|it| it.received_at);
         fresh.into_iter().map(|it| &it.state).collect()
     }
 
@@ -316,30 +323,32 @@ impl Supervisor {
         self.fresh(now).into_iter().flat_map(|it| &it.groups).map(|it| (it.group, it)).collect()
     }
 
-    /// For the cluster's own steps. A node that only the leader misses is not replaced, but it gets nothing either.
-    fn own_facts(&self, now: Time, Seat { master, own, .. }: Seat<'_>) -> Facts {
-        let missed = self.heard.get(&own).into_iter().flat_map(|it| &it.state.down);
+    /// Collects the inputs for automatic steps. A node that only the leader cannot reach is kept, but gets no data.
+    fn local_facts(&self, now: Time, View { master, leader, .. }: View<'_>) -> Facts {
+        let missed = self.reports.get(&leader).into_iter().flat_map(|it| &it.state.down);
         self.facts(now, master.latest(), missed.map(|it| it.0).collect())
     }
 
     fn facts(&self, now: Time, map: &ShardMap, down: BTreeSet<NodeId>) -> Facts {
         let fresh = self.fresh(now);
-        // The limits of the cluster are the same for a node that has not heard of them yet.
+        // The cluster-wide memory settings also apply to a node that has not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
-        let outdated = self.heard.values().filter(|it| !it.is_fresh(now)).map(|it| &it.state);
-        let evictable = &Evictable::of(&outdated.chain(fresh.iter().copied()).collect::<Vec<_>>());
-        let declared = self.declared.iter().map(|(&node, &memory)| {
+        let outdated = self.reports.values().filter(|it| !it.is_fresh(now)).map(|it| &it.state);
+        let evictable = &EvictionEstimate::from_reports(
+            &outdated.chain(fresh.iter().copied()).collect::<Vec<_>>(),
+        );
+        let declared = self.declared_memory.iter().map(|(&node, &memory)| {
             (
                 node,
-                Capacity::of(
+                Capacity::new(
                     &NodeState { memory, maxmemory, evicts, ..NodeState::default() },
                     evictable,
                 ),
             )
         });
         let reported =
-            self.heard.iter().map(|(&node, it)| (node, Capacity::of(&it.state, evictable)));
-        let unmapped = self.heard.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
+            self.reports.iter().map(|(&node, it)| (node, Capacity::new(&it.state, evictable)));
+        let unmapped = self.reports.iter().filter(|it| it.1.is_fresh(now)).map(|(node, it)| {
             let others = it.state.replicas.iter().filter(|it| !members(map, it.0).contains(node));
             (*node, others.copied().collect())
         });
@@ -347,13 +356,13 @@ impl Supervisor {
         let stranded = map.groups.iter().filter(|it| {
             let lost = it.members.iter().filter(|node| down.contains(node)).count();
             !owners.contains_key(&it.id)
-                && (2 * lost >= it.members.len() || self.stranded.contains(&it.id))
+                && (2 * lost >= it.members.len() || self.quorumless.contains(&it.id))
         });
         Facts {
-            stranded: stranded.map(|it| it.id).collect(),
-            weights: self.sizes.weights(map, &fresh),
+            quorumless: stranded.map(|it| it.id).collect(),
+            sizes: self.sizes.estimate(map, &fresh),
             capacities: declared.chain(reported).collect(),
-            unmapped: unmapped.collect(),
+            leftover_sizes: unmapped.collect(),
             down,
         }
     }
@@ -361,7 +370,7 @@ impl Supervisor {
     fn health(
         &self,
         now: Time,
-        Seat { master, own, .. }: Seat<'_>,
+        View { master, leader, .. }: View<'_>,
     ) -> BTreeMap<NodeId, Health<'_>> {
         let usage = self.usage(now);
         let reached: BTreeSet<_> = usage.values().flat_map(|it| &it.reached).collect();
@@ -371,83 +380,88 @@ impl Supervisor {
         }
         let seconds_since = |then: Time| now.since(then).0 / 1_000_000;
         let mut health = |node: NodeId| {
-            let heard = self.heard.get(&node);
+            let heard = self.reports.get(&node);
             if let Some(heard) = heard.filter(|it| it.is_fresh(now)) {
-                return Health::Up(seconds_since(heard.since), &heard.state);
+                return Health::Up(seconds_since(heard.up_since), &heard.state);
             }
-            let is_missed =
-                self.heard.get(&own).is_some_and(|it| it.state.down.iter().any(|it| it.0 == node));
+            let is_missed = self
+                .reports
+                .get(&leader)
+                .is_some_and(|it| it.state.down.iter().any(|it| it.0 == node));
             match silences.remove(&node).filter(|_| is_missed && !reached.contains(&node)) {
-                // One that has just started, or has long lacked this one link, does not decide.
+                // Use the median reported downtime, so that one restarted peer or one long-broken link cannot skew the
+                // result.
                 Some(mut seconds) => {
                     seconds.sort_unstable();
                     let median = seconds[seconds.len() / 2];
-                    let later = heard.map(|it| it.at).max(self.reprieved.get(&node).copied());
+                    let later = heard
+                        .map(|it| it.received_at)
+                        .max(self.downtime_reset_at.get(&node).copied());
                     Health::Down(later.map_or(median, |it| median.min(seconds_since(it))))
                 }
-                None => Health::Silent,
+                None => Health::NotReporting,
             }
         };
         master.latest().nodes.iter().map(|node| (node.id, health(node.id))).collect()
     }
 
-    fn situation<'a>(
+    fn cluster_state<'a>(
         &'a self,
         now: Time,
         wall: WallTime,
-        seat: Seat<'a>,
+        view: View<'a>,
         facts: &'a Facts,
-    ) -> Situation<'a> {
-        let (master, map) = (seat.master, seat.master.latest());
+    ) -> PlanInput<'a> {
+        let (master, map) = (view.master, view.master.latest());
         let refused =
-            self.heard.get(&seat.own).into_iter().flat_map(|it| &it.state.refused).copied();
-        Situation {
-            seat,
+            self.reports.get(&view.leader).into_iter().flat_map(|it| &it.state.refused).copied();
+        PlanInput {
+            view,
             map,
             policy: master.policy(),
             now: wall,
-            watched_s: self.began.map_or(0, |began| now.since(began).0 / 1_000_000),
-            health: self.health(now, seat),
-            refused: refused.filter(|&node| map.node(node).is_some()).collect(),
+            observed_s: self.first_report_at.map_or(0, |began| now.since(began).0 / 1_000_000),
+            health: self.health(now, view),
+            rejected_nodes: refused.filter(|&node| map.node(node).is_some()).collect(),
             usage: self.usage(now),
             facts,
-            sizes: facts.weights.by_group(map),
+            sizes: facts.sizes.by_group(map),
             slots: map.slot_counts(),
         }
     }
 }
 
-/// The objection to a command that passes the check only once the nodes hold nothing beside the map.
-fn hindering_leftovers(mut facts: Facts, seat: Seat<'_>, command: &Command) -> Option<Objection> {
-    let sizes = facts.unmapped.keys().map(|&node| (facts.taken(node, 0), node));
+/// Returns the error for a command that passes the safety check only once leftover replicas are deleted.
+fn blocked_by_leftovers(mut facts: Facts, seat: View<'_>, command: &Command) -> Option<Violation> {
+    let sizes = facts.leftover_sizes.keys().map(|&node| (facts.used_bytes(node, 0), node));
     let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
-    facts.unmapped.clear();
-    let verdict = fit(&facts, seat, command.clone(), Author::Operator).verdict;
-    verdict.is_ok().then_some(Objection::Leftovers { node, bytes })
+    facts.leftover_sizes.clear();
+    let verdict = adjust(&facts, seat, command.clone(), Initiator::Operator).check_result;
+    verdict.is_ok().then_some(Violation::LeftoverReplicas { node, bytes })
 }
 
 /// The nodes that are down, and for how many seconds.
-fn down_in(health: &BTreeMap<NodeId, Health<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
+fn down_nodes(health: &BTreeMap<NodeId, Health<'_>>) -> impl Iterator<Item = (NodeId, u64)> {
     health.iter().filter_map(|(&node, it)| {
         if let Health::Down(seconds) = *it { Some((node, seconds)) } else { None }
     })
 }
 
-/// When memory will spread the slots, if they are gathered.
-fn spreading(situation: &Situation<'_>) -> Option<String> {
-    let (share, node) = situation.fullest().filter(|_| situation.map.layout.is_automatic())?;
+/// Describes when memory use will spread the slots over more groups, if they are still kept together.
+fn describe_spreading(situation: &PlanInput<'_>) -> Option<String> {
+    let (share, node) = situation.fullest_node().filter(|_| situation.map.layout.is_automatic())?;
     let owners = situation.groups().filter(|it| situation.slots.contains_key(&it.id));
     let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
     let spares: Vec<_> =
-        situation.takers().into_iter().filter(|it| !holders.contains(it)).collect();
-    let whither = if spares.is_empty() { "nodes that join".to_owned() } else { named(spares) };
+        situation.eligible().into_iter().filter(|it| !holders.contains(it)).collect();
+    let whither = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };
     let seconds = situation.sizes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
-    let restart = if seconds < RESTART_TOLD_S {
+    let restart = if seconds < SLOW_RESTART_S {
         String::new()
     } else {
         format!(
             " One core loads each group, so a restart takes roughly {}; see --max-group-size.",
-            span(seconds)
+            duration(seconds)
         )
     };
     Some(format!(

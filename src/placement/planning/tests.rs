@@ -1,5 +1,5 @@
-//! The supervisor alone, before a cluster that does at once what the map says. Every step is checked: none may lower
-//! what a group survives, or give a replica to a node that is down.
+//! Tests the supervisor against a model cluster that follows the map instantly. No step may reduce a group's fault
+//! tolerance, or give a replica to a node that is down.
 
 mod group_size;
 mod growth;
@@ -11,8 +11,8 @@ use sunstar_base::{ClusterVersion, GroupId, NodeId, Slot, Time, WallTime};
 use super::*;
 use crate::gathering::tests::node;
 use crate::{
-    BackupEntry, CatalogueChange, Choices, Chores, Command, GroupInfo, Layout, META, Master,
-    PolicyChange, Refusal, RunName, Schedule, ShardMap, Step,
+    BackupEntry, BackupName, CatalogueChange, Command, GroupInfo, Layout, META, Master, Overrides,
+    PolicyChange, Refusal, Schedule, ShardMap, Step, Tasks,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
@@ -20,59 +20,59 @@ const SLOT_BYTES: u64 = 64 << 10;
 struct World {
     master: Master,
     supervisor: Supervisor,
-    second: u64,
+    now_s: u64,
     states: BTreeMap<NodeId, NodeState>,
-    /// Since which second.
+    /// The nodes that are down, each with the second in which it failed.
     down: BTreeMap<NodeId, u64>,
-    refused: Vec<NodeId>,
-    /// A slot's bytes and commands a second.
-    slot: fn(u16) -> (u64, u64),
-    /// The slots have so many percent of those bytes.
+    rejected_nodes: Vec<NodeId>,
+    /// Returns a slot's bytes and commands per second.
+    usage: fn(u16) -> (u64, u64),
+    /// A scale factor for the bytes from `usage`, in percent.
     fill_percent: u64,
     /// The percentage of each group's bytes that may not be evicted, or `None` if nodes do not report it.
-    kept_percent: Option<u64>,
-    /// Groups whose leaders say nothing of them.
-    silent: BTreeSet<GroupId>,
+    unevictable_percent: Option<u64>,
+    /// Groups that their leaders leave out of reports.
+    omitted: BTreeSet<GroupId>,
     /// Replicas that nodes hold although the map does not name them, with their bytes, and until which second.
-    leftovers: (Vec<(NodeId, GroupId, u64)>, u64),
+    leftover_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
     version: ClusterVersion,
     steps: Vec<String>,
-    chores: Vec<(NodeId, Chores)>,
+    tasks: Vec<(NodeId, Tasks)>,
 }
 
 impl World {
     /// A cluster that uses all its nodes however little it holds, with its slots in few groups.
     fn new(nodes: u64, zones: u64) -> Self {
-        let mut world = Self::first(nodes, zones);
+        let mut world = Self::initial(nodes, zones);
         _ = world.apply(&Command::Arrange(Layout::New));
         let mut map = world.master.latest().clone();
         map.layout = Layout::Manual;
         world.master = Master::new(map);
-        world.choose(Choices::of_new_cluster(true)).unwrap();
+        world.set_policy(Overrides::for_new_cluster(true)).unwrap();
         world
     }
 
-    /// The zones take turns in pairs of nodes, which is the worst for the first map.
-    fn first(nodes: u64, zones: u64) -> Self {
+    /// Creates a cluster with its initial map. Pairs of nodes share a zone, which is the worst case for that map.
+    fn initial(nodes: u64, zones: u64) -> Self {
         let map = ShardMap::initial((1..=nodes).map(node).collect(), nodes.try_into().unwrap());
-        let (supervisor, second, states, down, refused, steps, chores) = Default::default();
-        let (master, slot) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
-        let (fill_percent, silent, version) = (100, BTreeSet::new(), ClusterVersion::NEWEST);
+        let (supervisor, now_s, states, down, rejected_nodes, steps, tasks) = Default::default();
+        let (master, usage) = (Master::new(map.unwrap()), |_| (SLOT_BYTES, 0));
+        let (fill_percent, omitted, version) = (100, BTreeSet::new(), ClusterVersion::NEWEST);
         let mut world = Self {
             master,
             supervisor,
-            second,
+            now_s,
             states,
             down,
-            refused,
-            slot,
+            rejected_nodes,
+            usage,
             fill_percent,
-            kept_percent: Some(0),
-            silent,
-            leftovers: (Vec::new(), 0),
+            unevictable_percent: Some(0),
+            omitted,
+            leftover_replicas: (Vec::new(), 0),
             version,
             steps,
-            chores,
+            tasks,
         };
         for id in 1..=nodes {
             world.start(
@@ -83,9 +83,9 @@ impl World {
         world
     }
 
-    fn settled(nodes: u64, zones: u64) -> Self {
+    fn new_converged(nodes: u64, zones: u64) -> Self {
         let mut world = Self::new(nodes, zones);
-        world.settle();
+        world.converge();
         world
     }
 
@@ -100,55 +100,60 @@ impl World {
     }
 
     fn kill(&mut self, ids: impl IntoIterator<Item = u64>) {
-        self.down.extend(ids.into_iter().map(|id| (NodeId(id), self.second)));
+        self.down.extend(ids.into_iter().map(|id| (NodeId(id), self.now_s)));
     }
 
-    fn choose(&mut self, choices: Choices) -> Result<u64, Refusal> {
-        self.apply(&Command::SetPolicy(PolicyChange { choices, ..PolicyChange::default() }))
+    fn set_policy(&mut self, settings: Overrides) -> Result<u64, Refusal> {
+        self.apply(&Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() }))
     }
 
     fn apply(&mut self, command: &Command) -> Result<u64, Refusal> {
-        self.master.apply(command, WallTime(self.second * 1_000_000))
+        self.master.apply(command, WallTime(self.now_s * 1_000_000))
     }
 
-    fn up(&self, group: &GroupInfo) -> Vec<NodeId> {
+    fn live(&self, group: &GroupInfo) -> Vec<NodeId> {
         group.members.iter().copied().filter(|it| !self.down.contains_key(it)).collect()
     }
 
-    /// Each group as its leader would report it, with that leader.
-    fn usages(&self) -> Vec<(NodeId, GroupUsage)> {
+    /// Returns each group's usage report, with the leader that would send it.
+    fn group_usages(&self) -> Vec<(NodeId, GroupUsage)> {
         let (map, mut slots) = (self.master.latest(), BTreeMap::<GroupId, Vec<u16>>::new());
         for (first, last, group) in map.ranges() {
             slots.entry(group).or_default().extend(first..=last);
         }
         let part = |slots: &[u16]| {
-            let (bytes, commands) =
-                slots.iter().map(|&it| (self.slot)(it)).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-            Part {
+            let (bytes, commands) = slots
+                .iter()
+                .map(|&it| (self.usage)(it))
+                .fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+            RangeUsage {
                 run: (slots[0], slots[slots.len() - 1]),
                 bytes: bytes * self.fill_percent / 100,
                 commands,
             }
         };
         let usage = |group: &GroupInfo| {
-            let (reached, slots) = (self.up(group), slots.get(&group.id).map_or(&[][..], |it| it));
+            let (reached, slots) =
+                (self.live(group), slots.get(&group.id).map_or(&[][..], |it| it));
             let leader = reached.iter().copied().max_by_key(|&it| it == group.preferred_leader)?;
             let parts = slots.chunks(slots.len().div_ceil(32).max(1)).map(part).collect();
-            (2 * reached.len() > group.members.len() && !self.silent.contains(&group.id)).then_some(
-                (leader, GroupUsage { group: group.id, epoch: map.epoch, reached, parts }),
-            )
+            (2 * reached.len() > group.members.len() && !self.omitted.contains(&group.id))
+                .then_some((
+                    leader,
+                    GroupUsage { group: group.id, epoch: map.epoch, reached, parts },
+                ))
         };
         map.all_groups().filter_map(usage).collect()
     }
 
-    /// Returns the steps of so many seconds.
+    /// Simulates `seconds`, and returns the descriptions of the steps taken.
     fn run(&mut self, seconds: u64) -> Vec<String> {
         for _ in 0..seconds / 2 {
-            self.second += 2;
-            let (now, usages) = (Time(self.second * 1_000_000), self.usages());
-            let Some(&(own, _)) = usages.iter().find(|it| it.1.group == META) else { continue };
+            self.now_s += 2;
+            let (now, usages) = (Time(self.now_s * 1_000_000), self.group_usages());
+            let Some(&(leader, _)) = usages.iter().find(|it| it.1.group == META) else { continue };
             let down: Vec<_> =
-                self.down.iter().map(|(&node, at)| (node, self.second - at)).collect();
+                self.down.iter().map(|(&node, at)| (node, self.now_s - at)).collect();
             let up: Vec<_> =
                 self.states.keys().copied().filter(|it| !self.down.contains_key(it)).collect();
             let (map, sizes) = (self.master.latest(), self.sizes());
@@ -159,12 +164,13 @@ impl World {
                 let held = held.map(|it| (it.id, sizes.get(&it.id).copied().unwrap_or(0)));
                 let partial = &self.states[&node].partial;
                 let held = held.map(|it| if partial.contains(&it.0) { (it.0, 0) } else { it });
-                let (leftovers, until) = &self.leftovers;
-                let leftovers = leftovers.iter().filter(|it| it.0 == node && self.second < *until);
+                let (leftovers, until) = &self.leftover_replicas;
+                let leftovers = leftovers.iter().filter(|it| it.0 == node && self.now_s < *until);
                 let replicas: Vec<_> = held.chain(leftovers.map(|it| (it.1, it.2))).collect();
-                let kept = |it: &(GroupId, u64)| Some((it.0, it.1 * self.kept_percent? / 100));
+                let kept =
+                    |it: &(GroupId, u64)| Some((it.0, it.1 * self.unevictable_percent? / 100));
                 let kept = replicas.iter().filter_map(kept).collect();
-                let (down, refused) = (down.clone(), self.refused.clone());
+                let (down, refused) = (down.clone(), self.rejected_nodes.clone());
                 let state = NodeState {
                     replicas,
                     kept,
@@ -173,34 +179,36 @@ impl World {
                     groups,
                     ..self.states[&node].clone()
                 };
-                self.supervisor.report(now, map, node, state);
+                self.supervisor.record_report(now, map, node, state);
             }
-            let settled = &map.all_groups().map(|it| it.id).collect();
-            let seat = Seat { master: &self.master, version: self.version, own, settled };
+            let settled_groups = &map.all_groups().map(|it| it.id).collect();
+            let seat = View { master: &self.master, version: self.version, leader, settled_groups };
             let command = self.supervisor.review(now, WallTime(now.0), seat);
-            command.inspect(|command| self.take(command));
-            let chores =
-                up.into_iter().take(9).map(|node| (node, self.supervisor.answer(node, own).chores));
-            self.chores.extend(chores.filter(|it| it.1 != Chores::default()));
+            command.inspect(|command| self.apply_and_check(command));
+            let chores = up
+                .into_iter()
+                .take(9)
+                .map(|node| (node, self.supervisor.respond(node, leader).chores));
+            self.tasks.extend(chores.filter(|it| it.1 != Tasks::default()));
         }
         std::mem::take(&mut self.steps)
     }
 
-    fn take(&mut self, command: &Command) {
-        let (before, held) = (self.master.latest().clone(), self.held());
+    fn apply_and_check(&mut self, command: &Command) {
+        let (before, held) = (self.master.latest().clone(), self.usage());
         self.apply(command).unwrap();
         self.assert_none_is_overfilled(&held, command);
-        if let Command::Take(Step { why, .. }) = command.plain() {
-            self.steps.push(why.clone());
+        if let Command::Take(Step { reason, .. }) = command.base() {
+            self.steps.push(reason.clone());
             let owners = Slot::all()
                 .map(|slot| (before.group_of(slot), self.master.latest().group_of(slot)));
-            self.assert_as_strong(&before, owners.chain([(META, META)]).collect(), why);
+            self.assert_tolerance(&before, owners.chain([(META, META)]).collect(), reason);
         }
     }
 
-    /// The supervisor knows a group's slots only by parts, so a node may get a little more than it has planned.
+    /// Allows a small margin, because the supervisor knows sizes only per slot range.
     fn assert_none_is_overfilled(&self, before: &BTreeMap<NodeId, u64>, command: &Command) {
-        for (node, bytes) in self.held() {
+        for (node, bytes) in self.usage() {
             let memory = self.states[&node].memory;
             let is_well =
                 bytes <= before.get(&node).copied().unwrap_or(0) || bytes <= memory / 100 * 92;
@@ -208,12 +216,12 @@ impl World {
         }
     }
 
-    /// `pairs`: groups of `before`, each with one that has taken its place.
-    fn assert_as_strong(&self, before: &ShardMap, pairs: BTreeSet<(GroupId, GroupId)>, why: &str) {
+    /// Asserts that fault tolerance has not dropped. `pairs` maps groups of `before` to their successors.
+    fn assert_tolerance(&self, before: &ShardMap, pairs: BTreeSet<(GroupId, GroupId)>, why: &str) {
         let (after, zones) = (self.master.latest(), &self.master.policy().zones);
-        // The members that are up, and those left without the zone that has most of them.
+        // Count all members, the live members, and the live members that survive the worst zone loss.
         let strength = |group: &GroupInfo| {
-            let up = self.up(group);
+            let up = self.live(group);
             let beside = |node: &NodeId| {
                 up.iter()
                     .filter(|it| {
@@ -231,7 +239,7 @@ impl World {
     }
 
     /// Runs until a minute passes without a step.
-    fn settle(&mut self) -> Vec<String> {
+    fn converge(&mut self) -> Vec<String> {
         let mut steps = Vec::new();
         while let more @ [_, ..] = &self.run(60)[..] {
             steps.extend_from_slice(more);
@@ -241,21 +249,21 @@ impl World {
     }
 
     fn waits(&mut self) -> String {
-        self.supervisor.answer(NodeId(0), NodeId(1)).waits.join("; ")
+        self.supervisor.respond(NodeId(0), NodeId(1)).waits.join("; ")
     }
 
     /// The true bytes of each group that owns slots.
     fn sizes(&self) -> BTreeMap<GroupId, u64> {
         let mut sizes = BTreeMap::new();
         for (first, last, group) in self.master.latest().ranges() {
-            let bytes: u64 = (first..=last).map(|slot| (self.slot)(slot).0).sum();
+            let bytes: u64 = (first..=last).map(|slot| (self.usage)(slot).0).sum();
             *sizes.entry(group).or_default() += bytes * self.fill_percent / 100;
         }
         sizes
     }
 
     /// The true bytes of each node that holds slots.
-    fn held(&self) -> BTreeMap<NodeId, u64> {
+    fn usage(&self) -> BTreeMap<NodeId, u64> {
         let mut held = BTreeMap::new();
         for (group, bytes) in self.sizes() {
             for &node in &self.master.latest().group(group).unwrap().members {
@@ -266,7 +274,7 @@ impl World {
     }
 
     fn bytes(&self, node: NodeId) -> u64 {
-        self.held().get(&node).copied().unwrap_or(0)
+        self.usage().get(&node).copied().unwrap_or(0)
     }
 
     fn assert_even_and_spread(&self) {
@@ -278,19 +286,19 @@ impl World {
             let (least, most) = (bytes.iter().min().unwrap(), bytes.iter().max().unwrap());
             assert!(least * 5 > most * 4, "zone {zone}: {bytes:?}");
         }
-        for exposure in self.master.policy().exposures(self.master.latest(), &[]) {
+        for exposure in self.master.policy().zone_exposures(self.master.latest(), &[]) {
             assert_eq!(exposure.stops, [], "{}", exposure.zone);
         }
     }
 }
 
 #[test]
-fn a_steady_load_a_partition_a_flapping_node_and_an_upgrade_cause_no_copying() {
+fn steady_load_and_transient_faults_cause_no_copying() {
     for &nodes in sunstar_testbed::extent(&[6, 12][..], &[6, 12, 200]) {
-        let mut world = World::settled(nodes, 3);
+        let mut world = World::new_converged(nodes, 3);
         world.assert_even_and_spread();
-        world.slot = |_| (SLOT_BYTES, 1);
-        world.settle();
+        world.usage = |_| (SLOT_BYTES, 1);
+        world.converge();
         assert_eq!(world.run(100), [""; 0], "a steady load on {nodes}");
 
         world.kill((1..=nodes).filter(|id| (id - 1) / 2 % 3 == 1));
@@ -319,7 +327,7 @@ fn a_steady_load_a_partition_a_flapping_node_and_an_upgrade_cause_no_copying() {
 #[test]
 fn the_last_node_to_return_from_a_partition_is_not_replaced() {
     for has_new_leader in [false, true] {
-        let mut world = World::settled(6, 3);
+        let mut world = World::new_converged(6, 3);
         world.kill([3, 4]);
         world.run(1_000);
         world.down.remove(&NodeId(4));
@@ -334,11 +342,11 @@ fn the_last_node_to_return_from_a_partition_is_not_replaced() {
 #[test]
 fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
     for nodes in [6, 9, 200] {
-        let mut world = World::settled(nodes, 3);
+        let mut world = World::new_converged(nodes, 3);
         world.kill([1]);
         assert_eq!(world.run(290), [""; 0]);
         assert!(world.waits().starts_with("n1 is down, and is replaced in"), "{}", world.waits());
-        assert!(world.settle()[0].starts_with("n1 stayed down: rebuild g"));
+        assert!(world.converge()[0].starts_with("n1 stayed down: rebuild g"));
         assert!(world.master.latest().all_groups().all(|it| !it.members.contains(&NodeId(1))));
         world.assert_even_and_spread();
 
@@ -346,7 +354,7 @@ fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
         world.run(100);
         assert_eq!(world.bytes(NodeId(1)), 0, "no step is undone at once");
         assert_eq!(world.run(600)[0], "n1 has returned: give it its share");
-        world.settle();
+        world.converge();
         world.assert_even_and_spread();
     }
 }
@@ -355,11 +363,11 @@ fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
 fn nodes_that_join_get_their_share_of_bytes_however_skewed() {
     for zones in [0, 3] {
         let mut world = World::new(6, zones);
-        world.slot = |slot| (if slot < 2_000 { 8 * SLOT_BYTES } else { SLOT_BYTES / 2 }, 0);
+        world.usage = |slot| (if slot < 2_000 { 8 * SLOT_BYTES } else { SLOT_BYTES / 2 }, 0);
         for id in 7..=10 {
-            // The best step may be one that undoes a recent one.
+            // Wait for the cooldown to end, because the best balancing step may reverse a recent one.
             world.run(700);
-            world.settle();
+            world.converge();
             world.assert_even_and_spread();
             world.join(id, if zones == 0 { "" } else { "z0" });
         }
@@ -367,69 +375,69 @@ fn nodes_that_join_get_their_share_of_bytes_however_skewed() {
 }
 
 #[test]
-fn a_node_that_joins_takes_less_than_another_has_and_nothing_moves_elsewhere() {
-    let mut world = World::settled(6, 3);
+fn a_joining_node_gets_a_fair_share_and_nothing_else_moves() {
+    let mut world = World::new_converged(6, 3);
     for id in 7..=12 {
         let before: Vec<_> = (1..id).map(|it| world.bytes(NodeId(it))).collect();
         world.join(id, &format!("z{}", id % 3));
         assert!((1..).zip(&before).all(|(it, &bytes)| world.bytes(NodeId(it)) <= bytes), "n{id}");
         assert!(Some(&world.bytes(NodeId(id))) < before.iter().max(), "n{id}");
         world.run(700);
-        world.settle();
+        world.converge();
     }
 }
 
 #[test]
 fn six_nodes_in_three_zones_keep_their_keys_in_two_groups() {
-    assert_eq!(World::settled(6, 3).master.latest().owning_groups().len(), 2);
+    assert_eq!(World::new_converged(6, 3).master.latest().owning_groups().len(), 2);
 }
 
 #[test]
-fn where_the_zones_rule_cannot_be_kept_a_replica_is_still_rebuilt() {
-    let mut world = World::settled(5, 3);
+fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
+    let mut world = World::new_converged(5, 3);
     world.kill([5]);
     world.run(400);
-    assert!(world.master.latest().all_groups().all(|it| world.up(it).len() == 3));
+    assert!(world.master.latest().all_groups().all(|it| world.live(it).len() == 3));
     world.down.clear();
     world.run(700);
     world.assert_even_and_spread();
 
-    let mut world = World::settled(3, 0);
+    let mut world = World::new_converged(3, 0);
     world.kill([3]);
     assert_eq!(world.run(400), [""; 0]);
     assert!(world.waits().ends_with("let one join"), "{}", world.waits());
 }
 
 #[test]
-fn an_operator_overrules_the_cluster() {
+fn operator_settings_override_automatic_steps() {
     let change = |change| Command::SetPolicy(change);
-    let pause = Choices { is_paused: Some(true), ..Choices::default() };
-    let never = Choices { replace_after_s: Some(0), ..Choices::default() };
+    let pause = Overrides { is_paused: Some(true), ..Overrides::default() };
+    let never = Overrides { replace_after_s: Some(0), ..Overrides::default() };
     for command in [
-        change(PolicyChange { away: vec![(NodeId(6), true)], ..PolicyChange::default() }),
-        change(PolicyChange { choices: pause, ..PolicyChange::default() }),
-        change(PolicyChange { choices: never, ..PolicyChange::default() }),
+        change(PolicyChange { maintenance: vec![(NodeId(6), true)], ..PolicyChange::default() }),
+        change(PolicyChange { settings: pause, ..PolicyChange::default() }),
+        change(PolicyChange { settings: never, ..PolicyChange::default() }),
         change(PolicyChange {
             pins: (0..=6).map(|it| (GroupId(it), true)).collect(),
             ..PolicyChange::default()
         }),
     ] {
-        let mut world = World::settled(6, 3);
+        let mut world = World::new_converged(6, 3);
         let epoch = world.master.latest().epoch;
         assert_eq!(world.apply(&command), Ok(epoch), "it begins no epoch");
         world.kill([6]);
-        world.refused = vec![NodeId(6)];
+        world.rejected_nodes = vec![NodeId(6)];
         assert_eq!(world.run(2_000), [""; 0], "{command:?}");
     }
 
-    let mut world = World::settled(6, 3);
+    let mut world = World::new_converged(6, 3);
     let to = world.master.latest().owning_groups()[0];
     world.apply(&Command::Move { slots: Slot::all().collect(), to }).unwrap();
     assert_eq!(world.run(700), [""; 0], "what was moved by hand stays");
     world
         .apply(&change(PolicyChange { pins: vec![(to, false)], ..PolicyChange::default() }))
         .unwrap();
-    world.settle();
+    world.converge();
     world.assert_even_and_spread();
 }
 
@@ -437,54 +445,56 @@ fn an_operator_overrules_the_cluster() {
 fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
     let mut world = World::new(6, 0);
     world.master = Master::new(world.master.latest().clone());
-    world.slot = |slot| (u64::from(slot) << 4, 0);
+    world.usage = |slot| (u64::from(slot) << 4, 0);
     world.kill([6]);
     for id in 1..=5 {
         assert_eq!(world.run(400), [""; 0]);
         world.states.get_mut(&NodeId(id)).unwrap().flags.replace_after_s = Some(60);
     }
     assert!(world.run(20)[0].starts_with("n6 stayed down"));
-    world.choose(Choices { replace_after_s: Some(7), ..Choices::default() }).unwrap();
+    world.set_policy(Overrides { replace_after_s: Some(7), ..Overrides::default() }).unwrap();
     world.run(20);
     assert_eq!(world.master.policy().replace_after_s, 7, "flags that stay undo no command");
 }
 
 #[test]
 fn a_node_with_an_empty_disk_is_let_in_only_if_the_others_can_commit() {
-    let mut world = World::settled(3, 0);
+    let mut world = World::new_converged(3, 0);
     world.kill([3]);
-    world.refused = vec![NodeId(3)];
+    world.rejected_nodes = vec![NodeId(3)];
     world.run(290);
-    assert_eq!(world.chores, [], "its volume may only be unmounted");
+    assert_eq!(world.tasks, [], "its volume may only be unmounted");
     assert_eq!(world.run(20), [""; 0]);
-    assert_eq!(world.chores[0].1.readmit, [NodeId(3)]);
+    assert_eq!(world.tasks[0].1.readmit, [NodeId(3)]);
 
-    let mut world = World::settled(6, 3);
+    let mut world = World::new_converged(6, 3);
     let mut groups = world.master.latest().groups.iter();
     let pair =
         groups.find(|it| !it.members.contains(&world.master.latest().meta.members[2])).unwrap();
     let pair = [pair.members[2].0, pair.members[1].0];
     world.kill(pair);
-    world.refused = vec![NodeId(pair[0])];
+    world.rejected_nodes = vec![NodeId(pair[0])];
     world.run(400);
-    assert_eq!(world.chores, []);
+    assert_eq!(world.tasks, []);
 }
 
 #[test]
 fn replicas_and_the_leaders_zone_change_online() {
-    let mut world = World::settled(6, 3);
-    let replicas = |count| Choices { replicas: Some(count), ..Choices::default() };
+    let mut world = World::new_converged(6, 3);
+    let replicas = |count| Overrides { replicas: Some(count), ..Overrides::default() };
     for count in [7, 4] {
         let refusal = Refusal::Replicas { replicas: count.into(), nodes: 6 };
-        assert_eq!(world.choose(replicas(count)), Err(refusal));
+        assert_eq!(world.set_policy(replicas(count)), Err(refusal));
     }
     for count in [5, 1, 3] {
-        world.choose(replicas(count)).unwrap();
+        world.set_policy(replicas(count)).unwrap();
         assert!(
             world.master.latest().all_groups().all(|it| it.members.len() == usize::from(count))
         );
     }
-    world.choose(Choices { leader_zone: Some("z2".to_owned()), ..Choices::default() }).unwrap();
+    world
+        .set_policy(Overrides { leader_zone: Some("z2".to_owned()), ..Overrides::default() })
+        .unwrap();
     world.kill([5]);
     world.run(400);
     assert!(world.master.latest().all_groups().all(|it| it.preferred_leader == NodeId(6)));
@@ -493,20 +503,22 @@ fn replicas_and_the_leaders_zone_change_online() {
 
 #[test]
 fn leaders_follow_a_node_that_is_restarted_in_their_zone() {
-    let mut world = World::settled(3, 0);
-    world.choose(Choices { leader_zone: Some("near".to_owned()), ..Choices::default() }).unwrap();
+    let mut world = World::new_converged(3, 0);
+    world
+        .set_policy(Overrides { leader_zone: Some("near".to_owned()), ..Overrides::default() })
+        .unwrap();
     world.start(2, "near");
-    assert_eq!(world.settle().len(), 1);
+    assert_eq!(world.converge().len(), 1);
     assert!(world.master.latest().all_groups().all(|it| it.preferred_leader == NodeId(2)));
 }
 
 #[test]
-fn lasting_load_moves_a_leader_or_hot_slots_and_then_rests() {
-    let mut world = World::settled(6, 3);
+fn sustained_load_moves_a_leader_or_hot_slots_and_converges() {
+    let mut world = World::new_converged(6, 3);
     world.states.values_mut().for_each(|state| state.busy_percent = 90);
-    world.slot = |slot| (SLOT_BYTES, if slot < 1_024 { 40 } else { 0 });
+    world.usage = |slot| (SLOT_BYTES, if slot < 1_024 { 40 } else { 0 });
     assert_eq!(world.run(20), [""; 0], "a burst");
-    let steps = world.settle();
+    let steps = world.converge();
     assert!(steps[0].contains("leads 40960 commands a second: give the slots"), "{steps:?}");
     assert_eq!(world.run(2_000), [""; 0]);
     world.assert_even_and_spread();
@@ -516,14 +528,14 @@ fn lasting_load_moves_a_leader_or_hot_slots_and_then_rests() {
     world.apply(&Command::SetLeader { group: GroupId(2), leader: NodeId(1) }).unwrap();
     let release = PolicyChange { pins: vec![(GroupId(2), false)], ..PolicyChange::default() };
     world.apply(&Command::SetPolicy(release)).unwrap();
-    world.slot = |_| (SLOT_BYTES, 1);
-    let steps = world.settle();
+    world.usage = |_| (SLOT_BYTES, 1);
+    let steps = world.converge();
     assert!(steps.len() == 1 && steps[0].contains("have n2 lead g"), "{steps:?}");
 }
 
 #[test]
-fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
-    let mut world = World::settled(3, 0);
+fn a_failed_backup_is_retried_on_another_node() {
+    let mut world = World::new_converged(3, 0);
     let schedule = Schedule { to: "/b".to_owned(), every_s: 3_600, keep: 1, ..Schedule::default() };
     world.apply(&Command::Catalogue(CatalogueChange::Schedule(Some(schedule)))).unwrap();
     world.states.values_mut().for_each(|state| state.backup.verifies = true);
@@ -531,7 +543,7 @@ fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
         world.states.get_mut(&NodeId(1)).unwrap().backup = work;
         world.run(2);
         world
-            .chores
+            .tasks
             .drain(..)
             .map(|(node, chores)| (node.0, chores.back_up.is_some()))
             .collect::<Vec<_>>()
@@ -543,13 +555,13 @@ fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
     assert_eq!(takers(&mut world, idle.clone()), [(1, true)]);
     assert_eq!(takers(&mut world, BackupWork { is_busy: true, ..idle.clone() }), []);
     assert_eq!(takers(&mut world, failed(0)), []);
-    let troubles = world.supervisor.answer(NodeId(3), NodeId(1)).backups.troubles;
+    let troubles = world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles;
     assert_eq!(troubles, ["the schedule of backups fails on n1: no room"]);
     world.run(20);
     assert_eq!(takers(&mut world, failed(20)), [(2, true)]);
 
     for node in [3, 2] {
-        let location = RunName::after(&[], "2026-01-01T00:00:00.000Z", node).below("/b");
+        let location = BackupName::after(&[], "2026-01-01T00:00:00.000Z", node).path_in("/b");
         for cut_ms in [None, Some(1)] {
             let (location, node) = (location.clone(), Some(NodeId(node.into())));
             let entry = BackupEntry { location, node, cut_ms, ..BackupEntry::default() };
@@ -557,14 +569,14 @@ fn one_node_takes_a_backup_and_the_next_one_if_it_fails() {
         }
     }
     assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it looks after its own");
-    assert_eq!(world.supervisor.answer(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
+    assert_eq!(world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
     world.states.get_mut(&NodeId(3)).unwrap().backup.tidied =
         Some(world.master.catalogue().last_success_ms());
     assert_eq!(takers(&mut world, idle.clone()), []);
-    world.second += 3_600;
+    world.now_s += 3_600;
     assert_eq!(takers(&mut world, idle.clone()), [(2, true)], "it took the last one");
     world.states.get_mut(&NodeId(2)).unwrap().backup =
         BackupWork { misses_backups: true, ..failed(20) };
     world.run(2);
-    assert!(matches!(&world.chores[..], [(NodeId(1), chores)] if chores.doubts_directory));
+    assert!(matches!(&world.tasks[..], [(NodeId(1), chores)] if chores.doubts_directory));
 }

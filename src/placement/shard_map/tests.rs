@@ -14,8 +14,7 @@ fn node(id: u64) -> NodeInfo {
     }
 }
 
-/// Largest minus smallest.
-fn spread<K>(counts: &BTreeMap<K, usize>) -> usize {
+fn max_minus_min<K>(counts: &BTreeMap<K, usize>) -> usize {
     let values = counts.values();
     values.clone().max().expect("counted something") - values.min().expect("counted something")
 }
@@ -39,7 +38,7 @@ fn check_slots(map: &ShardMap, groups: u32) {
     assert_eq!(ranges.len(), groups as usize, "one run a group");
     let sizes: BTreeMap<_, _> =
         ranges.iter().map(|&(first, last, group)| (group, usize::from(last - first))).collect();
-    assert!(spread(&sizes) <= 1, "{sizes:?}");
+    assert!(max_minus_min(&sizes) <= 1, "{sizes:?}");
     assert_eq!((ranges[0].0, ranges[ranges.len() - 1].1), (0, SLOT_COUNT - 1));
     assert!(ranges.windows(2).all(|pair| pair[0].1 + 1 == pair[1].0));
 }
@@ -56,7 +55,7 @@ fn check_members_even(map: &ShardMap) {
         }
     }
     let divides = map.groups.len().is_multiple_of(map.nodes.len());
-    assert!(spread(&held) <= if divides { 0 } else { replicas }, "{held:?}");
+    assert!(max_minus_min(&held) <= if divides { 0 } else { replicas }, "{held:?}");
 }
 
 fn check_leaders_even(map: &ShardMap, smp: u16) {
@@ -71,9 +70,9 @@ fn check_leaders_even(map: &ShardMap, smp: u16) {
         let cores = on_core.get_mut(&leader).expect("a listed node");
         *cores.get_mut(&core).expect("one of its cores") += 1;
     }
-    assert!(spread(&on_node) <= 1, "{on_node:?}");
+    assert!(max_minus_min(&on_node) <= 1, "{on_node:?}");
     for cores in on_core.values() {
-        assert!(spread(cores) <= 1, "{cores:?}");
+        assert!(max_minus_min(cores) <= 1, "{cores:?}");
     }
 }
 
@@ -95,7 +94,7 @@ fn as_many_groups_as_cores_gives_each_core_one_leader_and_equal_replicas() {
 }
 
 #[test]
-fn the_order_of_the_list_does_not_matter() {
+fn node_order_does_not_affect_the_initial_map() {
     let mut rng = fastrand::Rng::with_seed(1);
     let expected = ShardMap::initial(nodes(7), 23);
     for _ in 0..20 {
@@ -106,15 +105,15 @@ fn the_order_of_the_list_does_not_matter() {
 }
 
 #[test]
-fn what_a_map_says_of_itself_makes_the_same_map() {
+fn a_map_round_trips_through_its_parts() {
     let map = ShardMap::initial(nodes(5), 12).expect("a valid list");
-    assert_eq!(ShardMap::from_parts(map.parts()).as_ref(), Ok(&map));
+    assert_eq!(ShardMap::from_parts(map.to_parts()).as_ref(), Ok(&map));
     for group in &map.groups {
-        let owned = map.owned(group.id);
+        let owned = map.owned_slots(group.id);
         assert!(owned.iter().all(|slot| map.group_of(slot) == group.id));
         assert_eq!(map.group(group.id), Some(group));
     }
-    let owned: u32 = map.groups.iter().map(|group| map.owned(group.id).len()).sum();
+    let owned: u32 = map.groups.iter().map(|group| map.owned_slots(group.id).len()).sum();
     assert_eq!(owned, u32::from(SLOT_COUNT));
     assert_eq!(map.node(NodeId(14)), Some(&node(14)));
     assert_eq!((map.node(NodeId(1)), map.group(GroupId(13))), (None, None));
@@ -124,7 +123,7 @@ fn what_a_map_says_of_itself_makes_the_same_map() {
 }
 
 #[test]
-fn a_bad_list_is_refused_by_name() {
+fn invalid_node_lists_get_specific_errors() {
     let refused = |nodes, groups| ShardMap::initial(nodes, groups).expect_err("a bad list");
     assert_eq!(refused(vec![], 1), PlacementError::NoNodes);
     assert_eq!(refused(vec![node(1), node(0)], 1), PlacementError::ZeroNode);
@@ -141,7 +140,7 @@ fn a_bad_list_is_refused_by_name() {
 }
 
 #[test]
-fn parts_that_do_not_fit_are_refused_by_name() {
+fn inconsistent_map_parts_get_specific_errors() {
     let group = |id, members: &[u64], leader| {
         let members = members.iter().copied().map(NodeId).collect();
         GroupInfo::new(GroupId(id), members, NodeId(leader), 1)
@@ -176,13 +175,13 @@ fn parts_that_do_not_fit_are_refused_by_name() {
         (vec![(0, SLOT_COUNT - 1, g1), (5, 5, g1)], 5),
         (vec![(0, SLOT_COUNT - 1, GroupId(2))], 0),
     ] {
-        assert_eq!(refused(vec![group(1, &[1], 1)], &ranges), PlacementError::SlotOwners(slot));
+        assert_eq!(refused(vec![group(1, &[1], 1)], &ranges), PlacementError::BadOwner(slot));
     }
     let whole = parts(vec![group(1, &[1], 1)], &all);
     let refused = |parts| ShardMap::from_parts(parts).expect_err("bad parts");
     for (parts, refusal) in [
-        (MapParts { epoch: 0, ..whole.clone() }, PlacementError::Epoch(0)),
-        (MapParts { meta: group(1, &[1], 1), ..whole.clone() }, PlacementError::NotMeta(g1)),
+        (MapParts { epoch: 0, ..whole.clone() }, PlacementError::InvalidEpoch(0)),
+        (MapParts { meta: group(1, &[1], 1), ..whole.clone() }, PlacementError::InvalidMetaId(g1)),
         (MapParts { meta: group(0, &[], 1), ..whole.clone() }, PlacementError::NoMembers(META)),
         (MapParts { draining: vec![n3], ..whole.clone() }, PlacementError::UnknownDraining(n3)),
         (MapParts { leaving: vec![META], ..whole.clone() }, PlacementError::UnknownLeaving(META)),
@@ -195,9 +194,9 @@ fn parts_that_do_not_fit_are_refused_by_name() {
     assert_eq!(ShardMap::initial(vec![long], 1), Err(refusal));
 }
 
-/// Over all numbers of groups the meta group's leader is never the one node that leads most others.
+/// For any number of groups, the meta group's leader is never the single node with the most leaderships.
 #[test]
-fn the_meta_group_is_on_the_first_nodes_and_led_by_one_that_leads_least() {
+fn meta_group_uses_the_first_nodes_and_the_least_loaded_leader() {
     for count in 1..=5 {
         for groups in 1..=20 {
             let map = ShardMap::initial(nodes(count), groups).expect("a valid list");

@@ -26,7 +26,7 @@ use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Outpu
 impl Raft {
     /// Starts an election, or a pre-vote if enabled, provided that this replica may campaign.
     pub(crate) fn campaign(&mut self, now: Time, output: &mut Output) {
-        self.campaign_if(self.may_campaign(), now, output);
+        self.campaign_if_eligible(self.may_campaign(), now, output);
     }
 
     /// Campaigns once despite [`Raft::bar`]. Call this after a long time without a leader: if this replica has the most
@@ -35,11 +35,11 @@ impl Raft {
     /// Does nothing if the leader is known to be alive, or this replica may not campaign for another reason.
     pub fn stand_in(&mut self, now: Time, output: &mut Output) {
         if self.role() == RoleKind::Follower && !self.leader_is_alive() {
-            self.campaign_if(self.is_electable(), now, output);
+            self.campaign_if_eligible(self.is_electable(), now, output);
         }
     }
 
-    fn campaign_if(&mut self, may_campaign: bool, now: Time, output: &mut Output) {
+    fn campaign_if_eligible(&mut self, may_campaign: bool, now: Time, output: &mut Output) {
         match self.role {
             Role::Leader(_) => return,
             _ if may_campaign => {
@@ -147,7 +147,7 @@ impl Raft {
 
     /// Whether `message` is a higher-term vote request that must be ignored because a leader is alive.
     pub(crate) fn ignores_vote_request(&self, now: Time, message: &Message) -> bool {
-        if self.is_promised_to_another(now, message) {
+        if self.must_withhold_vote(now, message) {
             return true;
         }
         let request = match message.body {

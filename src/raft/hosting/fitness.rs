@@ -9,7 +9,7 @@ use sunstar_base::{Micros, Time};
 use super::super::{Entry, EntryKind, MessageBody};
 
 /// For how many election timeouts after a stall a replica stays unfit to lead.
-const UNFIT_TIMEOUTS: u64 = 5;
+const UNFIT_ELECTION_TIMEOUTS: u64 = 5;
 
 /// How much work a replica can accept. Each level also declines everything that the previous levels do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ pub enum Fitness {
     Unfit,
     /// The replica drops appends with commands, but accepts the small entries that a new leader needs to serve reads.
     Saturated,
-    /// The replica drops all entries. A lane's empty entries are as frequent as commands, and would fill the disk too.
+    /// The replica drops all entries, even empty ones, which in a multi-leader group are frequent enough to fill a disk.
     Exhausted,
     /// The replica drops even empty appends, because their responses would queue behind its stalled disk.
     Stalled,
@@ -35,7 +35,7 @@ impl Fitness {
 
     /// Returns until when a replica should not lead after a disk stall at `stalled`, since a slow disk soon stalls again.
     pub fn unfit_until(stalled: Time, election_timeout: Micros) -> Time {
-        stalled + Micros(UNFIT_TIMEOUTS * election_timeout.0)
+        stalled + Micros(UNFIT_ELECTION_TIMEOUTS * election_timeout.0)
     }
 
     /// Whether a message is to be dropped as if it were lost.

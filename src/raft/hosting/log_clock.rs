@@ -94,7 +94,7 @@ impl LogClock {
             lower_middle(counted)
         } else {
             let others = lower_middle(counted).or_else(|| lower_middle(walls()));
-            // The local clock omits the downtime, so it is a lower bound.
+            // This replica's log clock did not advance while its process was down, so it is only a lower bound.
             others.map(|time| time.max(own))
         };
         (self.base_time, self.base_at) = (time.unwrap_or(own), now);

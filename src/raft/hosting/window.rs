@@ -16,47 +16,48 @@ const GROWTH_FACTOR_MAX: u64 = 3;
 /// The limit of unacknowledged bytes on one link.
 #[derive(Clone, Debug)]
 pub struct Window {
-    range: RangeInclusive<u64>,
+    bytes_range: RangeInclusive<u64>,
     election_timeout: Micros,
     /// The current limit, always within `range`.
-    bytes: u64,
+    limit_bytes: u64,
     /// The estimated round-trip time of the link without queueing.
     round_trip: Micros,
     /// When an acknowledgement last set `bytes`.
-    set_at: Time,
+    updated_at: Time,
 }
 
 impl Window {
     /// A window that stays within `range`, and begins at its low end.
     pub fn new(range: RangeInclusive<u64>, election_timeout: Micros) -> Self {
-        let (bytes, round_trip) = (*range.start(), election_timeout);
-        Self { range, election_timeout, bytes, round_trip, set_at: Time(0) }
+        let (limit_bytes, round_trip) = (*range.start(), election_timeout);
+        Self { bytes_range: range, election_timeout, limit_bytes, round_trip, updated_at: Time(0) }
     }
 
     /// The bytes that may be in flight.
     #[inline]
     pub const fn bytes(&self) -> u64 {
-        self.bytes
+        self.limit_bytes
     }
 
     /// Adjusts the window when a message is acknowledged. It was sent at `sent_at`, as the last of `in_flight` bytes.
     pub fn acknowledged(&mut self, now: Time, sent_at: Time, in_flight: u64) {
         let (delay, timeout) = (now.since(sent_at), self.election_timeout.0);
         // If the route gets longer, the window shrinks to its minimum, where the round trip is measured again.
-        if in_flight <= *self.range.start() || delay < self.round_trip {
+        if in_flight <= *self.bytes_range.start() || delay < self.round_trip {
             self.round_trip = delay;
         }
         let allowed = (self.round_trip.0 * 3 / 2 + timeout / 10).min(timeout / 2);
         let mut bytes =
             (in_flight.saturating_mul(allowed) / delay.0.max(1)).min(GROWTH_FACTOR_MAX * in_flight);
-        if delay.0 <= allowed && bytes < self.bytes {
+        if delay.0 <= allowed && bytes < self.limit_bytes {
             // An underused window decays, because the link may have become slower without being measured.
-            if now.since(self.set_at).0 < timeout {
+            if now.since(self.updated_at).0 < timeout {
                 return;
             }
-            bytes = bytes.max(self.bytes / 2);
+            bytes = bytes.max(self.limit_bytes / 2);
         }
-        (self.bytes, self.set_at) = (bytes.clamp(*self.range.start(), *self.range.end()), now);
+        (self.limit_bytes, self.updated_at) =
+            (bytes.clamp(*self.bytes_range.start(), *self.bytes_range.end()), now);
     }
 }
 
@@ -64,11 +65,11 @@ impl Window {
 mod tests {
     use super::*;
 
-    const RANGE: RangeInclusive<u64> = 10_000..=10_000_000;
+    const WINDOW_RANGE: RangeInclusive<u64> = 10_000..=10_000_000;
 
     #[test]
     fn a_window_follows_the_speed_of_its_link_and_shrinks_while_it_is_unused() {
-        let (mut window, mut now) = (Window::new(RANGE, Micros::from_secs(1)), Time(0));
+        let (mut window, mut now) = (Window::new(WINDOW_RANGE, Micros::from_secs(1)), Time(0));
         let mut settle = |bytes_per_ms: u64, round_trip_ms: u64, offered: u64| {
             for _ in 0..200 {
                 let (sent_at, bytes) = (now, window.bytes().min(offered));
@@ -77,9 +78,9 @@ mod tests {
             }
             window.bytes()
         };
-        assert_eq!(settle(1_000_000, 1, u64::MAX), *RANGE.end());
+        assert_eq!(settle(1_000_000, 1, u64::MAX), *WINDOW_RANGE.end());
         assert!((90_000..=110_000).contains(&settle(1_000, 1, u64::MAX)), "a tenth of a second");
-        assert_eq!(settle(1_000_000, 200, u64::MAX), *RANGE.end(), "a longer route");
-        assert_eq!(settle(1_000_000, 200, 100), *RANGE.start());
+        assert_eq!(settle(1_000_000, 200, u64::MAX), *WINDOW_RANGE.end(), "a longer route");
+        assert_eq!(settle(1_000_000, 200, 100), *WINDOW_RANGE.start());
     }
 }

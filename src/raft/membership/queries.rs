@@ -45,12 +45,12 @@ impl Raft {
 
     /// Returns the configuration that a snapshot at `index` must record. `index` must not precede the in-memory log.
     pub fn configuration_at(&self, index: Index) -> &Configuration {
-        self.membership.at(index)
+        self.membership.at_index(index)
     }
 
     /// Whether both the host and Raft's rules allow this replica to campaign.
     pub(crate) fn may_campaign(&self) -> bool {
-        !self.barred && self.is_electable()
+        !self.campaign_barred && self.is_electable()
     }
 
     /// Whether Raft's rules allow this replica to campaign: it is a voter, and has lost no data. A voter whose

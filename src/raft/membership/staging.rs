@@ -54,10 +54,10 @@ impl Raft {
         if target.voters == current.voters {
             return Ok(self.switch_configuration(now, wall, target, output));
         }
-        if self.state_index.is_none() && self.are_ready_to_vote(&target.voters) {
+        if self.state_machine_index.is_none() && self.are_ready_to_vote(&target.voters) {
             return Ok(self.enter_joint(now, wall, target, output));
         }
-        let staged = current.staged(target);
+        let staged = current.catch_up_config(target);
         staged.check()?;
         Ok(self.switch_configuration(now, wall, &staged, output))
     }
@@ -65,9 +65,9 @@ impl Raft {
     /// Reports the index that the host's state machine has reached, if that can lag behind the applied index, as
     /// when it merges several logs or waits for the leader's state. `None` means that it never lags.
     pub fn note_state(&mut self, now: Time, index: Option<Index>, output: &mut Output) {
-        let was_ready = self.is_state_ready();
-        self.state_index = index;
-        if was_ready || !self.is_state_ready() {
+        let was_ready = self.state_reached_config();
+        self.state_machine_index = index;
+        if was_ready || !self.state_reached_config() {
             return;
         }
         if self.role() == RoleKind::Leader {
@@ -79,15 +79,15 @@ impl Raft {
 
     /// Whether the host's state machine has reached the current configuration's entry; true if the host reports no
     /// progress.
-    pub(crate) fn is_state_ready(&self) -> bool {
-        self.state_index.is_none_or(|index| index >= self.configuration_index())
+    pub(crate) fn state_reached_config(&self) -> bool {
+        self.state_machine_index.is_none_or(|index| index >= self.configuration_index())
     }
 
     /// Reports to the leader that the state machine has reached the configuration, if a membership change waits for
     /// that. The report can be lost, so every heartbeat repeats it.
     pub(crate) fn report_state_ready(&self, output: &mut Output) {
-        let is_awaited = self.state_index.is_some() && self.configuration().is_staged();
-        if let Some(leader) = self.leader().filter(|_| is_awaited && self.is_state_ready()) {
+        let is_awaited = self.state_machine_index.is_some() && self.configuration().is_staged();
+        if let Some(leader) = self.leader().filter(|_| is_awaited && self.state_reached_config()) {
             self.acknowledge(leader, self.log.commit_index(), output);
         }
     }
@@ -101,7 +101,7 @@ impl Raft {
         {
             return;
         }
-        let target = staged.promoted();
+        let target = staged.after_promotion();
         self.enter_joint(now, self.log.last_timestamp(), &target, output);
     }
 
@@ -124,7 +124,7 @@ impl Raft {
                 peer.is_nearly_caught_up(last_index, lag_max) && peer.state_ready_index >= named_at
             };
             let answers = leader.peer(node).is_some_and(closely) && !self.liveness.is_down(node);
-            if node == self.config.node { self.is_state_ready() } else { answers }
+            if node == self.config.node { self.state_reached_config() } else { answers }
         };
         let decide = quorum::reached(&Configuration::new(nodes.iter().copied()), follows);
         let new = nodes.iter().filter(|&&node| !self.configuration().is_incoming(node));
@@ -134,7 +134,7 @@ impl Raft {
 
 impl Configuration {
     /// Returns the intermediate configuration in which the new voters of `target` catch up as learners.
-    fn staged(&self, target: &Self) -> Self {
+    fn catch_up_config(&self, target: &Self) -> Self {
         let new = target.voters.iter().filter(|&&node| !self.is_incoming(node));
         let mut learners: Vec<NodeId> = target.learners.iter().chain(new).copied().collect();
         learners.sort_unstable();
@@ -154,7 +154,7 @@ impl Configuration {
     }
 
     /// Returns the target configuration, in which `voters_next` have become the voters.
-    fn promoted(&self) -> Self {
+    fn after_promotion(&self) -> Self {
         let voters = self.voters_next.clone();
         let stays = |node: &&NodeId| voters.binary_search(node).is_err();
         let learners = self.learners.iter().filter(stays).copied().collect();
@@ -178,10 +178,10 @@ mod tests {
         {
             let (voters, learners) = (nodes(voters), nodes(learners));
             let target = Configuration { voters, learners, ..Configuration::default() };
-            let staged = current.staged(&target);
+            let staged = current.catch_up_config(&target);
             assert_eq!(staged.check(), Ok(()), "{staged:?}");
             assert_eq!((&staged.voters, staged.is_joint()), (&current.voters, false));
-            assert_eq!(staged.promoted(), target);
+            assert_eq!(staged.after_promotion(), target);
             let undone = staged.without_staging();
             assert_eq!((undone.check(), &undone.voters), (Ok(()), &current.voters));
         }

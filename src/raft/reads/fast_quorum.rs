@@ -43,7 +43,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let ReadTargets::Fastest { nodes, until, .. } = &leader.read_targets else { return };
         let counts = |node| {
-            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.in_doubt);
+            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.is_provisional);
             node == self.config.node
                 || nodes.contains(&node) && is_certain() && !self.liveness.is_down(node)
         };

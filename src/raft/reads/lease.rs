@@ -48,7 +48,7 @@ impl Raft {
     /// Extends the lease, after a quorum has promised to withhold its votes in a round that began at `begun_at`.
     pub(crate) fn renew_lease(&mut self, begun_at: Time) {
         let Some(lease) = self.config.lease else { return };
-        let mut until = begun_at + lease.span(self.config.election_timeout);
+        let mut until = begun_at + lease.duration(self.config.election_timeout);
         if self.config.has_bug(Bug::LeaseAsLongAsPromise) {
             until = begun_at + self.config.election_timeout;
         }
@@ -65,15 +65,15 @@ impl Raft {
     }
 
     /// With leases, promises leader `to` not to help elect another node for one election timeout.
-    pub(crate) fn renew_promise(&mut self, now: Time, to: NodeId) {
+    pub(crate) fn renew_vote_promise(&mut self, now: Time, to: NodeId) {
         if self.config.lease.is_some() {
             let until = (now + self.config.election_timeout).max(self.vote_promise.until);
-            self.vote_promise = VotePromise { to: Some(to), until };
+            self.vote_promise = VotePromise { leader: Some(to), until };
         }
     }
 
     /// Whether `message` requests a vote that this replica must withhold to protect another leader's lease.
-    pub(crate) fn is_promised_to_another(&self, now: Time, message: &Message) -> bool {
+    pub(crate) fn must_withhold_vote(&self, now: Time, message: &Message) -> bool {
         let request = match message.body {
             MessageBody::PreVote { .. } => true,
             MessageBody::Vote { transfer, .. } => !transfer,
@@ -83,7 +83,7 @@ impl Raft {
         request
             && !free
             && now < self.vote_promise.until
-            && self.vote_promise.to != Some(message.from)
+            && self.vote_promise.leader != Some(message.from)
     }
 
     /// Returns until when a leader's lease forbids this replica to campaign, or `None` if it is free to.

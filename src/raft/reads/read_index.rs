@@ -101,7 +101,7 @@ impl Raft {
         };
         let Some(confirmed) = reached(|peer| peer.round_acknowledged) else { return };
         assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
-        let promised = reached(|peer| peer.round_promised);
+        let promised = reached(|peer| peer.lease_round);
         let committed = self.log.commit_index();
         let is_known = |read: &PendingRead| read.round <= confirmed && read.index <= committed;
         while let Some(read) = self.take_read(is_known) {

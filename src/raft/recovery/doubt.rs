@@ -58,32 +58,33 @@ use std::mem::take;
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{CatchUpTarget, DoubtState, NEVER, Raft, Role, RunIdentity, quorum};
+use crate::state::{CatchUpTarget, NEVER, Raft, Recovery, RequestIdSource, Role, quorum};
 use crate::types::{Bug, Doubt, MessageBody, Output, Standing};
 
 impl Raft {
     /// Returns which data this replica may have lost, or `None` once it has recovered.
     pub fn doubt(&self) -> Option<Doubt> {
-        self.doubt_state.as_ref().map(|state| state.doubt)
+        self.recovery.as_ref().map(|state| state.possible_loss)
     }
 
     /// Starts a follower's recovery from possible data loss.
     pub(crate) fn begin_recovery(&mut self, now: Time, doubt: Doubt) {
         let drawn = self.random.u64(1..);
-        let request = self.run_identity.as_ref().map_or(drawn, RunIdentity::survey_id);
+        let request = self.id_source.as_ref().map_or(drawn, RequestIdSource::survey_id);
         let needs_new_id =
-            self.run_identity.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
-        let first = (self.log.base_index() == Index::ZERO).then(|| self.membership.at(Index::ZERO));
+            self.id_source.is_some() && !self.config.has_bug(Bug::SurveyKeepsItsNumber);
+        let first =
+            (self.log.base_index() == Index::ZERO).then(|| self.membership.at_index(Index::ZERO));
         let founders = first.map(|first| first.voters.clone()).unwrap_or_default();
-        self.doubt_state =
-            Some(DoubtState { needs_new_id, founders, ..DoubtState::new(now, doubt, request) });
+        self.recovery =
+            Some(Recovery { needs_new_id, founders, ..Recovery::new(now, doubt, request) });
     }
 
     /// Starts recovery because the log lacks entries that this replica has acknowledged to the leader.
     pub(crate) fn handle_lost_entries(&mut self, now: Time) {
         if !self.may_have_lost_data() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
             self.begin_recovery(now, Doubt::Votes);
-            self.doubt_state.as_mut().expect("just begun").is_unreported = true;
+            self.recovery.as_mut().expect("just begun").is_unreported = true;
         }
     }
 
@@ -93,30 +94,30 @@ impl Raft {
     /// writes. Otherwise a restart during the repair lets the replica vote by a log that is too short.
     #[inline]
     pub fn take_noticed_loss(&mut self) -> Option<Doubt> {
-        let state = self.doubt_state.as_mut()?;
-        take(&mut state.is_unreported).then_some(state.doubt)
+        let state = self.recovery.as_mut()?;
+        take(&mut state.is_unreported).then_some(state.possible_loss)
     }
 
     /// Whether this replica may have lost data, and so must count in no quorum.
     pub(crate) fn may_have_lost_data(&self) -> bool {
-        self.doubt_state.is_some()
+        self.recovery.is_some()
     }
 
-    /// Returns when a recovering replica next sends `Survey` requests.
-    pub(crate) fn survey_due(&self) -> Time {
-        let Some(state) = &self.doubt_state else { return NEVER };
+    /// Returns when a replica that may have lost data next queries its peers' terms (`Survey`).
+    pub(crate) fn survey_deadline(&self) -> Time {
+        let Some(state) = &self.recovery else { return NEVER };
         // A joining replica knows no peer to ask until a leader contacts it.
         let knows_any = self.leader().is_some() || !self.configuration().voters.is_empty();
         if knows_any { state.retry_at } else { NEVER }
     }
 
-    /// Sends a `Survey` to each peer whose response is still needed, if the retry timer has expired.
-    pub(crate) fn survey_if_due(&mut self, now: Time, output: &mut Output) {
+    /// Sends a recovery query (`Survey`) to each peer whose response is still needed, if the retry timer has expired.
+    pub(crate) fn send_due_surveys(&mut self, now: Time, output: &mut Output) {
         let next = now + self.config.election_timeout;
-        let Some(state) = self.doubt_state.as_mut().filter(|it| it.retry_at <= now) else { return };
+        let Some(state) = self.recovery.as_mut().filter(|it| it.retry_at <= now) else { return };
         state.retry_at = next;
         self.look_for_leader(now, output);
-        let Some(state) = &self.doubt_state else { return };
+        let Some(state) = &self.recovery else { return };
         let wanted = |voter: &NodeId| !state.has_term_of(*voter);
         let voters = self.membership.current().other_voters(self.config.node);
         let unheard: Vec<NodeId> = voters.filter(wanted).collect();
@@ -127,12 +128,12 @@ impl Raft {
         }
     }
 
-    /// Sends a `Survey` to a new leader, and ends the recovery from data loss once that is safe. Runs after every step.
+    /// Queries a new leader's last entry, and ends the recovery from data loss once that is safe. Runs after every step.
     pub(crate) fn advance_recovery(&mut self, now: Time, output: &mut Output) {
-        self.renumber_survey(now);
+        self.restart_survey(now);
         let (leader, term, has_target) =
             (self.leader(), self.hard_state.term, self.has_catch_up_target());
-        let Some(state) = &mut self.doubt_state else { return };
+        let Some(state) = &mut self.recovery else { return };
         if let Some(leader) = leader.filter(|_| !has_target && state.leader_asked_term < term) {
             state.leader_asked_term = term;
             self.send_survey(leader, output);
@@ -149,29 +150,30 @@ impl Raft {
                 self.acknowledge(leader, matched, output);
             }
         } else {
-            self.maybe_excuse_uncertain(now);
+            self.skip_lost_term_voters(now);
         }
     }
 
-    /// Restarts the survey of terms without the voters that lost their own, if only they block it. Earlier
-    /// responses are discarded, because they may predate an election that such a voter won before it lost its disk.
-    fn maybe_excuse_uncertain(&mut self, now: Time) {
-        let Some(state) = &self.doubt_state else { return };
+    /// Restarts the query for peers' terms, skipping voters that lost their own term if only they block recovery.
+    /// Earlier responses are discarded, because they may predate an election that a skipped voter won before it lost
+    /// its disk.
+    fn skip_lost_term_voters(&mut self, now: Time) {
+        let Some(state) = &self.recovery else { return };
         if self.has_catch_up_target()
             && !self.is_term_recovered()
-            && self.has_terms_except(&state.uncertain_voters)
+            && self.knows_terms_except(&state.lost_term_voters)
         {
-            let state = self.doubt_state.as_mut().expect("seen above");
-            state.excused_voters.clone_from(&state.uncertain_voters);
-            state.certain_voters.clear();
-            state.request = state.request.wrapping_add(1).max(UNSOLICITED_ID + 1);
+            let state = self.recovery.as_mut().expect("seen above");
+            state.skipped_voters.clone_from(&state.lost_term_voters);
+            state.intact_voters.clear();
+            state.request_id = state.request_id.wrapping_add(1).max(UNSOLICITED_ID + 1);
             (state.catch_up_target, state.retry_at) = (None, now);
         }
     }
 
     /// Whether a quorum has reported intact terms, and all other voters are among `exceptions`.
-    fn has_terms_except(&self, exceptions: &[NodeId]) -> bool {
-        let Some(DoubtState { certain_voters: certain, .. }) = &self.doubt_state else {
+    fn knows_terms_except(&self, exceptions: &[NodeId]) -> bool {
+        let Some(Recovery { intact_voters: certain, .. }) = &self.recovery else {
             return true;
         };
         let members = self.membership.current();
@@ -181,44 +183,44 @@ impl Raft {
             && quorum::reached(members, |voter| certain.contains(&voter)) == Some(true)
     }
 
-    /// Restarts the survey of terms once a leader is known, with a request ID derived from the leader's messages.
-    fn renumber_survey(&mut self, now: Time) {
-        let Some(identity) = self.run_identity.as_ref().filter(|_| self.leader().is_some()) else {
+    /// Restarts the query for peers' terms once a leader is known, with a request ID derived from the leader's messages.
+    fn restart_survey(&mut self, now: Time) {
+        let Some(identity) = self.id_source.as_ref().filter(|_| self.leader().is_some()) else {
             return;
         };
-        if let Some(state) = self.doubt_state.as_mut().filter(|state| state.needs_new_id) {
+        if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_id) {
             // Reports of blank disks are kept, so that a founding member that missed the first election can still use them.
             let (founders, blank_voters) =
                 (take(&mut state.founders), take(&mut state.blank_voters));
-            let anew = DoubtState::new(now, state.doubt, identity.survey_id());
+            let anew = Recovery::new(now, state.possible_loss, identity.survey_id());
             *state =
-                DoubtState { is_unreported: state.is_unreported, founders, blank_voters, ..anew };
+                Recovery { is_unreported: state.is_unreported, founders, blank_voters, ..anew };
         }
     }
 
-    /// Resends a `Survey` that the reset of the connection to `peer` may have lost.
+    /// Resends a recovery query (`Survey`) that the reset of the connection to `peer` may have lost.
     pub(crate) fn survey_after_reset(&mut self, peer: NodeId, output: &mut Output) {
-        if let Some(state) = &mut self.doubt_state {
-            state.surveyed_in_return.retain(|asked| *asked != peer);
+        if let Some(state) = &mut self.recovery {
+            state.surveyed_requesters.retain(|asked| *asked != peer);
         }
         self.resend_survey(peer, output);
     }
 
-    /// Sends a `Survey` to a peer whose own request shows that it has become reachable.
-    fn survey_in_return(&mut self, peer: NodeId, output: &mut Output) {
+    /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
+    fn survey_requester(&mut self, peer: NodeId, output: &mut Output) {
         let unheard = self.unheard().any(|voter| voter == peer);
         if let Some(state) =
-            self.doubt_state.as_mut().filter(|it| !it.surveyed_in_return.contains(&peer))
+            self.recovery.as_mut().filter(|it| !it.surveyed_requesters.contains(&peer))
             && unheard
         {
-            state.surveyed_in_return.push(peer);
+            state.surveyed_requesters.push(peer);
             self.send_survey(peer, output);
         }
     }
 
     fn resend_survey(&mut self, peer: NodeId, output: &mut Output) {
         let voter = self.membership.current().is_voter(peer);
-        let unheard = self.doubt_state.as_ref().is_some_and(|it| voter && !it.has_term_of(peer));
+        let unheard = self.recovery.as_ref().is_some_and(|it| voter && !it.has_term_of(peer));
         let wanted = self.leader() == Some(peer) && !self.has_catch_up_target();
         if self.may_have_lost_data() && (unheard || wanted) {
             self.send_survey(peer, output);
@@ -231,8 +233,8 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role
             && let Some(peer) = leader.peer_mut(from)
         {
-            // Marking the follower keeps an idle group sending heartbeats until the follower is repaired.
-            peer.in_doubt = true;
+            // Mark the follower as recovering, so that even an idle group keeps sending heartbeats until it is repaired.
+            peer.is_provisional = true;
         }
         let last = (self.log.last_term(), self.log.last_index());
         let (certain, blank) = match self.doubt() {
@@ -244,7 +246,7 @@ impl Raft {
         let standing = Standing { certain, blank, last: leads.then_some(last) };
         let body = MessageBody::SurveyResponse { request, standing };
         output.messages_after_durable.push(self.message(from, body));
-        self.survey_in_return(from, output);
+        self.survey_requester(from, output);
     }
 
     /// Records a response to this replica's `Survey`. `term` is the sender's, and was already adopted if higher.
@@ -263,7 +265,7 @@ impl Raft {
         }
         let any = self.config.has_bug(Bug::AnySurveyCounts);
         let current = self.hard_state.term;
-        let Some(state) = self.doubt_state.as_mut().filter(|it| any || it.request == request)
+        let Some(state) = self.recovery.as_mut().filter(|it| any || it.request_id == request)
         else {
             return;
         };
@@ -277,31 +279,31 @@ impl Raft {
     }
 
     fn send_survey(&mut self, to: NodeId, output: &mut Output) {
-        let Some(state) = &self.doubt_state else { return };
-        let body = MessageBody::Survey { request: state.request };
-        match state.doubt {
+        let Some(state) = &self.recovery else { return };
+        let body = MessageBody::Survey { request: state.request_id };
+        match state.possible_loss {
             Doubt::Entries => self.send_leader_request(to, body, output),
-            // The restart counter was lost with the vote, so persisting it would not make the request ID unique.
+            // Send at once: the restart counter was lost with the stored vote, so a disk write cannot make the ID unique.
             Doubt::Votes | Doubt::Blank => self.send(to, body, output),
         }
     }
 
     /// Whether the leader of this term has said where its log ends.
     fn has_catch_up_target(&self) -> bool {
-        let target = self.doubt_state.as_ref().and_then(|state| state.catch_up_target);
+        let target = self.recovery.as_ref().and_then(|state| state.catch_up_target);
         target.is_some_and(|target| target.leader_term == self.hard_state.term)
     }
 
     /// Whether this replica's term is at least as high as any in which it may have voted.
     fn is_term_recovered(&self) -> bool {
-        let Some(state) = &self.doubt_state else { return true };
+        let Some(state) = &self.recovery else { return true };
         let mut voters = self.membership.current().other_voters(self.config.node);
         voters.all(|voter| state.has_term_of(voter))
-            || self.has_terms_except(&state.excused_voters)
+            || self.knows_terms_except(&state.skipped_voters)
             || self.config.has_bug(Bug::DoubtNeedsNoSurvey)
     }
 
-    /// Whether a committed configuration names this blank disk as a new non-voter, so that no lost vote is its own.
+    /// Whether a committed configuration lists this blank disk as a new learner, so that it cannot have voted before.
     fn is_new_incarnation(&self) -> bool {
         let (own, incarnation) = (self.config.node, self.config.incarnation);
         let members = self.membership.current();
@@ -314,7 +316,7 @@ impl Raft {
 
     /// Returns the index that the leader reported as its last, once the local log has that entry.
     fn caught_up_index(&self) -> Option<Index> {
-        let target = self.doubt_state.as_ref()?.catch_up_target?;
+        let target = self.recovery.as_ref()?.catch_up_target?;
         let here =
             target.index <= self.log.commit_index() || self.log.matches(target.index, target.term);
         Some(target.index).filter(|_| here && self.has_catch_up_target())
@@ -322,7 +324,7 @@ impl Raft {
 
     /// Whether all founding voters started blank, so that none can hold a vote or acknowledgement from this replica.
     fn is_bootstrapping(&self) -> bool {
-        let Some(state) = &self.doubt_state else { return false };
+        let Some(state) = &self.recovery else { return false };
         let (own, members) = (self.config.node, self.membership.current());
         let is_blank = |voter: NodeId| voter == own || state.blank_voters.contains(&voter);
         let founders = &state.founders;
@@ -330,7 +332,7 @@ impl Raft {
         let founds = founders.contains(&own)
             && founders.iter().copied().all(is_blank)
             && (founders.len() > 1 || self.hard_state.term == Term(0));
-        state.doubt == Doubt::Blank
+        state.possible_loss == Doubt::Blank
             && (founds || self.config.has_bug(Bug::PastConfigurationIsAFirstStart))
             && members.is_voter(own)
             && members.other_voters(own).all(is_blank)
@@ -340,10 +342,9 @@ impl Raft {
     pub fn unheard(&self) -> impl Iterator<Item = NodeId> + '_ {
         let voters = self.membership.current().other_voters(self.config.node);
         voters.filter(|voter| {
-            let heard = |state: &DoubtState| {
-                state.has_term_of(*voter) || state.blank_voters.contains(voter)
-            };
-            self.doubt_state.as_ref().is_some_and(|state| !heard(state))
+            let heard =
+                |state: &Recovery| state.has_term_of(*voter) || state.blank_voters.contains(voter);
+            self.recovery.as_ref().is_some_and(|state| !heard(state))
         })
     }
 
@@ -367,9 +368,9 @@ impl Raft {
 
     /// Ends the recovery from data loss, so that this replica votes and counts in quorums again.
     fn end_recovery(&mut self, now: Time, output: &mut Output) {
-        let Some(DoubtState { doubt, .. }) = self.doubt_state.take() else { return };
+        let Some(Recovery { possible_loss, .. }) = self.recovery.take() else { return };
         assert!(matches!(self.role, Role::Follower(_)), "a {:?} was in doubt", self.role());
-        if doubt != Doubt::Entries {
+        if possible_loss != Doubt::Entries {
             if self.hard_state.term > Term(0) {
                 // Rule: the current term's vote counts as spent. Otherwise a lost vote could be cast a second time.
                 self.hard_state.vote = self.hard_state.vote.or(Some(self.config.node));

@@ -77,7 +77,7 @@ impl Raft {
         self.hard_state = HardState { term, vote: Some(node) };
         output.hard_state = Some(self.hard_state);
         // Recovery from data loss is abandoned, because the peers that it needs may be gone.
-        output.doubt_ended |= self.doubt_state.take().is_some();
+        output.doubt_ended |= self.recovery.take().is_some();
         self.membership.append(&entry);
         persist_entry(&entry, output);
         self.log.append(entry);

@@ -29,14 +29,13 @@
 
 use sunstar_base::{NodeId, Term, Time};
 
-use crate::state::{RUN_ID_SHIFT, Raft, UnrecordedRun, hash_words, next_restart_marker};
+use crate::state::{RUN_ID_SHIFT, Raft, RequestGate, hash_words, next_restart_marker};
 use crate::types::{Bug, MessageBody, Output};
 
 impl Raft {
     /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
     pub(crate) fn init_request_ids(&mut self, now: Time) {
-        let Some(identity) = self.run_identity.as_mut().filter(|identity| !identity.ids_chosen)
-        else {
+        let Some(identity) = self.id_source.as_mut().filter(|identity| !identity.ids_chosen) else {
             return;
         };
         identity.ids_chosen = true;
@@ -54,11 +53,11 @@ impl Raft {
     ) {
         assert_eq!(self.leader(), Some(leader), "{body:?} is not for the leader");
         let Some(mut unrecorded) =
-            self.run_identity.as_mut().and_then(|identity| identity.unrecorded.take())
+            self.id_source.as_mut().and_then(|identity| identity.request_gate.take())
         else {
             return self.send(leader, body, output);
         };
-        if self.hard_state == unrecorded.stored && !self.config.has_bug(Bug::LifeNotRecorded) {
+        if self.hard_state == unrecorded.initial && !self.config.has_bug(Bug::LifeNotRecorded) {
             self.hard_state.vote = Some(next_restart_marker(self.hard_state.vote));
             output.hard_state = Some(self.hard_state);
         }
@@ -67,29 +66,29 @@ impl Raft {
             return output.messages.push(request);
         }
         unrecorded.held_requests.push(request);
-        // Each request gets its own self-addressed token, because the host's transport may lose some.
-        let token = MessageBody::Survey { request: unrecorded.token };
+        // A message to this replica itself signals when the write is durable. Send one per request, since some may be lost.
+        let token = MessageBody::Survey { request: unrecorded.sync_id };
         output.messages_after_durable.push(self.message(self.config.node, token));
-        self.run_identity.as_mut().expect("it was unrecorded").unrecorded = Some(unrecorded);
+        self.id_source.as_mut().expect("it was unrecorded").request_gate = Some(unrecorded);
     }
 
-    /// Releases the held requests when the self-addressed token shows that the new hard state is durable.
+    /// Sends the delayed requests once this replica's message to itself shows that the new hard state is durable.
     pub(crate) fn handle_durability_token(&mut self, token: u64, output: &mut Output) {
-        self.release_requests_if(|unrecorded| unrecorded.token == token, output);
+        self.release_requests_if(|unrecorded| unrecorded.sync_id == token, output);
     }
 
     /// Releases the held requests if an entry of a new `term` is durable, since a restart then derives different IDs.
     pub(crate) fn handle_durable_term(&mut self, term: Term, output: &mut Output) {
-        self.release_requests_if(|unrecorded| term > unrecorded.stored.term, output);
+        self.release_requests_if(|unrecorded| term > unrecorded.initial.term, output);
     }
 
     fn release_requests_if(
         &mut self,
-        recorded: impl Fn(&UnrecordedRun) -> bool,
+        recorded: impl Fn(&RequestGate) -> bool,
         output: &mut Output,
     ) {
-        let Some(identity) = &mut self.run_identity else { return };
-        if let Some(unrecorded) = identity.unrecorded.take_if(|unrecorded| recorded(unrecorded)) {
+        let Some(identity) = &mut self.id_source else { return };
+        if let Some(unrecorded) = identity.request_gate.take_if(|unrecorded| recorded(unrecorded)) {
             output.messages.extend(unrecorded.held_requests);
         }
     }

@@ -3,8 +3,8 @@
 use sunstar_base::{NodeId, Time};
 
 use crate::state::{
-    Follower, Forwarding, Liveness, Log, Membership, NonMemberContacts, RUN_ID_SHIFT, Raft, Role,
-    RunIdentity, VotePromise, Waiters,
+    Follower, Forwarding, Liveness, Log, Membership, NonMemberContacts, RUN_ID_SHIFT, Raft,
+    RequestIdSource, Role, VotePromise, Waiters,
 };
 use crate::types::{Configuration, Doubt, HardState, RaftConfig, Stored};
 
@@ -22,7 +22,7 @@ impl Raft {
     pub fn new(now: Time, config: RaftConfig, stored: Stored) -> Self {
         let (seed, doubt) = (config.seed, stored.doubt);
         let mut raft = Self::recover(now, config, stored, seed);
-        raft.run_identity = Some(RunIdentity::new(now, seed, raft.hard_state, &raft.log));
+        raft.id_source = Some(RequestIdSource::new(now, seed, raft.hard_state, &raft.log));
         raft.start(now, doubt)
     }
 
@@ -66,14 +66,14 @@ impl Raft {
             liveness: Liveness::default(),
             vote_promise,
             contacts: NonMemberContacts::default(),
-            doubt_state: None,
-            run_identity: None,
+            recovery: None,
+            id_source: None,
             last_read_id: 0,
             fast_quorum_timeout: None,
             waiters: Waiters::default(),
             forwarding: Forwarding::new(0, hard_state.term),
-            barred: false,
-            state_index: None,
+            campaign_barred: false,
+            state_machine_index: None,
         };
         raft.start_election_timer(now);
         // The top bit stays clear, so that the counter never overflows.

@@ -30,7 +30,7 @@ impl Raft {
 
     /// The entries whose payloads are yet to be loaded.
     pub fn unloaded(&self) -> Option<RangeInclusive<Index>> {
-        self.log.unloaded()
+        self.log.unloaded_range()
     }
 
     /// Returns the approximate size of the entries between `index` and the first entry whose payload is on disk.

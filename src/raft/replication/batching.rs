@@ -12,10 +12,10 @@
 
 use sunstar_base::{Index, NodeId, Term};
 
-use crate::state::{Progress, Sender};
+use crate::state::{LeaderSender, Progress};
 use crate::types::{Entry, Message, MessageBody, Output};
 
-impl Sender<'_> {
+impl LeaderSender<'_> {
     /// Adds new entries to the follower's last message in `output`, if that is an append ending just before them.
     pub(crate) fn extend_last_append(&self, peer: &mut Progress, output: &mut Output) {
         if self.log.entry(peer.next_index).is_none() {

@@ -52,7 +52,7 @@ impl Raft {
         }
         assert!(self.log.matches(proven_index, proven_term), "logs differ at {proven_index}");
         let follower = self.follower();
-        follower.proven_index = follower.proven_index.max(proven_index);
+        follower.verified_index = follower.verified_index.max(proven_index);
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Rule: a follower commits and acknowledges only the prefix that this append proves to match. Later entries
@@ -84,7 +84,7 @@ impl Raft {
         follower.heartbeat_commit = follower.heartbeat_commit.max(commit_index);
         // A heartbeat commits only entries that this replica has acknowledged. But a rolled-back disk may hold an earlier
         // leader's entries at those indexes, unless an append has proven a match or the log ends in the current term.
-        let is_proven = commit_index <= follower.proven_index
+        let is_proven = commit_index <= follower.verified_index
             || self.log.last_term() == self.hard_state.term
             || self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         if is_proven && commit_index <= self.log.last_index() && !self.may_have_lost_data() {
@@ -116,7 +116,7 @@ impl Raft {
             Role::Leader(_) => return false,
             _ => self.become_follower(now, Some(from), output),
         }
-        self.renew_promise(now, from);
+        self.renew_vote_promise(now, from);
         true
     }
 
@@ -171,7 +171,8 @@ impl Raft {
 
     /// Builds the `AppendResponse` that acknowledges the log up to `match_index`.
     pub(crate) fn acknowledgement(&self, match_index: Index) -> MessageBody {
-        let (provisional, partial) = (self.is_excluded_from_quorums(), !self.is_state_ready());
+        let (provisional, partial) =
+            (self.is_excluded_from_quorums(), !self.state_reached_config());
         MessageBody::AppendResponse { match_index, provisional, partial }
     }
 
@@ -180,7 +181,7 @@ impl Raft {
         let hint_index = rejected_index.min(self.log.last_index());
         let hint_index = self.log.last_possible_match(hint_index, term);
         let hint_term = self.log.term_at(hint_index).expect("at the base or after it");
-        // A hint of a later term would be probed and refused again, for ever.
+        // If the hint had a later term than requested, the leader's probes would be rejected for ever.
         let at_base = hint_index == self.log.base_index();
         assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
         let provisional = self.may_have_lost_data();

@@ -96,7 +96,7 @@ impl Raft {
             let deadline = now + self.proposal_timeout();
             let (kind, payload) = entry;
             let checked =
-                self.run_identity.is_some() && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
+                self.id_source.is_some() && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
             // Only commands get a checksum, because the leader rewrites the payload of a membership change.
             let checksum = (checked && kind == EntryKind::Command).then(|| crc32c(&payload));
             self.init_request_ids(now);

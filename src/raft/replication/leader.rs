@@ -15,7 +15,7 @@ use crate::types::{Bug, Entry, EntryKind, MessageBody, Output, ProposeError, Sna
 pub(crate) struct HeartbeatAck {
     pub(crate) round: u64,
     pub(crate) commit_index: Index,
-    pub(crate) promised: Micros,
+    pub(crate) promise: Micros,
     pub(crate) clock: Time,
     pub(crate) provisional: bool,
 }
@@ -24,7 +24,7 @@ pub(crate) struct HeartbeatAck {
 pub(crate) struct AppendAck {
     pub(crate) match_index: Index,
     pub(crate) provisional: bool,
-    pub(crate) partial: bool,
+    pub(crate) state_lags: bool,
 }
 
 /// The fields of `MessageBody::AppendReject`.
@@ -120,7 +120,7 @@ impl Raft {
             if node == own {
                 return leader.durable_index;
             }
-            leader.peer(node).map_or(Index::ZERO, |peer| peer.counted_index)
+            leader.peer(node).map_or(Index::ZERO, |peer| peer.quorum_match_index)
         };
         let members = self.config.commit_voters(self.membership.current());
         let Some(index) = quorum::reached(&members, matched) else { return };
@@ -134,7 +134,7 @@ impl Raft {
             self.confirm_reads(output);
             self.continue_reconfiguration(now, before, output);
             if let Some((leader, sender)) = self.as_leader() {
-                leader.peers.iter_mut().for_each(|peer| sender.announce_if_awaited(peer, output));
+                leader.peers.iter_mut().for_each(|peer| sender.send_awaited_commit(peer, output));
             }
         }
     }
@@ -147,7 +147,7 @@ impl Raft {
         let Some((leader, sender)) = self.as_leader() else { return };
         if let Some(peer) = leader.peer_mut(follower) {
             peer.awaited_commit = peer.awaited_commit.max(index);
-            sender.announce_if_awaited(peer, output);
+            sender.send_awaited_commit(peer, output);
         }
     }
 
@@ -155,7 +155,7 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendAck { match_index, provisional, partial }: AppendAck,
+        AppendAck { match_index, provisional, state_lags }: AppendAck,
         output: &mut Output,
     ) {
         let counts = !provisional || self.config.has_bug(Bug::ProvisionalAcksCount);
@@ -170,10 +170,10 @@ impl Raft {
         }
         peer.record_response(now, !counts);
         let advanced = counts && peer.count_ack(match_index);
-        if counts && !partial {
+        if counts && !state_lags {
             peer.state_ready_index = peer.state_ready_index.max(match_index);
         }
-        peer.acknowledge(now, match_index, sender.log.resumable_from());
+        peer.acknowledge(now, match_index, sender.log.min_previous_index());
         sender.send_appends(peer, now, output);
         if advanced {
             self.maybe_commit(now, output);
@@ -184,7 +184,7 @@ impl Raft {
         if let Some((leader, sender)) = self.as_leader()
             && let Some(peer) = leader.peer_mut(from)
         {
-            sender.announce_if_awaited(peer, output);
+            sender.send_awaited_commit(peer, output);
         }
     }
 
@@ -219,7 +219,7 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        HeartbeatAck { round, commit_index, promised, clock, provisional }: HeartbeatAck,
+        HeartbeatAck { round, commit_index, promise, clock, provisional }: HeartbeatAck,
         output: &mut Output,
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
@@ -243,8 +243,8 @@ impl Raft {
         sender.send_appends(peer, now, output);
         if !provisional && round <= current_round && round > peer.round_acknowledged {
             peer.round_acknowledged = round;
-            if within_drift && promised >= sender.config.election_timeout {
-                peer.round_promised = round;
+            if within_drift && promise >= sender.config.election_timeout {
+                peer.lease_round = round;
             }
             self.confirm_reads(output);
             if self.config.has_bug(Bug::LeaseFromReceipt) {
@@ -268,7 +268,8 @@ impl Raft {
         for peer in &mut leader.peers {
             if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {
                 sender.send_heartbeat(peer, now, round, output);
-                // A configuration entry may have been appended since the first `TimeoutNow`.
+                // Recheck that the target has caught up, because a configuration entry may have followed the first
+                // `TimeoutNow`.
                 let has_everything = peer.is_caught_up(sender.log.last_index());
                 let repeats = !sender.config.has_bug(Bug::LostTransferHangs);
                 if asked == Some(peer.node) && has_everything && repeats {

@@ -22,7 +22,7 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{Progress, Raft, Sender};
+use crate::state::{LeaderSender, Progress, Raft};
 use crate::types::{EntriesRequest, Entry, Output};
 
 impl Raft {
@@ -72,9 +72,9 @@ impl Raft {
     }
 }
 
-impl Sender<'_> {
+impl LeaderSender<'_> {
     /// Asks the host to read a follower's next entries from disk, or to send a snapshot if the disk lacks them.
-    pub(crate) fn fetch(&self, peer: &mut Progress, now: Time, output: &mut Output) {
+    pub(crate) fn fetch_from_disk(&self, peer: &mut Progress, now: Time, output: &mut Output) {
         if peer.fetch.pending_from.is_some() {
             return;
         }
@@ -116,7 +116,7 @@ impl Sender<'_> {
             let previous_index = peer.next_index.previous();
             let Some(previous_term) = self.known_term(peer, previous_index) else { break };
             let rest = read.partition_point(|entry| entry.index < peer.next_index);
-            let entries = self.message_prefix(&read[rest..]);
+            let entries = self.entries_that_fit(&read[rest..]);
             let Some(last) = entries.last().filter(|_| entries[0].index == peer.next_index) else {
                 break;
             };
@@ -130,7 +130,7 @@ impl Sender<'_> {
     }
 
     /// Returns the longest prefix of `entries` that fits in one append, but at least one entry if there is any.
-    fn message_prefix<'a>(&self, entries: &'a [Entry]) -> &'a [Entry] {
+    fn entries_that_fit<'a>(&self, entries: &'a [Entry]) -> &'a [Entry] {
         let (bytes_max, entries_max) =
             (self.config.message_bytes_max, self.config.message_entries_max);
         let mut bytes = 0;

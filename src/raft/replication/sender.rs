@@ -2,10 +2,10 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{Progress, Sender};
+use crate::state::{LeaderSender, Progress};
 use crate::types::{Bug, Entry, Message, MessageBody, Output, SnapshotRequest};
 
-impl Sender<'_> {
+impl LeaderSender<'_> {
     /// Sends a follower its next append, if the in-flight window allows. Further appends wait for the response, so
     /// that catching up a lagging follower does not stall either node.
     pub(crate) fn send_appends(&self, peer: &mut Progress, now: Time, output: &mut Output) {
@@ -18,10 +18,10 @@ impl Sender<'_> {
             if self.config.has_bug(Bug::ForgottenEntriesNeedNoSnapshot) {
                 return;
             }
-            return self.fetch(peer, now, output);
+            return self.fetch_from_disk(peer, now, output);
         };
         if self.log.is_unloaded(peer.next_index) {
-            return self.fetch(peer, now, output);
+            return self.fetch_from_disk(peer, now, output);
         }
         if previous_index == self.log.last_index() && !peer.is_probing() {
             return;
@@ -38,7 +38,7 @@ impl Sender<'_> {
     }
 
     /// Sends the commit index to a follower that is waiting for it, unless an earlier message carried it.
-    pub(crate) fn announce_if_awaited(&self, peer: &mut Progress, output: &mut Output) {
+    pub(crate) fn send_awaited_commit(&self, peer: &mut Progress, output: &mut Output) {
         let index = self.log.commit_index().min(peer.next_index.previous());
         if peer.awaits_commit(index) && index >= self.log.base_index() {
             peer.commit_sent(index);
@@ -96,7 +96,7 @@ impl Sender<'_> {
         let unproven = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         let proven = if unproven { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(proven);
-        if !peer.in_doubt {
+        if !peer.is_provisional {
             peer.commit_sent(commit_index);
         }
         let body = MessageBody::Heartbeat { commit_index, round };

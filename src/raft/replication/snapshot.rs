@@ -29,7 +29,7 @@ impl Raft {
         if peer.is_none_or(|peer| peer.match_index < snapshot.index) {
             return snapshot.clone();
         }
-        self.log.base(self.membership.at(self.log.base_index()).clone())
+        self.log.base(self.membership.at_index(self.log.base_index()).clone())
     }
 
     /// Discards the entries before `keep_from`, after the host has taken a snapshot.
@@ -65,12 +65,12 @@ impl Raft {
         } else {
             self.log.restore(snapshot);
         }
-        self.log.after(index).for_each(|entry| self.membership.append(entry));
+        self.log.entries_after(index).for_each(|entry| self.membership.append(entry));
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "a snapshot leaves an entry of term {last_term} in {term}");
         // Pending writes are obsolete. The retained entries are output again, so that the host can start a new log.
         output.entries.clear();
-        output.entries.extend(self.log.after(index).cloned());
+        output.entries.extend(self.log.entries_after(index).cloned());
         // The snapshot already includes the entries that were waiting to be applied.
         output.committed.clear();
         self.abandon_waiters_if_removed(output);

@@ -6,34 +6,34 @@ use crate::types::{Doubt, Standing};
 
 /// The progress of a replica's recovery from possible data loss.
 #[derive(Debug)]
-pub(crate) struct DoubtState {
-    pub(crate) doubt: Doubt,
+pub(crate) struct Recovery {
+    pub(crate) possible_loss: Doubt,
     /// Whether the replica detected the loss itself, and the host has yet to call `take_noticed_loss`.
     pub(crate) is_unreported: bool,
-    /// The ID of the current `Survey` request.
-    pub(crate) request: u64,
-    /// Whether `request` may have been used before the restart, and must be replaced once a leader is known. Until
+    /// The request ID of the current query for peers' terms and logs (`Survey`).
+    pub(crate) request_id: u64,
+    /// Whether `request_id` may have been used before the restart, and must be replaced once a leader is known. Until
     /// then, only bootstrapping a new group can end the recovery.
     pub(crate) needs_new_id: bool,
     /// The voters of the group's initial configuration; empty if the replica did not start from that configuration.
     pub(crate) founders: Vec<NodeId>,
     /// The voters that responded that their stored term is intact.
-    pub(crate) certain_voters: Vec<NodeId>,
+    pub(crate) intact_voters: Vec<NodeId>,
     /// The voters that responded that their disk is blank.
     pub(crate) blank_voters: Vec<NodeId>,
     /// The voters that responded that they may have lost their own term.
-    pub(crate) uncertain_voters: Vec<NodeId>,
+    pub(crate) lost_term_voters: Vec<NodeId>,
     /// The voters that reported a lost term before the current request was sent. Recovery does not wait for them.
-    pub(crate) excused_voters: Vec<NodeId>,
+    pub(crate) skipped_voters: Vec<NodeId>,
     /// The leader's entry that the local log must reach. Valid only during that leader's term.
     pub(crate) catch_up_target: Option<CatchUpTarget>,
     /// The last term in which a new leader was asked for its last entry.
     pub(crate) leader_asked_term: Term,
-    /// When to resend the `Survey` to peers that have not responded.
+    /// When to resend the recovery query (`Survey`) to peers that have not responded.
     pub(crate) retry_at: Time,
     /// The voters that were sent a `Survey` in return for their own. This happens once per connection, or two
     /// replicas with slow disks would keep triggering each other.
-    pub(crate) surveyed_in_return: Vec<NodeId>,
+    pub(crate) surveyed_requesters: Vec<NodeId>,
 }
 
 /// The leader's last entry when it answered a `Survey`. A recovering replica must catch up to this entry.
@@ -44,30 +44,30 @@ pub(crate) struct CatchUpTarget {
     pub(crate) index: Index,
 }
 
-impl DoubtState {
-    pub(crate) fn new(now: Time, doubt: Doubt, request: u64) -> Self {
+impl Recovery {
+    pub(crate) fn new(now: Time, possible_loss: Doubt, request_id: u64) -> Self {
         Self {
-            doubt,
-            request,
+            possible_loss,
+            request_id,
             is_unreported: false,
             needs_new_id: false,
             founders: Vec::new(),
-            certain_voters: Vec::new(),
+            intact_voters: Vec::new(),
             blank_voters: Vec::new(),
-            uncertain_voters: Vec::new(),
-            excused_voters: Vec::new(),
+            lost_term_voters: Vec::new(),
+            skipped_voters: Vec::new(),
             catch_up_target: None,
             leader_asked_term: Term::default(),
             retry_at: now,
-            surveyed_in_return: Vec::new(),
+            surveyed_requesters: Vec::new(),
         }
     }
 
     pub(crate) fn record_response(&mut self, from: NodeId, standing: Standing) {
         let Standing { certain, blank, .. } = standing;
         let lists = [
-            (&mut self.certain_voters, certain),
-            (&mut self.uncertain_voters, !certain),
+            (&mut self.intact_voters, certain),
+            (&mut self.lost_term_voters, !certain),
             (&mut self.blank_voters, blank),
         ];
         for (heard, says_so) in lists {
@@ -79,9 +79,9 @@ impl DoubtState {
 
     /// Whether recovery needs no further response from `voter`.
     pub(crate) fn has_term_of(&self, voter: NodeId) -> bool {
-        match self.doubt {
+        match self.possible_loss {
             Doubt::Entries => true,
-            Doubt::Votes | Doubt::Blank => self.certain_voters.contains(&voter),
+            Doubt::Votes | Doubt::Blank => self.intact_voters.contains(&voter),
         }
     }
 }

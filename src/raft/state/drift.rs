@@ -75,20 +75,20 @@ mod tests {
     const TIMEOUT: Micros = Micros::from_millis(1_000);
     const LEASE: Lease = Lease { drift_percent: 10 };
 
-    fn at(millis: u64) -> Time {
+    fn at_millis(millis: u64) -> Time {
         Time(0) + Micros::from_millis(millis)
     }
 
     /// Compares a sample with a baseline that arrived at 1000 ms, when the voter's clock showed 5000 ms.
     fn check_second_sample(heard: u64, begun: Option<u64>, clock: u64) -> bool {
         let mut drift = DriftCheck::default();
-        let baseline = ClockSample { received_at: at(1_000), clock: at(5_000) };
+        let baseline = ClockSample { received_at: at_millis(1_000), clock: at_millis(5_000) };
         assert!(
-            !drift.compare(baseline, Some(at(999)), LEASE, TIMEOUT),
+            !drift.compare(baseline, Some(at_millis(999)), LEASE, TIMEOUT),
             "there is nothing to compare"
         );
-        let sample = ClockSample { received_at: at(heard), clock: at(clock) };
-        drift.compare(sample, begun.map(at), LEASE, TIMEOUT)
+        let sample = ClockSample { received_at: at_millis(heard), clock: at_millis(clock) };
+        drift.compare(sample, begun.map(at_millis), LEASE, TIMEOUT)
     }
 
     #[test]
@@ -120,8 +120,8 @@ mod tests {
     fn the_baseline_stays_until_a_check_passes_or_it_expires() {
         let mut drift = DriftCheck::default();
         let mut check = |heard, begun, clock| {
-            let sample = ClockSample { received_at: at(heard), clock: at(clock) };
-            drift.compare(sample, Some(at(begun)), LEASE, TIMEOUT)
+            let sample = ClockSample { received_at: at_millis(heard), clock: at_millis(clock) };
+            drift.compare(sample, Some(at_millis(begun)), LEASE, TIMEOUT)
         };
         assert!(!check(0, 0, 0));
         assert!(!check(110, 90, 100), "the way was long");

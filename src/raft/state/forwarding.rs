@@ -17,12 +17,12 @@ pub(crate) struct Forwarding {
     /// The term in which this process started. Requests up to this term may have been accepted before the restart.
     pub(crate) startup_term: Term,
     /// The IDs of received requests for each sending process, the most recently active last.
-    seen: VecDeque<SeenRequests>,
+    seen_requests: VecDeque<SeenRequests>,
 }
 
 #[derive(Debug)]
 pub(crate) struct PendingProposal {
-    request: u64,
+    request_id: u64,
     leader: NodeId,
     waiter: Waiter,
     deadline: Time,
@@ -47,8 +47,8 @@ struct DedupWindow {
 impl Forwarding {
     /// Creates the state. `first_request` must be below 2⁶³, and differ at every restart of this node.
     pub(crate) fn new(first_request: u64, startup_term: Term) -> Self {
-        let (pending, seen) = (VecDeque::new(), VecDeque::new());
-        Self { last_request_id: first_request, pending, startup_term, seen }
+        let (pending, seen_requests) = (VecDeque::new(), VecDeque::new());
+        Self { last_request_id: first_request, pending, startup_term, seen_requests }
     }
 
     /// Sets where request IDs begin. Call this before any request is sent.
@@ -84,14 +84,14 @@ impl Forwarding {
 
     pub(crate) fn add_pending(&mut self, leader: NodeId, waiter: Waiter, deadline: Time) -> u64 {
         self.last_request_id += 1;
-        let request = self.last_request_id;
-        self.pending.push_back(PendingProposal { request, leader, waiter, deadline });
-        request
+        let request_id = self.last_request_id;
+        self.pending.push_back(PendingProposal { request_id, leader, waiter, deadline });
+        request_id
     }
 
     /// Removes the pending request that a response matches. Responses may be reordered or duplicated.
     pub(crate) fn take(&mut self, from: NodeId, request: u64) -> Option<Waiter> {
-        let at = self.pending.binary_search_by_key(&request, |pending| pending.request).ok()?;
+        let at = self.pending.binary_search_by_key(&request, |pending| pending.request_id).ok()?;
         self.pending.get(at).filter(|pending| pending.leader == from)?;
         self.pending.remove(at).map(|pending| pending.waiter)
     }
@@ -100,17 +100,17 @@ impl Forwarding {
     pub(crate) fn record_if_new(&mut self, sender: NodeId, request: u64) -> bool {
         let run_id = request >> RUN_ID_SHIFT;
         let known = |seen: &SeenRequests| (seen.sender, seen.run_id) == (sender, run_id);
-        let Some(at) = self.seen.iter().rposition(known) else {
-            if self.seen.len() == SENDER_RUNS_MAX {
-                self.seen.pop_front();
+        let Some(at) = self.seen_requests.iter().rposition(known) else {
+            if self.seen_requests.len() == SENDER_RUNS_MAX {
+                self.seen_requests.pop_front();
             }
             let window = DedupWindow { newest: request, seen_bits: 1 };
-            self.seen.push_back(SeenRequests { sender, run_id, window });
+            self.seen_requests.push_back(SeenRequests { sender, run_id, window });
             return true;
         };
-        let mut seen = self.seen.remove(at).expect("found just now");
+        let mut seen = self.seen_requests.remove(at).expect("found just now");
         let new = seen.window.mark(request);
-        self.seen.push_back(seen);
+        self.seen_requests.push_back(seen);
         new
     }
 }

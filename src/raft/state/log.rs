@@ -25,7 +25,7 @@ pub(crate) struct Log {
     /// The position before the first entry in memory. Moved by `compact`, `evict` and `restore`; at most `applied_index`.
     base: EntryMeta,
     /// The first index that the host can read back from disk; `None` if it reads nothing back. Set by `evict`.
-    stored_from: Option<Index>,
+    first_on_disk: Option<Index>,
     /// The consecutive entries after `base`. Their terms never decrease.
     entries: VecDeque<SizedEntry>,
     /// The newest snapshot, which is sent to a follower whose next entry has been compacted.
@@ -81,7 +81,7 @@ impl Log {
     pub(crate) fn new(snapshot: SnapshotMeta, entries: Vec<Entry>) -> Self {
         let mut log = Self {
             base: EntryMeta::from_snapshot(&snapshot, 0),
-            stored_from: None,
+            first_on_disk: None,
             entries: VecDeque::with_capacity(entries.len()),
             commit_index: snapshot.index,
             applying_index: snapshot.index,
@@ -119,16 +119,16 @@ impl Log {
     }
 
     /// Returns the lowest `previous_index` for which an append can be built, from memory or from disk.
-    pub(crate) fn resumable_from(&self) -> Index {
+    pub(crate) fn min_previous_index(&self) -> Index {
         let snapshot = self.snapshot.index;
         let stored =
-            self.stored_from.map(|from| if from == snapshot.next() { snapshot } else { from });
+            self.first_on_disk.map(|from| if from == snapshot.next() { snapshot } else { from });
         stored.map_or(self.base.index, |first| first.min(self.base.index))
     }
 
     /// Whether the entry at `index` is not in memory, but on the disk.
     pub(crate) fn is_only_on_disk(&self, index: Index) -> bool {
-        index <= self.base.index && self.stored_from.is_some_and(|from| from <= index)
+        index <= self.base.index && self.first_on_disk.is_some_and(|from| from <= index)
     }
 
     /// Returns the approximate size in bytes of the entries in memory.
@@ -151,7 +151,7 @@ impl Log {
         self.set_unloaded(first, last);
     }
 
-    pub(crate) fn unloaded(&self) -> Option<RangeInclusive<Index>> {
+    pub(crate) fn unloaded_range(&self) -> Option<RangeInclusive<Index>> {
         self.unloaded.map(|(first, last)| first..=last)
     }
 
@@ -277,13 +277,13 @@ impl Log {
         let upto = Index(before.0.saturating_add(count_max)).max(at_least).min(self.last_index());
         let upto =
             self.last_within_bytes(before, bytes_max, at_least, self.loaded_upto(before, upto));
-        entries.extend(self.between(before, upto).cloned());
+        entries.extend(self.iter_between(before, upto).cloned());
         self.bytes_between(before, upto)
     }
 
     /// The entries after `index` that are in memory.
-    pub(crate) fn after(&self, index: Index) -> impl Iterator<Item = &Entry> {
-        self.between(index.max(self.base.index).min(self.last_index()), self.last_index())
+    pub(crate) fn entries_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
+        self.iter_between(index.max(self.base.index).min(self.last_index()), self.last_index())
     }
 
     /// Adds an entry at the end.
@@ -340,7 +340,7 @@ impl Log {
         if let Some(waiting) = output.committed.last() {
             assert_eq!(waiting.index, before, "entries to apply are skipped or repeated");
         }
-        output.committed.extend(self.between(before, upto).cloned());
+        output.committed.extend(self.iter_between(before, upto).cloned());
         self.applying_index = upto;
     }
 
@@ -379,13 +379,13 @@ impl Log {
     pub(crate) fn evict(&mut self, keep_from: Index, stored_from: Index) {
         let applied = self.applied_index;
         assert!(keep_from <= applied.next(), "forgets up to {keep_from}, applied {applied}");
-        self.stored_from = Some(stored_from);
+        self.first_on_disk = Some(stored_from);
         self.discard_before(keep_from);
     }
 
     /// Records that the disk no longer has the entries before `index`.
     pub(crate) fn mark_deleted_before(&mut self, index: Index) {
-        self.stored_from = self.stored_from.map(|from| from.max(index));
+        self.first_on_disk = self.first_on_disk.map(|from| from.max(index));
     }
 
     fn discard_before(&mut self, index: Index) {
@@ -420,7 +420,7 @@ impl Log {
             self.entries.clear();
         }
         self.base = EntryMeta::from_snapshot(&snapshot, payload_sum);
-        self.stored_from = None;
+        self.first_on_disk = None;
         self.commit_index = snapshot.index;
         self.applying_index = snapshot.index;
         self.applied_index = snapshot.index;
@@ -487,7 +487,7 @@ impl Log {
     }
 
     /// The entries after `after` up to `upto`, all of which must be in memory.
-    fn between(&self, after: Index, upto: Index) -> impl Iterator<Item = &Entry> {
+    fn iter_between(&self, after: Index, upto: Index) -> impl Iterator<Item = &Entry> {
         let offset_of = |index: Index| self.offset_of(index.next()).expect("is in memory");
         self.entries.range(offset_of(after)..offset_of(upto)).map(|sized| &sized.entry)
     }

@@ -47,7 +47,7 @@ impl Membership {
     }
 
     /// The configuration at `index`.
-    pub(crate) fn at(&self, index: Index) -> &Configuration {
+    pub(crate) fn at_index(&self, index: Index) -> &Configuration {
         &self.entry_at(index).1
     }
 
@@ -116,7 +116,7 @@ mod tests {
         membership.append(&entry(5, 2));
         membership.append(&entry(8, 3));
         assert_eq!(membership.current(), &configuration(3));
-        let voters = [3, 4, 5, 7, 8, 9].map(|index| membership.at(Index(index)).voters[0].0);
+        let voters = [3, 4, 5, 7, 8, 9].map(|index| membership.at_index(Index(index)).voters[0].0);
         assert_eq!(voters, [1, 1, 2, 2, 3, 3]);
         membership.truncate_from(Index(8));
         assert_eq!(
@@ -133,7 +133,7 @@ mod tests {
         membership.append(&entry(5, 2));
         membership.append(&entry(8, 3));
         membership.discard_before(Index(6));
-        assert_eq!(membership.at(Index(6)), &configuration(2));
+        assert_eq!(membership.at_index(Index(6)), &configuration(2));
         membership.discard_before(Index(20));
         assert_eq!((membership.current_index(), membership.previous()), (Index(8), None));
     }

@@ -16,7 +16,7 @@ mod run_identity;
 mod waiters;
 
 pub(crate) use contacts::NonMemberContacts;
-pub(crate) use doubt::{CatchUpTarget, DoubtState};
+pub(crate) use doubt::{CatchUpTarget, Recovery};
 pub(crate) use drift::{ClockSample, DriftCheck};
 pub(crate) use forwarding::{Forwarding, RUN_ID_SHIFT};
 pub(crate) use liveness::Liveness;
@@ -28,9 +28,9 @@ pub(crate) use reads::{
     ForwardedReads, LeaderLease, PendingRead, ReadOrigin, ReadRounds, ReadTargets, VotePromise,
 };
 pub use replica::Raft;
-pub(crate) use replica::{NEVER, Sender};
+pub(crate) use replica::{LeaderSender, NEVER};
 pub(crate) use role::{Candidacy, Follower, Leader, Role, Transfer};
 pub(crate) use run_identity::{
-    RunIdentity, UnrecordedRun, hash_words, is_restart_marker, next_restart_marker,
+    RequestGate, RequestIdSource, hash_words, is_restart_marker, next_restart_marker,
 };
 pub(crate) use waiters::{AppendedProposal, Waiter, Waiters};

@@ -34,12 +34,12 @@ pub(crate) struct Progress {
     pub(crate) match_index: Index,
     /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals
     /// `match_index` unless the follower has sent provisional responses, as after data loss.
-    pub(crate) counted_index: Index,
+    pub(crate) quorum_match_index: Index,
     /// The highest index that the follower acknowledged while its state machine had reached its latest
-    /// configuration. Never decreases; at most `counted_index`.
+    /// configuration. Never decreases; at most `quorum_match_index`.
     pub(crate) state_ready_index: Index,
     /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
-    pub(crate) in_doubt: bool,
+    pub(crate) is_provisional: bool,
     /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
     pub(crate) next_index: Index,
     /// The commit index that the follower last reported. Zeroed on reconnection, since it may have restarted.
@@ -62,7 +62,7 @@ pub(crate) struct Progress {
     pub(crate) round_acknowledged: u64,
     /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
     /// enough, and its clock passed the drift check. At most `round_acknowledged`.
-    pub(crate) round_promised: u64,
+    pub(crate) lease_round: u64,
     /// The measurement of the follower's clock drift against the leader's clock.
     pub(crate) drift: DriftCheck,
 }
@@ -142,9 +142,9 @@ impl Progress {
             node,
             incarnation: None,
             match_index: Index::ZERO,
-            counted_index: Index::ZERO,
+            quorum_match_index: Index::ZERO,
             state_ready_index: Index::ZERO,
-            in_doubt: false,
+            is_provisional: false,
             next_index: last_index.next(),
             reported_commit: Index::ZERO,
             awaited_commit: Index::ZERO,
@@ -155,7 +155,7 @@ impl Progress {
             sent_at: now,
             heartbeat_sent_at: now,
             round_acknowledged: 0,
-            round_promised: 0,
+            lease_round: 0,
             drift: DriftCheck::default(),
         }
     }
@@ -182,12 +182,12 @@ impl Progress {
     /// Whether the follower is replicating normally, at most `lag_max` entries behind `last_index`.
     pub(crate) fn is_nearly_caught_up(&self, last_index: Index, lag_max: u64) -> bool {
         let replicating = matches!(self.state, ProgressState::Replicate { .. });
-        replicating && !self.in_doubt && last_index.0 - self.counted_index.0 <= lag_max
+        replicating && !self.is_provisional && last_index.0 - self.quorum_match_index.0 <= lag_max
     }
 
     /// Whether the follower has acknowledged all entries up to `last_index`, and its responses count in quorums.
     pub(crate) fn is_caught_up(&self, last_index: Index) -> bool {
-        !self.in_doubt && self.counted_index.min(self.match_index) == last_index
+        !self.is_provisional && self.quorum_match_index.min(self.match_index) == last_index
     }
 
     /// Whether the host is sending a snapshot.
@@ -267,16 +267,16 @@ impl Progress {
 
     /// Records a response for check-quorum, unless it is `provisional`.
     pub(crate) fn record_response(&mut self, now: Time, provisional: bool) {
-        self.in_doubt = provisional;
+        self.is_provisional = provisional;
         if !provisional {
             self.last_contact = now;
         }
     }
 
-    /// Counts an acknowledgement towards commitment. Returns whether `counted_index` advanced.
+    /// Counts an acknowledgement towards commitment. Returns whether `quorum_match_index` advanced.
     pub(crate) fn count_ack(&mut self, index: Index) -> bool {
-        let advanced = index > self.counted_index;
-        self.counted_index = self.counted_index.max(index);
+        let advanced = index > self.quorum_match_index;
+        self.quorum_match_index = self.quorum_match_index.max(index);
         advanced
     }
 
@@ -356,7 +356,7 @@ impl Progress {
                 HeartbeatAction::Continue
             }
             ProgressState::Replicate { window, advanced_at } => {
-                let counted = !self.in_doubt && self.counted_index == self.match_index;
+                let counted = !self.is_provisional && self.quorum_match_index == self.match_index;
                 let settled = window.is_empty() && counted;
                 if settled || now.since(*advanced_at) < interval {
                     return HeartbeatAction::Continue;
@@ -379,10 +379,10 @@ impl Progress {
         let Self { node, match_index, next_index, .. } = self;
         assert!(match_index < next_index, "{node}: match {match_index}, next {next_index}");
         assert!(*match_index <= last_index, "{node}: match {match_index}, last {last_index}");
-        let counted = self.counted_index;
+        let counted = self.quorum_match_index;
         assert!(counted <= last_index, "{node}: vouched {counted}, last {last_index}");
         assert!(self.state_ready_index <= counted, "{node}: ready beyond {counted}");
-        assert!(self.round_promised <= self.round_acknowledged, "{node}: an unanswered promise");
+        assert!(self.lease_round <= self.round_acknowledged, "{node}: an unanswered promise");
         if let ProgressState::Replicate { window, .. } = &self.state {
             let bytes: usize = window.appends.iter().map(|append| append.1).sum();
             assert_eq!(bytes, window.bytes, "{node}: bytes in flight");
@@ -440,7 +440,7 @@ impl Inflights {
         while let Some((_, bytes)) = self.appends.pop_front_if(|append| append.0 <= index) {
             self.bytes -= bytes;
         }
-        // Leaked bytes would close the window for good.
+        // Bytes still counted for an empty window would never be freed, and could block replication permanently.
         assert!(!self.is_empty() || self.bytes == 0, "{} bytes in an empty window", self.bytes);
     }
 }

@@ -117,7 +117,7 @@ mod tests {
     }
 
     /// A naive reference implementation: returns the greatest value that more than half of the voters have reached.
-    fn reached_by_definition(voters: &[NodeId], value: &dyn Fn(NodeId) -> u64) -> Option<u64> {
+    fn naive_quorum_value(voters: &[NodeId], value: &dyn Fn(NodeId) -> u64) -> Option<u64> {
         voters
             .iter()
             .map(|&voter| value(voter))
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slower_majority_decides() {
+    fn a_joint_quorum_uses_the_lower_of_both_majorities() {
         let value = |node: NodeId| [0, 7, 5, 3, 9, 1][usize::try_from(node.0).expect("small")];
         assert_eq!(reached(&joint(&[1], &[]), value), Some(7));
         assert_eq!(reached(&joint(&[1, 2], &[]), value), Some(5));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_half_without_a_majority_blocks_the_other() {
+    fn joint_consensus_needs_both_majorities() {
         let joint = joint(&[1, 2, 3], &[3, 4, 5]);
         let yes = |ids: &[u64]| ids.iter().map(|&id| (NodeId(id), true)).collect::<Vec<_>>();
         assert_eq!(tally(&joint, &yes(&[1, 2, 3])), Tally::Pending);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn counting_agrees_with_the_definition() {
+    fn quorum_values_match_the_naive_implementation() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
             let values: Vec<u64> = (0..12).map(|_| random.u64(0..6)).collect();
@@ -167,8 +167,8 @@ mod tests {
             };
             let configuration =
                 Configuration { voters: pick(), outgoing: pick(), ..Configuration::default() };
-            let incoming = reached_by_definition(&configuration.voters, &value);
-            let outgoing = reached_by_definition(&configuration.outgoing, &value);
+            let incoming = naive_quorum_value(&configuration.voters, &value);
+            let outgoing = naive_quorum_value(&configuration.outgoing, &value);
             let expected =
                 if configuration.outgoing.is_empty() { incoming } else { incoming.min(outgoing) };
             assert_eq!(reached(&configuration, value), expected, "{configuration:?} {values:?}");

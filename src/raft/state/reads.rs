@@ -43,7 +43,7 @@ pub(crate) struct ForwardedReads {
 
 #[derive(Debug)]
 struct ForwardedRead {
-    request: u64,
+    request_id: u64,
     context: u64,
     /// When the read fails, because the request or its response is presumed lost.
     deadline: Time,
@@ -107,13 +107,13 @@ impl ForwardedReads {
         output.reads_failed.extend(self.pending.drain(..).map(|read| read.context));
     }
 
-    pub(crate) fn push(&mut self, request: u64, context: u64, deadline: Time) {
-        self.pending.push_back(ForwardedRead { request, context, deadline });
+    pub(crate) fn push(&mut self, request_id: u64, context: u64, deadline: Time) {
+        self.pending.push_back(ForwardedRead { request_id, context, deadline });
     }
 
     /// Removes the read that a response matches, and returns its context. Responses may be reordered or duplicated.
     pub(crate) fn take(&mut self, request: u64) -> Option<u64> {
-        let position = self.pending.iter().position(|read| read.request == request)?;
+        let position = self.pending.iter().position(|read| read.request_id == request)?;
         self.pending.remove(position).map(|read| read.context)
     }
 }
@@ -156,8 +156,8 @@ pub(crate) struct LeaderLease {
 /// A voter's promise not to help replace its leader while that leader's lease may be valid. It survives role changes.
 #[derive(Debug)]
 pub(crate) struct VotePromise {
-    /// The leader that holds the promise; unknown after a restart.
-    pub(crate) to: Option<NodeId>,
+    /// The leader that this voter promised not to replace; unknown after a restart.
+    pub(crate) leader: Option<NodeId>,
     /// The time until which other candidates are denied this replica's vote. Never decreases.
     pub(crate) until: Time,
 }
@@ -170,7 +170,7 @@ impl Lease {
     }
 
     /// Returns the length of a lease: the election `timeout` less the allowed drift.
-    pub(crate) fn span(self, timeout: Micros) -> Micros {
+    pub(crate) fn duration(self, timeout: Micros) -> Micros {
         Micros(timeout.0 / 100 * 100_u64.saturating_sub(self.drift_percent))
     }
 }
@@ -190,7 +190,7 @@ impl LeaderLease {
 impl VotePromise {
     /// Returns the initial promise. With leases, a restarted voter withholds its vote for `timeout`.
     pub(crate) fn at_start(now: Time, lease: Option<Lease>, timeout: Micros) -> Self {
-        Self { to: None, until: lease.map_or(Time(0), |_| now + timeout) }
+        Self { leader: None, until: lease.map_or(Time(0), |_| now + timeout) }
     }
 }
 
@@ -199,9 +199,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_shorter_than_a_promise_by_the_drift() {
+    fn a_lease_lasts_the_election_timeout_minus_clock_drift() {
         let timeout = Micros::from_millis(1_000);
-        let span = |drift_percent| Lease { drift_percent }.span(timeout).0 / 1_000;
+        let span = |drift_percent| Lease { drift_percent }.duration(timeout).0 / 1_000;
         assert_eq!([0, 10, 99, 100, 200].map(span), [1_000, 900, 10, 0, 0]);
     }
 }

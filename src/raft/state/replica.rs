@@ -3,8 +3,8 @@
 use sunstar_base::{Index, Micros, NodeId, Term, Time, WallTime};
 
 use super::{
-    DoubtState, Forwarding, Leader, Liveness, Log, Membership, NonMemberContacts, Role,
-    RunIdentity, VotePromise, Waiters,
+    Forwarding, Leader, Liveness, Log, Membership, NonMemberContacts, Recovery, RequestIdSource,
+    Role, VotePromise, Waiters,
 };
 use crate::types::{Entry, HardState, Message, MessageBody, Output, RaftConfig, RoleKind};
 
@@ -31,9 +31,9 @@ pub struct Raft {
     pub(crate) contacts: NonMemberContacts,
     /// The progress of recovery from possible data loss. While this is set, the replica is a follower that does not
     /// vote. Cleared by `advance_recovery` or `force_configuration`.
-    pub(crate) doubt_state: Option<DoubtState>,
+    pub(crate) recovery: Option<Recovery>,
     /// Keeps request IDs distinct across restarts; `None` if the host supplied a random number for that purpose.
-    pub(crate) run_identity: Option<RunIdentity>,
+    pub(crate) id_source: Option<RequestIdSource>,
     /// The ID of the last read forwarded to a leader. It survives role changes, so that a late response never
     /// matches a new request.
     pub(crate) last_read_id: u64,
@@ -44,9 +44,9 @@ pub struct Raft {
     /// The proposals forwarded to a leader and not yet answered, and the IDs of proposals forwarded by peers.
     pub(crate) forwarding: Forwarding,
     /// Whether the host has forbidden this replica to campaign (`bar`).
-    pub(crate) barred: bool,
+    pub(crate) campaign_barred: bool,
     /// The index that the host's state machine has reached, if the host reports it separately (`note_state`).
-    pub(crate) state_index: Option<Index>,
+    pub(crate) state_machine_index: Option<Index>,
 }
 
 impl Raft {
@@ -56,7 +56,7 @@ impl Raft {
     ///
     /// A barred replica still denies its vote to a less up-to-date log. If that blocks elections, use [`Raft::stand_in`].
     pub fn bar(&mut self, barred: bool) {
-        self.barred = barred;
+        self.campaign_barred = barred;
     }
 
     /// Whether the leader must exclude this replica's responses from quorums. A membership change must not rely on
@@ -64,7 +64,7 @@ impl Raft {
     pub(crate) fn is_excluded_from_quorums(&self) -> bool {
         let learns = || !self.configuration().is_voter(self.config.node);
         let changes = || self.configuration_index() > self.commit_index();
-        self.may_have_lost_data() || self.barred && (learns() || changes())
+        self.may_have_lost_data() || self.campaign_barred && (learns() || changes())
     }
 
     /// Returns the entries after `after` up to `upto`, or `None` unless all of them are in memory.
@@ -78,7 +78,7 @@ impl Raft {
     ) -> Option<impl Iterator<Item = &Entry>> {
         let last = self.log.last_index();
         assert!(upto <= last, "entries up to {upto}, of {last}");
-        let entries = self.log.after(after).take_while(move |entry| entry.index <= upto);
+        let entries = self.log.entries_after(after).take_while(move |entry| entry.index <= upto);
         (after >= self.log.base_index()).then_some(entries)
     }
 
@@ -173,16 +173,17 @@ impl Raft {
         }
     }
 
-    /// Borrows the leader state mutably, together with a `Sender`. Returns `None` unless this replica leads.
-    pub(crate) fn as_leader(&mut self) -> Option<(&mut Leader, Sender<'_>)> {
+    /// Borrows the leader state mutably, together with a `LeaderSender`. Returns `None` unless this replica leads.
+    pub(crate) fn as_leader(&mut self) -> Option<(&mut Leader, LeaderSender<'_>)> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let sender = Sender { config: &self.config, log: &self.log, term: self.hard_state.term };
+        let sender =
+            LeaderSender { config: &self.config, log: &self.log, term: self.hard_state.term };
         Some((leader, sender))
     }
 }
 
 /// The read-only state that a leader needs to build messages, borrowed separately from each follower's `Progress`.
-pub(crate) struct Sender<'a> {
+pub(crate) struct LeaderSender<'a> {
     pub(crate) config: &'a RaftConfig,
     pub(crate) log: &'a Log,
     pub(crate) term: Term,

@@ -31,7 +31,7 @@ pub(crate) struct Follower {
     /// When the election timer fires. It may be in the past while the timer is paused (`is_election_timer_paused`).
     pub(crate) election_at: Time,
     /// The index up to which the current leader's appends have proven that the two logs match.
-    pub(crate) proven_index: Index,
+    pub(crate) verified_index: Index,
     /// The highest commit index in the current leader's heartbeats. This replica must have acknowledged that index.
     pub(crate) heartbeat_commit: Index,
     /// The forwarded reads that await the leader's response.
@@ -93,7 +93,7 @@ impl Follower {
             leader_run_id: None,
             suspects_leader: false,
             leader_queried_at: None,
-            proven_index: Index::ZERO,
+            verified_index: Index::ZERO,
             heartbeat_commit: Index::ZERO,
             election_at: now,
             reads: ForwardedReads::default(),

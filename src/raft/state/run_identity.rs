@@ -7,39 +7,40 @@ use crate::types::{HardState, Message, MessageBody};
 
 /// The state from which a replica derives request IDs that differ from those before its restart.
 #[derive(Debug)]
-pub(crate) struct RunIdentity {
+pub(crate) struct RequestIdSource {
     /// A hash of the replica's initial state and of the messages from leaders since its start.
     pub(crate) digest: u64,
     /// Whether the first ID of forwarded proposals and reads has been chosen.
     pub(crate) ids_chosen: bool,
-    /// Set until the disk has changed since the start, so that the next restart will derive different IDs.
-    pub(crate) unrecorded: Option<UnrecordedRun>,
+    /// Delays requests until the first disk change after startup, which makes the next restart derive different IDs.
+    pub(crate) request_gate: Option<RequestGate>,
 }
 
 /// Holds back requests while a restart could still reuse their IDs, because the disk is unchanged.
 #[derive(Debug)]
-pub(crate) struct UnrecordedRun {
+pub(crate) struct RequestGate {
     /// The hard state with which the replica started.
-    pub(crate) stored: HardState,
+    pub(crate) initial: HardState,
     /// The ID of the self-addressed message which signals that a new hard state is durable.
-    pub(crate) token: u64,
+    pub(crate) sync_id: u64,
     /// Requests that wait for the disk, oldest first.
     pub(crate) held_requests: Vec<Message>,
 }
 
-impl RunIdentity {
+impl RequestIdSource {
     /// Derives the identity from a starting replica's seed, start time and persistent state.
-    pub(crate) fn new(now: Time, seed: u64, stored: HardState, log: &Log) -> Self {
+    pub(crate) fn new(now: Time, seed: u64, initial: HardState, log: &Log) -> Self {
         let digest = hash_words([
             seed,
             now.0,
-            stored.term.0,
-            stored.vote.map_or(0, |vote| vote.0),
+            initial.term.0,
+            initial.vote.map_or(0, |vote| vote.0),
             log.last_term().0,
             log.last_index().0,
         ]);
-        let unrecorded = Some(UnrecordedRun { stored, token: digest, held_requests: Vec::new() });
-        Self { digest, ids_chosen: false, unrecorded }
+        let request_gate =
+            Some(RequestGate { initial, sync_id: digest, held_requests: Vec::new() });
+        Self { digest, ids_chosen: false, request_gate }
     }
 
     /// Mixes the term and log position of a leader's message into the digest.

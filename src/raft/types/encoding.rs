@@ -106,12 +106,12 @@ impl SnapshotMeta {
     }
 }
 
-fn encode(value: &impl Field, out: &mut Vec<u8>) {
+fn encode(value: &impl Codec, out: &mut Vec<u8>) {
     out.push(VERSION);
     value.write(out);
 }
 
-fn decode<T: Field>(mut bytes: &[u8]) -> Result<T, DecodeError> {
+fn decode<T: Codec>(mut bytes: &[u8]) -> Result<T, DecodeError> {
     let version = u8::read(&mut bytes)?;
     if version != VERSION {
         return Err(DecodeError::Version(version));
@@ -121,7 +121,7 @@ fn decode<T: Field>(mut bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 /// A type that can be encoded as part of a message or stored record.
-trait Field: Sized {
+trait Codec: Sized {
     fn write(&self, out: &mut Vec<u8>);
 
     /// Takes the value off the front of `bytes`.
@@ -130,7 +130,7 @@ trait Field: Sized {
 
 macro_rules! newtype_codec {
     ($($name:ident),*) => {$(
-        impl Field for $name {
+        impl Codec for $name {
             fn write(&self, out: &mut Vec<u8>) {
                 self.0.write(out);
             }
@@ -145,13 +145,13 @@ macro_rules! newtype_codec {
 /// Implements `Field` for a struct, encoded as its fields in the order listed.
 macro_rules! struct_codec {
     ($name:ident { $($field:ident),* }) => {
-        impl Field for $name {
+        impl Codec for $name {
             fn write(&self, out: &mut Vec<u8>) {
                 $(self.$field.write(out);)*
             }
 
             fn read(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
-                Ok(Self { $($field: Field::read(bytes)?),* })
+                Ok(Self { $($field: Codec::read(bytes)?),* })
             }
         }
     };
@@ -160,7 +160,7 @@ macro_rules! struct_codec {
 /// Implements `Field` for an enum, encoded as a tag byte and then the variant's fields in the order listed.
 macro_rules! enum_codec {
     ($name:ident, $what:literal, $($tag:literal => $variant:ident $({ $($field:ident),* })?,)*) => {
-        impl Field for $name {
+        impl Codec for $name {
             fn write(&self, out: &mut Vec<u8>) {
                 match self {
                     $(Self::$variant $({ $($field),* })? => {
@@ -172,7 +172,7 @@ macro_rules! enum_codec {
 
             fn read(bytes: &mut &[u8]) -> Result<Self, DecodeError> {
                 match u8::read(bytes)? {
-                    $($tag => Ok(Self::$variant $({ $($field: Field::read(bytes)?),* })?),)*
+                    $($tag => Ok(Self::$variant $({ $($field: Codec::read(bytes)?),* })?),)*
                     value => Err(DecodeError::Unknown { field: $what, value }),
                 }
             }
@@ -226,7 +226,7 @@ enum_codec! {
     6 => Invalid,
 }
 
-impl Field for u8 {
+impl Codec for u8 {
     fn write(&self, out: &mut Vec<u8>) {
         out.push(*self);
     }
@@ -236,7 +236,7 @@ impl Field for u8 {
     }
 }
 
-impl Field for u64 {
+impl Codec for u64 {
     fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.to_le_bytes());
     }
@@ -248,7 +248,7 @@ impl Field for u64 {
     }
 }
 
-impl Field for bool {
+impl Codec for bool {
     fn write(&self, out: &mut Vec<u8>) {
         out.push(u8::from(*self));
     }
@@ -262,7 +262,7 @@ impl Field for bool {
     }
 }
 
-impl<T: Field> Field for Option<T> {
+impl<T: Codec> Codec for Option<T> {
     fn write(&self, out: &mut Vec<u8>) {
         self.is_some().write(out);
         if let Some(value) = self {
@@ -275,7 +275,7 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
-impl<T: Field, E: Field> Field for Result<T, E> {
+impl<T: Codec, E: Codec> Codec for Result<T, E> {
     fn write(&self, out: &mut Vec<u8>) {
         self.is_ok().write(out);
         match self {
@@ -289,7 +289,7 @@ impl<T: Field, E: Field> Field for Result<T, E> {
     }
 }
 
-impl Field for (Term, Index) {
+impl Codec for (Term, Index) {
     fn write(&self, out: &mut Vec<u8>) {
         self.0.write(out);
         self.1.write(out);
@@ -300,7 +300,7 @@ impl Field for (Term, Index) {
     }
 }
 
-impl Field for Bytes {
+impl Codec for Bytes {
     fn write(&self, out: &mut Vec<u8>) {
         (self.len() as u64).write(out);
         out.extend_from_slice(self);
@@ -311,7 +311,7 @@ impl Field for Bytes {
     }
 }
 
-impl Field for Vec<Entry> {
+impl Codec for Vec<Entry> {
     fn write(&self, out: &mut Vec<u8>) {
         (self.len() as u64).write(out);
         // Reserving once avoids copying the earlier payloads each time the buffer grows.
@@ -331,7 +331,7 @@ impl Field for Vec<Entry> {
     }
 }
 
-impl Field for Configuration {
+impl Codec for Configuration {
     fn write(&self, out: &mut Vec<u8>) {
         self.encode().write(out);
     }

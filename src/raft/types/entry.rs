@@ -16,7 +16,7 @@ pub enum EntryKind {
 /// One entry of a Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The term of the leader that appended it.
+    /// The term of the leader that appended the entry.
     pub term: Term,
     /// The entry's position in the log.
     pub index: Index,

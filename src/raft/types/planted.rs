@@ -47,9 +47,9 @@ pub enum Bug {
     NoEntryOnTakingOffice,
     /// A follower commits as far as its log goes, beyond what the message proves (scylla#9965).
     FollowerCommitsItsTail,
-    /// A heartbeat commits what the follower is not known to have (scylla#10578).
+    /// A heartbeat's commit index is not capped at the follower's match index (scylla#10578).
     HeartbeatCommitsUnproven,
-    /// A follower acknowledges its whole log instead of what the message proves.
+    /// A follower acknowledges its whole log, instead of only the prefix that the append verified.
     AckOfWholeLog,
     /// An append before the commit index is refused, for ever (scylla#9552).
     RefusesBelowCommit,

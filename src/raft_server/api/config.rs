@@ -12,7 +12,7 @@ use super::validation::check_member;
 /// The largest command, in bytes.
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 
-/// The most lanes of one group.
+/// The maximum number of lanes in a group.
 pub(crate) const LANES_MAX: u16 = 64;
 
 /// The settings of a host. The defaults suit machines in one region.
@@ -23,9 +23,9 @@ pub struct HostConfig {
     pub node: NodeId,
     /// Where the other hosts reach this one.
     pub address: Address,
-    /// How long a silent host counts as alive: one second. Give all hosts the same.
+    /// How long a silent host is considered alive. Defaults to one second, and should be equal on all hosts.
     pub election_timeout: Duration,
-    /// How often a leader with work makes itself heard: 100 ms. At most a fifth of the election timeout.
+    /// How often a busy leader sends heartbeats. Defaults to 100 ms; at most a fifth of the election timeout.
     pub heartbeat_interval: Duration,
     /// How long a call waits for a leader and a majority: ten seconds.
     pub request_timeout: Duration,
@@ -37,7 +37,7 @@ pub struct HostConfig {
     /// Bytes of log that a leader with a machine on disk keeps while a member fetches its snapshot: 1 GiB. If
     /// more is written meanwhile, that member needs another snapshot. The bundled storage keeps this log on disk.
     pub catch_up_bytes_max: u64,
-    /// Bytes of unanswered calls of one group, past which it rejects further ones: 64 MiB.
+    /// The size limit of one group's pending requests, beyond which new ones are rejected. Defaults to 64 MiB.
     pub pending_bytes_max: usize,
 }
 
@@ -84,21 +84,21 @@ impl HostConfig {
 #[derive(Clone, Debug)]
 pub struct GroupConfig {
     pub(crate) group: GroupId,
-    pub(crate) origin: Origin,
+    pub(crate) bootstrap: Bootstrap,
 }
 
-/// How a server with empty storage comes to be a member.
+/// How a server with empty storage becomes a member.
 #[derive(Clone, Debug)]
-pub(crate) enum Origin {
-    /// It founds the group with the others, unless one of them knows the group already.
-    Found(Founding),
-    /// It asks these hosts to be added, and never founds.
+pub(crate) enum Bootstrap {
+    /// Creates the group together with the other founders, unless one of them already knows it.
+    Create(InitialConfig),
+    /// Asks these hosts to add this server. Never creates the group.
     Join(Vec<Address>),
 }
 
-/// What the founders of a group must agree on.
+/// The initial members and lane count, on which a group's founders must agree.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Founding {
+pub(crate) struct InitialConfig {
     pub(crate) members: Members,
     pub(crate) lanes: u16,
 }
@@ -115,7 +115,7 @@ impl GroupConfig {
     /// As [`new`](Self::new), but with `lanes` logs, which have a leader each and are merged into one order. The number
     /// cannot be changed later.
     pub fn with_lanes(group: GroupId, members: Members, lanes: u16) -> Self {
-        Self { group, origin: Origin::Found(Founding { members, lanes }) }
+        Self { group, bootstrap: Bootstrap::Create(InitialConfig { members, lanes }) }
     }
 
     /// A server for a group that exists. One contact that is a member is enough.
@@ -123,7 +123,7 @@ impl GroupConfig {
     /// If the group does not list this host yet, the contact adds it as a learner. Without contacts, the server waits
     /// until the group calls it. It never founds a group.
     pub fn join<A: Into<Address>>(group: GroupId, contacts: impl IntoIterator<Item = A>) -> Self {
-        Self { group, origin: Origin::Join(contacts.into_iter().map(Into::into).collect()) }
+        Self { group, bootstrap: Bootstrap::Join(contacts.into_iter().map(Into::into).collect()) }
     }
 
     /// The group's ID.
@@ -135,17 +135,17 @@ impl GroupConfig {
         if self.group >= GroupId::END {
             return Err(ConfigError::GroupId { id: self.group.0, end: GroupId::END.0 });
         }
-        match &self.origin {
-            Origin::Found(founding) => founding.check(),
-            Origin::Join(contacts) => contacts.iter().try_for_each(Address::check),
+        match &self.bootstrap {
+            Bootstrap::Create(founding) => founding.check(),
+            Bootstrap::Join(contacts) => contacts.iter().try_for_each(Address::check),
         }
     }
 }
 
-impl Origin {
+impl Bootstrap {
     pub(crate) fn addresses(&self) -> Vec<Address> {
         match self {
-            Self::Found(founding) => {
+            Self::Create(founding) => {
                 founding.members.all().map(|(_, address)| address.clone()).collect()
             }
             Self::Join(contacts) => contacts.clone(),
@@ -153,7 +153,7 @@ impl Origin {
     }
 }
 
-impl Founding {
+impl InitialConfig {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         if !(1..=LANES_MAX).contains(&self.lanes) {
             return Err(ConfigError::Lanes { lanes: self.lanes, max: LANES_MAX });

@@ -1,4 +1,4 @@
-//! What the user writes for a state that is on disk.
+//! The traits to implement for a state machine that stores its state on disk.
 
 use std::fmt;
 use std::ops::Deref;
@@ -16,9 +16,9 @@ use super::machine::{BoxError, MemberChange, Position, Replicated, Sealed};
 pub trait DiskStateMachine: Sized + 'static {
     /// What a command returns to the caller that submitted it.
     type Output: 'static;
-    /// Reads a snapshot that was taken here.
+    /// The reader for a snapshot of this state machine.
     type Reader: RecordReader;
-    /// Stores a snapshot that arrives.
+    /// Stores a snapshot that is received from another member.
     type Writer: RecordWriter;
 
     /// The number that was last given to [`commit`](Self::commit) or [`load_snapshot`](Self::load_snapshot) and has
@@ -34,14 +34,14 @@ pub trait DiskStateMachine: Sized + 'static {
     /// Only for a failure of this member, which stops its server without a commit. Answer a bad command in the output.
     fn apply(&mut self, command: &[u8], position: Position) -> Result<Self::Output, BoxError>;
 
-    /// Shows the commands since the last commit to queries, and stores `applied` atomically with them. It is the
-    /// [`Position::index`] of the last one. A crash may undo commits, back to the last [`sync`](Self::sync).
+    /// Makes the commands since the last commit visible to queries, and stores `applied` atomically with them. It is
+    /// the [`Position::index`] of the last one. A crash may undo commits, back to the last [`sync`](Self::sync).
     ///
     /// # Errors
-    /// They stop the server.
+    /// Any error stops the server.
     fn commit(&mut self, applied: u64) -> Result<(), BoxError>;
 
-    /// Makes the commits so far durable. The server then frees their log. An error stops it.
+    /// Makes the commits so far durable, so that the server can trim its log. An error stops the server.
     fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static;
 
     /// Takes a snapshot of the last commit. Fix its contents before you return, since commands go on. After an error the
@@ -51,7 +51,7 @@ pub trait DiskStateMachine: Sized + 'static {
         id: SnapshotId,
     ) -> impl Future<Output = Result<Self::Reader, BoxError>> + 'static;
 
-    /// Makes room for another member's snapshot, beside the present state. After an error the server tries again later.
+    /// Prepares to store another member's snapshot beside the current state. After an error the server retries later.
     fn receive_snapshot(
         &mut self,
         id: SnapshotId,
@@ -91,7 +91,7 @@ pub trait DiskStateMachine: Sized + 'static {
     }
 }
 
-/// Gives the records of a snapshot.
+/// Reads the records of a snapshot.
 pub trait RecordReader: 'static {
     /// Returns the next record, of any size, or `None` after the last.
     fn read(&mut self) -> impl Future<Output = Result<Option<Vec<u8>>, BoxError>>;
@@ -119,7 +119,7 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// A [`DiskStateMachine`] in a server. Queries use it as the machine itself.
+/// Wraps a [`DiskStateMachine`] in a server. Dereferences to the machine, for queries.
 #[derive(Debug)]
 pub struct OnDisk<D>(pub(crate) D);
 

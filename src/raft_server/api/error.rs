@@ -1,4 +1,4 @@
-//! Why a call failed, and whether it may have happened all the same.
+//! Why a request failed, and whether it may still have taken effect.
 
 use sunstar_base::{GroupId, NodeId};
 
@@ -57,10 +57,10 @@ pub enum Reason {
          needs a contact that is a member. The status names the founders that have not answered"
     )]
     NotFound,
-    /// The calls that wait take `pending_bytes_max`.
+    /// The pending requests have reached `pending_bytes_max`.
     #[error("too many calls wait: await some answers first, or raise pending_bytes_max")]
     Overloaded,
-    /// This host's disk is full, or those of so many voters that no majority has room.
+    /// This host's disk is full, or no majority of voters has free disk space.
     #[error(
         "the disk of this host, or of too many voters, is full: free some space, or call another member"
     )]
@@ -71,25 +71,25 @@ pub enum Reason {
     TooLarge {
         /// The command's size.
         bytes: usize,
-        /// The limit.
+        /// The maximum command size, in bytes.
         max: usize,
     },
-    /// This server fell behind and loaded a snapshot, which does not say what became of its commands.
+    /// This server caught up by installing a snapshot, so the results of its pending commands are unknown.
     #[error("this server caught up by a snapshot, which holds no results")]
     SnapshotInstalled,
-    /// A later change of the members, or of the leader, took this one's place before it was complete.
+    /// A later membership or leader change replaced this change before it completed.
     #[error("a later change took its place")]
     Superseded,
     /// The leader's state machine has refused a change of the members, with this error.
     #[error("the state machine has vetoed the change: {0}")]
     Vetoed(String),
-    /// A conditional change has found these members, and not the expected ones.
+    /// A conditional membership change failed because the current members, given here, are not the expected ones.
     #[error("the members are {0}, which the change did not expect: decide again from those")]
     MembersDiffer(Members),
     /// This member runs a version of the library that would ignore a change's condition.
     #[error("{0} runs a version without conditional changes: upgrade it first")]
     OlderMember(NodeId),
-    /// This host has deleted its copy of a group that went on with these members, and does not found it again.
+    /// This host deleted its copy of the group, which continued with these members. It will not create the group again.
     #[error(
         "the group went on with {0} when this host deleted its copy: call those. To found a new group of this ID, \
          call Host::forget first"
@@ -98,10 +98,10 @@ pub enum Reason {
     /// The group does not list this host.
     #[error("this host is not a member of the group: call a member, or have one add this host")]
     NotAMember,
-    /// A voter that is to lead does not answer.
+    /// The target of a leadership transfer does not respond.
     #[error("{0} does not answer")]
     Unreachable(NodeId),
-    /// The storage has nothing of a group that is to be salvaged.
+    /// The storage has no data of the group to salvage.
     #[error("this host's storage has nothing of the group")]
     NothingStored,
     /// The server or its host was stopped.
@@ -119,10 +119,10 @@ pub enum Reason {
     /// A [`DiskStateMachine`](crate::DiskStateMachine) has failed, or does not belong to this host's log.
     #[error("the state machine cannot be used: {0}")]
     Machine(String),
-    /// A query has panicked with this message, which fails only its call. Or the host has, which ends it.
+    /// A panic, with its message. A panic in a query fails only that query; any other panic stops the host.
     #[error("a panic: {0}")]
     Panicked(String),
-    /// An entry or a snapshot of a later version of this library.
+    /// An entry or snapshot was written by a newer version of this library, and cannot be decoded.
     #[error("the group's data cannot be read ({0}): upgrade this program")]
     Unreadable(String),
     /// This server founded a group alone, and then heard from an older group with the same ID that lists it.
@@ -136,7 +136,7 @@ pub enum Reason {
     System(String),
 }
 
-/// A setting or an argument that makes no sense.
+/// An invalid setting or argument.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -146,16 +146,16 @@ pub enum ConfigError {
     /// An address is empty or too long.
     #[error("an address has {bytes} bytes, and must have 1 to {}", Address::BYTES_MAX)]
     AddressLength {
-        /// Its length.
+        /// The address's length, in bytes.
         bytes: usize,
     },
     /// The transport can never reach an address.
     #[error("the address \"{address}\" is malformed: {rule}")]
     #[non_exhaustive]
     AddressForm {
-        /// The address.
+        /// The rejected address.
         address: Address,
-        /// What the transport says that it must look like.
+        /// The format that the transport requires.
         rule: String,
     },
     /// Two groups of this host would know one node ID at two addresses.
@@ -164,11 +164,11 @@ pub enum ConfigError {
     )]
     #[non_exhaustive]
     SharedNode {
-        /// The ID.
+        /// The conflicting node ID.
         node: NodeId,
-        /// Its address in the other group.
+        /// The node's address in the other group.
         address: Address,
-        /// That group.
+        /// The other group that lists the node.
         group: GroupId,
     },
     /// An import would replace this host's copy of a group.
@@ -183,9 +183,9 @@ pub enum ConfigError {
     /// A group would have too many members.
     #[error("a group cannot have {count} members: the limit is {max}")]
     TooManyMembers {
-        /// How many it would have.
+        /// The requested number of members.
         count: usize,
-        /// The limit.
+        /// The maximum number of members in a group.
         max: usize,
     },
     /// A list names one node twice.
@@ -194,17 +194,17 @@ pub enum ConfigError {
     /// Two members would have one address.
     #[error("{} and {} both have the address {address}", nodes[0], nodes[1])]
     SharedAddress {
-        /// The two members.
+        /// The IDs of the two members that share the address.
         nodes: [NodeId; 2],
-        /// Their address.
+        /// The address that the two members share.
         address: Address,
     },
-    /// The founders do not include this host.
+    /// The group's initial members do not include this host.
     #[error("{node} is not among the founders {members}: add it there, or use GroupConfig::join")]
     NotAFounder {
-        /// This host.
+        /// This host's node ID.
         node: NodeId,
-        /// The founders.
+        /// The group's initial members.
         members: Members,
     },
     /// The group lists this host's ID with another address.
@@ -213,53 +213,53 @@ pub enum ConfigError {
          the group, or take another ID"
     )]
     OtherAddress {
-        /// This host.
+        /// This host's node ID.
         node: NodeId,
-        /// What the group says.
+        /// The address in the group's member list.
         listed: Address,
-        /// What the host's settings say.
+        /// The address in this host's configuration.
         own: Address,
     },
-    /// Another founder was given other members or lanes.
+    /// Another founding member was configured with a different member list or lane count.
     #[error(
         "{node} wants to found the group with {members} and {lanes} lane(s): give all founders the same"
     )]
     FoundersDiffer {
-        /// The other founder.
+        /// The founding member whose configuration differs.
         node: NodeId,
-        /// Its members.
+        /// The members that the other founder was given.
         members: Members,
-        /// Its number of lanes.
+        /// The number of lanes that the other founder was given.
         lanes: u16,
     },
     /// The group's ID is too large.
     #[error("a group's ID must be below {end}, not {id}")]
     GroupId {
-        /// The ID.
+        /// The rejected group ID.
         id: u32,
-        /// The first that is too large.
+        /// The exclusive upper bound of group IDs.
         end: u32,
     },
     /// The number of lanes is out of range.
     #[error("a group can have 1 to {max} lanes, not {lanes}")]
     Lanes {
-        /// The number asked for.
+        /// The requested number of lanes.
         lanes: u16,
-        /// The limit.
+        /// The maximum number of lanes in a group.
         max: u16,
     },
     /// The group was founded with another number of lanes.
     #[error("the group was founded with {founded} lane(s), and cannot change to {asked}")]
     LanesDiffer {
-        /// The group's number.
+        /// The number of lanes that the group was created with.
         founded: u16,
-        /// The number asked for.
+        /// The requested number of lanes.
         asked: u16,
     },
     /// The group has no such lane.
     #[error("the group has no lane {lane}: its lanes are 0 to {}", lanes - 1)]
     NoSuchLane {
-        /// The lane asked for.
+        /// The requested lane number.
         lane: u16,
         /// The group's number of lanes.
         lanes: u16,
@@ -267,7 +267,7 @@ pub enum ConfigError {
     /// Only a voter can lead.
     #[error("{0} is not a voter of the group")]
     NotAVoter(NodeId),
-    /// The host has a server of this group.
+    /// A server of this group is already running on the host.
     #[error("{0} runs on this host: stop it first")]
     Running(GroupId),
     /// A field of [`HostConfig`](crate::HostConfig) is out of range.
@@ -275,7 +275,7 @@ pub enum ConfigError {
     Setting {
         /// The field's name.
         setting: &'static str,
-        /// What it must be.
+        /// The constraint that the value violates.
         rule: &'static str,
     },
 }

@@ -1,4 +1,4 @@
-//! News of a group, for those who do not want to poll its status.
+//! Notifications of changes in a group, as an alternative to polling its status.
 
 use sunstar_base::NodeId;
 
@@ -9,18 +9,18 @@ use super::status::Phase;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// A lane has another leader, or none that this server knows. It is a hint, not a lock: a leader that is cut off
-    /// learns late that it was replaced.
+    /// A lane's leader has changed or become unknown. This is a hint, not a lock: a partitioned leader learns late that
+    /// it was replaced.
     #[non_exhaustive]
     Leader {
         /// The lane: 0 in a group with one leader.
         lane: u16,
-        /// The leader.
+        /// The lane's new leader, if known.
         leader: Option<NodeId>,
         /// The term, which is higher for each later leader.
         term: u64,
     },
-    /// Other members were asked for, or the change to them is complete.
+    /// A membership change was requested or has completed.
     #[non_exhaustive]
     Members {
         /// As [`Status::members`](crate::Status::members).
@@ -28,6 +28,6 @@ pub enum Event {
         /// As [`Status::is_changing`](crate::Status::is_changing).
         is_changing: bool,
     },
-    /// This server is in another phase.
+    /// This server has entered a new phase.
     Phase(Phase),
 }

@@ -1,10 +1,10 @@
-//! What the user writes.
+//! The state machine trait that users implement.
 
 use sunstar_base::WallTime;
 
 use super::members::Members;
 
-/// Any error of a state machine's own.
+/// An error returned by a user's state machine.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The state that a group replicates.
@@ -45,8 +45,8 @@ pub trait StateMachine: 'static {
         Ok(())
     }
 
-    /// Sees a change of the members, at the same place among the commands on every member. It may change the state, under
-    /// the rules of [`apply`](Self::apply). The votes move to the new members afterwards.
+    /// Called for each membership change, at the same position among the commands on every member. It may change the
+    /// state, under the rules of [`apply`](Self::apply). The Raft configuration changes afterwards.
     fn members_changed(&mut self, _change: &MemberChange) {}
 }
 
@@ -69,21 +69,21 @@ impl<M: StateMachine> Replicated for M {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberChange {
-    /// The members before it.
+    /// The members before the change.
     pub old: Members,
-    /// The members after it.
+    /// The members after the change.
     pub new: Members,
-    /// Rises with each change of the group, with gaps.
+    /// The membership version. Increases with each change, possibly with gaps.
     pub version: u64,
 }
 
-/// Where a command stands in its group's history. It is the same on every member.
+/// A command's position in its group's history. It is the same on every member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Position {
     /// The number of the command: 1 for the group's first, without gaps.
     pub index: u64,
-    /// The group's time when the command was logged. It follows the median of the voters' dates, and neither falls nor
-    /// stops, so a machine can use it as its clock.
+    /// The group's time when the command was logged. It follows the median of the voters' wall clocks, and never goes
+    /// back or stops, so a machine can use it as its clock.
     pub time: WallTime,
 }

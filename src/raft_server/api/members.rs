@@ -73,7 +73,7 @@ impl fmt::Display for Address {
 pub struct Members {
     /// The members that elect leaders. A command is committed once a majority of them has stored it.
     pub voters: BTreeMap<NodeId, Address>,
-    /// The members that have a copy and take calls, but count in no majority.
+    /// The non-voting members, which hold a copy and accept requests but count in no majority.
     pub learners: BTreeMap<NodeId, Address>,
 }
 
@@ -84,7 +84,7 @@ impl Members {
         Self { voters, learners: BTreeMap::new() }
     }
 
-    /// Adds a voter, or makes a learner one.
+    /// Adds a voter, or promotes a learner.
     #[must_use]
     pub fn with_voter(self, node: NodeId, address: impl Into<Address>) -> Self {
         let mut members = self.without(node);
@@ -92,7 +92,7 @@ impl Members {
         members
     }
 
-    /// Adds a learner, or makes a voter one.
+    /// Adds a learner, or demotes a voter.
     #[must_use]
     pub fn with_learner(self, node: NodeId, address: impl Into<Address>) -> Self {
         let mut members = self.without(node);
@@ -123,11 +123,11 @@ impl fmt::Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (count, (node, address)) in self.all().enumerate() {
             let comma = if count == 0 { "" } else { "," };
-            let role = if self.voters.contains_key(&node) { "" } else { LEARNER };
+            let role = if self.voters.contains_key(&node) { "" } else { LEARNER_PREFIX };
             write!(f, "{comma}{role}{}={address}", node.0)?;
         }
         Ok(())
     }
 }
 
-pub(super) const LEARNER: &str = "learner:";
+pub(super) const LEARNER_PREFIX: &str = "learner:";

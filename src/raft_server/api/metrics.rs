@@ -1,10 +1,10 @@
-//! Figures for a monitoring system.
+//! Metrics for a monitoring system.
 
 use std::time::Duration;
 
 use sunstar_base::NodeId;
 
-/// The figures of one server. Counters begin at 0 when it starts.
+/// The metrics of one server. Counters start at 0 when the server starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -16,19 +16,19 @@ pub struct Metrics {
     pub pending_bytes: u64,
     /// The bytes of log in memory.
     pub log_bytes: u64,
-    /// Counts the new leaders that this server has come to know, in all lanes.
+    /// Counts the leader changes that this server has observed, in all lanes.
     pub leader_changes: u64,
-    /// Counts the snapshots that it has stored of its own state, or the syncs of a machine on disk.
+    /// Counts the snapshots that this server has stored of its own state, or the syncs of an on-disk machine.
     pub snapshots_taken: u64,
-    /// Counts the snapshots that it has begun to send.
+    /// Counts the snapshots that this server has started to send.
     pub snapshots_sent: u64,
-    /// Counts the snapshots of other members that it has installed.
+    /// Counts the snapshots that this server has installed from other members.
     pub snapshots_installed: u64,
     /// Counts the snapshots that could not be written or read.
     pub snapshots_failed: u64,
     /// The other members of each lane that this server leads.
     pub followers: Vec<FollowerMetrics>,
-    /// The figures of its host, which are the same for all groups there.
+    /// The host's metrics, which all groups on the host share.
     pub host: HostMetrics,
 }
 
@@ -38,27 +38,27 @@ pub struct Metrics {
 pub struct FollowerMetrics {
     /// The lane: 0 in a group with one leader.
     pub lane: u16,
-    /// The member.
+    /// The follower's node ID.
     pub node: NodeId,
-    /// The entries that it is not known to have stored.
+    /// The number of entries that the follower has not acknowledged.
     pub lag: u64,
-    /// Whether it answers.
+    /// Whether the follower responds.
     pub is_reachable: bool,
-    /// Whether it fetches a snapshot from the leader.
+    /// Whether the follower is fetching a snapshot from the leader.
     pub is_fetching: bool,
 }
 
-/// The figures of one host. Counters begin at 0 when it starts.
+/// The metrics of one host. Counters start at 0 when the host starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HostMetrics {
     /// Counts the durable writes of the log.
     pub log_writes: u64,
-    /// The time that those writes took together.
+    /// The total duration of the log writes.
     pub log_write_time: Duration,
     /// Counts the bytes of frames to other hosts.
     pub sent_bytes: u64,
-    /// Counts the bytes of frames from them.
+    /// Counts the bytes of frames from other hosts.
     pub received_bytes: u64,
     /// Whether the disk is full, so that commands are refused.
     pub is_disk_full: bool,

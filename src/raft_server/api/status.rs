@@ -8,18 +8,18 @@ use super::members::Members;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
-    /// This host.
+    /// This host's node ID.
     pub node: NodeId,
-    /// The group.
+    /// The ID of the server's group.
     pub group: GroupId,
     /// What this server is doing.
     pub phase: Phase,
-    /// The members that were last asked for; the founders, or none, while the server seeks its group. After a restart they
-    /// may be old ones, until the server has heard a leader: pass a read barrier first.
+    /// The most recently requested membership; the founders, or empty, while the server looks for its group. May be
+    /// stale after a restart until a leader makes contact, so pass a read barrier first.
     pub members: Members,
-    /// The members whose votes count now, in any lane. During a change these are not those of `members`.
+    /// The current voters of all lanes. During a membership change they differ from the voters in `members`.
     pub voters: Vec<NodeId>,
-    /// Whether the group is still on its way to those members.
+    /// Whether a change to `members` is still in progress.
     pub is_changing: bool,
     /// The other members that do not answer this host.
     pub unreachable: Vec<NodeId>,
@@ -27,7 +27,7 @@ pub struct Status {
     pub lanes: Vec<LaneStatus>,
     /// The number of commands in this server's state.
     pub applied: u64,
-    /// The number of commands in its stored snapshot.
+    /// The number of commands that this server's stored snapshot covers.
     pub snapshot: u64,
 }
 
@@ -37,8 +37,8 @@ impl Status {
         self.lanes.first().and_then(|lane| lane.leader)
     }
 
-    /// Ranks the survivors of a lost majority: the term of the log's last entry, then its index, each summed over the lanes.
-    /// With one lane, the highest has every answered command that any survivor has.
+    /// Returns a key for choosing the most up-to-date survivor after a lost majority: the last entry's term and index,
+    /// each summed over the lanes. With one lane, the highest-ranked survivor has all surviving acknowledged commands.
     pub fn recency(&self) -> (u64, u64) {
         self.lanes.iter().fold((0, 0), |(terms, indices), lane| {
             (terms + lane.last_term, indices + lane.last_index)
@@ -50,14 +50,14 @@ impl Status {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Phase {
-    /// Its storage is empty. It waits for the other founders, or for a member's answer.
+    /// The server's storage is empty. It waits for the other founders, or for a member's response.
     Seeking,
-    /// It is new, or has lost its storage. It takes calls and copies the log, but counts in no majority yet. Or its
-    /// group was imported, and it has not seen all founders vote.
+    /// The server is new or lost its storage: it accepts requests and copies the log, but counts in no majority yet.
+    /// Also the phase of an imported group until the server has seen all founders vote.
     CatchingUp,
-    /// It is a voter or a learner like any other.
+    /// The server is a regular voter or learner.
     Serving,
-    /// The group has removed it. It rejects commands and reads, and can be stopped.
+    /// The server was removed from the group. It rejects commands and reads, and can be stopped.
     Removed,
 }
 
@@ -73,6 +73,6 @@ pub struct LaneStatus {
     pub commit_index: u64,
     /// The last entry of this server's log.
     pub last_index: u64,
-    /// The term of that entry.
+    /// The term of the last entry in this server's log.
     pub last_term: u64,
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-/// Why a storage cannot be opened, read or written. None of these is ever answered by dropping stored data.
+/// Why a storage cannot be opened, read or written. These errors are never handled by dropping stored data.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
@@ -21,28 +21,28 @@ pub enum StorageError {
          empty, and the others restore it"
     )]
     Damaged {
-        /// The file, log or snapshot.
+        /// The name of the damaged file, log or snapshot.
         what: String,
-        /// What is wrong with it.
+        /// A description of the damage.
         detail: String,
     },
-    /// The storage is sound, but not this host's to use: another node's, in use, or of a later format.
+    /// The storage is intact, but belongs to another node, is in use, or has a later format.
     #[error("{what} cannot be used: {detail}")]
     Unusable {
-        /// The directory or file.
+        /// The path of the unusable directory or file.
         what: String,
-        /// Why, and what to do.
+        /// Why the storage is unusable, and how to fix that.
         detail: String,
     },
 }
 
 impl StorageError {
-    /// The system refused `action`.
+    /// Creates an error for an `action` that the operating system failed.
     pub fn io(action: impl Into<String>, source: io::Error) -> Self {
         Self::Io { action: action.into(), source: Arc::new(source) }
     }
 
-    /// `what` is damaged.
+    /// Creates an error that reports `what` as damaged.
     pub fn damaged(what: impl Into<String>, detail: impl Into<String>) -> Self {
         Self::Damaged { what: what.into(), detail: detail.into() }
     }

@@ -7,7 +7,7 @@ use sunstar_base::NodeId;
 use sunstar_base::limits::NODES_MAX;
 
 use super::error::ConfigError;
-use super::members::{Address, LEARNER, Members};
+use super::members::{Address, LEARNER_PREFIX, Members};
 
 impl Address {
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
@@ -51,9 +51,9 @@ impl FromStr for Members {
         let mut members = Self::default();
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let malformed = || ConfigError::MemberSyntax(item.to_owned());
-            let learner = item.strip_prefix(LEARNER);
+            let learner = item.strip_prefix(LEARNER_PREFIX);
             let (id, address) = learner.unwrap_or(item).split_once('=').ok_or_else(malformed)?;
-            // Logs and errors print node 1 as `n1`.
+            // Accept an `n` prefix, because logs and errors print node 1 as `n1`.
             let digits = id.trim().strip_prefix('n').unwrap_or(id.trim());
             let node = NodeId(digits.parse().map_err(|_| malformed())?);
             if members.address(node).is_some() {
@@ -67,7 +67,7 @@ impl FromStr for Members {
     }
 }
 
-/// During a change, a Raft configuration lists the old members and the new ones together.
+/// The limit on a group's members. Below Raft's limit, because a joint configuration lists old and new members.
 const MEMBERS_MAX: usize = NODES_MAX / 4;
 
 #[cfg(test)]
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_makes_no_group_is_refused_by_name() {
+    fn an_invalid_member_list_gives_a_specific_error() {
         let error = |text: &str| text.parse::<Members>().unwrap_err();
         assert_eq!(error(""), ConfigError::NoVoters);
         assert_eq!(error("learner:1=a:1"), ConfigError::NoVoters);

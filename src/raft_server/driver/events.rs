@@ -1,4 +1,4 @@
-//! The caller's end of a server's events.
+//! The stream through which a caller receives a server's events.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -8,18 +8,19 @@ use futures_lite::{Stream, StreamExt, future};
 
 use crate::api::events::Event;
 
-/// The events that wait for a slow reader. It then misses those that later ones outdate.
-const WAITING_MAX: usize = 64;
+/// The number of events buffered for a slow reader. Beyond it, superseded events are skipped.
+const BUFFERED_EVENTS_MAX: usize = 64;
 
-/// The [`Event`]s of one server, for any thread. The first ones tell the present state, and they end with the server.
+/// A stream of one server's [`Event`]s, usable on any thread. It starts with the current state, and ends when the
+/// server stops.
 ///
-/// A state that lasts only a moment may be left out, but the last event of each kind always comes.
+/// Short-lived states may be skipped, but the last event of each kind is always delivered.
 #[derive(Debug)]
 pub struct Events(mpsc::Receiver<Event>);
 
 impl Events {
     pub(super) fn new() -> (mpsc::Sender<Event>, Self) {
-        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        let (sender, receiver) = mpsc::channel(BUFFERED_EVENTS_MAX);
         (sender, Self(receiver))
     }
 

@@ -10,12 +10,12 @@ use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, StreamExt
 use sunstar_base::checksum::crc32c_append;
 
 use super::handle::{Handle, HostHandle};
-use crate::api::config::{GroupConfig, Origin};
+use crate::api::config::{Bootstrap, GroupConfig};
 use crate::api::error::{ConfigError, Error};
 use crate::api::machine::Replicated;
 use crate::parts::{CHUNK_BYTES_MAX, FRAME_BYTES_MAX, StorageError};
 use crate::protocol::calls::{Call, Export, Request};
-use crate::protocol::export::{Import, Preamble};
+use crate::protocol::export::{ExportPreamble, Import};
 
 const MAGIC: &[u8; 8] = b"SUNSREXP";
 const VERSION: u32 = 1;
@@ -96,19 +96,19 @@ impl HostHandle {
         input: impl AsyncRead + Unpin,
     ) -> Result<(), Error> {
         config.check()?;
-        let GroupConfig { group, origin: Origin::Found(founding) } = config else {
+        let GroupConfig { group, bootstrap: Bootstrap::Create(founding) } = config else {
             return Err(ConfigError::Setting {
                 setting: "the configuration of an import",
                 rule: "one with founders, not contacts",
             }
             .into());
         };
-        let mut parts = PartReader { input, checksum: 0 };
+        let mut parts = ExportReader { input, checksum: 0 };
         let (preamble, (mut sender, chunks)) = (parts.preamble().await?, mpsc::channel(1));
         let import = Box::new(Import { group, founding, preamble, chunks });
         let imported = self.request(|done| Request::Import(import, done));
         let feeding = async move {
-            // A host that takes no more says why in its answer.
+            // If the host stops accepting chunks, its response carries the reason.
             while poll_fn(|context| sender.poll_ready(context)).await.is_ok() {
                 let chunk = parts.next(CHUNK_BYTES_MAX).await?;
                 if chunk.is_empty() | sender.start_send(chunk).is_err() {
@@ -122,58 +122,63 @@ impl HostHandle {
     }
 }
 
-struct PartReader<R> {
+struct ExportReader<R> {
     input: R,
     /// The CRC32C of all parts read so far, which also reveals a part that is missing or out of order.
     checksum: u32,
 }
 
-impl<R: AsyncRead + Unpin> PartReader<R> {
-    async fn preamble(&mut self) -> Result<Preamble, StorageError> {
-        if self.bytes(MAGIC.len()).await? != MAGIC {
-            return Err(unusable("it does not begin as an export does"));
+impl<R: AsyncRead + Unpin> ExportReader<R> {
+    async fn preamble(&mut self) -> Result<ExportPreamble, StorageError> {
+        if self.read_bytes(MAGIC.len()).await? != MAGIC {
+            return Err(invalid_export("it does not begin as an export does"));
         }
-        let version = self.number().await?;
+        let version = self.read_u32().await?;
         if version != VERSION {
-            return Err(unusable(format!(
+            return Err(invalid_export(format!(
                 "it has format version {version}, and this program reads {VERSION}"
             )));
         }
         let (mut preamble, count) =
-            Preamble::decode_head(&self.next(CHUNK_BYTES_MAX).await?).map_err(unusable)?;
+            ExportPreamble::decode_header(&self.next(CHUNK_BYTES_MAX).await?)
+                .map_err(invalid_export)?;
         for _ in 0..count {
-            preamble.push_entry(&self.next(FRAME_BYTES_MAX).await?).map_err(unusable)?;
+            preamble.push_entry(&self.next(FRAME_BYTES_MAX).await?).map_err(invalid_export)?;
         }
         Ok(preamble)
     }
 
     async fn next(&mut self, bytes_max: usize) -> Result<Vec<u8>, StorageError> {
-        let (length, checksum) = (self.number().await?, self.number().await?);
+        let (length, checksum) = (self.read_u32().await?, self.read_u32().await?);
         if length as usize > bytes_max {
-            return Err(unusable("a part is too long"));
+            return Err(invalid_export("a part is too long"));
         }
-        let part = self.bytes(length as usize).await?;
+        let part = self.read_bytes(length as usize).await?;
         self.checksum = crc32c_append(crc32c_append(self.checksum, &length.to_le_bytes()), &part);
-        if checksum == self.checksum { Ok(part) } else { Err(unusable("a checksum is wrong")) }
+        if checksum == self.checksum {
+            Ok(part)
+        } else {
+            Err(invalid_export("a checksum is wrong"))
+        }
     }
 
-    async fn number(&mut self) -> Result<u32, StorageError> {
-        Ok(u32::from_le_bytes(self.bytes(4).await?.try_into().expect("four were read")))
+    async fn read_u32(&mut self) -> Result<u32, StorageError> {
+        Ok(u32::from_le_bytes(self.read_bytes(4).await?.try_into().expect("four were read")))
     }
 
-    async fn bytes(&mut self, count: usize) -> Result<Vec<u8>, StorageError> {
+    async fn read_bytes(&mut self, count: usize) -> Result<Vec<u8>, StorageError> {
         let mut bytes = vec![0; count];
         match self.input.read_exact(&mut bytes).await {
             Ok(()) => Ok(bytes),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(unusable("it ends early"))
+                Err(invalid_export("it ends early"))
             }
             Err(error) => Err(StorageError::io("read the export", error)),
         }
     }
 }
 
-fn unusable(why: impl std::fmt::Display) -> StorageError {
+fn invalid_export(why: impl std::fmt::Display) -> StorageError {
     StorageError::Unusable {
         what: "the export".to_owned(),
         detail: format!("{why}. Take another copy, or export again"),

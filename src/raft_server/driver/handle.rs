@@ -1,4 +1,4 @@
-//! The calls of a host and of its servers, for other threads and runtimes.
+//! Thread-safe handles to a host and its servers, for use from other threads and runtimes.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,9 +7,9 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::events::Events;
 use super::host::Host;
-use super::hosted::Hosted;
-use super::inlet::{Pending, Remote};
-use super::mailbox::output_to;
+use super::hosted::SharedMachine;
+use super::inlet::{CallSender, Pending};
+use super::mailbox::output_callback;
 use super::server::Server;
 use crate::api::config::GroupConfig;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk};
@@ -18,15 +18,15 @@ use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
 use crate::api::status::Status;
-use crate::protocol::calls::{Call, Done, Request};
-use crate::protocol::panics::isolate;
+use crate::protocol::calls::{Call, Callback, Request};
+use crate::protocol::panics::catch_panic;
 use crate::protocol::roster::Change;
 
 /// A [`Host`] for any thread. Clones are cheap, and dropping them stops nothing.
 #[derive(Clone)]
 pub struct HostHandle {
     node: NodeId,
-    remote: Remote<Host>,
+    call_sender: CallSender<Host>,
 }
 
 /// A [`Server`] for any thread, with the same calls. Clones are cheap, and dropping them stops nothing.
@@ -35,22 +35,22 @@ pub struct HostHandle {
 pub struct Handle<M> {
     host: HostHandle,
     group: GroupId,
-    number: u64,
+    generation: u64,
     machine: PhantomData<fn() -> M>,
 }
 
 impl Host {
     /// Returns a handle for other threads.
     pub fn handle(&self) -> HostHandle {
-        HostHandle { node: self.node(), remote: self.0.remote.clone() }
+        HostHandle { node: self.node(), call_sender: self.0.remote.clone() }
     }
 }
 
 impl<M: Replicated> Server<M> {
     /// Returns a handle for other threads.
     pub fn handle(&self) -> Handle<M> {
-        let (host, group, number) = (self.host().handle(), self.group(), self.number());
-        Handle { host, group, number, machine: PhantomData }
+        let (host, group, generation) = (self.host().handle(), self.group(), self.generation());
+        Handle { host, group, generation, machine: PhantomData }
     }
 }
 
@@ -66,7 +66,7 @@ impl HostHandle {
         config: GroupConfig,
         make_empty: impl Fn() -> M + Send + 'static,
     ) -> Pending<Handle<M>> {
-        self.start_hosted(config, || Ok(Hosted::in_memory(make_empty)))
+        self.start_with_machine(config, || Ok(SharedMachine::in_memory(make_empty)))
     }
 
     /// See [`Host::start_on_disk`]. `open` runs on the host's thread. If that takes long beside other groups, open the
@@ -76,18 +76,18 @@ impl HostHandle {
         config: GroupConfig,
         open: impl FnOnce() -> Result<D, BoxError> + Send + 'static,
     ) -> Pending<Handle<OnDisk<D>>> {
-        self.start_hosted(config, || Hosted::on_disk(isolate(open)?))
+        self.start_with_machine(config, || SharedMachine::on_disk(catch_panic(open)?))
     }
 
-    fn start_hosted<M: Replicated>(
+    fn start_with_machine<M: Replicated>(
         &self,
         config: GroupConfig,
-        open: impl FnOnce() -> Result<Hosted<M>, Reason> + Send + 'static,
+        open: impl FnOnce() -> Result<SharedMachine<M>, Reason> + Send + 'static,
     ) -> Pending<Handle<M>> {
-        self.remote.visit(|host, done: Done<Handle<M>>| match host {
+        self.call_sender.run_on_host(|host, done: Callback<Handle<M>>| match host {
             Ok(host) => {
                 let done = |server: Result<Server<M>, Error>| done(server.map(|it| it.handle()));
-                host.start_then(config, open(), Box::new(done));
+                host.request_start(config, open(), Box::new(done));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -110,10 +110,10 @@ impl HostHandle {
         make_empty: impl Fn() -> M + Send + 'static,
         query: impl FnOnce(M) -> R + Send + 'static,
     ) -> Pending<R> {
-        let query = |state| isolate(|| query(state)).map_err(Error::Rejected);
-        self.remote.visit(move |host, done: Done<R>| match host {
+        let query = |state| catch_panic(|| query(state)).map_err(Error::Rejected);
+        self.call_sender.run_on_host(move |host, done: Callback<R>| match host {
             Ok(host) => {
-                host.salvage_then(group, make_empty, Box::new(|it| done(it.and_then(query))));
+                host.request_salvage(group, make_empty, Box::new(|it| done(it.and_then(query))));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -126,9 +126,9 @@ impl HostHandle {
 
     pub(super) fn request(
         &self,
-        make: impl FnOnce(Done<()>) -> Request + Send + 'static,
+        make: impl FnOnce(Callback<()>) -> Request + Send + 'static,
     ) -> Pending<()> {
-        self.remote.visit(|host, done| match host {
+        self.call_sender.run_on_host(|host, done| match host {
             Ok(host) => host.mailbox().push(make(done)),
             Err(reason) => make(done).fail(Error::Rejected(reason)),
         })
@@ -151,19 +151,19 @@ impl<M: Replicated> Handle<M> {
     where
         M::Output: Send,
     {
-        self.submit_and(command.into(), |output| output)
+        self.submit_map(command.into(), |output| output)
     }
 
-    /// Submits a command, and answers with what `convert` makes of its output.
-    pub(crate) fn submit_and<R: Send + 'static>(
+    /// Submits a command, and maps its output with `convert`.
+    pub(crate) fn submit_map<R: Send + 'static>(
         &self,
         command: Vec<u8>,
         convert: impl FnOnce(M::Output) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.visit(move |server, done: Done<R>| match server {
+        self.with_server(move |server, done: Callback<R>| match server {
             Ok(server) => {
-                let done = output_to(|output| done(output.map(convert)));
-                server.call_with(&command, |at| Call::Submit(at, done));
+                let done = output_callback(|output| done(output.map(convert)));
+                server.call_with_command(&command, |at| Call::Submit(at, done));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -172,8 +172,8 @@ impl<M: Replicated> Handle<M> {
     /// See [`Server::enqueue`].
     pub fn enqueue(&self, command: impl Into<Vec<u8>>) -> Pending<()> {
         let command = command.into();
-        self.visit(move |server, done| match server {
-            Ok(server) => server.call_with(&command, |at| Call::Enqueue(at, done)),
+        self.with_server(move |server, done| match server {
+            Ok(server) => server.call_with_command(&command, |at| Call::Enqueue(at, done)),
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
     }
@@ -183,13 +183,13 @@ impl<M: Replicated> Handle<M> {
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.visit(|server, done: Done<R>| match server {
+        self.with_server(|server, done: Callback<R>| match server {
             Ok(server) => {
                 let reader = server.clone();
                 let read = move |passed: Result<(), Error>| {
                     done(passed.and_then(|()| reader.query(query)));
                 };
-                server.call(Call::Barrier(Box::new(read)));
+                server.call(Call::ReadBarrier(Box::new(read)));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -197,7 +197,7 @@ impl<M: Replicated> Handle<M> {
 
     /// See [`Server::read_barrier`].
     pub fn read_barrier(&self) -> Pending<()> {
-        self.call(Call::Barrier)
+        self.call(Call::ReadBarrier)
     }
 
     /// See [`Server::read_stale`]. `query` runs on the host's thread, so keep it short.
@@ -205,41 +205,41 @@ impl<M: Replicated> Handle<M> {
         &self,
         query: impl FnOnce(&M) -> R + Send + 'static,
     ) -> Pending<R> {
-        self.visit(|server, done| {
+        self.with_server(|server, done| {
             done(server.map_err(Error::Rejected).and_then(|it| it.query(query)));
         })
     }
 
     /// See [`Server::ready`].
     pub fn ready(&self) -> Pending<()> {
-        self.call(Call::Ready)
+        self.call(Call::AwaitReady)
     }
 
     /// See [`Server::change_members`].
     pub fn change_members(&self, members: Members) -> Pending<()> {
-        self.change(Change::Members(members))
+        self.request_change(Change::SetMembers(members))
     }
 
     /// See [`Server::change_members_from`].
     pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
         self.call(|done| {
-            Call::Change(Change::Members(members).into(), Some(Box::new(expected)), done)
+            Call::Reconfigure(Change::SetMembers(members).into(), Some(Box::new(expected)), done)
         })
     }
 
     /// See [`Server::add_voter`].
     pub fn add_voter(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
-        self.change(Change::Voter(node, address.into()))
+        self.request_change(Change::AddVoter(node, address.into()))
     }
 
     /// See [`Server::add_learner`].
     pub fn add_learner(&self, node: NodeId, address: impl Into<Address>) -> Pending<()> {
-        self.change(Change::Learner(node, address.into()))
+        self.request_change(Change::AddLearner(node, address.into()))
     }
 
     /// See [`Server::remove_member`].
     pub fn remove_member(&self, node: NodeId) -> Pending<()> {
-        self.change(Change::Remove(node))
+        self.request_change(Change::Remove(node))
     }
 
     /// See [`Server::transfer_leadership`].
@@ -249,7 +249,7 @@ impl<M: Replicated> Handle<M> {
 
     /// See [`Server::transfer_lane`].
     pub fn transfer_lane(&self, lane: u16, to: NodeId) -> Pending<()> {
-        self.change(Change::Leader(lane, to))
+        self.request_change(Change::SetLeader(lane, to))
     }
 
     /// See [`Server::snapshot`].
@@ -281,31 +281,31 @@ impl<M: Replicated> Handle<M> {
 
     /// See [`Server::stopped`].
     pub fn stopped(&self) -> Pending<()> {
-        self.call(Call::Watch)
+        self.call(Call::AwaitStop)
     }
 
-    fn change(&self, change: Change) -> Pending<()> {
-        self.call(|done| Call::Change(change.into(), None, done))
+    fn request_change(&self, change: Change) -> Pending<()> {
+        self.call(|done| Call::Reconfigure(change.into(), None, done))
     }
 
     pub(super) fn call<T: Send + 'static>(
         &self,
-        make: impl FnOnce(Done<T>) -> Call + Send + 'static,
+        make: impl FnOnce(Callback<T>) -> Call + Send + 'static,
     ) -> Pending<T> {
-        self.visit(|server, done| match server {
+        self.with_server(|server, done| match server {
             Ok(server) => server.call(make(done)),
             Err(reason) => make(done).fail(Error::Rejected(reason)),
         })
     }
 
-    fn visit<T: Send + 'static>(
+    fn with_server<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(Result<Server<M>, Reason>, Done<T>) + Send + 'static,
+        errand: impl FnOnce(Result<Server<M>, Reason>, Callback<T>) + Send + 'static,
     ) -> Pending<T> {
-        let (group, number) = (self.group, self.number);
-        self.host
-            .remote
-            .visit(move |host, done| errand(host.and_then(|it| it.server(group, number)), done))
+        let (group, number) = (self.group, self.generation);
+        self.host.call_sender.run_on_host(move |host, done| {
+            errand(host.and_then(|it| it.server(group, number)), done)
+        })
     }
 }
 

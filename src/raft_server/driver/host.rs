@@ -1,4 +1,4 @@
-//! One core's share of all groups.
+//! The host, which runs the servers of all groups on one core.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -8,39 +8,39 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, NodeId};
 
-use super::hosted::Hosted;
-use super::inlet::Remote;
-use super::mailbox::{Mailbox, ask};
+use super::hosted::SharedMachine;
+use super::inlet::CallSender;
+use super::mailbox::{Mailbox, start_call};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::StateMachine;
-use crate::protocol::calls::{Done, Request};
+use crate::protocol::calls::{Callback, Request};
 
 /// The servers of one core, which share a log, connections and a failure detector.
 ///
 /// A host belongs to its thread. Clones are cheap and mean the same host. Dropping them stops nothing: call
 /// [`stop`](Self::stop).
 #[derive(Clone)]
-pub struct Host(pub(super) Rc<Shared>);
+pub struct Host(pub(super) Rc<HostState>);
 
-pub(super) struct Shared {
+pub(super) struct HostState {
     node: NodeId,
     mailbox: Mailbox,
-    pub remote: Remote<Host>,
-    /// For calls from other threads: the newest server of each group.
-    pub servers: RefCell<BTreeMap<GroupId, Registered>>,
+    pub remote: CallSender<Host>,
+    /// The newest server of each group, for looking up the target of a cross-thread call.
+    pub servers: RefCell<BTreeMap<GroupId, ServerEntry>>,
 }
 
-pub(super) struct Registered {
-    /// Counts the group's servers on this host, so that a handle never reaches a later one.
+pub(super) struct ServerEntry {
+    /// Incremented each time the group starts on this host, so that an old handle never reaches a newer server.
     pub number: u64,
-    /// A `Server` of some state machine, or why it has ended.
+    /// The type-erased `Server`, or the reason why it has stopped.
     pub server: Result<Box<dyn Any>, Reason>,
 }
 
 impl Host {
-    pub(super) fn with_remote(node: NodeId, remote: Remote<Self>) -> Self {
+    pub(super) fn with_call_sender(node: NodeId, remote: CallSender<Self>) -> Self {
         let (mailbox, servers) = Default::default();
-        Self(Rc::new(Shared { node, mailbox, remote, servers }))
+        Self(Rc::new(HostState { node, mailbox, remote, servers }))
     }
 
     /// The host's ID.
@@ -50,23 +50,28 @@ impl Host {
 
     /// Removes all that this host has stored of a group whose server is stopped. The group's members do not change.
     ///
-    /// A founder keeps a small note if the group has gone on with other voters, so that it does not found the group again.
+    /// A founder keeps a tombstone if the group continued with other voters, so that it does not found the group again.
     ///
     /// # Errors
     /// If the group runs here, or the storage fails.
     pub fn delete(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
-        ask(|done| self.mailbox().push(Request::Delete { group, keeps_tombstone: true, done }))
+        start_call(|done| {
+            self.mailbox().push(Request::Delete { group, keeps_tombstone: true, done })
+        })
     }
 
-    /// As [`delete`](Self::delete), and removes its note too. Call it only for a group that exists nowhere any more.
+    /// As [`delete`](Self::delete), and removes the group's tombstone too. Call it only for a group that exists nowhere
+    /// any more.
     ///
     /// # Errors
     /// As for [`delete`](Self::delete).
     pub fn forget(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
-        ask(|done| self.mailbox().push(Request::Delete { group, keeps_tombstone: false, done }))
+        start_call(|done| {
+            self.mailbox().push(Request::Delete { group, keeps_tombstone: false, done })
+        })
     }
 
-    /// Returns the state that this host's storage leads to, for a group that has lost its majority. Its server must be
+    /// Rebuilds the state machine from this host's storage, for a group that has lost its majority. Its server must be
     /// stopped. The storage does not change.
     ///
     /// The state has every command that this host has stored. So it may lack answered ones that did not reach this host,
@@ -80,7 +85,7 @@ impl Host {
         group: GroupId,
         make_empty: F,
     ) -> impl Future<Output = Result<M, Error>> + use<M, F> {
-        ask(|done| self.salvage_then(group, make_empty, done))
+        start_call(|done| self.request_salvage(group, make_empty, done))
     }
 
     /// Stops all servers as [`Server::stop`](crate::Server::stop) does, and releases the storage and the address.
@@ -88,29 +93,30 @@ impl Host {
     /// # Errors
     /// If the host has stopped because its storage failed.
     pub fn stop(&self) -> impl Future<Output = Result<(), Error>> + use<> {
-        ask(|done| self.mailbox().push(Request::Stop(done)))
+        start_call(|done| self.mailbox().push(Request::Stop(done)))
     }
 
     pub(super) fn mailbox(&self) -> &Mailbox {
         &self.0.mailbox
     }
 
-    pub(super) fn salvage_then<M: StateMachine>(
+    pub(super) fn request_salvage<M: StateMachine>(
         &self,
         group: GroupId,
         make_empty: impl Fn() -> M + 'static,
-        done: Done<M>,
+        done: Callback<M>,
     ) {
-        let (stand_in, Hosted { state, machine }) = (make_empty(), Hosted::in_memory(make_empty));
+        let (stand_in, SharedMachine { state, machine }) =
+            (make_empty(), SharedMachine::in_memory(make_empty));
         let salvaged =
             move |result: Result<(), Error>| done(result.map(|()| state.replace(stand_in)));
         self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));
     }
 
-    /// The host's future has ended.
+    /// Fails all queued and future requests with `reason`, once the host's future has ended.
     pub(super) fn close(&self, reason: &Reason) {
         self.mailbox().close(reason);
-        // The servers hold the host, and the host would hold them for ever.
+        // Break the reference cycle between the host and its servers.
         self.0.servers.take();
     }
 }

@@ -1,4 +1,4 @@
-//! A state machine as its server and the protocol share it, and the protocol's view of one in memory.
+//! Shares a state machine between its server and the protocol, and adapts in-memory machines to the protocol.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -6,35 +6,35 @@ use std::rc::Rc;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::api::machine::{BoxError, MemberChange, Position, StateMachine};
-use crate::protocol::machine::{Machine, Sink, Source, Step};
-use crate::protocol::output::OutputDone;
+use crate::protocol::machine::{Machine, MaybeAsync, RecordSink, RecordSource};
+use crate::protocol::output::OutputSender;
 
-pub(crate) struct Hosted<M> {
-    /// The user's state machine, which the server's callers read between turns.
+pub(crate) struct SharedMachine<M> {
+    /// The user's state machine, which queries read between event-loop turns.
     pub state: Rc<RefCell<M>>,
-    /// The user's state machine without its type, as the protocol calls it.
+    /// The type-erased state machine that the protocol calls.
     pub machine: Rc<dyn Machine>,
 }
 
-impl<M: StateMachine> Hosted<M> {
+impl<M: StateMachine> SharedMachine<M> {
     pub(crate) fn in_memory(make_empty: impl Fn() -> M + 'static) -> Self {
         let state = Rc::new(RefCell::new(make_empty()));
-        Self { machine: Rc::new(InMemory { state: state.clone(), make_empty }), state }
+        Self { machine: Rc::new(MemoryAdapter { state: state.clone(), make_empty }), state }
     }
 }
 
-struct InMemory<M, F> {
+struct MemoryAdapter<M, F> {
     state: Rc<RefCell<M>>,
     make_empty: F,
 }
 
 /// A new machine that is being filled from a snapshot.
-struct Successor<M> {
+struct RestoreSink<M> {
     new: M,
     state: Rc<RefCell<M>>,
 }
 
-impl<M: StateMachine, F: Fn() -> M> Machine for InMemory<M, F> {
+impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
     fn stored(&self) -> Option<u64> {
         None
     }
@@ -43,11 +43,11 @@ impl<M: StateMachine, F: Fn() -> M> Machine for InMemory<M, F> {
         &self,
         command: &[u8],
         position: Position,
-        done: Option<OutputDone>,
+        done: Option<OutputSender>,
     ) -> Result<(), Reason> {
         let output = self.state.borrow_mut().apply(command, position);
         if let Some(done) = done {
-            done.give(Ok(&mut Some(output)));
+            done.send(Ok(&mut Some(output)));
         }
         Ok(())
     }
@@ -65,30 +65,32 @@ impl<M: StateMachine, F: Fn() -> M> Machine for InMemory<M, F> {
         Ok(())
     }
 
-    fn checkpoint(&self) -> Box<dyn Source> {
+    fn checkpoint(&self) -> Box<dyn RecordSource> {
         Box::new(self.state.borrow().snapshot())
     }
 
-    fn snapshot(&self, _: SnapshotId) -> Box<dyn Source> {
+    fn snapshot(&self, _: SnapshotId) -> Box<dyn RecordSource> {
         self.checkpoint()
     }
 
-    fn begin_restore(&self, _: SnapshotId) -> Box<dyn Sink> {
-        Box::new(Successor { new: (self.make_empty)(), state: self.state.clone() })
+    fn begin_restore(&self, _: SnapshotId) -> Box<dyn RecordSink> {
+        Box::new(RestoreSink { new: (self.make_empty)(), state: self.state.clone() })
     }
 }
 
-impl<M: StateMachine> Sink for Successor<M> {
-    fn write<'a>(&'a mut self, record: &'a [u8]) -> Step<'a, ()> {
-        Step::Done(self.new.restore(record).map_err(|error| Reason::Restore(error.to_string())))
+impl<M: StateMachine> RecordSink for RestoreSink<M> {
+    fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()> {
+        MaybeAsync::Done(
+            self.new.restore(record).map_err(|error| Reason::Restore(error.to_string())),
+        )
     }
 
-    fn finish(&mut self, _: u64) -> Step<'_, ()> {
-        Step::Done(Ok(()))
+    fn finish(&mut self, _: u64) -> MaybeAsync<'_, ()> {
+        MaybeAsync::Done(Ok(()))
     }
 
-    fn close(&mut self) -> Step<'_, ()> {
-        Step::Done(Ok(()))
+    fn close(&mut self) -> MaybeAsync<'_, ()> {
+        MaybeAsync::Done(Ok(()))
     }
 
     fn install(self: Box<Self>) {

@@ -11,19 +11,19 @@ use futures_channel::{mpsc, oneshot};
 use futures_lite::{StreamExt, future};
 
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::Done;
+use crate::protocol::calls::Callback;
 
-/// The calls from other threads in one turn, so that they cannot keep it from ending.
-const ERRANDS_MAX: usize = 1 << 14;
+/// The limit on cross-thread calls per event-loop turn, so that a flood cannot keep the turn from ending.
+const CALLS_PER_TURN_MAX: usize = 1 << 14;
 
-/// Runs on the host's thread, or is told why the host has ended.
-type Errand<H> = Box<dyn FnOnce(Result<&H, Reason>) + Send>;
+/// A closure from another thread. It receives the host, or the reason why the host has stopped.
+type RemoteCall<H> = Box<dyn FnOnce(Result<&H, Reason>) + Send>;
 
-/// The callers' end of an [`Inlet`] to a host of type `H`.
+/// The sending end of a [`CallReceiver`], for a host of type `H`.
 #[derive(Clone)]
-pub(super) struct Remote<H> {
-    errands: mpsc::UnboundedSender<Errand<H>>,
-    ended: Arc<OnceLock<Reason>>,
+pub(super) struct CallSender<H> {
+    calls: mpsc::UnboundedSender<RemoteCall<H>>,
+    stop_reason: Arc<OnceLock<Reason>>,
 }
 
 /// The answer to a call from another thread. Await it on any runtime, or [`wait`](Self::wait) for it.
@@ -53,46 +53,50 @@ impl<T> Future for Pending<T> {
     }
 }
 
-impl<H> Remote<H> {
-    pub(super) fn visit<T: Send + 'static>(
+impl<H> CallSender<H> {
+    pub(super) fn run_on_host<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(Result<&H, Reason>, Done<T>) + Send + 'static,
+        errand: impl FnOnce(Result<&H, Reason>, Callback<T>) + Send + 'static,
     ) -> Pending<T> {
         let (sender, receiver) = oneshot::channel();
-        // The caller may have dropped its end.
-        let errand: Errand<H> = Box::new(|host| errand(host, Box::new(|it| _ = sender.send(it))));
-        if let Err(refused) = self.errands.unbounded_send(errand) {
-            refused.into_inner()(Err(self.ended.get().cloned().unwrap_or(Reason::Stopped)));
+        // Ignore a send error, because the caller may have dropped the receiver.
+        let errand: RemoteCall<H> =
+            Box::new(|host| errand(host, Box::new(|it| _ = sender.send(it))));
+        if let Err(refused) = self.calls.unbounded_send(errand) {
+            refused.into_inner()(Err(self.stop_reason.get().cloned().unwrap_or(Reason::Stopped)));
         }
         Pending(receiver)
     }
 }
 
-/// The host's end of its handles.
-pub(super) struct Inlet<H> {
-    errands: mpsc::UnboundedReceiver<Errand<H>>,
-    ended: Arc<OnceLock<Reason>>,
+/// Receives the calls that handles on other threads send to the host.
+pub(super) struct CallReceiver<H> {
+    calls: mpsc::UnboundedReceiver<RemoteCall<H>>,
+    stop_reason: Arc<OnceLock<Reason>>,
 }
 
-impl<H> Inlet<H> {
-    pub(super) fn new() -> (Remote<H>, Self) {
-        let ((sender, errands), ended) = (mpsc::unbounded(), Arc::default());
-        (Remote { errands: sender, ended: Arc::clone(&ended) }, Self { errands, ended })
+impl<H> CallReceiver<H> {
+    pub(super) fn new() -> (CallSender<H>, Self) {
+        let ((sender, calls), stop_reason) = (mpsc::unbounded(), Arc::default());
+        (
+            CallSender { calls: sender, stop_reason: Arc::clone(&stop_reason) },
+            Self { calls, stop_reason },
+        )
     }
 
-    /// Runs the errands that have come. Returns whether there may be more.
+    /// Runs the queued cross-thread calls. Returns whether more may be queued.
     pub(super) fn serve(&mut self, context: &mut Context<'_>, host: &H) -> bool {
-        for _ in 0..ERRANDS_MAX {
-            let Poll::Ready(Some(errand)) = self.errands.poll_next(context) else { return false };
+        for _ in 0..CALLS_PER_TURN_MAX {
+            let Poll::Ready(Some(errand)) = self.calls.poll_next(context) else { return false };
             errand(Ok(host));
         }
         true
     }
 
     pub(super) fn close(&mut self, reason: &Reason) {
-        let reason = self.ended.get_or_init(|| reason.clone());
-        self.errands.close();
-        while let Ok(errand) = self.errands.try_recv() {
+        let reason = self.stop_reason.get_or_init(|| reason.clone());
+        self.calls.close();
+        while let Ok(errand) = self.calls.try_recv() {
             errand(Err(reason.clone()));
         }
     }

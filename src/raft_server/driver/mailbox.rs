@@ -1,4 +1,4 @@
-//! Requests on their way to the host's future, and answers on their way back, within one thread.
+//! Passes requests to the host's future and responses back, within one thread.
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -9,21 +9,21 @@ use std::task::{Context, Poll, Waker};
 
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::{Done, Request, Requests};
-use crate::protocol::output::{OutputDone, OutputSlot};
+use crate::protocol::calls::{Callback, Request, Requests};
+use crate::protocol::output::{OutputSender, OutputSlot};
 
 #[derive(Default)]
 pub(super) struct Mailbox {
     requests: RefCell<Requests>,
-    /// The host's future, unless it is about to take the requests anyway.
+    /// Wakes the host's future. `None` if the host is about to take the requests anyway.
     waker: Cell<Option<Waker>>,
     /// Why the host has ended.
-    closed: OnceCell<Reason>,
+    stop_reason: OnceCell<Reason>,
 }
 
 impl Mailbox {
     pub(super) fn push(&self, request: Request) {
-        if let Some(reason) = self.closed.get() {
+        if let Some(reason) = self.stop_reason.get() {
             return request.fail(Error::Rejected(reason.clone()));
         }
         self.requests.borrow_mut().list.push(request);
@@ -32,51 +32,51 @@ impl Mailbox {
         }
     }
 
-    /// Keeps the command of the request that is pushed next. Returns where it is.
+    /// Buffers the command of the next request, and returns its range in the buffer.
     #[inline]
-    pub(super) fn keep(&self, command: &[u8]) -> Range<usize> {
+    pub(super) fn buffer_command(&self, command: &[u8]) -> Range<usize> {
         let commands = &mut self.requests.borrow_mut().commands;
         let start = commands.len();
-        // Any other command is refused without being read.
-        if command.len() <= COMMAND_BYTES_MAX && self.closed.get().is_none() {
+        // Skip the copy if the command is too large or the host has stopped, because the request will be rejected.
+        if command.len() <= COMMAND_BYTES_MAX && self.stop_reason.get().is_none() {
             commands.extend_from_slice(command);
         }
         start..start + command.len()
     }
 
     /// Lets requests come in without waking the host, until the next [`Self::take`].
-    pub(super) fn mute(&self) {
+    pub(super) fn suppress_wakeups(&self) {
         self.waker.take();
     }
 
-    /// Swaps the requests with empty ones.
+    /// Takes the queued requests by swapping them with the empty `requests`, and registers `waker`.
     pub(super) fn take(&self, waker: &Waker, requests: &mut Requests) {
         self.waker.set(Some(waker.clone()));
         std::mem::swap(&mut *self.requests.borrow_mut(), requests);
     }
 
     pub(super) fn close(&self, reason: &Reason) {
-        let reason = self.closed.get_or_init(|| reason.clone());
+        let reason = self.stop_reason.get_or_init(|| reason.clone());
         for request in self.requests.take().list {
             request.fail(Error::Rejected(reason.clone()));
         }
     }
 }
 
-/// Where an answer waits for its caller.
-struct Slot<T> {
+/// Holds a response until its caller polls it.
+struct ReplyCell<T> {
     /// The error is boxed, because small slots are much quicker to allocate.
     answer: Cell<Option<Result<T, Box<Error>>>>,
     waker: Cell<Option<Waker>>,
 }
 
-/// The end of a [`Slot`] that the protocol holds.
-struct Answerer<T>(Option<Rc<Slot<T>>>);
+/// The protocol's end of a [`ReplyCell`].
+struct ReplySender<T>(Option<Rc<ReplyCell<T>>>);
 
-/// The caller's end of a [`Slot`].
-pub(super) struct Answer<T>(Rc<Slot<T>>);
+/// The caller's end of a [`ReplyCell`].
+pub(super) struct ReplyFuture<T>(Rc<ReplyCell<T>>);
 
-impl<T> Slot<T> {
+impl<T> ReplyCell<T> {
     fn new() -> Rc<Self> {
         Rc::new(Self { answer: Cell::new(None), waker: Cell::new(None) })
     }
@@ -89,7 +89,7 @@ impl<T> Slot<T> {
     }
 }
 
-impl<T: 'static> OutputSlot for Slot<T> {
+impl<T: 'static> OutputSlot for ReplyCell<T> {
     fn fill(&self, output: Result<&mut dyn Any, Error>) {
         self.set(output.map(take_output));
     }
@@ -101,23 +101,25 @@ impl<F: FnOnce(Result<&mut dyn Any, Error>)> OutputSlot for Cell<Option<F>> {
     }
 }
 
-/// Returns the two ends for a command's output.
-pub(super) fn output<T: 'static>() -> (OutputDone, Answer<T>) {
-    let slot = Slot::new();
-    (OutputDone::new(slot.clone()), Answer(slot))
+/// Creates a one-shot channel for a command's output.
+pub(super) fn output_channel<T: 'static>() -> (OutputSender, ReplyFuture<T>) {
+    let slot = ReplyCell::new();
+    (OutputSender::new(slot.clone()), ReplyFuture(slot))
 }
 
 /// Passes a command's output to `done`.
-pub(super) fn output_to<T: 'static>(done: impl FnOnce(Result<T, Error>) + 'static) -> OutputDone {
+pub(super) fn output_callback<T: 'static>(
+    done: impl FnOnce(Result<T, Error>) + 'static,
+) -> OutputSender {
     let done = |output: Result<&mut dyn Any, Error>| done(output.map(take_output));
-    OutputDone::new(Rc::new(Cell::new(Some(done))))
+    OutputSender::new(Rc::new(Cell::new(Some(done))))
 }
 
 fn take_output<T: 'static>(output: &mut dyn Any) -> T {
     output.downcast_mut().and_then(Option::<T>::take).expect("the output of this server's machine")
 }
 
-impl<T> Future for Answer<T> {
+impl<T> Future for ReplyFuture<T> {
     type Output = Result<T, Error>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -129,15 +131,15 @@ impl<T> Future for Answer<T> {
     }
 }
 
-/// Makes a call at once. Returns the future of its answer.
-pub(super) fn ask<T: 'static>(call: impl FnOnce(Done<T>)) -> Answer<T> {
-    let slot = Slot::new();
-    let mut answerer = Answerer(Some(slot.clone()));
+/// Invokes `call` at once with a completion callback, and returns a future for the result.
+pub(super) fn start_call<T: 'static>(call: impl FnOnce(Callback<T>)) -> ReplyFuture<T> {
+    let slot = ReplyCell::new();
+    let mut answerer = ReplySender(Some(slot.clone()));
     call(Box::new(move |result| answerer.fill(|| result)));
-    Answer(slot)
+    ReplyFuture(slot)
 }
 
-impl<T> Answerer<T> {
+impl<T> ReplySender<T> {
     fn fill(&mut self, answer: impl FnOnce() -> Result<T, Error>) {
         if let Some(slot) = self.0.take() {
             slot.set(answer());
@@ -145,8 +147,8 @@ impl<T> Answerer<T> {
     }
 }
 
-/// The host's future was dropped, or has panicked.
-impl<T> Drop for Answerer<T> {
+/// Fails an unanswered request when the host's future is dropped or panics.
+impl<T> Drop for ReplySender<T> {
     fn drop(&mut self) {
         self.fill(|| Err(Error::Unknown(Reason::Stopped)));
     }

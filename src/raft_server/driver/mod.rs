@@ -1,4 +1,4 @@
-//! Connects the protocol to the parts and to its callers, on any runtime.
+//! Connects the protocol to its storage, transport, clock and callers, on any runtime.
 //!
 //! Callers put requests into a mailbox and get futures. One future, `turns::run`, owns the protocol and the parts. So no
 //! call can re-enter the protocol, not even one from within a state machine.

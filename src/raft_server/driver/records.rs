@@ -7,33 +7,33 @@ use std::task::Poll;
 use sunstar_base::{Micros, Time};
 
 use crate::api::error::Reason;
-use crate::protocol::image::{Packer, Unpacker};
-use crate::protocol::machine::{Sink, Source, Step};
+use crate::protocol::image::{RecordPacker, RecordUnpacker};
+use crate::protocol::machine::{MaybeAsync, RecordSink, RecordSource};
 
-/// Gives each job a slice of the turn. Records may be slow, and the host serves nobody meanwhile.
+/// Limits each job's time per event-loop turn, because slow snapshot records block the whole host.
 pub(super) struct Pacer<'a> {
     clock: &'a dyn Fn() -> Time,
-    slice: Micros,
-    /// The end of the slice of the job that is being polled.
+    time_slice: Micros,
+    /// When the time slice of the currently polled job ends.
     ends_at: Cell<Time>,
-    /// Whether a job waits for the next turn. It asks for no wake-up, which would come before the host's I/O.
+    /// Whether a job has yielded until the next event-loop turn. It sets no waker, which would run before the host's I/O.
     pub has_paused: Cell<bool>,
 }
 
 impl<'a> Pacer<'a> {
-    pub(super) fn new(clock: &'a dyn Fn() -> Time, slice: Micros) -> Self {
-        Self { clock, slice, ends_at: Cell::default(), has_paused: Cell::new(false) }
+    pub(super) fn new(clock: &'a dyn Fn() -> Time, time_slice: Micros) -> Self {
+        Self { clock, time_slice, ends_at: Cell::default(), has_paused: Cell::new(false) }
     }
 
     pub(super) fn begin_slice(&self) {
-        self.ends_at.set((self.clock)() + self.slice);
+        self.ends_at.set((self.clock)() + self.time_slice);
     }
 
-    /// Waits for a step of the state machine, and then for the next turn if the slice is over.
-    pub(super) async fn take<T>(&self, step: Step<'_, T>) -> Result<T, Reason> {
+    /// Awaits a state machine operation, then yields until the next event-loop turn if the time slice is used up.
+    pub(super) async fn run_step<T>(&self, step: MaybeAsync<'_, T>) -> Result<T, Reason> {
         let result = match step {
-            Step::Done(result) => result,
-            Step::Pending(work) => work.await,
+            MaybeAsync::Done(result) => result,
+            MaybeAsync::Pending(work) => work.await,
         };
         let mut is_over = (self.clock)() >= self.ends_at.get();
         self.has_paused.update(|before| before || is_over);
@@ -43,55 +43,55 @@ impl<'a> Pacer<'a> {
     }
 
     /// Passes the records of `source` to `put` as chunks, after those in `front`, and frees the snapshot.
-    pub(super) async fn pack(
+    pub(super) async fn pack_records(
         &self,
         front: Vec<Vec<u8>>,
-        mut source: Box<dyn Source>,
+        mut source: Box<dyn RecordSource>,
         mut put: impl AsyncFnMut(Vec<u8>) -> Result<(), Reason>,
     ) -> Result<(), Reason> {
         let packing = async {
             for chunk in front {
                 put(chunk).await?;
             }
-            let mut packer = Packer::default();
-            while let Some(record) = self.take(source.read()).await? {
+            let mut packer = RecordPacker::default();
+            while let Some(record) = self.run_step(source.read()).await? {
                 packer.push(record);
-                while let Some(chunk) = packer.take_full() {
+                while let Some(chunk) = packer.take_full_chunk() {
                     put(chunk).await?;
                 }
             }
             if let Some(chunk) = packer.finish() { put(chunk).await } else { Ok(()) }
         };
         let packed = packing.await;
-        self.free(source.close()).await;
+        self.close_snapshot(source.close()).await;
         packed
     }
 
-    /// Passes the records in the chunks from `get` to `sink`, which then has `commands`, and frees the snapshot.
-    pub(super) async fn unpack(
+    /// Writes the records in the chunks from `get` to `sink`, finishes it at `commands` applied commands, and closes it.
+    pub(super) async fn unpack_records(
         &self,
         mut get: impl AsyncFnMut() -> Result<Option<Vec<u8>>, Reason>,
-        sink: &mut dyn Sink,
+        sink: &mut dyn RecordSink,
         commands: u64,
     ) -> Result<(), Reason> {
         let unpacking = async {
-            let mut unpacker = Unpacker::default();
+            let mut unpacker = RecordUnpacker::default();
             while let Some(chunk) = get().await? {
                 let mut rest = &chunk[..];
                 while let Some(record) = unpacker.take(&mut rest)? {
-                    self.take(sink.write(&record)).await?;
+                    self.run_step(sink.write(&record)).await?;
                 }
             }
             unpacker.finish()?;
-            self.take(sink.finish(commands)).await
+            self.run_step(sink.finish(commands)).await
         };
         let unpacked = unpacking.await;
-        self.free(sink.close()).await;
+        self.close_snapshot(sink.close()).await;
         unpacked
     }
 
-    async fn free(&self, closing: Step<'_, ()>) {
-        if let Err(reason) = self.take(closing).await {
+    async fn close_snapshot(&self, closing: MaybeAsync<'_, ()>) {
+        if let Err(reason) = self.run_step(closing).await {
             tracing::warn!("{reason}");
         }
     }

@@ -9,14 +9,14 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::events::Events;
 use super::host::Host;
-use super::mailbox::{ask, output};
+use super::mailbox::{output_channel, start_call};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::Replicated;
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
 use crate::api::status::Status;
-use crate::protocol::calls::{Call, Done, Request};
-use crate::protocol::panics::isolate;
+use crate::protocol::calls::{Call, Callback, Request};
+use crate::protocol::panics::catch_panic;
 use crate::protocol::roster::Change;
 
 /// One member of a group. Every call works on every member, whether or not it leads.
@@ -26,26 +26,26 @@ use crate::protocol::roster::Change;
 ///
 /// A server belongs to its host's thread; other threads use its [`handle`](Self::handle). Clones are cheap and mean the
 /// same server.
-pub struct Server<M>(Rc<Shared<M>>);
+pub struct Server<M>(Rc<ServerState<M>>);
 
-struct Shared<M> {
+struct ServerState<M> {
     host: Host,
     group: GroupId,
-    /// Which of the group's servers on this host it is.
-    number: u64,
+    /// Distinguishes successive servers of the group on this host.
+    generation: u64,
     state: Rc<RefCell<M>>,
-    ended: Rc<OnceCell<Reason>>,
+    stop_reason: Rc<OnceCell<Reason>>,
 }
 
 impl<M: Replicated> Server<M> {
     pub(super) fn new(
         host: &Host,
         group: GroupId,
-        number: u64,
+        generation: u64,
         state: Rc<RefCell<M>>,
-        ended: Rc<OnceCell<Reason>>,
+        stop_reason: Rc<OnceCell<Reason>>,
     ) -> Self {
-        Self(Rc::new(Shared { host: host.clone(), group, number, state, ended }))
+        Self(Rc::new(ServerState { host: host.clone(), group, generation, state, stop_reason }))
     }
 
     /// The group's ID.
@@ -53,13 +53,13 @@ impl<M: Replicated> Server<M> {
         self.0.group
     }
 
-    /// The host that it runs on.
+    /// The host that this server runs on.
     pub fn host(&self) -> &Host {
         &self.0.host
     }
 
-    pub(super) fn number(&self) -> u64 {
-        self.0.number
+    pub(super) fn generation(&self) -> u64 {
+        self.0.generation
     }
 
     /// Replicates a command, and returns its output once a majority has stored it and this member has applied it.
@@ -70,8 +70,8 @@ impl<M: Replicated> Server<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<M::Output, Error>> + use<M, C> {
-        let (done, answer) = output();
-        self.call_with(&command.into(), |at| Call::Submit(at, done));
+        let (done, answer) = output_channel();
+        self.call_with_command(&command.into(), |at| Call::Submit(at, done));
         answer
     }
 
@@ -84,7 +84,7 @@ impl<M: Replicated> Server<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<(), Error>> + use<M, C> {
-        ask(|done| self.call_with(&command.into(), |at| Call::Enqueue(at, done)))
+        start_call(|done| self.call_with_command(&command.into(), |at| Call::Enqueue(at, done)))
     }
 
     /// Reads linearizably: `query` sees every command that was answered, on any member, before this call. Nothing is
@@ -105,10 +105,10 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// As for [`read`](Self::read).
     pub fn read_barrier(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Barrier(done)))
+        start_call(|done| self.call(Call::ReadBarrier(done)))
     }
 
-    /// Reads this member's state as it is, without asking anybody. It may lack commands that were answered.
+    /// Reads this member's state as it is, without contacting other members. It may lack commands that were answered.
     ///
     /// # Panics
     /// If it is called from within this server's [`StateMachine::apply`](crate::StateMachine::apply).
@@ -116,29 +116,29 @@ impl<M: Replicated> Server<M> {
         query(&self.0.state.borrow())
     }
 
-    /// Waits, without a timeout, until the group has a leader and this member has caught up. One that has lost its storage
-    /// votes again only when its [`Status::phase`] says so, which needs an answer from every other voter.
+    /// Waits, without a timeout, until the group has a leader and this member has caught up. A member that has lost its
+    /// storage votes again only when its [`Status::phase`] says so, which needs an answer from every other voter.
     ///
     /// # Errors
     /// If the server stops first, or is no member.
     pub fn ready(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Ready(done)))
+        start_call(|done| self.call(Call::AwaitReady(done)))
     }
 
     /// Replaces the members, any number at once, by joint consensus. New voters first catch up as learners. When the
     /// future completes, the members that leave can be stopped.
     ///
     /// The change is in the log, and goes on if this member fails. Catching up has no timeout: if a new voter never
-    /// comes, ask for other members. [`Status::members`] shows the latest request.
+    /// starts, request other members. [`Status::members`] shows the latest request.
     ///
     /// # Errors
-    /// If the members make no group, the state machine vetoes them, the change cannot be logged in time, or a later one
+    /// If the members are invalid, the state machine vetoes them, the change cannot be logged in time, or a later one
     /// takes its place.
     pub fn change_members(
         &self,
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        self.change(Change::Members(members))
+        self.request_change(Change::SetMembers(members))
     }
 
     /// As [`change_members`](Self::change_members), but only if the members that were last asked for are `expected`, or
@@ -151,9 +151,9 @@ impl<M: Replicated> Server<M> {
         expected: Members,
         members: Members,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| {
-            self.call(Call::Change(
-                Change::Members(members).into(),
+        start_call(|done| {
+            self.call(Call::Reconfigure(
+                Change::SetMembers(members).into(),
                 Some(Box::new(expected)),
                 done,
             ));
@@ -169,7 +169,7 @@ impl<M: Replicated> Server<M> {
         node: NodeId,
         address: A,
     ) -> impl Future<Output = Result<(), Error>> + use<M, A> {
-        self.change(Change::Voter(node, address.into()))
+        self.request_change(Change::AddVoter(node, address.into()))
     }
 
     /// Adds a learner, demotes a voter, or changes a learner's address. It does not wait for the learner to catch up.
@@ -181,7 +181,7 @@ impl<M: Replicated> Server<M> {
         node: NodeId,
         address: A,
     ) -> impl Future<Output = Result<(), Error>> + use<M, A> {
-        self.change(Change::Learner(node, address.into()))
+        self.request_change(Change::AddLearner(node, address.into()))
     }
 
     /// Removes a voter or a learner, which need not be running.
@@ -189,7 +189,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// As for [`change_members`](Self::change_members).
     pub fn remove_member(&self, node: NodeId) -> impl Future<Output = Result<(), Error>> + use<M> {
-        self.change(Change::Remove(node))
+        self.request_change(Change::Remove(node))
     }
 
     /// Makes a voter the leader, of the first lane if there are several. It stays the preferred leader, and takes over
@@ -213,32 +213,32 @@ impl<M: Replicated> Server<M> {
         lane: u16,
         to: NodeId,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        self.change(Change::Leader(lane, to))
+        self.request_change(Change::SetLeader(lane, to))
     }
 
     /// Stores a snapshot of this member's state, and frees the log before it. Servers also do that by themselves. A
     /// machine on disk only syncs.
     ///
     /// # Errors
-    /// If the storage fails. The server then goes on with the snapshot before.
+    /// If the storage fails. The server then keeps its previous snapshot.
     pub fn snapshot(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Snapshot(done)))
+        start_call(|done| self.call(Call::Snapshot(done)))
     }
 
-    /// Returns what this member knows of the group, without asking anybody.
+    /// Returns this member's local view of the group.
     ///
     /// # Errors
     /// If the server has stopped.
     pub fn status(&self) -> impl Future<Output = Result<Status, Error>> + use<M> {
-        ask(|done| self.call(Call::Status(done)))
+        start_call(|done| self.call(Call::Status(done)))
     }
 
-    /// Returns this member's figures, without asking anybody.
+    /// Returns this member's local metrics.
     ///
     /// # Errors
     /// If the server has stopped.
     pub fn metrics(&self) -> impl Future<Output = Result<Metrics, Error>> + use<M> {
-        ask(|done| self.call(Call::Metrics(done)))
+        start_call(|done| self.call(Call::Metrics(done)))
     }
 
     /// Subscribes to changes of the leaders, the members and this server's phase.
@@ -254,7 +254,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If a failure has stopped it already.
     pub fn stop(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Stop(done)))
+        start_call(|done| self.call(Call::Stop(done)))
     }
 
     /// Waits until the server has stopped.
@@ -262,29 +262,33 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If a failure stopped it, such as a write that the storage could not do.
     pub fn stopped(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.watch(done))
+        start_call(|done| self.on_stop(done))
     }
 
-    fn change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
-        ask(|done| self.call(Call::Change(change.into(), None, done)))
+    fn request_change(&self, change: Change) -> impl Future<Output = Result<(), Error>> + use<M> {
+        start_call(|done| self.call(Call::Reconfigure(change.into(), None, done)))
     }
 
     pub(super) fn query<R>(&self, query: impl FnOnce(&M) -> R) -> Result<R, Error> {
-        isolate(|| self.read_stale(query)).map_err(Error::Rejected)
+        catch_panic(|| self.read_stale(query)).map_err(Error::Rejected)
     }
 
-    pub(super) fn watch(&self, done: Done<()>) {
-        self.call(Call::Watch(done));
+    pub(super) fn on_stop(&self, done: Callback<()>) {
+        self.call(Call::AwaitStop(done));
     }
 
     /// Makes a call that carries a command.
-    pub(super) fn call_with(&self, command: &[u8], make: impl FnOnce(Range<usize>) -> Call) {
-        let command = if self.0.ended.get().is_none() { command } else { &[] };
-        self.call(make(self.0.host.mailbox().keep(command)));
+    pub(super) fn call_with_command(
+        &self,
+        command: &[u8],
+        make: impl FnOnce(Range<usize>) -> Call,
+    ) {
+        let command = if self.0.stop_reason.get().is_none() { command } else { &[] };
+        self.call(make(self.0.host.mailbox().buffer_command(command)));
     }
 
     pub(super) fn call(&self, call: Call) {
-        match self.0.ended.get() {
+        match self.0.stop_reason.get() {
             Some(reason) => call.fail(Error::Rejected(reason.clone())),
             None => self.0.host.mailbox().push(Request::Call(self.0.group, call)),
         }

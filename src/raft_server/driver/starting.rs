@@ -4,15 +4,15 @@ use std::rc::Rc;
 
 use sunstar_base::GroupId;
 
-use super::host::{Host, Registered};
-use super::hosted::Hosted;
-use super::mailbox::ask;
+use super::host::{Host, ServerEntry};
+use super::hosted::SharedMachine;
+use super::mailbox::start_call;
 use super::server::Server;
 use crate::api::config::GroupConfig;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::{Replicated, StateMachine};
-use crate::protocol::calls::{Done, Request, Start};
+use crate::protocol::calls::{Callback, Request, StartRequest};
 
 impl Host {
     /// Starts this host's server of a group. `make_empty` makes a state machine without contents, now and for each
@@ -28,7 +28,7 @@ impl Host {
         config: GroupConfig,
         make_empty: F,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M, F> {
-        self.start_hosted(config, Ok(Hosted::in_memory(make_empty)))
+        self.start_with_machine(config, Ok(SharedMachine::in_memory(make_empty)))
     }
 
     /// As [`start`](Self::start), for a machine that stores its own state.
@@ -40,29 +40,30 @@ impl Host {
         config: GroupConfig,
         machine: D,
     ) -> impl Future<Output = Result<Server<OnDisk<D>>, Error>> + use<D> {
-        self.start_hosted(config, Hosted::on_disk(Ok(machine)))
+        self.start_with_machine(config, SharedMachine::on_disk(Ok(machine)))
     }
 
-    pub(crate) fn start_hosted<M: Replicated>(
+    pub(crate) fn start_with_machine<M: Replicated>(
         &self,
         config: GroupConfig,
-        hosted: Result<Hosted<M>, Reason>,
+        hosted: Result<SharedMachine<M>, Reason>,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M> {
-        ask(|done| self.start_then(config, hosted, done))
+        start_call(|done| self.request_start(config, hosted, done))
     }
 
-    pub(super) fn start_then<M: Replicated>(
+    pub(super) fn request_start<M: Replicated>(
         &self,
         config: GroupConfig,
-        hosted: Result<Hosted<M>, Reason>,
-        done: Done<Server<M>>,
+        hosted: Result<SharedMachine<M>, Reason>,
+        done: Callback<Server<M>>,
     ) {
-        let Hosted { state, machine } = match config.check().map_err(Reason::Config).and(hosted) {
-            Ok(hosted) => hosted,
-            Err(reason) => return done(Err(Error::Rejected(reason))),
-        };
+        let SharedMachine { state, machine } =
+            match config.check().map_err(Reason::Config).and(hosted) {
+                Ok(hosted) => hosted,
+                Err(reason) => return done(Err(Error::Rejected(reason))),
+            };
         let (host, group, ended) = (self.clone(), config.group, Rc::default());
-        let start = Box::new(Start { config, machine, ended: Rc::clone(&ended) });
+        let start = Box::new(StartRequest { config, machine, ended: Rc::clone(&ended) });
         let started = move |result: Result<(), Error>| {
             done(result.map(|()| {
                 host.register(group, |number| Server::new(&host, group, number, state, ended))
@@ -81,18 +82,18 @@ impl Host {
         self.0
             .servers
             .borrow_mut()
-            .insert(group, Registered { number, server: Ok(Box::new(server.clone())) });
+            .insert(group, ServerEntry { number, server: Ok(Box::new(server.clone())) });
         let host = self.clone();
-        // Frees the state once the server has ended, though handles remain.
-        server.watch(Box::new(move |result| {
+        // Unregister the server when it stops, so that its state is freed even if handles to it remain.
+        server.on_stop(Box::new(move |result| {
             let reason = result.map_or_else(|error| error.reason().clone(), |()| Reason::Stopped);
-            let ended = Registered { number, server: Err(reason) };
+            let ended = ServerEntry { number, server: Err(reason) };
             let _freed_after_the_borrow = host.0.servers.borrow_mut().insert(group, ended);
         }));
         server
     }
 
-    /// The server that a handle means.
+    /// Looks up the server that a handle refers to.
     pub(super) fn server<M: Replicated>(
         &self,
         group: GroupId,

@@ -11,25 +11,25 @@ use std::task::{Context, Poll};
 use sunstar_base::{GroupId, Time};
 
 use super::host::Host;
-use super::inlet::Inlet;
+use super::inlet::CallReceiver;
 use super::jobs::Worker;
 use super::records::Pacer;
 use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
 use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
 use crate::protocol::Protocol;
-use crate::protocol::calls::{Requests, ending};
+use crate::protocol::calls::{Requests, stop_result};
 use crate::protocol::deadline::NEVER;
-use crate::protocol::jobs::{Job, Report};
-use crate::protocol::panics::reason_of;
+use crate::protocol::jobs::{Job, JobResult};
+use crate::protocol::panics::panic_reason;
 
-/// The jobs that load or save at a time. A thousand groups that start together would run out of files.
+/// The limit on concurrent load and save jobs. Otherwise starting many groups would exhaust file descriptors.
 const DISK_JOBS_MAX: usize = 8;
-/// The arrivals of one turn, so that a flood cannot keep the turn from ending.
-const ARRIVALS_MAX: usize = 256;
+/// The limit on transport events per event-loop turn, so that a flood cannot keep the turn from ending.
+const EVENTS_PER_TURN_MAX: usize = 256;
 
-/// A job works on records for the heartbeat interval divided by this, in each turn.
-const SLICES_PER_HEARTBEAT: u32 = 40;
+/// The heartbeat interval divided by this number is a snapshot job's time slice per event-loop turn.
+const TIME_SLICE_DIVISOR: u32 = 40;
 
 type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -44,27 +44,27 @@ impl Host {
         parts: Parts<S, T, D, C>,
     ) -> Result<(Self, impl Future<Output = Result<(), Error>> + 'static), Error> {
         config.check()?;
-        let (remote, inlet) = Inlet::new();
-        let host = Self::with_remote(config.node, remote);
-        let attendant = Attendant { host: host.clone(), inlet };
+        let (remote, remote_calls) = CallReceiver::new();
+        let host = Self::with_call_sender(config.node, remote);
+        let attendant = CloseGuard { host: host.clone(), remote_calls };
         Ok((host, run(config, parts, attendant)))
     }
 }
 
 /// Closes a host's mailboxes however its future ends, so that no caller waits for ever.
-struct Attendant {
+struct CloseGuard {
     host: Host,
-    inlet: Inlet<Host>,
+    remote_calls: CallReceiver<Host>,
 }
 
-impl Attendant {
+impl CloseGuard {
     fn close(&mut self, reason: &Reason) {
         self.host.close(reason);
-        self.inlet.close(reason);
+        self.remote_calls.close(reason);
     }
 }
 
-impl Drop for Attendant {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
         self.close(&Reason::Stopped);
     }
@@ -73,22 +73,22 @@ impl Drop for Attendant {
 async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     config: HostConfig,
     parts: Parts<S, T, D, C>,
-    mut attendant: Attendant,
+    mut attendant: CloseGuard,
 ) -> Result<(), Error> {
     let Parts { storage, mut transport, detector, clock } = parts;
     let node = config.node;
     let clock = Rc::new(clock);
     let stopwatch = Box::new(stopwatch(clock.clone()));
     let now = || clock.now();
-    let pacer = Pacer::new(&now, (config.heartbeat_interval / SLICES_PER_HEARTBEAT).into());
+    let pacer = Pacer::new(&now, (config.heartbeat_interval / TIME_SLICE_DIVISOR).into());
     let mut protocol =
         Protocol::new(config, Box::new(detector), clock.seed(), stopwatch, T::check_address);
-    let mut turns = Turns {
+    let mut turns = EventLoop {
         storage: &storage,
         transport: &mut transport,
         clock: &*clock,
         pacer: &pacer,
-        write: None,
+        pending_write: None,
         jobs: Vec::new(),
         waiting_jobs: VecDeque::new(),
         timer: None,
@@ -98,8 +98,8 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
         let polled =
             catch_unwind(AssertUnwindSafe(|| turns.poll(context, &mut protocol, &mut attendant)));
         polled.unwrap_or_else(|panic| {
-            // Otherwise a later `stopped()` would report a clean stop.
-            attendant.close(&reason_of(&*panic));
+            // Record the panic, or a later `stopped()` would report a clean stop.
+            attendant.close(&panic_reason(&*panic));
             resume_unwind(panic)
         })
     };
@@ -112,13 +112,13 @@ async fn run<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
         tracing::error!(%node, "the host has stopped: {reason}");
     }
     attendant.close(&reason);
-    for done in protocol.abandon(&reason) {
-        done(ending(&reason));
+    for done in protocol.abort(&reason) {
+        done(stop_result(&reason));
     }
-    ending(&reason)
+    stop_result(&reason)
 }
 
-/// Reads the time no more often than the coarse clock advances.
+/// Returns a cheap clock function, which rereads the precise time only when the coarse clock has advanced.
 fn stopwatch(clock: Rc<impl Clock>) -> impl Fn() -> Time {
     let last = Cell::new((clock.coarse(), clock.now()));
     move || {
@@ -130,43 +130,43 @@ fn stopwatch(clock: Rc<impl Clock>) -> impl Fn() -> Time {
     }
 }
 
-struct Turns<'a, S, T, C> {
+struct EventLoop<'a, S, T, C> {
     storage: &'a S,
     transport: &'a mut T,
     clock: &'a C,
     pacer: &'a Pacer<'a>,
-    write: Option<Task<'a, Result<(), StorageError>>>,
-    jobs: Vec<Running<'a>>,
+    pending_write: Option<Task<'a, Result<(), StorageError>>>,
+    jobs: Vec<RunningJob<'a>>,
     waiting_jobs: VecDeque<(GroupId, Job)>,
-    /// Set anew only for an earlier deadline: a turn too many is cheaper than a timer for each turn.
+    /// The armed timer. Replaced only for an earlier deadline, because a spurious wake-up is cheaper than rearming.
     timer: Option<(Time, Task<'a, ()>)>,
-    /// Empty between turns, and kept for its capacity.
+    /// A reusable buffer for requests. Empty between event-loop turns.
     requests: Requests,
 }
 
-struct Running<'a> {
+struct RunningJob<'a> {
     group: GroupId,
-    /// Whether it counts towards `DISK_JOBS_MAX`. Jobs that wait for peers or callers must not hold the others up.
-    is_counted: bool,
-    task: Task<'a, Report>,
+    /// Whether the job counts towards `DISK_JOBS_MAX`. Jobs that wait for peers or callers must not block others.
+    is_disk_job: bool,
+    task: Task<'a, JobResult>,
 }
 
-impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
+impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
     fn poll(
         &mut self,
         context: &mut Context<'_>,
         protocol: &mut Protocol,
-        attendant: &mut Attendant,
+        attendant: &mut CloseGuard,
     ) -> Poll<Result<(), StorageError>> {
         let mailbox = attendant.host.mailbox();
-        mailbox.mute();
-        let mut has_more = attendant.inlet.serve(context, &attendant.host);
+        mailbox.suppress_wakeups();
+        let mut has_more = attendant.remote_calls.serve(context, &attendant.host);
         mailbox.take(context.waker(), &mut self.requests);
-        // A lease is judged by this time, so it is read after the calls that the lease may answer were made.
+        // Read the clock after taking the requests, because lease reads are validated against this time.
         protocol.begin_turn(self.clock.now(), self.clock.wall());
         self.poll_storage(context, protocol)?;
         if self.pacer.has_paused.get() {
-            // The time of the jobs is not taken from that for commands.
+            // Restart the turn's clock, so that time spent on jobs does not reduce the budget for commands.
             protocol.begin_turn(self.clock.now(), self.clock.wall());
         }
         has_more |= self.poll_transport(context, protocol);
@@ -184,71 +184,81 @@ impl<S: Storage, T: Transport, C: Clock> Turns<'_, S, T, C> {
         Poll::Pending
     }
 
-    /// Returns whether anything has completed.
+    /// Polls the log write and the jobs. Returns whether any has completed.
     fn poll_storage(
         &mut self,
         context: &mut Context<'_>,
         protocol: &mut Protocol,
     ) -> Result<bool, StorageError> {
         let mut has_completed = false;
-        if let Some(Poll::Ready(result)) = self.write.as_mut().map(|it| it.as_mut().poll(context)) {
-            self.write = None;
+        if let Some(Poll::Ready(result)) =
+            self.pending_write.as_mut().map(|it| it.as_mut().poll(context))
+        {
+            self.pending_write = None;
             result?;
-            protocol.written();
+            protocol.write_completed();
             has_completed = true;
         }
         self.jobs.retain_mut(|job| {
             self.pacer.begin_slice();
             let Poll::Ready(report) = job.task.as_mut().poll(context) else { return true };
-            protocol.report(job.group, report);
+            protocol.job_completed(job.group, report);
             has_completed = true;
             false
         });
         Ok(has_completed)
     }
 
-    /// Returns whether more may have arrived.
+    /// Passes transport events to the protocol. Returns whether more may be pending.
     fn poll_transport(&mut self, context: &mut Context<'_>, protocol: &mut Protocol) -> bool {
-        for _ in 0..ARRIVALS_MAX {
+        for _ in 0..EVENTS_PER_TURN_MAX {
             let Poll::Ready(arrival) = self.transport.poll_receive(context) else { return false };
-            // A follower promises a lease from this time on, so it must not be from before the frame arrived.
+            // Reread the clock for each frame, because a follower's lease promise must not start before the frame arrived.
             protocol.begin_turn(self.clock.now(), self.clock.wall());
-            protocol.arrive(arrival);
+            protocol.handle_arrival(arrival);
         }
         true
     }
 
-    /// Returns whether a write or a job has begun, which must be polled once.
+    /// Starts the next log write and queued jobs. Returns whether any started, since they need a first poll.
     fn begin_work(&mut self, protocol: &mut Protocol) -> bool {
         let (storage, pacer, running) = (self.storage, self.pacer, self.jobs.len());
         let records = protocol.take_records();
         let has_records = records.is_some();
         if let Some(records) = records {
-            self.write = Some(Box::pin(storage.write(records)));
+            self.pending_write = Some(Box::pin(storage.write(records)));
         }
-        let begin = |(group, job), is_counted| Running {
+        let begin = |(group, job), is_disk_job| RunningJob {
             group,
-            is_counted,
-            task: Box::pin(Worker { storage, pacer, group }.perform(job)),
+            is_disk_job,
+            task: Box::pin(Worker { storage, pacer, group }.run_job(job)),
         };
         for job in protocol.take_jobs() {
             match job.1 {
-                Job::Send(..) | Job::Receive(..) | Job::Export(..) | Job::Import(..) => {
+                Job::SendSnapshot(..)
+                | Job::ReceiveSnapshot(..)
+                | Job::Export(..)
+                | Job::Import(..) => {
                     self.jobs.push(begin(job, false));
                 }
-                Job::Load(..) | Job::Save(..) | Job::Remove | Job::Spill(..) | Job::Recall(..) => {
+                Job::Load(..)
+                | Job::Save(..)
+                | Job::RemoveSnapshot
+                | Job::Spill(..)
+                | Job::ReadSpill(..) => {
                     self.waiting_jobs.push_back(job);
                 }
             }
         }
-        let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_counted).count();
+        let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_disk_job).count();
         let next = self.waiting_jobs.drain(..free.min(self.waiting_jobs.len()));
         self.jobs.extend(next.map(|job| begin(job, true)));
         has_records || self.jobs.len() > running
     }
 
     fn poll_timer(&mut self, context: &mut Context<'_>, deadline: Time) {
-        // A timer that has rung caused this turn. One that was set in this turn and has rung must cause the next.
+        // An expired old timer caused this poll and can be dropped. A new timer that has already expired must wake the
+        // task.
         self.timer.take_if(|(at, timer)| deadline < *at || timer.as_mut().poll(context).is_ready());
         if self.timer.is_none() && deadline != NEVER {
             let mut timer: Task<'_, ()> = Box::pin(self.clock.sleep_until(deadline));

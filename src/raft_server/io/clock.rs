@@ -16,7 +16,7 @@ use crate::parts::Clock;
 
 /// How long a host may work before its executor must poll I/O.
 const TIME_SLICE: Micros = Micros::from_millis(1);
-/// The fewest polls of a time slice. A host that mostly sleeps would otherwise pay for a pause at each poll.
+/// The minimum number of polls per time slice. A mostly idle host would otherwise pause at every poll.
 const SLICE_POLLS_MIN: u32 = 16;
 
 thread_local! {
@@ -32,15 +32,15 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Time {
         // Unlike `Instant`, this clock counts while the machine is suspended.
-        Time(read(ClockId::Boottime))
+        Time(read_micros(ClockId::Boottime))
     }
 
     fn coarse(&self) -> Time {
-        Time(read(ClockId::MonotonicCoarse))
+        Time(read_micros(ClockId::MonotonicCoarse))
     }
 
     fn wall(&self) -> WallTime {
-        WallTime(read(ClockId::Realtime))
+        WallTime(read_micros(ClockId::Realtime))
     }
 
     async fn sleep_until(&self, deadline: Time) {
@@ -61,7 +61,7 @@ impl Clock for SystemClock {
 ///
 /// glommio polls I/O when no task is ready, or else every 100 ms. A host and a caller that wake each other are always
 /// ready, so they would starve the sockets and the disk.
-pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
+pub(super) async fn time_sliced<T>(work: impl Future<Output = T>) -> T {
     let (mut work, _watchdog) = (pin!(work), watch_executor());
     let (mut pause, mut polls, mut resumed_at) = (None::<Sleep>, 0, SystemClock.now());
     let mut io_polls = IO_POLLS.get();
@@ -83,8 +83,8 @@ pub(super) async fn paced<T>(work: impl Future<Output = T>) -> T {
     .await
 }
 
-/// Tells [`paced`] that an operation has passed through the executor's reactor, so that it need not pause for that.
-pub(super) fn note_io_poll() {
+/// Records that the executor has just polled I/O, so that [`time_sliced`] need not pause.
+pub(super) fn record_io_poll() {
     IO_POLLS.set(IO_POLLS.get() + 1);
 }
 
@@ -95,8 +95,8 @@ pub(super) fn random() -> std::io::Result<u64> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// A clock's microseconds, or 0 for a date before 1970.
-fn read(clock: ClockId) -> u64 {
+/// Reads a system clock in microseconds. Returns 0 for a date before 1970.
+fn read_micros(clock: ClockId) -> u64 {
     Duration::try_from(clock_gettime(clock)).map_or(0, |span| Micros::from(span).0)
 }
 
@@ -151,7 +151,7 @@ mod tests {
         let Some(executor) = or_stand_aside(builder.make()) else { return };
         executor.run(async {
             let (mut task, mut polls) = (pin!(task_with_io().await), 0);
-            paced(async {
+            time_sliced(async {
                 while poll_once(&mut task).await.is_none() {
                     polls += 1;
                     assert!(polls < 1_000_000, "the executor polls no I/O");
@@ -166,12 +166,12 @@ mod tests {
     fn paced_work_is_not_held_back_while_io_is_polled_anyway() {
         run(async {
             let (polls, end) = (Cell::new(0), SystemClock.now() + TIME_SLICE + TIME_SLICE);
-            let mut work = pin!(paced(poll_fn(|_| {
+            let mut work = pin!(time_sliced(poll_fn(|_| {
                 polls.update(|polls| polls + 1);
                 std::task::Poll::<()>::Pending
             })));
             for count in (1..).take_while(|&count| count < 100 || SystemClock.now() < end) {
-                note_io_poll();
+                record_io_poll();
                 poll_once(&mut work).await;
                 assert_eq!(polls.get(), count);
             }

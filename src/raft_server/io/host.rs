@@ -1,4 +1,4 @@
-//! Puts a host together from the bundled parts, in the caller's executor or on a thread of its own.
+//! Builds a host with the bundled storage and transport, in the caller's executor or on its own thread.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -6,9 +6,9 @@ use std::thread;
 
 use rustix::thread::{CpuSet, sched_setaffinity};
 
-use super::clock::{SystemClock, paced};
+use super::clock::{SystemClock, time_sliced};
 use super::disk::DiskStorage;
-use super::refusal::refusal;
+use super::refusal::os_error;
 use super::runtime::{IoBackend, spawn};
 use super::tcp::TcpTransport;
 #[cfg(feature = "tls")]
@@ -29,7 +29,7 @@ pub struct IoConfig {
     pub listen: Option<String>,
     /// The CPU to which [`HostHandle::spawn`] pins its thread. [`Host::open`] leaves the caller's thread as it is.
     pub cpu: Option<usize>,
-    /// What the thread of [`HostHandle::spawn`] runs on. [`Host::open`] uses the caller's executor.
+    /// The I/O backend of the thread that [`HostHandle::spawn`] starts. [`Host::open`] uses the caller's executor.
     pub backend: IoBackend,
     /// Mutual TLS with the other hosts, which must all have it too. It needs the feature `tls`.
     #[cfg(feature = "tls")]
@@ -79,7 +79,7 @@ impl Host {
     /// # Panics
     /// Outside a glommio executor or [`IoBackend::run`]. [`HostHandle::spawn`] works anywhere.
     pub async fn open(config: HostConfig, io: impl Into<IoConfig>) -> Result<Self, Error> {
-        let (host, work) = assemble(config, io.into()).await?;
+        let (host, work) = build_host(config, io.into()).await?;
         spawn(work).detach();
         Ok(host)
     }
@@ -97,7 +97,7 @@ impl Host {
         parts: Parts<S, T, D, C>,
     ) -> Result<Self, Error> {
         let (host, work) = Self::new(config, parts)?;
-        spawn(paced(work)).detach();
+        spawn(time_sliced(work)).detach();
         Ok(host)
     }
 }
@@ -113,23 +113,23 @@ impl HostHandle {
         let thread = thread::Builder::new()
             .name(format!("raft-host-{}", config.node.0))
             .spawn(move || {
-                io.cpu.map_or(Ok(()), pin_to)?;
+                io.cpu.map_or(Ok(()), pin_to_cpu)?;
                 io.backend.run(async {
-                    let (host, work) = assemble(config, io).await?;
+                    let (host, work) = build_host(config, io).await?;
                     _ = opened.send(host.handle());
                     work.await
                 })?
             })
-            .map_err(|error| refusal(format!("cannot start the host's thread: {error}")))?;
+            .map_err(|error| os_error(format!("cannot start the host's thread: {error}")))?;
         opening.recv().map_err(|_| match thread.join() {
             Ok(result) => result.expect_err("a host that has opened sends its handle"),
-            Err(_) => refusal("the host's thread has panicked while it started".to_owned()),
+            Err(_) => os_error("the host's thread has panicked while it started".to_owned()),
         })
     }
 }
 
-/// Returns a host and the future that does its work. The disk comes last, so that a wrong setting creates nothing.
-async fn assemble(
+/// Returns a host and the future that runs it. Opens the disk last, so that an invalid setting creates no files.
+async fn build_host(
     config: HostConfig,
     io: IoConfig,
 ) -> Result<(Host, impl Future<Output = Result<(), Error>>), Error> {
@@ -147,7 +147,7 @@ async fn assemble(
     };
     let detector = TimeoutDetector::new(config.election_timeout);
     let (host, work) = Host::new(config, Parts::new(storage, transport, detector, SystemClock))?;
-    Ok((host, paced(work)))
+    Ok((host, time_sliced(work)))
 }
 
 async fn bind(config: &HostConfig, io: &IoConfig) -> Result<TcpTransport, Error> {
@@ -159,13 +159,13 @@ async fn bind(config: &HostConfig, io: &IoConfig) -> Result<TcpTransport, Error>
     TcpTransport::bind(listen, &config.address).await
 }
 
-fn pin_to(cpu: usize) -> Result<(), Error> {
+fn pin_to_cpu(cpu: usize) -> Result<(), Error> {
     let mut cpus = CpuSet::new();
     if cpu < CpuSet::MAX_CPU {
         cpus.set(cpu);
     }
     sched_setaffinity(None, &cpus).map_err(|_| {
-            refusal(format!(
+            os_error(format!(
                 "cannot pin the host to CPU {cpu}: set IoConfig::cpu to a CPU that this process may use, or to None"
             ))
 })

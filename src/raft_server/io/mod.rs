@@ -1,4 +1,4 @@
-//! The bundled parts, on glommio or `epoll`: a log with direct I/O, TCP, and the system's clocks.
+//! The bundled I/O implementations, on glommio or `epoll`: a direct-I/O log, TCP, and the system clocks.
 
 mod clock;
 mod disk;

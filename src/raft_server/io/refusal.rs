@@ -2,7 +2,7 @@
 
 use crate::api::error::{Error, Reason};
 
-/// The operating system, or a setting for it, keeps a host from starting.
-pub(super) fn refusal(message: String) -> Error {
+/// Builds the error for a host that cannot start because of the operating system or its settings.
+pub(super) fn os_error(message: String) -> Error {
     Error::Rejected(Reason::System(message))
 }

@@ -1,4 +1,4 @@
-//! The executor of the bundled parts: glommio, or one on `epoll` where glommio cannot start.
+//! The executor of the bundled storage and transport: glommio, or one on `epoll` where glommio cannot start.
 //!
 //! A thread is on `epoll` only within [`IoBackend::run`]. Everywhere else the parts expect the caller's own glommio
 //! executor.
@@ -14,7 +14,7 @@ use glommio::{LocalExecutorBuilder, Placement};
 use rustix::event::epoll::{self, CreateFlags};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::refusal::refusal;
+use super::refusal::os_error;
 use super::watchdog::Watchdog;
 use crate::api::error::Error;
 
@@ -26,7 +26,7 @@ thread_local! {
     static ON_EPOLL: RefCell<Weak<LocalExecutor<'static>>> = const { RefCell::new(Weak::new()) };
 }
 
-/// Which of the kernel's interfaces the bundled parts use. Files, frames and durability are the same on both.
+/// The kernel interface that the bundled I/O uses. File formats, frames and durability do not depend on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum IoBackend {
@@ -48,11 +48,12 @@ impl IoBackend {
         if self != Self::Epoll {
             match make_glommio() {
                 Ok(executor) => {
-                    let _watchdog =
-                        Watchdog::of(executor.id(), |work| drop(executor.spawn(work).detach()));
+                    let _watchdog = Watchdog::for_executor(executor.id(), |work| {
+                        drop(executor.spawn(work).detach())
+                    });
                     return Ok(executor.run(future));
                 }
-                Err(why) if self == Self::IoUring => return Err(refusal(why)),
+                Err(why) if self == Self::IoUring => return Err(os_error(why)),
                 Err(why) => tracing::warn!("running on epoll: {why}"),
             }
         }
@@ -79,11 +80,13 @@ fn make_glommio() -> Result<glommio::LocalExecutor, String> {
     })
 }
 
-/// async-io panics if it cannot open the three descriptors of its poller.
+/// Checks that three file descriptors are free, because async-io panics if its poller cannot open them.
 fn check_descriptors() -> Result<(), Error> {
     let opened: Result<Vec<_>, _> = (0..3).map(|_| epoll::create(CreateFlags::CLOEXEC)).collect();
     opened.map(drop).map_err(|error| {
-        refusal(format!("cannot set up epoll ({error}): raise the limit of open files (ulimit -n)"))
+        os_error(format!(
+            "cannot set up epoll ({error}): raise the limit of open files (ulimit -n)"
+        ))
     })
 }
 
@@ -93,7 +96,8 @@ pub(super) fn is_on_epoll() -> bool {
 
 /// Keeps this thread's executor, which may be the caller's own, from stalling until the result is dropped.
 pub(super) fn watch_executor() -> Option<Rc<Watchdog>> {
-    (!is_on_epoll()).then(|| Watchdog::of(glommio::executor().id(), |work| spawn(work).detach()))
+    (!is_on_epoll())
+        .then(|| Watchdog::for_executor(glommio::executor().id(), |work| spawn(work).detach()))
 }
 
 /// Starts a task on this thread's executor, which may poll it at once.

@@ -1,4 +1,4 @@
-//! What the tests of the bundled parts share.
+//! Shared helpers for the I/O tests.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,21 +11,21 @@ use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use super::runtime::IoBackend;
 use super::timers::sleep;
 
-/// Only a test that hangs waits this long.
-pub(super) const PATIENCE: Duration = Duration::from_mins(2);
+/// The time after which a test is considered hung.
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A loopback port that the kernel gives to nobody else. It refuses connections, except while a host listens on it.
-pub(super) struct Reserved {
+pub(super) struct ReservedPort {
     pub address: SocketAddr,
     _socket: OwnedFd,
 }
 
-impl Reserved {
+impl ReservedPort {
     pub(super) fn new() -> Self {
-        Self::at((Ipv4Addr::LOCALHOST, 0).into()).unwrap()
+        Self::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap()
     }
 
-    pub(super) fn at(address: SocketAddr) -> io::Result<Self> {
+    pub(super) fn bind(address: SocketAddr) -> io::Result<Self> {
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
         let socket = net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
         net::sockopt::set_socket_reuseaddr(&socket, true)?;
@@ -37,14 +37,14 @@ impl Reserved {
 /// Runs a test in an executor of its own.
 pub(super) fn run(test: impl Future<Output = ()>) {
     let watchdog = async {
-        sleep(PATIENCE).await;
+        sleep(TEST_TIMEOUT).await;
         panic!("the test hangs");
     };
     IoBackend::Auto.run(future::or(test, watchdog)).unwrap();
 }
 
 /// Lets the executor work until the condition holds.
-pub(super) async fn until(holds: impl Fn() -> bool) {
+pub(super) async fn wait_until(holds: impl Fn() -> bool) {
     while !holds() {
         sleep(Duration::from_millis(1)).await;
     }

@@ -1,4 +1,4 @@
-//! Any number of sleeps on a few of the executor's timers.
+//! Multiplexes any number of sleeps onto a few of the executor's timers.
 //!
 //! At 256 timers glommio changes to a wheel, which first steps through every millisecond since the executor began: two
 //! seconds of work for each day. That number is soon reached, because glommio adds a timer each time one is polled, and
@@ -19,39 +19,39 @@ use super::runtime::{Task, is_on_epoll, spawn};
 
 /// The longest sleep. A much longer one would overflow the clock.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
-/// The alarms that are set for their exact deadlines. Each further one is set for half the time that is left, and an hour
-/// can be halved only 42 times.
-const EXACT_ALARMS_MAX: usize = 16;
+/// The most glommio timers set for exact deadlines. Each further timer is set for half the remaining time, which bounds
+/// their number because an hour can be halved only 42 times.
+const EXACT_TIMERS_MAX: usize = 16;
 
 thread_local! {
     /// The queue of this thread's latest glommio executor.
-    static QUEUE: RefCell<Weak<Queue>> = const { RefCell::new(Weak::new()) };
+    static QUEUE: RefCell<Weak<SleepQueue>> = const { RefCell::new(Weak::new()) };
 }
 
 /// A sleep that has begun. It may be polled any number of times, and dropped at any time.
 pub(super) enum Sleep {
-    Glommio(Place),
+    Glommio(QueuedSleep),
     Epoll(Task<()>),
 }
 
-/// A sleep's place in the queue.
-pub(super) struct Place {
-    queue: Rc<Queue>,
-    key: Key,
+/// A sleep's registration in the timer queue.
+pub(super) struct QueuedSleep {
+    queue: Rc<SleepQueue>,
+    key: SleepKey,
 }
 
-/// A sleep's deadline, and a serial number that tells it from others with that deadline.
-type Key = (Instant, u64);
+/// A sleep's deadline, and a serial number to break ties.
+type SleepKey = (Instant, u64);
 
 #[derive(Default)]
-struct Queue {
+struct SleepQueue {
     /// The ID of the executor that runs the alarms.
     executor: usize,
-    /// The sleeps so far.
-    serial: Cell<u64>,
-    /// The sleeps that are not over.
-    sleeps: RefCell<BTreeMap<Key, Waker>>,
-    /// When the alarms ring. The first alarm is due already, or no later than the first sleep.
+    /// The serial number of the next sleep.
+    next_serial: Cell<u64>,
+    /// The wakers of the pending sleeps.
+    sleeps: RefCell<BTreeMap<SleepKey, Waker>>,
+    /// The deadlines of the armed glommio timers. The first is already due, or no later than the first sleep.
     alarms: RefCell<BTreeSet<Instant>>,
 }
 
@@ -61,11 +61,11 @@ pub(super) fn sleep(span: Duration) -> Sleep {
     if is_on_epoll() {
         return Sleep::Epoll(spawn(wait_in_reactor(span, async_io::Timer::after)));
     }
-    let queue = Queue::current();
-    let key = (now() + span, queue.serial.replace(queue.serial.get() + 1));
+    let queue = SleepQueue::current();
+    let key = (now() + span, queue.next_serial.replace(queue.next_serial.get() + 1));
     queue.sleeps.borrow_mut().insert(key, Waker::noop().clone());
     queue.set_alarm();
-    Sleep::Glommio(Place { queue, key })
+    Sleep::Glommio(QueuedSleep { queue, key })
 }
 
 impl Future for Sleep {
@@ -73,7 +73,7 @@ impl Future for Sleep {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         match self.get_mut() {
-            Self::Glommio(Place { queue, key }) => {
+            Self::Glommio(QueuedSleep { queue, key }) => {
                 let mut sleeps = queue.sleeps.borrow_mut();
                 let Some(waker) = sleeps.get_mut(key) else { return Poll::Ready(()) };
                 waker.clone_from(context.waker());
@@ -84,13 +84,13 @@ impl Future for Sleep {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueuedSleep {
     fn drop(&mut self) {
         let _dropped_after_the_borrow = self.queue.sleeps.borrow_mut().remove(&self.key);
     }
 }
 
-impl Queue {
+impl SleepQueue {
     fn current() -> Rc<Self> {
         // An executor that has ended may have leaked its tasks, and its queue with them.
         let executor = glommio::executor().id();
@@ -101,7 +101,7 @@ impl Queue {
         })
     }
 
-    /// Sets an alarm for the first sleep, unless one rings in time.
+    /// Arms a glommio timer for the earliest sleep, unless an armed one fires in time.
     fn set_alarm(self: &Rc<Self>) {
         let Some(&(deadline, _)) = self.sleeps.borrow().keys().next() else { return };
         let (now, mut alarms) = (now(), self.alarms.borrow_mut());
@@ -109,7 +109,7 @@ impl Queue {
         if alarms.first().is_some_and(|&first| first <= now + span) {
             return;
         }
-        if alarms.len() >= EXACT_ALARMS_MAX {
+        if alarms.len() >= EXACT_TIMERS_MAX {
             span /= 2;
         }
         alarms.insert(now + span);
@@ -117,13 +117,13 @@ impl Queue {
         let queue = Rc::clone(self);
         let alarm = async move {
             wait_in_reactor(span, glommio::timer::Timer::new).await;
-            queue.ring(now + span);
+            queue.fire_alarm(now + span);
         };
         spawn(alarm).detach();
     }
 
-    /// Ends the sleeps that were due at `alarm`. A later one may have begun since the executor last polled its I/O.
-    fn ring(self: &Rc<Self>, alarm: Instant) {
+    /// Wakes only the sleeps due at `alarm`, because a later one may have started since the executor last polled I/O.
+    fn fire_alarm(self: &Rc<Self>, alarm: Instant) {
         self.alarms.borrow_mut().remove(&alarm);
         let due = ..=(alarm, u64::MAX);
         let ended: Vec<_> = self.sleeps.borrow_mut().extract_if(due, |_, _| true).collect();
@@ -134,7 +134,7 @@ impl Queue {
     }
 }
 
-/// Waits for `span`. A timer that is over at its first poll has not passed through the reactor, so another follows it.
+/// Waits for `span` and for one I/O poll. A timer that is ready at once has skipped the reactor, so it is set again.
 async fn wait_in_reactor<T: Future>(mut span: Duration, set_timer: fn(Duration) -> T) {
     let (mut span_min, mut has_waited) = (Duration::from_micros(1), false);
     while !has_waited {
@@ -165,9 +165,9 @@ mod tests {
     use crate::IoBackend;
     use crate::io::tests::run;
 
-    struct Unwanted;
+    struct PanicOnWake;
 
-    impl Wake for Unwanted {
+    impl Wake for PanicOnWake {
         fn wake(self: Arc<Self>) {
             panic!("the sleep has ended early");
         }
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_sleep_is_registered_once_however_often_it_is_polled() {
         run(async {
-            let (mut sleep, counted) = (sleep(SLEEP_MAX), Arc::new(Unwanted));
+            let (mut sleep, counted) = (sleep(SLEEP_MAX), Arc::new(PanicOnWake));
             for _ in 0..1_000 {
                 let waker = Waker::from(counted.clone());
                 assert!(sleep.poll(&mut Context::from_waker(&waker)).is_pending());
@@ -188,18 +188,18 @@ mod tests {
     }
 
     #[test]
-    fn thousands_of_sleeps_take_few_timers_and_all_end_also_in_a_second_executor() {
+    fn many_sleeps_share_few_timers_in_successive_executors() {
         for _ in 0..2 {
             or_stand_aside(IoBackend::IoUring.run(async {
                 (1..3_000).rev().for_each(|seconds| drop(sleep(Duration::from_secs(seconds))));
                 let spans = (0..1_000).rev().map(|step| Duration::from_micros(20 * step));
                 let sleeps: Vec<_> = spans.map(|span| (now() + span, sleep(span))).collect();
-                assert!(Queue::current().alarms.borrow().len() < 64);
+                assert!(SleepQueue::current().alarms.borrow().len() < 64);
                 for (deadline, sleep) in sleeps.into_iter().rev() {
                     sleep.await;
                     assert!(now() >= deadline);
                 }
-                assert!(Queue::current().sleeps.borrow().is_empty());
+                assert!(SleepQueue::current().sleeps.borrow().is_empty());
             }));
         }
     }

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use futures_channel::oneshot;
 
-/// The longest that an executor stays parked by mistake.
-const INTERVAL: Duration = Duration::from_millis(250);
+/// How often the watchdog wakes the executor, which bounds the duration of a stall.
+const WAKE_INTERVAL: Duration = Duration::from_millis(250);
 
-type Work = Pin<Box<dyn Future<Output = ()>>>;
+type WatchdogTask = Pin<Box<dyn Future<Output = ()>>>;
 
 thread_local! {
     /// The watchdog of this thread's latest glommio executor.
@@ -34,11 +34,11 @@ pub(super) struct Watchdog {
 
 impl Watchdog {
     /// Returns the watchdog of the executor with this ID. If there is none, `spawn` must poll its task at once.
-    pub(super) fn of(executor: usize, spawn: impl FnOnce(Work)) -> Rc<Self> {
+    pub(super) fn for_executor(executor: usize, spawn: impl FnOnce(WatchdogTask)) -> Rc<Self> {
         let known = WATCHDOG.with_borrow(Weak::upgrade).filter(|it| it.executor == executor);
         known.unwrap_or_else(|| {
             let (running, rest) = mpsc::channel();
-            spawn(Box::pin(be_woken(rest)));
+            spawn(Box::pin(run_waker_thread(rest)));
             let watchdog = Rc::new(Self { executor, _running: running });
             WATCHDOG.set(Rc::downgrade(&watchdog));
             watchdog
@@ -47,11 +47,11 @@ impl Watchdog {
 }
 
 /// Starts the thread that wakes this task, and completes when that thread ends.
-async fn be_woken(rest: mpsc::Receiver<()>) {
+async fn run_waker_thread(rest: mpsc::Receiver<()>) {
     let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let (alive, ended) = oneshot::channel::<()>();
     let wake = move || {
-        while rest.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        while rest.recv_timeout(WAKE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             waker.wake_by_ref();
         }
         drop((waker, alive));
@@ -73,11 +73,11 @@ mod tests {
 
     use super::*;
     use crate::IoBackend;
-    use crate::io::tests::PATIENCE;
+    use crate::io::tests::TEST_TIMEOUT;
 
-    struct Recorder(mpsc::Sender<()>);
+    struct RecordingWaker(mpsc::Sender<()>);
 
-    impl Wake for Recorder {
+    impl Wake for RecordingWaker {
         fn wake(self: Arc<Self>) {
             _ = self.0.send(());
         }
@@ -86,12 +86,12 @@ mod tests {
     #[test]
     fn the_executor_is_woken_again_although_its_task_has_not_run() {
         let ((sender, calls), mut task) = (mpsc::channel(), None);
-        let waker = Waker::from(Arc::new(Recorder(sender)));
-        let watchdog = Watchdog::of(0, |work| {
+        let waker = Waker::from(Arc::new(RecordingWaker(sender)));
+        let watchdog = Watchdog::for_executor(0, |work| {
             assert!(task.insert(work).as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         });
         for _ in 0..2 {
-            calls.recv_timeout(PATIENCE).unwrap();
+            calls.recv_timeout(TEST_TIMEOUT).unwrap();
         }
         drop(watchdog);
         futures_lite::future::block_on(task.unwrap());
@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_new_executor_is_watched_before_its_first_task() {
         or_stand_aside(IoBackend::IoUring.run(async {
-            Watchdog::of(glommio::executor().id(), |_| panic!("there is no watchdog"));
+            Watchdog::for_executor(glommio::executor().id(), |_| panic!("there is no watchdog"));
         }));
     }
 }

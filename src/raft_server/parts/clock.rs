@@ -1,4 +1,4 @@
-//! Time and chance, which a simulation replaces.
+//! Time and randomness, which a simulation can replace.
 
 use sunstar_base::{Time, WallTime};
 
@@ -13,16 +13,16 @@ pub trait Clock: 'static {
         self.now()
     }
 
-    /// The date. It only stamps entries, so it may be wrong or jump.
+    /// The wall-clock time. It is used only to stamp entries, so it may be wrong or jump.
     fn wall(&self) -> WallTime;
 
     /// Completes once [`now`](Self::now) has reached `deadline`.
     ///
-    /// A busy host passes a deadline that is over, to let others work. The runtime must then poll its I/O and its other
-    /// tasks once before this completes.
+    /// A busy host passes an expired deadline to yield. The runtime must then poll its I/O and its other tasks once
+    /// before this completes.
     fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()>;
 
-    /// A random number that no other start of any host gets. The host calls this once. It tells answers to this start
-    /// from answers to an earlier one by it, so a constant is unsafe.
+    /// Returns a random number that is unique to this start of this host. Called once. A constant is unsafe, because
+    /// the host uses the seed to recognize responses meant for an earlier start.
     fn seed(&self) -> u64;
 }

@@ -10,16 +10,16 @@ use sunstar_base::{Micros, NodeId, Time};
 /// The host pings its peers every two heartbeat intervals, and reports what it sees. A detector may use that, or a
 /// source of its own such as gossip. It may be late or wrong: that costs time or an election, never safety.
 pub trait FailureDetector: 'static {
-    /// A peer has answered a ping, so both directions work.
+    /// Records that a peer answered a ping, which proves that both directions work.
     fn answered(&mut self, now: Time, peer: NodeId);
 
-    /// The transport has lost its connection to a peer.
+    /// Records that the transport lost its connection to a peer.
     fn disconnected(&mut self, now: Time, peer: NodeId);
 
     /// Whether a peer is alive. The host asks at each ping, and after each report.
     fn is_alive(&mut self, now: Time, peer: NodeId) -> bool;
 
-    /// The host shares no group with a peer any more.
+    /// Drops the state of a peer with which the host no longer shares a group.
     fn forget(&mut self, _peer: NodeId) {}
 }
 
@@ -28,19 +28,19 @@ pub trait FailureDetector: 'static {
 pub struct TimeoutDetector {
     silence_max: Micros,
     /// The peers that have answered since their connection last broke.
-    peers: BTreeMap<NodeId, Watch>,
+    peers: BTreeMap<NodeId, PeerSilence>,
 }
 
 #[derive(Debug)]
-struct Watch {
+struct PeerSilence {
     /// How long the peer has been silent while this host was running.
     silence: Micros,
     /// When `silence` was last brought up to date.
-    counted_at: Time,
+    updated_at: Time,
 }
 
 impl TimeoutDetector {
-    /// A detector that tolerates this much silence. The election timeout suits.
+    /// Creates a detector that declares a peer dead after `silence_max`. The election timeout is a good value.
     pub fn new(silence_max: Duration) -> Self {
         Self { silence_max: silence_max.into(), peers: BTreeMap::new() }
     }
@@ -48,7 +48,7 @@ impl TimeoutDetector {
 
 impl FailureDetector for TimeoutDetector {
     fn answered(&mut self, now: Time, peer: NodeId) {
-        self.peers.insert(peer, Watch { silence: Micros(0), counted_at: now });
+        self.peers.insert(peer, PeerSilence { silence: Micros(0), updated_at: now });
     }
 
     fn disconnected(&mut self, _: Time, peer: NodeId) {
@@ -57,9 +57,9 @@ impl FailureDetector for TimeoutDetector {
 
     fn is_alive(&mut self, now: Time, peer: NodeId) -> bool {
         let Some(watch) = self.peers.get_mut(&peer) else { return false };
-        // A longer gap means that this host stood still. It sent no pings meanwhile, so the peer is not to blame.
-        let gap = now.since(watch.counted_at).0.min(self.silence_max.0 / 2);
-        *watch = Watch { silence: Micros(watch.silence.0 + gap), counted_at: now };
+        // Cap the gap, because a longer one means that this host was paused and sent no pings.
+        let gap = now.since(watch.updated_at).0.min(self.silence_max.0 / 2);
+        *watch = PeerSilence { silence: Micros(watch.silence.0 + gap), updated_at: now };
         watch.silence <= self.silence_max
     }
 
@@ -74,27 +74,27 @@ mod tests {
 
     const PEER: NodeId = NodeId(2);
 
-    fn at(millis: u64) -> Time {
+    fn at_millis(millis: u64) -> Time {
         Time(0) + Micros::from_millis(millis)
     }
 
     #[test]
     fn a_peer_is_alive_from_its_answer_until_silence_or_a_broken_connection() {
         let mut detector = TimeoutDetector::new(Duration::from_secs(1));
-        assert!(!detector.is_alive(at(0), PEER));
-        detector.answered(at(0), PEER);
-        assert!((1..=5).all(|round| detector.is_alive(at(200 * round), PEER)));
-        assert!(!detector.is_alive(at(1200), PEER));
-        detector.answered(at(1300), PEER);
-        assert!(detector.is_alive(at(1300), PEER));
-        detector.disconnected(at(1300), PEER);
-        assert!(!detector.is_alive(at(1300), PEER));
+        assert!(!detector.is_alive(at_millis(0), PEER));
+        detector.answered(at_millis(0), PEER);
+        assert!((1..=5).all(|round| detector.is_alive(at_millis(200 * round), PEER)));
+        assert!(!detector.is_alive(at_millis(1200), PEER));
+        detector.answered(at_millis(1300), PEER);
+        assert!(detector.is_alive(at_millis(1300), PEER));
+        detector.disconnected(at_millis(1300), PEER);
+        assert!(!detector.is_alive(at_millis(1300), PEER));
     }
 
     #[test]
     fn a_pause_of_this_host_is_not_held_against_the_peer() {
         let mut detector = TimeoutDetector::new(Duration::from_secs(1));
-        detector.answered(at(0), PEER);
-        assert!(detector.is_alive(at(60_000), PEER));
+        detector.answered(at_millis(0), PEER);
+        assert!(detector.is_alive(at_millis(60_000), PEER));
     }
 }

@@ -1,6 +1,7 @@
-//! The parts that a host runs on. Each is a trait, and all groups of the host share them.
+//! The components that a host runs on: storage, transport, failure detector and clock. Each is a trait, and all groups
+//! of the host share them.
 //!
-//! The parts stay on the host's thread, so none needs to be `Send`. Pass your own to [`Host::new`](crate::Host::new),
+//! The parts stay on the host's thread, so none needs to be `SendSnapshot`. Pass your own to [`Host::new`](crate::Host::new),
 //! which works on any runtime.
 
 mod clock;
@@ -27,14 +28,14 @@ pub struct Parts<S, T, D, C> {
     pub storage: S,
     /// Carries frames to other hosts.
     pub transport: T,
-    /// Decides which of those hosts are alive.
+    /// Decides which other hosts are alive.
     pub detector: D,
-    /// Tells the time, and draws the seed.
+    /// Provides the time and the random seed.
     pub clock: C,
 }
 
 impl<S: Storage, T: Transport, D: FailureDetector, C: Clock> Parts<S, T, D, C> {
-    /// Puts the parts together.
+    /// Bundles the four components of a host.
     pub fn new(storage: S, transport: T, detector: D, clock: C) -> Self {
         Self { storage, transport, detector, clock }
     }

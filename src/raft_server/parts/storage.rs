@@ -36,7 +36,8 @@ pub trait Storage: 'static {
         records: Vec<(GroupId, Record)>,
     ) -> impl Future<Output = Result<(), StorageError>>;
 
-    /// Whether the log is down to its reserve of space. The host asks in every turn, so answer from memory.
+    /// Whether the log is down to its reserve of space. The host calls this in every event-loop turn, so answer from
+    /// memory.
     ///
     /// Meanwhile the host stores no further commands. The reserve must take the write in flight, the next one, and the small
     /// records of elections and snapshots. A write that finds no room even there should wait for room, and not fail.
@@ -50,7 +51,7 @@ pub trait Storage: 'static {
         group: GroupId,
     ) -> impl Future<Output = Result<Self::Writer, StorageError>>;
 
-    /// Opens the group's snapshot, if it has one. The reader goes on with that snapshot when another replaces it.
+    /// Opens the group's snapshot, if it has one. The reader stays valid when another snapshot replaces it.
     fn open_snapshot(
         &self,
         group: GroupId,
@@ -97,7 +98,7 @@ pub trait SnapshotReader: 'static {
 
 /// The entries of one call of [`Storage::spill`].
 pub trait Spill: 'static {
-    /// Returns the entry at `from`, which is one of them, and about a megabyte of those that follow it.
+    /// Returns the spilled entry at `from`, and about a megabyte of the entries after it.
     fn read(
         &self,
         from: Index,
@@ -113,13 +114,13 @@ pub enum Record {
     HardState(HardState),
     /// Appends an entry. If the log has one at that index, that one and all after it are removed first.
     Entry(Entry),
-    /// Sets what the member may have forgotten, or says that it is certain again.
+    /// Records which data the member may have lost, or clears that state with `None`.
     Doubt(Option<Doubt>),
-    /// Removes all entries. The next one follows this place, which a durable snapshot covers.
+    /// Removes all entries. The log resumes after this position, which a durable snapshot covers.
     Reset {
         /// The index of the snapshot's last entry.
         index: Index,
-        /// The term of that entry.
+        /// The term of the snapshot's last entry.
         term: Term,
     },
     /// Entries up to this index are in a durable snapshot. The storage may drop them when it likes, from the front.
@@ -128,13 +129,13 @@ pub enum Record {
     Remove,
 }
 
-/// What a storage holds of one log.
+/// The stored state of one log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredLog {
     /// The last term and vote.
     pub hard_state: HardState,
-    /// The last doubt.
+    /// The data that the member may have lost, according to the last `Record::DataLoss`.
     pub doubt: Option<Doubt>,
     /// The index of the last [`Record::Reset`].
     pub reset: Index,

@@ -7,16 +7,16 @@ use crate::api::members::Address;
 /// The largest frame that a host sends, in bytes.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// Carries frames between hosts. A frame holds one turn's messages of all groups, and names its sender.
+/// Carries frames between hosts. A frame holds one event-loop turn's messages of all groups, and names its sender.
 ///
 /// A transport may delay, reorder, duplicate or drop frames. It must not deliver one that is altered or cut short.
-/// Hosts trust every frame that they get, so keep strangers out here or in the network.
+/// Hosts trust every frame that they get, so keep untrusted peers out here or in the network.
 pub trait Transport: 'static {
     /// Sends a frame without waiting. If too much is queued for that address, drops it and reports
     /// [`Arrival::Disconnected`].
     fn send(&mut self, to: &Address, frame: Vec<u8>);
 
-    /// Returns what has arrived next, or wakes the task once something has.
+    /// Polls for the next frame or disconnect.
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival>;
 
     /// Checks the form of an address before a group lists it. It must not block, so it resolves no name.
@@ -39,7 +39,7 @@ pub trait Transport: 'static {
     }
 }
 
-/// What a transport tells its host.
+/// An event that a transport reports to its host.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Arrival {

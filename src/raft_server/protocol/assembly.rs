@@ -1,39 +1,39 @@
-//! Puts notes together from their pieces, which may come in any order and more than once.
+//! Reassembles messages from fragments, which may arrive out of order or duplicated.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::Time;
 
-use super::frame::Piece;
+use super::frame::Fragment;
 use super::link::QUEUED_BYTES_MAX;
 
-/// Bytes of incomplete notes, past which the stalest is given up. Its sender repeats it as it would a lost one.
-const HELD_BYTES_MAX: usize = 2 * QUEUED_BYTES_MAX;
+/// The size limit of incomplete messages. Beyond it the stalest is discarded, and its sender retransmits it.
+const BUFFERED_BYTES_MAX: usize = 2 * QUEUED_BYTES_MAX;
 
 #[derive(Default)]
-pub(crate) struct Assembly {
-    /// By the sender's life, and its number of the note.
-    notes: BTreeMap<(u64, u64), Incomplete>,
+pub(crate) struct Reassembler {
+    /// The incomplete messages, keyed by the sender's boot id and its message number.
+    messages: BTreeMap<(u64, u64), PartialMessage>,
     bytes: usize,
 }
 
 #[derive(Default)]
-struct Incomplete {
-    /// By offset.
-    pieces: BTreeMap<usize, Vec<u8>>,
+struct PartialMessage {
+    /// The fragments received, keyed by offset.
+    fragments: BTreeMap<usize, Vec<u8>>,
     bytes: usize,
-    heard_at: Time,
+    updated_at: Time,
 }
 
-impl Assembly {
-    /// Returns the encoded note that this piece completes.
-    pub(crate) fn add(&mut self, now: Time, life: u64, piece: &Piece<'_>) -> Option<Vec<u8>> {
-        if self.bytes > HELD_BYTES_MAX {
-            self.expire(self.notes.values().map(|note| note.heard_at).min()?);
+impl Reassembler {
+    /// Adds a fragment. Returns the encoded message if it is now complete.
+    pub(crate) fn add(&mut self, now: Time, life: u64, piece: &Fragment<'_>) -> Option<Vec<u8>> {
+        if self.bytes > BUFFERED_BYTES_MAX {
+            self.expire(self.messages.values().map(|note| note.updated_at).min()?);
         }
-        let note = self.notes.entry((life, piece.note)).or_default();
-        note.heard_at = now;
-        note.pieces.entry(piece.offset).or_insert_with(|| {
+        let note = self.messages.entry((life, piece.note)).or_default();
+        note.updated_at = now;
+        note.fragments.entry(piece.offset).or_insert_with(|| {
             note.bytes += piece.bytes.len();
             self.bytes += piece.bytes.len();
             piece.bytes.to_vec()
@@ -41,14 +41,14 @@ impl Assembly {
         if note.bytes < piece.length {
             return None;
         }
-        let note = self.notes.remove(&(life, piece.note))?;
+        let note = self.messages.remove(&(life, piece.note))?;
         self.bytes -= note.bytes;
-        Some(note.pieces.into_values().collect::<Vec<_>>().concat())
+        Some(note.fragments.into_values().collect::<Vec<_>>().concat())
     }
 
-    /// Gives up the notes of which nothing has come after this time.
+    /// Discards the messages that have received no fragment after `time`.
     pub(super) fn expire(&mut self, time: Time) {
-        for (_, note) in self.notes.extract_if(.., |_, note| note.heard_at <= time) {
+        for (_, note) in self.messages.extract_if(.., |_, note| note.updated_at <= time) {
             self.bytes -= note.bytes;
         }
     }

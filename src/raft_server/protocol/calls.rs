@@ -1,4 +1,4 @@
-//! What callers ask of the protocol, each with the callback that takes its answer.
+//! The requests that callers send to the protocol, each with a completion callback.
 
 use std::cell::OnceCell;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use sunstar_base::GroupId;
 
 use super::export::Import;
 use super::machine::Machine;
-use super::output::OutputDone;
+use super::output::OutputSender;
 use super::roster::Change;
 use crate::api::config::GroupConfig;
 use crate::api::error::{Error, Reason};
@@ -18,62 +18,63 @@ use crate::api::members::Members;
 use crate::api::metrics::Metrics;
 use crate::api::status::Status;
 
-/// Takes a call's answer. It runs within a turn, so it may only store the answer and wake somebody.
-pub(crate) type Done<T> = Box<dyn FnOnce(Result<T, Error>)>;
+/// A request's completion callback. It runs inside the event loop, so it may only store the result and wake a task.
+pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, Error>)>;
 
-/// The calls of one turn.
+/// The requests of one event-loop turn.
 #[derive(Default)]
 pub(crate) struct Requests {
     pub list: Vec<Request>,
-    /// Their commands, one after the other. A caller's vector is freed at once, so its next command reuses that memory.
+    /// The requests' commands, concatenated. Copying frees a caller's vector at once, so its next command reuses the
+    /// memory.
     pub commands: Vec<u8>,
 }
 
 /// A call to a host.
 pub(crate) enum Request {
     Call(GroupId, Call),
-    Start(Box<Start>, Done<()>),
-    Delete { group: GroupId, keeps_tombstone: bool, done: Done<()> },
-    Import(Box<Import>, Done<()>),
-    Salvage(GroupId, Rc<dyn Machine>, Done<()>),
-    Stop(Done<()>),
+    Start(Box<StartRequest>, Callback<()>),
+    Delete { group: GroupId, keeps_tombstone: bool, done: Callback<()> },
+    Import(Box<Import>, Callback<()>),
+    Salvage(GroupId, Rc<dyn Machine>, Callback<()>),
+    Stop(Callback<()>),
 }
 
-/// A server that is to start.
-pub(crate) struct Start {
+/// A request to start a server.
+pub(crate) struct StartRequest {
     pub config: GroupConfig,
     pub machine: Rc<dyn Machine>,
-    /// Set when the server has ended. Its callers then know that the group's ID no longer means this server.
+    /// Set when the server stops, so that its callers do not reach a later server of the same group.
     pub ended: Rc<OnceCell<Reason>>,
 }
 
 /// A call to one server.
 pub(crate) enum Call {
     /// A command in [`Requests::commands`], answered with its output.
-    Submit(Range<usize>, OutputDone),
+    Submit(Range<usize>, OutputSender),
     /// A command, answered once its place in the order is certain.
-    Enqueue(Range<usize>, Done<()>),
-    Barrier(Done<()>),
-    /// A barrier without a timeout.
-    Ready(Done<()>),
-    /// A change, and the members that it expects, if any.
-    Change(Box<Change>, Option<Box<Members>>, Done<()>),
+    Enqueue(Range<usize>, Callback<()>),
+    ReadBarrier(Callback<()>),
+    /// Waits like a read barrier, but without a timeout.
+    AwaitReady(Callback<()>),
+    /// A membership or leader change, and the current members that it requires, if any.
+    Reconfigure(Box<Change>, Option<Box<Members>>, Callback<()>),
     Export(Export),
-    Metrics(Done<Metrics>),
+    Metrics(Callback<Metrics>),
     Subscribe(mpsc::Sender<Event>),
-    Snapshot(Done<()>),
-    Status(Done<Status>),
-    Stop(Done<()>),
+    Snapshot(Callback<()>),
+    Status(Callback<Status>),
+    Stop(Callback<()>),
     /// Answered when the server has ended.
-    Watch(Done<()>),
+    AwaitStop(Callback<()>),
 }
 
-/// A call for the parts of an export.
+/// A request to export a group's state.
 pub(crate) struct Export {
-    /// Whether it takes the logged commands that are not applied.
+    /// Whether the export includes logged commands that are not applied yet.
     pub has_log: bool,
     pub parts: mpsc::Sender<Vec<u8>>,
-    pub done: Done<()>,
+    pub done: Callback<()>,
 }
 
 impl Request {
@@ -86,7 +87,7 @@ impl Request {
             | Self::Salvage(.., done) => {
                 done(Err(error));
             }
-            Self::Stop(done) => done(ending(error.reason())),
+            Self::Stop(done) => done(stop_result(error.reason())),
         }
     }
 }
@@ -94,23 +95,23 @@ impl Request {
 impl Call {
     pub(crate) fn fail(self, error: Error) {
         match self {
-            Self::Submit(_, done) => done.give(Err(error)),
+            Self::Submit(_, done) => done.send(Err(error)),
             Self::Metrics(done) => done(Err(error)),
             Self::Subscribe(_) => {}
             Self::Status(done) => done(Err(error)),
-            Self::Stop(done) | Self::Watch(done) => done(ending(error.reason())),
+            Self::Stop(done) | Self::AwaitStop(done) => done(stop_result(error.reason())),
             Self::Enqueue(_, done)
-            | Self::Barrier(done)
-            | Self::Ready(done)
-            | Self::Change(.., done)
+            | Self::ReadBarrier(done)
+            | Self::AwaitReady(done)
+            | Self::Reconfigure(.., done)
             | Self::Export(Export { done, .. })
             | Self::Snapshot(done) => done(Err(error)),
         }
     }
 }
 
-/// The answer for a caller that waits for an end: success, unless a failure caused it.
-pub(crate) fn ending(reason: &Reason) -> Result<(), Error> {
+/// Returns the result for a caller that waits for a stop: `Ok`, unless a failure caused the stop.
+pub(crate) fn stop_result(reason: &Reason) -> Result<(), Error> {
     match reason {
         Reason::Stopped => Ok(()),
         failure => Err(Error::Rejected(failure.clone())),

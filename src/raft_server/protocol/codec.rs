@@ -7,7 +7,7 @@ use sunstar_base::NodeId;
 use crate::api::error::Reason;
 use crate::api::members::{Address, Members};
 
-/// Why bytes cannot be read.
+/// A decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
     #[error("it ends early")]
@@ -27,21 +27,21 @@ impl From<Malformed> for Reason {
 /// The version of frames, and of the headers of plain snapshots.
 pub(crate) const VERSION: u8 = 1;
 
-/// Appends fields.
-pub(crate) trait Put {
+/// Appends encoded fields to a buffer.
+pub(crate) trait PutFields {
     fn put_u16(&mut self, number: u16);
     fn put_u32(&mut self, number: u32);
     fn put_u64(&mut self, number: u64);
-    /// Appends bytes after their length.
+    /// Appends length-prefixed bytes.
     fn put_bytes(&mut self, bytes: &[u8]);
-    /// Appends what `fill` appends, after its length.
+    /// Appends the output of `fill` with a length prefix.
     fn put_nested(&mut self, fill: impl FnOnce(&mut Self));
     fn put_member(&mut self, node: NodeId, address: &Address);
     fn put_addresses(&mut self, addresses: &BTreeMap<NodeId, Address>);
     fn put_members(&mut self, members: &Members);
 }
 
-impl Put for Vec<u8> {
+impl PutFields for Vec<u8> {
     fn put_u16(&mut self, number: u16) {
         self.extend_from_slice(&number.to_le_bytes());
     }
@@ -55,7 +55,7 @@ impl Put for Vec<u8> {
     }
 
     fn put_bytes(&mut self, bytes: &[u8]) {
-        self.put_u32(length(bytes.len()));
+        self.put_u32(length_u32(bytes.len()));
         self.extend_from_slice(bytes);
     }
 
@@ -64,7 +64,7 @@ impl Put for Vec<u8> {
         self.put_u32(0);
         let start = self.len();
         fill(self);
-        let length = length(self.len() - start);
+        let length = length_u32(self.len() - start);
         self[at..start].copy_from_slice(&length.to_le_bytes());
     }
 
@@ -74,7 +74,7 @@ impl Put for Vec<u8> {
     }
 
     fn put_addresses(&mut self, addresses: &BTreeMap<NodeId, Address>) {
-        self.put_u32(length(addresses.len()));
+        self.put_u32(length_u32(addresses.len()));
         for (&node, address) in addresses {
             self.put_member(node, address);
         }
@@ -86,11 +86,11 @@ impl Put for Vec<u8> {
     }
 }
 
-pub(crate) fn length(count: usize) -> u32 {
+pub(crate) fn length_u32(count: usize) -> u32 {
     u32::try_from(count).expect("no field is larger than a frame")
 }
 
-/// Takes fields from the front of bytes. No count leads to an allocation before its items were read.
+/// Decodes fields from a byte slice. Never allocates based on an untrusted count.
 #[derive(Clone)]
 pub(crate) struct Reader<'a>(pub &'a [u8]);
 

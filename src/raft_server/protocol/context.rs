@@ -1,4 +1,4 @@
-//! What the groups of a host share.
+//! The state that all groups of a host share.
 
 use std::cell::Cell;
 use std::fmt;
@@ -17,23 +17,23 @@ use crate::api::members::Address;
 use crate::api::metrics::HostMetrics;
 use crate::parts::FailureDetector;
 
-/// The least time between two warnings about what other hosts send.
-const COMPLAINT_INTERVAL: Micros = Micros::from_secs(5);
+/// The minimum time between two warnings about invalid input from other hosts.
+const WARNING_INTERVAL: Micros = Micros::from_secs(5);
 
-/// Reads the host's monotonic clock within a turn. It only says when a slow state machine must pause.
+/// Reads the monotonic clock during an event-loop turn. Used only to decide when a slow state machine must yield.
 pub(super) type Stopwatch = Box<dyn Fn() -> Time>;
 
-/// The transport's check of an address.
-pub(super) type AddressRule = fn(&Address) -> Result<(), String>;
+/// The transport's function for validating an address.
+pub(super) type AddressValidator = fn(&Address) -> Result<(), String>;
 
 pub(crate) struct Context {
     pub config: HostConfig,
     pub election_timeout: Micros,
     pub heartbeat_interval: Micros,
     pub request_timeout: Micros,
-    /// Counts the turns.
+    /// The number of completed event-loop turns.
     pub turn: u64,
-    /// The time of this turn.
+    /// The monotonic time at the start of this event-loop turn.
     pub now: Time,
     pub wall: WallTime,
     pub random: fastrand::Rng,
@@ -44,13 +44,13 @@ pub(crate) struct Context {
     pub jobs: Vec<(GroupId, Job)>,
     pub transfers: Transfers,
     pub group_count: usize,
-    /// Why a joiner was last turned away. Nobody else learns of that, so it is logged when a joiner next asks.
+    /// Why the last join request was vetoed. No caller receives that error, so it is logged at the next join request.
     pub vetoed_joiner: Rc<Cell<Option<String>>>,
-    /// Until then, no further warning is logged.
-    silent_until: Time,
+    /// The time until which `warn_throttled` logs nothing.
+    next_warning_at: Time,
     stopwatch: Stopwatch,
-    address_rule: AddressRule,
-    /// The bytes of all frames so far.
+    address_validator: AddressValidator,
+    /// The total size of all frames sent.
     pub sent_bytes: u64,
     pub received_bytes: u64,
 }
@@ -61,7 +61,7 @@ impl Context {
         detector: Box<dyn FailureDetector>,
         seed: u64,
         stopwatch: Stopwatch,
-        address_rule: AddressRule,
+        address_validator: AddressValidator,
     ) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         Self {
@@ -78,9 +78,9 @@ impl Context {
             transfers: Transfers::default(),
             group_count: 0,
             vetoed_joiner: Rc::default(),
-            silent_until: Time(0),
+            next_warning_at: Time(0),
             stopwatch,
-            address_rule,
+            address_validator,
             sent_bytes: 0,
             received_bytes: 0,
             random,
@@ -93,7 +93,7 @@ impl Context {
     }
 
     pub(super) fn check_address(&self, address: &Address) -> Result<(), ConfigError> {
-        (self.address_rule)(address)
+        (self.address_validator)(address)
             .map_err(|rule| ConfigError::AddressForm { address: address.clone(), rule })
     }
 
@@ -112,7 +112,7 @@ impl Context {
         self.random.u64(..).into()
     }
 
-    /// Whether this turn has taken so long that messages should go and come before more is applied.
+    /// Whether this event-loop turn has run so long that I/O should be served before more commands are applied.
     pub(super) fn is_turn_overdue(&self) -> bool {
         (self.stopwatch)().since(self.now).0 >= self.heartbeat_interval.0 / 4
     }
@@ -122,15 +122,15 @@ impl Context {
         self.now + self.request_timeout
     }
 
-    /// The time after so many election timeouts.
+    /// Returns the time `count` election timeouts from now.
     pub(super) fn after_timeouts(&self, count: u64) -> Time {
         self.now + Micros(self.election_timeout.0 * count)
     }
 
-    /// Warns of what another host sent. A wrong setting there repeats it many times a second.
-    pub(super) fn complain(&mut self, what: fmt::Arguments<'_>) {
-        if self.now >= self.silent_until {
-            self.silent_until = self.now + COMPLAINT_INTERVAL;
+    /// Logs a rate-limited warning about another host's input, which a misconfigured host repeats many times a second.
+    pub(super) fn warn_throttled(&mut self, what: fmt::Arguments<'_>) {
+        if self.now >= self.next_warning_at {
+            self.next_warning_at = self.now + WARNING_INTERVAL;
             tracing::warn!(node = %self.config.node, "{what}");
         }
     }

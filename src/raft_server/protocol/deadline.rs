@@ -1,4 +1,4 @@
-//! The deadline of work that waits for no time.
+//! A sentinel for the absence of a deadline.
 
 use sunstar_base::Time;
 

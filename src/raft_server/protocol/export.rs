@@ -4,34 +4,34 @@
 use futures_channel::mpsc;
 use sunstar_base::{GroupId, WallTime};
 
-use super::codec::{Malformed, Put, Reader, length};
+use super::codec::{Malformed, PutFields, Reader, length_u32};
 use super::payload::Payload;
-use crate::api::config::Founding;
+use crate::api::config::InitialConfig;
 
-/// What an export has before the state's records.
-pub(crate) struct Preamble {
-    /// The commands in those records, and the time of the last.
+/// The part of an export that precedes the state machine's records.
+pub(crate) struct ExportPreamble {
+    /// The number of commands applied to the exported state.
     pub commands: u64,
     pub time: WallTime,
-    /// The stamps and payloads of entries whose commands follow them.
+    /// The timestamps and payloads of logged entries that are not yet applied to the exported state.
     pub entries: Vec<(WallTime, Vec<u8>)>,
 }
 
 /// An export that is to become a new group.
 pub(crate) struct Import {
     pub group: GroupId,
-    pub founding: Founding,
-    pub preamble: Preamble,
-    /// The remaining parts. If they end before the empty one, the caller has given up.
+    pub founding: InitialConfig,
+    pub preamble: ExportPreamble,
+    /// The state's chunks, terminated by an empty one. If the channel closes earlier, the import was cancelled.
     pub chunks: mpsc::Receiver<Vec<u8>>,
 }
 
-impl Preamble {
+impl ExportPreamble {
     pub(super) fn into_parts(self) -> Vec<Vec<u8>> {
         let mut head = Vec::new();
         head.put_u64(self.commands);
         head.put_u64(self.time.0);
-        head.put_u32(length(self.entries.len()));
+        head.put_u32(length_u32(self.entries.len()));
         let entries = self
             .entries
             .into_iter()
@@ -39,8 +39,8 @@ impl Preamble {
         std::iter::once(head).chain(entries).collect()
     }
 
-    /// Reads the first part. Also returns how many parts follow for [`Self::push_entry`].
-    pub(crate) fn decode_head(part: &[u8]) -> Result<(Self, u32), Malformed> {
+    /// Decodes an export's header. Also returns the number of entries that follow, for [`Self::push_entry`].
+    pub(crate) fn decode_header(part: &[u8]) -> Result<(Self, u32), Malformed> {
         let mut reader = Reader(part);
         Ok((
             Self { commands: reader.u64()?, time: WallTime(reader.u64()?), entries: Vec::new() },

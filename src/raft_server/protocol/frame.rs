@@ -1,114 +1,113 @@
-//! What hosts say to each other. Format: `schema/raft-server.md`.
+//! The messages between hosts. Format: `schema/raft-server.md`.
 
 use sunstar_base::{GroupId, Index, NodeId, WallTime};
 use sunstar_raft::Message;
 
-use super::codec::{Malformed, Put, Reader, VERSION, length};
-use super::payload::Ticket;
-use super::roster::{Charter, Roster, decode_founding, encode_founding};
-use crate::api::config::Founding;
+use super::codec::{Malformed, PutFields, Reader, VERSION, length_u32};
+use super::payload::ProposalId;
+use super::roster::{FoundingRecord, Roster, decode_founding, encode_founding};
+use crate::api::config::InitialConfig;
 use crate::api::error::Reason;
 use crate::api::members::Members;
 
-/// One host's notes of one turn for one other.
+/// The messages that one host sends to another in one event-loop turn.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
     pub sender: Sender<'a>,
-    /// The node that is meant, unless the sender knows only its address.
+    /// The destination node, or `None` if the sender knows only its address.
     pub to: Option<NodeId>,
-    pub notes: Vec<(GroupId, Note<'a>)>,
+    pub notes: Vec<(GroupId, HostMsg<'a>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sender<'a> {
     pub node: NodeId,
-    /// Differs between two starts of the host.
+    /// A random id that changes whenever the host restarts.
     pub life: u64,
     pub address: &'a str,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Note<'a> {
-    /// Hosts before 0.1.5 send no pulse, and are sent no pieces.
-    Ping(Option<Pulse>),
-    Pong(Option<Pulse>),
-    Piece(Piece<'a>),
+pub(crate) enum HostMsg<'a> {
+    /// A liveness probe. Hosts before 0.1.5 send no `PingInfo`, and are sent no fragments.
+    Ping(Option<PingInfo>),
+    Pong(Option<PingInfo>),
+    Fragment(Fragment<'a>),
     /// Asks for a description of the group, and perhaps to be added to it.
-    Ask {
-        joins: bool,
+    Discover {
+        join: bool,
     },
-    /// The sender has no group to describe, and would found this one, or none.
-    Blank(Option<Founding>),
-    Description(Box<Description>),
+    /// The sender has no state of the group. Carries the configuration with which it would create the group, if any.
+    Uninitialized(Option<InitialConfig>),
+    GroupInfo(Box<GroupInfo>),
     /// No server of this group runs on the sender.
-    Absent,
-    /// From one member to another of the group with this identity.
-    Member {
+    NotRunning,
+    /// A message between two members of the group with this identity.
+    Group {
         identity: u64,
-        word: Word<'a>,
+        body: GroupMsg<'a>,
     },
 }
 
-/// What a host says of itself with each ping and pong.
+/// The sender's clock and health, carried by each ping and pong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pulse {
-    /// Numbers a ping. A pong has that of its ping (`link`).
+pub(crate) struct PingInfo {
+    /// The ping's sequence number, which its pong echoes (see `link`).
     pub mark: u64,
     pub date: WallTime,
     pub health: Health,
 }
 
-/// What keeps a host from being a good leader.
+/// The conditions that make a host a poor leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Health {
     pub is_full: bool,
-    /// Whether a write of its log has stalled lately.
+    /// Whether a write of the host's log has stalled recently.
     pub is_slow: bool,
-    /// The peers that do not answer it.
+    /// The peers that do not respond to the host.
     pub missed: Vec<NodeId>,
 }
 
-/// Some bytes of an encoded note.
+/// A fragment of a large encoded message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Piece<'a> {
-    /// The sender's number for the note, and the note's length.
+pub(crate) struct Fragment<'a> {
+    /// The sender's number for the whole message.
     pub note: u64,
     pub length: usize,
     pub offset: usize,
     pub bytes: &'a [u8],
 }
 
-/// What a member knows of its group.
+/// A member's view of its group, sent in response to discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Description {
-    pub charter: Charter,
+pub(crate) struct GroupInfo {
+    pub charter: FoundingRecord,
     pub roster: Roster,
     /// Whether the group may have held an election.
     pub has_begun: bool,
-    /// Whether every lane has the roster's voters, and a leader that the sender follows.
+    /// Whether every lane has the requested voters, and a leader that the sender follows.
     pub is_complete: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Word<'a> {
+pub(crate) enum GroupMsg<'a> {
     Raft {
         lane: u16,
         message: Message,
     },
-    /// The sender's merge waits until this lane, which the receiver leads, has reached the stamp.
-    Fill {
+    /// Asks the lane's leader to advance the lane to `stamp`, which the sender's merge is waiting for.
+    AdvanceLane {
         lane: u16,
         stamp: WallTime,
     },
-    /// The sender leads this lane, and has a snapshot for the receiver. It ends at `place` in the lane's log, and at
-    /// `merged` in the merged order.
-    Offer {
+    /// The lane's leader offers a snapshot that ends at `lane_index` in the lane, and at `merged_index` in the merge.
+    SnapshotOffer {
         lane: u16,
-        place: Index,
-        merged: Index,
+        lane_index: Index,
+        merged_index: Index,
     },
-    /// Asks for a chunk of the receiver's snapshot. The asker draws the transfer's number.
-    Fetch {
+    /// Requests a chunk of the receiver's snapshot. The requester picks a random transfer id.
+    FetchChunk {
         transfer: u64,
         sequence: u64,
     },
@@ -118,56 +117,56 @@ pub(crate) enum Word<'a> {
         sequence: u64,
         bytes: &'a [u8],
     },
-    /// The sender has so many chunks of a snapshot, and will need the log after it.
-    Fetching {
+    /// Reports that the sender has fetched `chunks` chunks of a snapshot, and will need the log after it.
+    FetchProgress {
         transfer: u64,
         chunks: u64,
     },
-    /// Answers a repeated fetch whose chunk is being read, or is on its way.
-    Busy {
+    /// Answers a repeated fetch whose chunk is still being read or in flight.
+    ChunkPending {
         transfer: u64,
     },
-    /// The leader will not append the receiver's change of the members.
+    /// The leader rejects a membership change that the recipient proposed.
     Denied {
-        ticket: Ticket,
+        proposal: ProposalId,
         denial: Denial,
     },
 }
 
-/// Why a leader appends no change of the members.
+/// Why a leader rejects a membership change.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Denial {
     Veto(String),
-    Members(Members),
+    MembersDiffer(Members),
 }
 
 impl From<Denial> for Reason {
     fn from(denial: Denial) -> Self {
         match denial {
             Denial::Veto(text) => Self::Vetoed(text),
-            Denial::Members(members) => Self::MembersDiffer(members),
+            Denial::MembersDiffer(members) => Self::MembersDiffer(members),
         }
     }
 }
 
 const PING: u8 = 1;
 const PONG: u8 = 2;
-const ASK: u8 = 3;
-const BLANK: u8 = 4;
-const DESCRIPTION: u8 = 5;
-const ABSENT: u8 = 6;
+const DISCOVER: u8 = 3;
+const UNINITIALIZED: u8 = 4;
+const GROUP_INFO: u8 = 5;
+const NOT_RUNNING: u8 = 6;
 const RAFT: u8 = 7;
-const FILL: u8 = 8;
-const OFFER: u8 = 9;
-const FETCH: u8 = 10;
+const ADVANCE_LANE: u8 = 8;
+const SNAPSHOT_OFFER: u8 = 9;
+const FETCH_CHUNK: u8 = 10;
 const CHUNK: u8 = 11;
-const PIECE: u8 = 12;
-const BUSY: u8 = 13;
-const DENIED: u8 = 14;
-const FETCHING: u8 = 15;
+const FRAGMENT: u8 = 12;
+const CHUNK_PENDING: u8 = 13;
+const CHANGE_DENIED: u8 = 14;
+const FETCH_PROGRESS: u8 = 15;
 
 impl<'a> Frame<'a> {
-    /// Appends what comes before the notes.
+    /// Appends the frame header, which precedes the messages.
     pub(crate) fn encode_head(sender: &Sender<'_>, to: Option<NodeId>, out: &mut Vec<u8>) {
         out.push(VERSION);
         out.put_u64(sender.node.0);
@@ -182,42 +181,44 @@ impl<'a> Frame<'a> {
         let sender =
             Sender { node: reader.node()?, life: reader.u64()?, address: reader.address()? };
         let to = Some(NodeId(reader.u64()?)).filter(|to| to.0 != 0);
-        Ok(Self { sender, to, notes: Self::decode_notes(reader.0)? })
+        Ok(Self { sender, to, notes: Self::decode_messages(reader.0)? })
     }
 
-    pub(crate) fn decode_notes(bytes: &'a [u8]) -> Result<Vec<(GroupId, Note<'a>)>, Malformed> {
+    pub(crate) fn decode_messages(
+        bytes: &'a [u8],
+    ) -> Result<Vec<(GroupId, HostMsg<'a>)>, Malformed> {
         let (mut reader, mut notes) = (Reader(bytes), Vec::new());
         while !reader.is_empty() {
             let (kind, group, body) = (reader.u8()?, GroupId(reader.u32()?), reader.bytes()?);
-            notes.extend(Note::decode(kind, Reader(body))?.map(|note| (group, note)));
+            notes.extend(HostMsg::decode(kind, Reader(body))?.map(|note| (group, note)));
         }
         Ok(notes)
     }
 }
 
-impl<'a> Note<'a> {
+impl<'a> HostMsg<'a> {
     pub(crate) fn encode(&self, group: GroupId, out: &mut Vec<u8>) {
         out.push(self.kind());
         out.put_u32(group.0);
         out.put_nested(|out| match self {
-            Self::Ping(None) | Self::Pong(None) | Self::Absent | Self::Blank(None) => {}
+            Self::Ping(None) | Self::Pong(None) | Self::NotRunning | Self::Uninitialized(None) => {}
             Self::Ping(Some(pulse)) | Self::Pong(Some(pulse)) => pulse.encode(out),
-            Self::Piece(piece) => {
+            Self::Fragment(piece) => {
                 out.put_u64(piece.note);
-                out.put_u32(length(piece.length));
-                out.put_u32(length(piece.offset));
+                out.put_u32(length_u32(piece.length));
+                out.put_u32(length_u32(piece.offset));
                 out.extend_from_slice(piece.bytes);
             }
-            Self::Ask { joins } => out.push((*joins).into()),
-            Self::Blank(Some(founding)) => encode_founding(founding, out),
-            Self::Description(description) => {
+            Self::Discover { join } => out.push((*join).into()),
+            Self::Uninitialized(Some(founding)) => encode_founding(founding, out),
+            Self::GroupInfo(description) => {
                 description.charter.encode(out);
                 description.roster.encode(out);
                 out.extend([description.has_begun, description.is_complete].map(u8::from));
             }
-            Self::Member { identity, word } => {
+            Self::Group { identity, body } => {
                 out.put_u64(*identity);
-                word.encode(out);
+                body.encode(out);
             }
         });
     }
@@ -226,58 +227,58 @@ impl<'a> Note<'a> {
         match self {
             Self::Ping(_) => PING,
             Self::Pong(_) => PONG,
-            Self::Piece(_) => PIECE,
-            Self::Ask { .. } => ASK,
-            Self::Blank(_) => BLANK,
-            Self::Description(_) => DESCRIPTION,
-            Self::Absent => ABSENT,
-            Self::Member { word: Word::Raft { .. }, .. } => RAFT,
-            Self::Member { word: Word::Fill { .. }, .. } => FILL,
-            Self::Member { word: Word::Offer { .. }, .. } => OFFER,
-            Self::Member { word: Word::Fetch { .. }, .. } => FETCH,
-            Self::Member { word: Word::Chunk { .. }, .. } => CHUNK,
-            Self::Member { word: Word::Busy { .. }, .. } => BUSY,
-            Self::Member { word: Word::Fetching { .. }, .. } => FETCHING,
-            Self::Member { word: Word::Denied { .. }, .. } => DENIED,
+            Self::Fragment(_) => FRAGMENT,
+            Self::Discover { .. } => DISCOVER,
+            Self::Uninitialized(_) => UNINITIALIZED,
+            Self::GroupInfo(_) => GROUP_INFO,
+            Self::NotRunning => NOT_RUNNING,
+            Self::Group { body: GroupMsg::Raft { .. }, .. } => RAFT,
+            Self::Group { body: GroupMsg::AdvanceLane { .. }, .. } => ADVANCE_LANE,
+            Self::Group { body: GroupMsg::SnapshotOffer { .. }, .. } => SNAPSHOT_OFFER,
+            Self::Group { body: GroupMsg::FetchChunk { .. }, .. } => FETCH_CHUNK,
+            Self::Group { body: GroupMsg::Chunk { .. }, .. } => CHUNK,
+            Self::Group { body: GroupMsg::ChunkPending { .. }, .. } => CHUNK_PENDING,
+            Self::Group { body: GroupMsg::FetchProgress { .. }, .. } => FETCH_PROGRESS,
+            Self::Group { body: GroupMsg::Denied { .. }, .. } => CHANGE_DENIED,
         }
     }
 
-    /// `None` for a kind of a later version, which a rolling upgrade must get past.
+    /// Decodes a message. Returns `None` for an unknown kind, which must be skipped during a rolling upgrade.
     fn decode(kind: u8, mut body: Reader<'a>) -> Result<Option<Self>, Malformed> {
         Ok(Some(match kind {
-            PING => Self::Ping(Pulse::decode(body)?),
-            PONG => Self::Pong(Pulse::decode(body)?),
-            PIECE => Self::Piece(Piece {
+            PING => Self::Ping(PingInfo::decode(body)?),
+            PONG => Self::Pong(PingInfo::decode(body)?),
+            FRAGMENT => Self::Fragment(Fragment {
                 note: body.u64()?,
                 length: body.u32()? as usize,
                 offset: body.u32()? as usize,
                 bytes: body.0,
             }),
-            ASK => Self::Ask { joins: body.flag()? },
-            BLANK if body.is_empty() => Self::Blank(None),
-            BLANK => Self::Blank(Some(decode_founding(&mut body)?)),
-            DESCRIPTION => Self::Description(Box::new(Description {
-                charter: Charter::decode(&mut body)?,
+            DISCOVER => Self::Discover { join: body.flag()? },
+            UNINITIALIZED if body.is_empty() => Self::Uninitialized(None),
+            UNINITIALIZED => Self::Uninitialized(Some(decode_founding(&mut body)?)),
+            GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
+                charter: FoundingRecord::decode(&mut body)?,
                 roster: Roster::decode(&mut body)?,
                 has_begun: body.flag()?,
                 is_complete: body.flag()?,
             })),
-            ABSENT => Self::Absent,
-            RAFT..=CHUNK | BUSY..=FETCHING => {
-                Self::Member { identity: body.u64()?, word: Word::decode(kind, body)? }
+            NOT_RUNNING => Self::NotRunning,
+            RAFT..=CHUNK | CHUNK_PENDING..=FETCH_PROGRESS => {
+                Self::Group { identity: body.u64()?, body: GroupMsg::decode(kind, body)? }
             }
             _ => return Ok(None),
         }))
     }
 }
 
-impl Pulse {
+impl PingInfo {
     fn encode(&self, out: &mut Vec<u8>) {
         let Health { is_full, is_slow, missed } = &self.health;
         out.put_u64(self.mark);
         out.put_u64(self.date.0);
         out.extend([*is_full, *is_slow].map(u8::from));
-        out.put_u32(length(missed.len()));
+        out.put_u32(length_u32(missed.len()));
         for node in missed {
             out.put_u64(node.0);
         }
@@ -294,36 +295,37 @@ impl Pulse {
     }
 }
 
-impl<'a> Word<'a> {
+impl<'a> GroupMsg<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Self::Raft { lane, message } => {
                 out.put_u16(*lane);
                 message.encode(out);
             }
-            Self::Fill { lane, stamp } => {
+            Self::AdvanceLane { lane, stamp } => {
                 out.put_u16(*lane);
                 out.put_u64(stamp.0);
             }
-            Self::Offer { lane, place, merged } => {
+            Self::SnapshotOffer { lane, lane_index, merged_index } => {
                 out.put_u16(*lane);
-                out.put_u64(place.0);
-                out.put_u64(merged.0);
+                out.put_u64(lane_index.0);
+                out.put_u64(merged_index.0);
             }
-            Self::Fetch { transfer, sequence } | Self::Fetching { transfer, chunks: sequence } => {
+            Self::FetchChunk { transfer, sequence }
+            | Self::FetchProgress { transfer, chunks: sequence } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
             }
-            Self::Denied { ticket, denial } => {
-                out.put_u64(ticket.origin);
-                out.put_u64(ticket.attempt);
+            Self::Denied { proposal, denial } => {
+                out.put_u64(proposal.origin);
+                out.put_u64(proposal.attempt);
                 out.push(matches!(denial, Denial::Veto(_)).into());
                 match denial {
                     Denial::Veto(text) => out.put_bytes(text.as_bytes()),
-                    Denial::Members(members) => out.put_members(members),
+                    Denial::MembersDiffer(members) => out.put_members(members),
                 }
             }
-            Self::Busy { transfer } => out.put_u64(*transfer),
+            Self::ChunkPending { transfer } => out.put_u64(*transfer),
             Self::Chunk { transfer, sequence, bytes } => {
                 out.put_u64(*transfer);
                 out.put_u64(*sequence);
@@ -338,23 +340,23 @@ impl<'a> Word<'a> {
                 lane: body.u16()?,
                 message: Message::decode(body.0).map_err(|_| Malformed::Invalid("Raft message"))?,
             },
-            FILL => Self::Fill { lane: body.u16()?, stamp: WallTime(body.u64()?) },
-            OFFER => Self::Offer {
+            ADVANCE_LANE => Self::AdvanceLane { lane: body.u16()?, stamp: WallTime(body.u64()?) },
+            SNAPSHOT_OFFER => Self::SnapshotOffer {
                 lane: body.u16()?,
-                place: Index(body.u64()?),
-                merged: Index(body.u64()?),
+                lane_index: Index(body.u64()?),
+                merged_index: Index(body.u64()?),
             },
-            FETCH => Self::Fetch { transfer: body.u64()?, sequence: body.u64()? },
-            DENIED => Self::Denied {
-                ticket: Ticket { origin: body.u64()?, attempt: body.u64()? },
+            FETCH_CHUNK => Self::FetchChunk { transfer: body.u64()?, sequence: body.u64()? },
+            CHANGE_DENIED => Self::Denied {
+                proposal: ProposalId { origin: body.u64()?, attempt: body.u64()? },
                 denial: if body.flag()? {
                     Denial::Veto(String::from_utf8_lossy(body.bytes()?).into())
                 } else {
-                    Denial::Members(body.members()?)
+                    Denial::MembersDiffer(body.members()?)
                 },
             },
-            FETCHING => Self::Fetching { transfer: body.u64()?, chunks: body.u64()? },
-            BUSY => Self::Busy { transfer: body.u64()? },
+            FETCH_PROGRESS => Self::FetchProgress { transfer: body.u64()?, chunks: body.u64()? },
+            CHUNK_PENDING => Self::ChunkPending { transfer: body.u64()? },
             _ => Self::Chunk { transfer: body.u64()?, sequence: body.u64()?, bytes: body.0 },
         })
     }

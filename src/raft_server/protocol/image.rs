@@ -8,55 +8,55 @@ use std::borrow::Cow;
 use sunstar_merge::Cut;
 use sunstar_raft::Configuration;
 
-use super::codec::{Malformed, Put, Reader, VERSION, length};
-use super::roster::{Charter, Roster};
+use super::codec::{Malformed, PutFields, Reader, VERSION, length_u32};
+use super::roster::{FoundingRecord, Roster};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 
-/// Set in a piece's length if the next piece continues its record.
-const CONTINUED: u32 = 1 << 31;
-const PIECE_HEAD_BYTES: usize = 4;
+/// A flag in a record fragment's length, set if the next fragment continues the record.
+const CONTINUED_FLAG: u32 = 1 << 31;
+const FRAGMENT_HEADER_BYTES: usize = 4;
 
-/// The version of a header that names its contents. An older host must not take such a snapshot for a plain one.
-const WITH_CONTENTS: u8 = 2;
+/// The header version that has a `contents` field. Older hosts reject it rather than misread the snapshot.
+const VERSION_WITH_CONTENTS: u8 = 2;
 
-/// The first chunk: all that the server itself knows at one place of the merged order.
+/// A snapshot's first chunk: the server's own state at one position in the merged order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    pub charter: Charter,
+    pub charter: FoundingRecord,
     pub roster: Roster,
-    /// The commands applied.
+    /// The number of commands applied.
     pub commands: u64,
     pub cut: Cut,
-    pub contents: Contents,
+    pub contents: BodyKind,
 }
 
-/// What follows a header.
+/// The kind of data that follows a snapshot header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Contents {
-    /// The state's records. A machine on disk may be `ahead` of the cut by some commands, after a restart.
-    Records { ahead: u64 },
-    /// Nothing: the machine has stored the state.
-    InMachine,
-    /// Nothing: this host has no copy of the group, whatever its logs hold (`group::deletion`).
+pub(crate) enum BodyKind {
+    /// The state's records. After a restart, an on-disk machine may be `extra_commands` ahead of the header.
+    Records { extra_commands: u64 },
+    /// No records, because an on-disk machine stores the state itself.
+    StoredByMachine,
+    /// No records: this host has no copy of the group, whatever its logs contain (`group::deletion`).
     Tombstone,
 }
 
-impl Contents {
-    /// The only contents that version 1 knows.
-    pub(crate) const PLAIN: Self = Self::Records { ahead: 0 };
+impl BodyKind {
+    /// State records that match the header's position: the only kind of snapshot in format version 1.
+    pub(crate) const PLAIN: Self = Self::Records { extra_commands: 0 };
 }
 
 /// A snapshot that is durable.
-pub(crate) struct Image {
+pub(crate) struct StoredSnapshot {
     pub header: Header,
-    /// The size of all its chunks.
+    /// The total size of the snapshot's chunks.
     pub bytes: u64,
 }
 
-impl Image {
+impl StoredSnapshot {
     pub(crate) fn is_tombstone(&self) -> bool {
-        self.header.contents == Contents::Tombstone
+        self.header.contents == BodyKind::Tombstone
     }
 }
 
@@ -67,22 +67,22 @@ impl Header {
         self.roster.encode(&mut out);
         out.put_u64(self.commands);
         out.put_bytes(&self.cut.encode());
-        let (kind, ahead) = match self.contents {
-            Contents::PLAIN => return out,
-            Contents::Records { ahead } => (0, ahead),
-            Contents::InMachine => (1, 0),
-            Contents::Tombstone => (2, 0),
+        let (kind, extra_commands) = match self.contents {
+            BodyKind::PLAIN => return out,
+            BodyKind::Records { extra_commands } => (0, extra_commands),
+            BodyKind::StoredByMachine => (1, 0),
+            BodyKind::Tombstone => (2, 0),
         };
-        out[0] = WITH_CONTENTS;
+        out[0] = VERSION_WITH_CONTENTS;
         out.push(kind);
-        out.put_u64(ahead);
+        out.put_u64(extra_commands);
         out
     }
 
-    /// The commands in the records that follow.
-    pub(crate) fn commands_in_records(&self) -> u64 {
-        let Contents::Records { ahead } = self.contents else { return 0 };
-        self.commands.saturating_add(ahead)
+    /// Returns the number of commands applied to the state in the snapshot's records.
+    pub(crate) fn state_command_count(&self) -> u64 {
+        let BodyKind::Records { extra_commands } = self.contents else { return 0 };
+        self.commands.saturating_add(extra_commands)
     }
 
     pub(crate) fn decode(chunk: &[u8]) -> Result<Self, Reason> {
@@ -91,22 +91,22 @@ impl Header {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let version = reader.u8()?;
-        if !(VERSION..=WITH_CONTENTS).contains(&version) {
+        if !(VERSION..=VERSION_WITH_CONTENTS).contains(&version) {
             return Err(Malformed::Version(version));
         }
-        let (charter, roster) = (Charter::decode(reader)?, Roster::decode(reader)?);
+        let (charter, roster) = (FoundingRecord::decode(reader)?, Roster::decode(reader)?);
         let commands = reader.u64()?;
         let fits = |cut: &Cut| {
             let mut configurations = cut.lanes.values().map(|point| &point.configuration);
-            cut.lanes.keys().copied().eq(charter.logs(cut.newest.base()))
+            cut.lanes.keys().copied().eq(charter.log_ids(cut.newest.base()))
                 && configurations.all(|it| it.is_empty() || Configuration::decode(it).is_ok())
         };
         let cut = Cut::decode(reader.bytes()?).ok().filter(fits);
         let contents = match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) }
         {
-            (0, ahead) => Contents::Records { ahead },
-            (1, _) => Contents::InMachine,
-            (2, _) => Contents::Tombstone,
+            (0, extra_commands) => BodyKind::Records { extra_commands },
+            (1, _) => BodyKind::StoredByMachine,
+            (2, _) => BodyKind::Tombstone,
             _ => return Err(Malformed::Invalid("kind of contents")),
         };
         Ok(Self { cut: cut.ok_or(Malformed::Invalid("cut"))?, charter, roster, commands, contents })
@@ -115,30 +115,31 @@ impl Header {
 
 /// Cuts records into chunks.
 #[derive(Default)]
-pub(crate) struct Packer {
+pub(crate) struct RecordPacker {
     chunk: Vec<u8>,
-    /// The record that is being packed, and how much of it is.
-    rest: Option<(Vec<u8>, usize)>,
+    /// The record being packed, and how many of its bytes are already packed.
+    current_record: Option<(Vec<u8>, usize)>,
 }
 
-impl Packer {
-    /// Takes the next record. Call [`Self::take_full`] then, until it returns `None`.
+impl RecordPacker {
+    /// Takes the next record. Call [`Self::take_full_chunk`] then, until it returns `None`.
     pub(crate) fn push(&mut self, record: Vec<u8>) {
-        assert!(self.rest.replace((record, 0)).is_none(), "the record before is packed");
+        assert!(self.current_record.replace((record, 0)).is_none(), "the record before is packed");
     }
 
-    pub(crate) fn take_full(&mut self) -> Option<Vec<u8>> {
-        let (record, from) = self.rest.take()?;
-        let to = record.len().min(from + CHUNK_BYTES_MAX - self.chunk.len() - PIECE_HEAD_BYTES);
+    pub(crate) fn take_full_chunk(&mut self) -> Option<Vec<u8>> {
+        let (record, from) = self.current_record.take()?;
+        let to =
+            record.len().min(from + CHUNK_BYTES_MAX - self.chunk.len() - FRAGMENT_HEADER_BYTES);
         let is_continued = to < record.len();
-        self.chunk.put_u32(length(to - from) | if is_continued { CONTINUED } else { 0 });
+        self.chunk.put_u32(length_u32(to - from) | if is_continued { CONTINUED_FLAG } else { 0 });
         self.chunk.extend_from_slice(&record[from..to]);
-        self.rest = is_continued.then_some((record, to));
-        let is_full = self.chunk.len() + PIECE_HEAD_BYTES > CHUNK_BYTES_MAX;
+        self.current_record = is_continued.then_some((record, to));
+        let is_full = self.chunk.len() + FRAGMENT_HEADER_BYTES > CHUNK_BYTES_MAX;
         is_full.then(|| std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES_MAX)))
     }
 
-    /// The last chunk, unless it would be empty.
+    /// Returns the final, partly filled chunk, or `None` if it is empty.
     pub(crate) fn finish(self) -> Option<Vec<u8>> {
         Some(self.chunk).filter(|chunk| !chunk.is_empty())
     }
@@ -146,12 +147,12 @@ impl Packer {
 
 /// Takes the records out of chunks.
 #[derive(Default)]
-pub(crate) struct Unpacker {
+pub(crate) struct RecordUnpacker {
     /// The pieces of a record that the next chunk continues.
-    begun: Option<Vec<u8>>,
+    partial_record: Option<Vec<u8>>,
 }
 
-impl Unpacker {
+impl RecordUnpacker {
     /// Takes the next whole record from the front of `chunk`.
     pub(crate) fn take<'a>(
         &mut self,
@@ -161,20 +162,20 @@ impl Unpacker {
             let mut reader = Reader(chunk);
             let head = reader.u32()?;
             let (piece, is_last) =
-                (reader.take((head & !CONTINUED) as usize)?, head & CONTINUED == 0);
+                (reader.take((head & !CONTINUED_FLAG) as usize)?, head & CONTINUED_FLAG == 0);
             *chunk = reader.0;
-            if is_last && self.begun.is_none() {
+            if is_last && self.partial_record.is_none() {
                 return Ok(Some(piece.into()));
             }
-            self.begun.get_or_insert_default().extend_from_slice(piece);
+            self.partial_record.get_or_insert_default().extend_from_slice(piece);
             if is_last {
-                return Ok(self.begun.take().map(Cow::Owned));
+                return Ok(self.partial_record.take().map(Cow::Owned));
             }
         }
         Ok(None)
     }
 
     pub(crate) fn finish(self) -> Result<(), Malformed> {
-        if self.begun.is_some() { Err(Malformed::Truncated) } else { Ok(()) }
+        if self.partial_record.is_some() { Err(Malformed::Truncated) } else { Ok(()) }
     }
 }

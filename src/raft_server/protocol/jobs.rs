@@ -1,4 +1,4 @@
-//! Work on snapshots, which takes many turns. The protocol asks for it, and the driver does it.
+//! Background jobs, mostly on snapshots. The protocol requests them, and the driver runs them.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -10,59 +10,59 @@ use sunstar_base::GroupId;
 use sunstar_raft::{EntriesRequest, Entry};
 
 use super::calls::Export;
-use super::image::{Header, Image};
-use super::machine::{Machine, Sink, Source};
+use super::image::{Header, StoredSnapshot};
+use super::machine::{Machine, RecordSink, RecordSource};
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::parts::{Spill, StoredLog};
 
-/// The snapshots that a host sends at a time, and that it receives. Each holds a file and a few chunks.
+/// The limit on a host's concurrent snapshot transfers in each direction. Each holds a file and a few chunks.
 const TRANSFERS_MAX: usize = 8;
 
-/// The chunks that wait in a pipe: enough for the disk and the network to work at once.
-const PIPE_CHUNKS: usize = 2;
+/// The number of snapshot chunks that a pipe buffers, enough to overlap disk and network I/O.
+const PIPE_CAPACITY: usize = 2;
 
-/// Each job is answered by the [`Report`] of its name. One that was given up fails with [`Reason::Stopped`].
+/// A background job, which yields the [`JobResult`] of the same name. A cancelled job fails with [`Reason::Stopped`].
 pub(crate) enum Job {
     /// Reads the header of the group's snapshot, and its logs. Restores the machine, if one is given.
-    Load(Option<(Rc<dyn Machine>, SnapshotId)>, Wanted),
-    Save(Box<Header>, Box<dyn Source>, Wanted),
-    /// Restores the machine from the chunks after the header, and stores what the machine does not.
-    Receive(Box<Header>, (Rc<dyn Machine>, SnapshotId), Pipe),
+    Load(Option<(Rc<dyn Machine>, SnapshotId)>, CancelToken),
+    Save(Box<Header>, Box<dyn RecordSource>, CancelToken),
+    /// Restores the machine from received chunks, and stores the snapshot (only its header for an on-disk machine).
+    ReceiveSnapshot(Box<Header>, (Rc<dyn Machine>, SnapshotId), Pipe),
     /// Reads a snapshot into the pipe: the one given, or else the stored one.
-    Send(Option<(Box<Header>, Box<dyn Source>)>, Pipe),
-    /// Sends these first parts and then the records to a caller, and answers it.
-    Export(Export, Vec<Vec<u8>>, Box<dyn Source>, Wanted),
-    /// Stores a caller's chunks after the header. It reports as `Save`.
+    SendSnapshot(Option<(Box<Header>, Box<dyn RecordSource>)>, Pipe),
+    /// Streams an export to its caller: the given leading parts, then the state's records.
+    Export(Export, Vec<Vec<u8>>, Box<dyn RecordSource>, CancelToken),
+    /// Stores the header and a caller's chunks as the group's snapshot. Yields a `Save` result.
     Import(Box<Header>, mpsc::Receiver<Vec<u8>>),
-    Remove,
+    RemoveSnapshot,
     /// Moves entries of the lane at this position out of memory.
     Spill(usize, Vec<Entry>),
     /// Reads spilled entries back for a follower.
-    Recall(usize, EntriesRequest, Rc<dyn Spill>),
+    ReadSpill(usize, EntriesRequest, Rc<dyn Spill>),
 }
 
 /// A group's snapshot and its logs. A tombstone comes without logs.
-pub(crate) type Loaded = (Image, Vec<StoredLog>);
+pub(crate) type LoadedGroup = (StoredSnapshot, Vec<StoredLog>);
 
-pub(crate) enum Report {
-    /// `None` if the storage has nothing of the group.
-    Load(Result<Option<Loaded>, Reason>),
-    Save(Result<Image, Reason>),
-    Receive(Result<(Image, Box<dyn Sink>), Reason>),
-    Send(Result<(), Reason>),
+pub(crate) enum JobResult {
+    /// The loaded group, or `None` if the storage has no data of it.
+    Load(Result<Option<LoadedGroup>, Reason>),
+    Save(Result<StoredSnapshot, Reason>),
+    ReceiveSnapshot(Result<(StoredSnapshot, Box<dyn RecordSink>), Reason>),
+    SendSnapshot(Result<(), Reason>),
     Export,
-    Remove(Result<(), Reason>),
-    /// `None` if the entries must stay in memory.
-    Spill(usize, Option<Box<dyn Spill>>),
-    /// Without entries if they cannot be read.
-    Recall(usize, EntriesRequest, Vec<Entry>),
+    RemoveSnapshot(Result<(), Reason>),
+    /// A lane's spilled entries, or `None` if they must stay in memory.
+    SpillEntries(usize, Option<Box<dyn Spill>>),
+    /// The spilled entries read for a follower. Empty if the read failed.
+    ReadSpill(usize, EntriesRequest, Vec<Entry>),
 }
 
-/// Tells a job whether its group still wants it. The group holds the `Rc`.
-pub(crate) struct Wanted(pub Weak<()>);
+/// Lets a job detect its cancellation. The group cancels by dropping the `Rc`.
+pub(crate) struct CancelToken(pub Weak<()>);
 
-impl Wanted {
+impl CancelToken {
     pub(crate) fn check(&self) -> Result<(), Reason> {
         if self.0.strong_count() > 0 { Ok(()) } else { Err(Reason::Stopped) }
     }
@@ -88,10 +88,10 @@ impl Transfers {
         self.sending.iter().chain(&self.receiving).copied()
     }
 
-    pub(super) fn count_out(&mut self, group: GroupId, report: &Report) {
+    pub(super) fn remove_finished(&mut self, group: GroupId, report: &JobResult) {
         let groups = match report {
-            Report::Send(_) => &mut self.sending,
-            Report::Receive(_) => &mut self.receiving,
+            JobResult::SendSnapshot(_) => &mut self.sending,
+            JobResult::ReceiveSnapshot(_) => &mut self.receiving,
             _ => return,
         };
         let at = groups.iter().position(|&it| it == group).expect("counted when it began");
@@ -100,13 +100,13 @@ impl Transfers {
 }
 
 /// One end of a short queue of chunks between a group and its job. An empty chunk ends the snapshot, and dropping an
-/// end gives the transfer up.
-pub(crate) struct Pipe(Rc<RefCell<Chunks>>);
+/// end cancels the transfer.
+pub(crate) struct Pipe(Rc<RefCell<PipeBuffer>>);
 
 #[derive(Default)]
-struct Chunks {
+struct PipeBuffer {
     queue: VecDeque<Vec<u8>>,
-    /// The job, while it waits.
+    /// Wakes the job that waits on this pipe.
     waker: Option<Waker>,
 }
 
@@ -116,13 +116,13 @@ impl Pipe {
         (Self(chunks.clone()), Self(chunks))
     }
 
-    /// Whether the other end is gone, and has left nothing to take.
-    pub(super) fn is_over(&self) -> bool {
+    /// Whether the other end was dropped and the queue is empty.
+    pub(super) fn is_closed(&self) -> bool {
         Rc::strong_count(&self.0) == 1 && self.0.borrow().queue.is_empty()
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.0.borrow().queue.len() < PIPE_CHUNKS
+    pub(super) fn has_capacity(&self) -> bool {
+        self.0.borrow().queue.len() < PIPE_CAPACITY
     }
 
     pub(crate) fn push(&self, chunk: Vec<u8>) {
@@ -136,8 +136,8 @@ impl Pipe {
         Some(chunk)
     }
 
-    pub(crate) fn poll_room(&self, context: &Context<'_>) -> Poll<Result<(), Reason>> {
-        self.poll(context, self.has_room().then_some(()))
+    pub(crate) fn poll_capacity(&self, context: &Context<'_>) -> Poll<Result<(), Reason>> {
+        self.poll(context, self.has_capacity().then_some(()))
     }
 
     pub(crate) fn poll_pop(&self, context: &Context<'_>) -> Poll<Result<Vec<u8>, Reason>> {

@@ -1,4 +1,4 @@
-//! Gathers the records of all groups into writes, and holds back what must wait until they are durable.
+//! Gathers the records of all groups into writes, and defers the actions that must wait until they are durable.
 //!
 //! One write is in flight at a time. The next one grows meanwhile, so writes get larger with the load.
 
@@ -12,40 +12,40 @@ use super::deadline::NEVER;
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::parts::Record;
 
-/// Bytes of staged entries, past which this host proposes nothing. At twice as many it takes no commands from leaders.
+/// The staged bytes beyond which this host stops proposing. At twice this size it also rejects leaders' commands.
 const STAGED_BYTES_MAX: usize = 16 << 20;
-/// Bytes of commands that a full disk still takes, so that those in flight can be committed and reads go on. After the last
-/// of them it takes as much again of the entries that leaders need, and then only votes.
+/// The bytes of commands still accepted on a full disk, so that those in flight can commit and reads continue. The same
+/// amount again is reserved for entries that leaders need. After that, only votes are stored.
 const RESERVE_BYTES: usize = 4 << 20;
-/// What a write takes of the reserve besides its entries, since a disk writes whole blocks.
-const WRITE_BYTES: usize = 4 << 10;
+/// The reserved disk space that each write uses beyond its entries, because a disk writes whole blocks.
+const WRITE_OVERHEAD_BYTES: usize = 4 << 10;
 
-/// What a group does once all records before it are durable.
-pub(super) enum Sequel {
-    /// A lane sends its votes and acknowledgements, and counts its own last entry.
-    Lane { lane: u16, messages: Vec<Message>, last: Option<(Term, Index)> },
-    /// The group takes the next step of its start or its end.
+/// An action that a group performs once all records staged before it are durable.
+pub(super) enum AfterWrite {
+    /// Sends a lane's votes and acknowledgements, and reports its last entry as persisted.
+    LanePersisted { lane: u16, messages: Vec<Message>, last_entry: Option<(Term, Index)> },
+    /// Continues the group's startup or shutdown.
     Flushed,
 }
 
 #[derive(Default)]
 pub(super) struct Journal {
     staged: Vec<(GroupId, Record)>,
-    /// The sequels that wait for the staged records.
-    after_staged: Vec<(GroupId, Sequel)>,
-    /// While a write is in flight, the sequels that wait for it.
-    after_write: Option<Vec<(GroupId, Sequel)>>,
-    ready: VecDeque<(GroupId, Sequel)>,
+    /// The actions that wait for the staged records to become durable.
+    staged_actions: Vec<(GroupId, AfterWrite)>,
+    /// The actions that wait for the write in flight. `None` if no write is in flight.
+    in_flight_actions: Option<Vec<(GroupId, AfterWrite)>>,
+    ready_actions: VecDeque<(GroupId, AfterWrite)>,
     staged_bytes: usize,
-    /// When the last write began, and since when this host has been running beside it.
-    began_at: Time,
-    timed_from: Time,
+    /// When the last write started.
+    write_started_at: Time,
+    stall_timer_start: Time,
     is_stalled: bool,
-    /// Set during a stall, and for a while after it.
+    /// The time until which the disk counts as slow: during a stall, and for a while after it.
     slow_until: Option<Time>,
-    /// While the disk is full: the bytes that the log has taken since.
-    reserve_used: Option<usize>,
-    /// The writes that have completed, and the time that they took.
+    /// The bytes logged since the disk became full. `None` while it is not full.
+    reserve_bytes_used: Option<usize>,
+    /// The number of completed writes.
     pub writes: u64,
     pub write_time: Micros,
 }
@@ -54,12 +54,12 @@ impl Journal {
     pub(super) fn stage(&mut self, log: GroupId, record: Record) {
         if let Record::Entry(entry) = &record {
             self.staged_bytes += entry.cost();
-            self.reserve_used = self.reserve_used.map(|used| used + entry.cost());
+            self.reserve_bytes_used = self.reserve_bytes_used.map(|used| used + entry.cost());
         }
         self.staged.push((log, record));
     }
 
-    /// Makes a log empty after this place, whatever was stored under its name.
+    /// Stages the records that reset `log` to an empty log after `(term, index)`, discarding its old state.
     pub(super) fn begin_log(
         &mut self,
         log: GroupId,
@@ -72,40 +72,40 @@ impl Journal {
         self.stage(log, Record::Doubt(doubt));
     }
 
-    /// Sequels come back from [`Self::take_sequel`] in the order given.
-    pub(super) fn then(&mut self, group: GroupId, sequel: Sequel) {
+    /// Queues an action for when all records staged so far are durable. [`Self::take_ready`] returns actions in order.
+    pub(super) fn when_durable(&mut self, group: GroupId, sequel: AfterWrite) {
         if !self.staged.is_empty() {
-            self.after_staged.push((group, sequel));
-        } else if let Some(after_write) = &mut self.after_write {
+            self.staged_actions.push((group, sequel));
+        } else if let Some(after_write) = &mut self.in_flight_actions {
             after_write.push((group, sequel));
         } else {
-            self.ready.push_back((group, sequel));
+            self.ready_actions.push_back((group, sequel));
         }
     }
 
     pub(super) fn take_records(&mut self, now: Time) -> Option<Vec<(GroupId, Record)>> {
-        if self.after_write.is_some() || self.staged.is_empty() {
+        if self.in_flight_actions.is_some() || self.staged.is_empty() {
             return None;
         }
-        (self.staged_bytes, self.began_at, self.timed_from) = (0, now, now);
-        self.reserve_used = self.reserve_used.map(|used| used + WRITE_BYTES);
-        self.after_write = Some(std::mem::take(&mut self.after_staged));
+        (self.staged_bytes, self.write_started_at, self.stall_timer_start) = (0, now, now);
+        self.reserve_bytes_used = self.reserve_bytes_used.map(|used| used + WRITE_OVERHEAD_BYTES);
+        self.in_flight_actions = Some(std::mem::take(&mut self.staged_actions));
         Some(std::mem::take(&mut self.staged))
     }
 
-    pub(super) fn written(&mut self, now: Time) {
+    pub(super) fn write_completed(&mut self, now: Time) {
         self.is_stalled = false;
         self.writes += 1;
-        self.write_time.0 += now.since(self.began_at).0;
-        self.ready.extend(self.after_write.take().expect("a write was in flight"));
+        self.write_time.0 += now.since(self.write_started_at).0;
+        self.ready_actions.extend(self.in_flight_actions.take().expect("a write was in flight"));
     }
 
-    /// Looks at the disk, once in a turn.
-    pub(super) fn review(&mut self, now: Time, election_timeout: Micros, is_full: bool) {
-        self.reserve_used = is_full.then(|| self.reserve_used.unwrap_or(0));
-        // A host that stood still itself may not have submitted the write, or seen its end.
+    /// Updates the disk's full, stalled and slow states. Called once per event-loop turn.
+    pub(super) fn update_health(&mut self, now: Time, election_timeout: Micros, is_full: bool) {
+        self.reserve_bytes_used = is_full.then(|| self.reserve_bytes_used.unwrap_or(0));
+        // Restart the stall timer if this host was paused, because it may not have submitted or polled the write.
         if now.since(self.stalls_at(election_timeout)).0 > election_timeout.0 / 2 {
-            self.timed_from = now;
+            self.stall_timer_start = now;
         }
         self.is_stalled |= now >= self.stalls_at(election_timeout);
         if self.is_stalled {
@@ -114,34 +114,34 @@ impl Journal {
         self.slow_until.take_if(|until| *until <= now);
     }
 
-    /// When the write in flight comes to count as stalled.
+    /// Returns the time at which the write in flight will count as stalled.
     pub(super) fn stalls_at(&self, election_timeout: Micros) -> Time {
-        if self.after_write.is_some() && !self.is_stalled {
-            Fitness::stalls_at(self.timed_from, election_timeout)
+        if self.in_flight_actions.is_some() && !self.is_stalled {
+            Fitness::stalls_at(self.stall_timer_start, election_timeout)
         } else {
             NEVER
         }
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.reserve_used.is_some()
+        self.reserve_bytes_used.is_some()
     }
 
     pub(super) fn is_slow(&self) -> bool {
         self.slow_until.is_some()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         !self.is_stalled && self.staged_bytes < STAGED_BYTES_MAX
     }
 
-    pub(super) fn fitness(&self) -> Fitness {
+    pub(super) fn load_level(&self) -> Fitness {
         if self.is_stalled {
             Fitness::Stalled
-        } else if self.reserve_used >= Some(2 * RESERVE_BYTES + COMMAND_BYTES_MAX) {
+        } else if self.reserve_bytes_used >= Some(2 * RESERVE_BYTES + COMMAND_BYTES_MAX) {
             Fitness::Exhausted
         } else if self.staged_bytes >= 2 * STAGED_BYTES_MAX
-            || self.reserve_used >= Some(RESERVE_BYTES)
+            || self.reserve_bytes_used >= Some(RESERVE_BYTES)
         {
             Fitness::Saturated
         } else if self.is_full() || self.is_slow() {
@@ -151,7 +151,7 @@ impl Journal {
         }
     }
 
-    pub(super) fn take_sequel(&mut self) -> Option<(GroupId, Sequel)> {
-        self.ready.pop_front()
+    pub(super) fn take_ready(&mut self) -> Option<(GroupId, AfterWrite)> {
+        self.ready_actions.pop_front()
     }
 }

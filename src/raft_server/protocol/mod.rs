@@ -1,7 +1,8 @@
 //! One host's protocol, without I/O: calls, frames and completions go in, and frames, records and jobs come out.
 //!
-//! A turn is a batch, as in Sunstar's reactor. The driver calls [`Protocol::begin_turn`], passes in everything that has
-//! arrived, and calls [`Protocol::finish_turn`]. All groups then share one write, and one frame for each peer.
+//! Each event-loop *turn* processes a batch of inputs, as in Sunstar's reactor. The driver calls
+//! [`Protocol::begin_turn`], passes in everything that has arrived, and calls [`Protocol::finish_turn`]. All groups
+//! then share one write, and one frame for each peer.
 //!
 //! Only the groups that got an input or reached a deadline take part in a turn, so idle groups cost nothing.
 
@@ -32,13 +33,13 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use sunstar_base::{GroupId, Micros, Time, WallTime};
 
-use self::assembly::Assembly;
-use self::calls::{Done, Request, Requests};
-use self::context::{AddressRule, Context, Stopwatch};
+use self::assembly::Reassembler;
+use self::calls::{Callback, Request, Requests};
+use self::context::{AddressValidator, Context, Stopwatch};
 use self::deadline::NEVER;
-use self::frame::{Frame, Note, Piece, Sender, Word};
+use self::frame::{Fragment, Frame, GroupMsg, HostMsg, Sender};
 use self::group::{Group, Importing};
-use self::jobs::{Job, Report};
+use self::jobs::{Job, JobResult};
 use self::outbox::Recipient;
 use self::peers::PeerEvent;
 use crate::api::config::HostConfig;
@@ -46,29 +47,29 @@ use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::Address;
 use crate::parts::{Arrival, FailureDetector, Record};
 
-/// The most groups of which a rumour is kept.
-const RUMOURS_MAX: usize = 1 << 16;
+/// The size limit of `Protocol::member_hints`.
+const MEMBER_HINTS_MAX: usize = 1 << 16;
 
-/// Election timeouts without a further piece, after which an incomplete note is given up.
-const ASSEMBLY_TIMEOUTS: u64 = 30;
+/// The number of election timeouts without a new fragment, after which an incomplete message is discarded.
+const REASSEMBLY_TIMEOUT_FACTOR: u64 = 30;
 
-/// The room for a turn's commands that is kept after a burst.
-const KEPT_COMMAND_BYTES: usize = 1 << 20;
+/// The capacity that the command buffer keeps between event-loop turns.
+const COMMAND_BUFFER_BYTES: usize = 1 << 20;
 
 /// All groups of one host.
 pub(crate) struct Protocol {
     context: Context,
-    assembly: Assembly,
+    reassembler: Reassembler,
     groups: BTreeMap<GroupId, Group>,
-    /// The groups that take part in this turn.
-    touched: BTreeSet<GroupId>,
-    /// When groups are due. An item is stale unless its time is its group's `armed`.
+    /// The groups to advance in this event-loop turn.
+    dirty_groups: BTreeSet<GroupId>,
+    /// The groups' deadlines. An item is stale unless its time equals its group's `armed`.
     timers: BinaryHeap<Reverse<(Time, GroupId)>>,
-    /// Who took this host for a member of a group that does not run here. Such a group is not founded again before
-    /// that host was asked.
-    rumours: BTreeMap<GroupId, Address>,
-    /// Set once the host is to stop: who waits for that.
-    stopping: Option<Vec<Done<()>>>,
+    /// For each group that does not run here, a host that sent it Raft messages. That host must be asked before the
+    /// group is created again.
+    member_hints: BTreeMap<GroupId, Address>,
+    /// The callers that wait for the host to stop. `Some` once a stop was requested.
+    stop_waiters: Option<Vec<Callback<()>>>,
 }
 
 impl Protocol {
@@ -77,16 +78,16 @@ impl Protocol {
         detector: Box<dyn FailureDetector>,
         seed: u64,
         stopwatch: Stopwatch,
-        address_rule: AddressRule,
+        address_rule: AddressValidator,
     ) -> Self {
         Self {
             context: Context::new(config, detector, seed, stopwatch, address_rule),
-            assembly: Assembly::default(),
+            reassembler: Reassembler::default(),
             groups: BTreeMap::new(),
-            touched: BTreeSet::new(),
+            dirty_groups: BTreeSet::new(),
             timers: BinaryHeap::new(),
-            rumours: BTreeMap::new(),
-            stopping: None,
+            member_hints: BTreeMap::new(),
+            stop_waiters: None,
         }
     }
 
@@ -96,23 +97,23 @@ impl Protocol {
     }
 
     pub(crate) fn take_requests(&mut self, Requests { list, commands }: &mut Requests) {
-        list.drain(..).for_each(|request| self.request(request, commands));
+        list.drain(..).for_each(|request| self.handle_request(request, commands));
         commands.clear();
-        commands.shrink_to(KEPT_COMMAND_BYTES);
+        commands.shrink_to(COMMAND_BUFFER_BYTES);
     }
 
-    fn request(&mut self, request: Request, commands: &[u8]) {
+    fn handle_request(&mut self, request: Request, commands: &[u8]) {
         match request {
             Request::Call(id, call) => match self.groups.get_mut(&id) {
                 Some(group) => {
-                    group.call(&mut self.context, call, commands);
-                    self.touched.insert(id);
+                    group.handle_call(&mut self.context, call, commands);
+                    self.dirty_groups.insert(id);
                 }
                 None => call.fail(Error::Rejected(Reason::Stopped)),
             },
             Request::Start(start, done) => match self.check_vacant(start.config.group) {
                 Ok(id) => {
-                    let rumour = self.rumours.remove(&id);
+                    let rumour = self.member_hints.remove(&id);
                     self.insert(id, |context| Group::start(context, *start, rumour, done));
                 }
                 Err(error) => done(Err(error)),
@@ -137,42 +138,42 @@ impl Protocol {
                 Err(error) => done(Err(error)),
             },
             Request::Stop(done) => {
-                self.stopping.get_or_insert_default().push(done);
-                self.each_group(Group::leave);
+                self.stop_waiters.get_or_insert_default().push(done);
+                self.each_group(Group::begin_stop);
             }
         }
     }
 
-    pub(crate) fn arrive(&mut self, arrival: Arrival) {
+    pub(crate) fn handle_arrival(&mut self, arrival: Arrival) {
         if let Arrival::Frame(bytes) = &arrival {
             self.context.received_bytes += bytes.len() as u64;
         }
         match arrival {
             Arrival::Frame(bytes) => match Frame::decode(&bytes) {
                 Ok(frame) => self.receive(frame),
-                Err(error) => self.context.complain(format_args!("dropped a frame: {error}")),
+                Err(error) => self.context.warn_throttled(format_args!("dropped a frame: {error}")),
             },
             Arrival::Disconnected(address) => {
-                self.context.peers.disconnected(self.context.now, &address);
-                self.tell_peer_events();
+                self.context.peers.record_disconnect(self.context.now, &address);
+                self.dispatch_peer_events();
             }
         }
     }
 
-    /// The records of the last [`Self::take_records`] are durable.
-    pub(crate) fn written(&mut self) {
-        self.context.journal.written(self.context.now);
+    /// Reports that the records from the last [`Self::take_records`] are durable.
+    pub(crate) fn write_completed(&mut self) {
+        self.context.journal.write_completed(self.context.now);
     }
 
-    pub(crate) fn report(&mut self, id: GroupId, mut report: Report) {
-        if let Report::Load(loaded @ Ok(None)) = &mut report
-            && let Some(error) = self.shared_node(id)
+    pub(crate) fn job_completed(&mut self, id: GroupId, mut report: JobResult) {
+        if let JobResult::Load(loaded @ Ok(None)) = &mut report
+            && let Some(error) = self.address_conflict(id)
         {
             *loaded = Err(Reason::Config(error));
         }
         let group = self.groups.get_mut(&id).expect("a group outlives its jobs");
-        group.report(&mut self.context, report);
-        self.touched.insert(id);
+        group.job_completed(&mut self.context, report);
+        self.dirty_groups.insert(id);
     }
 
     pub(crate) fn finish_turn(&mut self, is_disk_full: bool) {
@@ -183,25 +184,25 @@ impl Protocol {
             self.timers.pop();
             if let Some(group) = self.groups.get_mut(&id).filter(|group| group.armed == due) {
                 group.armed = NEVER;
-                self.touched.insert(id);
+                self.dirty_groups.insert(id);
             }
         }
-        // Their jobs may have filled or drained a pipe.
-        self.touched.extend(self.context.transfers.groups());
+        // Advance the groups with snapshot transfers, because their jobs may have filled or drained a pipe.
+        self.dirty_groups.extend(self.context.transfers.groups());
         loop {
-            while let Some((id, sequel)) = self.context.journal.take_sequel() {
+            while let Some((id, sequel)) = self.context.journal.take_ready() {
                 if let Some(group) = self.groups.get_mut(&id) {
-                    group.resume(&mut self.context, sequel);
-                    self.touched.insert(id);
+                    group.after_write(&mut self.context, sequel);
+                    self.dirty_groups.insert(id);
                 }
             }
-            let Some(id) = self.touched.pop_first() else { break };
-            self.advance(id);
+            let Some(id) = self.dirty_groups.pop_first() else { break };
+            self.advance_group(id);
         }
         self.context.turn += 1;
     }
 
-    /// The next write, unless one is in flight.
+    /// Takes the records for the next log write, unless a write is already in flight.
     pub(crate) fn take_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
         self.context.journal.take_records(self.context.now)
     }
@@ -224,31 +225,31 @@ impl Protocol {
         }
     }
 
-    /// When the next turn is due, if nothing arrives.
+    /// Returns when the protocol must next be polled if no input arrives.
     pub(crate) fn deadline(&self) -> Time {
         let groups = self.timers.peek().map_or(NEVER, |next| next.0.0);
         let Context { now, journal, peers, election_timeout, heartbeat_interval, .. } =
             &self.context;
-        // A storage does not wake its host when it has room again.
+        // Poll while the disk is full, because the storage does not wake the host when space is free again.
         let look_at = if journal.is_full() { *now + *heartbeat_interval } else { NEVER };
         groups.min(peers.deadline()).min(journal.stalls_at(*election_timeout)).min(look_at)
     }
 
-    /// Whether the host was to stop, and all its groups have.
+    /// Whether a stop was requested and all groups have stopped.
     pub(crate) fn has_stopped(&self) -> bool {
-        self.stopping.is_some() && self.groups.is_empty()
+        self.stop_waiters.is_some() && self.groups.is_empty()
     }
 
-    /// Fails all that still waits. Returns who waits for the host's end.
-    pub(crate) fn abandon(self, reason: &Reason) -> Vec<Done<()>> {
+    /// Fails all pending requests. Returns the callbacks that wait for the host to stop.
+    pub(crate) fn abort(self, reason: &Reason) -> Vec<Callback<()>> {
         for group in self.groups.into_values() {
-            group.abandon(reason);
+            group.abort(reason);
         }
-        self.stopping.unwrap_or_default()
+        self.stop_waiters.unwrap_or_default()
     }
 
     fn check_vacant(&self, id: GroupId) -> Result<GroupId, Error> {
-        if self.stopping.is_some() {
+        if self.stop_waiters.is_some() {
             return Err(Error::Rejected(Reason::Stopped));
         }
         if id >= GroupId::END {
@@ -257,8 +258,8 @@ impl Protocol {
         if self.groups.contains_key(&id) { Err(ConfigError::Running(id).into()) } else { Ok(id) }
     }
 
-    /// Peers are known by their IDs. So a new group cannot list an ID at another address than a running group does.
-    fn shared_node(&self, id: GroupId) -> Option<ConfigError> {
+    /// Returns an error if a new group lists a node ID at a different address than a running group does.
+    fn address_conflict(&self, id: GroupId) -> Option<ConfigError> {
         let founders = self.groups[&id].founders()?.all();
         let is_new = |&(node, at): &_| {
             node != self.context.node() && self.context.peers.address(node) != Some(at)
@@ -281,7 +282,7 @@ impl Protocol {
         self.context.group_count = self.groups.len();
     }
 
-    fn advance(&mut self, id: GroupId) {
+    fn advance_group(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let due = group.advance(&mut self.context);
         if group.has_ended() {
@@ -299,67 +300,72 @@ impl Protocol {
             let Sender { node, address, .. } = sender;
             let to = to.unwrap_or(own);
             let what = format_args!("dropped a frame from {node} at {address:?} for {to}");
-            return self.context.complain(what);
+            return self.context.warn_throttled(what);
         }
-        let pings = notes.iter().any(|(_, note)| matches!(note, Note::Ping(_)));
-        let is_peer = self.context.peers.heard(self.context.now, &sender, pings);
-        self.tell_peer_events();
+        let pings = notes.iter().any(|(_, note)| matches!(note, HostMsg::Ping(_)));
+        let is_peer = self.context.peers.record_frame(self.context.now, &sender, pings);
+        self.dispatch_peer_events();
         for (id, note) in notes {
             match note {
-                Note::Ask { .. } | Note::Blank(_) | Note::Description(_) | Note::Absent => {
+                HostMsg::Discover { .. }
+                | HostMsg::Uninitialized(_)
+                | HostMsg::GroupInfo(_)
+                | HostMsg::NotRunning => {
                     self.deliver(&sender, id, note);
                 }
                 _ if !is_peer => {
                     let Sender { node, address, .. } = sender;
                     let what = format_args!("{address:?} claims to be {node}, which is elsewhere");
-                    self.context.complain(what);
+                    self.context.warn_throttled(what);
                 }
-                Note::Piece(piece) => self.take_piece(sender, &piece),
-                Note::Ping(pulse) => {
+                HostMsg::Fragment(piece) => self.receive_fragment(sender, &piece),
+                HostMsg::Ping(pulse) => {
                     self.context.outbox.answer_ping(sender.node, pulse.as_ref());
-                    self.context.peers.take_pulse(self.context.now, sender.node, pulse);
+                    self.context.peers.record_ping_info(self.context.now, sender.node, pulse);
                 }
-                Note::Pong(pulse) => {
-                    self.context.outbox.take_pong(sender.node, pulse.as_ref());
-                    self.context.peers.take_pulse(self.context.now, sender.node, pulse);
-                    self.context.peers.answered(self.context.now, sender.node);
-                    self.tell_peer_events();
+                HostMsg::Pong(pulse) => {
+                    self.context.outbox.handle_pong(sender.node, pulse.as_ref());
+                    self.context.peers.record_ping_info(self.context.now, sender.node, pulse);
+                    self.context.peers.record_pong(self.context.now, sender.node);
+                    self.dispatch_peer_events();
                 }
-                Note::Member { .. } => {
-                    self.context.peers.keep(self.context.now, sender.node);
+                HostMsg::Group { .. } => {
+                    self.context.peers.keep_alive(self.context.now, sender.node);
                     self.deliver(&sender, id, note);
                 }
             }
         }
     }
 
-    fn take_piece(&mut self, sender: Sender<'_>, piece: &Piece<'_>) {
-        let Some(bytes) = self.assembly.add(self.context.now, sender.life, piece) else { return };
-        match Frame::decode_notes(&bytes) {
+    fn receive_fragment(&mut self, sender: Sender<'_>, piece: &Fragment<'_>) {
+        let Some(bytes) = self.reassembler.add(self.context.now, sender.life, piece) else {
+            return;
+        };
+        match Frame::decode_messages(&bytes) {
             Ok(mut notes) => {
-                notes.retain(|(_, note)| matches!(note, Note::Member { .. }));
+                notes.retain(|(_, note)| matches!(note, HostMsg::Group { .. }));
                 self.receive(Frame { sender, to: None, notes });
             }
-            Err(error) => self.context.complain(format_args!("dropped a note: {error}")),
+            Err(error) => self.context.warn_throttled(format_args!("dropped a note: {error}")),
         }
     }
 
-    fn deliver(&mut self, sender: &Sender<'_>, id: GroupId, note: Note<'_>) {
+    fn deliver(&mut self, sender: &Sender<'_>, id: GroupId, note: HostMsg<'_>) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.receive(&mut self.context, sender, note);
-            self.touched.insert(id);
-        } else if let Note::Ask { .. } | Note::Member { .. } = note {
-            let is_rumour = matches!(note, Note::Member { word: Word::Raft { .. }, .. });
-            if is_rumour && self.rumours.len() < RUMOURS_MAX {
-                self.rumours.insert(id, sender.address.into());
+            self.dirty_groups.insert(id);
+        } else if let HostMsg::Discover { .. } | HostMsg::Group { .. } = note {
+            let is_rumour = matches!(note, HostMsg::Group { body: GroupMsg::Raft { .. }, .. });
+            if is_rumour && self.member_hints.len() < MEMBER_HINTS_MAX {
+                self.member_hints.insert(id, sender.address.into());
             }
-            self.context.outbox.reply(sender, id, &Note::Absent);
+            self.context.outbox.reply(sender, id, &HostMsg::NotRunning);
         }
     }
 
     fn watch_disk(&mut self, is_full: bool) {
         let Context { now, journal, outbox, election_timeout, config, .. } = &mut self.context;
-        journal.review(*now, *election_timeout, is_full);
+        journal.update_health(*now, *election_timeout, is_full);
         let (health, is_slow, node) = (&mut outbox.pulse.health, journal.is_slow(), config.node);
         if (health.is_full, health.is_slow) == (is_full, is_slow) {
             return;
@@ -370,30 +376,30 @@ impl Protocol {
             (_, true) => tracing::warn!(%node, "a write of the log has stalled: check the disk"),
             _ => tracing::info!(%node, "the disk works again"),
         }
-        self.touched.extend(self.groups.keys());
+        self.dirty_groups.extend(self.groups.keys());
     }
 
     fn watch_peers(&mut self) {
         let Context { now, election_timeout, peers, outbox, .. } = &mut self.context;
-        if peers.is_roll_call_due(*now) {
-            self.assembly.expire(*now - Micros(ASSEMBLY_TIMEOUTS * election_timeout.0));
-            outbox.keep_links(|node| peers.address(node).is_some());
+        if peers.is_refresh_due(*now) {
+            self.reassembler.expire(*now - Micros(REASSEMBLY_TIMEOUT_FACTOR * election_timeout.0));
+            outbox.retain_links(|node| peers.address(node).is_some());
             for group in self.groups.values() {
-                group.each_member(|node| peers.keep(*now, node));
+                group.each_member(|node| peers.keep_alive(*now, node));
             }
         }
         for node in peers.take_pings(*now) {
             outbox.ping(node);
         }
         if std::mem::take(&mut peers.has_news) {
-            self.touched.extend(self.groups.keys());
+            self.dirty_groups.extend(self.groups.keys());
         }
-        self.tell_peer_events();
+        self.dispatch_peer_events();
     }
 
-    fn tell_peer_events(&mut self) {
+    fn dispatch_peer_events(&mut self) {
         for event in self.context.peers.take_events() {
-            self.context.outbox.pulse.health.missed = self.context.peers.missed().collect();
+            self.context.outbox.pulse.health.missed = self.context.peers.unreachable().collect();
             if let PeerEvent::Down(node) = event {
                 self.context.outbox.reset(node);
             }
@@ -404,7 +410,7 @@ impl Protocol {
     fn each_group(&mut self, mut visit: impl FnMut(&mut Group, &mut Context)) {
         for (&id, group) in &mut self.groups {
             visit(group, &mut self.context);
-            self.touched.insert(id);
+            self.dirty_groups.insert(id);
         }
     }
 }

@@ -1,74 +1,80 @@
-//! Gathers a turn's notes of all groups into one frame for each peer. Entries and snapshots pass through its `link`.
+//! Batches all groups' messages into one frame per peer and event-loop turn. `link` paces entries and snapshots.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_raft::MessageBody;
 
-use super::frame::{Frame, Note, Pulse, Sender, Word};
-use super::link::{Link, Parcel, Queue, Subject};
+use super::frame::{Frame, GroupMsg, HostMsg, PingInfo, Sender};
+use super::link::{DedupKey, Link, QueueId, QueuedMessage};
 use crate::api::config::{COMMAND_BYTES_MAX, HostConfig};
 use crate::api::members::Address;
 use crate::parts::FRAME_BYTES_MAX;
 
-/// A frame of this many bytes takes no further note.
-const FULL_BYTES: usize = 1 << 20;
-const _: () = assert!(2 * FULL_BYTES + COMMAND_BYTES_MAX < FRAME_BYTES_MAX);
+/// The size at which a frame accepts no more messages.
+const FRAME_FULL_BYTES: usize = 1 << 20;
+const _: () = assert!(2 * FRAME_FULL_BYTES + COMMAND_BYTES_MAX < FRAME_BYTES_MAX);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Recipient {
     Node(NodeId),
-    /// Whoever listens there. A server that seeks its group is no member yet, and may not know who its contacts are.
+    /// Any host at this address. A server that is looking for its group may not know its contacts' IDs.
     Address(Address),
 }
 
 pub(super) struct Outbox {
-    /// The time of this turn.
+    /// The time at the start of this event-loop turn.
     pub now: Time,
-    /// What this host says of itself. The mark is the last number given to a ping or a parcel.
-    pub pulse: Pulse,
+    /// The status that this host sends in pings. Its `sequence` is the last number given to a ping or queued message.
+    pub pulse: PingInfo,
     election_timeout: Micros,
-    frames: Frames,
-    /// For the peers that return marks.
+    frames: FrameBuffers,
+    /// The flow control state for each peer that echoes ping sequence numbers.
     links: BTreeMap<NodeId, Link>,
 }
 
-struct Frames {
+struct FrameBuffers {
     node: NodeId,
     address: Address,
-    life: u64,
-    /// The frames that take further notes.
+    boot_id: u64,
+    /// The frames that still accept messages.
     open: BTreeMap<Recipient, Vec<u8>>,
     full: Vec<(Recipient, Vec<u8>)>,
 }
 
 impl Outbox {
-    pub(super) fn new(config: &HostConfig, life: u64) -> Self {
+    pub(super) fn new(config: &HostConfig, boot_id: u64) -> Self {
         let (node, address) = (config.node, config.address.clone());
         Self {
             now: Time(0),
-            // A late pong for an earlier life must match no mark.
-            pulse: Pulse { mark: life / 2, ..Pulse::default() },
+            // Start at a random sequence number, so that a late pong from before a restart matches no ping.
+            pulse: PingInfo { mark: boot_id / 2, ..PingInfo::default() },
             election_timeout: config.election_timeout.into(),
-            frames: Frames { node, address, life, open: BTreeMap::new(), full: Vec::new() },
+            frames: FrameBuffers {
+                node,
+                address,
+                boot_id,
+                open: BTreeMap::new(),
+                full: Vec::new(),
+            },
             links: BTreeMap::new(),
         }
     }
 
-    pub(super) fn send(&mut self, to: NodeId, group: GroupId, note: &Note<'_>) {
-        let Some(((queue, subject), link)) = place_of(group, note).zip(self.links.get_mut(&to))
+    pub(super) fn send(&mut self, to: NodeId, group: GroupId, note: &HostMsg<'_>) {
+        let Some(((queue, subject), link)) = queue_for(group, note).zip(self.links.get_mut(&to))
         else {
             return note.encode(group, self.frames.open(Recipient::Node(to)));
         };
-        if subject.is_some_and(|subject| link.carries(self.now, subject)) {
+        if subject.is_some_and(|subject| link.is_in_flight(self.now, subject)) {
             return;
         }
         let frame = self.frames.open(Recipient::Node(to));
         let start = frame.len();
         note.encode(group, frame);
-        if !link.maybe_pass(frame.len() - start) {
+        if !link.try_send_now(frame.len() - start) {
             self.pulse.mark += 1;
-            link.enqueue(Parcel {
+            link.enqueue(QueuedMessage {
                 number: self.pulse.mark,
                 queue,
                 subject,
@@ -78,24 +84,24 @@ impl Outbox {
         }
     }
 
-    pub(super) fn carries(&self, to: NodeId, subject: Subject) -> bool {
-        self.links.get(&to).is_some_and(|link| link.carries(self.now, subject))
+    pub(super) fn is_in_flight(&self, to: NodeId, subject: DedupKey) -> bool {
+        self.links.get(&to).is_some_and(|link| link.is_in_flight(self.now, subject))
     }
 
     pub(super) fn ping(&mut self, to: NodeId) {
         let mark = put_ping(&mut self.pulse, self.frames.open(Recipient::Node(to)));
         if let Some(link) = self.links.get_mut(&to) {
-            link.mark(self.now, mark, None);
+            link.record_ping(self.now, mark, None);
             link.forget_delivered(self.now);
         }
     }
 
-    pub(super) fn answer_ping(&mut self, to: NodeId, theirs: Option<&Pulse>) {
-        let pulse = theirs.map(|theirs| Pulse { mark: theirs.mark, ..self.pulse.clone() });
-        self.send(to, GroupId(0), &Note::Pong(pulse));
+    pub(super) fn answer_ping(&mut self, to: NodeId, theirs: Option<&PingInfo>) {
+        let pulse = theirs.map(|theirs| PingInfo { mark: theirs.mark, ..self.pulse.clone() });
+        self.send(to, GroupId(0), &HostMsg::Pong(pulse));
     }
 
-    pub(super) fn take_pong(&mut self, from: NodeId, theirs: Option<&Pulse>) {
+    pub(super) fn handle_pong(&mut self, from: NodeId, theirs: Option<&PingInfo>) {
         if let Some(theirs) = theirs {
             let link = self.links.entry(from).or_insert_with(|| Link::new(self.election_timeout));
             link.acknowledge(self.now, theirs.mark);
@@ -104,54 +110,54 @@ impl Outbox {
         }
     }
 
-    /// Drops what waits for a peer that is down. Raft begins anew with it when it is back.
+    /// Drops the queued messages for a peer that is down. Raft resynchronizes the peer when it is back.
     pub(super) fn reset(&mut self, node: NodeId) {
         self.links.entry(node).and_modify(|link| *link = Link::new(self.election_timeout));
     }
 
-    pub(super) fn keep_links(&mut self, is_kept: impl Fn(NodeId) -> bool) {
+    pub(super) fn retain_links(&mut self, is_kept: impl Fn(NodeId) -> bool) {
         self.links.retain(|&node, _| is_kept(node));
     }
 
-    pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, note: &Note<'_>) {
+    pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, note: &HostMsg<'_>) {
         note.encode(group, self.frames.open(Recipient::Address(to.clone())));
     }
 
     /// Answers at the address that the sender gave, whether or not it is a peer.
-    pub(super) fn reply(&mut self, to: &Sender<'_>, group: GroupId, note: &Note<'_>) {
+    pub(super) fn reply(&mut self, to: &Sender<'_>, group: GroupId, note: &HostMsg<'_>) {
         note.encode(group, self.frames.open(Recipient::Address(to.address.into())));
     }
 
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (Recipient, Vec<u8>)> {
         let Self { now, pulse, frames, links, .. } = self;
         for (&node, link) in links {
-            while let Some(part) = link.take_part() {
+            while let Some(part) = link.next_slice() {
                 let frame = frames.open(Recipient::Node(node));
-                if let Some(note) = part.as_note() {
+                if let Some(note) = part.as_small_message() {
                     frame.extend_from_slice(note);
                 } else {
-                    Note::Piece(part.as_piece()).encode(GroupId(0), frame);
-                    link.mark(*now, put_ping(pulse, frame), Some(part));
+                    HostMsg::Fragment(part.as_fragment()).encode(GroupId(0), frame);
+                    link.record_ping(*now, put_ping(pulse, frame), Some(part));
                     frames.close(&Recipient::Node(node));
                 }
             }
-            if link.wants_mark() {
-                link.mark(*now, put_ping(pulse, frames.open(Recipient::Node(node))), None);
+            if link.needs_ping() {
+                link.record_ping(*now, put_ping(pulse, frames.open(Recipient::Node(node))), None);
             }
         }
         frames.full.drain(..).chain(std::iter::from_fn(|| frames.open.pop_first()))
     }
 }
 
-impl Frames {
-    /// The frame that takes the next note.
+impl FrameBuffers {
+    /// Returns the frame for the next message to `to`, starting a new one if necessary.
     fn open(&mut self, to: Recipient) -> &mut Vec<u8> {
-        if self.open.get(&to).is_some_and(|frame| frame.len() >= FULL_BYTES) {
+        if self.open.get(&to).is_some_and(|frame| frame.len() >= FRAME_FULL_BYTES) {
             self.close(&to);
         }
         self.open.entry(to).or_insert_with_key(|to| {
             let sender =
-                Sender { node: self.node, life: self.life, address: self.address.as_str() };
+                Sender { node: self.node, life: self.boot_id, address: self.address.as_str() };
             let meant = if let Recipient::Node(id) = to { Some(*id) } else { None };
             let mut frame = Vec::with_capacity(256);
             Frame::encode_head(&sender, meant, &mut frame);
@@ -164,28 +170,31 @@ impl Frames {
     }
 }
 
-/// Appends a ping to a frame. Returns its mark.
-fn put_ping(pulse: &mut Pulse, frame: &mut Vec<u8>) -> u64 {
+/// Appends a ping to a frame, and returns its sequence number.
+fn put_ping(pulse: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
     pulse.mark += 1;
-    Note::Ping(Some(pulse.clone())).encode(GroupId(0), frame);
+    HostMsg::Ping(Some(pulse.clone())).encode(GroupId(0), frame);
     pulse.mark
 }
 
-/// Where a note waits for the window, or `None` if it overtakes those that do. An empty append asks what became of the
-/// ones before it, so it stays behind them.
-fn place_of(group: GroupId, note: &Note<'_>) -> Option<(Queue, Option<Subject>)> {
+/// Returns a message's send queue, or `None` if it bypasses flow control. An empty append is queued too, because it
+/// probes the outcome of earlier appends.
+fn queue_for(group: GroupId, note: &HostMsg<'_>) -> Option<(QueueId, Option<DedupKey>)> {
     match *note {
-        Note::Member { word: Word::Chunk { transfer, sequence, .. }, .. } => {
-            Some((Queue::Snapshot(group), Some(Subject::Chunk { transfer, sequence })))
+        HostMsg::Group { body: GroupMsg::Chunk { transfer, sequence, .. }, .. } => {
+            Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer, sequence })))
         }
-        Note::Member { word: Word::Raft { lane, ref message }, .. } => {
+        HostMsg::Group { body: GroupMsg::Raft { lane, ref message }, .. } => {
             let (log, term) = (group.with_lane(lane), message.term);
             match &message.body {
-                MessageBody::Append { previous_index, entries, .. } if !entries.is_empty() => Some(
-                    (Queue::Log(log), Some(Subject::Entries { log, term, after: *previous_index })),
-                ),
+                MessageBody::Append { previous_index, entries, .. } if !entries.is_empty() => {
+                    Some((
+                        QueueId::Log(log),
+                        Some(DedupKey::Entries { log, term, prev_index: *previous_index }),
+                    ))
+                }
                 MessageBody::Append { .. } | MessageBody::Propose { .. } => {
-                    Some((Queue::Log(log), None))
+                    Some((QueueId::Log(log), None))
                 }
                 _ => None,
             }

@@ -1,28 +1,28 @@
-//! What a Raft entry holds: one member's commands of one turn, or a change of the roster.
+//! The payload of a Raft entry: a batch of one member's commands, or a membership or leader change.
 //!
-//! An entry without bytes only says how far its lane has come.
+//! An empty payload only advances its lane's timestamp.
 
-use super::codec::{Malformed, Put, Reader};
+use super::codec::{Malformed, PutFields, Reader};
 use super::roster::Change;
 use crate::api::members::Members;
 
-const COMMANDS: u8 = 1;
-const CHANGE: u8 = 2;
-/// The kind, and the ticket.
-const HEAD_BYTES: usize = 17;
+const KIND_COMMANDS: u8 = 1;
+const KIND_CHANGE: u8 = 2;
+/// The size of a payload's kind byte and `ProposalId`.
+const HEADER_BYTES: usize = 17;
 
-/// Names one attempt of one server to log an entry. The server knows its own entries by it, whoever appended them.
+/// Identifies one attempt to propose an entry. A server recognizes its own entries by it, whichever leader appended them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ticket {
-    /// Drawn at random when the server starts.
+pub(crate) struct ProposalId {
+    /// The proposing server's random id, chosen at startup.
     pub origin: u64,
     pub attempt: u64,
 }
 
 /// An entry's bytes before they are logged.
-pub(super) struct Draft(Vec<u8>);
+pub(super) struct PayloadBuf(Vec<u8>);
 
-/// An entry's bytes, read.
+/// A decoded entry payload.
 pub(super) enum Payload<'a> {
     Commands(Commands<'a>),
     Change(Change),
@@ -31,16 +31,16 @@ pub(super) enum Payload<'a> {
 /// The commands of an entry. All their lengths were checked, so that an entry is never applied in part.
 pub(super) struct Commands<'a>(Reader<'a>);
 
-impl Draft {
-    pub(super) fn of_commands() -> Self {
-        let mut bytes = vec![0; HEAD_BYTES];
-        bytes[0] = COMMANDS;
+impl PayloadBuf {
+    pub(super) fn for_commands() -> Self {
+        let mut bytes = vec![0; HEADER_BYTES];
+        bytes[0] = KIND_COMMANDS;
         Self(bytes)
     }
 
-    pub(super) fn of_change(change: &Change, expected: Option<&Members>) -> Self {
-        let mut bytes = vec![0; HEAD_BYTES];
-        bytes[0] = CHANGE;
+    pub(super) fn from_change(change: &Change, expected: Option<&Members>) -> Self {
+        let mut bytes = vec![0; HEADER_BYTES];
+        bytes[0] = KIND_CHANGE;
         change.encode(&mut bytes);
         if let Some(members) = expected {
             bytes.put_members(members);
@@ -49,7 +49,7 @@ impl Draft {
     }
 
     pub(super) fn holds_commands(&self) -> bool {
-        self.0[0] == COMMANDS
+        self.0[0] == KIND_COMMANDS
     }
 
     pub(super) fn reserve(&mut self, bytes: usize) {
@@ -68,16 +68,16 @@ impl Draft {
         &self.0
     }
 
-    /// The bytes for one attempt.
-    pub(super) fn stamped(&mut self, ticket: Ticket) -> &[u8] {
+    /// Writes the proposal id into the header, and returns the payload.
+    pub(super) fn with_id(&mut self, ticket: ProposalId) -> &[u8] {
         self.0[1..9].copy_from_slice(&ticket.origin.to_le_bytes());
-        self.0[9..HEAD_BYTES].copy_from_slice(&ticket.attempt.to_le_bytes());
+        self.0[9..HEADER_BYTES].copy_from_slice(&ticket.attempt.to_le_bytes());
         &self.0
     }
 }
 
-impl Ticket {
-    pub(super) fn of(payload: &[u8]) -> Option<Self> {
+impl ProposalId {
+    pub(super) fn from_payload(payload: &[u8]) -> Option<Self> {
         let mut reader = Reader(payload.get(1..)?);
         Some(Self { origin: reader.u64().ok()?, attempt: reader.u64().ok()? })
     }
@@ -86,27 +86,27 @@ impl Ticket {
 impl<'a> Payload<'a> {
     pub(super) fn decode(payload: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(payload);
-        match reader.take(HEAD_BYTES)?[0] {
-            COMMANDS => {
+        match reader.take(HEADER_BYTES)?[0] {
+            KIND_COMMANDS => {
                 let mut rest = reader.clone();
                 while !rest.is_empty() {
                     rest.bytes()?;
                 }
                 Ok(Self::Commands(Commands(reader)))
             }
-            CHANGE => Change::decode(&mut reader).map(Self::Change),
+            KIND_CHANGE => Change::decode(&mut reader).map(Self::Change),
             _ => Err(Malformed::Invalid("kind of entry")),
         }
     }
 
-    /// The change that a payload holds, without reading any commands.
-    pub(super) fn change_in(payload: &[u8]) -> Option<Change> {
-        Self::request_in(payload).map(|(change, _)| change)
+    /// Decodes the membership or leader change in a payload, if any, without parsing commands.
+    pub(super) fn decode_change(payload: &[u8]) -> Option<Change> {
+        Self::decode_request(payload).map(|(change, _)| change)
     }
 
-    /// The change that a payload holds, and the members that it expects. Only the leader reads those, before it appends.
-    pub(super) fn request_in(payload: &[u8]) -> Option<(Change, Option<Members>)> {
-        let body = payload.get(HEAD_BYTES..).filter(|_| payload[0] == CHANGE)?;
+    /// Decodes a payload's change and the members that it requires. Only the leader checks those, before appending.
+    pub(super) fn decode_request(payload: &[u8]) -> Option<(Change, Option<Members>)> {
+        let body = payload.get(HEADER_BYTES..).filter(|_| payload[0] == KIND_CHANGE)?;
         let mut reader = Reader(body);
         Some((Change::decode(&mut reader).ok()?, reader.members().ok()))
     }
@@ -114,11 +114,11 @@ impl<'a> Payload<'a> {
 
 impl<'a> Commands<'a> {
     /// The commands in the last `bytes` of a payload that was decoded before.
-    pub(super) fn last_of(payload: &'a [u8], bytes: usize) -> Self {
+    pub(super) fn from_payload_tail(payload: &'a [u8], bytes: usize) -> Self {
         Self(Reader(&payload[payload.len() - bytes..]))
     }
 
-    /// The bytes of the commands that are left.
+    /// Returns the encoded size of the remaining commands.
     pub(super) fn bytes(&self) -> usize {
         self.0.0.len()
     }

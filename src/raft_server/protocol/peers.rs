@@ -1,27 +1,27 @@
-//! The other hosts: where they are, and what the groups are told of their lives.
+//! Tracks the other hosts' addresses and liveness, and reports changes to the groups.
 //!
-//! A peer is kept, and pinged, while some group has it as a member or hears from it. Any other host that sends a frame is
-//! remembered for an election timeout, and not pinged: two hosts would keep each other for ever.
+//! A peer is retained and pinged while some group lists it or receives its messages. Any other sender is remembered for
+//! an election timeout but not pinged, or two hosts would retain each other forever.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 
 use super::deadline::NEVER;
-use super::frame::{Health, Pulse, Sender};
+use super::frame::{Health, PingInfo, Sender};
 use crate::api::config::HostConfig;
 use crate::api::members::Address;
 use crate::parts::FailureDetector;
 
-/// Election timeouts between two calls for the groups' members. A peer is kept for twice as long.
-const ROLL_CALL_TIMEOUTS: u64 = 10;
+/// The election timeouts between refreshes of the peers from the groups' members. A peer is retained twice as long.
+const REFRESH_PERIOD_FACTOR: u64 = 10;
 
-/// News of a peer, for all groups.
+/// A change in a peer's liveness, delivered to all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerEvent {
     Up {
         node: NodeId,
-        life: u64,
+        boot_id: u64,
     },
     Down(NodeId),
     /// Frames may be lost, although the peer still counts as alive.
@@ -29,133 +29,134 @@ pub(super) enum PeerEvent {
 }
 
 pub(super) struct Peers {
-    own: NodeId,
+    own_id: NodeId,
     election_timeout: Micros,
     ping_interval: Micros,
     detector: Box<dyn FailureDetector>,
-    known: BTreeMap<NodeId, Peer>,
+    by_node: BTreeMap<NodeId, Peer>,
     events: Vec<PeerEvent>,
-    /// Peers to ping before their turn, because they are new or have just restarted.
-    urgent: Vec<NodeId>,
+    /// The peers to ping immediately, because they are new or have just restarted.
+    urgent_pings: Vec<NodeId>,
     ping_at: Time,
-    roll_call_at: Time,
+    refresh_at: Time,
     /// The peers that have been down for an election timeout.
-    long_missed: Vec<NodeId>,
-    /// Whether `long_missed` or a peer's health has changed, so that leaders must look at their lanes.
+    long_down_nodes: Vec<NodeId>,
+    /// Whether `long_down_nodes` or a peer's health has changed, so that leaders must re-evaluate their lanes.
     pub has_news: bool,
 }
 
 struct Peer {
     address: Address,
-    /// The life of its last frame.
-    life: Option<u64>,
-    /// The last `Up` or `Down` that the groups were told.
-    told: Option<PeerEvent>,
-    told_at: Time,
-    /// Its last pulse, and when that came.
-    pulse: Option<(Pulse, Time)>,
-    /// Before then it has had no time to answer, so its silence means nothing.
-    excused_until: Time,
-    kept_until: Time,
+    /// The boot id in the peer's last frame.
+    boot_id: Option<u64>,
+    /// The last `Up` or `Down` event reported to the groups.
+    last_event: Option<PeerEvent>,
+    last_event_at: Time,
+    /// The status in the peer's last ping or pong, and its arrival time.
+    ping_info: Option<(PingInfo, Time)>,
+    /// The end of the grace period in which a new peer is not reported as down.
+    grace_until: Time,
+    retained_until: Time,
     remembered_until: Time,
 }
 
 impl Peers {
     pub(super) fn new(config: &HostConfig, detector: Box<dyn FailureDetector>) -> Self {
         Self {
-            own: config.node,
+            own_id: config.node,
             election_timeout: config.election_timeout.into(),
             ping_interval: (2 * config.heartbeat_interval).into(),
             detector,
-            known: BTreeMap::new(),
+            by_node: BTreeMap::new(),
             events: Vec::new(),
-            urgent: Vec::new(),
+            urgent_pings: Vec::new(),
             ping_at: Time(0),
-            roll_call_at: Time(0),
-            long_missed: Vec::new(),
+            refresh_at: Time(0),
+            long_down_nodes: Vec::new(),
             has_news: false,
         }
     }
 
     pub(super) fn address(&self, node: NodeId) -> Option<&Address> {
-        self.known.get(&node).map(|peer| &peer.address)
+        self.by_node.get(&node).map(|peer| &peer.address)
     }
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = &Address> {
-        self.known.values().map(|peer| &peer.address)
+        self.by_node.values().map(|peer| &peer.address)
     }
 
     pub(super) fn is_up(&self, node: NodeId) -> bool {
-        self.known.get(&node).is_some_and(Peer::is_up)
+        self.by_node.get(&node).is_some_and(Peer::is_up)
     }
 
-    pub(super) fn missed(&self) -> impl Iterator<Item = NodeId> {
-        self.known
+    pub(super) fn unreachable(&self) -> impl Iterator<Item = NodeId> {
+        self.by_node
             .iter()
-            .filter(|(_, peer)| matches!(peer.told, Some(PeerEvent::Down(_))))
+            .filter(|(_, peer)| matches!(peer.last_event, Some(PeerEvent::Down(_))))
             .map(|(&node, _)| node)
     }
 
-    pub(super) fn long_missed(&self) -> &[NodeId] {
-        &self.long_missed
+    pub(super) fn long_down_nodes(&self) -> &[NodeId] {
+        &self.long_down_nodes
     }
 
-    /// What a peer last said of itself, unless it is down or sends no pulses.
+    /// Returns a peer's last reported health, or `None` if the peer is down or reports none.
     pub(super) fn health(&self, node: NodeId) -> Option<&Health> {
-        self.pulse(node).map(|(pulse, _)| &pulse.health)
+        self.ping_info(node).map(|(pulse, _)| &pulse.health)
     }
 
-    /// What a peer's wall clock shows, less the time that its pulse travelled.
-    pub(super) fn date(&self, now: Time, node: NodeId) -> Option<WallTime> {
-        self.pulse(node).map(|(pulse, at)| WallTime(pulse.date.0.saturating_add(now.since(*at).0)))
+    /// Estimates a peer's wall clock. The estimate lags by the transit time of its last ping.
+    pub(super) fn wall_time(&self, now: Time, node: NodeId) -> Option<WallTime> {
+        self.ping_info(node)
+            .map(|(pulse, at)| WallTime(pulse.date.0.saturating_add(now.since(*at).0)))
     }
 
-    fn pulse(&self, node: NodeId) -> Option<&(Pulse, Time)> {
-        self.known.get(&node).filter(|peer| peer.is_up())?.pulse.as_ref()
+    fn ping_info(&self, node: NodeId) -> Option<&(PingInfo, Time)> {
+        self.by_node.get(&node).filter(|peer| peer.is_up())?.ping_info.as_ref()
     }
 
-    pub(super) fn take_pulse(&mut self, now: Time, node: NodeId, pulse: Option<Pulse>) {
-        let Some(peer) = self.known.get_mut(&node) else { return };
+    pub(super) fn record_ping_info(&mut self, now: Time, node: NodeId, pulse: Option<PingInfo>) {
+        let Some(peer) = self.by_node.get_mut(&node) else { return };
         self.has_news |=
-            peer.pulse.as_ref().map(|it| &it.0.health) != pulse.as_ref().map(|it| &it.health);
-        peer.pulse = pulse.map(|pulse| (pulse, now));
+            peer.ping_info.as_ref().map(|it| &it.0.health) != pulse.as_ref().map(|it| &it.health);
+        peer.ping_info = pulse.map(|pulse| (pulse, now));
     }
 
-    /// What a group that starts now has missed.
-    pub(super) fn events_so_far(&self) -> Vec<PeerEvent> {
-        self.known.values().filter_map(|peer| peer.told).collect()
+    /// Returns each peer's latest liveness event, to initialize a group that starts now.
+    pub(super) fn latest_events(&self) -> Vec<PeerEvent> {
+        self.by_node.values().filter_map(|peer| peer.last_event).collect()
     }
 
-    pub(super) fn event_of(&self, node: NodeId) -> Option<PeerEvent> {
-        self.known.get(&node)?.told
+    pub(super) fn latest_event(&self, node: NodeId) -> Option<PeerEvent> {
+        self.by_node.get(&node)?.last_event
     }
 
-    /// A group lists a node at an address. A peer that answers stays where it is: the list may be an old one.
-    pub(super) fn learn(&mut self, now: Time, node: NodeId, address: &Address) {
-        if node != self.own {
+    /// Registers a group member's address. A live peer keeps its address, because the member list may be stale.
+    pub(super) fn register(&mut self, now: Time, node: NodeId, address: &Address) {
+        if node != self.own_id {
             let peer = self.entry(now, node, address.as_str());
             if !peer.is_up() {
                 peer.address.clone_from(address);
             }
-            self.keep(now, node);
+            self.keep_alive(now, node);
         }
     }
 
-    /// A group has to do with this node.
-    pub(super) fn keep(&mut self, now: Time, node: NodeId) {
-        let Some(peer) = self.known.get_mut(&node) else { return };
-        if peer.kept_until <= now {
-            peer.excused_until = now + self.election_timeout;
-            self.urgent.push(node);
+    /// Extends the time for which `node` is retained and pinged, because a group uses it.
+    pub(super) fn keep_alive(&mut self, now: Time, node: NodeId) {
+        let Some(peer) = self.by_node.get_mut(&node) else { return };
+        if peer.retained_until <= now {
+            peer.grace_until = now + self.election_timeout;
+            self.urgent_pings.push(node);
         }
-        peer.kept_until = now + Micros(2 * ROLL_CALL_TIMEOUTS * self.election_timeout.0);
+        peer.retained_until = now + Micros(2 * REFRESH_PERIOD_FACTOR * self.election_timeout.0);
     }
 
-    /// A frame has come. Returns whether its sender is the peer that it claims to be.
+    /// Records a received frame. Returns whether its sender is the peer that it claims to be.
     ///
     /// A peer may move, but only while nobody answers at its old address, or two processes could act as one member.
     /// Only a host with running groups pings, so an empty one that was given a used ID moves nothing.
-    pub(super) fn heard(&mut self, now: Time, sender: &Sender<'_>, pings: bool) -> bool {
+    pub(super) fn record_frame(&mut self, now: Time, sender: &Sender<'_>, pings: bool) -> bool {
         let remembered_until = now + self.election_timeout;
         let peer = self.entry(now, sender.node, sender.address);
         if peer.address.as_str() != sender.address {
@@ -165,65 +166,67 @@ impl Peers {
             peer.address = sender.address.into();
         }
         peer.remembered_until = remembered_until;
-        let is_new_life = peer.life.replace(sender.life) != Some(sender.life);
+        let is_new_life = peer.boot_id.replace(sender.life) != Some(sender.life);
         if is_new_life {
-            if peer.kept_until > now {
-                self.urgent.push(sender.node);
+            if peer.retained_until > now {
+                self.urgent_pings.push(sender.node);
             }
-            self.judge(now, sender.node);
+            self.update_liveness(now, sender.node);
         }
         true
     }
 
-    pub(super) fn answered(&mut self, now: Time, node: NodeId) {
+    pub(super) fn record_pong(&mut self, now: Time, node: NodeId) {
         self.detector.answered(now, node);
-        self.judge(now, node);
+        self.update_liveness(now, node);
     }
 
-    pub(super) fn disconnected(&mut self, now: Time, address: &Address) {
-        let there = self.known.iter().filter(|(_, peer)| peer.address == *address);
+    pub(super) fn record_disconnect(&mut self, now: Time, address: &Address) {
+        let there = self.by_node.iter().filter(|(_, peer)| peer.address == *address);
         for node in there.map(|(&node, _)| node).collect::<Vec<_>>() {
             let was_up = self.is_up(node);
             self.detector.disconnected(now, node);
-            self.judge(now, node);
+            self.update_liveness(now, node);
             if self.is_up(node) {
                 self.events.push(PeerEvent::Reset(node));
             } else if was_up {
-                // If only the connection broke, the peer is back after one round trip.
-                self.urgent.push(node);
+                // Ping at once: if only the connection broke, the peer is marked up again after one round trip.
+                self.urgent_pings.push(node);
             }
         }
     }
 
-    /// Whether the groups are to [`keep`](Self::keep) their members now.
-    pub(super) fn is_roll_call_due(&mut self, now: Time) -> bool {
-        let is_due = now >= self.roll_call_at;
+    /// Whether the groups should now call [`keep_alive`](Self::keep_alive) for their members.
+    pub(super) fn is_refresh_due(&mut self, now: Time) -> bool {
+        let is_due = now >= self.refresh_at;
         if is_due {
-            self.roll_call_at = now + Micros(ROLL_CALL_TIMEOUTS * self.election_timeout.0);
+            self.refresh_at = now + Micros(REFRESH_PERIOD_FACTOR * self.election_timeout.0);
         }
         is_due
     }
 
-    /// Judges all peers if that is due. Returns whom to ping.
+    /// Re-evaluates the liveness of all peers if due, and returns the peers to ping.
     pub(super) fn take_pings(&mut self, now: Time) -> Vec<NodeId> {
-        let urgent = std::mem::take(&mut self.urgent);
+        let urgent = std::mem::take(&mut self.urgent_pings);
         if now < self.ping_at {
             return urgent;
         }
         self.ping_at = now + self.ping_interval;
-        let is_over = |peer: &Peer| peer.kept_until.max(peer.remembered_until) <= now;
-        for (node, peer) in self.known.extract_if(.., |_, peer| is_over(peer)) {
+        let is_over = |peer: &Peer| peer.retained_until.max(peer.remembered_until) <= now;
+        for (node, peer) in self.by_node.extract_if(.., |_, peer| is_over(peer)) {
             self.detector.forget(node);
             self.events.extend(peer.is_up().then_some(PeerEvent::Down(node)));
         }
-        let mut all: Vec<NodeId> = self.known.keys().copied().collect();
+        let mut all: Vec<NodeId> = self.by_node.keys().copied().collect();
         for &node in &all {
-            self.judge(now, node);
+            self.update_liveness(now, node);
         }
-        let is_long = |node: &NodeId| self.known[node].told_at + self.election_timeout <= now;
-        let long_missed = self.missed().filter(is_long).collect();
-        self.has_news |= std::mem::replace(&mut self.long_missed, long_missed) != self.long_missed;
-        all.retain(|node| self.known[node].kept_until > now);
+        let is_long =
+            |node: &NodeId| self.by_node[node].last_event_at + self.election_timeout <= now;
+        let long_missed = self.unreachable().filter(is_long).collect();
+        self.has_news |=
+            std::mem::replace(&mut self.long_down_nodes, long_missed) != self.long_down_nodes;
+        all.retain(|node| self.by_node[node].retained_until > now);
         all
     }
 
@@ -232,7 +235,7 @@ impl Peers {
     }
 
     pub(super) fn deadline(&self) -> Time {
-        match (self.urgent.is_empty(), self.known.is_empty()) {
+        match (self.urgent_pings.is_empty(), self.by_node.is_empty()) {
             (false, _) => Time(0),
             (true, false) => self.ping_at,
             (true, true) => NEVER,
@@ -240,30 +243,32 @@ impl Peers {
     }
 
     fn entry(&mut self, now: Time, node: NodeId, address: &str) -> &mut Peer {
-        self.known.entry(node).or_insert_with(|| Peer {
+        self.by_node.entry(node).or_insert_with(|| Peer {
             address: address.into(),
-            life: None,
-            told: None,
-            told_at: now,
-            pulse: None,
-            excused_until: now + self.election_timeout,
-            kept_until: now,
+            boot_id: None,
+            last_event: None,
+            last_event_at: now,
+            ping_info: None,
+            grace_until: now + self.election_timeout,
+            retained_until: now,
             remembered_until: now,
         })
     }
 
-    /// Asks the detector, and notes the answer if it is news.
-    fn judge(&mut self, now: Time, node: NodeId) {
-        let Some(peer) = self.known.get_mut(&node) else { return };
-        let event = match peer.life.filter(|_| self.detector.is_alive(now, node)) {
-            Some(life) => PeerEvent::Up { node, life },
-            None if peer.told.is_none() && (now < peer.excused_until || peer.kept_until <= now) => {
+    /// Queries the failure detector, and queues an event if the peer's state has changed.
+    fn update_liveness(&mut self, now: Time, node: NodeId) {
+        let Some(peer) = self.by_node.get_mut(&node) else { return };
+        let event = match peer.boot_id.filter(|_| self.detector.is_alive(now, node)) {
+            Some(boot_id) => PeerEvent::Up { node, boot_id },
+            None if peer.last_event.is_none()
+                && (now < peer.grace_until || peer.retained_until <= now) =>
+            {
                 return;
             }
             None => PeerEvent::Down(node),
         };
-        if peer.told.replace(event) != Some(event) {
-            peer.told_at = now;
+        if peer.last_event.replace(event) != Some(event) {
+            peer.last_event_at = now;
             self.events.push(event);
         }
     }
@@ -271,6 +276,6 @@ impl Peers {
 
 impl Peer {
     fn is_up(&self) -> bool {
-        matches!(self.told, Some(PeerEvent::Up { .. }))
+        matches!(self.last_event, Some(PeerEvent::Up { .. }))
     }
 }

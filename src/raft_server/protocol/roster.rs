@@ -1,59 +1,59 @@
-//! What a group says of itself: its charter, which never changes, and its roster, which its log changes.
+//! A group's metadata: its immutable founding record, and its roster, which log entries change.
 //!
-//! The roster is what was asked for. The Raft configurations of the lanes follow it, step by step (`group::steering`).
+//! The roster is the requested membership. The lanes' Raft configurations follow it step by step (`group::steering`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Incarnation, NodeId};
 use sunstar_raft::Configuration;
 
-use super::codec::{Malformed, Put, Reader, length};
-use crate::api::config::Founding;
+use super::codec::{Malformed, PutFields, Reader, length_u32};
+use crate::api::config::InitialConfig;
 use crate::api::error::ConfigError;
 use crate::api::machine::MemberChange;
 use crate::api::members::{Address, Members};
 use crate::api::validation::check_member;
 
-/// The incarnation of every member. Raft lets an empty learner whose incarnation is named become certain without
-/// hearing from every voter, which it must if it is to replace a dead one. That is safe with one name for all disks.
+/// The incarnation of every member. Raft lets an empty learner with a listed incarnation finish recovery without a
+/// response from every voter, which it must do to replace a dead one. One value for all disks is safe for that.
 pub(super) const INCARNATION: Incarnation = Incarnation(1);
 
-/// The first generation of a group that began with an import. No founded group comes near it.
-pub(super) const IMPORTED: u64 = 1 << 48;
+/// The first membership generation of an imported group. Other groups never reach it.
+pub(super) const IMPORT_GENERATION: u64 = 1 << 48;
 
-/// What was settled when the group was founded.
+/// The immutable settings that were fixed when the group was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Charter {
-    /// Drawn at random, so that members of two groups with one ID never mix their logs.
+pub(crate) struct FoundingRecord {
+    /// A random id, so that members of two groups with the same group ID never mix their logs.
     pub identity: u64,
-    pub founding: Founding,
+    pub founding: InitialConfig,
 }
 
-/// The members and leaders that were last asked for.
+/// The most recently requested members and leaders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Roster {
     /// How often the roster has changed.
     pub generation: u64,
     pub members: Members,
-    /// The addresses of former members that some lane still had when the roster last changed.
+    /// The addresses of removed members that were still in some lane's Raft configuration at the last change.
     pub leavers: BTreeMap<NodeId, Address>,
     /// The lanes whose leader was chosen by a caller.
     pub leaders: BTreeMap<u16, NodeId>,
 }
 
-/// A change of the roster. It is decided where it is applied, so two callers cannot undo each other's by mistake.
+/// A membership or leader change. Evaluated when it is applied, so concurrent callers do not undo each other's changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    Members(Members),
-    Voter(NodeId, Address),
-    Learner(NodeId, Address),
+    SetMembers(Members),
+    AddVoter(NodeId, Address),
+    AddLearner(NodeId, Address),
     /// Adds a learner, unless the node is a member.
-    Admit(NodeId, Address),
+    AdmitJoiner(NodeId, Address),
     Remove(NodeId),
-    Leader(u16, NodeId),
+    SetLeader(u16, NodeId),
 }
 
-impl Charter {
+impl FoundingRecord {
     pub(super) fn first_roster(&self) -> Roster {
         let members = self.founding.members.clone();
         Roster { generation: 0, members, leavers: BTreeMap::new(), leaders: BTreeMap::new() }
@@ -66,7 +66,7 @@ impl Charter {
     }
 
     /// The IDs of the group's logs.
-    pub(crate) fn logs(&self, group: GroupId) -> impl Iterator<Item = GroupId> + use<> {
+    pub(crate) fn log_ids(&self, group: GroupId) -> impl Iterator<Item = GroupId> + use<> {
         (0..self.founding.lanes).map(move |lane| group.with_lane(lane))
     }
 
@@ -80,18 +80,18 @@ impl Charter {
     }
 }
 
-pub(super) fn encode_founding(founding: &Founding, out: &mut Vec<u8>) {
+pub(super) fn encode_founding(founding: &InitialConfig, out: &mut Vec<u8>) {
     out.put_u16(founding.lanes);
     out.put_members(&founding.members);
 }
 
-pub(super) fn decode_founding(reader: &mut Reader<'_>) -> Result<Founding, Malformed> {
-    let founding = Founding { lanes: reader.u16()?, members: reader.members()? };
+pub(super) fn decode_founding(reader: &mut Reader<'_>) -> Result<InitialConfig, Malformed> {
+    let founding = InitialConfig { lanes: reader.u16()?, members: reader.members()? };
     founding.check().map_err(|_| Malformed::Invalid("number of lanes"))?;
     Ok(founding)
 }
 
-/// The configuration in which `voters`, which are sorted, vote and the other `members` learn.
+/// Builds the Raft configuration with the sorted `voters`, and all other `members` as learners.
 pub(super) fn configuration(voters: &[NodeId], members: &BTreeSet<NodeId>) -> Configuration {
     Configuration {
         voters: voters.to_vec(),
@@ -102,7 +102,7 @@ pub(super) fn configuration(voters: &[NodeId], members: &BTreeSet<NodeId>) -> Co
 }
 
 impl Roster {
-    pub(super) fn lists(&self, node: NodeId) -> bool {
+    pub(super) fn has_member(&self, node: NodeId) -> bool {
         self.members.address(node).is_some()
     }
 
@@ -111,17 +111,20 @@ impl Roster {
     }
 
     pub(super) fn is_imported(&self) -> bool {
-        self.generation >= IMPORTED
+        self.generation >= IMPORT_GENERATION
     }
 
     /// The addresses of the voters that are not among those of `founders`.
-    pub(super) fn beyond<'a>(&'a self, founders: &'a Members) -> impl Iterator<Item = &'a Address> {
+    pub(super) fn voters_not_in<'a>(
+        &'a self,
+        founders: &'a Members,
+    ) -> impl Iterator<Item = &'a Address> {
         let is_beyond =
             |(node, address): &(&NodeId, &Address)| founders.voters.get(node) != Some(address);
         self.members.voters.iter().filter(is_beyond).map(|(_, address)| address)
     }
 
-    /// Who ought to lead a lane. Unless a caller chose, the lanes of all groups are dealt out to the voters in turn.
+    /// Returns a lane's preferred leader: a caller's choice, or else a round-robin assignment over the voters.
     pub(super) fn preferred_leader(&self, group: GroupId, lane: u16) -> NodeId {
         self.leaders.get(&lane).copied().unwrap_or_else(|| {
             let turn = (group.0 as usize + usize::from(lane)) % self.members.voters.len();
@@ -129,32 +132,32 @@ impl Roster {
         })
     }
 
-    /// Carries a change out. `is_in_a_lane` says whose address is still needed. Returns what the state machine is to see,
-    /// unless the members stay the same.
+    /// Applies a change. `is_in_a_lane` says which former members' addresses are still needed. Returns the notification
+    /// for the state machine, or `None` if the members are unchanged.
     pub(super) fn apply(
         &mut self,
         change: &Change,
         lanes: u16,
         is_in_a_lane: impl Fn(NodeId) -> bool,
     ) -> Result<Option<MemberChange>, ConfigError> {
-        if self.fulfils(change) {
+        if self.reflects_change(change) {
             return Ok(None);
         }
         let old = self.members.clone();
         let members = match change.clone() {
-            Change::Members(members) => members,
-            Change::Voter(node, address) => old.with_voter(node, address),
-            Change::Learner(node, address) | Change::Admit(node, address) => {
+            Change::SetMembers(members) => members,
+            Change::AddVoter(node, address) => old.with_voter(node, address),
+            Change::AddLearner(node, address) | Change::AdmitJoiner(node, address) => {
                 old.with_learner(node, address)
             }
             Change::Remove(node) => old.without(node),
-            Change::Leader(lane, _) if lane >= lanes => {
+            Change::SetLeader(lane, _) if lane >= lanes => {
                 return Err(ConfigError::NoSuchLane { lane, lanes });
             }
-            Change::Leader(_, node) if !old.voters.contains_key(&node) => {
+            Change::SetLeader(_, node) if !old.voters.contains_key(&node) => {
                 return Err(ConfigError::NotAVoter(node));
             }
-            Change::Leader(lane, node) => {
+            Change::SetLeader(lane, node) => {
                 self.leaders.insert(lane, node);
                 old
             }
@@ -169,15 +172,15 @@ impl Roster {
         Ok((old != members).then_some(MemberChange { old, new: members, version: self.generation }))
     }
 
-    /// Whether the roster says what the change asks for.
-    pub(super) fn fulfils(&self, change: &Change) -> bool {
+    /// Whether the roster already reflects `change`.
+    pub(super) fn reflects_change(&self, change: &Change) -> bool {
         match change {
-            Change::Members(members) => self.members == *members,
-            Change::Voter(node, address) => self.members.voters.get(node) == Some(address),
-            Change::Learner(node, address) => self.members.learners.get(node) == Some(address),
-            Change::Admit(node, _) => self.lists(*node),
-            Change::Remove(node) => !self.lists(*node),
-            Change::Leader(lane, node) => self.leaders.get(lane) == Some(node),
+            Change::SetMembers(members) => self.members == *members,
+            Change::AddVoter(node, address) => self.members.voters.get(node) == Some(address),
+            Change::AddLearner(node, address) => self.members.learners.get(node) == Some(address),
+            Change::AdmitJoiner(node, _) => self.has_member(*node),
+            Change::Remove(node) => !self.has_member(*node),
+            Change::SetLeader(lane, node) => self.leaders.get(lane) == Some(node),
         }
     }
 
@@ -185,7 +188,7 @@ impl Roster {
         out.put_u64(self.generation);
         out.put_members(&self.members);
         out.put_addresses(&self.leavers);
-        out.put_u32(length(self.leaders.len()));
+        out.put_u32(length_u32(self.leaders.len()));
         for (&lane, node) in &self.leaders {
             out.put_u16(lane);
             out.put_u64(node.0);
@@ -201,49 +204,49 @@ impl Roster {
 }
 
 impl Change {
-    /// Checks what does not depend on the roster. Only a change that passes can be decoded again.
+    /// Validates the change on its own, without the current members. Only a valid change can be decoded again.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         match self {
-            Self::Members(members) => members.check(),
-            Self::Voter(node, address)
-            | Self::Learner(node, address)
-            | Self::Admit(node, address) => check_member(*node, address),
-            Self::Remove(NodeId(0)) | Self::Leader(_, NodeId(0)) => Err(ConfigError::NodeZero),
-            Self::Remove(_) | Self::Leader(..) => Ok(()),
+            Self::SetMembers(members) => members.check(),
+            Self::AddVoter(node, address)
+            | Self::AddLearner(node, address)
+            | Self::AdmitJoiner(node, address) => check_member(*node, address),
+            Self::Remove(NodeId(0)) | Self::SetLeader(_, NodeId(0)) => Err(ConfigError::NodeZero),
+            Self::Remove(_) | Self::SetLeader(..) => Ok(()),
         }
     }
 
     /// The addresses that the change names.
     pub(super) fn addresses(&self) -> Vec<(NodeId, &Address)> {
         match self {
-            Self::Members(members) => members.all().collect(),
-            Self::Voter(node, address)
-            | Self::Learner(node, address)
-            | Self::Admit(node, address) => {
+            Self::SetMembers(members) => members.all().collect(),
+            Self::AddVoter(node, address)
+            | Self::AddLearner(node, address)
+            | Self::AdmitJoiner(node, address) => {
                 vec![(*node, address)]
             }
-            Self::Remove(_) | Self::Leader(..) => Vec::new(),
+            Self::Remove(_) | Self::SetLeader(..) => Vec::new(),
         }
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(match self {
-            Self::Members(_) => 1,
-            Self::Voter(..) => 2,
-            Self::Learner(..) => 3,
-            Self::Admit(..) => 4,
+            Self::SetMembers(_) => 1,
+            Self::AddVoter(..) => 2,
+            Self::AddLearner(..) => 3,
+            Self::AdmitJoiner(..) => 4,
             Self::Remove(_) => 5,
-            Self::Leader(..) => 6,
+            Self::SetLeader(..) => 6,
         });
         match self {
-            Self::Members(members) => out.put_members(members),
-            Self::Voter(node, address)
-            | Self::Learner(node, address)
-            | Self::Admit(node, address) => {
+            Self::SetMembers(members) => out.put_members(members),
+            Self::AddVoter(node, address)
+            | Self::AddLearner(node, address)
+            | Self::AdmitJoiner(node, address) => {
                 out.put_member(*node, address);
             }
             Self::Remove(node) => out.put_u64(node.0),
-            Self::Leader(lane, node) => {
+            Self::SetLeader(lane, node) => {
                 out.put_u16(*lane);
                 out.put_u64(node.0);
             }
@@ -252,12 +255,12 @@ impl Change {
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         match reader.u8()? {
-            1 => reader.members().map(Self::Members),
-            2 => reader.member().map(|(node, address)| Self::Voter(node, address)),
-            3 => reader.member().map(|(node, address)| Self::Learner(node, address)),
-            4 => reader.member().map(|(node, address)| Self::Admit(node, address)),
+            1 => reader.members().map(Self::SetMembers),
+            2 => reader.member().map(|(node, address)| Self::AddVoter(node, address)),
+            3 => reader.member().map(|(node, address)| Self::AddLearner(node, address)),
+            4 => reader.member().map(|(node, address)| Self::AdmitJoiner(node, address)),
             5 => reader.node().map(Self::Remove),
-            6 => Ok(Self::Leader(reader.u16()?, reader.node()?)),
+            6 => Ok(Self::SetLeader(reader.u16()?, reader.node()?)),
             _ => Err(Malformed::Invalid("kind of change")),
         }
     }

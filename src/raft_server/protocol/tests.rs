@@ -7,21 +7,23 @@ use sunstar_base::{GroupId, Index, NodeId, Term, WallTime};
 use sunstar_merge::Cut;
 use sunstar_raft::{Message, MessageBody};
 
-use super::codec::{Malformed, Put};
-use super::frame::{Denial, Description, Frame, Health, Note, Piece, Pulse, Sender, Word};
-use super::image::{Contents, Header, Packer, Unpacker};
-use super::payload::{Draft, Payload, Ticket};
-use super::roster::{Change, Charter, Roster};
-use crate::api::config::Founding;
+use super::codec::{Malformed, PutFields};
+use super::frame::{
+    Denial, Fragment, Frame, GroupInfo, GroupMsg, Health, HostMsg, PingInfo, Sender,
+};
+use super::image::{BodyKind, Header, RecordPacker, RecordUnpacker};
+use super::payload::{Payload, PayloadBuf, ProposalId};
+use super::roster::{Change, FoundingRecord, Roster};
+use crate::api::config::InitialConfig;
 use crate::parts::CHUNK_BYTES_MAX;
 
 const GROUP: GroupId = GroupId(5);
 const SENDER: Sender<'static> = Sender { node: NodeId(1), life: 0xAB, address: "a" };
-const TICKET: Ticket = Ticket { origin: 0xCD, attempt: 3 };
+const PROPOSAL_ID: ProposalId = ProposalId { origin: 0xCD, attempt: 3 };
 
-fn charter() -> Charter {
+fn founding_record() -> FoundingRecord {
     let members = "1=a,learner:2=b".parse().expect("a list");
-    Charter { identity: 0xEF, founding: Founding { members, lanes: 2 } }
+    FoundingRecord { identity: 0xEF, founding: InitialConfig { members, lanes: 2 } }
 }
 
 fn roster() -> Roster {
@@ -30,63 +32,75 @@ fn roster() -> Roster {
 }
 
 fn header() -> Header {
-    let mut cut = Cut::first(charter().logs(GROUP));
+    let mut cut = Cut::first(founding_record().log_ids(GROUP));
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
-        charter().first_configuration().encode();
-    Header { charter: charter(), roster: roster(), commands: 6, cut, contents: Contents::PLAIN }
+        founding_record().first_configuration().encode();
+    Header {
+        charter: founding_record(),
+        roster: roster(),
+        commands: 6,
+        cut,
+        contents: BodyKind::PLAIN,
+    }
 }
 
-fn notes() -> Vec<Note<'static>> {
-    let description =
-        Description { charter: charter(), roster: roster(), has_begun: true, is_complete: false };
+fn messages() -> Vec<HostMsg<'static>> {
+    let description = GroupInfo {
+        charter: founding_record(),
+        roster: roster(),
+        has_begun: true,
+        is_complete: false,
+    };
     let message =
         Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
     let words = [
-        Word::Raft { lane: 1, message },
-        Word::Fill { lane: 1, stamp: WallTime(7) },
-        Word::Offer { lane: 1, place: Index(7), merged: Index(8) },
-        Word::Fetch { transfer: 7, sequence: 8 },
-        Word::Chunk { transfer: 7, sequence: 8, bytes: b"xy" },
+        GroupMsg::Raft { lane: 1, message },
+        GroupMsg::AdvanceLane { lane: 1, stamp: WallTime(7) },
+        GroupMsg::SnapshotOffer { lane: 1, lane_index: Index(7), merged_index: Index(8) },
+        GroupMsg::FetchChunk { transfer: 7, sequence: 8 },
+        GroupMsg::Chunk { transfer: 7, sequence: 8, bytes: b"xy" },
     ];
     let plain = [
-        Note::Ping(None),
-        Note::Pong(None),
-        Note::Ask { joins: true },
-        Note::Blank(None),
-        Note::Blank(Some(charter().founding)),
-        Note::Description(Box::new(description)),
-        Note::Absent,
+        HostMsg::Ping(None),
+        HostMsg::Pong(None),
+        HostMsg::Discover { join: true },
+        HostMsg::Uninitialized(None),
+        HostMsg::Uninitialized(Some(founding_record().founding)),
+        HostMsg::GroupInfo(Box::new(description)),
+        HostMsg::NotRunning,
     ];
-    plain.into_iter().chain(words.map(|word| Note::Member { identity: 0xEF, word })).collect()
+    plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body })).collect()
 }
 
 fn changes() -> [Change; 6] {
     [
-        Change::Members(charter().founding.members),
-        Change::Voter(NodeId(2), "b".into()),
-        Change::Learner(NodeId(2), "b".into()),
-        Change::Admit(NodeId(2), "b".into()),
+        Change::SetMembers(founding_record().founding.members),
+        Change::AddVoter(NodeId(2), "b".into()),
+        Change::AddLearner(NodeId(2), "b".into()),
+        Change::AdmitJoiner(NodeId(2), "b".into()),
         Change::Remove(NodeId(2)),
-        Change::Leader(1, NodeId(2)),
+        Change::SetLeader(1, NodeId(2)),
     ]
 }
 
 fn frame() -> Vec<u8> {
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
-    for note in notes() {
+    for note in messages() {
         note.encode(GROUP, &mut bytes);
     }
     bytes
 }
 
 fn payloads() -> Vec<Vec<u8>> {
-    let mut commands = Draft::of_commands();
+    let mut commands = PayloadBuf::for_commands();
     commands.push(b"xy");
     commands.push(b"");
-    let drafts =
-        changes().map(|change| Draft::of_change(&change, None)).into_iter().chain([commands]);
-    drafts.map(|mut draft| draft.stamped(TICKET).to_vec()).collect()
+    let drafts = changes()
+        .map(|change| PayloadBuf::from_change(&change, None))
+        .into_iter()
+        .chain([commands]);
+    drafts.map(|mut draft| draft.with_id(PROPOSAL_ID).to_vec()).collect()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -101,16 +115,16 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn pack(records: &[Vec<u8>]) -> Vec<Vec<u8>> {
-    let (mut packer, mut chunks) = (Packer::default(), Vec::new());
+    let (mut packer, mut chunks) = (RecordPacker::default(), Vec::new());
     for record in records {
         packer.push(record.clone());
-        chunks.extend(std::iter::from_fn(|| packer.take_full()));
+        chunks.extend(std::iter::from_fn(|| packer.take_full_chunk()));
     }
     chunks.into_iter().chain(packer.finish()).collect()
 }
 
 fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Malformed> {
-    let (mut unpacker, mut records) = (Unpacker::default(), Vec::new());
+    let (mut unpacker, mut records) = (RecordUnpacker::default(), Vec::new());
     for mut chunk in chunks.iter().map(Vec::as_slice) {
         while let Some(record) = unpacker.take(&mut chunk)? {
             records.push(record.into());
@@ -120,12 +134,12 @@ fn unpack(chunks: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Malformed> {
 }
 
 #[test]
-fn the_bytes_of_version_1_stay_as_they_are() {
+fn version_1_encodings_are_stable() {
     let line = |name: &str, bytes: &[u8]| format!("{name} {}\n", hex(bytes).replace('\n', ""));
     let mut bytes = Vec::new();
     Frame::encode_head(&SENDER, Some(NodeId(2)), &mut bytes);
     let mut lines = line("head", &bytes);
-    for note in notes() {
+    for note in messages() {
         bytes.clear();
         note.encode(GROUP, &mut bytes);
         lines += &line("note", &bytes);
@@ -143,34 +157,36 @@ fn the_bytes_of_version_1_stay_as_they_are() {
 }
 
 #[test]
-fn the_bytes_that_were_added_later_stay_as_they_are() {
+fn later_encodings_are_stable() {
     let health = Health { is_full: true, is_slow: false, missed: vec![NodeId(3)] };
     let members = roster().members;
     let words = [
-        Word::Busy { transfer: 7 },
-        Word::Denied { ticket: TICKET, denial: Denial::Veto("no".to_owned()) },
-        Word::Denied { ticket: TICKET, denial: Denial::Members(members.clone()) },
-        Word::Fetching { transfer: 7, chunks: 8 },
+        GroupMsg::ChunkPending { transfer: 7 },
+        GroupMsg::Denied { proposal: PROPOSAL_ID, denial: Denial::Veto("no".to_owned()) },
+        GroupMsg::Denied { proposal: PROPOSAL_ID, denial: Denial::MembersDiffer(members.clone()) },
+        GroupMsg::FetchProgress { transfer: 7, chunks: 8 },
     ];
     let plain = [
-        Note::Ping(Some(Pulse { mark: 7, date: WallTime(8), health })),
-        Note::Piece(Piece { note: 7, length: 9, offset: 4, bytes: b"xy" }),
+        HostMsg::Ping(Some(PingInfo { mark: 7, date: WallTime(8), health })),
+        HostMsg::Fragment(Fragment { note: 7, length: 9, offset: 4, bytes: b"xy" }),
     ];
     let mut lines = String::new();
-    for note in plain.into_iter().chain(words.map(|word| Note::Member { identity: 0xEF, word })) {
+    for note in plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body })) {
         let mut bytes = Vec::new();
         note.encode(GROUP, &mut bytes);
-        assert_eq!(Frame::decode_notes(&bytes), Ok(vec![(GROUP, note)]));
+        assert_eq!(Frame::decode_messages(&bytes), Ok(vec![(GROUP, note)]));
         lines += &hex(&bytes);
     }
-    for contents in [Contents::Records { ahead: 7 }, Contents::InMachine, Contents::Tombstone] {
+    for contents in
+        [BodyKind::Records { extra_commands: 7 }, BodyKind::StoredByMachine, BodyKind::Tombstone]
+    {
         let bytes = Header { contents, ..header() }.encode();
         assert_eq!((bytes[0], Header::decode(&bytes).unwrap().contents), (2, contents));
         lines += &hex(&bytes[header().encode().len()..]);
     }
     let change = Change::Remove(NodeId(2));
-    let conditional = Draft::of_change(&change, Some(&members));
-    assert_eq!(Payload::request_in(conditional.bytes()), Some((change, Some(members))));
+    let conditional = PayloadBuf::from_change(&change, Some(&members));
+    assert_eq!(Payload::decode_request(conditional.bytes()), Some((change, Some(members))));
     expect![[r#"
         01050000001e000000070000000000000008000000000000000100010000000300000000000000
         0c0500000012000000070000000000000009000000040000007879
@@ -187,13 +203,13 @@ fn the_bytes_that_were_added_later_stay_as_they_are() {
 }
 
 #[test]
-fn what_is_written_is_read() {
-    let notes = notes().into_iter().map(|note| (GROUP, note)).collect();
+fn encodings_round_trip() {
+    let notes = messages().into_iter().map(|note| (GROUP, note)).collect();
     assert_eq!(Frame::decode(&frame()), Ok(Frame { sender: SENDER, to: Some(NodeId(2)), notes }));
     assert_eq!(Header::decode(&header().encode()).unwrap(), header());
     let mut changes = changes().into_iter();
     for payload in payloads() {
-        assert_eq!(Ticket::of(&payload), Some(TICKET));
+        assert_eq!(ProposalId::from_payload(&payload), Some(PROPOSAL_ID));
         match Payload::decode(&payload).unwrap() {
             Payload::Change(change) => assert_eq!(Some(change), changes.next()),
             Payload::Commands(commands) => assert!(commands.eq([&b"xy"[..], b""])),
@@ -215,8 +231,8 @@ fn records_of_any_length_are_cut_into_chunks_and_joined_again() {
 }
 
 #[test]
-fn bytes_that_are_cut_short_give_an_error_or_whole_notes() {
-    let (frame, header, notes) = (frame(), header().encode(), notes());
+fn truncated_input_gives_an_error_or_whole_messages() {
+    let (frame, header, notes) = (frame(), header().encode(), messages());
     let mut counts = Vec::new();
     for cut in (0..frame.len()).filter_map(|end| Frame::decode(&frame[..end]).ok()) {
         assert!(cut.notes.iter().zip(&notes).all(|(read, written)| read.1 == *written));
@@ -241,7 +257,7 @@ fn corrupt_bytes_cause_no_panic() {
         {
             let mut bytes = sound.clone();
             bytes[at] = byte;
-            _ = (Ticket::of(&bytes), Payload::change_in(&bytes));
+            _ = (ProposalId::from_payload(&bytes), Payload::decode_change(&bytes));
             let reads = [
                 Frame::decode(&bytes).is_ok(),
                 Header::decode(&bytes).is_ok(),
@@ -254,12 +270,12 @@ fn corrupt_bytes_cause_no_panic() {
 }
 
 #[test]
-fn a_later_version_is_named_and_a_later_kind_of_note_is_skipped() {
+fn unknown_versions_fail_and_unknown_message_kinds_are_skipped() {
     let (mut frame, mut header) = (frame(), header().encode());
     frame.push(200);
     frame.put_u32(GROUP.0);
     frame.put_bytes(b"later");
-    assert_eq!(Frame::decode(&frame).unwrap().notes.len(), notes().len());
+    assert_eq!(Frame::decode(&frame).unwrap().notes.len(), messages().len());
     (frame[0], header[0]) = (2, 3);
     assert_eq!(Frame::decode(&frame), Err(Malformed::Version(2)));
     assert!(Header::decode(&header).unwrap_err().to_string().contains("version 3"));

@@ -1,4 +1,4 @@
-//! The calls of servers and handles whose machine has sessions.
+//! The session methods of `Server` and `Handle`.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ impl<M: Replicated<Output = SessionReply<O>>, O: 'static> Server<M> {
     /// As [`submit`](Self::submit), but a request that has run before returns its first output, and does not run again.
     ///
     /// # Errors
-    /// After the outer error, also an unknown outcome, the request can be repeated on any member. The inner one is final.
+    /// After an outer error, even an unknown outcome, the request can be retried on any member. An inner error is final.
     pub fn submit_once<C: AsRef<[u8]>>(
         &self,
         request: RequestId,
@@ -50,7 +50,7 @@ impl<M: Replicated<Output = SessionReply<O>>, O: 'static> Server<M> {
 impl<M: Replicated<Output = SessionReply<O>>, O: Send + 'static> Handle<M> {
     /// See [`Server::open_session`].
     pub fn open_session(&self, timeout: Duration) -> Pending<Session> {
-        self.submit_and(Command::Open(timeout.into()).encode(), SessionReply::into_session)
+        self.submit_map(Command::Open(timeout.into()).encode(), SessionReply::into_session)
     }
 
     /// See [`Server::submit_once`].
@@ -59,7 +59,7 @@ impl<M: Replicated<Output = SessionReply<O>>, O: Send + 'static> Handle<M> {
         request: RequestId,
         command: impl AsRef<[u8]>,
     ) -> Pending<Result<O, SessionError>> {
-        self.submit_and(Command::Run(request, command.as_ref()).encode(), SessionReply::into_output)
+        self.submit_map(Command::Run(request, command.as_ref()).encode(), SessionReply::into_output)
     }
 
     /// See [`Server::close_session`].

@@ -6,38 +6,38 @@ use std::str::FromStr;
 
 use sunstar_base::Micros;
 
-use crate::protocol::codec::{Malformed, Put, Reader};
+use crate::protocol::codec::{Malformed, PutFields, Reader};
 
-/// Begins the commands and the records that are not the wrapped machine's. No UTF-8 text begins so.
+/// The prefix that distinguishes session commands and records from the wrapped machine's. It is invalid UTF-8.
 pub(super) const PREFIX: &[u8] = b"\xFFsession";
 
-/// The most requests of a session from its oldest unanswered one on.
+/// The size limit of a session's request window, counted from its oldest unanswered request.
 pub(super) const PENDING_MAX: u64 = 4096;
 
-const OPEN: u8 = 1;
-const RUN: u8 = 2;
-const CLOSE: u8 = 3;
+const KIND_OPEN: u8 = 1;
+const KIND_RUN: u8 = 2;
+const KIND_CLOSE: u8 = 3;
 
 /// One client's session in one group. It converts to and from a `u128` and text, so that your protocol can carry it.
 ///
-/// It is no secret: check in your protocol whose it is.
+/// It is not a secret, so your protocol must check which client owns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Session(u128);
 
-/// Names one command of a session. A retry has the same.
+/// Identifies one command of a session. A retry must use the same ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestId {
     pub(super) session: Session,
     pub(super) sequence: u64,
     /// The client needs no output from before this sequence number.
-    pub(super) oldest: u64,
+    pub(super) oldest_pending: u64,
 }
 
 impl Session {
     /// The request with this sequence number, which must be higher for each new command. The group forgets the outputs of
     /// all lower ones, unless you call [`RequestId::with_oldest_pending`].
     pub fn request(self, sequence: u64) -> RequestId {
-        RequestId { session: self, sequence, oldest: sequence }
+        RequestId { session: self, sequence, oldest_pending: sequence }
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -53,20 +53,20 @@ impl RequestId {
     /// For a client with several commands in flight: the lowest sequence number that it may still retry.
     #[must_use]
     pub fn with_oldest_pending(self, sequence: u64) -> Self {
-        Self { oldest: sequence.min(self.sequence), ..self }
+        Self { oldest_pending: sequence.min(self.sequence), ..self }
     }
 }
 
-/// Why a session's command has not run now. To retry it does not help.
+/// Why a session's command was not executed. Retrying does not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// The group does not know the session: it was idle for its timeout, was closed, or had to make room.
+    /// The session is unknown, because it timed out, was closed, or was evicted.
     #[error(
         "the session has expired: open a new one. An earlier attempt of this command may have run"
     )]
     Expired,
-    /// A later request has said that this one's output is not needed.
+    /// A later request allowed the session to discard this request's output.
     #[error(
         "a later request has let the session forget this one, which may have run: use with_oldest_pending"
     )]
@@ -76,7 +76,7 @@ pub enum SessionError {
         "a request must be fewer than {PENDING_MAX} after the oldest pending one: await that first"
     )]
     TooFarAhead,
-    /// The command has a session's prefix and is none of its commands, or the stored output cannot be decoded.
+    /// The command has the session prefix but is malformed, or the stored output cannot be decoded.
     #[error(
         "the session's command or its stored output cannot be read: run the same version on all members"
     )]
@@ -93,12 +93,12 @@ pub enum SessionReply<O> {
     Opened(Session),
     /// A session was closed, or had ended before.
     Closed,
-    /// The command has not run now.
+    /// The command was not executed by this request.
     Refused(SessionError),
 }
 
 pub(super) enum Command<'a> {
-    /// With the timeout.
+    /// Opens a session with this idle timeout.
     Open(Micros),
     Run(RequestId, &'a [u8]),
     Close(Session),
@@ -109,34 +109,34 @@ impl<'a> Command<'a> {
         let mut out = PREFIX.to_vec();
         match self {
             Self::Open(timeout) => {
-                out.push(OPEN);
+                out.push(KIND_OPEN);
                 out.put_u64(timeout.0);
             }
             Self::Run(request, command) => {
-                out.push(RUN);
+                out.push(KIND_RUN);
                 out.extend(request.session.to_bytes());
                 out.put_u64(request.sequence);
-                out.put_u64(request.oldest);
+                out.put_u64(request.oldest_pending);
                 out.extend_from_slice(command);
             }
             Self::Close(session) => {
-                out.push(CLOSE);
+                out.push(KIND_CLOSE);
                 out.extend(session.to_bytes());
             }
         }
         out
     }
 
-    /// Reads what follows the prefix.
+    /// Decodes a session command from the bytes after `PREFIX`.
     pub(super) fn decode(body: &'a [u8]) -> Result<Self, Malformed> {
         let reader = &mut Reader(body);
         match reader.u8()? {
-            OPEN => Ok(Self::Open(Micros(reader.u64()?))),
-            RUN => {
+            KIND_OPEN => Ok(Self::Open(Micros(reader.u64()?))),
+            KIND_RUN => {
                 let request = Session::decode(reader)?.request(reader.u64()?);
                 Ok(Self::Run(request.with_oldest_pending(reader.u64()?), reader.0))
             }
-            CLOSE => Session::decode(reader).map(Self::Close),
+            KIND_CLOSE => Session::decode(reader).map(Self::Close),
             _ => Err(Malformed::Invalid("kind of command")),
         }
     }

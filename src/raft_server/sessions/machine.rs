@@ -1,4 +1,4 @@
-//! The wrapper, for both kinds of state machine.
+//! The session wrapper for in-memory and on-disk state machines.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -6,10 +6,10 @@ use std::ops::Deref;
 
 use super::command::{PREFIX, SessionReply};
 use super::output::SessionOutput;
-use super::table::Table;
+use super::table::SessionTable;
 use crate::api::disk_machine::{DiskStateMachine, SnapshotId};
 use crate::api::machine::{BoxError, MemberChange, Position, StateMachine};
-use crate::protocol::codec::{Put, Reader};
+use crate::protocol::codec::{PutFields, Reader};
 
 /// A state machine with sessions. Queries use it as the wrapped machine, and its servers have
 /// [`submit_once`](crate::Server::submit_once).
@@ -18,7 +18,7 @@ use crate::protocol::codec::{Put, Reader};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sessions<M> {
     machine: M,
-    table: Table,
+    table: SessionTable,
 }
 
 /// A machine on disk that also stores the rows of its sessions. A crash must keep or undo them together with the commands,
@@ -27,7 +27,7 @@ pub trait SessionStore: DiskStateMachine {
     /// Sets a row, or removes it, as part of the next [`commit`](DiskStateMachine::commit).
     ///
     /// # Errors
-    /// They stop the server.
+    /// Any error stops the server.
     fn set_session_row(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), BoxError>;
 
     /// Passes the key and the value of each row to `visit`, in any order.
@@ -43,7 +43,7 @@ pub trait SessionStore: DiskStateMachine {
 impl<M: StateMachine> Sessions<M> {
     /// Wraps an empty machine in memory.
     pub fn new(machine: M) -> Self {
-        Self { machine, table: Table::default() }
+        Self { machine, table: SessionTable::default() }
     }
 }
 
@@ -53,7 +53,7 @@ impl<D: SessionStore> Sessions<D> {
     /// # Errors
     /// If they cannot be read.
     pub fn open(machine: D) -> Result<Self, BoxError> {
-        let mut table = Table::default();
+        let mut table = SessionTable::default();
         machine.visit_session_rows(|key, value| {
             table
                 .restore(key, value)
@@ -92,10 +92,10 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
         let (keys, table): (Vec<_>, _) = (self.table.keys().collect(), self.table.clone());
         let rows = keys.into_iter().filter_map(move |key| {
             let (key, value) = table.row(key);
-            Some(record_of(&key, &value?))
+            Some(encode_row(&key, &value?))
         });
         let escape = |record: Vec<u8>| {
-            if record.starts_with(PREFIX) { record_of(&[], &record) } else { record }
+            if record.starts_with(PREFIX) { encode_row(&[], &record) } else { record }
         };
         rows.chain(self.machine.snapshot().map(escape))
     }
@@ -119,8 +119,8 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     }
 }
 
-/// A row as a record of a snapshot. An empty key marks a record of the wrapped machine's that begins with the prefix.
-fn record_of(key: &[u8], value: &[u8]) -> Vec<u8> {
+/// Encodes a session row as a snapshot record. An empty key escapes a wrapped machine's record that starts with `PREFIX`.
+fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut record = PREFIX.to_vec();
     record.put_bytes(key);
     record.extend_from_slice(value);

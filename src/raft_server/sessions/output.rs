@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_keep_their_bytes() {
+    fn output_encodings_are_stable() {
         check(true, &[1]);
         check(-2_i32, &[254, 255, 255, 255]);
         check(Some(3_usize), &[1, 3, 0, 0, 0, 0, 0, 0, 0]);

@@ -14,36 +14,36 @@ use super::output::SessionOutput;
 use crate::api::machine::Position;
 use crate::protocol::codec::{Malformed, Reader};
 
-/// The cost of all rows, past which the sessions that were idle longest expire early.
-const BYTES_MAX: usize = 64 << 20;
-/// The cost of a row besides its output.
-const ROW_BYTES: usize = 128;
+/// The table's size limit, beyond which the least recently used sessions are evicted.
+const TABLE_BYTES_MAX: usize = 64 << 20;
+/// The bytes charged per row, in addition to its output.
+const ROW_OVERHEAD: usize = 128;
 
 /// Names a stored row: a session, or one of its outputs.
-pub(super) type Key = (Session, Option<u64>);
+pub(super) type RowKey = (Session, Option<u64>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Table {
-    sessions: BTreeMap<Session, State>,
+pub(super) struct SessionTable {
+    sessions: BTreeMap<Session, SessionState>,
     outputs: BTreeMap<(Session, u64), Rc<[u8]>>,
     by_expiry: BTreeSet<(u64, Session)>,
-    by_use: BTreeSet<(u64, Session)>,
+    by_last_use: BTreeSet<(u64, Session)>,
     bytes: usize,
     /// For a machine on disk: the rows that have changed since its last commit.
-    pub changed: Option<BTreeSet<Key>>,
+    pub changed: Option<BTreeSet<RowKey>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct State {
+struct SessionState {
     timeout: Micros,
-    /// The log's time of the last request.
+    /// The log time of the session's last request.
     used_at: u64,
-    /// No request before this sequence number runs, and none has its output here.
-    oldest: u64,
+    /// The lowest sequence number still accepted. Outputs of earlier requests are discarded.
+    oldest_pending: u64,
 }
 
-impl Table {
-    /// Executes a command. `run` passes one on to the wrapped machine.
+impl SessionTable {
+    /// Executes a command, calling `run` for commands that the wrapped state machine must execute.
     pub(super) fn apply<O: SessionOutput, E>(
         &mut self,
         command: &[u8],
@@ -58,9 +58,12 @@ impl Table {
         };
         let reply = match Command::decode(body) {
             Ok(Command::Open(timeout)) => {
-                // A group that was salvaged gives the indices of its lost commands again, but at later times.
+                // Include the time in the ID, because a salvaged group reuses the indices of its lost commands.
                 let session = Session::from(u128::from(time.0) | u128::from(index) << 64);
-                self.set_state(session, Some(State { timeout, used_at: time.0, oldest: 0 }));
+                self.set_state(
+                    session,
+                    Some(SessionState { timeout, used_at: time.0, oldest_pending: 0 }),
+                );
                 SessionReply::Opened(session)
             }
             Ok(Command::Run(request, command)) => match self.look_up(request, time.0) {
@@ -71,7 +74,7 @@ impl Table {
                         (request.session, request.sequence),
                         Some(output.encode().into()),
                     );
-                    self.close_if_greedy(request.session);
+                    self.evict_if_oversized(request.session);
                     SessionReply::Output(output)
                 }
                 Err(error) => SessionReply::Refused(error),
@@ -82,7 +85,9 @@ impl Table {
             }
             Err(_) => SessionReply::Refused(SessionError::Unreadable),
         };
-        while let Some(&(_, session)) = self.by_use.first().filter(|_| self.bytes > BYTES_MAX) {
+        while let Some(&(_, session)) =
+            self.by_last_use.first().filter(|_| self.bytes > TABLE_BYTES_MAX)
+        {
             self.close(session);
         }
         Ok(reply)
@@ -94,12 +99,12 @@ impl Table {
         request: RequestId,
         used_at: u64,
     ) -> Result<Option<O>, SessionError> {
-        let RequestId { session, sequence, oldest } = request;
+        let RequestId { session, sequence, oldest_pending } = request;
         let state = *self.sessions.get(&session).ok_or(SessionError::Expired)?;
-        let oldest = oldest.max(state.oldest);
-        self.set_state(session, Some(State { used_at, oldest, ..state }));
-        self.forget_outputs(session, |it| it < oldest);
-        if sequence.checked_sub(oldest).ok_or(SessionError::Forgotten)? >= PENDING_MAX {
+        let oldest_pending = oldest_pending.max(state.oldest_pending);
+        self.set_state(session, Some(SessionState { used_at, oldest_pending, ..state }));
+        self.forget_outputs(session, |it| it < oldest_pending);
+        if sequence.checked_sub(oldest_pending).ok_or(SessionError::Forgotten)? >= PENDING_MAX {
             return Err(SessionError::TooFarAhead);
         }
         self.outputs
@@ -108,11 +113,11 @@ impl Table {
             .transpose()
     }
 
-    /// A session that holds half of a full table expires before the others do.
-    fn close_if_greedy(&mut self, session: Session) {
+    /// Evicts `session` if the table is full and the session alone uses more than half of it.
+    fn evict_if_oversized(&mut self, session: Session) {
         let outputs = || self.outputs.range((session, 0)..=(session, u64::MAX));
-        if self.bytes > BYTES_MAX
-            && outputs().map(|(_, output)| output.len()).sum::<usize>() > BYTES_MAX / 2
+        if self.bytes > TABLE_BYTES_MAX
+            && outputs().map(|(_, output)| output.len()).sum::<usize>() > TABLE_BYTES_MAX / 2
         {
             self.close(session);
         }
@@ -123,7 +128,7 @@ impl Table {
         self.set_state(session, None);
     }
 
-    /// Forgets a session's first outputs, as long as their sequence numbers are `is_old`.
+    /// Discards a session's oldest cached outputs while `is_old` accepts their sequence numbers.
     fn forget_outputs(&mut self, session: Session, is_old: impl Fn(u64) -> bool) {
         while let Some((&key, _)) = self.outputs.range((session, 0)..=(session, u64::MAX)).next()
             && is_old(key.1)
@@ -132,65 +137,65 @@ impl Table {
         }
     }
 
-    fn set_state(&mut self, session: Session, state: Option<State>) {
-        let expiry = |state: State| (state.used_at.saturating_add(state.timeout.0), session);
+    fn set_state(&mut self, session: Session, state: Option<SessionState>) {
+        let expiry = |state: SessionState| (state.used_at.saturating_add(state.timeout.0), session);
         if let Some(old) = self.sessions.remove(&session) {
             self.by_expiry.remove(&expiry(old));
-            self.by_use.remove(&(old.used_at, session));
-            self.bytes -= ROW_BYTES;
+            self.by_last_use.remove(&(old.used_at, session));
+            self.bytes -= ROW_OVERHEAD;
         }
         if let Some(new) = state {
             self.sessions.insert(session, new);
             self.by_expiry.insert(expiry(new));
-            self.by_use.insert((new.used_at, session));
-            self.bytes += ROW_BYTES;
+            self.by_last_use.insert((new.used_at, session));
+            self.bytes += ROW_OVERHEAD;
         }
-        self.note_changed((session, None));
+        self.mark_changed((session, None));
     }
 
     fn set_output(&mut self, key: (Session, u64), output: Option<Rc<[u8]>>) {
-        self.bytes -= self.outputs.remove(&key).map_or(0, |old| ROW_BYTES + old.len());
+        self.bytes -= self.outputs.remove(&key).map_or(0, |old| ROW_OVERHEAD + old.len());
         if let Some(new) = output {
-            self.bytes += ROW_BYTES + new.len();
+            self.bytes += ROW_OVERHEAD + new.len();
             self.outputs.insert(key, new);
         }
-        self.note_changed((key.0, Some(key.1)));
+        self.mark_changed((key.0, Some(key.1)));
     }
 
-    fn note_changed(&mut self, key: Key) {
+    fn mark_changed(&mut self, key: RowKey) {
         if let Some(changed) = &mut self.changed {
             changed.insert(key);
         }
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = RowKey> {
         let outputs = self.outputs.keys().map(|&(session, sequence)| (session, Some(sequence)));
         self.sessions.keys().map(|&session| (session, None)).chain(outputs)
     }
 
-    /// A row's key and value as bytes. A row that is gone has no value.
-    pub(super) fn row(&self, (session, sequence): Key) -> (Vec<u8>, Option<Vec<u8>>) {
+    /// Encodes the key and value of a session table row. A deleted row has no value.
+    pub(super) fn row(&self, (session, sequence): RowKey) -> (Vec<u8>, Option<Vec<u8>>) {
         let mut key = session.to_bytes().to_vec();
         let value = if let Some(sequence) = sequence {
             key.extend(sequence.to_le_bytes());
             self.outputs.get(&(session, sequence)).map(|output| output.to_vec())
         } else {
-            self.sessions
-                .get(&session)
-                .map(|it| [it.timeout.0, it.used_at, it.oldest].map(u64::to_le_bytes).concat())
+            self.sessions.get(&session).map(|it| {
+                [it.timeout.0, it.used_at, it.oldest_pending].map(u64::to_le_bytes).concat()
+            })
         };
         (key, value)
     }
 
-    /// Adds a row, in any order.
+    /// Restores a stored row of the session table. Rows may be restored in any order.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<(), Malformed> {
         let (mut key, mut value) = (Reader(key), Reader(value));
         let session = Session::decode(&mut key)?;
         if key.is_empty() {
-            let state = State {
+            let state = SessionState {
                 timeout: Micros(value.u64()?),
                 used_at: value.u64()?,
-                oldest: value.u64()?,
+                oldest_pending: value.u64()?,
             };
             self.set_state(session, Some(state));
         } else {

@@ -11,40 +11,40 @@ use crate::parts::Clock;
 
 /// The date at which every simulation begins: 2030-01-01.
 const EPOCH: WallTime = WallTime(1_893_456_000_000_000);
-/// The rate of a perfect clock, and how far the rate of any clock is from that.
-const RATE: u64 = 1000;
+/// The rate of a perfect clock, in thousandths.
+const NOMINAL_RATE: u64 = 1000;
 const DRIFT_MAX: u64 = 5;
-/// Deadlines in a row that are over already, past which a host is taken to spin.
-const OVERDUE_MAX: u32 = 20_000;
+/// The number of consecutive expired deadlines after which a host is considered to be spinning.
+const EXPIRED_SLEEPS_MAX: u32 = 20_000;
 
-/// A [`Clock`] on virtual time. Each has its own origin, runs up to 0.5 % fast or slow, and shows a date that is up to
-/// 20 ms late at first. Clones mean the same clock.
+/// A [`Clock`] on virtual time. Each has its own origin, runs up to 0.5 % fast or slow, and starts with a wall time up
+/// to 20 ms behind. Clones share the same clock.
 #[derive(Clone, Debug)]
-pub struct VirtualClock(Rc<Shared>);
+pub struct VirtualClock(Rc<ClockState>);
 
 #[derive(Debug)]
-struct Shared {
+struct ClockState {
     simulation: Simulation,
     origin: u64,
     rate: u64,
-    /// Microseconds by which the date is ahead.
+    /// The wall clock's offset from true time, in microseconds.
     skew: Cell<i64>,
-    overdue: Cell<u32>,
+    expired_sleeps: Cell<u32>,
 }
 
 impl VirtualClock {
-    /// A clock whose errors the simulation's seed chooses.
+    /// Creates a clock whose drift and offset are derived from the simulation's seed.
     pub fn new(simulation: &Simulation) -> Self {
-        Self(Rc::new(Shared {
+        Self(Rc::new(ClockState {
             origin: simulation.random(1 << 40),
-            rate: RATE - DRIFT_MAX + simulation.random(2 * DRIFT_MAX + 1),
+            rate: NOMINAL_RATE - DRIFT_MAX + simulation.random(2 * DRIFT_MAX + 1),
             skew: Cell::new(-simulation.random(20_000).cast_signed()),
-            overdue: Cell::new(0),
+            expired_sleeps: Cell::new(0),
             simulation: simulation.clone(),
         }))
     }
 
-    /// Sets the date this many milliseconds ahead of the true one, or behind it. The monotonic time does not jump.
+    /// Sets the wall clock's offset from true time, in milliseconds. The monotonic time does not jump.
     pub fn set_skew_millis(&self, millis: i64) {
         self.0.skew.set(millis.saturating_mul(1000));
     }
@@ -52,7 +52,7 @@ impl VirtualClock {
 
 impl Clock for VirtualClock {
     fn now(&self) -> Time {
-        Time(self.0.origin + self.0.simulation.now().0 * self.0.rate / RATE)
+        Time(self.0.origin + self.0.simulation.now().0 * self.0.rate / NOMINAL_RATE)
     }
 
     fn wall(&self) -> WallTime {
@@ -60,13 +60,13 @@ impl Clock for VirtualClock {
     }
 
     fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()> {
-        let Shared { simulation, origin, rate, overdue, .. } = &*self.0;
+        let ClockState { simulation, origin, rate, expired_sleeps, .. } = &*self.0;
         if deadline > self.now() {
-            overdue.set(0);
-            let at = (deadline.0 - origin).saturating_mul(RATE).div_ceil(*rate);
+            expired_sleeps.set(0);
+            let at = (deadline.0 - origin).saturating_mul(NOMINAL_RATE).div_ceil(*rate);
             return simulation.sleep_until(Time(at));
         }
-        if overdue.replace(overdue.get() + 1) > OVERDUE_MAX {
+        if expired_sleeps.replace(expired_sleeps.get() + 1) > EXPIRED_SLEEPS_MAX {
             let late = Duration::from_micros(self.now().since(deadline).0);
             simulation.fail(format_args!("a host spins on a deadline that passed {late:?} ago"));
         }

@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::clock::VirtualClock;
 use super::disk::Disk;
-use super::ledger::{Ledger, Observed};
+use super::ledger::{AppliedHistory, RecordingMachine};
 use super::network::Network;
 use super::simulation::{Simulation, Sleep, Task};
 use crate::api::config::{GroupConfig, HostConfig};
@@ -19,24 +19,24 @@ use crate::api::error::{Error, Reason};
 use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::driver::host::Host;
-use crate::driver::hosted::Hosted;
+use crate::driver::hosted::SharedMachine;
 use crate::driver::server::Server;
 use crate::parts::{Parts, TimeoutDetector};
 
-/// How often a caller that waits for a server looks again.
-pub(super) const GLANCE: Duration = Duration::from_millis(10);
+/// The polling interval of a caller that waits for a server.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a [`Cluster`] is made of.
+/// The settings of a [`Cluster`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterConfig {
-    /// Chooses all delays, orders and faults.
+    /// The seed that determines all delays, orderings and faults.
     pub seed: u64,
     /// The number of hosts that found the group. Their IDs count from 1.
     pub voters: u64,
-    /// The group's lanes: one.
+    /// The number of lanes. Defaults to 1.
     pub lanes: u16,
-    /// The group's ID: 0.
+    /// The group's ID. Defaults to 0.
     pub group: GroupId,
     /// The settings of every host, except for its ID and address. They are the defaults, but `log_bytes` is 1 KiB, so
     /// that snapshots are taken, sent and restored all the time.
@@ -61,40 +61,40 @@ impl ClusterConfig {
 /// Every method that takes a node panics if the cluster has no such host.
 pub struct Cluster<M> {
     pub(super) simulation: Simulation,
-    pub(super) shared: Rc<Shared<M>>,
+    pub(super) shared: Rc<ClusterState<M>>,
 }
 
 /// Opens the state machine on the disk with this number.
-type Open<M> = Box<dyn Fn(u64) -> Result<Hosted<M>, Reason>>;
+type OpenMachine<M> = Box<dyn Fn(u64) -> Result<SharedMachine<M>, Reason>>;
 
-pub(super) struct Shared<M> {
+pub(super) struct ClusterState<M> {
     pub config: ClusterConfig,
-    pub open: Open<M>,
+    pub open: OpenMachine<M>,
     pub network: Network,
-    pub seats: RefCell<BTreeMap<NodeId, Seat<M>>>,
-    pub ledger: Rc<RefCell<Ledger>>,
+    pub seats: RefCell<BTreeMap<NodeId, SimHost<M>>>,
+    pub ledger: Rc<RefCell<AppliedHistory>>,
     /// The tasks that cause faults, and that end them.
     pub faults: RefCell<Vec<Task<()>>>,
 }
 
-/// What outlives a host's crashes.
-pub(super) struct Seat<M> {
+/// The state of a simulated host that survives its crashes.
+pub(super) struct SimHost<M> {
     pub disk: Disk,
     pub group: GroupConfig,
     pub process: Option<Process<M>>,
-    /// It is gone for good.
+    /// Whether the host was shut down permanently.
     pub is_retired: bool,
-    /// It is a founder or has lost its disk, and was not seen able to vote since.
+    /// Whether the host is a founder or lost its disk, and has not been seen able to vote since.
     pub is_blank: bool,
 }
 
-/// One start of a host.
+/// One run of a simulated host, from start to crash.
 pub(super) struct Process<M> {
     host: Host,
     pub clock: VirtualClock,
     pub task: Task<Result<(), Error>>,
-    /// Starts the server, and waits for its end.
-    attendant: Task<()>,
+    /// The task that starts the server and waits for it to stop.
+    supervisor: Task<()>,
     pub server: Option<Server<M>>,
     pub ending: Option<Result<(), Error>>,
 }
@@ -117,9 +117,9 @@ impl<M: StateMachine> Cluster<M> {
         let make_empty = Rc::new(make_empty);
         let open = move |_| {
             let make_empty = make_empty.clone();
-            Ok(Hosted::in_memory(move || make_empty()))
+            Ok(SharedMachine::in_memory(move || make_empty()))
         };
-        Self::found(Simulation::new(config.seed), config, Box::new(open))
+        Self::bootstrap(Simulation::new(config.seed), config, Box::new(open))
     }
 
     pub(super) fn make_empty(&self) -> M {
@@ -143,17 +143,21 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
     ) -> Self {
         let simulation = Simulation::new(config.seed);
         let clone = simulation.clone();
-        Self::found(simulation, config, Box::new(move |disk| Hosted::on_disk(open(&clone, disk))))
+        Self::bootstrap(
+            simulation,
+            config,
+            Box::new(move |disk| SharedMachine::on_disk(open(&clone, disk))),
+        )
     }
 }
 
 impl<M: Replicated> Cluster<M> {
-    fn found(simulation: Simulation, config: ClusterConfig, open: Open<M>) -> Self {
+    fn bootstrap(simulation: Simulation, config: ClusterConfig, open: OpenMachine<M>) -> Self {
         let founders = (1..=config.voters).map(NodeId);
         let members = Members::new(founders.clone().map(|node| (node, address(node))));
         let group = GroupConfig::with_lanes(config.group, members, config.lanes);
         group.check().unwrap_or_else(|error| simulation.fail(error));
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(ClusterState {
             config,
             open,
             network: Network::new(&simulation),
@@ -164,7 +168,7 @@ impl<M: Replicated> Cluster<M> {
         let cluster = Self { simulation, shared };
         for node in founders {
             cluster.add_host_with(group.clone());
-            cluster.seat(node).is_blank = true;
+            cluster.sim_host(node).is_blank = true;
         }
         cluster
     }
@@ -204,12 +208,12 @@ impl<M: Replicated> Cluster<M> {
 
     /// A host's disk, to slow it down, fill it or damage it.
     pub fn disk(&self, node: NodeId) -> Disk {
-        self.seat(node).disk.clone()
+        self.sim_host(node).disk.clone()
     }
 
-    /// The clock of a host that runs, to set its date. A restart brings a new one.
+    /// Returns a running host's clock, for setting its skew. A restart creates a new clock.
     pub fn clock(&self, node: NodeId) -> Option<VirtualClock> {
-        self.seat(node).process.as_ref().map(|process| process.clock.clone())
+        self.sim_host(node).process.as_ref().map(|process| process.clock.clone())
     }
 
     /// All hosts that are not retired, whether or not they run or are members.
@@ -223,7 +227,7 @@ impl<M: Replicated> Cluster<M> {
         address(node)
     }
 
-    /// These hosts as the voters of a group, for [`Server::change_members`].
+    /// Returns a membership with these hosts as voters, for [`Server::change_members`].
     pub fn members(&self, voters: impl IntoIterator<Item = NodeId>) -> Members {
         Members::new(voters.into_iter().map(|node| (node, address(node))))
     }
@@ -238,16 +242,17 @@ impl<M: Replicated> Cluster<M> {
                 return server;
             }
             self.fail_on_defect();
-            self.sleep(GLANCE).await;
+            self.sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until some server runs, and returns a random one. Like a client, it does not know who is paused or cut off.
+    /// Waits until some server runs, and returns a random one. Like a client, it does not know which hosts are paused
+    /// or partitioned.
     ///
     /// # Panics
     /// As [`server`](Self::server).
     pub async fn any_server(&self) -> Server<M> {
-        // A client that retries at once must not keep time from passing.
+        // Always sleep briefly. Otherwise a client that retries in a loop would keep virtual time from advancing.
         self.sleep(Duration::from_micros(100 + self.random(400))).await;
         loop {
             let running = self.nodes().into_iter().filter_map(|node| self.running_server(node));
@@ -255,13 +260,13 @@ impl<M: Replicated> Cluster<M> {
                 return server;
             }
             self.fail_on_defect();
-            self.sleep(GLANCE).await;
+            self.sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// A host, unless it has crashed. Other groups that you start on it end with its next crash.
+    /// Returns a node's host, or `None` if it has crashed. Extra groups started on the host end at its next crash.
     pub fn host(&self, node: NodeId) -> Option<Host> {
-        self.seat(node).process.as_ref().map(|process| process.host.clone())
+        self.sim_host(node).process.as_ref().map(|process| process.host.clone())
     }
 
     /// Waits until a host's server has stopped, or has failed to start.
@@ -270,48 +275,48 @@ impl<M: Replicated> Cluster<M> {
     /// The failure that stopped it.
     pub async fn stopped(&self, node: NodeId) -> Result<(), Error> {
         loop {
-            let ending = self.seat(node).process.as_ref().and_then(|it| it.ending.clone());
+            let ending = self.sim_host(node).process.as_ref().and_then(|it| it.ending.clone());
             if let Some(ending) = ending {
                 return ending;
             }
-            self.sleep(GLANCE).await;
+            self.sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Kills a host. Its disk keeps a part of the write in flight.
     pub fn crash(&self, node: NodeId) {
-        let process = self.seat(node).process.take();
-        if let Some(Process { task, attendant, .. }) = process {
-            attendant.cancel();
+        let process = self.sim_host(node).process.take();
+        if let Some(Process { task, supervisor, .. }) = process {
+            supervisor.cancel();
             task.cancel();
         }
     }
 
-    /// Starts a host again from its disk, after a crash if it runs.
+    /// Restarts a host from its disk, crashing it first if it is running.
     pub fn restart(&self, node: NodeId) {
         self.crash(node);
         let config = HostConfig { node, address: address(node), ..self.shared.config.host.clone() };
-        let (clock, mut seat) = (VirtualClock::new(&self.simulation), self.seat(node));
+        let (clock, mut seat) = (VirtualClock::new(&self.simulation), self.sim_host(node));
         let detector = TimeoutDetector::new(config.election_timeout);
         let transport = self.network().bind(&config.address);
         let parts = Parts::new(seat.disk.open(), transport, detector, clock.clone());
         let (host, work) = Host::new(config, parts).unwrap_or_else(|it| self.simulation.fail(it));
-        let attendant = self.spawn(self.clone().attend(host.clone(), seat.group.clone()));
+        let supervisor = self.spawn(self.clone().supervise(host.clone(), seat.group.clone()));
         let task = self.spawn(work);
-        seat.process = Some(Process { host, clock, task, attendant, server: None, ending: None });
+        seat.process = Some(Process { host, clock, task, supervisor, server: None, ending: None });
         seat.is_retired = false;
     }
 
     /// As [`restart`](Self::restart), with another configuration of the group from now on.
     pub fn restart_with(&self, node: NodeId, group: GroupConfig) {
-        self.seat(node).group = group;
+        self.sim_host(node).group = group;
         self.restart(node);
     }
 
     /// Kills a host and empties its disk. Restart it to have the others restore it.
     pub fn wipe(&self, node: NodeId) {
         self.crash(node);
-        let mut seat = self.seat(node);
+        let mut seat = self.sim_host(node);
         seat.disk.wipe();
         seat.is_blank = true;
     }
@@ -319,20 +324,20 @@ impl<M: Replicated> Cluster<M> {
     /// Kills a host for good: neither the faults nor [`check`](Self::check) restart it or wait for it.
     pub fn retire(&self, node: NodeId) {
         self.crash(node);
-        self.seat(node).is_retired = true;
+        self.sim_host(node).is_retired = true;
     }
 
     /// Freezes a host, as a stopped process or a suspended machine. Its clock runs on.
     pub fn pause(&self, node: NodeId) {
-        self.seat(node).process.iter().for_each(|process| process.task.set_paused(true));
+        self.sim_host(node).process.iter().for_each(|process| process.task.set_paused(true));
     }
 
     /// Lets a paused host go on.
     pub fn resume(&self, node: NodeId) {
-        self.seat(node).process.iter().for_each(|process| process.task.set_paused(false));
+        self.sim_host(node).process.iter().for_each(|process| process.task.set_paused(false));
     }
 
-    /// Drops the frames from one host to another. The way back stays as it is.
+    /// Drops the frames from one host to another. The reverse direction is unaffected.
     pub fn cut(&self, from: NodeId, to: NodeId) {
         self.network().cut(address(from), address(to));
     }
@@ -347,7 +352,7 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    /// Ends all cuts and partitions.
+    /// Restores all blocked links and heals all partitions.
     pub fn heal(&self) {
         self.network().heal();
     }
@@ -361,20 +366,20 @@ impl<M: Replicated> Cluster<M> {
     pub fn add_host_with(&self, group: GroupConfig) -> NodeId {
         let node = NodeId(self.shared.seats.borrow().len() as u64 + 1);
         let disk = Disk::new(&self.simulation);
-        let seat = Seat { disk, group, process: None, is_retired: false, is_blank: false };
+        let seat = SimHost { disk, group, process: None, is_retired: false, is_blank: false };
         self.shared.seats.borrow_mut().insert(node, seat);
         self.restart(node);
         node
     }
 
-    pub(super) fn seat(&self, node: NodeId) -> RefMut<'_, Seat<M>> {
+    pub(super) fn sim_host(&self, node: NodeId) -> RefMut<'_, SimHost<M>> {
         RefMut::map(self.shared.seats.borrow_mut(), |seats| {
             seats.get_mut(&node).unwrap_or_else(|| panic!("the cluster has no host {node}"))
         })
     }
 
     pub(super) fn running_server(&self, node: NodeId) -> Option<Server<M>> {
-        self.seat(node).process.as_ref()?.server.clone()
+        self.sim_host(node).process.as_ref()?.server.clone()
     }
 
     pub(super) fn fail_on_defect(&self) {
@@ -383,20 +388,20 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    /// It is cancelled with its process, so that process is always the seat's.
-    async fn attend(self, host: Host, group: GroupConfig) {
+    /// Starts the server and records how it stops. A crash cancels this task, so it never updates a later process.
+    async fn supervise(self, host: Host, group: GroupConfig) {
         let (node, ledger) = (host.node(), self.shared.ledger.clone());
-        let observe = |Hosted { state, machine }| Hosted {
+        let observe = |SharedMachine { state, machine }| SharedMachine {
             state,
-            machine: Rc::new(Observed { machine, ledger }),
+            machine: Rc::new(RecordingMachine { machine, ledger }),
         };
         let set = |server, ending| {
-            let mut seat = self.seat(node);
+            let mut seat = self.sim_host(node);
             let process = seat.process.as_mut().expect("it runs");
             (process.server, process.ending) = (server, ending);
         };
         let ending = match host
-            .start_hosted(group, (self.shared.open)(self.disk(node).number()).map(observe))
+            .start_with_machine(group, (self.shared.open)(self.disk(node).id()).map(observe))
             .await
         {
             Ok(server) => {

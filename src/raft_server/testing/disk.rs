@@ -1,4 +1,4 @@
-//! A disk in memory, which keeps no more than a [`Storage`] must.
+//! An in-memory disk that gives only the minimum guarantees of a [`Storage`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,28 +18,28 @@ use crate::parts::{
 
 const RESERVE_BYTES: usize = 16 << 20;
 
-/// What one host has stored. It outlives the host's crashes. Clones mean the same disk.
+/// One host's simulated disk, which survives the host's crashes. Clones share the same disk.
 #[derive(Clone)]
-pub struct Disk(Rc<Shared>);
+pub struct Disk(Rc<DiskState>);
 
-struct Shared {
+struct DiskState {
     simulation: Simulation,
     latency: RefCell<RangeInclusive<Duration>>,
     logs: RefCell<BTreeMap<GroupId, Option<StoredLog>>>,
     snapshots: RefCell<BTreeMap<GroupId, Rc<Snapshot>>>,
-    /// Differs between disks, and changes with each wipe.
-    number: Cell<u64>,
+    /// An ID that is unique among disks, and changes with each wipe.
+    id: Cell<u64>,
     is_open: Cell<bool>,
     is_hung: Cell<bool>,
-    /// While the disk is full: the bytes of entries that its reserve still takes.
-    reserve: Cell<Option<usize>>,
-    fails_logs: Cell<bool>,
+    /// The remaining reserved bytes for entries while the disk is full. `None` otherwise.
+    reserve_bytes: Cell<Option<usize>>,
+    fail_log_writes: Cell<bool>,
     fails_snapshots: Cell<bool>,
 }
 
 struct Snapshot {
     chunks: Vec<Vec<u8>>,
-    /// Whether its last chunk cannot be read.
+    /// Whether the snapshot's last chunk is unreadable.
     is_damaged: Cell<bool>,
 }
 
@@ -65,16 +65,16 @@ pub struct MemoryReader {
 impl Disk {
     /// An empty disk on which each operation takes 0.1 to 2 ms.
     pub fn new(simulation: &Simulation) -> Self {
-        Self(Rc::new(Shared {
+        Self(Rc::new(DiskState {
             simulation: simulation.clone(),
             latency: RefCell::new(Self::LATENCY),
             logs: RefCell::default(),
             snapshots: RefCell::default(),
-            number: Cell::new(simulation.next_number()),
+            id: Cell::new(simulation.next_id()),
             is_open: Cell::new(false),
             is_hung: Cell::new(false),
-            reserve: Cell::new(None),
-            fails_logs: Cell::new(false),
+            reserve_bytes: Cell::new(None),
+            fail_log_writes: Cell::new(false),
             fails_snapshots: Cell::new(false),
         }))
     }
@@ -91,7 +91,7 @@ impl Disk {
         MemoryStorage(self.clone())
     }
 
-    /// Loses all that is stored.
+    /// Erases all stored data.
     ///
     /// # Panics
     /// If it is open.
@@ -99,15 +99,15 @@ impl Disk {
         assert!(!self.0.is_open.get(), "the disk is in use");
         self.0.logs.take();
         self.0.snapshots.take();
-        self.0.number.set(self.0.simulation.next_number());
+        self.0.id.set(self.0.simulation.next_id());
     }
 
-    pub(super) fn number(&self) -> u64 {
-        self.0.number.get()
+    pub(super) fn id(&self) -> u64 {
+        self.0.id.get()
     }
 
-    /// Replaces all that is stored by a copy of what `source` holds now. A disk goes back in time when you copy it to a new
-    /// one, and later back.
+    /// Replaces all that is stored by a copy of what `source` holds now. To roll a disk back, copy it to a new one, and
+    /// later copy that back.
     ///
     /// # Panics
     /// If it is open.
@@ -122,19 +122,19 @@ impl Disk {
         self.0.latency.replace(latency);
     }
 
-    /// Keeps every operation from completing, or lets them go on.
+    /// Blocks or unblocks all operations on the disk.
     pub fn set_hung(&self, is_hung: bool) {
         self.0.is_hung.set(is_hung);
     }
 
     /// Fills the disk, or frees it. On a full disk snapshots fail, and the logs take 16 MiB more before their writes wait.
     pub fn set_full(&self, is_full: bool) {
-        self.0.reserve.set(is_full.then_some(RESERVE_BYTES));
+        self.0.reserve_bytes.set(is_full.then_some(RESERVE_BYTES));
     }
 
     /// Makes writes to the logs fail, or work again. A failed one stops the host.
     pub fn fail_logs(&self, fails: bool) {
-        self.0.fails_logs.set(fails);
+        self.0.fail_log_writes.set(fails);
     }
 
     /// Makes writes of snapshots fail, or work again. The servers go on without new ones.
@@ -156,19 +156,19 @@ impl Disk {
             .set(true);
     }
 
-    /// Whether it holds no log and no snapshot.
+    /// Whether the disk holds no log and no snapshot.
     pub fn is_empty(&self) -> bool {
         self.0.snapshots.borrow().is_empty() && self.0.logs.borrow().values().all(Option::is_none)
     }
 
     /// How many handles, open files and spills refer to the disk.
     #[cfg(test)]
-    pub(crate) fn users(&self) -> usize {
+    pub(crate) fn ref_count(&self) -> usize {
         Rc::strong_count(&self.0)
     }
 
-    /// Whether it holds a member of the group that votes in all lanes when it starts.
-    pub(crate) fn is_certain(&self, group: GroupId) -> bool {
+    /// Whether the disk holds a member of `group` that can vote in all lanes after a restart.
+    pub(crate) fn has_voting_state(&self, group: GroupId) -> bool {
         let logs = self.0.logs.borrow();
         let own = logs.iter().filter(|(log, _)| log.base() == group);
         self.0.snapshots.borrow().contains_key(&group)
@@ -176,7 +176,8 @@ impl Disk {
     }
 
     async fn delay(&self) {
-        let delay = self.0.simulation.sleep(self.0.simulation.within(&self.0.latency.borrow()));
+        let delay =
+            self.0.simulation.sleep(self.0.simulation.random_duration(&self.0.latency.borrow()));
         delay.await;
         self.wait_while(|| self.0.is_hung.get()).await;
     }
@@ -189,32 +190,32 @@ impl Disk {
 
     async fn write_snapshot(&self) -> Result<(), StorageError> {
         self.delay().await;
-        if self.0.fails_snapshots.get() || self.0.reserve.get().is_some() {
-            Err(full("write a snapshot"))
+        if self.0.fails_snapshots.get() || self.0.reserve_bytes.get().is_some() {
+            Err(disk_full_error("write a snapshot"))
         } else {
             Ok(())
         }
     }
 }
 
-fn full(action: &str) -> StorageError {
+fn disk_full_error(action: &str) -> StorageError {
     StorageError::io(action, io::ErrorKind::StorageFull.into())
 }
 
 /// A write in flight. Its records reach the disk when it is dropped.
-struct Write<'a> {
-    disk: &'a Shared,
+struct PendingWrite<'a> {
+    disk: &'a DiskState,
     records: Vec<(GroupId, Record)>,
     is_complete: bool,
 }
 
-impl Drop for Write<'_> {
+impl Drop for PendingWrite<'_> {
     fn drop(&mut self) {
         let (simulation, count) = (&self.disk.simulation, self.records.len() as u64);
         let kept = if self.is_complete { count } else { simulation.random(count + 1) };
         let mut logs = self.disk.logs.borrow_mut();
         for (_, (log, record)) in (0..kept).zip(self.records.drain(..)) {
-            // A storage trims when it likes.
+            // Skip some trims, because a storage is free to defer them.
             if !matches!(record, Record::Trim(_)) || simulation.chance(70) {
                 StoredLog::apply(logs.entry(log).or_default(), record);
             }
@@ -232,20 +233,20 @@ impl Storage for MemoryStorage {
     }
 
     async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
-        let mut write = Write { disk: &self.0.0, records, is_complete: false };
+        let mut write = PendingWrite { disk: &self.0.0, records, is_complete: false };
         self.0.delay().await;
         let size = |(_, record): &(_, Record)| {
             if let Record::Entry(entry) = record { entry.cost() } else { 0 }
         };
-        let (bytes, reserve) = (write.records.iter().map(size).sum(), &write.disk.reserve);
+        let (bytes, reserve) = (write.records.iter().map(size).sum(), &write.disk.reserve_bytes);
         self.0.wait_while(|| reserve.get().is_some_and(|left| left < bytes)).await;
         reserve.update(|left| left.map(|left| left - bytes));
-        write.is_complete = !write.disk.fails_logs.get();
-        if write.is_complete { Ok(()) } else { Err(full("write the log")) }
+        write.is_complete = !write.disk.fail_log_writes.get();
+        if write.is_complete { Ok(()) } else { Err(disk_full_error("write the log")) }
     }
 
     fn is_full(&self) -> bool {
-        self.0.0.reserve.get().is_some()
+        self.0.0.reserve_bytes.get().is_some()
     }
 
     async fn create_snapshot(&self, group: GroupId) -> Result<MemoryWriter, StorageError> {
@@ -310,7 +311,7 @@ impl SnapshotWriter for MemoryWriter {
         self.disk.write_snapshot().await?;
         let snapshot = Snapshot { chunks: self.chunks, is_damaged: Cell::new(false) };
         self.disk.0.snapshots.borrow_mut().insert(self.group, Rc::new(snapshot));
-        // The new snapshot is in place before its host knows.
+        // Delay again, so that a crash can occur after the snapshot is replaced but before the host learns of it.
         self.disk.write_snapshot().await
     }
 }

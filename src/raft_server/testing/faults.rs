@@ -1,4 +1,4 @@
-//! Faults in the background, which the seed chooses and which a sound group survives.
+//! Random background faults, which a correct group must survive.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::api::error::{Error, Reason};
 use crate::api::machine::Replicated;
 use crate::parts::StorageError;
 
-/// The hosts besides the founders that changes of the members bring in.
-const SPARES: u64 = 3;
+/// The number of extra hosts, beyond the founders, that membership changes use.
+const SPARE_HOSTS: u64 = 3;
 /// The fewest voters that survive a lost disk.
 const VOTERS_MIN: u64 = 3;
 
@@ -23,19 +23,19 @@ const VOTERS_MIN: u64 = 3;
 pub struct Faults {
     /// One host crashes, or all do, and they restart.
     pub crashes: bool,
-    /// A server is stopped in good order, and its host restarts.
+    /// A server is stopped gracefully, and its host restarts.
     pub stops: bool,
-    /// A host stands still.
+    /// A host is paused.
     pub pauses: bool,
     /// Hosts are partitioned, or single links are cut one way.
     pub cuts: bool,
-    /// The network is slow or narrow, and drops, duplicates and reorders frames.
+    /// The network has high latency or low bandwidth, and drops, duplicates and reorders frames.
     pub bad_network: bool,
     /// A disk is slow, hangs or is full, or its writes fail.
     pub bad_disks: bool,
     /// A host restarts with an empty disk. That needs three voters, and waits until the last such host has recovered.
     pub lost_disks: bool,
-    /// A host's date jumps by up to a minute, forwards or backwards.
+    /// A host's wall clock jumps by up to a minute, forwards or backwards.
     pub clock_jumps: bool,
     /// Leadership is transferred.
     pub transfers: bool,
@@ -43,10 +43,10 @@ pub struct Faults {
     pub member_changes: bool,
 }
 
-type Strike<M> = fn(&Cluster<M>, NodeId);
+type Injector<M> = fn(&Cluster<M>, NodeId);
 
 impl Faults {
-    /// Every kind.
+    /// Enables every kind of fault.
     pub fn all() -> Self {
         Self {
             crashes: true,
@@ -62,18 +62,18 @@ impl Faults {
         }
     }
 
-    fn strikes<M: Replicated>(&self) -> Vec<Strike<M>> {
-        let table: [(bool, Strike<M>); 10] = [
-            (self.crashes, Cluster::strike_crash),
-            (self.stops, Cluster::strike_stop),
-            (self.pauses, Cluster::strike_pause),
-            (self.cuts, Cluster::strike_cut),
-            (self.bad_network, Cluster::strike_network),
-            (self.bad_disks, Cluster::strike_disk),
-            (self.lost_disks, Cluster::strike_wipe),
-            (self.clock_jumps, Cluster::strike_clock),
-            (self.transfers, Cluster::strike_transfer),
-            (self.member_changes, Cluster::strike_members),
+    fn injectors<M: Replicated>(&self) -> Vec<Injector<M>> {
+        let table: [(bool, Injector<M>); 10] = [
+            (self.crashes, Cluster::inject_crash),
+            (self.stops, Cluster::inject_stop),
+            (self.pauses, Cluster::inject_pause),
+            (self.cuts, Cluster::inject_partition),
+            (self.bad_network, Cluster::inject_bad_network),
+            (self.bad_disks, Cluster::inject_disk_fault),
+            (self.lost_disks, Cluster::inject_wipe),
+            (self.clock_jumps, Cluster::inject_clock_jump),
+            (self.transfers, Cluster::inject_leader_transfer),
+            (self.member_changes, Cluster::inject_member_change),
         ];
         table.into_iter().filter_map(|(is_on, strike)| is_on.then_some(strike)).collect()
     }
@@ -86,9 +86,9 @@ impl<M: Replicated> Cluster<M> {
         let cluster = self.clone();
         self.spawn_fault(async move {
             loop {
-                cluster.sleep(cluster.up_to_timeouts(2)).await;
+                cluster.sleep(cluster.random_duration(2)).await;
                 cluster.restart_stopped();
-                let strike = cluster.simulation.choose(faults.strikes());
+                let strike = cluster.simulation.choose(faults.injectors());
                 if let (Some(strike), Some(node)) =
                     (strike, cluster.simulation.choose(cluster.nodes()))
                 {
@@ -105,18 +105,18 @@ impl<M: Replicated> Cluster<M> {
         self.heal();
         self.network().set_conditions(Conditions::default());
         for node in self.nodes() {
-            self.mend_disk(node);
+            self.heal_disk(node);
             self.resume(node);
             self.start_if_down(node);
         }
         self.restart_stopped();
     }
 
-    /// Restarts the hosts whose servers have stopped, as a service manager would. One that reports damage has found a bug,
-    /// or the test's own doing.
+    /// Restarts the hosts whose servers have stopped, as a service manager would. Fails the test if a server reports
+    /// damage, which means a bug or damage that the test caused.
     pub(super) fn restart_stopped(&self) {
         for node in self.nodes() {
-            let ending = self.seat(node).process.as_ref().and_then(|it| it.ending.clone());
+            let ending = self.sim_host(node).process.as_ref().and_then(|it| it.ending.clone());
             match ending.as_ref().map(|ending| ending.as_ref().map_err(Error::reason)) {
                 None => {}
                 Some(
@@ -127,14 +127,14 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    fn strike_crash(&self, node: NodeId) {
+    fn inject_crash(&self, node: NodeId) {
         for node in if self.simulation.chance(20) { self.nodes() } else { vec![node] } {
             self.crash(node);
-            self.later(move |cluster| cluster.start_if_down(node));
+            self.schedule_heal(move |cluster| cluster.start_if_down(node));
         }
     }
 
-    fn strike_stop(&self, node: NodeId) {
+    fn inject_stop(&self, node: NodeId) {
         if let Some(server) = self.running_server(node) {
             if self.simulation.chance(50) {
                 drop(server.stop());
@@ -144,12 +144,12 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    fn strike_pause(&self, node: NodeId) {
+    fn inject_pause(&self, node: NodeId) {
         self.pause(node);
-        self.later(move |cluster| cluster.resume(node));
+        self.schedule_heal(move |cluster| cluster.resume(node));
     }
 
-    fn strike_cut(&self, node: NodeId) {
+    fn inject_partition(&self, node: NodeId) {
         let others = self.nodes().into_iter().filter(|_| self.simulation.chance(40));
         match self.random(4) {
             0 => self.partition(&[node]),
@@ -157,54 +157,57 @@ impl<M: Replicated> Cluster<M> {
             2 => others.for_each(|other| self.cut(node, other)),
             _ => others.for_each(|other| self.cut(other, node)),
         }
-        self.later(Self::heal);
+        self.schedule_heal(Self::heal);
     }
 
-    fn strike_network(&self, _: NodeId) {
+    fn inject_bad_network(&self, _: NodeId) {
         let percent = || self.simulation.choose(vec![0, 2, 10, 30]).unwrap_or_default();
         self.network().set_conditions(Conditions {
-            latency: Duration::ZERO..=self.up_to_timeouts(1) / 10,
+            latency: Duration::ZERO..=self.random_duration(1) / 10,
             bytes_per_second: self.simulation.chance(30).then(|| 20_000 << self.random(8)),
             drop_percent: percent(),
             duplicate_percent: percent(),
             late_percent: percent(),
-            lateness: Duration::ZERO..=self.up_to_timeouts(4),
+            lateness: Duration::ZERO..=self.random_duration(4),
         });
-        self.later(|cluster| cluster.network().set_conditions(Conditions::default()));
+        self.schedule_heal(|cluster| cluster.network().set_conditions(Conditions::default()));
     }
 
-    fn strike_disk(&self, node: NodeId) {
+    fn inject_disk_fault(&self, node: NodeId) {
         match self.random(6) {
             0 => self.disk(node).fail_logs(true),
             1 => self.disk(node).fail_snapshots(true),
             2 => self.disk(node).set_hung(true),
             3 => self.disk(node).set_full(true),
-            _ => self.disk(node).set_latency(Duration::ZERO..=self.up_to_timeouts(1) / 2),
+            _ => self.disk(node).set_latency(Duration::ZERO..=self.random_duration(1) / 2),
         }
-        self.later(move |cluster| cluster.mend_disk(node));
+        self.schedule_heal(move |cluster| cluster.heal_disk(node));
     }
 
-    fn strike_wipe(&self, node: NodeId) {
+    fn inject_wipe(&self, node: NodeId) {
         let config = &self.shared.config;
         let mut is_survivable = config.voters >= VOTERS_MIN;
         for (&other, seat) in self.shared.seats.borrow_mut().iter_mut() {
-            seat.is_blank &= !seat.disk.is_certain(config.group);
-            // A voter that has lost its disk must hear from every other voter.
+            seat.is_blank &= !seat.disk.has_voting_state(config.group);
+            // A voter that has lost its disk needs a response from every other voter to recover.
             is_survivable &= other == node || !(seat.is_blank || seat.is_retired);
         }
-        if is_survivable && self.disk(node).is_certain(config.group) {
+        if is_survivable && self.disk(node).has_voting_state(config.group) {
             self.wipe(node);
-            self.later(move |cluster| cluster.start_if_down(node));
+            self.schedule_heal(move |cluster| cluster.start_if_down(node));
         }
     }
 
-    fn strike_clock(&self, node: NodeId) {
+    fn inject_clock_jump(&self, node: NodeId) {
         let reach = if self.simulation.chance(50) { 60_000 } else { 500 };
         let millis = self.random(2 * reach).cast_signed() - reach.cast_signed();
-        self.seat(node).process.iter().for_each(|process| process.clock.set_skew_millis(millis));
+        self.sim_host(node)
+            .process
+            .iter()
+            .for_each(|process| process.clock.set_skew_millis(millis));
     }
 
-    fn strike_transfer(&self, node: NodeId) {
+    fn inject_leader_transfer(&self, node: NodeId) {
         let lane = self.simulation.choose((0..self.shared.config.lanes).collect());
         let to = self.simulation.choose(self.nodes());
         if let (Some(server), Some(lane), Some(to)) = (self.running_server(node), lane, to) {
@@ -212,10 +215,10 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    /// Does not wait for the change, so the next one may supersede it.
-    fn strike_members(&self, node: NodeId) {
+    /// Requests a random membership change without waiting for it, so the next one may supersede it.
+    fn inject_member_change(&self, node: NodeId) {
         let founders = self.shared.config.voters;
-        while (self.nodes().len() as u64) < founders + SPARES {
+        while (self.nodes().len() as u64) < founders + SPARE_HOSTS {
             self.add_host();
         }
         let mut nodes = self.nodes();
@@ -230,7 +233,7 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    fn mend_disk(&self, node: NodeId) {
+    fn heal_disk(&self, node: NodeId) {
         let disk = self.disk(node);
         disk.set_hung(false);
         disk.set_full(false);
@@ -240,15 +243,15 @@ impl<M: Replicated> Cluster<M> {
     }
 
     fn start_if_down(&self, node: NodeId) {
-        if self.host(node).is_none() && !self.seat(node).is_retired {
+        if self.host(node).is_none() && !self.sim_host(node).is_retired {
             self.restart(node);
         }
     }
 
     /// Ends a fault after a while, often before any timeout notices.
-    fn later(&self, end: impl FnOnce(&Self) + 'static) {
+    fn schedule_heal(&self, end: impl FnOnce(&Self) + 'static) {
         let is_brief = self.simulation.chance(40);
-        let delay = if is_brief { self.up_to_timeouts(1) / 4 } else { self.up_to_timeouts(4) };
+        let delay = if is_brief { self.random_duration(1) / 4 } else { self.random_duration(4) };
         let cluster = self.clone();
         self.spawn_fault(async move {
             cluster.sleep(delay).await;
@@ -261,7 +264,8 @@ impl<M: Replicated> Cluster<M> {
         self.shared.faults.borrow_mut().push(task);
     }
 
-    fn up_to_timeouts(&self, count: u32) -> Duration {
-        self.simulation.within(&(Duration::ZERO..=self.shared.config.host.election_timeout * count))
+    fn random_duration(&self, count: u32) -> Duration {
+        self.simulation
+            .random_duration(&(Duration::ZERO..=self.shared.config.host.election_timeout * count))
     }
 }

@@ -7,27 +7,27 @@ use std::rc::Rc;
 use crate::api::disk_machine::SnapshotId;
 use crate::api::error::Reason;
 use crate::api::machine::{BoxError, MemberChange, Position};
-use crate::protocol::machine::{Machine, Sink, Source};
-use crate::protocol::output::OutputDone;
+use crate::protocol::machine::{Machine, RecordSink, RecordSource};
+use crate::protocol::output::OutputSender;
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct AppliedHistory {
     /// Every command that some member has applied, in order. No snapshot shortens it.
     pub commands: Vec<(Vec<u8>, Position)>,
-    /// Every change of the members, by the commands before it and its version.
+    /// Every membership change, keyed by the number of preceding commands and its version.
     pub changes: BTreeMap<(u64, u64), MemberChange>,
-    /// The first thing that went wrong, and that no fault excuses.
+    /// The first failure that no injected fault explains.
     pub defect: Option<String>,
 }
 
-/// Passes everything on to a member's machine, and notes its commands.
-pub(super) struct Observed {
+/// Wraps a member's state machine, and records the commands that it applies.
+pub(super) struct RecordingMachine {
     pub machine: Rc<dyn Machine>,
-    pub ledger: Rc<RefCell<Ledger>>,
+    pub ledger: Rc<RefCell<AppliedHistory>>,
 }
 
-impl Ledger {
-    fn note(&mut self, command: &[u8], position: Position) {
+impl AppliedHistory {
+    fn record_command(&mut self, command: &[u8], position: Position) {
         let at = usize::try_from(position.index - 1).expect("the commands are in memory");
         let is_in_order = self.commands.last().is_none_or(|last| last.1.time <= position.time);
         if at == self.commands.len() && is_in_order {
@@ -39,7 +39,7 @@ impl Ledger {
     }
 }
 
-impl Machine for Observed {
+impl Machine for RecordingMachine {
     fn stored(&self) -> Option<u64> {
         self.machine.stored()
     }
@@ -48,9 +48,9 @@ impl Machine for Observed {
         &self,
         command: &[u8],
         position: Position,
-        done: Option<OutputDone>,
+        done: Option<OutputSender>,
     ) -> Result<(), Reason> {
-        self.ledger.borrow_mut().note(command, position);
+        self.ledger.borrow_mut().record_command(command, position);
         self.machine.apply(command, position, done)
     }
 
@@ -67,15 +67,15 @@ impl Machine for Observed {
         self.machine.commit()
     }
 
-    fn checkpoint(&self) -> Box<dyn Source> {
+    fn checkpoint(&self) -> Box<dyn RecordSource> {
         self.machine.checkpoint()
     }
 
-    fn snapshot(&self, id: SnapshotId) -> Box<dyn Source> {
+    fn snapshot(&self, id: SnapshotId) -> Box<dyn RecordSource> {
         self.machine.snapshot(id)
     }
 
-    fn begin_restore(&self, id: SnapshotId) -> Box<dyn Sink> {
+    fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
         self.machine.begin_restore(id)
     }
 }

@@ -1,4 +1,4 @@
-//! A network in memory, which does all that a [`Transport`] is allowed to.
+//! An in-memory network that shows every misbehaviour allowed to a [`Transport`].
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use super::simulation::{Simulation, Sleep};
 use crate::api::members::Address;
 use crate::parts::{Arrival, FRAME_BYTES_MAX, Transport};
 
-/// How a [`Network`] treats frames. By default it is a sound local one, which keeps their order.
+/// How a [`Network`] treats frames. The default is a reliable, ordered local network.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Conditions {
@@ -49,34 +49,34 @@ impl Default for Conditions {
 #[derive(Clone)]
 pub struct Network {
     simulation: Simulation,
-    state: Rc<RefCell<State>>,
+    state: Rc<RefCell<NetworkState>>,
 }
 
 /// Sees each frame that is sent, with its destination, and says whether it may pass.
 type Filter = Box<dyn FnMut(&Address, &[u8]) -> bool>;
 
 #[derive(Default)]
-struct State {
+struct NetworkState {
     conditions: Conditions,
     endpoints: BTreeMap<Address, Endpoint>,
-    /// Pairs of source and destination.
-    cuts: BTreeSet<(Address, Address)>,
+    /// The blocked links, as pairs of source and destination.
+    blocked_links: BTreeSet<(Address, Address)>,
     filter: Option<Filter>,
 }
 
-/// It outlives its transport, so that a late frame can reach the host's next start.
+/// The state of one address. It outlives its transport, so that a late frame can reach a restarted host.
 #[derive(Default)]
 struct Endpoint {
     is_bound: bool,
-    /// Whether senders are told that nobody is bound: the process has died, but not its machine.
-    refuses: bool,
+    /// Whether connections to the unbound address are refused, as when the process died but its machine is up.
+    refuses_connections: bool,
     inbox: BTreeMap<(Time, u64), Arrival>,
-    /// For each source, when its last punctual frame arrives.
-    queues: BTreeMap<Address, Time>,
-    /// When the last frame from here will have left.
+    /// For each source, the arrival time of its last in-order frame.
+    last_arrival_times: BTreeMap<Address, Time>,
+    /// When this endpoint finishes transmitting its queued frames.
     busy_until: Time,
     waker: Option<Waker>,
-    /// Rings for the first arrival.
+    /// The timer for the earliest arrival in `inbox`.
     alarm: Option<Sleep>,
 }
 
@@ -111,14 +111,14 @@ impl Network {
         self.state.borrow_mut().conditions = conditions;
     }
 
-    /// Silently drops the frames that are sent from one address to another. The way back stays as it is.
+    /// Silently drops the frames from one address to another. The reverse direction is unaffected.
     pub fn cut(&self, from: impl Into<Address>, to: impl Into<Address>) {
-        self.state.borrow_mut().cuts.insert((from.into(), to.into()));
+        self.state.borrow_mut().blocked_links.insert((from.into(), to.into()));
     }
 
-    /// Ends all cuts.
+    /// Restores all links that were cut.
     pub fn heal(&self) {
-        self.state.borrow_mut().cuts.clear();
+        self.state.borrow_mut().blocked_links.clear();
     }
 
     /// Shows each frame and its destination to `filter`, and drops the frame unless it returns `true`. The filter
@@ -128,9 +128,9 @@ impl Network {
     }
 }
 
-impl State {
-    /// Lets something arrive at `to`, in order with what `from` sent before unless it `is_late`.
-    fn post(
+impl NetworkState {
+    /// Schedules an arrival at `to`, after the earlier ones from `from` unless `is_late`.
+    fn schedule_arrival(
         &mut self,
         simulation: &Simulation,
         from: &Address,
@@ -140,29 +140,29 @@ impl State {
     ) {
         let leaves_at = self.endpoints.get(from).map_or(Time(0), |it| it.busy_until);
         let Some(endpoint) = self.endpoints.get_mut(to).filter(|it| it.is_bound) else { return };
-        let mut at =
-            simulation.now().max(leaves_at) + simulation.within(&self.conditions.latency).into();
+        let mut at = simulation.now().max(leaves_at)
+            + simulation.random_duration(&self.conditions.latency).into();
         if is_late {
-            at = at + simulation.within(&self.conditions.lateness).into();
-        } else if let Some(last) = endpoint.queues.get_mut(from) {
+            at = at + simulation.random_duration(&self.conditions.lateness).into();
+        } else if let Some(last) = endpoint.last_arrival_times.get_mut(from) {
             at = at.max(*last);
             *last = at;
         } else {
-            endpoint.queues.insert(from.clone(), at);
+            endpoint.last_arrival_times.insert(from.clone(), at);
         }
-        endpoint.inbox.insert((at, simulation.next_number()), arrival);
+        endpoint.inbox.insert((at, simulation.next_id()), arrival);
         endpoint.set_alarm(simulation);
     }
 
     /// Tells `to` that its connection to `lost` broke.
-    fn report(&mut self, simulation: &Simulation, lost: &Address, to: &Address) {
-        if !self.is_cut(lost, to) {
-            self.post(simulation, lost, to, Arrival::Disconnected(lost.clone()), false);
+    fn report_disconnect(&mut self, simulation: &Simulation, lost: &Address, to: &Address) {
+        if !self.is_link_blocked(lost, to) {
+            self.schedule_arrival(simulation, lost, to, Arrival::Disconnected(lost.clone()), false);
         }
     }
 
-    fn is_cut(&self, from: &Address, to: &Address) -> bool {
-        self.cuts.iter().any(|cut| cut.0 == *from && cut.1 == *to)
+    fn is_link_blocked(&self, from: &Address, to: &Address) -> bool {
+        self.blocked_links.iter().any(|cut| cut.0 == *from && cut.1 == *to)
     }
 }
 
@@ -180,12 +180,13 @@ impl Transport for MemoryTransport {
         assert!(frame.len() <= FRAME_BYTES_MAX, "a frame of {} bytes", frame.len());
         let (simulation, state) = (&self.network.simulation, &mut *self.network.state.borrow_mut());
         let from = &self.address;
-        if state.filter.as_mut().is_some_and(|passes| !passes(to, &frame)) || state.is_cut(from, to)
+        if state.filter.as_mut().is_some_and(|passes| !passes(to, &frame))
+            || state.is_link_blocked(from, to)
         {
             return;
         }
-        if state.endpoints.get(to).is_some_and(|it| !it.is_bound && it.refuses) {
-            return state.report(simulation, to, from);
+        if state.endpoints.get(to).is_some_and(|it| !it.is_bound && it.refuses_connections) {
+            return state.report_disconnect(simulation, to, from);
         }
         if let Some(rate) = state.conditions.bytes_per_second {
             let busy_until = &mut state.endpoints.get_mut(from).expect("it is bound").busy_until;
@@ -194,15 +195,15 @@ impl Transport for MemoryTransport {
         }
         if simulation.chance(state.conditions.drop_percent) {
             if simulation.chance(20) {
-                state.report(simulation, to, from);
+                state.report_disconnect(simulation, to, from);
             }
             return;
         }
         if simulation.chance(state.conditions.duplicate_percent) {
-            state.post(simulation, from, to, Arrival::Frame(frame.clone()), true);
+            state.schedule_arrival(simulation, from, to, Arrival::Frame(frame.clone()), true);
         }
         let is_late = simulation.chance(state.conditions.late_percent);
-        state.post(simulation, from, to, Arrival::Frame(frame), is_late);
+        state.schedule_arrival(simulation, from, to, Arrival::Frame(frame), is_late);
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Arrival> {
@@ -218,16 +219,17 @@ impl Transport for MemoryTransport {
     }
 }
 
-/// The seed decides whether the others see their connections break, or only silence.
+/// Unbinds the address. The seed decides whether peers see a disconnect or only silence.
 impl Drop for MemoryTransport {
     fn drop(&mut self) {
         let (simulation, mut state) = (&self.network.simulation, self.network.state.borrow_mut());
         let endpoint = state.endpoints.get_mut(&self.address).expect("it is bound");
         let refuses = simulation.chance(50);
-        (endpoint.is_bound, endpoint.refuses) = (false, refuses);
+        (endpoint.is_bound, endpoint.refuses_connections) = (false, refuses);
         (endpoint.waker, endpoint.alarm) = (None, None);
-        for peer in std::mem::take(&mut endpoint.queues).into_keys().filter(|_| refuses) {
-            state.report(simulation, &self.address, &peer);
+        for peer in std::mem::take(&mut endpoint.last_arrival_times).into_keys().filter(|_| refuses)
+        {
+            state.report_disconnect(simulation, &self.address, &peer);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! An executor whose time is virtual, and whose only source of chance is its seed.
+//! An executor with virtual time, whose only source of randomness is its seed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,80 +13,80 @@ use std::time::Duration;
 use futures_channel::{mpsc, oneshot};
 use sunstar_base::{Micros, Time};
 
-/// The number of the future that `block_on` runs.
-const MAIN: u64 = 0;
-/// Rounds in a row in which some task is ready, past which the tasks are taken to wake each other for ever.
+/// The task ID of the future that `block_on` runs.
+const MAIN_TASK: u64 = 0;
+/// The number of consecutive rounds with a ready task, after which the tasks are considered livelocked.
 const BUSY_ROUNDS_MAX: u32 = 1_000_000;
 
 /// Runs futures on this thread, in an order that the seed chooses. When all of them wait, time jumps to the next timer.
 ///
 /// Clones mean the same simulation. Dropping the original drops all tasks, though they may hold clones.
 pub struct Simulation {
-    shared: Rc<Shared>,
-    is_original: bool,
+    shared: Rc<ExecutorState>,
+    owns_tasks: bool,
 }
 
-struct Shared {
+struct ExecutorState {
     seed: u64,
     random: RefCell<fastrand::Rng>,
     now: Cell<Time>,
     time_limit: Cell<Duration>,
-    /// The last number given to a task or a timer.
-    numbers: Cell<u64>,
-    tasks: RefCell<BTreeMap<u64, Slot>>,
+    /// The last ID assigned to a task or a timer.
+    last_id: Cell<u64>,
+    tasks: RefCell<BTreeMap<u64, TaskEntry>>,
     timers: RefCell<BTreeMap<(Time, u64), Waker>>,
-    /// The tasks that were woken. A waker must be `Send`, so this is a channel, though no other thread uses it.
+    /// The tasks that were woken. A waker must be `SendSnapshot`, so this is a channel, though no other thread uses it.
     woken: RefCell<mpsc::UnboundedReceiver<u64>>,
-    wakes: mpsc::UnboundedSender<u64>,
+    wake_sender: mpsc::UnboundedSender<u64>,
 }
 
-struct Slot {
-    /// `None` while it is being polled.
+struct TaskEntry {
+    /// The task's future. `None` while it is being polled.
     future: Option<Pin<Box<dyn Future<Output = ()>>>>,
     waker: Waker,
     is_paused: bool,
 }
 
-struct Bell {
+struct TaskWaker {
     task: u64,
-    wakes: mpsc::UnboundedSender<u64>,
+    wake_sender: mpsc::UnboundedSender<u64>,
 }
 
-impl Wake for Bell {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        // The simulation may be gone.
-        _ = self.wakes.unbounded_send(self.task);
+        // Ignore a send error, because the simulation may have been dropped.
+        _ = self.wake_sender.unbounded_send(self.task);
     }
 }
 
 impl Simulation {
     /// A simulation at time zero, without tasks.
     pub fn new(seed: u64) -> Self {
-        let (wakes, woken) = mpsc::unbounded();
-        let shared = Shared {
+        let (wake_sender, woken) = mpsc::unbounded();
+        let shared = ExecutorState {
             seed,
             random: RefCell::new(fastrand::Rng::with_seed(seed)),
             now: Cell::new(Time(0)),
             time_limit: Cell::new(Duration::from_hours(1)),
-            numbers: Cell::new(MAIN),
+            last_id: Cell::new(MAIN_TASK),
             tasks: RefCell::default(),
             timers: RefCell::default(),
             woken: RefCell::new(woken),
-            wakes,
+            wake_sender,
         };
-        Self { shared: Rc::new(shared), is_original: true }
+        Self { shared: Rc::new(shared), owns_tasks: true }
     }
 
-    /// The seed that it was made from.
+    /// Returns the simulation's seed.
     pub fn seed(&self) -> u64 {
         self.shared.seed
     }
 
-    /// The virtual time since it was made.
+    /// Returns the virtual time since the simulation was created.
     pub fn elapsed(&self) -> Duration {
         Duration::from_micros(self.now().0)
     }
@@ -99,7 +99,7 @@ impl Simulation {
         self.shared.random.borrow_mut().u64(..end)
     }
 
-    /// Sets the virtual time after which [`block_on`](Self::block_on) takes its future for hung. It is an hour at first.
+    /// Sets the virtual time after which [`block_on`](Self::block_on) considers its future hung. Defaults to an hour.
     pub fn set_time_limit(&self, limit: Duration) {
         self.shared.time_limit.set(limit);
     }
@@ -111,13 +111,13 @@ impl Simulation {
 
     /// Adds a task. It runs during [`block_on`](Self::block_on), and goes on if the returned handle is dropped.
     pub fn spawn<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> Task<T> {
-        let (number, (sender, output)) = (self.next_number(), oneshot::channel());
+        let (id, (sender, output)) = (self.next_id(), oneshot::channel());
         let future = Box::pin(async move { _ = sender.send(future.await) });
-        let waker = self.waker(number);
+        let waker = self.waker(id);
         waker.wake_by_ref();
-        let slot = Slot { future: Some(future), waker, is_paused: false };
-        self.shared.tasks.borrow_mut().insert(number, slot);
-        Task { simulation: self.clone(), number, output }
+        let slot = TaskEntry { future: Some(future), waker, is_paused: false };
+        self.shared.tasks.borrow_mut().insert(id, slot);
+        Task { simulation: self.clone(), id, output }
     }
 
     /// Runs all tasks until `future` completes. If anything panics meanwhile, the seed is printed.
@@ -125,10 +125,10 @@ impl Simulation {
     /// # Panics
     /// With the seed, if the future hangs: it passes the time limit, or nothing is left that could wake it.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
-        let (mut future, waker) = (pin!(future), self.waker(MAIN));
+        let (mut future, waker) = (pin!(future), self.waker(MAIN_TASK));
         let (began, limit) = (self.elapsed(), self.shared.time_limit.get());
         let (mut ready, mut busy_rounds) = (Vec::new(), 0);
-        let mut witness = Witness(Some(self));
+        let mut witness = SeedReporter(Some(self));
         waker.wake_by_ref();
         loop {
             self.take_woken(&mut ready);
@@ -140,13 +140,13 @@ impl Simulation {
             }
             let mut output = Poll::Pending;
             for &task in &ready {
-                if task == MAIN {
+                if task == MAIN_TASK {
                     output = future.as_mut().poll(&mut Context::from_waker(&waker));
                 } else {
                     self.poll_task(task);
                 }
             }
-            // An effect comes later than its cause, so that times can order a history.
+            // Advance time after each round, so that effects are later than their causes and timestamps order a history.
             self.shared.now.set(self.now() + Micros(u64::from(!ready.is_empty())));
             if let Poll::Ready(output) = output {
                 witness.0 = None;
@@ -171,14 +171,14 @@ impl Simulation {
     }
 
     pub(super) fn sleep_until(&self, deadline: Time) -> Sleep {
-        Sleep { simulation: self.clone(), key: (deadline, self.next_number()) }
+        Sleep { simulation: self.clone(), key: (deadline, self.next_id()) }
     }
 
     pub(super) fn chance(&self, percent: u8) -> bool {
         percent > 0 && self.random(100) < u64::from(percent)
     }
 
-    pub(super) fn within(&self, range: &RangeInclusive<Duration>) -> Duration {
+    pub(super) fn random_duration(&self, range: &RangeInclusive<Duration>) -> Duration {
         let (low, high) = (Micros::from(*range.start()).0, Micros::from(*range.end()).0);
         Duration::from_micros(self.shared.random.borrow_mut().u64(low..=high.max(low)))
     }
@@ -191,13 +191,13 @@ impl Simulation {
         self.shared.random.borrow_mut().choice(items)
     }
 
-    pub(super) fn next_number(&self) -> u64 {
-        self.shared.numbers.update(|number| number + 1);
-        self.shared.numbers.get()
+    pub(super) fn next_id(&self) -> u64 {
+        self.shared.last_id.update(|number| number + 1);
+        self.shared.last_id.get()
     }
 
     fn waker(&self, task: u64) -> Waker {
-        Arc::new(Bell { task, wakes: self.shared.wakes.clone() }).into()
+        Arc::new(TaskWaker { task, wake_sender: self.shared.wake_sender.clone() }).into()
     }
 
     /// Replaces `ready` by the tasks to poll now, each once, in random order.
@@ -230,13 +230,13 @@ impl Simulation {
 
 impl Clone for Simulation {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), is_original: false }
+        Self { shared: self.shared.clone(), owns_tasks: false }
     }
 }
 
 impl Drop for Simulation {
     fn drop(&mut self) {
-        if self.is_original {
+        if self.owns_tasks {
             self.shared.tasks.take();
         }
     }
@@ -248,10 +248,10 @@ impl fmt::Debug for Simulation {
     }
 }
 
-/// Names the seed when a panic unwinds through `block_on`.
-struct Witness<'a>(Option<&'a Simulation>);
+/// Prints the seed when a panic unwinds through `block_on`.
+struct SeedReporter<'a>(Option<&'a Simulation>);
 
-impl Drop for Witness<'_> {
+impl Drop for SeedReporter<'_> {
     fn drop(&mut self) {
         if let Some(simulation) = self.0 {
             let (seed, elapsed) = (simulation.seed(), simulation.elapsed());
@@ -264,20 +264,20 @@ impl Drop for Witness<'_> {
 #[derive(Debug)]
 pub struct Task<T> {
     simulation: Simulation,
-    number: u64,
+    id: u64,
     output: oneshot::Receiver<T>,
 }
 
 impl<T> Task<T> {
     /// Drops the task's future at once. For a host's future, that is a crash.
     pub fn cancel(self) {
-        let slot = self.simulation.shared.tasks.borrow_mut().remove(&self.number);
+        let slot = self.simulation.shared.tasks.borrow_mut().remove(&self.id);
         drop(slot);
     }
 
-    /// Stops polling the task, or goes on with it. Time passes meanwhile.
+    /// Pauses or resumes polling the task. Time keeps passing while it is paused.
     pub fn set_paused(&self, is_paused: bool) {
-        if let Some(slot) = self.simulation.shared.tasks.borrow_mut().get_mut(&self.number) {
+        if let Some(slot) = self.simulation.shared.tasks.borrow_mut().get_mut(&self.id) {
             slot.is_paused = is_paused;
             slot.waker.wake_by_ref();
         }
@@ -302,7 +302,7 @@ pub struct Sleep {
 }
 
 impl Sleep {
-    /// Wakes `waker` at the deadline, or in the next round if that is over.
+    /// Wakes `waker` at the deadline, or in the next round if the deadline has passed.
     pub(super) fn arm(&self, waker: &Waker) {
         self.simulation.shared.timers.borrow_mut().insert(self.key, waker.clone());
     }
@@ -320,7 +320,7 @@ impl Future for Sleep {
     }
 }
 
-/// A timer that rang for nobody would hide a wake-up that the host forgot to ask for.
+/// Cancels the timer, because a stale one could mask a wake-up that the host failed to request.
 impl Drop for Sleep {
     fn drop(&mut self) {
         self.simulation.shared.timers.borrow_mut().remove(&self.key);

@@ -1,6 +1,6 @@
 //! The check at the end of a run: the members, a replay and a restored snapshot must all have one state.
 //!
-//! To compare the members with each other would not do. If all have restored snapshots, all lack what snapshots forget.
+//! Comparing only the members is not enough: if all have restored snapshots, all lack any state that snapshots omit.
 
 use std::fmt::{Debug, Display};
 use std::time::Duration;
@@ -8,17 +8,17 @@ use std::time::Duration;
 use futures_lite::future;
 use sunstar_base::NodeId;
 
-use super::cluster::{Cluster, GLANCE};
+use super::cluster::{Cluster, POLL_INTERVAL};
 use crate::api::machine::{Position, Replicated, StateMachine};
 use crate::api::status::{Phase, Status};
 use crate::driver::server::Server;
 
-/// The most places of a history at which a snapshot is tried.
-const TRIALS_MAX: usize = 64;
-/// The election timeouts within which a group without faults must have come to rest.
-const SETTLE_TIMEOUTS: u32 = 120;
+/// The most positions in a command history at which a snapshot round trip is tested.
+const SNAPSHOT_CHECKS_MAX: usize = 64;
+/// The number of election timeouts within which a group without faults must converge.
+const SETTLE_TIMEOUT_FACTOR: u32 = 120;
 /// The most characters of a state that a message shows.
-const SHOWN_MAX: usize = 2000;
+const SHOWN_CHARS_MAX: usize = 2000;
 
 impl<M: StateMachine> Cluster<M> {
     /// Ends the faults, waits until all members have caught up, and checks the state machine. Returns the final state.
@@ -34,7 +34,7 @@ impl<M: StateMachine> Cluster<M> {
     where
         M: PartialEq + Debug,
     {
-        self.judge(&|one, other| (one != other).then(|| [shown(one), shown(other)]))
+        self.check_with(&|one, other| (one != other).then(|| [truncate(one), truncate(other)]))
     }
 
     /// As [`check`](Self::check), for a machine without `==`, or with parts that may differ between members. It compares
@@ -43,14 +43,14 @@ impl<M: StateMachine> Cluster<M> {
     /// # Panics
     /// As [`check`](Self::check).
     pub fn check_by<V: PartialEq + Debug>(&self, view: impl Fn(&M) -> V) -> M {
-        self.judge(&|one, other| {
+        self.check_with(&|one, other| {
             let (one, other) = (view(one), view(other));
-            (one != other).then(|| [shown(&one), shown(&other)])
+            (one != other).then(|| [truncate(&one), truncate(&other)])
         })
     }
 
-    /// `differ` shows two states if they are not the same.
-    fn judge(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
+    /// Runs the final check. `differ` returns the formatted states if they differ.
+    fn check_with(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
         let compare = |one: &M, other: &M, what: &dyn Display| {
             if let Some([one, other]) = differ(one, other) {
                 self.simulation
@@ -74,7 +74,7 @@ impl<M: StateMachine> Cluster<M> {
         })
     }
 
-    /// Applies the ledger to two machines, one a stretch behind the other. Returns their state.
+    /// Replays the recorded commands on two machines, one a chunk behind, testing snapshots. Returns the final state.
     fn replay(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
         let (make_empty, ledger) = (|| self.make_empty(), self.shared.ledger.borrow());
         let change_after = |machine: &mut M, commands| {
@@ -92,9 +92,9 @@ impl<M: StateMachine> Cluster<M> {
         compare(&ahead, &behind, &"`make_empty` is not deterministic");
         change_after(&mut ahead, 0);
         change_after(&mut behind, 0);
-        let stretches = ledger.commands.chunks(ledger.commands.len() / TRIALS_MAX + 1);
+        let stretches = ledger.commands.chunks(ledger.commands.len() / SNAPSHOT_CHECKS_MAX + 1);
         for stretch in stretches.chain([&[][..]]) {
-            // As in a server, the machine goes on while its snapshot is read.
+            // As in a server, the machine keeps applying commands while its snapshot is read.
             let (records, mut restored) = (ahead.snapshot(), make_empty());
             apply(&mut ahead, stretch);
             let snapshot = format!("the snapshot after {count} commands");
@@ -121,7 +121,7 @@ impl<M: StateMachine> Cluster<M> {
 }
 
 impl<M: Replicated> Cluster<M> {
-    /// Waits until no change of the members is under way, and each member that is not retired votes or learns, and has
+    /// Waits until no membership change is in progress, and each member that is not retired votes or learns, and has
     /// applied every command. Returns their servers. The faults must have ended.
     ///
     /// # Panics
@@ -134,11 +134,11 @@ impl<M: Replicated> Cluster<M> {
                 if let Some(servers) = self.settled_members().await {
                     return Some(servers);
                 }
-                self.sleep(10 * GLANCE).await;
+                self.sleep(10 * POLL_INTERVAL).await;
             }
         };
-        let patience = self.shared.config.host.election_timeout * SETTLE_TIMEOUTS;
-        if let Some(servers) = future::or(settled, self.nothing_after(patience)).await {
+        let patience = self.shared.config.host.election_timeout * SETTLE_TIMEOUT_FACTOR;
+        if let Some(servers) = future::or(settled, self.sleep_then_none(patience)).await {
             return servers;
         }
         let mut lines = vec![format!("the group has not recovered after {patience:?}")];
@@ -153,7 +153,7 @@ impl<M: Replicated> Cluster<M> {
         for node in self.nodes() {
             statuses.extend(self.status(node).await);
         }
-        // A former member may know nothing of its removal, but then it lacks the latest entries.
+        // Use the member list of the most up-to-date server, because a removed member may not know of its removal.
         let progress = |it: &&Status| it.lanes.iter().map(|lane| lane.commit_index).sum::<u64>();
         let serving = statuses.iter().filter(|status| status.phase == Phase::Serving);
         let members = serving.max_by_key(progress)?.members.clone();
@@ -179,18 +179,18 @@ impl<M: Replicated> Cluster<M> {
 
     async fn status(&self, node: NodeId) -> Option<Status> {
         let status = self.running_server(node)?.status();
-        future::or(async { status.await.ok() }, self.nothing_after(GLANCE)).await
+        future::or(async { status.await.ok() }, self.sleep_then_none(POLL_INTERVAL)).await
     }
 
-    async fn nothing_after<T>(&self, duration: Duration) -> Option<T> {
+    async fn sleep_then_none<T>(&self, duration: Duration) -> Option<T> {
         self.sleep(duration).await;
         None
     }
 }
 
-fn shown(state: &impl Debug) -> String {
+fn truncate(state: &impl Debug) -> String {
     let mut text = format!("{state:?}");
-    if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {
+    if let Some((end, _)) = text.char_indices().nth(SHOWN_CHARS_MAX) {
         text.replace_range(end.., " …");
     }
     text

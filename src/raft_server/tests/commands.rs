@@ -7,17 +7,17 @@ use futures_lite::future;
 
 use super::store::Store;
 use super::{
-    MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, on_clusters, rejection,
-    status,
+    MILLISECOND, N1, N2, N3, SECOND, clusters, drop_messages, fill_log, lane_count, rejection,
+    run_on_clusters, status,
 };
-use crate::protocol::frame::{Note, Word};
+use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Conditions};
 use crate::{COMMAND_BYTES_MAX, Error, Lease, Reason};
 
 #[test]
 fn every_member_takes_commands_and_reads_and_keeps_them_through_a_restart() {
     for voters in [1, 3, 5] {
-        on_clusters(voters, async |cluster| {
+        run_on_clusters(voters, async |cluster| {
             let mut length = 0;
             for _ in 0..3 {
                 for node in cluster.nodes().repeat(4) {
@@ -34,7 +34,7 @@ fn every_member_takes_commands_and_reads_and_keeps_them_through_a_restart() {
 
 #[test]
 fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         let (servers, mut early) = (cluster.settle().await, 0);
         for (key, server) in (0..60).zip(servers.iter().cycle()) {
             server.enqueue([key, 7]).await.unwrap();
@@ -42,7 +42,7 @@ fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
             let read = cluster.any_server().await.read(move |it| it.get(key)).await;
             assert_eq!(read.unwrap(), Some(vec![7]));
         }
-        // A frame that arrives in the same instant may give the host another turn before the caller has one.
+        // Allow a few misses: a frame that arrives in the same instant may let the host run again before the caller.
         assert!(early >= 57, "{early}");
     });
 }
@@ -55,25 +55,25 @@ fn enqueue_waits_until_no_other_lane_can_put_anything_before_it() {
     );
     cluster.block_on(async {
         let server = cluster.settle().await.remove(0);
-        drop_notes(&cluster, |_, note| {
-            matches!(note, Note::Member { word: Word::Raft { lane: 2, .. }, .. })
+        drop_messages(&cluster, |_, note| {
+            matches!(note, HostMsg::Group { body: GroupMsg::Raft { lane: 2, .. }, .. })
         });
         let committed = status(&cluster, N1).await.lanes[0].commit_index;
         let mut call = pin!(server.enqueue("kx"));
         cluster.sleep(200 * MILLISECOND).await;
         assert!(status(&cluster, N1).await.lanes[0].commit_index > committed);
         assert!(future::poll_once(&mut call).await.is_none());
-        drop_notes(&cluster, |_, _| false);
+        drop_messages(&cluster, |_, _| false);
         call.await.unwrap();
     });
 }
 
 #[test]
-fn a_command_that_reaches_its_caller_in_a_snapshot_is_unknown_and_not_sent_again() {
-    on_clusters(3, async |cluster| {
+fn a_command_covered_by_a_snapshot_is_unknown_and_not_resent() {
+    run_on_clusters(3, async |cluster| {
         let server = cluster.settle().await.remove(2);
-        // It leads nothing, so its command goes to a member that can commit without it.
-        for lane in 0..lanes_of(cluster.simulation().seed()) {
+        // Move all leaderships away from the server, so that its command can commit without it.
+        for lane in 0..lane_count(cluster.simulation().seed()) {
             server.transfer_lane(lane, N1).await.unwrap();
         }
         server.read_barrier().await.unwrap();
@@ -82,7 +82,7 @@ fn a_command_that_reaches_its_caller_in_a_snapshot_is_unknown_and_not_sent_again
         }
         let call = server.submit("kx");
         cluster.sleep(2 * SECOND).await;
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.server(N1).await.transfer_leadership(N2).await.unwrap();
         cluster.heal();
         assert!(matches!(call.await, Err(Error::Unknown(Reason::SnapshotInstalled))));
@@ -93,9 +93,9 @@ fn a_command_that_reaches_its_caller_in_a_snapshot_is_unknown_and_not_sent_again
 
 #[test]
 fn no_call_on_any_member_waits_for_a_heartbeat() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         let servers = cluster.settle().await;
-        // Idle or not, and once the leaders are where they stay.
+        // Test both idle and busy groups. The first pause also lets leadership stabilize.
         for pause in [15 * SECOND, Duration::ZERO, 30 * MILLISECOND] {
             for server in &servers {
                 cluster.sleep(pause).await;
@@ -111,7 +111,7 @@ fn no_call_on_any_member_waits_for_a_heartbeat() {
 
 #[test]
 fn a_followers_commands_outlive_the_leader_and_run_once() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         for round in 1..=5 {
             cluster.settle().await;
             let leader = status(cluster, N1).await.leader().unwrap();
@@ -160,7 +160,7 @@ fn a_leader_with_a_lease_reads_without_a_message_and_not_after_a_pause() {
             cluster.settle().await;
             cluster.sleep(15 * SECOND).await;
             let leader = cluster.server(N1).await;
-            // Two rounds show that the clocks run alike.
+            // Two read rounds let the leader verify that the clock rates agree.
             for _ in 0..2 {
                 leader.read_barrier().await.unwrap();
                 cluster.sleep(200 * MILLISECOND).await;
@@ -230,8 +230,8 @@ fn a_call_without_a_timeout_waits_for_the_majority() {
     }
 }
 
-/// Lets four callers submit on a quick cluster, with a pause after each answer. Returns the entries for 400 commands.
-fn entries_of_four_callers(pause_micros_max: u64) -> u64 {
+/// Runs four callers on a fast cluster, each pausing after a response. Returns how many entries 400 commands took.
+fn count_batched_entries(pause_micros_max: u64) -> u64 {
     let mut config = ClusterConfig::new(1, 3);
     config.host.log_bytes = 1 << 20;
     let cluster = Cluster::with_config(config, Store::default);
@@ -252,7 +252,7 @@ fn entries_of_four_callers(pause_micros_max: u64) -> u64 {
 }
 
 #[test]
-fn closed_loop_callers_share_entries_and_those_that_pause_are_not_held() {
-    let (closed, pausing) = (entries_of_four_callers(100), entries_of_four_callers(10_000));
+fn closed_loop_callers_are_batched_and_pausing_callers_are_not() {
+    let (closed, pausing) = (count_batched_entries(100), count_batched_entries(10_000));
     assert!(closed < 150 && pausing >= 395, "{closed} and {pausing} entries");
 }

@@ -1,4 +1,4 @@
-//! A machine on a simulated disk, which keeps no more than a `DiskStateMachine` must.
+//! A state machine on a simulated disk, which gives only the minimum guarantees of a `DiskStateMachine`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,22 +16,22 @@ use crate::{
 pub(super) type DiskCluster = Cluster<OnDisk<Sessions<DiskStore>>>;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Commit {
+pub(super) struct CommittedState {
     pub store: Store,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
     applied: u64,
 }
 
-/// What outlives a machine's crashes.
+/// The simulated storage that survives a state machine's crashes.
 #[derive(Default)]
 pub(super) struct Device {
     /// The last durable commit, and those after it.
-    pub commits: RefCell<Vec<Commit>>,
-    /// The snapshots that this start has not dropped.
+    pub commits: RefCell<Vec<CommittedState>>,
+    /// The snapshots that have not been dropped since the last restart.
     pub snapshots: RefCell<BTreeSet<SnapshotId>>,
-    /// The commands that this start has executed.
+    /// The number of commands executed since the last restart.
     pub executed: Cell<u64>,
-    /// The operation that fails, and the one that does not complete.
+    /// The name of the operation that is made to fail.
     pub failing: Cell<&'static str>,
     pub hanging: Cell<&'static str>,
 }
@@ -40,9 +40,9 @@ pub(super) struct Device {
 pub(super) struct DiskStore {
     simulation: Simulation,
     pub device: Rc<Device>,
-    /// What queries see.
-    pub committed: Commit,
-    next: Commit,
+    /// The last committed state, which queries see.
+    pub committed: CommittedState,
+    uncommitted: CommittedState,
 }
 
 pub(super) struct Reader(DiskStore, Vec<Vec<u8>>);
@@ -58,17 +58,17 @@ pub(super) fn disk_cluster(config: ClusterConfig) -> DiskCluster {
 }
 
 impl DiskStore {
-    /// Goes back to any commit since the last sync.
+    /// Opens the store at a random commit since the last sync, as after a crash.
     pub(super) fn open(simulation: &Simulation, device: Rc<Device>) -> Self {
         let mut random = fastrand::Rng::with_seed(simulation.random(u64::MAX));
-        let next = random.choice(device.commits.take()).unwrap_or_default();
-        device.commits.replace(vec![next.clone()]);
+        let uncommitted = random.choice(device.commits.take()).unwrap_or_default();
+        device.commits.replace(vec![uncommitted.clone()]);
         device.snapshots.take();
         device.executed.take();
-        Self { simulation: simulation.clone(), device, committed: next.clone(), next }
+        Self { simulation: simulation.clone(), device, committed: uncommitted.clone(), uncommitted }
     }
 
-    fn check(&self, operation: &str) -> Result<(), BoxError> {
+    fn check_failure(&self, operation: &str) -> Result<(), BoxError> {
         if self.device.failing.get() == operation {
             Err(format!("{operation} fails").into())
         } else {
@@ -76,12 +76,12 @@ impl DiskStore {
         }
     }
 
-    fn work(
+    fn simulate_io(
         &self,
         operation: &'static str,
     ) -> impl Future<Output = Result<Rc<Device>, BoxError>> + use<> {
         let (simulation, device, checked) =
-            (self.simulation.clone(), self.device.clone(), self.check(operation));
+            (self.simulation.clone(), self.device.clone(), self.check_failure(operation));
         async move {
             simulation.sleep(MILLISECOND * (1 << simulation.random(7))).await;
             while device.hanging.get() == operation {
@@ -101,24 +101,24 @@ impl DiskStateMachine for DiskStore {
         Ok(self.committed.applied)
     }
 
-    /// A command that begins with 0 stores nothing.
+    /// Simulate a command without effect: one whose first byte is 0 stores nothing.
     fn apply(&mut self, command: &[u8], position: Position) -> Result<usize, BoxError> {
-        self.check("apply")?;
+        self.check_failure("apply")?;
         assert!(position.index > self.committed.applied);
         self.device.executed.update(|count| count + 1);
-        Ok(if command[0] == 0 { 0 } else { self.next.store.apply(command, position) })
+        Ok(if command[0] == 0 { 0 } else { self.uncommitted.store.apply(command, position) })
     }
 
     fn commit(&mut self, applied: u64) -> Result<(), BoxError> {
-        self.check("commit")?;
-        self.next.applied = applied;
-        self.committed = self.next.clone();
-        self.device.commits.borrow_mut().push(self.next.clone());
+        self.check_failure("commit")?;
+        self.uncommitted.applied = applied;
+        self.committed = self.uncommitted.clone();
+        self.device.commits.borrow_mut().push(self.uncommitted.clone());
         Ok(())
     }
 
     fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static {
-        let (work, applied) = (self.work("sync"), self.committed.applied);
+        let (work, applied) = (self.simulate_io("sync"), self.committed.applied);
         async move {
             work.await.map(|device| device.commits.borrow_mut().retain(|it| it.applied >= applied))
         }
@@ -134,7 +134,7 @@ impl DiskStateMachine for DiskStore {
         };
         let records =
             self.committed.store.snapshot().chain(self.committed.rows.iter().map(row)).collect();
-        let (work, reader) = (self.work("take"), Reader(self.clone(), records));
+        let (work, reader) = (self.simulate_io("take"), Reader(self.clone(), records));
         async { work.await.and(Ok(reader)) }
     }
 
@@ -143,8 +143,10 @@ impl DiskStateMachine for DiskStore {
         id: SnapshotId,
     ) -> impl Future<Output = Result<Self, BoxError>> + 'static {
         assert!(self.device.snapshots.borrow_mut().insert(id));
-        let (work, writer) =
-            (self.work("receive"), Self { next: Commit::default(), ..self.clone() });
+        let (work, writer) = (
+            self.simulate_io("receive"),
+            Self { uncommitted: CommittedState::default(), ..self.clone() },
+        );
         async { work.await.and(Ok(writer)) }
     }
 
@@ -154,11 +156,11 @@ impl DiskStateMachine for DiskStore {
         mut writer: Self,
         applied: u64,
     ) -> impl Future<Output = Result<Self, BoxError>> + 'static {
-        let work = self.work("load");
+        let work = self.simulate_io("load");
         async move {
             work.await?.commits.take();
             writer.commit(applied)?;
-            writer.work("loaded").await.and(Ok(writer))
+            writer.simulate_io("loaded").await.and(Ok(writer))
         }
     }
 
@@ -167,21 +169,21 @@ impl DiskStateMachine for DiskStore {
         id: SnapshotId,
     ) -> impl Future<Output = Result<(), BoxError>> + 'static {
         assert!(self.device.snapshots.borrow_mut().remove(&id));
-        let work = self.work("drop");
+        let work = self.simulate_io("drop");
         async { work.await.map(drop) }
     }
 }
 
 impl RecordReader for Reader {
     async fn read(&mut self) -> Result<Option<Vec<u8>>, BoxError> {
-        self.0.work("read").await.map(|_| self.1.pop())
+        self.0.simulate_io("read").await.map(|_| self.1.pop())
     }
 }
 
 impl RecordWriter for DiskStore {
     async fn write(&mut self, record: &[u8]) -> Result<(), BoxError> {
-        self.work("write").await?;
-        let [0, length, row @ ..] = record else { return self.next.store.restore(record) };
+        self.simulate_io("write").await?;
+        let [0, length, row @ ..] = record else { return self.uncommitted.store.restore(record) };
         let (key, value) = row.split_at((*length).into());
         self.set_session_row(key, Some(value))
     }
@@ -189,8 +191,8 @@ impl RecordWriter for DiskStore {
 
 impl SessionStore for DiskStore {
     fn set_session_row(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), BoxError> {
-        self.next.rows.remove(key);
-        self.next.rows.extend(value.map(|value| (key.to_vec(), value.to_vec())));
+        self.uncommitted.rows.remove(key);
+        self.uncommitted.rows.extend(value.map(|value| (key.to_vec(), value.to_vec())));
         Ok(())
     }
 

@@ -6,22 +6,22 @@ use sunstar_raft::MessageBody;
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, clusters, drop_notes, fill, lanes_of, on_clusters,
-    on_unchecked_clusters, outsider, reach_phase, rejection, status,
+    GROUP, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_log, lane_count,
+    on_unchecked_clusters, reach_phase, rejection, run_on_clusters, status,
 };
-use crate::protocol::frame::{Note, Word};
+use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Disk};
 use crate::{ConfigError, GroupConfig, HostConfig, Phase, Reason};
 
 fn founders(cluster: &Cluster<Store>, nodes: &[NodeId]) -> GroupConfig {
     let members = cluster.members(nodes.iter().copied());
-    GroupConfig::with_lanes(GROUP, members, lanes_of(cluster.simulation().seed()))
+    GroupConfig::with_lanes(GROUP, members, lane_count(cluster.simulation().seed()))
 }
 
 /// Grows a group of one founder to three voters, and lets it fall idle.
-async fn grow(cluster: &Cluster<Store>) {
+async fn grow_to_three(cluster: &Cluster<Store>) {
     let members = cluster.members([N1, cluster.add_host(), cluster.add_host()]);
-    fill(cluster, N1).await;
+    fill_log(cluster, N1).await;
     cluster.server(N1).await.change_members(members).await.expect("all run");
     cluster.settle().await;
     cluster.sleep(5 * SECOND).await;
@@ -29,7 +29,7 @@ async fn grow(cluster: &Cluster<Store>) {
 
 #[test]
 fn a_group_is_founded_only_when_all_founders_have_met() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.crash(N3);
         let reason = rejection(cluster.server(N1).await.submit("kx").await);
         assert!(matches!(reason, Reason::NotFound), "{reason}");
@@ -41,17 +41,17 @@ fn a_group_is_founded_only_when_all_founders_have_met() {
 }
 
 #[test]
-fn two_of_five_founders_that_miss_the_others_answers_still_come_to_vote() {
+fn founders_that_miss_responses_still_become_voters() {
     for restarts in [false, true] {
-        on_clusters(5, async |cluster| {
-            drop_notes(cluster, |to, note| {
-                let Note::Member { word: Word::Raft { message, .. }, .. } = note else {
+        run_on_clusters(5, async |cluster| {
+            drop_messages(cluster, |to, note| {
+                let HostMsg::Group { body: GroupMsg::Raft { message, .. }, .. } = note else {
                     return false;
                 };
                 matches!(message.body, MessageBody::SurveyResponse { .. }) && to >= "host-4"
             });
             cluster.sleep(10 * SECOND).await;
-            drop_notes(cluster, |_, _| false);
+            drop_messages(cluster, |_, _| false);
             cluster.nodes().into_iter().filter(|_| restarts).for_each(|node| cluster.restart(node));
             cluster.settle().await;
             cluster.crash(N1);
@@ -63,11 +63,13 @@ fn two_of_five_founders_that_miss_the_others_answers_still_come_to_vote() {
 }
 
 #[test]
-fn a_founder_that_loses_its_disk_before_the_last_lane_has_begun_holds_nobody_up() {
+fn a_founder_wiped_during_bootstrap_blocks_no_lane() {
     let config = ClusterConfig { lanes: 2, ..ClusterConfig::new(1, 3) };
     let cluster = Cluster::with_config(config, Store::default);
-    drop_notes(&cluster, |_, note| {
-        let Note::Member { word: Word::Raft { lane, message }, .. } = note else { return false };
+    drop_messages(&cluster, |_, note| {
+        let HostMsg::Group { body: GroupMsg::Raft { lane, message }, .. } = note else {
+            return false;
+        };
         *lane == 1 && matches!(message.body, MessageBody::PreVote { .. })
     });
     cluster.block_on(cluster.sleep(10 * SECOND));
@@ -75,14 +77,14 @@ fn a_founder_that_loses_its_disk_before_the_last_lane_has_begun_holds_nobody_up(
     assert!(lanes[0].term > 0 && lanes[1].term == 0, "{lanes:?}");
     cluster.wipe(N3);
     cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
-    drop_notes(&cluster, |_, _| false);
+    drop_messages(&cluster, |_, _| false);
     cluster.check();
 }
 
 #[test]
 fn a_wiped_first_founder_waits_for_its_group() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.wipe(N1);
         cluster.partition(&[N1]);
@@ -96,9 +98,9 @@ fn a_wiped_first_founder_waits_for_its_group() {
 }
 
 #[test]
-fn a_wiped_only_founder_finds_the_group_that_has_grown() {
-    on_clusters(1, async |cluster| {
-        grow(cluster).await;
+fn a_wiped_sole_founder_rejoins_its_grown_group() {
+    run_on_clusters(1, async |cluster| {
+        grow_to_three(cluster).await;
         for downtime in [0, 30] {
             cluster.wipe(N1);
             cluster.sleep(downtime * SECOND).await;
@@ -111,9 +113,9 @@ fn a_wiped_only_founder_finds_the_group_that_has_grown() {
 }
 
 #[test]
-fn an_only_founder_that_deletes_its_copy_finds_the_idle_group_again() {
+fn a_sole_founder_rejoins_its_idle_group_after_a_deletion() {
     on_unchecked_clusters(1, async |cluster| {
-        grow(cluster).await;
+        grow_to_three(cluster).await;
         let host = cluster.host(N1).unwrap();
         cluster.server(N1).await.stop().await.unwrap();
         cluster.sleep(30 * SECOND).await;
@@ -125,10 +127,10 @@ fn an_only_founder_that_deletes_its_copy_finds_the_idle_group_again() {
 }
 
 #[test]
-fn an_only_founder_that_founded_again_while_cut_off_stops_and_harms_nothing() {
+fn a_sole_founder_stops_after_recreating_its_group_in_isolation() {
     for cluster in clusters(1, |_| {}) {
         cluster.block_on(async {
-            grow(&cluster).await;
+            grow_to_three(&cluster).await;
             cluster.wipe(N1);
             cluster.partition(&[N1]);
             cluster.restart(N1);
@@ -137,7 +139,7 @@ fn an_only_founder_that_founded_again_while_cut_off_stops_and_harms_nothing() {
             cluster.heal();
             assert!(matches!(rejection(cluster.stopped(N1).await), Reason::RivalGroup(_)));
             assert_eq!(cluster.server(N2).await.submit("f").await.unwrap(), 600);
-            // The remedy that the error names.
+            // Apply the remedy that the error message suggests.
             cluster.wipe(N1);
             cluster.restart_with(N1, GroupConfig::join(GROUP, [cluster.address(N2)]));
         });
@@ -146,7 +148,7 @@ fn an_only_founder_that_founded_again_while_cut_off_stops_and_harms_nothing() {
 }
 
 #[test]
-fn founders_that_disagree_found_nothing_and_say_so() {
+fn founders_with_different_configs_report_an_error() {
     for cluster in clusters(2, |_| {}) {
         cluster.restart_with(N2, founders(&cluster, &[N1, N2, N3]));
         cluster.block_on(async {
@@ -163,15 +165,15 @@ fn founders_that_disagree_found_nothing_and_say_so() {
 
 #[test]
 fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         for is_owner_down in [false, true] {
             if is_owner_down {
                 cluster.crash(N3);
                 cluster.sleep(3 * SECOND).await;
             }
             let disk = Disk::new(cluster.simulation());
-            let host = outsider(cluster, HostConfig::new(N3, "elsewhere"), &disk);
+            let host = extra_host(cluster, HostConfig::new(N3, "elsewhere"), &disk);
             let config = GroupConfig::join(GROUP, [cluster.address(N1)]);
             let reason =
                 rejection(host.start(config, Store::default).await.unwrap().stopped().await);
@@ -206,23 +208,25 @@ fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
 }
 
 #[test]
-fn a_disk_that_has_gone_back_stores_its_doubt_and_is_repaired() {
-    on_clusters(3, async |cluster| {
+fn a_rolled_back_disk_records_its_data_loss_and_is_repaired() {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         let (disk, copy) = (cluster.disk(N3), Disk::new(cluster.simulation()));
         copy.copy_from(&disk);
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.crash(N3);
         disk.copy_from(&copy);
-        drop_notes(cluster, |_, note| {
-            let Note::Member { word: Word::Raft { message, .. }, .. } = note else { return false };
+        drop_messages(cluster, |_, note| {
+            let HostMsg::Group { body: GroupMsg::Raft { message, .. }, .. } = note else {
+                return false;
+            };
             matches!(message.body, MessageBody::SurveyResponse { .. })
         });
         cluster.restart(N3);
         cluster.sleep(3 * SECOND).await;
-        assert!(!disk.is_certain(GROUP));
-        drop_notes(cluster, |_, _| false);
+        assert!(!disk.has_voting_state(GROUP));
+        drop_messages(cluster, |_, _| false);
         cluster.settle().await;
         cluster.crash(N1);
         cluster.sleep(3 * SECOND).await;

@@ -1,15 +1,15 @@
-//! Faults that last: narrow and broken links, hung and full disks, and wrong dates.
+//! Tests lasting faults: slow and broken links, hung and full disks, and wrong wall clocks.
 
 use super::store::Store;
-use super::{N1, N2, N3, SECOND, fill, metrics, on_clusters, rejection, status};
+use super::{N1, N2, N3, SECOND, fill_log, metrics, rejection, run_on_clusters, status};
 use crate::testing::{Cluster, ClusterConfig, Conditions};
 use crate::{BoxError, GroupConfig, GroupId, NodeId, Position, Reason, Replicated, StateMachine};
 
-/// Keeps nothing, and answers with the log's time in seconds.
+/// A stateless machine that returns the log time in seconds.
 #[derive(Debug, Default, PartialEq)]
-struct Date;
+struct LogTimeMachine;
 
-impl StateMachine for Date {
+impl StateMachine for LogTimeMachine {
     type Output = u64;
 
     fn apply(&mut self, _: &[u8], position: Position) -> u64 {
@@ -25,8 +25,8 @@ impl StateMachine for Date {
     }
 }
 
-/// A cluster whose leaders have come to their places.
-fn steady<M: StateMachine + Default>(voters: u64, lanes: u16) -> Cluster<M> {
+/// Returns a cluster whose lanes have moved to their preferred leaders.
+fn stable_cluster<M: StateMachine + Default>(voters: u64, lanes: u16) -> Cluster<M> {
     let mut config = ClusterConfig { lanes, ..ClusterConfig::new(1, voters) };
     (config.host.log_bytes, config.host.request_timeout) = (8 << 20, 60 * SECOND);
     let cluster = Cluster::with_config(config, M::default);
@@ -35,7 +35,7 @@ fn steady<M: StateMachine + Default>(voters: u64, lanes: u16) -> Cluster<M> {
 }
 
 /// Runs `work` at 4 Mbit/s. Returns the megabytes that the first host sends, which must keep its leadership and its peers.
-async fn over_narrow_links<M: Replicated>(
+async fn run_on_slow_links<M: Replicated>(
     cluster: &Cluster<M>,
     work: impl Future<Output = ()>,
 ) -> u64 {
@@ -53,7 +53,7 @@ async fn over_narrow_links<M: Replicated>(
 
 #[test]
 fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
-    let cluster = steady::<Date>(3, 1);
+    let cluster = stable_cluster::<LogTimeMachine>(3, 1);
     cluster.block_on(async {
         for (node, count, is_late) in
             [(N1, 1, false), (N2, 1, false), (N1, 100, false), (N1, 1, true)]
@@ -71,12 +71,12 @@ fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
                     call.await.unwrap();
                 }
                 if is_late {
-                    // The leader probes with that entry, and repeats its probe with each heartbeat.
+                    // The leader probes the restarted node with the large entry, and repeats the probe with each heartbeat.
                     cluster.restart(N3);
                 }
             };
             assert_eq!(
-                over_narrow_links(&cluster, work).await,
+                run_on_slow_links(&cluster, work).await,
                 8,
                 "{count} from {node}, {is_late}"
             );
@@ -86,7 +86,7 @@ fn large_commands_cross_a_narrow_link_once_and_without_an_election() {
 
 /// The simulated seconds in which three members submit 1 MB each at 4 Mbit/s, with 16 commands in flight.
 fn seconds_to_write(voters: u64, lanes: u16, writers: [u64; 3]) -> f64 {
-    let cluster = steady::<Date>(voters, lanes);
+    let cluster = stable_cluster::<LogTimeMachine>(voters, lanes);
     let conditions = Conditions { bytes_per_second: Some(500_000), ..Conditions::default() };
     cluster.network().set_conditions(conditions);
     cluster.block_on(async {
@@ -117,7 +117,7 @@ fn three_lanes_use_three_narrow_links_whether_the_writers_lead_or_not() {
 
 #[test]
 fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
-    let cluster = steady::<Store>(2, 1);
+    let cluster = stable_cluster::<Store>(2, 1);
     cluster.block_on(async {
         let ([first, second], groups) =
             ([N1, N2].map(|it| cluster.host(it).unwrap()), (1..=10).map(GroupId));
@@ -135,22 +135,22 @@ fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
             };
             let (joins, began): (Vec<_>, _) =
                 (groups.map(join).collect(), cluster.simulation().elapsed());
-            fill(&cluster, N2).await;
+            fill_log(&cluster, N2).await;
             for join in joins {
                 join.await.unwrap().ready().await.unwrap();
             }
             assert!(cluster.simulation().elapsed() < began + 50 * SECOND, "the link needs 40 s");
         };
-        assert_eq!(over_narrow_links(&cluster, work).await, 20);
+        assert_eq!(run_on_slow_links(&cluster, work).await, 20);
     });
 }
 
 #[test]
-fn lanes_leave_broken_links_and_come_back() {
+fn leaders_move_off_broken_links_and_return() {
     for (count, links, serving) in
         [(3, &[(1, 3)][..], 1..=3), (5, &[(1, 2), (3, 4), (5, 1)], 2..=5)]
     {
-        let cluster = steady::<Date>(count.into(), count);
+        let cluster = stable_cluster::<LogTimeMachine>(count.into(), count);
         cluster.block_on(async {
             for &(one, other) in links {
                 cluster.cut(NodeId(one), NodeId(other));
@@ -181,7 +181,7 @@ fn lanes_leave_broken_links_and_come_back() {
 #[test]
 fn a_member_whose_disk_hangs_hands_over_and_keeps_a_bounded_log() {
     for (hung, lanes) in [(N1, 1), (N3, 1), (N1, 3)] {
-        let cluster = steady::<Date>(3, lanes);
+        let cluster = stable_cluster::<LogTimeMachine>(3, lanes);
         cluster.block_on(async {
             cluster.disk(hung).set_hung(true);
             for _ in 0..60 {
@@ -203,7 +203,7 @@ fn a_member_whose_disk_hangs_hands_over_and_keeps_a_bounded_log() {
 
 #[test]
 fn a_leader_whose_disk_hangs_serves_reads_if_no_other_can_be_elected() {
-    let cluster = steady::<Date>(2, 1);
+    let cluster = stable_cluster::<LogTimeMachine>(2, 1);
     cluster.block_on(async {
         cluster.disk(N1).set_hung(true);
         assert!(cluster.server(N1).await.submit("x").await.unwrap_err().is_unknown());
@@ -213,20 +213,20 @@ fn a_leader_whose_disk_hangs_serves_reads_if_no_other_can_be_elected() {
 
 #[test]
 fn a_group_whose_disks_are_all_slow_keeps_its_leader_and_takes_commands() {
-    let cluster = steady::<Date>(3, 1);
+    let cluster = stable_cluster::<LogTimeMachine>(3, 1);
     cluster.block_on(async {
         for node in cluster.nodes() {
             cluster.disk(node).set_latency(SECOND * 3 / 2..=2 * SECOND);
         }
         let before = status(&cluster, N2).await.lanes[0].term;
-        fill(&cluster, N2).await;
+        fill_log(&cluster, N2).await;
         assert_eq!(status(&cluster, N2).await.lanes[0].term, before);
     });
 }
 
 #[test]
 fn full_disks_refuse_commands_serve_reads_and_heal() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         for (full, writers) in [(N1, &[N2, N3][..]), (N2, &[]), (N3, &[])] {
             cluster.disk(full).set_full(true);
@@ -246,13 +246,13 @@ fn full_disks_refuse_commands_serve_reads_and_heal() {
         }
         cluster.end_faults();
         cluster.sleep(SECOND).await;
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
     });
 }
 
 #[test]
 fn a_full_follower_keeps_its_reserve_for_elections() {
-    let cluster = steady::<Date>(3, 1);
+    let cluster = stable_cluster::<LogTimeMachine>(3, 1);
     cluster.block_on(async {
         cluster.disk(N3).set_full(true);
         for _ in 0..30 {
@@ -266,12 +266,12 @@ fn a_full_follower_keeps_its_reserve_for_elections() {
 }
 
 #[test]
-fn one_wrong_date_neither_moves_nor_stops_the_clock() {
+fn one_wrong_wall_clock_neither_moves_nor_stops_log_time() {
     const YEAR_MILLIS: i64 = 365 * 86_400_000;
     for (voters, lanes, skew) in
         [(3, 1, YEAR_MILLIS), (3, 3, YEAR_MILLIS), (3, 1, -YEAR_MILLIS), (1, 1, YEAR_MILLIS)]
     {
-        let cluster = steady::<Date>(voters, lanes);
+        let cluster = stable_cluster::<LogTimeMachine>(voters, lanes);
         cluster.block_on(async {
             let mut last = cluster.server(N1).await.submit("x").await.unwrap();
             for (skew, restarts) in [(skew, false), (skew, true), (0, false), (0, true)] {
@@ -284,7 +284,7 @@ fn one_wrong_date_neither_moves_nor_stops_the_clock() {
                 cluster.sleep(30 * SECOND).await;
                 let time = cluster.server(N1).await.submit("x").await.unwrap();
                 let passed = time - std::mem::replace(&mut last, time);
-                // An only voter has no other date to compare its own with.
+                // A sole voter has no other wall clock to compare its own with.
                 assert!(
                     (29..=31).contains(&passed) || voters == 1 && skew > 0,
                     "{passed} s with {skew}"

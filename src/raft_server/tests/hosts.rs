@@ -1,4 +1,4 @@
-//! Many groups on a host, and the ends of servers and hosts.
+//! Tests many groups on one host, and the shutdown of servers and hosts.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,11 +7,11 @@ use sunstar_base::GroupId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_notes, fill, on_clusters, on_unchecked_clusters,
-    rejection, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, on_unchecked_clusters,
+    rejection, run_on_clusters, status,
 };
 use crate::parts::Transport;
-use crate::protocol::frame::{Frame, Note, Sender};
+use crate::protocol::frame::{Frame, HostMsg, Sender};
 use crate::testing::{Cluster, ClusterConfig};
 use crate::{ConfigError, Error, GroupConfig, Reason, Server};
 
@@ -48,15 +48,15 @@ fn a_thousand_idle_groups_send_only_pings_and_survive_a_host() {
         assert_eq!(led, [333; 3]);
         let pings = Rc::new(Cell::new(0));
         let seen = pings.clone();
-        drop_notes(&cluster, move |_, note| {
-            assert!(matches!(note, Note::Ping(_) | Note::Pong(_)), "{note:?}");
+        drop_messages(&cluster, move |_, note| {
+            assert!(matches!(note, HostMsg::Ping(_) | HostMsg::Pong(_)), "{note:?}");
             seen.update(|count| count + 1);
             false
         });
         cluster.sleep(60 * SECOND).await;
-        // Six directions, five pings a second, and their answers.
+        // Expect five pings per second in each of six directions, plus their pongs.
         assert!((3500..3700).contains(&pings.get()), "{pings:?}");
-        drop_notes(&cluster, |_, _| false);
+        drop_messages(&cluster, |_, _| false);
         cluster.crash(N1);
         for call in groups.iter().map(|it| it[2].submit("kx")).collect::<Vec<_>>() {
             assert_eq!(call.await.unwrap(), 2);
@@ -114,7 +114,7 @@ fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
         let empty = host.start(config, Store::default).await.unwrap();
         assert_eq!(empty.read_stale(Store::clone), Store::default());
         assert_eq!(empty.handle().read(|it| it.get(b'k')).await.unwrap().unwrap(), b"xxx");
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         empty.stop().await.unwrap();
         cluster.server(N1).await.stop().await.unwrap();
         for group in [group, GROUP] {
@@ -127,7 +127,7 @@ fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
 
 #[test]
 fn a_host_that_stops_finishes_its_calls_and_hands_over_without_a_timeout() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         cluster.sleep(15 * SECOND).await;
         let (leader, began) = (cluster.server(N1).await, cluster.simulation().elapsed());
@@ -146,7 +146,7 @@ fn a_host_that_stops_finishes_its_calls_and_hands_over_without_a_timeout() {
 
 #[test]
 fn no_caller_waits_for_a_host_that_has_crashed() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         let server = cluster.settle().await.remove(0);
         let (local, remote) = (server.submit("kx"), server.handle().submit("kx"));
         cluster.sleep(MILLISECOND / 20).await;
@@ -161,7 +161,7 @@ fn no_caller_waits_for_a_host_that_has_crashed() {
 
 #[test]
 fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         cluster.network().set_filter(|_, _| true);
         let mut stranger = cluster.network().bind("stranger");
@@ -172,8 +172,8 @@ fn a_host_drops_frames_that_it_cannot_read_or_that_are_not_its_own() {
                 Some(to),
                 &mut frame,
             );
-            Note::Ping(None).encode(GROUP, &mut frame);
-            Note::Absent.encode(GROUP, &mut frame);
+            HostMsg::Ping(None).encode(GROUP, &mut frame);
+            HostMsg::NotRunning.encode(GROUP, &mut frame);
             (0..=frame.len())
                 .for_each(|end| stranger.send(&cluster.address(N1), frame[..end].to_vec()));
         }

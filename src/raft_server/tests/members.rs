@@ -7,15 +7,15 @@ use sunstar_base::NodeId;
 
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_notes, fill, on_clusters,
-    on_unchecked_clusters, outsider, reach_phase, rejection, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, drop_messages, extra_host, fill_log,
+    on_unchecked_clusters, reach_phase, rejection, run_on_clusters, status,
 };
-use crate::protocol::frame::Note;
+use crate::protocol::frame::HostMsg;
 use crate::testing::{Cluster, Disk, Task};
 use crate::{ConfigError, Error, GroupConfig, HostConfig, Phase, Reason};
 
 /// Submits commands through a member for some seconds. Each must succeed, unless a snapshot overtakes it.
-fn load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
+fn spawn_load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
     let clone = cluster.clone();
     cluster.spawn(async move {
         for _ in 0..100 {
@@ -32,11 +32,11 @@ fn load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
 #[test]
 fn the_members_that_leave_can_be_switched_off_when_the_change_returns() {
     for stays in [&[N3][..], &[]] {
-        on_clusters(3, async |cluster| {
-            fill(cluster, N1).await;
+        run_on_clusters(3, async |cluster| {
+            fill_log(cluster, N1).await;
             let mut nodes = stays.to_vec();
             nodes.resize_with(3, || cluster.add_host());
-            let load = stays.first().map(|&node| load(cluster, node));
+            let load = stays.first().map(|&node| spawn_load(cluster, node));
             let members = cluster.members(nodes.clone());
             cluster.server(N1).await.change_members(members.clone()).await.unwrap();
             if let Some(load) = load {
@@ -56,8 +56,8 @@ fn the_members_that_leave_can_be_switched_off_when_the_change_returns() {
 
 #[test]
 fn a_dead_voter_is_replaced() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.retire(N1);
         let new = cluster.add_host();
@@ -70,11 +70,11 @@ fn a_dead_voter_is_replaced() {
 
 #[test]
 fn a_change_whose_new_voter_never_comes_is_superseded_by_the_next() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         let (server, absent) = (cluster.server(N2).await, NodeId(9));
         let first = server.change_members(cluster.members([N2, N3, absent]));
         cluster.sleep(30 * SECOND).await;
-        fill(cluster, N3).await;
+        fill_log(cluster, N3).await;
         assert!(status(cluster, N1).await.is_changing);
         cluster.server(N3).await.change_members(cluster.members([N1, N2, N3])).await.unwrap();
         assert!(matches!(first.await, Err(Error::Unknown(Reason::Superseded))));
@@ -83,8 +83,8 @@ fn a_change_whose_new_voter_never_comes_is_superseded_by_the_next() {
 
 #[test]
 fn a_joiner_with_one_contact_becomes_a_learner_and_then_a_voter() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         let node = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N2)]));
         let (joiner, address) = (cluster.server(node).await, cluster.address(node));
         assert_eq!(joiner.read(|it| it.get(b'f')).await.unwrap().unwrap().len(), 600);
@@ -97,8 +97,8 @@ fn a_joiner_with_one_contact_becomes_a_learner_and_then_a_voter() {
 
 #[test]
 fn a_joiners_first_command_is_answered_though_a_snapshot_comes_first() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         for server in cluster.settle().await {
             server.snapshot().await.unwrap();
         }
@@ -109,12 +109,12 @@ fn a_joiners_first_command_is_answered_though_a_snapshot_comes_first() {
 
 #[test]
 fn a_joiner_at_a_dead_members_address_logs_nothing_and_can_replace_it() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         cluster.retire(N3);
         let (node, address) = (NodeId(4), cluster.address(N3));
         let host =
-            outsider(cluster, HostConfig::new(node, &address), &Disk::new(cluster.simulation()));
+            extra_host(cluster, HostConfig::new(node, &address), &Disk::new(cluster.simulation()));
         let joiner = host.start(GroupConfig::join(GROUP, [cluster.address(N1)]), Store::default);
         cluster.sleep(10 * SECOND).await;
         let before = status(cluster, N1).await.lanes;
@@ -129,11 +129,11 @@ fn a_joiner_at_a_dead_members_address_logs_nothing_and_can_replace_it() {
 #[test]
 fn a_member_moves_to_another_address_with_its_disk() {
     on_unchecked_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.retire(N3);
         cluster.server(N1).await.add_voter(N3, "moved").await.unwrap();
-        let host = outsider(cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
+        let host = extra_host(cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
         let moved = host.start(GroupConfig::join(GROUP, ["unused"]), Store::default).await.unwrap();
         moved.ready().await.unwrap();
         cluster.crash(N2);
@@ -152,20 +152,20 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
         |it| [N2, N3].into_iter().for_each(|node| it.cut(node, N1)),
     ];
     for absence in absences {
-        on_clusters(3, async |cluster| {
+        run_on_clusters(3, async |cluster| {
             cluster.settle().await;
             absence(cluster);
             cluster.sleep(3 * SECOND).await;
             cluster.server(N3).await.remove_member(N1).await.unwrap();
-            fill(cluster, N3).await;
+            fill_log(cluster, N3).await;
             cluster.end_faults();
             reach_phase(cluster, N1, Phase::Removed).await;
             cluster.sleep(15 * SECOND).await;
             let notes = Rc::new(Cell::new(0));
             let seen = notes.clone();
-            drop_notes(cluster, move |_, note| {
+            drop_messages(cluster, move |_, note| {
                 seen.update(|count| {
-                    count + u32::from(!matches!(note, Note::Ping(_) | Note::Pong(_)))
+                    count + u32::from(!matches!(note, HostMsg::Ping(_) | HostMsg::Pong(_)))
                 });
                 false
             });
@@ -195,7 +195,7 @@ fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
             server.add_voter(fifth, cluster.address(fifth)).await.unwrap();
             cluster.settle().await;
             cluster.nodes().into_iter().for_each(|node| cluster.crash(node));
-            // Two of four voters elect nobody, so the second replays nothing.
+            // Two of four voters cannot elect a leader, so N2 replays no log entries.
             for node in [N1, N2, fifth] {
                 cluster.restart(node);
             }
@@ -209,9 +209,9 @@ fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
 }
 
 #[test]
-fn a_former_member_leads_a_seeker_to_the_group_and_cannot_turn_it_away() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+fn a_former_member_redirects_a_new_server_without_rejecting_it() {
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         let [fourth, fifth] = [cluster.add_host(), cluster.add_host()];
         let server = cluster.server(N3).await;
         server.change_members(cluster.members([N3, fourth, fifth])).await.unwrap();
@@ -234,8 +234,8 @@ fn a_former_member_leads_a_seeker_to_the_group_and_cannot_turn_it_away() {
 
 #[test]
 fn two_of_five_that_lose_their_disks_together_vote_again() {
-    on_clusters(5, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(5, async |cluster| {
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         for node in [N1, N2] {
             cluster.wipe(node);
@@ -250,9 +250,9 @@ fn two_of_five_that_lose_their_disks_together_vote_again() {
 
 #[test]
 fn a_chosen_leader_takes_over_and_again_after_its_restart() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
-        let load = load(cluster, N2);
+        let load = spawn_load(cluster, N2);
         for node in [N2, N1, N3] {
             cluster.server(N1).await.transfer_leadership(node).await.unwrap();
             assert_eq!(status(cluster, N1).await.leader(), Some(node));
@@ -269,8 +269,8 @@ fn a_chosen_leader_takes_over_and_again_after_its_restart() {
 }
 
 #[test]
-fn a_change_that_makes_no_sense_is_rejected() {
-    on_clusters(1, async |cluster| {
+fn an_invalid_change_is_rejected() {
+    run_on_clusters(1, async |cluster| {
         let server = cluster.server(N1).await;
         let error = |result| match rejection(result) {
             Reason::Config(error) => error,

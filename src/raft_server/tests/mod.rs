@@ -1,4 +1,4 @@
-//! The server on the parts of `testing`.
+//! Tests the server on the simulated disks, network and clocks of `testing`.
 //!
 //! `SUNSTAR_RAFT_SERVER_SEEDS=from..to` selects other seeds, and `SUNSTAR_RAFT_SERVER_TRACE=1` prints what the hosts send.
 
@@ -25,8 +25,8 @@ use sunstar_base::{GroupId, NodeId, Time};
 
 use self::store::Store;
 use crate::parts::{Parts, TimeoutDetector};
-use crate::protocol::assembly::Assembly;
-use crate::protocol::frame::{Frame, Note};
+use crate::protocol::assembly::Reassembler;
+use crate::protocol::frame::{Frame, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Disk, VirtualClock};
 use crate::{Error, Host, HostConfig, Metrics, Phase, Reason, Replicated, Status};
 
@@ -38,14 +38,14 @@ const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a test on new clusters of `voters`, with one lane and with three, for a few seeds. Checks each at the end.
-fn on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
+fn run_on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
     clusters(voters, |_| {}).for_each(move |cluster| {
         cluster.block_on(test(&cluster));
         cluster.check();
     });
 }
 
-/// Like `on_clusters`, but without the final check of each cluster.
+/// Like `run_on_clusters`, but without the final check of each cluster.
 fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
     clusters(voters, |_| {}).for_each(move |cluster| cluster.block_on(test(&cluster)));
 }
@@ -53,21 +53,21 @@ fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
 fn clusters(voters: u64, adjust: impl Fn(&mut HostConfig)) -> impl Iterator<Item = Cluster<Store>> {
     seeds(0..4).map(move |seed| {
         let mut config =
-            ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, voters) };
+            ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, voters) };
         adjust(&mut config.host);
         let cluster = Cluster::with_config(config, Store::default);
         cluster.simulation().set_time_limit(600 * SECOND);
-        drop_notes(&cluster, |_, _| false);
+        drop_messages(&cluster, |_, _| false);
         cluster
     })
 }
 
-fn lanes_of(seed: u64) -> u16 {
+fn lane_count(seed: u64) -> u16 {
     if seed.is_multiple_of(2) { 1 } else { 3 }
 }
 
 /// Starts a host that is on the cluster's network, and not under its control.
-fn outsider(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
+fn extra_host(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
     let (transport, detector) =
         (cluster.network().bind(&config.address), TimeoutDetector::new(SECOND));
     let parts =
@@ -91,33 +91,33 @@ async fn reach_phase(cluster: &Cluster<Store>, node: NodeId, phase: Phase) {
     }
 }
 
-/// Submits enough commands, one by one, that the logs are cut several times.
-async fn fill<M: Replicated>(cluster: &Cluster<M>, node: NodeId) {
+/// Submits enough commands, one by one, that the logs are compacted several times.
+async fn fill_log<M: Replicated>(cluster: &Cluster<M>, node: NodeId) {
     for _ in 0..60 {
         cluster.server(node).await.submit("f0123456789").await.expect("the group works");
     }
 }
 
-/// Drops the frames that have a note which `is_dropped`. It is also told the frame's destination.
-fn drop_notes<M: Replicated>(
+/// Drops each frame that contains a message for which `is_dropped(destination, message)` is true.
+fn drop_messages<M: Replicated>(
     cluster: &Cluster<M>,
-    mut is_dropped: impl FnMut(&str, &Note<'_>) -> bool + 'static,
+    mut is_dropped: impl FnMut(&str, &HostMsg<'_>) -> bool + 'static,
 ) {
     let trace = std::env::var("SUNSTAR_RAFT_SERVER_TRACE").map(|_| cluster.simulation().clone());
-    let mut assembly = Assembly::default();
+    let mut assembly = Reassembler::default();
     cluster.network().set_filter(move |to, frame| {
         let Frame { sender, mut notes, .. } = Frame::decode(frame).expect("a host's own frame");
-        // A note in pieces shows with its last one.
+        // A fragmented message is passed to the filter with its last fragment.
         let whole = notes.iter().find_map(|(_, note)| {
-            let Note::Piece(piece) = note else { return None };
+            let HostMsg::Fragment(piece) = note else { return None };
             assembly.add(Time(0), sender.life, piece)
         });
         notes.extend(
-            whole.iter().flat_map(|it| Frame::decode_notes(it).expect("a host's own note")),
+            whole.iter().flat_map(|it| Frame::decode_messages(it).expect("a host's own note")),
         );
         if let Ok(simulation) = &trace {
             for (_, note) in
-                notes.iter().filter(|it| !matches!(it.1, Note::Ping(_) | Note::Pong(_)))
+                notes.iter().filter(|it| !matches!(it.1, HostMsg::Ping(_) | HostMsg::Pong(_)))
             {
                 eprintln!("{:?} {} to {to}: {note:?}", simulation.elapsed(), sender.node);
             }

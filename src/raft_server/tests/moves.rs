@@ -1,10 +1,10 @@
-//! Groups that leave their hosts or their addresses, and groups that begin with an export.
+//! Tests moving groups to other hosts or addresses, and importing exported groups.
 
 use super::disk_store::{DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, fill, lanes_of, on_unchecked_clusters,
-    outsider, rejection, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, clusters, extra_host, fill_log, lane_count,
+    on_unchecked_clusters, rejection, status,
 };
 use crate::sessions::Sessions;
 use crate::testing::{Cluster, ClusterConfig, Disk};
@@ -12,7 +12,7 @@ use crate::{
     ConfigError, ExportMode, GroupConfig, GroupId, HostConfig, Members, NodeId, Reason, Replicated,
 };
 
-const NEW: GroupId = GroupId(7);
+const NEW_GROUP: GroupId = GroupId(7);
 
 async fn export<M: Replicated>(cluster: &Cluster<M>, node: NodeId, mode: ExportMode) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -21,18 +21,18 @@ async fn export<M: Replicated>(cluster: &Cluster<M>, node: NodeId, mode: ExportM
 }
 
 #[test]
-fn founders_that_have_deleted_a_moved_group_found_it_again_only_when_told_to_forget() {
+fn a_deleted_moved_group_is_recreated_only_after_forget() {
     for cluster in clusters(3, |host| host.log_bytes = 1 << 20) {
         cluster.block_on(async {
             let (old, new) = (cluster.nodes(), cluster.add_host());
-            fill(&cluster, N1).await;
+            fill_log(&cluster, N1).await;
             cluster.server(N1).await.change_members(cluster.members([new])).await.unwrap();
             cluster.retire(new);
             for forgets in [false, false, true] {
                 for &node in &old {
                     cluster.server(node).await.stop().await.unwrap();
                     let host = cluster.host(node).unwrap().handle();
-                    // One tombstone is enough.
+                    // A tombstone on one founder is enough to prevent recreating the group.
                     if forgets || node != N1 { host.forget(GROUP) } else { host.delete(GROUP) }
                         .await
                         .unwrap();
@@ -62,8 +62,10 @@ fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
                     server.submit("kx").await.unwrap();
                     let (bytes, host) =
                         (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
-                    let config =
-                        GroupConfig::new(if imports { NEW } else { GROUP }, cluster.members([N1]));
+                    let config = GroupConfig::new(
+                        if imports { NEW_GROUP } else { GROUP },
+                        cluster.members([N1]),
+                    );
                     server.stop().await.unwrap();
                     let imported = config.clone();
                     cluster.spawn(async move {
@@ -90,7 +92,7 @@ fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
 #[test]
 fn members_find_each_other_when_all_addresses_change() {
     on_unchecked_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.nodes().into_iter().for_each(|node| cluster.retire(node));
         for list in ["1=a,2=b,3=c", "1=b,2=c,3=a"] {
@@ -99,9 +101,9 @@ fn members_find_each_other_when_all_addresses_change() {
                 let config = GroupConfig::with_lanes(
                     GROUP,
                     members.clone(),
-                    lanes_of(cluster.simulation().seed()),
+                    lane_count(cluster.simulation().seed()),
                 );
-                let host = outsider(cluster, HostConfig::new(node, address), &cluster.disk(node));
+                let host = extra_host(cluster, HostConfig::new(node, address), &cluster.disk(node));
                 servers.push(host.start(config, Store::default).await.unwrap());
             }
             for server in &servers {
@@ -119,7 +121,8 @@ fn members_find_each_other_when_all_addresses_change() {
 fn a_new_group_cannot_give_a_peer_a_second_address() {
     let cluster = Cluster::new(1, 2, Store::default);
     cluster.block_on(async {
-        let config = GroupConfig::new(NEW, cluster.members([N1]).with_voter(N2, "another core"));
+        let config =
+            GroupConfig::new(NEW_GROUP, cluster.members([N1]).with_voter(N2, "another core"));
         let reason = rejection(cluster.server(N1).await.host().start(config, Store::default).await);
         assert!(
             matches!(reason, Reason::Config(ConfigError::SharedNode { node: N2, .. })),
@@ -138,7 +141,7 @@ fn the_most_recent_survivor_is_not_the_one_with_the_longest_log() {
             drop(cluster.server(N1).await.submit("ux"));
             cluster.sleep(MILLISECOND).await;
         }
-        fill(&cluster, N2).await;
+        fill_log(&cluster, N2).await;
         let (deposed, other) = (status(&cluster, N1).await, status(&cluster, N2).await);
         assert!(
             deposed.lanes[0].last_index > other.lanes[0].last_index
@@ -150,14 +153,14 @@ fn the_most_recent_survivor_is_not_the_one_with_the_longest_log() {
 #[test]
 fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
     for seed in 0..6 {
-        let mut config = ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) };
+        let mut config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
         config.host.log_bytes = 1 << 20;
         let cluster = disk_cluster(config);
         cluster.block_on(async {
             let server = cluster.server(N3).await;
             let request = server.open_session(600 * SECOND).await.unwrap().request(1);
             server.snapshot().await.unwrap();
-            fill(&cluster, N3).await;
+            fill_log(&cluster, N3).await;
             assert_eq!(server.submit_once(request, "fx").await.unwrap(), Ok(601));
             cluster.sleep(SECOND).await;
             for node in [N1, N2] {
@@ -166,8 +169,11 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
             cluster.nodes().into_iter().for_each(|node| cluster.restart(node));
             let bytes = export(&cluster, N3, ExportMode::Salvage).await;
 
-            let config =
-                GroupConfig::with_lanes(NEW, cluster.members([N1, N2, N3]), lanes_of(seed / 2));
+            let config = GroupConfig::with_lanes(
+                NEW_GROUP,
+                cluster.members([N1, N2, N3]),
+                lane_count(seed / 2),
+            );
             let start = async |node| {
                 let machine =
                     Sessions::open(DiskStore::open(cluster.simulation(), std::rc::Rc::default()))
@@ -207,7 +213,7 @@ fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
         server.submit("kx").await.unwrap();
         let (bytes, host) =
             (export(&cluster, N1, ExportMode::Current).await, server.host().handle());
-        let config = GroupConfig::new(NEW, cluster.members([N1]));
+        let config = GroupConfig::new(NEW_GROUP, cluster.members([N1]));
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x10;
@@ -218,7 +224,7 @@ fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
         }
         host.import_async(config.clone(), &bytes[..]).await.unwrap();
         let again = rejection(host.import_async(config.clone(), &bytes[..]).await);
-        assert!(matches!(again, Reason::Config(ConfigError::Stored(NEW))), "{again}");
+        assert!(matches!(again, Reason::Config(ConfigError::Stored(NEW_GROUP))), "{again}");
         assert_eq!(
             host.start(config, Store::default).await.unwrap().submit("kx").await.unwrap(),
             2
@@ -231,9 +237,9 @@ fn an_export_that_nobody_reads_keeps_no_host_from_stopping() {
     let cluster = Cluster::new(1, 1, Store::default);
     cluster.block_on(async {
         let host =
-            outsider(&cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
+            extra_host(&cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
         let server = host
-            .start(GroupConfig::new(NEW, "2=alone".parse().unwrap()), Store::default)
+            .start(GroupConfig::new(NEW_GROUP, "2=alone".parse().unwrap()), Store::default)
             .await
             .unwrap()
             .handle();

@@ -5,20 +5,20 @@ use std::rc::Rc;
 use super::disk_store::{Device, DiskCluster, DiskStore, disk_cluster};
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, drop_notes, fill, lanes_of, metrics, on_unchecked_clusters,
+    GROUP, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, metrics, on_unchecked_clusters,
     rejection, seeds, status,
 };
-use crate::protocol::frame::{Note, Word};
+use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::ClusterConfig;
 use crate::{GroupConfig, NodeId, Reason};
 
-fn on_disks(test: impl AsyncFn(&DiskCluster) + Copy) {
+fn on_disk_clusters(test: impl AsyncFn(&DiskCluster) + Copy) {
     for seed in seeds(0..2) {
         let cluster =
-            disk_cluster(ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) });
+            disk_cluster(ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) });
         cluster.simulation().set_time_limit(600 * SECOND);
         cluster.block_on(async {
-            fill(&cluster, N1).await;
+            fill_log(&cluster, N1).await;
             cluster.settle().await;
             cluster.sleep(5 * SECOND).await;
             test(&cluster).await;
@@ -30,17 +30,17 @@ async fn device(cluster: &DiskCluster, node: NodeId) -> Rc<Device> {
     cluster.server(node).await.read_stale(|it| it.device.clone())
 }
 
-async fn length(cluster: &DiskCluster, node: NodeId) -> usize {
+async fn list_length(cluster: &DiskCluster, node: NodeId) -> usize {
     let server = cluster.server(node).await;
     server.ready().await.expect("it is a member");
     server.read_stale(|it| it.committed.store.get(b'f').map_or(0, |list| list.len()))
 }
 
-/// Lets a member's machine get ahead of what its host has stored, and restarts it there.
-async fn restart_ahead(cluster: &DiskCluster, node: NodeId) {
+/// Restarts a member while its on-disk state machine is ahead of the snapshot position that its host stored.
+async fn restart_with_machine_ahead(cluster: &DiskCluster, node: NodeId) {
     let device = device(cluster, node).await;
     device.hanging.set("sync");
-    fill(cluster, node).await;
+    fill_log(cluster, node).await;
     device.commits.replace_with(|commits| commits.pop().into_iter().collect());
     device.hanging.take();
     cluster.restart(node);
@@ -48,11 +48,11 @@ async fn restart_ahead(cluster: &DiskCluster, node: NodeId) {
 
 #[test]
 fn a_restart_executes_only_what_the_machine_lacks() {
-    on_disks(async |cluster| {
-        restart_ahead(cluster, N2).await;
+    on_disk_clusters(async |cluster| {
+        restart_with_machine_ahead(cluster, N2).await;
         cluster.server(N2).await.submit("fx").await.unwrap();
         assert_eq!(
-            (length(cluster, N2).await, device(cluster, N2).await.executed.get()),
+            (list_length(cluster, N2).await, device(cluster, N2).await.executed.get()),
             (1201, 1)
         );
         assert_eq!(metrics(cluster, N2).await.snapshots_installed, 0);
@@ -61,7 +61,7 @@ fn a_restart_executes_only_what_the_machine_lacks() {
 
 #[test]
 fn an_idle_machine_syncs_once() {
-    on_disks(async |cluster| {
+    on_disk_clusters(async |cluster| {
         let before = metrics(cluster, N2).await.snapshots_taken;
         cluster.server(N2).await.submit("fx").await.unwrap();
         cluster.sleep(20 * SECOND).await;
@@ -72,18 +72,18 @@ fn an_idle_machine_syncs_once() {
     });
 }
 
-/// The leader can apply nothing before that follower has its snapshot.
+/// The leader can apply nothing until the lagging follower has received the snapshot.
 #[test]
 fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
-    on_disks(async |cluster| {
+    on_disk_clusters(async |cluster| {
         cluster.crash(N3);
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.server(N1).await.snapshot().await.unwrap();
-        restart_ahead(cluster, N1).await;
+        restart_with_machine_ahead(cluster, N1).await;
         cluster.crash(N2);
         cluster.restart(N3);
         assert_eq!(
-            (length(cluster, N3).await, device(cluster, N3).await.executed.get()),
+            (list_length(cluster, N3).await, device(cluster, N3).await.executed.get()),
             (1800, 0)
         );
     });
@@ -92,7 +92,7 @@ fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
 #[test]
 fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
     for step in ["take", "write", "load"] {
-        on_disks(async |cluster| {
+        on_disk_clusters(async |cluster| {
             let joiner = cluster.add_host();
             for node in cluster.nodes() {
                 device(cluster, node).await.hanging.set(step);
@@ -100,24 +100,24 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
             cluster.server(N1).await.add_learner(joiner, cluster.address(joiner)).await.unwrap();
             for _ in 0..3 {
                 cluster.sleep(12 * SECOND).await;
-                fill(cluster, N1).await;
+                fill_log(cluster, N1).await;
             }
             for node in cluster.nodes() {
                 device(cluster, node).await.hanging.take();
             }
-            assert_eq!(length(cluster, joiner).await, 2400);
+            assert_eq!(list_length(cluster, joiner).await, 2400);
             assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1, "{step}");
         });
     }
 }
 
 #[test]
-fn a_leader_keeps_no_more_log_for_a_joiner_than_it_may() {
+fn the_log_kept_for_a_joiner_respects_its_limit() {
     let mut config = ClusterConfig::new(1, 1);
     config.host.catch_up_bytes_max = 4 << 20;
     let cluster = disk_cluster(config);
     cluster.block_on(async {
-        fill(&cluster, N1).await;
+        fill_log(&cluster, N1).await;
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
         device(&cluster, joiner).await.hanging.set("write");
         for _ in 0..12 {
@@ -126,13 +126,13 @@ fn a_leader_keeps_no_more_log_for_a_joiner_than_it_may() {
             assert!(metrics(&cluster, N1).await.log_bytes < 6 << 20);
         }
         device(&cluster, joiner).await.hanging.take();
-        assert_eq!(length(&cluster, joiner).await, 600);
+        assert_eq!(list_length(&cluster, joiner).await, 600);
     });
 }
 
 #[test]
-fn what_is_written_during_a_transfer_leaves_memory_and_reaches_the_joiner() {
-    on_disks(async |cluster| {
+fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
+    on_disk_clusters(async |cluster| {
         cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
         device(cluster, joiner).await.hanging.set("write");
@@ -143,7 +143,7 @@ fn what_is_written_during_a_transfer_leaves_memory_and_reaches_the_joiner() {
             assert!(metrics(cluster, N1).await.log_bytes < 12 << 20);
         }
         device(cluster, joiner).await.hanging.take();
-        assert_eq!(length(cluster, joiner).await, 630);
+        assert_eq!(list_length(cluster, joiner).await, 630);
         assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1);
     });
 }
@@ -152,26 +152,26 @@ fn what_is_written_during_a_transfer_leaves_memory_and_reaches_the_joiner() {
 fn an_idle_leader_drops_the_spills_of_a_joiner_that_has_died() {
     let cluster = disk_cluster(ClusterConfig::new(1, 1));
     cluster.block_on(async {
-        fill(&cluster, N1).await;
+        fill_log(&cluster, N1).await;
         cluster.sleep(5 * SECOND).await;
-        let users = cluster.disk(N1).users();
+        let users = cluster.disk(N1).ref_count();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
         device(&cluster, joiner).await.hanging.set("write");
         for _ in 0..12 {
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.sleep(SECOND).await;
         }
-        assert!(cluster.disk(N1).users() > users);
+        assert!(cluster.disk(N1).ref_count() > users);
         cluster.crash(joiner);
         cluster.sleep(30 * SECOND).await;
-        assert_eq!(cluster.disk(N1).users(), users);
+        assert_eq!(cluster.disk(N1).ref_count(), users);
     });
 }
 
 #[test]
 fn a_snapshot_that_fails_is_dropped_and_tried_again() {
     for step in ["take", "read", "receive", "write"] {
-        on_disks(async |cluster| {
+        on_disk_clusters(async |cluster| {
             cluster.wipe(N3);
             cluster.restart(N3);
             for (failing, applied) in [(step, 0), ("drop", 60)] {
@@ -191,26 +191,26 @@ fn a_snapshot_that_fails_is_dropped_and_tried_again() {
 #[test]
 fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
     for step in ["apply", "commit", "sync", "load", "loaded"] {
-        on_disks(async |cluster| {
+        on_disk_clusters(async |cluster| {
             if step.starts_with("load") {
                 cluster.wipe(N3);
                 cluster.restart(N3);
             }
             let device = device(cluster, N3).await;
             device.failing.set(step);
-            fill(cluster, N1).await;
+            fill_log(cluster, N1).await;
             let reason = rejection(cluster.stopped(N3).await);
             assert!(matches!(&reason, Reason::Machine(text) if text.contains(step)), "{reason}");
             device.failing.take();
             cluster.restart(N3);
-            assert_eq!(length(cluster, N3).await, 1200, "{step}");
+            assert_eq!(list_length(cluster, N3).await, 1200, "{step}");
         });
     }
 }
 
 #[test]
 fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
-    on_disks(async |cluster| {
+    on_disk_clusters(async |cluster| {
         device(cluster, N1).await.hanging.set("sync");
         for _ in 0..120 {
             cluster.server(N2).await.submit(vec![0; 1 << 20]).await.unwrap();
@@ -226,8 +226,8 @@ fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
         let learner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
         cluster.sleep(15 * SECOND).await;
         cluster.cut(N2, learner);
-        drop_notes(&cluster, |_, note| {
-            matches!(note, Note::Member { word: Word::Offer { .. }, .. })
+        drop_messages(&cluster, |_, note| {
+            matches!(note, HostMsg::Group { body: GroupMsg::SnapshotOffer { .. }, .. })
         });
         for _ in 0..60 {
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
@@ -237,9 +237,9 @@ fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
 }
 
 #[test]
-fn a_machine_in_memory_moves_to_disk_and_one_of_another_log_is_refused() {
+fn migration_to_disk_works_and_a_foreign_machine_is_rejected() {
     on_unchecked_clusters(1, async |cluster| {
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.server(N1).await.stop().await.unwrap();
         let (host, config) = (cluster.host(N1).unwrap(), GroupConfig::join(GROUP, ["unused"]));
         let start = |device| {

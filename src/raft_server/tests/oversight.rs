@@ -1,10 +1,11 @@
-//! What the application sees of its group, and the changes that it can prevent.
+//! Tests events, metrics, and vetoes of membership changes.
 
 use futures_lite::future::{poll_once, zip};
 
 use super::store::Store;
 use super::{
-    GROUP, N1, N2, N3, SECOND, fill, lanes_of, metrics, on_clusters, rejection, seeds, status,
+    GROUP, N1, N2, N3, SECOND, fill_log, lane_count, metrics, rejection, run_on_clusters, seeds,
+    status,
 };
 use crate::testing::{Cluster, ClusterConfig};
 use crate::{
@@ -12,11 +13,11 @@ use crate::{
     StateMachine,
 };
 
-/// Keeps the number of voters after each change, and wants three or more, and no learners.
+/// Records the voter count after each change. Vetoes learners, and fewer than three voters.
 #[derive(Debug, Default, PartialEq)]
-struct Strict(Vec<u8>);
+struct VetoMachine(Vec<u8>);
 
-impl StateMachine for Strict {
+impl StateMachine for VetoMachine {
     type Output = ();
 
     fn apply(&mut self, _: &[u8], _: Position) {}
@@ -40,11 +41,11 @@ impl StateMachine for Strict {
 }
 
 #[test]
-fn the_machine_sees_each_change_and_vetoes_by_the_one_before() {
+fn the_machine_sees_each_change_before_vetoing_the_next() {
     for seed in seeds(0..4) {
         let cluster = Cluster::with_config(
-            ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 4) },
-            Strict::default,
+            ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 4) },
+            VetoMachine::default,
         );
         cluster.block_on(async {
             let servers = cluster.settle().await;
@@ -60,13 +61,13 @@ fn the_machine_sees_each_change_and_vetoes_by_the_one_before() {
             servers[0].transfer_leadership(N2).await.unwrap();
             servers[0].add_voter(joiner, cluster.address(joiner)).await.unwrap();
         });
-        assert_eq!(cluster.check(), Strict(vec![3, 4]));
+        assert_eq!(cluster.check(), VetoMachine(vec![3, 4]));
     }
 }
 
 #[test]
-fn of_conditional_changes_from_the_same_members_one_wins() {
-    on_clusters(3, async |cluster| {
+fn only_one_of_concurrent_conditional_changes_succeeds() {
+    run_on_clusters(3, async |cluster| {
         let (servers, old) = (cluster.settle().await, cluster.members([N1, N2, N3]));
         cluster.sleep(15 * SECOND).await;
         let wanted = [4, 5, 6, 7].map(|id| old.clone().with_learner(NodeId(id), id.to_string()));
@@ -100,7 +101,7 @@ async fn drain(events: &mut Events) -> Vec<Event> {
 }
 
 #[test]
-fn events_tell_the_present_and_each_change_and_a_slow_reader_gets_the_last() {
+fn events_report_each_change_and_slow_readers_get_the_last() {
     let cluster = Cluster::new(1, 3, Store::default);
     cluster.block_on(async {
         cluster.sleep(15 * SECOND).await;
@@ -140,7 +141,7 @@ fn metrics_show_the_lag_of_each_follower_and_its_snapshot() {
         cluster.sleep(15 * SECOND).await;
         cluster.crash(N3);
         cluster.sleep(3 * SECOND).await;
-        fill(&cluster, N1).await;
+        fill_log(&cluster, N1).await;
         let figures = metrics(&cluster, N1).await;
         let followers = figures.followers.iter().map(|it| (it.node, it.lag, it.is_reachable));
         assert!(followers.eq([(N2, 0, true), (N3, 60, false)]), "{figures:?}");

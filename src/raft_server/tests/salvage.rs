@@ -1,15 +1,15 @@
-//! What is left of a group that has lost its majority.
+//! Tests salvaging a group that has lost its majority.
 
 use sunstar_base::{GroupId, NodeId};
 
 use super::store::Store;
-use super::{GROUP, N1, N2, N3, SECOND, fill, on_unchecked_clusters, rejection, status};
+use super::{GROUP, N1, N2, N3, SECOND, fill_log, on_unchecked_clusters, rejection, status};
 use crate::{ConfigError, Reason};
 
 #[test]
-fn a_restarted_survivor_gives_up_every_command_that_it_has_stored() {
+fn salvage_recovers_all_commands_stored_on_a_survivor() {
     on_unchecked_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.server(N3).await.snapshot().await.unwrap();
         for (node, command) in [(N2, "ka"), (N1, "kb"), (N3, "kc")] {
             cluster.server(node).await.submit(command).await.unwrap();

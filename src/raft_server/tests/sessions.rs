@@ -7,7 +7,7 @@ use sunstar_testbed::extent;
 
 use super::disk_store::disk_cluster;
 use super::store::Store;
-use super::{MILLISECOND, N1, N2, SECOND, lanes_of, seeds};
+use super::{MILLISECOND, N1, N2, SECOND, lane_count, seeds};
 use crate::sessions::{SessionError, SessionReply, Sessions};
 use crate::testing::{Cluster, ClusterConfig, Faults};
 use crate::{BoxError, Position, Replicated, StateMachine};
@@ -53,7 +53,7 @@ fn retry_under_faults<M: Replicated<Output = SessionReply<usize>>>(
 fn retried_commands_run_once_under_all_faults_in_memory_and_on_disk() {
     let mut unknown = 0;
     for seed in seeds(0..extent(2, 6)) {
-        let mut config = ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) };
+        let mut config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
         config.host.request_timeout = SECOND;
         let cluster = Cluster::with_config(config.clone(), Sessions::<Store>::default);
         unknown += retry_under_faults(&cluster, |it| it);
@@ -97,7 +97,7 @@ fn a_session_refuses_what_it_cannot_run_once() {
             assert_eq!(other.submit_once(request, "kx").await.unwrap(), expected, "{request:?}");
         }
         let session = other.open_session(10 * SECOND).await.unwrap();
-        // This command, and the record of its list, begin as those of sessions do.
+        // This command and its snapshot record both start with the session prefix.
         assert_eq!(one.submit_once(session.request(0), b"\xFFsession").await.unwrap(), Ok(7));
         assert_eq!(
             one.submit(b"\xFFsession").await.unwrap(),
@@ -115,9 +115,9 @@ fn a_session_refuses_what_it_cannot_run_once() {
 
 /// Answers each command with 30 MiB.
 #[derive(Default)]
-struct Wordy;
+struct LargeOutput;
 
-impl StateMachine for Wordy {
+impl StateMachine for LargeOutput {
     type Output = Vec<u8>;
 
     fn apply(&mut self, _: &[u8], _: Position) -> Vec<u8> {
@@ -134,8 +134,8 @@ impl StateMachine for Wordy {
 }
 
 #[test]
-fn the_session_that_was_idle_longest_makes_room() {
-    let cluster = Cluster::new(1, 1, Sessions::<Wordy>::default);
+fn the_least_recently_used_session_is_evicted() {
+    let cluster = Cluster::new(1, 1, Sessions::<LargeOutput>::default);
     cluster.block_on(async {
         let (server, mut requests) = (cluster.server(N1).await, Vec::new());
         for _ in 0..3 {

@@ -11,7 +11,7 @@ use crate::parts::{Clock, Parts, TimeoutDetector};
 use crate::testing::{Cluster, Disk, VirtualClock};
 use crate::{BoxError, GroupConfig, GroupId, Host, HostConfig, Members, Position, StateMachine};
 
-/// The simulation's time, and what the machine has spent. Nothing else makes time pass within a turn.
+/// Virtual time plus the time that the state machine has spent, which alone advances it within an event-loop turn.
 struct SlowedClock(VirtualClock, Rc<Cell<Micros>>);
 
 impl Clock for SlowedClock {
@@ -32,12 +32,12 @@ impl Clock for SlowedClock {
     }
 }
 
-/// What it takes to give or to restore a record.
+/// The time to produce or restore one snapshot record.
 const RECORD_MICROS: u64 = 10_000;
 
-struct Slow(Store, Rc<Cell<Micros>>);
+struct SlowMachine(Store, Rc<Cell<Micros>>);
 
-impl StateMachine for Slow {
+impl StateMachine for SlowMachine {
     type Output = usize;
 
     fn apply(&mut self, command: &[u8], position: Position) -> usize {
@@ -56,7 +56,7 @@ impl StateMachine for Slow {
     }
 }
 
-/// A further host, and the time that its machines have spent.
+/// Starts an extra host. Also returns the counter of time spent by its state machines.
 fn slow_host(cluster: &Cluster<Store>) -> (Host, Rc<Cell<Micros>>) {
     let (node, spent, disk) =
         (NodeId(9), Rc::<Cell<Micros>>::default(), Disk::new(cluster.simulation()));
@@ -76,11 +76,13 @@ fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
         let (host, spent) = slow_host(&cluster);
         cluster.block_on(async {
             let group = GroupConfig::new(GROUP, Members::new([(host.node(), "slow")]));
-            let server =
-                host.start(group, move || Slow(Store::default(), spent.clone())).await.unwrap();
+            let server = host
+                .start(group, move || SlowMachine(Store::default(), spent.clone()))
+                .await
+                .unwrap();
             server.ready().await.unwrap();
 
-            // Together they take twice the timeout of a call.
+            // Applying all these commands takes twice the request timeout.
             let mut calls: Vec<_> = (0..COMMANDS).map(|_| server.submit("kx")).collect();
             assert_eq!(calls.remove(0).await.unwrap(), 1);
             let applied = server.status().await.unwrap().applied;
@@ -94,7 +96,7 @@ fn a_slow_entry_takes_many_turns_and_is_seen_only_whole() {
             snapshot.await.unwrap();
             assert_eq!(server.status().await.unwrap().snapshot, COMMANDS as u64);
 
-            // These are entries of their own, which are committed long before the machine gets to them.
+            // Each large command gets its own entry, which is committed long before it is applied.
             let calls: Vec<_> = (0..COMMANDS).map(|_| server.submit(vec![b'l'; 200_000])).collect();
             for call in calls {
                 call.await.unwrap();
@@ -111,7 +113,7 @@ fn a_host_serves_other_groups_between_slow_records() {
         let (config, spent) =
             (GroupConfig::new(GroupId(id), Members::new([(host.node(), "slow")])), spent.clone());
         host.start(config, move || {
-            Slow(Store((0..100).map(|key| (key, Vec::new())).collect()), spent.clone())
+            SlowMachine(Store((0..100).map(|key| (key, Vec::new())).collect()), spent.clone())
         })
     };
     cluster.block_on(async {

@@ -4,22 +4,22 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::{
-    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_notes, fill, lanes_of, on_clusters, rejection,
-    seeds, status,
+    GROUP, MILLISECOND, N1, N2, N3, SECOND, drop_messages, fill_log, lane_count, rejection,
+    run_on_clusters, seeds, status,
 };
 use crate::parts::{CHUNK_BYTES_MAX, StorageError};
-use crate::protocol::frame::{Note, Word};
+use crate::protocol::frame::{GroupMsg, HostMsg};
 use crate::testing::{Cluster, ClusterConfig, Conditions};
 use crate::{BoxError, Error, Position, Reason, StateMachine};
 
-/// Each command is a length, and adds a record of that many bytes.
+/// A state machine where each command is a length, and adds a record of that many bytes.
 #[derive(Default)]
-struct Records {
+struct RecordMachine {
     records: Vec<Rc<[u8]>>,
     is_unreadable: Rc<Cell<bool>>,
 }
 
-impl StateMachine for Records {
+impl StateMachine for RecordMachine {
     type Output = ();
 
     fn apply(&mut self, command: &[u8], position: Position) {
@@ -44,12 +44,12 @@ impl StateMachine for Records {
 fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
     const CHUNK: usize = CHUNK_BYTES_MAX;
     for seed in seeds(0..2) {
-        let config = ClusterConfig { lanes: lanes_of(seed), ..ClusterConfig::new(seed, 3) };
-        let cluster = Cluster::with_config(config, Records::default);
+        let config = ClusterConfig { lanes: lane_count(seed), ..ClusterConfig::new(seed, 3) };
+        let cluster = Cluster::with_config(config, RecordMachine::default);
         let last_chunk = Rc::new(Cell::new(0));
         let seen = last_chunk.clone();
-        drop_notes(&cluster, move |_, note| {
-            if let Note::Member { word: Word::Chunk { sequence, .. }, .. } = note {
+        drop_messages(&cluster, move |_, note| {
+            if let HostMsg::Group { body: GroupMsg::Chunk { sequence, .. }, .. } = note {
                 seen.update(|last| last.max(*sequence));
             }
             false
@@ -92,8 +92,10 @@ fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
 fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
     let is_unreadable = Rc::new(Cell::new(false));
     let flag = is_unreadable.clone();
-    let cluster =
-        Cluster::new(1, 3, move || Records { records: Vec::new(), is_unreadable: flag.clone() });
+    let cluster = Cluster::new(1, 3, move || RecordMachine {
+        records: Vec::new(),
+        is_unreadable: flag.clone(),
+    });
     cluster.block_on(async {
         let servers = cluster.settle().await;
         cluster.partition(&[N3]);
@@ -118,9 +120,9 @@ fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
 }
 
 #[test]
-fn a_damaged_snapshot_refuses_the_start_and_an_empty_disk_mends_it() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+fn a_damaged_snapshot_fails_the_start_until_the_disk_is_wiped() {
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.crash(N2);
         cluster.disk(N2).damage_snapshot(GROUP);
@@ -133,8 +135,8 @@ fn a_damaged_snapshot_refuses_the_start_and_an_empty_disk_mends_it() {
 
 #[test]
 fn a_leader_replaces_a_damaged_snapshot_that_it_cannot_send() {
-    on_clusters(3, async |cluster| {
-        fill(cluster, N1).await;
+    run_on_clusters(3, async |cluster| {
+        fill_log(cluster, N1).await;
         cluster.settle().await;
         cluster.wipe(N3);
         cluster.sleep(5 * SECOND).await;
@@ -147,11 +149,11 @@ fn a_leader_replaces_a_damaged_snapshot_that_it_cannot_send() {
 
 #[test]
 fn a_server_goes_on_without_snapshots_while_they_cannot_be_written() {
-    on_clusters(3, async |cluster| {
+    run_on_clusters(3, async |cluster| {
         cluster.settle().await;
         let server = cluster.server(N1).await;
         cluster.disk(N1).fail_snapshots(true);
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         assert!(matches!(server.snapshot().await.unwrap_err().reason(), Reason::Storage(_)));
         assert_eq!(status(cluster, N1).await.snapshot, 0);
         cluster.disk(N1).fail_snapshots(false);
@@ -162,9 +164,9 @@ fn a_server_goes_on_without_snapshots_while_they_cannot_be_written() {
 
 #[test]
 fn a_failed_write_is_not_acknowledged_and_stops_the_host() {
-    on_clusters(1, async |cluster| {
+    run_on_clusters(1, async |cluster| {
         let server = cluster.server(N1).await;
-        fill(cluster, N1).await;
+        fill_log(cluster, N1).await;
         cluster.disk(N1).fail_logs(true);
         assert!(matches!(server.submit("kx").await, Err(Error::Unknown(Reason::Storage(_)))));
         assert!(matches!(rejection(server.submit("rx").await), Reason::Storage(_)));

@@ -14,7 +14,7 @@ impl Store {
 }
 
 impl StateMachine for Store {
-    /// The list's new length.
+    /// The length of the key's list after the append.
     type Output = usize;
 
     /// The first byte is a key, and the rest is appended to its list.

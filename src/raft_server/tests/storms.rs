@@ -1,4 +1,4 @@
-//! Random clients under random faults. Their history must be linearizable, and the group must come to rest afterwards.
+//! Random clients under random faults. The history must be linearizable, and the group must become idle afterwards.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,27 +11,27 @@ use sunstar_history::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 use sunstar_testbed::extent;
 
 use super::store::Store;
-use super::{SECOND, drop_notes, seeds, status};
-use crate::protocol::frame::Note;
+use super::{SECOND, drop_messages, seeds, status};
+use crate::protocol::frame::HostMsg;
 use crate::testing::{Cluster, ClusterConfig, Faults};
 use crate::{Error, GroupConfig, GroupId, Lease, NodeId, Phase};
 
 const CLIENTS: u64 = 5;
 const KEYS: u8 = 3;
 
-/// What the clients saw.
+/// The operations and results that the clients observed.
 #[derive(Default)]
 struct History {
     records: Vec<Record>,
-    /// The records of answered `enqueue`s, which were told no length.
+    /// The indices in `records` of successful `enqueue` calls, which return no list length.
     enqueued: Vec<usize>,
 }
 
 #[test]
-fn histories_are_linearizable_and_groups_come_to_rest() {
+fn histories_are_linearizable_and_groups_become_idle() {
     let (mut answered, mut runs, mut failed) = (0, 0, Vec::new());
     for seed in seeds(0..SEEDS / extent(4, 1)) {
-        match catch_unwind(AssertUnwindSafe(|| storm(seed))) {
+        match catch_unwind(AssertUnwindSafe(|| run_with_faults(seed))) {
             Ok(records) => answered += records.iter().filter_map(Record::answer).count(),
             Err(_) => failed.push(seed),
         }
@@ -45,11 +45,11 @@ const SEEDS: u64 = 40;
 
 #[test]
 fn a_seed_gives_the_same_run_again() {
-    let [one, other] = [3, 4].map(storm);
-    assert!(one != other && one == storm(3) && other == storm(4));
+    let [one, other] = [3, 4].map(run_with_faults);
+    assert!(one != other && one == run_with_faults(3) && other == run_with_faults(4));
 }
 
-fn storm(seed: u64) -> Vec<Record> {
+fn run_with_faults(seed: u64) -> Vec<Record> {
     let mut random = fastrand::Rng::with_seed(!seed);
     let mut config = ClusterConfig::new(seed, [1, 3, 3, 3, 5, 5][random.usize(..6)]);
     config.lanes = if random.bool() { 1 } else { 3 };
@@ -58,8 +58,8 @@ fn storm(seed: u64) -> Vec<Record> {
     config.host.log_bytes = [200, 1000, 20_000][random.usize(..3)];
     config.host.request_timeout = [1, 3, 10][random.usize(..3)] * SECOND;
     let (group, cluster) = (config.group, Cluster::with_config(config, Store::default));
-    drop_notes(&cluster, |_, _| false);
-    // A run with few kinds of faults goes deeper into each.
+    drop_messages(&cluster, |_, _| false);
+    // Disable some kinds of faults, so that the run exercises the remaining ones more.
     let mut is_on = || random.u8(..3) > 0;
     let faults = Faults {
         crashes: is_on(),
@@ -86,9 +86,9 @@ fn storm(seed: u64) -> Vec<Record> {
         cluster.block_on(client);
     }
     cluster.end_faults();
-    cluster.block_on(come_to_rest(&cluster));
+    cluster.block_on(assert_becomes_idle(&cluster));
     let state = cluster.check();
-    let records = complete(history.take(), &state, &cluster);
+    let records = complete_history(history.take(), &state, &cluster);
     for finding in sunstar_history::check(&records) {
         assert!(finding.is_clean(), "seed {seed}: {finding}");
     }
@@ -102,7 +102,7 @@ async fn client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>)
         let pause = if cluster.random(12) == 0 { 3000 } else { 40 };
         cluster.sleep(Duration::from_millis(cluster.random(pause))).await;
         let number = id * 1_000_000 + calls.len() as u64;
-        let mut call = cluster.spawn(call(cluster.clone(), number, history.clone()));
+        let mut call = cluster.spawn(random_call(cluster.clone(), number, history.clone()));
         let answered = async {
             (&mut call).await;
             true
@@ -119,23 +119,25 @@ async fn client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<History>>)
     }
 }
 
-async fn call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<History>>) {
+async fn random_call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<History>>) {
     let server = cluster.any_server().await;
     let key = u8::try_from(cluster.random(KEYS.into())).expect("below KEYS");
     let (value, invoked) = (format!("{number};").into_bytes(), cluster.simulation().now());
     let (command, kind) = ([&[key], &value[..]].concat(), cluster.random(5));
     let (operation, result) = match kind {
-        0 | 1 => (Operation::Get, server.read(move |it| it.get(key)).await.map(found)),
-        2 => (Operation::Append { value }, server.enqueue(command).await.map(|()| appended(0))),
-        _ => (Operation::Append { value }, server.submit(command).await.map(appended)),
+        0 | 1 => (Operation::Get, server.read(move |it| it.get(key)).await.map(get_answer)),
+        2 => {
+            (Operation::Append { value }, server.enqueue(command).await.map(|()| append_answer(0)))
+        }
+        _ => (Operation::Append { value }, server.submit(command).await.map(append_answer)),
     };
     let History { records, enqueued } = &mut *history.borrow_mut();
     enqueued.extend((kind == 2 && result.is_ok()).then_some(records.len()));
     let begun = Begun { client: number, key: vec![key], operation, invoked };
-    records.push(ended(begun, result, &cluster));
+    records.push(finish_record(begun, result, &cluster));
 }
 
-fn ended(begun: Begun, result: Result<Answer, Error>, cluster: &Cluster<Store>) -> Record {
+fn finish_record(begun: Begun, result: Result<Answer, Error>, cluster: &Cluster<Store>) -> Record {
     let outcome = match result {
         Ok(answer) => Outcome::Applied(answer),
         Err(Error::Rejected(reason)) => Outcome::Rejected { reason: reason.to_string() },
@@ -144,19 +146,19 @@ fn ended(begun: Begun, result: Result<Answer, Error>, cluster: &Cluster<Store>) 
     begun.ended(SessionId::default(), Sequence::default(), cluster.simulation().now(), outcome)
 }
 
-fn found(value: Option<Vec<u8>>) -> Answer {
+fn get_answer(value: Option<Vec<u8>>) -> Answer {
     let status = if value.is_some() { Status::Done } else { Status::NotFound };
     Answer { status, number: 0, value, place: Place::default() }
 }
 
-fn appended(length: usize) -> Answer {
+fn append_answer(length: usize) -> Answer {
     let number = length.try_into().expect("a short list");
     Answer { status: Status::Done, number, value: None, place: Place::default() }
 }
 
-/// Adds reads of the final state, and gives each `enqueue` the length that its token has there. The checker then tests
-/// whether that place fits the times of the call.
-fn complete(history: History, state: &Store, cluster: &Cluster<Store>) -> Vec<Record> {
+/// Adds reads of the final state, and derives each `enqueue`'s result from its position in that state. The checker then
+/// tests whether that position fits the call's timing.
+fn complete_history(history: History, state: &Store, cluster: &Cluster<Store>) -> Vec<Record> {
     let History { mut records, enqueued } = history;
     for at in enqueued {
         let Record { key, operation: Operation::Append { value }, outcome, .. } = &mut records[at]
@@ -169,26 +171,26 @@ fn complete(history: History, state: &Store, cluster: &Cluster<Store>) -> Vec<Re
             token == value
         });
         assert!(is_there, "seed {}: an enqueued command is lost", cluster.simulation().seed());
-        *outcome = Outcome::Applied(appended(length));
+        *outcome = Outcome::Applied(append_answer(length));
     }
     for key in 0..KEYS {
         let invoked = cluster.simulation().now();
         let begun = Begun { client: u64::MAX, key: vec![key], operation: Operation::Get, invoked };
-        records.push(ended(begun, Ok(found(state.get(key))), cluster));
+        records.push(finish_record(begun, Ok(get_answer(state.get(key))), cluster));
     }
     records
 }
 
-/// Every member must take a command. Then the members must send each other nothing but pings.
-async fn come_to_rest(cluster: &Cluster<Store>) {
+/// Checks that every member accepts a command, and that the members then exchange only pings.
+async fn assert_becomes_idle(cluster: &Cluster<Store>) {
     cluster.settle().await;
-    // Late frames arrive, and leaders go back to where they are preferred.
+    // Wait for late frames to arrive, and for leadership to return to the preferred nodes.
     cluster.sleep(15 * SECOND).await;
     let servers = cluster.settle().await;
     for server in &servers {
         server.submit([KEYS]).await.expect("a group without faults takes commands");
     }
-    // A joiner that the group dropped before it had enrolled goes on asking.
+    // Ignore joiners that were removed before they finished joining, because they keep sending discovery requests.
     let mut seekers = Vec::new();
     for node in cluster.nodes() {
         let status = future::or(async { Some(status(cluster, node).await) }, async {
@@ -201,15 +203,15 @@ async fn come_to_rest(cluster: &Cluster<Store>) {
     }
     let last = Rc::new(RefCell::new(None));
     let seen = last.clone();
-    drop_notes(cluster, move |to, note| {
-        if matches!(note, Note::Member { .. } | Note::Description(_))
+    drop_messages(cluster, move |to, note| {
+        if matches!(note, HostMsg::Group { .. } | HostMsg::GroupInfo(_))
             && !seekers.contains(&to.into())
         {
             seen.replace(Some(format!("{to} is told {note:?}")));
         }
         false
     });
-    // Each removed member says something once a minute.
+    // Try several windows, because each removed member sends a message once a minute.
     for _ in 0..12 {
         last.take();
         cluster.sleep(3 * SECOND).await;

@@ -1,16 +1,16 @@
-//! What an administrator asks of a group: who belongs to it, and to change that.
+//! Admin requests that query or change a group's membership.
 //!
-//! Owns the requests that await another node ([`Administration`]). Offers to forward and answer them (`requests`).
-//! `members` and `master` decide them.
+//! Owns the requests that await another node ([`Administration`]). `requests` forwards and answers them. `members` and
+//! `master` decide them.
 //!
 //! ```text
 //!  any node: home core of the group ──AdminRequest──▶ the leader's node: home core of the group
 //!            answers its administrator ◀──AdminReply──┘  decides, by what the group is now
 //! ```
 //!
-//! What is asked for is a step ("add n4") and not a whole configuration, and the leader applies it to
-//! the configuration in force: of two administrators neither undoes what the other has just done.
-//! An answer says that the change has begun; how far it is shows in the members.
+//! A request is a single step ("add n4") and not a whole configuration, and the leader applies it to the configuration
+//! in force, so concurrent administrators do not undo each other's changes. An answer says that the change has begun;
+//! the member list shows its progress.
 
 mod requests;
 
@@ -21,16 +21,16 @@ use crate::effects::{AdminAnswer, Effects};
 
 /// The sender of an administrator's request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Asker {
-    /// This node's administrator, with a ticket.
-    Here(u64),
+pub(crate) enum Caller {
+    /// An administrator connected to this node, with the request's ticket.
+    Local(u64),
     /// Another node, with its number for the request.
     Node(NodeId, u64),
 }
 
 /// The kind of an administrator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum Kind {
     /// A `GroupOperation`.
     Group,
     /// A `PlacementOperation`.
@@ -39,37 +39,36 @@ pub(crate) enum Asked {
 
 /// A request for a group's leader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Question {
+pub(crate) struct LeaderRequest {
     pub(crate) ticket: u64,
     pub(crate) group: GroupId,
-    pub(crate) asked: Asked,
-    /// The request changes nothing, so it can be refused even after it was sent.
-    pub(crate) only_reads: bool,
+    pub(crate) kind: Kind,
+    /// Whether the request is read-only, so that it can safely be failed even after it was forwarded.
+    pub(crate) is_read_only: bool,
 }
 
-/// Administrators' requests that wait for another node, and this turn's answers.
+/// The admin requests that await another node's reply, and the answers that are ready to emit.
 #[derive(Debug, Default)]
 pub(crate) struct Administration {
     /// Requests sent to leaders, by number, each with the node that it went to.
-    waiting: VecMap<u64, (NodeId, Question)>,
-    /// Numbers requests. It starts at random, because an answer may arrive for a request made
-    /// before a restart.
-    numbered: u64,
-    /// The answers to hand out at the end of the turn.
+    in_flight: VecMap<u64, (NodeId, LeaderRequest)>,
+    /// The last request ID. It starts at a random value, because a reply may arrive for a request made before a restart.
+    last_request_id: u64,
+    /// The answers to hand out at the end of the event-loop turn.
     answers: Vec<AdminAnswer>,
-    /// The tickets to report as unanswered at the end of the turn.
+    /// The tickets to report as unanswered at the end of the event-loop turn.
     unanswered: Vec<u64>,
 }
 
 impl Administration {
-    /// `seed` must differ at each start of the process.
+    /// Creates an empty state. `seed` must differ at each start of the process.
     pub(crate) fn new(seed: u64) -> Self {
-        let numbered = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
-        Self { numbered, ..Self::default() }
+        let last_request_id = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
+        Self { last_request_id, ..Self::default() }
     }
 
-    /// Moves the turn's answers to `effects`.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
+    /// Moves the pending answers to `effects`.
+    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         effects.admin_answers.append(&mut self.answers);
         effects.admin_unanswered.append(&mut self.unanswered);
     }

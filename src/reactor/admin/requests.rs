@@ -1,4 +1,4 @@
-//! Takes a request to the leader that decides it, and the answer back.
+//! Forwards admin requests to the group's leader, and returns its answers.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,38 +6,38 @@ use sunstar_base::{GroupId, NodeId, Term};
 use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use super::{Administration, Asked, Asker, Question};
+use super::{Administration, Caller, Kind, LeaderRequest};
 use crate::core::Core;
 use crate::effects::{AdminAnswer, AdminOutcome};
 use crate::host::Host;
 use crate::messages::admin::{GroupAnswer, GroupReason, GroupRefusal, refusal, unknown_group};
 use crate::messages::master::PlacementAnswer;
 
-/// The most requests that wait for another node's answer. The oldest is dropped, and its sender
-/// times out.
-const WAITING_MAX: usize = 256;
+/// The maximum number of forwarded requests in flight. Beyond it the oldest is dropped, and its sender times out.
+const IN_FLIGHT_MAX: usize = 256;
 
 impl Administration {
     /// Passes a leader's reply on to the administrator who asked.
-    pub(crate) fn replied(&mut self, core: &mut Core, request: u64, body: &[u8]) {
-        let Some((_, question)) = self.waiting.remove(&request) else { return };
-        let Question { ticket, group, asked, .. } = question;
-        match asked {
-            Asked::Group => self.answer_group(core, Asker::Here(ticket), group, answer_of(body)),
-            Asked::Placement => self.placement_answered(core, ticket, answer_of(body)),
+    pub(crate) fn handle_reply(&mut self, core: &mut Core, request: u64, body: &[u8]) {
+        let Some((_, question)) = self.in_flight.remove(&request) else { return };
+        let LeaderRequest { ticket, group, kind, .. } = question;
+        match kind {
+            Kind::Group => {
+                self.answer_group(core, Caller::Local(ticket), group, parse_answer(body))
+            }
+            Kind::Placement => self.answer_local_placement(core, ticket, parse_answer(body)),
         }
     }
 
-    /// Refuses the reads that a lost node was to answer. Changes sent to it may have begun, so they
-    /// are given up without an answer.
-    pub(crate) fn contact_lost(&mut self, core: &mut Core, node: NodeId) {
-        let lost = self.waiting.take_if(|_, (to, _)| *to == node);
-        for (_, (_, Question { ticket, group, asked, only_reads })) in lost {
-            let refusal = out_of_reach(node, group);
-            match asked {
-                _ if !only_reads => self.unanswered.push(ticket),
-                Asked::Group => self.answer_group(core, Asker::Here(ticket), group, Err(refusal)),
-                Asked::Placement => self.placement_answered(core, ticket, Err(refusal)),
+    /// Fails the read-only requests sent to an unreachable node. Changes may have begun, so they get no answer.
+    pub(crate) fn handle_node_down(&mut self, core: &mut Core, node: NodeId) {
+        let lost = self.in_flight.take_if(|_, (to, _)| *to == node);
+        for (_, (_, LeaderRequest { ticket, group, kind, is_read_only })) in lost {
+            let refusal = leader_unreachable(node, group);
+            match kind {
+                _ if !is_read_only => self.unanswered.push(ticket),
+                Kind::Group => self.answer_group(core, Caller::Local(ticket), group, Err(refusal)),
+                Kind::Placement => self.answer_local_placement(core, ticket, Err(refusal)),
             }
         }
     }
@@ -46,7 +46,7 @@ impl Administration {
     pub(crate) fn ask_leader(
         &mut self,
         host: &mut Host,
-        question: Question,
+        question: LeaderRequest,
         operation: &impl Serialize,
     ) -> Result<(), GroupRefusal> {
         let group = question.group;
@@ -54,8 +54,8 @@ impl Administration {
         let replica = host.position(group).and_then(|i| host.replicas[i].raft.leader());
         let leader = replica.unwrap_or(known);
         let body = &serde_json::to_vec(operation).expect("an operation is plain data");
-        self.numbered += 1;
-        let request = self.numbered;
+        self.last_request_id += 1;
+        let request = self.last_request_id;
         let node = host.core.config.node;
         if leader == node {
             let message = format!("{node} led {group} last, and leads it no longer");
@@ -67,11 +67,11 @@ impl Administration {
             Term(0),
             &PeerBody::AdminRequest { request, body },
         ) {
-            return Err(out_of_reach(leader, group));
+            return Err(leader_unreachable(leader, group));
         }
-        self.waiting.insert(request, (leader, question));
-        if self.waiting.len() > WAITING_MAX {
-            self.waiting.pop_first();
+        self.in_flight.insert(request, (leader, question));
+        if self.in_flight.len() > IN_FLIGHT_MAX {
+            self.in_flight.pop_first();
         }
         Ok(())
     }
@@ -79,21 +79,21 @@ impl Administration {
     pub(crate) fn answer_group(
         &mut self,
         core: &mut Core,
-        asker: Asker,
+        asker: Caller,
         group: GroupId,
         answer: GroupAnswer,
     ) {
         match asker {
-            Asker::Here(ticket) => {
+            Caller::Local(ticket) => {
                 let lost = |refusal: &GroupRefusal| refusal.reason == GroupReason::NoLeader;
                 if answer.as_ref().is_err_and(lost) {
-                    // Finds the leader for the next request.
-                    core.inquire(group);
+                    // Look up the leader now, so that the next request can reach it.
+                    core.query_location(group);
                 }
                 let answer = AdminOutcome::Group(answer);
                 self.answers.push(AdminAnswer { ticket, answer });
             }
-            Asker::Node(node, request) => {
+            Caller::Node(node, request) => {
                 let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
                 let reply = PeerBody::AdminReply { request, body };
                 core.peers.send_body(node, group, Term(0), &reply);
@@ -104,12 +104,12 @@ impl Administration {
     pub(crate) fn answer_placement(
         &mut self,
         core: &mut Core,
-        asker: Asker,
+        asker: Caller,
         answer: PlacementAnswer,
     ) {
         match asker {
-            Asker::Here(ticket) => self.placement_answered(core, ticket, answer),
-            Asker::Node(node, request) => {
+            Caller::Local(ticket) => self.answer_local_placement(core, ticket, answer),
+            Caller::Node(node, request) => {
                 let body = &serde_json::to_vec(&answer).expect("an answer is plain data");
                 let reply = PeerBody::AdminReply { request, body };
                 core.peers.send_body(node, META, Term(0), &reply);
@@ -118,22 +118,22 @@ impl Administration {
     }
 
     /// Passes the shard master's answer to this node's administrator.
-    fn placement_answered(&mut self, core: &mut Core, ticket: u64, answer: PlacementAnswer) {
+    fn answer_local_placement(&mut self, core: &mut Core, ticket: u64, answer: PlacementAnswer) {
         if answer.as_ref().is_err_and(|refused| refused.reason == GroupReason::NoLeader) {
-            // Finds the leader for the next request.
-            core.inquire(META);
+            // Look up the leader now, so that the next request can reach it.
+            core.query_location(META);
         }
         let answer = AdminOutcome::Placement(answer);
         self.answers.push(AdminAnswer { ticket, answer });
     }
 }
 
-fn out_of_reach(leader: NodeId, group: GroupId) -> GroupRefusal {
+fn leader_unreachable(leader: NodeId, group: GroupId) -> GroupRefusal {
     refusal(GroupReason::NoLeader, format!("{leader} led {group} last and cannot be reached"))
 }
 
 /// Parses a leader's reply.
-fn answer_of<T: DeserializeOwned>(body: &[u8]) -> Result<T, GroupRefusal> {
+fn parse_answer<T: DeserializeOwned>(body: &[u8]) -> Result<T, GroupRefusal> {
     serde_json::from_slice(body).unwrap_or_else(|error| {
         Err(refusal(GroupReason::Invalid, format!("the leader's answer: {error}")))
     })

@@ -1,73 +1,72 @@
-//! The images that one backup holds of one group, and the differences between them.
+//! The copy-on-write state images that one backup holds of one group, and the diffs between them.
 
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_kv::{IMAGE_PAGES, Image, Machine, Remains, SlotPieces};
-use sunstar_wire::backup::{Fetch, Fetched};
+use sunstar_kv::{GarbageQueue, Image, Machine, SNAPSHOT_PAGES, SlotPieces};
+use sunstar_wire::backup::{FetchRequest, Fetched};
 
-/// The most images of cuts: the one being copied, the last one stored, and one whose copy was
+/// The maximum number of confirmed images per backup: the one being copied, the last one stored, and one whose copy was
 /// interrupted in between.
 const IMAGES_MAX: usize = 3;
 
-/// Bytes of pieces in one reply, about. One key and value may come on top.
+/// The approximate limit on chunk bytes in one reply. It may be exceeded by one key and value.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
-pub(super) struct Images {
-    /// The newest image, until it is known to be part of a cut.
+pub(super) struct BackupImages {
+    /// The newest image, until the backup confirms that it is consistent with those of the other groups.
     pinned: Option<Image>,
-    /// The images of cuts, oldest first. The last one is being copied; the others serve to compute differences.
-    cuts: Vec<Image>,
-    /// The slot whose pieces the last reply left unfinished, and the rest of them.
-    unfinished: Option<(Slot, SlotPieces)>,
-    /// The pages of the last cut that are sent: a backup asks for slots in their order, and for none twice.
-    sent: usize,
-    /// Some pages below this one have been freed from the last cut.
-    released: usize,
+    /// The confirmed images, oldest first. The last one is being copied; the earlier ones are bases for diffs.
+    confirmed: Vec<Image>,
+    /// The slot that the last reply sent only in part, and its remaining chunks.
+    partial_slot: Option<(Slot, SlotPieces)>,
+    /// The number of pages of the newest image already sent. A backup fetches slots in order, each only once.
+    sent_pages: usize,
+    /// The page number below which pages of the newest confirmed image may have been freed.
+    freed_below: usize,
 }
 
-impl Images {
+impl BackupImages {
     pub(super) const fn is_empty(&self) -> bool {
-        self.pinned.is_none() && self.cuts.is_empty()
+        self.pinned.is_none() && self.confirmed.is_empty()
     }
 
-    pub(super) fn pin(&mut self, image: Image, remains: &mut Remains) {
-        self.decide(None, remains);
+    pub(super) fn pin(&mut self, image: Image, remains: &mut GarbageQueue) {
+        self.resolve_pinned(None, remains);
         self.pinned = Some(image);
     }
 
-    /// Keeps the pinned image if it has the index `cut`.
-    pub(super) fn decide(&mut self, cut: Option<Index>, remains: &mut Remains) {
+    /// Confirms the pinned image if its index is `cut`, and discards it otherwise.
+    pub(super) fn resolve_pinned(&mut self, cut: Option<Index>, remains: &mut GarbageQueue) {
         let Some(image) = self.pinned.take() else { return };
-        if cut != Some(image.index()) {
-            return remains.add_image(image);
+        if cut != Some(image.applied_index()) {
+            return remains.add_backup_view(image);
         }
-        (self.unfinished, self.sent, self.released) = (None, 0, 0);
-        self.cuts.push(image);
-        if self.cuts.len() > IMAGES_MAX {
-            // Slots that no interrupted copy has reached still need the oldest.
-            remains.add_image(self.cuts.remove(1));
+        (self.partial_slot, self.sent_pages, self.freed_below) = (None, 0, 0);
+        self.confirmed.push(image);
+        if self.confirmed.len() > IMAGES_MAX {
+            // Keep the oldest image: it is the diff base for slots that no interrupted copy has reached.
+            remains.add_backup_view(self.confirmed.remove(1));
         }
     }
 
-    /// Drops the images of all cuts but the newest `count`.
-    pub(super) fn keep(&mut self, count: usize, remains: &mut Remains) {
-        let surplus = self.cuts.len().saturating_sub(count);
-        self.cuts.drain(..surplus).for_each(|image| remains.add_image(image));
-        // A backup asks to keep one image when it has stored the cut.
+    /// Drops all confirmed images except the newest `count`.
+    pub(super) fn keep_newest(&mut self, count: usize, remains: &mut GarbageQueue) {
+        let surplus = self.confirmed.len().saturating_sub(count);
+        self.confirmed.drain(..surplus).for_each(|image| remains.add_backup_view(image));
+        // Mark all pages as sent, because a backup keeps a single image only after storing it completely.
         if count <= 1 {
-            (self.unfinished, self.sent) = (None, IMAGE_PAGES);
+            (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGES);
         }
     }
 
-    /// Measures these `pages`, if the live `state` can be looked at. Returns the bytes that all
-    /// images cost, and their number.
+    /// Measures `pages` against the live `state`, if available. Returns the images' total cost in bytes, and their count.
     pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> (u64, u64) {
         let (mut bytes, mut count) = (0, 0);
-        for image in self.cuts.iter_mut().chain(&mut self.pinned) {
+        for image in self.confirmed.iter_mut().chain(&mut self.pinned) {
             if let Some(machine) = state {
-                image.measure(machine, pages.clone());
+                image.measure_overwritten(machine, pages.clone());
             }
             (bytes, count) = (bytes + image.overwritten_bytes(), count + 1);
         }
@@ -76,54 +75,55 @@ impl Images {
 
     /// Frees about `bytes` of the pages that are kept only to find differences. Returns the bytes
     /// freed.
-    pub(super) fn release(&mut self, bytes: u64, remains: &mut Remains) -> u64 {
-        let Some((last, earlier)) = self.cuts.split_last_mut() else { return 0 };
+    pub(super) fn release(&mut self, bytes: u64, remains: &mut GarbageQueue) -> u64 {
+        let Some((last, earlier)) = self.confirmed.split_last_mut() else { return 0 };
         let mut freed = 0;
         for image in earlier {
-            freed += image.release(0..IMAGE_PAGES, bytes.saturating_sub(freed), remains);
+            freed += image.release(0..SNAPSHOT_PAGES, bytes.saturating_sub(freed), remains);
         }
-        let of_last = last.release(0..self.sent, bytes.saturating_sub(freed), remains);
+        let of_last = last.release(0..self.sent_pages, bytes.saturating_sub(freed), remains);
         if of_last > 0 {
-            self.released = self.sent;
+            self.freed_below = self.sent_pages;
         }
         freed + of_last
     }
 
-    /// Frees every page that costs memory. The rest still serves to find differences.
-    pub(super) fn abandon(&mut self, remains: &mut Remains) {
-        self.decide(None, remains);
-        (self.unfinished, self.sent) = (None, IMAGE_PAGES);
+    /// Frees every page that no longer shares memory with the live state. The other pages remain as diff bases.
+    pub(super) fn abandon(&mut self, remains: &mut GarbageQueue) {
+        self.resolve_pinned(None, remains);
+        (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGES);
         self.release(u64::MAX, remains);
     }
 
-    /// The next pieces; `None` if the image or the round that is asked for is not here.
-    pub(super) fn fetch(&mut self, fetch: &Fetch) -> Option<Fetched<Vec<u8>>> {
-        let (image, earlier) = self.cuts.split_last().filter(|it| it.0.index() == fetch.index)?;
+    /// Returns the next chunks; `None` if the requested image or partly sent slot is no longer available.
+    pub(super) fn fetch(&mut self, fetch: &FetchRequest) -> Option<Fetched<Vec<u8>>> {
+        let (image, earlier) =
+            self.confirmed.split_last().filter(|it| it.0.applied_index() == fetch.index)?;
         let mut room = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
-        let mut fetched = Fetched { complete: 0, pieces: Vec::new() };
-        // Slots on freed pages would pass for empty.
-        if fetch.slots.iter().any(|&(slot, _)| Image::page_of(slot) < self.released) {
+        let mut fetched = Fetched { completed: 0, chunks: Vec::new() };
+        // Slots on freed pages would wrongly appear empty.
+        if fetch.slots.iter().any(|&(slot, _)| Image::page_of_slot(slot) < self.freed_below) {
             return None;
         }
         for &(slot, stored) in &fetch.slots {
-            self.sent = self.sent.max(Image::page_of(slot));
-            let mut round = if fetched.complete == 0 && fetch.piece > 0 {
-                self.unfinished.take_if(|it| (it.0, it.1.number()) == (slot, fetch.piece))?.1
+            self.sent_pages = self.sent_pages.max(Image::page_of_slot(slot));
+            let mut round = if fetched.completed == 0 && fetch.next_chunk > 0 {
+                self.partial_slot.take_if(|it| (it.0, it.1.number()) == (slot, fetch.next_chunk))?.1
             } else if image.content_hash(slot) == stored {
-                fetched.complete += 1;
+                fetched.completed += 1;
                 continue;
             } else {
-                image.pieces(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
+                image.slot_chunks(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
             };
             let mut piece = round.next_piece(room).expect("the round is unfinished");
             piece.shrink_to_fit();
             room = room.saturating_sub(piece.len());
-            fetched.pieces.push(piece);
+            fetched.chunks.push(piece);
             if !round.is_finished() {
-                self.unfinished = Some((slot, round));
+                self.partial_slot = Some((slot, round));
                 break;
             }
-            fetched.complete += 1;
+            fetched.completed += 1;
             if room == 0 {
                 break;
             }

@@ -1,8 +1,8 @@
-//! A core's part in backups: it pauses briefly, takes images of groups, and sends their slots.
+//! Serves backups: a core pauses writes briefly, takes copy-on-write images of its groups, and sends their slots.
 //!
-//! Owns [`Backups`]. Nothing here is logged or replicated, and nothing is trusted for consistency: the backup
-//! program proves each cut with linearizable reads (`src/backup/cut.rs`). The pause only lets that proof succeed
-//! under load. A core that serves no backup has an empty map to look at.
+//! Owns [`Backups`]. Nothing here is logged or replicated, and nothing is trusted for consistency: the backup program
+//! verifies each cut (a set of images of one instant) with linearizable reads (`src/backup/cut.rs`). The pause only
+//! lets that check succeed under load. Without a backup, the only cost is checking an empty map.
 
 mod images;
 
@@ -11,18 +11,18 @@ use std::ops::Range;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::{Machine, SlotState};
-use sunstar_wire::backup::{BackupRequest, BackupStep, IMAGE_LIFETIME, PAUSE_MAX, Pinned};
+use sunstar_wire::backup::{BackupRequest, BackupStep, PAUSE_MAX, PinInfo, SNAPSHOT_LIFETIME};
 use sunstar_wire::client::Outcome;
 
-use self::images::Images;
+use self::images::BackupImages;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::requests::{Origin, Waiting};
+use crate::messages::requests::{Origin, Waiter};
 use crate::replica::Replica;
 use crate::state::clients::answers::Context;
-use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
+use crate::state::memory::cost::{Cost, IDLE_TIMEOUT, ImageUse};
 
-/// The most backups of one group at a time.
+/// The maximum number of concurrent backups of one group.
 const BACKUPS_MAX: usize = 4;
 
 type Refusal = (Outcome, &'static str);
@@ -33,7 +33,7 @@ const NO_IMAGE: Refusal = (
     "the node no longer has the state at the cut: it restarted, or needed the memory",
 );
 const BUSY: Refusal = (Outcome::Overloaded, "the node has too much to send");
-const TOO_MANY: Refusal = (
+const TOO_MANY_BACKUPS: Refusal = (
     Outcome::Overloaded,
     "four other backups are running, or were interrupted in the last two minutes",
 );
@@ -43,24 +43,24 @@ const TOO_MANY: Refusal = (
 pub(crate) struct Backups {
     /// The sessions, by group and backup ID.
     sessions: VecMap<(GroupId, u64), Session>,
-    /// When to review the sessions: no later than the end of any pause or session.
+    /// When to next check for expired pauses and sessions.
     deadline: Option<Time>,
-    /// Whether any session has a pause, as of the start of this turn's work.
+    /// Whether any backup was pausing writes at the start of this event-loop turn.
     is_paused: bool,
-    /// Requests for images that wait for a leader to apply what it has proposed.
-    pins: VecMap<(GroupId, u64), Waiting>,
+    /// The requests to pin a state image, which wait until the leader has applied its proposed entries.
+    pending_pins: VecMap<(GroupId, u64), Waiter>,
 }
 
 /// One backup of one group.
 #[derive(Default)]
 struct Session {
     paused_until: Option<Time>,
-    ends: Time,
-    images: Images,
-    /// When the backup last began a cut or fetched pieces.
-    read_at: Time,
-    /// A cut of this backup was dropped for its cost, so writes wait for its later cuts.
-    was_dropped: bool,
+    expires_at: Time,
+    images: BackupImages,
+    /// When the backup last pinned an image or fetched chunks.
+    last_read_at: Time,
+    /// Whether an image of this backup was dropped to save memory. If so, later images throttle writes instead.
+    had_image_dropped: bool,
 }
 
 impl Backups {
@@ -77,8 +77,8 @@ impl Backups {
         !self.sessions.is_empty()
     }
 
-    /// Measures these `pages` of the backups' images, and adds what each backup costs to `costs`.
-    pub(crate) fn measure<'a>(
+    /// Measures the given `pages` of the backups' state images, and appends each backup's memory cost to `costs`.
+    pub(crate) fn measure_images<'a>(
         &mut self,
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
@@ -89,12 +89,19 @@ impl Backups {
             let machine = state(group);
             let (bytes, count) = session.images.measure(machine, pages);
             let bytes_max = bytes + count * machine.map_or(0, Machine::bytes);
-            let is_kept = session.was_dropped && now.since(session.read_at) < READ_WITHIN;
-            costs.push(Cost { group, holder: Holder::Backup(backup), bytes, bytes_max, is_kept });
+            let is_pinned =
+                session.had_image_dropped && now.since(session.last_read_at) < IDLE_TIMEOUT;
+            costs.push(Cost {
+                group,
+                holder: ImageUse::Backup(backup),
+                bytes,
+                bytes_max,
+                is_pinned,
+            });
         }
     }
 
-    pub(crate) fn request(
+    pub(crate) fn handle_request(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -102,18 +109,18 @@ impl Backups {
         request: BackupRequest,
     ) {
         let BackupRequest { request, group, backup, step } = request;
-        let (waiting, key) = (Waiting { origin, request }, (group, backup));
+        let (waiting, key) = (Waiter { origin, request }, (group, backup));
         self.deadline = Some(now);
         let mut session = self.sessions.get_mut(&key);
         if let Some(session) = &mut session {
-            session.ends = now + IMAGE_LIFETIME;
-            if !matches!(step, BackupStep::Keep { .. }) {
-                session.read_at = now;
+            session.expires_at = now + SNAPSHOT_LIFETIME;
+            if !matches!(step, BackupStep::KeepSnapshots { .. }) {
+                session.last_read_at = now;
             }
         }
         let result = match (step, session) {
-            (BackupStep::Pin { pause }, _) => {
-                match self.begin_pin(host, now, key, pause, waiting) {
+            (BackupStep::PinSnapshot { pause }, _) => {
+                match self.queue_pin_request(host, now, key, pause, waiting) {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
@@ -121,69 +128,69 @@ impl Backups {
             (_, None) => Err(NO_IMAGE),
             (BackupStep::Resume { keep }, Some(session)) => {
                 session.paused_until = None;
-                session.images.decide(keep, &mut host.core.remains);
+                session.images.resolve_pinned(keep, &mut host.core.garbage);
                 Ok(Vec::new())
             }
             (BackupStep::Fetch(_), _) if host.core.outbox.is_full() => Err(BUSY),
             (BackupStep::Fetch(fetch), Some(session)) => {
                 session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE)
             }
-            (BackupStep::Keep { images }, Some(session)) => {
-                session.images.keep(images.into(), &mut host.core.remains);
+            (BackupStep::KeepSnapshots { count }, Some(session)) => {
+                session.images.keep_newest(count.into(), &mut host.core.garbage);
                 Ok(Vec::new())
             }
         };
         answer_backup(host, waiting, group, result);
     }
 
-    fn begin_pin(
+    fn queue_pin_request(
         &mut self,
         host: &Host,
         now: Time,
         key @ (group, _): (GroupId, u64),
         pause: Micros,
-        waiting: Waiting,
+        waiting: Waiter,
     ) -> Result<(), Refusal> {
-        host.served_position(group).ok_or(NO_REPLICA)?;
-        let Backups { sessions, pins, .. } = self;
+        host.client_replica_index(group).ok_or(NO_REPLICA)?;
+        let Backups { sessions, pending_pins, .. } = self;
         let others = sessions.iter().filter(|&(other, _)| other.0 == group && *other != key);
         if others.count() >= BACKUPS_MAX {
-            return Err(TOO_MANY);
+            return Err(TOO_MANY_BACKUPS);
         }
         let session = sessions.entry(key).or_default();
-        session.ends = now + IMAGE_LIFETIME;
+        session.expires_at = now + SNAPSHOT_LIFETIME;
         if pause > Micros(0) {
             session.paused_until = Some(now + pause.min(PAUSE_MAX));
         }
-        pins.insert(key, waiting);
+        pending_pins.insert(key, waiting);
         Ok(())
     }
 
     /// Ends the pauses and sessions whose time is up. Runs before anything is proposed.
-    pub(crate) fn review(&mut self, core: &mut Core, now: Time) {
-        let Backups { sessions, deadline, is_paused, pins } = self;
+    pub(crate) fn expire_sessions(&mut self, core: &mut Core, now: Time) {
+        let Backups { sessions, deadline, is_paused, pending_pins } = self;
         if deadline.is_none_or(|deadline| now < deadline) {
             return;
         }
         sessions.retain(|key, session| {
             session.paused_until.take_if(|until| *until <= now);
-            if session.ends <= now {
-                session.images.decide(None, &mut core.remains);
-                session.images.keep(0, &mut core.remains);
-                pins.remove(key);
+            if session.expires_at <= now {
+                session.images.resolve_pinned(None, &mut core.garbage);
+                session.images.keep_newest(0, &mut core.garbage);
+                pending_pins.remove(key);
             }
-            !session.images.is_empty() || pins.contains_key(key)
+            !session.images.is_empty() || pending_pins.contains_key(key)
         });
         *is_paused = sessions.values().any(|session| session.paused_until.is_some());
-        *deadline = sessions.values().map(|it| it.paused_until.unwrap_or(it.ends)).min();
+        *deadline = sessions.values().map(|it| it.paused_until.unwrap_or(it.expires_at)).min();
     }
 
-    /// Takes the images that need wait no longer. Runs after entries are applied.
+    /// Takes a state image for each pending pin request that is ready. Runs after entries are applied.
     pub(crate) fn pin_images(&mut self, host: &mut Host) {
-        if self.pins.is_empty() {
+        if self.pending_pins.is_empty() {
             return;
         }
-        for (key @ (group, _), waiting) in std::mem::take(&mut self.pins) {
+        for (key @ (group, _), waiting) in std::mem::take(&mut self.pending_pins) {
             let Some(i) = host.position(group) else {
                 answer_backup(host, waiting, group, Err(NO_REPLICA));
                 continue;
@@ -191,65 +198,64 @@ impl Backups {
             let replica = &host.replicas[i];
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
-            // A restore can finish transactions that are prepared in single slots, but not in ranges
-            // of slots.
+            // Take no image while a transaction locks a slot range: a restore can only finish per-slot transactions.
             let is_unfit = replica.machine.is_suspended() || replica.machine.has_locked_range();
-            if is_paused && replica.is_draining() || is_unfit {
-                self.pins.insert(key, waiting);
+            if is_paused && replica.has_unapplied_proposals() || is_unfit {
+                self.pending_pins.insert(key, waiting);
                 continue;
             }
-            session.images.pin(replica.machine.image(), &mut host.core.remains);
+            session.images.pin(replica.machine.backup_view(), &mut host.core.garbage);
             let pinned = replica.describe_image(is_paused);
             answer_backup(host, waiting, group, Ok(pinned.encode()));
         }
     }
 
-    /// Frees about `bytes` that one backup of one group can do without. Returns the bytes freed.
+    /// Frees about `bytes` of the pages that a backup keeps only for incremental diffs. Returns the bytes freed.
     pub(crate) fn release(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
         let session = self.sessions.get_mut(&key);
-        session.map_or(0, |session| session.images.release(bytes, &mut core.remains))
+        session.map_or(0, |session| session.images.release(bytes, &mut core.garbage))
     }
 
-    /// Drops the cut that a backup is copying of a group. The backup then takes another.
-    pub(crate) fn drop_cut(&mut self, core: &mut Core, key: (GroupId, u64)) {
+    /// Drops the image of a group that a backup is copying. The backup then retries with a new image.
+    pub(crate) fn drop_image(&mut self, core: &mut Core, key: (GroupId, u64)) {
         if let Some(session) = self.sessions.get_mut(&key) {
-            session.images.abandon(&mut core.remains);
+            session.images.abandon(&mut core.garbage);
         }
-        // The attempt fails for all groups, and is not to fail once for each.
+        // Mark all groups of this backup. Otherwise the whole backup could fail once for each group.
         for (_, session) in self.sessions.iter_mut().filter(|(its, _)| its.1 == key.1) {
-            session.was_dropped = true;
+            session.had_image_dropped = true;
         }
     }
 }
 
 fn answer_backup(
     host: &mut Host,
-    waiting: Waiting,
+    waiting: Waiter,
     group: GroupId,
     result: Result<Vec<u8>, Refusal>,
 ) {
     let context = Context { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
-    let number = i64::from(host.core.is_hurried());
+    let number = i64::from(host.core.has_image_pressure());
     host.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
 }
 
 impl Replica {
-    /// Whether an image taken now would soon be outdated by entries that were proposed here.
-    fn is_draining(&self) -> bool {
+    /// Whether this replica leads and has unapplied entries, which would soon outdate a backup image taken now.
+    fn has_unapplied_proposals(&self) -> bool {
         self.is_leader() && self.log_applied().0 < self.raft.last_index()
     }
 
-    fn describe_image(&self, is_paused: bool) -> Pinned {
+    fn describe_image(&self, is_paused: bool) -> PinInfo {
         let machine = &self.machine;
-        let timed = |slot| (slot, machine.date_ahead_ms(slot));
+        let timed = |slot| (slot, machine.wall_clock_offset_ms(slot));
         let frozen = machine.moving_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
-        Pinned {
+        PinInfo {
             index: machine.applied().0,
             epoch: self.slots.epoch(),
-            content: machine.content_hash(),
+            content_hash: machine.content_hash(),
             is_paused,
-            served: machine.served_slots().iter().map(timed).collect(),
-            frozen: frozen.map(|(slot, _)| timed(slot)).collect(),
+            served_slots: machine.served_slots().iter().map(timed).collect(),
+            frozen_slots: frozen.map(|(slot, _)| timed(slot)).collect(),
         }
     }
 }

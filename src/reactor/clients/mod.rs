@@ -1,9 +1,9 @@
-//! Clients' requests, from the frame that arrives to the reply that leaves.
+//! Handles client requests, from the incoming frame to the reply.
 //!
-//! Owns the core's [`Changes`]. Offers to accept a frame (`routing`) and to make entries of commands (`proposing`). What
-//! waits is in `state::clients`, and the replica answers it (`replica::serving`).
+//! Owns the core's [`Invalidations`]. `routing` accepts frames, and `proposing` turns commands into entries. Pending
+//! requests are kept in `state::clients`, and the replica answers them (`replica::serving`).
 //!
-//! A follower refuses a write with `NotLeader` and serves a read: see `route_write` and `route_read` in `routing`.
+//! A follower rejects a write with `NotLeader` and serves a read: see `route_write` and `route_read` in `routing`.
 
 mod changes;
 mod no_room;
@@ -17,20 +17,20 @@ use crate::effects::Effects;
 
 /// Invalidations for clients that cache values.
 #[derive(Default)]
-pub(crate) struct Changes {
-    /// This turn's changes; `None` unless clients cache values.
-    noted: Option<Vec<Change>>,
+pub(crate) struct Invalidations {
+    /// The invalidations of this event-loop turn; `None` unless clients cache values.
+    pending: Option<Vec<Change>>,
 }
 
-impl Changes {
-    pub(crate) fn is_wanted(&self) -> bool {
-        self.noted.is_some()
+impl Invalidations {
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.pending.is_some()
     }
 
-    /// Moves the turn's changes to `effects`.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
-        if let Some(noted) = &mut self.noted {
-            effects.changes.append(noted);
+    /// Moves the pending invalidations to `effects`.
+    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
+        if let Some(noted) = &mut self.pending {
+            effects.invalidations.append(noted);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Refusals for want of memory or disk.
+//! Rejects writes when memory or disk is full.
 //!
-//! A group without room takes no slots over, so the map may name it for slots that another group serves for as long as
-//! the shortage lasts. *Wrong slot* is an answer of the log, which a refused frame never reaches. So the refusal itself
-//! says which slots are elsewhere, and the client takes its commands there.
+//! A full group imports no slots, so the map may assign it slots that another group keeps serving during the shortage.
+//! `WrongSlot` is only returned when an entry is applied, and a rejected frame never enters the log. So the rejection
+//! itself lists the slots that are served elsewhere, and the client redirects its commands.
 
 use sunstar_base::{GroupId, Micros, SlotSet, Time};
 use sunstar_placement::ShardMap;
@@ -11,30 +11,30 @@ use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 use sunstar_wire::map::SlotRun;
 
 use crate::core::Core;
-use crate::messages::requests::Waiting;
+use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::movement::state::{NOBODY, runs_of};
+use crate::state::movement::state::{NO_GROUP, runs_of};
 
-/// How long writes go on after most members' disks have filled. Followers take entries into their
-/// reserves meanwhile, and their next snapshot may end the shortage.
-const BRIDGED_FOR: Micros = Micros::from_secs(2);
+/// How long writes are still accepted after a majority's disks have filled. Meanwhile followers append to their
+/// reserved log space, and their next snapshot may free enough.
+const FULL_DISK_GRACE: Micros = Micros::from_secs(2);
 
 impl Replica {
-    /// Refuses the commands that wait to become entries: the disk has no room for them.
-    pub(super) fn refuse_for_want_of_room(&mut self, core: &mut Core) {
+    /// Rejects all queued commands with `DiskFull`.
+    pub(super) fn reject_for_full_disk(&mut self, core: &mut Core) {
         while let Some(proposal) = self.requests.queue.pop() {
             let frames =
                 trusted_frames(&proposal.payload).filter(|it| it.kind != FrameKind::Allowance);
-            for (&waiting, frame) in proposal.waiting.iter().zip(frames) {
-                self.refuse_and_send_on(core, waiting, &frame, Outcome::DiskFull);
+            for (&waiting, frame) in proposal.waiters.iter().zip(frames) {
+                self.reject_with_redirects(core, waiting, &frame, Outcome::DiskFull);
             }
         }
     }
 
-    /// Whether a frame is to be refused on arrival for a full disk. If the leader's own disk is
-    /// full, the frame first waits for a successor.
-    pub(super) fn lacks_room_elsewhere(
+    /// Whether a frame must be rejected on arrival because disks are full. If the leader's own disk is full, the frame
+    /// first waits for a leadership transfer.
+    pub(super) fn must_reject_disk_full(
         &self,
         core: &Core,
         frame: &Frame<'_>,
@@ -42,23 +42,24 @@ impl Replica {
         now: Time,
     ) -> bool {
         if core.persistence.is_full() {
-            // The lane would refuse the frame without knowing where its slots are.
-            lane.is_some() && !self.elsewhere(frame, &core.map).is_empty()
+            // Reject here, because a lane has no state from which to redirect the frame's slots.
+            lane.is_some() && !self.slot_redirects(frame, &core.map).is_empty()
         } else {
-            self.has_full_majority(BRIDGED_FOR, now)
+            self.full_disks_block_quorum(FULL_DISK_GRACE, now)
         }
     }
 
-    /// Refuses a frame, and says which of its slots are elsewhere.
-    pub(super) fn refuse_and_send_on(
+    /// Rejects a frame, listing the slots in it that other groups serve.
+    pub(super) fn reject_with_redirects(
         &self,
         core: &mut Core,
-        waiting: Waiting,
+        waiting: Waiter,
         frame: &Frame<'_>,
         outcome: Outcome,
     ) {
-        let (elsewhere, context) = (self.elsewhere(frame, &core.map), self.context(core));
-        core.outbox.answers.refuse_and_send_on(
+        let (elsewhere, context) =
+            (self.slot_redirects(frame, &core.map), self.reply_context(core));
+        core.outbox.answers.reject_with_redirects(
             waiting,
             outcome,
             &elsewhere,
@@ -67,19 +68,19 @@ impl Replica {
         );
     }
 
-    /// The slots of a frame that are not served here, and whom to ask for them.
-    fn elsewhere(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
-        // Lanes have no state.
+    /// Returns the frame's slots that this group does not serve, each with the group to try instead.
+    fn slot_redirects(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
+        // A secondary lane has no state machine, so it does not know which slots are served.
         if self.lanes.is_stateless() || is_planted(PlantedBug::FullOwnerHidesSlots) {
             return Vec::new();
         }
         let wanted: SlotSet = match parse_request(frame) {
             Ok(Request::Write(batch)) => batch.operations().filter_map(|it| it.slot()).collect(),
-            Ok(Request::OpenSession { .. }) => map.owned(self.group),
+            Ok(Request::OpenSession { .. }) => map.owned_slots(self.group),
             _ => return Vec::new(),
         };
         let away = wanted.without(self.machine.served_slots());
-        let named = away.map(|slot| (slot, self.slots.whom_to_ask(self.group, slot, map)));
-        runs_of(named.filter(|&(_, group)| group != NOBODY))
+        let named = away.map(|slot| (slot, self.slots.redirect_target(self.group, slot, map)));
+        runs_of(named.filter(|&(_, group)| group != NO_GROUP))
     }
 }

@@ -9,34 +9,34 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
 impl Replica {
-    /// Turns gathered orders and commands into entries, stamped with `wall`; commands may wait for a leader.
+    /// Proposes the queued control entries and client commands with timestamp `wall`. Commands may wait for a leader.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
-        self.propose_orders(core, now, wall);
-        // A group takes commands once it has begun its first epoch. A further lane has no epoch.
-        let unborn = self.is_leader() && !self.slots.is_born() && !self.lanes.is_stateless();
+        self.propose_queued_control(core, now, wall);
+        // A group accepts commands only once it has begun its first epoch. A secondary lane has no epoch.
+        let unborn = self.is_leader() && !self.slots.has_begun() && !self.lanes.is_stateless();
         if self.awaits_leader() || unborn {
             return;
         }
         if core.persistence.is_full() && self.is_leader() && !is_planted(PlantedBug::WritesWhenFull)
         {
-            return self.refuse_for_want_of_room(core);
+            return self.reject_for_full_disk(core);
         }
         let waits = if self.is_leader() {
-            !self.prepare_allowance(core, now)
+            !self.prepare_size_limit(core, now)
         } else {
-            self.holds_for_lane()
+            self.delays_lane_commands()
         };
         if waits {
             return;
         }
         while let Some(mut proposal) = self.requests.queue.pop() {
-            self.append_allowance(core, now, &mut proposal.payload);
+            self.append_size_limit(core, now, &mut proposal.payload);
             let payload = Bytes::from(std::mem::take(&mut proposal.payload));
             match self.raft.propose(now, wall, payload, &mut self.output) {
                 Ok((term, index)) => {
-                    self.requests.proposed.push(term, index, proposal.waiting);
+                    self.requests.proposed.push(term, index, proposal.waiters);
                 }
-                Err(error) => self.refuse_all(core, &proposal.waiting, outcome_of(error)),
+                Err(error) => self.refuse_all(core, &proposal.waiters, outcome_of(error)),
             }
         }
     }

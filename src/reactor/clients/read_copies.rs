@@ -1,19 +1,19 @@
-//! Frees long replies and scratch copies whose clients have gone. Entries do that too, but an idle group has none.
+//! Expires the data kept between a client's reads (large replies, scripts' copies of keys) in idle groups.
 
 use sunstar_base::{Micros, Time};
 
 use crate::host::Host;
 
-/// How often the leases of read copies are checked while there are any.
-const SWEEP_EVERY: Micros = Micros::from_secs(2);
+/// How often the data kept between reads (large replies, scripts' copies of keys) is checked for expiry.
+const SWEEP_INTERVAL: Micros = Micros::from_secs(2);
 
-/// Updates the core's list of read copies after a replica's turn.
+/// Records whether the replica at `i` keeps data between reads, such as a large reply, and schedules its expiry.
 #[inline]
-pub(crate) fn note_read_copies(host: &mut Host, now: Time, i: usize) {
+pub(crate) fn track_read_copies(host: &mut Host, now: Time, i: usize) {
     let (replica, copies) = (&host.replicas[i], &mut host.core.read_copies);
-    if replica.machine.has_read_copies() {
+    if replica.machine.has_read_buffers() {
         copies.groups.insert(replica.group, replica.machine.scratch_bytes());
-        copies.sweep_at.get_or_insert(now + SWEEP_EVERY);
+        copies.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
     } else if !copies.groups.is_empty() && !replica.machine.is_suspended() {
         copies.groups.remove(&replica.group);
     }
@@ -33,9 +33,9 @@ fn sweep(host: &mut Host, now: Time) {
             continue;
         };
         let time = host.log_time(i, now);
-        host.replicas[i].machine.expire_read_copies(time);
-        note_read_copies(host, now, i);
+        host.replicas[i].machine.expire_read_buffers(time);
+        track_read_copies(host, now, i);
     }
     let copies = &mut host.core.read_copies;
-    copies.sweep_at = (!copies.groups.is_empty()).then_some(now + SWEEP_EVERY);
+    copies.sweep_at = (!copies.groups.is_empty()).then_some(now + SWEEP_INTERVAL);
 }

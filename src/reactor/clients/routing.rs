@@ -1,5 +1,5 @@
-//! Where a client's frame goes: into a group's queue here, to the core that has the group, or back
-//! with the name of the node that has it.
+//! Routes a client's frame: queues it at a local group, forwards it to the group's core, or redirects the client to
+//! another node.
 
 use sunstar_base::call::call_of;
 use sunstar_base::collections::ColdSort;
@@ -17,18 +17,18 @@ use crate::backups::Backups;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::merging::turn::{admit, lane_for};
-use crate::messages::requests::{Origin, Waiting};
-use crate::messages::whereabouts::Whereabouts;
+use crate::merging::turn::{admit_commands, lane_for};
+use crate::messages::requests::{Origin, Waiter};
+use crate::messages::whereabouts::GroupLocation;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::Outbox;
 use crate::state::clients::answers::Context;
 use crate::state::clients::queue::payload_of;
-use crate::state::clients::waits::SUSPENDING;
+use crate::state::clients::waits::SUSPEND_SESSION;
 
 /// Routes a frame from a client of this core. A malformed frame closes the connection.
-pub(crate) fn client_frame(
+pub(crate) fn route_client_frame(
     host: &mut Host,
     backups: &mut Backups,
     now: Time,
@@ -40,9 +40,8 @@ pub(crate) fn client_frame(
         return host.core.outbox.replies.close(connection, "not a frame".to_owned());
     };
     let routed = match frame.kind {
-        FrameKind::Backup => {
-            BackupRequest::parse(&frame).map(|request| backups.request(host, now, origin, request))
-        }
+        FrameKind::Backup => BackupRequest::parse(&frame)
+            .map(|request| backups.handle_request(host, now, origin, request)),
         // The node's own gateway has built the frame, and has checked its commands.
         _ if is_local(connection) => {
             route(&frame).map(|to| route_request(host, now, origin, to, &frame))
@@ -54,9 +53,8 @@ pub(crate) fn client_frame(
     }
 }
 
-/// Routes a frame that another core of this node has taken from its client and verified. Writes
-/// keep their buffer.
-pub(crate) fn forwarded_frame(
+/// Routes a client frame that another core has verified and forwarded. A write is queued with its buffer.
+pub(crate) fn route_forwarded_frame(
     host: &mut Host,
     now: Time,
     core: CoreId,
@@ -65,11 +63,11 @@ pub(crate) fn forwarded_frame(
 ) {
     let frame = frame::scan_trusted(&bytes).expect("it was a frame when it left");
     let (request, group) = route(&frame).expect("it was a request when it left");
-    let waiting = Waiting { origin: Origin { core: Some(core), connection }, request };
+    let waiting = Waiter { origin: Origin { core: Some(core), connection }, request };
     if frame.kind == FrameKind::Read {
         route_read(host, now, waiting, group, &frame);
     } else if let Some(i) =
-        admit_write(host, now, waiting, group, &frame, is_too_much(host, group, &frame))
+        admit_write(host, now, waiting, group, &frame, exceeds_memory(host, group, &frame))
     {
         host.enqueue(i, |queue, max| queue.push_owned(&[waiting], bytes, max));
     }
@@ -82,35 +80,34 @@ fn route_request(
     (request, group): (u64, GroupId),
     frame: &Frame<'_>,
 ) {
-    let waiting = Waiting { origin, request };
+    let waiting = Waiter { origin, request };
     match frame.kind {
         FrameKind::MapRequest => answer_map(host, waiting),
         FrameKind::Read => route_read(host, now, waiting, group, frame),
-        _ => route_write(host, now, waiting, group, frame, is_too_much(host, group, frame)),
+        _ => route_write(host, now, waiting, group, frame, exceeds_memory(host, group, frame)),
     }
 }
 
-/// Whether there is no memory for a client's frame. Sessions are exempt: without one nobody could delete.
-fn is_too_much(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
+/// Whether a frame must be rejected because memory is full. Opening a session is exempt, since deletes need one.
+fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
     host.is_memory_full()
-        && admits_by_memory(host, group)
-        && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| shrinks(&it)))
+        && checks_memory_on_arrival(host, group)
+        && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| cannot_grow_state(&it)))
 }
 
-/// Whether full memory keeps a group's frames out of its log. With allowances, each command is
-/// accepted or refused when it is applied.
-fn admits_by_memory(host: &Host, group: GroupId) -> bool {
+/// Whether full memory rejects a group's frames before they are logged. If entries carry a state size limit
+/// (allowance), each command is instead checked when it is applied.
+fn checks_memory_on_arrival(host: &Host, group: GroupId) -> bool {
     let has_allowances = |i: usize| host.replicas[i].machine.rules().has_allowances();
     !host.position(group).is_some_and(has_allowances)
         || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 
-/// Queues a frame for its group's log, or refuses or forwards it. `too_much`: there is no memory
-/// for it.
+/// Queues a write frame for its group's log, or rejects or forwards it. `too_much` means that memory is full.
 pub(super) fn route_write(
     host: &mut Host,
     now: Time,
-    waiting: Waiting,
+    waiting: Waiter,
     group: GroupId,
     frame: &Frame<'_>,
     too_much: bool,
@@ -125,19 +122,19 @@ pub(super) fn route_write(
 fn admit_write(
     host: &mut Host,
     now: Time,
-    waiting: Waiting,
+    waiting: Waiter,
     group: GroupId,
     frame: &Frame<'_>,
     too_much: bool,
 ) -> Option<usize> {
-    let Some(i) = host.served_position(group) else {
+    let Some(i) = host.client_replica_index(group) else {
         route_elsewhere(&mut host.core, waiting, group, frame);
         return None;
     };
     let (lane, length) = (lane_for(host, i), frame.bytes.len());
-    let crowded = host.is_crowded(length);
-    if let Err(refusal) = admit(host, i, lane, length) {
-        let (context, detail) = (host.replicas[i].context(&host.core), refusal.to_string());
+    let crowded = host.exceeds_in_flight(length);
+    if let Err(refusal) = admit_commands(host, i, lane, length) {
+        let (context, detail) = (host.replicas[i].reply_context(&host.core), refusal.to_string());
         let Outbox { answers, replies } = &mut host.core.outbox;
         let outcome = Outcome::Overloaded;
         answers.refuse(waiting, outcome, Some(&detail), context, replies);
@@ -150,22 +147,22 @@ fn admit_write(
     } else if replica.is_stalled() {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
     } else if too_much {
-        replica.refuse_and_send_on(&mut host.core, waiting, frame, Outcome::MemoryFull);
-    } else if replica.lacks_room_elsewhere(&host.core, frame, lane, now) {
-        replica.refuse_and_send_on(&mut host.core, waiting, frame, Outcome::DiskFull);
-    } else if crowded || replica.requests.queue.is_full(length) || is_early(replica, frame) {
+        replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::MemoryFull);
+    } else if replica.must_reject_disk_full(&host.core, frame, lane, now) {
+        replica.reject_with_redirects(&mut host.core, waiting, frame, Outcome::DiskFull);
+    } else if crowded || replica.requests.queue.is_full(length) || is_too_new(replica, frame) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     } else {
-        host.core.beat.note(now, host.core.config.wall(now), waiting.origin, length);
+        host.core.batcher.add(now, host.core.config.wall(now), waiting.origin, length);
         return Some(i);
     }
     None
 }
 
-/// Whether a frame has chains, or names scripts by hash, before the group knows how. Its gateway has heard that the cluster version is in
-/// force, so the group takes it up in a moment. Until then the frame's client sends it again, as when there is no room.
+/// Whether a frame uses chained calls or script hashes before its group has upgraded to a version with them. The
+/// gateway already knows that version is in force, so the upgrade is imminent, and the client retries until then.
 #[inline]
-fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
+fn is_too_new(replica: &Replica, frame: &Frame<'_>) -> bool {
     let version = replica.machine.version();
     if version.rules().stops_chains() {
         return false;
@@ -183,12 +180,12 @@ fn is_early(replica: &Replica, frame: &Frame<'_>) -> bool {
 
 /// Queues a frame of reads, or refuses or forwards it. Any replica that can reach its leader serves
 /// reads.
-fn route_read(host: &mut Host, now: Time, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
-    let Some(i) = host.served_position(group) else {
+fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
+    let Some(i) = host.client_replica_index(group) else {
         return route_elsewhere(&mut host.core, waiting, group, frame);
     };
-    let behind = host.core.persistence.is_reserve_low() || host.core.stall.is_active();
-    let crowded = host.is_crowded(frame.bytes.len());
+    let behind = host.core.persistence.is_reserve_low() || host.core.disk_stall.is_active();
+    let crowded = host.exceeds_in_flight(frame.bytes.len());
     let replica = host.touch(i);
     let wrong = replica.is_quarantined() && !is_planted(PlantedBug::QuarantinedServes);
     // With a full or stalled disk a follower takes no entries, so it may never see what the leader has
@@ -199,7 +196,7 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiting, group: GroupId, fram
         Some(Outcome::NotLeader)
     } else if crowded
         || replica.requests.reads.is_full(frame.bytes.len())
-        || is_early(replica, frame)
+        || is_too_new(replica, frame)
     {
         Some(Outcome::Overloaded)
     } else {
@@ -210,14 +207,14 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiting, group: GroupId, fram
     }
     replica.requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {
-        host.core.beat.note(now, host.core.config.wall(now), waiting.origin, frame.bytes.len());
+        host.core.batcher.add(now, host.core.config.wall(now), waiting.origin, frame.bytes.len());
     }
-    host.count(i);
+    host.update_usage(i);
 }
 
 /// Forwards a frame to the core that has its group, or redirects the client if only other nodes
 /// have it.
-fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Frame<'_>) {
+fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
     let config = &core.config;
     let home = ShardMap::home_core(group, config.smp);
     let known = core.directory.find(group);
@@ -226,10 +223,10 @@ fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Fr
     if is_here && home != config.core && waiting.origin.core.is_none() {
         let connection = waiting.origin.connection;
         if frame.kind == FrameKind::Write && !is_local(connection) {
-            core.outbox.answers.waits.note_relayed(connection, home);
+            core.outbox.answers.blocked_clients.note_relayed(connection, home);
         }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
-        core.forwards.push(CoreSend { to: home, message });
+        core.core_sends.push(CoreSend { to: home, message });
         return;
     }
     let leader = known.map(|known| known.leader);
@@ -238,11 +235,11 @@ fn route_elsewhere(core: &mut Core, waiting: Waiting, group: GroupId, frame: &Fr
     answers.refuse(waiting, Outcome::WrongGroup, None, context, replies);
 }
 
-/// Refuses a frame as `Overloaded`, because too much waits for the core that has its group.
-pub(crate) fn not_forwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
+/// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
+pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
     let (request, group) = route(&frame).expect("it was a request when it left");
-    let waiting = Waiting { origin: Origin { core: None, connection }, request };
+    let waiting = Waiter { origin: Origin { core: None, connection }, request };
     let leader = core.known_leader(group);
     let context = Context { group, epoch: core.map.epoch, leader };
     let Outbox { answers, replies } = &mut core.outbox;
@@ -252,7 +249,7 @@ pub(crate) fn not_forwarded(core: &mut Core, connection: ConnectionId, bytes: &[
 /// Answers with the shard map and the leaders known here. The slots of a group that has had no
 /// leader yet are listed under their former owner, because clients might wait long for the new one.
 /// A client that asks the former owner too late is redirected.
-fn answer_map(host: &mut Host, waiting: Waiting) {
+fn answer_map(host: &mut Host, waiting: Waiter) {
     let config = &host.core.config;
     let map = &host.core.map;
     let others = |group: GroupId, first: NodeId| -> Vec<NodeId> {
@@ -262,12 +259,12 @@ fn answer_map(host: &mut Host, waiting: Waiting) {
         leaders.dedup();
         leaders.retain(|leader| *leader != first);
         if leaders.is_empty() && map.has_lanes(group) {
-            // The repeated leader tells clients that the group has lanes, so that they look for further leaders later.
+            // List the only leader twice, which signals to clients that the group has lanes and may gain more leaders.
             leaders.push(first);
         }
         leaders
     };
-    let is_led = |group| host.core.directory.find(group).is_some_and(Whereabouts::is_led);
+    let is_led = |group| host.core.directory.find(group).is_some_and(GroupLocation::has_had_leader);
     let smp = |node| {
         if node == config.node { config.smp } else { host.core.peers.smp(node).unwrap_or(0) }
     };
@@ -298,7 +295,7 @@ fn answer_map(host: &mut Host, waiting: Waiting) {
             })
             .collect(),
         slots: map
-            .ranges_where(is_led)
+            .serving_ranges(is_led)
             .into_iter()
             .map(|(first, last, group)| SlotRun { first, last, group })
             .collect(),
@@ -307,31 +304,31 @@ fn answer_map(host: &mut Host, waiting: Waiting) {
 }
 
 /// Whether an operation cannot grow the state. Such operations are accepted when memory is full.
-fn shrinks(operation: &Operation<'_>) -> bool {
+fn cannot_grow_state(operation: &Operation<'_>) -> bool {
     match operation.kind {
         OperationKind::Delete | OperationKind::Compare => true,
-        OperationKind::Call => sunstar_kv::only_shrinks(operation.value),
+        OperationKind::Call => sunstar_kv::is_allowed_when_full(operation.value),
         _ => false,
     }
 }
 
-/// Proposes that nothing is popped for the waiters of a closed connection until they are renewed.
-/// `core`: the connection's, if that is another.
-pub(crate) fn client_closed(
+/// Proposes to suspend a closed connection's blocked commands, so that nothing is popped for them until they are
+/// renewed. `core` is the connection's core, unless that is this one.
+pub(crate) fn handle_client_closed(
     host: &mut Host,
     now: Time,
     core: Option<CoreId>,
     connection: ConnectionId,
 ) {
     if core.is_none() {
-        for to in host.core.outbox.answers.waits.take_relayed(connection) {
+        for to in host.core.outbox.answers.blocked_clients.take_relayed(connection) {
             host.core
-                .forwards
+                .core_sends
                 .push(CoreSend { to, message: CoreMessage::ClientClosed { connection } });
         }
     }
     let origin = Origin { core, connection };
-    for (group, route) in host.core.outbox.answers.waits.take_all_of(origin) {
+    for (group, route) in host.core.outbox.answers.blocked_clients.take_all_of(origin) {
         let (mut builder, mut bytes, sequence) = (RequestBuilder::new(), Vec::new(), Sequence(1));
         builder.push(&Operation {
             sequence,
@@ -341,20 +338,19 @@ pub(crate) fn client_closed(
             value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
             expected: &[],
         });
-        builder.encode_write(0, group, SUSPENDING, sequence, &mut bytes);
+        builder.encode_write(0, group, SUSPEND_SESSION, sequence, &mut bytes);
         let bytes = AlignedBuf::copy_of(&bytes);
         let frame = frame::scan_trusted(&bytes).expect("written just now");
-        route_write(host, now, Waiting { origin, request: 0 }, group, &frame, false);
+        route_write(host, now, Waiter { origin, request: 0 }, group, &frame, false);
     }
 }
 
-/// Sends the busy notices that are due, also to the clients that wait at other lanes of those
-/// groups.
+/// Sends the due busy notices to the clients waiting on any lane of a group that runs a long command.
 #[inline]
-pub(crate) fn give_notices(host: &mut Host) {
+pub(crate) fn send_busy_notices(host: &mut Host) {
     while let Some(group) = host.core.long_calls.notices_due.pop() {
         for replica in host.replicas.iter().filter(|replica| replica.group.base() == group) {
-            let notice = |origin| Waiting { origin, request: 0 };
+            let notice = |origin| Waiter { origin, request: 0 };
             let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();
             replica.refuse_all(&mut host.core, &waiting, Outcome::Overloaded);
         }

@@ -1,4 +1,4 @@
-//! The shard map as the reactor needs it: its bytes, which `wire` defines, and a group's first configuration.
+//! Shard map helpers: the encoding, re-exported from `wire`, and a group's initial Raft configuration.
 
 use sunstar_placement::GroupInfo;
 use sunstar_raft::Configuration;
@@ -8,7 +8,7 @@ pub use sunstar_wire::placement::{
     encode_answer, encode_command, encode_command_by, encode_map, encode_master,
 };
 
-/// The configuration of a group that has no log yet: its founders.
+/// Returns the configuration of a group that has no log yet: its founding members.
 pub(crate) fn first_configuration(info: &GroupInfo) -> Configuration {
     let founders = Configuration::new(info.founders.iter().copied());
     Configuration { incarnations: info.incarnations.clone(), ..founders }

@@ -1,13 +1,13 @@
-//! What a core holds in memory, and how much of it it may hold.
+//! Accounts for a core's memory use, and lists its limits.
 //!
-//! | what | at most | past it |
+//! | use | limit | when exceeded |
 //! |---|---|---|
 //! | data and working memory | `--memory`, with the node's other cores (`memory`) | commands that grow them: `MemoryFull` |
 //! | in flight: commands, reads, pieces of slots, entries not applied | half of `--memory` by the number of cores, but 16 to 128 MiB | `Overloaded`; pieces are asked for again; slow followers drop appends |
 //! | in flight in one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
 //! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded` |
 //! | slots read out for other groups, as far as they were written over since | 64 of each group led here | they wait |
-//! | entries applied, for followers a little behind | `entries_memory_max` | let go, read back from the disk |
+//! | entries applied, for followers a little behind | `entries_memory_max` | evicted, read back from the disk |
 //! | entries read back | 4 reads of 1 MiB or of one batch | they wait |
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
@@ -17,48 +17,48 @@
 //! | Pub/Sub messages that are not acknowledged | 32 MiB, shared by their destinations | the oldest are dropped, and subscribers there disconnected |
 //! | values read, in one turn | 16 MiB and one reply | answered in the next turn |
 //!
-//! What connections hold is bounded beside the reactor: `io/ring/buffers.rs`. The status of a core has all
+//! Connection buffers are bounded outside the reactor: `io/ring/buffers.rs`. The status of a core reports everything
 //! that grows with load.
 //!
-//! A frozen slot is taken in although memory is full: there was room when it was promised some.
+//! A frozen slot is imported even if memory is full, because memory was reserved for it earlier.
 //!
 //! Before cluster version 4 only the leader bounds the state, and the commands in flight when it
 //! reaches the bound come on top.
 
 use super::Host;
-use crate::state::memory::Holdings;
+use crate::state::memory::MemoryUsage;
 
 impl Host {
-    /// Takes note of what a replica holds now.
-    pub(crate) fn count(&mut self, i: usize) {
-        self.replicas[i].count(&mut self.core);
+    /// Updates the core's memory totals with the current usage of the replica at `i`.
+    pub(crate) fn update_usage(&mut self, i: usize) {
+        self.replicas[i].update_usage(&mut self.core);
     }
 
-    /// Whether the node holds more than it may.
+    /// Whether the node's states exceed its memory limit.
     pub(crate) const fn is_memory_full(&self) -> bool {
-        self.core.node_state() > self.core.config.memory_max
+        self.core.node_bytes() > self.core.config.memory_max
     }
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
-    pub(crate) fn is_crowded(&self, length: usize) -> bool {
+    pub(crate) fn exceeds_in_flight(&self, length: usize) -> bool {
         self.in_flight_bytes() + length as u64 > self.core.config.in_flight_bytes_max()
     }
 
-    /// Bytes of commands, reads and messages about slots that wait, and of entries that are not applied.
+    /// Returns the bytes of queued commands, reads and slot migration messages, plus those of unapplied entries.
     pub(crate) fn in_flight_bytes(&self) -> u64 {
-        let held = &self.core.held;
-        // Entries that a reset log has dropped still count among the applied, so this saturates.
+        let held = &self.core.usage;
+        // Saturate, because `applied_bytes` still includes entries that a log reset has dropped.
         let unapplied = held.entries.saturating_sub(self.core.retention.applied_bytes());
         held.commands + held.reads + unapplied + self.core.inbox_bytes as u64
     }
 
     /// Asserts that the core's totals equal what its replicas hold.
-    pub(crate) fn check_holdings(&self) {
-        let mut total = Holdings::default();
+    pub(crate) fn check_usage(&self) {
+        let mut total = MemoryUsage::default();
         for replica in &self.replicas {
-            total.replace(Holdings::default(), replica.counted);
+            total.replace(MemoryUsage::default(), replica.counted);
         }
-        assert_eq!(self.core.held, total, "what replicas hold is counted as it changes");
+        assert_eq!(self.core.usage, total, "what replicas hold is counted as it changes");
         let state: u64 = self.replicas.iter().map(|replica| replica.machine.bytes()).sum();
         assert_eq!(total.state, state, "bytes of state are counted as they change");
     }

@@ -1,7 +1,7 @@
-//! A core's replicas, in tables, beside what they share.
+//! The tables of a core's replicas, together with their shared state.
 //!
-//! A topic that concerns more than one replica takes the [`Host`]. It finds a replica by its group, and puts it on the
-//! turn's list; `queues` gives a replica something to propose, and `holdings` bounds what they all hold.
+//! Code that concerns more than one replica takes the [`Host`], which finds a replica by group and schedules it for the
+//! end of the event-loop turn. `queues` queues proposals, and `holdings` bounds the replicas' memory.
 
 mod holdings;
 mod queues;
@@ -15,26 +15,25 @@ use sunstar_raft as raft;
 use self::timers::Timers;
 use crate::core::Core;
 use crate::replica::Replica;
-use crate::state::merging::Merges;
+use crate::state::merging::MergeQueues;
 
 /// The replicas of one core, and which of them have something to do.
 pub(crate) struct Host {
     pub core: Core,
-    /// All replicas since the start, also those that have left, in the order they came. Each keeps
-    /// its position.
+    /// All replicas created since startup, including removed ones, in creation order. Positions never change.
     pub replicas: Vec<Replica>,
-    /// Where in `replicas` a group is, whether its replica is here or not.
-    pub positions: Map<GroupId, usize>,
-    /// Replicas with something to do at the end of the turn: `replicas[i].touched`.
+    /// Each group's index in `replicas`, including groups whose replica was removed.
+    pub replica_indices: Map<GroupId, usize>,
+    /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].touched`.
     pub touched: Vec<usize>,
     /// Replicas whose commands wait for the log to accept a write, in the order they came.
-    pub queued: Vec<usize>,
+    pub proposal_queue: Vec<usize>,
     /// When each replica wants a tick.
     pub timers: Timers,
-    /// The ticks among `timers` that reads wait for: `replicas[i].reads_timer`.
+    /// The subset of `timers` that pending reads wait for: `replicas[i].reads_timer`.
     pub reads_timers: Timers,
-    /// What the lanes and the states among the replicas have to say to each other.
-    pub merges: Merges,
+    /// The pending messages and work between lanes and the replicas that merge them.
+    pub merges: MergeQueues,
 }
 
 impl Host {
@@ -42,12 +41,12 @@ impl Host {
         let mut host = Self {
             core,
             replicas: Vec::with_capacity(replicas.len()),
-            positions: Map::default(),
+            replica_indices: Map::default(),
             touched: Vec::new(),
-            queued: Vec::new(),
+            proposal_queue: Vec::new(),
             timers: Timers::default(),
             reads_timers: Timers::default(),
-            merges: Merges::default(),
+            merges: MergeQueues::default(),
         };
         for replica in replicas {
             host.add(replica);
@@ -59,22 +58,22 @@ impl Host {
     pub(crate) fn add(&mut self, replica: Replica) -> usize {
         let (i, group) = (self.replicas.len(), replica.group);
         self.timers.insert(replica.timer, i);
-        self.positions.insert(group, i);
+        self.replica_indices.insert(group, i);
         if replica.lanes.is_stateless() {
-            self.merges.tell(i);
+            self.merges.schedule_flush(i);
         }
         self.replicas.push(replica);
         self.core.memory.add_replica();
-        self.count(i);
+        self.update_usage(i);
         i
     }
 
     /// The position of the replica of `group` in the tables, if it is here.
     pub(crate) fn position(&self, group: GroupId) -> Option<usize> {
-        self.positions.get(&group).copied().filter(|&i| self.replicas[i].is_here())
+        self.replica_indices.get(&group).copied().filter(|&i| self.replicas[i].is_hosted())
     }
 
-    /// Puts a replica on the turn's list.
+    /// Schedules the replica at `i` for processing at the end of the event-loop turn, and returns it.
     pub(crate) fn touch(&mut self, i: usize) -> &mut Replica {
         let replica = &mut self.replicas[i];
         if !replica.touched {
@@ -88,24 +87,23 @@ impl Host {
         self.touch(i).step(now, input);
     }
 
-    /// Puts a replica on the turn's list if its last step asked for anything. Writes and acknowledgements come
-    /// one by one, and of those that make an entry durable only one commits it.
-    pub(crate) fn touch_if_wanted(&mut self, i: usize) {
+    /// Schedules a replica only if its last Raft step produced output or an earlier deadline. Of the write completions
+    /// and acknowledgements for an entry, only one commits it.
+    pub(crate) fn touch_if_needed(&mut self, i: usize) {
         let replica = &self.replicas[i];
         if !replica.output.is_empty() || replica.raft.deadline() < replica.timer {
             self.touch(i);
         }
     }
 
-    pub(crate) fn rearm(&mut self, i: usize) {
+    pub(crate) fn rearm_timer(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
         replica.timer = replica.raft.deadline();
         self.timers.insert(replica.timer, i);
     }
 
-    /// Sets the timer at which a replica's waiting reads are late, or clears it: answered reads
-    /// must not wake the core.
-    pub(crate) fn rearm_reads(&mut self, i: usize) {
+    /// Sets or clears the timeout of a replica's pending reads, so that answered reads do not wake the core.
+    pub(crate) fn rearm_read_timer(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
         let late_at = replica.raft.reads_late_at();
         if late_at == replica.reads_timer {
@@ -119,9 +117,8 @@ impl Host {
         }
     }
 
-    /// The position of the replica of `group`, if it is here and clients may address it. They may
-    /// address neither group 0 nor a further lane.
-    pub(crate) fn served_position(&self, group: GroupId) -> Option<usize> {
+    /// Returns the position of `group`'s replica if clients may address it, which excludes group 0 and secondary lanes.
+    pub(crate) fn client_replica_index(&self, group: GroupId) -> Option<usize> {
         self.position(group).filter(|_| group != META && group.lane() == 0)
     }
 
@@ -147,12 +144,11 @@ impl Host {
         self.replicas[i].log_time(&self.core, now)
     }
 
-    /// Whether the replica at `i` may take a snapshot that replaces entries of its logs. A further
-    /// lane has no state to take one of.
-    pub(crate) fn may_cover(&self, i: usize) -> bool {
+    /// Whether the replica at `i` may take a snapshot to compact its logs. A secondary lane has no state to snapshot.
+    pub(crate) fn may_snapshot(&self, i: usize) -> bool {
         let replica = &self.replicas[i];
         !replica.lanes.is_stateless()
             && !replica.is_quarantined()
-            && !replica.keeps_logs(self.core.config.node)
+            && !replica.must_keep_logs(self.core.config.node)
     }
 }

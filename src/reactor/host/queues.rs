@@ -1,7 +1,7 @@
-//! Gives replicas something to propose: clients' commands, and orders.
+//! Queues proposals at replicas: client commands, and orders.
 //!
-//! An order is an entry that a group's leader writes for the cluster, and not for a client. Any topic may give one.
-//! `state::movement::orders` says what they do when they are applied.
+//! An order is a control entry that a group's leader writes for the cluster, not for a client. Any module may queue
+//! one. `state::movement::orders` describes what orders do when they are applied.
 
 use sunstar_base::{Bytes, Index, Term, Time, WallTime};
 use sunstar_wire::client::Outcome;
@@ -15,30 +15,30 @@ use crate::replica::Replica;
 use crate::state::clients::queue::Queue;
 
 impl Host {
-    /// Queues an order for the log of the replica at `i`, if that leads. The order may be dropped,
-    /// so the caller repeats it until it is applied.
-    pub(crate) fn order(&mut self, i: usize, order: &Order<'_>) {
+    /// Queues a control entry at the replica at `i`, if it is the leader. The entry may be dropped, so the caller
+    /// retries until it is applied.
+    pub(crate) fn queue_control_entry(&mut self, i: usize, order: &Order<'_>) {
         let mut frame = Vec::new();
         order.encode(&mut frame);
-        self.order_frame(i, &frame, false);
+        self.queue_control_frame(i, &frame, false);
     }
 
-    /// Queues an encoded order. `promised`: it may be logged although the disk is full.
-    pub(crate) fn order_frame(&mut self, i: usize, frame: &[u8], promised: bool) {
+    /// Queues an encoded control entry. If `promised`, it is logged even when the disk is full.
+    pub(crate) fn queue_control_frame(&mut self, i: usize, frame: &[u8], promised: bool) {
         let has_room = promised || !self.core.persistence.is_full();
         let replica = &mut self.replicas[i];
-        if !replica.is_leader() || !has_room || replica.orders.is_full(frame.len()) {
+        if !replica.is_leader() || !has_room || replica.control_queue.is_full(frame.len()) {
             return;
         }
-        if !replica.has_to_propose() {
-            self.queued.push(i);
+        if !replica.has_queued_proposals() {
+            self.proposal_queue.push(i);
         }
-        replica.orders.push_unawaited(frame, self.core.config.entry_bytes_max());
-        self.count(i);
+        replica.control_queue.push_unawaited(frame, self.core.config.entry_bytes_max());
+        self.update_usage(i);
     }
 
-    /// Puts an order into the log of a group that is led here, in an entry of its own.
-    pub(crate) fn propose_order(
+    /// Proposes a control command at once, in an entry of its own, to a group that is led here.
+    pub(crate) fn propose_control(
         &mut self,
         now: Time,
         i: usize,
@@ -59,42 +59,41 @@ impl Host {
         })
     }
 
-    /// Queues clients' commands that their group's state has passed on to the lane at `i`.
-    pub(crate) fn take_commands(&mut self, i: usize, proposal: Proposal) {
+    /// Queues client commands that were forwarded to the lane at `i` by the replica with the state machine.
+    pub(crate) fn queue_lane_commands(&mut self, i: usize, proposal: Proposal) {
         let (length, replica) = (proposal.payload.len(), &self.replicas[i]);
-        if self.is_crowded(length) || replica.requests.queue.is_full(length) {
-            return replica.refuse_all(&mut self.core, &proposal.waiting, Outcome::Overloaded);
+        if self.exceeds_in_flight(length) || replica.requests.queue.is_full(length) {
+            return replica.refuse_all(&mut self.core, &proposal.waiters, Outcome::Overloaded);
         }
-        self.enqueue(i, |queue, max| queue.push_owned(&proposal.waiting, proposal.payload, max));
+        self.enqueue(i, |queue, max| queue.push_owned(&proposal.waiters, proposal.payload, max));
     }
 
-    /// Has `push` add to the queue of the replica at `i`. It also gets the most bytes that one
-    /// entry may gather.
+    /// Calls `push` with the command queue of the replica at `i` and the maximum entry size, and schedules a proposal.
     pub(crate) fn enqueue(&mut self, i: usize, push: impl FnOnce(&mut Queue, usize)) {
-        if !self.replicas[i].has_to_propose() {
-            self.queued.push(i);
+        if !self.replicas[i].has_queued_proposals() {
+            self.proposal_queue.push(i);
         }
         push(&mut self.replicas[i].requests.queue, self.core.config.entry_bytes_max());
-        self.count(i);
+        self.update_usage(i);
     }
 }
 
 impl Replica {
-    /// Whether orders are on their way through the log, or about to be.
-    pub(crate) fn has_orders_in_flight(&self) -> bool {
-        !self.orders.is_empty() || self.ordered > self.log_applied().0
+    /// Whether any control entry is queued, or proposed but not yet applied.
+    pub(crate) fn has_control_in_flight(&self) -> bool {
+        !self.control_queue.is_empty() || self.last_control_index > self.log_applied().0
     }
 
-    /// Proposes the queued orders. An entry holds only orders or only commands.
-    pub(crate) fn propose_orders(&mut self, core: &Core, now: Time, wall: WallTime) {
-        // On a full disk only promised orders were queued, and those may use the reserve.
+    /// Proposes the queued control commands. They never share an entry with client commands.
+    pub(crate) fn propose_queued_control(&mut self, core: &Core, now: Time, wall: WallTime) {
+        // On a full disk only the control entries marked `promised` were queued, and they may use the log's reserve.
         let waits = self.awaits_leader() || core.persistence.is_reserve_low();
-        while let Some(proposal) = self.orders.pop() {
+        while let Some(proposal) = self.control_queue.pop() {
             let payload = Bytes::from(proposal.payload);
             if !waits
                 && let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output)
             {
-                self.ordered = index;
+                self.last_control_index = index;
             }
         }
     }

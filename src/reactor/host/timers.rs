@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sunstar_base::Time;
 
-/// Deadlines, ordered. A group with nothing to do costs nothing until its own is reached.
+/// The replicas' deadlines in time order, so that an idle group costs nothing until its deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Timers(BTreeSet<(Time, usize)>);
 
@@ -21,8 +21,8 @@ impl Timers {
         self.0.first().map(|(at, _)| *at)
     }
 
-    /// Takes a replica whose time has come.
-    pub(crate) fn pop_reached(&mut self, now: Time) -> Option<usize> {
+    /// Removes and returns a replica whose deadline has passed.
+    pub(crate) fn pop_expired(&mut self, now: Time) -> Option<usize> {
         if self.next()? <= now { self.0.pop_first().map(|(_, replica)| replica) } else { None }
     }
 }

@@ -1,6 +1,6 @@
-//! Groups with several leaders while two of their members do not reach each other.
+//! Chooses the leaders of a multi-lane group while two of its members cannot reach each other.
 //!
-//! A member that misses other voters names them to the rest. From these reports [`Connectivity`] chooses who leads.
+//! Each member reports the voters that it cannot reach. From these reports [`Connectivity`] chooses who leads.
 //!
 //! A replica of any group also reports itself unfit to lead while it applies its log after a start.
 //! Its leader sees only that its log is complete, and would hand over to one that cannot answer for
@@ -20,55 +20,58 @@ impl Replica {
     /// Whether the replica follows, and has yet to apply what was committed before its start. Group
     /// 0 is exempt, because its log is short.
     pub(crate) fn is_catching_up(&self) -> bool {
-        self.catching_up.behind(&self.raft) > 0 && !self.is_leader() && self.group != META
+        self.catching_up.lag(&self.raft) > 0 && !self.is_leader() && self.group != META
     }
 
     /// The voter that should lead this lane instead, because of the links that are broken here.
-    pub(super) fn better_connected(&self, core: &Core, now: Time) -> Option<NodeId> {
+    pub(super) fn better_connected_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         let links = &self.leadership.broken_links;
-        let lasting = links.missed.iter().filter(|&(_, &since)| since + timeout <= now);
+        let lasting = links.unreachable.iter().filter(|&(_, &since)| since + timeout <= now);
         let missed: Vec<_> = lasting.map(|(&node, _)| node).collect();
         let missed_by = |node| match links.report(node, timeout, now) {
             _ if node == own => Some(&missed[..]),
-            // The member is unfit for another reason, or its older program names nobody.
+            // An empty report means that the member is unfit for another reason, or runs an older program.
             Some([]) => None,
             report => core.peers.is_up(node).then(|| report.unwrap_or_default()),
         };
         let connectivity = Connectivity { voters: &self.raft.configuration().voters, missed_by };
         let may_lead = |node| {
-            !self.agreement.distrusts(node)
+            !self.agreement.has_diverged(node)
                 && missed_by(node).is_some_and(|its| !its.contains(&own))
                 && self.raft.successor(|it| it == node).is_some()
         };
         let best = connectivity.better_leader(own, may_lead)?;
-        // Lanes need not gather among voters that reach everyone, so the one that lacks least takes over.
+        // Lanes need no common leader among fully connected voters, so pick the most up-to-date one.
         let reaches_all = |node| may_lead(node) && connectivity.broken_links(node) == Some(0);
         self.raft.successor(reaches_all).or(Some(best))
     }
 }
 
-/// Has each replica that is unfit to lead tell its group's other voters so. Returns whether there
-/// is such a replica.
-pub(super) fn tell_broken_links(host: &mut Host, now: Time) -> bool {
-    // Programs that know only the first version say nothing, and would pass for well connected.
+/// Makes each replica that is unfit to lead report that to the other voters. Returns whether any is unfit.
+pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
+    // Programs that know only cluster version 1 send no reports, and would appear well connected.
     let all_tell = host.core.cluster_version().rules().reports_broken_links();
     let watches_lanes =
         !host.core.map.lanes.is_empty() && all_tell && !is_planted(PlantedBug::LanesStayApart);
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
-    for replica in host.replicas.iter_mut().filter(|replica| replica.is_here()) {
+    for replica in host.replicas.iter_mut().filter(|replica| replica.is_hosted()) {
         let is_lane = watches_lanes && core.map.has_lanes(replica.group);
         let voters = replica.raft.configuration().voters.iter().copied();
         let down = voters.filter(|&voter| is_lane && voter != node && !core.peers.is_up(voter));
-        let is_slow = replica.is_catching_up() || core.stall.is_recent(now);
-        let missed = &mut replica.leadership.broken_links.missed;
+        let is_slow = replica.is_catching_up() || core.disk_stall.is_recent(now);
+        let missed = &mut replica.leadership.broken_links.unreachable;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();
         if is_unfit && all_tell {
             let named: Vec<_> = missed.keys().map(|voter| voter.0.to_le_bytes()).collect();
             let missed = if is_slow { &[] } else { &named[..] };
-            replica.tell_voters(core, replica.group, &Message::LinkBroken { node, missed });
+            replica.notify_voters(
+                core,
+                replica.group,
+                &Message::LinkBroken { node, unreachable: missed },
+            );
         }
         any |= is_unfit;
     }

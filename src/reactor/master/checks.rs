@@ -1,4 +1,4 @@
-//! What the leader checks before it proposes a command: conditions that the map alone does not show.
+//! The preconditions that group 0's leader checks before it proposes a command, beyond those visible in the map.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::state::directory::Directory;
 
-/// The state that the checks of an operation read.
-pub(super) struct Checks<'a> {
+/// The state needed to check the preconditions of a placement operation.
+pub(super) struct PlacementChecks<'a> {
     /// The replica that leads group 0.
     pub replica: &'a Replica,
     pub config: &'a ReactorConfig,
@@ -22,12 +22,12 @@ pub(super) struct Checks<'a> {
     /// Each group's progress, as its leader last reported it.
     pub progress: &'a BTreeMap<GroupId, GroupProgress>,
     /// The groups that have neither slots nor a majority.
-    pub written_off: BTreeSet<GroupId>,
+    pub lost_groups: BTreeSet<GroupId>,
 }
 
-impl Checks<'_> {
-    /// The command to propose for an operation, unless it is refused; `None` for a query.
-    pub(super) fn command(
+impl PlacementChecks<'_> {
+    /// Checks an operation and returns the command to propose for it; `None` for a query.
+    pub(super) fn checked_command(
         &self,
         operation: &PlacementOperation,
     ) -> Result<Option<Command>, GroupRefusal> {
@@ -36,9 +36,9 @@ impl Checks<'_> {
         let mut command =
             command_of(operation, &incarnations(master.latest(), self.config, self.peers))?;
         if !self.replica.machine.rules().has_policy() {
-            command = command.map(for_older_version).transpose()?;
+            command = command.map(adapt_to_old_version).transpose()?;
         }
-        command.iter().try_for_each(|command| self.check_remembered(command))?;
+        command.iter().try_for_each(|command| self.check_history_kept(command))?;
         Ok(command)
     }
 
@@ -57,36 +57,36 @@ impl Checks<'_> {
                 self.check_all_up(master)
             }
             PlacementOperation::Gather { .. } | PlacementOperation::Spread {} => {
-                self.check_has_layouts()
+                self.check_layouts_supported()
             }
             PlacementOperation::RemoveNode { node } => {
-                self.check_nothing_pends()?;
-                self.check_gone(map, *node)
+                self.check_log_applied()?;
+                self.check_node_drained(map, *node)
             }
             PlacementOperation::Forget { group } => {
-                self.check_nothing_pends()?;
-                self.check_left(map, *group)
+                self.check_log_applied()?;
+                self.check_group_emptied(map, *group)
             }
             PlacementOperation::Backups { change: Some(change) } => {
-                self.check_listed(master, change)
+                self.check_backup(master, change)
             }
             _ => Ok(()),
         }
     }
 
-    /// Checks a change of the list of backups. Before version 6 replicas accept any note, so the
-    /// leader checks for them, against the list that the note will meet.
-    fn check_listed(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
+    /// Checks a change to the backup catalogue. Before cluster version 6 replicas accept any backup record, so the
+    /// leader checks it against the fully applied catalogue.
+    fn check_backup(&self, master: &Master, change: &CatalogueChange) -> Result<(), GroupRefusal> {
         let (catalogue, is_guarded) =
             (master.catalogue(), self.replica.machine.rules().guards_backups());
         match change {
             CatalogueChange::Schedule(Some(schedule)) => catalogue
-                .check_apart(schedule)
+                .check_not_nested(schedule)
                 .map_err(|cause| refusal(GroupReason::Invalid, cause)),
             CatalogueChange::Note(note) if note.node.is_some() && !is_guarded => {
-                self.check_nothing_pends()?;
+                self.check_log_applied()?;
                 catalogue
-                    .admits(change)
+                    .accepts(change)
                     .then_some(())
                     .ok_or_else(|| refused_by_master(&Refusal::NoChange))
             }
@@ -94,7 +94,7 @@ impl Checks<'_> {
         }
     }
 
-    fn check_has_layouts(&self) -> Result<(), GroupRefusal> {
+    fn check_layouts_supported(&self) -> Result<(), GroupRefusal> {
         if self.replica.machine.rules().has_layouts() {
             return Ok(());
         }
@@ -103,8 +103,7 @@ impl Checks<'_> {
         Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
     }
 
-    /// Checks that all nodes are up. The map cannot tell which are down, and would leave replicas
-    /// there or put some there.
+    /// Checks that all nodes are up. The map does not record liveness, and would place replicas on nodes that are down.
     fn check_all_up(&self, master: &Master) -> Result<(), GroupRefusal> {
         let mut hosts = master.policy().hosts(master.latest()).into_iter();
         hosts.find(|&node| node != self.config.node && !self.peers.is_up(node)).map_or(
@@ -121,7 +120,7 @@ impl Checks<'_> {
 
     /// Checks that group 0 has applied its whole log. An unapplied command might give slots or
     /// replicas to the group or node that is to be removed.
-    fn check_nothing_pends(&self) -> Result<(), GroupRefusal> {
+    fn check_log_applied(&self) -> Result<(), GroupRefusal> {
         let replica = self.replica;
         if replica.applied_index() == replica.raft.last_index() {
             return Ok(());
@@ -150,15 +149,15 @@ impl Checks<'_> {
     ///
     /// What is known of a group's members may be old. So each group must have reported that it has
     /// the members which the map gives it, and the node must not be among them.
-    fn check_gone(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
-        // Older versions cannot replace a stranded group, and its lost members hold the upgrade back.
+    fn check_node_drained(&self, map: &ShardMap, node: NodeId) -> Result<(), GroupRefusal> {
+        // Under older versions, ignore empty groups without a majority: they cannot be replaced, and block the upgrade.
         let skips_stranded = !self.replica.machine.rules().amends_placements();
         let holds_up = |info: &&GroupInfo| {
             if info.id == META {
                 return self.replica.raft.configuration().is_member(node);
             }
-            !(skips_stranded && self.written_off.contains(&info.id.base()))
-                && may_hold(self.directory, self.progress, info, node)
+            !(skips_stranded && self.lost_groups.contains(&info.id.base()))
+                && may_host(self.directory, self.progress, info, node)
         };
         match map.all_groups().find(holds_up) {
             Some(info) if map.draining.contains(&node) => {
@@ -173,9 +172,9 @@ impl Checks<'_> {
         }
     }
 
-    /// Checks that a command pushes no epoch out of the history that a group still has to ask for,
-    /// as groups do in version 1.
-    fn check_remembered(&self, command: &Command) -> Result<(), GroupRefusal> {
+    /// Checks that a command evicts no epoch from the history that a group still needs. Only in cluster version 1 do
+    /// groups fetch every epoch.
+    fn check_history_kept(&self, command: &Command) -> Result<(), GroupRefusal> {
         let replica = self.replica;
         let is_first = !replica.machine.rules().skips_epochs();
         let Some(master) = replica.shard_master.master.as_deref().filter(|_| is_first) else {
@@ -199,13 +198,12 @@ impl Checks<'_> {
         Err(GroupRefusal { remedy: remedy.to_owned(), ..refusal(GroupReason::UnderWay, message) })
     }
 
-    /// Checks that a leaving group has given all its slots away, and that no other group has to ask
-    /// it about a frozen one.
-    fn check_left(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
+    /// Checks that a leaving group has moved out all its slots, and that no other group must query it about a frozen slot.
+    fn check_group_emptied(&self, map: &ShardMap, group: GroupId) -> Result<(), GroupRefusal> {
         let rests = |at: &GroupProgress| at.epoch == map.epoch && at.arriving + at.leaving == 0;
         let mut groups = std::iter::once(group).chain(map.groups.iter().map(|info| info.id));
         let busy = groups
-            .find(|it| !self.written_off.contains(it) && !self.progress.get(it).is_some_and(rests));
+            .find(|it| !self.lost_groups.contains(it) && !self.progress.get(it).is_some_and(rests));
         if let Some(busy) = busy.filter(|_| map.leaving.contains(&group)) {
             let message = if busy == group {
                 format!("{group} has not given all its slots away, as far as is known")
@@ -223,8 +221,8 @@ impl Checks<'_> {
     }
 }
 
-/// Whether `node` is a member of a group other than group 0, or may be for all that was reported.
-pub(super) fn may_hold(
+/// Whether `node` is a member of a data group, or may still be one according to the group's last report.
+pub(super) fn may_host(
     directory: &Directory,
     progress: &BTreeMap<GroupId, GroupProgress>,
     info: &GroupInfo,
@@ -232,13 +230,13 @@ pub(super) fn may_hold(
 ) -> bool {
     let holds = directory.find(info.id).is_some_and(|known| known.configuration.is_member(node));
     let follows = progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch);
-    // A further lane reports no progress: its group reports for it.
+    // A secondary lane reports no progress of its own, because its group's report includes it.
     holds || info.id.lane() == 0 && !follows
 }
 
 /// Adapts a command to a cluster before version 5, or refuses it. A new node's zone is left out:
 /// the node reports it once the upgrade is finished.
-fn for_older_version(command: Command) -> Result<Command, GroupRefusal> {
+fn adapt_to_old_version(command: Command) -> Result<Command, GroupRefusal> {
     match command {
         Command::AddNodeIn(node, _) => Ok(Command::AddNode(node)),
         command if command.needs_version_5() => {
@@ -250,8 +248,8 @@ fn for_older_version(command: Command) -> Result<Command, GroupRefusal> {
     }
 }
 
-/// The known incarnations of a map's nodes, ascending. A new group names those of its founders, so
-/// that a disk which has replaced a lost one counts there.
+/// Returns the known incarnations of a map's nodes, in node order. A new group records those of its founding members,
+/// so that a node with a replaced disk can vote in it.
 pub(super) fn incarnations(
     map: &ShardMap,
     config: &ReactorConfig,

@@ -5,97 +5,95 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Term, Time};
-use sunstar_placement::{FIRST_EPOCH, META, Master, Planner, Seat, ShardMap, Supervisor};
+use sunstar_placement::{FIRST_EPOCH, META, Master, Planner, ShardMap, Supervisor, View};
 
 use super::inventories::Reconciler;
-use crate::admin::Asker;
+use crate::admin::Caller;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
-use crate::state::clients::proposed::Proposed;
+use crate::state::clients::proposed::PendingProposals;
 
 /// The pauses before the map is resent to a node that has not confirmed it.
-const RESENDS: Backoff = Backoff::from_millis(200, 1_600);
+const RESEND_BACKOFF: Backoff = Backoff::from_millis(200, 1_600);
 
-/// How long, and how many, manual changes of groups are remembered with their authors.
-const ATTRIBUTION_TIME: Micros = Micros::from_secs(3_600);
-const ATTRIBUTIONS_MAX: usize = 1_024;
+/// How long the author of a manual group change is remembered, and the maximum number of such records.
+const CHANGE_AUTHOR_TTL: Micros = Micros::from_secs(3_600);
+const CHANGE_AUTHORS_MAX: usize = 1_024;
 
-/// What the core with group 0's replica keeps in memory for leading it. None of it is durable.
+/// The volatile state of group 0's leader.
 #[derive(Debug, Default)]
-pub(super) struct Leader {
+pub(super) struct MasterLeader {
     /// The requests that were proposed here and are not applied yet.
-    pub(super) proposed: Proposed<Request>,
-    /// Each group's progress, as its leader last reported it. Forgotten with the leadership of
-    /// group 0.
+    pub(super) proposed: PendingProposals<Request>,
+    /// Each group's progress, as its leader last reported it. Cleared when group 0's leader changes.
     pub(super) progress: BTreeMap<GroupId, GroupProgress>,
-    /// The epoch of the last map sent to each node, when, and how often it was resent. Forgotten with
-    /// the leadership of group 0, and when the node comes up or its link was lost.
-    told: VecMap<NodeId, (u64, Time, u32)>,
-    /// The epoch of the map that each node has confirmed. Forgotten like `told`.
-    known: VecMap<NodeId, u64>,
+    /// For each node: the epoch of the last map sent, the send time, and the number of resends. Cleared on a leader
+    /// change, and when the node comes up or its link is reset.
+    sent_maps: VecMap<NodeId, (u64, Time, u32)>,
+    /// The map epoch that each node has acknowledged. Cleared like `sent_maps`.
+    acked_epochs: VecMap<NodeId, u64>,
     /// When the map is resent to the nodes that have not confirmed it.
-    pub(super) tell_at: Option<Time>,
+    pub(super) resend_at: Option<Time>,
     /// The term in which this replica leads group 0, if it does.
-    pub(super) leads: Option<Term>,
+    pub(super) term: Option<Term>,
     /// The term in which this replica proposed the shard master's first map.
-    pub(super) founded_in: Option<Term>,
-    /// The reconciliation in flight, or the last one. Forgotten with the leadership.
+    pub(super) bootstrap_term: Option<Term>,
+    /// The current or last reconciliation. Cleared on a leader change.
     pub(super) reconciler: Option<Reconciler>,
-    /// When to take the reconciliation further.
+    /// When to run the next step of the reconciliation.
     pub(super) reconcile_at: Option<Time>,
-    /// The load that nodes have reported. Forgotten with the leadership.
+    /// Plans slot spreading from the nodes' load reports. Reset on a leader change.
     pub(super) planner: Planner,
-    /// The states that nodes have reported. Forgotten with the leadership.
+    /// Plans repairs and balancing from the nodes' status reports. Reset on a leader change.
     pub(super) supervisor: Supervisor,
-    /// The idle groups that seem to lack a majority, and since when. Forgotten with the leadership.
+    /// The idle groups that seem to lack a majority, and since when. Cleared on a leader change.
     pub(super) suspects: BTreeMap<GroupId, Time>,
-    /// When the idle groups are next reviewed; `None` while all is well.
+    /// When the idle groups are next checked for a lost majority; `None` while no check is needed.
     pub(super) idle_review_at: Option<Time>,
-    /// Who has asked to change a group by hand, and when; oldest first. Forgotten with the leadership.
-    authors: VecDeque<(GroupId, String, Time)>,
+    /// The authors and times of manual group changes, oldest first. Cleared on a leader change.
+    change_authors: VecDeque<(GroupId, String, Time)>,
 }
 
 /// A request in group 0's log.
 #[derive(Debug)]
 pub(super) struct Request {
-    pub(super) asker: Asker,
+    pub(super) caller: Caller,
     pub(super) operation: PlacementOperation,
 }
 
 /// A request that has yet to be admitted.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedRequest {
     pub(super) request: Request,
     pub(super) author: Option<String>,
     pub(super) is_forced: bool,
-    /// When the request came.
-    pub(super) at: Time,
+    pub(super) arrived_at: Time,
     /// The supervisor wants newer reports from the nodes before it decides the request.
     pub(super) awaits_reports: bool,
 }
 
-impl Leader {
-    /// Takes note of the term in which this replica leads, if it does. Returns whether it has just
-    /// begun to lead.
-    pub(super) fn observe(&mut self, leads: Option<Term>) -> bool {
-        if self.leads == leads {
+impl MasterLeader {
+    /// Records the term in which this replica leads, if any, and resets the state if that changed. Returns whether the
+    /// replica has just become leader.
+    pub(super) fn update_term(&mut self, leads: Option<Term>) -> bool {
+        if self.term == leads {
             return false;
         }
         self.progress.clear();
-        self.told.clear();
-        self.known.clear();
-        self.authors.clear();
+        self.sent_maps.clear();
+        self.acked_epochs.clear();
+        self.change_authors.clear();
         (self.planner, self.supervisor) = Default::default();
         (self.reconciler, self.reconcile_at) = (None, None);
         (self.suspects, self.idle_review_at) = Default::default();
-        self.leads = leads;
+        self.term = leads;
         leads.is_some()
     }
 
     /// Remembers or withdraws the author of a manual change of `group`
     /// (`MasterRequest::Attribute`).
-    pub(super) fn attribute(
+    pub(super) fn record_author(
         &mut self,
         now: Time,
         group: GroupId,
@@ -103,59 +101,60 @@ impl Leader {
         is_withdrawn: bool,
     ) {
         if !is_withdrawn {
-            self.authors.push_back((group, author, now));
-        } else if let Some(at) = self.authors.iter().rposition(|it| it.0 == group && it.1 == author)
+            self.change_authors.push_back((group, author, now));
+        } else if let Some(at) =
+            self.change_authors.iter().rposition(|it| it.0 == group && it.1 == author)
         {
-            self.authors.remove(at);
+            self.change_authors.remove(at);
         }
-        if self.authors.len() > ATTRIBUTIONS_MAX {
-            self.authors.pop_front();
+        if self.change_authors.len() > CHANGE_AUTHORS_MAX {
+            self.change_authors.pop_front();
         }
     }
 
-    /// Who has last asked to change this group by hand.
+    /// Returns the author of the last recent manual change of `group`.
     pub(super) fn author_of(&self, now: Time, group: GroupId) -> Option<&str> {
-        let (_, author, at) = self.authors.iter().rfind(|it| it.0.base() == group.base())?;
-        (now < *at + ATTRIBUTION_TIME).then_some(author)
+        let (_, author, at) = self.change_authors.iter().rfind(|it| it.0.base() == group.base())?;
+        (now < *at + CHANGE_AUTHOR_TTL).then_some(author)
     }
 
     /// The nodes that are to be sent the map of `epoch` now. Sets the timer while any node lacks it.
-    pub(super) fn nodes_to_tell(&mut self, now: Time, epoch: u64, peers: &Peers) -> Vec<NodeId> {
-        let mut nodes = if self.tells_maps() { peers.nodes() } else { Vec::new() };
-        nodes.retain(|node| self.known.get(node).is_none_or(|known| *known < epoch));
+    pub(super) fn nodes_to_sync(&mut self, now: Time, epoch: u64, peers: &Peers) -> Vec<NodeId> {
+        let mut nodes = if self.distributes_maps() { peers.up_nodes() } else { Vec::new() };
+        nodes.retain(|node| self.acked_epochs.get(node).is_none_or(|known| *known < epoch));
         if !nodes.is_empty() {
-            self.tell_at = Some(now + RESENDS.first);
+            self.resend_at = Some(now + RESEND_BACKOFF.first);
         }
         let due = |&(told, at, repeats): &(u64, Time, u32)| {
-            told < epoch || at + RESENDS.after(repeats) <= now
+            told < epoch || at + RESEND_BACKOFF.after(repeats) <= now
         };
-        nodes.retain(|node| self.told.get(node).is_none_or(due));
+        nodes.retain(|node| self.sent_maps.get(node).is_none_or(due));
         nodes
     }
 
-    /// Notes that the map of `epoch` was sent to a node.
-    pub(super) fn note_told(&mut self, node: NodeId, epoch: u64, now: Time) {
-        let before = self.told.get(&node).filter(|it| it.0 == epoch);
-        self.told.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
+    /// Records that the map of `epoch` was sent to a node.
+    pub(super) fn record_map_sent(&mut self, node: NodeId, epoch: u64, now: Time) {
+        let before = self.sent_maps.get(&node).filter(|it| it.0 == epoch);
+        self.sent_maps.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
     }
 
-    /// Whether every group of the first start has reported that it began its first epoch.
+    /// Whether every group of the initial map has reported that it began its first epoch.
     pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
         let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
         first.all(|info| self.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
     }
 
-    /// Whether every group has said that its slots and replicas are where `map` has them.
-    pub(super) fn is_followed(&self, map: &ShardMap) -> bool {
+    /// Whether every group has reported that its slots and members match `map`.
+    pub(super) fn has_converged(&self, map: &ShardMap) -> bool {
         map.groups.iter().all(|info| {
-            self.progress
-                .get(&info.id)
-                .is_some_and(|at| at.rests_in(map.epoch) && at.members_epoch >= info.members_epoch)
+            self.progress.get(&info.id).is_some_and(|at| {
+                at.has_finished_epoch(map.epoch) && at.members_epoch >= info.members_epoch
+            })
         })
     }
 
-    /// The groups that have the members which `map` names. Group 0 reports no progress: it is small, and soon has them.
-    pub(super) fn settled(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+    /// Returns the groups whose members match `map`. Group 0 always counts: it sends no reports, and converges quickly.
+    pub(super) fn converged_groups(&self, map: &ShardMap) -> BTreeSet<GroupId> {
         let groups = map.groups.iter().filter(|info| {
             self.progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch)
         });
@@ -163,37 +162,37 @@ impl Leader {
     }
 
     /// Whether this node leads group 0, and so keeps sending the newest map to every other node.
-    pub(super) fn tells_maps(&self) -> bool {
-        self.leads.is_some()
+    pub(super) fn distributes_maps(&self) -> bool {
+        self.term.is_some()
     }
 
-    /// The epoch of the map that a node said to have.
-    pub(super) fn map_of(&self, node: NodeId) -> Option<u64> {
-        self.known.get(&node).copied()
+    /// Returns the map epoch that `node` has acknowledged.
+    pub(super) fn acked_epoch(&self, node: NodeId) -> Option<u64> {
+        self.acked_epochs.get(&node).copied()
     }
 
     /// Forgets which map `node` has, because it may have missed one.
-    pub(super) fn forget_told(&mut self, node: NodeId) {
-        self.told.remove(&node);
-        self.known.remove(&node);
+    pub(super) fn reset_map_state(&mut self, node: NodeId) {
+        self.sent_maps.remove(&node);
+        self.acked_epochs.remove(&node);
     }
 
     /// Records that `node` has confirmed the map of `epoch`.
-    pub(super) fn map_known(&mut self, node: NodeId, epoch: u64) {
-        if self.leads.is_some() {
-            self.known.insert(node, epoch);
+    pub(super) fn record_map_ack(&mut self, node: NodeId, epoch: u64) {
+        if self.term.is_some() {
+            self.acked_epochs.insert(node, epoch);
         }
     }
 }
 
-/// What the supervisor needs to know of the shard master, whose leader is the replica at `i`.
-/// `settled`: the result of [`Leader::settled`] for the newest map.
-pub(super) fn seat_of<'a>(
+/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `settled` is the result of
+/// [`MasterLeader::converged_groups`] for the newest map.
+pub(super) fn view_of<'a>(
     host: &Host,
     i: usize,
     master: &'a Master,
-    settled: &'a BTreeSet<GroupId>,
-) -> Seat<'a> {
+    settled_groups: &'a BTreeSet<GroupId>,
+) -> View<'a> {
     let version = host.replicas[i].machine.version();
-    Seat { master, version, own: host.core.config.node, settled }
+    View { master, version, leader: host.core.config.node, settled_groups }
 }

@@ -1,10 +1,9 @@
-//! What an administrator asks of the shard master: nodes, groups, and who owns which slots.
+//! Handles admin requests to the shard master, about nodes, groups and slot ownership.
 //!
-//! Owns the core's [`Placement`]; the shard master itself is in `state::master`. Offers to decide
-//! `requests` (`admitting` those that move data), to store and spread each new `map`, to raise the
-//! cluster's version (`versions`), to gather and spread slots (`arranging`), to repair and balance
-//! (`supervising`), to replace idle groups that are `stranded`, and to reconcile groups
-//! after a recovery (`reconciling`).
+//! Owns the core's [`Placement`]; the shard master itself is in `state::master`. The submodules serve to decide
+//! `requests` (`admitting` those that move data), to store and spread each new `map`, to raise the cluster's version
+//! (`versions`), to gather and spread slots (`arranging`), to repair and balance (`supervising`), to replace idle
+//! groups that are `stranded`, and to reconcile groups after a recovery (`reconciling`).
 //!
 //! ```text
 //!  any node ────▶ leader of group 0: Order::Govern in its log ──applied──▶ Master: the next epoch, or a refusal
@@ -36,80 +35,79 @@ use sunstar_base::Time;
 use sunstar_base::collections::VecSet;
 use sunstar_placement::ShardMap;
 
-use self::leader::{Leader, Waiting};
+use self::leader::{MasterLeader, QueuedRequest};
 use crate::core::Core;
 use crate::effects::{Effects, MapWrite};
 
-/// The core's dealings with the shard master: requests, maps and versions.
+/// The core's state for shard master requests, shard map updates and version upgrades.
 #[derive(Default)]
 pub(crate) struct Placement {
-    /// Shard maps on their way to the disk or to the driver.
-    maps: Maps,
-    /// The positions of replicas that go by a newer version than this core knows, or that are to be
-    /// raised to one.
-    raising: VecSet<usize>,
-    /// What this core keeps in memory for leading group 0.
-    leader: Leader,
-    /// Requests that may move data, in the order in which they came, until they are proposed or refused.
-    waiting: VecDeque<Waiting>,
-    /// When the first request in `waiting` is next reviewed.
+    /// The shard maps that are waiting to be persisted or reported to the driver.
+    maps: PendingMaps,
+    /// The positions of the replicas that need a version upgrade, or have a newer version than this core knows of.
+    pending_upgrades: VecSet<usize>,
+    /// The volatile state that this core needs while it leads group 0.
+    leader: MasterLeader,
+    /// The requests that may move data, in arrival order, until they are proposed or rejected.
+    admission_queue: VecDeque<QueuedRequest>,
+    /// When the first request in `admission_queue` is next reviewed.
     admit_at: Option<Time>,
-    /// This node reports its state to the shard master. Then others do too, so a new leader waits
+    /// Whether this node sends status reports to the shard master. If so, other nodes do too, and a new leader waits
     /// for their reports.
-    reports: bool,
-    /// If this node founds the shard master, the slots are to be gathered.
-    gathers: bool,
-    /// Set if a cluster that this node founds is to get a policy: whether that policy balances.
-    pub(crate) balances: Option<bool>,
+    sends_reports: bool,
+    /// Whether a cluster that this node bootstraps starts with its slots concentrated in few groups.
+    gathers_slots: bool,
+    /// If a cluster that this node bootstraps gets a supervision policy: whether that policy rebalances.
+    pub(crate) initial_balancing: Option<bool>,
 }
 
 impl Placement {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let Leader { tell_at, reconcile_at, idle_review_at, supervisor, .. } = &self.leader;
-        let due = [*tell_at, *reconcile_at, *idle_review_at, supervisor.due_at(), self.admit_at]
-            .into_iter()
-            .flatten()
-            .min();
-        if self.raising.is_empty() { due } else { Some(Time(0)) }
+        let MasterLeader { resend_at, reconcile_at, idle_review_at, supervisor, .. } = &self.leader;
+        let due =
+            [*resend_at, *reconcile_at, *idle_review_at, supervisor.review_due_at(), self.admit_at]
+                .into_iter()
+                .flatten()
+                .min();
+        if self.pending_upgrades.is_empty() { due } else { Some(Time(0)) }
     }
 
     /// Moves to `effects` the map that is to be written, and the one that was adopted.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
-        effects.map_write = self.maps.write.take().or(effects.map_write.take());
+    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
+        effects.map_write = self.maps.write_to_issue.take().or(effects.map_write.take());
         effects.map_adopted = self.maps.adopted.take().or(effects.map_adopted.take());
     }
 
-    /// The epoch of the map that is on its way to the disk.
-    pub(crate) fn unkept_epoch(&self) -> Option<u64> {
-        self.maps.writing.as_ref().map(|write| write.epoch)
+    /// Returns the epoch of the shard map that is being written to disk.
+    pub(crate) fn writing_epoch(&self) -> Option<u64> {
+        self.maps.unpersisted.as_ref().map(|write| write.epoch)
     }
 
-    /// Notes that the map of `epoch` is durable. Returns its bytes, unless a newer one has come
-    /// meanwhile.
-    pub(crate) fn map_kept(&mut self, epoch: u64) -> Option<Vec<u8>> {
-        self.maps.writing.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
+    /// Records that the map of `epoch` is durable. Returns its bytes, unless a newer map has arrived meanwhile.
+    pub(crate) fn finish_map_write(&mut self, epoch: u64) -> Option<Vec<u8>> {
+        self.maps.unpersisted.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
     }
 
-    /// Has the core go by `map` from now on.
-    pub(crate) fn adopt(&mut self, core: &mut Core, map: ShardMap) {
+    /// Makes `map` the core's current shard map.
+    pub(crate) fn adopt_map(&mut self, core: &mut Core, map: ShardMap) {
         tracing::info!(epoch = map.epoch, core = %core.config.core, "a new shard map");
         core.overdue_map.take_if(|overdue| overdue.epoch <= map.epoch);
         core.map = Rc::new(map);
-        core.directory.follow(&core.map);
-        core.peers.review_strangers_soon();
+        core.directory.follow_map(&core.map);
+        core.peers.invalidate_mesh();
         self.maps.adopted = Some(core.map.clone());
     }
 }
 
-/// Shard maps on their way to the disk, on core 0, and to the driver.
+/// The shard maps that are waiting to be persisted (on core 0) or reported to the driver.
 #[derive(Debug, Default)]
-struct Maps {
+struct PendingMaps {
     /// The newest map received, until it is durable.
-    writing: Option<MapWrite>,
+    unpersisted: Option<MapWrite>,
     /// Since when some map has been waiting to become durable.
     writing_since: Time,
-    /// The map to put into `Effects::map_write` at the end of the turn.
-    write: Option<MapWrite>,
-    /// The map to put into `Effects::map_adopted` at the end of the turn.
+    /// The map to put into `Effects::map_write` at the end of the event-loop turn.
+    write_to_issue: Option<MapWrite>,
+    /// The map to put into `Effects::map_adopted` at the end of the event-loop turn.
     adopted: Option<Rc<ShardMap>>,
 }

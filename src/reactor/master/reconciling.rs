@@ -1,8 +1,8 @@
-//! After `recover-quorum`, the leader of group 0 finds out what every group has, and leaves each slot to one of them.
+//! After `recover-quorum`, the leader of group 0 collects every group's slot inventory, and assigns each slot to one group.
 //!
 //! # The problem
-//! Moving slots rests on logs that forget nothing. A recovered group may have forgotten that it gave a slot away, or
-//! took one; a recovered shard master, whole epochs and the groups that they added.
+//! Moving slots relies on logs that lose nothing. A recovered group may have forgotten that it gave a slot away, or
+//! took one; a recovered shard master may have lost whole epochs and the groups that they added.
 //!
 //! # The model
 //! ```text
@@ -10,16 +10,15 @@
 //!                 ▲                          │ ▲                                                │
 //!  a group    Recovered: serves nothing     Halt: its inventory                  Settle: serves its award
 //! ```
-//! Inventories are all true at one moment, because no slot changes its state in a halted group
-//! (`movement::halt`). The newest copy of each slot is kept (`placement::Reconciliation`), and
-//! ordinary moves then bring it where the map wants it. The roll call comes first so that a group
-//! that is down holds up no move between others. On the wire, the request for an inventory is
-//! `Message::Census`.
+//! Inventories are all true at one moment, because no slot changes its state in a halted group (`movement::halt`). The
+//! newest copy of each slot is kept (`placement::Reconciliation`), and ordinary moves then bring it where the map wants
+//! it. The roll call (`Stage::Probing`) comes first so that a group that is down holds up no move between others. On
+//! the wire, the request for an inventory is `Message::Census`.
 //!
-//! Nothing of a reconciliation is durable but its epoch and its losses. A halted group asks until
-//! it is settled, and a leader that does not know its halt begins anew. That is safe: a settled
-//! group is in a later epoch than any copy that was ruled out. Awards leave only once `Reconcile`
-//! is committed, so no later leader has counted before this one did.
+//! Nothing of a reconciliation is durable but its epoch and its losses. A halted group asks until it is settled, and a
+//! leader that does not know its halt begins anew. That is safe: a settled group is in a later epoch than any copy that
+//! was ruled out. Slot assignments (awards) are sent only once `Reconcile` is committed, so no later leader has counted
+//! before this one did.
 //!
 //! # Deliberately absent
 //! No group is given up for being silent: it may hold the newest copy of any slot. Only the operator can abandon one.
@@ -27,54 +26,53 @@
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{AlignedBuf, GroupId, Index, NodeId, Time, WallTime};
 use sunstar_placement::{Losses, META, Master, Reconciliation, ShardMap};
-use sunstar_wire::movement::{Message, Order, Return};
+use sunstar_wire::movement::{InventoryReport, Message, Order};
 
 use super::Placement;
-use super::inventories::{LINE_INTERVAL, Outcome, Reconciler, Stage, runs_of};
-use super::torn::Torn;
+use super::inventories::{LOG_INTERVAL, Outcome, Reconciler, Stage, to_slot_runs};
+use super::torn::TornTransaction;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
 use crate::movement::Movement;
-use crate::movement::paths::By;
+use crate::movement::paths::Route;
 use crate::state::master::Decision;
 
 /// The pauses before the groups that have not answered are asked again.
-const ASKS: Backoff = Backoff::from_millis(100, 800);
+const QUERY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
-/// Epochs that a recovered shard master skips if a node is not heard, so that no map of that node's is newer.
+/// How many epochs a recovered shard master skips to get ahead of any map that an unreachable node may have.
 const EPOCHS_SKIPPED: u64 = 1_000;
 
 impl Placement {
-    /// Takes a group's inventory. A halted group also sends one unasked, which begins a
-    /// reconciliation.
-    pub(super) fn inventory_received(
+    /// Handles a group's slot inventory. A halted group also sends one unprompted, which starts a reconciliation.
+    pub(super) fn handle_inventory(
         &mut self,
         host: &mut Host,
         movement: &mut Movement,
         now: Time,
         i: usize,
-        answer: &Return,
+        answer: &InventoryReport,
     ) {
         let group = answer.group;
         if self
             .reconciling_master(host, i)
-            .is_none_or(|it| newest_of(&host.core, it).group(group).is_none())
+            .is_none_or(|it| newest_map(&host.core, it).group(group).is_none())
         {
             return;
         }
         let is_counted = |reconciler: &Reconciler| {
             let known = reconciler.inventories.get(&group);
-            known.is_some_and(|it| (it.round, it.halt) == (answer.round, answer.halt))
+            known.is_some_and(|it| (it.round, it.halt_index) == (answer.round, answer.halt_index))
         };
         match &self.leader.reconciler {
-            Some(reconciler) if reconciler.is_open() => {}
+            Some(reconciler) if reconciler.is_waiting() => {}
             Some(reconciler) if is_counted(reconciler) => {
-                return self.send_award(host, movement, now, group);
+                return self.send_slots(host, movement, now, group);
             }
             // The group asks again once the proposed outcome is applied.
             Some(Reconciler { stage: Stage::Proposed(..), .. }) => return,
-            _ if answer.halt == Index::ZERO => return,
+            _ if answer.halt_index == Index::ZERO => return,
             _ => self.begin_reconciliation(host, now, i),
         }
         let leader = &mut self.leader;
@@ -82,9 +80,8 @@ impl Placement {
         leader.reconcile_at = Some(now);
     }
 
-    /// After a turn's entries of group 0 were applied: has the awards sent, or begins a
-    /// reconciliation if the shard master needs one.
-    pub(super) fn note_reconciliation(
+    /// After group 0 applied entries: schedules sending a committed outcome, or starts a reconciliation if needed.
+    pub(super) fn update_reconciliation(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -103,7 +100,7 @@ impl Placement {
                     "the groups are reconciled after a recovery; {}",
                     outcome.reconciliation.losses
                 );
-                for torn in &outcome.torn {
+                for torn in &outcome.torn_transactions {
                     tracing::warn!(epoch = outcome.epoch + 1, "{torn}");
                 }
                 reconciler.stage = Stage::Decided(outcome.clone());
@@ -132,34 +129,34 @@ impl Placement {
         let Some(i) = host.position(META) else { return };
         let Some(mut reconciler) = self.leader.reconciler.take() else { return };
         let Some(master) = self.reconciling_master(host, i).cloned() else { return };
-        if reconciler.is_open()
+        if reconciler.is_waiting()
             && !self.advance_reconciliation(host, movement, now, i, &master, &mut reconciler)
         {
             return;
         }
         let groups: Vec<GroupId> = reconciler.inventories.keys().copied().collect();
-        self.leader.reconcile_at = reconciler.is_open().then_some(reconciler.ask_at);
+        self.leader.reconcile_at = reconciler.is_waiting().then_some(reconciler.next_query_at);
         self.leader.reconciler = Some(reconciler);
         for group in groups {
-            self.send_award(host, movement, now, group);
+            self.send_slots(host, movement, now, group);
         }
     }
 
-    /// The shard master, if this replica leads it, has applied all entries of earlier terms, and
-    /// goes by rules that know reconciliation.
+    /// Returns the shard master if this replica leads it, has applied all entries of earlier terms, and has a version
+    /// that supports reconciliation.
     fn reconciling_master<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
-        let leads = self.leader.leads == Some(replica.raft.term()) && replica.governs();
+        let leads = self.leader.term == Some(replica.raft.term()) && replica.may_decide();
         let is_current = replica.has_applied_own_term();
         let master = replica.shard_master.master.as_deref();
         master.filter(|_| leads && is_current && replica.machine.rules().reconciles())
     }
 
     fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: usize) {
-        // The term alone would not do: a recovered group 0 may reach the same term twice.
+        // The term alone is no unique ID, because a recovered group 0 may reach the same term twice.
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
         let round = fastrand::Rng::with_seed(seed ^ host.core.config.wall(now).0).u64(..);
-        let round = round.wrapping_add(host.core.next_number());
+        let round = round.wrapping_add(host.core.next_id());
         self.leader.reconciler = Some(Reconciler::new(now, round));
         self.leader.reconcile_at = Some(now);
     }
@@ -175,59 +172,62 @@ impl Placement {
         master: &Master,
         reconciler: &mut Reconciler,
     ) -> bool {
-        let map = newest_of(&host.core, master).clone();
+        let map = newest_map(&host.core, master).clone();
         reconciler.inventories.retain(|&group, _| map.group(group).is_some());
-        let abandoned = reconciler.abandoned(master, now);
-        let mut groups = reconciler.unheard(&map);
-        groups.retain(|group| !abandoned.contains(group));
+        let lost_groups = reconciler.abandoned_groups(master, now);
+        let mut groups = reconciler.missing_groups(&map);
+        groups.retain(|group| !lost_groups.contains(group));
         let is_suspect = needs_reconciliation(host, i, master);
         let nodes =
-            if is_suspect { self.nodes_unheard(&host.core, reconciler, &map) } else { Vec::new() };
-        let early = host.replicas[i].slots.early_recovery().map(<[_]>::to_vec);
+            if is_suspect { self.unconfirmed(&host.core, reconciler, &map) } else { Vec::new() };
+        let early = host.replicas[i].slots.legacy_recovery().map(<[_]>::to_vec);
         let is_complete = groups.is_empty()
             && early.is_none()
             && (nodes.is_empty() || !reconciler.is_within_timeout(now))
             && reconciler.inventories.values().all(|it| it.map_epoch <= map.epoch);
-        if is_complete && matches!(reconciler.stage, Stage::RollCall) {
-            (reconciler.stage, reconciler.ask_at, reconciler.asked) = (Stage::Count, now, 0);
-            // Otherwise a late message began it, and no group is halted.
-            return is_suspect || reconciler.inventories.values().any(|it| it.halt > Index::ZERO);
+        if is_complete && matches!(reconciler.stage, Stage::Probing) {
+            (reconciler.stage, reconciler.next_query_at, reconciler.attempts) =
+                (Stage::Collect, now, 0);
+            // If no epoch may be lost and no group is halted, a stale message started this reconciliation needlessly.
+            return is_suspect
+                || reconciler.inventories.values().any(|it| it.halt_index > Index::ZERO);
         }
         if is_complete {
             let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED };
-            propose_outcome(host, now, i, master, reconciler, (&map, skipped), abandoned);
+            propose_outcome(host, now, i, master, reconciler, (&map, skipped), lost_groups);
         }
-        if now >= reconciler.ask_at {
-            reconciler.ask_at = now + ASKS.after(reconciler.asked);
-            reconciler.asked = reconciler.asked.saturating_add(1);
-            let round = if matches!(reconciler.stage, Stage::Count) { reconciler.round } else { 0 };
+        if now >= reconciler.next_query_at {
+            reconciler.next_query_at = now + QUERY_BACKOFF.after(reconciler.attempts);
+            reconciler.attempts = reconciler.attempts.saturating_add(1);
+            let round =
+                if matches!(reconciler.stage, Stage::Collect) { reconciler.round } else { 0 };
             for &group in &groups {
-                tell_group(host, movement, now, group, By::Any, &Message::Census { round });
+                send_to_group(host, movement, now, group, Route::All, &Message::Census { round });
             }
-            if let Some(abandoned) = early.filter(|_| !host.replicas[i].has_orders_in_flight()) {
-                host.order(i, &Order::Recovered { abandoned });
+            if let Some(lost_groups) = early.filter(|_| !host.replicas[i].has_control_in_flight()) {
+                host.queue_control_entry(i, &Order::Recovered { lost_groups });
             }
         }
-        if now >= reconciler.line_at && !groups.is_empty() {
-            reconciler.line_at = now + LINE_INTERVAL;
+        if now >= reconciler.next_log_at && !groups.is_empty() {
+            reconciler.next_log_at = now + LOG_INTERVAL;
             for &group in &groups {
-                host.core.inquire(group);
+                host.core.query_location(group);
             }
-            report_unheard(&groups);
+            log_missing_groups(&groups);
         }
         true
     }
 
     /// The nodes that may have a newer map than `map`. Those that a recovery left out of a group are taken as lost.
-    fn nodes_unheard(&self, core: &Core, reconciler: &Reconciler, map: &ShardMap) -> Vec<NodeId> {
+    fn unconfirmed(&self, core: &Core, reconciler: &Reconciler, map: &ShardMap) -> Vec<NodeId> {
         let recovered = reconciler.inventories.values().filter(|it| it.inventory.is_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
         let leaves_out = |group: GroupId, node: NodeId| {
-            let known = core.directory.find(group).filter(|known| known.is_led());
+            let known = core.directory.find(group).filter(|known| known.has_had_leader());
             map.group(group).is_some_and(|info| info.members.contains(&node))
                 && known.is_some_and(|known| !known.configuration.is_voter(node))
         };
-        let is_unheard = |&node: &NodeId| match self.leader.map_of(node) {
+        let is_unheard = |&node: &NodeId| match self.leader.acked_epoch(node) {
             Some(epoch) => epoch > map.epoch,
             None if core.peers.is_up(node) => true,
             None => !recovered.iter().any(|&group| leaves_out(group, node)),
@@ -236,22 +236,22 @@ impl Placement {
         others.filter(is_unheard).collect()
     }
 
-    fn send_award(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
-        if let Some(award) = self.leader.reconciler.as_ref().and_then(|it| it.award(group)) {
-            tell_group(host, movement, now, group, By::Usual, &Message::Award(award));
+    fn send_slots(&self, host: &mut Host, movement: &mut Movement, now: Time, group: GroupId) {
+        if let Some(award) = self.leader.reconciler.as_ref().and_then(|it| it.slots_of(group)) {
+            send_to_group(host, movement, now, group, Route::LastKnown, &Message::Award(award));
         }
     }
 }
 
 /// Whether the shard master has or may have lost epochs.
 fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
-    master.recovered().is_some()
-        || host.replicas[i].slots.early_recovery().is_some()
-        || master.latest().epoch < host.core.map_for_slots().epoch
+    master.pending_recovery().is_some()
+        || host.replicas[i].slots.legacy_recovery().is_some()
+        || master.latest().epoch < host.core.migration_map().epoch
 }
 
-fn newest_of<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
-    let here = core.map_for_slots();
+fn newest_map<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
+    let here = core.migration_map();
     if here.epoch > master.latest().epoch { here } else { master.latest() }
 }
 
@@ -262,39 +262,41 @@ fn propose_outcome(
     master: &Master,
     reconciler: &mut Reconciler,
     (newest, skipped): (&ShardMap, u64),
-    abandoned: Vec<GroupId>,
+    lost: Vec<GroupId>,
 ) {
     let epoch =
         reconciler.inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
     let mut next = master.clone();
     let losses = Losses::default();
-    if next.reconcile(newest.clone(), epoch + 1, &abandoned, losses, WallTime(0)).is_err() {
+    if next.reconcile(newest.clone(), epoch + 1, &lost, losses, WallTime(0)).is_err() {
         return;
     }
     let inventories = reconciler.inventories.iter().map(|(&group, it)| (group, &it.inventory));
-    let mut reconciliation = Reconciliation::of(&inventories.collect(), next.latest());
-    let traces = reconciler.inventories.iter().map(|(&group, it)| (group, &it.traces[..]));
-    let torn = Torn::find(traces, &reconciliation);
-    reconciliation.set_torn(&torn.iter().flat_map(Torn::slots).collect());
+    let mut reconciliation = Reconciliation::new(&inventories.collect(), next.latest());
+    let traces = reconciler.inventories.iter().map(|(&group, it)| (group, &it.txn_records[..]));
+    let torn_transactions = TornTransaction::find(traces, &reconciliation);
+    reconciliation
+        .set_partly_applied(&torn_transactions.iter().flat_map(TornTransaction::slots).collect());
     let order = Order::Reconcile {
         epoch: epoch + 1,
         map: &encode_map(newest),
-        abandoned,
-        doubted: runs_of(&reconciliation.losses.doubted),
-        emptied: runs_of(&reconciliation.losses.emptied),
-        torn: runs_of(&reconciliation.losses.torn),
+        lost,
+        suspect: to_slot_runs(&reconciliation.losses.maybe_stale),
+        emptied: to_slot_runs(&reconciliation.losses.emptied),
+        torn: to_slot_runs(&reconciliation.losses.partly_applied),
     };
-    if let Ok((_, index)) = host.propose_order(now, i, &order) {
-        reconciler.stage = Stage::Proposed(index, Outcome { epoch, reconciliation, torn });
+    if let Ok((_, index)) = host.propose_control(now, i, &order) {
+        reconciler.stage =
+            Stage::Proposed(index, Outcome { epoch, reconciliation, torn_transactions });
     }
 }
 
-fn tell_group(
+fn send_to_group(
     host: &mut Host,
     movement: &mut Movement,
     now: Time,
     group: GroupId,
-    by: By,
+    by: Route,
     message: &Message<'_>,
 ) {
     let mut frame = Vec::new();
@@ -302,7 +304,7 @@ fn tell_group(
     movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
 }
 
-fn report_unheard(groups: &[GroupId]) {
+fn log_missing_groups(groups: &[GroupId]) {
     let names: Vec<String> = groups.iter().map(GroupId::to_string).collect();
     tracing::error!(
         "recovered groups serve nothing until all groups have said which slots they have; waiting for {}. Start or \

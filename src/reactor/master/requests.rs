@@ -7,45 +7,46 @@ use sunstar_wire::peer::PeerBody;
 
 use super::Placement;
 use super::leader::Request;
-use super::map::say_progress_again;
+use super::map::resend_progress;
 use super::views::transition;
-use crate::admin::{Administration, Asked, Asker, Question};
+use crate::admin::{Administration, Caller, Kind, LeaderRequest};
 use crate::convert::map::{decode_command, encode_command_by, encode_map};
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, refusal};
 use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
 use crate::movement::Movement;
-use crate::movement::paths::{By, Origin};
-use crate::state::clients::proposed::Awaited;
+use crate::movement::paths::{Origin, Route};
+use crate::state::clients::proposed::Pending;
 use crate::state::master::Decision;
 use crate::users::state::Users;
 
 impl Placement {
     /// Handles a request to the shard master, or forwards it to the leader of group 0.
-    pub(crate) fn ask(
+    pub(crate) fn handle_request(
         &mut self,
         host: &mut Host,
         administration: &mut Administration,
         users: &mut Users,
         now: Time,
-        asker: Asker,
+        asker: Caller,
         request: MasterRequest,
     ) {
-        let leader = host.position(META).filter(|&i| host.replicas[i].governs());
+        let leader = host.position(META).filter(|&i| host.replicas[i].may_decide());
         let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
-        let only_reads =
-            matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_question());
+        let is_read_only =
+            matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
         let question =
-            |ticket| Question { ticket, group: META, asked: Asked::Placement, only_reads };
-        self.reports |= matches!((asker, &request), (Asker::Here(_), MasterRequest::State { .. }));
+            |ticket| LeaderRequest { ticket, group: META, kind: Kind::Placement, is_read_only };
+        self.sends_reports |=
+            matches!((asker, &request), (Caller::Local(_), MasterRequest::State { .. }));
         let begun = match (leader, asker, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
-                self.take_request(host, now, i, Request { asker, operation }, author)
+                self.submit_request(host, now, i, Request { caller: asker, operation }, author)
             }
-            (None, Asker::Here(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
+            (None, Caller::Local(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
                 administration.ask_leader(host, question(ticket), &operation)
             }
-            (_, Asker::Here(_), _) if is_older => {
+            (_, Caller::Local(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
                     --cluster-version-max";
                 Err(refusal(GroupReason::NotReady, message.to_owned()))
@@ -54,7 +55,7 @@ impl Placement {
                 users.propose(host, now, i, asker, &table)
             }
             (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
-                self.leader.attribute(now, group, author, is_withdrawn);
+                self.leader.record_author(now, group, author, is_withdrawn);
                 return administration.answer_placement(
                     &mut host.core,
                     asker,
@@ -62,19 +63,19 @@ impl Placement {
                 );
             }
             (Some(i), _, MasterRequest::Report { node, load }) => {
-                let forecast = self.load_reported(host, now, i, node, load).map(Box::new);
+                let forecast = self.handle_load_report(host, now, i, node, load).map(Box::new);
                 let view = PlacementView { forecast, ..PlacementView::default() };
                 return administration.answer_placement(&mut host.core, asker, Ok(view));
             }
             (Some(i), _, MasterRequest::State { node, state }) => {
-                let outlook = self.state_reported(host, now, i, node, *state).map(Box::new);
+                let outlook = self.handle_state_report(host, now, i, node, *state).map(Box::new);
                 let view = PlacementView { outlook, ..PlacementView::default() };
                 return administration.answer_placement(&mut host.core, asker, Ok(view));
             }
-            (None, Asker::Here(ticket), request) => {
+            (None, Caller::Local(ticket), request) => {
                 administration.ask_leader(host, question(ticket), &request)
             }
-            (None, Asker::Node(..), _) => {
+            (None, Caller::Node(..), _) => {
                 let message = format!("{} does not lead the meta group", host.core.config.node);
                 Err(refusal(GroupReason::NoLeader, message))
             }
@@ -86,7 +87,7 @@ impl Placement {
 
     /// Handles a message from another group's leader: a question about an epoch, its progress or
     /// inventory, or a manual change.
-    pub(crate) fn told(
+    pub(crate) fn receive(
         &mut self,
         host: &mut Host,
         movement: &mut Movement,
@@ -105,25 +106,25 @@ impl Placement {
                 let Some((gained, lost)) = transition(master, group, epoch) else { return };
                 let mut frame = Vec::new();
                 Message::Transition { epoch, gained, lost }.encode(&mut frame);
-                let by = origin.map_or(By::Usual, |origin| By::Node(origin.node));
+                let by = origin.map_or(Route::LastKnown, |origin| Route::Via(origin.node));
                 movement.send_to_leader(host, now, META, group, by, AlignedBuf::copy_of(&frame));
             }
             Message::Progress { group, epoch, members_epoch, arriving, leaving }
-                if self.leader.leads.is_some() =>
+                if self.leader.term.is_some() =>
             {
                 let progress = GroupProgress { epoch, members_epoch, arriving, leaving };
                 let known = self.leader.progress.entry(group).or_insert(progress);
-                // An earlier report may arrive late.
+                // Progress reports may arrive out of order, so an older one must not replace a newer one.
                 if progress.is_later_than(known) {
                     *known = progress;
                 }
-                // This may be the last group that a newer version waited for.
+                // A version upgrade may have been waiting only for this group's report.
                 host.touch(i);
             }
             Message::Inventory(ref answer) => {
-                self.inventory_received(host, movement, now, i, answer);
+                self.handle_inventory(host, movement, now, i, answer);
             }
-            // Leaders of groups may give no other commands.
+            // Group leaders may only submit `SetMembers` and `SetLeader`.
             Message::DoneByHand { command }
                 if let Ok(
                     ref command @ (Command::SetMembers { group, .. }
@@ -132,7 +133,7 @@ impl Placement {
             {
                 let command = &encode_command_by(command, self.leader.author_of(now, group));
                 let order = Order::Govern { command };
-                if let Err(refused) = host.propose_order(now, i, &order) {
+                if let Err(refused) = host.propose_control(now, i, &order) {
                     tracing::debug!(refused.message, "the map does not take note now");
                 }
             }
@@ -141,35 +142,34 @@ impl Placement {
     }
 
     /// Resends the map to the nodes that have not confirmed it, if that is due.
-    pub(crate) fn tell_map_again(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
-        if self.leader.tell_at.is_some_and(|at| at <= now)
+    pub(crate) fn resend_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+        if self.leader.resend_at.is_some_and(|at| at <= now)
             && let Some(i) = host.position(META)
         {
-            self.tell_map(host, movement, now, i);
+            self.distribute_map(host, movement, now, i);
         }
     }
 
     /// Proposes the shard master's first map, if group 0 is led here and has none yet.
-    pub(crate) fn found_master(&mut self, host: &mut Host, now: Time) {
+    pub(crate) fn bootstrap_master(&mut self, host: &mut Host, now: Time) {
         let Some(i) = host.position(META).filter(|&i| host.replicas[i].touched) else { return };
         let replica = &host.replicas[i];
         let term = replica.raft.term();
-        let wanted = replica.governs() && replica.shard_master.master.is_none();
-        if !wanted || self.leader.founded_in == Some(term) || host.core.persistence.is_full() {
+        let wanted = replica.may_decide() && replica.shard_master.master.is_none();
+        if !wanted || self.leader.bootstrap_term == Some(term) || host.core.persistence.is_full() {
             return;
         }
-        let map = encode_map(&self.founding_map(&host.core));
-        // A cluster that is held at an older version has to be told, like any other that is upgraded.
-        let balances =
-            self.balances.filter(|_| host.core.peers.versions.knows.rules().has_policy());
-        if host.propose_order(now, i, &Order::FoundMaster { map: &map, balances }).is_ok() {
-            self.leader.founded_in = Some(term);
+        let map = encode_map(&self.bootstrap_map(&host.core));
+        // A cluster capped at an older version gets no initial policy. Like any upgraded cluster, it must opt in.
+        let auto_rebalance =
+            self.initial_balancing.filter(|_| host.core.peers.versions.knows.rules().has_policy());
+        if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
+            self.leader.bootstrap_term = Some(term);
         }
     }
 
-    /// After a turn's entries of group 0 were applied: answers requests, and sends the map to nodes
-    /// that have an older one.
-    pub(crate) fn note(
+    /// After group 0 applied entries: answers requests, and sends the map to nodes that have an older one.
+    pub(crate) fn after_apply(
         &mut self,
         host: &mut Host,
         movement: &mut Movement,
@@ -183,26 +183,27 @@ impl Placement {
         }
         let replica = &mut host.replicas[i];
         let decisions = std::mem::take(&mut replica.shard_master.decisions);
-        let leads = replica.governs().then(|| replica.raft.term());
-        if self.leader.observe(leads) {
-            say_progress_again(host, movement);
+        let leads = replica.may_decide().then(|| replica.raft.term());
+        if self.leader.update_term(leads) {
+            resend_progress(host, movement);
         }
-        self.settle_requests(host, administration, now, i, &decisions);
-        self.note_reconciliation(host, now, i, &decisions);
-        users.note(host, administration, now, i, &decisions);
+        self.answer_applied(host, administration, now, i, &decisions);
+        self.update_reconciliation(host, now, i, &decisions);
+        users.after_apply(host, administration, now, i, &decisions);
         let replica = &host.replicas[i];
         if let Some(master) = replica.shard_master.master.as_deref() {
             self.leader.watch_idle_groups(&host.core, now, master.latest());
-            if users.is_spreading() && replica.machine.rules().confirms_users_without_idle_groups()
+            if users.is_propagating()
+                && replica.machine.rules().confirms_users_without_idle_groups()
             {
-                users.exempt(self.leader.emptied(master.latest()));
+                users.set_exempt_groups(self.leader.empty_groups(master.latest()));
             }
         }
-        self.tell_map(host, movement, now, i);
+        self.distribute_map(host, movement, now, i);
     }
 
     /// Answers the requests whose entries were applied or replaced.
-    fn settle_requests(
+    fn answer_applied(
         &mut self,
         host: &mut Host,
         administration: &mut Administration,
@@ -212,7 +213,7 @@ impl Placement {
     ) {
         let applied = host.replicas[i].applied_index();
         while let Some(awaited) = self.leader.proposed.take_upto(applied) {
-            let Awaited { term, index, by: Request { asker, operation } } = awaited;
+            let Pending { term, index, waiter: Request { caller, operation } } = awaited;
             let wall = host.replicas[i].log_time(&host.core, now);
             let found = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             let answer = match (
@@ -220,7 +221,9 @@ impl Placement {
                 &host.replicas[i].shard_master.master,
             ) {
                 (Some(Ok(_)), Some(master)) => {
-                    self.leader.view(master, &operation, || self.leader.outlook(host, now, wall, i))
+                    self.leader.placement_answer(master, &operation, || {
+                        self.leader.supervisor_view(host, now, wall, i)
+                    })
                 }
                 (Some(Err(refused)), _) => Err(refused_by_master(refused)),
                 _ => {
@@ -228,28 +231,28 @@ impl Placement {
                     Err(refusal(GroupReason::NoLeader, message))
                 }
             };
-            administration.answer_placement(&mut host.core, asker, answer);
+            administration.answer_placement(&mut host.core, caller, answer);
         }
     }
 
     /// Passes the newest map to this node and, on the leader, to all nodes that are up.
-    fn tell_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time, i: usize) {
-        self.leader.tell_at = None;
+    fn distribute_map(&mut self, host: &mut Host, movement: &mut Movement, now: Time, i: usize) {
+        self.leader.resend_at = None;
         let replica = &host.replicas[i];
         let Some(epoch) = replica.shard_master.epoch().filter(|_| !replica.is_quarantined()) else {
             return;
         };
-        let nodes = self.leader.nodes_to_tell(now, epoch, &host.core.peers);
-        if nodes.is_empty() && self.newest_map(&host.core) >= epoch {
+        let nodes = self.leader.nodes_to_sync(now, epoch, &host.core.peers);
+        if nodes.is_empty() && self.newest_epoch(&host.core) >= epoch {
             return;
         }
         let master = host.replicas[i].shard_master.master.as_ref().expect("looked at above");
         let bytes = encode_map(master.latest());
-        self.map_told(host, movement, now, epoch, &bytes);
+        self.receive_map(host, movement, now, epoch, &bytes);
         for node in nodes {
             let body = PeerBody::Map { epoch, body: &bytes };
             if host.core.peers.send_body(node, META, Term(0), &body) {
-                self.leader.note_told(node, epoch, now);
+                self.leader.record_map_sent(node, epoch, now);
             }
         }
     }

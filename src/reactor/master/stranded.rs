@@ -5,11 +5,11 @@
 //!                                                       └ if it holds up a node, or after `--replace-after`
 //! ```
 //!
-//! Safety rests on the last condition alone. A group that rests in the newest epoch serves all that
-//! the map gives it, and asks no other group about a frozen slot. So once all others rest, a
-//! stranded group has at most outdated copies. If it only seemed to be lost, an ID is used up.
+//! Safety depends on the last condition alone. A group *rests* when it has finished all slot moves of the newest epoch.
+//! It then serves all slots that the map gives it, and asks no other group about a frozen slot. So once all others
+//! rest, a stranded group has at most outdated copies. If it only seemed to be lost, an ID is used up.
 //!
-//! Nothing here is durable: a new leader finds the same groups by the map and by who is up.
+//! Nothing here is durable: a new leader finds the same groups from the map and the nodes' liveness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,28 +19,28 @@ use sunstar_wire::movement::Order;
 
 use super::Placement;
 use super::arranging::may_propose;
-use super::checks::{incarnations, may_hold};
+use super::checks::{incarnations, may_host};
 use super::inventories::Reconciler;
-use super::leader::Leader;
+use super::leader::MasterLeader;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 
-/// How often groups are reviewed while one seems stranded.
-const REVIEW_EVERY: Micros = Micros::from_millis(200);
+/// How often idle groups are reviewed while one of them seems to lack a majority.
+const REVIEW_INTERVAL: Micros = Micros::from_millis(200);
 
-/// How soon a replacement is tried again that has met unapplied entries in group 0's log.
+/// The delay before retrying a group replacement that was blocked by unapplied entries in group 0's log.
 const RETRY_AFTER: Micros = Micros::from_millis(20);
 
-/// How long a group must seem stranded while some node is down, and while none is.
-const PATIENCE: Micros = Micros::from_secs(3);
-const PATIENCE_ALL_UP: Micros = Micros::from_secs(30);
+/// How long an idle group must seem to lack a majority to count as stranded: with a node down, and with all up.
+const TIMEOUT: Micros = Micros::from_secs(3);
+const TIMEOUT_ALL_UP: Micros = Micros::from_secs(30);
 
-/// The most groups that are replaced at once. Each takes an epoch, which is planned in one turn.
-const REPLACED_MAX: usize = 16;
+/// The maximum number of groups replaced at once. Each needs an epoch, and all are planned in one event-loop turn.
+const REPLACED_GROUPS_MAX: usize = 16;
 
 impl Placement {
-    /// Reviews the idle groups if that is due, and replaces the stranded ones if it is time.
+    /// If a review is due, finds the idle groups that have lost their majority, and proposes their replacement.
     pub(crate) fn review_idle_groups(&mut self, host: &mut Host, now: Time) {
         let leader = &mut self.leader;
         if leader.idle_review_at.take_if(|at| *at <= now).is_none() {
@@ -50,8 +50,8 @@ impl Placement {
         let (core, replica) = (&host.core, &host.replicas[i]);
         let Some(master) = replica.shard_master.master.as_deref() else { return };
         leader.find_stranded(core, now, master.latest());
-        leader.idle_review_at = (!leader.suspects.is_empty()).then_some(now + REVIEW_EVERY);
-        let groups = leader.due_for_succession(core, now, master);
+        leader.idle_review_at = (!leader.suspects.is_empty()).then_some(now + REVIEW_INTERVAL);
+        let groups = leader.groups_to_replace(core, now, master);
         if groups.is_empty() || !replica.machine.rules().amends_placements() {
             return;
         }
@@ -61,26 +61,26 @@ impl Placement {
         }
         let mut up = incarnations(master.latest(), &core.config, &core.peers);
         up.retain(|it| is_up(core, it.0));
-        let commands = master.succession(&groups, &up);
+        let commands = master.successors(&groups, &up);
         if !commands.is_empty() {
             tracing::info!(?groups, "new groups replace idle ones that have no majority");
         }
         for command in commands.iter().map(encode_command) {
-            if host.propose_order(now, i, &Order::Govern { command: &command }).is_err() {
+            if host.propose_control(now, i, &Order::Govern { command: &command }).is_err() {
                 break;
             }
         }
     }
 }
 
-impl Leader {
+impl MasterLeader {
     /// Schedules a review of the idle groups, unless all nodes are up and all groups follow `map`.
     pub(super) fn watch_idle_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
-        if self.leads.is_some()
+        if self.term.is_some()
             && self.idle_review_at.is_none()
-            && (down(core, map).next().is_some() || !self.is_followed(map))
+            && (down_nodes(core, map).next().is_some() || !self.has_converged(map))
         {
-            self.idle_review_at = Some(now + REVIEW_EVERY);
+            self.idle_review_at = Some(now + REVIEW_INTERVAL);
         }
     }
 
@@ -93,51 +93,54 @@ impl Leader {
             let is_silent = self.progress.get(&info.id).is_none_or(|at| at.epoch < map.epoch);
             if lacks_majority(core, map, info) {
                 suspects.insert(info.id, since);
-            } else if is_silent && has_moved(info) {
-                // Only a leader announces a group's real members, so they may be unknown here.
-                // A node that has just returned may be one of them.
+            } else if is_silent && has_changed_members(info) {
+                // Restart the timeout whenever a node comes back. That node may be a member of the group, whose actual
+                // members are unknown here until a leader announces them.
                 suspects.insert(info.id, last_return.map_or(since, |at| at.max(since)));
             }
         }
-        let patience = if down(core, map).next().is_some() { PATIENCE } else { PATIENCE_ALL_UP };
+        let patience =
+            if down_nodes(core, map).next().is_some() { TIMEOUT } else { TIMEOUT_ALL_UP };
         let stranded = suspects.iter().filter(|it| *it.1 + patience <= now);
-        self.supervisor.stranded = stranded.map(|it| *it.0).collect();
+        self.supervisor.quorumless = stranded.map(|it| *it.0).collect();
         self.suspects = suspects;
     }
 
-    /// The stranded groups that are to be replaced now.
-    fn due_for_succession(&self, core: &Core, now: Time, master: &Master) -> Vec<GroupId> {
+    /// Returns the idle groups without a majority that should be replaced now.
+    fn groups_to_replace(&self, core: &Core, now: Time, master: &Master) -> Vec<GroupId> {
         let (map, policy) = (master.latest(), master.policy());
         let (stranded, others): (Vec<_>, Vec<_>) =
-            map.groups.iter().partition(|it| self.supervisor.stranded.contains(&it.id));
-        let rests =
-            |it: &&GroupInfo| self.progress.get(&it.id).is_some_and(|at| at.rests_in(map.epoch));
-        // A recovered group may have lost a slot of which a stranded one still has a copy.
-        if !others.iter().all(rests) || self.reconciler.as_ref().is_some_and(Reconciler::is_open) {
+            map.groups.iter().partition(|it| self.supervisor.quorumless.contains(&it.id));
+        let rests = |it: &&GroupInfo| {
+            self.progress.get(&it.id).is_some_and(|at| at.has_finished_epoch(map.epoch))
+        };
+        // Wait for any reconciliation: a recovered group may have lost a slot of which an unreachable group has a copy.
+        if !others.iter().all(rests) || self.reconciler.as_ref().is_some_and(Reconciler::is_waiting)
+        {
             return Vec::new();
         }
         let holds_up_drain = |group: GroupId| {
             let mut lanes = map.lanes_of(group).filter_map(|lane| map.group(lane));
             lanes.any(|info| {
-                map.draining.iter().any(|&it| may_hold(&core.directory, &self.progress, info, it))
+                map.draining.iter().any(|&it| may_host(&core.directory, &self.progress, info, it))
             })
         };
-        // A new disk is let in only once every group has answered. With all nodes up, none can return.
-        let is_waiting_vain =
-            self.supervisor.refuses_any(core.config.node) || down(core, map).next().is_none();
-        let repairs =
-            policy.replace_after_s > 0 && down(core, map).any(|it| !policy.away.contains(&it));
+        // Do not wait for the group to recover if it blocks the admission of a new disk, or if no node is down.
+        let is_waiting_vain = self.supervisor.rejects_any_peer(core.config.node)
+            || down_nodes(core, map).next().is_none();
+        let repairs = policy.replace_after_s > 0
+            && down_nodes(core, map).any(|it| !policy.away.contains(&it));
         let delay = Micros::from_secs(policy.replace_after_s.into());
         let is_due = |group: &GroupId| {
             let is_overdue = is_waiting_vain || repairs && self.suspects[group] + delay <= now;
             holds_up_drain(*group)
                 || is_overdue && !policy.is_paused && !policy.pinned.contains(group)
         };
-        stranded.iter().map(|it| it.id).filter(is_due).take(REPLACED_MAX).collect()
+        stranded.iter().map(|it| it.id).filter(is_due).take(REPLACED_GROUPS_MAX).collect()
     }
 
     /// The groups that own no slots in `map`, and are known to serve none.
-    pub(super) fn emptied(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+    pub(super) fn empty_groups(&self, map: &ShardMap) -> BTreeSet<GroupId> {
         let owners = map.owning_groups();
         let have_all = owners.iter().all(|group| {
             self.progress.get(group).is_some_and(|at| at.epoch >= map.epoch && at.arriving == 0)
@@ -145,36 +148,36 @@ impl Leader {
         let has_given_all = |group: GroupId| {
             let last = map.handovers().rfind(|it| it.ranges.iter().any(|run| run.2 == group));
             let epoch = last.or_else(|| map.handovers().next()).map_or(0, |it| it.epoch);
-            self.progress.get(&group).is_some_and(|at| at.rests_in(epoch))
+            self.progress.get(&group).is_some_and(|at| at.has_finished_epoch(epoch))
         };
         let idle = map.groups.iter().map(|it| it.id).filter(|it| owners.binary_search(it).is_err());
         idle.filter(|&group| have_all || has_given_all(group)).collect()
     }
 
-    /// The stranded groups that are known to serve no slots, so that nothing waits for them.
-    pub(super) fn written_off(&self, map: &ShardMap) -> BTreeSet<GroupId> {
-        let stranded = &self.supervisor.stranded;
-        if stranded.is_empty() { BTreeSet::new() } else { stranded & &self.emptied(map) }
+    /// Returns the groups that lack a majority and are known to serve no slots, so that nothing needs to wait for them.
+    pub(super) fn lost_empty_groups(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+        let stranded = &self.supervisor.quorumless;
+        if stranded.is_empty() { BTreeSet::new() } else { stranded & &self.empty_groups(map) }
     }
 }
 
-/// Whether too few are up of the voters that a group or one of its lanes has, or is to have.
+/// Whether a group or one of its lanes lacks a reachable majority of its current or planned voters.
 fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
     let lacks = |voters: &[NodeId]| {
         let up = voters.iter().filter(|&&node| is_up(core, node)).count();
         !voters.is_empty() && 2 * up <= voters.len()
     };
     let known = map.lanes_of(info.id).filter_map(|lane| core.directory.find(lane));
-    let mut announced = known.filter(|it| it.is_led()).map(|it| &it.configuration);
+    let mut announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
     lacks(&info.members)
         || announced.any(|it| lacks(&it.voters) || lacks(&it.outgoing) || lacks(&it.voters_next))
 }
 
-fn has_moved(info: &GroupInfo) -> bool {
+fn has_changed_members(info: &GroupInfo) -> bool {
     info.members_epoch > info.born || info.members != info.founders
 }
 
-fn down(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
+fn down_nodes(core: &Core, map: &ShardMap) -> impl Iterator<Item = NodeId> {
     map.nodes.iter().map(|node| node.id).filter(|&node| !is_up(core, node))
 }
 

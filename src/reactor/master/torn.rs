@@ -1,11 +1,11 @@
-//! The transactions across groups that a lost majority may have left in part, as far as a
-//! reconciliation finds their records.
+//! Finds the cross-group transactions that a lost majority may have left partly applied, from the records that a
+//! reconciliation collects.
 //!
-//! A slot that may have lost writes serves nothing until it is awarded. So no transaction that
-//! needs it can end before the reconciliation, and its records are still there, in whichever group.
-//! Afterwards they are resolved like any others.
+//! A slot that may have lost writes serves nothing until it is reassigned. So no transaction that needs it can end
+//! before the reconciliation, and its records are still there, in whichever group. Afterwards they are resolved like
+//! any others.
 //!
-//! | Found | In doubt |
+//! | Found | Slots that may lack the writes |
 //! |---|---|
 //! | A decision | Each of its slots that may have lost writes: even a prepare there may be that of an earlier try |
 //! | A decision in a primary slot that may have lost writes | Also each slot that is not prepared: the others may have aborted it, while a deposed leader logged the commit |
@@ -22,54 +22,54 @@ use sunstar_txn::traces::{self, Trace};
 
 /// A transaction across groups that may have been applied in part.
 #[derive(Clone, Debug)]
-pub(super) struct Torn {
+pub(super) struct TornTransaction {
     transaction: Transaction,
     /// The transaction's slots besides its primary slot, if a decision was found.
     decided: Option<BTreeSet<Slot>>,
-    /// The runs of prepared slots, each with the writes that wait there.
-    holds: Vec<(RangeInclusive<Slot>, String)>,
+    /// The ranges of prepared slots, each with a description of its pending writes.
+    prepares: Vec<(RangeInclusive<Slot>, String)>,
     /// The slots that may lack the transaction's writes.
-    doubted: BTreeSet<Slot>,
+    suspect: BTreeSet<Slot>,
 }
 
-impl Torn {
-    /// Finds the transactions that may be left in part, from the `traces` that each group has
-    /// reported.
+impl TornTransaction {
+    /// Finds the transactions that may be partly applied, from the transaction records (`traces`) of each group.
     pub(super) fn find<'a>(
         traces: impl Iterator<Item = (GroupId, &'a [u8])>,
         reconciliation: &Reconciliation,
     ) -> Vec<Self> {
         let mut all = BTreeMap::new();
         for (group, bytes) in traces {
-            // Other copies of a slot are deleted with their records.
-            let is_kept = |slot| reconciliation.keeper_of(slot) == group;
+            // Only the surviving copy of a slot counts, because the other copies are deleted with their records.
+            let is_kept = |slot| reconciliation.owner_of(slot) == group;
             for (transaction, trace) in traces::decode(bytes) {
                 let known = all.entry(transaction.nonce).or_insert_with(|| Self::new(transaction));
-                known.add(trace, is_kept);
+                known.add_record(trace, is_kept);
             }
         }
-        let lost = slots_in(&reconciliation.losses);
-        let judged = all.into_values().map(|it| Self { doubted: it.doubted_by(&lost), ..it });
-        judged.filter(|it| !it.doubted.is_empty()).collect()
+        let lost = lost_slots(&reconciliation.losses);
+        let judged =
+            all.into_values().map(|it| Self { suspect: it.find_suspect_slots(&lost), ..it });
+        judged.filter(|it| !it.suspect.is_empty()).collect()
     }
 
     /// All slots that the transaction is known to have.
     pub(super) fn slots(&self) -> BTreeSet<Slot> {
         let decided = self.decided.iter().flatten().copied();
-        decided.chain(self.held()).chain([self.transaction.home]).collect()
+        decided.chain(self.prepared_slots()).chain([self.transaction.home]).collect()
     }
 
     const fn new(transaction: Transaction) -> Self {
-        Self { transaction, decided: None, holds: Vec::new(), doubted: BTreeSet::new() }
+        Self { transaction, decided: None, prepares: Vec::new(), suspect: BTreeSet::new() }
     }
 
-    fn add(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
+    fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
         let home = self.transaction.home;
         match trace {
             Trace::Hold { first, last, writes } if is_kept(first) => {
-                self.holds.push((first..=last, writes));
+                self.prepares.push((first..=last, writes));
             }
-            // A wide transaction's decision names only the first slot of each run.
+            // The decision of a transaction over slot ranges lists only each range's first slot, so assume all slots.
             Trace::Decision(_) if is_kept(home) && self.transaction.is_wide() => {
                 self.decided = Some(Slot::all().filter(|&slot| slot != home).collect());
             }
@@ -80,14 +80,14 @@ impl Torn {
         }
     }
 
-    fn held(&self) -> BTreeSet<Slot> {
+    fn prepared_slots(&self) -> BTreeSet<Slot> {
         let numbers =
-            self.holds.iter().flat_map(|(run, _)| run.start().number()..=run.end().number());
+            self.prepares.iter().flat_map(|(run, _)| run.start().number()..=run.end().number());
         numbers.filter_map(Slot::new).collect()
     }
 
-    fn doubted_by(&self, lost: &SlotSet) -> BTreeSet<Slot> {
-        let (held, is_home_lost) = (self.held(), lost.contains(self.transaction.home));
+    fn find_suspect_slots(&self, lost: &SlotSet) -> BTreeSet<Slot> {
+        let (held, is_home_lost) = (self.prepared_slots(), lost.contains(self.transaction.home));
         let is_doubted = |slot: &Slot| lost.contains(*slot) || is_home_lost && !held.contains(slot);
         match &self.decided {
             Some(slots) => slots.iter().copied().filter(is_doubted).collect(),
@@ -97,11 +97,11 @@ impl Torn {
     }
 }
 
-impl fmt::Display for Torn {
+impl fmt::Display for TornTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text =
             |slots: &BTreeSet<Slot>| slots_text(slots.iter().map(|it| (it.number(), it.number())));
-        let (all, doubted) = (text(&self.slots()), text(&self.doubted));
+        let (all, doubted) = (text(&self.slots()), text(&self.suspect));
         write!(f, "a transaction across groups may be left in part: ")?;
         if self.decided.is_some() {
             write!(f, "it has committed in slots {all}, but slots {doubted} may lack its writes")?;
@@ -112,7 +112,7 @@ impl fmt::Display for Torn {
                 "slots {doubted} discard its writes, but it may have committed in slot {home} and others"
             )?;
         }
-        for (run, writes) in self.holds.iter().filter(|(_, writes)| !writes.is_empty()) {
+        for (run, writes) in self.prepares.iter().filter(|(_, writes)| !writes.is_empty()) {
             write!(
                 f,
                 "; held in {}: {writes}",
@@ -126,8 +126,8 @@ impl fmt::Display for Torn {
     }
 }
 
-fn slots_in(losses: &Losses) -> SlotSet {
-    let runs = losses.doubted.iter().chain(&losses.emptied);
+fn lost_slots(losses: &Losses) -> SlotSet {
+    let runs = losses.maybe_stale.iter().chain(&losses.emptied);
     runs.flat_map(|&(first, last, _)| first..=last).filter_map(Slot::new).collect()
 }
 
@@ -139,35 +139,35 @@ mod tests {
         Slot::new(number).expect("a slot")
     }
 
-    fn hold(number: u16) -> Trace {
+    fn prepare_trace(number: u16) -> Trace {
         Trace::Hold { first: slot(number), last: slot(number), writes: String::new() }
     }
 
-    /// The slots in doubt of a transaction whose home is 0, if `group` has these traces. g1 keeps all slots.
-    fn doubted(since: u64, (group, traces): (u32, &[Trace]), lost: u16) -> Vec<u16> {
+    /// Returns the slots that may lack the writes of a transaction with primary slot 0. Group 1 keeps all slots.
+    fn suspect_slots(since: u64, (group, traces): (u32, &[Trace]), lost: u16) -> Vec<u16> {
         let transaction =
             Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4, joins: 0 };
         let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
         let losses = Losses { emptied: vec![(lost, lost, GroupId(1))], ..Losses::default() };
-        let outcome = Reconciliation { keepers: vec![(0, 16_383, GroupId(1))], losses };
-        let torn = Torn::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
-        torn.iter().flat_map(|it| &it.doubted).map(|it| it.number()).collect()
+        let outcome = Reconciliation { owners: vec![(0, 16_383, GroupId(1))], losses };
+        let torn = TornTransaction::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
+        torn.iter().flat_map(|it| &it.suspect).map(|it| it.number()).collect()
     }
 
     #[test]
-    fn only_what_a_lost_slot_can_have_torn_is_in_doubt() {
-        let decided = [Trace::Decision(vec![slot(1), slot(2)]), hold(1)];
-        let undecided = [hold(1), hold(2)];
+    fn only_slots_affected_by_a_lost_slot_are_suspect() {
+        let decided = [Trace::Decision(vec![slot(1), slot(2)]), prepare_trace(1)];
+        let undecided = [prepare_trace(1), prepare_trace(2)];
         for (lost, of_decided, of_undecided) in [
             (0, vec![2], vec![1, 2]),
             (1, vec![1], vec![1, 2]),
             (2, vec![2], vec![1, 2]),
             (3, vec![], vec![]),
         ] {
-            assert_eq!(doubted(1, (1, &decided), lost), of_decided, "{lost}");
-            assert_eq!(doubted(1, (1, &undecided), lost), of_undecided, "{lost}");
-            assert!(doubted(1, (2, &decided), lost).is_empty(), "that copy is not kept");
+            assert_eq!(suspect_slots(1, (1, &decided), lost), of_decided, "{lost}");
+            assert_eq!(suspect_slots(1, (1, &undecided), lost), of_undecided, "{lost}");
+            assert!(suspect_slots(1, (2, &decided), lost).is_empty(), "that copy is not kept");
         }
-        assert_eq!(doubted(0, (1, &decided), 3), [3], "it has all slots");
+        assert_eq!(suspect_slots(0, (1, &decided), 3), [3], "it has all slots");
     }
 }

@@ -1,30 +1,30 @@
 //! The shard master's answers to administrators and to groups.
 
 use sunstar_base::GroupId;
-use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, Outlook, ShardMap, Transition};
+use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, PlanStatus, ShardMap, SlotTransition};
 use sunstar_wire::map::SlotRun;
 
-use super::leader::Leader;
+use super::leader::MasterLeader;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
 use crate::messages::master::{
     EpochView, GroupPlacement, NodePlacement, PlacementAnswer, PlacementOperation, PlacementView,
 };
-use crate::state::movement::deciding::first_slots;
+use crate::state::movement::deciding::initial_slots;
 use crate::state::movement::state::runs_of;
 
-impl Leader {
+impl MasterLeader {
     /// The shard master's answer to an operation that was applied.
-    pub(super) fn view(
+    pub(super) fn placement_answer(
         &self,
         master: &Master,
         operation: &PlacementOperation,
-        outlook: impl FnOnce() -> Option<Outlook>,
+        outlook: impl FnOnce() -> Option<PlanStatus>,
     ) -> PlacementAnswer {
         let asked = match operation {
             PlacementOperation::Query { epoch } => epoch.unwrap_or(master.latest().epoch),
             _ => master.latest().epoch,
         };
-        let Some(map) = master.query(asked) else {
+        let Some(map) = master.map_at(asked) else {
             let newest = master.latest().epoch;
             let message =
                 format!("epoch {asked} never was, or is too long ago; the newest is {newest}");
@@ -52,7 +52,7 @@ impl Leader {
             peer_address: node.peer_address.clone(),
             draining: map.draining.contains(&node.id),
         });
-        let written_off = self.written_off(master.latest());
+        let written_off = self.lost_empty_groups(master.latest());
         let groups = map.groups.iter().map(|info| GroupPlacement {
             stranded: written_off.contains(&info.id) && asked == master.latest().epoch,
             ..self.group_view(&map, info)
@@ -98,10 +98,11 @@ pub(super) fn transition(
     group: GroupId,
     epoch: u64,
 ) -> Option<(Vec<SlotRun>, Vec<SlotRun>)> {
-    let after = master.query(epoch)?;
+    let after = master.map_at(epoch)?;
     if epoch == FIRST_EPOCH {
-        return Some((first_slots(&after, group), Vec::new()));
+        return Some((initial_slots(&after, group), Vec::new()));
     }
-    let Transition { gained, lost } = Transition::between(&master.query(epoch - 1)?, &after, group);
+    let SlotTransition { gained, lost } =
+        SlotTransition::between_maps(&master.map_at(epoch - 1)?, &after, group);
     Some((runs_of(gained), runs_of(lost)))
 }

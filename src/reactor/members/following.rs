@@ -1,4 +1,4 @@
-//! A group's members follow the shard map, and the map follows what is done to a group by hand.
+//! Reconciles each group's members with the shard map, and records manual membership changes in the map.
 //!
 //! ```text
 //!  map: members since epoch e ──▶ leader, whose log has not settled e: one change of members ──▶ done
@@ -20,80 +20,80 @@
 //! because it is of no use elsewhere. The map says which lanes a group has, and the group's log
 //! adds each once it has a leader.
 //!
-//! A member that is up with another disk than its group expects is taken in first (`replacement`),
-//! because any other change may wait for it.
+//! A member that is up with another disk than its group expects is admitted first (`replacement`), because any other
+//! change may wait for it.
 //!
-//! Every step is decided from the log and the map, and repeated until it is done, so a new leader
-//! goes on where the last one was. A change waits for its new nodes, as any change of members does.
+//! Every step is decided from the log and the map, and repeated until it is done, so a new leader resumes where the
+//! last one stopped. A change waits for its new nodes, as any change of members does.
 
 use sunstar_base::{GroupId, Incarnation, Index, Micros, NodeId, Time};
 use sunstar_placement::{Command, GroupInfo, META};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use super::Reviews;
+use super::MembershipChecks;
 use super::operations::{change_members, with_voters};
-use super::replacement::{name_incarnations, replace_member, uncounted_member};
+use super::replacement::{mismatched_member, record_incarnations, replace_member};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupReason;
-use crate::messages::whereabouts::Whereabouts;
+use crate::messages::whereabouts::GroupLocation;
 use crate::movement::Movement;
 use crate::replica::Replica;
 
 /// How often groups whose members differ from the map's are reviewed.
-const LOOK_EVERY: Micros = Micros::from_millis(100);
+const REVIEW_INTERVAL: Micros = Micros::from_millis(100);
 
 /// The state that a leader reads to decide about its group's members.
-struct View<'a> {
+struct MembersView<'a> {
     replica: &'a Replica,
     core: &'a Core,
 }
 
 /// A step that brings a group's members and the map closer together.
 enum Step {
-    /// Take a member in as the incarnation that is up.
-    TakeIn(NodeId, Incarnation),
+    /// Admit the incarnation with which a member is now running.
+    AdmitIncarnation(NodeId, Incarnation),
     /// Begin a change to these members.
-    Change { voters: Vec<NodeId>, learners: Vec<NodeId> },
+    ChangeMembers { voters: Vec<NodeId>, learners: Vec<NodeId> },
     /// Log that the group has the members of this epoch.
-    Settle { epoch: u64 },
-    /// Have the map name the members that the group has.
-    TellMaster(Command),
+    MarkConverged { epoch: u64 },
+    /// Ask the shard master to record the group's actual members in the map.
+    UpdateMap(Command),
     /// Ask other nodes which members the group has.
-    Inquire,
+    QueryMembers,
 }
 
-impl View<'_> {
-    /// The next step of a group whose members are unsettled; `None` while it has to wait.
+impl MembersView<'_> {
+    /// Returns the next step in reconciling the group's members with the map; `None` while the group must wait.
     fn next_step(&self, info: &GroupInfo) -> Option<Step> {
-        if let Some((node, incarnation)) = self.uncounted_member() {
-            Some(Step::TakeIn(node, incarnation))
+        if let Some((node, incarnation)) = self.mismatched_member() {
+            Some(Step::AdmitIncarnation(node, incarnation))
         } else if info.id.lane() > 0 {
-            self.follow_group()
-        } else if self.is_to_follow() {
-            self.follow_map(info)
-        } else if self.has_other_members() {
-            self.lead_map(info)
+            self.step_towards_group()
+        } else if self.must_follow_map() {
+            self.step_towards_map(info)
+        } else if self.members_differ() {
+            self.update_map(info)
         } else {
             None
         }
     }
 
-    /// Whether a group led here has other members than the map names or than are up, or fewer lanes.
-    fn is_unsettled(&self) -> bool {
-        self.replica.governs()
-            && (self.has_other_members()
-                || self.uncounted_member().is_some()
+    /// Whether a group led here differs from the map in members or lanes, or has a member with an unexpected incarnation.
+    fn needs_reconciling(&self) -> bool {
+        self.replica.may_decide()
+            && (self.members_differ()
+                || self.mismatched_member().is_some()
                 || self.replica.missing_lane(&self.core.map).is_some())
     }
 
-    fn uncounted_member(&self) -> Option<(NodeId, Incarnation)> {
-        uncounted_member(self.core, self.replica.raft.configuration())
+    fn mismatched_member(&self) -> Option<(NodeId, Incarnation)> {
+        mismatched_member(self.core, self.replica.raft.configuration())
     }
 
-    /// Whether a group's members differ from the map's, or a further lane's from its group's.
-    fn has_other_members(&self) -> bool {
+    /// Whether a group's members differ from the map's, or a secondary lane's from its group's.
+    fn members_differ(&self) -> bool {
         let replica = self.replica;
         let configuration = replica.raft.configuration();
         if replica.group.lane() > 0 {
@@ -103,51 +103,50 @@ impl View<'_> {
         }
         if replica.group == META {
             let has_more = configuration.is_staged() || !configuration.learners.is_empty();
-            return configuration.voters != replica.membership.placed || has_more;
+            return configuration.voters != replica.membership.map_members || has_more;
         }
-        let known = replica.slots.is_born() && !replica.membership.placed.is_empty();
-        known && (configuration.voters != replica.membership.placed || self.is_to_follow())
+        let known = replica.slots.has_begun() && !replica.membership.map_members.is_empty();
+        known && (configuration.voters != replica.membership.map_members || self.must_follow_map())
     }
 
-    /// For a further lane: the members of its group, as far as they are known here; `None` during a
-    /// change of voters.
+    /// For a secondary lane: returns the last known members of its group; `None` during a change of voters.
     fn members_of_group(&self) -> Option<&Configuration> {
         let known = &self.core.directory.find(self.replica.group.base())?.configuration;
         (!known.is_joint() && !known.voters.is_empty()).then_some(known)
     }
 
-    /// Whether the group is to follow the map, and not the map the group.
-    fn is_to_follow(&self) -> bool {
+    /// Whether the group's members must change to match the map, rather than the map to match the group.
+    fn must_follow_map(&self) -> bool {
         let configuration = self.replica.raft.configuration();
         let is_to_go = |learner: &NodeId| self.core.map.draining.contains(learner);
         // While a change is staged, some learners are future voters.
         let has_to_drop = !configuration.is_staged() && configuration.learners.iter().any(is_to_go);
-        self.map_decides() || has_to_drop
+        self.map_decides_voters() || has_to_drop
     }
 
     /// Whether the map decides the group's voters, and not an administrator's manual change.
-    fn map_decides(&self) -> bool {
+    fn map_decides_voters(&self) -> bool {
         let replica = self.replica;
         replica.group == META || replica.slots.members_epoch() < replica.membership.epoch
     }
 
-    /// Takes a group one step nearer to the members that the map gave it.
-    fn follow_map(&self, info: &GroupInfo) -> Option<Step> {
+    /// Returns the next step towards the members that the map assigns to the group.
+    fn step_towards_map(&self, info: &GroupInfo) -> Option<Step> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
-        // A staged change goes on to other voters by itself, unless it is undone.
+        // A staged change (learners awaiting promotion) will change the voters by itself, unless it is undone.
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
         let has_them = configuration.voters == info.members && configuration.learners.is_empty();
         let is_settled = !changes && has_them && raft.is_configuration_committed();
         if is_settled {
-            let settle = Step::Settle { epoch: info.members_epoch };
-            return self.has_lanes_with(&info.members, info.id).then_some(settle);
+            let settle = Step::MarkConverged { epoch: info.members_epoch };
+            return self.lanes_have_members(&info.members, info.id).then_some(settle);
         }
-        let voters = if self.map_decides() { &info.members } else { &configuration.voters };
+        let voters = if self.map_decides_voters() { &info.members } else { &configuration.voters };
         Some(self.change_towards(voters, &[]))
     }
 
-    /// The next change on the way to these members.
+    /// Returns the next configuration change towards `voters` and `learners`.
     fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> Step {
         let present = self.replica.raft.configuration();
         let (voters, learners) = match self.without_awaited_voters(voters) {
@@ -160,17 +159,20 @@ impl View<'_> {
         // A staged change may wait for ever for a node that the map has given up, so it is undone
         // first.
         let to_others = present.is_staged() && present.voters_next != voters;
-        Step::Change { voters: if to_others { present.voters.clone() } else { voters }, learners }
+        Step::ChangeMembers {
+            voters: if to_others { present.voters.clone() } else { voters },
+            learners,
+        }
     }
 
-    /// The present voters but those that are down and not `wanted`, if a future voter may be waiting for them.
+    /// Returns the current voters without those that are down and not `wanted`, if they may block a future voter.
     ///
-    /// A node whose log was once damaged doubts its votes even in groups that it joins much later, until it has heard
-    /// every voter. A dead voter would in turn stay until its successor votes, so it must go first.
+    /// A node whose log was once damaged does not vote, even in groups that it joins much later, until every voter has
+    /// answered it. A dead voter normally stays until its successor votes, so here it must be removed first.
     fn without_awaited_voters(&self, wanted: &[NodeId]) -> Option<Vec<NodeId>> {
         let (raft, core) = (&self.replica.raft, self.core);
         let present = raft.configuration();
-        // Every new replica is in doubt while it catches up, which is no reason to undo its staging.
+        // Every new replica counts as possibly missing data while it catches up, so consider only caught-up learners.
         let needed =
             if present.voters_next == wanted { raft.configuration_index() } else { Index(1) };
         let waits = |&node: &NodeId| {
@@ -188,78 +190,79 @@ impl View<'_> {
             .then_some(remaining)
     }
 
-    /// Whether the further lanes of `group` have these `members` too, as far as is known here. A
-    /// group counts as settled only with all its lanes.
-    fn has_lanes_with(&self, members: &[NodeId], group: GroupId) -> bool {
+    /// Whether all secondary lanes of `group` are known to have `members`. A change is complete only when they do.
+    fn lanes_have_members(&self, members: &[NodeId], group: GroupId) -> bool {
         self.core.map.lanes_of(group).skip(1).all(|lane| {
             let known = self.core.directory.find(lane).map(|known| &known.configuration);
             known.is_some_and(|it| it.voters == members && !it.is_joint() && it.learners.is_empty())
         })
     }
 
-    /// Takes a lane one step nearer to the members that its group has.
-    fn follow_group(&self) -> Option<Step> {
+    /// Returns a lane's next step towards the members of its group.
+    fn step_towards_group(&self) -> Option<Step> {
         let wanted = self.members_of_group()?;
-        // After a restart this core knows the founders, or the members of a snapshot. They may have left long ago.
+        // After a restart this core knows only the founding members or those of a snapshot, which may be long outdated.
         let known = self.core.directory.find(self.replica.group.base())?;
-        if !known.is_led() || known.committed.0 < known.term {
-            return Some(Step::Inquire);
+        if !known.has_had_leader() || known.committed.0 < known.term {
+            return Some(Step::QueryMembers);
         }
         Some(self.change_towards(&wanted.voters, &wanted.learners))
     }
 
-    /// Has the map name the members that an administrator gave a group, once that change is
-    /// committed.
-    fn lead_map(&self, info: &GroupInfo) -> Option<Step> {
+    /// Returns the step that records a manual membership change in the map, once that change is committed.
+    fn update_map(&self, info: &GroupInfo) -> Option<Step> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
         (!changes && raft.is_configuration_committed()).then(|| {
             let (group, members) = (info.id, configuration.voters.clone());
-            let since = info.members_epoch;
-            Step::TellMaster(Command::SetMembers { group, members, since })
+            let epoch = info.members_epoch;
+            Step::UpdateMap(Command::SetMembers { group, members, epoch })
         })
     }
 }
 
-impl Reviews {
+impl MembershipChecks {
     /// Schedules a comparison of the groups' members with the map's, no later than `at`.
-    pub(crate) fn look_at_members_at(&mut self, at: Time) {
-        self.members_at = Some(self.members_at.map_or(at, |known| known.min(at)));
+    pub(crate) fn schedule_comparison(&mut self, at: Time) {
+        self.next_comparison_at = Some(self.next_comparison_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Schedules a comparison with the map if the members of the replica at `i` are unsettled. The
-    /// replica may just have begun to lead.
-    pub(crate) fn note_members(&mut self, host: &Host, now: Time, i: usize) {
-        if self.members_at.is_none() && members_view(host, i).is_unsettled() {
-            self.look_at_members_at(now + LOOK_EVERY);
+    /// Schedules a comparison with the map if the replica at `i`, perhaps a new leader, has members that differ.
+    pub(crate) fn watch_members(&mut self, host: &Host, now: Time, i: usize) {
+        if self.next_comparison_at.is_none() && members_view(host, i).needs_reconciling() {
+            self.schedule_comparison(now + REVIEW_INTERVAL);
         }
     }
 
     /// When a comparison is due: takes the next step for each group led here whose members differ
     /// from the map's.
-    pub(crate) fn look_at_members(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
-        if self.members_at.is_none_or(|at| at > now) {
+    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut Movement, now: Time) {
+        if self.next_comparison_at.is_none_or(|at| at > now) {
             return;
         }
-        self.members_at = None;
+        self.next_comparison_at = None;
         let map = host.core.map.clone();
         for i in 0..host.replicas.len() {
             let Some(info) = map.group(host.replicas[i].group) else { continue };
-            if !members_view(host, i).is_unsettled() {
+            if !members_view(host, i).needs_reconciling() {
                 continue;
             }
-            self.look_at_members_at(now + LOOK_EVERY);
+            self.schedule_comparison(now + REVIEW_INTERVAL);
             match members_view(host, i).next_step(info) {
-                Some(Step::TakeIn(node, incarnation)) => take_in(host, now, i, node, incarnation),
-                Some(Step::Change { voters, learners }) => {
-                    bring_members(host, now, i, &voters, &learners);
+                Some(Step::AdmitIncarnation(node, incarnation)) => {
+                    admit_incarnation(host, now, i, node, incarnation)
                 }
-                Some(Step::Settle { epoch }) => host.order(i, &Order::MembersSettled { epoch }),
-                Some(Step::TellMaster(command)) => {
-                    movement.tell_done_by_hand(host, now, info.id, &command);
+                Some(Step::ChangeMembers { voters, learners }) => {
+                    propose_members(host, now, i, &voters, &learners);
                 }
-                Some(Step::Inquire) => host.core.inquire(info.id.base()),
+                Some(Step::MarkConverged { epoch }) => {
+                    host.queue_control_entry(i, &Order::MembersSettled { epoch })
+                }
+                Some(Step::UpdateMap(command)) => {
+                    movement.report_manual_change(host, now, info.id, &command);
+                }
+                Some(Step::QueryMembers) => host.core.query_location(info.id.base()),
                 None => {}
             }
             if let Some(lane) = host.replicas[i].missing_lane(&host.core.map) {
@@ -269,7 +272,7 @@ impl Reviews {
     }
 }
 
-fn take_in(host: &mut Host, now: Time, i: usize, node: NodeId, incarnation: Incarnation) {
+fn admit_incarnation(host: &mut Host, now: Time, i: usize, node: NodeId, incarnation: Incarnation) {
     let group = host.replicas[i].group;
     match replace_member(host, now, i, node, incarnation) {
         Ok(()) => tracing::info!(%group, %node, %incarnation, "a member is taken in with its disk"),
@@ -277,11 +280,11 @@ fn take_in(host: &mut Host, now: Time, i: usize, node: NodeId, incarnation: Inca
     }
 }
 
-fn bring_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], learners: &[NodeId]) {
+fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], learners: &[NodeId]) {
     let group = host.replicas[i].group;
     let mut target = with_voters(host.replicas[i].raft.configuration(), voters);
     target.learners = learners.iter().copied().filter(|it| !voters.contains(it)).collect();
-    name_incarnations(host, i, &mut target);
+    record_incarnations(host, i, &mut target);
     match change_members(host, now, i, &target) {
         Ok(()) => tracing::info!(%group, members = ?voters, "members follow the map"),
         Err(refused) if refused.reason == GroupReason::UnderWay => {}
@@ -294,16 +297,16 @@ fn bring_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], learne
 /// Proposes to add `lane` to its group's merge, once the lane has a leader: all other lanes will
 /// wait for it.
 fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
-    let is_led = host.core.directory.find(lane).is_some_and(Whereabouts::is_led);
-    if !is_led || host.replicas[i].has_orders_in_flight() {
+    let is_led = host.core.directory.find(lane).is_some_and(GroupLocation::has_had_leader);
+    if !is_led || host.replicas[i].has_control_in_flight() {
         return;
     }
-    if let Ok((_, index)) = host.propose_order(now, i, &Order::AddLane { lane }) {
-        host.replicas[i].ordered = index;
+    if let Ok((_, index)) = host.propose_control(now, i, &Order::AddLane { lane }) {
+        host.replicas[i].last_control_index = index;
         tracing::info!(%lane, "a lane is to take part");
     }
 }
 
-fn members_view(host: &Host, i: usize) -> View<'_> {
-    View { replica: &host.replicas[i], core: &host.core }
+fn members_view(host: &Host, i: usize) -> MembersView<'_> {
+    MembersView { replica: &host.replicas[i], core: &host.core }
 }

@@ -1,7 +1,7 @@
 //! Which nodes hold each group, and which replicas this core therefore hosts.
 //!
-//! Owns the core's [`Reviews`]. Offers to create and retire replicas (`presence`), to keep `state::directory` current
-//! (`whereabouts`), and to change a group's members for the map (`following`) or for an administrator (`operations`,
+//! Owns the core's [`MembershipChecks`]. Creates and retires replicas (`presence`), keeps `state::directory` current
+//! (`whereabouts`), and changes a group's members for the map (`following`) or for an administrator (`operations`,
 //! `replacement`).
 
 mod following;
@@ -12,20 +12,20 @@ pub(crate) mod whereabouts;
 
 use sunstar_base::Time;
 
-/// When the core reviews its groups' members.
-pub(crate) struct Reviews {
+/// The timers for the core's checks of group membership.
+pub(crate) struct MembershipChecks {
     /// When to look for replicas that are to leave this node.
-    departures_at: Option<Time>,
-    /// When members are next compared with the map's; `None` while all agree.
-    members_at: Option<Time>,
+    retire_at: Option<Time>,
+    /// When the groups' members are next compared with the shard map; `None` while they all match.
+    next_comparison_at: Option<Time>,
 }
 
-impl Reviews {
+impl MembershipChecks {
     pub(crate) fn new(now: Time) -> Self {
-        Self { departures_at: None, members_at: Some(now) }
+        Self { retire_at: None, next_comparison_at: Some(now) }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.departures_at.into_iter().chain(self.members_at).min()
+        self.retire_at.into_iter().chain(self.next_comparison_at).min()
     }
 }

@@ -4,17 +4,17 @@ use sunstar_base::{GroupId, NodeId, Time};
 use sunstar_placement::{Command, META};
 use sunstar_raft::{Configuration, TransferError};
 
-use super::replacement::{name_incarnations, replace_member};
+use super::replacement::{record_incarnations, replace_member};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{
     GroupAnswer, GroupMembers, GroupOperation, GroupReason, GroupRefusal, MemberProgress,
-    not_changed, refusal,
+    reconfigure_refusal, refusal,
 };
 use crate::movement::Movement;
 
 /// Carries out an administrator's operation on a group, if its leader is here.
-pub(crate) fn operate(
+pub(crate) fn execute(
     host: &mut Host,
     movement: &mut Movement,
     now: Time,
@@ -35,7 +35,7 @@ pub(crate) fn operate(
             if !command.chooses_lane_leader()
                 || host.core.cluster_version().rules().keeps_lane_leaders()
             {
-                movement.tell_done_by_hand(host, now, group, &command);
+                movement.report_manual_change(host, now, group, &command);
             }
         }
         GroupOperation::Replace { node, incarnation } => {
@@ -43,9 +43,9 @@ pub(crate) fn operate(
         }
         change => {
             let present = host.replicas[i].raft.configuration();
-            let mut target = target(group, present, change)?;
-            name_incarnations(host, i, &mut target);
-            check_free_to_choose(group, present, &target)?;
+            let mut target = target_configuration(group, present, change)?;
+            record_incarnations(host, i, &mut target);
+            check_manual_change(group, present, &target)?;
             change_members(host, now, i, &target)?;
         }
     }
@@ -82,7 +82,7 @@ pub(super) fn change_members(
     let wall = host.log_time(i, now);
     let replica = host.touch(i);
     let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
-    changed.map(|_| ()).map_err(|error| not_changed(&error))
+    changed.map(|_| ()).map_err(|error| reconfigure_refusal(&error))
 }
 
 fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
@@ -131,7 +131,7 @@ pub(crate) fn describe_members(host: &Host, i: usize) -> GroupMembers {
 }
 
 /// The configuration that an operation leads to from the one in force.
-fn target(
+fn target_configuration(
     group: GroupId,
     present: &Configuration,
     operation: &GroupOperation,
@@ -147,14 +147,14 @@ fn target(
             let message = format!("{node} votes in {group} already");
             return Err(refusal(GroupReason::NoChange, message));
         }
-        GroupOperation::Add { node, learner: true } => put(&mut target.learners, node),
+        GroupOperation::Add { node, learner: true } => insert_sorted(&mut target.learners, node),
         GroupOperation::Promote { node } if !is_learner(&target, node) => {
             let message = format!("{node} is no learner of {group}");
             return Err(refusal(GroupReason::NotALearner, message));
         }
         GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
             target.learners.retain(|&learner| learner != node);
-            put(&mut target.voters, node);
+            insert_sorted(&mut target.voters, node);
         }
         GroupOperation::Remove { node } if !present.is_member(node) => {
             let message = format!("{node} does not belong to {group}");
@@ -173,22 +173,22 @@ fn target(
     Ok(target)
 }
 
-/// The configuration in force, but with these voters, in any order.
+/// Returns the current configuration with its voters replaced by `voters`, which may be in any order.
 pub(super) fn with_voters(present: &Configuration, voters: &[NodeId]) -> Configuration {
     let mut target = present.without_staging();
     target.voters.clear();
     for &voter in voters {
-        put(&mut target.voters, voter);
+        insert_sorted(&mut target.voters, voter);
     }
-    // A learner that was staged to vote, and no longer is to, leaves the group.
+    // Remove learners that become voters, and those that were added only for a promotion that is now cancelled.
     let staged = &present.voters_next;
     target.learners.retain(|it| !voters.contains(it) && !staged.contains(it));
     target
 }
 
-/// Checks that an administrator may choose these members. The map decides the voters of group 0,
-/// and a further lane follows its group.
-fn check_free_to_choose(
+/// Checks that an administrator may choose these members. The map decides the voters of group 0, and a secondary lane
+/// follows its group.
+fn check_manual_change(
     group: GroupId,
     present: &Configuration,
     target: &Configuration,
@@ -207,7 +207,7 @@ fn check_free_to_choose(
     Err(GroupRefusal { remedy, ..refusal(GroupReason::Refused, message) })
 }
 
-fn put(list: &mut Vec<NodeId>, node: NodeId) {
+fn insert_sorted(list: &mut Vec<NodeId>, node: NodeId) {
     if let Err(at) = list.binary_search(&node) {
         list.insert(at, node);
     }

@@ -1,52 +1,51 @@
-//! Nodes that came back with another disk: which answers count, and how one takes another's place.
+//! Handles nodes that return with a new disk (a new incarnation): whose responses count, and how members are replaced.
 //!
-//! The argument is `raft::replacement`'s. Here is the host's part: of a message that its receiver
-//! counts (a vote, an acknowledgement) the sender must be the incarnation that the group's members
-//! name, or, where they name none, the only one that was ever known of its node.
+//! `raft::replacement` has the safety argument. This module enforces that the sender of a vote or acknowledgement is
+//! the incarnation that the group's members name, or, where they name none, the only one that was ever known of its
+//! node.
 //!
-//! An administrator or the shard master begins a replacement while the node is refused. Whatever
-//! becomes of them, and whichever disk the node has in the end, a leader that reaches a member as
-//! another incarnation than its group expects takes that one in ([`uncounted_member`]). That undoes
-//! a replacement whose old disk has returned, and finishes one that has missed a group.
+//! An administrator or the shard master begins a replacement while the node is refused. Whatever becomes of them, and
+//! whichever disk the node has in the end, a leader that reaches a member as another incarnation than its group expects
+//! admits that incarnation ([`mismatched_member`]). That undoes a replacement whose old disk has returned, and finishes
+//! one that has missed a group.
 
 use sunstar_base::{Incarnation, NodeId, Time};
 use sunstar_raft::{Configuration, Message};
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupReason, GroupRefusal, not_changed, refusal};
+use crate::messages::admin::{GroupReason, GroupRefusal, reconfigure_refusal, refusal};
 use crate::planted::{PlantedBug, is_planted};
 
 /// Whether a Raft message is to reach the replica at `i`. Votes and acknowledgements count only
 /// from the expected incarnation.
-pub(crate) fn counts(host: &Host, i: usize, message: &Message) -> bool {
+pub(crate) fn accepts_sender(host: &Host, i: usize, message: &Message) -> bool {
     let configuration = host.replicas[i].raft.configuration();
     !message.body.is_counted()
         || is_planted(PlantedBug::AnyIncarnationCounts)
-        || host.core.peers.counts(configuration, message.from)
+        || host.core.peers.trusts(configuration, message.from)
 }
 
-/// A member that is up as another incarnation than `members` expect, and is to be taken in as that.
+/// Returns a member that runs with a different incarnation than `members` expect, and should be admitted with it.
 ///
-/// A node believes the first incarnation of another that it meets. If it is new itself, that may be
-/// a blank disk which all others refuse. So only an incarnation that was admitted as a replacement
-/// takes a voter's place.
-pub(super) fn uncounted_member(
+/// A node trusts the first incarnation that it sees of a peer. For a new node, that may be a blank disk which all
+/// others refuse. So only an incarnation that was admitted as a replacement takes a voter's place.
+pub(super) fn mismatched_member(
     core: &Core,
     members: &Configuration,
 ) -> Option<(NodeId, Incarnation)> {
-    // Older programs do not check with whom they speak, and may lead next.
+    // An older program may become the next leader, and it does not check its peers' incarnations.
     if !core.cluster_version().rules().undoes_replacements() {
         return None;
     }
     members.voters.iter().chain(&members.learners).find_map(|&node| {
-        let incarnation = core.peers.other_incarnation(members, node)?;
+        let incarnation = core.peers.unexpected_incarnation(members, node)?;
         let was_let_in = core.peers.identity(node).is_some_and(|(_, first)| !first);
         (was_let_in || !members.is_voter(node)).then_some((node, incarnation))
     })
 }
 
-/// Puts another incarnation of a node in the place of the one that is a member.
+/// Proposes to replace the member `node` with its new `incarnation`.
 pub(super) fn replace_member(
     host: &mut Host,
     now: Time,
@@ -59,7 +58,7 @@ pub(super) fn replace_member(
     let replica = host.touch(i);
     let output = &mut replica.output;
     let replaced = replica.raft.replace_member(now, wall, (node, incarnation), output);
-    replaced.map(|_| ()).map_err(|error| not_changed(&error))
+    replaced.map(|_| ()).map_err(|error| reconfigure_refusal(&error))
 }
 
 fn check_replaceable(
@@ -100,7 +99,7 @@ fn check_majority_without(
 ) -> Result<(), GroupRefusal> {
     let answers = |&&voter: &&NodeId| {
         voter == core.config.node
-            || voter != node && core.peers.is_up(voter) && core.peers.counts(members, voter)
+            || voter != node && core.peers.is_up(voter) && core.peers.trusts(members, voter)
     };
     let others = members.voters.iter().filter(answers).count();
     if !members.voters.contains(&node) || 2 * others > members.voters.len() {
@@ -111,8 +110,8 @@ fn check_majority_without(
     Err(GroupRefusal { remedy, ..refusal(GroupReason::NodeDown, message) })
 }
 
-/// Notes which incarnation each new member is: that one is taken in, and no other.
-pub(super) fn name_incarnations(host: &Host, i: usize, target: &mut Configuration) {
+/// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.
+pub(super) fn record_incarnations(host: &Host, i: usize, target: &mut Configuration) {
     let (present, config) = (host.replicas[i].raft.configuration(), &host.core.config);
     let of = |node| {
         if present.is_member(node) {

@@ -1,29 +1,30 @@
-//! Whether a replica has room for what is committed.
+//! Checks whether a replica has enough memory to apply its committed entries.
 //!
-//! An entry names the members that had reserved its allowance, with their `--memory`. A member that is named applies
-//! it, unless it has far less memory now: so nothing here holds up a healthy cluster, or a node that restarts.
+//! An entry names the members that had reserved its allowance (the size to which it may grow the state), with their
+//! `--memory`. A member that is named applies it, unless it has far less memory now: so nothing here holds up a healthy
+//! cluster, or a node that restarts.
 //!
-//! Other entries were proposed while the member was away. It applies them while the node stays within its overdraft, and
-//! *stalls* otherwise. It never decides differently: it goes on when other groups have made room, or with its leader's
-//! state, if that is small enough by now. Meanwhile it takes no entries, serves no reads, and hands its leadership over.
+//! Other entries were proposed while the member was away. It applies them while the node stays within its overcommit
+//! limit, and *stalls* otherwise. It never decides differently: it resumes when other groups have freed memory, or with
+//! its leader's state, if that is small enough by now. Meanwhile it takes no entries, serves no reads, and hands its
+//! leadership over.
 
 use sunstar_base::{Bytes, NodeId, Time};
 use sunstar_raft::EntryKind;
 use sunstar_raft::hosting::Fitness;
-use sunstar_wire::allowance::AllowanceView;
-use sunstar_wire::peer::RoomMessage;
+use sunstar_wire::allowance::GrowthLimitView;
+use sunstar_wire::peer::MemoryMessage;
 
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::memory::gate::Stall;
+use crate::state::memory::gate::MemoryStall;
 
-/// A member honours its reservation unless its `--memory` has since fallen by more than one part in
-/// `LOWERED_PART`.
-const LOWERED_PART: u64 = 5;
+/// The divisor N: a member honours an earlier reservation unless its `--memory` has since dropped by more than 1/N.
+const TOLERATED_LIMIT_DROP_DIVISOR: u64 = 5;
 
-/// On a crowded core, one follower's backlog may take the limit of bytes in flight divided by this.
-const BACKLOG_PART: u64 = 4;
+/// On a core at its limit of bytes in flight, one follower's unapplied entries may use 1/N of the limit.
+const BACKLOG_LIMIT_DIVISOR: u64 = 4;
 
 impl Replica {
     /// Whether there is memory for the committed entries that Raft has handed out.
@@ -32,71 +33,70 @@ impl Replica {
         let Some(first) = self.output.committed.first() else { return true };
         let is_own = self.is_leader() && first.term == self.raft.term();
         // Entries of lanes are checked when they are merged.
-        if is_own && !self.waits_to_apply() || self.is_merged() {
+        if is_own && !self.waits_to_apply() || self.is_multi_lane() {
             return true;
         }
         let commands = self.output.committed.iter().filter(|it| it.kind == EntryKind::Command);
-        let bytes_max = commands.map(|entry| unreserved(&entry.payload, core)).max();
-        self.has_room_for(core, now, bytes_max.unwrap_or(0))
+        let bytes_max = commands.map(|entry| unreserved_size(&entry.payload, core)).max();
+        self.has_memory_for(core, now, bytes_max.unwrap_or(0))
     }
 
     /// Whether there is memory for the entry that is merged next. `payload` is `None` if that has
     /// no commands.
     pub(crate) fn may_merge(&mut self, core: &mut Core, now: Time, payload: Option<&[u8]>) -> bool {
-        let bytes_max = payload.map_or(0, |payload| unreserved(payload, core));
-        self.has_room_for(core, now, bytes_max)
+        let bytes_max = payload.map_or(0, |payload| unreserved_size(payload, core));
+        self.has_memory_for(core, now, bytes_max)
     }
 
     #[inline]
-    fn has_room_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
-        if self.room.gate.is_paused {
+    fn has_memory_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
+        if self.memory.gate.is_paused {
             return false;
         }
-        if bytes_max == 0 && self.room.gate.stall.is_none() {
+        if bytes_max == 0 && self.memory.gate.stall.is_none() {
             return true;
         }
-        self.count(core);
+        self.update_usage(core);
         let growth = bytes_max.saturating_sub(self.machine.bytes());
-        if growth <= core.spare() {
+        if growth <= core.overcommit_headroom() {
             self.end_stall(core);
             return true;
         }
         let review_at = now + core.config.election_timeout;
-        let stall = Stall { bytes_max, review_at, is_declared: false, is_reported: false };
-        self.room.gate.stall.get_or_insert(stall).bytes_max = bytes_max;
-        if core.memory.stalled.insert(self.group) {
-            core.memory.share.lack.stalled = growth;
-            core.want_round();
-            self.room.wake(&mut core.memory, self.group, review_at);
+        let stall = MemoryStall { bytes_max, review_at, has_timed_out: false, is_reported: false };
+        self.memory.gate.stall.get_or_insert(stall).bytes_max = bytes_max;
+        if core.memory.stalled_groups.insert(self.group) {
+            core.memory.share.demand.stalled_bytes = growth;
+            core.request_rebalance();
+            self.memory.schedule_review(&mut core.memory, self.group, review_at);
         }
         false
     }
 
     /// By how many bytes the entries of a stalled replica may grow its state.
-    pub(super) fn stalled_growth(&self) -> Option<u64> {
-        self.room.gate.stall.map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
+    pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
+        self.memory.gate.stall.map(|stall| stall.bytes_max.saturating_sub(self.machine.bytes()))
     }
 
-    /// Bytes of the committed entries in memory that are not applied.
-    fn backlog(&self) -> u64 {
+    /// The bytes of the committed entries in memory that are not applied.
+    fn backlog_bytes(&self) -> u64 {
         let uncommitted = self.raft.bytes_loaded_after(self.raft.commit_index());
         self.raft.bytes_loaded_after(self.raft.applied_index()).saturating_sub(uncommitted) as u64
     }
 
-    /// Declares a stall that has lasted, and looks for a way out: hands over, or asks the leader
-    /// for its state.
+    /// Tries to resolve a lasting memory stall by transferring leadership or by requesting the leader's state.
     pub(super) fn review_stall(&mut self, core: &mut Core, now: Time) {
-        let Some(stall) = &mut self.room.gate.stall else { return };
+        let Some(stall) = &mut self.memory.gate.stall else { return };
         let (group, is_due) = (self.group, stall.review_at <= now);
         if is_due {
             stall.review_at = now + core.config.election_timeout;
         }
-        let Stall { bytes_max, review_at, is_declared, is_reported } = *stall;
-        // A core without a portion cannot apply either, but its node may well have the memory.
-        let lacks_memory = is_due && core.has_portion();
-        stall.is_declared |= is_due;
+        let MemoryStall { bytes_max, review_at, has_timed_out, is_reported } = *stall;
+        // Before the node's memory is divided among its cores, a stall does not mean that the node lacks memory.
+        let lacks_memory = is_due && core.has_memory_share();
+        stall.has_timed_out |= is_due;
         stall.is_reported |= lacks_memory;
-        self.room.wake(&mut core.memory, group, review_at);
+        self.memory.schedule_review(&mut core.memory, group, review_at);
         if !is_due {
             return;
         }
@@ -111,43 +111,43 @@ impl Replica {
                  nothing until there is room. Raise --memory, delete keys, or move groups to other nodes"
             );
         }
-        if !is_declared {
+        if !has_timed_out {
             self.refuse_all_requests(core);
         }
-        core.want_round();
+        core.request_rebalance();
         if self.is_leader() {
-            self.move_off(core, now);
+            self.transfer_to_next_voter(core, now);
         } else if lacks_memory
-            && !self.reception.is_active()
+            && !self.download.is_active()
             && let Some(leader) = self.raft.leader()
         {
-            let others = core.node_state() - self.counted.state;
-            let bytes = core.config.overdrawn_max().saturating_sub(others);
-            self.say_of_room(core, now, leader, RoomMessage::Stalled { bytes });
+            let others = core.node_bytes() - self.counted.state;
+            let bytes = core.config.overcommit_bytes_max().saturating_sub(others);
+            self.send_memory_message(core, now, leader, MemoryMessage::Stalled { bytes });
         }
     }
 
-    /// Sends this state to a stalled member, if it fits the `bytes` that the member has room for.
-    pub(super) fn help_stalled(&mut self, core: &mut Core, now: Time, node: NodeId, bytes: u64) {
+    /// Sends a snapshot to a member that is stalled for memory, if the state fits in the `bytes` that it has free.
+    pub(super) fn sync_stalled(&mut self, core: &mut Core, now: Time, node: NodeId, bytes: u64) {
         let Some(matched) = self.raft.match_index(node) else { return };
         if self.machine.bytes() > bytes || self.is_quarantined() || self.waits_to_apply() {
             return;
         }
         if self.log_applied().0 > matched {
-            self.begin_sending(core, node, now);
-        } else if self.unapplied() == 0 && !core.persistence.is_full() {
-            // A member takes only a state that is ahead of its log.
+            self.send_snapshot(core, node, now);
+        } else if self.unapplied_count() == 0 && !core.persistence.is_full() {
+            // A member accepts only a snapshot that is ahead of its log, so append an empty entry first.
             let time = self.log_time(core, now);
             let _ = self.raft.propose(now, time, Bytes::default(), &mut self.output);
         }
     }
 }
 
-/// How much work the replica at `i` has memory for. Entries that it cannot apply would fill the memory by themselves.
+/// Returns whether the replica at `i` has memory to accept more entries. Unapplied entries alone could fill it.
 #[inline]
 pub(crate) fn memory_fitness(host: &Host, i: usize) -> Fitness {
     let replica = &host.replicas[i];
-    if replica.is_stalled() || replica.room.gate.is_paused && host.is_crowded(0) {
+    if replica.is_stalled() || replica.memory.gate.is_paused && host.exceeds_in_flight(0) {
         Fitness::Exhausted
     } else if replica.lanes.is_saturated() || is_backlogged(host, replica) {
         Fitness::Saturated
@@ -156,18 +156,18 @@ pub(crate) fn memory_fitness(host: &Host, i: usize) -> Fitness {
     }
 }
 
-/// Whether a follower applies so slowly that its entries crowd the core. Only committed entries count, because the
-/// follower gets rid of those without further appends.
+/// Whether a follower applies so slowly that its entries exhaust the core's in-flight limit. Only committed entries
+/// count, because the follower can free those without further appends.
 fn is_backlogged(host: &Host, replica: &Replica) -> bool {
     replica.has_more_to_apply()
-        && host.is_crowded(0)
-        && replica.backlog() > host.core.config.in_flight_bytes_max() / BACKLOG_PART
+        && host.exceeds_in_flight(0)
+        && replica.backlog_bytes() > host.core.config.in_flight_bytes_max() / BACKLOG_LIMIT_DIVISOR
 }
 
-/// The size that an entry may give the state; 0 if this node had reserved that.
+/// Returns the size to which an entry may grow the state; 0 if this node had reserved that much.
 #[inline]
-fn unreserved(payload: &[u8], core: &Core) -> u64 {
-    let Some(allowance) = AllowanceView::of_entry(payload) else { return 0 };
-    let keeps = |then: u64| core.config.memory_max >= then - then / LOWERED_PART;
+fn unreserved_size(payload: &[u8], core: &Core) -> u64 {
+    let Some(allowance) = GrowthLimitView::from_entry(payload) else { return 0 };
+    let keeps = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
     if allowance.memory_of(core.config.node).is_some_and(keeps) { 0 } else { allowance.bytes_max }
 }

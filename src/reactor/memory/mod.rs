@@ -10,21 +10,22 @@
 //!  --memory ──rounds──▶ a core's share ──requests──▶ a replica's reservation ──offers──▶ the entry's allowance
 //!            (`bank`)     (`share`)   (`reservations`)                       (`asking`)   the least of all members
 //! ```
-//! The replica that proposes a group's commands asks every member to reserve a size for the state,
-//! ahead of use, and writes the least of their offers into each entry. A command that needs more is
-//! undone and put off. Its client sends it again, and by then the members were asked for what it
-//! needs. For that they take back what other groups have reserved and do not use. Only if a member
-//! lacks it even so is the allowance *final*, and the command refused. A refusal stands for a
-//! moment, and then the proposer asks again, so no member has to remember whom to tell of memory
-//! that became free.
+//! The replica that proposes a group's commands asks every member to reserve a size for the state, ahead of use, and
+//! writes the smallest offer into each entry as its *allowance*. A command that needs more is undone and deferred. Its
+//! client sends it again, and by then the members were asked for what it needs. To provide it, they reclaim other
+//! groups' unused reservations. Only if a member lacks it even so is the allowance *final*, and the command refused. A
+//! refusal is valid only briefly, and then the proposer asks again, so no member has to remember whom to notify when
+//! memory is freed.
 //!
-//! While slots leave a full node, or are about to, commands are put off for longer (`relief`).
+//! While slots leave a full node, or are about to, commands are deferred for longer (`relief`).
 //!
-//! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them as
-//! far as it has room, and *stalls* otherwise (`applying`). Copies of states have room of their own (`images`).
+//! A member that is down or silent is left out. When it meets entries that it has reserved nothing for, it applies them
+//! as far as it has free memory, and *stalls* otherwise (`applying`). Copies of states have their own budget
+//! (`images`).
 //!
 //! All that is about `--memory`, and counts a whole state: its *data*, and its *working memory* (`docs/memory.md`). The
-//! cluster's `maxmemory` counts only data. Leaders evict keys for it, or refuse what brings more (`evicting`, `surveying`).
+//! cluster's `maxmemory` counts only data. Leaders evict keys for it, or reject writes that add data (`evicting`,
+//! `surveying`).
 //!
 //! **Invariant:** the shares of a node's cores add up to `--memory` at most, and no reservation grows beyond its core's
 //! share. Nothing here is durable, and only the allowance is replicated. An idle group costs no message and no timer.

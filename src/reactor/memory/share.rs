@@ -1,84 +1,89 @@
-//! A core's share of the node's memory, and its side of the rounds that change it (`bank`).
+//! A core's share of the node's memory, and its part in the rounds that redistribute memory among cores (`bank`).
 
 use sunstar_base::{CoreId, Micros, Time};
 
 use crate::core::Core;
-use crate::messages::memory::{Body, MemoryMessage, Portion, Tally, Usage};
+use crate::messages::memory::{Body, MemoryMessage, Portion, Summary, UsageBytes};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::bank::divide;
-use crate::state::memory::share::BANK;
+use crate::state::memory::share::BALANCER_CORE;
 
-/// The usage that all cores together may leave unreported is about the node's memory divided by
-/// this.
-const UNTOLD_PART: u64 = 64;
+/// The divisor N: the unreported usage of all cores together stays below about 1/N of the node's memory.
+const UNREPORTED_USAGE_DIVISOR: u64 = 64;
 
-/// The smallest change of a core's usage, in bytes, that is worth a round.
-const UNTOLD_MIN: u64 = 256;
+/// The smallest change in a core's memory usage, in bytes, that is reported to the other cores.
+const CHANGE_MIN: u64 = 256;
 
-/// How long a survey's count of the keys in use is believed. A command that still waits is asked for again sooner.
-const SPARED_STANDS: Micros = Micros::from_millis(200);
+/// How long the measured size of the keys used by waiting commands stays valid. Those commands retry sooner.
+const IN_USE_REPORT_TTL: Micros = Micros::from_millis(200);
 
 impl Core {
-    fn usage(&self) -> Usage {
-        let (held, replicas) = (&self.held, self.memory.replicas);
+    fn memory_usage(&self) -> UsageBytes {
+        let (held, replica_count) = (&self.usage, self.memory.replica_count);
         let reserved = if is_planted(PlantedBug::RoomPromisedTwice) { 0 } else { held.reserved };
-        let (state, received, images) = (held.state, held.received, self.memory.image_bytes);
-        let (data, evictable, leaving) = (held.data, held.evictable, held.leaving);
-        Usage {
+        let (state, incoming_snapshots, cow_images) =
+            (held.state, held.incoming, self.memory.image_bytes);
+        let (data, evictable, pending_removal) = (held.data, held.evictable, held.pending_removal);
+        UsageBytes {
             state,
             data,
             evictable,
-            leaving,
-            held: state + reserved,
-            received,
-            images,
-            replicas,
+            pending_removal,
+            total: state + reserved,
+            incoming_snapshots,
+            cow_images,
+            replica_count,
         }
     }
 
-    /// The core's part of the node's memory, for the status. Its states exceed that only if the node's exceed the whole.
-    pub(crate) fn shown_share(&self) -> u64 {
-        let has_room = self.node_state() <= self.config.memory_max;
-        self.portion().shown.max(if has_room { self.held.state } else { 0 })
+    /// Returns the core's memory share for the status. It covers the core's states unless the node exceeds its limit.
+    pub(crate) fn displayed_share(&self) -> u64 {
+        let has_room = self.node_bytes() <= self.config.memory_max;
+        self.portion().displayed_bytes.max(if has_room { self.usage.state } else { 0 })
     }
 
     /// The bytes that the core may reserve beyond what it holds.
-    pub(super) fn free(&self) -> u64 {
-        let bytes = if self.is_alone() { self.config.memory_max } else { self.portion().bytes };
-        bytes.saturating_sub(self.usage().held)
+    pub(super) fn reservable_bytes(&self) -> u64 {
+        let bytes = if self.is_only_core() { self.config.memory_max } else { self.portion().bytes };
+        bytes.saturating_sub(self.memory_usage().total)
     }
 
     /// By how many bytes the core's states may grow through entries for which nothing was reserved.
-    pub(super) fn spare(&self) -> u64 {
-        let alone = self.is_alone().then(|| self.config.overdrawn_max());
-        alone.unwrap_or(self.portion().state_max).saturating_sub(self.held.state)
+    pub(super) fn overcommit_headroom(&self) -> u64 {
+        let alone = self.is_only_core().then(|| self.config.overcommit_bytes_max());
+        alone.unwrap_or(self.portion().state_bytes_max).saturating_sub(self.usage.state)
     }
 
-    /// Whether the node's memory has been divided. That waits until all cores have loaded their logs.
-    pub(super) const fn has_portion(&self) -> bool {
-        self.is_alone() || self.memory.share.has_settled(1)
+    /// Whether the node's memory has been divided among its cores, which happens once all have loaded their logs.
+    pub(super) const fn has_memory_share(&self) -> bool {
+        self.is_only_core() || self.memory.share.has_completed(1)
     }
 
     /// Whether some request on the node waits for more memory than is free.
-    pub(super) fn is_squeezed(&self) -> bool {
-        if self.is_alone() { self.memory.share.lack.needed > 0 } else { self.portion().is_squeezed }
+    pub(super) fn is_memory_contended(&self) -> bool {
+        if self.is_only_core() {
+            self.memory.share.demand.needed > 0
+        } else {
+            self.portion().is_contended
+        }
     }
 
-    /// Whether writes that need memory are refused: the node holds more than it may, has less free
-    /// than it last refused, or is at `maxmemory`.
+    /// Whether writes that need memory are rejected: the node exceeds its limit, has less free than the last rejected
+    /// request needed, or is at `maxmemory`.
     pub(crate) fn is_out_of_memory(&self) -> bool {
-        let Some(free) = self.config.memory_max.checked_sub(self.node_state()) else { return true };
-        self.memory.share.refused.is_some_and(|bytes| free < bytes) || self.is_at_maxmemory()
+        let Some(free) = self.config.memory_max.checked_sub(self.node_bytes()) else { return true };
+        self.memory.share.refused_bytes.is_some_and(|bytes| free < bytes) || self.is_at_maxmemory()
     }
 
-    /// Notes that the node has refused to let a group grow by `bytes`.
-    pub(super) fn note_refusal(&mut self, bytes: u64) {
-        /// A node with one part in `FREE_PART` of its memory free is not full, whatever it refuses.
-        const FREE_PART: u64 = 16;
-        self.memory.share.refused = Some(bytes.min(self.config.memory_max / FREE_PART));
+    /// Records that the node has refused to let a group grow by `bytes`.
+    pub(super) fn record_memory_refusal(&mut self, bytes: u64) {
+        /// The divisor N: a node with at least 1/N of its memory free does not count as full, even if it rejects a request.
+        const FREE_MEMORY_DIVISOR: u64 = 16;
+        self.memory.share.refused_bytes =
+            Some(bytes.min(self.config.memory_max / FREE_MEMORY_DIVISOR));
     }
 
-    const fn is_alone(&self) -> bool {
+    const fn is_only_core(&self) -> bool {
         self.config.smp == 1
     }
 
@@ -86,146 +91,148 @@ impl Core {
         &self.memory.share.portion
     }
 
-    /// Asks for a round in which this core has yet to report, and returns its number. A node with
-    /// one core has no rounds, and gets a number that counts as ended.
-    pub(super) fn want_round(&mut self) -> u64 {
-        if self.is_alone() {
+    /// Requests a new round of memory redistribution among the cores, and returns its number. A single-core node has no
+    /// rounds, and gets a number that counts as finished.
+    pub(super) fn request_rebalance(&mut self) -> u64 {
+        if self.is_only_core() {
             return 0;
         }
         let share = &mut self.memory.share;
-        if share.asked <= share.reported {
-            share.asked = share.reported + 1;
-            if self.config.core == BANK {
-                share.bank.want();
+        if share.requested_round <= share.reports_sent {
+            share.requested_round = share.reports_sent + 1;
+            if self.config.core == BALANCER_CORE {
+                share.balancer.request_round();
             } else {
-                share.send(BANK, Body::Wanted);
+                share.send(BALANCER_CORE, Body::RebalanceRequest);
             }
         }
-        share.asked
+        share.requested_round
     }
 
-    /// Asks for a round if the other cores should learn what this one holds now, and begins one
-    /// that is due.
+    /// Requests a memory redistribution if this core's usage has changed enough, and starts one that is due.
     pub(super) fn review_share(&mut self, now: Time) {
-        if self.memory.share.refused.is_some() && !self.is_out_of_memory() {
-            self.memory.share.refused = None;
+        if self.memory.share.refused_bytes.is_some() && !self.is_out_of_memory() {
+            self.memory.share.refused_bytes = None;
         }
-        if self.is_alone() {
+        if self.is_only_core() {
             return;
         }
-        if std::mem::take(&mut self.memory.share.is_collected) {
-            self.report(now);
-        } else if self.has_news() {
-            self.want_round();
+        if std::mem::take(&mut self.memory.share.report_requested) {
+            self.report_usage(now);
+        } else if self.should_report_usage() {
+            self.request_rebalance();
         }
-        if self.memory.share.bank.maybe_begin(now, self.config.smp) {
+        if self.memory.share.balancer.maybe_begin(now, self.config.smp) {
             for core in 1..self.config.smp {
-                self.memory.share.send(CoreId(core), Body::Collect);
+                self.memory.share.send(CoreId(core), Body::CollectUsage);
             }
-            self.report(now);
+            self.report_usage(now);
         }
     }
 
-    fn has_news(&self) -> bool {
-        let (usage, Tally { usage: told, lack }) = (self.usage(), self.memory.share.told);
-        // The other cores are to begin giving memory back, or to stop.
-        let needs = self.memory.share.lack.needed > 0;
-        let is_settled = self.memory.share.has_settled(self.memory.share.reported);
-        if is_settled && needs != (lack.needed > 0 && self.portion().is_squeezed) {
+    fn should_report_usage(&self) -> bool {
+        let (usage, Summary { usage: told, demand }) =
+            (self.memory_usage(), self.memory.share.last_report);
+        // Report when a shortage begins or ends, so that the other cores start or stop releasing memory.
+        let needs = self.memory.share.demand.needed > 0;
+        let is_settled = self.memory.share.has_completed(self.memory.share.reports_sent);
+        if is_settled && needs != (demand.needed > 0 && self.portion().is_contended) {
             return true;
         }
         if usage == told {
             return false;
         }
         let smp = u64::from(self.config.smp);
-        let much_of = |limit: u64| (limit / UNTOLD_PART / smp).max(UNTOLD_MIN);
-        // The nearer a limit, the less it takes to cross it.
+        let much_of = |limit: u64| (limit / UNREPORTED_USAGE_DIVISOR / smp).max(CHANGE_MIN);
+        // The closer usage is to a limit, the smaller the change that must be reported.
         let near =
-            |limit: u64, total| (limit.abs_diff(total) / 2 / smp).clamp(UNTOLD_MIN, much_of(limit));
+            |limit: u64, total| (limit.abs_diff(total) / 2 / smp).clamp(CHANGE_MIN, much_of(limit));
         let (memory, limit) = (self.config.memory_max, self.data_limit());
-        let (much, kept) = (much_of(memory), |it: Usage| it.data - it.evictable - it.leaving);
-        usage.state.abs_diff(told.state) >= near(memory, self.node_state())
-            || usage.data.abs_diff(told.data) >= near(limit, self.node_data())
-            || kept(usage).abs_diff(kept(told)) >= near(limit, self.node_kept())
+        let (much, kept) =
+            (much_of(memory), |it: UsageBytes| it.data - it.evictable - it.pending_removal);
+        usage.state.abs_diff(told.state) >= near(memory, self.node_bytes())
+            || usage.data.abs_diff(told.data) >= near(limit, self.node_data_bytes())
+            || kept(usage).abs_diff(kept(told)) >= near(limit, self.unevictable())
             || (usage.evictable == 0) != (told.evictable == 0)
-            || usage.received.abs_diff(told.received) >= much
-            || usage.images.abs_diff(told.images) >= much
-            || usage.held < told.held && self.portion().is_squeezed
+            || usage.incoming_snapshots.abs_diff(told.incoming_snapshots) >= much
+            || usage.cow_images.abs_diff(told.cow_images) >= much
+            || usage.total < told.total && self.portion().is_contended
     }
 
     /// Handles another core's message about memory.
-    pub(crate) fn memory_message(&mut self, now: Time, from: CoreId, body: &MemoryMessage) {
-        self.hear(now, from, body.0.clone());
+    pub(crate) fn handle_memory_message(&mut self, now: Time, from: CoreId, body: &MemoryMessage) {
+        self.dispatch_memory_message(now, from, body.0.clone());
     }
 
     /// Sends a message about memory to a core, which may be this one.
-    pub(super) fn tell(&mut self, now: Time, to: CoreId, body: Body) {
+    pub(super) fn notify(&mut self, now: Time, to: CoreId, body: Body) {
         if to == self.config.core {
-            self.hear(now, to, body);
+            self.dispatch_memory_message(now, to, body);
         } else {
             self.memory.share.send(to, body);
         }
     }
 
-    fn hear(&mut self, now: Time, from: CoreId, body: Body) {
+    fn dispatch_memory_message(&mut self, now: Time, from: CoreId, body: Body) {
         let pressure = &mut self.memory.pressure;
         match body {
-            Body::Wanted => self.memory.share.bank.want(),
-            Body::Collect => self.memory.share.is_collected = true,
-            Body::Tally(tally) => self.take_tally(now, from, tally),
-            Body::Portion(portion) => self.take_portion(portion),
-            Body::Shortfall(shortfall) => self.take_shortfall(shortfall),
-            Body::Survey => {
-                pressure.is_surveyed = true;
-                pressure.wake(now);
+            Body::RebalanceRequest => self.memory.share.balancer.request_round(),
+            Body::CollectUsage => self.memory.share.report_requested = true,
+            Body::UsageReport(tally) => self.handle_usage_report(now, from, tally),
+            Body::AssignedShare(portion) => self.set_portion(portion),
+            Body::Shortfall(shortfall) => self.record_shortfall(shortfall),
+            Body::EvictionSurvey => {
+                pressure.survey_requested = true;
+                pressure.schedule_review(now);
             }
-            Body::Reports(reports) => self.take_reports(now, from, reports),
-            Body::Quotas(quotas, spared) => {
-                (pressure.quotas, pressure.spared) = (quotas, (spared, now + SPARED_STANDS));
-                pressure.wake(now);
+            Body::EvictionReports(reports) => self.on_reports(now, from, reports),
+            Body::EvictionQuotas(quotas, spared) => {
+                (pressure.quotas, pressure.in_use_bytes) =
+                    (quotas, (spared, now + IN_USE_REPORT_TTL));
+                pressure.schedule_review(now);
             }
         }
     }
 
-    fn report(&mut self, now: Time) {
-        let usage = self.usage();
+    fn report_usage(&mut self, now: Time) {
+        let usage = self.memory_usage();
         let share = &mut self.memory.share;
-        share.portion.bytes = share.portion.bytes.min(usage.held);
-        let tally = Tally { usage, lack: share.lack };
-        (share.told, share.reported) = (tally, share.reported + 1);
-        self.tell(now, BANK, Body::Tally(tally));
+        share.portion.bytes = share.portion.bytes.min(usage.total);
+        let tally = Summary { usage, demand: share.demand };
+        (share.last_report, share.reports_sent) = (tally, share.reports_sent + 1);
+        self.notify(now, BALANCER_CORE, Body::UsageReport(tally));
     }
 
-    fn take_tally(&mut self, now: Time, from: CoreId, tally: Tally) {
-        let Some(tallies) = self.memory.share.bank.take(now, from, tally) else { return };
-        let portions = divide(&tallies, self.config.memory_max, self.config.overdrawn_max());
+    fn handle_usage_report(&mut self, now: Time, from: CoreId, tally: Summary) {
+        let Some(tallies) = self.memory.share.balancer.add(now, from, tally) else { return };
+        let portions = divide(&tallies, self.config.memory_max, self.config.overcommit_bytes_max());
         for (portion, core) in portions.into_iter().zip((0..).map(CoreId)) {
-            self.tell(now, core, Body::Portion(portion));
+            self.notify(now, core, Body::AssignedShare(portion));
         }
     }
 
-    const fn take_portion(&mut self, portion: Portion) {
+    const fn set_portion(&mut self, portion: Portion) {
         let share = &mut self.memory.share;
-        (share.portion, share.settled, share.is_news) = (portion, share.reported, true);
+        (share.portion, share.completed_rounds, share.has_new_memory) =
+            (portion, share.reports_sent, true);
     }
 
-    /// Whether images have used half of their room, so that they are to be sent as fast as
-    /// possible.
-    pub(crate) fn is_hurried(&self) -> bool {
-        self.memory.image_bytes > self.image_room() / 2
+    /// Whether copy-on-write images use over half of their memory budget, so that they should be sent at full speed.
+    pub(crate) fn has_image_pressure(&self) -> bool {
+        self.memory.image_bytes > self.image_budget() / 2
     }
 
-    /// The bytes that this core's images may cost. Cores cut back in proportion to what their
-    /// images hold.
-    pub(crate) fn image_room(&self) -> u64 {
-        let (others, own) = (self.memory.share.others(), self.memory.image_bytes);
-        let taken = self.node_state() + self.held.received + others.received;
+    /// Returns the memory budget of this core's copy-on-write images. Cores share a deficit in proportion to their use.
+    pub(crate) fn image_budget(&self) -> u64 {
+        let (others, own) = (self.memory.share.other_cores(), self.memory.image_bytes);
+        let taken = self.node_bytes() + self.usage.incoming + others.incoming_snapshots;
         let room = self.footprint_max().saturating_sub(taken);
-        let room = room.max(self.config.memory_max / LEAST_PART);
-        let part = u128::from(room) * u128::from(own) / u128::from((own + others.images).max(1));
-        u64::try_from(part).expect("a part of `room`").max(room.saturating_sub(others.images))
+        let room = room.max(self.config.memory_max / IMAGE_BUDGET_DIVISOR);
+        let part =
+            u128::from(room) * u128::from(own) / u128::from((own + others.cow_images).max(1));
+        u64::try_from(part).expect("a part of `room`").max(room.saturating_sub(others.cow_images))
     }
 }
 
-/// Images may always take the node's memory divided by this.
-const LEAST_PART: u64 = 8;
+/// Copy-on-write images may always use at least the node's memory divided by this.
+const IMAGE_BUDGET_DIVISOR: u64 = 8;

@@ -1,91 +1,90 @@
-//! Memory's part of a turn: passes messages on, and serves the groups that wait for memory.
+//! The memory work of each event-loop turn: dispatches messages, and serves the groups that wait for memory.
 
 use sunstar_base::{Micros, NodeId, Term, Time};
-use sunstar_wire::peer::{PeerBody, RoomMessage};
+use sunstar_wire::peer::{MemoryMessage, PeerBody};
 
-use super::surveying::read_ranks;
+use super::surveying::decode_ranks;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{Lack, Quota, Report};
+use crate::messages::memory::{MemoryDemand, Quota, Report};
 use crate::replica::Replica;
 
-/// How often unused reservations are asked back while some group waits for memory.
-const RECLAIM_EVERY: Micros = Micros::from_millis(20);
+/// How often unused reservations are reclaimed while any group waits for memory.
+const RECLAIM_INTERVAL: Micros = Micros::from_millis(20);
 
 /// Passes another member's message about memory to the replica at `i`.
-pub(crate) fn room_message(
+pub(crate) fn deliver_memory_message(
     host: &mut Host,
     now: Time,
     i: usize,
     from: NodeId,
     term: Term,
-    message: RoomMessage<'_>,
+    message: MemoryMessage<'_>,
 ) {
     host.touch(i);
     if !host.replicas[i].lanes.is_stateless() {
-        host.replicas[i].hear_of_room(&mut host.core, now, from, term, message);
+        host.replicas[i].handle_memory_message(&mut host.core, now, from, term, message);
     }
 }
 
-/// Goes on with the requests and stalls that wait for memory or for a timer. Runs before anything
-/// is proposed.
+/// Resumes the memory requests and stalled replicas that wait for memory or a timer. Runs before any proposal.
 #[inline]
 pub(crate) fn review_memory(host: &mut Host, now: Time) {
     let memory = &mut host.core.memory;
-    let is_due = memory.alarms.first().is_some_and(|&(at, _)| at <= now);
-    if std::mem::take(&mut memory.share.is_news) || is_due {
-        ring_alarms(host, now);
-        serve_waiting(host, now);
+    let is_due = memory.timers.first().is_some_and(|&(at, _)| at <= now);
+    if std::mem::take(&mut memory.share.has_new_memory) || is_due {
+        fire_timers(host, now);
+        serve_memory_requests(host, now);
         wake_stalled(host);
     }
 }
 
 /// Updates a replica's reservations, requests and size after its entries were applied.
 #[inline]
-pub(crate) fn note_memory(host: &mut Host, now: Time, i: usize) {
+pub(crate) fn update_replica_memory(host: &mut Host, now: Time, i: usize) {
     let (replica, core) = (&mut host.replicas[i], &mut host.core);
-    if replica.room.reservations.may_lapse(replica.machine.applied().1) {
-        replica.let_reservations_lapse(core, now);
+    if replica.memory.reservations.may_expire(replica.machine.applied().1) {
+        replica.expire_reservations(core, now);
     }
-    replica.note_use(core, now);
-    replica.note_growth(core, now);
-    replica.note_size(core);
+    replica.sync_eviction_policy(core, now);
+    replica.check_growth(core, now);
+    replica.track_peak_size(core);
 }
 
 /// At the end of a turn: reports to the other cores if needed, and has waiting groups served if
 /// memory was freed.
 #[inline]
-pub(crate) fn settle_memory(core: &mut Core, now: Time) {
-    let Lack { needed, stalled, .. } = core.memory.share.lack;
-    let has_room = needed > 0 && core.free() > 0 || stalled > 0 && core.spare() >= stalled;
-    core.memory.share.is_news |= has_room;
+pub(crate) fn finish_memory_turn(core: &mut Core, now: Time) {
+    let MemoryDemand { needed, stalled_bytes, .. } = core.memory.share.demand;
+    let has_room = needed > 0 && core.reservable_bytes() > 0
+        || stalled_bytes > 0 && core.overcommit_headroom() >= stalled_bytes;
+    core.memory.share.has_new_memory |= has_room;
     core.review_share(now);
-    core.note_pressure();
-    core.memory.share.take(&mut core.forwards);
+    core.schedule_survey();
+    core.memory.share.drain_into(&mut core.core_sends);
 }
 
-fn ring_alarms(host: &mut Host, now: Time) {
-    let alarms = &mut host.core.memory.alarms;
+fn fire_timers(host: &mut Host, now: Time) {
+    let alarms = &mut host.core.memory.timers;
     let due = std::iter::from_fn(|| {
         alarms.first().filter(|&&(at, _)| at <= now)?;
         alarms.pop_first()
     });
     for (_, group) in due.collect::<Vec<_>>() {
         let Some(i) = host.position(group) else { continue };
-        host.touch(i).room.alarm = None;
+        host.touch(i).memory.timer = None;
         let (replica, core) = (&mut host.replicas[i], &mut host.core);
-        replica.let_reservations_lapse(core, now);
-        replica.review_asking(core, now);
+        replica.expire_reservations(core, now);
+        replica.review_memory_request(core, now);
         replica.review_stall(core, now);
     }
 }
 
-/// Answers the waiting requests in the order in which they came, and takes back for them what other
-/// groups do not use.
-fn serve_waiting(host: &mut Host, now: Time) {
-    let mut lack = Lack::default();
+/// Answers the waiting memory requests in arrival order, and reclaims other groups' unused reservations for them.
+fn serve_memory_requests(host: &mut Host, now: Time) {
+    let mut lack = MemoryDemand::default();
     let mut still = Vec::new();
-    for group in std::mem::take(&mut host.core.memory.waiting) {
+    for group in std::mem::take(&mut host.core.memory.waiting_groups) {
         let Some(i) = host.position(group) else { continue };
         host.touch(i);
         if host.replicas[i].answer_requests(&mut host.core, now, lack.needed == 0, &mut lack) {
@@ -93,90 +92,90 @@ fn serve_waiting(host: &mut Host, now: Time) {
         }
     }
     let core = &mut host.core;
-    core.memory.waiting = still;
-    core.memory.share.lack = lack;
-    if core.is_squeezed() {
-        reclaim_room(host, now);
+    core.memory.waiting_groups = still;
+    core.memory.share.demand = lack;
+    if core.is_memory_contended() {
+        reclaim_reservations(host, now);
     }
 }
 
-fn reclaim_room(host: &mut Host, now: Time) {
+fn reclaim_reservations(host: &mut Host, now: Time) {
     let memory = &mut host.core.memory;
     if now >= memory.reclaim_at {
-        memory.reclaim_at = now + RECLAIM_EVERY;
+        memory.reclaim_at = now + RECLAIM_INTERVAL;
         for i in 0..host.replicas.len() {
             if host.replicas[i].counted.reserved > 0 {
                 host.touch(i);
-                host.replicas[i].reclaim_room(&mut host.core, now);
+                host.replicas[i].reclaim_reservations(&mut host.core, now);
             }
         }
     }
-    // A request to give memory back may be lost or come at a bad moment, so it is repeated.
+    // Repeat the request to release memory, because it may be lost or ignored.
     let (at, core) = (host.core.memory.reclaim_at, &mut host.core);
     if let Some(replica) = host.replicas.iter_mut().find(|it| it.counted.reserved > 0) {
-        replica.room.wake(&mut core.memory, replica.group, at);
+        replica.memory.schedule_review(&mut core.memory, replica.group, at);
     }
 }
 
 /// Has the stalled replicas try again to apply their entries.
 fn wake_stalled(host: &mut Host) {
     let mut least = None::<u64>;
-    for group in host.core.memory.stalled.clone() {
+    for group in host.core.memory.stalled_groups.clone() {
         let i = host.position(group);
-        let Some((i, growth)) = i.and_then(|i| Some((i, host.replicas[i].stalled_growth()?)))
+        let Some((i, growth)) = i.and_then(|i| Some((i, host.replicas[i].stalled_growth_bytes()?)))
         else {
-            host.core.memory.stalled.remove(&group);
+            host.core.memory.stalled_groups.remove(&group);
             continue;
         };
         least = Some(least.map_or(growth, |least| least.min(growth)));
         host.touch(i);
-        host.merges.look_at(group);
+        host.merges.schedule_merge(group);
     }
-    host.core.memory.share.lack.stalled = least.unwrap_or(0);
+    host.core.memory.share.demand.stalled_bytes = least.unwrap_or(0);
 }
 
 impl Replica {
     /// Sends a message about memory to a member, which may be this node.
-    pub(super) fn say_of_room(
+    pub(super) fn send_memory_message(
         &mut self,
         core: &mut Core,
         now: Time,
         to: NodeId,
-        said: RoomMessage<'_>,
+        said: MemoryMessage<'_>,
     ) {
         let term = self.raft.term();
         if to == core.config.node {
-            self.hear_of_room(core, now, to, term, said);
+            self.handle_memory_message(core, now, to, term, said);
         } else {
             core.peers.send_body(to, self.group, term, &PeerBody::Room(said));
         }
     }
 
-    fn hear_of_room(
+    fn handle_memory_message(
         &mut self,
         core: &mut Core,
         now: Time,
         from: NodeId,
         term: Term,
-        said: RoomMessage<'_>,
+        said: MemoryMessage<'_>,
     ) {
         match said {
-            RoomMessage::Ask(ask) => self.take_ask(core, now, from, term, ask),
-            RoomMessage::Offer(offer) => self.take_offer(core, now, from, offer),
-            RoomMessage::Reclaim => self.give_room_back(core, now),
-            RoomMessage::Stalled { bytes } => self.help_stalled(core, now, from, bytes),
-            RoomMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
-            RoomMessage::Survey { number } => self.answer_survey(core, now, from, number),
-            RoomMessage::Report { number, data, unsure, evictable, spared, ranks } => {
-                let (group, ranks) = (self.group, read_ranks(ranks));
-                core.take_report(
+            MemoryMessage::Ask(ask) => self.handle_memory_request(core, now, from, term, ask),
+            MemoryMessage::Offer(offer) => self.handle_offer(core, now, from, offer),
+            MemoryMessage::Reclaim => self.release_reservation(core, now),
+            MemoryMessage::Stalled { bytes } => self.sync_stalled(core, now, from, bytes),
+            MemoryMessage::Shrink { bytes } => self.shrink_to(core, now, bytes),
+            MemoryMessage::Survey { number } => self.answer_survey(core, now, from, number),
+            MemoryMessage::Report { number, data, unsure, evictable, spared, ranks } => {
+                let (group, ranks) = (self.group, decode_ranks(ranks));
+                core.handle_leader_report(
                     now,
                     number,
-                    Report { group, data, unsure, evictable, spared, ranks },
+                    Report { group, data, uncertain: unsure, evictable, in_use: spared, ranks },
                 );
             }
-            RoomMessage::Evict { bytes, data, rank_min } => {
-                self.take_quota(core, now, Quota { group: self.group, bytes, data, rank_min });
+            MemoryMessage::Evict { bytes, data, rank_min } => {
+                self.on_quota(core, now, Quota { group: self.group, bytes, floor: data, rank_min });
             }
         }
     }

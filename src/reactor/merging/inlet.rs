@@ -1,5 +1,4 @@
-//! The state's end of a lane: it takes the lane's committed entries in, on the core of the group's
-//! state.
+//! The receiving end of a lane: accepts its committed entries on the core that has the group's state machine.
 
 use sunstar_base::{Bytes, GroupId, Index, Time, WallTime};
 use sunstar_placement::ShardMap;
@@ -8,208 +7,210 @@ use sunstar_wire::client::Outcome;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::messages::lanes::{Body, FromLane, Handed, LaneMessage, Role, ToLane};
-use crate::messages::requests::Waiting;
+use crate::messages::lanes::{Body, FromLane, LaneEntry, LaneMessage, Role, ToLane};
+use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::Context;
-use crate::state::merging::ends::{Inlet, Inlets, Wanted};
-use crate::state::merging::{Merging, entry_of, meta_of};
+use crate::state::merging::ends::{EntryRequest, Reader, Readers};
+use crate::state::merging::{Merger, entry_of, snapshot_meta_of};
 
-/// Sends a message to a further lane of a group whose state lives on this core.
-pub(super) fn tell_lane(host: &mut Host, lane: GroupId, body: ToLane) {
+/// Sends a message to a secondary lane of a group whose state machine is on this core.
+pub(super) fn send_to_lane(host: &mut Host, lane: GroupId, body: ToLane) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane, smp);
     if to == own {
-        return host.merges.said.push_back((lane, body));
+        return host.merges.local_messages.push_back((lane, body));
     }
-    let body = Box::new(LaneMessage(Body::ToLane(body.sent(own, to))));
-    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, body } });
+    let body = Box::new(LaneMessage(Body::ToLane(body.into_remote(own, to))));
+    host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
-/// Handles a lane's message to its group's state.
-pub(super) fn lane_told(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
+/// Handles a lane's message to its group's state machine.
+pub(super) fn handle_from_lane(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let base = lane.base();
-    let inlet = host.merges.inlet(lane);
+    let inlet = host.merges.receiver_for(lane);
     match body {
-        FromLane::Stands(standing) => {
-            let heard = std::mem::replace(&mut inlet.standing, standing).hears_all;
-            if heard != standing.hears_all
+        FromLane::Report(standing) => {
+            let heard = std::mem::replace(&mut inlet.report, standing).receives_all;
+            if heard != standing.receives_all
                 && let Some(i) = host.position(base)
             {
                 host.touch(i);
             }
         }
-        FromLane::Entries { asked, entries } => take_entries(host, now, lane, asked, entries),
-        FromLane::Lacks { asked, first } => {
-            if inlet.wanted == Wanted::Entries(asked) {
-                inlet.wanted = Wanted::Lacking(first);
+        FromLane::Entries { request, entries } => {
+            receive_entries(host, now, lane, request, entries)
+        }
+        FromLane::Compacted { request, first } => {
+            if inlet.entry_request == EntryRequest::Entries(request) {
+                inlet.entry_request = EntryRequest::Compacted(first);
             }
         }
-        FromLane::Read { round, index } => round_ended(host, lane, round, index),
-        FromLane::Skips { upto } => return answer_skip(host, now, lane, upto),
-        FromLane::Crowded => _ = host.merges.crowded.insert(base),
-        FromLane::Gone => {
-            let rounds: Vec<u64> = inlet.rounds.iter().map(|(round, _)| *round).collect();
+        FromLane::ReadIndex { round, index } => finish_read_round(host, lane, round, index),
+        FromLane::SkipRequest { upto } => return answer_log_skip_request(host, now, lane, upto),
+        FromLane::LogFull => _ = host.merges.snapshot_requests.insert(base),
+        FromLane::Removed => {
+            let rounds: Vec<u64> = inlet.read_rounds.iter().map(|(round, _)| *round).collect();
             for round in rounds {
-                round_ended(host, lane, round, None);
+                finish_read_round(host, lane, round, None);
             }
-            let waiting = host.merges.inlet(lane).give_up(Index(u64::MAX));
+            let waiting = host.merges.receiver_for(lane).take_waiters_upto(Index(u64::MAX));
             host.merges.forget(lane);
-            refuse_for(&mut host.core, lane, &waiting, Outcome::Unknown);
+            fail_all(&mut host.core, lane, &waiting, Outcome::Unknown);
         }
     }
-    host.merges.look_at(base);
+    host.merges.schedule_merge(base);
 }
 
 /// Passes a lane's committed entries to the merge, and keeps the requests that await them.
-fn take_entries(
+fn receive_entries(
     host: &mut Host,
     now: Time,
     lane: GroupId,
     asked: u64,
-    entries: Vec<Handed<Bytes>>,
+    entries: Vec<LaneEntry<Bytes>>,
 ) {
     let state = host.position(lane.base());
     let wall = state.map(|i| host.log_time(i, now)).unwrap_or_default();
     let replica = state.map(|i| &mut host.replicas[i]);
     let answers = replica.as_ref().is_some_and(|replica| !replica.is_quarantined());
     let merging = replica.and_then(|replica| replica.lanes.merging.as_mut());
-    let inlet = host.merges.inlet(lane);
-    // Entries sent for an earlier request are dropped: they come again.
-    let mut merging = merging.filter(|it| !it.is_new && inlet.wanted == Wanted::Entries(asked));
+    let inlet = host.merges.receiver_for(lane);
+    // Drop entries that answer an outdated request, because the lane sends them again for the current one.
+    let mut merging = merging
+        .filter(|it| !it.is_state_new && inlet.entry_request == EntryRequest::Entries(asked));
     let mut lost = Vec::new();
     for entry in entries {
         let (entry, waiting) = entry.into_entry();
         if merging.is_none() || !answers {
             lost.extend(waiting);
         } else if !waiting.is_empty() {
-            inlet.waiting.push_back((entry.index, waiting));
+            inlet.waiters.push_back((entry.index, waiting));
         }
         if let Some(merging) = &mut merging {
             merging.merge.committed(wall, lane, entry_of(&entry));
         }
     }
-    refuse_for(&mut host.core, lane, &lost, Outcome::Unknown);
+    fail_all(&mut host.core, lane, &lost, Outcome::Unknown);
 }
 
-/// Takes the read index of a round that a lane was asked for; `None` if the round failed.
-fn round_ended(host: &mut Host, lane: GroupId, round: u64, index: Option<Index>) {
-    let inlet = host.merges.inlet(lane);
-    let Some(at) = inlet.rounds.iter().position(|(known, _)| *known == round) else { return };
-    let (_, context) = inlet.rounds.swap_remove(at);
+/// Completes a read round with the lane's read index; `None` if the round failed.
+fn finish_read_round(host: &mut Host, lane: GroupId, round: u64, index: Option<Index>) {
+    let inlet = host.merges.receiver_for(lane);
+    let Some(at) = inlet.read_rounds.iter().position(|(known, _)| *known == round) else { return };
+    let (_, context) = inlet.read_rounds.swap_remove(at);
     let Some(i) = host.position(lane.base()) else { return };
-    host.replicas[i].requests.round_ended(context, index);
+    host.replicas[i].requests.finish_read_round(context, index);
 }
 
-/// Answers a lane that asks whether its log may skip to `upto`. The state must first durably
-/// include that entry, so this asks for a snapshot or for the leader's state. A state that is
-/// leaving or absent has no objection.
-fn answer_skip(host: &mut Host, now: Time, lane: GroupId, upto: Index) {
+/// Answers a lane that asks whether its log may skip to `upto`. The state must first durably include that entry, so
+/// this asks for a snapshot or for the leader's state. If the state's replica is leaving or absent, the skip is
+/// allowed.
+fn answer_log_skip_request(host: &mut Host, now: Time, lane: GroupId, upto: Index) {
     let state = host.position(lane.base());
-    let stays = |&i: &usize| host.replicas[i].membership.stays();
+    let stays = |&i: &usize| host.replicas[i].membership.is_staying();
     if let Some(i) = state.filter(stays) {
         let replica = &mut host.replicas[i];
-        if replica.covers(lane) >= upto {
-            host.merges.crowded.insert(lane.base());
+        if replica.applied_in_lane(lane) >= upto {
+            host.merges.snapshot_requests.insert(lane.base());
         } else if !replica.is_quarantined() {
-            replica.lack_entries(&mut host.core, now);
+            replica.quarantine_for_gap(&mut host.core, now);
             host.touch(i);
         }
     } else {
-        tell_lane(host, lane, ToLane::MaySkip { upto });
+        send_to_lane(host, lane, ToLane::MaySkip { upto });
     }
 }
 
-/// Tells the lanes what the merge wants of them. Returns whether an entry that it needs next is
-/// nowhere on this node.
-pub(super) fn tell_lanes(host: &mut Host, merging: &mut Merging, inlets: &mut Inlets) -> bool {
-    let (is_new, map) = (std::mem::take(&mut merging.is_new), host.core.map.clone());
-    merging.has_covered = false;
+/// Sends each lane the merge's requests and progress. Returns whether the next needed entry is missing on this node.
+pub(super) fn update_lanes(host: &mut Host, merging: &mut Merger, inlets: &mut Readers) -> bool {
+    let (is_new, map) = (std::mem::take(&mut merging.is_state_new), host.core.map.clone());
+    merging.has_new_snapshot = false;
     let mut lacks = false;
     for (&lane, inlet) in inlets {
         if is_new {
-            inlet.wanted = Wanted::Unsaid;
+            inlet.entry_request = EntryRequest::Unsent;
         }
-        let (next, merge) = (merging.merge.next_index(lane), &merging.merge);
-        let is_there = match (inlet.wanted, next) {
-            (Wanted::Unsaid | Wanted::Nothing, Some(_)) => true,
-            (Wanted::Lacking(first), Some(next)) => {
-                lacks |= first > next && merge.needs(lane);
-                first <= next
+        let (next_index, merge) = (merging.merge.next_index(lane), &merging.merge);
+        let is_there = match (inlet.entry_request, next_index) {
+            (EntryRequest::Unsent | EntryRequest::Nothing, Some(_)) => true,
+            (EntryRequest::Compacted(first), Some(next_index)) => {
+                lacks |= first > next_index && merge.needs(lane);
+                first <= next_index
             }
             _ => false,
         };
         if is_there {
-            let asked = host.core.next_number();
-            (inlet.wanted, inlet.is_saturated) = (Wanted::Entries(asked), false);
-            tell_lane(host, lane, ToLane::Wants { asked, next });
+            let request = host.core.next_id();
+            (inlet.entry_request, inlet.is_saturated) = (EntryRequest::Entries(request), false);
+            send_to_lane(host, lane, ToLane::Subscribe { request, next_index });
         }
         if std::mem::replace(&mut inlet.is_saturated, merging.is_saturated) != merging.is_saturated
         {
-            tell_lane(host, lane, ToLane::Saturated(merging.is_saturated));
+            send_to_lane(host, lane, ToLane::Backpressure(merging.is_saturated));
         }
-        let point = match &merging.durable {
+        let point = match &merging.snapshot_positions {
             _ if is_planted(PlantedBug::LaneForgetsTooSoon) => merging.merge.point(lane),
             durable => durable.as_ref().and_then(|cut| cut.lanes.get(&lane)),
         };
-        if let Some(point) = point.filter(|point| point.index > inlet.covered)
-            && let Some(place) = meta_of(point, map.group(lane))
+        if let Some(point) = point.filter(|point| point.index > inlet.snapshot_index)
+            && let Some(place) = snapshot_meta_of(point, map.group(lane))
         {
-            inlet.covered = point.index;
-            tell_lane(host, lane, ToLane::Covered(Box::new(place)));
+            inlet.snapshot_index = point.index;
+            send_to_lane(host, lane, ToLane::Snapshotted(Box::new(place)));
         }
-        let wanted = merging.merge.wanted(lane, inlet.standing.appended);
-        tell_stamp(host, lane, inlet, wanted);
+        let wanted = merging.merge.wanted(lane, inlet.report.last_timestamp);
+        send_stamp(host, lane, inlet, wanted);
     }
     lacks
 }
 
-/// Keeps the lanes led here writing up to the others' timestamps, although this node has no merging
-/// state. Other nodes may be waiting for them.
-pub(super) fn tell_lanes_without_state(host: &mut Host, base: GroupId, inlets: &mut Inlets) {
+/// Asks the lanes led here to advance to the highest timestamp of any lane, although this node does not merge them. The
+/// merges on other nodes may be waiting for these lanes.
+pub(super) fn update_lanes_without_state(host: &mut Host, base: GroupId, inlets: &mut Readers) {
     let own = host.position(base).map(|i| host.replicas[i].raft.last_timestamp());
-    let stamps = inlets.values().map(|inlet| inlet.standing.appended).chain(own);
+    let stamps = inlets.values().map(|inlet| inlet.report.last_timestamp).chain(own);
     let highest = stamps.max().unwrap_or_default();
     for (&lane, inlet) in inlets {
-        if own.is_none() && inlet.wanted != Wanted::Nothing {
-            inlet.wanted = Wanted::Nothing;
-            // The reads went with the state. A new state numbers its rounds anew.
-            inlet.rounds.clear();
-            let asked = host.core.next_number();
-            tell_lane(host, lane, ToLane::Wants { asked, next: None });
+        if own.is_none() && inlet.entry_request != EntryRequest::Nothing {
+            inlet.entry_request = EntryRequest::Nothing;
+            // The pending reads were dropped with the state machine, and a new one restarts its round numbers.
+            inlet.read_rounds.clear();
+            let request = host.core.next_id();
+            send_to_lane(host, lane, ToLane::Subscribe { request, next_index: None });
         }
-        let behind = inlet.standing.appended < highest;
-        tell_stamp(host, lane, inlet, Some(highest).filter(|_| behind));
+        let behind = inlet.report.last_timestamp < highest;
+        send_stamp(host, lane, inlet, Some(highest).filter(|_| behind));
     }
 }
 
-/// Tells a lane that is led here the timestamp that others wait for, unless it was told already.
-fn tell_stamp(host: &mut Host, lane: GroupId, inlet: &mut Inlet, stamp: Option<WallTime>) {
-    let leads = inlet.standing.role == Role::Leads;
-    if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > inlet.up_to) {
-        inlet.up_to = stamp;
-        tell_lane(host, lane, ToLane::UpTo(stamp));
+/// Asks a lane that is led here to advance to the timestamp that other lanes wait for, unless it was already asked.
+fn send_stamp(host: &mut Host, lane: GroupId, inlet: &mut Reader, stamp: Option<WallTime>) {
+    let leads = inlet.report.role == Role::Leads;
+    if let Some(stamp) = stamp.filter(|&stamp| leads && stamp > inlet.target_timestamp) {
+        inlet.target_timestamp = stamp;
+        send_to_lane(host, lane, ToLane::AdvanceTo(stamp));
     }
 }
 
 /// Answers `Unknown` to the requests whose lanes' entries will not be merged here.
-pub(super) fn give_up_unmerged(core: &mut Core, merging: &Merging, inlets: &mut Inlets, all: bool) {
+pub(super) fn fail_unmerged(core: &mut Core, merging: &Merger, inlets: &mut Readers, all: bool) {
     for (&lane, inlet) in inlets {
         let merged = merging.merge.point(lane).map_or(Index::ZERO, |point| point.index);
-        let lost = inlet.give_up(if all { Index(u64::MAX) } else { merged });
-        refuse_for(core, lane, &lost, Outcome::Unknown);
+        let lost = inlet.take_waiters_upto(if all { Index(u64::MAX) } else { merged });
+        fail_all(core, lane, &lost, Outcome::Unknown);
     }
 }
 
 /// Asks a lane for the read index of the round `context`.
-pub(super) fn ask_lane(host: &mut Host, lane: GroupId, inlet: &mut Inlet, context: u64) {
-    let round = host.core.next_number();
-    inlet.rounds.push((round, context));
-    tell_lane(host, lane, ToLane::Read { round });
+pub(super) fn query_lane(host: &mut Host, lane: GroupId, inlet: &mut Reader, context: u64) {
+    let round = host.core.next_id();
+    inlet.read_rounds.push((round, context));
+    send_to_lane(host, lane, ToLane::ReadIndex { round });
 }
 
 /// Replies with `outcome` to requests that `lane` cannot answer here.
-pub(super) fn refuse_for(core: &mut Core, lane: GroupId, waiting: &[Waiting], outcome: Outcome) {
+pub(super) fn fail_all(core: &mut Core, lane: GroupId, waiting: &[Waiter], outcome: Outcome) {
     let (group, epoch) = (lane.base(), core.map.epoch);
     let context = Context { group, epoch, leader: core.known_leader(lane) };
     core.outbox.refuse_all(waiting, outcome, context);

@@ -1,29 +1,28 @@
-//! Where a lane's log leaves its core: the replica of a lane has no state, and hands on what is committed.
+//! The sending end of a lane: its replica has no state machine, and forwards committed entries to the group's core.
 //!
-//! The lane is a Raft group like any other. Its snapshots are small: they only say where the log
-//! goes on. They never reach further than a durable snapshot of the state, so the state keeps for
-//! good all that the log drops.
+//! The lane is a Raft group like any other. Its snapshots are small: they only record where the log continues. They
+//! never reach further than a durable snapshot of the state, so that snapshot covers every entry that the log drops.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 
-use super::inlet::{lane_told, refuse_for};
+use super::inlet::{fail_all, handle_from_lane};
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
-use crate::messages::lanes::{Body, FromLane, Handed, LaneMessage, Role, Standing, ToLane};
+use crate::messages::lanes::{Body, FromLane, LaneEntry, LaneMessage, LaneReport, Role, ToLane};
 use crate::replica::Replica;
-use crate::state::merging::ends::Wants;
+use crate::state::merging::ends::Subscription;
 
-/// Bytes of entries that are handed on in one turn, about.
-const TURN_BYTES: usize = 4 << 20;
+/// The approximate limit on the bytes of entries that a lane forwards per event-loop turn.
+const BYTES_PER_TURN: usize = 4 << 20;
 
-/// How long a lane whose log has no room waits for a snapshot of the state, before its entries are written again.
+/// How long a lane with a full log waits for a snapshot of the state, before its entries are copied forward instead.
 const SNAPSHOT_TIMEOUT: Micros = Micros::from_secs(10);
 
 impl Replica {
-    fn standing(&self, own: NodeId) -> Standing {
+    fn lane_report(&self, own: NodeId) -> LaneReport {
         let role = if self.is_leader() && self.raft.transfer_target().is_none() {
             Role::Leads
         } else if self.awaits_leader() {
@@ -31,196 +30,202 @@ impl Replica {
         } else {
             Role::Follows
         };
-        Standing { appended: self.raft.last_timestamp(), role, hears_all: self.hears_all(own) }
+        LaneReport {
+            last_timestamp: self.raft.last_timestamp(),
+            role,
+            receives_all: self.receives_all(own),
+        }
     }
 
-    /// Begins the read rounds that the state wants of a lane, as far as a leader can be asked.
-    fn ask_for_state(&mut self, now: Time) {
+    /// Starts the read-index rounds that the state machine requested from this lane, if a leader is available.
+    fn start_lane_reads(&mut self, now: Time) {
         let awaits = self.awaits_leader();
-        let Some(outlet) = &mut self.lanes.outlet else { return };
-        for round in std::mem::take(&mut outlet.rounds) {
+        let Some(outlet) = &mut self.lanes.sender else { return };
+        for round in std::mem::take(&mut outlet.pending_reads) {
             match self.raft.read(now, round, &mut self.output) {
                 Ok(()) => {}
-                Err(ReadError::NoLeader) if !awaits => outlet.read(round, None),
-                // A leader or its first commit gives this replica another turn.
-                Err(ReadError::NotReady | ReadError::NoLeader) => outlet.rounds.push(round),
+                Err(ReadError::NoLeader) if !awaits => outlet.finish_read(round, None),
+                // Retry later: this replica runs again when a leader is elected or commits its first entry.
+                Err(ReadError::NotReady | ReadError::NoLeader) => outlet.pending_reads.push(round),
             }
         }
     }
 
-    /// Whether a lane's replica has something to report to its group's state.
-    pub(super) fn has_to_tell(&self, own: NodeId) -> bool {
-        let Some(outlet) = &self.lanes.outlet else { return false };
-        let behind = match outlet.wants {
-            Wants::Entries { next, .. } => next <= self.raft.applied_index(),
-            Wants::Nothing => !self.is_quiescent(),
-            Wants::Unknown => false,
+    /// Whether a lane's replica has something to report to its group's state machine.
+    pub(super) fn has_lane_updates(&self, own: NodeId) -> bool {
+        let Some(outlet) = &self.lanes.sender else { return false };
+        let behind = match outlet.subscription {
+            Subscription::Entries { next, .. } => next <= self.raft.applied_index(),
+            Subscription::Nothing => !self.is_quiescent(),
+            Subscription::Unknown => false,
         };
-        let asks = !(outlet.read.is_empty() && outlet.rounds.is_empty());
-        behind || asks || outlet.told != Some(self.standing(own))
+        let asks = !(outlet.finished_reads.is_empty() && outlet.pending_reads.is_empty());
+        behind || asks || outlet.last_report != Some(self.lane_report(own))
     }
 }
 
 /// Sends a message from a lane to the state of its group.
-fn tell_state_of(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
+fn send_to_state(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
     let (own, smp) = (host.core.config.core, host.core.config.smp);
     let to = ShardMap::home_core(lane.base(), smp);
     if to == own {
-        return lane_told(host, now, lane, body);
+        return handle_from_lane(host, now, lane, body);
     }
-    let body = Box::new(LaneMessage(Body::FromLane(body.sent(own, to))));
-    host.core.forwards.push(CoreSend { to, message: CoreMessage::Lane { lane, body } });
+    let body = Box::new(LaneMessage(Body::FromLane(body.into_remote(own, to))));
+    host.core.core_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
 }
 
-/// Handles a message from a group's state to one of its lanes.
-pub(super) fn state_told(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
+/// Handles a message from a group's state machine to one of its lanes.
+pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
     let Some(i) = host.position(lane) else {
-        return told_in_vain(host, now, lane, body);
+        return fail_for_absent_lane(host, now, lane, body);
     };
     if let ToLane::Commands(_, time) = body {
-        host.replicas[i].time.observe(now, time);
+        host.replicas[i].time.advance_log_time(now, time);
     }
     let wall = host.log_time(i, now);
-    let outlet = host.replicas[i].lanes.outlet.as_mut().expect("only lanes are told");
+    let outlet = host.replicas[i].lanes.sender.as_mut().expect("only lanes are told");
     match body {
-        ToLane::Wants { asked, next } => {
-            let entries = |next| Wants::Entries { asked, next };
-            outlet.wants = next.map_or(Wants::Nothing, entries);
+        ToLane::Subscribe { request, next_index: next } => {
+            let entries = |next| Subscription::Entries { request, next };
+            outlet.subscription = next.map_or(Subscription::Nothing, entries);
             outlet.is_saturated = false;
         }
-        ToLane::Covered(place) => {
-            outlet.may_skip = outlet.may_skip.max(place.index);
-            outlet.covered = *place;
-            outlet.crowded_at = None;
+        ToLane::Snapshotted(place) => {
+            outlet.skippable_index = outlet.skippable_index.max(place.index);
+            outlet.last_snapshot = *place;
+            outlet.snapshot_requested_at = None;
         }
-        ToLane::MaySkip { upto } => outlet.may_skip = outlet.may_skip.max(upto),
-        ToLane::UpTo(stamp) => {
-            outlet.up_to = outlet.up_to.max(stamp);
+        ToLane::MaySkip { upto } => outlet.skippable_index = outlet.skippable_index.max(upto),
+        ToLane::AdvanceTo(stamp) => {
+            outlet.target_timestamp = outlet.target_timestamp.max(stamp);
             outlet.clock.follow(wall, stamp);
         }
-        ToLane::Commands(proposal, _) => return host.take_commands(i, proposal),
-        ToLane::Saturated(is_saturated) => outlet.is_saturated = is_saturated,
-        ToLane::Read { round } => outlet.rounds.push(round),
+        ToLane::Commands(proposal, _) => return host.queue_lane_commands(i, proposal),
+        ToLane::Backpressure(is_saturated) => outlet.is_saturated = is_saturated,
+        ToLane::ReadIndex { round } => outlet.pending_reads.push(round),
     }
-    host.merges.tell(i);
+    host.merges.schedule_flush(i);
 }
 
 /// Fails the commands or the read of a message for a lane that is not here, so that no client waits
 /// for it.
-fn told_in_vain(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
+fn fail_for_absent_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
     match body {
         ToLane::Commands(proposal, _) => {
-            refuse_for(&mut host.core, lane, &proposal.waiting, Outcome::NotLeader);
+            fail_all(&mut host.core, lane, &proposal.waiters, Outcome::NotLeader);
         }
-        ToLane::Read { round } => {
-            tell_state_of(host, now, lane, FromLane::Read { round, index: None });
+        ToLane::ReadIndex { round } => {
+            send_to_state(host, now, lane, FromLane::ReadIndex { round, index: None });
         }
         _ => {}
     }
 }
 
-/// Has a lane write up to the others' timestamps and report what is new. Returns whether its
+/// Advances a lane to the other lanes' timestamp, and sends its updates to the state machine. Returns whether its
 /// replica has effects to perform.
-pub(super) fn let_out(host: &mut Host, now: Time, i: usize) -> bool {
+pub(super) fn flush_lane(host: &mut Host, now: Time, i: usize) -> bool {
     let (own, lane) = (host.core.config.node, host.replicas[i].group);
-    if !host.replicas[i].is_here() {
+    if !host.replicas[i].is_hosted() {
         return false;
     }
-    let up_to = host.replicas[i].lanes.outlet.as_ref().expect("a lane has one").up_to;
-    write_up_to(host, now, i, up_to);
-    host.replicas[i].ask_for_state(now);
-    hand_on(host, now, i);
+    let up_to = host.replicas[i].lanes.sender.as_ref().expect("a lane has one").target_timestamp;
+    advance_timestamp(host, now, i, up_to);
+    host.replicas[i].start_lane_reads(now);
+    forward_entries(host, now, i);
     let replica = &mut host.replicas[i];
-    let (standing, outlet) = (replica.standing(own), replica.lanes.outlet.as_mut());
+    let (standing, outlet) = (replica.lane_report(own), replica.lanes.sender.as_mut());
     let outlet = outlet.expect("a lane has one");
-    let is_new = outlet.told.replace(standing) != Some(standing);
-    for (round, index) in std::mem::take(&mut outlet.read) {
-        tell_state_of(host, now, lane, FromLane::Read { round, index });
+    let is_new = outlet.last_report.replace(standing) != Some(standing);
+    for (round, index) in std::mem::take(&mut outlet.finished_reads) {
+        send_to_state(host, now, lane, FromLane::ReadIndex { round, index });
     }
     if is_new {
-        tell_state_of(host, now, lane, FromLane::Stands(standing));
+        send_to_state(host, now, lane, FromLane::Report(standing));
     }
     !host.replicas[i].output.is_empty()
 }
 
-/// Sends a lane's committed entries to the state, as many as one turn may.
-fn hand_on(host: &mut Host, now: Time, i: usize) {
+/// Sends a lane's committed entries to the state machine, up to `BYTES_PER_TURN`.
+fn forward_entries(host: &mut Host, now: Time, i: usize) {
     let replica = &mut host.replicas[i];
     let (lane, applied) = (replica.group, replica.raft.applied_index());
-    let outlet = replica.lanes.outlet.as_mut().expect("a lane has one");
-    if outlet.wants == Wants::Nothing {
-        // There is no state here that could answer.
+    let outlet = replica.lanes.sender.as_mut().expect("a lane has one");
+    if outlet.subscription == Subscription::Nothing {
+        // This node has no state machine for the group, so the requests can never be answered.
         return replica.refuse_all_requests(&mut host.core);
     }
-    let Wants::Entries { asked, next } = outlet.wants else { return };
+    let Subscription::Entries { request, next } = outlet.subscription else { return };
     if next > applied {
         return;
     }
     let Some(entries) = replica.raft.entries_between(next.previous(), applied) else {
-        outlet.wants = Wants::Unknown;
+        outlet.subscription = Subscription::Unknown;
         let first = replica.raft.first_index();
-        return tell_state_of(host, now, lane, FromLane::Lacks { asked, first });
+        return send_to_state(host, now, lane, FromLane::Compacted { request, first });
     };
-    let mut left = TURN_BYTES;
+    let mut left = BYTES_PER_TURN;
     let fits = |entry: &&sunstar_raft::Entry| {
         let fits = left > 0;
         left = left.saturating_sub(entry.cost());
         fits
     };
-    let entries = entries.take_while(fits).map(|entry| Handed::new(entry, Vec::new()));
-    let mut entries: Vec<Handed<Bytes>> = entries.collect();
+    let entries = entries.take_while(fits).map(|entry| LaneEntry::new(entry, Vec::new()));
+    let mut entries: Vec<LaneEntry<Bytes>> = entries.collect();
     for entry in &mut entries {
-        entry.waiting = replica.settle(&mut host.core, entry.term, entry.index);
+        entry.waiters = replica.resolve(&mut host.core, entry.term, entry.index);
     }
     let next = next.plus(entries.len() as u64);
-    replica.lanes.outlet.as_mut().expect("a lane has one").wants = Wants::Entries { asked, next };
-    tell_state_of(host, now, lane, FromLane::Entries { asked, entries });
+    replica.lanes.sender.as_mut().expect("a lane has one").subscription =
+        Subscription::Entries { request, next };
+    send_to_state(host, now, lane, FromLane::Entries { request, entries });
     if next <= applied {
-        host.merges.tell(i);
+        host.merges.schedule_flush(i);
     }
 }
 
 /// The timestamp for the next entry of a lane's log.
 pub(super) fn lane_clock(host: &Host, i: usize, wall: WallTime) -> WallTime {
-    host.replicas[i].lanes.outlet.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
+    host.replicas[i].lanes.sender.as_ref().map_or(wall, |outlet| outlet.clock.read(wall))
 }
 
-/// Whether a replica's log may skip to `index`. A lane's may if the state includes that entry. If
-/// that is not known here, the state is asked, and the leader offers the position again later.
-pub(crate) fn may_skip(host: &mut Host, now: Time, i: usize, index: Index) -> bool {
+/// Whether a replica's log may skip to `index`. A lane's may if the state machine includes that entry. If that is not
+/// known here, the state machine is asked, and the leader offers the position again later.
+pub(crate) fn may_skip_log_to(host: &mut Host, now: Time, i: usize, index: Index) -> bool {
     let lane = host.replicas[i].group;
-    let may = host.replicas[i].lanes.outlet.as_ref().is_none_or(|outlet| outlet.may_skip >= index);
+    let may =
+        host.replicas[i].lanes.sender.as_ref().is_none_or(|outlet| outlet.skippable_index >= index);
     if !may {
-        tell_state_of(host, now, lane, FromLane::Skips { upto: index });
+        send_to_state(host, now, lane, FromLane::SkipRequest { upto: index });
     }
     may
 }
 
-/// Asks the state for a snapshot, because the log has no room for a lane's entries that the state
-/// has applied but not stored. Returns whether to wait for that snapshot.
-pub(crate) fn ask_to_cover(host: &mut Host, now: Time, i: usize) -> bool {
+/// Requests a snapshot of the state, so that a lane's applied entries can be dropped from a full log. Returns whether
+/// to wait for that snapshot.
+pub(crate) fn request_state_snapshot(host: &mut Host, now: Time, i: usize) -> bool {
     let lane = host.replicas[i].group;
-    let Some(outlet) = &mut host.replicas[i].lanes.outlet else { return false };
-    let is_first = outlet.crowded_at.is_none();
-    if outlet.crowded_at.is_some_and(|at| now < at + SNAPSHOT_TIMEOUT) {
+    let Some(outlet) = &mut host.replicas[i].lanes.sender else { return false };
+    let is_first = outlet.snapshot_requested_at.is_none();
+    if outlet.snapshot_requested_at.is_some_and(|at| now < at + SNAPSHOT_TIMEOUT) {
         return true;
     }
-    outlet.crowded_at = Some(now);
-    tell_state_of(host, now, lane, FromLane::Crowded);
+    outlet.snapshot_requested_at = Some(now);
+    send_to_state(host, now, lane, FromLane::LogFull);
     is_first
 }
 
-/// Tells the group's state that a lane's replica has left this node.
-pub(crate) fn lane_gone(host: &mut Host, now: Time, lane: GroupId) {
+/// Tells the group's state machine that a lane's replica has left this node.
+pub(crate) fn report_lane_removed(host: &mut Host, now: Time, lane: GroupId) {
     if lane.lane() > 0 {
-        tell_state_of(host, now, lane, FromLane::Gone);
+        send_to_state(host, now, lane, FromLane::Removed);
     }
 }
 
 /// Has a lane's leader propose an empty entry at `stamp`, which other lanes have reached and wait
 /// for.
-pub(super) fn write_up_to(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
-    // Without this entry the whole group stands still, so only terms and votes come first.
+pub(super) fn advance_timestamp(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
+    // The whole group stalls without this entry, so it may use all log space except that kept for terms and votes.
     let may_write = !host.core.persistence.is_reserve_low();
     let Replica { raft, output, .. } = &mut host.replicas[i];
     if may_write && stamp > raft.last_timestamp() {

@@ -1,108 +1,108 @@
-//! Merging's part of a turn: passes requests to lanes, and applies their entries in the merged order.
+//! The merge work of each event-loop turn: forwards requests to lanes, and applies their entries in merged order.
 
 use sunstar_base::{GroupId, Index, Time, WallTime};
 use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
 use super::inlet::{
-    ask_lane, give_up_unmerged, lane_told, tell_lane, tell_lanes, tell_lanes_without_state,
+    fail_unmerged, handle_from_lane, query_lane, send_to_lane, update_lanes,
+    update_lanes_without_state,
 };
-use super::outlet::{lane_clock, let_out, state_told, write_up_to};
+use super::outlet::{advance_timestamp, flush_lane, handle_message_to_lane, lane_clock};
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::messages::lanes::{Body, LaneMessage, Role, ToLane};
-use crate::messages::requests::Waiting;
+use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty;
-use crate::state::merging::ends::{Inlet, Inlets};
-use crate::state::merging::{Lanes, Merging, entry_of};
+use crate::state::merging::ends::{Reader, Readers};
+use crate::state::merging::{Lanes, Merger, entry_of};
 
-/// Bytes of merged entries that a group applies at once, about: as many as a group with one lane
-/// applies in a turn.
-const TURN_BYTES: usize = 1 << 20;
+/// The approximate bytes of merged entries that a group applies at once, as for a group with one lane.
+const BYTES_PER_TURN: usize = 1 << 20;
 
-/// How often the lanes and states of one core exchange messages within a turn, so that a state's
+/// How often the lanes and state machines of one core exchange messages within an event-loop turn, so that a state's
 /// request is answered in the same turn.
-const EXCHANGES: usize = 3;
+const EXCHANGES_PER_TURN: usize = 3;
 
 /// Schedules a merge or a lane's report, if the replica at `i` has something new.
-pub(crate) fn note_merging(host: &mut Host, i: usize) {
+pub(crate) fn schedule_merge(host: &mut Host, i: usize) {
     let replica = &host.replicas[i];
     if replica.lanes.is_stateless() {
-        if replica.has_to_tell(host.core.config.node) {
-            host.merges.tell(i);
+        if replica.has_lane_updates(host.core.config.node) {
+            host.merges.schedule_flush(i);
         }
-    } else if (replica.lanes.merging.is_some() || host.merges.inlets.contains_key(&replica.group))
-        && replica.is_news()
+    } else if (replica.lanes.merging.is_some()
+        || host.merges.receivers.contains_key(&replica.group))
+        && replica.has_merge_work()
     {
-        host.merges.due.insert(replica.group);
+        host.merges.due_groups.insert(replica.group);
     }
 }
 
 /// Handles another core's message from a lane or to one.
-pub(crate) fn lane_message(host: &mut Host, now: Time, lane: GroupId, body: LaneMessage) {
+pub(crate) fn handle_lane_message(host: &mut Host, now: Time, lane: GroupId, body: LaneMessage) {
     match body.0 {
-        Body::FromLane(body) => lane_told(host, now, lane, body.received()),
-        Body::ToLane(body) => state_told(host, now, lane, body),
+        Body::FromLane(body) => handle_from_lane(host, now, lane, body.into_local()),
+        Body::ToLane(body) => handle_message_to_lane(host, now, lane, body),
     }
 }
 
-/// Has the lanes here report, and the states here merge what is new. Returns whether some replica
-/// has effects to perform.
+/// Flushes this core's lanes and merges their new entries. Returns whether any replica has effects to perform.
 pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     let mut touched = false;
-    for _ in 0..EXCHANGES {
+    for _ in 0..EXCHANGES_PER_TURN {
         if !host.merges.is_due() {
             break;
         }
-        for i in std::mem::take(&mut host.merges.telling) {
-            if let_out(host, now, i) {
+        for i in std::mem::take(&mut host.merges.lanes_to_flush) {
+            if flush_lane(host, now, i) {
                 host.touch(i);
                 touched = true;
             }
-            host.count(i);
+            host.update_usage(i);
         }
-        for base in std::mem::take(&mut host.merges.due) {
-            let mut inlets = host.merges.inlets.remove(&base).unwrap_or_default();
+        for base in std::mem::take(&mut host.merges.due_groups) {
+            let mut inlets = host.merges.receivers.remove(&base).unwrap_or_default();
             if let Some(i) =
                 host.position(base).filter(|&i| host.replicas[i].lanes.merging.is_some())
             {
                 touched |= merge_group(host, now, i, &mut inlets);
-                host.count(i);
+                host.update_usage(i);
             } else {
-                tell_lanes_without_state(host, base, &mut inlets);
+                update_lanes_without_state(host, base, &mut inlets);
             }
             if !inlets.is_empty() {
-                host.merges.inlets.insert(base, inlets);
+                host.merges.receivers.insert(base, inlets);
             }
         }
-        deliver(host, now);
+        deliver_to_local_lanes(host, now);
     }
     touched
 }
 
-/// Delivers the messages from states on this core to lanes on this core.
-fn deliver(host: &mut Host, now: Time) {
-    while let Some((lane, body)) = host.merges.said.pop_front() {
-        state_told(host, now, lane, body);
+/// Delivers the messages from state machines on this core to lanes on this core.
+fn deliver_to_local_lanes(host: &mut Host, now: Time) {
+    while let Some((lane, body)) = host.merges.local_messages.pop_front() {
+        handle_message_to_lane(host, now, lane, body);
     }
 }
 
-/// The further lane that takes this node's commands and reads for a group; `None` for the first
-/// lane. It is the lowest one led here, so that a client's requests stay in order.
+/// Returns the secondary lane that accepts this node's commands and reads for a group; `None` for the first lane. It is
+/// the lowest one led here, so that a client's requests stay in order.
 pub(crate) fn lane_for(host: &Host, base: usize) -> Option<GroupId> {
     let replica = &host.replicas[base];
     let merging = replica.lanes.merging.as_ref()?;
-    let inlets = host.merges.inlets.get(&replica.group)?;
+    let inlets = host.merges.receivers.get(&replica.group)?;
     merging.lane_for(replica, inlets)
 }
 
-/// Whether a group may take `bytes` more of commands, through `lane` unless that is its first one.
+/// Checks that a group can accept `bytes` more of commands through `lane`, or through its first lane if `None`.
 ///
 /// # Errors
-/// If too much waits for another lane, which has fallen silent.
-pub(crate) fn admit(
+/// If too many entries wait for another lane that has stalled.
+pub(crate) fn admit_commands(
     host: &Host,
     base: usize,
     lane: Option<GroupId>,
@@ -113,31 +113,31 @@ pub(crate) fn admit(
     merging.as_ref().map_or(Ok(()), |merging| merging.merge.admit(lane, bytes))
 }
 
-/// Passes the commands queued at each group's state on to the further lane that takes them.
-pub(crate) fn pass_commands_on(host: &mut Host, now: Time) {
-    if host.merges.inlets.is_empty() {
+/// Forwards each group's queued commands to the secondary lane that accepts them, if there is one.
+pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
+    if host.merges.receivers.is_empty() {
         return;
     }
-    for i in std::mem::take(&mut host.queued) {
+    for i in std::mem::take(&mut host.proposal_queue) {
         if let Some(lane) = lane_for(host, i)
-            && host.replicas[i].prepare_allowance(&mut host.core, now)
+            && host.replicas[i].prepare_size_limit(&mut host.core, now)
         {
             let time = host.log_time(i, now);
             while let Some(mut proposal) = host.replicas[i].requests.take_proposal() {
-                host.replicas[i].append_allowance(&host.core, now, &mut proposal.payload);
-                tell_lane(host, lane, ToLane::Commands(proposal, time));
+                host.replicas[i].append_size_limit(&host.core, now, &mut proposal.payload);
+                send_to_lane(host, lane, ToLane::Commands(proposal, time));
             }
-            host.count(i);
+            host.update_usage(i);
         }
-        if host.replicas[i].has_to_propose() {
-            host.queued.push(i);
+        if host.replicas[i].has_queued_proposals() {
+            host.proposal_queue.push(i);
         }
     }
-    deliver(host, now);
+    deliver_to_local_lanes(host, now);
 }
 
 /// The timestamp for the next entry of a replica's log.
-pub(crate) fn next_stamp(host: &mut Host, i: usize, now: Time) -> WallTime {
+pub(crate) fn next_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
     let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
     match &replica.lanes.merging {
         Some(merging) => merging.merge.stamp(wall, replica.raft.last_timestamp()),
@@ -147,40 +147,40 @@ pub(crate) fn next_stamp(host: &mut Host, i: usize, now: Time) -> WallTime {
 
 /// Merges and applies a group's new entries, answers its reads and updates its lanes. Returns
 /// whether the replica has effects to perform.
-fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> bool {
+fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Readers) -> bool {
     let wall = host.log_time(base, now);
     let mut merging = host.replicas[base].lanes.merging.take().expect("looked at before");
-    let whole = merging.take_from(wall, &host.replicas[base]);
+    let whole = merging.feed_first_lane(wall, &host.replicas[base]);
     for (&lane, inlet) in &*inlets {
-        merging.merge.appended(wall, lane, inlet.standing.appended);
+        merging.merge.appended(wall, lane, inlet.report.last_timestamp);
     }
     // Entries that an installed snapshot includes are not merged here, so their outcome is unknown.
     let replica = &mut host.replicas[base];
     let (group, is_quarantined) = (replica.group, replica.is_quarantined());
     let merged = merging.merge.point(group).map_or(Index::ZERO, |point| point.index);
-    replica.give_up_awaited(&mut host.core, merged);
-    give_up_unmerged(&mut host.core, &merging, inlets, is_quarantined);
+    replica.fail_proposed_upto(&mut host.core, merged);
+    fail_unmerged(&mut host.core, &merging, inlets, is_quarantined);
     let before = merging.merge.index();
     let was_awaited = host.replicas[base].time.is_expiry_awaited();
-    let answer = |replica: &mut Replica, core: &mut Core, merging: &Merging| {
+    let answer = |replica: &mut Replica, core: &mut Core, merging: &Merger| {
         replica.answer_confirmed(core, wall, |lane, index| {
             matches!(merging.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
         })
     };
     let replica = &mut host.replicas[base];
-    replica.machine.begin_slice();
+    replica.machine.begin_time_slice();
     replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merging));
     let has_more = apply_merged(host, base, &mut merging, inlets, now, wall);
     if answer(&mut host.replicas[base], &mut host.core, &merging) || has_more {
-        host.merges.due.insert(group);
+        host.merges.due_groups.insert(group);
     }
     merging.is_saturated =
         has_more && matches!(merging.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
-    let lacks = tell_lanes(host, &mut merging, inlets) || !whole;
-    ask_for_reads(host, now, base, &merging, inlets);
+    let lacks = update_lanes(host, &mut merging, inlets) || !whole;
+    start_read_round(host, now, base, &merging, inlets);
     let last = host.replicas[base].raft.last_timestamp();
     if let Some(stamp) = merging.merge.wanted(group, last) {
-        write_up_to(host, now, base, stamp);
+        advance_timestamp(host, now, base, stamp);
     }
     let replica = &mut host.replicas[base];
     let mut touched = merging.merge.index() > before
@@ -189,7 +189,7 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> 
         || replica.time.is_expiry_awaited() && !was_awaited;
     replica.lanes.merging = Some(merging);
     if lacks && !is_quarantined {
-        replica.lack_entries(&mut host.core, now);
+        replica.quarantine_for_gap(&mut host.core, now);
         touched = true;
     }
     if touched {
@@ -198,66 +198,72 @@ fn merge_group(host: &mut Host, now: Time, base: usize, inlets: &mut Inlets) -> 
     touched
 }
 
-/// Applies what is merged, as far as one turn may. Returns whether there may be more.
+/// Applies merged entries, up to the limit for one event-loop turn. Returns whether there may be more.
 fn apply_merged(
     host: &mut Host,
     base: usize,
-    merging: &mut Merging,
-    inlets: &mut Inlets,
+    merging: &mut Merger,
+    inlets: &mut Readers,
     now: Time,
     wall: WallTime,
 ) -> bool {
     let replica = &mut host.replicas[base];
-    let mut left = TURN_BYTES;
-    while left > 0 && replica.may_begin(&host.core) {
+    let mut left = BYTES_PER_TURN;
+    while left > 0 && replica.may_start_work(&host.core) {
         if !replica.may_merge(&mut host.core, now, merging.next_commands()) {
             return false;
         }
         let Some(merged) = merging.merge.take_merged(wall) else { return false };
-        merging.waits = merging.waits - merging.waits / 16 + merged.waited.0;
+        merging.mean_wait = merging.mean_wait - merging.mean_wait / 16 + merged.waited.0;
         let Entry { index, term, .. } = merged.entry;
         left = left.saturating_sub(merged.entry.cost());
         let waiting = match inlets.get_mut(&merged.lane) {
-            Some(inlet) => inlet.settle(index),
-            None => replica.settle(&mut host.core, term, index),
+            Some(inlet) => inlet.take_waiters(index),
+            None => replica.resolve(&mut host.core, term, index),
         };
         replica.apply_merged(&mut host.core, merged, waiting);
     }
     true
 }
 
-/// Begins a read round, if one is wanted, at the lane that is led here or at the group's own.
-fn ask_for_reads(host: &mut Host, now: Time, base: usize, merging: &Merging, inlets: &mut Inlets) {
+/// Starts a read-index round if reads are waiting, in the lane that is led here or else in the first lane.
+fn start_read_round(
+    host: &mut Host,
+    now: Time,
+    base: usize,
+    merging: &Merger,
+    inlets: &mut Readers,
+) {
     let replica = &mut host.replicas[base];
     let lane = merging.lane_for(replica, inlets);
     let Some((lane, inlet)) = lane.and_then(|lane| Some((lane, inlets.get_mut(&lane)?))) else {
-        return replica.ask(&mut host.core, now);
+        return replica.start_read_round(&mut host.core, now);
     };
     if let Some(context) = replica.requests.begin_round_at(lane) {
-        ask_lane(host, lane, inlet, context);
+        query_lane(host, lane, inlet, context);
     }
 }
 
-/// Begins a snapshot of a state that other cores' logs wait for.
-pub(crate) fn cover_lanes(host: &mut Host, effects: &mut Effects) {
-    for group in host.merges.crowded.clone() {
+/// Starts a snapshot of a state whose lanes need it to free log space on their cores.
+pub(crate) fn snapshot_for_lanes(host: &mut Host, effects: &mut Effects) {
+    for group in host.merges.snapshot_requests.clone() {
         let state = host.position(group);
-        if state.is_some_and(|i| !host.may_cover(i) || host.replicas[i].machine.is_suspended()) {
+        if state.is_some_and(|i| !host.may_snapshot(i) || host.replicas[i].machine.is_suspended()) {
             continue;
         }
-        host.merges.crowded.remove(&group);
+        host.merges.snapshot_requests.remove(&group);
         if let Some(i) = state {
-            return host.core.make_trim(&mut host.replicas[i], effects);
+            return host.core.start_compaction(&mut host.replicas[i], effects);
         }
     }
 }
 
-impl Merging {
+impl Merger {
     /// Passes the new committed entries of the group's own log to the merge. Returns whether the
     /// log still had all that the merge needs.
-    fn take_from(&mut self, wall: WallTime, own: &Replica) -> bool {
+    fn feed_first_lane(&mut self, wall: WallTime, own: &Replica) -> bool {
         let (group, upto) = (own.group, own.raft.applied_index());
-        self.saw = (upto, own.raft.last_timestamp());
+        self.last_log_position = (upto, own.raft.last_timestamp());
         self.merge.appended(wall, group, own.raft.last_timestamp());
         let next = self.merge.next_index(group).filter(|&next| next <= upto);
         let Some(next) = next else { return true };
@@ -270,17 +276,17 @@ impl Merging {
         true
     }
 
-    /// The further lane that takes this node's requests: see [`lane_for`].
-    fn lane_for(&self, own: &Replica, inlets: &Inlets) -> Option<GroupId> {
-        // After an outage only the first lane's leader knows what time it is. A key that was stamped before it has said
-        // so would lose the outage from its life.
-        let lacks_time = !own.time.has_counted() && own.machine.rules().counts_outages();
+    /// Returns the secondary lane that accepts this node's requests: see [`lane_for`].
+    fn lane_for(&self, own: &Replica, inlets: &Readers) -> Option<GroupId> {
+        // After an outage only the first lane's leader knows the log time. A key written before that leader has logged
+        // it would have its TTL shortened by the length of the outage.
+        let lacks_time = !own.time.includes_outages() && own.machine.rules().counts_outages();
         if own.is_leader() || lacks_time {
             return None;
         }
         let taking = |role| {
-            let of = |(lane, inlet): (&GroupId, &Inlet)| {
-                (inlet.standing.role == role && self.merge.takes_part(*lane)).then_some(*lane)
+            let of = |(lane, inlet): (&GroupId, &Reader)| {
+                (inlet.report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
             };
             inlets.iter().find_map(of)
         };
@@ -292,23 +298,23 @@ impl Merging {
 impl Replica {
     /// Whether the replica's log has entries that the merge has not seen, or the merge has other
     /// work.
-    fn is_news(&self) -> bool {
+    fn has_merge_work(&self) -> bool {
         let Some(merging) = &self.lanes.merging else { return true };
-        merging.saw != (self.raft.applied_index(), self.raft.last_timestamp())
-            || merging.is_new
-            || merging.has_covered
+        merging.last_log_position != (self.raft.applied_index(), self.raft.last_timestamp())
+            || merging.is_state_new
+            || merging.has_new_snapshot
             || self.requests.has_reads_due()
     }
 
     /// Applies an entry in its place in the merged order.
-    fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiting>) {
+    fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
         self.publisher.prepare(
             &mut self.machine,
             &core.broker,
             (merged.lane == self.group).then_some(merged.entry.term),
         );
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
-        // Each lane has its own terms. The state only needs them to ascend.
+        // Lanes have independent terms, so take the maximum: the state machine requires non-decreasing terms.
         let term = term.max(self.machine.applied().1);
         if let Content::Commands(payload) = content {
             let entry = raft::Entry { term, index, timestamp, kind: EntryKind::Command, payload };
@@ -319,6 +325,6 @@ impl Replica {
             apply_empty(&mut self.machine, index, term, timestamp);
         }
         self.count_removals(core);
-        self.note_applied(index);
+        self.maybe_record_hash(index);
     }
 }

@@ -1,4 +1,4 @@
-//! What is asked of a group, and what it answers, as the administration port has it.
+//! The admin API's requests to a group, and their responses.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub enum GroupOperation {
     Members {},
     /// Add a node to the group.
     Add {
-        /// The node.
+        /// The node to add.
         node: NodeId,
         /// Whether the node only receives the log, without a vote.
         #[serde(default)]
@@ -22,30 +22,30 @@ pub enum GroupOperation {
     },
     /// Remove a node from the group.
     Remove {
-        /// The node.
+        /// The node to remove.
         node: NodeId,
     },
     /// Let a learner vote, once it has caught up.
     Promote {
-        /// The node.
+        /// The learner to promote.
         node: NodeId,
     },
     /// Make these nodes the voters in one change, once the new ones have caught up and a majority
     /// of them can decide. Naming the present voters undoes a change that is still waiting.
     Set {
-        /// The nodes, in any order.
+        /// The new voters, in any order.
         voters: Vec<NodeId>,
     },
-    /// Put another incarnation of a node in the place of the one that is a member.
+    /// Replace a member with a new incarnation of the same node.
     Replace {
-        /// The node.
+        /// The member to replace.
         node: NodeId,
         /// The incarnation of the node's new data directory.
         incarnation: Incarnation,
     },
     /// Hand the leadership to a voter.
     Transfer {
-        /// The node.
+        /// The voter that is to lead.
         node: NodeId,
     },
 }
@@ -63,7 +63,7 @@ impl GroupOperation {
 /// A group, as its leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMembers {
-    /// The group.
+    /// The ID of the group.
     pub group: GroupId,
     /// The group's leader.
     pub leader: NodeId,
@@ -75,7 +75,7 @@ pub struct GroupMembers {
     pub commit_index: Index,
     /// Whether the configuration in the fields below is committed.
     pub committed: bool,
-    /// The voters.
+    /// The group's voting members.
     pub voters: Vec<NodeId>,
     /// The voters that a change in flight replaces.
     pub outgoing: Vec<NodeId>,
@@ -89,10 +89,10 @@ pub struct GroupMembers {
     pub replicas: Vec<MemberProgress>,
 }
 
-/// How far a member's log is.
+/// The replication progress of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberProgress {
-    /// The member.
+    /// The member's node ID.
     pub node: NodeId,
     /// Whether the leader's node can reach the member.
     pub up: bool,
@@ -105,9 +105,9 @@ pub struct MemberProgress {
 /// Why an administrator's operation was not begun.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRefusal {
-    /// The reason, for programs.
+    /// The machine-readable reason.
     pub reason: GroupReason,
-    /// The reason, for people.
+    /// The human-readable explanation.
     pub message: String,
     /// What the operator can do about the refusal.
     pub remedy: String,
@@ -123,7 +123,7 @@ pub enum GroupReason {
     UnknownNode,
     /// The node cannot be reached.
     NodeDown,
-    /// The node is there, as the incarnation that is to be replaced.
+    /// The node is still running with the incarnation that is to be replaced.
     NodeUp,
     /// The group's leader is unknown, cannot be reached, or is handing over.
     NoLeader,
@@ -141,7 +141,7 @@ pub enum GroupReason {
     NotAVoter,
     /// The group would have no voter without this node.
     LastVoter,
-    /// The operation makes no sense.
+    /// The operation is malformed or invalid.
     Invalid,
     /// The shard master has refused, for the reason in the message.
     Refused,
@@ -153,7 +153,7 @@ pub enum GroupReason {
 pub type GroupAnswer = Result<GroupMembers, GroupRefusal>;
 
 /// Converts Raft's reason for not beginning a change to a refusal.
-pub(crate) fn not_changed(error: &ReconfigureError) -> GroupRefusal {
+pub(crate) fn reconfigure_refusal(error: &ReconfigureError) -> GroupRefusal {
     let reason = match error {
         ReconfigureError::NotLeader { .. } => GroupReason::NoLeader,
         ReconfigureError::NotReady => GroupReason::NotReady,

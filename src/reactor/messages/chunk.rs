@@ -2,7 +2,7 @@
 
 use sunstar_base::{Index, Term};
 
-/// A piece of a snapshot. Pieces come in order.
+/// A chunk of a snapshot transfer. Chunks arrive in order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Chunk<'a> {
     /// Identifies the transfer.

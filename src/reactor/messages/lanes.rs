@@ -5,9 +5,9 @@ use serde::Serialize;
 use sunstar_base::{AlignedBuf, Bytes, CoreId, GroupId, Index, NodeId, Term, WallTime};
 use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
-use super::requests::{Proposal, Waiting};
+use super::requests::{Proposal, Waiter};
 
-/// A message between a lane and its group's state, on its way to another core.
+/// A message between a lane and its group's state machine, on its way to another core.
 #[derive(Debug)]
 pub struct LaneMessage(pub(crate) Body);
 
@@ -17,56 +17,55 @@ pub(crate) enum Body {
     ToLane(ToLane),
 }
 
-/// A message from a lane to its group's state. `P`: an entry's payload, shared on one core and
-/// copied for another.
+/// A message from a lane to its group's state machine. `P`: an entry's payload, shared on one core and copied for another.
 #[derive(Debug)]
 pub(crate) enum FromLane<P = AlignedBuf> {
-    /// The lane's standing, sent whenever it changes.
-    Stands(Standing),
-    /// The next committed entries for the request numbered `asked`.
-    Entries { asked: u64, entries: Vec<Handed<P>> },
-    /// The entries for the request numbered `asked` are gone. The log begins at `first`.
-    Lacks { asked: u64, first: Index },
+    /// The lane's role and progress, sent whenever they change.
+    Report(LaneReport),
+    /// The next committed entries, in response to `request`.
+    Entries { request: u64, entries: Vec<LaneEntry<P>> },
+    /// The entries for `request` were compacted away. The log begins at `first`.
+    Compacted { request: u64, first: Index },
     /// The read index of a round in this lane; `None` if no leader could be asked.
-    Read { round: u64, index: Option<Index> },
+    ReadIndex { round: u64, index: Option<Index> },
     /// Asks whether the lane's log may skip to this entry.
-    Skips { upto: Index },
-    /// The lane's log has no room for entries that the state has applied but not stored.
-    Crowded,
+    SkipRequest { upto: Index },
+    /// The lane's log is full, and needs a snapshot of the state to drop its applied entries.
+    LogFull,
     /// The lane has left this node.
-    Gone,
+    Removed,
 }
 
-/// A message from a group's state to one of its lanes.
+/// A message from a group's state machine to one of its lanes.
 #[derive(Debug)]
 pub(crate) enum ToLane {
-    /// Requests the entries from `next` on; `None` if there is no state here that could want any.
-    Wants { asked: u64, next: Option<Index> },
-    /// The state is durable up to this position in the lane.
-    Covered(Box<SnapshotMeta>),
+    /// Requests the entries from `next_index` on; `None` if this node has no state machine for the group.
+    Subscribe { request: u64, next_index: Option<Index> },
+    /// The state machine is durable up to this position in the lane.
+    Snapshotted(Box<SnapshotMeta>),
     /// The lane's log may skip to this entry.
     MaySkip { upto: Index },
-    /// Other lanes have entries with this timestamp, so this lane's leader is to write up to it.
-    UpTo(WallTime),
+    /// Asks the lane's leader to append an entry with this timestamp, which other lanes have already reached.
+    AdvanceTo(WallTime),
     /// Clients' commands for an entry, with the group's log time.
     Commands(Proposal, WallTime),
-    /// Whether the state applies too slowly for the lane to take further commands from its leader.
-    Saturated(bool),
+    /// Whether the state machine applies too slowly for the lane to take further commands from its leader.
+    Backpressure(bool),
     /// Requests a read index for the round of this number.
-    Read { round: u64 },
+    ReadIndex { round: u64 },
 }
 
 /// A lane's role and progress, as its replica reports them to the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct LaneReport {
     /// The timestamp of the last entry in the lane's log, committed or not.
-    pub appended: WallTime,
+    pub last_timestamp: WallTime,
     pub role: Role,
     /// Whether the lane's replica here receives all of its entries.
-    pub hears_all: bool,
+    pub receives_all: bool,
 }
 
-/// Whether a lane's replica here takes commands.
+/// The role of a lane's local replica, which decides whether it accepts commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Role {
     #[default]
@@ -78,59 +77,59 @@ pub(crate) enum Role {
 
 /// A lane's committed entry, and the requests that await it on this node.
 #[derive(Debug)]
-pub(crate) struct Handed<P> {
+pub(crate) struct LaneEntry<P> {
     pub index: Index,
     pub term: Term,
     pub timestamp: WallTime,
     pub kind: EntryKind,
     pub payload: P,
-    pub waiting: Vec<Waiting>,
+    pub waiters: Vec<Waiter>,
 }
 
-impl Handed<Bytes> {
-    pub(crate) fn new(entry: &raft::Entry, waiting: Vec<Waiting>) -> Self {
+impl LaneEntry<Bytes> {
+    pub(crate) fn new(entry: &raft::Entry, waiters: Vec<Waiter>) -> Self {
         let raft::Entry { index, term, timestamp, kind, ref payload } = *entry;
-        Self { index, term, timestamp, kind, payload: payload.clone(), waiting }
+        Self { index, term, timestamp, kind, payload: payload.clone(), waiters }
     }
 
-    pub(crate) fn into_entry(self) -> (raft::Entry, Vec<Waiting>) {
-        let Self { index, term, timestamp, kind, payload, waiting } = self;
-        (raft::Entry { term, index, timestamp, kind, payload }, waiting)
+    pub(crate) fn into_entry(self) -> (raft::Entry, Vec<Waiter>) {
+        let Self { index, term, timestamp, kind, payload, waiters } = self;
+        (raft::Entry { term, index, timestamp, kind, payload }, waiters)
     }
 }
 
 impl<P> FromLane<P> {
     /// Converts the message's payloads with `payload`, and its waiting requests with `seen`.
-    fn map<Q>(self, payload: impl Fn(P) -> Q, seen: impl Fn(&mut Vec<Waiting>)) -> FromLane<Q> {
+    fn map<Q>(self, payload: impl Fn(P) -> Q, seen: impl Fn(&mut Vec<Waiter>)) -> FromLane<Q> {
         match self {
-            Self::Entries { asked, entries } => {
+            Self::Entries { request, entries } => {
                 let entries = entries.into_iter().map(|mut entry| {
-                    seen(&mut entry.waiting);
-                    let Handed { index, term, timestamp, kind, waiting, .. } = entry;
-                    Handed {
+                    seen(&mut entry.waiters);
+                    let LaneEntry { index, term, timestamp, kind, waiters, .. } = entry;
+                    LaneEntry {
                         index,
                         term,
                         timestamp,
                         kind,
                         payload: payload(entry.payload),
-                        waiting,
+                        waiters,
                     }
                 });
-                FromLane::Entries { asked, entries: entries.collect() }
+                FromLane::Entries { request, entries: entries.collect() }
             }
-            Self::Stands(standing) => FromLane::Stands(standing),
-            Self::Lacks { asked, first } => FromLane::Lacks { asked, first },
-            Self::Read { round, index } => FromLane::Read { round, index },
-            Self::Skips { upto } => FromLane::Skips { upto },
-            Self::Crowded => FromLane::Crowded,
-            Self::Gone => FromLane::Gone,
+            Self::Report(standing) => FromLane::Report(standing),
+            Self::Compacted { request, first } => FromLane::Compacted { request, first },
+            Self::ReadIndex { round, index } => FromLane::ReadIndex { round, index },
+            Self::SkipRequest { upto } => FromLane::SkipRequest { upto },
+            Self::LogFull => FromLane::LogFull,
+            Self::Removed => FromLane::Removed,
         }
     }
 }
 
 impl FromLane<Bytes> {
-    /// Converts the message for its way from core `from` to core `to`.
-    pub(crate) fn sent(self, from: CoreId, to: CoreId) -> FromLane {
+    /// Prepares the message for sending from core `from` to core `to`: copies payloads and translates origins.
+    pub(crate) fn into_remote(self, from: CoreId, to: CoreId) -> FromLane {
         self.map(
             |payload| AlignedBuf::copy_of(&payload),
             |waiting| translate_origins(waiting, from, to),
@@ -140,40 +139,39 @@ impl FromLane<Bytes> {
 
 impl FromLane {
     /// Converts a message from another core for use on this one.
-    pub(crate) fn received(self) -> FromLane<Bytes> {
+    pub(crate) fn into_local(self) -> FromLane<Bytes> {
         self.map(Bytes::from, |_| {})
     }
 }
 
 impl ToLane {
-    /// Converts the message for its way from core `from` to core `to`.
-    pub(crate) fn sent(mut self, from: CoreId, to: CoreId) -> Self {
+    /// Prepares the message for sending from core `from` to core `to`, by translating its requests' origins.
+    pub(crate) fn into_remote(mut self, from: CoreId, to: CoreId) -> Self {
         if let Self::Commands(proposal, _) = &mut self {
-            translate_origins(&mut proposal.waiting, from, to);
+            translate_origins(&mut proposal.waiters, from, to);
         }
         self
     }
 }
 
 /// Rewrites the origins of requests from the view of core `from` to that of core `to`.
-fn translate_origins(waiting: &mut [Waiting], from: CoreId, to: CoreId) {
-    for Waiting { origin, .. } in waiting {
+fn translate_origins(waiting: &mut [Waiter], from: CoreId, to: CoreId) {
+    for Waiter { origin, .. } in waiting {
         origin.core = Some(origin.core.unwrap_or(from)).filter(|&core| core != to);
     }
 }
 
-/// A lane of a group, as the merge of their logs sees it.
+/// The merge status of one lane of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LaneStatus {
-    /// The lane.
+    /// The ID of the lane.
     pub lane: GroupId,
     /// The lane's leader, as far as is known here.
     pub leader: Option<NodeId>,
     /// The timestamp up to which all of the lane's entries are known here, in µs since the Unix
     /// epoch.
     pub frontier_us: u64,
-    /// How far the frontier is behind what other lanes wait for, in µs; 0 if none waits for this
-    /// lane.
+    /// How far `frontier_us` lags the timestamp that other lanes wait for, in µs; 0 if none waits for this lane.
     pub lag_us: u64,
     /// How many of the lane's committed entries wait for other lanes.
     pub waiting: usize,
@@ -187,11 +185,11 @@ mod tests {
     use crate::messages::requests::Origin;
 
     #[test]
-    fn who_waits_is_found_again_from_every_core() {
+    fn request_origins_are_translated_between_cores() {
         let [here, there, third] = [0, 1, 2].map(CoreId);
         for (core, seen) in [(None, Some(here)), (Some(there), None), (Some(third), Some(third))] {
             let origin = Origin { core, connection: ConnectionId(5) };
-            let mut waiting = [Waiting { origin, request: 9 }];
+            let mut waiting = [Waiter { origin, request: 9 }];
             translate_origins(&mut waiting, here, there);
             assert_eq!(waiting[0].origin, Origin { core: seen, ..origin });
             translate_origins(&mut waiting, there, here);

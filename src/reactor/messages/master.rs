@@ -1,4 +1,4 @@
-//! What is asked of the shard master, and what it answers, as the administration port has it.
+//! The admin API's requests to the shard master, and their responses.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot, UserTable};
 use sunstar_placement::{
-    BackupEntry, CatalogueChange, Choices, Command, Forecast, Layout, NodeInfo, NodeLoad,
-    NodeState, Outlook, PolicyChange, Refusal, check_zone,
+    BackupEntry, CatalogueChange, Command, Forecast, Layout, NodeInfo, NodeLoad, NodeState,
+    Overrides, PlanStatus, PolicyChange, Refusal, check_zone,
 };
 
 use super::admin::{GroupReason, GroupRefusal, refusal};
 
-/// What a node asks of the shard master. Before version 3 of the cluster, only a bare operation travels between nodes.
+/// A node's request to the shard master. Before cluster version 3, nodes exchange only a bare `PlacementOperation`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MasterRequest {
@@ -20,38 +20,38 @@ pub enum MasterRequest {
     Govern {
         /// The operation's author, for the history of epochs.
         author: Option<String>,
-        /// The operation.
+        /// The placement operation to perform.
         operation: PlacementOperation,
     },
     /// Replace the users. Answered with an empty view once they are in force.
     SetUsers(UserTable),
-    /// An administrator is changing a group by hand. The group's leader reports the result, but may
-    /// not be the node that was asked.
+    /// Records the author of a manual group change. The group's leader reports the result, but may not be the node that
+    /// received the request.
     Attribute {
-        /// The group.
+        /// The group being changed.
         group: GroupId,
-        /// Who asks.
+        /// The administrator who requested the change.
         author: String,
-        /// The group has refused, so the earlier request of this kind does not count.
+        /// Whether the group rejected the change, which cancels the earlier attribution.
         is_withdrawn: bool,
     },
-    /// A node's recent load. Not logged; answered with a view that has only a forecast.
+    /// A node's recent load. Not logged; the response has only its `forecast` set.
     Report {
-        /// The node.
+        /// The reporting node.
         node: NodeId,
         /// The load that the node has measured.
         load: NodeLoad,
     },
-    /// A node's state. Not logged; answered with a view that has only an outlook.
+    /// A node's status report. Not logged; the response has only its `outlook` set.
     State {
-        /// The node.
+        /// The reporting node.
         node: NodeId,
-        /// The node's sizes and its view of the others.
+        /// The node's data sizes and its view of the other nodes.
         state: Box<NodeState>,
     },
 }
 
-/// What an administrator asks of the shard master.
+/// An administrator's operation on the shard master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "operation", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum PlacementOperation {
@@ -81,12 +81,12 @@ pub enum PlacementOperation {
     },
     /// Give slots to a group.
     Move {
-        /// Runs of slots, both ends included.
+        /// The inclusive slot ranges to move.
         slots: Vec<(u16, u16)>,
         /// The slots' new owner.
         to: GroupId,
     },
-    /// Give all slots to one group, or if none has room to as few as fill the nodes evenly.
+    /// Move all slots into one group or, if they do not fit, into the fewest groups that fill the nodes evenly.
     Gather {
         /// Whether the cluster may spread the slots again by itself.
         #[serde(default)]
@@ -94,9 +94,9 @@ pub enum PlacementOperation {
     },
     /// Give every group an even share of the slots.
     Spread {},
-    /// Add a node, or say where one listens now.
+    /// Add a node, or update the addresses of an existing one.
     AddNode {
-        /// The node.
+        /// The node to add or update.
         node: NodeId,
         /// Where clients reach the node, `host:port`.
         client_address: String,
@@ -112,66 +112,66 @@ pub enum PlacementOperation {
     },
     /// Move all replicas away from a node.
     Drain {
-        /// The node.
+        /// The node to drain.
         node: NodeId,
     },
     /// Let a node hold replicas again.
     Undrain {
-        /// The node.
+        /// The node to stop draining.
         node: NodeId,
     },
     /// Remove a drained node.
     RemoveNode {
-        /// The node.
+        /// The node to remove.
         node: NodeId,
     },
-    /// Remove from the map a group that has left.
+    /// Remove a group from the map after all its slots have moved away.
     Forget {
-        /// The group.
+        /// The group to remove.
         group: GroupId,
     },
-    /// Change the rules of placement that are given, and keep the others.
+    /// Update the placement policy. Fields that are `None` stay unchanged.
     Policy {
         /// How many replicas each group has.
         replicas: Option<u8>,
         /// Seconds after which a node that is down is replaced; 0: never.
         replace_after_s: Option<u32>,
-        /// Whether bytes and load are evened out.
+        /// Whether data and load are rebalanced automatically.
         balance: Option<bool>,
-        /// Whether the cluster is to take no step by itself.
+        /// Whether automatic repair and balancing are paused.
         paused: Option<bool>,
         /// The zone in which leaders are to be; empty for any.
         leader_zone: Option<String>,
     },
-    /// Mark a node as under maintenance, or as back.
+    /// Start or end maintenance mode for a node.
     Away {
-        /// The node.
+        /// The node that enters or leaves maintenance mode.
         node: NodeId,
         /// Whether the node is under maintenance.
         away: bool,
     },
-    /// Exempt groups from the cluster's own steps, or end that.
+    /// Set whether groups are exempt from automatic placement changes.
     Pin {
-        /// The groups.
+        /// The groups to pin or unpin.
         groups: Vec<GroupId>,
-        /// Whether the groups are exempt.
+        /// Whether the groups are exempt from automatic placement changes.
         pinned: bool,
     },
     /// List the backups.
     Backups {
-        /// A change to apply to the list or its schedule first.
+        /// An optional change to the backup catalogue or schedule, applied before listing.
         change: Option<CatalogueChange>,
     },
     /// Ask whether these nodes may be given a replica of this group.
     Fits {
-        /// The group.
+        /// The group to be replicated.
         group: GroupId,
-        /// The nodes.
+        /// The candidate nodes.
         nodes: Vec<NodeId>,
     },
     /// Make a change that moves slots or replicas, even if that makes the cluster worse.
     Force {
-        /// The change.
+        /// The operation to force.
         change: Box<PlacementOperation>,
     },
 }
@@ -189,13 +189,13 @@ pub struct PlacementView {
     pub groups: Vec<GroupPlacement>,
     /// What the latest epochs changed, if that was asked for; the latest last.
     pub history: Vec<EpochView>,
-    /// What spreading would gain, in the answer to a report of load.
+    /// The predicted gain of spreading the slots over more groups. Only in the response to a load report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Box<Forecast>>,
     /// The policy, and what the cluster does next. Absent for earlier epochs, and before cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub outlook: Option<Box<Outlook>>,
-    /// The backups, if those were asked for; the latest last.
+    pub outlook: Option<Box<PlanStatus>>,
+    /// The backup catalogue, oldest first, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<Vec<BackupEntry>>,
 }
@@ -203,7 +203,7 @@ pub struct PlacementView {
 /// A node, as the shard master sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodePlacement {
-    /// The node.
+    /// The ID of the node.
     pub node: NodeId,
     /// The address at which clients reach the node.
     pub client_address: String,
@@ -216,7 +216,7 @@ pub struct NodePlacement {
 /// A group, as the shard master sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupPlacement {
-    /// The group.
+    /// The ID of the group.
     pub group: GroupId,
     /// The nodes that are to hold the group.
     pub members: Vec<NodeId>,
@@ -225,14 +225,14 @@ pub struct GroupPlacement {
     pub members_epoch: u64,
     /// The node that is to lead the group.
     pub preferred_leader: NodeId,
-    /// For a group with several leaders: the nodes that are to lead its further lanes.
+    /// For a group with several leaders: the preferred leaders of its secondary lanes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_leaders: Vec<NodeId>,
     /// Whether the group is to give all its slots away.
     pub leaving: bool,
     /// How many slots the group is to own.
     pub slot_count: usize,
-    /// The slots that the group is to own, as runs with both ends included.
+    /// The inclusive slot ranges that the group is to own.
     pub slots: Vec<(u16, u16)>,
     /// The group's progress, as its leader last reported it; `None` if it has not reported to this
     /// leader of group 0.
@@ -244,31 +244,31 @@ pub struct GroupPlacement {
 
 impl PlacementView {
     /// Whether every slot and every replica is where the map says, as far as the shard master has heard.
-    pub fn is_followed(&self) -> bool {
+    pub fn has_converged(&self) -> bool {
         self.groups.iter().all(|group| {
             group.progress.is_some_and(|at| {
-                at.rests_in(self.epoch) && at.members_epoch >= group.members_epoch
+                at.has_finished_epoch(self.epoch) && at.members_epoch >= group.members_epoch
             })
         })
     }
 }
 
-/// How far a group has followed the map.
+/// A group's progress in converging to the shard map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProgress {
     /// The epoch that the group has begun.
     pub epoch: u64,
-    /// The latest epoch whose members the group has had.
+    /// The latest epoch whose membership change the group has completed.
     pub members_epoch: u64,
-    /// Slots on their way in.
+    /// The number of slots still moving into the group.
     pub arriving: u32,
-    /// Slots not given up yet.
+    /// The number of slots still moving out of the group.
     pub leaving: u32,
 }
 
 impl GroupProgress {
     /// Whether the group has reached `epoch`, and has no slot in transit.
-    pub(crate) const fn rests_in(&self, epoch: u64) -> bool {
+    pub(crate) const fn has_finished_epoch(&self, epoch: u64) -> bool {
         self.epoch >= epoch && self.arriving + self.leaving == 0
     }
 
@@ -280,10 +280,10 @@ impl GroupProgress {
     }
 }
 
-/// What an epoch changed.
+/// One entry in the history of shard map changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochView {
-    /// The epoch.
+    /// The number of the shard map epoch.
     pub epoch: u64,
     /// When the epoch began, in ms since 1970.
     pub at_ms: u64,
@@ -304,7 +304,7 @@ impl PlacementOperation {
     }
 
     /// Whether the operation is a query, which changes nothing however often it is sent.
-    pub const fn is_question(&self) -> bool {
+    pub const fn is_query(&self) -> bool {
         matches!(
             self,
             Self::Query { .. }
@@ -316,7 +316,7 @@ impl PlacementOperation {
 
     /// Whether the operation may move slots or replicas, so that the shard master checks whether it
     /// would do harm.
-    pub const fn is_checked(&self) -> bool {
+    pub const fn moves_data(&self) -> bool {
         use PlacementOperation as O;
         matches!(
             self,
@@ -336,16 +336,15 @@ impl PlacementOperation {
 
     /// Wraps the operation in `Force` if `is_forced` and the shard master would check it.
     #[must_use]
-    pub fn forced(self, is_forced: bool) -> Self {
-        if is_forced && self.is_checked() { Self::Force { change: Box::new(self) } } else { self }
+    pub fn force_if(self, is_forced: bool) -> Self {
+        if is_forced && self.moves_data() { Self::Force { change: Box::new(self) } } else { self }
     }
 }
 
 /// The result of a request to the shard master.
 pub type PlacementAnswer = Result<PlacementView, GroupRefusal>;
 
-/// The shard master's command for an operation; `None` for a query. `incarnations`: those of the
-/// nodes, ascending.
+/// Converts an operation to a shard master command; `None` for a query. `incarnations` is sorted by node.
 pub(crate) fn command_of(
     operation: &PlacementOperation,
     incarnations: &[(NodeId, Incarnation)],
@@ -355,7 +354,7 @@ pub(crate) fn command_of(
         | PlacementOperation::History { .. }
         | PlacementOperation::Fits { .. }
         | PlacementOperation::Backups { change: None } => return Ok(None),
-        // `take_request` has unwrapped every change that can be forced.
+        // `submit_request` has already unwrapped every change that can be forced.
         PlacementOperation::Force { .. } => {
             let message = "only a change that moves slots or replicas can be forced".to_owned();
             return Err(refusal(GroupReason::Invalid, message));
@@ -365,7 +364,7 @@ pub(crate) fn command_of(
         }
         PlacementOperation::Leave { groups } => Command::Leave { groups: groups.clone() },
         PlacementOperation::Move { slots, to } => {
-            Command::Move { slots: slots_of(slots)?, to: *to }
+            Command::Move { slots: expand_ranges(slots)?, to: *to }
         }
         PlacementOperation::AddNode { node, client_address, peer_address, zone, .. } => {
             let (client_address, peer_address) = (client_address.clone(), peer_address.clone());
@@ -383,18 +382,19 @@ pub(crate) fn command_of(
             ref leader_zone,
         } => {
             let leader_zone = leader_zone.as_deref().map(checked_zone).transpose()?;
-            let choices = Choices {
+            let settings = Overrides {
                 replicas,
                 replace_after_s,
                 balances: balance,
                 is_paused: paused,
                 leader_zone,
             };
-            Command::SetPolicy(PolicyChange { choices, ..PolicyChange::default() })
+            Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
         }
-        &PlacementOperation::Away { node, away } => {
-            Command::SetPolicy(PolicyChange { away: vec![(node, away)], ..PolicyChange::default() })
-        }
+        &PlacementOperation::Away { node, away } => Command::SetPolicy(PolicyChange {
+            maintenance: vec![(node, away)],
+            ..PolicyChange::default()
+        }),
         PlacementOperation::Pin { groups, pinned } => {
             let pins = groups
                 .iter()
@@ -428,8 +428,8 @@ const fn one() -> u16 {
     1
 }
 
-/// The slots of runs that may overlap, ascending.
-fn slots_of(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
+/// Expands slot ranges, which may overlap, into a sorted list of slots.
+fn expand_ranges(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
     let mut slots = BTreeSet::new();
     for &(first, last) in runs {
         let run = (first..=last).map(Slot::new).collect::<Option<Vec<Slot>>>();
@@ -459,7 +459,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_group_said_before_does_not_count_when_it_comes_late() {
+    fn a_delayed_progress_report_is_not_taken_as_newer() {
         let at = |epoch, members_epoch, arriving, leaving| GroupProgress {
             epoch,
             members_epoch,

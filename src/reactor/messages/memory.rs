@@ -1,5 +1,5 @@
-//! What the cores of a node say to each other about memory, in the rounds of `state::memory::bank` and in the surveys
-//! of `memory::surveying`.
+//! The messages about memory between a node's cores: for redistributing it (`state::memory::bank`) and for eviction
+//! surveys (`memory::surveying`).
 
 use sunstar_base::GroupId;
 
@@ -9,18 +9,18 @@ pub struct MemoryMessage(pub(crate) Body);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Body {
-    Wanted,
-    Collect,
-    Tally(Tally),
-    Portion(Portion),
+    RebalanceRequest,
+    CollectUsage,
+    UsageReport(Summary),
+    AssignedShare(Portion),
     /// To core 0: keys are to be evicted for a command.
     Shortfall(Shortfall),
-    /// From core 0: survey the leaders of this core's groups.
-    Survey,
-    /// To core 0: the leaders' answers to a survey.
-    Reports(Vec<Report>),
-    /// From core 0: what the core's groups are to evict, and how many of the node's evictable bytes commands use.
-    Quotas(Vec<Quota>, u64),
+    /// From core 0: ask the leaders of this core's groups for their sizes and eviction candidates.
+    EvictionSurvey,
+    /// To core 0: the leaders' answers to an eviction survey.
+    EvictionReports(Vec<Report>),
+    /// From core 0: the eviction quotas of the core's groups, and the node's evictable bytes that commands are using.
+    EvictionQuotas(Vec<Quota>, u64),
 }
 
 /// The memory that a waiting command or slot lacks.
@@ -32,100 +32,100 @@ pub(crate) struct Shortfall {
     pub data: u64,
 }
 
-/// A group's sizes in a survey, in bytes.
+/// A group's sizes in an eviction survey, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     pub group: GroupId,
-    /// The group's data, without what is being evicted.
+    /// The bytes of the group's data, excluding keys that are already being evicted.
     pub data: u64,
-    /// The part of `data` that may count in another group too, or that no leader has confirmed.
-    pub unsure: u64,
-    /// The part of `data` that the policy may evict.
+    /// The part of `data` that another group may also count, or that no leader has confirmed.
+    pub uncertain: u64,
+    /// The part of `data` that the eviction policy may evict.
     pub evictable: u64,
-    /// The part of `evictable` that waiting commands use.
-    pub spared: u64,
+    /// The part of `evictable` in keys that waiting commands use.
+    pub in_use: u64,
     /// A sample of the group's evictable keys: the rank of each, and the bytes that it stands for.
     pub ranks: Vec<(u64, u64)>,
 }
 
-/// What a group is to evict.
+/// A request that a group evict a certain amount of data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quota {
     pub group: GroupId,
     /// The most bytes to evict.
     pub bytes: u64,
-    /// The fewest bytes of data that are to stay. So the quotas of several members do not add up.
-    pub data: u64,
+    /// The data size below which the group stops evicting, so that quotas from several members do not add up.
+    pub floor: u64,
     /// Only keys that are at least as cold as this rank are evicted.
     pub rank_min: u64,
 }
 
-/// What a core holds, or several do, in bytes.
+/// The memory usage of one or more cores, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct UsageBytes {
     pub state: u64,
     /// The part of `state` that is data, and the part of that which may be evicted; 0 unless the cluster limits data.
     pub data: u64,
     pub evictable: u64,
-    /// The part of the other data that prepared transactions are going to remove.
-    pub leaving: u64,
-    /// The states, and what is reserved beyond them.
-    pub held: u64,
-    /// Snapshots on their way in.
-    pub received: u64,
-    /// The bytes that only images still hold.
-    pub images: u64,
-    /// The number of replicas, not bytes.
-    pub replicas: u64,
+    /// The bytes of non-evictable data that prepared transactions are going to remove.
+    pub pending_removal: u64,
+    /// The bytes of the states plus the memory reserved beyond them.
+    pub total: u64,
+    /// The bytes of the snapshots being received.
+    pub incoming_snapshots: u64,
+    /// The bytes of overwritten data that only copy-on-write images still hold.
+    pub cow_images: u64,
+    /// The number of replicas on the cores.
+    pub replica_count: u64,
 }
 
-impl Usage {
+impl UsageBytes {
     pub(crate) fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
         Self {
             state: by(self.state, other.state),
             evictable: by(self.evictable, other.evictable),
-            leaving: by(self.leaving, other.leaving),
+            pending_removal: by(self.pending_removal, other.pending_removal),
             data: by(self.data, other.data),
-            held: by(self.held, other.held),
-            received: by(self.received, other.received),
-            images: by(self.images, other.images),
-            replicas: by(self.replicas, other.replicas),
+            total: by(self.total, other.total),
+            incoming_snapshots: by(self.incoming_snapshots, other.incoming_snapshots),
+            cow_images: by(self.cow_images, other.cow_images),
+            replica_count: by(self.replica_count, other.replica_count),
         }
     }
 }
 
-/// Bytes that a core lacks beyond what it holds.
+/// The additional memory that a core needs, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lack {
+pub(crate) struct MemoryDemand {
     /// The bytes that commands or slots wait for.
     pub needed: u64,
-    /// Further bytes, to reserve ahead of use.
-    pub wanted: u64,
+    /// The additional bytes that the core would like to reserve ahead of use.
+    pub wanted_bytes: u64,
     /// The bytes by which a stalled entry may grow its state.
-    pub stalled: u64,
+    pub stalled_bytes: u64,
 }
 
-/// A core's report for a round: the memory that it uses and lacks.
+/// A core's memory usage and demand, as reported for redistributing the node's memory.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tally {
-    pub usage: Usage,
-    pub lack: Lack,
+pub(crate) struct Summary {
+    pub usage: UsageBytes,
+    pub demand: MemoryDemand,
 }
 
-/// The share of the node's memory that a round gives a core.
+/// The share of the node's memory that is assigned to one core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Portion {
-    /// The bytes that the core may hold; 0 while the node holds more than it may.
+    /// The bytes that the core may use or reserve; 0 while the node exceeds its limit.
     pub bytes: u64,
     /// The core's part of the node's memory as the status shows it. The parts of all cores add up
     /// to the whole.
-    pub shown: u64,
+    pub displayed_bytes: u64,
     /// The size that the core's states may reach through entries for which it has reserved nothing.
-    pub state_max: u64,
+    pub state_bytes_max: u64,
     /// The memory that the other cores hold.
-    pub others: Usage,
-    /// Some core needs more than is free: unused reservations are to be given back.
-    pub is_squeezed: bool,
-    /// A core that is served before this one needs memory.
-    pub is_outranked: bool,
+    pub other_cores: UsageBytes,
+    /// Whether some core needs more memory than is free, so that unused reservations must be released.
+    pub is_contended: bool,
+    /// Whether a core with higher priority than this one needs memory.
+    pub has_lower_priority: bool,
 }

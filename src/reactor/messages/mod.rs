@@ -1,4 +1,4 @@
-//! What the topics say to other cores, to other nodes and to an administrator.
+//! The messages that the reactor exchanges with other cores, other nodes and administrators.
 //!
 //! Only data: [`Input`](crate::Input) and [`Effects`](crate::Effects) carry it.
 

@@ -4,18 +4,17 @@ use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 
 /// A client's request that awaits the outcome of one frame.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct Waiter {
     pub origin: Origin,
     /// The client's own number for the frame.
     pub request: u64,
 }
 
-/// The next entry of a log, before it is proposed: `waiting[i]` awaits the outcome of the i-th
-/// frame of `payload`.
+/// A log entry that is not proposed yet: `waiters[i]` awaits the outcome of the i-th frame of `payload`.
 #[derive(Debug, Default)]
 pub(crate) struct Proposal {
     pub payload: AlignedBuf,
-    pub waiting: Vec<Waiting>,
+    pub waiters: Vec<Waiter>,
 }
 
 /// The connection that awaits an answer, and its core.
@@ -23,6 +22,6 @@ pub(crate) struct Proposal {
 pub(crate) struct Origin {
     /// The core that holds the connection, unless it is this one.
     pub core: Option<CoreId>,
-    /// The connection on that core.
+    /// The client's connection on the core that holds it.
     pub connection: ConnectionId,
 }

@@ -1,11 +1,11 @@
-//! What nodes and cores tell each other of where a group is (`state::directory`).
+//! The announcements of a group's members and leader that nodes and cores exchange (`state::directory`).
 
 use sunstar_base::{Index, NodeId, Term};
 use sunstar_raft::Configuration;
 
 /// An announcement of a group's members and leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Whereabouts {
+pub struct GroupLocation {
     /// The term and index of the last entry that was known to be committed at the announcement.
     pub committed: (Term, Index),
     /// The group's members as of the entry `committed`.
@@ -16,9 +16,9 @@ pub struct Whereabouts {
     pub leader: NodeId,
 }
 
-impl Whereabouts {
-    /// Whether a leader of the group was ever heard of.
-    pub(crate) fn is_led(&self) -> bool {
+impl GroupLocation {
+    /// Whether the group is known to have ever had a leader.
+    pub(crate) fn has_had_leader(&self) -> bool {
         self.term > Term(0)
     }
 }

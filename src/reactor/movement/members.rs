@@ -1,8 +1,8 @@
-//! Whether the members of a group have room on their disks for slots that are to come.
+//! Tracks whether a group's members have disk space for incoming slots.
 //!
-//! A leader with room commits nothing if most of its members have none: what they keep in reserve is soon used up.
-//! So a member whose disk is full tells the others. The leader then takes in no slot that can stay where it is,
-//! and refuses clients' writes if the shortage lasts (`no_room`).
+//! A leader with free space commits nothing if most members have none, since their reserves are soon used up. So a
+//! member with a full disk reports that to the other voters. The leader then imports no slot that can stay where it is,
+//! and rejects client writes if the shortage lasts (`no_room`).
 
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::META;
@@ -13,52 +13,51 @@ use crate::host::Host;
 use crate::replica::Replica;
 
 /// How often a member repeats that its disk is full.
-const TELL_EVERY: Micros = Micros::from_millis(300);
+const FULL_REPORT_INTERVAL: Micros = Micros::from_millis(300);
 
-/// How long a member's report of a full disk counts.
-const BELIEVED_FOR: Micros = Micros::from_millis(1_000);
+/// How long a member's report of a full disk stays valid.
+const FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
 
 impl Movement {
-    /// Tells the other voters of every group here that the disk is full, at intervals, and once
-    /// that it has room again.
-    pub(crate) fn tell_disk_full(&mut self, host: &mut Host, now: Time) {
+    /// Periodically reports a full disk to the other voters of every local group, and reports once when space is free
+    /// again.
+    pub(crate) fn report_disk_full(&mut self, host: &mut Host, now: Time) {
         let (node, is_full) = (host.core.config.node, host.core.persistence.is_full());
-        let message = match self.full_told_at {
+        let message = match self.full_disk_report_at {
             Some(_) if !is_full => Message::DiskHasRoom { node },
             at if is_full && at.is_none_or(|at| at <= now) => Message::DiskFull { node },
             _ => return,
         };
-        self.full_told_at = is_full.then(|| now + TELL_EVERY);
-        // A further lane reports too: its core may fill before the others, and its group stops with
-        // it.
-        let has_slots = |it: &&Replica| it.is_here() && it.group != META;
+        self.full_disk_report_at = is_full.then(|| now + FULL_REPORT_INTERVAL);
+        // Secondary lanes report too: a lane's core may fill up first, which stalls the whole group.
+        let has_slots = |it: &&Replica| it.is_hosted() && it.group != META;
         for replica in host.replicas.iter().filter(has_slots) {
-            replica.tell_voters(&mut host.core, replica.group.base(), &message);
+            replica.notify_voters(&mut host.core, replica.group.base(), &message);
         }
     }
 }
 
 impl Replica {
     /// Records a member's report that its disk is full.
-    pub(super) fn note_full(&mut self, node: NodeId, now: Time) {
-        let since = self.full_since(node, now).unwrap_or(now);
-        self.moves.full.insert(node, (since, now));
+    pub(super) fn record_full_disk(&mut self, node: NodeId, now: Time) {
+        let since = self.disk_full_since(node, now).unwrap_or(now);
+        self.moves.full_disks.insert(node, (since, now));
     }
 
-    fn full_since(&self, node: NodeId, now: Time) -> Option<Time> {
-        let &(first, last) = self.moves.full.get(&node)?;
-        (now < last + BELIEVED_FOR).then_some(first)
+    fn disk_full_since(&self, node: NodeId, now: Time) -> Option<Time> {
+        let &(first, last) = self.moves.full_disks.get(&node)?;
+        (now < last + FULL_REPORT_TTL).then_some(first)
     }
 
-    /// Whether the other voters cannot commit without those whose disks have been full for at least
-    /// `long`.
-    pub(crate) fn has_full_majority(&self, long: Micros, now: Time) -> bool {
-        let told =
-            |node: &&NodeId| self.full_since(**node, now).is_some_and(|since| since + long <= now);
+    /// Whether no quorum is left without the voters whose disks have been full for at least `long`.
+    pub(crate) fn full_disks_block_quorum(&self, long: Micros, now: Time) -> bool {
+        let told = |node: &&NodeId| {
+            self.disk_full_since(**node, now).is_some_and(|since| since + long <= now)
+        };
         let configuration = self.raft.configuration();
         let lacks =
             |voters: &[NodeId]| voters.iter().filter(told).count() * 2 >= voters.len().max(1);
-        !self.moves.full.is_empty()
+        !self.moves.full_disks.is_empty()
             && [&configuration.voters, &configuration.outgoing].into_iter().any(|it| lacks(it))
     }
 }

@@ -1,15 +1,15 @@
-//! Slots on their way between groups.
+//! Migrates slots between groups.
 //!
-//! Owns the core's [`Movement`]. A leader decides in `state::movement` (`leading`), and `turn`
-//! carries that out. Offers to reach another group's leader (`paths`, `sending`).
+//! Owns the core's [`Movement`]. A leader decides in `state::movement` (`leading`), and `turn` carries that out.
+//! `paths` and `sending` route messages to other groups' leaders.
 //!
 //! # The problem
-//! The shard master says in each epoch which group is to have which slot. Getting there takes time: a slot may
-//! hold gigabytes, it is written to meanwhile, and every leader concerned may fail at any moment. At no moment
-//! may two groups serve it, or what was acknowledged be missing where it is served next.
+//! The shard master says in each epoch which group is to have which slot. Getting there takes time: a slot may hold
+//! gigabytes, it is written to meanwhile, and every leader concerned may fail at any moment. At no moment may two
+//! groups serve it, or an acknowledged write be missing where it is served next.
 //!
 //! # The model
-//! What is decided stands in the logs of the two groups concerned, and nowhere else:
+//! Decisions are recorded in the logs of the two groups concerned, and nowhere else:
 //!
 //! ```text
 //!  old owner's log   Adopt(loses s) ──────────────────── Freeze s ──────────────────── Drop s
@@ -18,27 +18,27 @@
 //!  new owner's log   Adopt(gains s) ────── pieces ─ pieces ─ piece, Serve s ──────────────┘
 //! ```
 //!
-//! The new owner serves only what a frozen old owner gave it the last piece of, and the old one drops only
-//! what the new one serves: both are committed before the other's leader hears of it.
+//! The new owner serves a slot only after the old owner has frozen it and sent the last chunk. The old owner drops it
+//! only after the new one serves it. Each step is committed before the other group's leader is notified.
 //!
 //! **The map says where a slot should be; logs say where it is.** A group adopts the newest map at once, and offers
 //! what it holds to that map's owners (`offers`). So nobody remembers epochs for a group that was away, and that group
-//! holds up only its own slots. If a later map takes a slot from its new owner before it has come, the new owner
-//! refuses the freeze for good and the old one thaws it (`state`). A taker that cannot be asked may serve the slot
-//! already: then the old owner waits.
+//! holds up only its own slots. If a later map takes a slot from its new owner before it has arrived, the new owner
+//! refuses the freeze for good and the old one thaws it (`state`). An unreachable new owner may serve the slot already:
+//! then the old owner waits.
 //!
 //! In version 1 of the cluster a group takes the epochs one after the other (`BeginEpoch`), each when the one before is
 //! done, and asks the shard master what they mean. That is a special case of the above, so a group may change to
 //! version 2 in the middle of a move, or when the shard master has forgotten its next epoch.
 //!
-//! Leaders drive this (`gaining` and `giving` in `state::movement`). They go by their logs, and say again what
-//! is not answered: whatever they hold in memory may be lost. `orders` says what the entries do, `state` what
-//! they leave behind. **A group that is where the map has it costs nothing**: no timer, no message.
+//! Leaders drive this (`gaining` and `giving` in `state::movement`). They decide from their logs and resend unanswered
+//! messages, so their in-memory state may be lost. `orders` says what the entries do, `state` what they leave behind.
+//! **A group that is where the map has it costs nothing**: no timer, no message.
 //!
 //! All of this rests on logs that forget nothing. After `recover-quorum` the groups `halt`, and start afresh.
 //!
-//! A message that comes is kept for the end of the turn: pieces are made and taken by a bounded number of
-//! bytes a turn, so that clients are served beside them.
+//! Incoming messages are queued until the end of the event-loop turn. Each turn exports and imports a bounded number of
+//! bytes, so that clients are still served.
 
 mod leading;
 mod members;
@@ -56,23 +56,23 @@ use self::paths::{Origin, Paths};
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
 pub(crate) struct Movement {
-    /// Messages that wait for the end of the turn, oldest first: each with the group that it is
-    /// for, and its origin if that is another node.
+    /// Messages that wait for the end of the event-loop turn, oldest first: each with the group that it is for, and its
+    /// origin if that is another node.
     inbox: VecDeque<(GroupId, Option<Origin>, AlignedBuf)>,
-    /// The positions of the replicas that decide about slots in the next turn.
-    ready: VecSet<usize>,
-    /// When other replicas decide next: `replicas[i].moves.due`.
-    due: BTreeSet<(Time, usize)>,
-    /// Replicas that lead groups which have promised room to slots.
-    promising: VecSet<usize>,
+    /// The positions of the replicas that take a slot migration step in the next event-loop turn.
+    ready_replicas: VecSet<usize>,
+    /// The times of the replicas' scheduled migration steps: `replicas[i].moves.next_step_at`.
+    timers: BTreeSet<(Time, usize)>,
+    /// The positions of the leaders that have reserved capacity for incoming slots.
+    reserving_replicas: VecSet<usize>,
     /// Replicas that export slots.
-    exporting: VecSet<usize>,
+    exporting_replicas: VecSet<usize>,
     /// Replicas that have dropped slots whose memory is not freed yet.
-    reclaiming: VecSet<usize>,
+    reclaiming_replicas: VecSet<usize>,
     /// When to free more of the dropped slots.
     reclaim_at: Option<Time>,
-    /// When to tell leaders elsewhere that the disk is full.
-    full_told_at: Option<Time>,
+    /// When to next report the full disk to the other voters.
+    full_disk_report_at: Option<Time>,
     /// The paths by which other groups' leaders are reached.
     paths: Paths,
 }
@@ -81,33 +81,33 @@ impl Movement {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             inbox: VecDeque::new(),
-            ready: VecSet::new(),
-            due: BTreeSet::new(),
-            promising: VecSet::new(),
-            exporting: VecSet::new(),
-            reclaiming: VecSet::new(),
+            ready_replicas: VecSet::new(),
+            timers: BTreeSet::new(),
+            reserving_replicas: VecSet::new(),
+            exporting_replicas: VecSet::new(),
+            reclaiming_replicas: VecSet::new(),
             reclaim_at: None,
-            full_told_at: None,
+            full_disk_report_at: None,
             paths: Paths::new(seed),
         }
     }
 
-    /// When moves next need a turn.
+    /// Returns when slot migration next has work to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if !self.inbox.is_empty() || !self.ready.is_empty() {
+        if !self.inbox.is_empty() || !self.ready_replicas.is_empty() {
             return Some(Time(0));
         }
-        let due = self.due.first().map(|(at, _)| *at);
-        due.into_iter().chain(self.reclaim_at).chain(self.full_told_at).min()
+        let due = self.timers.first().map(|(at, _)| *at);
+        due.into_iter().chain(self.reclaim_at).chain(self.full_disk_report_at).min()
     }
 
     /// Whether some replica may be exporting slots.
     pub(crate) fn has_exports(&self) -> bool {
-        !self.exporting.is_empty()
+        !self.exporting_replicas.is_empty()
     }
 
     /// How many messages wait in the inbox.
-    pub(crate) fn messages(&self) -> usize {
+    pub(crate) fn inbox_len(&self) -> usize {
         self.inbox.len()
     }
 }

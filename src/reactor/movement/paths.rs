@@ -20,8 +20,8 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 
-/// How long a path is believed to work after a group's leader was heard by it.
-const OPEN_FOR: Micros = Micros::from_secs(1);
+/// How long a path counts as working after a message from a group's leader arrived over it.
+const PATH_TTL: Micros = Micros::from_secs(1);
 
 /// Where a message came from.
 #[derive(Clone, Copy, Debug)]
@@ -34,57 +34,57 @@ pub(crate) struct Origin {
 
 /// The path for a message to the leader of another group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum By {
-    /// The path by which that leader was last heard, or else the direct one.
-    Usual,
+pub(crate) enum Route {
+    /// The path over which the target leader's last message arrived, or else the direct one.
+    LastKnown,
     /// Through the node that the request came from.
-    Node(NodeId),
+    Via(NodeId),
     /// All paths at once, because the message was sent before and not answered.
-    Any,
+    All,
 }
 
-/// The paths by which one group's leader was last heard.
+/// The paths over which the latest messages from one group's leader arrived.
 #[derive(Clone, Copy, Debug, Default)]
 struct Path {
-    /// The leader's own node, and when it was last heard directly.
-    directly: Option<(NodeId, Time)>,
-    /// The last relay through which the leader was heard, and when.
-    through: Option<(NodeId, Time)>,
+    /// The leader's node, and when its last direct message arrived.
+    direct: Option<(NodeId, Time)>,
+    /// The node that last relayed a message from the leader, and when.
+    relay: Option<(NodeId, Time)>,
 }
 
 /// What a core knows of paths to the leaders of other groups.
 #[derive(Debug)]
 pub(super) struct Paths {
     /// The paths to the groups whose leaders have sent messages to this core.
-    heard: VecMap<GroupId, Path>,
+    by_group: VecMap<GroupId, Path>,
     /// Chooses the nodes that are asked to relay a message.
     random: fastrand::Rng,
 }
 
 impl Paths {
     pub(super) fn new(seed: u64) -> Self {
-        Self { heard: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
+        Self { by_group: VecMap::new(), random: fastrand::Rng::with_seed(seed) }
     }
 
-    /// Records that the leader of `origin.sender` was heard. `passed`: its message was relayed.
-    pub(super) fn heard(&mut self, now: Time, origin: Origin, passed: bool) {
-        let path = self.heard.entry(origin.sender).or_default();
+    /// Records the path of a message from the leader of `origin.sender`. `passed` means that it was relayed.
+    pub(super) fn record(&mut self, now: Time, origin: Origin, passed: bool) {
+        let path = self.by_group.entry(origin.sender).or_default();
         if !passed {
-            *path = Path { directly: Some((origin.node, now)), through: None };
-        } else if path.directly.is_none_or(|(_, at)| now >= at + OPEN_FOR) {
-            path.through = Some((origin.node, now));
+            *path = Path { direct: Some((origin.node, now)), relay: None };
+        } else if path.direct.is_none_or(|(_, at)| now >= at + PATH_TTL) {
+            path.relay = Some((origin.node, now));
         }
     }
 
-    /// The node through which the leader of `group` was lately heard: its own, or a relay.
-    pub(super) fn to(&self, now: Time, group: GroupId) -> Option<NodeId> {
-        let path = self.heard.get(&group)?;
-        let (node, at) = path.through.or(path.directly)?;
-        (now < at + OPEN_FOR).then_some(node)
+    /// Returns the node, leader or relay, from which a message of `group`'s leader recently arrived.
+    pub(super) fn hop(&self, now: Time, group: GroupId) -> Option<NodeId> {
+        let path = self.by_group.get(&group)?;
+        let (node, at) = path.relay.or(path.direct)?;
+        (now < at + PATH_TTL).then_some(node)
     }
 
     /// Up to `count` of `nodes`, chosen at random.
-    pub(super) fn some_of(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
+    pub(super) fn choose_random(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
         self.random.shuffle(&mut nodes);
         nodes.truncate(count);
         nodes
@@ -96,19 +96,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_way_is_open_for_a_while_and_the_direct_one_is_preferred() {
+    fn paths_expire_and_the_direct_one_is_preferred() {
         let (group, second) = (GroupId(3), Micros::from_secs(1));
         let by = |node| Origin { sender: group, node: NodeId(node) };
         let mut paths = Paths::new(1);
         let begin = Time(5_000_000);
-        assert_eq!(paths.to(begin, group), None);
-        paths.heard(begin, by(2), true);
-        assert_eq!(paths.to(begin, group), Some(NodeId(2)));
-        assert_eq!(paths.to(begin + second, group), None, "silent since");
-        paths.heard(begin + second, by(1), false);
-        paths.heard(begin + second, by(2), true);
-        assert_eq!(paths.to(begin + second, group), Some(NodeId(1)), "heard by itself just now");
-        paths.heard(begin + second + second, by(4), true);
-        assert_eq!(paths.to(begin + second + second, group), Some(NodeId(4)));
+        assert_eq!(paths.hop(begin, group), None);
+        paths.record(begin, by(2), true);
+        assert_eq!(paths.hop(begin, group), Some(NodeId(2)));
+        assert_eq!(paths.hop(begin + second, group), None, "silent since");
+        paths.record(begin + second, by(1), false);
+        paths.record(begin + second, by(2), true);
+        assert_eq!(paths.hop(begin + second, group), Some(NodeId(1)), "heard by itself just now");
+        paths.record(begin + second + second, by(4), true);
+        assert_eq!(paths.hop(begin + second + second, group), Some(NodeId(4)));
     }
 }

@@ -6,30 +6,29 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
 
 use super::Movement;
-use super::paths::{By, Origin};
+use super::paths::{Origin, Route};
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend};
 use crate::host::Host;
 use crate::peers::Peers;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The most hops of a message: from its sender, and from two relays.
-const SENT_MAX: u8 = 3;
+/// The maximum number of hops of a message: one from its sender, and two from relays.
+const HOPS_MAX: u8 = 3;
 
 /// How many nodes outside the target group are asked to relay a message.
-const OTHERS_MAX: usize = 2;
+const OUTSIDE_RELAYS_MAX: usize = 2;
 
 /// How many members of the target group are asked to relay a message.
-const MEMBERS_MAX: usize = 4;
+const MEMBER_RELAYS_MAX: usize = 4;
 
-/// The longest message that goes to several relays. A longer one answers a request, which came by a
-/// path that works.
-const SHORT: usize = 4 << 10;
+/// The largest message sent through several relays. Larger ones are responses, and use their request's path.
+const MULTI_RELAY_BYTES_MAX: usize = 4 << 10;
 
 impl Movement {
     /// Takes another node's message for the leader of `group`: queues it if the group is led here,
     /// and relays it otherwise.
-    pub(crate) fn came(
+    pub(crate) fn receive_or_relay(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -39,24 +38,24 @@ impl Movement {
         frame: &[u8],
     ) {
         if sent == 0 {
-            return self.told(&mut host.core, group, None, frame);
+            return self.queue_message(&mut host.core, group, None, frame);
         }
-        self.paths.heard(now, origin, sent > 1);
+        self.paths.record(now, origin, sent > 1);
         if host.position(group).is_some_and(|i| host.replicas[i].is_leader()) {
-            return self.told(&mut host.core, group, Some(origin), frame);
+            return self.queue_message(&mut host.core, group, Some(origin), frame);
         }
         let node = host.core.config.node;
         let leader =
-            leader_known(host, group).filter(|leader| ![node, origin.node].contains(leader));
+            known_leader(host, group).filter(|leader| ![node, origin.node].contains(leader));
         let Some(leader) =
-            leader.filter(|_| sent < SENT_MAX && !is_planted(PlantedBug::NothingPassedOn))
+            leader.filter(|_| sent < HOPS_MAX && !is_planted(PlantedBug::NothingPassedOn))
         else {
             return;
         };
         let to = if host.core.peers.is_up(leader) {
             vec![leader]
-        } else if sent + 1 < SENT_MAX {
-            self.relays(&host.core, group, &[leader, origin.node], frame.len())
+        } else if sent + 1 < HOPS_MAX {
+            self.choose_relays(&host.core, group, &[leader, origin.node], frame.len())
         } else {
             Vec::new()
         };
@@ -71,27 +70,29 @@ impl Movement {
         now: Time,
         sender: GroupId,
         group: GroupId,
-        by: By,
+        by: Route,
         frame: AlignedBuf,
     ) {
-        let Some(leader) = leader_known(host, group) else { return };
+        let Some(leader) = known_leader(host, group) else { return };
         let config = &host.core.config;
         let home = ShardMap::home_core(group, config.smp);
         if leader == config.node {
             if home == config.core {
-                return self.told(&mut host.core, group, None, &frame);
+                return self.queue_message(&mut host.core, group, None, &frame);
             }
-            let message = CoreMessage::Movement { group, bytes: frame };
-            return host.core.forwards.push(CoreSend { to: home, message });
+            let message = CoreMessage::SlotMigration { group, bytes: frame };
+            return host.core.core_sends.push(CoreSend { to: home, message });
         }
         let is_up = host.core.peers.is_up(leader);
-        let to = match (by, self.paths.to(now, group)) {
-            (By::Node(node), _) | (By::Usual, Some(node)) if host.core.peers.is_up(node) => {
+        let to = match (by, self.paths.hop(now, group)) {
+            (Route::Via(node), _) | (Route::LastKnown, Some(node))
+                if host.core.peers.is_up(node) =>
+            {
                 vec![node]
             }
-            (By::Usual, _) if is_up => vec![leader],
+            (Route::LastKnown, _) if is_up => vec![leader],
             _ => {
-                let mut all = self.relays(&host.core, group, &[leader], frame.len());
+                let mut all = self.choose_relays(&host.core, group, &[leader], frame.len());
                 all.extend(is_up.then_some(leader));
                 all
             }
@@ -101,28 +102,28 @@ impl Movement {
 
     /// The nodes that are asked to relay a message to a group's leader: its members, most of which
     /// reach it, and a few others.
-    fn relays(
+    fn choose_relays(
         &mut self,
         core: &Core,
         group: GroupId,
         but: &[NodeId],
         length: usize,
     ) -> Vec<NodeId> {
-        let up = core.peers.nodes().into_iter().filter(|node| !but.contains(node));
+        let up = core.peers.up_nodes().into_iter().filter(|node| !but.contains(node));
         let known = core.directory.find(group).map(|known| &known.configuration);
         let is_member = |node: &NodeId| known.is_some_and(|known| known.is_member(*node));
         let (members, others): (Vec<_>, Vec<_>) = up.partition(is_member);
         let paths = &mut self.paths;
-        let mut chosen = paths.some_of(members, MEMBERS_MAX);
-        chosen.extend(paths.some_of(others, OTHERS_MAX));
-        if length > SHORT {
+        let mut chosen = paths.choose_random(members, MEMBER_RELAYS_MAX);
+        chosen.extend(paths.choose_random(others, OUTSIDE_RELAYS_MAX));
+        if length > MULTI_RELAY_BYTES_MAX {
             chosen.truncate(1);
         }
         chosen
     }
 }
 
-fn leader_known(host: &Host, group: GroupId) -> Option<NodeId> {
+fn known_leader(host: &Host, group: GroupId) -> Option<NodeId> {
     let here = host.position(group).and_then(|i| host.replicas[i].raft.leader());
     here.or_else(|| host.core.known_leader(group))
 }

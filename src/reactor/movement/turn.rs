@@ -1,35 +1,33 @@
-//! Movement's part of a turn: hands messages to the leaders here, and carries out their
-//! `MoveEffects`.
+//! The slot migration work of each event-loop turn: delivers messages to local leaders, and performs their effects.
 
 use sunstar_base::{AlignedBuf, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::Message;
 
 use super::Movement;
-use super::paths::{By, Origin};
+use super::paths::{Origin, Route};
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::memory::cost::Cost;
 use crate::state::movement::effects::{LeaderMessage, MoveEffects};
-use crate::state::movement::report::{REPORT_REPEATS, Report};
-use crate::state::movement::room::Room;
-use crate::state::movement::view::Resources;
+use crate::state::movement::report::{ProgressReporter, REPORT_REPEATS};
+use crate::state::movement::room::Budget;
+use crate::state::movement::view::MoveResources;
 
-/// Bytes of messages that may wait for the end of the turn; more are as if they were lost.
+/// The maximum bytes of queued migration messages. Further messages are dropped.
 const INBOX_BYTES_MAX: usize = 32 << 20;
 
-/// Keys of dropped slots that one turn frees, about: some tenths of a millisecond.
-const TURN_KEYS: usize = 4_096;
+/// Roughly how many keys of dropped slots one event-loop turn frees: a few tenths of a millisecond of work.
+const KEYS_FREED_PER_TURN: usize = 4_096;
 
 /// How soon to try again to free dropped slots that a snapshot still holds.
-const HELD_FOR: Micros = Micros::from_secs(1);
+const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 impl Movement {
-    /// Queues a message from another group's leader to the leader of `group`, for the end of the
-    /// turn.
-    pub(crate) fn told(
+    /// Queues a message from another group's leader to the leader of `group`, for the end of the event-loop turn.
+    pub(crate) fn queue_message(
         &mut self,
         core: &mut Core,
         group: GroupId,
@@ -44,31 +42,30 @@ impl Movement {
 
     /// Has every group led here report its progress again, because group 0 has a new leader or
     /// there is a new map.
-    pub(crate) fn report_all(&mut self, host: &mut Host) {
+    pub(crate) fn resend_progress(&mut self, host: &mut Host) {
         for i in 0..host.replicas.len() {
             if host.replicas[i].leads_movement() {
-                self.report(host, i);
+                self.schedule_report(host, i);
             }
         }
     }
 
     /// Has every group led here report its progress again, if `node` leads group 0 and may have
     /// missed it.
-    pub(crate) fn report_all_to(&mut self, host: &mut Host, node: NodeId) {
+    pub(crate) fn resend_progress_to(&mut self, host: &mut Host, node: NodeId) {
         if host.core.known_leader(META) == Some(node) {
-            self.report_all(host);
+            self.resend_progress(host);
         }
     }
 
-    fn report(&mut self, host: &mut Host, i: usize) {
+    fn schedule_report(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
-        replica.moves.reported_in = replica.raft.term();
-        replica.moves.report = Report { said: None, left: REPORT_REPEATS };
-        self.ready.insert(i);
+        replica.moves.reported_term = replica.raft.term();
+        replica.moves.report = ProgressReporter { last_sent: None, repeats_left: REPORT_REPEATS };
+        self.ready_replicas.insert(i);
     }
 
-    /// Takes the oldest message. If its group is in the middle of a long call, moves it to the back
-    /// instead.
+    /// Pops the oldest message. If a long-running command has suspended its group, requeues it and returns `None`.
     pub(crate) fn next_message(
         &mut self,
         host: &mut Host,
@@ -82,92 +79,91 @@ impl Movement {
         Some((group, origin, frame))
     }
 
-    /// Has each leader that is ready or due decide about its slots, and carries that out.
-    pub(crate) fn move_on(&mut self, host: &mut Host, now: Time) {
-        while let Some(&(at, i)) = self.due.first().filter(|(at, _)| *at <= now) {
-            self.due.remove(&(at, i));
-            host.replicas[i].moves.due = None;
-            self.ready.insert(i);
+    /// Runs the next slot migration step of each leader that is ready or due, and performs its effects.
+    pub(crate) fn advance_moves(&mut self, host: &mut Host, now: Time) {
+        while let Some(&(at, i)) = self.timers.first().filter(|(at, _)| *at <= now) {
+            self.timers.remove(&(at, i));
+            host.replicas[i].moves.next_step_at = None;
+            self.ready_replicas.insert(i);
         }
-        if self.ready.is_empty() {
+        if self.ready_replicas.is_empty() {
             return;
         }
-        for i in std::mem::take(&mut self.ready) {
+        for i in std::mem::take(&mut self.ready_replicas) {
             if host.replicas[i].machine.is_suspended() {
-                self.ready.insert(i);
+                self.ready_replicas.insert(i);
                 continue;
             }
-            if let Some(due) = host.replicas[i].moves.due.take() {
-                self.due.remove(&(due, i));
+            if let Some(due) = host.replicas[i].moves.next_step_at.take() {
+                self.timers.remove(&(due, i));
             }
             let resources = self.resources(host, now, i);
-            let map = host.core.map_for_slots().clone();
-            let effects = host.replicas[i].move_on(&map, resources, now);
-            self.carry_out(host, now, i, None, effects);
+            let map = host.core.migration_map().clone();
+            let effects = host.replicas[i].advance_moves(&map, resources, now);
+            self.perform_effects(host, now, i, None, effects);
         }
     }
 
-    /// Schedules a decision or the freeing of dropped slots, if a replica's turn has given cause
-    /// for it.
-    pub(crate) fn note(&mut self, host: &mut Host, i: usize) {
+    /// Schedules a migration step, or the freeing of dropped slots, if the replica at `i` needs either.
+    pub(crate) fn schedule_work(&mut self, host: &mut Host, i: usize) {
         let replica = &host.replicas[i];
         let term = replica.raft.term();
-        if replica.leads_movement() && replica.moves.reported_in != term {
-            self.report(host, i);
-        } else if replica.has_moved(host.core.map_for_slots().epoch, host.core.cluster_version()) {
-            self.ready.insert(i);
+        if replica.leads_movement() && replica.moves.reported_term != term {
+            self.schedule_report(host, i);
+        } else if replica.needs_step(host.core.migration_map().epoch, host.core.cluster_version()) {
+            self.ready_replicas.insert(i);
         }
         let machine = &host.replicas[i].machine;
-        if machine.unreclaimed_keys() > 0 && self.reclaiming.insert(i) {
+        if machine.unreclaimed_keys() > 0 && self.reclaiming_replicas.insert(i) {
             self.reclaim_at = Some(Time(0));
         }
     }
 
-    /// Schedules a decision for a group whose arriving slots wait for memory, if it has got more.
+    /// Schedules a migration step for a group whose incoming slots wait for memory, if more has become available.
     #[inline]
-    pub(crate) fn note_room_for_slots(&mut self, host: &mut Host, i: usize) {
+    pub(crate) fn wake_on_capacity(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
-        if replica.take_more_for_slots() && replica.moves.gaining.lacking().is_some() {
-            self.ready.insert(i);
+        if replica.take_capacity_grew_flag() && replica.moves.importer.shortfall().is_some() {
+            self.ready_replicas.insert(i);
         }
     }
 
     /// Adds the memory that the exports of slots hold to `costs`.
     pub(crate) fn measure_exports(&mut self, host: &mut Host, now: Time, costs: &mut Vec<Cost>) {
-        self.exporting.retain(|&i| {
+        self.exporting_replicas.retain(|&i| {
             let replica = &mut host.replicas[i];
-            replica.moves.giving.measure(now, &replica.machine, costs);
-            replica.moves.giving.has_exports()
+            replica.moves.exporter.measure(now, &replica.machine, costs);
+            replica.moves.exporter.has_exports()
         });
     }
 
     /// The keys of dropped slots and discarded states whose memory is not freed yet.
     pub(crate) fn unreclaimed_keys(&self, host: &Host) -> u64 {
-        let reclaiming = self.reclaiming.iter();
+        let reclaiming = self.reclaiming_replicas.iter();
         let dropped = reclaiming.map(|&i| host.replicas[i].machine.unreclaimed_keys() as u64);
-        dropped.sum::<u64>() + host.core.remains.keys() as u64
+        dropped.sum::<u64>() + host.core.garbage.keys() as u64
     }
 
-    /// Frees the memory of dropped slots and discarded states, as much as one turn may.
+    /// Frees the memory of dropped slots and discarded states, up to the limit for one event-loop turn.
     pub(crate) fn reclaim(&mut self, host: &mut Host, now: Time) {
-        host.core.reclaim(now);
+        host.core.reclaim_memory(now);
         if self.reclaim_at.is_none_or(|at| at > now) {
             return;
         }
         let mut more = false;
         let replicas = &mut host.replicas;
-        self.reclaiming.retain(|&i| {
+        self.reclaiming_replicas.retain(|&i| {
             let machine = &mut replicas[i].machine;
-            more |= machine.reclaim(TURN_KEYS);
+            more |= machine.reclaim(KEYS_FREED_PER_TURN);
             machine.unreclaimed_keys() > 0
         });
-        let held = !self.reclaiming.is_empty();
-        self.reclaim_at = held.then_some(if more { Time(0) } else { now + HELD_FOR });
+        let held = !self.reclaiming_replicas.is_empty();
+        self.reclaim_at = held.then_some(if more { Time(0) } else { now + RECLAIM_RETRY_DELAY });
     }
 
-    /// Handles a message of `length` bytes for the replica at `i`, which is not of group 0. Returns
-    /// the bytes of the resulting messages and orders.
-    pub(crate) fn group_told(
+    /// Handles a message of `length` bytes for the data group replica at `i`. Returns the bytes of the resulting
+    /// messages and control entries.
+    pub(crate) fn handle_group_message(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -176,53 +172,55 @@ impl Movement {
         message: Message<'_>,
         length: usize,
     ) -> usize {
-        let crowded = host.is_crowded(length);
-        // A piece may be of a newer version, which this node heard of in the same batch. The group
-        // must raise itself first.
-        let is_outdated = host.replicas[i].machine.version() < host.core.version_wanted();
+        let crowded = host.exceeds_in_flight(length);
+        // A chunk may use a newer version that was announced in the same batch. The group must upgrade first.
+        let is_outdated = host.replicas[i].machine.version() < host.core.target_version();
         if (crowded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
         }
         match message {
-            Message::DiskFull { node } => host.replicas[i].note_full(node, now),
-            Message::DiskHasRoom { node } => _ = host.replicas[i].moves.full.remove(&node),
+            Message::DiskFull { node } => host.replicas[i].record_full_disk(node, now),
+            Message::DiskHasRoom { node } => _ = host.replicas[i].moves.full_disks.remove(&node),
             message => {
                 let resources = self.resources(host, now, i);
-                let effects = host.replicas[i].moves_told(message, resources, now);
+                let effects = host.replicas[i].handle_move_message(message, resources, now);
                 let bytes = effects.bytes();
-                self.carry_out(host, now, i, origin, effects);
+                self.perform_effects(host, now, i, origin, effects);
                 return bytes;
             }
         }
         0
     }
 
-    /// The room and settings for the moves of the replica at `i`.
-    fn resources(&self, host: &Host, now: Time, i: usize) -> Resources {
+    /// Returns the free memory, disk space and settings for the slot moves of the replica at `i`.
+    fn resources(&self, host: &Host, now: Time, i: usize) -> MoveResources {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
-        let disk_full = persistence.is_full() || host.replicas[i].has_full_majority(Micros(0), now);
+        let disk_full =
+            persistence.is_full() || host.replicas[i].full_disks_block_quorum(Micros(0), now);
         let disk_full = disk_full && !is_planted(PlantedBug::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
-        let mut room = Room::new(host.replicas[i].room_on_loan(&host.core.map), segment);
-        let promised = self.promising.iter().flat_map(|&i| host.replicas[i].promised());
-        promised.for_each(|bytes| room.keep(bytes));
-        let time = host.replicas[i].time.read(now);
-        let (map_epoch, in_force) = (host.core.map_for_slots().epoch, host.core.cluster_version());
-        let is_hurried = host.core.is_hurried();
-        Resources {
-            room,
+        let mut capacity =
+            Budget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
+        let promised =
+            self.reserving_replicas.iter().flat_map(|&i| host.replicas[i].slot_reservations());
+        promised.for_each(|bytes| capacity.deduct_log(bytes));
+        let time = host.replicas[i].time.estimate_log_time(now);
+        let (map_epoch, cluster_version) =
+            (host.core.migration_map().epoch, host.core.cluster_version());
+        let has_image_pressure = host.core.has_image_pressure();
+        MoveResources {
+            capacity,
             disk_full,
-            is_hurried,
+            has_image_pressure,
             piece_bytes: config.piece_bytes.min(config.entry_bytes_max()),
             time,
             map_epoch,
-            in_force,
+            cluster_version,
         }
     }
 
-    /// Carries out a leader's decision. `origin`: where the message came from that it answers, if
-    /// any.
-    fn carry_out(
+    /// Performs the effects of a migration step. `origin` is the sender of the message that caused it, if any.
+    fn perform_effects(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -230,49 +228,50 @@ impl Movement {
         origin: Option<Origin>,
         effects: MoveEffects,
     ) {
-        if host.replicas[i].promised().any(|bytes| bytes > 0) {
-            self.promising.insert(i);
+        if host.replicas[i].slot_reservations().any(|bytes| bytes > 0) {
+            self.reserving_replicas.insert(i);
         } else {
-            self.promising.remove(&i);
+            self.reserving_replicas.remove(&i);
         }
         let replica = &mut host.replicas[i];
-        let (promised, lacking) = (replica.promised().sum(), replica.moves.gaining.lacking());
+        let (promised, lacking) =
+            (replica.slot_reservations().sum(), replica.moves.importer.shortfall());
         replica.reserve_for_slots(&mut host.core, now, promised, lacking);
-        self.note_room_for_slots(host, i);
-        if host.replicas[i].moves.giving.has_exports() {
-            self.exporting.insert(i);
+        self.wake_on_capacity(host, i);
+        if host.replicas[i].moves.exporter.has_exports() {
+            self.exporting_replicas.insert(i);
         }
-        let MoveEffects { messages, orders, inquiries, wake_at } = effects;
-        for (frame, promised) in orders {
-            host.order_frame(i, &frame, promised);
+        let MoveEffects { messages, control_frames, leader_queries, wake_at } = effects;
+        for (frame, promised) in control_frames {
+            host.queue_control_frame(i, &frame, promised);
         }
         let sender = host.replicas[i].group;
-        for LeaderMessage { to, frame, again } in messages {
+        for LeaderMessage { to, frame, is_retry } in messages {
             let by = match origin.filter(|origin| origin.sender == to) {
-                Some(origin) => By::Node(origin.node),
-                None if again => By::Any,
-                None => By::Usual,
+                Some(origin) => Route::Via(origin.node),
+                None if is_retry => Route::All,
+                None => Route::LastKnown,
             };
             self.send_to_leader(host, now, sender, to, by, frame);
         }
-        for group in inquiries {
-            host.core.inquire(group);
+        for group in leader_queries {
+            host.core.query_location(group);
         }
         let moves = &mut host.replicas[i].moves;
         if let Some(at) = wake_at
-            && moves.due.is_none_or(|due| at < due)
+            && moves.next_step_at.is_none_or(|due| at < due)
         {
             assert!(at > now, "movements of a group: {at:?} is not after {now:?}");
-            if let Some(due) = moves.due.replace(at) {
-                self.due.remove(&(due, i));
+            if let Some(due) = moves.next_step_at.replace(at) {
+                self.timers.remove(&(due, i));
             }
-            self.due.insert((at, i));
+            self.timers.insert((at, i));
         }
     }
 
     /// Asks the shard master to record a manual change of `group` in the map. The message may be
     /// lost.
-    pub(crate) fn tell_done_by_hand(
+    pub(crate) fn report_manual_change(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -281,13 +280,13 @@ impl Movement {
     ) {
         let (command, mut frame) = (encode_command(command), Vec::new());
         Message::DoneByHand { command: &command }.encode(&mut frame);
-        self.send_to_leader(host, now, group, META, By::Usual, AlignedBuf::copy_of(&frame));
+        self.send_to_leader(host, now, group, META, Route::LastKnown, AlignedBuf::copy_of(&frame));
     }
 }
 
-/// Drops the export of a slot, whose arrival then begins anew.
+/// Drops the export of a slot, so that the destination group restarts the transfer.
 pub(crate) fn drop_export(host: &mut Host, group: GroupId, slot: Slot) {
     if let Some(i) = host.position(group) {
-        host.replicas[i].moves.giving.drop_costly(slot);
+        host.replicas[i].moves.exporter.drop_export(slot);
     }
 }

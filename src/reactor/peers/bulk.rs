@@ -7,34 +7,34 @@
 use sunstar_base::{Micros, Time};
 
 /// The bytes that even a slow link delivers in one election timeout.
-const BYTES_PER_TIMEOUT: u64 = 256 << 10;
+const SLOW_LINK_BYTES_PER_TIMEOUT: u64 = 256 << 10;
 
-/// For how many election timeouts more a leader waits for a quorum's answers.
+/// The number of extra election timeouts that a leader waits for a quorum while large batches are in transit.
 const GRACE_TIMEOUTS: u64 = 4;
 
-/// For how many election timeouts a batch may be on its way, at most.
+/// The maximum number of election timeouts for which batches are assumed to be in transit.
 const QUEUE_TIMEOUTS_MAX: u64 = 60;
 
 /// The large batches that a core has sent.
 #[derive(Debug, Default)]
-pub(crate) struct Bulk {
-    /// When a slow link would have delivered them all.
+pub(crate) struct LargeBatches {
+    /// When a slow link would have delivered all large batches sent so far.
     delivered_at: Time,
 }
 
-impl Bulk {
-    /// Notes that a batch of so many bytes has left.
+impl LargeBatches {
+    /// Records that a batch of `bytes` bytes was sent.
     #[inline]
-    pub(crate) fn sent(&mut self, now: Time, bytes: u64, election_timeout: Micros) {
-        if bytes >= BYTES_PER_TIMEOUT {
+    pub(crate) fn record(&mut self, now: Time, bytes: u64, election_timeout: Micros) {
+        if bytes >= SLOW_LINK_BYTES_PER_TIMEOUT {
             let queued = self.delivered_at.since(now).0;
-            let span = queued + election_timeout.0 * bytes.div_ceil(BYTES_PER_TIMEOUT);
+            let span = queued + election_timeout.0 * bytes.div_ceil(SLOW_LINK_BYTES_PER_TIMEOUT);
             self.delivered_at = now + Micros(span.min(election_timeout.0 * QUEUE_TIMEOUTS_MAX));
         }
     }
 
-    /// How much longer than usual a quorum may be silent now.
-    pub(crate) fn grace(&self, now: Time, election_timeout: Micros) -> Micros {
+    /// Returns the extra time that a leader currently waits for a quorum's responses.
+    pub(crate) fn grace_period(&self, now: Time, election_timeout: Micros) -> Micros {
         Micros(if now < self.delivered_at { election_timeout.0 * GRACE_TIMEOUTS } else { 0 })
     }
 }

@@ -1,8 +1,8 @@
 //! Other nodes as this core sees them: which are up, how many cores they run, and one batch of
 //! messages per peer core and turn.
 //!
-//! Owns [`Peers`]. Offers each node's liveness, incarnation, version and clock, and sends to it.
-//! `strangers` decides whom a large cluster leaves unwatched.
+//! Owns [`Peers`]. Tracks each node's liveness, incarnation, version and clock, and sends to it. `strangers` decides
+//! which nodes are not monitored in a large cluster.
 
 mod bulk;
 mod strangers;
@@ -20,34 +20,34 @@ use sunstar_wire::peer::{PeerBatchBuilder, PeerBody, PeerClock, Versions};
 use crate::convert;
 use crate::effects::{Effects, PeerSend};
 
-/// Bytes of messages after which a batch is closed and the next begun. One more largest entry still fits the frame. The
-/// receiver hears nothing until a frame is whole, so a larger one would be a long silence on a slow link.
+/// The size at which a batch is closed and the next one started. One more entry of maximum size still fits the frame.
+/// The receiver handles only whole frames, so larger ones would cause long gaps on a slow link.
 const BATCH_BYTES: usize = 512 << 10;
 
-/// What the failure detector says of a node that is up.
+/// A node that the failure detector reports as up.
 #[derive(Clone, Copy, Debug)]
 struct Peer {
     incarnation: Incarnation,
     smp: u16,
     /// Since when the node's present process is up.
-    since: Time,
+    up_since: Time,
     /// The newest cluster version that the node's program knows, once it has said so.
-    knows: Option<ClusterVersion>,
+    version: Option<ClusterVersion>,
 }
 
 /// Another node's clocks.
 #[derive(Clone, Copy, Debug)]
 struct NodeClock {
-    /// The node's monotonic clock at this node's moment `at`. The highest reading counts, because
-    /// it spent the least time in transit.
-    shown: Time,
-    at: Time,
-    /// What to add to the node's monotonic clock to get its wall clock. It changes only when that
-    /// is set, however long messages take.
+    /// The node's monotonic clock at local time `received_at`. The highest reading counts, because it spent the least
+    /// time in transit.
+    reading: Time,
+    received_at: Time,
+    /// The offset from the node's monotonic clock to its wall clock. It changes only when the wall clock is set,
+    /// regardless of message delays.
     wall_offset: u64,
 }
 
-/// The other nodes, and this turn's messages for them.
+/// The other nodes, and this event-loop turn's messages for them.
 #[derive(Default)]
 pub(crate) struct Peers {
     /// Which incarnation each node was when it was last reached, and whether none was known before.
@@ -55,33 +55,32 @@ pub(crate) struct Peers {
     up: VecMap<NodeId, Peer>,
     /// The cluster versions that this core announces in each batch.
     pub versions: Versions,
-    /// The version of the table of users that this core announces in each batch.
+    /// The version of the user table that this core announces in each batch.
     pub users_version: u64,
-    /// The version in force is confirmed, and not merely what snapshots said at the start
-    /// (`master/versions`).
+    /// Whether the version in force is confirmed, rather than only read from snapshots at startup (`master/versions`).
     pub trusts_version: bool,
-    /// The nodes in the zone that is to lead, this one included; empty if any zone may.
+    /// The nodes of the preferred leader zone, which may include this one; empty if any zone may lead.
     pub leader_zone: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.
     clocks: VecMap<NodeId, NodeClock>,
-    batches: VecMap<PeerCore, Outgoing>,
-    /// The large batches that may still be on their way.
-    pub bulk: bulk::Bulk,
-    strangers: Strangers,
-    /// This hub has sent a shard map in this turn. The builders are then dropped, since each would
-    /// keep a buffer the size of a map.
+    batches: VecMap<PeerCore, OutgoingBatch>,
+    /// Tracks the large batches that may still be in transit.
+    pub bulk: bulk::LargeBatches,
+    mesh: PartialMesh,
+    /// Whether this node, as a host of group 0 in a large cluster, sent a shard map in this event-loop turn. If so, the
+    /// batch builders are dropped, since each would keep a map-sized buffer.
     sent_map: bool,
 }
 
 /// The batch being built for one peer core. Its builder is reused from turn to turn.
 #[derive(Default)]
-struct Outgoing {
+struct OutgoingBatch {
     builder: PeerBatchBuilder,
-    /// Whole frames of this turn, closed already.
+    /// The frames already completed in this event-loop turn.
     frames: Vec<u8>,
 }
 
-impl Outgoing {
+impl OutgoingBatch {
     fn close_frame(&mut self, versions: Versions, users_version: u64) {
         self.builder.set_versions(versions);
         self.builder.set_users_version(users_version);
@@ -91,7 +90,7 @@ impl Outgoing {
 
 impl Peers {
     /// Marks a node as up. Returns whether it was down before, or came back as another process.
-    pub(crate) fn up(
+    pub(crate) fn mark_up(
         &mut self,
         now: Time,
         node: NodeId,
@@ -102,35 +101,35 @@ impl Peers {
         if self.up.get(&node).is_some_and(same) {
             return false;
         }
-        self.up.insert(node, Peer { incarnation, smp, since: now, knows: None });
+        self.up.insert(node, Peer { incarnation, smp, up_since: now, version: None });
         true
     }
 
     /// Records the `newest` version that a node's program knows, or `None` to forget it. Returns
     /// whether that is new.
-    pub(crate) fn knows(&mut self, node: NodeId, newest: Option<ClusterVersion>) -> bool {
+    pub(crate) fn set_version(&mut self, node: NodeId, newest: Option<ClusterVersion>) -> bool {
         let peer = self.up.get_mut(&node);
-        peer.is_some_and(|peer| std::mem::replace(&mut peer.knows, newest) != newest)
+        peer.is_some_and(|peer| std::mem::replace(&mut peer.version, newest) != newest)
     }
 
     /// The newest version that a node's program is known to support; version 1 if the node is down
     /// or has not said.
-    pub(crate) fn known_by(&self, node: NodeId) -> ClusterVersion {
-        self.said_by(node).unwrap_or(ClusterVersion::FIRST)
+    pub(crate) fn supported_version(&self, node: NodeId) -> ClusterVersion {
+        self.reported_version(node).unwrap_or(ClusterVersion::FIRST)
     }
 
-    /// The newest version that a node has said it knows since it is up.
-    pub(crate) fn said_by(&self, node: NodeId) -> Option<ClusterVersion> {
-        self.up.get(&node)?.knows
+    /// Returns the highest supported version that a node has reported since it came up.
+    pub(crate) fn reported_version(&self, node: NodeId) -> Option<ClusterVersion> {
+        self.up.get(&node)?.version
     }
 
-    /// The highest version that the cluster can be in, by what this program and the others know.
+    /// Returns the highest cluster version supported by this node and by all peers that have reported theirs.
     pub(crate) fn version_max(&self) -> ClusterVersion {
-        self.up.values().filter_map(|peer| peer.knows).fold(self.versions.knows, Ord::min)
+        self.up.values().filter_map(|peer| peer.version).fold(self.versions.knows, Ord::min)
     }
 
     /// Records the incarnation as which a node was reached.
-    pub(crate) fn identified(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
+    pub(crate) fn record_identity(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
         self.identities.insert(node, (incarnation, first));
     }
 
@@ -140,7 +139,7 @@ impl Peers {
     }
 
     /// The incarnation as which `node` is up, if `members` expect another one.
-    pub(crate) fn other_incarnation(
+    pub(crate) fn unexpected_incarnation(
         &self,
         members: &raft::Configuration,
         node: NodeId,
@@ -150,47 +149,46 @@ impl Peers {
         (!is_meant && self.is_up(node)).then_some(incarnation)
     }
 
-    /// Whether a replica with these members may count what `node` answers.
+    /// Whether a replica with configuration `members` may count votes and acknowledgements from `node`.
     ///
     /// For a node that is down only its former incarnation is known. Another disk's link may be
     /// admitted before the failure detector has reached that disk, and the members may name the
     /// former one again by then.
-    pub(crate) fn counts(&self, members: &raft::Configuration, node: NodeId) -> bool {
+    pub(crate) fn trusts(&self, members: &raft::Configuration, node: NodeId) -> bool {
         self.identity(node).is_some_and(|(incarnation, first)| {
             members.counts(node, incarnation, first)
                 && (members.incarnation_of(node).is_none() || self.is_up(node))
         })
     }
 
-    /// The input that tells Raft whether `node` is up. A restarted process was down meanwhile, so
-    /// the time of its return tells its lives apart.
+    /// Returns the Raft input that reports whether `node` is up. The time at which it came up identifies its process.
     pub(crate) fn liveness(&self, node: NodeId) -> raft::Input {
         self.up.get(&node).map_or(raft::Input::PeerDown { peer: node }, |peer| {
-            raft::Input::PeerUp { peer: node, incarnation: peer.since.0 }
+            raft::Input::PeerUp { peer: node, incarnation: peer.up_since.0 }
         })
     }
 
-    pub(crate) fn down(&mut self, node: NodeId) {
+    pub(crate) fn mark_down(&mut self, node: NodeId) {
         self.up.remove(&node);
         self.clocks.remove(&node);
     }
 
     /// Records a node's clocks. Returns whether its wall clock's offset is new.
-    pub(crate) fn note_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
+    pub(crate) fn record_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
         let wall_offset = clock.wall.0.saturating_sub(clock.clock.0);
-        let told = NodeClock { shown: clock.clock, at: now, wall_offset };
+        let told = NodeClock { reading: clock.clock, received_at: now, wall_offset };
         let known = self.clocks.insert(node, told);
         let Some(known) = known else { return true };
-        if known.shown + now.since(known.at) > told.shown {
+        if known.reading + now.since(known.received_at) > told.reading {
             self.clocks.insert(node, NodeClock { wall_offset, ..known });
         }
         known.wall_offset != wall_offset
     }
 
     /// The wall clock of `node` at `now`, if the node has reported it since it came up.
-    pub(crate) fn wall_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
-        let &NodeClock { shown, at, wall_offset } = self.clocks.get(&node)?;
-        Some(WallTime((shown + now.since(at)).0.saturating_add(wall_offset)))
+    pub(crate) fn wall_clock_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
+        let &NodeClock { reading, received_at, wall_offset } = self.clocks.get(&node)?;
+        Some(WallTime((reading + now.since(received_at)).0.saturating_add(wall_offset)))
     }
 
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
@@ -198,13 +196,13 @@ impl Peers {
     }
 
     /// The nodes that are up, in order.
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    pub(crate) fn up_nodes(&self) -> Vec<NodeId> {
         self.up.keys().copied().collect()
     }
 
     /// Since when a node is up, if it is.
     pub(crate) fn up_since(&self, node: NodeId) -> Option<Time> {
-        self.up.get(&node).map(|peer| peer.since)
+        self.up.get(&node).map(|peer| peer.up_since)
     }
 
     /// How many cores a node runs, if it is up.
@@ -220,7 +218,7 @@ impl Peers {
     }
 
     /// Queues this node's clocks for the core of `to` that has the group named in `clock`.
-    pub(crate) fn tell_clock(&mut self, to: NodeId, clock: PeerClock) {
+    pub(crate) fn send_clock(&mut self, to: NodeId, clock: PeerClock) {
         if let Some(outgoing) = self.outgoing(to, clock.group) {
             outgoing.builder.push_clock(clock);
         }
@@ -258,8 +256,8 @@ impl Peers {
         }
     }
 
-    /// Moves the turn's batches to `effects`.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
+    /// Moves the event-loop turn's batches to `effects`.
+    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         for (&to, outgoing) in &mut self.batches {
             if !outgoing.builder.is_empty() {
                 outgoing.close_frame(self.versions, self.users_version);
@@ -271,17 +269,17 @@ impl Peers {
         }
         if std::mem::take(&mut self.sent_map) {
             self.batches.clear();
-        } else if !self.strangers.nodes.is_empty() {
-            self.batches.retain(|to, _| !self.strangers.nodes.contains(&to.node));
+        } else if !self.mesh.unwatched.is_empty() {
+            self.batches.retain(|to, _| !self.mesh.unwatched.contains(&to.node));
         }
     }
 
-    fn outgoing(&mut self, node: NodeId, group: GroupId) -> Option<&mut Outgoing> {
+    fn outgoing(&mut self, node: NodeId, group: GroupId) -> Option<&mut OutgoingBatch> {
         let smp = self.up.get(&node)?.smp;
         Some(self.batch_for(PeerCore { node, core: ShardMap::home_core(group, smp) }))
     }
 
-    fn batch_for(&mut self, to: PeerCore) -> &mut Outgoing {
+    fn batch_for(&mut self, to: PeerCore) -> &mut OutgoingBatch {
         let outgoing = self.batches.entry(to).or_default();
         if outgoing.builder.len_bytes() > BATCH_BYTES {
             outgoing.close_frame(self.versions, self.users_version);
@@ -290,16 +288,16 @@ impl Peers {
     }
 }
 
-/// This core's place in a large cluster.
+/// Which nodes this core does not monitor in a large cluster, and whether its node is a relay.
 #[derive(Default)]
-pub(super) struct Strangers {
-    /// The most nodes of a cluster without strangers; `None` if there is no limit.
-    mesh_max: Option<usize>,
-    /// The strangers, as last reported in `Effects::strangers`.
-    pub(super) nodes: BTreeSet<NodeId>,
-    /// The cluster is large, and this node holds group 0.
+pub(super) struct PartialMesh {
+    /// The largest cluster in which every node monitors all others; `None` if there is no limit.
+    full_mesh_nodes_max: Option<usize>,
+    /// The nodes that are not monitored, as last reported in `Effects::unwatched_nodes`.
+    pub(super) unwatched: BTreeSet<NodeId>,
+    /// Whether this node hosts group 0 in a cluster too large for a full mesh, and so relays announcements.
     is_hub: bool,
-    /// `nodes` and `is_hub` are to be computed again at the end of the turn.
+    /// Whether `unwatched` and `is_hub` must be recomputed at the end of the event-loop turn.
     is_stale: bool,
 }
 
@@ -308,14 +306,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_named_member_counts_only_while_it_is_known_who_speaks_for_it() {
+    fn a_member_with_a_named_incarnation_counts_only_while_up() {
         let (node, disk, mut peers) = (NodeId(2), Incarnation(7), Peers::default());
         let first = raft::Configuration::new([NodeId(1), node]);
         let named = raft::Configuration { incarnations: vec![(node, disk)], ..first.clone() };
-        peers.identified(node, disk, true);
-        peers.up(Time(0), node, disk, 1);
-        assert!(peers.counts(&first, node) && peers.counts(&named, node));
-        peers.down(node);
-        assert!(peers.counts(&first, node) && !peers.counts(&named, node));
+        peers.record_identity(node, disk, true);
+        peers.mark_up(Time(0), node, disk, 1);
+        assert!(peers.trusts(&first, node) && peers.trusts(&named, node));
+        peers.mark_down(node);
+        assert!(peers.trusts(&first, node) && !peers.trusts(&named, node));
     }
 }

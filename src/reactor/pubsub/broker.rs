@@ -1,4 +1,4 @@
-//! One core's broker: fans requests out, and adds their answers up.
+//! One core's Pub/Sub broker: fans requests out, and sums their responses.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -10,44 +10,44 @@ use sunstar_wire::pubsub::{
     Answer, Batch, BatchId, Interest, Kind, Notifications, Packet, Request,
 };
 
-use super::stream::{Parcel, RESEND_AFTER, Stream};
+use super::stream::{RESEND_AFTER, Stream, Submission};
 
-/// Bytes in flight to another node, about. Raft's messages may have to wait behind them.
-pub(super) const REMOTE_FLIGHT: usize = 256 << 10;
-/// Bytes in flight to another core of this node or to the gateway, about.
-const LOCAL_FLIGHT: usize = 1 << 20;
+/// The approximate limit on Pub/Sub bytes in flight to another node. Raft messages may queue behind them.
+pub(super) const REMOTE_WINDOW_BYTES: usize = 256 << 10;
+/// The approximate limit on Pub/Sub bytes in flight to another core of this node or to the gateway.
+const LOCAL_WINDOW_BYTES: usize = 1 << 20;
 
-/// How long a core's replies wait for a script's message to arrive. Other clients wait too, so it
-/// is shorter than a publisher's timeout.
-const ORDER_TIMEOUT: Micros = Micros::from_millis(100);
+/// How long a core delays replies until a message published by a script is delivered. This also delays other clients,
+/// so it is shorter than a publisher's timeout.
+const SCRIPT_MESSAGE_TIMEOUT: Micros = Micros::from_millis(100);
 
-/// Whom a broker exchanges packets with.
+/// An endpoint with which a broker exchanges packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Party {
+pub(super) enum Endpoint {
     Gateway,
     Core(CoreId),
     /// Another node's core. The number is taken modulo that node's cores.
     Peer(PeerCore),
 }
 
-/// Who gets the answers of a job.
+/// The recipient of a fan-out's combined responses.
 #[derive(Clone, Copy)]
-enum Asker {
+enum Caller {
     Ticket(u64),
-    Broker(Party, BatchId),
+    Broker(Endpoint, BatchId),
 }
 
-/// Requests whose answers are being collected.
-struct Job {
-    asker: Asker,
+/// A batch of Pub/Sub requests that was fanned out, and whose responses are being collected.
+struct FanOutJob {
+    requester: Caller,
     answers: Vec<Answer>,
-    /// How many streams still hold a parcel of this job.
-    awaited: usize,
+    /// The number of destinations that have not acknowledged this job yet.
+    pending_acks: usize,
 }
 
 /// Whether batches can be sent to a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Contact {
+pub(super) enum NodeStatus {
     Up,
     Down,
     Removed,
@@ -57,58 +57,57 @@ pub(super) enum Contact {
 pub(crate) struct Broker {
     core: CoreId,
     smp: u16,
-    run: u64,
-    /// Numbers jobs and batches.
-    numbered: u64,
-    jobs: BTreeMap<u64, Job>,
+    run_id: u64,
+    /// The last ID assigned to a job or batch.
+    last_id: u64,
+    jobs: BTreeMap<u64, FanOutJob>,
     /// The streams by destination; only those that have something to deliver.
-    streams: VecMap<Party, Stream>,
-    /// The newest batch of each other node's core and, once it is served, its answers.
-    received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
-    pub(super) setting: Notifications,
-    /// The messages that each core of this node has last asked for. A core that has not asked gets all.
-    interests: VecMap<CoreId, Interest>,
-    /// The numbers of batches with scripts' messages that may not have arrived everywhere, each
-    /// with the end of the wait for it.
-    scripted: VecDeque<(u64, Time)>,
+    streams: VecMap<Endpoint, Stream>,
+    /// For each remote core: the ID of its newest batch and, once that is served, the responses, for deduplication.
+    last_received: VecMap<PeerCore, (BatchId, Option<Vec<Answer>>)>,
+    pub(super) notifications: Notifications,
+    /// The subscription filter of each core of this node. A core without a filter gets all messages.
+    subscription_filters: VecMap<CoreId, Interest>,
+    /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
+    script_batches: VecDeque<(u64, Time)>,
     /// When `flush` is due.
-    due: Option<Time>,
-    /// The packets to send at the end of the turn.
-    pub(super) packets: Vec<(Party, Packet)>,
-    /// The outcomes of the gateway's tickets; `None` for one that was refused.
+    flush_at: Option<Time>,
+    /// The packets to send at the end of the event-loop turn.
+    pub(super) packets: Vec<(Endpoint, Packet)>,
+    /// The results of the gateway's requests, by ticket; `None` for a rejected request.
     pub(super) outcomes: Vec<(u64, Option<Vec<Answer>>)>,
 }
 
 impl Broker {
-    /// `run` must differ from that of the core's last start, and from those of all other cores.
-    pub(crate) fn new(core: CoreId, smp: u16, run: u64) -> Self {
-        Self { core, smp, run, ..Self::default() }
+    /// Creates a broker. `run_id` must differ from the core's previous run ID, and from those of all other cores.
+    pub(crate) fn new(core: CoreId, smp: u16, run_id: u64) -> Self {
+        Self { core, smp, run_id, ..Self::default() }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.due.into_iter().chain(self.scripted.front().map(|&(_, until)| until)).min()
+        self.flush_at.into_iter().chain(self.script_batches.front().map(|&(_, until)| until)).min()
     }
 
     /// Takes the value of `notify-keyspace-events` that the cluster has stored, if any.
     pub(crate) fn configure(&mut self, stored: Option<Notifications>) {
-        self.setting = self.setting.max(stored.unwrap_or_default());
+        self.notifications = self.notifications.max(stored.unwrap_or_default());
     }
 
-    /// Notes that the batch just submitted has a script's message, which replies must wait for.
-    pub(super) fn note_scripted(&mut self, now: Time) {
-        self.scripted.push_back((self.numbered, now + ORDER_TIMEOUT));
+    /// Records that the batch just submitted has a script's message, which replies must wait for.
+    pub(super) fn track_script_batch(&mut self, now: Time) {
+        self.script_batches.push_back((self.last_id, now + SCRIPT_MESSAGE_TIMEOUT));
     }
 
-    /// The numbers of the batches with scripts' messages that a responsive gateway has yet to get.
+    /// Returns the ID range of the batches with script messages that some responsive gateway has not received yet.
     #[inline]
-    pub(crate) fn undelivered(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
-        let &(last, _) = self.scripted.back()?;
-        let awaited = self.streams.values().filter_map(Stream::first_awaited).min();
+    pub(crate) fn undelivered_batches(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
+        let &(last, _) = self.script_batches.back()?;
+        let awaited = self.streams.values().filter_map(Stream::oldest_unacked).min();
         let is_over = |&mut (number, until): &mut (u64, Time)| {
             until <= now || awaited.is_none_or(|awaited| number < awaited)
         };
-        while self.scripted.pop_front_if(is_over).is_some() {}
-        Some(self.scripted.front()?.0..=last)
+        while self.script_batches.pop_front_if(is_over).is_some() {}
+        Some(self.script_batches.front()?.0..=last)
     }
 
     /// Sends requests to these other `nodes`, and to the gateways of this node that may need them.
@@ -120,87 +119,95 @@ impl Broker {
         batch: Batch,
     ) {
         let core = self.core;
-        let peers = nodes.map(|node| Party::Peer(PeerCore { node, core }));
-        self.fan_out(now, ticket.map(Asker::Ticket), self.own_node(&batch).chain(peers), batch);
+        let peers = nodes.map(|node| Endpoint::Peer(PeerCore { node, core }));
+        self.fan_out(now, ticket.map(Caller::Ticket), self.local_ends(&batch).chain(peers), batch);
     }
 
     pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
         self.outcomes.push((ticket, None));
-        self.due = Some(now);
+        self.flush_at = Some(now);
     }
 
-    pub(super) fn receive(&mut self, now: Time, from: Party, packet: Packet) {
-        self.due = Some(now);
+    pub(super) fn receive(&mut self, now: Time, from: Endpoint, packet: Packet) {
+        self.flush_at = Some(now);
         match (packet, from) {
-            (Packet::Batch(id, batch), Party::Peer(peer)) => {
+            (Packet::Batch(id, batch), Endpoint::Peer(peer)) => {
                 if self.admit(peer, id) {
-                    self.fan_out(now, Some(Asker::Broker(from, id)), self.own_node(&batch), batch);
+                    self.fan_out(
+                        now,
+                        Some(Caller::Broker(from, id)),
+                        self.local_ends(&batch),
+                        batch,
+                    );
                 }
             }
             (Packet::Batch(id, batch), _) => {
-                self.fan_out(now, Some(Asker::Broker(from, id)), [Party::Gateway], batch);
+                self.fan_out(now, Some(Caller::Broker(from, id)), [Endpoint::Gateway], batch);
             }
-            (Packet::Ack(id, _), _) if id.run != self.run => {}
-            (Packet::Ack(id, answers), Party::Peer(peer)) => {
-                self.acknowledged(self.party_of(peer.node), id.number, answers);
+            (Packet::Ack(id, _), _) if id.run_id != self.run_id => {}
+            (Packet::Ack(id, answers), Endpoint::Peer(peer)) => {
+                self.handle_ack(self.endpoint_of(peer.node), id.number, answers);
             }
-            (Packet::Ack(id, answers), _) => self.acknowledged(from, id.number, answers),
+            (Packet::Ack(id, answers), _) => self.handle_ack(from, id.number, answers),
         }
     }
 
     /// Resumes the stream to a node that has come up, and sends it `notify-keyspace-events`, which
     /// a restart would have lost.
     pub(crate) fn node_up(&mut self, now: Time, node: NodeId) {
-        let party = self.party_of(node);
+        let party = self.endpoint_of(node);
         if let Some(stream) = self.streams.get_mut(&party) {
             stream.resume(now);
-            self.due = Some(now);
+            self.flush_at = Some(now);
         }
-        if self.core == CoreId(0) && self.setting.stamp > 0 {
-            self.fan_out(now, None, [party], Request::Configure(self.setting).into());
+        if self.core == CoreId(0) && self.notifications.set_at > 0 {
+            self.fan_out(now, None, [party], Request::Configure(self.notifications).into());
         }
     }
 
     /// Sends what can be sent, and stops waiting for nodes that do not answer.
-    pub(super) fn flush(&mut self, now: Time, contact: impl Fn(NodeId) -> Contact) {
+    pub(super) fn flush(&mut self, now: Time, contact: impl Fn(NodeId) -> NodeStatus) {
         let (mut released, mut needs_timer) = (Vec::new(), false);
-        self.numbered += 1;
+        self.last_id += 1;
         self.streams.retain(|&party, stream| {
             let remote =
-                if let Party::Peer(peer) = party { Some(contact(peer.node)) } else { None };
-            if remote.is_some_and(|contact| contact != Contact::Up || stream.is_overdue(now)) {
-                released.append(&mut stream.stall(now));
+                if let Endpoint::Peer(peer) = party { Some(contact(peer.node)) } else { None };
+            if remote.is_some_and(|contact| contact != NodeStatus::Up || stream.is_overdue(now)) {
+                released.append(&mut stream.mark_stalled(now));
             }
             let sent = match remote {
-                None => stream.launch(now, self.numbered, LOCAL_FLIGHT, self.setting),
-                Some(Contact::Up) => stream
-                    .launch(now, self.numbered, REMOTE_FLIGHT, self.setting)
+                None => {
+                    stream.start_batch(now, self.last_id, LOCAL_WINDOW_BYTES, self.notifications)
+                }
+                Some(NodeStatus::Up) => stream
+                    .start_batch(now, self.last_id, REMOTE_WINDOW_BYTES, self.notifications)
                     .or_else(|| stream.resend(now)),
-                Some(Contact::Down) => None,
-                Some(Contact::Removed) => return false,
+                Some(NodeStatus::Down) => None,
+                Some(NodeStatus::Removed) => return false,
             };
             if let Some((number, batch)) = sent {
-                self.packets.push((party, Packet::Batch(BatchId { run: self.run, number }, batch)));
+                self.packets
+                    .push((party, Packet::Batch(BatchId { run_id: self.run_id, number }, batch)));
             }
             needs_timer |= remote.is_some() && stream.needs_timer();
             !stream.is_done()
         });
         for job in released {
-            self.answered(job, std::iter::empty());
+            self.add_answers(job, std::iter::empty());
         }
-        self.due = needs_timer.then(|| now + RESEND_AFTER);
+        self.flush_at = needs_timer.then(|| now + RESEND_AFTER);
     }
 
     /// Whether a batch is new. A repeated one is acknowledged again.
     fn admit(&mut self, from: PeerCore, id: BatchId) -> bool {
-        match self.received.get(&from) {
+        match self.last_received.get(&from) {
             Some((last, Some(answers))) if *last == id => {
-                self.packets.push((Party::Peer(from), Packet::Ack(id, answers.clone())));
+                self.packets.push((Endpoint::Peer(from), Packet::Ack(id, answers.clone())));
                 false
             }
-            Some((last, _)) if last.run == id.run && last.number >= id.number => false,
+            Some((last, _)) if last.run_id == id.run_id && last.number >= id.number => false,
             _ => {
-                self.received.insert(from, (id, None));
+                self.last_received.insert(from, (id, None));
                 true
             }
         }
@@ -209,35 +216,35 @@ impl Broker {
     fn fan_out(
         &mut self,
         now: Time,
-        asker: Option<Asker>,
-        parties: impl IntoIterator<Item = Party>,
+        requester: Option<Caller>,
+        parties: impl IntoIterator<Item = Endpoint>,
         batch: Batch,
     ) {
         for request in batch.requests() {
             match request {
-                Request::Configure(setting) => self.setting = self.setting.max(setting),
-                Request::Listen(core, interest) => {
-                    _ = self.interests.insert(core, Interest(*interest));
+                Request::Configure(setting) => self.notifications = self.notifications.max(setting),
+                Request::SetFilter(core, interest) => {
+                    _ = self.subscription_filters.insert(core, Interest(*interest));
                 }
                 _ => {}
             }
         }
-        self.numbered += 1;
-        let (batch, job, mut awaited) = (Rc::new(batch), asker.map(|_| self.numbered), 0);
-        let id = BatchId { run: self.run, number: self.numbered };
+        self.last_id += 1;
+        let (batch, job, mut pending_acks) = (Rc::new(batch), requester.map(|_| self.last_id), 0);
+        let id = BatchId { run_id: self.run_id, number: self.last_id };
         for party in parties {
-            let parcel = Parcel { id, batch: batch.clone(), at: now, job };
-            awaited += usize::from(self.streams.entry(party).or_default().push(parcel));
+            let parcel = Submission { id, batch: batch.clone(), submitted_at: now, job };
+            pending_acks += usize::from(self.streams.entry(party).or_default().push(parcel));
         }
-        if let Some(asker) = asker {
-            assert!(awaited > 0, "the core's own gateway is always awaited");
+        if let Some(requester) = requester {
+            assert!(pending_acks > 0, "the core's own gateway is always awaited");
             let answers = vec![Answer::default(); batch.count()];
-            self.jobs.insert(self.numbered, Job { asker, answers, awaited });
+            self.jobs.insert(self.last_id, FanOutJob { requester, answers, pending_acks });
         }
-        self.due = Some(now);
+        self.flush_at = Some(now);
     }
 
-    fn acknowledged(&mut self, party: Party, number: u64, answers: Vec<Answer>) {
+    fn handle_ack(&mut self, party: Endpoint, number: u64, answers: Vec<Answer>) {
         let ended =
             self.streams.get_mut(&party).and_then(|stream| stream.acknowledge(number, &answers));
         let Some((parcels, skipped)) = ended else { return };
@@ -245,26 +252,27 @@ impl Broker {
         for parcel in parcels {
             let own = answers.by_ref().take(parcel.batch.count());
             match parcel.job {
-                Some(job) => self.answered(job, own),
+                Some(job) => self.add_answers(job, own),
                 None => own.for_each(drop),
             }
         }
     }
 
     /// Adds one stream's answers to a job, and finishes the job if that was the last stream.
-    fn answered(&mut self, number: u64, answers: impl Iterator<Item = Answer>) {
+    fn add_answers(&mut self, number: u64, answers: impl Iterator<Item = Answer>) {
         let job = self.jobs.get_mut(&number).expect("a job outlives its parcels");
         job.answers.iter_mut().zip(answers).for_each(|(sum, answer)| sum.add(answer));
-        job.awaited -= 1;
-        if job.awaited > 0 {
+        job.pending_acks -= 1;
+        if job.pending_acks > 0 {
             return;
         }
-        let Job { asker, answers, .. } = self.jobs.remove(&number).expect("found above");
-        match asker {
-            Asker::Ticket(ticket) => self.outcomes.push((ticket, Some(answers))),
-            Asker::Broker(party, id) => {
-                if let Party::Peer(peer) = party
-                    && let Some((_, kept)) = self.received.get_mut(&peer).filter(|it| it.0 == id)
+        let FanOutJob { requester, answers, .. } = self.jobs.remove(&number).expect("found above");
+        match requester {
+            Caller::Ticket(ticket) => self.outcomes.push((ticket, Some(answers))),
+            Caller::Broker(party, id) => {
+                if let Endpoint::Peer(peer) = party
+                    && let Some((_, kept)) =
+                        self.last_received.get_mut(&peer).filter(|it| it.0 == id)
                 {
                     *kept = Some(answers.clone());
                 }
@@ -274,23 +282,23 @@ impl Broker {
     }
 
     /// The core's own gateway, and the node's other cores that may need `batch`.
-    fn own_node(&self, batch: &Batch) -> impl Iterator<Item = Party> + use<> {
-        let bits = if self.interests.is_empty() { None } else { bits_of(batch) };
-        let party = |core| match (self.interests.get(&core), &bits) {
-            _ if core == self.core => Some(Party::Gateway),
+    fn local_ends(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
+        let bits = if self.subscription_filters.is_empty() { None } else { filter_bits(batch) };
+        let party = |core| match (self.subscription_filters.get(&core), &bits) {
+            _ if core == self.core => Some(Endpoint::Gateway),
             (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.contains(it)) => None,
-            _ => Some(Party::Core(core)),
+            _ => Some(Endpoint::Core(core)),
         };
         (0..self.smp).map(CoreId).filter_map(party).collect::<Vec<_>>().into_iter()
     }
 
-    const fn party_of(&self, node: NodeId) -> Party {
-        Party::Peer(PeerCore { node, core: self.core })
+    const fn endpoint_of(&self, node: NodeId) -> Endpoint {
+        Endpoint::Peer(PeerCore { node, core: self.core })
     }
 }
 
-/// The bits of the subscriptions that a batch's messages may match; `None` if it has a request for every gateway.
-fn bits_of(batch: &Batch) -> Option<Vec<usize>> {
+/// Returns the subscription filter bits that a batch's messages may match; `None` if every gateway needs the batch.
+fn filter_bits(batch: &Batch) -> Option<Vec<usize>> {
     let mut bits = Vec::new();
     for request in batch.requests() {
         let Request::Publish(kind, channel, _) = request else { return None };

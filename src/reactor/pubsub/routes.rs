@@ -5,7 +5,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::peer::PeerBody;
 use sunstar_wire::pubsub::{Audience, Batch, Packet, Request, ToBroker, ToGateway};
 
-use super::broker::{Broker, Contact, Party};
+use super::broker::{Broker, Endpoint, NodeStatus};
 use super::stream::RETENTION;
 use crate::effects::{CoreMessage, CoreSend, Effects};
 use crate::peers::Peers;
@@ -19,12 +19,12 @@ pub(crate) struct Nodes<'a> {
 }
 
 impl Broker {
-    pub(crate) fn take_from_gateway(&mut self, nodes: Nodes<'_>, now: Time, message: ToBroker) {
+    pub(crate) fn handle_gateway(&mut self, nodes: Nodes<'_>, now: Time, message: ToBroker) {
         match message {
             ToBroker::Served(id, answers) => {
-                self.receive(now, Party::Gateway, Packet::Ack(id, answers));
+                self.receive(now, Endpoint::Gateway, Packet::Ack(id, answers));
             }
-            ToBroker::Submit(ticket, _, batch) if nodes.are_too_old_for(&batch, now) => {
+            ToBroker::Submit(ticket, _, batch) if nodes.lack_support_for(&batch, now) => {
                 self.refuse(now, ticket);
             }
             ToBroker::Submit(ticket, audience, batch) => {
@@ -33,20 +33,20 @@ impl Broker {
         }
     }
 
-    pub(crate) fn take_from_core(&mut self, now: Time, from: CoreId, packet: Packet) {
-        self.receive(now, Party::Core(from), packet);
+    pub(crate) fn handle_core_packet(&mut self, now: Time, from: CoreId, packet: Packet) {
+        self.receive(now, Endpoint::Core(from), packet);
     }
 
-    pub(crate) fn take_from_peer(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
+    pub(crate) fn handle_peer_packet(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
         match Packet::parse(bytes) {
-            Ok(packet) => self.receive(now, Party::Peer(from), packet),
+            Ok(packet) => self.receive(now, Endpoint::Peer(from), packet),
             Err(error) => tracing::warn!(%from, %error, "Pub/Sub packet refused"),
         }
     }
 
-    /// At the end of a turn: sends the broker's packets and outcomes, if any are due.
+    /// At the end of an event-loop turn: sends the broker's packets and outcomes, if any are due.
     #[inline]
-    pub(crate) fn review(
+    pub(crate) fn flush_if_due(
         &mut self,
         peers: &mut Peers,
         map: &ShardMap,
@@ -60,23 +60,23 @@ impl Broker {
 
     fn send_all(&mut self, peers: &mut Peers, map: &ShardMap, now: Time, effects: &mut Effects) {
         let understands =
-            |node| peers.known_by(node).max(peers.versions.in_force).rules().has_pubsub();
+            |node| peers.supported_version(node).max(peers.versions.in_force).rules().has_pubsub();
         self.flush(now, |node| match map.node(node) {
-            Some(_) if peers.is_up(node) && understands(node) => Contact::Up,
-            Some(_) => Contact::Down,
-            None => Contact::Removed,
+            Some(_) if peers.is_up(node) && understands(node) => NodeStatus::Up,
+            Some(_) => NodeStatus::Down,
+            None => NodeStatus::Removed,
         });
         for (party, packet) in self.packets.drain(..) {
             match (party, packet) {
-                (Party::Gateway, Packet::Batch(id, batch)) => {
+                (Endpoint::Gateway, Packet::Batch(id, batch)) => {
                     effects.pubsub.push(ToGateway::Serve(id, batch));
                 }
-                (Party::Gateway, Packet::Ack(..)) => unreachable!("a gateway submits by ticket"),
-                (Party::Core(to), packet) => {
+                (Endpoint::Gateway, Packet::Ack(..)) => unreachable!("a gateway submits by ticket"),
+                (Endpoint::Core(to), packet) => {
                     let message = CoreMessage::PubSub(Box::new(packet));
                     effects.core_sends.push(CoreSend { to, message });
                 }
-                (Party::Peer(to), packet) => {
+                (Endpoint::Peer(to), packet) => {
                     peers.send_to_core(to, &PeerBody::PubSub(&packet.encode()));
                 }
             }
@@ -107,7 +107,7 @@ impl Broker {
 }
 
 impl Nodes<'_> {
-    fn are_too_old_for(self, batch: &Batch, now: Time) -> bool {
+    fn lack_support_for(self, batch: &Batch, now: Time) -> bool {
         if batch.long_message().is_some() {
             return !self.peers.versions.in_force.rules().has_long_messages();
         }

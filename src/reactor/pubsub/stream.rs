@@ -1,5 +1,5 @@
-//! The requests that one core has for one destination. One batch is in flight at a time, which keeps them in order and
-//! leaves the rest of a link to Raft.
+//! One core's queue of Pub/Sub requests for one destination. One batch is in flight at a time, which keeps them in
+//! order and leaves the rest of a link to Raft.
 //!
 //! A long message is announced, and then cut into one piece for each batch. Only gateways put the pieces together, so
 //! a core without subscribers holds none of it, and a destination without any is not sent it.
@@ -11,12 +11,12 @@ use sunstar_base::limits::LONG_VALUE_MAX;
 use sunstar_base::{Micros, Time};
 use sunstar_wire::pubsub::{Answer, Batch, BatchId, Notifications, Request};
 
-/// Bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
-pub(super) const QUEUED_MAX: usize = 32 << 20;
-/// Bytes of long messages that may be queued. They are counted apart from other requests.
-const LONG_QUEUED_MAX: usize = LONG_VALUE_MAX + QUEUED_MAX;
-/// The memory that a queued parcel takes besides its contents, about.
-const PARCEL_OVERHEAD: usize = 128;
+/// The bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
+pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// The bytes of long messages that may be queued. They are counted apart from other requests.
+const LONG_QUEUED_BYTES_MAX: usize = LONG_VALUE_MAX + QUEUED_BYTES_MAX;
+/// The approximate memory overhead of a queued submission, in bytes.
+const SUBMISSION_OVERHEAD: usize = 128;
 
 /// The pause before a batch is first sent again. It then doubles, up to [`ACK_TIMEOUT`].
 pub(super) const RESEND_AFTER: Micros = Micros::from_millis(100);
@@ -26,51 +26,51 @@ pub(super) const ACK_TIMEOUT: Micros = Micros::from_secs(2);
 pub(super) const RETENTION: Micros = Micros::from_secs(10);
 
 /// Requests that were submitted together. All destinations share their bytes.
-pub(super) struct Parcel {
+pub(super) struct Submission {
     pub(super) id: BatchId,
     pub(super) batch: Rc<Batch>,
-    pub(super) at: Time,
+    pub(super) submitted_at: Time,
     /// The job that waits for this destination's answers.
     pub(super) job: Option<u64>,
 }
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// The parcels that are not acknowledged yet. Those in flight come first.
-    parcels: VecDeque<Parcel>,
-    /// The cost of the queued parcels, apart from long messages.
+    /// The submissions that are not acknowledged yet, those in flight first.
+    queue: VecDeque<Submission>,
+    /// The memory used by queued submissions, excluding long messages.
     bytes: usize,
-    /// The cost of the queued long messages.
-    long_bytes: usize,
-    /// If the first parcel is a long message that has subscribers: how many of its bytes are acknowledged.
-    sent: Option<usize>,
-    flight: Option<Flight>,
-    /// When the newest dropped parcel was submitted, until the destination has acknowledged the loss.
-    lost: Option<Time>,
-    /// The destination does not answer, so no parcel has a job.
+    /// The memory used by queued long messages, which are sent in chunks.
+    long_message_bytes: usize,
+    /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
+    acked_bytes: Option<usize>,
+    in_flight: Option<InFlightBatch>,
+    /// The submission time of the newest dropped request, until the destination has acknowledged the loss.
+    lost_at: Option<Time>,
+    /// Whether the destination is unresponsive, so that no publisher waits for it.
     is_stalled: bool,
 }
 
-struct Flight {
+struct InFlightBatch {
     number: u64,
     batch: Batch,
-    /// How many of the stream's parcels end the batch.
-    parcels: usize,
+    /// The number of queued submissions that the batch carries, after any loss report.
+    count: usize,
     /// If the batch leaves a long message unfinished: how many of its bytes have then been sent.
     sent: Option<usize>,
-    /// The loss that the batch reports.
-    lost: Option<Time>,
-    began: Time,
+    /// The submission time of the newest dropped request, if the batch reports a loss.
+    lost_at: Option<Time>,
+    started_at: Time,
     resend_at: Time,
 }
 
-impl Parcel {
-    fn cost(&self) -> usize {
-        self.batch.size() + PARCEL_OVERHEAD
+impl Submission {
+    fn memory_cost(&self) -> usize {
+        self.batch.size() + SUBMISSION_OVERHEAD
     }
 
-    /// Adds to `batch` the piece of the parcel's long message that follows the `sent` bytes.
-    /// Returns the bytes sent with it, or `None` if it is the last.
+    /// Appends to `batch` the chunk of this long message that follows its first `sent` bytes. Returns the total bytes
+    /// then sent, or `None` after the last chunk.
     fn push_piece(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
         let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
         let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
@@ -79,7 +79,7 @@ impl Parcel {
             return Some(0);
         };
         let end = message.len().min(start + size);
-        batch.push(Request::Piece(self.id, narrow(start), &message[start..end]));
+        batch.push(Request::Chunk(self.id, narrow(start), &message[start..end]));
         (end < message.len()).then_some(end)
     }
 
@@ -89,92 +89,101 @@ impl Parcel {
 }
 
 impl Stream {
-    /// Queues a parcel. Returns whether its job is to wait for this stream.
-    pub(super) fn push(&mut self, mut parcel: Parcel) -> bool {
+    /// Queues a submission. Returns whether its publisher must wait for this destination.
+    pub(super) fn push(&mut self, mut parcel: Submission) -> bool {
         parcel.job.take_if(|_| self.is_stalled);
         let is_awaited = parcel.job.is_some();
-        *self.account_of(&parcel) += parcel.cost();
-        self.parcels.push_back(parcel);
-        while (self.bytes > QUEUED_MAX || self.long_bytes > LONG_QUEUED_MAX)
+        *self.byte_counter(&parcel) += parcel.memory_cost();
+        self.queue.push_back(parcel);
+        while (self.bytes > QUEUED_BYTES_MAX || self.long_message_bytes > LONG_QUEUED_BYTES_MAX)
             && self.drop_oldest(|_| true)
         {}
         is_awaited
     }
 
     /// Puts about `size` bytes in flight as batch `number`, unless one is in flight or there is nothing to send.
-    pub(super) fn launch(
+    pub(super) fn start_batch(
         &mut self,
         now: Time,
         number: u64,
         size: usize,
         setting: Notifications,
     ) -> Option<(u64, Batch)> {
-        if self.flight.is_some() || self.is_done() {
+        if self.in_flight.is_some() || self.is_done() {
             return None;
         }
-        // The dropped parcels may have held a new `notify-keyspace-events`.
-        let report = |at| [Request::Lost(now.since(at)), Request::Configure(setting)];
-        let mut batch: Batch = self.lost.into_iter().flat_map(report).collect();
-        let (mut parcels, mut sent) = (0, None);
-        if let Some(parcel) = self.parcels.front().filter(|it| it.is_long()) {
-            (parcels, sent) = (1, parcel.push_piece(self.sent, size, &mut batch));
+        // Resend `notify-keyspace-events` after a loss, because a dropped request may have changed it.
+        let report = |at| [Request::MessagesLost(now.since(at)), Request::Configure(setting)];
+        let mut batch: Batch = self.lost_at.into_iter().flat_map(report).collect();
+        let (mut count, mut sent) = (0, None);
+        if let Some(parcel) = self.queue.front().filter(|it| it.is_long()) {
+            (count, sent) = (1, parcel.push_piece(self.acked_bytes, size, &mut batch));
         } else {
             while let Some(parcel) =
-                self.parcels.get(parcels).filter(|it| batch.size() < size && !it.is_long())
+                self.queue.get(count).filter(|it| batch.size() < size && !it.is_long())
             {
                 batch.append(&parcel.batch);
-                parcels += 1;
+                count += 1;
             }
         }
-        let (lost, began, resend_at) = (self.lost, now, now + RESEND_AFTER);
-        self.flight =
-            Some(Flight { number, batch: batch.clone(), parcels, sent, lost, began, resend_at });
+        let (lost_at, started_at, resend_at) = (self.lost_at, now, now + RESEND_AFTER);
+        self.in_flight = Some(InFlightBatch {
+            number,
+            batch: batch.clone(),
+            count,
+            sent,
+            lost_at,
+            started_at,
+            resend_at,
+        });
         Some((number, batch))
     }
 
     /// The batch in flight, if it is time to send it again.
     pub(super) fn resend(&mut self, now: Time) -> Option<(u64, Batch)> {
-        let flight = self.flight.as_mut().filter(|flight| flight.resend_at <= now)?;
-        flight.resend_at = now + now.since(flight.began).clamp(RESEND_AFTER, ACK_TIMEOUT);
+        let flight = self.in_flight.as_mut().filter(|flight| flight.resend_at <= now)?;
+        flight.resend_at = now + now.since(flight.started_at).clamp(RESEND_AFTER, ACK_TIMEOUT);
         Some((flight.number, flight.batch.clone()))
     }
 
-    /// Ends the flight of batch `number`. Returns the parcels that are done, and how many of its `answers` precede theirs.
+    /// Handles the acknowledgement of batch `number`. Returns the completed submissions, and the offset of their
+    /// responses in `answers`.
     pub(super) fn acknowledge(
         &mut self,
         number: u64,
         answers: &[Answer],
-    ) -> Option<(Vec<Parcel>, usize)> {
-        let flight = self.flight.take_if(|flight| flight.number == number)?;
-        self.lost.take_if(|at| flight.lost == Some(*at));
+    ) -> Option<(Vec<Submission>, usize)> {
+        let flight = self.in_flight.take_if(|flight| flight.number == number)?;
+        self.lost_at.take_if(|at| flight.lost_at == Some(*at));
         self.is_stalled = false;
         let has_subscribers =
             answers.len() == flight.batch.count() && answers.last().is_some_and(|it| it.count > 0);
-        self.sent = flight.sent.filter(|&sent| flight.parcels > 0 && (sent > 0 || has_subscribers));
-        let done = if self.sent.is_some() { 0 } else { flight.parcels };
-        let parcels: Vec<_> = self.parcels.drain(..done).collect();
+        self.acked_bytes =
+            flight.sent.filter(|&sent| flight.count > 0 && (sent > 0 || has_subscribers));
+        let done = if self.acked_bytes.is_some() { 0 } else { flight.count };
+        let parcels: Vec<_> = self.queue.drain(..done).collect();
         for parcel in &parcels {
-            *self.account_of(parcel) -= parcel.cost();
+            *self.byte_counter(parcel) -= parcel.memory_cost();
         }
         let own: usize = parcels.iter().map(|parcel| parcel.batch.count()).sum();
         Some((parcels, flight.batch.count() - own))
     }
 
     pub(super) fn is_overdue(&self, now: Time) -> bool {
-        self.flight.as_ref().is_some_and(|flight| now.since(flight.began) >= ACK_TIMEOUT)
+        self.in_flight.as_ref().is_some_and(|flight| now.since(flight.started_at) >= ACK_TIMEOUT)
     }
 
-    /// Marks the destination as unresponsive and drops parcels that are too old. Returns the jobs
-    /// that no longer wait for it.
-    pub(super) fn stall(&mut self, now: Time) -> Vec<u64> {
+    /// Marks the destination as unresponsive and drops expired submissions. Returns the jobs that stop waiting for it.
+    pub(super) fn mark_stalled(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
-            jobs.extend(self.parcels.iter_mut().filter_map(|parcel| parcel.job.take()));
+            jobs.extend(self.queue.iter_mut().filter_map(|parcel| parcel.job.take()));
         }
-        while self.drop_oldest(|parcel| now.since(parcel.at) >= RETENTION) {}
-        self.flight.take_if(|flight| flight.parcels == 0 && now.since(flight.began) >= RETENTION);
-        if self.parcels.is_empty() {
-            self.parcels.shrink_to_fit();
+        while self.drop_oldest(|parcel| now.since(parcel.submitted_at) >= RETENTION) {}
+        self.in_flight
+            .take_if(|flight| flight.count == 0 && now.since(flight.started_at) >= RETENTION);
+        if self.queue.is_empty() {
+            self.queue.shrink_to_fit();
         }
         jobs
     }
@@ -182,40 +191,40 @@ impl Stream {
     /// Marks the destination as responsive, and has the batch in flight resent at once.
     pub(super) const fn resume(&mut self, now: Time) {
         self.is_stalled = false;
-        if let Some(flight) = &mut self.flight {
-            (flight.began, flight.resend_at) = (now, now);
+        if let Some(flight) = &mut self.in_flight {
+            (flight.started_at, flight.resend_at) = (now, now);
         }
     }
 
     /// Whether anything may have to be sent again or dropped.
     pub(super) fn needs_timer(&self) -> bool {
-        self.flight.is_some() || !self.parcels.is_empty()
+        self.in_flight.is_some() || !self.queue.is_empty()
     }
 
-    /// The number of the stream's oldest parcel, unless the destination does not answer.
-    pub(super) fn first_awaited(&self) -> Option<u64> {
-        self.parcels.front().filter(|_| !self.is_stalled).map(|parcel| parcel.id.number)
+    /// Returns the ID of the oldest unacknowledged submission, unless the destination is unresponsive.
+    pub(super) fn oldest_unacked(&self) -> Option<u64> {
+        self.queue.front().filter(|_| !self.is_stalled).map(|parcel| parcel.id.number)
     }
 
-    /// Whether the destination has acknowledged every parcel and every loss.
+    /// Whether the destination has acknowledged every submission and every loss report.
     pub(super) fn is_done(&self) -> bool {
-        self.parcels.is_empty() && self.lost.is_none()
+        self.queue.is_empty() && self.lost_at.is_none()
     }
 
-    fn account_of(&mut self, parcel: &Parcel) -> &mut usize {
-        if parcel.is_long() { &mut self.long_bytes } else { &mut self.bytes }
+    fn byte_counter(&mut self, parcel: &Submission) -> &mut usize {
+        if parcel.is_long() { &mut self.long_message_bytes } else { &mut self.bytes }
     }
 
-    /// Drops the oldest parcel if no job awaits it and `may` agrees. A parcel in flight may still
-    /// arrive, but counts as lost, and is never sent under another number.
-    fn drop_oldest(&mut self, may: impl Fn(&Parcel) -> bool) -> bool {
-        let Some(parcel) = self.parcels.pop_front_if(|it| it.job.is_none() && may(it)) else {
+    /// Drops the oldest submission if no job awaits it and `may` allows it. One that is in flight may still arrive, but
+    /// counts as lost, and is never resent under another batch number.
+    fn drop_oldest(&mut self, may: impl Fn(&Submission) -> bool) -> bool {
+        let Some(parcel) = self.queue.pop_front_if(|it| it.job.is_none() && may(it)) else {
             return false;
         };
-        *self.account_of(&parcel) -= parcel.cost();
-        (self.lost, self.sent) = (Some(parcel.at), None);
-        if let Some(flight) = &mut self.flight {
-            flight.parcels = flight.parcels.saturating_sub(1);
+        *self.byte_counter(&parcel) -= parcel.memory_cost();
+        (self.lost_at, self.acked_bytes) = (Some(parcel.submitted_at), None);
+        if let Some(flight) = &mut self.in_flight {
+            flight.count = flight.count.saturating_sub(1);
         }
         true
     }

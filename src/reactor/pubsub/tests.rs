@@ -1,4 +1,4 @@
-//! The brokers of three nodes with 1, 2 and 3 cores, each core with one subscriber.
+//! Tests the brokers of three simulated nodes with 1, 2 and 3 cores. Each core has one subscriber.
 
 use std::collections::BTreeMap;
 
@@ -6,30 +6,30 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{CoreId, Micros, NodeId, PeerCore, Time};
 use sunstar_wire::pubsub::{Answer, Interest, Kind, Notifications, Packet, Request};
 
-use super::broker::{Broker, Contact, Party, REMOTE_FLIGHT};
-use super::stream::{ACK_TIMEOUT, QUEUED_MAX, RETENTION};
+use super::broker::{Broker, Endpoint, NodeStatus, REMOTE_WINDOW_BYTES};
+use super::stream::{ACK_TIMEOUT, QUEUED_BYTES_MAX, RETENTION};
 
 const STEP: Micros = Micros::from_millis(10);
-const MOMENT: Micros = Micros::from_millis(200);
+const SHORT_WAIT: Micros = Micros::from_millis(200);
 
 #[derive(Default)]
 struct Network {
     now: Time,
     brokers: BTreeMap<PeerCore, Broker>,
-    /// When due, to whom and from whom.
-    packets: Vec<(Time, PeerCore, Party, Packet)>,
+    /// The packets in transit, each with its delivery time, receiver and sender.
+    packets: Vec<(Time, PeerCore, Endpoint, Packet)>,
     /// The channels of the messages that each gateway got, and `lost` for each loss.
-    heard: BTreeMap<PeerCore, Vec<String>>,
-    /// The pieces that each gateway got, one after another.
+    received: BTreeMap<PeerCore, Vec<String>>,
+    /// The concatenated chunks of long messages that each gateway received.
     pieces: BTreeMap<PeerCore, Vec<u8>>,
-    counts: Vec<u32>,
-    /// Nothing reaches node 3, and this is what the failure detector says of it.
-    cut: Option<Contact>,
+    receiver_counts: Vec<u32>,
+    /// If set, packets to node 3 are dropped, and the failure detector reports this status for it.
+    partition: Option<NodeStatus>,
     /// Loses, repeats and delays packets between nodes.
     faults: Option<fastrand::Rng>,
 }
 
-fn at(node: u16, core: u16) -> PeerCore {
+fn peer(node: u16, core: u16) -> PeerCore {
     PeerCore { node: NodeId(node.into()), core: CoreId(core) }
 }
 
@@ -42,13 +42,13 @@ impl Network {
 
     fn start(&mut self, node: u16) {
         for core in 0..node {
-            self.brokers.insert(at(node, core), Broker::new(CoreId(core), node, self.now.0));
+            self.brokers.insert(peer(node, core), Broker::new(CoreId(core), node, self.now.0));
         }
-        self.reach(node);
+        self.reconnect(node);
     }
 
-    fn reach(&mut self, node: u16) {
-        self.cut = None;
+    fn reconnect(&mut self, node: u16) {
+        self.partition = None;
         let node = NodeId(node.into());
         for (_, broker) in self.brokers.iter_mut().filter(|(own, _)| own.node != node) {
             broker.node_up(self.now, node);
@@ -64,7 +64,7 @@ impl Network {
         self.submit(from, Some(0), Request::Publish(Kind::Channel, channel.as_bytes(), b""));
     }
 
-    fn pass(&mut self, span: Micros) {
+    fn run_for(&mut self, span: Micros) {
         for _ in 0..span.0 / STEP.0 {
             self.now = self.now + STEP;
             let (now, mut sent) = (self.now, Vec::new());
@@ -73,10 +73,12 @@ impl Network {
             }
             for (&own, broker) in &mut self.brokers {
                 if broker.deadline().is_some_and(|due| due <= now) {
-                    broker
-                        .flush(now, |node| self.cut.filter(|_| node.0 == 3).unwrap_or(Contact::Up));
+                    broker.flush(now, |node| {
+                        self.partition.filter(|_| node.0 == 3).unwrap_or(NodeStatus::Up)
+                    });
                     sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
-                    self.counts.extend(broker.outcomes.drain(..).map(|it| it.1.unwrap()[0].count));
+                    self.receiver_counts
+                        .extend(broker.outcomes.drain(..).map(|it| it.1.unwrap()[0].count));
                 }
             }
             for (from, to, packet) in sent {
@@ -85,49 +87,49 @@ impl Network {
         }
     }
 
-    fn send(&mut self, from: PeerCore, to: Party, packet: Packet) {
+    fn send(&mut self, from: PeerCore, to: Endpoint, packet: Packet) {
         match to {
-            Party::Gateway => {
+            Endpoint::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
-                let heard = self.heard.entry(from).or_default();
+                let heard = self.received.entry(from).or_default();
                 let pieces = self.pieces.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
                         Request::Publish(_, channel, _) | Request::Begin(_, _, channel, _) => {
                             heard.push(channel.escape_ascii().to_string());
                         }
-                        Request::Piece(_, _, bytes) => pieces.extend_from_slice(bytes),
-                        Request::Lost(_) => heard.push("lost".to_owned()),
+                        Request::Chunk(_, _, bytes) => pieces.extend_from_slice(bytes),
+                        Request::MessagesLost(_) => heard.push("lost".to_owned()),
                         _ => {}
                     }
                     let counts = match request {
                         // Node 2 has no subscriber of long messages.
-                        Request::Begin(..) | Request::Piece(..) => from.node.0 != 2,
+                        Request::Begin(..) | Request::Chunk(..) => from.node.0 != 2,
                         _ => matches!(request, Request::Publish(..)),
                     };
                     Answer { count: counts.into(), ..Answer::default() }
                 });
                 self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
             }
-            Party::Core(core) => {
+            Endpoint::Core(core) => {
                 self.packets.push((
                     self.now,
                     PeerCore { core, ..from },
-                    Party::Core(from.core),
+                    Endpoint::Core(from.core),
                     packet,
                 ));
             }
-            Party::Peer(to) if to.node.0 == 3 && self.cut.is_some() => {}
-            Party::Peer(to) => {
-                assert!(packet.encode().len() < 2 * REMOTE_FLIGHT);
+            Endpoint::Peer(to) if to.node.0 == 3 && self.partition.is_some() => {}
+            Endpoint::Peer(to) => {
+                assert!(packet.encode().len() < 2 * REMOTE_WINDOW_BYTES);
                 let smp = u16::try_from(to.node.0).unwrap();
                 for _ in 0..self.faults.as_mut().map_or(1, |random| random.u8(0..=3)) {
                     let delay =
-                        Micros(self.faults.as_mut().map_or(0, |random| random.u64(..MOMENT.0)));
+                        Micros(self.faults.as_mut().map_or(0, |random| random.u64(..SHORT_WAIT.0)));
                     self.packets.push((
                         self.now + delay,
-                        at(smp, to.core.0 % smp),
-                        Party::Peer(from),
+                        peer(smp, to.core.0 % smp),
+                        Endpoint::Peer(from),
                         packet.clone(),
                     ));
                 }
@@ -150,77 +152,77 @@ fn messages_arrive_once_and_in_order_over_bad_links() {
             for &core in &cores {
                 network.publish(core, &format!("{core} {number}"));
             }
-            network.pass(Micros(3 * STEP.0));
+            network.run_for(Micros(3 * STEP.0));
         }
-        network.pass(RETENTION);
+        network.run_for(RETENTION);
         for (to, from) in cores.iter().flat_map(|to| cores.iter().map(move |from| (to, from))) {
             let prefix = format!("{from} ");
-            let numbers = network.heard[to].iter().filter_map(|it| it.strip_prefix(&prefix));
+            let numbers = network.received[to].iter().filter_map(|it| it.strip_prefix(&prefix));
             assert!(
                 numbers.map(|it| it.parse::<u8>().unwrap()).eq(0..50),
                 "seed {seed}: {from} to {to}"
             );
         }
-        assert!(network.counts.len() == 300 && network.is_idle(), "seed {seed}");
+        assert!(network.receiver_counts.len() == 300 && network.is_idle(), "seed {seed}");
     }
 }
 
 #[test]
 fn a_short_outage_loses_nothing_and_a_long_one_is_reported() {
     for (outage, first) in [(ACK_TIMEOUT, "a"), (RETENTION, "lost")] {
-        let mut network = Network { cut: Some(Contact::Down), ..Network::new() };
-        network.publish(at(2, 1), "a");
-        network.pass(MOMENT);
-        assert_eq!(network.counts, [3]);
-        network.pass(outage);
+        let mut network = Network { partition: Some(NodeStatus::Down), ..Network::new() };
+        network.publish(peer(2, 1), "a");
+        network.run_for(SHORT_WAIT);
+        assert_eq!(network.receiver_counts, [3]);
+        network.run_for(outage);
         assert_eq!(network.is_idle(), outage == RETENTION);
-        network.reach(3);
-        network.publish(at(2, 1), "b");
-        network.pass(MOMENT);
-        assert_eq!(network.counts, [3, 6]);
-        assert_eq!(network.heard[&at(3, 2)], [first, "b"]);
-        assert_eq!(network.heard[&at(1, 0)], ["a", "b"]);
+        network.reconnect(3);
+        network.publish(peer(2, 1), "b");
+        network.run_for(SHORT_WAIT);
+        assert_eq!(network.receiver_counts, [3, 6]);
+        assert_eq!(network.received[&peer(3, 2)], [first, "b"]);
+        assert_eq!(network.received[&peer(1, 0)], ["a", "b"]);
     }
 }
 
 #[test]
 fn a_silent_node_delays_publishers_only_once() {
-    let mut network = Network { cut: Some(Contact::Up), ..Network::new() };
-    network.publish(at(1, 0), "a");
-    network.pass(ACK_TIMEOUT);
-    assert_eq!(network.counts, [0; 0]);
-    network.pass(MOMENT);
-    network.pass(RETENTION);
-    network.publish(at(1, 0), "b");
-    network.pass(MOMENT);
-    assert_eq!(network.counts, [3, 3]);
-    network.cut = None;
-    network.pass(ACK_TIMEOUT);
-    assert_eq!(network.heard[&at(3, 0)], ["lost", "b"]);
+    let mut network = Network { partition: Some(NodeStatus::Up), ..Network::new() };
+    network.publish(peer(1, 0), "a");
+    network.run_for(ACK_TIMEOUT);
+    assert_eq!(network.receiver_counts, [0; 0]);
+    network.run_for(SHORT_WAIT);
+    network.run_for(RETENTION);
+    network.publish(peer(1, 0), "b");
+    network.run_for(SHORT_WAIT);
+    assert_eq!(network.receiver_counts, [3, 3]);
+    network.partition = None;
+    network.run_for(ACK_TIMEOUT);
+    assert_eq!(network.received[&peer(3, 0)], ["lost", "b"]);
 }
 
 #[test]
 fn a_flood_that_nobody_waits_for_is_bounded() {
-    let (mut network, message) = (Network::new(), vec![0; QUEUED_MAX / 256]);
+    let (mut network, message) = (Network::new(), vec![0; QUEUED_BYTES_MAX / 256]);
     for _ in 0..300 {
-        network.submit(at(1, 0), None, Request::Publish(Kind::Channel, b"a", &message));
+        network.submit(peer(1, 0), None, Request::Publish(Kind::Channel, b"a", &message));
     }
-    network.pass(RETENTION);
-    assert_eq!(network.heard.len(), 6);
-    assert!(network.heard.values().all(|heard| heard[0] == "lost" && heard.len() == 256));
+    network.run_for(RETENTION);
+    assert_eq!(network.received.len(), 6);
+    assert!(network.received.values().all(|heard| heard[0] == "lost" && heard.len() == 256));
 }
 
 #[test]
-fn a_restarted_node_learns_the_setting_and_is_heard_again() {
+fn a_restarted_node_relearns_the_setting_and_can_publish() {
     let mut network = Network::new();
-    let setting = Notifications { stamp: 1, letters: 2, spread: true };
-    network.submit(at(3, 2), None, Request::Configure(setting));
-    network.pass(MOMENT);
+    let setting = Notifications { set_at: 1, classes: 2, to_all_nodes: true };
+    network.submit(peer(3, 2), None, Request::Configure(setting));
+    network.run_for(SHORT_WAIT);
     network.start(3);
-    network.publish(at(3, 2), "a");
-    network.pass(MOMENT);
-    assert_eq!(network.counts, [6]);
-    assert!(network.brokers.values().all(|broker| broker.setting == setting));
+    network.publish(peer(3, 2), "a");
+    network.run_for(SHORT_WAIT);
+    assert_eq!(network.receiver_counts, [6]);
+    assert!(network.brokers.values().all(|broker| broker.notifications == setting));
 }
 
 fn long_message() -> Vec<u8> {
@@ -233,14 +235,14 @@ fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
         let faults = (seed > 0).then(|| fastrand::Rng::with_seed(seed));
         let mut network = Network { faults, ..Network::new() };
         let message = long_message();
-        network.publish(at(1, 0), "before");
-        network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
-        network.publish(at(1, 0), "after");
-        network.pass(RETENTION);
+        network.publish(peer(1, 0), "before");
+        network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
+        network.publish(peer(1, 0), "after");
+        network.run_for(RETENTION);
         // Publishers may stop waiting for a node behind a bad link.
-        assert!(seed > 0 || network.counts == [6, 4, 6], "{:?}", network.counts);
-        assert!(network.is_idle() && network.heard.len() == 6, "seed {seed}");
-        for (core, heard) in &network.heard {
+        assert!(seed > 0 || network.receiver_counts == [6, 4, 6], "{:?}", network.receiver_counts);
+        assert!(network.is_idle() && network.received.len() == 6, "seed {seed}");
+        for (core, heard) in &network.received {
             assert_eq!(heard, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
             assert!(network.pieces[core] == expected, "seed {seed}: {core}");
@@ -252,28 +254,29 @@ fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
 fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long_one() {
     for (outage, is_lost) in [(ACK_TIMEOUT, false), (RETENTION, true)] {
         let (mut network, message) = (Network::new(), long_message());
-        network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
-        network.pass(MOMENT);
-        let begun = network.pieces[&at(3, 1)].len();
+        network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
+        network.run_for(SHORT_WAIT);
+        let begun = network.pieces[&peer(3, 1)].len();
         assert!((1..message.len() / 2).contains(&begun), "{begun}");
-        network.cut = Some(Contact::Down);
-        network.pass(outage);
-        network.reach(3);
-        network.submit(at(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
-        network.pass(RETENTION);
-        let (heard, pieces) = (network.heard[&at(3, 1)].join(" "), &network.pieces[&at(3, 1)]);
+        network.partition = Some(NodeStatus::Down);
+        network.run_for(outage);
+        network.reconnect(3);
+        network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
+        network.run_for(RETENTION);
+        let (heard, pieces) =
+            (network.received[&peer(3, 1)].join(" "), &network.pieces[&peer(3, 1)]);
         assert_eq!(heard, if is_lost { "long lost next" } else { "long next" });
         assert!(pieces.ends_with(&message) && is_lost != (*pieces == message.repeat(2)));
-        assert_eq!(network.counts, [1, 4]);
+        assert_eq!(network.receiver_counts, [1, 4]);
     }
 }
 
 #[test]
 fn a_long_message_that_nobody_waits_for_is_not_dropped_for_its_size() {
-    let (mut network, message) = (Network::new(), vec![0; QUEUED_MAX + 1]);
-    network.submit(at(1, 0), None, Request::Publish(Kind::Channel, b"long", &message));
-    network.pass(MOMENT);
-    assert!(network.heard.values().all(|heard| heard == &["long"]));
+    let (mut network, message) = (Network::new(), vec![0; QUEUED_BYTES_MAX + 1]);
+    network.submit(peer(1, 0), None, Request::Publish(Kind::Channel, b"long", &message));
+    network.run_for(SHORT_WAIT);
+    assert!(network.received.values().all(|heard| heard == &["long"]));
 }
 
 #[test]
@@ -282,28 +285,28 @@ fn a_message_skips_the_cores_that_do_not_listen() {
     for (core, kind) in [(1, Kind::Channel), (2, Kind::Pattern)] {
         let mut interest = Interest::NONE;
         interest.insert(Interest::bit_of(kind, b"a"));
-        let batch = Request::Listen(CoreId(core), &interest.0).into();
-        network.brokers.get_mut(&at(3, core)).unwrap().submit(
+        let batch = Request::SetFilter(CoreId(core), &interest.0).into();
+        network.brokers.get_mut(&peer(3, core)).unwrap().submit(
             Time(0),
             None,
             std::iter::empty(),
             batch,
         );
     }
-    network.pass(MOMENT);
-    for from in [at(1, 0), at(3, 0)] {
-        network.heard.clear();
+    network.run_for(SHORT_WAIT);
+    for from in [peer(1, 0), peer(3, 0)] {
+        network.received.clear();
         for request in [
             Request::Publish(Kind::Channel, b"a", b""),
             Request::Publish(Kind::Channel, b"b", b""),
             Request::Publish(Kind::Shard, b"c", b""),
-            Request::Lost(STEP),
+            Request::MessagesLost(STEP),
         ] {
             network.submit(from, Some(0), request);
-            network.pass(MOMENT);
+            network.run_for(SHORT_WAIT);
         }
-        assert_eq!(network.heard[&at(3, 1)], ["a", "lost"]);
-        assert_eq!(network.heard[&at(3, 2)], ["a", "b", "lost"]);
+        assert_eq!(network.received[&peer(3, 1)], ["a", "lost"]);
+        assert_eq!(network.received[&peer(3, 2)], ["a", "b", "lost"]);
     }
-    assert_eq!(network.counts, [6, 5, 4, 0].repeat(2));
+    assert_eq!(network.receiver_counts, [6, 5, 4, 0].repeat(2));
 }

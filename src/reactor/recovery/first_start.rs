@@ -11,34 +11,33 @@ use sunstar_raft::Doubt;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// How long nodes that are started together may take to meet, before the wait is logged.
-const FIRST_LINE_AFTER: Micros = Micros::from_secs(1);
+/// How long a new cluster's nodes may take to connect before the wait for them is logged.
+const FIRST_LOG_DELAY: Micros = Micros::from_secs(1);
 
-/// How often the wait is logged again.
-const LINE_INTERVAL: Micros = Micros::from_secs(10);
+/// How often to log again which nodes a new group waits for.
+const LOG_INTERVAL: Micros = Micros::from_secs(10);
 
-/// When a first start's wait is logged next; `None` once no group waits.
+/// The timer for logging the nodes that new groups wait for; `None` once no group waits.
 #[derive(Debug)]
 pub(crate) struct FirstStart {
-    line_at: Option<Time>,
+    log_at: Option<Time>,
 }
 
 impl FirstStart {
     /// Schedules the first log line, for a core that starts at `now`.
     pub(crate) fn new(now: Time) -> Self {
-        Self { line_at: Some(now + FIRST_LINE_AFTER) }
+        Self { log_at: Some(now + FIRST_LOG_DELAY) }
     }
 
-    /// Logs the nodes that this core waits for. Replicas in doubt want a tick each election
-    /// timeout, so this needs no timer of its own.
-    pub(crate) fn tell_who_is_awaited(&mut self, host: &Host, now: Time) {
-        if self.line_at.is_none_or(|at| now < at) {
+    /// Logs the nodes that this core waits for. It needs no timer, since blank replicas tick once per election timeout.
+    pub(crate) fn log_awaited_nodes(&mut self, host: &Host, now: Time) {
+        if self.log_at.is_none_or(|at| now < at) {
             return;
         }
         let blank = || host.replicas.iter().filter(|replica| replica.is_blank());
         let groups = blank().count();
         let awaited: VecSet<NodeId> = blank().flat_map(|replica| replica.raft.unheard()).collect();
-        self.line_at = (groups > 0).then(|| now + LINE_INTERVAL);
+        self.log_at = (groups > 0).then(|| now + LOG_INTERVAL);
         if !awaited.is_empty() {
             let names: Vec<String> = awaited.iter().map(NodeId::to_string).collect();
             tracing::info!(
@@ -55,11 +54,11 @@ impl FirstStart {
 impl Replica {
     /// Whether the replica's disk is blank, so that this may be its group's first start.
     fn is_blank(&self) -> bool {
-        self.is_here() && self.raft.doubt() == Some(Doubt::Blank)
+        self.is_hosted() && self.raft.doubt() == Some(Doubt::Blank)
     }
 
-    /// Logs the end of a replica's doubt, unless it was a first start, which has nothing to repair.
-    pub(crate) fn tell_certainty(&self) {
+    /// Logs that a replica which may have lost data is repaired, unless this was the group's first start.
+    pub(crate) fn log_repair(&self) {
         let (term, last) = (self.raft.term(), self.raft.last_index());
         let begins = term == Term(0) && last == Index::ZERO;
         if self.output.doubt_ended && !begins {

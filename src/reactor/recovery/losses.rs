@@ -1,91 +1,89 @@
-//! What a disk has lost of a group, and what its replica must doubt therefore.
+//! Determines which entries or votes of a group a disk may have lost. Such a replica is *in doubt*.
 //!
 //! Recovery finds a loss once, and records it in the log before anything else is written. Every
 //! start finds it there until the replica's peers have repaired it (`raft::Doubt`).
 //!
-//! A disk that knows nothing of a group to which its node belongs is in doubt too: this is the replica's
-//! first start, or all was lost, and nothing here tells which.
+//! A disk that knows nothing of a group to which its node belongs is in doubt too: this is the replica's first start,
+//! or all was lost, and the disk cannot show which.
 
 use sunstar_base::{Index, NodeId};
 use sunstar_raft::Doubt;
-use sunstar_wal::{DoubtRecord, RecoveredGroup};
+use sunstar_wal::{LossRecord, RecoveredGroup};
 
 use crate::core::Core;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
-/// What a disk has lost of one group.
+/// The data of one group that a disk may have lost.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Losses {
-    /// The doubt that the log gives, recorded at an earlier start or found at this one.
+pub(super) struct DataLosses {
+    /// The kind of data that the log may have lost, recorded at an earlier start or detected at this one.
     log: Option<Doubt>,
     /// Whether some loss was found at this start, and so is not recorded yet.
-    found: bool,
-    /// Whether the newest snapshot is lost, and the log cannot do without it.
-    snapshot: bool,
+    is_new: bool,
+    /// Whether the newest snapshot is lost, and the log alone cannot rebuild the state.
+    snapshot_lost: bool,
 }
 
-impl Losses {
-    /// The losses of a disk that knows nothing of a group. Only for groups with other founders, who
-    /// can tell what this replica has said: a sole voter has all there is.
-    pub(super) fn of_a_blank_disk() -> Self {
+impl DataLosses {
+    /// Returns the losses of a disk with no record of a group. Only for groups with other founders, which remember this
+    /// replica's votes and acknowledgements. A sole voter has nobody to ask.
+    pub(super) fn for_blank_disk() -> Self {
         let log = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
-        Self { log, found: log.is_some(), snapshot: false }
+        Self { log, is_new: log.is_some(), snapshot_lost: false }
     }
 
     /// The losses that a group's recovered `log` shows. `snapshot`: its newest snapshot is damaged.
-    pub(super) fn of(log: &RecoveredGroup, snapshot: bool) -> Self {
+    pub(super) fn from_log(log: &RecoveredGroup, snapshot: bool) -> Self {
         // A group that left this node keeps its votes only.
         let snapshot = snapshot && !log.retired && !is_complete(log);
         let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
-        let found = log.entries_lost || log.votes_lost || snapshot;
-        Self { log: log.doubt_kind().map(doubt_of), found, snapshot }
+        let is_new = log.entries_lost || log.votes_lost || snapshot;
+        Self { log: log.loss_kind().map(loss_kind), is_new, snapshot_lost: snapshot }
     }
 
-    /// What the replica may have forgotten.
-    pub(super) fn doubt(self) -> Option<Doubt> {
-        self.log.or(self.snapshot.then_some(Doubt::Entries))
+    /// Returns the kind of data that the replica may have lost, if any.
+    pub(super) fn kind(self) -> Option<Doubt> {
+        self.log.or(self.snapshot_lost.then_some(Doubt::Entries))
     }
 
     /// The record of a new loss, for a log that goes on after `last`; `None` if nothing new was
     /// found.
-    pub(super) fn record(self, last: Index) -> Option<DoubtRecord> {
-        let kind = self.doubt().filter(|_| self.found).map(number_of)?;
-        Some(DoubtRecord { kind, resume_after: last })
+    pub(super) fn record(self, last: Index) -> Option<LossRecord> {
+        let kind = self.kind().filter(|_| self.is_new).map(encode_loss_kind)?;
+        Some(LossRecord { kind, resume_after: last })
     }
 
     /// Whether the log is of no use after the snapshot that ends at `after`: it has lost the next
     /// entries, or the snapshot that it goes on from is lost. The leader then sends all of it.
-    pub(super) fn begins_anew(self, after: Index, log: &RecoveredGroup) -> bool {
+    pub(super) fn must_discard_log(self, after: Index, log: &RecoveredGroup) -> bool {
         let gap = log.entries.first().is_some_and(|first| first.index > after.next());
-        let marked = log.reset.is_some_and(|reset| reset.index > after);
-        self.snapshot || self.doubt().is_some() && (gap || marked)
+        let marked = log.last_reset.is_some_and(|reset| reset.index > after);
+        self.snapshot_lost || self.kind().is_some() && (gap || marked)
     }
 }
 
-/// Whether the log needs no snapshot: it holds every entry from the first on, or already records
-/// that all are to be sent again.
+/// Whether the log is usable without a snapshot: it starts at the first entry, or is empty and already marked as having
+/// lost data.
 fn is_complete(log: &RecoveredGroup) -> bool {
-    let begun = log.reset.is_none_or(|mark| mark.index == Index::ZERO);
-    let noted = log.doubt.is_some() && log.entries.is_empty();
+    let begun = log.last_reset.is_none_or(|mark| mark.index == Index::ZERO);
+    let noted = log.data_loss.is_some() && log.entries.is_empty();
     begun && log.entries.first().map_or(noted, |first| first.index == Index::ZERO.next())
 }
 
-/// The log that an empty disk is taken to have for a group that its node joined after the founding.
-/// The replica begins when a leader writes to it, but in doubt, since there may have been one
-/// before.
-pub(super) fn of_an_emptied_disk() -> RecoveredGroup {
-    let doubt = Losses::of_a_blank_disk().record(Index::ZERO);
-    RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() }
+/// Returns the log assumed on an empty disk for a group that this node joined after its founding. The replica is
+/// created when a leader writes to it, but may have lost data, since an earlier one may have existed.
+pub(super) fn emptied_disk_log() -> RecoveredGroup {
+    let data_loss = DataLosses::for_blank_disk().record(Index::ZERO);
+    RecoveredGroup { retired: true, data_loss, ..RecoveredGroup::default() }
 }
 
-/// The doubt of a replica that has left its group, should it be taken in again. The log records the
-/// same.
-pub(crate) fn after_leaving(before: Option<Doubt>) -> Option<Doubt> {
-    DoubtRecord::of_retired(before.map(record_of)).map(|record| doubt_of(record.kind))
+/// Returns the data loss that a retired replica must assume if it is added again, as the log also records it.
+pub(crate) fn loss_after_retiring(before: Option<Doubt>) -> Option<Doubt> {
+    LossRecord::for_retired_group(before.map(loss_record)).map(|record| loss_kind(record.kind))
 }
 
-/// Logs the way on for damaged replicas that know no other voter, and so may wait for a repair for ever.
+/// Logs recovery instructions for damaged replicas that know no other voter, and so may never be repaired.
 pub(super) fn report_sole_voters(node: NodeId, replicas: &[Replica]) {
     let is_stranded = |replica: &&Replica| {
         matches!(replica.raft.doubt(), Some(Doubt::Entries | Doubt::Votes))
@@ -104,7 +102,7 @@ pub(super) fn report_sole_voters(node: NodeId, replicas: &[Replica]) {
 }
 
 impl Replica {
-    /// Records a loss that only the group's leader could show, so that the doubt outlasts a restart.
+    /// Logs a data loss that was detected from the leader's messages, so that it is remembered across a restart.
     pub(crate) fn record_noticed_loss(&mut self, core: &mut Core) {
         if let Some(doubt) = self.raft.take_noticed_loss() {
             tracing::warn!(
@@ -112,18 +110,18 @@ impl Replica {
                 "the disk lacks entries that this replica has acknowledged, as after a return to an earlier copy: it \
                  does not vote until it is repaired"
             );
-            core.persistence.log_mut().stage_doubt(self.group, record_of(doubt));
+            core.persistence.log_mut().stage_data_loss(self.group, loss_record(doubt));
         }
     }
 }
 
-/// The record of a doubt that cuts no entries off.
-fn record_of(doubt: Doubt) -> DoubtRecord {
-    DoubtRecord { kind: number_of(doubt), resume_after: Index(u64::MAX) }
+/// Builds a log record of possible data loss that truncates no entries.
+fn loss_record(doubt: Doubt) -> LossRecord {
+    LossRecord { kind: encode_loss_kind(doubt), resume_after: Index(u64::MAX) }
 }
 
-/// The name of a doubt in the status.
-pub(crate) fn name_of(doubt: Doubt) -> &'static str {
+/// Returns the name that the status shows for a kind of possible data loss.
+pub(crate) fn loss_kind_name(doubt: Doubt) -> &'static str {
     match doubt {
         Doubt::Entries => "entries",
         Doubt::Votes => "votes",
@@ -131,20 +129,19 @@ pub(crate) fn name_of(doubt: Doubt) -> &'static str {
     }
 }
 
-fn number_of(doubt: Doubt) -> u8 {
+fn encode_loss_kind(doubt: Doubt) -> u8 {
     match doubt {
-        Doubt::Entries => DoubtRecord::ENTRIES,
-        Doubt::Votes => DoubtRecord::VOTES,
-        Doubt::Blank => DoubtRecord::EVERYTHING,
+        Doubt::Entries => LossRecord::ENTRIES,
+        Doubt::Votes => LossRecord::VOTES,
+        Doubt::Blank => LossRecord::LOST_ALL,
     }
 }
 
-/// Decodes the kind of a doubt. An unknown number may mean anything, so votes are then in doubt
-/// too.
-fn doubt_of(number: u8) -> Doubt {
+/// Decodes the kind of a possible data loss. For safety, an unknown number means that votes may be lost too.
+fn loss_kind(number: u8) -> Doubt {
     match number {
-        DoubtRecord::ENTRIES => Doubt::Entries,
-        DoubtRecord::EVERYTHING => Doubt::Blank,
+        LossRecord::ENTRIES => Doubt::Entries,
+        LossRecord::LOST_ALL => Doubt::Blank,
         _ => Doubt::Votes,
     }
 }

@@ -1,11 +1,11 @@
-//! A core that does not run: what its replicas have, and the last resort after a lost quorum.
+//! Offline access to a stopped core: inspects its replicas, and forces new voters after a lost quorum.
 //!
 //! ```text
 //!   recovered ──▶ Offline ──force──▶ staged ──issue──▶ writes, segments ──written──▶ is_durable
 //! ```
 //!
-//! The log is written as a running core writes it, so that the node, started again, finds an entry
-//! like any other. No time passes here and nobody is talked to: no replica stands for election.
+//! The log is written as a running core writes it, so that the node, started again, finds an entry like any other. No
+//! time passes here and no message is sent: no replica stands for election.
 //!
 //! After the new voters the log says `Recovered`, so that the group serves nothing before it is
 //! reconciled with the others (`master::reconciling`).
@@ -24,15 +24,15 @@ use crate::effects::Effects;
 use crate::recovery;
 use crate::replica::Replica;
 use crate::state::movement::state::slots_of;
-use crate::state::storage::persistence::Stager;
+use crate::state::storage::persistence::StagingRole;
 
-/// The time of every step: none passes while the node does not run.
+/// The fixed time of all offline operations.
 const NOW: Time = Time(0);
 
-/// What one replica on a disk has.
+/// A summary of one replica found on a stopped node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor {
-    /// The group.
+    /// The group that the replica belongs to.
     pub group: GroupId,
     /// The latest term that the replica has seen.
     pub term: Term,
@@ -51,7 +51,7 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Whether the replica's group is reconciled with the others before it serves again.
+    /// Whether the group's slot ownership is reconciled with that of the other groups before it serves again.
     pub fn will_be_reconciled(&self) -> bool {
         self.version.rules().reconciles()
     }
@@ -59,25 +59,25 @@ impl Survivor {
 
 /// The operator's decision to force new voters, with what follows from it for all groups of a node.
 #[derive(Clone, Debug)]
-pub struct Forcing {
+pub struct Override {
     voters: Vec<NodeId>,
-    abandoned: Vec<GroupId>,
+    abandoned_groups: Vec<GroupId>,
     /// For each group: a timestamp after all entries of its lanes, and after those that name the
     /// new voters. Lanes are merged by timestamp, and `Recovered` must come after every old entry
     /// and before every new one.
-    stamps: VecMap<GroupId, WallTime>,
+    timestamps: VecMap<GroupId, WallTime>,
 }
 
-impl Forcing {
-    /// `abandoned`: the groups of which no replica is left anywhere. `survivors`: the replicas of
-    /// all cores of the node.
+impl Override {
+    /// Plans a forced recovery. `abandoned` lists the groups with no replica left anywhere, and `survivors` the
+    /// replicas on all cores of this node.
     pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[Survivor]) -> Self {
-        let mut stamps: VecMap<GroupId, WallTime> = VecMap::new();
+        let mut timestamps: VecMap<GroupId, WallTime> = VecMap::new();
         for survivor in survivors {
-            let stamp = stamps.entry(survivor.group.base()).or_default();
+            let stamp = timestamps.entry(survivor.group.base()).or_default();
             stamp.0 = stamp.0.max(survivor.last_timestamp.0.saturating_add(2));
         }
-        Self { voters: voters.to_vec(), abandoned: abandoned.to_vec(), stamps }
+        Self { voters: voters.to_vec(), abandoned_groups: abandoned.to_vec(), timestamps }
     }
 }
 
@@ -95,51 +95,51 @@ impl Offline {
     pub fn recover(config: ReactorConfig, recovered: Recovered) -> Result<Self, RecoverError> {
         let (core, mut replicas) = recovery::recover(NOW, config, recovered)?;
         // A group that has left this node keeps only its term and vote here.
-        replicas.retain(Replica::is_here);
+        replicas.retain(Replica::is_hosted);
         Ok(Self { core, replicas })
     }
 
-    /// What each replica of the core has, by group.
+    /// Returns a summary of each replica of the core.
     pub fn survivors(&self) -> Vec<Survivor> {
         self.replicas.iter().map(survivor).collect()
     }
 
-    /// Makes the voters of `forcing` the whole group: see `Raft::force_configuration`. That is
-    /// durable once the effects of `issue` are done.
+    /// Makes the voters of `forcing` the whole group: see `Raft::force_configuration`. That is durable once the effects
+    /// of `issue_writes` are done.
     ///
     /// # Errors
     /// If the voters cannot be forced. Nothing is to be written then.
     ///
     /// # Panics
     /// If the group is not among the survivors.
-    pub fn force(&mut self, group: GroupId, forcing: &Forcing) -> Result<Survivor, ForceError> {
+    pub fn force(&mut self, group: GroupId, forcing: &Override) -> Result<Survivor, ForceError> {
         let replica = self.replicas.iter_mut().find(|replica| replica.group == group);
         let replica = replica.expect("one of the survivors");
         replica.raft.force_configuration(&forcing.voters, &mut replica.output)?;
         let mut payload = Vec::new();
         if group.lane() == 0 {
-            Order::Recovered { abandoned: forcing.abandoned.clone() }.encode(&mut payload);
+            Order::Recovered { lost_groups: forcing.abandoned_groups.clone() }.encode(&mut payload);
         }
-        let stamp = forcing.stamps[&group.base()];
+        let stamp = forcing.timestamps[&group.base()];
         replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.output);
-        self.core.persistence.stage(group, &mut replica.output, Stager::Other);
+        self.core.persistence.stage(group, &mut replica.output, StagingRole::Other);
         Ok(survivor(replica))
     }
 
     /// Adds the staged log writes, and the segments that they need, to `effects`.
-    pub fn issue(&mut self, effects: &mut Effects) {
-        self.core.persistence.issue(NOW, effects);
+    pub fn issue_writes(&mut self, effects: &mut Effects) {
+        self.core.persistence.issue_writes(NOW, effects);
     }
 
-    /// Notes that a requested segment exists.
+    /// Records that a requested segment exists.
     pub fn segment_ready(&mut self, segment: SegmentId) {
         self.core.persistence.segment_ready(segment);
     }
 
-    /// Notes that a log write is durable.
-    pub fn written(&mut self, write: WriteId) {
+    /// Records that a log write is durable.
+    pub fn write_completed(&mut self, write: WriteId) {
         // The released messages are for a Raft that never runs, so they are dropped.
-        drop(self.core.persistence.written(write));
+        drop(self.core.persistence.write_completed(write));
     }
 
     /// Whether every forced change is on the disk.
@@ -150,7 +150,7 @@ impl Offline {
 
 fn survivor(replica: &Replica) -> Survivor {
     let (raft, last_index) = (&replica.raft, replica.raft.last_index());
-    let (version, slots) = foresee(replica);
+    let (version, slots) = predict_version_and_slots(replica);
     Survivor {
         last_timestamp: raft.last_timestamp(),
         version,
@@ -163,8 +163,8 @@ fn survivor(replica: &Replica) -> Survivor {
     }
 }
 
-/// The version and the slots that the orders in a replica's log lead to, without executing anything.
-fn foresee(replica: &Replica) -> (ClusterVersion, SlotSet) {
+/// Predicts the version and slots that a replica's logged control entries lead to, without applying them.
+fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
     let (machine, raft) = (&replica.machine, &replica.raft);
     let (mut version, mut slots) = (machine.version(), machine.served_slots().clone());
     machine.moving_slots().for_each(|(slot, _)| slots.insert(slot));

@@ -1,7 +1,7 @@
-//! From what a disk holds to replicas: the newest snapshot of each group, then its log.
+//! Rebuilds replicas from disk: the newest snapshot of each group, then its log.
 //!
-//! Owns only the timer of `first_start`. Offers recovered, founded and vacant replicas with their doubts (`losses`), and
-//! the offline repair of a group (`lost_quorum`).
+//! Owns only the timer of `first_start`. Builds recovered, new and placeholder replicas, finds the data that they may
+//! have lost (`losses`), and repairs a group offline (`lost_quorum`).
 
 pub(crate) mod first_start;
 pub(crate) mod losses;
@@ -17,14 +17,14 @@ use sunstar_placement::{FIRST_EPOCH, GroupInfo, ShardMap};
 use sunstar_raft::{Configuration, Doubt, HardState, Raft, RaftConfig, SnapshotMeta, Stored};
 use sunstar_wal::{self as wal, RecoveredGroup};
 
-use self::losses::Losses;
-use self::outline::Outlined;
+use self::losses::DataLosses;
+use self::outline::RecoveredEntries;
 use crate::config::{ReactorConfig, RecoverError};
 use crate::convert::map::first_configuration;
 use crate::core::Core;
 use crate::replica::Replica;
 use crate::state::catching_up::CatchingUp;
-use crate::state::snapshots::stream::{Loaded, LoadedSnapshot};
+use crate::state::snapshots::stream::{LoadedSnapshot, SnapshotContents};
 use crate::state::storage::persistence::Persistence;
 
 /// The most append messages in flight to one follower.
@@ -39,11 +39,11 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Payload bytes of a leader's uncommitted entries, at most.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes of entries that a replica applies in one turn, about: some milliseconds' work.
+/// The approximate bytes of entries that a replica applies per event-loop turn: a few milliseconds of work.
 const APPLY_BYTES_MAX: usize = 1 << 20;
 
-/// How long a read waits for the quickest followers before the others are asked too. Where round trips are longer, all
-/// are asked each time, and no read is slower for it.
+/// How long a read-index round waits for the fastest followers before it asks the rest. On links with longer round
+/// trips all followers end up being asked, which slows no read.
 const READ_FALLBACK_AFTER: Micros = Micros::from_millis(2);
 
 /// Builds the replicas whose home is this core.
@@ -53,67 +53,67 @@ pub(crate) fn recover(
     recovered: Recovered,
 ) -> Result<(Core, Vec<Replica>), RecoverError> {
     let Recovered { log, snapshots, snapshots_lost, has_joined } = recovered;
-    let wal::Recovered { groups: mut logs, state, lost_any, .. } = log;
+    let wal::Recovered { groups: mut logs, state, has_unknown_loss, .. } = log;
     let log = wal::Log::resume(config.log_config(), state);
     let mut newest = newest_snapshots(snapshots);
     let (mut replicas, mut resets, mut removals) = (Vec::new(), Vec::new(), Vec::new());
     let (mut found, mut retired) = (Vec::new(), Vec::new());
     let map = config.shard_map.clone();
-    if newest.is_empty() && logs.is_empty() && !lost_any {
-        for group in joined_later(&config) {
-            let log = losses::of_an_emptied_disk();
+    if newest.is_empty() && logs.is_empty() && !has_unknown_loss {
+        for group in groups_joined_later(&config) {
+            let log = losses::emptied_disk_log();
             retired.push(group);
-            found.extend(log.doubt.map(|record| (group, record)));
+            found.extend(log.data_loss.map(|record| (group, record)));
             logs.insert(group, log);
         }
     }
-    // A group is on the disk only if a stored map named it. So one that is not in the map was
-    // forgotten since.
+    // A group is on disk only if a stored map listed it. So a group that is missing from the map has been removed.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
     for group in forgotten.collect::<VecSet<_>>() {
-        // The first map has forgotten nothing. A node falls back to it if its stored map is lost.
+        // The initial map cannot have removed a group, so the node must have fallen back to it after losing its map.
         if map.epoch == FIRST_EPOCH && logs.get(&group).is_none_or(|log| !log.retired) {
             return Err(RecoverError::MapLost { group });
         }
         removals.extend(newest.remove(&group).map(|_| group));
         retired.extend(logs.remove(&group).filter(|log| !log.retired).map(|_| group));
     }
-    for info in groups_of(&config, &newest, &logs, lost_any) {
+    for info in hosted_groups(&config, &newest, &logs, has_unknown_loss) {
         let snapshot = newest.remove(&info.id);
         let mut log = logs.remove(&info.id).unwrap_or_else(|| {
-            if snapshot.is_none() && !lost_any && has_begun_before(&config, info, has_joined) {
+            if snapshot.is_none() && !has_unknown_loss && has_run_before(&config, info, has_joined)
+            {
                 retired.push(info.id);
                 if info.members.contains(&config.node) {
-                    let log = losses::of_an_emptied_disk();
-                    found.extend(log.doubt.map(|record| (info.id, record)));
+                    let log = losses::emptied_disk_log();
+                    found.extend(log.data_loss.map(|record| (info.id, record)));
                     return log;
                 }
-                let doubt = wal::DoubtRecord::of_retired(None);
-                return RecoveredGroup { retired: true, doubt, ..RecoveredGroup::default() };
+                let data_loss = wal::LossRecord::for_retired_group(None);
+                return RecoveredGroup { retired: true, data_loss, ..RecoveredGroup::default() };
             }
             let here = snapshot.is_some() || info.founders.contains(&config.node);
-            let unrecorded = lost_any.then(|| RecoveredGroup::unrecorded(here));
+            let unrecorded = has_unknown_loss.then(|| RecoveredGroup::with_votes_lost(here));
             retired.extend(unrecorded.iter().filter(|_| !here).map(|_| info.id));
             unrecorded.unwrap_or_default()
         });
         let losses = if is_blank(&config, info, snapshot.as_ref(), &log) {
-            Losses::of_a_blank_disk()
+            DataLosses::for_blank_disk()
         } else {
-            Losses::of(&log, snapshots_lost.contains(&info.id))
+            DataLosses::from_log(&log, snapshots_lost.contains(&info.id))
         };
         let after = snapshot.as_ref().map_or(Index::ZERO, |loaded| loaded.meta.index);
-        if losses.begins_anew(after, &log) {
-            (log.reset, log.entries) = (None, Vec::new());
+        if losses.must_discard_log(after, &log) {
+            (log.last_reset, log.entries) = (None, Vec::new());
         }
-        if !is_here(&config, info, snapshot.as_ref(), &log) {
+        if !has_replica(&config, info, snapshot.as_ref(), &log) {
             removals.extend(snapshot.map(|_| info.id));
-            replicas.push(left(now, &config, info.id, &log));
+            replicas.push(retired_replica(now, &config, info.id, &log));
             found.extend(losses.record(Index::ZERO).map(|record| (info.id, record)));
             continue;
         }
         let reset = snapshot.as_ref().and_then(|loaded| missed_reset(&loaded.meta, &log));
-        let doubt = losses.doubt();
-        let mut replica = replica(now, &config, info, snapshot, reset.is_some(), log, doubt)?;
+        let data_loss = losses.kind();
+        let mut replica = replica(now, &config, info, snapshot, reset.is_some(), log, data_loss)?;
         replica.catching_up = CatchingUp::at_start(&replica.raft);
         found.extend(losses.record(replica.raft.last_index()).map(|record| (info.id, record)));
         replicas.push(replica);
@@ -126,8 +126,8 @@ pub(crate) fn recover(
         core.persistence.log_mut().trim(replica.group, replica.durable.snapshot_index());
     }
     for replica in &mut replicas {
-        // What the snapshot covers is not in memory, but the log may have it.
-        let stored_from = core.persistence.log().first_stored(replica.group);
+        // Entries that the snapshot covers are not in memory, but may still be readable from the log.
+        let stored_from = core.persistence.log().first_stored_index(replica.group);
         replica.evict(now, replica.durable.snapshot_index(), stored_from);
     }
     for (group, mark) in resets {
@@ -137,26 +137,26 @@ pub(crate) fn recover(
         core.persistence.log_mut().stage_retirement(group);
     }
     for (group, record) in found {
-        core.persistence.log_mut().stage_doubt(group, record);
+        core.persistence.log_mut().stage_data_loss(group, record);
     }
     for replica in &mut replicas {
         if removals.contains(&replica.group) {
-            replica.membership.become_going();
+            replica.membership.mark_deleting();
         }
     }
     for replica in &mut replicas {
-        replica.follow(&core.map);
+        replica.follow_map(&core.map);
     }
     core.snapshots.remove(&removals);
     losses::report_sole_voters(core.config.node, &replicas);
     Ok((core, replicas))
 }
 
-/// The groups that this core has or had a replica of: those that its node founded, and those that
-/// came later. If the log has lost whole groups, any may have come.
-fn groups_of<'a>(
+/// Returns the groups of which this core has or had a replica, as a founding or a later member. If the log has lost
+/// whole groups, that may be any group assigned to this core.
+fn hosted_groups<'a>(
     config: &'a ReactorConfig,
-    snapshots: &VecMap<GroupId, Loaded>,
+    snapshots: &VecMap<GroupId, SnapshotContents>,
     logs: &BTreeMap<GroupId, RecoveredGroup>,
     lost_any: bool,
 ) -> Vec<&'a GroupInfo> {
@@ -168,9 +168,8 @@ fn groups_of<'a>(
     config.shard_map.all_groups().filter(ours).collect()
 }
 
-/// The groups whose home is this core, and of which the map makes this node a member but no
-/// founder.
-fn joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
+/// Returns this core's groups in which the map lists this node as a member, but not as a founding member.
+fn groups_joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
     let ours = |info: &&GroupInfo| {
         ShardMap::home_core(info.id, config.smp) == config.core
             && info.members.contains(&config.node)
@@ -181,87 +180,89 @@ fn joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
 
 /// Whether the disk holds a replica of the group, and not just the term and vote of one that has
 /// left.
-fn is_here(
+fn has_replica(
     config: &ReactorConfig,
     info: &GroupInfo,
-    snapshot: Option<&Loaded>,
+    snapshot: Option<&SnapshotContents>,
     log: &RecoveredGroup,
 ) -> bool {
     let begun = snapshot.is_some() || !log.entries.is_empty();
-    let reset = log.reset.map(|mark| mark.index);
-    // A reset at index 0 took the group in again, with nothing yet.
+    let reset = log.last_reset.map(|mark| mark.index);
+    // A reset at index 0 means that the replica was created again, and has received nothing yet.
     let first = reset.is_none() && info.founders.contains(&config.node);
-    let lost = log.entries_lost || log.doubt.is_some();
+    let lost = log.entries_lost || log.data_loss.is_some();
     !log.retired && (begun || first || lost || reset > Some(Index::ZERO))
 }
 
-/// Whether the disk knows nothing of a group that the node founded with others. A replica's doubt
-/// is the first record written for it, so the answer is still true after a crash.
+/// Whether the disk has no record of a group that this node founded with other nodes. The possible data loss is the
+/// first record written for such a replica, so a crash cannot hide it.
 fn is_blank(
     config: &ReactorConfig,
     info: &GroupInfo,
-    snapshot: Option<&Loaded>,
+    snapshot: Option<&SnapshotContents>,
     log: &RecoveredGroup,
 ) -> bool {
     is_founded_with_others(config, info) && snapshot.is_none() && *log == RecoveredGroup::default()
 }
 
-/// Whether a group that this node has founded, and of which the disk knows nothing, began with data that is lost.
+/// Whether a group that this node founded, and of which the disk has no record, already ran on a disk that is lost.
 ///
 /// The disk must not begin such a group again: as its only founder, or with other new disks under the other founders'
-/// IDs, it would form a second group of that name. It starts like one that has left, and a leader may take it in.
-fn has_begun_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
+/// IDs, it would form a second group of that name. The replica starts as retired, and a leader may add it again.
+fn has_run_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
     // Until its members change, the group may still be waiting for its first start.
     let has_changed = info.members_epoch > info.born || info.members != info.founders;
     let is_first = info.born == FIRST_EPOCH;
     if has_joined {
         (is_first || has_changed) && info.incarnation_of(config.node) != Some(config.incarnation)
     } else {
-        // A core's directory was emptied. Where there are other founders, the replica's doubt has them decide.
+        // Here only a core's directory was emptied. With other founders, the blank replica queries them instead.
         is_first && has_changed && !is_founded_with_others(config, info)
     }
 }
 
-/// Whether this node founded the group with others, who can tell what its replica has said.
+/// Whether this node founded the group together with other nodes, which would remember its votes and acknowledgements.
 fn is_founded_with_others(config: &ReactorConfig, info: &GroupInfo) -> bool {
     let others = info.founders.iter().any(|founder| *founder != config.node);
     others && info.founders.contains(&config.node)
 }
 
-/// Builds the first replica of a group that this node founds by a map that has just come. Also
-/// returns the doubt that its log is to record before anything else.
+/// Builds the first replica of a new group that a new map assigns to this node. Also returns the record of possible
+/// data loss, if any, that the log must store first.
 ///
-/// A map is stored before any core goes by it. So the disk that the map names as founder has never
-/// voted or acknowledged in the group, and its replica is in no doubt: the group forms as soon as a
-/// majority of its founders are up. On any other disk of the node, the lost one may have done
-/// either.
-pub(crate) fn founded(
+/// A map is stored before any core adopts it. So the incarnation that the map names as founder has never voted or
+/// acknowledged in the group, and has lost nothing: the group forms as soon as a majority of its founders are up. Any
+/// other incarnation must assume that the lost disk did vote or acknowledge.
+pub(crate) fn founding_replica(
     now: Time,
     config: &ReactorConfig,
     info: &GroupInfo,
-) -> (Replica, Option<wal::DoubtRecord>) {
+) -> (Replica, Option<wal::LossRecord>) {
     let is_new = info.incarnation_of(config.node) == Some(config.incarnation);
     let blank = is_founded_with_others(config, info) && !is_new;
-    let losses = if blank { Losses::of_a_blank_disk() } else { Losses::default() };
-    let replica =
-        replica(now, config, info, None, false, RecoveredGroup::default(), losses.doubt());
+    let losses = if blank { DataLosses::for_blank_disk() } else { DataLosses::default() };
+    let replica = replica(now, config, info, None, false, RecoveredGroup::default(), losses.kind());
     let mut replica = replica.expect("nothing is missing from an empty log");
     if is_new {
-        // From then on the log shows that this disk is blank no more.
+        // Log a hard state, so that the disk does not look blank after a restart.
         replica.output.hard_state = Some(HardState::default());
     }
     let record = losses.record(replica.raft.last_index());
     (replica, record)
 }
 
-/// The vacant replica of a group that has left this node, with its term and vote.
-fn left(now: Time, config: &ReactorConfig, group: GroupId, log: &RecoveredGroup) -> Replica {
-    let (hard_state, doubt) = (hard_state_of(log), Losses::of(log, false).doubt());
+/// Builds the placeholder for a replica that has left this node, with its stored term and vote.
+fn retired_replica(
+    now: Time,
+    config: &ReactorConfig,
+    group: GroupId,
+    log: &RecoveredGroup,
+) -> Replica {
+    let (hard_state, doubt) = (hard_state_of(log), DataLosses::from_log(log, false).kind());
     vacant(now, config, group, hard_state, doubt, 0)
 }
 
-/// The placeholder for a replica that is not here. `salt` must differ for each life of the replica
-/// within the process.
+/// Builds the placeholder for an absent replica. `salt` must differ for each instance of the replica in this process.
 pub(crate) fn vacant(
     now: Time,
     config: &ReactorConfig,
@@ -274,9 +275,9 @@ pub(crate) fn vacant(
     raft_config.seed ^= salt << 40;
     let (stored, life) = (Stored { hard_state, doubt, ..Stored::default() }, raft_config.seed);
     let raft = start_raft(now, raft_config, stored, life);
-    let machine = first_state(group);
+    let machine = initial_state(group);
     let mut replica = Replica::new(group, raft, machine);
-    replica.membership.become_absent();
+    replica.membership.mark_absent();
     replica
 }
 
@@ -286,8 +287,8 @@ fn hard_state_of(log: &RecoveredGroup) -> HardState {
 }
 
 /// The newest snapshot of each group.
-fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, Loaded> {
-    let mut newest: VecMap<GroupId, Loaded> = VecMap::new();
+fn newest_snapshots(snapshots: Vec<LoadedSnapshot>) -> VecMap<GroupId, SnapshotContents> {
+    let mut newest: VecMap<GroupId, SnapshotContents> = VecMap::new();
     for LoadedSnapshot(loaded) in snapshots {
         let known = newest.get(&loaded.group).map(|known| known.meta.index);
         if known.is_none_or(|index| index < loaded.meta.index) {
@@ -303,30 +304,33 @@ fn replica(
     now: Time,
     config: &ReactorConfig,
     info: &GroupInfo,
-    snapshot: Option<Loaded>,
+    snapshot: Option<SnapshotContents>,
     begins_anew: bool,
     mut log: RecoveredGroup,
     doubt: Option<Doubt>,
 ) -> Result<Replica, RecoverError> {
-    let (meta, machine, cut) = match snapshot {
-        Some(Loaded { meta, machine, cut, .. }) => (meta, machine, cut),
-        None => (first_meta(info, &log), first_state(info.id), None),
+    let (meta, machine, lane_positions) = match snapshot {
+        Some(SnapshotContents { meta, machine, lane_positions, .. }) => {
+            (meta, machine, lane_positions)
+        }
+        None => (initial_snapshot_meta(info, &log), initial_state(info.id), None),
     };
     let hard_state = hard_state_of(&log);
     if begins_anew {
         log.entries.clear();
     }
-    let Outlined { entries, first, lengths } = entries_after(info.id, &meta, log)?;
+    let RecoveredEntries { entries, first_summarized, payload_lengths } =
+        entries_after(info.id, &meta, log)?;
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
-    // The host draws the seed anew for each start of the process.
+    // The seed identifies this run of the replica, because it is drawn anew at each start of the process.
     let life = raft_config.seed;
     let mut raft = start_raft(now, raft_config, stored, life);
-    if let Some(first) = first {
-        raft.leave_on_disk(first, &lengths);
+    if let Some(first_summarized) = first_summarized {
+        raft.leave_on_disk(first_summarized, &payload_lengths);
     }
     let mut replica = Replica::new(info.id, raft, machine);
-    replica.take_place(cut);
+    replica.reset_merge(lane_positions);
     Ok(replica)
 }
 
@@ -335,36 +339,35 @@ fn replica(
 /// of such a log was ever acknowledged beyond the snapshot.
 fn missed_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotMark> {
     let at = |record: &&wal::EntryRecord| record.index == meta.index;
-    let marked = log.reset.is_some_and(|mark| mark.index >= meta.index);
+    let marked = log.last_reset.is_some_and(|mark| mark.index >= meta.index);
     let fits = match log.entries.iter().find(at) {
         Some(record) => record.term == meta.term,
-        // The log fits if it was trimmed past the snapshot's entry, and not if it ends before that.
+        // Without the snapshot's last entry, the log is consistent only if it starts after that entry.
         None => log.entries.first().is_some_and(|first| first.index > meta.index),
     };
     (!fits && !marked).then_some(wal::SnapshotMark { index: meta.index, term: meta.term })
 }
 
-/// The log's entries that go on where the snapshot ends.
+/// Returns the log's entries that follow the snapshot.
 fn entries_after(
     group: GroupId,
     meta: &SnapshotMeta,
     log: RecoveredGroup,
-) -> Result<Outlined, RecoverError> {
-    let reset = log.reset.map_or(meta.index, |mark| mark.index);
+) -> Result<RecoveredEntries, RecoverError> {
+    let reset = log.last_reset.map_or(meta.index, |mark| mark.index);
     let first = log.entries.first().map_or(meta.index, |entry| entry.index.previous());
     let begins = reset.max(first);
     if begins > meta.index {
-        return Err(RecoverError::Gap { group, first: begins.next(), snapshot: meta.index });
+        return Err(RecoverError::LogGap { group, first: begins.next(), snapshot: meta.index });
     }
     let after = log.entries.into_iter().filter(|record| record.index > meta.index);
-    Outlined::of(after).ok_or(RecoverError::LaterVersion { group })
+    RecoveredEntries::from_records(after).ok_or(RecoverError::LaterVersion { group })
 }
 
-/// The position before a group's first entry. A founder's replica has the founders as its
-/// configuration there. One that came later has none until its log gives one, or an empty replica
-/// could vote.
-fn first_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta {
-    let first = log.reset.is_none();
+/// Returns the snapshot metadata for the position before a group's first entry. Only a founding member starts with a
+/// configuration. A later member gets one from its log, or else an empty replica could vote.
+fn initial_snapshot_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta {
+    let first = log.last_reset.is_none();
     let configuration = if first { first_configuration(info) } else { Configuration::default() };
     SnapshotMeta { configuration, ..Default::default() }
 }
@@ -382,7 +385,7 @@ fn raft_config(
 ) -> RaftConfig {
     RaftConfig {
         incarnation: Some(config.incarnation),
-        seed: seed(config.seed, config.node, group),
+        seed: replica_seed(config.seed, config.node, group),
         election_timeout: config.election_timeout,
         heartbeat_interval: config.heartbeat_interval,
         preferred_leader,
@@ -398,14 +401,13 @@ fn raft_config(
 }
 
 /// The seed of one replica. It differs by node and group, so that replicas do not campaign in step.
-fn seed(seed: u64, node: NodeId, group: GroupId) -> u64 {
+fn replica_seed(seed: u64, node: NodeId, group: GroupId) -> u64 {
     seed ^ node.0.rotate_left(32) ^ u64::from(group.0)
 }
 
-/// The state of a group before its first entry, which is the same on every replica. Only the log
-/// gives it slots and newer rules.
-fn first_state(group: GroupId) -> Machine {
-    Machine::of_version(ClusterVersion::FIRST, group, &SlotSet::new())
+/// Returns a group's state before its first entry, identical on every replica. Slots and upgrades come from the log.
+fn initial_state(group: GroupId) -> Machine {
+    Machine::with_version(ClusterVersion::FIRST, group, &SlotSet::new())
 }
 
 /// What this core found on its disk.
@@ -415,7 +417,7 @@ pub struct Recovered {
     pub log: wal::Recovered,
     /// Every snapshot of this core that is whole, in any order.
     pub snapshots: Vec<LoadedSnapshot>,
-    /// Groups whose newest snapshot is damaged: see [`Self::lose_snapshot`].
+    /// Groups whose newest snapshot is damaged: see [`Self::mark_snapshot_lost`].
     pub snapshots_lost: Vec<GroupId>,
     /// The disk was formatted to join a running cluster or to return to one, and not for a cluster's first start.
     pub has_joined: bool,
@@ -426,7 +428,7 @@ impl Recovered {
     ///
     /// Only that name tells whether the log reaches as far as the snapshot did: copies of a group's first entries can
     /// outlast the segments with its later ones.
-    pub fn lose_snapshot(&mut self, group: GroupId, index: Index) {
+    pub fn mark_snapshot_lost(&mut self, group: GroupId, index: Index) {
         self.snapshots_lost.push(group);
         if let Some(log) = self.log.groups.get_mut(&group) {
             log.entries_lost |= log.entries.last().is_some_and(|last| last.index < index);

@@ -1,4 +1,4 @@
-//! Applies committed entries to a replica's state, or puts another state in its place.
+//! Applies committed entries to a replica's state, or replaces the state with a snapshot.
 
 use sunstar_base::{Index, Time};
 use sunstar_kv::Machine;
@@ -12,13 +12,13 @@ use crate::state::current_entry::apply_empty;
 use crate::state::movement::state::GroupState;
 
 impl Replica {
-    /// Applies committed entries until one is suspended; those behind it stay in the output.
+    /// Applies committed entries until a long-running one is suspended. Later entries stay in Raft's output.
     pub(crate) fn apply_committed(&mut self, core: &mut Core, now: Time) {
         let mut committed = std::mem::take(&mut self.output.committed);
         let mut done = 0;
         for entry in &committed {
             // In a group with several lanes, the merge takes the entries out of the log instead.
-            if self.is_merged() || self.begins_to_merge(entry) {
+            if self.is_multi_lane() || self.maybe_start_merge(entry) {
                 done = committed.len();
                 break;
             }
@@ -30,12 +30,12 @@ impl Replica {
         }
         let cost = committed[..done].iter().map(raft::Entry::cost).sum();
         let last = committed.drain(..done).next_back().map(|entry| entry.index);
-        // The vector is kept for its storage, unless that is large.
-        committed.shrink_to(COMMITTED_KEPT_MAX);
+        // Reuse the vector's allocation, up to a limit.
+        committed.shrink_to(COMMITTED_CAPACITY_MAX);
         self.output.committed = committed;
         if let Some(last) = last {
             self.count_removals(core);
-            self.tell_applied(core, now, last, cost);
+            self.report_applied(core, now, last, cost);
         }
     }
 
@@ -43,7 +43,7 @@ impl Replica {
     fn apply_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) -> bool {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
-        let waiting = self.settle(core, entry.term, entry.index);
+        let waiting = self.resolve(core, entry.term, entry.index);
         self.publisher.prepare(&mut self.machine, &core.broker, Some(entry.term));
         match entry.kind {
             EntryKind::Command => {
@@ -57,70 +57,67 @@ impl Replica {
                 apply_empty(&mut self.machine, entry.index, entry.term, timestamp);
             }
         }
-        self.note_applied(entry.index);
+        self.maybe_record_hash(entry.index);
         true
     }
 
-    /// Finishes an entry that was suspended and is now applied. Raft was told of a merged entry
-    /// when the merge took it.
+    /// Completes a suspended entry that is now applied. With several lanes, the merge has already notified Raft.
     pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
-        self.note_applied(entry.index);
+        self.maybe_record_hash(entry.index);
         self.count_removals(core);
-        if !self.is_merged() {
-            self.tell_applied(core, now, entry.index, entry.cost());
+        if !self.is_multi_lane() {
+            self.report_applied(core, now, entry.index, entry.cost());
         }
     }
 
     /// Tells Raft and the core that the entries up to `last` are applied, which take `cost` bytes.
-    fn tell_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
-        core.retention.applied(self.group, last, cost as u64);
+    fn report_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
+        core.retention.record_applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
     }
 
-    /// Replaces the replica's state with a newer one. Whether that includes the commands proposed
-    /// here cannot be told. Their clients learn just that, and a retry within the session settles
-    /// it.
-    pub(crate) fn install(
+    /// Installs a newer state from a snapshot. It may or may not include the commands proposed here, so their clients
+    /// get `UnknownRound`, which a retry within the session resolves.
+    pub(crate) fn install_snapshot(
         &mut self,
         machine: Machine,
         cut: Option<Cut>,
         snapshot_index: Index,
         core: &mut Core,
     ) {
-        self.take_state((machine, cut), core);
-        self.durable.installed(snapshot_index);
+        self.set_state((machine, cut), core);
+        self.durable.record_install(snapshot_index);
         // These entries were committed in this very turn, and the new state includes them.
         self.output.committed.clear();
         self.end_quarantine();
-        self.give_up_awaited(core, snapshot_index);
+        self.fail_proposed_upto(core, snapshot_index);
     }
 
     /// Replaces the replica's state. The old one is freed little by little.
-    pub(crate) fn take_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
+    pub(crate) fn set_state(&mut self, (machine, cut): (Machine, Option<Cut>), core: &mut Core) {
         self.abandon_suspended(core);
-        self.take_place(cut);
-        self.slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
+        self.reset_merge(cut);
+        self.slots = GroupState::load(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
-        self.moves.forget();
+        self.moves.reset();
         self.end_stall(core);
         self.publisher.state_replaced();
-        core.remains.add_machine(std::mem::replace(&mut self.machine, machine));
+        core.garbage.add_machine(std::mem::replace(&mut self.machine, machine));
     }
 
-    /// Notes the state's hash if the leader wants it after the entry `index`, which was just
-    /// applied.
+    /// Records the state's hash if the leader wants it after the entry `index`, which was just applied.
     #[inline]
-    pub(crate) fn note_applied(&mut self, index: Index) {
+    pub(crate) fn maybe_record_hash(&mut self, index: Index) {
         if self.agreement.hashes.is_wanted(index) {
-            self.agreement.hashes.note(index, self.machine.state_hash());
-            self.agreement.noted = Some(index);
+            self.agreement.hashes.record(index, self.machine.state_hash());
+            self.agreement.unreported_index = Some(index);
         }
     }
 
     /// Ends a quarantine and forgets old hashes, because the state is now the leader's.
     pub(crate) fn end_quarantine(&mut self) {
-        self.agreement.hashes.begin_anew();
-        self.agreement.noted = None;
+        self.agreement.hashes.reset();
+        self.agreement.unreported_index = None;
         if self.agreement.quarantine.take().is_some() {
             self.raft.bar(false);
             tracing::warn!(
@@ -131,10 +128,10 @@ impl Replica {
         }
     }
 
-    /// Ends a stall, because there is memory or the state was replaced.
+    /// Ends the replica's wait for memory, because memory is free or the state was replaced.
     pub(crate) fn end_stall(&mut self, core: &mut Core) {
-        let Some(stall) = self.room.gate.stall.take() else { return };
-        core.memory.stalled.remove(&self.group);
+        let Some(stall) = self.memory.gate.stall.take() else { return };
+        core.memory.stalled_groups.remove(&self.group);
         if stall.is_reported {
             tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");
         }
@@ -142,4 +139,4 @@ impl Replica {
 }
 
 /// The capacity that the vector of committed entries keeps between turns.
-const COMMITTED_KEPT_MAX: usize = 16;
+const COMMITTED_CAPACITY_MAX: usize = 16;

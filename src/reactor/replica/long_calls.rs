@@ -1,11 +1,11 @@
-//! Calls that take longer than a slice: their group waits, and the rest of the core goes on.
+//! Runs long commands in time slices: their group waits, while the rest of the core continues.
 //!
 //! ```text
 //! turn   entry or read ─▶ suspended │ a slice │ a slice │ … ─▶ ends │ nothing begins │ reads or entries, in turns
 //!                         ╰───────── the state is with the task ──╯ ╰─ snapshots, exports, images, hashes ─╯
 //! ```
 //!
-//! Raft goes on meanwhile, and so do other groups. Whatever needs this group's keys or sessions asks
+//! Raft goes on meanwhile, and so do other groups. Code that needs this group's keys or sessions checks
 //! [`Machine::is_suspended`](sunstar_kv::Machine::is_suspended) and waits. It is not starved by one long call after
 //! another, because nothing begins in the turn in which one ends.
 //!
@@ -19,30 +19,30 @@ use sunstar_wire::client::Outcome;
 
 use super::Replica;
 use crate::core::Core;
-use crate::messages::requests::Waiting;
-use crate::state::clients::answers::entries::Applying;
-use crate::state::clients::answers::rounds::ReadRest;
+use crate::messages::requests::Waiter;
+use crate::state::clients::answers::entries::EntryContext;
+use crate::state::clients::answers::rounds::PausedRead;
 use crate::state::clients::reads::Round;
-use crate::state::clients::suspension::Work;
-use crate::state::movement::orders::Hosted;
+use crate::state::clients::suspension::SuspendedWork;
+use crate::state::movement::orders::ApplyTarget;
 
-/// Slices after which a call is heavy.
-const HEAVY_SLICES: u64 = 25;
+/// The number of time slices after which a command counts as heavy. A core runs only one heavy command at a time.
+const HEAVY_AFTER_TIME_SLICES: u64 = 25;
 
 impl Replica {
     /// Whether an entry or a read may begin now.
-    pub(crate) fn may_begin(&self, core: &Core) -> bool {
+    pub(crate) fn may_start_work(&self, core: &Core) -> bool {
         !self.machine.is_suspended()
-            && self.requests.suspension.ended_in != Some(core.long_calls.turn)
+            && self.requests.suspension.finished_turn != Some(core.long_calls.current_turn)
     }
 
-    /// Begins a slice, with the work that is suspended, or with the reads that have waited for it.
-    pub(crate) fn begin_slice(&mut self, core: &mut Core, now: Time) {
+    /// Starts a time slice by resuming the suspended command, or by answering the reads that waited for it.
+    pub(crate) fn begin_time_slice(&mut self, core: &mut Core, now: Time) {
         self.machine.set_limits(core.outbox.answers.limits);
-        self.machine.begin_slice();
+        self.machine.begin_time_slice();
         if self.machine.is_suspended() {
             self.resume(core, now);
-        } else if self.requests.suspension.has_reads_first && !self.is_merged() {
+        } else if self.requests.suspension.serves_reads_first && !self.is_multi_lane() {
             self.answer_reads_first(core, |replica, core| replica.answer_reads(core, now));
         }
     }
@@ -54,98 +54,102 @@ impl Replica {
         core: &mut Core,
         answer: impl FnOnce(&mut Self, &mut Core),
     ) {
-        if self.may_begin(core) && std::mem::take(&mut self.requests.suspension.has_reads_first) {
+        if self.may_start_work(core)
+            && std::mem::take(&mut self.requests.suspension.serves_reads_first)
+        {
             answer(self, core);
         }
     }
 
-    /// Applies a command entry, and answers those `waiting`. Returns whether it is applied, and not suspended.
+    /// Applies a command entry and answers the `waiting` requests. Returns false if the entry was suspended.
     pub(crate) fn apply_commands(
         &mut self,
         core: &mut Core,
         entry: &raft::Entry,
-        waiting: Vec<Waiting>,
+        waiters: Vec<Waiter>,
     ) -> bool {
-        let applying = Applying { entry, waiting: &waiting, context: self.context(core) };
+        let applying = EntryContext { entry, waiters: &waiters, context: self.reply_context(core) };
         let Core { outbox, map, .. } = core;
-        let (hosted, before) = (self.hosted(map), Machine::work_done());
-        let rest = outbox.answers.apply(hosted, applying, &mut outbox.replies);
+        let (hosted, before) = (self.apply_target(map), Machine::work_done());
+        let continuation = outbox.answers.apply(hosted, applying, &mut outbox.replies);
         self.count_work(core, before);
-        let Some(rest) = rest else { return true };
-        self.suspend(Work::Entry { entry: entry.clone(), waiting, rest });
+        let Some(continuation) = continuation else { return true };
+        self.suspend(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
         false
     }
 
     fn count_work(&mut self, core: &mut Core, before: u64) {
         let work = Machine::work_done() - before;
-        self.durable.replay_work += work;
-        core.retention.recent_work += work;
+        self.durable.replay_instructions += work;
+        core.retention.recent_instructions += work;
     }
 
-    pub(super) fn suspend_read(&mut self, round: Round, time: WallTime, rest: ReadRest) {
-        self.suspend(Work::Read { round, time, rest });
+    pub(super) fn suspend_read(&mut self, round: Round, time: WallTime, continuation: PausedRead) {
+        self.suspend(SuspendedWork::Read { round, time, continuation });
     }
 
-    fn suspend(&mut self, work: Work) {
+    fn suspend(&mut self, work: SuspendedWork) {
         self.requests.suspension.work = Some(Box::new(work));
     }
 
     fn resume(&mut self, core: &mut Core, now: Time) {
-        if self.requests.suspension.notices.note_busy(now, core.long_calls.turn) {
+        if self.requests.suspension.notices.note_busy(now, core.long_calls.current_turn) {
             core.long_calls.notices_due.push(self.group.base());
         }
-        let heavy = HEAVY_SLICES.saturating_mul(core.outbox.answers.limits.slice_work);
-        let goes_on = |work: &mut Box<Work>| {
+        let heavy = HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.answers.limits.slice_work);
+        let goes_on = |work: &mut Box<SuspendedWork>| {
             let call_work = match &**work {
-                Work::Entry { rest, .. } => rest.call_work(),
-                Work::Read { rest, .. } => rest.call_work(),
+                SuspendedWork::Entry { continuation: rest, .. } => rest.executed_instructions(),
+                SuspendedWork::Read { continuation: rest, .. } => rest.executed_instructions(),
             };
-            core.long_calls.admits(self.group, call_work > heavy)
+            core.long_calls.may_resume(self.group, call_work > heavy)
         };
         let Some(work) = self.requests.suspension.work.take_if(goes_on) else { return };
-        self.requests.suspension.has_reads_first = matches!(*work, Work::Entry { .. });
+        self.requests.suspension.serves_reads_first = matches!(*work, SuspendedWork::Entry { .. });
         match *work {
-            Work::Entry { entry, waiting, rest } => {
-                let context = self.context(core);
-                let applying = Applying { entry: &entry, waiting: &waiting, context };
+            SuspendedWork::Entry { entry, waiters, continuation: rest } => {
+                let context = self.reply_context(core);
+                let applying = EntryContext { entry: &entry, waiters: &waiters, context };
                 let Core { outbox, map, .. } = core;
-                let (hosted, before) = (self.hosted(map), Machine::work_done());
+                let (hosted, before) = (self.apply_target(map), Machine::work_done());
                 let rest = outbox.answers.resume_entry(hosted, applying, rest, &mut outbox.replies);
                 self.count_work(core, before);
                 match rest {
-                    Some(rest) => self.suspend(Work::Entry { entry, waiting, rest }),
+                    Some(rest) => {
+                        self.suspend(SuspendedWork::Entry { entry, waiters, continuation: rest })
+                    }
                     None => self.end_suspended_entry(core, now, &entry),
                 }
             }
-            Work::Read { round, time, rest } => {
+            SuspendedWork::Read { round, time, continuation: rest } => {
                 self.answer_round(core, time, round, Some(rest));
             }
         }
         if !self.machine.is_suspended() {
-            self.requests.suspension.ended_in = Some(core.long_calls.turn);
+            self.requests.suspension.finished_turn = Some(core.long_calls.current_turn);
             core.long_calls.release(self.group);
             let time = self.log_time(core, now);
-            self.machine.note_resumed(time);
+            self.machine.record_script_stop_time(time);
         }
     }
 
-    /// Detaches the clients from suspended work. An entry goes on, and its clients get `Unknown`. A
-    /// read is abandoned, and its round put back.
-    pub(super) fn disown_suspended(&mut self, core: &mut Core) {
+    /// Detaches the clients from a suspended command. An entry keeps running, and its clients get `Unknown`. A read is
+    /// abandoned, and its batch is requeued.
+    pub(super) fn detach_suspended(&mut self, core: &mut Core) {
         match self.requests.suspension.work.as_deref_mut() {
-            Some(Work::Entry { waiting, rest, .. }) => {
-                let waiting = std::mem::take(waiting);
-                let unanswered = waiting.get(rest.answered()..).unwrap_or_default();
+            Some(SuspendedWork::Entry { waiters, continuation, .. }) => {
+                let waiters = std::mem::take(waiters);
+                let unanswered = waiters.get(continuation.answered_count()..).unwrap_or_default();
                 self.refuse_all(core, unanswered, Outcome::Unknown);
             }
-            Some(Work::Read { .. }) => self.end_suspension(core),
+            Some(SuspendedWork::Read { .. }) => self.end_suspension(core),
             None => {}
         }
     }
 
     /// Drops any suspended work, before the state is replaced or dropped.
     pub(crate) fn abandon_suspended(&mut self, core: &mut Core) {
-        self.disown_suspended(core);
+        self.detach_suspended(core);
         self.end_suspension(core);
     }
 
@@ -153,16 +157,16 @@ impl Replica {
         let Some(work) = self.requests.suspension.work.take() else { return };
         core.long_calls.release(self.group);
         match *work {
-            Work::Entry { rest, .. } => rest.abandon(&mut self.machine),
-            Work::Read { round, rest, .. } => {
-                rest.abandon(&mut self.machine);
+            SuspendedWork::Entry { continuation, .. } => continuation.abandon(&mut self.machine),
+            SuspendedWork::Read { round, continuation, .. } => {
+                continuation.abandon(&mut self.machine);
                 self.requests.reads.put_back(round);
             }
         }
     }
 
-    fn hosted<'a>(&'a mut self, map: &'a sunstar_placement::ShardMap) -> Hosted<'a> {
+    fn apply_target<'a>(&'a mut self, map: &'a sunstar_placement::ShardMap) -> ApplyTarget<'a> {
         let Self { group, machine, slots, shard_master, .. } = self;
-        Hosted { group: *group, machine, slots, shard_master, map }
+        ApplyTarget { group: *group, machine, slots, shard_master, map }
     }
 }

@@ -1,7 +1,7 @@
-//! One group's replica on this core: Raft, the state machine, and each topic's state for the group.
+//! One group's replica on this core: Raft, the state machine, and each subsystem's state for the group.
 //!
-//! The files here are what every topic may ask of a replica or have it do: its `standing`, the `places` of its state in
-//! the logs, its `clock`, `applying` entries, and `serving` requests, in slices if they are `long_calls`.
+//! The submodules have the operations that all subsystems use: status checks (`standing`), log positions (`places`),
+//! log time (`clock`), `applying` entries, `serving` requests, and time-sliced `long_calls`.
 
 mod applying;
 pub(crate) mod clock;
@@ -12,103 +12,101 @@ mod serving;
 mod standing;
 
 use sunstar_base::{GroupId, Index, Term, Time};
-use sunstar_kv::{Data, Machine};
+use sunstar_kv::{DataSize, Machine};
 use sunstar_raft::{self as raft, Raft, RoleKind};
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
 
 use crate::core::Core;
 use crate::pubsub::events::Publisher;
-use crate::state::agreement::Agreement;
+use crate::state::agreement::DivergenceState;
 use crate::state::catching_up::CatchingUp;
 use crate::state::clients::Requests;
 use crate::state::clients::queue::Queue;
 use crate::state::leadership::Leadership;
-use crate::state::master::{MasterState, RaisedAt};
+use crate::state::master::{MasterState, UpgradeIndex};
 use crate::state::membership::Membership;
-use crate::state::memory::{Holdings, Room};
+use crate::state::memory::{MemoryUsage, ReplicaMemory};
 use crate::state::merging::Lanes;
-use crate::state::movement::Moves;
+use crate::state::movement::MigrationState;
 use crate::state::movement::state::GroupState;
-use crate::state::snapshots::Reception;
-use crate::state::storage::Durable;
+use crate::state::snapshots::IncomingSnapshot;
+use crate::state::storage::DurableProgress;
 use crate::state::time::GroupTime;
 
 /// One group's replica.
 pub(crate) struct Replica {
     pub group: GroupId,
     pub raft: Raft,
-    /// The effects that Raft has asked for, until the end of the turn performs them.
+    /// The effects that Raft has asked for, until the end of the event-loop turn performs them.
     pub output: raft::Output,
-    /// State at `machine.applied()`: advanced only by committed entries, in order. A lane that is not its group's
-    /// first has none: this one stays empty.
+    /// The state machine, advanced only by committed entries, in order. It stays empty in a secondary lane.
     pub machine: Machine,
-    /// The bytes that the replica holds, as the core last counted them: part of `Core::held`.
-    pub counted: Holdings,
-    /// The group's epoch and moving slots, decoded from the machine's annex.
+    /// The replica's memory usage as last added to `Core::memory_usage`.
+    pub counted: MemoryUsage,
+    /// The group's epoch and moving slots, decoded from the metadata stored in the state machine.
     pub slots: GroupState,
-    /// Orders that are not yet in the log, oldest first. They are dropped if they cannot be
-    /// proposed.
-    pub orders: Queue,
-    /// The last entry of orders that this leader proposed. 0 if it proposed none.
-    pub ordered: Index,
-    /// Whether this replica is on the turn's list.
+    /// The control commands not yet in the log, oldest first. They are dropped if they cannot be proposed.
+    pub control_queue: Queue,
+    /// The index of the last control entry that this leader proposed, or 0.
+    pub last_control_index: Index,
+    /// Whether this replica is listed in `TestGroup::touched`.
     pub touched: bool,
-    /// The last turn deferred applying its committed entries, so this turn must apply them.
+    /// Whether the previous event-loop turn deferred applying committed entries, so that this one must apply them.
     pub apply_deferred: bool,
-    /// Raft's deadline as it stands in `Host::timers`.
+    /// Raft's deadline as registered in `TestGroup::timers`.
     pub timer: Time,
-    /// When the replica's reads are late, as it stands in `Host::reads_timers`.
+    /// The timeout of the replica's pending reads, as registered in `TestGroup::reads_timers`.
     pub reads_timer: Option<Time>,
 
-    // The topics' own state.
+    // The remaining fields hold each subsystem's state for this group.
     pub requests: Requests,
-    pub room: Room,
-    pub durable: Durable,
+    pub memory: ReplicaMemory,
+    pub durable: DurableProgress,
     pub catching_up: CatchingUp,
-    pub reception: Reception,
+    pub download: IncomingSnapshot,
     pub leadership: Leadership,
     pub membership: Membership,
     pub time: GroupTime,
-    pub agreement: Agreement,
+    pub agreement: DivergenceState,
     pub lanes: Lanes,
-    pub moves: Moves,
+    pub moves: MigrationState,
     pub publisher: Publisher,
     pub shard_master: MasterState,
-    pub raised_at: RaisedAt,
+    pub upgrade_index: UpgradeIndex,
 }
 
 impl Replica {
     pub(crate) fn new(group: GroupId, raft: Raft, machine: Machine) -> Self {
         let timer = raft.deadline();
-        let durable = Durable::new(&raft);
-        let slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
-        let shard_master = MasterState::of(&machine);
+        let durable = DurableProgress::new(&raft);
+        let slots = GroupState::load(&machine).expect("an annex is read where it is taken in");
+        let shard_master = MasterState::from_machine(&machine);
         Self {
             group,
             raft,
             output: raft::Output::default(),
             machine,
             lanes: Lanes::new(group),
-            counted: Holdings::default(),
+            counted: MemoryUsage::default(),
             slots,
-            moves: Moves::default(),
+            moves: MigrationState::default(),
             publisher: Publisher::default(),
-            orders: Queue::default(),
-            ordered: Index::ZERO,
-            raised_at: RaisedAt::default(),
+            control_queue: Queue::default(),
+            last_control_index: Index::ZERO,
+            upgrade_index: UpgradeIndex::default(),
             requests: Requests::default(),
-            room: Room::default(),
+            memory: ReplicaMemory::default(),
             touched: false,
             apply_deferred: false,
             timer,
             reads_timer: None,
-            reception: Reception::default(),
+            download: IncomingSnapshot::default(),
             time: GroupTime::default(),
             leadership: Leadership::default(),
             durable,
             catching_up: CatchingUp::default(),
-            agreement: Agreement::default(),
+            agreement: DivergenceState::default(),
             membership: Membership::default(),
             shard_master,
         }
@@ -118,8 +116,7 @@ impl Replica {
         self.raft.role() == RoleKind::Leader
     }
 
-    /// The last entry that the state includes; for a further lane, the last one that Raft has
-    /// handed out.
+    /// Returns the last applied index; for a secondary lane, the last one that Raft has delivered.
     pub(crate) fn applied_index(&self) -> Index {
         if self.lanes.is_stateless() { self.raft.applied_index() } else { self.machine.applied().0 }
     }
@@ -127,21 +124,21 @@ impl Replica {
     pub(crate) fn step(&mut self, now: Time, input: raft::Input) {
         self.raft.step(now, input, &mut self.output);
         self.leadership.observe(now, self.is_leader(), &self.raft);
-        self.catching_up.follow(&self.raft);
+        self.catching_up.clamp_to_log(&self.raft);
     }
 
     /// Tells Raft that the group is new, and that this replica has never voted or acknowledged in
     /// it.
-    pub(crate) fn tell_certain(&mut self) {
+    pub(crate) fn mark_new_group(&mut self) {
         self.raft.tell_certain(&mut self.output);
     }
 
-    /// Whether commands or orders wait to be proposed.
-    pub(crate) fn has_to_propose(&self) -> bool {
-        self.requests.has_commands() || !self.orders.is_empty()
+    /// Whether client commands or control commands wait to be proposed.
+    pub(crate) fn has_queued_proposals(&self) -> bool {
+        self.requests.has_commands() || !self.control_queue.is_empty()
     }
 
-    /// Asserts what must hold between the replica's parts after every turn.
+    /// Asserts what must hold between the replica's parts after every event-loop turn.
     pub(crate) fn check_invariants(&self) {
         self.raft.check_invariants();
         self.machine.check_invariants();
@@ -151,42 +148,42 @@ impl Replica {
         assert!(snapshot <= applied, "{}: snapshot {snapshot} > applied {applied}", self.group);
     }
 
-    /// Whether the replica needs another turn to apply entries. Raft hands out only what one turn
-    /// may apply.
+    /// Whether the replica needs another event-loop turn to apply entries, since each turn applies a limited amount.
     pub(crate) fn has_more_to_apply(&self) -> bool {
         !self.output.committed.is_empty() && (self.apply_deferred || !self.waits_to_apply())
             || self.machine.is_suspended()
     }
 
     /// The bytes that the replica holds in memory now.
-    fn holdings(&self, core: &Core) -> Holdings {
+    fn memory_usage(&self, core: &Core) -> MemoryUsage {
         let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
-        let data = if pressure.limits_data() { self.machine.data() } else { Data::default() };
+        let data =
+            if pressure.limits_data() { self.machine.data_size() } else { DataSize::default() };
         let evictable = data.evictable(pressure.evictable());
-        let leaving = match data.bytes - evictable {
+        let pending_removal = match data.bytes - evictable {
             0 => 0,
-            kept if self.machine.is_suspended() => self.counted.leaving.min(kept),
-            kept => self.machine.leaving_bytes().min(kept),
+            kept if self.machine.is_suspended() => self.counted.pending_removal.min(kept),
+            kept => self.machine.pending_removal_bytes().min(kept),
         };
-        Holdings {
+        MemoryUsage {
             state,
             data: data.bytes,
             evictable,
-            leaving,
-            reserved: self.room.reserved().saturating_sub(state),
+            pending_removal,
+            reserved: self.memory.reserved().saturating_sub(state),
             entries: self.raft.entries_bytes() as u64,
-            commands: (self.requests.command_bytes() + self.orders.bytes()) as u64,
+            commands: (self.requests.command_bytes() + self.control_queue.bytes()) as u64,
             reads: self.requests.read_bytes() as u64,
-            received: self.reception.bytes(),
+            incoming: self.download.bytes(),
         }
     }
 
     /// Sends a message to the other voters' replicas of `group`: any of them may lead the group, or
     /// one of its lanes.
-    pub(crate) fn tell_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
+    pub(crate) fn notify_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        // `sent: 0` marks a message that is not from another group's leader, and so shows no path.
+        // A hop count of 0 marks a message that is not from another group's leader, so no path is learnt from it.
         let body = PeerBody::Movement { body: &frame, sender: group, sent: 0 };
         for &voter in &self.raft.configuration().voters {
             core.peers.send_body(voter, group, Term(0), &body);
@@ -194,9 +191,9 @@ impl Replica {
     }
 
     /// Updates the core's totals with the bytes that the replica holds now.
-    pub(crate) fn count(&mut self, core: &mut Core) {
-        let held = self.holdings(core);
+    pub(crate) fn update_usage(&mut self, core: &mut Core) {
+        let held = self.memory_usage(core);
         let before = std::mem::replace(&mut self.counted, held);
-        core.held.replace(before, held);
+        core.usage.replace(before, held);
     }
 }

@@ -1,4 +1,4 @@
-//! Where a replica's state stands in the logs that it is made of.
+//! The position of a replica's state in the logs of its lanes.
 
 use sunstar_base::{Bytes, GroupId, Index, Term, Time};
 use sunstar_merge::{Cut, Point};
@@ -6,16 +6,16 @@ use sunstar_placement::ShardMap;
 use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
 use super::Replica;
-use crate::state::merging::{Merging, lane_added, meta_of};
+use crate::state::merging::{Merger, lane_added, snapshot_meta_of};
 
 impl Replica {
     /// Whether the replica's log is one of several that are merged into a state.
-    pub(crate) fn is_merged(&self) -> bool {
+    pub(crate) fn is_multi_lane(&self) -> bool {
         self.lanes.merging.is_some() || self.lanes.is_stateless()
     }
 
-    /// The last entry of the replica's own log that the state includes; for a further lane, the
-    /// last one that Raft has handed out.
+    /// Returns the last entry of the replica's own log that the state includes; for a secondary lane, the last one that
+    /// Raft has delivered.
     pub(crate) fn log_applied(&self) -> (Index, Term) {
         if self.lanes.is_stateless() {
             let index = self.raft.applied_index();
@@ -33,7 +33,7 @@ impl Replica {
     }
 
     /// The last entry of `lane` that this group's state includes.
-    pub(crate) fn covers(&self, lane: GroupId) -> Index {
+    pub(crate) fn applied_in_lane(&self, lane: GroupId) -> Index {
         match &self.lanes.merging {
             Some(merging) => merging.merge.point(lane).map_or(Index::ZERO, |point| point.index),
             None if lane == self.group => self.applied_index(),
@@ -42,7 +42,7 @@ impl Replica {
     }
 
     /// The index that the state will reach once all entries known here are applied.
-    pub(crate) fn state_end(&self) -> Index {
+    pub(crate) fn last_known_index(&self) -> Index {
         self.lanes.merging.as_ref().map_or_else(
             || self.raft.last_index(),
             |merging| merging.merge.index().plus(merging.merge.waiting() as u64),
@@ -50,7 +50,7 @@ impl Replica {
     }
 
     /// How many entries are known here that are not applied, those of other lanes included.
-    pub(crate) fn unapplied(&self) -> u64 {
+    pub(crate) fn unapplied_count(&self) -> u64 {
         let waiting =
             self.lanes.merging.as_ref().map_or(0, |merging| merging.merge.waiting() as u64);
         self.raft.last_index().0 - self.raft.applied_index().0 + waiting
@@ -58,11 +58,11 @@ impl Replica {
 
     /// The present state's position in the replica's own log and, with several lanes, in all of
     /// them.
-    pub(crate) fn place(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
+    pub(crate) fn snapshot_position(&self, map: &ShardMap) -> (SnapshotMeta, Option<Cut>) {
         let (mut index, mut term, mut timestamp) = self.machine.applied();
         let cut = self.lanes.merging.as_ref().map(|merging| merging.merge.cut());
         if let Some(point) = cut.as_ref().and_then(|cut| cut.lanes.get(&self.group)) {
-            if let Some(own) = meta_of(point, map.group(self.group)) {
+            if let Some(own) = snapshot_meta_of(point, map.group(self.group)) {
                 return (own, cut);
             }
             (index, term, timestamp) = (point.index, point.term, point.timestamp);
@@ -71,29 +71,29 @@ impl Replica {
         (SnapshotMeta { index, term, timestamp, configuration }, cut)
     }
 
-    /// Whether a received state at `cut` is older than the snapshot from which the logs here go on.
-    pub(crate) fn has_passed(&self, cut: Option<&Cut>) -> bool {
-        self.lanes.merging.as_ref().is_some_and(|merging| merging.has_passed(cut))
+    /// Whether a received state at the lane positions `cut` is older than the snapshot that the local logs continue from.
+    pub(crate) fn is_snapshot_stale(&self, cut: Option<&Cut>) -> bool {
+        self.lanes.merging.as_ref().is_some_and(|merging| merging.is_snapshot_stale(cut))
     }
 
-    /// Notes that a snapshot of the state is durable. `cut`: its position in each lane.
-    pub(crate) fn note_covered(&mut self, cut: Option<Cut>) {
+    /// Records that a snapshot of the state is durable. `cut`: its position in each lane.
+    pub(crate) fn record_durable_snapshot(&mut self, cut: Option<Cut>) {
         if let Some((merging, cut)) = self.lanes.merging.as_mut().zip(cut) {
-            (merging.covered, merging.durable) = (cut.index, Some(cut));
-            merging.has_covered = true;
+            (merging.snapshot_index, merging.snapshot_positions) = (cut.index, Some(cut));
+            merging.has_new_snapshot = true;
         }
     }
 
-    /// Restarts the merge at `cut` for a new state, or ends it if that state has one lane.
-    pub(crate) fn take_place(&mut self, cut: Option<Cut>) {
+    /// Restarts the merge at a new state's lane positions, `cut`, or stops merging if that state has one lane.
+    pub(crate) fn reset_merge(&mut self, cut: Option<Cut>) {
         match (&mut self.lanes.merging, cut) {
             (Some(merging), Some(cut)) => merging.replace(cut),
-            (merging, cut) => *merging = cut.map(|cut| Box::new(Merging::restored(cut))),
+            (merging, cut) => *merging = cut.map(|cut| Box::new(Merger::restored(cut))),
         }
     }
 
     /// Begins to merge if `entry` adds a second lane to the group. Returns whether it did.
-    pub(crate) fn begins_to_merge(&mut self, entry: &raft::Entry) -> bool {
+    pub(crate) fn maybe_start_merge(&mut self, entry: &raft::Entry) -> bool {
         if entry.kind != EntryKind::Command || lane_added(&entry.payload).is_none() {
             return false;
         }
@@ -105,14 +105,14 @@ impl Replica {
         let point = Point { index, term, timestamp, configuration };
         let lanes = [(self.group, point)].into();
         let cut = Cut { index, newest: self.group, lanes };
-        self.lanes.merging = Some(Box::new(Merging::new(cut, self.durable.snapshot_index())));
+        self.lanes.merging = Some(Box::new(Merger::new(cut, self.durable.snapshot_index())));
         tracing::info!(group = %self.group, %index, "several lanes are merged from here on");
         true
     }
 
     /// The next lane that the map gives the group and that its log has not added yet.
     pub(crate) fn missing_lane(&self, map: &ShardMap) -> Option<GroupId> {
-        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.is_born() {
+        if map.lanes.is_empty() || self.group.lane() > 0 || !self.slots.has_begun() {
             return None;
         }
         let merge = self.lanes.merging.as_ref().map(|merging| &merging.merge);
@@ -123,18 +123,17 @@ impl Replica {
         map.lanes_of(self.group).find(is_new)
     }
 
-    /// For a further lane: the position up to which a snapshot would free its log, if that is
-    /// beyond the last one.
-    pub(crate) fn place_covered(&self) -> Option<&SnapshotMeta> {
-        let covered = &self.lanes.outlet.as_ref()?.covered;
+    /// For a secondary lane: returns the position up to which its log can be compacted, if beyond its last snapshot.
+    pub(crate) fn compact_limit(&self) -> Option<&SnapshotMeta> {
+        let covered = &self.lanes.sender.as_ref()?.last_snapshot;
         // The lane's log may lag behind an installed state.
         let is_new = self.durable.snapshot_index() < covered.index;
         (is_new && covered.index <= self.raft.applied_index()).then_some(covered)
     }
 
-    /// Tells Raft that a snapshot is durable, so that the log on the disk before it may go. Entries
-    /// in memory go when they are old.
-    pub(crate) fn compacted(&mut self, now: Time, snapshot: SnapshotMeta) {
+    /// Reports a durable snapshot to Raft, so that the log on disk can be compacted. Entries in memory are evicted
+    /// separately.
+    pub(crate) fn report_compacted(&mut self, now: Time, snapshot: SnapshotMeta) {
         self.durable.snapshot_index = self.durable.snapshot_index.max(snapshot.index);
         let keep_from = self.raft.first_index().min(snapshot.index.next());
         self.step(now, raft::Input::Compacted { snapshot, keep_from });
@@ -143,17 +142,16 @@ impl Replica {
     /// Drops the applied entries up to `upto` from memory, if they can be read back. Returns
     /// whether it could. `stored_from`: the first entry in the log.
     pub(crate) fn evict(&mut self, now: Time, upto: Index, stored_from: Option<Index>) -> bool {
-        // A replica that began anew may not have reached `upto` yet.
+        // A replica whose log was reset may not have reached `upto` yet.
         let mut upto = upto.min(self.raft.applied_index());
         if upto > self.durable.index.max(self.durable.snapshot_index) {
             return false;
         }
-        let taken = self.lanes.taken(self.group, upto);
-        // Entries that the merge has not taken leave with later ones, so other groups do not wait
-        // for this one.
+        let taken = self.lanes.consumed(self.group, upto);
+        // Keep unmerged entries until a later eviction, rather than making other groups wait for this one.
         upto = upto.min(taken.max(self.durable.snapshot_index));
         let keep_from = upto.next();
-        let stored_from = stored_from.unwrap_or(keep_from).max(self.durable.withheld.next());
+        let stored_from = stored_from.unwrap_or(keep_from).max(self.durable.withheld_upto.next());
         self.step(now, raft::Input::Evicted { keep_from, stored_from });
         true
     }

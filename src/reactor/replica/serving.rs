@@ -1,4 +1,4 @@
-//! How a replica serves its requests: it settles writes, confirms and answers reads, and refuses what it cannot serve.
+//! How a replica serves requests: it completes writes, confirms and answers reads, and rejects what it cannot serve.
 
 use sunstar_base::{GroupId, Index, Term, Time, WallTime};
 use sunstar_raft::ReadError;
@@ -6,15 +6,15 @@ use sunstar_wire::client::Outcome;
 
 use super::Replica;
 use crate::core::Core;
-use crate::messages::requests::Waiting;
+use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::answers::Context;
-use crate::state::clients::answers::rounds::{Answered, ReadRest};
+use crate::state::clients::answers::rounds::{PausedRead, RoundProgress};
 use crate::state::clients::reads::Round;
 
 impl Replica {
-    /// What all answers of this group have in common.
-    pub(crate) fn context(&self, core: &Core) -> Context {
+    /// Returns the group, epoch and leader that every reply of this replica carries.
+    pub(crate) fn reply_context(&self, core: &Core) -> Context {
         Context {
             group: self.group.base(),
             epoch: core.map.epoch,
@@ -22,42 +22,41 @@ impl Replica {
         }
     }
 
-    /// Takes out the requests that await the entry at this term and index. Requests whose own entry
-    /// it has replaced are answered `Superseded`.
-    pub(crate) fn settle(&mut self, core: &mut Core, term: Term, index: Index) -> Vec<Waiting> {
+    /// Removes and returns the requests that await the entry at this term and index. Requests whose own entry was
+    /// overwritten are answered `Superseded`.
+    pub(crate) fn resolve(&mut self, core: &mut Core, term: Term, index: Index) -> Vec<Waiter> {
         let mut waiting = Vec::new();
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
             let same_term = awaited.term == term || is_planted(PlantedBug::SettledByIndex);
             if awaited.index == index && same_term {
-                waiting = awaited.by;
+                waiting = awaited.waiter;
             } else {
-                self.refuse_all(core, &awaited.by, Outcome::Superseded);
+                self.refuse_all(core, &awaited.waiter, Outcome::Superseded);
             }
         }
         waiting
     }
 
-    /// Begins a read round, if one is wanted and there is a leader to ask.
-    pub(crate) fn ask(&mut self, core: &mut Core, now: Time) {
-        // A round confirmed just now makes room for the next.
+    /// Starts a read-index round, if reads are waiting and a leader is known.
+    pub(crate) fn start_read_round(&mut self, core: &mut Core, now: Time) {
+        // Process confirmations first, because a finished read round lets the next one start.
         self.confirm_reads(core);
         let Some(context) = self.requests.reads.wants_round() else { return };
-        let is_current = self.is_leader() && !self.is_merged() && self.has_applied_own_term();
-        if is_current && self.requests.reads.are_provisional()
+        let is_current = self.is_leader() && !self.is_multi_lane() && self.has_applied_own_term();
+        if is_current && self.requests.reads.allow_stale_state()
             || is_planted(PlantedBug::ReadsUnasked)
         {
-            self.requests.reads.begun(context, None);
-            return self.requests.reads.confirmed(context, self.applied_index());
+            self.requests.reads.start_round(context, None);
+            return self.requests.reads.confirm(context, self.applied_index());
         }
         match self.raft.read(now, context, &mut self.output) {
-            Ok(()) => self.requests.reads.begun(context, None),
-            // The leader's first entry is in flight, and its commit gives this replica another
-            // turn.
+            Ok(()) => self.requests.reads.start_round(context, None),
+            // The leader's first entry is in flight. This is retried when that entry commits.
             Err(ReadError::NotReady) => {}
             Err(ReadError::NoLeader) if self.awaits_leader() => {}
             Err(ReadError::NoLeader) => {
-                let round = self.requests.reads.take_gathering();
-                self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+                let round = self.requests.reads.take_next_round();
+                self.refuse_all(core, &round.waiters, Outcome::NotLeader);
             }
         }
     }
@@ -67,20 +66,20 @@ impl Replica {
             return;
         }
         while let Some(read) = self.output.reads.pop() {
-            self.requests.reads.confirmed(read.context, read.index);
+            self.requests.reads.confirm(read.context, read.index);
         }
         while let Some(context) = self.output.reads_failed.pop() {
-            let Some(round) = self.requests.reads.failed(context) else { continue };
+            let Some(round) = self.requests.reads.take_failed(context) else { continue };
             if self.awaits_leader() {
-                self.requests.reads.ask_again(round);
+                self.requests.reads.retry(round);
             } else {
-                self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+                self.refuse_all(core, &round.waiters, Outcome::NotLeader);
             }
         }
     }
 
     pub(crate) fn answer_reads(&mut self, core: &mut Core, now: Time) {
-        if self.is_merged() {
+        if self.is_multi_lane() {
             return;
         }
         let early = is_planted(PlantedBug::ReadBeforeApplied);
@@ -89,21 +88,21 @@ impl Replica {
         self.answer_confirmed(core, time, |_, index| index <= applied);
     }
 
-    /// Answers the confirmed rounds whose read index the state `sees`, as far as one turn may. Returns whether there
-    /// are more.
+    /// Answers the confirmed read rounds whose index is applied according to `sees`, up to the limit for one event-loop
+    /// turn. Returns whether more remain.
     pub(crate) fn answer_confirmed(
         &mut self,
         core: &mut Core,
         time: WallTime,
         sees: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> bool {
-        if !self.may_begin(core) {
+        if !self.may_start_work(core) {
             return self.requests.reads.has_confirmed();
         }
         let clock = self.machine.clock();
         while let Some(round) = self.requests.reads.pop_confirmed(clock, &sees) {
             if self.is_fenced(core) {
-                self.refuse_all(core, &round.waiting[round.answered..], Outcome::NotLeader);
+                self.refuse_all(core, &round.waiters[round.answered_count..], Outcome::NotLeader);
             } else if !self.answer_round(core, time, round, None) {
                 return true;
             }
@@ -111,70 +110,71 @@ impl Replica {
         false
     }
 
-    /// Answers a round, or goes on with the `rest` of one of its frames. Returns whether the next round may follow.
+    /// Answers a batch of reads, or resumes its suspended frame with `rest`. Returns whether the next batch may follow.
     pub(super) fn answer_round(
         &mut self,
         core: &mut Core,
         time: WallTime,
         mut round: Round,
-        rest: Option<ReadRest>,
+        rest: Option<PausedRead>,
     ) -> bool {
         if rest.is_none() {
             // A full node goes on serving reads, so they may use a quarter of its memory beyond what is free.
             let memory = core.config.memory_max;
-            let room = memory.saturating_sub(core.node_state()).saturating_add(memory / 4);
-            let room = room.saturating_sub(core.read_copies.bytes_beside(self.group));
-            // One command may ask all groups at once, and each keeps its reply until that is fetched.
-            self.machine.allow_reads(room, room / core.memory.node_replicas());
-            self.machine.share_read_room(core.long_calls.owners_on(core.config.node, &core.map));
+            let room = memory.saturating_sub(core.node_bytes()).saturating_add(memory / 4);
+            let room = room.saturating_sub(core.read_copies.bytes_excluding(self.group));
+            // Split the read memory among the replicas, because one command may make every group buffer a reply.
+            self.machine.set_read_memory_limit(room, room / core.memory.node_replicas());
+            self.machine
+                .divide_read_memory(core.long_calls.owner_count(core.config.node, &core.map));
         }
-        let (context, replies) = (self.context(core), &mut core.outbox.replies);
+        let (context, replies) = (self.reply_context(core), &mut core.outbox.replies);
         let (machine, locator) = (&mut self.machine, (&self.slots, &*core.map));
         match core.outbox.answers.read(machine, locator, time, (&mut round, rest), context, replies)
         {
-            Answered::Wholly => return true,
-            Answered::UpTo(due) => {
-                round.due = due;
+            RoundProgress::Complete => return true,
+            RoundProgress::AwaitsExpiry(due) => {
+                round.awaited_time = due;
                 self.time.await_expiry();
                 self.requests.reads.put_back(round);
                 return true;
             }
-            Answered::Partly => self.requests.reads.put_back(round),
-            Answered::Suspended(rest) => self.suspend_read(round, time, rest),
+            RoundProgress::Partial => self.requests.reads.put_back(round),
+            RoundProgress::Suspended(rest) => self.suspend_read(round, time, rest),
         }
         false
     }
 
-    /// Whether reads are ready that the last turn had no room to answer.
+    /// Whether confirmed reads remain that exceeded the reply limit of the last event-loop turn.
     pub(crate) fn has_more_to_answer(&self) -> bool {
-        !self.is_merged()
-            && self.requests.reads.has_applied(self.applied_index(), self.machine.clock())
+        !self.is_multi_lane()
+            && self.requests.reads.has_answerable(self.applied_index(), self.machine.clock())
     }
 
     /// Answers `Unknown` to the requests for entries up to `index`: whether an installed state
     /// includes them cannot be told.
-    pub(crate) fn give_up_awaited(&mut self, core: &mut Core, index: Index) {
+    pub(crate) fn fail_proposed_upto(&mut self, core: &mut Core, index: Index) {
         while let Some(awaited) = self.requests.proposed.take_upto(index) {
-            self.refuse_all(core, &awaited.by, Outcome::Unknown);
+            self.refuse_all(core, &awaited.waiter, Outcome::Unknown);
         }
     }
 
-    /// Refuses every request that waits at this replica. Proposed commands get `Unknown`, and a
-    /// retry within the session settles that.
+    /// Rejects every request pending at this replica. Proposed commands get `Unknown`, which a retry in the session
+    /// resolves.
     pub(crate) fn refuse_all_requests(&mut self, core: &mut Core) {
-        self.disown_suspended(core);
+        self.detach_suspended(core);
         self.refuse_proposed(core, Outcome::Unknown);
         while let Some(proposal) = self.requests.queue.pop() {
-            self.refuse_all(core, &proposal.waiting, Outcome::NotLeader);
+            self.refuse_all(core, &proposal.waiters, Outcome::NotLeader);
         }
         let rounds: Vec<Round> = self.requests.reads.take_all().collect();
         for round in rounds {
-            self.refuse_all(core, &round.waiting, Outcome::NotLeader);
+            self.refuse_all(core, &round.waiters, Outcome::NotLeader);
         }
     }
 
-    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiting], outcome: Outcome) {
-        let context = self.context(core);
+    pub(crate) fn refuse_all(&self, core: &mut Core, waiting: &[Waiter], outcome: Outcome) {
+        let context = self.reply_context(core);
         core.outbox.refuse_all(waiting, outcome, context);
     }
 
@@ -189,12 +189,13 @@ impl Replica {
     /// Counts the keys that were expired or evicted. All replicas remove them, but only the leader
     /// counts them.
     pub(crate) fn count_removals(&mut self, core: &mut Core) {
-        let (expired, evicted) = (self.machine.take_expired(), self.machine.take_evicted());
+        let (expired, evicted) =
+            (self.machine.take_expired_count(), self.machine.take_evicted_count());
         if self.is_leader() {
             core.outbox.answers.counters.expired += expired;
             core.outbox.answers.counters.evicted += evicted;
         }
-        if let Some(asking) = self.room.asking.as_deref_mut().filter(|_| evicted > 0) {
+        if let Some(asking) = self.memory.reserver.as_deref_mut().filter(|_| evicted > 0) {
             asking.forget_refusal();
         }
     }
@@ -202,7 +203,7 @@ impl Replica {
     /// Replies with `outcome` to all requests that await entries proposed here.
     pub(crate) fn refuse_proposed(&mut self, core: &mut Core, outcome: Outcome) {
         while let Some(awaited) = self.requests.proposed.take_first() {
-            self.refuse_all(core, &awaited.by, outcome);
+            self.refuse_all(core, &awaited.waiter, outcome);
         }
     }
 }

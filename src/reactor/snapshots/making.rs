@@ -12,16 +12,16 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty;
 use crate::state::master::MasterState;
-use crate::state::movement::orders::Hosted;
+use crate::state::movement::orders::ApplyTarget;
 use crate::state::movement::state::GroupState;
 use crate::state::snapshots::stream::SnapshotStream;
-use crate::state::snapshots::{Install, Making, Purpose};
+use crate::state::snapshots::{Install, Purpose, WriteJob};
 
 pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
     if let Some(making) = host.core.snapshots.piece_written(number) {
         let Some(i) = host.position(making.group) else { return };
         host.touch(i);
-        host.core.made(making, &mut host.replicas[i], now);
+        host.core.finish_snapshot_write(making, &mut host.replicas[i], now);
     }
 }
 
@@ -29,88 +29,88 @@ pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
 /// its sender has to send it again.
 pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
     let Some(making) = host.core.snapshots.piece_failed(now, number) else { return };
-    host.core.persistence.give_way(making.stream.frozen_bytes());
+    host.core.persistence.free_for_snapshot(making.stream.frozen_bytes());
     if let Some(i) = host.position(making.group) {
         host.touch(i);
-        host.core.not_made(making, &mut host.replicas[i]);
+        host.core.abort_snapshot_write(making, &mut host.replicas[i]);
     }
 }
 
 impl Core {
-    /// Begins to write a received state.
-    pub(crate) fn make_install(
+    /// Starts writing a received snapshot to disk, before it is installed.
+    pub(crate) fn write_received_snapshot(
         &mut self,
         group: GroupId,
         meta: SnapshotMeta,
         install: Install,
         effects: &mut Effects,
     ) {
-        let (identity, place) = (self.config.identity(), (meta, install.cut.clone()));
-        let stream = SnapshotStream::at(identity, group, &install.machine, place);
-        self.make(group, Purpose::Install(Box::new(install)), stream, effects);
+        let (identity, place) = (self.config.identity(), (meta, install.lane_positions.clone()));
+        let stream = SnapshotStream::from_machine(identity, group, &install.machine, place);
+        self.start_job(group, Purpose::Install(Box::new(install)), stream, effects);
     }
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
-    pub(crate) fn make_trim(&mut self, replica: &mut Replica, effects: &mut Effects) {
-        replica.durable.replay_work = 0;
+    pub(crate) fn start_compaction(&mut self, replica: &mut Replica, effects: &mut Effects) {
+        replica.durable.replay_instructions = 0;
         let place = if replica.lanes.is_stateless() {
-            (replica.place_covered().expect("a lane is covered only up to its state").clone(), None)
+            (replica.compact_limit().expect("a lane is covered only up to its state").clone(), None)
         } else {
-            replica.place(&self.map)
+            replica.snapshot_position(&self.map)
         };
         let stream = self.snapshot_of(replica, place);
-        self.make(replica.group, Purpose::Trim, stream, effects);
+        self.start_job(replica.group, Purpose::Compaction, stream, effects);
     }
 
-    /// A snapshot of a replica's state as it is now, at its `place` in the logs.
+    /// Returns a stream of a replica's current state, labelled with the log position `place`.
     pub(super) fn snapshot_of(
         &self,
         replica: &Replica,
         place: (SnapshotMeta, Option<Cut>),
     ) -> SnapshotStream {
-        SnapshotStream::at(self.config.identity(), replica.group, &replica.machine, place)
+        SnapshotStream::from_machine(self.config.identity(), replica.group, &replica.machine, place)
     }
 
-    fn make(
+    fn start_job(
         &mut self,
         group: GroupId,
         purpose: Purpose,
         stream: SnapshotStream,
         effects: &mut Effects,
     ) {
-        assert!(self.snapshots.making.is_none(), "one snapshot at a time on a core");
-        let number = self.next_number();
-        self.snapshots.making =
-            Some(Making { number, group, purpose, stream, offset: 0, ended: false, pace: None });
+        assert!(self.snapshots.writing.is_none(), "one snapshot at a time on a core");
+        let number = self.next_id();
+        self.snapshots.writing =
+            Some(WriteJob { number, group, purpose, stream, offset: 0, ended: false, pace: None });
         self.snapshots.piece_due = true;
         self.snapshots.write_due_piece(effects);
     }
 
     /// Drops a snapshot that found no room on the disk, and fails its transfer if it was a received
     /// one.
-    fn not_made(&mut self, making: Making, replica: &mut Replica) {
+    fn abort_snapshot_write(&mut self, making: WriteJob, replica: &mut Replica) {
         if let Purpose::Install(install) = making.purpose {
-            self.give_up(*install, replica);
+            self.discard_received(*install, replica);
         }
     }
 
     /// Frees a received state without installing it, and fails its transfer.
-    pub(crate) fn give_up(&mut self, install: Install, replica: &mut Replica) {
+    pub(crate) fn discard_received(&mut self, install: Install, replica: &mut Replica) {
         let Install { from, transfer, bytes, machine, .. } = install;
-        self.remains.add_machine(machine);
+        self.garbage.add_machine(machine);
         replica.end_receiving(self, from, transfer, bytes, false);
     }
 
     /// Acts on a snapshot of `replica` that has become durable: trims the log, or installs the
     /// received state.
-    fn made(&mut self, making: Making, replica: &mut Replica, now: Time) {
-        let SnapshotStream { meta, cut, .. } = making.stream;
+    fn finish_snapshot_write(&mut self, making: WriteJob, replica: &mut Replica, now: Time) {
+        let SnapshotStream { meta, lane_positions, .. } = making.stream;
         self.persistence.snapshot_made();
         match making.purpose {
-            Purpose::Trim => {
+            Purpose::Compaction => {
                 self.persistence.log_mut().trim(making.group, meta.index);
-                replica.note_covered(cut);
-                replica.compacted(now, meta);
+                replica.record_durable_snapshot(lane_positions);
+                replica.report_compacted(now, meta);
             }
             Purpose::Install(install) => self.install(*install, meta, replica, now),
         }
@@ -120,46 +120,44 @@ impl Core {
     /// way meanwhile.
     fn install(&mut self, install: Install, meta: SnapshotMeta, replica: &mut Replica, now: Time) {
         let wanted = replica.raft.wants_snapshot(meta.index);
-        if !wanted && replica.wants_state(meta.index) {
-            return replica.heal_with(meta, install);
+        if !wanted && replica.wants_snapshot(meta.index) {
+            return replica.store_repair_snapshot(meta, install);
         }
         if !wanted {
-            return self.give_up(install, replica);
+            return self.discard_received(install, replica);
         }
-        let Install { from, transfer, bytes, machine, cut } = install;
+        let Install { from, transfer, bytes, machine, lane_positions } = install;
         let mark = wal::SnapshotMark { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.persistence.log_mut().trim(replica.group, meta.index);
-        replica.install(machine, cut, meta.index, self);
+        replica.install_snapshot(machine, lane_positions, meta.index, self);
         replica.step(now, raft::Input::SnapshotInstalled { from, snapshot: meta });
         replica.end_receiving(self, from, transfer, bytes, true);
     }
 }
 
 impl Replica {
-    /// Replaces a quarantined state with the leader's, once this replica's log has reached that
-    /// one's index.
+    /// Replaces a quarantined state with the leader's snapshot, once this replica has applied up to the snapshot's index.
     pub(crate) fn heal(&mut self, core: &mut Core, now: Time) {
         if self.machine.is_suspended() {
             return;
         }
         let applied = self.raft.applied_index();
-        let healing =
-            self.agreement.quarantine.as_mut().and_then(|quarantine| {
-                quarantine.healing.take_if(|(meta, _)| meta.index <= applied)
-            });
+        let healing = self.agreement.quarantine.as_mut().and_then(|quarantine| {
+            quarantine.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
+        });
         let Some((meta, install)) = healing else { return };
-        let Install { from, transfer, bytes, machine, cut } = install;
-        let healed = match cut {
-            // The entries after the cut are merged anew.
-            Some(cut) => Some((machine, Some(cut))),
-            None if self.lanes.merges() => None,
-            None => self.caught_up(core, machine).map(|machine| (machine, None)),
+        let Install { from, transfer, bytes, machine, lane_positions } = install;
+        let healed = match lane_positions {
+            // With several lanes no replay is needed, because the entries after the snapshot are merged again.
+            Some(lane_positions) => Some((machine, Some(lane_positions))),
+            None if self.lanes.is_merging() => None,
+            None => self.replay_onto(core, machine).map(|machine| (machine, None)),
         };
         if let Some(healed) = healed {
-            self.take_state(healed, core);
+            self.set_state(healed, core);
             core.persistence.log_mut().trim(self.group, meta.index);
-            self.compacted(now, meta);
+            self.report_compacted(now, meta);
             self.end_quarantine();
             self.end_receiving(core, from, transfer, bytes, true);
         } else {
@@ -170,18 +168,18 @@ impl Replica {
 
     /// Applies to `machine` the entries that this replica has applied beyond it; `None` if they are
     /// not in memory.
-    fn caught_up(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
-        let (context, map, group) = (self.context(core), core.map.clone(), self.group);
-        let mut slots = GroupState::of(&machine).expect("an annex is read where it is taken in");
-        let mut shard_master = MasterState::of(&machine);
+    fn replay_onto(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
+        let (context, map, group) = (self.reply_context(core), core.map.clone(), self.group);
+        let mut slots = GroupState::load(&machine).expect("an annex is read where it is taken in");
+        let mut shard_master = MasterState::from_machine(&machine);
         let entries = self.raft.entries_between(machine.applied().0, self.applied_index())?;
         for entry in entries {
             match entry.kind {
                 EntryKind::Command => {
                     let (machine, slots, map) = (&mut machine, &mut slots, &*map);
                     let shard_master = &mut shard_master;
-                    let hosted = Hosted { group, machine, slots, shard_master, map };
-                    core.outbox.apply_whole(hosted, entry, context);
+                    let hosted = ApplyTarget { group, machine, slots, shard_master, map };
+                    core.outbox.apply_to_completion(hosted, entry, context);
                 }
                 EntryKind::Noop | EntryKind::Configuration => {
                     apply_empty(&mut machine, entry.index, entry.term, entry.timestamp);

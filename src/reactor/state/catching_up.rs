@@ -1,4 +1,4 @@
-//! How far a replica that was found on the disk is from serving as before.
+//! Tracks how many entries a restarted replica must still apply to catch up.
 //!
 //! Raft does not store which entries are committed, so a replica replays its log only once it has a
 //! leader. It then still lacks what its group committed while it was down. This module affects only
@@ -7,20 +7,20 @@
 use sunstar_base::Index;
 use sunstar_raft::Raft;
 
-/// Entries that a replica applies in about the time of a redirect.
-const FEW: u64 = 64;
+/// The number of entries that a replica applies in about the time that redirecting a client takes.
+const SMALL_LAG_ENTRIES: u64 = 64;
 
 /// The entries that a replica has to apply after a start. The default value has none.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CatchingUp {
     /// The last entries of the replica's snapshot and of its log at the start.
-    snapshot: Index,
-    logged: Index,
+    snapshot_index: Index,
+    logged_index: Index,
     /// The leader's commit index when it first sent entries or a snapshot. It stays fixed, so that
     /// load cannot keep the replica from ever reaching it.
-    goal: Index,
-    /// No leader has sent entries or a snapshot yet, so `goal` is unknown.
-    awaits_goal: bool,
+    target_index: Index,
+    /// Whether `target_index` is still unknown, because no leader has sent entries or a snapshot yet.
+    awaits_target: bool,
 }
 
 /// How far a core is in applying the entries that it found in its log.
@@ -30,44 +30,44 @@ pub struct Replay {
     /// Entries that follow the snapshots in the log.
     pub entries: u64,
     /// The part of `entries` that is not applied yet.
-    pub left: u64,
-    /// Whether a group that is led here has such entries left, so that its commands wait.
-    pub holds_commands: bool,
+    pub rest: u64,
+    /// Whether a group led by this core still has entries to replay, so that its commands wait.
+    pub blocks_commands: bool,
 }
 
 impl CatchingUp {
     pub(crate) fn at_start(raft: &Raft) -> Self {
-        let (snapshot, logged) = (raft.applied_index(), raft.last_index());
-        Self { snapshot, logged, goal: Index::ZERO, awaits_goal: true }
+        let (snapshot_index, logged_index) = (raft.applied_index(), raft.last_index());
+        Self { snapshot_index, logged_index, target_index: Index::ZERO, awaits_target: true }
     }
 
-    /// Takes a leader's commit index as the goal, if it is the first one since the start.
-    pub(crate) fn told(&mut self, index: Index) {
-        if std::mem::take(&mut self.awaits_goal) {
-            self.goal = index;
+    /// Sets the catch-up target to a leader's commit index, if this is the first one since startup.
+    pub(crate) fn set_target_index(&mut self, index: Index) {
+        if std::mem::take(&mut self.awaits_target) {
+            self.target_index = index;
         }
     }
 
-    /// Forgets entries that a leader has cut off, before new ones take their indices.
-    pub(crate) fn follow(&mut self, raft: &Raft) {
-        self.logged = self.logged.min(raft.last_index());
+    /// Forgets entries that a leader has truncated, before new ones reuse their indices.
+    pub(crate) fn clamp_to_log(&mut self, raft: &Raft) {
+        self.logged_index = self.logged_index.min(raft.last_index());
     }
 
     /// How many entries are still to be applied, from the replica's own log or from the leader.
-    pub(crate) fn behind(&self, raft: &Raft) -> u64 {
-        self.logged.max(self.goal).0.saturating_sub(raft.applied_index().0)
+    pub(crate) fn lag(&self, raft: &Raft) -> u64 {
+        self.logged_index.max(self.target_index).0.saturating_sub(raft.applied_index().0)
     }
 
-    /// Whether a read had better go to another replica than wait for this one.
+    /// Whether the replica lags so far that reads should be redirected rather than wait.
     pub(crate) fn is_far_behind(&self, raft: &Raft) -> bool {
-        self.behind(raft) > FEW
+        self.lag(raft) > SMALL_LAG_ENTRIES
     }
 
     /// Adds this replica's entries to its core's `replay`.
-    pub(crate) fn add_to(&self, replay: &mut Replay, raft: &Raft, leads: bool) {
-        let left = self.logged.0.saturating_sub(raft.applied_index().0);
-        replay.entries += self.logged.0.saturating_sub(self.snapshot.0);
-        replay.left += left;
-        replay.holds_commands |= leads && left > 0;
+    pub(crate) fn add_to_replay(&self, replay: &mut Replay, raft: &Raft, leads: bool) {
+        let left = self.logged_index.0.saturating_sub(raft.applied_index().0);
+        replay.entries += self.logged_index.0.saturating_sub(self.snapshot_index.0);
+        replay.rest += left;
+        replay.blocks_commands |= leads && left > 0;
     }
 }

@@ -31,7 +31,7 @@ pub struct CurrentEntry {
 }
 
 /// A guard: the thread counts as applying an entry until this is dropped.
-pub(crate) struct Entered(());
+pub(crate) struct ApplyGuard(());
 
 impl CurrentEntry {
     /// Takes the entry that this thread is applying, if any. Only [`describe`](Self::describe)
@@ -84,7 +84,7 @@ impl CurrentEntry {
     }
 }
 
-impl Entered {
+impl ApplyGuard {
     /// Marks the thread as applying an entry. `position`: the command in which the entry was
     /// suspended, if it was.
     pub(crate) fn new(id: EntryId, payload: &Bytes, position: Option<u32>) -> Self {
@@ -95,7 +95,7 @@ impl Entered {
     }
 }
 
-impl Drop for Entered {
+impl Drop for ApplyGuard {
     fn drop(&mut self) {
         ENTRY.set(None);
         PAYLOAD.take();
@@ -115,7 +115,7 @@ pub(crate) fn position() -> Option<u32> {
 /// Applies an entry without commands. Its timestamp still expires keys.
 pub(crate) fn apply_empty(machine: &mut Machine, index: Index, term: Term, timestamp: WallTime) {
     let id = EntryId { group: machine.group(), index, timestamp };
-    let _entered = Entered::new(id, &Bytes::new(), None);
+    let _entered = ApplyGuard::new(id, &Bytes::new(), None);
     machine.begin_entry(index, term, timestamp);
 }
 
@@ -184,7 +184,7 @@ mod tests {
             ("CROSS RUN", Some(7)),
         ];
         for (position, (words, transaction)) in (0..).zip(expected) {
-            let _entered = Entered::new(ID, &payload, Some(position));
+            let _entered = ApplyGuard::new(ID, &payload, Some(position));
             let current = CurrentEntry::take().expect("it was entered");
             assert_eq!(current.describe().as_deref(), Some(words));
             assert_eq!(current.command(), Some(CommandId { entry: ID, position, transaction }));
@@ -192,11 +192,11 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_blamed_outside_a_command() {
+    fn no_command_is_reported_outside_execution() {
         let payload = payload_of(&[&[call_of(["DEL", "a"])]]);
-        drop(Entered::new(ID, &payload, Some(0)));
+        drop(ApplyGuard::new(ID, &payload, Some(0)));
         assert!(CurrentEntry::take().is_none());
-        let _entered = Entered::new(ID, &payload, None);
+        let _entered = ApplyGuard::new(ID, &payload, None);
         assert_eq!(CurrentEntry::take().map(|it| it.command()), Some(None));
     }
 }

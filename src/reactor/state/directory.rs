@@ -5,17 +5,16 @@
 //! and leaders are announced by the groups themselves:
 //!
 //! ```text
-//!  group's leader ──Whereabouts──▶ home core of every other node that is up ─┐
+//!  group's leader ─GroupLocation─▶ home core of every other node that is up ─┐
 //!  any replica ──────────────────▶ the other cores of its node ◀─────────────┘
 //! ```
 //!
-//! In a large cluster the hubs relay this between strangers (`peers::strangers`).
+//! In a large cluster the hosts of group 0 relay this between unconnected nodes (`peers::strangers`).
 //!
-//! Only committed configurations are announced, and the newer of two announcements counts: for the
-//! members the one with the later commit, for the leader the one with the later term. So
-//! announcements may come late, twice and in any order. A node that suffers from a lost one asks
-//! for it: a replica that stands for election sends what it knows to all nodes, and any that knows
-//! better answers.
+//! Only committed configurations are announced, and the newer of two announcements counts: for the members the one with
+//! the later commit, for the leader the one with the later term. So announcements may come late, twice and in any
+//! order. A node that has missed one asks for it: a replica that stands for election sends what it knows to all nodes,
+//! and any with a newer view replies.
 //!
 //! An announcement settles a replica's log up to the entry that was committed when it was made. It
 //! also settles later entries of an earlier term: terms never fall along a log, so those can no
@@ -27,30 +26,30 @@ use sunstar_base::{GroupId, Index, NodeId, Term};
 use sunstar_placement::ShardMap;
 
 use crate::convert::map::first_configuration;
-use crate::messages::whereabouts::Whereabouts;
+use crate::messages::whereabouts::GroupLocation;
 
 /// The members and the leader of every group, as far as this core knows them.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    groups: VecMap<GroupId, Whereabouts>,
+    groups: VecMap<GroupId, GroupLocation>,
     /// A counter that rises with every change.
     revision: u64,
 }
 
 impl Directory {
-    /// The directory that a map alone gives: each group with its founders.
+    /// Creates a directory that lists each group of `map` with its founding members.
     pub(crate) fn new(map: &ShardMap) -> Self {
         let mut directory = Self { groups: VecMap::new(), revision: 0 };
-        directory.follow(map);
+        directory.follow_map(map);
         directory
     }
 
-    /// Follows a newer map: adds the groups that were founded, and drops those that were forgotten.
-    pub(crate) fn follow(&mut self, map: &ShardMap) {
+    /// Adds the groups that are new in `map`, and drops those that it no longer lists.
+    pub(crate) fn follow_map(&mut self, map: &ShardMap) {
         self.revision += 1;
         self.groups.retain(|&group, _| map.group(group).is_some());
         for info in map.all_groups() {
-            self.groups.entry(info.id).or_insert_with(|| Whereabouts {
+            self.groups.entry(info.id).or_insert_with(|| GroupLocation {
                 committed: (Term(0), Index::ZERO),
                 configuration: first_configuration(info),
                 term: Term(0),
@@ -59,8 +58,8 @@ impl Directory {
         }
     }
 
-    /// Takes in an announcement. Returns whether it has news of a known group.
-    pub(crate) fn learn(&mut self, group: GroupId, told: &Whereabouts) -> bool {
+    /// Merges an announcement into the directory. Returns whether it changed a known group.
+    pub(crate) fn update(&mut self, group: GroupId, told: &GroupLocation) -> bool {
         let Some(known) = self.groups.get_mut(&group) else { return false };
         let (moved, elected) = (told.committed > known.committed, told.term > known.term);
         if moved {
@@ -79,13 +78,12 @@ impl Directory {
     }
 
     /// The members and the leader of `group`, if there is such a group.
-    pub(crate) fn find(&self, group: GroupId) -> Option<&Whereabouts> {
+    pub(crate) fn find(&self, group: GroupId) -> Option<&GroupLocation> {
         self.groups.get(&group)
     }
 
-    /// Whether `node` is certainly no member of `group`, whatever the configuration at `place`
-    /// (term and index) in its replica's log says. That one may be uncommitted, while the
-    /// directory's is committed.
+    /// Whether a committed configuration at or after `place` (term and index) excludes `node` from `group`. This
+    /// overrides the possibly uncommitted configuration at `place` in the replica's own log.
     pub(crate) fn excludes(&self, group: GroupId, node: NodeId, place: (Term, Index)) -> bool {
         let known = self.groups.get(&group).filter(|known| known.committed >= place);
         known.is_some_and(|known| !known.configuration.is_member(node))
@@ -102,8 +100,8 @@ mod tests {
 
     const GROUP: GroupId = GroupId(1);
 
-    fn told(index: u64, voter: u64, term: u64, leader: u64) -> Whereabouts {
-        Whereabouts {
+    fn report(index: u64, voter: u64, term: u64, leader: u64) -> GroupLocation {
+        GroupLocation {
             committed: (Term(2), Index(index)),
             configuration: Configuration::new([NodeId(voter)]),
             term: Term(term),
@@ -112,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_story_counts_of_members_and_of_the_leader() {
+    fn the_newest_members_and_the_newest_leader_win() {
         let info = |id| NodeInfo {
             id: NodeId(id),
             client_address: format!("c:{id}"),
@@ -124,15 +122,15 @@ mod tests {
             directory.excludes(GROUP, NodeId(1), (Term(term), Index(index)))
         };
         assert!(!excludes(&directory, 0, 0), "a member at first");
-        assert!(directory.learn(GROUP, &told(9, 2, 3, 2)));
-        assert!(!directory.learn(GROUP, &told(9, 2, 3, 2)), "nothing new");
-        assert!(directory.learn(GROUP, &told(4, 1, 5, 1)), "an older place, a later leader");
-        assert_eq!(directory.find(GROUP), Some(&told(9, 2, 5, 1)));
+        assert!(directory.update(GROUP, &report(9, 2, 3, 2)));
+        assert!(!directory.update(GROUP, &report(9, 2, 3, 2)), "nothing new");
+        assert!(directory.update(GROUP, &report(4, 1, 5, 1)), "an older place, a later leader");
+        assert_eq!(directory.find(GROUP), Some(&report(9, 2, 5, 1)));
         assert!(excludes(&directory, 2, 8));
         assert!(excludes(&directory, 2, 9), "whatever stands there");
         assert!(excludes(&directory, 1, 12), "begun in an earlier term, and lost");
         assert!(!excludes(&directory, 2, 10), "that is known better there");
         assert!(!excludes(&directory, 3, 7), "in a later term too");
-        assert!(!directory.learn(GroupId(7), &told(9, 2, 3, 2)), "no such group");
+        assert!(!directory.update(GroupId(7), &report(9, 2, 3, 2)), "no such group");
     }
 }

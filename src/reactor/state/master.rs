@@ -3,7 +3,7 @@
 use sunstar_base::limits::{FIRST_NODES_MAX, USER_TABLE_MAX};
 use sunstar_base::{Bytes, ClusterVersion, GroupId, Index, Term, UserTable};
 use sunstar_kv::Machine;
-use sunstar_placement::{Choices, Command, Layout, Losses, META, Master, Refusal};
+use sunstar_placement::{Command, Layout, Losses, META, Master, Overrides, Refusal};
 
 use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
@@ -12,21 +12,20 @@ use crate::convert::map::{
 /// The shard master, in a replica of group 0; empty in any other.
 #[derive(Default)]
 pub(crate) struct MasterState {
-    /// The shard master as of `machine.applied()`. The machine's annex holds the same, encoded.
+    /// The shard master as of `machine.applied()`. The state machine stores an encoded copy as its metadata.
     pub master: Option<Box<Master>>,
-    /// The results of the requests to the shard master that were applied in this turn.
+    /// The results of the requests to the shard master that were applied in this event-loop turn.
     pub decisions: Vec<Decision>,
-    /// The founder has asked for the slots to be gathered, and the log has not tried yet. No part of the state: only
-    /// leaders act on it, and a snapshot forgets it.
-    pub is_to_gather: bool,
-    /// The policy that the founder has asked for, until the log sets one. Like `is_to_gather`, it
-    /// is no part of the state.
-    pub founding: Option<Choices>,
+    /// Whether bootstrap requested concentrating the slots in few groups, and no entry has tried that yet. Not
+    /// replicated state: only leaders act on it, and snapshots omit it.
+    pub should_gather: bool,
+    /// The policy requested at bootstrap, until an entry sets one. Like `should_gather`, it is not replicated state.
+    pub initial_policy: Option<Overrides>,
 }
 
 impl MasterState {
-    /// Reads the shard master from the annex of `machine`.
-    pub(crate) fn of(machine: &Machine) -> Self {
+    /// Decodes the shard master from the metadata stored in `machine`.
+    pub(crate) fn from_machine(machine: &Machine) -> Self {
         let mut state = Self::default();
         state.reload(machine);
         state
@@ -35,39 +34,39 @@ impl MasterState {
     /// Reads the shard master anew, after `machine` has replaced the replica's state. Unanswered
     /// decisions remain.
     pub(crate) fn reload(&mut self, machine: &Machine) {
-        (self.is_to_gather, self.founding) = (false, None);
+        (self.should_gather, self.initial_policy) = (false, None);
         self.master = master_of(machine).expect("an annex is read where it is taken in");
     }
 
-    /// The newest epoch, once the shard master has begun.
+    /// Returns the newest epoch, once the shard master is bootstrapped.
     pub(crate) fn epoch(&self) -> Option<u64> {
         self.master.as_ref().map(|master| master.latest().epoch)
     }
 
-    /// The table of users, once the shard master has begun.
+    /// Returns the user table, once the shard master is bootstrapped.
     pub(crate) fn users(&self) -> Option<&UserTable> {
         self.master.as_deref().map(Master::users)
     }
 
-    /// Applies a new table of users, which the shard master may refuse.
+    /// Applies a new user table, which the shard master may refuse.
     pub(crate) fn set_users(&mut self, machine: &mut Machine, version: u64, table: &[u8]) {
         let is_valid = machine.rules().has_users() && table.len() <= USER_TABLE_MAX;
         let Some(master) = self.master.as_mut().filter(|_| is_valid) else { return };
         let result = master.set_users(UserTable { version, bytes: table.to_vec() });
-        self.decide(machine, result.map(Some));
+        self.record_decision(machine, result.map(Some));
     }
 
-    /// Begins the shard master with `map`, unless it has begun already.
-    pub(crate) fn found(&mut self, machine: &mut Machine, map: &[u8], balances: Option<bool>) {
+    /// Creates the shard master with `map`, unless it already exists.
+    pub(crate) fn bootstrap(&mut self, machine: &mut Machine, map: &[u8], balances: Option<bool>) {
         if self.master.is_some() {
             return;
         }
         match decode_map(map) {
             Ok(mut map) => {
-                self.is_to_gather = std::mem::take(&mut map.layout) == Layout::New;
-                self.founding = balances.map(Choices::of_new_cluster);
+                self.should_gather = std::mem::take(&mut map.layout) == Layout::New;
+                self.initial_policy = balances.map(Overrides::for_new_cluster);
                 self.master = Some(Box::new(Master::new(map)));
-                self.keep(machine);
+                self.store_in_machine(machine);
             }
             Err(error) => tracing::error!(%error, "a first shard map that is none is passed over"),
         }
@@ -75,17 +74,17 @@ impl MasterState {
 
     /// Applies a command, which the shard master may refuse. An empty command is a query, and
     /// changes nothing.
-    pub(crate) fn obey(&mut self, machine: &mut Machine, command: &[u8]) {
+    pub(crate) fn apply_command(&mut self, machine: &mut Machine, command: &[u8]) {
         let Some(master) = self.master.as_mut() else { return };
         let (index, _, at) = machine.applied();
         let author = author_of_command(command).filter(|_| machine.rules().records_authors());
         let result = if command.is_empty() {
             Ok(None)
         } else {
-            // Older programs do not see an amendment.
+            // Older programs ignore a command's placement amendment, so under their version it must be ignored here too.
             let amends = machine.rules().amends_placements();
-            match decode_command(command).map(|it| if amends { it } else { it.plain().clone() }) {
-                Ok(command) if exceeds_version(master, &command, machine.version()) => {
+            match decode_command(command).map(|it| if amends { it } else { it.base().clone() }) {
+                Ok(command) if exceeds_node_limit(master, &command, machine.version()) => {
                     Err(Refusal::TooManyNodes)
                 }
                 // Older programs cannot read this command, and skip it.
@@ -101,28 +100,29 @@ impl MasterState {
                     master.change_catalogue(&change, at, machine.version()).map(Some)
                 }
                 Ok(command) => {
-                    self.is_to_gather &= !matches!(command.plain(), Command::Arrange(_));
-                    self.founding.take_if(|_| matches!(command.plain(), Command::SetPolicy(_)));
-                    master.apply_by(&command, at, author.as_deref()).map(Some)
+                    self.should_gather &= !matches!(command.base(), Command::Arrange(_));
+                    self.initial_policy
+                        .take_if(|_| matches!(command.base(), Command::SetPolicy(_)));
+                    master.apply_with_author(&command, at, author.as_deref()).map(Some)
                 }
                 Err(error) => {
                     return tracing::error!(%index, %error, "a command that is none is passed over");
                 }
             }
         };
-        self.decide(machine, result);
+        self.record_decision(machine, result);
     }
 
     /// Whether the shard master was recovered by force, and the groups are not reconciled yet.
     pub(crate) fn is_recovered(&self) -> bool {
-        self.master.as_ref().is_some_and(|master| master.recovered().is_some())
+        self.master.as_ref().is_some_and(|master| master.pending_recovery().is_some())
     }
 
     /// Applies a recovery by force, after which the log of group 0 may have lost entries.
     pub(crate) fn recover(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
         let Some(master) = self.master.as_mut() else { return };
-        master.recover(abandoned);
-        self.keep(machine);
+        master.begin_recovery(abandoned);
+        self.store_in_machine(machine);
     }
 
     /// Applies the outcome of a reconciliation, which the shard master may refuse: see
@@ -137,32 +137,32 @@ impl MasterState {
     ) {
         let (Some(master), Ok(newest)) = (self.master.as_mut(), decode_map(newest)) else { return };
         let result = master.reconcile(newest, epoch, abandoned, losses, machine.applied().2);
-        self.decide(machine, result.map(Some));
+        self.record_decision(machine, result.map(Some));
     }
 
-    fn decide(&mut self, machine: &mut Machine, result: Result<Option<u64>, Refusal>) {
+    fn record_decision(&mut self, machine: &mut Machine, result: Result<Option<u64>, Refusal>) {
         let (index, term, _) = machine.applied();
         if result.as_ref().is_ok_and(Option::is_some) {
-            self.keep(machine);
+            self.store_in_machine(machine);
         }
         self.decisions.push(Decision { term, index, result });
     }
 
-    fn keep(&self, machine: &mut Machine) {
+    fn store_in_machine(&self, machine: &mut Machine) {
         let master = self.master.as_ref().expect("there is one");
         let bytes = encode_master(master);
-        machine.set_annex(Bytes::copy_of(&bytes));
+        machine.set_host_metadata(Bytes::copy_of(&bytes));
     }
 }
 
-/// Whether a command adds a node that older programs have no room for.
-fn exceeds_version(master: &Master, command: &Command, version: ClusterVersion) -> bool {
+/// Whether a command adds a node beyond the node limit of older cluster versions.
+fn exceeds_node_limit(master: &Master, command: &Command, version: ClusterVersion) -> bool {
     let map = master.latest();
     let is_full = !version.rules().allows_many_nodes() && map.nodes.len() >= FIRST_NODES_MAX;
     is_full && matches!(command, Command::AddNode(node) if map.node(node.id).is_none())
 }
 
-/// The result of an entry that asked something of the shard master.
+/// The result of applying a request to the shard master.
 #[derive(Debug)]
 pub(crate) struct Decision {
     pub(crate) term: Term,
@@ -171,12 +171,12 @@ pub(crate) struct Decision {
     pub(crate) result: Result<Option<u64>, Refusal>,
 }
 
-/// The shard master in the state of group 0; `None` for any other group, and before it has begun.
+/// Decodes the shard master from group 0's state; `None` for any other group, and before bootstrap.
 ///
 /// # Errors
-/// If this program cannot decode the annex.
+/// If this program cannot decode the stored bytes.
 pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapBytesError> {
-    let annex = machine.annex();
+    let annex = machine.host_metadata();
     if machine.group() != META || annex.is_empty() {
         return Ok(None);
     }
@@ -185,7 +185,7 @@ pub(crate) fn master_of(machine: &Machine) -> Result<Option<Box<Master>>, MapByt
 
 /// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
 #[derive(Default)]
-pub(crate) struct RaisedAt(pub Index);
+pub(crate) struct UpgradeIndex(pub Index);
 
 #[cfg(test)]
 mod tests {
@@ -204,7 +204,7 @@ mod tests {
         let refuses = |nodes, id, version| {
             let master =
                 Master::new(ShardMap::initial((1..=nodes).map(node).collect(), 1).unwrap());
-            exceeds_version(&master, &Command::AddNode(node(id)), ClusterVersion(version))
+            exceeds_node_limit(&master, &Command::AddNode(node(id)), ClusterVersion(version))
         };
         assert!(refuses(64, 65, 1));
         assert!(!refuses(64, 65, 2) && !refuses(63, 64, 1) && !refuses(64, 7, 1));

@@ -8,23 +8,23 @@ pub(crate) struct Membership {
     /// Whether the replica is on this core, or about to leave it.
     pub presence: Presence,
     /// The inputs from which `presence` was last decided.
-    pub judged_on: Option<PresenceInputs>,
+    pub last_inputs: Option<PresenceInputs>,
     /// What the replica last announced of its group: the configuration's index, the leader's term,
     /// and the term of the last committed entry.
-    pub told: (Index, Term, Term),
-    /// When all nodes were last asked where the group is.
-    pub asked_at: Time,
+    pub last_announced: (Index, Term, Term),
+    /// When all nodes were last queried for the group's members and leader.
+    pub queried_at: Time,
     /// Since when the replica has been looking for a leader.
-    pub seeks_since: Option<Time>,
+    pub leaderless_since: Option<Time>,
     /// The epoch since which the map names the group's present members.
     pub epoch: u64,
     /// The members that the map names, ascending; empty if it no longer lists the group.
-    pub placed: Vec<NodeId>,
+    pub map_members: Vec<NodeId>,
 }
 
 impl Membership {
     /// Whether the replica is here and not about to leave.
-    pub(crate) fn stays(&self) -> bool {
+    pub(crate) fn is_staying(&self) -> bool {
         self.presence == Presence::Here
     }
 
@@ -33,13 +33,13 @@ impl Membership {
         self.epoch
     }
 
-    /// Notes that the replica has left, but its snapshot files are not deleted yet.
-    pub(crate) fn become_going(&mut self) {
-        self.presence = Presence::Going;
+    /// Records that the replica has left, but its snapshot files are not deleted yet.
+    pub(crate) fn mark_deleting(&mut self) {
+        self.presence = Presence::Deleting;
     }
 
-    /// Notes that only the replica's term and vote are left here.
-    pub(crate) fn become_absent(&mut self) {
+    /// Records that only the replica's term and vote are left here.
+    pub(crate) fn mark_absent(&mut self) {
         self.presence = Presence::Absent;
     }
 }
@@ -50,14 +50,14 @@ pub(crate) enum Presence {
     /// The replica is here, and a member of its group.
     #[default]
     Here,
-    /// The replica is here but no member of its group, and goes unless that changes.
+    /// The replica is here but not a member of its group. It is retired unless it becomes a member.
     Leaving {
         /// When a leader last wrote to the replica: one that is being brought up to date is not
         /// about to leave.
         since: Time,
     },
     /// The replica has left. Its retirement is being logged, and its snapshot files removed.
-    Going,
+    Deleting,
     /// The replica is gone. Its place in the tables is kept, with its term and vote.
     Absent,
 }
@@ -67,8 +67,8 @@ pub(crate) enum Presence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PresenceInputs {
     /// The index of the configuration in force, which is committed.
-    pub configuration: Index,
-    pub leads: bool,
+    pub configuration_index: Index,
+    pub is_leader: bool,
     /// The revision of the directory, which follows the shard map.
-    pub directory: u64,
+    pub directory_revision: u64,
 }

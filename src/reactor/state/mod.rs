@@ -1,7 +1,7 @@
-//! What `Replica` and `Core` hold for each topic, with all that can be decided from that alone.
+//! The per-subsystem state of `Replica` and `Core`, and the logic that needs only that state.
 //!
-//! Nothing here knows a replica. What a topic does to replicas is in the folder of the same name beside this one, whose
-//! `mod.rs` explains the topic.
+//! Nothing here depends on `Replica`. The code that acts on replicas is in the sibling folder with the subsystem's
+//! name, whose `mod.rs` explains the subsystem.
 
 pub(crate) mod agreement;
 pub(crate) mod catching_up;

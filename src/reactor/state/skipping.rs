@@ -1,8 +1,8 @@
 //! Commands that an operator has replicas skip, because executing them ends the process.
 //!
-//! A committed entry cannot be taken back, and a group that cannot apply it decides nothing more. So the order comes
-//! from outside, as a setting of every node. Only the one command is skipped: others of its entry may have been answered.
-//! Its session remembers the refusal, so a copy in a later entry is not executed either.
+//! A committed entry cannot be taken back, and a group that cannot apply it decides nothing more. So the instruction to
+//! skip comes from outside, as a setting of every node. Only the one command is skipped: others of its entry may have
+//! been answered. Its session remembers the refusal, so a copy in a later entry is not executed either.
 //!
 //! A replica without the setting aborts as before, and so never gets to another state. One that has
 //! skipped the command writes a snapshot and sends that in place of the entry (`storage::skipped`),
@@ -20,17 +20,16 @@ pub struct CommandId {
     pub(crate) entry: EntryId,
     /// The command's position in the entry; for an atomic batch, that of its first command.
     pub(crate) position: u32,
-    /// The nonce of the transaction across groups that the command was to end. Nodes would send
-    /// such a step again by themselves.
+    /// The nonce of the cross-group transaction that the command was to finish. Nodes retry such commands automatically.
     pub(crate) transaction: Option<u64>,
 }
 
-/// An entry as the state counts it, which with several lanes is the merged order.
+/// Identifies an entry by its index in the state machine, which with several lanes is the merged index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryId {
     pub group: GroupId,
     pub index: Index,
-    /// Tells the entry from one with that index in another cluster, or after a forced quorum.
+    /// The entry's timestamp, which distinguishes equal indices in different clusters or after a forced recovery.
     pub timestamp: WallTime,
 }
 
@@ -41,23 +40,23 @@ pub struct NotACommandId(String);
 
 /// The commands that a core is to skip.
 #[derive(Default)]
-pub(crate) struct Skips {
+pub(crate) struct SkippedCommands {
     commands: Vec<CommandId>,
     /// The commands that no snapshot here is known to cover. `storage::skipped` removes them.
-    pub uncovered: Vec<CommandId>,
+    pub awaiting_snapshot: Vec<CommandId>,
 }
 
-impl Skips {
+impl SkippedCommands {
     pub(crate) fn new(commands: &[CommandId]) -> Self {
-        Self { commands: commands.to_vec(), uncovered: commands.to_vec() }
+        Self { commands: commands.to_vec(), awaiting_snapshot: commands.to_vec() }
     }
 
-    pub(crate) fn within(&self, entry: EntryId) -> impl Iterator<Item = CommandId> {
+    pub(crate) fn in_entry(&self, entry: EntryId) -> impl Iterator<Item = CommandId> {
         self.commands.iter().copied().filter(move |command| command.entry == entry)
     }
 
-    /// Whether a step that was to end the transaction of this nonce is skipped.
-    pub(crate) fn stops(&self, nonce: u64) -> bool {
+    /// Whether a command that would finish the transaction with this nonce is being skipped.
+    pub(crate) fn blocks_transaction(&self, nonce: u64) -> bool {
         self.commands.iter().any(|command| command.transaction == Some(nonce))
     }
 }
@@ -77,7 +76,7 @@ impl CommandId {
         crc32c(words.map(u64::to_le_bytes).as_flattened())
     }
 
-    fn read(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let (fields, checksum) = text.rsplit_once('-')?;
         let mut fields = fields.splitn(5, '-');
         let (group, index) = (fields.next()?.parse().ok()?, Index(fields.next()?.parse().ok()?));
@@ -105,7 +104,7 @@ impl FromStr for CommandId {
     type Err = NotACommandId;
 
     fn from_str(text: &str) -> Result<Self, NotACommandId> {
-        Self::read(text).ok_or_else(|| NotACommandId(text.to_owned()))
+        Self::parse(text).ok_or_else(|| NotACommandId(text.to_owned()))
     }
 }
 
@@ -114,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_comes_back_and_no_typing_error_names_another_command() {
+    fn an_id_round_trips_and_typos_are_rejected() {
         let timestamp = WallTime(1_800_000_000_000_000);
         let entry = EntryId { group: GroupId(12), index: Index(4_711), timestamp };
         for transaction in [None, Some(0xfeed_f00d)] {
@@ -125,7 +124,7 @@ mod tests {
                 let (before, after) = (&text[..at], &text[at + 1..]);
                 let typed = "0123456789abcdefg-.".chars().map(|it| format!("{before}{it}{after}"));
                 for typed in typed.chain([before.to_owned(), format!("{before}{after}")]) {
-                    assert!(CommandId::read(&typed).is_none_or(|it| it == id), "{typed}");
+                    assert!(CommandId::parse(&typed).is_none_or(|it| it == id), "{typed}");
                 }
             }
         }

@@ -1,7 +1,7 @@
-//! What a core says of itself.
+//! A core's status reports.
 //!
-//! Owns only the search for large keys (`usage`). Offers the types here, which `report` and `turn::queries` fill in,
-//! and the decision on `readiness`.
+//! Owns only the search for large keys (`usage`). Defines the status types, which `report` and `turn::queries` fill in,
+//! and decides `readiness`.
 
 pub(crate) mod readiness;
 mod report;
@@ -11,22 +11,22 @@ use serde::Serialize;
 use sunstar_base::{CoreId, GroupId, Index, NodeId, Term};
 
 use crate::messages::lanes::LaneStatus;
-use crate::state::agreement::hashes::Difference;
+use crate::state::agreement::hashes::HashMismatch;
 
 /// One core's summary.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CoreStatus {
-    /// The core.
+    /// The ID of the core.
     pub core: CoreId,
     /// The core's groups, by ID.
     pub groups: Vec<GroupStatus>,
-    /// Bytes of state held: data and working memory.
+    /// The bytes of state held: data and working memory.
     pub state_bytes: u64,
     /// The part of `state_bytes` that is working memory, which `maxmemory` does not count.
     pub working_bytes: u64,
-    /// The core's share of the node's memory, which follows its states. The shares add up to `--memory`.
+    /// The core's share of the node's memory, roughly proportional to its states. The shares add up to `--memory`.
     pub memory_max: u64,
-    /// Bytes that are reserved for states beyond what they take.
+    /// The bytes reserved for the states beyond their current size.
     pub reserved_bytes: u64,
     /// Whether the node is out of memory: writes that need more are refused.
     pub memory_full: bool,
@@ -35,11 +35,11 @@ pub struct CoreStatus {
     pub data_limit: (Option<u64>, bool),
     /// Whether writes are refused because the log cannot grow.
     pub disk_full: bool,
-    /// Turns that the core has taken.
+    /// The number of event-loop turns that the core has run.
     pub turns: u64,
-    /// Commands applied.
+    /// The number of commands applied.
     pub commands: u64,
-    /// Reads answered.
+    /// The number of reads answered.
     pub reads: u64,
     /// Retries answered from a session's memory instead of being executed again.
     pub deduplicated: u64,
@@ -47,11 +47,11 @@ pub struct CoreStatus {
     pub expired_keys: u64,
     /// Keys that were evicted in groups led here at the time.
     pub evicted_keys: u64,
-    /// Log batches made durable.
+    /// The number of log batches issued to the disk.
     pub log_writes: u64,
-    /// Bytes of the log batches written.
+    /// The bytes of the log batches written.
     pub log_bytes: u64,
-    /// Times the log waited for a segment file, the disk not being full: nothing was durable meanwhile.
+    /// How often the log was blocked waiting for a new segment file while the disk was not full.
     pub log_segment_waits: u64,
     /// The total length of the waits for a segment, in ms.
     pub log_segment_wait_ms: u64,
@@ -61,24 +61,24 @@ pub struct CoreStatus {
     pub log_reads: u64,
     /// Log segments in use.
     pub log_segments: u64,
-    /// Bytes of the log segments in use.
+    /// The bytes of the log segments in use.
     pub log_size_bytes: u64,
-    /// Bytes of log entries held in memory, about.
+    /// The bytes of log entries held in memory, about.
     pub entries_in_memory_bytes: u64,
-    /// Bytes of commands and reads that wait, and of entries that are not applied.
+    /// The bytes of commands and reads that wait, and of entries that are not applied.
     pub under_way_bytes: u64,
     /// The limit of `under_way_bytes`; past it clients are told that this node is overloaded.
     pub under_way_max: u64,
     /// The most bytes of state that snapshots being written or sent may hold. What is overwritten
     /// of it meanwhile is in memory twice.
     pub snapshots_frozen_bytes: u64,
-    /// Bytes that only images for snapshots, moves and backups still hold, about.
+    /// The approximate bytes held only by the copy-on-write images of snapshots, slot moves and backups.
     pub images_bytes: u64,
-    /// Bytes of snapshots on their way in.
+    /// The bytes of the snapshots being received.
     pub snapshots_received_bytes: u64,
-    /// Keys of slots that went to other groups whose memory is not given back yet.
+    /// The number of keys of dropped slots and discarded states whose memory is not freed yet.
     pub unreclaimed_keys: u64,
-    /// Snapshots finished.
+    /// The number of snapshots finished since startup.
     pub snapshots: u64,
     /// Whether a snapshot is being written.
     pub makes_snapshot: bool,
@@ -90,7 +90,7 @@ pub struct CoreStatus {
 /// One group's replica on this core.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct GroupStatus {
-    /// The group.
+    /// The ID of the replica's group.
     pub group: GroupId,
     /// The replica's role: `leader`, `follower`, `candidate` or `pre-candidate`.
     pub role: &'static str,
@@ -98,11 +98,11 @@ pub struct GroupStatus {
     pub term: Term,
     /// The group's leader, if known.
     pub leader: Option<NodeId>,
-    /// What the replica may have forgotten, so that it counts in no quorum: `entries`, `votes` or
+    /// What the replica may have forgotten, so that it counts in no quorum: `entries`, `is_voter` or
     /// `everything`. Absent once its peers have repaired it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub doubt: Option<&'static str>,
-    /// The voters that the replica has yet to hear from before its doubt ends.
+    /// The voters that must still answer before a replica that may have lost data counts in quorums again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaits: Vec<NodeId>,
     /// The last committed entry known here.
@@ -125,21 +125,20 @@ pub struct GroupStatus {
     /// For a group with several lanes: the status of each, as far as is known here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lanes: Vec<LaneStatus>,
-    /// Slots served.
+    /// The number of slots that the group serves.
     pub slots: u32,
-    /// Keys held.
+    /// The number of keys in the replica's state.
     pub keys: u64,
     /// How many of the keys have an expiry.
     pub expiring_keys: u64,
     /// The mean time to live of the keys with an expiry, about, in ms; 0 if there are none.
     pub expiring_in_ms: u64,
-    /// Sessions open.
+    /// The number of open client sessions.
     pub sessions: u64,
-    /// Bytes of the replica's data and working memory.
+    /// The bytes of the replica's data and working memory.
     #[serde(skip)]
     pub state_bytes: u64,
-    /// Bytes of the replica's data that the eviction policy may not evict; `state_bytes` if it
-    /// evicts nothing.
+    /// The bytes of the replica's data that the eviction policy may not evict; `state_bytes` if it evicts nothing.
     #[serde(skip)]
     pub kept_bytes: u64,
     /// The group was recovered by force, and serves nothing until all groups are reconciled.
@@ -147,8 +146,7 @@ pub struct GroupStatus {
     /// The replica's state is not that of the majority: it serves nothing, and waits for the
     /// leader's state.
     pub quarantined: bool,
-    /// The node has no memory for the replica's next entry, so that applies and serves nothing
-    /// until there is room.
+    /// Whether the replica applies and serves nothing, because the node has no memory for its next entry.
     pub stalled: bool,
     /// How often the replica has asked its leader for the state, in this quarantine and in those
     /// shortly before. More than once or twice means that something keeps it from healing, which
@@ -156,11 +154,11 @@ pub struct GroupStatus {
     pub heal_attempts: u32,
     /// The last entry after which this replica, as leader, found all members' states equal.
     pub agreed_index: Index,
-    /// The last difference between members that was found.
+    /// The last mismatch found between the members' state hashes.
     pub difference: Option<DifferenceStatus>,
     /// The epoch of the shard map that the group has begun.
     pub epoch: u64,
-    /// The version of the cluster that the group's entries go by.
+    /// The cluster version under which the group applies its entries.
     pub version: u8,
     /// Slots that the epoch gives the group and that are not served yet.
     pub arriving: usize,
@@ -170,29 +168,28 @@ pub struct GroupStatus {
     pub state_hash: Option<String>,
 }
 
-/// What a core holds, in bytes, for tests that check after every turn that no node exceeds its
-/// memory.
+/// A core's memory usage in bytes, for tests that check that no node exceeds its memory.
 ///
-/// Over the cores of a node, states and reservations stay within `--memory`, but for what sessions remember, slots that were
-/// frozen for it, and entries that it has reserved nothing for, which take the states up to `overdrawn_max`.
+/// Over all cores of a node, states and reservations stay within `--memory`. The exceptions are results stored in
+/// sessions, imports of frozen slots, and entries without a reservation, which may grow the states to `overcommit_max`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryView {
-    /// Bytes of keys, values and sessions.
-    pub state: u64,
-    /// Bytes reserved beyond `state`.
-    pub reserved: u64,
-    /// Bytes held only by images, as last measured.
-    pub images: u64,
-    /// Bytes of snapshots on their way in.
-    pub received: u64,
-    /// The node's bound on states for entries that were proposed without it.
-    pub overdrawn_max: u64,
+    /// The bytes of keys, values and sessions.
+    pub state_bytes: u64,
+    /// Bytes reserved beyond `state_bytes`.
+    pub reserved_bytes: u64,
+    /// The bytes held only by copy-on-write images, as last measured.
+    pub image_bytes: u64,
+    /// The bytes of the snapshots being received.
+    pub incoming_snapshot_bytes: u64,
+    /// The size that the node's states may reach by applying entries for which it reserved no memory.
+    pub overcommit_max: u64,
 }
 
-/// One group's replica, for tests that compare replicas after every turn.
+/// One group's replica, for tests that compare replicas after every event-loop turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaView {
-    /// The group.
+    /// The ID of the replica's group.
     pub group: GroupId,
     /// The replica's term.
     pub term: Term,
@@ -201,9 +198,9 @@ pub struct ReplicaView {
     /// The group's leader, if known.
     pub leader: Option<NodeId>,
     /// Whether the replica may count in quorums: it has forgotten no vote or acknowledgement.
-    pub certain: bool,
+    pub is_intact: bool,
     /// Whether the replica's own configuration names its node as a voter.
-    pub votes: bool,
+    pub is_voter: bool,
     /// The last committed entry known here.
     pub commit_index: Index,
     /// The last applied entry.
@@ -218,16 +215,15 @@ pub struct ReplicaView {
     pub arriving: usize,
     /// Slots that the epoch takes from the group and that are not dropped yet.
     pub leaving: usize,
-    /// The latest epoch whose members the group has had.
+    /// The latest epoch whose membership change the group has completed.
     pub members_epoch: u64,
-    /// Hash of keys, values and sessions at `applied_index`, as it is kept up to date; 0 of a lane that has no
-    /// state of its own.
+    /// The incrementally maintained hash of keys, values and sessions at `applied_index`; 0 for a secondary lane.
     pub state_hash: u64,
 }
 
 impl GroupStatus {
     /// Why the group cannot be used here, if it cannot.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn unready_reason(&self) -> Option<String> {
         let names: Vec<String> = self.awaits.iter().map(NodeId::to_string).collect();
         match (self.leader, self.doubt) {
             _ if self.stalled => Some(format!("group {} waits for memory", self.group)),
@@ -252,7 +248,7 @@ pub struct DifferenceStatus {
 }
 
 impl DifferenceStatus {
-    fn of(difference: &Difference) -> Self {
+    fn from_difference(difference: &HashMismatch) -> Self {
         let text = |(&node, hash): (&NodeId, &u64)| (node, format!("{hash:016x}"));
         Self { index: difference.index, hashes: difference.hashes.iter().map(text).collect() }
     }
@@ -263,15 +259,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_says_for_whom() {
+    fn a_waiting_group_names_the_nodes_that_it_waits_for() {
         let (group, leader) = (GroupId(1), Some(NodeId(1)));
         let awaits = vec![NodeId(2), NodeId(3)];
         let blank = GroupStatus { group, doubt: Some("everything"), awaits, ..Default::default() };
-        let said = blank.trouble().expect("it waits");
+        let said = blank.unready_reason().expect("it waits");
         assert!(said.contains("group g1 waits for n2, n3"), "{said}");
         let led = GroupStatus { leader, ..blank.clone() };
-        assert_eq!(led.trouble(), None, "who leads is known: clients are sent there");
+        assert_eq!(led.unready_reason(), None, "who leads is known: clients are sent there");
         let heard = GroupStatus { awaits: Vec::new(), ..blank };
-        assert_eq!(heard.trouble().as_deref(), Some("group g1 has no leader"));
+        assert_eq!(heard.unready_reason().as_deref(), Some("group g1 has no leader"));
     }
 }

@@ -9,9 +9,9 @@ use sunstar_placement::{META, ShardMap};
 use super::GroupStatus;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The `replicas` of all cores of one node, but for the leaderless ones that no client needs.
+/// Filters a node's `replicas` down to those that affect readiness, dropping leaderless ones that no client needs.
 ///
-/// `is_up`: whether the node reaches another, or is that one itself.
+/// `is_up` returns whether a node is reachable or is this node.
 pub fn needed_replicas<'a>(
     map: &ShardMap,
     mut replicas: Vec<&'a GroupStatus>,
@@ -27,7 +27,7 @@ pub fn needed_replicas<'a>(
     let reaches_keys = owners.iter().filter_map(|&group| map.group(group)).any(|info| {
         2 * info.members.iter().filter(|&&node| is_up(node)).count() > info.members.len()
     });
-    // A spare that is cut off has only its idle replicas to show that.
+    // On a spare node that is cut off, only its idle replicas reveal the partition, so they must count.
     if !reaches_keys {
         return replicas;
     }

@@ -1,7 +1,7 @@
 //! What a core does while its disk is full.
 //!
-//! The log always has a spare segment, or is having one made. Once none is left and none can be made for
-//! want of room, what is left of the present segment is the *reserve*:
+//! The log always has a spare segment, or is having one made. Once none is left and none can be made for lack of space,
+//! what is left of the present segment is the *reserve*:
 //!
 //! ```text
 //!  room for a spare │ none: reserve                     │ less than half a segment left
@@ -12,18 +12,18 @@
 //!                   │                                   │ sent to those leaders
 //! ```
 //!
-//! So a full disk leaves a node that serves reads and votes in elections, also after a restart, which
-//! goes on in the same segment. What a leader elsewhere cannot place here it sends again, as if it had
-//! been lost; a majority goes on without this node. A leader with a full disk hands over to the other
-//! voters in turn. One whose disk is full as well declines by not standing, and the transfer expires;
-//! when all have declined, there is a pause before they are asked again, and clients are refused.
+//! So a full disk leaves a node that serves reads and votes in elections, also after a restart, which goes on in the
+//! same segment. A remote leader resends the entries that this node cannot store, as if they had been lost; a majority
+//! goes on without this node. A leader with a full disk hands over to the other voters in turn. One whose disk is full
+//! as well declines by not campaigning, and the transfer expires; when all have declined, there is a pause before they
+//! are asked again, and clients are refused.
 //!
-//! The last pieces of slots that another group has frozen may use the reserve, because they were
-//! promised room (`movement`).
+//! The last pieces of slots that another group has frozen may use the reserve, because space was reserved for them
+//! (`movement`).
 //!
-//! A segment is asked for again every second (`sunstar_wal::Reserve`), so room is noticed without a
-//! restart. A snapshot that finds no room gets that of the log's spare segments, but for one, and is begun
-//! again: when it succeeds it frees more of them than it took, and may end the shortage by itself.
+//! A segment is asked for again every second (`sunstar_wal::Reserve`), so room is noticed without a restart. If a
+//! snapshot finds no space, all but one of the log's spare segments are removed and it is retried: when it succeeds it
+//! frees more of them than it took, and may end the shortage by itself.
 
 use sunstar_base::Time;
 use sunstar_raft::hosting::Fitness;
@@ -49,7 +49,7 @@ pub(crate) fn segment_failed(
         for i in 0..host.replicas.len() {
             if host.replicas[i].is_leader() {
                 host.touch(i);
-                host.replicas[i].move_off(&host.core, now);
+                host.replicas[i].transfer_to_next_voter(&host.core, now);
             }
         }
         handovers.review_soon(&host.core, now);
@@ -64,9 +64,9 @@ pub(crate) fn segment_ready(core: &mut Core, segment: SegmentId) {
     core.persistence.segment_ready(segment);
 }
 
-/// How much work the core's disk can take.
+/// Returns the health of the core's disk, which decides which Raft messages the core accepts.
 pub(crate) fn disk_fitness(core: &Core) -> Fitness {
-    if core.stall.is_active() {
+    if core.disk_stall.is_active() {
         Fitness::Stalled
     } else if !core.persistence.is_full() {
         Fitness::Fit

@@ -1,55 +1,55 @@
-//! What follows once entries are durable: votes and acknowledgements leave, and old entries leave memory.
+//! The actions that follow a durable write: sending votes and acknowledgements, and evicting old entries from memory.
 
 use sunstar_base::{Index, Term, Time};
 use sunstar_raft as raft;
 
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::state::storage::persistence::Release;
+use crate::state::storage::persistence::Deferred;
 
 /// Performs the actions that waited for batches which are now durable.
-pub(crate) fn release(host: &mut Host, now: Time, ready: Vec<Release>) {
+pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<Deferred>) {
     for release in ready {
         match release {
-            Release::Appended(group, term, index) => {
+            Deferred::Appended(group, term, index) => {
                 let Some(i) = host.position(group) else { continue };
-                host.replicas[i].appended(now, term, index);
-                host.touch_if_wanted(i);
+                host.replicas[i].report_durable(now, term, index);
+                host.touch_if_needed(i);
             }
-            Release::Message(group, message) if message.to == host.core.config.node => {
+            Deferred::Message(group, message) if message.to == host.core.config.node => {
                 let Some(i) = host.position(group) else { continue };
                 host.step_raft(now, i, raft::Input::Message(message));
             }
-            // A replica that has left since no longer vouches for its vote or acknowledgement.
-            Release::Message(group, message) => {
+            // Drop the vote or acknowledgement if the replica has been retired meanwhile.
+            Deferred::Message(group, message) => {
                 if let Some(i) = host.position(group) {
                     host.replicas[i].send(&mut host.core, now, &message);
                 }
             }
             // The log records that the group has left, so its snapshots may go too.
-            Release::Retired(group) => host.core.snapshots.remove(&[group]),
+            Deferred::Retired(group) => host.core.snapshots.remove(&[group]),
         }
     }
 }
 
 /// Drops the oldest applied entries from memory while they exceed the core's limit.
-pub(crate) fn let_go_of_entries(host: &mut Host, now: Time) {
+pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
     while let Some(oldest) =
-        host.core.retention.trailing.excess(host.core.config.entries_memory_max)
+        host.core.retention.cached_entries.excess(host.core.config.entries_memory_max)
     {
         if let Some(i) = host.position(oldest.group) {
-            let stored_from = host.core.persistence.log().first_stored(oldest.group);
+            let stored_from = host.core.persistence.log().first_stored_index(oldest.group);
             if !host.replicas[i].evict(now, oldest.upto, stored_from) {
                 return;
             }
         }
-        host.core.retention.trailing.let_go();
+        host.core.retention.cached_entries.pop_oldest();
     }
 }
 
 impl Replica {
     /// Tells Raft that the entry at `index` of `term`, and all before it, are durable here.
-    fn appended(&mut self, now: Time, term: Term, index: Index) {
+    fn report_durable(&mut self, now: Time, term: Term, index: Index) {
         if self.raft.term_at(index) == Some(term) {
             self.durable.index = self.durable.index.max(index);
         }

@@ -5,40 +5,41 @@
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index};
-use sunstar_wal::{EntryRecord, Stretch};
+use sunstar_wal::{EntryRecord, ReadSpan};
 
 use crate::convert;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// A group loads `entries_memory_max` divided by this ahead of its state.
-const AHEAD_PART: u64 = 8;
+/// A group loads unapplied entries up to `entries_memory_max` divided by this.
+const READ_AHEAD_DIVISOR: u64 = 8;
 
-/// How many reads make up that much.
+/// The number of log reads into which a group's read-ahead is divided.
 const READS_AHEAD: usize = 4;
 
-/// Begins the next read, unless one is in flight or no group has room for more.
-pub(super) fn begin_loading(host: &mut Host) -> Option<Stretch> {
+/// Starts the next read of payloads left on disk, unless one is in flight or every group's read-ahead is full.
+pub(super) fn begin_loading(host: &mut Host) -> Option<ReadSpan> {
     let Host { core, replicas, .. } = host;
     let retention = &mut core.retention;
-    if retention.unloaded.is_empty() || retention.is_loading {
+    if retention.unloaded_replicas.is_empty() || retention.is_loading {
         return None;
     }
-    retention.unloaded.retain(|&i| replicas[i].raft.unloaded().is_some());
-    let wanted = core.retention.unloaded.iter().filter_map(|&i| replicas[i].next_to_load(core));
-    let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), bytes_ahead(core) / READS_AHEAD);
+    retention.unloaded_replicas.retain(|&i| replicas[i].raft.unloaded().is_some());
+    let wanted =
+        core.retention.unloaded_replicas.iter().filter_map(|&i| replicas[i].next_to_load(core));
+    let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), read_ahead_bytes(core) / READS_AHEAD);
     let stretch = core.persistence.log_mut().begin_shared_read(&wanted, bytes_max)?;
     core.retention.is_loading = true;
     Some(stretch)
 }
 
 /// Gives each group the entries that a read has found.
-pub(super) fn loaded(host: &mut Host, records: Vec<(GroupId, EntryRecord)>) {
+pub(super) fn deliver_loaded(host: &mut Host, records: Vec<(GroupId, EntryRecord)>) {
     host.core.retention.is_loading = false;
     let mut by_group = VecMap::<GroupId, Vec<_>>::new();
     for (group, record) in records {
-        by_group.entry(group).or_default().extend(convert::entry_of(record));
+        by_group.entry(group).or_default().extend(convert::record_to_entry(record));
     }
     for (group, entries) in by_group {
         let Some(i) = host.position(group) else { continue };
@@ -51,15 +52,15 @@ impl Replica {
     /// The next entry to load, if it is committed and the state is near enough to it.
     pub(super) fn next_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
-        // A lane's entries stay in memory until the merge takes them. A quarantined merge takes none, and heals only
-        // once its log has got further.
+        // Read ahead of the merge's position, since unmerged entries stay in memory. A quarantined replica merges
+        // nothing and needs its log to advance for repair, so it uses Raft's applied index.
         let taken =
-            if self.is_quarantined() { applied } else { self.lanes.taken(self.group, applied) };
-        let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= bytes_ahead(core);
+            if self.is_quarantined() { applied } else { self.lanes.consumed(self.group, applied) };
+        let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= read_ahead_bytes(core);
         (has_room && next <= self.raft.commit_index()).then_some((self.group, next))
     }
 }
 
-fn bytes_ahead(core: &Core) -> usize {
-    usize::try_from(core.config.entries_memory_max / AHEAD_PART).unwrap_or(usize::MAX)
+fn read_ahead_bytes(core: &Core) -> usize {
+    usize::try_from(core.config.entries_memory_max / READ_AHEAD_DIVISOR).unwrap_or(usize::MAX)
 }

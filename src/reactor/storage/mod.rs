@@ -1,8 +1,8 @@
 //! The core's log: making entries durable, reading them back, and freeing their memory and segments.
 //!
-//! The log itself is in `state::storage`. Offers to release what waited for a write (`durable`), to read entries back
-//! (`old_entries`, `loading`) and to free segments (`rewriting`) once there are too many (`length`) and no follower needs
-//! them (`laggards`). `disk_full` says what goes on without room.
+//! The log itself is in `state::storage`. The submodules serve to run the actions that waited for a write (`durable`),
+//! to read entries back (`old_entries`, `loading`) and to free segments (`rewriting`) once there are too many
+//! (`length`) and no follower needs them (`laggards`). `disk_full` handles a full disk.
 
 pub(crate) mod disk_full;
 pub(crate) mod durable;

@@ -16,51 +16,53 @@ use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_raft as raft;
 
 use super::laggards::is_snapshot_cheaper;
-use super::loading::{begin_loading, loaded};
+use super::loading::{begin_loading, deliver_loaded};
 use super::rewriting::rewrite_read;
 use crate::convert;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::state::storage::old_entries::Wanted;
+use crate::state::storage::old_entries::Request;
 
 /// The most reads of the log in flight at once: each holds its bytes in memory.
 const READS_MAX: usize = 4;
 
-/// The most bytes of one read, unless one batch alone is larger. It bounds what one turn spends on
-/// sending or copying entries.
+/// The most bytes of one read, unless one batch alone is larger. It bounds what one event-loop turn spends on sending
+/// or copying entries.
 const READ_BYTES_MAX: usize = 256 << 10;
 
 /// Begins the waiting reads of the log, a few at a time.
 pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects) {
-    if host.core.retention.failure.is_some() {
-        effects.log_unreadable = host.core.retention.failure.take();
+    if host.core.retention.load_error.is_some() {
+        effects.log_unreadable = host.core.retention.load_error.take();
     }
     if let Some(stretch) = begin_loading(host) {
-        effects.log_reads.push(host.core.retention.old_entries.begin(Wanted::Payloads, stretch));
+        effects
+            .log_reads
+            .push(host.core.retention.old_entries.begin(Request::UnloadedPayloads, stretch));
     }
-    while host.core.retention.old_entries.reading.len() < READS_MAX
+    while host.core.retention.old_entries.in_flight.len() < READS_MAX
         && let Some(wanted) = host.core.retention.old_entries.waiting.pop_front()
     {
         let stretch = match wanted {
-            Wanted::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => None,
-            Wanted::Entries { group, from, .. } => {
+            Request::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => None,
+            Request::Entries { group, from, .. } => {
                 host.core.persistence.log_mut().begin_read(group, from, READ_BYTES_MAX)
             }
-            Wanted::Copies(from) => {
+            Request::SegmentRewrite(from) => {
                 host.core.persistence.log_mut().begin_rewrite(from, READ_BYTES_MAX)
             }
-            Wanted::Payloads => unreachable!("loading begins its own reads"),
+            Request::UnloadedPayloads => unreachable!("loading begins its own reads"),
         };
         match (stretch, wanted) {
             (Some(stretch), _) => {
                 effects.log_reads.push(host.core.retention.old_entries.begin(wanted, stretch));
             }
-            // The entry was just copied, and can be read once that write has ended.
+            // The entry is being rewritten to the head of the log, so retry the read after that write completes.
             (None, _) if is_unloaded(host, wanted) => {
-                return host.core.retention.old_entries.want(wanted);
+                return host.core.retention.old_entries.enqueue(wanted);
             }
-            (None, Wanted::Entries { group, from, to }) => {
-                entries_read(host, now, group, to, from, Vec::new());
+            (None, Request::Entries { group, from, to }) => {
+                deliver_entries(host, now, group, to, from, Vec::new());
             }
             (None, _) => rewrite_read(&mut host.core, None),
         }
@@ -68,39 +70,39 @@ pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects
 }
 
 /// Whether a read is of entries that are neither in memory nor applied, so that no snapshot can stand in for them.
-fn is_unloaded(host: &Host, wanted: Wanted) -> bool {
-    let Wanted::Entries { group, from, .. } = wanted else {
-        return matches!(wanted, Wanted::Payloads);
+fn is_unloaded(host: &Host, wanted: Request) -> bool {
+    let Request::Entries { group, from, .. } = wanted else {
+        return matches!(wanted, Request::UnloadedPayloads);
     };
     let unloaded = host.position(group).and_then(|i| host.replicas[i].raft.unloaded());
     unloaded.is_some_and(|it| it.contains(&from))
 }
 
-/// Passes the entries of a finished read to whoever has wanted them.
-pub(crate) fn log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
+/// Passes the entries of a finished log read to its requester.
+pub(crate) fn handle_log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
     let (wanted, stretch) = host.core.retention.old_entries.end(read);
     host.core.persistence.log_mut().end_read(&stretch);
     let found = stretch.decode(bytes);
     match wanted {
         _ if found.is_err() && is_unloaded(host, wanted) => {
-            host.core.retention.failure = found.err();
+            host.core.retention.load_error = found.err();
         }
-        Wanted::Payloads => loaded(host, found.unwrap_or_default()),
-        Wanted::Copies(_) => rewrite_read(&mut host.core, Some((&stretch, found))),
-        Wanted::Entries { group, from, to } => {
+        Request::UnloadedPayloads => deliver_loaded(host, found.unwrap_or_default()),
+        Request::SegmentRewrite(_) => rewrite_read(&mut host.core, Some((&stretch, found))),
+        Request::Entries { group, from, to } => {
             let records = found.unwrap_or_else(|error| {
                 tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
                 Vec::new()
             });
             let records = records.into_iter().map(|(_, record)| record);
-            let entries = records.map_while(convert::entry_of).collect();
-            entries_read(host, now, group, to, from, entries);
+            let entries = records.map_while(convert::record_to_entry).collect();
+            deliver_entries(host, now, group, to, from, entries);
         }
     }
 }
 
 /// Gives Raft the entries that were read for a follower; none if they are gone.
-fn entries_read(
+fn deliver_entries(
     host: &mut Host,
     now: Time,
     group: GroupId,

@@ -9,7 +9,7 @@
 //! ```text
 //!   too many segments ─▶ who needs the oldest, for how many bytes?
 //!        little, all together: read it from its beginning to its end, copy what is needed
-//!        more: a snapshot of who needs it most, then look again
+//!        more: a snapshot of the group with most bytes in it, then check again
 //! ```
 //!
 //! Even a few entries may be larger than the state that they led to, if they changed the same keys.
@@ -20,28 +20,27 @@
 //! entry that replaced it.
 
 use sunstar_base::{GroupId, Time};
-use sunstar_wal::{BatchNumber, EntryRecord, Holder, LogError, SegmentId, Stretch};
+use sunstar_wal::{BatchNumber, EntryRecord, LogError, PinningGroup, ReadSpan, SegmentId};
 
 use super::laggards::review_laggards;
-use super::length::{is_too_long, segments_afforded};
-use super::replay::cover_costly;
-use super::skipped::cover_skipped;
+use super::length::{is_log_too_long, segment_budget};
+use super::replay::snapshot_for_replay;
+use super::skipped::snapshot_past_skipped;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::memory::shrinking::cover_shrunk;
-use crate::merging::outlet::{ask_to_cover, may_skip};
-use crate::merging::turn::cover_lanes;
-use crate::state::snapshots::pace::Pace;
-use crate::state::storage::Rewriting;
-use crate::state::storage::old_entries::Wanted;
+use crate::memory::shrinking::snapshot_shrunk_state;
+use crate::merging::outlet::{may_skip_log_to, request_state_snapshot};
+use crate::merging::turn::snapshot_for_lanes;
+use crate::state::snapshots::pace::SnapshotThrottle;
+use crate::state::storage::SegmentRewrite;
+use crate::state::storage::old_entries::Request;
 
-/// At most a segment divided by this is copied to free it. The log's work grows by the same part.
-const REWRITTEN_PART: u64 = 8;
+/// A segment is freed by copying its entries only if at most 1/N of it is live, which bounds the overhead.
+const REWRITE_THRESHOLD_DIVISOR: u64 = 8;
 
-/// A snapshot's fixed cost, for creating, renaming and flushing files, counts as copying a segment
-/// divided by this.
-const SNAPSHOT_PART: u64 = 64;
+/// The divisor N: a snapshot's fixed cost (creating, renaming and flushing files) counts as copying 1/N of a segment.
+const SNAPSHOT_COST_DIVISOR: u64 = 64;
 
 /// Goes on with the snapshot being written, begins one that is due, and frees the oldest segment if
 /// there are too many.
@@ -49,25 +48,25 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     if host.core.retention.has_new_laggard {
         review_laggards(host);
     }
-    go_on_making(host, now, effects);
-    if host.core.snapshots.can_make(now) {
+    continue_snapshot(host, now, effects);
+    if host.core.snapshots.can_start_write(now) {
         begin_install(host, now, effects);
     }
-    cover_skipped(host, now, effects);
-    if host.core.snapshots.can_make(now) {
-        cover_lanes(host, effects);
+    snapshot_past_skipped(host, now, effects);
+    if host.core.snapshots.can_start_write(now) {
+        snapshot_for_lanes(host, effects);
     }
-    if host.core.snapshots.can_make(now) {
-        cover_shrunk(host, effects);
+    if host.core.snapshots.can_start_write(now) {
+        snapshot_shrunk_state(host, effects);
     }
-    if host.core.snapshots.can_make(now) {
-        cover_costly(host, effects);
+    if host.core.snapshots.can_start_write(now) {
+        snapshot_for_replay(host, effects);
     }
-    let can_make = host.core.snapshots.can_make(now);
+    let can_make = host.core.snapshots.can_start_write(now);
     let log = host.core.persistence.log();
-    let enough = !is_too_long(&host.core);
+    let enough = !is_log_too_long(&host.core);
     if host.core.retention.rewriting.is_some() {
-        go_on_rewriting(host);
+        continue_rewriting(host);
     } else if let Some(oldest) = log.oldest_segment()
         && can_make
         && !(enough || log.has_staged_copies())
@@ -76,49 +75,52 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     }
 }
 
-fn go_on_making(host: &mut Host, now: Time, effects: &mut Effects) {
+fn continue_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
     let core = &mut host.core;
-    // A slow snapshot keeps its log and the values that are overwritten for longer. Writes wait if either runs out of room.
-    // A state that has shrunk waits for this one, which may be of the very keys that were deleted.
+    // Write the snapshot at full speed if log space or memory runs short, which would block writes. Also do so if a
+    // state that has shrunk awaits its own snapshot, because this snapshot may retain its deleted keys.
     let is_urgent = core.snapshots.piece_due
-        && (segments_afforded(core) == 0 || core.is_hurried() || !core.memory.shrunk.is_empty());
+        && (segment_budget(core) == 0
+            || core.has_image_pressure()
+            || !core.memory.shrunk_groups.is_empty());
     let (_, logged, _) = core.persistence.totals();
-    if !core.snapshots.rests(now, logged, is_urgent) {
+    if !core.snapshots.throttle(now, logged, is_urgent) {
         core.snapshots.write_due_piece(effects);
     }
 }
 
 fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Effects) {
     let mut holders = Vec::new();
-    host.core.persistence.log().groups_holding_oldest(&mut holders);
+    host.core.persistence.log().groups_pinning_oldest(&mut holders);
     if holders.is_empty() {
         return;
     }
     let bytes: u64 = holders.iter().map(|holder| holder.bytes as u64).sum();
-    let little = bytes <= host.core.config.segment_bytes / REWRITTEN_PART
+    let little = bytes <= host.core.config.segment_bytes / REWRITE_THRESHOLD_DIVISOR
         && !host.core.persistence.is_reserve_low();
-    let readable = host.core.retention.unreadable != Some(segment);
-    let heaviest = holders.iter().filter_map(|holder| weight(host, holder)).max();
+    let readable = host.core.retention.unreadable_segment != Some(segment);
+    let heaviest = holders.iter().filter_map(|holder| freeable_bytes(host, holder)).max();
     let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > snapshot_cost(host, i);
     if little && readable && !heaviest.is_some_and(is_better_covered) {
         begin_rewriting(host, segment);
     } else if holders.iter().any(|holder| is_replay_awaited(host, holder.group)) {
-        // A snapshot in the middle of a replay would free only a part, and keep all that the rest overwrites.
+        // Wait: a snapshot during a replay would free only part of the log, and retain every value that the rest
+        // overwrites.
     } else if let Some((_, i)) = heaviest {
-        // A suspended replica gets its snapshot in the turn in which its call ends.
+        // A suspended replica gets its snapshot as soon as its long-running command ends.
         if !host.replicas[i].machine.is_suspended() {
-            host.core.make_trim(&mut host.replicas[i], effects);
-            let (_, logged, _) = host.core.persistence.totals();
-            host.core.snapshots.slow_down(Pace { began: now, logged });
+            host.core.start_compaction(&mut host.replicas[i], effects);
+            let (_, logged_bytes, _) = host.core.persistence.totals();
+            host.core.snapshots.slow_down(SnapshotThrottle { started_at: now, logged_bytes });
         }
-    } else if holders.iter().any(|holder| is_to_be_covered(host, now, holder.group)) {
-        // The state of a lane's group is elsewhere: its snapshot is awaited.
+    } else if holders.iter().any(|holder| awaits_state_snapshot(host, now, holder.group)) {
+        // A secondary lane holds the segment, so wait for the snapshot of its group's state.
     } else if readable {
         begin_rewriting(host, segment);
     }
 }
 
-/// Whether a group has yet to apply much of its log, and is doing so or can be waited for.
+/// Whether a group is still replaying entries from disk, and log compaction should wait for the replay.
 fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
     host.position(group).is_some_and(|i| {
         let (replica, retention) = (&host.replicas[i], &host.core.retention);
@@ -130,51 +132,53 @@ fn is_replay_awaited(host: &Host, group: GroupId) -> bool {
 }
 
 fn begin_rewriting(host: &mut Host, segment: SegmentId) {
-    let (next, found) = (BatchNumber::default(), Vec::new());
-    host.core.retention.rewriting = Some(Rewriting { segment, next, reads: false, found });
-    go_on_rewriting(host);
+    let (next, entries) = (BatchNumber::default(), Vec::new());
+    host.core.retention.rewriting =
+        Some(SegmentRewrite { segment, next, is_reading: false, entries });
+    continue_rewriting(host);
 }
 
 /// The bytes of the oldest segment that a snapshot of `holder` would free, and the replica's
 /// position; `None` if it can take no useful snapshot.
-fn weight(host: &Host, holder: &Holder) -> Option<(usize, usize)> {
+fn freeable_bytes(host: &Host, holder: &PinningGroup) -> Option<(usize, usize)> {
     let i = host.position(holder.group)?;
     let replica = &host.replicas[i];
     let frees = if replica.lanes.is_stateless() {
-        replica.place_covered().is_some()
+        replica.compact_limit().is_some()
     } else {
-        replica.durable.snapshot_index < replica.covers(holder.group) && host.may_cover(i)
+        replica.durable.snapshot_index < replica.applied_in_lane(holder.group)
+            && host.may_snapshot(i)
     };
     frees.then_some((holder.bytes, i))
 }
 
 /// The cost of a snapshot of a replica's state, as bytes of entries written again.
 fn snapshot_cost(host: &Host, i: usize) -> u64 {
-    host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_PART
+    host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_COST_DIVISOR
 }
 
 /// Whether a lane waits for a snapshot of its group's state.
-fn is_to_be_covered(host: &mut Host, now: Time, group: GroupId) -> bool {
-    host.position(group).is_some_and(|i| ask_to_cover(host, now, i))
+fn awaits_state_snapshot(host: &mut Host, now: Time, group: GroupId) -> bool {
+    host.position(group).is_some_and(|i| request_state_snapshot(host, now, i))
 }
 
-/// Copies what was read, or has the next part of the segment read.
-fn go_on_rewriting(host: &mut Host) {
-    // The rest of a full disk is for terms and votes.
+/// Copies the entries already read from the segment being freed to the log's head, or reads its next range.
+fn continue_rewriting(host: &mut Host) {
+    // Stop copying when the log's reserve is low, because the rest of it is kept for terms and votes.
     let low = host.core.persistence.is_reserve_low();
     let log = host.core.persistence.log();
     let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
     let Some(rewriting) = &mut host.core.retention.rewriting else { return };
-    let found = std::mem::take(&mut rewriting.found);
+    let found = std::mem::take(&mut rewriting.entries);
     if low || oldest != Some(rewriting.segment) {
         host.core.retention.rewriting = None;
     } else if !found.is_empty() {
         for (group, record) in found {
             copy_entry(host, group, record);
         }
-    } else if !rewriting.reads && !busy {
-        rewriting.reads = true;
-        host.core.retention.old_entries.want(Wanted::Copies(rewriting.next));
+    } else if !rewriting.is_reading && !busy {
+        rewriting.is_reading = true;
+        host.core.retention.old_entries.enqueue(Request::SegmentRewrite(rewriting.next));
     }
 }
 
@@ -188,18 +192,21 @@ fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
 
 /// Takes the result of reading a part of the segment being freed. `None` means that no more of it
 /// is needed. If it cannot be read, snapshots must free it.
-pub(super) fn rewrite_read(core: &mut Core, read: Option<(&Stretch, Result<Found, LogError>)>) {
+pub(super) fn rewrite_read(
+    core: &mut Core,
+    read: Option<(&ReadSpan, Result<GroupEntries, LogError>)>,
+) {
     let Some(rewriting) = &mut core.retention.rewriting else { return };
-    rewriting.reads = false;
+    rewriting.is_reading = false;
     match read {
         Some((stretch, Ok(found))) if stretch.segment == rewriting.segment => {
             rewriting.next = stretch.last_batch().next();
-            rewriting.found = found;
+            rewriting.entries = found;
         }
         Some((stretch, Err(error))) => {
             let segment = stretch.segment;
             tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
-            core.retention.unreadable = Some(segment);
+            core.retention.unreadable_segment = Some(segment);
             core.retention.rewriting = None;
         }
         _ => core.retention.rewriting = None,
@@ -211,18 +218,18 @@ pub(super) fn rewrite_read(core: &mut Core, read: Option<(&Stretch, Result<Found
 fn begin_install(host: &mut Host, now: Time, effects: &mut Effects) {
     while let Some((group, meta, install)) = host.core.snapshots.next_install() {
         let Some(i) = host.position(group) else {
-            host.core.remains.add_machine(install.machine);
+            host.core.garbage.add_machine(install.machine);
             continue;
         };
         let replica = &host.replicas[i];
-        let wanted = replica.wants_state(meta.index);
-        let passed = replica.has_passed(install.cut.as_ref());
-        if wanted && !passed && may_skip(host, now, i, meta.index) {
-            return host.core.make_install(group, meta, install, effects);
+        let wanted = replica.wants_snapshot(meta.index);
+        let passed = replica.is_snapshot_stale(install.lane_positions.as_ref());
+        if wanted && !passed && may_skip_log_to(host, now, i, meta.index) {
+            return host.core.write_received_snapshot(group, meta, install, effects);
         }
-        host.core.give_up(install, &mut host.replicas[i]);
+        host.core.discard_received(install, &mut host.replicas[i]);
     }
 }
 
-/// Entries with their groups.
-type Found = Vec<(GroupId, EntryRecord)>;
+/// The entries read from a segment, each with its group.
+type GroupEntries = Vec<(GroupId, EntryRecord)>;

@@ -11,35 +11,35 @@ use crate::state::skipping::CommandId;
 
 /// Begins a snapshot of each state that has passed a skipped command, and withholds the command's
 /// entry once that is durable.
-pub(super) fn cover_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
-    if host.core.outbox.answers.skips.uncovered.is_empty() {
+pub(super) fn snapshot_past_skipped(host: &mut Host, now: Time, effects: &mut Effects) {
+    if host.core.outbox.answers.skips.awaiting_snapshot.is_empty() {
         return;
     }
-    let mut uncovered = std::mem::take(&mut host.core.outbox.answers.skips.uncovered);
-    uncovered.retain(|&id| !maybe_cover(host, now, id, effects));
-    host.core.outbox.answers.skips.uncovered = uncovered;
+    let mut uncovered = std::mem::take(&mut host.core.outbox.answers.skips.awaiting_snapshot);
+    uncovered.retain(|&id| !maybe_withhold_entry(host, now, id, effects));
+    host.core.outbox.answers.skips.awaiting_snapshot = uncovered;
 }
 
 /// Begins a snapshot that covers the skipped command `id`, or withholds its entry if there is one.
 /// Returns whether the entry is withheld.
-fn maybe_cover(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
+fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
     let (group, index) = (id.entry.group, id.entry.index);
-    let Some(i) = host.position(group).filter(|&i| host.replicas[i].is_here()) else {
+    let Some(i) = host.position(group).filter(|&i| host.replicas[i].is_hosted()) else {
         return false;
     };
     let replica = &host.replicas[i];
     let snapshot_index = replica.durable.snapshot_index();
-    if replica.lanes.merging.as_ref().map_or(snapshot_index, |it| it.covered) < index {
+    if replica.lanes.merging.as_ref().map_or(snapshot_index, |it| it.snapshot_index) < index {
         let has_passed = replica.applied_index() >= index && !replica.machine.is_suspended();
-        if has_passed && host.may_cover(i) && host.core.snapshots.can_make(now) {
-            host.core.make_trim(&mut host.replicas[i], effects);
+        if has_passed && host.may_snapshot(i) && host.core.snapshots.can_start_write(now) {
+            host.core.start_compaction(&mut host.replicas[i], effects);
         }
         return false;
     }
-    // With several lanes, `index` counts the entries of all, and may be beyond this log.
+    // With several lanes, `index` is a merged index, and may be beyond the end of this log.
     let durable = &mut host.replicas[i].durable;
-    durable.withheld = durable.withheld.max(index.min(snapshot_index));
-    let stored_from = host.core.persistence.log().first_stored(group);
+    durable.withheld_upto = durable.withheld_upto.max(index.min(snapshot_index));
+    let stored_from = host.core.persistence.log().first_stored_index(group);
     let is_gone = host.replicas[i].evict(now, snapshot_index, stored_from);
     if is_gone {
         tracing::info!(%group, %id, "a snapshot covers the command: new replicas will not meet it");

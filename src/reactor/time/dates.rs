@@ -1,72 +1,70 @@
-//! The time of day, as a group's log has it.
+//! Keeps a group's calendar time, which its log stores as an offset from log time.
 //!
-//! Durations go by log time, which is never set (`log_clock`). Dates do not: people mean the time
-//! that their clocks show, and set those when they are wrong. So the log holds the offset from log
-//! time to the time of day (`Order::SetDate`). The leader proposes it from all members' wall
-//! clocks: the median counts, so a wrong clock is outvoted. Where the two middle clocks disagree,
-//! the last offset stays if it lies between them.
+//! Durations use log time, which never jumps (`log_clock`). Dates do not: people mean the time that their clocks show,
+//! and set those when they are wrong. So the log holds the offset from log time to the time of day (`Order::SetDate`).
+//! The leader proposes it from all members' wall clocks: the median counts, so a wrong clock is outvoted. Where the two
+//! middle clocks disagree, the last offset stays if it lies between them.
 //!
-//! By the rules of the cluster's first version dates are log time.
+//! In cluster version 1, dates equal log time.
 
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
-use super::Alarms;
+use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
 
 /// How far a date may be off before the log corrects it. Clocks that NTP sets are never this far
 /// apart, and messages seldom take this long.
-const OFF_MAX: Micros = Micros::from_millis(50);
+const DATE_ERROR_MAX: Micros = Micros::from_millis(50);
 
 /// How soon the dates are checked again after a correction, or while a member's clock is unknown.
-const AGAIN_AFTER: Micros = Micros::from_millis(500);
+const RECHECK_DELAY: Micros = Micros::from_millis(500);
 
-impl Alarms {
-    /// Schedules a check of the dates when a replica begins to lead, or to go by rules that know
-    /// dates. It does so again when the log has set the date, since clocks may have changed while
-    /// that entry was in flight.
-    pub(crate) fn note_dates(&mut self, host: &mut Host, now: Time, i: usize) {
+impl ClockTimers {
+    /// Schedules a check of the calendar date when a replica becomes leader or upgrades to a version with dates. Also
+    /// does so after a correction is applied, since clocks may have changed while it was in flight.
+    pub(crate) fn schedule_date_check(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if replica.is_leader() && replica.machine.rules().has_dates() {
-            let leads = Some((replica.raft.term(), replica.machine.date_ahead()));
-            if std::mem::replace(&mut replica.time.dated, leads) != leads {
-                self.dates_at = Some(now);
+            let leads = Some((replica.raft.term(), replica.machine.wall_clock_offset()));
+            if std::mem::replace(&mut replica.time.last_date_check, leads) != leads {
+                self.date_check_at = Some(now);
             }
         }
     }
 
     /// Compares the dates of the groups led here with the members' clocks, if one of those has changed.
     pub(crate) fn correct_dates(&mut self, host: &mut Host, now: Time) {
-        if self.dates_at.is_none_or(|at| at > now) {
+        if self.date_check_at.is_none_or(|at| at > now) {
             return;
         }
-        self.dates_at = None;
+        self.date_check_at = None;
         for i in 0..host.replicas.len() {
             let replica = &host.replicas[i];
             let has_dates = replica.machine.rules().has_dates();
             if !has_dates
-                || !replica.governs()
-                || !replica.is_here()
+                || !replica.may_decide()
+                || !replica.is_hosted()
                 || replica.lanes.is_stateless()
             {
                 continue;
             }
             let log_time = host.log_time(i, now);
             let replica = &host.replicas[i];
-            let present = replica.machine.date_ahead();
+            let present = replica.machine.wall_clock_offset();
             let Some(ahead) =
-                date_ahead(&host.core, replica.raft.configuration(), log_time, present, now)
+                date_offset(&host.core, replica.raft.configuration(), log_time, present, now)
             else {
-                self.dates_at = Some(now + AGAIN_AFTER);
+                self.date_check_at = Some(now + RECHECK_DELAY);
                 continue;
             };
-            if ahead.abs_diff(present) > OFF_MAX.0 {
+            if ahead.abs_diff(present) > DATE_ERROR_MAX.0 {
                 tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
-                // The next check shows whether the order was applied.
-                self.dates_at = Some(now + AGAIN_AFTER);
-                let _ = host.propose_order(now, i, &Order::SetDate { ahead });
+                // Ignore a failed proposal, because the next check retries it.
+                self.date_check_at = Some(now + RECHECK_DELAY);
+                let _ = host.propose_control(now, i, &Order::SetDate { offset_micros: ahead });
             }
         }
     }
@@ -74,7 +72,7 @@ impl Alarms {
 
 /// The offset from log time to the time of day that the voters' clocks give, kept at `present`
 /// where they allow that. `None` while a voter that is up has not reported its clock.
-fn date_ahead(
+fn date_offset(
     core: &Core,
     members: &Configuration,
     log_time: WallTime,
@@ -82,7 +80,7 @@ fn date_ahead(
     now: Time,
 ) -> Option<i64> {
     let is_there = |node: &&NodeId| **node == core.config.node || core.peers.is_up(**node);
-    let walls = members.voters.iter().filter(is_there).map(|&node| core.wall_of(node, now));
+    let walls = members.voters.iter().filter(is_there).map(|&node| core.wall_clock_of(node, now));
     let mut ahead = walls
         .map(|wall| Some(wall?.0.wrapping_sub(log_time.0).cast_signed()))
         .collect::<Option<Vec<i64>>>()?;

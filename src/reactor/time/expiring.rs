@@ -1,5 +1,4 @@
-//! Keys that expire while no client writes: the log's time stands still then, and the leader has to
-//! let it pass.
+//! Expires keys while no client writes. Log time only advances with entries, so the leader proposes empty ones.
 //!
 //! ```text
 //! machine: next expiry ──▶ timer of the leader ──▶ entry without commands ──▶ every replica: the key is gone
@@ -18,40 +17,41 @@
 use sunstar_base::{Bytes, Index, Micros, Time, WallTime};
 use sunstar_wire::movement::Order;
 
-use super::Alarms;
+use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::time::{ClientPause, Expiring};
+use crate::state::time::{ClientPause, Expirer};
 
 /// The shortest pause between two entries that expire keys for which no read waits.
-const PAUSE: Micros = Micros::from_millis(100);
+const EXPIRY_INTERVAL: Micros = Micros::from_millis(100);
 
-/// How soon the leader tries again, if it could not propose such an entry.
+/// The delay before the leader retries an expiry entry that it could not propose.
 const RETRY_AFTER: Micros = Micros::from_millis(20);
 
-/// Has the groups of this core keep their keys until a pause of its clients ends.
-pub(crate) fn keep_data(host: &mut Host, now: Time, until: Time) {
+/// Stops this core's groups from removing keys by themselves until the client pause ends at `until`.
+pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
     for replica in &mut host.replicas {
-        let data = replica.time.kept_data(now).unwrap_or_else(|| replica.machine.data().bytes);
-        replica.time.client_pause = ClientPause { until, data };
+        let data_bytes =
+            replica.time.data_floor(now).unwrap_or_else(|| replica.machine.data_size().bytes);
+        replica.time.client_pause = ClientPause { until, data_bytes };
     }
 }
 
-impl Alarms {
-    /// Sets the timer that gives the core a turn when a replica's first key is due.
-    pub(crate) fn note_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
+impl ClockTimers {
+    /// Sets the timer for the next key expiry of the replica at `i`.
+    pub(crate) fn schedule_expiry(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if is_planted(PlantedBug::ExpiresByOwnClock) {
             replica.machine.expire_by_own_clock(host.core.config.wall(now));
         }
         let wanted = replica.next_expiry(&host.core, now);
-        let before = replica.time.expiring.at;
+        let before = replica.time.expiring.next_at;
         if before == wanted {
             return;
         }
-        replica.time.expiring.at = wanted;
+        replica.time.expiring.next_at = wanted;
         if let Some(at) = before {
             self.expiries.remove(at, i);
         }
@@ -60,21 +60,20 @@ impl Alarms {
         }
     }
 
-    /// Lets time pass in the groups in which a key is due. `is_paused`: a backup wants nothing proposed.
+    /// Proposes an entry to advance log time in each group with an expired key. `is_paused`: a backup has paused writes.
     pub(crate) fn expire(&mut self, host: &mut Host, now: Time, is_paused: bool) {
-        while let Some(i) = self.expiries.pop_reached(now) {
-            host.replicas[i].time.expiring.at = None;
-            host.replicas[i].let_time_pass(&host.core, now, is_paused);
+        while let Some(i) = self.expiries.pop_expired(now) {
+            host.replicas[i].time.expiring.next_at = None;
+            host.replicas[i].propose_time_advance(&host.core, now, is_paused);
             host.touch(i);
         }
     }
 }
 
 impl Replica {
-    /// When the leader is to propose the next entry for expiry: once the first key is due and the
-    /// pause is over.
+    /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
-        if !self.governs() || !self.slots.is_born() {
+        if !self.may_decide() || !self.slots.has_begun() {
             (self.time.expiring.proposed, self.time.expiring.is_awaited) = (Index::ZERO, false);
             return None;
         }
@@ -84,28 +83,29 @@ impl Replica {
         let due = WallTime(self.machine.next_expiry()?.saturating_mul(1_000));
         self.log_time(core, now);
         let at = self.time.log_clock.when(due);
-        let Expiring { proposed_at, failed_at, is_awaited, .. } = self.time.expiring;
+        let Expirer { proposed_at, failed_at, is_awaited, .. } = self.time.expiring;
         let is_left = due <= self.machine.clock()
             && !self.keeps_due_keys(now)
             && !is_planted(PlantedBug::DueKeysPileUp);
-        let paused_until = proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + PAUSE);
+        let paused_until =
+            proposed_at.filter(|_| !is_awaited && !is_left).map(|at| at + EXPIRY_INTERVAL);
         let at = at.max(paused_until.unwrap_or_default());
         Some(at.max(failed_at.map(|at| at + RETRY_AFTER).unwrap_or_default()))
     }
 
     fn keeps_due_keys(&self, now: Time) -> bool {
-        self.time.kept_data(now).is_some() && self.machine.rules().passes_time_alone()
+        self.time.data_floor(now).is_some() && self.machine.rules().passes_time_alone()
     }
 
     /// Proposes an entry without commands.
-    fn let_time_pass(&mut self, core: &Core, now: Time, is_paused: bool) {
+    fn propose_time_advance(&mut self, core: &Core, now: Time, is_paused: bool) {
         self.time.expiring.failed_at = Some(now);
         // On a full disk the entry can wait, unless a read needs it. Queued commands make an entry
         // anyway.
         let persistence = &core.persistence;
         let has_room = !persistence.is_full()
             || self.time.expiring.is_awaited && !persistence.is_reserve_low();
-        let may_write = has_room && persistence.accepts() && !is_paused;
+        let may_write = has_room && persistence.can_write() && !is_paused;
         if !may_write || self.requests.has_commands() {
             return;
         }
@@ -113,13 +113,13 @@ impl Replica {
         let mut payload = Bytes::default();
         if self.keeps_due_keys(now) {
             let mut order = Vec::new();
-            Order::PASS_TIME.encode(&mut order);
+            Order::ADVANCE_TIME.encode(&mut order);
             payload = Bytes::copy_of(&order);
         }
         if let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output) {
-            let (at, proposed_at) = (self.time.expiring.at, Some(now));
+            let (next_at, proposed_at) = (self.time.expiring.next_at, Some(now));
             self.time.expiring =
-                Expiring { at, proposed_at, proposed: index, ..Expiring::default() };
+                Expirer { next_at, proposed_at, proposed: index, ..Expirer::default() };
         }
     }
 }

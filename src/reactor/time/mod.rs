@@ -1,6 +1,6 @@
 //! A group's time: log time, the date, and the expiry of keys.
 //!
-//! Owns the core's [`Alarms`]. Proposes entries that set the date (`dates`) or let keys expire (`expiring`). The
+//! Owns the core's [`ClockTimers`]. Proposes entries that set the date (`dates`) or let keys expire (`expiring`). The
 //! timestamp for a new entry is the replica's (`replica::clock`).
 
 mod dates;
@@ -11,18 +11,18 @@ use sunstar_base::Time;
 
 use crate::host::timers::Timers;
 
-/// When keys expire and dates are checked on this core.
+/// The core's timers for key expiry and for checking the groups' calendar dates.
 #[derive(Default)]
-pub(crate) struct Alarms {
-    /// When each replica's first key is due.
+pub(crate) struct ClockTimers {
+    /// When each replica's next key expires.
     expiries: Timers,
     /// When to compare the groups' dates with the members' wall clocks; `None` while no clock has
     /// changed.
-    dates_at: Option<Time>,
+    date_check_at: Option<Time>,
 }
 
-impl Alarms {
+impl ClockTimers {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.dates_at.into_iter().chain(self.expiries.next()).min()
+        self.date_check_at.into_iter().chain(self.expiries.next()).min()
     }
 }

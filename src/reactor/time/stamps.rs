@@ -1,22 +1,22 @@
-//! What peers and the wall clock say of the time, and how long a start waits for that clock.
+//! Handles clock reports from peers and changes of the wall clock, and the startup wait for a clock that was set back.
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 use sunstar_raft::hosting::LogClock;
 use sunstar_wire::peer::PeerClock;
 
-use super::Alarms;
+use super::ClockTimers;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
-use crate::replica::clock::logged_date_ahead;
+use crate::replica::clock::logged_date_offset;
 
 /// The longest that a start waits for a wall clock that was set back. A clock that is further
 /// behind is taken to be right.
-const LAG_MAX: Micros = Micros::from_secs(5);
+const CLOCK_LAG_WAIT_MAX: Micros = Micros::from_secs(5);
 
 impl Replica {
-    /// Takes the log time that another member reports.
-    fn log_time_told(&mut self, now: Time, from: NodeId, time: WallTime) {
+    /// Handles the log time that another member reports.
+    fn handle_peer_log_time(&mut self, now: Time, from: NodeId, time: WallTime) {
         if self.is_leader() {
             if self.time.log_clock.led != self.raft.term() {
                 self.time.log_clock.hear(now, from, time);
@@ -29,9 +29,9 @@ impl Replica {
     }
 }
 
-impl Alarms {
+impl ClockTimers {
     /// Takes another node's report of its clocks, and of one group's log time.
-    pub(crate) fn clock_told(
+    pub(crate) fn handle_peer_clock(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -39,49 +39,49 @@ impl Alarms {
         clock: PeerClock,
     ) {
         let PeerClock { group, log_time, .. } = clock;
-        if host.core.peers.note_clock(now, from, &clock) {
-            self.dates_at = Some(now);
+        if host.core.peers.record_clock(now, from, &clock) {
+            self.date_check_at = Some(now);
         }
         if let Some((i, time)) = host.position(group).zip(log_time) {
-            host.replicas[i].log_time_told(now, from, time);
+            host.replicas[i].handle_peer_log_time(now, from, time);
         }
     }
 
     /// Takes a new offset of this node's wall clock, which was set or has drifted. Core 0 tells the
     /// other nodes.
-    pub(crate) fn wall_clock_set(&mut self, core: &mut Core, now: Time, offset: u64) {
+    pub(crate) fn set_wall_offset(&mut self, core: &mut Core, now: Time, offset: u64) {
         core.config.wall_offset = offset;
-        self.dates_at = Some(now);
+        self.date_check_at = Some(now);
         if core.config.core.0 > 0 {
             return;
         }
         let wall = core.config.wall(now);
-        for node in core.peers.audience() {
-            // The group only selects the receiving core, so no log time goes with it.
+        for node in core.peers.broadcast_targets() {
+            // Send no log time, because the group ID here only selects the receiving core.
             for number in 0..core.peers.smp(node).unwrap_or_default() {
                 let group = GroupId(number.into());
                 let clock = PeerClock { group, log_time: None, wall, clock: now };
-                core.peers.tell_clock(node, clock);
+                core.peers.send_clock(node, clock);
             }
         }
     }
 }
 
-/// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
+/// Returns how long to wait after recovery for the wall clock to catch up with the dates of the last entries.
 pub(crate) fn wall_clock_lag(host: &Host, now: Time) -> Micros {
     let wall = host.core.config.wall(now);
     let lags = host.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
-        let ahead = logged_date_ahead(&replica.raft, &replica.machine);
+        let ahead = logged_date_offset(&replica.raft, &replica.machine);
         let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);
         Micros(date.saturating_sub(wall.0))
     });
-    lags.filter(|&lag| lag <= LAG_MAX).max().unwrap_or_default()
+    lags.filter(|&lag| lag <= CLOCK_LAG_WAIT_MAX).max().unwrap_or_default()
 }
 
-/// Lets log time go on from the last entries at `now`. Only before the first step.
+/// Restarts log time from the last entries' timestamps as of `now`. Only valid before the first input.
 pub(crate) fn restart_log_time(host: &mut Host, now: Time) {
     for replica in &mut host.replicas {
         replica.time.log_clock = LogClock::default();
-        replica.note_log_time(now);
+        replica.update_log_clock(now);
     }
 }

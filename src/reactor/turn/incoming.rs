@@ -1,36 +1,36 @@
-//! Passes each message from another node or core to the topic that handles it.
+//! Dispatches each message from another node or core to the subsystem that handles it.
 
 use sunstar_base::{CoreId, GroupId, NodeId, PeerCore, Time};
 use sunstar_placement::META;
 use sunstar_raft as raft;
 use sunstar_wire::frame;
 use sunstar_wire::movement::{Message, parse_message};
-use sunstar_wire::peer::{self, PeerMessage, StateMessage};
+use sunstar_wire::peer::{self, HashMessage, PeerMessage};
 
 use super::Reactor;
-use crate::admin::{Asked, Asker, Question};
-use crate::clients::routing::{client_closed, forwarded_frame};
+use crate::admin::{Caller, Kind, LeaderRequest};
+use crate::clients::routing::{handle_client_closed, route_forwarded_frame};
 use crate::convert::{self, Incoming};
 use crate::effects::CoreMessage;
-use crate::master::map::map_overdue;
-use crate::master::versions::{version_in_force, version_trusted, versions_told};
-use crate::members::operations::operate;
-use crate::members::presence::{leader_wrote, says_who_leads};
-use crate::members::replacement::counts;
+use crate::master::map::use_overdue_map;
+use crate::master::versions::{handle_peer_versions, handle_version_trusted, set_version_in_force};
+use crate::members::operations::execute;
+use crate::members::presence::{is_from_leader, postpone_retirement};
+use crate::members::replacement::accepts_sender;
 use crate::memory::applying::memory_fitness;
-use crate::memory::turn::room_message;
-use crate::merging::turn::lane_message;
+use crate::memory::turn::deliver_memory_message;
+use crate::merging::turn::handle_lane_message;
 use crate::messages::admin::{GroupOperation, GroupReason, refusal};
 use crate::messages::master::MasterRequest;
 use crate::movement::paths::Origin;
 use crate::planted::{PlantedBug, is_planted};
 use crate::storage::disk_full::disk_fitness;
 
-/// Bytes of pieces of slots that one turn makes or takes in, about.
-const TURN_BYTES: usize = 1 << 20;
+/// The approximate bytes of slot chunks that one event-loop turn exports or imports.
+const MOVE_BYTES_PER_TURN: usize = 1 << 20;
 
 impl Reactor {
-    pub(super) fn peer_frame(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
+    pub(super) fn handle_peer_frame(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
         let Some(frame) = frame::scan_trusted(bytes) else { return };
         let batch = match peer::parse_peer_batch(&frame) {
             Ok(batch) => batch,
@@ -39,28 +39,28 @@ impl Reactor {
                 return;
             }
         };
-        versions_told(&mut self.host, from.node, batch.versions());
+        handle_peer_versions(&mut self.host, from.node, batch.versions());
         for message in batch.messages() {
-            self.peer_message(now, from, message);
+            self.handle_peer_message(now, from, message);
         }
-        // The version is noted after the messages, which may bring that table.
-        self.users.heard_of(&mut self.host.core, from.node, batch.users_version());
+        // Check the peer's user table version only after its messages, because one of them may carry that table.
+        self.users.handle_peer_version(&mut self.host.core, from.node, batch.users_version());
         for clock in batch.clocks() {
-            self.alarms.clock_told(&mut self.host, now, from.node, clock);
+            self.alarms.handle_peer_clock(&mut self.host, now, from.node, clock);
         }
     }
 
-    fn peer_message(&mut self, now: Time, from: PeerCore, message: PeerMessage<'_>) {
+    fn handle_peer_message(&mut self, now: Time, from: PeerCore, message: PeerMessage<'_>) {
         let (group, term) = (message.group, message.term);
         let i = self
             .host
             .position(group)
-            .or_else(|| self.reviews.take_in(&mut self.host, now, &message));
-        let leads = says_who_leads(&message);
+            .or_else(|| self.members.create_replica(&mut self.host, now, &message));
+        let leads = is_from_leader(&message);
         let incoming = convert::incoming(from.node, self.host.core.config.node, message);
         match (incoming, i) {
-            (Some(Incoming::Whereabouts(told)), _) => {
-                self.reviews.whereabouts_told(
+            (Some(Incoming::GroupLocation(told)), _) => {
+                self.members.handle_location(
                     &mut self.host,
                     &mut self.movement,
                     from.node,
@@ -69,19 +69,19 @@ impl Reactor {
                 );
             }
             (Some(Incoming::AdminRequest { request, body }), _) => {
-                self.admin_requested(now, from.node, group, request, body);
+                self.handle_admin_request(now, from.node, group, request, body);
             }
             (Some(Incoming::AdminReply { request, body }), _) => {
-                self.administration.replied(&mut self.host.core, request, body);
+                self.administration.handle_reply(&mut self.host.core, request, body);
             }
-            (Some(Incoming::Users(message)), _) => {
-                self.users.message(&mut self.host.core, from.node, &message);
+            (Some(Incoming::UserSync(message)), _) => {
+                self.users.receive(&mut self.host.core, from.node, &message);
             }
             (Some(Incoming::PubSub(body)), _) => {
-                self.host.core.broker.take_from_peer(now, from, body);
+                self.host.core.broker.handle_peer_packet(now, from, body);
             }
             (Some(Incoming::Map { epoch, body }), _) => {
-                self.placement.map_message(
+                self.placement.handle_map_message(
                     &mut self.host,
                     &mut self.movement,
                     now,
@@ -90,21 +90,23 @@ impl Reactor {
                     body,
                 );
             }
-            (Some(Incoming::Movement { body, sender, sent }), _) => {
+            (Some(Incoming::SlotMigration { body, sender, hops }), _) => {
                 let origin = Origin { sender, node: from.node };
-                self.movement.came(&mut self.host, now, group, origin, sent, body);
+                self.movement.receive_or_relay(&mut self.host, now, group, origin, hops, body);
             }
             (Some(Incoming::Raft(message)), Some(i))
                 if disk_fitness(&self.host.core)
                     .max(memory_fitness(&self.host, i))
                     .declines(&message.body) => {}
-            (Some(Incoming::Raft(mut message)), Some(i)) if counts(&self.host, i, &message) => {
+            (Some(Incoming::Raft(mut message)), Some(i))
+                if accepts_sender(&self.host, i, &message) =>
+            {
                 if matches!(message.body, raft::MessageBody::AppendResponse { .. }) {
                     self.host.replicas[i].step(now, raft::Input::Message(message));
-                    return self.host.touch_if_wanted(i);
+                    return self.host.touch_if_needed(i);
                 }
                 if let raft::MessageBody::Append { commit_index, .. } = message.body {
-                    self.host.replicas[i].catching_up.told(commit_index);
+                    self.host.replicas[i].catching_up.set_target_index(commit_index);
                 }
                 if is_planted(PlantedBug::RollbackUnnoticed)
                     && let raft::MessageBody::Heartbeat { commit_index, .. } = &mut message.body
@@ -113,12 +115,12 @@ impl Reactor {
                 }
                 self.host.step_raft(now, i, raft::Input::Message(message));
                 if leads {
-                    leader_wrote(&mut self.host, now, i, from.node);
+                    postpone_retirement(&mut self.host, now, i, from.node);
                 }
             }
             (Some(Incoming::SnapshotChunk(chunk)), Some(i)) => {
-                self.host.touch(i).catching_up.told(chunk.index);
-                self.host.replicas[i].snapshot_chunk(
+                self.host.touch(i).catching_up.set_target_index(chunk.index);
+                self.host.replicas[i].handle_snapshot_chunk(
                     &mut self.host.core,
                     from.node,
                     term,
@@ -128,60 +130,63 @@ impl Reactor {
             }
             (Some(Incoming::SnapshotAck(ack)), Some(i)) => {
                 self.host.touch(i);
-                self.host.replicas[i].snapshot_acknowledged(
-                    &mut self.host.core,
-                    from.node,
-                    ack,
-                    now,
-                );
+                self.host.replicas[i].handle_snapshot_ack(&mut self.host.core, from.node, ack, now);
             }
-            (Some(Incoming::State(StateMessage::Wants)), Some(i)) => {
-                self.host.replicas[i].state_wanted(&mut self.host.core, from.node, now);
+            (Some(Incoming::StateHash(HashMessage::Wants)), Some(i)) => {
+                self.host.replicas[i].handle_state_request(&mut self.host.core, from.node, now);
                 self.host.touch(i);
             }
-            (Some(Incoming::State(message)), Some(i)) => {
+            (Some(Incoming::StateHash(message)), Some(i)) => {
                 let core = &mut self.host.core;
-                self.host.replicas[i].state_message(core, now, from.node, term, message);
+                self.host.replicas[i].handle_state_message(core, now, from.node, term, message);
                 self.host.touch(i);
             }
-            (Some(Incoming::Room(message)), Some(i)) => {
-                room_message(&mut self.host, now, i, from.node, term, message);
+            (Some(Incoming::MemoryControl(message)), Some(i)) => {
+                deliver_memory_message(&mut self.host, now, i, from.node, term, message);
             }
             (Some(_), _) => {}
             (None, _) => tracing::warn!(%from, "entry of an unknown kind refused"),
         }
     }
 
-    /// Passes a message from another core of this node to its topic.
-    pub(super) fn core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
+    /// Dispatches a message from another core of this node.
+    pub(super) fn handle_core_message(&mut self, now: Time, from: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } => {
-                forwarded_frame(&mut self.host, now, from, connection, frame);
+                route_forwarded_frame(&mut self.host, now, from, connection, frame);
             }
             CoreMessage::Reply { connection, bytes } => {
                 self.host.core.outbox.relay(connection, &bytes);
             }
             CoreMessage::ClientClosed { connection } => {
-                client_closed(&mut self.host, now, Some(from), connection);
+                handle_client_closed(&mut self.host, now, Some(from), connection);
             }
             CoreMessage::LocalReplies(replies) => self.host.core.outbox.relay_local(replies),
-            CoreMessage::Whereabouts { group, told } => {
-                _ = self.reviews.learn(&mut self.host, &mut self.movement, group, &told);
+            CoreMessage::GroupLocation { group, location } => {
+                _ = self.members.record(&mut self.host, &mut self.movement, group, &location);
             }
-            CoreMessage::Map { bytes } => self.adopt_map(now, &bytes),
+            CoreMessage::NewShardMap { bytes } => self.adopt_map(now, &bytes),
             CoreMessage::MapOverdue { bytes } => {
-                map_overdue(&mut self.host, &mut self.movement, &bytes);
+                use_overdue_map(&mut self.host, &mut self.movement, &bytes);
             }
-            CoreMessage::Memory(body) => self.host.core.memory_message(now, from, &body),
-            CoreMessage::Users(update) => self.users.update(&mut self.host.core, from, *update),
-            CoreMessage::PubSub(packet) => self.host.core.broker.take_from_core(now, from, *packet),
+            CoreMessage::MemoryControl(body) => {
+                self.host.core.handle_memory_message(now, from, &body)
+            }
+            CoreMessage::UserSync(update) => self.users.update(&mut self.host.core, from, *update),
+            CoreMessage::PubSub(packet) => {
+                self.host.core.broker.handle_core_packet(now, from, *packet)
+            }
             CoreMessage::VersionInForce { version } => {
-                version_in_force(&mut self.host, version, false);
+                set_version_in_force(&mut self.host, version, false);
             }
-            CoreMessage::VersionTrusted { version } => version_trusted(&mut self.host, version),
-            CoreMessage::Lane { lane, body } => lane_message(&mut self.host, now, lane, *body),
-            CoreMessage::Movement { group, bytes } => {
-                self.movement.told(&mut self.host.core, group, None, &bytes);
+            CoreMessage::VersionTrusted { version } => {
+                handle_version_trusted(&mut self.host, version)
+            }
+            CoreMessage::LaneTraffic { lane, body } => {
+                handle_lane_message(&mut self.host, now, lane, *body)
+            }
+            CoreMessage::SlotMigration { group, bytes } => {
+                self.movement.queue_message(&mut self.host.core, group, None, &bytes);
             }
         }
     }
@@ -196,20 +201,20 @@ impl Reactor {
     ) {
         let leads = self.host.position(group).is_some_and(|i| self.host.replicas[i].is_leader());
         let answer = if leads {
-            operate(&mut self.host, &mut self.movement, now, group, operation)
+            execute(&mut self.host, &mut self.movement, now, group, operation)
         } else {
-            let only_reads = *operation == GroupOperation::Members {};
-            let question = Question { ticket, group, asked: Asked::Group, only_reads };
+            let is_read_only = *operation == GroupOperation::Members {};
+            let question = LeaderRequest { ticket, group, kind: Kind::Group, is_read_only };
             match self.administration.ask_leader(&mut self.host, question, operation) {
                 Ok(()) => return,
                 Err(refusal) => Err(refusal),
             }
         };
-        self.administration.answer_group(&mut self.host.core, Asker::Here(ticket), group, answer);
+        self.administration.answer_group(&mut self.host.core, Caller::Local(ticket), group, answer);
     }
 
     /// Answers an administrator's request that another node has forwarded.
-    pub(super) fn admin_requested(
+    pub(super) fn handle_admin_request(
         &mut self,
         now: Time,
         from: NodeId,
@@ -220,39 +225,37 @@ impl Reactor {
         if group == META
             && let Some(asked) = master_request_of(body)
         {
-            return self.ask_master(now, Asker::Node(from, request), asked);
+            return self.ask_master(now, Caller::Node(from, request), asked);
         }
         let answer = match serde_json::from_slice(body) {
-            Ok(operation) => operate(&mut self.host, &mut self.movement, now, group, &operation),
+            Ok(operation) => execute(&mut self.host, &mut self.movement, now, group, &operation),
             Err(error) => Err(refusal(GroupReason::Invalid, error.to_string())),
         };
         self.administration.answer_group(
             &mut self.host.core,
-            Asker::Node(from, request),
+            Caller::Node(from, request),
             group,
             answer,
         );
     }
 
-    /// Delivers the queued messages between groups' leaders, as many as one turn may. Then the
-    /// leaders here decide about their slots.
+    /// Delivers queued slot migration messages up to the per-turn limit, and then runs the local leaders' migration steps.
     pub(super) fn move_slots(&mut self, now: Time) {
-        self.movement.tell_disk_full(&mut self.host, now);
-        let mut left = TURN_BYTES;
-        for _ in 0..self.movement.messages() {
+        self.movement.report_disk_full(&mut self.host, now);
+        let mut left = MOVE_BYTES_PER_TURN;
+        for _ in 0..self.movement.inbox_len() {
             if left > 0
                 && let Some((group, origin, frame)) = self.movement.next_message(&mut self.host)
             {
-                let made = self.leader_told(now, group, origin, &frame);
+                let made = self.deliver_to_leader(now, group, origin, &frame);
                 left = left.saturating_sub(frame.len().max(made));
             }
         }
-        self.movement.move_on(&mut self.host, now);
+        self.movement.advance_moves(&mut self.host, now);
     }
 
-    /// Delivers one message to the leader of `group`. Returns the bytes of the resulting messages
-    /// and orders.
-    fn leader_told(
+    /// Delivers one message to the leader of `group`. Returns the bytes of the resulting messages and control entries.
+    fn deliver_to_leader(
         &mut self,
         now: Time,
         group: GroupId,
@@ -261,14 +264,21 @@ impl Reactor {
     ) -> usize {
         let Some(frame) = frame::scan_trusted(frame) else { return 0 };
         match (parse_message(&frame), self.host.position(group)) {
-            (Ok(Some(Message::LinkBroken { node, missed })), Some(i)) => {
-                self.host.replicas[i].leadership.broken_links.tell(node, missed, now);
+            (Ok(Some(Message::LinkBroken { node, unreachable })), Some(i)) => {
+                self.host.replicas[i].leadership.broken_links.record_report(node, unreachable, now);
             }
             (Ok(Some(message)), Some(i)) if group == META => {
-                self.placement.told(&mut self.host, &mut self.movement, now, i, origin, &message);
+                self.placement.receive(
+                    &mut self.host,
+                    &mut self.movement,
+                    now,
+                    i,
+                    origin,
+                    &message,
+                );
             }
             (Ok(Some(message)), Some(i)) => {
-                return self.movement.group_told(
+                return self.movement.handle_group_message(
                     &mut self.host,
                     now,
                     i,
@@ -285,9 +295,9 @@ impl Reactor {
         0
     }
 
-    pub(super) fn ask_master(&mut self, now: Time, asker: Asker, request: MasterRequest) {
+    pub(super) fn ask_master(&mut self, now: Time, asker: Caller, request: MasterRequest) {
         let Self { placement, host, administration, users, .. } = self;
-        placement.ask(host, administration, users, now, asker, request);
+        placement.handle_request(host, administration, users, now, asker, request);
     }
 }
 

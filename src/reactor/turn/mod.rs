@@ -1,7 +1,7 @@
-//! The reactor itself: it owns the tables and each topic's state, and calls the topics in the order of a turn.
+//! The reactor's event loop: it owns all state, and calls each subsystem in order.
 //!
-//! Only this folder knows [`Reactor`]. `incoming` passes messages to their topics, `cluster` is what several topics do when
-//! a node or the map changes, and `queries` answers the reactor's driver.
+//! Only this folder depends on [`Reactor`]. `incoming` dispatches messages, `cluster` handles changes of nodes and of
+//! the map, and `queries` answers the reactor's driver.
 
 mod cluster;
 mod incoming;
@@ -12,27 +12,29 @@ use sunstar_base::{ClusterVersion, Time};
 use sunstar_raft as raft;
 use sunstar_wire::peer::Versions;
 
-use crate::admin::{Administration, Asker};
-use crate::agreement::Comparisons;
+use crate::admin::{Administration, Caller};
+use crate::agreement::HashCheckSchedule;
 use crate::backups::Backups;
-use crate::clients::Changes;
-use crate::clients::read_copies::{expire_read_copies, note_read_copies};
-use crate::clients::routing::{client_closed, client_frame, give_notices, not_forwarded};
+use crate::clients::Invalidations;
+use crate::clients::read_copies::{expire_read_copies, track_read_copies};
+use crate::clients::routing::{
+    handle_client_closed, reject_unforwarded, route_client_frame, send_busy_notices,
+};
 use crate::config::{ReactorConfig, RecoverError};
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::images::Images;
+use crate::images::CowImageLimiter;
 use crate::input::Input;
 use crate::leadership::Handovers;
 use crate::master::Placement;
 use crate::master::supervising::supervise_new_cluster;
-use crate::master::versions::{hold_version, review_trust};
-use crate::members::Reviews;
-use crate::members::presence::snapshots_removed;
-use crate::members::whereabouts::ask_whereabouts;
+use crate::master::versions::{cap_version, review_version_trust};
+use crate::members::MembershipChecks;
+use crate::members::presence::handle_snapshots_removed;
+use crate::members::whereabouts::query_if_leaderless;
 use crate::memory::evicting::evict;
-use crate::memory::turn::{note_memory, review_memory, settle_memory};
-use crate::merging::turn::{merge_lanes, next_stamp, note_merging, pass_commands_on};
+use crate::memory::turn::{finish_memory_turn, review_memory, update_replica_memory};
+use crate::merging::turn::{forward_to_lanes, merge_lanes, next_timestamp, schedule_merge};
 use crate::messages::master::MasterRequest;
 use crate::movement::Movement;
 use crate::planted::{PlantedBug, is_planted};
@@ -40,13 +42,13 @@ use crate::recovery::first_start::FirstStart;
 use crate::recovery::{self, Recovered};
 use crate::snapshots::making::{snapshot_failed, snapshot_written};
 use crate::snapshots::transfer::restore_received;
-use crate::status::usage::Search;
+use crate::status::usage::UsageTracker;
 use crate::storage::disk_full::{segment_failed, segment_ready};
-use crate::storage::durable::{let_go_of_entries, release};
-use crate::storage::old_entries::{log_read, read_old_entries};
+use crate::storage::durable::{evict_old_entries, run_durable_actions};
+use crate::storage::old_entries::{handle_log_read, read_old_entries};
 use crate::storage::rewriting::free_segments;
-use crate::time::Alarms;
-use crate::time::expiring::keep_data;
+use crate::time::ClockTimers;
+use crate::time::expiring::pause_key_removal;
 use crate::users::state::Users;
 
 /// One core's replicas, log, sessions and routing, as one deterministic state machine.
@@ -54,114 +56,113 @@ pub struct Reactor {
     pub(crate) host: Host,
     turns: u64,
 
-    // The topics' own state.
-    changes: Changes,
+    // The remaining fields hold the state of the reactor's subsystems.
+    changes: Invalidations,
     administration: Administration,
     first_start: FirstStart,
     handovers: Handovers,
-    reviews: Reviews,
-    alarms: Alarms,
-    comparisons: Comparisons,
+    members: MembershipChecks,
+    alarms: ClockTimers,
+    comparisons: HashCheckSchedule,
     backups: Backups,
-    images: Images,
+    images: CowImageLimiter,
     movement: Movement,
     placement: Placement,
     users: Users,
-    search: Search,
+    usage_tracker: UsageTracker,
 }
 
 impl Reactor {
-    /// Takes one input in. Cheap: the work of a turn is done in [`Reactor::finish_turn`].
+    /// Handles one input. This is cheap, because most work is deferred to [`Reactor::finish_turn`].
     pub fn step(&mut self, now: Time, input: Input<'_>) {
         match input {
             Input::ClientFrame { connection, frame } => {
-                client_frame(&mut self.host, &mut self.backups, now, connection, frame);
+                route_client_frame(&mut self.host, &mut self.backups, now, connection, frame);
             }
-            Input::PeerFrame { from, frame } => self.peer_frame(now, from, frame),
-            Input::CoreMessage { from, message } => self.core_message(now, from, message),
+            Input::PeerFrame { from, frame } => self.handle_peer_frame(now, from, frame),
+            Input::CoreMessage { from, message } => self.handle_core_message(now, from, message),
             Input::NotForwarded { connection, frame } => {
-                not_forwarded(&mut self.host.core, connection, frame);
+                reject_unforwarded(&mut self.host.core, connection, frame);
             }
-            Input::LogWritten { write } => {
-                let ready = self.host.core.persistence.written(write);
-                release(&mut self.host, now, ready);
+            Input::LogWritten { write_id } => {
+                let ready = self.host.core.persistence.write_completed(write_id);
+                run_durable_actions(&mut self.host, now, ready);
             }
-            Input::LogReadDone { read, bytes } => log_read(&mut self.host, now, read, bytes),
+            Input::LogReadDone { id, bytes } => handle_log_read(&mut self.host, now, id, bytes),
             Input::SegmentReady { segment } => segment_ready(&mut self.host.core, segment),
             Input::SegmentFailed { segment } => {
                 segment_failed(&mut self.host, &mut self.handovers, now, segment);
             }
             Input::SnapshotWritten { snapshot } => snapshot_written(&mut self.host, now, snapshot),
             Input::SnapshotFailed { snapshot } => snapshot_failed(&mut self.host, now, snapshot),
-            Input::SnapshotsRemoved { group } => snapshots_removed(&mut self.host, group),
-            Input::Administer { ticket, group, operation } => {
+            Input::SnapshotsRemoved { group } => handle_snapshots_removed(&mut self.host, group),
+            Input::AdminGroup { ticket, group, operation } => {
                 self.administer(now, ticket, group, &operation);
             }
-            Input::Govern { ticket, operation } => {
+            Input::Placement { ticket, operation } => {
                 let request = MasterRequest::Govern { author: None, operation };
-                self.ask_master(now, Asker::Here(ticket), request);
+                self.ask_master(now, Caller::Local(ticket), request);
             }
             Input::AskMaster { ticket, request } => {
-                self.ask_master(now, Asker::Here(ticket), *request);
+                self.ask_master(now, Caller::Local(ticket), *request);
             }
-            Input::UsersFound { table } => self.users.found(&mut self.host.core, table),
-            Input::UsersWritten { version } => self.users.written(version),
+            Input::UsersLoaded { table } => self.users.load_stored(&mut self.host.core, table),
+            Input::UsersWritten { version } => self.users.mark_stored(version),
             Input::MapWritten { epoch } => self.map_written(now, epoch),
-            Input::MapTold { epoch, bytes } => {
-                self.placement.map_told(&mut self.host, &mut self.movement, now, epoch, bytes);
+            Input::MapReceived { epoch, bytes } => {
+                self.placement.receive_map(&mut self.host, &mut self.movement, now, epoch, bytes);
             }
-            Input::NodeUp { node, incarnation, first, smp } => {
-                self.node_up(now, node, incarnation, first, smp);
+            Input::NodeUp { node, incarnation, is_first, smp } => {
+                self.node_up(now, node, incarnation, is_first, smp);
             }
             Input::NodeDown { node } => self.node_down(now, node),
             Input::PeerLinkReset { peer } => self.reset_peer(now, peer.node),
-            Input::HandOver => self.handovers.leave(&mut self.host, now),
-            Input::TellChanges { wanted } => self.changes.tell_changes(&mut self.host, wanted),
-            Input::KeepData { until } => keep_data(&mut self.host, now, until),
+            Input::HandOverLeadership => self.handovers.hand_over_all(&mut self.host, now),
+            Input::TrackChanges { enabled } => self.changes.set_enabled(&mut self.host, enabled),
+            Input::ClientsPaused { until } => pause_key_removal(&mut self.host, now, until),
             Input::PubSub(message) => {
-                let (broker, nodes) = self.host.core.pubsub();
-                broker.take_from_gateway(nodes, now, message);
+                let (broker, nodes) = self.host.core.broker_and_nodes();
+                broker.handle_gateway(nodes, now, message);
             }
-            Input::HoldVersion { newest } => hold_version(&mut self.host, newest),
+            Input::CapClusterVersion { version_max } => cap_version(&mut self.host, version_max),
             Input::LeaderZone { nodes } => {
                 if *nodes != *self.host.core.peers.leader_zone {
                     nodes.clone_into(&mut self.host.core.peers.leader_zone);
                     self.handovers.review_soon(&self.host.core, now);
                 }
             }
-            Input::GatherAtFirstStart => self.placement.gather_at_first_start(),
-            Input::SuperviseAtFirstStart { balances } => {
-                self.placement.expect_supervision(balances);
+            Input::GatherSlotsAtBootstrap => self.placement.gather_slots_at_bootstrap(),
+            Input::SuperviseAtFirstStart { auto_balance } => {
+                self.placement.enable_supervision(auto_balance);
             }
-            Input::LimitMesh { nodes } => self.host.core.peers.limit_mesh(nodes),
-            Input::WallClock { offset } => {
-                self.alarms.wall_clock_set(&mut self.host.core, now, offset);
+            Input::LimitFullMesh { nodes_max: nodes } => self.host.core.peers.limit_mesh(nodes),
+            Input::WallClockChanged { offset } => {
+                self.alarms.set_wall_offset(&mut self.host.core, now, offset);
             }
-            // A closed connection's commands run their course: a hang-up undoes none.
+            // Commands already accepted from a closed connection are still executed.
             Input::ClientClosed { connection } => {
-                client_closed(&mut self.host, now, None, connection);
+                handle_client_closed(&mut self.host, now, None, connection);
             }
             Input::Tick => {}
         }
     }
 
-    /// Ends the turn: proposes, replicates, applies, and adds all that is to be performed to
-    /// `effects`.
+    /// Ends an event-loop turn: proposes, replicates and applies entries, and adds the resulting I/O to `effects`.
     pub fn finish_turn(&mut self, now: Time, effects: &mut Effects) {
         self.turns += 1;
         self.host.core.long_calls.begin_turn();
-        give_notices(&mut self.host);
+        send_busy_notices(&mut self.host);
         self.tick(now);
-        self.backups.review(&mut self.host.core, now);
+        self.backups.expire_sessions(&mut self.host.core, now);
         review_memory(&mut self.host, now);
         evict(&mut self.host, now, self.backups.is_paused());
         self.alarms.expire(&mut self.host, now, self.backups.is_paused());
         self.move_slots(now);
         self.comparisons.compare_states(&mut self.host, now);
-        self.placement.found_master(&mut self.host, now);
+        self.placement.bootstrap_master(&mut self.host, now);
         self.placement.reconcile(&mut self.host, &mut self.movement, now);
         self.placement.raise_versions(&mut self.host, now);
-        self.placement.gather_new_cluster(&mut self.host, now);
+        self.placement.gather_initial_slots(&mut self.host, now);
         supervise_new_cluster(&mut self.host, now);
         self.placement.admit_waiting(&mut self.host, &mut self.administration, now);
         self.placement.review_idle_groups(&mut self.host, now);
@@ -169,50 +170,50 @@ impl Reactor {
         self.alarms.correct_dates(&mut self.host, now);
         self.propose(now);
         restore_received(&mut self.host);
-        self.perform(now);
+        self.process_replicas(now);
         if merge_lanes(&mut self.host, now) {
-            self.perform(now);
+            self.process_replicas(now);
         }
-        self.reviews.retire_departed(&mut self.host, now);
+        self.members.retire_departed(&mut self.host, now);
         free_segments(&mut self.host, now, effects);
-        self.host.core.persistence.issue(now, effects);
-        // With no write in flight, actions that were staged without records wait for nothing.
+        self.host.core.persistence.issue_writes(now, effects);
+        // Actions that staged no record can run at once if no log write is in flight.
         let ready = self.host.core.persistence.take_ready();
         if !ready.is_empty() {
-            release(&mut self.host, now, ready);
-            self.perform(now);
-            self.host.core.persistence.issue(now, effects);
+            run_durable_actions(&mut self.host, now, ready);
+            self.process_replicas(now);
+            self.host.core.persistence.issue_writes(now, effects);
         }
         self.handovers.watch_disk(&mut self.host.core, now);
         self.backups.pin_images(&mut self.host);
-        self.search.catch_up(&self.host);
-        self.images.review(&mut self.host, &mut self.movement, &mut self.backups, now);
+        self.usage_tracker.measure_skipped(&self.host);
+        self.images.enforce_budget(&mut self.host, &mut self.movement, &mut self.backups, now);
         self.movement.reclaim(&mut self.host, now);
         expire_read_copies(&mut self.host, now);
-        settle_memory(&mut self.host.core, now);
-        let_go_of_entries(&mut self.host, now);
+        finish_memory_turn(&mut self.host.core, now);
+        evict_old_entries(&mut self.host, now);
         read_old_entries(&mut self.host, now, effects);
         if is_planted(PlantedBug::MapUnkept)
-            && let Some(epoch) = self.placement.unkept_epoch()
+            && let Some(epoch) = self.placement.writing_epoch()
         {
             self.map_written(now, epoch);
         }
-        review_trust(&mut self.host);
-        self.review_strangers(effects);
+        review_version_trust(&mut self.host);
+        self.review_mesh(effects);
         self.users.review(&mut self.host, &mut self.administration, now, effects);
         let core = &mut self.host.core;
-        core.broker.review(&mut core.peers, &core.map, now, effects);
+        core.broker.flush_if_due(&mut core.peers, &core.map, now, effects);
         core.snapshots.send(now, &mut core.peers);
-        core.peers.take(effects);
+        core.peers.drain_into(effects);
         for send in &effects.peer_sends {
-            core.peers.bulk.sent(now, send.bytes.len() as u64, core.config.election_timeout);
+            core.peers.bulk.record(now, send.bytes.len() as u64, core.config.election_timeout);
         }
-        core.outbox.take(core.broker.undelivered(now), effects);
-        effects.core_sends.append(&mut core.forwards);
-        self.administration.take(effects);
-        self.placement.take(effects);
-        core.snapshots.take(effects);
-        self.changes.take(effects);
+        core.outbox.drain(core.broker.undelivered_batches(now), effects);
+        effects.core_sends.append(&mut core.core_sends);
+        self.administration.drain_into(effects);
+        self.placement.drain_into(effects);
+        core.snapshots.drain_into(effects);
+        self.changes.drain_into(effects);
     }
 
     /// When the next turn is needed even if nothing arrives: at once while entries wait to be
@@ -226,7 +227,7 @@ impl Reactor {
             self.host.reads_timers.next(),
             self.host.core.deadline(),
             self.alarms.deadline(),
-            self.reviews.deadline(),
+            self.members.deadline(),
             self.placement.deadline(),
             self.users.deadline(),
             self.comparisons.deadline(),
@@ -251,29 +252,29 @@ impl Reactor {
         let (mut core, mut replicas) = recovery::recover(now, config, recovered)?;
         for replica in &mut replicas {
             replica.reserve_for_log();
-            replica.note_log_time(now);
-            replica.tell_state(&core, now);
+            replica.update_log_clock(now);
+            replica.report_state_index(&core, now);
         }
-        core.retention.unloaded = (0..replicas.len()).collect();
+        core.retention.unloaded_replicas = (0..replicas.len()).collect();
         let versions = replicas.iter().map(|replica| replica.machine.version());
         let in_force = versions.max().unwrap_or_default();
         core.peers.versions = Versions { knows: ClusterVersion::NEWEST, in_force };
         let seed = core.config.seed;
         let mut reactor = Self {
             host: Host::new(core, replicas),
-            alarms: Alarms::default(),
+            alarms: ClockTimers::default(),
             administration: Administration::new(seed),
-            comparisons: Comparisons::default(),
+            comparisons: HashCheckSchedule::default(),
             movement: Movement::new(seed),
             backups: Backups::default(),
-            images: Images::default(),
+            images: CowImageLimiter::default(),
             first_start: FirstStart::new(now),
             placement: Placement::default(),
             users: Users::default(),
-            reviews: Reviews::new(now),
+            members: MembershipChecks::new(now),
             handovers: Handovers::new(now),
-            changes: Changes::default(),
-            search: Search::default(),
+            changes: Invalidations::default(),
+            usage_tracker: UsageTracker::default(),
             turns: 0,
         };
         reactor.handovers.campaign_where_preferred(&mut reactor.host, now);
@@ -281,40 +282,39 @@ impl Reactor {
     }
 
     fn tick(&mut self, now: Time) {
-        // These timers only wake the core in time: the same deadlines are among `timers`.
-        while let Some(i) = self.host.reads_timers.pop_reached(now) {
+        // The read timers only wake the core precisely. `timers` has the same deadlines, and runs the ticks.
+        while let Some(i) = self.host.reads_timers.pop_expired(now) {
             self.host.replicas[i].reads_timer = None;
         }
-        while let Some(i) = self.host.timers.pop_reached(now) {
-            // A timer is not moved when a deadline moves away, only when it is reached: most are
-            // pushed back by every heartbeat.
+        while let Some(i) = self.host.timers.pop_expired(now) {
+            // Timers are rearmed lazily when they fire, because every heartbeat postpones most deadlines.
             if self.host.replicas[i].raft.deadline() <= now {
                 let Host { core, replicas, .. } = &mut self.host;
-                let grace = core.peers.bulk.grace(now, core.config.election_timeout);
+                let grace = core.peers.bulk.grace_period(now, core.config.election_timeout);
                 replicas[i].raft.allow_silence(grace);
                 self.host.step_raft(now, i, raft::Input::Tick);
                 let next = self.host.replicas[i].raft.deadline();
                 assert!(next > now, "a tick moves the deadline on: {next:?} at {now:?}");
             }
-            self.host.rearm(i);
+            self.host.rearm_timer(i);
         }
         for (group, to) in self.host.core.snapshots.check_transfers(now) {
             let Some(i) = self.host.position(group) else { continue };
             self.host.step_raft(now, i, raft::Input::SnapshotFailed { to });
         }
-        self.handovers.look(&mut self.host, now);
-        self.reviews.look_at_members(&mut self.host, &mut self.movement, now);
-        self.placement.tell_map_again(&mut self.host, &mut self.movement, now);
-        self.first_start.tell_who_is_awaited(&self.host, now);
+        self.handovers.review_if_due(&mut self.host, now);
+        self.members.reconcile(&mut self.host, &mut self.movement, now);
+        self.placement.resend_map(&mut self.host, &mut self.movement, now);
+        self.first_start.log_awaited_nodes(&self.host, now);
     }
 
-    /// Turns the queued commands and orders into entries, if the log accepts a write. Until a beat
-    /// that requests wait for, it begins neither entries nor read rounds.
+    /// Turns the queued client and control commands into entries, if the log accepts a write. Starts neither entries
+    /// nor read rounds while requests are delayed for batching.
     fn propose(&mut self, now: Time) {
-        if self.host.core.beat.advance(now) {
+        if self.host.core.batcher.advance(now) {
             return;
         }
-        while let Some(i) = self.host.core.beat.pop_reader() {
+        while let Some(i) = self.host.core.batcher.pop_reader() {
             if !is_planted(PlantedBug::BeatForgetsReads) {
                 self.host.touch(i);
             }
@@ -322,50 +322,51 @@ impl Reactor {
         if self.backups.is_paused() {
             return;
         }
-        pass_commands_on(&mut self.host, now);
-        let accepts = self.host.core.persistence.accepts() || self.host.core.persistence.is_full();
-        if accepts || self.host.core.stall.is_active() {
-            let mut queued = std::mem::take(&mut self.host.queued);
+        forward_to_lanes(&mut self.host, now);
+        let accepts =
+            self.host.core.persistence.can_write() || self.host.core.persistence.is_full();
+        if accepts || self.host.core.disk_stall.is_active() {
+            let mut queued = std::mem::take(&mut self.host.proposal_queue);
             queued.retain(|&i| {
-                // A replica that has handed over needs no disk to send its clients to the new leader.
+                // Only leaders wait for the disk. Any other replica just redirects its clients to the leader.
                 if !accepts && self.host.replicas[i].is_leader() {
                     return true;
                 }
                 self.host.touch(i);
-                let wall = next_stamp(&mut self.host, i, now);
+                let wall = next_timestamp(&mut self.host, i, now);
                 self.host.replicas[i].propose(&mut self.host.core, now, wall);
-                self.host.replicas[i].has_to_propose()
+                self.host.replicas[i].has_queued_proposals()
             });
-            assert!(self.host.queued.is_empty(), "proposing queues no other replica");
-            self.host.queued = queued;
+            assert!(self.host.proposal_queue.is_empty(), "proposing queues no other replica");
+            self.host.proposal_queue = queued;
         }
     }
 
-    /// Performs what the replicas on the turn's list ask for.
-    fn perform(&mut self, now: Time) {
-        // Replicas are served in the order of touching, which the inputs determine.
+    /// Processes the Raft output of each replica in `Host::touched`.
+    fn process_replicas(&mut self, now: Time) {
+        // Replicas are processed in the order in which they were scheduled, which is deterministic.
         let mut touched = std::mem::take(&mut self.host.touched);
         let mut looks = false;
-        // Under a lease a read needs no round.
+        // With a lease, reads need no read-index round, so they are not delayed for batching.
         let reads_wait =
-            self.host.core.beat.due().is_some() && self.host.core.config.lease.is_none();
+            self.host.core.batcher.release_at().is_some() && self.host.core.config.lease.is_none();
         for &i in &touched {
             let replica = &mut self.host.replicas[i];
             replica.touched = false;
-            if !replica.is_merged() && !reads_wait {
-                replica.ask(&mut self.host.core, now);
+            if !replica.is_multi_lane() && !reads_wait {
+                replica.start_read_round(&mut self.host.core, now);
             }
-            replica.perform(&mut self.host.core, now);
+            replica.process_output(&mut self.host.core, now);
             if reads_wait && replica.requests.reads.wants_round().is_some() {
-                self.host.core.beat.add_reader(i);
+                self.host.core.batcher.add_reader(i);
             }
-            looks |= replica.is_to_be_looked_at(&self.host.core);
+            looks |= replica.needs_leader_review(&self.host.core);
             if replica.raft.deadline() < replica.timer {
                 self.host.timers.remove(replica.timer, i);
-                self.host.rearm(i);
+                self.host.rearm_timer(i);
             }
-            self.host.rearm_reads(i);
-            self.note(now, i);
+            self.host.rearm_read_timer(i);
+            self.notify_subsystems(now, i);
         }
         if looks {
             self.handovers.review_soon(&self.host.core, now);
@@ -376,36 +377,36 @@ impl Reactor {
             replica.touched = replica.has_more_to_apply() || replica.has_more_to_answer();
             replica.touched
         });
-        // The order rotates, so that the same replica does not always use up a turn's limits.
+        // Rotate the order, so that the same replica does not always use up the per-turn limits.
         let first = touched.len().min(1);
         touched.rotate_left(first);
         self.host.touched = touched;
     }
 
-    /// Has each topic act on the results of a replica's turn.
-    fn note(&mut self, now: Time, i: usize) {
-        let Self { host, movement, reviews, alarms, placement, administration, users, .. } = self;
-        host.count(i);
-        note_memory(host, now, i);
-        movement.note_room_for_slots(host, i);
-        note_read_copies(host, now, i);
-        reviews.tell_whereabouts(host, movement, i);
-        ask_whereabouts(host, now, i);
-        reviews.update_presence(host, now, i);
-        self.comparisons.note(host, now, i);
-        note_merging(host, i);
-        movement.note(host, i);
-        alarms.note_expiry(host, now, i);
-        alarms.note_dates(host, now, i);
-        placement.note(host, movement, administration, users, now, i);
-        reviews.note_members(host, now, i);
-        placement.note_version(host, i);
+    /// Lets each subsystem react after the replica at `i` was processed.
+    fn notify_subsystems(&mut self, now: Time, i: usize) {
+        let Self { host, movement, members, alarms, placement, administration, users, .. } = self;
+        host.update_usage(i);
+        update_replica_memory(host, now, i);
+        movement.wake_on_capacity(host, i);
+        track_read_copies(host, now, i);
+        members.announce_location(host, movement, i);
+        query_if_leaderless(host, now, i);
+        members.update_presence(host, now, i);
+        self.comparisons.schedule(host, now, i);
+        schedule_merge(host, i);
+        movement.schedule_work(host, i);
+        alarms.schedule_expiry(host, now, i);
+        alarms.schedule_date_check(host, now, i);
+        placement.after_apply(host, movement, administration, users, now, i);
+        members.watch_members(host, now, i);
+        placement.schedule_upgrade(host, i);
         let replica = &host.replicas[i];
-        if replica.is_here() {
-            host.core.peers.note_partners(replica.group, &replica.raft);
+        if replica.is_hosted() {
+            host.core.peers.watch_group_peers(replica.group, &replica.raft);
         }
-        if self.changes.is_wanted() {
-            self.changes.note_changes(host, i);
+        if self.changes.is_enabled() {
+            self.changes.collect(host, i);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One replica's part of a turn: what its Raft asked for, and each topic's step in between.
+//! One replica's work in an event-loop turn: processes its Raft output, interleaved with the other subsystems' steps.
 
 use sunstar_base::Time;
 use sunstar_raft as raft;
@@ -7,67 +7,67 @@ use sunstar_wire::client::Outcome;
 use crate::core::Core;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::storage::persistence::Stager;
+use crate::state::storage::persistence::StagingRole;
 
 impl Replica {
-    /// Performs what Raft asked for, short of the log write that `Persistence` makes of all groups.
-    pub(crate) fn perform(&mut self, core: &mut Core, now: Time) {
-        self.note_log_time(now);
+    /// Processes Raft's output. Log records are only staged, since `Persistence` writes those of all groups together.
+    pub(crate) fn process_output(&mut self, core: &mut Core, now: Time) {
+        self.update_log_clock(now);
         self.accept_forwarded(core, now);
         if is_planted(PlantedBug::StepDownSettles) && !self.is_leader() {
             self.refuse_proposed(core, Outcome::NotLeader);
         }
-        self.tell_certainty();
-        self.tell_state(core, now);
+        self.log_repair();
+        self.report_state_index(core, now);
         self.apply_deferred = !self.apply_deferred && self.writes_before_applying();
-        let stager = self.stager(core, now);
+        let stager = self.staging_role(core, now);
         core.persistence.stage(self.group, &mut self.output, stager);
         self.record_noticed_loss(core);
         let mut messages = std::mem::take(&mut self.output.messages);
         for message in messages.drain(..) {
             self.send(core, now, &message);
         }
-        // The vector is kept for its storage.
+        // Put the empty vector back to reuse its allocation.
         self.output.messages = messages;
-        self.begin_slice(core, now);
+        self.begin_time_slice(core, now);
         if !self.apply_deferred
-            && (self.is_merged() || self.may_begin(core))
+            && (self.is_multi_lane() || self.may_start_work(core))
             && self.may_apply(core, now)
         {
             self.apply_committed(core, now);
         }
-        if self.governs() {
-            self.publisher.lead(self.raft.term());
+        if self.may_decide() {
+            self.publisher.record_leadership(self.raft.term());
         }
         let events = self.machine.take_events();
         if !events.is_empty() {
-            let (broker, nodes) = core.pubsub();
+            let (broker, nodes) = core.broker_and_nodes();
             broker.submit_events(nodes, now, &events);
         }
-        self.tell_noted(core, now);
+        self.report_recorded_hash(core, now);
         self.heal(core, now);
         self.confirm_reads(core);
         self.answer_reads(core, now);
-        core.outbox.answers.locality.multi_slot += self.machine.take_multi_slot_calls();
+        core.outbox.answers.locality.multi_slot_calls += self.machine.take_multi_slot_calls();
         self.end_transfers_of_other_terms(core);
         core.retention.read_back(self.group, &mut self.output);
         for request in std::mem::take(&mut self.output.snapshots) {
-            self.begin_sending(core, request.to, now);
+            self.send_snapshot(core, request.to, now);
         }
     }
 
-    fn stager(&self, core: &Core, now: Time) -> Stager {
-        if self.output.entries.is_empty() || self.is_merged() {
-            return Stager::Other;
+    fn staging_role(&self, core: &Core, now: Time) -> StagingRole {
+        if self.output.entries.is_empty() || self.is_multi_lane() {
+            return StagingRole::Other;
         }
         if !self.is_leader() {
-            return Stager::Follower(now);
+            return StagingRole::Follower(now);
         }
         let members = self.raft.configuration();
         let others =
             members.voters.iter().filter(|&&it| it != core.config.node && core.peers.is_up(it));
         let is_spare = !members.is_joint() && others.count() > members.voters.len() / 2;
-        if is_spare { Stager::SpareLeader } else { Stager::Other }
+        if is_spare { StagingRole::LeaderWithQuorum } else { StagingRole::Other }
     }
 
     /// Proposes what other nodes' replicas forwarded here.
@@ -78,18 +78,16 @@ impl Replica {
         }
     }
 
-    /// Whether a follower defers applying to the next turn. An append also commits the entries
-    /// before it, and those can be applied while the disk works: the leader waits for the write,
-    /// and no client for the result.
+    /// Whether a follower defers applying to the next event-loop turn, so that it overlaps with the disk write. The
+    /// leader waits for that write, while no client waits for the follower's results.
     fn writes_before_applying(&self) -> bool {
         let cost = || self.output.committed.iter().map(raft::Entry::cost).sum::<usize>();
         !self.output.entries.is_empty()
             && !self.is_leader()
-            && !self.is_merged()
+            && !self.is_multi_lane()
             && cost() >= DEFERRED_BYTES_MIN
     }
 }
 
-/// The fewest bytes of entries whose applying is deferred. Less is applied faster than another turn
-/// is taken.
+/// The minimum bytes of entries for which applying is deferred. Fewer are applied faster than an extra turn runs.
 const DEFERRED_BYTES_MIN: usize = 2 << 10;

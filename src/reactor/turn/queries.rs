@@ -1,4 +1,4 @@
-//! What the reactor's driver may ask or tell between turns, and what it may set before the first.
+//! The queries and settings that the driver uses between event-loop turns, or before the first.
 
 use std::cell::LazyCell;
 
@@ -12,14 +12,14 @@ use sunstar_wal::BatchNumber;
 use sunstar_wire::map::SlotRun;
 
 use super::Reactor;
-use crate::master::versions::version_at_hand;
+use crate::master::versions::imminent_version;
 use crate::members::operations::describe_members;
 use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
 use crate::state::catching_up::Replay;
 use crate::state::clients::locality::Locality;
 use crate::state::movement::state::runs_of;
-use crate::state::skipping::{CommandId, Skips};
+use crate::state::skipping::{CommandId, SkippedCommands};
 use crate::status::readiness::needed_replicas;
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreStatus, GroupStatus, MemoryView, ReplicaView};
@@ -27,15 +27,15 @@ use crate::storage::length;
 use crate::time::stamps::{restart_log_time, wall_clock_lag};
 
 impl Reactor {
-    /// Bytes of states, log entries and images that the core holds, about.
+    /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
     pub const fn held_bytes(&self) -> u64 {
         let core = &self.host.core;
-        core.held.state + core.held.entries + core.held.received + core.memory.image_bytes
+        core.usage.state + core.usage.entries + core.usage.incoming + core.memory.image_bytes
     }
 
     /// The batch to which the driver raises the log's end mark (`wal::EndMark`).
     pub fn durable_log_end(&self) -> BatchNumber {
-        self.host.core.persistence.log().durable_end()
+        self.host.core.persistence.log().durable_data_batch()
     }
 
     /// Tells the reactor the volume's free bytes. While those and the memory are ample, the log may
@@ -45,17 +45,16 @@ impl Reactor {
         length::note_free_space(&mut self.host, free_bytes);
     }
 
-    /// Tells the reactor how long its thread has lately queued for a CPU in each turn. While that is
-    /// long, small requests may wait a few milliseconds to share their rounds. To be called a few
-    /// times a second, or never.
+    /// Reports how long this thread has recently waited for a CPU per event-loop turn. While that is long, small
+    /// requests may be delayed a few milliseconds for batching. Call it a few times a second, or never.
     pub fn note_cpu_wait(&mut self, wait: Micros) {
-        self.host.core.beat.set_cpu_wait(wait);
+        self.host.core.batcher.set_cpu_wait(wait);
     }
 
     /// How many replicas keep a long reply or a scratch copy for a later read.
     #[doc(hidden)]
     pub fn replicas_with_read_copies(&self) -> usize {
-        self.host.replicas.iter().filter(|it| it.machine.has_read_copies()).count()
+        self.host.replicas.iter().filter(|it| it.machine.has_read_buffers()).count()
     }
 
     /// The keys and the expiring keys of databases 1 and up, in the groups led here.
@@ -70,17 +69,17 @@ impl Reactor {
     /// The prepared slots and decisions of transactions across groups, each with whether its
     /// replica leads.
     #[doc(hidden)]
-    pub fn unfinished(&self) -> Vec<(Unfinished, bool)> {
-        let here = self.host.replicas.iter().filter(|replica| replica.is_here());
+    pub fn open_txns(&self) -> Vec<(Unfinished, bool)> {
+        let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
         let spare = |mut left: Unfinished| {
-            // To finish this transaction, a gateway would resend the step that crashes nodes. With
-            // a long lease it is left alone, and still shows among the prepared slots.
-            if self.host.core.outbox.answers.skips.stops(left.transaction.nonce) {
+            // Report a long lease, so that no gateway tries to finish the transaction by resending the skipped command
+            // that crashes nodes. The transaction is still listed as prepared.
+            if self.host.core.outbox.answers.skips.blocks_transaction(left.transaction.nonce) {
                 left.transaction.lease_ms = u32::MAX;
             }
             left
         };
-        here.flat_map(|it| it.machine.unfinished().map(|left| (spare(left), it.is_leader())))
+        here.flat_map(|it| it.machine.open_txns().map(|left| (spare(left), it.is_leader())))
             .collect()
     }
 
@@ -88,17 +87,17 @@ impl Reactor {
     pub fn status(&self, with_hash: bool) -> CoreStatus {
         let counters = self.host.core.outbox.counters();
         let (log_writes, log_bytes, waits) = self.host.core.persistence.totals();
-        let data = self.host.replicas.iter().map(|replica| replica.machine.data().bytes);
+        let data = self.host.replicas.iter().map(|replica| replica.machine.data_size().bytes);
         let pressure = &self.host.core.memory.pressure;
         CoreStatus {
             core: self.host.core.config.core,
             groups: self.statuses(with_hash),
-            state_bytes: self.host.core.held.state,
-            working_bytes: self.host.core.held.state.saturating_sub(data.sum()),
-            memory_max: self.host.core.shown_share(),
-            reserved_bytes: self.host.core.held.reserved,
+            state_bytes: self.host.core.usage.state,
+            working_bytes: self.host.core.usage.state.saturating_sub(data.sum()),
+            memory_max: self.host.core.displayed_share(),
+            reserved_bytes: self.host.core.usage.reserved,
             memory_full: self.host.core.is_out_of_memory(),
-            data_limit: (pressure.maxmemory, pressure.rule.is_some()),
+            data_limit: (pressure.maxmemory, pressure.eviction_config.is_some()),
             disk_full: self.host.core.persistence.is_full(),
             turns: self.turns,
             commands: counters.commands,
@@ -114,15 +113,15 @@ impl Reactor {
             log_reads: self.host.core.retention.reads(),
             log_segments: self.host.core.persistence.log().live_segments() as u64,
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
-            entries_in_memory_bytes: self.host.core.held.entries,
+            entries_in_memory_bytes: self.host.core.usage.entries,
             under_way_bytes: self.host.in_flight_bytes(),
             under_way_max: self.host.core.config.in_flight_bytes_max(),
             snapshots_frozen_bytes: self.host.core.snapshots.frozen_bytes(),
             images_bytes: self.host.core.memory.image_bytes,
-            snapshots_received_bytes: self.host.core.held.received,
+            snapshots_received_bytes: self.host.core.usage.incoming,
             unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
-            snapshots: self.host.core.snapshots.finished(),
-            makes_snapshot: self.host.core.snapshots.is_making(),
+            snapshots: self.host.core.snapshots.finished_count(),
+            makes_snapshot: self.host.core.snapshots.is_writing_any(),
             divergences: self.host.core.divergences.count(),
         }
     }
@@ -134,12 +133,12 @@ impl Reactor {
         let replicas: Vec<_> = cores.iter().flat_map(|it| it.statuses(false)).collect();
         let is_up = |node| node == core.config.node || core.peers.is_up(node);
         let needed = needed_replicas(&core.map, replicas.iter().collect(), &is_up);
-        needed.into_iter().filter_map(GroupStatus::trouble).collect()
+        needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
     }
 
     /// The bytes of the groups led here, and their commands since this was last asked. Takes up to a millisecond.
     pub fn take_usage(&mut self) -> CoreUsage {
-        self.search.read(&mut self.host)
+        self.usage_tracker.measure(&mut self.host)
     }
 
     /// Since when another node is up, if it is.
@@ -149,7 +148,7 @@ impl Reactor {
 
     /// The newest cluster version that another node supports, if it is up and has said so.
     pub fn version_known_by(&self, node: NodeId) -> Option<ClusterVersion> {
-        self.host.core.peers.said_by(node)
+        self.host.core.peers.reported_version(node)
     }
 
     /// How far the core is in applying the entries that it found in its log. The replica of a
@@ -162,28 +161,30 @@ impl Reactor {
                 || it.group == META
                 || owners.binary_search(&it.group.base()).is_ok()
         };
-        for replica in self.host.replicas.iter().filter(|it| it.is_here() && counts(it)) {
-            replica.catching_up.add_to(&mut replay, &replica.raft, replica.is_leader());
+        for replica in self.host.replicas.iter().filter(|it| it.is_hosted() && counts(it)) {
+            replica.catching_up.add_to_replay(&mut replay, &replica.raft, replica.is_leader());
         }
         replay
     }
 
     /// The bytes that the core holds in memory. Cheap.
     pub fn memory(&self) -> MemoryView {
-        let (held, overdrawn_max) = (self.host.core.held, self.host.core.config.overdrawn_max());
-        let (state, reserved, received) = (held.state, held.reserved, held.received);
+        let (held, overcommit_max) =
+            (self.host.core.usage, self.host.core.config.overcommit_bytes_max());
+        let (state_bytes, reserved_bytes, incoming_snapshot_bytes) =
+            (held.state, held.reserved, held.incoming);
         MemoryView {
-            state,
-            reserved,
-            images: self.host.core.memory.image_bytes,
-            received,
-            overdrawn_max,
+            state_bytes,
+            reserved_bytes,
+            image_bytes: self.host.core.memory.image_bytes,
+            incoming_snapshot_bytes,
+            overcommit_max,
         }
     }
 
     /// A view of each replica on this core, in no particular order. Cheap.
     pub fn replicas(&self) -> impl Iterator<Item = ReplicaView> {
-        self.host.replicas.iter().filter(|replica| replica.is_here()).map(Replica::view)
+        self.host.replicas.iter().filter(|replica| replica.is_hosted()).map(Replica::view)
     }
 
     /// The slots that groups led here are still to receive or to give up, each run with its owner by the map.
@@ -196,7 +197,7 @@ impl Reactor {
     }
 
     fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
-        let here = self.host.replicas.iter().filter(|replica| replica.is_here());
+        let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
         let evictable = self.host.core.memory.pressure.evictable();
         let mut statuses: Vec<_> =
             here.map(|replica| replica.status(with_hash, evictable)).collect();
@@ -215,18 +216,18 @@ impl Reactor {
 
     /// Makes the reactor refuse these commands instead of executing them. Every reactor of a
     /// cluster must be given the same ones before its first turn.
-    pub fn skip(&mut self, commands: &[CommandId]) {
-        self.host.core.outbox.answers.skips = Skips::new(commands);
+    pub fn skip_commands(&mut self, commands: &[CommandId]) {
+        self.host.core.outbox.answers.skips = SkippedCommands::new(commands);
     }
 
-    /// Whether, after `Input::HandOver`, every group led here is led elsewhere or cannot be.
+    /// Whether, after `Input::HandOverLeadership`, every group led here is led elsewhere or cannot be.
     pub fn has_handed_over(&self) -> bool {
         self.host.replicas.iter().all(Replica::has_handed_over)
     }
 
-    /// Whether the first map is about to be replaced by one that gathers the slots. On core 0 only.
+    /// Whether the first map is about to be replaced by one that concentrates the slots in few groups. On core 0 only.
     pub fn awaits_gathering(&self) -> bool {
-        self.placement.awaits_gathering(&self.host)
+        self.placement.awaits_slot_gathering(&self.host)
     }
 
     /// How the commands that were executed here are distributed over slots.
@@ -234,22 +235,22 @@ impl Reactor {
         self.host.core.outbox.answers.locality
     }
 
-    /// When a log write is due that was put off. Unlike the rest of [`Self::deadline`], it should not wait for a coarse timer.
+    /// Returns when a delayed log write is due. Unlike the rest of [`Self::deadline`], this needs a precise timer.
     pub fn write_due(&self) -> Option<Time> {
         self.host.core.persistence.write_due()
     }
 
-    /// When more followers are to be asked to confirm a read that waits. It should not wait for a coarse timer either.
+    /// Returns when more followers must be asked to confirm a pending read. This needs a precise timer.
     pub fn reads_due(&self) -> Option<Time> {
         self.host.reads_timers.next()
     }
 
-    /// When the requests go on that wait to share a round. It should not wait for a coarse timer either.
-    pub const fn beat_due(&self) -> Option<Time> {
-        self.host.core.beat.due()
+    /// Returns when the requests delayed for batching are released. This needs a precise timer.
+    pub const fn batch_due(&self) -> Option<Time> {
+        self.host.core.batcher.release_at()
     }
 
-    /// The epoch of the map that this core goes by.
+    /// Returns the epoch of this core's current shard map.
     pub fn map_epoch(&self) -> u64 {
         self.host.core.map.epoch
     }
@@ -267,21 +268,21 @@ impl Reactor {
 
     /// Whether nothing is in flight: no log bytes, no command or read that awaits its outcome.
     pub fn is_quiescent(&self) -> bool {
-        self.host.core.persistence.is_quiescent() && self.owes_nothing()
+        self.host.core.persistence.is_quiescent() && self.has_no_pending_requests()
     }
 
     /// Whether no command or read awaits its outcome here. The log may still be writing entries of
     /// groups led elsewhere.
-    pub fn owes_nothing(&self) -> bool {
+    pub fn has_no_pending_requests(&self) -> bool {
         self.host.core.outbox.is_empty()
             && self.host.merges.is_quiescent()
             && self.host.replicas.iter().all(Replica::is_quiescent)
     }
 
-    /// Asserts what must hold between the parts, after any turn. For tests and simulators.
+    /// Asserts the invariants that must hold after every event-loop turn. For tests and simulators.
     pub fn check_invariants(&self) {
         self.host.replicas.iter().for_each(Replica::check_invariants);
-        self.host.check_holdings();
+        self.host.check_usage();
     }
 
     /// The leader of `group`, as far as is known here; `None` while the replica here knows none.
@@ -300,18 +301,18 @@ impl Reactor {
         self.host.core.cluster_version()
     }
 
-    /// Whether the cluster's version lets work across groups be atomic; `None` while that is not known. In doubt a
-    /// gateway splits nothing: work that waits for the version fails with an error, and splitting would be silent.
-    pub fn can_commit_across(&self, now: Time) -> Option<bool> {
+    /// Whether the cluster version supports atomic cross-group commands; `None` while that is unknown. A gateway then
+    /// does not split such commands: waiting fails with an error at worst, while splitting silently loses atomicity.
+    pub fn supports_atomic_commit(&self, now: Time) -> Option<bool> {
         let has_holds = self.cluster_version().rules().has_holds()
-            || self.version_at_hand(now).rules().has_holds();
+            || self.imminent_version(now).rules().has_holds();
         (has_holds || self.host.core.peers.trusts_version).then_some(has_holds)
     }
 
-    /// The version that groups go by in a moment, if they do not yet. A new cluster begins with
-    /// version 1, which its first clients are not to meet.
-    pub fn version_at_hand(&self, now: Time) -> ClusterVersion {
-        version_at_hand(&self.host.core, now)
+    /// Returns the version that groups have or are about to upgrade to. A new cluster starts at version 1, which its
+    /// first clients should not see.
+    pub fn imminent_version(&self, now: Time) -> ClusterVersion {
+        imminent_version(&self.host.core, now)
     }
 
     /// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
@@ -322,7 +323,7 @@ impl Reactor {
         wall_clock_lag(&self.host, now)
     }
 
-    /// Lets log time go on from the last entries at `now`. Only before the first step.
+    /// Restarts log time from the last entries' timestamps as of `now`. Only valid before the first input.
     pub fn restart_log_time(&mut self, now: Time) {
         restart_log_time(&mut self.host, now);
     }

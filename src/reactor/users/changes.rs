@@ -1,4 +1,4 @@
-//! The shard master's part: it logs a new table, and answers once the table has spread.
+//! The shard master's side of a user table change: it logs the table, and answers once enough nodes have it.
 
 use sunstar_base::limits::USER_TABLE_MAX;
 use sunstar_base::settings::ClusterSettings;
@@ -7,31 +7,31 @@ use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
 use super::spreading::is_majority;
-use super::state::{Spreading, Users};
-use crate::admin::{Administration, Asker};
+use super::state::{PendingChange, Users};
+use crate::admin::{Administration, Caller};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{GroupReason, GroupRefusal, refusal};
 use crate::messages::master::PlacementView;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::proposed::Awaited;
+use crate::state::clients::proposed::Pending;
 use crate::state::master::Decision;
 
 /// How long a change of users waits for every node that is up. After that a majority of each group
 /// suffices.
-const ALL_NODES_TIME: Micros = Micros::from_secs(2);
+const ALL_NODES_TIMEOUT: Micros = Micros::from_secs(2);
 /// How long a change of users may take to spread. By then its sender has given up, and gets no
 /// answer.
-const ANSWER_TIME: Micros = Micros::from_secs(5);
+const PROPAGATION_TIMEOUT: Micros = Micros::from_secs(5);
 
 impl Users {
-    /// Proposes a new table of users in group 0, whose leader is the replica at `i`.
+    /// Proposes a new user table in group 0, whose leader is the replica at `i`.
     pub(crate) fn propose(
         &mut self,
         host: &mut Host,
         now: Time,
         i: usize,
-        asker: Asker,
+        asker: Caller,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
         let version = host.replicas[i].machine.version();
@@ -49,14 +49,13 @@ impl Users {
             ));
         }
         let order = Order::SetUsers { version: table.version, table: &table.bytes };
-        let (term, index) = host.propose_order(now, i, &order)?;
+        let (term, index) = host.propose_control(now, i, &order)?;
         self.proposed.push(term, index, asker);
         Ok(())
     }
 
-    /// After group 0, the replica at `i`, has applied entries: adopts a new table, and settles the
-    /// proposed changes.
-    pub(crate) fn note(
+    /// After group 0, the replica at `i`, applied entries: adopts a new user table, and resolves the proposed changes.
+    pub(crate) fn after_apply(
         &mut self,
         host: &mut Host,
         administration: &mut Administration,
@@ -65,67 +64,68 @@ impl Users {
         decisions: &[Decision],
     ) {
         let (replica, held) = (&host.replicas[i], self.table.version);
-        self.is_stale |= !self.has_quorum;
+        self.needs_review |= !self.has_quorum;
         let applied = replica.applied_index();
         if let Some(table) = replica.shard_master.users().filter(|it| it.version > held).cloned() {
             self.adopt(&mut host.core, &table);
         }
-        while let Some(Awaited { term, index, by: asker }) = self.proposed.take_upto(applied) {
+        while let Some(Pending { term, index, waiter: caller }) = self.proposed.take_upto(applied) {
             match decisions
                 .iter()
                 .find(|it| (it.term, it.index) == (term, index))
                 .map(|it| &it.result)
             {
                 Some(&Ok(Some(version))) => {
-                    self.spreading.push(Spreading { asker, version, since: now });
+                    self.unsynced.push(PendingChange { caller, version, applied_at: now });
                 }
                 Some(_) => {
                     let message = "another change came first".to_owned();
                     administration.answer_placement(
                         &mut host.core,
-                        asker,
+                        caller,
                         Err(refusal(GroupReason::UnderWay, message)),
                     );
                 }
-                // The entry was replaced, or is inside a snapshot. Silence leaves the outcome unknown.
+                // The entry was replaced or is covered by a snapshot. Its outcome is unknown, so no answer is sent.
                 None => {}
             }
             self.review_soon();
         }
     }
 
-    pub(super) fn answer_spread_changes(
+    pub(super) fn answer_propagated(
         &mut self,
         core: &mut Core,
         administration: &mut Administration,
         now: Time,
     ) {
-        for change in std::mem::take(&mut self.spreading) {
-            if self.has_spread(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
-                administration.answer_placement(core, change.asker, Ok(PlacementView::default()));
-            } else if now < change.since + ANSWER_TIME {
-                self.spreading.push(change);
+        for change in std::mem::take(&mut self.unsynced) {
+            if self.is_synced(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
+                administration.answer_placement(core, change.caller, Ok(PlacementView::default()));
+            } else if now < change.applied_at + PROPAGATION_TIMEOUT {
+                self.unsynced.push(change);
             }
         }
     }
 
-    fn has_spread(
+    fn is_synced(
         &self,
         core: &Core,
-        &Spreading { version, since, .. }: &Spreading,
+        &PendingChange { version, applied_at, .. }: &PendingChange,
         now: Time,
     ) -> bool {
         let enforces = |node| self.progress(core, node).is_some_and(|it| it.applied >= version);
         let keeps =
             |node| self.progress(core, node).is_some_and(|it| it.applied.min(it.stored) >= version);
-        let mut reached = core.peers.nodes().into_iter().chain([core.config.node]);
-        (now >= since + ALL_NODES_TIME || reached.all(enforces))
-            && self.configurations(core).all(|it| is_majority(it, keeps))
+        let mut reached = core.peers.up_nodes().into_iter().chain([core.config.node]);
+        (now >= applied_at + ALL_NODES_TIMEOUT || reached.all(enforces))
+            && self.required_quorums(core).all(|it| is_majority(it, keeps))
     }
 
     /// The members of every group that must store a change, as far as they are known here.
-    fn configurations<'a>(&self, core: &'a Core) -> impl Iterator<Item = &'a Configuration> {
-        let groups = core.map.all_groups().filter(|info| !self.exempt.contains(&info.id.base()));
+    fn required_quorums<'a>(&self, core: &'a Core) -> impl Iterator<Item = &'a Configuration> {
+        let groups =
+            core.map.all_groups().filter(|info| !self.exempt_groups.contains(&info.id.base()));
         groups.filter_map(|info| Some(&core.directory.find(info.id)?.configuration))
     }
 }

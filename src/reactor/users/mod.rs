@@ -1,6 +1,7 @@
 //! How the table of users reaches every core, and when a core may trust its copy. It also holds the cluster's settings.
 //!
-//! Owns [`Users`](state::Users). Offers `Effects::users` to whoever admits clients, and takes `changes` for the shard master.
+//! Owns [`Users`](state::Users). Emits `Effects::user_table` for authenticating clients, and handles `changes` on the shard
+//! master.
 //!
 //! ```text
 //!  group 0's log ──▶ core 0 ──▶ the other cores, and the disk

@@ -1,4 +1,4 @@
-//! Every node's part: it notices a newer table, fetches it, stores it and says so.
+//! Propagates the user table: each node detects a newer version, fetches it, stores it and announces its progress.
 
 use std::cell::LazyCell;
 
@@ -10,7 +10,7 @@ use sunstar_raft::Configuration;
 use sunstar_wire::peer::{PeerBody, UsersMessage};
 use sunstar_wire::pubsub::Notifications;
 
-use super::state::{Progress, Users};
+use super::state::{TableVersions, Users};
 use crate::admin::Administration;
 use crate::core::Core;
 use crate::effects::{CoreMessage, CoreSend, Effects};
@@ -19,46 +19,46 @@ use crate::messages::users::UsersUpdate;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The pauses before a node that has not answered is asked again.
-const ASKS: Backoff = Backoff::from_millis(200, 800);
+const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 800);
 
 impl Users {
-    /// Adopts the table of users that was on the disk at the start.
-    pub(crate) fn found(&mut self, core: &mut Core, table: &UserTable) {
-        (self.stored, self.writing) = (table.version, table.version);
+    /// Adopts the user table that was on the disk at the start.
+    pub(crate) fn load_stored(&mut self, core: &mut Core, table: &UserTable) {
+        (self.stored, self.writing_version) = (table.version, table.version);
         self.adopt(core, table);
     }
 
-    /// Notes the `version` of the table that another node's batch names, and has that table fetched
-    /// if it is newer.
-    pub(crate) fn heard_of(&mut self, core: &mut Core, from: NodeId, version: u64) {
+    /// Records the `version` of the table that another node's batch names, and has that table fetched if it is newer.
+    pub(crate) fn handle_peer_version(&mut self, core: &mut Core, from: NodeId, version: u64) {
         let is_first_core = core.config.core == CoreId(0);
-        if is_first_core && self.nodes.get(&from).is_none_or(|node| node.held < version) {
-            self.nodes.entry(from).or_default().held = version;
-            self.is_stale = true;
+        if is_first_core && self.node_versions.get(&from).is_none_or(|node| node.received < version)
+        {
+            self.node_versions.entry(from).or_default().received = version;
+            self.needs_review = true;
         }
-        if version <= self.heard.max(self.table.version) {
+        if version <= self.highest_seen_version.max(self.table.version) {
             return;
         }
-        (self.heard, self.is_stale) = (version, true);
+        (self.highest_seen_version, self.needs_review) = (version, true);
         if is_first_core {
             self.send(core, from, true, false);
         } else {
-            tell_first_core(core, UsersUpdate::Heard(from, version));
+            send_to_first_core(core, UsersUpdate::PeerVersion(from, version));
         }
     }
 
-    /// Forgets what a lost node has said, which may be outdated by the time it is back. Before
-    /// version 3 there are no changes to miss, and an older program would not answer the question.
-    pub(crate) fn contact_lost(&mut self, core: &Core, node: NodeId) {
+    /// Forgets an unreachable node's user table versions, which may become stale. Before cluster version 3 they are
+    /// kept, because users cannot change and an older program would not answer a new query.
+    pub(crate) fn handle_node_down(&mut self, core: &Core, node: NodeId) {
         if core.cluster_version().rules().has_users() {
-            self.nodes.remove(&node);
+            self.node_versions.remove(&node);
         }
         self.review_soon();
     }
 
-    pub(crate) fn message(&mut self, core: &mut Core, from: NodeId, message: &UsersMessage<'_>) {
+    pub(crate) fn receive(&mut self, core: &mut Core, from: NodeId, message: &UsersMessage<'_>) {
         let &UsersMessage { held, applied, stored, asks, table } = message;
-        let node = self.nodes.entry(from).or_default();
+        let node = self.node_versions.entry(from).or_default();
         (node.applied, node.stored) = (node.applied.max(applied), node.stored.max(stored));
         self.review_soon();
         if !table.is_empty() {
@@ -73,11 +73,14 @@ impl Users {
         self.review_soon();
         match update {
             UsersUpdate::Table(table) => self.adopt(core, &table),
-            UsersUpdate::Contact(has_quorum, heard) => {
-                (self.has_quorum, self.heard) = (has_quorum, self.heard.max(heard));
+            UsersUpdate::QuorumStatus(has_quorum, heard) => {
+                (self.has_quorum, self.highest_seen_version) =
+                    (has_quorum, self.highest_seen_version.max(heard));
             }
             UsersUpdate::Applied(version) => _ = self.cores.insert(from, version),
-            UsersUpdate::Heard(node, version) => self.heard_of(core, node, version),
+            UsersUpdate::PeerVersion(node, version) => {
+                self.handle_peer_version(core, node, version)
+            }
         }
     }
 
@@ -89,12 +92,12 @@ impl Users {
         self.review_soon();
         core.peers.users_version = table.version;
         let settings = ClusterSettings::in_table(&table.bytes);
-        core.limit_memory(&settings);
-        core.broker.configure(Notifications::stored(table.version, &settings));
+        core.apply_memory_settings(&settings);
+        core.broker.configure(Notifications::from_settings(table.version, &settings));
         if core.config.core == CoreId(0) {
-            tell_other_cores(core, &UsersUpdate::Table(table.clone()));
+            broadcast_to_cores(core, &UsersUpdate::Table(table.clone()));
         } else {
-            tell_first_core(core, UsersUpdate::Applied(table.version));
+            send_to_first_core(core, UsersUpdate::Applied(table.version));
         }
     }
 
@@ -109,45 +112,46 @@ impl Users {
         effects: &mut Effects,
     ) {
         let revision = host.core.directory.revision();
-        let is_due = self.ask_at.take_if(|at| *at <= now).is_some();
-        if !self.is_stale && !is_due && self.revision == revision {
+        let is_due = self.next_query_at.take_if(|at| *at <= now).is_some();
+        if !self.needs_review && !is_due && self.directory_revision == revision {
             return;
         }
-        if self.is_stale {
-            // A node serves no keys while it waits here, so any news ends the backing off.
-            (self.repeats, self.ask_at) = (0, self.ask_at.map(|at| at.min(now + ASKS.first)));
+        if self.needs_review {
+            // Reset the backoff on any change, because a node serves no keys while its user table is unconfirmed.
+            (self.query_retries, self.next_query_at) =
+                (0, self.next_query_at.map(|at| at.min(now + QUERY_BACKOFF.first)));
         } else if is_due {
-            self.repeats = self.repeats.saturating_add(1);
+            self.query_retries = self.query_retries.saturating_add(1);
         }
-        (self.is_stale, self.revision) = (false, revision);
+        (self.needs_review, self.directory_revision) = (false, revision);
         if host.core.config.core == CoreId(0) {
-            self.review_contact(host);
+            self.update_quorum(host);
             self.store_and_announce(&mut host.core, effects);
-            self.answer_spread_changes(&mut host.core, administration, now);
+            self.answer_propagated(&mut host.core, administration, now);
             self.ask_nodes(&mut host.core, now, is_due);
         }
         let state = (self.table.version, self.freshness());
-        if self.published.replace(state) != Some(state) {
-            effects.users = Some((self.table.clone(), state.1));
+        if self.published_version.replace(state) != Some(state) {
+            effects.user_table = Some((self.table.clone(), state.1));
         }
     }
 
-    fn review_contact(&mut self, host: &mut Host) {
+    fn update_quorum(&mut self, host: &mut Host) {
         let is_heard = |node| self.progress(&host.core, node).is_some();
-        let has_quorum = witnesses(&host.core).any(|it| is_majority(it, is_heard))
-            && !self.replays_users(host)
+        let has_quorum = witness_groups(&host.core).any(|it| is_majority(it, is_heard))
+            && !self.awaits_replay(host)
             || is_planted(PlantedBug::UsersTrustedAlone);
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum
-            || self.heard > self.table.version
+            || self.highest_seen_version > self.table.version
         {
-            let update = UsersUpdate::Contact(has_quorum, self.heard);
-            tell_other_cores(&mut host.core, &update);
+            let update = UsersUpdate::QuorumStatus(has_quorum, self.highest_seen_version);
+            broadcast_to_cores(&mut host.core, &update);
         }
     }
 
     /// Whether the table is not known until group 0 has replayed its log. A node that alone holds
     /// group 0 has only that log to tell a lost file from users that were never changed.
-    fn replays_users(&self, host: &Host) -> bool {
+    fn awaits_replay(&self, host: &Host) -> bool {
         let replica =
             host.position(META).map(|i| &host.replicas[i]).filter(|_| self.table.version == 0);
         replica.is_some_and(|it| {
@@ -159,12 +163,12 @@ impl Users {
     /// Stores a new table, and announces this node's progress. The table is enforced before it is
     /// stored: a full disk must not keep a revoked password alive.
     fn store_and_announce(&mut self, core: &mut Core, effects: &mut Effects) {
-        let own = self.own(core.config.smp);
-        if std::mem::replace(&mut self.writing, own.held) < own.held {
+        let own = self.own_progress(core.config.smp);
+        if std::mem::replace(&mut self.writing_version, own.received) < own.received {
             effects.users_write = Some(self.table.clone());
         }
         if std::mem::replace(&mut self.announced, own) != own {
-            for node in core.peers.audience() {
+            for node in core.peers.broadcast_targets() {
                 self.send(core, node, false, false);
             }
         }
@@ -172,30 +176,31 @@ impl Users {
 
     /// Asks the nodes whose progress is missing, again and again, since messages may be lost.
     fn ask_nodes(&mut self, core: &mut Core, now: Time, is_due: bool) {
-        let awaited = self.spreading.last().map_or(0, |change| change.version);
-        let mut nodes = core.peers.audience();
-        nodes.retain(|node| match self.nodes.get(node) {
-            _ if self.heard > self.table.version => true,
+        let awaited = self.unsynced.last().map_or(0, |change| change.version);
+        let mut nodes = core.peers.broadcast_targets();
+        nodes.retain(|node| match self.node_versions.get(node) {
+            _ if self.highest_seen_version > self.table.version => true,
             Some(progress) => progress.applied.min(progress.stored) < awaited,
             None => !self.has_quorum || awaited > 0,
         });
         let waits = !nodes.is_empty() || awaited > 0;
-        self.ask_at = waits.then(|| self.ask_at.unwrap_or(now + ASKS.after(self.repeats)));
+        self.next_query_at = waits
+            .then(|| self.next_query_at.unwrap_or(now + QUERY_BACKOFF.after(self.query_retries)));
         for node in nodes.into_iter().filter(|_| is_due) {
             self.send(core, node, true, false);
         }
     }
 
-    /// The progress of `node`, if it is this one, or is up and has reported.
-    pub(super) fn progress(&self, core: &Core, node: NodeId) -> Option<Progress> {
+    /// Returns the user table versions of `node`, if it is this node, or is up and has reported them.
+    pub(super) fn progress(&self, core: &Core, node: NodeId) -> Option<TableVersions> {
         if node == core.config.node {
-            return Some(self.own(core.config.smp));
+            return Some(self.own_progress(core.config.smp));
         }
-        self.nodes.get(&node).copied().filter(|_| core.peers.is_up(node))
+        self.node_versions.get(&node).copied().filter(|_| core.peers.is_up(node))
     }
 
     fn send(&self, core: &mut Core, to: NodeId, asks: bool, with_table: bool) {
-        let Progress { held, applied, stored } = self.own(core.config.smp);
+        let TableVersions { received: held, applied, stored } = self.own_progress(core.config.smp);
         let table = if with_table { &self.table.bytes[..] } else { &[] };
         let body = PeerBody::Users(UsersMessage { held, applied, stored, asks, table });
         core.peers.send_body(to, META, Term(0), &body);
@@ -208,7 +213,7 @@ impl Users {
 /// Until a group is announced, only its founders are known. They prove nothing if the members have
 /// changed since, or if this node is one of them and has another disk by now: alone, it would take
 /// its empty table for the cluster's.
-fn witnesses(core: &Core) -> impl Iterator<Item = &Configuration> {
+fn witness_groups(core: &Core) -> impl Iterator<Item = &Configuration> {
     let owners = LazyCell::new(|| core.map.owning_groups());
     let is_witness =
         move |it: &&GroupInfo| it.id == META || owners.binary_search(&it.id.base()).is_ok();
@@ -220,13 +225,13 @@ fn witnesses(core: &Core) -> impl Iterator<Item = &Configuration> {
     })
 }
 
-fn tell_first_core(core: &mut Core, update: UsersUpdate) {
-    let message = CoreMessage::Users(Box::new(update));
-    core.forwards.push(CoreSend { to: CoreId(0), message });
+fn send_to_first_core(core: &mut Core, update: UsersUpdate) {
+    let message = CoreMessage::UserSync(Box::new(update));
+    core.core_sends.push(CoreSend { to: CoreId(0), message });
 }
 
-fn tell_other_cores(core: &mut Core, update: &UsersUpdate) {
-    core.tell_other_cores(|| CoreMessage::Users(Box::new(update.clone())));
+fn broadcast_to_cores(core: &mut Core, update: &UsersUpdate) {
+    core.broadcast_to_cores(|| CoreMessage::UserSync(Box::new(update.clone())));
 }
 
 /// Whether the nodes that `count` are a majority, of both halves in a joint configuration.

@@ -1,102 +1,102 @@
-//! What a core knows of the table of users, here and on other nodes.
+//! What a core knows of the user table, here and on other nodes.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Freshness, GroupId, NodeId, Time, UserTable};
 
-use crate::admin::Asker;
-use crate::state::clients::proposed::Proposed;
+use crate::admin::Caller;
+use crate::state::clients::proposed::PendingProposals;
 
 #[derive(Default)]
 pub(crate) struct Users {
     pub(super) table: UserTable,
-    /// The highest version of the table that another node has named.
-    pub(super) heard: u64,
-    /// A majority of group 0, or of one that owns slots, is in `nodes` and up. Core 0 decides.
+    /// The highest user table version that another node has announced.
+    pub(super) highest_seen_version: u64,
+    /// Whether a majority of group 0, or of any group with slots, is up and has reported. Core 0 decides this.
     pub(super) has_quorum: bool,
-    /// The version and freshness that were last put into `Effects::users`.
-    pub(super) published: Option<(u64, Freshness)>,
-    /// Something has happened since the last review.
-    pub(super) is_stale: bool,
+    /// The version and freshness that were last put into `Effects::user_table`.
+    pub(super) published_version: Option<(u64, Freshness)>,
+    /// Whether an event since the last review requires another one.
+    pub(super) needs_review: bool,
 
     // The following fields are used on core 0 only.
-    /// The version on the disk; `stored <= writing <= table.version`.
+    /// The table version on disk; `stored_version <= writing_version <= table.version`.
     pub(super) stored: u64,
-    pub(super) writing: u64,
+    pub(super) writing_version: u64,
     /// The version that each other core enforces.
     pub(super) cores: VecMap<CoreId, u64>,
-    /// The nodes that were heard since they were last lost.
-    pub(super) nodes: VecMap<NodeId, Progress>,
+    /// The table versions of each node that has reported since it was last down.
+    pub(super) node_versions: VecMap<NodeId, TableVersions>,
     /// This node's progress, as last announced to the others.
-    pub(super) announced: Progress,
+    pub(super) announced: TableVersions,
     /// The directory's revision at the last review.
-    pub(super) revision: u64,
-    /// When unanswered questions are repeated.
-    pub(super) ask_at: Option<Time>,
-    /// How often they were repeated since anything changed.
-    pub(super) repeats: u32,
+    pub(super) directory_revision: u64,
+    /// When to next query the nodes that have not reported their table versions.
+    pub(super) next_query_at: Option<Time>,
+    /// The number of times that the queries were repeated since the last change, for backoff.
+    pub(super) query_retries: u32,
     /// The changes that are in group 0's log and not applied yet.
-    pub(super) proposed: Proposed<Asker>,
+    pub(super) proposed: PendingProposals<Caller>,
     /// Changes that were applied, and are answered once they have spread.
-    pub(super) spreading: Vec<Spreading>,
-    /// The groups for which those changes do not wait, because they serve no slots.
-    pub(super) exempt: BTreeSet<GroupId>,
+    pub(super) unsynced: Vec<PendingChange>,
+    /// The groups that need not store a change of users before it is answered, because they serve no slots.
+    pub(super) exempt_groups: BTreeSet<GroupId>,
 }
 
-/// The versions of the table of users that one node has, enforces and has stored.
+/// The versions of the user table that one node has, enforces and has stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(super) struct TableVersions {
     /// The version that the node's core 0 has.
-    pub(super) held: u64,
+    pub(super) received: u64,
     /// The version that all cores of the node enforce.
     pub(super) applied: u64,
     pub(super) stored: u64,
 }
 
-pub(super) struct Spreading {
-    pub(super) asker: Asker,
+pub(super) struct PendingChange {
+    pub(super) caller: Caller,
     pub(super) version: u64,
-    pub(super) since: Time,
+    pub(super) applied_at: Time,
 }
 
 impl Users {
     pub(crate) const fn deadline(&self) -> Option<Time> {
-        self.ask_at
+        self.next_query_at
     }
 
-    /// Schedules a review of the table of users for the end of the turn.
+    /// Schedules a review of the user table for the end of the event-loop turn.
     pub(crate) const fn review_soon(&mut self) {
-        self.is_stale = true;
+        self.needs_review = true;
     }
 
-    /// Whether a change waits here until it has spread.
-    pub(crate) const fn is_spreading(&self) -> bool {
-        !self.spreading.is_empty()
+    /// Whether a change of users is waiting to reach enough nodes.
+    pub(crate) const fn is_propagating(&self) -> bool {
+        !self.unsynced.is_empty()
     }
 
-    /// Takes the groups that the shard master knows to serve no slots.
-    pub(crate) fn exempt(&mut self, groups: BTreeSet<GroupId>) {
-        self.is_stale |= self.exempt != groups;
-        self.exempt = groups;
+    /// Sets the groups that a change of users need not reach, because they serve no slots.
+    pub(crate) fn set_exempt_groups(&mut self, groups: BTreeSet<GroupId>) {
+        self.needs_review |= self.exempt_groups != groups;
+        self.exempt_groups = groups;
     }
 
-    pub(crate) fn written(&mut self, version: u64) {
-        (self.stored, self.is_stale) = (self.stored.max(version), true);
+    pub(crate) fn mark_stored(&mut self, version: u64) {
+        (self.stored, self.needs_review) = (self.stored.max(version), true);
     }
 
     pub(super) const fn freshness(&self) -> Freshness {
         match self.has_quorum {
-            _ if self.heard > self.table.version => Freshness::Outdated,
+            _ if self.highest_seen_version > self.table.version => Freshness::Outdated,
             true => Freshness::Current,
             false => Freshness::Unconfirmed,
         }
     }
 
-    /// The progress of this node, which has `smp` cores.
-    pub(super) fn own(&self, smp: u16) -> Progress {
-        let held = self.table.version;
+    /// Returns the user table versions of this node, which has `smp` cores.
+    pub(super) fn own_progress(&self, smp: u16) -> TableVersions {
+        let received = self.table.version;
         let others = (1..smp).map(|core| self.cores.get(&CoreId(core)).copied().unwrap_or(0));
-        Progress { held, applied: others.fold(held, u64::min), stored: self.stored }
+        TableVersions { received, applied: others.fold(received, u64::min), stored: self.stored }
     }
 }

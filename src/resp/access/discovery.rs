@@ -1,6 +1,6 @@
-//! What `sentinel-without-password` allows: all that a library sends a Sentinel, and nothing that shows or changes data.
+//! The commands that `sentinel-without-password` allows: those that libraries send to a Sentinel. None accesses data.
 //!
-//! A subscription without a login is kept out of the tables of Pub/Sub, so it hears only the node's own announcements,
+//! An unauthenticated subscription is kept out of the Pub/Sub tables, so it receives only the node's own announcements,
 //! whatever its pattern.
 
 use sunstar_base::glob;
@@ -8,15 +8,15 @@ use sunstar_commands::{Command, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::node::{SentinelEvent, WITHOUT_PASSWORD};
+use crate::node::{NO_PASSWORD_SETTING, SentinelEvent};
 use crate::protocol::Args;
 
-/// Subscriptions of a connection without a login, at most, and the bytes of each name.
+/// The limits for an unauthenticated connection: its number of subscriptions, and the length of each name.
 const SUBSCRIPTIONS_MAX: usize = 32;
-const NAME_MAX: usize = 64;
+const CHANNEL_NAME_MAX: usize = 64;
 
-/// Whether a command needs no right, because it only serves to find the master.
-pub(super) fn is_discovery(
+/// Whether a command needs no permission, because it only serves to find the master.
+pub(super) fn is_discovery_command(
     cx: &Context,
     state: &Connection,
     called: &'static Command,
@@ -24,7 +24,7 @@ pub(super) fn is_discovery(
 ) -> bool {
     let is_open = match called.id {
         _ if called.container().id == Id::SENTINEL => true,
-        // A user's subscription hears what clients publish, so it needs the user's rights.
+        // An authenticated subscription receives published messages, so it needs the user's permissions.
         _ if state.auth.login.is_some() => false,
         Id::PING | Id::CLIENT_SETNAME | Id::CLIENT_SETINFO | Id::UNSUBSCRIBE | Id::PUNSUBSCRIBE => {
             true
@@ -35,12 +35,13 @@ pub(super) fn is_discovery(
         }),
         _ => false,
     };
-    is_open && cx.is_on(WITHOUT_PASSWORD)
+    is_open && cx.is_setting_enabled(NO_PASSWORD_SETTING)
 }
 
-/// Whether a client without a login may subscribe. One name must be a Sentinel's, or a forgotten password would go unnoticed.
+/// Whether a client without a login may subscribe. A Sentinel channel is required, or a missing password would go
+/// unnoticed.
 fn may_subscribe(state: &Connection, args: Args<'_>, is_event: impl Fn(&[u8]) -> bool) -> bool {
     state.subscriptions().iter().sum::<usize>() + args.len() - 1 <= SUBSCRIPTIONS_MAX
-        && args.from(1).all(|name| name.len() <= NAME_MAX)
-        && args.from(1).any(is_event)
+        && args.iter_from(1).all(|name| name.len() <= CHANNEL_NAME_MAX)
+        && args.iter_from(1).any(is_event)
 }

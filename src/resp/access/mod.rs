@@ -1,14 +1,14 @@
-//! Who may run which command. The users are `sunstar_acl`'s; here they meet the table of commands.
+//! Access control: checks the users of `sunstar_acl` against the command table.
 //!
-//! `rights` says what each command demands of a user. `checks` applies that to Redis clients, and `native` to the frames of
-//! native clients. `discovery` says what clients of Sentinel may do without a right.
+//! `rights` defines the permissions that each command requires. `checks` enforces them for Redis clients, and `native`
+//! for native clients. `discovery` lists the commands that Sentinel clients may run without permission.
 
 mod checks;
 mod discovery;
 mod native;
 mod rights;
 
-pub(crate) use checks::{Access, audit};
-pub use native::{NativeClient, Screened};
-pub use rights::catalogue;
-pub(crate) use rights::{check, check_again};
+pub(crate) use checks::{AccessControl, audit};
+pub use native::{Decision, NativeClient};
+pub use rights::acl_lookup;
+pub(crate) use rights::{check, recheck_calls};

@@ -1,11 +1,11 @@
-//! Checks a native client's frames. Each operation needs the rights of the Redis command that does the same.
+//! Checks a native client's frames. Each operation needs the permissions of the equivalent Redis command.
 //!
-//! No node sees a staged call whole. So a restricted user's rights are written into the step that runs it, for the group
-//! to check. Its calls also get an owner of its own, and it may name no other owner's pieces.
+//! No node sees the whole of a staged (chunked) call, so a restricted user's permissions are added to the step that
+//! runs it, for the group to check. Each such user also has its own owner ID, and may not name another owner's chunks.
 
 use std::net::SocketAddr;
 
-use sunstar_acl::{Demand, Guard, Login, SessionCipher, User};
+use sunstar_acl::{Acl, CommandRequest, Login, SessionCipher, User};
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::stage::{Envelope, Owner, Stage, operations_of};
@@ -23,76 +23,76 @@ use sunstar_wire::frame::{Frame, FrameKind, trusted_frames};
 
 use super::rights::{Violation, check, check_call, grants_of};
 
-/// A native client that was let in.
+/// An authenticated native client.
 #[derive(Debug)]
 pub struct NativeClient {
     login: Login,
     address: SocketAddr,
     /// The cipher that hides the real session IDs from a restricted user.
     cipher: Option<SessionCipher>,
-    /// Whether the guard had the current users when the client was last renewed.
-    freshness: Freshness,
+    /// Whether this core's ACL users were current when the client's login was last revalidated.
+    users_freshness: Freshness,
 }
 
-/// What becomes of a native client's frame after its check.
+/// The result of checking a native client's frame.
 #[derive(Debug)]
-pub enum Screened {
+pub enum Decision {
     /// The frame goes to the reactor.
     Passed,
-    /// This frame goes to the reactor instead.
+    /// The reactor receives this rewritten frame in place of the original.
     Replaced(AlignedBuf),
-    /// This reply goes to the client.
+    /// The frame is rejected with this reply.
     Refused(Vec<u8>),
 }
 
 impl NativeClient {
-    /// A client that `guard` has admitted.
-    pub fn new(guard: &Guard, login: Login, address: SocketAddr) -> Self {
+    /// Creates the state of a client that `guard` has authenticated.
+    pub fn new(guard: &Acl, login: Login, address: SocketAddr) -> Self {
         let cipher = (!login.is_unrestricted()).then(|| guard.session_cipher(login.user()));
-        Self { login, address, cipher, freshness: guard.freshness() }
+        Self { login, address, cipher, users_freshness: guard.freshness() }
     }
 
-    /// This client with its rights after the guard has changed; `None` if its connection is to be closed.
-    pub fn renewed(&self, guard: &Guard) -> Option<Self> {
-        Some(Self::new(guard, guard.renew(&self.login)?, self.address))
+    /// Returns this client with updated permissions after an ACL change, or `None` if it must be disconnected.
+    pub fn refresh(&self, guard: &Acl) -> Option<Self> {
+        Some(Self::new(guard, guard.refresh(&self.login)?, self.address))
     }
 
-    /// Whether [`screen`](Self::screen) would pass every frame.
+    /// Whether [`authorize`](Self::authorize) would pass every frame.
     #[inline]
     pub fn needs_no_check(&self) -> bool {
-        self.cipher.is_none() && self.freshness == Freshness::Current
+        self.cipher.is_none() && self.users_freshness == Freshness::Current
     }
 
-    /// Checks a frame against the client's rights.
+    /// Checks a frame against the client's permissions.
     ///
     /// # Errors
     /// If the frame is not a request.
-    pub fn screen(
+    pub fn authorize(
         &self,
-        guard: &mut Guard,
+        guard: &mut Acl,
         frame: &Frame<'_>,
         now: Time,
-    ) -> Result<Screened, WireError> {
+    ) -> Result<Decision, WireError> {
         if frame.kind == FrameKind::Backup {
-            return Ok(self.screen_backup(guard, &BackupRequest::parse(frame)?, now));
+            return Ok(self.check_backup(guard, &BackupRequest::parse(frame)?, now));
         }
         let request = parse_request(frame)?;
         let denials = match request {
-            Request::Map { .. } => return Ok(Screened::Passed),
-            _ if self.freshness != Freshness::Current => {
-                return Ok(refused(route(frame)?, Outcome::NotLeader, ReplyBuilder::new()));
+            Request::Map { .. } => return Ok(Decision::Passed),
+            _ if self.users_freshness != Freshness::Current => {
+                return Ok(rejection(route(frame)?, Outcome::NotLeader, ReplyBuilder::new()));
             }
-            Request::Read(batch) => self.denials(guard, batch.operations(), now),
-            Request::Write(batch) => self.denials(guard, batch.operations(), now),
+            Request::Read(batch) => self.denial_replies(guard, batch.operations(), now),
+            Request::Write(batch) => self.denial_replies(guard, batch.operations(), now),
             Request::OpenSession { .. } | Request::CloseSession { .. } => None,
         };
         match denials {
-            Some(answers) => Ok(refused(route(frame)?, Outcome::Denied, answers)),
-            None => self.rewritten(request),
+            Some(answers) => Ok(rejection(route(frame)?, Outcome::Denied, answers)),
+            None => self.rewrite_request(request),
         }
     }
 
-    /// The reactor's replies as this client may see them.
+    /// Encrypts the session IDs in the reactor's replies if the user is restricted.
     pub fn conceal_sessions(&self, mut replies: Vec<u8>) -> Vec<u8> {
         let Some(cipher) = &self.cipher else { return replies };
         let frames = AlignedBuf::copy_of(&replies);
@@ -109,35 +109,36 @@ impl NativeClient {
         replies
     }
 
-    fn screen_backup(&self, guard: &mut Guard, backup: &BackupRequest, now: Time) -> Screened {
-        let outcome = if self.freshness != Freshness::Current {
+    fn check_backup(&self, guard: &mut Acl, backup: &BackupRequest, now: Time) -> Decision {
+        let outcome = if self.users_freshness != Freshness::Current {
             Outcome::NotLeader
-        } else if self.login.user().permits(Demand::administration(), Some(KeyAccess::READ)) {
-            return Screened::Passed;
+        } else if self.login.user().permits(CommandRequest::administration(), Some(KeyAccess::READ))
+        {
+            return Decision::Passed;
         } else {
-            self.log(guard, Violation::command(b"backup"), now);
+            self.log_denial(guard, Violation::command(b"backup"), now);
             Outcome::Denied
         };
-        refused((backup.request, backup.group), outcome, ReplyBuilder::new())
+        rejection((backup.request, backup.group), outcome, ReplyBuilder::new())
     }
 
-    fn log(&self, guard: &mut Guard, refusal: Violation, now: Time) {
+    fn log_denial(&self, guard: &mut Acl, refusal: Violation, now: Time) {
         let event = refusal.into_event(self.login.user(), "native");
         guard.log.add(event, format!("addr={}", self.address), now);
     }
 
     /// An answer for each operation, if any of them is denied.
-    fn denials(
+    fn denial_replies(
         &self,
-        guard: &mut Guard,
+        guard: &mut Acl,
         operations: Operations<'_>,
         now: Time,
     ) -> Option<ReplyBuilder> {
         let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
-        let owner = owner_by(self.cipher.as_ref()?);
+        let owner = owner_id(self.cipher.as_ref()?);
         let check = |operation: &Operation<'_>| check_operation(user, owner, operation);
         let refusal = operations.clone().find_map(|operation| check(&operation).err())?;
-        self.log(guard, refusal, now);
+        self.log_denial(guard, refusal, now);
         let mut answers = ReplyBuilder::new();
         for operation in operations {
             let status = if check(&operation).is_ok() { Status::Aborted } else { Status::Denied };
@@ -146,13 +147,13 @@ impl NativeClient {
         Some(answers)
     }
 
-    /// The request with its real session, and its calls with their owner.
-    fn rewritten(&self, request: Request<'_>) -> Result<Screened, WireError> {
-        let Some(cipher) = &self.cipher else { return Ok(Screened::Passed) };
-        let (mut frame, user, owner) = (Vec::new(), self.login.user(), owner_by(cipher));
+    /// Rewrites a restricted user's request: decrypts its session ID and sets the owner of its calls.
+    fn rewrite_request(&self, request: Request<'_>) -> Result<Decision, WireError> {
+        let Some(cipher) = &self.cipher else { return Ok(Decision::Passed) };
+        let (mut frame, user, owner) = (Vec::new(), self.login.user(), owner_id(cipher));
         match request {
             Request::Write(batch) => {
-                let mut builder = rebuild(batch.operations(), user, owner)?;
+                let mut builder = rebuild_request(batch.operations(), user, owner)?;
                 if batch.atomic {
                     builder.make_atomic();
                 }
@@ -161,43 +162,43 @@ impl NativeClient {
                 builder.encode_write(batch.request, batch.group, session, lowest, &mut frame);
             }
             Request::Read(batch) if batch.operations().any(|it| it.kind == OperationKind::Call) => {
-                let builder = rebuild(batch.operations(), user, owner)?;
+                let builder = rebuild_request(batch.operations(), user, owner)?;
                 builder.encode_read(batch.request, batch.group, &mut frame);
             }
             Request::CloseSession { request, group, session } => {
                 encode_close_session(request, group, cipher.decrypt(group, session), &mut frame);
             }
-            // In a gateway's name the user could close that gateway's sessions.
+            // Drop the request's session owner. Otherwise a user could pose as a gateway and close that gateway's sessions.
             Request::OpenSession { request, group, owner: Some(_) } => {
                 encode_open_session(request, group, &mut frame);
             }
             Request::Read(_) | Request::OpenSession { .. } | Request::Map { .. } => {
-                return Ok(Screened::Passed);
+                return Ok(Decision::Passed);
             }
         }
-        Ok(Screened::Replaced(AlignedBuf::copy_of(&frame)))
+        Ok(Decision::Replaced(AlignedBuf::copy_of(&frame)))
     }
 }
 
-fn refused(
+fn rejection(
     (request, group): (u64, GroupId),
     outcome: Outcome,
     mut answers: ReplyBuilder,
-) -> Screened {
+) -> Decision {
     let head =
         ReplyHead { request, group, outcome, session: SessionId(0), leader: NodeId(0), epoch: 0 };
     let mut reply = Vec::new();
     answers.encode(&head, &mut reply);
-    Screened::Refused(reply)
+    Decision::Refused(reply)
 }
 
-/// The owner of a restricted user's pieces: the same on every node, and no other user's.
-fn owner_by(cipher: &SessionCipher) -> Owner {
+/// Returns the owner ID of a restricted user's staged chunks. It is unique to the user, and equal on every node.
+fn owner_id(cipher: &SessionCipher) -> Owner {
     (cipher.encrypt(GroupId(0), SessionId(0)).0 | 1).to_le_bytes()
 }
 
-/// Builds a frame anew. Patching a crafted one is unsafe: the session's bytes could also be part of a checked key.
-fn rebuild(
+/// Re-encodes a request. Patching in place is unsafe: in a crafted frame, the session ID could overlap a checked key.
+fn rebuild_request(
     operations: Operations<'_>,
     user: &User,
     owner: Owner,
@@ -234,8 +235,8 @@ fn check_operation(user: &User, owner: Owner, operation: &Operation<'_>) -> Resu
         let is_own = stage.token().is_none_or(|token| token.starts_with(&owner));
         return if is_own { Ok(()) } else { Err(Violation::command(args[0])) };
     }
-    // Any command may have to wait for a lock.
-    if let Some(envelope::Envelope::Locks(LockCall::Queue(..) | LockCall::Leave(_))) =
+    // Joining or leaving a lock queue needs no permission, because any command may have to wait for a lock.
+    if let Some(envelope::Envelope::Locks(LockCall::QueueCommands(..) | LockCall::LeaveQueue(_))) =
         envelope::Envelope::read(&args)
     {
         return Ok(());

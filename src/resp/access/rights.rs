@@ -1,25 +1,25 @@
-//! What each command demands of a user. It all follows from the command's row, so a new command is covered too.
+//! The permissions that each command requires. They derive from the command table, so new commands are covered too.
 
 use std::cell::LazyCell;
 
-use sunstar_acl::{Demand, Event, Reason, User};
+use sunstar_acl::{CommandRequest, Event, Reason, User};
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::scope::unscoped;
 use sunstar_commands::grants::Grants;
-use sunstar_commands::rights::{Denial, Need, denial_of_pattern};
+use sunstar_commands::rights::{Denial, Need, sort_pattern_error};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::envelope::Envelope;
 
-use crate::protocol::INNER;
+use crate::protocol::INNER_INDEX;
 
 /// Commands of Redis 7.2 that rules may name although they are not served, so that existing rules can be kept.
-const OF_REDIS: &str = "\
+const UNSUPPORTED_COMMANDS: &str = "\
     cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange cluster|failover \
     cluster|flushslots cluster|forget cluster|meet cluster|replicate cluster|reset cluster|saveconfig \
     cluster|set-config-epoch cluster|setslot debug failover migrate module|load module|loadex module|unload psync \
     replicaof restore-asking shutdown slaveof";
 
-const UNDECIDED: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
+const CHECK_TOO_SLOW: &str = "The user's patterns take too long to compare with this command: send fewer or shorter \
                          names, or begin the patterns with fixed text";
 
 /// A command that a user may not run.
@@ -29,17 +29,18 @@ pub(crate) struct Violation {
     /// The name of the command, key or channel that was denied.
     object: Vec<u8>,
     /// No rule denies the command: the check took too long, and was given up.
-    is_undecided: bool,
+    is_check_too_slow: bool,
     /// The error to reply with, if a pattern of `SORT` was denied.
-    of_pattern: Option<String>,
+    pattern_error: Option<String>,
 }
 
 /// The commands that rules may name: a [`sunstar_acl::Catalogue`].
-pub fn catalogue(name: &[u8]) -> Option<bool> {
-    if let Some(called) = Command::listed_as(name) {
+pub fn acl_lookup(name: &[u8]) -> Option<bool> {
+    if let Some(called) = Command::by_full_name(name) {
         return Some(called.is_container());
     }
-    let rests = || OF_REDIS.split(' ').filter_map(|known| known.as_bytes().strip_prefix(name));
+    let rests =
+        || UNSUPPORTED_COMMANDS.split(' ').filter_map(|known| known.as_bytes().strip_prefix(name));
     rests().any(<[u8]>::is_empty).then(|| rests().any(|rest| rest.starts_with(b"|")))
 }
 
@@ -52,9 +53,10 @@ pub(crate) fn check(
     if called.has(Flags::NO_AUTH) {
         return Ok(());
     }
-    let demand = Demand { first_argument: args.get(1).copied(), ..Demand::of(called) };
+    let demand =
+        CommandRequest { first_argument: args.get(1).copied(), ..CommandRequest::named(called) };
     let (needs, is_pattern) =
-        (called.needs(args), |need: &Need<'_>| matches!(need, Need::AllKeys(_)));
+        (called.permissions(args), |need: &Need<'_>| matches!(need, Need::AllKeys(_)));
     // The patterns of `SORT` may be granted by another selector than its keys.
     user.check(demand, &needs.clone().filter(|need| !is_pattern(need)))
         .and_then(|()| match needs.clone().find(is_pattern) {
@@ -64,13 +66,15 @@ pub(crate) fn check(
         .map_err(|denial| match denial {
             Denial::Command => Violation::command(called.name.as_bytes()),
             Denial::Unmet(_, need @ Need::AllKeys(pattern)) => Violation {
-                of_pattern: Some(denial_of_pattern(args, pattern)),
-                ..Violation::unmet(need)
+                pattern_error: Some(sort_pattern_error(args, pattern)),
+                ..Violation::from_unmet_need(need)
             },
-            Denial::Unmet(_, need) => Violation::unmet(need),
-            Denial::Undecided(need) => Violation { is_undecided: true, ..Violation::unmet(need) },
+            Denial::Unmet(_, need) => Violation::from_unmet_need(need),
+            Denial::Undecided(need) => {
+                Violation { is_check_too_slow: true, ..Violation::from_unmet_need(need) }
+            }
         })?;
-    match args.get(INNER..) {
+    match args.get(INNER_INDEX..) {
         // `SWAPDB` has arguments but no keys, so `check_inner` would not accept it as a call.
         Some(inner @ [name, ..])
             if called.id == Id::ONCE && Id::SWAPDB.command().is_named(name) =>
@@ -89,26 +93,26 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     {
         return check_call(user, call);
     }
-    let called = match Command::executed_for(args) {
+    let called = match Command::from_call(args) {
         Some(call) if call.id == Id::CALL_EXEC => return check_transaction(user, args),
-        Some(call) if call.id == Id::CALL_UNWATCH => return check_watched(user, &args[1..]),
+        Some(call) if call.id == Id::CALL_UNWATCH => return check_watched_keys(user, &args[1..]),
         Some(&Command { stands_for: Some(id), .. }) => return check(user, id.command(), args),
         Some(call) if call.id.is_keyed() => Some(call),
-        _ => Command::called_by(args),
+        _ => Command::from_args(args),
     };
     let called = called.filter(|it| !it.keys.is_empty() || it.publishes() || args.len() <= 2);
     check(user, called.ok_or_else(|| Violation::command(args[0]))?, args)
 }
 
-/// Checks calls that the gateway composed earlier, given by their arguments. Restricted native clients cannot send their scope.
-pub(crate) fn check_again<'a>(
+/// Rechecks the user's permissions for calls that the gateway built earlier, which may have a database prefix.
+pub(crate) fn recheck_calls<'a>(
     user: &User,
     calls: impl IntoIterator<Item = Vec<&'a [u8]>>,
 ) -> Result<(), Violation> {
     let present = LazyCell::new(|| grants_of(user));
     calls.into_iter().try_for_each(|args| {
         let args = unscoped(&args);
-        match Command::of_call(args[0]).map(|it| it.id) {
+        match Command::by_call(args[0]).map(|it| it.id) {
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) if args[2] == *present => Ok(()),
             Some(Id::CALL_RUN | Id::CALL_RUN_RO) => Err(Violation::command(b"eval")),
             Some(Id::CALL_KEYSPACE) => {
@@ -120,9 +124,9 @@ pub(crate) fn check_again<'a>(
     })
 }
 
-/// A user's rights as a script carries them; empty for a user who may do everything.
+/// Encodes a user's permissions for a script; empty for an unrestricted user.
 pub(super) fn grants_of(user: &User) -> Vec<u8> {
-    if user.has_all_rights() {
+    if user.has_all_permissions() {
         return Vec::new();
     }
     let ((root, others), mut grants) = (user.selectors(), call_of([user.name()]));
@@ -132,12 +136,15 @@ pub(super) fn grants_of(user: &User) -> Vec<u8> {
         for command in
             Command::all_with_subcommands().filter(|it| !it.is_subcommand() || !it.keys.is_empty())
         {
-            let names =
-                if selector.permits(Demand::of(command)) { &mut allowed } else { &mut denied };
+            let names = if selector.permits(CommandRequest::named(command)) {
+                &mut allowed
+            } else {
+                &mut denied
+            };
             names.push(command.name.to_owned());
         }
         let mut patterns = [selector.key_rules(), selector.channel_rules()].concat();
-        // Grants know only the short spelling `~*` of the pattern for all keys.
+        // The permission encoding for scripts recognizes the all-keys pattern only in its short form, `~*`.
         if let Some(all) = patterns.iter_mut().find(|pattern| *pattern == b"%RW~*") {
             *all = b"~*".to_vec();
         }
@@ -153,11 +160,11 @@ fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
     let parts = count.and_then(|count| args[2..].split_at_checked(count.checked_mul(2)?));
     let malformed = || Violation::command(b"exec");
     let (watched, calls) = parts.ok_or_else(malformed)?;
-    check_watched(user, watched)?;
+    check_watched_keys(user, watched)?;
     calls.iter().try_for_each(|call| check_inner(user, &arguments_of(call).ok_or_else(malformed)?))
 }
 
-fn check_watched(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {
+fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), Violation> {
     pairs.iter().step_by(2).try_for_each(|key| check(user, Id::WATCH.command(), &[b"WATCH", key]))
 }
 
@@ -173,24 +180,24 @@ fn check_inner(user: &User, args: &[&[u8]]) -> Result<(), Violation> {
 
 impl Violation {
     pub(super) fn command(name: &[u8]) -> Self {
-        Self::of(Reason::Command, &name.to_ascii_lowercase())
+        Self::new(Reason::Command, &name.to_ascii_lowercase())
     }
 
-    fn unmet(need: Need<'_>) -> Self {
+    fn from_unmet_need(need: Need<'_>) -> Self {
         match need {
-            Need::Key(key, _) | Need::AllKeys(key) => Self::of(Reason::Key, key),
-            Need::Channel(name) | Need::Channels(name) => Self::of(Reason::Channel, name),
+            Need::Key(key, _) | Need::AllKeys(key) => Self::new(Reason::Key, key),
+            Need::Channel(name) | Need::Channels(name) => Self::new(Reason::Channel, name),
         }
     }
 
-    fn of(reason: Reason, object: &[u8]) -> Self {
-        Self { reason, object: object.to_vec(), is_undecided: false, of_pattern: None }
+    fn new(reason: Reason, object: &[u8]) -> Self {
+        Self { reason, object: object.to_vec(), is_check_too_slow: false, pattern_error: None }
     }
 
     /// The reason for the refusal, as `ACL DRYRUN` gives it.
     pub(crate) fn explanation(&self, user: &User) -> String {
-        if self.is_undecided {
-            return UNDECIDED.to_owned();
+        if self.is_check_too_slow {
+            return CHECK_TOO_SLOW.to_owned();
         }
         let [name, object] = [user.name(), &self.object].map(String::from_utf8_lossy);
         let verb = if self.reason == Reason::Command { "run" } else { "access" };
@@ -201,8 +208,8 @@ impl Violation {
     /// The error that the client gets.
     pub(super) fn error(&self, user: &User) -> String {
         match self.reason {
-            _ if let Some(error) = &self.of_pattern => error.clone(),
-            Reason::Key | Reason::Channel if !self.is_undecided => {
+            _ if let Some(error) = &self.pattern_error => error.clone(),
+            Reason::Key | Reason::Channel if !self.is_check_too_slow => {
                 format!("NOPERM No permissions to access a {}", self.reason.name())
             }
             _ => format!("NOPERM {}", self.explanation(user)),

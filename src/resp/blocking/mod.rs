@@ -1,11 +1,11 @@
-//! Blocking commands: the wait, the handover of its elements, and their return if the client has left.
+//! Blocking commands: waiting, delivering popped elements, and pushing them back if the client has disconnected.
 
 mod handover;
 mod returns;
 mod state;
 mod waits;
 
-pub(crate) use handover::release_record;
-pub(crate) use returns::RETURN_TIMEOUT;
-pub(crate) use state::Blocking;
-pub(crate) use waits::{block, join, new_name, unblock, unblock_clients, wait_of};
+pub(crate) use handover::release_wait_record;
+pub(crate) use returns::PUSH_BACK_TIMEOUT;
+pub(crate) use state::PopDelivery;
+pub(crate) use waits::{block, join, new_wait, new_wait_id, unblock, unblock_clients};

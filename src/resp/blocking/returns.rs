@@ -1,4 +1,4 @@
-//! Waits whose clients have left, and replies that were never written: what was popped goes back.
+//! Pushes popped elements back if their client has disconnected or their reply was never written.
 //!
 //! ```text
 //! the step in flight ──it waits, or the group keeps the reply──▶ RETURN ──an older group──▶ CANCEL
@@ -7,49 +7,49 @@
 //! ```
 //!
 //! One step is in flight at a time, and a step is repeated only if it certainly did nothing. So an element goes back at
-//! most once; in doubt it is lost, and the log says so.
+//! most once; if an outcome is unknown it may be lost, which is logged.
 
 use sunstar_base::Micros;
 use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 
-use super::state::{Blocking, Next, Return, ReturnStep};
-use crate::connection::{Pending, Popped, Progress};
+use super::state::{NextAction, PopDelivery, PushBack, ReturnStep};
+use crate::connection::{Pending, PopReply, Progress};
 use crate::context::Context;
 use crate::protocol::Rope;
 
 /// How long the gateway waits for the outcome of a wait's step, and tries to push popped elements back.
-pub(crate) const RETURN_TIMEOUT: Micros = Micros::from_secs(600);
+pub(crate) const PUSH_BACK_TIMEOUT: Micros = Micros::from_secs(600);
 
-/// The pauses after a step that was rejected.
-const RESTS: Backoff = Backoff::from_millis(500, 4_000);
+/// The backoff after a rejected step.
+const RETRY_BACKOFF: Backoff = Backoff::from_millis(500, 4_000);
 
-impl Blocking {
-    /// Ends a wait that has no step in flight, and puts back what was popped for it.
-    pub(super) fn give_back(&mut self, cx: &mut Context, popped: Popped, pending: Pending) {
-        let mut it = Return::new(popped, pending, cx.now);
+impl PopDelivery {
+    /// Ends a wait that has no step in flight, and pushes back the elements that were popped for it.
+    pub(super) fn push_back(&mut self, cx: &mut Context, popped: PopReply, pending: Pending) {
+        let mut it = PushBack::new(popped, pending, cx.now);
         if it.begin() {
-            self.submit_return(cx, it);
+            self.submit_push_back(cx, it);
         }
     }
 
-    /// Takes the outcome of a return's step, and sends the next step if there is one.
-    pub(crate) fn advance_return(
+    /// Handles the outcome of one step of pushing elements back, and sends the next step if there is one.
+    pub(crate) fn advance_push_back(
         &mut self,
         cx: &mut Context,
         ticket: usize,
-        mut it: Return,
+        mut it: PushBack,
         progress: Progress,
     ) {
         cx.calls.core.hurry(ticket as u64, false);
         match it.advance(progress) {
-            Next::Step => self.submit_return(cx, it),
-            Next::Rest if cx.now.since(it.since) < RETURN_TIMEOUT => {
-                let due = cx.now + RESTS.after_failing(cx.now.since(it.since));
-                self.resting.insert(self.resting.partition_point(|(at, _)| *at <= due), (due, it));
+            NextAction::Step => self.submit_push_back(cx, it),
+            NextAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
+                let due = cx.now + RETRY_BACKOFF.after_failing(cx.now.since(it.started_at));
+                self.retries.insert(self.retries.partition_point(|(at, _)| *at <= due), (due, it));
             }
-            Next::Done => {}
-            Next::Rest | Next::Failed => tracing::warn!(
+            NextAction::Done => {}
+            NextAction::Retry | NextAction::Failed => tracing::warn!(
                 slot = %it.popped.wait.slot,
                 "an element that was popped for a client that has left may be lost: its group did not take it back \
                  (docs/types.md)"
@@ -57,14 +57,14 @@ impl Blocking {
         }
     }
 
-    /// Repeats the rejected steps whose pause is over.
-    pub(crate) fn resume_returns(&mut self, cx: &mut Context) {
-        while let Some((_, it)) = self.resting.pop_front_if(|(at, _)| *at <= cx.now) {
-            self.submit_return(cx, it);
+    /// Retries the rejected steps whose backoff has elapsed.
+    pub(crate) fn retry_push_backs(&mut self, cx: &mut Context) {
+        while let Some((_, it)) = self.retries.pop_front_if(|(at, _)| *at <= cx.now) {
+            self.submit_push_back(cx, it);
         }
     }
 
-    fn submit_return(&mut self, cx: &mut Context, it: Return) {
+    fn submit_push_back(&mut self, cx: &mut Context, it: PushBack) {
         let wait = &it.popped.wait;
         let (slot, call) = match (it.step, it.pushes.last()) {
             (ReturnStep::Push, Some((slot, push))) => {
@@ -73,12 +73,12 @@ impl Blocking {
                 (*slot, call)
             }
             (ReturnStep::PlainPush, Some(push)) => push.clone(),
-            (ReturnStep::Return, _) => (wait.slot, wait.call("RETURN").into()),
-            _ => (wait.slot, wait.call("CANCEL").into()),
+            (ReturnStep::Return, _) => (wait.slot, wait.step_call("RETURN").into()),
+            _ => (wait.slot, wait.step_call("CANCEL").into()),
         };
-        // Only a wait whose keys all but fill a call can be refused here, and the group has refused that too.
+        // Submission fails only if the wait's keys nearly fill a call, in which case the group has rejected the wait too.
         let Ok(ticket) = cx.submit_call(slot, call, false) else { return };
         cx.put_in_flight(ticket, it.pending);
-        self.returns.insert(ticket, it);
+        self.push_backs.insert(ticket, it);
     }
 }

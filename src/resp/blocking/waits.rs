@@ -1,4 +1,4 @@
-//! Commands that wait for an element, such as `BLPOP`. The group keeps the line and the timeout.
+//! Commands that wait for an element, such as `BLPOP`. The group keeps the queue of waiters and the timeout.
 //!
 //! ```text
 //! START ─▶ +WAITING ─▶ RENEW ─▶ +WAITING ─▶ … ─▶ the reply
@@ -9,26 +9,27 @@
 //!
 //! The client core holds each `+WAITING` back until it is time to renew, or replaces it with the reply.
 //!
-//! Workers exit on errors that they do not know, so a wait outlasts an outage: a step that found no majority is taken
-//! again, and one in doubt stays in flight. A wait that cannot go on ends with its connection, which every client survives.
+//! Workers exit on errors that they do not know, so a wait outlasts an outage: a step that found no majority is
+//! retried, and one with an unknown outcome stays in flight. A wait that cannot go on ends with its connection, which
+//! every client survives.
 
 use sunstar_base::{ConnectionId, Micros, Slot, Time};
 use sunstar_client as client;
 use sunstar_commands::Command;
 
-use super::handover::release_record;
-use super::state::{Blocking, Return};
+use super::handover::release_wait_record;
+use super::state::{PopDelivery, PushBack};
 use crate::connection::{
-    Blocked, Connection, Ending, NOTHING, OUTAGE_MAX, Pending, Popped, Progress, ReplyMode,
-    SHORT_MAX, Shape, Wait, WaitAcross,
+    BlockedCommand, Cancel, Connection, GroupWait, MultiWait, OUTAGE_WAIT_MAX, Pending, PopReply,
+    Progress, ReplyMode, SHORT_MAX, Shape, TIMED_OUT,
 };
 use crate::context::Context;
-use crate::plan::Way;
+use crate::plan::AccessMode;
 use crate::protocol::{Failure, Rope, STOPPING, Verdict, write_encoded};
 use crate::stats::Timing;
 use crate::tracking::Tracker;
 
-/// Puts a blocking command in flight that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
+/// Submits a blocking command that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
 /// `may_part`: the gateway takes the wait over if its keys move to different groups.
 pub(crate) fn block(
     cx: &mut Context,
@@ -42,11 +43,11 @@ pub(crate) fn block(
     if call.len() > SHORT_MAX {
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
-    let wait = wait_of(cx, state, slot, call);
-    begin(cx, state, command, wait, may_part, None)
+    let wait = new_wait(cx, state, slot, call);
+    begin_wait(cx, state, command, wait, may_part, None)
 }
 
-/// Puts a guest in flight, like [`block`]. `call` pops from the one key that the client is invited to.
+/// Like [`block`], but queues a client that waits on several groups on one of its keys. `call` pops from that key.
 pub(crate) fn join(
     cx: &mut Context,
     state: &mut Connection,
@@ -55,61 +56,69 @@ pub(crate) fn join(
     seat: Vec<u8>,
     call: Vec<u8>,
 ) -> Verdict {
-    // With the prefix of the client's watchers, cancelling the guest would release what is reserved for those.
-    let wait = Wait { slot, id: new_name(cx, state), command: call };
-    begin(cx, state, command, wait, false, Some(seat))
+    // Use an unrelated ID, so that cancelling this wait does not release the elements reserved for the client's other
+    // waits.
+    let wait = GroupWait { slot, id: new_wait_id(cx, state), command: call };
+    begin_wait(cx, state, command, wait, false, Some(seat))
 }
 
-fn begin(
+fn begin_wait(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    wait: Wait,
-    may_part: bool,
-    seat: Option<Vec<u8>>,
+    wait: GroupWait,
+    may_split: bool,
+    rank: Option<Vec<u8>>,
 ) -> Verdict {
-    let ending = cx.is_stopping.then_some(Ending::Stopping);
-    let mut blocked =
-        Blocked { wait, ticket: 0, has_waited: false, refusals: 0, ending, may_part, seat };
+    let cancel = cx.is_stopping.then_some(Cancel::Stopping);
+    let mut blocked = BlockedCommand {
+        wait,
+        ticket: 0,
+        has_waited: false,
+        oom_rejections: 0,
+        cancel,
+        may_split,
+        rank,
+    };
     if let Err(error) = submit_step(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
-    let pending = state.begin_call(command, Way::Exclusive.into(), Shape::Ok, cx.now);
+    let pending = state.begin_call(command, AccessMode::Exclusive.into(), Shape::Ok, cx.now);
     cx.put_in_flight(blocked.ticket, pending);
-    state.waiting.blocked = Some(Box::new(blocked));
-    Verdict::Begun
+    state.blocking.blocked = Some(Box::new(blocked));
+    Verdict::InFlight
 }
 
-/// A wait for this call, with a new ID.
-pub(crate) fn wait_of(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> Wait {
-    // An ID with the prefix of the client's watchers may take the elements that are reserved for them.
-    let name = state.waiting.across.as_ref().and_then(|it| it.name.as_ref());
+/// Creates a wait for this call, with a new ID.
+pub(crate) fn new_wait(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> GroupWait {
+    // Reuse the ID prefix of the client's cross-group wait, so that this pop may take the elements reserved for that wait.
+    let name = state.blocking.cross_group.as_ref().and_then(|it| it.identity.as_ref());
     let id = match name {
         Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
-        None => new_name(cx, state),
+        None => new_wait_id(cx, state),
     };
-    Wait { slot, id, command: call.with_flat(<[u8]>::to_vec) }
+    GroupWait { slot, id, command: call.with_flat(<[u8]>::to_vec) }
 }
 
-pub(crate) fn new_name(cx: &mut Context, state: &Connection) -> String {
-    format!("{:.16}-{:x}-{:x}", cx.settings.run, state.client.id, cx.random.u64(..))
+pub(crate) fn new_wait_id(cx: &mut Context, state: &Connection) -> String {
+    format!("{:.16}-{:x}-{:x}", cx.settings.run_id, state.client.id, cx.random.u64(..))
 }
 
 /// Submits a wait's next step. `has_ended`: the client's input has ended, so it may pop an element but not wait for one.
 fn submit_step(
     cx: &mut Context,
-    blocked: &mut Blocked,
+    blocked: &mut BlockedCommand,
     has_ended: bool,
 ) -> Result<(), client::CommandError> {
     let (call, slot) = (blocked.next_call(), blocked.wait.slot);
     let native = client::Command::CallSlot { slot, call: &call, reads: false };
     blocked.ticket = cx.submit(native, Some(slot))?;
-    cx.calls.core.hurry(blocked.ticket as u64, has_ended || blocked.ending.is_some());
+    cx.calls.core.hurry(blocked.ticket as u64, has_ended || blocked.cancel.is_some());
     Ok(())
 }
 
-impl Blocking {
-    /// Takes the outcome of a blocking command's step, and renews the wait or answers the command.
+impl PopDelivery {
+    /// Handles the outcome of a blocking command's step, and renews the wait or answers the command.
     pub(crate) fn advance_blocked(
         &mut self,
         cx: &mut Context,
@@ -119,64 +128,64 @@ impl Blocking {
     ) {
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
-        let mut blocked = state.waiting.blocked.take().expect("the step is its own");
+        let mut blocked = state.blocking.blocked.take().expect("the step is its own");
         cx.calls.core.hurry(blocked.ticket as u64, false);
-        if blocked.goes_on(&progress) && !(state.input.has_ended && blocked.has_waited) {
+        if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_waited) {
             submit_step(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
             cx.put_in_flight(blocked.ticket, pending);
-            state.waiting.blocked = Some(blocked);
+            state.blocking.blocked = Some(blocked);
             // The end of the client's input is noticed only if its socket is read.
             cx.outbox.ready.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
         }
-        if blocked.is_turned_away(&progress) {
-            progress = Progress::Replied { reply: NOTHING.to_vec().into(), is_kept: false };
+        if blocked.is_queue_join_rejected(&progress) {
+            progress = Progress::Replied { reply: TIMED_OUT.to_vec().into(), is_saved: false };
         }
-        if let Progress::Replied { reply, is_kept } = &progress
-            && let Some(request) = blocked.request_across(reply)
+        if let Progress::Replied { reply, is_saved: is_kept } = &progress
+            && let Some(request) = blocked.takeover_request(reply)
         {
-            begin_anew(&mut state, &pending, &request, blocked.has_waited);
-            release_record(
+            restart(&mut state, &pending, &request, blocked.has_waited);
+            release_wait_record(
                 cx,
-                &Popped { wait: blocked.wait, reply: reply.clone(), is_kept: *is_kept },
+                &PopReply { wait: blocked.wait, reply: reply.clone(), is_recorded: *is_kept },
             );
-            return go_on(cx, tracker, state);
+            return resume_connection(cx, tracker, state);
         }
         // Time spent waiting is neither latency nor idleness.
         let is_prompt =
-            matches!(progress, Progress::Replied { is_kept: false, .. } | Progress::Rejected(_));
+            matches!(progress, Progress::Replied { is_saved: false, .. } | Progress::Rejected(_));
         let took =
-            cx.now.since(if is_prompt && !blocked.has_waited { pending.began } else { cx.now });
-        state.client.heard = cx.now;
+            cx.now.since(if is_prompt && !blocked.has_waited { pending.start } else { cx.now });
+        state.client.last_active = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
         if state.prefetch.is_none() {
             let when = Timing { at: cx.wall_time(), took };
-            cx.stats.settled(&mut state, pending.place, pending.command, when);
+            cx.stats.complete(&mut state, pending.index, pending.command, when);
         }
-        go_on(cx, tracker, state);
+        resume_connection(cx, tracker, state);
     }
 
-    /// Takes the reply of a pop that ran as a transaction. Its elements reach the client or go back, like those of a wait.
-    pub(crate) fn take_popped(
+    /// Handles the reply of a pop that ran as a transaction. Its elements are either delivered or pushed back.
+    pub(crate) fn handle_popped(
         &mut self,
         cx: &mut Context,
         tracker: &mut Tracker,
-        popped: Popped,
+        popped: PopReply,
         step: Pending,
     ) {
-        let pending = Pending { reach: Way::Exclusive.into(), shape: Shape::Ok, ..step };
+        let pending = Pending { access: AccessMode::Exclusive.into(), shape: Shape::Ok, ..step };
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         if popped.reply.is_empty() {
             state.hang_up("the outcome of its blocking pop is unknown, so an element may be lost");
         }
         if state.is_closing {
-            self.break_off_wait(cx, &mut state, pending, popped);
+            self.abort_wait(cx, &mut state, pending, popped);
         } else {
             self.reply_to_blocked(cx, &mut state, pending, popped);
         }
-        go_on(cx, tracker, state);
+        resume_connection(cx, tracker, state);
     }
 
     fn answer_blocked(
@@ -184,33 +193,33 @@ impl Blocking {
         cx: &mut Context,
         state: &mut Connection,
         pending: Pending,
-        Blocked { wait, has_waited, ending, .. }: Blocked,
+        BlockedCommand { wait, has_waited, cancel, .. }: BlockedCommand,
         progress: Progress,
     ) {
-        let mut popped = Popped { wait, reply: Vec::new().into(), is_kept: true };
-        let error = match (progress, ending) {
-            (Progress::Replied { reply, is_kept }, _) => {
-                (popped.reply, popped.is_kept) = (reply, is_kept);
+        let mut popped = PopReply { wait, reply: Vec::new().into(), is_recorded: true };
+        let error = match (progress, cancel) {
+            (Progress::Replied { reply, is_saved }, _) => {
+                (popped.reply, popped.is_recorded) = (reply, is_saved);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
             (Progress::Rejected(rejection), _) if !has_waited && !rejection.is_outage() => {
                 Some(Failure::Rejected(rejection).to_string())
             }
             (Progress::Rejected(_), _) if has_waited => {
-                return self.break_off_wait(cx, state, pending, popped);
+                return self.abort_wait(cx, state, pending, popped);
             }
-            (Progress::Waiting | Progress::Unknown | Progress::Forgotten, _) => {
-                return self.break_off_wait(cx, state, pending, popped);
+            (Progress::Waiting | Progress::Unknown | Progress::RecordMissing, _) => {
+                return self.abort_wait(cx, state, pending, popped);
             }
-            (_, Some(Ending::Stopping) | None) => {
-                cx.moved(state, popped.wait.slot, Way::Write).or_else(|| Some(STOPPING.to_owned()))
-            }
-            (_, Some(ending)) => ending.error().map(str::to_owned),
+            (_, Some(Cancel::Stopping) | None) => cx
+                .moved(state, popped.wait.slot, AccessMode::Write)
+                .or_else(|| Some(STOPPING.to_owned())),
+            (_, Some(cancel)) => cancel.error().map(str::to_owned),
         };
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = true;
         }
-        state.settle(pending.place, pending.silent, |writer| match error {
+        state.complete(pending.index, pending.silent, |writer| match error {
             Some(error) => writer.error(&error),
             None => writer.null_array(),
         });
@@ -221,44 +230,44 @@ impl Blocking {
         cx: &mut Context,
         state: &mut Connection,
         pending: Pending,
-        popped: Popped,
+        popped: PopReply,
     ) {
-        if state.input.has_ended && popped.is_kept {
-            return self.break_off_wait(cx, state, pending, popped);
+        if state.input.has_ended && popped.is_recorded {
+            return self.abort_wait(cx, state, pending, popped);
         }
-        let is_nothing = *popped.reply == *NOTHING;
-        // If a try of a pop across groups finds its element gone, the command goes on waiting.
+        let is_nothing = *popped.reply == *TIMED_OUT;
+        // If an attempt at a cross-group pop finds its element gone, the command continues to wait.
         let looks_on = is_nothing && state.prefetch.is_some();
         if let Some(prefetch) = &mut state.prefetch {
             prefetch.is_answered = !looks_on;
         }
         if pending.silent || is_nothing || popped.reply.starts_with(b"-") {
-            state.settle(pending.place, pending.silent || looks_on, |it| {
+            state.complete(pending.index, pending.silent || looks_on, |it| {
                 write_encoded(&popped.reply, it);
             });
-            release_record(cx, &popped);
+            release_wait_record(cx, &popped);
         } else {
-            self.hand_over(cx, state, popped, pending);
+            self.deliver_or_probe(cx, state, popped, pending);
         }
     }
 
-    /// Ends a wait without a reply, and its connection with it. As in Redis, the commands behind it do not run.
-    fn break_off_wait(
+    /// Ends a wait without a reply, and closes its connection. As in Redis, later pipelined commands do not run.
+    fn abort_wait(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         pending: Pending,
-        popped: Popped,
+        popped: PopReply,
     ) {
-        state.settle(pending.place, true, |_| {});
+        state.complete(pending.index, true, |_| {});
         state.is_closing = true;
-        self.give_back(cx, popped, pending);
+        self.push_back(cx, popped, pending);
     }
 
     /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
-        let Some(ticket) = state.waiting.blocked.as_ref().map(|it| it.ticket) else { return };
+        let Some(ticket) = state.blocking.blocked.as_ref().map(|it| it.ticket) else { return };
         let awaits_element = state.awaits_element();
         match cx.calls.core.withdraw(ticket as u64) {
             false if !awaits_element => cx.calls.core.hurry(ticket as u64, true),
@@ -269,42 +278,44 @@ impl Blocking {
     /// Closes a connection without a reply to its blocking command, if it has one.
     pub(crate) fn abandon_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         if let Some(blocked) =
-            cx.connections.get(connection).and_then(|it| it.waiting.blocked.as_ref())
+            cx.connections.get(connection).and_then(|it| it.blocking.blocked.as_ref())
         {
             let is_withdrawn = cx.calls.core.withdraw(blocked.ticket as u64);
             self.detach_wait(cx, connection, is_withdrawn);
         }
     }
 
-    /// Leaves a wait to `returns`. `is_withdrawn`: no step is in flight, so the next one leaves before any later push.
+    /// Detaches a wait from its closing connection, so that any popped elements are pushed back. `is_withdrawn`: no
+    /// step is in flight, so the next one is sent before any later push.
     fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
         let at = cx.wall_time();
         let state = cx.connections.get_mut(connection).expect("found by the caller");
-        let Blocked { wait, ticket, has_waited, .. } =
-            *state.waiting.blocked.take().expect("it waits");
+        let BlockedCommand { wait, ticket, has_waited, .. } =
+            *state.blocking.blocked.take().expect("it waits");
         let pending = cx.calls.pending[ticket].expect("it has a step");
-        state.settle(pending.place, true, |_| {});
+        state.complete(pending.index, true, |_| {});
         state.is_closing = true;
-        cx.stats.settled(state, pending.place, pending.command, Timing { at, took: Micros(0) });
-        cx.outbox.touched.push(connection);
-        let popped = Popped { wait, reply: Vec::new().into(), is_kept: has_waited || is_withdrawn };
+        cx.stats.complete(state, pending.index, pending.command, Timing { at, took: Micros(0) });
+        cx.outbox.to_flush.push(connection);
+        let popped =
+            PopReply { wait, reply: Vec::new().into(), is_recorded: has_waited || is_withdrawn };
         if is_withdrawn {
             cx.calls.pending[ticket] = None;
             cx.calls.free_tickets.push(ticket);
-            self.give_back(cx, popped, pending);
+            self.push_back(cx, popped, pending);
         } else {
-            // What was popped goes back once the step in flight has its outcome.
+            // Any popped elements are pushed back once the step in flight completes.
             cx.calls.core.hurry(ticket as u64, true);
-            self.returns.insert(ticket, Return::new(popped, pending, cx.now));
+            self.push_backs.insert(ticket, PushBack::new(popped, pending, cx.now));
         }
     }
 
     /// Abandons the waits that an outage has kept far beyond their timeouts, or beyond the end of their clients' input.
     pub(crate) fn abandon_overdue_waits(&mut self, cx: &mut Context) {
         let is_overdue = |state: &&Connection| {
-            let Some(blocked) = &state.waiting.blocked else { return false };
-            let waited = cx.now.since(began(cx, blocked));
-            let beyond = Micros(waited.0.saturating_sub(OUTAGE_MAX.0));
+            let Some(blocked) = &state.blocking.blocked else { return false };
+            let waited = cx.now.since(wait_start(cx, blocked));
+            let beyond = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
             state.input.has_ended && waited > cx.settings.timeout
                 || beyond.0 > 0 && blocked.wait.timeout().is_some_and(|timeout| beyond > timeout)
         };
@@ -315,59 +326,60 @@ impl Blocking {
     }
 
     /// Closes a connection, such as another client's, once its replies so far are sent.
-    pub(crate) fn close_other(&mut self, cx: &mut Context, connection: ConnectionId) {
+    pub(crate) fn close_client(&mut self, cx: &mut Context, connection: ConnectionId) {
         self.abandon_wait(cx, connection);
         if let Some(state) = cx.connections.get_mut(connection) {
             state.is_closing = true;
-            cx.outbox.touched.push(connection);
+            cx.outbox.to_flush.push(connection);
         }
     }
 }
 
-/// Executes a blocking command again whose keys have moved to different groups. It keeps its timeout.
-fn begin_anew(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
-    state.settle(pending.place, true, |_| {});
+/// Re-executes a blocking command whose keys have moved to different groups. It keeps its timeout.
+fn restart(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
+    state.complete(pending.index, true, |_| {});
     state.input.put_back(request);
     state.prefetch = Some(Box::default());
-    state.waiting.across =
-        Some(Box::new(WaitAcross { began: pending.began, has_waited, ..WaitAcross::default() }));
+    state.blocking.cross_group =
+        Some(Box::new(MultiWait { started_at: pending.start, has_waited, ..MultiWait::default() }));
     if pending.silent && state.replies.mode == ReplyMode::On {
         state.replies.mode = ReplyMode::Skip;
     }
 }
 
-/// Puts back a connection whose blocking command has its outcome.
-fn go_on(cx: &mut Context, tracker: &mut Tracker, state: Box<Connection>) {
+/// Returns a connection to the table and resumes it, after its blocking command has completed.
+fn resume_connection(cx: &mut Context, tracker: &mut Tracker, state: Box<Connection>) {
     let (connection, is_probed) = (state.id, state.burst.in_flight > 0);
     cx.connections.put_back(state);
     if is_probed {
-        // A probe has sent the reply's first byte, so an invalidation would land within the reply.
+        // The reply's first byte was already sent, so an invalidation written now would land inside the reply.
         tracker.end_tracking(cx, connection);
     }
-    cx.proceed(connection);
+    cx.resume(connection);
 }
 
 /// Cancels a connection's wait; returns whether it had one. An element that was popped already is still delivered.
-pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Ending) -> bool {
+pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, ending: Cancel) -> bool {
     let Some(state) = cx.connections.get_mut(connection) else { return false };
     let mut is_unblocked = false;
-    if let Some(wait) = state.waiting.across.as_mut().filter(|it| it.ending.is_none()) {
-        (wait.ending, is_unblocked) = (Some(ending), true);
+    if let Some(wait) = state.blocking.cross_group.as_mut().filter(|it| it.cancel_reason.is_none())
+    {
+        (wait.cancel_reason, is_unblocked) = (Some(ending), true);
         cx.outbox.ready.push_back(connection);
     }
-    let blocked = state.waiting.blocked.as_mut();
-    let Some(blocked) = blocked.filter(|it| it.ending.is_none()) else { return is_unblocked };
-    blocked.ending = Some(ending);
+    let blocked = state.blocking.blocked.as_mut();
+    let Some(blocked) = blocked.filter(|it| it.cancel.is_none()) else { return is_unblocked };
+    blocked.cancel = Some(ending);
     cx.calls.core.hurry(blocked.ticket as u64, true);
     true
 }
 
-fn began(cx: &Context, blocked: &Blocked) -> Time {
-    cx.calls.pending[blocked.ticket].map_or(cx.now, |pending| pending.began)
+fn wait_start(cx: &Context, blocked: &BlockedCommand) -> Time {
+    cx.calls.pending[blocked.ticket].map_or(cx.now, |pending| pending.start)
 }
 
 /// Cancels the wait of the client with this ID, or of all; returns how many there were.
-pub(crate) fn unblock_clients(cx: &mut Context, client: Option<u64>, ending: Ending) -> usize {
+pub(crate) fn unblock_clients(cx: &mut Context, client: Option<u64>, ending: Cancel) -> usize {
     let meant = cx.connections.iter().filter(|it| client.is_none_or(|id| id == it.client.id));
     let meant: Vec<ConnectionId> = meant.map(|it| it.id).collect();
     meant.into_iter().filter(|&connection| unblock(cx, connection, ending)).count()

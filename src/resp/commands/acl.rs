@@ -1,4 +1,4 @@
-//! `ACL`.
+//! The `ACL` subcommands.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use sunstar_wire::resp::Writer;
 
 use crate::access::check;
 use crate::connection::Connection;
-use crate::context::{Part, Question};
+use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict, WriteFields, wrong_arity};
 
@@ -17,7 +17,7 @@ const PASSWORD_BITS: i64 = 256;
 
 const PASSWORD_BITS_MAX: usize = 4_096;
 
-const BAD_BITS: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive \
+const INVALID_BITS_ERROR: &str = "ERR ACL GENPASS argument must be the number of bits for the output password, a positive \
     number up to 4096";
 
 pub(super) fn who_am_i(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -26,12 +26,12 @@ pub(super) fn who_am_i(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> 
 }
 
 pub(super) fn set_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let rules = args.from(3).map(Vec::from).collect();
+    let rules = args.iter_from(3).map(Vec::from).collect();
     edit_users(gateway, state, Edit::Set(args.at(2).to_vec(), rules))
 }
 
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    edit_users(gateway, state, Edit::Delete(args.from(2).map(Vec::from).collect()))
+    edit_users(gateway, state, Edit::Delete(args.iter_from(2).map(Vec::from).collect()))
 }
 
 pub(super) fn load(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
@@ -44,11 +44,11 @@ pub(super) fn users(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::name)))
 }
 
-pub(super) fn rules(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::line)))
+pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+    state.reply(|writer| writer.texts(gateway.access.guard().users().iter().map(User::to_line)))
 }
 
-pub(super) fn user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn get_user(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.reply(|writer| match gateway.access.guard().users().get(args.at(2)) {
         Some(user) => describe_user(user, writer),
         None => writer.null(),
@@ -74,7 +74,7 @@ fn describe_selector(selector: &Selector, writer: &mut Writer<'_>) {
 }
 
 pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.at_most(3)?;
+    args.check_max_count(3)?;
     let Some(name) = args.get(2) else {
         return Ok(state.reply(|writer| writer.texts(Categories::all().names())));
     };
@@ -86,10 +86,10 @@ pub(super) fn categories(_: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let missing = |what, at| format!("ERR {what} '{}' not found", args.text(at));
-    let (guard, tried) = (gateway.access.guard(), args.from(3).collect::<Vec<_>>());
+    let (guard, tried) = (gateway.access.guard(), args.iter_from(3).collect::<Vec<_>>());
     let user = guard.users().get(args.at(2)).ok_or_else(|| missing("User", 2))?;
-    let called = Command::called_by(&tried).ok_or_else(|| missing("Command", 3))?;
-    if !called.accepts(tried.len()) {
+    let called = Command::from_args(&tried).ok_or_else(|| missing("Command", 3))?;
+    if !called.arity_ok(tried.len()) {
         return Err(wrong_arity(called.name).into());
     }
     Ok(match check(user, called, &tried) {
@@ -98,13 +98,13 @@ pub(super) fn dry_run(gateway: &mut Gateway, state: &mut Connection, args: Args<
     })
 }
 
-pub(super) fn password(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.at_most(3)?;
+pub(super) fn genpass(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
+    args.check_max_count(3)?;
     let bits = if args.len() == 3 { args.integer(2)? } else { PASSWORD_BITS };
     let bits = usize::try_from(bits).ok().filter(|bits| (1..=PASSWORD_BITS_MAX).contains(bits));
-    let digits = bits.ok_or(BAD_BITS)?.div_ceil(4);
+    let digits = bits.ok_or(INVALID_BITS_ERROR)?.div_ceil(4);
     let mut secret = vec![0; digits.div_ceil(2)];
-    (gateway.cx.settings.unguessable)(&mut secret);
+    (gateway.cx.settings.secure_random)(&mut secret);
     let mut text = String::new();
     for byte in secret {
         write!(text, "{byte:02x}").expect("a string takes everything");
@@ -112,14 +112,14 @@ pub(super) fn password(gateway: &mut Gateway, state: &mut Connection, args: Args
     Ok(state.reply(|writer| writer.text(&text[..digits])))
 }
 
-/// Has the cluster's users edited, and answers once that is in force.
+/// Submits an edit of the cluster's users, and replies once it has taken effect.
 pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Handled {
-    gateway.access.await_users(&mut gateway.cx, state, state.called())?;
+    gateway.access.await_users(&mut gateway.cx, state, state.command())?;
     let counts = matches!(edit, Edit::Delete(_));
-    let question = Question::EditUsers(Box::new((state.author(), edit)));
-    Ok(gateway.ask(state, question, move |_, parts, writer| match &parts[0] {
-        Part::Edited(Err(error)) => writer.error(error),
-        Part::Edited(Ok(deleted)) if counts => writer.amount(*deleted),
+    let question = CoreQuery::EditUsers(Box::new((state.audit_identity(), edit)));
+    Ok(gateway.query_all_cores(state, question, move |_, parts, writer| match &parts[0] {
+        CoreReply::UsersEdited(Err(error)) => writer.error(error),
+        CoreReply::UsersEdited(Ok(deleted)) if counts => writer.amount(*deleted),
         _ => writer.ok(),
     }))
 }

@@ -1,4 +1,4 @@
-//! `ACL LOG`: what the node's cores have refused.
+//! `ACL LOG`: the commands and logins that the node's cores have denied.
 
 use std::cmp::Reverse;
 
@@ -8,25 +8,25 @@ use sunstar_base::collections::ColdSort;
 use sunstar_wire::resp::Writer;
 
 use crate::connection::Connection;
-use crate::context::{Context, Part, Question};
+use crate::context::{Context, CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::protocol::{Args, Handled, WriteFields};
 
-const SHOWN_BY_DEFAULT: i64 = 10;
+const DEFAULT_COUNT: i64 = 10;
 
 pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.at_most(3)?;
+    args.check_max_count(3)?;
     if args.is(2, "reset") {
-        return Ok(gateway.broadcast(state, Question::ForgetRefusals));
+        return Ok(gateway.broadcast(state, CoreQuery::ResetAclLog));
     }
-    let count = if args.len() == 3 { args.integer(2)? } else { SHOWN_BY_DEFAULT };
-    Ok(gateway.ask(state, Question::Refusals, move |cx, parts, writer| {
-        // As in Redis, a lower limit drops entries only when the next one comes.
+    let count = if args.len() == 3 { args.integer(2)? } else { DEFAULT_COUNT };
+    Ok(gateway.query_all_cores(state, CoreQuery::AclLog, move |cx, parts, writer| {
+        // As in Redis, a lowered limit drops entries only when the next entry is added.
         let (mut entries, mut kept) =
-            (Vec::new(), cx.stats.parameters.size(Parameter::RefusalsMax));
+            (Vec::new(), cx.stats.parameters.get_usize(Parameter::AclLogMax));
         for part in parts {
-            if let Part::Refusals(own) = part {
+            if let CoreReply::AclLog(own) = part {
                 kept = kept.max(own.len());
                 entries.extend(own);
             }

@@ -4,12 +4,12 @@ use sunstar_base::Micros;
 use sunstar_base::decimal::read as integer;
 
 use crate::connection::{Connection, ReplyMode};
-use crate::context::{Pause, Question};
+use crate::context::{CoreQuery, Pause};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, SYNTAX, Verdict};
 
-/// Copies a name that a client has given, which must be printable ASCII without spaces. The error calls it `subject`.
-pub(super) fn plain_name(name: &[u8], subject: &str) -> Result<Vec<u8>, String> {
+/// Validates and copies a client-supplied name: printable ASCII without spaces. `subject` labels it in the error.
+pub(super) fn validate_name(name: &[u8], subject: &str) -> Result<Vec<u8>, String> {
     let error = || format!("ERR {subject} cannot contain spaces, newlines or special characters.");
     name.iter().all(u8::is_ascii_graphic).then(|| name.to_vec()).ok_or_else(error)
 }
@@ -25,7 +25,7 @@ pub(super) fn get_name(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> 
 }
 
 pub(super) fn set_name(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    state.client.name = plain_name(args.at(2), "Client names")?;
+    state.client.name = validate_name(args.at(2), "Client names")?;
     Ok(state.ok())
 }
 
@@ -37,29 +37,29 @@ pub(super) fn set_info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
     } else {
         return Err(format!("ERR Unrecognized option '{}'", args.text(2)).into());
     };
-    *text = plain_name(args.at(3), &args.text(2))?;
+    *text = validate_name(args.at(3), &args.text(2))?;
     Ok(state.ok())
 }
 
 /// `CLIENT CAPA`. As in Valkey, unknown capabilities are ignored.
 pub(super) fn capa(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    state.client.takes_redirects |= (2..args.len()).any(|at| args.is(at, "redirect"));
+    state.client.supports_redirect |= (2..args.len()).any(|at| args.is(at, "redirect"));
     state.ok()
 }
 
-/// Whether the word behind a subcommand is `ON` or `OFF`.
-pub(super) fn switch(args: Args<'_>) -> Result<bool, &'static str> {
+/// Parses the `ON` or `OFF` that follows a subcommand.
+pub(super) fn parse_on_off(args: Args<'_>) -> Result<bool, &'static str> {
     if args.is(2, "on") || args.is(2, "off") { Ok(args.is(2, "on")) } else { Err(SYNTAX) }
 }
 
 /// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.
 pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    state.modes.no_evict = switch(args)?;
+    state.modes.no_evict = parse_on_off(args)?;
     Ok(state.ok())
 }
 
 pub(super) fn no_touch(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    state.modes.no_touch = switch(args)?;
+    state.modes.no_touch = parse_on_off(args)?;
     Ok(state.ok())
 }
 
@@ -68,22 +68,22 @@ pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> 
         state.replies.skips_next = state.replies.mode != ReplyMode::Off;
         return Ok(Verdict::Done);
     }
-    state.replies.mode = if switch(args)? { ReplyMode::On } else { ReplyMode::Off };
+    state.replies.mode = if parse_on_off(args)? { ReplyMode::On } else { ReplyMode::Off };
     Ok(state.ok())
 }
 
 pub(super) fn pause(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    args.at_most(4)?;
+    args.check_max_count(4)?;
     let writes_only = args.is(3, "write");
     if args.len() == 4 && !writes_only && !args.is(3, "all") {
         return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into());
     }
-    let until = gateway.cx.now + timeout_of(args.at(2))?;
-    Ok(gateway.broadcast(state, Question::Pause(Some(Pause { until, writes_only }))))
+    let until = gateway.cx.now + parse_timeout(args.at(2))?;
+    Ok(gateway.broadcast(state, CoreQuery::Pause(Some(Pause { until, writes_only }))))
 }
 
 /// Parses a timeout that is given in milliseconds.
-pub(super) fn timeout_of(text: &[u8]) -> Result<Micros, &'static str> {
+pub(super) fn parse_timeout(text: &[u8]) -> Result<Micros, &'static str> {
     let millis = integer(text).ok_or("ERR timeout is not an integer or out of range")?;
     Ok(Micros(u64::try_from(millis).or(Err("ERR timeout is negative"))?.saturating_mul(1_000)))
 }

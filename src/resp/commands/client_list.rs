@@ -1,14 +1,14 @@
 //! `CLIENT LIST`, `INFO`, `KILL` and `UNBLOCK`: the clients of all cores of the node, or of the cluster.
 //!
-//! To a plain client the cluster is one Redis, so it is shown the clients of all nodes, and may name any of them. The
-//! brokers of Pub/Sub carry its command to every gateway, which reads it anew.
+//! A non-cluster client sees the cluster as one Redis server, so it is shown the clients of all nodes, and may name any
+//! of them. The brokers of Pub/Sub carry its command to every gateway, which parses it again.
 
 use sunstar_acl::Users;
 use sunstar_wire::pubsub::{Answer, Request};
 
 use crate::blocking::unblock_clients;
-use crate::connection::{Connection, Ending, Filter};
-use crate::context::{Part, Question};
+use crate::connection::{Cancel, Connection, Filter};
+use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
 use crate::pubsub::Format;
@@ -20,13 +20,13 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
 
 /// `CLIENT LIST`, `KILL` and `UNBLOCK`. `UNBLOCK` does not release a client that `CLIENT PAUSE` holds back.
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let question = question_of(args, state.client.id, gateway.access.guard().users())?;
+    let question = parse_query(args, state.client.id, gateway.access.guard().users())?;
     let (format, is_wide) = match &question {
-        Question::Clients(_) => (Format::Clients, true),
+        CoreQuery::ListClients(_) => (Format::Clients, true),
         // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
-        Question::Kill(filter) if args.len() == 3 => (Format::Killed, filter.is_particular()),
-        Question::Kill(filter) => (Format::Receivers, filter.is_particular()),
-        _ => (Format::Receivers, true),
+        CoreQuery::Kill(filter) if args.len() == 3 => (Format::Killed, filter.has_id_or_address()),
+        CoreQuery::Kill(filter) => (Format::Count, filter.has_id_or_address()),
+        _ => (Format::Count, true),
     };
     let cx = &gateway.cx;
     if is_wide
@@ -34,13 +34,13 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         && cx.view.map.nodes.len() > 1
         && cx.rules.lists_all_clients()
     {
-        let batch = Request::Clients(state.client.id, &args.to_request()).into();
+        let batch = Request::Command(state.client.id, &args.to_request()).into();
         return Ok(gateway.pubsub.query(&mut gateway.cx, state, batch, format));
     }
-    Ok(gateway.ask(state, question, move |_, parts, writer| {
+    Ok(gateway.query_all_cores(state, question, move |_, parts, writer| {
         let mut sum = Answer::default();
         for part in parts {
-            if let Part::Clients(answer) = part {
+            if let CoreReply::Clients(answer) = part {
                 sum.add(answer);
             }
         }
@@ -48,49 +48,49 @@ pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     }))
 }
 
-fn question_of(args: Args<'_>, me: u64, users: &Users) -> Result<Question, String> {
+fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, String> {
     if args.is(1, "list") {
-        return Filter::read(args, me, users).map(Question::Clients);
+        return Filter::read(args, me, users).map(CoreQuery::ListClients);
     }
     if args.is(1, "kill") && args.len() == 3 {
-        return Ok(Question::Kill(Filter::of_address(&args.text(2))));
+        return Ok(CoreQuery::Kill(Filter::from_address(&args.text(2))));
     }
     if args.is(1, "kill") {
-        return Filter::read(args, me, users).map(Question::Kill);
+        return Filter::read(args, me, users).map(CoreQuery::Kill);
     }
-    args.at_most(4)?;
+    args.check_max_count(4)?;
     if args.len() == 4 && !args.is(3, "timeout") && !args.is(3, "error") {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned());
     }
-    let ending = if args.is(3, "error") { Ending::Error } else { Ending::Timeout };
-    Ok(Question::Unblock(args.integer(2)?.cast_unsigned(), ending))
+    let ending = if args.is(3, "error") { Cancel::Error } else { Cancel::Timeout };
+    Ok(CoreQuery::Unblock(args.integer(2)?.cast_unsigned(), ending))
 }
 
-/// This core's answer to a `CLIENT LIST`, `KILL` or `UNBLOCK` of the client `asker`, whose node has checked it.
-pub(super) fn serve_clients(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> Answer {
-    let question = question_of(args, asker, gateway.access.guard().users()).ok();
-    question.map_or_else(Answer::default, |it| answer_about_clients(gateway, &it))
+/// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of the client `asker` has authorized it.
+pub(super) fn serve_client_query(gateway: &mut Gateway, asker: u64, args: Args<'_>) -> Answer {
+    let question = parse_query(args, asker, gateway.access.guard().users()).ok();
+    question.map_or_else(Answer::default, |it| handle_client_request(gateway, &it))
 }
 
-/// This core's answer to a question about clients. A killed client is first sent the replies that it is owed.
-pub(crate) fn answer_about_clients(gateway: &mut Gateway, question: &Question) -> Answer {
+/// Lists, kills or unblocks this core's clients. A killed client is first sent its pending replies.
+pub(crate) fn handle_client_request(gateway: &mut Gateway, question: &CoreQuery) -> Answer {
     let (now, cx, mut answer) = (gateway.cx.now, &mut gateway.cx, Answer::default());
     let mut count = 0;
     match question {
-        Question::Clients(filter) => {
-            let meant = cx.connections.iter().filter(|it| filter.takes(it, now));
+        CoreQuery::ListClients(filter) => {
+            let meant = cx.connections.iter().filter(|it| filter.matches(it, now));
             let lines =
                 meant.map(|it| [&it.client.id.to_be_bytes(), it.describe(now).as_bytes()].concat());
             answer.names = lines.collect();
         }
-        Question::Kill(filter) => {
-            let meant = cx.connections.iter().filter(|it| filter.takes(it, now));
+        CoreQuery::Kill(filter) => {
+            let meant = cx.connections.iter().filter(|it| filter.matches(it, now));
             for client in meant.map(|it| it.id).collect::<Vec<_>>() {
-                gateway.blocking.close_other(cx, client);
+                gateway.blocking.close_client(cx, client);
                 count += 1;
             }
         }
-        Question::Unblock(id, ending) => count = unblock_clients(cx, Some(*id), *ending),
+        CoreQuery::Unblock(id, ending) => count = unblock_clients(cx, Some(*id), *ending),
         _ => {}
     }
     Answer { count: count.try_into().unwrap_or(u32::MAX), ..answer }

@@ -1,12 +1,12 @@
-//! `CLUSTER`: the shard map and who leads, in the words of Redis Cluster.
+//! `CLUSTER`: the shard map and the group leaders, in the terms of Redis Cluster.
 //!
-//! A node is the master of the slots whose groups it leads. Redis knows only nodes that are masters or
-//! replicas, and some libraries take a node that is told to be both for a replica: they leave it out where
-//! all masters are asked (`SCAN`, `FLUSHALL`). So a node that leads any slot is nobody's replica, and where a
-//! role must be told without slots, every node is a master.
+//! A node is the master of the slots whose groups it leads. In Redis a node is either a master or a replica. Some
+//! libraries treat a node that is listed as both as a replica, and skip it when they query all masters (`SCAN`,
+//! `FLUSHALL`). So a node that leads any slot is never listed as a replica, and replies that give a role without slots
+//! call every node a master.
 //!
-//! Groups without slots do not count. Their leaders are named as replicas of the others, or a client of a cluster whose
-//! slots are in one group would know one node only, and have nobody to ask when that one fails.
+//! Groups without slots do not count, so their leaders are listed as replicas of the other groups. Otherwise a client
+//! of a cluster with all slots in one group would know only one node, and could not fail over.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +17,25 @@ use sunstar_wire::resp::Writer;
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::View;
-use crate::protocol::{Args, DISABLED, Verdict, WriteFields};
+use crate::protocol::{Args, CLUSTER_DISABLED, Verdict, WriteFields};
 
-/// The error of a node that has just started. Clients would take a partial map for complete; after an error they ask another.
-const PARTIAL: &str =
+/// The error of a node that has just started. Clients would trust a partial slot map, but try another node after an error.
+const INCOMPLETE_MAP: &str =
     "CLUSTERDOWN It is not known yet where clients reach the masters of all slots";
 
-/// Answers a cluster client with what `write` writes, and a plain client with the error that cluster support is disabled.
+/// Calls `write` to answer a cluster client. A non-cluster client gets the error that cluster support is disabled.
 fn cluster_reply(
     gateway: &mut Gateway,
     state: &mut Connection,
     write: impl FnOnce(&View, &mut Writer<'_>),
 ) -> Verdict {
     if state.mode().forwards() {
-        return state.fail(DISABLED);
+        return state.fail(CLUSTER_DISABLED);
     }
     state.reply(|writer| write(&gateway.cx.view, writer))
 }
 
-/// `ASKING` does nothing: a slot is served by one node until it is served by another.
+/// `ASKING` does nothing, because a migrating slot is never served by two nodes at once.
 pub(super) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     cluster_reply(gateway, state, |_, writer| writer.ok())
 }
@@ -51,7 +51,7 @@ pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<
 }
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    cluster_reply(gateway, state, |view, writer| writer.text(&view.name(view.node)))
+    cluster_reply(gateway, state, |view, writer| writer.text(&view.node_name(view.node)))
 }
 
 /// `CLUSTER KEYSLOT` also works on a plain listener, because operators move and repair data by slot.
@@ -81,21 +81,21 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     })
 }
 
-/// The first and last slots of runs, ascending.
-type Runs = Vec<(u16, u16)>;
+/// Inclusive slot ranges, in ascending order.
+type SlotRanges = Vec<(u16, u16)>;
 
 /// The groups that have slots, from one pass over the map.
 #[derive(Default)]
 struct Shards {
-    runs: BTreeMap<GroupId, Runs>,
-    /// For how many of these groups each node answers, if for any.
+    slot_ranges: BTreeMap<GroupId, SlotRanges>,
+    /// The number of slot-owning groups of which each node is the master; nodes with none are absent.
     masters: BTreeMap<NodeId, usize>,
 }
 
 impl View {
-    /// The runs of slots of each node that serves any, with adjacent ones joined.
-    fn slots_by_node(&self) -> BTreeMap<NodeId, Runs> {
-        let mut nodes = BTreeMap::<_, Runs>::new();
+    /// Returns the slot ranges of each node that serves any, with adjacent ranges merged.
+    fn slots_by_node(&self) -> BTreeMap<NodeId, SlotRanges> {
+        let mut nodes = BTreeMap::<_, SlotRanges>::new();
         for (first, last, group) in self.map.ranges() {
             let Some(node) = self.primary(group) else { continue };
             let runs = nodes.entry(node).or_default();
@@ -116,22 +116,22 @@ impl View {
     fn shards(&self) -> Shards {
         let mut shards = Shards::default();
         for (first, last, group) in self.map.ranges() {
-            shards.runs.entry(group).or_default().push((first, last));
+            shards.slot_ranges.entry(group).or_default().push((first, last));
         }
-        for node in shards.runs.keys().filter_map(|&group| self.primary(group)) {
+        for node in shards.slot_ranges.keys().filter_map(|&group| self.primary(group)) {
             *shards.masters.entry(node).or_default() += 1;
         }
         shards
     }
 
-    /// The node that answers for a group, then its members that answer for none of the `shards`; all with a Redis address.
+    /// Returns a group's master, then its members that are master of no shard. Nodes without a Redis address are skipped.
     fn shown_members(&self, group: GroupId, shards: &Shards) -> Vec<NodeId> {
         let primary = self.primary(group);
         let info = self.map.group(group);
         let members = self.members(group);
         let is_master = |node| shards.masters.contains_key(&node);
-        // redis-py takes `MOVED` to a replica for a failover, and asks the old master for no keys from then on.
-        // So the node that will take this group back is not named, if the master keeps another.
+        // redis-py treats a `MOVED` to a replica as a failover, and stops sending keys to the old master. So the
+        // group's preferred leader is not listed as a replica if the current master also leads another group.
         let keeps_another = primary.is_some_and(|node| shards.masters[&node] > 1);
         let heir = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
         let others = members.iter().copied().filter(|&node| !is_master(node) && Some(node) != heir);
@@ -142,7 +142,7 @@ impl View {
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !state.mode().forwards() && !gateway.cx.view.knows_all_masters() {
-        return state.fail(PARTIAL);
+        return state.fail(INCOMPLETE_MAP);
     }
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
@@ -157,7 +157,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
                 writer.array(4);
                 writer.text(host);
                 writer.integer(i64::from(port));
-                writer.text(&view.name(node));
+                writer.text(&view.node_name(node));
                 writer.array(0);
             }
         });
@@ -166,12 +166,12 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 
 pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if !state.mode().forwards() && !gateway.cx.view.knows_all_masters() {
-        return state.fail(PARTIAL);
+        return state.fail(INCOMPLETE_MAP);
     }
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
         let shards = view.shards();
-        writer.list(&shards.runs, |(&group, runs), writer| {
+        writer.list(&shards.slot_ranges, |(&group, runs), writer| {
             let bounds = runs.iter().copied().flat_map(<[u16; 2]>::from);
             writer.map(2);
             writer.field("slots").list(bounds, |slot, writer| writer.integer(slot.into()));
@@ -186,7 +186,7 @@ fn shard_node(view: &View, group: GroupId, node: NodeId, listener: usize, writer
     let (host, port) = view.address(node, listener).expect("filtered");
     let leads = view.primary(group) == Some(node);
     writer.map(7);
-    writer.text_field("id", view.name(node));
+    writer.text_field("id", view.node_name(node));
     writer.field("port").integer(i64::from(port));
     writer.text_field("ip", host);
     writer.text_field("endpoint", host);
@@ -200,18 +200,18 @@ pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     cluster_reply(gateway, state, |view, writer| {
         let mut slots = view.slots_by_node();
         let lines = view.map.nodes.iter().map(|node| {
-            line_of(view, node.id, slots.remove(&node.id).unwrap_or_default(), listener)
+            node_line(view, node.id, slots.remove(&node.id).unwrap_or_default(), listener)
         });
         writer.verbatim(&lines.collect::<String>());
     })
 }
 
-fn line_of(view: &View, node: NodeId, runs: Runs, listener: usize) -> String {
+fn node_line(view: &View, node: NodeId, runs: SlotRanges, listener: usize) -> String {
     let myself = if node == view.node { "myself," } else { "" };
     let (flags, link) =
         if view.is_up(node) { ("master", "connected") } else { ("master,fail?", "disconnected") };
     let (host, port) = view.address(node, listener).unwrap_or(("", 0));
-    let (name, epoch) = (view.name(node), view.map.epoch);
+    let (name, epoch) = (view.node_name(node), view.map.epoch);
     let run = |(first, last)| {
         if first == last { format!(" {first}") } else { format!(" {first}-{last}") }
     };
@@ -221,12 +221,17 @@ fn line_of(view: &View, node: NodeId, runs: Runs, listener: usize) -> String {
 
 /// `CLUSTER REPLICAS` lists none, because every node is presented as a master. `CLUSTER COUNT-FAILURE-REPORTS` is always
 /// 0, because each node finds out for itself who is up.
-pub(super) fn about_node(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn node_report(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Verdict {
     let (view, name) = (&gateway.cx.view, args.text(2));
-    if !state.mode().forwards() && view.map.nodes.iter().all(|node| view.name(node.id) != name) {
+    if !state.mode().forwards() && view.map.nodes.iter().all(|node| view.node_name(node.id) != name)
+    {
         return state.fail(&format!("ERR Unknown node {name}"));
     }
-    let counts = state.called().id == Id::CLUSTER_COUNT_FAILURE_REPORTS;
+    let counts = state.command().id == Id::CLUSTER_COUNT_FAILURE_REPORTS;
     cluster_reply(
         gateway,
         state,
@@ -243,7 +248,7 @@ pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
             let since = (wall_offset + known.since.0) / 1_000;
             writer.map(6);
             writer.text_field("direction", "to");
-            writer.text_field("node", view.name(node));
+            writer.text_field("node", view.node_name(node));
             writer.field("create-time").integer(since.cast_signed());
             writer.text_field("events", "rw");
             writer.field("send-buffer-allocated").integer(0);

@@ -1,6 +1,6 @@
-//! `COMMAND`: what commands there are, from the table.
+//! `COMMAND`: describes the commands in the command table.
 
-use sunstar_commands::{Categories, Command, Keys, Search};
+use sunstar_commands::{Categories, Command, KeySpec, Search};
 use sunstar_wire::resp::Writer;
 
 use super::synopsis::write_arguments;
@@ -8,15 +8,15 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields, patterns};
 
-/// Names in one `COMMAND INFO` or `DOCS`, at most: more than Redis has commands. A name of a few bytes is answered
-/// with kilobytes, so a command full of them would take gigabytes.
-const NAMES_MAX: usize = 1_024;
+/// The maximum number of names in one `COMMAND INFO` or `DOCS`; more than Redis has commands. Each short name yields
+/// kilobytes, so an unlimited reply could take gigabytes.
+const COMMAND_NAMES_MAX: usize = 1_024;
 
 /// The names that follow `COMMAND INFO` or `DOCS`; those of all commands if none does.
-fn names_in(args: Args<'_>) -> Result<Vec<&[u8]>, &'static str> {
+fn requested_names(args: Args<'_>) -> Result<Vec<&[u8]>, &'static str> {
     match args.len().saturating_sub(2) {
         0 => Ok(Command::all().map(|it| it.name.as_bytes()).collect()),
-        1..=NAMES_MAX => Ok(args.from(2).collect()),
+        1..=COMMAND_NAMES_MAX => Ok(args.iter_from(2).collect()),
         _ => Err("ERR at most 1024 commands can be named: name none to get all"),
     }
 }
@@ -27,9 +27,9 @@ pub(super) fn count(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Ver
 
 /// `COMMAND INFO`, and `COMMAND` by itself.
 pub(super) fn info(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let names = names_in(args)?;
+    let names = requested_names(args)?;
     Ok(state.reply(|writer| {
-        writer.list(names, |name, writer| match Command::listed_as(name) {
+        writer.list(names, |name, writer| match Command::by_full_name(name) {
             Some(called) => describe(called, writer),
             None => writer.null_array(),
         });
@@ -48,24 +48,24 @@ fn describe(command: &'static Command, writer: &mut Writer<'_>) {
     }
     writer.flags(command.categories().tags());
     writer.text_set(&command.tips.iter().map(|tip| tip.0).collect::<Vec<_>>());
-    specify(&specs, command.key_notes, writer);
+    write_key_specs(&specs, command.key_notes, writer);
     if !command.is_container() {
         return writer.set(0);
     }
     writer.list(command.subcommands(), describe);
 }
 
-/// The keys as one run, which is all that older clients know of: first, last and step. Zeros if there are none.
-fn key_range(specs: &[Keys]) -> [i32; 3] {
+/// Returns the legacy key range that older clients use: first, last and step. Zeros if there are no keys.
+fn key_range(specs: &[KeySpec]) -> [i32; 3] {
     let all = specs.iter().filter(|keys| keys.search == Search::Range);
     let Some(first) = all.clone().map(|keys| keys.first).min() else { return [0; 3] };
-    // A negative position counts from the end, and so lies behind every positive one.
+    // A negative position counts from the end, and so sorts after every positive one.
     let last = all.map(|keys| keys.last).max_by_key(|last| last.cast_unsigned());
     [first, last.unwrap_or(first), specs[0].step]
 }
 
 /// Writes a command's key specifications, in the format of Redis 7.
-fn specify(specs: &[Keys], notes: Option<&str>, writer: &mut Writer<'_>) {
+fn write_key_specs(specs: &[KeySpec], notes: Option<&str>, writer: &mut Writer<'_>) {
     writer.set(specs.len());
     for keys in specs {
         writer.map(3 + usize::from(notes.is_some()));
@@ -73,11 +73,11 @@ fn specify(specs: &[Keys], notes: Option<&str>, writer: &mut Writer<'_>) {
             writer.text_field("notes", notes);
         }
         writer.field("flags").flags(keys.access.names());
-        locate(keys, writer);
+        write_key_search(keys, writer);
     }
 }
 
-fn locate(keys: &Keys, writer: &mut Writer<'_>) {
+fn write_key_search(keys: &KeySpec, writer: &mut Writer<'_>) {
     let mut step = |name, kind, keyword: Option<&str>, numbers: &[(&str, i32)]| {
         writer.field(name).map(2);
         writer.text_field("type", kind);
@@ -110,11 +110,12 @@ fn locate(keys: &Keys, writer: &mut Writer<'_>) {
 
 /// `COMMAND DOCS`. Unknown names are left out of the reply.
 pub(super) fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let shown: Vec<_> = names_in(args)?.into_iter().filter_map(Command::listed_as).collect();
-    Ok(state.reply(|writer| document(&shown, writer)))
+    let shown: Vec<_> =
+        requested_names(args)?.into_iter().filter_map(Command::by_full_name).collect();
+    Ok(state.reply(|writer| write_docs(&shown, writer)))
 }
 
-fn document(all: &[&Command], writer: &mut Writer<'_>) {
+fn write_docs(all: &[&Command], writer: &mut Writer<'_>) {
     writer.map(all.len());
     for &command in all {
         let Command { name, summary, since, group, .. } = *command;
@@ -127,7 +128,7 @@ fn document(all: &[&Command], writer: &mut Writer<'_>) {
             write_arguments(command, writer.field("arguments"));
         }
         if is_container {
-            document(&command.subcommands().collect::<Vec<_>>(), writer.field("subcommands"));
+            write_docs(&command.subcommands().collect::<Vec<_>>(), writer.field("subcommands"));
         }
     }
 }
@@ -143,7 +144,7 @@ pub(super) fn list(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> H
         let category = Categories::named(args.at(4)).unwrap_or_default();
         all.filter(|command| command.categories().intersects(category)).collect()
     } else if is_filtered_by("pattern") {
-        patterns::select([args.at(4)], all, |command| command.name)?
+        patterns::filter_by_patterns([args.at(4)], all, |command| command.name)?
     } else {
         return Err(SYNTAX.into());
     };

@@ -1,26 +1,26 @@
-//! What a connection begins and ends with: `HELLO`, `AUTH`, `PING`, `ECHO`, `RESET`, `QUIT`.
+//! Connection commands: `HELLO`, `AUTH`, `PING`, `ECHO`, `RESET`, `QUIT`.
 
 use sunstar_acl::DEFAULT_USER;
 use sunstar_base::decimal::read as integer;
 use sunstar_wire::resp::Protocol;
 
-use super::client::plain_name;
+use super::client::validate_name;
 use crate::connection::{Connection, LongReply};
 use crate::gateway::Gateway;
-use crate::node::{REDIS_VERSION, WITHOUT_PASSWORD};
-use crate::node_wide::followed_address;
+use crate::node::{NO_PASSWORD_SETTING, REDIS_VERSION};
+use crate::node_wide::reported_master;
 use crate::protocol::{Args, Handled, SYNTAX, Verdict, WriteFields};
 
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
     sure your configuration is correct?";
 
-const HELLO_UNKNOWN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
     <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
     the same time";
 
 pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
-        1 | 2 if state.only_listens() => {
+        1 | 2 if state.is_push_only() => {
             state.reply(|writer| writer.texts([b"pong", args.get(1).unwrap_or_default()]))
         }
         1 => state.reply(|writer| writer.simple("PONG")),
@@ -48,7 +48,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     gateway.pubsub.remove_all(state);
     state.reset();
     if std::mem::replace(&mut state.auth.login, gateway.access.guard().anonymous()).is_some() {
-        state.auth.reset_at = gateway.cx.now;
+        state.auth.login_wait_start = gateway.cx.now;
     }
     state.reply(|writer| writer.simple("RESET"))
 }
@@ -56,7 +56,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let name = match args.len() {
         2 if gateway.access.guard().users().default_user().needs_no_password() => {
-            gateway.access.await_users(&mut gateway.cx, state, state.called())?;
+            gateway.access.await_users(&mut gateway.cx, state, state.command())?;
             return Err(NO_PASSWORD.into());
         }
         2 => DEFAULT_USER,
@@ -75,7 +75,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         Some(Some(_)) => return Err("NOPROTO unsupported protocol version".into()),
         Some(None) => return Err("ERR Protocol version is not an integer or out of range".into()),
     };
-    let (mut name, mut credentials, mut words) = (None, None, args.from(2));
+    let (mut name, mut credentials, mut words) = (None, None, args.iter_from(2));
     while let Some(word) = words.next() {
         let option = String::from_utf8_lossy(word);
         match &option.to_ascii_lowercase()[..] {
@@ -84,12 +84,12 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
             _ => return Err(format!("ERR Syntax error in HELLO option '{option}'").into()),
         }
     }
-    let name = name.map(|name| plain_name(name, "Client names")).transpose()?;
+    let name = name.map(|name| validate_name(name, "Client names")).transpose()?;
     if let Some((user, password)) = credentials {
         gateway.access.log_in(&mut gateway.cx, state, user, password)?;
     }
-    if state.auth.login.is_none() && !gateway.cx.is_on(WITHOUT_PASSWORD) {
-        return Err(HELLO_UNKNOWN.into());
+    if state.auth.login.is_none() && !gateway.cx.is_setting_enabled(NO_PASSWORD_SETTING) {
+        return Err(HELLO_NOAUTH.into());
     }
     if let Some(name) = name {
         state.client.name = name;
@@ -97,7 +97,7 @@ pub(super) fn hello(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     state.replies.protocol = protocol;
     let client = i64::try_from(state.client.id).unwrap_or(i64::MAX);
     let mode = state.mode().name();
-    let is_replica = followed_address(&gateway.cx, state.client.listener).is_some();
+    let is_replica = reported_master(&gateway.cx, state.client.listener).is_some();
     Ok(state.reply(|writer| {
         writer.map(7);
         writer.text_field("server", "redis");

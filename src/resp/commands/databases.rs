@@ -7,8 +7,8 @@ use sunstar_client::Reply;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{CrossGroup, ExecReply, Step, Steps};
-use crate::protocol::{Answered, Args, Extent, Failure, Handled, UNREADABLE};
+use crate::plan::{CrossGroupPolicy, ExecReply, Step, Steps};
+use crate::protocol::{Args, CallResult, Extent, Failure, Handled, UNREADABLE};
 use crate::routing::MultiStep;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -16,32 +16,32 @@ pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) ->
     Ok(state.ok())
 }
 
-/// `SWAPDB` swaps in the whole cluster, also for a cluster client. Unless that is atomic, it goes one run of slots at a time.
+/// `SWAPDB` applies to the whole cluster, even for a cluster client. If not atomic, it swaps one slot range at a time.
 pub(super) fn swap(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     databases_to_swap(args.at(1), args.at(2))?;
-    // `ACROSS` has the group refuse unless it still has all slots.
-    let is_strict = gateway.router.policy.cross_group == CrossGroup::Refuse;
+    // The internal `ACROSS` wrapper makes the group reject the call unless it still owns all slots.
+    let is_strict = gateway.router.policy.cross_group == CrossGroupPolicy::Refuse;
     let words = [b"SWAPSLOTS", args.at(1), args.at(2)];
     let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
-    let job = Swap { call: call.clone() };
+    let job = SwapDbJob { call: call.clone() };
     Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        steps.send(Step { slot: Slot::default(), part: 0 }, call, false);
+        steps.send(Step { slot: Slot::default(), tag: 0 }, call, false);
     }))
 }
 
 #[derive(Debug)]
-struct Swap {
+struct SwapDbJob {
     call: Vec<u8>,
 }
 
-impl MultiStep for Swap {
+impl MultiStep for SwapDbJob {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        let in_part = |failure| Failure::in_part(Extent::SwappedBelow(step.slot), failure);
+        let in_part = |failure| Failure::partial(Extent::SwappedBelowSlot(step.slot), failure);
         let reply =
             if step.slot == Slot::default() { outcome? } else { outcome.map_err(in_part)? };
         let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(UNREADABLE) };

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! EVALSHA ─▶ this core's cache ──┬──────────────────────────────────────────▶ RUN name keys args
-//!                                └─ a miss ─▶ the registry in slot 0 ─▶ looked at again
+//!                                └─ a miss ─▶ the registry in slot 0 ─▶ retried
 //! ```
 //!
 //! A SHA-1 always means the same source, so the cache is never wrong. A function's name does not: see `function.rs`.
@@ -12,69 +12,69 @@ use std::rc::Rc;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::decimal::read as integer;
 use sunstar_base::scope::Scope;
-use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT, MONITORED};
+use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITORED};
 use sunstar_commands::{Command, Id};
 
 use super::function::function_by_name;
 use super::script::{script_by_sha, script_by_source};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{Source, Traits, Way};
-use crate::protocol::{Args, Handled, NOT_AN_INTEGER, Unresolved, declared_keys, keys};
+use crate::plan::{AccessMode, ScriptSource, Traits};
+use crate::protocol::{Args, EarlyExit, Handled, NOT_AN_INTEGER, declared_keys, keys};
 use crate::routing::ScriptCall;
 use crate::scripts::Program;
 
-/// A source up to this length is hardly longer than its name, and stands in its place.
-const INLINE_MAX: usize = 64;
+/// A script up to this length is sent inline, because it is hardly longer than its hash.
+const INLINE_SCRIPT_BYTES_MAX: usize = 64;
 
-/// What is known of a script's call besides its bytes.
+/// The metadata of a script call.
 pub(crate) struct Script {
     /// Whether the script may write.
-    pub(crate) way: Way,
+    pub(crate) mode: AccessMode,
     /// The script's source, if the call only names it by its hash.
-    pub(crate) source: Option<Rc<Source>>,
+    pub(crate) source: Option<Rc<ScriptSource>>,
 }
 
 pub(super) fn run(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let command = state.called().container();
+    let command = state.command().container();
     let script = write_script_call(gateway, state, state.modes.database, command, args)?;
-    let (way, now) = (script.way, gateway.cx.now);
-    if gateway.cx.postponed.pause.is_some_and(|pause| pause.holds(way == Way::Write, now)) {
+    let (way, now) = (script.mode, gateway.cx.now);
+    if gateway.cx.postponed.pause.is_some_and(|pause| pause.blocks(way == AccessMode::Write, now)) {
         return Ok(gateway.cx.postpone(state));
     }
     let Gateway { router, cx, scripts, .. } = gateway;
-    let slots = &mut scripts.slots;
+    let slots = &mut scripts.key_slots_buffer;
     keys::list_slots(declared_keys(command, args), slots)
         .map_err(|unfit| cx.reject(state, command, &unfit.text()))?;
     let traits = Traits::ANY_KEYS
-        | Traits::READS.when(way == Way::Read)
-        | Traits::KEYLESS.when(slots.is_empty());
+        | Traits::READS.only_if(way == AccessMode::Read)
+        | Traits::KEYLESS.only_if(slots.is_empty());
     if slots.is_empty() {
         slots.push(cx.any_slot(state.mode()));
     }
-    let call = ScriptCall { command, source: script.source, args: args.within(2) };
+    let call = ScriptCall { command, source: script.source, args: args.skip(2) };
     Ok(router.run_script(cx, state, call, slots, traits))
 }
 
-/// Writes the head of the call for an `EVAL`, `EVALSHA` or `FCALL` into the submitter's buffer.
-/// The command's arguments follow it, from the number of keys on.
+/// Writes the prefix of the internal call for `EVAL`, `EVALSHA` or `FCALL` into the submitter's buffer. The command's
+/// arguments follow it, from the number of keys on.
 pub(super) fn write_script_call(
     gateway: &mut Gateway,
     state: &mut Connection,
     database: u8,
     command: &Command,
     args: Args<'_>,
-) -> Result<Script, Unresolved> {
-    let Program { source, function, flags } = program_of(gateway, state, command, args)?;
+) -> Result<Script, EarlyExit> {
+    let Program { source, function, flags } = resolve_program(gateway, state, command, args)?;
     if flags.no_cluster && !state.mode().forwards() {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
-    if command.reads() && !flags.no_writes && (flags.has_shebang || function.is_some()) {
+    if command.is_read() && !flags.no_writes && (flags.has_shebang || function.is_some()) {
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
-    let reads = command.reads() || flags.no_writes;
-    let is_named = source.text.len() > INLINE_MAX && gateway.cx.rules.keeps_scripts();
-    let words = flags_of(gateway, state, flags.allow_oom);
+    let reads = command.is_read() || flags.no_writes;
+    let is_named = source.text.len() > INLINE_SCRIPT_BYTES_MAX && gateway.cx.rules.keeps_scripts();
+    let words = script_flags(gateway, state, flags.allow_oom);
     let head: [&[u8]; _] = [
         if reads { b"RUN_RO" } else { b"RUN" },
         &words,
@@ -87,24 +87,26 @@ pub(super) fn write_script_call(
     for argument in head {
         push_argument(&mut gateway.cx.calls.buffer, argument);
     }
-    let way = if reads { Way::Read } else { Way::Write };
-    Ok(Script { way, source: is_named.then_some(source) })
+    let mode = if reads { AccessMode::Read } else { AccessMode::Write };
+    Ok(Script { mode, source: is_named.then_some(source) })
 }
 
-/// The flags of a script's call. Only a user who lacks some right can be denied one, and so needs its client named.
-fn flags_of(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> {
+/// Returns the flags of a script call. Only a restricted user's client ID is included, as no other can be denied anything.
+fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> {
     let mut words = Vec::from_iter(allows_oom.then(|| ALLOW_OOM.to_vec()));
     if gateway.cx.rules.observes_scripts() {
-        let is_restricted = state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_rights());
+        let is_restricted =
+            state.auth.login.as_ref().is_some_and(|it| !it.user().has_all_permissions());
         words.extend(
-            is_restricted.then(|| [CLIENT, state.client.id.to_string().as_bytes()].concat()),
+            is_restricted
+                .then(|| [CLIENT_ID_PREFIX, state.client.id.to_string().as_bytes()].concat()),
         );
         words.extend(gateway.monitors.is_active().then(|| MONITORED.to_vec()));
     }
     words.join(&b' ')
 }
 
-/// [`write_script_call`] inside `MULTI`, where an error is to come with the reply to `EXEC`. Also returns the arguments
+/// [`write_script_call`] inside `MULTI`, where an error is deferred to the reply to `EXEC`. Also returns the arguments
 /// that follow the head. `None`: the command has to wait.
 pub(crate) fn write_queued_script<'a>(
     gateway: &mut Gateway,
@@ -114,24 +116,24 @@ pub(crate) fn write_queued_script<'a>(
     args: Args<'a>,
 ) -> Option<(Script, Args<'a>)> {
     match write_script_call(gateway, state, database, command, args) {
-        Ok(script) => Some((script, args.within(2))),
-        Err(Unresolved::Wait | Unresolved::Answered(_)) => None,
-        Err(Unresolved::Failed(failure)) => {
+        Ok(script) => Some((script, args.skip(2))),
+        Err(EarlyExit::Wait | EarlyExit::Answered(_)) => None,
+        Err(EarlyExit::Failed(failure)) => {
             let error = failure.to_string();
             let (grants, source) = (gateway.access.grants_for(state), b"return {err = ARGV[1]}");
             gateway.cx.calls.buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
-            Some((Script { way: Way::Read, source: None }, args.within(args.len())))
+            Some((Script { mode: AccessMode::Read, source: None }, args.skip(args.len())))
         }
     }
 }
 
-fn program_of(
+fn resolve_program(
     gateway: &mut Gateway,
     state: &mut Connection,
     command: &Command,
     args: Args<'_>,
-) -> Result<Program, Unresolved> {
+) -> Result<Program, EarlyExit> {
     if matches!(command.id, Id::FCALL | Id::FCALL_RO) {
         let program = function_by_name(gateway, state, args.at(1))?;
         return check_key_count(args, "ERR Bad number of keys provided").map(|()| program);
@@ -144,7 +146,7 @@ fn program_of(
     }
 }
 
-fn check_key_count(args: Args<'_>, no_number: &str) -> Result<(), Unresolved> {
+fn check_key_count(args: Args<'_>, no_number: &str) -> Result<(), EarlyExit> {
     match usize::try_from(integer(args.at(2)).ok_or(no_number)?) {
         Ok(count) if count <= args.len() - 3 => Ok(()),
         Ok(_) => Err("ERR Number of keys can't be greater than number of args".into()),

@@ -15,16 +15,16 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::protocol::{
-    Args, Failure, Refusal, Unresolved, Verdict, WriteFields, patterns, too_many,
+    Args, EarlyExit, Failure, Refusal, Verdict, WriteFields, patterns, too_many_arguments,
 };
 use crate::routing::{READ, WRITE};
-use crate::scripts::{Described, KnownLibraries, Libraries, Program};
+use crate::scripts::{KnownLibraries, Libraries, LoadedLibrary, Program};
 
 pub(super) fn function_by_name(
     gateway: &mut Gateway,
     state: &mut Connection,
     name: &[u8],
-) -> Result<Program, Unresolved> {
+) -> Result<Program, EarlyExit> {
     let program =
         current_libraries(gateway, state)?.functions.get(&name.to_ascii_lowercase()).cloned();
     Ok(program.ok_or("ERR Function not found")?)
@@ -33,7 +33,7 @@ pub(super) fn function_by_name(
 fn current_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
-) -> Result<Rc<Libraries>, Unresolved> {
+) -> Result<Rc<Libraries>, EarlyExit> {
     let mut known = state.libraries.take().unwrap_or_default();
     if state.prefetch.is_none() && !known.are_current {
         known.libraries = gateway.scripts.libraries.clone();
@@ -45,16 +45,16 @@ fn current_libraries(
         gateway.router.consult_registry(
             &mut gateway.cx,
             state,
-            &[READ, b"LIBRARIES", &known.libraries.tag],
+            &[READ, b"LIBRARIES", &known.libraries.version_tag],
         )
     };
     match outcome {
-        Ok(None) | Err(Unresolved::Failed(Failure::Refused(Refusal::NoRegistry))) => {}
+        Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoRegistry))) => {}
         Ok(Some(record)) => known.libraries = adopt_libraries(gateway, state, &record)?,
-        Err(it @ (Unresolved::Failed(_) | Unresolved::Answered(_))) => return Err(it),
-        Err(Unresolved::Wait) => {
+        Err(it @ (EarlyExit::Failed(_) | EarlyExit::Answered(_))) => return Err(it),
+        Err(EarlyExit::Wait) => {
             state.libraries = Some(KnownLibraries { are_current: was_idle, ..known });
-            return Err(Unresolved::Wait);
+            return Err(EarlyExit::Wait);
         }
     }
     Ok(state.libraries.insert(known).libraries.clone())
@@ -64,9 +64,9 @@ fn adopt_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
     record: &[u8],
-) -> Result<Rc<Libraries>, Unresolved> {
+) -> Result<Rc<Libraries>, EarlyExit> {
     let parts = arguments_of(record).unwrap_or_else(|| vec![b""]);
-    if parts[0] != gateway.scripts.libraries.tag {
+    if parts[0] != gateway.scripts.libraries.version_tag {
         let sources = parts[1..].iter().filter_map(|it| arguments_of(it)?.get(1).copied());
         let all = describe_libraries(gateway, state, &sources.collect::<Vec<_>>())?;
         gateway.scripts.libraries = Rc::new(Libraries::new(parts[0], all));
@@ -81,16 +81,16 @@ fn with_libraries(
 ) -> Verdict {
     match current_libraries(gateway, state) {
         Ok(libraries) => state.reply(|writer| write(&libraries, writer)),
-        Err(unresolved) => state.give_up(unresolved),
+        Err(unresolved) => state.wait_or_fail(unresolved),
     }
 }
 
 /// Whether the client is a cluster client, which sends the same change to every node and expects each to succeed.
-fn is_asked_with_others(cx: &Context, state: &Connection) -> bool {
+fn client_sends_to_all(cx: &Context, state: &Connection) -> bool {
     !state.mode().forwards() && cx.view.map.nodes.len() > 1
 }
 
-/// Has the registry store the libraries of these sources. `how` is `LOAD` or `RESTORE`.
+/// Stores the libraries of these sources in the cluster's registry. `how` is `LOAD` or `RESTORE`.
 fn store_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
@@ -98,16 +98,16 @@ fn store_libraries(
     policy: &str,
     sources: &[Vec<u8>],
 ) -> Verdict {
-    let encode = |(library, source): &Described| {
+    let encode = |(library, source): &LoadedLibrary| {
         let names = library.functions.iter().map(|function| function.name.as_bytes());
         call_of([library.name.as_bytes(), source].into_iter().chain(names))
     };
     let sources: Vec<_> = sources.iter().map(Vec::as_slice).collect();
     let libraries: Vec<_> = match describe_libraries(gateway, state, &sources) {
         Ok(libraries) => libraries.iter().map(encode).collect(),
-        Err(unresolved) => return state.give_up(unresolved),
+        Err(unresolved) => return state.wait_or_fail(unresolved),
     };
-    let policy = if policy == "APPEND" && is_asked_with_others(&gateway.cx, state) {
+    let policy = if policy == "APPEND" && client_sends_to_all(&gateway.cx, state) {
         "ENSURE"
     } else {
         policy
@@ -129,7 +129,7 @@ pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 
 pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 4 {
-        return state.fail(&too_many(args));
+        return state.fail(&too_many_arguments(args));
     }
     let policy =
         ["APPEND", "FLUSH", "REPLACE"].into_iter().find(|it| args.len() == 3 || args.is(3, it));
@@ -147,13 +147,13 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
-    let how: &[u8] = if is_asked_with_others(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
+    let how: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
     gateway.router.pass_to_registry(&mut gateway.cx, state, &[WRITE, how, args.at(2)])
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     if args.len() > 3 {
-        return state.fail(&too_many(args));
+        return state.fail(&too_many_arguments(args));
     }
     if args.len() == 3 && !args.is(2, "sync") && !args.is(2, "async") {
         return state.fail("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
@@ -162,13 +162,14 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     match current_libraries(gateway, state) {
         Ok(libraries) if libraries.all.is_empty() => state.ok(),
         Ok(_) => store_libraries(gateway, state, b"RESTORE", "FLUSH", &[]),
-        Err(unresolved) => state.give_up(unresolved),
+        Err(unresolved) => state.wait_or_fail(unresolved),
     }
 }
 
 pub(super) fn dump(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     with_libraries(gateway, state, |libraries, writer| {
-        writer.bulk(&payload::of_functions(libraries.all.iter().map(|(_, source)| &source[..])));
+        writer
+            .bulk(&payload::encode_functions(libraries.all.iter().map(|(_, source)| &source[..])));
     })
 }
 
@@ -189,7 +190,7 @@ pub(super) fn stats(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 }
 
 pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let (mut words, mut pattern, mut with_code) = (args.from(2), None, false);
+    let (mut words, mut pattern, mut with_code) = (args.iter_from(2), None, false);
     while let Some(word) = words.next() {
         if word.eq_ignore_ascii_case(b"withcode") && !with_code {
             with_code = true;
@@ -203,10 +204,10 @@ pub(super) fn list(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     }
     let libraries = match current_libraries(gateway, state) {
         Ok(libraries) => libraries,
-        Err(unresolved) => return state.give_up(unresolved),
+        Err(unresolved) => return state.wait_or_fail(unresolved),
     };
     let pattern = pattern.unwrap_or(b"*");
-    match patterns::select([pattern], &libraries.all, |&(it, _)| &it.name) {
+    match patterns::filter_by_patterns([pattern], &libraries.all, |&(it, _)| &it.name) {
         Ok(listed) => state.reply(|writer| {
             writer.array(listed.len());
             for (library, source) in listed {
@@ -239,23 +240,23 @@ fn describe(library: &Library, source: Option<&[u8]>, writer: &mut Writer<'_>) {
     }
 }
 
-/// The libraries of these sources, or the error of the first invalid one. Those that this core knows are not run again.
+/// Loads the libraries of these sources, or returns the first error. Libraries cached on this core are not run again.
 fn describe_libraries(
     gateway: &mut Gateway,
     state: &mut Connection,
     sources: &[&[u8]],
-) -> Result<Vec<Described>, Unresolved> {
+) -> Result<Vec<LoadedLibrary>, EarlyExit> {
     let libraries = gateway.scripts.libraries.clone();
     let known: BTreeMap<&[u8], _> = libraries.all.iter().map(|it| (&it.1[..], it)).collect();
     let new = || sources.iter().copied().filter(|source| !known.contains_key(source));
-    let describing = &mut gateway.scripts.describing;
+    let describing = &mut gateway.scripts.loader;
     if new().any(|source| !describing.results.contains_key(source)) {
         if !describing.is_busy() {
             describing.begin(new().map(Rc::from).collect());
         }
         if describing.is_busy() {
             gateway.cx.postpone(state);
-            return Err(Unresolved::Wait);
+            return Err(EarlyExit::Wait);
         }
     }
     let described = |source: &&[u8]| {

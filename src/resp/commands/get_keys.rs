@@ -12,11 +12,11 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, WriteFields};
 
-/// A key's position, and what is done to it.
-type Found = (usize, Access);
+/// A key's argument position and access flags.
+type KeyPosition = (usize, Access);
 
 pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let (args, has_flags) = (args.within(2), state.called().id == Id::COMMAND_GETKEYSANDFLAGS);
+    let (args, has_flags) = (args.skip(2), state.command().id == Id::COMMAND_GETKEYSANDFLAGS);
     let keys = keys_of(args)?;
     Ok(state.reply(|writer| {
         writer.list(keys, |(at, access), writer| {
@@ -30,16 +30,16 @@ pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
     }))
 }
 
-fn keys_of(args: Args<'_>) -> Result<Vec<Found>, &'static str> {
-    let all: Vec<_> = args.from(0).collect();
-    let command = Command::called_by(&all).ok_or("ERR Invalid command specified")?;
+fn keys_of(args: Args<'_>) -> Result<Vec<KeyPosition>, &'static str> {
+    let all: Vec<_> = args.iter_from(0).collect();
+    let command = Command::from_args(&all).ok_or("ERR Invalid command specified")?;
     if command.keys.is_empty() {
         return Err("ERR The command has no key arguments");
     }
-    if !command.accepts(args.len()) {
+    if !command.arity_ok(args.len()) {
         return Err("ERR Invalid number of arguments specified for command");
     }
-    let keys = search(command, args, &all);
+    let keys = find_keys(command, args, &all);
     // A script need not have keys.
     if keys.is_empty() && !command.runs_script() {
         return Err("ERR Invalid arguments specified for command");
@@ -47,31 +47,31 @@ fn keys_of(args: Args<'_>) -> Result<Vec<Found>, &'static str> {
     Ok(keys)
 }
 
-fn search(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<Found> {
+fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPosition> {
     let mut found = Vec::new();
     for row in command.keys {
         let first = row.first.unsigned_abs() as usize;
         let routed = row.find(args.len(), |at| args.at(at));
         let positions: Vec<_> = match row.search {
             Search::Counted if routed.len() == 0 && row.step == 1 => {
-                return loosely_counted(args, first, &found);
+                return keys_with_bad_count(args, first, &found);
             }
-            Search::Streams if command.reads() => streams(args).collect(),
+            Search::Streams if command.is_read() => stream_keys(args).collect(),
             Search::Range | Search::Counted | Search::SortPatterns | Search::Streams => {
                 routed.collect()
             }
-            Search::Keyword(word) => routed.chain(after(args, first, word)).take(1).collect(),
+            Search::Keyword(word) => routed.chain(find_after(args, first, word)).take(1).collect(),
             Search::SortStore => Vec::from_iter(sort_destination(args)),
         };
-        let access = command.access_to(row, all);
+        let access = command.key_access(row, all);
         found.extend(positions.into_iter().map(|at| (at, access)));
     }
     found
 }
 
-/// The keys of a command whose count at `at` is wrong. Redis reads `01` or `1.5` again as 1, and then names the
-/// destination last and no flags. Otherwise it names nothing, not even the destination.
-fn loosely_counted(args: Args<'_>, at: usize, destination: &[Found]) -> Vec<Found> {
+/// Returns the keys of a command with a malformed key count at `at`. Like Redis, reads `01` or `1.5` as 1, and lists
+/// the destination last, without flags. Returns no keys if the count is still invalid.
+fn keys_with_bad_count(args: Args<'_>, at: usize, destination: &[KeyPosition]) -> Vec<KeyPosition> {
     let count = leading_integer(args.at(at)).filter(|count| (1..args.len() - at).contains(count));
     let Some(count) = count else { return Vec::new() };
     (at + 1..=at + count)
@@ -89,14 +89,14 @@ fn leading_integer(text: &[u8]) -> Option<usize> {
     usize::try_from(decimal::read(&text[zeros..end])? & i64::from(u32::MAX)).ok()
 }
 
-/// The position behind the first `word` from `first` on.
-fn after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
+/// Returns the position after the first occurrence of `word`, searching from `first`.
+fn find_after(args: Args<'_>, first: usize, word: &str) -> Option<usize> {
     (first + 1..args.len()).find(|&at| args.is(at - 1, word))
 }
 
-/// The first half of what follows `STREAMS`, rounded down.
-fn streams(args: Args<'_>) -> Range<usize> {
-    after(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
+/// Returns the positions of the keys: the first half, rounded down, of the arguments after `STREAMS`.
+fn stream_keys(args: Args<'_>) -> Range<usize> {
+    find_after(args, 1, "STREAMS").map_or(0..0, |first| first..first.midpoint(args.len()))
 }
 
 fn sort_destination(args: Args<'_>) -> Option<usize> {

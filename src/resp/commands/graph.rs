@@ -1,23 +1,23 @@
 //! Draws numbers as a bar chart in ASCII, for `LATENCY GRAPH`.
 
 /// The height of the chart in lines.
-const LINES: usize = 4;
+const HEIGHT: usize = 4;
 
 /// The character at the top of a column, by how much of its line the column fills.
-const PARTS: [u8; 3] = *b"_o#";
+const FILL_CHARS: [u8; 3] = *b"_o#";
 
-/// The most columns side by side.
+/// The maximum width of the chart in columns.
 const COLUMNS_MAX: usize = 80;
 
-/// Draws each number with its label under it, from top to bottom; the highest fills its column.
+/// Draws a column for each number, with its label written vertically below. The largest number fills its column.
 pub(super) fn draw(numbers: &[(u64, String)]) -> String {
     let values = || numbers.iter().map(|(value, _)| *value);
     let (min, max) = (values().min().unwrap_or(0), values().max().unwrap_or(0));
     let picture = numbers.chunks(COLUMNS_MAX).flat_map(|columns| {
         let labels = columns.iter().map(|(_, label)| label.len()).max().unwrap_or(0);
-        (0..LINES + 1 + labels).map(move |line| {
-            let column = |(value, label): &(u64, String)| match line.checked_sub(LINES) {
-                None => part(filled(value - min, max - min), LINES - line - 1),
+        (0..HEIGHT + 1 + labels).map(move |line| {
+            let column = |(value, label): &(u64, String)| match line.checked_sub(HEIGHT) {
+                None => cell_char(fill_level(value - min, max - min), HEIGHT - line - 1),
                 Some(0) => b' ',
                 Some(at) => label.as_bytes().get(at - 1).copied().unwrap_or(b' '),
             };
@@ -28,18 +28,18 @@ pub(super) fn draw(numbers: &[(u64, String)]) -> String {
     picture.collect()
 }
 
-/// How many parts a column of this height has besides the first, `max` being the highest.
-fn filled(height: u64, max: u64) -> usize {
-    let parts = (LINES * PARTS.len()) as u128;
+/// Scales `height`, out of `max`, to a zero-based fill level. Each line of the chart has three levels.
+fn fill_level(height: u64, max: u64) -> usize {
+    let parts = (HEIGHT * FILL_CHARS.len()) as u128;
     let filled = u128::from(height) * parts / u128::from(max.max(1));
     usize::try_from(filled.min(parts - 1)).expect("few")
 }
 
-/// The character of a column with `filled` parts, in the line that has `above` lines below it.
-fn part(filled: usize, above: usize) -> u8 {
-    match filled.checked_sub(above * PARTS.len()) {
+/// Returns the character of a column with fill level `filled`, `above` lines from the bottom.
+fn cell_char(filled: usize, above: usize) -> u8 {
+    match filled.checked_sub(above * FILL_CHARS.len()) {
         None => b' ',
-        Some(rest) => PARTS.get(rest).copied().unwrap_or(b'|'),
+        Some(rest) => FILL_CHARS.get(rest).copied().unwrap_or(b'|'),
     }
 }
 
@@ -48,7 +48,7 @@ mod tests {
     use super::draw;
 
     #[test]
-    fn the_highest_fills_its_column_and_labels_stand_below() {
+    fn the_maximum_fills_its_column_and_labels_are_below() {
         let numbers = [(101, "1h"), (200, "5m"), (300, "3m"), (400, "12s"), (500, "2s")];
         let numbers = numbers.map(|(value, label)| (value, label.to_owned()));
         let expected = ["    #", "   #|", "  #||", "_#|||", "     ", "15312", "hmm2s", "   s "];

@@ -8,11 +8,11 @@ use super::{
     script_kill, sentinel, server, slow_log, tracking, transaction, watch,
 };
 use crate::connection::Connection;
-use crate::context::Question;
+use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict, WriteFields};
 
-/// Executes a command whose arity and rights are checked.
+/// Executes a command whose arity and permissions have been checked.
 pub(crate) trait Handler {
     fn run(&self, gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict;
 }
@@ -20,23 +20,25 @@ pub(crate) trait Handler {
 /// Most handlers are functions, which return a [`Verdict`] or [`Handled`].
 impl<F: Fn(&mut Gateway, &mut Connection, Args<'_>) -> R, R: Into<Handled>> Handler for F {
     fn run(&self, gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-        self(gateway, state, args).into().unwrap_or_else(|unresolved| state.give_up(unresolved))
+        self(gateway, state, args)
+            .into()
+            .unwrap_or_else(|unresolved| state.wait_or_fail(unresolved))
     }
 }
 
-/// An order handles the command that only gives it to every core.
-impl Handler for Question {
+/// Handles a command that only broadcasts this request to every core.
+impl Handler for CoreQuery {
     fn run(&self, gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
         gateway.broadcast(state, self.clone())
     }
 }
 
-/// A container's `HELP`, with its lines between a first and a last that all have.
+/// Handles a container command's `HELP`: prints this text between the standard header and footer.
 struct Help(&'static str);
 
 impl Handler for Help {
     fn run(&self, _: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-        let name = state.called().container().name.to_ascii_uppercase();
+        let name = state.command().container().name.to_ascii_uppercase();
         let first = format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
         let text = [&first, self.0, "HELP", "    Print this help."].join("\n");
         state.reply(|writer| writer.list(text.lines(), |line, writer| writer.simple(line)))
@@ -45,173 +47,173 @@ impl Handler for Help {
 
 /// Where and when a command is executed.
 #[derive(Clone, Copy)]
-pub(crate) enum Run {
+pub(crate) enum ExecutionMode {
     /// The groups of the command's keys execute it.
     Keyed,
     /// The gateway executes the command at once, and its reply waits for the earlier ones.
-    Here(&'static dyn Handler),
+    Immediate(&'static dyn Handler),
     /// The gateway executes the command once all earlier ones are answered: it changes or reports the connection's state.
-    Alone(&'static dyn Handler),
+    Exclusive(&'static dyn Handler),
 }
 
 #[expect(clippy::too_many_lines, reason = "one arm for each handler")]
 #[inline]
-pub(crate) const fn run_of(id: Id) -> Run {
-    use Run::{Alone, Here, Keyed};
+pub(crate) const fn execution_of(id: Id) -> ExecutionMode {
+    use ExecutionMode::{Exclusive, Immediate, Keyed};
     match id {
-        Id::ACL_CAT => Alone(&acl::categories),
-        Id::ACL_DELUSER => Alone(&acl::delete),
-        Id::ACL_DRYRUN => Alone(&acl::dry_run),
-        Id::ACL_GENPASS => Alone(&acl::password),
-        Id::ACL_GETUSER => Alone(&acl::user),
-        Id::ACL_LIST => Alone(&acl::rules),
-        Id::ACL_LOAD => Alone(&acl::load),
-        Id::ACL_LOG => Alone(&acl_log::log),
-        Id::ACL_SETUSER => Alone(&acl::set_user),
-        Id::ACL_USERS => Alone(&acl::users),
-        Id::ACL_WHOAMI => Alone(&acl::who_am_i),
-        Id::ASKING => Here(&cluster::asking),
-        Id::AUTH => Alone(&connection::auth),
-        Id::BGREWRITEAOF => Here(&saving::rewrite),
-        Id::BGSAVE => Here(&saving::save_later),
-        Id::CLIENT_CACHING => Alone(&tracking::caching),
-        Id::CLIENT_CAPA => Alone(&client::capa),
-        Id::CLIENT_GETNAME => Alone(&client::get_name),
-        Id::CLIENT_GETREDIR => Alone(&tracking::get_redirection),
-        Id::CLIENT_ID => Alone(&client::id),
-        Id::CLIENT_INFO => Alone(&client_list::info),
-        Id::CLIENT_KILL | Id::CLIENT_LIST | Id::CLIENT_UNBLOCK => Alone(&client_list::run),
-        Id::CLIENT_NO_EVICT => Alone(&client::no_evict),
-        Id::CLIENT_NO_TOUCH => Alone(&client::no_touch),
-        Id::CLIENT_PAUSE => Alone(&client::pause),
-        Id::CLIENT_REPLY => Alone(&client::reply),
-        Id::CLIENT_SETINFO => Alone(&client::set_info),
-        Id::CLIENT_SETNAME => Alone(&client::set_name),
-        Id::CLIENT_TRACKING => Alone(&tracking::tracking),
-        Id::CLIENT_TRACKINGINFO => Alone(&tracking::tracking_info),
-        Id::CLIENT_UNPAUSE => Alone(&Question::Pause(None)),
-        Id::CLUSTER_COUNTKEYSINSLOT => Alone(&keyspace::count_keys),
-        Id::CLUSTER_GETKEYSINSLOT => Alone(&keyspace::get_keys),
-        Id::CLUSTER_INFO => Alone(&cluster::info),
-        Id::CLUSTER_KEYSLOT => Alone(&cluster::key_slot),
-        Id::CLUSTER_LINKS => Alone(&cluster::links),
-        Id::CLUSTER_MYID | Id::CLUSTER_MYSHARDID => Alone(&cluster::my_id),
-        Id::CLUSTER_NODES => Alone(&cluster::nodes),
+        Id::ACL_CAT => Exclusive(&acl::categories),
+        Id::ACL_DELUSER => Exclusive(&acl::delete),
+        Id::ACL_DRYRUN => Exclusive(&acl::dry_run),
+        Id::ACL_GENPASS => Exclusive(&acl::genpass),
+        Id::ACL_GETUSER => Exclusive(&acl::get_user),
+        Id::ACL_LIST => Exclusive(&acl::list),
+        Id::ACL_LOAD => Exclusive(&acl::load),
+        Id::ACL_LOG => Exclusive(&acl_log::log),
+        Id::ACL_SETUSER => Exclusive(&acl::set_user),
+        Id::ACL_USERS => Exclusive(&acl::users),
+        Id::ACL_WHOAMI => Exclusive(&acl::who_am_i),
+        Id::ASKING => Immediate(&cluster::asking),
+        Id::AUTH => Exclusive(&connection::auth),
+        Id::BGREWRITEAOF => Immediate(&saving::bgrewriteaof),
+        Id::BGSAVE => Immediate(&saving::bgsave),
+        Id::CLIENT_CACHING => Exclusive(&tracking::caching),
+        Id::CLIENT_CAPA => Exclusive(&client::capa),
+        Id::CLIENT_GETNAME => Exclusive(&client::get_name),
+        Id::CLIENT_GETREDIR => Exclusive(&tracking::get_redirection),
+        Id::CLIENT_ID => Exclusive(&client::id),
+        Id::CLIENT_INFO => Exclusive(&client_list::info),
+        Id::CLIENT_KILL | Id::CLIENT_LIST | Id::CLIENT_UNBLOCK => Exclusive(&client_list::run),
+        Id::CLIENT_NO_EVICT => Exclusive(&client::no_evict),
+        Id::CLIENT_NO_TOUCH => Exclusive(&client::no_touch),
+        Id::CLIENT_PAUSE => Exclusive(&client::pause),
+        Id::CLIENT_REPLY => Exclusive(&client::reply),
+        Id::CLIENT_SETINFO => Exclusive(&client::set_info),
+        Id::CLIENT_SETNAME => Exclusive(&client::set_name),
+        Id::CLIENT_TRACKING => Exclusive(&tracking::tracking),
+        Id::CLIENT_TRACKINGINFO => Exclusive(&tracking::tracking_info),
+        Id::CLIENT_UNPAUSE => Exclusive(&CoreQuery::Pause(None)),
+        Id::CLUSTER_COUNTKEYSINSLOT => Exclusive(&keyspace::count_keys),
+        Id::CLUSTER_GETKEYSINSLOT => Exclusive(&keyspace::get_keys),
+        Id::CLUSTER_INFO => Exclusive(&cluster::info),
+        Id::CLUSTER_KEYSLOT => Exclusive(&cluster::key_slot),
+        Id::CLUSTER_LINKS => Exclusive(&cluster::links),
+        Id::CLUSTER_MYID | Id::CLUSTER_MYSHARDID => Exclusive(&cluster::my_id),
+        Id::CLUSTER_NODES => Exclusive(&cluster::nodes),
         Id::CLUSTER_COUNT_FAILURE_REPORTS | Id::CLUSTER_REPLICAS | Id::CLUSTER_SLAVES => {
-            Alone(&cluster::about_node)
+            Exclusive(&cluster::node_report)
         }
-        Id::CLUSTER_SHARDS => Alone(&cluster::shards),
-        Id::CLUSTER_SLOTS => Alone(&cluster::slots),
-        Id::COMMAND_COUNT => Alone(&command::count),
-        Id::COMMAND_DOCS => Alone(&command::docs),
-        Id::COMMAND_GETKEYS | Id::COMMAND_GETKEYSANDFLAGS => Alone(&get_keys::get_keys),
-        Id::COMMAND | Id::COMMAND_INFO => Alone(&command::info),
-        Id::COMMAND_LIST => Alone(&command::list),
-        Id::CONFIG_GET => Alone(&config::get),
-        Id::CONFIG_RESETSTAT => Alone(&Question::ForgetStatistics),
-        Id::CONFIG_REWRITE => Alone(&config::rewrite),
-        Id::CONFIG_SET => Alone(&config::set),
-        Id::DBSIZE => Here(&keyspace::size),
-        Id::DISCARD => Here(&transaction::discard),
-        Id::ECHO => Here(&connection::echo),
+        Id::CLUSTER_SHARDS => Exclusive(&cluster::shards),
+        Id::CLUSTER_SLOTS => Exclusive(&cluster::slots),
+        Id::COMMAND_COUNT => Exclusive(&command::count),
+        Id::COMMAND_DOCS => Exclusive(&command::docs),
+        Id::COMMAND_GETKEYS | Id::COMMAND_GETKEYSANDFLAGS => Exclusive(&get_keys::get_keys),
+        Id::COMMAND | Id::COMMAND_INFO => Exclusive(&command::info),
+        Id::COMMAND_LIST => Exclusive(&command::list),
+        Id::CONFIG_GET => Exclusive(&config::get),
+        Id::CONFIG_RESETSTAT => Exclusive(&CoreQuery::ResetStatistics),
+        Id::CONFIG_REWRITE => Exclusive(&config::rewrite),
+        Id::CONFIG_SET => Exclusive(&config::set),
+        Id::DBSIZE => Immediate(&keyspace::db_size),
+        Id::DISCARD => Immediate(&transaction::discard),
+        Id::ECHO => Immediate(&connection::echo),
         Id::EVAL | Id::EVAL_RO | Id::EVALSHA | Id::EVALSHA_RO | Id::FCALL | Id::FCALL_RO => {
-            Here(&eval::run)
+            Immediate(&eval::run)
         }
-        Id::EXEC => Here(&transaction::exec),
-        Id::FLUSHALL | Id::FLUSHDB => Here(&keyspace::flush),
-        Id::FUNCTION_DELETE => Alone(&function::delete),
-        Id::FUNCTION_DUMP => Alone(&function::dump),
-        Id::FUNCTION_FLUSH => Alone(&function::flush),
-        Id::FUNCTION_KILL | Id::SCRIPT_KILL => Alone(&script_kill::kill),
-        Id::FUNCTION_LIST => Alone(&function::list),
-        Id::FUNCTION_LOAD => Alone(&function::load),
-        Id::FUNCTION_RESTORE => Alone(&function::restore),
-        Id::FUNCTION_STATS => Alone(&function::stats),
-        Id::HELLO => Alone(&connection::hello),
-        Id::INFO => Alone(&info::info),
-        Id::KEYS => Here(&keyspace::keys),
-        Id::LASTSAVE => Here(&saving::last_save),
-        Id::LATENCY_DOCTOR => Alone(&latency::doctor),
-        Id::LATENCY_GRAPH => Alone(&latency::graph),
-        Id::LATENCY_HISTOGRAM => Alone(&latency::histogram),
-        Id::LATENCY_HISTORY => Alone(&latency::history),
-        Id::LATENCY_LATEST => Alone(&latency::latest),
-        Id::LATENCY_RESET => Alone(&latency::reset),
-        Id::LOLWUT => Here(&server::lolwut),
-        Id::MEMORY_DOCTOR => Alone(&memory::doctor),
-        Id::MEMORY_MALLOC_STATS => Alone(&memory::allocator),
-        Id::MEMORY_PURGE => Alone(&Question::Purge),
-        Id::MEMORY_STATS => Alone(&memory::statistics),
-        Id::MODULE_LIST => Alone(&server::modules),
-        Id::MONITOR => Alone(&server::monitor),
-        Id::MULTI => Here(&transaction::multi),
-        Id::ONCE => Here(&once::once),
-        Id::PING => Here(&connection::ping),
-        Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::SUBSCRIBE => Alone(&pubsub::subscribe),
-        Id::PUBLISH | Id::SPUBLISH => Here(&pubsub::publish),
+        Id::EXEC => Immediate(&transaction::exec),
+        Id::FLUSHALL | Id::FLUSHDB => Immediate(&keyspace::flush),
+        Id::FUNCTION_DELETE => Exclusive(&function::delete),
+        Id::FUNCTION_DUMP => Exclusive(&function::dump),
+        Id::FUNCTION_FLUSH => Exclusive(&function::flush),
+        Id::FUNCTION_KILL | Id::SCRIPT_KILL => Exclusive(&script_kill::kill),
+        Id::FUNCTION_LIST => Exclusive(&function::list),
+        Id::FUNCTION_LOAD => Exclusive(&function::load),
+        Id::FUNCTION_RESTORE => Exclusive(&function::restore),
+        Id::FUNCTION_STATS => Exclusive(&function::stats),
+        Id::HELLO => Exclusive(&connection::hello),
+        Id::INFO => Exclusive(&info::info),
+        Id::KEYS => Immediate(&keyspace::keys),
+        Id::LASTSAVE => Immediate(&saving::last_save),
+        Id::LATENCY_DOCTOR => Exclusive(&latency::doctor),
+        Id::LATENCY_GRAPH => Exclusive(&latency::graph),
+        Id::LATENCY_HISTOGRAM => Exclusive(&latency::histogram),
+        Id::LATENCY_HISTORY => Exclusive(&latency::history),
+        Id::LATENCY_LATEST => Exclusive(&latency::latest),
+        Id::LATENCY_RESET => Exclusive(&latency::reset),
+        Id::LOLWUT => Immediate(&server::lolwut),
+        Id::MEMORY_DOCTOR => Exclusive(&memory::doctor),
+        Id::MEMORY_MALLOC_STATS => Exclusive(&memory::malloc_stats),
+        Id::MEMORY_PURGE => Exclusive(&CoreQuery::PurgeMemory),
+        Id::MEMORY_STATS => Exclusive(&memory::statistics),
+        Id::MODULE_LIST => Exclusive(&server::modules),
+        Id::MONITOR => Exclusive(&server::monitor),
+        Id::MULTI => Immediate(&transaction::multi),
+        Id::ONCE => Immediate(&once::once),
+        Id::PING => Immediate(&connection::ping),
+        Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::SUBSCRIBE => Exclusive(&pubsub::subscribe),
+        Id::PUBLISH | Id::SPUBLISH => Immediate(&pubsub::publish),
         Id::PUBSUB_CHANNELS
         | Id::PUBSUB_NUMPAT
         | Id::PUBSUB_NUMSUB
         | Id::PUBSUB_SHARDCHANNELS
-        | Id::PUBSUB_SHARDNUMSUB => Alone(&pubsub::query),
-        Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE | Id::UNSUBSCRIBE => Alone(&pubsub::unsubscribe),
-        Id::QUIT => Alone(&connection::quit),
-        Id::RANDOMKEY => Here(&keyspace::random),
-        Id::READONLY => Here(&cluster::read_only),
-        Id::READWRITE => Here(&cluster::read_write),
-        Id::REPLCONF => Alone(&saving::configure_sync),
-        Id::RESET => Alone(&connection::reset),
-        Id::ROLE => Here(&server::role),
-        Id::SAVE | Id::ACL_SAVE => Alone(&saving::save),
-        Id::SCAN => Here(&keyspace::scan),
-        Id::SCRIPT_DEBUG => Alone(&script::debug),
-        Id::SCRIPT_EXISTS => Alone(&script::exists),
-        Id::SCRIPT_FLUSH => Alone(&script::flush),
-        Id::SCRIPT_LOAD => Alone(&script::load),
-        Id::SCRIPT_SHOW => Alone(&script::show),
-        Id::SELECT => Here(&databases::select),
-        Id::SENTINEL_CKQUORUM => Alone(&sentinel::quorum),
-        Id::SENTINEL_GET_MASTER_ADDR_BY_NAME => Alone(&sentinel::address),
-        Id::SENTINEL_MASTER => Alone(&sentinel::master),
-        Id::SENTINEL_MASTERS => Alone(&sentinel::masters),
-        Id::SENTINEL_MYID => Alone(&sentinel::my_id),
-        Id::SENTINEL_REPLICAS | Id::SENTINEL_SLAVES => Alone(&sentinel::replicas),
-        Id::SENTINEL_SENTINELS => Alone(&sentinel::sentinels),
-        Id::SESSION_OPEN => Alone(&once::open),
-        Id::SLOWLOG_GET => Alone(&slow_log::get),
-        Id::SLOWLOG_LEN => Alone(&slow_log::length),
-        Id::SLOWLOG_RESET => Alone(&Question::ForgetSlowCommands),
-        Id::SWAPDB => Alone(&databases::swap),
-        Id::SYNC => Alone(&saving::sync),
-        Id::TIME => Here(&server::time),
-        Id::UNWATCH => Here(&watch::unwatch),
-        Id::WAIT | Id::WAITAOF => Here(&saving::wait),
-        Id::WATCH => Here(&watch::watch),
+        | Id::PUBSUB_SHARDNUMSUB => Exclusive(&pubsub::query),
+        Id::PUNSUBSCRIBE | Id::SUNSUBSCRIBE | Id::UNSUBSCRIBE => Exclusive(&pubsub::unsubscribe),
+        Id::QUIT => Exclusive(&connection::quit),
+        Id::RANDOMKEY => Immediate(&keyspace::random_key),
+        Id::READONLY => Immediate(&cluster::read_only),
+        Id::READWRITE => Immediate(&cluster::read_write),
+        Id::REPLCONF => Exclusive(&saving::configure_sync),
+        Id::RESET => Exclusive(&connection::reset),
+        Id::ROLE => Immediate(&server::role),
+        Id::SAVE | Id::ACL_SAVE => Exclusive(&saving::save),
+        Id::SCAN => Immediate(&keyspace::scan),
+        Id::SCRIPT_DEBUG => Exclusive(&script::debug),
+        Id::SCRIPT_EXISTS => Exclusive(&script::exists),
+        Id::SCRIPT_FLUSH => Exclusive(&script::flush),
+        Id::SCRIPT_LOAD => Exclusive(&script::load),
+        Id::SCRIPT_SHOW => Exclusive(&script::show),
+        Id::SELECT => Immediate(&databases::select),
+        Id::SENTINEL_CKQUORUM => Exclusive(&sentinel::quorum),
+        Id::SENTINEL_GET_MASTER_ADDR_BY_NAME => Exclusive(&sentinel::address),
+        Id::SENTINEL_MASTER => Exclusive(&sentinel::master),
+        Id::SENTINEL_MASTERS => Exclusive(&sentinel::masters),
+        Id::SENTINEL_MYID => Exclusive(&sentinel::my_id),
+        Id::SENTINEL_REPLICAS | Id::SENTINEL_SLAVES => Exclusive(&sentinel::replicas),
+        Id::SENTINEL_SENTINELS => Exclusive(&sentinel::sentinels),
+        Id::SESSION_OPEN => Exclusive(&once::open_session),
+        Id::SLOWLOG_GET => Exclusive(&slow_log::get),
+        Id::SLOWLOG_LEN => Exclusive(&slow_log::length),
+        Id::SLOWLOG_RESET => Exclusive(&CoreQuery::ResetSlowLog),
+        Id::SWAPDB => Exclusive(&databases::swap),
+        Id::SYNC => Exclusive(&saving::sync),
+        Id::TIME => Immediate(&server::time),
+        Id::UNWATCH => Immediate(&watch::unwatch),
+        Id::WAIT | Id::WAITAOF => Immediate(&saving::wait),
+        Id::WATCH => Immediate(&watch::watch),
         // A container without a subcommand is rejected for its arity, so only its `HELP` runs.
-        Id::ACL | Id::ACL_HELP => Alone(&Help(help::ACL)),
-        Id::CLIENT | Id::CLIENT_HELP => Alone(&Help(help::CLIENT)),
-        Id::CLUSTER | Id::CLUSTER_HELP => Alone(&Help(help::CLUSTER)),
-        Id::COMMAND_HELP => Alone(&Help(help::COMMAND)),
-        Id::CONFIG | Id::CONFIG_HELP => Alone(&Help(help::CONFIG)),
-        Id::FUNCTION | Id::FUNCTION_HELP => Alone(&Help(help::FUNCTION)),
-        Id::LATENCY | Id::LATENCY_HELP => Alone(&Help(help::LATENCY)),
-        Id::MEMORY | Id::MEMORY_HELP => Alone(&Help(help::MEMORY)),
-        Id::MODULE | Id::MODULE_HELP => Alone(&Help(help::MODULE)),
-        Id::OBJECT | Id::OBJECT_HELP => Alone(&Help(help::OBJECT)),
-        Id::PUBSUB | Id::PUBSUB_HELP => Alone(&Help(help::PUBSUB)),
-        Id::SCRIPT | Id::SCRIPT_HELP => Alone(&Help(help::SCRIPT)),
-        Id::SENTINEL | Id::SENTINEL_HELP => Alone(&Help(help::SENTINEL)),
-        Id::SESSION | Id::SESSION_HELP => Alone(&Help(help::SESSION)),
-        Id::SLOWLOG | Id::SLOWLOG_HELP => Alone(&Help(help::SLOWLOG)),
-        Id::XGROUP_HELP => Alone(&Help(help::XGROUP)),
-        Id::XINFO_HELP => Alone(&Help(help::XINFO)),
+        Id::ACL | Id::ACL_HELP => Exclusive(&Help(help::ACL)),
+        Id::CLIENT | Id::CLIENT_HELP => Exclusive(&Help(help::CLIENT)),
+        Id::CLUSTER | Id::CLUSTER_HELP => Exclusive(&Help(help::CLUSTER)),
+        Id::COMMAND_HELP => Exclusive(&Help(help::COMMAND)),
+        Id::CONFIG | Id::CONFIG_HELP => Exclusive(&Help(help::CONFIG)),
+        Id::FUNCTION | Id::FUNCTION_HELP => Exclusive(&Help(help::FUNCTION)),
+        Id::LATENCY | Id::LATENCY_HELP => Exclusive(&Help(help::LATENCY)),
+        Id::MEMORY | Id::MEMORY_HELP => Exclusive(&Help(help::MEMORY)),
+        Id::MODULE | Id::MODULE_HELP => Exclusive(&Help(help::MODULE)),
+        Id::OBJECT | Id::OBJECT_HELP => Exclusive(&Help(help::OBJECT)),
+        Id::PUBSUB | Id::PUBSUB_HELP => Exclusive(&Help(help::PUBSUB)),
+        Id::SCRIPT | Id::SCRIPT_HELP => Exclusive(&Help(help::SCRIPT)),
+        Id::SENTINEL | Id::SENTINEL_HELP => Exclusive(&Help(help::SENTINEL)),
+        Id::SESSION | Id::SESSION_HELP => Exclusive(&Help(help::SESSION)),
+        Id::SLOWLOG | Id::SLOWLOG_HELP => Exclusive(&Help(help::SLOWLOG)),
+        Id::XGROUP_HELP => Exclusive(&Help(help::XGROUP)),
+        Id::XINFO_HELP => Exclusive(&Help(help::XINFO)),
         Id::MEMORY_USAGE
         | Id::OBJECT_ENCODING
         | Id::OBJECT_FREQ
         | Id::OBJECT_IDLETIME
         | Id::OBJECT_REFCOUNT
         | Id::SESSION_CLOSE
-        | Id::SESSION_INFO => Alone(&keyed_subcommand),
+        | Id::SESSION_INFO => Exclusive(&keyed_subcommand),
         Id::Bitmap(_)
         | Id::Generic(_)
         | Id::Geo(_)

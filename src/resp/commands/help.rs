@@ -1,4 +1,4 @@
-//! `HELP` of every container: what Redis says there, of the commands that are served.
+//! The `HELP` text of each container command: Redis' text, limited to the supported subcommands.
 
 pub(super) const ACL: &str = "\
 CAT [<category>]

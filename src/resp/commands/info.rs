@@ -1,39 +1,39 @@
-//! `INFO`: this node, with all its cores, in the words of Redis. What Redis would say of things that are not
-//! here is left out, unless its clients look for it, or programs that watch servers do (`redis_exporter`, Datadog).
+//! `INFO`: reports on this node and all its cores in Redis' format. Fields that do not apply here are omitted, unless
+//! clients or monitoring tools (`redis_exporter`, Datadog) look for them.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
 
 use super::queries::{count_all_keys, sum_of_keys};
 use crate::connection::Connection;
-use crate::context::{Context, Part, Question, sum_of};
+use crate::context::{Context, CoreQuery, CoreReply, sum_reports};
 use crate::gateway::Gateway;
-use crate::node::{Listener, NodeFigures, Parameter, REDIS_VERSION};
-use crate::node_wide::followed_address;
+use crate::node::{Listener, NodeStats, Parameter, REDIS_VERSION};
+use crate::node_wide::reported_master;
 use crate::protocol::{Args, Verdict};
-use crate::stats::{Figures, Report};
+use crate::stats::{CommandCounters, Report};
 
-/// The facts from which the sections of `INFO` are written.
+/// The inputs from which the sections of `INFO` are written.
 #[derive(Clone, Copy)]
-struct Facts<'a> {
+struct InfoInputs<'a> {
     cx: &'a Context,
     /// The sum of all cores' reports.
     report: &'a Report,
-    /// The keys that the client would find: those of the groups led here, or for a plain client those of all groups.
-    keys: &'a NodeFigures,
-    /// The listener of the client that asks.
+    /// The key counts of the groups that this node leads, or of all groups for a non-cluster client.
+    key_counts: &'a NodeStats,
+    /// The listener that the requesting client connected to.
     listener: Listener,
-    /// The client takes the node for a Sentinel.
+    /// Whether the client uses this node as a Sentinel.
     is_sentinel: bool,
 }
 
 /// Writes the fields of one section.
-type Write = fn(Facts<'_>, &mut Text);
+type SectionWriter = fn(InfoInputs<'_>, &mut SectionText);
 
 /// The sections that `INFO` without arguments leaves out.
-const ON_REQUEST: [&str; 2] = ["Commandstats", "Latencystats"];
+const NON_DEFAULT_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
 
-const SECTIONS: &[(&str, Write)] = &[
+const SECTIONS: &[(&str, SectionWriter)] = &[
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -54,21 +54,22 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let is_named = |name: &str| (1..args.len()).any(|at| args.is(at, name));
     let all = is_named("all") || is_named("everything");
     let default = args.len() == 1 || is_named("default");
-    let is_shown = |name: &str| all || default && !ON_REQUEST.contains(&name) || is_named(name);
+    let is_shown =
+        |name: &str| all || default && !NON_DEFAULT_SECTIONS.contains(&name) || is_named(name);
     let shown: Vec<_> = SECTIONS.iter().filter(|(name, _)| is_shown(name)).collect();
     let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
     let is_sentinel = listener.mode.forwards() && state.client.usage.is_for_sentinel();
     let wants_all_keys = listener.mode.forwards() && is_shown("Keyspace");
-    let verdict = gateway.ask(state, Question::Report, move |cx, parts, writer| {
+    let verdict = gateway.query_all_cores(state, CoreQuery::Report, move |cx, parts, writer| {
         let all_keys = match parts.last() {
-            Some(Part::Cluster(answer)) => Some(sum_of_keys(answer)),
+            Some(CoreReply::ClusterWide(answer)) => Some(sum_of_keys(answer)),
             _ => None,
         };
-        let report = Report { scripts, ..sum_of(parts) };
-        let keys = all_keys.as_ref().unwrap_or(&report.figures);
+        let report = Report { scripts, ..sum_reports(parts) };
+        let key_counts = all_keys.as_ref().unwrap_or(&report.node_stats);
         let sections = shown.into_iter().map(|(name, write)| {
-            let mut text = Text(format!("# {name}\r\n"));
-            write(Facts { cx, report: &report, keys, listener, is_sentinel }, &mut text);
+            let mut text = SectionText(format!("# {name}\r\n"));
+            write(InfoInputs { cx, report: &report, key_counts, listener, is_sentinel }, &mut text);
             text.0
         });
         writer.verbatim(&sections.collect::<Vec<_>>().join("\r\n"));
@@ -79,25 +80,24 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     verdict
 }
 
-/// The text of a section.
-struct Text(String);
+struct SectionText(String);
 
-impl Text {
+impl SectionText {
     fn put(&mut self, name: impl Display, value: impl Display) {
         write!(self.0, "{name}:{value}\r\n").expect("a string takes everything");
     }
 
     /// Writes 0 for each of these fields of Redis, which mean nothing here but which monitoring tools look for.
-    fn zeros(&mut self, names: &str) {
+    fn put_zeros(&mut self, names: &str) {
         names.split_whitespace().for_each(|name| self.put(name, 0));
     }
 }
 
-fn server(Facts { cx, listener, is_sentinel, .. }: Facts<'_>, text: &mut Text) {
-    // StackExchange.Redis follows a Sentinel only if it says so here.
+fn server(InfoInputs { cx, listener, is_sentinel, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    // StackExchange.Redis accepts a Sentinel only if `redis_mode` is `sentinel`.
     let mode = if is_sentinel { "sentinel" } else { listener.mode.name() };
     let settings = &cx.settings;
-    let up = cx.now.since(settings.started).0 / 1_000_000;
+    let up = cx.now.since(settings.started_at).0 / 1_000_000;
     text.put("redis_version", REDIS_VERSION);
     text.put("server_name", "sunstar");
     text.put("sunstar_version", env!("CARGO_PKG_VERSION"));
@@ -105,8 +105,8 @@ fn server(Facts { cx, listener, is_sentinel, .. }: Facts<'_>, text: &mut Text) {
     text.put("os", "Linux");
     text.put("arch_bits", usize::BITS);
     text.put("multiplexing_api", "epoll");
-    text.put("process_id", settings.process);
-    text.put("run_id", &settings.run);
+    text.put("process_id", settings.process_id);
+    text.put("run_id", &settings.run_id);
     text.put("tcp_port", listener.port);
     text.put("server_time_usec", cx.wall_time().0);
     text.put("uptime_in_seconds", up);
@@ -117,25 +117,25 @@ fn server(Facts { cx, listener, is_sentinel, .. }: Facts<'_>, text: &mut Text) {
     text.put("cores", settings.smp);
 }
 
-fn clients(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
-    let ((query, replies), (watching, watched)) = (report.longest, report.watched);
+fn clients(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    let ((query, replies), (watching, watched)) = (report.max_buffers, report.watches);
     text.put("connected_clients", report.clients);
     text.put("cluster_connections", 0);
-    text.put("maxclients", cx.stats.parameters.amount(Parameter::ClientsMax));
+    text.put("maxclients", cx.stats.parameters.get_u64(Parameter::ClientsMax));
     text.put("client_recent_max_input_buffer", query);
     text.put("client_recent_max_output_buffer", replies);
-    text.put("blocked_clients", report.postponed);
-    text.put("tracking_clients", report.copies.clients);
+    text.put("blocked_clients", report.blocked_clients);
+    text.put("tracking_clients", report.tracking.clients);
     text.put("pubsub_clients", report.pubsub.clients);
     text.put("watching_clients", watching);
     text.put("total_watched_keys", watched);
     text.put("total_blocking_keys", report.blocking.keys.len());
     text.put("total_blocking_keys_on_nokey", report.blocking.streams.len());
-    text.zeros("clients_in_timeout_table");
+    text.put_zeros("clients_in_timeout_table");
 }
 
-fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
-    let (used, resident) = (report.figures.state_bytes, cx.view.figures.resident_bytes);
+fn memory(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    let (used, resident) = (report.node_stats.state_bytes, cx.view.stats.resident_bytes);
     let peak = report.peak_bytes.max(used);
     for (name, bytes) in [
         ("used_memory", used),
@@ -144,17 +144,17 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
         ("maxmemory", cx.memory_max()),
     ] {
         text.put(name, bytes);
-        text.put(format!("{name}_human"), human(bytes));
+        text.put(format!("{name}_human"), human_bytes(bytes));
     }
-    text.put("used_memory_peak_perc", format!("{}%", hundredths(used * 100, peak)));
-    let data = used.saturating_sub(report.figures.working_bytes);
+    text.put("used_memory_peak_perc", format!("{}%", format_ratio(used * 100, peak)));
+    let data = used.saturating_sub(report.node_stats.working_bytes);
     text.put("used_memory_overhead", used - data);
     text.put("used_memory_dataset", data);
-    text.put("used_memory_dataset_perc", format!("{}%", hundredths(data * 100, used)));
+    text.put("used_memory_dataset_perc", format!("{}%", format_ratio(data * 100, used)));
     text.put("mem_not_counted_for_evict", used - data);
     let policy = cx.stored.get("maxmemory-policy").unwrap_or("noeviction");
     text.put("maxmemory_policy", policy);
-    text.put("mem_fragmentation_ratio", hundredths(resident, used));
+    text.put("mem_fragmentation_ratio", format_ratio(resident, used));
     let beside = i128::from(resident) - i128::from(used);
     text.put("mem_fragmentation_bytes", beside);
     text.put("mem_clients_normal", report.client_bytes);
@@ -163,8 +163,8 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
     text.put("number_of_functions", functions);
     text.put("number_of_libraries", libraries);
     text.put("mem_allocator", "mimalloc");
-    text.put("lazyfree_pending_objects", report.figures.unreclaimed_keys);
-    text.zeros(
+    text.put("lazyfree_pending_objects", report.node_stats.unreclaimed_keys);
+    text.put_zeros(
         "used_memory_startup used_memory_lua used_memory_vm_eval \
          used_memory_scripts_eval \
          used_memory_vm_functions used_memory_vm_total used_memory_functions used_memory_scripts \
@@ -174,14 +174,14 @@ fn memory(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
 }
 
 /// Formats `part` divided by `whole` with two decimals; 0.00 if `whole` is 0.
-pub(super) fn hundredths(part: u64, whole: u64) -> String {
+pub(super) fn format_ratio(part: u64, whole: u64) -> String {
     let hundredths = u128::from(part) * 100 / u128::from(whole).max(1);
     let hundredths = if whole == 0 { 0 } else { hundredths };
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
 #[expect(clippy::cast_precision_loss, reason = "two decimals for people")]
-fn human(bytes: u64) -> String {
+fn human_bytes(bytes: u64) -> String {
     let units = ["B", "K", "M", "G", "T"];
     let mut size = bytes as f64;
     let mut unit = 0;
@@ -193,9 +193,9 @@ fn human(bytes: u64) -> String {
 }
 
 /// The section `Persistence`. It shows the AOF as on, since every acknowledged write is durable on most replicas.
-fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
-    text.put("loading", u8::from(cx.service.loading.is_some()));
-    if let Some(loading) = cx.service.loading {
+fn persistence(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    text.put("loading", u8::from(cx.health.loading.is_some()));
+    if let Some(loading) = cx.health.loading {
         text.put("loading_loaded_perc", loading.percent);
     }
     text.put("async_loading", 0);
@@ -211,10 +211,10 @@ fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
     text.put("aof_current_rewrite_time_sec", -1);
     text.put("aof_last_bgrewrite_status", "ok");
     // Redis reports a full disk in this field.
-    let written = if report.figures.full_cores == 0 { "ok" } else { "err" };
+    let written = if report.node_stats.disk_full_cores == 0 { "ok" } else { "err" };
     text.put("aof_last_write_status", written);
-    text.put("aof_current_size", report.figures.log_bytes);
-    text.zeros(
+    text.put("aof_current_size", report.node_stats.log_bytes);
+    text.put_zeros(
         "rdb_saves rdb_last_cow_size rdb_last_load_keys_expired rdb_last_load_keys_loaded \
          aof_rewrite_scheduled aof_rewrites aof_rewrites_consecutive_failures aof_last_cow_size \
          aof_pending_rewrite aof_buffer_length aof_pending_bio_fsync aof_delayed_fsync \
@@ -222,16 +222,16 @@ fn persistence(Facts { cx, report, .. }: Facts<'_>, text: &mut Text) {
     );
 }
 
-fn stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
-    let (statistics, copies) = (&report.statistics, &report.copies);
+fn stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    let (statistics, copies) = (&report.statistics, &report.tracking);
     let [commands, bytes_in, bytes_out] = statistics.per_second;
     let [channels, patterns, shard_channels] = report.pubsub.names.each_ref().map(BTreeSet::len);
-    text.put("total_connections_received", statistics.accepted);
+    text.put("total_connections_received", statistics.accepted_connections);
     text.put("total_commands_processed", statistics.commands);
     text.put("instantaneous_ops_per_sec", commands);
     text.put("total_net_input_bytes", statistics.bytes_in);
     text.put("total_net_output_bytes", statistics.bytes_out);
-    text.put("rejected_connections", statistics.refused);
+    text.put("rejected_connections", statistics.refused_connections);
     text.put("expired_keys", statistics.expired);
     text.put("evicted_keys", statistics.evicted);
     text.put("evicted_clients", 0);
@@ -244,16 +244,16 @@ fn stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
     text.put("tracking_total_items", copies.readers);
     text.put("tracking_total_prefixes", copies.prefixes);
     text.put("total_error_replies", statistics.errors.values().sum::<u64>());
-    text.put("total_reads_processed", statistics.receipts);
-    text.put("total_writes_processed", statistics.sendings);
+    text.put("total_reads_processed", statistics.socket_reads);
+    text.put("total_writes_processed", statistics.socket_writes);
     text.put("acl_access_denied_auth", statistics.errors.get("WRONGPASS").copied().unwrap_or(0));
     text.put("acl_access_denied_cmd", report.denied[0]);
     text.put("acl_access_denied_key", report.denied[1]);
     text.put("acl_access_denied_channel", report.denied[2]);
     for (name, bytes) in [("input", bytes_in), ("output", bytes_out)] {
-        text.put(format!("instantaneous_{name}_kbps"), hundredths(bytes, 1_024));
+        text.put(format!("instantaneous_{name}_kbps"), format_ratio(bytes, 1_024));
     }
-    text.zeros(
+    text.put_zeros(
         "total_net_repl_input_bytes total_net_repl_output_bytes sync_full sync_partial_ok \
          sync_partial_err expired_stale_perc expired_time_cap_reached_count evicted_scripts \
          total_eviction_exceeded_time current_eviction_exceeded_time \
@@ -265,17 +265,17 @@ fn stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
 }
 
 /// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
-fn replication(Facts { cx, listener, .. }: Facts<'_>, text: &mut Text) {
-    if cx.outage(listener.mode).is_some() || cx.service.loading.is_some() {
-        // Not `slave`: libraries that have seen that refuse writes until they look again.
+fn replication(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    if cx.outage_error(listener.mode).is_some() || cx.health.loading.is_some() {
+        // The role is not `slave`, because libraries that see that role reject writes until their next refresh.
         text.put("role", "unavailable");
-    } else if let Some((host, port)) = followed_address(cx, listener) {
+    } else if let Some((host, port)) = reported_master(cx, listener) {
         text.put("role", "slave");
         text.put("master_host", host);
         text.put("master_port", port);
         text.put("master_link_status", "up");
         text.put("slave_priority", 100);
-        text.zeros(
+        text.put_zeros(
             "master_last_io_seconds_ago master_sync_in_progress slave_repl_offset slave_read_only",
         );
     } else {
@@ -283,42 +283,44 @@ fn replication(Facts { cx, listener, .. }: Facts<'_>, text: &mut Text) {
     }
     text.put("connected_slaves", 0);
     text.put("master_failover_state", "no-failover");
-    text.put("master_replid", &cx.settings.run);
+    text.put("master_replid", &cx.settings.run_id);
     text.put("master_replid2", "0".repeat(40));
     text.put("master_repl_offset", 0);
     text.put("second_repl_offset", -1);
-    text.zeros(
+    text.put_zeros(
         "repl_backlog_active repl_backlog_size repl_backlog_first_byte_offset repl_backlog_histlen",
     );
 }
 
-fn cpu(Facts { cx, .. }: Facts<'_>, text: &mut Text) {
-    let figures = &cx.view.figures;
+fn cpu(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    let figures = &cx.view.stats;
     for (name, micros) in [("sys", figures.cpu_system.0), ("user", figures.cpu_user.0)] {
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         text.put(format!("used_cpu_{name}"), format!("{seconds}.{rest:06}"));
     }
-    text.zeros("used_cpu_sys_children used_cpu_user_children");
+    text.put_zeros("used_cpu_sys_children used_cpu_user_children");
 }
 
-fn command_stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
-    for (name, Figures { calls, took, rejected, failed, .. }) in report.statistics.of_commands() {
-        let (took, mean) = (took.0, hundredths(took.0, *calls));
+fn command_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    for (name, CommandCounters { calls, total_time: took, rejected, failed, .. }) in
+        report.statistics.used_commands()
+    {
+        let (took, mean) = (took.0, format_ratio(took.0, *calls));
         let times = format!("calls={calls},usec={took},usec_per_call={mean}");
         let failures = format!("rejected_calls={rejected},failed_calls={failed}");
         text.put(format!("cmdstat_{name}"), format!("{times},{failures}"));
     }
 }
 
-fn error_stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
+fn error_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
     for (code, count) in &report.statistics.errors {
         text.put(format!("errorstat_{code}"), format!("count={count}"));
     }
 }
 
 /// The section `Latencystats`. Each percentile is at most an eighth too high.
-fn latency_stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
-    for (name, figures) in report.statistics.of_commands() {
+fn latency_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    for (name, figures) in report.statistics.used_commands() {
         let Some(histogram) = &figures.histogram else { continue };
         let [half, most, nearly_all] = [500, 990, 999].map(|share| histogram.within(share));
         let percentiles = format!("p50={half}.000,p99={most}.000,p99.9={nearly_all}.000");
@@ -326,13 +328,12 @@ fn latency_stats(Facts { report, .. }: Facts<'_>, text: &mut Text) {
     }
 }
 
-fn cluster(Facts { listener, .. }: Facts<'_>, text: &mut Text) {
+fn cluster(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
     text.put("cluster_enabled", u8::from(!listener.mode.forwards()));
 }
 
-fn keyspace(Facts { keys: figures, .. }: Facts<'_>, text: &mut Text) {
-    let (mean, mut sizes) =
-        (figures.expiring_in_ms / figures.expiring_keys.max(1), figures.databases);
+fn keyspace(InfoInputs { key_counts: figures, .. }: InfoInputs<'_>, text: &mut SectionText) {
+    let (mean, mut sizes) = (figures.ttl_sum_ms / figures.expiring_keys.max(1), figures.databases);
     sizes[0] = sizes.iter().fold((figures.keys, figures.expiring_keys), |rest, size| {
         (rest.0.saturating_sub(size.0), rest.1.saturating_sub(size.1))
     });
@@ -343,7 +344,7 @@ fn keyspace(Facts { keys: figures, .. }: Facts<'_>, text: &mut Text) {
     }
 }
 
-fn raft(Facts { cx, .. }: Facts<'_>, text: &mut Text) {
+fn raft(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
     let view = &cx.view;
     let led = view.leaders.values().filter(|&&leader| leader == view.node).count();
     text.put("raft_node", view.node);

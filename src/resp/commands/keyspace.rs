@@ -1,10 +1,10 @@
-//! `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `FLUSHALL`, `FLUSHDB`: the keys of all slots that clients look for at this
-//! node, and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
+//! `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `FLUSHALL`, `FLUSHDB`: commands on the keys of all slots that this node
+//! serves, and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
 //!
-//! The runs of slots are taken in order, each from the group that serves it at that time. `ReadAhead` overlaps the reads.
+//! Slot ranges are read in order, each from the group that serves it at that time. `ReadAhead` overlaps the reads.
 //!
-//! A cursor of `SCAN` is where to go on: the slot in the lower 14 bits, the place in it above them. Nothing is
-//! kept for it.
+//! A `SCAN` cursor holds the slot in its lower 14 bits, and the position within the slot above them. The server keeps
+//! no state for it.
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::DATABASES;
@@ -17,36 +17,36 @@ use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{ExecReply, Step, Steps, Traits, Work};
 use crate::protocol::{
-    Answered, Args, Extent, Failure, Handled, Refusal, Rope, Shared, UNREADABLE, Verdict,
+    Args, CallResult, Extent, Failure, Handled, Refusal, Rope, Shared, UNREADABLE, Verdict,
 };
-use crate::routing::{MultiStep, ReadAhead, WITHIN_SLOT, Window};
+use crate::routing::{MultiStep, NO_PREFETCH, ReadAhead, Window};
 
-/// Bits of a cursor that are the slot.
+/// The number of low bits of a cursor that hold the slot.
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
 const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 
-/// Bytes of keys that `KEYS` collects although the budget is used up, at most.
-const CROWDED_KEYS_MAX: usize = 1 << 20;
+/// The maximum bytes of keys that `KEYS` collects while the memory budget is exhausted.
+const OVER_BUDGET_BYTES_MAX: usize = 1 << 20;
 
-/// Calls that one `SCAN` makes where there are few keys, at most.
+/// The maximum number of calls to groups that one `SCAN` makes if keys are sparse.
 const SCAN_CALLS_MAX: usize = 16;
 
-/// The runs of slots that `KEYS` reads ahead. Each answer may have half a MiB.
-const KEYS_WINDOW: Window = Window::Fixed(32);
+/// The number of slot ranges that `KEYS` reads ahead. Each response may be half a MiB.
+const KEYS_READ_AHEAD_RANGES: Window = Window::Fixed(32);
 
 /// A group's reply to `SCANSLOTS` or `COUNTSLOTS`.
-struct Page {
-    /// The slot to go on with; `SLOT_COUNT` behind the last.
+struct ScanPage {
+    /// The slot to continue with, or `SLOT_COUNT` at the end.
     next: u16,
-    /// `SCANSLOTS`: the cursor in that slot. `COUNTSLOTS`: the number of keys.
+    /// `SCANSLOTS`: the cursor within `next`. `COUNTSLOTS`: the number of keys.
     number: i64,
-    /// How many keys or slots follow, and those as the group has encoded them.
+    /// The number of keys or slots that are encoded in `items`.
     count: usize,
     items: Shared,
 }
 
-impl Page {
+impl ScanPage {
     fn read(reply: &Shared) -> Result<Self, Failure> {
         use Token::{Array, Integer};
         let mut reader = Reader::new(reply);
@@ -71,21 +71,21 @@ impl Page {
 }
 
 impl Steps<'_> {
-    /// Asks how many keys there are from a slot on, and for the first `slots` that have any.
+    /// Requests the number of keys from slot `from` on, and the first `slots` non-empty slots.
     fn count_from(&mut self, from: u16, slots: u16) {
-        if let Some(slot) = self.served_from(from) {
-            let part = self.database.into();
-            self.read(Step { slot, part }, ["COUNTSLOTS", &slots.to_string()]);
+        if let Some(slot) = self.first_served_slot(from) {
+            let tag = self.database.into();
+            self.read(Step { slot, tag }, ["COUNTSLOTS", &slots.to_string()]);
         }
     }
 
-    /// Asks for keys from a place on.
-    fn scan_from(&mut self, from: u16, cursor: i64, words: &[Vec<u8>]) {
-        let Some(slot) = self.served_from(from) else { return };
+    /// Requests keys, starting at this slot and cursor.
+    fn scan_keys_from(&mut self, from: u16, cursor: i64, words: &[Vec<u8>]) {
+        let Some(slot) = self.first_served_slot(from) else { return };
         let cursor = if slot.number() == from { cursor } else { 0 };
-        let part = if cursor == 0 { 0 } else { WITHIN_SLOT };
+        let tag = if cursor == 0 { 0 } else { NO_PREFETCH };
         let (name, cursor) = (b"SCANSLOTS".to_vec(), cursor.to_string().into_bytes());
-        self.read(Step { slot, part }, [name, cursor].iter().chain(words));
+        self.read(Step { slot, tag }, [name, cursor].iter().chain(words));
     }
 }
 
@@ -94,59 +94,63 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).expect("less than there are slots");
     // A cursor that this server never returned may have any bits set.
     let place = (cursor >> SLOT_BITS & u64::from(u32::MAX)).cast_signed();
-    let words: Vec<Vec<u8>> = args.from(2).map(<[u8]>::to_vec).collect();
+    let words: Vec<Vec<u8>> = args.iter_from(2).map(<[u8]>::to_vec).collect();
     let count = (2..args.len()).find(|&at| args.is(at, "count"));
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
-    let wanted = Some(usize::try_from(count).unwrap_or(0));
-    let job = Scan { words: words.clone(), wanted, ..Scan::default() };
+    let count_hint = Some(usize::try_from(count).unwrap_or(0));
+    let job = Scan { options: words.clone(), count_hint, ..Scan::default() };
     Ok(gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_from(slot, place, &words);
+        steps.scan_keys_from(slot, place, &words);
     }))
 }
 
 pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let job = ReadAhead::new(Scan { words: words.to_vec(), ..Scan::default() }, KEYS_WINDOW);
+    let job =
+        ReadAhead::new(Scan { options: words.to_vec(), ..Scan::default() }, KEYS_READ_AHEAD_RANGES);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_from(0, 0, &words);
+        steps.scan_keys_from(0, 0, &words);
     })
 }
 
 /// A `SCAN` or `KEYS` in flight.
 #[derive(Debug, Default)]
 struct Scan {
-    words: Vec<Vec<u8>>,
+    options: Vec<Vec<u8>>,
     /// Roughly how many keys a `SCAN` wants (`COUNT`); `None` for `KEYS`, which goes on to the end.
-    wanted: Option<usize>,
+    count_hint: Option<usize>,
     calls: usize,
     /// The cursor to return; 0 when the scan is complete.
     cursor: i64,
-    /// How many keys were found so far, and those as the groups have encoded them.
+    /// The number of keys found so far, which are encoded in `keys`.
     count: usize,
     keys: Rope,
 }
 
 impl MultiStep for Scan {
-    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let page = Page::read(&outcome?)?;
-        if self.wanted.is_none() && steps.room == 0 && self.keys.len() > CROWDED_KEYS_MAX {
-            return Err(Refusal::NoRoom.into());
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        let page = ScanPage::read(&outcome?)?;
+        if self.count_hint.is_none()
+            && steps.free_budget == 0
+            && self.keys.len() > OVER_BUDGET_BYTES_MAX
+        {
+            return Err(Refusal::OverBudget.into());
         }
         self.calls += 1;
         self.count += page.count;
         self.keys.push(page.items);
-        let next = steps.served_from(page.next);
+        let next = steps.first_served_slot(page.next);
         let cursor = if next.map(Slot::number) == Some(page.next) { page.number } else { 0 };
         self.cursor = next.map_or(0, |next| cursor << SLOT_BITS | i64::from(next.number()));
-        if self.wanted.is_none_or(|wanted| self.count < wanted && self.calls < SCAN_CALLS_MAX) {
-            steps.scan_from(page.next, cursor, &self.words);
+        if self.count_hint.is_none_or(|wanted| self.count < wanted && self.calls < SCAN_CALLS_MAX) {
+            steps.scan_keys_from(page.next, cursor, &self.options);
         }
         Ok(())
     }
 
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         let cursor = self.cursor.to_string();
-        let head = self.wanted.map(|_| format!("*2\r\n${}\r\n{cursor}\r\n", cursor.len()));
+        let head = self.count_hint.map(|_| format!("*2\r\n${}\r\n{cursor}\r\n", cursor.len()));
         let head = format!("{}*{}\r\n", head.unwrap_or_default(), self.count);
         let mut reply = Rope::from(head.into_bytes());
         reply.append(&self.keys);
@@ -154,18 +158,18 @@ impl MultiStep for Scan {
     }
 }
 
-pub(super) fn size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let job = ReadAhead::new(Size(0), Window::All);
+pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let job = ReadAhead::new(DbSize(0), Window::All);
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| steps.count_from(0, 0))
 }
 
 /// A `DBSIZE` in flight, with the number of keys so far.
 #[derive(Debug)]
-struct Size(i64);
+struct DbSize(i64);
 
-impl MultiStep for Size {
-    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let page = Page::read(&outcome?)?;
+impl MultiStep for DbSize {
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        let page = ScanPage::read(&outcome?)?;
         self.0 += page.number;
         steps.count_from(page.next, 0);
         Ok(())
@@ -176,58 +180,60 @@ impl MultiStep for Size {
     }
 }
 
-pub(super) fn random(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let start = gateway.cx.random.u16(..SLOT_COUNT);
-    let number = gateway.cx.random.u32(..);
-    let job =
-        ReadAhead::new(Random { start, number, has_turned: false, key: None }, Window::Growing);
+pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+    let start_slot = gateway.cx.random.u16(..SLOT_COUNT);
+    let key_choice = gateway.cx.random.u32(..);
+    let job = ReadAhead::new(
+        RandomKey { start_slot, key_choice, has_wrapped: false, key: None },
+        Window::Growing,
+    );
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
-        // This node may serve no slot from `start` on.
-        let from = steps.served_from(start).map_or(0, Slot::number);
+        // This node may serve no slot from `start_slot` on.
+        let from = steps.first_served_slot(start_slot).map_or(0, Slot::number);
         steps.count_from(from, 1);
     })
 }
 
 /// A `RANDOMKEY` in flight. It picks a key of the first slot that has any, from a random slot on.
 #[derive(Debug)]
-struct Random {
-    start: u16,
-    number: u32,
+struct RandomKey {
+    start_slot: u16,
+    key_choice: u32,
     /// The search has wrapped around from the last slot to the first.
-    has_turned: bool,
+    has_wrapped: bool,
     key: Option<Shared>,
 }
 
-impl Random {
-    /// Goes on in the slots from `next` on, and ends where it began.
-    fn proceed(&mut self, next: u16, steps: &mut Steps<'_>) {
-        if !self.has_turned && steps.served_from(next).is_none() {
-            self.has_turned = true;
+impl RandomKey {
+    /// Continues the search at slot `next`, wrapping around until it reaches the starting slot.
+    fn search_from(&mut self, next: u16, steps: &mut Steps<'_>) {
+        if !self.has_wrapped && steps.first_served_slot(next).is_none() {
+            self.has_wrapped = true;
             steps.count_from(0, 1);
-        } else if !self.has_turned || next < self.start {
+        } else if !self.has_wrapped || next < self.start_slot {
             steps.count_from(next, 1);
         }
     }
 }
 
-impl MultiStep for Random {
+impl MultiStep for RandomKey {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         let reply = outcome?;
         match Reader::new(&reply).token() {
-            Ok(Token::Null) => self.proceed(step.slot.number() + 1, steps),
+            Ok(Token::Null) => self.search_from(step.slot.number() + 1, steps),
             Ok(Token::Bulk(_)) => self.key = Some(reply),
             _ => {
-                let (page, number) = (Page::read(&reply)?, self.number.to_string());
+                let (page, number) = (ScanPage::read(&reply)?, self.key_choice.to_string());
                 match page.slots()?.first() {
                     Some(&slot) => {
-                        steps.read(Step { slot, part: WITHIN_SLOT }, ["RANDOMSLOT", &number]);
+                        steps.read(Step { slot, tag: NO_PREFETCH }, ["RANDOMSLOT", &number]);
                     }
-                    None => self.proceed(page.next, steps),
+                    None => self.search_from(page.next, steps),
                 }
             }
         }
@@ -242,8 +248,8 @@ impl MultiStep for Random {
 
 /// `FLUSHALL` and `FLUSHDB`.
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let command = state.called().container();
-    if !state.is_settled() {
+    let command = state.command().container();
+    if !state.all_answered() {
         return Verdict::Wait;
     }
     let is_plain =
@@ -251,7 +257,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if !is_plain {
         return state.fail("ERR syntax error");
     }
-    let job = Flush { is_begun: false, error: None };
+    let job = Flush { has_flushed: false, error: None };
     gateway.router.begin_keyspace(&mut gateway.cx, state, args, job, |steps| {
         let own = steps.database;
         for database in (0..DATABASES).filter(|&it| it == own || command.id == Id::FLUSHALL) {
@@ -265,7 +271,7 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
 #[derive(Debug)]
 struct Flush {
     /// Whether a slot was flushed.
-    is_begun: bool,
+    has_flushed: bool,
     error: Option<Failure>,
 }
 
@@ -273,27 +279,28 @@ impl MultiStep for Flush {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        steps.database = u8::try_from(step.part).expect("each part is a database");
+        steps.database = u8::try_from(step.tag).expect("each part is a database");
         let taken = outcome.and_then(|reply| {
             // `FLUSHSLOT` returns how many keys are left in the slot.
             if let Ok(Token::Integer(left)) = Reader::new(&reply).token() {
-                self.is_begun = true;
+                self.has_flushed = true;
                 if left > 0 {
                     steps.write(step, ["FLUSHSLOT"]);
                 }
                 return Ok(());
             }
-            let page = Page::read(&reply)?;
+            let page = ScanPage::read(&reply)?;
             for slot in page.slots()? {
                 steps.write(Step { slot, ..step }, ["FLUSHSLOT"]);
             }
             steps.count_from(page.next, SLOT_COUNT);
             Ok(())
         });
-        // Before cluster version 3 there is only database 0. The certainty of another failure shows only at the end.
+        // Unknown calls are ignored: before cluster version 3 only database 0 exists. Other errors are classified at
+        // the end.
         self.error = taken.err().filter(|it| !it.is_unknown_call()).or(self.error.take());
         Ok(())
     }
@@ -301,8 +308,8 @@ impl MultiStep for Flush {
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         Some(match self.error.take() {
             None => ExecReply::ok(),
-            Some(it) if self.is_begun => {
-                ExecReply::Error(Failure::in_part(Extent::SomeFlushed, it))
+            Some(it) if self.has_flushed => {
+                ExecReply::Error(Failure::partial(Extent::SomeFlushed, it))
             }
             Some(it) => ExecReply::Error(it),
         })
@@ -311,14 +318,14 @@ impl MultiStep for Flush {
 
 pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let slot = slot_of(args.integer(2)?).ok_or("ERR Invalid slot")?;
-    Ok(ask_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
+    Ok(read_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
 }
 
 pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let count = args.integer(3)?;
     let slot = args.integer(2).ok().and_then(slot_of).filter(|_| count >= 0);
     let slot = slot.ok_or("ERR Invalid slot or number of keys")?;
-    Ok(ask_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)])))
+    Ok(read_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)])))
 }
 
 fn slot_of(number: i64) -> Option<Slot> {
@@ -326,9 +333,9 @@ fn slot_of(number: i64) -> Option<Slot> {
 }
 
 /// Sends a read to one slot, wherever that is led, and answers the current command with its reply.
-fn ask_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[u8]) -> Verdict {
+fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[u8]) -> Verdict {
     let call = Scope::of(state.modes.database).around(call).into();
     let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
-    let command = state.called().container();
+    let command = state.command().container();
     gateway.router.execute(&mut gateway.cx, state, command, Work::command(call, vec![slot], traits))
 }

@@ -1,26 +1,26 @@
-//! `LATENCY`: when commands took how long. Samples are kept of those that took as long as
-//! `latency-monitor-threshold` says, in two events: `fast-command` and `command`, as in Redis.
+//! `LATENCY`: samples of the commands that took at least `latency-monitor-threshold`. As in Redis, they are recorded
+//! under two events, `fast-command` and `command`.
 
 use std::fmt::Write as _;
 
 use super::graph;
 use crate::connection::Connection;
-use crate::context::{Part, Question, sum_of};
+use crate::context::{CoreQuery, CoreReply, sum_reports};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::protocol::{Args, Verdict, WriteFields};
-use crate::stats::{Event, Latencies};
+use crate::stats::{Latencies, LatencyEvent};
 
-fn gathered(parts: Vec<Part>) -> Latencies {
+fn merge_latencies(parts: Vec<CoreReply>) -> Latencies {
     Latencies::merged(parts.into_iter().filter_map(|part| match part {
-        Part::Latencies(latencies) => Some(latencies),
+        CoreReply::Latencies(latencies) => Some(latencies),
         _ => None,
     }))
 }
 
 pub(super) fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.ask(state, Question::Latencies, |_, parts, writer| {
-        writer.list(gathered(parts).0, |(name, event), writer| {
+    gateway.query_all_cores(state, CoreQuery::Latencies, |_, parts, writer| {
+        writer.list(merge_latencies(parts).0, |(name, event), writer| {
             let &(second, millis) = event.samples.back().expect("an event has samples");
             writer.array(4);
             writer.text(&name);
@@ -33,8 +33,8 @@ pub(super) fn latest(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 
 pub(super) fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted = args.text(2);
-    gateway.ask(state, Question::Latencies, move |_, parts, writer| {
-        let event = gathered(parts).0.remove(&wanted).unwrap_or_default();
+    gateway.query_all_cores(state, CoreQuery::Latencies, move |_, parts, writer| {
+        let event = merge_latencies(parts).0.remove(&wanted).unwrap_or_default();
         writer.list(event.samples, |(second, millis), writer| {
             writer.list([second, millis], |number, writer| writer.integer(number.cast_signed()));
         });
@@ -43,13 +43,14 @@ pub(super) fn history(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 pub(super) fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted = args.text(2);
-    gateway.ask(state, Question::Latencies, move |cx, parts, writer| {
-        let Latencies(events) = gathered(parts);
-        let Some(Event { samples, max }) = events.get(&wanted) else {
+    gateway.query_all_cores(state, CoreQuery::Latencies, move |cx, parts, writer| {
+        let Latencies(events) = merge_latencies(parts);
+        let Some(LatencyEvent { samples, max }) = events.get(&wanted) else {
             return writer.error(&format!("ERR No samples available for event '{wanted}'"));
         };
-        let (now, _) = cx.wall();
-        let columns = samples.iter().map(|&(at, millis)| (millis, ago(now.saturating_sub(at))));
+        let (now, _) = cx.unix_time();
+        let columns =
+            samples.iter().map(|&(at, millis)| (millis, format_age(now.saturating_sub(at))));
         let columns: Vec<_> = columns.collect();
         let millis = || columns.iter().map(|(millis, _)| millis);
         let (high, low) = (millis().max().unwrap_or(max), millis().min().unwrap_or(max));
@@ -59,8 +60,8 @@ pub(super) fn graph(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     })
 }
 
-/// How long ago something was, in the largest unit that fits.
-fn ago(seconds: u64) -> String {
+/// Formats an age in the largest unit that fits.
+fn format_age(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3_600 => format!("{}m", seconds / 60),
@@ -71,21 +72,21 @@ fn ago(seconds: u64) -> String {
 
 pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let events = (2..args.len()).map(|at| args.text(at)).collect();
-    gateway.ask(state, Question::ForgetLatencies(events), |_, parts, writer| {
-        writer.amount(gathered(parts).0.len());
+    gateway.query_all_cores(state, CoreQuery::ResetLatencies(events), |_, parts, writer| {
+        writer.amount(merge_latencies(parts).0.len());
     })
 }
 
 pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let wanted: Vec<String> = (2..args.len()).map(|at| args.text(at).to_lowercase()).collect();
-    gateway.ask(state, Question::Report, move |_, parts, writer| {
-        let statistics = sum_of(parts).statistics;
+    gateway.query_all_cores(state, CoreQuery::Report, move |_, parts, writer| {
+        let statistics = sum_reports(parts).statistics;
         // A command's name also selects its subcommands.
         let is_wanted = |name: &str| {
             let command = name.split('|').next().unwrap_or(name);
             wanted.is_empty() || wanted.iter().any(|own| own == name || own == command)
         };
-        let shown = statistics.of_commands().filter(|(name, _)| is_wanted(name));
+        let shown = statistics.used_commands().filter(|(name, _)| is_wanted(name));
         let shown =
             shown.filter_map(|(name, figures)| Some((name, figures, figures.histogram.as_ref()?)));
         let shown: Vec<_> = shown.collect();
@@ -104,9 +105,9 @@ pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Arg
 }
 
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.ask(state, Question::Latencies, |cx, parts, writer| {
-        let Latencies(events) = gathered(parts);
-        let threshold = cx.stats.parameters.amount(Parameter::LatencyMillis);
+    gateway.query_all_cores(state, CoreQuery::Latencies, |cx, parts, writer| {
+        let Latencies(events) = merge_latencies(parts);
+        let threshold = cx.stats.parameters.get_u64(Parameter::LatencyMillis);
         let mut text = String::new();
         if threshold == 0 {
             text.push_str(

@@ -2,21 +2,21 @@
 
 use sunstar_base::eviction::Eviction;
 
-use super::info::hundredths;
+use super::info::format_ratio;
 use crate::connection::Connection;
-use crate::context::{Question, sum_of};
+use crate::context::{CoreQuery, sum_reports};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Verdict, WriteFields};
 
-/// The percentage of the limit from which on `MEMORY DOCTOR` warns that memory is scarce.
-const SCARCE: u64 = 90;
+/// The percentage of the memory limit at which `MEMORY DOCTOR` starts to warn.
+const WARNING_PERCENT: u64 = 90;
 
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let (used, max) = (gateway.cx.view.figures.state_bytes, gateway.cx.memory_max());
+    let (used, max) = (gateway.cx.view.stats.state_bytes, gateway.cx.memory_max());
     let percent = used.saturating_mul(100) / max.max(1);
-    let verdict = if percent >= SCARCE && Eviction::of(&gateway.cx.stored).is_some() {
+    let verdict = if percent >= WARNING_PERCENT && Eviction::of(&gateway.cx.stored).is_some() {
         "keys are evicted when it is full (maxmemory-policy)"
-    } else if percent >= SCARCE {
+    } else if percent >= WARNING_PERCENT {
         "writes are refused when it is full: delete keys, or allow more (--memory, maxmemory)"
     } else {
         "that is no problem"
@@ -27,17 +27,17 @@ pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
     state.reply(|writer| writer.verbatim(&text))
 }
 
-pub(super) fn allocator(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
+pub(super) fn malloc_stats(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     state.reply(|writer| writer.text("Stats not supported for the current allocator"))
 }
 
-/// The figures of `INFO memory`, under the names that Redis has for them here.
+/// `MEMORY STATS`: the values of `INFO memory` under different names.
 ///
-/// Like a Redis whose allocator tells nothing, it takes all resident memory for the allocator's.
+/// Like Redis without allocator statistics, it attributes all resident memory to the allocator.
 pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    gateway.ask(state, Question::Report, |cx, parts, writer| {
-        let report = sum_of(parts);
-        let (figures, resident) = (&report.figures, cx.view.figures.resident_bytes);
+    gateway.query_all_cores(state, CoreQuery::Report, |cx, parts, writer| {
+        let report = sum_reports(parts);
+        let (figures, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
         let (used, peak) = (figures.state_bytes, report.peak_bytes.max(figures.state_bytes));
         let data = used.saturating_sub(figures.working_bytes);
         let amounts = [
@@ -53,7 +53,7 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             ("functions.caches", 0),
             ("overhead.total", used - data),
             ("keys.count", figures.keys),
-            ("keys.bytes-per-key", used / figures.held_keys.max(1)),
+            ("keys.bytes-per-key", used / figures.replica_keys.max(1)),
             ("dataset.bytes", data),
             ("allocator.allocated", used),
             ("allocator.active", resident),
@@ -71,10 +71,10 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             writer.field(name).integer(value.cast_signed());
         }
         for (name, part, whole) in percentages {
-            writer.field(&format!("{name}.percentage")).double(&hundredths(part * 100, whole));
+            writer.field(&format!("{name}.percentage")).double(&format_ratio(part * 100, whole));
         }
         for (ratio, difference, base) in ratios {
-            writer.field(ratio).double(&hundredths(resident, base));
+            writer.field(ratio).double(&format_ratio(resident, base));
             writer.field(difference).integer(resident.cast_signed() - base.cast_signed());
         }
     })

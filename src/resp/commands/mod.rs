@@ -1,4 +1,4 @@
-//! The commands that the gateway executes itself, by family. A handler may use every topic.
+//! The commands that the gateway executes itself, by family. A handler may use every subsystem.
 
 mod acl;
 mod acl_log;
@@ -34,10 +34,10 @@ mod tracking;
 mod transaction;
 mod watch;
 
-pub(crate) use client_list::answer_about_clients;
-pub(crate) use config::follow_settings;
+pub(crate) use client_list::handle_client_request;
+pub(crate) use config::apply_settings;
 pub use config_table::{checked_setting, unusable_settings};
 pub(crate) use eval::write_queued_script;
-pub(crate) use handlers::{Handler, Run, run_of};
-pub(crate) use queries::serve_batch;
+pub(crate) use handlers::{ExecutionMode, Handler, execution_of};
+pub(crate) use queries::serve_broker_batch;
 pub(crate) use sentinel::announce_changes;

@@ -9,38 +9,38 @@ use crate::protocol::{Args, Handled, Verdict};
 use crate::pubsub::{Format, UNSUBSCRIBE, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    // A subscriber must find what the publisher wrote before.
-    let is_held = !state.is_settled() && !state.is_exclusive();
-    if is_held && !gateway.pubsub.may_hold(state, args.size()) {
+    // Hold the message behind commands in flight, because subscribers must see the publisher's earlier writes.
+    let is_held = !state.all_answered() && !state.is_exclusive();
+    if is_held && !gateway.pubsub.may_defer(state, args.size()) {
         return Ok(Verdict::Wait);
     }
-    let (kind, audience) = if state.called().id == Id::PUBLISH {
+    let (kind, audience) = if state.command().id == Id::PUBLISH {
         (Kind::Channel, Audience::Cluster)
     } else {
-        (Kind::Shard, route_shard_channels(&mut gateway.cx, state, args.from(1).take(1))?)
+        (Kind::Shard, route_shard_channels(&mut gateway.cx, state, args.iter_from(1).take(1))?)
     };
-    // Check this before the message is copied, which may be long.
-    if gateway.pubsub.is_crowded() {
+    // Check for backpressure before copying the message, which may be long.
+    if gateway.pubsub.is_congested() {
         return Ok(gateway.cx.postpone(state));
     }
     let batch = Request::Publish(kind, args.at(1), args.at(2)).into();
     if is_held {
         return Ok(state.hold_message(audience, batch, gateway.cx.now));
     }
-    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, audience, batch, Format::Receivers))
+    Ok(gateway.pubsub.submit_command(&mut gateway.cx, state, audience, batch, Format::Count))
 }
 
 /// The subcommands of `PUBSUB`.
 pub(super) fn query(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let kind = kind_of(state);
-    let (batch, format) = match state.called().id {
+    let (batch, format) = match state.command().id {
         Id::PUBSUB_NUMPAT => (Request::List(Kind::Pattern, b"*").into(), Format::NumberOfNames),
         Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => (
-            args.from(2).map(|channel| Request::Count(kind, channel)).collect(),
-            Format::SubscribersOf(args.from(2).map(Vec::from).collect()),
+            args.iter_from(2).map(|channel| Request::CountSubscribers(kind, channel)).collect(),
+            Format::SubscriberCounts(args.iter_from(2).map(Vec::from).collect()),
         ),
         _ => {
-            args.at_most(3)?;
+            args.check_max_count(3)?;
             (Request::List(kind, args.get(2).unwrap_or(b"*")).into(), Format::Names)
         }
     };
@@ -53,9 +53,9 @@ pub(super) fn subscribe(gateway: &mut Gateway, state: &mut Connection, args: Arg
         if state.multi.is_in_exec {
             return Err("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client".into());
         }
-        route_shard_channels(&mut gateway.cx, state, args.from(1))?;
+        route_shard_channels(&mut gateway.cx, state, args.iter_from(1))?;
     }
-    Ok(gateway.pubsub.subscribe(&mut gateway.cx, state, kind, args.from(1)))
+    Ok(gateway.pubsub.subscribe(&mut gateway.cx, state, kind, args.iter_from(1)))
 }
 
 pub(super) fn unsubscribe(
@@ -65,7 +65,7 @@ pub(super) fn unsubscribe(
 ) -> Verdict {
     let kind = kind_of(state);
     let names =
-        if args.len() > 1 { args.from(1).map(Vec::from).collect() } else { state.names(kind) };
+        if args.len() > 1 { args.iter_from(1).map(Vec::from).collect() } else { state.names(kind) };
     if names.is_empty() {
         state.confirm(UNSUBSCRIBE, kind, None);
     }
@@ -77,7 +77,7 @@ pub(super) fn unsubscribe(
 }
 
 fn kind_of(state: &Connection) -> Kind {
-    match state.called().id {
+    match state.command().id {
         Id::PSUBSCRIBE | Id::PUNSUBSCRIBE => Kind::Pattern,
         Id::SSUBSCRIBE | Id::SUNSUBSCRIBE | Id::PUBSUB_SHARDCHANNELS | Id::PUBSUB_SHARDNUMSUB => {
             Kind::Shard

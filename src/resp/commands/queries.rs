@@ -1,39 +1,39 @@
 //! Commands that the brokers of Pub/Sub carry to every gateway of the cluster (`schema/pubsub.md`, request 7).
 //!
-//! Programs before cluster version 6 take each for a form of `CLIENT`. So the other commands use words that `CLIENT` does
-//! not accept.
+//! Releases before cluster version 6 treat each as a form of `CLIENT`. So the other commands use words that `CLIENT`
+//! does not accept.
 
 use sunstar_wire::pubsub::{Answer, Batch, Request};
 use sunstar_wire::resp::RequestParser;
 
-use super::client_list::serve_clients;
+use super::client_list::serve_client_query;
 use super::script_kill::serve_kill;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::node::NodeFigures;
-use crate::protocol::{Args, LIMITS, request_of};
+use crate::node::NodeStats;
+use crate::protocol::{Args, LIMITS, encode_request};
 use crate::pubsub::BatchLimits;
 
-/// Answers each request of a batch from the broker. `figures` returns this core's current figures.
-pub(crate) fn serve_batch(
+/// Answers each request of a batch from the broker. `figures` returns this core's current statistics.
+pub(crate) fn serve_broker_batch(
     gateway: &mut Gateway,
     batch: &Batch,
-    figures: &dyn Fn() -> NodeFigures,
+    figures: &dyn Fn() -> NodeStats,
 ) -> Vec<Answer> {
     let mut left = BatchLimits::new(&gateway.cx);
     let answers = batch.requests().map(|request| match request {
-        Request::Clients(asker, command) => answer(gateway, asker, command, figures),
+        Request::Command(asker, command) => execute_forwarded(gateway, asker, command, figures),
         _ => gateway.pubsub.serve(&mut gateway.cx, request, &mut left),
     });
     answers.collect()
 }
 
-/// This core's answer to a command of the client `asker`, whose node has checked it.
-fn answer(
+/// Executes a forwarded command on this core. The node of the client `asker` has authorized it.
+fn execute_forwarded(
     gateway: &mut Gateway,
     asker: u64,
     command: &[u8],
-    figures: &dyn Fn() -> NodeFigures,
+    figures: &dyn Fn() -> NodeStats,
 ) -> Answer {
     let mut parser = RequestParser::default();
     let is_whole = parser.step(command, &LIMITS).is_ok();
@@ -41,14 +41,14 @@ fn answer(
     if !is_whole || args.len() < 2 {
         Answer::default()
     } else if args.is(0, "client") {
-        serve_clients(gateway, asker, args)
+        serve_client_query(gateway, asker, args)
     } else if args.is(0, "script") {
         serve_kill(gateway, asker, args)
     } else if args.is(0, "info") {
         Answer { names: [encode_keys(&gateway.cx, &figures())].into(), ..Answer::default() }
     } else {
         if args.is(0, "sentinel") && args.len() == 4 {
-            gateway.sentinel.remember(&args.text(3));
+            gateway.sentinel.remember_master_name(&args.text(3));
         }
         Answer::default()
     }
@@ -61,14 +61,14 @@ pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
     }
     let mut batch = Batch::default();
     for name in names {
-        batch.push(Request::Clients(0, &request_of(["SENTINEL", "ASKED", "FOR", name])));
+        batch.push(Request::Command(0, &encode_request(["SENTINEL", "ASKED", "FOR", name])));
     }
     gateway.pubsub.broadcast(&mut gateway.cx, batch);
 }
 
-/// Has the keys of all nodes counted for the inquiry that was just asked, unless this node leads them all.
+/// Adds a cluster-wide key count to the all-cores request that was just queued, unless this node leads all slots.
 ///
-/// A node that is loading or cut off counts only its own, so that `INFO` can say so at once.
+/// A node that is loading or partitioned counts only its own keys, so that `INFO` reports that state at once.
 pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
     let (cx, view) = (&gateway.cx, &gateway.cx.view);
     // In a group with several leaders, only the first leader counts the keys.
@@ -78,32 +78,32 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, asker: u64) {
     if view.map.nodes.len() > 1
         && cx.rules.lists_all_clients()
         && cx.has_majority()
-        && cx.service.loading.is_none()
+        && cx.health.loading.is_none()
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
     {
-        let batch = Request::Clients(asker, &request_of(["INFO", "KEYSPACE"])).into();
-        gateway.pubsub.query_first(&mut gateway.cx, &mut gateway.inquiries, batch);
+        let batch = Request::Command(asker, &encode_request(["INFO", "KEYSPACE"])).into();
+        gateway.pubsub.query_cluster_first(&mut gateway.cx, &mut gateway.broadcasts, batch);
     }
 }
 
 /// Encodes this core's counts of keys. Answers are merged as sets, so each begins with its node and core.
-fn encode_keys(cx: &Context, figures: &NodeFigures) -> Vec<u8> {
+fn encode_keys(cx: &Context, figures: &NodeStats) -> Vec<u8> {
     let origin = [cx.view.node.0, cx.settings.core.into()];
-    let totals = [figures.keys, figures.expiring_keys, figures.expiring_in_ms];
+    let totals = [figures.keys, figures.expiring_keys, figures.ttl_sum_ms];
     let databases = figures.databases.into_iter().flat_map(<[u64; 2]>::from);
     origin.into_iter().chain(totals).chain(databases).flat_map(u64::to_le_bytes).collect()
 }
 
-/// The keys in the answer to `count_all_keys`.
-pub(super) fn sum_of_keys(answer: &Answer) -> NodeFigures {
-    let mut sum = NodeFigures::default();
+/// Sums the key counts in the response to `count_all_keys`.
+pub(super) fn sum_of_keys(answer: &Answer) -> NodeStats {
+    let mut sum = NodeStats::default();
     for name in &answer.names {
         let mut numbers = name.as_chunks().0.iter().skip(2).map(|it| u64::from_le_bytes(*it));
         let mut next = || numbers.next().unwrap_or(0);
-        let (keys, expiring_keys, expiring_in_ms) = (next(), next(), next());
+        let (keys, expiring_keys, ttl_sum_ms) = (next(), next(), next());
         let databases = std::array::from_fn(|_| (next(), next()));
-        let rest = NodeFigures::default();
-        sum.add(&NodeFigures { keys, expiring_keys, databases, expiring_in_ms, ..rest });
+        let rest = NodeStats::default();
+        sum.add(&NodeStats { keys, expiring_keys, databases, ttl_sum_ms, ..rest });
     }
     sum
 }

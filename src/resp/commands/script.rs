@@ -5,9 +5,9 @@ use sunstar_base::call::call_of;
 use sunstar_base::sources::Name;
 
 use crate::connection::Connection;
-use crate::context::Question;
+use crate::context::CoreQuery;
 use crate::gateway::Gateway;
-use crate::protocol::{Args, Failure, Refusal, Unresolved, Verdict};
+use crate::protocol::{Args, EarlyExit, Failure, Refusal, Verdict};
 use crate::routing::{READ, WRITE};
 use crate::scripts::Program;
 
@@ -17,7 +17,7 @@ pub(super) fn script_by_sha(
     gateway: &mut Gateway,
     state: &mut Connection,
     sha: &[u8],
-) -> Result<Program, Unresolved> {
+) -> Result<Program, EarlyExit> {
     let mut sha = Name::try_from(sha).map_err(|_| NO_SCRIPT)?;
     sha.make_ascii_lowercase();
     if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
@@ -30,16 +30,16 @@ pub(super) fn script_by_sha(
     Ok(gateway.scripts.cache.insert(&source)?)
 }
 
-/// A new script is registered first, so that `EVALSHA` finds it on any node afterwards.
+/// Looks a script up by source. A new one is registered first, so that `EVALSHA` then finds it on any node.
 pub(super) fn script_by_source(
     gateway: &mut Gateway,
     state: &mut Connection,
     source: &[u8],
-) -> Result<Program, Unresolved> {
+) -> Result<Program, EarlyExit> {
     if let Some(program) = gateway.scripts.cache.by_source.get(source) {
         return Ok(program.clone());
     }
-    sunstar_lua::check(source)?;
+    sunstar_lua::check_syntax(source)?;
     // The script runs without the registry, and does not wait for the registry's group if that seems down.
     let words = [WRITE, b"CACHE", source];
     if state.prefetch.is_none() && gateway.cx.seems_down(Slot::default()) {
@@ -47,7 +47,7 @@ pub(super) fn script_by_source(
         return Ok(gateway.scripts.cache.insert(source)?);
     }
     match gateway.router.consult_registry(&mut gateway.cx, state, &words) {
-        Err(Unresolved::Failed(failure)) if failure != Refusal::NoRegistry.into() => {}
+        Err(EarlyExit::Failed(failure)) if failure != Refusal::NoRegistry.into() => {}
         outcome => _ = outcome?,
     }
     Ok(gateway.scripts.cache.insert(source)?)
@@ -63,17 +63,17 @@ pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
 }
 
 pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let words: Vec<&[u8]> = [READ, b"EXISTS"].into_iter().chain(args.from(2)).collect();
+    let words: Vec<&[u8]> = [READ, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
     gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
 }
 
 pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match script_by_sha(gateway, state, args.at(2)) {
         Ok(program) => state.reply(|writer| writer.bulk(&program.source.text)),
-        Err(Unresolved::Failed(Failure::Refused(Refusal::NoScript))) => {
+        Err(EarlyExit::Failed(Failure::Refused(Refusal::NoScript))) => {
             state.fail("NOSCRIPT No matching script.")
         }
-        Err(unresolved) => state.give_up(unresolved),
+        Err(unresolved) => state.wait_or_fail(unresolved),
     }
 }
 
@@ -82,8 +82,8 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return state.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
     match gateway.router.consult_registry(&mut gateway.cx, state, &[WRITE, b"FORGET"]) {
-        Ok(_) => gateway.broadcast(state, Question::ForgetScripts),
-        Err(unresolved) => state.give_up(unresolved),
+        Ok(_) => gateway.broadcast(state, CoreQuery::FlushScripts),
+        Err(unresolved) => state.wait_or_fail(unresolved),
     }
 }
 

@@ -6,8 +6,9 @@
 //!        └──────────── a pause ──────────┘
 //! ```
 //!
-//! A script in one group runs on every replica, so none may cut it short. But a runaway is soon stopped by its limit, and undone.
-//! A read of each group waits for that. The gateways come first, because a rehearsal may have locked the slots of those reads.
+//! A script in one group runs on every replica, so none may cut it short. But a runaway is soon stopped by its limit,
+//! and undone. A read of each group waits for that. The gateways come first, because a rehearsal (trial run at a
+//! gateway) may have locked the slots of those reads.
 
 use std::collections::BTreeMap;
 
@@ -18,48 +19,48 @@ use sunstar_wire::pubsub::{Answer, Request};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Answered, Args, Failure, Verdict, request_of};
+use crate::plan::{AccessMode, ExecReply, Step, Steps};
+use crate::protocol::{Args, CallResult, Failure, Verdict, encode_request};
 use crate::routing::MultiStep;
 
 /// The setting for how long a script across groups must have run before it is killed, and its default in milliseconds.
 pub(super) const BUSY_THRESHOLD: &str = "busy-reply-threshold";
 pub(super) const BUSY_THRESHOLD_MS: &str = "5000";
 
-/// The name in the answer of a gateway that has stopped a script since the `KILL` began.
+/// The marker in the response of a gateway that has stopped a script since the `KILL` began.
 const STOPPED: &[u8] = b"stopped";
 
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let cx = &mut gateway.cx;
     if cx.view.map.groups.len() == 1 || !cx.rules.has_rehearsals() || !cx.rules.lists_all_clients()
     {
-        return ask_groups(gateway, state, gateway.cx.now);
+        return send_kill_to_groups(gateway, state, gateway.cx.now);
     }
     let prefetch = state.prefetch.get_or_insert_default();
-    let began = *prefetch.began.get_or_insert(cx.now);
-    match prefetch.answer.take() {
+    let began = *prefetch.started_at.get_or_insert(cx.now);
+    match prefetch.query_response.take() {
         Some(answer) if answer.names.contains(STOPPED) => state.ok(),
-        Some(answer) if answer.count == 0 => ask_groups(gateway, state, began),
+        Some(answer) if answer.count == 0 => send_kill_to_groups(gateway, state, began),
         Some(_) => cx.try_later(state),
         None => {
-            let command = request_of(["SCRIPT", "STOP", "SINCE", &began.0.to_string()]);
-            gateway.pubsub.prefetch(cx, state, Request::Clients(state.client.id, &command).into())
+            let command = encode_request(["SCRIPT", "STOP", "SINCE", &began.0.to_string()]);
+            gateway.pubsub.prefetch(cx, state, Request::Command(state.client.id, &command).into())
         }
     }
 }
 
-/// This core's answer to `SCRIPT STOP SINCE time`, from the `KILL` that `asker` began then. It counts if the core still
-/// has a script from before.
+/// Executes `SCRIPT STOP SINCE time` on this core, for the `KILL` that `asker` began at `time`. The response's count is
+/// 1 if an older script is still running here.
 pub(super) fn serve_kill(gateway: &Gateway, asker: u64, args: Args<'_>) -> Answer {
-    let (cx, runaways) = (&gateway.cx, &gateway.router.coordination.runaways);
+    let (cx, runaways) = (&gateway.cx, &gateway.router.coordination.script_killer);
     let Some(time) = args.get(3).and_then(|it| str::from_utf8(it).ok()?.parse().ok()) else {
         return Answer::default();
     };
-    let began = runaways.first_heard((asker, time), cx.now);
+    let began = runaways.kill_received_at((asker, time), cx.now);
     let threshold_ms = cx.stored.get(BUSY_THRESHOLD).unwrap_or(BUSY_THRESHOLD_MS).parse::<u64>();
-    // As in Redis, a threshold of 0 lets every script run on.
+    // As in Redis, a threshold of 0 means that no script is killed.
     if let Ok(threshold_ms @ 1..) = threshold_ms {
-        runaways.order_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
+        runaways.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
     }
     Answer {
         count: gateway.router.has_script_from(cx, began).into(),
@@ -68,28 +69,34 @@ pub(super) fn serve_kill(gateway: &Gateway, asker: u64, args: Args<'_>) -> Answe
     }
 }
 
-fn ask_groups(gateway: &mut Gateway, state: &mut Connection, began: Time) -> Verdict {
+fn send_kill_to_groups(gateway: &mut Gateway, state: &mut Connection, started_at: Time) -> Verdict {
     state.prefetch = None;
-    gateway.begin_steps(state, Way::Read, Kill { began, is_stopped: false }, |steps| {
-        let firsts = steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
-        for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
-            if steps.served_from(slot.number()) == Some(slot) {
-                steps.send(Step { slot, part: 0 }, call_of(["STOPPED"]), true);
+    gateway.begin_multi_step(
+        state,
+        AccessMode::Read,
+        KillJob { started_at, is_stopped: false },
+        |steps| {
+            let firsts =
+                steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
+            for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
+                if steps.first_served_slot(slot.number()) == Some(slot) {
+                    steps.send(Step { slot, tag: 0 }, call_of(["STOPPED"]), true);
+                }
             }
-        }
-    })
+        },
+    )
 }
 
 #[derive(Debug)]
-struct Kill {
-    began: Time,
+struct KillJob {
+    started_at: Time,
     /// Whether a group has stopped a script since the `KILL` began.
     is_stopped: bool,
 }
 
-impl MultiStep for Kill {
-    fn take(&mut self, _: Step, outcome: Answered, steps: &mut Steps<'_>) -> Result<(), Failure> {
-        let waited_ms = (steps.now.since(self.began).0 / 1_000).cast_signed();
+impl MultiStep for KillJob {
+    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> Result<(), Failure> {
+        let waited_ms = (steps.now.since(self.started_at).0 / 1_000).cast_signed();
         let reply = outcome.ok().and_then(|it| Reply::read(&it));
         self.is_stopped |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);
         Ok(())

@@ -1,4 +1,4 @@
-//! `SENTINEL`. Any name of a master means this cluster.
+//! `SENTINEL`. Every master name refers to this cluster.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,16 @@ use super::queries::share_master_names;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
-use crate::node::{Listener, MASTER_NAMES, SentinelEvent, host_and_port};
+use crate::node::{Listener, MASTER_NAMES_SETTING, SentinelEvent, host_and_port};
 use crate::node_wide::master_of;
 use crate::protocol::{Args, Verdict, WriteFields};
 use crate::pubsub::announce;
 
-const NO_PLAIN: &str =
+const NO_PLAIN_LISTENER: &str =
     "ERR Sentinel needs a listener that serves every key: start the nodes with --resp-plain-addr";
 
-/// The name of the master, until the operator lists others.
-pub(super) const FIRST_NAME: &str = "mymaster";
+/// The master name that is used unless the operator configures others.
+pub(super) const DEFAULT_MASTER_NAME: &str = "mymaster";
 
 /// The node to name as the master, with its address for this listener's clients.
 fn master_for(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
@@ -26,8 +26,8 @@ fn master_for(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))>
     Some((node, cx.view.plain_address(node, cx.listeners.plain_position(listener))?))
 }
 
-/// Notes the names that a client asks about, and has `write` answer.
-fn answer(
+/// Records the master names that a client asks about, and calls `write` to reply.
+fn sentinel_reply(
     gateway: &mut Gateway,
     state: &mut Connection,
     names: &[&str],
@@ -35,24 +35,25 @@ fn answer(
 ) -> Verdict {
     let (cx, listener) = (&mut gateway.cx, state.client.listener);
     if !cx.listeners.has_plain() && cx.view.nodes.values().all(|it| it.plain_address.is_none()) {
-        return state.fail(NO_PLAIN);
+        return state.fail(NO_PLAIN_LISTENER);
     }
-    cx.review_service(gateway.access.freshness());
-    // Clients that have not logged in must not use up the room for names.
+    cx.update_availability(gateway.access.users_freshness());
+    // Unauthenticated clients must not fill the limited set of remembered master names.
     let may_add = |name| state.auth.login.is_some() || listed_names(cx).any(|it| it == name);
-    let new = names.iter().filter(|&&name| may_add(name) && gateway.sentinel.remember(name));
+    let new =
+        names.iter().filter(|&&name| may_add(name) && gateway.sentinel.remember_master_name(name));
     let new: Vec<String> = new.map(|&name| name.to_owned()).collect();
     share_master_names(gateway, &new);
     state.reply(|writer| write(&gateway.cx, listener, writer))
 }
 
 fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
-    cx.stored.get(MASTER_NAMES).unwrap_or(FIRST_NAME).split(' ')
+    cx.stored.get(MASTER_NAMES_SETTING).unwrap_or(DEFAULT_MASTER_NAME).split(' ')
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME`. Without a master the reply is null, and clients ask the next Sentinel.
 pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    answer(gateway, state, &[&args.text(2)], |cx, listener, writer| {
+    sentinel_reply(gateway, state, &[&args.text(2)], |cx, listener, writer| {
         let Some((_, (host, port))) = master_for(cx, listener) else { return writer.null_array() };
         writer.texts([host, &port.to_string()]);
     })
@@ -61,11 +62,11 @@ pub(super) fn address(gateway: &mut Gateway, state: &mut Connection, args: Args<
 /// `SENTINEL MASTER` fails without a majority, because node-redis asks the next Sentinel only after an error.
 pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let name = args.text(2);
-    answer(gateway, state, &[&name], |cx, listener, writer| {
+    sentinel_reply(gateway, state, &[&name], |cx, listener, writer| {
         if cx.has_majority() {
             write_master(cx, listener, &name, writer);
         } else {
-            writer.error(cx.why_cut_off());
+            writer.error(cx.no_majority_error());
         }
     })
 }
@@ -73,19 +74,19 @@ pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'
 pub(super) fn masters(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let all: Vec<String> = listed_names(&gateway.cx).map(str::to_owned).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
-    answer(gateway, state, &all, |cx, listener, writer| {
+    sentinel_reply(gateway, state, &all, |cx, listener, writer| {
         writer.list(&all, |name, writer| write_master(cx, listener, name, writer));
     })
 }
 
 /// `SENTINEL REPLICAS`: every node but the master. Without a master it lists none, so clients ask the next Sentinel.
 pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    answer(gateway, state, &[&args.text(2)], |cx, listener, writer| {
+    sentinel_reply(gateway, state, &[&args.text(2)], |cx, listener, writer| {
         let Some((master, (master_host, master_port))) = master_for(cx, listener) else {
             return writer.array(0);
         };
-        writer.list(others(cx, listener, master), |(node, address @ (host, port)), writer| {
-            let is_unfit = node == cx.view.node && (cx.service.loading.is_some() || cx.is_stopping);
+        writer.list(other_nodes(cx, listener, master), |(node, address @ (host, port)), writer| {
+            let is_unfit = node == cx.view.node && (cx.health.loading.is_some() || cx.is_stopping);
             let is_up = cx.view.nodes[&node].is_up && !is_unfit;
             let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
             let more = [
@@ -104,17 +105,17 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
 }
 
 pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    answer(gateway, state, &[], |cx, listener, writer| {
-        writer.list(others(cx, listener, cx.view.node), |(node, address), writer| {
+    sentinel_reply(gateway, state, &[], |cx, listener, writer| {
+        writer.list(other_nodes(cx, listener, cx.view.node), |(node, address), writer| {
             let is_up = cx.view.nodes[&node].is_up;
             let flags = if is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
-            write_instance(cx, &cx.view.name(node), node, address, flags, &[], writer);
+            write_instance(cx, &cx.view.node_name(node), node, address, flags, &[], writer);
         });
     })
 }
 
 pub(super) fn quorum(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    answer(gateway, state, &[], |cx, _, writer| {
+    sentinel_reply(gateway, state, &[], |cx, _, writer| {
         let usable = cx.view.nodes.values().filter(|node| node.is_up).count();
         let usable = format!("{usable} usable Sentinels");
         if cx.has_majority() {
@@ -128,12 +129,12 @@ pub(super) fn quorum(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let view = &gateway.cx.view;
-    state.reply(|writer| writer.text(&view.name(view.node)))
+    state.reply(|writer| writer.text(&view.node_name(view.node)))
 }
 
-/// Tells subscribers of the nodes that have come and gone, under every name that they may know the master by.
+/// Notifies subscribers of nodes that went up or down, under every master name that they may be using.
 pub(crate) fn announce_changes(gateway: &mut Gateway) {
-    let Some(news) = gateway.sentinel.take_news(&gateway.cx) else { return };
+    let Some(news) = gateway.sentinel.take_announcement(&gateway.cx) else { return };
     let asked: Vec<String> = gateway.sentinel.names.iter().cloned().collect();
     let names: BTreeSet<String> =
         listed_names(&gateway.cx).map(str::to_owned).chain(asked.iter().cloned()).collect();
@@ -150,13 +151,13 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
             names.iter().map(message).collect()
         });
     }
-    if news.has_newcomer && gateway.cx.settings.core == 0 {
+    if news.has_new_node && gateway.cx.settings.core == 0 {
         share_master_names(gateway, &asked);
     }
 }
 
-/// The nodes with a plain listener but one, with their addresses for this listener's clients.
-fn others(
+/// Returns the nodes with a plain listener, other than `except`, and their addresses for this listener's clients.
+fn other_nodes(
     cx: &Context,
     listener: Listener,
     except: NodeId,
@@ -166,7 +167,7 @@ fn others(
     others.filter_map(move |&node| Some((node, view.plain_address(node, position)?)))
 }
 
-/// Describes the master. A node that cannot tell who serves describes itself, as down.
+/// Describes the master. If no master is known, this node describes itself, as down.
 fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Writer<'_>) {
     let (own, named) = (cx.view.node, master_for(cx, listener));
     let (node, address) =
@@ -175,8 +176,8 @@ fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Write
     let more = [
         ("role-reported", "master"),
         ("config-epoch", &cx.view.map.epoch.to_string()),
-        ("num-slaves", &named.map_or(0, |_| others(cx, listener, node).count()).to_string()),
-        ("num-other-sentinels", &others(cx, listener, own).count().to_string()),
+        ("num-slaves", &named.map_or(0, |_| other_nodes(cx, listener, node).count()).to_string()),
+        ("num-other-sentinels", &other_nodes(cx, listener, own).count().to_string()),
         ("quorum", &(cx.view.map.nodes.len() / 2 + 1).to_string()),
         ("parallel-syncs", "1"),
     ];
@@ -193,7 +194,7 @@ fn write_instance(
     more: &[(&str, &str)],
     writer: &mut Writer<'_>,
 ) {
-    let (port, id) = (port.to_string(), cx.view.name(node));
+    let (port, id) = (port.to_string(), cx.view.node_name(node));
     let common = [("name", name), ("ip", host), ("port", &port), ("runid", &id), ("flags", flags)];
     writer.map(common.len() + more.len());
     common.iter().chain(more).for_each(|(name, value)| writer.text_field(name, value));

@@ -3,17 +3,17 @@
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::node::REDIS_VERSION;
-use crate::node_wide::followed_address;
+use crate::node_wide::reported_master;
 use crate::protocol::{Args, Verdict, WriteFields};
 
 pub(super) fn time(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let (seconds, micros) = gateway.cx.wall();
+    let (seconds, micros) = gateway.cx.unix_time();
     state.reply(|writer| writer.texts([seconds.to_string(), micros.to_string()]))
 }
 
 /// `ROLE`. Groups replicate, not nodes, so each node is a master without replicas, unless `sentinel-replica-role` is on.
 pub(super) fn role(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let master = followed_address(&gateway.cx, state.client.listener);
+    let master = reported_master(&gateway.cx, state.client.listener);
     state.reply(|writer| {
         if let Some((host, port)) = master {
             writer.array(5);

@@ -1,11 +1,11 @@
-//! Reads the synopsis in a command's row, for `COMMAND DOCS`: `redis-cli` shows it while one types.
+//! Parses a command's synopsis, for `COMMAND DOCS`: `redis-cli` shows it while one types.
 //!
 //! ```text
 //! key value [condition: NX | XX] [GET] [expiration: EX seconds | PX milliseconds]
 //! ```
-//! What is in capitals stands for itself, and what follows it is its value. `[]` may be left out, `<>` may not; they
-//! hold one argument, or several that belong together, or several to choose from (`|`), and these have a name before
-//! the colon. `...`: as many as one likes.
+//! A word in capitals is a literal token, which its value follows. `[]` is optional, `<>` is required; they hold one
+//! argument, or several that belong together, or several to choose from (`|`), and these have a name before the colon.
+//! `...` marks repetition.
 //!
 //! Source: "COMMAND DOCS" of Redis' documentation, and its commands' pages.
 
@@ -27,12 +27,12 @@ struct Argument {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Kind {
-    /// Nothing follows the token.
+    /// A literal keyword without a value, such as `NX`.
     Token,
     Value,
-    /// All of these arguments, one after the other.
+    /// A sequence of arguments that belong together.
     Block(Vec<Argument>),
-    /// One of these arguments.
+    /// A choice of exactly one of the contained arguments.
     OneOf(Vec<Argument>),
 }
 
@@ -44,7 +44,7 @@ pub(super) fn write_arguments(command: &Command, writer: &mut Writer<'_>) {
 }
 
 fn arguments_of(&Command { mut synopsis, .. }: &Command) -> Vec<Argument> {
-    match read(&mut synopsis) {
+    match parse_group(&mut synopsis) {
         Argument { name: "", kind: Kind::Block(all), .. } => all,
         one => vec![one],
     }
@@ -79,7 +79,7 @@ impl Argument {
         }
     }
 
-    fn word(word: &'static str) -> Self {
+    fn from_word(word: &'static str) -> Self {
         let (token, kind) =
             if is_token(word) { (Some(word), Kind::Token) } else { (None, Kind::Value) };
         Self { name: word, token, kind, is_optional: false, is_repeated: false }
@@ -116,15 +116,15 @@ fn type_of_value(name: &str) -> &'static str {
     }
 }
 
-/// Reads what stands between two brackets, or a whole line.
-fn read(line: &mut &'static str) -> Argument {
+/// Parses up to the closing bracket or the end of the synopsis.
+fn parse_group(line: &mut &'static str) -> Argument {
     let (mut name, mut all) = ("", Vec::<Argument>::new());
     let (mut is_choice, mut follows_token) = (false, false);
-    while let Some(word) = next(line) {
+    while let Some(word) = next_word(line) {
         let mut argument = match word {
             "]" | ">" => break,
-            "[" => Argument { is_optional: true, ..read(line) },
-            "<" => read(line),
+            "[" => Argument { is_optional: true, ..parse_group(line) },
+            "<" => parse_group(line),
             "|" => {
                 (is_choice, follows_token) = (true, false);
                 continue;
@@ -137,7 +137,7 @@ fn read(line: &mut &'static str) -> Argument {
                 name = word.trim_end_matches(':');
                 continue;
             }
-            _ => Argument::word(word),
+            _ => Argument::from_word(word),
         };
         if follows_token {
             argument.token = all.pop().and_then(|before| before.token);
@@ -158,7 +158,7 @@ fn is_token(word: &str) -> bool {
 }
 
 /// Takes the next word or bracket off a synopsis.
-fn next(line: &mut &'static str) -> Option<&'static str> {
+fn next_word(line: &mut &'static str) -> Option<&'static str> {
     let text = line.trim_start();
     let end = text.find([' ', '[', ']', '<', '>', '|']).unwrap_or(text.len());
     let (word, rest) = text.split_at(if end == 0 { text.len().min(1) } else { end });
@@ -172,17 +172,18 @@ mod tests {
 
     use super::*;
 
-    /// How many arguments there are at least, and whether there may be more.
-    fn count(argument: &Argument) -> (usize, bool) {
+    /// Returns the minimum number of arguments, and whether there may be more.
+    fn min_arity(argument: &Argument) -> (usize, bool) {
         let (least, is_open) = match &argument.kind {
             Kind::Token => (0, false),
             Kind::Value => (1, false),
-            Kind::Block(all) => {
-                (all.iter().map(|part| count(part).0).sum(), all.iter().any(|part| count(part).1))
-            }
+            Kind::Block(all) => (
+                all.iter().map(|part| min_arity(part).0).sum(),
+                all.iter().any(|part| min_arity(part).1),
+            ),
             Kind::OneOf(all) => (
-                all.iter().map(|part| count(part).0).min().expect("some to choose from"),
-                all.iter().any(|part| count(part).1),
+                all.iter().map(|part| min_arity(part).0).min().expect("some to choose from"),
+                all.iter().any(|part| min_arity(part).1),
             ),
         };
         let least = least + usize::from(argument.token.is_some());
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_arguments_are_told_as_are_taken() {
+    fn synopses_agree_with_arities() {
         let mut wrong = Vec::new();
         for called in Command::all_with_subcommands() {
             let names = 1 + usize::from(called.is_subcommand());
@@ -206,11 +207,11 @@ mod tests {
             if arguments.is_empty() && called.is_container() {
                 continue;
             }
-            let counts: Vec<_> = arguments.iter().map(count).collect();
+            let counts: Vec<_> = arguments.iter().map(min_arity).collect();
             let least = names + counts.iter().map(|(least, _)| least).sum::<usize>();
             let is_open = counts.iter().any(|(_, is_open)| *is_open);
             let least = i32::try_from(least).expect("a few");
-            // Whatever follows QUIT is passed over.
+            // `QUIT` ignores any arguments.
             let is_open = is_open || called.id == Id::QUIT;
             let arity = if is_open { -least } else { least };
             if called.arity != arity {
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_becomes_what_redis_tells() {
+    fn a_synopsis_is_described_as_in_redis() {
         let mut bytes = Vec::new();
         let called = Id::GETEX.command();
         let mut writer = Writer::new(&mut bytes, sunstar_wire::resp::Protocol::Resp3);

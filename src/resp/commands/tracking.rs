@@ -6,9 +6,9 @@ use std::ops::Bound::{Included, Unbounded};
 use sunstar_base::collections::ColdSort;
 use sunstar_base::decimal::read as integer;
 
-use super::client::switch;
+use super::client::parse_on_off;
 use crate::connection::{Connection, Mode, Tracking, TrackingOptions, prefix_of};
-use crate::context::Question;
+use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX, Verdict, WriteFields};
 use crate::tracking::is_found;
@@ -17,7 +17,7 @@ const NO_TARGET: &str = "ERR The client ID you want redirect to does not exist";
 const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
     OPTOUT mode enabled";
 
-/// What follows `CLIENT TRACKING ON` or `OFF`.
+/// The options of `CLIENT TRACKING ON` or `OFF`.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
 pub(crate) struct Options<'a> {
@@ -25,20 +25,21 @@ pub(crate) struct Options<'a> {
     opt_in: bool,
     opt_out: bool,
     no_loop: bool,
-    target: Option<u64>,
+    redirect_to: Option<u64>,
     prefixes: Vec<&'a [u8]>,
 }
 
 impl<'a> Options<'a> {
     fn read(args: Args<'a>) -> Result<Self, &'static str> {
-        let (mut options, mut words) = (Self::default(), args.from(3));
+        let (mut options, mut words) = (Self::default(), args.iter_from(3));
         while let Some(word) = words.next() {
             match &word.to_ascii_lowercase()[..] {
                 b"redirect" if let Some(target) = words.next() => {
-                    if options.target.is_some() {
+                    if options.redirect_to.is_some() {
                         return Err("ERR A client can only redirect to a single other client");
                     }
-                    options.target = Some(integer(target).ok_or(NOT_AN_INTEGER)?.cast_unsigned());
+                    options.redirect_to =
+                        Some(integer(target).ok_or(NOT_AN_INTEGER)?.cast_unsigned());
                 }
                 b"prefix" if let Some(prefix) = words.next() => options.prefixes.push(prefix),
                 b"bcast" => options.broadcast = true,
@@ -83,7 +84,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Adds the prefixes of these options to the client's present ones. No two may have a key in common.
+    /// Adds the prefixes of these options to the client's current ones. No two prefixes may overlap.
     fn add_prefixes(&self, mut prefixes: BTreeSet<Vec<u8>>) -> Result<Mode, String> {
         let error = |one: &[u8], which: &str, other: &[u8]| {
             let [one, other] = [one, other].map(String::from_utf8_lossy);
@@ -92,7 +93,7 @@ impl<'a> Options<'a> {
                  must not overlap."
             )
         };
-        let overlapping = overlapping(&self.prefixes);
+        let overlapping = overlapping_prefixes(&self.prefixes);
         for (at, &own) in self.prefixes.iter().enumerate() {
             let longer = prefixes.range::<[u8], _>((Included(own), Unbounded)).next();
             if let Some(other) =
@@ -115,8 +116,8 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The prefixes that begin with another of `prefixes`, or with which another begins.
-fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
+/// Returns the members of `prefixes` that overlap with another member.
+fn overlapping_prefixes<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
     let (mut sorted, mut found) = (prefixes.to_vec(), BTreeSet::new());
     sorted.cold_sort();
     let mut shortest = None;
@@ -132,20 +133,21 @@ fn overlapping<'a>(prefixes: &[&'a [u8]]) -> BTreeSet<&'a [u8]> {
 /// `CLIENT TRACKING`. The reply to `ON` waits until every core reports changes, so that no later read misses one.
 pub(super) fn tracking(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let options = Options::read(args)?;
-    if !switch(args)? {
+    if !parse_on_off(args)? {
         gateway.tracker.end_tracking(&mut gateway.cx, state.id);
         state.tracking = None;
         return Ok(state.ok());
     }
     let mode = options.mode(state.tracking.as_ref().map(|tracking| &tracking.mode))?;
-    let wish = TrackingOptions { mode, no_loop: options.no_loop, target: options.target };
-    let redirects = wish.target.is_some();
-    let question = Question::Track(gateway.cx.settings.core, redirects.then(|| wish.clone()));
+    let wish = TrackingOptions { mode, no_loop: options.no_loop, redirect: options.redirect_to };
+    let redirects = wish.redirect.is_some();
+    let question =
+        CoreQuery::EnableTracking(gateway.cx.settings.core, redirects.then(|| wish.clone()));
     if !redirects {
         state.tracking = Some(Box::new(Tracking::new(wish)));
     }
-    gateway.tracker.enrol(state);
-    Ok(gateway.ask(state, question, move |_, parts, writer| {
+    gateway.tracker.add_client(state);
+    Ok(gateway.query_all_cores(state, question, move |_, parts, writer| {
         if redirects && !is_found(&parts) { writer.error(NO_TARGET) } else { writer.ok() }
     }))
 }
@@ -183,6 +185,6 @@ pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -
         );
         return Err(error.into());
     }
-    tracking.has_caching = true;
+    tracking.has_caching_override = true;
     Ok(state.ok())
 }

@@ -5,7 +5,7 @@ use crate::gateway::Gateway;
 use crate::plan::{ExecCall, Route, Transaction};
 use crate::protocol::{Args, Handled, Verdict};
 
-const SPOILED: &str = "EXECABORT Transaction discarded because of previous errors.";
+const EXECABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 pub(super) fn multi(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     if state.multi.queued.is_some() {
@@ -26,12 +26,12 @@ pub(super) fn discard(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>
 
 pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
     let mut transaction = state.multi.queued.take().ok_or("ERR EXEC without MULTI")?;
-    let (Gateway { router, cx, .. }, command) = (gateway, state.called().container());
-    let admitted = if transaction.is_spoiled {
-        Err(state.fail(SPOILED))
+    let (Gateway { router, cx, .. }, command) = (gateway, state.command().container());
+    let admitted = if transaction.is_aborted {
+        Err(state.fail(EXECABORT))
     } else {
         transaction.seal(&state.multi.watched, || cx.any_slot(state.mode()));
-        router.admit(cx, state, command, transaction.work.outline())
+        router.admit(cx, state, command, transaction.work.summary())
     };
     if admitted == Err(Verdict::Wait) {
         state.multi.queued = Some(transaction);
@@ -41,25 +41,27 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     let plan = admitted.inspect_err(|_| cx.unwatch(&watched))?;
     let mut work = (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.work));
     let is_in_doubt = !watched.is_empty() || transaction.publishes;
-    let goes_first = is_in_doubt || transaction.plain.is_empty();
-    // A call that is sent later counts as its first command.
-    for id in transaction.called.iter().skip((!goes_first).into()) {
-        cx.stats.statistics.done_within(id.command(), 1, 0);
+    let goes_first = is_in_doubt || transaction.keyless.is_empty();
+    // If the transaction's call is sent later, it is counted as its first command then, so do not count that command twice.
+    for id in transaction.command_ids.iter().skip((!goes_first).into()) {
+        cx.stats.statistics.record_nested(id.command(), 1, 0);
     }
     if let Some(work) = work.take_if(|_| goes_first) {
-        let shape = if transaction.plain.is_empty() { Shape::Transaction } else { Shape::Queued };
+        let shape =
+            if transaction.keyless.is_empty() { Shape::Transaction } else { Shape::Partial };
         let verdict = router.begin(cx, state, command, shape, plan, work);
-        if shape == Shape::Queued && verdict == Verdict::Begun {
+        if shape == Shape::Partial && verdict == Verdict::InFlight {
             state.multi.exec =
-                Some(Box::new(transaction.into_exec(ExecCall::Awaited, is_in_doubt)));
+                Some(Box::new(transaction.into_exec(ExecCall::InFlight, is_in_doubt)));
         }
         return Ok(verdict);
     }
     state.reply(|writer| writer.array(transaction.count));
     if transaction.count > 0 {
-        // If no command has a key, there is no call, and this value is never looked at.
-        let first = transaction.called.first().map_or(command, |id| id.command().container());
-        let calls = work.map_or(ExecCall::Awaited, |it| ExecCall::Due(first, plan, Box::new(it)));
+        // The fallback to `command` is never used, because a transaction without keys sends no call.
+        let first = transaction.command_ids.first().map_or(command, |id| id.command().container());
+        let calls =
+            work.map_or(ExecCall::InFlight, |it| ExecCall::Unsent(first, plan, Box::new(it)));
         state.multi.exec = Some(Box::new(transaction.into_exec(calls, false)));
     }
     Ok(Verdict::Done)

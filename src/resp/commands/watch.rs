@@ -1,7 +1,7 @@
 //! `WATCH` and `UNWATCH`: keys whose change fails the next `EXEC`.
 //!
-//! A key's *sign* is a version token that shows whether it has changed. Only groups know what it means. A key that is
-//! not there has none until somebody asks for one, in an entry of its slot's log:
+//! A key's *sign* is a version token that shows whether it has changed. Only groups know what it means. A missing key
+//! has none until a log entry in its slot creates one:
 //!
 //! ```text
 //! WATCH a b ──VERSION a b──▶ sign, null ──WATCH b──▶ sign ──▶ +OK
@@ -15,15 +15,15 @@ use sunstar_client::Reply;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, Step, Steps, WATCHED_MAX, Watched, Watchlist, Way};
-use crate::protocol::{Answered, Args, Failure, NO_ROOM, UNREADABLE, Unfit, Verdict, keys};
+use crate::plan::{AccessMode, ExecReply, Step, Steps, WATCHED_BYTES_MAX, WatchedKey, Watchlist};
+use crate::protocol::{Args, CallResult, Failure, KeyError, NO_MEMORY, UNREADABLE, Verdict, keys};
 use crate::routing::MultiStep;
 
-/// Bytes of watched keys that do not count against the budget, at most.
-const UNCHARGED_MAX: usize = 192 << 10;
+/// The maximum bytes of watched keys that are exempt from the memory budget.
+const UNBUDGETED_BYTES_MAX: usize = 192 << 10;
 
-/// The parts of the steps of a `WATCH`: one reads the version tokens, and one marks the keys that are missing.
-const LOOK: u32 = 0;
+/// The two kinds of step of a `WATCH`: reading the version tokens, and marking the missing keys.
+const READ: u32 = 0;
 
 const MARK: u32 = 1;
 
@@ -37,15 +37,17 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return state.fail("ERR WATCH inside MULTI is not allowed");
     }
     // `WATCH` is exclusive, because later reads must not be older than the version tokens that it fetches.
-    if !state.is_settled() {
+    if !state.all_answered() {
         return Verdict::Wait;
     }
-    let command = state.called().container();
+    let command = state.command().container();
     // On a cluster listener, all watched keys must share a slot.
     let watched = state.multi.watched.first().into_iter().map(|watched| &watched.key[..]);
-    let refusal = match keys::slot_of(watched.chain(args.from(1))) {
-        Ok(found) => gateway.cx.moved(state, found.expect("there is one at least").1, Way::Write),
-        Err(Unfit::CrossSlot) if state.mode().forwards() => None,
+    let refusal = match keys::slot_of(watched.chain(args.iter_from(1))) {
+        Ok(found) => {
+            gateway.cx.moved(state, found.expect("there is one at least").1, AccessMode::Write)
+        }
+        Err(KeyError::CrossSlot) if state.mode().forwards() => None,
         Err(unfit) => Some(unfit.text().into_owned()),
     };
     if let Some(refusal) = refusal {
@@ -53,50 +55,51 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     }
     // A key that is watched already keeps its first version token.
     let (watched, database) = (&mut state.multi.watched, state.modes.database);
-    let (mut new, mut named, mut bytes) = (BTreeMap::<Slot, Signs>::new(), BTreeSet::new(), 0);
-    for key in args.from(1).filter(|key| !watched.has(database, key) && named.insert(*key)) {
+    let (mut new, mut named, mut bytes) =
+        (BTreeMap::<Slot, KeyVersions>::new(), BTreeSet::new(), 0);
+    for key in args.iter_from(1).filter(|key| !watched.has(database, key) && named.insert(*key)) {
         bytes += Watchlist::size_of(key);
-        if watched.bytes + bytes > WATCHED_MAX {
+        if watched.bytes + bytes > WATCHED_BYTES_MAX {
             return gateway.cx.reject(state, command, "ERR too many keys are watched");
         }
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
-    if watched.bytes + bytes > UNCHARGED_MAX {
+    if watched.bytes + bytes > UNBUDGETED_BYTES_MAX {
         if !gateway.cx.budget.admits(2 * bytes) {
-            return gateway.cx.reject(state, command, NO_ROOM);
+            return gateway.cx.reject(state, command, NO_MEMORY);
         }
         watched.charge(bytes, &gateway.cx.budget);
     }
     if new.is_empty() {
         return state.ok();
     }
-    let watching = Watching { signs: new.clone() };
-    gateway.begin_steps(state, Way::Exclusive, watching, |steps| {
+    let watching = PendingWatch { versions: new.clone() };
+    gateway.begin_multi_step(state, AccessMode::Exclusive, watching, |steps| {
         for (slot, signs) in new {
             let keys = signs.iter().map(|(key, _)| &key[..]);
-            steps.read(Step { slot, part: LOOK }, iter::once(&b"VERSION"[..]).chain(keys));
+            steps.read(Step { slot, tag: READ }, iter::once(&b"VERSION"[..]).chain(keys));
         }
     })
 }
 
-/// Watched keys, each with its version token (sign) once the group has returned that.
-type Signs = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+/// Watched keys, each with its version token once the group has returned it.
+type KeyVersions = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// A `WATCH` in flight.
 #[derive(Debug)]
-struct Watching {
-    signs: BTreeMap<Slot, Signs>,
+struct PendingWatch {
+    versions: BTreeMap<Slot, KeyVersions>,
 }
 
-impl MultiStep for Watching {
+impl MultiStep for PendingWatch {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(UNREADABLE) };
-        let signs = self.signs.get_mut(&step.slot).expect("it was asked");
+        let signs = self.versions.get_mut(&step.slot).expect("it was asked");
         let unknown = signs.iter_mut().filter(|(_, sign)| sign.is_none());
         for ((_, sign), found) in unknown.zip(found) {
             *sign = match found {
@@ -109,9 +112,9 @@ impl MultiStep for Watching {
         let unknown = signs.iter().filter(|(_, sign)| sign.is_none());
         let mut unknown = unknown.map(|(key, _)| &key[..]).peekable();
         match unknown.peek() {
-            Some(_) if step.part == MARK => return Err(UNREADABLE),
+            Some(_) if step.tag == MARK => return Err(UNREADABLE),
             Some(_) => {
-                steps.write(Step { part: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
+                steps.write(Step { tag: MARK, ..step }, iter::once(&b"WATCH"[..]).chain(unknown));
             }
             None => {}
         }
@@ -120,9 +123,9 @@ impl MultiStep for Watching {
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         let database = state.modes.database;
-        for (key, sign) in mem::take(&mut self.signs).into_values().flatten() {
-            let sign = sign.expect("no step has failed");
-            state.multi.watched.add(Watched { database, key, sign });
+        for (key, version) in mem::take(&mut self.versions).into_values().flatten() {
+            let version = version.expect("no step has failed");
+            state.multi.watched.add(WatchedKey { database, key, version });
         }
         Some(ExecReply::ok())
     }

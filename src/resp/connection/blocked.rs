@@ -13,14 +13,14 @@ use sunstar_wire::resp::{Protocol, Writer};
 use crate::protocol::{STOPPING, Shared};
 
 /// How long past its own timeout a command waits for a majority.
-pub(crate) const OUTAGE_MAX: Micros = Micros::from_secs(30);
+pub(crate) const OUTAGE_WAIT_MAX: Micros = Micros::from_secs(30);
 
-/// A full group refuses whole frames, so a renewal may be refused for the sake of other clients' writes.
-const REFUSALS_MAX: u32 = 16;
+/// The limit on consecutive out-of-memory rejections of a wait, which others' writes in the same frame may cause.
+const OOM_REJECTIONS_MAX: u32 = 16;
 
 /// A blocking command as its group knows it: by slot and ID.
 #[derive(Debug)]
-pub(crate) struct Wait {
+pub(crate) struct GroupWait {
     pub(crate) slot: Slot,
     pub(crate) id: String,
     /// The blocking command, encoded as a call.
@@ -29,31 +29,31 @@ pub(crate) struct Wait {
 
 /// A connection's blocking command that waits in one group.
 #[derive(Debug)]
-pub(crate) struct Blocked {
-    pub(crate) wait: Wait,
+pub(crate) struct BlockedCommand {
+    pub(crate) wait: GroupWait,
     /// The ticket of the step in flight.
     pub(crate) ticket: usize,
     /// Whether the group has answered that the command waits.
     pub(crate) has_waited: bool,
     /// How many steps in a row were refused for lack of memory.
-    pub(crate) refusals: u32,
-    pub(crate) ending: Option<Ending>,
+    pub(crate) oom_rejections: u32,
+    pub(crate) cancel: Option<Cancel>,
     /// The gateway takes the wait over if its keys turn out to be in several groups.
-    pub(crate) may_part: bool,
-    /// The encoded seat, if this is a guest: the part of a wait across groups that stands in one line.
-    pub(crate) seat: Option<Vec<u8>>,
+    pub(crate) may_split: bool,
+    /// The encoded queue position, if a client that waits on several groups has joined the queue of one key.
+    pub(crate) rank: Option<Vec<u8>>,
 }
 
 /// Why a wait is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum Cancel {
     Timeout,
     Error,
     Denied,
     Stopping,
 }
 
-impl Ending {
+impl Cancel {
     /// The error that the client gets; `None`: the null reply of a timeout.
     pub(crate) const fn error(self) -> Option<&'static str> {
         match self {
@@ -73,25 +73,25 @@ pub(crate) enum Progress {
     Cancelled,
     Replied {
         reply: Shared,
-        is_kept: bool,
+        is_saved: bool,
     },
     /// The group has no record of the wait any more.
-    Forgotten,
+    RecordMissing,
     Rejected(Rejection),
     Unknown,
 }
 
 impl Progress {
-    pub(crate) fn of(outcome: &Outcome<'_>) -> Self {
+    pub(crate) fn from_outcome(outcome: &Outcome<'_>) -> Self {
         match *outcome {
             Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
             Outcome::Applied(it) if it.value.starts_with(b"+CANCELLED") => Self::Cancelled,
             Outcome::Applied(it) if Signal::in_reply(it.value) == Some(Signal::WaitForgotten) => {
-                Self::Forgotten
+                Self::RecordMissing
             }
             Outcome::Applied(it) => Self::Replied {
                 reply: it.value.to_vec().into(),
-                is_kept: it.number == Applied::SERVED,
+                is_saved: it.number == Applied::SERVED,
             },
             Outcome::Rejected(rejection) => Self::Rejected(rejection),
             Outcome::Unknown(_) => Self::Unknown,
@@ -99,8 +99,8 @@ impl Progress {
     }
 }
 
-impl Wait {
-    pub(crate) fn call(&self, step: &str) -> Vec<u8> {
+impl GroupWait {
+    pub(crate) fn step_call(&self, step: &str) -> Vec<u8> {
         [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
     }
 
@@ -108,7 +108,7 @@ impl Wait {
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
         let args = without_once(unscoped(&call));
-        let (text, unit) = match Command::of_call(args.first()?)?.id {
+        let (text, unit) = match Command::by_call(args.first()?)?.id {
             Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
             Id::XREAD | Id::XREADGROUP => {
                 (&args.windows(2).find(|it| it[0].eq_ignore_ascii_case(b"BLOCK"))?[1], 1e3)
@@ -121,36 +121,37 @@ impl Wait {
     }
 }
 
-impl Blocked {
+impl BlockedCommand {
     /// The call of the wait's next step.
     pub(crate) fn next_call(&self) -> Vec<u8> {
-        let Wait { id, command, .. } = &self.wait;
-        match (self.has_waited, &self.seat, self.ending) {
+        let GroupWait { id, command, .. } = &self.wait;
+        match (self.has_waited, &self.rank, self.cancel) {
             (false, Some(seat), _) => {
                 [&call_of([b"BLOCK", JOIN, id.as_bytes(), seat])[..], command].concat()
             }
-            (false, None, _) => self.wait.call("START"),
-            (true, _, Some(_)) => self.wait.call("CANCEL"),
-            (true, _, None) => self.wait.call("RENEW"),
+            (false, None, _) => self.wait.step_call("START"),
+            (true, _, Some(_)) => self.wait.step_call("CANCEL"),
+            (true, _, None) => self.wait.step_call("RENEW"),
         }
     }
 
-    /// Whether this last outcome says that a guest was cancelled or not let in. Its wait across groups then goes on.
-    pub(crate) fn is_turned_away(&self, progress: &Progress) -> bool {
-        self.seat.is_some()
+    /// Whether a cross-group wait was cancelled in, or not admitted to, one key's queue. It then continues at the gateway.
+    pub(crate) fn is_queue_join_rejected(&self, progress: &Progress) -> bool {
+        self.rank.is_some()
             && match progress {
                 Progress::Cancelled => true,
                 Progress::Rejected(_) => !self.has_waited,
-                Progress::Replied { reply, is_kept } => {
-                    !self.has_waited && !is_kept && reply.starts_with(b"-")
+                Progress::Replied { reply, is_saved } => {
+                    !self.has_waited && !is_saved && reply.starts_with(b"-")
                 }
                 _ => false,
             }
     }
 
-    /// If the wait is to be taken over after this reply: its command as a client would send it, with each `$` resolved.
-    pub(crate) fn request_across(&self, reply: &[u8]) -> Option<Vec<u8>> {
-        let signal = Signal::in_reply(reply).filter(|_| self.may_part && self.ending.is_none());
+    /// Returns the command as a RESP request, with each `$` resolved, if `reply` means that the gateway must take over
+    /// the wait.
+    pub(crate) fn takeover_request(&self, reply: &[u8]) -> Option<Vec<u8>> {
+        let signal = Signal::in_reply(reply).filter(|_| self.may_split && self.cancel.is_none());
         let Signal::SlotElsewhere { stream_ids } = signal? else { return None };
         let ids: Vec<_> =
             stream_ids.split(|&byte| byte == b' ').filter(|id| !id.is_empty()).collect();
@@ -164,19 +165,19 @@ impl Blocked {
         Some(request)
     }
 
-    /// Notes a step's outcome, and returns whether another step follows.
-    pub(crate) const fn goes_on(&mut self, progress: &Progress) -> bool {
+    /// Records a step's outcome, and returns whether another step follows.
+    pub(crate) const fn record_outcome(&mut self, progress: &Progress) -> bool {
         match progress {
-            Progress::Waiting => (self.has_waited, self.refusals) = (true, 0),
-            Progress::Rejected(Rejection::MemoryFull) => self.refusals += 1,
+            Progress::Waiting => (self.has_waited, self.oom_rejections) = (true, 0),
+            Progress::Rejected(Rejection::MemoryFull) => self.oom_rejections += 1,
             Progress::Rejected(rejection) if rejection.is_outage() => {
-                return match self.ending {
+                return match self.cancel {
                     None => true,
-                    Some(ending) => self.has_waited && !matches!(ending, Ending::Stopping),
+                    Some(ending) => self.has_waited && !matches!(ending, Cancel::Stopping),
                 };
             }
             _ => return false,
         }
-        self.refusals <= REFUSALS_MAX
+        self.oom_rejections <= OOM_REJECTIONS_MAX
     }
 }

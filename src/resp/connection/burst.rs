@@ -1,4 +1,4 @@
-//! The commands that are in flight together, and how many they may be.
+//! Bursts: the pipelined commands of a connection that are in flight together, and the limits on their number.
 
 use std::rc::Rc;
 
@@ -6,126 +6,128 @@ use sunstar_base::Slot;
 use sunstar_client::Completion;
 use sunstar_placement::ShardMap;
 
-use super::habit::Habit;
+use super::habit::ClientPacing;
 use super::logged_reads::LoggedReads;
-use super::notes::Notes;
+use super::notes::InFlightArgs;
 use super::pending::{HeldMessage, Pending};
-use super::queue::{BURST_MAX, Queue, Reason};
+use super::queue::{IN_FLIGHT_COMMANDS_MAX, Queue, Reason};
 use super::replies::Replies;
-use crate::plan::{Call, Company, Order, Plan, Reach, Reached, Route, Sharing, Traits, Way};
+use crate::plan::{
+    Access, AccessMode, AccessSet, Call, Order, Plan, Route, Routing, Sharing, Traits,
+};
 
-/// The most writes in a connection's first burst. The limit doubles while replies are small.
-const BURST_FIRST: usize = 64;
+/// The maximum writes in a connection's first pipelined batch. The limit doubles while replies are small.
+const INITIAL_WRITES_MAX: usize = 64;
 
-/// The most reads in a connection's first burst. It is lower, because their replies may be as large as values.
-const READS_FIRST: usize = 16;
+/// The maximum reads in a connection's first pipelined batch. It is low because replies may be as large as values.
+const INITIAL_READS_MAX: usize = 16;
 
-/// The most reads in any burst. Large values may follow small ones, and all replies of a burst are in memory at once.
-const READS_MAX: usize = 128;
+/// The maximum reads in any pipelined batch. Large values may follow small ones, and all replies are in memory at once.
+const BATCH_READS_MAX: usize = 128;
 
-/// The size in bytes that a burst's replies should stay within, judging by the replies to the last burst.
-const BURST_REPLIES: usize = 1 << 20;
+/// The target size in bytes of a pipelined batch's replies, as estimated from the previous batch.
+const REPLY_BYTES_TARGET: usize = 1 << 20;
 
-/// Bytes that are reserved for replies before they are there, at most.
-const RESERVE_MAX: usize = 16 << 10;
+/// The maximum bytes that are preallocated for replies.
+const PREALLOCATED_BYTES_MAX: usize = 16 << 10;
 
 /// The commands of a connection that are in flight together.
 #[derive(Debug)]
-pub(crate) struct Burst {
-    /// How many of the burst's commands have no outcome.
+pub(crate) struct PipelineBatch {
+    /// The number of commands that have not completed.
     pub(crate) in_flight: usize,
-    /// The slots that the burst's commands read and write.
-    pub(crate) reached: Reached,
+    /// The slots that the batch's commands read and write.
+    pub(crate) accessed: AccessSet,
     pub(crate) logged_reads: LoggedReads,
-    pub(crate) habit: Habit,
-    /// The arguments of the burst's commands, for the slow log.
-    pub(crate) notes: Notes,
-    /// How the burst keeps its order. It is set before the first command joins.
+    pub(crate) pacing: ClientPacing,
+    /// The arguments of the batch's commands, for the slow log.
+    pub(crate) logged_args: InFlightArgs,
+    /// How the commands are kept in order. It is set before the first command is added.
     pub(crate) order: Order,
-    /// The shard map, while commands join a chain and several groups have slots.
-    map: Option<Rc<ShardMap>>,
-    /// The commands that wait to be sent; `None` until the burst has had any.
+    /// The shard map. It is set only while commands are added under `Order::Group`, and if several groups own slots.
+    shard_map: Option<Rc<ShardMap>>,
+    /// The commands that wait to be sent; `None` until one has been queued.
     pub(crate) queue: Option<Box<Queue>>,
-    /// The `PUBLISH` commands that wait for the rest of the burst. They count as in flight.
-    pub(crate) messages: Vec<HeldMessage>,
-    /// How the commands in flight travel.
-    pub(super) company: Company,
-    /// What `company()` returns once all commands have their outcomes: `Empty` or `Scattered`.
-    afterwards: Company,
-    /// How many of the burst's commands go to another slot than the first.
-    elsewhere: usize,
-    /// The reach of the burst's first command.
-    first: Reach,
-    /// The size in bytes of the burst's replies so far.
-    replied: usize,
-    /// The bytes to reserve for this burst's replies: the size of the last burst's, up to [`RESERVE_MAX`].
-    expected: usize,
-    /// The most reads that a burst may have now; `writes_max` is the most writes.
+    /// The `PUBLISH` commands that wait for the rest of the pipelined batch. They count as in flight.
+    pub(crate) held_publishes: Vec<HeldMessage>,
+    /// How the commands in flight are routed.
+    pub(super) routing: Routing,
+    /// The value of `routing()` once all commands have completed, which records whether the batch spanned several groups.
+    idle_routing: Routing,
+    /// The number of the batch's commands whose slot differs from that of its first command.
+    other_slot_count: usize,
+    /// The slot and access mode of the first command.
+    first_access: Access,
+    /// The size in bytes of the batch's replies so far.
+    reply_bytes: usize,
+    /// The bytes to preallocate for this batch's replies: the size of the previous batch's replies, up to a limit.
+    reserve_bytes: usize,
+    /// The current limit on reads in one pipelined batch; `writes_max` is the limit on writes.
     reads_max: usize,
     writes_max: usize,
 }
 
-impl Default for Burst {
+impl Default for PipelineBatch {
     fn default() -> Self {
         Self {
             in_flight: 0,
-            reached: Reached::default(),
+            accessed: AccessSet::default(),
             logged_reads: LoggedReads::default(),
-            habit: Habit::default(),
-            notes: Notes::default(),
+            pacing: ClientPacing::default(),
+            logged_args: InFlightArgs::default(),
             order: Order::None,
-            map: None,
+            shard_map: None,
             queue: None,
-            messages: Vec::new(),
-            company: Company::Direct,
-            afterwards: Company::Empty,
-            first: Way::Exclusive.into(),
-            elsewhere: 0,
-            replied: 0,
-            expected: 0,
-            reads_max: READS_FIRST,
-            writes_max: BURST_FIRST,
+            held_publishes: Vec::new(),
+            routing: Routing::Direct,
+            idle_routing: Routing::Empty,
+            first_access: AccessMode::Exclusive.into(),
+            other_slot_count: 0,
+            reply_bytes: 0,
+            reserve_bytes: 0,
+            reads_max: INITIAL_READS_MAX,
+            writes_max: INITIAL_WRITES_MAX,
         }
     }
 }
 
-/// What a burst has to send next, when none of its commands is on its way to a group.
+/// The kind of unsent work that remains in a pipelined batch when no response is outstanding.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Stall {
+pub(crate) enum UnsentWork {
     Queued,
     Messages,
 }
 
-impl Burst {
-    /// Lets commands join the burst. `map`: `None` if one group has all slots.
+impl PipelineBatch {
+    /// Starts accepting commands. `map` is `None` if one group owns all slots.
     #[inline]
     pub(crate) fn open(&mut self, order: Order, map: Option<&Rc<ShardMap>>) {
-        (self.order, self.map) = (order, map.filter(|_| order == Order::Group).cloned());
+        (self.order, self.shard_map) = (order, map.filter(|_| order == Order::Group).cloned());
     }
 
-    /// Ends the time in which commands join the burst.
+    /// Stops accepting commands.
     #[inline]
     pub(crate) fn close(&mut self) {
-        self.map = None;
+        self.shard_map = None;
     }
 
     #[inline]
-    pub(crate) const fn company(&self) -> Company {
-        if self.in_flight == 0 { self.afterwards } else { self.company }
+    pub(crate) const fn routing(&self) -> Routing {
+        if self.in_flight == 0 { self.idle_routing } else { self.routing }
     }
 
     /// Whether a command that is sent at once may join the commands in flight.
     #[inline]
-    pub(super) fn takes(&self, reach: Reach) -> bool {
+    pub(super) fn accepts(&self, reach: Access) -> bool {
         self.in_flight == 0
-            || self.company == Company::Direct
-                && self.has_room(reach.way)
-                && (self.order == Order::None || self.goes_with(reach))
-                && self.reached.takes(self.as_ordered(reach))
+            || self.routing == Routing::Direct
+                && self.has_capacity(reach.mode)
+                && (self.order == Order::None || self.keeps_order(reach))
+                && self.accessed.allows(self.ordering_access(reach))
     }
 
-    /// Lets planned work join the commands in flight; `None` if it has to wait for the next burst. `reads_anywhere`: the client
-    /// has said `READONLY`.
+    /// Admits planned work to the commands in flight, or returns `None` if it must wait for them to complete.
+    /// `reads_anywhere`: the client has sent `READONLY`.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
     pub(super) fn admit(
@@ -136,181 +138,188 @@ impl Burst {
     ) -> Option<Plan> {
         let is_plain = plan.route == Route::OneGroup(Call::Plain);
         let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
-            // The planner has checked that the commands in flight travel the same way.
-            self.in_flight == 0 || self.has_room(plan.reach.way) && !self.reached.is_exclusive()
+            // The planner has checked that the commands in flight use the same route as this one.
+            self.in_flight == 0
+                || self.has_capacity(plan.access.mode) && !self.accessed.is_exclusive()
         } else {
-            self.takes(plan.footprint())
+            self.accepts(plan.effective_access())
         };
-        if let Some(slot) = plan.reach.slot.filter(|_| is_plain && !plan.is_exclusive) {
-            // `READONLY` also reads slots that are led elsewhere, where no write of this connection can follow.
+        if let Some(slot) = plan.access.slot.filter(|_| is_plain && !plan.is_exclusive) {
+            // Do not log a `READONLY` read in anticipation of writes: its slot may be led by another node, so no write
+            // can follow.
             let saves_round = !joins || self.logged_reads.expects_writes && !reads_anywhere;
-            let logged = Way::LoggedRead.on(slot);
-            if plan.reach.way == Way::Write {
-                self.logged_reads.write_followed |= self.has_read(slot);
-            } else if saves_round && !traits.contains(Traits::UNLOGGED) && self.takes(logged) {
-                return Some(Plan { reach: logged, ..plan });
+            let logged = AccessMode::LoggedRead.on(slot);
+            if plan.access.mode == AccessMode::Write {
+                self.logged_reads.saw_write_after_read |= self.has_read_of_slot(slot);
+            } else if saves_round && !traits.contains(Traits::UNLOGGED) && self.accepts(logged) {
+                return Some(Plan { access: logged, ..plan });
             }
         }
         if !joins {
-            self.note_waiting(plan, traits);
+            self.record_deferred(plan, traits);
         }
         joins.then_some(plan)
     }
 
-    /// If work has to wait because it is for another group, has the next burst planned as [`Company::Scattered`].
+    /// If work has to wait because it targets another group, marks the next batch as spanning several groups.
     #[inline(never)]
-    fn note_waiting(&mut self, plan: Plan, traits: Traits) {
-        let is_direct = self.company == Company::Direct;
+    fn record_deferred(&mut self, plan: Plan, traits: Traits) {
+        let is_direct = self.routing == Routing::Direct;
         let is_elsewhere = if plan.route == Route::OneGroup(Call::Plain) {
-            is_direct && self.first.target.is_some() && !self.goes_with(plan.reach)
+            is_direct && self.first_access.target.is_some() && !self.keeps_order(plan.access)
         } else {
             let is_script = traits & (Traits::ANY_KEYS | Traits::TRANSACTION) == Traits::ANY_KEYS;
-            is_script && !(is_direct && self.goes_with(plan.footprint()))
+            is_script && !(is_direct && self.keeps_order(plan.effective_access()))
         };
         if is_elsewhere {
-            self.note_scattered();
+            self.mark_multi_group();
         }
     }
 
-    /// Notes that the commands that arrived together have needed several groups.
-    pub(crate) const fn note_scattered(&mut self) {
-        self.afterwards = Company::Scattered;
+    /// Records that the client's pipeline has needed several groups.
+    pub(crate) const fn mark_multi_group(&mut self) {
+        self.idle_routing = Routing::Scattered;
     }
 
-    /// Notes that work has just begun that shares a commit with its burst.
-    pub(crate) const fn note_merged(&mut self, sharing: Sharing) {
-        let riders = match (self.company, sharing) {
-            (Company::Merged { riders }, Sharing::Rider) => riders + 1,
+    /// Records that newly started work shares a commit with the rest of its pipelined batch.
+    pub(crate) const fn mark_shared_commit(&mut self, sharing: Sharing) {
+        let piggybacked = match (self.routing, sharing) {
+            (Routing::Merged { piggybacked }, Sharing::Piggybacked) => piggybacked + 1,
             _ => 0,
         };
-        self.company = Company::Merged { riders };
+        self.routing = Routing::Merged { piggybacked };
     }
 
-    /// Whether a command that is taken now continues a chain.
+    /// Whether the next command is chained to those in flight, so that the group stops at the first it cannot run.
     #[inline]
     pub(crate) fn is_chained(&self) -> bool {
         self.order == Order::Group && self.in_flight > 0
     }
 
-    /// What waits to be sent; `None` while an outcome is to come, or if nothing waits. The sequencer sends locked batches.
+    /// Returns the work that waits to be sent, unless a response is outstanding. Locked batches are left to the sequencer.
     #[inline]
-    pub(crate) fn stall(&self) -> Option<Stall> {
-        let queue = self.queue.as_ref().filter(|_| self.company != Company::Locked);
+    pub(crate) fn unsent_work(&self) -> Option<UnsentWork> {
+        let queue = self.queue.as_ref().filter(|_| self.routing != Routing::Locked);
         let queued = queue.map_or(0, |queue| queue.len());
-        let waiting = queued + self.messages.len();
+        let waiting = queued + self.held_publishes.len();
         (waiting > 0 && waiting >= self.in_flight).then_some(if queued > 0 {
-            Stall::Queued
+            UnsentWork::Queued
         } else {
-            Stall::Messages
+            UnsentWork::Messages
         })
     }
 
-    /// Notes a command's outcome. Returns whether the command is queued to be repeated outside the log, and not answered.
+    /// Records a command's outcome. Returns whether the command was requeued to be retried without logged reads.
     #[inline]
-    pub(crate) fn sets_aside(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
-        let Some(rejection) = self.logged_reads.refusal_of(pending, completion) else {
+    pub(crate) fn try_requeue(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
+        let Some(rejection) = self.logged_reads.retryable_rejection(pending, completion) else {
             return false;
         };
-        let slot = pending.reach.target.unwrap_or_default();
-        self.queue.get_or_insert_default().put_back(*pending, slot, Reason::Refused(rejection));
+        let slot = pending.access.target.unwrap_or_default();
+        self.queue.get_or_insert_default().requeue(*pending, slot, Reason::Refused(rejection));
         true
     }
 
-    /// Panics if more of the burst's commands wait than count as in flight, or if no outcome will come that lets them go on.
+    /// Panics if more commands wait than count as in flight, or if no outstanding response can resume them.
     pub(crate) fn check_invariants(&self) {
         let queued = self.queue.as_ref().map_or(0, |queue| queue.len());
-        let waiting = queued + self.messages.len();
+        let waiting = queued + self.held_publishes.len();
         assert!(waiting <= self.in_flight, "{waiting} of {} commands wait", self.in_flight);
         assert!(self.in_flight > 0 || self.queue.is_none(), "a queue has outlived its burst");
-        assert!(self.stall().is_none(), "no outcome will come that lets {self:?} go on");
+        assert!(self.unsent_work().is_none(), "no outcome will come that lets {self:?} go on");
         if let Some(queue) = &self.queue {
-            queue.check_invariants(self.company == Company::Locked);
+            queue.check_invariants(self.routing == Routing::Locked);
         }
     }
 
-    /// Whether one of the burst's commands reads what a write of `slot` has to follow.
-    fn has_read(&self, slot: Slot) -> bool {
-        self.in_flight > 0 && self.reached.is_read(self.as_ordered(Way::Write.on(slot)).slot)
+    /// Whether a read is in flight that a write to `slot` must be ordered after.
+    fn has_read_of_slot(&self, slot: Slot) -> bool {
+        self.in_flight > 0
+            && self.accessed.is_read(self.ordering_access(AccessMode::Write.on(slot)).slot)
     }
 
-    const fn has_room(&self, way: Way) -> bool {
+    const fn has_capacity(&self, way: AccessMode) -> bool {
         match way {
-            Way::Read | Way::LoggedRead => self.reached.reads() < self.reads_max,
-            Way::Write | Way::Exclusive => self.reached.count(Way::Write) < self.writes_max,
-        }
-    }
-
-    /// Whether a command keeps its place behind the others if all are sent at once.
-    #[inline]
-    fn goes_with(&self, reach: Reach) -> bool {
-        if self.order == Order::Slot {
-            return self.first.slot.is_some() && self.first.slot == reach.slot;
-        }
-        let (Some(first), Some(target)) = (self.first.target, reach.target) else { return false };
-        self.map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(target))
-    }
-
-    fn as_ordered(&self, reach: Reach) -> Reach {
-        let is_alike = self.order == Order::Group && reach.slot.is_some();
-        if is_alike { reach.way.on(Slot::default()) } else { reach }
-    }
-
-    pub(super) fn add(&mut self, reach: Reach) {
-        if self.in_flight == 0 {
-            (self.first, self.elsewhere, self.replied) = (reach, 0, 0);
-            (self.company, self.afterwards) = (Company::Direct, Company::Empty);
-            self.notes.clear();
-            self.reached.clear();
-        } else {
-            if self.company == Company::Locked && !self.goes_with(reach) {
-                self.note_scattered();
+            AccessMode::Read | AccessMode::LoggedRead => self.accessed.reads() < self.reads_max,
+            AccessMode::Write | AccessMode::Exclusive => {
+                self.accessed.count(AccessMode::Write) < self.writes_max
             }
-            self.elsewhere += usize::from(reach.target != self.first.target);
         }
-        self.reached.add(self.as_ordered(reach));
+    }
+
+    /// Whether a command stays ordered after those in flight if all are sent at once.
+    #[inline]
+    fn keeps_order(&self, reach: Access) -> bool {
+        if self.order == Order::Slot {
+            return self.first_access.slot.is_some() && self.first_access.slot == reach.slot;
+        }
+        let (Some(first), Some(target)) = (self.first_access.target, reach.target) else {
+            return false;
+        };
+        self.shard_map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(target))
+    }
+
+    fn ordering_access(&self, reach: Access) -> Access {
+        let is_alike = self.order == Order::Group && reach.slot.is_some();
+        if is_alike { reach.mode.on(Slot::default()) } else { reach }
+    }
+
+    pub(super) fn add(&mut self, reach: Access) {
+        if self.in_flight == 0 {
+            (self.first_access, self.other_slot_count, self.reply_bytes) = (reach, 0, 0);
+            (self.routing, self.idle_routing) = (Routing::Direct, Routing::Empty);
+            self.logged_args.clear();
+            self.accessed.clear();
+        } else {
+            if self.routing == Routing::Locked && !self.keeps_order(reach) {
+                self.mark_multi_group();
+            }
+            self.other_slot_count += usize::from(reach.target != self.first_access.target);
+        }
+        self.accessed.add(self.ordering_access(reach));
         self.in_flight += 1;
     }
 
     /// How many commands in flight are kept in order between slots.
     pub(crate) fn ordered_across_slots(&self) -> usize {
-        if self.elsewhere > 0 && self.order != Order::None { self.in_flight } else { 0 }
+        if self.other_slot_count > 0 && self.order != Order::None { self.in_flight } else { 0 }
     }
 
-    /// Answers one of the burst's commands. `fill` writes the reply, and returns the bytes that became ready to send.
-    pub(super) fn settle(
+    /// Answers one of the batch's commands. `fill` writes the reply, and returns the bytes that became ready to send.
+    pub(super) fn complete(
         &mut self,
         replies: &mut Replies,
         fill: impl FnOnce(&mut Replies) -> usize,
     ) {
         self.in_flight -= 1;
         if replies.out.is_empty() {
-            replies.out.reserve(self.expected);
+            replies.out.reserve(self.reserve_bytes);
         }
-        self.replied += fill(replies);
+        self.reply_bytes += fill(replies);
         if self.in_flight == 0 {
             // A caching client's replies may still be queued behind its invalidations.
-            self.replied += replies.queued_bytes;
+            self.reply_bytes += replies.queued_bytes;
             self.end();
-            if replies.shrink(BURST_FIRST) {
-                self.reached = Reached::default();
+            if replies.shrink(INITIAL_WRITES_MAX) {
+                self.accessed = AccessSet::default();
             }
         }
     }
 
-    /// Ends the burst, and lets the next be longer unless replies were large. Any reads are taken to have caused their size.
+    /// Ends the batch, and raises the next batch's limits unless replies were large. Large replies are blamed on any reads.
     fn end(&mut self) {
         self.queue = None;
-        self.expected = self.replied.min(RESERVE_MAX);
-        let reads = self.reached.reads();
-        let count = if reads == 0 { self.reached.count(Way::Write) } else { reads };
-        let mean = self.replied / count.max(1);
-        let fits = BURST_REPLIES / mean.max(1);
+        self.reserve_bytes = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
+        let reads = self.accessed.reads();
+        let count = if reads == 0 { self.accessed.count(AccessMode::Write) } else { reads };
+        let mean = self.reply_bytes / count.max(1);
+        let fits = REPLY_BYTES_TARGET / mean.max(1);
         if reads > 0 {
-            self.reads_max = (self.reads_max * 2).min(fits).clamp(1, READS_MAX);
+            self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
         }
-        if reads == 0 || self.reached.count(Way::LoggedRead) > 0 {
-            self.writes_max = (self.writes_max * 2).min(fits).clamp(1, BURST_MAX);
+        if reads == 0 || self.accessed.count(AccessMode::LoggedRead) > 0 {
+            self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);
         }
-        self.logged_reads.end_burst((reads > 0).then_some(mean));
+        self.logged_reads.end_batch((reads > 0).then_some(mean));
     }
 }

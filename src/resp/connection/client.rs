@@ -1,4 +1,4 @@
-//! Who a connection is, and what it has chosen.
+//! A connection's identity, login and client-selected modes.
 
 use std::net::SocketAddr;
 
@@ -14,32 +14,32 @@ pub(crate) struct Client {
     /// The ID that `CLIENT ID` returns. No other connection of the cluster has it.
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
-    pub(super) local: SocketAddr,
+    pub(super) local_address: SocketAddr,
     pub(crate) listener: Listener,
-    pub(super) since: Time,
+    pub(super) connected_at: Time,
     /// When the client last sent anything.
-    pub(crate) heard: Time,
+    pub(crate) last_active: Time,
     pub(crate) name: Vec<u8>,
     pub(crate) library: Vec<u8>,
     pub(crate) library_version: Vec<u8>,
-    /// Whether the client has sent `CLIENT CAPA redirect`. Only filters ask: a plain listener never redirects.
-    pub(crate) takes_redirects: bool,
-    pub(crate) usage: Usage,
+    /// Whether the client has sent `CLIENT CAPA redirect`. Only the filters of `CLIENT LIST` and `KILL` use it.
+    pub(crate) supports_redirect: bool,
+    pub(crate) usage: SentinelUsage,
 }
 
-/// Whether a client's commands so far show that it takes the node for a Sentinel or for a server of data.
+/// Whether a client's commands so far show that it uses the node as a Sentinel or as a data server.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Usage {
+pub(crate) struct SentinelUsage {
     /// The client has sent `SENTINEL`.
     pub(crate) has_asked_sentinel: bool,
-    /// The client has sent a command that StackExchange.Redis sends only to servers of data. That library begins both kinds of
-    /// connection with `SENTINEL MASTERS`, and those for data with `CLIENT` and `CONFIG` too.
+    /// The client has sent a command that StackExchange.Redis sends only to data servers. That library starts Sentinel
+    /// and data connections with `SENTINEL MASTERS`, but only the latter with `CLIENT` and `CONFIG`.
     has_used_data: bool,
 }
 
-impl Usage {
-    /// Notes that the client has sent this command, or one of its subcommands.
-    pub(crate) const fn note(&mut self, container: Id) {
+impl SentinelUsage {
+    /// Records that the client has sent this command, or one of its subcommands.
+    pub(crate) const fn record_command(&mut self, container: Id) {
         match container {
             Id::SENTINEL => self.has_asked_sentinel = true,
             Id::AUTH
@@ -64,7 +64,7 @@ impl Client {
     pub(crate) fn new(
         id: u64,
         address: SocketAddr,
-        local: SocketAddr,
+        local_address: SocketAddr,
         listener: Listener,
         now: Time,
     ) -> Self {
@@ -72,31 +72,31 @@ impl Client {
         Self {
             id,
             address,
-            local,
+            local_address,
             listener,
-            since: now,
-            heard: now,
+            connected_at: now,
+            last_active: now,
             name,
             library,
             library_version,
-            takes_redirects: false,
-            usage: Usage::default(),
+            supports_redirect: false,
+            usage: SentinelUsage::default(),
         }
     }
 }
 
-/// Which user a connection is.
+/// A connection's authentication state.
 #[derive(Debug)]
 pub(crate) struct Auth {
     /// The connection's user; `None` until the client has given a password, if one is needed.
     pub(crate) login: Option<Login>,
     /// When the client connected or sent `RESET`. From then on it has a limited time to log in.
-    pub(crate) reset_at: Time,
-    /// Since when the client's commands wait for this node to have the current users, or a majority.
+    pub(crate) login_wait_start: Time,
+    /// When the client's commands started waiting for this node to get the current ACL users, or to reach a majority.
     pub(crate) blocked_since: Option<Time>,
 }
 
-/// What a client has switched on or chosen. `RESET` restores the defaults.
+/// The per-connection options that a client has set. `RESET` restores the defaults.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each has a command of its own")]
 pub(crate) struct Modes {
@@ -105,7 +105,7 @@ pub(crate) struct Modes {
     pub(crate) no_evict: bool,
     pub(crate) no_touch: bool,
     /// The client has sent `REPLCONF rdb-only 1`, so `SYNC` sends a file and no changes after it.
-    pub(crate) wants_file: bool,
+    pub(crate) rdb_only: bool,
     /// The client has sent `MONITOR`.
-    pub(crate) monitors: bool,
+    pub(crate) is_monitor: bool,
 }

@@ -1,6 +1,6 @@
-//! Which connections `CLIENT LIST` and `CLIENT KILL` mean.
+//! The connection filters of `CLIENT LIST` and `CLIENT KILL`.
 //!
-//! The filters are those of Valkey 9, which include Redis'. Where their errors differ, these are Redis'.
+//! They are those of Valkey 9, a superset of Redis'. Where the two differ in their errors, Redis' are used.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -18,19 +18,19 @@ use crate::protocol::{Args, SYNTAX};
 /// The letters of `FLAGS`, including those that no connection has here.
 const FLAGS: &str = "ABEIMNOPRSTUbcdeirtux";
 
-/// The one letter of `CAPA`.
+/// The only capability letter that the `CAPA` filter accepts.
 const REDIRECT: &str = "r";
 
-/// The clients that meet all of some criteria.
+/// Selects the clients that meet all of its criteria.
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
     /// The criteria, each with whether it must hold or (`NOT-`) must not. A later one replaces an earlier one of its kind.
     criteria: Vec<(Criterion, bool)>,
-    /// The client that asks, if `SKIPME` applies.
-    skipped: Option<u64>,
+    /// The ID of the requesting client, if `SKIPME` applies.
+    skipped_id: Option<u64>,
 }
 
-/// One condition on a client. `None` stands for what no client has: a malformed address, or the type of a replica.
+/// One condition on a client. `None` matches no client: it stands for a malformed address or a replication type.
 #[derive(Clone, Debug)]
 enum Criterion {
     Ids(BTreeSet<u64>),
@@ -51,29 +51,29 @@ enum Criterion {
 
 impl Filter {
     /// The filter of the old form, `CLIENT KILL address`.
-    pub(crate) fn of_address(text: &str) -> Self {
-        Self { criteria: vec![(Criterion::Address(text.parse().ok()), true)], skipped: None }
+    pub(crate) fn from_address(text: &str) -> Self {
+        Self { criteria: vec![(Criterion::Address(text.parse().ok()), true)], skipped_id: None }
     }
 
     /// Parses the filter of a `CLIENT LIST` or `KILL`, which the client with the ID `me` has sent.
     pub(crate) fn read(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
         let kills = args.is(1, "kill");
         let (mut filter, mut rest) =
-            (Self { criteria: Vec::new(), skipped: kills.then_some(me) }, args.within(2));
+            (Self { criteria: Vec::new(), skipped_id: kills.then_some(me) }, args.skip(2));
         while rest.len() >= 2 {
             let (option, mut length) = (rest.text(0).to_ascii_uppercase(), 2);
             let must_hold = !option.starts_with("NOT-");
             match option.as_str() {
-                "SKIPME" if rest.is(1, "yes") => filter.skipped = Some(me),
-                "SKIPME" if rest.is(1, "no") => filter.skipped = None,
+                "SKIPME" if rest.is(1, "yes") => filter.skipped_id = Some(me),
+                "SKIPME" if rest.is(1, "no") => filter.skipped_id = None,
                 "ID" | "NOT-ID" => {
-                    let ids = read_ids(rest.within(1), kills || !must_hold)?;
+                    let ids = read_ids(rest.skip(1), kills || !must_hold)?;
                     length = 1 + ids.len();
                     filter.require(Criterion::Ids(ids.into_iter().collect()), must_hold);
                 }
                 _ => filter.require(Criterion::read(&option, rest.at(1), users)?, must_hold),
             }
-            rest = rest.within(length);
+            rest = rest.skip(length);
         }
         if rest.len() == 0 { Ok(filter) } else { Err(SYNTAX.to_owned()) }
     }
@@ -85,16 +85,16 @@ impl Filter {
     }
 
     /// Whether the filter names particular clients, by ID or address.
-    pub(crate) fn is_particular(&self) -> bool {
+    pub(crate) fn has_id_or_address(&self) -> bool {
         self.criteria
             .iter()
             .any(|it| matches!(it, (Criterion::Ids(_) | Criterion::Address(_), true)))
     }
 
-    pub(crate) fn takes(&self, connection: &Connection, now: Time) -> bool {
-        !connection.is_gone
-            && self.skipped != Some(connection.client.id)
-            && self.criteria.iter().all(|(it, must_hold)| it.holds(connection, now) == *must_hold)
+    pub(crate) fn matches(&self, connection: &Connection, now: Time) -> bool {
+        !connection.is_closed
+            && self.skipped_id != Some(connection.client.id)
+            && self.criteria.iter().all(|(it, must_hold)| it.matches(connection, now) == *must_hold)
     }
 }
 
@@ -135,7 +135,7 @@ impl Criterion {
         })
     }
 
-    fn holds(&self, connection: &Connection, now: Time) -> bool {
+    fn matches(&self, connection: &Connection, now: Time) -> bool {
         let client = &connection.client;
         // An empty name in a filter matches no client, not even one without a name.
         let is_called = |own: &[u8], name: &[u8]| !own.is_empty() && own == name;
@@ -143,7 +143,7 @@ impl Criterion {
             Self::Ids(ids) => ids.contains(&client.id),
             Self::IsSubscriber(wanted) => *wanted == Some(connection.subscriber.is_some()),
             Self::Address(address) => *address == Some(client.address),
-            Self::LocalAddress(address) => *address == Some(client.local),
+            Self::LocalAddress(address) => *address == Some(client.local_address),
             Self::Ip(ip) => {
                 ip.is_some_and(|ip| ip.to_canonical() == client.address.ip().to_canonical())
             }
@@ -153,7 +153,7 @@ impl Criterion {
             Self::LibraryVersion(name) => is_called(&client.library_version, name),
             Self::Database(database) => *database == connection.modes.database,
             Self::Flags(letters) => letters.chars().all(|it| flags_of(connection).contains(it)),
-            Self::Capabilities(letters) => letters != REDIRECT || client.takes_redirects,
+            Self::Capabilities(letters) => letters != REDIRECT || client.supports_redirect,
             Self::AgeSecondsMin(seconds) => connection.age(now) >= *seconds,
             Self::IdleSecondsMin(seconds) => connection.idle_time(now) >= *seconds,
         }
@@ -163,11 +163,11 @@ impl Criterion {
 /// Parses the client IDs that `words` begin with. An ID that no client can have is an error only if `is_strict`.
 fn read_ids(words: Args<'_>, is_strict: bool) -> Result<Vec<u64>, &'static str> {
     let ids: Vec<u64> =
-        words.from(0).map_while(integer).map(|id| id.try_into().unwrap_or(0)).collect();
+        words.iter_from(0).map_while(integer).map(|id| id.try_into().unwrap_or(0)).collect();
     if is_strict && (ids.is_empty() || ids.contains(&0)) {
         Err("ERR client-id should be greater than 0")
     } else if !is_strict && (ids.is_empty() || ids.len() + 1 == words.len()) {
-        // A filter has a name and a value, so a single word behind the IDs is a malformed ID.
+        // A filter has a name and a value, so a single word after the IDs is a malformed ID.
         Err("ERR Invalid client ID")
     } else {
         Ok(ids)

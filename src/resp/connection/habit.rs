@@ -2,50 +2,52 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The score from which a client counts as closed-loop. It goes up to twice that.
-const CLOSED_LOOP: u8 = 3;
+/// The minimum score at which a client is expected to send its next pipeline at once. Scores are capped at twice this.
+const CLOSED_LOOP_SCORE: u8 = 3;
 
-/// The longest that a closed-loop client stays away.
-const ABSENCE_MAX: Micros = Micros::from_millis(100);
+/// The longest delay between a closed-loop client's replies and its next pipeline.
+const THINK_TIME_MAX: Micros = Micros::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(crate) struct Habit {
-    /// Rises when the client comes back in time, and falls when it does not.
-    score: u8,
-    /// From the end of a locked batch to the client's next bytes: by when they must come.
-    back_by: Option<Time>,
-    /// Why the core's next lock waits for this client, if it does (`routing/locked/regulars.rs`).
-    pub(crate) awaited: Option<Whereabouts>,
+pub(crate) struct ClientPacing {
+    /// A counter that rises when the client sends its next pipeline promptly, and falls otherwise.
+    closed_loop_score: u8,
+    /// The deadline for the client's next input, set when a pipeline that locked its keys completes.
+    input_deadline: Option<Time>,
+    /// Why the core delays its next pipeline lock to include this client, if it does (`routing/locked/regulars.rs`).
+    pub(crate) awaited_phase: Option<ClientPhase>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Whereabouts {
-    /// The client's commands are in flight. Their replies are kept, and leave together.
+pub(crate) enum ClientPhase {
+    /// The client's commands are in flight. Their replies are buffered and sent together.
     Running,
-    /// The client has its replies. What it has sent meanwhile waits, and goes with what it sends next.
-    Away,
+    /// The client has its replies. Commands received meanwhile are held, and batched with its next ones.
+    AwaitingInput,
 }
 
-impl Habit {
+impl ClientPacing {
     pub(crate) const fn is_closed_loop(&self) -> bool {
-        self.score >= CLOSED_LOOP
+        self.closed_loop_score >= CLOSED_LOOP_SCORE
     }
 
-    /// A locked batch that began at `began` has its last outcome. Returns by when a closed-loop client is back.
-    pub(crate) fn leave(&mut self, now: Time, began: Time) -> Time {
-        self.score = self.score.saturating_sub(self.back_by.is_some().into());
-        // A batch takes at least two rounds. A client that waits for another one's round must not count as prompt.
-        *self.back_by.insert(now + Micros(now.since(began).0 / 4).min(ABSENCE_MAX))
+    /// Records the end of a locked batch that started at `began`. Returns the deadline for the client's next input.
+    pub(crate) fn record_batch_end(&mut self, now: Time, began: Time) -> Time {
+        self.closed_loop_score =
+            self.closed_loop_score.saturating_sub(self.input_deadline.is_some().into());
+        // The batch took at least two round trips, so a quarter of its time excludes clients that make a round trip in
+        // between.
+        *self.input_deadline.insert(now + Micros(now.since(began).0 / 4).min(THINK_TIME_MAX))
     }
 
-    /// The client has sent bytes. Returns whether the next lock has waited for them.
+    /// Records that the client has sent input. Returns whether the core's next lock was waiting for it.
     #[inline]
-    pub(crate) fn come_back(&mut self, now: Time) -> bool {
-        let Some(back_by) = self.back_by.take() else { return false };
-        self.score = self
-            .score
+    pub(crate) fn record_input(&mut self, now: Time) -> bool {
+        let Some(back_by) = self.input_deadline.take() else { return false };
+        self.closed_loop_score = self
+            .closed_loop_score
             .saturating_add_signed(if now <= back_by { 1 } else { -1 })
-            .min(2 * CLOSED_LOOP);
-        self.awaited.take_if(|it| *it == Whereabouts::Away).is_some()
+            .min(2 * CLOSED_LOOP_SCORE);
+        self.awaited_phase.take_if(|it| *it == ClientPhase::AwaitingInput).is_some()
     }
 }

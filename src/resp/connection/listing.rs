@@ -7,15 +7,15 @@ use super::state::Connection;
 impl Connection {
     /// Seconds since the client connected.
     pub(super) fn age(&self, now: Time) -> u64 {
-        now.since(self.client.since).0 / 1_000_000
+        now.since(self.client.connected_at).0 / 1_000_000
     }
 
     /// Seconds since the client last sent anything.
     pub(super) fn idle_time(&self, now: Time) -> u64 {
-        now.since(self.client.heard).0 / 1_000_000
+        now.since(self.client.last_active).0 / 1_000_000
     }
 
-    /// What `CLIENT LIST` says of a client.
+    /// Returns the client's line in `CLIENT LIST`.
     pub(crate) fn describe(&self, now: Time) -> String {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let [channels, patterns, shards] = self.subscriptions();
@@ -26,7 +26,7 @@ impl Connection {
              tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}\n",
             self.client.id,
             self.client.address,
-            self.client.local,
+            self.client.local_address,
             text(&self.client.name),
             self.age(now),
             self.idle_time(now),
@@ -34,12 +34,13 @@ impl Connection {
             self.modes.database,
             self.multi.queued.as_ref().map_or(-1, |queued| queued.len().cast_signed()),
             self.multi.watched.len(),
-            self.input.ahead() + self.input.long.as_ref().map_or(0, |long| long.held()),
+            self.input.backlog()
+                + self.input.long_command.as_ref().map_or(0, |long| long.memory_usage()),
             self.input.query.capacity() - self.input.query.len(),
             self.replies.out.len(),
-            self.replies.unsent + self.replies.withheld.len(),
-            self.held() + size_of::<Connection>(),
-            self.last.map_or("NULL", |called| called.name),
+            self.replies.unsent_bytes + self.replies.chunked.len(),
+            self.memory_usage() + size_of::<Connection>(),
+            self.last_command.map_or("NULL", |called| called.name),
             text(self.user_name()),
             self.redirection(),
             self.replies.protocol.number(),
@@ -51,12 +52,12 @@ impl Connection {
 
 pub(super) fn flags_of(client: &Connection) -> String {
     let flags = [
-        (client.modes.monitors, 'O'),
+        (client.modes.is_monitor, 'O'),
         (client.subscriber.is_some(), 'P'),
         (client.multi.queued.is_some(), 'x'),
         (client.is_blocked(), 'b'),
         (client.tracking.is_some(), 't'),
-        (client.tracking.as_ref().is_some_and(|it| it.is_broken()), 'R'),
+        (client.tracking.as_ref().is_some_and(|it| it.is_redirect_broken()), 'R'),
         (client.is_broadcast(), 'B'),
         (client.is_closing, 'c'),
         (client.modes.read_only, 'r'),

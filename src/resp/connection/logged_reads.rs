@@ -1,4 +1,4 @@
-//! Reads that travel through the log, so that a pipeline of reads and writes is one burst.
+//! Reads that travel through the log, so that a pipeline of reads and writes is one burst (a batch in flight together).
 //!
 //! A plain read bypasses the log. To see the write before it and miss the write after it, it needs a burst of
 //! its own. A *logged read* is a call in the frame of those writes instead, and runs in its place among them.
@@ -16,45 +16,44 @@ use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
 use super::pending::Pending;
-use crate::plan::{Order, Way};
+use crate::plan::{AccessMode, Order};
 
-/// The largest mean reply, in bytes, for which reads are logged. Replicas hash and store each reply, and once a frame's
-/// replies pass a megabyte its remaining commands, those of other connections too, need another round.
+/// The largest mean reply size, in bytes, for which reads go through the Raft log. Replicas hash and store each reply.
+/// Once a frame's replies exceed a megabyte, its remaining commands need another round trip.
 const REPLY_SIZE_MAX: usize = 4 << 10;
 
-/// One connection's use of logged reads.
+/// The state that decides whether a connection's pipelined reads go through the Raft log with its writes.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedReads {
-    /// In this burst a write followed a read of its slot. Becomes `expects_writes` at the burst's end.
-    pub(crate) write_followed: bool,
+    /// Whether a write followed a read of its slot in this batch. Becomes `expects_writes` when the batch ends.
+    pub(crate) saw_write_after_read: bool,
     /// Reads are logged even if no write precedes them, because writes are likely to follow.
     pub(crate) expects_writes: bool,
-    /// The mean reply to the last burst with reads was larger than [`REPLY_SIZE_MAX`].
+    /// Whether the mean reply size of the last batch with reads exceeded [`REPLY_SIZE_MAX`].
     pub(crate) has_large_replies: bool,
-    /// What is needed to repeat the burst's commands; present while a burst with logged reads is in flight.
-    pub(crate) fallback: Option<Box<Fallback>>,
+    /// The state for retrying commands; present while a batch with logged reads is in flight.
+    pub(crate) fallback: Option<Box<RetryState>>,
 }
 
-/// What is needed to repeat the commands of a burst.
+/// The state for retrying a pipelined batch without logged reads.
 #[derive(Debug, Default)]
-pub(crate) struct Fallback {
-    /// The burst as the client sent it.
+pub(crate) struct RetryState {
+    /// The raw commands as the client sent them.
     pub(crate) bytes: Vec<u8>,
-    /// Slot and reply place of each command that may have been executed.
+    /// The slot and reply position of each command that may have been executed.
     pub(super) executed: Vec<(Option<Slot>, u64)>,
-    /// Commands are being repeated, and their outcomes are final.
-    pub(crate) has_begun: bool,
+    /// Whether the retry has started, so that outcomes are final.
+    pub(crate) is_retrying: bool,
 }
 
 impl LoggedReads {
-    /// The bytes of memory that the fallback takes.
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn memory_usage(&self) -> usize {
         self.fallback.as_ref().map_or(0, |fallback| fallback.bytes.len())
     }
 
-    /// Learns from a burst that has ended. `reply_size`: the mean bytes of a reply, if the burst had reads.
-    pub(super) fn end_burst(&mut self, reply_size: Option<usize>) {
-        self.expects_writes = std::mem::take(&mut self.write_followed);
+    /// Updates the heuristics when a batch ends. `reply_size`: the mean bytes per reply, if the batch had reads.
+    pub(super) fn end_batch(&mut self, reply_size: Option<usize>) {
+        self.expects_writes = std::mem::take(&mut self.saw_write_after_read);
         if let Some(size) = reply_size {
             self.has_large_replies = size > REPLY_SIZE_MAX;
         }
@@ -63,26 +62,26 @@ impl LoggedReads {
 
     /// Stops logging reads, because no input is left. The next command may be a lone read, which must not cost a disk write.
     pub(crate) const fn end_pipeline(&mut self) {
-        (self.write_followed, self.expects_writes) = (false, false);
+        (self.saw_write_after_read, self.expects_writes) = (false, false);
     }
 
-    /// Notes a command's outcome. If the command is to be repeated, returns its error in case it cannot be.
+    /// Records a command's outcome. If it should be retried, returns the error to report in case a retry is impossible.
     #[inline]
-    pub(super) fn refusal_of(
+    pub(super) fn retryable_rejection(
         &mut self,
         pending: &Pending,
         completion: &Completion<'_>,
     ) -> Option<Rejection> {
-        self.fallback.as_mut().filter(|it| !it.has_begun)?.refusal_of(pending, completion)
+        self.fallback.as_mut().filter(|it| !it.is_retrying)?.rejection(pending, completion)
     }
 }
 
-impl Fallback {
-    fn refusal_of(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
-        let is_read = pending.reach.way == Way::LoggedRead;
+impl RetryState {
+    fn rejection(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
+        let is_read = pending.access.mode == AccessMode::LoggedRead;
         let is_keyed = pending.command.id.is_keyed();
         let rejection = match completion.outcome {
-            // A read changes nothing, so it is never uncertain.
+            // A read has no effect, so it can be retried even if its outcome is unknown.
             Outcome::Unknown(_) if is_read => Rejection::TimedOut,
             Outcome::Rejected(reason) if completion.evidence.place == Place::default() => {
                 match reason {
@@ -97,7 +96,7 @@ impl Fallback {
                 }
             }
             _ => {
-                self.executed.push((pending.reach.slot, pending.place));
+                self.executed.push((pending.access.slot, pending.index));
                 return None;
             }
         };
@@ -107,7 +106,7 @@ impl Fallback {
     /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.
     pub(crate) fn is_overtaken(&self, pending: &Pending, order: Order) -> bool {
         self.executed.iter().any(|&(slot, place)| {
-            (order != Order::None || slot == pending.reach.slot) && place > pending.place
+            (order != Order::None || slot == pending.access.slot) && place > pending.index
         })
     }
 }

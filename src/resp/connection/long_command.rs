@@ -1,61 +1,61 @@
-//! A command that is too long to be parsed where it was received.
+//! A command that is too long to be parsed in the input buffer.
 //!
-//! Its arguments are collected as they arrive, each behind its length as in a call, in a buffer that never moves once it
-//! is large. That buffer is what the client core sends. A command beyond a limit is refused as soon as a length shows it,
-//! and its other bytes are passed over.
+//! Its arguments are collected as they arrive, length-prefixed as in a call, in a buffer that never moves once it is
+//! large. The client core sends that buffer directly. An oversized command is rejected as soon as a length reveals it,
+//! and its remaining bytes are skipped.
 
 use std::ops::Range;
 
 use sunstar_commands::Id;
-use sunstar_wire::resp::{Passed, Passing, ProtocolError};
+use sunstar_wire::resp::{Chunk, ProtocolError, StreamingParser};
 
-use crate::protocol::{Args, Budget, Charge, NO_ROOM, Shared, VALUE_TOO_LARGE};
+use crate::protocol::{Args, MemoryBudget, MemoryCharge, NO_MEMORY, Shared, VALUE_TOO_LARGE};
 
 pub(crate) const COMMAND_TOO_LARGE: &str =
     "ERR command exceeds maximum allowed size (client-query-buffer-limit)";
 
 /// Up to this size in bytes, the buffer grows only with what has arrived, whatever lengths were announced.
-const UNRESERVED_MAX: usize = 2 << 20;
+const LAZY_GROWTH_BYTES_MAX: usize = 2 << 20;
 
-/// Up to this size in bytes, the buffer doubles and may move. Beyond it, it gets room for the longest command.
-const DOUBLED_MAX: usize = 8 << 20;
+/// Up to this size in bytes, the buffer doubles and may move. Beyond it, capacity for the longest command is reserved.
+const DOUBLING_BYTES_MAX: usize = 8 << 20;
 
 /// The limits on the size of a long command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds<'a> {
+pub(crate) struct SizeLimits<'a> {
     pub(crate) argument_max: usize,
     pub(crate) command_max: usize,
-    pub(crate) budget: &'a Budget,
+    pub(crate) budget: &'a MemoryBudget,
 }
 
 /// A long command, from its first bytes until it is executed.
 #[derive(Debug)]
 pub(crate) enum LongCommand {
-    Arriving(Passing, Collected),
-    Refused(Passing),
-    Whole(Vec<Range<usize>>, Shared),
+    Arriving(StreamingParser, PartialArgs),
+    Refused(StreamingParser),
+    Complete(Vec<Range<usize>>, Shared),
 }
 
 /// The arguments of a long command that have arrived so far.
 #[derive(Debug, Default)]
-pub(crate) struct Collected {
+pub(crate) struct PartialArgs {
     buffer: Vec<u8>,
     /// The range of each argument in `buffer`. The last one may reach beyond what has arrived.
-    places: Vec<Range<usize>>,
-    /// The budget's charge for what has arrived. A length that is only announced takes nothing from other clients.
-    charge: Charge,
+    ranges: Vec<Range<usize>>,
+    /// The memory budget's charge for the bytes received. Lengths that are merely announced are not charged.
+    charge: MemoryCharge,
 }
 
 impl LongCommand {
     /// Begins a long command with the arguments that a parser has found. Also returns the error, if it is refused.
     pub(crate) fn begin(
         found: Args<'_>,
-        passing: Passing,
-        bounds: Bounds<'_>,
+        passing: StreamingParser,
+        bounds: SizeLimits<'_>,
     ) -> (Self, Option<&'static str>) {
-        let whole = found.from(0).flat_map(|it| [Passed::Length(it.len()), Passed::Bytes(it)]);
-        let mut collected = Collected::default();
-        let mut parts = whole.chain(passing.bytes_left().map(Passed::Length));
+        let whole = found.iter_from(0).flat_map(|it| [Chunk::Length(it.len()), Chunk::Bytes(it)]);
+        let mut collected = PartialArgs::default();
+        let mut parts = whole.chain(passing.bytes_left().map(Chunk::Length));
         match parts.try_for_each(|part| collected.add(part, false, bounds)) {
             Ok(()) => (Self::Arriving(passing, collected), None),
             Err(refusal) => (Self::Refused(passing), Some(refusal)),
@@ -63,87 +63,86 @@ impl LongCommand {
     }
 
     /// Consumes the command's bytes from the front of `bytes`. Returns the error, once, if the command is refused.
-    pub(crate) fn absorb(
+    pub(crate) fn consume(
         &mut self,
         bytes: &mut &[u8],
-        bounds: Bounds<'_>,
+        bounds: SizeLimits<'_>,
     ) -> Result<Option<&'static str>, ProtocolError> {
         match self {
             Self::Arriving(passing, collected) => {
-                while let Some(part) = passing.take(bytes)? {
+                while let Some(part) = passing.feed(bytes)? {
                     if let Err(refusal) = collected.add(part, passing.arguments_left() == 0, bounds)
                     {
                         *self = Self::Refused(passing.clone());
                         return Ok(Some(refusal));
                     }
                 }
-                if passing.is_over() {
-                    let Collected { buffer, places, .. } = std::mem::take(collected);
-                    *self = Self::Whole(places, Shared::charged(buffer, bounds.budget));
+                if passing.is_finished() {
+                    let PartialArgs { buffer, ranges, .. } = std::mem::take(collected);
+                    *self = Self::Complete(ranges, Shared::charged(buffer, bounds.budget));
                 }
             }
-            Self::Refused(passing) => *bytes = &bytes[passing.step(bytes)?.0..],
-            Self::Whole(..) => {}
+            Self::Refused(passing) => *bytes = &bytes[passing.skip(bytes)?.0..],
+            Self::Complete(..) => {}
         }
         Ok(None)
     }
 
-    /// The bytes of memory that the command takes.
-    pub(crate) fn held(&self) -> usize {
+    pub(crate) fn memory_usage(&self) -> usize {
         match self {
             Self::Arriving(_, collected) => collected.buffer.len(),
             Self::Refused(_) => 0,
-            Self::Whole(_, buffer) => buffer.len(),
+            Self::Complete(_, buffer) => buffer.len(),
         }
     }
 }
 
-impl Collected {
+impl PartialArgs {
     /// Adds a length or some bytes of an argument. `is_last`: no argument follows this one.
     fn add(
         &mut self,
-        part: Passed<'_>,
+        part: Chunk<'_>,
         is_last: bool,
-        bounds: Bounds<'_>,
+        bounds: SizeLimits<'_>,
     ) -> Result<(), &'static str> {
         let prefix;
         let bytes = match part {
-            Passed::Bytes(bytes) => bytes,
-            Passed::Length(length) => {
+            Chunk::Bytes(bytes) => bytes,
+            Chunk::Length(length) => {
                 if length > bounds.argument_max && !self.awaits_payload() {
                     return Err(VALUE_TOO_LARGE);
                 }
                 prefix = u32::try_from(length).map_err(|_| VALUE_TOO_LARGE)?.to_le_bytes();
                 let start = self.buffer.len() + prefix.len();
-                self.places.push(start..start + length);
+                self.ranges.push(start..start + length);
                 &prefix[..]
             }
         };
-        let end = self.places.last().expect("a length comes first").end;
+        let end = self.ranges.last().expect("a length comes first").end;
         if end > bounds.command_max {
             return Err(COMMAND_TOO_LARGE);
         }
         if !bounds.budget.admits(end - self.buffer.len()) {
-            return Err(NO_ROOM);
+            return Err(NO_MEMORY);
         }
         let length = self.buffer.len() + bytes.len();
-        if length > self.buffer.capacity() && length > UNRESERVED_MAX {
+        if length > self.buffer.capacity() && length > LAZY_GROWTH_BYTES_MAX {
             let most = match end {
                 _ if is_last => end,
-                ..=DOUBLED_MAX => 2 * end,
-                // Pages that are never written cost nothing.
+                ..=DOUBLING_BYTES_MAX => 2 * end,
+                // Reserving extra capacity is cheap, because pages that are never written use no physical memory.
                 _ => bounds.command_max.min(bounds.budget.limit).max(end),
             };
-            self.buffer.try_reserve_exact(most - self.buffer.len()).map_err(|_| NO_ROOM)?;
+            self.buffer.try_reserve_exact(most - self.buffer.len()).map_err(|_| NO_MEMORY)?;
         }
         self.buffer.extend_from_slice(bytes);
-        self.charge = bounds.budget.charge(length + size_of_val(&self.places[..]));
+        self.charge = bounds.budget.charge(length + size_of_val(&self.ranges[..]));
         Ok(())
     }
 
     /// Whether the next argument is the payload of `RESTORE`, which may be longer than the longest value.
     fn awaits_payload(&self) -> bool {
-        self.places.len() == 3
-            && Id::RESTORE.command().is_named(&self.buffer[self.places[0].clone()])
+        self.ranges.len() == 3
+            && Id::RESTORE.command().is_named(&self.buffer[self.ranges[0].clone()])
     }
 }

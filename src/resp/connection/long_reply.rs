@@ -1,4 +1,4 @@
-//! A reply that is converted to the connection's protocol in parts, as its client takes them.
+//! A reply that is converted to the connection's protocol in chunks, as its client reads them.
 
 use std::collections::VecDeque;
 
@@ -7,83 +7,83 @@ use sunstar_wire::resp::{Protocol, ReadError, Reader, Token, Writer};
 use crate::protocol::{Rope, Shared};
 
 /// The size in bytes of the longest reply that is converted all at once.
-pub(crate) const AT_ONCE_MAX: usize = 1 << 20;
+pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// What is left to send of a long reply.
+/// The unsent remainder of a long reply.
 #[derive(Debug, Default)]
 pub(crate) struct LongReply {
     protocol: Protocol,
-    /// The bytes that need no conversion. They are sent before `stored`.
+    /// The bytes that need no conversion. They are sent before `unconverted`.
     ready: VecDeque<Shared>,
     /// The rest of the reply, in the RESP3 form in which groups store it.
-    stored: VecDeque<Shared>,
+    unconverted: VecDeque<Shared>,
     /// The aggregates that have begun, each with the number of its values that are still to come.
-    open: Vec<(Children, usize)>,
-    /// Bytes of `ready` and `stored`.
-    left: usize,
+    open_aggregates: Vec<(ElementLayout, usize)>,
+    /// The total bytes in `ready` and `unconverted`.
+    remaining: usize,
     /// How many bytes at the reply's beginning were sent already, to probe a half-closed client.
-    pub(crate) sent_ahead: usize,
+    pub(crate) bytes_already_sent: usize,
 }
 
-/// What RESP2 makes of an aggregate's values (`sunstar_base::resp`).
+/// How an aggregate's elements are converted to RESP2 (`sunstar_base::resp`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Children {
-    Same,
-    /// The values are arrays of two, which lose their heads.
+enum ElementLayout {
+    Unchanged,
+    /// The elements are two-element arrays, whose headers are dropped.
     Flattened,
-    /// Each two values become an array.
+    /// Every two consecutive values are wrapped in an array.
     Paired,
 }
 
 impl LongReply {
     /// A long reply that is given in the RESP3 form in which groups store it.
-    pub(crate) fn stored(reply: Rope, protocol: Protocol) -> Self {
-        let left = reply.len();
-        Self { protocol, stored: reply.into_pieces().into(), left, ..Self::default() }
+    pub(crate) fn from_resp3(reply: Rope, protocol: Protocol) -> Self {
+        let remaining = reply.len();
+        Self { protocol, unconverted: reply.into_pieces().into(), remaining, ..Self::default() }
     }
 
     /// A long reply that is one bulk string.
     pub(crate) fn bulk(value: Shared) -> Self {
         let head = format!("${}\r\n", value.len()).into_bytes();
-        Self::encoded([head.into(), value, b"\r\n".to_vec().into()])
+        Self::from_encoded([head.into(), value, b"\r\n".to_vec().into()])
     }
 
     /// A long reply whose bytes are in the connection's protocol already.
-    pub(crate) fn encoded<const N: usize>(pieces: [Shared; N]) -> Self {
-        let left = pieces.iter().map(|piece| piece.len()).sum();
-        Self { ready: pieces.into(), left, ..Self::default() }
+    pub(crate) fn from_encoded<const N: usize>(pieces: [Shared; N]) -> Self {
+        let remaining = pieces.iter().map(|piece| piece.len()).sum();
+        Self { ready: pieces.into(), remaining, ..Self::default() }
     }
 
     /// Roughly how many bytes are left to send; zero exactly at the reply's end.
-    pub(crate) const fn left(&self) -> usize {
-        self.left
+    pub(crate) const fn remaining(&self) -> usize {
+        self.remaining
     }
 
     /// Converts and takes out the reply's next part, of about `size` bytes.
-    pub(crate) fn take(&mut self, size: usize) -> Result<Vec<u8>, ReadError> {
-        let mut part = Vec::with_capacity(size.min(self.left) + 64);
+    pub(crate) fn next_chunk(&mut self, size: usize) -> Result<Vec<u8>, ReadError> {
+        let mut part = Vec::with_capacity(size.min(self.remaining) + 64);
         while part.len() < size {
             if let Some(piece) = self.ready.pop_front() {
                 let count = piece.len().min(size - part.len());
                 part.extend_from_slice(&piece[..count]);
-                self.left -= count;
+                self.remaining -= count;
                 if count < piece.len() {
                     self.ready.push_front(piece.slice(count..piece.len()));
                 }
-            } else if let Some(piece) = self.stored.pop_front() {
+            } else if let Some(piece) = self.unconverted.pop_front() {
                 let count = self.convert(&piece, &mut part, size)?;
                 if count < piece.len() {
-                    self.stored.push_front(piece.slice(count..piece.len()));
+                    self.unconverted.push_front(piece.slice(count..piece.len()));
                 }
             } else {
                 break;
             }
         }
-        part.drain(..std::mem::take(&mut self.sent_ahead));
+        part.drain(..std::mem::take(&mut self.bytes_already_sent));
         Ok(part)
     }
 
-    /// Converts tokens until `part` is full or a string is too long for it. Returns how many bytes these were.
+    /// Converts tokens until `part` is full or a string is too long for it. Returns the number of bytes consumed.
     fn convert(
         &mut self,
         piece: &Shared,
@@ -97,7 +97,7 @@ impl LongReply {
             let (bytes, mut writer) =
                 (&piece[start..reader.position()], Writer::new(part, self.protocol));
             if self.begin_value(token, &mut writer) {
-                self.left -= bytes.len();
+                self.remaining -= bytes.len();
                 continue;
             }
             match token {
@@ -108,49 +108,49 @@ impl LongReply {
                 Token::Bulk(_) | Token::Integer(_) => writer.encoded(bytes),
                 _ => writer.resp3(bytes)?,
             }
-            self.left -= bytes.len();
+            self.remaining -= bytes.len();
         }
         Ok(reader.position())
     }
 
     /// Counts a value in its aggregate. If it is an aggregate itself, writes its head and returns true.
     fn begin_value(&mut self, token: Token<'_>, writer: &mut Writer<'_>) -> bool {
-        while self.open.pop_if(|(_, left)| *left == 0).is_some() {}
-        let parent = self.open.last_mut().map(|(children, left)| {
+        while self.open_aggregates.pop_if(|(_, left)| *left == 0).is_some() {}
+        let parent = self.open_aggregates.last_mut().map(|(children, left)| {
             *left -= 1;
             (*children, *left)
         });
-        if matches!(parent, Some((Children::Paired, left)) if left % 2 == 1) {
+        if matches!(parent, Some((ElementLayout::Paired, left)) if left % 2 == 1) {
             writer.array(2);
         }
         let is_resp2 = self.protocol == Protocol::Resp2;
         let own = match token {
-            Token::Array(count) if matches!(parent, Some((Children::Flattened, _))) => {
-                (Children::Same, count)
+            Token::Array(count) if matches!(parent, Some((ElementLayout::Flattened, _))) => {
+                (ElementLayout::Unchanged, count)
             }
             Token::Pairs(count) if is_resp2 => {
                 writer.array(2 * count);
-                (Children::Flattened, count)
+                (ElementLayout::Flattened, count)
             }
             Token::NestedMap(count) if is_resp2 => {
                 writer.array(count);
-                (Children::Paired, 2 * count)
+                (ElementLayout::Paired, 2 * count)
             }
             Token::Array(count) | Token::Pairs(count) => {
                 writer.array(count);
-                (Children::Same, count)
+                (ElementLayout::Unchanged, count)
             }
             Token::Set(count) => {
                 writer.set(count);
-                (Children::Same, count)
+                (ElementLayout::Unchanged, count)
             }
             Token::Map(count) | Token::NestedMap(count) => {
                 writer.map(count);
-                (Children::Same, 2 * count)
+                (ElementLayout::Unchanged, 2 * count)
             }
             _ => return false,
         };
-        self.open.push(own);
+        self.open_aggregates.push(own);
         true
     }
 }
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     /// Appends a value of any kind, token by token.
-    fn value(random: &mut fastrand::Rng, depth: usize, rope: &mut Rope) {
+    fn push_random_value(random: &mut fastrand::Rng, depth: usize, rope: &mut Rope) {
         const SCALARS: [&str; 9] =
             ["+a", "-ERR b", ":7", ",1.5", "(9", "#t", "_", "*-1", "=5\r\ntxt:a"];
         let (count, mut line) = (random.usize(..4), |text: String| {
@@ -180,23 +180,23 @@ mod tests {
         line(format!("{head}{count}"));
         for at in 0..values {
             if head == "*+" && at % 2 == 0 {
-                rope.end().extend_from_slice(b"*2\r\n");
+                rope.tail().extend_from_slice(b"*2\r\n");
             }
-            value(random, depth - 1, rope);
+            push_random_value(random, depth - 1, rope);
         }
     }
 
     #[test]
-    fn parts_add_up_to_the_reply_converted_whole() {
+    fn chunked_conversion_matches_whole_conversion() {
         for seed in 0..2_000 {
             let (mut random, mut rope) = (fastrand::Rng::with_seed(seed), Rope::default());
-            value(&mut random, 3, &mut rope);
+            push_random_value(&mut random, 3, &mut rope);
             for protocol in [Protocol::Resp2, Protocol::Resp3] {
                 let (mut whole, mut parts) = (Vec::new(), Vec::new());
                 rope.with_flat(|stored| convert(stored, protocol, &mut whole)).expect("a reply");
-                let mut reply = LongReply::stored(rope.clone(), protocol);
-                while reply.left() > 0 {
-                    parts.extend(reply.take(random.usize(1..90)).expect("a reply"));
+                let mut reply = LongReply::from_resp3(rope.clone(), protocol);
+                while reply.remaining() > 0 {
+                    parts.extend(reply.next_chunk(random.usize(1..90)).expect("a reply"));
                 }
                 assert_eq!(parts, whole, "seed {seed}");
             }

@@ -1,6 +1,6 @@
 //! A client's connection: its input, the commands in flight, and its replies in order.
 //!
-//! [`Connection`] also holds what each topic keeps for one client. Nothing here knows another connection or a group.
+//! [`Connection`] also holds each subsystem's per-client state. Nothing here knows another connection or a group.
 
 mod blocked;
 mod burst;
@@ -28,27 +28,27 @@ mod tries;
 mod wait_across;
 mod withheld;
 
-pub(crate) use blocked::{Blocked, Ending, OUTAGE_MAX, Progress, Wait};
-pub(crate) use burst::Stall;
+pub(crate) use blocked::{BlockedCommand, Cancel, GroupWait, OUTAGE_WAIT_MAX, Progress};
+pub(crate) use burst::UnsentWork;
 pub(crate) use client::Client;
 pub(crate) use filter::Filter;
-pub(crate) use habit::Whereabouts;
-pub use input::AHEAD_MAX;
+pub(crate) use habit::ClientPhase;
+pub use input::READ_AHEAD_MAX;
 pub(crate) use input::SHORT_MAX;
-pub(crate) use long_command::{Bounds, COMMAND_TOO_LARGE, LongCommand};
-pub(crate) use long_reply::{AT_ONCE_MAX, LongReply};
-pub(crate) use notes::{Note, is_secret};
-pub(crate) use pending::{Awaited, HeldMessage, Pending, Sequenced, Shape};
-pub(crate) use popped::Popped;
-pub(crate) use queue::{BURST_MAX, Queue, Queued, Reason, WINDOW_MIN, is_outage};
+pub(crate) use long_command::{COMMAND_TOO_LARGE, LongCommand, SizeLimits};
+pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
+pub(crate) use notes::{LogArgs, is_secret};
+pub(crate) use pending::{Deferred, HeldMessage, Pending, SequencerCall, Shape};
+pub(crate) use popped::PopReply;
+pub(crate) use queue::{IN_FLIGHT_COMMANDS_MAX, Queue, Queued, Reason, WINDOW_MIN, is_outage};
 pub(crate) use registry::Connections;
-pub use replies::REPLIES_MAX;
 pub(crate) use replies::ReplyMode;
+pub use replies::UNREAD_MAX;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{
-    Executed, Mode, Stale, Tracking, TrackingOptions, prefix_of, write_invalidation,
+    Execution, Mode, StaleKeys, Tracking, TrackingOptions, prefix_of, write_invalidation,
 };
-pub(crate) use tries::NOTHING;
-pub(crate) use wait_across::{WaitAcross, WaitPhase, Watcher};
-pub(crate) use withheld::PART_BYTES;
+pub(crate) use tries::TIMED_OUT;
+pub(crate) use wait_across::{MultiWait, WaitPhase, Watcher};
+pub(crate) use withheld::CHUNK_BYTES;

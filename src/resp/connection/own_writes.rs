@@ -2,7 +2,7 @@
 
 use super::state::Connection;
 use super::tracking::OwnWrites;
-use crate::plan::Way;
+use crate::plan::AccessMode;
 
 impl Connection {
     pub(crate) fn own_writes(&mut self) -> Option<&mut OwnWrites> {
@@ -15,37 +15,38 @@ impl Connection {
 
     /// Whether a write is in flight that other commands may join.
     pub(crate) const fn is_writing(&self) -> bool {
-        self.burst.in_flight > 0 && self.burst.reached.count(Way::Write) > 0
+        self.burst.in_flight > 0 && self.burst.accessed.count(AccessMode::Write) > 0
     }
 
     /// Keeps the next reply behind the invalidations of the writes in flight.
     #[inline]
-    pub(crate) fn leave_gap(&mut self) {
+    pub(crate) fn hold_for_invalidations(&mut self) {
         if self.tracking.is_some()
             && self.is_writing()
             && !self.multi.is_in_exec
             && let Some(tracking) = &mut self.tracking
         {
-            tracking.writes.gap.get_or_insert_with(|| self.replies.reserve());
+            tracking.writes.placeholder_reply.get_or_insert_with(|| self.replies.reserve());
         }
     }
 
-    /// The burst has all its outcomes. Returns whether the connection waits for a barrier.
+    /// Called once all commands in flight have completed. Returns whether the connection must wait for invalidations.
     #[inline]
     pub(crate) fn maybe_enter_barrier(&mut self) -> bool {
         self.own_writes().is_some_and(|writes| {
-            writes.is_waiting |= writes.gap.is_some() || !writes.groups.is_empty();
+            writes.is_waiting |= writes.placeholder_reply.is_some() || !writes.groups.is_empty();
             writes.is_waiting
         })
     }
 
-    /// Releases the replies behind the barrier. If invalidations may be missing, the client first drops its whole cache.
+    /// Releases the replies that waited for invalidations. If some may be missing, first invalidates the client's whole
+    /// cache.
     pub(crate) fn leave_barrier(&mut self) {
         let Some(writes) = self.own_writes().map(std::mem::take) else { return };
-        if writes.is_in_doubt {
+        if writes.needs_flush {
             self.mark_stale(None);
         }
-        if let Some(gap) = writes.gap {
+        if let Some(gap) = writes.placeholder_reply {
             self.replies.fill(gap, true, |_| {});
         }
     }

@@ -6,7 +6,7 @@ use sunstar_commands::Command;
 use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::Writer;
 
-use crate::plan::{Reach, Step, Way};
+use crate::plan::{Access, AccessMode, Step};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{Failure, UNANSWERED, write_encoded, write_failure};
 
@@ -14,34 +14,34 @@ use crate::protocol::{Failure, UNANSWERED, write_encoded, write_failure};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pending {
     pub(crate) connection: ConnectionId,
-    /// The place of the command's reply in its connection's order of replies.
-    pub(crate) place: u64,
+    /// The position of the command's reply in its connection's sequence of replies.
+    pub(crate) index: u64,
     /// The reply is not sent, because of `CLIENT REPLY`.
     pub(crate) silent: bool,
     pub(crate) shape: Shape,
     pub(crate) command: &'static Command,
-    pub(crate) reach: Reach,
+    pub(crate) access: Access,
     /// The command's database. The connection may have selected another since.
     pub(crate) database: u8,
-    /// The offset of the command in the bytes of its burst.
+    /// The offset of the command in the bytes of its pipelined batch.
     pub(crate) offset: usize,
-    pub(crate) began: Time,
+    pub(crate) start: Time,
 }
 
 /// A command that waits for the node's other cores or for the broker.
 #[derive(Debug)]
-pub(crate) struct Awaited {
+pub(crate) struct Deferred {
     pub(crate) connection: ConnectionId,
-    pub(crate) place: u64,
+    pub(crate) position: u64,
     pub(crate) silent: bool,
-    pub(crate) called: &'static Command,
-    pub(crate) began: Time,
+    pub(crate) command: &'static Command,
+    pub(crate) started_at: Time,
 }
 
-/// A `PUBLISH` that waits for the other commands of its burst, because a subscriber must find what was written before it.
+/// A `PUBLISH` that waits for the commands pipelined before it, so that subscribers see their writes.
 #[derive(Debug)]
 pub(crate) struct HeldMessage {
-    pub(crate) awaited: Awaited,
+    pub(crate) reply: Deferred,
     pub(crate) audience: Audience,
     pub(crate) batch: Batch,
 }
@@ -60,38 +60,38 @@ pub(crate) enum Shape {
     /// The outcome holds the reply to `EXEC`, whose null is a null array.
     Transaction,
     /// The outcome holds the replies to some of a transaction's commands. The gateway executes the others.
-    Queued,
+    Partial,
     /// The outcome goes to the multi-step command with this number.
     Step { number: u64, step: Step },
-    /// The outcome goes to a watcher of a blocked client, and is no reply.
+    /// The outcome is not a reply: it goes to one of the per-slot watchers of a client that is blocked across groups.
     Watcher,
-    /// The outcome goes to the sequencer, which has sent the call.
-    Sequenced(Sequenced),
+    /// The outcome goes to the sequencer, which sent the call to keep a cross-group pipeline in order.
+    Sequenced(SequencerCall),
 }
 
-/// A call of the sequencer.
+/// A call sent by the sequencer, which orders cross-group pipelines by locking their keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sequenced {
+pub(crate) enum SequencerCall {
     /// The command at this position in its connection's current round.
     Command(usize),
     /// The read at this position in its connection's current round, whose reply says when its keys last changed.
-    Aged(usize),
-    /// The lock with this nonce waits in a group's queue.
+    ReadWithAge(usize),
+    /// A request to wait in a group's lock queue, for the pipeline lock with this nonce.
     Queue(u64),
-    /// The lock with this nonce asks one group for the part with this index.
+    /// A request to lock one group's keys. Holds the pipeline lock's nonce, and the group's index in that lock.
     Lock(u64, u32),
 }
 
 impl Pending {
-    /// Whether the call is a step of a blocking command. No other call is in flight as `Way::Exclusive`.
+    /// Whether the call is a step of a blocking command, the only kind of call that is in flight with exclusive access.
     pub(crate) fn is_blocking(&self) -> bool {
-        self.reach.way == Way::Exclusive
+        self.access.mode == AccessMode::Exclusive
     }
 
     /// Writes the command's reply, given its outcome.
-    pub(crate) fn answer(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
+    pub(crate) fn write_reply(&self, outcome: &Outcome<'_>, writer: &mut Writer<'_>) {
         match outcome {
-            Outcome::Applied(applied) => self.success(applied, writer),
+            Outcome::Applied(applied) => self.write_success(applied, writer),
             Outcome::Rejected(rejection) => write_failure(&Failure::Rejected(*rejection), writer),
             Outcome::Unknown(_) if is_planted(PlantedBug::UncertainInvitesRetry) => {
                 write_failure(&Failure::Rejected(Rejection::TimedOut), writer);
@@ -100,11 +100,11 @@ impl Pending {
         }
     }
 
-    fn success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
+    fn write_success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
         match (self.shape, applied.effect) {
             (
                 Shape::Ok
-                | Shape::Queued
+                | Shape::Partial
                 | Shape::Step { .. }
                 | Shape::Watcher
                 | Shape::Sequenced(_),

@@ -8,55 +8,55 @@ use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::{Reader, Token};
 
-use super::blocked::{Blocked, Wait};
+use super::blocked::{BlockedCommand, GroupWait};
 use super::pending::Pending;
-use super::wait_across::WaitAcross;
+use super::wait_across::MultiWait;
 use crate::protocol::{Rope, Shared};
 
 /// Roughly the most bytes of elements that one call pushes back.
-const PUSH_BYTES: usize = 512 << 10;
+const PUSH_BACK_BYTES_MAX: usize = 512 << 10;
 
 /// A connection's state of blocking commands.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct BlockingState {
     /// The blocking command that waits in one group.
-    pub(crate) blocked: Option<Box<Blocked>>,
-    /// The blocking command that waits at the gateway for keys of several groups. `blocked` is then one of its tries.
-    pub(crate) across: Option<Box<WaitAcross>>,
-    /// The replies with popped elements that the socket has not taken, oldest first.
-    pub(crate) undelivered: VecDeque<(Popped, Pending)>,
+    pub(crate) blocked: Option<Box<BlockedCommand>>,
+    /// The blocking command that waits at the gateway for keys of several groups. `blocked` is then one of its attempts.
+    pub(crate) cross_group: Option<Box<MultiWait>>,
+    /// The replies with popped elements that are not written to the socket yet, oldest first.
+    pub(crate) undelivered: VecDeque<(PopReply, Pending)>,
     /// The client's input has ended, and it was probed for whether it still reads (`blocking/handover.rs`).
     pub(crate) is_probed: bool,
     /// The slot that the client's last pop across groups took from, if that was a transaction. The next pop tries it first.
-    pub(crate) last_source: Option<Slot>,
+    pub(crate) last_pop_slot: Option<Slot>,
 }
 
 /// The reply to a blocking command, until it is written to the client or its elements are pushed back.
 #[derive(Debug)]
-pub(crate) struct Popped {
-    pub(crate) wait: Wait,
+pub(crate) struct PopReply {
+    pub(crate) wait: GroupWait,
     /// The encoded reply; empty if the gateway has not seen it.
     pub(crate) reply: Shared,
     /// Whether the group has a record of the wait, which holds the reply if there is one.
-    pub(crate) is_kept: bool,
+    pub(crate) is_recorded: bool,
 }
 
-impl Popped {
+impl PopReply {
     /// The slot of the key that the command has popped from, if any.
-    pub(crate) fn source(&self) -> Option<Slot> {
-        texts_of(&self.reply).first().map(|key| Slot::of_key(key))
+    pub(crate) fn source_slot(&self) -> Option<Slot> {
+        reply_strings(&self.reply).first().map(|key| Slot::of_key(key))
     }
 
-    /// The calls that undo a pop, last first. There are none under `ONCE`, which remembers the reply for a repeat, and
-    /// none for a move, whose element is safe in its destination.
-    pub(crate) fn pushes(&self) -> Vec<(Slot, Rope)> {
+    /// Returns the calls that undo a pop, last first. A move needs none, because its element is safe in the
+    /// destination. Nor does a pop under `ONCE`, whose reply is stored for a retry.
+    pub(crate) fn undo_calls(&self) -> Vec<(Slot, Rope)> {
         let call = arguments_of(&self.wait.command).expect("the gateway wrote it");
         let (scope, args) = Scope::default().enter(&call);
         let is_right = || {
             let keys = usize::try_from(decimal::read(args[2])?).ok()?;
             Some(args.get(3 + keys)?.eq_ignore_ascii_case(b"RIGHT"))
         };
-        let (name, option): (&[u8], Option<&[u8]>) = match Command::of_call(args[0]).map(|it| it.id)
+        let (name, option): (&[u8], Option<&[u8]>) = match Command::by_call(args[0]).map(|it| it.id)
         {
             Some(Id::BRPOP) => (b"RPUSH", None),
             Some(Id::BLMPOP) if is_right() == Some(true) => (b"RPUSH", None),
@@ -65,19 +65,19 @@ impl Popped {
             Some(Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP) => (b"ZADD", Some(b"NX")),
             _ => return Vec::new(),
         };
-        let texts = texts_of(&self.reply);
+        let texts = reply_strings(&self.reply);
         let Some((&key, texts)) = texts.split_first() else { return Vec::new() };
         let mut bytes = 0;
         let elements: Vec<_> = texts.chunks(if option.is_some() { 2 } else { 1 }).collect();
         let parts = elements.chunk_by(|element, _| {
             bytes += element[0].len() + 32;
-            bytes = if bytes < PUSH_BYTES { bytes } else { 0 };
+            bytes = if bytes < PUSH_BACK_BYTES_MAX { bytes } else { 0 };
             bytes > 0
         });
         let push = |part: &[&[&[u8]]]| {
             let head = call_of([name, key].into_iter().chain(option));
             let mut call = Rope::from(Scope::of(scope.database).around(&head));
-            // Backwards, the last element that was popped comes first, and each score before its member.
+            // Iterate in reverse, so that the last popped element comes first, and each score precedes its member.
             for word in part.iter().flat_map(|it| it.iter()).rev() {
                 call.push_length(word.len());
                 call.push(self.reply.share(word));
@@ -89,7 +89,7 @@ impl Popped {
 }
 
 /// All strings and scores of a reply.
-fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
+fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
     let mut reader = Reader::new(reply);
     let text = |token| match token {
         Token::Bulk(text) | Token::Double(text) => Some(text),

@@ -1,11 +1,11 @@
-//! What a connection is sent unasked: Pub/Sub messages and invalidations.
+//! Out-of-band output of a connection: Pub/Sub messages and invalidations.
 
 use std::collections::BTreeSet;
 
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::state::Connection;
-use super::tracking::{Redirect, Stale, write_invalidation};
+use super::tracking::{Redirect, StaleKeys, write_invalidation};
 
 impl Connection {
     /// Whether the client tracks keys with `BCAST`, and so gets invalidations of keys that it has not read.
@@ -14,19 +14,19 @@ impl Connection {
     }
 
     /// Whether the client gets output that other clients cause, which cannot be slowed down.
-    pub(crate) fn hears_others(&self) -> bool {
-        self.modes.monitors || self.is_broadcast() || self.subscriber.is_some()
+    pub(crate) fn receives_pushes(&self) -> bool {
+        self.modes.is_monitor || self.is_broadcast() || self.subscriber.is_some()
     }
 
-    /// Invalidates these keys for the client, or all if `None`. Keys that it is reading are invalidated behind the replies.
+    /// Invalidates these keys for the client, or all if `None`. Keys that it is reading are invalidated after the replies.
     pub(crate) fn mark_stale(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
             tracking.is_all_stale = !tracking.reads.is_empty();
-            tracking.script.iter_mut().for_each(|changed| changed.is_any = true);
+            tracking.changed_during_script.iter_mut().for_each(|changed| changed.is_all = true);
             return self.invalidate(None);
         };
-        tracking.stale.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));
+        tracking.stale_keys.extend(keys.extract_if(.., |key| tracking.reads.contains(key)));
         self.invalidate(Some(keys));
     }
 
@@ -34,18 +34,18 @@ impl Connection {
     pub(crate) fn end_reads(&mut self) {
         let Some(tracking) = &mut self.tracking else { return };
         tracking.reads.clear();
-        let stale = std::mem::take(&mut tracking.stale);
+        let stale = std::mem::take(&mut tracking.stale_keys);
         let is_all = std::mem::take(&mut tracking.is_all_stale);
         self.invalidate((!is_all).then_some(stale));
     }
 
-    /// Writes an invalidation. It may pass awaited replies, but not land inside an `EXEC` that is answered piece by piece.
-    fn invalidate(&mut self, stale: Stale) {
+    /// Writes an invalidation. It may overtake pending replies, but must not split an `EXEC` reply that is partly written.
+    fn invalidate(&mut self, stale: StaleKeys) {
         if stale.as_ref().is_some_and(BTreeSet::is_empty) {
             return;
         }
         if let Some(redirection) = self.redirection_mut() {
-            redirection.owed.push(stale);
+            redirection.pending.push(stale);
         } else if self.replies.protocol == Protocol::Resp3 {
             let replies = &mut self.replies;
             let out =
@@ -64,7 +64,7 @@ impl Connection {
         tracking.redirection.as_ref().map_or(0, |redirection| redirection.target.cast_signed())
     }
 
-    /// Sends a message that is no reply. It waits for the commands in flight, whose replies may be part of an `EXEC`'s.
+    /// Sends a push message. It waits for the commands in flight, whose replies may be part of an `EXEC` reply.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         let out = if self.maybe_release_pushes() {
             &mut self.replies.out
@@ -82,29 +82,29 @@ impl Connection {
         });
     }
 
-    /// Sends the messages that have waited, if messages may be sent now. Returns whether they may.
+    /// Sends the buffered push messages if that is allowed now, and returns whether it is.
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {
         let may = self.multi.exec.is_none()
-            && (self.burst.in_flight == 0 || self.waiting.blocked.is_some());
+            && (self.burst.in_flight == 0 || self.blocking.blocked.is_some());
         if may && !self.replies.pushes.is_empty() {
             self.replies.out.extend(std::mem::take(&mut self.replies.pushes));
         }
         may
     }
 
-    pub(crate) const fn untaken(&self) -> u64 {
-        (self.replies.pushes.len() + self.replies.untaken()) as u64
+    pub(crate) const fn unread_bytes(&self) -> u64 {
+        (self.replies.pushes.len() + self.replies.unread_bytes()) as u64
     }
 
-    /// The number of the client's subscriptions, by `Kind`.
+    /// The number of the client's subscriptions, by `SettingKind`.
     pub(crate) fn subscriptions(&self) -> [usize; 3] {
         self.subscriber.as_ref().map_or([0; 3], |own| own.names.each_ref().map(BTreeSet::len))
     }
 
     /// Whether the client has subscribed in RESP2, where replies could not be told apart from messages.
     #[inline]
-    pub(crate) fn only_listens(&self) -> bool {
+    pub(crate) fn is_push_only(&self) -> bool {
         self.subscriber.is_some() && self.replies.protocol == Protocol::Resp2
     }
 }

@@ -1,4 +1,5 @@
-//! A connection's commands that count as in flight, but are not on their way to a group. They leave in the client's order.
+//! A connection's commands that count as in flight, but still wait to be sent to a group. They are sent in the client's
+//! order.
 //!
 //! | A command is here because | It is sent by |
 //! |---|---|
@@ -6,10 +7,10 @@
 //! | its group has stopped its chain at an earlier command: a slot was locked or had left, or a script needed another group | `context/resending.rs`, once that command has its reply |
 //! | the log has refused it together with a logged read | `context/resending.rs`, outside the log (`logged_reads`) |
 //!
-//! **Window.** Commands leave in rounds. A round has at most twice as many as got through in the last one, so a burst that is
-//! stopped at every command still costs linear time.
+//! **Window.** Commands are sent in rounds. A round has at most twice as many as got through in the last one, so a
+//! burst that is stopped at every command still costs linear time.
 //!
-//! **Outages.** Once a command has waited for its group or its slot in vain, the queued commands for that group or slot
+//! **Outages.** Once a command has timed out waiting for its group or slot, the queued commands for that group or slot
 //! get its error. Otherwise each of them would wait as long again.
 
 use std::collections::VecDeque;
@@ -18,43 +19,43 @@ use std::ops::Range;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::core::Parked;
 use sunstar_client::{Doubt, Outcome, Rejection};
-use sunstar_kv::{KeyLock, LockMode, lock_of, named_keys};
+use sunstar_kv::{KeyLock, LockMode, lock_for_key, named_keys};
 
 use super::pending::Pending;
 use crate::node::View;
-use crate::plan::Way;
+use crate::plan::AccessMode;
 
-/// The most commands that are in flight at once, and so the largest window.
-pub(crate) const BURST_MAX: usize = 1_024;
+/// The maximum number of a connection's commands in flight, and so the largest send window.
+pub(crate) const IN_FLIGHT_COMMANDS_MAX: usize = 1_024;
 
-/// The smallest window: the number of commands that may always go in one round.
+/// The smallest send window: the number of commands that may always be sent in one round.
 pub(crate) const WINDOW_MIN: usize = 8;
 
-/// Roughly the most bytes of calls in one round.
-const WINDOW_BYTES: usize = 1 << 20;
+/// The approximate limit on the bytes of calls that are sent in one round.
+const SEND_WINDOW_BYTES: usize = 1 << 20;
 
-/// A command that fails after at least this time has waited for its group. One that fails sooner holds nobody up.
-const OUTAGE_MIN: Micros = Micros::from_secs(1);
+/// The minimum wait after which a failure counts as a group outage. Quicker failures do not delay later commands.
+const OUTAGE_DURATION_MIN: Micros = Micros::from_secs(1);
 
 /// The most keys that a command locks one by one. A command with more locks its whole slot.
-const KEYS_MAX: usize = 1_024;
+const KEY_LOCKS_MAX: usize = 1_024;
 
 #[derive(Debug)]
 pub(crate) struct Queue {
     /// The queued commands, in the order in which the client sent them.
     commands: VecDeque<Queued>,
-    /// The calls of a locked batch, one behind the other.
+    /// The concatenated calls of the commands that are sent under key locks.
     calls: Vec<u8>,
     /// The locks that the calls need. Reads lock like writes, because a key may have expired by the time that it is read.
-    keys: Vec<KeyLock>,
-    /// The most commands of the next round.
+    locks: Vec<KeyLock>,
+    /// The maximum number of commands to send in the next round.
     window: usize,
     /// When the last round began.
     sent_at: Time,
-    /// How many commands the last round has tried, and how many of them have not got through.
+    /// The number of commands attempted in the last round; `stopped` counts those that did not run.
     tried: usize,
-    stopped: usize,
-    /// The slot and the error of a command that has waited for its group in vain since the last round began.
+    skipped: usize,
+    /// The slot and error of a command that timed out waiting for its group since the last round began.
     outage: Option<(Slot, Rejection)>,
 }
 
@@ -63,17 +64,17 @@ pub(crate) struct Queued {
     pub(crate) pending: Pending,
     pub(crate) slot: Slot,
     pub(crate) reason: Reason,
-    /// The command's ranges in the queue's `calls` and `keys`. Both are empty unless it is part of a locked batch.
+    /// The command's ranges in the queue's `calls` and `locks`. Both are empty unless it is part of a locked batch.
     call: Range<usize>,
-    keys: Range<usize>,
+    locks: Range<usize>,
 }
 
 /// Why a command is in the queue.
 #[derive(Debug)]
 pub(crate) enum Reason {
-    /// The command is part of a locked batch. A read that `may_log` can travel with the batch's writes.
-    Locked { may_log: bool },
-    /// The command has not run, because an earlier command of its chain could not.
+    /// The command's pipeline locks its keys to stay ordered. The flag lets a read go through the log with the writes.
+    Locked { may_log_read: bool },
+    /// The command has not run, because its group stopped at an earlier command in the same frame.
     Parked(Parked),
     /// The log has refused the command's frame with this error, which the client gets unless the command can be repeated.
     Refused(Rejection),
@@ -81,8 +82,17 @@ pub(crate) enum Reason {
 
 impl Default for Queue {
     fn default() -> Self {
-        let (commands, calls, keys, sent_at, tried, stopped, outage) = Default::default();
-        Self { commands, calls, keys, window: BURST_MAX, sent_at, tried, stopped, outage }
+        let (commands, calls, locks, sent_at, tried, skipped, outage) = Default::default();
+        Self {
+            commands,
+            calls,
+            locks,
+            window: IN_FLIGHT_COMMANDS_MAX,
+            sent_at,
+            tried,
+            skipped,
+            outage,
+        }
     }
 }
 
@@ -91,37 +101,37 @@ impl Queue {
     pub(super) fn push(
         &mut self,
         pending: Pending,
-        may_log: bool,
+        may_log_read: bool,
         slot: Slot,
         key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        let (start, first) = (self.calls.len(), self.keys.len());
+        let (start, first) = (self.calls.len(), self.locks.len());
         write(&mut self.calls);
         if let Some(key) = key {
-            self.keys.push(lock_of(slot, key, LockMode::Exclusive));
-        } else if named_keys(&self.calls[start..], &mut self.keys)
-            && (1..=KEYS_MAX).contains(&(self.keys.len() - first))
+            self.locks.push(lock_for_key(slot, key, LockMode::Exclusive));
+        } else if named_keys(&self.calls[start..], &mut self.locks)
+            && (1..=KEY_LOCKS_MAX).contains(&(self.locks.len() - first))
         {
-            self.keys[first..].iter_mut().for_each(|key| *key = key.exclusive());
+            self.locks[first..].iter_mut().for_each(|key| *key = key.exclusive());
         } else {
-            self.keys.splice(first.., [KeyLock::of_slot(slot, LockMode::Exclusive)]);
+            self.locks.splice(first.., [KeyLock::of_slot(slot, LockMode::Exclusive)]);
         }
-        let (call, keys) = (start..self.calls.len(), first..self.keys.len());
+        let (call, locks) = (start..self.calls.len(), first..self.locks.len());
         self.commands.push_back(Queued {
             pending,
             slot,
-            reason: Reason::Locked { may_log },
+            reason: Reason::Locked { may_log_read },
             call,
-            keys,
+            locks,
         });
     }
 
-    /// Takes back a command that was sent and has not run, at its place in the client's order.
-    pub(crate) fn put_back(&mut self, pending: Pending, slot: Slot, reason: Reason) {
-        let at = self.commands.partition_point(|it| it.pending.place < pending.place);
-        self.commands.insert(at, Queued { pending, slot, reason, call: 0..0, keys: 0..0 });
-        self.stopped += 1;
+    /// Requeues a command that was sent but did not run, preserving the client's order.
+    pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: Reason) {
+        let at = self.commands.partition_point(|it| it.pending.index < pending.index);
+        self.commands.insert(at, Queued { pending, slot, reason, call: 0..0, locks: 0..0 });
+        self.skipped += 1;
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -153,48 +163,48 @@ impl Queue {
     }
 
     pub(crate) fn keys_of(&self, command: &Queued) -> &[KeyLock] {
-        &self.keys[command.keys.clone()]
+        &self.locks[command.locks.clone()]
     }
 
-    /// The first commands, as far as they may go in one round.
+    /// Returns the leading commands that fit in one round.
     pub(crate) fn window(&mut self) -> &[Queued] {
         let commands = self.commands.make_contiguous();
-        let end = commands.first().map_or(0, |first| first.call.start) + WINDOW_BYTES;
+        let end = commands.first().map_or(0, |first| first.call.start) + SEND_WINDOW_BYTES;
         &commands[..commands.partition_point(|it| it.call.start < end).min(self.window)]
     }
 
-    /// Notes that the commands of a round are being sent.
+    /// Records the time at which a round of commands is sent.
     pub(crate) const fn begin_round(&mut self, now: Time) {
         self.sent_at = now;
     }
 
-    /// Notes that the current round tries `tried` commands, of which `stopped` are already known not to get through.
-    pub(crate) const fn note_tried(&mut self, tried: usize, stopped: usize) {
-        (self.tried, self.stopped) = (tried, stopped);
+    /// Records that the current round attempts `tried` commands, of which `stopped` are already known not to run.
+    pub(crate) const fn record_attempts(&mut self, tried: usize, stopped: usize) {
+        (self.tried, self.skipped) = (tried, stopped);
     }
 
-    /// Notes an outage if a call of one of the connection's commands has failed after a long wait.
-    pub(super) fn note_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
+    /// Records an outage if one of the connection's commands has failed after a long wait.
+    pub(super) fn record_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
         let rejection = match *outcome {
             Outcome::Rejected(rejection) if is_outage(rejection) => rejection,
             Outcome::Unknown(Doubt::TimedOut) => Rejection::TimedOut,
             _ => return,
         };
-        if now.since(self.sent_at.max(pending.began)) >= OUTAGE_MIN {
-            self.outage = pending.reach.target.map(|slot| (slot, rejection));
+        if now.since(self.sent_at.max(pending.start)) >= OUTAGE_DURATION_MIN {
+            self.outage = pending.access.target.map(|slot| (slot, rejection));
         }
     }
 
-    /// Ends a round: adapts the window, and takes out the commands that an outage would stop, with their errors.
+    /// Ends a round of sending: adapts the send window, and removes and returns the commands that fail due to an outage.
     pub(crate) fn end_round(&mut self, view: &View) -> Vec<(Queued, Rejection)> {
-        let (tried, stopped) = (std::mem::take(&mut self.tried), std::mem::take(&mut self.stopped));
+        let (tried, stopped) = (std::mem::take(&mut self.tried), std::mem::take(&mut self.skipped));
         if tried > 0 {
             let passed = if stopped == 0 { self.window } else { tried.saturating_sub(stopped) };
-            self.window = (2 * passed).clamp(WINDOW_MIN, BURST_MAX);
+            self.window = (2 * passed).clamp(WINDOW_MIN, IN_FLIGHT_COMMANDS_MAX);
         }
         let Some((slot, rejection)) = self.outage.take() else { return Vec::new() };
         let is_hit = |it: &Queued| match (&it.reason, rejection) {
-            // A refused command is repeated on another path than the one that has failed.
+            // A command that the log rejected is retried on a different path, so the outage may not affect it.
             (Reason::Refused(_), _) => false,
             (_, Rejection::SlotMoving) => it.slot == slot,
             _ => view.group_of(it.slot) == view.group_of(slot),
@@ -206,8 +216,12 @@ impl Queue {
 
     /// Panics if the queued commands are out of order, or if those of a locked batch are mixed with others.
     pub(super) fn check_invariants(&self, is_locked: bool) {
-        assert!((WINDOW_MIN..=BURST_MAX).contains(&self.window), "a window of {}", self.window);
-        let places: Vec<_> = self.iter().map(|it| it.pending.place).collect();
+        assert!(
+            (WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&self.window),
+            "a window of {}",
+            self.window
+        );
+        let places: Vec<_> = self.iter().map(|it| it.pending.index).collect();
         assert!(places.is_sorted_by(|a, b| a < b), "queued commands are out of order: {places:?}");
         for command in self.iter() {
             let is_batched = matches!(command.reason, Reason::Locked { .. });
@@ -219,11 +233,11 @@ impl Queue {
 
 impl Queued {
     pub(crate) fn reads(&self) -> bool {
-        self.pending.reach.way == Way::Read
+        self.pending.access.mode == AccessMode::Read
     }
 }
 
-/// Whether a call has waited for its group or its slot until its deadline.
+/// Whether a rejection means that the group or slot was unavailable until the call's deadline.
 pub(crate) const fn is_outage(rejection: Rejection) -> bool {
     matches!(
         rejection,

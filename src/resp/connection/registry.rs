@@ -13,14 +13,14 @@ use super::state::Connection;
 /// A core's connections. Each command looks its connection up several times, hence a hash map. Listing them is rare.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    /// The connections by ID; `None` while one is taken out.
+    /// The connections by ID; `None` between `take_out` and `put_back`.
     by_id: Map<ConnectionId, Option<Box<Connection>>>,
     /// The keys of `by_id`, for a deterministic order.
     ids: BTreeSet<ConnectionId>,
     /// How many connections the core has accepted so far.
-    pub(crate) accepted: u64,
+    pub(crate) total_accepted: u64,
     /// How many connections have lost their client, and are kept until their commands in flight end.
-    pub(crate) gone: usize,
+    pub(crate) disconnected: usize,
 }
 
 impl Connections {
@@ -41,7 +41,7 @@ impl Connections {
 
     /// How many connections still have a client.
     pub(crate) fn clients(&self) -> usize {
-        self.len() - self.gone
+        self.len() - self.disconnected
     }
 
     pub(crate) fn get(&self, id: ConnectionId) -> Option<&Connection> {
@@ -52,7 +52,7 @@ impl Connections {
         self.by_id.get_mut(&id)?.as_deref_mut()
     }
 
-    /// The queue of a connection that has a locked batch in flight.
+    /// Returns the command queue of a connection whose pipeline is being ordered by key locks.
     pub(crate) fn queue_of(&mut self, id: ConnectionId) -> &mut Queue {
         let state = self.get_mut(id).expect("a connection stays while commands are in flight");
         state.burst.queue.as_mut().expect("a queue stays until its burst ends")
@@ -60,10 +60,10 @@ impl Connections {
 
     /// Reports a failed call to its connection's queue, whose commands may need the same group.
     #[cold]
-    pub(crate) fn note_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
+    pub(crate) fn record_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
         if let Some(queue) = self.get_mut(pending.connection).and_then(|it| it.burst.queue.as_mut())
         {
-            queue.note_failure(pending, outcome, now);
+            queue.record_failure(pending, outcome, now);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Keeps replies in the order of their commands, whichever has its outcome first.
+//! Keeps replies in the order of their commands, whichever command completes first.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,10 +6,10 @@ use sunstar_base::Time;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use super::long_reply::LongReply;
-use super::withheld::Withheld;
+use super::withheld::ChunkedOutput;
 
 /// The most bytes of replies that a client may leave unread before its commands wait, unless a higher limit is set.
-pub const REPLIES_MAX: usize = 1 << 20;
+pub const UNREAD_MAX: usize = 1 << 20;
 
 /// The mode of `CLIENT REPLY`: whether replies are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,51 +29,49 @@ pub(crate) struct Replies {
     pub(crate) mode: ReplyMode,
     /// The client has just sent `CLIENT REPLY SKIP`, so the next command's reply is not sent.
     pub(crate) skips_next: bool,
-    /// The replies from the first awaited one on, with `None` for each that is awaited. Empty if all are answered.
+    /// The replies from the first pending one on, with `None` for each pending one. Empty if all commands are answered.
     queue: VecDeque<Option<Vec<u8>>>,
-    /// The place of the queue's first reply; places are numbered from 0.
-    first: u64,
+    /// The position of the queue's first reply among all of the connection's replies, counted from 0.
+    first_position: u64,
     /// The size in bytes of the replies in `queue`.
     pub(super) queued_bytes: usize,
-    /// Long replies by their places, for which the queue holds no bytes.
-    long: BTreeMap<u64, LongReply>,
-    /// The output that is sent first, in parts.
-    pub(crate) withheld: Withheld,
-    /// The output that is ready for the socket, and is sent after `withheld`.
+    /// Long replies by position. Their entries in `queue` are empty.
+    long_replies: BTreeMap<u64, LongReply>,
+    /// The output that is sent in chunks, ahead of the bytes in `out`.
+    pub(crate) chunked: ChunkedOutput,
+    /// The output that is ready for the socket, and is sent after `chunked`.
     pub(crate) out: Vec<u8>,
-    /// Messages that wait for the commands in flight.
+    /// Push messages that are buffered until the commands in flight complete.
     pub(super) pushes: Vec<u8>,
-    /// How many bytes were given to the socket and are not taken by the client.
-    pub(crate) unsent: usize,
-    /// When the client last took any output, or had none left to take.
-    pub(crate) taken_at: Time,
-    /// Since when the untaken output exceeds the soft `client-output-buffer-limit`.
+    /// The bytes that were handed to the driver and that the socket has not accepted yet.
+    pub(crate) unsent_bytes: usize,
+    /// When the client last read any output, or had none left to read.
+    pub(crate) last_read_at: Time,
+    /// When the unread output first exceeded the soft `client-output-buffer-limit`.
     pub(crate) slow_since: Option<Time>,
-    /// The next command waits until the client has taken some replies.
+    /// Whether the next command must wait until the client has read some replies.
     pub(crate) is_full: bool,
-    /// The code of the error that was just answered.
-    pub(crate) failure: Option<String>,
+    /// The error code of the reply that was just written, if it was an error.
+    pub(crate) error_code: Option<String>,
 }
 
 impl Replies {
-    /// Whether every command has its reply.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn all_answered(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// The bytes of replies and messages that wait behind an awaited reply.
-    pub(super) const fn held(&self) -> usize {
+    /// The bytes of replies and push messages that are buffered behind a pending reply.
+    pub(super) const fn buffered_bytes(&self) -> usize {
         self.queued_bytes + self.pushes.len()
     }
 
-    /// Bytes that are due to the client and that it has not taken.
-    pub(crate) const fn untaken(&self) -> usize {
-        self.unsent + self.withheld.len() + self.out.len()
+    /// The bytes of output that are ready, but that the client has not read.
+    pub(crate) const fn unread_bytes(&self) -> usize {
+        self.unsent_bytes + self.chunked.len() + self.out.len()
     }
 
-    /// Whether there is something for the socket.
     pub(crate) fn has_output(&self) -> bool {
-        !self.out.is_empty() || !self.withheld.is_empty()
+        !self.out.is_empty() || !self.chunked.is_empty()
     }
 
     /// Answers the next command with a long reply.
@@ -84,7 +82,7 @@ impl Replies {
         }
     }
 
-    /// Answers the next command, behind those before it.
+    /// Writes the next command's reply, ordered after any pending ones.
     pub(super) fn write(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
         if self.mode != ReplyMode::On {
             return;
@@ -101,33 +99,33 @@ impl Replies {
 
     /// Answers the next command with an error.
     pub(crate) fn error(&mut self, text: &str) {
-        self.failure = Some(code_of(text.as_bytes()));
+        self.error_code = Some(error_code_of(text.as_bytes()));
         self.write(|writer| writer.error(text));
     }
 
-    /// Keeps a place for the next command's reply, and returns it.
+    /// Reserves and returns the position of the next command's reply.
     pub(super) fn reserve(&mut self) -> u64 {
         self.queue.push_back(None);
-        self.last_place()
+        self.last_position()
     }
 
-    pub(super) fn last_place(&self) -> u64 {
-        self.first + self.queue.len() as u64 - 1
+    pub(super) fn last_position(&self) -> u64 {
+        self.first_position + self.queue.len() as u64 - 1
     }
 
-    /// Fills a place that was kept, with nothing if `silent`. Returns how many bytes became ready to be sent.
+    /// Writes the reply for a reserved position, or nothing if `silent`. Returns how many bytes became ready to send.
     pub(super) fn fill(
         &mut self,
         place: u64,
         silent: bool,
         write: impl FnOnce(&mut Writer<'_>),
     ) -> usize {
-        let at = usize::try_from(place - self.first).expect("places are in memory");
-        let (before, untaken, mut bytes) = (self.out.len(), self.untaken(), Vec::new());
+        let at = usize::try_from(place - self.first_position).expect("places are in memory");
+        let (before, untaken, mut bytes) = (self.out.len(), self.unread_bytes(), Vec::new());
         if !silent {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
             write(&mut Writer::new(out, self.protocol));
-            self.failure = out[start..].strip_prefix(b"-").map(code_of);
+            self.error_code = out[start..].strip_prefix(b"-").map(error_code_of);
         }
         if at > 0 {
             self.queued_bytes += bytes.len();
@@ -135,36 +133,36 @@ impl Replies {
             return 0;
         }
         self.queue.pop_front();
-        self.pass_first();
+        self.advance_head();
         while let Some(Some(bytes)) = self.queue.pop_front_if(|reply| reply.is_some()) {
             self.queued_bytes -= bytes.len();
             self.out.extend_from_slice(&bytes);
-            self.pass_first();
+            self.advance_head();
         }
-        self.untaken() - untaken
+        self.unread_bytes() - untaken
     }
 
-    /// Fills a place that was kept with a long reply. Returns how many bytes became ready to be sent.
+    /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
     pub(super) fn fill_long(&mut self, place: u64, reply: LongReply) -> usize {
-        self.long.insert(place, reply);
+        self.long_replies.insert(place, reply);
         self.fill(place, true, |_| {})
     }
 
-    /// Moves past the first place, which has left the queue. If its reply is long, all later output goes behind it.
+    /// Advances past the position that was just dequeued. If its reply is long, later output is queued behind it.
     #[inline]
-    fn pass_first(&mut self) {
-        if !self.long.is_empty()
-            && let Some(reply) = self.long.remove(&self.first)
+    fn advance_head(&mut self) {
+        if !self.long_replies.is_empty()
+            && let Some(reply) = self.long_replies.remove(&self.first_position)
         {
-            self.withheld.push_bytes(std::mem::take(&mut self.out).into());
-            self.withheld.push(reply);
+            self.chunked.push_bytes(std::mem::take(&mut self.out).into());
+            self.chunked.push(reply);
         }
-        self.first += 1;
+        self.first_position += 1;
     }
 
     /// Drops all output, because the client is gone.
     pub(super) fn discard(&mut self) {
-        (self.out, self.withheld, self.long, self.unsent) = Default::default();
+        (self.out, self.chunked, self.long_replies, self.unsent_bytes) = Default::default();
     }
 
     /// Frees an empty queue that has grown beyond `capacity`, and returns whether it did.
@@ -178,7 +176,7 @@ impl Replies {
 }
 
 /// The first word of an error.
-fn code_of(error: &[u8]) -> String {
+fn error_code_of(error: &[u8]) -> String {
     let word = error.split(u8::is_ascii_whitespace).next().unwrap_or_default();
     String::from_utf8_lossy(word).into_owned()
 }

@@ -1,4 +1,4 @@
-//! One connection, and what a command may do with it.
+//! The state of one connection, and the methods with which commands start and reply.
 
 use sunstar_acl::{DEFAULT_USER, Login};
 
@@ -7,26 +7,27 @@ use sunstar_commands::Command;
 use sunstar_wire::pubsub::{Audience, Batch};
 use sunstar_wire::resp::{Protocol, Writer};
 
-use super::burst::Burst;
+use super::burst::PipelineBatch;
 use super::client::{Auth, Client, Modes};
 use super::input::{Input, SHORT_MAX};
-use super::logged_reads::Fallback;
-use super::long_reply::{AT_ONCE_MAX, LongReply};
-use super::pending::{Awaited, HeldMessage, Pending, Shape};
-use super::popped::Waiting;
+use super::logged_reads::RetryState;
+use super::long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
+use super::pending::{Deferred, HeldMessage, Pending, Shape};
+use super::popped::BlockingState;
 use super::prefetch::Prefetch;
 use super::replies::{Replies, ReplyMode};
 use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::node::Mode;
-use crate::plan::{ABORTED, Company, ExecCall, ExecReply, Multi, Plan, Reach, Traits, Way};
+use crate::plan::{ABORTED, Access, AccessMode, ExecCall, ExecReply, Multi, Plan, Routing, Traits};
 use crate::protocol::{
-    Answered, Args, Failure, Rope, Unresolved, Verdict, elements_in, write_encoded, write_failure,
+    Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
+    write_failure,
 };
 use crate::scripts::KnownLibraries;
 
 /// The smallest change, in bytes, of a connection's memory that is reported to the driver.
-const HELD_STEP: usize = 16 << 10;
+const MEMORY_REPORT_STEP: usize = 16 << 10;
 
 /// One client's connection.
 #[derive(Debug)]
@@ -36,59 +37,59 @@ pub(crate) struct Connection {
     pub(crate) auth: Auth,
     pub(crate) modes: Modes,
     pub(crate) input: Input,
-    pub(crate) burst: Burst,
+    pub(crate) burst: PipelineBatch,
     pub(crate) replies: Replies,
     pub(crate) multi: Multi,
-    pub(crate) waiting: Waiting,
+    pub(crate) blocking: BlockingState,
     /// Present while the client has `CLIENT TRACKING` on.
     pub(crate) tracking: Option<Box<Tracking>>,
     pub(crate) subscriber: Option<Box<Subscriber>>,
-    /// The function libraries as the connection knows them, once it has used functions.
+    /// The connection's snapshot of the function libraries, once it has used functions.
     pub(crate) libraries: Option<KnownLibraries>,
-    /// What was fetched for the current command so far, if it is executed more than once.
+    /// The data fetched so far for the current command, if that command runs in several passes.
     pub(crate) prefetch: Option<Box<Prefetch>>,
     /// The command that the connection is executing, or has executed last.
-    pub(crate) last: Option<&'static Command>,
-    /// The connection's next command is postponed, by `CLIENT PAUSE` or until something that it needs has come.
+    pub(crate) last_command: Option<&'static Command>,
+    /// Whether the next command is postponed, by `CLIENT PAUSE` or until a prerequisite is available.
     pub(crate) is_postponed: bool,
-    /// Nothing is executed any more, and the connection is closed once all is answered.
+    /// No further commands are executed, and the connection closes once all replies are sent.
     pub(crate) is_closing: bool,
-    /// The client has left while commands were in flight.
-    pub(crate) is_gone: bool,
-    /// How many bytes of the connection's backlog and withheld output were copied in this turn.
-    pub(crate) moved_bytes: usize,
+    /// The client has disconnected while commands were in flight.
+    pub(crate) is_closed: bool,
+    /// The bytes of input backlog and chunked output that were copied in this event-loop turn.
+    pub(crate) copied_bytes: usize,
     /// The connection's memory in bytes, as it was last reported to the driver.
-    reported_held: usize,
+    reported_memory: usize,
 }
 
 impl Connection {
     pub(crate) fn new(id: ConnectionId, client: Client, login: Option<Login>) -> Self {
         Self {
             id,
-            auth: Auth { login, reset_at: client.since, blocked_since: None },
+            auth: Auth { login, login_wait_start: client.connected_at, blocked_since: None },
             client,
             modes: Modes::default(),
             input: Input::default(),
-            burst: Burst::default(),
+            burst: PipelineBatch::default(),
             replies: Replies::default(),
             multi: Multi::default(),
-            waiting: Waiting::default(),
+            blocking: BlockingState::default(),
             tracking: None,
             subscriber: None,
             libraries: None,
             prefetch: None,
-            last: None,
+            last_command: None,
             is_postponed: false,
             is_closing: false,
-            is_gone: false,
-            moved_bytes: 0,
-            reported_held: 0,
+            is_closed: false,
+            copied_bytes: 0,
+            reported_memory: 0,
         }
     }
 
     /// The command that is being executed.
-    pub(crate) const fn called(&self) -> &'static Command {
-        self.last.expect("a command is being executed")
+    pub(crate) const fn command(&self) -> &'static Command {
+        self.last_command.expect("a command is being executed")
     }
 
     /// The mode of the listener that accepted the connection.
@@ -102,11 +103,11 @@ impl Connection {
     }
 
     /// The connection's user and address, for the audit log.
-    pub(crate) fn author(&self) -> String {
+    pub(crate) fn audit_identity(&self) -> String {
         self.auth.login.as_ref().expect("administration needs a login").author(self.client.address)
     }
 
-    /// Restores what every connection begins with, for `RESET`.
+    /// Restores the connection's initial state, for `RESET`.
     pub(crate) fn reset(&mut self) {
         (self.replies.protocol, self.replies.mode) = (Protocol::Resp2, ReplyMode::On);
         self.client.name.clear();
@@ -116,35 +117,39 @@ impl Connection {
     }
 
     /// Roughly how many bytes of memory the connection takes.
-    pub(crate) fn held(&self) -> usize {
-        let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.held());
-        let long = self.input.long.as_ref().map_or(0, |long| long.held());
+    pub(crate) fn memory_usage(&self) -> usize {
+        let queued = self.multi.queued.as_ref().map_or(0, |transaction| transaction.size());
+        let long = self.input.long_command.as_ref().map_or(0, |long| long.memory_usage());
         let output =
-            self.replies.out.capacity() + self.replies.unsent + self.replies.withheld.len();
-        output + self.held_beside() + (queued + self.input.ahead()).saturating_sub(SHORT_MAX) + long
+            self.replies.out.capacity() + self.replies.unsent_bytes + self.replies.chunked.len();
+        output
+            + self.unbudgeted_memory()
+            + (queued + self.input.backlog()).saturating_sub(SHORT_MAX)
+            + long
     }
 
-    /// Bytes of commands, and of replies that wait for their turn, as far as the budget does not count them.
-    fn held_beside(&self) -> usize {
-        let queued = self.multi.queued.as_ref().map_or(0, |it| it.held().min(SHORT_MAX));
+    /// The bytes of buffered commands, replies and subscriptions that the memory budget does not count.
+    fn unbudgeted_memory(&self) -> usize {
+        let queued = self.multi.queued.as_ref().map_or(0, |it| it.size().min(SHORT_MAX));
         let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.bytes);
-        let commands = self.input.query.capacity() + queued + self.burst.logged_reads.held();
-        commands + self.replies.held() + subscriptions
+        let commands =
+            self.input.query.capacity() + queued + self.burst.logged_reads.memory_usage();
+        commands + self.replies.buffered_bytes() + subscriptions
     }
 
-    /// The connection's memory in bytes beside the socket's, if it has changed by [`HELD_STEP`] since the last report.
-    pub(crate) fn take_held(&mut self) -> Option<usize> {
-        let held = self.held_beside();
-        if held.abs_diff(self.reported_held) < HELD_STEP {
+    /// Returns the connection's unbudgeted memory, if it has changed by `MEMORY_REPORT_STEP` since the last report.
+    pub(crate) fn take_memory_report(&mut self) -> Option<usize> {
+        let held = self.unbudgeted_memory();
+        if held.abs_diff(self.reported_memory) < MEMORY_REPORT_STEP {
             return None;
         }
-        self.reported_held = held;
+        self.reported_memory = held;
         Some(held)
     }
 
-    /// Notes that the client is gone. Its commands in flight go on, and their replies are dropped.
-    pub(crate) fn leave(&mut self) {
-        (self.is_gone, self.is_closing, self.tracking) = (true, true, None);
+    /// Marks the client as disconnected. Its commands in flight continue, and their replies are dropped.
+    pub(crate) fn mark_disconnected(&mut self) {
+        (self.is_closed, self.is_closing, self.tracking) = (true, true, None);
         self.multi.exec = None;
         self.input.clear();
         self.replies.discard();
@@ -156,8 +161,8 @@ impl Connection {
         self.is_closing = true;
     }
 
-    /// Notes that no whole command is left. If none can come either, the connection is to be closed.
-    pub(crate) const fn run_dry(&mut self) {
+    /// Handles input with no complete command left. If no more input can arrive, marks the connection as closing.
+    pub(crate) const fn close_if_drained(&mut self) {
         self.is_closing |=
             self.input.has_ended && self.input.backlog.is_empty() && self.burst.in_flight == 0;
     }
@@ -165,7 +170,7 @@ impl Connection {
     /// Whether the connection's next commands have to wait for anything.
     pub(crate) const fn is_waiting(&self) -> bool {
         self.burst.in_flight > 0
-            || self.waiting.across.is_some()
+            || self.blocking.cross_group.is_some()
             || self.is_postponed
             || self.replies.is_full
             || self.is_at_barrier()
@@ -174,28 +179,27 @@ impl Connection {
     /// Whether the client waits for an element, or its next command is postponed.
     pub(crate) const fn is_blocked(&self) -> bool {
         self.is_postponed
-            || self.waiting.blocked.is_some()
-            || matches!(&self.waiting.across, Some(it) if it.has_waited)
+            || self.blocking.blocked.is_some()
+            || matches!(&self.blocking.cross_group, Some(it) if it.has_waited)
     }
 
-    /// Whether an exclusive command is in flight.
+    /// Whether a command that must run alone is in flight.
     pub(crate) const fn is_exclusive(&self) -> bool {
-        self.burst.in_flight > 0 && self.burst.reached.is_exclusive()
+        self.burst.in_flight > 0 && self.burst.accessed.is_exclusive()
     }
 
-    /// Lets no command join the one that was just begun.
+    /// Prevents further commands from starting until the one that was just started completes.
     pub(crate) fn make_exclusive(&mut self) {
-        self.burst.reached.add(Way::Exclusive.into());
+        self.burst.accessed.add(AccessMode::Exclusive.into());
     }
 
-    /// Whether every command has its reply.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.replies.is_settled()
+    pub(crate) fn all_answered(&self) -> bool {
+        self.replies.all_answered()
     }
 
-    /// Whether a command with this reach may join those in flight.
-    pub(crate) fn takes(&self, reach: impl Into<Reach>) -> bool {
-        self.burst.takes(reach.into())
+    /// Whether a command with this slot access may start while the current commands are in flight.
+    pub(crate) fn accepts(&self, reach: impl Into<Access>) -> bool {
+        self.burst.accepts(reach.into())
     }
 
     /// Lets planned work join the commands in flight; `None` if it has to wait for their outcomes.
@@ -206,9 +210,9 @@ impl Connection {
     }
 
     /// Aborts the open transaction, if there is one, because one of its commands was rejected.
-    pub(crate) fn spoil(&mut self) {
+    pub(crate) fn abort_multi(&mut self) {
         if let Some(transaction) = &mut self.multi.queued {
-            transaction.spoil();
+            transaction.abort();
         }
     }
 
@@ -219,11 +223,11 @@ impl Connection {
     }
 
     /// Answers the current command with a reply of any length, in the RESP3 form in which groups store it.
-    pub(crate) fn reply_stored(&mut self, reply: Rope) -> Verdict {
-        if reply.len() <= AT_ONCE_MAX {
+    pub(crate) fn reply_resp3(&mut self, reply: Rope) -> Verdict {
+        if reply.len() <= SHORT_REPLY_BYTES_MAX {
             return self.reply(|writer| reply.with_flat(|reply| write_encoded(reply, writer)));
         }
-        self.replies.write_long(LongReply::stored(reply, self.replies.protocol));
+        self.replies.write_long(LongReply::from_resp3(reply, self.replies.protocol));
         Verdict::Done
     }
 
@@ -239,34 +243,34 @@ impl Connection {
     }
 
     /// Lets the current command wait, or answers it with its failure.
-    pub(crate) fn give_up(&mut self, unresolved: Unresolved) -> Verdict {
+    pub(crate) fn wait_or_fail(&mut self, unresolved: EarlyExit) -> Verdict {
         match unresolved {
-            Unresolved::Wait => Verdict::Wait,
-            Unresolved::Failed(failure) => self.fail(&failure.to_string()),
-            Unresolved::Answered(verdict) => verdict,
+            EarlyExit::Wait => Verdict::Wait,
+            EarlyExit::Failed(failure) => self.fail(&failure.to_string()),
+            EarlyExit::Answered(verdict) => verdict,
         }
     }
 
-    /// Adds the current command to the burst, and returns the place of its reply.
+    /// Marks the current command as in flight, and returns the position of its reply.
     #[inline]
-    fn begin(&mut self, reach: impl Into<Reach>) -> u64 {
+    fn begin_command(&mut self, reach: impl Into<Access>) -> u64 {
         self.burst.add(reach.into());
         self.replies.reserve()
     }
 
-    /// Adds the current command to the burst, as one that a group executes.
+    /// Marks the current command as in flight to a group.
     #[inline]
     pub(crate) fn begin_call(
         &mut self,
         command: &'static Command,
-        reach: Reach,
+        access: Access,
         shape: Shape,
-        began: Time,
+        start: Time,
     ) -> Pending {
-        let (place, silent) = (self.begin(reach), self.replies.mode != ReplyMode::On);
+        let (index, silent) = (self.begin_command(access), self.replies.mode != ReplyMode::On);
         let (connection, offset) = (self.id, self.input.command_offset);
         let database = self.modes.database;
-        Pending { connection, place, silent, shape, command, reach, database, offset, began }
+        Pending { connection, index, silent, shape, command, access, database, offset, start }
     }
 
     /// Adds the command that was just begun to a locked batch. See [`Queue::push`](super::Queue::push).
@@ -278,124 +282,135 @@ impl Connection {
         key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
-        self.burst.company = Company::Locked;
+        self.burst.routing = Routing::Locked;
         self.burst.queue.get_or_insert_default().push(pending, may_log, slot, key, write);
-        Verdict::Begun
+        Verdict::InFlight
     }
 
-    /// Adds the current command to the burst as an exclusive one, which waits for other cores or the broker.
-    pub(crate) fn begin_alone(&mut self, began: Time) -> Awaited {
-        self.burst.add(Way::Exclusive.into());
-        self.await_reply(began)
+    /// Marks the current command as in flight and exclusive, while it waits for other cores or the Pub/Sub broker.
+    pub(crate) fn begin_exclusive(&mut self, began: Time) -> Deferred {
+        self.burst.add(AccessMode::Exclusive.into());
+        self.defer_reply(began)
     }
 
-    /// Adds the current command to the burst, as a message that is published when the rest of the burst has its replies.
+    /// Defers the current `PUBLISH` until the other commands in flight are answered.
     pub(crate) fn hold_message(
         &mut self,
         audience: Audience,
         batch: Batch,
         began: Time,
     ) -> Verdict {
-        let awaited = self.await_reply(began);
-        self.burst.messages.push(HeldMessage { awaited, audience, batch });
+        let reply = self.defer_reply(began);
+        self.burst.held_publishes.push(HeldMessage { reply, audience, batch });
         self.burst.in_flight += 1;
-        Verdict::Begun
+        Verdict::InFlight
     }
 
-    fn await_reply(&mut self, began: Time) -> Awaited {
-        let (place, silent) = (self.replies.reserve(), self.replies.mode != ReplyMode::On);
-        Awaited { connection: self.id, place, silent, called: self.called(), began }
+    fn defer_reply(&mut self, started_at: Time) -> Deferred {
+        let (position, silent) = (self.replies.reserve(), self.replies.mode != ReplyMode::On);
+        Deferred { connection: self.id, position, silent, command: self.command(), started_at }
     }
 
     /// Keeps the arguments of the command that was just begun, for the slow log.
-    pub(crate) fn note(&mut self, called: &'static Command, args: Args<'_>) {
-        self.burst.notes.add(self.replies.last_place(), called.id, args);
+    pub(crate) fn record_args(&mut self, called: &'static Command, args: Args<'_>) {
+        self.burst.logged_args.add(self.replies.last_position(), called.id, args);
     }
 
-    /// Answers a command in flight with what `write` writes. `silent`: the reply is not sent.
-    pub(crate) fn settle(&mut self, place: u64, silent: bool, write: impl FnOnce(&mut Writer<'_>)) {
-        self.burst.settle(&mut self.replies, |replies| replies.fill(place, silent, write));
+    /// Completes a command in flight; `write` produces its reply. `silent`: the reply is not sent.
+    pub(crate) fn complete(
+        &mut self,
+        place: u64,
+        silent: bool,
+        write: impl FnOnce(&mut Writer<'_>),
+    ) {
+        self.burst.complete(&mut self.replies, |replies| replies.fill(place, silent, write));
     }
 
     /// Answers a command in flight with a long reply.
-    pub(crate) fn settle_long(&mut self, place: u64, silent: bool, reply: LongReply) {
-        if silent || self.is_gone {
-            return self.settle(place, true, |_| {});
+    pub(crate) fn complete_long(&mut self, place: u64, silent: bool, reply: LongReply) {
+        if silent || self.is_closed {
+            return self.complete(place, true, |_| {});
         }
-        self.burst.settle(&mut self.replies, |replies| replies.fill_long(place, reply));
+        self.burst.complete(&mut self.replies, |replies| replies.fill_long(place, reply));
     }
 
     /// Answers a command in flight with a reply of any length, or with no bytes.
-    pub(crate) fn settle_with(&mut self, place: u64, silent: bool, reply: Option<ExecReply>) {
-        let Some(reply) = reply else { return self.settle(place, silent, |_| {}) };
+    pub(crate) fn complete_with(&mut self, place: u64, silent: bool, reply: Option<ExecReply>) {
+        let Some(reply) = reply else { return self.complete(place, silent, |_| {}) };
         match reply {
-            ExecReply::Reply(reply) if reply.len() > AT_ONCE_MAX => {
-                self.settle_long(place, silent, LongReply::stored(reply, self.replies.protocol));
+            ExecReply::Reply(reply) if reply.len() > SHORT_REPLY_BYTES_MAX => {
+                self.complete_long(
+                    place,
+                    silent,
+                    LongReply::from_resp3(reply, self.replies.protocol),
+                );
             }
-            reply => self.settle(place, silent, |writer| match reply {
-                ExecReply::Count(count) => writer.array(count),
+            reply => self.complete(place, silent, |writer| match reply {
+                ExecReply::ArrayHeader(count) => writer.array(count),
                 ExecReply::Reply(reply) => reply.with_flat(|reply| write_encoded(reply, writer)),
-                ExecReply::Nothing => writer.null_array(),
+                ExecReply::Aborted => writer.null_array(),
                 ExecReply::Error(failure) => write_failure(&failure, writer),
             }),
         }
     }
 
-    /// Keeps the bytes of the burst that has just begun, if it has logged reads.
-    pub(crate) fn keep_for_fallback(&mut self, bytes: &[u8]) {
-        if self.burst.in_flight > 0 && self.burst.reached.count(Way::LoggedRead) > 0 {
+    /// Saves the raw commands of the batch that has just started, for a retry, if it sends reads through the log.
+    pub(crate) fn save_batch_for_retry(&mut self, bytes: &[u8]) {
+        if self.burst.in_flight > 0 && self.burst.accessed.count(AccessMode::LoggedRead) > 0 {
             let (bytes, executed) = (bytes.to_vec(), Vec::with_capacity(self.burst.in_flight));
             self.burst.logged_reads.fallback =
-                Some(Box::new(Fallback { bytes, executed, ..Fallback::default() }));
+                Some(Box::new(RetryState { bytes, executed, ..RetryState::default() }));
         }
     }
 
     /// Whether the connection's blocking command has found no element, and waits for one.
     pub(crate) fn awaits_element(&self) -> bool {
-        self.waiting.blocked.as_ref().is_some_and(|it| it.has_waited)
-            || self.waiting.across.as_ref().is_some_and(|it| it.has_waited)
+        self.blocking.blocked.as_ref().is_some_and(|it| it.has_waited)
+            || self.blocking.cross_group.as_ref().is_some_and(|it| it.has_waited)
     }
 
-    /// Makes the reply of this `shape` from the outcome of a command's or a transaction's one call.
-    pub(crate) fn reply_to(&mut self, shape: Shape, outcome: Answered) -> ExecReply {
+    /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.
+    pub(crate) fn reply_to(&mut self, shape: Shape, outcome: CallResult) -> ExecReply {
         match (shape, outcome) {
-            (Shape::Queued, outcome) => self.learn_replies(outcome.map(|it| elements_in(&it))),
-            (Shape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Nothing,
+            (Shape::Partial, outcome) => {
+                self.store_exec_replies(outcome.map(|it| split_exec_reply(&it)))
+            }
+            (Shape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Aborted,
             (_, Ok(reply)) => ExecReply::Reply(reply.into()),
             (_, Err(failure)) => ExecReply::Error(failure),
         }
     }
 
-    /// Takes the outcome of the call of an `EXEC` that is answered piece by piece, and returns the next piece.
-    pub(crate) fn learn_replies(
+    /// Stores the group's replies for an `EXEC` that is answered incrementally, and returns the next part of its reply.
+    pub(crate) fn store_exec_replies(
         &mut self,
         outcome: Result<Option<Vec<Rope>>, Failure>,
     ) -> ExecReply {
-        // Nothing is left of the transaction if its client has gone, or if its call has failed before it was sent.
+        // There is no `EXEC` state if the client has disconnected, or if the call failed before it was sent.
         let Some(exec) = &mut self.multi.exec else {
-            return outcome.map_or_else(ExecReply::Error, |_| ExecReply::Nothing);
+            return outcome.map_or_else(ExecReply::Error, |_| ExecReply::Aborted);
         };
         let mut replies = match outcome {
             Ok(Some(replies)) => replies.into_iter(),
             Ok(None) => {
                 self.multi.exec = None;
-                return ExecReply::Nothing;
+                return ExecReply::Aborted;
             }
-            Err(error) if exec.is_in_doubt => {
+            Err(error) if exec.may_abort => {
                 self.multi.exec = None;
                 return ExecReply::Error(error);
             }
             Err(error) => {
-                exec.place += 1;
+                exec.answered += 1;
                 exec.calls = ExecCall::Failed(error.clone());
                 return ExecReply::Error(error);
             }
         };
-        if std::mem::take(&mut exec.is_in_doubt) {
+        if std::mem::take(&mut exec.may_abort) {
             exec.calls = ExecCall::Answered(replies);
-            return ExecReply::Count(exec.count);
+            return ExecReply::ArrayHeader(exec.count);
         }
-        exec.place += 1;
+        exec.answered += 1;
         let first = replies.next().unwrap_or_default();
         exec.calls = ExecCall::Answered(replies);
         ExecReply::Reply(first)

@@ -13,7 +13,7 @@ pub(crate) struct Subscriber {
     /// The channels and patterns that the client has subscribed to, by `Kind`.
     pub(crate) names: [BTreeSet<Vec<u8>>; 3],
     /// When the client made the first of these subscriptions.
-    pub(crate) since: Time,
+    pub(crate) subscribed_at: Time,
     /// The bytes of memory that the subscriptions take, which count as the connection's.
     pub(crate) bytes: usize,
 }
@@ -22,7 +22,7 @@ impl Subscriber {
     pub(crate) fn is_permitted(&self, user: &User) -> bool {
         Kind::ALL.into_iter().zip(&self.names).all(|(kind, names)| {
             let need = if kind == Kind::Pattern { Need::Channels } else { Need::Channel };
-            names.iter().all(|name| user.may_hear(need(name)))
+            names.iter().all(|name| user.permits_channel(need(name)))
         })
     }
 }

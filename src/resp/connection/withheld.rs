@@ -1,4 +1,4 @@
-//! Output that the socket is not given yet: long replies, and what a client that does not read has coming.
+//! Output that is handed to the socket in chunks: long replies, and the replies of a client that is not reading.
 
 use std::collections::VecDeque;
 
@@ -7,18 +7,18 @@ use sunstar_wire::resp::ReadError;
 use super::long_reply::LongReply;
 use crate::protocol::Shared;
 
-/// Roughly how many bytes a socket is given at a time.
-pub(crate) const PART_BYTES: usize = 512 << 10;
+/// The approximate size of each chunk of output.
+pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 
 /// The output that precedes a connection's other output, and is sent in parts.
 #[derive(Debug, Default)]
-pub(crate) struct Withheld {
+pub(crate) struct ChunkedOutput {
     /// The replies, each with whether the driver is to report when the socket has taken its last byte.
     replies: VecDeque<(LongReply, bool)>,
     bytes: usize,
 }
 
-impl Withheld {
+impl ChunkedOutput {
     pub(crate) fn is_empty(&self) -> bool {
         self.replies.is_empty()
     }
@@ -28,28 +28,28 @@ impl Withheld {
     }
 
     pub(crate) fn push(&mut self, reply: LongReply) {
-        self.bytes += reply.left();
+        self.bytes += reply.remaining();
         self.replies.push_back((reply, false));
     }
 
     pub(crate) fn push_bytes(&mut self, bytes: Shared) {
         if !bytes.is_empty() {
-            self.push(LongReply::encoded([bytes]));
+            self.push(LongReply::from_encoded([bytes]));
         }
     }
 
-    /// Asks for a receipt for the last byte so far.
-    pub(crate) fn want_receipt(&mut self) {
+    /// Asks the driver to report when the last byte queued so far has been written.
+    pub(crate) fn request_write_notice(&mut self) {
         self.replies.back_mut().expect("something is withheld").1 = true;
     }
 
-    /// Takes out the next part, and says whether a receipt is wanted for it.
-    pub(crate) fn take(&mut self) -> Result<(Vec<u8>, bool), ReadError> {
+    /// Removes and returns the next chunk, and whether the driver must report when it has been written.
+    pub(crate) fn next_chunk(&mut self) -> Result<(Vec<u8>, bool), ReadError> {
         let (reply, _) = self.replies.front_mut().expect("something is withheld");
-        let before = reply.left();
-        let part = reply.take(PART_BYTES)?;
-        self.bytes -= before - reply.left();
-        let ended = self.replies.pop_front_if(|(reply, _)| reply.left() == 0);
+        let before = reply.remaining();
+        let part = reply.next_chunk(CHUNK_BYTES)?;
+        self.bytes -= before - reply.remaining();
+        let ended = self.replies.pop_front_if(|(reply, _)| reply.remaining() == 0);
         Ok((part, ended.is_some_and(|(_, wants_receipt)| wants_receipt)))
     }
 }

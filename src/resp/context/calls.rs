@@ -1,4 +1,4 @@
-//! The gateway's client core, which reaches the groups.
+//! The gateway's embedded native client, which sends calls to the groups.
 
 use sunstar_base::Micros;
 use sunstar_client::Options;
@@ -7,24 +7,24 @@ use sunstar_client::core::{Core, Parked};
 use super::long_calls::LongCalls;
 use crate::connection::Pending;
 use crate::node::Settings;
-use crate::protocol::{Budget, Charge};
+use crate::protocol::{MemoryBudget, MemoryCharge};
 
-/// The client core, and the command that waits for each of its tickets.
+/// The gateway's embedded native client (*client core*), and the command that waits for each of its requests.
 #[derive(Debug)]
 pub(crate) struct Submitter {
     pub(crate) core: Core,
     /// The command that waits for each ticket; `None` if the ticket is free.
     pub(crate) pending: Vec<Option<Pending>>,
     pub(crate) free_tickets: Vec<usize>,
-    pub(crate) long: LongCalls,
-    /// The budget's charge for the long replies that the client core was last seen fetching.
-    pub(crate) fetched: Charge,
+    pub(crate) chunked: LongCalls,
+    /// The memory budget's charge for the long replies that the client core is fetching.
+    pub(crate) fetch_charge: MemoryCharge,
     /// A reused buffer for the head of a call, which the command's arguments follow.
     pub(crate) buffer: Vec<u8>,
 }
 
 impl Submitter {
-    pub(super) fn new(settings: &Settings, budget: &Budget) -> Self {
+    pub(super) fn new(settings: &Settings, budget: &MemoryBudget) -> Self {
         let options = Options {
             operation_timeout: settings.timeout,
             request_timeout: Micros(settings.timeout.0 / 2),
@@ -37,8 +37,8 @@ impl Submitter {
         core.outwait_long_calls();
         core.share_stream(false);
         core.limit_long_replies(budget.limit);
-        let (pending, free_tickets, long, fetched, buffer) = Default::default();
-        Self { core, pending, free_tickets, long, fetched, buffer }
+        let (pending, free_tickets, chunked, fetch_charge, buffer) = Default::default();
+        Self { core, pending, free_tickets, chunked, fetch_charge, buffer }
     }
 
     pub(super) fn pending_of(&mut self, command: &Parked) -> &mut Pending {

@@ -1,128 +1,129 @@
-//! How many clients there may be, how long they may be silent, and how much they may leave untaken: as Redis
-//! has it in `maxclients`, `timeout` and `client-output-buffer-limit`.
+//! Enforces Redis' `maxclients`, `timeout` and `client-output-buffer-limit`.
 //!
-//! A client that asks faster than it takes answers is not cut off where no limit says so: its next commands wait
-//! (`flow`). With a limit they are executed until it is passed, or it would mean nothing. One that is told what others do (`MONITOR`, `SUBSCRIBE`, `CLIENT TRACKING ON BCAST`) cannot be made to wait.
+//! Without an output limit, a client that reads too slowly is not disconnected: its next commands wait (`flow`). With a
+//! limit, they run until it is exceeded, or the limit would have no effect. Output that other clients cause (`MONITOR`,
+//! `SUBSCRIBE`, `CLIENT TRACKING ON BCAST`) cannot be throttled.
 
 use sunstar_base::{ConnectionId, Micros, Time};
 
-use super::cut::CutReason;
+use super::cut::DropReason;
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{Connection, PART_BYTES, REPLIES_MAX};
-use crate::node::{Class, Parameter, WITHOUT_PASSWORD};
+use crate::connection::{CHUNK_BYTES, Connection, UNREAD_MAX};
+use crate::node::{Class, NO_PASSWORD_SETTING, Parameter};
 
 /// How often clients are checked against their timeouts and limits.
 const CHECK_INTERVAL: Micros = Micros::from_secs(1);
 
 /// How long a client may take to log in. A person may be typing.
-const LOGIN_TIME: Micros = Micros::from_secs(30);
+const LOGIN_TIMEOUT: Micros = Micros::from_secs(30);
 
-/// The most bytes of untaken replies for a client that has not logged in.
-const NO_LOGIN_REPLIES_MAX: usize = 16 << 10;
+/// The maximum bytes of unread replies for a client that has not logged in.
+const NO_LOGIN_OUTPUT_MAX: usize = 16 << 10;
 
-const NO_LOGIN: CutReason = CutReason::Other("it did not authenticate in time");
-const SILENT: CutReason = CutReason::Other("it said nothing for too long (timeout)");
+const LOGIN_TIMED_OUT: DropReason = DropReason::Other("it did not authenticate in time");
+const IDLE_TIMEOUT: DropReason = DropReason::Other("it said nothing for too long (timeout)");
 
 impl Context {
     /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
-    pub(crate) fn has_room(&self, elsewhere: usize) -> bool {
+    pub(crate) fn can_accept_client(&self, elsewhere: usize) -> bool {
         let clients = (self.connections.clients() + elsewhere) as u64;
-        clients < self.stats.parameters.amount(Parameter::ClientsMax)
+        clients < self.stats.parameters.get_u64(Parameter::ClientsMax)
     }
 
     /// Sends a new client an error, and closes its connection.
-    pub(crate) fn turn_away(&mut self, connection: ConnectionId, error: &str) {
-        self.stats.statistics.refused += 1;
+    pub(crate) fn reject_connection(&mut self, connection: ConnectionId, error: &str) {
+        self.stats.statistics.refused_connections += 1;
         self.outbox.emit(Output::Send { connection, bytes: format!("-{error}\r\n").into_bytes() });
         self.outbox.emit(Output::Close { connection });
     }
 
-    /// Bytes that a client may leave untaken before its next commands wait.
-    pub(crate) fn replies_max(&self, state: &Connection) -> usize {
+    /// Returns the bytes of replies that a client may leave unread before its next commands wait.
+    pub(crate) fn unread_bytes_max(&self, state: &Connection) -> usize {
         if state.auth.login.is_none() {
-            return NO_LOGIN_REPLIES_MAX;
+            return NO_LOGIN_OUTPUT_MAX;
         }
-        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.amount(limit));
+        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.get_u64(limit));
         let limit = usize::try_from(hard.max(soft)).unwrap_or(usize::MAX);
-        if limit == 0 { REPLIES_MAX } else { REPLIES_MAX.max(limit.saturating_add(1)) }
+        if limit == 0 { UNREAD_MAX } else { UNREAD_MAX.max(limit.saturating_add(1)) }
     }
 
-    /// Notes how many of the bytes that were given to a client's socket are not taken yet.
-    pub(crate) fn note_unsent(&mut self, connection: ConnectionId, bytes: usize) {
+    /// Records how many bytes of a client's output the socket has not accepted yet.
+    pub(crate) fn set_unsent_bytes(&mut self, connection: ConnectionId, bytes: usize) {
         let Some(state) = self.connections.get(connection) else { return };
-        let withheld = state.replies.withheld.len();
-        if bytes + withheld == 0 && state.replies.unsent == 0 && !state.replies.is_full {
+        let withheld = state.replies.chunked.len();
+        if bytes + withheld == 0 && state.replies.unsent_bytes == 0 && !state.replies.is_full {
             return;
         }
-        let replies_max = self.replies_max(state);
+        let replies_max = self.unread_bytes_max(state);
         let Some(state) = self.connections.get_mut(connection) else { return };
-        if bytes < state.replies.unsent || state.replies.unsent == 0 {
-            (state.replies.taken_at, state.input.executed) = (self.now, 0);
+        if bytes < state.replies.unsent_bytes || state.replies.unsent_bytes == 0 {
+            (state.replies.last_read_at, state.input.executed_bytes) = (self.now, 0);
         }
-        state.replies.unsent = bytes;
-        if withheld > 0 && bytes < PART_BYTES {
-            self.outbox.touched.push(connection);
+        state.replies.unsent_bytes = bytes;
+        if withheld > 0 && bytes < CHUNK_BYTES {
+            self.outbox.to_flush.push(connection);
         }
         let goes_on = state.replies.is_full && bytes + withheld < replies_max;
-        if self.check_untaken(connection) && goes_on {
+        if self.check_output_limit(connection) && goes_on {
             self.outbox.ready.push_back(connection);
         }
     }
 
-    /// Applies `client-output-buffer-limit` to a client, and returns whether it stays.
-    pub(crate) fn check_untaken(&mut self, connection: ConnectionId) -> bool {
+    /// Applies `client-output-buffer-limit` to a client, and returns whether it stays connected.
+    pub(crate) fn check_output_limit(&mut self, connection: ConnectionId) -> bool {
         let Some(state) = self.connections.get_mut(connection) else { return false };
-        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.amount(limit));
-        let bytes = (state.replies.unsent + state.replies.withheld.len()) as u64;
+        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.get_u64(limit));
+        let bytes = (state.replies.unsent_bytes + state.replies.chunked.len()) as u64;
         let is_above_soft = soft > 0 && bytes > soft;
         state.replies.slow_since =
             is_above_soft.then(|| state.replies.slow_since.unwrap_or(self.now));
         let stays = hard == 0 || bytes <= hard;
         if !stays {
-            self.outbox.emit(Output::Cut { connection, reason: CutReason::Untaken });
+            self.outbox.emit(Output::Disconnect { connection, reason: DropReason::OutputLimit });
         }
         stays
     }
 
-    /// When `check_clients` is due. With clients it always is: that also keeps the time fresh for `closed`.
+    /// Returns when `check_clients` is due. It runs whenever there are clients, so `now` is recent when a connection
+    /// closes.
     pub(crate) fn next_check(&self) -> Option<Time> {
-        (self.connections.clients() > 0).then(|| self.checked_at + CHECK_INTERVAL)
+        (self.connections.clients() > 0).then(|| self.clients_checked_at + CHECK_INTERVAL)
     }
 
-    /// Closes clients that said or took nothing for too long. Returns whether it was time to look.
+    /// Closes clients that have been idle or slow for too long. Returns whether the check was due.
     pub(crate) fn check_clients(&mut self) -> bool {
-        if self.now.since(self.checked_at) < CHECK_INTERVAL {
+        if self.now.since(self.clients_checked_at) < CHECK_INTERVAL {
             return false;
         }
-        self.checked_at = self.now;
+        self.clients_checked_at = self.now;
         let parameters = &self.stats.parameters;
-        let idle = Micros::from_secs(parameters.amount(Parameter::IdleSeconds));
+        let idle = Micros::from_secs(parameters.get_u64(Parameter::IdleSeconds));
         for state in self.connections.iter() {
-            let [_, _, seconds] = limits_of(state).map(|limit| parameters.amount(limit));
+            let [_, _, seconds] = limits_of(state).map(|limit| parameters.get_u64(limit));
             let is_slow = state
                 .replies
                 .slow_since
                 .is_some_and(|since| self.now.since(since) >= Micros::from_secs(seconds));
-            let active_at = state.client.heard.max(state.replies.taken_at);
+            let active_at = state.client.last_active.max(state.replies.last_read_at);
             let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
             let is_idle = is_silent
                 && !state.is_waiting()
-                && !state.modes.monitors
+                && !state.modes.is_monitor
                 && state.subscriber.is_none();
             let uses_sentinel = state.client.usage.has_asked_sentinel || state.subscriber.is_some();
             let is_late = state.auth.login.is_none()
-                && !(uses_sentinel && self.is_on(WITHOUT_PASSWORD))
+                && !(uses_sentinel && self.is_setting_enabled(NO_PASSWORD_SETTING))
                 && state.burst.in_flight == 0
-                && self.now.since(state.auth.reset_at) > LOGIN_TIME;
+                && self.now.since(state.auth.login_wait_start) > LOGIN_TIMEOUT;
             let reasons = [
-                (is_slow, CutReason::Untaken),
-                (is_idle, SILENT),
-                (is_late, NO_LOGIN),
-                (self.hoards(state), CutReason::HoldsRoom),
+                (is_slow, DropReason::OutputLimit),
+                (is_idle, IDLE_TIMEOUT),
+                (is_late, LOGIN_TIMED_OUT),
+                (self.is_hoarding_memory(state), DropReason::HoldsMemory),
             ];
             if let Some(&(_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
-                self.outbox.emit(Output::Cut { connection: state.id, reason });
+                self.outbox.emit(Output::Disconnect { connection: state.id, reason });
             }
         }
         true
@@ -130,5 +131,5 @@ impl Context {
 }
 
 fn limits_of(state: &Connection) -> [Parameter; 3] {
-    if state.hears_others() { Class::PubSub.limits() } else { Class::Normal.limits() }
+    if state.receives_pushes() { Class::PubSub.limits() } else { Class::Normal.limits() }
 }

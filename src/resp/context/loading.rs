@@ -1,4 +1,4 @@
-//! What a gateway knows of its node's start, and of outages.
+//! The gateway's record of its node's loading progress and outages.
 
 use sunstar_base::Time;
 
@@ -9,13 +9,13 @@ pub struct Loading {
     /// The share of the log that is applied, in percent.
     pub percent: u8,
     /// Commands would have to wait for the loading. If false, other nodes lead the groups concerned, and serve them.
-    pub holds_commands: bool,
+    pub blocks_commands: bool,
 }
 
 impl Loading {
-    /// A state of loading with these fields.
-    pub const fn new(percent: u8, holds_commands: bool) -> Self {
-        Self { percent, holds_commands }
+    /// Creates a loading state.
+    pub const fn new(percent: u8, blocks_commands: bool) -> Self {
+        Self { percent, blocks_commands }
     }
 
     /// The error for clients. Some libraries compare its beginning with that of Redis.
@@ -26,33 +26,34 @@ impl Loading {
 
 /// Whether the node can serve clients, and since when it cannot.
 #[derive(Debug, Default)]
-pub(crate) struct Service {
+pub(crate) struct Availability {
     /// The progress of loading that the driver has reported last.
     pub(crate) loading: Option<Loading>,
-    /// Since when the node loads or is cut off without a break.
-    pub(super) out_since: Option<Time>,
-    /// Since when the node cannot serve plain clients, who need every slot.
-    pub(super) plain_out_since: Option<Time>,
-    /// Since when commands have to wait for the loading.
-    pub(super) held_since: Option<Time>,
-    /// Since when other nodes may serve plain clients better, because this one is cut off from their keys.
+    /// The start of the current period in which the node is loading or partitioned.
+    pub(super) unavailable_since: Option<Time>,
+    /// When the node became unable to serve non-cluster clients, which need every slot.
+    pub(super) plain_unavailable_since: Option<Time>,
+    /// When commands started having to wait for the loading.
+    pub(super) blocked_since: Option<Time>,
+    /// When this node was partitioned from slots that other nodes may still serve to non-cluster clients.
     pub(super) cut_off_since: Option<Time>,
-    /// The node has served since it last closed its plain connections, so Sentinels may have sent it clients.
+    /// Whether the node was available since it last closed its non-cluster connections, and so may have new Sentinel
+    /// clients.
     pub(super) has_served: bool,
     /// The node has been cut off for a while, and reaches no slot at all.
-    pub(super) refuses_data: bool,
+    pub(super) refuses_data_commands: bool,
 }
 
-impl Service {
+impl Availability {
     /// Whether commands other than `PING` may be refused.
     #[inline]
-    pub(crate) const fn holds_commands(&self) -> bool {
-        self.held_since.is_some()
+    pub(crate) const fn blocks_commands(&self) -> bool {
+        self.blocked_since.is_some()
     }
 
-    /// Whether every command has to pass `Context::check_service`.
+    /// Whether every command has to pass `Context::check_availability`.
     #[inline]
-    pub(crate) const fn checks_commands(&self) -> bool {
-        self.holds_commands() || self.refuses_data
+    pub(crate) const fn needs_command_check(&self) -> bool {
+        self.blocks_commands() || self.refuses_data_commands
     }
 }

@@ -1,32 +1,32 @@
-//! Calls that the client core stages. It takes each in one buffer.
+//! Calls that are too long for one frame. The client core takes each as one buffer, and sends it in chunks.
 //!
-//! A call that is one long piece with little around it is handed over as it is, once the command that it came in has let
-//! go of that buffer. Any other is first gathered, a few MiB in each turn.
+//! A call that is mostly one long buffer is handed over without copying, once its command has released that buffer. Any
+//! other call is first copied together, a few MiB per event-loop turn.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{Slot, Time};
 use sunstar_client::core::{Core, LongCall};
 
-use crate::protocol::{Budget, Charge, ENVELOPE_MAX, Rope, Shared};
+use crate::protocol::{ENVELOPE_BYTES_MAX, MemoryBudget, MemoryCharge, Rope, Shared};
 
-/// The most bytes that are copied into one buffer in a turn.
-const GATHERED_MAX: usize = 4 << 20;
+/// The maximum bytes that are copied together in one event-loop turn.
+const COPY_BYTES_PER_TURN: usize = 4 << 20;
 
-/// The long calls of a core.
+/// One core's calls that are too long for a single frame.
 #[derive(Debug, Default)]
 pub(crate) struct LongCalls {
     /// The long calls that were submitted since the last poll.
-    new: Vec<Unsubmitted>,
+    new: Vec<UnsubmittedCall>,
     /// The calls whose pieces have to be copied together. The first is being copied into `buffer`.
-    scattered: VecDeque<Unsubmitted>,
+    fragmented: VecDeque<UnsubmittedCall>,
     buffer: Vec<u8>,
     /// The budget's charges for the buffers that the client core holds or is to hold, by ticket.
-    charges: BTreeMap<usize, Charge>,
+    charges: BTreeMap<usize, MemoryCharge>,
 }
 
 #[derive(Debug)]
-struct Unsubmitted {
+struct UnsubmittedCall {
     ticket: usize,
     slot: Slot,
     reads: bool,
@@ -37,7 +37,7 @@ struct Unsubmitted {
 impl LongCalls {
     pub(super) fn push(&mut self, ticket: usize, slot: Slot, call: Rope, reads: bool) {
         let (length, pieces) = (call.len(), call.into_pieces().into());
-        self.new.push(Unsubmitted { ticket, slot, reads, length, pieces });
+        self.new.push(UnsubmittedCall { ticket, slot, reads, length, pieces });
     }
 
     #[inline]
@@ -45,26 +45,27 @@ impl LongCalls {
         !self.new.is_empty()
     }
 
-    pub(crate) fn is_gathering(&self) -> bool {
-        !self.scattered.is_empty()
+    pub(crate) fn is_coalescing(&self) -> bool {
+        !self.fragmented.is_empty()
     }
 
-    /// Frees the charge for the call of this ticket, which has its outcome.
+    /// Releases the memory budget's charge for a completed call.
     #[inline]
-    pub(crate) fn end(&mut self, ticket: usize) {
+    pub(crate) fn release_charge(&mut self, ticket: usize) {
         if !self.charges.is_empty() {
             self.charges.remove(&ticket);
         }
     }
 
-    /// Hands over the new calls that need no gathering.
+    /// Submits the new calls that need no copying, and queues the others for `coalesce_fragments`.
     #[cold]
-    pub(crate) fn hand_over(&mut self, core: &mut Core, budget: &Budget, now: Time) {
+    pub(crate) fn submit_new(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
         for mut call in std::mem::take(&mut self.new) {
-            let is_body = |it: &Shared| call.length - it.len() <= ENVELOPE_MAX && it.is_unique();
+            let is_body =
+                |it: &Shared| call.length - it.len() <= ENVELOPE_BYTES_MAX && it.is_unique();
             let longest = (0..call.pieces.len()).max_by_key(|&at| call.pieces[at].len());
             let Some(at) = longest.filter(|&at| is_body(&call.pieces[at])) else {
-                self.scattered.push_back(call);
+                self.fragmented.push_back(call);
                 continue;
             };
             let join = |pieces: &VecDeque<Shared>| {
@@ -78,11 +79,11 @@ impl LongCalls {
         }
     }
 
-    /// Does one turn's gathering.
-    pub(crate) fn gather(&mut self, core: &mut Core, budget: &Budget, now: Time) {
-        let mut left = GATHERED_MAX;
+    /// Copies up to `COPY_BYTES_PER_TURN` bytes of fragmented calls together, and submits each call that is complete.
+    pub(crate) fn coalesce_fragments(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
+        let mut left = COPY_BYTES_PER_TURN;
         while left > 0
-            && let Some(call) = self.scattered.front_mut()
+            && let Some(call) = self.fragmented.front_mut()
         {
             self.buffer.reserve_exact(call.length - self.buffer.len());
             while left > 0
@@ -96,7 +97,7 @@ impl LongCalls {
                 }
             }
             self.charges.insert(call.ticket, budget.charge(self.buffer.len()));
-            if let Some(call) = self.scattered.pop_front_if(|call| call.pieces.is_empty()) {
+            if let Some(call) = self.fragmented.pop_front_if(|call| call.pieces.is_empty()) {
                 let (buffer, body) = (std::mem::take(&mut self.buffer), 0..call.length);
                 call.submit(core, now, LongCall { buffer, body, ..LongCall::default() });
             }
@@ -104,7 +105,7 @@ impl LongCalls {
     }
 }
 
-impl Unsubmitted {
+impl UnsubmittedCall {
     fn submit(self, core: &mut Core, now: Time, bytes: LongCall) {
         let call = LongCall { slot: self.slot, reads: self.reads, ..bytes };
         core.submit_long(now, self.ticket as u64, call).expect("its length was checked");

@@ -1,6 +1,6 @@
-//! What all topics share: the connections, the calls in flight, and the outputs.
+//! The state that all gateway subsystems share: the connections, the calls in flight, and the outputs.
 //!
-//! A topic's functions take their own state and a [`Context`], and the state of lower topics where they need it.
+//! A subsystem's functions take its own state, a [`Context`], and the state of lower subsystems where needed.
 
 mod calls;
 mod cut;
@@ -17,11 +17,11 @@ mod service;
 mod state;
 mod submit;
 
-pub use cut::CutReason;
+pub use cut::DropReason;
 pub use loading::Loading;
 pub use messages::Message;
-pub(crate) use messages::{Content, Part, Pause, Question, sum_of};
+pub(crate) use messages::{Content, CoreQuery, CoreReply, Pause, sum_reports};
 pub use output::Output;
 pub(crate) use service::touches_data;
-pub(crate) use state::{Context, Flow};
-pub(crate) use submit::{rope_of, write_head};
+pub(crate) use state::{Context, FlowControl};
+pub(crate) use submit::{build_call, write_call_prefix};

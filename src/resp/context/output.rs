@@ -1,4 +1,4 @@
-//! What a gateway asks of its driver.
+//! The actions that a gateway requests from its I/O driver.
 
 use std::collections::VecDeque;
 
@@ -7,23 +7,23 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::Action;
 use sunstar_wire::pubsub::ToBroker;
 
-use super::cut::CutReason;
+use super::cut::DropReason;
 use super::messages::Message;
 use crate::connection::HeldMessage;
 
-/// What the gateway has yet to do, or to hand to its driver.
+/// The gateway's queues of pending work and of outputs for its driver.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) outputs: VecDeque<Output>,
     /// Connections whose next commands need not wait any longer.
     pub(crate) ready: VecDeque<ConnectionId>,
     /// Connections that may have something to send or to close.
-    pub(crate) touched: Vec<ConnectionId>,
-    /// Connections that were just answered; empty between calls.
+    pub(crate) to_flush: Vec<ConnectionId>,
+    /// A scratch list of the connections that were just answered; empty when not in use.
     pub(crate) answered: Vec<ConnectionId>,
-    /// Caching connections whose barriers may be able to begin.
+    /// Tracking connections whose writes have completed, and that now wait for their invalidations.
     pub(crate) at_barrier: Vec<ConnectionId>,
-    /// The messages whose bursts have run, and which now go to the broker.
+    /// Deferred `PUBLISH` messages whose preceding commands have completed, ready for the broker.
     pub(crate) messages: VecDeque<HeldMessage>,
     /// Empty buffers for replies, from `recycle`.
     pub(crate) spare_buffers: Vec<Vec<u8>>,
@@ -38,8 +38,8 @@ impl Outbox {
 /// An action that the gateway asks of its driver.
 #[derive(Debug)]
 pub enum Output {
-    /// An action of the client core. `core_unsent` has the bytes to send.
-    Core(Action),
+    /// An I/O action that the gateway's embedded native client requests, such as sending its buffered bytes.
+    Native(Action),
     /// Send bytes to a client.
     Send {
         /// The client's connection.
@@ -47,9 +47,9 @@ pub enum Output {
         /// Replies, or a part of a long one.
         bytes: Vec<u8>,
     },
-    /// Send bytes to a client, and call `written` when the socket has taken the last one. If `closed` comes first, the
-    /// elements that the last reply has popped go back.
-    Deliver {
+    /// Send bytes to a client, and call `written` when the socket has accepted the last one. If `closed` is called
+    /// first, the elements that the last reply has popped are pushed back.
+    SendAndConfirm {
         /// The client's connection.
         connection: ConnectionId,
         /// Replies, of which the last holds popped elements.
@@ -60,7 +60,7 @@ pub enum Output {
         /// The client's connection.
         connection: ConnectionId,
     },
-    /// Read a client's socket again, to its end.
+    /// Resume reading a client's socket, until it is drained.
     Resume {
         /// The client's connection.
         connection: ConnectionId,
@@ -71,21 +71,21 @@ pub enum Output {
         connection: ConnectionId,
     },
     /// Close a client's connection at once, then call `closed`.
-    Cut {
+    Disconnect {
         /// The client's connection.
         connection: ConnectionId,
         /// Why the connection is closed.
-        reason: CutReason,
+        reason: DropReason,
     },
     /// Reports how much memory the gateway holds for a client, beside the bytes that its socket was given.
-    Hold {
+    Memory {
         /// The client's connection.
         connection: ConnectionId,
         /// The approximate number of bytes.
         bytes: usize,
     },
-    /// Pass a message to the gateway of another core of this node, by its `heard`.
-    Tell {
+    /// Pass a message to `on_message` of the gateway on another core of this node.
+    ToCore {
         /// The receiving core.
         core: u16,
         /// The message to pass on.
@@ -99,24 +99,24 @@ pub enum Output {
         request: Box<(String, Edit)>,
     },
     /// Send a snapshot of the cluster to a client, for `SYNC`, then call `exported`.
-    Export {
+    ExportRdb {
         /// The ticket to pass to `exported`.
         ticket: u64,
         /// The client's connection.
         connection: ConnectionId,
     },
     /// Give this core's free memory back to the system.
-    Purge,
-    /// Pass a request to this core's reactor (`Input::PubSub`), which answers by `brokered`.
+    PurgeMemory,
+    /// Pass a request to this core's reactor (`Input::PubSub`), and its response to `on_broker`.
     PubSub(ToBroker),
-    /// Clients are paused, so this core's reactor is to remove no keys by itself (`Input::KeepData`).
-    KeepData {
+    /// Clients are paused, so this core's reactor must not expire or evict keys.
+    PauseKeyRemoval {
         /// When the pause ends. This replaces any end that was reported before.
         until: Time,
     },
-    /// Have this core's reactor start or stop reporting changed keys (`Input::TellChanges`), which go to `changed`.
-    TellChanges {
+    /// Make this core's reactor start or stop reporting changed keys, which go to `keys_changed`.
+    ReportChanges {
         /// Whether changes are to be reported.
-        wanted: bool,
+        enabled: bool,
     },
 }

@@ -1,4 +1,4 @@
-//! Holds commands back: for `CLIENT PAUSE`, or until something that they need has come.
+//! Postpones commands, for `CLIENT PAUSE` or until a prerequisite is available.
 
 use sunstar_base::Micros;
 
@@ -8,7 +8,7 @@ use super::state::Context;
 use crate::connection::Connection;
 use crate::protocol::Verdict;
 
-/// How often commands that wait for the users, the throttle or a group are tried again.
+/// The retry interval for commands that wait for current ACL users, the login throttle or a group.
 const RETRY_AFTER: Micros = Micros::from_millis(50);
 
 impl Context {
@@ -17,13 +17,13 @@ impl Context {
         let now = self.now;
         let present = self.postponed.pause.filter(|pause| now < pause.until);
         self.postponed.pause =
-            pause.map(|pause| present.map_or(pause, |present| present.and(pause)));
+            pause.map(|pause| present.map_or(pause, |present| present.merge(pause)));
         let until = self.postponed.pause.map_or(now, |pause| pause.until);
-        self.outbox.emit(Output::KeepData { until });
+        self.outbox.emit(Output::PauseKeyRemoval { until });
         self.release_postponed();
     }
 
-    /// Goes on with what was held back, if the pause is over or the time to try again has come.
+    /// Resumes the postponed commands if the pause has ended or their retry is due.
     pub(crate) fn maybe_resume(&mut self) {
         let is_over = self.postponed.pause.take_if(|pause| self.now >= pause.until).is_some();
         if self.postponed.retry_at.take_if(|at| *at <= self.now).is_some() || is_over {
@@ -31,7 +31,7 @@ impl Context {
         }
     }
 
-    /// Has all commands that were held back looked at again.
+    /// Schedules all postponed commands to be retried.
     pub(crate) fn release_postponed(&mut self) {
         for connection in std::mem::take(&mut self.postponed.connections) {
             if let Some(state) = self.connections.get_mut(connection) {

@@ -1,4 +1,4 @@
-//! Sends the commands again that have come back to a connection's queue.
+//! Resends the commands that were returned to a connection's queue.
 
 use sunstar_base::{ConnectionId, Slot};
 use sunstar_client::Outcome;
@@ -6,12 +6,12 @@ use sunstar_wire::resp::RequestParser;
 
 use super::state::Context;
 use crate::connection::{Connection, Pending, Queue, Queued, Reason};
-use crate::plan::{Order, Reach, Reached, Way};
+use crate::plan::{Access, AccessMode, AccessSet, Order};
 use crate::protocol::{Args, LIMITS, keys};
 use crate::stats::Timing;
 
 impl Context {
-    /// Sends the next round of a connection that has no call on its way.
+    /// Sends the next round of queued commands for a connection that has no outstanding call.
     #[cold]
     pub(super) fn resend(&mut self, connection: ConnectionId) {
         let mut state = self.connections.take_out(connection).expect("the caller found it");
@@ -24,18 +24,18 @@ impl Context {
         let is_parked = |it: &Queued| matches!(it.reason, Reason::Parked(_));
         let alike = window.chunk_by(|a, b| is_parked(a) == is_parked(b)).next().unwrap_or_default();
         match (alike.len(), alike.first().is_none_or(is_parked)) {
-            (count, true) => self.resume_chain(&mut queue, count),
-            (count, false) => self.repeat_unlogged(&mut state, &mut queue, count),
+            (count, true) => self.resend_parked(&mut queue, count),
+            (count, false) => self.retry_unlogged(&mut state, &mut queue, count),
         }
         self.calls.core.chain(false);
         queue.begin_round(self.now);
-        queue.note_tried(before - queue.len(), 0);
+        queue.record_attempts(before - queue.len(), 0);
         state.burst.queue = (state.burst.in_flight > 0).then_some(queue);
         self.connections.put_back(state);
     }
 
-    /// Sends the first `count` commands, which are parked, as a new chain.
-    fn resume_chain(&mut self, queue: &mut Queue, count: usize) {
+    /// Resends the first `count` commands, which were returned unexecuted, so that they keep their order.
+    fn resend_parked(&mut self, queue: &mut Queue, count: usize) {
         for command in std::iter::from_fn(|| queue.pop()).take(count) {
             let Reason::Parked(parked) = command.reason else { unreachable!("{command:?}") };
             self.calls.core.resume(self.now, &parked);
@@ -43,32 +43,36 @@ impl Context {
         }
     }
 
-    /// Repeats up to `count` commands that the log has refused: as many as can go together without logged reads.
-    fn repeat_unlogged(&mut self, state: &mut Connection, queue: &mut Queue, count: usize) {
+    /// Retries up to `count` commands that the log rejected: as many as can be sent together without logged reads.
+    fn retry_unlogged(&mut self, state: &mut Connection, queue: &mut Queue, count: usize) {
         let mut fallback = state.burst.logged_reads.fallback.take().expect("it has refused them");
-        fallback.has_begun = true;
-        for command in queue.iter_mut().filter(|it| it.pending.reach.way == Way::LoggedRead) {
-            command.pending.reach = Reach { way: Way::Read, ..command.pending.reach };
+        fallback.is_retrying = true;
+        for command in
+            queue.iter_mut().filter(|it| it.pending.access.mode == AccessMode::LoggedRead)
+        {
+            command.pending.access = Access { mode: AccessMode::Read, ..command.pending.access };
             if let Reason::Parked(parked) = &mut command.reason {
                 *self.calls.pending_of(parked) = command.pending;
                 parked.keep_out_of_log();
             }
         }
-        let (mut reached, order) = (Reached::default(), state.burst.order);
+        let (mut reached, order) = (AccessSet::default(), state.burst.order);
         let is_overtaken = |it: &Queued| fallback.is_overtaken(&it.pending, order);
         self.calls.core.share_stream(true);
         for _ in 0..count {
-            let may_go = |it: &Queued| is_overtaken(it) || reached.takes(it.pending.reach);
+            let may_go = |it: &Queued| is_overtaken(it) || reached.allows(it.pending.access);
             let Some(command) = queue.pop_if(may_go) else { break };
             let pending = command.pending;
             if let (true, Reason::Refused(rejection)) = (is_overtaken(&command), &command.reason) {
                 let outcome = Outcome::Rejected(*rejection);
-                state.settle(pending.place, pending.silent, |it| pending.answer(&outcome, it));
-                let when = Timing { at: self.wall_time(), took: self.now.since(pending.began) };
-                self.stats.settled(state, pending.place, pending.command, when);
+                state.complete(pending.index, pending.silent, |it| {
+                    pending.write_reply(&outcome, it)
+                });
+                let when = Timing { at: self.wall_time(), took: self.now.since(pending.start) };
+                self.stats.complete(state, pending.index, pending.command, when);
             } else {
-                reached.add(pending.reach);
-                self.repeat(state, pending, &fallback.bytes[pending.offset..]);
+                reached.add(pending.access);
+                self.resubmit(state, pending, &fallback.bytes[pending.offset..]);
                 self.calls.core.chain(order == Order::Group);
             }
         }
@@ -76,15 +80,15 @@ impl Context {
         state.burst.logged_reads.fallback = (state.burst.in_flight > 0).then_some(fallback);
     }
 
-    /// Submits the command that `bytes` begin with again.
-    fn repeat(&mut self, state: &Connection, pending: Pending, bytes: &[u8]) {
+    /// Parses and resubmits the first command in `bytes`.
+    fn resubmit(&mut self, state: &Connection, pending: Pending, bytes: &[u8]) {
         let (command, mut parser) = (pending.command, RequestParser::default());
         parser.step(bytes, &LIMITS).expect("it was parsed before");
         let args = Args::new(&parser, bytes);
         let key = keys::of(command, args).next().unwrap_or(args.at(0));
         let scope = state.mode().scope_of(command, pending.database);
         let submitted =
-            self.submit_keyed(command, pending.reach, scope, key, Slot::of_key(key), args);
+            self.submit_keyed(command, pending.access, scope, key, Slot::of_key(key), args);
         let (ticket, shape) = submitted.expect("it was accepted before");
         self.put_in_flight(ticket, Pending { shape, ..pending });
     }

@@ -1,4 +1,4 @@
-//! The shared state, and how a command is rejected.
+//! The gateway's shared state, and helpers that reject commands.
 
 use std::collections::BTreeSet;
 
@@ -8,19 +8,19 @@ use sunstar_base::{ConnectionId, Rules, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
 use super::calls::Submitter;
-use super::loading::Service;
+use super::loading::Availability;
 use super::messages::{Content, Message, Pause};
 use super::output::{Outbox, Output};
-use crate::connection::{Connection, Connections, PART_BYTES};
+use crate::connection::{CHUNK_BYTES, Connection, Connections};
 use crate::node::{Listeners, Mode, Outages, Parameter, Settings, View};
 use crate::plan::Steps;
-use crate::protocol::{Budget, Verdict};
+use crate::protocol::{MemoryBudget, Verdict};
 use crate::stats::Stats;
 
 /// The bits of a client's ID that number it within its node.
-const LOCAL_BITS: u32 = 40;
+const LOCAL_ID_BITS: u32 = 40;
 
-/// What all topics of a gateway share.
+/// The state that all subsystems of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) settings: Settings,
@@ -28,13 +28,13 @@ pub(crate) struct Context {
     pub(crate) view: View,
     pub(crate) outages: Outages,
     /// The map in `view` gives all slots to one group.
-    pub(crate) has_one_owner: bool,
-    /// The rules of the newest cluster version that the node knows to be in force, or expects in a moment.
+    pub(crate) is_single_group: bool,
+    /// The feature rules of the newest cluster version that is in force, or is about to be.
     pub(crate) rules: Rules,
-    /// What the cluster has stored of `CONFIG SET`, without the values that cannot be used.
+    /// The settings that the cluster has stored, without invalid values.
     pub(crate) stored: ClusterSettings,
-    /// What the scripts that were rehearsed here have done, until the statistics and `MONITOR` take it.
-    pub(crate) script_notes: Vec<u8>,
+    /// The encoded events of scripts that ran at this gateway, until the statistics and `MONITOR` consume them.
+    pub(crate) script_events: Vec<u8>,
     pub(crate) now: Time,
     pub(crate) random: fastrand::Rng,
     pub(crate) connections: Connections,
@@ -42,11 +42,11 @@ pub(crate) struct Context {
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
     pub(crate) postponed: Postponed,
-    pub(crate) flow: Flow,
-    pub(crate) budget: Budget,
-    pub(crate) service: Service,
+    pub(crate) flow: FlowControl,
+    pub(crate) budget: MemoryBudget,
+    pub(crate) health: Availability,
     /// When clients were last checked for being silent or slow.
-    pub(super) checked_at: Time,
+    pub(super) clients_checked_at: Time,
     /// The node is shutting down, so no client may wait for an element.
     pub(crate) is_stopping: bool,
 }
@@ -60,45 +60,45 @@ pub(crate) struct Postponed {
     pub(crate) retry_at: Option<Time>,
 }
 
-/// Connections that are to be looked at again without an event of their own.
+/// Flow control state: the connections that must be revisited without an I/O event.
 #[derive(Debug, Default)]
-pub(crate) struct Flow {
-    /// The connections that have copied bytes in this turn, and go on in the next.
-    pub(super) moving: Vec<ConnectionId>,
-    /// The connections whose sockets are not read until they take replies or are stuck. They are checked at `check_at`.
-    pub(super) full: BTreeSet<ConnectionId>,
+pub(crate) struct FlowControl {
+    /// The connections that have copied bytes in this event-loop turn, and continue in the next.
+    pub(super) copying_connections: Vec<ConnectionId>,
+    /// The connections whose input is paused because of unread replies. They are rechecked at `check_at`.
+    pub(super) paused: BTreeSet<ConnectionId>,
     pub(crate) check_at: Option<Time>,
-    /// Until this time, the core reports that it lacks room in the memory budget.
-    pub(crate) lacks_room_until: Time,
-    /// Another core reports that it lacks room in the memory budget.
-    pub(crate) is_wanted_elsewhere: bool,
+    /// The time until which this core reports a shortage of the memory budget.
+    pub(crate) shortage_until: Time,
+    /// Whether another core reports a shortage of the memory budget.
+    pub(crate) shortage_elsewhere: bool,
 }
 
-impl Flow {
-    /// Whether a connection may move more bytes in this turn.
-    pub(crate) const fn may_move(state: &Connection) -> bool {
-        state.moved_bytes < PART_BYTES
+impl FlowControl {
+    /// Whether a connection may copy more bytes in this event-loop turn.
+    pub(crate) const fn may_copy(state: &Connection) -> bool {
+        state.copied_bytes < CHUNK_BYTES
     }
 
-    pub(crate) fn note_moved(&mut self, state: &mut Connection, bytes: usize) {
-        if state.moved_bytes == 0 {
-            self.moving.push(state.id);
+    pub(crate) fn record_copied(&mut self, state: &mut Connection, bytes: usize) {
+        if state.copied_bytes == 0 {
+            self.copying_connections.push(state.id);
         }
-        state.moved_bytes += bytes.max(1);
+        state.copied_bytes += bytes.max(1);
     }
 }
 
 impl Context {
     pub(crate) fn new(settings: Settings, view: View) -> Self {
-        let budget = Budget::new(settings.memory);
+        let budget = MemoryBudget::new(settings.memory);
         Self {
             listeners: Listeners::new(&settings),
-            has_one_owner: view.has_one_owner(),
+            is_single_group: view.is_single_group(),
             view,
             outages: Outages::default(),
             rules: Rules::NEWEST,
             stored: ClusterSettings::default(),
-            script_notes: Vec::new(),
+            script_events: Vec::new(),
             now: Time(0),
             random: fastrand::Rng::with_seed(settings.seed),
             connections: Connections::default(),
@@ -106,17 +106,17 @@ impl Context {
             stats: Stats::new(settings.core, settings.smp),
             outbox: Outbox::default(),
             postponed: Postponed::default(),
-            flow: Flow::default(),
+            flow: FlowControl::default(),
             budget,
-            service: Service::default(),
-            checked_at: Time(0),
+            health: Availability::default(),
+            clients_checked_at: Time(0),
             is_stopping: false,
             settings,
         }
     }
 
-    /// Sets the gateway's time, which never goes back, whatever the driver says.
-    pub(crate) fn advance(&mut self, now: Time) {
+    /// Advances the gateway's time to `now`. It never moves backwards.
+    pub(crate) fn advance_time(&mut self, now: Time) {
         self.now = self.now.max(now);
     }
 
@@ -126,22 +126,22 @@ impl Context {
     }
 
     /// Whether the cluster has switched on a setting that is off by default.
-    pub(crate) fn is_on(&self, setting: &str) -> bool {
+    pub(crate) fn is_setting_enabled(&self, setting: &str) -> bool {
         self.stored.get(setting) == Some("yes")
     }
 
     /// The ID of a new client. The IDs of other nodes' clients differ in their high bits, and all fit a double.
     pub(crate) fn next_client_id(&mut self) -> u64 {
-        const NODES: u64 = 1 << 13;
+        const NODE_ID_MODULUS: u64 = 1 << 13;
         let (core, smp) = (u64::from(self.settings.core), u64::from(self.settings.smp));
-        let local = self.connections.accepted * smp + core + 1;
-        self.connections.accepted += 1;
-        ((self.view.node.0.wrapping_sub(1) % NODES) << LOCAL_BITS) + local
+        let local = self.connections.total_accepted * smp + core + 1;
+        self.connections.total_accepted += 1;
+        ((self.view.node.0.wrapping_sub(1) % NODE_ID_MODULUS) << LOCAL_ID_BITS) + local
     }
 
     /// The core that has the client with this ID, if this node does.
     pub(crate) fn core_of_client(&self, id: u64) -> u16 {
-        let local = id.wrapping_sub(1) % (1 << LOCAL_BITS);
+        let local = id.wrapping_sub(1) % (1 << LOCAL_ID_BITS);
         u16::try_from(local % u64::from(self.settings.smp)).expect("below smp")
     }
 
@@ -150,8 +150,8 @@ impl Context {
         WallTime(self.settings.wall_offset + self.now.0)
     }
 
-    /// Seconds since 1970, and microseconds of the current one.
-    pub(crate) const fn wall(&self) -> (u64, u64) {
+    /// Returns the Unix time as seconds and microseconds.
+    pub(crate) const fn unix_time(&self) -> (u64, u64) {
         let WallTime(micros) = self.wall_time();
         (micros / 1_000_000, micros % 1_000_000)
     }
@@ -162,7 +162,7 @@ impl Context {
         self.is_stopping && (mode.forwards() || self.view.map.nodes.len() == 1)
     }
 
-    /// Rejects a command that will not happen. For `EXEC` that ends the transaction.
+    /// Rejects a command without executing it. Rejecting `EXEC` also discards the transaction.
     pub(crate) fn reject_or_abort(
         &mut self,
         state: &mut Connection,
@@ -184,8 +184,8 @@ impl Context {
         command: &'static Command,
         error: &str,
     ) -> Verdict {
-        self.stats.statistics.rejected(command.container());
-        state.spoil();
+        self.stats.statistics.record_rejected(command.container());
+        state.abort_multi();
         state.replies.error(error);
         Verdict::Rejected
     }
@@ -193,38 +193,38 @@ impl Context {
     /// Whether the group of a slot may be unable to answer.
     #[inline]
     pub(crate) fn seems_down(&self, slot: Slot) -> bool {
-        self.outages.has_slot(&self.view, slot)
+        self.outages.is_slot_down(&self.view, slot)
     }
 
     /// The slot for a call without keys: one that is led here, if there is any, and whose group does not seem down.
     pub(crate) fn any_slot(&self, mode: Mode) -> Slot {
-        let steps = self.steps(mode, 0);
-        let first = steps.served_from(0).unwrap_or_default();
+        let steps = self.new_steps(mode, 0);
+        let first = steps.first_served_slot(0).unwrap_or_default();
         if !self.seems_down(first) {
             return first;
         }
-        let next = |slot: &Slot| steps.served_from(slot.number() + 1);
+        let next = |slot: &Slot| steps.first_served_slot(slot.number() + 1);
         let mut served = std::iter::successors(Some(first), next);
         served.find(|&slot| !self.seems_down(slot)).unwrap_or(first)
     }
 
     /// An empty list of steps, for a multi-step command to fill.
-    pub(crate) fn steps(&self, mode: Mode, database: u8) -> Steps<'_> {
+    pub(crate) fn new_steps(&self, mode: Mode, database: u8) -> Steps<'_> {
         Steps {
             view: &self.view,
             outages: &self.outages,
             now: self.now,
-            wall: self.wall_time(),
+            wall_time: self.wall_time(),
             mode,
             database,
-            room: self.budget.room(),
-            string_max: self.stats.parameters.size(Parameter::ArgumentMax),
-            is_followed: false,
+            free_budget: self.budget.available(),
+            string_max: self.stats.parameters.get_usize(Parameter::ArgumentBytesMax),
+            has_later_command: false,
             is_exclusive: false,
             rules: self.rules,
-            call_max: self.calls.core.call_max(),
+            call_bytes_max: self.calls.core.call_max(),
             in_flight: 0,
-            script_notes: Vec::new(),
+            script_events: Vec::new(),
             requests: Vec::new(),
         }
     }
@@ -236,6 +236,6 @@ impl Context {
     }
 
     pub(crate) fn send_to(&mut self, core: u16, content: Content) {
-        self.outbox.emit(Output::Tell { core, message: Message(content) });
+        self.outbox.emit(Output::ToCore { core, message: Message(content) });
     }
 }

@@ -1,4 +1,4 @@
-//! Gives commands to the client core: as the native command that does the same, or as a call of their arguments.
+//! Submits commands to the client core, either as the equivalent native operation or as a generic call.
 
 use std::collections::BTreeMap;
 
@@ -15,27 +15,28 @@ use sunstar_commands::{Command, Id};
 use super::state::Context;
 use crate::connection::{Connection, Pending, Shape};
 use crate::node::{Assignment, Parameter};
-use crate::plan::{Plan, Reach, Source, Watched, Way};
+use crate::plan::{Access, AccessMode, Plan, ScriptSource, WatchedKey};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
 /// A byte that occurs only in the version token of a missing key, for which `WATCH` has left a mark in its group.
-const MARKED: u8 = b'.';
+const MISSING_KEY_MARK: u8 = b'.';
 
-/// A connection that no client ever has.
-const NOBODY: ConnectionId = ConnectionId(u64::MAX);
+/// A placeholder connection ID that no client ever has.
+const NO_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
 impl Context {
-    /// Changes a setting. Groups do not know a node's settings, so its calls name a lowered `proto-max-bulk-len`.
+    /// Changes a node-local setting. Groups cannot see such settings, so a lowered `proto-max-bulk-len` goes with each
+    /// call.
     pub(crate) fn change_parameter(&mut self, change: Assignment) {
         self.stats.parameters.change(change);
-        self.calls.core.limit_strings(self.stats.parameters.size(Parameter::ArgumentMax));
+        self.calls.core.limit_strings(self.stats.parameters.get_usize(Parameter::ArgumentBytesMax));
     }
 
-    /// Gives a command on keys of one slot to the client core. Returns its ticket and the shape of its reply, or the error to reply with.
+    /// Submits a single-slot command. Returns its ticket and the shape of its reply, or the error to reply with.
     pub(crate) fn submit_keyed(
         &mut self,
         command: &Command,
-        reach: Reach,
+        reach: Access,
         scope: Scope,
         key: &[u8],
         slot: Slot,
@@ -43,7 +44,7 @@ impl Context {
     ) -> Result<(usize, Shape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
         let needs_call = args.is_long()
-            || reach.way == Way::LoggedRead
+            || reach.mode == AccessMode::LoggedRead
             || self.calls.core.limits_strings() && command.id == Id::APPEND;
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
         let native = if may_be_native { native_command(command.id, key, args)? } else { None };
@@ -51,16 +52,16 @@ impl Context {
             (self.submit(native, Some(slot)), shape)
         } else {
             let mut head = std::mem::take(&mut self.calls.buffer);
-            write_head(scope, command, &mut head);
-            let (key, reads) = (has_plain_key.then_some(key), reach.way == Way::Read);
-            let ticket = self.submit_arguments(slot, key, &head, args.within(1), reads);
+            write_call_prefix(scope, command, &mut head);
+            let (key, reads) = (has_plain_key.then_some(key), reach.mode == AccessMode::Read);
+            let ticket = self.submit_arguments(slot, key, &head, args.skip(1), reads);
             self.calls.buffer = head;
             (ticket, Shape::Reply)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
     }
 
-    /// Gives the client core the call that is `head` and `args`, for a slot and perhaps a key of it.
+    /// Submits the call made of `head` and `args`, routed by its key if given, or else by its slot.
     fn submit_arguments(
         &mut self,
         slot: Slot,
@@ -70,18 +71,18 @@ impl Context {
         reads: bool,
     ) -> Result<usize, CommandError> {
         if args.is_long() {
-            return self.submit_call(slot, rope_of(head.to_vec(), args), reads);
+            return self.submit_call(slot, build_call(head.to_vec(), args), reads);
         }
         let call = match key {
             Some(key) => client::Command::Call { key, call: head, reads },
             None => client::Command::CallSlot { slot, call: head, reads },
         };
         // The arguments go from where they were received straight into the frame.
-        let write = |out: &mut Vec<u8>| args.from(0).for_each(|it| push_argument(out, it));
+        let write = |out: &mut Vec<u8>| args.iter_from(0).for_each(|it| push_argument(out, it));
         self.submit_with_tail(call, Some(&Tail::new(args.size(), &write)), Some(slot))
     }
 
-    /// Gives the client core a call of any length.
+    /// Submits a call of any length to the client core.
     pub(crate) fn submit_call(
         &mut self,
         slot: Slot,
@@ -97,7 +98,7 @@ impl Context {
             });
         }
         let ticket = self.calls.free_tickets.pop().unwrap_or(self.calls.pending.len());
-        self.calls.long.push(ticket, slot, call, reads);
+        self.calls.chunked.push(ticket, slot, call, reads);
         Ok(ticket)
     }
 
@@ -105,41 +106,46 @@ impl Context {
     ///
     /// All commands on the slot that arrived together get the same error, even if this node becomes the leader meanwhile.
     /// Otherwise the last one could run here, before the earlier ones that the client sends again.
-    pub(crate) fn moved(&self, state: &mut Connection, slot: Slot, way: Way) -> Option<String> {
-        if state.mode().forwards() || state.modes.read_only && way == Way::Read {
+    pub(crate) fn moved(
+        &self,
+        state: &mut Connection,
+        slot: Slot,
+        way: AccessMode,
+    ) -> Option<String> {
+        if state.mode().forwards() || state.modes.read_only && way == AccessMode::Read {
             return None;
         }
-        if let Some(said) = state.input.moved.get(&slot) {
+        if let Some(said) = state.input.redirects.get(&slot) {
             return Some(said.clone());
         }
-        let (host, port) = self.view.elsewhere(slot, state.client.listener.index)?;
+        let (host, port) = self.view.redirect_address(slot, state.client.listener.index)?;
         let said = format!("MOVED {slot} {host}:{port}");
-        state.input.moved.insert(slot, said.clone());
+        state.input.redirects.insert(slot, said.clone());
         Some(said)
     }
 
-    /// Gives the client core the call that is the submitter's buffer and `args`.
+    /// Submits the call made of the head in `calls.buffer` and `args`.
     pub(crate) fn submit_buffer(
         &mut self,
         slot: Slot,
         args: Args<'_>,
-        way: Way,
+        way: AccessMode,
     ) -> Result<usize, CommandError> {
         let head = std::mem::take(&mut self.calls.buffer);
-        let ticket = self.submit_arguments(slot, None, &head, args, way == Way::Read);
+        let ticket = self.submit_arguments(slot, None, &head, args, way == AccessMode::Read);
         self.calls.buffer = head;
         ticket
     }
 
-    /// Gives the client core a source that the call of this ticket names, in case its group lacks it.
-    pub(crate) fn lend(&mut self, ticket: usize, source: &Source) {
+    /// Gives the client core the source of a script that this ticket's call names by hash, in case the group lacks it.
+    pub(crate) fn attach_script_source(&mut self, ticket: usize, source: &ScriptSource) {
         self.calls.core.lend_source(ticket as u64, &source.name, &source.text);
     }
 
-    /// Puts a planned plain call in flight under its ticket, or rejects its command.
+    /// Marks a submitted single-group call as in flight, or rejects its command if the submission failed.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(crate) fn begin_plain(
+    pub(crate) fn begin_plain_call(
         &mut self,
         state: &mut Connection,
         command: &'static Command,
@@ -151,12 +157,12 @@ impl Context {
             Ok(ticket) => ticket,
             Err(error) => return self.reject(state, command, &format!("ERR {error}")),
         };
-        let pending = state.begin_call(command, plan.reach, shape, self.now);
+        let pending = state.begin_call(command, plan.access, shape, self.now);
         self.put_in_flight(ticket, pending);
         if plan.is_exclusive {
             state.make_exclusive();
         }
-        Verdict::Begun
+        Verdict::InFlight
     }
 
     /// Gives a command to the client core, and returns the ticket of its outcome. `slot` saves hashing the key again.
@@ -183,7 +189,7 @@ impl Context {
         taken.map(|()| ticket)
     }
 
-    /// Remembers whose outcome comes with a ticket.
+    /// Records the command that waits for this ticket's outcome.
     #[expect(clippy::inline_always, reason = "`pending` is then built in its place")]
     #[inline(always)]
     pub(crate) fn put_in_flight(&mut self, ticket: usize, pending: Pending) {
@@ -193,58 +199,60 @@ impl Context {
         self.calls.pending[ticket] = Some(pending);
     }
 
-    /// Removes the marks of watched keys, because no `EXEC` will come. Nobody waits for these calls: if one is lost, its
-    /// marks expire in time.
-    pub(crate) fn unwatch(&mut self, watched: &[Watched]) {
+    /// Removes the marks that `WATCH` left for missing keys, because no `EXEC` will follow. The calls are
+    /// fire-and-forget: if one is lost, its marks expire.
+    pub(crate) fn unwatch(&mut self, watched: &[WatchedKey]) {
         let mut calls = BTreeMap::new();
-        for Watched { key, sign, .. } in watched.iter().filter(|it| it.sign.contains(&MARKED)) {
+        for WatchedKey { key, version, .. } in
+            watched.iter().filter(|it| it.version.contains(&MISSING_KEY_MARK))
+        {
             let call = calls.entry(Slot::of_key(key)).or_insert_with(|| call_of(["UNWATCH"]));
             push_argument(call, key);
-            push_argument(call, sign);
+            push_argument(call, version);
         }
         for (slot, call) in calls {
             self.send_unawaited(slot, &call);
         }
     }
 
-    /// Sends a write whose outcome concerns nobody.
+    /// Sends a write and ignores its outcome.
     pub(crate) fn send_unawaited(&mut self, slot: Slot, call: &[u8]) {
         let native = client::Command::CallSlot { slot, call, reads: false };
         let ticket = self.submit(native, Some(slot));
-        // A client's next command must not be chained behind this call.
+        // A client's next command must not depend on this unrelated call having run.
         self.calls.core.break_chain();
         let Ok(ticket) = ticket else { return };
-        self.put_in_flight(ticket, self.unawaited(Way::Write.on(slot)));
+        self.put_in_flight(ticket, self.detached_pending(AccessMode::Write.on(slot)));
     }
 
     /// The [`Pending`] of a call that no client waits for.
-    pub(crate) fn unawaited(&self, reach: Reach) -> Pending {
+    pub(crate) fn detached_pending(&self, access: Access) -> Pending {
         Pending {
-            connection: NOBODY,
-            place: 0,
+            connection: NO_CONNECTION,
+            index: 0,
             silent: true,
             shape: Shape::Ok,
             command: Id::UNWATCH.command(),
-            reach,
+            access,
             database: 0,
             offset: 0,
-            began: self.now,
+            start: self.now,
         }
     }
 }
 
-/// The call that is `head` and `args`.
-pub(crate) fn rope_of(head: Vec<u8>, args: Args<'_>) -> Rope {
+/// Builds a call from `head` followed by `args`.
+pub(crate) fn build_call(head: Vec<u8>, args: Args<'_>) -> Rope {
     let mut call = Rope::from(head);
     args.append_to(&mut call);
     call
 }
 
-/// Replaces `call` by what precedes a command's arguments: its scope, and its name in upper case.
-pub(crate) fn write_head(scope: Scope, command: &Command, call: &mut Vec<u8>) {
+/// Overwrites `call` with the prefix of a command's arguments: its scope, and its name in upper case.
+pub(crate) fn write_call_prefix(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
     scope.write(call);
-    // The name of a subcommand follows with the arguments.
+    // Write only the container's name, because a subcommand's name is among the arguments.
     let command = if command.is_subcommand() { command.id.command().container() } else { command };
     push_argument(call, command.name.as_bytes());
     let name = call.len() - command.name.len();

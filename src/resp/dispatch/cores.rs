@@ -1,119 +1,123 @@
-//! Asks the node's other cores, and answers them.
+//! Sends requests to the node's other cores, and handles theirs.
 
 use sunstar_acl::{EditAnswer, Reason};
 use sunstar_base::Time;
 
-use crate::commands::answer_about_clients;
+use crate::commands::handle_client_request;
 use crate::connection::Connection;
-use crate::context::{Content, Message, Output, Part, Question};
+use crate::context::{Content, CoreQuery, CoreReply, Message, Output};
 use crate::gateway::Gateway;
-use crate::node::NodeFigures;
-use crate::node_wide::Inquiry;
+use crate::node::NodeStats;
+use crate::node_wide::Broadcast;
 use crate::stats::{BlockingCounts, Report};
 use crate::tracking::target_gone;
 
 impl Gateway {
-    /// Takes the answer to [`Output::EditUsers`](crate::Output::EditUsers).
+    /// Handles the answer to [`Output::EditUsers`](crate::Output::EditUsers).
     pub fn users_edited(&mut self, ticket: u64, answer: EditAnswer, now: Time) {
-        self.cx.advance(now);
-        self.take_part(ticket, Part::Edited(answer));
+        self.cx.advance_time(now);
+        self.handle_response(ticket, CoreReply::UsersEdited(answer));
     }
 
-    /// Takes the result of an [`Output::Export`](crate::Output::Export). An error says why nothing of the file was sent.
-    pub fn exported(&mut self, ticket: u64, result: Result<(), String>, now: Time) {
-        self.cx.advance(now);
-        self.take_part(ticket, Part::Exported(result));
+    /// Handles the result of an [`Output::ExportRdb`](crate::Output::ExportRdb). An error says why nothing of the file was sent.
+    pub fn on_export(&mut self, ticket: u64, result: Result<(), String>, now: Time) {
+        self.cx.advance_time(now);
+        self.handle_response(ticket, CoreReply::RdbExported(result));
     }
 
-    /// Answers another core's question, or begins an inquiry. It runs between commands, so that the connection that asks
-    /// is back among those that are asked about. `figures` returns this core's figures.
+    /// Answers another core's request, or broadcasts one of this core's. It runs between commands, so that the
+    /// requesting connection is back in the table and is included. `figures` returns this core's statistics.
     #[cold]
-    pub(super) fn inquire(&mut self, figures: &dyn Fn() -> NodeFigures) {
-        if let Some((from, ticket, question)) = self.inquiries.questions.pop_front() {
-            let part = self.answer(&question, figures);
-            self.cx.send_to(from, Content::Part { ticket, part });
-        } else if let Some((ticket, question)) = self.inquiries.send_next(&mut self.cx) {
+    pub(super) fn process_core_request(&mut self, figures: &dyn Fn() -> NodeStats) {
+        if let Some((from, ticket, question)) = self.broadcasts.incoming.pop_front() {
+            let response = self.answer(&question, figures);
+            self.cx.send_to(from, Content::Response { ticket, response });
+        } else if let Some((ticket, question)) = self.broadcasts.send_next(&mut self.cx) {
             let own = self.answer(&question, figures);
-            self.take_part(ticket, own);
+            self.handle_response(ticket, own);
         }
     }
 
-    /// Takes a message from the gateway of the core `from`.
-    pub fn heard(&mut self, from: u16, Message(content): Message, now: Time) {
-        self.cx.advance(now);
+    /// Handles a message from the gateway of the core `from`.
+    pub fn on_message(&mut self, from: u16, Message(content): Message, now: Time) {
+        self.cx.advance_time(now);
         match content {
-            Content::Question { ticket, question } => {
-                self.inquiries.questions.push_back((from, ticket, question));
+            Content::Request { ticket, request } => {
+                self.broadcasts.incoming.push_back((from, ticket, request));
             }
-            Content::Part { ticket, part } => self.take_part(ticket, part),
-            Content::Listens(listens) => self.monitors.core_listens(from, listens),
-            Content::Heard(lines) => self.monitors.show(&mut self.cx, &lines),
-            Content::Tracks(tracks) => self.tracker.core_tracks(&mut self.cx, from, tracks),
-            Content::Changed(changes) => self.tracker.hear_changes(changes),
+            Content::Response { ticket, response } => self.handle_response(ticket, response),
+            Content::HasMonitors(listens) => self.monitors.set_core_monitoring(from, listens),
+            Content::MonitorLines(lines) => self.monitors.deliver_lines(&mut self.cx, &lines),
+            Content::HasTrackers(tracks) => {
+                self.tracker.set_core_tracking(&mut self.cx, from, tracks)
+            }
+            Content::ChangedKeys(changes) => self.tracker.receive_changes(changes),
             Content::Barrier(number) => self.cx.send_to(from, Content::BarrierPassed(number)),
-            Content::BarrierPassed(number) => self.barriers.caught_up(number),
-            Content::Redirected { source, target, owed } => {
-                self.tracker.redirected(&mut self.cx, from, source, target, &owed);
+            Content::BarrierPassed(number) => self.barriers.mark_caught_up(number),
+            Content::Invalidations { source, target, stale } => {
+                self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale);
             }
             Content::TargetGone { source, target } => target_gone(&mut self.cx, source, target),
         }
     }
 
-    /// Takes one core's answer to an inquiry, and answers the command once all are there.
-    fn take_part(&mut self, ticket: u64, part: Part) {
-        let Some(inquiry) = self.inquiries.add_part(ticket, part, self.cx.settings.smp) else {
+    /// Records one core's response to a broadcast, and answers the command once all cores have responded.
+    fn handle_response(&mut self, ticket: u64, part: CoreReply) {
+        let Some(inquiry) = self.broadcasts.add_reply(ticket, part, self.cx.settings.smp) else {
             return;
         };
-        let Inquiry { awaited, question, then, mut parts, merged, compose } = inquiry;
-        if let (Some(next), [Part::Edited(Ok(_))]) = (then, &parts[..]) {
-            return self.inquiries.ask(awaited, next, compose);
+        let Broadcast { reply, request, next: then, mut replies, merged, compose } = inquiry;
+        if let (Some(next), [CoreReply::UsersEdited(Ok(_))]) = (then, &replies[..]) {
+            return self.broadcasts.enqueue(reply, next, compose);
         }
-        if let Question::Track(_, Some(options)) = question {
-            self.tracker.conclude_redirection(&mut self.cx, awaited.connection, options, &parts);
+        if let CoreQuery::EnableTracking(_, Some(options)) = request {
+            self.tracker.finish_redirect_setup(&mut self.cx, reply.connection, options, &replies);
         }
-        parts.extend(merged.map(Part::Cluster));
-        self.cx.conclude(&awaited, |cx, writer| compose(cx, parts, writer));
+        replies.extend(merged.map(CoreReply::ClusterWide));
+        self.cx.complete_deferred(&reply, |cx, writer| compose(cx, replies, writer));
     }
 
-    /// Answers a question, or carries out an order, for this core.
-    fn answer(&mut self, question: &Question, figures: &dyn Fn() -> NodeFigures) -> Part {
+    /// Executes an all-cores request on this core.
+    fn answer(&mut self, question: &CoreQuery, figures: &dyn Fn() -> NodeStats) -> CoreReply {
         let cx = &mut self.cx;
         match question {
-            Question::Clients(_) | Question::Kill(_) | Question::Unblock(..) => {
-                return Part::Clients(answer_about_clients(self, question));
+            CoreQuery::ListClients(_) | CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
+                return CoreReply::Clients(handle_client_request(self, question));
             }
-            Question::Report => return Part::Report(Box::new(self.report(&figures()))),
-            Question::SlowCommands => {
-                return Part::SlowCommands(cx.stats.slow_log.commands.clone());
+            CoreQuery::Report => return CoreReply::Report(Box::new(self.report(&figures()))),
+            CoreQuery::SlowCommands => {
+                return CoreReply::SlowCommands(cx.stats.slow_log.commands.clone());
             }
-            Question::Latencies => return Part::Latencies(cx.stats.latencies.clone()),
-            Question::ForgetLatencies(events) => {
-                return Part::Latencies(cx.stats.latencies.forget(events));
+            CoreQuery::Latencies => return CoreReply::Latencies(cx.stats.latencies.clone()),
+            CoreQuery::ResetLatencies(events) => {
+                return CoreReply::Latencies(cx.stats.latencies.reset(events));
             }
-            Question::Refusals => return Part::Refusals(self.access.refusals(cx)),
-            Question::Track(core, options) => {
-                self.tracker.core_tracks(cx, *core, true);
-                let target = options.as_ref().and_then(|options| options.target);
-                return Part::Found(target.is_some_and(|id| self.tracker.find_target(cx, id)));
+            CoreQuery::AclLog => return CoreReply::AclLog(self.access.acl_log_entries(cx)),
+            CoreQuery::EnableTracking(core, options) => {
+                self.tracker.set_core_tracking(cx, *core, true);
+                let target = options.as_ref().and_then(|options| options.redirect);
+                return CoreReply::TargetFound(
+                    target.is_some_and(|id| self.tracker.find_target(cx, id)),
+                );
             }
-            Question::Pause(pause) => cx.set_pause(*pause),
-            Question::Change(changes) => {
+            CoreQuery::Pause(pause) => cx.set_pause(*pause),
+            CoreQuery::SetConfig(changes) => {
                 for &change in changes {
                     cx.change_parameter(change);
                 }
-                self.access.limit_refusals(cx);
+                self.access.limit_acl_log(cx);
             }
-            Question::ForgetStatistics => cx.stats.statistics.forget(&figures()),
-            Question::ForgetSlowCommands => cx.stats.slow_log.commands.clear(),
-            Question::ForgetRefusals => self.access.guard.borrow_mut().log.clear(),
-            Question::ForgetScripts => self.scripts.cache.clear(),
-            Question::Purge => cx.outbox.emit(Output::Purge),
-            Question::EditUsers(_) | Question::Export(_) => unreachable!("no core is asked"),
+            CoreQuery::ResetStatistics => cx.stats.statistics.reset(&figures()),
+            CoreQuery::ResetSlowLog => cx.stats.slow_log.commands.clear(),
+            CoreQuery::ResetAclLog => self.access.guard.borrow_mut().log.clear(),
+            CoreQuery::FlushScripts => self.scripts.cache.clear(),
+            CoreQuery::PurgeMemory => cx.outbox.emit(Output::PurgeMemory),
+            CoreQuery::EditUsers(_) | CoreQuery::Export(_) => unreachable!("no core is asked"),
         }
-        Part::Done
+        CoreReply::Done
     }
 
-    fn report(&self, figures: &NodeFigures) -> Report {
+    fn report(&self, figures: &NodeStats) -> Report {
         let clients = || self.cx.connections.iter();
         let watched =
             || clients().map(|client| client.multi.watched.len()).filter(|&keys| keys > 0);
@@ -121,27 +125,27 @@ impl Gateway {
         statistics.expired = figures.expired_keys.saturating_sub(statistics.expired);
         statistics.evicted = figures.evicted_keys.saturating_sub(statistics.evicted);
         let mut blocking = BlockingCounts::default();
-        for client in clients().filter(|client| !client.is_gone) {
-            let watchers = client.waiting.across.iter().flat_map(|it| &it.watchers);
-            let calls = watchers.filter(|it| !it.positions.is_empty()).map(|it| &it.command);
-            for call in calls.chain(client.waiting.blocked.iter().map(|it| &it.wait.command)) {
+        for client in clients().filter(|client| !client.is_closed) {
+            let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.watchers);
+            let calls = watchers.filter(|it| !it.key_positions.is_empty()).map(|it| &it.command);
+            for call in calls.chain(client.blocking.blocked.iter().map(|it| &it.wait.command)) {
                 blocking.count(client.modes.database, call);
             }
         }
         Report {
             blocking,
             statistics,
-            figures: *figures,
+            node_stats: *figures,
             peak_bytes: self.cx.stats.peak_bytes,
-            clients: clients().filter(|client| !client.is_gone).count(),
-            postponed: clients().filter(|client| client.is_blocked()).count(),
-            client_bytes: clients().map(Connection::held).sum(),
-            longest: (
-                clients().map(|client| client.input.ahead()).max().unwrap_or(0),
-                clients().map(|client| client.replies.untaken()).max().unwrap_or(0),
+            clients: clients().filter(|client| !client.is_closed).count(),
+            blocked_clients: clients().filter(|client| client.is_blocked()).count(),
+            client_bytes: clients().map(Connection::memory_usage).sum(),
+            max_buffers: (
+                clients().map(|client| client.input.backlog()).max().unwrap_or(0),
+                clients().map(|client| client.replies.unread_bytes()).max().unwrap_or(0),
             ),
-            watched: (watched().count(), watched().sum()),
-            copies: self.tracker.counts(&self.cx),
+            watches: (watched().count(), watched().sum()),
+            tracking: self.tracker.counts(&self.cx),
             pubsub: self.pubsub.counts(),
             scripts: [0; 3],
             denied: [Reason::Command, Reason::Key, Reason::Channel]

@@ -1,28 +1,29 @@
-//! From the client core's outcomes to the bytes that clients are sent.
+//! Turns the client core's outcomes into replies, and sends them to clients.
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    Connection, Executed, LongReply, PART_BYTES, Pending, Progress, REPLIES_MAX, Shape, Whereabouts,
+    CHUNK_BYTES, ClientPhase, Connection, Execution, LongReply, Pending, Progress, Shape,
+    UNREAD_MAX,
 };
-use crate::context::{CutReason, Flow, Output};
+use crate::context::{DropReason, FlowControl, Output};
 use crate::gateway::Gateway;
-use crate::plan::Way;
-use crate::protocol::{Answered, Refusal, Shared, elements_in, reply_of};
-use crate::routing::note_watcher;
+use crate::plan::AccessMode;
+use crate::protocol::{CallResult, Refusal, Shared, reply_of, split_exec_reply};
+use crate::routing::handle_watcher_outcome;
 use crate::stats::Timing;
-use crate::tracking::{note_executed, note_write};
+use crate::tracking::{record_executed, record_write};
 
-/// Bytes that a socket is given at once, at most. More are given in parts.
-const SENT_MAX: usize = 2 << 20;
+/// The maximum bytes handed to a socket at once. Larger output is sent in chunks.
+const SEND_BYTES_MAX: usize = 2 << 20;
 
-/// The bytes of replies that are worth sending before their round has ended.
-const KEPT_MAX: usize = 16 << 10;
+/// The size in bytes at which a lock-ordered pipeline's buffered replies are sent without waiting for the rest.
+const FLUSH_THRESHOLD: usize = 16 << 10;
 
-/// Reply buffers kept for reuse, at most.
-const SPARES_MAX: usize = 256;
+/// The maximum number of reply buffers that are kept for reuse.
+const SPARE_BUFFERS_MAX: usize = 256;
 
 /// The largest capacity of a reply buffer that is kept for reuse. Larger replies cost more to copy than to allocate.
 const SPARE_CAPACITY_MAX: usize = 4 << 10;
@@ -30,8 +31,9 @@ const SPARE_CAPACITY_MAX: usize = 4 << 10;
 impl Gateway {
     /// Takes back the buffer of an [`Output::Send`], to be used for later replies. Optional: it saves one
     /// allocation per send.
-    pub fn recycle(&mut self, mut bytes: Vec<u8>) {
-        if self.cx.outbox.spare_buffers.len() < SPARES_MAX && bytes.capacity() <= SPARE_CAPACITY_MAX
+    pub fn recycle_buffer(&mut self, mut bytes: Vec<u8>) {
+        if self.cx.outbox.spare_buffers.len() < SPARE_BUFFERS_MAX
+            && bytes.capacity() <= SPARE_CAPACITY_MAX
         {
             bytes.clear();
             self.cx.outbox.spare_buffers.push(bytes);
@@ -39,30 +41,31 @@ impl Gateway {
     }
 
     /// Turns every outcome that has arrived into its reply.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn process_completions(&mut self) {
         let at = self.cx.wall_time();
-        // Commands that came together mostly end together, and need one lookup.
+        // Consecutive completions usually belong to one connection, so cache its lookup.
         let mut current: Option<&mut Connection> = None;
         while let Some(mut completion) = self.cx.calls.core.poll_completion() {
             let ticket = usize::try_from(completion.ticket).expect("tickets are positions");
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
-            self.cx.calls.long.end(ticket);
-            self.cx.outages.note(&self.cx.view, pending.reach.target, &completion.outcome);
+            self.cx.calls.chunked.release_charge(ticket);
+            self.cx.outages.record(&self.cx.view, pending.access.target, &completion.outcome);
             if pending.shape == Shape::Watcher {
                 let outcome = reply_of(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;
-                note_watcher(&mut self.cx, pending.connection, ticket, outcome);
+                handle_watcher_outcome(&mut self.cx, pending.connection, ticket, outcome);
                 continue;
             }
             if !matches!(completion.outcome, Outcome::Applied(_)) {
                 current = None;
-                self.cx.connections.note_failure(&pending, &completion.outcome, self.cx.now);
+                self.cx.connections.record_failure(&pending, &completion.outcome, self.cx.now);
             }
             if let Shape::Sequenced(call) = pending.shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
-                match self.router.sequencer.take(connections, call, pending, outcome, self.cx.now) {
+                match self.router.sequencer.handle(connections, call, pending, outcome, self.cx.now)
+                {
                     Some(own) => pending = own,
                     None => continue,
                 }
@@ -70,29 +73,29 @@ impl Gateway {
             if self.tracker.is_own_write(&pending) {
                 current = None;
                 if let Some(state) = self.cx.connections.get_mut(pending.connection) {
-                    note_write(state, &pending, &completion.outcome);
+                    record_write(state, &pending, &completion.outcome);
                 }
             }
-            let executed = self.tracker.executed(&pending, &completion.outcome);
+            let executed = self.tracker.execution_info(&pending, &completion.outcome);
             if let Outcome::Applied(applied) = completion.outcome {
-                self.cx.stats.statistics.looked_up(pending.shape, &applied);
+                self.cx.stats.statistics.record_lookups(pending.shape, &applied);
                 if applied.value.len() > CLIENT_FRAME_BODY_MAX {
                     current = None;
                     if let Some(state) = self.cx.connections.get_mut(pending.connection) {
-                        state.burst.sets_aside(&pending, &completion);
+                        state.burst.try_requeue(&pending, &completion);
                     }
                     let number = applied.number;
-                    self.settle_long(ticket, pending, number, executed);
+                    self.complete_long_reply(ticket, pending, number, executed);
                     continue;
                 }
             }
-            // A read needs no memory of its group, so it is the gateway's budget that is full.
+            // A read needs no memory in its group, so `MemoryFull` here means that the gateway's budget is exhausted.
             if completion.outcome == Outcome::Rejected(Rejection::MemoryFull)
-                && pending.reach.way == Way::Read
+                && pending.access.mode == AccessMode::Read
                 && !pending.is_blocking()
             {
                 current = None;
-                self.pass_on(pending, Err(Refusal::NoRoom.into()));
+                self.dispatch_reply(pending, Err(Refusal::OverBudget.into()));
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
@@ -100,12 +103,12 @@ impl Gateway {
                 let outcome = reply_of(&completion.outcome);
                 let outcome = outcome.map(|it| Shared::charged(it.to_vec(), &self.cx.budget));
                 current = None;
-                note_executed(&mut self.cx, pending.connection, executed);
-                self.pass_on(pending, outcome);
+                record_executed(&mut self.cx, pending.connection, executed);
+                self.dispatch_reply(pending, outcome);
                 continue;
             }
             if pending.is_blocking() {
-                let progress = Progress::of(&completion.outcome);
+                let progress = Progress::from_outcome(&completion.outcome);
                 current = None;
                 self.advance_wait(ticket, pending, progress);
                 continue;
@@ -115,81 +118,81 @@ impl Gateway {
                 self.cx.outbox.answered.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            if state.burst.sets_aside(&pending, &completion) {
+            if state.burst.try_requeue(&pending, &completion) {
                 continue;
             }
             if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
-                tracking.note(executed);
+                tracking.record_executed(executed);
             }
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
-            if pending.shape == Shape::Queued {
+            if pending.shape == Shape::Partial {
                 let replies =
-                    reply_of(&completion.outcome).map(|it| elements_in(&it.to_vec().into()));
-                let reply = state.learn_replies(replies);
-                state.settle_with(pending.place, pending.silent, Some(reply));
+                    reply_of(&completion.outcome).map(|it| split_exec_reply(&it.to_vec().into()));
+                let reply = state.store_exec_replies(replies);
+                state.complete_with(pending.index, pending.silent, Some(reply));
             } else {
-                state.settle(pending.place, pending.silent, |writer| {
-                    pending.answer(&completion.outcome, writer);
+                state.complete(pending.index, pending.silent, |writer| {
+                    pending.write_reply(&completion.outcome, writer);
                 });
             }
-            let took = self.cx.now.since(pending.began);
-            self.cx.stats.settled(state, pending.place, pending.command, Timing { at, took });
+            let took = self.cx.now.since(pending.start);
+            self.cx.stats.complete(state, pending.index, pending.command, Timing { at, took });
         }
         while let Some(connection) = self.cx.outbox.answered.pop() {
-            self.cx.proceed(connection);
+            self.cx.resume(connection);
         }
     }
 
-    /// Answers the command of the last outcome, whose reply was fetched in pieces. Takes that buffer over.
+    /// Completes a command whose long reply was fetched in chunks, taking the buffer over from the client core.
     #[cold]
-    fn settle_long(
+    fn complete_long_reply(
         &mut self,
         ticket: usize,
         pending: Pending,
         number: i64,
-        executed: Option<Executed>,
+        executed: Option<Execution>,
     ) {
         let (buffer, range) = self.cx.calls.core.take_long_value().expect("no frame holds it");
-        // The command has run, so only a read may still fail for lack of room: a write must get its reply.
-        let is_read = matches!(pending.reach.way, Way::Read | Way::LoggedRead);
+        // The command has run, so only a read may still fail for lack of memory: a write must get its reply.
+        let is_read = matches!(pending.access.mode, AccessMode::Read | AccessMode::LoggedRead);
         let fetching = self.cx.calls.core.fetching();
-        self.cx.calls.fetched = self.cx.budget.charge(fetching);
+        self.cx.calls.fetch_charge = self.cx.budget.charge(fetching);
         let reply = if is_read && !self.cx.budget.admits(buffer.len()) {
-            Err(Refusal::NoRoom.into())
+            Err(Refusal::OverBudget.into())
         } else {
             Ok(Shared::charged(buffer, &self.cx.budget).slice(range))
         };
         if pending.is_blocking() {
-            let (reply, is_kept) = (reply.expect("it is no read"), number == Applied::SERVED);
-            return self.advance_wait(ticket, pending, Progress::Replied { reply, is_kept });
+            let (reply, is_saved) = (reply.expect("it is no read"), number == Applied::SERVED);
+            return self.advance_wait(ticket, pending, Progress::Replied { reply, is_saved });
         }
-        note_executed(&mut self.cx, pending.connection, executed);
-        self.pass_on(pending, reply);
+        record_executed(&mut self.cx, pending.connection, executed);
+        self.dispatch_reply(pending, reply);
     }
 
-    /// Lets the sequencer send what can go, and gives out the replies that it has held back or made.
-    pub(super) fn sequence(&mut self) {
+    /// Advances the pipelines that are ordered by key locks, and delivers the replies that become ready.
+    pub(super) fn advance_sequencer(&mut self) {
         for (pending, reply) in
             self.router.sequencer.advance(&mut self.cx, &self.router.coordination)
         {
-            self.pass_on(pending, reply);
+            self.dispatch_reply(pending, reply);
         }
         self.cx.outbox.answered.dedup();
         while let Some(connection) = self.cx.outbox.answered.pop() {
-            self.cx.proceed(connection);
+            self.cx.resume(connection);
         }
     }
 
     /// Passes a reply that has a buffer of its own to its client, its multi-step command or the sequencer.
-    fn pass_on(&mut self, pending: Pending, reply: Answered) {
+    fn dispatch_reply(&mut self, pending: Pending, reply: CallResult) {
         match pending.shape {
             Shape::Step { number, step } => {
-                return self.router.advance(&mut self.cx, number, step, reply, pending);
+                return self.router.handle_step(&mut self.cx, number, step, reply, pending);
             }
             Shape::Sequenced(call) => {
-                let lookups = self.router.sequencer.keep(
+                let lookups = self.router.sequencer.handle_read_reply(
                     &mut self.cx.connections,
                     pending.connection,
                     call,
@@ -199,35 +202,35 @@ impl Gateway {
             }
             _ => {}
         }
-        let when = Timing { at: self.cx.wall_time(), took: self.cx.now.since(pending.began) };
+        let when = Timing { at: self.cx.wall_time(), took: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
-        let Pending { place, silent, .. } = pending;
+        let Pending { index, silent, .. } = pending;
         match (pending.shape, reply) {
-            (Shape::Value, Ok(value)) => state.settle_long(place, silent, LongReply::bulk(value)),
+            (Shape::Value, Ok(value)) => state.complete_long(index, silent, LongReply::bulk(value)),
             (shape, outcome) => {
                 let reply = state.reply_to(shape, outcome);
-                state.settle_with(place, silent, Some(reply));
+                state.complete_with(index, silent, Some(reply));
             }
         }
-        self.cx.stats.settled(state, place, pending.command, when);
+        self.cx.stats.complete(state, index, pending.command, when);
         self.cx.outbox.answered.push(pending.connection);
     }
 
-    /// Takes the outcome of a step of a blocking command, or of the return of its elements.
+    /// Handles the outcome of a step of a blocking command, or of pushing its elements back.
     fn advance_wait(&mut self, ticket: usize, pending: Pending, progress: Progress) {
-        match self.blocking.returns.remove(&ticket) {
-            Some(it) => self.blocking.advance_return(&mut self.cx, ticket, it, progress),
+        match self.blocking.push_backs.remove(&ticket) {
+            Some(it) => self.blocking.advance_push_back(&mut self.cx, ticket, it, progress),
             None => {
                 self.blocking.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress);
             }
         }
     }
 
-    /// The next thing to do for a connection that was touched: to send its replies, then perhaps to close it.
+    /// Returns the next output for a connection that needs flushing: its replies, and then perhaps its close.
     pub(super) fn next_output(&mut self, connection: ConnectionId) -> Option<Output> {
         let mut state = self.cx.connections.get_mut(connection)?;
-        if let Some(redirection) = state.redirection_mut().filter(|it| !it.owed.is_empty()) {
-            let (target, owed) = (redirection.target, std::mem::take(&mut redirection.owed));
+        if let Some(redirection) = state.redirection_mut().filter(|it| !it.pending.is_empty()) {
+            let (target, owed) = (redirection.target, std::mem::take(&mut redirection.pending));
             self.tracker.redirect(&mut self.cx, connection, target, owed);
             return self.next_output(connection);
         }
@@ -236,24 +239,24 @@ impl Gateway {
             return None;
         }
         let replies = &state.replies;
-        let is_much = replies.out.len() > SENT_MAX || replies.unsent >= REPLIES_MAX;
-        if is_much || !replies.withheld.is_empty() {
-            if self.withholds(connection) {
-                return self.next_part(connection);
+        let is_much = replies.out.len() > SEND_BYTES_MAX || replies.unsent_bytes >= UNREAD_MAX;
+        if is_much || !replies.chunked.is_empty() {
+            if self.needs_chunking(connection) {
+                return self.next_chunk(connection);
             }
             state = self.cx.connections.get_mut(connection)?;
         }
-        if state.is_closing && state.is_settled() && !state.is_gone {
+        if state.is_closing && state.all_answered() && !state.is_closed {
             self.cx.outbox.emit(Output::Close { connection });
         }
-        let is_kept = state.burst.habit.awaited == Some(Whereabouts::Running)
-            && state.replies.out.len() < KEPT_MAX;
+        let is_kept = state.burst.pacing.awaited_phase == Some(ClientPhase::Running)
+            && state.replies.out.len() < FLUSH_THRESHOLD;
         if state.replies.out.is_empty() || is_kept {
             return None;
         }
         let bytes = std::mem::take(&mut state.replies.out);
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
-        self.cx.stats.statistics.sendings += 1;
+        self.cx.stats.statistics.socket_writes += 1;
         if state.replies.is_full {
             self.cx.outbox.ready.push_back(connection);
         }
@@ -262,47 +265,48 @@ impl Gateway {
 
     /// Whether a connection's output is given to its socket in parts, and counts against the budget until then.
     #[cold]
-    fn withholds(&self, connection: ConnectionId) -> bool {
+    fn needs_chunking(&self, connection: ConnectionId) -> bool {
         let state = self.cx.connections.get(connection).expect("the caller found it");
         let bytes = state.replies.out.len();
-        let is_ahead = self.cx.is_stuck(state) && !state.hears_others();
-        !state.replies.withheld.is_empty()
-            || (bytes > SENT_MAX || is_ahead && bytes > 0) && bytes <= self.cx.budget.room()
+        let is_ahead = self.cx.is_stuck(state) && !state.receives_pushes();
+        !state.replies.chunked.is_empty()
+            || (bytes > SEND_BYTES_MAX || is_ahead && bytes > 0)
+                && bytes <= self.cx.budget.available()
     }
 
-    /// Withholds a connection's new output, and gives its socket the next part if that has room.
+    /// Appends a connection's new output to its chunked output, and returns the next chunk if the socket can take it.
     #[cold]
-    fn next_part(&mut self, connection: ConnectionId) -> Option<Output> {
+    fn next_chunk(&mut self, connection: ConnectionId) -> Option<Output> {
         let state = self.cx.connections.get_mut(connection)?;
         let mut bytes = std::mem::take(&mut state.replies.out);
-        // Only these two kinds of output can outgrow the budget. For other clients, the next commands wait instead.
-        let may_grow = bytes.len() > SENT_MAX || state.hears_others();
+        // Only very large output and push messages can outgrow the budget. In other cases the next commands wait.
+        let may_grow = bytes.len() > SEND_BYTES_MAX || state.receives_pushes();
         if may_grow && !self.cx.budget.admits(bytes.len()) {
-            return Some(Output::Cut { connection, reason: CutReason::NoRoom });
+            return Some(Output::Disconnect { connection, reason: DropReason::OverBudget });
         }
         bytes.shrink_to_fit();
-        state.replies.withheld.push_bytes(Shared::charged(bytes, &self.cx.budget));
-        if state.replies.unsent >= PART_BYTES {
-            self.cx.check_untaken(connection);
+        state.replies.chunked.push_bytes(Shared::charged(bytes, &self.cx.budget));
+        if state.replies.unsent_bytes >= CHUNK_BYTES {
+            self.cx.check_output_limit(connection);
             return None;
         }
-        if !Flow::may_move(state) {
+        if !FlowControl::may_copy(state) {
             return None;
         }
-        let Ok((bytes, wants_receipt)) = state.replies.withheld.take() else {
-            let reason = CutReason::Other("a long reply cannot be read");
-            return Some(Output::Cut { connection, reason });
+        let Ok((bytes, wants_receipt)) = state.replies.chunked.next_chunk() else {
+            let reason = DropReason::Other("a long reply cannot be read");
+            return Some(Output::Disconnect { connection, reason });
         };
-        self.cx.flow.note_moved(state, bytes.len());
+        self.cx.flow.record_copied(state, bytes.len());
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
-        self.cx.stats.statistics.sendings += 1;
-        self.cx.outbox.touched.push(connection);
-        if state.replies.withheld.is_empty() && state.replies.unsent == 0 {
+        self.cx.stats.statistics.socket_writes += 1;
+        self.cx.outbox.to_flush.push(connection);
+        if state.replies.chunked.is_empty() && state.replies.unsent_bytes == 0 {
             // The driver does not call `unsent` for a socket that takes all bytes at once.
             state.replies.slow_since = None;
         }
         Some(if wants_receipt {
-            Output::Deliver { connection, bytes }
+            Output::SendAndConfirm { connection, bytes }
         } else {
             Output::Send { connection, bytes }
         })

@@ -4,57 +4,59 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::sizes::check_sizes;
 use crate::access::audit;
-use crate::commands::{Handler, Run, run_of};
-use crate::connection::{BURST_MAX, Connection, ReplyMode};
+use crate::commands::{ExecutionMode, Handler, execution_of};
+use crate::connection::{Connection, IN_FLIGHT_COMMANDS_MAX, ReplyMode};
 use crate::context::Pause;
 use crate::gateway::Gateway;
 use crate::plan::{Traits, Watchlist};
 use crate::protocol::{
-    Args, ECHOED_MAX, STOPPING, Verdict, arity_of, echoed, keys, unknown, wrong_arity,
+    Args, ECHOED_BYTES_MAX, STOPPING, Verdict, arity_text, keys, printable_prefix, unknown,
+    wrong_arity,
 };
-use crate::routing::end_wait_across;
+use crate::routing::end_cross_group_wait;
 
 /// Words that begin lines of an HTTP request. A web page could have a browser send one whose body holds commands.
-const PARTS_OF_HTTP: [&[u8]; 2] = [b"post", b"host:"];
+const HTTP_KEYWORDS: [&[u8]; 2] = [b"post", b"host:"];
 
 impl Gateway {
     /// Executes one command, or puts it in flight.
     pub(super) fn execute(&mut self, state: &mut Connection, args: Args<'_>) -> Verdict {
-        if state.is_exclusive() && !state.goes_on_publishing(args) {
+        if state.is_exclusive() && !state.continues_publishing(args) {
             return Verdict::Wait;
         }
         if state.prefetch.as_ref().is_some_and(|prefetch| prefetch.is_answered) {
-            return self.answered(state, state.last, args, Verdict::Done);
+            return self.after_command(state, state.last_command, args, Verdict::Done);
         }
-        state.leave_gap();
+        state.hold_for_invalidations();
         // Most commands have the same name as the one before, which saves the lookup.
         let name = args.at(0);
-        let same = state.last.map(Command::container).filter(|last| last.is_named(name));
-        let other = || Command::named(name).inspect(|it| state.client.usage.note(it.id));
+        let same = state.last_command.map(Command::container).filter(|last| last.is_named(name));
+        let other = || Command::named(name).inspect(|it| state.client.usage.record_command(it.id));
         let Some(command) = same.or_else(other) else {
-            if PARTS_OF_HTTP.iter().any(|part| name.eq_ignore_ascii_case(part)) {
+            if HTTP_KEYWORDS.iter().any(|part| name.eq_ignore_ascii_case(part)) {
                 state.hang_up("it sends HTTP, perhaps for a web page (POST or Host:)");
                 return Verdict::Rejected;
             }
-            state.spoil();
+            state.abort_multi();
             state.replies.error(&unknown(args));
-            return self.answered(state, None, args, Verdict::Rejected);
+            return self.after_command(state, None, args, Verdict::Rejected);
         };
-        if !command.accepts(args.len()) {
+        if !command.arity_ok(args.len()) {
             let mut error = wrong_arity(command.name);
             if command.id == Id::EXEC {
                 // As in Redis, an `EXEC` with arguments discards the transaction.
                 (state.multi.queued, state.multi.watched) = (None, Watchlist::default());
-                error = format!("EXECABORT Transaction discarded because of: {}", arity_of("exec"));
+                error =
+                    format!("EXECABORT Transaction discarded because of: {}", arity_text("exec"));
             }
             let verdict = self.cx.reject(state, command, &error);
-            return self.answered(state, Some(command), args, verdict);
+            return self.after_command(state, Some(command), args, verdict);
         }
         if self.cx.is_draining(state.mode())
             && (command.id == Id::EXEC || !command.has(Flags::LOADING))
         {
             let verdict = self.cx.reject_or_abort(state, command, STOPPING);
-            return self.answered(state, Some(command), args, verdict);
+            return self.after_command(state, Some(command), args, verdict);
         }
         let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
         let called = found.as_ref().map_or(command, |called| *called);
@@ -62,56 +64,60 @@ impl Gateway {
             && let Err(error) = check_sizes(&self.cx, state, called, args)
         {
             let verdict = self.cx.reject(state, command, &error);
-            return self.answered(state, Some(called), args, verdict);
+            return self.after_command(state, Some(called), args, verdict);
         }
         // Pub/Sub is always checked: a user with all commands and keys may still lack channels.
         if (!self.access.needs_no_check(state) || matches!(command.id, Id::PubSub(_)))
             && found.is_ok()
-            && let Err(verdict) = self.access.screen(&mut self.cx, state, called, args)
+            && let Err(verdict) = self.access.authorize(&mut self.cx, state, called, args)
         {
-            return self.answered(state, Some(called), args, verdict);
+            return self.after_command(state, Some(called), args, verdict);
         }
-        if matches!(called.id, Id::PING | Id::ROLE | Id::INFO) || self.cx.service.checks_commands()
+        if matches!(called.id, Id::PING | Id::ROLE | Id::INFO)
+            || self.cx.health.needs_command_check()
         {
-            self.cx.review_service(self.access.freshness());
-            if let Err(verdict) = self.cx.check_service(state, called) {
-                return self.answered(state, Some(called), args, verdict);
+            self.cx.update_availability(self.access.users_freshness());
+            if let Err(verdict) = self.cx.check_availability(state, called) {
+                return self.after_command(state, Some(called), args, verdict);
             }
         }
-        // Whether a script may write is known once its source is.
-        let is_held =
-            |pause: Pause| pause.holds(!called.runs_script() && writes(state, called), self.cx.now);
+        // Scripts are not paused as writes here: whether one may write is known only once its source is resolved.
+        let is_held = |pause: Pause| {
+            pause.blocks(!called.runs_script() && may_write(state, called), self.cx.now)
+        };
         if self.cx.postponed.pause.is_some_and(is_held) {
             return self.cx.postpone(state);
         }
-        let run = run_of(called.id);
-        if matches!(run, Run::Alone(_)) && !state.is_settled()
+        let run = execution_of(called.id);
+        if matches!(run, ExecutionMode::Exclusive(_)) && !state.all_answered()
             || would_delay_invalidation(state, called, args)
-            || !state.burst.messages.is_empty() && may_run_script(state, called)
+            || !state.burst.held_publishes.is_empty() && may_run_script(state, called)
         {
             return Verdict::Wait;
         }
-        state.last = Some(called);
+        state.last_command = Some(called);
         let verdict = match (run, found) {
-            _ if state.modes.monitors && called.has(Flags::READONLY | Flags::WRITE) => {
+            _ if state.modes.is_monitor && called.has(Flags::READONLY | Flags::WRITE) => {
                 self.cx.reject(state, command, "ERR Replica can't interact with the keyspace")
             }
             (_, Err(error)) => self.cx.reject(state, command, &error),
-            _ if state.only_listens()
+            _ if state.is_push_only()
                 && let Some(error) = state.subscriber_error(called) =>
             {
                 self.cx.reject(state, command, &error)
             }
-            _ if state.multi.queued.is_some() && !ends_queue(command.id) => {
-                self.queue(state, called, args)
+            _ if state.multi.queued.is_some() && !bypasses_multi(command.id) => {
+                self.queue_for_exec(state, called, args)
             }
-            (Run::Here(run) | Run::Alone(run), _) => self.run_here(state, called, run, args),
-            (Run::Keyed, _) => self.router.keyed(&mut self.cx, state, called, args),
+            (ExecutionMode::Immediate(run) | ExecutionMode::Exclusive(run), _) => {
+                self.run_handler(state, called, run, args)
+            }
+            (ExecutionMode::Keyed, _) => self.router.run_keyed(&mut self.cx, state, called, args),
         };
-        self.answered(state, Some(called), args, verdict)
+        self.after_command(state, Some(called), args, verdict)
     }
 
-    fn run_here(
+    fn run_handler(
         &mut self,
         state: &mut Connection,
         called: &'static Command,
@@ -125,9 +131,9 @@ impl Gateway {
         verdict
     }
 
-    /// Takes note of what became of a command, unless it has to wait.
+    /// Updates statistics, `MONITOR`, tracking and the reply mode after a command, unless it has to wait.
     #[inline]
-    fn answered(
+    fn after_command(
         &mut self,
         state: &mut Connection,
         called: Option<&'static Command>,
@@ -136,33 +142,33 @@ impl Gateway {
     ) -> Verdict {
         match (verdict, called) {
             (Verdict::Wait, Some(called)) if state.tracking.is_some() => {
-                self.tracker.note_try(state, called, args);
+                self.tracker.track_try(state, called, args);
                 return verdict;
             }
             (Verdict::Wait, _) => return verdict,
             (Verdict::Done, Some(called)) => {
                 // A command that was only queued by `MULTI` is counted when it is executed.
-                if state.multi.queued.is_none() || ends_queue(called.id) {
-                    self.cx.stats.answered(state, called, args, self.cx.wall_time());
+                if state.multi.queued.is_none() || bypasses_multi(called.id) {
+                    self.cx.stats.record_immediate(state, called, args, self.cx.wall_time());
                 }
                 self.monitors.show_command(&mut self.cx, state, called, args);
             }
-            (Verdict::Begun, Some(called)) => {
-                if self.cx.stats.wants_notes() {
-                    state.note(called, args);
+            (Verdict::InFlight, Some(called)) => {
+                if self.cx.stats.is_slow_log_on() {
+                    state.record_args(called, args);
                 }
                 self.monitors.show_command(&mut self.cx, state, called, args);
             }
-            _ => _ = self.cx.stats.take_failure(state),
+            _ => _ = self.cx.stats.record_error(state),
         }
         if state.prefetch.take().is_some() {
-            // The command was rejected before it could look at what the registry said.
+            // The command may have been rejected before it used the registry's response, so the libraries are unconfirmed.
             state.libraries = None;
-            end_wait_across(&mut self.cx, state.waiting.across.take());
+            end_cross_group_wait(&mut self.cx, state.blocking.cross_group.take());
         }
         if state.tracking.is_some() {
-            let scripts_report = self.router.situation(&self.cx, state).reports_reads();
-            self.tracker.note_reads(state, called, args, verdict, scripts_report);
+            let scripts_report = self.router.plan_context(&self.cx, state).reports_reads();
+            self.tracker.record_reads(state, called, args, verdict, scripts_report);
         }
         if state.replies.mode != ReplyMode::Off {
             let skips = std::mem::take(&mut state.replies.skips_next);
@@ -173,17 +179,17 @@ impl Gateway {
 }
 
 /// Whether the command may change something; for `EXEC`, whether one of the queued commands may.
-fn writes(state: &Connection, called: &'static Command) -> bool {
+fn may_write(state: &Connection, called: &'static Command) -> bool {
     let queued = || state.multi.queued.as_ref().is_some_and(|transaction| transaction.writes());
     called.has(Flags::WRITE)
         || called.publishes()
         // Redis pauses `PFCOUNT` too, because it may cache its result in the key.
         || called.id == Id::PFCOUNT
-        || called.runs_script() && !called.reads()
+        || called.runs_script() && !called.is_read()
         || called.id == Id::EXEC && queued()
 }
 
-/// Whether the command may run a script. It then waits for the burst's messages, which the script's own would overtake.
+/// Whether the command may run a script. It must then wait for deferred `PUBLISH` messages, which its own could overtake.
 fn may_run_script(state: &Connection, called: &'static Command) -> bool {
     match &state.multi.queued {
         Some(transaction) => called.id == Id::EXEC && transaction.work.has(Traits::ANY_KEYS),
@@ -191,25 +197,25 @@ fn may_run_script(state: &Connection, called: &'static Command) -> bool {
     }
 }
 
-/// Whether a caching client's command has to wait for the next burst. What a burst reads is invalidated only behind all its
-/// replies, which is too late for a write among them. So is everything during an `EXEC` that is answered piece by piece.
+/// Whether a caching client's command must wait for those in flight, so that a write's invalidation is not late. Keys
+/// being read, and all keys during an incrementally answered `EXEC`, are invalidated only after all replies.
 #[inline]
 fn would_delay_invalidation(state: &Connection, called: &'static Command, args: Args<'_>) -> bool {
     let Some(tracking) = state.tracking.as_ref().filter(|_| state.burst.in_flight > 0) else {
         return false;
     };
     if !tracking.reads.is_empty() {
-        return state.is_writing() || writes(state, called);
+        return state.is_writing() || may_write(state, called);
     }
     let reads = called.has(Flags::READONLY) || called.runs_script();
-    let is_in_pieces =
-        called.id == Id::EXEC && state.multi.queued.as_ref().is_some_and(|it| !it.plain.is_empty());
+    let is_in_pieces = called.id == Id::EXEC
+        && state.multi.queued.as_ref().is_some_and(|it| !it.keyless.is_empty());
     state.is_writing()
-        && (is_in_pieces || reads && keys::of(called, args).any(|key| tracking.wants(key)))
+        && (is_in_pieces || reads && keys::of(called, args).any(|key| tracking.would_track(key)))
 }
 
-/// Whether a command is executed at once also after `MULTI`.
-const fn ends_queue(id: Id) -> bool {
+/// Whether a command is executed at once, not queued, after `MULTI`.
+const fn bypasses_multi(id: Id) -> bool {
     matches!(id, Id::DISCARD | Id::EXEC | Id::MULTI | Id::QUIT | Id::RESET | Id::WATCH)
 }
 
@@ -217,19 +223,20 @@ const fn ends_queue(id: Id) -> bool {
 fn subcommand_of(container: &'static Command, args: Args<'_>) -> Result<&'static Command, String> {
     let Some(given) = args.get(1) else { return Ok(container) };
     match container.subcommand(given) {
-        Some(subcommand) if subcommand.accepts(args.len()) => Ok(subcommand),
+        Some(subcommand) if subcommand.arity_ok(args.len()) => Ok(subcommand),
         Some(subcommand) => Err(wrong_arity(subcommand.name)),
         None => {
-            let (given, name) = (echoed(given, ECHOED_MAX), container.name.to_ascii_uppercase());
+            let (given, name) =
+                (printable_prefix(given, ECHOED_BYTES_MAX), container.name.to_ascii_uppercase());
             Err(format!("ERR unknown subcommand '{given}'. Try {name} HELP."))
         }
     }
 }
 
 impl Connection {
-    /// Whether the command is a further `PUBLISH` behind exclusive ones. It may join them: the broker keeps their order.
-    fn goes_on_publishing(&self, args: Args<'_>) -> bool {
-        self.burst.in_flight < BURST_MAX
-            && self.last.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))
+    /// Whether the command continues a run of `PUBLISH` commands. It need not wait, because the broker keeps their order.
+    fn continues_publishing(&self, args: Args<'_>) -> bool {
+        self.burst.in_flight < IN_FLIGHT_COMMANDS_MAX
+            && self.last_command.is_some_and(|last| last.publishes() && last.is_named(args.at(0)))
     }
 }

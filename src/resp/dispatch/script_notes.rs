@@ -1,28 +1,28 @@
-//! Passes what groups say of this core's scripts on to the statistics, `MONITOR` and `ACL LOG`.
+//! Forwards the events that groups report about this core's scripts to the statistics, `MONITOR` and `ACL LOG`.
 
 use sunstar_acl::{Event, Reason};
 use sunstar_base::decimal::read as integer;
 use sunstar_commands::Command;
-use sunstar_commands::script_notes::Note;
+use sunstar_commands::script_notes::ScriptNote;
 
 use crate::gateway::Gateway;
 
-/// The most bytes of capacity that are kept for the next notes.
-const KEPT_MAX: usize = 4 << 10;
+/// The maximum capacity in bytes that the event buffer retains.
+const EVENT_BUFFER_BYTES_MAX: usize = 4 << 10;
 
 impl Gateway {
-    /// Passes the notes on. It runs before the scripts are answered, so that their clients' next commands see the effect.
-    pub(super) fn take_script_notes(&mut self) {
-        let mut notes = std::mem::take(&mut self.cx.script_notes);
+    /// Forwards the pending script events. It runs before the scripts are answered, so that later commands see the effect.
+    pub(super) fn process_script_events(&mut self) {
+        let mut notes = std::mem::take(&mut self.cx.script_events);
         notes.append(self.cx.calls.core.script_notes());
-        for note in Note::read_all(&notes) {
+        for note in ScriptNote::read_all(&notes) {
             match note {
-                Note::Called { name, calls, failed } => {
-                    if let Some(called) = Command::listed_as(name) {
-                        self.cx.stats.statistics.done_within(called, calls, failed);
+                ScriptNote::CommandStats { name, calls, failed_calls } => {
+                    if let Some(called) = Command::by_full_name(name) {
+                        self.cx.stats.statistics.record_nested(called, calls, failed_calls);
                     }
                 }
-                Note::Denied { client, user, reason, object } => {
+                ScriptNote::Denied { client, user, reason, object } => {
                     let mut reasons = [Reason::Key, Reason::Channel].into_iter();
                     let reason = reasons.find(|it| it.name().as_bytes() == reason);
                     let (reason, context) = (reason.unwrap_or(Reason::Command), "lua");
@@ -33,13 +33,13 @@ impl Gateway {
                         state.map_or_else(|| format!("id={id}"), |it| it.describe(self.cx.now));
                     self.access.log_refusal(event, &line, self.cx.now);
                 }
-                Note::Ran { database, call } => {
+                ScriptNote::MonitoredCommand { database, call } => {
                     self.monitors.show_scripted(&self.cx, database, call);
                 }
             }
         }
         notes.clear();
-        notes.shrink_to(KEPT_MAX);
-        self.cx.script_notes = notes;
+        notes.shrink_to(EVENT_BUFFER_BYTES_MAX);
+        self.cx.script_events = notes;
     }
 }

@@ -1,4 +1,4 @@
-//! Limits of size that depend on the command. Short commands meet none.
+//! Per-command size limits. Short commands never reach them.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::protocol::{Args, INNER, Unfit, keys};
+use crate::protocol::{Args, INNER_INDEX, KeyError, keys};
 
 /// The size in bytes of the largest command that carries no data. Its handler may copy and keep its arguments.
 const CONTROL_MAX: usize = 8 << 20;
@@ -20,7 +20,7 @@ const ABOVE_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxme
 const EMPTY_KEY: &str =
     "ERR empty keys are not supported before cluster version 4: finish the upgrade of all nodes";
 
-/// Checks the sizes of a command whose arity is checked.
+/// Checks a command's key and argument sizes. Its arity must be checked already.
 #[inline]
 pub(super) fn check_sizes(
     cx: &Context,
@@ -29,14 +29,14 @@ pub(super) fn check_sizes(
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
     if args.is_long() || !cx.rules.has_long_values() {
-        check(cx, state, called, args)
+        check_all_sizes(cx, state, called, args)
     } else {
         Ok(())
     }
 }
 
 #[cold]
-fn check(
+fn check_all_sizes(
     cx: &Context,
     state: &Connection,
     called: &'static Command,
@@ -49,22 +49,24 @@ fn check(
         match key.len() {
             0 if !takes_empty => return Err(EMPTY_KEY.into()),
             length if length > LONG_KEY_MAX && args.is_long() => {
-                return Err(Unfit::TooLong(length).text());
+                return Err(KeyError::TooLong(length).text());
             }
             _ => {}
         }
     }
-    // Each group sees only its part of a command, and would evict the whole cache for it.
+    // Reject a command above `maxmemory` here: each group sees only its part, and would evict the whole cache for it.
     let exceeds = |limit| args.size() as u64 > limit;
     if called.has(Flags::DENYOOM) && maxmemory(&cx.stored).is_some_and(exceeds) {
         return Err(ABOVE_MAXMEMORY.into());
     }
-    let is_short = || args.size() <= CONTROL_MAX && args.from(0).all(|it| it.len() <= VALUE_MAX);
+    let is_short =
+        || args.size() <= CONTROL_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
     match called.id {
-        Id::ONCE => match Command::named(args.at(INNER)).map(|it| it.narrowed(args.get(INNER + 1)))
+        Id::ONCE => match Command::named(args.at(INNER_INDEX))
+            .map(|it| it.resolve_subcommand(args.get(INNER_INDEX + 1)))
         {
-            Some(inner) if inner.id != Id::ONCE && inner.accepts(args.len() - INNER) => {
-                check(cx, state, inner, args.within(INNER))
+            Some(inner) if inner.id != Id::ONCE && inner.arity_ok(args.len() - INNER_INDEX) => {
+                check_all_sizes(cx, state, inner, args.skip(INNER_INDEX))
             }
             _ => Ok(()),
         },

@@ -1,4 +1,4 @@
-//! Queues the commands of a transaction, and executes those that no group does.
+//! Queues the commands of a transaction, and executes those that run at the gateway.
 
 use sunstar_base::Slot;
 use sunstar_base::scope::database_of;
@@ -7,20 +7,20 @@ use sunstar_wire::resp::{Limits, RequestParser};
 
 use crate::commands::write_queued_script;
 use crate::connection::{Connection, SHORT_MAX, Shape};
-use crate::context::write_head;
+use crate::context::write_call_prefix;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::plan::{Exec, ExecCall, Way};
-use crate::protocol::{Args, Code, Failure, LIMITS, NO_ROOM, Verdict, declared_keys, keys};
-use crate::routing::keyspace_head;
+use crate::plan::{AccessMode, Exec, ExecCall};
+use crate::protocol::{Args, Code, Failure, LIMITS, NO_MEMORY, Verdict, declared_keys, keys};
+use crate::routing::keyspace_prefix;
 
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 const TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
-const NOT_SENT: &str = "ERR not executed: the first command of the transaction says why";
+const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the transaction says why";
 
-/// Whether a command is refused inside `MULTI`, although Redis may allow it. A flush that goes slot by slot would run
-/// before or after all other commands, `ONCE` has its own order, and the rest would break the announced count of replies.
-fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
+/// Whether a command is rejected inside `MULTI`, although Redis may allow it. A non-atomic flush or `ONCE` could not
+/// keep its position in the transaction. The other commands would change the number of replies.
+fn is_forbidden(called: &'static Command, args: Args<'_>) -> bool {
     match called.id {
         Id::Transaction(_) => called.id != Id::UNWATCH,
         Id::CLIENT_REPLY => !args.is(2, "on"),
@@ -33,14 +33,14 @@ fn is_apart(called: &'static Command, args: Args<'_>) -> bool {
 
 impl Gateway {
     /// Queues a command for `EXEC`.
-    pub(super) fn queue(
+    pub(super) fn queue_for_exec(
         &mut self,
         state: &mut Connection,
         called: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
         let (command, mode) = (called.container(), state.mode());
-        let (mut writes, mut rest) = (called.has(Flags::WRITE), args.within(1));
+        let (mut writes, mut rest) = (called.has(Flags::WRITE), args.skip(1));
         if command.runs_script() {
             let database =
                 state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
@@ -49,7 +49,7 @@ impl Gateway {
             else {
                 return Verdict::Wait;
             };
-            (writes, rest) = (script.way == Way::Write, script_args);
+            (writes, rest) = (script.mode == AccessMode::Write, script_args);
             if let Some((transaction, source)) = state.multi.queued.as_mut().zip(script.source) {
                 transaction.add_source(source);
             }
@@ -62,20 +62,20 @@ impl Gateway {
                 transaction.add_call(called, args, head, rest, slots);
             }
             id if !matches!(id, Id::Transaction(_)) && keys::of(called, args).next().is_some() => {
-                write_head(mode.scope_of(command, transaction.database), command, head);
+                write_call_prefix(mode.scope_of(command, transaction.database), command, head);
                 let slots = keys::of(called, args).map(Slot::of_key);
                 transaction.add_call(called, args, head, rest, slots);
             }
             _ if called.has(Flags::KEYSPACE) && self.router.policy.is_atomic(mode) => {
-                let head = keyspace_head(transaction.database);
+                let head = keyspace_prefix(transaction.database);
                 transaction.add_call(called, args, &head, args, std::iter::empty());
-                if called.reads() {
+                if called.is_read() {
                     let request = args.to_request();
-                    transaction.plain_bytes += request.len();
+                    transaction.keyless_bytes += request.len();
                     transaction.keyspace_reads.push((transaction.count, request));
                 }
             }
-            _ if is_apart(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
+            _ if is_forbidden(called, args) => return self.cx.reject(state, command, NOT_ALLOWED),
             id => {
                 if id == Id::SELECT {
                     transaction.database = database_of(args.at(1)).unwrap_or(transaction.database);
@@ -84,76 +84,81 @@ impl Gateway {
                     _ = self.scripts.cache.add(args.at(2));
                 }
                 let request = args.to_request();
-                transaction.plain_bytes += request.len();
-                transaction.plain.push_back((transaction.count, request));
+                transaction.keyless_bytes += request.len();
+                transaction.keyless.push_back((transaction.count, request));
             }
         }
         transaction.count += 1;
         transaction.publishes |= called.publishes();
         transaction.writes |= writes;
-        if transaction.held() > self.cx.stats.parameters.size(Parameter::QueryMax) {
+        if transaction.size() > self.cx.stats.parameters.get_usize(Parameter::QueryMax) {
             return self.cx.reject(state, command, TOO_LARGE);
         }
-        let copied = transaction.held() - transaction.shared_bytes;
+        let copied = transaction.size() - transaction.shared_bytes;
         if copied > SHORT_MAX {
             transaction.work.charge = self.cx.budget.charge(copied);
             if !self.cx.budget.admits(1) {
-                return self.cx.reject(state, command, NO_ROOM);
+                return self.cx.reject(state, command, NO_MEMORY);
             }
         }
         state.reply(|writer| writer.simple("QUEUED"))
     }
 
-    /// Goes on with a transaction that is answered piece by piece.
+    /// Executes or answers the next command of a transaction whose reply is written incrementally.
     pub(super) fn resume_exec(&mut self, state: &mut Connection) -> Verdict {
         let mut exec = state.multi.exec.take().expect("looked at by the caller");
-        if exec.place == exec.count {
+        if exec.answered == exec.count {
             return Verdict::Done;
         }
-        let verdict = self.next_of(state, &mut exec);
-        if verdict == Verdict::Wait || exec.place < exec.count {
+        let verdict = self.exec_next(state, &mut exec);
+        if verdict == Verdict::Wait || exec.answered < exec.count {
             state.multi.exec = Some(exec);
         }
         verdict
     }
 
-    fn next_of(&mut self, state: &mut Connection, exec: &mut Exec) -> Verdict {
-        if exec.is_in_doubt {
+    fn exec_next(&mut self, state: &mut Connection, exec: &mut Exec) -> Verdict {
+        if exec.may_abort {
             return Verdict::Wait;
         }
-        if let Some((_, request)) = exec.plain.pop_front_if(|(place, _)| *place == exec.place) {
+        if let Some((_, request)) = exec.keyless.pop_front_if(|(place, _)| *place == exec.answered)
+        {
             let limits = Limits { argument_max: request.len(), ..LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
             let verdict = self.execute(state, Args::new(&parser, &request));
             if verdict == Verdict::Wait {
-                exec.plain.push_front((exec.place, request));
+                exec.keyless.push_front((exec.answered, request));
             } else {
-                exec.place += 1;
+                exec.answered += 1;
             }
             return verdict;
         }
         match &mut exec.calls {
-            ExecCall::Awaited => return Verdict::Wait,
+            ExecCall::InFlight => return Verdict::Wait,
             ExecCall::Failed(failure) => state.replies.error(&failure.to_string()),
             ExecCall::Answered(replies) => {
-                state.reply_stored(replies.next().unwrap_or_default());
+                state.reply_resp3(replies.next().unwrap_or_default());
             }
-            ExecCall::Due(_, plan, _) if !state.takes(plan.footprint()) => return Verdict::Wait,
-            &mut ExecCall::Due(command, plan, ref mut work) => {
+            ExecCall::Unsent(_, plan, _) if !state.accepts(plan.effective_access()) => {
+                return Verdict::Wait;
+            }
+            &mut ExecCall::Unsent(command, plan, ref mut work) => {
                 let work = std::mem::take(&mut **work);
-                exec.calls = ExecCall::Awaited;
+                exec.calls = ExecCall::InFlight;
                 let verdict =
-                    self.router.begin(&mut self.cx, state, command, Shape::Queued, plan, work);
-                if verdict != Verdict::Begun {
-                    exec.calls =
-                        ExecCall::Failed(Failure::Redis(Code::Invalid, NOT_SENT.to_owned()));
-                    exec.place += 1;
+                    self.router.begin(&mut self.cx, state, command, Shape::Partial, plan, work);
+                if verdict != Verdict::InFlight {
+                    exec.calls = ExecCall::Failed(Failure::Redis(
+                        Code::Invalid,
+                        NOT_EXECUTED_ERROR.to_owned(),
+                    ));
+                    exec.answered += 1;
                 }
                 return verdict;
             }
         }
-        exec.place += 1;
+        exec.answered += 1;
         Verdict::Done
     }
 }

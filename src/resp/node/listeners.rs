@@ -1,8 +1,8 @@
-//! Where a node listens for Redis clients, and what it is to them there.
+//! A node's listeners for Redis clients, each in standalone (*plain*) or cluster mode.
 //!
 //! Plain clients and cluster clients cannot be told apart by what they send: both begin with `HELLO` or `INFO`, and
-//! cluster clients work on other connections than they ask for the slots on. So the mode belongs to a listener, and a
-//! connection keeps the mode of the listener that accepted it.
+//! cluster clients fetch the slot map on a separate connection. So the mode belongs to a listener, and a connection
+//! keeps the mode of the listener that accepted it.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,7 +11,7 @@ use sunstar_commands::{Command, Id};
 
 use super::settings::Settings;
 
-/// What clients take a node for.
+/// Whether a listener presents the node as a standalone Redis or as a member of a Redis Cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// A single Redis: it serves every slot, and any keys can be used together.
@@ -45,7 +45,7 @@ impl Mode {
     }
 }
 
-/// What a connection keeps of the listener that accepted it.
+/// A connection's record of the listener that accepted it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Listener {
     pub(crate) mode: Mode,
@@ -76,14 +76,14 @@ impl Listeners {
         self.0.iter().any(|&(_, mode)| mode == Mode::Plain)
     }
 
-    /// How many plain listeners come before this one, if it is plain itself.
+    /// Returns a listener's index among the non-cluster listeners, or 0 for a cluster listener.
     pub(crate) fn plain_position(&self, listener: Listener) -> usize {
         let before = self.0[..listener.index].iter().filter(|it| it.1 == Mode::Plain);
         if listener.mode == Mode::Plain { before.count() } else { 0 }
     }
 
     /// The listener of a client that reached the node at `to`; the first one if none matches.
-    pub(crate) fn accepting(&self, to: SocketAddr) -> Listener {
+    pub(crate) fn find_by_address(&self, to: SocketAddr) -> Listener {
         let accepts = |(address, _): &(SocketAddr, Mode)| {
             let is_wildcard = address.ip().is_unspecified() && address.is_ipv4() == to.is_ipv4();
             address.port() == to.port() && (is_wildcard || address.ip() == to.ip())

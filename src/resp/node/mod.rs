@@ -1,4 +1,4 @@
-//! What a gateway knows of its node and cluster. It owns the view, the settings and the parameters of `CONFIG SET`.
+//! A gateway's knowledge of its node and cluster: the view, the settings and the parameters of `CONFIG SET`.
 
 mod listeners;
 mod outages;
@@ -12,8 +12,10 @@ pub(crate) use outages::Outages;
 pub(crate) use parameters::{
     ARGUMENT_MAX, Assignment, Class, LOG_LEVELS, Parameter, Parameters, QUERY_MAX, SIZE_MIN, Stamp,
 };
-pub(crate) use sentinel::{MASTER_NAMES, REPLICA_ROLE, SentinelEvent, WITHOUT_PASSWORD};
+pub(crate) use sentinel::{
+    MASTER_NAMES_SETTING, NO_PASSWORD_SETTING, REPLICA_ROLE_SETTING, SentinelEvent,
+};
 pub(crate) use settings::REDIS_VERSION;
 pub use settings::Settings;
 pub(crate) use view::host_and_port;
-pub use view::{NodeFigures, NodeView, View};
+pub use view::{NodeStats, NodeView, View};

@@ -1,5 +1,4 @@
-//! Settings that can be changed while the node runs (`CONFIG SET`). Every core has them; of two changes
-//! that cross on their way between cores, the later one holds everywhere.
+//! Settings that `CONFIG SET` can change at run time. Every core has a copy; of two concurrent changes, the later wins.
 
 use sunstar_base::Time;
 use sunstar_base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX};
@@ -7,41 +6,41 @@ use sunstar_base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX};
 /// A setting that is a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Parameter {
-    /// The microseconds from which on a command is slow (`slowlog-log-slower-than`); negative: no command is.
-    SlowMicros,
-    /// The most entries of the slow log (`slowlog-max-len`).
+    /// The slow log's threshold in microseconds (`slowlog-log-slower-than`); negative disables the log.
+    SlowLogMicros,
+    /// The maximum length of the slow log (`slowlog-max-len`).
     SlowCommandsMax,
-    /// Milliseconds from which on a command's latency is noted (`latency-monitor-threshold`); 0: never.
+    /// The latency monitor's threshold in milliseconds (`latency-monitor-threshold`); 0 disables it.
     LatencyMillis,
     /// Whether each command has a histogram of its latencies (`latency-tracking`).
     LatencyTracking,
-    /// The most clients of the node (`maxclients`).
+    /// The maximum number of clients of the node (`maxclients`).
     ClientsMax,
-    /// Seconds after which a client that says nothing is closed (`timeout`); 0: never.
+    /// The seconds after which an idle client is closed (`timeout`); 0: never.
     IdleSeconds,
-    /// The most bytes of an argument (`proto-max-bulk-len`).
-    ArgumentMax,
-    /// The most bytes of a command, of a transaction, and of a pipeline that waits (`client-query-buffer-limit`).
+    /// The maximum size in bytes of an argument (`proto-max-bulk-len`).
+    ArgumentBytesMax,
+    /// The maximum size in bytes of a command, a transaction or a buffered pipeline (`client-query-buffer-limit`).
     QueryMax,
     /// Seconds of silence after which TCP probes a new client's connection (`tcp-keepalive`); 0: never.
     KeepaliveSeconds,
-    /// The most entries of `ACL LOG` (`acllog-max-len`).
-    RefusalsMax,
+    /// The maximum length of `ACL LOG` (`acllog-max-len`).
+    AclLogMax,
     /// The log's level, as a position in [`LOG_LEVELS`] (`loglevel`).
     LogLevel,
-    /// This and the following parameters are the parts of `client-output-buffer-limit`: see [`Class::limits`].
-    NormalHard,
-    NormalSoft,
-    NormalSeconds,
-    ReplicaHard,
-    ReplicaSoft,
-    ReplicaSeconds,
-    PubSubHard,
-    PubSubSoft,
-    PubSubSeconds,
+    /// The hard `client-output-buffer-limit` of normal clients. The following variants are that setting's other values.
+    NormalHardLimit,
+    NormalSoftLimit,
+    NormalSoftSeconds,
+    ReplicaHardLimit,
+    ReplicaSoftLimit,
+    ReplicaSoftSeconds,
+    PubSubHardLimit,
+    PubSubSoftLimit,
+    PubSubSoftSeconds,
 }
 
-const COUNT: usize = Parameter::PubSubSeconds as usize + 1;
+const COUNT: usize = Parameter::PubSubSoftSeconds as usize + 1;
 
 /// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `SIZE_MIN` is Redis' lower bound of both.
 pub(crate) const ARGUMENT_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
@@ -53,21 +52,21 @@ pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning
 
 /// The defaults that are not 0, as in Redis.
 const DEFAULTS: &[(Parameter, i64)] = &[
-    (Parameter::SlowMicros, 10_000),
+    (Parameter::SlowLogMicros, 10_000),
     (Parameter::SlowCommandsMax, 128),
     (Parameter::LatencyTracking, 1),
     (Parameter::ClientsMax, 10_000),
-    (Parameter::ArgumentMax, ARGUMENT_MAX),
+    (Parameter::ArgumentBytesMax, ARGUMENT_MAX),
     (Parameter::QueryMax, QUERY_MAX),
     (Parameter::KeepaliveSeconds, 300),
-    (Parameter::RefusalsMax, 128),
+    (Parameter::AclLogMax, 128),
     (Parameter::LogLevel, 2),
-    (Parameter::ReplicaHard, 256 << 20),
-    (Parameter::ReplicaSoft, 64 << 20),
-    (Parameter::ReplicaSeconds, 60),
-    (Parameter::PubSubHard, 32 << 20),
-    (Parameter::PubSubSoft, 8 << 20),
-    (Parameter::PubSubSeconds, 60),
+    (Parameter::ReplicaHardLimit, 256 << 20),
+    (Parameter::ReplicaSoftLimit, 64 << 20),
+    (Parameter::ReplicaSoftSeconds, 60),
+    (Parameter::PubSubHardLimit, 32 << 20),
+    (Parameter::PubSubSoftLimit, 8 << 20),
+    (Parameter::PubSubSoftSeconds, 60),
 ];
 
 /// A class of clients in `client-output-buffer-limit`.
@@ -93,17 +92,17 @@ impl Class {
         }
     }
 
-    /// Bytes past which a client is closed at once, bytes past which it is closed after a while, and how
-    /// many seconds that is; 0: no limit.
+    /// Returns the class's hard limit, its soft limit, and the seconds for which the soft limit may be exceeded; 0: no
+    /// limit.
     pub(crate) const fn limits(self) -> [Parameter; 3] {
         use Parameter::{
-            NormalHard, NormalSeconds, NormalSoft, PubSubHard, PubSubSeconds, PubSubSoft,
-            ReplicaHard, ReplicaSeconds, ReplicaSoft,
+            NormalHardLimit, NormalSoftLimit, NormalSoftSeconds, PubSubHardLimit, PubSubSoftLimit,
+            PubSubSoftSeconds, ReplicaHardLimit, ReplicaSoftLimit, ReplicaSoftSeconds,
         };
         match self {
-            Self::Normal => [NormalHard, NormalSoft, NormalSeconds],
-            Self::Replica => [ReplicaHard, ReplicaSoft, ReplicaSeconds],
-            Self::PubSub => [PubSubHard, PubSubSoft, PubSubSeconds],
+            Self::Normal => [NormalHardLimit, NormalSoftLimit, NormalSoftSeconds],
+            Self::Replica => [ReplicaHardLimit, ReplicaSoftLimit, ReplicaSoftSeconds],
+            Self::PubSub => [PubSubHardLimit, PubSubSoftLimit, PubSubSoftSeconds],
         }
     }
 }
@@ -119,7 +118,7 @@ pub(crate) struct Assignment {
     pub(crate) value: i64,
     pub(crate) stamp: Stamp,
     /// A client has set the value on this node, and the cluster has not stored it.
-    pub(crate) is_own: bool,
+    pub(crate) is_local: bool,
 }
 
 /// The current value of each [`Parameter`].
@@ -128,7 +127,7 @@ pub(crate) struct Parameters {
     values: [i64; COUNT],
     /// The stamp of the change that each value comes from.
     stamps: [Stamp; COUNT],
-    are_own: [bool; COUNT],
+    is_local: [bool; COUNT],
 }
 
 impl Default for Parameters {
@@ -137,7 +136,7 @@ impl Default for Parameters {
         for &(parameter, value) in DEFAULTS {
             values[parameter as usize] = value;
         }
-        Self { values, stamps: [Stamp(Time(0), 0); COUNT], are_own: [false; COUNT] }
+        Self { values, stamps: [Stamp(Time(0), 0); COUNT], is_local: [false; COUNT] }
     }
 }
 
@@ -147,18 +146,18 @@ impl Parameters {
     }
 
     /// The value of a parameter that is never negative.
-    pub(crate) const fn amount(&self, parameter: Parameter) -> u64 {
+    pub(crate) const fn get_u64(&self, parameter: Parameter) -> u64 {
         self.get(parameter).unsigned_abs()
     }
 
     /// The value of a parameter, as a size or an index.
-    pub(crate) fn size(&self, parameter: Parameter) -> usize {
-        usize::try_from(self.amount(parameter)).unwrap_or(usize::MAX)
+    pub(crate) fn get_usize(&self, parameter: Parameter) -> usize {
+        usize::try_from(self.get_u64(parameter)).unwrap_or(usize::MAX)
     }
 
     /// Whether a client has set the parameter on this node, and the cluster has not stored that value.
-    pub(crate) const fn is_own(&self, parameter: Parameter) -> bool {
-        self.are_own[parameter as usize]
+    pub(crate) const fn is_local(&self, parameter: Parameter) -> bool {
+        self.is_local[parameter as usize]
     }
 
     /// Whether `CONFIG SET` has changed the parameter, here or for the cluster.
@@ -168,15 +167,15 @@ impl Parameters {
 
     /// Sets the value that holds until `CONFIG SET` changes it.
     pub(crate) fn preset(&mut self, parameter: Parameter, value: i64) {
-        self.change(Assignment { parameter, value, stamp: Stamp(Time(0), 0), is_own: false });
+        self.change(Assignment { parameter, value, stamp: Stamp(Time(0), 0), is_local: false });
     }
 
-    /// Takes a change, unless a later one was there first.
+    /// Applies a change, unless a later one was applied already.
     pub(crate) fn change(&mut self, change: Assignment) {
         let at = change.parameter as usize;
         if change.stamp >= self.stamps[at] {
             (self.values[at], self.stamps[at]) = (change.value, change.stamp);
-            self.are_own[at] = change.is_own;
+            self.is_local[at] = change.is_local;
         }
     }
 }
@@ -186,12 +185,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_later_change_holds_whichever_comes_first() {
+    fn the_later_change_wins_in_any_arrival_order() {
         let change = |value, time, core| Assignment {
             parameter: Parameter::ClientsMax,
             value,
             stamp: Stamp(Time(time), core),
-            is_own: true,
+            is_local: true,
         };
         let changes = [change(1, 5, 0), change(2, 5, 1), change(3, 4, 7)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [1, 0, 2]] {
@@ -205,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_begin_as_those_of_redis() {
+    fn default_limits_match_redis() {
         let parameters = Parameters::default();
         let limits = Class::ALL.map(|class| class.limits().map(|limit| parameters.get(limit)));
         let expected = [[0; 3], [268_435_456, 67_108_864, 60], [33_554_432, 8_388_608, 60]];

@@ -1,14 +1,14 @@
-//! What does not change while a node runs.
+//! The gateway's settings that are fixed while the node runs.
 
 use std::net::SocketAddr;
 
 use sunstar_base::{Micros, Time};
 
-/// The version of Redis that clients take this server for. Libraries choose commands by it, so `tests/system/likeness` checks that its
-/// commands and options are served.
+/// The version of Redis that this server reports to clients. Libraries choose commands by it, so
+/// `tests/system/likeness` checks that its commands and options are served.
 pub(crate) const REDIS_VERSION: &str = "7.4.0";
 
-/// The facts about its node that a gateway gets at its start.
+/// The configuration with which a gateway starts.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The number of this core.
@@ -24,22 +24,22 @@ pub struct Settings {
     /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
     /// command's group says that it is busy with long calls.
     pub timeout: Micros,
-    /// Seeds the pauses between attempts.
+    /// The random seed for retry backoff.
     pub seed: u64,
     /// When the node started.
-    pub started: Time,
+    pub started_at: Time,
     /// Microseconds since 1970 at the node's time zero: what its wall clock says at the start.
     pub wall_offset: u64,
     /// The most bytes of state that the node may hold (`--memory`).
     pub memory: u64,
     /// The ID of the node's process.
-    pub process: u32,
+    pub process_id: u32,
     /// The `run_id` of `INFO`: forty hexadecimal digits, new at each start of the node.
-    pub run: String,
+    pub run_id: String,
     /// The node's data directory.
     pub directory: String,
     /// The initial `tcp-keepalive`: the seconds of silence after which TCP probes a client's connection.
     pub keepalive_seconds: u32,
     /// Fills a buffer with cryptographically secure random bytes.
-    pub unguessable: fn(&mut [u8]),
+    pub secure_random: fn(&mut [u8]),
 }

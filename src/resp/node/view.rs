@@ -1,5 +1,4 @@
-//! The cluster as this node sees it: whose the slots are, who leads, and where clients of Redis reach
-//! whom.
+//! This node's view of the cluster: slot owners, group leaders, and the nodes' addresses for Redis clients.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,7 +7,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::{ClusterId, GroupId, Micros, NodeId, Slot, Time};
 use sunstar_placement::ShardMap;
 
-/// What is known of a node.
+/// A node's addresses and liveness, as this node sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeView {
     /// Where Redis clients reach the node: `host:port`, with commas between several; `None`: nowhere, or not known yet.
@@ -23,7 +22,7 @@ pub struct NodeView {
 
 /// The keys, memory, disk and CPU time of this node, or of one of its cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NodeFigures {
+pub struct NodeStats {
     /// The number of keys in the groups that are led here.
     pub keys: u64,
     /// How many of `keys` have an expiry.
@@ -31,19 +30,19 @@ pub struct NodeFigures {
     /// The numbers of keys and of expiring keys by database, for databases 1 and up.
     pub databases: [(u64, u64); DATABASES as usize],
     /// Roughly the sum of the expiring keys' times to live, in milliseconds.
-    pub expiring_in_ms: u64,
+    pub ttl_sum_ms: u64,
     /// How many keys have expired since the start, in groups that were led here at the time.
     pub expired_keys: u64,
     /// How many keys were evicted since the start, in groups that were led here at the time.
     pub evicted_keys: u64,
     /// The number of keys in all groups that have a replica here.
-    pub held_keys: u64,
+    pub replica_keys: u64,
     /// The bytes of memory that the replicas' state takes.
     pub state_bytes: u64,
     /// The part of `state_bytes` that is working memory.
     pub working_bytes: u64,
     /// How many cores refuse writes because the disk is full.
-    pub full_cores: u64,
+    pub disk_full_cores: u64,
     /// Bytes of log on the disk that are in use.
     pub log_bytes: u64,
     /// How many keys of slots that have moved away are not freed yet.
@@ -56,19 +55,19 @@ pub struct NodeFigures {
     pub cpu_system: Micros,
 }
 
-impl NodeFigures {
-    /// Adds another core's figures. Those of the whole process, its memory and CPU time, are not added.
+impl NodeStats {
+    /// Adds another core's statistics, except the process-wide ones: resident memory and CPU time.
     pub(crate) fn add(&mut self, other: &Self) {
         for (own, other) in [
             (&mut self.keys, other.keys),
             (&mut self.expiring_keys, other.expiring_keys),
-            (&mut self.expiring_in_ms, other.expiring_in_ms),
+            (&mut self.ttl_sum_ms, other.ttl_sum_ms),
             (&mut self.expired_keys, other.expired_keys),
             (&mut self.evicted_keys, other.evicted_keys),
-            (&mut self.held_keys, other.held_keys),
+            (&mut self.replica_keys, other.replica_keys),
             (&mut self.state_bytes, other.state_bytes),
             (&mut self.working_bytes, other.working_bytes),
-            (&mut self.full_cores, other.full_cores),
+            (&mut self.disk_full_cores, other.disk_full_cores),
             (&mut self.log_bytes, other.log_bytes),
             (&mut self.unreclaimed_keys, other.unreclaimed_keys),
         ] {
@@ -87,14 +86,14 @@ pub struct View {
     pub cluster: ClusterId,
     /// The ID of this node.
     pub node: NodeId,
-    /// The shard map this core goes by.
+    /// The shard map that this core uses.
     pub map: Rc<ShardMap>,
     /// The known leader of each group of the map. For a group with several leaders, this node if it is one of them.
     pub leaders: BTreeMap<GroupId, NodeId>,
     /// The nodes of the map.
     pub nodes: BTreeMap<NodeId, NodeView>,
-    /// This node's figures, as of some moments ago.
-    pub figures: NodeFigures,
+    /// This node's recent statistics.
+    pub stats: NodeStats,
 }
 
 impl View {
@@ -106,8 +105,8 @@ impl View {
     /// Whether a majority of a group's members is down, or one is and no leader is known.
     pub(crate) fn lacks_quorum(&self, group: GroupId) -> bool {
         let members = self.members(group);
-        let down = self.count_down(members);
-        // In a large cluster, a healthy group's leader may be unknown too.
+        let down = self.count_nodes_down(members);
+        // An unknown leader alone is no outage: in a large cluster, a healthy group's leader may be unknown.
         down > 0 && (self.leader(group).is_none() || 2 * down >= members.len())
     }
 
@@ -126,12 +125,12 @@ impl View {
     }
 
     /// How many of these nodes are known to be down.
-    fn count_down<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
+    fn count_nodes_down<'a>(&self, nodes: impl IntoIterator<Item = &'a NodeId>) -> usize {
         nodes.into_iter().filter(|it| self.nodes.get(it).is_some_and(|node| !node.is_up)).count()
     }
 
-    /// How many replicas beside its leader have any write before it is answered.
-    pub(crate) fn replicas_written(&self) -> usize {
+    /// Returns the minimum number of followers that have a write before it is acknowledged.
+    pub(crate) fn write_quorum_followers(&self) -> usize {
         self.map.groups.iter().map(|group| group.members.len() / 2).min().unwrap_or(0)
     }
 
@@ -141,13 +140,13 @@ impl View {
     }
 
     /// Whether one group has all these slots.
-    pub(crate) fn is_one_group(&self, slots: &[Slot]) -> bool {
+    pub(crate) fn are_in_one_group(&self, slots: &[Slot]) -> bool {
         let group = self.group_of(slots[0]);
         slots.iter().all(|&slot| self.group_of(slot) == group)
     }
 
     /// Whether one group has all slots. This scans the whole map.
-    pub(crate) fn has_one_owner(&self) -> bool {
+    pub(crate) fn is_single_group(&self) -> bool {
         self.map.ranges().len() == 1
     }
 
@@ -156,7 +155,7 @@ impl View {
         self.leaders.get(&group).copied().filter(|&leader| self.is_up(leader))
     }
 
-    /// The node that answers for `group`: its leader, or else its preferred leader.
+    /// Returns the node that clients see as the master of `group`: its leader, or else its preferred leader.
     ///
     /// A node without a Redis address has a stand-in, which forwards: the first member with one, else the first node.
     pub(crate) fn primary(&self, group: GroupId) -> Option<NodeId> {
@@ -180,20 +179,20 @@ impl View {
     }
 
     /// Whether the nodes that this one does not reach are a majority, and may serve slots that lack a leader here.
-    pub(crate) fn is_outnumbered(&self) -> bool {
+    pub(crate) fn is_majority_unreachable(&self) -> bool {
         let down = self.nodes.values().filter(|node| !node.is_up).count();
         2 * down > self.map.nodes.len() && self.is_in_minority()
     }
 
     /// Whether this node reaches no majority of any group that has slots. `trusts_leaders`: a group with a known leader
     /// counts as reached, because its voters may differ from the map's members.
-    pub(crate) fn lacks_all_slots(&self, trusts_leaders: bool) -> bool {
+    pub(crate) fn reaches_no_slot(&self, trusts_leaders: bool) -> bool {
         let is_lost = |group| {
             let members = self.members(group);
-            2 * self.count_down(members) >= members.len()
+            2 * self.count_nodes_down(members) >= members.len()
                 && !(trusts_leaders && self.leader(group).is_some())
         };
-        // Every tick asks this, so the search stops at the first group that is reached.
+        // This runs on every tick, so the search stops at the first reachable group.
         let mut last = None;
         let begins_run = |&slot: &Slot| last.replace(self.group_of(slot)) != last;
         self.has_node_down()
@@ -211,7 +210,7 @@ impl View {
     }
 
     /// The leader of the group with the most slots.
-    pub(crate) fn main_leader(&self) -> Option<NodeId> {
+    pub(crate) fn largest_group_leader(&self) -> Option<NodeId> {
         let mut slots = BTreeMap::<GroupId, u16>::new();
         for (first, last, group) in self.map.ranges() {
             *slots.entry(group).or_default() += last - first + 1;
@@ -219,19 +218,18 @@ impl View {
         self.leader(slots.into_iter().rev().max_by_key(|&(_, slots)| slots)?.0)
     }
 
-    /// Forty hexadecimal digits that name a node for ever: those of its cluster, and its own. People and tools tell
-    /// nodes apart by the first eight, so these come from the node, each its own for any two of a cluster whose
-    /// numbers have 32 bits.
-    pub(crate) fn name(&self, node: NodeId) -> String {
-        // An odd factor maps distinct numbers to distinct ones, and the golden ratio's moves neighbours far apart.
-        const SPREAD: u64 = 0x9e37_79b1;
-        let spread = (node.0 ^ node.0 >> 32).wrapping_mul(SPREAD);
+    /// Returns a node's permanent Redis Cluster ID: forty hexadecimal digits derived from the cluster and node IDs.
+    /// People and tools use the first eight, so those are unique among a cluster's nodes with 32-bit IDs.
+    pub(crate) fn node_name(&self, node: NodeId) -> String {
+        // An odd multiplier is a bijection, and the golden ratio spreads consecutive IDs far apart.
+        const GOLDEN_RATIO: u64 = 0x9e37_79b1;
+        let spread = (node.0 ^ node.0 >> 32).wrapping_mul(GOLDEN_RATIO);
         let first = (spread ^ self.cluster.0) & 0xffff_ffff;
         format!("{first:08x}{:016x}{:016x}", self.cluster.0, node.0)
     }
 
     /// The address of the slot's leader, if that is certainly another node and can be reached.
-    pub(crate) fn elsewhere(&self, slot: Slot, listener: usize) -> Option<(&str, u16)> {
+    pub(crate) fn redirect_address(&self, slot: Slot, listener: usize) -> Option<(&str, u16)> {
         let group = self.group_of(slot);
         if self.leaders.get(&group) == Some(&self.node) {
             return None;

@@ -1,13 +1,13 @@
-//! What concerns the whole node is asked of every core, and their answers are put together.
+//! Scatter-gather for node-wide commands: sends a request to every core, and merges the responses.
 //!
 //! ```text
-//!  command ─▶ ask ─▶ Inquiry ──Question──▶ the other cores' gateways
+//!  command ─▶ ask ─▶ Broadcast ─request──▶ the other cores' gateways
 //!                       │ own part               │
 //!                       ▼                        ▼
-//!                     parts ◀────────Part────────┘ ── all there ─▶ reply, in its turn
+//!                     parts ◀──────response──────┘ ── all there ─▶ reply, in its turn
 //! ```
 //!
-//! Cores of one process answer always: there is no deadline.
+//! There is no timeout, because the cores of one process always respond.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -15,72 +15,73 @@ use std::fmt;
 use sunstar_wire::pubsub::Answer;
 use sunstar_wire::resp::Writer;
 
-use crate::connection::Awaited;
-use crate::context::{Content, Context, Output, Part, Question};
+use crate::connection::Deferred;
+use crate::context::{Content, Context, CoreQuery, CoreReply, Output};
 
-/// A core's inquiries, and the questions of the others.
+/// This core's broadcasts, and the requests that it has received from other cores.
 #[derive(Debug, Default)]
-pub(crate) struct Inquiries {
-    /// The questions of other cores, each with the number of its core and its ticket.
-    pub(crate) questions: VecDeque<(u16, u64, Question)>,
-    /// The inquiries that are yet to be sent to the cores.
-    pub(crate) asked: VecDeque<Inquiry>,
-    /// The inquiries that were sent and wait for answers, by ticket.
-    in_flight: BTreeMap<u64, Inquiry>,
-    /// How many tickets were given out, which numbers the next.
-    tickets: u64,
+pub(crate) struct Broadcasts {
+    /// The requests from other cores, each with its core's number and its ticket.
+    pub(crate) incoming: VecDeque<(u16, u64, CoreQuery)>,
+    /// The broadcasts that are not sent yet.
+    pub(crate) unsent: VecDeque<Broadcast>,
+    /// The broadcasts that wait for responses, by ticket.
+    in_flight: BTreeMap<u64, Broadcast>,
+    last_ticket: u64,
 }
 
-/// Writes the reply from the parts of all cores.
-pub(crate) type Compose = Box<dyn FnOnce(&Context, Vec<Part>, &mut Writer<'_>)>;
+/// Writes the client's reply from the responses of all cores.
+pub(crate) type ReplyFn = Box<dyn FnOnce(&Context, Vec<CoreReply>, &mut Writer<'_>)>;
 
 /// A command that waits for all cores.
-pub(crate) struct Inquiry {
-    pub(crate) awaited: Awaited,
-    pub(crate) question: Question,
-    /// The question to ask next, if this inquiry is an edit of the users that succeeds.
-    pub(crate) then: Option<Question>,
-    pub(crate) parts: Vec<Part>,
-    /// What all gateways of the cluster have answered, if they were asked first.
+pub(crate) struct Broadcast {
+    pub(crate) reply: Deferred,
+    pub(crate) request: CoreQuery,
+    /// The request to broadcast next, if this one is an edit of the ACL users and succeeds.
+    pub(crate) next: Option<CoreQuery>,
+    pub(crate) replies: Vec<CoreReply>,
+    /// The merged response of all gateways of the cluster, if they were queried first.
     pub(crate) merged: Option<Answer>,
-    pub(crate) compose: Compose,
+    pub(crate) compose: ReplyFn,
 }
 
-impl fmt::Debug for Inquiry {
+impl fmt::Debug for Broadcast {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.awaited.fmt(f)
+        self.reply.fmt(f)
     }
 }
 
-impl Inquiries {
-    pub(crate) fn ask(&mut self, awaited: Awaited, question: Question, compose: Compose) {
-        let (then, parts, merged) = (None, Vec::new(), None);
-        self.asked.push_back(Inquiry { awaited, question, then, parts, merged, compose });
+impl Broadcasts {
+    pub(crate) fn enqueue(&mut self, reply: Deferred, request: CoreQuery, compose: ReplyFn) {
+        let (next, replies, merged) = (None, Vec::new(), None);
+        self.unsent.push_back(Broadcast { reply, request, next, replies, merged, compose });
     }
 
-    /// Whether a question is to be asked or answered.
+    /// Whether a request waits to be sent or answered.
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
-        !self.questions.is_empty() || !self.asked.is_empty()
+        !self.incoming.is_empty() || !self.unsent.is_empty()
     }
 
-    /// Whether answers are awaited.
+    /// Whether any broadcast waits for responses.
     pub(crate) fn is_busy(&self) -> bool {
         !self.in_flight.is_empty()
     }
 
-    /// Sends the next question out. Returns it with its ticket, if this core has to answer it too.
-    pub(crate) fn send_next(&mut self, cx: &mut Context) -> Option<(u64, Question)> {
-        let inquiry = self.asked.pop_front()?;
-        self.tickets += 1;
-        let (ticket, question) = (self.tickets, inquiry.question.clone());
+    /// Sends the next queued request. Returns it with its ticket, if this core has to execute it too.
+    pub(crate) fn send_next(&mut self, cx: &mut Context) -> Option<(u64, CoreQuery)> {
+        let inquiry = self.unsent.pop_front()?;
+        self.last_ticket += 1;
+        let (ticket, question) = (self.last_ticket, inquiry.request.clone());
         self.in_flight.insert(ticket, inquiry);
         match question {
-            Question::EditUsers(request) => cx.outbox.emit(Output::EditUsers { ticket, request }),
-            Question::Export(connection) => cx.outbox.emit(Output::Export { ticket, connection }),
+            CoreQuery::EditUsers(request) => cx.outbox.emit(Output::EditUsers { ticket, request }),
+            CoreQuery::Export(connection) => {
+                cx.outbox.emit(Output::ExportRdb { ticket, connection })
+            }
             _ => {
                 for core in cx.other_cores() {
-                    cx.send_to(core, Content::Question { ticket, question: question.clone() });
+                    cx.send_to(core, Content::Request { ticket, request: question.clone() });
                 }
                 return Some((ticket, question));
             }
@@ -88,10 +89,19 @@ impl Inquiries {
         None
     }
 
-    /// Takes one of `smp` answers, and returns the inquiry if that was the last.
-    pub(crate) fn add_part(&mut self, ticket: u64, part: Part, smp: u16) -> Option<Inquiry> {
-        let parts = &mut self.in_flight.get_mut(&ticket).expect("each core answers once").parts;
-        let awaited = if matches!(part, Part::Edited(_) | Part::Exported(_)) { 1 } else { smp };
+    /// Records one of the `smp` cores' responses, and returns the broadcast once it is complete.
+    pub(crate) fn add_reply(
+        &mut self,
+        ticket: u64,
+        part: CoreReply,
+        smp: u16,
+    ) -> Option<Broadcast> {
+        let parts = &mut self.in_flight.get_mut(&ticket).expect("each core answers once").replies;
+        let awaited = if matches!(part, CoreReply::UsersEdited(_) | CoreReply::RdbExported(_)) {
+            1
+        } else {
+            smp
+        };
         parts.push(part);
         if parts.len() < usize::from(awaited) { None } else { self.in_flight.remove(&ticket) }
     }

@@ -1,9 +1,9 @@
-//! What concerns all cores of the node: inquiries, `MONITOR` and Sentinel.
+//! Features that involve all cores of the node: broadcast requests, `MONITOR` and Sentinel.
 
 mod inquiry;
 mod monitor;
 mod sentinel;
 
-pub(crate) use inquiry::{Inquiries, Inquiry};
+pub(crate) use inquiry::{Broadcast, Broadcasts};
 pub(crate) use monitor::Monitors;
-pub(crate) use sentinel::{Sentinel, followed_address, master_of};
+pub(crate) use sentinel::{Sentinel, master_of, reported_master};

@@ -1,7 +1,8 @@
 //! `MONITOR`: a monitoring client is sent every command that this node executes for Redis clients.
 //!
-//! Each core writes a line per command while anybody watches on any core, and hands the lines of a turn over
-//! together. Whoever does not take them is cut off, by the limits of `client-output-buffer-limit pubsub`.
+//! Each core writes a line per command while any core has a monitor, and sends the lines of an event-loop turn
+//! together. A monitor that does not read them is disconnected, under the limits of
+//! `client-output-buffer-limit pubsub`.
 
 use std::fmt::{Display, Write as _};
 
@@ -13,37 +14,37 @@ use crate::connection::{Connection, is_secret};
 use crate::context::{Content, Context};
 use crate::protocol::Args;
 
-/// Bytes of one command's arguments that are shown, at most. The line says how much more there is.
-const SHOWN_MAX: usize = (1 << 20) + (64 << 10);
+/// The maximum bytes of one command's arguments that `MONITOR` shows. The line says how much is omitted.
+const SHOWN_BYTES_MAX: usize = (1 << 20) + (64 << 10);
 
 /// The `MONITOR` clients of the node, and the lines that they have yet to get.
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
     /// This core's `MONITOR` clients.
-    own: Vec<ConnectionId>,
+    local_clients: Vec<ConnectionId>,
     /// The other cores that have `MONITOR` clients.
-    cores: Vec<u16>,
+    remote_cores: Vec<u16>,
     /// The lines that are not sent yet.
     lines: String,
 }
 
 impl Monitors {
-    /// Notes whether another core has `MONITOR` clients from now on.
-    pub(crate) fn core_listens(&mut self, core: u16, listens: bool) {
-        self.cores.retain(|&other| other != core);
+    /// Records whether another core has `MONITOR` clients.
+    pub(crate) fn set_core_monitoring(&mut self, core: u16, listens: bool) {
+        self.remote_cores.retain(|&other| other != core);
         if listens {
-            self.cores.push(core);
+            self.remote_cores.push(core);
         }
     }
 
     pub(crate) const fn is_active(&self) -> bool {
-        !self.own.is_empty() || !self.cores.is_empty()
+        !self.local_clients.is_empty() || !self.remote_cores.is_empty()
     }
 
     pub(crate) fn begin_monitor(&mut self, cx: &mut Context, state: &mut Connection) {
-        if !std::mem::replace(&mut state.modes.monitors, true) {
-            self.own.push(state.id);
-            if self.own.len() == 1 {
+        if !std::mem::replace(&mut state.modes.is_monitor, true) {
+            self.local_clients.push(state.id);
+            if self.local_clients.len() == 1 {
                 announce_monitors(cx, true);
             }
         }
@@ -51,15 +52,15 @@ impl Monitors {
 
     /// Removes a connection from the `MONITOR` clients, if it is one.
     pub(crate) fn end_monitor(&mut self, cx: &mut Context, connection: ConnectionId) {
-        let before = self.own.len();
-        self.own.retain(|&own| own != connection);
-        if before > 0 && self.own.is_empty() {
+        let before = self.local_clients.len();
+        self.local_clients.retain(|&own| own != connection);
+        if before > 0 && self.local_clients.is_empty() {
             announce_monitors(cx, false);
         }
     }
 
-    /// Writes the line for a command that is executed. What administrators do is not shown, nor are
-    /// passwords. The commands of a transaction are shown as they are queued.
+    /// Writes the line for a command that is executed. Administrative commands are not shown, nor are passwords. The
+    /// commands of a transaction are shown as they are queued.
     #[inline]
     pub(crate) fn show_command(
         &mut self,
@@ -94,9 +95,9 @@ impl Monitors {
         origin: &dyn Display,
         arguments: &[&[u8]],
     ) {
-        let ((seconds, micros), lines) = (cx.wall(), &mut self.lines);
+        let ((seconds, micros), lines) = (cx.unix_time(), &mut self.lines);
         write!(lines, "+{seconds}.{micros:06} [{database} {origin}]").expect("fits");
-        let mut room = SHOWN_MAX;
+        let mut room = SHOWN_BYTES_MAX;
         for (at, argument) in arguments.iter().enumerate() {
             if room == 0 {
                 write!(lines, " \"... ({} more arguments)\"", arguments.len() - at).expect("fits");
@@ -121,19 +122,19 @@ impl Monitors {
             return false;
         }
         let lines = std::mem::take(&mut self.lines).into_bytes();
-        for core in self.cores.clone() {
-            cx.send_to(core, Content::Heard(lines.clone()));
+        for core in self.remote_cores.clone() {
+            cx.send_to(core, Content::MonitorLines(lines.clone()));
         }
-        self.show(cx, &lines);
+        self.deliver_lines(cx, &lines);
         true
     }
 
     /// Sends lines to this core's `MONITOR` clients.
-    pub(crate) fn show(&mut self, cx: &mut Context, lines: &[u8]) {
-        for &connection in &self.own {
+    pub(crate) fn deliver_lines(&mut self, cx: &mut Context, lines: &[u8]) {
+        for &connection in &self.local_clients {
             if let Some(state) = cx.connections.get_mut(connection) {
                 state.replies.out.extend_from_slice(lines);
-                cx.outbox.touched.push(connection);
+                cx.outbox.to_flush.push(connection);
             }
         }
     }
@@ -141,11 +142,11 @@ impl Monitors {
 
 fn announce_monitors(cx: &mut Context, listens: bool) {
     for core in cx.other_cores() {
-        cx.send_to(core, Content::Listens(listens));
+        cx.send_to(core, Content::HasMonitors(listens));
     }
 }
 
-/// Appends bytes as a text in which nothing ends a line or the quotes.
+/// Appends `bytes`, escaping quotes, line ends and unprintable bytes.
 fn quote(bytes: &[u8], text: &mut String) {
     for &byte in bytes {
         match byte {
@@ -167,7 +168,7 @@ mod tests {
     use super::quote;
 
     #[test]
-    fn whatever_is_no_plain_text_is_escaped() {
+    fn unprintable_bytes_are_escaped() {
         let mut text = String::new();
         quote(b"a \"b\\\r\n\t\x07\x08\x00\xff~", &mut text);
         assert_eq!(text, "a \\\"b\\\\\\r\\n\\t\\a\\b\\x00\\xff~");

@@ -11,71 +11,71 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::{Micros, NodeId, Time};
 
 use crate::context::Context;
-use crate::node::{Listener, REPLICA_ROLE, SentinelEvent, View};
+use crate::node::{Listener, REPLICA_ROLE_SETTING, SentinelEvent, View};
 
-/// The most names of masters that are remembered, and the most bytes of each.
-const NAMES_MAX: usize = 256;
+/// The limit on both the number of remembered master names and their length.
+const MASTER_NAMES_MAX: usize = 256;
 
 /// How long a view must be stable before it is announced. A node that is being cut off loses the others one by one.
 const SETTLE_TIME: Micros = Micros::from_millis(500);
 
-/// How many times `SETTLE_TIME` an announcement waits for the leader of most keys. Its group may be down for good.
-const WAITS_MAX: u32 = 6;
+/// The maximum number of `SETTLE_TIME` periods to wait for the largest group to elect a leader, which it may never do.
+const ANNOUNCE_DELAYS_MAX: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sentinel {
     /// The names of masters that clients of the cluster have asked about.
     pub(crate) names: BTreeSet<String>,
     /// The nodes that were seen with a plain listener.
-    nodes: BTreeMap<NodeId, Known>,
+    nodes: BTreeMap<NodeId, Peer>,
     /// The master at the last announcement.
     master: Option<NodeId>,
-    /// When the view has settled, if it has changed since the last announcement.
-    due: Option<Time>,
-    /// How often the announcement was put off since a node last came or went.
-    waits: u32,
+    /// When the next announcement is due; set if the view has changed since the last one.
+    announce_at: Option<Time>,
+    /// How often the announcement was delayed since a node last went up or down.
+    announce_delays: u32,
 }
 
 #[derive(Debug)]
-struct Known {
+struct Peer {
     /// The addresses of the node's plain listeners, which the view may forget when the node is down.
     addresses: String,
-    announced: Standing,
+    announced: NodeStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum NodeStatus {
     New,
     Up,
     Down,
 }
 
-/// What the Sentinel announces to its subscribers.
+/// The changes that the Sentinel announces to its subscribers.
 #[derive(Debug)]
 pub(crate) struct Announcement {
     pub(crate) master: NodeId,
     /// The events, each with the addresses of its node.
     pub(crate) events: Vec<(SentinelEvent, String)>,
-    /// A node has come that may not know the names of the masters.
-    pub(crate) has_newcomer: bool,
+    /// Whether a node has come up, which may not know the master names yet.
+    pub(crate) has_new_node: bool,
 }
 
-/// The node that clients are sent to; none while this one cannot tell who serves.
+/// Returns the node that Sentinel clients are sent to, or `None` if this node cannot determine one.
 pub(crate) fn master_of(cx: &Context) -> Option<NodeId> {
     let view = &cx.view;
     let can_serve = |&node: &NodeId| {
         plain_nodes(view).any(|it| it.0 == node)
-            && (node != view.node || cx.service.loading.is_none() && !cx.is_stopping)
+            && (node != view.node || cx.health.loading.is_none() && !cx.is_stopping)
     };
-    // During an election, any other node may be the one that has just failed.
-    let first = view.main_leader().unwrap_or(view.node);
+    // During an election, prefer this node, because any other may be the one that has just failed.
+    let first = view.largest_group_leader().unwrap_or(view.node);
     let mut candidates = [first].into_iter().chain(view.nodes.keys().copied());
     candidates.find(can_serve).filter(|_| cx.has_majority())
 }
 
-/// The master's address, if this node is to tell this listener's clients that it is a replica.
-pub(crate) fn followed_address(cx: &Context, listener: Listener) -> Option<(&str, u16)> {
-    if !listener.mode.forwards() || !cx.is_on(REPLICA_ROLE) {
+/// Returns the master's address if this node reports itself as a replica on this listener.
+pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str, u16)> {
+    if !listener.mode.forwards() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
         return None;
     }
     let master = master_of(cx).filter(|&master| master != cx.view.node)?;
@@ -84,66 +84,68 @@ pub(crate) fn followed_address(cx: &Context, listener: Listener) -> Option<(&str
 
 impl Sentinel {
     /// Remembers a master's name that a client has asked about. Returns whether the name is new.
-    pub(crate) fn remember(&mut self, name: &str) -> bool {
-        self.names.len() < NAMES_MAX
-            && name.len() <= NAMES_MAX
+    pub(crate) fn remember_master_name(&mut self, name: &str) -> bool {
+        self.names.len() < MASTER_NAMES_MAX
+            && name.len() <= MASTER_NAMES_MAX
             && self.names.insert(name.to_owned())
     }
 
     /// Compares the current view with the `new` one that replaces it, and schedules an announcement if they differ.
-    pub(crate) fn see(&mut self, cx: &Context, new: &View) {
+    pub(crate) fn update_view(&mut self, cx: &Context, new: &View) {
         let old = &cx.view;
         let have_nodes_changed = !plain_nodes(old).eq(plain_nodes(new));
         if !have_nodes_changed && old.leaders == new.leaders && old.map.epoch == new.map.epoch {
             return;
         }
-        for (view, announced) in [(old, Standing::Up), (new, Standing::New)] {
+        for (view, announced) in [(old, NodeStatus::Up), (new, NodeStatus::New)] {
             for (node, addresses) in plain_nodes(view) {
                 let known =
-                    self.nodes.entry(node).or_insert(Known { addresses: String::new(), announced });
+                    self.nodes.entry(node).or_insert(Peer { addresses: String::new(), announced });
                 addresses.clone_into(&mut known.addresses);
             }
         }
         if self.nodes.is_empty() {
             return;
         }
-        self.master = self.master.or_else(|| old.main_leader());
-        if have_nodes_changed || self.due.is_none() {
-            (self.due, self.waits) = (Some(cx.now + SETTLE_TIME), 0);
+        self.master = self.master.or_else(|| old.largest_group_leader());
+        if have_nodes_changed || self.announce_at.is_none() {
+            (self.announce_at, self.announce_delays) = (Some(cx.now + SETTLE_TIME), 0);
         }
     }
 
     pub(crate) const fn deadline(&self) -> Option<Time> {
-        self.due
+        self.announce_at
     }
 
-    /// What has changed since the last announcement, once the view has settled.
-    pub(crate) fn take_news(&mut self, cx: &Context) -> Option<Announcement> {
-        self.due.take_if(|at| *at <= cx.now)?;
+    /// Returns the changes since the last announcement, once the view is stable.
+    pub(crate) fn take_announcement(&mut self, cx: &Context) -> Option<Announcement> {
+        self.announce_at.take_if(|at| *at <= cx.now)?;
         let view = &cx.view;
         let is_up = |node| plain_nodes(view).any(|it| it.0 == node);
         // All nodes are to name the same master, so the announcement waits for an election.
-        let leader = view.main_leader();
-        if !cx.has_majority() || leader.is_none() && self.waits < WAITS_MAX {
-            (self.due, self.waits) = (Some(cx.now + SETTLE_TIME), self.waits.saturating_add(1));
+        let leader = view.largest_group_leader();
+        if !cx.has_majority() || leader.is_none() && self.announce_delays < ANNOUNCE_DELAYS_MAX {
+            (self.announce_at, self.announce_delays) =
+                (Some(cx.now + SETTLE_TIME), self.announce_delays.saturating_add(1));
             return None;
         }
         let master =
             leader.filter(|&it| is_up(it)).or_else(|| Some(plain_nodes(view).next()?.0))?;
-        let demoted = self.master.replace(master).filter(|_| cx.is_on(REPLICA_ROLE));
-        let mut news = Announcement { master, events: Vec::new(), has_newcomer: false };
+        let demoted =
+            self.master.replace(master).filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
+        let mut news = Announcement { master, events: Vec::new(), has_new_node: false };
         for (&node, known) in &mut self.nodes {
-            let now = if is_up(node) { Standing::Up } else { Standing::Down };
+            let now = if is_up(node) { NodeStatus::Up } else { NodeStatus::Down };
             let before = std::mem::replace(&mut known.announced, now);
-            news.has_newcomer |= now == Standing::Up && before != now;
+            news.has_new_node |= now == NodeStatus::Up && before != now;
             let events: &[SentinelEvent] = match (before, now) {
                 _ if node == master => &[],
-                (Standing::Down, Standing::Down) => &[],
-                (_, Standing::Down) => &[SentinelEvent::Switch, SentinelEvent::Down],
-                _ if demoted == Some(node) => &[SentinelEvent::Switch, SentinelEvent::Replica],
-                (Standing::Down, _) => &[SentinelEvent::Back],
-                (Standing::New, _) => &[SentinelEvent::Replica],
-                (Standing::Up, _) => &[],
+                (NodeStatus::Down, NodeStatus::Down) => &[],
+                (_, NodeStatus::Down) => &[SentinelEvent::Switch, SentinelEvent::Down],
+                _ if demoted == Some(node) => &[SentinelEvent::Switch, SentinelEvent::NewReplica],
+                (NodeStatus::Down, _) => &[SentinelEvent::Recovered],
+                (NodeStatus::New, _) => &[SentinelEvent::NewReplica],
+                (NodeStatus::Up, _) => &[],
             };
             news.events.extend(events.iter().map(|&event| (event, known.addresses.clone())));
         }

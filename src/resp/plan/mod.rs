@@ -1,9 +1,9 @@
 //! Which route a command takes, and the calls that it becomes: values without I/O, which connections keep and `routing` sends.
 //!
 //! ```text
-//! command ─▶ Outline ─┐
+//! command ─▶ summary ─┐
 //!                     ├─▶ planner ─▶ Plan ─▶ the burst admits it, or it waits ─▶ `routing` sends its calls
-//! Situation ──────────┘
+//! PlanContext ────────┘
 //! ```
 
 mod outline;
@@ -21,15 +21,15 @@ mod transaction;
 mod watch;
 mod work;
 
-pub(crate) use outline::{Outline, Traits, block_timeout, is_one_slot};
-pub(crate) use planner::{ENVELOPE_BYTES, Situation, plan};
-pub(crate) use policy::{CrossGroup, Order, Policy};
-pub(crate) use reach::{Reach, Reached, Way};
+pub(crate) use outline::{Summary, Traits, block_timeout, is_one_slot};
+pub(crate) use planner::{ENVELOPE_BYTES, PlanContext, plan};
+pub(crate) use policy::{CrossGroupPolicy, Order, Policy};
+pub(crate) use reach::{Access, AccessMode, AccessSet};
 pub(crate) use reply::ExecReply;
-pub(crate) use route::{Call, Company, Line, Plan, Route, Sharing, Validation};
-pub(crate) use sources::{Source, Sources, named_head_of};
-pub(crate) use split::{ABORTED, Split};
-pub(crate) use steps::{Merged, Request, Step, Steps};
+pub(crate) use route::{Call, Plan, ReadValidation, Route, Routing, Sharing, WaitAt};
+pub(crate) use sources::{ScriptSource, ScriptSources, hash_prefix_of};
+pub(crate) use split::{ABORTED, SplitCommand};
+pub(crate) use steps::{MergeInfo, Request, Step, Steps};
 pub(crate) use transaction::{Exec, ExecCall, Multi, Transaction};
-pub(crate) use watch::{WATCHED_MAX, Watched, Watchlist};
+pub(crate) use watch::{WATCHED_BYTES_MAX, WatchedKey, Watchlist};
 pub(crate) use work::Work;

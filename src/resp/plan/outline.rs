@@ -1,26 +1,26 @@
-//! All that the planner knows of a command or a transaction.
+//! The summary of a command or transaction from which the planner chooses a route.
 
 use sunstar_base::{Micros, Slot, decimal};
 use sunstar_commands::{Command, Flags, Id};
 
-use super::reach::Way;
+use super::reach::AccessMode;
 use crate::protocol::Args;
 
 /// Roughly how many bytes of a split command's parts are in flight at once. Each part has a full timeout of its own.
-pub(super) const WINDOW_BYTES: usize = 2 << 20;
+pub(super) const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 
-/// The bytes that each part adds to [`WINDOW_BYTES`] beside its own, for the cost of handling it.
+/// The fixed cost in bytes that each per-slot call of a split command counts against the in-flight limit.
 pub(super) const PART_OVERHEAD: usize = 1 << 10;
 
-/// Bytes of `MSETEX`'s options that are repeated for each slot, at most. Any one lifetime fits.
+/// The maximum bytes of `MSETEX` options that are repeated for each slot. Any single TTL option fits.
 const OPTION_BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Outline<'a> {
-    /// The slots of the keys that the work names or watches. Empty only if no group is needed.
+pub(crate) struct Summary<'a> {
+    /// The slots of the keys that are named or watched. Empty only if no group is needed.
     pub(crate) slots: &'a [Slot],
     pub(crate) traits: Traits,
-    /// The approximate size in bytes of the work, if it is sent as one call.
+    /// The approximate size in bytes of the command or transaction, if it is sent as one call.
     pub(crate) size: usize,
 }
 
@@ -28,29 +28,31 @@ bitflags::bitflags! {
     /// The properties of a command or transaction that affect its route. A plain write has none.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub(crate) struct Traits: u32 {
-        /// The work changes nothing.
+        /// The command or transaction is read-only.
         const READS = 1;
-        /// The work is a read that must not travel in the log.
+        /// The command is a read that must not go through the log.
         const UNLOGGED = 1 << 1;
         /// The work may use keys that it does not name: it has a script, or a `SORT` with patterns.
         const ANY_KEYS = 1 << 2;
-        /// What the work does in one slot may depend on what it reads in another, as with `RENAME`.
+        /// The effect in one slot may depend on data in another, as with `RENAME`.
         const DEPENDENT = 1 << 3;
         /// The work would mean something else if it were split by slot.
         const INDIVISIBLE = 1 << 4;
         /// The work has a command on the whole keyspace, such as `FLUSHALL` or `DBSIZE`.
         const KEYSPACE = 1 << 5;
-        /// The command iterates over the slots, one run after another: `KEYS`, `DBSIZE`, `SCAN` or `RANDOMKEY`.
+        /// The command iterates over the slots, one range after another: `KEYS`, `DBSIZE`, `SCAN` or `RANDOMKEY`.
         const WALKS = 1 << 6;
         /// The command may block until an element arrives.
         const BLOCKS = 1 << 7;
         /// The command is a blocking pop that has only keys and a timeout, such as `BLPOP`.
         const PLAIN_POP = 1 << 8;
-        /// The command is blocked at the gateway already. Restarting it in one group would move its timeout and its `$`.
+        /// The command is already blocked at the gateway. Restarting it in one group would reset its timeout and `$`
+        /// stream IDs.
         const RESUMED = 1 << 9;
-        /// The work is one try of a blocking command, which goes on waiting if the try finds nothing.
+        /// The work is one non-blocking attempt of a blocking command, which keeps waiting if the attempt finds nothing.
         const TRY = 1 << 10;
-        /// The work is a try for which keys may be reserved. Only the primary slot of a commit knows for which client.
+        /// The work retries a woken blocking command. Keys may be reserved for its client, which only the primary slot
+        /// can identify.
         const WOKEN = 1 << 11;
         /// The work is the queued commands of an `EXEC`.
         const TRANSACTION = 1 << 12;
@@ -58,7 +60,7 @@ bitflags::bitflags! {
         const WATCHES = 1 << 13;
         /// The work is inside `ONCE`, and must commit in its first slot, where `ONCE` keeps its record.
         const ONCE = 1 << 14;
-        /// The work joins neither a locked batch nor its burst's commit: its call has a prefix, or is sent later.
+        /// The work is never batched with other pipelined commands, because its call has a prefix or is sent later.
         const DIRECT = 1 << 15;
         /// The work names no key, and goes to any slot that can answer.
         const KEYLESS = 1 << 16;
@@ -67,7 +69,7 @@ bitflags::bitflags! {
     }
 }
 
-impl Outline<'_> {
+impl Summary<'_> {
     /// Whether the work has any of these traits.
     #[inline]
     pub(crate) const fn has(self, traits: Traits) -> bool {
@@ -75,8 +77,8 @@ impl Outline<'_> {
     }
 
     #[inline]
-    pub(crate) const fn way(self) -> Way {
-        if self.has(Traits::READS) { Way::Read } else { Way::Write }
+    pub(crate) const fn mode(self) -> AccessMode {
+        if self.has(Traits::READS) { AccessMode::Read } else { AccessMode::Write }
     }
 
     #[inline]
@@ -86,50 +88,51 @@ impl Outline<'_> {
 }
 
 impl Traits {
-    /// The traits that follow from a command's row and arguments, wherever its keys are.
+    /// Returns the traits that follow from a command's table entry and arguments, wherever its keys are.
     #[inline]
-    pub(crate) fn of(command: &Command, args: Args<'_>) -> Self {
-        const RARE: Flags = Flags::BLOCKING
+    pub(crate) fn from_command(command: &Command, args: Args<'_>) -> Self {
+        const RARE_FLAGS: Flags = Flags::BLOCKING
             .union(Flags::KEY_PATTERNS)
             .union(Flags::KEYSPACE)
             .union(Flags::SAMPLES)
             .union(Flags::UNLOGGED);
-        let reads = Self::READS.when(command.reads());
-        if command.has(RARE) { reads | Self::rare(command, args) } else { reads }
+        let reads = Self::READS.only_if(command.is_read());
+        if command.has(RARE_FLAGS) { reads | Self::from_rare_flags(command, args) } else { reads }
     }
 
     #[inline(never)]
-    fn rare(command: &Command, args: Args<'_>) -> Self {
+    fn from_rare_flags(command: &Command, args: Args<'_>) -> Self {
         let has = |flags| command.has(flags);
         let is_stream = matches!(command.id, Id::Stream(_));
         let is_keyspace = has(Flags::KEYSPACE) && !has(Flags::SAMPLES);
-        Self::UNLOGGED.when(has(Flags::UNLOGGED))
+        Self::UNLOGGED.only_if(has(Flags::UNLOGGED))
             | (Self::ANY_KEYS | Self::DEPENDENT)
-                .when(has(Flags::KEY_PATTERNS) && args.from(2).any(|it| it.contains(&b'*')))
+                .only_if(has(Flags::KEY_PATTERNS) && args.iter_from(2).any(|it| it.contains(&b'*')))
             | Self::BLOCKS
-                .when(has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some()))
-            | Self::PLAIN_POP.when(has(Flags::PLAIN_POP))
-            | Self::KEYSPACE.when(is_keyspace)
-            | Self::INDIVISIBLE.when(is_keyspace && !has(Flags::READONLY | Flags::PER_KEY))
-            | Self::WALKS.when(has(Flags::KEYSPACE | Flags::SAMPLES) && command.reads())
+                .only_if(has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some()))
+            | Self::PLAIN_POP.only_if(has(Flags::PLAIN_POP))
+            | Self::KEYSPACE.only_if(is_keyspace)
+            | Self::INDIVISIBLE.only_if(is_keyspace && !has(Flags::READONLY | Flags::PER_KEY))
+            | Self::WALKS.only_if(has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read())
     }
 
     /// The further traits of a command whose keys are in these slots, one for each key.
-    pub(crate) fn across(command: &Command, args: Args<'_>, slots: &[Slot]) -> Self {
+    pub(crate) fn from_slots(command: &Command, args: Args<'_>, slots: &[Slot]) -> Self {
         if is_one_slot(slots) || command.has(Flags::PER_KEY) {
             return Self::empty();
         }
-        Self::DEPENDENT | Self::INDIVISIBLE.when(!is_divisible_msetex(command, args, slots.len()))
+        Self::DEPENDENT
+            | Self::INDIVISIBLE.only_if(!is_divisible_msetex(command, args, slots.len()))
     }
 
-    /// [`Self::BULKY`] if work has this many keys, and its parts this many bytes.
+    /// Returns [`Self::BULKY`] if parts with this many keys and bytes cannot all be in flight at once.
     #[inline]
-    pub(crate) const fn of_bulk(keys: usize, bytes: usize) -> Self {
-        Self::BULKY.when(bytes + keys * PART_OVERHEAD > WINDOW_BYTES)
+    pub(crate) const fn from_size(keys: usize, bytes: usize) -> Self {
+        Self::BULKY.only_if(bytes + keys * PART_OVERHEAD > IN_FLIGHT_BYTES_MAX)
     }
 
     #[inline]
-    pub(crate) const fn when(self, holds: bool) -> Self {
+    pub(crate) const fn only_if(self, holds: bool) -> Self {
         if holds { self } else { Self::empty() }
     }
 }
@@ -144,11 +147,11 @@ fn is_divisible_msetex(command: &Command, args: Args<'_>, keys: usize) -> bool {
     let first = 2 + 2 * keys;
     command.id == Id::MSETEX
         && first <= args.len()
-        && args.within(first).size() <= OPTION_BYTES_MAX
+        && args.skip(first).size() <= OPTION_BYTES_MAX
         && !(first..args.len()).any(|at| args.is(at, "NX") || args.is(at, "XX"))
 }
 
-/// The `BLOCK` option of a read of streams, without which it does not wait. If the option is malformed, the group says so.
+/// Returns the `BLOCK` timeout of a stream read, or `None` if it does not block. The group reports a malformed value.
 pub(crate) fn block_timeout(args: Args<'_>) -> Option<Micros> {
     let (mut at, mut given) = (1, None);
     while at < args.len() && !args.is(at, "STREAMS") {

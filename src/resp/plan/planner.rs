@@ -9,232 +9,238 @@
 
 use sunstar_base::Rules;
 
-use super::outline::{Outline, Traits};
-use super::policy::{CrossGroup, Order, Policy};
-use super::reach::{Reach, Way};
-use super::route::{Call, Company, Line, Plan, Route, Sharing, Validation};
+use super::outline::{Summary, Traits};
+use super::policy::{CrossGroupPolicy, Order, Policy};
+use super::reach::{Access, AccessMode};
+use super::route::{Call, Plan, ReadValidation, Route, Routing, Sharing, WaitAt};
 use crate::node::{Mode, Outages, View};
 
-/// Bytes that a scope and an upper-case name add to a command's arguments, at most.
-const HEAD_BYTES: usize = 32;
+/// The maximum bytes that a scope and an upper-case name add to a command's arguments.
+const CALL_PREFIX_BYTES: usize = 32;
 
 /// The most bytes that the scope, the name and the head of a lock or a transaction add to a command's arguments.
-pub(crate) const ENVELOPE_BYTES: usize = HEAD_BYTES + 128;
+pub(crate) const ENVELOPE_BYTES: usize = CALL_PREFIX_BYTES + 128;
 
 /// The size in bytes of the largest work that may share a commit.
-const SHARED_BYTES_MAX: usize = 64 << 10;
+const SHARED_WORK_BYTES_MAX: usize = 64 << 10;
 
-/// The most consecutive single-group commands (riders) in a shared commit. More are cheaper in a burst of their own.
-const RIDERS_MAX: usize = 32;
+/// The maximum consecutive single-group commands in a shared commit. More are cheaper as a separate batch.
+const PIGGYBACK_COMMANDS_MAX: usize = 32;
 
-/// All that the planner knows beside the work.
+/// The state of the cluster and the connection that the planner takes into account.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
-pub(crate) struct Situation<'a> {
+pub(crate) struct PlanContext<'a> {
     pub(crate) view: &'a View,
     /// The map gives all slots to one group. It may have further, empty groups.
-    pub(crate) has_one_owner: bool,
+    pub(crate) is_single_group: bool,
     pub(crate) outages: &'a Outages,
     pub(crate) rules: Rules,
     pub(crate) policy: Policy,
     pub(crate) mode: Mode,
-    /// The longest call that fits a frame. A longer one is staged: sent in pieces, in no order with other calls.
-    pub(crate) call_max: usize,
-    /// How the commands that the connection has in flight travel.
-    pub(crate) company: Company,
+    /// The longest call that fits a frame. A longer one is sent in chunks, and is not ordered with other calls.
+    pub(crate) call_bytes_max: usize,
+    /// How the connection's commands in flight are routed.
+    pub(crate) routing: Routing,
     /// The client uses `CLIENT TRACKING`. Its invalidations are ordered by its own calls, so it shares no commit.
     pub(crate) is_caching: bool,
     /// The client needs to know which keys its scripts have read, beyond those that they declare.
-    pub(crate) wants_reads: bool,
-    /// A group has answered an `ACROSS` call, which proves that the cluster's version supports such calls.
-    pub(crate) knows_across: bool,
+    pub(crate) wants_read_keys: bool,
+    /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
+    pub(crate) supports_multi_slot: bool,
     /// A script on one of the work's slots has just been committed across groups, and still has its locks.
-    pub(crate) is_releasing: bool,
+    pub(crate) is_releasing_locks: bool,
 }
 
-/// Chooses how work is executed.
+/// Chooses the route of a command or transaction.
 #[expect(clippy::inline_always, reason = "only the rare routes then build the whole situation")]
 #[inline(always)]
-pub(crate) fn plan(work: Outline<'_>, at: Situation<'_>) -> Plan {
+pub(crate) fn plan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let needs_more = work.has(Traits::KEYSPACE | Traits::WALKS | Traits::BLOCKS | Traits::TRY)
-        || work.has(Traits::ANY_KEYS) && at.follows_scripts();
+        || work.has(Traits::ANY_KEYS) && at.scripts_need_routing();
     if !needs_more && !work.slots.is_empty() && work.has_one_slot() {
-        in_one_slot(work, at)
+        plan_one_slot(work, at)
     } else {
-        beyond_one_slot(work, at)
+        plan_general(work, at)
     }
 }
 
-/// Work whose keys share a slot is one plain call. Only its order with the rest of its burst can ask for more.
+/// Plans single-slot work: one plain call, unless its order in the pipeline requires more.
 #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
 #[inline(always)]
-fn in_one_slot(work: Outline<'_>, at: Situation<'_>) -> Plan {
+fn plan_one_slot(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     let names_all = !work.has(Traits::ANY_KEYS | Traits::TRANSACTION | Traits::ONCE);
-    let (way, slot) = (work.way(), work.slots[0]);
-    let reach = if names_all { way.on(slot) } else { way.at(slot) };
+    let (way, slot) = (work.mode(), work.slots[0]);
+    let reach = if names_all { way.on(slot) } else { way.via_slot(slot) };
     let plain = Plan {
-        is_exclusive: work.size + HEAD_BYTES > at.call_max,
-        ..Plan::of(Route::OneGroup(Call::Plain), reach)
+        is_exclusive: work.size + CALL_PREFIX_BYTES > at.call_bytes_max,
+        ..Plan::new(Route::OneGroup(Call::Plain), reach)
     };
-    match at.company {
-        Company::Scattered | Company::Locked if may_be_locked(work, at) => {
-            Plan::of(Route::LockedBatch, reach)
+    match at.routing {
+        Routing::Scattered | Routing::Locked if may_join_locked_batch(work, at) => {
+            Plan::new(Route::LockedBatch, reach)
         }
-        Company::Merged { .. } if !work.traits.contains(Traits::READS | Traits::UNLOGGED) => {
-            with_burst(work, at, true).unwrap_or(plain)
+        Routing::Merged { .. } if !work.traits.contains(Traits::READS | Traits::UNLOGGED) => {
+            plan_shared_commit(work, at, true).unwrap_or(plain)
         }
         _ => plain,
     }
 }
 
 #[inline]
-fn may_be_locked(work: Outline<'_>, at: Situation<'_>) -> bool {
+fn may_join_locked_batch(work: Summary<'_>, at: PlanContext<'_>) -> bool {
     let needs_order = match at.order() {
         Order::None => false,
-        Order::Group => !at.has_one_owner,
+        Order::Group => !at.is_single_group,
         Order::Slot => true,
     };
-    needs_order && !work.has(Traits::DIRECT) && !at.is_staged(work)
+    needs_order && !work.has(Traits::DIRECT) && !at.exceeds_frame(work)
 }
 
 #[inline(never)]
-fn beyond_one_slot(work: Outline<'_>, at: Situation<'_>) -> Plan {
+fn plan_general(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if work.slots.is_empty() {
-        Plan::of(Route::Local, Way::Write.into())
+        Plan::new(Route::Local, AccessMode::Write.into())
     } else if work.has(Traits::WALKS) {
-        walk(work, at)
+        plan_scan(work, at)
     } else if work.has(Traits::BLOCKS) {
-        Plan::exclusive(wait(work, at), Way::Write)
+        Plan::exclusive(blocking_route(work, at), AccessMode::Write)
     } else if at.is_atomic() {
-        atomic(work, at)
+        plan_atomic(work, at)
     } else {
-        without_commit(work, at)
+        plan_without_commit(work, at)
     }
 }
 
 /// Plans `KEYS`, `DBSIZE`, `SCAN` and `RANDOMKEY`.
-fn walk(work: Outline<'_>, at: Situation<'_>) -> Plan {
+fn plan_scan(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
     if work.has(Traits::KEYSPACE) && at.is_atomic() {
-        Plan::exclusive(Route::ValidatedRead(Validation::Census), Way::Read)
-    } else if at.order() != Order::None && at.has_groups() {
-        Plan::of(Route::ValidatedRead(Validation::Survey), Way::Read.into())
+        Plan::exclusive(Route::ValidatedRead(ReadValidation::KeySetUnchanged), AccessMode::Read)
+    } else if at.order() != Order::None && at.has_many_groups() {
+        Plan::new(Route::ValidatedRead(ReadValidation::WaitForLocks), AccessMode::Read.into())
     } else {
-        Plan::of(Route::Split, Way::Read.into())
+        Plan::new(Route::Split, AccessMode::Read.into())
     }
 }
 
-fn wait(work: Outline<'_>, at: Situation<'_>) -> Route {
-    let may_split = at.policy.cross_group == CrossGroup::Split && work.has(Traits::PLAIN_POP);
+fn blocking_route(work: Summary<'_>, at: PlanContext<'_>) -> Route {
+    let may_split = at.policy.cross_group == CrossGroupPolicy::Split && work.has(Traits::PLAIN_POP);
     if work.has_one_slot() {
-        Route::Wait(Line::OneGroup { may_part: false })
+        Route::Wait(WaitAt::OneGroup { may_split: false })
     } else if !at.mode.forwards() {
         Route::CrossSlot
-    } else if !work.has(Traits::RESUMED | Traits::ONCE) && at.view.is_one_group(work.slots) {
-        Route::Wait(Line::OneGroup { may_part: at.is_atomic() && at.rules.hands_back_waits() })
+    } else if !work.has(Traits::RESUMED | Traits::ONCE) && at.view.are_in_one_group(work.slots) {
+        Route::Wait(WaitAt::OneGroup { may_split: at.is_atomic() && at.rules.hands_back_waits() })
     } else if at.is_atomic() || may_split {
-        Route::Wait(Line::Gateway)
+        Route::Wait(WaitAt::Gateway)
     } else {
         Route::CrossSlot
     }
 }
 
 /// Plans work that must be atomic wherever its keys are, by the cheapest route that is open to it.
-fn atomic(work: Outline<'_>, at: Situation<'_>) -> Plan {
-    let is_local = seems_local(work, at);
-    if let Some(plan) = with_burst(work, at, is_local) {
+fn plan_atomic(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
+    let is_local = fits_one_group(work, at);
+    if let Some(plan) = plan_shared_commit(work, at, is_local) {
         return plan;
     }
     let is_chained = is_local && at.order() == Order::Group && !work.has(Traits::TRY);
     let needs_commit = Traits::ANY_KEYS | Traits::DEPENDENT | Traits::KEYSPACE;
     let route = if is_local && !work.has(Traits::WOKEN) {
-        Route::OneGroup(Call::Tentative { stops_chain: is_chained && at.rules.stops_chains() })
+        Route::OneGroup(Call::Tentative { blocks_pipeline: is_chained && at.rules.stops_chains() })
     } else if work.has(Traits::READS) && !work.has(needs_commit) {
-        Route::ValidatedRead(Validation::Stamps)
+        Route::ValidatedRead(ReadValidation::KeysUnchanged)
     } else {
         Route::Commit
     };
-    // Outside a chain, later commands would overtake a write that takes a second round.
-    let may_be_overtaken = !is_chained && !work.has(Traits::READS) && at.has_groups();
+    // Later commands could overtake a write that needs a second round trip, unless the group holds them back until it runs.
+    let may_be_overtaken = !is_chained && !work.has(Traits::READS) && at.has_many_groups();
     let reports_reads = work.has(Traits::ANY_KEYS) && at.reports_reads();
     Plan {
         route,
-        reach: if is_chained { work.way().at(work.slots[0]) } else { work.way().into() },
+        access: if is_chained { work.mode().via_slot(work.slots[0]) } else { work.mode().into() },
         is_exclusive: may_be_overtaken
             || reports_reads
             || work.has(Traits::KEYSPACE | Traits::TRY | Traits::BULKY)
-            || at.is_staged(work),
-        sharing: if may_share(work, at) { Sharing::Clients } else { Sharing::Nobody },
+            || at.exceeds_frame(work),
+        sharing: if may_share_commit(work, at) { Sharing::Clients } else { Sharing::Never },
         reports_reads,
     }
 }
 
 /// Whether one group seems to have all that the work needs.
-fn seems_local(work: Outline<'_>, at: Situation<'_>) -> bool {
+fn fits_one_group(work: Summary<'_>, at: PlanContext<'_>) -> bool {
     if !work.has(Traits::KEYSPACE) {
-        // A script sent to its group now would wait for those locks, miss the next shared commit, and wait for that too.
-        return at.has_one_owner || at.view.is_one_group(work.slots) && !at.is_releasing;
+        // While a commit still holds locks, a script sent to its group would wait for them and then for the next shared
+        // commit.
+        return at.is_single_group
+            || at.view.are_in_one_group(work.slots) && !at.is_releasing_locks;
     }
     // At cluster version 4 only a commit finds out whether a flush is too large (`routing/commit/legacy.rs`).
-    let is_harmless = work.has(Traits::TRANSACTION | Traits::READS) && !at.has_groups();
-    at.has_one_owner && (is_harmless || at.rules.commits_without_limits())
+    let is_harmless = work.has(Traits::TRANSACTION | Traits::READS) && !at.has_many_groups();
+    at.is_single_group && (is_harmless || at.rules.commits_without_limits())
 }
 
-/// Plans work to share one commit, of two rounds, with the rest of its burst; `None` if it does not share one.
+/// Plans work to share one two-phase commit with the rest of its pipeline, or returns `None` if it should not.
 #[inline(never)]
-fn with_burst(work: Outline<'_>, at: Situation<'_>, is_local: bool) -> Option<Plan> {
-    // No locked batch can cover a script, which may use any key. So scripts for several groups keep their order in a commit.
-    let is_scattered = matches!(at.company, Company::Scattered | Company::Merged { .. });
+fn plan_shared_commit(work: Summary<'_>, at: PlanContext<'_>, is_local: bool) -> Option<Plan> {
+    // A script may use any key, so its keys cannot be locked in advance. Cross-group scripts are ordered by a commit
+    // instead.
+    let is_scattered = matches!(at.routing, Routing::Scattered | Routing::Merged { .. });
     let needs_commit = !is_local || work.has(Traits::ANY_KEYS) && is_scattered;
     let may_delegate =
         is_local && at.rules.prepares_groups() && !work.has(Traits::KEYLESS | Traits::DEPENDENT);
-    let own = if may_delegate { Sharing::Delegated } else { Sharing::Burst };
-    let sharing = match at.company {
-        Company::Empty | Company::Scattered if needs_commit && !work.has(Traits::READS) => own,
-        Company::Merged { .. } if needs_commit => own,
-        Company::Merged { riders } if riders < RIDERS_MAX => Sharing::Rider,
+    let own = if may_delegate { Sharing::ScriptInGroup } else { Sharing::Pipeline };
+    let sharing = match at.routing {
+        Routing::Empty | Routing::Scattered if needs_commit && !work.has(Traits::READS) => own,
+        Routing::Merged { .. } if needs_commit => own,
+        Routing::Merged { piggybacked } if piggybacked < PIGGYBACK_COMMANDS_MAX => {
+            Sharing::Piggybacked
+        }
         _ => return None,
     };
     let may_join = at.is_atomic()
-        && !at.has_one_owner
-        && may_share(work, at)
+        && !at.is_single_group
+        && may_share_commit(work, at)
         && !work.has(Traits::TRY | Traits::ONCE | Traits::WATCHES | Traits::DIRECT)
         && (at.rules.has_rehearsals() || !work.has(Traits::ANY_KEYS | Traits::DEPENDENT))
-        && !work.slots.iter().any(|&slot| at.outages.has_slot(at.view, slot));
-    may_join.then(|| Plan { sharing, ..Plan::of(Route::Commit, work.way().into()) })
+        && !work.slots.iter().any(|&slot| at.outages.is_slot_down(at.view, slot));
+    may_join.then(|| Plan { sharing, ..Plan::new(Route::Commit, work.mode().into()) })
 }
 
-/// Whether work may share a commit. A woken client may not: it would queue behind those that wait for its reserved key.
-const fn may_share(work: Outline<'_>, at: Situation<'_>) -> bool {
+/// Whether work may share a commit. A woken blocking command may not, or it would queue behind work that needs its
+/// reserved key.
+const fn may_share_commit(work: Summary<'_>, at: PlanContext<'_>) -> bool {
     !work.has(Traits::KEYSPACE.union(Traits::WOKEN))
-        && work.size <= SHARED_BYTES_MAX
+        && work.size <= SHARED_WORK_BYTES_MAX
         && !at.is_caching
 }
 
 /// Plans work on several slots for a cluster client, or where the operator or the cluster's version rules commits out.
-fn without_commit(work: Outline<'_>, at: Situation<'_>) -> Plan {
-    let is_strict = at.policy.cross_group == CrossGroup::Refuse;
+fn plan_without_commit(work: Summary<'_>, at: PlanContext<'_>) -> Plan {
+    let is_strict = at.policy.cross_group == CrossGroupPolicy::Refuse;
     if work.has(Traits::KEYSPACE) && !work.has(Traits::TRANSACTION) {
         // A flush means the same if it is split. `SWAPDB` does not, but is split unless the operator forbids that.
-        let is_refused = is_strict && work.has(Traits::INDIVISIBLE) && !at.has_one_owner;
+        let is_refused = is_strict && work.has(Traits::INDIVISIBLE) && !at.is_single_group;
         return Plan::exclusive(
             if is_refused { Route::CrossSlot } else { Route::Split },
-            Way::Write,
+            AccessMode::Write,
         );
     }
     let may_split = !is_strict && !work.has(Traits::INDIVISIBLE);
     let (route, takes_rounds) = if !at.mode.forwards() || work.has(Traits::ONCE) {
         (Route::CrossSlot, false)
-    } else if at.view.is_one_group(work.slots) {
-        let may_fail = at.has_groups() || !at.knows_across;
-        (Route::OneGroup(Call::Across { may_split: may_split && may_fail }), may_fail)
+    } else if at.view.are_in_one_group(work.slots) {
+        let may_fail = at.has_many_groups() || !at.supports_multi_slot;
+        (Route::OneGroup(Call::MultiSlot { may_split: may_split && may_fail }), may_fail)
     } else {
         (if may_split { Route::Split } else { Route::CrossSlot }, work.has(Traits::WATCHES))
     };
-    let is_exclusive = takes_rounds || work.has(Traits::BULKY) || at.is_staged(work);
-    Plan { is_exclusive, ..Plan::of(route, work.way().into()) }
+    let is_exclusive = takes_rounds || work.has(Traits::BULKY) || at.exceeds_frame(work);
+    Plan { is_exclusive, ..Plan::new(route, work.mode().into()) }
 }
 
-impl Situation<'_> {
+impl PlanContext<'_> {
     #[inline]
     const fn is_atomic(self) -> bool {
         self.policy.is_atomic(self.mode)
@@ -246,36 +252,36 @@ impl Situation<'_> {
     }
 
     #[inline]
-    fn has_groups(self) -> bool {
+    fn has_many_groups(self) -> bool {
         self.view.map.groups.len() > 1
     }
 
-    /// Whether the work is too long for one frame once [`ENVELOPE_BYTES`] are added, and so would be staged.
+    /// Whether the work is too long for one frame once [`ENVELOPE_BYTES`] are added, and so would be sent in chunks.
     #[inline]
-    const fn is_staged(self, work: Outline<'_>) -> bool {
-        work.size + ENVELOPE_BYTES > self.call_max
+    const fn exceeds_frame(self, work: Summary<'_>) -> bool {
+        work.size + ENVELOPE_BYTES > self.call_bytes_max
     }
 
-    /// Whether groups report which keys the client's scripts have read. Otherwise the declared keys stand for those.
+    /// Whether groups report which keys the client's scripts have read. Otherwise the declared keys are assumed to be read.
     #[inline]
     pub(crate) const fn reports_reads(self) -> bool {
-        self.wants_reads && self.is_atomic() && self.rules.reports_read_keys()
+        self.wants_read_keys && self.is_atomic() && self.rules.reports_read_keys()
     }
 
     /// Whether a script or a `SORT` needs more than a plain call, even if the keys that it names share a slot.
     #[inline]
-    fn follows_scripts(self) -> bool {
-        self.is_atomic() && self.has_groups() || self.reports_reads()
+    fn scripts_need_routing(self) -> bool {
+        self.is_atomic() && self.has_many_groups() || self.reports_reads()
     }
 }
 
 impl Plan {
     #[inline]
-    const fn of(route: Route, reach: Reach) -> Self {
-        Self { route, reach, is_exclusive: false, sharing: Sharing::Nobody, reports_reads: false }
+    const fn new(route: Route, access: Access) -> Self {
+        Self { route, access, is_exclusive: false, sharing: Sharing::Never, reports_reads: false }
     }
 
-    fn exclusive(route: Route, way: Way) -> Self {
-        Self { is_exclusive: true, ..Self::of(route, way.into()) }
+    fn exclusive(route: Route, way: AccessMode) -> Self {
+        Self { is_exclusive: true, ..Self::new(route, way.into()) }
     }
 }

@@ -1,4 +1,4 @@
-//! What the operator has chosen for work on keys of several groups, and the order of pipelines that follows from it.
+//! The operator's policy for cross-group commands, and the pipeline ordering that follows from it.
 
 use sunstar_base::Rules;
 
@@ -8,28 +8,28 @@ use crate::node::Mode;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
     /// The setting `cross-group`. The driver sets it, because a node that has just started may not know the version yet.
-    pub(crate) cross_group: CrossGroup,
-    /// Where work is atomic, pipelined commands keep their order between slots too.
+    pub(crate) cross_group: CrossGroupPolicy,
+    /// Whether pipelined commands also keep their order between slots, if cross-group commands are atomic.
     pub(crate) orders_pipelines: bool,
 }
 
-/// What becomes of a plain client's work on keys of several groups.
+/// How a non-cluster client's commands on keys of several groups are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CrossGroup {
+pub(crate) enum CrossGroupPolicy {
     Atomic,
     Split,
     Refuse,
 }
 
-/// Which commands of a burst keep their order if they are sent at once. Any other mix needs a locked batch.
+/// Which pipelined commands keep their order if they are sent at once. Any other mix must lock its keys first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Order {
     /// No order is kept between slots, as in Redis Cluster, so all commands are sent at once.
     #[default]
     None,
-    /// Commands for one group keep their order, as a chain.
+    /// Commands for one group keep their order, because the group stops at the first that it cannot run.
     Group,
-    /// Only commands for one slot keep their order, because groups of cluster version 4 do not stop a chain.
+    /// Only commands for one slot keep their order, because groups of cluster version 4 continue past a blocked command.
     Slot,
 }
 
@@ -37,10 +37,10 @@ impl Policy {
     /// Whether work across groups is atomic for the clients of a listener in this `mode`.
     #[inline]
     pub(crate) const fn is_atomic(self, mode: Mode) -> bool {
-        matches!(self.cross_group, CrossGroup::Atomic) && mode.forwards()
+        matches!(self.cross_group, CrossGroupPolicy::Atomic) && mode.forwards()
     }
 
-    /// How bursts keep their order on a listener in this `mode`, in a map with this number of groups.
+    /// Returns how pipelines are ordered on a listener in this `mode`, given the number of groups.
     #[inline]
     pub(crate) const fn order(self, mode: Mode, rules: Rules, groups: usize) -> Order {
         if !(self.orders_pipelines && self.is_atomic(mode)) {

@@ -1,6 +1,6 @@
 //! Which of a connection's commands may be in flight together.
 //!
-//! A group's log orders writes and logged reads. Other reads bypass it, so they cannot share a burst with a
+//! A group's log orders writes and logged reads. Other reads bypass it, so they cannot be in flight together with a
 //! logged command on their slot.
 //!
 //! This module checks conflicts within a slot. `connection/burst.rs` keeps the order between slots.
@@ -11,57 +11,57 @@ use crate::planted::{PlantedBug, is_planted};
 
 /// Which slot a command uses, and whether it reads or writes there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reach {
-    pub(crate) way: Way,
+pub(crate) struct Access {
+    pub(crate) mode: AccessMode,
     /// The slot of the command's keys; `None` if it may use keys of any slots.
     pub(crate) slot: Option<Slot>,
-    /// The slot that the command is sent to, if it begins with a single call. Only such a command can be in a chain.
+    /// The slot that the command is sent to, if it begins with a single call. Only then can it be chained with others.
     pub(crate) target: Option<Slot>,
 }
 
-impl From<Way> for Reach {
-    fn from(way: Way) -> Self {
-        Self { way, slot: None, target: None }
+impl From<AccessMode> for Access {
+    fn from(mode: AccessMode) -> Self {
+        Self { mode, slot: None, target: None }
     }
 }
 
-impl Way {
-    /// The reach of a command that uses only keys of this slot.
-    pub(crate) const fn on(self, slot: Slot) -> Reach {
-        Reach { way: self, slot: Some(slot), target: Some(slot) }
+impl AccessMode {
+    /// Returns the access of a command that uses only keys of this slot.
+    pub(crate) const fn on(self, slot: Slot) -> Access {
+        Access { mode: self, slot: Some(slot), target: Some(slot) }
     }
 
-    /// The reach of a command that may use keys of any slots, and is sent to the group of `target`.
-    pub(crate) const fn at(self, target: Slot) -> Reach {
-        Reach { way: self, slot: None, target: Some(target) }
+    /// Returns the access of a command that may use any slot, and is sent to the group of `target`.
+    pub(crate) const fn via_slot(self, target: Slot) -> Access {
+        Access { mode: self, slot: None, target: Some(target) }
     }
 }
 
-/// The slots that the commands of a burst read and write.
+/// The slots that a connection's commands in flight read and write.
 #[derive(Debug, Default)]
-pub(crate) struct Reached {
-    read: Slots,
-    logged: Slots,
-    written: Slots,
-    /// The burst has an exclusive command, which no other may join.
+pub(crate) struct AccessSet {
+    read: AccessedSlots,
+    logged_read: AccessedSlots,
+    written: AccessedSlots,
+    /// Whether a command that must run alone is in flight.
     is_exclusive: bool,
 }
 
-/// The slots of a burst's commands of one kind: one entry for each command that names its slot.
+/// The slots of the commands with one access mode: one entry for each command that names its slot.
 #[derive(Debug, Default)]
-struct Slots {
+struct AccessedSlots {
     /// The number of commands.
     count: usize,
-    named: Vec<Slot>,
+    declared: Vec<Slot>,
     /// One of the commands may use any slot.
-    any: bool,
+    uses_any_slot: bool,
 }
 
-impl Reached {
+impl AccessSet {
     pub(crate) fn clear(&mut self) {
-        for slots in [&mut self.read, &mut self.logged, &mut self.written] {
-            slots.named.clear();
-            (slots.count, slots.any) = (0, false);
+        for slots in [&mut self.read, &mut self.logged_read, &mut self.written] {
+            slots.declared.clear();
+            (slots.count, slots.uses_any_slot) = (0, false);
         }
         self.is_exclusive = false;
     }
@@ -70,74 +70,78 @@ impl Reached {
         self.is_exclusive
     }
 
-    /// How many of the burst's commands are of this kind.
-    pub(crate) const fn count(&self, way: Way) -> usize {
+    /// Returns the number of commands with this access mode.
+    pub(crate) const fn count(&self, way: AccessMode) -> usize {
         match way {
-            Way::Read => self.read.count,
-            Way::LoggedRead => self.logged.count,
-            Way::Write => self.written.count,
-            Way::Exclusive => 0,
+            AccessMode::Read => self.read.count,
+            AccessMode::LoggedRead => self.logged_read.count,
+            AccessMode::Write => self.written.count,
+            AccessMode::Exclusive => 0,
         }
     }
 
-    /// The number of commands in the burst, not counting an exclusive one.
+    /// Returns the number of commands, not counting an exclusive one.
     pub(crate) const fn len(&self) -> usize {
         self.reads() + self.written.count
     }
 
-    /// How many of the burst's commands read, in the log or not.
+    /// Returns the number of reads, logged or not.
     pub(crate) const fn reads(&self) -> usize {
-        self.read.count + self.logged.count
+        self.read.count + self.logged_read.count
     }
 
-    /// Whether one of the burst's commands reads `slot`, in the log or not.
+    /// Whether any command reads `slot`, through the log or not.
     pub(crate) fn is_read(&self, slot: Option<Slot>) -> bool {
-        self.read.meets(slot) || self.logged.meets(slot)
+        self.read.overlaps(slot) || self.logged_read.overlaps(slot)
     }
 
-    /// Whether a command with this reach may join the burst.
-    pub(crate) fn takes(&self, Reach { way, slot, .. }: Reach) -> bool {
+    /// Whether a command with this access conflicts with none of the commands in flight.
+    pub(crate) fn allows(&self, Access { mode, slot, .. }: Access) -> bool {
         !self.is_exclusive
-            && match way {
-                Way::Read if is_planted(PlantedBug::ReadOvertakesWrite) => true,
-                Way::Read => !self.written.meets(slot) && !self.logged.meets(slot),
-                // A write of unnamed slots may take several steps, and has no single place in a log.
-                Way::LoggedRead => !self.read.meets(slot) && !self.written.any,
-                Way::Write if slot.is_none() => self.reads() == 0,
-                Way::Write => !self.read.meets(slot),
-                Way::Exclusive => false,
+            && match mode {
+                AccessMode::Read if is_planted(PlantedBug::ReadOvertakesWrite) => true,
+                AccessMode::Read => {
+                    !self.written.overlaps(slot) && !self.logged_read.overlaps(slot)
+                }
+                // A write whose slots are not known in advance may take several steps, so it has no single log position
+                // to order reads by.
+                AccessMode::LoggedRead => !self.read.overlaps(slot) && !self.written.uses_any_slot,
+                AccessMode::Write if slot.is_none() => self.reads() == 0,
+                AccessMode::Write => !self.read.overlaps(slot),
+                AccessMode::Exclusive => false,
             }
     }
 
-    pub(crate) fn add(&mut self, Reach { way, slot, .. }: Reach) {
-        let slots = match way {
-            Way::Read => &mut self.read,
-            Way::LoggedRead => &mut self.logged,
-            Way::Write => &mut self.written,
-            Way::Exclusive => return self.is_exclusive = true,
+    pub(crate) fn add(&mut self, Access { mode, slot, .. }: Access) {
+        let slots = match mode {
+            AccessMode::Read => &mut self.read,
+            AccessMode::LoggedRead => &mut self.logged_read,
+            AccessMode::Write => &mut self.written,
+            AccessMode::Exclusive => return self.is_exclusive = true,
         };
         slots.count += 1;
         match slot {
-            Some(slot) => slots.named.push(slot),
-            None => slots.any = true,
+            Some(slot) => slots.declared.push(slot),
+            None => slots.uses_any_slot = true,
         }
     }
 }
 
-impl Slots {
-    fn meets(&self, slot: Option<Slot>) -> bool {
-        self.any || slot.map_or(!self.named.is_empty(), |slot| self.named.contains(&slot))
+impl AccessedSlots {
+    fn overlaps(&self, slot: Option<Slot>) -> bool {
+        self.uses_any_slot
+            || slot.map_or(!self.declared.is_empty(), |slot| self.declared.contains(&slot))
     }
 }
 
 /// Whether a command reads or writes, which decides what may be in flight beside it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum AccessMode {
     Read,
-    /// A read that travels with the writes, and so keeps its place among them (`logged_reads`).
+    /// A read that goes through the log with the writes, and so keeps its order among them (`logged_reads`).
     LoggedRead,
     Write,
-    /// The command is alone in its burst: it concerns the whole node or keyspace, or takes several rounds.
+    /// The command must run alone: it concerns the whole node or keyspace, or takes several round trips.
     Exclusive,
 }
 
@@ -146,35 +150,47 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logged_reads_go_with_writes_of_a_named_slot_only() {
+    fn logged_reads_join_only_writes_of_a_named_slot() {
         let slot = Slot::of_key(b"a");
-        let mut reached = Reached::default();
-        reached.add(Way::LoggedRead.on(slot));
-        assert!(reached.takes(Way::Write.on(slot)) && reached.takes(Way::LoggedRead.on(slot)));
-        assert!(!reached.takes(Way::Read.on(slot)), "it could return an older value");
-        assert!(!reached.takes(Way::Write.into()));
-        for first in [Way::Write.into(), Way::Read.on(slot)] {
+        let mut reached = AccessSet::default();
+        reached.add(AccessMode::LoggedRead.on(slot));
+        assert!(
+            reached.allows(AccessMode::Write.on(slot))
+                && reached.allows(AccessMode::LoggedRead.on(slot))
+        );
+        assert!(!reached.allows(AccessMode::Read.on(slot)), "it could return an older value");
+        assert!(!reached.allows(AccessMode::Write.into()));
+        for first in [AccessMode::Write.into(), AccessMode::Read.on(slot)] {
             reached.clear();
             reached.add(first);
-            assert!(!reached.takes(Way::LoggedRead.on(slot)), "{first:?}");
+            assert!(!reached.allows(AccessMode::LoggedRead.on(slot)), "{first:?}");
         }
     }
 
     #[test]
-    fn reads_and_writes_of_one_slot_do_not_go_together() {
+    fn reads_and_writes_of_one_slot_conflict() {
         let [one, other] = [b"a", b"b"].map(|key| Slot::of_key(key));
-        let mut reached = Reached::default();
-        reached.add(Way::Write.on(one));
-        assert!(!reached.takes(Way::Read.on(one)) && reached.takes(Way::Read.on(other)));
-        assert!(reached.takes(Way::Write.on(one)) && reached.takes(Way::Write.into()));
-        assert!(!reached.takes(Way::Read.into()), "it may read what is written");
-        reached.add(Way::Read.on(other));
-        assert!(!reached.takes(Way::Write.on(other)) && !reached.takes(Way::Exclusive.into()));
+        let mut reached = AccessSet::default();
+        reached.add(AccessMode::Write.on(one));
+        assert!(
+            !reached.allows(AccessMode::Read.on(one)) && reached.allows(AccessMode::Read.on(other))
+        );
+        assert!(
+            reached.allows(AccessMode::Write.on(one)) && reached.allows(AccessMode::Write.into())
+        );
+        assert!(!reached.allows(AccessMode::Read.into()), "it may read what is written");
+        reached.add(AccessMode::Read.on(other));
+        assert!(
+            !reached.allows(AccessMode::Write.on(other))
+                && !reached.allows(AccessMode::Exclusive.into())
+        );
         reached.clear();
-        reached.add(Way::Read.into());
-        assert!(!reached.takes(Way::Write.on(one)) && reached.takes(Way::Read.on(one)));
+        reached.add(AccessMode::Read.into());
+        assert!(
+            !reached.allows(AccessMode::Write.on(one)) && reached.allows(AccessMode::Read.on(one))
+        );
         reached.clear();
-        reached.add(Way::Exclusive.into());
-        assert!(reached.is_exclusive() && !reached.takes(Way::Read.on(one)));
+        reached.add(AccessMode::Exclusive.into());
+        assert!(reached.is_exclusive() && !reached.allows(AccessMode::Read.on(one)));
     }
 }

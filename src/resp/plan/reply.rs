@@ -2,14 +2,14 @@
 
 use crate::protocol::{Failure, Rope};
 
-/// What a client is sent when a call has its outcome: the whole reply, or the next piece of the reply to `EXEC`.
+/// The output for a client when a call completes: the whole reply, or the next part of the reply to `EXEC`.
 #[derive(Debug)]
 pub(crate) enum ExecReply {
     /// The head of the array that answers `EXEC`, with the number of replies that follow.
-    Count(usize),
+    ArrayHeader(usize),
     Reply(Rope),
     /// Nothing was done: a watched key had changed.
-    Nothing,
+    Aborted,
     Error(Failure),
 }
 

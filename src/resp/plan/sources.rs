@@ -8,48 +8,48 @@ use std::sync::Arc;
 use sunstar_base::sources::{self, Name};
 
 /// The most bytes that a source adds to a call besides its text.
-const OVERHEAD: usize = 64;
+const SOURCE_OVERHEAD_BYTES: usize = 64;
 
 /// The source of a script or a library.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct ScriptSource {
     pub(crate) name: Name,
     /// The Lua text. An `Arc`, because the client core shares it, and other drivers move that between threads.
     pub(crate) text: Arc<[u8]>,
-    named_head: Vec<u8>,
+    hash_prefix: Vec<u8>,
 }
 
-/// The sources that a command names, or the commands of a transaction.
+/// The script sources that a command or a transaction refers to.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sources {
+pub(crate) struct ScriptSources {
     /// Each source, by the number of the command that names it.
-    by_command: BTreeMap<usize, Rc<Source>>,
+    by_command: BTreeMap<usize, Rc<ScriptSource>>,
     names: BTreeSet<Name>,
     /// The size of all sources, counting each once; `repeated_bytes` counts each as often as it is named.
     bytes: usize,
     repeated_bytes: usize,
 }
 
-impl Source {
+impl ScriptSource {
     pub(crate) fn new(text: &[u8]) -> Rc<Self> {
-        let (name, mut named_head) = (sunstar_lua::name_of(text), Vec::new());
-        sources::write([(&name, &[][..])], &mut named_head);
-        Rc::new(Self { name, text: text.into(), named_head })
+        let (name, mut hash_prefix) = (sunstar_lua::script_sha1(text), Vec::new());
+        sources::write([(&name, &[][..])], &mut hash_prefix);
+        Rc::new(Self { name, text: text.into(), hash_prefix })
     }
 
-    /// The prefix that names this source in a call, whose text is lent to the client core.
-    pub(crate) fn named_head(&self) -> &[u8] {
-        &self.named_head
+    /// Returns the call prefix that refers to this source by hash. The text is passed to the client core separately.
+    pub(crate) fn hash_prefix(&self) -> &[u8] {
+        &self.hash_prefix
     }
 
-    /// An upper bound on the bytes that the source takes in a call that brings it.
+    /// Returns an upper bound on the bytes that the source takes in a call that includes it.
     pub(crate) fn bytes(&self) -> usize {
-        self.text.len() + OVERHEAD
+        self.text.len() + SOURCE_OVERHEAD_BYTES
     }
 }
 
-impl Sources {
-    pub(crate) fn add(&mut self, command: usize, source: Rc<Source>) {
+impl ScriptSources {
+    pub(crate) fn add(&mut self, command: usize, source: Rc<ScriptSource>) {
         let size = source.bytes();
         self.bytes += if self.names.insert(source.name) { size } else { 0 };
         self.repeated_bytes += size;
@@ -64,41 +64,41 @@ impl Sources {
         }
     }
 
-    /// An upper bound on the size in bytes of [`Self::head`].
+    /// An upper bound on the size in bytes of [`Self::prefix`].
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The size in bytes of all heads together, if each command is sent as a call of its own.
+    /// Returns the total size of the sources if each command is sent as a separate call.
     pub(crate) const fn repeated_bytes(&self) -> usize {
         self.repeated_bytes
     }
 
-    /// The prefix that brings the sources in a call of all the commands.
-    pub(crate) fn head(&self) -> Vec<u8> {
-        head_of(self.by_command.values().map(Rc::as_ref))
+    /// Returns the call prefix that includes the sources of all commands.
+    pub(crate) fn prefix(&self) -> Vec<u8> {
+        call_prefix_of(self.by_command.values().map(Rc::as_ref))
     }
 
-    /// The sources without repeats, in the order of [`Self::head`].
-    pub(crate) fn distinct(&self) -> Vec<Rc<Source>> {
+    /// The sources without repeats, in the order of [`Self::prefix`].
+    pub(crate) fn distinct(&self) -> Vec<Rc<ScriptSource>> {
         let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
         by_name.into_values().cloned().collect()
     }
 
-    /// The prefix that brings the sources in a call of only these commands.
-    pub(crate) fn head_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
-        head_of(commands.filter_map(|command| self.by_command.get(&command)).map(Rc::as_ref))
+    /// Returns the call prefix that includes the sources of only these commands.
+    pub(crate) fn call_prefix_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
+        call_prefix_of(commands.filter_map(|command| self.by_command.get(&command)).map(Rc::as_ref))
     }
 }
 
-/// The prefix that names these sources in a call, whose texts are lent to the client core.
-pub(crate) fn named_head_of(lent: &[Rc<Source>]) -> Vec<u8> {
+/// Returns the call prefix that refers to these sources by hash. The texts are passed to the client core separately.
+pub(crate) fn hash_prefix_of(lent: &[Rc<ScriptSource>]) -> Vec<u8> {
     let mut head = Vec::new();
     sources::write(lent.iter().map(|it| (&it.name, &[][..])), &mut head);
     head
 }
 
-fn head_of<'a>(named: impl IntoIterator<Item = &'a Source>) -> Vec<u8> {
+fn call_prefix_of<'a>(named: impl IntoIterator<Item = &'a ScriptSource>) -> Vec<u8> {
     let distinct: BTreeMap<_, _> = named.into_iter().map(|it| (&it.name, &it.text[..])).collect();
     let mut head = Vec::new();
     if !distinct.is_empty() {

@@ -13,54 +13,53 @@ use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::elements_of;
 
-use super::outline::{PART_OVERHEAD, Traits, WINDOW_BYTES, is_one_slot};
-use super::sources::Sources;
+use super::outline::{IN_FLIGHT_BYTES_MAX, PART_OVERHEAD, Traits, is_one_slot};
+use super::sources::ScriptSources;
 use super::steps::{Step, Steps};
 use super::watch::exec_call;
 use super::work::Work;
-use crate::protocol::{Answered, Code, Extent, Failure, Refusal, Rope, Shared, UNREADABLE};
+use crate::protocol::{CallResult, Code, Extent, Failure, Refusal, Rope, Shared, UNREADABLE};
 
 /// The most arguments that precede a command's first one in a call: its scope and its name.
-const HEAD_MAX: usize = 4;
+const PREFIX_ARGUMENTS_MAX: usize = 4;
 
 /// The reply to a transaction whose watched keys have changed.
 pub(crate) const ABORTED: &[u8] = b"_\r\n";
 
-/// Work that is done slot by slot.
+/// A command or transaction that is executed as one call per slot.
 #[derive(Debug, Default)]
-pub(crate) struct Split {
-    parts: BTreeMap<Slot, Part>,
-    /// The reply so far to each command.
-    sums: Vec<Sum>,
-    sources: Sources,
-    /// The parts that are not sent yet, and the bytes of those in flight.
+pub(crate) struct SplitCommand {
+    parts: BTreeMap<Slot, SlotCall>,
+    /// The partly merged reply to each command.
+    replies: Vec<MergedReply>,
+    sources: ScriptSources,
+    /// The slots whose calls are not sent yet. The next field is the size of the calls in flight.
     unsent: VecDeque<Slot>,
-    in_flight: usize,
-    /// Bytes of the replies so far.
-    replied: usize,
-    /// The slot of the watched keys, until its part has succeeded.
-    guard: Option<Slot>,
+    in_flight_bytes: usize,
+    reply_bytes: usize,
+    /// The slot of the watched keys, until that slot's call has succeeded.
+    watch_slot: Option<Slot>,
     is_transaction: bool,
     reads: bool,
-    /// Whether any part was executed.
-    is_begun: bool,
-    /// The failure of a part that was not executed, or whose outcome is unknown.
+    /// Whether any of the per-slot calls was executed.
+    has_executed: bool,
+    /// The failure of a per-slot call that was not executed, or whose outcome is unknown.
     error: Option<Failure>,
 }
 
 #[derive(Debug, Default)]
-struct Part {
-    /// The part's call; empty once it is sent.
+struct SlotCall {
+    /// The call for this slot; empty once it is sent.
     call: Rope,
-    /// The bytes that the part counts in the window, once it is sent.
+    /// The bytes that this call counts against the in-flight limit, once it is sent.
     size: usize,
     /// For each command in the part: that command's number, and the positions of its keys that are in this slot.
-    shares: Vec<(usize, Vec<usize>)>,
+    commands: Vec<(usize, Vec<usize>)>,
 }
 
 /// One command's reply, joined from the replies of its slots.
 #[derive(Debug)]
-enum Sum {
+enum MergedReply {
     /// Any one of the slots' replies, or the first error.
     One(Option<Shared>),
     Number(i64),
@@ -68,26 +67,26 @@ enum Sum {
     Values(Vec<Option<Shared>>),
 }
 
-impl Split {
+impl SplitCommand {
     /// Splits work by slot; `None` only if it is [indivisible](Traits::INDIVISIBLE).
-    pub(crate) fn of(work: &Work) -> Option<Self> {
+    pub(crate) fn new(work: &Work) -> Option<Self> {
         let (is_transaction, reads, calls) =
             (work.has(Traits::TRANSACTION), work.reads(), &work.calls);
         let (mut slots, watched) = work.slots.split_at(work.slots.len() - work.watched.len());
         let mut split =
             Self { is_transaction, reads, sources: work.sources.clone(), ..Self::default() };
         if !watched.is_empty() {
-            let part = Part { call: exec_call(&work.watched).into(), ..Part::default() };
-            split.parts.insert(*split.guard.insert(only_one(watched)?), part);
+            let part = SlotCall { call: exec_call(&work.watched).into(), ..SlotCall::default() };
+            split.parts.insert(*split.watch_slot.insert(common_slot(watched)?), part);
         }
         let mut queued = calls.arguments(0..calls.len());
         for &count in &work.key_counts {
             let call = if is_transaction { queued.next()? } else { 0..calls.len() };
             let sum = split.add(calls, call, slots.split_off(..count)?, work.slots[0])?;
-            split.sums.push(sum);
+            split.replies.push(sum);
         }
-        let others = split.parts.keys().copied().filter(|&slot| Some(slot) != split.guard);
-        split.unsent = split.guard.into_iter().chain(others).collect();
+        let others = split.parts.keys().copied().filter(|&slot| Some(slot) != split.watch_slot);
+        split.unsent = split.watch_slot.into_iter().chain(others).collect();
         Some(split)
     }
 
@@ -98,23 +97,23 @@ impl Split {
         call: Range<usize>,
         slots: &[Slot],
         anywhere: Slot,
-    ) -> Option<Sum> {
-        if let Some(slot) = only_one(slots).or(slots.is_empty().then_some(anywhere)) {
-            self.share(slot, calls, [call].into_iter(), Vec::new());
-            return Some(Sum::One(None));
+    ) -> Option<MergedReply> {
+        if let Some(slot) = common_slot(slots).or(slots.is_empty().then_some(anywhere)) {
+            self.add_to_part(slot, calls, [call].into_iter(), Vec::new());
+            return Some(MergedReply::One(None));
         }
         let places: Vec<_> = calls.arguments(call.clone()).collect();
         let first: Vec<_> =
-            places.iter().take(HEAD_MAX + 1).map(|it| calls.get(it.clone())).collect();
+            places.iter().take(PREFIX_ARGUMENTS_MAX + 1).map(|it| calls.get(it.clone())).collect();
         let name = first.len() - unscoped(&first).len();
         let (head, rest) = (call.start..places[name].end, &places[name + 1..]);
-        let (width, sum) = match Command::of_call(first[name])?.id {
-            // The last value is missing. `MSET` without any arguments gets the same error from a group.
+        let (width, sum) = match Command::by_call(first[name])?.id {
+            // The last key has no value. Send `MSET` without arguments instead, so that a group returns the arity error.
             Id::MSET if rest.len() % 2 == 1 => return self.add(calls, head, &[], anywhere),
             Id::MSETEX => return self.add_msetex(calls, head, rest, slots),
-            Id::MSET => (2, Sum::One(None)),
-            Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, Sum::Number(0)),
-            Id::MGET => (1, Sum::Values(vec![None; slots.len()])),
+            Id::MSET => (2, MergedReply::One(None)),
+            Id::DEL | Id::EXISTS | Id::TOUCH | Id::UNLINK => (1, MergedReply::Number(0)),
+            Id::MGET => (1, MergedReply::Values(vec![None; slots.len()])),
             _ => return None,
         };
         let words_of = |at: &usize| {
@@ -122,7 +121,7 @@ impl Split {
         };
         for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let ranges = [head.clone()].into_iter().chain(own.iter().map(words_of));
-            self.share(slots[own[0]], calls, ranges, own.to_vec());
+            self.add_to_part(slots[own[0]], calls, ranges, own.to_vec());
         }
         Some(sum)
     }
@@ -134,13 +133,13 @@ impl Split {
         head: Range<usize>,
         arguments: &[Range<usize>],
         slots: &[Slot],
-    ) -> Option<Sum> {
+    ) -> Option<MergedReply> {
         let pairs = arguments[1..].get(..2 * slots.len())?;
         let tail = pairs.last()?.end..arguments.last()?.end;
         for own in ordered_by_slot(slots).chunk_by(|&one, &other| slots[one] == slots[other]) {
             let mut call = Rope::default();
             call.append_range(calls, head.clone());
-            push_argument(call.end(), own.len().to_string().as_bytes());
+            push_argument(call.tail(), own.len().to_string().as_bytes());
             for at in own {
                 call.append_range(
                     calls,
@@ -148,13 +147,13 @@ impl Split {
                 );
             }
             call.append_range(calls, tail.clone());
-            self.share(slots[own[0]], &call, iter::once(0..call.len()), own.to_vec());
+            self.add_to_part(slots[own[0]], &call, iter::once(0..call.len()), own.to_vec());
         }
-        Some(Sum::One(None))
+        Some(MergedReply::One(None))
     }
 
     /// Adds to a slot's part the call that consists of these `ranges` of `calls`.
-    fn share(
+    fn add_to_part(
         &mut self,
         slot: Slot,
         calls: &Rope,
@@ -162,7 +161,7 @@ impl Split {
         positions: Vec<usize>,
     ) {
         let part = self.parts.entry(slot).or_default();
-        part.shares.push((self.sums.len(), positions));
+        part.commands.push((self.replies.len(), positions));
         if self.is_transaction {
             if part.call.is_empty() {
                 part.call = exec_call(&[]).into();
@@ -178,41 +177,45 @@ impl Split {
         self.parts.iter_mut().map(|(&slot, part)| (slot, mem::take(&mut part.call)))
     }
 
-    /// Sends the part with the watched keys, or else as many as may be in flight.
+    /// Sends the call with the watched keys alone, or else as many per-slot calls as the in-flight limit allows.
     pub(crate) fn send_next(&mut self, is_paced: bool, steps: &mut Steps<'_>) {
-        while (!is_paced || self.in_flight < WINDOW_BYTES)
+        while (!is_paced || self.in_flight_bytes < IN_FLIGHT_BYTES_MAX)
             && let Some(slot) =
-                self.unsent.pop_front_if(|slot| self.guard.is_none_or(|it| it == *slot))
+                self.unsent.pop_front_if(|slot| self.watch_slot.is_none_or(|it| it == *slot))
         {
             let part = self.parts.get_mut(&slot).expect("each slot has its part");
-            let head = self.sources.head_for(part.shares.iter().map(|&(command, _)| command));
+            let head =
+                self.sources.call_prefix_for(part.commands.iter().map(|&(command, _)| command));
             if !head.is_empty() {
                 let call = mem::replace(&mut part.call, head.into());
                 part.call.append(&call);
             }
             part.size = part.call.len() + PART_OVERHEAD;
-            self.in_flight += part.size;
-            steps.send(Step { slot, part: 0 }, mem::take(&mut part.call), self.reads);
+            self.in_flight_bytes += part.size;
+            steps.send(Step { slot, tag: 0 }, mem::take(&mut part.call), self.reads);
         }
     }
 
-    /// Takes a part's outcome. Returns it if no other part is to be sent because of it.
-    pub(crate) fn take(
+    /// Handles a part's outcome. Returns it if the part with the watched keys failed, so that no other part is sent.
+    pub(crate) fn handle_outcome(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &Steps<'_>,
-    ) -> Option<Answered> {
-        if self.guard.take().is_some() && !outcome.as_ref().is_ok_and(|reply| **reply != *ABORTED) {
+    ) -> Option<CallResult> {
+        if self.watch_slot.take().is_some()
+            && !outcome.as_ref().is_ok_and(|reply| **reply != *ABORTED)
+        {
             return Some(outcome);
         }
         let part = self.parts.remove(&step.slot).expect("it was sent");
-        self.in_flight -= part.size;
+        self.in_flight_bytes -= part.size;
         match outcome.and_then(|reply| self.add_replies(&part, &reply, steps)) {
             // An unknown outcome replaces a rejection, because the client must learn that something may have run.
             Err(error) if self.error.is_none() || error.code() == Code::Uncertain => {
                 self.error = Some(error);
-                // The reply is an error in any case, and each further window could take until its deadline.
+                // Send no more parts: the reply is an error in any case, and each further batch could wait for a full
+                // timeout.
                 self.unsent.clear();
             }
             _ => {}
@@ -222,35 +225,35 @@ impl Split {
 
     fn add_replies(
         &mut self,
-        part: &Part,
+        part: &SlotCall,
         reply: &Shared,
         steps: &Steps<'_>,
     ) -> Result<(), Failure> {
-        self.replied += reply.len();
-        if self.reads && steps.room == 0 && self.replied > WINDOW_BYTES {
-            return Err(Refusal::NoRoom.into());
+        self.reply_bytes += reply.len();
+        if self.reads && steps.free_budget == 0 && self.reply_bytes > IN_FLIGHT_BYTES_MAX {
+            return Err(Refusal::OverBudget.into());
         }
         let replies = if self.is_transaction { elements_of(reply) } else { Some(vec![&reply[..]]) };
-        for ((command, positions), own) in part.shares.iter().zip(replies.ok_or(UNREADABLE)?) {
-            self.sums[*command].add(positions, reply.share(own));
+        for ((command, positions), own) in part.commands.iter().zip(replies.ok_or(UNREADABLE)?) {
+            self.replies[*command].add(positions, reply.share(own));
         }
-        self.is_begun = true;
+        self.has_executed = true;
         Ok(())
     }
 
     /// The reply to each command, once every part has its outcome.
     pub(crate) fn join(self) -> Result<Vec<Rope>, Failure> {
         match self.error {
-            Some(error) if self.is_begun && !self.reads => {
-                Err(Failure::in_part(Extent::SomeKeys, error))
+            Some(error) if self.has_executed && !self.reads => {
+                Err(Failure::partial(Extent::SomeKeys, error))
             }
             Some(error) => Err(error),
-            None => Ok(self.sums.into_iter().map(Sum::into_reply).collect()),
+            None => Ok(self.replies.into_iter().map(MergedReply::into_reply).collect()),
         }
     }
 }
 
-impl Sum {
+impl MergedReply {
     fn add(&mut self, positions: &[usize], reply: Shared) {
         match (&mut *self, reply.trim_ascii_end()) {
             (Self::One(Some(error)), _) if error.starts_with(b"-") => {}
@@ -284,6 +287,6 @@ fn ordered_by_slot(slots: &[Slot]) -> Vec<usize> {
     positions
 }
 
-fn only_one(slots: &[Slot]) -> Option<Slot> {
+fn common_slot(slots: &[Slot]) -> Option<Slot> {
     slots.first().copied().filter(|_| is_one_slot(slots))
 }

@@ -13,7 +13,7 @@ use super::*;
 use crate::node::{Mode, Outages, View};
 use crate::protocol::{Args, LIMITS, Rope, keys};
 
-/// `a`, `b` and `c` lie in three groups, and `d` in another slot of the group of `a`.
+/// The commands to plan. The keys `a`, `b` and `c` are in three groups; `d` is in another slot of the group of `a`.
 const ROWS: &[(&str, &str, Traits)] = &[
     ("", "SET a 1", Traits::empty()),
     ("", "GET a", Traits::empty()),
@@ -46,17 +46,17 @@ const ROWS: &[(&str, &str, Traits)] = &[
     ("", "SWAPDB 0 1", Traits::empty()),
 ];
 
-type Column = (&'static str, u32, fn(&mut Situation<'_>));
+type Column = (&'static str, u32, fn(&mut PlanContext<'_>));
 
 const COLUMNS: [Column; 9] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
-    ("… in a scattered pipeline", 3, |at| at.company = Company::Scattered),
-    ("… behind a commit", 3, |at| at.company = Company::Merged { riders: 0 }),
-    ("… for a caching client", 3, |at| (at.is_caching, at.wants_reads) = (true, true)),
+    ("… in a scattered pipeline", 3, |at| at.routing = Routing::Scattered),
+    ("… behind a commit", 3, |at| at.routing = Routing::Merged { piggybacked: 0 }),
+    ("… for a caching client", 3, |at| (at.is_caching, at.wants_read_keys) = (true, true)),
     ("… at version 4", 3, |at| at.rules = ClusterVersion::FOURTH.rules()),
-    ("`split`", 3, |at| at.policy.cross_group = CrossGroup::Split),
-    ("`refuse`", 3, |at| at.policy.cross_group = CrossGroup::Refuse),
+    ("`split`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Split),
+    ("`refuse`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Refuse),
     ("Cluster listener", 3, |at| at.mode = Mode::Cluster),
 ];
 
@@ -66,7 +66,7 @@ fn each_kind_of_work_has_its_route() {
     let mut table = format!("| Work | {names} |\n{}|\n", "|---".repeat(COLUMNS.len() + 1));
     for &(remark, line, traits) in ROWS {
         let work = work_of(line, traits);
-        let cells = COLUMNS.map(|column| show(plan_in(column, work.outline())));
+        let cells = COLUMNS.map(|column| describe_plan(plan_in(column, work.summary())));
         writeln!(table, "| `{line}`{remark} | {} |", cells.join(" | ")).expect("a string");
     }
     table.push_str(
@@ -76,23 +76,23 @@ fn each_kind_of_work_has_its_route() {
 }
 
 #[test]
-fn work_that_is_staged_is_exclusive_on_every_route() {
+fn oversized_work_is_exclusive_on_every_route() {
     for (&(_, line, traits), column) in ROWS.iter().flat_map(|row| COLUMNS.map(|it| (row, it))) {
         let work = work_of(line, traits);
-        let plan = plan_in(column, Outline { size: 2 << 20, ..work.outline() });
-        assert!(plan.is_exclusive || work.outline().has(Traits::WALKS), "{line}: {plan:?}");
+        let plan = plan_in(column, Summary { size: 2 << 20, ..work.summary() });
+        assert!(plan.is_exclusive || work.summary().has(Traits::WALKS), "{line}: {plan:?}");
     }
 }
 
-/// A script at the primary slot would need the guesses that groups keep only for cluster version 4.
+/// Running a script at the primary slot relies on key guesses, which groups keep only for cluster version 4.
 #[test]
 fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
     use sunstar_txn::coordinator::Method;
 
     for form in [Traits::empty(), Traits::TRANSACTION, Traits::ONCE] {
         let script = work_of("EVAL script 2 a b", Traits::ANY_KEYS | form);
-        assert_eq!(script.method(ClusterVersion::NEWEST.rules()), Method::Rehearsed);
-        assert_eq!(script.method(ClusterVersion::FOURTH.rules()), Method::Tried);
+        assert_eq!(script.commit_method(ClusterVersion::NEWEST.rules()), Method::Rehearsed);
+        assert_eq!(script.commit_method(ClusterVersion::FOURTH.rules()), Method::Tried);
     }
 }
 
@@ -102,53 +102,54 @@ fn work_of(line: &str, traits: Traits) -> Work {
     let args = Args::new(&parser, line.as_bytes());
     let command = Command::named(args.at(0)).expect("a known one");
     let mut slots: Vec<_> = keys::of(command, args).map(Slot::of_key).collect();
-    let traits = traits | Traits::of(command, args) | Traits::across(command, args, &slots);
+    let traits =
+        traits | Traits::from_command(command, args) | Traits::from_slots(command, args, &slots);
     slots.extend(slots.is_empty().then(Slot::default));
     Work::command(Rope::default(), slots, traits)
 }
 
-fn plan_in((_, groups, change): Column, work: Outline<'_>) -> Plan {
-    let (client_address, peer_address, leaders, nodes, figures) = Default::default();
+fn plan_in((_, groups, change): Column, work: Summary<'_>) -> Plan {
+    let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], groups).expect("a map"));
-    let view = View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, figures };
+    let view = View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats };
     let outages = Outages::default();
-    let mut at = Situation {
+    let mut at = PlanContext {
         view: &view,
-        has_one_owner: view.has_one_owner(),
+        is_single_group: view.is_single_group(),
         outages: &outages,
         rules: ClusterVersion::NEWEST.rules(),
-        policy: Policy { cross_group: CrossGroup::Atomic, orders_pipelines: true },
+        policy: Policy { cross_group: CrossGroupPolicy::Atomic, orders_pipelines: true },
         mode: Mode::Plain,
-        call_max: 1 << 20,
-        company: Company::Empty,
+        call_bytes_max: 1 << 20,
+        routing: Routing::Empty,
         is_caching: false,
-        wants_reads: false,
-        knows_across: true,
-        is_releasing: false,
+        wants_read_keys: false,
+        supports_multi_slot: true,
+        is_releasing_locks: false,
     };
     change(&mut at);
     plan(work, at)
 }
 
-fn show(plan: Plan) -> String {
+fn describe_plan(plan: Plan) -> String {
     let route = match plan.route {
         Route::CrossSlot => return "`CROSSSLOT`".to_owned(),
         Route::Local => "local",
         Route::OneGroup(Call::Plain) => "plain call",
-        Route::OneGroup(Call::Across { .. }) => "call across",
+        Route::OneGroup(Call::MultiSlot { .. }) => "call across",
         Route::OneGroup(Call::Tentative { .. }) => "tentative call",
         Route::LockedBatch => "locked batch",
-        Route::ValidatedRead(Validation::Stamps) => "stamped read",
-        Route::ValidatedRead(Validation::Census) => "census",
-        Route::ValidatedRead(Validation::Survey) => "survey",
-        Route::Commit if plan.sharing == Sharing::Rider => "rides in the commit",
-        Route::Commit if plan.sharing == Sharing::Delegated => "in its group, in the commit",
-        Route::Commit if plan.sharing == Sharing::Burst => "commit with its burst",
+        Route::ValidatedRead(ReadValidation::KeysUnchanged) => "stamped read",
+        Route::ValidatedRead(ReadValidation::KeySetUnchanged) => "census",
+        Route::ValidatedRead(ReadValidation::WaitForLocks) => "survey",
+        Route::Commit if plan.sharing == Sharing::Piggybacked => "rides in the commit",
+        Route::Commit if plan.sharing == Sharing::ScriptInGroup => "in its group, in the commit",
+        Route::Commit if plan.sharing == Sharing::Pipeline => "commit with its burst",
         Route::Commit => "commit",
         Route::Split => "split",
-        Route::Wait(Line::OneGroup { .. }) => "waits in its group",
-        Route::Wait(Line::Gateway) => "waits at the gateway",
+        Route::Wait(WaitAt::OneGroup { .. }) => "waits in its group",
+        Route::Wait(WaitAt::Gateway) => "waits at the gateway",
     };
     format!("{route}{}", if plan.is_exclusive { " !" } else { "" })
 }

@@ -1,8 +1,8 @@
 //! `MULTI`, `EXEC`, `DISCARD`.
 //!
-//! What a client queues stays here until `EXEC`. Then it is one call, and so one entry of one group's log, which
-//! has the *signs* (version tokens) of the watched keys with it: whether they changed is decided where the entry is applied.
-//! Keys of several slots take the routes that the planner chooses.
+//! Queued commands stay at the gateway until `EXEC`. Then it is one call, and so one entry of one group's log, which
+//! has the *signs* (version tokens) of the watched keys with it: whether they changed is decided where the entry is
+//! applied. Keys of several slots take the routes that the planner chooses.
 //!
 //! ```text
 //! WATCH ──▶ signs ─────────────┐
@@ -25,8 +25,8 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::outline::Traits;
 use super::route::Plan;
-use super::sources::Source;
-use super::watch::{Watched, Watchlist};
+use super::sources::ScriptSource;
+use super::watch::{WatchedKey, Watchlist};
 use super::work::Work;
 use crate::protocol::{Args, Failure, Rope};
 
@@ -42,7 +42,7 @@ pub(crate) struct Multi {
     pub(crate) is_in_exec: bool,
 }
 
-/// What a client has queued since `MULTI`.
+/// The commands that a client has queued since `MULTI`.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     /// The queued commands that groups execute.
@@ -52,21 +52,21 @@ pub(crate) struct Transaction {
     /// The number of queued commands, with or without keys.
     pub(crate) count: usize,
     /// The commands without keys, each with its position in the transaction.
-    pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
-    /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `plain`.
+    pub(crate) keyless: VecDeque<(usize, Vec<u8>)>,
+    /// The commands in `work` that only read the whole keyspace, such as `DBSIZE`, in the same form as `keyless`.
     pub(crate) keyspace_reads: Vec<(usize, Vec<u8>)>,
-    /// The size in bytes of `plain` and `keyspace_reads` together.
-    pub(crate) plain_bytes: usize,
+    /// The size in bytes of `keyless` and `keyspace_reads` together.
+    pub(crate) keyless_bytes: usize,
     /// The size in bytes of the queued long commands, whose buffers already count against the budget.
     pub(crate) shared_bytes: usize,
     /// The commands that groups execute, for statistics.
-    pub(crate) called: Vec<Id>,
+    pub(crate) command_ids: Vec<Id>,
     /// A queued command may write.
     pub(crate) writes: bool,
     /// A queued command publishes a message, which must follow the writes and depends on their success.
     pub(crate) publishes: bool,
     /// A command was rejected while it was queued, so `EXEC` will answer `EXECABORT`.
-    pub(crate) is_spoiled: bool,
+    pub(crate) is_aborted: bool,
 }
 
 impl Transaction {
@@ -82,9 +82,8 @@ impl Transaction {
         calls.arguments(0..calls.len()).map(arguments)
     }
 
-    /// The bytes of memory that the queued commands take.
-    pub(crate) fn held(&self) -> usize {
-        self.work.calls.len() + self.work.sources.bytes() + self.plain_bytes
+    pub(crate) fn size(&self) -> usize {
+        self.work.calls.len() + self.work.sources.bytes() + self.keyless_bytes
     }
 
     /// Whether the transaction may write or publish.
@@ -93,16 +92,16 @@ impl Transaction {
     }
 
     /// Marks the transaction as aborted, and frees its queued commands.
-    pub(crate) fn spoil(&mut self) {
-        *self = Self { count: self.count, is_spoiled: true, ..Self::default() };
+    pub(crate) fn abort(&mut self) {
+        *self = Self { count: self.count, is_aborted: true, ..Self::default() };
     }
 
     /// Adds the source of the script whose call is added next.
-    pub(crate) fn add_source(&mut self, source: Rc<Source>) {
+    pub(crate) fn add_source(&mut self, source: Rc<ScriptSource>) {
         self.work.sources.add(self.work.key_counts.len(), source);
     }
 
-    /// Adds the call that is `head` and `args`, for the command `called` with all its arguments.
+    /// Queues a call made of `head` and `args`. `called` and `all` are the original command and its arguments.
     pub(crate) fn add_call(
         &mut self,
         called: &'static Command,
@@ -111,28 +110,28 @@ impl Transaction {
         args: Args<'_>,
         slots: impl Iterator<Item = Slot>,
     ) {
-        self.called.push(called.id);
+        self.command_ids.push(called.id);
         let before = self.work.slots.len();
         self.work.slots.extend(slots);
         self.work.key_counts.push(self.work.slots.len() - before);
-        self.work.traits |= Traits::across(called, all, &self.work.slots[before..])
-            | Traits::ANY_KEYS.when(called.runs_script())
-            | Traits::of(called, all) & Traits::ANY_KEYS
-            | Traits::KEYSPACE.when(called.has(Flags::KEYSPACE));
+        self.work.traits |= Traits::from_slots(called, all, &self.work.slots[before..])
+            | Traits::ANY_KEYS.only_if(called.runs_script())
+            | Traits::from_command(called, all) & Traits::ANY_KEYS
+            | Traits::KEYSPACE.only_if(called.has(Flags::KEYSPACE));
         self.work.calls.push_length(head.len() + args.size());
-        self.work.calls.end().extend_from_slice(head);
+        self.work.calls.tail().extend_from_slice(head);
         args.append_to(&mut self.work.calls);
         self.shared_bytes += if args.is_long() { args.size() } else { 0 };
     }
 
     /// Completes the work for `EXEC`, which may have to wait and then calls this again. Calls without any key go to `any_slot`.
-    pub(crate) fn seal(&mut self, watched: &[Watched], any_slot: impl FnOnce() -> Slot) {
+    pub(crate) fn seal(&mut self, watched: &[WatchedKey], any_slot: impl FnOnce() -> Slot) {
         self.detach_keyspace_reads();
         let work = &mut self.work;
         work.slots.truncate(work.key_counts.iter().sum());
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
         work.watched = watched.to_vec();
-        work.traits |= Traits::TRANSACTION | Traits::DIRECT.when(!self.plain.is_empty());
+        work.traits |= Traits::TRANSACTION | Traits::DIRECT.only_if(!self.keyless.is_empty());
         if work.slots.is_empty() && !work.calls.is_empty() {
             work.traits |= Traits::KEYLESS;
             work.slots.push(any_slot());
@@ -145,38 +144,36 @@ impl Transaction {
         if !self.keyspace_reads.is_empty()
             && self.keyspace_reads.len() == self.work.key_counts.len()
         {
-            (self.work, self.called) = Default::default();
-            self.plain.extend(self.keyspace_reads.drain(..));
-            self.plain.make_contiguous().sort_by_key(|(place, _)| *place);
+            (self.work, self.command_ids) = Default::default();
+            self.keyless.extend(self.keyspace_reads.drain(..));
+            self.keyless.make_contiguous().sort_by_key(|(place, _)| *place);
         }
     }
 
-    pub(crate) fn into_exec(self, calls: ExecCall, is_in_doubt: bool) -> Exec {
-        Exec { count: self.count, place: 0, plain: self.plain, calls, is_in_doubt }
+    pub(crate) fn into_exec(self, calls: ExecCall, may_abort: bool) -> Exec {
+        Exec { count: self.count, answered: 0, keyless: self.keyless, calls, may_abort }
     }
 }
 
 /// The rest of a transaction that is answered piece by piece, because some of its commands run at the gateway.
 #[derive(Debug)]
 pub(crate) struct Exec {
-    /// The number of the transaction's commands; `place` is how many of them are answered.
+    /// The number of commands in the transaction.
     pub(crate) count: usize,
-    pub(crate) place: usize,
+    pub(crate) answered: usize,
     /// The remaining commands without keys, each with its position in the transaction.
-    pub(crate) plain: VecDeque<(usize, Vec<u8>)>,
+    pub(crate) keyless: VecDeque<(usize, Vec<u8>)>,
     /// The one call that holds the commands with keys.
     pub(crate) calls: ExecCall,
     /// The head of the reply is not sent yet, because the call may still abort the transaction.
-    pub(crate) is_in_doubt: bool,
+    pub(crate) may_abort: bool,
 }
 
 /// The state of the one call that holds a transaction's commands with keys.
 #[derive(Debug)]
 pub(crate) enum ExecCall {
-    /// The call is yet to be sent.
-    Due(&'static Command, Plan, Box<Work>),
-    /// The call is in flight.
-    Awaited,
+    Unsent(&'static Command, Plan, Box<Work>),
+    InFlight,
     /// The call has succeeded, and these replies are not sent to the client yet.
     Answered(std::vec::IntoIter<Rope>),
     /// The call has failed, and each of its commands is answered with this error.

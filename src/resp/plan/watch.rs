@@ -1,61 +1,61 @@
-//! Watched keys, as they travel with a transaction.
+//! Watched keys, and their encoding in a transaction's call.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use sunstar_base::call::exec_head;
 
-use crate::protocol::{Budget, Charge};
+use crate::protocol::{MemoryBudget, MemoryCharge};
 
 /// The most bytes of keys that one client may watch, with their version tokens.
-pub(crate) const WATCHED_MAX: usize = 64 << 20;
+pub(crate) const WATCHED_BYTES_MAX: usize = 64 << 20;
 
 /// The bytes that each watched key takes besides its name: its version token, and the lengths of both.
-const SIGN_BYTES: usize = 48;
+const KEY_OVERHEAD: usize = 48;
 
 /// The beginning of a transaction's call. Its commands follow, each as an argument.
-pub(super) fn exec_call(watched: &[Watched]) -> Vec<u8> {
-    exec_head(watched.iter().map(|it| [&it.key[..], &it.sign]))
+pub(super) fn exec_call(watched: &[WatchedKey]) -> Vec<u8> {
+    exec_head(watched.iter().map(|it| [&it.key[..], &it.version]))
 }
 
 /// A key that a client watches.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedKey {
     pub(crate) database: u8,
     pub(crate) key: Vec<u8>,
     /// The key's version token at the time of `WATCH`. Only groups know what it means.
-    pub(crate) sign: Vec<u8>,
+    pub(crate) version: Vec<u8>,
 }
 
 /// All keys that a client watches.
 #[derive(Debug, Default)]
 pub(crate) struct Watchlist {
-    keys: Vec<Watched>,
+    keys: Vec<WatchedKey>,
     /// An index of `keys` by database and name, so that `WATCH` does not slow down with the keys watched before.
-    known: BTreeSet<(u8, Vec<u8>)>,
-    /// The size of the keys with their version tokens, which [`WATCHED_MAX`] limits.
+    index: BTreeSet<(u8, Vec<u8>)>,
+    /// The size of the keys with their version tokens, which [`WATCHED_BYTES_MAX`] limits.
     pub(crate) bytes: usize,
-    charge: Charge,
+    charge: MemoryCharge,
 }
 
 impl Watchlist {
     /// The bytes that watching `key` adds to `bytes`.
     pub(crate) const fn size_of(key: &[u8]) -> usize {
-        key.len() + SIGN_BYTES
+        key.len() + KEY_OVERHEAD
     }
 
     pub(crate) fn has(&self, database: u8, key: &[u8]) -> bool {
-        self.known.contains(&(database, key.to_vec()))
+        self.index.contains(&(database, key.to_vec()))
     }
 
-    pub(crate) fn add(&mut self, watched: Watched) {
+    pub(crate) fn add(&mut self, watched: WatchedKey) {
         self.bytes += Self::size_of(&watched.key);
-        self.known.insert((watched.database, watched.key.clone()));
+        self.index.insert((watched.database, watched.key.clone()));
         self.keys.push(watched);
     }
 
     /// Charges the budget for the keys, which are stored twice, and for `more` bytes of keys that are about to be added.
-    pub(crate) fn charge(&mut self, more: usize, budget: &Budget) {
+    pub(crate) fn charge(&mut self, more: usize, budget: &MemoryBudget) {
         self.charge = budget.charge(2 * (self.bytes + more));
     }
 
@@ -65,9 +65,9 @@ impl Watchlist {
 }
 
 impl Deref for Watchlist {
-    type Target = [Watched];
+    type Target = [WatchedKey];
 
-    fn deref(&self) -> &[Watched] {
+    fn deref(&self) -> &[WatchedKey] {
         &self.keys
     }
 }

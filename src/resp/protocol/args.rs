@@ -1,4 +1,4 @@
-//! The arguments of a command, where they were received.
+//! The arguments of a command, borrowed from its receive buffer.
 
 use std::ops::Range;
 
@@ -6,23 +6,23 @@ use sunstar_base::call::push_argument;
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_wire::resp::{Limits, RequestParser};
 
-use super::fields::request_of;
+use super::fields::encode_request;
 use super::rope::{Rope, Shared};
 
 /// The limits of a command that is parsed in place. One with a longer argument gets a buffer of its own.
 pub(crate) const LIMITS: Limits =
     Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
 
-/// Bytes of a long call that the client core takes beside its one buffer, at most.
-pub(crate) const ENVELOPE_MAX: usize = 512 << 10;
+/// The maximum bytes of a long call that the client core accepts outside the call's main buffer.
+pub(crate) const ENVELOPE_BYTES_MAX: usize = 512 << 10;
 
 /// The position of the inner command's name among the arguments of `ONCE`.
-pub(crate) const INNER: usize = 4;
+pub(crate) const INNER_INDEX: usize = 4;
 
 /// The arguments of a command, its name being the first.
 #[derive(Clone, Copy)]
 pub(crate) struct Args<'a> {
-    places: &'a [Range<usize>],
+    ranges: &'a [Range<usize>],
     bytes: &'a [u8],
     /// The shared buffer of `bytes`, if the command is long. Each argument then follows its length, as in a call.
     buffer: Option<&'a Shared>,
@@ -31,13 +31,13 @@ pub(crate) struct Args<'a> {
 impl<'a> Args<'a> {
     /// The arguments that `parser` has found in `bytes`.
     pub(crate) fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
-        let (places, bytes) = parser.places(bytes);
-        Self { places, bytes, buffer: None }
+        let (ranges, bytes) = parser.ranges(bytes);
+        Self { ranges, bytes, buffer: None }
     }
 
-    /// The arguments of a long command, at these `places` of its buffer.
-    pub(crate) fn long(places: &'a [Range<usize>], buffer: &'a Shared) -> Self {
-        Self { places, bytes: buffer, buffer: Some(buffer) }
+    /// The arguments of a long command, at these `ranges` of its buffer.
+    pub(crate) fn from_long_command(ranges: &'a [Range<usize>], buffer: &'a Shared) -> Self {
+        Self { ranges, bytes: buffer, buffer: Some(buffer) }
     }
 
     pub(crate) const fn is_long(self) -> bool {
@@ -45,64 +45,64 @@ impl<'a> Args<'a> {
     }
 
     /// The arguments from `position` on, such as those of the command within a `ONCE`.
-    pub(crate) fn within(self, position: usize) -> Self {
-        Self { places: &self.places[position..], ..self }
+    pub(crate) fn skip(self, position: usize) -> Self {
+        Self { ranges: &self.ranges[position..], ..self }
     }
 
     pub(crate) const fn len(self) -> usize {
-        self.places.len()
+        self.ranges.len()
     }
 
     /// The size in bytes of the arguments in a call.
     pub(crate) fn size(self) -> usize {
-        self.places.iter().map(|place| size_of::<u32>() + place.len()).sum()
+        self.ranges.iter().map(|place| size_of::<u32>() + place.len()).sum()
     }
 
     /// The argument at `position`, the name being 0.
     #[inline]
     pub(crate) fn at(self, position: usize) -> &'a [u8] {
-        &self.bytes[self.places[position].clone()]
+        &self.bytes[self.ranges[position].clone()]
     }
 
-    /// The argument at `position` as a share of its buffer, without a copy; `None` unless the command is long.
+    /// Returns the argument at `position` as a reference-counted slice; `None` unless the command is long.
     pub(crate) fn shared(self, position: usize) -> Option<Shared> {
-        Some(self.buffer?.slice(self.places[position].clone()))
+        Some(self.buffer?.slice(self.ranges[position].clone()))
     }
 
     pub(crate) fn get(self, position: usize) -> Option<&'a [u8]> {
         (position < self.len()).then(|| self.at(position))
     }
 
-    /// Whether the argument at `position` is this word, in any case.
+    /// Whether the argument at `position` equals this word, ignoring case.
     pub(crate) fn is(self, position: usize, word: &str) -> bool {
         self.get(position).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()))
     }
 
     /// The arguments from `position` on.
-    pub(crate) fn from(self, position: usize) -> impl Iterator<Item = &'a [u8]> + Clone {
-        self.places.iter().skip(position).map(move |place| &self.bytes[place.clone()])
+    pub(crate) fn iter_from(self, position: usize) -> impl Iterator<Item = &'a [u8]> + Clone {
+        self.ranges.iter().skip(position).map(move |place| &self.bytes[place.clone()])
     }
 
     /// Appends all arguments to a call. A long command's buffer is shared, not copied.
     pub(crate) fn append_to(self, call: &mut Rope) {
-        let longest = (0..self.len()).max_by_key(|&at| self.places[at].len());
+        let longest = (0..self.len()).max_by_key(|&at| self.ranges[at].len());
         let (Some(buffer), Some(longest)) = (self.buffer, longest) else {
-            return self.from(0).for_each(|argument| push_argument(call.end(), argument));
+            return self.iter_from(0).for_each(|argument| push_argument(call.tail(), argument));
         };
-        let all = self.places[0].start - size_of::<u32>()..self.places[self.len() - 1].end;
-        let value = self.places[longest].clone();
-        if all.len() - value.len() > ENVELOPE_MAX / 2 {
+        let all = self.ranges[0].start - size_of::<u32>()..self.ranges[self.len() - 1].end;
+        let value = self.ranges[longest].clone();
+        if all.len() - value.len() > ENVELOPE_BYTES_MAX / 2 {
             return call.push(buffer.slice(all));
         }
-        // Groups store a value without a copy if it is all that was staged.
-        call.end().extend_from_slice(&buffer[all.start..value.start]);
+        // Share only the longest argument: groups store a value without copying if it alone was sent in chunks.
+        call.tail().extend_from_slice(&buffer[all.start..value.start]);
         call.push(buffer.slice(value.clone()));
-        call.end().extend_from_slice(&buffer[value.end..all.end]);
+        call.tail().extend_from_slice(&buffer[value.end..all.end]);
     }
 
     /// Encodes the command in RESP, as a client would send it.
     pub(crate) fn to_request(self) -> Vec<u8> {
-        request_of(self.from(0))
+        encode_request(self.iter_from(0))
     }
 
     /// The argument at `position` as text, with invalid UTF-8 replaced.

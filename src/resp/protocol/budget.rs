@@ -1,6 +1,6 @@
 //! The memory for long commands, long replies and pipelines that wait. All cores of a node share it.
 //!
-//! Whatever holds such bytes owns a [`Charge`], so no path can forget to give them back.
+//! Every holder of budgeted bytes owns a [`MemoryCharge`], so no path can forget to give them back.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,29 +8,29 @@ use std::rc::Rc;
 /// The smallest budget in bytes, however little memory the node has.
 const BUDGET_MIN: u64 = 32 << 20;
 
-/// What this core holds of the budget, and what is left of it.
+/// This core's view of the node's memory budget for long commands and replies.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct MemoryBudget {
     used: Rc<Cell<usize>>,
     pub(crate) limit: usize,
     /// The bytes that the other cores held when the driver last looked.
-    pub(crate) elsewhere: usize,
+    pub(crate) used_by_other_cores: usize,
     /// `admits` has refused something since this flag was last cleared.
     pub(crate) has_refused: Cell<bool>,
 }
 
 /// Bytes that count against the budget until this value is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Charge {
+pub(crate) struct MemoryCharge {
     used: Option<Rc<Cell<usize>>>,
     bytes: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     /// The budget of a node whose `--memory` is `memory` bytes.
     pub(crate) fn new(memory: u64) -> Self {
         let limit = usize::try_from((memory / 2).max(BUDGET_MIN)).unwrap_or(usize::MAX);
-        Self { used: Rc::default(), limit, elsewhere: 0, has_refused: Cell::new(false) }
+        Self { used: Rc::default(), limit, used_by_other_cores: 0, has_refused: Cell::new(false) }
     }
 
     pub(crate) fn used(&self) -> usize {
@@ -38,33 +38,33 @@ impl Budget {
     }
 
     /// How many bytes of the budget are left.
-    pub(crate) fn room(&self) -> usize {
-        self.limit.saturating_sub(self.used() + self.elsewhere)
+    pub(crate) fn available(&self) -> usize {
+        self.limit.saturating_sub(self.used() + self.used_by_other_cores)
     }
 
     /// Whether `bytes` more fit the budget. If not, idle clients that hold some of it are closed soon.
     pub(crate) fn admits(&self, bytes: usize) -> bool {
-        let fits = bytes <= self.room();
+        let fits = bytes <= self.available();
         self.has_refused.set(self.has_refused.get() || !fits);
         fits
     }
 
-    /// Counts bytes against the budget, whether or not there is room for them.
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+    /// Counts bytes against the budget, even if that exceeds it.
+    pub(crate) fn charge(&self, bytes: usize) -> MemoryCharge {
         self.used.set(self.used() + bytes);
-        Charge { used: Some(self.used.clone()), bytes }
+        MemoryCharge { used: Some(self.used.clone()), bytes }
     }
 }
 
-impl Charge {
+impl MemoryCharge {
     /// A further charge on the same budget.
-    pub(crate) fn another(&self, bytes: usize) -> Self {
+    pub(crate) fn new_charge(&self, bytes: usize) -> Self {
         self.used.iter().for_each(|used| used.set(used.get() + bytes));
         Self { used: self.used.clone(), bytes }
     }
 }
 
-impl Drop for Charge {
+impl Drop for MemoryCharge {
     fn drop(&mut self) {
         if let Some(used) = &self.used {
             used.set(used.get() - self.bytes);

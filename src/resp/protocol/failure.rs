@@ -1,9 +1,10 @@
 //! Why a call or a command has no reply, and how certain that is.
 //!
-//! A failure stays an enum from the client core to the socket, where [`Display`] words it. Clients act on the first word: they
-//! send a command again after `CLUSTERDOWN` and `TRYAGAIN`, so those are only for commands that did not and will not run.
+//! A failure stays an enum from the client core to the socket, where [`Display`] formats it. Clients act on the first
+//! word: they send a command again after `CLUSTERDOWN` and `TRYAGAIN`, so those are only for commands that did not and
+//! will not run.
 //!
-//! Groups store and hash their replies, so their errors arrive as text. [`Failure::of_error`] decodes it, by its
+//! Groups store and hash their replies, so their errors arrive as text. [`Failure::from_error`] decodes it, by its
 //! [`Signal`] and by the code that is its first word.
 
 use std::fmt::{self, Display};
@@ -13,74 +14,74 @@ use sunstar_base::scope::SLOT_ELSEWHERE;
 use sunstar_base::signal::{Signal, WRONG_TYPE};
 use sunstar_client::{CommandError, Outcome, Rejection};
 
-use super::errors::{NO_ROOM, NOT_AN_INTEGER, VALUE_TOO_LARGE};
+use super::errors::{NO_MEMORY, NOT_AN_INTEGER, VALUE_TOO_LARGE};
 
-/// The failure of a command that was executed, and answered with bytes that are no reply.
-pub(crate) const UNREADABLE: Failure = Failure::Unknown(Doubt::Unreadable);
+/// The failure of a command that was executed, but whose reply cannot be parsed.
+pub(crate) const UNREADABLE: Failure = Failure::Unknown(Uncertainty::Unreadable);
 
 /// The failure of a write that has had no answer.
-pub(crate) const UNANSWERED: Failure = Failure::Unknown(Doubt::Unanswered);
+pub(crate) const UNANSWERED: Failure = Failure::Unknown(Uncertainty::Unanswered);
 
 /// The reply to a call, still encoded, or its failure.
-pub(crate) type Answered = Result<super::Shared, Failure>;
+pub(crate) type CallResult = Result<super::Shared, Failure>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The client core says that the call did not and will not run.
     Rejected(Rejection),
-    /// The gateway has given the command up, and nothing of it has run.
+    /// The gateway has abandoned the command, and no part of it has run.
     Refused(Refusal),
     /// The command may have run, wholly or in part.
-    Unknown(Doubt),
+    Unknown(Uncertainty),
     /// The group lacks one of the call's slots, and has run nothing.
-    Foreign,
+    SlotElsewhere,
     /// The group is of a cluster version that does not know the call. Holds the group's reply.
-    TooOld(String),
-    /// An error reply of Redis' own kind, which the client gets as it is.
+    VersionTooOld(String),
+    /// A regular Redis error reply, which is passed to the client unchanged.
     Redis(Code, String),
 }
 
 /// Why the gateway has refused a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The [budget](super::Budget) for long commands and replies is used up.
-    NoRoom,
+    /// The [budget](super::MemoryBudget) for long commands and replies is used up.
+    OverBudget,
     /// The command needs other groups after all, and later commands of its pipeline have begun.
     Overtaken,
-    /// Earlier transactions on the command's keys have waited for a group in vain.
-    Late,
+    /// Earlier transactions on the command's keys have timed out waiting for a group.
+    QueueTimeout,
     /// Another transaction has kept one of the keys locked for too long.
     Locked,
     /// The transaction has found again and again that it needs further slots.
-    Endless,
+    TooManyRounds,
     /// A shared transaction has failed, perhaps through another member's fault. The gateway tries each member by itself.
-    Unshared,
-    /// The step was only a pause, and has sent no call.
-    Paused,
+    BatchFailed,
+    /// The step was only a timer, and sent no call.
+    TimerOnly,
     NoScript,
     /// The cluster version has no registry of scripts.
     NoRegistry,
     /// A group's cluster version has no transactions across groups. The node soon learns that, and splits the next try.
-    NoCommit,
-    /// A group of cluster version 4 would commit the writes, and then leave them out.
+    NoTxnSupport,
+    /// The writes are so large that a group of cluster version 4 would commit them but not apply them.
     TooLargeToCommit,
 }
 
-/// What is known of a command whose outcome is unknown.
+/// Why a command's outcome is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum Uncertainty {
     Unanswered,
     Unreadable,
-    /// A command that was split has run in some slots, and has failed like this in another.
-    InPart(Extent, Box<Failure>),
+    /// A split command has run in some slots, and has failed in another with the given cause.
+    Partial(Extent, Box<Failure>),
 }
 
-/// How far a command has come that was split.
+/// How much of a split command was executed before it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     SomeKeys,
     SomeFlushed,
-    SwappedBelow(Slot),
+    SwappedBelowSlot(Slot),
 }
 
 /// The classes of error replies that the gateway tells apart.
@@ -88,7 +89,7 @@ pub(crate) enum Extent {
 pub(crate) enum Code {
     /// The reply begins with `ERR`: sending the command again does not help.
     Invalid,
-    /// An `ERR` for a call that the group cannot parse, as cluster version 4 says of later steps of a transaction.
+    /// An `ERR` for a call that the group cannot parse. Cluster version 4 returns it for newer transaction steps.
     Malformed,
     /// The reply begins with `TRYAGAIN` or `CLUSTERDOWN`: nothing has run, because a group or a key is unavailable for now.
     Outage,
@@ -99,10 +100,10 @@ pub(crate) enum Code {
 
 impl Failure {
     /// Decodes a group's error reply, without its `-` and its line end.
-    pub(crate) fn of_error(text: String) -> Self {
+    pub(crate) fn from_error(text: String) -> Self {
         let code = match (Signal::read(text.as_bytes()), text.split(' ').next()) {
-            (Some(Signal::SlotElsewhere { .. }), _) => return Self::Foreign,
-            (Some(Signal::UnknownCommand { .. }), _) => return Self::TooOld(text),
+            (Some(Signal::SlotElsewhere { .. }), _) => return Self::SlotElsewhere,
+            (Some(Signal::UnknownCommand { .. }), _) => return Self::VersionTooOld(text),
             (Some(Signal::WrongType), _) => Code::WrongType,
             (Some(Signal::MalformedCall), _) => Code::Malformed,
             (_, Some("ERR")) => Code::Invalid,
@@ -113,8 +114,8 @@ impl Failure {
         Self::Redis(code, text)
     }
 
-    pub(crate) fn in_part(extent: Extent, cause: Self) -> Self {
-        Self::Unknown(Doubt::InPart(extent, Box::new(cause)))
+    pub(crate) fn partial(extent: Extent, cause: Self) -> Self {
+        Self::Unknown(Uncertainty::Partial(extent, Box::new(cause)))
     }
 
     pub(crate) const fn code(&self) -> Code {
@@ -123,14 +124,14 @@ impl Failure {
             Self::Unknown(_) => Code::Uncertain,
             Self::Rejected(Rejection::UnknownCommand) => Code::WrongType,
             Self::Rejected(Rejection::MemoryFull | Rejection::DiskFull)
-            | Self::Refused(Refusal::NoRoom | Refusal::NoScript) => Code::Other,
+            | Self::Refused(Refusal::OverBudget | Refusal::NoScript) => Code::Other,
             Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => Code::Outage,
             Self::Rejected(_)
-            | Self::TooOld(_)
-            | Self::Refused(Refusal::Endless | Refusal::NoRegistry | Refusal::TooLargeToCommit) => {
-                Code::Invalid
-            }
-            Self::Foreign | Self::Refused(_) => Code::Outage,
+            | Self::VersionTooOld(_)
+            | Self::Refused(
+                Refusal::TooManyRounds | Refusal::NoRegistry | Refusal::TooLargeToCommit,
+            ) => Code::Invalid,
+            Self::SlotElsewhere | Self::Refused(_) => Code::Outage,
         }
     }
 
@@ -139,10 +140,10 @@ impl Failure {
         matches!(self.code(), Code::Outage)
     }
 
-    /// Whether the group does not know the call. Only for calls that take keys of any type, because the oldest programs say
-    /// the same of a wrong type.
+    /// Whether the group does not know the call. Use it only for calls that accept keys of any type, because the oldest
+    /// releases report a wrong type in the same way.
     pub(crate) const fn is_unknown_call(&self) -> bool {
-        matches!(self, Self::TooOld(_) | Self::Rejected(Rejection::UnknownCommand))
+        matches!(self, Self::VersionTooOld(_) | Self::Rejected(Rejection::UnknownCommand))
     }
 }
 
@@ -151,7 +152,7 @@ pub(crate) fn reply_of<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], Failure> {
     match *outcome {
         Outcome::Applied(applied) => match applied.value {
             [b'-', text @ .., b'\r', b'\n'] => {
-                Err(Failure::of_error(String::from_utf8_lossy(text).into_owned()))
+                Err(Failure::from_error(String::from_utf8_lossy(text).into_owned()))
             }
             reply => Ok(reply),
         },
@@ -177,19 +178,19 @@ impl Display for Failure {
         match self {
             Self::Rejected(rejection) => write_rejection(*rejection, f),
             Self::Refused(refusal) => f.write_str(refusal.text()),
-            Self::Foreign => f.write_str(SLOT_ELSEWHERE),
-            Self::TooOld(text) | Self::Redis(_, text) => f.write_str(text),
-            Self::Unknown(Doubt::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
-            Self::Unknown(Doubt::Unreadable) => f.write_str(
+            Self::SlotElsewhere => f.write_str(SLOT_ELSEWHERE),
+            Self::VersionTooOld(text) | Self::Redis(_, text) => f.write_str(text),
+            Self::Unknown(Uncertainty::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
+            Self::Unknown(Uncertainty::Unreadable) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
             ),
-            Self::Unknown(Doubt::InPart(Extent::SomeKeys, cause)) => {
+            Self::Unknown(Uncertainty::Partial(Extent::SomeKeys, cause)) => {
                 write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
             }
-            Self::Unknown(Doubt::InPart(Extent::SomeFlushed, cause)) => {
+            Self::Unknown(Uncertainty::Partial(Extent::SomeFlushed, cause)) => {
                 write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
             }
-            Self::Unknown(Doubt::InPart(Extent::SwappedBelow(slot), cause)) => {
+            Self::Unknown(Uncertainty::Partial(Extent::SwappedBelowSlot(slot), cause)) => {
                 write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
             }
         }
@@ -198,7 +199,7 @@ impl Display for Failure {
 
 fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(match rejection {
-        // Every release knows the gateway's operations, so the cause is the key's type.
+        // Every release supports the gateway's operations, so this rejection must mean that the key has the wrong type.
         Rejection::UnknownCommand => WRONG_TYPE,
         Rejection::NotANumber => NOT_AN_INTEGER,
         Rejection::Overflow => "ERR increment or decrement would overflow",
@@ -216,27 +217,27 @@ fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Res
 impl Refusal {
     const fn text(self) -> &'static str {
         match self {
-            Self::NoRoom => NO_ROOM,
+            Self::OverBudget => NO_MEMORY,
             Self::Overtaken => {
                 "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have begun. \
                  Nothing was executed"
             }
-            Self::Late => {
+            Self::QueueTimeout => {
                 "TRYAGAIN earlier transactions on its keys take too long. Nothing was executed"
             }
             Self::Locked => {
                 "TRYAGAIN another transaction holds one of the keys. Nothing was executed"
             }
-            Self::Endless => {
+            Self::TooManyRounds => {
                 "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same {tag}. \
                  Nothing was executed"
             }
-            Self::Unshared | Self::Paused => "TRYAGAIN nothing was executed",
+            Self::BatchFailed | Self::TimerOnly => "TRYAGAIN nothing was executed",
             Self::NoScript => "NOSCRIPT No matching script. Please use EVAL.",
             Self::NoRegistry => {
                 "ERR scripts need cluster version 3: finish the upgrade of all nodes"
             }
-            Self::NoCommit => {
+            Self::NoTxnSupport => {
                 "TRYAGAIN atomic work across groups needs cluster version 4, which a group lacks. Nothing was executed"
             }
             Self::TooLargeToCommit => {
@@ -252,24 +253,37 @@ impl Refusal {
 mod tests {
     use super::*;
 
-    /// Clients go by the first word, and the gateway by the code: a failure on which they disagree could run a command twice.
+    /// Clients act on an error's first word and the gateway on its code. If they disagreed, a command could run twice.
     #[test]
-    fn the_words_of_a_failure_agree_with_its_code() {
+    fn failure_text_matches_its_error_class() {
         use Refusal::*;
         use Rejection::*;
         let rejections = [Unreachable, NoLeader, SlotMoving, TimedOut, Overloaded, SessionsFull]
             .into_iter()
             .chain([MemoryFull, DiskFull, NotANumber, Overflow, ValueTooLarge, Aborted])
             .chain([UnknownCommand, Malformed, Closed]);
-        let refusals = [NoRoom, Overtaken, Late, Locked, Endless, Unshared, Paused, NoScript]
-            .into_iter()
-            .chain([NoRegistry, NoCommit, TooLargeToCommit]);
-        let in_part = Failure::in_part(Extent::SomeKeys, Failure::Rejected(TimedOut));
-        let others = [UNANSWERED, UNREADABLE, in_part, Failure::Foreign];
+        let refusals = [
+            OverBudget,
+            Overtaken,
+            QueueTimeout,
+            Locked,
+            TooManyRounds,
+            BatchFailed,
+            TimerOnly,
+            NoScript,
+        ]
+        .into_iter()
+        .chain([NoRegistry, NoTxnSupport, TooLargeToCommit]);
+        let in_part = Failure::partial(Extent::SomeKeys, Failure::Rejected(TimedOut));
+        let others = [UNANSWERED, UNREADABLE, in_part, Failure::SlotElsewhere];
         for failure in
             rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused)).chain(others)
         {
-            assert_eq!(Failure::of_error(failure.to_string()).code(), failure.code(), "{failure}");
+            assert_eq!(
+                Failure::from_error(failure.to_string()).code(),
+                failure.code(),
+                "{failure}"
+            );
         }
     }
 }

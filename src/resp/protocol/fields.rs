@@ -58,7 +58,7 @@ impl WriteFields for Writer<'_> {
 }
 
 /// Encodes a command in RESP, as a client would send it.
-pub(crate) fn request_of(words: impl IntoIterator<Item: AsRef<[u8]>>) -> Vec<u8> {
+pub(crate) fn encode_request(words: impl IntoIterator<Item: AsRef<[u8]>>) -> Vec<u8> {
     let mut request = Vec::new();
     Writer::new(&mut request, Protocol::Resp2).texts(words);
     request

@@ -17,16 +17,16 @@ pub(crate) fn of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = 
     positions.map(move |at| args.at(at))
 }
 
-/// Why keys cannot be those of one command.
+/// Why a command's keys are invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unfit {
+pub(crate) enum KeyError {
     /// The keys are in different slots.
     CrossSlot,
     /// A key has this many bytes, which is over the limit.
     TooLong(usize),
 }
 
-impl Unfit {
+impl KeyError {
     /// The error that the client gets.
     pub(crate) fn text(self) -> Cow<'static, str> {
         match self {
@@ -46,8 +46,8 @@ impl Unfit {
 pub(crate) fn slot_of_command<'a>(
     command: &Command,
     args: Args<'a>,
-) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
-    match command.only_key().and_then(|at| args.get(at)) {
+) -> Result<Option<(&'a [u8], Slot)>, KeyError> {
+    match command.single_key_position().and_then(|at| args.get(at)) {
         Some(key) => Ok(Some((key, checked_slot(key)?))),
         None => slot_of(of(command, args)),
     }
@@ -60,13 +60,13 @@ pub(crate) fn slot_of_command<'a>(
 #[inline(never)]
 pub(crate) fn slot_of<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
-) -> Result<Option<(&'a [u8], Slot)>, Unfit> {
+) -> Result<Option<(&'a [u8], Slot)>, KeyError> {
     let (mut found, mut crosses): (Option<(&[u8], Slot)>, _) = (None, false);
     for key in keys {
         let slot = checked_slot(key)?;
         crosses |= found.get_or_insert((key, slot)).1 != slot;
     }
-    if crosses { Err(Unfit::CrossSlot) } else { Ok(found) }
+    if crosses { Err(KeyError::CrossSlot) } else { Ok(found) }
 }
 
 /// Replaces `slots` by the slot of each key.
@@ -76,7 +76,7 @@ pub(crate) fn slot_of<'a>(
 pub(crate) fn list_slots<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
     slots: &mut Vec<Slot>,
-) -> Result<(), Unfit> {
+) -> Result<(), KeyError> {
     slots.clear();
     for key in keys {
         slots.push(checked_slot(key)?);
@@ -85,8 +85,8 @@ pub(crate) fn list_slots<'a>(
 }
 
 #[inline]
-fn checked_slot(key: &[u8]) -> Result<Slot, Unfit> {
-    if key.len() > LONG_KEY_MAX { Err(Unfit::TooLong(key.len())) } else { Ok(Slot::of_key(key)) }
+fn checked_slot(key: &[u8]) -> Result<Slot, KeyError> {
+    if key.len() > LONG_KEY_MAX { Err(KeyError::TooLong(key.len())) } else { Ok(Slot::of_key(key)) }
 }
 
 /// The keys that a script declares. Libraries pass an empty one for a key that they do not need.

@@ -1,4 +1,4 @@
-//! A command's arguments, the texts of replies, and the buffers of long ones. No connection is known here.
+//! Command arguments, error texts, and buffers for long calls and replies. Nothing here depends on connections.
 
 mod args;
 mod budget;
@@ -11,17 +11,17 @@ mod replies;
 mod rope;
 mod verdict;
 
-pub(crate) use args::{Args, ENVELOPE_MAX, INNER, LIMITS};
-pub(crate) use budget::{Budget, Charge};
+pub(crate) use args::{Args, ENVELOPE_BYTES_MAX, INNER_INDEX, LIMITS};
+pub(crate) use budget::{MemoryBudget, MemoryCharge};
 pub(crate) use errors::{
-    DISABLED, ECHOED_MAX, NO_MAJORITY, NO_ROOM, NOT_AN_INTEGER, STOPPING, SYNTAX, VALUE_TOO_LARGE,
-    arity_of, echoed, too_many, unknown, wrong_arity,
+    CLUSTER_DISABLED, ECHOED_BYTES_MAX, NO_MAJORITY, NO_MEMORY, NOT_AN_INTEGER, STOPPING, SYNTAX,
+    VALUE_TOO_LARGE, arity_text, printable_prefix, too_many_arguments, unknown, wrong_arity,
 };
 pub(crate) use failure::{
-    Answered, Code, Extent, Failure, Refusal, UNANSWERED, UNREADABLE, reply_of,
+    CallResult, Code, Extent, Failure, Refusal, UNANSWERED, UNREADABLE, reply_of,
 };
-pub(crate) use fields::{WriteFields, request_of};
-pub(crate) use keys::{CROSS_SLOT, Unfit, declared_keys};
-pub(crate) use replies::{elements_in, write_encoded, write_failure};
+pub(crate) use fields::{WriteFields, encode_request};
+pub(crate) use keys::{CROSS_SLOT, KeyError, declared_keys};
+pub(crate) use replies::{split_exec_reply, write_encoded, write_failure};
 pub(crate) use rope::{Rope, Shared};
-pub(crate) use verdict::{Handled, Unresolved, Verdict};
+pub(crate) use verdict::{EarlyExit, Handled, Verdict};

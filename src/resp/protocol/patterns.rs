@@ -1,11 +1,11 @@
-//! Listings that a client's patterns narrow down.
+//! Filters listings by a client's glob patterns.
 
 use sunstar_base::glob::Budget;
 
-const TOO_SLOW: &str = "ERR matching takes too long: use fewer or shorter patterns";
+const GLOB_TOO_SLOW: &str = "ERR matching takes too long: use fewer or shorter patterns";
 
 /// The items whose names fit any of the patterns, whatever the case of their letters.
-pub(crate) fn select<'a, T, N: AsRef<[u8]>>(
+pub(crate) fn filter_by_patterns<'a, T, N: AsRef<[u8]>>(
     patterns: impl IntoIterator<Item = &'a [u8]>,
     items: impl IntoIterator<Item = T>,
     name_of: impl Fn(&T) -> N,
@@ -15,7 +15,7 @@ pub(crate) fn select<'a, T, N: AsRef<[u8]>>(
     for item in items {
         let name = name_of(&item).as_ref().to_ascii_lowercase();
         for pattern in &patterns {
-            if budget.matches(pattern, &name).ok_or(TOO_SLOW)? {
+            if budget.matches(pattern, &name).ok_or(GLOB_TOO_SLOW)? {
                 selected.push(item);
                 break;
             }

@@ -9,7 +9,7 @@ use super::failure::{Failure, UNREADABLE};
 use super::rope::{Rope, Shared};
 
 /// The replies to a transaction's commands; `None` if a watched key had changed.
-pub(crate) fn elements_in(reply: &Shared) -> Option<Vec<Rope>> {
+pub(crate) fn split_exec_reply(reply: &Shared) -> Option<Vec<Rope>> {
     Some(elements_of(reply)?.into_iter().map(|element| reply.share(element).into()).collect())
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn elements_in(reply: &Shared) -> Option<Vec<Rope>> {
 #[inline]
 pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
     if reply.starts_with(b"-")
-        && let Some(error) = awaits_upgrade(reply)
+        && let Some(error) = upgrade_error(reply)
     {
         writer.error(&error);
     } else if writer.resp3(reply).is_err() {
@@ -30,13 +30,13 @@ pub(crate) fn write_failure(failure: &Failure, writer: &mut Writer<'_>) {
     writer.error(&failure.to_string());
 }
 
-/// Explains an error, if it says that a command is unknown which only needs the upgrade to be finished. Groups cannot:
-/// until then they reply exactly as older nodes do.
+/// Rewrites an unknown-command error if the command only needs the upgrade to finish. Groups cannot do that, because
+/// until then they must reply exactly as older nodes do.
 #[cold]
-fn awaits_upgrade(reply: &[u8]) -> Option<String> {
+fn upgrade_error(reply: &[u8]) -> Option<String> {
     let Signal::UnknownCommand { name } = Signal::in_reply(reply)? else { return None };
     // Commands up to cluster version 3 keep the error that releases have given for them.
-    let version = Command::of_call(name)?.version;
+    let version = Command::by_call(name)?.version;
     if ClusterVersion::THIRD.rules().knows_commands_of(version) {
         return None;
     }

@@ -1,37 +1,37 @@
-//! Calls and replies that may be too long to be copied in one turn. They are put together from the buffers that their
-//! parts arrived in.
+//! Calls and replies that may be too long to be copied in one event-loop turn. They are put together from the buffers
+//! that their parts arrived in.
 
 use std::ops::{Deref, Range};
 use std::rc::Rc;
 
-use super::budget::{Budget, Charge};
+use super::budget::{MemoryBudget, MemoryCharge};
 
 /// Up to this size in bytes, a piece costs less to copy than to share.
-const COPIED_MAX: usize = 64;
+const COPY_BYTES_MAX: usize = 64;
 
-/// A rope's own buffer is closed at this size, so that growing never moves more.
-const OPEN_MAX: usize = 1 << 20;
+/// The size at which a rope starts a new tail buffer, which bounds the bytes that a reallocation moves.
+const TAIL_BYTES_MAX: usize = 1 << 20;
 
 /// A range of a reference-counted buffer.
 #[derive(Clone, Debug)]
 pub(crate) struct Shared {
-    buffer: Rc<(Vec<u8>, Charge)>,
+    buffer: Rc<(Vec<u8>, MemoryCharge)>,
     range: Range<usize>,
 }
 
-/// Bytes in several buffers. No argument of a call and no token of a reply spans two of them, except that an argument
-/// may be apart from its length, and a call that is an argument may consist of any number.
+/// A byte sequence stored in several buffers. Each call argument and reply token lies within one buffer. The
+/// exceptions: an argument's length prefix may be in another buffer, and a nested call may span any number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rope {
     /// The shared pieces, each with the position of its end in the rope.
-    closed: Vec<(Shared, usize)>,
-    /// The rope's own buffer, which holds the bytes behind the pieces.
-    open: Vec<u8>,
+    pieces: Vec<(Shared, usize)>,
+    /// The rope's own buffer, which holds the bytes after the shared pieces.
+    tail: Vec<u8>,
 }
 
 impl Shared {
     /// Bytes that count against the budget for as long as any part of them is held.
-    pub(crate) fn charged(bytes: Vec<u8>, budget: &Budget) -> Self {
+    pub(crate) fn charged(bytes: Vec<u8>, budget: &MemoryBudget) -> Self {
         let charge = budget.charge(bytes.len());
         Self { range: 0..bytes.len(), buffer: Rc::new((bytes, charge)) }
     }
@@ -42,18 +42,18 @@ impl Shared {
         Self { buffer: self.buffer.clone(), range }
     }
 
-    /// Turns `part`, a slice that was borrowed from these bytes, into a share of the buffer.
+    /// Turns `part`, a slice that was borrowed from these bytes, into a reference-counted slice.
     pub(crate) fn share(&self, part: &[u8]) -> Self {
         let start = part.as_ptr().addr() - self.as_ptr().addr();
         self.slice(start..start + part.len())
     }
 
-    /// Whether no other share of the buffer exists.
+    /// Whether no other reference to the buffer exists.
     pub(crate) fn is_unique(&self) -> bool {
         Rc::strong_count(&self.buffer) == 1
     }
 
-    /// The whole buffer and this share's range in it, if the share [is unique](Self::is_unique).
+    /// Returns the whole buffer and this slice's range in it, if the slice [is the only reference](Self::is_unique).
     pub(crate) fn into_buffer(self) -> Option<(Vec<u8>, Range<usize>)> {
         Rc::into_inner(self.buffer).map(|(bytes, _)| (bytes, self.range))
     }
@@ -69,13 +69,13 @@ impl Deref for Shared {
 
 impl From<Vec<u8>> for Shared {
     fn from(bytes: Vec<u8>) -> Self {
-        Self { range: 0..bytes.len(), buffer: Rc::new((bytes, Charge::default())) }
+        Self { range: 0..bytes.len(), buffer: Rc::new((bytes, MemoryCharge::default())) }
     }
 }
 
 impl Rope {
     pub(crate) fn len(&self) -> usize {
-        self.closed_len() + self.open.len()
+        self.pieces_len() + self.tail.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -83,56 +83,56 @@ impl Rope {
     }
 
     /// The buffer for appending a few whole arguments or tokens.
-    pub(crate) fn end(&mut self) -> &mut Vec<u8> {
-        if self.open.len() >= OPEN_MAX {
-            self.close();
+    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
+        if self.tail.len() >= TAIL_BYTES_MAX {
+            self.freeze_tail();
         }
-        &mut self.open
+        &mut self.tail
     }
 
     /// Appends the length of an argument, whose bytes are to follow.
     pub(crate) fn push_length(&mut self, length: usize) {
         let length = u32::try_from(length).expect("calls are far below 4 GiB");
-        self.end().extend_from_slice(&length.to_le_bytes());
+        self.tail().extend_from_slice(&length.to_le_bytes());
     }
 
     pub(crate) fn push(&mut self, piece: Shared) {
-        if piece.len() <= COPIED_MAX {
-            return self.end().extend_from_slice(&piece);
+        if piece.len() <= COPY_BYTES_MAX {
+            return self.tail().extend_from_slice(&piece);
         }
-        self.close();
-        let end = self.closed_len() + piece.len();
-        self.closed.push((piece, end));
+        self.freeze_tail();
+        let end = self.pieces_len() + piece.len();
+        self.pieces.push((piece, end));
     }
 
     pub(crate) fn append(&mut self, other: &Self) {
         self.append_range(other, 0..other.len());
     }
 
-    /// Appends a part of `other`. What is still open there is copied.
+    /// Appends a range of `other`. Bytes in its unshared tail buffer are copied.
     pub(crate) fn append_range(&mut self, other: &Self, mut range: Range<usize>) {
         while !range.is_empty() {
-            let (piece, bytes) = other.stretch(range.clone());
+            let (piece, bytes) = other.contiguous_prefix(range.clone());
             match piece {
-                Some(piece) if bytes.len() > COPIED_MAX => self.push(piece.share(bytes)),
-                _ => self.end().extend_from_slice(bytes),
+                Some(piece) if bytes.len() > COPY_BYTES_MAX => self.push(piece.share(bytes)),
+                _ => self.tail().extend_from_slice(bytes),
             }
             range.start += bytes.len();
         }
     }
 
     /// Turns the rope's own buffer into a shared piece.
-    pub(crate) fn close(&mut self) {
-        if !self.open.is_empty() {
+    pub(crate) fn freeze_tail(&mut self) {
+        if !self.tail.is_empty() {
             let end = self.len();
-            self.closed.push((std::mem::take(&mut self.open).into(), end));
+            self.pieces.push((std::mem::take(&mut self.tail).into(), end));
         }
     }
 
     /// The rope's bytes, piece by piece.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
-        let open = (!self.open.is_empty()).then_some(&self.open[..]);
-        self.closed.iter().map(|(piece, _)| &piece[..]).chain(open)
+        let open = (!self.tail.is_empty()).then_some(&self.tail[..]);
+        self.pieces.iter().map(|(piece, _)| &piece[..]).chain(open)
     }
 
     /// Appends a copy of the rope to `bytes`.
@@ -141,61 +141,61 @@ impl Rope {
     }
 
     pub(crate) fn into_pieces(mut self) -> Vec<Shared> {
-        self.close();
-        self.closed.into_iter().map(|(piece, _)| piece).collect()
+        self.freeze_tail();
+        self.pieces.into_iter().map(|(piece, _)| piece).collect()
     }
 
     /// Calls `look` with the rope's bytes in one piece. Only for a short rope, because they may be copied.
     pub(crate) fn with_flat<R>(&self, look: impl FnOnce(&[u8]) -> R) -> R {
-        match &self.closed[..] {
-            [] => look(&self.open),
-            [(only, _)] if self.open.is_empty() => look(only),
+        match &self.pieces[..] {
+            [] => look(&self.tail),
+            [(only, _)] if self.tail.is_empty() => look(only),
             _ => look(&self.chunks().collect::<Vec<_>>().concat()),
         }
     }
 
     /// The bytes of one argument.
     pub(crate) fn get(&self, range: Range<usize>) -> &[u8] {
-        let bytes = self.stretch(range.clone()).1;
+        let bytes = self.contiguous_prefix(range.clone()).1;
         assert_eq!(bytes.len(), range.len(), "an argument lies in one buffer");
         bytes
     }
 
-    /// The places of the arguments of the call at `range`.
+    /// Returns the byte ranges of the arguments of the call at `range`.
     pub(crate) fn arguments(&self, mut range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
         std::iter::from_fn(move || {
-            let length = self.stretch(range.clone()).1.first_chunk()?;
+            let length = self.contiguous_prefix(range.clone()).1.first_chunk()?;
             let start = range.start + length.len();
             range.start = start + u32::from_le_bytes(*length) as usize;
             Some(start..range.start)
         })
     }
 
-    fn closed_len(&self) -> usize {
-        self.closed.last().map_or(0, |&(_, end)| end)
+    fn pieces_len(&self) -> usize {
+        self.pieces.last().map_or(0, |&(_, end)| end)
     }
 
-    /// The first bytes of `range`, as far as they lie in one buffer, and that buffer if it is closed.
-    fn stretch(&self, range: Range<usize>) -> (Option<&Shared>, &[u8]) {
-        let at = self.closed.partition_point(|&(_, end)| end <= range.start);
-        let (piece, bytes) = match self.closed.get(at) {
+    /// Returns the leading bytes of `range` that lie in one buffer, and that buffer if it is a shared piece.
+    fn contiguous_prefix(&self, range: Range<usize>) -> (Option<&Shared>, &[u8]) {
+        let at = self.pieces.partition_point(|&(_, end)| end <= range.start);
+        let (piece, bytes) = match self.pieces.get(at) {
             Some((piece, end)) => (Some(piece), &piece[piece.len() - (end - range.start)..]),
-            None => (None, &self.open[range.start - self.closed_len()..]),
+            None => (None, &self.tail[range.start - self.pieces_len()..]),
         };
         (piece, &bytes[..bytes.len().min(range.len())])
     }
 }
 
 impl From<Vec<u8>> for Rope {
-    fn from(open: Vec<u8>) -> Self {
-        Self { closed: Vec::new(), open }
+    fn from(tail: Vec<u8>) -> Self {
+        Self { pieces: Vec::new(), tail }
     }
 }
 
 impl From<Shared> for Rope {
     fn from(piece: Shared) -> Self {
         let end = piece.len();
-        Self { closed: vec![(piece, end)], open: Vec::new() }
+        Self { pieces: vec![(piece, end)], tail: Vec::new() }
     }
 }
 
@@ -206,14 +206,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_are_found_wherever_they_lie() {
+    fn arguments_are_found_in_any_piece() {
         let mut random = fastrand::Rng::with_seed(1);
         let words: Vec<Vec<u8>> =
             (0..200).map(|byte| vec![byte; [0, 3, 70, 40_000][random.usize(..4)]]).collect();
         let mut rope = Rope::default();
         for word in &words {
             if random.bool() {
-                push_argument(rope.end(), word);
+                push_argument(rope.tail(), word);
             } else {
                 rope.push_length(word.len());
                 rope.push(word.clone().into());
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_buffer_is_charged_until_its_last_part_is_dropped() {
-        let budget = Budget::new(0);
+        let budget = MemoryBudget::new(0);
         let whole = Shared::charged(vec![0; 1_000], &budget);
         let part = whole.slice(10..20);
         drop(whole);

@@ -1,26 +1,26 @@
-//! What becomes of a command when the gateway looks at it.
+//! The results of dispatching a command.
 
 use super::failure::{Code, Failure};
 
-/// What became of a command.
+/// The result of dispatching a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// The command is answered.
     Done,
     /// The command is in flight.
-    Begun,
+    InFlight,
     /// The command was answered with an error before anything was done for it.
     Rejected,
-    /// The command is to be executed again when what it waits for has happened.
+    /// The command cannot run yet, and is executed again later.
     Wait,
 }
 
-/// What a handler returns if it uses `?`. An error's text becomes the command's reply.
-pub(crate) type Handled = Result<Verdict, Unresolved>;
+/// The return type of a handler that uses `?`. An error's text becomes the command's reply.
+pub(crate) type Handled = Result<Verdict, EarlyExit>;
 
-/// Why a command cannot go on.
+/// Why a handler returned early.
 #[derive(Debug)]
-pub(crate) enum Unresolved {
+pub(crate) enum EarlyExit {
     /// The command has to wait, and is executed again later.
     Wait,
     Failed(Failure),
@@ -34,25 +34,25 @@ impl From<Verdict> for Handled {
     }
 }
 
-impl From<Verdict> for Unresolved {
+impl From<Verdict> for EarlyExit {
     fn from(verdict: Verdict) -> Self {
         if verdict == Verdict::Wait { Self::Wait } else { Self::Answered(verdict) }
     }
 }
 
-impl From<Failure> for Unresolved {
+impl From<Failure> for EarlyExit {
     fn from(failure: Failure) -> Self {
         Self::Failed(failure)
     }
 }
 
-impl From<String> for Unresolved {
+impl From<String> for EarlyExit {
     fn from(error: String) -> Self {
         Self::Failed(Failure::Redis(Code::Other, error))
     }
 }
 
-impl From<&str> for Unresolved {
+impl From<&str> for EarlyExit {
     fn from(error: &str) -> Self {
         error.to_owned().into()
     }

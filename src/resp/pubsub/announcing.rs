@@ -3,13 +3,14 @@
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::Kind;
 
-use super::serving::STEPS_FREE;
+use super::serving::MATCH_STEPS_MIN;
 use crate::context::Context;
-use crate::node::{Listener, WITHOUT_PASSWORD};
+use crate::node::{Listener, NO_PASSWORD_SETTING};
 
 /// Sends this core's subscribers of `channel` the messages for their listener.
 ///
-/// `is_expected`: the cluster has clients of Sentinel. Until then a program that listens to `*` hears only what clients publish.
+/// `is_expected`: the cluster has clients of Sentinel. Until then a subscriber to `*` receives only messages that
+/// clients publish.
 pub(crate) fn announce(
     cx: &mut Context,
     channel: &[u8],
@@ -20,7 +21,7 @@ pub(crate) fn announce(
     for state in cx.connections.iter().filter(|it| !it.is_closing) {
         let lacks_login = state.auth.login.is_none();
         let Some(own) = &state.subscriber else { continue };
-        if lacks_login && !cx.is_on(WITHOUT_PASSWORD) {
+        if lacks_login && !cx.is_setting_enabled(NO_PASSWORD_SETTING) {
             continue;
         }
         let mut receive = |pattern| receivers.push((state.id, state.client.listener, pattern));
@@ -28,7 +29,7 @@ pub(crate) fn announce(
             receive(None);
         }
         for pattern in &own.names[Kind::Pattern as usize] {
-            budget.top_up(STEPS_FREE);
+            budget.top_up(MATCH_STEPS_MIN);
             let is_meant = is_expected || lacks_login || pattern != b"*";
             if is_meant && budget.matches(pattern, channel) == Some(true) {
                 receive(Some(pattern.clone()));
@@ -43,6 +44,6 @@ pub(crate) fn announce(
                 None => state.push_message(&[b"message", channel], text),
             }
         }
-        cx.outbox.touched.push(connection);
+        cx.outbox.to_flush.push(connection);
     }
 }

@@ -1,8 +1,8 @@
-//! Tells the node's brokers which messages this core needs, so that the others do not wake it.
+//! Tells the node's brokers which messages this core needs, so that other messages do not wake it.
 //!
 //! A core begins by getting all messages. Once enough of them have found no receiver, it narrows its interest to its
-//! subscriptions. A subscription beyond that is confirmed only when every broker of the node knows of it. An unsubscription
-//! tells nobody, so clients that come and go on the same channels cost no messages.
+//! subscriptions. A subscription beyond that is confirmed only when every broker of the node knows of it. An
+//! unsubscription is not announced, so clients that come and go on the same channels cost no messages.
 
 use sunstar_base::CoreId;
 use sunstar_wire::pubsub::{Audience, Interest, Kind, Request};
@@ -10,13 +10,13 @@ use sunstar_wire::pubsub::{Audience, Interest, Kind, Request};
 use super::state::PubSub;
 use super::subscriptions::SUBSCRIBE;
 use super::waiter::{Confirmation, Waiter};
-use crate::connection::{Awaited, Connection};
+use crate::connection::{Connection, Deferred};
 use crate::context::Context;
 use crate::protocol::Verdict;
 
-/// The messages without a receiver after which a core narrows its interest. It waits for one more for each subscribed
-/// name, since it must hash them all.
-const MISSES_MIN: usize = 16;
+/// The number of messages without a local receiver after which a core narrows its message filter. One is added for each
+/// subscribed name, because narrowing hashes them all.
+const UNMATCHED_MESSAGES_MIN: usize = 16;
 
 impl PubSub {
     /// Subscribes a connection that has no command in flight.
@@ -33,45 +33,46 @@ impl PubSub {
             state.confirm(SUBSCRIBE, kind, Some(name));
             if state.auth.login.is_some() {
                 let bit = Interest::bit_of(kind, name);
-                self.listening.announced.insert(bit);
-                is_known &= self.listening.known.contains(bit);
+                self.filter_state.announced.insert(bit);
+                is_known &= self.filter_state.confirmed.contains(bit);
             }
         }
         if is_known {
             return Verdict::Done;
         }
-        let (replies, interest) =
-            (state.replies.out.split_off(start), self.listening.announced.clone());
-        let awaited = Awaited { silent: true, ..state.begin_alone(cx.now) };
-        self.listening.unconfirmed += 1;
-        self.announce_interest(
+        let (replies, awaited_filter) =
+            (state.replies.out.split_off(start), self.filter_state.announced.clone());
+        let deferred = Deferred { silent: true, ..state.begin_exclusive(cx.now) };
+        self.filter_state.unconfirmed += 1;
+        self.announce_filter(
             cx,
-            Waiter::Subscription(Box::new(Confirmation { awaited, replies, interest })),
+            Waiter::Subscription(Box::new(Confirmation { deferred, replies, awaited_filter })),
         );
-        Verdict::Begun
+        Verdict::InFlight
     }
 
     /// Confirms subscriptions that all brokers know of now. Messages that came meanwhile follow the confirmation.
-    pub(super) fn confirm(&mut self, cx: &mut Context, confirmation: &Confirmation) {
-        self.listening.unconfirmed -= 1;
-        self.listening.known.clone_from(&confirmation.interest);
+    pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &Confirmation) {
+        self.filter_state.unconfirmed -= 1;
+        self.filter_state.confirmed.clone_from(&confirmation.awaited_filter);
         if let Some(state) =
-            cx.connections.get_mut(confirmation.awaited.connection).filter(|it| !it.is_gone)
+            cx.connections.get_mut(confirmation.deferred.connection).filter(|it| !it.is_closed)
         {
             state.replies.out.extend_from_slice(&confirmation.replies);
         }
-        cx.conclude(&confirmation.awaited, |_, _| {});
+        cx.complete_deferred(&confirmation.deferred, |_, _| {});
     }
 
-    /// Counts a message that had no receiver on this core, and narrows the core's interest if that is due.
-    pub(super) fn note_miss(&mut self, cx: &mut Context) {
-        let listening = &mut self.listening;
-        listening.misses += 1;
-        let due = self.subscribers.iter().fold(MISSES_MIN, |sum, names| sum + names.len());
-        if listening.misses < due || listening.unconfirmed > 0 || cx.settings.smp == 1 {
+    /// Counts a message that had no receiver on this core, and narrows the core's message filter if that is due.
+    pub(super) fn record_unmatched(&mut self, cx: &mut Context) {
+        let listening = &mut self.filter_state;
+        listening.unmatched_count += 1;
+        let due =
+            self.subscribers.iter().fold(UNMATCHED_MESSAGES_MIN, |sum, names| sum + names.len());
+        if listening.unmatched_count < due || listening.unconfirmed > 0 || cx.settings.smp == 1 {
             return;
         }
-        listening.misses = 0;
+        listening.unmatched_count = 0;
         let mut needed = Interest::NONE;
         for kind in Kind::ALL {
             for name in self.subscribers[kind as usize].keys() {
@@ -79,13 +80,14 @@ impl PubSub {
             }
         }
         if needed != listening.announced {
-            (listening.known, listening.announced) = (needed.clone(), needed);
-            self.announce_interest(cx, Waiter::Nobody);
+            (listening.confirmed, listening.announced) = (needed.clone(), needed);
+            self.announce_filter(cx, Waiter::Detached);
         }
     }
 
-    fn announce_interest(&mut self, cx: &mut Context, waiter: Waiter) {
-        let batch = Request::Listen(CoreId(cx.settings.core), &self.listening.announced.0).into();
+    fn announce_filter(&mut self, cx: &mut Context, waiter: Waiter) {
+        let batch =
+            Request::SetFilter(CoreId(cx.settings.core), &self.filter_state.announced.0).into();
         self.submit_to_broker(cx, Audience::Node, batch, waiter);
     }
 }

@@ -15,7 +15,7 @@ mod subscriptions;
 mod waiter;
 
 pub(crate) use announcing::announce;
-pub(crate) use notifications::{each_letter, letters_of, text_of};
+pub(crate) use notifications::{event_letters, format_event_classes, parse_event_classes};
 pub(crate) use serving::BatchLimits;
 pub(crate) use state::PubSub;
 pub(crate) use subscriptions::{UNSUBSCRIBE, route_shard_channels};

@@ -1,22 +1,22 @@
 //! `PUBLISH`, `SPUBLISH` and `PUBSUB`: commands that the broker takes to other gateways.
 
-use sunstar_wire::pubsub::{Answer, Audience, BATCH_MAX, Batch, ToBroker};
+use sunstar_wire::pubsub::{Answer, Audience, BATCH_BYTES_MAX, Batch, ToBroker};
 
 use super::state::PubSub;
 use super::waiter::{Format, Waiter};
-use crate::connection::{Awaited, BURST_MAX, Connection, HeldMessage, SHORT_MAX};
+use crate::connection::{Connection, Deferred, HeldMessage, IN_FLIGHT_COMMANDS_MAX, SHORT_MAX};
 use crate::context::{Context, Output};
-use crate::node_wide::Inquiries;
+use crate::node_wide::Broadcasts;
 use crate::protocol::Verdict;
 
-/// The most bytes of commands that a core's clients may have with the broker. Beyond that, further commands wait.
-const SUBMITTED_MAX: usize = 8 << 20;
+/// The maximum bytes of a core's commands in flight at the broker. Beyond that, further commands wait.
+const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 
-/// What a submitted command costs besides its bytes, about.
+/// The approximate memory overhead of each submitted command, in bytes.
 const COMMAND_OVERHEAD: usize = 512;
 
 const TOO_OLD: &str = "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
-const TOO_OLD_FOR_LONG: &str =
+const LONG_MESSAGE_UNSUPPORTED: &str =
     "ERR a message above 1 MiB needs cluster version 4: finish the upgrade of all nodes";
 const NAMES_TOO_LONG: &str = "ERR the names of the channels exceed 6 MiB: use shorter or fewer";
 
@@ -29,21 +29,22 @@ impl PubSub {
         waiter: Waiter,
     ) {
         let size = batch.size() + COMMAND_OVERHEAD;
-        self.tickets += 1;
-        self.submitted.insert(self.tickets, (waiter, size));
+        self.last_ticket += 1;
+        self.submitted.insert(self.last_ticket, (waiter, size));
         self.submitted_bytes += size;
-        cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.tickets, audience, batch)));
+        cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_ticket, audience, batch)));
     }
 
-    /// Whether the broker has so much from this core that further commands have to wait.
-    pub(crate) const fn is_crowded(&self) -> bool {
-        self.submitted_bytes > SUBMITTED_MAX
+    /// Whether this core has so many bytes in flight at the broker that further commands must wait.
+    pub(crate) const fn is_congested(&self) -> bool {
+        self.submitted_bytes > IN_FLIGHT_BYTES_MAX
     }
 
-    /// Whether a message of this size may wait for the end of its burst while later commands join. It may not if their
-    /// keyspace events would overtake it, or if their replies would overtake it on its way to its own client.
-    pub(crate) fn may_hold(&self, state: &Connection, bytes: usize) -> bool {
-        let has_room = state.burst.messages.len() < BURST_MAX && !self.is_crowded();
+    /// Whether a `PUBLISH` of this size may be deferred while later pipelined commands start. It may not if their
+    /// keyspace events could overtake it, or if their replies could overtake it on the way to its own client.
+    pub(crate) fn may_defer(&self, state: &Connection, bytes: usize) -> bool {
+        let has_room =
+            state.burst.held_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
         let has_events = self.notifications.has(b'K') || self.notifications.has(b'E');
         state.burst.in_flight > 0
             && has_room
@@ -53,27 +54,28 @@ impl PubSub {
     }
 
     pub(crate) fn publish_held(&mut self, cx: &mut Context, message: HeldMessage) {
-        let HeldMessage { awaited, audience, batch } = message;
-        self.submit_to_broker(cx, audience, batch, Waiter::Command(awaited, Format::Receivers));
+        let HeldMessage { reply, audience, batch } = message;
+        self.submit_to_broker(cx, audience, batch, Waiter::Command(reply, Format::Count));
     }
 
-    /// Has every gateway of the cluster serve a batch, and waits for none.
+    /// Sends a batch to every gateway of the cluster, without waiting for responses.
     pub(crate) fn broadcast(&mut self, cx: &mut Context, batch: Batch) {
-        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Nobody);
+        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Detached);
     }
 
-    /// Has every gateway of the cluster serve a batch, before this node's cores get the inquiry that was just asked.
-    pub(crate) fn query_first(
+    /// Sends a batch to every gateway of the cluster, and delays the all-cores request that was just queued until they
+    /// respond.
+    pub(crate) fn query_cluster_first(
         &mut self,
         cx: &mut Context,
-        inquiries: &mut Inquiries,
+        inquiries: &mut Broadcasts,
         batch: Batch,
     ) {
-        let inquiry = inquiries.asked.pop_back().expect("the caller has asked");
-        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Inquiry(Box::new(inquiry)));
+        let inquiry = inquiries.unsent.pop_back().expect("the caller has asked");
+        self.submit_to_broker(cx, Audience::Cluster, batch, Waiter::Broadcast(Box::new(inquiry)));
     }
 
-    /// Asks all gateways of the cluster, or of this node for a cluster client, which asks every node and adds up.
+    /// Queries all gateways of the cluster, or only this node's for a cluster client, which sums up the nodes itself.
     pub(crate) fn query(
         &mut self,
         cx: &mut Context,
@@ -93,7 +95,7 @@ impl PubSub {
         batch: Batch,
     ) -> Verdict {
         let audience = if state.mode().forwards() { Audience::Cluster } else { Audience::Node };
-        let waiter = Waiter::Prefetch(state.begin_alone(cx.now));
+        let waiter = Waiter::Prefetch(state.begin_exclusive(cx.now));
         self.submit_to_broker(cx, audience, batch, waiter);
         Verdict::Wait
     }
@@ -107,49 +109,53 @@ impl PubSub {
         format: Format,
     ) -> Verdict {
         let long_bytes = batch.long_message().map_or(0, |(.., message)| message.len());
-        if batch.size() - long_bytes > BATCH_MAX {
+        if batch.size() - long_bytes > BATCH_BYTES_MAX {
             return state.fail(NAMES_TOO_LONG);
         }
-        if self.is_crowded() {
+        if self.is_congested() {
             return cx.postpone(state);
         }
-        let format = if long_bytes > 0 { Format::ReceiversOfLong } else { format };
-        let waiter = Waiter::Command(state.begin_alone(cx.now), format);
+        let format = if long_bytes > 0 { Format::LongMessageCount } else { format };
+        let waiter = Waiter::Command(state.begin_exclusive(cx.now), format);
         self.submit_to_broker(cx, audience, batch, waiter);
-        Verdict::Begun
+        Verdict::InFlight
     }
 
     pub(crate) fn complete(
         &mut self,
         cx: &mut Context,
-        inquiries: &mut Inquiries,
+        inquiries: &mut Broadcasts,
         ticket: u64,
         answers: Option<&[Answer]>,
     ) {
         let (waiter, size) = self.submitted.remove(&ticket).expect("an outcome comes once");
-        if self.is_crowded() {
+        if self.is_congested() {
             cx.release_postponed();
         }
         self.submitted_bytes -= size;
         match waiter {
-            Waiter::Command(awaited, format) => cx.conclude(&awaited, |_, writer| match answers {
-                Some(answers) => format.write(answers, writer),
-                None if matches!(format, Format::ReceiversOfLong) => writer.error(TOO_OLD_FOR_LONG),
-                None => writer.error(TOO_OLD),
-            }),
-            Waiter::Inquiry(mut inquiry) => {
-                inquiry.merged = answers.and_then(<[Answer]>::first).cloned();
-                inquiries.asked.push_back(*inquiry);
+            Waiter::Command(awaited, format) => {
+                cx.complete_deferred(&awaited, |_, writer| match answers {
+                    Some(answers) => format.write(answers, writer),
+                    None if matches!(format, Format::LongMessageCount) => {
+                        writer.error(LONG_MESSAGE_UNSUPPORTED)
+                    }
+                    None => writer.error(TOO_OLD),
+                })
             }
-            Waiter::Prefetch(Awaited { connection, place, .. }) => {
+            Waiter::Broadcast(mut inquiry) => {
+                inquiry.merged = answers.and_then(<[Answer]>::first).cloned();
+                inquiries.unsent.push_back(*inquiry);
+            }
+            Waiter::Prefetch(Deferred { connection, position, .. }) => {
                 let Some(state) = cx.connections.get_mut(connection) else { return };
                 let answer = answers.and_then(<[Answer]>::first).cloned().unwrap_or_default();
-                state.prefetch.get_or_insert_default().answer = Some(answer);
-                state.settle(place, true, |_| {});
-                cx.proceed(connection);
+                state.prefetch.get_or_insert_default().query_response = Some(answer);
+                state.complete(position, true, |_| {});
+                cx.resume(connection);
             }
-            Waiter::Subscription(confirmation) => self.confirm(cx, &confirmation),
-            Waiter::Nobody => {}
+            Waiter::Subscription(confirmation) => self.confirm_subscriptions(cx, &confirmation),
+            Waiter::Detached => {}
         }
     }
 }

@@ -6,34 +6,34 @@ use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{Answer, Kind, Request};
 
-use super::notifications::is_foreign_event;
+use super::notifications::is_other_node_event;
 use super::state::PubSub;
-use crate::context::{Context, CutReason, Output};
+use crate::context::{Context, DropReason, Output};
 use crate::node::Parameter;
 
-/// The bytes that the subscribers' copies of one batch of messages may always take, however small the node's memory.
-const COPIES_MIN: u64 = 32 << 20;
+/// The lower bound, in bytes, of the limit on subscribers' copies of one batch of messages.
+const FANOUT_BYTES_FLOOR: u64 = 32 << 20;
 
-/// The steps that matching any one pattern may take, even when others have spent the budget of their batch.
-pub(super) const STEPS_FREE: u64 = 4_096;
+/// The matching steps that every pattern is guaranteed, even if other patterns have spent the batch's budget.
+pub(super) const MATCH_STEPS_MIN: u64 = 4_096;
 
-const UNDECIDED: CutReason =
-    CutReason::Other("its pattern takes too long to compare with a channel: use a simpler one");
-pub(super) const LOST: CutReason = CutReason::Other("it may have missed Pub/Sub messages");
-pub(super) const NO_ROOM: CutReason =
-    CutReason::Other("the messages for this core's subscribers exceed a quarter of its memory");
+const PATTERN_TOO_SLOW: DropReason =
+    DropReason::Other("its pattern takes too long to compare with a channel: use a simpler one");
+pub(super) const LOST: DropReason = DropReason::Other("it may have missed Pub/Sub messages");
+pub(super) const NO_MEMORY: DropReason =
+    DropReason::Other("the messages for this core's subscribers exceed a quarter of its memory");
 
-/// What serving one batch of the broker's may still take.
+/// The memory and matching work that remain available for one batch from the broker.
 pub(crate) struct BatchLimits {
     /// The bytes that are left for the subscribers' copies of messages.
-    pub(super) room: u64,
+    pub(super) remaining_bytes: u64,
     /// The steps that are left for matching patterns.
     pub(super) budget: Budget,
 }
 
 impl BatchLimits {
     pub(crate) fn new(cx: &Context) -> Self {
-        Self { room: copies_max(cx), budget: Budget::default() }
+        Self { remaining_bytes: fanout_bytes_max(cx), budget: Budget::default() }
     }
 }
 
@@ -50,7 +50,7 @@ impl PubSub {
             Request::Publish(kind, channel, message) => {
                 answer.count = self.publish(cx, kind, channel, Ok(message), left);
                 if answer.count == 0 {
-                    self.note_miss(cx);
+                    self.record_unmatched(cx);
                 }
             }
             Request::Begin(id, kind, channel, length) => {
@@ -58,16 +58,16 @@ impl PubSub {
                 answer.count =
                     self.begin_message(cx, id, kind, channel, length, &mut left.budget).into();
             }
-            Request::Piece(id, offset, bytes) => {
-                answer.count = self.take_piece(cx, id, offset as usize, bytes, left);
+            Request::Chunk(id, offset, bytes) => {
+                answer.count = self.add_chunk(cx, id, offset as usize, bytes, left);
             }
-            Request::Count(kind, channel) => {
+            Request::CountSubscribers(kind, channel) => {
                 let count = self.subscribers[kind as usize].get(channel).map_or(0, BTreeSet::len);
                 answer.count = count.try_into().unwrap_or(u32::MAX);
             }
             Request::List(kind, pattern) => {
                 for name in self.subscribers[kind as usize].keys() {
-                    left.budget.top_up(STEPS_FREE.min(8 * (name.len() as u64 + 8)));
+                    left.budget.top_up(MATCH_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
                     match left.budget.matches(pattern, name) {
                         Some(true) => _ = answer.names.insert(name.clone()),
                         Some(false) => {}
@@ -76,27 +76,27 @@ impl PubSub {
                 }
             }
             Request::Configure(setting) => self.notifications = self.notifications.max(setting),
-            Request::Lost(age) => self.cut_subscribers_older_than(cx, age),
-            Request::Listen(..) => {}
-            Request::Clients(..) => unreachable!("it concerns no subscriber"),
+            Request::MessagesLost(age) => self.disconnect_older_than(cx, age),
+            Request::SetFilter(..) => {}
+            Request::Command(..) => unreachable!("it concerns no subscriber"),
         }
         answer
     }
 
-    /// Sends a message to this core's subscribers, and counts them. An `Err` in its place disconnects them instead.
+    /// Sends a message to this core's subscribers, and counts them. If `message` is an `Err`, disconnects them instead.
     pub(super) fn publish(
         &mut self,
         cx: &mut Context,
         kind: Kind,
         channel: &[u8],
-        message: Result<&[u8], CutReason>,
-        BatchLimits { room, budget }: &mut BatchLimits,
+        message: Result<&[u8], DropReason>,
+        BatchLimits { remaining_bytes, budget }: &mut BatchLimits,
     ) -> u32 {
-        let limit = cx.stats.parameters.amount(Parameter::PubSubHard);
+        let limit = cx.stats.parameters.get_u64(Parameter::PubSubHardLimit);
         let (subscribers, mut count) = (&self.subscribers, 0);
-        let may_be_event = self.notifications.spread && kind == Kind::Channel;
+        let may_be_event = self.notifications.to_all_nodes && kind == Kind::Channel;
         let is_foreign =
-            || may_be_event && message.is_ok_and(|it| is_foreign_event(&cx.view, channel, it));
+            || may_be_event && message.is_ok_and(|it| is_other_node_event(&cx.view, channel, it));
         let mut send = |connections: &BTreeSet<_>, parts: &[&[u8]]| {
             for &connection in connections {
                 let state = cx.connections.get_mut(connection).filter(|it| !it.is_closing);
@@ -104,26 +104,27 @@ impl PubSub {
                 if !state.mode().forwards() && is_foreign() {
                     continue;
                 }
-                let before = state.untaken();
+                let before = state.unread_bytes();
                 if state.replies.out.is_empty() {
-                    cx.outbox.touched.push(connection);
+                    cx.outbox.to_flush.push(connection);
                 }
-                let taken = message.and_then(|it| if *room > 0 { Ok(it) } else { Err(NO_ROOM) });
+                let taken = message
+                    .and_then(|it| if *remaining_bytes > 0 { Ok(it) } else { Err(NO_MEMORY) });
                 let taken = taken.and_then(|message| {
                     state.push_message(parts, message);
-                    if (1..state.untaken()).contains(&limit) {
-                        Err(CutReason::Untaken)
+                    if (1..state.unread_bytes()).contains(&limit) {
+                        Err(DropReason::OutputLimit)
                     } else {
                         Ok(())
                     }
                 });
                 // Redis also counts the subscribers that the message takes over their output limit.
-                count += u32::from(matches!(taken, Ok(()) | Err(CutReason::Untaken)));
+                count += u32::from(matches!(taken, Ok(()) | Err(DropReason::OutputLimit)));
                 if let Err(reason) = taken {
                     state.is_closing = true;
-                    cx.outbox.emit(Output::Cut { connection, reason });
+                    cx.outbox.emit(Output::Disconnect { connection, reason });
                 }
-                *room = room.saturating_sub(state.untaken() - before);
+                *remaining_bytes = remaining_bytes.saturating_sub(state.unread_bytes() - before);
             }
         };
         if let Some(connections) = subscribers[kind as usize].get(channel) {
@@ -134,7 +135,7 @@ impl PubSub {
         for (pattern, connections) in
             subscribers[Kind::Pattern as usize].iter().take_while(|_| kind == Kind::Channel)
         {
-            budget.top_up(STEPS_FREE);
+            budget.top_up(MATCH_STEPS_MIN);
             match budget.matches(pattern, channel) {
                 Some(true) => send(connections, &[b"pmessage", pattern, channel]),
                 Some(false) => {}
@@ -144,26 +145,26 @@ impl PubSub {
         for connection in undecided {
             if let Some(state) = cx.connections.get_mut(connection).filter(|it| !it.is_closing) {
                 state.is_closing = true;
-                cx.outbox.emit(Output::Cut { connection, reason: UNDECIDED });
+                cx.outbox.emit(Output::Disconnect { connection, reason: PATTERN_TOO_SLOW });
             }
         }
         count
     }
 
-    /// Disconnects subscribers that may have lost messages. A broken connection is the only sign that Redis clients know.
-    fn cut_subscribers_older_than(&mut self, cx: &mut Context, age: Micros) {
+    /// Disconnects subscribers that may have lost messages, because Redis clients have no other way to detect a loss.
+    fn disconnect_older_than(&mut self, cx: &mut Context, age: Micros) {
         for connection in self.clients() {
             if let Some(state) = cx.connections.get_mut(connection)
-                && state.subscriber.as_ref().is_some_and(|it| cx.now.since(it.since) >= age)
+                && state.subscriber.as_ref().is_some_and(|it| cx.now.since(it.subscribed_at) >= age)
             {
                 state.is_closing = true;
-                cx.outbox.emit(Output::Cut { connection, reason: LOST });
+                cx.outbox.emit(Output::Disconnect { connection, reason: LOST });
             }
         }
     }
 }
 
-/// The most bytes for copies of messages. The sockets have the same bound, but notice it only after all are made.
-pub(super) fn copies_max(cx: &Context) -> u64 {
-    (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(COPIES_MIN)
+/// Returns the byte limit for copies of messages. The sockets have the same limit, but check it only after the copying.
+pub(super) fn fanout_bytes_max(cx: &Context) -> u64 {
+    (cx.settings.memory / u64::from(cx.settings.smp) / 4).max(FANOUT_BYTES_FLOOR)
 }

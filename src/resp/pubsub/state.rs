@@ -1,4 +1,4 @@
-//! A core's subscribers, and what it has submitted to the broker.
+//! A core's subscribers, and its requests in flight at the broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,56 +6,58 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_wire::pubsub::{BatchId, Interest, Kind, Notifications};
 
 use super::waiter::Waiter;
-use crate::context::CutReason;
+use crate::context::DropReason;
 use crate::stats::PubSubCounts;
 
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
-    /// The subscribers of each name, by `Kind`. No set is empty, and each mirrors `Connection::subscriber`, but for
-    /// what was subscribed without a login: no published message may reach that.
+    /// The subscribers of each name, by `Kind`. No set is empty. This mirrors `Connection::subscriber`, except for
+    /// unauthenticated subscriptions, which must not receive published messages.
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
-    /// What was submitted to the broker, by ticket, with its size.
+    /// The requests in flight at the broker, by ticket, each with its size.
     pub(super) submitted: BTreeMap<u64, (Waiter, usize)>,
-    /// The size in bytes of all that is in `submitted`.
+    /// The total size of the requests in `submitted`.
     pub(super) submitted_bytes: usize,
-    /// The long messages of which pieces are still to come.
-    pub(super) arrivals: BTreeMap<BatchId, Arrival>,
-    /// How many tickets were given out, which numbers the next.
-    pub(super) tickets: u64,
+    pub(super) partials: BTreeMap<BatchId, Partial>,
+    pub(super) last_ticket: u64,
     pub(crate) notifications: Notifications,
-    pub(super) listening: Box<Listening>,
+    pub(super) filter_state: Box<FilterState>,
 }
 
-/// What the node's brokers know of this core's subscriptions.
+/// The filter of subscribed names that this core has announced to the node's brokers.
 #[derive(Debug)]
-pub(super) struct Listening {
-    /// The interest that the brokers were last sent. It covers every subscription.
+pub(super) struct FilterState {
+    /// The message filter that was last sent to the brokers. It covers every subscription.
     pub(super) announced: Interest,
-    /// The part of `announced` that every broker has, and that no announcement in flight takes away.
-    pub(super) known: Interest,
+    /// The subset of `announced` that every broker has acknowledged, and that no update in flight removes.
+    pub(super) confirmed: Interest,
     /// How many commands wait for an announcement. Meanwhile `announced` only grows.
     pub(super) unconfirmed: usize,
-    /// The messages without a receiver since the interest was last computed.
-    pub(super) misses: usize,
+    /// The number of messages without a local receiver since the filter was last computed.
+    pub(super) unmatched_count: usize,
 }
 
-impl Default for Listening {
+impl Default for FilterState {
     fn default() -> Self {
-        Self { announced: Interest::ALL, known: Interest::ALL, unconfirmed: 0, misses: 0 }
+        Self {
+            announced: Interest::ALL,
+            confirmed: Interest::ALL,
+            unconfirmed: 0,
+            unmatched_count: 0,
+        }
     }
 }
 
 /// A long message of which a part has arrived.
 #[derive(Debug)]
-pub(super) struct Arrival {
+pub(super) struct Partial {
     pub(super) kind: Kind,
     pub(super) channel: Vec<u8>,
     pub(super) length: usize,
     pub(super) received: usize,
     /// The message's bytes so far, or why its subscribers will be disconnected instead.
-    pub(super) bytes: Result<Vec<u8>, CutReason>,
-    /// When the message's latest piece arrived.
-    pub(super) heard_at: Time,
+    pub(super) bytes: Result<Vec<u8>, DropReason>,
+    pub(super) last_chunk_at: Time,
 }
 
 impl PubSub {

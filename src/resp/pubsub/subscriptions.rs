@@ -1,4 +1,4 @@
-//! The three kinds of `SUBSCRIBE` and `UNSUBSCRIBE`, and whatever else ends a subscription.
+//! Adds and removes subscriptions to channels, patterns and shard channels.
 
 use sunstar_base::{Slot, Time};
 use sunstar_commands::{Command, Id};
@@ -8,10 +8,10 @@ use sunstar_wire::resp::Writer;
 use super::state::PubSub;
 use crate::connection::{Connection, Subscriber};
 use crate::context::Context;
-use crate::protocol::{Unfit, Verdict};
+use crate::protocol::{KeyError, Verdict};
 
-/// What a subscription costs besides two copies of its name, about.
-const OVERHEAD: usize = 192;
+/// The approximate memory overhead of a subscription, besides two copies of its name.
+const SUBSCRIPTION_OVERHEAD: usize = 192;
 
 /// The commands, and the first words of their confirmations, by `Kind`.
 pub(super) const SUBSCRIBE: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"];
@@ -19,12 +19,18 @@ pub(super) const SUBSCRIBE: [&str; 3] = ["subscribe", "psubscribe", "ssubscribe"
 pub(crate) const UNSUBSCRIBE: [&str; 3] = ["unsubscribe", "punsubscribe", "sunsubscribe"];
 
 impl PubSub {
-    pub(super) fn add(&mut self, state: &mut Connection, kind: Kind, name: &[u8], since: Time) {
+    pub(super) fn add(
+        &mut self,
+        state: &mut Connection,
+        kind: Kind,
+        name: &[u8],
+        subscribed_at: Time,
+    ) {
         let own = state
             .subscriber
-            .get_or_insert_with(|| Box::new(Subscriber { since, ..Subscriber::default() }));
+            .get_or_insert_with(|| Box::new(Subscriber { subscribed_at, ..Subscriber::default() }));
         if own.names[kind as usize].insert(name.to_vec()) {
-            own.bytes += 2 * name.len() + OVERHEAD;
+            own.bytes += 2 * name.len() + SUBSCRIPTION_OVERHEAD;
         }
         if state.auth.login.is_some() {
             self.subscribers[kind as usize].entry(name.to_vec()).or_default().insert(state.id);
@@ -36,7 +42,7 @@ impl PubSub {
         if !own.names[kind as usize].remove(name) {
             return;
         }
-        own.bytes -= 2 * name.len() + OVERHEAD;
+        own.bytes -= 2 * name.len() + SUBSCRIPTION_OVERHEAD;
         state.subscriber.take_if(|own| own.bytes == 0);
         let all = &mut self.subscribers[kind as usize];
         if all.get_mut(name).is_some_and(|others| others.remove(&state.id) && others.is_empty()) {
@@ -44,7 +50,7 @@ impl PubSub {
         }
     }
 
-    /// Ends a connection's subscriptions without confirming it.
+    /// Removes all of a connection's subscriptions, without sending confirmations.
     pub(crate) fn remove_all(&mut self, state: &mut Connection) {
         for kind in Kind::ALL {
             state.names(kind).iter().for_each(|name| self.remove(state, kind, name));
@@ -54,7 +60,7 @@ impl PubSub {
     /// Unsubscribes cluster clients from the shard channels that have left this node. They then subscribe at the new one.
     pub(crate) fn release_shard_channels(&mut self, cx: &mut Context) {
         let all = self.subscribers[Kind::Shard as usize].iter();
-        let gone = all.filter(|(name, _)| !holds(cx, Slot::of_key(name)));
+        let gone = all.filter(|(name, _)| !has_local_replica(cx, Slot::of_key(name)));
         let gone: Vec<_> =
             gone.flat_map(|(name, ids)| ids.iter().map(|&id| (name.clone(), id))).collect();
         for (name, connection) in gone {
@@ -62,7 +68,7 @@ impl PubSub {
             let Some(state) = state else { continue };
             self.remove(state, Kind::Shard, &name);
             state.push(state.confirmation(UNSUBSCRIBE, Kind::Shard, Some(&name)));
-            cx.outbox.touched.push(connection);
+            cx.outbox.to_flush.push(connection);
         }
     }
 }
@@ -79,21 +85,21 @@ pub(crate) fn route_shard_channels<'a>(
     let mut slots = channels.map(Slot::of_key);
     let slot = slots.next().expect("the arity demands a channel");
     let error = if slots.any(|other| other != slot) {
-        Unfit::CrossSlot.text()
-    } else if holds(cx, slot) {
+        KeyError::CrossSlot.text()
+    } else if has_local_replica(cx, slot) {
         // Plain clients subscribe on any node, also outside the group.
         let group = Audience::Group(cx.view.group_of(slot));
         return Ok(if cx.listeners.has_plain() { Audience::Cluster } else { group });
-    } else if let Some((host, port)) = cx.view.elsewhere(slot, state.client.listener.index) {
+    } else if let Some((host, port)) = cx.view.redirect_address(slot, state.client.listener.index) {
         format!("MOVED {slot} {host}:{port}").into()
     } else {
         "CLUSTERDOWN Hash slot not served".into()
     };
-    Err(cx.reject(state, state.called().container(), &error))
+    Err(cx.reject(state, state.command().container(), &error))
 }
 
 /// Whether the map puts a replica of the slot's group on this node.
-fn holds(cx: &Context, slot: Slot) -> bool {
+fn has_local_replica(cx: &Context, slot: Slot) -> bool {
     cx.view.members(cx.view.group_of(slot)).contains(&cx.view.node)
 }
 

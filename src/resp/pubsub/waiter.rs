@@ -1,45 +1,45 @@
-//! What waits for the broker, and how its answers become a reply.
+//! The waiters for the broker's responses, and how those responses become replies.
 
 use sunstar_wire::pubsub::{Answer, Interest};
 use sunstar_wire::resp::Writer;
 
-use crate::connection::Awaited;
-use crate::node_wide::Inquiry;
+use crate::connection::Deferred;
+use crate::node_wide::Broadcast;
 use crate::protocol::WriteFields;
 
-const TOO_MANY: &str = "ERR a node has more than 8 MiB of matching names, or matching takes too long: use a \
+const TOO_MANY_NAMES: &str = "ERR a node has more than 8 MiB of matching names, or matching takes too long: use a \
                         narrower or simpler pattern, or INFO";
 
 const TOO_MANY_CLIENTS: &str =
     "ERR the lines of a node's clients exceed 8 MiB: add a filter, such as TYPE, USER or NAME";
 
-/// The command or inquiry that waits for the broker's answers.
+/// The party that waits for the broker's response.
 #[derive(Debug)]
 pub(crate) enum Waiter {
-    Command(Awaited, Format),
-    Inquiry(Box<Inquiry>),
+    Command(Deferred, Format),
+    Broadcast(Box<Broadcast>),
     /// A command that is executed again, and then finds the answer in its `Prefetch`.
-    Prefetch(Awaited),
+    Prefetch(Deferred),
     Subscription(Box<Confirmation>),
-    Nobody,
+    Detached,
 }
 
-/// The replies to a `SUBSCRIBE`, which wait until all brokers of the node have `interest`.
+/// The replies to a `SUBSCRIBE`, held until all brokers of the node have received the filter `awaited_filter`.
 #[derive(Debug)]
 pub(crate) struct Confirmation {
-    pub(super) awaited: Awaited,
+    pub(super) deferred: Deferred,
     pub(super) replies: Vec<u8>,
-    pub(super) interest: Interest,
+    pub(super) awaited_filter: Interest,
 }
 
 /// How the broker's answers become a reply.
 #[derive(Debug)]
 pub(crate) enum Format {
-    Receivers,
-    ReceiversOfLong,
+    Count,
+    LongMessageCount,
     Names,
     NumberOfNames,
-    SubscribersOf(Vec<Vec<u8>>),
+    SubscriberCounts(Vec<Vec<u8>>),
     /// The lines of `CLIENT LIST`. Each name in the answer is a client's ID in eight big-endian bytes, then its line.
     Clients,
     /// The reply to `CLIENT KILL address`: `+OK` if a client was found.
@@ -49,14 +49,14 @@ pub(crate) enum Format {
 impl Format {
     pub(crate) fn write(&self, answers: &[Answer], writer: &mut Writer<'_>) {
         match self {
-            Self::SubscribersOf(channels) => {
+            Self::SubscriberCounts(channels) => {
                 writer.array(2 * channels.len());
                 for (channel, answer) in channels.iter().zip(answers) {
                     writer.bulk(channel);
                     writer.integer(answer.count.into());
                 }
             }
-            Self::Receivers | Self::ReceiversOfLong => writer.integer(answers[0].count.into()),
+            Self::Count | Self::LongMessageCount => writer.integer(answers[0].count.into()),
             Self::Killed if answers[0].count == 0 => writer.error("ERR No such client"),
             Self::Killed => writer.ok(),
             Self::Clients if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
@@ -64,7 +64,7 @@ impl Format {
                 let lines = answers[0].names.iter().filter_map(|it| it.get(size_of::<u64>()..));
                 writer.verbatim_as(*b"txt", &lines.collect::<Vec<_>>().concat());
             }
-            _ if answers[0].is_partial => writer.error(TOO_MANY),
+            _ if answers[0].is_partial => writer.error(TOO_MANY_NAMES),
             Self::NumberOfNames => writer.amount(answers[0].names.len()),
             Self::Names => writer.texts(&answers[0].names),
         }

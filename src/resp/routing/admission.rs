@@ -1,21 +1,23 @@
-//! Asks the planner for a command's route and the burst for a place, and starts the route.
+//! Plans a command, checks that it may run beside the commands in flight, and starts its route.
 
 use sunstar_commands::Command;
 
-use super::atomic::Atomic;
-use super::divided::Divided;
+use super::atomic::AtomicJob;
+use super::divided::MultiSlotJob;
 use super::state::Router;
 use crate::blocking::block;
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
-use crate::plan::{Call, Line, Outline, Plan, Route, Situation, Traits, Validation, Work, plan};
+use crate::plan::{
+    Call, Plan, PlanContext, ReadValidation, Route, Summary, Traits, WaitAt, Work, plan,
+};
 use crate::protocol::{CROSS_SLOT, Verdict};
 
 impl Router {
-    /// Plans work, and lets it join its connection's burst. The caller then has to begin the work.
+    /// Plans work, and admits it to its connection's commands in flight. The caller must then begin the work.
     ///
     /// # Errors
-    /// [`Verdict::Wait`] if the work must wait for the next burst; [`Verdict::Rejected`] if `command` has got an error.
+    /// [`Verdict::Wait`] if the work must wait for those commands; [`Verdict::Rejected`] if `command` has got an error.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
     pub(crate) fn admit(
@@ -23,65 +25,65 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        work: Outline<'_>,
+        work: Summary<'_>,
     ) -> Result<Plan, Verdict> {
         if !state.mode().forwards()
             && !work.has(Traits::KEYLESS)
             && work.has_one_slot()
-            && let Some(moved) = work.slots.first().and_then(|&it| cx.moved(state, it, work.way()))
+            && let Some(moved) = work.slots.first().and_then(|&it| cx.moved(state, it, work.mode()))
         {
             return Err(cx.reject(state, command, &moved));
         }
         let plan = self.plan(cx, state, work);
         if plan.route == Route::CrossSlot {
-            return Err(self.refuse(cx, state, command, work));
+            return Err(self.reject_cross_slot(cx, state, command, work));
         }
         let plan = state.admit(plan, work.traits).ok_or(Verdict::Wait)?;
         if plan.reports_reads
             && let Some(tracking) = &mut state.tracking
         {
-            tracking.script.get_or_insert_default();
+            tracking.changed_during_script.get_or_insert_default();
         }
         Ok(plan)
     }
 
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(super) fn plan(&self, cx: &Context, state: &Connection, work: Outline<'_>) -> Plan {
-        let is_releasing = work.has(Traits::ANY_KEYS) && self.merger.is_releasing(work.slots);
-        plan(work, Situation { is_releasing, ..self.situation(cx, state) })
+    pub(super) fn plan(&self, cx: &Context, state: &Connection, work: Summary<'_>) -> Plan {
+        let is_releasing_locks = work.has(Traits::ANY_KEYS) && self.merger.is_releasing(work.slots);
+        plan(work, PlanContext { is_releasing_locks, ..self.plan_context(cx, state) })
     }
 
     #[inline]
-    pub(crate) fn situation<'a>(&self, cx: &'a Context, state: &Connection) -> Situation<'a> {
-        Situation {
+    pub(crate) fn plan_context<'a>(&self, cx: &'a Context, state: &Connection) -> PlanContext<'a> {
+        PlanContext {
             view: &cx.view,
-            has_one_owner: cx.has_one_owner,
+            is_single_group: cx.is_single_group,
             outages: &cx.outages,
             rules: cx.rules,
             policy: self.policy,
             mode: state.mode(),
-            call_max: cx.calls.core.call_max(),
-            company: state.burst.company(),
+            call_bytes_max: cx.calls.core.call_max(),
+            routing: state.burst.routing(),
             is_caching: state.tracking.is_some(),
-            wants_reads: state.tracking.as_ref().is_some_and(|it| it.wants_reads()),
-            knows_across: self.coordination.knows_across.get(),
-            is_releasing: false,
+            wants_read_keys: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
+            supports_multi_slot: self.coordination.supports_multi_slot.get(),
+            is_releasing_locks: false,
         }
     }
 
     #[cold]
-    fn refuse(
+    fn reject_cross_slot(
         &self,
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        work: Outline<'_>,
+        work: Summary<'_>,
     ) -> Verdict {
-        // Libraries hide the reply, and expect Redis' words, so the remedy goes to the log.
+        // Log the remedy instead of replying with it, because libraries hide the reply and expect Redis' exact text.
         if state.mode().forwards()
-            && !cx.view.is_one_group(work.slots)
-            && !self.has_warned.replace(true)
+            && !cx.view.are_in_one_group(work.slots)
+            && !self.has_warned_crossslot.replace(true)
         {
             tracing::warn!(
                 "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
@@ -99,7 +101,7 @@ impl Router {
         command: &'static Command,
         work: Work,
     ) -> Verdict {
-        match self.admit(cx, state, command, work.outline()) {
+        match self.admit(cx, state, command, work.summary()) {
             Ok(plan) => self.begin(cx, state, command, Shape::Reply, plan, work),
             Err(verdict) => verdict,
         }
@@ -108,7 +110,7 @@ impl Router {
     /// Begins work that was admitted. Its outcome becomes a reply of this `shape`.
     ///
     /// # Panics
-    /// If the route needs no call, or needs the command itself, as a wait at the gateway, a census and a survey do.
+    /// If the route needs no call, or needs the command itself, as waits at the gateway and keyspace scans do.
     pub(crate) fn begin(
         &mut self,
         cx: &mut Context,
@@ -121,38 +123,38 @@ impl Router {
         let (slot, shared) = (work.slots[0], &self.coordination);
         match plan.route {
             Route::OneGroup(Call::Plain) => {
-                let ticket = cx.submit_call(slot, work.whole(), work.reads());
-                cx.begin_plain(state, command, plan, shape, ticket)
+                let ticket = cx.submit_call(slot, work.to_call(), work.reads());
+                cx.begin_plain_call(state, command, plan, shape, ticket)
             }
             Route::LockedBatch => {
-                let pending = state.begin_call(command, plan.reach, shape, cx.now);
-                state.enqueue(pending, true, slot, None, |calls| work.whole().write_to(calls))
+                let pending = state.begin_call(command, plan.access, shape, cx.now);
+                state.enqueue(pending, true, slot, None, |calls| work.to_call().write_to(calls))
             }
-            Route::OneGroup(Call::Across { .. }) | Route::Split => {
-                let mut steps = cx.steps(state.mode(), 0);
-                let job = Divided::begin(shared.clone(), plan, shape, work, &mut steps);
-                self.send_requests(cx, state, command, plan.footprint(), job, steps.requests)
+            Route::OneGroup(Call::MultiSlot { .. }) | Route::Split => {
+                let mut steps = cx.new_steps(state.mode(), 0);
+                let job = MultiSlotJob::begin(shared.clone(), plan, shape, work, &mut steps);
+                self.send_requests(cx, state, command, plan.effective_access(), job, steps.requests)
             }
             Route::OneGroup(Call::Tentative { .. })
-            | Route::ValidatedRead(Validation::Stamps)
+            | Route::ValidatedRead(ReadValidation::KeysUnchanged)
             | Route::Commit => {
-                let mut steps = cx.steps(state.mode(), 0);
-                let job = Atomic::begin(shared.clone(), plan, shape, work, &mut steps);
+                let mut steps = cx.new_steps(state.mode(), 0);
+                let job = AtomicJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 let requests = steps.requests;
                 let verdict =
-                    self.send_requests(cx, state, command, plan.footprint(), job, requests);
+                    self.send_requests(cx, state, command, plan.effective_access(), job, requests);
                 if plan.is_pipelined() {
-                    state.burst.note_merged(plan.sharing);
+                    state.burst.mark_shared_commit(plan.sharing);
                 }
                 verdict
             }
-            Route::Wait(Line::OneGroup { may_part }) => {
-                block(cx, state, command, slot, may_part, &work.whole())
+            Route::Wait(WaitAt::OneGroup { may_split }) => {
+                block(cx, state, command, slot, may_split, &work.to_call())
             }
             Route::Local
             | Route::CrossSlot
             | Route::ValidatedRead(_)
-            | Route::Wait(Line::Gateway) => {
+            | Route::Wait(WaitAt::Gateway) => {
                 unreachable!("{command:?} cannot begin as work: {plan:?}")
             }
         }

@@ -1,4 +1,4 @@
-//! Work on any keys that happens at one moment. It begins on its planned route, and falls back to a commit.
+//! Atomic execution of a command or transaction on any keys. It begins on its planned route, and falls back to a commit.
 //!
 //! ```text
 //! tentative call ── a key is elsewhere ───────────┐
@@ -12,43 +12,43 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_client::Rejection;
 use sunstar_txn::coordinator::Method;
-use sunstar_txn::{Answer, READS, ReadKeys, Step as Kind};
+use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 
-use super::commit::{Commit, Coordination, Whose};
-use super::stamped_read::{ReadEnd, StampedRead};
+use super::commit::{Clients, Commit, Coordination};
+use super::stamped_read::{ReadOutcome, StampedRead};
 use super::state::MultiStep;
 use crate::connection::{Connection, Shape};
 use crate::plan::{
-    Call, ENVELOPE_BYTES, ExecReply, Merged, Plan, Route, Sharing, Step, Steps, Traits, Work,
-    is_one_slot, named_head_of,
+    Call, ENVELOPE_BYTES, ExecReply, MergeInfo, Plan, Route, Sharing, Step, Steps, Traits, Work,
+    hash_prefix_of, is_one_slot,
 };
-use crate::protocol::{Answered, Failure, Refusal, Rope, UNANSWERED, UNREADABLE};
+use crate::protocol::{CallResult, Failure, Refusal, Rope, UNANSWERED, UNREADABLE};
 
-/// A command or a transaction that is in flight as a tentative call, a stamped read or a commit.
+/// An atomic command or transaction in flight: as an optimistic single-group call, a two-round read, or a commit.
 #[derive(Debug)]
-pub(super) struct Atomic {
+pub(super) struct AtomicJob {
     shared: Rc<Coordination>,
     plan: Plan,
     shape: Shape,
     work: Work,
     phase: Phase,
     /// The work's outcome, from when it is known until it becomes the reply.
-    outcome: Option<Answered>,
-    /// The reply of a stamped read, which stands for the outcome.
+    outcome: Option<CallResult>,
+    /// The reply of a two-round read, used instead of `outcome`.
     reply: Option<ExecReply>,
-    /// The tentative call has needed another group, and has held up the later commands of its chain.
-    has_strayed: bool,
+    /// The optimistic single-group call needed another group, and has delayed the commands pipelined after it.
+    was_misrouted: bool,
 }
 
 #[derive(Debug)]
 enum Phase {
     Tentative,
     Reading(Box<StampedRead>),
-    Sharing,
+    SharedCommit,
     Committing(Box<Commit>),
 }
 
-impl Atomic {
+impl AtomicJob {
     pub(super) fn begin(
         shared: Rc<Coordination>,
         plan: Plan,
@@ -56,7 +56,7 @@ impl Atomic {
         work: Work,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut atomic = Self::sent(shared, plan, shape, work);
+        let mut atomic = Self::already_sent(shared, plan, shape, work);
         match plan.route {
             Route::OneGroup(_) => atomic.send_tentative(steps),
             Route::ValidatedRead(_) if let Some(read) = StampedRead::begin(&atomic.work, steps) => {
@@ -67,77 +67,85 @@ impl Atomic {
         atomic
     }
 
-    /// Work whose tentative call is in flight already.
-    pub(super) const fn sent(
+    /// Creates a job whose optimistic single-group call is already in flight.
+    pub(super) const fn already_sent(
         shared: Rc<Coordination>,
         plan: Plan,
         shape: Shape,
         work: Work,
     ) -> Self {
-        let (phase, has_strayed) = (Phase::Tentative, false);
-        Self { shared, plan, shape, work, phase, outcome: None, reply: None, has_strayed }
+        let (phase, was_misrouted) = (Phase::Tentative, false);
+        Self { shared, plan, shape, work, phase, outcome: None, reply: None, was_misrouted }
     }
 
     /// The work's outcome, from when it is known until `finish` makes the reply of it.
-    pub(super) const fn outcome(&self) -> Option<&Answered> {
+    pub(super) const fn outcome(&self) -> Option<&CallResult> {
         self.outcome.as_ref()
     }
 
     /// The prefix of the work's call, which asks for the keys that scripts have read if the plan wants them.
-    fn head(&self) -> Vec<u8> {
-        call_of(self.plan.reports_reads.then_some(READS))
+    fn call_prefix(&self) -> Vec<u8> {
+        call_of(self.plan.reports_reads.then_some(TRACK_READS_PREFIX))
     }
 
     fn send_tentative(&self, steps: &mut Steps<'_>) {
         let work = &self.work;
-        // A call that is staged cannot be sent again with the sources, so it brings them.
-        let is_staged = work.size() + ENVELOPE_BYTES > steps.call_max;
+        // A call that is sent in chunks cannot be resent with its script sources, so it includes them at once.
+        let is_staged = work.size() + ENVELOPE_BYTES > steps.call_bytes_max;
         let lent = if is_staged { Vec::new() } else { work.sources.distinct() };
-        let sources = if lent.is_empty() { work.sources.head() } else { named_head_of(&lent) };
-        let mut head = [sources, Kind::Local.head(), self.head()].concat();
+        let sources = if lent.is_empty() { work.sources.prefix() } else { hash_prefix_of(&lent) };
+        let mut head = [sources, Kind::Local.head(), self.call_prefix()].concat();
         let is_across = work.has(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
-        steps.send(Step { slot: work.slots[0], part: 0 }, work.behind(head), work.reads());
-        steps.last_request().expect("sent just now").lent = lent;
+        steps.send(Step { slot: work.slots[0], tag: 0 }, work.call_with_prefix(head), work.reads());
+        steps.last_request().expect("sent just now").sources = lent;
     }
 
     fn commit(&mut self, sharing: Sharing, steps: &mut Steps<'_>) {
-        let (call, work) = (self.work.behind(self.head()), &mut self.work);
-        let is_delegated = sharing == Sharing::Delegated;
-        let method = if is_delegated { Method::Delegated } else { work.method(steps.rules) };
+        let (call, work) = (self.work.call_with_prefix(self.call_prefix()), &mut self.work);
+        let is_delegated = sharing == Sharing::ScriptInGroup;
+        let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
         let primary = work.primary;
-        if sharing != Sharing::Nobody {
+        if sharing != Sharing::Never {
             let (slots, sources) = (work.slots.clone(), work.sources.clone());
             let has_records = primary.is_some() || !work.watched.is_empty();
             let is_pipelined = self.plan.is_pipelined();
-            steps
-                .merge(call, Merged { slots, sources, method, has_records, primary, is_pipelined });
-            self.phase = Phase::Sharing;
+            steps.merge(
+                call,
+                MergeInfo { slots, sources, method, has_records, primary, is_pipelined },
+            );
+            self.phase = Phase::SharedCommit;
             return;
         }
         work.calls = Rope::default();
-        // The whole keyspace is prepared in runs of slots, which only a primary slot asks for.
+        // A command on the whole keyspace needs a primary slot, because slot ranges are prepared only through the primary.
         let is_wide = work.has(Traits::KEYSPACE);
-        let primary = primary.or(is_wide.then(|| self.shared.most_contested(&work.slots)));
-        let (call, how) =
-            ((work.sources.head(), call), (method, work.woken.map_or(Whose::One, Whose::Woken)));
+        let primary = primary.or(is_wide.then(|| self.shared.most_contested_slot(&work.slots)));
+        let (call, how) = (
+            (work.sources.prefix(), call),
+            (method, work.waiting_since.map_or(Clients::OneClient, Clients::WokenClient)),
+        );
         let commit = Commit::begin(self.shared.clone(), call, (&work.slots, primary), how, steps);
         self.phase = Phase::Committing(Box::new(commit));
     }
 
-    fn take_tentative(&mut self, outcome: Answered, steps: &mut Steps<'_>) -> Option<Answered> {
+    fn handle_tentative(
+        &mut self,
+        outcome: CallResult,
+        steps: &mut Steps<'_>,
+    ) -> Option<CallResult> {
         match outcome.as_ref().map(|bytes| (bytes, Answer::read(bytes))) {
             Ok((bytes, Some(Answer::Committed(_, reply)))) => return Some(Ok(bytes.share(reply))),
-            Ok((_, Some(Answer::Foreign))) => self.has_strayed = steps.is_followed,
+            Ok((_, Some(Answer::Foreign))) => self.was_misrouted = steps.has_later_command,
             Ok(_) => return Some(Err(UNREADABLE)),
-            // The group has not taken up the cluster's version yet. A commit waits until it has.
+            // The group has not adopted the cluster version yet. Fall back to a commit, which waits until it has.
             Err(failure) if failure.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
-        // No write shares a burst with a read of unnamed slots, so only a write can be overtaken.
+        // Only a write can be overtaken here, because no write is ever in flight together with a read of undeclared slots.
         let is_in_order = self.work.reads()
             || self.plan.is_exclusive
-            || self.plan.route == Route::OneGroup(Call::Tentative { stops_chain: true });
+            || self.plan.route == Route::OneGroup(Call::Tentative { blocks_pipeline: true });
         if !is_in_order && !steps.make_exclusive() {
             return Some(Err(Refusal::Overtaken.into()));
         }
@@ -145,13 +153,14 @@ impl Atomic {
         None
     }
 
-    fn end_read(&mut self, ending: ReadEnd, steps: &mut Steps<'_>) -> Option<Answered> {
+    fn end_read(&mut self, ending: ReadOutcome, steps: &mut Steps<'_>) -> Option<CallResult> {
         match ending {
-            ReadEnd::GivenUp => self.commit(self.plan.sharing, steps),
-            ReadEnd::Replied(Err(failure)) => return Some(Err(failure)),
-            ReadEnd::Replied(Ok(reply)) => {
-                self.shared.count(|it| it.reads += 1);
-                // A wait looks at the outcome of its try, which is short. Other replies may be too long to be copied.
+            ReadOutcome::NeedsCommit => self.commit(self.plan.sharing, steps),
+            ReadOutcome::Replied(Err(failure)) => return Some(Err(failure)),
+            ReadOutcome::Replied(Ok(reply)) => {
+                self.shared.update_totals(|it| it.reads += 1);
+                // A blocking command inspects its attempt's outcome, so copy that short reply. Other replies may be too
+                // long to copy.
                 if self.work.has(Traits::TRY) {
                     return Some(Ok(reply.with_flat(<[u8]>::to_vec).into()));
                 }
@@ -162,7 +171,7 @@ impl Atomic {
     }
 
     /// Takes the keys that scripts have read off the end of the reply, and passes them to the connection's tracking.
-    fn take_reads(&mut self, state: &mut Connection) {
+    fn extract_read_keys(&mut self, state: &mut Connection) {
         let whole = self.outcome.clone().and_then(Result::ok);
         let mut keys = Some(Vec::new());
         if let Some((bytes, (reply, read))) =
@@ -176,28 +185,30 @@ impl Atomic {
     }
 }
 
-impl MultiStep for Atomic {
+impl MultiStep for AtomicJob {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         let outcome = match &mut self.phase {
-            Phase::Tentative => self.take_tentative(outcome, steps),
+            Phase::Tentative => self.handle_tentative(outcome, steps),
             Phase::Reading(read) => {
                 let ending = read.advance(&self.work, step, outcome, steps);
                 ending.and_then(|ending| self.end_read(ending, steps))
             }
-            Phase::Sharing if matches!(outcome, Err(Failure::Refused(Refusal::Unshared))) => {
-                self.commit(Sharing::Nobody, steps);
+            Phase::SharedCommit
+                if matches!(outcome, Err(Failure::Refused(Refusal::BatchFailed))) =>
+            {
+                self.commit(Sharing::Never, steps);
                 None
             }
-            Phase::Sharing => Some(outcome),
-            Phase::Committing(commit) => commit.take(step.slot, outcome, steps),
+            Phase::SharedCommit => Some(outcome),
+            Phase::Committing(commit) => commit.handle_outcome(step.slot, outcome, steps),
         };
         match outcome {
-            // A read is never uncertain.
+            // A read has no effect, so its failure is never reported as an unknown outcome.
             Some(Err(failure)) if self.work.reads() && failure == UNANSWERED => {
                 self.outcome = Some(Err(Failure::Rejected(Rejection::TimedOut)));
             }
@@ -224,14 +235,14 @@ impl MultiStep for Atomic {
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        if self.work.has(Traits::TRY) && !state.ends_wait(self.outcome.as_ref()) {
+        if self.work.has(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
             return None;
         }
         if self.plan.reports_reads {
-            self.take_reads(state);
+            self.extract_read_keys(state);
         }
-        if self.has_strayed && self.work.has(Traits::ANY_KEYS) {
-            state.burst.note_scattered();
+        if self.was_misrouted && self.work.has(Traits::ANY_KEYS) {
+            state.burst.mark_multi_group();
         }
         self.reply.take().or_else(|| Some(state.reply_to(self.shape, self.outcome.take()?)))
     }

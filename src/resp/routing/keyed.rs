@@ -9,12 +9,12 @@ use sunstar_commands::{Command, Flags};
 use super::state::Router;
 use super::waiting::BlockingCommand;
 use crate::connection::{Connection, Shape};
-use crate::context::{Context, rope_of, write_head};
-use crate::plan::{Call, Line, Outline, Plan, Route, Traits, Work};
-use crate::protocol::{Args, Unfit, Verdict, keys};
+use crate::context::{Context, build_call, write_call_prefix};
+use crate::plan::{Call, Plan, Route, Summary, Traits, WaitAt, Work};
+use crate::protocol::{Args, KeyError, Verdict, keys};
 
 /// The bytes that the prefix for `CLIENT NO-TOUCH` adds to a read's call.
-const UNTOUCHED_BYTES: usize = size_of::<u32>() + UNTOUCHED.len();
+const NO_TOUCH_BYTES: usize = size_of::<u32>() + UNTOUCHED.len();
 
 /// The key that a command is routed by, and the key's slot.
 #[derive(Clone, Copy)]
@@ -25,14 +25,14 @@ struct RoutingKey<'a> {
 
 impl Router {
     /// Plans a command on keys, and begins it unless it must wait or is redirected. `called` may be a subcommand.
-    pub(crate) fn keyed(
+    pub(crate) fn run_keyed(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         called: &'static Command,
         args: Args<'_>,
     ) -> Verdict {
-        let mut traits = Traits::of(called, args);
+        let mut traits = Traits::from_command(called, args);
         let (key, slot) = match keys::slot_of_command(called, args) {
             Ok(Some(found)) => found,
             // The command's count of keys is invalid. Any group can answer with the right error.
@@ -41,33 +41,33 @@ impl Router {
                 traits |= Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
                 (args.at(0), Slot::of_key(args.at(0)))
             }
-            Err(Unfit::CrossSlot) => return self.keyed_work(cx, state, called, args, None),
+            Err(KeyError::CrossSlot) => return self.run_buffered(cx, state, called, args, None),
             Err(unfit) => return cx.reject(state, called, &unfit.text()),
         };
         let (mut size, mut is_untouched) = (args.size(), false);
-        if called.reads() {
+        if called.is_read() {
             is_untouched = state.modes.no_touch && cx.rules.has_untouched_reads();
-            size += usize::from(is_untouched) * UNTOUCHED_BYTES;
-            traits |= Traits::DIRECT.when(is_untouched)
-                | Traits::UNLOGGED.when(is_untouched || !may_log(cx, state, args));
+            size += usize::from(is_untouched) * NO_TOUCH_BYTES;
+            traits |= Traits::DIRECT.only_if(is_untouched)
+                | Traits::UNLOGGED.only_if(is_untouched || !may_log_read(cx, state, args));
         }
-        let plan = match self.admit(cx, state, called, Outline { slots: &[slot], traits, size }) {
+        let plan = match self.admit(cx, state, called, Summary { slots: &[slot], traits, size }) {
             Ok(plan) => plan,
             Err(verdict) => return verdict,
         };
         let scope = state.mode().scope_of(called, state.modes.database);
         match plan.route {
             Route::OneGroup(Call::Plain) if is_untouched => {
-                read_untouched(cx, state, called, args, plan, slot, scope)
+                send_no_touch_read(cx, state, called, args, plan, slot, scope)
             }
             Route::OneGroup(Call::Plain) => {
                 send(cx, state, called, args, plan, scope, RoutingKey { key, slot })
             }
             Route::LockedBatch => {
-                write_head(scope, called, &mut cx.calls.buffer);
+                write_call_prefix(scope, called, &mut cx.calls.buffer);
                 enqueue(cx, state, called, args, plan, traits, RoutingKey { key, slot })
             }
-            _ => self.keyed_work(cx, state, called, args, Some(plan)),
+            _ => self.run_buffered(cx, state, called, args, Some(plan)),
         }
     }
 
@@ -78,14 +78,14 @@ impl Router {
         state: &mut Connection,
         args: Args<'_>,
     ) -> Verdict {
-        let (called, command) = (state.called(), state.called().container());
+        let (called, command) = (state.command(), state.command().container());
         let (key, slot) = match keys::slot_of(std::iter::once(args.at(2))) {
             Ok(found) => found.expect("there is one"),
             Err(unfit) => return cx.reject(state, command, &unfit.text()),
         };
-        let traits = Traits::of(called, args) | Traits::DIRECT | Traits::UNLOGGED;
+        let traits = Traits::from_command(called, args) | Traits::DIRECT | Traits::UNLOGGED;
         let scope = Scope::of(state.modes.database);
-        match self.admit(cx, state, command, Outline { slots: &[slot], traits, size: args.size() })
+        match self.admit(cx, state, command, Summary { slots: &[slot], traits, size: args.size() })
         {
             Ok(plan) => send(cx, state, command, args, plan, scope, RoutingKey { key, slot }),
             Err(verdict) => verdict,
@@ -94,7 +94,7 @@ impl Router {
 
     /// Begins a command that needs a buffer of its own. `admitted`: its plan, if it has one already.
     #[inline(never)]
-    fn keyed_work(
+    fn run_buffered(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -103,15 +103,15 @@ impl Router {
         admitted: Option<Plan>,
     ) -> Verdict {
         let slots: Vec<_> = keys::of(called, args).map(Slot::of_key).collect();
-        let traits = Traits::of(called, args)
-            | Traits::across(called, args, &slots)
-            | Traits::RESUMED.when(state.prefetch.is_some());
+        let traits = Traits::from_command(called, args)
+            | Traits::from_slots(called, args, &slots)
+            | Traits::RESUMED.only_if(state.prefetch.is_some());
         let mut head = Vec::new();
-        write_head(Scope::of(state.modes.database), called, &mut head);
-        let work = Work::command(rope_of(head, args.within(1)), slots, traits);
-        match admitted.map_or_else(|| self.admit(cx, state, called, work.outline()), Ok) {
-            Ok(Plan { route: Route::Wait(Line::Gateway), .. }) => {
-                self.advance_wait(cx, state, &BlockingCommand::of(state, called, args))
+        write_call_prefix(Scope::of(state.modes.database), called, &mut head);
+        let work = Work::command(build_call(head, args.skip(1)), slots, traits);
+        match admitted.map_or_else(|| self.admit(cx, state, called, work.summary()), Ok) {
+            Ok(Plan { route: Route::Wait(WaitAt::Gateway), .. }) => {
+                self.advance_wait(cx, state, &BlockingCommand::parse(state, called, args))
             }
             Ok(plan) => self.begin(cx, state, called, Shape::Reply, plan, work),
             Err(verdict) => verdict,
@@ -131,15 +131,15 @@ fn send(
     scope: Scope,
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
-    match cx.submit_keyed(command, plan.reach, scope, key, slot, args) {
-        Ok((ticket, shape)) => cx.begin_plain(state, command, plan, shape, Ok(ticket)),
+    match cx.submit_keyed(command, plan.access, scope, key, slot, args) {
+        Ok((ticket, shape)) => cx.begin_plain_call(state, command, plan, shape, Ok(ticket)),
         Err(error) => cx.reject(state, command, &error),
     }
 }
 
 /// Puts a read in flight that does not count as a use of its keys.
 #[cold]
-fn read_untouched(
+fn send_no_touch_read(
     cx: &mut Context,
     state: &mut Connection,
     called: &'static Command,
@@ -149,14 +149,14 @@ fn read_untouched(
     scope: Scope,
 ) -> Verdict {
     let mut head = Vec::new();
-    write_head(scope, called, &mut head);
-    // An exclusive plain call is staged, and so runs in the log, where the `NO-TOUCH` prefix is unknown.
+    write_call_prefix(scope, called, &mut head);
+    // An exclusive plain call is sent in chunks, and so runs in the log, where the `NO-TOUCH` prefix is unknown.
     cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
-    let ticket = cx.submit_buffer(slot, args.within(1), plan.reach.way);
-    cx.begin_plain(state, called, plan, Shape::Reply, ticket)
+    let ticket = cx.submit_buffer(slot, args.skip(1), plan.access.mode);
+    cx.begin_plain_call(state, called, plan, Shape::Reply, ticket)
 }
 
-/// Queues a keyed command for the sequencer. Its head is in the submitter's buffer.
+/// Adds a keyed command to its connection's locked batch. The call's head is in `calls.buffer`.
 #[inline(never)]
 fn enqueue(
     cx: &Context,
@@ -168,18 +168,18 @@ fn enqueue(
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
     let has_one_key = keys::of(called, args).nth(1).is_none() && !called.has(Flags::KEY_PATTERNS);
-    let pending = state.begin_call(called, plan.reach, Shape::Reply, cx.now);
+    let pending = state.begin_call(called, plan.access, Shape::Reply, cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue(pending, may_log, slot, has_one_key.then_some(key), |calls| {
         calls.extend_from_slice(&cx.calls.buffer);
-        args.from(1).for_each(|it| push_argument(calls, it));
+        args.iter_from(1).for_each(|it| push_argument(calls, it));
     })
 }
 
 /// Whether the connection's state and the command's size let a read travel in the log.
 #[inline]
-fn may_log(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
-    // No fallback could repeat a long command.
+fn may_log_read(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
+    // A long command could not be retried if the log rejected it.
     !args.is_long()
         && !state.burst.logged_reads.has_large_replies
         // A caching client's own earlier write would invalidate what it has just read.

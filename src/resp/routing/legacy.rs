@@ -1,32 +1,32 @@
 //! At cluster version 4, a flush is first tried atomically. If it is too large (`commit/legacy.rs`), it goes slot by slot.
 
-use super::atomic::Atomic;
+use super::atomic::AtomicJob;
 use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
-use crate::protocol::{Answered, Failure, Refusal};
+use crate::protocol::{CallResult, Failure, Refusal};
 
 #[derive(Debug)]
-pub(super) struct Flushing<J> {
+pub(super) struct LegacyFlush<J> {
     /// The atomic flush; `None` once it was refused and has released its locks.
-    atomic: Option<Atomic>,
+    atomic: Option<AtomicJob>,
     stepwise: J,
     /// The first steps of the flush that goes slot by slot.
     requests: Vec<Request>,
 }
 
-impl<J> Flushing<J> {
+impl<J> LegacyFlush<J> {
     /// `stepwise` flushes slot by slot, and `requests` are its first steps.
-    pub(super) const fn new(atomic: Atomic, stepwise: J, requests: Vec<Request>) -> Self {
+    pub(super) const fn new(atomic: AtomicJob, stepwise: J, requests: Vec<Request>) -> Self {
         Self { atomic: Some(atomic), stepwise, requests }
     }
 }
 
-impl<J: MultiStep> MultiStep for Flushing<J> {
+impl<J: MultiStep> MultiStep for LegacyFlush<J> {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         let Some(atomic) = &mut self.atomic else {
@@ -43,7 +43,7 @@ impl<J: MultiStep> MultiStep for Flushing<J> {
     }
 
     fn check_invariants(&self) {
-        self.atomic.iter().for_each(Atomic::check_invariants);
+        self.atomic.iter().for_each(AtomicJob::check_invariants);
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
@@ -64,6 +64,6 @@ impl<J: MultiStep> MultiStep for Flushing<J> {
     }
 }
 
-fn is_too_large(atomic: &Atomic) -> bool {
+fn is_too_large(atomic: &AtomicJob) -> bool {
     matches!(atomic.outcome(), Some(Err(Failure::Refused(Refusal::TooLargeToCommit))))
 }

@@ -33,9 +33,9 @@ mod state;
 mod survey;
 mod waiting;
 
-pub(crate) use keyspace::keyspace_head;
-pub(crate) use read_ahead::{ReadAhead, WITHIN_SLOT, Window};
+pub(crate) use keyspace::keyspace_prefix;
+pub(crate) use read_ahead::{NO_PREFETCH, ReadAhead, Window};
 pub(crate) use registry::{READ, WRITE};
 pub(crate) use scripts::ScriptCall;
 pub(crate) use state::{MultiStep, Router};
-pub(crate) use waiting::{BlockingCommand, end_wait_across, note_watcher};
+pub(crate) use waiting::{BlockingCommand, end_cross_group_wait, handle_watcher_outcome};

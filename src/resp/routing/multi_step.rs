@@ -4,31 +4,31 @@
 //! command ──▶ MultiStep ──steps──▶ client core ──outcomes──▶ MultiStep ──steps──▶ … ──▶ one reply, in its place
 //! ```
 //!
-//! A multi-step command goes on although its client has left: what was begun is executed.
+//! A multi-step command runs to completion even if its client disconnects.
 
 use sunstar_base::{Micros, Time};
 use sunstar_commands::Command;
 
-use super::state::{InFlight, MultiStep, Router};
-use crate::connection::{Connection, Pending, Popped, Shape};
+use super::state::{MultiStep, Router, RunningJob};
+use crate::connection::{Connection, Pending, PopReply, Shape};
 use crate::context::Context;
-use crate::plan::{Reach, Request, Step, Steps, Way};
-use crate::protocol::{Answered, Failure, Refusal, Verdict};
+use crate::plan::{Access, AccessMode, Request, Step, Steps};
+use crate::protocol::{CallResult, Failure, Refusal, Verdict};
 use crate::stats::Timing;
 
 impl Router {
-    /// Begins a multi-step command, whose first steps `ask` asks for.
-    pub(crate) fn begin_steps(
+    /// Starts a multi-step command. `ask` submits its first steps.
+    pub(crate) fn begin_multi_step(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
-        way: Way,
+        way: AccessMode,
         job: impl MultiStep + 'static,
         ask: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        let mut steps = cx.steps(state.mode(), state.modes.database);
+        let mut steps = cx.new_steps(state.mode(), state.modes.database);
         ask(&mut steps);
-        self.send_requests(cx, state, state.called().container(), way, job, steps.requests)
+        self.send_requests(cx, state, state.command().container(), way, job, steps.requests)
     }
 
     /// Begins a multi-step command whose first steps are `requests`.
@@ -37,26 +37,26 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         command: &'static Command,
-        reach: impl Into<Reach>,
+        reach: impl Into<Access>,
         job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) -> Verdict {
         let pending = state.begin_call(command, reach.into(), Shape::Ok, cx.now);
-        let number = self.begun;
-        self.begun += 1;
-        let (database, in_burst) = (state.modes.database, state.burst.reached.len());
+        let number = self.next_job_id;
+        self.next_job_id += 1;
+        let (database, batch_len) = (state.modes.database, state.burst.accessed.len());
         let (mode, is_answered) = (state.mode(), false);
         let mut in_flight =
-            InFlight { mode, database, is_answered, in_burst, ..InFlight::new(job, pending) };
-        self.take_steps(cx, &mut in_flight, number, requests, pending);
-        if in_flight.awaited == 0 {
+            RunningJob { mode, database, is_answered, batch_len, ..RunningJob::new(job, pending) };
+        self.submit_steps(cx, &mut in_flight, number, requests, pending);
+        if in_flight.pending_steps == 0 {
             let reply = in_flight.finish(state);
             cx.outbox.ready.extend(state.prefetch.is_some().then_some(state.id));
-            state.settle_with(pending.place, pending.silent, reply);
+            state.complete_with(pending.index, pending.silent, reply);
             return Verdict::Done;
         }
         self.multi_steps.insert(number, in_flight);
-        Verdict::Begun
+        Verdict::InFlight
     }
 
     /// Begins a multi-step job that no client waits for.
@@ -66,70 +66,70 @@ impl Router {
         job: impl MultiStep + 'static,
         requests: Vec<Request>,
     ) {
-        let (number, pending) = (self.begun, cx.unawaited(Way::Write.into()));
-        self.begun += 1;
-        let mut in_flight = InFlight::new(job, pending);
-        self.take_steps(cx, &mut in_flight, number, requests, pending);
-        self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
+        let (number, pending) = (self.next_job_id, cx.detached_pending(AccessMode::Write.into()));
+        self.next_job_id += 1;
+        let mut in_flight = RunningJob::new(job, pending);
+        self.submit_steps(cx, &mut in_flight, number, requests, pending);
+        self.multi_steps.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
     }
 
-    /// Takes the outcome of a step, and answers the multi-step command as soon as it has a reply.
-    pub(crate) fn advance(
+    /// Handles the outcome of a step, and answers the multi-step command as soon as it has a reply.
+    pub(crate) fn handle_step(
         &mut self,
         cx: &mut Context,
         number: u64,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         pending: Pending,
     ) {
         let in_flight = self.multi_steps.remove(&number);
         let mut in_flight = in_flight
             .or_else(|| self.promote_script(number, step, pending))
             .expect("a step is awaited");
-        in_flight.awaited -= 1;
-        let mut steps = cx.steps(in_flight.mode, in_flight.database);
+        in_flight.pending_steps -= 1;
+        let mut steps = cx.new_steps(in_flight.mode, in_flight.database);
         let state = cx.connections.get(pending.connection);
         let is_tracking = state.is_some_and(|state| state.tracking.is_some());
-        let burst = state.map(|state| &state.burst.reached);
-        steps.is_followed = burst.is_some_and(|burst| burst.len() > in_flight.in_burst);
-        steps.in_flight = in_flight.awaited;
-        in_flight.take(step, outcome, &mut steps);
-        let notes = std::mem::take(&mut steps.script_notes);
+        let burst = state.map(|state| &state.burst.accessed);
+        steps.has_later_command = burst.is_some_and(|burst| burst.len() > in_flight.batch_len);
+        steps.in_flight = in_flight.pending_steps;
+        in_flight.handle(step, outcome, &mut steps);
+        let notes = std::mem::take(&mut steps.script_events);
         let (is_exclusive, requests) = (steps.is_exclusive, steps.requests);
-        cx.script_notes.extend(notes);
+        cx.script_events.extend(notes);
         if let Some(state) = cx.connections.get_mut(pending.connection).filter(|_| is_exclusive) {
             state.make_exclusive();
         }
-        self.take_steps(cx, &mut in_flight, number, requests, pending);
-        if !in_flight.is_answered && (in_flight.awaited == 0 || in_flight.job.has_reply()) {
+        self.submit_steps(cx, &mut in_flight, number, requests, pending);
+        if !in_flight.is_answered && (in_flight.pending_steps == 0 || in_flight.job.has_reply()) {
             in_flight.is_answered = true;
-            let popped = conclude(cx, &mut in_flight, &pending);
-            self.popped.extend(popped.map(|it| (it, pending)));
+            let popped = answer_client(cx, &mut in_flight, &pending);
+            self.popped_replies.extend(popped.map(|it| (it, pending)));
         }
         if is_tracking && in_flight.is_answered {
-            note_rest(cx, &pending, number, in_flight.awaited);
+            track_remaining_steps(cx, &pending, number, in_flight.pending_steps);
         }
-        self.multi_steps.extend((in_flight.awaited > 0).then_some((number, in_flight)));
+        self.multi_steps.extend((in_flight.pending_steps > 0).then_some((number, in_flight)));
     }
 
-    /// Has the transactions that wait for a group that now seems down, or that hold up strangers, release their locks in the other groups.
+    /// Makes transactions release their locks if they wait for a group that seems down, or delay unrelated transactions.
     #[cold]
     pub(crate) fn review_outages(&mut self, cx: &mut Context) {
         let mut multi_steps = std::mem::take(&mut self.multi_steps);
         for (&number, in_flight) in &mut multi_steps {
             let (mut steps, pending) =
-                (cx.steps(in_flight.mode, in_flight.database), in_flight.pending);
-            steps.in_flight = in_flight.awaited;
+                (cx.new_steps(in_flight.mode, in_flight.database), in_flight.pending);
+            steps.in_flight = in_flight.pending_steps;
             in_flight.job.review_outages(&mut steps);
             let requests = steps.requests;
-            self.take_steps(cx, in_flight, number, requests, pending);
+            self.submit_steps(cx, in_flight, number, requests, pending);
         }
         self.multi_steps = multi_steps;
     }
 
     /// When the next delayed step is due, or the next timeout of the sequencer or the merger.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.delayed
+        self.delayed_steps
             .keys()
             .take(1)
             .copied()
@@ -138,50 +138,50 @@ impl Router {
             .min()
     }
 
-    /// Sends the steps whose time has come.
+    /// Sends the delayed steps that are due.
     pub(crate) fn send_delayed(&mut self, cx: &mut Context) {
-        while let Some(due) = self.delayed.first_entry().filter(|it| *it.key() <= cx.now) {
+        while let Some(due) = self.delayed_steps.first_entry().filter(|it| *it.key() <= cx.now) {
             for (number, request, pending) in due.remove() {
                 let step = request.step;
                 if let Err(error) = submit(cx, number, request, pending) {
-                    self.advance(cx, number, step, Err(error), pending);
+                    self.handle_step(cx, number, step, Err(error), pending);
                 }
             }
         }
     }
 
     /// Puts `requests` in flight. A call that cannot be submitted fails at once, which may lead to further requests.
-    fn take_steps(
+    fn submit_steps(
         &mut self,
         cx: &mut Context,
-        in_flight: &mut InFlight,
+        in_flight: &mut RunningJob,
         number: u64,
         mut requests: Vec<Request>,
         pending: Pending,
     ) {
         while let Some(request) = requests.pop() {
             let step = request.step;
-            if request.merged.is_some() {
+            if request.merge.is_some() {
                 self.merger.add(cx, number, request, pending);
-            } else if request.pause > Micros(0) {
-                self.delayed
-                    .entry(cx.now + request.pause)
+            } else if request.delay > Micros(0) {
+                self.delayed_steps
+                    .entry(cx.now + request.delay)
                     .or_default()
                     .push((number, request, pending));
             } else if let Err(error) = submit(cx, number, request, pending) {
-                let mut steps = cx.steps(in_flight.mode, in_flight.database);
-                steps.in_flight = in_flight.awaited + requests.len();
-                in_flight.take(step, Err(error), &mut steps);
+                let mut steps = cx.new_steps(in_flight.mode, in_flight.database);
+                steps.in_flight = in_flight.pending_steps + requests.len();
+                in_flight.handle(step, Err(error), &mut steps);
                 requests.extend(steps.requests);
                 continue;
             }
-            in_flight.awaited += 1;
+            in_flight.pending_steps += 1;
         }
     }
 }
 
-/// Makes a caching client's barrier wait for the steps that its command still takes after its reply.
-fn note_rest(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
+/// Makes a caching client's invalidation barrier wait for the steps that its command runs after replying.
+fn track_remaining_steps(cx: &mut Context, pending: &Pending, number: u64, awaited: usize) {
     let state = cx.connections.get_mut(pending.connection);
     let Some(writes) = state.and_then(Connection::own_writes) else { return };
     if awaited > 0 {
@@ -197,34 +197,38 @@ fn submit(
     request: Request,
     pending: Pending,
 ) -> Result<(), Failure> {
-    let Request { step, call, reads, lent, .. } = request;
+    let Request { step, call, reads, sources, .. } = request;
     if call.is_empty() {
-        return Err(Refusal::Paused.into());
+        return Err(Refusal::TimerOnly.into());
     }
     let ticket = cx.submit_call(step.slot, call, reads)?;
-    for source in lent {
-        cx.lend(ticket, &source);
+    for source in sources {
+        cx.attach_script_source(ticket, &source);
     }
-    let reach = if reads { Way::Read } else { Way::Write }.on(step.slot);
-    cx.put_in_flight(ticket, Pending { shape: Shape::Step { number, step }, reach, ..pending });
+    let access = if reads { AccessMode::Read } else { AccessMode::Write }.on(step.slot);
+    cx.put_in_flight(ticket, Pending { shape: Shape::Step { number, step }, access, ..pending });
     Ok(())
 }
 
-/// Answers a command that was in flight, and lets its connection go on. The reply of a blocking pop is returned instead.
-fn conclude(cx: &mut Context, in_flight: &mut InFlight, pending: &Pending) -> Option<Popped> {
-    let (at, took) = (cx.wall_time(), cx.now.since(pending.began));
+/// Answers a multi-step command and resumes its connection. The reply of a blocking pop is returned instead.
+fn answer_client(
+    cx: &mut Context,
+    in_flight: &mut RunningJob,
+    pending: &Pending,
+) -> Option<PopReply> {
+    let (at, took) = (cx.wall_time(), cx.now.since(pending.start));
     let mut state = cx.connections.take_out(pending.connection)?;
     let reply = in_flight.finish(&mut state);
     if let Some(popped) = state.prefetch.as_mut().and_then(|it| it.popped.take()) {
-        state.waiting.last_source = popped.source();
+        state.blocking.last_pop_slot = popped.source_slot();
         cx.connections.put_back(state);
         return Some(popped);
     }
-    state.settle_with(pending.place, pending.silent, reply);
+    state.complete_with(pending.index, pending.silent, reply);
     if state.prefetch.is_none() {
-        cx.stats.settled(&mut state, pending.place, pending.command, Timing { at, took });
+        cx.stats.complete(&mut state, pending.index, pending.command, Timing { at, took });
     }
     cx.connections.put_back(state);
-    cx.proceed(pending.connection);
+    cx.resume(pending.connection);
     None
 }

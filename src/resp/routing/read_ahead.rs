@@ -11,19 +11,19 @@ use sunstar_base::{SLOT_COUNT, Slot};
 use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Request, Step, Steps};
-use crate::protocol::{Answered, Failure};
+use crate::protocol::{CallResult, Failure};
 
-/// The [`Step::part`] of a read that makes sense only at its own slot. A command's other reads must all have the same call.
-pub(crate) const WITHIN_SLOT: u32 = u32::MAX;
+/// The [`Step::tag`] of a read that must not be repeated ahead for other slots. All other reads must use the same call.
+pub(crate) const NO_PREFETCH: u32 = u32::MAX;
 
-/// How many runs of slots are read ahead, at most.
+/// The maximum number of slot ranges that are read ahead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Window {
-    /// For short answers that are all needed.
+    /// Read all ranges ahead; for short responses that are all needed.
     All,
-    /// For long answers, which take memory until their turn.
+    /// Read this many ranges ahead; for long responses, which take memory until they are consumed.
     Fixed(usize),
-    /// As many as were read so far, for a search that mostly ends early.
+    /// Read as many ranges ahead as were consumed so far; for a search that usually ends early.
     Growing,
 }
 
@@ -33,39 +33,40 @@ pub(crate) struct ReadAhead<J> {
     pub(super) job: J,
     window: Window,
     /// The reads that `job` has not asked for yet, with their outcomes once those have come.
-    ahead: BTreeMap<Slot, Option<Answered>>,
+    reads: BTreeMap<Slot, Option<CallResult>>,
     /// The slot that `job` has asked for last.
     position: Slot,
-    /// The last slot that was read ahead; `None` if no run follows.
-    frontier: Option<Slot>,
+    /// The last slot that was read ahead; `None` if no slot range follows.
+    last_slot: Option<Slot>,
     /// How many outcomes `job` has taken.
-    taken: usize,
+    consumed: usize,
     /// Whether `job` has ended, perhaps by an error.
     is_done: bool,
 }
 
 impl<J> ReadAhead<J> {
     pub(crate) fn new(job: J, window: Window) -> Self {
-        let (ahead, position, taken, is_done) = Default::default();
-        Self { job, window, ahead, position, frontier: Some(position), taken, is_done }
+        let (reads, position, consumed, is_done) = Default::default();
+        Self { job, window, reads, position, last_slot: Some(position), consumed, is_done }
     }
 
-    /// Repeats the command's `request` for the runs behind its slot, until the window is full.
+    /// Repeats the command's `request` for the following slot ranges, until the window is full.
     fn fill_window(&mut self, request: &Request, steps: &mut Steps<'_>) {
         let slot = request.step.slot;
         let has_wrapped = slot < std::mem::replace(&mut self.position, slot);
-        self.frontier = if has_wrapped { Some(slot) } else { self.frontier.map(|it| it.max(slot)) };
-        self.ahead.extract_if(..slot, |_, outcome| outcome.is_some()).for_each(drop);
+        self.last_slot =
+            if has_wrapped { Some(slot) } else { self.last_slot.map(|it| it.max(slot)) };
+        self.reads.extract_if(..slot, |_, outcome| outcome.is_some()).for_each(drop);
         let window = match self.window {
             Window::All => SLOT_COUNT.into(),
-            Window::Fixed(_) if steps.room == 0 => 0,
+            Window::Fixed(_) if steps.free_budget == 0 => 0,
             Window::Fixed(runs) => runs,
-            Window::Growing => self.taken - 1,
+            Window::Growing => self.consumed - 1,
         };
-        while let Some(last) = self.frontier.filter(|_| self.ahead.len() < window) {
-            self.frontier = steps.next_run(last);
-            if let Some(slot) = self.frontier.filter(|it| !self.ahead.contains_key(it)) {
-                self.ahead.insert(slot, None);
+        while let Some(last) = self.last_slot.filter(|_| self.reads.len() < window) {
+            self.last_slot = steps.next_slot_range(last);
+            if let Some(slot) = self.last_slot.filter(|it| !self.reads.contains_key(it)) {
+                self.reads.insert(slot, None);
                 steps.send(Step { slot, ..request.step }, request.call.clone(), true);
             }
         }
@@ -76,23 +77,23 @@ impl<J: MultiStep> MultiStep for ReadAhead<J> {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
-        if let Some(kept) = self.ahead.get_mut(&step.slot).filter(|_| step.part != WITHIN_SLOT) {
+        if let Some(kept) = self.reads.get_mut(&step.slot).filter(|_| step.tag != NO_PREFETCH) {
             *kept = Some(outcome);
             return Ok(());
         }
         let mut next = Some((step, outcome));
         while let Some((step, outcome)) = next.take() {
             let before = steps.requests.len();
-            self.taken += 1;
+            self.consumed += 1;
             let result = self.job.take(step, outcome, steps);
             self.is_done = steps.requests.len() == before;
             result?;
-            let is_repeatable = |it: &mut Request| !self.is_done && it.step.part != WITHIN_SLOT;
+            let is_repeatable = |it: &mut Request| !self.is_done && it.step.tag != NO_PREFETCH;
             let Some(request) = steps.requests.pop_if(is_repeatable) else { break };
-            let read = self.ahead.remove(&request.step.slot);
+            let read = self.reads.remove(&request.step.slot);
             self.fill_window(&request, steps);
             match read {
                 Some(outcome) => next = outcome.map(|it| (request.step, it)),

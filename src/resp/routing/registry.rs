@@ -7,8 +7,8 @@ use sunstar_client::Reply;
 use super::state::{MultiStep, Router};
 use crate::connection::{Connection, Shape};
 use crate::context::Context;
-use crate::plan::{ExecReply, Step, Steps, Way};
-use crate::protocol::{Answered, Failure, Refusal, Unresolved, Verdict};
+use crate::plan::{AccessMode, ExecReply, Step, Steps};
+use crate::protocol::{CallResult, EarlyExit, Failure, Refusal, Verdict};
 
 pub(crate) const READ: &[u8] = b"REGISTRY_RO";
 pub(crate) const WRITE: &[u8] = b"REGISTRY";
@@ -16,12 +16,12 @@ pub(crate) const WRITE: &[u8] = b"REGISTRY";
 #[derive(Debug)]
 pub(crate) struct RegistryCall {
     /// Whether the outcome is the command's reply. Otherwise it is left in the connection's `Prefetch`.
-    answers: bool,
-    outcome: Option<Answered>,
+    answers_client: bool,
+    outcome: Option<CallResult>,
 }
 
 impl Router {
-    /// Has the registry answer the current command.
+    /// Sends a call to the script registry, and answers the current command with its reply.
     pub(crate) fn pass_to_registry(
         &mut self,
         cx: &mut Context,
@@ -32,13 +32,13 @@ impl Router {
         self.call_registry(cx, state, words, true)
     }
 
-    /// Asks the registry for a string. Returns `Unresolved::Wait` first, and the reply when the command is executed again.
+    /// Asks the registry for a string. Returns `EarlyExit::Wait` first, and the reply when the command is executed again.
     pub(crate) fn consult_registry(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         words: &[&[u8]],
-    ) -> Result<Option<Vec<u8>>, Unresolved> {
+    ) -> Result<Option<Vec<u8>>, EarlyExit> {
         if let Some(outcome) = state.prefetch.take().and_then(|prefetch| prefetch.outcome) {
             return Ok(if let Some(Reply::Bulk(bytes)) = Reply::read(&outcome?) {
                 Some(bytes)
@@ -46,10 +46,10 @@ impl Router {
                 None
             });
         }
-        if state.takes(Way::Exclusive) {
+        if state.accepts(AccessMode::Exclusive) {
             self.call_registry(cx, state, words, false);
         }
-        Err(Unresolved::Wait)
+        Err(EarlyExit::Wait)
     }
 
     fn call_registry(
@@ -57,17 +57,17 @@ impl Router {
         cx: &mut Context,
         state: &mut Connection,
         words: &[&[u8]],
-        answers: bool,
+        answers_client: bool,
     ) -> Verdict {
-        let job = RegistryCall { answers, outcome: None };
-        self.begin_steps(cx, state, Way::Exclusive, job, |steps| {
-            steps.send(Step { slot: Slot::default(), part: 0 }, call_of(words), words[0] == READ);
+        let job = RegistryCall { answers_client, outcome: None };
+        self.begin_multi_step(cx, state, AccessMode::Exclusive, job, |steps| {
+            steps.send(Step { slot: Slot::default(), tag: 0 }, call_of(words), words[0] == READ);
         })
     }
 }
 
 impl MultiStep for RegistryCall {
-    fn take(&mut self, _: Step, outcome: Answered, _: &mut Steps<'_>) -> Result<(), Failure> {
+    fn take(&mut self, _: Step, outcome: CallResult, _: &mut Steps<'_>) -> Result<(), Failure> {
         let is_too_old = outcome.as_ref().is_err_and(Failure::is_unknown_call);
         self.outcome = Some(if is_too_old { Err(Refusal::NoRegistry.into()) } else { outcome });
         Ok(())
@@ -75,7 +75,7 @@ impl MultiStep for RegistryCall {
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         let outcome = self.outcome.take()?;
-        if self.answers {
+        if self.answers_client {
             return Some(state.reply_to(Shape::Reply, outcome));
         }
         state.prefetch.get_or_insert_default().outcome = Some(outcome.map(|it| it.to_vec()));

@@ -9,91 +9,91 @@ use sunstar_base::{Slot, SlotSet};
 use sunstar_txn::dating::{SKEW_MAX_MS, Validity};
 use sunstar_txn::{Answer, Step as Kind};
 
-use crate::plan::{Split, Step, Steps, Traits, Work};
+use crate::plan::{SplitCommand, Step, Steps, Traits, Work};
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{Answered, Failure, Rope, Shared, UNREADABLE};
+use crate::protocol::{CallResult, Failure, Rope, Shared, UNREADABLE};
 
-/// How often both rounds are tried before a commit locks the keys.
+/// The number of lock-free attempts before the read falls back to a commit, which locks the keys.
 const TRIES_MAX: u32 = 3;
 
 /// Roughly the most bytes of keys in one read; `WINDOW` limits all reads in flight. Each read has a full timeout.
-const PART_BYTES: usize = 512 << 10;
-const WINDOW: usize = 4 << 20;
+const READ_BYTES_MAX: usize = 512 << 10;
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// Two rounds of reads, each with one call for each group, or several if its keys are many.
 #[derive(Debug, Default)]
 pub(super) struct StampedRead {
-    /// Joins the replies of the first round.
-    split: Split,
-    /// The call and the stamp of each part, by one of its slots.
+    /// The read split into per-group calls, which merges the replies of the first round.
+    split: SplitCommand,
+    /// The call and version stamp of each part of the read, keyed by one of its slots.
     parts: BTreeMap<Slot, (Rope, u64)>,
     /// The parts of this round that are not sent yet, and the bytes of those in flight.
     unsent: Vec<Slot>,
-    in_flight: usize,
-    /// The size in bytes of the replies so far.
-    collected: usize,
+    in_flight_bytes: usize,
+    reply_bytes: usize,
     is_second_round: bool,
     has_changed: bool,
     /// The span of time in which no key that the second round has found expires.
     validity: Validity,
     /// A group lacks one of the slots.
-    is_foreign: bool,
+    slot_has_moved: bool,
     error: Option<Failure>,
     tries: u32,
 }
 
-/// How a stamped read ends.
-pub(super) enum ReadEnd {
+/// The result of a lock-free cross-group read.
+pub(super) enum ReadOutcome {
     Replied(Result<Rope, Failure>),
-    /// Only a commit can give the reply.
-    GivenUp,
+    /// The read must be retried as a commit.
+    NeedsCommit,
 }
 
 impl StampedRead {
     /// Sends the first round; `None` if a part is too long for a read.
     pub(super) fn begin(work: &Work, steps: &mut Steps<'_>) -> Option<Self> {
-        let by_part = Work::command(work.calls.clone(), parts_of(work, steps), Traits::READS);
-        let mut split = Split::of(&by_part)?;
+        let by_part = Work::command(work.calls.clone(), assign_parts(work, steps), Traits::READS);
+        let mut split = SplitCommand::new(&by_part)?;
         let parts = split.take_calls().map(|(slot, call)| (slot, (call, 0))).collect();
         let mut read = Self { split, parts, ..Self::default() };
-        // A longer call would be staged and run in the log, which returns no stamp.
+        // A longer call would be sent in chunks and run in the log, which returns no version stamp.
         let head = Kind::Stamp.head().len();
-        if read.parts.values().any(|(call, _)| head + call.len() > steps.call_max) {
+        if read.parts.values().any(|(call, _)| head + call.len() > steps.call_bytes_max) {
             return None;
         }
         read.begin_round(steps);
         Some(read)
     }
 
-    /// Takes the outcome of one part. `None`: further parts are in flight.
+    /// Handles the outcome of one part of the read. Returns `None` while further parts are in flight.
     pub(super) fn advance(
         &mut self,
         work: &Work,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
-    ) -> Option<ReadEnd> {
-        let outcome = outcome.and_then(|reply| steps.collect(reply, &mut self.collected));
-        if let Some(reply) = self.take(step.slot, outcome) {
-            self.split.take(step, Ok(reply), steps);
+    ) -> Option<ReadOutcome> {
+        let outcome = outcome.and_then(|reply| steps.account_reply(reply, &mut self.reply_bytes));
+        if let Some(reply) = self.record_outcome(step.slot, outcome) {
+            self.split.handle_outcome(step, Ok(reply), steps);
         }
         if self.error.is_none() {
             self.send(steps);
         }
-        if self.in_flight > 0 {
+        if self.in_flight_bytes > 0 {
             return None;
         }
         if let Some(failure) = self.error.take() {
-            return Some(ReadEnd::Replied(Err(failure)));
+            return Some(ReadOutcome::Replied(Err(failure)));
         }
-        if self.is_foreign || self.has_changed || self.is_between_clocks() {
+        if self.slot_has_moved || self.has_changed || self.has_expiry_skew() {
             let tries = self.tries + 1;
-            let again = (!self.is_foreign && tries < TRIES_MAX).then(|| Self::begin(work, steps));
-            let Some(again) = again.flatten() else { return Some(ReadEnd::GivenUp) };
+            let again =
+                (!self.slot_has_moved && tries < TRIES_MAX).then(|| Self::begin(work, steps));
+            let Some(again) = again.flatten() else { return Some(ReadOutcome::NeedsCommit) };
             *self = Self { tries, ..again };
         } else if self.is_second_round {
             let joined = std::mem::take(&mut self.split).join();
-            return Some(ReadEnd::Replied(joined.map(|mut replies| replies.swap_remove(0))));
+            return Some(ReadOutcome::Replied(joined.map(|mut replies| replies.swap_remove(0))));
         } else {
             self.is_second_round = true;
             self.begin_round(steps);
@@ -101,9 +101,9 @@ impl StampedRead {
         None
     }
 
-    /// Whether a key was found that had expired by the clock of another group, where a key was missing. Clocks that are far
-    /// apart are not waited for.
-    const fn is_between_clocks(&self) -> bool {
+    /// Whether clock skew may make the read inconsistent: a key was found that had expired by the clock of a group that
+    /// reported a key missing. The read does not wait for clocks that are far apart.
+    const fn has_expiry_skew(&self) -> bool {
         self.validity.has_lapsed() && self.validity.locked_at - self.validity.expiry <= SKEW_MAX_MS
     }
 
@@ -114,22 +114,22 @@ impl StampedRead {
 
     fn send(&mut self, steps: &mut Steps<'_>) {
         let kind = if self.is_second_round { Kind::Stamp } else { Kind::Peek };
-        while self.in_flight < WINDOW
+        while self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
             && let Some(slot) = self.unsent.pop()
         {
             let (part, _) = &self.parts[&slot];
-            self.in_flight += part.len();
+            self.in_flight_bytes += part.len();
             let mut call = Rope::from(kind.head());
             call.append(part);
-            steps.send(Step { slot, part: 0 }, call, true);
+            steps.send(Step { slot, tag: 0 }, call, true);
         }
     }
 
-    /// Notes the outcome of one part. Returns the values in it, if it is of the first round.
-    fn take(&mut self, slot: Slot, outcome: Answered) -> Option<Shared> {
-        self.in_flight -= self.parts[&slot].0.len();
+    /// Records the outcome of one part of the read. In the first round, returns its values.
+    fn record_outcome(&mut self, slot: Slot, outcome: CallResult) -> Option<Shared> {
+        self.in_flight_bytes -= self.parts[&slot].0.len();
         let fail = |error: Failure| {
-            self.is_foreign |= error.is_unknown_call();
+            self.slot_has_moved |= error.is_unknown_call();
             self.error = self.error.take().or(Some(error).filter(|it| !it.is_unknown_call()));
         };
         let bytes = outcome.map_err(fail).ok()?;
@@ -143,21 +143,21 @@ impl StampedRead {
                 *known = stamp;
                 return Some(bytes.share(reply));
             }
-            Some(Answer::Foreign) => self.is_foreign = true,
+            Some(Answer::Foreign) => self.slot_has_moved = true,
             _ => self.error = Some(UNREADABLE),
         }
         None
     }
 }
 
-/// For each key of a read whose last arguments are its keys: the slot that stands for its part.
-fn parts_of(work: &Work, steps: &Steps<'_>) -> Vec<Slot> {
+/// Assigns each key of a read to a part, identified by one of its slots. The keys must be the last arguments.
+fn assign_parts(work: &Work, steps: &Steps<'_>) -> Vec<Slot> {
     let arguments = || work.calls.arguments(0..work.calls.len());
     let keys = arguments().skip(arguments().count().saturating_sub(work.slots.len()));
     let (mut newest, mut firsts) = (BTreeMap::new(), SlotSet::new());
     let parts = work.slots.iter().zip(keys).map(|(&slot, key)| {
         let (first, bytes) = newest.entry(steps.view.group_of(slot)).or_insert((slot, 0));
-        if *bytes > PART_BYTES.min(steps.call_max / 2) && !firsts.contains(slot) {
+        if *bytes > READ_BYTES_MAX.min(steps.call_bytes_max / 2) && !firsts.contains(slot) {
             (*first, *bytes) = (slot, 0);
         }
         firsts.insert(*first);

@@ -7,43 +7,42 @@ use std::rc::Rc;
 
 use sunstar_base::{Slot, Time};
 
-use super::commit::{Coordination, Merger};
+use super::commit::{CommitMerger, Coordination};
 use super::locked::Sequencer;
 use super::script_places::LocalScripts;
-use crate::connection::{Connection, Pending, Popped};
+use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
 use crate::node::Mode;
-use crate::plan::{CrossGroup, ExecReply, Order, Policy, Request, Step, Steps};
-use crate::protocol::{Answered, Failure};
+use crate::plan::{CrossGroupPolicy, ExecReply, Order, Policy, Request, Step, Steps};
+use crate::protocol::{CallResult, Failure};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
 #[derive(Debug)]
 pub(crate) struct Router {
-    /// The multi-step commands in flight, by number.
-    pub(super) multi_steps: BTreeMap<u64, InFlight>,
+    /// The multi-step commands in flight, by ID.
+    pub(super) multi_steps: BTreeMap<u64, RunningJob>,
     pub(super) local_scripts: LocalScripts,
-    /// How many multi-step commands have begun, which numbers the next.
-    pub(super) begun: u64,
+    pub(super) next_job_id: u64,
     /// The steps that are sent after a pause, by due time, each with the number of its command.
-    pub(super) delayed: BTreeMap<Time, Vec<(u64, Request, Pending)>>,
+    pub(super) delayed_steps: BTreeMap<Time, Vec<(u64, Request, Pending)>>,
     /// The replies of blocking pops that ran as transactions, until `blocking` hands them to their clients.
-    pub(crate) popped: Vec<(Popped, Pending)>,
+    pub(crate) popped_replies: Vec<(PopReply, Pending)>,
     pub(crate) coordination: Rc<Coordination>,
-    pub(crate) merger: Merger,
+    pub(crate) merger: CommitMerger,
     pub(crate) sequencer: Sequencer,
     /// The unfinished transactions that the resolver has seen, by nonce and prepared slot (`None` for a decision).
-    pub(super) sightings: BTreeMap<(u64, Option<Slot>), Sighting>,
+    pub(super) unfinished_txns: BTreeMap<(u64, Option<Slot>), UnfinishedTxn>,
     pub(crate) policy: Policy,
     /// The remedy for `CROSSSLOT` has been logged once.
-    pub(super) has_warned: Cell<bool>,
+    pub(super) has_warned_crossslot: Cell<bool>,
 }
 
 /// When the resolver first and last saw an unfinished transaction, and when it last tried to finish it.
 #[derive(Debug)]
-pub(super) struct Sighting {
-    pub(super) first: Time,
-    pub(super) last: Time,
-    pub(super) tried: Option<Time>,
+pub(super) struct UnfinishedTxn {
+    pub(super) first_seen: Time,
+    pub(super) last_seen: Time,
+    pub(super) last_tried: Option<Time>,
 }
 
 impl Router {
@@ -51,15 +50,15 @@ impl Router {
         Self {
             multi_steps: BTreeMap::new(),
             local_scripts: LocalScripts::default(),
-            begun: 0,
-            delayed: BTreeMap::new(),
-            popped: Vec::new(),
+            next_job_id: 0,
+            delayed_steps: BTreeMap::new(),
+            popped_replies: Vec::new(),
             coordination: Rc::new(Coordination::new(&cx.settings, &cx.view, cx.budget.charge(0))),
-            merger: Merger::default(),
+            merger: CommitMerger::default(),
             sequencer: Sequencer::default(),
-            sightings: BTreeMap::new(),
-            policy: Policy { cross_group: CrossGroup::Split, orders_pipelines: true },
-            has_warned: Cell::new(false),
+            unfinished_txns: BTreeMap::new(),
+            policy: Policy { cross_group: CrossGroupPolicy::Split, orders_pipelines: true },
+            has_warned_crossslot: Cell::new(false),
         }
     }
 
@@ -72,12 +71,12 @@ impl Router {
     pub(crate) fn check_invariants(&self, cx: &Context) {
         self.sequencer.check_invariants(&cx.connections);
         for (number, in_flight) in &self.multi_steps {
-            assert!(in_flight.awaited > 0, "multi-step command {number} waits for nothing");
+            assert!(in_flight.pending_steps > 0, "multi-step command {number} waits for nothing");
             in_flight.job.check_invariants();
         }
     }
 
-    /// How the next burst keeps its order.
+    /// Returns how pipelined commands currently keep their order on a listener in this `mode`.
     #[inline]
     pub(crate) fn order(&self, cx: &Context, mode: Mode) -> Order {
         self.policy.order(mode, cx.rules, cx.view.map.groups.len())
@@ -86,13 +85,17 @@ impl Router {
 
 /// A command that takes several calls, its *steps*, and makes one reply of their outcomes.
 pub(crate) trait MultiStep: fmt::Debug {
-    /// Takes the outcome of a step, and asks `steps` for any further calls. An error becomes the command's reply once its
-    /// other steps have ended, and `finish` is then not called.
-    fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>)
-    -> Result<(), Failure>;
+    /// Handles the outcome of a step, and adds any further calls to `steps`. An error becomes the command's reply once
+    /// its other steps have ended, and `finish` is then not called.
+    fn take(
+        &mut self,
+        step: Step,
+        outcome: CallResult,
+        steps: &mut Steps<'_>,
+    ) -> Result<(), Failure>;
 
-    /// Stores in the connection what it has to remember of the command, and returns the reply. `None`: the command is
-    /// executed again, and answers then.
+    /// Stores any lasting results in the connection, and returns the reply. `None`: the command is executed again, and
+    /// replies then.
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         None
     }
@@ -109,24 +112,25 @@ pub(crate) trait MultiStep: fmt::Debug {
     }
 }
 
-/// A multi-step command and how many of its steps have no outcome.
+/// A multi-step command in flight.
 #[derive(Debug)]
-pub(crate) struct InFlight {
+pub(crate) struct RunningJob {
     pub(super) job: Box<dyn MultiStep>,
     /// The client's command, to which the steps belong.
     pub(super) pending: Pending,
     pub(super) mode: Mode,
     pub(super) database: u8,
-    pub(super) awaited: usize,
+    pub(super) pending_steps: usize,
     /// The last error that `job` has returned.
     pub(super) failure: Option<Failure>,
     /// The client has its reply, or there is no client.
     pub(super) is_answered: bool,
-    /// How many commands the burst had once this one had joined. If it has more now, later ones have begun.
-    pub(super) in_burst: usize,
+    /// The connection's number of commands in flight just after this one started. If it is higher now, later ones have
+    /// started.
+    pub(super) batch_len: usize,
 }
 
-impl InFlight {
+impl RunningJob {
     /// A job that no client waits for, without steps in flight.
     pub(super) fn new(job: impl MultiStep + 'static, pending: Pending) -> Self {
         let (job, mode, is_answered) = (Box::new(job), Mode::Plain, true);
@@ -135,14 +139,14 @@ impl InFlight {
             pending,
             mode,
             database: 0,
-            awaited: 0,
+            pending_steps: 0,
             failure: None,
             is_answered,
-            in_burst: 0,
+            batch_len: 0,
         }
     }
 
-    pub(super) fn take(&mut self, step: Step, outcome: Answered, steps: &mut Steps<'_>) {
+    pub(super) fn handle(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) {
         self.failure = self.job.take(step, outcome, steps).err().or(self.failure.take());
     }
 

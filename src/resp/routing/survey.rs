@@ -11,25 +11,25 @@ use sunstar_txn::{Answer, Step as Kind};
 use super::state::MultiStep;
 use crate::connection::Connection;
 use crate::plan::{ExecReply, Step, Steps};
-use crate::protocol::{Answered, Failure, Rope};
+use crate::protocol::{CallResult, Failure, Rope};
 
 /// Wraps a command that only reads, so that each read waits for earlier locked batches.
 #[derive(Debug)]
-pub(super) struct Survey<J> {
+pub(super) struct LockAwareScan<J> {
     job: J,
-    /// The calls of the wrapped steps in flight, as the command has made them.
+    /// The original, unwrapped call of each step in flight.
     calls: BTreeMap<Step, Rope>,
 }
 
-impl<J> Survey<J> {
-    /// Takes over the first step that `job` has just asked for.
-    pub(super) fn around(job: J, steps: &mut Steps<'_>) -> Self {
+impl<J> LockAwareScan<J> {
+    /// Wraps `job` and the first step that it has just requested.
+    pub(super) fn from_started_job(job: J, steps: &mut Steps<'_>) -> Self {
         let mut survey = Self { job, calls: BTreeMap::new() };
         survey.wrap(steps);
         survey
     }
 
-    /// A survey whose first step, which `ask` asks for, waits for [`Self::send`].
+    /// Wraps `job`. Its first step, which `ask` requests, is held until [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, ask: impl FnOnce(&mut Steps<'_>)) -> Self {
         ask(&mut steps);
         Self { job, calls: steps.requests.into_iter().map(|it| (it.step, it.call)).collect() }
@@ -37,33 +37,33 @@ impl<J> Survey<J> {
 
     pub(super) fn send(&self, steps: &mut Steps<'_>) {
         for (&step, call) in &self.calls {
-            steps.send(step, past(call, &[]), true);
+            steps.send(step, with_lock_wait(call, &[]), true);
         }
     }
 
     fn wrap(&mut self, steps: &mut Steps<'_>) {
         for request in &mut steps.requests {
-            let wrapped = past(&request.call, &[]);
+            let wrapped = with_lock_wait(&request.call, &[]);
             self.calls.insert(request.step, std::mem::replace(&mut request.call, wrapped));
         }
     }
 }
 
-impl<J: MultiStep> MultiStep for Survey<J> {
+impl<J: MultiStep> MultiStep for LockAwareScan<J> {
     fn take(
         &mut self,
         step: Step,
-        outcome: Answered,
+        outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> Result<(), Failure> {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
             && let Some(call) = self.calls.get(&step)
         {
-            steps.send(step, past(call, nonces), true);
+            steps.send(step, with_lock_wait(call, nonces), true);
         } else if let Some(call) = self.calls.remove(&step)
             && outcome.as_ref().is_err_and(Failure::is_unknown_call)
         {
-            // A group of an earlier cluster version has no locked batches.
+            // A group with an earlier cluster version has no pipeline locks to wait for.
             steps.send(step, call, true);
         } else {
             self.job.take(step, outcome, steps)?;
@@ -81,10 +81,10 @@ impl<J: MultiStep> MultiStep for Survey<J> {
     }
 }
 
-/// Has `call` wait for the locks with these `nonces`, or name the locks if there are no nonces.
-fn past(call: &Rope, nonces: &[u8]) -> Rope {
+/// Wraps `call` so that it waits for the locks with these `nonces`, or reports the current locks if there are none.
+fn with_lock_wait(call: &Rope, nonces: &[u8]) -> Rope {
     let mut past = Rope::from(Kind::Past.head());
-    push_argument(past.end(), nonces);
+    push_argument(past.tail(), nonces);
     past.append(call);
     past
 }

@@ -6,7 +6,7 @@ use sunstar_base::collections::Map;
 use sunstar_base::sources::Name;
 
 use super::program::Program;
-use crate::plan::Source;
+use crate::plan::ScriptSource;
 
 /// The size in bytes above which the cache is emptied. The registry still has the scripts.
 const BYTES_MAX: usize = 16 << 20;
@@ -31,12 +31,12 @@ impl Cache {
     }
 
     pub(crate) fn insert(&mut self, source: &[u8]) -> Result<Program, String> {
-        sunstar_lua::check(source)?;
+        sunstar_lua::check_syntax(source)?;
         if self.bytes > BYTES_MAX {
             self.clear();
         }
         let program = Program {
-            source: Source::new(source),
+            source: ScriptSource::new(source),
             function: None,
             flags: sunstar_lua::flags_of(source)?,
         };

@@ -8,58 +8,58 @@ use sunstar_lua::Library;
 use sunstar_meter::{self as meter, Progress, Task};
 
 /// The Lua instructions of one slice: about two milliseconds.
-const SLICE_WORK: u64 = 400_000;
+const SLICE_INSTRUCTIONS: u64 = 400_000;
 
-/// Instructions that compiling takes, for a library and for each of its bytes.
-const LIBRARY_WORK: u64 = 4_000;
+/// The cost of compiling, counted in Lua instructions: per library, and per byte of source.
+const COMPILE_COST_BASE: u64 = 4_000;
 
-const BYTE_WORK: u64 = 10;
+const COMPILE_COST_PER_BYTE: u64 = 10;
 
 /// A library and its source.
-pub(crate) type Described = (Rc<Library>, Rc<[u8]>);
+pub(crate) type LoadedLibrary = (Rc<Library>, Rc<[u8]>);
 
 /// Each library, or the error of its top level, by source.
 pub(crate) type Results = BTreeMap<Rc<[u8]>, Result<Rc<Library>, String>>;
 
 /// Learns the functions of the libraries that one command has named. Other commands wait their turn.
 #[derive(Default)]
-pub(crate) struct Describing {
+pub(crate) struct LibraryLoader {
     task: Option<Task<Results>>,
     /// The results for the last command that named a new source.
     pub(crate) results: Results,
 }
 
-impl fmt::Debug for Describing {
+impl fmt::Debug for LibraryLoader {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Describing").field("is_busy", &self.is_busy()).finish_non_exhaustive()
     }
 }
 
-impl Describing {
-    /// Whether a slice is to be run.
+impl LibraryLoader {
+    /// Whether libraries are still being loaded.
     pub(crate) const fn is_busy(&self) -> bool {
         self.task.is_some()
     }
 
     pub(crate) fn begin(&mut self, sources: Vec<Rc<[u8]>>) {
         let describe = |source: Rc<[u8]>| {
-            let library = sunstar_lua::describe(&source).map(Rc::new);
-            meter::pace(LIBRARY_WORK + BYTE_WORK * source.len() as u64);
+            let library = sunstar_lua::describe_library(&source).map(Rc::new);
+            meter::tick(COMPILE_COST_BASE + COMPILE_COST_PER_BYTE * source.len() as u64);
             (source, library)
         };
-        meter::begin_slice(SLICE_WORK);
-        self.take(Task::start(move || sources.into_iter().map(describe).collect()));
+        meter::begin_slice(SLICE_INSTRUCTIONS);
+        self.store_progress(Task::start(move || sources.into_iter().map(describe).collect()));
     }
 
-    /// Runs a slice, if libraries are being described. Returns whether that was the last.
+    /// Runs one time slice of library loading, if any is in progress. Returns whether loading has just finished.
     pub(crate) fn resume(&mut self) -> bool {
         let Some(task) = self.task.take() else { return false };
-        meter::begin_slice(SLICE_WORK);
-        self.take(task.resume());
+        meter::begin_slice(SLICE_INSTRUCTIONS);
+        self.store_progress(task.resume());
         !self.is_busy()
     }
 
-    fn take(&mut self, progress: Progress<Results, Task<Results>>) {
+    fn store_progress(&mut self, progress: Progress<Results, Task<Results>>) {
         match progress {
             Progress::Done(results) => self.results = results,
             Progress::Suspended(task) => self.task = Some(task),

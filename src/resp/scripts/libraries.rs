@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::describing::Described;
+use super::describing::LoadedLibrary;
 use super::program::Program;
-use crate::plan::Source;
+use crate::plan::ScriptSource;
 
-/// One state of the cluster's libraries.
+/// A snapshot of the cluster's function libraries.
 #[derive(Debug, Default)]
 pub(crate) struct Libraries {
     /// The tag by which the registry knows this state of the libraries.
-    pub(crate) tag: Vec<u8>,
-    pub(crate) all: Vec<Described>,
+    pub(crate) version_tag: Vec<u8>,
+    pub(crate) all: Vec<LoadedLibrary>,
     /// The functions of all libraries, by their names in lower case.
     pub(crate) functions: BTreeMap<Vec<u8>, Program>,
 }
 
-/// The libraries as one connection knows them. Replies may arrive out of order, so the core's copy will not do.
+/// One connection's snapshot of the libraries. The core's copy could be older, because responses may be reordered.
 #[derive(Debug, Default)]
 pub(crate) struct KnownLibraries {
     pub(crate) libraries: Rc<Libraries>,
@@ -26,16 +26,16 @@ pub(crate) struct KnownLibraries {
 }
 
 impl Libraries {
-    pub(crate) fn new(tag: &[u8], all: Vec<Described>) -> Self {
+    pub(crate) fn new(tag: &[u8], all: Vec<LoadedLibrary>) -> Self {
         let mut functions = BTreeMap::new();
         for (library, source) in &all {
-            let source = Source::new(source);
+            let source = ScriptSource::new(source);
             for it in &library.functions {
                 let function = Some(it.name[..].into());
                 let program = Program { source: source.clone(), function, flags: it.flags };
                 functions.insert(it.name.as_bytes().to_ascii_lowercase(), program);
             }
         }
-        Self { tag: tag.to_vec(), all, functions }
+        Self { version_tag: tag.to_vec(), all, functions }
     }
 }

@@ -1,4 +1,4 @@
-//! What one core knows of scripts and libraries. `commands` fills it from the cluster's registry.
+//! One core's cache of scripts and libraries. `commands` fills it from the cluster's registry.
 
 mod cache;
 mod describing;
@@ -6,7 +6,7 @@ mod libraries;
 mod program;
 mod state;
 
-pub(crate) use describing::Described;
+pub(crate) use describing::LoadedLibrary;
 pub(crate) use libraries::{KnownLibraries, Libraries};
 pub(crate) use program::Program;
 pub(crate) use state::Scripts;

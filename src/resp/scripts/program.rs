@@ -4,12 +4,12 @@ use std::rc::Rc;
 
 use sunstar_lua::Flags;
 
-use crate::plan::Source;
+use crate::plan::ScriptSource;
 
 /// A script, or a function of a library, that a client can call.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
-    pub(crate) source: Rc<Source>,
+    pub(crate) source: Rc<ScriptSource>,
     /// The function's name, if `source` is a library.
     pub(crate) function: Option<Rc<str>>,
     pub(crate) flags: Flags,

@@ -5,17 +5,17 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 
 use super::cache::Cache;
-use super::describing::Describing;
+use super::describing::LibraryLoader;
 use super::libraries::Libraries;
 
-/// What one core knows of scripts.
+/// One core's cached scripts and libraries.
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
     pub(crate) cache: Cache,
     pub(crate) libraries: Rc<Libraries>,
-    pub(crate) describing: Describing,
+    pub(crate) loader: LibraryLoader,
     /// A reused buffer for the slots of the current script's keys.
-    pub(crate) slots: Vec<Slot>,
+    pub(crate) key_slots_buffer: Vec<Slot>,
 }
 
 impl Scripts {

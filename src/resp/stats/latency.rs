@@ -18,17 +18,17 @@ pub(crate) struct Timing {
 
 /// The samples of the latency monitor, by event.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Latencies(pub(crate) BTreeMap<String, Event>);
+pub(crate) struct Latencies(pub(crate) BTreeMap<String, LatencyEvent>);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Event {
-    /// The seconds since 1970 in which a command reached the threshold, ascending, each with its longest milliseconds.
+pub(crate) struct LatencyEvent {
+    /// The samples, oldest first: a Unix time in seconds, and the highest latency of that second in milliseconds.
     pub(crate) samples: VecDeque<(u64, u64)>,
     /// The event's longest latency ever, in milliseconds.
     pub(crate) max: u64,
 }
 
-impl Event {
+impl LatencyEvent {
     fn add(&mut self, second: u64, millis: u64) {
         self.max = self.max.max(millis);
         match self.samples.back_mut() {
@@ -57,8 +57,9 @@ impl Latencies {
     }
 
     /// Removes these events, or all if none is named, and returns their samples.
-    pub(crate) fn forget(&mut self, events: &[String]) -> Self {
-        let is_named = |event: &String, _: &mut Event| events.is_empty() || events.contains(event);
+    pub(crate) fn reset(&mut self, events: &[String]) -> Self {
+        let is_named =
+            |event: &String, _: &mut LatencyEvent| events.is_empty() || events.contains(event);
         Self(self.0.extract_if(.., is_named).collect())
     }
 
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_of_cores_are_put_together_second_by_second() {
+    fn samples_of_cores_are_merged_by_second() {
         let set = sunstar_commands::Id::SET.command();
         let sample = |latencies: &mut Latencies, second: u64, millis| {
             let when =
@@ -101,13 +102,13 @@ mod tests {
         let event = &all.0["command"];
         let samples: Vec<_> = event.samples.iter().copied().collect();
         assert_eq!((samples, event.max), (vec![(4, 40), (5, 12)], 40));
-        assert_eq!(one.forget(&["fast-command".to_owned()]).0.len(), 0);
-        assert_eq!((one.forget(&[]).0.len(), one.0.len()), (1, 0));
+        assert_eq!(one.reset(&["fast-command".to_owned()]).0.len(), 0);
+        assert_eq!((one.reset(&[]).0.len(), one.0.len()), (1, 0));
     }
 
     #[test]
     fn samples_are_bounded() {
-        let mut event = Event::default();
+        let mut event = LatencyEvent::default();
         (0..1_000).for_each(|second| event.add(second, 1_000 - second));
         assert_eq!((event.samples.len(), event.max), (SAMPLES_MAX, 1_000));
     }

@@ -1,4 +1,4 @@
-//! What a core counts for `INFO`, `SLOWLOG`, `LATENCY` and metrics. No decision of the gateway depends on it.
+//! A core's statistics for `INFO`, `SLOWLOG`, `LATENCY` and metrics. No decision of the gateway depends on them.
 
 mod counters;
 mod latency;
@@ -6,9 +6,9 @@ mod recorder;
 mod report;
 mod slow_log;
 
-pub(crate) use counters::Figures;
-pub use counters::{CommandTotals, CrossTotals, Totals};
-pub(crate) use latency::{Event, Latencies, Timing};
+pub(crate) use counters::CommandCounters;
+pub use counters::{CommandTotals, CrossGroupTotals, Totals};
+pub(crate) use latency::{Latencies, LatencyEvent, Timing};
 pub(crate) use recorder::Stats;
 pub(crate) use report::{BlockingCounts, PubSubCounts, Report, TrackingCounts};
 pub(crate) use slow_log::SlowCommand;

@@ -1,4 +1,4 @@
-//! What a core notes of the commands that are done: counts, latencies, and which were slow.
+//! Records completed commands in a core's counters, latency samples and slow log.
 
 use sunstar_base::{Micros, WallTime};
 use sunstar_commands::Command;
@@ -6,7 +6,7 @@ use sunstar_commands::Command;
 use super::counters::Statistics;
 use super::latency::{Latencies, Timing};
 use super::slow_log::SlowLog;
-use crate::connection::{Connection, Note};
+use crate::connection::{Connection, LogArgs};
 use crate::node::{Parameter, Parameters};
 use crate::protocol::Args;
 
@@ -19,7 +19,7 @@ pub(crate) struct Stats {
     pub(crate) latencies: Latencies,
     /// The most bytes of state that the node was seen to hold.
     pub(crate) peak_bytes: u64,
-    /// The counter behind `CrossTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
+    /// The counter behind `CrossGroupTotals::pipelined`. `CONFIG RESETSTAT` leaves it alone.
     pub(crate) pipelined: u64,
 }
 
@@ -36,63 +36,64 @@ impl Stats {
     }
 
     /// Whether the slow log is on, so that the arguments of commands in flight have to be kept.
-    pub(crate) const fn wants_notes(&self) -> bool {
-        self.parameters.get(Parameter::SlowMicros) >= 0
+    pub(crate) const fn is_slow_log_on(&self) -> bool {
+        self.parameters.get(Parameter::SlowLogMicros) >= 0
     }
 
     /// Counts a command that was in flight, whose reply has this `place`, and was answered at `at`.
-    pub(crate) fn settled(
+    pub(crate) fn complete(
         &mut self,
         state: &mut Connection,
         place: u64,
         called: &'static Command,
         when: Timing,
     ) {
-        self.done(state, called, when);
+        self.record(state, called, when);
         if self.is_slow(when.took)
-            && self.slow_log.wants(when.at, self.parameters.amount(Parameter::SlowCommandsMax))
-            && let Some(note) = state.burst.notes.of(place)
+            && self.slow_log.accepts(when.at, self.parameters.get_u64(Parameter::SlowCommandsMax))
+            && let Some(note) = state.burst.logged_args.get(place)
         {
-            self.note_slow(when, state, note);
+            self.log_slow(when, state, note);
         }
     }
 
     /// Counts a command that was answered at once, at `at`.
-    pub(crate) fn answered(
+    pub(crate) fn record_immediate(
         &mut self,
         state: &mut Connection,
         called: &'static Command,
         args: Args<'_>,
         at: WallTime,
     ) {
-        self.done(state, called, Timing { at, took: Micros(0) });
+        self.record(state, called, Timing { at, took: Micros(0) });
         if self.is_slow(Micros(0)) {
-            self.note_slow(Timing { at, took: Micros(0) }, state, Note::of(called.id, args));
+            self.log_slow(Timing { at, took: Micros(0) }, state, LogArgs::new(called.id, args));
         }
     }
 
-    /// Takes note of the error that was just answered, if one was.
+    /// Counts the last reply's error, and returns whether there was one.
     #[inline]
-    pub(crate) fn take_failure(&mut self, state: &mut Connection) -> bool {
-        let Some(code) = state.replies.failure.take() else { return false };
-        self.statistics.error(code);
+    pub(crate) fn record_error(&mut self, state: &mut Connection) -> bool {
+        let Some(code) = state.replies.error_code.take() else { return false };
+        self.statistics.record_error(code);
         true
     }
 
-    fn done(&mut self, state: &mut Connection, called: &'static Command, when: Timing) {
-        let failed = self.take_failure(state);
+    fn record(&mut self, state: &mut Connection, called: &'static Command, when: Timing) {
+        let failed = self.record_error(state);
         let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
-        self.statistics.done(called, when.took, failed, tracks_latency);
-        let threshold = self.parameters.amount(Parameter::LatencyMillis);
+        self.statistics.record_call(called, when.took, failed, tracks_latency);
+        let threshold = self.parameters.get_u64(Parameter::LatencyMillis);
         self.latencies.sample(called, when, threshold);
     }
 
     fn is_slow(&self, took: Micros) -> bool {
-        u64::try_from(self.parameters.get(Parameter::SlowMicros)).is_ok_and(|slow| took.0 >= slow)
+        u64::try_from(self.parameters.get(Parameter::SlowLogMicros))
+            .is_ok_and(|slow| took.0 >= slow)
     }
 
-    fn note_slow(&mut self, when: Timing, state: &Connection, note: Note) {
-        let max = self.parameters.amount(Parameter::SlowCommandsMax);
+    fn log_slow(&mut self, when: Timing, state: &Connection, note: LogArgs) {
+        let max = self.parameters.get_u64(Parameter::SlowCommandsMax);
         self.slow_log.push(when, &state.client, note, max);
     }
 }

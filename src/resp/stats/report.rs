@@ -1,4 +1,4 @@
-//! What one core contributes to `INFO`.
+//! One core's contribution to `INFO`.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -9,7 +9,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::envelope::without_once;
 
 use super::counters::Statistics;
-use crate::node::NodeFigures;
+use crate::node::NodeStats;
 
 /// The counts of client tracking, for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,25 +21,24 @@ pub(crate) struct TrackingCounts {
     pub(crate) prefixes: usize,
 }
 
-/// One core's counters and current figures, for `INFO`.
+/// One core's counters and gauges, for `INFO`.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     pub(crate) statistics: Statistics,
     /// The keys, memory and log of the core's replicas.
-    pub(crate) figures: NodeFigures,
+    pub(crate) node_stats: NodeStats,
     /// The most bytes of state that the core has seen the node hold.
     pub(crate) peak_bytes: u64,
     pub(crate) clients: usize,
     /// Clients whose commands are held back or wait for an element.
-    pub(crate) postponed: usize,
+    pub(crate) blocked_clients: usize,
     /// Bytes that connections hold.
     pub(crate) client_bytes: usize,
-    /// The most bytes of unexecuted input of one client, and the most bytes of untaken replies.
-    pub(crate) longest: (usize, usize),
+    /// The largest input buffer and the largest unread output of any client, in bytes.
+    pub(crate) max_buffers: (usize, usize),
     /// Clients that watch keys, and how many keys these are.
-    pub(crate) watched: (usize, usize),
-    /// The counts of client tracking.
-    pub(crate) copies: TrackingCounts,
+    pub(crate) watches: (usize, usize),
+    pub(crate) tracking: TrackingCounts,
     pub(crate) blocking: BlockingCounts,
     pub(crate) pubsub: PubSubCounts,
     /// Commands, keys and channels that users were denied.
@@ -52,17 +51,20 @@ impl Report {
     /// The sum of two cores' reports.
     pub(crate) fn plus(mut self, other: Self) -> Self {
         self.statistics.add(&other.statistics);
-        self.figures.add(&other.figures);
+        self.node_stats.add(&other.node_stats);
         self.peak_bytes = self.peak_bytes.max(other.peak_bytes);
         self.clients += other.clients;
-        self.postponed += other.postponed;
+        self.blocked_clients += other.blocked_clients;
         self.client_bytes += other.client_bytes;
-        self.longest = (self.longest.0.max(other.longest.0), self.longest.1.max(other.longest.1));
-        self.watched = (self.watched.0 + other.watched.0, self.watched.1 + other.watched.1);
-        self.copies.clients += other.copies.clients;
-        self.copies.keys += other.copies.keys;
-        self.copies.readers += other.copies.readers;
-        self.copies.prefixes += other.copies.prefixes;
+        self.max_buffers = (
+            self.max_buffers.0.max(other.max_buffers.0),
+            self.max_buffers.1.max(other.max_buffers.1),
+        );
+        self.watches = (self.watches.0 + other.watches.0, self.watches.1 + other.watches.1);
+        self.tracking.clients += other.tracking.clients;
+        self.tracking.keys += other.tracking.keys;
+        self.tracking.readers += other.tracking.readers;
+        self.tracking.prefixes += other.tracking.prefixes;
         self.blocking.keys.extend(other.blocking.keys);
         self.blocking.streams.extend(other.blocking.streams);
         self.pubsub.clients += other.pubsub.clients;
@@ -76,7 +78,7 @@ impl Report {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PubSubCounts {
     pub(crate) clients: u64,
-    /// Hashes of the names with subscribers, by `Kind`, so that a name on several cores counts once.
+    /// Hashes of the names with subscribers, by `SettingKind`, so that a name on several cores counts once.
     pub(crate) names: [BTreeSet<u64>; 3],
 }
 
@@ -94,8 +96,8 @@ impl BlockingCounts {
     pub(crate) fn count(&mut self, database: u8, call: &[u8]) {
         let args = arguments_of(call).unwrap_or_default();
         let args = without_once(unscoped(&args));
-        let command = args.first().and_then(|name| Command::of_call(name));
-        let Some(command) = command.filter(|it| it.accepts(args.len())) else { return };
+        let command = args.first().and_then(|name| Command::by_call(name));
+        let Some(command) = command.filter(|it| it.arity_ok(args.len())) else { return };
         // The destination of a move is not waited for.
         let count = if matches!(command.id, Id::BLMOVE | Id::BRPOPLPUSH) { 1 } else { usize::MAX };
         for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)

@@ -1,4 +1,4 @@
-//! The commands that took longest on one core.
+//! One core's slow log.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -6,20 +6,19 @@ use std::net::SocketAddr;
 use sunstar_base::{Micros, WallTime};
 
 use super::latency::Timing;
-use crate::connection::{Client, Note};
+use crate::connection::{Client, LogArgs};
 
-/// Bytes that an entry keeps of its client's name, which may have a megabyte.
-const NAME_MAX: usize = 1 << 10;
+/// The maximum bytes of a client's name in an entry. Names may be up to a megabyte long.
+const CLIENT_NAME_MAX: usize = 1 << 10;
 
 /// An entry of the slow log.
 #[derive(Clone, Debug)]
 pub(crate) struct SlowCommand {
     /// The entry's ID, which is unique within the node.
     pub(crate) id: u64,
-    /// When the command had its outcome.
-    pub(crate) at: WallTime,
-    pub(crate) took: Micros,
-    pub(crate) note: Note,
+    pub(crate) time: WallTime,
+    pub(crate) duration: Micros,
+    pub(crate) args: LogArgs,
     pub(crate) address: SocketAddr,
     pub(crate) name: Vec<u8>,
 }
@@ -28,20 +27,21 @@ pub(crate) struct SlowCommand {
 #[derive(Debug)]
 pub(crate) struct SlowLog {
     pub(crate) commands: VecDeque<SlowCommand>,
-    /// The ID of the next entry. IDs advance by `step`, the number of cores, so that no two cores use the same.
-    next: u64,
-    step: u64,
+    /// The ID of the next entry. IDs advance by `id_step`, the number of cores, so that no two cores use the same.
+    next_id: u64,
+    id_step: u64,
 }
 
 impl SlowLog {
     pub(super) fn new(core: u16, smp: u16) -> Self {
-        Self { commands: VecDeque::new(), next: u64::from(core), step: u64::from(smp) }
+        Self { commands: VecDeque::new(), next_id: u64::from(core), id_step: u64::from(smp) }
     }
 
-    /// Whether to log a slow command that ends at `at`. Under load most are slow, so one moment logs at most `max`.
-    pub(super) fn wants(&self, at: WallTime, max: u64) -> bool {
+    /// Whether to log a slow command that ends at `at`. At most `max` are logged per timestamp, as most are slow under
+    /// load.
+    pub(super) fn accepts(&self, at: WallTime, max: u64) -> bool {
         let is_full = self.commands.len() as u64 >= max;
-        !is_full || self.commands.front().is_some_and(|oldest| oldest.at != at)
+        !is_full || self.commands.front().is_some_and(|oldest| oldest.time != at)
     }
 
     /// Adds a command of `client`, and drops the oldest entries beyond `max`.
@@ -49,13 +49,20 @@ impl SlowLog {
         &mut self,
         Timing { at, took }: Timing,
         client: &Client,
-        note: Note,
+        args: LogArgs,
         max: u64,
     ) {
         let Client { address, ref name, .. } = *client;
-        let name = name[..name.len().min(NAME_MAX)].to_vec();
-        self.commands.push_back(SlowCommand { id: self.next, at, took, note, address, name });
-        self.next += self.step;
+        let name = name[..name.len().min(CLIENT_NAME_MAX)].to_vec();
+        self.commands.push_back(SlowCommand {
+            id: self.next_id,
+            time: at,
+            duration: took,
+            args,
+            address,
+            name,
+        });
+        self.next_id += self.id_step;
         while self.commands.len() as u64 > max {
             self.commands.pop_front();
         }

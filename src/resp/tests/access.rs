@@ -1,4 +1,4 @@
-//! Logins and rights. Rules and error texts are compared with a real Redis by `tests/system/likeness`.
+//! Logins and permissions. Rules and error texts are compared with a real Redis by `tests/system/likeness`.
 
 use sunstar_acl::Edit;
 use sunstar_base::call::call_of;
@@ -12,38 +12,38 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::scan_trusted;
 
 use super::*;
-use crate::{NativeClient, Screened, catalogue};
+use crate::{Decision, NativeClient, acl_lookup};
 
-impl Door {
-    /// Stands in for the editor and the shard master.
+impl Harness {
+    /// Applies an ACL edit directly, in place of the node's user editor and the shard master.
     pub(super) fn edit_users(&mut self, edit: &Edit) -> Result<usize, String> {
         let version = self.gateway.access.guard().users().version() + 1;
         let (bytes, deleted) =
-            self.gateway.access.guard().users().edited(edit, catalogue, [1; 32])?;
-        self.trust(&UserTable { version, bytes }, Freshness::Current);
+            self.gateway.access.guard().users().apply(edit, acl_lookup, [1; 32])?;
+        self.install_users(&UserTable { version, bytes }, Freshness::Current);
         Ok(deleted)
     }
 
-    pub(super) fn trust(&mut self, table: &UserTable, freshness: Freshness) {
+    pub(super) fn install_users(&mut self, table: &UserTable, freshness: Freshness) {
         let guard = self.gateway.access.guard.clone();
         guard.borrow_mut().update(table, freshness);
-        self.gateway.follow_guard(&guard);
+        self.gateway.set_guard(&guard);
     }
 }
 
-/// A door with a password, an administrator, and a client logged in as `u` with these rules.
-fn door_with(rules: &str) -> (Door, ConnectionId, ConnectionId) {
-    let (mut door, admin) = Door::with_client();
+/// Returns a password-protected gateway, an administrator, and a client logged in as `u` with these rules.
+fn harness_with_user(rules: &str) -> (Harness, ConnectionId, ConnectionId) {
+    let (mut door, admin) = Harness::with_client();
     let setup = format!("CONFIG SET requirepass secret\r\nACL SETUSER u on >pw {rules}\r\n");
-    assert_eq!(door.say(admin, &setup), "+OK\r\n+OK\r\n");
+    assert_eq!(door.send(admin, &setup), "+OK\r\n+OK\r\n");
     let user = door.connect(2);
-    assert_eq!(door.say(user, "AUTH u pw\r\n"), "+OK\r\n");
+    assert_eq!(door.send(user, "AUTH u pw\r\n"), "+OK\r\n");
     (door, admin, user)
 }
 
 #[test]
-fn all_commands_but_four_need_a_login_and_a_right() {
-    let (mut door, _, user) = door_with("~*");
+fn all_but_four_commands_need_a_login_and_permission() {
+    let (mut door, _, user) = harness_with_user("~*");
     let stranger = door.connect(3);
     let guarded = Command::all_with_subcommands()
         .filter(|it| !["auth", "hello", "quit", "reset"].contains(&it.name));
@@ -51,9 +51,9 @@ fn all_commands_but_four_need_a_login_and_a_right() {
         let name = called.name.replace('|', " ");
         let missing = called.arity.unsigned_abs() as usize - name.split(' ').count();
         let line = format!("{name}{}\r\n", " 1".repeat(missing));
-        assert_eq!(door.say(stranger, &line), "-NOAUTH Authentication required.\r\n", "{line}");
+        assert_eq!(door.send(stranger, &line), "-NOAUTH Authentication required.\r\n", "{line}");
         assert_eq!(
-            door.say(user, &line),
+            door.send(user, &line),
             format!("-NOPERM User u has no permissions to run the '{}' command\r\n", called.name)
         );
     }
@@ -61,93 +61,93 @@ fn all_commands_but_four_need_a_login_and_a_right() {
 
 #[test]
 fn a_script_may_use_every_key_if_its_user_may_read_and_write_them_all() {
-    let (mut door, _, user) = door_with("+@all %R~* %W~*");
+    let (mut door, _, user) = harness_with_user("+@all %R~* %W~*");
     let state = door.gateway.cx.connections.get(user).unwrap();
     let grants = Grants::read(door.gateway.access.grants_for(state));
     assert_eq!(grants.check(b"incr", &[Need::Key(b"k", KeyAccess::ALL)]), Ok(()));
 }
 
 #[test]
-fn a_command_on_the_whole_keyspace_needs_its_own_right_in_once() {
-    let (mut door, _, user) = door_with("~k +once +swapdb");
-    let denied = door.say(user, "ONCE k 1-1-1 1 FLUSHALL\r\n");
+fn a_keyspace_command_in_once_needs_its_own_permission() {
+    let (mut door, _, user) = harness_with_user("~k +once +swapdb");
+    let denied = door.send(user, "ONCE k 1-1-1 1 FLUSHALL\r\n");
     assert!(denied.starts_with("-NOPERM") && denied.contains("'flushall'"), "{denied}");
-    assert!(!door.say(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
-    let (mut door, _, user) = door_with("~k +@all -swapdb");
-    assert!(door.say(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
+    assert!(!door.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
+    let (mut door, _, user) = harness_with_user("~k +@all -swapdb");
+    assert!(door.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
 }
 
 #[test]
-fn a_stranger_gets_little_memory_and_time() {
-    let (mut door, ..) = door_with("");
+fn an_unauthenticated_client_gets_little_memory_and_time() {
+    let (mut door, ..) = harness_with_user("");
     let [many, long, silent] = [3, 4, 5].map(|id| door.connect(id));
     assert_eq!(
-        door.say(many, "*11\r\n"),
+        door.send(many, "*11\r\n"),
         "-ERR Protocol error: unauthenticated multibulk length\r\n"
     );
     assert_eq!(
-        door.say(long, "*1\r\n$16385\r\n"),
+        door.send(long, "*1\r\n$16385\r\n"),
         "-ERR Protocol error: unauthenticated bulk length\r\n"
     );
     door.gateway.tick(door.now + Micros::from_secs(31));
-    door.pump();
+    door.drain_outputs();
     assert_eq!(door.closed, [many, long, silent]);
 }
 
 #[test]
 fn wrong_passwords_are_answered_slowly() {
-    let (mut door, _, user) = door_with("");
-    assert_eq!(door.say(user, &"AUTH guess\r\n".repeat(50)).matches("-WRONGPASS").count(), 50);
+    let (mut door, _, user) = harness_with_user("");
+    assert_eq!(door.send(user, &"AUTH guess\r\n".repeat(50)).matches("-WRONGPASS").count(), 50);
     assert!(door.now >= Time(3_900_000), "{:?}", door.now);
 }
 
 #[test]
 fn changes_reach_open_connections_and_queued_commands() {
-    let (mut door, admin, user) = door_with("~a* +@all");
-    assert_eq!(door.say(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
-    door.say(admin, "ACL SETUSER u -set\r\n");
+    let (mut door, admin, user) = harness_with_user("~a* +@all");
+    assert_eq!(door.send(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
+    door.send(admin, "ACL SETUSER u -set\r\n");
     assert!(
-        door.say(user, "EXEC\r\n")
+        door.send(user, "EXEC\r\n")
             .starts_with("-EXECABORT Transaction discarded because of: NOPERM")
     );
     for inside in ["SET a 1", "GET {a}b"] {
-        assert!(door.say(user, &format!("ONCE a token 1 {inside}\r\n")).starts_with("-NOPERM"));
+        assert!(door.send(user, &format!("ONCE a token 1 {inside}\r\n")).starts_with("-NOPERM"));
     }
-    assert_eq!(door.say(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
+    assert_eq!(door.send(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
     assert_eq!(door.closed, [user]);
 }
 
 #[test]
-fn a_command_at_a_node_that_was_cut_off_is_judged_by_the_newer_users() {
-    let (mut door, _, user) = door_with("~* +@all");
-    door.trust(&UserTable::default(), Freshness::Unconfirmed);
-    assert!(door.say(user, "PING\r\nACL SETUSER x\r\n").starts_with("+PONG\r\n-CLUSTERDOWN"));
-    door.trust(&UserTable::default(), Freshness::Outdated);
+fn a_command_held_by_a_partition_is_checked_against_new_users() {
+    let (mut door, _, user) = harness_with_user("~* +@all");
+    door.install_users(&UserTable::default(), Freshness::Unconfirmed);
+    assert!(door.send(user, "PING\r\nACL SETUSER x\r\n").starts_with("+PONG\r\n-CLUSTERDOWN"));
+    door.install_users(&UserTable::default(), Freshness::Outdated);
     door.gateway.received(user, b"SET k 1\r\n", door.now);
-    door.pump();
+    door.drain_outputs();
     door.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
-    assert!(door.say(user, "").starts_with("-NOPERM"));
+    assert!(door.send(user, "").starts_with("-NOPERM"));
 }
 
 #[test]
 fn a_node_that_is_cut_off_refuses_a_transaction_as_a_whole() {
-    let (mut door, _, user) = door_with("~* +@all");
-    door.trust(&UserTable::default(), Freshness::Unconfirmed);
-    let replies = door.say(user, "MULTI\r\nINCR k\r\nEXEC\r\nMULTI\r\n");
+    let (mut door, _, user) = harness_with_user("~* +@all");
+    door.install_users(&UserTable::default(), Freshness::Unconfirmed);
+    let replies = door.send(user, "MULTI\r\nINCR k\r\nEXEC\r\nMULTI\r\n");
     assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-CLUSTERDOWN"), "{replies}");
-    door.trust(&UserTable::default(), Freshness::Current);
-    assert_eq!(door.say(user, "INCR k\r\nDISCARD\r\n"), "+QUEUED\r\n+OK\r\n");
+    door.install_users(&UserTable::default(), Freshness::Current);
+    assert_eq!(door.send(user, "INCR k\r\nDISCARD\r\n"), "+QUEUED\r\n+OK\r\n");
 }
 
 #[test]
-fn acl_pubsub_default_gives_all_channels_to_what_is_new_or_reset() {
-    let (mut door, admin, _) = door_with("+@all");
-    door.say(admin, "ACL SETUSER cleared +get\r\nCONFIG SET acl-pubsub-default allchannels\r\n");
+fn acl_pubsub_default_applies_to_new_and_reset_users() {
+    let (mut door, admin, _) = harness_with_user("+@all");
+    door.send(admin, "ACL SETUSER cleared +get\r\nCONFIG SET acl-pubsub-default allchannels\r\n");
     for rules in ["u +ping", "new on", "narrow resetchannels &a (+get)", "cleared reset"] {
         door.check(admin, &format!("ACL SETUSER {rules}"), "+OK");
     }
     door.check(admin, "CONFIG SET acl-pubsub-default resetchannels;ACL SETUSER late", "+OK +OK");
-    let list = door.say(admin, "ACL LIST\r\n");
+    let list = door.send(admin, "ACL LIST\r\n");
     let channels = |name| {
         let line = list.lines().find(|it| it.starts_with(&format!("user {name} "))).expect(&list);
         line.split([' ', '(']).filter(|it| it.starts_with('&')).collect::<Vec<_>>().join(" ")
@@ -160,36 +160,36 @@ fn acl_pubsub_default_gives_all_channels_to_what_is_new_or_reset() {
 
 #[test]
 fn acllog_max_len_bounds_the_refusals_that_are_kept() {
-    let (mut door, admin, user) = door_with("+get");
+    let (mut door, admin, user) = harness_with_user("+get");
     for kept in [200, 3, 0] {
         door.check(admin, &format!("CONFIG SET acllog-max-len {kept}"), "+OK");
         for key in 0..210 {
-            door.say(user, &format!("GET {key}\r\n"));
+            door.send(user, &format!("GET {key}\r\n"));
         }
-        assert!(door.say(admin, "ACL LOG 999\r\n").starts_with(&format!("*{kept}\r\n")), "{kept}");
+        assert!(door.send(admin, "ACL LOG 999\r\n").starts_with(&format!("*{kept}\r\n")), "{kept}");
     }
 }
 
 #[test]
 fn passwords_reach_no_monitor_and_no_log() {
-    let (mut door, admin, user) = door_with("+@all");
-    door.say(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
+    let (mut door, admin, user) = harness_with_user("+@all");
+    door.send(admin, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
     for line in [
         "AUTH hunter2",
         "HELLO 2 AUTH u hunter2",
         "ACL SETUSER v >hunter2",
         "CONFIG SET requirepass hunter2",
     ] {
-        door.say(user, &format!("{line}\r\nMULTI\r\n{line}\r\nEXEC\r\n"));
+        door.send(user, &format!("{line}\r\nMULTI\r\n{line}\r\nEXEC\r\n"));
     }
-    let shown = door.say(user, "SLOWLOG GET 99\r\nACL LOG\r\nACL LIST\r\nCONFIG GET *\r\n")
-        + &door.heard(admin);
+    let shown = door.send(user, "SLOWLOG GET 99\r\nACL LOG\r\nACL LIST\r\nCONFIG GET *\r\n")
+        + &door.take_replies(admin);
     assert!(shown.matches("(redacted)").count() > 10 && !shown.contains("hunter2"), "{shown}");
 }
 
 #[test]
 fn a_restricted_user_opens_no_session_in_the_name_of_a_gateway() {
-    let (door, _, user) = door_with("+get ~a*");
+    let (door, _, user) = harness_with_user("+get ~a*");
     let state = door.gateway.cx.connections.get(user).unwrap();
     let mut guard = door.gateway.access.guard.borrow_mut();
     let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
@@ -197,13 +197,13 @@ fn a_restricted_user_opens_no_session_in_the_name_of_a_gateway() {
     encode_open_owned_session(1, GroupId(1), SessionOwner::from_words([1; 3]).unwrap(), &mut owned);
     encode_open_session(1, GroupId(1), &mut plain);
     let owned = AlignedBuf::copy_of(&owned);
-    let screened = client.screen(&mut guard, &scan_trusted(&owned).unwrap(), Time(0));
-    assert!(matches!(screened, Ok(Screened::Replaced(frame)) if frame[..] == plain));
+    let screened = client.authorize(&mut guard, &scan_trusted(&owned).unwrap(), Time(0));
+    assert!(matches!(screened, Ok(Decision::Replaced(frame)) if frame[..] == plain));
 }
 
 #[test]
 fn native_calls_cannot_hide_a_command_or_a_key() {
-    let (door, _, user) = door_with("+@all -@dangerous +sort -del ~a* %W~w");
+    let (door, _, user) = harness_with_user("+@all -@dangerous +sort -del ~a* %W~w");
     let state = door.gateway.cx.connections.get(user).unwrap();
     let mut guard = door.gateway.access.guard.borrow_mut();
     let client = NativeClient::new(&guard, state.auth.login.clone().unwrap(), state.client.address);
@@ -220,8 +220,8 @@ fn native_calls_cannot_hide_a_command_or_a_key() {
         builder.encode_write(1, GroupId(1), SessionId(1), Sequence(1), &mut frame);
         let frame = AlignedBuf::copy_of(&frame);
         !matches!(
-            client.screen(&mut guard, &scan_trusted(&frame).unwrap(), Time(0)).unwrap(),
-            Screened::Refused(_)
+            client.authorize(&mut guard, &scan_trusted(&frame).unwrap(), Time(0)).unwrap(),
+            Decision::Refused(_)
         )
     };
     let blind =

@@ -1,13 +1,13 @@
-//! What connections say of themselves and of others.
+//! Tests of the `CLIENT` commands.
 
 use sunstar_base::ConnectionId;
 use sunstar_fake_cluster::cluster::Faults;
 
-use super::{Door, view};
+use super::{Harness, test_view};
 
 #[test]
 fn errors_of_client_are_those_of_redis() {
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     for (said, heard) in [
         ("KILL ID 0", "-ERR client-id should be greater than 0"),
         ("KILL ID 1 TYPE foo", "-ERR Unknown client type 'foo'"),
@@ -51,12 +51,12 @@ fn errors_of_client_are_those_of_redis() {
         ("REPLY", "-ERR wrong number of arguments for 'client|reply' command"),
     ] {
         assert_eq!(
-            door.say(client, &format!("CLIENT {said}\r\n")),
+            door.send(client, &format!("CLIENT {said}\r\n")),
             format!("{heard}\r\n"),
             "{said}"
         );
     }
-    let heard = door.say(client, "CLIENT TRACKINGINFO\r\n");
+    let heard = door.send(client, "CLIENT TRACKINGINFO\r\n");
     let expected =
         "*6\r\n$5\r\nflags\r\n*1\r\n$3\r\noff\r\n$8\r\nredirect\r\n:-1\r\n$8\r\nprefixes\r\n*0\r\n";
     assert_eq!(heard, expected);
@@ -64,12 +64,12 @@ fn errors_of_client_are_those_of_redis() {
 
 #[test]
 fn filters_choose_the_clients_that_meet_all_of_them() {
-    let mut door = Door::new(Faults::default());
+    let mut door = Harness::new(Faults::default());
     let [a, b, c] = [1, 2, 3].map(|number| door.connect(number));
-    door.say(a, "CLIENT SETNAME a\r\n");
-    door.say(b, "CLIENT SETNAME b\r\nCLIENT SETINFO LIB-NAME py\r\nCLIENT CAPA redirect\r\n");
-    door.say(c, "CLIENT SETNAME c\r\nCLIENT NO-EVICT ON\r\nCLIENT NO-TOUCH ON\r\n");
-    let ids = [a, c].map(|it| door.say(it, "CLIENT ID\r\n")[1..].trim().to_owned()).join(" ");
+    door.send(a, "CLIENT SETNAME a\r\n");
+    door.send(b, "CLIENT SETNAME b\r\nCLIENT SETINFO LIB-NAME py\r\nCLIENT CAPA redirect\r\n");
+    door.send(c, "CLIENT SETNAME c\r\nCLIENT NO-EVICT ON\r\nCLIENT NO-TOUCH ON\r\n");
+    let ids = [a, c].map(|it| door.send(it, "CLIENT ID\r\n")[1..].trim().to_owned()).join(" ");
     for (filter, expected) in [
         ("USER default DB 0", "abc"),
         ("SKIPME yes", "bc"),
@@ -83,25 +83,25 @@ fn filters_choose_the_clients_that_meet_all_of_them() {
         ("FLAGS N", "ab"),
         ("IDLE 1000", ""),
     ] {
-        let list = door.say(a, &format!("CLIENT LIST {filter}\r\n"));
+        let list = door.send(a, &format!("CLIENT LIST {filter}\r\n"));
         let names: String = list.split(' ').filter_map(|it| it.strip_prefix("name=")).collect();
         assert_eq!((&list[..1], &names[..]), ("$", expected), "{filter}");
     }
-    assert_eq!(door.say(a, "CLIENT KILL NOT-LIB-NAME py\r\n"), ":1\r\n");
+    assert_eq!(door.send(a, "CLIENT KILL NOT-LIB-NAME py\r\n"), ":1\r\n");
 }
 
 #[test]
-fn skipping_replies_is_said_anew_each_time() {
-    let (mut door, client) = Door::with_client();
+fn client_reply_skip_applies_to_one_command() {
+    let (mut door, client) = Harness::with_client();
     let skip = "CLIENT REPLY SKIP\r\n";
     let heard =
-        door.say(client, &format!("{skip}{skip}ECHO a\r\nECHO b\r\n{skip}NOSUCH\r\nECHO c\r\n"));
+        door.send(client, &format!("{skip}{skip}ECHO a\r\nECHO b\r\n{skip}NOSUCH\r\nECHO c\r\n"));
     assert_eq!(heard, "$1\r\nb\r\n$1\r\nc\r\n");
 }
 
 #[test]
-fn there_is_one_user() {
-    let (mut door, client) = Door::with_client();
+fn only_the_default_user_exists_at_first() {
+    let (mut door, client) = Harness::with_client();
     let secret = "a5".repeat(32);
     for (said, heard) in [
         ("WHOAMI", "$7\r\ndefault".to_owned()),
@@ -116,25 +116,25 @@ fn there_is_one_user() {
         ("LOG", "*0".to_owned()),
         ("SETUSER x", "+OK".to_owned()),
     ] {
-        assert_eq!(door.say(client, &format!("ACL {said}\r\n")), format!("{heard}\r\n"), "{said}");
+        assert_eq!(door.send(client, &format!("ACL {said}\r\n")), format!("{heard}\r\n"), "{said}");
     }
-    let inside = door.say(client, "ACL CAT dangerous\r\n");
+    let inside = door.send(client, "ACL CAT dangerous\r\n");
     assert!(inside.contains("client|kill") && !inside.contains("client|id"), "{inside}");
 }
 
-/// Inside a network nodes have other addresses than outside.
+/// Nodes may have different addresses inside and outside a network.
 #[test]
-fn nodes_are_named_as_the_client_reached_this_one() {
-    let mut door = Door::new(Faults::default());
-    let mut view = view(|group| Some(u64::from(group)));
+fn advertised_addresses_follow_the_clients_listener() {
+    let mut door = Harness::new(Faults::default());
+    let mut view = test_view(|group| Some(u64::from(group)));
     for (node, known) in &mut view.nodes {
-        // The third has but one address.
+        // Node 3 has only one address.
         known.resp_address = Some(match node.0 {
             3 => "in3:1".to_owned(),
             number => format!("in{number}:1,out{number}:2"),
         });
     }
-    door.gateway.see(view);
+    door.gateway.update_view(view);
     for (client, to, names) in [
         (1, "127.0.0.1:5000", ["in1", "in2", "in3"]),
         (2, "10.0.0.7:6380", ["out1", "out2", "in3"]),
@@ -143,10 +143,10 @@ fn nodes_are_named_as_the_client_reached_this_one() {
         let (client, to) = (ConnectionId(client), to.parse().expect("an address"));
         door.gateway.connected(client, (to, to), 0, door.now);
         for command in ["SLOTS", "SHARDS", "NODES"] {
-            let heard = door.say(client, &format!("CLUSTER {command}\r\n"));
+            let heard = door.send(client, &format!("CLUSTER {command}\r\n"));
             assert!(names.iter().all(|name| heard.contains(name)), "{to}: {heard}");
         }
-        let moved = door.say(client, "GET bar\r\nGET hello\r\nGET foo\r\n");
+        let moved = door.send(client, "GET bar\r\nGET hello\r\nGET foo\r\n");
         assert!(moved.contains(&format!(" {}:", names[2])), "{to}: {moved}");
     }
 }

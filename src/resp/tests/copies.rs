@@ -1,35 +1,35 @@
-//! Clients that keep copies of values: what they may wish, and what may cross on its way.
+//! Tests of client-side caching: the options of `CLIENT TRACKING`, and races between reads and invalidations.
 
 use sunstar_base::{Change, GroupId, Index};
 
-use super::Door;
+use super::Harness;
 use super::cores::Node;
 
-fn key(key: &[u8]) -> Change {
+fn key_change(key: &[u8]) -> Change {
     Change::Key { key: key.to_vec(), by: None }
 }
 
-fn groups(is_told: bool) -> Vec<Change> {
+fn group_changes(is_told: bool) -> Vec<Change> {
     (1..=3).map(|group| Change::Group { group: GroupId(group), is_told }).collect()
 }
 
-fn told(key: &str) -> String {
+fn invalidation(key: &str) -> String {
     format!(">2\r\n$10\r\ninvalidate\r\n*1\r\n${}\r\n{key}\r\n", key.len())
 }
 
-const ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
+const INVALIDATE_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
-/// Lets a reactor's turn end in which this changed.
-fn change(door: &mut Door, changes: Vec<Change>) {
-    door.gateway.changed(changes);
+/// Reports `changes` to the gateway, and ends the event-loop turn.
+fn report_changes(door: &mut Harness, changes: Vec<Change>) {
+    door.gateway.keys_changed(changes);
     door.gateway.end_turn();
-    door.pump();
+    door.drain_outputs();
 }
 
 #[test]
 fn errors_of_tracking_are_those_of_redis() {
-    let (mut door, client) = Door::with_client();
-    assert!(door.say(client, "HELLO 3\r\n").starts_with('%'));
+    let (mut door, client) = Harness::with_client();
+    assert!(door.send(client, "HELLO 3\r\n").starts_with('%'));
     let switch = |what: &str| {
         format!(
             "-ERR You can't switch {what} before disabling tracking for this client, and then \
@@ -73,81 +73,84 @@ fn errors_of_tracking_are_those_of_redis() {
         ),
         ("CACHING YES", "+OK".to_owned()),
     ] {
-        let reply = door.say(client, &format!("CLIENT {said}\r\n"));
+        let reply = door.send(client, &format!("CLIENT {said}\r\n"));
         assert_eq!(reply, format!("{heard}\r\n"), "{said}");
     }
-    let heard = door.say(client, "CLIENT TRACKINGINFO\r\n");
+    let heard = door.send(client, "CLIENT TRACKINGINFO\r\n");
     let flags = "%3\r\n$5\r\nflags\r\n~3\r\n$2\r\non\r\n$5\r\noptin\r\n$11\r\ncaching-yes\r\n";
     assert_eq!(heard, format!("{flags}$8\r\nredirect\r\n:0\r\n$8\r\nprefixes\r\n*0\r\n"));
-    let list = door.say(client, "CLIENT LIST\r\n");
+    let list = door.send(client, "CLIENT LIST\r\n");
     assert!(list.contains(" flags=t ") && list.contains(" redir=0 resp=3 "), "{list}");
-    let info = door.say(client, "INFO clients\r\n");
+    let info = door.send(client, "INFO clients\r\n");
     assert!(info.contains("tracking_clients:1\r\n"), "{info}");
 }
 
-/// Nobody knows whether the reply is from before the change or from after it.
+/// The gateway cannot know whether the read's reply predates the change.
 #[test]
-fn what_changes_while_it_is_read_is_told_behind_the_reply() {
-    let (mut door, client) = Door::with_client();
-    door.say(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
-    change(&mut door, groups(true));
-    assert_eq!(door.say(client, "GET a\r\nGET b\r\n"), "_\r\n_\r\n");
+fn a_key_changed_during_a_read_is_invalidated_after_the_reply() {
+    let (mut door, client) = Harness::with_client();
+    door.send(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
+    report_changes(&mut door, group_changes(true));
+    assert_eq!(door.send(client, "GET a\r\nGET b\r\n"), "_\r\n_\r\n");
     for (changed, at_once, behind) in [
-        (vec![key(b"a"), key(b"b")], told("b"), told("a")),
-        (vec![Change::Any], ALL.to_owned(), ALL.to_owned()),
+        (vec![key_change(b"a"), key_change(b"b")], invalidation("b"), invalidation("a")),
+        (vec![Change::Any], INVALIDATE_ALL.to_owned(), INVALIDATE_ALL.to_owned()),
     ] {
-        door.is_cut = true;
-        assert_eq!(door.say(client, "GET a\r\n"), "");
-        change(&mut door, changed);
-        assert_eq!(door.heard(client), at_once);
-        door.mend();
-        assert_eq!(door.heard(client), format!("_\r\n{behind}"));
-        change(&mut door, vec![key(b"a")]);
-        assert_eq!(door.heard(client), "", "it has no copy");
-        assert_eq!(door.say(client, "GET b\r\n"), "_\r\n");
+        door.is_partitioned = true;
+        assert_eq!(door.send(client, "GET a\r\n"), "");
+        report_changes(&mut door, changed);
+        assert_eq!(door.take_replies(client), at_once);
+        door.heal_partition();
+        assert_eq!(door.take_replies(client), format!("_\r\n{behind}"));
+        report_changes(&mut door, vec![key_change(b"a")]);
+        assert_eq!(door.take_replies(client), "", "it has no copy");
+        assert_eq!(door.send(client, "GET b\r\n"), "_\r\n");
     }
 }
 
 #[test]
-fn what_is_read_where_nothing_is_heard_of_changes_is_not_to_be_kept() {
-    let (mut door, client) = Door::with_client();
-    door.say(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
-    assert_eq!(door.say(client, "GET a\r\n"), format!("_\r\n{}", told("a")));
-    change(&mut door, groups(true));
-    assert_eq!(door.heard(client), "", "there is nothing to forget");
-    assert_eq!(door.say(client, "GET a\r\n"), "_\r\n");
-    change(&mut door, groups(false));
-    assert_eq!(door.heard(client), ALL);
-    assert_eq!(door.say(client, "GET a\r\n"), format!("_\r\n{}", told("a")));
+fn reads_from_groups_without_change_reports_are_invalidated() {
+    let (mut door, client) = Harness::with_client();
+    door.send(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
+    assert_eq!(door.send(client, "GET a\r\n"), format!("_\r\n{}", invalidation("a")));
+    report_changes(&mut door, group_changes(true));
+    assert_eq!(door.take_replies(client), "", "there is nothing to forget");
+    assert_eq!(door.send(client, "GET a\r\n"), "_\r\n");
+    report_changes(&mut door, group_changes(false));
+    assert_eq!(door.take_replies(client), INVALIDATE_ALL);
+    assert_eq!(door.send(client, "GET a\r\n"), format!("_\r\n{}", invalidation("a")));
 }
 
 #[test]
-fn what_changes_on_one_core_is_told_to_the_clients_of_all() {
+fn a_change_on_one_core_invalidates_on_all_cores() {
     let mut node = Node::new(3);
-    let clients = [0, 1, 2].map(|core| node.doors[core].connect(7));
+    let clients = [0, 1, 2].map(|core| node.cores[core].connect(7));
     for core in [0, 1] {
-        let heard = node.say(core, clients[core], "HELLO 3\r\nCLIENT TRACKING ON\r\n");
+        let heard = node.send(core, clients[core], "HELLO 3\r\nCLIENT TRACKING ON\r\n");
         assert!(heard.ends_with("+OK\r\n"), "{heard}");
     }
     let tell = |node: &mut Node, changes: Vec<Change>| {
-        node.doors[2].gateway.changed(changes);
-        node.settle();
-        node.doors.iter_mut().for_each(|door| door.gateway.end_turn());
-        node.settle();
-        [0, 1, 2].map(|core| node.doors[core].heard(clients[core]))
+        node.cores[2].gateway.keys_changed(changes);
+        node.run_until_idle();
+        node.cores.iter_mut().for_each(|door| door.gateway.end_turn());
+        node.run_until_idle();
+        [0, 1, 2].map(|core| node.cores[core].take_replies(clients[core]))
     };
-    assert_eq!(tell(&mut node, groups(true)), ["", "", ""]);
+    assert_eq!(tell(&mut node, group_changes(true)), ["", "", ""]);
     for core in [0, 1, 2] {
-        node.say(core, clients[core], "GET a\r\n");
+        node.send(core, clients[core], "GET a\r\n");
     }
     let by = Some((GroupId(1), Index(1), 0));
     let changes = vec![Change::Key { key: b"a".to_vec(), by }];
-    assert_eq!(tell(&mut node, changes), [told("a"), told("a"), String::new()]);
-    // Who keeps no copies any more hears nothing, and neither does its core.
-    node.say(0, clients[0], "GET a\r\nRESET\r\n");
-    node.say(1, clients[1], "GET a\r\n");
-    assert_eq!(tell(&mut node, vec![key(b"a")]), [String::new(), told("a"), String::new()]);
-    node.doors[2].gateway.changed(vec![key(b"a")]);
-    node.doors[2].pump();
-    assert_eq!(node.doors[2].letters.len(), 1, "for core 1");
+    assert_eq!(tell(&mut node, changes), [invalidation("a"), invalidation("a"), String::new()]);
+    // A client that has stopped tracking gets no invalidations, and neither does its core.
+    node.send(0, clients[0], "GET a\r\nRESET\r\n");
+    node.send(1, clients[1], "GET a\r\n");
+    assert_eq!(
+        tell(&mut node, vec![key_change(b"a")]),
+        [String::new(), invalidation("a"), String::new()]
+    );
+    node.cores[2].gateway.keys_changed(vec![key_change(b"a")]);
+    node.cores[2].drain_outputs();
+    assert_eq!(node.cores[2].core_messages.len(), 1, "for core 1");
 }

@@ -1,87 +1,89 @@
-//! What concerns the node is the same whichever core a client has come to.
+//! Tests that node-wide commands behave the same on every core.
 
 use sunstar_base::{ConnectionId, Micros};
 use sunstar_fake_cluster::cluster::Faults;
 
-use super::Door;
+use super::Harness;
 
-/// The doors of a node's cores, each with the cluster to itself.
+/// The gateways of a node's cores, each with its own fake cluster.
 pub(super) struct Node {
-    pub(super) doors: Vec<Door>,
+    pub(super) cores: Vec<Harness>,
 }
 
 impl Node {
     pub(super) fn new(smp: u16) -> Self {
-        let door = |core| Door::of_core(core, smp, Faults::default());
-        Self { doors: (0..smp).map(door).collect() }
+        let door = |core| Harness::for_core(core, smp, Faults::default());
+        Self { cores: (0..smp).map(door).collect() }
     }
 
-    /// A client sends to its core; what it has been answered by the time all is settled.
-    pub(super) fn say(&mut self, core: usize, client: ConnectionId, text: &str) -> String {
-        let door = &mut self.doors[core];
+    /// Sends `text` as a client of `core`, runs until idle, and returns the replies.
+    pub(super) fn send(&mut self, core: usize, client: ConnectionId, text: &str) -> String {
+        let door = &mut self.cores[core];
         door.gateway.received(client, text.as_bytes(), door.now);
-        self.settle();
-        self.doors[core].heard(client)
+        self.run_until_idle();
+        self.cores[core].take_replies(client)
     }
 
-    /// Hands letters over until there are none.
-    pub(super) fn settle(&mut self) {
+    /// Delivers messages between the cores until none is left.
+    pub(super) fn run_until_idle(&mut self) {
         loop {
             let mut letters = Vec::new();
-            for (from, door) in (0_u16..).zip(&mut self.doors) {
-                door.pump();
-                letters.extend(door.letters.drain(..).map(|letter| (from, letter)));
+            for (from, door) in (0_u16..).zip(&mut self.cores) {
+                door.drain_outputs();
+                letters.extend(door.core_messages.drain(..).map(|letter| (from, letter)));
             }
             if letters.is_empty() {
                 return;
             }
             for (from, (to, message)) in letters {
-                let door = &mut self.doors[usize::from(to)];
-                door.gateway.heard(from, message, door.now);
+                let door = &mut self.cores[usize::from(to)];
+                door.gateway.on_message(from, message, door.now);
             }
         }
     }
 
-    /// Time passes on all cores.
-    pub(super) fn wait(&mut self, span: Micros) {
-        for door in &mut self.doors {
+    pub(super) fn advance_time(&mut self, span: Micros) {
+        for door in &mut self.cores {
             door.now = door.now + span;
             door.gateway.tick(door.now);
         }
-        self.settle();
+        self.run_until_idle();
     }
 }
 
 #[test]
 fn clients_of_all_cores_are_listed_and_closed() {
     let mut node = Node::new(3);
-    let clients: Vec<_> = (0..3).map(|core| node.doors[core].connect(core as u64)).collect();
-    assert_eq!(node.say(1, clients[1], "CLIENT SETNAME b\r\n"), "+OK\r\n");
-    let list = node.say(0, clients[0], "CLIENT LIST\r\n");
+    let clients: Vec<_> = (0..3).map(|core| node.cores[core].connect(core as u64)).collect();
+    assert_eq!(node.send(1, clients[1], "CLIENT SETNAME b\r\n"), "+OK\r\n");
+    let list = node.send(0, clients[0], "CLIENT LIST\r\n");
     let ids: Vec<&str> = list.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(ids[1..4], ["id=1", "id=2", "id=3"], "{list}");
     assert!(list.contains(" name=b ") && list.contains(" cmd=client|setname "), "{list}");
-    let one = node.say(0, clients[0], "CLIENT LIST ID 2 9\r\n");
+    let one = node.send(0, clients[0], "CLIENT LIST ID 2 9\r\n");
     assert_eq!(one.matches("id=").count(), 1, "{one}");
-    assert_eq!(node.say(0, clients[0], "CLIENT KILL ID 2\r\nCLIENT KILL ID 2\r\n"), ":1\r\n:0\r\n");
-    assert_eq!(node.doors[1].closed, [clients[1]]);
-    // The one that asks stays, unless it says otherwise; then it is answered first.
-    assert_eq!(node.say(0, clients[0], "CLIENT KILL TYPE normal\r\n"), ":1\r\n");
-    assert_eq!(node.say(0, clients[0], "CLIENT KILL SKIPME no\r\nPING\r\n"), ":1\r\n");
-    assert_eq!(node.doors[0].closed, [clients[0]]);
+    assert_eq!(
+        node.send(0, clients[0], "CLIENT KILL ID 2\r\nCLIENT KILL ID 2\r\n"),
+        ":1\r\n:0\r\n"
+    );
+    assert_eq!(node.cores[1].closed, [clients[1]]);
+    // The calling client is spared unless it passes `SKIPME no`, in which case it gets its reply first.
+    assert_eq!(node.send(0, clients[0], "CLIENT KILL TYPE normal\r\n"), ":1\r\n");
+    assert_eq!(node.send(0, clients[0], "CLIENT KILL SKIPME no\r\nPING\r\n"), ":1\r\n");
+    assert_eq!(node.cores[0].closed, [clients[0]]);
 }
 
 #[test]
-fn settings_and_statistics_are_the_nodes() {
+fn settings_and_statistics_are_node_wide() {
     let mut node = Node::new(2);
-    let clients = [0, 1].map(|core| node.doors[core].connect(7));
-    assert_eq!(node.say(0, clients[0], "CONFIG SET maxclients 77 timeout 5\r\n"), "+OK\r\n");
-    let told = node.say(1, clients[1], "CONFIG GET maxclients\r\n");
+    let clients = [0, 1].map(|core| node.cores[core].connect(7));
+    assert_eq!(node.send(0, clients[0], "CONFIG SET maxclients 77 timeout 5\r\n"), "+OK\r\n");
+    let told = node.send(1, clients[1], "CONFIG GET maxclients\r\n");
     assert_eq!(told, "*2\r\n$10\r\nmaxclients\r\n$2\r\n77\r\n");
     for (core, client) in clients.into_iter().enumerate() {
-        assert_eq!(node.say(core, client, "PING\r\nGET\r\nNOSUCH\r\n").matches("-ERR").count(), 2);
+        assert_eq!(node.send(core, client, "PING\r\nGET\r\nNOSUCH\r\n").matches("-ERR").count(), 2);
     }
-    let info = node.say(0, clients[0], "INFO commandstats errorstats clients\r\n");
+    let info = node.send(0, clients[0], "INFO commandstats errorstats clients\r\n");
     for line in [
         "cmdstat_ping:calls=2,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0",
         "cmdstat_get:calls=0,usec=0,usec_per_call=0.00,rejected_calls=2,failed_calls=0",
@@ -92,78 +94,78 @@ fn settings_and_statistics_are_the_nodes() {
     ] {
         assert!(info.contains(line), "{line}: {info}");
     }
-    assert_eq!(node.say(1, clients[1], "CONFIG RESETSTAT\r\n"), "+OK\r\n");
-    let info = node.say(0, clients[0], "INFO commandstats\r\n");
+    assert_eq!(node.send(1, clients[1], "CONFIG RESETSTAT\r\n"), "+OK\r\n");
+    let info = node.send(0, clients[0], "INFO commandstats\r\n");
     assert!(!info.contains("cmdstat_ping"), "{info}");
 }
 
 #[test]
-fn who_watches_sees_what_every_core_carries_out() {
+fn monitor_shows_the_commands_of_every_core() {
     let mut node = Node::new(2);
-    let watching = node.doors[0].connect(1);
-    let [here, there] = [0, 1].map(|core| node.doors[core].connect(2));
-    assert_eq!(node.say(1, there, "PING\r\n"), "+PONG\r\n");
-    assert_eq!(node.say(0, watching, "MONITOR\r\n"), "+OK\r\n");
-    node.say(0, here, "ECHO \"a\\\"\\n\"\r\nCONFIG GET save\r\nGET\r\n");
-    node.say(1, there, "AUTH default secret\r\n");
-    let seen = node.doors[0].heard(watching);
+    let watching = node.cores[0].connect(1);
+    let [here, there] = [0, 1].map(|core| node.cores[core].connect(2));
+    assert_eq!(node.send(1, there, "PING\r\n"), "+PONG\r\n");
+    assert_eq!(node.send(0, watching, "MONITOR\r\n"), "+OK\r\n");
+    node.send(0, here, "ECHO \"a\\\"\\n\"\r\nCONFIG GET save\r\nGET\r\n");
+    node.send(1, there, "AUTH default secret\r\n");
+    let seen = node.cores[0].take_replies(watching);
     let expected = "+1.000000 [0 127.0.0.1:5000] \"ECHO\" \"a\\\"\\n\"\r\n\
                     +1.000000 [0 127.0.0.1:5000] \"AUTH\" \"(redacted)\" \"(redacted)\"\r\n";
     assert_eq!(seen, expected);
     let refused = "-ERR Replica can't interact with the keyspace\r\n";
-    let heard = node.say(0, watching, "GET k\r\nRESET\r\nGET k\r\n");
+    let heard = node.send(0, watching, "GET k\r\nRESET\r\nGET k\r\n");
     assert_eq!(heard, format!("{refused}+RESET\r\n$-1\r\n"));
-    node.say(1, there, "PING\r\n");
-    assert_eq!(node.doors[0].heard(watching), "");
+    node.send(1, there, "PING\r\n");
+    assert_eq!(node.cores[0].take_replies(watching), "");
 }
 
 #[test]
 fn slow_commands_of_all_cores_are_one_log() {
     let mut node = Node::new(2);
-    let clients = [0, 1].map(|core| node.doors[core].connect(7));
-    assert_eq!(node.say(0, clients[0], "SLOWLOG LEN\r\n"), ":0\r\n");
-    node.say(0, clients[0], "CONFIG SET slowlog-log-slower-than 0\r\n");
-    node.say(0, clients[0], "PING\r\n");
-    node.wait(Micros::from_secs(5));
-    node.say(1, clients[1], "SET k v\r\n");
-    node.say(1, clients[1], "CONFIG SET slowlog-log-slower-than -1\r\n");
-    let heard = node.say(0, clients[0], "SLOWLOG GET 2\r\n");
-    // The latest first: what turned the log on and off is in it, too.
+    let clients = [0, 1].map(|core| node.cores[core].connect(7));
+    assert_eq!(node.send(0, clients[0], "SLOWLOG LEN\r\n"), ":0\r\n");
+    node.send(0, clients[0], "CONFIG SET slowlog-log-slower-than 0\r\n");
+    node.send(0, clients[0], "PING\r\n");
+    node.advance_time(Micros::from_secs(5));
+    node.send(1, clients[1], "SET k v\r\n");
+    node.send(1, clients[1], "CONFIG SET slowlog-log-slower-than -1\r\n");
+    let heard = node.send(0, clients[0], "SLOWLOG GET 2\r\n");
+    // The latest entry comes first. The commands that switched the log on and off are logged too.
     let expected = "*2\r\n*6\r\n:1\r\n:6\r\n:0\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n$14\r\n\
                     127.0.0.1:5000\r\n$0\r\n\r\n*6\r\n";
     assert!(heard.starts_with(expected), "{heard}");
-    assert_eq!(node.say(1, clients[1], "SLOWLOG LEN\r\n"), ":3\r\n");
-    assert_eq!(node.say(1, clients[1], "SLOWLOG RESET\r\nSLOWLOG LEN\r\n"), "+OK\r\n:0\r\n");
+    assert_eq!(node.send(1, clients[1], "SLOWLOG LEN\r\n"), ":3\r\n");
+    assert_eq!(node.send(1, clients[1], "SLOWLOG RESET\r\nSLOWLOG LEN\r\n"), "+OK\r\n:0\r\n");
 }
 
 #[test]
 fn a_pause_holds_commands_back_on_every_core() {
     let mut node = Node::new(2);
-    let clients = [0, 1].map(|core| node.doors[core].connect(7));
-    assert_eq!(node.say(0, clients[0], "CLIENT PAUSE 1000 WRITE\r\n"), "+OK\r\n");
-    assert_eq!(node.say(1, clients[1], "GET k\r\nSET k 1\r\nGET k\r\n"), "$-1\r\n");
-    assert!(node.say(0, clients[0], "INFO clients\r\n").contains("blocked_clients:1"));
-    assert_eq!(node.say(0, clients[0], "CLIENT UNPAUSE\r\n"), "+OK\r\n");
-    assert_eq!(node.doors[1].heard(clients[1]), "+OK\r\n$1\r\n1\r\n");
-    // All commands, those of administrators included, until its end.
-    assert_eq!(node.say(0, clients[0], "CLIENT PAUSE 1000\r\nCLIENT UNPAUSE\r\n"), "+OK\r\n");
-    assert_eq!(node.say(1, clients[1], "PING\r\n"), "");
-    node.wait(Micros::from_millis(999));
-    assert_eq!(node.doors[1].heard(clients[1]), "");
-    node.wait(Micros::from_millis(2));
-    assert_eq!(node.doors[1].heard(clients[1]), "+PONG\r\n");
-    assert_eq!(node.doors[0].heard(clients[0]), "+OK\r\n");
+    let clients = [0, 1].map(|core| node.cores[core].connect(7));
+    assert_eq!(node.send(0, clients[0], "CLIENT PAUSE 1000 WRITE\r\n"), "+OK\r\n");
+    assert_eq!(node.send(1, clients[1], "GET k\r\nSET k 1\r\nGET k\r\n"), "$-1\r\n");
+    assert!(node.send(0, clients[0], "INFO clients\r\n").contains("blocked_clients:1"));
+    assert_eq!(node.send(0, clients[0], "CLIENT UNPAUSE\r\n"), "+OK\r\n");
+    assert_eq!(node.cores[1].take_replies(clients[1]), "+OK\r\n$1\r\n1\r\n");
+    // A full pause holds all commands until it ends, even `CLIENT UNPAUSE`.
+    assert_eq!(node.send(0, clients[0], "CLIENT PAUSE 1000\r\nCLIENT UNPAUSE\r\n"), "+OK\r\n");
+    assert_eq!(node.send(1, clients[1], "PING\r\n"), "");
+    node.advance_time(Micros::from_millis(999));
+    assert_eq!(node.cores[1].take_replies(clients[1]), "");
+    node.advance_time(Micros::from_millis(2));
+    assert_eq!(node.cores[1].take_replies(clients[1]), "+PONG\r\n");
+    assert_eq!(node.cores[0].take_replies(clients[0]), "+OK\r\n");
 }
 
-/// What is queued before a pause is executed by `EXEC`, which changes something if one of its commands does.
+/// `EXEC` counts as a write if any queued command writes, even one that was queued before the pause.
 #[test]
 fn a_pause_of_writes_holds_transactions_back_that_write() {
     let mut node = Node::new(1);
-    let [writer, other] = [1, 2].map(|client| node.doors[0].connect(client));
-    assert_eq!(node.say(0, writer, "MULTI\r\nINCR k\r\n"), "+OK\r\n+QUEUED\r\n");
-    assert_eq!(node.say(0, other, "CLIENT PAUSE 1000 WRITE\r\n"), "+OK\r\n");
-    assert_eq!(node.say(0, writer, "EXEC\r\n"), "");
-    assert!(node.say(0, other, "INFO clients\r\n").contains("blocked_clients:1"));
-    let heard = node.say(0, other, "MULTI\r\nPING\r\nEXEC\r\n");
+    let [writer, other] = [1, 2].map(|client| node.cores[0].connect(client));
+    assert_eq!(node.send(0, writer, "MULTI\r\nINCR k\r\n"), "+OK\r\n+QUEUED\r\n");
+    assert_eq!(node.send(0, other, "CLIENT PAUSE 1000 WRITE\r\n"), "+OK\r\n");
+    assert_eq!(node.send(0, writer, "EXEC\r\n"), "");
+    assert!(node.send(0, other, "INFO clients\r\n").contains("blocked_clients:1"));
+    let heard = node.send(0, other, "MULTI\r\nPING\r\nEXEC\r\n");
     assert_eq!(heard, "+OK\r\n+QUEUED\r\n*1\r\n+PONG\r\n", "it changes nothing");
 }

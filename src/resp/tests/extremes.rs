@@ -1,4 +1,4 @@
-//! Arguments at the ends of their ranges, and counters after years: none ends the node or takes its memory.
+//! Tests that extreme arguments and huge counters neither crash the node nor exhaust its memory.
 
 use sunstar_commands::Command;
 use sunstar_wire::resp::{Protocol, Writer};
@@ -22,7 +22,7 @@ const EXTREMES: [&[u8]; 10] = [
 fn every_command_survives_extreme_arguments() {
     let mut random = fastrand::Rng::with_seed(1);
     for called in Command::all_with_subcommands() {
-        let mut door = Door::new(Faults::default());
+        let mut door = Harness::new(Faults::default());
         let name = called.name;
         for number in 1..=24 {
             let mut words: Vec<_> = name.split('|').map(str::as_bytes).collect();
@@ -35,56 +35,60 @@ fn every_command_survives_extreme_arguments() {
             for word in words {
                 writer.bulk(word);
             }
-            // Only the gateway is in question, so nothing reaches the cluster.
-            door.is_cut = true;
+            // Only the gateway is under test, so disconnect it from the cluster.
+            door.is_partitioned = true;
             let client = door.connect(number);
             door.gateway.received(client, &request, door.now);
-            door.pump();
+            door.drain_outputs();
         }
         door.now = door.now + Micros::from_secs(60);
         door.gateway.tick(door.now);
-        door.pump();
+        door.drain_outputs();
         let client = door.connect(99);
-        let heard = door.say(client, "PING\r\n");
+        let heard = door.send(client, "PING\r\n");
         assert!(heard == "+PONG\r\n" || name == "client|pause", "after {name}: {heard}");
     }
 }
 
 #[test]
-fn a_soft_limit_may_be_passed_for_ever() {
-    let (mut door, client) = Door::with_client();
+fn a_huge_soft_limit_duration_does_not_overflow() {
+    let (mut door, client) = Harness::with_client();
     let limit = format!("CONFIG SET client-output-buffer-limit 'normal 0 1 {}'\r\n", i64::MAX);
-    assert_eq!(door.say(client, &limit), "+OK\r\n");
-    door.gateway.unsent(client, 100, door.now);
+    assert_eq!(door.send(client, &limit), "+OK\r\n");
+    door.gateway.set_unsent_bytes(client, 100, door.now);
     door.gateway.tick(door.now + Micros::from_secs(60));
-    door.pump();
+    door.drain_outputs();
     assert_eq!(door.closed, []);
 }
 
 #[test]
-fn the_time_of_all_calls_may_add_up_to_anything() {
-    let mut door = Door::new(Faults::default());
+fn the_total_call_time_does_not_overflow() {
+    let mut door = Harness::new(Faults::default());
     let (client, get) = (door.connect(1), sunstar_commands::Id::GET.command());
     for _ in 0..2 {
-        door.gateway.cx.stats.statistics.done(get, Micros(u64::MAX - 1), false, true);
+        door.gateway.cx.stats.statistics.record_call(get, Micros(u64::MAX - 1), false, true);
     }
     assert!(
-        door.say(client, "INFO all\r\n").contains("cmdstat_get:calls=2,usec=18446744073709551615,")
+        door.send(client, "INFO all\r\n")
+            .contains("cmdstat_get:calls=2,usec=18446744073709551615,")
     );
 }
 
 #[test]
 fn short_commands_leave_no_long_replies_or_records() {
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     for word in ["INFO", "DOCS"] {
-        let heard = door.say(client, &format!("COMMAND {word}{}\r\n", " client".repeat(1_025)));
+        let heard = door.send(client, &format!("COMMAND {word}{}\r\n", " client".repeat(1_025)));
         assert!(heard.starts_with("-ERR at most 1024"), "{heard:.99}");
     }
     let name = "n".repeat(60_000);
-    door.say(client, &format!("CLIENT SETNAME {name}\r\nCONFIG SET slowlog-log-slower-than 0\r\n"));
-    door.say(client, "AUTH nobody wrong\r\n");
+    door.send(
+        client,
+        &format!("CLIENT SETNAME {name}\r\nCONFIG SET slowlog-log-slower-than 0\r\n"),
+    );
+    door.send(client, "AUTH nobody wrong\r\n");
     for (question, part) in [("SLOWLOG GET 1\r\n", "AUTH"), ("ACL LOG\r\n", "nobody")] {
-        let heard = door.say(client, question);
+        let heard = door.send(client, question);
         assert!(heard.contains(part) && heard.len() < 5_000, "{} bytes", heard.len());
     }
 }

@@ -3,63 +3,64 @@
 use sunstar_base::{ConnectionId, Micros};
 use sunstar_fake_cluster::cluster::Faults;
 
-use super::Door;
+use super::Harness;
 use super::sizes::{bulk, command};
 
 const MIB: usize = 1 << 20;
 
-/// A client that takes nothing, and the reply to `GET k`.
-fn start() -> (Door, ConnectionId, String) {
-    let mut door = Door::new(Faults::default());
+/// Returns a gateway, a client that reads nothing, and the expected reply to `GET k`.
+fn start() -> (Harness, ConnectionId, String) {
+    let mut door = Harness::new(Faults::default());
     let (client, value) = (door.connect(1), "v".repeat(4_000));
-    assert_eq!(door.say(client, &command(&["SET", "k", &value])), "+OK\r\n");
-    door.untaken.insert(client, 0);
+    assert_eq!(door.send(client, &command(&["SET", "k", &value])), "+OK\r\n");
+    door.unread_bytes.insert(client, 0);
     (door, client, bulk(&value))
 }
 
-impl Door {
-    fn pass(&mut self, millis: u64) {
+impl Harness {
+    fn advance_millis(&mut self, millis: u64) {
         self.now = self.now + Micros::from_millis(millis);
         self.gateway.tick(self.now);
-        self.settle();
+        self.run_until_idle();
     }
 
-    /// Writes as a socket lets it, and gives up after so many seconds without progress. Returns whether all was written.
+    /// Writes `text` with socket backpressure, and gives up after `seconds` without progress. Returns whether all was
+    /// written.
     fn write(&mut self, client: ConnectionId, text: &str, seconds: u64) -> bool {
         text.as_bytes().chunks(60_000).all(|piece| {
             for _ in 0..seconds * 20 {
                 if self.paused.contains(&client) {
-                    self.pass(50);
+                    self.advance_millis(50);
                 }
             }
             let is_read = !self.paused.contains(&client);
             if is_read {
                 self.gateway.received(client, piece, self.now);
-                self.settle();
+                self.run_until_idle();
             }
             is_read
         })
     }
 
     fn read_all(&mut self, client: ConnectionId) -> String {
-        self.untaken.remove(&client);
-        self.gateway.unsent(client, 0, self.now);
-        self.settle();
-        self.heard(client)
+        self.unread_bytes.remove(&client);
+        self.gateway.set_unsent_bytes(client, 0, self.now);
+        self.run_until_idle();
+        self.take_replies(client)
     }
 }
 
-/// A `GET k` that is padded to so many bytes with an empty command.
+/// Returns a `GET k` that is padded to `bytes` with an empty command.
 fn padded_get(bytes: usize) -> String {
     format!("GET k\r\n{}\r\n", " ".repeat(bytes - 9))
 }
 
 #[test]
-fn reads_are_kept_until_their_client_reads() {
+fn reads_wait_until_the_client_consumes_replies() {
     let (mut door, client, reply) = start();
     assert!(door.write(client, &padded_get(1_000).repeat(4_000), 1));
-    assert!(door.untaken[&client] < 2 * MIB && door.gateway.cx.budget.used() < 5 * MIB);
-    door.gateway.ended(client, door.now);
+    assert!(door.unread_bytes[&client] < 2 * MIB && door.gateway.cx.budget.used() < 5 * MIB);
+    door.gateway.input_ended(client, door.now);
     assert!(door.read_all(client) == reply.repeat(4_000));
     assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
 }
@@ -67,7 +68,7 @@ fn reads_are_kept_until_their_client_reads() {
 #[test]
 fn writes_go_on_because_their_replies_are_shorter() {
     let (mut door, client, reply) = start();
-    door.say(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
+    door.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
     let sets = command(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
     assert!(door.write(client, &("GET k\r\n".repeat(300) + &sets), 1));
     assert!(door.gateway.cx.budget.used() < MIB, "they are executed, not kept");
@@ -75,17 +76,17 @@ fn writes_go_on_because_their_replies_are_shorter() {
 }
 
 #[test]
-fn at_either_limit_a_client_that_takes_nothing_is_closed() {
+fn at_either_limit_a_client_that_reads_nothing_is_closed() {
     for is_budget in [false, true] {
         let (mut door, client, _) = start();
         if is_budget {
-            door.leave_room(2 * MIB);
+            door.limit_budget(2 * MIB);
         } else {
-            door.say(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
+            door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
         }
         assert!(!door.write(client, &padded_get(1_000).repeat(6_000), 5));
         assert!(door.closed.is_empty() && door.gateway.cx.budget.used() < 3 * MIB);
-        door.pass(6_000);
+        door.advance_millis(6_000);
         assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
     }
 }
@@ -93,19 +94,19 @@ fn at_either_limit_a_client_that_takes_nothing_is_closed() {
 #[test]
 fn a_client_that_reads_is_slowed_down_and_never_closed() {
     let (mut door, client, _) = start();
-    door.say(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
+    door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n");
     let gets = padded_get(1_000).repeat(60);
-    // At first it takes a little every 50 ms, and later every 5 s.
+    // The client first reads a little every 50 ms, and later every 5 s.
     for (millis, ahead_max) in [(50, MIB / 4), (5_000, 3 * MIB)] {
         for _ in 0..100 {
             door.write(client, &gets, 0);
-            door.pass(millis);
-            let untaken = door.untaken[&client] - 1;
-            door.untaken.insert(client, untaken);
-            door.gateway.unsent(client, untaken, door.now);
-            door.settle();
+            door.advance_millis(millis);
+            let untaken = door.unread_bytes[&client] - 1;
+            door.unread_bytes.insert(client, untaken);
+            door.gateway.set_unsent_bytes(client, untaken, door.now);
+            door.run_until_idle();
         }
-        let ahead = door.gateway.cx.connections.get(client).expect("it is open").input.ahead();
+        let ahead = door.gateway.cx.connections.get(client).expect("it is open").input.backlog();
         assert!(door.paused == [client] && ahead < ahead_max, "{ahead} bytes");
     }
 }

@@ -1,20 +1,20 @@
-//! A plain client and a cluster client of one gateway.
+//! Tests with a standalone-mode (plain) client and a cluster client on one gateway.
 
 use sunstar_wire::pubsub::{Audience, Kind, Request, ToBroker};
 
 use super::*;
 
-/// Each node leads its group: `hello` is in this node's, `foo` in that of the third. Returns the plain client first.
-fn open() -> (Door, ConnectionId, ConnectionId) {
-    let mut door = Door::new(Faults::default());
-    door.gateway.see(view(|group| Some(group.into())));
+/// Returns a gateway, a plain client and a cluster client. This node leads the group of `hello`, and node 3 that of `foo`.
+fn setup() -> (Harness, ConnectionId, ConnectionId) {
+    let mut door = Harness::new(Faults::default());
+    door.gateway.update_view(test_view(|group| Some(group.into())));
     let (plain, cluster) = (door.connect_plain(1), door.connect(2));
     (door, plain, cluster)
 }
 
 #[test]
 fn each_client_is_answered_in_the_mode_of_its_listener() {
-    let (mut door, plain, cluster) = open();
+    let (mut door, plain, cluster) = setup();
     for (command, to_plain, to_cluster) in [
         ("SET foo 1", "+OK", "-MOVED 12182 h3:6373"),
         ("RESET\r\nGET foo", "$1\r\n1", "-MOVED"),
@@ -30,23 +30,23 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
         ("SSUBSCRIBE foo hello", "ssubscribe", "-CROSSSLOT"),
     ] {
         for (client, expected) in [(plain, to_plain), (cluster, to_cluster)] {
-            let heard = door.say(client, &format!("{command}\r\n"));
+            let heard = door.send(client, &format!("{command}\r\n"));
             assert!(heard.contains(expected), "{command}: {heard}");
         }
     }
 }
 
 #[test]
-fn a_stopping_node_refuses_only_those_whom_it_cannot_redirect() {
-    let (mut door, plain, cluster) = open();
-    door.gateway.part();
-    assert!(door.say(plain, "GET foo\r\n").starts_with("-LOADING"));
+fn stopping_node_rejects_only_clients_it_cannot_redirect() {
+    let (mut door, plain, cluster) = setup();
+    door.gateway.begin_shutdown();
+    assert!(door.send(plain, "GET foo\r\n").starts_with("-LOADING"));
     door.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
 }
 
 #[test]
 fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
-    let (mut door, ..) = open();
+    let (mut door, ..) = setup();
     let (client, to) = (ConnectionId(3), "[::1]:6380".parse().expect("an address"));
     door.gateway.add_plain_listener(to);
     door.gateway.connected(client, (to, to), 0, door.now);
@@ -54,11 +54,11 @@ fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
 }
 
 #[test]
-fn a_cluster_client_hears_only_the_events_of_this_nodes_keys() {
-    let (mut door, plain, cluster) = open();
+fn a_cluster_client_gets_only_the_events_of_this_nodes_keys() {
+    let (mut door, plain, cluster) = setup();
     door.check(cluster, "CONFIG SET notify-keyspace-events KEA", "+OK");
     for client in [plain, cluster] {
-        door.say(client, "PSUBSCRIBE *\r\n");
+        door.send(client, "PSUBSCRIBE *\r\n");
     }
     for (channel, message, is_for_both) in [
         ("__keyspace@0__:hello", "set", true),
@@ -68,22 +68,22 @@ fn a_cluster_client_hears_only_the_events_of_this_nodes_keys() {
         ("news", "foo", true),
     ] {
         door.serve(Request::Publish(Kind::Channel, channel.as_bytes(), message.as_bytes()));
-        let heard = [plain, cluster].map(|client| door.heard(client).contains(channel));
+        let heard = [plain, cluster].map(|client| door.take_replies(client).contains(channel));
         assert_eq!(heard, [true, is_for_both], "{channel} {message}");
     }
 }
 
 #[test]
 fn plain_subscribers_of_a_shard_channel_need_no_replica() {
-    let (mut door, plain, cluster) = open();
+    let (mut door, plain, cluster) = setup();
     for client in [plain, cluster] {
-        door.say(client, "SSUBSCRIBE foo\r\n");
+        door.send(client, "SSUBSCRIBE foo\r\n");
     }
     let mut moved = door.gateway.view().clone();
     let map = Rc::make_mut(&mut moved.map);
     map.epoch += 1;
     map.groups[2].members.retain(|&node| node != NodeId(1));
-    door.gateway.see(moved);
+    door.gateway.update_view(moved);
     door.serve(Request::Publish(Kind::Shard, b"foo", b"x"));
     door.check(plain, "", "*3 smessage foo x");
     door.check(cluster, "", "*3 sunsubscribe foo :0");
@@ -96,17 +96,17 @@ fn plain_subscribers_of_a_shard_channel_need_no_replica() {
     assert_eq!(audience, Some(Audience::Cluster));
 }
 
-/// A client that knew only the master would find nobody to ask after its death.
+/// A client that knew only the master could not find another node after the master fails.
 #[test]
 fn leaders_of_groups_without_slots_are_replicas() {
-    let (mut door, _, cluster) = open();
+    let (mut door, _, cluster) = setup();
     let mut gathered = door.gateway.view().clone();
     let mut map = ShardMap::initial(gathered.map.nodes.clone(), 1).expect("three nodes");
     map.groups.clone_from(&gathered.map.groups);
     gathered.map = Rc::new(map);
-    door.gateway.see(gathered);
-    let slots = door.say(cluster, "CLUSTER SLOTS\r\n");
+    door.gateway.update_view(gathered);
+    let slots = door.send(cluster, "CLUSTER SLOTS\r\n");
     assert!(slots.starts_with("*1\r\n*5\r\n:0\r\n:16383\r\n*4\r\n$2\r\nh1\r\n"), "{slots}");
-    let shards = door.say(cluster, "CLUSTER SHARDS\r\n");
+    let shards = door.send(cluster, "CLUSTER SHARDS\r\n");
     assert_eq!(["master\r", "replica\r"].map(|role| shards.matches(role).count()), [1, 2]);
 }

@@ -1,4 +1,4 @@
-//! Patterns and prefixes that are long or many: none holds the core.
+//! Tests that long or numerous patterns and prefixes do not stall the core.
 
 use super::*;
 
@@ -7,62 +7,62 @@ fn command(words: &[&str]) -> String {
     [format!("*{}\r\n", words.len())].into_iter().chain(bulks).collect()
 }
 
-fn door() -> (Door, [ConnectionId; 3]) {
-    let mut door = Door::new(Faults::default());
+fn setup() -> (Harness, [ConnectionId; 3]) {
+    let mut door = Harness::new(Faults::default());
     let clients = [1, 2, 3].map(|number| door.connect(number));
     (door, clients)
 }
 
 /// A pattern and a text that take billions of steps.
-fn dear() -> [String; 2] {
+fn slow_match() -> [String; 2] {
     [format!("*{}b*", "a?".repeat(200_000)), "a".repeat(900_000)]
 }
 
 #[test]
-fn a_subscriber_whose_pattern_is_too_dear_is_closed_and_others_are_served() {
-    let ((mut door, [greedy, modest, publisher]), [pattern, channel]) = (door(), dear());
-    door.say(greedy, &command(&["PSUBSCRIBE", &pattern]));
-    door.say(modest, "PSUBSCRIBE a*\r\n");
-    assert_eq!(door.say(publisher, &command(&["PUBLISH", &channel, "m"])), ":1\r\n");
-    assert!(door.heard(modest).contains("pmessage"));
+fn a_subscriber_with_a_slow_pattern_is_closed_alone() {
+    let ((mut door, [greedy, modest, publisher]), [pattern, channel]) = (setup(), slow_match());
+    door.send(greedy, &command(&["PSUBSCRIBE", &pattern]));
+    door.send(modest, "PSUBSCRIBE a*\r\n");
+    assert_eq!(door.send(publisher, &command(&["PUBLISH", &channel, "m"])), ":1\r\n");
+    assert!(door.take_replies(modest).contains("pmessage"));
     assert_eq!(door.closed, [greedy]);
 }
 
 #[test]
-fn a_listing_whose_pattern_is_too_dear_is_refused() {
-    let ((mut door, [client, subscriber, _]), [pattern, channel]) = (door(), dear());
-    door.say(subscriber, &command(&["SUBSCRIBE", &channel]));
+fn a_listing_with_a_slow_pattern_is_rejected() {
+    let ((mut door, [client, subscriber, _]), [pattern, channel]) = (setup(), slow_match());
+    door.send(subscriber, &command(&["SUBSCRIBE", &channel]));
     let stars = "*".repeat(1 << 20);
     for words in [
         &["PUBSUB", "CHANNELS", &pattern][..],
         &["CONFIG", "GET", &format!("{stars}#")[2..], &format!("{stars}%")[2..], &stars],
         &["COMMAND", "LIST", "FILTERBY", "PATTERN", &stars],
     ] {
-        let heard = door.say(client, &command(words));
+        let heard = door.send(client, &command(words));
         assert!(heard.starts_with("-ERR") && heard.contains("takes too long"), "{heard:.99}");
     }
 }
 
 #[test]
-fn a_command_is_refused_if_its_users_patterns_are_too_dear() {
-    let ((mut door, [client, ..]), [pattern, channel]) = (door(), dear());
-    door.say(
+fn a_command_is_rejected_if_its_acl_patterns_are_too_slow() {
+    let ((mut door, [client, ..]), [pattern, channel]) = (setup(), slow_match());
+    door.send(
         client,
         &command(&["ACL", "SETUSER", "u", "on", ">pw", "+@all", &format!("&{pattern}")]),
     );
-    assert_eq!(door.say(client, "AUTH u pw\r\n"), "+OK\r\n");
-    let heard = door.say(client, &command(&["PUBLISH", &channel, "m"]));
+    assert_eq!(door.send(client, "AUTH u pw\r\n"), "+OK\r\n");
+    let heard = door.send(client, &command(&["PUBLISH", &channel, "m"]));
     assert!(heard.starts_with("-NOPERM") && heard.contains("take too long"), "{heard}");
 }
 
 #[test]
 fn very_many_prefixes_are_tracked_unless_two_overlap() {
-    let (mut door, [client, ..]) = door();
+    let (mut door, [client, ..]) = setup();
     let mut track = |prefixes: &[&str]| {
         let options = prefixes.iter().flat_map(|prefix| ["PREFIX", prefix]);
         let words: Vec<_> =
             ["CLIENT", "TRACKING", "ON", "BCAST"].into_iter().chain(options).collect();
-        door.say(client, &command(&words))
+        door.send(client, &command(&words))
     };
     assert!(
         track(&["z", "abc", "b", "ab", "a"])

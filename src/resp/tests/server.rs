@@ -1,49 +1,49 @@
-//! What the server says of itself and its commands.
+//! Tests of the server commands, such as `CONFIG`, `INFO` and `COMMAND`.
 
 use sunstar_base::{ClusterVersion, Micros};
 use sunstar_commands::Command;
 use tracing::level_filters::LevelFilter;
 
-use super::{Door, NodeFigures, View};
+use super::{Harness, NodeStats, View};
 
 #[test]
-fn keepalive_and_log_level_are_the_nodes_own_until_they_are_set() {
-    let (mut door, client) = Door::with_client();
-    door.gateway.see_log_level(LevelFilter::ERROR);
+fn keepalive_and_log_level_default_to_the_nodes_settings() {
+    let (mut door, client) = Harness::with_client();
+    door.gateway.preset_log_level(LevelFilter::ERROR);
     door.check(client, "CONFIG GET loglevel", "*2 loglevel warning");
     assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (300, None));
     door.check(client, "CONFIG SET loglevel NOTICE tcp-keepalive 60", "+OK");
-    door.gateway.see_log_level(LevelFilter::ERROR);
+    door.gateway.preset_log_level(LevelFilter::ERROR);
     door.check(client, "CONFIG GET loglevel tcp-keepalive", "*4 loglevel notice tcp-keepalive 60");
     assert_eq!((door.gateway.keepalive_seconds(), door.gateway.log_filter()), (60, Some("info")));
     assert!(
-        door.say(client, "CONFIG SET loglevel info\r\n").contains("one of the following: debug")
+        door.send(client, "CONFIG SET loglevel info\r\n").contains("one of the following: debug")
     );
 }
 
 #[test]
-fn min_replicas_to_write_takes_what_a_majority_gives_anyway() {
-    let (mut door, client) = Door::with_client();
-    assert!(door.say(client, "CONFIG SET min-replicas-to-write 2\r\n").contains("at most 1,"));
+fn min_replicas_to_write_is_limited_to_the_quorum() {
+    let (mut door, client) = Harness::with_client();
+    assert!(door.send(client, "CONFIG SET min-replicas-to-write 2\r\n").contains("at most 1,"));
     door.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
     door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
     let mut view = door.gateway.view().clone();
     std::rc::Rc::make_mut(&mut view.map).groups[1].members.truncate(1);
-    door.gateway.see(view);
+    door.gateway.update_view(view);
     door.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 0");
 }
 
 #[test]
-fn what_older_nodes_would_pass_over_waits_for_the_upgrade() {
-    let (mut door, client) = Door::with_client();
-    door.gateway.see_version(ClusterVersion::FIFTH);
+fn settings_that_older_nodes_ignore_need_the_upgrade() {
+    let (mut door, client) = Harness::with_client();
+    door.gateway.set_version(ClusterVersion::FIFTH);
     door.check(
         client,
         "CONFIG SET min-replicas-to-write 0 acl-pubsub-default resetchannels",
         "+OK",
     );
     for setting in ["min-replicas-to-write 1", "acl-pubsub-default allchannels"] {
-        let reply = door.say(client, &format!("CONFIG SET {setting}\r\n"));
+        let reply = door.send(client, &format!("CONFIG SET {setting}\r\n"));
         assert!(reply.contains("needs cluster version 6"), "{reply}");
     }
     assert!(door.gateway.cx.stored.is_empty());
@@ -51,7 +51,7 @@ fn what_older_nodes_would_pass_over_waits_for_the_upgrade() {
 
 #[test]
 fn settings_are_changed_all_or_none() {
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     let failed = |name: &str, why: &str| {
         format!("-ERR CONFIG SET failed (possibly related to argument '{name}') - {why}\r\n")
     };
@@ -74,45 +74,45 @@ fn settings_are_changed_all_or_none() {
         ),
         ("appendonly yes", "+OK\r\n".to_owned()),
     ] {
-        assert_eq!(door.say(client, &format!("CONFIG SET {said}\r\n")), heard, "{said}");
+        assert_eq!(door.send(client, &format!("CONFIG SET {said}\r\n")), heard, "{said}");
     }
-    let told = door.say(client, "CONFIG GET timeout client-output*\r\n");
+    let told = door.send(client, "CONFIG GET timeout client-output*\r\n");
     assert!(told.contains("pubsub 33554432 8388608 60\r\n"), "{told}");
     assert!(told.ends_with("$7\r\ntimeout\r\n$1\r\n0\r\n"), "{told}");
 }
 
-/// A cluster that cannot be reached for a while is felt by its clients, and told by the server.
+/// The time that clients wait during an outage shows in the latency statistics.
 #[test]
-fn latencies_are_those_that_clients_felt() {
-    let (mut door, client) = Door::with_client();
-    door.say(client, "SET k 1\r\nCONFIG SET latency-monitor-threshold 50\r\nCONFIG RESETSTAT\r\n");
-    door.is_cut = true;
-    door.say(client, "APPEND k \"a b\"\r\nSET k 2\r\n");
+fn latencies_include_the_time_that_clients_waited() {
+    let (mut door, client) = Harness::with_client();
+    door.send(client, "SET k 1\r\nCONFIG SET latency-monitor-threshold 50\r\nCONFIG RESETSTAT\r\n");
+    door.is_partitioned = true;
+    door.send(client, "APPEND k \"a b\"\r\nSET k 2\r\n");
     door.now = door.now + Micros::from_millis(120);
-    door.mend();
-    assert_eq!(door.heard(client), ":4\r\n+OK\r\n");
-    let latest = door.say(client, "LATENCY LATEST\r\n");
+    door.heal_partition();
+    assert_eq!(door.take_replies(client), ":4\r\n+OK\r\n");
+    let latest = door.send(client, "LATENCY LATEST\r\n");
     let event = |name: &str| format!("*4\r\n${}\r\n{name}\r\n:1\r\n:120\r\n:120\r\n", name.len());
     assert_eq!(latest, format!("*2\r\n{}{}", event("command"), event("fast-command")));
-    assert_eq!(door.say(client, "LATENCY HISTORY command\r\n"), "*1\r\n*2\r\n:1\r\n:120\r\n");
-    let graph = door.say(client, "LATENCY GRAPH command\r\n");
+    assert_eq!(door.send(client, "LATENCY HISTORY command\r\n"), "*1\r\n*2\r\n:1\r\n:120\r\n");
+    let graph = door.send(client, "LATENCY GRAPH command\r\n");
     let head = "command - high 120 ms, low 120 ms (all time high 120 ms)\n-----";
     assert!(graph.contains(head) && graph.ends_with("\n_\n \n0\ns\n\r\n"), "{graph}");
     let none = "-ERR No samples available for event 'nosuch'\r\n";
-    assert_eq!(door.say(client, "LATENCY GRAPH nosuch\r\n"), none);
-    let histogram = door.say(client, "LATENCY HISTOGRAM append nosuch\r\n");
+    assert_eq!(door.send(client, "LATENCY GRAPH nosuch\r\n"), none);
+    let histogram = door.send(client, "LATENCY HISTOGRAM append nosuch\r\n");
     let expected = "*2\r\n$6\r\nappend\r\n*4\r\n$5\r\ncalls\r\n:1\r\n$14\r\nhistogram_usec\r\n*2\r\n\
                     :131072\r\n:1\r\n";
     assert_eq!(histogram, expected);
-    let slow = door.say(client, "SLOWLOG GET 1\r\n");
+    let slow = door.send(client, "SLOWLOG GET 1\r\n");
     assert!(slow.contains(":120000\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\n2\r\n"), "{slow}");
-    assert_eq!(door.say(client, "LATENCY RESET command\r\nLATENCY RESET\r\n"), ":1\r\n:1\r\n");
-    assert!(door.say(client, "LATENCY DOCTOR\r\n").contains("No command took 50 ms or more"));
+    assert_eq!(door.send(client, "LATENCY RESET command\r\nLATENCY RESET\r\n"), ":1\r\n:1\r\n");
+    assert!(door.send(client, "LATENCY DOCTOR\r\n").contains("No command took 50 ms or more"));
 }
 
 #[test]
-fn commands_and_their_words_are_told_alike() {
-    let (mut door, client) = Door::with_client();
+fn commands_and_subcommands_are_described_alike() {
+    let (mut door, client) = Harness::with_client();
     for (said, heard) in [
         (
             "INFO config|get",
@@ -128,7 +128,7 @@ fn commands_and_their_words_are_told_alike() {
         ("GETKEYS nosuch a", "-ERR Invalid command specified\r\n"),
         ("GETKEYSANDFLAGS GET a", "*1\r\n*2\r\n$1\r\na\r\n*2\r\n+RO\r\n+access\r\n"),
     ] {
-        let told = door.say(client, &format!("COMMAND {said}\r\n"));
+        let told = door.send(client, &format!("COMMAND {said}\r\n"));
         assert!(told.starts_with(heard), "{said}: {told}");
     }
 }
@@ -137,7 +137,7 @@ fn commands_and_their_words_are_told_alike() {
 #[test]
 fn the_keys_of_malformed_commands_are_those_that_redis_names() {
     const INVALID: &str = "-ERR Invalid arguments specified for command";
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     for (command, keys) in [
         ("ZUNIONSTORE d 1 a", "*2 *2 d *2 +OW +update *2 a *2 +RO +access"),
         ("ZUNIONSTORE d 0 a", INVALID),
@@ -155,7 +155,7 @@ fn the_keys_of_malformed_commands_are_those_that_redis_names() {
         ("SORT a STOREDIST STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
         ("GEORADIUS a 1 1 1 m GET STORE b", "*2 *2 a *2 +RO +access *2 b *2 +OW +update"),
     ] {
-        let told = door.say(client, &format!("COMMAND GETKEYSANDFLAGS {command}\r\n"));
+        let told = door.send(client, &format!("COMMAND GETKEYSANDFLAGS {command}\r\n"));
         let told: Vec<_> = told.lines().filter(|line| !line.starts_with('$')).collect();
         assert_eq!(told.join(" "), keys, "{command}");
     }
@@ -163,31 +163,31 @@ fn the_keys_of_malformed_commands_are_those_that_redis_names() {
 
 #[test]
 fn the_list_of_commands_is_an_array_in_resp3_too() {
-    let (mut door, client) = Door::with_client();
-    door.say(client, "HELLO 3\r\n");
-    assert_eq!(door.say(client, "COMMAND LIST FILTERBY PATTERN ge?\r\n"), "*1\r\n$3\r\nget\r\n");
+    let (mut door, client) = Harness::with_client();
+    door.send(client, "HELLO 3\r\n");
+    assert_eq!(door.send(client, "COMMAND LIST FILTERBY PATTERN ge?\r\n"), "*1\r\n$3\r\nget\r\n");
 }
 
 #[test]
-fn sections_of_info_are_told_when_asked_for() {
-    let (mut door, client) = Door::with_client();
+fn info_shows_the_requested_sections() {
+    let (mut door, client) = Harness::with_client();
     let sections = |text: &str| -> Vec<String> {
         let titles = text.lines().filter_map(|line| line.strip_prefix("# "));
         titles.map(str::to_owned).collect()
     };
     let all = "Server Clients Memory Persistence Stats Replication CPU Modules Commandstats Errorstats \
                Latencystats Cluster Keyspace Raft";
-    let told = door.say(client, "INFO everything\r\n");
+    let told = door.send(client, "INFO everything\r\n");
     assert_eq!(sections(&told).join(" "), all);
-    let told = sections(&door.say(client, "INFO\r\n")).join(" ");
+    let told = sections(&door.send(client, "INFO\r\n")).join(" ");
     assert_eq!(told, all.replace("Commandstats ", "").replace("Latencystats ", ""));
-    assert_eq!(sections(&door.say(client, "INFO cpu nosuch RAFT\r\n")), ["CPU", "Raft"]);
-    assert_eq!(door.say(client, "INFO nosuch\r\n"), "$0\r\n\r\n");
+    assert_eq!(sections(&door.send(client, "INFO cpu nosuch RAFT\r\n")), ["CPU", "Raft"]);
+    assert_eq!(door.send(client, "INFO nosuch\r\n"), "$0\r\n\r\n");
 }
 
-/// What `redis_exporter` and the agent of Datadog read, but for what belongs to other servers, to replicas, and to what
-/// an allocator says of itself.
-const WATCHED: &str = "uptime_in_seconds process_id io_threads_active redis_mode os maxmemory_policy tcp_port run_id
+/// The `INFO` fields that `redis_exporter` and the Datadog agent read, except those of other servers, replicas and
+/// allocators.
+const MONITORED_FIELDS: &str = "uptime_in_seconds process_id io_threads_active redis_mode os maxmemory_policy tcp_port run_id
     master_replid configured_hz hz connected_clients blocked_clients maxclients tracking_clients clients_in_timeout_table
     pubsub_clients watching_clients total_watched_keys total_blocking_keys total_blocking_keys_on_nokey
     client_recent_max_output_buffer client_recent_max_input_buffer used_memory used_memory_rss used_memory_peak
@@ -216,31 +216,31 @@ const WATCHED: &str = "uptime_in_seconds process_id io_threads_active redis_mode
     acl_access_denied_channel instantaneous_ops_per_sec role redis_version cluster_enabled";
 
 #[test]
-fn who_watches_servers_finds_every_field_once() {
-    let (mut door, client) = Door::with_client();
-    let info = door.say(client, "INFO everything\r\n");
+fn info_has_every_monitored_field_once() {
+    let (mut door, client) = Harness::with_client();
+    let info = door.send(client, "INFO everything\r\n");
     let names: Vec<&str> = info.lines().filter_map(|line| Some(line.split_once(':')?.0)).collect();
-    for wanted in WATCHED.split_whitespace() {
+    for wanted in MONITORED_FIELDS.split_whitespace() {
         assert_eq!(names.iter().filter(|name| **name == wanted).count(), 1, "{wanted}");
     }
 }
 
 #[test]
-fn memory_and_keys_are_those_of_this_moment() {
-    let (mut door, client) = Door::with_client();
-    let figures = NodeFigures {
+fn memory_and_key_statistics_are_current() {
+    let (mut door, client) = Harness::with_client();
+    let figures = NodeStats {
         keys: 4,
         expiring_keys: 2,
-        expiring_in_ms: 3_000,
+        ttl_sum_ms: 3_000,
         state_bytes: 2_000,
         resident_bytes: 3_210,
-        ..NodeFigures::default()
+        ..NodeStats::default()
     };
     let view = door.gateway.view().clone();
     door.gateway
-        .see(View { figures: NodeFigures { state_bytes: 8_000, ..figures }, ..view.clone() });
-    door.gateway.see(View { figures, ..view });
-    let info = door.say(client, "INFO\r\n");
+        .update_view(View { stats: NodeStats { state_bytes: 8_000, ..figures }, ..view.clone() });
+    door.gateway.update_view(View { stats: figures, ..view });
+    let info = door.send(client, "INFO\r\n");
     for line in [
         "used_memory:2000",
         "used_memory_peak:8000",
@@ -252,8 +252,8 @@ fn memory_and_keys_are_those_of_this_moment() {
         assert!(info.lines().any(|own| own == line), "{line}: {info}");
     }
     let view = door.gateway.view().clone();
-    door.gateway.see(View { figures: NodeFigures { working_bytes: 500, ..figures }, ..view });
-    let stats = door.say(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
+    door.gateway.update_view(View { stats: NodeStats { working_bytes: 500, ..figures }, ..view });
+    let stats = door.send(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
     for field in [
         "overhead.total :500",
         "dataset.percentage ,75.00",
@@ -266,28 +266,28 @@ fn memory_and_keys_are_those_of_this_moment() {
 }
 
 #[test]
-fn what_is_not_there_is_an_unknown_command() {
-    let (mut door, client) = Door::with_client();
+fn unsupported_commands_are_unknown() {
+    let (mut door, client) = Harness::with_client();
     for name in ["SHUTDOWN", "REPLICAOF", "DEBUG", "MIGRATE", "PSYNC"] {
         let expected =
             format!("-ERR unknown command '{name}', with args beginning with: 'a' 'b' \r\n");
-        assert_eq!(door.say(client, &format!("{name} a b\r\n")), expected);
+        assert_eq!(door.send(client, &format!("{name} a b\r\n")), expected);
     }
     let heard =
-        door.say(client, "MODULE LIST\r\nFUNCTION LIST\r\nFUNCTION FLUSH\r\nMODULE LOAD x\r\n");
+        door.send(client, "MODULE LIST\r\nFUNCTION LIST\r\nFUNCTION FLUSH\r\nMODULE LOAD x\r\n");
     assert_eq!(heard, "*0\r\n*0\r\n+OK\r\n-ERR unknown subcommand 'LOAD'. Try MODULE HELP.\r\n");
 }
 
 #[test]
 fn every_subcommand_of_every_container_is_explained() {
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     for command in Command::all().filter(|command| command.is_container()) {
-        let help = door.say(client, &format!("{} HELP\r\n", command.name)).to_lowercase();
+        let help = door.send(client, &format!("{} HELP\r\n", command.name)).to_lowercase();
         let names: Vec<_> =
             help.lines().filter_map(|line| line.strip_prefix('+')?.split(' ').next()).collect();
         assert_eq!(names[0], command.name);
-        for own in command.subcommands().map(Command::own_name) {
-            // `SLAVES` is the old name of `REPLICAS`, and told by nobody.
+        for own in command.subcommands().map(Command::short_name) {
+            // `SLAVES` is the old name of `REPLICAS`, and is not listed in the help.
             assert!(names[1..].contains(&own) || own == "slaves", "{command:?} {own}");
         }
     }

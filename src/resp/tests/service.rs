@@ -1,13 +1,13 @@
-//! What health checks are told, and how a node that is cut off sends its clients away.
+//! Tests of health checks, and of how a partitioned node disconnects its clients.
 
 use sunstar_base::{Freshness, UserTable};
 
 use super::*;
 use crate::Loading;
 
-const CHECK: &str = "PING\r\nINFO replication\r\n";
+const HEALTH_CHECK: &str = "PING\r\nINFO replication\r\n";
 
-impl Door {
+impl Harness {
     fn wait_a_second(&mut self) {
         self.gateway.tick(self.now);
         self.now = self.now + Micros::from_secs(1);
@@ -17,51 +17,51 @@ impl Door {
     pub(super) fn pass_millis(&mut self, millis: u64) {
         for _ in 0..=millis / 10 {
             self.gateway.tick(self.now);
-            self.pump();
+            self.drain_outputs();
             self.now = self.now + Micros::from_millis(10);
         }
     }
 
-    /// These nodes are down, and `leader` says who leads each group.
-    pub(super) fn lose(&mut self, down: &[u64], leader: impl Fn(u32) -> Option<u64>) {
-        let mut view = view(leader);
+    /// Updates the view so that the nodes in `down` are down, and `leader` gives each group's leader.
+    pub(super) fn set_nodes_down(&mut self, down: &[u64], leader: impl Fn(u32) -> Option<u64>) {
+        let mut view = test_view(leader);
         view.nodes.iter_mut().for_each(|(id, node)| node.is_up = !down.contains(&id.0));
-        self.gateway.see(view);
+        self.gateway.update_view(view);
     }
 
-    /// The node has served, and now reaches no other.
-    fn cut_off(&mut self, freshness: Freshness) {
+    /// Lets the node serve for a moment, and then partitions it from all others.
+    fn isolate(&mut self, freshness: Freshness) {
         self.pass_millis(0);
-        self.lose(&[2, 3], |_| None);
-        self.trust(&UserTable::default(), freshness);
+        self.set_nodes_down(&[2, 3], |_| None);
+        self.install_users(&UserTable::default(), freshness);
     }
 
-    /// Whether `PING` and the role pass.
+    /// Returns whether `PING` succeeds, and whether `INFO` reports the role of a master.
     fn check_health(&mut self, client: ConnectionId) -> (bool, bool) {
-        let said = self.say(client, CHECK);
+        let said = self.send(client, HEALTH_CHECK);
         (said.starts_with("+PONG"), said.contains("role:master"))
     }
 }
 
 #[test]
 fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
-    let (mut door, client) = Door::with_client();
-    door.trust(&UserTable::default(), Freshness::Unconfirmed);
+    let (mut door, client) = Harness::with_client();
+    door.install_users(&UserTable::default(), Freshness::Unconfirmed);
     assert_eq!(door.check_health(client), (true, true));
     door.wait_a_second();
     assert_eq!(door.check_health(client), (false, false));
-    assert!(door.say(client, "ROLE\r\n").starts_with("-LOADING this node reaches no majority"));
-    door.trust(&UserTable::default(), Freshness::Current);
+    assert!(door.send(client, "ROLE\r\n").starts_with("-LOADING this node reaches no majority"));
+    door.install_users(&UserTable::default(), Freshness::Current);
     assert_eq!(door.check_health(client), (true, true));
 }
 
 #[test]
-fn a_plain_listener_fails_them_in_a_minority_that_lacks_slots() {
+fn a_plain_listener_fails_health_checks_in_a_minority() {
     let passes = |forward, down: &[u64], g3_leader| {
-        let mut door = Door::new(Faults::default());
-        let mut view = view(|group| Some(if group == 3 { g3_leader } else { 1 }));
+        let mut door = Harness::new(Faults::default());
+        let mut view = test_view(|group| Some(if group == 3 { g3_leader } else { 1 }));
         view.nodes.iter_mut().for_each(|(id, node)| node.is_up = !down.contains(&id.0));
-        door.gateway.see(view);
+        door.gateway.update_view(view);
         let clients = [door.connect(1), door.connect_plain(2)];
         door.wait_a_second();
         let client = clients[usize::from(forward)];
@@ -74,33 +74,33 @@ fn a_plain_listener_fails_them_in_a_minority_that_lacks_slots() {
 }
 
 #[test]
-fn a_short_loading_delays_the_first_pong_and_a_long_one_refuses_what_would_wait() {
+fn short_loading_delays_pong_and_long_loading_rejects() {
     const ERROR: &str = "-LOADING Redis is loading the dataset in memory (40% done)\r\n";
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     door.gateway.set_loading(Some(Loading::new(40, false)), door.now);
-    let info = door.say(client, "INFO\r\n");
+    let info = door.send(client, "INFO\r\n");
     assert!(
         info.contains("loading:1\r\nloading_loaded_perc:40\r\n") && !info.contains("role:master")
     );
-    assert_eq!(door.say(client, "PING\r\n"), ERROR);
-    assert_eq!(door.say(client, "SET k 1\r\n"), "+OK\r\n", "other nodes lead");
+    assert_eq!(door.send(client, "PING\r\n"), ERROR);
+    assert_eq!(door.send(client, "SET k 1\r\n"), "+OK\r\n", "other nodes lead");
     door.gateway.set_loading(Some(Loading::new(40, true)), door.now);
-    assert_eq!(door.say(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{ERROR}+OK\r\n"));
-    assert!(door.say(client, "MULTI\r\nINCR k\r\nEXEC\r\n").contains("-EXECABORT"));
+    assert_eq!(door.send(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{ERROR}+OK\r\n"));
+    assert!(door.send(client, "MULTI\r\nINCR k\r\nEXEC\r\n").contains("-EXECABORT"));
     door.gateway.set_loading(None, door.now);
-    assert_eq!(door.say(client, "GET k\r\nPING\r\n"), "$1\r\n1\r\n+PONG\r\n");
+    assert_eq!(door.send(client, "GET k\r\nPING\r\n"), "$1\r\n1\r\n+PONG\r\n");
 }
 
-const GO_AWAY: &str =
+const NO_MAJORITY_REPLY: &str =
     "-LOADING this node reaches no majority: connect to another node, or try again later\r\n";
 
 #[test]
 fn a_node_that_is_cut_off_closes_its_plain_connections_after_three_seconds() {
     for freshness in [Freshness::Unconfirmed, Freshness::Current] {
-        let (mut door, for_cluster) = Door::with_client();
+        let (mut door, for_cluster) = Harness::with_client();
         let [idle, subscriber] = [2, 3].map(|it| door.connect_plain(it));
-        door.say(subscriber, "SUBSCRIBE news\r\n");
-        door.cut_off(freshness);
+        door.send(subscriber, "SUBSCRIBE news\r\n");
+        door.isolate(freshness);
         door.pass_millis(2_900);
         assert_eq!(door.closed, []);
         door.pass_millis(200);
@@ -109,106 +109,110 @@ fn a_node_that_is_cut_off_closes_its_plain_connections_after_three_seconds() {
 
         let operator = door.connect_plain(4);
         door.pass_millis(10_000);
-        assert!(door.say(operator, "INFO replication\r\n").contains("role:unavailable"));
+        assert!(door.send(operator, "INFO replication\r\n").contains("role:unavailable"));
         let asked =
             "SENTINEL GET-MASTER-ADDR-BY-NAME a\r\nSENTINEL SLAVES a\r\nSENTINEL MASTER a\r\n";
-        assert_eq!(door.say(operator, asked), format!("*-1\r\n*0\r\n{GO_AWAY}"));
+        assert_eq!(door.send(operator, asked), format!("*-1\r\n*0\r\n{NO_MAJORITY_REPLY}"));
         assert_eq!(door.closed, [idle, subscriber]);
     }
 }
 
 #[test]
-fn a_node_that_was_removed_sends_its_clients_away_at_once() {
-    let mut door = Door::new(Faults::default());
+fn a_removed_node_disconnects_its_clients_at_once() {
+    let mut door = Harness::new(Faults::default());
     let client = door.connect_plain(1);
     door.pass_millis(0);
-    door.gateway.see(View { node: NodeId(9), ..view(|_| Some(2)) });
+    door.gateway.update_view(View { node: NodeId(9), ..test_view(|_| Some(2)) });
     door.pass_millis(0);
     assert_eq!(door.closed, [client]);
     let late = door.connect_plain(2);
-    assert!(door.say(late, "GET key\r\n").starts_with("-LOADING this node was removed"));
+    assert!(door.send(late, "GET key\r\n").starts_with("-LOADING this node was removed"));
     let monitor = door.connect_plain(3);
     for (millis, check) in [(0, "PING"), (0, "ROLE"), (2_000, "PING"), (0, "SENTINEL MASTER a")] {
         door.pass_millis(millis);
-        let reply = door.say(monitor, &format!("{check}\r\n"));
+        let reply = door.send(monitor, &format!("{check}\r\n"));
         assert!(reply.starts_with("-LOADING this node was removed"), "{check}: {reply}");
     }
 }
 
 #[test]
 fn elections_and_short_outages_close_no_connection() {
-    let mut door = Door::new(Faults::default());
+    let mut door = Harness::new(Faults::default());
     let client = door.connect_plain(1);
     door.pass_millis(0);
-    door.lose(&[2], |_| None);
+    door.set_nodes_down(&[2], |_| None);
     door.pass_millis(10_000);
     for _ in 0..3 {
-        door.cut_off(Freshness::Unconfirmed);
+        door.isolate(Freshness::Unconfirmed);
         door.pass_millis(2_500);
-        door.lose(&[], |_| Some(1));
-        door.trust(&UserTable::default(), Freshness::Current);
+        door.set_nodes_down(&[], |_| Some(1));
+        door.install_users(&UserTable::default(), Freshness::Current);
     }
-    assert_eq!(door.say(client, "INCR k\r\n"), ":1\r\n");
+    assert_eq!(door.send(client, "INCR k\r\n"), ":1\r\n");
     assert_eq!(door.closed, []);
 }
 
 #[test]
-fn only_commands_that_never_left_are_refused_with_loading() {
-    let mut door = Door::new(Faults::default());
+fn only_unsent_commands_are_rejected_with_loading() {
+    let mut door = Harness::new(Faults::default());
     let [early, late] = [1, 2].map(|it| door.connect_plain(it));
-    door.say(early, "SET sent 0\r\n");
-    door.is_cut = true;
-    door.say(early, "INCR sent\r\n");
-    door.cut_off(Freshness::Unconfirmed);
-    door.say(late, "INCR held\r\nMULTI\r\nINCR held\r\nEXEC\r\n");
+    door.send(early, "SET sent 0\r\n");
+    door.is_partitioned = true;
+    door.send(early, "INCR sent\r\n");
+    door.isolate(Freshness::Unconfirmed);
+    door.send(late, "INCR held\r\nMULTI\r\nINCR held\r\nEXEC\r\n");
     door.pass_millis(3_100);
-    let aborted = format!("-EXECABORT Transaction discarded because of: {}", &GO_AWAY[1..]);
-    assert_eq!(door.heard(late), format!("{GO_AWAY}+OK\r\n{GO_AWAY}{aborted}"));
+    let aborted =
+        format!("-EXECABORT Transaction discarded because of: {}", &NO_MAJORITY_REPLY[1..]);
+    assert_eq!(
+        door.take_replies(late),
+        format!("{NO_MAJORITY_REPLY}+OK\r\n{NO_MAJORITY_REPLY}{aborted}")
+    );
     assert_eq!(door.closed, [late]);
 
-    // Writing on does not keep a connection.
-    door.say(early, "INCR held\r\n");
+    // Further input does not keep the connection open.
+    door.send(early, "INCR held\r\n");
     door.pass_millis(2_000);
-    assert_eq!(door.heard(early), "-UNCERTAIN outcome unknown\r\n");
+    assert_eq!(door.take_replies(early), "-UNCERTAIN outcome unknown\r\n");
     assert_eq!(door.closed, [late, early]);
 
-    door.lose(&[], |_| Some(1));
-    door.trust(&UserTable::default(), Freshness::Current);
-    door.mend();
+    door.set_nodes_down(&[], |_| Some(1));
+    door.install_users(&UserTable::default(), Freshness::Current);
+    door.heal_partition();
     let client = door.connect_plain(3);
-    assert_eq!(door.say(client, "GET held\r\n"), "$-1\r\n");
+    assert_eq!(door.send(client, "GET held\r\n"), "$-1\r\n");
 }
 
 #[test]
-fn a_new_connection_waits_for_the_majority_and_is_then_sent_away() {
+fn a_new_connection_waits_for_a_majority_and_is_then_closed() {
     for freshness in [Freshness::Unconfirmed, Freshness::Current] {
-        let mut door = Door::new(Faults::default());
+        let mut door = Harness::new(Faults::default());
         door.connect_plain(9);
-        door.cut_off(freshness);
+        door.isolate(freshness);
         door.pass_millis(3_100);
         for (number, command) in (1..).zip(["GET k", "BLPOP k 0", "SUBSCRIBE +switch-master"]) {
             let client = door.connect_plain(number);
-            assert_eq!(door.say(client, &format!("{command}\r\n")), GO_AWAY);
+            assert_eq!(door.send(client, &format!("{command}\r\n")), NO_MAJORITY_REPLY);
             assert_eq!(door.closed.last(), Some(&client));
         }
         let lucky = door.connect_plain(4);
         door.gateway.received(lucky, b"INCR k\r\n", door.now);
         door.pass_millis(1_000);
-        door.lose(&[], |_| Some(1));
-        door.trust(&UserTable::default(), Freshness::Current);
-        assert_eq!(door.say(lucky, ""), ":1\r\n");
+        door.set_nodes_down(&[], |_| Some(1));
+        door.install_users(&UserTable::default(), Freshness::Current);
+        assert_eq!(door.send(lucky, ""), ":1\r\n");
     }
 }
 
 #[test]
-fn a_minority_that_leads_some_slots_sends_its_clients_away_once_and_serves_those_who_return() {
-    let mut door = Door::new(Faults::default());
+fn a_minority_with_some_slots_disconnects_clients_only_once() {
+    let mut door = Harness::new(Faults::default());
     let first = door.connect_plain(1);
     door.pass_millis(0);
-    door.lose(&[2, 3], |group| (group == 1).then_some(1));
+    door.set_nodes_down(&[2, 3], |group| (group == 1).then_some(1));
     door.pass_millis(3_100);
     let second = door.connect_plain(2);
     door.pass_millis(10_000);
-    assert_eq!(door.say(second, "INCR b\r\n"), ":1\r\n");
+    assert_eq!(door.send(second, "INCR b\r\n"), ":1\r\n");
     assert_eq!(door.closed, [first]);
 }

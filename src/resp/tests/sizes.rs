@@ -1,9 +1,9 @@
-//! Long commands and replies: the limits, the budget, and how much one turn moves.
+//! Tests of long commands and replies: size limits, the memory budget, and the bytes copied per event-loop turn.
 
 use sunstar_base::{ClusterVersion, ConnectionId, Micros};
 
-use super::Door;
-use crate::protocol::NO_ROOM;
+use super::Harness;
+use crate::protocol::NO_MEMORY;
 
 const MIB: usize = 1 << 20;
 const VALUE_REFUSED: &str = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n";
@@ -17,62 +17,62 @@ pub(super) fn command(words: &[&str]) -> String {
     format!("*{}\r\n", words.len()) + &words.iter().map(|word| bulk(word)).collect::<String>()
 }
 
-impl Door {
-    /// The same as `say`, as a socket would bring it.
-    fn say_in_pieces(&mut self, client: ConnectionId, text: &str) -> String {
+impl Harness {
+    /// Like `send`, but delivers the text in chunks, as a socket would.
+    fn send_in_chunks(&mut self, client: ConnectionId, text: &str) -> String {
         let pieces = text.as_bytes().chunks(99_991);
-        pieces.map(|piece| self.say(client, str::from_utf8(piece).expect("text"))).collect()
+        pieces.map(|piece| self.send(client, str::from_utf8(piece).expect("text"))).collect()
     }
 
-    /// Leaves this core so many bytes of the budget.
-    pub(super) fn leave_room(&mut self, bytes: usize) {
-        self.gateway.share_budget(self.gateway.cx.budget.limit - bytes);
+    /// Leaves this core only `bytes` of the memory budget.
+    pub(super) fn limit_budget(&mut self, bytes: usize) {
+        self.gateway.sync_budget(self.gateway.cx.budget.limit - bytes);
     }
 }
 
-/// What is too large is read to its end, however it comes, and the next command is found.
+/// An oversized command is skipped to its end, however it is chunked, so that the next command is parsed.
 #[test]
 fn a_value_above_the_limit_is_refused_and_the_connection_goes_on() {
-    let (mut door, client) = Door::with_client();
-    assert_eq!(door.say(client, "CONFIG SET proto-max-bulk-len 1mb\r\n"), "+OK\r\n");
+    let (mut door, client) = Harness::with_client();
+    assert_eq!(door.send(client, "CONFIG SET proto-max-bulk-len 1mb\r\n"), "+OK\r\n");
     let set = command(&["SET", "k", &"x".repeat(MIB + 1)]);
-    let heard = door.say(client, &format!("INCR n\r\n{set}INCR n\r\n"));
+    let heard = door.send(client, &format!("INCR n\r\n{set}INCR n\r\n"));
     assert_eq!(heard, format!(":1\r\n{VALUE_REFUSED}:2\r\n"));
-    let heard = door.say_in_pieces(client, &format!("{set}GET k\r\n"));
+    let heard = door.send_in_chunks(client, &format!("{set}GET k\r\n"));
     assert_eq!(heard, format!("{VALUE_REFUSED}$-1\r\n"));
-    let heard = door.say(client, &format!("MULTI\r\n{set}EXEC\r\n"));
+    let heard = door.send(client, &format!("MULTI\r\n{set}EXEC\r\n"));
     assert_eq!(heard, format!("+OK\r\n{VALUE_REFUSED}{ABORTED}"));
     assert!(door.closed.is_empty());
-    let heard = door.say(client, "*2\r\n$3\r\nGET\r\n$1073741825\r\n");
+    let heard = door.send(client, "*2\r\n$3\r\nGET\r\n$1073741825\r\n");
     assert_eq!(heard, "-ERR Protocol error: invalid bulk length\r\n", "more than any command");
     assert_eq!(door.closed, [client]);
 }
 
 #[test]
 fn a_length_is_refused_before_its_bytes_come() {
-    let (mut door, client) = Door::with_client();
-    assert_eq!(door.say(client, "*2\r\n$4\r\nECHO\r\n$536870913\r\n"), VALUE_REFUSED);
+    let (mut door, client) = Harness::with_client();
+    assert_eq!(door.send(client, "*2\r\n$4\r\nECHO\r\n$536870913\r\n"), VALUE_REFUSED);
     let other = door.connect(2);
-    assert_eq!(door.say(other, "*2\r\n$4\r\nECHO\r\n$500000000\r\nabc"), "");
+    assert_eq!(door.send(other, "*2\r\n$4\r\nECHO\r\n$500000000\r\nabc"), "");
     assert!(door.gateway.cx.budget.used() < 100, "only what has arrived counts");
-    door.leave_room(100 * MIB);
+    door.limit_budget(100 * MIB);
     let third = door.connect(3);
-    assert_eq!(door.say(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{NO_ROOM}\r\n"));
+    assert_eq!(door.send(third, "*2\r\n$4\r\nECHO\r\n$200000000\r\n"), format!("-{NO_MEMORY}\r\n"));
     assert!(door.closed.is_empty());
 }
 
 #[test]
 fn a_command_or_transaction_above_the_limit_is_refused() {
-    let (mut door, client) = Door::with_client();
-    assert_eq!(door.say(client, "CONFIG SET client-query-buffer-limit 2mb\r\n"), "+OK\r\n");
+    let (mut door, client) = Harness::with_client();
+    assert_eq!(door.send(client, "CONFIG SET client-query-buffer-limit 2mb\r\n"), "+OK\r\n");
     let value = "x".repeat(1_000_000);
     let push = command(&["RPUSH", "k", &value, &value, &value]) + "PING\r\n";
     let refused =
         "-ERR command exceeds maximum allowed size (client-query-buffer-limit)\r\n+PONG\r\n";
-    assert_eq!(door.say(client, &push), refused);
-    assert_eq!(door.say_in_pieces(client, &push), refused);
+    assert_eq!(door.send(client, &push), refused);
+    assert_eq!(door.send_in_chunks(client, &push), refused);
     let sets = command(&["SET", "k", &value]).repeat(3);
-    let heard = door.say_in_pieces(client, &format!("MULTI\r\n{sets}EXEC\r\n"));
+    let heard = door.send_in_chunks(client, &format!("MULTI\r\n{sets}EXEC\r\n"));
     let refused = "-ERR the transaction is too large (client-query-buffer-limit)\r\n";
     assert_eq!(heard, format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n{refused}{ABORTED}"));
     assert_eq!(door.gateway.cx.budget.used(), 0);
@@ -80,113 +80,113 @@ fn a_command_or_transaction_above_the_limit_is_refused() {
 
 #[test]
 fn of_two_commands_that_outgrow_the_budget_one_is_refused() {
-    let (mut door, one) = Door::with_client();
+    let (mut door, one) = Harness::with_client();
     let other = door.connect(2);
-    door.leave_room(5 * MIB);
+    door.limit_budget(5 * MIB);
     let text = "x".repeat(3 * MIB);
     let (echo, mut heard) = (command(&["ECHO", &text]), [String::new(), String::new()]);
     for piece in echo.as_bytes().chunks(100_000) {
         for (client, heard) in [one, other].into_iter().zip(&mut heard) {
-            *heard += &door.say(client, str::from_utf8(piece).expect("text"));
+            *heard += &door.send(client, str::from_utf8(piece).expect("text"));
         }
     }
     heard.sort();
-    assert!(heard == [bulk(&text), format!("-{NO_ROOM}\r\n")]);
+    assert!(heard == [bulk(&text), format!("-{NO_MEMORY}\r\n")]);
     assert_eq!(door.gateway.cx.budget.used(), 0);
 }
 
 #[test]
-fn a_client_that_stops_within_a_long_command_is_closed_once_another_needs_the_room() {
+fn a_stalled_long_command_is_closed_when_memory_is_needed() {
     for is_wanted_elsewhere in [false, true] {
-        let (mut door, stalled) = Door::with_client();
+        let (mut door, stalled) = Harness::with_client();
         let other = door.connect(2);
-        let pass = |door: &mut Door, seconds| {
+        let pass = |door: &mut Harness, seconds| {
             door.now = door.now + Micros::from_secs(seconds);
             door.gateway.tick(door.now);
-            door.settle();
+            door.run_until_idle();
         };
-        door.leave_room(5 * MIB);
+        door.limit_budget(5 * MIB);
         let echo = command(&["ECHO", &"x".repeat(4 * MIB)]);
-        door.say_in_pieces(stalled, &echo[..3 * MIB]);
+        door.send_in_chunks(stalled, &echo[..3 * MIB]);
         pass(&mut door, 60);
         assert!(door.closed.is_empty(), "it is in nobody's way");
         if is_wanted_elsewhere {
-            door.gateway.share_want(true);
+            door.gateway.sync_shortage(true);
         } else {
-            assert_eq!(door.say_in_pieces(other, &echo), format!("-{NO_ROOM}\r\n"));
+            assert_eq!(door.send_in_chunks(other, &echo), format!("-{NO_MEMORY}\r\n"));
         }
         pass(&mut door, 1);
         assert_eq!(door.closed, [stalled]);
-        assert!(door.say_in_pieces(other, &echo).starts_with('$'));
+        assert!(door.send_in_chunks(other, &echo).starts_with('$'));
     }
 }
 
 #[test]
-fn the_limits_are_settings_with_the_range_and_words_of_redis() {
-    let (mut door, client) = Door::with_client();
-    let heard = door.say(client, "CONFIG GET proto-max-bulk-len client-query-buffer-limit\r\n");
+fn size_settings_have_the_ranges_and_errors_of_redis() {
+    let (mut door, client) = Harness::with_client();
+    let heard = door.send(client, "CONFIG GET proto-max-bulk-len client-query-buffer-limit\r\n");
     assert!(heard.contains("\n536870912\r") && heard.contains("\n1073741824\r"), "{heard}");
     for (value, words) in
         [("1k", "between 1048576 and"), ("513mb", "and 536870912"), ("x", "a memory value")]
     {
-        let heard = door.say(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"));
+        let heard = door.send(client, &format!("CONFIG SET proto-max-bulk-len {value}\r\n"));
         assert!(heard.contains(words), "{heard}");
     }
 }
 
 #[test]
 fn before_the_upgrade_the_earlier_limits_hold() {
-    let (mut door, client) = Door::with_client();
-    door.gateway.see_version(ClusterVersion::THIRD);
-    assert_eq!(door.say(client, &command(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
-    let heard = door.say(client, "SET '' v\r\n");
+    let (mut door, client) = Harness::with_client();
+    door.gateway.set_version(ClusterVersion::THIRD);
+    assert_eq!(door.send(client, &command(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
+    let heard = door.send(client, "SET '' v\r\n");
     assert!(heard.starts_with("-ERR empty keys are not supported before"), "{heard}");
 }
 
 #[test]
 fn commands_that_carry_no_data_take_no_long_arguments() {
-    let (mut door, client) = Door::with_client();
+    let (mut door, client) = Harness::with_client();
     let long = "x".repeat(MIB + 1);
     for (words, error) in [
         (["CLIENT", "SETNAME", &long], "-ERR the arguments are too long"),
         (["EVAL", &long, "0"], "-ERR the script is too long"),
         (["SET", &long, "v"], "-ERR the key has 1048577 bytes: 61440 at most"),
     ] {
-        let heard = door.say(client, &command(&words));
+        let heard = door.send(client, &command(&words));
         assert!(heard.starts_with(error), "{heard:.99}");
     }
 }
 
 #[test]
-fn a_long_reply_leaves_in_parts_as_the_client_takes_them() {
-    let (mut door, client) = Door::with_client();
+fn a_long_reply_is_sent_in_chunks_as_the_client_reads() {
+    let (mut door, client) = Harness::with_client();
     let text = "0123456789".repeat(MIB / 2);
     door.gateway.received(
         client,
         (command(&["ECHO", &text]) + "PING\r\nQUIT\r\n").as_bytes(),
         door.now,
     );
-    door.pump();
-    let mut heard = door.heard(client);
+    door.drain_outputs();
+    let mut heard = door.take_replies(client);
     assert!((1..=MIB).contains(&heard.len()), "{} bytes in one turn", heard.len());
-    door.untaken.insert(client, 0);
-    door.settle();
-    heard += &door.heard(client);
+    door.unread_bytes.insert(client, 0);
+    door.run_until_idle();
+    heard += &door.take_replies(client);
     assert!(heard.len() <= 2 * MIB && door.closed.is_empty(), "{} bytes", heard.len());
-    door.untaken.remove(&client);
-    door.gateway.unsent(client, 0, door.now);
-    door.settle();
-    assert!(heard + &door.heard(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
+    door.unread_bytes.remove(&client);
+    door.gateway.set_unsent_bytes(client, 0, door.now);
+    door.run_until_idle();
+    assert!(heard + &door.take_replies(client) == bulk(&text) + "+PONG\r\n+OK\r\n");
     assert_eq!((door.closed.len(), door.gateway.cx.budget.used()), (1, 0));
 }
 
 #[test]
-fn monitors_and_the_slow_log_are_told_the_beginning_of_a_long_command() {
-    let (mut door, client) = Door::with_client();
+fn monitor_and_slow_log_truncate_a_long_command() {
+    let (mut door, client) = Harness::with_client();
     let monitor = door.connect(2);
-    door.say(monitor, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
-    door.say(client, &command(&["ECHO", &"x".repeat(3 * MIB)]));
-    let line = door.heard(monitor);
+    door.send(monitor, "CONFIG SET slowlog-log-slower-than 0\r\nMONITOR\r\n");
+    door.send(client, &command(&["ECHO", &"x".repeat(3 * MIB)]));
+    let line = door.take_replies(monitor);
     assert!(line.len() < 2 * MIB && line.ends_with("x... (2031621 more bytes)\"\r\n"));
-    assert!(door.say(client, "SLOWLOG GET 1\r\n").contains("x... (3145600 more bytes)"));
+    assert!(door.send(client, "SLOWLOG GET 1\r\n").contains("x... (3145600 more bytes)"));
 }

@@ -6,10 +6,11 @@
 //! 1. Its transactions finish in all their groups.
 //! 2. This node's replica of each written group answers a linearizable read, and so has applied the writes.
 //! 3. The replica's core echoes a message, which travels behind the changes that it has sent.
-//! 4. The turn ends, and the tracker tells those changes.
+//! 4. The turn ends, and the tracker sends the invalidations.
 //!
-//! No command is looked into, so only keys that did change are named, declared or not. A group of which this node hears
-//! nothing is skipped, since clients keep no copies of its keys. If a step fails or is slow, the client drops all copies.
+//! Commands are not inspected, so exactly the changed keys are invalidated, declared or not. A group whose changes this
+//! node does not receive is skipped, since clients keep no copies of its keys. If a step fails or is slow, the client
+//! drops all copies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,25 +23,25 @@ use crate::connection::Connection;
 use crate::context::{Content, Context};
 
 /// How long replies wait for a replica that lags.
-const WAIT_MAX: Micros = Micros::from_secs(1);
+const REPLICA_WAIT_MAX: Micros = Micros::from_secs(1);
 
 /// The key that a barrier reads. Any will do: a replica catches up before it checks whether the key is its own.
-const KEY: &[u8] = b"sunstar:barrier";
+const BARRIER_READ_KEY: &[u8] = b"sunstar:barrier";
 
-/// The barriers of one core's connections.
+/// One core's barriers, each of which holds a caching client's replies until its writes' invalidations have arrived.
 #[derive(Debug, Default)]
 pub(crate) struct Barriers {
-    /// Whether the driver takes reads to this node's replicas.
+    /// Whether the driver forwards barrier reads to this node's replicas.
     pub(crate) is_enabled: bool,
     /// The open barriers by number, which is also the order of their deadlines.
     open: BTreeMap<u64, Barrier>,
-    begun: u64,
+    last_number: u64,
     /// Reads to be sent, each with its barrier's number.
     reads: VecDeque<(u64, GroupId)>,
-    /// A barrier's number for each of its groups whose changes have arrived in this turn.
-    heard: Vec<u64>,
-    /// The numbers of the barriers whose connections may go on.
-    over: Vec<u64>,
+    /// One barrier number for each group whose changes have arrived in this event-loop turn.
+    caught_up: Vec<u64>,
+    /// The numbers of the completed barriers, whose connections may be resumed.
+    finished: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -48,7 +49,7 @@ struct Barrier {
     connection: ConnectionId,
     deadline: Time,
     /// How many groups' changes have not arrived yet; `None` until the reads are sent.
-    awaited: Option<usize>,
+    pending: Option<usize>,
 }
 
 impl Barriers {
@@ -65,7 +66,7 @@ impl Barriers {
     pub(crate) fn maybe_advance(&mut self, cx: &mut Context, tracker: &Tracker) -> bool {
         if let Some(connection) = cx.outbox.at_barrier.pop() {
             self.begin(cx, tracker, connection);
-        } else if let Some(number) = self.over.pop() {
+        } else if let Some(number) = self.finished.pop() {
             self.end(cx, number);
         } else {
             return false;
@@ -73,34 +74,34 @@ impl Barriers {
         true
     }
 
-    /// Gives a waiting connection its barrier, and asks the replicas once its transactions have finished.
+    /// Starts a connection's wait for its writes' invalidations. The replicas are read once its transactions have finished.
     fn begin(&mut self, cx: &mut Context, tracker: &Tracker, connection: ConnectionId) {
         let state = cx.connections.get_mut(connection).filter(|it| it.is_at_barrier());
         let Some(writes) = state.and_then(Connection::own_writes) else { return };
         let number = *writes.barrier.get_or_insert_with(|| {
-            self.begun += 1;
-            self.begun
+            self.last_number += 1;
+            self.last_number
         });
-        let new = Barrier { connection, deadline: cx.now + WAIT_MAX, awaited: None };
+        let new = Barrier { connection, deadline: cx.now + REPLICA_WAIT_MAX, pending: None };
         let barrier = self.open.entry(number).or_insert(new);
-        if barrier.awaited.is_some() || !writes.unfinished.is_empty() {
+        if barrier.pending.is_some() || !writes.unfinished.is_empty() {
             return;
         }
-        writes.groups.retain(|&group| self.is_enabled && tracker.hears(group));
-        barrier.awaited = Some(writes.groups.len());
+        writes.groups.retain(|&group| self.is_enabled && tracker.receives_changes(group));
+        barrier.pending = Some(writes.groups.len());
         self.reads.extend(writes.groups.iter().map(|&group| (number, group)));
-        self.over.extend(writes.groups.is_empty().then_some(number));
+        self.finished.extend(writes.groups.is_empty().then_some(number));
     }
 
     fn end(&mut self, cx: &mut Context, number: u64) {
-        let Some(Barrier { connection, awaited, .. }) = self.open.remove(&number) else { return };
+        let Some(Barrier { connection, pending, .. }) = self.open.remove(&number) else { return };
         let Some(state) = cx.connections.get_mut(connection) else { return };
         let Some(writes) = state.own_writes().filter(|it| it.barrier == Some(number)) else {
             return;
         };
-        writes.is_in_doubt |= awaited != Some(0);
+        writes.needs_flush |= pending != Some(0);
         state.leave_barrier();
-        cx.proceed(connection);
+        cx.resume(connection);
     }
 
     pub(crate) fn has_reads(&self) -> bool {
@@ -111,39 +112,39 @@ impl Barriers {
     pub(crate) fn take_read(&mut self) -> Option<AlignedBuf> {
         let (number, group) = self.reads.pop_front()?;
         let (mut builder, mut frame) = (RequestBuilder::new(), Vec::new());
-        builder.push_get(KEY);
+        builder.push_get(BARRIER_READ_KEY);
         builder.encode_read(number, group, &mut frame);
         Some(AlignedBuf::copy_of(&frame))
     }
 
-    /// Takes a replica's answer to a barrier's read.
-    pub(crate) fn answered(&mut self, cx: &mut Context, head: &ReplyHead) {
+    /// Handles a replica's response to a barrier's read.
+    pub(crate) fn handle_reply(&mut self, cx: &mut Context, head: &ReplyHead) {
         let core = ShardMap::home_core(head.group, cx.settings.smp).0;
         if head.outcome != Outcome::Ok {
-            self.over.push(head.request);
+            self.finished.push(head.request);
         } else if core == cx.settings.core {
-            self.caught_up(head.request);
+            self.mark_caught_up(head.request);
         } else {
             cx.send_to(core, Content::Barrier(head.request));
         }
     }
 
-    /// Notes that this core will have one more group's changes for a barrier by the end of this turn.
-    pub(crate) fn caught_up(&mut self, number: u64) {
-        self.heard.push(number);
+    /// Records that one more group's changes for a barrier will have arrived by the end of this event-loop turn.
+    pub(crate) fn mark_caught_up(&mut self, number: u64) {
+        self.caught_up.push(number);
     }
 
     pub(crate) fn end_turn(&mut self) {
-        while let Some(number) = self.heard.pop() {
-            if let Some(Barrier { awaited: Some(awaited), .. }) = self.open.get_mut(&number) {
+        while let Some(number) = self.caught_up.pop() {
+            if let Some(Barrier { pending: Some(awaited), .. }) = self.open.get_mut(&number) {
                 *awaited -= 1;
-                self.over.extend((*awaited == 0).then_some(number));
+                self.finished.extend((*awaited == 0).then_some(number));
             }
         }
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
         let late = self.open.iter().take_while(|(_, barrier)| barrier.deadline <= now);
-        self.over.extend(late.map(|(number, _)| number));
+        self.finished.extend(late.map(|(number, _)| number));
     }
 }

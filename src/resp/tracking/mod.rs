@@ -1,4 +1,4 @@
-//! Client tracking: tells clients when the values that they cache may have changed. It owns who has read what.
+//! Client tracking: records which clients have read which keys, and sends invalidations when those may have changed.
 
 mod barriers;
 mod readers;
@@ -7,4 +7,4 @@ mod tracker;
 
 pub(crate) use barriers::Barriers;
 pub(crate) use redirect::{is_found, target_gone};
-pub(crate) use tracker::{Tracker, note_executed, note_write};
+pub(crate) use tracker::{Tracker, record_executed, record_write};

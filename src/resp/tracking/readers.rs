@@ -38,8 +38,8 @@ impl Readers {
         readers
     }
 
-    /// Evicts a key with its readers, if the table exceeds `bytes_max`: the key behind `key`, or else the first.
-    pub(super) fn take_excess(
+    /// Evicts a key with its readers, if the table exceeds `bytes_max`: the key after `key`, or else the first.
+    pub(super) fn evict_excess(
         &mut self,
         key: &[u8],
         bytes_max: usize,
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_read_takes_bounded_room_and_who_read_what_is_forgotten_is_known() {
+    fn eviction_bounds_memory_and_returns_the_readers() {
         let mut readers = Readers::default();
         let (one, two) = (ConnectionId(1), ConnectionId(2));
         readers.add(b"b", two);
@@ -68,10 +68,10 @@ mod tests {
         readers.add(b"b", two);
         readers.add(b"a", one);
         let bytes = readers.bytes;
-        assert_eq!(readers.take_excess(b"a", bytes), None);
-        assert_eq!(readers.take_excess(b"a", bytes - 1), Some((b"b".to_vec(), vec![one, two])));
-        // Nothing is behind it: the first, which it is itself.
-        assert_eq!(readers.take_excess(b"a", 0), Some((b"a".to_vec(), vec![one])));
-        assert_eq!((readers.bytes, readers.take_excess(b"a", 0)), (0, None));
+        assert_eq!(readers.evict_excess(b"a", bytes), None);
+        assert_eq!(readers.evict_excess(b"a", bytes - 1), Some((b"b".to_vec(), vec![one, two])));
+        // No key follows `a`, so the first key is evicted, which is `a` itself.
+        assert_eq!(readers.evict_excess(b"a", 0), Some((b"a".to_vec(), vec![one])));
+        assert_eq!((readers.bytes, readers.evict_excess(b"a", 0)), (0, None));
     }
 }

@@ -4,38 +4,38 @@ use sunstar_base::ConnectionId;
 use sunstar_wire::resp::Protocol;
 
 use super::tracker::Tracker;
-use crate::connection::{Stale, Tracking, TrackingOptions, write_invalidation};
-use crate::context::{Content, Context, Part};
+use crate::connection::{StaleKeys, Tracking, TrackingOptions, write_invalidation};
+use crate::context::{Content, Context, CoreReply};
 
 /// Whether one of the cores has found the target of a `REDIRECT`.
-pub(crate) fn is_found(parts: &[Part]) -> bool {
-    parts.iter().any(|part| matches!(part, Part::Found(true)))
+pub(crate) fn is_found(parts: &[CoreReply]) -> bool {
+    parts.iter().any(|part| matches!(part, CoreReply::TargetFound(true)))
 }
 
 impl Tracker {
     /// Whether this core has the client, which is then remembered as a target.
     pub(crate) fn find_target(&mut self, cx: &mut Context, target: u64) -> bool {
-        let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_gone);
-        self.targets.extend(found.map(|state| (target, state.id)));
+        let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_closed);
+        self.redirect_targets.extend(found.map(|state| (target, state.id)));
         found.is_some()
     }
 
     pub(crate) fn forget_target(&mut self, target: u64) {
-        self.targets.remove(&target);
+        self.redirect_targets.remove(&target);
     }
 
     /// Turns tracking on once all cores have looked for the target. If none has found it, the client stays as it was.
-    pub(crate) fn conclude_redirection(
+    pub(crate) fn finish_redirect_setup(
         &mut self,
         cx: &mut Context,
         connection: ConnectionId,
         wish: TrackingOptions,
-        parts: &[Part],
+        parts: &[CoreReply],
     ) {
         let Some(state) = cx.connections.get_mut(connection) else { return };
-        if is_found(parts) && !state.is_gone {
+        if is_found(parts) && !state.is_closed {
             state.tracking = Some(Box::new(Tracking::new(wish)));
-            self.enrol(state);
+            self.add_client(state);
         } else if state.tracking.is_none() {
             self.end_tracking(cx, connection);
         }
@@ -47,31 +47,31 @@ impl Tracker {
         cx: &mut Context,
         source: ConnectionId,
         target: u64,
-        owed: Vec<Stale>,
+        stale: Vec<StaleKeys>,
     ) {
         let core = cx.core_of_client(target);
         if core == cx.settings.core {
-            self.redirected(cx, core, source, target, &owed);
+            self.deliver_redirected(cx, core, source, target, &stale);
         } else {
-            cx.send_to(core, Content::Redirected { source, target, owed });
+            cx.send_to(core, Content::Invalidations { source, target, stale });
         }
     }
 
     /// Sends redirected invalidations to their target, which is a client of this core.
-    pub(crate) fn redirected(
+    pub(crate) fn deliver_redirected(
         &mut self,
         cx: &mut Context,
         core: u16,
         source: ConnectionId,
         target: u64,
-        owed: &[Stale],
+        owed: &[StaleKeys],
     ) {
-        match self.targets.get(&target).and_then(|&id| cx.connections.get_mut(id)) {
-            Some(state) if state.replies.protocol == Protocol::Resp3 || state.only_listens() => {
+        match self.redirect_targets.get(&target).and_then(|&id| cx.connections.get_mut(id)) {
+            Some(state) if state.replies.protocol == Protocol::Resp3 || state.is_push_only() => {
                 for stale in owed {
                     state.push(|writer| write_invalidation(stale, writer));
                 }
-                cx.outbox.touched.push(state.id);
+                cx.outbox.to_flush.push(state.id);
             }
             Some(_) => {}
             None if core == cx.settings.core => target_gone(cx, source, target),
@@ -93,6 +93,6 @@ pub(crate) fn target_gone(cx: &mut Context, source: ConnectionId, target: u64) {
             writer.text("tracking-redir-broken");
             writer.integer(target.cast_signed());
         });
-        cx.outbox.touched.push(source);
+        cx.outbox.to_flush.push(source);
     }
 }

@@ -1,4 +1,4 @@
-//! On small random histories, right and wrong, the verdict is that of trying every order.
+//! Tests that the verdict on small random histories matches that of a brute-force search.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use super::{history, is_serializable, kinds};
 use crate::{
-    Flaw, Kind, Operation, Outcome, Shape, Transaction, Value, Verdict, Workload, check,
+    Config, Flaw, Kind, Operation, Outcome, Transaction, Value, Verdict, Workload, check,
     check_with_effort, generate,
 };
 
@@ -19,7 +19,7 @@ fn the_verdict_is_that_of_trying_every_order() {
         let (workload, transactions) = random_history(seed);
         let listing = || transactions.iter().map(|it| it.to_json() + "\n").collect::<String>();
         let history = history(transactions.clone());
-        // Lists must be decided without a single choice.
+        // List histories must be decided without any search.
         let verdict = if workload == Workload::Lists {
             check_with_effort(&history, 0)
         } else {
@@ -46,29 +46,29 @@ fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
         SnapshotIsolation,
         UncheckedSnapshot,
         StaleReplica,
-        Repeats,
-        LosesPart,
+        ExecutesTwice,
+        LosesLastOperation,
         NoRollback,
     ];
-    let shape = Shape {
+    let shape = Config {
         clients: random.usize(1..6),
         keys: random.u32(1..5),
         unknown_per_mille: random.choice([0, 100, 400]).unwrap(),
         failed_per_mille: random.choice([0, 150]).unwrap(),
         flaw: random.choice(flaws).filter(|_| random.bool()),
-        ..Shape::new(workload, random.usize(2..10), seed)
+        ..Config::new(workload, random.usize(2..10), seed)
     };
     let mut transactions: Vec<Transaction> = generate(&shape).collect();
     for _ in 0..random.u8(..3) {
         let at = random.usize(..transactions.len());
-        distort(&mut transactions[at], &mut random);
+        mutate_transaction(&mut transactions[at], &mut random);
     }
     random.shuffle(&mut transactions);
     (workload, transactions)
 }
 
-/// Changes a transaction's times, outcome or a result. The history may stay right.
-fn distort(transaction: &mut Transaction, random: &mut Rng) {
+/// Randomly changes a transaction's times, its outcome or a result. The history may remain valid.
+fn mutate_transaction(transaction: &mut Transaction, random: &mut Rng) {
     let at = random.usize(..transaction.operations.len());
     match (random.u8(..6), &mut transaction.operations[at]) {
         (0, _) => {
@@ -90,13 +90,13 @@ fn distort(transaction: &mut Transaction, random: &mut Rng) {
 }
 
 #[derive(Clone, Default)]
-struct Held {
+struct KeyState {
     list: Vec<Value>,
     register: Option<Value>,
     counter: Option<i64>,
 }
 
-type State = BTreeMap<Value, Held>;
+type State = BTreeMap<Value, KeyState>;
 
 /// The definition of strict serializability, without any shortcut.
 fn has_order(remaining: &[&Transaction], state: &State) -> bool {
@@ -123,7 +123,7 @@ fn has_order(remaining: &[&Transaction], state: &State) -> bool {
         })
 }
 
-/// Returns whether the result is the recorded one.
+/// Executes one operation, and returns whether its result matches the recorded one.
 fn execute(state: &mut State, operation: &Operation) -> bool {
     let held = state.entry(operation.key().clone()).or_default();
     match (operation, &mut held.counter) {

@@ -96,7 +96,7 @@ fn anomalies_get_their_names() {
 }
 
 #[test]
-fn what_only_looks_wrong_passes() {
+fn surprising_but_valid_histories_pass() {
     let examples: [&[&str]; 7] = [
         &[],
         // An unknown outcome takes effect long after its client gave up, or never.
@@ -106,7 +106,7 @@ fn what_only_looks_wrong_passes() {
         &["0 1 ok ['write','x',1]", "1 2 ok ['read','x',null]"],
         // A failed transaction is retried with the same value.
         &["0 1 failed ['append','x',1]", "2 3 ok ['append','x',1]", "4 5 ok ['read','x',['1']]"],
-        // A key is absent again, and a value returns.
+        // A key becomes absent again, and a value is written twice.
         &["0 1 ok ['write','x',1]", "2 3 ok ['write','x',null]", "4 5 ok ['read','x',null]"],
         &[
             "0 1 ok ['write','x',1]",
@@ -121,10 +121,10 @@ fn what_only_looks_wrong_passes() {
 }
 
 #[test]
-fn a_search_that_stops_says_so() {
+fn a_search_at_its_limit_is_undecided() {
     let history = parse(&["0 9 ok ['increment','x',2]", "0 8 ok ['read','x',1]"]);
-    let Verdict::Undecided { furthest } = check_with_effort(&history, 0) else { panic!("decided") };
-    assert_eq!(furthest.index, 1);
+    let Verdict::Undecided { stuck_at } = check_with_effort(&history, 0) else { panic!("decided") };
+    assert_eq!(stuck_at.index, 1);
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn the_replay_refuses_wrong_orders() {
         "4 5 ok ['write','y',1]",
         "0 9 failed ['write','z',1]",
     ]);
-    assert!(crate::replay::explains(&history, &[0, 1, 2]));
+    assert!(crate::replay::is_valid_order(&history, &[0, 1, 2]));
     for order in [&[1, 0, 2][..], &[0, 2, 1], &[0, 1], &[0, 0, 1, 2], &[0, 1, 2, 3]] {
-        assert!(!crate::replay::explains(&history, order), "{order:?}");
+        assert!(!crate::replay::is_valid_order(&history, order), "{order:?}");
     }
 }

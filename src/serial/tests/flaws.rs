@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use super::{history, is_serializable, kinds};
 use crate::Workload::{Counters, Lists, Mixed, Registers, Transfers};
-use crate::{Flaw, Kind, Shape, Workload, check, generate};
+use crate::{Config, Flaw, Kind, Workload, check, generate};
 
 #[test]
 fn a_correct_database_passes() {
     for workload in [Lists, Registers, Counters, Transfers, Mixed] {
         for seed in 0..20 {
-            let shape = Shape {
+            let shape = Config {
                 clients: if workload == Mixed { 4 } else { 8 },
                 keys: 6,
                 unknown_per_mille: if matches!(workload, Lists | Registers) { 200 } else { 10 },
                 failed_per_mille: 50,
-                ..Shape::new(workload, 300, seed)
+                ..Config::new(workload, 300, seed)
             };
             let verdict = check(&history(generate(&shape)));
             assert!(is_serializable(&verdict), "{shape:?}: {verdict:?}");
@@ -39,10 +39,10 @@ fn each_flaw_is_found_and_named() {
         (Flaw::UncheckedSnapshot, Counters, &[LostUpdate]),
         (Flaw::StaleReplica, Lists, &[StaleRead]),
         (Flaw::StaleReplica, Registers, &[StaleRead]),
-        (Flaw::Repeats, Lists, &[Duplicate]),
-        (Flaw::Repeats, Counters, &[WrongCount]),
-        (Flaw::LosesPart, Lists, &[PartlyApplied]),
-        (Flaw::LosesPart, Transfers, &[WrongTotal]),
+        (Flaw::ExecutesTwice, Lists, &[Duplicate]),
+        (Flaw::ExecutesTwice, Counters, &[WrongCount]),
+        (Flaw::LosesLastOperation, Lists, &[PartlyApplied]),
+        (Flaw::LosesLastOperation, Transfers, &[WrongTotal]),
         (Flaw::NoRollback, Lists, &[AbortedRead]),
     ];
     for (flaw, workload, expected) in planted {
@@ -52,17 +52,17 @@ fn each_flaw_is_found_and_named() {
     }
 }
 
-/// A name must not blame the database for more than it did.
+/// The reported anomaly kinds must not be more severe than the planted bug.
 #[test]
-fn weaker_isolation_gets_only_its_own_names() {
+fn weaker_isolation_yields_only_its_own_anomalies() {
     assert_eq!(kinds_of(Flaw::StaleReplica, Lists), BTreeSet::from([Kind::StaleRead]));
     let found = kinds_of(Flaw::SnapshotIsolation, Lists);
     assert!(found.is_subset(&BTreeSet::from([Kind::WriteSkew, Kind::StaleRead])), "{found:?}");
 }
 
-/// What is found in many short runs. In a long one, the first stage that finds anything hides the others.
+/// Returns the anomaly kinds from many short runs. In a long run, the first stage that finds anything hides the others.
 fn kinds_of(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
     let shape =
-        |seed| Shape { flaw: Some(flaw), failed_per_mille: 50, ..Shape::new(workload, 20, seed) };
+        |seed| Config { flaw: Some(flaw), failed_per_mille: 50, ..Config::new(workload, 20, seed) };
     (0..300).flat_map(|seed| kinds(&check(&history(generate(&shape(seed)))))).collect()
 }

@@ -1,14 +1,14 @@
-//! The file format, and what is said about bad input.
+//! Tests of the file format and its error messages.
 
-use crate::{Header, History, InputError, Shape, Transaction, Workload, generate};
+use crate::{Config, Header, History, InputError, Transaction, Workload, generate};
 
 #[test]
 fn lines_are_read_as_they_were_written() {
-    for transaction in generate(&Shape::new(Workload::Mixed, 300, 1)) {
+    for transaction in generate(&Config::new(Workload::Mixed, 300, 1)) {
         assert_eq!(Transaction::from_json(&transaction.to_json()), Ok(transaction));
     }
     for header in [Header::default(), Header { clock: Some("a \"clock\"".into()) }] {
-        assert!(Header::is_meant(&header.to_json()));
+        assert!(Header::is_transaction_file(&header.to_json()));
         assert_eq!(Header::from_json(&header.to_json()), Ok(header));
     }
 }
@@ -31,7 +31,7 @@ fn a_bad_header_is_refused() {
         (r#"{"sunstar_transactions":1,"unit":"s"}"#, "the field `unit` is unknown"),
         (r#"{"client":1,"ops":[]}"#, "the header is missing"),
     ] {
-        assert!(Header::is_meant(line), "{line}");
+        assert!(Header::is_transaction_file(line), "{line}");
         assert_eq!(Header::from_json(line).unwrap_err().cause, cause);
     }
 }

@@ -1,4 +1,4 @@
-//! The check against a search of all orders, against a database with planted flaws, and on examples.
+//! Tests the checker against a brute-force search, against a database with planted bugs, and on examples.
 
 mod agreement;
 mod examples;

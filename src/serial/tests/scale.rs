@@ -13,13 +13,14 @@ fn write(key: i64, value: i64) -> Operation {
     Operation::Write { key: key.into(), value: Some(value.into()) }
 }
 
-fn at(time: i64, operations: Vec<Operation>) -> Transaction {
+fn transaction_at(time: i64, operations: Vec<Operation>) -> Transaction {
     Transaction::new(0, time.unsigned_abs()..=time.unsigned_abs(), Outcome::Ok, operations)
 }
 
 #[test]
 fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
-    let ring = (0..COUNT).map(|key| at(0, vec![read(key, None), write((key + 1) % COUNT, 1)]));
+    let ring =
+        (0..COUNT).map(|key| transaction_at(0, vec![read(key, None), write((key + 1) % COUNT, 1)]));
     let Verdict::Violated { anomalies, count: 1 } = check(&history(ring)) else {
         panic!("one cycle")
     };
@@ -29,8 +30,8 @@ fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
 
 #[test]
 fn a_stale_read_after_a_long_time_has_a_cycle_of_two() {
-    let writes = (0..COUNT).map(|time| at(time, vec![write(0, time)]));
-    let verdict = check(&history(writes.chain([at(COUNT, vec![read(0, Some(0))])])));
+    let writes = (0..COUNT).map(|time| transaction_at(time, vec![write(0, time)]));
+    let verdict = check(&history(writes.chain([transaction_at(COUNT, vec![read(0, Some(0))])])));
     assert_eq!(kinds(&verdict), [Kind::StaleRead]);
     let Verdict::Violated { anomalies, .. } = verdict else { unreachable!() };
     assert_eq!(anomalies[0].text.matches("precedes").count(), 2, "{}", anomalies[0]);
@@ -38,20 +39,20 @@ fn a_stale_read_after_a_long_time_has_a_cycle_of_two() {
 
 #[test]
 fn many_readers_before_many_writers_pass() {
-    let readers = (0..COUNT).map(|_| at(0, vec![read(0, None)]));
+    let readers = (0..COUNT).map(|_| transaction_at(0, vec![read(0, None)]));
     let append = |value: i64| Operation::Append { key: 0.into(), value: value.into() };
-    let writers = (0..COUNT).map(|value| at(1, vec![append(value)]));
+    let writers = (0..COUNT).map(|value| transaction_at(1, vec![append(value)]));
     assert!(is_serializable(&check(&history(readers.chain(writers)))));
 }
 
 #[test]
 fn one_transaction_over_many_keys_passes() {
-    let writer = at(0, (0..COUNT).map(|key| write(key, 1)).collect());
-    let readers = (0..COUNT).map(|key| at(1, vec![read(key, Some(1))]));
+    let writer = transaction_at(0, (0..COUNT).map(|key| write(key, 1)).collect());
+    let readers = (0..COUNT).map(|key| transaction_at(1, vec![read(key, Some(1))]));
     assert!(is_serializable(&check(&history(readers.chain([writer])))));
 }
 
-/// The first increment is due first, but must come last. Forty unrelated choices lie between it and the read.
+/// The first increment ends first, but must be ordered last. Forty unrelated choices lie between it and the read.
 #[test]
 fn a_wrong_choice_is_found_behind_unrelated_ones() {
     let until = |end, operation| Transaction::new(0, 0..=end, Outcome::Ok, vec![operation]);

@@ -1,4 +1,4 @@
-//! Which group gets which slots of a backup, and how full that makes the nodes.
+//! Assigns a backup's slots to groups, and computes the resulting memory utilization of the nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -6,26 +6,26 @@ use std::collections::BTreeMap;
 use sunstar_admin::PlacementView;
 use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
-/// The slots are cut into about this many runs for each group. More would fill the nodes more evenly, and lengthen the map.
-const RUNS_PER_GROUP: u64 = 32;
+/// The approximate number of slot ranges per group. More would balance the nodes better but enlarge the shard map.
+const RANGES_PER_GROUP: u64 = 32;
 
-/// The share of a node that is exactly full.
-pub(super) const FULL: u64 = 1_000_000;
+/// The utilization of a node that is exactly full, in parts per million.
+pub(super) const FULL_UTILIZATION: u64 = 1_000_000;
 
 /// The bytes that each node can hold.
-pub(super) type Rooms = BTreeMap<NodeId, u64>;
+pub(super) type Capacities = BTreeMap<NodeId, u64>;
 
-/// A group and its slots.
+/// A group, its member nodes, and the slots assigned to it.
 #[derive(Clone)]
 pub(super) struct Owner {
     pub(super) group: GroupId,
     pub(super) members: Vec<NodeId>,
-    /// Runs of slots, with both ends included.
+    /// Inclusive ranges of slots.
     pub(super) slots: Vec<(u16, u16)>,
 }
 
-/// The groups that may own slots, with those that they own in the map.
-pub(super) fn present(view: &PlacementView) -> Vec<Owner> {
+/// Returns the groups that are not leaving, each with its slots in the current shard map.
+pub(super) fn current_owners(view: &PlacementView) -> Vec<Owner> {
     let staying = view.groups.iter().filter(|it| !it.leaving);
     staying
         .map(|it| Owner { group: it.group, members: it.members.clone(), slots: it.slots.clone() })
@@ -33,25 +33,29 @@ pub(super) fn present(view: &PlacementView) -> Vec<Owner> {
 }
 
 /// The sum of `slot_bytes` over the slots that `node` holds.
-pub(super) fn bytes_on(owners: &[Owner], node: NodeId, slot_bytes: &[u64]) -> u64 {
+pub(super) fn bytes_on_node(owners: &[Owner], node: NodeId, slot_bytes: &[u64]) -> u64 {
     let runs = owners.iter().filter(|it| it.members.contains(&node)).flat_map(|it| &it.slots);
     runs.flat_map(|&(first, last)| first..=last)
         .filter_map(|slot| slot_bytes.get(usize::from(slot)))
         .sum()
 }
 
-/// The share of its room that the fullest node needs.
-pub(super) fn peak(owners: &[Owner], slot_bytes: &[u64], rooms: &Rooms) -> u64 {
+/// Returns the memory utilization of the fullest node, in parts per million.
+pub(super) fn peak_usage(owners: &[Owner], slot_bytes: &[u64], rooms: &Capacities) -> u64 {
     rooms
         .iter()
-        .map(|(&node, &room)| share(bytes_on(owners, node, slot_bytes), room))
+        .map(|(&node, &room)| utilization(bytes_on_node(owners, node, slot_bytes), room))
         .max()
         .unwrap_or(0)
 }
 
-/// Deals the slots with keys anew, the largest run first, each to the group whose nodes it leaves emptiest. A group gets none if it
-/// lacks replicas or has a node whose room is unknown. Returns `None` if that leaves no group.
-pub(super) fn even(owners: &[Owner], slot_bytes: &[u64], rooms: &Rooms) -> Option<Vec<Owner>> {
+/// Reassigns the non-empty slots, largest range first, each to the group whose nodes end up least full. Skips groups
+/// that lack replicas or have a node of unknown capacity. Returns `None` if no group remains.
+pub(super) fn balance(
+    owners: &[Owner],
+    slot_bytes: &[u64],
+    rooms: &Capacities,
+) -> Option<Vec<Owner>> {
     let replicas = owners.iter().map(|it| it.members.len()).max()?;
     let is_usable = |it: &&Owner| {
         it.members.len() == replicas && it.members.iter().all(|node| rooms.contains_key(node))
@@ -61,14 +65,15 @@ pub(super) fn even(owners: &[Owner], slot_bytes: &[u64], rooms: &Rooms) -> Optio
         .filter(is_usable)
         .map(|it| Owner { slots: Vec::new(), ..it.clone() })
         .collect();
-    let mut runs = runs_of(slot_bytes, RUNS_PER_GROUP * owners.len().max(1) as u64);
-    // Even an empty slot takes time to move.
+    let mut runs = split_into_ranges(slot_bytes, RANGES_PER_GROUP * owners.len().max(1) as u64);
+    // Skip empty ranges, because even an empty slot takes time to migrate.
     runs.retain(|&(_, bytes)| bytes > 0);
     runs.sort_by_key(|&(_, bytes)| Reverse(bytes));
     let mut held: BTreeMap<_, _> = rooms.keys().map(|&node| (node, 0)).collect();
     for (run, bytes) in runs {
         let owner = owners.iter_mut().min_by_key(|owner| {
-            let shares = owner.members.iter().map(|node| share(held[node] + bytes, rooms[node]));
+            let shares =
+                owner.members.iter().map(|node| utilization(held[node] + bytes, rooms[node]));
             (shares.clone().max(), shares.fold(0, u64::saturating_add))
         })?;
         owner.slots.push(run);
@@ -79,8 +84,8 @@ pub(super) fn even(owners: &[Owner], slot_bytes: &[u64], rooms: &Rooms) -> Optio
     Some(owners)
 }
 
-/// Cuts the slots into runs, each with its bytes. A run has at most one `count`th of the bytes and of the slots, or one slot.
-fn runs_of(slot_bytes: &[u64], count: u64) -> Vec<((u16, u16), u64)> {
+/// Splits the slots into ranges with their sizes. A range is one slot, or at most `1 / count` of all bytes and slots.
+fn split_into_ranges(slot_bytes: &[u64], count: u64) -> Vec<((u16, u16), u64)> {
     let (bytes_max, slots_max) =
         (slot_bytes.iter().sum::<u64>() / count, u64::from(SLOT_COUNT) / count);
     let mut runs: Vec<((u16, u16), u64)> = Vec::new();
@@ -97,8 +102,8 @@ fn runs_of(slot_bytes: &[u64], count: u64) -> Vec<((u16, u16), u64)> {
     runs
 }
 
-fn share(bytes: u64, room: u64) -> u64 {
-    let share = (u128::from(bytes) * u128::from(FULL)).div_ceil(room.max(1).into());
+fn utilization(bytes: u64, room: u64) -> u64 {
+    let share = (u128::from(bytes) * u128::from(FULL_UTILIZATION)).div_ceil(room.max(1).into());
     u64::try_from(share).unwrap_or(u64::MAX)
 }
 
@@ -120,12 +125,12 @@ mod tests {
                 slots: Vec::new(),
             };
             let weight = |at| if seed % 2 == 0 && at < 3 { 3 } else { 1 };
-            // The three replicas take 90 % of all room.
+            // Size the nodes so that three replicas of the data fill 90 % of their total capacity.
             let unit = 3 * 500_000 * 10 / 9 / (0..nodes).map(weight).sum::<u64>();
             let rooms = (0..nodes).map(|at| (node(at), unit * weight(at))).collect();
             let owners =
-                even(&(0..nodes).map(owner).collect::<Vec<_>>(), &slot_bytes, &rooms).unwrap();
-            assert!(peak(&owners, &slot_bytes, &rooms) <= FULL, "seed {seed}");
+                balance(&(0..nodes).map(owner).collect::<Vec<_>>(), &slot_bytes, &rooms).unwrap();
+            assert!(peak_usage(&owners, &slot_bytes, &rooms) <= FULL_UTILIZATION, "seed {seed}");
             let mut slots: Vec<_> =
                 owners.iter().flat_map(|it| &it.slots).flat_map(|it| it.0..=it.1).collect();
             slots.sort_unstable();

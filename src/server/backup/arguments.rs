@@ -1,4 +1,4 @@
-//! The command lines of backups.
+//! Command-line arguments of the backup and restore commands.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use chrono::DateTime;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_base::{ClusterId, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{byte_size, span};
+use sunstar_cli::{byte_size, duration_flag};
 
-use super::outage::Retries;
+use super::outage::RetryPolicy;
 use super::rate::Rate;
-use super::reading::Choice;
+use super::reading::Selector;
 use super::store::Store;
 
 const BACKUP_HELP: &str = "\
@@ -32,7 +32,7 @@ the command ends. If it is interrupted, run it again to continue.";
 
 /// Adds the arguments of `sunstar ctl backup` to `command`.
 pub fn backup_arguments(command: Command) -> Command {
-    let follow = flag("follow", "Keep running and add a cut every second, until interrupted");
+    let follow = bool_flag("follow", "Keep running and add a cut every second, until interrupted");
     command
         .args([location_argument(), follow.conflicts_with("timeout")])
         .args(copy_arguments())
@@ -57,7 +57,7 @@ fn scratch_argument() -> Arg {
 }
 
 fn timeout_argument() -> Arg {
-    span("timeout")
+    duration_flag("timeout")
         .default_value("60")
         .help("Give up if the store fails or is silent for this long")
 }
@@ -67,13 +67,13 @@ pub fn restore_arguments(command: Command) -> Command {
     command
         .arg(location_argument())
         .args(choice_arguments())
-        .arg(flag(
+        .arg(bool_flag(
             "replace",
             "Delete all keys that the cluster holds; without it, it must be empty",
         ))
-        .arg(flag("keys-only", "Leave out the backup's users and settings"))
+        .arg(bool_flag("keys-only", "Leave out the backup's users and settings"))
         .arg(
-            flag(
+            bool_flag(
                 "replace-users",
                 "Take the backup's users and settings even where the cluster has its own",
             )
@@ -89,7 +89,7 @@ pub fn inspect_command() -> Command {
         .about("Verify a backup by rebuilding its slots in TMPDIR, and show what it holds")
         .arg(location_argument())
         .args(choice_arguments())
-        .arg(flag("list", "List every cut"))
+        .arg(bool_flag("list", "List every cut"))
         .args([scratch_argument(), timeout_argument()])
 }
 
@@ -105,8 +105,8 @@ pub(super) fn location(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("location").expect("required")
 }
 
-pub(super) fn rate(matches: &ArgMatches) -> Rate {
-    Rate::of(matches.get_one("max-rate").copied())
+pub(super) fn rate_limit(matches: &ArgMatches) -> Rate {
+    Rate::parse(matches.get_one("max-rate").copied())
 }
 
 pub(super) fn scratch_max(matches: &ArgMatches) -> Option<u64> {
@@ -118,21 +118,21 @@ pub(super) fn timeout(matches: &ArgMatches) -> Duration {
 }
 
 /// Opens a store for reading, with the command's timeout.
-pub(super) fn store(matches: &ArgMatches, location: &str) -> Result<Store, Failure> {
-    Store::open(location, &Retries::within(timeout(matches)))
+pub(super) fn open_store(matches: &ArgMatches, location: &str) -> Result<Store, Failure> {
+    Store::open(location, &RetryPolicy::with_timeout(timeout(matches)))
 }
 
-/// The bytes of the backup at a location, which a schedule may have deleted just now.
-pub(super) fn size_at(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
-    Ok(Store::look_at(location, &Retries::within(timeout(matches)))?.bytes)
+/// Returns the size in bytes of the backup at `location`. Tolerates a backup that a schedule has just deleted.
+pub(super) fn backup_size(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
+    Ok(Store::list_location(location, &RetryPolicy::with_timeout(timeout(matches)))?.bytes)
 }
 
-pub(super) fn choice(matches: &ArgMatches) -> Choice {
-    let number = matches.get_one("cut").copied().map(Choice::Number);
-    number.or(matches.get_one("at").copied().map(Choice::At)).unwrap_or(Choice::Newest)
+pub(super) fn restore_point_choice(matches: &ArgMatches) -> Selector {
+    let number = matches.get_one("cut").copied().map(Selector::Number);
+    number.or(matches.get_one("at").copied().map(Selector::At)).unwrap_or(Selector::Newest)
 }
 
-pub(super) fn source(matches: &ArgMatches) -> Option<ClusterId> {
+pub(super) fn source_cluster(matches: &ArgMatches) -> Option<ClusterId> {
     matches.get_one("from-cluster").copied()
 }
 
@@ -163,7 +163,7 @@ pub(super) fn choice_arguments() -> [Arg; 3] {
     ]
 }
 
-fn flag(name: &'static str, help: &'static str) -> Arg {
+fn bool_flag(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
 }
 

@@ -1,118 +1,118 @@
 //! Divides a backup into batches of slots that fit the scratch space, and finds the parts that each needs.
 //!
-//! Slots that were copied at the same time share their parts. Batches of such slots read a backup about once in all, where
-//! batches by slot number would each read all of it.
+//! Slots that were copied at the same time share their parts. Batching these slots together reads the backup about once
+//! in total, whereas batches by slot number would each read all of it.
 
 use std::ops::Range;
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::spool::{BUCKET_SLOTS, scattered};
+use super::spool::{BUCKET_SLOTS, scattered_buckets};
 
-/// The most runs of parts that are kept for a slot. A backup that follows may change it in every other part.
-const RUNS_MAX: usize = 8;
+/// The limit on a slot's ranges of backup file numbers. With `--follow`, it may appear in every second file.
+const PART_RANGES_MAX: usize = 8;
 
-/// Where each slot's pieces are.
-pub(super) struct SlotIndex(Vec<Pieces>);
+/// Maps each slot to the backup parts that hold its data.
+pub(super) struct SlotIndex(Vec<SlotParts>);
 
 #[derive(Clone, Default)]
-struct Pieces {
-    /// What they take in a spool.
+struct SlotParts {
+    /// The size of the slot's data in the temporary spool files.
     bytes: u64,
-    /// Ascending runs of part numbers, which include every part that has one of them.
-    runs: Vec<Range<u64>>,
+    /// Ascending ranges of backup file numbers that include every file with data of this slot.
+    part_ranges: Vec<Range<u64>>,
 }
 
-/// Slots that are unpacked together.
+/// A set of slots that are extracted from the backup in one pass.
 pub(super) struct Batch {
     pub(super) slots: Vec<Slot>,
-    /// Ascending runs of the parts to read, without overlaps.
-    runs: Vec<Range<u64>>,
+    /// The numbers of the backup files to read, as ascending, disjoint ranges.
+    part_ranges: Vec<Range<u64>>,
 }
 
 impl SlotIndex {
     pub(super) fn new() -> Self {
-        Self(vec![Pieces::default(); SLOT_COUNT.into()])
+        Self(vec![SlotParts::default(); SLOT_COUNT.into()])
     }
 
-    /// Notes a piece. Parts come in ascending order.
+    /// Records that `part` holds a chunk of `slot`. Parts must be added in ascending order.
     pub(super) fn add(&mut self, slot: Slot, part: u64, piece_bytes: u64) {
-        let Pieces { bytes, runs } = &mut self.0[slot.position()];
+        let SlotParts { bytes, part_ranges: runs } = &mut self.0[slot.position()];
         *bytes += piece_bytes;
-        append(runs, part..part + 1);
-        if runs.len() > RUNS_MAX {
+        append_range(runs, part..part + 1);
+        if runs.len() > PART_RANGES_MAX {
             let nearest = (1..runs.len()).min_by_key(|&at| runs[at].start - runs[at - 1].end);
             let nearest = nearest.expect("there are several");
             runs[nearest - 1].end = runs.remove(nearest).end;
         }
     }
 
-    /// The bytes of the largest slot.
+    /// Returns the size in bytes of the largest slot.
     pub(super) fn slot_bytes_max(&self) -> u64 {
         self.0.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
 
-    /// Puts every slot in one batch. A batch has at most `bytes_max`, or one slot.
+    /// Partitions the slots into batches. Each batch holds at most `bytes_max` bytes, or a single slot.
     pub(super) fn batches(&self, bytes_max: u64) -> Vec<Batch> {
         let mut copied: Vec<_> =
             Slot::all().map(|it| (self.0[it.position()].first_part(), it)).collect();
         copied.cold_sort();
-        let plain = self.divide(copied.iter().map(|it| it.1), bytes_max);
-        // A single group is copied in the order of its slots, which would fill the target's groups one after the other.
-        let order = scattered().flat_map(|at| &copied[at * BUCKET_SLOTS..][..BUCKET_SLOTS]);
-        let striped = self.divide(order.map(|it| it.1), bytes_max);
-        if reads(&striped) <= reads(&plain) * 5 / 4 { striped } else { plain }
+        let plain = self.split_into_batches(copied.iter().map(|it| it.1), bytes_max);
+        // Also try interleaving the slots: a single-group backup's order would fill the target's groups one by one.
+        let order = scattered_buckets().flat_map(|at| &copied[at * BUCKET_SLOTS..][..BUCKET_SLOTS]);
+        let striped = self.split_into_batches(order.map(|it| it.1), bytes_max);
+        if total_part_reads(&striped) <= total_part_reads(&plain) * 5 / 4 { striped } else { plain }
     }
 
-    fn divide(&self, order: impl Iterator<Item = Slot>, bytes_max: u64) -> Vec<Batch> {
+    fn split_into_batches(&self, order: impl Iterator<Item = Slot>, bytes_max: u64) -> Vec<Batch> {
         let (mut batches, mut slots, mut sum) = (Vec::new(), Vec::new(), 0);
         for slot in order {
             let bytes = self.0[slot.position()].bytes;
             if sum + bytes > bytes_max && !slots.is_empty() {
-                batches.push(self.batch_of(std::mem::take(&mut slots)));
+                batches.push(self.make_batch(std::mem::take(&mut slots)));
                 sum = 0;
             }
             slots.push(slot);
             sum += bytes;
         }
-        batches.push(self.batch_of(slots));
+        batches.push(self.make_batch(slots));
         batches
     }
 
-    fn batch_of(&self, slots: Vec<Slot>) -> Batch {
-        let all = slots.iter().flat_map(|slot| &self.0[slot.position()].runs);
-        let (mut all, mut runs): (Vec<_>, _) =
+    fn make_batch(&self, slots: Vec<Slot>) -> Batch {
+        let all = slots.iter().flat_map(|slot| &self.0[slot.position()].part_ranges);
+        let (mut all, mut part_ranges): (Vec<_>, _) =
             (all.map(|it| (it.start, it.end)).collect(), Vec::new());
         all.cold_sort();
         for (start, end) in all {
-            append(&mut runs, start..end);
+            append_range(&mut part_ranges, start..end);
         }
-        Batch { slots, runs }
+        Batch { slots, part_ranges }
     }
 }
 
-impl Pieces {
-    /// The part in which the slot's copy began.
+impl SlotParts {
+    /// Returns the number of the first backup part that holds data of the slot.
     fn first_part(&self) -> u64 {
-        self.runs.first().map_or(0, |run| run.start)
+        self.part_ranges.first().map_or(0, |run| run.start)
     }
 }
 
 impl Batch {
     /// The numbers of the parts to read, in ascending order.
     pub(super) fn parts(&self) -> impl Iterator<Item = u64> {
-        self.runs.iter().cloned().flatten()
+        self.part_ranges.iter().cloned().flatten()
     }
 }
 
-/// How many parts the batches read together.
-pub(super) fn reads(batches: &[Batch]) -> u64 {
-    batches.iter().flat_map(|it| &it.runs).map(|run| run.end - run.start).sum()
+/// Returns the total number of backup file reads that `batches` need.
+pub(super) fn total_part_reads(batches: &[Batch]) -> u64 {
+    batches.iter().flat_map(|it| &it.part_ranges).map(|run| run.end - run.start).sum()
 }
 
-/// Adds a run that begins no earlier than the last one.
-fn append(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
+/// Appends a range, merging it with the last one if they touch. It must not start before the last one.
+fn append_range(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
     match runs.last_mut() {
         Some(last) if run.start <= last.end => last.end = last.end.max(run.end),
         _ => runs.push(run),
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_slot_is_in_one_batch_that_fits_and_has_its_parts() {
+    fn batches_partition_the_slots_within_the_size_limit() {
         let (mut index, mut random) = (SlotIndex::new(), fastrand::Rng::with_seed(1));
         let slots: Vec<_> = Slot::all().step_by(200).collect();
         let pieces: Vec<_> =
@@ -145,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn many_batches_read_a_backup_of_many_groups_once() {
-        // Of 1,024 groups with 16 slots each, 128 send a slot at a time, into 32 parts.
+    fn batching_a_multi_group_backup_reads_each_file_once() {
+        // There are 1,024 groups of 16 slots. At any time, 128 groups each send one slot, spread over 32 files.
         let mut index = SlotIndex::new();
         for slot in Slot::all() {
             let number = u64::from(slot.number());
@@ -154,11 +154,11 @@ mod tests {
             (0..32).for_each(|part| index.add(slot, turn * 32 + part, 1));
         }
         let batches = index.batches(256 * 32);
-        assert_eq!((batches.len(), reads(&batches)), (64, 128 * 32));
+        assert_eq!((batches.len(), total_part_reads(&batches)), (64, 128 * 32));
     }
 
     #[test]
-    fn a_batch_of_a_single_group_has_slots_from_all_over() {
+    fn single_group_batches_are_striped_across_slots() {
         let mut index = SlotIndex::new();
         Slot::all().for_each(|slot| index.add(slot, slot.number().into(), 1));
         let first = index.batches(4_096).remove(0);

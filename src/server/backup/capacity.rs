@@ -1,74 +1,75 @@
-//! Whether every node has the memory for its share of a backup, and the settings let it keep that.
+//! Checks that every node has enough memory for its share of a backup, also under the `maxmemory` settings.
 
 use std::time::Duration;
 
 use clap::ArgMatches;
 use serde_json::Value;
-use sunstar_admin::Roster;
+use sunstar_admin::UsersAndSettings;
 use sunstar_base::NodeId;
 use sunstar_base::eviction::{Eviction, maxmemory};
 use sunstar_base::settings::ClusterSettings;
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::Pauses;
-use sunstar_remote::master::Master;
+use sunstar_remote::asking::PollTimer;
+use sunstar_remote::master::MasterClient;
 
-use super::allotment::{self, Owner, Rooms};
-use super::progress::{note, size};
+use super::allotment::{self, Capacities, Owner};
+use super::progress::{format_size, log};
 
-/// How long nodes that have just started may take to tell each other their memory.
-const REPORT_TIME: Duration = Duration::from_secs(6);
+/// How long to wait for newly started nodes to report their memory limits.
+const MEMORY_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Eviction begins this part below a node's `--memory`.
-const EVICTION_PART: u64 = 16;
+/// Eviction starts 1/N below a node's `--memory`, where N is this value.
+const EVICTION_MARGIN_DIVISOR: u64 = 16;
 
-/// This part of a limit is left for sessions and the shard master's state, where exceeding it would evict keys.
-const SLACK_PART: u64 = 128;
+/// 1/N of an eviction limit is reserved for sessions and the shard master's state, where N is this value.
+const MEMORY_RESERVE_DIVISOR: u64 = 128;
 
-/// A full cache is at its limit or a little above, so its backup may exceed a limit that evicts by this part.
-const OVERSHOOT_PART: u64 = 8;
+/// A backup may exceed an eviction limit by 1/N, because a full cache is at or slightly above its limit.
+const CACHE_OVERSHOOT_DIVISOR: u64 = 8;
 
-/// The cluster's settings while the keys are loaded, and once it has those of the backup.
-pub(super) struct Limits {
-    present: ClusterSettings,
-    restored: ClusterSettings,
+/// The cluster's settings during the restore, and after the backup's settings have been applied.
+pub(super) struct MemorySettings {
+    current_settings: ClusterSettings,
+    after_restore: ClusterSettings,
 }
 
-impl Limits {
-    /// `roster`: that of the backup.
+impl MemorySettings {
+    /// Fetches the cluster's settings. `roster` holds the backup's users and settings.
     pub(super) fn read(
         matches: &ArgMatches,
-        master: &Master,
-        roster: Option<&Roster>,
+        master: &MasterClient,
+        roster: Option<&UsersAndSettings>,
     ) -> Result<Self, Failure> {
-        let (mut present, stored) = (ClusterSettings::default(), master.roster()?.settings);
-        stored.iter().flatten().for_each(|(name, value)| present.set(name, value));
-        let mut restored = present.clone();
+        let (mut current_settings, stored) =
+            (ClusterSettings::default(), master.users_and_settings()?.settings);
+        stored.iter().flatten().for_each(|(name, value)| current_settings.set(name, value));
+        let mut after_restore = current_settings.clone();
         let brought = roster.and_then(|it| it.settings.as_ref());
         for (name, value) in brought
             .filter(|_| stored.is_some() && !matches.get_flag("keys-only"))
             .into_iter()
             .flatten()
         {
-            if matches.get_flag("replace-users") || present.get(name).is_none() {
-                restored.set(name, value);
+            if matches.get_flag("replace-users") || current_settings.get(name).is_none() {
+                after_restore.set(name, value);
             }
         }
-        Ok(Self { present, restored })
+        Ok(Self { current_settings, after_restore })
     }
 
     /// Whether the cluster evicts keys now.
-    pub(super) fn evicts(&self) -> bool {
-        Eviction::of(&self.present).is_some()
+    pub(super) fn evicts_keys(&self) -> bool {
+        Eviction::of(&self.current_settings).is_some()
     }
 
-    /// Whether the cluster's policy evicts only keys that have a lifetime.
-    pub(super) fn spares_lasting_keys(&self) -> bool {
-        Eviction::of(&self.present).is_some_and(|it| it.policy.is_volatile)
+    /// Returns whether the cluster's policy evicts only keys that have a TTL.
+    pub(super) fn evicts_only_volatile(&self) -> bool {
+        Eviction::of(&self.current_settings).is_some_and(|it| it.policy.is_volatile)
     }
 
-    /// Checks that a node with `memory` keeps all of `needed` bytes, or as a cache nearly all. No policy evicts
-    /// `lasting` bytes of them. `warn` gets the warnings. Returns whether keys may be evicted while they are loaded.
-    fn check(
+    /// Checks that a node with `memory` can hold `needed` bytes, or nearly all if it is a cache. `lasting` bytes cannot
+    /// be evicted. Passes warnings to `warn`. Returns whether keys may be evicted during the restore.
+    fn check_node(
         &self,
         node: NodeId,
         needed: u64,
@@ -77,28 +78,30 @@ impl Limits {
         warn: fn(&str),
     ) -> Result<bool, Failure> {
         let excess = |limit: &str, room: u64| {
-            let [needed, room] = distinct_sizes(needed, room);
+            let [needed, room] = format_sizes(needed, room);
             format!("the backup needs {needed} on {node}, {limit} {room}")
         };
         let refuse = |excess: String, remedy: &str| {
             Err(Failure::failed(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
         };
-        let is_large = |room: u64| needed > room + room / OVERSHOOT_PART;
+        let is_large = |room: u64| needed > room + room / CACHE_OVERSHOOT_DIVISOR;
         if let Some(memory) = memory.filter(|&it| it < needed) {
             return refuse(excess("which has", memory), "raise --memory, or add nodes");
         }
         let mut warning = None;
-        if let Some(room) = room(&self.present, memory).filter(|&it| it < needed) {
+        if let Some(room) =
+            effective_limit(&self.current_settings, memory).filter(|&it| it < needed)
+        {
             let excess = excess("where `maxmemory` and its policy leave", room);
-            if !self.evicts() || is_large(room) || lasting > room {
+            if !self.evicts_keys() || is_large(room) || lasting > room {
                 return refuse(excess, "raise `maxmemory` or --memory, or add nodes");
             }
             warning = Some(format!("{excess}: some keys may be evicted"));
         }
         let may_evict = warning.is_some();
-        if let Some(room) = room(&self.restored, memory).filter(|&it| it < needed) {
+        if let Some(room) = effective_limit(&self.after_restore, memory).filter(|&it| it < needed) {
             let excess = excess("where its own `maxmemory` and policy leave", room);
-            let evicts = Eviction::of(&self.restored).is_some();
+            let evicts = Eviction::of(&self.after_restore).is_some();
             if evicts && is_large(room) {
                 let remedy = "set a higher `maxmemory` in the cluster and omit --replace-users, or add --keys-only";
                 return refuse(excess, remedy);
@@ -116,92 +119,100 @@ impl Limits {
     }
 }
 
-/// Two sizes, in bytes if they would be rounded to the same.
-fn distinct_sizes(one: u64, other: u64) -> [String; 2] {
-    let is_close = size(one) == size(other);
-    [one, other].map(|bytes| if is_close { format!("{bytes} bytes") } else { size(bytes) })
+/// Formats two sizes, as exact bytes if rounding would make them look equal.
+fn format_sizes(one: u64, other: u64) -> [String; 2] {
+    let is_close = format_size(one) == format_size(other);
+    [one, other].map(|bytes| if is_close { format!("{bytes} bytes") } else { format_size(bytes) })
 }
 
-/// The bytes from which on a node with these settings evicts keys or refuses them, if that is before its `memory` is full.
-fn room(settings: &ClusterSettings, memory: Option<u64>) -> Option<u64> {
+/// Returns the usage in bytes at which `settings` make a node evict keys or reject writes, if they set a limit.
+fn effective_limit(settings: &ClusterSettings, memory: Option<u64>) -> Option<u64> {
     if Eviction::of(settings).is_none() {
         return maxmemory(settings);
     }
-    let limits = maxmemory(settings).into_iter().chain(memory.map(|it| it - it / EVICTION_PART));
-    limits.min().map(|it| it - it / SLACK_PART)
+    let limits =
+        maxmemory(settings).into_iter().chain(memory.map(|it| it - it / EVICTION_MARGIN_DIVISOR));
+    limits.min().map(|it| it - it / MEMORY_RESERVE_DIVISOR)
 }
 
-/// What a backup needs, and what the nodes have.
+/// The memory that a backup needs, and the memory that the nodes have.
 pub(super) struct Capacity<'a> {
-    /// What each of the 16,384 slots will take.
+    /// The memory that each of the 16,384 slots will use.
     pub(super) slot_bytes: &'a [u64],
-    /// How much of that the cluster's policy cannot evict, or nothing.
-    lasting_bytes: &'a [u64],
-    limits: &'a Limits,
+    /// Per slot, the bytes that the cluster's policy cannot evict. May be empty.
+    unevictable_bytes: &'a [u64],
+    limits: &'a MemorySettings,
     /// Each node with its `--memory`, if that is known.
-    memories: Vec<(NodeId, Option<u64>)>,
-    /// The name of the cluster's layout before the restore.
-    pub(super) layout: String,
+    node_memory: Vec<(NodeId, Option<u64>)>,
+    /// The name of the cluster's slot layout before the restore.
+    pub(super) slot_layout: String,
 }
 
 impl<'a> Capacity<'a> {
     pub(super) fn read(
-        master: &Master,
+        master: &MasterClient,
         slot_bytes: &'a [u64],
-        lasting_bytes: &'a [u64],
-        limits: &'a Limits,
+        unevictable_bytes: &'a [u64],
+        limits: &'a MemorySettings,
     ) -> Result<Self, Failure> {
-        let (nodes, total) = (master.view()?.nodes, slot_bytes.iter().sum::<u64>());
-        let mut pauses = Pauses::within(REPORT_TIME);
+        let (nodes, total) = (master.placement()?.nodes, slot_bytes.iter().sum::<u64>());
+        let mut pauses = PollTimer::with_timeout(MEMORY_REPORT_TIMEOUT);
         loop {
             let [status, overview] =
                 ["/status", "/overview"].map(|path| master.get(path).unwrap_or(Value::Null));
-            let memories =
-                nodes.iter().map(|it| (it.node, memory_of(it.node, &status, &overview))).collect();
-            let layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
-            let capacity = Self { slot_bytes, lasting_bytes, limits, memories, layout };
-            let rooms = capacity.rooms();
+            let node_memory = nodes
+                .iter()
+                .map(|it| (it.node, memory_limit(it.node, &status, &overview)))
+                .collect();
+            let slot_layout = status["keys"]["layout"].as_str().unwrap_or_default().to_owned();
+            let capacity = Self { slot_bytes, unevictable_bytes, limits, node_memory, slot_layout };
+            let rooms = capacity.node_capacities();
             let is_small = rooms.values().min().is_some_and(|&room| total < room / 2);
-            if rooms.len() == nodes.len() || is_small || !pauses.take_one() {
+            if rooms.len() == nodes.len() || is_small || !pauses.wait() {
                 return Ok(capacity);
             }
         }
     }
 
-    /// What each node whose memory is known can hold, both during the restore and after it.
-    pub(super) fn rooms(&self) -> Rooms {
+    /// Returns how many bytes each node can hold both during and after the restore. Omits nodes of unknown memory.
+    pub(super) fn node_capacities(&self) -> Capacities {
         let least = |&(node, memory): &(NodeId, Option<u64>)| {
-            let limits = [&self.limits.present, &self.limits.restored].map(|it| room(it, memory));
+            let limits = [&self.limits.current_settings, &self.limits.after_restore]
+                .map(|it| effective_limit(it, memory));
             Some((node, limits.into_iter().flatten().fold(memory?, u64::min)))
         };
-        self.memories.iter().filter_map(least).collect()
+        self.node_memory.iter().filter_map(least).collect()
     }
 
     pub(super) fn fits(&self, owners: &[Owner]) -> bool {
-        self.judge(owners, |_| {}).is_ok()
+        self.check_assignment(owners, |_| {}).is_ok()
     }
 
-    /// Checks the cluster's present map. Returns whether keys may be evicted while they are loaded.
-    pub(super) fn check(&self, master: &Master) -> Result<bool, Failure> {
-        self.judge(&allotment::present(&master.view()?), note)
+    /// Checks that the backup fits with the current shard map. Returns whether keys may be evicted during the restore.
+    pub(super) fn check(&self, master: &MasterClient) -> Result<bool, Failure> {
+        self.check_assignment(&allotment::current_owners(&master.placement()?), log)
     }
 
-    fn judge(&self, owners: &[Owner], note: fn(&str)) -> Result<bool, Failure> {
+    fn check_assignment(&self, owners: &[Owner], note: fn(&str)) -> Result<bool, Failure> {
         let mut may_evict = false;
-        for &(node, memory) in &self.memories {
-            let sum = |bytes| allotment::bytes_on(owners, node, bytes);
+        for &(node, memory) in &self.node_memory {
+            let sum = |bytes| allotment::bytes_on_node(owners, node, bytes);
             let needed = sum(self.slot_bytes);
-            may_evict |= self.limits.check(node, needed, sum(self.lasting_bytes), memory, note)?;
+            may_evict |=
+                self.limits.check_node(node, needed, sum(self.unevictable_bytes), memory, note)?;
             if memory.is_none() && needed > 0 {
-                note(&format!("warning: {node} needs {}, and its memory is unknown", size(needed)));
+                note(&format!(
+                    "warning: {node} needs {}, and its memory is unknown",
+                    format_size(needed)
+                ));
             }
         }
         Ok(may_evict)
     }
 }
 
-/// The overview has all nodes that are up, but only from their first samples on.
-fn memory_of(node: NodeId, status: &Value, overview: &Value) -> Option<u64> {
+/// Returns the memory limit of `node`. Also reads `status`, because `overview` lacks a node until its first sample.
+fn memory_limit(node: NodeId, status: &Value, overview: &Value) -> Option<u64> {
     let rows = overview["nodes"].as_array().into_iter().flatten();
     let reports = rows.map(|row| (&row["node"], &row["load"])).chain([(&status["node"], status)]);
     let total = |(_, report): (_, &Value)| -> Option<u64> {

@@ -1,100 +1,103 @@
-//! Finds the backup that a location stands for: the one in it, or the newest sound one of the schedule that writes below it.
+//! Resolves a location to a backup: the one stored there, or the newest valid scheduled backup below it.
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_base::ClusterId;
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{Candidates, RunName, RunQuery};
+use sunstar_placement::{BackupCandidates, BackupName, Criteria};
 
 use super::arguments;
-use super::progress::{date, note};
-use super::reading::{self, Choice, Soundness, Unpacked};
+use super::progress::{format_time, log};
+use super::reading::{self, Selector, Validity, VerifiedBackup};
 use super::store::Store;
 use super::summary::Summary;
 
-/// Which backup was taken.
-pub(super) struct Origin {
+/// Describes which backup was selected.
+pub(super) struct Selection {
     location: String,
-    /// If a schedule's location was named: its newer backups, each with the reason why it was passed over.
-    passed_over: Option<Vec<(String, String)>>,
-    /// Why the operator may have expected another backup.
+    /// The newer backups that were skipped, each with the reason. `None` unless a schedule's location was given.
+    skipped_backups: Option<Vec<(String, String)>>,
+    /// A warning that this may not be the backup that the operator meant.
     warning: Option<String>,
 }
 
-/// Only damage passes a backup over. A store that fails for a moment must not bring back older data.
-pub(super) fn read(
+/// Selects and reads a backup. Skips damaged backups, but fails on store errors, lest an outage select older data.
+pub(super) fn select(
     matches: &ArgMatches,
     store: &Store,
-    query: RunQuery,
+    query: Criteria,
     scratch_max: Option<u64>,
-) -> Result<(Unpacked, Origin), Failure> {
-    let (choice, listing) = (arguments::choice(matches), store.list()?);
-    let runs = RunName::newest_first(&listing.runs);
-    let (root, source) = (store.root(), arguments::source(matches));
-    if listing.parts > 0 || runs.is_empty() {
+) -> Result<(VerifiedBackup, Selection), Failure> {
+    let (choice, listing) = (arguments::restore_point_choice(matches), store.list()?);
+    let runs = BackupName::newest_first(&listing.backups);
+    let (root, source) = (store.root(), arguments::source_cluster(matches));
+    if listing.expected_parts > 0 || runs.is_empty() {
         if let Some(newest) = runs.first() {
-            note(&format!(
+            log(&format!(
                 "warning: {store} is itself a backup, which is used; for the schedule's newest, name {}",
-                newest.below(root)
+                newest.path_in(root)
             ));
         }
-        let origin = Origin { location: store.to_string(), passed_over: None, warning: None };
+        let origin =
+            Selection { location: store.to_string(), skipped_backups: None, warning: None };
         return origin
-            .checked(Unpacked::read(store, choice, scratch_max)?, source.unwrap_or_default());
+            .verify(VerifiedBackup::read(store, choice, scratch_max)?, source.unwrap_or_default());
     }
     let latest = match choice {
-        Choice::Newest => None,
-        Choice::At(time) => Some(time),
-        Choice::Number(_) => {
+        Selector::Newest => None,
+        Selector::At(time) => Some(time),
+        Selector::Number(_) => {
             return Err(Failure::usage(format!(
                 "{store} holds a schedule's backups, of one cut each; name one of them, or choose with --at"
             )));
         }
     };
-    let has_begun =
-        |name: &&RunName| latest.is_none_or(|it| name.time <= RunName::time_of(&date(it)));
+    let has_begun = |name: &&BackupName| {
+        latest.is_none_or(|it| name.time <= BackupName::format_time(&format_time(it)))
+    };
     let runs = reading::identify(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
-    let query = RunQuery { source, resumed: query.resumed.filter(|_| latest.is_none()), ..query };
-    let Candidates { runs, cluster, warning } = query.candidates(&runs).map_err(Failure::failed)?;
+    let query = Criteria { source, resumed: query.resumed.filter(|_| latest.is_none()), ..query };
+    let BackupCandidates { backups: runs, cluster, warning } =
+        query.candidates(&runs).map_err(Failure::failed)?;
     if let Some(warning) = &warning {
-        note(&format!("warning: {warning}"));
+        log(&format!("warning: {warning}"));
     }
     let mut passed_over = Vec::new();
     for location in runs.into_iter().map(|it| it.location.clone()) {
-        let run = arguments::store(matches, &location)?;
-        let failure = match Unpacked::read(&run, choice, scratch_max) {
+        let run = arguments::open_store(matches, &location)?;
+        let failure = match VerifiedBackup::read(&run, choice, scratch_max) {
             Ok(backup) => {
-                return Origin { location, passed_over: Some(passed_over), warning }
-                    .checked(backup, cluster);
+                return Selection { location, skipped_backups: Some(passed_over), warning }
+                    .verify(backup, cluster);
             }
             Err(failure) => failure,
         };
-        let why = match reading::check(&run)? {
-            Soundness::Unsound(why) => why,
-            Soundness::Sound { time, .. } if latest.is_some_and(|it| it < time) => {
-                format!("its cut is of {}", date(time))
+        let why = match reading::verify_backup(&run)? {
+            Validity::Invalid(why) => why,
+            Validity::Valid { time, .. } if latest.is_some_and(|it| it < time) => {
+                format!("its cut is of {}", format_time(time))
             }
-            Soundness::Sound { .. } => return Err(failure),
+            Validity::Valid { .. } => return Err(failure),
         };
-        note(&format!("warning: passing over {location}: {why}"));
+        log(&format!("warning: passing over {location}: {why}"));
         passed_over.push((location, why));
     }
     let whose = source.map_or(String::new(), |it| format!(" of cluster {:016x}", it.0));
-    let when = latest.map_or(String::new(), |it| format!(" of {} or before", date(it)));
+    let when = latest.map_or(String::new(), |it| format!(" of {} or before", format_time(it)));
     Err(Failure::failed(format!(
         "the schedule in {store} has no sound backup{whose}{when}; use another location"
     )))
 }
 
-impl Origin {
-    /// Whether the backup was chosen among a schedule's.
+impl Selection {
+    /// Returns whether the backup was selected from a schedule's backups.
     pub(super) const fn is_scheduled(&self) -> bool {
-        self.passed_over.is_some()
+        self.skipped_backups.is_some()
     }
 
-    /// Refuses a backup without `keys` where another may have been meant. A rebuilt cluster's schedule takes such a backup
-    /// before anybody has restored the old cluster's.
-    pub(super) fn check_intended(&self, keys: usize) -> Result<(), Failure> {
+    /// Rejects an empty backup if the operator may have meant another one. A rebuilt cluster's schedule takes an empty
+    /// backup before the old cluster's data has been restored.
+    pub(super) fn check_not_empty_if_ambiguous(&self, keys: usize) -> Result<(), Failure> {
         match &self.warning {
             Some(warning) if keys == 0 => Err(Failure::failed(format!(
                 "{warning}. That backup has no keys: name a backup, or a cluster with --from-cluster"
@@ -103,7 +106,11 @@ impl Origin {
         }
     }
 
-    fn checked(self, backup: Unpacked, meant: ClusterId) -> Result<(Unpacked, Self), Failure> {
+    fn verify(
+        self,
+        backup: VerifiedBackup,
+        meant: ClusterId,
+    ) -> Result<(VerifiedBackup, Self), Failure> {
         let found = backup.identity.cluster;
         if meant.accepts(found) {
             return Ok((backup, self));
@@ -114,14 +121,14 @@ impl Origin {
         )))
     }
 
-    /// Adds to a command's result which backup it has used.
-    pub(super) fn added_to(self, Summary { text, mut json }: Summary) -> Summary {
+    /// Adds the selected backup's location to a command's summary.
+    pub(super) fn add_to_summary(self, Summary { text, mut json }: Summary) -> Summary {
         json["location"] = self.location.as_str().into();
         if let Some(warning) = self.warning {
             let other = json["warning"].as_str().map_or(String::new(), |it| format!(". {it}"));
             json["warning"] = format!("{warning}{other}").into();
         }
-        let Some(passed_over) = self.passed_over else { return Summary { text, json } };
+        let Some(passed_over) = self.skipped_backups else { return Summary { text, json } };
         let row =
             |(location, why): &(String, String)| json!({ "location": location, "reason": why });
         json["passed_over"] = passed_over.iter().map(row).collect::<Value>();

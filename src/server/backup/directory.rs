@@ -1,5 +1,6 @@
-//! The parts in a directory. `object_store` is unfit for two jobs here: it adds a file by a hard link, which SMB shares,
-//! exFAT and mounted buckets do not have, and it leaves a file out of a listing if it cannot get its size.
+//! Stores backup parts in a local directory. `object_store` is unfit for two jobs here: it adds a file by a hard link,
+//! which SMB shares, exFAT and mounted buckets do not have, and it leaves a file out of a listing if it cannot get its
+//! size.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write};
@@ -8,13 +9,13 @@ use std::path::Path;
 
 use tempfile::{Builder, PathPersistError, TempPath};
 
-/// Adds a file whole or not at all, and leaves one that exists as it is. Either way the name is durable afterwards.
-pub(super) fn add(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    add_with(directory, name, bytes, |staged, path| staged.persist_noclobber(path))
+/// Creates a file atomically, leaving an existing file unchanged. Either way the name is durable afterwards.
+pub(super) fn create_file(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    create_file_with(directory, name, bytes, |staged, path| staged.persist_noclobber(path))
 }
 
-/// `publish` is the file system's way to name a file without replacing one: a rename with a flag, or else a link.
-fn add_with(
+/// Creates a file atomically. `publish` must name it without overwriting: by a no-replace rename or a hard link.
+fn create_file_with(
     directory: &Path,
     name: &str,
     bytes: &[u8],
@@ -28,15 +29,15 @@ fn add_with(
     match publish(staged.into_temp_path(), &path) {
         Ok(()) => {}
         Err(_) if fs::exists(&path)? => {}
-        // There is no such way. Two commands that write one part at the same moment could now replace each other's,
-        // which the chain of checksums shows when the backup is read.
+        // The file system supports only a plain rename. Two commands that write the same part concurrently could
+        // overwrite each other, which the checksum chain detects when the backup is read.
         Err(failed) => failed.path.persist(&path)?,
     }
     sync(directory)
 }
 
-/// The names in a directory, in order.
-pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
+/// Returns the sorted names of a directory's entries.
+pub(super) fn list_names(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         names.extend(entry?.file_name().into_string());
@@ -45,13 +46,13 @@ pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// The size of a file that was listed; `None` only if the directory has ceased to list it.
-pub(super) fn size(directory: &Path, name: &str) -> io::Result<Option<u64>> {
+/// Returns the size of a file, or `None` only if the directory no longer lists it.
+pub(super) fn file_size(directory: &Path, name: &str) -> io::Result<Option<u64>> {
     match fs::metadata(directory.join(name)) {
         Ok(found) => Ok(Some(found.len())),
         Err(error)
             if is_absent(&error)
-                && !unless_absent(names(directory))?.iter().any(|it| it == name) =>
+                && !default_if_absent(list_names(directory))?.iter().any(|it| it == name) =>
         {
             Ok(None)
         }
@@ -60,11 +61,10 @@ pub(super) fn size(directory: &Path, name: &str) -> io::Result<Option<u64>> {
 }
 
 /// Turns the error of a file or directory that does not exist into an empty result.
-pub(super) fn unless_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub(super) fn default_if_absent<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result.or_else(|error| if is_absent(&error) { Ok(T::default()) } else { Err(error) })
 }
 
-/// Removes a directory, unless it holds something.
 pub(super) fn remove_if_empty(directory: &Path) -> io::Result<()> {
     fs::remove_dir(directory).or_else(|error| {
         if error.kind() == ErrorKind::DirectoryNotEmpty { Ok(()) } else { Err(error) }
@@ -93,11 +93,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         for bytes in [b"first", b"later"] {
-            add(directory, "with", bytes).unwrap();
+            create_file(directory, "with", bytes).unwrap();
             let refuse = |path, _: &Path| {
                 Err(PathPersistError { error: ErrorKind::Unsupported.into(), path })
             };
-            add_with(directory, "without", bytes, refuse).unwrap();
+            create_file_with(directory, "without", bytes, refuse).unwrap();
         }
         let read = |entry: io::Result<fs::DirEntry>| fs::read(entry.unwrap().path()).unwrap();
         assert_eq!(fs::read_dir(directory).unwrap().map(read).collect::<Vec<_>>(), [b"first"; 2]);

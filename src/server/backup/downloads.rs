@@ -8,17 +8,17 @@ use sunstar_backup::{Damage, unpack};
 use super::outage::StoreError;
 use super::store::Store;
 
-/// Parts that are read at once.
+/// The number of backup parts that are read concurrently.
 pub(super) const READ_AHEAD: usize = 8;
 
-/// A file that the store has returned.
+/// A downloaded backup file: its stored size and its decompressed content.
 pub(super) struct Download {
     pub(super) file_bytes: u64,
     pub(super) part: Result<Vec<u8>, Damage>,
 }
 
-/// The parts with these numbers, in that order, each with its number.
-pub(super) fn parts_of(
+/// Downloads the parts in `numbers`, and yields each with its number, in order.
+pub(super) fn download_parts(
     store: &Store,
     numbers: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = (Result<Download, StoreError>, u64)> {

@@ -1,52 +1,52 @@
 //! Loads a backup into a state machine in this process, one slot at a time, before the cluster is changed.
 //!
-//! The machine has the cluster's rules. So it refuses what the cluster would, and counts memory as the cluster will.
+//! The state machine runs at the cluster's version, so it rejects the same data and counts memory the same way.
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{Command, Machine, Operation, Place, SlotContent, SlotExport};
+use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotExport};
 
-const PIECE_BYTES: usize = 512 << 10;
+const LOAD_CHUNK_BYTES: usize = 512 << 10;
 
 pub(super) struct DryRun {
-    /// Empty between two slots.
+    /// The state machine, which is emptied after each slot.
     machine: Machine,
     now: WallTime,
 }
 
-/// What a slot holds once its expired keys are gone.
+/// The size and key count of a slot after its expired keys are removed.
 #[derive(Default)]
-pub(super) struct Contents {
+pub(super) struct SlotUsage {
     pub(super) bytes: u64,
     pub(super) keys: u64,
 }
 
 impl DryRun {
-    /// `now`: the date by which keys expire.
+    /// Creates a dry run in which keys expire as of `now`.
     pub(super) fn new(version: ClusterVersion, now: WallTime) -> Self {
-        Self { machine: Machine::of_version(version, GroupId(1), &SlotSet::full()), now }
+        Self { machine: Machine::with_version(version, GroupId(1), &SlotSet::full()), now }
     }
 
-    /// `export` is made of `content`.
+    /// Loads one slot and returns its size and key count. `export` must have been built from `content`.
     pub(super) fn load(
         &mut self,
         content: &SlotContent,
         export: &SlotExport,
         date_ahead: i64,
-    ) -> Result<Contents, Failure> {
-        if export.keys() == 0 {
-            return Ok(Contents::default());
+    ) -> Result<SlotUsage, Failure> {
+        if export.key_count() == 0 {
+            return Ok(SlotUsage::default());
         }
         let slot = content.slot();
-        // It would be loaded, but no client could name it.
+        // At this cluster version an empty key would load, but no client could access it.
         if !self.machine.rules().has_long_values() && has_empty_key(content) {
-            return Err(self.refusal(slot, "a key is empty"));
+            return Err(self.rejection_error(slot, "a key is empty"));
         }
-        for (call, _) in calls(export, date_ahead) {
-            self.execute(slot, &call).map_err(|cause| self.refusal(slot, &cause))?;
+        for (call, _) in load_commands(export, date_ahead) {
+            self.execute(slot, &call).map_err(|cause| self.rejection_error(slot, &cause))?;
         }
-        // Each entry removes some of the keys that are due.
+        // Each log entry removes only some expired keys, so repeat until memory stops shrinking.
         let mut bytes = u64::MAX;
         while self.machine.bytes() < bytes {
             bytes = self.machine.bytes();
@@ -55,7 +55,7 @@ impl DryRun {
         let keys = self.machine.keys();
         self.machine.discard_slot(slot);
         self.machine.reclaim(usize::MAX);
-        Ok(Contents { bytes: bytes - self.machine.bytes(), keys })
+        Ok(SlotUsage { bytes: bytes - self.machine.bytes(), keys })
     }
 
     fn execute(&mut self, slot: Slot, call: &[u8]) -> Result<(), String> {
@@ -63,7 +63,7 @@ impl DryRun {
         let session = self.machine.open_session(0).expect("it is the only one");
         let command = Command { sequence, operation: Operation::Call { slot, call } };
         let mut batch = self.machine.begin_batch(session, sequence).expect("it was just opened");
-        let answer = batch.apply(Place { index, position: 0 }, Some(command));
+        let answer = batch.apply(Position { index, position: 0 }, Some(command));
         self.machine.close_session(session);
         match answer.reply.as_deref() {
             Some([b'*', ..]) => Ok(()),
@@ -78,7 +78,7 @@ impl DryRun {
         index
     }
 
-    fn refusal(&self, slot: Slot, cause: &str) -> Failure {
+    fn rejection_error(&self, slot: Slot, cause: &str) -> Failure {
         let remedy = if self.machine.rules().loads_piece_format_6() {
             "try an earlier cut"
         } else if self.machine.rules().loads_piece_format_5() {
@@ -94,11 +94,14 @@ impl DryRun {
     }
 }
 
-/// The calls that replace a slot, in order, and whether each is the last.
-pub(super) fn calls(export: &SlotExport, date_ahead: i64) -> impl Iterator<Item = (Vec<u8>, bool)> {
+/// Returns the `LOADSLOT` commands that replace a slot, in order, each with a flag that marks the last.
+pub(super) fn load_commands(
+    export: &SlotExport,
+    date_ahead: i64,
+) -> impl Iterator<Item = (Vec<u8>, bool)> {
     let (mut pieces, date_ahead) = (export.contents(Index::ZERO), date_ahead.to_string());
     std::iter::from_fn(move || {
-        let piece = pieces.next_piece(PIECE_BYTES)?;
+        let piece = pieces.next_piece(LOAD_CHUNK_BYTES)?;
         Some((call_of([b"LOADSLOT", date_ahead.as_bytes(), &piece]), pieces.is_finished()))
     })
 }

@@ -1,4 +1,4 @@
-//! `sunstar export` and `SYNC`: one cut, as an RDB file.
+//! `sunstar export` and `SYNC`: writes a consistent snapshot of the cluster as an RDB file.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Seek};
@@ -10,31 +10,31 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use rustix::fs::{AtFlags, CWD, linkat};
-use sunstar_admin::Source;
-use sunstar_backup::Cut;
+use sunstar_admin::BackupSource;
+use sunstar_backup::RestorePoint;
 use sunstar_base::SLOT_COUNT;
 use sunstar_cli::failure::Failure;
-use sunstar_placement::RunQuery;
+use sunstar_placement::Criteria;
 use sunstar_rdb::Writer;
-use sunstar_remote::master::{Master, governing};
+use sunstar_remote::master::{MasterClient, admin_command};
 use tempfile::{Builder, NamedTempFile};
 
 use super::arguments;
-use super::choosing::{self, Origin};
-use super::links::Links;
-use super::progress::{Ticker, date, note};
+use super::choosing::{self, Selection};
+use super::links::LinkPool;
+use super::progress::{Ticker, format_time, log};
 use super::rate::Rate;
-use super::reading::Totals;
+use super::reading::KeyTotals;
 use super::spool::Spool;
-use super::spooling::spool_cut;
+use super::spooling::spool_from_cluster;
 use super::summary::{Summary, report};
 
-/// How long a node tries without progress, for a client that waits.
+/// How long an export for `SYNC` may go without progress before it fails.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Which servers are to load a file.
+/// Compatibility options that determine which servers can load the RDB file.
 #[derive(Clone, Copy)]
-struct Dialect {
+struct RdbDialect {
     has_functions: bool,
     is_for_redis_8_8: bool,
     is_for_valkey: bool,
@@ -68,22 +68,22 @@ pub fn export_command() -> Command {
         .action(ArgAction::SetTrue)
         .conflicts_with("for-redis-8.8")
         .help("Encode hash fields that expire as Valkey 9 does, and not as Redis 7.4");
-    governing("export", "Write one moment of the cluster to an RDB file that Redis loads")
+    admin_command("export", "Write one moment of the cluster to an RDB file that Redis loads")
         .args([file, force, backup, without_functions, for_redis_8_8, for_valkey])
         .args(arguments::choice_arguments().map(|choice| choice.requires("backup")))
         .args(arguments::copy_arguments())
         .after_help("The cluster keeps serving. TMPDIR needs room for all of its data.")
 }
 
-/// `sunstar export`.
+/// Runs `sunstar export`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn export(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, write(matches))
+    report(matches, export_to_file(matches))
 }
 
-fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
+fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
     let path: &PathBuf = matches.get_one("file").expect("required");
     let name = path.display();
     // The final rename would replace a pipe or device instead of writing to it.
@@ -96,60 +96,61 @@ fn write(matches: &ArgMatches) -> Result<Summary, Failure> {
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {name}: {error}"));
     let directory = path.with_file_name(".");
     let file = tempfile::tempfile_in(&directory).map_err(unwritable)?;
-    let dialect = Dialect {
+    let dialect = RdbDialect {
         has_functions: !matches.get_flag("without-functions"),
         is_for_redis_8_8: matches.get_flag("for-redis-8.8"),
         is_for_valkey: matches.get_flag("for-valkey"),
     };
-    let (spool, cut, origin) = unpack(matches)?;
-    let totals = convert(spool, &cut, &file, dialect, unwritable)?;
-    publish(&file, path, &directory).map_err(unwritable)?;
-    let text = format!("{name} holds the cluster as of {}: {totals}", date(cut.time));
-    let summary = Summary { text, json: totals.json(&cut) };
-    Ok(if let Some(origin) = origin { origin.added_to(summary) } else { summary })
+    let (spool, cut, origin) = spool_snapshot(matches)?;
+    let totals = write_rdb(spool, &cut, &file, dialect, unwritable)?;
+    persist_file(&file, path, &directory).map_err(unwritable)?;
+    let text = format!("{name} holds the cluster as of {}: {totals}", format_time(cut.time));
+    let summary = Summary { text, json: totals.to_json(&cut) };
+    Ok(if let Some(origin) = origin { origin.add_to_summary(summary) } else { summary })
 }
 
-/// The file for a node's answer to `SYNC`. It has no name.
+/// Exports the cluster to an anonymous RDB file, for a node's reply to `SYNC`.
 ///
 /// # Errors
-/// Why the file cannot be made.
-pub fn export_for_sync(source: &Source) -> Result<File, String> {
+/// If the file cannot be produced.
+pub fn export_for_sync(source: &BackupSource) -> Result<File, String> {
     let make = || {
-        let (spool, cut) = spool_cut(Links::of_node(source), Rate::Unlimited, SYNC_TIMEOUT)?;
-        let file = tempfile::tempfile().map_err(no_room)?;
+        let (spool, cut) =
+            spool_from_cluster(LinkPool::from_source(source), Rate::Unlimited, SYNC_TIMEOUT)?;
+        let file = tempfile::tempfile().map_err(tmpdir_error)?;
         let dialect =
-            Dialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
-        convert(spool, &cut, &file, dialect, no_room).map(|_| file)
+            RdbDialect { has_functions: true, is_for_redis_8_8: false, is_for_valkey: false };
+        write_rdb(spool, &cut, &file, dialect, tmpdir_error).map(|_| file)
     };
     make().map_err(|failure| failure.text)
 }
 
-fn convert(
+fn write_rdb(
     mut spool: Spool,
-    cut: &Cut,
+    cut: &RestorePoint,
     file: &File,
-    Dialect { has_functions, is_for_redis_8_8, is_for_valkey }: Dialect,
+    RdbDialect { has_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
     unwritable: impl Fn(io::Error) -> Failure,
-) -> Result<Totals, Failure> {
+) -> Result<KeyTotals, Failure> {
     let (mut writer, mut needs_warning) = (None, !is_for_redis_8_8);
-    let (mut totals, mut ticker) = (Totals { keys: 0, digest: 0 }, Ticker::new());
+    let (mut totals, mut ticker) = (KeyTotals { keys: 0, digest: 0 }, Ticker::new());
     let mut warn = |key: &[u8]| {
         if std::mem::take(&mut needs_warning) {
-            note(&format!(
+            log(&format!(
                 "warning: Redis 8.8 cannot load this file, because of the stream \"{}\": for that version, add --for-redis-8.8",
                 key.escape_ascii()
             ));
         }
     };
-    spool.for_each_round(|slot, round| {
-        // The first slot has the libraries, which decide the version in the header.
+    spool.stream_slots(|slot, round| {
+        // The first slot holds the function libraries, which determine the version in the RDB header.
         let writer = writer.get_or_insert_with(|| {
             let libraries = round.records().libraries().into_iter().filter(|_| has_functions);
             Writer::with_libraries(file, libraries)
                 .for_redis_8_8(is_for_redis_8_8)
                 .for_valkey(is_for_valkey)
         });
-        round.write(writer, cut.dates.of(slot), &mut warn).map_err(&unwritable)?;
+        round.write(writer, cut.time_offsets.get(slot), &mut warn).map_err(&unwritable)?;
         totals.keys += round.key_count();
         totals.digest = totals.digest.wrapping_add(round.digest());
         let (slots, keys) = (slot.number(), totals.keys);
@@ -160,26 +161,29 @@ fn convert(
     Ok(totals)
 }
 
-/// A cut of the named backup, or of the cluster.
-fn unpack(matches: &ArgMatches) -> Result<(Spool, Cut, Option<Origin>), Failure> {
+/// Spools a consistent snapshot from the `--backup` location, or else from the running cluster.
+fn spool_snapshot(
+    matches: &ArgMatches,
+) -> Result<(Spool, RestorePoint, Option<Selection>), Failure> {
     let Some(location) = matches.get_one::<String>("backup") else {
-        let (rate, timeout) = (arguments::rate(matches), arguments::timeout(matches));
-        let (spool, cut) = spool_cut(Links::new(&Master::read(matches))?, rate, timeout)?;
+        let (rate, timeout) = (arguments::rate_limit(matches), arguments::timeout(matches));
+        let (spool, cut) =
+            spool_from_cluster(LinkPool::new(&MasterClient::from_args(matches))?, rate, timeout)?;
         return Ok((spool, cut, None));
     };
-    let store = arguments::store(matches, location)?;
-    // The file takes the slots in order, so all must be at hand.
-    let (backup, origin) = choosing::read(matches, &store, RunQuery::default(), Some(u64::MAX))?;
+    let store = arguments::open_store(matches, location)?;
+    // The RDB file is written in slot order, so all slots must be unpacked at once.
+    let (backup, origin) = choosing::select(matches, &store, Criteria::default(), Some(u64::MAX))?;
     Ok((backup.scratch.into_spool(), backup.cut, Some(origin)))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-fn no_room(error: io::Error) -> Failure {
+fn tmpdir_error(error: io::Error) -> Failure {
     Failure::failed(format!("{error}; set TMPDIR to a writable directory with room"))
 }
 
-/// Gives its name to a file that has had none, so that a kill could leave nothing behind.
-fn publish(mut file: &File, path: &Path, directory: &Path) -> io::Result<()> {
+/// Links an anonymous file at `path`. Until now it has no name, so that a killed export leaves nothing behind.
+fn persist_file(mut file: &File, path: &Path, directory: &Path) -> io::Result<()> {
     file.sync_all()?;
     let link = |name: &Path| -> io::Result<()> {
         file.set_permissions(Permissions::from_mode(0o600))?;
@@ -189,7 +193,7 @@ fn publish(mut file: &File, path: &Path, directory: &Path) -> io::Result<()> {
     if let Ok(linked) = Builder::new().make_in(directory, link) {
         linked.persist(path)?;
     } else {
-        // Some file systems cannot name such a file.
+        // Some file systems cannot link an anonymous file, so copy it.
         let mut copy = NamedTempFile::new_in(directory)?;
         file.rewind()?;
         io::copy(&mut file, copy.as_file_mut())?;

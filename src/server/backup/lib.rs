@@ -4,7 +4,7 @@
 //! cluster ──links──▶ taking ──uploads──▶ store ──reading──▶ scratch ──▶ dry_run ──▶ restoring ──native client──▶ cluster
 //! ```
 //!
-//! The crate `sunstar_backup` has the protocol and the format. Here are the sockets, files and clocks.
+//! The crate `sunstar_backup` has the protocol and the format. This crate supplies the sockets, files and clocks.
 
 mod allotment;
 mod arguments;
@@ -41,66 +41,70 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 use serde_json::json;
 use sunstar_cli::failure::Failure;
-use sunstar_placement::RunQuery;
+use sunstar_placement::Criteria;
 
 pub use self::arguments::{backup_arguments, inspect_command, list_command, restore_arguments};
 pub use self::exporting::{export, export_command, export_for_sync};
-pub use self::progress::wall;
-use self::progress::{date, size};
-use self::reading::Unpacked;
-pub use self::scheduled::{ARCHIVER, maybe_run_worker};
+pub use self::progress::wall_time;
+use self::progress::{format_size, format_time};
+use self::reading::VerifiedBackup;
+pub use self::scheduled::{BACKEND_FACTORY, maybe_run_worker};
 use self::summary::{Summary, describe, report};
 
-/// `sunstar ctl backup`.
+/// Runs `sunstar ctl backup`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn backup(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    report(matches, taking::take(matches))
+    report(matches, taking::take_backup(matches))
 }
 
-/// `sunstar ctl restore`.
+/// Runs `sunstar ctl restore`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn restore(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, restoring::restore(matches))
 }
 
-/// `sunstar inspect backup`.
+/// Runs `sunstar inspect backup`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn inspect(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, verify(matches))
 }
 
-/// `sunstar inspect backups`.
+/// Runs `sunstar inspect backups`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn list(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     report(matches, listing::list(matches))
 }
 
 fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::store(matches, arguments::location(matches))?;
+    let store = arguments::open_store(matches, arguments::location(matches))?;
     let (mut backup, origin) =
-        choosing::read(matches, &store, RunQuery::default(), arguments::scratch_max(matches))?;
+        choosing::select(matches, &store, Criteria::default(), arguments::scratch_max(matches))?;
     let totals = backup.for_each_slot("verifying", |_| Ok(()))?;
-    let Unpacked { identity, cut, times, bytes, roster, .. } = backup;
-    let gap = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
+    let VerifiedBackup { identity, cut, restore_times, bytes, roster, .. } = backup;
+    let gap = restore_times.windows(2).map(|pair| pair[1].0 - pair[0].0).max().unwrap_or(0) / 1_000;
     let mut lines = vec![
         format!(
             "backup  {:016x} of cluster {:016x}, {}",
             identity.backup,
             identity.cluster.0,
-            size(bytes)
+            format_size(bytes)
         ),
-        format!("cuts    {} since {}, at most {gap} ms apart", times.len(), date(times[0])),
+        format!(
+            "cuts    {} since {}, at most {gap} ms apart",
+            restore_times.len(),
+            format_time(restore_times[0])
+        ),
         format!("sound   {}: {totals}", describe(&cut)),
     ];
-    let mut json = totals.json(&cut);
+    let mut json = totals.to_json(&cut);
     json["sound"] = true.into();
     json["bytes"] = bytes.into();
     if let Some(roster) = roster {
@@ -110,9 +114,10 @@ fn verify(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     json["gap_max_ms"] = gap.into();
     if matches.get_flag("list") {
-        let cuts = times.iter().zip(1_u64..).map(|(&time, number)| (number, date(time)));
+        let cuts =
+            restore_times.iter().zip(1_u64..).map(|(&time, number)| (number, format_time(time)));
         lines.extend(cuts.clone().map(|(number, time)| format!("cut {number} of {time}")));
         json["cuts"] = cuts.map(|(number, time)| json!({ "cut": number, "time": time })).collect();
     }
-    Ok(origin.added_to(Summary { text: lines.join("\n"), json }))
+    Ok(origin.add_to_summary(Summary { text: lines.join("\n"), json }))
 }

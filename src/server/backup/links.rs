@@ -10,8 +10,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use sunstar_admin::Source;
-use sunstar_backup::{Question, Replica, Response};
+use sunstar_admin::BackupSource;
+use sunstar_backup::{Replica, Request, Response};
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId};
 use sunstar_cli::failure::Failure;
@@ -20,7 +20,7 @@ use sunstar_client::blocking::{Client, ConnectError};
 use sunstar_client::{Access, Credentials, Options};
 use sunstar_placement::ShardMap;
 use sunstar_remote::connection;
-use sunstar_remote::master::Master;
+use sunstar_remote::master::MasterClient;
 use sunstar_tls::Stream;
 use sunstar_wire::WireError;
 use sunstar_wire::client::{Outcome, encode_map_request, parse_reply};
@@ -30,119 +30,120 @@ use sunstar_wire::map::{ClusterView, parse_map_reply};
 
 use super::progress::now;
 
-/// For connecting, and for each read and write.
+/// The timeout for connecting, and for each read and write.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long notices that a group is busy prolong the wait for one reply. After that the caller's own timeout counts.
-const BUSY_MAX: Duration = Duration::from_secs(10);
+/// How long to wait for one reply while a group reports being busy. After that, the caller's timeout applies.
+const BUSY_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Between two sendings of repeated questions.
-const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval at which the background thread resends its requests.
+const RESEND_INTERVAL: Duration = Duration::from_millis(250);
 
-const CHECK_ADDRESSES: &str =
+const ADDRESS_HINT: &str =
     "the client addresses in `sunstar ctl nodes` must lead to those nodes from this machine";
 
-/// One connection to each core that is needed.
+/// A pool with one connection per core, each opened on demand.
 #[derive(Default)]
-pub(super) struct Links {
+pub(super) struct LinkPool {
     addresses: BTreeMap<NodeId, String>,
     /// The nodes at whose addresses another cluster answered the last attempt to connect.
-    strangers: BTreeSet<NodeId>,
-    /// How many cores each node said it has.
-    cores: BTreeMap<NodeId, u16>,
-    open: BTreeMap<(NodeId, CoreId), Link>,
-    /// The position of the node that is asked for the map.
-    informant: usize,
-    /// The number of the last request. None is used twice, and 0 is that of notices.
-    request: u64,
-    /// The user and TLS, and the cluster that every connection must reach.
+    wrong_cluster_nodes: BTreeSet<NodeId>,
+    /// The number of cores that each node reported.
+    core_counts: BTreeMap<NodeId, u16>,
+    connections: BTreeMap<(NodeId, CoreId), Link>,
+    /// The index in `addresses` (modulo its length) of the node from which the shard map is fetched.
+    map_source_index: usize,
+    /// The ID of the last request. IDs are never reused, and 0 is reserved for busy notices.
+    last_request_id: u64,
+    /// The credentials, the TLS settings, and the ID of the cluster that every connection must reach.
     access: Access,
-    /// The thread that repeats questions. It ends when the sender is dropped.
-    repeater: Option<(Sender<()>, JoinHandle<()>)>,
+    /// The thread that periodically resends requests. It exits when the sender is dropped.
+    resend_thread: Option<(Sender<()>, JoinHandle<()>)>,
 }
 
-impl Links {
-    /// The links to the cluster that the command line names.
-    pub(super) fn new(master: &Master) -> Result<Self, Failure> {
+impl LinkPool {
+    /// Creates a connection pool for the cluster named on the command line.
+    pub(super) fn new(master: &MasterClient) -> Result<Self, Failure> {
         // A large cluster has more cores than the 1,024 descriptors that a shell usually allows.
         let maximum = getrlimit(Resource::Nofile).maximum;
         _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let addresses =
-            master.view()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
+            master.placement()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
         let access = connection::access().clone().with_cluster(master.cluster()?);
         Ok(Self { addresses, access, ..Self::default() })
     }
 
-    /// The links of a node to its own cluster. What the process was started with may have been reloaded since.
-    pub(super) fn of_node(source: &Source) -> Self {
+    /// Creates a node's pool for its own cluster. Takes credentials and TLS from `source`, as they can be reloaded.
+    pub(super) fn from_source(source: &BackupSource) -> Self {
         let mut access = Access::default().with_cluster(source.cluster);
         (access.credentials, access.tls) = (Some(source.credentials.clone()), source.tls.clone());
         Self { addresses: source.nodes.iter().cloned().collect(), access, ..Self::default() }
     }
 
-    /// A native client of the same cluster.
+    /// Connects a native client to the cluster.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         let addresses: Vec<_> = self.addresses.values().collect();
         Client::connect_with(&addresses, Options::default(), &self.access).map_err(|error| {
             match error {
                 ConnectError::Refused(_) => {
-                    Failure::unreachable(format!("{error}; {CHECK_ADDRESSES}"))
+                    Failure::unreachable(format!("{error}; {ADDRESS_HINT}"))
                 }
                 _ => Failure::unreachable(error),
             }
         })
     }
 
-    /// Asks another node for the next map: this one may be cut off from the others.
-    pub(super) const fn distrust_map(&mut self) {
-        self.informant += 1;
+    /// Fetches the next shard map from a different node, because the current one may be partitioned.
+    pub(super) const fn rotate_map_source(&mut self) {
+        self.map_source_index += 1;
     }
 
-    pub(super) fn map(&mut self) -> Result<ClusterView, String> {
+    pub(super) fn fetch_map(&mut self) -> Result<ClusterView, String> {
         let nodes: Vec<_> = self.addresses.keys().copied().collect();
         let mut failures = Vec::new();
         for _ in &nodes {
-            let node = nodes[self.informant % nodes.len()];
-            match self.link(Replica { node, group: GroupId(1) }).and_then(Link::map) {
+            let node = nodes[self.map_source_index % nodes.len()];
+            match self.get_or_connect(Replica { node, group: GroupId(1) }).and_then(Link::fetch_map)
+            {
                 Ok(map) => {
                     let nodes = map.nodes.iter().map(|it| (it.node, it.client_address.clone()));
                     self.addresses = nodes.collect();
                     return Ok(map);
                 }
-                Err(error) => failures.push(self.lose(node, &error)),
+                Err(error) => failures.push(self.disconnect(node, &error)),
             }
-            self.distrust_map();
+            self.rotate_map_source();
         }
         Err(format!("no client port answers: {}", failures.join(", ")))
     }
 
-    /// Whether another cluster has answered in place of every node.
+    /// Returns whether a different cluster has answered at every node's address.
     pub(super) fn is_cluster_replaced(&self) -> bool {
-        self.addresses.keys().all(|node| self.strangers.contains(node))
+        self.addresses.keys().all(|node| self.wrong_cluster_nodes.contains(node))
     }
 
-    /// See [`Host::exchange`](sunstar_backup::Host::exchange).
+    /// Sends each request to its replica, then waits for all responses or errors.
     pub(super) fn exchange(
         &mut self,
-        questions: &[(Replica, Question)],
+        questions: &[(Replica, Request)],
     ) -> Vec<Result<Response, String>> {
-        let (mut failures, first) = (BTreeMap::new(), self.request + 1);
-        self.request += questions.len() as u64;
+        let (mut failures, first) = (BTreeMap::new(), self.last_request_id + 1);
+        self.last_request_id += questions.len() as u64;
         for ((replica, question), request) in questions.iter().zip(first..) {
             let Entry::Vacant(failure) = failures.entry(replica.node) else { continue };
-            match self.link(*replica) {
+            match self.get_or_connect(*replica) {
                 Ok(link) => {
-                    question.encode(request, replica.group, &mut link.unsent);
-                    link.awaited.insert(request);
+                    question.encode(request, replica.group, &mut link.send_buffer);
+                    link.pending.insert(request);
                 }
                 Err(error) => drop(failure.insert(error)),
             }
         }
         let mut responses = BTreeMap::new();
-        self.on_each(&mut failures, Link::flush);
-        self.on_each(&mut failures, |link| link.receive_responses(&mut responses));
+        self.for_each_link(&mut failures, Link::flush);
+        self.for_each_link(&mut failures, |link| link.receive_responses(&mut responses));
         let failures: BTreeMap<_, _> =
-            failures.iter().map(|(&node, error)| (node, self.lose(node, error))).collect();
+            failures.iter().map(|(&node, error)| (node, self.disconnect(node, error))).collect();
         let failure = |node| failures.get(&node).cloned().unwrap_or_else(|| "no reply".to_owned());
         let nodes = questions.iter().map(|(replica, _)| replica.node).zip(first..);
         nodes
@@ -150,9 +151,9 @@ impl Links {
             .collect()
     }
 
-    /// See [`Host::repeat`](sunstar_backup::Host::repeat). Exchanges block, so a thread with its own links does it.
-    pub(super) fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
-        if let Some((stop, repeater)) = self.repeater.take() {
+    /// Implements [`Host::apply_with_sequence`](sunstar_backup::Host::apply_with_sequence) on a thread with its own connections, as I/O blocks.
+    pub(super) fn keep_resending(&mut self, questions: &[(Replica, Request)], limit: Micros) {
+        if let Some((stop, repeater)) = self.resend_thread.take() {
             drop(stop);
             let _ = repeater.join();
         }
@@ -163,16 +164,16 @@ impl Links {
         let (questions, (stop, stopped)) = (questions.to_vec(), mpsc::channel());
         let work = move || {
             let mut links = Self { addresses, access, ..Self::default() };
-            links.send_until(&questions, Duration::from_micros(limit.0), &stopped);
+            links.resend_until_stopped(&questions, Duration::from_micros(limit.0), &stopped);
         };
-        // Without the thread, the attempt at a cut fails at worst.
+        // A spawn failure is ignored: at worst, this attempt at a consistent snapshot fails.
         let repeater = thread::Builder::new().name("backup-pause".to_owned()).spawn(work);
-        self.repeater = repeater.ok().map(|repeater| (stop, repeater));
+        self.resend_thread = repeater.ok().map(|repeater| (stop, repeater));
     }
 
-    fn send_until(
+    fn resend_until_stopped(
         &mut self,
-        questions: &[(Replica, Question)],
+        questions: &[(Replica, Request)],
         limit: Duration,
         stopped: &Receiver<()>,
     ) {
@@ -180,29 +181,29 @@ impl Links {
         while begun.elapsed() < limit {
             for (replica, question) in questions {
                 let Entry::Vacant(failure) = failures.entry(replica.node) else { continue };
-                let sent = self.link(*replica).and_then(|link| {
-                    question.encode(1, replica.group, &mut link.unsent);
+                let sent = self.get_or_connect(*replica).and_then(|link| {
+                    question.encode(1, replica.group, &mut link.send_buffer);
                     link.flush()
                 });
                 if let Err(error) = sent {
                     failure.insert(error);
                 }
             }
-            if stopped.recv_timeout(REPEAT_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+            if stopped.recv_timeout(RESEND_INTERVAL) != Err(RecvTimeoutError::Timeout) {
                 break;
             }
         }
-        // No question is to arrive after those that the caller sends next.
-        self.on_each(&mut failures, Link::await_arrival);
+        // Wait for delivery, so that no resent request arrives after the caller's next requests.
+        self.for_each_link(&mut failures, Link::wait_for_delivery);
     }
 
-    /// Skips the nodes that have failed, so that each costs one timeout at most.
-    fn on_each(
+    /// Runs `work` on each connection. Skips nodes that have failed, so that each costs at most one timeout.
+    fn for_each_link(
         &mut self,
         failures: &mut BTreeMap<NodeId, io::Error>,
         mut work: impl FnMut(&mut Link) -> io::Result<()>,
     ) {
-        for (&(node, _), link) in &mut self.open {
+        for (&(node, _), link) in &mut self.connections {
             if let Entry::Vacant(failure) = failures.entry(node)
                 && let Err(error) = work(link)
             {
@@ -211,32 +212,32 @@ impl Links {
         }
     }
 
-    fn link(&mut self, Replica { group, node }: Replica) -> io::Result<&mut Link> {
-        let known = self.cores.get(&node).map(|&smp| (node, ShardMap::home_core(group, smp)));
-        if let Some(key) = known.filter(|key| self.open.contains_key(key)) {
-            return Ok(self.open.get_mut(&key).expect("looked at above"));
+    fn get_or_connect(&mut self, Replica { group, node }: Replica) -> io::Result<&mut Link> {
+        let known = self.core_counts.get(&node).map(|&smp| (node, ShardMap::home_core(group, smp)));
+        if let Some(key) = known.filter(|key| self.connections.contains_key(key)) {
+            return Ok(self.connections.get_mut(&key).expect("looked at above"));
         }
         let address = self.addresses.get(&node).ok_or(ErrorKind::AddrNotAvailable)?;
-        self.strangers.remove(&node);
+        self.wrong_cluster_nodes.remove(&node);
         let (link, hello) = Link::open(address, &self.access, group)?;
-        // A node that is starting may not know its cluster yet, and refuses everybody.
+        // A starting node may not know its cluster ID yet (0), and rejects all clients.
         if hello.cluster != ClusterId(0) && !self.access.cluster.accepts(hello.cluster) {
-            self.strangers.insert(node);
+            self.wrong_cluster_nodes.insert(node);
             let (found, meant) = (hello.cluster.0, self.access.cluster.0);
             return Err(io::Error::other(format!(
-                "another cluster answers: {found:016x}, not {meant:016x}; {CHECK_ADDRESSES}"
+                "another cluster answers: {found:016x}, not {meant:016x}; {ADDRESS_HINT}"
             )));
         }
         if let Some(refusal) = hello.refusal {
             return Err(io::Error::other(refusal));
         }
-        self.cores.insert(node, hello.smp.max(1));
-        Ok(self.open.entry((node, hello.core)).or_insert(link))
+        self.core_counts.insert(node, hello.smp.max(1));
+        Ok(self.connections.entry((node, hello.core)).or_insert(link))
     }
 
-    /// Closes all connections to a node, so that no late reply is taken for a new one. Returns the reason in words.
-    fn lose(&mut self, node: NodeId, error: &io::Error) -> String {
-        self.open.retain(|key, _| key.0 != node);
+    /// Closes all connections to a node, so that no late reply is mistaken for a new one. Returns an error message.
+    fn disconnect(&mut self, node: NodeId, error: &io::Error) -> String {
+        self.connections.retain(|key, _| key.0 != node);
         let address = self.addresses.get(&node).map_or("its address", String::as_str);
         match error.kind() {
             ErrorKind::WouldBlock => format!("{address} did not answer in time"),
@@ -250,13 +251,13 @@ impl Links {
 
 struct Link {
     stream: Box<dyn Stream>,
-    unsent: Vec<u8>,
-    /// The requests whose replies are still to come.
-    awaited: BTreeSet<u64>,
+    send_buffer: Vec<u8>,
+    /// The IDs of the requests that await a reply.
+    pending: BTreeSet<u64>,
 }
 
 impl Link {
-    /// Connects to the core that has `group`. The reply may be a refusal.
+    /// Connects to the core that hosts `group`. The returned handshake reply may be a rejection.
     fn open(
         address: &str,
         access: &Access,
@@ -264,41 +265,41 @@ impl Link {
     ) -> io::Result<(Self, ClientHelloReply)> {
         let stream = ports::connect(address, access, TIMEOUT)?;
         let credentials = access.credentials.as_ref().map(Credentials::parts);
-        let mut link = Self { stream, unsent: Vec::new(), awaited: BTreeSet::new() };
+        let mut link = Self { stream, send_buffer: Vec::new(), pending: BTreeSet::new() };
         ClientHello { protocol: PROTOCOL_VERSION, cluster: access.cluster, group }
-            .encode_with(credentials, &mut link.unsent);
+            .encode_with(credentials, &mut link.send_buffer);
         link.flush()?;
         let hello = link.receive(ClientHelloReply::parse)?;
         Ok((link, hello))
     }
 
-    fn map(&mut self) -> io::Result<ClusterView> {
-        encode_map_request(0, &mut self.unsent);
+    fn fetch_map(&mut self) -> io::Result<ClusterView> {
+        encode_map_request(0, &mut self.send_buffer);
         self.flush()?;
         Ok(self.receive(parse_map_reply)?.1)
     }
 
-    /// Waits until the core has read all that was sent, and drops the replies.
-    fn await_arrival(&mut self) -> io::Result<()> {
-        encode_map_request(0, &mut self.unsent);
+    /// Waits until the server has read all requests sent so far, and discards the replies.
+    fn wait_for_delivery(&mut self) -> io::Result<()> {
+        encode_map_request(0, &mut self.send_buffer);
         self.flush()?;
         while self.receive(|frame| Ok(frame.kind == FrameKind::Reply))? {}
         Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.stream.write_all(&std::mem::take(&mut self.unsent))
+        self.stream.write_all(&std::mem::take(&mut self.send_buffer))
     }
 
     fn receive_responses(
         &mut self,
         responses: &mut BTreeMap<u64, Result<Response, String>>,
     ) -> io::Result<()> {
-        while !self.awaited.is_empty() {
+        while !self.pending.is_empty() {
             let (request, response) = self.receive(|frame| {
-                parse_reply(frame).map(|reply| (reply.head.request, Response::of(&reply)))
+                parse_reply(frame).map(|reply| (reply.head.request, Response::from_reply(&reply)))
             })?;
-            if !self.awaited.remove(&request) {
+            if !self.pending.remove(&request) {
                 return Err(io::Error::other("it sent a reply that was not asked for"));
             }
             responses.insert(request, response);
@@ -306,7 +307,7 @@ impl Link {
         Ok(())
     }
 
-    /// Parses the next frame that is no notice.
+    /// Reads and parses the next frame, skipping busy notices.
     fn receive<T>(
         &mut self,
         parse: impl FnOnce(&Frame<'_>) -> Result<T, WireError>,
@@ -314,8 +315,8 @@ impl Link {
         let (mut buffer, begun) = (AlignedBuf::new(), now());
         loop {
             match scan(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
-                Scan::Frame(frame) if is_notice(&frame) => {
-                    if begun.elapsed() >= BUSY_MAX {
+                Scan::Frame(frame) if is_busy_notice(&frame) => {
+                    if begun.elapsed() >= BUSY_WAIT_MAX {
                         return Err(io::Error::other("a group is busy with a long command"));
                     }
                     buffer = AlignedBuf::new();
@@ -332,7 +333,7 @@ impl Link {
 }
 
 /// Whether the frame only says that a group is still working on a long command.
-fn is_notice(frame: &Frame<'_>) -> bool {
+fn is_busy_notice(frame: &Frame<'_>) -> bool {
     frame.kind == FrameKind::Reply
         && parse_reply(frame)
             .is_ok_and(|reply| (reply.head.request, reply.head.outcome) == (0, Outcome::Overloaded))
@@ -348,8 +349,8 @@ mod tests {
 
     const REPLICA: Replica = Replica { group: GroupId(1), node: NodeId(1) };
 
-    /// Links to a node that sends these replies, each at the index of its request.
-    fn links_hearing(replies: &[(u64, Outcome)]) -> (Links, TcpStream) {
+    /// Connects to a mock node that sends `replies`. Each reply's log index equals its request ID.
+    fn connect_to_mock(replies: &[(u64, Outcome)]) -> (LinkPool, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -364,30 +365,31 @@ mod tests {
             builder.encode(&head, &mut bytes);
         }
         node.write_all(&bytes).unwrap();
-        let link = Link { stream: Box::new(stream), unsent: Vec::new(), awaited: BTreeSet::new() };
-        let (cores, open) =
+        let link =
+            Link { stream: Box::new(stream), send_buffer: Vec::new(), pending: BTreeSet::new() };
+        let (core_counts, connections) =
             ([(REPLICA.node, 1)].into(), [((REPLICA.node, CoreId(0)), link)].into());
-        (Links { cores, open, ..Links::default() }, node)
+        (LinkPool { core_counts, connections, ..LinkPool::default() }, node)
     }
 
-    fn read(links: &mut Links, count: usize) -> Vec<Option<u64>> {
-        let responses = links.exchange(&vec![(REPLICA, Question::Read); count]);
+    fn send_reads(links: &mut LinkPool, count: usize) -> Vec<Option<u64>> {
+        let responses = links.exchange(&vec![(REPLICA, Request::Read); count]);
         responses.into_iter().map(|it| Some(it.ok()?.index.0)).collect()
     }
 
     #[test]
-    fn notices_answer_no_question() {
+    fn busy_notices_are_not_taken_for_replies() {
         let (notice, reply) = ((0, Outcome::Overloaded), |request| (request, Outcome::Ok));
         let (mut links, _node) =
-            links_hearing(&[notice, reply(2), notice, notice, reply(1), notice, reply(3)]);
-        assert_eq!(read(&mut links, 2), [Some(1), Some(2)]);
-        assert_eq!(read(&mut links, 1), [Some(3)]);
+            connect_to_mock(&[notice, reply(2), notice, notice, reply(1), notice, reply(3)]);
+        assert_eq!(send_reads(&mut links, 2), [Some(1), Some(2)]);
+        assert_eq!(send_reads(&mut links, 1), [Some(3)]);
     }
 
     #[test]
-    fn a_reply_to_an_earlier_question_ends_the_link() {
-        let (mut links, _node) = links_hearing(&[(1, Outcome::Ok), (1, Outcome::Ok)]);
-        assert_eq!([read(&mut links, 1), read(&mut links, 1)], [[Some(1)], [None]]);
-        assert!(links.open.is_empty());
+    fn stale_reply_closes_the_connection() {
+        let (mut links, _node) = connect_to_mock(&[(1, Outcome::Ok), (1, Outcome::Ok)]);
+        assert_eq!([send_reads(&mut links, 1), send_reads(&mut links, 1)], [[Some(1)], [None]]);
+        assert!(links.connections.is_empty());
     }
 }

@@ -3,19 +3,19 @@
 use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
-use sunstar_cli::table::aligned;
-use sunstar_placement::RunName;
+use sunstar_cli::table::render;
+use sunstar_placement::BackupName;
 
-use super::progress::size;
+use super::progress::format_size;
 use super::summary::Summary;
 use super::{arguments, reading};
 
-/// Reads only first parts, so a backup that it lists may be unfinished or damaged.
+/// Lists a schedule's backups. Reads only the first part of each, so a listed backup may be unfinished or damaged.
 pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::store(matches, arguments::location(matches))?;
+    let store = arguments::open_store(matches, arguments::location(matches))?;
     let listing = store.list()?;
-    if listing.runs.is_empty() {
-        return Err(Failure::failed(if listing.parts > 0 {
+    if listing.backups.is_empty() {
+        return Err(Failure::failed(if listing.expected_parts > 0 {
             format!("{store} is a single backup; `sunstar inspect backup` shows it")
         } else {
             format!("{store} holds no backups of a schedule; check the location")
@@ -23,18 +23,18 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     }
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];
     let mut backups = Vec::<Value>::new();
-    let runs = RunName::newest_first(&listing.runs);
+    let runs = BackupName::newest_first(&listing.backups);
     let clusters: Vec<_> = reading::identify(&store, &runs)?
         .iter()
         .map(|run| run.cluster().map(|it| format!("{:016x}", it.0)))
         .collect();
     for (run, cluster) in runs.iter().zip(&clusters) {
-        let (begun, location) = (run.date(), run.below(store.root()));
-        let bytes = arguments::size_at(matches, &location)?;
+        let (begun, location) = (run.date(), run.path_in(store.root()));
+        let bytes = arguments::backup_size(matches, &location)?;
         backups.push(
             json!({ "location": location, "begun": begun, "bytes": bytes, "cluster": cluster }),
         );
-        rows.push(vec![begun, size(bytes), location]);
+        rows.push(vec![begun, format_size(bytes), location]);
     }
     if clusters.iter().flatten().min() != clusters.iter().flatten().max() {
         let cells = clusters.iter().map(|it| it.as_deref().unwrap_or("unknown"));
@@ -42,5 +42,5 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
             row.insert(2, cell.to_owned());
         }
     }
-    Ok(Summary { text: aligned(&rows).trim_end().to_owned(), json: json!({ "backups": backups }) })
+    Ok(Summary { text: render(&rows).trim_end().to_owned(), json: json!({ "backups": backups }) })
 }

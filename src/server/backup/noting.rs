@@ -1,87 +1,91 @@
-//! Tells the cluster of a backup that somebody takes by hand, so that it is listed and its age is watched.
+//! Registers a manual backup with the cluster, so that the backup is listed and its age is monitored.
 
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use sunstar_admin::{GroupReason, PlacementOperation, Roster};
-use sunstar_backup::Cut;
+use sunstar_admin::{GroupReason, PlacementOperation, UsersAndSettings};
+use sunstar_backup::RestorePoint;
 use sunstar_placement::{BackupEntry, CatalogueChange};
-use sunstar_remote::master::Master;
+use sunstar_remote::master::MasterClient;
 
-use super::progress::{note, now};
+use super::progress::{log, now};
 
-/// Between two notes of a command that follows.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// The interval at which a `--follow` backup updates its entry in the cluster's backup list.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Where a backup is, and whom to tell.
+/// Reports the backup at one location to the shard master.
 #[derive(Clone)]
-pub(super) struct Notes {
-    master: Master,
+pub(super) struct BackupReporter {
+    master: MasterClient,
     location: String,
 }
 
-/// Notes cuts on a thread, because none may wait for the shard master's election.
-pub(super) struct Follower {
-    cuts: SyncSender<(Cut, u64)>,
-    /// The users and settings as of each note.
-    rosters: Receiver<Roster>,
+/// Reports new restore points on a thread, so that a shard master election does not stall the backup.
+pub(super) struct BackgroundReporter {
+    report_sender: SyncSender<(RestorePoint, u64)>,
+    /// Receives the cluster's users and settings, which are fetched after each report.
+    users_and_settings: Receiver<UsersAndSettings>,
     thread: JoinHandle<()>,
-    noted: Option<Instant>,
+    last_report_at: Option<Instant>,
 }
 
-impl Notes {
-    pub(super) fn new(master: Master, location: &str) -> Self {
+impl BackupReporter {
+    pub(super) fn new(master: MasterClient, location: &str) -> Self {
         let path = std::path::absolute(location).ok().filter(|_| !location.contains("://"));
         let location = path.map_or_else(|| location.to_owned(), |it| it.display().to_string());
         Self { master, location: location.trim_end_matches('/').to_owned() }
     }
 
-    /// The backup is sound without it, so a failure is only a warning.
-    pub(super) fn tell(&self, cut: &Cut, bytes: u64, follows: bool) {
+    /// Records a restore point in the cluster's backup list. A failure is only a warning, as the backup stays valid.
+    pub(super) fn report_restore_point(&self, cut: &RestorePoint, bytes: u64, follows: bool) {
         let (location, cut_ms) = (self.location.clone(), Some(cut.time.0 / 1_000));
         let entry = BackupEntry { location, cut_ms, bytes, follows, ..BackupEntry::default() };
         let change = Some(CatalogueChange::Note(entry));
-        match self.master.ask(&PlacementOperation::Backups { change }) {
-            // A cluster before version 5 keeps no list.
+        match self.master.request(&PlacementOperation::Backups { change }) {
+            // Do not warn before cluster version 5, which introduced the backup list.
             Err(why)
-                if !why.is(GroupReason::Refused)
-                    && self.master.roster().is_ok_and(|it| it.settings.is_some()) =>
+                if !why.has_reason(GroupReason::Refused)
+                    && self.master.users_and_settings().is_ok_and(|it| it.settings.is_some()) =>
             {
-                note(&format!("warning: `sunstar ctl backups` lacks this cut: {}", why.text()));
+                log(&format!("warning: `sunstar ctl backups` lacks this cut: {}", why.text()));
             }
             _ => {}
         }
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is a command, and has no cores")]
-    pub(super) fn follow(self) -> Follower {
-        let ((cuts, given), (found, rosters)) =
-            (mpsc::sync_channel::<(Cut, u64)>(1), mpsc::channel());
+    pub(super) fn spawn(self) -> BackgroundReporter {
+        let ((report_sender, given), (found, users_and_settings)) =
+            (mpsc::sync_channel::<(RestorePoint, u64)>(1), mpsc::channel());
         let thread = thread::spawn(move || {
             for (cut, bytes) in given {
-                self.tell(&cut, bytes, true);
-                _ = self.master.roster().map(|roster| found.send(roster));
+                self.report_restore_point(&cut, bytes, true);
+                _ = self.master.users_and_settings().map(|roster| found.send(roster));
             }
         });
-        Follower { cuts, rosters, thread, noted: None }
+        BackgroundReporter { report_sender, users_and_settings, thread, last_report_at: None }
     }
 }
 
-impl Follower {
-    /// Returns newer users and settings, if some have come.
-    pub(super) fn cut_added(&mut self, cut: &Cut, bytes: u64) -> Option<Roster> {
-        if self.noted.is_none_or(|at| at.elapsed() >= INTERVAL)
-            && self.cuts.try_send((cut.clone(), bytes)).is_ok()
+impl BackgroundReporter {
+    /// Reports a new restore point, at a limited rate. Returns any newly fetched users and settings.
+    pub(super) fn on_restore_point(
+        &mut self,
+        cut: &RestorePoint,
+        bytes: u64,
+    ) -> Option<UsersAndSettings> {
+        if self.last_report_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+            && self.report_sender.try_send((cut.clone(), bytes)).is_ok()
         {
-            self.noted = Some(now());
+            self.last_report_at = Some(now());
         }
-        self.rosters.try_iter().last()
+        self.users_and_settings.try_iter().last()
     }
 
-    /// No note of it comes after this.
+    /// Waits for the thread to exit, so that no report is sent afterwards.
     pub(super) fn finish(self) {
-        drop(self.cuts);
+        drop(self.report_sender);
         self.thread.join().expect("noting does not panic");
     }
 }

@@ -1,5 +1,5 @@
-//! Waiting for a store that fails or is silent. `object_store` repeats a failed request for some seconds, and an outage
-//! lasts longer. It waits minutes for an answer, and a call into a mounted share may never return.
+//! Retries and timeouts for backup stores. `object_store` retries for only seconds, while outages last longer. It also
+//! waits minutes for a response, and a call into a mounted share may never return.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,16 +7,16 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::progress::{backoff, note, now, sleep_until};
+use super::progress::{backoff, log, now, sleep_until};
 
-/// How often a wait looks for a signal.
-const PAUSE: Duration = Duration::from_millis(200);
-/// The least rest between two attempts.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Between two lines about one outage.
-const NOTE_INTERVAL: Duration = Duration::from_secs(30);
-/// What a request gets in spite of a shorter timeout or a signal: a store that works needs some time too.
-const GRACE: Duration = Duration::from_secs(3);
+/// How often to check for a termination signal while waiting.
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The minimum delay between two attempts.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+/// The interval between log messages about the same outage.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// The minimum time allowed for a request despite a shorter timeout or a signal, as even a healthy store takes time.
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// Why a request to a store failed.
 #[derive(Debug)]
@@ -25,16 +25,16 @@ pub(super) struct StoreError {
     pub(super) kind: ErrorKind,
 }
 
-/// What a failed request says of the store, or of the part that it has asked for.
+/// The category of a failed store request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ErrorKind {
-    /// The store has failed, and the request is worth repeating.
+    /// A temporary store failure. The request should be retried.
     Transient,
-    /// The store has failed or refused, and the request is not repeated. The part may be sound.
+    /// The store failed or rejected the request, which is not retried. The backup part may be intact.
     Permanent,
-    /// The store says that it has no such part.
+    /// The store reports that the backup part does not exist.
     Missing,
-    /// The file cannot be a part.
+    /// The file is not a valid backup part.
     Damaged,
 }
 
@@ -52,20 +52,20 @@ impl StoreError {
     }
 }
 
-/// How long a request may take, with its repeats.
+/// The time limit for a store request, including its retries.
 #[derive(Clone)]
-pub(super) struct Retries {
+pub(super) struct RetryPolicy {
     timeout: Duration,
-    /// Set by a signal.
+    /// Set by a termination signal, to abort retries.
     pub(super) is_stopped: Arc<AtomicBool>,
 }
 
-impl Retries {
-    pub(super) fn within(timeout: Duration) -> Self {
+impl RetryPolicy {
+    pub(super) fn with_timeout(timeout: Duration) -> Self {
         Self { timeout, is_stopped: Arc::default() }
     }
 
-    /// Repeats `request` while it fails for a transient cause. `action` completes "cannot …".
+    /// Retries `request` while it fails with transient errors. `action` completes the message "cannot …".
     pub(super) fn run<T: Send + 'static>(
         &self,
         action: &str,
@@ -78,26 +78,26 @@ impl Retries {
             let error = match self.attempt(action, begun, move || request()) {
                 Some(Err(error)) if error.is_transient() && begun.elapsed() < self.timeout => error,
                 Some(done) => return done,
-                None => return Err(last.unwrap_or_else(|| silence(action, begun))),
+                None => return Err(last.unwrap_or_else(|| timeout_error(action, begun))),
             };
-            if noted.is_none_or(|it| it.elapsed() >= NOTE_INTERVAL) {
+            if noted.is_none_or(|it| it.elapsed() >= LOG_INTERVAL) {
                 noted = Some(now());
-                note(&format!("retrying: {}", error.cause));
+                log(&format!("retrying: {}", error.cause));
             }
             let left = self.timeout.saturating_sub(begun.elapsed());
-            let next = now() + backoff(begun.elapsed(), RETRY_AFTER).min(left);
+            let next = now() + backoff(begun.elapsed(), RETRY_DELAY_MIN).min(left);
             while now() < next {
                 if self.is_stopped.load(Ordering::Relaxed) {
                     return Err(error);
                 }
-                sleep_until(now() + PAUSE);
+                sleep_until(now() + SIGNAL_POLL_INTERVAL);
             }
             last = Some(error);
         }
     }
 
-    /// Runs `request` in a thread, which is left behind if the time is over first. Parts appear whole or not at all,
-    /// so one that is still being written does no harm.
+    /// Runs `request` on a thread, which is abandoned on timeout. Backup parts are created atomically, so an abandoned
+    /// write does no harm.
     fn attempt<T: Send + 'static>(
         &self,
         action: &str,
@@ -109,32 +109,32 @@ impl Retries {
             return Some(Err(StoreError::permanent(format!("cannot {action}: {error}"))));
         }
         loop {
-            match outcome.recv_timeout(PAUSE) {
+            match outcome.recv_timeout(SIGNAL_POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) => {}
                 done => return Some(done.expect("a request does not panic")),
             }
             let is_over =
                 begun.elapsed() >= self.timeout || self.is_stopped.load(Ordering::Relaxed);
-            if is_over && begun.elapsed() >= GRACE {
+            if is_over && begun.elapsed() >= GRACE_PERIOD {
                 return None;
             }
-            if noted.elapsed() >= NOTE_INTERVAL {
+            if noted.elapsed() >= LOG_INTERVAL {
                 noted = now();
-                note(&format!("waiting: {}", silence(action, begun).cause));
+                log(&format!("waiting: {}", timeout_error(action, begun).cause));
             }
         }
     }
 }
 
-fn silence(action: &str, begun: Instant) -> StoreError {
+fn timeout_error(action: &str, begun: Instant) -> StoreError {
     let seconds = begun.elapsed().as_secs();
     let cause = format!("cannot {action}: the store has not done it within {seconds} s");
     StoreError::new(cause, true)
 }
 
-/// Whether the status of an HTTP answer asks to come again; `None` if there was no answer. `object_store` has the
-/// status only in its text.
-pub(super) fn is_busy(error: &object_store::Error) -> Option<bool> {
+/// Returns whether the HTTP status in `error` is retryable, or `None` if there was no response. `object_store` exposes
+/// the status only in the error text.
+pub(super) fn is_retryable(error: &object_store::Error) -> Option<bool> {
     let text = error.to_string();
     let status: u16 = text.split_once("status code: ")?.1.get(..3)?.parse().ok()?;
     // S3 answers a stalled upload with 400.

@@ -1,4 +1,4 @@
-//! Clocks, and progress for people to read.
+//! Clock access and human-readable progress output.
 
 #![expect(clippy::disallowed_methods, reason = "cuts have dates, and copies are paced")]
 
@@ -9,13 +9,13 @@ use chrono::{DateTime, SecondsFormat};
 use sunstar_base::WallTime;
 use sunstar_base::backoff::Backoff;
 
-/// The name by which log filters know this file's events.
+/// The `tracing` target of this file's events, as used in log filters.
 const LOG_TARGET: &str = "sunstar::server::backup::progress";
 
-/// Between two lines of progress.
-const INTERVAL: Duration = Duration::from_secs(2);
+/// The interval between progress lines.
+const PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The longest rest between two attempts.
+/// The maximum delay between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// Prints progress to standard error, once the work has taken a while.
@@ -27,15 +27,15 @@ impl Ticker {
     }
 
     pub(super) fn tick(&mut self, line: impl FnOnce() -> String) {
-        if self.0.elapsed() >= INTERVAL {
+        if self.0.elapsed() >= PRINT_INTERVAL {
             self.0 = now();
-            note(&line());
+            log(&line());
         }
     }
 }
 
 /// Prints a line to standard error, or within a node to its log. A closed terminal does not end a backup.
-pub(super) fn note(line: &str) {
+pub(super) fn log(line: &str) {
     if tracing::dispatcher::has_been_set() {
         return tracing::debug!(target: LOG_TARGET, "{line}");
     }
@@ -50,26 +50,26 @@ pub(super) fn sleep_until(time: Instant) {
     std::thread::sleep(time.saturating_duration_since(now()));
 }
 
-/// The rest before another attempt at what has been failing for `failing`. Rests grow by a quarter each, from `least`.
+/// Returns the retry delay after failures that have lasted `failing`. Delays start at `least` and grow by 25 % each.
 pub(super) fn backoff(failing: Duration, least: Duration) -> Duration {
     Backoff { first: least.into(), longest: BACKOFF_MAX.into() }
         .after_failing(failing.into())
         .into()
 }
 
-/// The present date and time.
-pub fn wall() -> WallTime {
+/// Returns the current wall-clock time.
+pub fn wall_time() -> WallTime {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     WallTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// In a form that `--at` takes.
-pub(super) fn date(time: WallTime) -> String {
+/// Formats a time as RFC 3339, which `--at` accepts.
+pub(super) fn format_time(time: WallTime) -> String {
     let date = DateTime::from_timestamp_micros(time.0.cast_signed()).unwrap_or_default();
     date.to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     if bytes < 10 << 20 {
         format!("{} KiB", bytes.div_ceil(1 << 10))
     } else {
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rests_grow_with_the_outage_up_to_a_limit() {
+    fn backoff_grows_with_the_outage_up_to_a_limit() {
         let rest = |seconds| backoff(Duration::from_secs(seconds), Duration::from_millis(200));
         assert_eq!([0, 2, 8, 3_600].map(|it| rest(it).as_millis()), [200, 500, 2_000, 4_000]);
     }

@@ -1,20 +1,20 @@
-//! How fast a copy may go.
+//! The rate limit for copying slots into a backup.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use sunstar_backup::{NODE_BYTES, Progress};
+use sunstar_backup::{NODE_BYTES_MAX, Progress};
 
-/// The default, in bytes per second from each node. Clients feel what their node sends, whatever the others do.
+/// The default limit, in bytes per second per node. It is per node because clients are affected only by their node.
 const NODE_RATE: u64 = 32 << 20;
 
-/// A total rate is spent in about this many exchanges a second. Many nodes would otherwise send in long bursts.
-const EXCHANGES_PER_SECOND: u64 = 16;
+/// The approximate number of fetch rounds per second under a total rate limit, which keeps each burst short.
+const FETCHES_PER_SECOND: u64 = 16;
 
-/// The limit on copying whole slots.
+/// The rate limit on copying whole slots.
 #[derive(Clone, Copy)]
 pub(super) enum Rate {
-    /// [`NODE_RATE`] from each node that sends.
+    /// Limits each node to [`NODE_RATE`] bytes per second.
     PerNode,
     /// Bytes per second from all nodes together.
     Total(NonZeroU64),
@@ -23,21 +23,21 @@ pub(super) enum Rate {
 
 impl Rate {
     /// Reads the value of `--max-rate` or `--backup-rate`.
-    pub(super) fn of(setting: Option<u64>) -> Self {
+    pub(super) fn parse(setting: Option<u64>) -> Self {
         setting.map_or(Self::PerNode, |it| NonZeroU64::new(it).map_or(Self::Unlimited, Self::Total))
     }
 
-    /// See [`Host::exchange_bytes_max`](sunstar_backup::Host::exchange_bytes_max).
+    /// Returns the maximum number of bytes to request from all nodes together in one fetch round.
     pub(super) fn exchange_bytes_max(self) -> usize {
         let Self::Total(rate) = self else { return usize::MAX };
-        usize::try_from(rate.get() / EXCHANGES_PER_SECOND).unwrap_or(usize::MAX).max(NODE_BYTES)
+        usize::try_from(rate.get() / FETCHES_PER_SECOND).unwrap_or(usize::MAX).max(NODE_BYTES_MAX)
     }
 
-    /// The least time that an exchange is to take.
-    pub(super) fn time_for(self, progress: Progress) -> Duration {
+    /// Returns how long the transfer in `progress` must take to stay within the rate limit.
+    pub(super) fn min_duration(self, progress: Progress) -> Duration {
         Duration::from_micros(match self {
-            Self::PerNode => progress.node_bytes as u64 * 1_000_000 / NODE_RATE,
-            Self::Total(rate) => progress.whole_bytes as u64 * 1_000_000 / rate,
+            Self::PerNode => progress.busiest_node_bytes as u64 * 1_000_000 / NODE_RATE,
+            Self::Total(rate) => progress.full_copy_bytes as u64 * 1_000_000 / rate,
             Self::Unlimited => 0,
         })
     }
@@ -48,11 +48,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_for_each_node_and_a_given_rate_for_all() {
-        let progress =
-            Progress { slots_left: 0, whole_bytes: 30 * (32 << 20), node_bytes: 32 << 20 };
-        let rates = [None, Some(32 << 20), Some(0)].map(Rate::of);
-        assert_eq!(rates.map(|it| it.time_for(progress).as_secs()), [1, 30, 0]);
+    fn default_rate_is_per_node_and_explicit_rate_is_total() {
+        let progress = Progress {
+            slots_left: 0,
+            full_copy_bytes: 30 * (32 << 20),
+            busiest_node_bytes: 32 << 20,
+        };
+        let rates = [None, Some(32 << 20), Some(0)].map(Rate::parse);
+        assert_eq!(rates.map(|it| it.min_duration(progress).as_secs()), [1, 30, 0]);
         assert_eq!(rates.map(Rate::exchange_bytes_max), [usize::MAX, 2 << 20, usize::MAX]);
     }
 }

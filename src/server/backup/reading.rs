@@ -1,52 +1,54 @@
-//! Reading a backup: checks its parts, chooses a cut, and rebuilds the slots at that cut.
+//! Reads a backup: verifies its parts, selects a cut (restore point), and rebuilds the slots as of that cut.
 
 use std::fmt::{self, Display};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use sunstar_admin::Roster;
-use sunstar_backup::{Chain, Cut, Damage, Identity, Part, unpack};
+use sunstar_admin::UsersAndSettings;
+use sunstar_backup::{BackupFile, Damage, Identity, RestorePoint, Verifier, unpack};
 use sunstar_base::{ClusterId, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
-use sunstar_placement::{RunName, StoredRun};
+use sunstar_placement::{BackupName, StoredBackup};
 
-use super::downloads::{Download, READ_AHEAD, parts_of};
+use super::downloads::{Download, READ_AHEAD, download_parts};
 use super::outage::{ErrorKind, StoreError};
-use super::progress::{Ticker, date, note, size};
-use super::scratch::Scratch;
-use super::store::{LATER, Store};
+use super::progress::{Ticker, format_size, format_time, log};
+use super::scratch::ScratchSpace;
+use super::store::{RETRY_HINT, Store};
 use super::summary::describe;
 
-/// Further back than a cut lies in a backup that follows without trouble.
-const GAP_MIN: Duration = Duration::from_secs(5);
+/// Warn if the restore point is this much older than the requested time. A healthy `--follow` has shorter gaps.
+const GAP_WARNING_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// What is wrong with a cut that a release before 0.1.5 has taken during a restore.
-const AMID_RESTORE: &str = "was taken during a restore, and may lack keys";
+/// The warning for a snapshot taken while a restore was running, which releases before 0.1.5 allowed.
+const MID_RESTORE_WARNING: &str = "was taken during a restore, and may lack keys";
 
-/// Which cut is wanted.
+/// Selects which restore point of a backup to use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(super) enum Selector {
     Newest,
     Number(u64),
-    /// The last one that is not later.
+    /// The last restore point at or before this time.
     At(WallTime),
 }
 
-/// Checks all parts, for adding more; `None` if there are none.
-pub(super) fn read_chain(store: &Store) -> Result<Option<Chain>, Failure> {
+/// Verifies all parts of a backup so that it can be continued. Returns `None` if there are no parts.
+pub(super) fn verify_for_resume(store: &Store) -> Result<Option<Verifier>, Failure> {
     let (chain, bytes) = read_parts(store, |_| Ok(true))?;
     Ok((bytes > 0).then_some(chain))
 }
 
-/// Reads whose backup each of a schedule's runs is from its first part, which holds nothing else.
-pub(super) fn identify(store: &Store, runs: &[&RunName]) -> Result<Vec<StoredRun>, Failure> {
+/// Reads the backup ID and cluster ID of each scheduled backup from its first part, which holds nothing else.
+pub(super) fn identify(store: &Store, runs: &[&BackupName]) -> Result<Vec<StoredBackup>, Failure> {
     let mut identified = Vec::new();
     for batch in runs.chunks(READ_AHEAD) {
         thread::scope(|scope| {
-            let reads: Vec<_> =
-                batch.iter().map(|run| scope.spawn(|| identify_run(&store.of_run(run)))).collect();
+            let reads: Vec<_> = batch
+                .iter()
+                .map(|run| scope.spawn(|| identify_backup(&store.for_backup(run))))
+                .collect();
             reads.into_iter().try_for_each(|read| {
                 read.join().expect("reading does not panic").map(|run| identified.push(run))
             })
@@ -55,90 +57,91 @@ pub(super) fn identify(store: &Store, runs: &[&RunName]) -> Result<Vec<StoredRun
     Ok(identified)
 }
 
-fn identify_run(run: &Store) -> Result<StoredRun, Failure> {
-    let mut chain = Chain::default();
+fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
+    let mut chain = Verifier::default();
     let is_known = match run.read(0) {
         Ok(file) => unpack(file).is_ok_and(|part| chain.read(&part).is_ok()),
-        Err(error) if error.is_transient() => return Err(outage(&error)),
-        // An old run that is unreadable, as in an archive tier, must not prevent the restore of a newer one.
+        Err(error) if error.is_transient() => return Err(outage_error(&error)),
+        // An unreadable old backup, as in an archive tier, must not prevent the restore of a newer one.
         Err(error) => {
-            note(&format!("warning: a backup's cluster is unknown: {}", error.cause));
+            log(&format!("warning: a backup's cluster is unknown: {}", error.cause));
             false
         }
     };
     let Identity { backup, cluster } = chain.identity();
-    Ok(StoredRun { location: run.to_string(), identity: is_known.then_some((backup, cluster)) })
+    Ok(StoredBackup { location: run.to_string(), identity: is_known.then_some((backup, cluster)) })
 }
 
-/// What reading a backup back whole has shown.
-pub(super) enum Soundness {
-    /// With the time of its last cut, and the cluster that it is of.
-    Sound { time: WallTime, cluster: ClusterId },
-    /// With the reason.
-    Unsound(String),
+/// The result of verifying a whole backup.
+pub(super) enum Validity {
+    /// The backup is intact. Holds the time of its last restore point and its source cluster.
+    Valid { time: WallTime, cluster: ClusterId },
+    /// The backup is damaged or unfinished, for the given reason.
+    Invalid(String),
 }
 
-/// Reads every part, and checks the checksums, the order and the hashes of the slots. Fails if the store does.
-pub(super) fn check(store: &Store) -> Result<Soundness, Failure> {
-    let (mut chain, mut last) = (Chain::default(), None);
+/// Reads every part and verifies checksums, order and slot hashes. A store failure is an error, not a verdict.
+pub(super) fn verify_backup(store: &Store) -> Result<Validity, Failure> {
+    let (mut chain, mut last) = (Verifier::default(), None);
     let listing = store.list()?;
-    // A part counts as missing only if the listing lacks one too.
+    // A "not found" error counts as damage only if the store's listing also lacks a backup file.
     let is_damage = |kind| {
-        kind == ErrorKind::Damaged || kind == ErrorKind::Missing && listing.present < listing.parts
+        kind == ErrorKind::Damaged
+            || kind == ErrorKind::Missing && listing.found_parts < listing.expected_parts
     };
-    for (download, number) in parts_of(store, 0..listing.parts) {
+    for (download, number) in download_parts(store, 0..listing.expected_parts) {
         let part = match download {
-            Err(error) if !is_damage(error.kind) => return Err(outage(&error)),
-            Err(error) => return Ok(Soundness::Unsound(error.cause)),
+            Err(error) if !is_damage(error.kind) => return Err(outage_error(&error)),
+            Err(error) => return Ok(Validity::Invalid(error.cause)),
             Ok(download) => download.part,
         };
-        match part.and_then(|it| chain.read(&it).map(|it| (it.cut, it.is_restoring))) {
+        match part.and_then(|it| chain.read(&it).map(|it| (it.restore_point, it.is_restoring))) {
             Ok((cut, is_restoring)) => last = cut.map(|it| (it.time, is_restoring)).or(last),
-            Err(damage @ Damage::Format(_)) => {
+            Err(damage @ Damage::UnknownFormat(_)) => {
                 return Err(Failure::failed(format!(
                     "{}; use a newer release",
-                    damage_in(store, number, &damage)
+                    damage_message(store, number, &damage)
                 )));
             }
-            Err(damage) => return Ok(Soundness::Unsound(damage_in(store, number, &damage))),
+            Err(damage) => return Ok(Validity::Invalid(damage_message(store, number, &damage))),
         }
     }
     Ok(match last {
-        None => Soundness::Unsound("it is unfinished".to_owned()),
-        Some((_, true)) => Soundness::Unsound(format!("it {AMID_RESTORE}")),
-        Some((time, false)) => Soundness::Sound { time, cluster: chain.identity().cluster },
+        None => Validity::Invalid("it is unfinished".to_owned()),
+        Some((_, true)) => Validity::Invalid(format!("it {MID_RESTORE_WARNING}")),
+        Some((time, false)) => Validity::Valid { time, cluster: chain.identity().cluster },
     })
 }
 
-fn outage(error: &StoreError) -> Failure {
-    Failure::failed(format!("{}; {LATER}", error.cause))
+fn outage_error(error: &StoreError) -> Failure {
+    Failure::failed(format!("{}; {RETRY_HINT}", error.cause))
 }
 
-fn damage_in(store: &Store, number: u64, damage: &Damage) -> String {
-    format!("{} is damaged: {damage}", store.name(number))
+fn damage_message(store: &Store, number: u64, damage: &Damage) -> String {
+    format!("{} is damaged: {damage}", store.full_path(number))
 }
 
-/// Gives `visit` each part in order, while it returns true. Returns the chain and the bytes read.
+/// Calls `visit` on each part in order until it returns false. Returns the verifier's state and the bytes read.
 fn read_parts(
     store: &Store,
-    mut visit: impl FnMut(Part<'_>) -> Result<bool, Failure>,
-) -> Result<(Chain, u64), Failure> {
-    let count = store.list()?.parts;
-    let (mut chain, mut total, mut ticker) = (Chain::default(), 0, Ticker::new());
+    mut visit: impl FnMut(BackupFile<'_>) -> Result<bool, Failure>,
+) -> Result<(Verifier, u64), Failure> {
+    let count = store.list()?.expected_parts;
+    let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, Ticker::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
-    for (download, number) in parts_of(store, 0..count) {
+    for (download, number) in download_parts(store, 0..count) {
         let refuse = |cause| Failure::failed(format!("{cause}; {remedy}"));
         let Download { file_bytes, part } = download.map_err(|error| {
-            if error.is_transient() { outage(&error) } else { refuse(error.cause) }
+            if error.is_transient() { outage_error(&error) } else { refuse(error.cause) }
         })?;
-        let damaged = |damage| refuse(damage_in(store, number, &damage));
+        let damaged = |damage| refuse(damage_message(store, number, &damage));
         total += file_bytes;
         let bytes = part.map_err(damaged)?;
         let part = chain.read(&bytes).map_err(damaged)?;
-        if let Some(cut) = &part.cut {
+        if let Some(cut) = &part.restore_point {
             remedy = format!("{} can still be restored, with --cut {}", describe(cut), cut.number);
         }
-        ticker.tick(|| format!("reading: {number} of {count} parts, {}", size(total)));
+        ticker.tick(|| format!("reading: {number} of {count} parts, {}", format_size(total)));
         if !visit(part)? {
             break;
         }
@@ -146,42 +149,42 @@ fn read_parts(
     Ok((chain, total))
 }
 
-/// A backup that has been checked up to a cut.
-pub(super) struct Unpacked {
+/// A backup that has been verified up to the selected restore point.
+pub(super) struct VerifiedBackup {
     pub(super) identity: Identity,
-    pub(super) cut: Cut,
-    /// Of all cuts up to that one.
-    pub(super) times: Vec<WallTime>,
+    pub(super) cut: RestorePoint,
+    /// The times of all restore points up to and including `cut`.
+    pub(super) restore_times: Vec<WallTime>,
     /// Bytes read from the store.
     pub(super) bytes: u64,
-    /// The users and settings at the cut, if the backup has them.
-    pub(super) roster: Option<Roster>,
-    /// Why the cut is not the state at the time that was asked for.
+    /// The users and settings as of the restore point, if the backup has them.
+    pub(super) roster: Option<UsersAndSettings>,
+    /// A warning if the restore point does not reflect the state at the requested time.
     pub(super) warning: Option<String>,
-    pub(super) scratch: Scratch,
+    pub(super) scratch: ScratchSpace,
 }
 
-impl Unpacked {
-    /// `scratch_max`: see [`Scratch::new`].
+impl VerifiedBackup {
+    /// Reads and verifies a backup up to the chosen restore point. For `scratch_max`, see [`ScratchSpace::new`].
     pub(super) fn read(
         store: &Store,
-        choice: Choice,
+        choice: Selector,
         scratch_max: Option<u64>,
     ) -> Result<Self, Failure> {
-        let mut scratch = Scratch::new(store, scratch_max)?;
-        let (mut chosen, mut too_late, mut times) = (None, None, Vec::new());
+        let mut scratch = ScratchSpace::new(store, scratch_max)?;
+        let (mut chosen, mut too_late, mut restore_times) = (None, None, Vec::new());
         let (mut roster, mut newer) = (None, None);
-        // The number of the last cut that was not taken during a restore.
+        // The number of the last restore point that was not taken while a restore was running.
         let mut whole = None;
         let (chain, bytes) = read_parts(store, |part| {
-            if let Some(bytes) = part.roster {
+            if let Some(bytes) = part.settings {
                 let damaged =
                     |error| Failure::failed(format!("the users in {store} are damaged: {error}"));
                 newer = Some(serde_json::from_slice(bytes).map_err(damaged)?);
             }
             scratch.push(&part)?;
-            let Some(cut) = part.cut else { return Ok(true) };
-            if matches!(choice, Choice::At(time) if time < cut.time) {
+            let Some(cut) = part.restore_point else { return Ok(true) };
+            if matches!(choice, Selector::At(time) if time < cut.time) {
                 too_late = Some(cut.time);
                 return Ok(false);
             }
@@ -190,54 +193,56 @@ impl Unpacked {
                 whole = Some(cut.number);
             }
             roster = newer.take().or(roster.take());
-            times.push(cut.time);
-            Ok(choice != Choice::Number(chosen.insert(cut).number))
+            restore_times.push(cut.time);
+            Ok(choice != Selector::Number(chosen.insert(cut).number))
         })?;
         let problem = match (chosen, choice, too_late) {
-            (Some(cut), Choice::Number(number), _) if cut.number != number => {
+            (Some(cut), Selector::Number(number), _) if cut.number != number => {
                 format!("has no cut {number}; its last is {}", describe(&cut))
             }
-            (Some(cut), Choice::Newest | Choice::At(_), _) if whole != Some(cut.number) => {
+            (Some(cut), Selector::Newest | Selector::At(_), _) if whole != Some(cut.number) => {
                 let earlier =
                     whole.map_or("an earlier backup".to_owned(), |it| format!("--cut {it}"));
                 format!(
-                    "has {}, which {AMID_RESTORE}; use {earlier}, or --cut {} to take it as it is",
+                    "has {}, which {MID_RESTORE_WARNING}; use {earlier}, or --cut {} to take it as it is",
                     describe(&cut),
                     cut.number
                 )
             }
             (Some(cut), ..) => {
                 let partial = (whole != Some(cut.number))
-                    .then(|| format!("{} {AMID_RESTORE}", describe(&cut)));
-                let warning = partial.or_else(|| shortfall(choice, &cut, too_late));
+                    .then(|| format!("{} {MID_RESTORE_WARNING}", describe(&cut)));
+                let warning = partial.or_else(|| gap_warning(choice, &cut, too_late));
                 if let Some(warning) = &warning {
-                    note(&format!("warning: {warning}"));
+                    log(&format!("warning: {warning}"));
                 }
                 scratch.finish()?;
                 return Ok(Self {
                     identity: chain.identity(),
                     cut,
-                    times,
+                    restore_times,
                     bytes,
                     roster,
                     warning,
                     scratch,
                 });
             }
-            (None, _, Some(time)) => format!("begins at {}; use an earlier backup", date(time)),
+            (None, _, Some(time)) => {
+                format!("begins at {}; use an earlier backup", format_time(time))
+            }
             _ if bytes == 0 => "holds no backup; check the location".to_owned(),
             _ => "is incomplete: it has no cut; run `sunstar ctl backup` on it again".to_owned(),
         };
         Err(Failure::failed(format!("{store} {problem}")))
     }
 
-    /// Rebuilds each slot once, in no fixed order. `doing` names the work in progress lines.
+    /// Rebuilds each slot once, in no fixed order, and passes it to `visit`. `doing` labels the progress lines.
     pub(super) fn for_each_slot(
         &mut self,
         doing: &str,
         mut visit: impl FnMut(&SlotContent) -> Result<(), Failure>,
-    ) -> Result<Totals, Failure> {
-        let (mut totals, mut ticker) = (Totals { keys: 0, digest: 0 }, Ticker::new());
+    ) -> Result<KeyTotals, Failure> {
+        let (mut totals, mut ticker) = (KeyTotals { keys: 0, digest: 0 }, Ticker::new());
         let mut slots = 0;
         self.scratch.for_each_slot(&mut |content| {
             visit(content)?;
@@ -253,34 +258,36 @@ impl Unpacked {
     }
 }
 
-/// Says so if the backup has nothing of the time that was asked for. `next` is the time of the cut after `cut`.
-fn shortfall(choice: Choice, cut: &Cut, next: Option<WallTime>) -> Option<String> {
-    let Choice::At(asked) = choice else { return None };
+/// Returns a warning if the backup does not cover the requested time. `next` is the next restore point's time.
+fn gap_warning(choice: Selector, cut: &RestorePoint, next: Option<WallTime>) -> Option<String> {
+    let Selector::At(asked) = choice else { return None };
     let behind = Duration::from_micros(asked.0 - cut.time.0);
     let place = match next {
         None if !behind.is_zero() => "after the last cut of the backup".to_owned(),
-        Some(next) if behind > GAP_MIN => format!("in a gap of the backup, until {}", date(next)),
+        Some(next) if behind > GAP_WARNING_THRESHOLD => {
+            format!("in a gap of the backup, until {}", format_time(next))
+        }
         _ => return None,
     };
-    let (asked, cut, seconds) = (date(asked), describe(cut), behind.as_secs_f64());
+    let (asked, cut, seconds) = (format_time(asked), describe(cut), behind.as_secs_f64());
     Some(format!("{asked} is {place}: using {cut}, which lacks the writes of {seconds:.1} s"))
 }
 
-/// What a cut holds.
-pub(super) struct Totals {
+/// The key count and digest of a restore point.
+pub(super) struct KeyTotals {
     pub(super) keys: usize,
-    /// The same for the same data in any cluster.
+    /// A hash of the data that is independent of the cluster that holds it.
     pub(super) digest: u64,
 }
 
-impl Totals {
-    pub(super) fn json(&self, cut: &Cut) -> Value {
+impl KeyTotals {
+    pub(super) fn to_json(&self, cut: &RestorePoint) -> Value {
         let digest = format!("{:016x}", self.digest);
-        json!({ "cut": cut.number, "time": date(cut.time), "keys": self.keys, "digest": digest })
+        json!({ "cut": cut.number, "time": format_time(cut.time), "keys": self.keys, "digest": digest })
     }
 }
 
-impl Display for Totals {
+impl Display for KeyTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} keys, digest {:016x}", self.keys, self.digest)
     }

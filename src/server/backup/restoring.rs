@@ -8,107 +8,111 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use sunstar_backup::{Cut, RESTORE_MARKER as MARKER};
+use sunstar_backup::{RESTORE_MARKER as MARKER, RestorePoint};
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, Micros, SLOT_COUNT, Slot, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::{Client, Ticket};
 use sunstar_client::{ClientError, Command, Rejection, Reply};
 use sunstar_kv::{SlotContent, SlotExport};
-use sunstar_placement::RunQuery;
-use sunstar_remote::asking::Pauses;
-use sunstar_remote::master::Master;
+use sunstar_placement::Criteria;
+use sunstar_remote::asking::PollTimer;
+use sunstar_remote::master::MasterClient;
 use sunstar_remote::version;
 
-use super::capacity::{Capacity, Limits};
+use super::capacity::{Capacity, MemorySettings};
 use super::dry_run::{self, DryRun};
-use super::links::Links;
-use super::progress::{backoff, now, sleep_until, wall};
-use super::reading::{Choice, Unpacked};
+use super::links::LinkPool;
+use super::progress::{backoff, now, sleep_until, wall_time};
+use super::reading::{Selector, VerifiedBackup};
 use super::summary::{Summary, describe};
 use super::{arguments, choosing, roster, spreading};
 
-/// Follows the backup's ID in the marker if it was chosen as a schedule's newest. The same command then goes on with that
-/// backup, even if a newer one has appeared.
-const AS_NEWEST: &str = " newest";
+/// Appended to the backup ID in the restore-in-progress marker key if the newest scheduled backup was selected.
+/// Rerunning the command then resumes that backup, even if a newer one has appeared.
+const NEWEST_BACKUP_SUFFIX: &str = " newest";
 
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// How long a new cluster may take to reach the newest cluster version.
-const UPGRADE_TIME: Duration = Duration::from_secs(10);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The least rest between two surveys, each of which asks for every slot.
-const SURVEY_AFTER: Duration = Duration::from_millis(100);
+/// The minimum delay before retrying `SLOTHASH` on all slots.
+const SCAN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long an emptied cluster may still say that its memory is full.
-const FREEING_TIME: Duration = Duration::from_secs(10);
+/// How long an emptied cluster may still report that its memory is full.
+const MEMORY_RECLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A key that lives longer than this, a century, counts as one without a lifetime.
-const LIFETIME_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
+/// A key with a TTL longer than this (a century) is treated as having no TTL.
+const TTL_MAX: Micros = Micros::from_secs(100 * 365 * 24 * 3_600);
 
 pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let store = arguments::store(matches, arguments::location(matches))?;
-    let (master, replaces) = (Master::read(matches), matches.get_flag("replace"));
-    // Reading the backup may take long, so the cluster is looked at before and after.
+    let store = arguments::open_store(matches, arguments::location(matches))?;
+    let (master, replaces) = (MasterClient::from_args(matches), matches.get_flag("replace"));
+    // Reading the backup may take a long time, so the cluster is checked both before and after.
     let (version, query) = {
-        let mut target = Target::survey(&master)?;
+        let mut target = Target::scan_slots(&master)?;
         if !replaces {
-            target.check_unused(None)?;
+            target.check_empty_or_resuming(None)?;
         }
-        (version::probe_backup_formats(&mut target.client)?, target.query()?)
+        (version::probe_backup_formats(&mut target.client)?, target.backup_query()?)
     };
-    let mut dry_run = DryRun::new(version, wall());
+    let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
-        choosing::read(matches, &store, query, arguments::scratch_max(matches))?;
-    let is_newest = origin.is_scheduled() && arguments::choice(matches) == Choice::Newest;
-    let suffix = if is_newest { AS_NEWEST } else { "" };
+        choosing::select(matches, &store, query, arguments::scratch_max(matches))?;
+    let is_newest =
+        origin.is_scheduled() && arguments::restore_point_choice(matches) == Selector::Newest;
+    let suffix = if is_newest { NEWEST_BACKUP_SUFFIX } else { "" };
     let (id, cut) = (format!("{:016x}{suffix}", backup.identity.backup), backup.cut.clone());
     let (mut hashes, mut slot_bytes) = (vec![0; SLOT_COUNT.into()], vec![0; SLOT_COUNT.into()]);
     let checked = backup.for_each_slot("checking", |content| {
-        let (slot, export) = (content.slot(), export_of(content, &cut, Some(&id)));
+        let (slot, export) = (content.slot(), build_export(content, &cut, Some(&id)));
         hashes[slot.position()] = export.content_hash();
-        slot_bytes[slot.position()] = dry_run.load(content, &export, cut.dates.of(slot))?.bytes;
+        slot_bytes[slot.position()] =
+            dry_run.load(content, &export, cut.time_offsets.get(slot))?.bytes;
         Ok(())
     })?;
-    origin.check_intended(checked.keys)?;
-    let limits = Limits::read(matches, &master, backup.roster.as_ref())?;
-    let lasting = if limits.evicts() && limits.spares_lasting_keys() {
-        lasting_bytes(&mut backup, version)?
+    origin.check_not_empty_if_ambiguous(checked.keys)?;
+    let limits = MemorySettings::read(matches, &master, backup.roster.as_ref())?;
+    let lasting = if limits.evicts_keys() && limits.evicts_only_volatile() {
+        no_ttl_bytes(&mut backup, version)?
     } else {
         Vec::new()
     };
     let capacity = Capacity::read(&master, &slot_bytes, &lasting, &limits)?;
-    spreading::spread(&master, &capacity, arguments::timeout(matches))?;
+    spreading::spread_slots(&master, &capacity, arguments::timeout(matches))?;
     let may_evict = capacity.check(&master)?;
-    let mut target = Target { may_evict, ..Target::survey(&master)? };
+    let mut target = Target { may_evict, ..Target::scan_slots(&master)? };
     if !replaces {
-        target.check_unused(Some(&id))?;
+        target.check_empty_or_resuming(Some(&id))?;
     }
-    let is_marked = target.make_room(&hashes, &cut, &id)?;
+    let is_marked = target.clear_stale(&hashes, &cut, &id)?;
     let mut is_intact = true;
     let totals = backup.for_each_slot("restoring", |content| {
-        // Loading this slot puts the marker back, and would hide an earlier flush.
+        // Check the restore marker key before loading its slot, which rewrites it and would hide a `FLUSHALL`.
         if is_marked && content.slot() == Slot::of_key(MARKER) {
-            is_intact = target.has_marker(&id)?;
+            is_intact = target.has_restore_marker(&id)?;
         }
         target.load(content, &cut, Some(&id))
     });
-    let totals = totals.map_err(as_unfinished)?;
-    target.settle(0)?;
-    let evicted = if may_evict || Limits::read(matches, &master, None)?.evicts() {
-        Target::survey(&master)?.count_evicted(&mut backup, &hashes, &id).map_err(as_unfinished)?
+    let totals = totals.map_err(add_unfinished_hint)?;
+    target.drain_in_flight(0)?;
+    let evicted = if may_evict || MemorySettings::read(matches, &master, None)?.evicts_keys() {
+        Target::scan_slots(&master)?
+            .count_evicted(&mut backup, &hashes, &id)
+            .map_err(add_unfinished_hint)?
     } else {
         0
     };
     if evicted > 0 && !may_evict {
-        target.keep_marked(&id)?;
+        target.ensure_restore_marker(&id)?;
         return Err(Failure::failed(format!(
             "the restore is unfinished: the cluster has evicted {evicted} of its keys; raise `maxmemory` or --memory, \
              and run the command again with --replace"
         )));
     }
-    target.unmark(&id, is_intact)?;
-    let mut json = totals.json(&cut);
+    target.mark_restore_done(&id, is_intact)?;
+    let mut json = totals.to_json(&cut);
     json["warning"] = backup.warning.into();
     let (users, settings) = roster::restore(matches, &master, backup.roster)?;
     (json["users"], json["settings"]) = (users.into(), settings.into());
@@ -117,7 +121,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         .then(|| format!("\nevicted to stay within `maxmemory`: {evicted} of these keys"));
     let more =
         (users + settings > 0).then(|| format!("\nrestored users: {users}, settings: {settings}"));
-    Ok(origin.added_to(Summary {
+    Ok(origin.add_to_summary(Summary {
         text: format!(
             "restored {}: {totals}{}{}",
             describe(&cut),
@@ -128,60 +132,60 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     }))
 }
 
-/// What each slot takes for its keys without a lifetime.
-fn lasting_bytes(backup: &mut Unpacked, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
-    let mut dry_run = DryRun::new(version, WallTime(wall().0 + LIFETIME_MAX.0));
+/// Returns, for each slot, the memory used by keys without a TTL.
+fn no_ttl_bytes(backup: &mut VerifiedBackup, version: ClusterVersion) -> Result<Vec<u64>, Failure> {
+    let mut dry_run = DryRun::new(version, WallTime(wall_time().0 + TTL_MAX.0));
     let (cut, mut bytes) = (backup.cut.clone(), vec![0; SLOT_COUNT.into()]);
     backup.for_each_slot("measuring", |content| {
-        let (slot, export) = (content.slot(), export_of(content, &cut, None));
-        bytes[slot.position()] = dry_run.load(content, &export, cut.dates.of(slot))?.bytes;
+        let (slot, export) = (content.slot(), build_export(content, &cut, None));
+        bytes[slot.position()] = dry_run.load(content, &export, cut.time_offsets.get(slot))?.bytes;
         Ok(())
     })?;
     Ok(bytes)
 }
 
-/// The cluster that is restored into.
+/// The destination cluster of a restore.
 struct Target {
     client: Client,
-    /// Each slot before the restore, but with the hash of what was loaded since.
+    /// Each slot's state before the restore, except that the hash is updated as the slot is loaded.
     slots: Vec<SlotState>,
-    in_flight: VecDeque<Load>,
+    in_flight: VecDeque<PendingLoad>,
     in_flight_bytes: usize,
     /// Whether the user was warned that keys may be evicted.
     may_evict: bool,
 }
 
-/// The reply to `SLOTHASH` and `LOADSLOT`.
+/// A slot's hash, key count and time, as returned by the internal `SLOTHASH` and `LOADSLOT` commands.
 struct SlotState {
     hash: u64,
     keys: u64,
-    /// The slot's time, in milliseconds.
-    now: u64,
+    /// The slot's current time, in milliseconds.
+    now_ms: u64,
 }
 
-/// A piece on its way.
-struct Load {
+/// An in-flight `LOADSLOT` command.
+struct PendingLoad {
     ticket: Ticket,
     slot: Slot,
     bytes: usize,
-    /// After the last piece: the hash that the slot must have.
-    hash: Option<u64>,
-    /// The keys of the whole slot.
+    /// The hash that the slot must have afterwards. Set only for the slot's last chunk.
+    expected_hash: Option<u64>,
+    /// The number of keys in the whole slot.
     keys: u64,
-    /// From this time on, the group may have removed keys of earlier pieces, and the hash says nothing.
+    /// The slot's earliest expiry. After it, keys from earlier chunks may have expired, so the hash is not checked.
     first_expiry: Option<u64>,
 }
 
 impl Target {
-    fn survey(master: &Master) -> Result<Self, Failure> {
-        let (mut client, call) = (Links::new(master)?.client()?, call_of(["SLOTHASH"]));
+    fn scan_slots(master: &MasterClient) -> Result<Self, Failure> {
+        let (mut client, call) = (LinkPool::new(master)?.client()?, call_of(["SLOTHASH"]));
         let begun = now();
         loop {
             let submit = |slot| client.submit(Command::CallSlot { slot, call: &call, reads: true });
             let tickets: Result<Vec<_>, _> = Slot::all().map(submit).collect();
             let tickets = tickets.map_err(Failure::failed)?;
             let states: Vec<_> =
-                tickets.into_iter().map(|it| await_state(&mut client, it)).collect();
+                tickets.into_iter().map(|it| await_slot_state(&mut client, it)).collect();
             match states.into_iter().collect() {
                 Ok(slots) => {
                     return Ok(Self {
@@ -192,8 +196,8 @@ impl Target {
                         may_evict: false,
                     });
                 }
-                Err(_) if begun.elapsed() < UPGRADE_TIME => {
-                    sleep_until(now() + backoff(begun.elapsed(), SURVEY_AFTER));
+                Err(_) if begun.elapsed() < UPGRADE_TIMEOUT => {
+                    sleep_until(now() + backoff(begun.elapsed(), SCAN_RETRY_DELAY));
                 }
                 Err(cause) => {
                     return Err(Failure::failed(format!(
@@ -204,19 +208,19 @@ impl Target {
         }
     }
 
-    /// What this cluster contributes to the choice among a schedule's backups.
-    fn query(&mut self) -> Result<RunQuery, Failure> {
+    /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any restore to resume.
+    fn backup_query(&mut self) -> Result<Criteria, Failure> {
         let marker = self.client.get(MARKER).map_err(Failure::failed)?.value.unwrap_or_default();
-        let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(AS_NEWEST));
+        let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
         let resumed = id.and_then(|it| u64::from_str_radix(it, 16).ok());
-        Ok(RunQuery { source: None, target: Some(self.client.cluster()), resumed })
+        Ok(Criteria { source: None, target: Some(self.client.cluster()), resumed })
     }
 
-    /// Accepts a cluster that is empty, or holds an unfinished restore of the backup `id`; `None`: of any.
-    fn check_unused(&mut self, id: Option<&str>) -> Result<(), Failure> {
+    /// Fails unless the cluster is empty or holds an unfinished restore of backup `id` (of any backup, if `None`).
+    fn check_empty_or_resuming(&mut self, id: Option<&str>) -> Result<(), Failure> {
         let keys: u64 = self.slots.iter().map(|slot| slot.keys).sum();
         let marker = self.client.get(MARKER).map_err(Failure::failed)?.value;
-        let id = id.unwrap_or_default().trim_end_matches(AS_NEWEST);
+        let id = id.unwrap_or_default().trim_end_matches(NEWEST_BACKUP_SUFFIX);
         if keys == 0 || marker.is_some_and(|marker| marker.starts_with(id.as_bytes())) {
             return Ok(());
         }
@@ -225,19 +229,20 @@ impl Target {
         )))
     }
 
-    /// Counts the keys that are missing, but have not expired, in the slots that have lost their hashes.
+    /// Counts the keys that are missing but not expired, in the slots whose hash differs from `hashes`.
     fn count_evicted(
         &mut self,
-        backup: &mut Unpacked,
+        backup: &mut VerifiedBackup,
         hashes: &[u64],
         id: &str,
     ) -> Result<u64, Failure> {
-        // The marker may be evicted too, and is no key of the backup.
-        let id = self.client.get(MARKER).map_err(unfinished)?.value.map(|_| id);
+        // The restore marker can be evicted too, and must not be counted as a key of the backup.
+        let id = self.client.get(MARKER).map_err(unfinished_error)?.value.map(|_| id);
         let (slots, cut) = (&self.slots, backup.cut.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
-        let date_ms =
-            |slot: Slot| slots[slot.position()].now.saturating_add_signed(cut.dates.of(slot));
+        let date_ms = |slot: Slot| {
+            slots[slot.position()].now_ms.saturating_add_signed(cut.time_offsets.get(slot))
+        };
         let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
             return Ok(0);
         };
@@ -247,8 +252,11 @@ impl Target {
         backup.for_each_slot("comparing", |content| {
             let slot = content.slot();
             if has_changed(slot) {
-                let left =
-                    dry_run.load(content, &export_of(content, &cut, id), cut.dates.of(slot))?;
+                let left = dry_run.load(
+                    content,
+                    &build_export(content, &cut, id),
+                    cut.time_offsets.get(slot),
+                )?;
                 lost += left.keys.saturating_sub(slots[slot.position()].keys);
             }
             Ok(())
@@ -256,109 +264,125 @@ impl Target {
         Ok(lost)
     }
 
-    /// Sets the marker, and empties the slots that do not have their `hashes`. Old keys in late slots would otherwise
-    /// take the memory that early slots need. Returns whether the marker has found room.
-    fn make_room(&mut self, hashes: &[u64], cut: &Cut, id: &str) -> Result<bool, Failure> {
-        let (mut is_marked, mut emptied) = (self.maybe_mark(id)?, 0_u32);
+    /// Sets the restore marker and empties the slots that do not match `hashes`, so that old keys do not occupy memory
+    /// that the restore needs. Returns whether the marker could be set.
+    fn clear_stale(
+        &mut self,
+        hashes: &[u64],
+        cut: &RestorePoint,
+        id: &str,
+    ) -> Result<bool, Failure> {
+        let (mut is_marked, mut emptied) = (self.try_mark_restoring(id)?, 0_u32);
         for slot in Slot::all() {
             if self.slots[slot.position()].hash != hashes[slot.position()] {
                 let empty = SlotContent::new(slot);
                 let marker = is_marked.then_some(id);
                 self.load(&empty, cut, marker)?;
-                // Until the marker fits, a backup would take the half-emptied cluster for whole.
+                // Keep retrying the marker, because without it a backup would treat the half-emptied cluster as complete.
                 if !is_marked && self.slots[slot.position()].keys > 0 {
                     emptied += 1;
                     if emptied.is_power_of_two() {
-                        self.settle(0)?;
-                        is_marked = self.maybe_mark(id)?;
+                        self.drain_in_flight(0)?;
+                        is_marked = self.try_mark_restoring(id)?;
                     }
                 }
             }
         }
-        self.settle(0)?;
-        // Memory that one group frees reaches the others a moment later.
-        let mut pauses = Pauses::within(FREEING_TIME);
-        while !self.maybe_mark(id)? {
-            if !pauses.take_one() {
+        self.drain_in_flight(0)?;
+        // Memory freed by one group becomes available to other groups only after a delay.
+        let mut pauses = PollTimer::with_timeout(MEMORY_RECLAIM_TIMEOUT);
+        while !self.try_mark_restoring(id)? {
+            if !pauses.wait() {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Whether the marker is as this restore has left it. Whoever has removed or changed it has done so to loaded keys too,
-    /// as `FLUSHALL` does.
-    fn has_marker(&mut self, id: &str) -> Result<bool, Failure> {
-        let marker = self.client.get(MARKER).map_err(unfinished)?.value;
+    /// Returns whether the restore marker is unchanged. A command that removed or changed it, such as `FLUSHALL`, has
+    /// affected the loaded keys too.
+    fn has_restore_marker(&mut self, id: &str) -> Result<bool, Failure> {
+        let marker = self.client.get(MARKER).map_err(unfinished_error)?.value;
         Ok(marker.map_or(self.may_evict, |it| it == id.as_bytes()))
     }
 
-    /// Puts a missing marker back before the restore fails, so that no backup is taken of what is left.
-    fn keep_marked(&mut self, id: &str) -> Result<(), Failure> {
-        if self.client.get(MARKER).map_err(unfinished)?.value.is_none() {
-            self.maybe_mark(id)?;
+    /// Rewrites a missing restore marker before the restore fails, so that the partial data is not backed up.
+    fn ensure_restore_marker(&mut self, id: &str) -> Result<(), Failure> {
+        if self.client.get(MARKER).map_err(unfinished_error)?.value.is_none() {
+            self.try_mark_restoring(id)?;
         }
         Ok(())
     }
 
-    /// Ends the restore. `was_intact`: the marker was in place before its own slot was loaded.
-    fn unmark(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
-        if was_intact && self.has_marker(id)? {
-            return self.client.delete(MARKER).map(drop).map_err(unfinished);
+    /// Completes the restore by deleting its marker. `was_intact`: the marker existed before its own slot was loaded.
+    fn mark_restore_done(&mut self, id: &str, was_intact: bool) -> Result<(), Failure> {
+        if was_intact && self.has_restore_marker(id)? {
+            return self.client.delete(MARKER).map(drop).map_err(unfinished_error);
         }
-        self.keep_marked(id)?;
+        self.ensure_restore_marker(id)?;
         Err(Failure::failed(
             "the restore is unfinished: keys were deleted meanwhile, or another restore has begun; keep clients away, \
              and run the command again with --replace",
         ))
     }
 
-    /// A cluster whose memory is full takes no marker.
-    fn maybe_mark(&mut self, id: &str) -> Result<bool, Failure> {
+    /// Writes the restore marker. Returns false if the cluster's memory is full.
+    fn try_mark_restoring(&mut self, id: &str) -> Result<bool, Failure> {
         match self.client.put(MARKER, id.as_bytes()) {
             Ok(_) => Ok(true),
             Err(ClientError::Rejected(Rejection::MemoryFull)) => Ok(false),
-            Err(error) => Err(unfinished(error)),
+            Err(error) => Err(unfinished_error(error)),
         }
     }
 
-    fn load(&mut self, content: &SlotContent, cut: &Cut, id: Option<&str>) -> Result<(), Failure> {
-        let (slot, export) = (content.slot(), export_of(content, cut, id));
-        let (hash, keys) = (export.content_hash(), export.keys());
+    fn load(
+        &mut self,
+        content: &SlotContent,
+        cut: &RestorePoint,
+        id: Option<&str>,
+    ) -> Result<(), Failure> {
+        let (slot, export) = (content.slot(), build_export(content, cut, id));
+        let (hash, keys) = (export.content_hash(), export.key_count());
         if std::mem::replace(&mut self.slots[slot.position()].hash, hash) == hash {
             return Ok(());
         }
-        for (number, (call, is_last)) in dry_run::calls(&export, cut.dates.of(slot)).enumerate() {
+        for (number, (call, is_last)) in
+            dry_run::load_commands(&export, cut.time_offsets.get(slot)).enumerate()
+        {
             let command = Command::CallSlot { slot, call: &call, reads: false };
-            let ticket = self.client.submit(command).map_err(unfinished)?;
+            let ticket = self.client.submit(command).map_err(unfinished_error)?;
             let hash = is_last.then_some(hash);
             let first_expiry = hash.filter(|_| number > 0).and_then(|_| content.first_expiry());
-            self.in_flight.push_back(Load {
+            self.in_flight.push_back(PendingLoad {
                 ticket,
                 slot,
                 bytes: call.len(),
-                hash,
+                expected_hash: hash,
                 keys,
                 first_expiry,
             });
             self.in_flight_bytes += call.len();
-            // Commands that are in flight together have no order, and the pieces of one slot need it.
-            self.settle(if is_last { IN_FLIGHT_BYTES_MAX } else { 0 })?;
+            // Wait after each chunk but the last: concurrent commands are unordered, and a slot's chunks must apply in
+            // order.
+            self.drain_in_flight(if is_last { IN_FLIGHT_BYTES_MAX } else { 0 })?;
         }
         Ok(())
     }
 
     /// Waits until at most `bytes` are in flight.
-    fn settle(&mut self, bytes: usize) -> Result<(), Failure> {
+    fn drain_in_flight(&mut self, bytes: usize) -> Result<(), Failure> {
         while self.in_flight_bytes > bytes {
             let load = self.in_flight.pop_front().expect("its bytes are counted");
             self.in_flight_bytes -= load.bytes;
-            let failed = |cause: &str| unfinished(format!("slot {}: {cause}", load.slot));
+            let failed = |cause: &str| unfinished_error(format!("slot {}: {cause}", load.slot));
             let state =
-                await_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
-            let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now);
+                await_slot_state(&mut self.client, load.ticket).map_err(|cause| failed(&cause))?;
+            let has_expired = load.first_expiry.is_some_and(|expiry| expiry <= state.now_ms);
             let has_evicted = self.may_evict && state.keys < load.keys;
-            if load.hash.is_some_and(|hash| hash != state.hash) && !has_expired && !has_evicted {
+            if load.expected_hash.is_some_and(|hash| hash != state.hash)
+                && !has_expired
+                && !has_evicted
+            {
                 return Err(failed(
                     "it differs from the backup (is a client writing, or `maxmemory` too low?)",
                 ));
@@ -368,34 +392,34 @@ impl Target {
     }
 }
 
-/// `id` is the value of the marker, if there is one.
-fn export_of(content: &SlotContent, cut: &Cut, id: Option<&str>) -> SlotExport {
-    // The first piece empties the slot, so it must bring the marker back.
+/// Prepares a slot's content for loading. `id` is the value of the restore marker, if one is to be included.
+fn build_export(content: &SlotContent, cut: &RestorePoint, id: Option<&str>) -> SlotExport {
+    // Loading a slot first empties it, so the restore marker key must be part of the loaded data.
     let marker =
         id.filter(|_| content.slot() == Slot::of_key(MARKER)).map(|id| (MARKER, id.as_bytes()));
-    content.to_restore(cut.time.0, marker)
+    content.export_for_restore(cut.time.0, marker)
 }
 
-fn await_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String> {
+fn await_slot_state(client: &mut Client, ticket: Ticket) -> Result<SlotState, String> {
     let answer = client.wait(ticket).map_err(|error| error.to_string())?;
     let fields = match Reply::read(&answer.value) {
         Some(Reply::Error(error)) => return Err(error),
         Some(Reply::Array(fields)) => fields,
         _ => Vec::new(),
     };
-    let [Reply::Integer(hash), Reply::Integer(keys), Reply::Integer(now)] = fields[..] else {
+    let [Reply::Integer(hash), Reply::Integer(keys), Reply::Integer(now_ms)] = fields[..] else {
         return Err("the reply is malformed".to_owned());
     };
-    let [hash, keys, now] = [hash, keys, now].map(i64::cast_unsigned);
-    Ok(SlotState { hash, keys, now })
+    let [hash, keys, now_ms] = [hash, keys, now_ms].map(i64::cast_unsigned);
+    Ok(SlotState { hash, keys, now_ms })
 }
 
-fn unfinished(cause: impl Display) -> Failure {
+fn unfinished_error(cause: impl Display) -> Failure {
     let text = format!("the restore is unfinished: {cause}; run the command again to continue");
-    Failure { covers_leftovers: true, ..Failure::failed(text) }
+    Failure { has_cleanup_hint: true, ..Failure::failed(text) }
 }
 
-/// The store and the scratch file can still fail after the cluster has changed.
-fn as_unfinished(failure: Failure) -> Failure {
-    if failure.covers_leftovers { failure } else { unfinished(failure.text) }
+/// Marks an error as leaving the restore unfinished. The store and scratch file can fail after loading has begun.
+fn add_unfinished_hint(failure: Failure) -> Failure {
+    if failure.has_cleanup_hint { failure } else { unfinished_error(failure.text) }
 }

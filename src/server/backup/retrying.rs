@@ -1,49 +1,49 @@
-//! What follows an attempt at a cut that has failed.
+//! Backoff and timeout after a failed attempt to take a consistent snapshot of the cluster.
 
 use std::time::{Duration, Instant};
 
 use sunstar_backup::BackupError;
 use sunstar_cli::failure::Failure;
 
-use super::links::Links;
+use super::links::LinkPool;
 use super::progress::{Ticker, backoff, now, sleep_until};
 
-/// The least rest after an attempt. One whose pause was long gets more, so that clients keep most of the time.
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The minimum retry delay. The delay is longer after an attempt that blocked clients for long.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(200);
 
-/// An attempt at a cut that has failed.
+/// A failed attempt to take a consistent snapshot of the cluster.
 pub(super) struct FailedAttempt {
     pub(super) error: BackupError,
-    pub(super) begun: Instant,
-    /// When data last came, in this attempt or an earlier one.
-    pub(super) progressed: Instant,
+    pub(super) started_at: Instant,
+    /// When data was last received, in this attempt or an earlier one.
+    pub(super) progress_at: Instant,
 }
 
 impl FailedAttempt {
-    /// Rests before the next attempt, which is to ask another node for the map.
+    /// Sleeps before the next attempt, which will fetch the shard map from another node.
     ///
     /// # Errors
-    /// If no other attempt can succeed, or `timeout` has passed without progress.
-    pub(super) fn rest(
+    /// If the error is fatal, or `timeout` has passed without progress.
+    pub(super) fn back_off(
         self,
         timeout: Duration,
-        links: &mut Links,
+        links: &mut LinkPool,
         ticker: &mut Ticker,
     ) -> Result<(), Failure> {
         let cause = match self.error {
             BackupError::Fatal(cause) => return Err(Failure::failed(cause)),
             BackupError::Transient(cause) => cause,
         };
-        if self.progressed.elapsed() >= timeout {
+        if self.progress_at.elapsed() >= timeout {
             return Err(Failure::unreachable(format!(
                 "no progress for {} s: {cause}; see `sunstar ctl health`, then run the command again",
                 timeout.as_secs()
             )));
         }
         ticker.tick(|| format!("retrying: {cause}"));
-        links.distrust_map();
-        let spent = self.begun.max(self.progressed).elapsed();
-        sleep_until(now() + backoff(self.progressed.elapsed(), RETRY_AFTER.max(4 * spent)));
+        links.rotate_map_source();
+        let spent = self.started_at.max(self.progress_at).elapsed();
+        sleep_until(now() + backoff(self.progress_at.elapsed(), RETRY_DELAY_MIN.max(4 * spent)));
         Ok(())
     }
 }

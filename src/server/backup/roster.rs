@@ -1,52 +1,52 @@
-//! Gives a cluster the users and settings of a backup.
+//! Restores a backup's users and settings.
 //!
-//! Those of a cluster that is in use are newer than the backup's, and a user may have been deleted for a reason. So
-//! without a flag only what a new cluster lacks is restored.
+//! A live cluster's users and settings are newer than the backup's, and a user may have been deleted on purpose. So
+//! without `--replace-users`, only those that a new cluster lacks are restored.
 
 use clap::ArgMatches;
-use sunstar_admin::{Roster, UserOperation, checked_setting};
+use sunstar_admin::{UserOperation, UsersAndSettings, checked_setting};
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::Unanswered;
+use sunstar_remote::asking::AdminError;
 use sunstar_remote::connection;
-use sunstar_remote::master::Master;
+use sunstar_remote::master::MasterClient;
 
-use super::progress::note;
+use super::progress::log;
 
-/// Returns how many users and settings were restored.
+/// Restores the backup's users and settings, and returns how many of each were restored.
 pub(super) fn restore(
     matches: &ArgMatches,
-    master: &Master,
-    roster: Option<Roster>,
+    master: &MasterClient,
+    roster: Option<UsersAndSettings>,
 ) -> Result<(usize, usize), Failure> {
     let Some(roster) = roster.filter(|_| !matches.get_flag("keys-only")) else { return Ok((0, 0)) };
     let replaces = matches.get_flag("replace-users");
-    let failed = |why: Unanswered| {
+    let failed = |why: AdminError| {
         Failure::failed(format!(
             "the keys are restored, but not all users and settings: {}; repeat with --replace --replace-users",
             why.text()
         ))
     };
-    let present = master.roster().map_err(failed)?;
+    let present = master.users_and_settings().map_err(failed)?;
     let mut settings = roster.settings.unwrap_or_default();
     settings.retain(|name, value| {
-        let warn = |why: &_| note(&format!("warning: the backup's {name} is left out: {why}"));
+        let warn = |why: &_| log(&format!("warning: the backup's {name} is left out: {why}"));
         checked_setting(name, value).inspect_err(warn).is_ok()
     });
     settings.retain(|name, _| {
         replaces || !present.settings.as_ref().is_some_and(|it| it.contains_key(name))
     });
     if present.settings.is_none() && !std::mem::take(&mut settings).is_empty() {
-        note("warning: the backup's settings are left out, because they need cluster version 5");
+        log("warning: the backup's settings are left out, because they need cluster version 5");
     }
-    let mut users = missing(&roster.users, &present.users, replaces);
+    let mut users = missing_users(&roster.users, &present.users, replaces);
     if users.is_empty() && roster.users.iter().any(|line| !present.users.contains(line)) {
-        note("the cluster keeps its own users; --replace-users would take the backup's");
+        log("the cluster keeps its own users; --replace-users would take the backup's");
     }
-    // After that one, this command's password may be wrong.
+    // Restore this command's own user last, because that may invalidate its password.
     let own = connection::access().credentials.as_ref().map_or(&b"default"[..], |it| it.parts().0);
     users.sort_by_key(|(name, _)| name.as_bytes() == own);
     if users.iter().any(|(name, _)| name == "default") {
-        note(
+        log(
             "the user `default` gets the backup's password and rights: log in with those from now on",
         );
     }
@@ -59,8 +59,12 @@ pub(super) fn restore(
     Ok(counts)
 }
 
-/// The users to set, with their rules. Both lists are lines of `ACL LIST`.
-fn missing(backup: &[String], present: &[String], replaces: bool) -> Vec<(String, Vec<String>)> {
+/// Returns the users to restore, with their rules. `backup` and `present` are lines of `ACL LIST`.
+fn missing_users(
+    backup: &[String],
+    present: &[String],
+    replaces: bool,
+) -> Vec<(String, Vec<String>)> {
     let has_password = present.iter().any(|line| !line.split(' ').any(|word| word == "nopass"));
     let user = |line: &String| {
         let mut words = line.split(' ').skip(1).map(str::to_owned);
@@ -77,12 +81,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_new_cluster_takes_users_and_only_an_open_one_the_default_password() {
+    fn existing_users_and_default_password_are_not_overwritten() {
         let lines =
             |lines: &[&str]| lines.iter().map(|it| format!("user {it}")).collect::<Vec<_>>();
         let backup = lines(&["app on #a ~app:* (+get ~x)", "default on #d +@all"]);
         let names = |present: &[&str], replaces| {
-            missing(&backup, &lines(present), replaces)
+            missing_users(&backup, &lines(present), replaces)
                 .into_iter()
                 .map(|it| it.0)
                 .collect::<Vec<_>>()

@@ -1,46 +1,46 @@
-//! What a node does for the schedule of backups.
+//! Runs scheduled backups on a node.
 //!
 //! ```text
 //! cluster ──links──▶ the node's thread ──messages──▶ a child process (`worker`) ──▶ directory or object store
 //! ```
 //!
-//! The libraries of object stores can panic, a share can hang, and a store returns any bytes. None of that may end a
-//! node, so a child process does everything that involves the store. The node only fetches the cut, as it does for `SYNC`.
-//! The child therefore needs neither the nodes' key nor a certificate.
+//! Object store libraries can panic, a network share can hang, and a store can return garbage. None of that may crash a
+//! node, so a child process does everything that involves the store. The node only fetches the snapshot, as it does for
+//! `SYNC`. The child therefore needs neither the nodes' key nor a certificate.
 
 mod child;
 mod messages;
 mod worker;
 
 use serde::de::DeserializeOwned;
-use sunstar_admin::{Archiver, Source, Stores};
+use sunstar_admin::{Archiver, BackupSource, BackupStores};
 use sunstar_backup::RESTORE_MARKER;
 use sunstar_base::{ClusterId, WallTime};
 
 use self::child::Child;
-use self::messages::{Operation, TIMEOUT};
+use self::messages::{Operation, STALL_TIMEOUT};
 pub use self::worker::maybe_run_worker;
-use super::links::Links;
+use super::links::LinkPool;
 use super::rate::Rate;
-use super::taking::{Job, take_into};
+use super::taking::{Options, back_up_to_sink};
 use super::uploads::Sink;
 
-/// How a node takes, verifies and deletes scheduled backups.
-pub const ARCHIVER: Archiver = || Box::new(ChildStores { child: None });
+/// Creates the backend with which a node takes, verifies and deletes scheduled backups.
+pub const BACKEND_FACTORY: Archiver = || Box::new(WorkerClient { child: None });
 
-/// The stores, as a child process reaches them.
-struct ChildStores {
-    /// Started by the first call, and again by the call after one that it did not survive.
+/// Accesses backup stores through a child process.
+struct WorkerClient {
+    /// The child process. Started on first use, and restarted on the next use after it dies.
     child: Option<Child>,
 }
 
-/// A new backup that the child writes.
+/// A new backup that is written through the child process.
 struct Upload<'a> {
-    stores: &'a mut ChildStores,
+    stores: &'a mut WorkerClient,
     location: &'a str,
 }
 
-impl ChildStores {
+impl WorkerClient {
     fn call<T: DeserializeOwned>(
         &mut self,
         operation: Operation,
@@ -54,9 +54,9 @@ impl ChildStores {
     }
 }
 
-impl Stores for ChildStores {
-    fn is_restoring(&self, source: &Source) -> Result<bool, String> {
-        let mut client = Links::of_node(source).client().map_err(|failure| failure.text)?;
+impl BackupStores for WorkerClient {
+    fn is_restoring(&self, source: &BackupSource) -> Result<bool, String> {
+        let mut client = LinkPool::from_source(source).client().map_err(|failure| failure.text)?;
         let marker = client.get(RESTORE_MARKER).map_err(|error| {
             format!("cannot read the cluster: {error}; see `sunstar ctl health`")
         })?;
@@ -67,11 +67,15 @@ impl Stores for ChildStores {
         self.call(Operation::Name, root, &[])
     }
 
-    fn take(&mut self, source: Source, location: &str) -> Result<(WallTime, u64), String> {
-        let (links, roster) = (Links::of_node(&source), source.roster);
-        let job =
-            Job { rate: Rate::of(source.backup_rate), timeout: TIMEOUT, roster, follower: None };
-        let (cut, bytes) = take_into(links, Upload { stores: self, location }, job)
+    fn take(&mut self, source: BackupSource, location: &str) -> Result<(WallTime, u64), String> {
+        let (links, roster) = (LinkPool::from_source(&source), source.users_and_settings);
+        let job = Options {
+            rate: Rate::parse(source.backup_rate),
+            timeout: STALL_TIMEOUT,
+            roster,
+            reporter: None,
+        };
+        let (cut, bytes) = back_up_to_sink(links, Upload { stores: self, location }, job)
             .map_err(|failure| failure.text)?;
         Ok((cut.time, bytes))
     }

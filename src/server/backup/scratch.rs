@@ -1,106 +1,106 @@
 //! Rebuilds the slots of a backup within a bound on temporary disk space.
 //!
-//! A backup that fits is spooled while it is checked, and not read again. Of a larger one, each pass over the slots reads
-//! one batch after the other into the spool.
+//! A backup that fits is spooled while it is checked, and not read again. For a larger backup, each pass over the slots
+//! rereads them into the spool, one batch at a time.
 
-use sunstar_backup::Part;
+use sunstar_backup::BackupFile;
 use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 
-use super::batches::{Batch, SlotIndex, reads};
-use super::downloads::parts_of;
-use super::progress::{Ticker, note, size};
-use super::spool::{Spool, scattered};
+use super::batches::{Batch, SlotIndex, total_part_reads};
+use super::downloads::download_parts;
+use super::progress::{Ticker, format_size, log};
+use super::spool::{Spool, scattered_buckets};
 use super::store::Store;
 
-/// The slots of a backup at a cut.
-pub(super) struct Scratch {
+/// Temporary storage from which a backup's slots are rebuilt as of a restore point.
+pub(super) struct ScratchSpace {
     store: Store,
     spool: Spool,
     bytes_max: u64,
-    /// Whether the user has set the bound. The default gives way to a slot that is larger.
-    is_strict: bool,
-    /// What all pieces so far take in a spool. Once that exceeds the bound, no more are spooled.
+    /// Whether the user set `bytes_max`. The default limit may be exceeded by a single large slot.
+    is_limit_explicit: bool,
+    /// The spooled size of all chunks seen so far. Spooling stops once this exceeds `bytes_max`.
     bytes: u64,
     index: SlotIndex,
-    /// The checksum of each part so far, to notice a part that changes after it was checked.
+    /// The checksum of each backup file read so far, used to detect a file that changes after verification.
     checksums: Vec<u32>,
-    /// How many parts lead to the cut.
-    committed: usize,
-    /// Empty if the spool holds all slots.
+    /// The number of backup files up to and including the selected restore point.
+    committed_parts: usize,
+    /// The batches in which slots are reread from the store. Empty if all slots fit in the temporary file.
     batches: Vec<Batch>,
 }
 
-impl Scratch {
-    /// The default for `bytes_max` is half of the free space.
+impl ScratchSpace {
+    /// Creates empty scratch storage. `bytes_max` defaults to half of the free disk space.
     pub(super) fn new(store: &Store, bytes_max: Option<u64>) -> Result<Self, Failure> {
         let spool = Spool::new()?;
         Ok(Self {
             store: store.clone(),
             bytes_max: bytes_max.or_else(|| Some(spool.free_bytes()? / 2)).unwrap_or(u64::MAX),
-            is_strict: bytes_max.is_some(),
+            is_limit_explicit: bytes_max.is_some(),
             spool,
             bytes: 0,
             index: SlotIndex::new(),
             checksums: Vec::new(),
-            committed: 0,
+            committed_parts: 0,
             batches: Vec::new(),
         })
     }
 
-    /// Takes the backup's next part.
-    pub(super) fn push(&mut self, part: &Part<'_>) -> Result<(), Failure> {
-        for &(slot, piece) in &part.pieces {
-            self.index.add(slot, self.checksums.len() as u64, Spool::size_of(piece));
-            self.bytes += Spool::size_of(piece);
+    /// Adds the backup's next part.
+    pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
+        for &(slot, piece) in &part.chunks {
+            self.index.add(slot, self.checksums.len() as u64, Spool::stored_size(piece));
+            self.bytes += Spool::stored_size(piece);
             if self.fits() {
                 self.spool.push(slot, piece)?;
             } else {
-                self.spool.skip(piece);
+                self.spool.record_txn_outcomes(piece);
             }
         }
         self.checksums.push(part.checksum);
         Ok(())
     }
 
-    /// The parts so far lead to a cut.
+    /// Marks the backup files pushed so far as a complete restore point.
     pub(super) fn commit(&mut self) {
         self.spool.commit();
-        self.committed = self.checksums.len();
+        self.committed_parts = self.checksums.len();
     }
 
-    /// Plans the batches, after the last part.
+    /// Splits the slots into batches if they exceed the limit. Call it after the last part has been pushed.
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
         if self.fits() {
             return Ok(());
         }
         let largest = self.index.slot_bytes_max();
-        if self.is_strict && largest > self.bytes_max {
+        if self.is_limit_explicit && largest > self.bytes_max {
             return Err(Failure::failed(format!(
                 "the largest slot of {} takes {largest} bytes; raise --max-scratch to at least that",
                 self.store
             )));
         }
         self.batches = self.index.batches(self.bytes_max);
-        note(&format!(
+        log(&format!(
             "the backup unpacks to {}, over the {} of --max-scratch: each pass takes {} batches, with {} reads of its {} parts",
-            size(self.bytes),
-            size(self.bytes_max),
+            format_size(self.bytes),
+            format_size(self.bytes_max),
             self.batches.len(),
-            reads(&self.batches),
+            total_part_reads(&self.batches),
             self.checksums.len()
         ));
         Ok(())
     }
 
-    /// The spool of a backup that was read without a bound.
+    /// Returns the spool with all slots. Panics if the backup exceeded the size limit.
     pub(super) fn into_spool(self) -> Spool {
         assert!(self.fits(), "{} bytes exceed {}", self.bytes, self.bytes_max);
         self.spool
     }
 
-    /// Rebuilds each slot once, in a [scattered] order.
+    /// Rebuilds each slot once and passes it to `visit`, in an order that fills all groups evenly.
     pub(super) fn for_each_slot(
         &mut self,
         visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
@@ -109,7 +109,7 @@ impl Scratch {
             return self.rebuild(&SlotSet::full(), visit);
         }
         for batch in 0..self.batches.len() {
-            let slots = self.refill(batch)?;
+            let slots = self.load_batch(batch)?;
             self.rebuild(&slots, visit)?;
         }
         Ok(())
@@ -124,30 +124,31 @@ impl Scratch {
         slots: &SlotSet,
         visit: &mut dyn FnMut(&SlotContent) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        scattered().try_for_each(|bucket| {
+        scattered_buckets().try_for_each(|bucket| {
             self.spool.rebuild(bucket, slots)?.try_for_each(|it| visit(&it?))
         })
     }
 
-    /// Replaces the spool's pieces with those of the batch at `position`. Returns its slots.
-    fn refill(&mut self, position: usize) -> Result<SlotSet, Failure> {
+    /// Replaces the spool's contents with the batch at `position`. Returns the batch's slots.
+    fn load_batch(&mut self, position: usize) -> Result<SlotSet, Failure> {
         let (batch, mut ticker) = (&self.batches[position], Ticker::new());
         let slots: SlotSet = batch.slots.iter().copied().collect();
         self.spool.clear();
-        let numbers = batch.parts().take_while(|&it| it < self.committed as u64);
-        for (download, number) in parts_of(&self.store, numbers) {
+        let numbers = batch.parts().take_while(|&it| it < self.committed_parts as u64);
+        for (download, number) in download_parts(&self.store, numbers) {
             let failed = |cause| {
                 Failure::failed(format!(
                     "{cause}; the backup must stay readable until the command ends"
                 ))
             };
-            let changed =
-                |_| failed(format!("{} has changed since it was checked", self.store.name(number)));
+            let changed = |_| {
+                failed(format!("{} has changed since it was checked", self.store.full_path(number)))
+            };
             let bytes = download.map_err(|error| failed(error.cause))?.part.map_err(changed)?;
             let checksum = self.checksums[usize::try_from(number).expect("below a length")];
-            for (slot, piece) in Part::pieces_again(&bytes, checksum).map_err(changed)? {
+            for (slot, piece) in BackupFile::reread_chunks(&bytes, checksum).map_err(changed)? {
                 if slots.contains(slot) {
-                    self.spool.push_again(slot, piece)?;
+                    self.spool.push_committed(slot, piece)?;
                 }
             }
             ticker.tick(|| {

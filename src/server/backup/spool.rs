@@ -1,7 +1,8 @@
-//! Sorts a backup's pieces by slot in a temporary file, so that only a few slots are in memory at a time.
+//! Sorts a backup's pieces (chunks of slot data) by slot in a temporary file, so that only a few slots are in memory at
+//! a time.
 //!
 //! Each range of slots, a *bucket*, gathers its pieces in a buffer, and appends that to the file as an *extent*. So one
-//! descriptor serves all buckets, and a bucket is read in large steps however small its pieces are.
+//! descriptor serves all buckets, and a bucket is read in large blocks however small its pieces are.
 
 use std::fs::File;
 use std::io;
@@ -9,101 +10,102 @@ use std::os::unix::fs::FileExt;
 
 use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{Decisions, SlotContent, SlotExport, WholeRound, round_begun_by};
+use sunstar_kv::{CommitDecisions, SlotContent, SlotExport, StreamedSlot, round_base_hash};
 
 const BUCKETS: usize = 256;
 pub(super) const BUCKET_SLOTS: usize = SLOT_COUNT as usize / BUCKETS;
 
-/// The size of a bucket's buffer. A longer piece is an extent by itself.
+/// The size of a bucket's write buffer. A larger chunk is written as its own extent.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// Bytes of the pieces into which a rebuilt slot is cut again.
-const PIECE_BYTES: usize = 512 << 10;
+/// The chunk size used when a rebuilt slot is encoded again.
+const CHUNK_BYTES: usize = 512 << 10;
 
-/// Before each piece: its length and its slot's position in the bucket.
-const HEAD_BYTES: usize = 5;
+/// The size of each chunk's header: the chunk's length and its slot's index in the bucket.
+const HEADER_BYTES: usize = 5;
 
 pub(super) struct Spool {
-    /// It has no name, and vanishes with the process.
+    /// An anonymous temporary file, which is deleted when the process exits.
     file: File,
     length: u64,
     buckets: Vec<Bucket>,
-    /// In all pieces, and in those before the last cut.
-    decisions: Decisions,
-    decided: Decisions,
+    /// The transaction outcomes found in all chunks, including those after the last restore point.
+    txn_outcomes: CommitDecisions,
+    committed_outcomes: CommitDecisions,
 }
 
 #[derive(Clone, Default)]
 struct Bucket {
     extents: Vec<Span>,
     buffer: Vec<u8>,
-    pieces: usize,
-    /// Those before the last cut.
-    committed: usize,
+    piece_count: usize,
+    /// The number of chunks up to the last restore point.
+    committed_pieces: usize,
 }
 
-/// Bytes of the file.
+/// A byte range in the spool file.
 #[derive(Clone, Copy)]
 struct Span {
     offset: u64,
     length: usize,
 }
 
-/// The pieces that a slot has at the last cut.
+/// The chunks needed to rebuild one slot as of the last restore point.
 #[derive(Clone, Default)]
-struct History {
+struct SlotHistory {
     pieces: Vec<Span>,
-    /// Whether rounds of changes follow the round that begins with nothing.
+    /// Whether incremental changes follow the slot's full copy.
     has_changes: bool,
 }
 
 impl Spool {
     pub(super) fn new() -> Result<Self, Failure> {
-        let (file, buckets) = (temporary(tempfile::tempfile())?, vec![Bucket::default(); BUCKETS]);
-        let (decisions, decided) = Default::default();
-        Ok(Self { file, length: 0, buckets, decisions, decided })
+        let (file, buckets) =
+            (with_tmpdir_hint(tempfile::tempfile())?, vec![Bucket::default(); BUCKETS]);
+        let (txn_outcomes, committed_outcomes) = Default::default();
+        Ok(Self { file, length: 0, buckets, txn_outcomes, committed_outcomes })
     }
 
-    /// What a piece adds to the file.
-    pub(super) const fn size_of(piece: &[u8]) -> u64 {
-        (HEAD_BYTES + piece.len()) as u64
+    /// Returns the number of bytes that `piece` occupies in the file.
+    pub(super) const fn stored_size(piece: &[u8]) -> u64 {
+        (HEADER_BYTES + piece.len()) as u64
     }
 
-    /// The room in the file system, if that tells its size.
+    /// Returns the free space in the file system, or `None` if it does not report a size.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         let found = rustix::fs::fstatvfs(&self.file).ok().filter(|it| it.f_blocks > 0)?;
         Some(found.f_bavail.saturating_mul(found.f_frsize))
     }
 
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.decisions.note(piece);
-        self.keep(slot, piece)
+        self.txn_outcomes.scan_chunk(piece);
+        self.buffer_piece(slot, piece)
     }
 
-    /// Keeps only a piece's decisions, which may concern any slot.
-    pub(super) fn skip(&mut self, piece: &[u8]) {
-        self.decisions.note(piece);
+    /// Records only a chunk's transaction outcomes, which may affect any slot, and discards its data.
+    pub(super) fn record_txn_outcomes(&mut self, piece: &[u8]) {
+        self.txn_outcomes.scan_chunk(piece);
     }
 
-    /// Forgets all pieces, but not their decisions. Further ones overwrite the file.
+    /// Discards all chunks but keeps their transaction outcomes. New chunks overwrite the file.
     pub(super) fn clear(&mut self) {
         self.buckets.fill(Bucket::default());
         self.length = 0;
     }
 
-    /// Puts a piece from before the last cut into a spool that was cleared.
-    pub(super) fn push_again(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.buckets[slot.position() / BUCKET_SLOTS].committed += 1;
-        self.keep(slot, piece)
+    /// Re-adds a chunk from before the last restore point after `clear`.
+    pub(super) fn push_committed(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
+        self.buckets[slot.position() / BUCKET_SLOTS].committed_pieces += 1;
+        self.buffer_piece(slot, piece)
     }
 
-    fn keep(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        let (bucket, size) = (slot.position() / BUCKET_SLOTS, HEAD_BYTES + piece.len());
+    fn buffer_piece(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
+        let (bucket, size) = (slot.position() / BUCKET_SLOTS, HEADER_BYTES + piece.len());
         if self.buckets[bucket].buffer.len() + size > BUFFER_BYTES {
             self.flush(bucket)?;
         }
-        let Bucket { buffer, pieces, .. } = &mut self.buckets[bucket];
-        *pieces += 1;
+        let Bucket { buffer, piece_count, .. } = &mut self.buckets[bucket];
+        *piece_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
         buffer.push(u8::try_from(slot.position() % BUCKET_SLOTS).expect("a bucket has few slots"));
@@ -111,86 +113,88 @@ impl Spool {
         if size > BUFFER_BYTES { self.flush(bucket) } else { Ok(()) }
     }
 
-    /// The pieces so far lead to a cut.
+    /// Marks the chunks pushed so far as a complete restore point.
     pub(super) fn commit(&mut self) {
-        self.decided.clone_from(&self.decisions);
-        self.buckets.iter_mut().for_each(|bucket| bucket.committed = bucket.pieces);
+        self.committed_outcomes.clone_from(&self.txn_outcomes);
+        self.buckets.iter_mut().for_each(|bucket| bucket.committed_pieces = bucket.piece_count);
     }
 
-    /// Those of `slots` that are in a bucket, at the last cut. Each must have had its source's hash after every round.
+    /// Rebuilds the `slots` in `bucket` as of the last restore point, checking each against the source's hashes.
     pub(super) fn rebuild(
         &mut self,
         bucket: usize,
         slots: &SlotSet,
     ) -> Result<impl Iterator<Item = Result<SlotContent, Failure>>, Failure> {
-        let histories = self.histories(bucket)?.filter(|it| slots.contains(it.0));
-        Ok(histories.map(|(slot, history)| self.content(slot, &history)))
+        let histories = self.slot_histories(bucket)?.filter(|it| slots.contains(it.0));
+        Ok(histories.map(|(slot, history)| self.rebuild_slot(slot, &history)))
     }
 
-    /// Shows `visit` all slots at the last cut, in order, and keeps their keys out of memory. Only a slot that has changed
-    /// since it was copied, or has a transaction to finish, is rebuilt for a moment.
-    pub(super) fn for_each_round(
+    /// Calls `visit` on every slot as of the last restore point, in order, streaming its keys. A slot is rebuilt in
+    /// memory only if it changed after being copied or has a transaction to complete.
+    pub(super) fn stream_slots(
         &mut self,
-        mut visit: impl FnMut(Slot, &WholeRound<'_>) -> Result<(), Failure>,
+        mut visit: impl FnMut(Slot, &StreamedSlot<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for bucket in 0..BUCKETS {
-            for (slot, history) in self.histories(bucket)? {
+            for (slot, history) in self.slot_histories(bucket)? {
                 if !history.has_changes {
-                    let piece = |number| self.piece(&history.pieces, number);
-                    let round = temporary(WholeRound::read(slot, &piece))?;
-                    if !self.decided.concerns(round.records()) {
+                    let piece = |number| self.read_piece(&history.pieces, number);
+                    let round = with_tmpdir_hint(StreamedSlot::read(slot, &piece))?;
+                    if !self.committed_outcomes.affects_slot(round.records()) {
                         visit(slot, &round)?;
                         continue;
                     }
                 }
                 let length = self.length;
-                let pieces = self.flatten(slot, &history)?;
-                let piece = |number| self.piece(&pieces, number);
-                visit(slot, &temporary(WholeRound::read(slot, &piece))?)?;
+                let pieces = self.compact_slot(slot, &history)?;
+                let piece = |number| self.read_piece(&pieces, number);
+                visit(slot, &with_tmpdir_hint(StreamedSlot::read(slot, &piece))?)?;
                 self.length = length;
             }
         }
         Ok(())
     }
 
-    /// Appends the slot's content at the last cut as one round.
-    fn flatten(&mut self, slot: Slot, history: &History) -> Result<Vec<Span>, Failure> {
-        let content = self.content(slot, history)?;
-        let mut round = SlotExport::of_table(slot, Some(content.table())).contents(Index::ZERO);
-        std::iter::from_fn(|| round.next_piece(PIECE_BYTES)).map(|it| self.append(&it)).collect()
+    /// Rebuilds a slot as of the last restore point, and appends it to the file as one full copy.
+    fn compact_slot(&mut self, slot: Slot, history: &SlotHistory) -> Result<Vec<Span>, Failure> {
+        let content = self.rebuild_slot(slot, history)?;
+        let mut round = SlotExport::for_backup(slot, Some(content.table())).contents(Index::ZERO);
+        std::iter::from_fn(|| round.next_piece(CHUNK_BYTES)).map(|it| self.append(&it)).collect()
     }
 
-    fn content(&self, slot: Slot, history: &History) -> Result<SlotContent, Failure> {
+    fn rebuild_slot(&self, slot: Slot, history: &SlotHistory) -> Result<SlotContent, Failure> {
         let mut content = SlotContent::new(slot);
         for &span in &history.pieces {
-            content.apply(&temporary(self.read(span))?).map_err(|_| {
+            content.apply(&with_tmpdir_hint(self.read(span))?).map_err(|_| {
                 Failure::failed(format!(
                     "the backup is damaged: slot {slot} does not have the hash that it had in the cluster; try an earlier cut"
                 ))
             })?;
         }
-        self.decided.complete(&mut content);
+        self.committed_outcomes.apply_committed_writes(&mut content);
         Ok(content)
     }
 
-    /// Finds the pieces of a bucket's slots. A round that begins with nothing makes those before it needless.
-    fn histories(
+    /// Locates the chunks of each slot in `bucket`. A full copy of a slot supersedes its earlier chunks.
+    fn slot_histories(
         &mut self,
         bucket: usize,
-    ) -> Result<impl Iterator<Item = (Slot, History)> + use<>, Failure> {
+    ) -> Result<impl Iterator<Item = (Slot, SlotHistory)> + use<>, Failure> {
         self.flush(bucket)?;
-        let Bucket { extents, committed, .. } = &self.buckets[bucket];
-        let (mut histories, mut left) = (vec![History::default(); BUCKET_SLOTS], *committed);
+        let Bucket { extents, committed_pieces, .. } = &self.buckets[bucket];
+        let (mut histories, mut left) =
+            (vec![SlotHistory::default(); BUCKET_SLOTS], *committed_pieces);
         for &extent in extents {
-            let (bytes, mut at) = (temporary(self.read(extent))?, 0);
+            let (bytes, mut at) = (with_tmpdir_hint(self.read(extent))?, 0);
             while left > 0
-                && let Some(&[a, b, c, d, position]) = bytes[at..].first_chunk::<HEAD_BYTES>()
+                && let Some(&[a, b, c, d, position]) = bytes[at..].first_chunk::<HEADER_BYTES>()
             {
-                let (start, length) = (at + HEAD_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
+                let (start, length) =
+                    (at + HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
                 (at, left) = (start + length, left - 1);
                 let history = &mut histories[usize::from(position)];
-                match round_begun_by(&bytes[start..at]) {
-                    Some(0) => *history = History::default(),
+                match round_base_hash(&bytes[start..at]) {
+                    Some(0) => *history = SlotHistory::default(),
                     Some(_) => history.has_changes = true,
                     None => {}
                 }
@@ -211,12 +215,12 @@ impl Spool {
 
     fn append(&mut self, bytes: &[u8]) -> Result<Span, Failure> {
         let offset = self.length;
-        temporary(self.file.write_all_at(bytes, offset))?;
+        with_tmpdir_hint(self.file.write_all_at(bytes, offset))?;
         self.length += bytes.len() as u64;
         Ok(Span { offset, length: bytes.len() })
     }
 
-    fn piece(&self, pieces: &[Span], number: usize) -> io::Result<Option<Vec<u8>>> {
+    fn read_piece(&self, pieces: &[Span], number: usize) -> io::Result<Option<Vec<u8>>> {
         pieces.get(number).map(|&span| self.read(span)).transpose()
     }
 
@@ -226,14 +230,14 @@ impl Spool {
     }
 }
 
-/// The buckets in an order that fills all groups at the same pace. A cluster would otherwise move slots from its first groups
-/// to those that are still empty.
-pub(super) fn scattered() -> impl Iterator<Item = usize> {
+/// Returns the buckets in an order that fills all groups at the same rate. Otherwise the cluster would migrate slots
+/// from its first groups to those that are still empty.
+pub(super) fn scattered_buckets() -> impl Iterator<Item = usize> {
     const { assert!(BUCKETS.is_power_of_two()) };
     (0..BUCKETS).map(|step| step.reverse_bits() >> (usize::BITS - BUCKETS.ilog2()))
 }
 
-fn temporary<T>(result: io::Result<T>) -> Result<T, Failure> {
+fn with_tmpdir_hint<T>(result: io::Result<T>) -> Result<T, Failure> {
     result.map_err(|error| {
         Failure::failed(format!(
             "cannot unpack the backup in {}: {error}; set TMPDIR to a directory with more room",

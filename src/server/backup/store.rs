@@ -1,4 +1,4 @@
-//! Where a backup's parts are: a directory or an object store.
+//! Storage for a backup's parts: a directory or an object store.
 
 use std::error::Error;
 use std::fmt::{self, Display};
@@ -9,87 +9,88 @@ use std::sync::Arc;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
-use sunstar_backup::{PART_BYTES_MAX, part_name, part_number};
+use sunstar_backup::{FILE_BYTES_MAX, file_name, parse_file_number};
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{RunName, has_ignored_suffix};
+use sunstar_placement::{BackupName, has_ignored_suffix};
 use tokio::runtime::{Builder, Runtime};
 use url::Url;
 
-use super::outage::{ErrorKind, Retries, StoreError, is_busy};
+use super::outage::{ErrorKind, RetryPolicy, StoreError, is_retryable};
 use super::{directory, variables};
 
-/// The remedy for an outage.
-pub(super) const LATER: &str = "run the command again when the store is back";
+/// The advice added to error messages about a store outage.
+pub(super) const RETRY_HINT: &str = "run the command again when the store is back";
 
-type Located = (Box<dyn ObjectStore>, Path);
+type StoreAndPrefix = (Box<dyn ObjectStore>, Path);
 
-/// What lies directly in a location.
+/// A summary of the entries directly inside a backup location.
 #[derive(Default)]
 pub(super) struct Listing {
-    /// One more than the highest part number; 0 if there is no backup.
-    pub(super) parts: u64,
-    /// How many parts there are. If that is less than `parts`, some are missing.
-    pub(super) present: u64,
-    /// The size of all parts together.
+    /// The highest backup file number plus one, or 0 if there is no backup.
+    pub(super) expected_parts: u64,
+    /// The number of parts found. If it is less than `expected_parts`, some are missing.
+    pub(super) found_parts: u64,
+    /// The total size of the backup's files, in bytes.
     pub(super) bytes: u64,
-    /// The backups of a schedule to this location.
-    pub(super) runs: Vec<RunName>,
+    /// The scheduled backups stored below this location.
+    pub(super) backups: Vec<BackupName>,
 }
 
 impl Listing {
     fn add_part(&mut self, number: u64, bytes: u64) {
-        self.parts = self.parts.max(number.saturating_add(1));
-        self.present += 1;
+        self.expected_parts = self.expected_parts.max(number.saturating_add(1));
+        self.found_parts += 1;
         self.bytes = self.bytes.saturating_add(bytes);
     }
 }
 
-/// The parts of one backup.
+/// A handle to the directory or object store prefix that holds one backup's parts.
 #[derive(Clone)]
 pub(super) struct Store {
-    /// As the user wrote it.
+    /// The path or URL as the user wrote it.
     location: String,
     objects: Arc<dyn ObjectStore>,
     prefix: Path,
-    /// If it is one.
+    /// The local path, or `None` for an object store.
     directory: Option<PathBuf>,
     runtime: Arc<Runtime>,
-    retries: Retries,
-    /// A cut has been written. From then on a directory that fails is waited for too: a share may come back.
-    pub(super) is_established: bool,
-    /// How many parts directly before the one that is written may still be in flight.
-    pub(super) pending: u64,
+    retries: RetryPolicy,
+    /// Whether a restore point has been written. If so, directory errors are retried too, as a share may be remounted.
+    pub(super) has_restore_point: bool,
+    /// The number of directly preceding backup files whose uploads may still be in flight.
+    pub(super) pending_parts: u64,
 }
 
 impl Store {
-    pub(super) fn open(location: &str, retries: &Retries) -> Result<Self, Failure> {
-        Self::in_time(location, retries, Self::existing)
+    pub(super) fn open(location: &str, retries: &RetryPolicy) -> Result<Self, Failure> {
+        Self::open_with_timeout(location, retries, Self::open_existing)
     }
 
-    /// Opens it for writing, and makes a missing directory, which only its owner may read.
-    pub(super) fn create(location: &str, retries: &Retries) -> Result<Self, Failure> {
-        Self::in_time(location, retries, Self::made)
+    /// Opens a location for writing. Creates a missing directory, readable only by its owner.
+    pub(super) fn create(location: &str, retries: &RetryPolicy) -> Result<Self, Failure> {
+        Self::open_with_timeout(location, retries, Self::open_or_create)
     }
 
     /// Lists a location, which may be a directory that does not exist.
-    pub(super) fn look_at(location: &str, retries: &Retries) -> Result<Listing, Failure> {
+    pub(super) fn list_location(location: &str, retries: &RetryPolicy) -> Result<Listing, Failure> {
         let open = |location: &str, retries| match directory_of(location).map(std::fs::metadata) {
             Some(Err(error)) if directory::is_absent(&error) => Ok(None),
             Some(Ok(found)) if !found.is_dir() => Ok(None),
-            _ => Self::existing(location, retries).map(Some),
+            _ => Self::open_existing(location, retries).map(Some),
         };
-        Self::in_time(location, retries, open)?.map_or(Ok(Listing::default()), |it| it.list())
+        Self::open_with_timeout(location, retries, open)?
+            .map_or(Ok(Listing::default()), |it| it.list())
     }
 
-    /// Deletes a backup's parts and nothing else, the last first: what is left after an interruption is an earlier backup.
-    /// Each part has its own time limit, since a backup may have thousands.
-    pub(super) fn delete(location: &str, retries: &Retries) -> Result<(), Failure> {
+    /// Deletes a backup's parts and nothing else, last part first, so that an interruption leaves an earlier backup.
+    /// Each part has its own timeout, since a backup may have thousands.
+    pub(super) fn delete(location: &str, retries: &RetryPolicy) -> Result<(), Failure> {
         let Some(path) = directory_of(location) else {
             return Self::open(location, retries)?.delete_objects();
         };
-        for name in delete_step(path.clone(), retries, directory::names)?.iter().rev() {
-            // The name of a half-written part goes on with `#`.
-            if name.split('#').next().and_then(part_number).is_some() {
+        for name in delete_step(path.clone(), retries, directory::list_names)?.iter().rev() {
+            // A half-written part has a `#` suffix after its name.
+            if name.split('#').next().and_then(parse_file_number).is_some() {
                 delete_step(path.join(name), retries, |file| std::fs::remove_file(file))?;
             }
         }
@@ -97,35 +98,37 @@ impl Store {
     }
 
     fn delete_objects(&self) -> Result<(), Failure> {
-        for number in (0..self.list()?.parts).rev() {
-            let deleted = self.request(&format!("delete {}", self.name(number)), move |store| {
-                match store.runtime.block_on(store.objects.delete(&store.path(number))) {
+        for number in (0..self.list()?.expected_parts).rev() {
+            let deleted = self.request(
+                &format!("delete {}", self.full_path(number)),
+                move |store| match store.runtime.block_on(store.objects.delete(&store.path(number)))
+                {
                     Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
                     Err(error) => Err(StoreError::permanent(format!(
                         "cannot delete {}: {error}",
-                        store.name(number)
+                        store.full_path(number)
                     ))),
-                }
-            });
+                },
+            );
             deleted.map_err(|error| Failure::failed(error.cause))?;
         }
         Ok(())
     }
 
-    /// Even the first look at a mounted share may hang.
-    fn in_time<T: Send + 'static>(
+    /// Runs `open` with a timeout, because even the first access to a mounted share may hang.
+    fn open_with_timeout<T: Send + 'static>(
         location: &str,
-        retries: &Retries,
-        open: fn(&str, Retries) -> Result<T, Failure>,
+        retries: &RetryPolicy,
+        open: fn(&str, RetryPolicy) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let (name, own) = (location.to_owned(), retries.clone());
         let opened = retries.run(&format!("open {location}"), move || Ok(open(&name, own.clone())));
-        opened.map_err(|error| Failure::failed(format!("{}; {LATER}", error.cause)))?
+        opened.map_err(|error| Failure::failed(format!("{}; {RETRY_HINT}", error.cause)))?
     }
 
-    fn existing(location: &str, retries: Retries) -> Result<Self, Failure> {
-        let (objects, prefix) =
-            locate(location).map_err(|cause| Failure::usage(format!("{location}: {cause}")))?;
+    fn open_existing(location: &str, retries: RetryPolicy) -> Result<Self, Failure> {
+        let (objects, prefix) = open_object_store(location)
+            .map_err(|cause| Failure::usage(format!("{location}: {cause}")))?;
         let runtime =
             Builder::new_current_thread().enable_all().build().map_err(Failure::failed)?;
         Ok(Self {
@@ -135,32 +138,32 @@ impl Store {
             directory: directory_of(location),
             runtime: runtime.into(),
             retries,
-            is_established: false,
-            pending: 0,
+            has_restore_point: false,
+            pending_parts: 0,
         })
     }
 
-    fn made(location: &str, retries: Retries) -> Result<Self, Failure> {
+    fn open_or_create(location: &str, retries: RetryPolicy) -> Result<Self, Failure> {
         use std::os::unix::fs::DirBuilderExt;
         if let Some(directory) = directory_of(location) {
             let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&directory);
             made.and_then(|()| directory::sync(&directory.join("..")))
                 .map_err(|error| Failure::failed(format!("cannot create {location}: {error}")))?;
         }
-        Self::existing(location, retries)
+        Self::open_existing(location, retries)
     }
 
-    /// The backup of a run in this location, on the same connections.
-    pub(super) fn of_run(&self, run: &RunName) -> Self {
+    /// Returns the store of the scheduled backup `run` below this location, sharing the connections.
+    pub(super) fn for_backup(&self, run: &BackupName) -> Self {
         Self {
-            location: run.below(self.root()),
+            location: run.path_in(self.root()),
             prefix: self.prefix.clone().join(run.to_string()),
             directory: self.directory.as_ref().map(|it| it.join(run.to_string())),
             ..self.clone()
         }
     }
 
-    /// The location without what the store ignores of it.
+    /// Returns the location without a URL query or fragment, which the store ignores.
     pub(super) fn root(&self) -> &str {
         let end = self.location.find(['?', '#']).filter(|_| has_ignored_suffix(&self.location));
         &self.location[..end.unwrap_or(self.location.len())]
@@ -173,38 +176,44 @@ impl Store {
             None => store.list_objects(),
         });
         listed.map_err(|error| {
-            let remedy =
-                if error.is_transient() { LATER } else { "check the location and the credentials" };
+            let remedy = if error.is_transient() {
+                RETRY_HINT
+            } else {
+                "check the location and the credentials"
+            };
             Failure::failed(format!("{}; {remedy}", error.cause))
         })
     }
 
     fn list_objects(&self) -> Result<Listing, StoreError> {
         let listed = self.runtime.block_on(self.objects.list_with_delimiter(Some(&self.prefix)));
-        // This is a command's first request: without an answer, a wrong address is likelier than an outage.
+        // Do not retry if there is no response: on a command's first request, the address is probably wrong.
         let listed = listed.map_err(|error| {
-            StoreError::new(format!("cannot list {self}: {error}"), is_busy(&error) == Some(true))
+            StoreError::new(
+                format!("cannot list {self}: {error}"),
+                is_retryable(&error) == Some(true),
+            )
         })?;
-        let runs = listed.common_prefixes.iter().filter_map(|it| RunName::of(it.filename()?));
-        let mut listing = Listing { runs: runs.collect(), ..Listing::default() };
+        let runs = listed.common_prefixes.iter().filter_map(|it| BackupName::parse(it.filename()?));
+        let mut listing = Listing { backups: runs.collect(), ..Listing::default() };
         for object in &listed.objects {
-            if let Some(number) = object.location.filename().and_then(part_number) {
+            if let Some(number) = object.location.filename().and_then(parse_file_number) {
                 listing.add_part(number, object.size);
             }
         }
         Ok(listing)
     }
 
-    /// Reads a part's file.
+    /// Reads the backup file with the given number.
     pub(super) fn read(&self, number: u64) -> Result<Vec<u8>, StoreError> {
-        self.request(&format!("read {}", self.name(number)), move |it| it.get(number, false))
+        self.request(&format!("read {}", self.full_path(number)), move |it| it.get(number, false))
     }
 
-    /// Writes a part that does not exist yet, and reads it back.
+    /// Writes a new backup file, and reads it back to verify it.
     pub(super) fn put(&self, number: u64, bytes: Vec<u8>) -> Result<(), StoreError> {
         let payload = PutPayload::from(bytes);
-        let is_ours = self.request(&format!("write {}", self.name(number)), move |store| {
-            store.add(number, &payload)?;
+        let is_ours = self.request(&format!("write {}", self.full_path(number)), move |store| {
+            store.put_if_absent(number, &payload)?;
             Ok(payload.iter().eq([&store.get(number, true)?]))
         });
         let is_ours = is_ours.map_err(|error| StoreError {
@@ -219,7 +228,7 @@ impl Store {
         }
         Err(StoreError::permanent(format!(
             "{} does not hold what was written; is another backup writing there?",
-            self.name(number)
+            self.full_path(number)
         )))
     }
 
@@ -232,16 +241,17 @@ impl Store {
         self.retries.run(action, move || request(&store))
     }
 
-    /// A part that exists is no error: a retry finds its own first attempt. Reading back tells whose part it is.
-    fn add(&self, number: u64, payload: &PutPayload) -> Result<(), StoreError> {
-        let cause = |error: &dyn Display| format!("cannot write {}: {error}", self.name(number));
+    /// Writes a part. An existing part is not an error, as it may be from an earlier attempt; the caller reads it back.
+    fn put_if_absent(&self, number: u64, payload: &PutPayload) -> Result<(), StoreError> {
+        let cause =
+            |error: &dyn Display| format!("cannot write {}: {error}", self.full_path(number));
         if let Some(directory) = &self.directory {
             let bytes = payload.iter().next().expect("it is made of one piece");
-            // A share may also go away between the first look and the write.
-            let added = check_continues(directory, number - self.pending)
-                .and_then(|()| directory::add(directory, &part_name(number), bytes))
-                .and_then(|()| check_continues(directory, number - self.pending));
-            let is_transient = self.is_established;
+            // Check again afterwards, because a share may be unmounted between the first check and the write.
+            let added = check_earlier_parts(directory, number - self.pending_parts)
+                .and_then(|()| directory::create_file(directory, &file_name(number), bytes))
+                .and_then(|()| check_earlier_parts(directory, number - self.pending_parts));
+            let is_transient = self.has_restore_point;
             return added.map_err(|error| StoreError::new(cause(&error), is_transient));
         }
         let path = self.path(number);
@@ -254,22 +264,22 @@ impl Store {
 
     fn is_transient(&self, error: &object_store::Error) -> bool {
         match self.directory {
-            Some(_) => self.is_established,
+            Some(_) => self.has_restore_point,
             None => {
                 matches!(error, object_store::Error::Generic { .. })
-                    && is_busy(error) != Some(false)
+                    && is_retryable(error) != Some(false)
             }
         }
     }
 
-    /// A part's name for messages.
-    pub(super) fn name(&self, number: u64) -> String {
-        format!("{self}/{}", part_name(number))
+    /// Returns a part's full path, for messages.
+    pub(super) fn full_path(&self, number: u64) -> String {
+        format!("{self}/{}", file_name(number))
     }
 
-    /// `is_added`: it was just added. If it is missing then, S3 has refused it because an earlier attempt was in flight.
+    /// Reads a backup file. Just after a write (`is_added`), absence is transient: an earlier S3 upload may be in flight.
     fn get(&self, number: u64, is_added: bool) -> Result<Vec<u8>, StoreError> {
-        let name = self.name(number);
+        let name = self.full_path(number);
         let failed = |error| {
             let is_transient = self.is_transient(&error);
             if !matches!(error, object_store::Error::NotFound { .. }) {
@@ -280,7 +290,7 @@ impl Store {
             StoreError { cause: format!("{name} is missing"), kind }
         };
         let object = self.runtime.block_on(self.objects.get(&self.path(number))).map_err(failed)?;
-        if object.meta.size > PART_BYTES_MAX {
+        if object.meta.size > FILE_BYTES_MAX {
             let cause = format!("{name} is damaged: it is larger than any part");
             return Err(StoreError { cause, kind: ErrorKind::Damaged });
         }
@@ -288,7 +298,7 @@ impl Store {
     }
 
     fn path(&self, number: u64) -> Path {
-        self.prefix.clone().join(part_name(number))
+        self.prefix.clone().join(file_name(number))
     }
 }
 
@@ -300,10 +310,10 @@ impl Display for Store {
 
 fn list_directory(path: &std::path::Path) -> io::Result<Listing> {
     let mut listing = Listing::default();
-    for name in directory::names(path)? {
-        listing.runs.extend(RunName::of(&name));
-        if let Some(number) = part_number(&name)
-            && let Some(bytes) = directory::size(path, &name)?
+    for name in directory::list_names(path)? {
+        listing.backups.extend(BackupName::parse(&name));
+        if let Some(number) = parse_file_number(&name)
+            && let Some(bytes) = directory::file_size(path, &name)?
         {
             listing.add_part(number, bytes);
         }
@@ -311,22 +321,22 @@ fn list_directory(path: &std::path::Path) -> io::Result<Listing> {
     Ok(listing)
 }
 
-/// One step of a deletion in a directory, within the time limit. What does not exist needs none.
+/// Runs one file system operation of a deletion, with a timeout. A missing path counts as success.
 fn delete_step<T: Default + Send + 'static>(
     path: PathBuf,
-    retries: &Retries,
+    retries: &RetryPolicy,
     step: fn(&std::path::Path) -> io::Result<T>,
 ) -> Result<T, Failure> {
     let action = format!("delete {}", path.display());
-    let done = retries.run(&action, move || Ok(directory::unless_absent(step(&path))));
+    let done = retries.run(&action, move || Ok(directory::default_if_absent(step(&path))));
     done.map_err(|error| Failure::failed(error.cause))?
         .map_err(|error| Failure::failed(format!("cannot {action}: {error}")))
 }
 
-/// Fails unless the first part and the one before `number` are there. A share that is unmounted leaves an empty directory,
-/// in which further parts would restore nothing.
-fn check_continues(directory: &std::path::Path, number: u64) -> io::Result<()> {
-    for name in number.checked_sub(1).into_iter().flat_map(|last| [last, 0]).map(part_name) {
+/// Fails unless backup files 0 and `number - 1` exist. An unmounted network share leaves an empty directory, in which
+/// further files would be useless.
+fn check_earlier_parts(directory: &std::path::Path, number: u64) -> io::Result<()> {
+    for name in number.checked_sub(1).into_iter().flat_map(|last| [last, 0]).map(file_name) {
         if !directory.join(&name).try_exists()? {
             return Err(io::Error::other(format!(
                 "{name} is gone: mount the directory again or, if it was emptied, start a new backup"
@@ -343,7 +353,7 @@ fn directory_of(location: &str) -> Option<PathBuf> {
     Url::parse(location).ok().filter(|url| url.scheme() == "file")?.to_file_path().ok()
 }
 
-fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
+fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
     if let Some(directory) = directory_of(location) {
         if !std::fs::metadata(&directory)?.is_dir() {
             return Err("not a directory; name the directory that holds the backup's parts".into());
@@ -358,7 +368,7 @@ fn locate(location: &str) -> Result<Located, Box<dyn Error>> {
         "az" => "AZURE_",
         _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
     };
-    // It fails only if a provider is installed already.
+    // Installing fails only if a crypto provider is already installed.
     let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
     Ok(object_store::parse_url_opts(&url, variables::read(prefix)?)?)
 }
@@ -371,8 +381,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_upload_that_stalled_or_met_itself_is_repeated() {
-        let opened = Store::open(".", &Retries::within(Duration::MAX))
+    fn stalled_or_conflicting_upload_is_retried() {
+        let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::MAX))
             .map_err(|failure| failure.text)
             .unwrap();
         let objects = Arc::new(object_store::memory::InMemory::new());
@@ -389,16 +399,18 @@ mod tests {
     }
 
     #[test]
-    fn a_part_whose_size_cannot_be_had_is_not_taken_for_absent() {
-        // The first link leads to itself, and the second nowhere.
-        for target in [part_name(1), "nowhere".to_owned()] {
+    fn part_with_unreadable_size_is_not_treated_as_missing() {
+        // The first symlink points to itself, and the second one dangles.
+        for target in [file_name(1), "nowhere".to_owned()] {
             let directory = tempfile::tempdir().unwrap();
-            let store =
-                Store::open(directory.path().to_str().unwrap(), &Retries::within(Duration::MAX))
-                    .unwrap();
+            let store = Store::open(
+                directory.path().to_str().unwrap(),
+                &RetryPolicy::with_timeout(Duration::MAX),
+            )
+            .unwrap();
             store.put(0, b"first".into()).unwrap();
-            std::os::unix::fs::symlink(target, directory.path().join(part_name(1))).unwrap();
-            assert!(store.list().is_err_and(|it| it.text.contains(&part_name(1))));
+            std::os::unix::fs::symlink(target, directory.path().join(file_name(1))).unwrap();
+            assert!(store.list().is_err_and(|it| it.text.contains(&file_name(1))));
         }
     }
 
@@ -410,25 +422,26 @@ mod tests {
             ..Default::default()
         };
         let objects = Arc::new(ThrottledStore::new(object_store::memory::InMemory::new(), config));
-        let opened = Store::open(".", &Retries::within(Duration::ZERO)).unwrap();
+        let opened = Store::open(".", &RetryPolicy::with_timeout(Duration::ZERO)).unwrap();
         let store = Store { objects, directory: None, ..opened };
-        // Together these take longer than the three seconds that a request always gets.
+        // Deleting 35 parts takes longer than the three-second grace period of a single request.
         (0..35).for_each(|number| store.put(number, b"part".into()).unwrap());
         store.delete_objects().unwrap();
-        assert_eq!(store.list().unwrap().parts, 0);
+        assert_eq!(store.list().unwrap().expected_parts, 0);
     }
 
     #[test]
-    fn a_mount_point_without_its_share_is_an_outage() {
+    fn unmounted_network_share_is_treated_as_an_outage() {
         let directory = tempfile::tempdir().unwrap();
         let [mounted, away] = ["mounted", "away"].map(|name| directory.path().join(name));
-        let created = Store::create(mounted.to_str().unwrap(), &Retries::within(Duration::MAX));
+        let created =
+            Store::create(mounted.to_str().unwrap(), &RetryPolicy::with_timeout(Duration::MAX));
         let mut store = created.map_err(|failure| failure.text).unwrap();
         store.put(0, b"first".into()).unwrap();
-        store.is_established = true;
+        store.has_restore_point = true;
         fs::rename(&mounted, &away).unwrap();
         fs::create_dir(&mounted).unwrap();
-        assert!(store.add(1, &"second".into()).unwrap_err().is_transient());
+        assert!(store.put_if_absent(1, &"second".into()).unwrap_err().is_transient());
         fs::remove_dir(&mounted).expect("nothing was written there");
         fs::rename(&away, &mounted).unwrap();
         store.put(1, b"second".into()).unwrap();

@@ -1,23 +1,23 @@
-//! What a command prints at its end.
+//! Prints the final result of a backup command.
 
 use std::process::ExitCode;
 
 use clap::ArgMatches;
 use serde_json::{Value, json};
-use sunstar_backup::Cut;
+use sunstar_backup::RestorePoint;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
 
-use super::progress::date;
+use super::progress::format_time;
 
-/// What a command has done, for people and for programs.
+/// A command's result, as text and as JSON.
 pub(super) struct Summary {
     pub(super) text: String,
     pub(super) json: Value,
 }
 
-pub(super) fn describe(cut: &Cut) -> String {
-    format!("cut {} of {}", cut.number, date(cut.time))
+pub(super) fn describe(cut: &RestorePoint) -> String {
+    format!("cut {} of {}", cut.number, format_time(cut.time))
 }
 
 pub(super) fn report(

@@ -1,4 +1,4 @@
-//! Taking a backup: retries, pacing and following.
+//! Takes a backup, with retries, rate limiting and `--follow`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,79 +8,79 @@ use clap::ArgMatches;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
-use sunstar_admin::Roster;
+use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{
-    Backup, BackupError, Cut, Host, Identity, Progress, Question, Replica, Response,
+    Backup, BackupError, BackupIo, Identity, Progress, Replica, Request, Response, RestorePoint,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
-use sunstar_placement::{RunName, UNFINISHED_RESTORE, has_ignored_suffix};
-use sunstar_remote::master::Master;
+use sunstar_placement::{BackupName, RESTORING_ERROR, has_ignored_suffix};
+use sunstar_remote::master::MasterClient;
 use sunstar_wire::map::ClusterView;
 
-use super::links::Links;
-use super::noting::{Follower, Notes};
-use super::outage::Retries;
-use super::progress::{Ticker, date, note, now, size, sleep_until, wall};
+use super::links::LinkPool;
+use super::noting::{BackgroundReporter, BackupReporter};
+use super::outage::RetryPolicy;
+use super::progress::{Ticker, format_size, format_time, log, now, sleep_until, wall_time};
 use super::rate::Rate;
 use super::retrying::FailedAttempt;
 use super::store::Store;
 use super::summary::{Summary, describe};
-use super::uploads::{Order, Sink, Uploads};
+use super::uploads::{Sink, UploadOrder, Uploads};
 use super::{arguments, reading};
 
-/// From one cut to the next while following.
-const CUT_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between restore points with `--follow`.
+const RESTORE_POINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a backup is taken.
-pub(super) struct Job {
+/// The options for taking a backup.
+pub(super) struct Options {
     pub(super) rate: Rate,
-    /// How long it tries without progress.
+    /// How long to keep retrying without progress.
     pub(super) timeout: Duration,
-    /// Without settings, the cluster may go back to a release that reads only format 1. So that is written.
-    pub(super) roster: Roster,
-    /// With one, cuts are added until a signal comes.
-    pub(super) follower: Option<Follower>,
+    /// The users and settings to back up. Without settings, format 1 is written, which older releases can read.
+    pub(super) roster: UsersAndSettings,
+    /// Reports new restore points to the cluster. Present only for a continuous (`--follow`) backup.
+    pub(super) reporter: Option<BackgroundReporter>,
 }
 
-/// `sunstar ctl backup`.
-pub(super) fn take(matches: &ArgMatches) -> Result<Summary, Failure> {
-    let (location, master) = (arguments::location(matches), Master::read(matches));
-    let links = Links::new(&master)?;
-    let roster = master.roster().unwrap_or_else(|why| {
-        note(&format!("warning: the backup holds no users and settings: {}", why.text()));
-        Roster::default()
+/// Takes the backup for `sunstar ctl backup`.
+pub(super) fn take_backup(matches: &ArgMatches) -> Result<Summary, Failure> {
+    let (location, master) = (arguments::location(matches), MasterClient::from_args(matches));
+    let links = LinkPool::new(&master)?;
+    let roster = master.users_and_settings().unwrap_or_else(|why| {
+        log(&format!("warning: the backup holds no users and settings: {}", why.text()));
+        UsersAndSettings::default()
     });
-    let (notes, follows) = (Notes::new(master, location), matches.get_flag("follow"));
+    let (notes, follows) = (BackupReporter::new(master, location), matches.get_flag("follow"));
     let timeout = if follows { Duration::MAX } else { arguments::timeout(matches) };
     check_location(location, timeout)?;
-    let follower = follows.then(|| notes.clone().follow());
-    let (cut, written) = take_by(
+    let reporter = follows.then(|| notes.clone().spawn());
+    let (cut, written) = back_up_to(
         links,
         location,
-        Job { rate: arguments::rate(matches), timeout, roster, follower },
+        Options { rate: arguments::rate_limit(matches), timeout, roster, reporter },
     )?;
-    notes.tell(&cut, written, false);
+    notes.report_restore_point(&cut, written, false);
     Ok(Summary {
         text: format!(
             "{} is in {}; {} written",
             describe(&cut),
             location.trim_end_matches('/'),
-            size(written)
+            format_size(written)
         ),
-        json: json!({ "cut": cut.number, "time": date(cut.time), "written_bytes": written }),
+        json: json!({ "cut": cut.number, "time": format_time(cut.time), "written_bytes": written }),
     })
 }
 
-/// A schedule would delete what is added to one of its backups, and a backup in its own location would hide them all.
+/// Rejects locations used by scheduled backups, where a manual backup would be deleted or would hide them.
 fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
     if has_ignored_suffix(location) {
-        note(&format!("warning: the store ignores what follows ? or # in {location}"));
+        log(&format!("warning: the store ignores what follows ? or # in {location}"));
     }
-    let is_numbered = |name: &RunName| name.serial.is_some();
-    let listing = Store::look_at(location, &Retries::within(timeout))?;
-    if RunName::of(location).as_ref().is_some_and(is_numbered)
-        || listing.parts == 0 && listing.runs.iter().any(is_numbered)
+    let is_numbered = |name: &BackupName| name.serial.is_some();
+    let listing = Store::list_location(location, &RetryPolicy::with_timeout(timeout))?;
+    if BackupName::parse(location).as_ref().is_some_and(is_numbered)
+        || listing.expected_parts == 0 && listing.backups.iter().any(is_numbered)
     {
         return Err(Failure::failed(format!(
             "{location} belongs to a schedule; choose a new location"
@@ -89,63 +89,68 @@ fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the last cut, and the bytes written.
-fn take_by(links: Links, location: &str, job: Job) -> Result<(Cut, u64), Failure> {
-    let retries = Retries::within(job.timeout);
-    let uploads = Uploads::new(Store::create(location, &retries)?, Order::Strict);
-    let mut run = Run { is_stopped: retries.is_stopped, ..Run::new(uploads, links, &job) };
+/// Creates or continues the backup at `location`. Returns the last restore point and the bytes written.
+fn back_up_to(
+    links: LinkPool,
+    location: &str,
+    job: Options,
+) -> Result<(RestorePoint, u64), Failure> {
+    let retries = RetryPolicy::with_timeout(job.timeout);
+    let uploads = Uploads::new(Store::create(location, &retries)?, UploadOrder::Sequential);
+    let mut run =
+        BackupRun { is_stopped: retries.is_stopped, ..BackupRun::new(uploads, links, &job) };
     let mut backup = run.open()?;
-    run.set_roster(&mut backup, job.roster);
-    let cut = if let Some(mut follower) = job.follower {
-        let cut = run.follow(&mut backup, &mut follower)?;
+    run.set_users_and_settings(&mut backup, job.roster);
+    let cut = if let Some(mut follower) = job.reporter {
+        let cut = run.run_continuously(&mut backup, &mut follower)?;
         follower.finish();
         cut
     } else {
-        let cut = run.add_cut(&mut backup, job.timeout)?;
+        let cut = run.add_point(&mut backup, job.timeout)?;
         backup.finish(&mut run);
         cut
     };
-    Ok((cut, run.written))
+    Ok((cut, run.written_bytes))
 }
 
-/// Takes a new backup of one cut, which nobody will continue. Returns the cut, and the bytes written.
-pub(super) fn take_into(
-    mut links: Links,
+/// Writes a new, non-resumable backup to `sink`. Returns its only restore point and the bytes written.
+pub(super) fn back_up_to_sink(
+    mut links: LinkPool,
     sink: impl Sink,
-    job: Job,
-) -> Result<(Cut, u64), Failure> {
-    let cluster = links.map().map_err(Failure::unreachable)?.cluster;
+    job: Options,
+) -> Result<(RestorePoint, u64), Failure> {
+    let cluster = links.fetch_map().map_err(Failure::unreachable)?.cluster;
     let (mut run, identity) =
-        (Run::new(sink, links, &job), Identity { backup: fastrand::u64(..), cluster });
+        (BackupRun::new(sink, links, &job), Identity { backup: fastrand::u64(..), cluster });
     let mut backup = Backup::create(&mut run, identity).map_err(Failure::failed)?;
-    run.set_roster(&mut backup, job.roster);
-    let cut = run.add_cut(&mut backup, job.timeout);
+    run.set_users_and_settings(&mut backup, job.roster);
+    let cut = run.add_point(&mut backup, job.timeout);
     backup.finish(&mut run);
-    Ok((cut?, run.written))
+    Ok((cut?, run.written_bytes))
 }
 
-/// One run of the command, or of a schedule.
-struct Run<S> {
+/// The state of one manual or scheduled backup in progress.
+struct BackupRun<S> {
     sink: S,
-    links: Links,
+    links: LinkPool,
     rate: Rate,
-    /// Whether parts have format 2, and the users and settings that they hold.
-    packs: bool,
-    roster: Roster,
-    /// Whether it waits for the end of a restore, instead of failing.
-    follows: bool,
-    written: u64,
-    /// When data last came.
-    progressed: Instant,
+    /// Whether backup files are written in format 2, which is compressed and holds the users and settings.
+    compresses: bool,
+    roster: UsersAndSettings,
+    /// Whether `--follow` is set, in which case a running restore is waited for instead of causing a failure.
+    is_continuous: bool,
+    written_bytes: u64,
+    /// When data was last received.
+    last_progress_at: Instant,
     ticker: Ticker,
-    /// Set by a signal.
+    /// Set by `SIGINT` or `SIGTERM`.
     is_stopped: Arc<AtomicBool>,
 }
 
-impl Run<Uploads> {
+impl BackupRun<Uploads> {
     fn open(&mut self) -> Result<Backup, Failure> {
-        let cluster = self.links.map().map_err(Failure::unreachable)?.cluster;
-        let Some(chain) = reading::read_chain(&self.sink.store)? else {
+        let cluster = self.links.fetch_map().map_err(Failure::unreachable)?.cluster;
+        let Some(chain) = reading::verify_for_resume(&self.sink.store)? else {
             let identity = Identity { backup: fastrand::u64(..), cluster };
             return Backup::create(self, identity).map_err(Failure::failed);
         };
@@ -156,28 +161,32 @@ impl Run<Uploads> {
                 other.0, cluster.0
             )));
         }
-        note(&format!("continuing the backup in {store}"));
+        log(&format!("continuing the backup in {store}"));
         Ok(Backup::resume(chain))
     }
 
-    /// Adds cuts until a signal comes. The replicas keep their images, for a restart to continue from.
-    fn follow(&mut self, backup: &mut Backup, follower: &mut Follower) -> Result<Cut, Failure> {
+    /// Adds restore points until a signal arrives. The replicas keep their snapshots, so that a restart can resume.
+    fn run_continuously(
+        &mut self,
+        backup: &mut Backup,
+        follower: &mut BackgroundReporter,
+    ) -> Result<RestorePoint, Failure> {
         let (mut begun, mut written) = (now(), 0);
-        let mut cut = self.add_cut(backup, Duration::MAX)?;
-        self.sink.store.is_established = true;
+        let mut cut = self.add_point(backup, Duration::MAX)?;
+        self.sink.store.has_restore_point = true;
         for signal in [SIGINT, SIGTERM] {
             flag::register_conditional_default(signal, self.is_stopped.clone())
                 .and_then(|_| flag::register(signal, self.is_stopped.clone()))
                 .map_err(Failure::failed)?;
         }
         loop {
-            note(&format!("{}: {}", describe(&cut), size(self.written - written)));
-            if let Some(roster) = follower.cut_added(&cut, self.written) {
-                self.set_roster(backup, roster);
+            log(&format!("{}: {}", describe(&cut), format_size(self.written_bytes - written)));
+            if let Some(roster) = follower.on_restore_point(&cut, self.written_bytes) {
+                self.set_users_and_settings(backup, roster);
             }
-            sleep_until(begun + CUT_INTERVAL);
-            (begun, written) = (now(), self.written);
-            match self.add_cut(backup, Duration::MAX) {
+            sleep_until(begun + RESTORE_POINT_INTERVAL);
+            (begun, written) = (now(), self.written_bytes);
+            match self.add_point(backup, Duration::MAX) {
                 Err(_) if self.check_signals().is_err() => return Ok(cut),
                 next => cut = next?,
             }
@@ -185,40 +194,44 @@ impl Run<Uploads> {
     }
 }
 
-impl<S: Sink> Run<S> {
-    fn new(sink: S, links: Links, job: &Job) -> Self {
+impl<S: Sink> BackupRun<S> {
+    fn new(sink: S, links: LinkPool, job: &Options) -> Self {
         Self {
             sink,
             links,
             rate: job.rate,
-            packs: job.roster.settings.is_some(),
-            roster: Roster::default(),
-            follows: job.follower.is_some(),
-            written: 0,
-            progressed: now(),
+            compresses: job.roster.settings.is_some(),
+            roster: UsersAndSettings::default(),
+            is_continuous: job.reporter.is_some(),
+            written_bytes: 0,
+            last_progress_at: now(),
             ticker: Ticker::new(),
             is_stopped: Arc::default(),
         }
     }
 
-    fn set_roster(&mut self, backup: &mut Backup, roster: Roster) {
+    fn set_users_and_settings(&mut self, backup: &mut Backup, roster: UsersAndSettings) {
         if roster.settings.is_some() && roster != self.roster {
-            backup.set_roster(&serde_json::to_vec(&roster).expect("plain data"));
-            (self.packs, self.roster) = (true, roster);
+            backup.set_settings(&serde_json::to_vec(&roster).expect("plain data"));
+            (self.compresses, self.roster) = (true, roster);
         }
     }
 
-    /// Tries until `timeout` has passed without progress.
-    fn add_cut(&mut self, backup: &mut Backup, timeout: Duration) -> Result<Cut, Failure> {
-        (self.progressed, self.ticker) = (now(), Ticker::new());
+    /// Adds a restore point, retrying until `timeout` has passed without progress.
+    fn add_point(
+        &mut self,
+        backup: &mut Backup,
+        timeout: Duration,
+    ) -> Result<RestorePoint, Failure> {
+        (self.last_progress_at, self.ticker) = (now(), Ticker::new());
         loop {
-            let begun = now();
-            let error = match self.check_signals().and_then(|()| backup.add_cut(self)) {
+            let started_at = now();
+            let error = match self.check_signals().and_then(|()| backup.add_point(self)) {
                 Ok(cut) => return Ok(cut),
                 Err(error) => error,
             };
-            let attempt = FailedAttempt { error, begun, progressed: self.progressed };
-            attempt.rest(timeout, &mut self.links, &mut self.ticker)?;
+            let attempt = FailedAttempt { error, started_at, progress_at: self.last_progress_at };
+            attempt.back_off(timeout, &mut self.links, &mut self.ticker)?;
         }
     }
 
@@ -228,13 +241,13 @@ impl<S: Sink> Run<S> {
     }
 }
 
-impl<S: Sink> Host for Run<S> {
+impl<S: Sink> BackupIo for BackupRun<S> {
     fn now(&self) -> WallTime {
-        wall()
+        wall_time()
     }
 
     fn map(&mut self) -> Result<ClusterView, BackupError> {
-        self.links.map().map_err(|cause| {
+        self.links.fetch_map().map_err(|cause| {
             if self.links.is_cluster_replaced() {
                 let text = "another cluster runs at these addresses, as after a rebuild; keep this backup, and choose a new location";
                 return BackupError::Fatal(text.to_owned());
@@ -243,7 +256,7 @@ impl<S: Sink> Host for Run<S> {
         })
     }
 
-    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
+    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
         self.links.exchange(questions)
     }
 
@@ -251,31 +264,33 @@ impl<S: Sink> Host for Run<S> {
         self.rate.exchange_bytes_max()
     }
 
-    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
-        self.links.repeat(questions, limit);
+    fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
+        self.links.keep_resending(questions, limit);
     }
 
     fn refusal_amid_restore(&self) -> Option<BackupError> {
-        let kind = if self.follows { BackupError::Transient } else { BackupError::Fatal };
-        Some(kind(UNFINISHED_RESTORE.to_owned()))
+        let kind = if self.is_continuous { BackupError::Transient } else { BackupError::Fatal };
+        Some(kind(RESTORING_ERROR.to_owned()))
     }
 
     fn store(&mut self, number: u64, bytes: Vec<u8>) -> Result<(), BackupError> {
-        // The part is sealed, so no later attempt at a cut could make up for it.
-        self.written += self.sink.write(number, bytes, self.packs).map_err(BackupError::Fatal)?;
+        // A write error is fatal, because this backup file is already finalized and a retry could not replace it.
+        self.written_bytes +=
+            self.sink.write(number, bytes, self.compresses).map_err(BackupError::Fatal)?;
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), BackupError> {
-        self.written += self.sink.sync().map_err(BackupError::Fatal)?;
+        self.written_bytes += self.sink.sync().map_err(BackupError::Fatal)?;
         Ok(())
     }
 
     fn progress(&mut self, progress: Progress) -> Result<(), BackupError> {
-        sleep_until(self.progressed + self.rate.time_for(progress));
-        self.progressed = now();
-        let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written);
-        self.ticker.tick(|| format!("copying: {done} of {SLOT_COUNT} slots, {}", size(written)));
+        sleep_until(self.last_progress_at + self.rate.min_duration(progress));
+        self.last_progress_at = now();
+        let (done, written) = (usize::from(SLOT_COUNT) - progress.slots_left, self.written_bytes);
+        self.ticker
+            .tick(|| format!("copying: {done} of {SLOT_COUNT} slots, {}", format_size(written)));
         self.check_signals()
     }
 }

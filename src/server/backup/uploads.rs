@@ -10,48 +10,48 @@ use sunstar_backup::pack;
 use super::progress::now;
 use super::store::Store;
 
-/// The most parts in flight. Each takes about 12 MiB.
-const WINDOW_MAX: usize = 16;
+/// The maximum number of concurrent uploads. Each uses about 12 MiB.
+const CONCURRENCY_MAX: usize = 16;
 
-/// A part that takes longer halves the window. Many parts that share a slow link would all time out.
-const SLOW: Duration = Duration::from_secs(4);
+/// An upload slower than this halves the concurrency. Otherwise uploads sharing a slow link would all time out.
+const SLOW_UPLOAD: Duration = Duration::from_secs(4);
 
-/// Where the parts of a backup go. Both methods return the bytes that were stored since the last call of either.
+/// A destination for backup parts. Both methods return the bytes stored since the last call to either.
 pub(super) trait Sink {
-    /// Begins to store the next part, compressed if `packs`.
+    /// Starts storing the next backup file, compressed if `packs` is true.
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String>;
-    /// Waits until all parts are durable.
+    /// Waits until all backup files written so far are durable.
     fn sync(&mut self) -> Result<u64, String>;
 }
 
-/// The order in which parts reach the store.
+/// Whether backup files are uploaded sequentially or concurrently.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
-    /// Each after the one before it, so that an interrupted backup has no gap and can be continued.
-    Strict,
-    /// Several at once, which hides the store's latency.
-    Any,
+pub(super) enum UploadOrder {
+    /// Uploads one part at a time, so that an interrupted backup has no gap and can be continued.
+    Sequential,
+    /// Uploads several parts concurrently, which hides the store's latency.
+    Concurrent,
 }
 
-/// The parts on their way to a store.
+/// The in-flight uploads of backup parts to one store.
 pub(super) struct Uploads {
     pub(super) store: Store,
-    order: Order,
-    /// Oldest first. Each thread returns its part's size in the store, and how long it took.
+    order: UploadOrder,
+    /// The upload threads, oldest first. Each returns its part's stored size and the time taken.
     in_flight: VecDeque<JoinHandle<Result<(u64, Duration), String>>>,
-    /// How many parts may be in flight, from 1 to [`WINDOW_MAX`].
-    window: usize,
-    /// Gets a message once the newest part is stored, and is closed without one if that fails.
-    newest: Option<Receiver<()>>,
+    /// The current limit on concurrent uploads, at least 1.
+    concurrency: usize,
+    /// Receives a message once the latest upload succeeds. Closes without a message if it fails.
+    last_upload_done: Option<Receiver<()>>,
 }
 
 impl Uploads {
-    pub(super) const fn new(store: Store, order: Order) -> Self {
-        Self { store, order, in_flight: VecDeque::new(), window: 1, newest: None }
+    pub(super) const fn new(store: Store, order: UploadOrder) -> Self {
+        Self { store, order, in_flight: VecDeque::new(), concurrency: 1, last_upload_done: None }
     }
 
-    /// Collects the parts that are done, and waits until at most `left` are in flight.
-    fn settle(&mut self, left: usize) -> Result<u64, String> {
+    /// Joins finished uploads and waits until at most `left` are in flight. Returns the bytes stored.
+    fn drain_in_flight(&mut self, left: usize) -> Result<u64, String> {
         let mut stored = 0;
         while self.in_flight.len() > left
             || self.in_flight.front().is_some_and(JoinHandle::is_finished)
@@ -59,11 +59,12 @@ impl Uploads {
             let oldest = self.in_flight.pop_front().expect("one is in flight");
             let (bytes, took) =
                 oldest.join().expect("storing does not panic").inspect_err(|_| {
-                    // No part is to appear after the failure is reported: the backup may be deleted next.
+                    // Wait for all uploads before reporting the failure, because the backup may be deleted next.
                     self.in_flight.drain(..).for_each(|it| drop(it.join()));
                 })?;
-            let window = if took < SLOW { self.window + 1 } else { self.window / 2 };
-            self.window = window.clamp(1, WINDOW_MAX);
+            let window =
+                if took < SLOW_UPLOAD { self.concurrency + 1 } else { self.concurrency / 2 };
+            self.concurrency = window.clamp(1, CONCURRENCY_MAX);
             stored += bytes;
         }
         Ok(stored)
@@ -72,14 +73,15 @@ impl Uploads {
 
 impl Sink for Uploads {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
-        let stored = self.settle(self.window - 1)?;
+        let stored = self.drain_in_flight(self.concurrency - 1)?;
         let ((done, newest), mut store, begun) = (mpsc::channel(), self.store.clone(), now());
-        let previous = self.newest.replace(newest).filter(|_| self.order == Order::Strict);
-        store.pending = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
+        let previous =
+            self.last_upload_done.replace(newest).filter(|_| self.order == UploadOrder::Sequential);
+        store.pending_parts = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
         let upload = move || {
             let file = if packs { pack(&part) } else { part };
             if previous.is_some_and(|it| it.recv().is_err()) {
-                return Err(format!("the part before {} was not stored", store.name(number)));
+                return Err(format!("the part before {} was not stored", store.full_path(number)));
             }
             let bytes = file.len() as u64;
             store.put(number, file).map_err(|error| error.cause)?;
@@ -93,27 +95,29 @@ impl Sink for Uploads {
     }
 
     fn sync(&mut self) -> Result<u64, String> {
-        self.settle(0)
+        self.drain_in_flight(0)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outage::Retries;
+    use crate::outage::RetryPolicy;
 
-    /// Writes 40 parts into a directory. Returns the bytes reported, and how many parts it then has.
-    fn upload(directory: &tempfile::TempDir, order: Order) -> (Result<u64, String>, u64) {
-        let store =
-            Store::open(directory.path().to_str().unwrap(), &Retries::within(Duration::MAX));
+    /// Uploads 40 backup files to a directory. Returns the bytes reported and the number of files found afterwards.
+    fn upload(directory: &tempfile::TempDir, order: UploadOrder) -> (Result<u64, String>, u64) {
+        let store = Store::open(
+            directory.path().to_str().unwrap(),
+            &RetryPolicy::with_timeout(Duration::MAX),
+        );
         let mut uploads = Uploads::new(store.unwrap(), order);
         let early: Result<u64, _> = (0..40).map(|it| uploads.write(it, vec![7; 10], false)).sum();
-        (early.and_then(|it| Ok(it + uploads.sync()?)), uploads.store.list().unwrap().present)
+        (early.and_then(|it| Ok(it + uploads.sync()?)), uploads.store.list().unwrap().found_parts)
     }
 
     #[test]
     fn all_parts_are_stored_and_counted_after_a_sync() {
-        for order in [Order::Strict, Order::Any] {
+        for order in [UploadOrder::Sequential, UploadOrder::Concurrent] {
             assert_eq!(upload(&tempfile::tempdir().unwrap(), order), (Ok(400), 40));
         }
     }
@@ -121,8 +125,8 @@ mod tests {
     #[test]
     fn in_strict_order_no_part_follows_one_that_failed() {
         let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join(sunstar_backup::part_name(20)), "foreign").unwrap();
-        let (result, parts) = upload(&directory, Order::Strict);
+        std::fs::write(directory.path().join(sunstar_backup::file_name(20)), "foreign").unwrap();
+        let (result, parts) = upload(&directory, UploadOrder::Sequential);
         assert!(result.unwrap_err().contains("20.backup does not hold what was written"));
         assert_eq!(parts, 21);
     }

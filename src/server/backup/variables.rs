@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use url::Url;
 
 /// Variables that hold the URL of the store.
-const ENDPOINTS: [&str; 6] = [
+const ENDPOINT_VARIABLES: [&str; 6] = [
     "AWS_ENDPOINT",
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT_URL_S3",
@@ -16,7 +16,7 @@ const ENDPOINTS: [&str; 6] = [
 ];
 
 /// Variables whose values become part of a header or a host name.
-const WORDS: [&str; 5] = [
+const TOKEN_VARIABLES: [&str; 5] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_DEFAULT_REGION",
     "AWS_REGION",
@@ -24,7 +24,7 @@ const WORDS: [&str; 5] = [
     "AZURE_STORAGE_ACCOUNT_NAME",
 ];
 
-/// The variables whose names begin with `prefix`. An error shows no value, which may be a secret.
+/// Returns the validated environment variables that start with `prefix`. Errors omit values, which may be secret.
 pub(super) fn read(prefix: &str) -> Result<Vec<(String, String)>, String> {
     let variables: Vec<_> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -35,13 +35,14 @@ pub(super) fn read(prefix: &str) -> Result<Vec<(String, String)>, String> {
 }
 
 fn check(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {
-    // This variable overrides the other two.
+    // `AWS_ENDPOINT_URL_S3` overrides the two generic endpoint variables.
     if variables.contains_key("AWS_ENDPOINT_URL_S3") {
         variables.retain(|name, _| !["AWS_ENDPOINT", "AWS_ENDPOINT_URL"].contains(name));
     }
     for (name, value) in variables {
-        let is_endpoint = ENDPOINTS.contains(&name);
-        if (is_endpoint || WORDS.contains(&name)) && !value.bytes().all(|it| it.is_ascii_graphic())
+        let is_endpoint = ENDPOINT_VARIABLES.contains(&name);
+        if (is_endpoint || TOKEN_VARIABLES.contains(&name))
+            && !value.bytes().all(|it| it.is_ascii_graphic())
         {
             return Err(format!(
                 "{name} has a space, a line end or another stray character; remove it"
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_make_no_request_are_refused() {
+    fn malformed_values_are_rejected() {
         let is_taken = |name, value| check([(name, value)].into()).is_ok();
         for value in
             ["127.0.0.1:9", "store:9", "", "http://", "http:/a", "http://a:x", "http://a\n"]

@@ -1,18 +1,18 @@
 //! The cluster a node is started into: its initial nodes and their addresses.
 
 use sunstar_base::collections::ColdSort;
-use sunstar_cli::with_host;
+use sunstar_cli::with_default_host;
 
 use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
 use crate::placement::NodeInfo;
 
-/// Reads `n1=PEER/CLIENT,n2=…`; the answer is sorted by node id.
+/// Parses `n1=PEER/CLIENT,n2=…` into nodes sorted by ID.
 ///
 /// # Errors
-/// A text that names the part that could not be read, and what was expected.
+/// A message that names the invalid part and the expected format.
 pub(crate) fn parse_initial_nodes(text: &str) -> Result<Vec<NodeInfo>, String> {
-    let mut nodes = text.split(',').map(node).collect::<Result<Vec<_>, _>>()?;
+    let mut nodes = text.split(',').map(parse_node).collect::<Result<Vec<_>, _>>()?;
     nodes.cold_sort_by_key(|node| node.id);
     if let Some(pair) = nodes.windows(2).find(|pair| pair[0].id == pair[1].id) {
         return Err(format!("{} is named twice: every node has one entry", pair[0].id));
@@ -23,8 +23,8 @@ pub(crate) fn parse_initial_nodes(text: &str) -> Result<Vec<NodeInfo>, String> {
     Ok(nodes)
 }
 
-/// `n1=peer/client,…`, as [`parse_initial_nodes`] reads it.
-pub(crate) fn nodes_text(nodes: &[NodeInfo]) -> String {
+/// Formats nodes as `n1=peer/client,…`, the input format of [`parse_initial_nodes`].
+pub(crate) fn format_nodes(nodes: &[NodeInfo]) -> String {
     let texts: Vec<String> = nodes
         .iter()
         .map(|node| format!("{}={}/{}", node.id, node.peer_address, node.client_address))
@@ -32,39 +32,39 @@ pub(crate) fn nodes_text(nodes: &[NodeInfo]) -> String {
     texts.join(",")
 }
 
-fn node(text: &str) -> Result<NodeInfo, String> {
+fn parse_node(text: &str) -> Result<NodeInfo, String> {
     let wrong = |what: &str| {
         format!("`{text}`: {what}; write each node as n1=host:7401/host:7400 (peer/client address)")
     };
     let (id, addresses) = text.trim().split_once('=').ok_or_else(|| wrong("no `=`"))?;
     let id: NodeId = id.parse().map_err(|error| wrong(&format!("{error}")))?;
-    let (peer_address, client_address) = pair(addresses).map_err(|cause| wrong(&cause))?;
+    let (peer_address, client_address) = parse_pair(addresses).map_err(|cause| wrong(&cause))?;
     Ok(NodeInfo { id, client_address, peer_address })
 }
 
-/// Reads `PEER/CLIENT`.
+/// Parses a `PEER/CLIENT` address pair.
 ///
 /// # Errors
-/// A text that names the part that could not be read, and what was expected.
+/// A message that names the invalid part and the expected format.
 pub(crate) fn parse_addresses(text: &str) -> Result<(String, String), String> {
-    pair(text.trim()).map_err(|cause| {
+    parse_pair(text.trim()).map_err(|cause| {
         format!("`{text}`: {cause}; write host:7401/host:7400 (peer/client address)")
     })
 }
 
-fn pair(text: &str) -> Result<(String, String), String> {
+fn parse_pair(text: &str) -> Result<(String, String), String> {
     let (peer, client) = text.split_once('/').ok_or("no client address after a `/`")?;
     Ok((parse_address(peer)?, parse_address(client)?))
 }
 
-/// Whether `address` says only where a node listens.
+/// Returns whether the host of `address` is `0.0.0.0` or `[::]`.
 pub(crate) fn is_wildcard(address: &str) -> bool {
     matches!(address.rsplit_once(':'), Some(("0.0.0.0" | "[::]", _)))
 }
 
-/// Reads `host:port` as another node could use it, or a port alone.
+/// Parses a `host:port` that other nodes can connect to, or a bare port.
 pub(crate) fn parse_address(text: &str) -> Result<String, String> {
-    let address = with_host(text);
+    let address = with_default_host(text);
     let (host, port) =
         address.rsplit_once(':').ok_or_else(|| format!("`{address}` has no port"))?;
     match port.parse::<u16>() {
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_list_is_refused_by_its_part() {
+    fn invalid_node_list_error_names_the_bad_part() {
         for (text, cause) in [
             ("", "no `=`"),
             ("n1", "no `=`"),

@@ -9,20 +9,20 @@ use sunstar_cli::failure::Failure;
 use super::Config;
 use super::layers::Layers;
 use super::machine::Machine;
-use super::membership::{FirstNodes, Membership};
-use super::sources::{add_environment, add_file, file, flags, gather};
+use super::membership::{InitialCluster, Membership};
+use super::sources::{add_environment, add_file, collect, config_flag, flags};
 
 pub(crate) fn command() -> Command {
     Command::new("config")
         .about("Check a configuration file, or show the effective settings")
-        .arg(file())
+        .arg(config_flag())
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
             Command::new("check")
                 .about("Validate a configuration file; exit with 0 if it is valid")
                 .arg(Arg::new("file").value_name("FILE").help("The file; or use --config"))
-                .arg(file()),
+                .arg(config_flag()),
         )
         .subcommand(
             Command::new("print")
@@ -31,7 +31,7 @@ pub(crate) fn command() -> Command {
         )
 }
 
-/// The file alone: what the environment of this shell says is not the file's fault, and gets warnings at most.
+/// Validates only the configuration file. This shell's environment variables cause at most warnings.
 pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let named = matches.get_one::<String>("file").map(PathBuf::from);
     let path = named.or(file).ok_or_else(|| {
@@ -41,37 +41,37 @@ pub(crate) fn check(file: Option<PathBuf>, matches: &ArgMatches) -> Result<ExitC
     add_file(&mut layers, &path)?;
     add_environment(&mut Layers::new());
     let path = path.display();
-    let config = Config::read(&layers, &Machine::look())?;
+    let config = Config::from_layers(&layers, &Machine::detect())?;
     let (security, _) = config.load_security().map_err(Failure::usage)?;
     if let Some(tls) = security.tls {
         if let Some(warning) = &tls.warning {
             eprintln!("warning: clients that check names will refuse {warning}");
         }
-        for warning in &tls.review().warnings {
+        for warning in &tls.diagnostics().warnings {
             eprintln!("warning: {warning}");
         }
-        for note in &tls.review().notes {
+        for note in &tls.diagnostics().notes {
             eprintln!("note: {note}");
         }
     }
     let node = config.settings.node.node;
     match config.membership {
-        Membership::First(first) => {
-            let FirstNodes { nodes, founders, groups, .. } = *first;
-            // The first nodes of one cluster print the same number.
-            let (nodes, settings) = (nodes.len(), founders.derived(groups).0);
+        Membership::Initial(first) => {
+            let InitialCluster { nodes, identity_hash, groups, .. } = *first;
+            // All initial nodes of one cluster print the same settings hash, so operators can compare them.
+            let (nodes, settings) = (nodes.len(), identity_hash.derived_id(groups).0);
             println!("{path}: valid; node {node} of {nodes}, cluster settings {settings:016x}");
         }
         Membership::Joining(joining) => {
-            println!("{path}: valid; node {node}, joining through {}", joining.through);
+            println!("{path}: valid; node {node}, joining through {}", joining.seed_address);
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 pub(crate) fn print(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let layers = gather(file, matches)?;
-    let config = Config::read(&layers, &Machine::look())?;
+    let layers = collect(file, matches)?;
+    let config = Config::from_layers(&layers, &Machine::detect())?;
     print!("{}", config.to_toml(&layers));
     Ok(ExitCode::SUCCESS)
 }

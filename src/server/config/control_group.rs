@@ -1,4 +1,4 @@
-//! What control groups leave of the machine: memory and CPU time, by either version, all levels counted.
+//! Reads the memory and CPU limits of cgroups v1 and v2, including those of ancestor cgroups.
 //!
 //! ```text
 //!  /proc/self/cgroup      in which group the process is, for each hierarchy
@@ -8,38 +8,38 @@
 //!
 //! Source: cgroups(7), the kernel's `admin-guide/cgroup-v2` and `cgroup-v1`.
 
-/// What the control groups of a process allow.
+/// The resource limits that cgroups impose on a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Allowance {
+pub(crate) struct CgroupLimits {
     /// Bytes of memory, if there is a limit.
     pub(crate) memory: Option<u64>,
-    /// Thousandths of a CPU, on average, if there is a quota.
+    /// The CPU quota in thousandths of a CPU, if there is one.
     pub(crate) millicpus: Option<u64>,
 }
 
-/// A hierarchy of groups, as it is mounted.
+/// A mounted cgroup hierarchy.
 struct Hierarchy<'a> {
-    /// The controllers of version 1; none: version 2, which has all.
+    /// The cgroup v1 controllers. Empty for v2, whose single hierarchy has all controllers.
     controllers: Vec<&'a str>,
-    /// The group that is seen at `point`.
+    /// The path of the cgroup that appears at the mount point.
     root: &'a str,
-    point: &'a str,
+    mount_point: &'a str,
 }
 
-impl Allowance {
-    /// Looks at files through `read`, which gives the text at a path, if there is one.
-    pub(crate) fn look(read: impl Fn(&str) -> Option<String>) -> Self {
+impl CgroupLimits {
+    /// Detects this process's limits. `read` returns the text of the file at a path, if it exists.
+    pub(crate) fn detect(read: impl Fn(&str) -> Option<String>) -> Self {
         let membership = read("/proc/self/cgroup").unwrap_or_default();
         let mounts = read("/proc/self/mountinfo").unwrap_or_default();
         let mut allowance = Self::default();
         for hierarchy in mounts.lines().filter_map(Hierarchy::parse) {
-            let Some(group) = hierarchy.group_of(&membership) else { continue };
+            let Some(group) = hierarchy.cgroup_path(&membership) else { continue };
             for directory in hierarchy.directories(group) {
                 let text = |file: &str| read(&format!("{directory}/{file}"));
                 let level = if hierarchy.controllers.is_empty() {
-                    Self { memory: memory_2(&text), millicpus: cpu_2(&text) }
+                    Self { memory: memory_limit_v2(&text), millicpus: cpu_quota_v2(&text) }
                 } else {
-                    Self { memory: memory_1(&text), millicpus: cpu_1(&text) }
+                    Self { memory: memory_limit_v1(&text), millicpus: cpu_quota_v1(&text) }
                 };
                 allowance.tighten(level);
             }
@@ -55,23 +55,23 @@ impl Allowance {
 }
 
 impl<'a> Hierarchy<'a> {
-    /// A line of mountinfo, if it is of control groups: `36 35 0:31 ROOT POINT OPTIONS … - TYPE SOURCE SUPER`.
+    /// Parses a mountinfo line if it is a cgroup mount: `36 35 0:31 ROOT POINT OPTIONS … - TYPE SOURCE SUPER`.
     fn parse(line: &'a str) -> Option<Self> {
         let (mount, system) = line.split_once(" - ")?;
         let mut mount = mount.split(' ').skip(3);
-        let (root, point) = (mount.next()?, mount.next()?);
+        let (root, mount_point) = (mount.next()?, mount.next()?);
         let mut system = system.split(' ');
         let controllers = match system.next()? {
             "cgroup2" => Vec::new(),
-            // Beside them stand options, and a name for one without controllers.
+            // The last field lists the controllers, mixed with mount options (and a name if there are no controllers).
             "cgroup" => system.nth(1)?.split(',').collect(),
             _ => return None,
         };
-        Some(Self { controllers, root, point })
+        Some(Self { controllers, root, mount_point })
     }
 
-    /// The group of the process here: `0::/a/b`, or `4:cpu,cpuacct:/a/b`.
-    fn group_of<'b>(&self, membership: &'b str) -> Option<&'b str> {
+    /// Finds the process's cgroup in this hierarchy, from lines such as `0::/a/b` or `4:cpu,cpuacct:/a/b`.
+    fn cgroup_path<'b>(&self, membership: &'b str) -> Option<&'b str> {
         membership.lines().find_map(|line| {
             let (_, line) = line.split_once(':')?;
             let (controllers, group) = line.split_once(':')?;
@@ -85,45 +85,45 @@ impl<'a> Hierarchy<'a> {
         })
     }
 
-    /// The directories of `group` and of those above it, as far as they are seen.
+    /// Returns the directories of `group` and of its ancestors, up to the mount point.
     fn directories(&self, group: &str) -> Vec<String> {
-        // A container may see its own group at the mount's top, and be told the path outside of it.
+        // In a container, the process's cgroup may be mounted as the root while the reported path is the host's.
         let below = group.strip_prefix(self.root.trim_end_matches('/')).unwrap_or_default();
         let below = if below.starts_with("/..") { "" } else { below.trim_end_matches('/') };
-        let mut directories = vec![format!("{}{below}", self.point)];
+        let mut directories = vec![format!("{}{below}", self.mount_point)];
         let ends = below.rmatch_indices('/').map(|(end, _)| &below[..end]);
-        directories.extend(ends.map(|above| format!("{}{above}", self.point)));
+        directories.extend(ends.map(|above| format!("{}{above}", self.mount_point)));
         directories
     }
 }
 
-type Text<'a> = &'a dyn Fn(&str) -> Option<String>;
+type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-fn number(text: &str) -> Option<u64> {
+fn parse_number(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// Past `memory.high` the kernel slows the process down until it gives memory back, which it cannot.
-fn memory_2(text: Text<'_>) -> Option<u64> {
-    let limits = ["memory.max", "memory.high"].map(|file| number(&text(file)?));
+/// Reads the v2 memory limit. `memory.high` counts too: above it the process is throttled, and it cannot free memory.
+fn memory_limit_v2(text: ReadFile<'_>) -> Option<u64> {
+    let limits = ["memory.max", "memory.high"].map(|file| parse_number(&text(file)?));
     limits.into_iter().flatten().min()
 }
 
-/// `max 100000` or `150000 100000`: µs of CPU time in a period, and the period.
-fn cpu_2(text: Text<'_>) -> Option<u64> {
+/// Reads the v2 CPU quota from `cpu.max`: quota and period in µs, as in `max 100000` or `150000 100000`.
+fn cpu_quota_v2(text: ReadFile<'_>) -> Option<u64> {
     let text = text("cpu.max")?;
     let (quota, period) = text.trim().split_once(' ')?;
-    millicpus(number(quota)?, number(period)?)
+    millicpus(parse_number(quota)?, parse_number(period)?)
 }
 
-/// Without a limit it is a number that no machine reaches.
-fn memory_1(text: Text<'_>) -> Option<u64> {
-    number(&text("memory.limit_in_bytes")?).filter(|&bytes| bytes < 1 << 62)
+/// Reads the v1 memory limit. A huge value means unlimited.
+fn memory_limit_v1(text: ReadFile<'_>) -> Option<u64> {
+    parse_number(&text("memory.limit_in_bytes")?).filter(|&bytes| bytes < 1 << 62)
 }
 
-/// Without a quota it is -1.
-fn cpu_1(text: Text<'_>) -> Option<u64> {
-    millicpus(number(&text("cpu.cfs_quota_us")?)?, number(&text("cpu.cfs_period_us")?)?)
+/// Reads the v1 CPU quota. The value -1 means unlimited.
+fn cpu_quota_v1(text: ReadFile<'_>) -> Option<u64> {
+    millicpus(parse_number(&text("cpu.cfs_quota_us")?)?, parse_number(&text("cpu.cfs_period_us")?)?)
 }
 
 fn millicpus(quota: u64, period: u64) -> Option<u64> {
@@ -134,19 +134,19 @@ fn millicpus(quota: u64, period: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn look(files: &[(&str, &str)]) -> Allowance {
+    fn limits_from_files(files: &[(&str, &str)]) -> CgroupLimits {
         let find = |path: &str| files.iter().find(|(name, _)| *name == path);
-        Allowance::look(|path| find(path).map(|(_, text)| (*text).to_owned()))
+        CgroupLimits::detect(|path| find(path).map(|(_, text)| (*text).to_owned()))
     }
 
-    const UNIFIED: &str = "22 1 0:5 / /proc rw - proc proc rw\n\
+    const V2_MOUNTINFO: &str = "22 1 0:5 / /proc rw - proc proc rw\n\
                            30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
 
     #[test]
-    fn the_tightest_level_counts() {
-        let allowance = look(&[
+    fn lowest_limit_of_all_ancestors_applies() {
+        let allowance = limits_from_files(&[
             ("/proc/self/cgroup", "0::/kubepods.slice/pod7/sunstar\n"),
-            ("/proc/self/mountinfo", UNIFIED),
+            ("/proc/self/mountinfo", V2_MOUNTINFO),
             ("/sys/fs/cgroup/kubepods.slice/pod7/sunstar/memory.max", "max\n"),
             ("/sys/fs/cgroup/kubepods.slice/pod7/sunstar/cpu.max", "max 100000\n"),
             ("/sys/fs/cgroup/kubepods.slice/pod7/memory.max", "2147483648\n"),
@@ -154,29 +154,29 @@ mod tests {
             ("/sys/fs/cgroup/kubepods.slice/memory.max", "8589934592\n"),
             ("/sys/fs/cgroup/kubepods.slice/cpu.max", "400000 100000\n"),
         ]);
-        assert_eq!(allowance, Allowance { memory: Some(2 << 30), millicpus: Some(1_500) });
+        assert_eq!(allowance, CgroupLimits { memory: Some(2 << 30), millicpus: Some(1_500) });
     }
 
     #[test]
     fn a_container_sees_its_own_group_as_the_root() {
         let files = [
             ("/proc/self/cgroup", "0::/\n"),
-            ("/proc/self/mountinfo", UNIFIED),
+            ("/proc/self/mountinfo", V2_MOUNTINFO),
             ("/sys/fs/cgroup/memory.max", "1073741824\n"),
             ("/sys/fs/cgroup/memory.high", "536870912\n"),
             ("/sys/fs/cgroup/cpu.max", "200000 100000\n"),
         ];
-        let expected = Allowance { memory: Some(512 << 20), millicpus: Some(2_000) };
-        assert_eq!(look(&files), expected);
-        // Joined from outside.
+        let expected = CgroupLimits { memory: Some(512 << 20), millicpus: Some(2_000) };
+        assert_eq!(limits_from_files(&files), expected);
+        // The process entered the container's cgroup namespace from outside.
         let mut files = files;
         files[0].1 = "0::/../../system.slice\n";
-        assert_eq!(look(&files), expected);
+        assert_eq!(limits_from_files(&files), expected);
     }
 
     #[test]
     fn version_1_has_a_hierarchy_for_each_controller() {
-        let allowance = look(&[
+        let allowance = limits_from_files(&[
             (
                 "/proc/self/cgroup",
                 "12:memory:/docker/c0ffee\n5:cpu,cpuacct:/docker/c0ffee\n1:name=systemd:/docker/c0ffee\n0::/\n",
@@ -194,17 +194,17 @@ mod tests {
             ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_quota_us", "-1\n"),
             ("/sys/fs/cgroup/cpu,cpuacct/cpu.cfs_period_us", "100000\n"),
         ]);
-        assert_eq!(allowance, Allowance { memory: Some(256 << 20), millicpus: Some(500) });
+        assert_eq!(allowance, CgroupLimits { memory: Some(256 << 20), millicpus: Some(500) });
     }
 
     #[test]
-    fn without_limits_there_are_none() {
-        assert_eq!(look(&[]), Allowance::default());
-        let allowance = look(&[
+    fn unlimited_cgroups_yield_no_limits() {
+        assert_eq!(limits_from_files(&[]), CgroupLimits::default());
+        let allowance = limits_from_files(&[
             ("/proc/self/cgroup", "4:memory:/\n"),
             ("/proc/self/mountinfo", "40 30 0:34 / /m rw - cgroup cgroup rw,memory\n"),
             ("/m/memory.limit_in_bytes", "9223372036854771712\n"),
         ]);
-        assert_eq!(allowance, Allowance::default());
+        assert_eq!(allowance, CgroupLimits::default());
     }
 }

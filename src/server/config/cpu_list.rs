@@ -5,7 +5,7 @@ use sunstar_base::collections::ColdSort;
 use crate::base::limits::CORES_MAX;
 use crate::base::runs;
 
-/// Reads a list such as `0-3,8` into ascending CPU numbers without duplicates.
+/// Parses a list such as `0-3,8` into ascending CPU numbers without duplicates.
 ///
 /// # Errors
 /// A text that says what was expected.
@@ -13,7 +13,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<usize>, String> {
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last) = (number(first)?, number(last)?);
+        let (first, last) = (parse_cpu(first)?, parse_cpu(last)?);
         if last < first {
             return Err(format!("`{part}` runs backwards"));
         }
@@ -24,15 +24,15 @@ pub(crate) fn parse(text: &str) -> Result<Vec<usize>, String> {
     Ok(cpus)
 }
 
-fn number(text: &str) -> Result<usize, String> {
+fn parse_cpu(text: &str) -> Result<usize, String> {
     match text.trim().parse() {
-        // Bounded before a range is unrolled.
+        // Check the bound before a range is expanded into a list.
         Ok(cpu) if cpu < CPU_NUMBER_MAX => Ok(cpu),
         _ => Err(format!("`{text}` is not a CPU: write numbers and ranges such as 0-3,8")),
     }
 }
 
-/// Writes ascending CPU numbers as such a list.
+/// Formats ascending CPU numbers as a list such as `0-3,8`.
 pub(crate) fn format(cpus: &[usize]) -> String {
     let mut runs: Vec<(usize, usize)> = Vec::new();
     for &cpu in cpus {
@@ -44,7 +44,7 @@ pub(crate) fn format(cpus: &[usize]) -> String {
     runs::format(&runs)
 }
 
-/// CPU numbers end below this; machines with so many number them with gaps.
+/// The exclusive upper bound on CPU numbers. It is generous because large machines number CPUs with gaps.
 const CPU_NUMBER_MAX: usize = 64 * CORES_MAX;
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_read_and_write() {
+    fn cpu_lists_round_trip() {
         for (text, cpus) in
             [("0", vec![0]), ("0-3,8", vec![0, 1, 2, 3, 8]), ("2,4-5", vec![2, 4, 5])]
         {
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn malformed_lists_are_rejected() {
         for bad in ["", "a", "3-1", "1-", "-1", "0-99999999", "1,,2"] {
             assert!(parse(bad).is_err(), "{bad}");
         }

@@ -1,7 +1,7 @@
-//! Who says what: flag over environment over file over default.
+//! Configuration precedence: flags override the environment, which overrides the file, which overrides defaults.
 //!
-//! Every layer gives texts; they are read into values in one place (`Config::read`), so that an error
-//! can name the setting, the text and where it came from, whichever layer that was.
+//! Every layer supplies strings. They are parsed in one place (`Config::from_layers`), so that an error can name the
+//! setting, the string and its origin.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,22 +10,22 @@ use sunstar_cli::failure::Failure;
 use sunstar_cli::nearest::nearest;
 use toml::{Table, Value};
 
-use super::settings::{SETTINGS, Setting, position};
-use super::synonyms::meant_by;
-use super::types::Kind;
+use super::settings::{SETTINGS, Setting, setting_index};
+use super::synonyms::find_setting;
+use super::types::TomlType;
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// Nobody said anything.
+    /// The built-in default.
     Default,
-    /// The data directory remembers what was so at the first start.
+    /// The value was recorded in the given data directory at the node's first start.
     FirstStart(PathBuf),
     /// The configuration file.
     File(PathBuf),
-    /// The environment variable of this name.
+    /// The value came from the named environment variable.
     Environment(String),
-    /// The flag of this name.
+    /// The value came from the named command-line flag.
     Flag(&'static str),
 }
 
@@ -41,63 +41,63 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A text that a layer gave for a setting.
+/// A setting's unparsed value and its origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Given {
-    /// As on the command line.
+pub(crate) struct RawValue {
+    /// The value in command-line syntax.
     pub(crate) text: String,
-    /// The layer that gave it.
+    /// The layer that supplied the value.
     pub(crate) origin: Origin,
 }
 
-/// What the layers say about every setting.
+/// The unparsed value of every setting, merged from flags, environment and file.
 #[derive(Clone, Debug)]
 pub(crate) struct Layers {
-    /// By position in `SETTINGS`; the strongest layer so far. Only `add_*` write here.
-    given: Vec<Option<Given>>,
-    /// By the same position: what the file says, also where a stronger layer overrides it.
-    in_file: Vec<Option<String>>,
+    /// The highest-precedence value so far, indexed like `SETTINGS`. Only the `add_*` methods write it.
+    values: Vec<Option<RawValue>>,
+    /// The configuration file's values, even if overridden, indexed like `SETTINGS`.
+    file_values: Vec<Option<String>>,
 }
 
-/// A configuration that cannot be used.
+/// An invalid or unreadable configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConfigError {
     /// The file cannot be read.
     #[error("configuration file {path}: {cause}: name a readable file with --config")]
     Unreadable {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
-        /// The system's words.
+        /// The operating system's error message.
         cause: String,
     },
     /// The file is not TOML.
     #[error("configuration file {path} is not valid TOML:\n{cause}")]
     Syntax {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
-        /// Line, column and what was expected.
+        /// The TOML parser's message, with line and column.
         cause: String,
     },
-    /// The file has a key that means nothing.
+    /// The configuration file has an unknown key.
     #[error("configuration file {path}: unknown key `{key}`{hint}")]
     UnknownKey {
-        /// The file.
+        /// The path of the configuration file.
         path: PathBuf,
-        /// `section.key`.
+        /// The unknown key, as `section.key`.
         key: String,
-        /// The nearest known key, or where to find them all.
+        /// Suggests the closest known key, or the command that lists all keys.
         hint: String,
     },
-    /// A setting has a value that it cannot have.
+    /// A setting has an invalid value.
     #[error("{setting} = `{text}` ({origin}): {cause}")]
-    Value {
-        /// `section.key`.
+    InvalidValue {
+        /// The setting's name, as `section.key`.
         setting: String,
-        /// What was given.
+        /// The rejected value.
         text: String,
-        /// By whom.
+        /// The flag, variable or file that supplied the value.
         origin: String,
-        /// What is wrong with it, and the remedy.
+        /// Why the value is invalid, and how to fix it.
         cause: String,
     },
 }
@@ -109,23 +109,23 @@ impl From<ConfigError> for Failure {
 }
 
 impl Layers {
-    /// Nobody has said anything.
+    /// Creates layers in which every setting has its default.
     pub(crate) fn new() -> Self {
-        Self { given: vec![None; SETTINGS.len()], in_file: vec![None; SETTINGS.len()] }
+        Self { values: vec![None; SETTINGS.len()], file_values: vec![None; SETTINGS.len()] }
     }
 
-    /// The groups that the data directory at `path` was first started with: the default of their number
-    /// depends on the cores, which may have changed since. Only a default is weaker: added last.
+    /// Adds the group count recorded in the data directory at `path`, because the default depends on the core count,
+    /// which may have changed. It overrides only the default, so call this last.
     pub(crate) fn add_first_start(&mut self, path: &Path, groups: u32) {
-        let found = position("cluster.groups").expect("a setting of the table");
+        let found = setting_index("cluster.groups").expect("a setting of the table");
         let origin = Origin::FirstStart(path.to_owned());
-        self.given[found].get_or_insert(Given { text: groups.to_string(), origin });
+        self.values[found].get_or_insert(RawValue { text: groups.to_string(), origin });
     }
 
-    /// Takes in the text of the configuration file at `path`. The weakest layer: added first.
+    /// Adds the configuration file at `path`, whose content is `text`. Call this first, as it has the lowest precedence.
     ///
     /// # Errors
-    /// If it is not TOML, or has an unknown key, or a value of a kind no setting has.
+    /// If the file is not TOML, or has an unknown key or a value of an unsupported type.
     pub(crate) fn add_file(&mut self, path: &Path, text: &str) -> Result<(), ConfigError> {
         let table: Table = text.parse().map_err(|error: toml::de::Error| ConfigError::Syntax {
             path: path.to_owned(),
@@ -137,58 +137,57 @@ impl Layers {
             };
             for (key, value) in keys {
                 let name = format!("{section}.{key}");
-                let found = position(&name).ok_or_else(|| unknown_key(path, &name))?;
-                let text = text_of(value).ok_or_else(|| ConfigError::Value {
+                let found = setting_index(&name).ok_or_else(|| unknown_key(path, &name))?;
+                let text = to_flag_text(value).ok_or_else(|| ConfigError::InvalidValue {
                     setting: name,
                     text: value.to_string(),
                     origin: Origin::File(path.to_owned()).to_string(),
                     cause: "write a text, a whole number, true or false, or a list of texts"
                         .to_owned(),
                 })?;
-                self.in_file[found] = Some(text.clone());
-                self.given[found] = Some(Given { text, origin: Origin::File(path.to_owned()) });
+                self.file_values[found] = Some(text.clone());
+                self.values[found] = Some(RawValue { text, origin: Origin::File(path.to_owned()) });
             }
         }
         Ok(())
     }
 
-    /// Takes in the environment; returns what to warn about: variables that look like a setting's
-    /// and are none.
+    /// Adds environment variables. Returns warnings about `SUNSTAR_*` variables that match no setting.
     pub(crate) fn add_environment(
         &mut self,
         variables: impl Iterator<Item = (String, String)>,
     ) -> Vec<String> {
         let mut warnings = Vec::new();
         for (name, text) in variables {
-            match SETTINGS.iter().position(|setting| setting.variable() == name) {
+            match SETTINGS.iter().position(|setting| setting.env_variable() == name) {
                 Some(found) => {
-                    self.given[found] = Some(Given { text, origin: Origin::Environment(name) });
+                    self.values[found] = Some(RawValue { text, origin: Origin::Environment(name) });
                 }
-                None => warnings.extend(warning_about(&name, &text)),
+                None => warnings.extend(unknown_variable_warning(&name, &text)),
             }
         }
         warnings
     }
 
-    /// Takes in a flag. The strongest layer: added last.
+    /// Adds a command-line flag. Flags have the highest precedence, so add them after the file and the environment.
     pub(crate) fn add_flag(&mut self, setting: &'static Setting, text: &str) {
-        let found = position(setting.name).expect("a setting of the table");
+        let found = setting_index(setting.name).expect("a setting of the table");
         let origin = Origin::Flag(setting.flag);
-        self.given[found] = Some(Given { text: text.to_owned(), origin });
+        self.values[found] = Some(RawValue { text: text.to_owned(), origin });
     }
 
-    /// What was given for the setting called `name`; else its default, which may be empty.
-    pub(crate) fn get(&self, name: &str) -> Given {
-        let found = position(name).expect("a setting of the table");
+    /// Returns the value supplied for the setting `name`, or else its default, which may be empty.
+    pub(crate) fn get(&self, name: &str) -> RawValue {
+        let found = setting_index(name).expect("a setting of the table");
         let default =
-            || Given { text: SETTINGS[found].default.to_owned(), origin: Origin::Default };
-        self.given[found].clone().unwrap_or_else(default)
+            || RawValue { text: SETTINGS[found].default.to_owned(), origin: Origin::Default };
+        self.values[found].clone().unwrap_or_else(default)
     }
 
-    /// Says that the setting called `name` cannot have the text that it was given.
+    /// Builds an error saying that the value of the setting `name` is invalid.
     pub(super) fn error(&self, name: &str, cause: &str) -> ConfigError {
-        let Given { text, origin } = self.get(name);
-        ConfigError::Value {
+        let RawValue { text, origin } = self.get(name);
+        ConfigError::InvalidValue {
             setting: name.to_owned(),
             text,
             origin: origin.to_string(),
@@ -196,36 +195,36 @@ impl Layers {
         }
     }
 
-    /// Whether anybody asked for a value of the setting called `name`.
+    /// Returns whether a flag, a variable or the file sets the setting `name`.
     pub(super) fn is_set(&self, name: &str) -> bool {
         !matches!(self.get(name).origin, Origin::Default | Origin::FirstStart(_))
     }
 
-    /// The settings that somebody has given another text in `newer`.
+    /// Returns the explicitly set settings whose values differ in `newer`.
     pub(crate) fn changes(&self, newer: &Self) -> impl Iterator<Item = &'static Setting> {
         SETTINGS.iter().filter(move |&&Setting { name, .. }| {
             (self.is_set(name) || newer.is_set(name)) && self.get(name).text != newer.get(name).text
         })
     }
 
-    /// The settings that were edited in the file of `newer` to no effect, each with the layer that overrides it.
+    /// Returns the settings whose file value changed in `newer` but is overridden, each with the overriding source.
     pub(crate) fn overridden(&self, newer: &Self) -> impl Iterator<Item = (&'static str, Origin)> {
-        let files = self.in_file.iter().zip(&newer.in_file);
+        let files = self.file_values.iter().zip(&newer.file_values);
         SETTINGS.iter().zip(files).filter_map(|(setting, (before, now))| {
-            let Given { text, origin } = newer.get(setting.name);
+            let RawValue { text, origin } = newer.get(setting.name);
             (before != now && *now.as_ref()? != text).then_some((setting.name, origin))
         })
     }
 }
 
-/// A value of a file as one would write it on the command line.
-fn text_of(value: &Value) -> Option<String> {
+/// Converts a TOML value to command-line syntax.
+fn to_flag_text(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
         Value::Boolean(truth) => Some(truth.to_string()),
         Value::Array(items) => {
-            let texts: Option<Vec<String>> = items.iter().map(text_of).collect();
+            let texts: Option<Vec<String>> = items.iter().map(to_flag_text).collect();
             texts.map(|texts| texts.join(","))
         }
         Value::Float(_) | Value::Datetime(_) | Value::Table(_) => None,
@@ -233,9 +232,9 @@ fn text_of(value: &Value) -> Option<String> {
 }
 
 fn unknown_key(path: &Path, key: &str) -> ConfigError {
-    // A key without its section, or in another one, is found by its last part.
+    // Match by the last component, to recognize a key whose section is missing or wrong.
     let last = key.rsplit('.').next().unwrap_or(key);
-    let moved = meant_by(last).map(|it| it.name);
+    let moved = find_setting(last).map(|it| it.name);
     let near = || nearest(key, SETTINGS.iter().map(|setting| setting.name));
     let hint = match moved.or_else(near) {
         Some(known) => format!("; did you mean `{known}`?"),
@@ -244,24 +243,23 @@ fn unknown_key(path: &Path, key: &str) -> ConfigError {
     ConfigError::UnknownKey { path: path.to_owned(), key: key.to_owned(), hint }
 }
 
-/// What to say of a variable that begins like ours and is no setting.
-fn warning_about(name: &str, text: &str) -> Option<String> {
+/// Returns a warning for a `SUNSTAR_*` variable that is not a setting, unless it has another known use.
+fn unknown_variable_warning(name: &str, text: &str) -> Option<String> {
     let rest = name.strip_prefix("SUNSTAR_")?;
-    if OTHERS.contains(&rest) || is_link(rest, text) {
+    if NON_SETTING_VARIABLES.contains(&rest) || is_container_service_var(rest, text) {
         return None;
     }
     let is_section = |word: &str| SETTINGS.iter().any(|it| it.section().eq_ignore_ascii_case(word));
-    let keyed = || meant_by(rest.split_once('_').filter(|(section, _)| is_section(section))?.1);
-    let variables: Vec<String> = SETTINGS.iter().map(Setting::variable).collect();
+    let keyed = || find_setting(rest.split_once('_').filter(|(section, _)| is_section(section))?.1);
+    let variables: Vec<String> = SETTINGS.iter().map(Setting::env_variable).collect();
     let near = || nearest(name, variables.iter().map(String::as_str)).map(str::to_owned);
-    let hint = meant_by(rest).or_else(keyed).map(Setting::variable).or_else(near);
+    let hint = find_setting(rest).or_else(keyed).map(Setting::env_variable).or_else(near);
     let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
     Some(format!("environment variable {name} is no setting and is ignored{hint}"))
 }
 
-/// What stands behind `SUNSTAR_` in variables that are for something else: the command line, a build, and
-/// the project's tests and tools.
-const OTHERS: &[&str] = &[
+/// Suffixes of the `SUNSTAR_*` variables that are used by the command line, builds, tests and tools.
+const NON_SETTING_VARIABLES: &[&str] = &[
     "BUG",
     "CACERT",
     "COMMIT",
@@ -279,8 +277,8 @@ const OTHERS: &[&str] = &[
     "USER",
 ];
 
-/// Whether a container platform sets this variable for a service called sunstar, or sunstar and something.
-fn is_link(rest: &str, text: &str) -> bool {
+/// Returns whether a container platform sets this variable for a service whose name starts with `sunstar`.
+fn is_container_service_var(rest: &str, text: &str) -> bool {
     let rest = format!("_{rest}");
     let is_port = rest.ends_with("_PORT") && text.contains("://");
     is_port || ["_SERVICE_HOST", "_SERVICE_PORT"].iter().any(|part| rest.contains(part)) || {
@@ -293,12 +291,12 @@ fn is_link(rest: &str, text: &str) -> bool {
     }
 }
 
-/// Writes a setting's value as it stands in a file.
-pub(crate) fn toml_text(kind: Kind, text: &str) -> String {
+/// Formats a setting's value as TOML.
+pub(crate) fn toml_text(kind: TomlType, text: &str) -> String {
     match kind {
-        Kind::Integer | Kind::Switch => text.to_owned(),
-        Kind::Text => Value::String(text.to_owned()).to_string(),
-        Kind::List => {
+        TomlType::Integer | TomlType::Boolean => text.to_owned(),
+        TomlType::Text => Value::String(text.to_owned()).to_string(),
+        TomlType::List => {
             let items = text.split(',').map(|item| Value::String(item.trim().to_owned()));
             Value::Array(items.collect()).to_string()
         }
@@ -309,13 +307,13 @@ pub(crate) fn toml_text(kind: Kind, text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn file(text: &str) -> Result<Layers, ConfigError> {
+    fn layers_from_file(text: &str) -> Result<Layers, ConfigError> {
         let mut layers = Layers::new();
         layers.add_file(Path::new("x.toml"), text).map(|()| layers)
     }
 
     fn setting(name: &str) -> &'static Setting {
-        &SETTINGS[position(name).expect("known")]
+        &SETTINGS[setting_index(name).expect("known")]
     }
 
     #[test]
@@ -334,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_start_counts_where_nobody_says_otherwise() {
+    fn first_start_value_overrides_only_the_default() {
         let mut layers = Layers::new();
         layers.add_first_start(Path::new("data"), 3);
         let given = layers.get("cluster.groups");
@@ -343,25 +341,26 @@ mod tests {
             ("3", "first start of data")
         );
 
-        let mut layers = file("[cluster]\ngroups = 6").expect("valid");
+        let mut layers = layers_from_file("[cluster]\ngroups = 6").expect("valid");
         layers.add_first_start(Path::new("data"), 3);
         assert_eq!(layers.get("cluster.groups").text, "6", "to be refused by name");
     }
 
     #[test]
-    fn only_what_somebody_wrote_counts_as_a_change() {
-        let old = file("reactor.smp = 2\nreactor.memory = '1GiB'\nnode.id = 'n2'").expect("valid");
-        let mut new =
-            file("reactor.smp = 3\nlogging.level = 'info'\nnode.id = 'n2'").expect("valid");
+    fn only_explicit_values_count_as_changes() {
+        let old = layers_from_file("reactor.smp = 2\nreactor.memory = '1GiB'\nnode.id = 'n2'")
+            .expect("valid");
+        let mut new = layers_from_file("reactor.smp = 3\nlogging.level = 'info'\nnode.id = 'n2'")
+            .expect("valid");
         new.add_first_start(Path::new("data"), 3);
         let changes: Vec<&str> = old.changes(&new).map(|setting| setting.name).collect();
         assert_eq!(changes, ["reactor.smp", "reactor.memory"]);
     }
 
     #[test]
-    fn lists_may_be_written_as_lists() {
-        let layers =
-            file("[cluster]\ninitial_nodes = ['n1=a:1/a:2', 'n2=b:1/b:2']").expect("valid");
+    fn lists_may_be_toml_arrays() {
+        let layers = layers_from_file("[cluster]\ninitial_nodes = ['n1=a:1/a:2', 'n2=b:1/b:2']")
+            .expect("valid");
         assert_eq!(layers.get("cluster.initial_nodes").text, "n1=a:1/a:2,n2=b:1/b:2");
     }
 
@@ -377,21 +376,21 @@ mod tests {
             ("smp = 2", "unknown key `smp`; did you mean `reactor.smp`?"),
             ("[somewhere]\nelse = 2", "`sunstar config print` shows every key"),
         ] {
-            let error = file(text).expect_err(text).to_string();
+            let error = layers_from_file(text).expect_err(text).to_string();
             assert!(error.contains(hint), "{error}");
         }
     }
 
     #[test]
-    fn what_is_not_toml_is_shown_with_its_line() {
-        let error = file("[node]\nid = \n").expect_err("no value").to_string();
+    fn toml_syntax_error_names_its_line() {
+        let error = layers_from_file("[node]\nid = \n").expect_err("no value").to_string();
         assert!(error.contains("x.toml") && error.contains("line 2"), "{error}");
-        let error = file("[node]\nid = 1.5").expect_err("a float").to_string();
+        let error = layers_from_file("[node]\nid = 1.5").expect_err("a float").to_string();
         assert!(error.contains("node.id = `1.5` (file x.toml)"), "{error}");
     }
 
     #[test]
-    fn variables_that_mean_nothing_are_warned_about_with_the_nearest_that_does() {
+    fn unknown_variable_warning_suggests_the_closest_setting() {
         let warnings = |name: &str, text: &str| {
             let variables = [(name.to_owned(), text.to_owned())];
             Layers::new().add_environment(variables.into_iter()).concat()

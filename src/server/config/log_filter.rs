@@ -1,15 +1,15 @@
-//! Which events are logged.
+//! Parses the log level and log filters.
 
 use sunstar_cli::nearest::nearest;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-/// Reads a level, or filters such as `info,sunstar::io=debug`.
+/// Parses a level, or filters such as `info,sunstar::io=debug`.
 ///
 /// # Errors
-/// A text that names what could not be read. A word alone is a level: taken for the name of a module, it
-/// would silence everything.
-pub(crate) fn read_filter(text: &str) -> Result<EnvFilter, String> {
+/// A message that names the invalid part. A bare word must be a level, because treating it as a module name would
+/// silence all logging.
+pub(crate) fn parse_filter(text: &str) -> Result<EnvFilter, String> {
     const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (module, level) = part.rsplit_once('=').unwrap_or(("", part));
@@ -23,7 +23,7 @@ pub(crate) fn read_filter(text: &str) -> Result<EnvFilter, String> {
             ));
         }
     }
-    // Filters name modules as `sunstar` offers them; events carry the name of their own crate.
+    // Filters use the paths that `sunstar` re-exports, but events are tagged with the name of their own crate.
     let text = ["client", "io", "peering", "reactor", "resp"]
         .iter()
         .fold(text.to_owned(), |text, name| {
@@ -37,9 +37,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_finds_a_module_that_is_a_crate() {
+    fn module_paths_map_to_crate_names() {
         for module in ["reactor", "io::ring"] {
-            let filter = read_filter(&format!("sunstar::{module}=debug")).expect("a filter");
+            let filter = parse_filter(&format!("sunstar::{module}=debug")).expect("a filter");
             assert_eq!(filter.to_string(), format!("sunstar_{module}=debug"));
         }
     }
@@ -49,14 +49,14 @@ mod tests {
         for text in
             ["info", "WARN", "off", "info,sunstar::io=debug", "sunstar=trace", "sunstar::io"]
         {
-            assert!(read_filter(text).is_ok(), "{text}");
+            assert!(parse_filter(text).is_ok(), "{text}");
         }
         for (text, cause) in [
             ("verbose", "`verbose` is no level"),
             ("inof", "did you mean `info`?"),
             ("info,sunstar::io=dbug", "did you mean `debug`?"),
         ] {
-            let error = read_filter(text).expect_err(text);
+            let error = parse_filter(text).expect_err(text);
             assert!(error.contains(cause), "{text}: {error}");
         }
     }

@@ -1,33 +1,33 @@
-//! What the machine gives this process: the bounds that defaults are taken from.
+//! Detects the CPUs and memory available to this process, from which defaults are derived.
 
 use std::fs;
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
-use super::control_group::Allowance;
+use super::control_group::CgroupLimits;
 use super::cpu_list;
 
-/// What the machine gives this process.
+/// The CPUs and memory available to this process.
 #[derive(Clone, Debug)]
 pub(crate) struct Machine {
     /// The CPUs the process may run on, ascending.
     pub(crate) cpus: Vec<usize>,
-    /// How many of them it may keep busy, if its control groups allow fewer; at least one.
+    /// The cgroup CPU quota in whole CPUs (at least 1), if it is less than the number of allowed CPUs.
     pub(crate) quota: Option<usize>,
     /// Bytes of memory: the machine's, or what its control groups allow if that is less.
     pub(crate) memory: u64,
 }
 
 impl Machine {
-    /// Looks. What cannot be found out counts as one CPU, or as no bound by control groups.
-    pub(crate) fn look() -> Self {
+    /// Detects the available resources. If detection fails, assumes one CPU or no cgroup limit.
+    pub(crate) fn detect() -> Self {
         let system = rustix::system::sysinfo();
         let physical = system.totalram.saturating_mul(u64::from(system.mem_unit.max(1)));
-        // An LXC container may show its limit only here.
+        // An LXC container may show its memory limit only in `/proc/meminfo`.
         let shown = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total_memory(&text));
         let physical = shown.map_or(physical, |bytes| bytes.min(physical));
-        let allowance = Allowance::look(|path| fs::read_to_string(path).ok());
-        Self::with(allowed_cpus(), physical, allowance)
+        let allowance = CgroupLimits::detect(|path| fs::read_to_string(path).ok());
+        Self::with_limits(allowed_cpus(), physical, allowance)
     }
 
     /// Checks that this process may run on all of `cpus`.
@@ -37,11 +37,11 @@ impl Machine {
         Err(format!("CPU {cpu} is not allowed to this process: it may use {allowed}"))
     }
 
-    /// Keeps this thread, and all that it starts from now on, on `cpus`.
+    /// Restricts this thread, and all threads that it later spawns, to `cpus`.
     ///
     /// # Errors
-    /// If the system refuses. It is not asked if that would change nothing, since some containers forbid the call.
-    pub(crate) fn confine_to(&self, cpus: &[usize]) -> Result<(), String> {
+    /// If `sched_setaffinity` fails. The call is skipped if it would change nothing, since some containers forbid it.
+    pub(crate) fn set_affinity(&self, cpus: &[usize]) -> Result<(), String> {
         if self.cpus.iter().all(|cpu| cpus.contains(cpu)) {
             return Ok(());
         }
@@ -54,8 +54,8 @@ impl Machine {
         })
     }
 
-    fn with(cpus: Vec<usize>, physical: u64, allowance: Allowance) -> Self {
-        // A core that is begun and not paid for would be stopped in the middle of its turns.
+    fn with_limits(cpus: Vec<usize>, physical: u64, allowance: CgroupLimits) -> Self {
+        // Round down, because a core on a fractional CPU quota would be throttled in the middle of its event loop.
         let whole = allowance.millicpus.and_then(|cpus| usize::try_from(cpus / 1_000).ok());
         let quota = whole.map(|whole| whole.max(1)).filter(|&whole| whole < cpus.len());
         Self { quota, memory: allowance.memory.map_or(physical, |it| it.min(physical)), cpus }
@@ -80,8 +80,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_has_something() {
-        let machine = Machine::look();
+    fn detection_finds_cpus_and_memory() {
+        let machine = Machine::detect();
         assert!(!machine.cpus.is_empty() && machine.memory > 1 << 20, "{machine:?}");
     }
 
@@ -92,10 +92,10 @@ mod tests {
     }
 
     #[test]
-    fn control_groups_leave_less_of_it() {
+    fn cgroup_limits_reduce_cpus_and_memory() {
         let machine = |millicpus, memory| {
-            let allowance = Allowance { millicpus: Some(millicpus), memory: Some(memory) };
-            Machine::with((0..8).collect(), 1 << 34, allowance)
+            let allowance = CgroupLimits { millicpus: Some(millicpus), memory: Some(memory) };
+            Machine::with_limits((0..8).collect(), 1 << 34, allowance)
         };
         for (millicpus, quota) in
             [(500, Some(1)), (1_500, Some(1)), (7_999, Some(7)), (8_000, None), (64_000, None)]

@@ -1,96 +1,96 @@
-//! How a node belongs to its cluster: as one of the first, or since it joined.
+//! Determines whether a node is an initial member of its cluster or joins an existing one.
 
 use super::cluster;
 use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
 use crate::base::NodeId;
-use crate::io::{FirstLanes, Founders, InitialState, NodeConfig, identity_of};
+use crate::io::{Founders, InitialLaneCounts, InitialState, NodeConfig, read_identity};
 use crate::placement::{GROUPS_MAX, NodeInfo, REPLICAS, ShardMap};
 
-/// How a node belongs to its cluster.
+/// How a node became a member of its cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Membership {
-    /// It is one of the nodes that the cluster was made of.
-    First(Box<FirstNodes>),
-    /// The cluster was there before it.
-    Joining(Joining),
+    /// The node is one of the cluster's initial nodes.
+    Initial(Box<InitialCluster>),
+    /// The node joins an existing cluster.
+    Joining(JoinConfig),
 }
 
-/// The cluster that some nodes make together, at their first start.
+/// The configuration with which the initial nodes bootstrap a cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct FirstNodes {
-    /// All of them, sorted by id.
+pub(crate) struct InitialCluster {
+    /// The initial nodes, sorted by ID.
     pub(crate) nodes: Vec<NodeInfo>,
-    /// The hash of the cluster's name, these nodes and the lanes of `shard_map`.
-    pub(crate) founders: Founders,
-    /// The lanes with which the cluster may have begun.
-    pub(crate) lanes: FirstLanes,
-    /// Raft groups.
+    /// The hash of the cluster's name, its initial nodes and the lane count of `shard_map`.
+    pub(crate) identity_hash: Founders,
+    /// The lane counts with which the cluster may have been created.
+    pub(crate) lane_counts: InitialLaneCounts,
+    /// The initial number of Raft groups.
     pub(crate) groups: u32,
-    /// Nobody asked for that number: it follows from the CPUs of this machine.
-    pub(crate) groups_follow_cpus: bool,
-    /// Who owns what.
+    /// Whether `groups` was derived from this machine's CPU count instead of being configured.
+    pub(crate) groups_from_cpu_count: bool,
+    /// The initial shard map.
     pub(crate) shard_map: ShardMap,
 }
 
-/// A cluster that a node joins.
+/// The configuration for joining an existing cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct Joining {
-    /// The administration address of one of its nodes.
-    pub(crate) through: String,
-    /// This node, as others are to reach it.
+pub(crate) struct JoinConfig {
+    /// The admin address of a node that is already in the cluster.
+    pub(crate) seed_address: String,
+    /// This node's ID and advertised addresses.
     pub(crate) node: NodeInfo,
-    /// Its zone.
+    /// This node's availability zone, if configured.
     pub(crate) zone: Option<String>,
 }
 
 impl Membership {
-    /// How the node belongs to its cluster. Writes the defaults that follow from that into `settings`.
+    /// Determines the node's membership, and writes the defaults that depend on it into `settings`.
     pub(super) fn resolve(settings: &mut Settings, layers: &Layers) -> Result<Self, ConfigError> {
         let here = NodeInfo {
             id: settings.node.node,
             client_address: settings.node.client_addr.to_string(),
             peer_address: settings.node.peer_addr.to_string(),
         };
-        let Some(through) = settings.join.clone() else {
-            let first = first_nodes(here, settings, layers)?;
+        let Some(seed_address) = settings.join.clone() else {
+            let first = initial_cluster(here, settings, layers)?;
             check_replicas(settings, first.shard_map.nodes.len(), layers)?;
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
-            // Whoever asks for a number of groups wants them used.
+            // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.
             settings.node.auto_placement &=
-                first.groups_follow_cpus || layers.is_set("cluster.auto_placement");
-            settings.node.balances = settings.node.auto_placement || with_zones;
+                first.groups_from_cpu_count || layers.is_set("cluster.auto_placement");
+            settings.node.auto_balance = settings.node.auto_placement || with_zones;
             settings.groups = Some(first.groups);
-            return Ok(Self::First(Box::new(first)));
+            return Ok(Self::Initial(Box::new(first)));
         };
         let node = joining_node(here, settings, layers)?;
         settings.groups = None;
         settings.join_as = Some((node.peer_address.clone(), node.client_address.clone()));
         let zone = Some(settings.node.zone.clone()).filter(|zone| !zone.is_empty());
-        Ok(Self::Joining(Joining { through, node, zone }))
+        Ok(Self::Joining(JoinConfig { seed_address, node, zone }))
     }
 
-    /// Where clients and other nodes reach this node.
-    pub(super) fn addresses_of(&self, node: NodeId) -> Vec<String> {
+    /// Returns the advertised client address and peer address of `node`.
+    pub(super) fn advertised_addresses(&self, node: NodeId) -> Vec<String> {
         let own = match self {
-            Self::First(first) => first.shard_map.node(node),
+            Self::Initial(first) => first.shard_map.node(node),
             Self::Joining(joining) => Some(&joining.node),
         };
         own.map_or_else(Vec::new, |own| vec![own.client_address.clone(), own.peer_address.clone()])
     }
 
-    /// Whether the settings name no other node. Others may have joined since.
-    pub(crate) fn is_alone(&self) -> bool {
-        matches!(self, Self::First(first) if first.nodes.len() == 1)
+    /// Returns whether this is the only initial node. Other nodes may have joined the cluster later.
+    pub(crate) fn is_single_node(&self) -> bool {
+        matches!(self, Self::Initial(first) if first.nodes.len() == 1)
     }
 }
 
-/// `here`: this node, where it listens.
-fn first_nodes(
+/// Builds the configuration of a new cluster. `here` has this node's listen addresses.
+fn initial_cluster(
     here: NodeInfo,
     settings: &Settings,
     layers: &Layers,
-) -> Result<FirstNodes, ConfigError> {
+) -> Result<InitialCluster, ConfigError> {
     if settings.join_as.is_some() {
         let cause = "it says how a node that joins is reached: add --join, or drop it";
         return Err(layers.error("cluster.join_as", cause));
@@ -112,13 +112,13 @@ fn first_nodes(
     }
     let cores =
         u32::try_from(nodes.len() * settings.node.smp).expect("bounded by NODES_MAX × CORES_MAX");
-    // The only node of a cluster that was given no list may change its ports.
+    // Without `--initial-nodes`, the address is left out of the cluster ID, so a single node may change its ports.
     let named: Vec<(NodeId, &str)> = nodes
         .iter()
         .map(|node| (node.id, if is_alone { "" } else { node.peer_address.as_str() }))
         .collect();
-    let lanes = FirstLanes::new(&settings.cluster_name, &named, settings.lanes);
-    let (count, founders) = fit_lanes(&lanes, nodes.len(), settings)
+    let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lanes);
+    let (count, identity_hash) = resolve_lanes(&lane_counts, nodes.len(), settings)
         .map_err(|cause| layers.error("cluster.lanes", &cause))?;
     let groups = settings.groups.unwrap_or(cores);
     let shard_map = ShardMap::initial(nodes.clone(), groups)
@@ -130,20 +130,26 @@ fn first_nodes(
         );
         layers.error("cluster.lanes", &cause)
     })?;
-    let groups_follow_cpus = settings.groups.is_none();
-    Ok(FirstNodes { nodes, founders, lanes, groups, groups_follow_cpus, shard_map })
+    let groups_from_cpu_count = settings.groups.is_none();
+    Ok(InitialCluster {
+        nodes,
+        identity_hash,
+        lane_counts,
+        groups,
+        groups_from_cpu_count,
+        shard_map,
+    })
 }
 
-/// The lanes of each group of the first map, and the founders that go with them: as the data directory says, or else as
-/// was asked for.
-fn fit_lanes(
-    lanes: &FirstLanes,
+/// Returns the initial lanes per group and the matching cluster identity, from the data directory or else from `--lanes`.
+fn resolve_lanes(
+    lanes: &InitialLaneCounts,
     nodes: usize,
     settings: &Settings,
 ) -> Result<(u16, Founders), String> {
-    let NodeConfig { data_dir, policy, version_max, .. } = &settings.node;
-    let found = identity_of(data_dir).and_then(|found| lanes.of(found.cluster));
-    let count = lanes.asked.or(found).unwrap_or(1);
+    let NodeConfig { data_dir, placement_policy, version_max, .. } = &settings.node;
+    let found = read_identity(data_dir).and_then(|found| lanes.lanes_of(found.cluster));
+    let count = lanes.requested.or(found).unwrap_or(1);
     if let Some(found) = found.filter(|&found| found != count) {
         return Err(format!(
             "the cluster in `{}` began with --lanes {found}, which is fixed at the first start: drop this; \
@@ -164,7 +170,9 @@ fn fit_lanes(
             )
         });
     };
-    if found.is_none() && policy.replicas.is_some_and(|replicas| u16::from(replicas) < count) {
+    if found.is_none()
+        && placement_policy.replicas.is_some_and(|replicas| u16::from(replicas) < count)
+    {
         return Err("each lane is led by another replica: lower it, or raise --replicas".to_owned());
     }
     if found.is_none() && count > 1 && !version_max.rules().founds_with_lanes() {
@@ -173,13 +181,13 @@ fn fit_lanes(
     Ok((count, founders))
 }
 
-/// A cluster that has started may have more nodes than it began with.
+/// Rejects more replicas than initial nodes, but only for a new cluster, since an existing one may have grown.
 fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<(), ConfigError> {
     let is_new = || {
         settings.initial_state != InitialState::Existing
-            && identity_of(&settings.node.data_dir).is_none()
+            && read_identity(&settings.node.data_dir).is_none()
     };
-    match settings.node.policy.replicas {
+    match settings.node.placement_policy.replicas {
         Some(replicas) if usize::from(replicas) > nodes && is_new() => {
             let cause = format!(
                 "each replica needs a node of its own, and the cluster begins with {nodes}: list more in --initial-nodes, \
@@ -191,7 +199,7 @@ fn check_replicas(settings: &Settings, nodes: usize, layers: &Layers) -> Result<
     }
 }
 
-/// This node, as others are to reach it. `here`: where it listens.
+/// Returns a joining node's advertised addresses. `here` has its listen addresses.
 fn joining_node(
     here: NodeInfo,
     settings: &Settings,

@@ -1,4 +1,4 @@
-//! A node's settings: from texts to values that fit the machine and each other.
+//! A node's settings: parsed from text, then validated against the machine and each other.
 //!
 //! ```text
 //! flags ─▶ environment ─▶ file ─▶ defaults     sources, layers: texts with their origin
@@ -31,44 +31,46 @@ use sunstar_cli::failure::Failure;
 
 use self::layers::{ConfigError, Layers, toml_text};
 use self::machine::Machine;
-use self::membership::{FirstNodes, Membership};
+use self::membership::{InitialCluster, Membership};
 use self::settings::{SETTINGS, Settings};
 use crate::base::ClusterId;
 use crate::client::Access;
-use crate::io::{Founding, KeptMap, NodeConfig, RespAddress, RespConfig, Security, identity_of};
+use crate::io::{
+    Founding, NodeConfig, RespAddress, RespConfig, Security, StoredMap, read_identity,
+};
 use crate::placement::ShardMap;
 use crate::tls::NodeTls;
 use crate::wal::Superblock;
 
-/// A node's settings, checked.
+/// A node's validated configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
-    /// With the defaults that follow from the machine or from other settings.
+    /// All settings, including defaults derived from the machine or from other settings.
     pub(crate) settings: Settings,
-    /// How it belongs to its cluster.
+    /// Whether the node is an initial member of its cluster or joins an existing one.
     pub(crate) membership: Membership,
 }
 
 /// The cluster that a node belongs to.
-pub(crate) struct Home {
+pub(crate) struct ClusterInfo {
     pub(crate) cluster: ClusterId,
-    /// Groups at its first start; 0 if the node joined later.
+    /// The number of groups at the cluster's first start, or 0 if this node joined later.
     pub(crate) groups: u32,
     pub(crate) shard_map: ShardMap,
 }
 
 impl Config {
-    /// Reads the layers into values; what nobody gave follows from the machine.
+    /// Parses and validates the layers, deriving unset values from the machine.
     ///
     /// # Errors
-    /// The first setting that cannot have its value alone, or else beside the others.
-    pub(crate) fn read(layers: &Layers, machine: &Machine) -> Result<Self, ConfigError> {
+    /// The first setting that is invalid by itself, or else the first that conflicts with others.
+    pub(crate) fn from_layers(layers: &Layers, machine: &Machine) -> Result<Self, ConfigError> {
         let mut settings = Settings::default();
         for setting in SETTINGS {
             let read = setting.value.set(&mut settings, &layers.get(setting.name).text);
             read.map_err(|cause| layers.error(setting.name, &cause))?;
         }
-        resources::fit(&mut settings.node, layers, machine)?;
+        resources::fit_to_machine(&mut settings.node, layers, machine)?;
         let membership = Membership::resolve(&mut settings, layers)?;
         check_raft_times(&settings.node, layers)?;
         ports::check(&settings, &membership, layers)?;
@@ -76,7 +78,7 @@ impl Config {
         Ok(Self { settings, membership })
     }
 
-    /// The whole configuration as a file that means the same, each value with its origin.
+    /// Renders the configuration as an equivalent TOML file, annotating each value with its origin.
     pub(crate) fn to_toml(&self, layers: &Layers) -> String {
         let (mut out, mut section, mut settings) = (String::new(), "", self.settings.clone());
         for setting in SETTINGS {
@@ -86,7 +88,7 @@ impl Config {
                 writeln!(out, "{gap}[{section}]").expect("a String takes all");
             }
             let (key, text) = (setting.key(), setting.value.print(&mut settings));
-            // An empty text that overrides a default is a value: an empty name gives another cluster ID.
+            // An empty string that overrides a default must be printed: an empty cluster name gives a different cluster ID.
             if text.is_empty() && setting.default.is_empty() {
                 writeln!(out, "# {key}: not set").expect("fits");
                 continue;
@@ -97,48 +99,50 @@ impl Config {
         out
     }
 
-    /// Reads and checks certificates and password. Also returns what the node presents when it asks another one
-    /// before it runs.
+    /// Loads and validates the certificates and password. Also returns the credentials with which this node contacts
+    /// other nodes before it starts.
     pub(crate) fn load_security(&self) -> Result<(Security, Access), String> {
         security::load(&self.settings, &self.membership)
     }
 
-    /// Reads and checks the certificates alone.
+    /// Loads and validates the TLS certificates, without reading the password.
     pub(crate) fn load_tls(&self) -> Result<Option<NodeTls>, String> {
         security::load_tls(&self.settings, &self.membership)
     }
 
-    /// What `io` needs to know of the node. The data directory of a node that joined says to which cluster it belongs.
+    /// Builds the `NodeConfig` for the `io` crate. A node that joined reads its cluster ID from its data directory.
     pub(crate) fn node_config(&self) -> Result<NodeConfig, Failure> {
         let data_dir = &self.settings.node.data_dir;
-        self.node_in(match &self.membership {
-            Membership::First(first) => {
-                let FirstNodes { founders, groups, shard_map, .. } = *first.clone();
-                // `io` refuses a directory that does not fit, and finds out the cluster of an empty one.
-                let fits = |found: &Superblock| founders.groups_of(found.cluster).is_some();
-                let (cluster, groups) = match identity_of(data_dir).filter(fits) {
-                    Some(found) => (found.cluster, if found.groups == 0 { 0 } else { groups }),
-                    None => (founders.derived(groups), groups),
+        self.node_config_for(match &self.membership {
+            Membership::Initial(first) => {
+                let InitialCluster { identity_hash, groups, shard_map, .. } = *first.clone();
+                // The `io` crate later rejects another cluster's data directory, and finds the cluster ID for an empty one.
+                let fits = |found: &Superblock| identity_hash.groups_of(found.cluster).is_some();
+                let (cluster, groups) = match read_identity(data_dir).filter(fits) {
+                    Some(found) => {
+                        (found.cluster, if found.initial_groups == 0 { 0 } else { groups })
+                    }
+                    None => (identity_hash.derived_id(groups), groups),
                 };
-                Home { cluster, groups, shard_map }
+                ClusterInfo { cluster, groups, shard_map }
             }
             Membership::Joining(_) => {
-                let kept = KeptMap::read(data_dir).map_err(Failure::failed)?;
-                let KeptMap { cluster, map } = kept.ok_or_else(|| {
+                let kept = StoredMap::read(data_dir).map_err(Failure::failed)?;
+                let StoredMap { cluster, map } = kept.ok_or_else(|| {
                     let directory = data_dir.display();
                     Failure::failed(format!(
                         "`{directory}` holds no shard map: the node never joined"
                     ))
                 })?;
-                Home { cluster, groups: 0, shard_map: map }
+                ClusterInfo { cluster, groups: 0, shard_map: map }
             }
         })
     }
 
-    /// What `io` needs to know of the node, in that cluster.
-    pub(crate) fn node_in(
+    /// Builds the `NodeConfig` for the `io` crate, as a member of the given cluster.
+    pub(crate) fn node_config_for(
         &self,
-        Home { cluster, groups, shard_map }: Home,
+        ClusterInfo { cluster, groups, shard_map }: ClusterInfo,
     ) -> Result<NodeConfig, Failure> {
         let Settings {
             node,
@@ -172,26 +176,26 @@ impl Config {
         let listens = !resp_addr.is_empty() || !resp_plain_addr.is_empty();
         let resp = listens.then(|| RespConfig {
             listeners: listeners.collect(),
-            plain_listeners: plain_listeners.collect(),
+            proxy_listeners: plain_listeners.collect(),
             ..*resp
         });
         let first = match &self.membership {
-            Membership::First(first) => Some(first),
+            Membership::Initial(first) => Some(first),
             Membership::Joining(_) => None,
         };
         let founding = first.map(|first| Founding {
-            founders: first.founders,
-            groups: (!first.groups_follow_cpus).then_some(first.groups),
+            founders: first.identity_hash,
+            groups: (!first.groups_from_cpu_count).then_some(first.groups),
             state: self.settings.initial_state,
         });
-        let first_lanes = first.map(|first| first.lanes.clone()).unwrap_or_default();
+        let initial_lanes = first.map(|first| first.lane_counts.clone()).unwrap_or_default();
         Ok(NodeConfig {
             cluster,
             founding,
-            first_lanes,
+            initial_lanes,
             data_dir,
             shard_map,
-            groups,
+            initial_groups: groups,
             resp,
             ..node.clone()
         })

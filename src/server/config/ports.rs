@@ -1,10 +1,10 @@
-//! Addresses that cannot be so together: two listeners at one port, and a node's two addresses exchanged in the list
-//! of nodes. Either would show only when nodes fail to start, or to meet.
+//! Detects two listeners on one port, and swapped peer and client addresses in `--initial-nodes`. Either mistake would
+//! otherwise surface only when nodes fail to start or to connect.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::layers::{ConfigError, Layers};
-use super::membership::{FirstNodes, Membership};
+use super::membership::{InitialCluster, Membership};
 use super::settings::Settings;
 use crate::io::NodeConfig;
 use crate::placement::NodeInfo;
@@ -24,18 +24,18 @@ pub(super) fn check(
             return Err(layers.error(&format!("resp.advertised_{prefix}addr"), &cause));
         }
     }
-    // A gateway knows its listeners by the addresses that are configured.
+    // Port 0 is not allowed, because the gateway identifies its listeners by their configured addresses.
     if settings.resp_plain_addr.iter().any(|address| address.port() == 0) {
         return Err(layers.error("resp.plain_addr", "give a port other than 0, such as 6379"));
     }
     check_listeners(settings, layers)?;
     match membership {
-        Membership::First(first) => check_list(&settings.node, first, layers),
+        Membership::Initial(first) => check_swapped(&settings.node, first, layers),
         Membership::Joining(_) => Ok(()),
     }
 }
 
-/// Rejects listeners that exclude each other.
+/// Rejects listeners whose addresses conflict.
 fn check_listeners(
     Settings { node, resp_addr, resp_plain_addr, .. }: &Settings,
     layers: &Layers,
@@ -46,7 +46,8 @@ fn check_listeners(
     all.extend(resp_addr.iter().map(|&address| ("resp.addr", address)));
     all.extend(resp_plain_addr.iter().map(|&address| ("resp.plain_addr", address)));
     for (at, &(name, address)) in all.iter().enumerate() {
-        if let Some((other, taken)) = all[..at].iter().find(|(_, other)| excludes(*other, address))
+        if let Some((other, taken)) =
+            all[..at].iter().find(|(_, other)| addresses_conflict(*other, address))
         {
             let cause =
                 format!("this node listens at {taken} already ({other}): give each its own port");
@@ -56,12 +57,16 @@ fn check_listeners(
     Ok(())
 }
 
-/// Rejects a list of nodes in which the client address of one stands where its peer address belongs, as far
-/// as the ports tell that this node listens at.
-fn check_list(node: &NodeConfig, first: &FirstNodes, layers: &Layers) -> Result<(), ConfigError> {
+/// Rejects an `--initial-nodes` entry with swapped client and peer addresses, judging by this node's own ports.
+fn check_swapped(
+    node: &NodeConfig,
+    first: &InitialCluster,
+    layers: &Layers,
+) -> Result<(), ConfigError> {
     let ports = (node.client_addr.port(), node.peer_addr.port());
     let own = first.nodes.iter().filter(|other| other.id == node.node);
-    let Some(exchanged) = own.chain(&first.nodes).find(|node| is_exchanged(node, ports)) else {
+    let Some(exchanged) = own.chain(&first.nodes).find(|node| has_swapped_ports(node, ports))
+    else {
         return Ok(());
     };
     let NodeInfo { id, client_address, peer_address } = exchanged;
@@ -72,19 +77,19 @@ fn check_list(node: &NodeConfig, first: &FirstNodes, layers: &Layers) -> Result<
     Err(layers.error("cluster.initial_nodes", &cause))
 }
 
-/// Whether two listeners cannot be at these addresses at the same time.
-fn excludes(one: SocketAddr, other: SocketAddr) -> bool {
-    // The system gives everybody another one.
+/// Returns whether two listeners cannot bind these addresses at the same time.
+fn addresses_conflict(one: SocketAddr, other: SocketAddr) -> bool {
+    // Port 0 never conflicts, because the kernel assigns each listener a different port.
     let is_same_port = one.port() == other.port() && one.port() != 0;
-    is_same_port && (covers(one.ip(), other.ip()) || covers(other.ip(), one.ip()))
+    is_same_port && (ip_covers(one.ip(), other.ip()) || ip_covers(other.ip(), one.ip()))
 }
 
-/// Whether who listens at `one` is reached at `other` too; at `::` that holds of every address.
-fn covers(one: IpAddr, other: IpAddr) -> bool {
+/// Returns whether a listener bound to `one` also accepts connections to `other`. `::` covers every address.
+fn ip_covers(one: IpAddr, other: IpAddr) -> bool {
     one == other || one.is_unspecified() && (one.is_ipv6() || other.is_ipv4())
 }
 
-fn is_exchanged(node: &NodeInfo, (client, peer): (u16, u16)) -> bool {
+fn has_swapped_ports(node: &NodeInfo, (client, peer): (u16, u16)) -> bool {
     let port = |address: &str| address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     client != peer
         && port(&node.peer_address) == Some(client)
@@ -99,8 +104,8 @@ mod tests {
     fn a_wildcard_takes_the_port_of_all_addresses() {
         let excludes = |one: &str, other: &str| {
             let [one, other] = [one, other].map(|text| text.parse().expect("an address"));
-            assert_eq!(excludes(one, other), excludes(other, one));
-            excludes(one, other)
+            assert_eq!(addresses_conflict(one, other), addresses_conflict(other, one));
+            addresses_conflict(one, other)
         };
         assert!(excludes("127.0.0.1:7400", "127.0.0.1:7400"));
         assert!(excludes("0.0.0.0:7400", "127.0.0.1:7400"));

@@ -1,4 +1,4 @@
-//! Fits the settings for CPUs and memory to the machine: computes their defaults, and rejects what it cannot give.
+//! Computes defaults for the CPU and memory settings, and rejects values that exceed the machine's resources.
 
 use sunstar_cli::byte_size;
 
@@ -7,7 +7,7 @@ use super::machine::Machine;
 use crate::base::limits::CORES_MAX;
 use crate::io::NodeConfig;
 
-pub(super) fn fit(
+pub(super) fn fit_to_machine(
     node: &mut NodeConfig,
     layers: &Layers,
     machine: &Machine,
@@ -17,7 +17,7 @@ pub(super) fn fit(
     }
     machine.check_allowed(&node.cpuset).map_err(|cause| layers.error("reactor.cpuset", &cause))?;
     node.cpu_quota = machine.quota;
-    fit_sharing(node, layers, machine)?;
+    resolve_overprovisioned(node, layers, machine)?;
     let (cpus, smp) = (node.cpuset.len(), node.smp);
     if smp == 0 {
         node.smp = cpus.min(machine.quota.unwrap_or(cpus)).min(CORES_MAX);
@@ -28,10 +28,10 @@ pub(super) fn fit(
         );
         return Err(layers.error("reactor.smp", &cause));
     }
-    if node.memory == 0 {
-        node.memory = machine.memory / 2;
-    } else if node.memory > machine.memory {
-        // Rounded down: what is written so is possible.
+    if node.memory_bytes == 0 {
+        node.memory_bytes = machine.memory / 2;
+    } else if node.memory_bytes > machine.memory {
+        // Round down, so that the size in the message is itself a valid setting.
         let there = byte_size::format(machine.memory >> 20 << 20);
         let cause = format!(
             "this process may have {there} in all: give less, best half of it, since state is not \
@@ -42,9 +42,9 @@ pub(super) fn fit(
     Ok(())
 }
 
-/// Where a quota is all that bounds the process, its CPUs are others' too: pinned there, all containers of a
-/// machine would crowd on the same few, and polling would use the quota up.
-fn fit_sharing(
+/// Enables `overprovisioned` if only a CPU quota limits the process. Its CPUs are then shared: pinning would crowd all
+/// containers onto the same few, and polling would use up the quota.
+fn resolve_overprovisioned(
     node: &mut NodeConfig,
     layers: &Layers,
     machine: &Machine,

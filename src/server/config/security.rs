@@ -1,4 +1,4 @@
-//! The settings under `[tls]` and `[security]`: whether they fit together, and the files that they name.
+//! Validates the `[tls]` and `[security]` settings, and loads the files that they name.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -9,11 +9,11 @@ use super::settings::Settings;
 use crate::acl::Digest;
 use crate::client::Access;
 use crate::io::{Security, TlsMode};
-use crate::tls::{Audience, NodeFiles, NodeTls, host_of};
+use crate::tls::{NodeFiles, NodeTls, Requirements, host_of};
 use sunstar_cli::access::{USER_VARIABLE, access_as, read_password};
 
 pub(super) fn check(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
-    // Whoever sets one of these believes that connections are encrypted.
+    // Reject TLS settings without a certificate, or the operator would wrongly believe that traffic is encrypted.
     let others =
         ["tls.key_file", "tls.peer_cert_file", "tls.ca_file", "tls.client_ca_file", "tls.mode"];
     let given = others.into_iter().find(|name| !layers.get(name).text.is_empty());
@@ -53,12 +53,12 @@ pub(super) fn load_tls(
     let Some(files) = settings.tls_files() else { return Ok(None) };
     let is_named =
         |address: &String| !host_of(address).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-    let own = membership.addresses_of(settings.node.node);
+    let own = membership.advertised_addresses(settings.node.node);
     let for_clients = own.iter().take(1).chain(&settings.resp_advertised).cloned();
-    let audience = Audience {
+    let audience = Requirements {
         client_addresses: for_clients.filter(is_named).collect(),
         node_addresses: own.into_iter().filter(is_named).collect(),
-        is_alone: membership.is_alone(),
+        is_single_node: membership.is_single_node(),
         is_lenient: settings.tls_lenient_peers,
     };
     NodeTls::load(&files, &audience).map(Some).map_err(|error| error.to_string())
@@ -77,7 +77,7 @@ impl Settings {
         Some(NodeFiles {
             certificate,
             key,
-            for_nodes: pair(&self.tls_peer_cert_file, &self.tls_peer_key_file),
+            peer_identity: pair(&self.tls_peer_cert_file, &self.tls_peer_key_file),
             ca: self.tls_ca_file.clone().expect("checked with the configuration"),
             client_ca: self.tls_client_ca_file.clone(),
         })

@@ -1,30 +1,31 @@
-//! The table of settings. A row has all that there is to say about one setting. Its flag, environment variable, file
-//! key, help, parsing, errors and line in `config print` follow from it.
+//! The table of settings. Each row fully defines one setting: its flag, environment variable, file key, help, parsing,
+//! errors and line in `config print`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::types::{
-    ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BACKEND, COMMAND_IDS, COMMAND_SIZE, CPUS, Choice,
-    GROUP_SIZE, IO_BACKEND, Kind, LISTENER, LISTENER_OR_NONE, LISTENERS, LOG_FILTER, MEMORY,
-    Millis, NODE, NODES, Number, Optional, OrZero, PATH, PEER_AND_CLIENT, PORTS, REPLICAS, SECONDS,
-    SEGMENT_SIZE, SIZE, SWITCH, TEXT, Type, VERSION, ZONE, ZONE_OR_ANY,
+    ADDRESS_PAIR, ADDRESSES, ADMIN_ADDRESS, ARGUMENT_SIZE, BOOLEAN, CLUSTER_VERSION, COMMAND_IDS,
+    COMMAND_SIZE, CPUS, Choice, GROUP_BYTES, IO_BACKEND, LISTENER, LISTENER_OR_NONE, LISTENERS,
+    LOG_FILTER, MEMORY_SIZE, Millis, NODE_ID, NODES, Number, Optional, OrDefault, PATH, PORTS,
+    REACTOR_BACKEND, REPLICAS, SECONDS, SEGMENT_SIZE, SIZE, SettingType, TEXT, TomlType, ZONE,
+    ZONE_OR_ANY,
 };
 use crate::base::limits::CORES_MAX;
 use crate::base::{GroupId, SLOT_COUNT};
 use crate::io::TlsMode::{self, Allow, Prefer, Require};
-use crate::io::{CommandId, CrossGroup, InitialState, NodeConfig, RespConfig, Security};
+use crate::io::{CommandId, CrossGroupMode, InitialState, NodeConfig, RespConfig, Security};
 use crate::placement::NodeInfo;
 
-/// The values of all settings. A row writes straight into the struct that its user is given, where there is one.
+/// The values of all settings. Where possible, they are stored directly in the struct that their consumer takes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
-    /// Without its cluster, its Redis listeners and its security.
+    /// The node's configuration, with its cluster, Redis listeners and security not yet filled in.
     pub(crate) node: NodeConfig,
-    /// Without its listeners.
+    /// The Redis gateway's configuration, with its listeners not yet filled in.
     pub(crate) resp: RespConfig,
-    /// Without certificate and password. Their files are read later, so that an expired certificate stops neither
-    /// `config print` nor `recover-quorum`.
+    /// Security settings without the certificate and password. Those files are read later, so that an expired
+    /// certificate blocks neither `config print` nor `recover-quorum`.
     pub(super) security: Security,
     pub(crate) resp_addr: Vec<SocketAddr>,
     pub(crate) resp_plain_addr: Vec<SocketAddr>,
@@ -54,18 +55,18 @@ pub(crate) struct Settings {
 /// One setting of a node.
 #[non_exhaustive]
 pub struct Setting {
-    /// `section.key`: where it stands in the configuration file, and its name in messages.
+    /// The name used in the configuration file and in messages, as `section.key`.
     pub name: &'static str,
-    /// Its flag, without the dashes.
+    /// The command-line flag, without the leading dashes.
     pub flag: &'static str,
-    /// What its value is called in the help.
+    /// The name shown for the value in `--help`.
     pub(super) placeholder: &'static str,
-    pub(super) value: &'static dyn Value,
-    /// What holds when nobody says anything, as one would write it; empty: see the help.
+    pub(super) value: &'static dyn ErasedField,
+    /// The default, as a user would write it. If empty, the help text describes the default.
     pub default: &'static str,
-    /// Whether a reload applies it. A reload names any other setting that has changed.
-    pub(crate) reloads: bool,
-    /// One or two sentences.
+    /// Whether a reload applies a change to this setting. Changes to other settings are only reported.
+    pub(crate) is_reloadable: bool,
+    /// The help text, in one or two sentences.
     pub(super) help: &'static str,
 }
 
@@ -78,25 +79,24 @@ impl Setting {
         self.name.split_once('.').expect("section.key").1
     }
 
-    /// Its environment variable.
-    pub(crate) fn variable(&self) -> String {
+    pub(crate) fn env_variable(&self) -> String {
         format!("SUNSTAR_{}_{}", self.section(), self.key()).to_ascii_uppercase()
     }
 }
 
-/// A [`Field`] of any type.
-pub(super) trait Value: Sync {
-    fn kind(&self) -> Kind;
+/// A type-erased [`Field`].
+pub(super) trait ErasedField: Sync {
+    fn kind(&self) -> TomlType;
     fn set(&self, settings: &mut Settings, text: &str) -> Result<(), String>;
-    /// Empty if it is not set. Changes nothing: a row has only one way to reach its field.
+    /// Formats the value, or returns "" if unset. Takes `&mut` only because each field has a single, mutable accessor.
     fn print(&self, settings: &mut Settings) -> String;
 }
 
-/// A setting's type, and the field that takes its value.
+/// A setting's parser, and an accessor for the field that stores its value.
 struct Field<P, T>(P, fn(&mut Settings) -> &mut T);
 
-impl<P: Type<T> + Sync, T> Value for Field<P, T> {
-    fn kind(&self) -> Kind {
+impl<P: SettingType<T> + Sync, T> ErasedField for Field<P, T> {
+    fn kind(&self) -> TomlType {
         self.0.kind()
     }
 
@@ -109,8 +109,8 @@ impl<P: Type<T> + Sync, T> Value for Field<P, T> {
     }
 }
 
-/// Where in [`SETTINGS`] the setting called `name` stands.
-pub(super) fn position(name: &str) -> Option<usize> {
+/// Returns the index in [`SETTINGS`] of the setting `name`.
+pub(super) fn setting_index(name: &str) -> Option<usize> {
     SETTINGS.iter().position(|setting| setting.name == name)
 }
 
@@ -120,18 +120,18 @@ pub static SETTINGS: &[Setting] = &[
         name: "node.id",
         flag: "node-id",
         placeholder: "ID",
-        value: &Field(NODE, |it| &mut it.node.node),
+        value: &Field(NODE_ID, |it| &mut it.node.node),
         default: "n1",
-        reloads: false,
+        is_reloadable: false,
         help: "This node's permanent identifier: n1, n2, …",
     },
     Setting {
         name: "node.zone",
         flag: "zone",
         placeholder: "NAME",
-        value: &Field(OrZero(ZONE), |it| &mut it.node.zone),
+        value: &Field(OrDefault(ZONE), |it| &mut it.node.zone),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "The rack or availability zone that may fail together with this node. The replicas of \
                each group are spread over zones once all nodes have one",
     },
@@ -141,7 +141,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "DIR",
         value: &Field(PATH, |it| &mut it.node.data_dir),
         default: "sunstar-data",
-        reloads: false,
+        is_reloadable: false,
         help: "Directory for the log and snapshots, created on first start. It must lie on a disk, \
                best with ext4 or xfs",
     },
@@ -151,7 +151,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT",
         value: &Field(LISTENER, |it| &mut it.node.client_addr),
         default: "127.0.0.1:7400",
-        reloads: false,
+        is_reloadable: false,
         help: "Listen address for native clients",
     },
     Setting {
@@ -160,7 +160,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT",
         value: &Field(LISTENER, |it| &mut it.node.peer_addr),
         default: "127.0.0.1:7401",
-        reloads: false,
+        is_reloadable: false,
         help: "Listen address for the other nodes",
     },
     Setting {
@@ -169,7 +169,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT",
         value: &Field(LISTENER_OR_NONE, |it| &mut it.node.admin_addr),
         default: "127.0.0.1:7402",
-        reloads: false,
+        is_reloadable: false,
         help: "Listen address for `sunstar ctl` and HTTP (/livez, /readyz, /health, /status); \
                `none` disables it",
     },
@@ -179,7 +179,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT,…",
         value: &Field(LISTENERS, |it| &mut it.resp_plain_addr),
         default: "none",
-        reloads: false,
+        is_reloadable: false,
         help: "Listen addresses for Redis clients that expect a single server, such as \
                127.0.0.1:6379. The node serves every key there, and never answers MOVED",
     },
@@ -187,9 +187,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.advertised_plain_addr",
         flag: "advertise-resp-plain-addr",
         placeholder: "HOST:PORT,…",
-        value: &Field(OrZero(ADDRESSES), |it| &mut it.resp_plain_advertised),
+        value: &Field(OrDefault(ADDRESSES), |it| &mut it.resp_plain_advertised),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Addresses that clients of Sentinel are given for this node, one per \
                --resp-plain-addr. Default: as for --advertise-resp-addr",
     },
@@ -199,7 +199,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "IP:PORT,…",
         value: &Field(LISTENERS, |it| &mut it.resp_addr),
         default: "none",
-        reloads: false,
+        is_reloadable: false,
         help: "Listen addresses for Redis clients in cluster mode; `none` disables them. \
                Clients of a node's second address are redirected to the other nodes' second \
                addresses, and so on",
@@ -208,9 +208,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.advertised_addr",
         flag: "advertise-resp-addr",
         placeholder: "HOST:PORT,…",
-        value: &Field(OrZero(ADDRESSES), |it| &mut it.resp_advertised),
+        value: &Field(OrDefault(ADDRESSES), |it| &mut it.resp_advertised),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Addresses that Redis clients are given for this node, one per --resp-addr. \
                Default: the listen address, with a wildcard IP replaced by the host of the node's \
                client address",
@@ -219,9 +219,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.forward",
         flag: "resp-forward",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.resp.forward),
+        value: &Field(BOOLEAN, |it| &mut it.resp.forwards_commands),
         default: "false",
-        reloads: false,
+        is_reloadable: false,
         help: "Make --resp-addr behave like --resp-plain-addr: forward commands to the slot's \
                leader instead of answering MOVED",
     },
@@ -231,14 +231,14 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "POLICY",
         value: &Field(
             Choice(&[
-                ("atomic", CrossGroup::Atomic),
-                ("split", CrossGroup::Split),
-                ("refuse", CrossGroup::Refuse),
+                ("atomic", CrossGroupMode::Atomic),
+                ("split", CrossGroupMode::Split),
+                ("refuse", CrossGroupMode::Refuse),
             ]),
             |it| &mut it.resp.cross_group,
         ),
         default: "atomic",
-        reloads: false,
+        is_reloadable: false,
         help: "For forwarded transactions and commands on keys of several groups: atomic runs them \
                as Redis does (from cluster version 4 on), split slot by slot, refuse answers CROSSSLOT. Within one group they are atomic",
     },
@@ -246,9 +246,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.unordered_pipelines",
         flag: "resp-unordered-pipelines",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.resp.unordered_pipelines),
+        value: &Field(BOOLEAN, |it| &mut it.resp.unordered_pipelines),
         default: "false",
-        reloads: false,
+        is_reloadable: false,
         help: "Keep the order of pipelined Redis commands only within a slot, as Redis Cluster does. \
                That saves pipelines over several groups a round",
     },
@@ -256,18 +256,18 @@ pub static SETTINGS: &[Setting] = &[
         name: "resp.proto_max_bulk_len",
         flag: "proto-max-bulk-len",
         placeholder: "SIZE",
-        value: &Field(ARGUMENT_SIZE, |it| &mut it.resp.argument_max),
+        value: &Field(ARGUMENT_SIZE, |it| &mut it.resp.argument_bytes_max),
         default: "512MiB",
-        reloads: false,
+        is_reloadable: false,
         help: "Longest argument of a Redis command, from 1MiB to 512MiB",
     },
     Setting {
         name: "resp.client_query_buffer_limit",
         flag: "client-query-buffer-limit",
         placeholder: "SIZE",
-        value: &Field(COMMAND_SIZE, |it| &mut it.resp.command_max),
+        value: &Field(COMMAND_SIZE, |it| &mut it.resp.command_bytes_max),
         default: "1GiB",
-        reloads: false,
+        is_reloadable: false,
         help: "Longest Redis command or transaction, and most of a pipeline that is kept for a \
                client that does not read yet, from 1MiB to 1GiB",
     },
@@ -275,9 +275,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.initial_nodes",
         flag: "initial-nodes",
         placeholder: "n1=PEER/CLIENT,…",
-        value: &Field(OrZero(NODES), |it| &mut it.initial_nodes),
+        value: &Field(OrDefault(NODES), |it| &mut it.initial_nodes),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "The nodes of a new cluster, the same list on every node: \
                n1=host:7401/host:7400,n2=… (peer address, then client address, as others reach \
                them). Default: a single-node cluster",
@@ -295,7 +295,7 @@ pub static SETTINGS: &[Setting] = &[
             |it| &mut it.initial_state,
         ),
         default: "auto",
-        reloads: false,
+        is_reloadable: false,
         help: "What a node with an empty data directory assumes. auto: it listens for former peers, and then \
                founds a cluster. new: it does not listen. existing: it never founds one; set this once the \
                cluster runs",
@@ -306,7 +306,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "HOST:PORT",
         value: &Field(Optional(ADMIN_ADDRESS), |it| &mut it.join),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Join a running cluster through the admin address of one of its nodes. The flag may \
                stay set on restarts",
     },
@@ -314,9 +314,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.join_as",
         flag: "join-as",
         placeholder: "PEER/CLIENT",
-        value: &Field(Optional(PEER_AND_CLIENT), |it| &mut it.join_as),
+        value: &Field(Optional(ADDRESS_PAIR), |it| &mut it.join_as),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Peer and client address that a joining node advertises, as host:7401/host:7400. \
                Default: its listen addresses",
     },
@@ -326,7 +326,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "NAME",
         value: &Field(TEXT, |it| &mut it.cluster_name),
         default: "sunstar",
-        reloads: false,
+        is_reloadable: false,
         help: "Part of the cluster's identity: nodes with different cluster names refuse each \
                other. Ignored with --join",
     },
@@ -336,7 +336,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "COUNT",
         value: &Field(Optional(Number(1, SLOT_COUNT as u64)), |it| &mut it.groups),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Number of Raft groups that a new cluster divides the slots among; the same on \
                every node, and fixed on first start. Default: that of the running nodes, or \
                initial nodes × smp",
@@ -347,7 +347,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "COUNT",
         value: &Field(Optional(Number(1, GroupId::LANES_MAX as u64)), |it| &mut it.lanes),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Leaders of each group of a new cluster, from 1 to 3, each on another node; clients can \
                write to any of them. Fixed on first start. Default: that of the running nodes, or 1",
     },
@@ -355,9 +355,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.auto_placement",
         flag: "auto-placement",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.node.auto_placement),
+        value: &Field(BOOLEAN, |it| &mut it.node.auto_placement),
         default: "true",
-        reloads: false,
+        is_reloadable: false,
         help: "Keep the keys of a new cluster that forwards Redis commands in as few groups as \
                possible, and spread them when that pays. With --groups the default is false",
     },
@@ -365,9 +365,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.replicas",
         flag: "replicas",
         placeholder: "COUNT",
-        value: &Field(Optional(REPLICAS), |it| &mut it.node.policy.replicas),
+        value: &Field(Optional(REPLICAS), |it| &mut it.node.placement_policy.replicas),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Replicas of each group: 1, 3, 5 or 7. It takes effect once all nodes have it. Default: \
                what `sunstar ctl policy` has set, at first 3",
     },
@@ -375,9 +375,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.replace_after",
         flag: "replace-after",
         placeholder: "DURATION",
-        value: &Field(Optional(SECONDS), |it| &mut it.node.policy.replace_after_s),
+        value: &Field(Optional(SECONDS), |it| &mut it.node.placement_policy.replace_after_s),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Rebuild the replicas of a node that is down for so long, or never. It takes effect once \
                all nodes have it. Default: what `sunstar ctl policy` has set, at first 5m in a new cluster",
     },
@@ -385,9 +385,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.max_group_size",
         flag: "max-group-size",
         placeholder: "SIZE",
-        value: &Field(Optional(GROUP_SIZE), |it| &mut it.node.group_bytes_max),
+        value: &Field(Optional(GROUP_BYTES), |it| &mut it.node.group_bytes_max),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Split a group that holds more than this, so that more cores share snapshots, repairs and \
                restarts. The lowest of all nodes counts. Default: 8GiB once the keys are in several groups",
     },
@@ -395,18 +395,18 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.leader_zone",
         flag: "leader-zone",
         placeholder: "NAME",
-        value: &Field(Optional(ZONE_OR_ANY), |it| &mut it.node.policy.leader_zone),
+        value: &Field(Optional(ZONE_OR_ANY), |it| &mut it.node.placement_policy.leader_zone),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "The zone that is to have the leaders, or any. It takes effect once all nodes have it",
     },
     Setting {
         name: "cluster.version_max",
         flag: "cluster-version-max",
         placeholder: "VERSION",
-        value: &Field(VERSION, |it| &mut it.node.version_max),
+        value: &Field(CLUSTER_VERSION, |it| &mut it.node.version_max),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Do not raise the cluster version above this, even if all nodes support a later \
                one. While any node holds the version back, you can return to the previous \
                release. Default: the latest version that this program supports",
@@ -415,9 +415,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "cluster.skip_commands",
         flag: "skip-commands",
         placeholder: "ID,…",
-        value: &Field(OrZero(COMMAND_IDS), |it| &mut it.skip_commands),
+        value: &Field(OrDefault(COMMAND_IDS), |it| &mut it.skip_commands),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Refuse these logged commands instead of executing them; the same on every node. \
                Only for a command in which every replica aborts, and whose ID they log: read \
                docs/recovery.md first",
@@ -426,9 +426,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.smp",
         flag: "smp",
         placeholder: "CORES",
-        value: &Field(OrZero(Number(1, CORES_MAX as u64)), |it| &mut it.node.smp),
+        value: &Field(OrDefault(Number(1, CORES_MAX as u64)), |it| &mut it.node.smp),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Number of cores, each a thread with its own groups, log and keys. Restarting with \
                another number redistributes the groups. Default: all CPUs of the cpuset, limited \
                by the cgroup's CPU quota",
@@ -437,9 +437,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.cpuset",
         flag: "cpuset",
         placeholder: "CPUS",
-        value: &Field(OrZero(CPUS), |it| &mut it.node.cpuset),
+        value: &Field(OrDefault(CPUS), |it| &mut it.node.cpuset),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "CPUs to use, such as 0-3,8: one for each core, or with --overprovisioned all of them \
                for all threads. Default: all that this process may run on",
     },
@@ -447,9 +447,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.memory",
         flag: "memory",
         placeholder: "SIZE",
-        value: &Field(OrZero(MEMORY), |it| &mut it.node.memory),
+        value: &Field(OrDefault(MEMORY_SIZE), |it| &mut it.node.memory_bytes),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Memory limit for keys, values and sessions, such as 2GiB; above it writes are \
                refused. Default: half of the memory available to this process",
     },
@@ -457,9 +457,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "reactor.overprovisioned",
         flag: "overprovisioned",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.node.overprovisioned),
+        value: &Field(BOOLEAN, |it| &mut it.node.overprovisioned),
         default: "false",
-        reloads: false,
+        is_reloadable: false,
         help: "Share the CPUs with other processes: no pinning, no busy polling. Turned on \
                automatically if the cgroup's CPU quota is below the allowed CPUs and neither \
                --cpuset nor --idle-poll-time-us is set",
@@ -470,7 +470,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "US",
         value: &Field(Number(0, 1_000_000), |it| &mut it.node.idle_poll_time_us),
         default: "200",
-        reloads: false,
+        is_reloadable: false,
         help: "How long a core polls for more work before it sleeps; 0 with --overprovisioned",
     },
     Setting {
@@ -479,16 +479,16 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "NAME",
         value: &Field(IO_BACKEND, |it| &mut it.node.io_backend),
         default: "auto",
-        reloads: false,
+        is_reloadable: false,
         help: "io_uring or epoll to demand either; auto uses epoll only where io_uring is refused",
     },
     Setting {
         name: "reactor.backend",
         flag: "reactor-backend",
         placeholder: "NAME",
-        value: &Field(BACKEND, |it| &mut it.node.reactor_backend),
+        value: &Field(REACTOR_BACKEND, |it| &mut it.node.reactor_backend),
         default: "io_uring",
-        reloads: false,
+        is_reloadable: false,
         help: "io_uring, or io_uring-basic to use only the features of Linux 5.11",
     },
     Setting {
@@ -497,7 +497,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "MS",
         value: &Field(Number(10, 1_000), |it| &mut it.node.task_quota_ms),
         default: "10",
-        reloads: false,
+        is_reloadable: false,
         help: "Has no effect; accepted for compatibility",
     },
     Setting {
@@ -506,7 +506,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "MS",
         value: &Field(Number(20, 60_000), |it| &mut it.node.blocked_reactor_notify_ms),
         default: "200",
-        reloads: false,
+        is_reloadable: false,
         help: "Log when a core's event loop is blocked for longer than this",
     },
     Setting {
@@ -515,7 +515,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "MS",
         value: &Field(Millis(50, 600_000), |it| &mut it.node.election_timeout),
         default: "1000",
-        reloads: false,
+        is_reloadable: false,
         help: "A replica without a leader starts an election after a random time between this and \
                twice this",
     },
@@ -525,7 +525,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "MS",
         value: &Field(Millis(5, 60_000), |it| &mut it.node.heartbeat_interval),
         default: "100",
-        reloads: false,
+        is_reloadable: false,
         help: "Interval between a leader's heartbeats; at most a third of the election timeout",
     },
     Setting {
@@ -534,7 +534,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "PERCENT",
         value: &Field(Number(0, 50), |it| &mut it.node.lease_drift_percent),
         default: "0",
-        reloads: false,
+        is_reloadable: false,
         help: "Serve reads under the leader's lease without contacting a majority, assuming that \
                the nodes' clock rates differ by at most this percentage; 0 disables leases. \
                Leases are suspended when a larger drift is detected, but a stale read is possible \
@@ -546,7 +546,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "SIZE",
         value: &Field(SEGMENT_SIZE, |it| &mut it.node.segment_bytes),
         default: "64MiB",
-        reloads: false,
+        is_reloadable: false,
         help: "Size of each log segment file; a multiple of \
                4KiB, at least 32MiB. Restarting with another size rewrites the logs",
     },
@@ -554,9 +554,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "storage.zero_log_segments",
         flag: "zero-log-segments",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.node.zeroes_segments),
+        value: &Field(BOOLEAN, |it| &mut it.node.zeroes_segments),
         default: "true",
-        reloads: false,
+        is_reloadable: false,
         help: "Fill new log segments with zeros, which makes their first writes faster. That gains \
                nothing on a file system that never overwrites, such as ZFS",
     },
@@ -566,7 +566,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "SIZE",
         value: &Field(Optional(SIZE), |it| &mut it.node.backup_rate),
         default: "",
-        reloads: false,
+        is_reloadable: false,
         help: "Bytes per second at which this node copies the cluster for a scheduled backup, or 0 \
                for no limit. Default: 32MiB from each node that sends keys",
     },
@@ -576,7 +576,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.password_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "File with the default user's first password; or set SUNSTAR_PASSWORD. It is stored \
                for the whole cluster unless the users were changed before. --join presents it too",
     },
@@ -584,9 +584,9 @@ pub static SETTINGS: &[Setting] = &[
         name: "security.protected_mode",
         flag: "protected-mode",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.security.policy.protected_mode),
+        value: &Field(BOOLEAN, |it| &mut it.security.policy.protected_mode),
         default: "false",
-        reloads: true,
+        is_reloadable: true,
         help: "Until the default user has a password, serve clients and administrators only on \
                the loopback interface",
     },
@@ -598,7 +598,7 @@ pub static SETTINGS: &[Setting] = &[
             &mut it.security.policy.wrong_passwords_per_second
         }),
         default: "10",
-        reloads: true,
+        is_reloadable: true,
         help: "Wrong passwords that each core checks per second for one address and user",
     },
     Setting {
@@ -607,7 +607,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "COUNT",
         value: &Field(Number(1, 65_536), |it| &mut it.security.handshakes_max),
         default: "4096",
-        reloads: true,
+        is_reloadable: true,
         help: "Unfinished handshakes per core; beyond that the oldest is closed",
     },
     Setting {
@@ -616,7 +616,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.tls_cert_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "This node's certificate and any intermediate ones, as PEM; turns TLS on for all \
                ports",
     },
@@ -626,7 +626,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.tls_key_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "Its private key, unless that is in the same file",
     },
     Setting {
@@ -635,7 +635,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.tls_peer_cert_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "The certificate that other nodes are shown, if it is not the one for clients",
     },
     Setting {
@@ -644,16 +644,16 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.tls_peer_key_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "Its private key, unless that is in the same file",
     },
     Setting {
         name: "tls.lenient_peers",
         flag: "tls-lenient-peers",
         placeholder: "BOOL",
-        value: &Field(SWITCH, |it| &mut it.tls_lenient_peers),
+        value: &Field(BOOLEAN, |it| &mut it.tls_lenient_peers),
         default: "false",
-        reloads: true,
+        is_reloadable: true,
         help: "Accept nodes whose certificate is for servers only or has no subjectAltName, even \
                if this node's is not of such a form",
     },
@@ -663,7 +663,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.tls_ca_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "The authorities that sign the nodes' certificates",
     },
     Setting {
@@ -672,7 +672,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FILE",
         value: &Field(Optional(PATH), |it| &mut it.tls_client_ca_file),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "Require clients and administrators to show a certificate, signed by these \
                authorities or the nodes'",
     },
@@ -685,7 +685,7 @@ pub static SETTINGS: &[Setting] = &[
             |it| &mut it.tls_mode,
         ),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "require (the default with a certificate): TLS only; prefer: also accept plain \
                connections; allow: also connect to other nodes without TLS",
     },
@@ -695,7 +695,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "PORT,…",
         value: &Field(PORTS, |it| &mut it.security.plain_ports),
         default: "",
-        reloads: true,
+        is_reloadable: true,
         help: "Ports that accept plain connections in any mode: client, resp, admin",
     },
     Setting {
@@ -704,7 +704,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "LEVEL",
         value: &Field(LOG_FILTER, |it| &mut it.log_level),
         default: "info",
-        reloads: true,
+        is_reloadable: true,
         help: "error, warn, info, debug or trace; or filters such as info,sunstar::io=debug",
     },
     Setting {
@@ -713,7 +713,7 @@ pub static SETTINGS: &[Setting] = &[
         placeholder: "FORMAT",
         value: &Field(Choice(&[("text", false), ("json", true)]), |it| &mut it.logs_json),
         default: "text",
-        reloads: false,
+        is_reloadable: false,
         help: "Format of the log on standard error: text or json",
     },
 ];

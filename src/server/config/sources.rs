@@ -1,4 +1,4 @@
-//! Where the layers come from: the command line, the environment, the file and the data directory.
+//! Collects settings from the command line, the environment, the file and the data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -6,11 +6,11 @@ use clap::{Arg, ArgMatches};
 
 use super::layers::{ConfigError, Layers};
 use super::settings::{SETTINGS, Setting};
-use super::types::Kind;
-use crate::io::identity_of;
+use super::types::TomlType;
+use crate::io::read_identity;
 
-/// All layers of a command that takes settings.
-pub(crate) fn gather(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers, ConfigError> {
+/// Collects the configuration layers from all sources.
+pub(crate) fn collect(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers, ConfigError> {
     let mut layers = Layers::new();
     if let Some(path) = file {
         add_file(&mut layers, path)?;
@@ -18,10 +18,10 @@ pub(crate) fn gather(file: Option<&Path>, matches: &ArgMatches) -> Result<Layers
     add_environment(&mut layers);
     add_flags(matches, &mut layers);
     let data_dir = PathBuf::from(layers.get("node.data_dir").text);
-    if let Some(found) = identity_of(&data_dir)
-        && found.groups > 0
+    if let Some(found) = read_identity(&data_dir)
+        && found.initial_groups > 0
     {
-        layers.add_first_start(&data_dir, found.groups);
+        layers.add_first_start(&data_dir, found.initial_groups);
     }
     Ok(layers)
 }
@@ -40,30 +40,33 @@ pub(crate) fn add_file(layers: &mut Layers, path: &Path) -> Result<(), ConfigErr
     layers.add_file(path, &text)
 }
 
-/// A flag for each setting, and the file that may hold them.
+/// Returns a flag for each setting, plus `--config`.
 pub(crate) fn flags() -> Vec<Arg> {
-    std::iter::once(file()).chain(SETTINGS.iter().map(flag)).collect()
+    std::iter::once(config_flag()).chain(SETTINGS.iter().map(flag)).collect()
 }
 
-/// The file that may hold settings. It may be named before the command, too.
-pub(crate) fn file() -> Arg {
-    Arg::new(FILE).long(FILE).value_name("FILE").help("Read settings from this TOML file")
+/// Returns the `--config` flag, which may also precede the subcommand.
+pub(crate) fn config_flag() -> Arg {
+    Arg::new(CONFIG_FLAG)
+        .long(CONFIG_FLAG)
+        .value_name("FILE")
+        .help("Read settings from this TOML file")
 }
 
-/// The flag, and the variable that says the same.
-const FILE: &str = "config";
-const FILE_VARIABLE: &str = "SUNSTAR_CONFIG";
+/// The name of the flag that selects the configuration file.
+const CONFIG_FLAG: &str = "config";
+const CONFIG_VARIABLE: &str = "SUNSTAR_CONFIG";
 
-/// The file that is named for the command, last if several times; else the one of the environment.
-pub(crate) fn file_of(matches: &ArgMatches) -> Option<PathBuf> {
-    let named = named_in(matches).map(PathBuf::from);
-    named.or_else(|| std::env::var_os(FILE_VARIABLE).map(PathBuf::from))
+/// Returns the path given by the last `--config` flag, or else by `SUNSTAR_CONFIG`.
+pub(crate) fn config_path(matches: &ArgMatches) -> Option<PathBuf> {
+    let named = last_config_flag(matches).map(PathBuf::from);
+    named.or_else(|| std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from))
 }
 
-fn named_in(matches: &ArgMatches) -> Option<&String> {
-    let behind = matches.subcommand().and_then(|(_, matches)| named_in(matches));
-    // Not every command takes one.
-    behind.or_else(|| matches.try_get_one(FILE).ok().flatten())
+fn last_config_flag(matches: &ArgMatches) -> Option<&String> {
+    let behind = matches.subcommand().and_then(|(_, matches)| last_config_flag(matches));
+    // Not every subcommand has `--config`.
+    behind.or_else(|| matches.try_get_one(CONFIG_FLAG).ok().flatten())
 }
 
 fn flag(setting: &'static Setting) -> Arg {
@@ -71,15 +74,15 @@ fn flag(setting: &'static Setting) -> Arg {
     if !setting.default.is_empty() {
         help = format!("{help} [default: {}]", setting.default);
     }
-    let long_help = format!("{help} [env: {}]", setting.variable());
+    let long_help = format!("{help} [env: {}]", setting.env_variable());
     let arg = Arg::new(setting.flag)
         .long(setting.flag)
         .value_name(setting.placeholder)
         .help(help)
         .long_help(long_help);
     match setting.value.kind() {
-        Kind::Switch => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
-        Kind::Text | Kind::List | Kind::Integer => arg,
+        TomlType::Boolean => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
+        TomlType::Text | TomlType::List | TomlType::Integer => arg,
     }
 }
 

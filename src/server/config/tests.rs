@@ -1,6 +1,6 @@
 use std::path::Path;
 
-use super::settings::position;
+use super::settings::setting_index;
 use super::*;
 use crate::base::NodeId;
 
@@ -11,41 +11,41 @@ fn machine() -> Machine {
 fn layers(flags: &[(&str, &str)]) -> Layers {
     let mut layers = Layers::new();
     for (name, text) in flags {
-        layers.add_flag(&SETTINGS[position(name).expect("known")], text);
+        layers.add_flag(&SETTINGS[setting_index(name).expect("known")], text);
     }
     layers
 }
 
-fn read(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
-    Config::read(&layers(flags), &machine())
+fn parse(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
+    Config::from_layers(&layers(flags), &machine())
 }
 
-fn first(config: &Config) -> &FirstNodes {
+fn expect_initial(config: &Config) -> &InitialCluster {
     match &config.membership {
-        Membership::First(first) => first,
+        Membership::Initial(first) => first,
         Membership::Joining(joining) => panic!("{joining:?}"),
     }
 }
 
-const THREE: &str = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2";
+const THREE_NODES: &str = "n1=a:1/a:2,n2=b:1/b:2,n3=c:1/c:2";
 
 #[test]
-fn without_a_word_it_is_a_cluster_of_one_on_all_cpus() {
-    let config = read(&[]).expect("defaults are valid");
+fn default_is_a_single_node_on_all_cpus() {
+    let config = parse(&[]).expect("defaults are valid");
     assert_eq!(config.settings.node.node, NodeId(1));
-    assert_eq!((config.settings.node.smp, first(&config).groups), (3, 3));
+    assert_eq!((config.settings.node.smp, expect_initial(&config).groups), (3, 3));
     assert_eq!(config.settings.node.cpuset, [0, 1, 4]);
-    assert_eq!(config.settings.node.memory, 4 << 30);
-    assert_eq!(first(&config).nodes[0].client_address, "127.0.0.1:7400");
+    assert_eq!(config.settings.node.memory_bytes, 4 << 30);
+    assert_eq!(expect_initial(&config).nodes[0].client_address, "127.0.0.1:7400");
     assert_eq!(config.settings.node.idle_poll_time_us, 200);
     assert_eq!(config.settings.node.segment_bytes, 64 << 20);
 }
 
 #[test]
-fn a_quota_bounds_the_cores_and_shares_the_cpus_unless_somebody_says_otherwise() {
+fn cpu_quota_limits_cores_and_implies_overprovisioned() {
     let machine = Machine { quota: Some(2), ..machine() };
     let read = |flags: &[(&str, &str)]| {
-        Config::read(&layers(flags), &machine).expect("valid").settings.node
+        Config::from_layers(&layers(flags), &machine).expect("valid").settings.node
     };
     let node = read(&[]);
     assert_eq!((node.smp, node.overprovisioned, node.idle_poll_time_us), (2, true, 0));
@@ -56,29 +56,30 @@ fn a_quota_bounds_the_cores_and_shares_the_cpus_unless_somebody_says_otherwise()
 }
 
 #[test]
-fn a_lone_node_may_change_its_ports_and_a_cluster_has_one_identity() {
-    let here = read(&[]).expect("valid");
-    let there = read(&[("network.peer_addr", "127.0.0.1:9")]).expect("valid");
-    assert_eq!(first(&here).founders, first(&there).founders);
+fn cluster_id_is_shared_and_ignores_a_single_nodes_ports() {
+    let here = parse(&[]).expect("valid");
+    let there = parse(&[("network.peer_addr", "127.0.0.1:9")]).expect("valid");
+    assert_eq!(expect_initial(&here).identity_hash, expect_initial(&there).identity_hash);
 
-    let one = read(&[("cluster.initial_nodes", THREE)]).expect("valid");
-    let two = read(&[("cluster.initial_nodes", THREE), ("node.id", "n2")]).expect("valid");
-    assert_eq!(first(&one).founders, first(&two).founders);
-    assert_eq!(first(&one).shard_map, first(&two).shard_map);
-    assert_eq!(first(&one).groups, 9);
-    assert_ne!(first(&one).founders, first(&here).founders);
+    let one = parse(&[("cluster.initial_nodes", THREE_NODES)]).expect("valid");
+    let two = parse(&[("cluster.initial_nodes", THREE_NODES), ("node.id", "n2")]).expect("valid");
+    assert_eq!(expect_initial(&one).identity_hash, expect_initial(&two).identity_hash);
+    assert_eq!(expect_initial(&one).shard_map, expect_initial(&two).shard_map);
+    assert_eq!(expect_initial(&one).groups, 9);
+    assert_ne!(expect_initial(&one).identity_hash, expect_initial(&here).identity_hash);
 }
 
 #[test]
-fn lanes_change_the_identity_and_the_first_map_only_if_there_are_several() {
-    let with =
-        |flags: &[(&str, &str)]| read(&[&[("cluster.initial_nodes", THREE)], flags].concat());
+fn only_multiple_lanes_change_the_cluster_id_and_shard_map() {
+    let with = |flags: &[(&str, &str)]| {
+        parse(&[&[("cluster.initial_nodes", THREE_NODES)], flags].concat())
+    };
     let [unset, one, three] =
         ["", "1", "3"].map(|lanes| with(&[("cluster.lanes", lanes)]).expect("valid"));
-    let [unset, one, three] = [&unset, &one, &three].map(first);
+    let [unset, one, three] = [&unset, &one, &three].map(expect_initial);
     assert_eq!(unset.shard_map, ShardMap::initial(unset.nodes.clone(), 9).expect("valid"));
-    assert_eq!((one.founders, &one.shard_map), (unset.founders, &unset.shard_map));
-    assert!(three.founders != unset.founders && three.shard_map.lanes.len() == 2 * 9);
+    assert_eq!((one.identity_hash, &one.shard_map), (unset.identity_hash, &unset.shard_map));
+    assert!(three.identity_hash != unset.identity_hash && three.shard_map.lanes.len() == 2 * 9);
     for (other, cause) in [
         (("cluster.replicas", "1"), "raise --replicas"),
         (("cluster.groups", "1366"), "lower --groups to 1365"),
@@ -91,18 +92,18 @@ fn lanes_change_the_identity_and_the_first_map_only_if_there_are_several() {
 
 #[test]
 fn every_address_may_be_a_port_alone() {
-    let config = read(&[
+    let config = parse(&[
         ("cluster.initial_nodes", "n1=7401/7400,n2=7404/7403"),
         ("resp.addr", "6379"),
         ("resp.advertised_addr", "16379"),
     ]);
     let config = config.expect("valid");
-    assert_eq!(first(&config).nodes[1].peer_address, "127.0.0.1:7404");
+    assert_eq!(expect_initial(&config).nodes[1].peer_address, "127.0.0.1:7404");
     assert_eq!(config.settings.resp_advertised, ["127.0.0.1:16379"]);
 }
 
 #[test]
-fn what_does_not_fit_is_refused_with_a_remedy() {
+fn invalid_settings_are_rejected_with_a_remedy() {
     for (flags, cause) in [
         (&[("reactor.smp", "0")][..], "a whole number from 1 to 256"),
         (&[("reactor.smp", "4")], "--overprovisioned"),
@@ -113,12 +114,12 @@ fn what_does_not_fit_is_refused_with_a_remedy() {
         (&[("network.client_addr", "here")], "0.0.0.0:7400"),
         (&[("network.client_addr", "0.0.0.0:7400")], "--initial-nodes"),
         (
-            &[("cluster.initial_nodes", THREE), ("node.id", "n4")],
+            &[("cluster.initial_nodes", THREE_NODES), ("node.id", "n4")],
             "this node, n4, is not among them",
         ),
         (&[("cluster.initial_nodes", "n1=a:1")], "no client address"),
         (&[("cluster.join", "n1")], "has no port"),
-        (&[("cluster.initial_nodes", THREE), ("cluster.join", "a:7402")], "drop --join"),
+        (&[("cluster.initial_nodes", THREE_NODES), ("cluster.join", "a:7402")], "drop --join"),
         (&[("cluster.groups", "4"), ("cluster.join", "a:7402")], "ctl join"),
         (&[("network.peer_addr", "0.0.0.0:1"), ("cluster.join", "a:7402")], "--join-as"),
         (&[("cluster.join_as", "a:1"), ("cluster.join", "a:7402")], "no client address"),
@@ -145,23 +146,23 @@ fn what_does_not_fit_is_refused_with_a_remedy() {
         ),
         (&[("cluster.initial_nodes", "n1=a:7401/a:7400,n2=b:7400/b:7401")], "n2=b:7401/b:7400"),
     ] {
-        let error = read(flags).expect_err(cause).to_string();
+        let error = parse(flags).expect_err(cause).to_string();
         assert!(error.contains(cause), "{error}");
         assert!(error.contains(flags[0].0) && error.contains("flag --"), "{error}");
     }
 }
 
 #[test]
-fn a_node_that_joins_says_where_it_is_reached() {
+fn joining_node_advertises_its_addresses() {
     let joins = |flags: &[_]| {
         let flags = [&[("cluster.join", "a:7402"), ("node.id", "n4")], flags].concat();
-        match read(&flags).expect("valid").membership {
+        match parse(&flags).expect("valid").membership {
             Membership::Joining(joining) => joining,
-            Membership::First(first) => panic!("{first:?}"),
+            Membership::Initial(first) => panic!("{first:?}"),
         }
     };
     let here = joins(&[]);
-    assert_eq!((here.through.as_str(), here.node.id), ("a:7402", NodeId(4)));
+    assert_eq!((here.seed_address.as_str(), here.node.id), ("a:7402", NodeId(4)));
     assert_eq!(here.node.client_address, "127.0.0.1:7400");
     let flags = [("network.client_addr", "0.0.0.0:7400"), ("cluster.join_as", "d:1/d:2")];
     let there = joins(&flags).node;
@@ -170,22 +171,23 @@ fn a_node_that_joins_says_where_it_is_reached() {
 
 #[test]
 fn more_cores_than_cpus_need_overprovisioning() {
-    let config = read(&[("reactor.smp", "8"), ("reactor.overprovisioned", "true")]).expect("valid");
+    let config =
+        parse(&[("reactor.smp", "8"), ("reactor.overprovisioned", "true")]).expect("valid");
     assert_eq!((config.settings.node.smp, config.settings.node.idle_poll_time_us), (8, 0));
 }
 
 #[test]
-fn what_is_printed_means_the_same() {
-    for flags in [&[][..], &[("cluster.initial_nodes", THREE), ("reactor.memory", "1GiB")]] {
+fn printed_config_round_trips() {
+    for flags in [&[][..], &[("cluster.initial_nodes", THREE_NODES), ("reactor.memory", "1GiB")]] {
         let layers = layers(flags);
-        let config = Config::read(&layers, &machine()).expect("valid");
+        let config = Config::from_layers(&layers, &machine()).expect("valid");
         let printed = config.to_toml(&layers);
         let mut again = Layers::new();
         again.add_file(Path::new("printed"), &printed).expect("reads back");
-        let reread = Config::read(&again, &machine()).expect("valid again");
+        let reread = Config::from_layers(&again, &machine()).expect("valid again");
         let strip = |text: String| text.replace(" # file printed", "");
-        assert_eq!(first(&reread).founders, first(&config).founders);
-        assert_eq!(reread.settings.node.memory, config.settings.node.memory);
+        assert_eq!(expect_initial(&reread).identity_hash, expect_initial(&config).identity_hash);
+        assert_eq!(reread.settings.node.memory_bytes, config.settings.node.memory_bytes);
         for line in strip(reread.to_toml(&again)).lines() {
             let value = line.split("  #").next().expect("one part");
             assert!(printed.contains(value.trim_end()), "{value}\n{printed}");
@@ -193,11 +195,11 @@ fn what_is_printed_means_the_same() {
     }
 }
 
-/// Whatever is in the file: it is read, or refused with a cause.
+/// Any file content is either parsed or rejected with an error message.
 #[test]
-fn a_mutated_configuration_does_no_harm() {
-    let given = layers(&[("cluster.initial_nodes", THREE), ("reactor.memory", "1GiB")]);
-    let valid = Config::read(&given, &machine()).expect("valid").to_toml(&given);
+fn mutated_config_does_not_panic() {
+    let given = layers(&[("cluster.initial_nodes", THREE_NODES), ("reactor.memory", "1GiB")]);
+    let valid = Config::from_layers(&given, &machine()).expect("valid").to_toml(&given);
     let mut random = fastrand::Rng::with_seed(9);
     let (mut accepted, mut refused) = (0, 0);
     for _ in 0..10_000 {
@@ -208,9 +210,12 @@ fn a_mutated_configuration_does_no_harm() {
         let Ok(text) = String::from_utf8(bytes) else { continue };
         let mut layers = Layers::new();
         let read = layers.add_file(Path::new("sunstar.toml"), &text);
-        match read.and_then(|()| Config::read(&layers, &machine())) {
+        match read.and_then(|()| Config::from_layers(&layers, &machine())) {
             Ok(config) => {
-                assert!(config.settings.node.smp >= 1 && first(&config).groups >= 1, "{text}");
+                assert!(
+                    config.settings.node.smp >= 1 && expect_initial(&config).groups >= 1,
+                    "{text}"
+                );
                 accepted += 1;
             }
             Err(error) => {
@@ -237,17 +242,17 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut fastrand::Rng) {
 }
 
 #[test]
-fn clients_of_redis_may_come_by_several_addresses() {
+fn several_redis_listeners_are_accepted() {
     let two = ("resp.addr", "localhost:6379, 0.0.0.0:6380");
-    let config = read(&[two, ("resp.advertised_addr", "in:6379,out:6380")]).expect("one each");
+    let config = parse(&[two, ("resp.advertised_addr", "in:6379,out:6380")]).expect("one each");
     assert_eq!(config.settings.resp_addr.len(), 2);
     assert_eq!(config.settings.resp_advertised, ["in:6379", "out:6380"]);
-    assert!(read(&[]).expect("valid").settings.resp_addr.is_empty());
-    read(&[two, ("resp.advertised_addr", "in:6379")]).expect_err("one address for two");
+    assert!(parse(&[]).expect("valid").settings.resp_addr.is_empty());
+    parse(&[two, ("resp.advertised_addr", "in:6379")]).expect_err("one address for two");
 }
 
 #[test]
-fn a_port_alone_is_on_loopback() {
+fn bare_port_defaults_to_loopback() {
     for name in [
         "resp.addr",
         "resp.plain_addr",
@@ -256,7 +261,7 @@ fn a_port_alone_is_on_loopback() {
         "network.admin_addr",
         "cluster.join",
     ] {
-        let printed = |text| read(&[(name, text)]).map(|config| config.to_toml(&Layers::new()));
+        let printed = |text| parse(&[(name, text)]).map(|config| config.to_toml(&Layers::new()));
         assert_eq!(printed("6379").expect(name), printed("127.0.0.1:6379").expect(name));
         assert!(printed("0").is_err() && printed("65536").is_err(), "{name}");
     }
@@ -266,19 +271,22 @@ fn a_port_alone_is_on_loopback() {
 fn an_empty_value_is_printed_where_it_overrides_a_default() {
     for setting in SETTINGS {
         let given = layers(&[(setting.name, "")]);
-        let Ok(config) = Config::read(&given, &machine()) else { continue };
+        let Ok(config) = Config::from_layers(&given, &machine()) else { continue };
         let (printed, mut again) = (config.to_toml(&given), Layers::new());
         again.add_file(Path::new("printed"), &printed).expect("reads back");
-        let reread = Config::read(&again, &machine()).expect("valid again");
+        let reread = Config::from_layers(&again, &machine()).expect("valid again");
         assert_eq!(reread.to_toml(&given), printed, "{}", setting.name);
     }
-    let unnamed = read(&[("cluster.name", "")]).expect("valid");
-    assert_ne!(first(&unnamed).founders, first(&read(&[]).expect("valid")).founders);
+    let unnamed = parse(&[("cluster.name", "")]).expect("valid");
+    assert_ne!(
+        expect_initial(&unnamed).identity_hash,
+        expect_initial(&parse(&[]).expect("valid")).identity_hash
+    );
 }
 
-/// A row that was copied, and still names the other's field, would overwrite that setting.
+/// Catches a copy-pasted `SETTINGS` row that still points at another setting's field.
 #[test]
-fn no_two_rows_share_a_field() {
+fn each_setting_is_stored_in_its_own_field() {
     let texts = [
         "n7",
         "1",
@@ -287,7 +295,7 @@ fn no_two_rows_share_a_field() {
         "false",
         "a:1",
         "a:1/a:2",
-        THREE,
+        THREE_NODES,
         "127.0.0.1:1",
         "48MiB",
         "refuse",
@@ -302,7 +310,7 @@ fn no_two_rows_share_a_field() {
     let print = |settings: &mut Settings| -> Vec<String> {
         SETTINGS.iter().map(|setting| setting.value.print(settings)).collect()
     };
-    let mut defaults = read(&[]).expect("valid").settings;
+    let mut defaults = parse(&[]).expect("valid").settings;
     let before = print(&mut defaults);
     for setting in SETTINGS {
         let changed = texts.iter().find_map(|text| {

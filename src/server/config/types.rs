@@ -1,12 +1,12 @@
-//! The types of settings: how a text becomes a value, and the value a text again.
+//! Parsers and formatters for setting values.
 //!
-//! A type sees one text. What depends on the machine or on another setting is checked after all have been read.
+//! Each parser sees one string. Checks that involve the machine or other settings run after all are parsed.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use sunstar_cli::{byte_size, seconds, with_host};
+use sunstar_cli::{byte_size, seconds, with_default_host};
 
 use super::cluster::{self, parse_address};
 use super::{cpu_list, log_filter};
@@ -17,33 +17,33 @@ use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
 use crate::wal::SEGMENT_BYTES_MIN;
 
 /// Reads and prints values of `T`.
-pub(super) trait Type<T> {
-    fn kind(&self) -> Kind;
-    /// An error says what is wrong with the text, and the remedy.
+pub(super) trait SettingType<T> {
+    fn kind(&self) -> TomlType;
+    /// Parses a value. The error says what is wrong and how to fix it.
     fn parse(&self, text: &str) -> Result<T, String>;
-    /// What `parse` reads as the same value.
+    /// Formats `value` so that `parse` reads it back unchanged.
     fn print(&self, value: &T) -> String;
 }
 
-/// How a value is written in a file.
+/// The TOML type of a setting's value in the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    /// In quotes.
+pub(crate) enum TomlType {
+    /// A quoted string.
     Text,
-    /// Several texts, each in quotes; on the command line with commas between.
+    /// An array of quoted strings, which is comma-separated on the command line.
     List,
-    /// Digits.
+    /// An unquoted integer.
     Integer,
     /// `true` or `false`; as a flag its presence alone means true.
-    Switch,
+    Boolean,
 }
 
-/// A whole number from the first to the second.
+/// An integer setting, with its inclusive minimum and maximum.
 pub(super) struct Number(pub(super) u64, pub(super) u64);
 
-impl<T: TryFrom<u64> + Display> Type<T> for Number {
-    fn kind(&self) -> Kind {
-        Kind::Integer
+impl<T: TryFrom<u64> + Display> SettingType<T> for Number {
+    fn kind(&self) -> TomlType {
+        TomlType::Integer
     }
 
     fn parse(&self, text: &str) -> Result<T, String> {
@@ -58,12 +58,12 @@ impl<T: TryFrom<u64> + Display> Type<T> for Number {
     }
 }
 
-/// Milliseconds from the first to the second.
+/// A duration setting in milliseconds, with its inclusive minimum and maximum.
 pub(super) struct Millis(pub(super) u64, pub(super) u64);
 
-impl Type<Micros> for Millis {
-    fn kind(&self) -> Kind {
-        Kind::Integer
+impl SettingType<Micros> for Millis {
+    fn kind(&self) -> TomlType {
+        TomlType::Integer
     }
 
     fn parse(&self, text: &str) -> Result<Micros, String> {
@@ -75,12 +75,12 @@ impl Type<Micros> for Millis {
     }
 }
 
-/// One of two or more words, in any case.
+/// A setting whose value is one of several case-insensitive keywords.
 pub(super) struct Choice<T: 'static>(pub(super) &'static [(&'static str, T)]);
 
-impl<T: Copy + PartialEq> Type<T> for Choice<T> {
-    fn kind(&self) -> Kind {
-        Kind::Text
+impl<T: Copy + PartialEq> SettingType<T> for Choice<T> {
+    fn kind(&self) -> TomlType {
+        TomlType::Text
     }
 
     fn parse(&self, text: &str) -> Result<T, String> {
@@ -97,11 +97,11 @@ impl<T: Copy + PartialEq> Type<T> for Choice<T> {
     }
 }
 
-/// Another type, or nothing for the empty text.
+/// Wraps the parser `P` so that an empty string parses as `None`.
 pub(super) struct Optional<P>(pub(super) P);
 
-impl<T, P: Type<T>> Type<Option<T>> for Optional<P> {
-    fn kind(&self) -> Kind {
+impl<T, P: SettingType<T>> SettingType<Option<T>> for Optional<P> {
+    fn kind(&self) -> TomlType {
         self.0.kind()
     }
 
@@ -114,11 +114,11 @@ impl<T, P: Type<T>> Type<Option<T>> for Optional<P> {
     }
 }
 
-/// Another type, or for the empty text a zero or an empty list.
-pub(super) struct OrZero<P>(pub(super) P);
+/// Wraps the parser `P` so that an empty string parses as the type's default: zero or an empty list.
+pub(super) struct OrDefault<P>(pub(super) P);
 
-impl<T: Default, P: Type<T>> Type<T> for OrZero<P> {
-    fn kind(&self) -> Kind {
+impl<T: Default, P: SettingType<T>> SettingType<T> for OrDefault<P> {
+    fn kind(&self) -> TomlType {
         self.0.kind()
     }
 
@@ -131,15 +131,15 @@ impl<T: Default, P: Type<T>> Type<T> for OrZero<P> {
     }
 }
 
-/// Any other type, by its two functions.
+/// A setting type defined by a parse function and a print function.
 pub(super) struct Custom<T> {
-    kind: Kind,
+    kind: TomlType,
     parse: fn(&str) -> Result<T, String>,
     print: fn(&T) -> String,
 }
 
-impl<T> Type<T> for Custom<T> {
-    fn kind(&self) -> Kind {
+impl<T> SettingType<T> for Custom<T> {
+    fn kind(&self) -> TomlType {
         self.kind
     }
 
@@ -152,8 +152,8 @@ impl<T> Type<T> for Custom<T> {
     }
 }
 
-pub(super) const SWITCH: Custom<bool> = Custom {
-    kind: Kind::Switch,
+pub(super) const BOOLEAN: Custom<bool> = Custom {
+    kind: TomlType::Boolean,
     parse: |text| match text {
         "true" | "1" | "yes" | "on" => Ok(true),
         "false" | "0" | "no" | "off" => Ok(false),
@@ -163,20 +163,20 @@ pub(super) const SWITCH: Custom<bool> = Custom {
 };
 
 pub(super) const TEXT: Custom<String> =
-    Custom { kind: Kind::Text, parse: |text| Ok(text.to_owned()), print: String::clone };
+    Custom { kind: TomlType::Text, parse: |text| Ok(text.to_owned()), print: String::clone };
 
 pub(super) const ZONE: Custom<String> =
     Custom { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
 
-/// Any zone is the empty text.
+/// A zone name, or `any`, which is stored as the empty string.
 pub(super) const ZONE_OR_ANY: Custom<String> = Custom {
-    kind: Kind::Text,
+    kind: TomlType::Text,
     parse: |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
     print: |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
 };
 
 pub(super) const REPLICAS: Custom<u8> = Custom {
-    kind: Kind::Integer,
+    kind: TomlType::Integer,
     parse: |text| {
         let count = text.parse().ok().filter(|count| REPLICA_COUNTS.contains(count));
         count.ok_or_else(|| {
@@ -186,38 +186,44 @@ pub(super) const REPLICAS: Custom<u8> = Custom {
     print: u8::to_string,
 };
 
-pub(super) const SECONDS: Custom<u32> =
-    Custom { kind: Kind::Text, parse: seconds::parse_setting, print: |&it| seconds::format(it) };
+pub(super) const SECONDS: Custom<u32> = Custom {
+    kind: TomlType::Text,
+    parse: seconds::parse_setting,
+    print: |&it| seconds::format(it),
+};
 
 pub(super) const PATH: Custom<PathBuf> = Custom {
-    kind: Kind::Text,
+    kind: TomlType::Text,
     parse: |text| Ok(text.into()),
     print: |path| path.display().to_string(),
 };
 
-pub(super) const NODE: Custom<NodeId> = Custom {
-    kind: Kind::Text,
+pub(super) const NODE_ID: Custom<NodeId> = Custom {
+    kind: TomlType::Text,
     parse: |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
     print: NodeId::to_string,
 };
 
 pub(super) const LISTENER: Custom<SocketAddr> = Custom {
-    kind: Kind::Text,
+    kind: TomlType::Text,
     parse: |text| {
         let wrong = "write the IP address and port to listen on, such as 0.0.0.0:7400";
-        with_host(text).replace("localhost:", "127.0.0.1:").parse().map_err(|_| wrong.to_owned())
+        with_default_host(text)
+            .replace("localhost:", "127.0.0.1:")
+            .parse()
+            .map_err(|_| wrong.to_owned())
     },
     print: SocketAddr::to_string,
 };
 
 pub(super) const LISTENER_OR_NONE: Custom<Option<SocketAddr>> = Custom {
-    kind: Kind::Text,
+    kind: TomlType::Text,
     parse: |text| (text != "none").then(|| LISTENER.parse(text)).transpose(),
     print: |address| address.map_or("none".to_owned(), |address| address.to_string()),
 };
 
 pub(super) const LISTENERS: Custom<Vec<SocketAddr>> = Custom {
-    kind: Kind::Text,
+    kind: TomlType::Text,
     parse: |text| {
         let wrong =
             "write IP addresses and ports to listen on, such as 0.0.0.0:6379, commas between";
@@ -235,9 +241,9 @@ pub(super) const LISTENERS: Custom<Vec<SocketAddr>> = Custom {
     },
 };
 
-/// Each `host:port`, as others could use it.
+/// A comma-separated list of advertised `host:port` addresses.
 pub(super) const ADDRESSES: Custom<Vec<String>> = Custom {
-    kind: Kind::Text,
+    kind: TomlType::Text,
     parse: |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     print: |addresses| addresses.join(","),
 };
@@ -251,21 +257,21 @@ pub(super) const ADMIN_ADDRESS: Custom<String> = Custom {
     ..TEXT
 };
 
-pub(super) const PEER_AND_CLIENT: Custom<(String, String)> = Custom {
-    kind: Kind::Text,
+pub(super) const ADDRESS_PAIR: Custom<(String, String)> = Custom {
+    kind: TomlType::Text,
     parse: cluster::parse_addresses,
     print: |(peer, client)| format!("{peer}/{client}"),
 };
 
 pub(super) const NODES: Custom<Vec<NodeInfo>> = Custom {
-    kind: Kind::List,
+    kind: TomlType::List,
     parse: cluster::parse_initial_nodes,
-    print: |nodes| cluster::nodes_text(nodes),
+    print: |nodes| cluster::format_nodes(nodes),
 };
 
-/// The empty text is the newest version.
-pub(super) const VERSION: Custom<ClusterVersion> = Custom {
-    kind: Kind::Integer,
+/// A cluster version. The empty string means the newest.
+pub(super) const CLUSTER_VERSION: Custom<ClusterVersion> = Custom {
+    kind: TomlType::Integer,
     parse: |text| {
         let known = Number(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
         Ok(Optional(known).parse(text)?.map_or(ClusterVersion::NEWEST, ClusterVersion))
@@ -274,7 +280,7 @@ pub(super) const VERSION: Custom<ClusterVersion> = Custom {
 };
 
 pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
-    kind: Kind::List,
+    kind: TomlType::List,
     parse: |text| {
         let parse = |id: &str| id.trim().parse::<CommandId>().map_err(|error| error.to_string());
         text.split(',').map(parse).collect()
@@ -283,12 +289,15 @@ pub(super) const COMMAND_IDS: Custom<Vec<CommandId>> = Custom {
 };
 
 pub(super) const CPUS: Custom<Vec<usize>> =
-    Custom { kind: Kind::Text, parse: cpu_list::parse, print: |cpus| cpu_list::format(cpus) };
+    Custom { kind: TomlType::Text, parse: cpu_list::parse, print: |cpus| cpu_list::format(cpus) };
 
-pub(super) const SIZE: Custom<u64> =
-    Custom { kind: Kind::Text, parse: byte_size::parse, print: |&bytes| byte_size::format(bytes) };
+pub(super) const SIZE: Custom<u64> = Custom {
+    kind: TomlType::Text,
+    parse: byte_size::parse,
+    print: |&bytes| byte_size::format(bytes),
+};
 
-pub(super) const MEMORY: Custom<u64> = Custom {
+pub(super) const MEMORY_SIZE: Custom<u64> = Custom {
     parse: |text| match SIZE.parse(text)? {
         ..MEMORY_MIN => Err(format!("at least {} is needed", SIZE.print(&MEMORY_MIN))),
         bytes => Ok(bytes),
@@ -296,7 +305,7 @@ pub(super) const MEMORY: Custom<u64> = Custom {
     ..SIZE
 };
 
-pub(super) const GROUP_SIZE: Custom<u64> = Custom {
+pub(super) const GROUP_BYTES: Custom<u64> = Custom {
     parse: |text| match SIZE.parse(text)? {
         ..GROUP_BYTES_MIN => {
             Err(format!("at least {}, such as 8GiB", SIZE.print(&GROUP_BYTES_MIN)))
@@ -307,12 +316,12 @@ pub(super) const GROUP_SIZE: Custom<u64> = Custom {
 };
 
 pub(super) const ARGUMENT_SIZE: Custom<u64> =
-    Custom { parse: |text| request_size(text, LONG_VALUE_MAX), ..SIZE };
+    Custom { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..SIZE };
 
 pub(super) const COMMAND_SIZE: Custom<u64> =
-    Custom { parse: |text| request_size(text, LONG_CALL_MAX), ..SIZE };
+    Custom { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..SIZE };
 
-fn request_size(text: &str, max: usize) -> Result<u64, String> {
+fn parse_request_size(text: &str, max: usize) -> Result<u64, String> {
     let [min, max] = [VALUE_MAX as u64, max as u64];
     match SIZE.parse(text)? {
         bytes if (min..=max).contains(&bytes) => Ok(bytes),
@@ -337,10 +346,10 @@ pub(super) const IO_BACKEND: Choice<IoBackend> = Choice(&[
     ("epoll", IoBackend::Epoll),
 ]);
 
-pub(super) const BACKEND: Custom<ReactorBackend> = Custom {
-    kind: Kind::Text,
+pub(super) const REACTOR_BACKEND: Custom<ReactorBackend> = Custom {
+    kind: TomlType::Text,
     parse: |text| match text.replace('-', "_").as_str() {
-        // `glommio` names the loop that this one replaced.
+        // `glommio`, the name of the previous event loop, is accepted as an alias.
         "io_uring" | "ring" | "glommio" => Ok(ReactorBackend::IoUring),
         "io_uring_basic" => Ok(ReactorBackend::IoUringBasic),
         _ => Err("write io_uring or io_uring-basic; --io-backend chooses epoll".to_owned()),
@@ -355,7 +364,7 @@ const PORT: Choice<Port> =
     Choice(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
 
 pub(super) const PORTS: Custom<Vec<Port>> = Custom {
-    kind: Kind::List,
+    kind: TomlType::List,
     parse: |text| {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
         let ports: Result<_, _> = names.map(|name| PORT.parse(name)).collect();
@@ -365,12 +374,12 @@ pub(super) const PORTS: Custom<Vec<Port>> = Custom {
 };
 
 pub(super) const LOG_FILTER: Custom<String> =
-    Custom { parse: |text| log_filter::read_filter(text).map(|_| text.to_owned()), ..TEXT };
+    Custom { parse: |text| log_filter::parse_filter(text).map(|_| text.to_owned()), ..TEXT };
 
-/// Addresses for Redis clients, at most: other nodes are told all of them in a handshake.
+/// The maximum number of Redis listen addresses, all of which are sent to other nodes in the handshake.
 const LISTENERS_MAX: usize = 8;
 
-/// Below it not even the fixed tables of a core fit.
+/// The smallest allowed `--memory`. With less, not even a core's fixed-size tables fit.
 const MEMORY_MIN: u64 = 32 << 20;
 
 const GROUP_BYTES_MIN: u64 = 1 << 20;

@@ -2,11 +2,11 @@
 
 use clap::{Arg, ArgAction, ArgGroup, Command};
 use sunstar_backup_driver as backup;
-use sunstar_cli::{number, output, span};
-use sunstar_remote::master::{addresses, governing};
+use sunstar_cli::{duration_flag, number_flag, output_flag};
+use sunstar_remote::master::{admin_addr_flag, admin_command};
 
-use super::force::force;
-use super::watching::watch;
+use super::force::force_flag;
+use super::watching::watch_flag;
 use super::{backups, plan, usage};
 
 /// The command line of `sunstar ctl`, with all its subcommands.
@@ -16,78 +16,78 @@ pub fn command() -> Command {
         .after_help(CTL_HELP)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(status())
+        .subcommand(status_command())
         .subcommand(
-            view("health", "Check the cluster's health and list any problems")
+            view_command("health", "Check the cluster's health and list any problems")
                 .after_help(HEALTH_HELP),
         )
         .subcommand(
-            view("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch()),
+            view_command("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch_arg()),
         )
         .subcommand(
-            view("groups", "List groups with their members, slots and progress").arg(epoch()),
+            view_command("groups", "List groups with their members, slots and progress").arg(epoch_arg()),
         )
         .subcommand(
-            view("shards", "Show which group owns which slots, and which slots are moving")
-                .arg(epoch()),
+            view_command("shards", "Show which group owns which slots, and which slots are moving")
+                .arg(epoch_arg()),
         )
         .subcommand(
-            view("epochs", "List changes to the shard map, newest last").arg(
-                number("last", "COUNT").default_value("20").help("Number of epochs to show"),
+            view_command("epochs", "List changes to the shard map, newest last").arg(
+                number_flag("last", "COUNT").default_value("20").help("Number of epochs to show"),
             ),
         )
         .subcommand(usage::command())
         .subcommands(plan::commands())
         .subcommand(
-            change("join", "Add groups and give them an even share of the slots")
+            change_command("join", "Add groups and give them an even share of the slots")
                 .arg(
-                    number("groups", "COUNT")
+                    number_flag("groups", "COUNT")
                         .value_parser(clap::value_parser!(u64).range(1..))
                         .default_value("1")
                         .help("Number of groups to add"),
                 )
                 .arg(
-                    number("lanes", "COUNT")
+                    number_flag("lanes", "COUNT")
                         .value_parser(clap::value_parser!(u64).range(1..))
                         .default_value("1")
                         .help("Leaders per new group, each on a different node; clients can write to any of them"),
                 ),
         )
         .subcommand(
-            change("leave", "Move all slots of these groups to the other groups")
+            change_command("leave", "Move all slots of these groups to the other groups")
                 .arg(Arg::new("groups").value_name("GROUP,…").required(true).help("Such as g5,g6")),
         )
         .subcommand(
-            governing("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
+            admin_command("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
                 Arg::new("group").value_name("GROUP").required(true).help("A group, such as g5"),
             ),
         )
-        .subcommand(user())
+        .subcommand(user_command())
         .subcommand(
             Command::new("reload")
                 .about("Have nodes read their log level, certificates and [security] settings again")
-                .args([addresses("Admin addresses of the nodes to reload"), output()]),
+                .args([admin_addr_flag("Admin addresses of the nodes to reload"), output_flag()]),
         )
-        .subcommand(moves())
-        .subcommand(gather())
-        .subcommand(change("spread", "Give every group an even share of the slots, to use all cores"))
+        .subcommand(move_command())
+        .subcommand(gather_command())
+        .subcommand(change_command("spread", "Give every group an even share of the slots, to use all cores"))
         .subcommand(
-            change("drain", "Move all replicas off a node, so that it can be stopped").arg(node()),
+            change_command("drain", "Move all replicas off a node, so that it can be stopped").arg(node_arg()),
         )
-        .subcommand(governing("undrain", "Let a node hold replicas again").arg(node()))
+        .subcommand(admin_command("undrain", "Let a node hold replicas again").arg(node_arg()))
         .subcommand(
-            governing("decommission", "Drain a node, wait until it holds nothing, and remove it")
-                .args([node(), timeout(), force()]),
+            admin_command("decommission", "Drain a node, wait until it holds nothing, and remove it")
+                .args([node_arg(), timeout_arg(), force_flag()]),
         )
         .subcommand(
             group_change("move-leader", "Make one of its voters the leader of a group or lane")
-                .arg(group_node()),
+                .arg(group_node_arg()),
         )
-        .subcommand(group())
-        .subcommand(member())
-        .subcommand(backup::backup_arguments(governing("backup", "Back up one moment of the whole cluster while it serves")))
+        .subcommand(group_commands())
+        .subcommand(member_command())
+        .subcommand(backup::backup_arguments(admin_command("backup", "Back up one moment of the whole cluster while it serves")))
         .subcommand(backups::command())
-        .subcommand(backup::restore_arguments(governing("restore", "Load a backup into a cluster of any shape")))
+        .subcommand(backup::restore_arguments(admin_command("restore", "Load a backup into a cluster of any shape")))
 }
 
 const CTL_HELP: &str = "\
@@ -105,20 +105,20 @@ it also checks that the node is ready and does not suspect data loss, so list al
 
 Exit codes: 0 healthy; 1 unhealthy, with the reasons; 3 health could not be determined.";
 
-fn status() -> Command {
+fn status_command() -> Command {
     Command::new("status")
         .about("Show nodes, cores and groups; exit with 0 if every queried node is ready")
-        .arg(addresses("Admin addresses of the nodes to query; all are queried"))
+        .arg(admin_addr_flag("Admin addresses of the nodes to query; all are queried"))
         .arg(
             Arg::new("hash").long("hash").action(ArgAction::SetTrue).help(
                 "Show each replica's state hash; hashes must match at the same applied index",
             ),
         )
-        .arg(watch())
-        .arg(output())
+        .arg(watch_flag())
+        .arg(output_flag())
 }
 
-fn user() -> Command {
+fn user_command() -> Command {
     let name = Arg::new("name").value_name("NAME").required(true).help("The user");
     let rules = Arg::new("rules")
         .value_name("RULE")
@@ -133,44 +133,47 @@ fn user() -> Command {
         .about("List and change the cluster's users")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(governing("list", "List the users and their rules"))
-        .subcommand(governing("set", "Create or change a user").args([&name, &rules, &password]))
-        .subcommand(governing("delete", "Delete a user and close its connections").arg(name))
+        .subcommand(admin_command("list", "List the users and their rules"))
+        .subcommand(
+            admin_command("set", "Create or change a user").args([&name, &rules, &password]),
+        )
+        .subcommand(admin_command("delete", "Delete a user and close its connections").arg(name))
 }
 
-fn epoch() -> Arg {
-    number("epoch", "NUMBER").help("Show this epoch of the shard map; default: the latest")
+fn epoch_arg() -> Arg {
+    number_flag("epoch", "NUMBER").help("Show this epoch of the shard map; default: the latest")
 }
 
-fn view(name: &'static str, about: &'static str) -> Command {
-    governing(name, about).arg(watch())
+fn view_command(name: &'static str, about: &'static str) -> Command {
+    admin_command(name, about).arg(watch_flag())
 }
 
-fn change(name: &'static str, about: &'static str) -> Command {
+fn change_command(name: &'static str, about: &'static str) -> Command {
     let wait = Arg::new("wait")
         .long("wait")
         .action(ArgAction::SetTrue)
         .help("Wait until all slots and replicas have moved, and show progress");
-    governing(name, about).args([wait, timeout(), force()])
+    admin_command(name, about).args([wait, timeout_arg(), force_flag()])
 }
 
-fn timeout() -> Arg {
-    span("timeout").default_value("600").help("Maximum time to wait")
+fn timeout_arg() -> Arg {
+    duration_flag("timeout").default_value("600").help("Maximum time to wait")
 }
 
-fn node() -> Arg {
+fn node_arg() -> Arg {
     Arg::new("node").value_name("NODE").required(true).help("The node, such as n2")
 }
 
-fn gather() -> Command {
+fn gather_command() -> Command {
     let auto = Arg::new("auto")
         .long("auto")
         .action(ArgAction::SetTrue)
         .help("Let the cluster spread them again when that pays");
-    change("gather", "Move all slots into one group, or into few if none has room").arg(auto)
+    change_command("gather", "Move all slots into one group, or into few if none has room")
+        .arg(auto)
 }
 
-fn moves() -> Command {
+fn move_command() -> Command {
     let slots =
         Arg::new("slots").value_name("SLOTS").help("Slots and slot ranges, such as 0-99,200");
     let half = Arg::new("half-of")
@@ -180,7 +183,7 @@ fn moves() -> Command {
     let to =
         Arg::new("to").long("to").value_name("GROUP").required(true).help("The destination group");
     let which = ArgGroup::new("which").args(["slots", "half-of"]).required(true);
-    change("move", "Move slots to a group")
+    change_command("move", "Move slots to a group")
         .arg(slots)
         .arg(half)
         .arg(to)
@@ -196,7 +199,7 @@ Examples:
 A slot stays available while it moves, except for a short pause at the final handover. A later
 `join` or `leave` rebalances the slots.";
 
-fn member() -> Command {
+fn member_command() -> Command {
     let replace = Command::new("replace")
         .about("Readmit a node that lost its data directory")
         .after_help(REPLACE_HELP)
@@ -207,9 +210,9 @@ fn member() -> Command {
                 .value_name("HEX")
                 .help("The incarnation to admit, if several try to connect"),
         )
-        .arg(addresses("Admin addresses of other nodes; the first that answers is used"))
-        .args(waiting())
-        .arg(output());
+        .arg(admin_addr_flag("Admin addresses of other nodes; the first that answers is used"))
+        .args(wait_args())
+        .arg(output_flag());
     Command::new("member")
         .about("Manage a node's membership in all its groups")
         .subcommand_required(true)
@@ -226,11 +229,11 @@ interrupted, run it again through any node to continue.
 
 Exit code 0: done, or nothing to do.";
 
-fn group_node() -> Arg {
+fn group_node_arg() -> Arg {
     Arg::new("node").value_name("NODE").required(true).help("A node, such as n4")
 }
 
-fn group() -> Command {
+fn group_commands() -> Command {
     let nodes =
         Arg::new("nodes").value_name("NODE,…").required(true).help("Nodes, such as n4,n5,n6");
     let learner = Arg::new("learner")
@@ -248,24 +251,26 @@ fn group() -> Command {
         ))
         .subcommand(
             group_change("add", "Add a node; it becomes a voter once it has caught up").args([
-                group_node(),
+                group_node_arg(),
                 learner,
-                force(),
+                force_flag(),
             ]),
         )
-        .subcommand(group_change("remove", "Remove a node from the group").arg(group_node()))
+        .subcommand(group_change("remove", "Remove a node from the group").arg(group_node_arg()))
         .subcommand(
             group_change("promote", "Make a learner a voter once it has caught up")
-                .arg(group_node()),
+                .arg(group_node_arg()),
         )
         .subcommand(
             group_change(
                 "set",
                 "Make these nodes the voters, in one change, once they have caught up",
             )
-            .args([nodes, force()]),
+            .args([nodes, force_flag()]),
         )
-        .subcommand(group_change("transfer", "Transfer leadership to a voter").arg(group_node()))
+        .subcommand(
+            group_change("transfer", "Transfer leadership to a voter").arg(group_node_arg()),
+        )
 }
 
 const GROUP_HELP: &str = "\
@@ -284,21 +289,21 @@ fn group_command(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
         .arg(Arg::new("group").value_name("GROUP").required(true).help("A group, such as g1"))
-        .arg(addresses("Admin addresses; the first that answers is used"))
-        .arg(output())
+        .arg(admin_addr_flag("Admin addresses; the first that answers is used"))
+        .arg(output_flag())
 }
 
 fn group_change(name: &'static str, about: &'static str) -> Command {
-    group_command(name, about).args(waiting())
+    group_command(name, about).args(wait_args())
 }
 
-/// Whether, and for how long, a change is waited for.
-fn waiting() -> [Arg; 2] {
+/// Returns the `--no-wait` and `--timeout` flags.
+fn wait_args() -> [Arg; 2] {
     [
         Arg::new("no-wait")
             .long("no-wait")
             .action(ArgAction::SetTrue)
             .help("Return as soon as the change has started"),
-        span("timeout").default_value("60").help("Maximum time to wait"),
+        duration_flag("timeout").default_value("60").help("Maximum time to wait"),
     ]
 }

@@ -5,17 +5,17 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::json;
 use sunstar_admin::{PlacementOperation, PlacementView};
-use sunstar_backup_driver::wall;
+use sunstar_backup_driver::wall_time;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::table::aligned;
+use sunstar_cli::table::render;
 use sunstar_cli::{is_json, seconds};
 use sunstar_metrics::SupervisionReport;
 use sunstar_placement::{BackupEntry, CatalogueChange, Schedule, Stage, mebibytes};
-use sunstar_remote::asking::Unanswered;
-use sunstar_remote::master::{Master, governing};
+use sunstar_remote::asking::AdminError;
+use sunstar_remote::master::{MasterClient, admin_command};
 
-use super::views::{head, utc};
-use super::watching::{Shown, show};
+use super::views::{format_utc, header_row};
+use super::watching::{CommandOutput, show};
 
 const SCHEDULE_HELP: &str = "\
 Example:
@@ -25,16 +25,16 @@ A node takes each backup, into a new directory below the location, reads it back
 old ones. So every node needs the share, or the object store's credentials in its environment. The
 first begins at once. A flag that is left out keeps the value of the present schedule.";
 
-/// The period and the retention of a schedule that names none, and follows none.
-const EVERY_S: u32 = 86_400;
-const KEEP_S: u32 = 14 * 86_400;
+/// The default interval between scheduled backups, in seconds.
+const DEFAULT_PERIOD_S: u32 = 86_400;
+const DEFAULT_RETENTION_S: u32 = 14 * 86_400;
 
-/// The value of `--keep`.
+/// The parsed `--keep` flag: how many scheduled backups to keep, or for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Kept {
+struct Retention {
     count: u32,
     seconds: u32,
-    /// Its unit is `m`, by which some mean months.
+    /// Whether the unit was `m`, which means minutes but might have been intended as months.
     is_ambiguous: bool,
 }
 
@@ -43,45 +43,53 @@ pub(super) fn command() -> Command {
         |help: &'static str| Arg::new("location").value_name("DIR|URL").required(true).help(help);
     let every = Arg::new("every").long("every").value_name("DURATION");
     let keep = Arg::new("keep").long("keep").value_name("COUNT|DURATION|all");
-    let schedule = governing("schedule", "Have the cluster take backups and delete old ones")
+    let schedule = admin_command("schedule", "Have the cluster take backups and delete old ones")
         .arg(location("An absolute path on the nodes, or an s3://, gs:// or az:// URL"))
         .arg(every.value_parser(seconds::parse).help("Take one in each such period; at first 24h"))
         .arg(
-            keep.value_parser(kept)
+            keep.value_parser(parse_retention)
                 .help("Keep this many, those of this long, or all; at first 14d"),
         )
         .after_help(SCHEDULE_HELP);
-    governing("backups", "List the cluster's backups, or change their schedule")
+    admin_command("backups", "List the cluster's backups, or change their schedule")
         .args_conflicts_with_subcommands(true)
         .subcommand(schedule)
-        .subcommand(governing(
+        .subcommand(admin_command(
             "unschedule",
             "End the schedule, and leave its backups where they are",
         ))
         .subcommand(
-            governing("forget", "Take a backup off the list, and leave its files")
+            admin_command("forget", "Take a backup off the list, and leave its files")
                 .arg(location("As it is listed")),
         )
 }
 
-fn kept(text: &str) -> Result<Kept, String> {
+fn parse_retention(text: &str) -> Result<Retention, String> {
     let text = text.trim();
     let count =
         if text.eq_ignore_ascii_case("all") { Ok(Schedule::KEEP_ALL) } else { text.parse() };
     let seconds = if count.is_ok() { 0 } else { seconds::parse(text)? };
     match (count.unwrap_or(0), seconds) {
         (0, 0) => Err("keep at least one, or write `all` to delete none".to_owned()),
-        (count, seconds) => Ok(Kept { count, seconds, is_ambiguous: seconds::has_unit(text, "m") }),
+        (count, seconds) => {
+            Ok(Retention { count, seconds, is_ambiguous: seconds::has_unit(text, "m") })
+        }
     }
 }
 
-/// What the flags leave out stays as it is in the `present` schedule.
-fn schedule_of(matches: &ArgMatches, present: Option<Schedule>) -> Result<Schedule, Failure> {
-    let mut schedule =
-        present.unwrap_or(Schedule { every_s: EVERY_S, keep_s: KEEP_S, ..Schedule::default() });
+/// Builds a schedule from the flags. Omitted flags keep their values from `present`.
+fn schedule_from_flags(
+    matches: &ArgMatches,
+    present: Option<Schedule>,
+) -> Result<Schedule, Failure> {
+    let mut schedule = present.unwrap_or(Schedule {
+        every_s: DEFAULT_PERIOD_S,
+        keep_s: DEFAULT_RETENTION_S,
+        ..Schedule::default()
+    });
     schedule.to.clone_from(matches.get_one("location").expect("required"));
     schedule.every_s = matches.get_one("every").copied().unwrap_or(schedule.every_s);
-    if let Some(&Kept { count, seconds, is_ambiguous }) = matches.get_one("keep") {
+    if let Some(&Retention { count, seconds, is_ambiguous }) = matches.get_one("keep") {
         if is_ambiguous && seconds < schedule.every_s {
             return Err(Failure::usage(
                 "m is minutes, so only the newest backup would stay; write --keep 6months, or --keep 1",
@@ -95,14 +103,14 @@ fn schedule_of(matches: &ArgMatches, present: Option<Schedule>) -> Result<Schedu
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
     let (name, matches) = matches.subcommand().unwrap_or(("", matches));
     let location = || matches.get_one::<String>("location").expect("required").clone();
-    let (master, as_json) = (Master::read(matches), is_json(matches));
+    let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
     let change = match name {
         "schedule" => {
-            let present = match master.view() {
+            let present = match master.placement() {
                 Ok(view) => view.outlook.and_then(|it| it.backups.schedule),
-                Err(why) => return show(None, || Shown::unanswered(&why, as_json)),
+                Err(why) => return show(None, || CommandOutput::from_error(&why, as_json)),
             };
-            match schedule_of(matches, present) {
+            match schedule_from_flags(matches, present) {
                 Ok(schedule) => Some(CatalogueChange::Schedule(Some(schedule))),
                 Err(failure) => return failure.report(),
             }
@@ -117,14 +125,14 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
             .map(|it| master.ensure(&PlacementOperation::Backups { change: Some(it) }));
         let view = changed
             .transpose()
-            .and_then(|_| master.ask(&PlacementOperation::Backups { change: None }));
-        view.and_then(|view| shown(&view, as_json))
-            .unwrap_or_else(|why| Shown::unanswered(&why, as_json))
+            .and_then(|_| master.request(&PlacementOperation::Backups { change: None }));
+        view.and_then(|view| render_backups(&view, as_json))
+            .unwrap_or_else(|why| CommandOutput::from_error(&why, as_json))
     })
 }
 
-fn shown(view: &PlacementView, as_json: bool) -> Result<Shown, Unanswered> {
-    let outlook = Unanswered::need_version_5(view.outlook.as_deref())?;
+fn render_backups(view: &PlacementView, as_json: bool) -> Result<CommandOutput, AdminError> {
+    let outlook = AdminError::require_cluster_v5(view.outlook.as_deref())?;
     let (status, backups) = (&outlook.backups, view.backups.as_deref().unwrap_or_default());
     let text = if as_json {
         let entry = |backup: &BackupEntry| {
@@ -140,17 +148,16 @@ fn shown(view: &PlacementView, as_json: bool) -> Result<Shown, Unanswered> {
             json!({ "schedule": schedule, "newest_ms": newest_ms, "troubles": troubles, "backups": backups })
         )
     } else {
-        let mut lines = vec![SupervisionReport::new(outlook, &[], wall()).backups];
+        let mut lines = vec![SupervisionReport::new(outlook, &[], wall_time()).backups];
         lines.extend(status.troubles.iter().map(|trouble| format!("warning: {trouble}")));
-        let rows: Vec<_> = [head(&["NEWEST CUT", "WRITTEN", "TAKEN BY", "LOCATION"])]
+        let rows: Vec<_> = [header_row(&["NEWEST CUT", "WRITTEN", "TAKEN BY", "LOCATION"])]
             .into_iter()
             .chain(backups.iter().map(row))
             .collect();
-        let table =
-            if backups.is_empty() { String::new() } else { format!("\n{}", aligned(&rows)) };
+        let table = if backups.is_empty() { String::new() } else { format!("\n{}", render(&rows)) };
         format!("{}\n{table}", lines.join("\n"))
     };
-    Ok(Shown { text, ..Shown::default() })
+    Ok(CommandOutput { text, ..CommandOutput::default() })
 }
 
 fn row(backup: &BackupEntry) -> Vec<String> {
@@ -164,7 +171,7 @@ fn row(backup: &BackupEntry) -> Vec<String> {
     };
     let without_cut = if backup.stage() == Stage::Discarded { "discarded" } else { "unfinished" };
     vec![
-        backup.cut_ms.map_or(without_cut.to_owned(), utc),
+        backup.cut_ms.map_or(without_cut.to_owned(), format_utc),
         mebibytes(backup.bytes),
         taker,
         backup.location.clone(),
@@ -175,8 +182,8 @@ fn row(backup: &BackupEntry) -> Vec<String> {
 mod tests {
     use super::*;
 
-    /// The period, count and span that these flags make of a schedule.
-    fn changed(flags: &str, present: Option<(u32, u32, u32)>) -> Option<(u32, u32, u32)> {
+    /// Applies `flags` to a schedule, and returns its period, retention count and retention time.
+    fn apply_flags(flags: &str, present: Option<(u32, u32, u32)>) -> Option<(u32, u32, u32)> {
         let words = ["backups", "schedule", "/b"].into_iter().chain(flags.split_terminator(','));
         let matches = command().try_get_matches_from(words).ok()?;
         let present = present.map(|(every_s, keep, keep_s)| Schedule {
@@ -185,24 +192,27 @@ mod tests {
             keep_s,
             ..Schedule::default()
         });
-        let schedule = schedule_of(matches.subcommand()?.1, present).ok()?;
+        let schedule = schedule_from_flags(matches.subcommand()?.1, present).ok()?;
         Some((schedule.every_s, schedule.keep, schedule.keep_s))
     }
 
     #[test]
     fn a_flag_that_is_left_out_changes_nothing() {
-        assert_eq!(changed("", None), Some((EVERY_S, 0, KEEP_S)));
-        assert_eq!(changed("--every=1h", Some((60, 300, 0))), Some((3_600, 300, 0)));
-        assert_eq!(changed("--keep=2h", Some((60, 300, 0))), Some((60, 0, 7_200)));
-        assert_eq!(changed("--keep=ALL", Some((60, 0, 600))), Some((60, Schedule::KEEP_ALL, 0)));
+        assert_eq!(apply_flags("", None), Some((DEFAULT_PERIOD_S, 0, DEFAULT_RETENTION_S)));
+        assert_eq!(apply_flags("--every=1h", Some((60, 300, 0))), Some((3_600, 300, 0)));
+        assert_eq!(apply_flags("--keep=2h", Some((60, 300, 0))), Some((60, 0, 7_200)));
+        assert_eq!(
+            apply_flags("--keep=ALL", Some((60, 0, 600))),
+            Some((60, Schedule::KEEP_ALL, 0))
+        );
     }
 
     #[test]
-    fn a_retention_that_may_mean_a_longer_one_is_refused() {
+    fn ambiguous_retention_is_rejected() {
         for flags in ["--keep=6M", "--keep=6m", "--keep=never", "--keep=0", "--every=1M"] {
-            assert_eq!(changed(flags, None), None, "{flags}");
+            assert_eq!(apply_flags(flags, None), None, "{flags}");
         }
-        assert_eq!(changed("--keep= 5", None), Some((EVERY_S, 5, 0)));
-        assert_eq!(changed("--every=1m,--keep=6m", None), Some((60, 0, 360)));
+        assert_eq!(apply_flags("--keep= 5", None), Some((DEFAULT_PERIOD_S, 5, 0)));
+        assert_eq!(apply_flags("--every=1m,--keep=6m", None), Some((60, 0, 360)));
     }
 }

@@ -1,7 +1,7 @@
-//! `sunstar ctl group`: who belongs to a group, and changing that.
+//! `sunstar ctl group`: shows and changes a group's members.
 //!
-//! Any node can be asked. A change is answered when it has begun; what is waited for here is that
-//! it is done, by asking for the members until they are as they should be.
+//! Any node accepts the request, and responds once the change has started. The command then polls the members until the
+//! change is complete.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,36 +11,36 @@ use sunstar_admin::{GroupMembers, GroupOperation, GroupReason, PlacementOperatio
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::{Pauses, Unanswered};
-use sunstar_remote::master::Master;
+use sunstar_remote::asking::{AdminError, PollTimer};
+use sunstar_remote::master::MasterClient;
 
 use super::force::is_forced;
-use super::outcome::{Trouble, conclude};
+use super::outcome::{ChangeError, print_outcome};
 
-/// What to do about a change that goes on.
-const LOOK_AGAIN: &str = "`sunstar ctl group members` shows its progress";
+/// The advice printed when a change is still in progress at the timeout.
+const PROGRESS_HINT: &str = "`sunstar ctl group members` shows its progress";
 
-/// A transfer that came to nothing is asked for again after so many.
-const PAUSES_BETWEEN_TRANSFERS: u128 = 30;
+/// The number of polls after which an unfinished leadership transfer is requested again.
+const POLLS_PER_TRANSFER_RETRY: u128 = 30;
 
-/// What was typed.
+/// A parsed `sunstar ctl group` command.
 #[derive(Debug)]
 pub(crate) struct GroupCommand {
-    nodes: Master,
+    nodes: MasterClient,
     group: GroupId,
     operation: GroupOperation,
-    /// How long to wait until it is done; not at all if `None`.
-    wait: Option<Duration>,
+    /// How long to wait for the change to finish. `None` means not to wait.
+    timeout: Option<Duration>,
     is_forced: bool,
     as_json: bool,
 }
 
 impl GroupCommand {
-    /// Reads what was typed after `ctl group`.
+    /// Parses the `ctl group` subcommand `name`.
     ///
     /// # Errors
-    /// If a node or group is none.
-    pub(crate) fn read(name: &str, matches: &ArgMatches) -> Result<Self, Failure> {
+    /// If a node or group ID is malformed.
+    pub(crate) fn parse(name: &str, matches: &ArgMatches) -> Result<Self, Failure> {
         let text = |id: &str| matches.get_one::<String>(id).cloned().unwrap_or_default();
         let node = || text("node").parse::<NodeId>().map_err(Failure::usage);
         let group = text("group").parse::<GroupId>().map_err(Failure::usage)?;
@@ -61,113 +61,114 @@ impl GroupCommand {
         let seconds = matches.try_get_one::<u64>("timeout").ok().flatten().copied();
         let waits = changes && !matches.get_flag("no-wait");
         Ok(Self {
-            nodes: Master::read(matches),
+            nodes: MasterClient::from_args(matches),
             group,
             operation,
-            wait: seconds.filter(|_| waits).map(Duration::from_secs),
+            timeout: seconds.filter(|_| waits).map(Duration::from_secs),
             is_forced: is_forced(matches),
             as_json: is_json(matches),
         })
     }
 
-    /// Asks, waits, and shows the members. Exit code 0: it is done, or was so already.
+    /// Submits the operation, waits for it, and prints the members. Exit code 0: done, or nothing to do.
     pub(crate) fn run(&self) -> ExitCode {
-        conclude(self.carry_out(), self.as_json, table)
+        print_outcome(self.execute(), self.as_json, members_table)
     }
 
-    fn carry_out(&self) -> Result<GroupMembers, Trouble> {
-        let mut pauses = Pauses::within(self.wait.unwrap_or_default());
-        self.check_fits()?;
-        let mut members = self.begin(&mut pauses)?;
-        while self.wait.is_some() && !is_done(&self.operation, &members) {
-            if !pauses.take_one() {
-                return Err(late(&members));
+    fn execute(&self) -> Result<GroupMembers, ChangeError> {
+        let mut pauses = PollTimer::with_timeout(self.timeout.unwrap_or_default());
+        self.check_capacity()?;
+        let mut members = self.submit(&mut pauses)?;
+        while self.timeout.is_some() && !is_done(&self.operation, &members) {
+            if !pauses.wait() {
+                return Err(timeout_error(&members));
             }
-            match self.ask(self.question(&pauses)) {
+            match self.request(self.next_request(&pauses)) {
                 Ok(now) => members = now,
-                Err(why) if why.may_pass() || why.is_silence() || why.is(GroupReason::UnderWay) => {
-                }
+                Err(why)
+                    if why.can_retry()
+                        || why.is_no_response()
+                        || why.has_reason(GroupReason::UnderWay) => {}
                 Err(why) => return Err(why.into()),
             }
-            if is_undone(&self.operation, &members) {
-                return Err(undone(&members));
+            if is_reverted(&self.operation, &members) {
+                return Err(reverted_error(&members));
             }
         }
         Ok(members)
     }
 
-    /// Asks the shard master whether new members have room. A group must be changeable without it, so only a no counts.
-    fn check_fits(&self) -> Result<(), Unanswered> {
+    /// Fails if the shard master says that the new members lack capacity. Other errors are ignored, as it may be down.
+    fn check_capacity(&self) -> Result<(), AdminError> {
         let nodes = match &self.operation {
             _ if self.is_forced => return Ok(()),
             GroupOperation::Add { node, .. } => vec![*node],
             GroupOperation::Set { voters } => voters.clone(),
             _ => return Ok(()),
         };
-        match self.nodes.ask(&PlacementOperation::Fits { group: self.group, nodes }) {
-            Err(why) if why.is(GroupReason::Refused) => Err(why),
+        match self.nodes.request(&PlacementOperation::Fits { group: self.group, nodes }) {
+            Err(why) if why.has_reason(GroupReason::Refused) => Err(why),
             _ => Ok(()),
         }
     }
 
-    /// What to ask next: how things stand. A transfer that its leader gave up, since the successor
-    /// did not stand in time, is wanted all the same; but while one is in flight writes wait, so
-    /// there is time between two.
-    fn question(&self, pauses: &Pauses) -> &GroupOperation {
-        let again = pauses.left().is_multiple_of(PAUSES_BETWEEN_TRANSFERS);
+    /// Returns the next request, usually a membership query. A leadership transfer is repeated, since the leader aborts
+    /// it if the target does not campaign in time, but only rarely, since it blocks writes.
+    fn next_request(&self, pauses: &PollTimer) -> &GroupOperation {
+        let again = pauses.polls_left().is_multiple_of(POLLS_PER_TRANSFER_RETRY);
         match self.operation {
             GroupOperation::Transfer { .. } if again => &self.operation,
             _ => &GroupOperation::Members {},
         }
     }
 
-    /// Has the operation begun; asks again where that may help, while there is time.
-    fn begin(&self, pauses: &mut Pauses) -> Result<GroupMembers, Unanswered> {
+    /// Submits the operation, retrying transient errors until the timeout.
+    fn submit(&self, pauses: &mut PollTimer) -> Result<GroupMembers, AdminError> {
         loop {
-            match self.ask(&self.operation) {
-                Err(why) if why.is(GroupReason::NoChange) => {
-                    return self.ask(&GroupOperation::Members {});
+            match self.request(&self.operation) {
+                Err(why) if why.has_reason(GroupReason::NoChange) => {
+                    return self.request(&GroupOperation::Members {});
                 }
-                Err(why) if (why.may_pass() || why.is_silence()) && pauses.take_one() => {}
+                Err(why) if (why.can_retry() || why.is_no_response()) && pauses.wait() => {}
                 answer => return answer,
             }
         }
     }
 
-    fn ask(&self, operation: &GroupOperation) -> Result<GroupMembers, Unanswered> {
-        self.nodes.ask_group(self.group, operation)
+    fn request(&self, operation: &GroupOperation) -> Result<GroupMembers, AdminError> {
+        self.nodes.request_group(self.group, operation)
     }
 }
 
-/// It began, and is not done in time; it may be yet.
-fn late(members: &GroupMembers) -> Trouble {
-    let trouble = Trouble::new(
+/// Builds the error for a change that has started but not finished in time.
+fn timeout_error(members: &GroupMembers) -> ChangeError {
+    let trouble = ChangeError::new(
         Failure::unreachable,
         "late",
         "the change has begun but is not finished",
-        LOOK_AGAIN,
+        PROGRESS_HINT,
     );
-    with_members(trouble, members)
+    add_members_to_error(trouble, members)
 }
 
-/// It began, and another change undid it.
-fn undone(members: &GroupMembers) -> Trouble {
+/// Builds the error for a change that another change has reverted.
+fn reverted_error(members: &GroupMembers) -> ChangeError {
     let (message, remedy) =
         ("another change has undone this one", "repeat the command if you still want it");
-    let trouble = Trouble::new(Failure::failed, "undone", message, remedy);
-    with_members(Trouble { failure: Failure::failed(message), ..trouble }, members)
+    let trouble = ChangeError::new(Failure::failed, "undone", message, remedy);
+    add_members_to_error(ChangeError { failure: Failure::failed(message), ..trouble }, members)
 }
 
-fn with_members(mut trouble: Trouble, members: &GroupMembers) -> Trouble {
+fn add_members_to_error(mut trouble: ChangeError, members: &GroupMembers) -> ChangeError {
     trouble.failure.text =
-        format!("{}; the members are now:\n{}", trouble.failure.text, table(members));
+        format!("{}; the members are now:\n{}", trouble.failure.text, members_table(members));
     trouble.json["members"] = serde_json::json!(members);
     trouble
 }
 
-/// Whether the members are as `operation` wants them, for good.
+/// Returns whether `operation` has fully taken effect.
 fn is_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
-    let settled = is_settled(members);
+    let settled = is_stable(members);
     let votes = |node| members.voters.contains(node);
     let learns = |node| members.learners.contains(node);
     match operation {
@@ -177,7 +178,7 @@ fn is_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
             settled && votes(node)
         }
         GroupOperation::Remove { node } => settled && !votes(node) && !learns(node),
-        GroupOperation::Set { voters } => settled && same(voters, &members.voters),
+        GroupOperation::Set { voters } => settled && same_nodes(voters, &members.voters),
         GroupOperation::Replace { node, incarnation } => {
             settled && members.incarnations.get(node) == Some(incarnation)
         }
@@ -185,22 +186,22 @@ fn is_done(operation: &GroupOperation, members: &GroupMembers) -> bool {
     }
 }
 
-/// Whether nothing is in flight any more that could lead to what was wanted.
-fn is_undone(operation: &GroupOperation, members: &GroupMembers) -> bool {
+/// Returns whether `operation` has not taken effect although no membership change is in progress.
+fn is_reverted(operation: &GroupOperation, members: &GroupMembers) -> bool {
     let transfer = matches!(operation, GroupOperation::Transfer { .. });
-    is_settled(members) && !transfer && !is_done(operation, members)
+    is_stable(members) && !transfer && !is_done(operation, members)
 }
 
-/// Whether no change of the members is in flight.
-fn is_settled(members: &GroupMembers) -> bool {
+/// Returns whether no membership change is in progress.
+fn is_stable(members: &GroupMembers) -> bool {
     members.committed && members.outgoing.is_empty() && members.voters_next.is_empty()
 }
 
-fn same(a: &[NodeId], b: &[NodeId]) -> bool {
+fn same_nodes(a: &[NodeId], b: &[NodeId]) -> bool {
     a.iter().all(|node| b.contains(node)) && b.iter().all(|node| a.contains(node))
 }
 
-fn table(members: &GroupMembers) -> String {
+fn members_table(members: &GroupMembers) -> String {
     let GroupMembers { group, leader, term, commit_index, .. } = members;
     let mut text = format!("{group}: term {term}, leader {leader}, commit {commit_index}\n\n");
     text.push_str("NODE  MEMBER            UP   MATCH       LAG\n");
@@ -210,7 +211,7 @@ fn table(members: &GroupMembers) -> String {
         let line = format!(
             "{:<4}  {:<16}  {up:<3}  {:<10}  {}",
             node.to_string(),
-            standing(*node, members),
+            role_label(*node, members),
             replica.match_index.0,
             replica.lag
         );
@@ -220,8 +221,8 @@ fn table(members: &GroupMembers) -> String {
     text
 }
 
-/// What a node is in the group.
-fn standing(node: NodeId, members: &GroupMembers) -> &'static str {
+/// Describes a node's role in the group, including any pending change.
+fn role_label(node: NodeId, members: &GroupMembers) -> &'static str {
     let next = members.voters_next.contains(&node);
     let goes = !members.voters_next.is_empty() && !next;
     if members.voters.contains(&node) {
@@ -243,11 +244,11 @@ mod tests {
     use sunstar_admin::MemberProgress;
     use sunstar_base::{Index, Term};
 
-    fn nodes(ids: &[u64]) -> Vec<NodeId> {
+    fn node_ids(ids: &[u64]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()
     }
 
-    fn members(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> GroupMembers {
+    fn group_members(voters: &[u64], learners: &[u64], voters_next: &[u64]) -> GroupMembers {
         let progress = |&node| MemberProgress {
             node,
             up: true,
@@ -261,16 +262,16 @@ mod tests {
             last_index: Index(100),
             commit_index: Index(99),
             committed: true,
-            voters: nodes(voters),
-            learners: nodes(learners),
-            voters_next: nodes(voters_next),
-            replicas: nodes(voters).iter().chain(&nodes(learners)).map(progress).collect(),
+            voters: node_ids(voters),
+            learners: node_ids(learners),
+            voters_next: node_ids(voters_next),
+            replicas: node_ids(voters).iter().chain(&node_ids(learners)).map(progress).collect(),
             ..GroupMembers::default()
         }
     }
 
     #[test]
-    fn the_table_says_what_each_node_is_and_is_to_be() {
+    fn table_shows_current_and_pending_roles() {
         expect![[r#"
             g1: term 3, leader n1, commit 99
 
@@ -280,20 +281,20 @@ mod tests {
             n4    learner, to vote  yes  94          6
             n5    learner           yes  95          5
         "#]]
-        .assert_eq(&table(&members(&[1, 2], &[4, 5], &[1, 4])));
+        .assert_eq(&members_table(&group_members(&[1, 2], &[4, 5], &[1, 4])));
     }
 
     #[test]
-    fn done_is_when_nothing_is_under_way_and_it_is_as_wanted() {
+    fn change_is_done_once_members_match_and_are_stable() {
         let add = GroupOperation::Add { node: NodeId(4), learner: false };
-        let set = GroupOperation::Set { voters: nodes(&[4, 1]) };
-        let staged = members(&[1, 2], &[4], &[1, 4]);
+        let set = GroupOperation::Set { voters: node_ids(&[4, 1]) };
+        let staged = group_members(&[1, 2], &[4], &[1, 4]);
         for operation in [&add, &set] {
-            assert!(!is_done(operation, &staged) && !is_undone(operation, &staged));
-            assert!(is_done(operation, &members(&[1, 4], &[], &[])));
-            assert!(is_undone(operation, &members(&[1, 2], &[], &[])));
+            assert!(!is_done(operation, &staged) && !is_reverted(operation, &staged));
+            assert!(is_done(operation, &group_members(&[1, 4], &[], &[])));
+            assert!(is_reverted(operation, &group_members(&[1, 2], &[], &[])));
         }
         let transfer = GroupOperation::Transfer { node: NodeId(2) };
-        assert!(!is_done(&transfer, &staged) && !is_undone(&transfer, &staged));
+        assert!(!is_done(&transfer, &staged) && !is_reverted(&transfer, &staged));
     }
 }

@@ -31,7 +31,7 @@ use self::views::ViewCommand;
 /// Runs the subcommand `name` of `ctl`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     match (name, matches.subcommand()) {
         ("status", _) => Ok(status::status(matches)),
@@ -40,17 +40,19 @@ pub fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
         ("backups", _) => Ok(backups::run(matches)),
         ("plan" | "policy" | "away" | "back" | "pin" | "unpin", _) => plan::run(name, matches),
         ("usage", _) => Ok(usage::run(matches)),
-        ("health", _) => Ok(HealthCommand::read(matches).run()),
-        ("nodes" | "groups" | "shards" | "epochs", _) => Ok(ViewCommand::read(name, matches).run()),
+        ("health", _) => Ok(HealthCommand::from_args(matches).run()),
+        ("nodes" | "groups" | "shards" | "epochs", _) => {
+            Ok(ViewCommand::parse(name, matches).run())
+        }
         ("reload", _) => Ok(users::reload(matches)),
         ("user", Some((name, matches))) => users::user(name, matches),
-        ("move-leader", _) => GroupCommand::read("transfer", matches).map(|command| command.run()),
+        ("move-leader", _) => GroupCommand::parse("transfer", matches).map(|command| command.run()),
         ("group", Some((name, matches))) => {
-            GroupCommand::read(name, matches).map(|command| command.run())
+            GroupCommand::parse(name, matches).map(|command| command.run())
         }
         ("member", Some((_, matches))) => {
-            ReplaceCommand::read(matches).map(|command| command.run())
+            ReplaceCommand::from_args(matches).map(|command| command.run())
         }
-        _ => ChangeCommand::read(name, matches).map(|command| command.run()),
+        _ => ChangeCommand::from_args(name, matches).map(|command| command.run()),
     }
 }

@@ -1,7 +1,7 @@
-//! `sunstar ctl member replace`: a node that lost its data directory comes back.
+//! `sunstar ctl member replace`: readmits a node that lost its data directory.
 //!
-//! The node asked does what can be done and says what is left; here it is asked again until nothing
-//! is. Whoever interrupts this, and repeats it later with another node, loses nothing.
+//! Each request advances the replacement as far as possible and returns the remaining steps, so the command polls until
+//! none remain. It can safely be interrupted, and repeated through another node.
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -12,93 +12,95 @@ use sunstar_admin::{GroupReason, Replacement, ReplacementStep};
 use sunstar_base::{Incarnation, NodeId};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::{Pauses, Unanswered};
-use sunstar_remote::master::Master;
+use sunstar_remote::asking::{AdminError, PollTimer};
+use sunstar_remote::master::MasterClient;
 
-use super::outcome::{Trouble, conclude};
+use super::outcome::{ChangeError, print_outcome};
 
-/// How long one question may take: every group is asked.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(25);
-/// The same, at least, however little time there is.
-const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The timeout of one request, which is long because the node contacts every group.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
+/// The minimum timeout of one request, even if the overall deadline is closer.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// What was typed.
+/// A parsed `sunstar ctl member replace` command.
 #[derive(Debug)]
 pub(crate) struct ReplaceCommand {
-    nodes: Master,
+    nodes: MasterClient,
     node: NodeId,
     incarnation: Option<Incarnation>,
-    /// How long to wait until it is done; not at all if zero.
-    wait: Duration,
+    /// How long to wait for the replacement to finish. Zero means not to wait.
+    wait_timeout: Duration,
     as_json: bool,
 }
 
 impl ReplaceCommand {
-    /// Reads what was typed after `ctl member replace`.
+    /// Parses the arguments of `ctl member replace`.
     ///
     /// # Errors
-    /// If node or incarnation are none.
-    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, Failure> {
+    /// If the node ID or the incarnation is malformed.
+    pub(crate) fn from_args(matches: &ArgMatches) -> Result<Self, Failure> {
         let text = |id: &str| matches.get_one::<String>(id).cloned();
         let incarnation = text("incarnation").map(|text| text.parse()).transpose();
         let seconds = matches.get_one::<u64>("timeout").copied().unwrap_or_default();
         let waits = !matches.get_flag("no-wait");
         Ok(Self {
-            nodes: Master::read(matches),
+            nodes: MasterClient::from_args(matches),
             node: text("node").unwrap_or_default().parse().map_err(Failure::usage)?,
             incarnation: incarnation.map_err(Failure::usage)?,
-            wait: Duration::from_secs(if waits { seconds } else { 0 }),
+            wait_timeout: Duration::from_secs(if waits { seconds } else { 0 }),
             as_json: is_json(matches),
         })
     }
 
-    /// Asks until it is done, and shows how far it is. Exit code 0: it is done, or was so already.
+    /// Polls until the replacement finishes, and prints its state. Exit code 0: done, or nothing to do.
     pub(crate) fn run(&self) -> ExitCode {
-        conclude(self.carry_out(), self.as_json, table)
+        print_outcome(self.execute(), self.as_json, table)
     }
 
-    fn carry_out(&self) -> Result<Replacement, Trouble> {
-        let mut pauses = Pauses::within(self.wait);
+    fn execute(&self) -> Result<Replacement, ChangeError> {
+        let mut pauses = PollTimer::with_timeout(self.wait_timeout);
         let mut last = None;
         loop {
-            match self.ask(&pauses) {
-                Ok(replacement) if replacement.is_done() || self.wait.is_zero() => {
+            match self.request(&pauses) {
+                Ok(replacement) if replacement.is_done() || self.wait_timeout.is_zero() => {
                     return Ok(replacement);
                 }
-                Ok(replacement) if pauses.left() == 0 => return Err(late(&replacement)),
-                Ok(replacement) => last = Some(replacement),
-                // With no change to make, the node may only be about to call.
-                Err(why)
-                    if (why.is_silence() || why.is(GroupReason::NoChange)) && pauses.left() > 0 => {
+                Ok(replacement) if pauses.polls_left() == 0 => {
+                    return Err(timeout_error(&replacement));
                 }
+                Ok(replacement) => last = Some(replacement),
+                // Retry on `NoChange` too, because the restarted node may not have connected yet.
+                Err(why)
+                    if (why.is_no_response() || why.has_reason(GroupReason::NoChange))
+                        && pauses.polls_left() > 0 => {}
                 Err(why) => {
-                    // The time may have been over before the last question was answered.
-                    let last = last.filter(|_| why.is_silence());
-                    return Err(last.as_ref().map_or(why.into(), late));
+                    // If the deadline cut off the last request, report a timeout with the last known state.
+                    let last = last.filter(|_| why.is_no_response());
+                    return Err(last.as_ref().map_or(why.into(), timeout_error));
                 }
             }
-            pauses.take_one();
+            pauses.wait();
         }
     }
 
-    fn ask(&self, pauses: &Pauses) -> Result<Replacement, Unanswered> {
-        let timeout = if self.wait.is_zero() {
-            ANSWER_TIMEOUT
+    fn request(&self, pauses: &PollTimer) -> Result<Replacement, AdminError> {
+        let timeout = if self.wait_timeout.is_zero() {
+            REQUEST_TIMEOUT
         } else {
-            pauses.time_left().clamp(ANSWER_TIMEOUT_MIN, ANSWER_TIMEOUT)
+            pauses.time_left().clamp(REQUEST_TIMEOUT_MIN, REQUEST_TIMEOUT)
         };
-        self.nodes.replace(self.node, self.incarnation, timeout)
+        self.nodes.replace_node(self.node, self.incarnation, timeout)
     }
 }
 
-/// It is not done in time; it may be yet.
-fn late(replacement: &Replacement) -> Trouble {
+/// Builds the error for a replacement that has not finished in time.
+fn timeout_error(replacement: &Replacement) -> ChangeError {
     let text = format!(
         "the replacement is not finished; repeat the command to continue it:\n{}",
         table(replacement)
     );
     let json = serde_json::json!({ "reason": "late", "replacement": replacement });
-    Trouble { failure: Failure::unreachable(text), json }
+    ChangeError { failure: Failure::unreachable(text), json }
 }
 
 fn table(replacement: &Replacement) -> String {
@@ -131,7 +133,7 @@ mod tests {
     use sunstar_base::GroupId;
 
     #[test]
-    fn the_table_says_what_is_left_and_why() {
+    fn table_shows_remaining_steps_and_reasons() {
         let group =
             |number, step, trouble| GroupReplacement { group: GroupId(number), step, trouble };
         let trouble = GroupRefusal {

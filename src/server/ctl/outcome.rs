@@ -1,21 +1,21 @@
-//! How a command that changes the cluster ends, for people and for programs.
+//! Prints the result of a command that changes the cluster, as text or JSON.
 
 use std::process::ExitCode;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::Unanswered;
+use sunstar_remote::asking::AdminError;
 
-/// Why a change is not done.
+/// The reason why a cluster change failed or did not finish.
 #[derive(Debug)]
-pub(super) struct Trouble {
+pub(super) struct ChangeError {
     pub(super) failure: Failure,
     pub(super) json: Value,
 }
 
-impl Trouble {
-    /// `kind`: the constructor of [`Failure`] that has the right exit code.
+impl ChangeError {
+    /// Creates an error. `kind` is the [`Failure`] constructor that sets the exit code.
     pub(super) fn new(
         kind: fn(String) -> Failure,
         reason: &str,
@@ -34,15 +34,15 @@ impl Trouble {
     }
 }
 
-impl From<Unanswered> for Trouble {
-    fn from(why: Unanswered) -> Self {
+impl From<AdminError> for ChangeError {
+    fn from(why: AdminError) -> Self {
         Self { json: why.json(), failure: why.into() }
     }
 }
 
-/// Prints what is so after a change, as JSON or by `table`, or why the change is not done.
-pub(super) fn conclude<T: Serialize>(
-    outcome: Result<T, Trouble>,
+/// Prints the state after a change, as JSON or formatted by `table`, or else the error.
+pub(super) fn print_outcome<T: Serialize>(
+    outcome: Result<T, ChangeError>,
     as_json: bool,
     table: fn(&T) -> String,
 ) -> ExitCode {

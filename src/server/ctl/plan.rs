@@ -1,4 +1,4 @@
-//! `sunstar ctl plan|policy|away|back|pin|unpin`: what the cluster does by itself, and overruling it.
+//! `sunstar ctl plan|policy|away|back|pin|unpin`: shows and overrides automatic repair and balancing.
 
 use std::process::ExitCode;
 
@@ -9,12 +9,12 @@ use sunstar_base::{GroupId, NodeId, WallTime};
 use sunstar_cli::failure::Failure;
 use sunstar_cli::{is_json, seconds};
 use sunstar_metrics::SupervisionReport;
-use sunstar_placement::{Exposure, Outlook};
-use sunstar_remote::asking::Unanswered;
-use sunstar_remote::master::{Master, governing};
+use sunstar_placement::{PlanStatus, ZoneExposure};
+use sunstar_remote::asking::AdminError;
+use sunstar_remote::master::{MasterClient, admin_command};
 
-use super::force::{force, is_forced};
-use super::watching::{Shown, interval, show, watch};
+use super::force::{force_flag, is_forced};
+use super::watching::{CommandOutput, interval, show, watch_flag};
 
 const PLAN_HELP: &str = "\
 The cluster takes one step at a time: it repairs, spreads replicas over zones, and evens out bytes and
@@ -41,14 +41,14 @@ pub(super) fn commands() -> [Command; 6] {
         .required(true)
         .help("Such as g1,g4");
     [
-        governing("plan", "Show what the cluster does next by itself, and why")
+        admin_command("plan", "Show what the cluster does next by itself, and why")
             .arg(
                 flag("pause", "Have it take no further step; those under way finish")
                     .conflicts_with("resume"),
             )
-            .args([flag("resume", "Let it go on"), watch()])
+            .args([flag("resume", "Let it go on"), watch_flag()])
             .after_help(PLAN_HELP),
-        governing(
+        admin_command(
             "policy",
             "Show or change the number of replicas, repair, balancing and the leaders' zone",
         )
@@ -69,36 +69,40 @@ pub(super) fn commands() -> [Command; 6] {
                 .value_parser(clap::builder::BoolishValueParser::new()),
         )
         .arg(value("leader-zone", "ZONE", "Have leaders in this zone, or in any"))
-        .arg(force())
+        .arg(force_flag())
         .after_help(POLICY_HELP),
-        governing("away", "Mark a node as under maintenance, so that it is not replaced")
+        admin_command("away", "Mark a node as under maintenance, so that it is not replaced")
             .arg(&node),
-        governing("back", "End a node's maintenance").arg(node),
-        governing("pin", "Keep the cluster from changing these groups, even to repair them")
+        admin_command("back", "End a node's maintenance").arg(node),
+        admin_command("pin", "Keep the cluster from changing these groups, even to repair them")
             .arg(&groups),
-        governing("unpin", "Let the cluster change these groups again, also those placed by hand")
-            .arg(groups),
+        admin_command(
+            "unpin",
+            "Let the cluster change these groups again, also those placed by hand",
+        )
+        .arg(groups),
     ]
 }
 
 pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let (master, as_json) = (Master::read(matches), is_json(matches));
-    let mut change = change_of(name, matches)?;
+    let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
+    let mut change = parse_change(name, matches)?;
     if let Some(PlacementOperation::Policy { leader_zone: Some(zone), .. }) = &change {
-        check_known(zone, &master)?;
+        check_zone_exists(zone, &master)?;
     }
     Ok(show((name == "plan").then(|| interval(matches)).flatten(), || {
-        let view = change
-            .take()
-            .map_or_else(|| master.view(), |it| master.ensure(&it.forced(is_forced(matches))));
-        match view.and_then(|view| text(&master, &view, as_json)) {
-            Ok(text) => Shown { text, ..Shown::default() },
-            Err(why) => Shown::unanswered(&why, as_json),
+        let view = change.take().map_or_else(
+            || master.placement(),
+            |it| master.ensure(&it.force_if(is_forced(matches))),
+        );
+        match view.and_then(|view| render(&master, &view, as_json)) {
+            Ok(text) => CommandOutput { text, ..CommandOutput::default() },
+            Err(why) => CommandOutput::from_error(&why, as_json),
         }
     }))
 }
 
-fn change_of(name: &str, matches: &ArgMatches) -> Result<Option<PlacementOperation>, Failure> {
+fn parse_change(name: &str, matches: &ArgMatches) -> Result<Option<PlacementOperation>, Failure> {
     let texts = |id| matches.get_many::<String>(id).into_iter().flatten().map(|it| it.trim());
     let policy = |(replicas, replace_after_s, balance, leader_zone), paused| {
         PlacementOperation::Policy { replicas, replace_after_s, balance, paused, leader_zone }
@@ -131,9 +135,9 @@ fn change_of(name: &str, matches: &ArgMatches) -> Result<Option<PlacementOperati
     Ok(Some(operation).filter(|it| *it != policy(Default::default(), None)))
 }
 
-/// A mistyped zone would only seem to have no effect.
-fn check_known(zone: &str, master: &Master) -> Result<(), Failure> {
-    let view = master.view()?;
+/// Rejects a zone that no node is in, because a typo would otherwise silently have no effect.
+fn check_zone_exists(zone: &str, master: &MasterClient) -> Result<(), Failure> {
+    let view = master.placement()?;
     if zone.is_empty()
         || view.outlook.is_none_or(|it| it.policy.zones.values().any(|it| it == zone))
     {
@@ -144,22 +148,26 @@ fn check_known(zone: &str, master: &Master) -> Result<(), Failure> {
     )))
 }
 
-/// What the loss of each zone would stop. `liveness`: see [`Master::liveness`].
-pub(super) fn exposures(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<Exposure> {
+/// Computes the impact of losing each zone. For `liveness`, see [`MasterClient::liveness`].
+pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<ZoneExposure> {
     let Some(outlook) = &view.outlook else { return Vec::new() };
     let down: Vec<_> = liveness.iter().filter(|it| !it.1).map(|it| NodeId(it.0)).collect();
     let groups = [&view.meta].into_iter().chain(&view.groups);
     let groups: Vec<_> = groups
         .map(|it| (it.group, &it.members[..], it.slot_count.try_into().unwrap_or(u16::MAX)))
         .collect();
-    outlook.policy.exposures_of(&groups, &down)
+    outlook.policy.zone_exposures_of(&groups, &down)
 }
 
-fn text(master: &Master, view: &PlacementView, as_json: bool) -> Result<String, Unanswered> {
-    let outlook = Unanswered::need_version_5(view.outlook.as_deref())?;
-    let zones = exposures(view, &master.liveness()?);
+fn render(
+    master: &MasterClient,
+    view: &PlacementView,
+    as_json: bool,
+) -> Result<String, AdminError> {
+    let outlook = AdminError::require_cluster_v5(view.outlook.as_deref())?;
+    let zones = zone_risks(view, &master.liveness()?);
     if as_json {
-        let Outlook { policy, next, waits, .. } = outlook;
+        let PlanStatus { policy, next, waits, .. } = outlook;
         let all = json!({ "epoch": view.epoch, "policy": policy, "next": next, "waits": waits, "zones": zones });
         return Ok(format!("{all}\n"));
     }

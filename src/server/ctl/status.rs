@@ -1,4 +1,4 @@
-//! `sunstar ctl status`: what running nodes say of themselves.
+//! `sunstar ctl status`: prints the status that running nodes report.
 
 use std::process::ExitCode;
 
@@ -6,27 +6,27 @@ use clap::ArgMatches;
 use serde_json::{Value, json};
 use sunstar_base::GroupId;
 use sunstar_cli::is_json;
-use sunstar_cli::table::aligned;
-use sunstar_remote::master::Master;
-use sunstar_remote::status::{NodeStatus, ask, different_clusters};
+use sunstar_cli::table::render;
+use sunstar_remote::master::MasterClient;
+use sunstar_remote::status::{NodeStatus, different_clusters, fetch};
 
-use super::watching::{Shown, interval, show};
+use super::watching::{CommandOutput, interval, show};
 
-/// Asks the nodes that were named and shows their answers. Exit code 0: all are ready; 1: not; 3: one does
-/// not answer.
+/// Prints the status of the nodes in `--admin-addr`. Exit code 0: all are ready; 1: one is not ready; 3: one does not
+/// respond.
 pub(crate) fn status(matches: &ArgMatches) -> ExitCode {
-    let addresses = Master::read(matches).addresses;
+    let addresses = MasterClient::from_args(matches).addresses;
     let as_json = is_json(matches);
     let with_hash = matches.get_flag("hash");
-    show(interval(matches), || look(&addresses, with_hash, as_json))
+    show(interval(matches), || query_and_render(&addresses, with_hash, as_json))
 }
 
-fn look(addresses: &[String], with_hash: bool, as_json: bool) -> Shown {
-    let answer_of = |address| ask(address, with_hash).map_err(|why| why.cause().to_owned());
+fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> CommandOutput {
+    let answer_of = |address| fetch(address, with_hash).map_err(|why| why.cause().to_owned());
     let answers: Vec<_> = addresses.iter().map(|address| (address, answer_of(address))).collect();
     let text = if as_json {
         let all: Vec<Value> =
-            answers.iter().map(|(address, answer)| object(address, answer)).collect();
+            answers.iter().map(|(address, answer)| node_json(address, answer)).collect();
         format!("{}\n", json!({ "nodes": all }))
     } else {
         table(&answers)
@@ -36,11 +36,11 @@ fn look(addresses: &[String], with_hash: bool, as_json: bool) -> Shown {
         Err(_) => 3,
     };
     let code = answers.iter().map(|(_, answer)| code_of(answer)).max().unwrap_or(0);
-    let trouble = different_clusters(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
-    Shown { text, code: code.max(u8::from(trouble.is_some())), trouble }
+    let error = different_clusters(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
+    CommandOutput { text, code: code.max(u8::from(error.is_some())), error }
 }
 
-fn object(address: &str, answer: &Result<NodeStatus, String>) -> Value {
+fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {
     match answer {
         Ok(status) => {
             json!({ "admin_addr": address, "ready": status.is_ready, "status": status.json })
@@ -86,7 +86,7 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
         match answer {
             Ok(status) => {
                 nodes.push(node_row(status));
-                refused.extend(unreadiness(status));
+                refused.extend(not_ready_note(status));
                 refused.extend(epoll_note(status));
                 for core in status.cores() {
                     let hosted = core["groups"].as_array().into_iter().flatten();
@@ -94,28 +94,28 @@ fn table(answers: &[(&String, Result<NodeStatus, String>)]) -> String {
                 }
                 let merged = status.groups().filter_map(|group| group["lanes"].as_array());
                 lanes.extend(merged.flatten().map(|lane| lane_row(status, lane)));
-                refused.extend(status.refused().map(|it| refusal(status, it)));
-                refused.extend(status.peers().filter_map(|peer| clock_apart(status, peer)));
+                refused.extend(status.rejected_peers().map(|it| rejected_peer_note(status, it)));
+                refused.extend(status.peers().filter_map(|peer| clock_skew_note(status, peer)));
             }
             Err(cause) => errors.extend([cause.as_str(), "\n"]),
         }
     }
-    groups[1..].sort_by_key(by_group);
-    lanes[1..].sort_by_key(by_group);
-    let lanes = if lanes.len() > 1 { format!("\n{}", aligned(&lanes)) } else { String::new() };
-    let keys = where_keys_are(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()))
+    groups[1..].sort_by_key(group_sort_key);
+    lanes[1..].sort_by_key(group_sort_key);
+    let lanes = if lanes.len() > 1 { format!("\n{}", render(&lanes)) } else { String::new() };
+    let keys = key_placement_note(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()))
         .unwrap_or_default();
-    format!("{}{refused}{keys}\n{}{lanes}{errors}", aligned(&nodes), aligned(&groups))
+    format!("{}{refused}{keys}\n{}{lanes}{errors}", render(&nodes), render(&groups))
 }
 
-/// As the node with the newest map says. Older releases say nothing.
-fn where_keys_are<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
+/// Describes where keys are placed, according to the node with the newest shard map. `None` for older releases.
+fn key_placement_note<'a>(nodes: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let newest = nodes.max_by_key(|status| status.json["epoch"].as_u64())?;
     Some(format!("\n{}\n", newest.json["keys"]["text"].as_str()?))
 }
 
-/// Clocks that are farther apart are worth a word: groups with several leaders wait as long.
-const CLOCKS_APART_MAX_US: u64 = 10_000;
+/// Clock skew above this is reported, because multi-leader groups are delayed by the skew.
+const CLOCK_SKEW_MAX_US: u64 = 10_000;
 
 type Row<const N: usize = 9> = [String; N];
 
@@ -123,8 +123,8 @@ fn row<const N: usize>(texts: [&str; N]) -> Row<N> {
     texts.map(str::to_owned)
 }
 
-/// Lanes behind the group that they are of.
-fn by_group<const N: usize>(row: &Row<N>) -> (u32, u32) {
+/// Returns a sort key that orders rows by group, then by lane.
+fn group_sort_key<const N: usize>(row: &Row<N>) -> (u32, u32) {
     let group = row[0].parse::<GroupId>().ok();
     group.map_or((u32::MAX, 0), |group| (group.base().0, group.lane()))
 }
@@ -135,16 +135,16 @@ fn node_row(status: &NodeStatus) -> Row {
         if status.is_ready { "yes" } else { "no" }.to_owned(),
         status.cores().len().to_string(),
         status.groups().count().to_string(),
-        status.leads().to_string(),
-        status.total("commands").to_string(),
-        status.total("reads").to_string(),
-        status.total("state_bytes").to_string(),
-        status.total("stalls").to_string(),
+        status.leader_count().to_string(),
+        status.sum_counter("commands").to_string(),
+        status.sum_counter("reads").to_string(),
+        status.sum_counter("state_bytes").to_string(),
+        status.sum_counter("stalls").to_string(),
     ]
 }
 
-/// Why a node is not ready, with its progress if it recovers.
-fn unreadiness(status: &NodeStatus) -> Option<String> {
+/// Describes why a node is not ready, including its recovery progress.
+fn not_ready_note(status: &NodeStatus) -> Option<String> {
     (!status.is_ready)
         .then(|| format!("n{} is not ready: {}\n", status.json["node"], status.reason))
 }
@@ -155,19 +155,19 @@ fn epoll_note(status: &NodeStatus) -> Option<String> {
     (count > 0).then(|| format!("n{} runs{part} on epoll, not io_uring\n", status.json["node"]))
 }
 
-/// A node that is there, and not let in.
-fn refusal(status: &NodeStatus, refused: &Value) -> String {
+/// Describes a peer whose incarnation this node rejects.
+fn rejected_peer_note(status: &NodeStatus, refused: &Value) -> String {
     let text = |key: &str| refused[key].as_str().unwrap_or("-");
     let (by, node, incarnation) = (&status.json["node"], &refused["node"], text("incarnation"));
     format!("n{by} refuses n{node} as incarnation {incarnation}; {}\n", text("remedy"))
 }
 
-/// A node whose clock is another time of day's.
-fn clock_apart(status: &NodeStatus, peer: &Value) -> Option<String> {
+/// Describes a peer whose clock is too far ahead of this node's.
+fn clock_skew_note(status: &NodeStatus, peer: &Value) -> Option<String> {
     let (ahead, within) =
         (peer["clock"]["ahead_us"].as_i64()?, peer["clock"]["within_us"].as_u64()?);
-    // Of two nodes that see each other the one says it whose clock is behind.
-    let ahead = u64::try_from(ahead).ok().filter(|ahead| *ahead > within + CLOCKS_APART_MAX_US)?;
+    // Only the node whose clock is behind reports the skew, so that each pair appears once.
+    let ahead = u64::try_from(ahead).ok().filter(|ahead| *ahead > within + CLOCK_SKEW_MAX_US)?;
     let (by, node) = (&status.json["node"], &peer["node"]);
     let ahead = ahead / 1_000;
     Some(format!("the clock of n{node} is {ahead} ms ahead of that of n{by}: set both by NTP\n"))
@@ -177,7 +177,7 @@ fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
     let number = |key: &str| group[key].as_u64().map_or("-".to_owned(), |n| n.to_string());
     let text = |key: &str| group[key].as_str().unwrap_or("-").to_owned();
     [
-        name_of(&group["group"]),
+        group_name(&group["group"]),
         format!("n{}", status.json["node"]),
         role(group),
         group["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
@@ -190,12 +190,12 @@ fn group_row(status: &NodeStatus, core: &Value, group: &Value) -> Row<10> {
     ]
 }
 
-/// A lane of a group with several, as one node merges it.
+/// Builds the table row for one lane of a multi-lane group, as seen by one node.
 fn lane_row(status: &NodeStatus, lane: &Value) -> Row<6> {
     let number = |key: &str| lane[key].as_u64().unwrap_or_default();
     let frontier = number("frontier_us");
     [
-        name_of(&lane["lane"]),
+        group_name(&lane["lane"]),
         format!("n{}", status.json["node"]),
         lane["leader"].as_u64().map_or("-".to_owned(), |leader| format!("n{leader}")),
         format!("{}.{:06}", frontier / 1_000_000, frontier % 1_000_000),
@@ -204,8 +204,8 @@ fn lane_row(status: &NodeStatus, lane: &Value) -> Row<6> {
     ]
 }
 
-/// A group as people write it.
-pub(super) fn name_of(group: &Value) -> String {
+/// Formats a JSON group ID as a name such as `g1`.
+pub(super) fn group_name(group: &Value) -> String {
     let number = group.as_u64().and_then(|number| u32::try_from(number).ok());
     number.map_or_else(|| "-".to_owned(), |number| GroupId(number).to_string())
 }
@@ -223,8 +223,8 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A node with one core and two groups, the second without a leader unless `led`.
-    pub(crate) fn sample(led: bool) -> NodeStatus {
+    /// Builds the status of a node with one core and two groups. The second has a leader only if `led` is true.
+    pub(crate) fn sample_status(led: bool) -> NodeStatus {
         let leader = if led { Value::from(2) } else { Value::Null };
         let json = json!({
             "node": 1, "stalls": 0, "cores": [{
@@ -240,8 +240,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn lanes_are_shown_where_there_are_any() {
-        let mut status = sample(true);
+    fn table_lists_the_lanes_of_multi_lane_groups() {
+        let mut status = sample_status(true);
         let lane = |lane: u16, leader: u64, lag_us: u64| {
             let frontier_us = 1_700_000_000_000_007_u64 - lag_us;
             let lane = GroupId(2).with_lane(lane).0;
@@ -259,10 +259,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn clocks_that_are_apart_are_worth_a_word() {
-        let mut status = sample(true);
+    fn clock_skew_is_reported() {
+        let mut status = sample_status(true);
         let said = |status: &NodeStatus| {
-            status.peers().filter_map(|peer| clock_apart(status, peer)).collect::<Vec<_>>()
+            status.peers().filter_map(|peer| clock_skew_note(status, peer)).collect::<Vec<_>>()
         };
         let peer = |node: u64, ahead_us: i64| json!({ "node": node, "clock": { "ahead_us": ahead_us, "within_us": 400 } });
         status.json["peers"] =
@@ -277,7 +277,7 @@ pub(crate) mod tests {
     #[test]
     fn the_table_shows_nodes_groups_and_who_did_not_answer() {
         let (here, there) = ("a:1".to_owned(), "b:1".to_owned());
-        let answers = [(&here, Ok(sample(true))), (&there, Err("b:1: refused".to_owned()))];
+        let answers = [(&here, Ok(sample_status(true))), (&there, Err("b:1: refused".to_owned()))];
         expect![[r#"
             NODE  READY  CORES  GROUPS  LEADS  COMMANDS  READS  STATE BYTES  STALLS
             n1    yes    1      2       1      7         0      0            0

@@ -1,4 +1,4 @@
-//! `sunstar ctl usage`: bytes and commands by group and slot, and the keys that stand out.
+//! `sunstar ctl usage`: shows bytes and commands by group and slot, and the hottest and largest keys.
 
 use std::cmp::Reverse;
 use std::process::ExitCode;
@@ -6,16 +6,16 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use sunstar_base::slot_runs::{self, Run};
 use sunstar_cli::is_json;
-use sunstar_cli::table::aligned;
-use sunstar_metrics::{Key, Usage};
+use sunstar_cli::table::render;
+use sunstar_metrics::{TopKey, Usage};
 use sunstar_placement::mebibytes;
-use sunstar_remote::master::{Master, governing};
+use sunstar_remote::master::{MasterClient, admin_command};
 
-use super::views::head;
-use super::watching::{Shown, interval, show, watch};
+use super::views::header_row;
+use super::watching::{CommandOutput, interval, show, watch_flag};
 
-/// Slots that a list of the top ones has.
-const TOP: usize = 5;
+/// The number of rows in the tables of hottest and largest slots.
+const TOP_N: usize = 5;
 
 const HELP: &str = "\
 Commands are sampled, and averaged over about ten seconds. Large keys are looked for in the largest
@@ -27,21 +27,21 @@ pub(super) fn command() -> Command {
         .value_name("SLOTS")
         .value_parser(slot_runs::parse)
         .help("List each of these slots that is in use, such as 0-99,200 or 0-16383");
-    governing(
+    admin_command(
         "usage",
         "Show bytes and commands by group and slot, and the hottest and largest keys",
     )
-    .args([slots, watch()])
+    .args([slots, watch_flag()])
     .after_help(HELP)
 }
 
 pub(super) fn run(matches: &ArgMatches) -> ExitCode {
-    let (master, as_json) = (Master::read(matches), is_json(matches));
+    let (master, as_json) = (MasterClient::from_args(matches), is_json(matches));
     let runs = matches.get_one::<Vec<Run>>("slots");
     show(interval(matches), || {
         let mut usage: Usage = match master.get("/usage") {
             Ok(usage) => usage,
-            Err(why) => return Shown::unanswered(&why, as_json),
+            Err(why) => return CommandOutput::from_error(&why, as_json),
         };
         for (group, runs) in usage.groups.iter_mut().zip(runs.iter().cycle()) {
             group
@@ -50,10 +50,10 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
         }
         let text = match runs {
             _ if as_json => format!("{}\n", serde_json::to_string(&usage).expect("plain data")),
-            Some(_) => slots(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
+            Some(_) => slot_table(&usage, "SLOT", |slot| Some(u64::from(!slot.0)), usize::MAX),
             None => summary(&usage),
         };
-        Shown { text, ..Shown::default() }
+        CommandOutput { text, ..CommandOutput::default() }
     })
 }
 
@@ -63,15 +63,15 @@ fn summary(usage: &Usage) -> String {
         vec![group.group.to_string(), mebibytes(bytes), commands.to_string()]
     });
     let hot =
-        |it: &Key| vec![per_second(it.amount), it.slot.to_string(), format!("\"{}\"", it.key)];
-    let large = |it: &Key| {
+        |it: &TopKey| vec![per_second(it.amount), it.slot.to_string(), format!("\"{}\"", it.key)];
+    let large = |it: &TopKey| {
         let database = it.database.unwrap_or(0).to_string();
         vec![it.amount.to_string(), it.slot.to_string(), database, format!("\"{}\"", it.key)]
     };
     let tables = [
         table(&["GROUP", "BYTES", "COMMANDS/S"], groups),
-        slots(usage, "HOTTEST SLOTS", |slot| Some(slot.2).filter(|&it| it > 0), TOP),
-        slots(usage, "LARGEST SLOTS", |slot| Some(slot.1).filter(|&it| it > 0), TOP),
+        slot_table(usage, "HOTTEST SLOTS", |slot| Some(slot.2).filter(|&it| it > 0), TOP_N),
+        slot_table(usage, "LARGEST SLOTS", |slot| Some(slot.1).filter(|&it| it > 0), TOP_N),
         table(&["COMMANDS/S", "SLOT", "HOTTEST KEYS"], usage.hottest.iter().map(hot)),
         table(&["BYTES", "SLOT", "DB", "LARGEST KEYS"], usage.largest.iter().map(large)),
     ];
@@ -83,8 +83,8 @@ fn summary(usage: &Usage) -> String {
     }
 }
 
-/// Up to `count` slots, the highest `rank` first.
-fn slots(
+/// Renders a table of up to `count` slots, highest `rank` first.
+fn slot_table(
     usage: &Usage,
     title: &str,
     rank: fn(&(u16, u64, u64)) -> Option<u64>,
@@ -100,10 +100,10 @@ fn slots(
     table(&[title, "GROUP", "BYTES", "COMMANDS/S"], rows)
 }
 
-/// Empty without rows.
+/// Renders a table, or an empty string if there are no rows.
 fn table(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let rows: Vec<_> = [head(headings)].into_iter().chain(rows).collect();
-    if rows.len() > 1 { aligned(&rows) } else { String::new() }
+    let rows: Vec<_> = [header_row(headings)].into_iter().chain(rows).collect();
+    if rows.len() > 1 { render(&rows) } else { String::new() }
 }
 
 fn per_second(per_minute: u64) -> String {

@@ -11,22 +11,22 @@ use sunstar_admin::UserOperation;
 use sunstar_cli::access::read_password;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
-use sunstar_remote::asking::ask;
-use sunstar_remote::master::Master;
+use sunstar_remote::asking::post_json;
+use sunstar_remote::master::MasterClient;
 
-use super::outcome::Trouble;
+use super::outcome::ChangeError;
 
-const RELOAD_TIME: Duration = Duration::from_secs(12);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(super) fn user(command: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let name = || matches.get_one::<String>("name").expect("required").clone();
     let operation = match command {
-        "set" => Some(UserOperation::Set { name: name(), rules: rules(matches)? }),
+        "set" => Some(UserOperation::Set { name: name(), rules: acl_rules(matches)? }),
         "delete" => Some(UserOperation::Delete { name: name() }),
         _ => None,
     };
-    match (Master::read(matches).users(operation.as_ref()), operation) {
-        (Err(unanswered), _) => return Ok(Trouble::from(unanswered).report(is_json(matches))),
+    match (MasterClient::from_args(matches).users(operation.as_ref()), operation) {
+        (Err(unanswered), _) => return Ok(ChangeError::from(unanswered).report(is_json(matches))),
         (Ok(answer), _) if is_json(matches) => println!("{answer}"),
         (Ok(_), Some(UserOperation::Set { name, .. })) => println!("user {name} is set"),
         (Ok(answer), Some(_)) if answer["deleted"] == 0 => println!("there is no user {}", name()),
@@ -40,7 +40,7 @@ pub(super) fn user(command: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
     Ok(ExitCode::SUCCESS)
 }
 
-fn rules(matches: &ArgMatches) -> Result<Vec<String>, Failure> {
+fn acl_rules(matches: &ArgMatches) -> Result<Vec<String>, Failure> {
     let mut rules: Vec<String> = matches.get_many("rules").into_iter().flatten().cloned().collect();
     if let Some(flag) = rules.iter().find(|rule| rule.starts_with("--")) {
         return Err(Failure::usage(format!(
@@ -56,14 +56,14 @@ fn rules(matches: &ArgMatches) -> Result<Vec<String>, Failure> {
 
 pub(super) fn reload(matches: &ArgMatches) -> ExitCode {
     let (mut code, mut nodes) = (0, Vec::new());
-    for address in Master::read(matches).addresses {
-        let answer = ask::<Value>(&address, "/reload", "", RELOAD_TIME);
+    for address in MasterClient::from_args(matches).addresses {
+        let answer = post_json::<Value>(&address, "/reload", "", RELOAD_TIMEOUT);
         let unchanged = answer.as_ref().ok().and_then(|it| it["unchanged"].as_array().cloned());
         let (unchanged, failure) = (unchanged.unwrap_or_default(), answer.err());
         match &failure {
             Some(unanswered) => {
                 eprintln!("sunstar: {address} is not reloaded: {}", unanswered.text());
-                code = code.max(unanswered.code());
+                code = code.max(unanswered.exit_code());
             }
             None if is_json(matches) => {}
             None => println!("{address}: reloaded"),

@@ -1,4 +1,4 @@
-//! `sunstar ctl nodes|groups|shards|epochs`: what the shard master says there is.
+//! `sunstar ctl nodes|groups|shards|epochs`: prints the shard master's view of the cluster.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,82 +9,84 @@ use sunstar_admin::{
 };
 use sunstar_base::{GroupId, NodeId, slot_runs};
 use sunstar_cli::is_json;
-use sunstar_cli::table::aligned;
+use sunstar_cli::table::render;
 use sunstar_placement::{FIRST_EPOCH, Policy};
-use sunstar_remote::asking::Unanswered;
-use sunstar_remote::master::Master;
+use sunstar_remote::asking::AdminError;
+use sunstar_remote::master::MasterClient;
 
-use super::watching::{Shown, interval, show};
+use super::watching::{CommandOutput, interval, show};
 
-/// What is to be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ViewKind {
     Nodes,
     Groups,
     Shards,
     Epochs,
 }
 
-/// What was typed.
+/// A parsed `sunstar ctl nodes|groups|shards|epochs` command.
 #[derive(Debug)]
 pub(crate) struct ViewCommand {
-    kind: Kind,
-    master: Master,
-    question: PlacementOperation,
+    kind: ViewKind,
+    master: MasterClient,
+    query: PlacementOperation,
     /// How many epochs to list.
-    last: usize,
+    epochs: usize,
     as_json: bool,
-    every: Option<Duration>,
+    interval: Option<Duration>,
 }
 
 impl ViewCommand {
-    /// Reads what was typed after `ctl`, the first word being `name`.
-    pub(crate) fn read(name: &str, matches: &ArgMatches) -> Self {
+    /// Parses the arguments of the `ctl` subcommand `name`.
+    pub(crate) fn parse(name: &str, matches: &ArgMatches) -> Self {
         let kind = match name {
-            "nodes" => Kind::Nodes,
-            "groups" => Kind::Groups,
-            "shards" => Kind::Shards,
-            "epochs" => Kind::Epochs,
+            "nodes" => ViewKind::Nodes,
+            "groups" => ViewKind::Groups,
+            "shards" => ViewKind::Shards,
+            "epochs" => ViewKind::Epochs,
             _ => unreachable!("every command is matched above"),
         };
         let number = |name| matches.try_get_one::<u64>(name).ok().flatten().copied();
         let last = number("last").and_then(|last| usize::try_from(last).ok()).unwrap_or(usize::MAX);
-        let question = match kind {
-            Kind::Epochs => PlacementOperation::History { last },
+        let query = match kind {
+            ViewKind::Epochs => PlacementOperation::History { last },
             _ => PlacementOperation::Query { epoch: number("epoch") },
         };
         let as_json = is_json(matches);
-        let master = Master::read(matches);
-        Self { kind, master, question, last, as_json, every: interval(matches) }
+        let master = MasterClient::from_args(matches);
+        Self { kind, master, query, epochs: last, as_json, interval: interval(matches) }
     }
 
-    /// Asks and shows the answer. Exit code 0: there is one.
+    /// Queries the shard master and prints the response. Exits with 0 if the query succeeds.
     pub(crate) fn run(&self) -> ExitCode {
-        show(self.every, || self.look().unwrap_or_else(|why| Shown::unanswered(&why, self.as_json)))
+        show(self.interval, || {
+            self.query_and_render()
+                .unwrap_or_else(|why| CommandOutput::from_error(&why, self.as_json))
+        })
     }
 
-    fn look(&self) -> Result<Shown, Unanswered> {
-        let view = self.master.ask(&self.question)?;
+    fn query_and_render(&self) -> Result<CommandOutput, AdminError> {
+        let view = self.master.request(&self.query)?;
         let liveness = || self.master.liveness().unwrap_or_default();
         let text = match (self.kind, self.as_json) {
-            (Kind::Nodes, true) => nodes_json(&view, &liveness()),
+            (ViewKind::Nodes, true) => nodes_json(&view, &liveness()),
             (_, true) => json(&view),
-            (Kind::Nodes, false) => nodes(&view, &liveness()),
-            (Kind::Groups, false) => groups(&view),
-            (Kind::Shards, false) => shards(&view),
-            (Kind::Epochs, false) => epochs(&view, self.last),
+            (ViewKind::Nodes, false) => nodes_table(&view, &liveness()),
+            (ViewKind::Groups, false) => groups_table(&view),
+            (ViewKind::Shards, false) => shards_table(&view),
+            (ViewKind::Epochs, false) => epochs_table(&view, self.epochs),
         };
-        Ok(Shown { text, ..Shown::default() })
+        Ok(CommandOutput { text, ..CommandOutput::default() })
     }
 }
 
-/// All that was answered.
+/// Serializes the shard master's whole response.
 fn json(view: &PlacementView) -> String {
     let text = serde_json::to_string(view).expect("a view is plain data");
     format!("{text}\n")
 }
 
-/// The same, and who is up, as far as the node that was asked can tell.
+/// Serializes `view`, adding each node's zone and whether the queried node sees it as up.
 fn nodes_json(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
     let mut all = serde_json::to_value(view).expect("a view is plain data");
     for node in all["nodes"].as_array_mut().into_iter().flatten() {
@@ -101,12 +103,12 @@ fn is_up(node: u64, liveness: &[(u64, bool)]) -> Option<bool> {
     liveness.iter().find(|(id, _)| *id == node).map(|(_, up)| *up)
 }
 
-pub(super) fn head(texts: &[&str]) -> Vec<String> {
+pub(super) fn header_row(texts: &[&str]) -> Vec<String> {
     texts.iter().map(|&text| text.to_owned()).collect()
 }
 
-fn nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
-    let mut rows = vec![head(&[
+fn nodes_table(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
+    let mut rows = vec![header_row(&[
         "NODE",
         "UP",
         "STATE",
@@ -122,9 +124,9 @@ fn nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
         rows.push(vec![
             node.to_string(),
             is_up(node.0, liveness).map_or("-", |up| if up { "yes" } else { "no" }).to_owned(),
-            state(*node, *draining, &policy).to_owned(),
+            node_state(*node, *draining, &policy).to_owned(),
             count(&|group| group.members.contains(node)).to_string(),
-            count(&|group| leaders(group).contains(node)).to_string(),
+            count(&|group| preferred_leaders(group).contains(node)).to_string(),
             client_address.clone(),
             peer_address.clone(),
         ]);
@@ -136,10 +138,10 @@ fn nodes(view: &PlacementView, liveness: &[(u64, bool)]) -> String {
             .zip(["ZONE"].into_iter().chain(zones))
             .for_each(|(row, zone)| row.push(zone.to_owned()));
     }
-    format!("epoch {}\n\n{}", view.epoch, aligned(&rows))
+    format!("epoch {}\n\n{}", view.epoch, render(&rows))
 }
 
-fn state(node: NodeId, is_draining: bool, policy: &Policy) -> &'static str {
+fn node_state(node: NodeId, is_draining: bool, policy: &Policy) -> &'static str {
     match (is_draining, policy.lost.contains(&node), policy.away.contains(&node)) {
         (true, ..) => "draining",
         (_, true, _) => "replaced",
@@ -148,9 +150,9 @@ fn state(node: NodeId, is_draining: bool, policy: &Policy) -> &'static str {
     }
 }
 
-/// The groups, and how far each is.
-pub(super) fn groups(view: &PlacementView) -> String {
-    let mut rows = vec![head(&[
+/// Renders the table of groups, with each group's migration progress.
+pub(super) fn groups_table(view: &PlacementView) -> String {
+    let mut rows = vec![header_row(&[
         "GROUP", "STATE", "SLOTS", "MEMBERS", "TO LEAD", "EPOCH", "ARRIVING", "LEAVING",
     ])];
     for group in all_groups(view) {
@@ -170,102 +172,116 @@ pub(super) fn groups(view: &PlacementView) -> String {
             group.group.to_string(),
             state.to_owned(),
             group.slot_count.to_string(),
-            named(&group.members),
-            named(&leaders(group)),
+            format_nodes(&group.members),
+            format_nodes(&preferred_leaders(group)),
             said(|progress| progress.epoch),
             said(|progress| progress.arriving.into()),
             said(|progress| progress.leaving.into()),
         ]);
     }
-    format!("epoch {}\n\n{}", view.epoch, aligned(&rows))
+    format!("epoch {}\n\n{}", view.epoch, render(&rows))
 }
 
-fn shards(view: &PlacementView) -> String {
+fn shards_table(view: &PlacementView) -> String {
     let mut runs: Vec<(slot_runs::Run, &GroupPlacement)> = Vec::new();
     for group in &view.groups {
         runs.extend(group.slots.iter().map(|&run| (run, group)));
     }
     runs.sort_unstable_by_key(|(run, _)| *run);
-    let mut rows = vec![head(&["SLOTS", "COUNT", "GROUP", "MEMBERS"])];
+    let mut rows = vec![header_row(&["SLOTS", "COUNT", "GROUP", "MEMBERS"])];
     for (run, group) in runs {
         rows.push(vec![
             slot_runs::format(&[run]),
             slot_runs::count(&[run]).to_string(),
             group.group.to_string(),
-            named(&group.members),
+            format_nodes(&group.members),
         ]);
     }
-    let moving = Movement::of(view);
-    format!("epoch {}: {}\n\n{}", view.epoch, moving.text(), aligned(&rows))
+    let moving = PendingMoves::from_view(view);
+    format!("epoch {}: {}\n\n{}", view.epoch, moving.text(), render(&rows))
 }
 
-/// The `last` epochs, as far as they are remembered.
-fn epochs(PlacementView { epoch, history, .. }: &PlacementView, last: usize) -> String {
-    let mut rows = vec![head(&["EPOCH", "BEGAN", "WHAT", "BY"])];
-    // The history has changes. No change began the first epoch, and its time is not recorded.
+/// Renders the `last` most recent epochs that the history still holds.
+fn epochs_table(PlacementView { epoch, history, .. }: &PlacementView, last: usize) -> String {
+    let mut rows = vec![header_row(&["EPOCH", "BEGAN", "WHAT", "BY"])];
+    // The history lists only changes, so the first epoch has no entry and no recorded time.
     let before = history.first().map_or(*epoch, |oldest| oldest.epoch.saturating_sub(1));
     if before == FIRST_EPOCH && history.len() < last {
-        rows.push(head(&[&FIRST_EPOCH.to_string(), "-", "the first start", "-"]));
+        rows.push(header_row(&[&FIRST_EPOCH.to_string(), "-", "the first start", "-"]));
     }
     for EpochView { epoch, at_ms, what, by } in history {
         rows.push(vec![
             epoch.to_string(),
-            utc(*at_ms),
+            format_utc(*at_ms),
             what.clone(),
             by.as_deref().unwrap_or("-").to_owned(),
         ]);
     }
-    aligned(&rows)
+    render(&rows)
 }
 
-/// How far all groups together are behind the newest map.
+/// The work that remains until all groups match the newest shard map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Movement {
-    /// Slots on their way to their new groups.
-    pub(super) arriving: u64,
-    /// Slots not given up by the old ones.
-    pub(super) leaving: u64,
-    /// Groups that have not begun the newest epoch.
-    pub(super) behind: usize,
-    /// Groups that others hold than the map says.
-    pub(super) misplaced: usize,
-    /// Groups whose leader has not said how far it is.
-    pub(super) silent: usize,
+pub(super) struct PendingMoves {
+    /// The number of slots that their destination groups have yet to receive.
+    pub(super) arriving_slots: u64,
+    /// The number of slots that their source groups have yet to release.
+    pub(super) leaving_slots: u64,
+    /// The number of groups that have not started the newest epoch.
+    pub(super) lagging_groups: usize,
+    /// The number of groups whose members differ from those in the shard map.
+    pub(super) misplaced_groups: usize,
+    /// The number of groups whose leader has not reported its progress.
+    pub(super) unreported_groups: usize,
 }
 
-impl Movement {
-    pub(super) fn of(view: &PlacementView) -> Self {
+impl PendingMoves {
+    pub(super) fn from_view(view: &PlacementView) -> Self {
         let mut movement = Self::default();
         for group in view.groups.iter().filter(|it| !it.stranded) {
             let Some(progress) = &group.progress else {
-                movement.silent += 1;
+                movement.unreported_groups += 1;
                 continue;
             };
-            movement.arriving += u64::from(progress.arriving);
-            movement.leaving += u64::from(progress.leaving);
-            movement.behind += usize::from(progress.epoch < view.epoch);
-            movement.misplaced += usize::from(progress.members_epoch < group.members_epoch);
+            movement.arriving_slots += u64::from(progress.arriving);
+            movement.leaving_slots += u64::from(progress.leaving);
+            movement.lagging_groups += usize::from(progress.epoch < view.epoch);
+            movement.misplaced_groups += usize::from(progress.members_epoch < group.members_epoch);
         }
         movement
     }
 
-    /// Whether every slot and every replica is where the map says, as far as all have said.
+    /// Returns whether all groups report that their slots and replicas match the shard map.
     pub(super) fn is_done(self) -> bool {
         self == Self::default()
     }
 
     pub(super) fn text(self) -> String {
-        let Self { arriving, leaving, behind, misplaced, silent } = self;
+        let Self {
+            arriving_slots,
+            leaving_slots,
+            lagging_groups,
+            misplaced_groups,
+            unreported_groups,
+        } = self;
         let parts = [
-            (arriving, "slot moving", "slots moving"),
+            (arriving_slots, "slot moving", "slots moving"),
             (
-                leaving,
+                leaving_slots,
                 "slot still to be released by its old group",
                 "slots still to be released by their old groups",
             ),
-            (behind as u64, "group on an older shard map", "groups on an older shard map"),
-            (misplaced as u64, "group moving to other nodes", "groups moving to other nodes"),
-            (silent as u64, "group without a progress report", "groups without a progress report"),
+            (lagging_groups as u64, "group on an older shard map", "groups on an older shard map"),
+            (
+                misplaced_groups as u64,
+                "group moving to other nodes",
+                "groups moving to other nodes",
+            ),
+            (
+                unreported_groups as u64,
+                "group without a progress report",
+                "groups without a progress report",
+            ),
         ];
         let parts: Vec<String> = parts
             .iter()
@@ -276,39 +292,39 @@ impl Movement {
     }
 }
 
-/// The meta group and all others.
+/// Iterates over all groups, starting with the shard master's.
 pub(super) fn all_groups(view: &PlacementView) -> impl Iterator<Item = &GroupPlacement> {
     std::iter::once(&view.meta).chain(&view.groups)
 }
 
-/// A group, and its other lanes.
-pub(super) fn lanes(placed: &GroupPlacement) -> impl Iterator<Item = GroupId> + use<> {
+/// Iterates over the IDs of all lanes of a group.
+pub(super) fn lane_ids(placed: &GroupPlacement) -> impl Iterator<Item = GroupId> + use<> {
     let (group, others) = (placed.group, placed.other_leaders.len());
     (0..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane)).take(1 + others)
 }
 
-/// Who is to lead a group.
-fn leaders(group: &GroupPlacement) -> Vec<NodeId> {
+/// Returns the preferred leader of each of a group's lanes.
+fn preferred_leaders(group: &GroupPlacement) -> Vec<NodeId> {
     std::iter::once(group.preferred_leader).chain(group.other_leaders.iter().copied()).collect()
 }
 
-/// `n1,n2,n3`.
-pub(super) fn named(nodes: &[NodeId]) -> String {
+/// Formats node IDs as `n1,n2,n3`.
+pub(super) fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(",")
 }
 
-/// `2026-11-23T20:15:00Z`, of ms since 1970.
+/// Formats Unix milliseconds as `2026-11-23T20:15:00Z`.
 ///
 /// Source: Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`.
-pub(super) fn utc(ms: u64) -> String {
+pub(super) fn format_utc(ms: u64) -> String {
     let (days, second) = (ms / 86_400_000, ms / 1_000 % 86_400);
     let shifted = days + 719_468;
     let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
     let year_of_era =
         (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    // Months are counted from March, so that the odd day is the last.
+    // Months are counted from March, so that the leap day is the last day of the year.
     let month = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * month + 2) / 5 + 1;
     let month = if month < 10 { month + 3 } else { month - 9 };
@@ -324,8 +340,8 @@ pub(super) mod tests {
     use super::*;
     use sunstar_base::GroupId;
 
-    /// Two nodes, of which one drains, and three groups in epoch 7, of which one gets 100 slots.
-    pub(crate) fn sample() -> PlacementView {
+    /// Builds a placement in epoch 7 with two nodes (one draining) and three groups (one receiving 100 slots).
+    pub(crate) fn sample_view() -> PlacementView {
         let node = |id: u64| NodePlacement {
             node: NodeId(id),
             client_address: format!("host{id}:7400"),
@@ -367,8 +383,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn each_view_shows_its_part() {
-        let view = sample();
+    fn each_view_renders_its_table() {
+        let view = sample_view();
         expect![[r"
             epoch 7
 
@@ -376,7 +392,7 @@ pub(super) mod tests {
             n1    yes  serving   3         3        host1:7400      host1:7401
             n2    -    draining  3         1        host2:7400      host2:7401
         "]]
-        .assert_eq(&nodes(&view, &[(1, true)]));
+        .assert_eq(&nodes_table(&view, &[(1, true)]));
         expect![[r"
             epoch 7
 
@@ -386,7 +402,7 @@ pub(super) mod tests {
             g2     serving       8192   n1       n1       7      0         0
             g3     leaves        0      n2       n2       7      0         0
         "]]
-        .assert_eq(&groups(&view));
+        .assert_eq(&groups_table(&view));
         expect![[r"
             epoch 7: 100 slots moving, 1 group on an older shard map
 
@@ -394,15 +410,15 @@ pub(super) mod tests {
             0-8191      8192   g1     n1,n2
             8192-16383  8192   g2     n1
         "]]
-        .assert_eq(&shards(&view));
+        .assert_eq(&shards_table(&view));
         expect![[r#"
             EPOCH  BEGAN                 WHAT  BY
             7      2023-11-14T22:13:20Z  a     ann@10.0.0.9:1
         "#]]
-        .assert_eq(&epochs(&view, 20));
+        .assert_eq(&epochs_table(&view, 20));
         let new = PlacementView { epoch: 1, ..PlacementView::default() };
         let listed = |view: &PlacementView, last| -> String {
-            epochs(view, last).lines().skip(1).map(|row| &row[..1]).collect()
+            epochs_table(view, last).lines().skip(1).map(|row| &row[..1]).collect()
         };
         let history = vec![EpochView { epoch: 2, ..EpochView::default() }];
         let changed = PlacementView { epoch: 2, history, ..PlacementView::default() };
@@ -413,26 +429,26 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn nothing_moves_when_all_have_said_so() {
-        let mut view = sample();
-        assert!(!Movement::of(&view).is_done());
+    fn moves_are_done_once_all_groups_report_so() {
+        let mut view = sample_view();
+        assert!(!PendingMoves::from_view(&view).is_done());
         view.groups[0].progress = view.groups[1].progress;
-        assert!(Movement::of(&view).is_done());
+        assert!(PendingMoves::from_view(&view).is_done());
         view.groups[0].members_epoch = 7;
-        assert_eq!(Movement::of(&view).text(), "1 group moving to other nodes");
+        assert_eq!(PendingMoves::from_view(&view).text(), "1 group moving to other nodes");
         view.groups[0].progress = None;
-        assert!(!Movement::of(&view).is_done());
+        assert!(!PendingMoves::from_view(&view).is_done());
     }
 
     #[test]
-    fn times_are_told_as_calendars_do() {
+    fn timestamps_format_as_utc_dates() {
         for (ms, text) in [
             (0, "1970-01-01T00:00:00Z"),
             (951_782_400_000, "2000-02-29T00:00:00Z"),
             (951_868_799_999, "2000-02-29T23:59:59Z"),
             (4_107_542_400_000, "2100-03-01T00:00:00Z"),
         ] {
-            assert_eq!(utc(ms), text);
+            assert_eq!(format_utc(ms), text);
         }
     }
 }

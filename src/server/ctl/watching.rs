@@ -1,54 +1,54 @@
-//! Showing something once, or again and again.
+//! Prints a command's output once, or repeatedly with `--watch`.
 
 use std::io::{ErrorKind, IsTerminal, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
-use sunstar_cli::span;
-use sunstar_remote::asking::Unanswered;
+use sunstar_cli::duration_flag;
+use sunstar_remote::asking::AdminError;
 
-/// What is to be shown.
+/// A command's rendered output and exit code.
 #[derive(Debug, Default)]
-pub(crate) struct Shown {
-    /// For standard output.
+pub(crate) struct CommandOutput {
+    /// The text for standard output.
     pub(crate) text: String,
-    /// For standard error.
-    pub(crate) trouble: Option<String>,
+    /// The message for standard error, if any.
+    pub(crate) error: Option<String>,
     /// The exit code.
     pub(crate) code: u8,
 }
 
-impl Shown {
-    /// That there is no answer.
-    pub(crate) fn unanswered(why: &Unanswered, as_json: bool) -> Self {
+impl CommandOutput {
+    /// Builds the output for a failed request.
+    pub(crate) fn from_error(why: &AdminError, as_json: bool) -> Self {
         let text = if as_json { format!("{}\n", why.json()) } else { String::new() };
-        Self { text, trouble: Some(why.text()), code: why.code() }
+        Self { text, error: Some(why.text()), code: why.exit_code() }
     }
 }
 
-/// The flag that [`interval`] reads.
-pub(super) fn watch() -> Arg {
-    span("watch")
+/// Returns the `--watch` flag.
+pub(super) fn watch_flag() -> Arg {
+    duration_flag("watch")
         .num_args(0..=1)
         .require_equals(true)
         .default_missing_value("2")
         .help("Refresh at this interval (default 2) until interrupted")
 }
 
-/// How often to show it, if more than once.
+/// Returns the refresh interval if `--watch` was given.
 pub(crate) fn interval(matches: &ArgMatches) -> Option<Duration> {
     matches.get_one::<u64>("watch").map(|&seconds| Duration::from_secs(seconds.max(1)))
 }
 
-/// Shows what `look` sees, once; with `every`, again until somebody interrupts it.
-pub(crate) fn show(every: Option<Duration>, mut look: impl FnMut() -> Shown) -> ExitCode {
+/// Prints the output of `look` once, or at the interval `every` until interrupted.
+pub(crate) fn show(every: Option<Duration>, mut look: impl FnMut() -> CommandOutput) -> ExitCode {
     let is_screen = std::io::stdout().is_terminal();
     loop {
-        let Shown { text, trouble, code } = look();
+        let CommandOutput { text, error: trouble, code } = look();
         let (clear, mut out) =
-            (if every.is_some() && is_screen { CLEAR } else { "" }, std::io::stdout());
-        // Whoever reads this through a pipe is to see it now. That nobody does is no trouble.
+            (if every.is_some() && is_screen { CLEAR_SCREEN } else { "" }, std::io::stdout());
+        // Flush so that a pipe's reader gets the output now. A closed pipe is not an error.
         let is_read = match write!(out, "{clear}{text}").and_then(|()| out.flush()) {
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 eprintln!("sunstar: cannot write the answer: {error}");
@@ -69,5 +69,5 @@ fn pause(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Clears the screen and begins at its top.
-const CLEAR: &str = "\u{1b}[H\u{1b}[2J";
+/// The ANSI sequence that clears the screen and moves the cursor to the top.
+const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[2J";

@@ -1,4 +1,4 @@
-//! Where the three nodes live: a folder given, or a temporary one on a file system that can do it.
+//! The development cluster's directory: either given by the user, or a temporary one on a disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,16 @@ use tempfile::TempDir;
 /// The folder that holds the nodes' configuration files, data and logs.
 pub(crate) struct Folder {
     path: PathBuf,
-    /// Removes the folder when dropped.
+    /// The guard that deletes a temporary folder when dropped.
     temporary: Option<TempDir>,
 }
 
 impl Folder {
-    /// The folder at `path`, made if it is not there.
+    /// Opens the folder at `path`, creating it if necessary.
     ///
     /// # Errors
-    /// If it cannot be made.
-    pub(crate) fn given(path: &Path) -> io::Result<Self> {
+    /// If it cannot be created.
+    pub(crate) fn open_or_create(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path).map_err(|error| {
             io::Error::other(format!(
                 "cannot create {} ({error}): choose another --dir",
@@ -28,11 +28,11 @@ impl Folder {
         Ok(Self { path: path.canonicalize()?, temporary: None })
     }
 
-    /// A new folder in the first usual place that is writable and not in memory, where nodes keep no data. Removed when
-    /// dropped, unless `keep`.
+    /// Creates a folder in the first standard location that is writable and on a disk, which nodes require. The folder
+    /// is removed on drop unless `keep` is set.
     ///
     /// # Errors
-    /// If there is no such place.
+    /// If no location qualifies.
     pub(crate) fn temporary(keep: bool) -> io::Result<Self> {
         let places = [std::env::temp_dir(), ".".into(), "/var/tmp".into()];
         let create_in =
@@ -55,12 +55,11 @@ impl Folder {
         Ok(Self { path, temporary: Some(made) })
     }
 
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether it goes when we go.
+    /// Returns whether the folder is removed on drop.
     pub(crate) fn is_temporary(&self) -> bool {
         self.temporary.is_some()
     }
@@ -71,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_folder_goes_and_a_kept_one_stays() {
+    fn temporary_folder_is_removed_unless_kept() {
         let gone = Folder::temporary(false).expect("made");
         let path = gone.path().to_owned();
         assert!(path.is_dir() && gone.is_temporary());

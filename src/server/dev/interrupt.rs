@@ -1,4 +1,4 @@
-//! Waits for a while, or until Ctrl-C or SIGTERM: one wait for both, without a thread.
+//! A sleep that Ctrl-C or SIGTERM interrupts, implemented without a thread.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::net::UnixStream;
@@ -7,16 +7,15 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::low_level::pipe;
 
-/// The two signals that ask to stop, from the moment of listening on.
+/// A listener for SIGINT and SIGTERM.
 pub(crate) struct Interrupt {
-    /// Readable once a signal came.
+    /// A socket that becomes readable when a signal arrives.
     signals: UnixStream,
-    /// Whether one came.
-    arrived: bool,
+    received_signal: bool,
 }
 
 impl Interrupt {
-    /// Takes the signals over.
+    /// Installs handlers for SIGINT and SIGTERM.
     ///
     /// # Errors
     /// If the system has no descriptors left.
@@ -24,22 +23,22 @@ impl Interrupt {
         let (signals, sender) = UnixStream::pair()?;
         pipe::register(SIGINT, sender.try_clone()?)?;
         pipe::register(SIGTERM, sender)?;
-        Ok(Self { signals, arrived: false })
+        Ok(Self { signals, received_signal: false })
     }
 
-    /// Waits for `time`, less if a signal comes; returns whether one has come, now or before.
+    /// Sleeps for `time` or until a signal arrives. Returns whether any signal has arrived so far.
     ///
     /// # Panics
     /// If `time` is zero.
     pub(crate) fn wait(&mut self, time: Duration) -> bool {
-        self.arrived || self.wait_for_another(time)
+        self.received_signal || self.wait_for_new_signal(time)
     }
 
-    /// Waits for `time`, less if a signal comes; returns whether one came meanwhile.
+    /// Sleeps for `time` or until a new signal arrives. Returns whether a new signal arrived.
     ///
     /// # Panics
     /// If `time` is zero.
-    pub(crate) fn wait_for_another(&mut self, time: Duration) -> bool {
+    pub(crate) fn wait_for_new_signal(&mut self, time: Duration) -> bool {
         self.signals.set_read_timeout(Some(time)).expect("not zero");
         let came = match self.signals.read(&mut [0; 1]) {
             Ok(_) => true,
@@ -48,7 +47,7 @@ impl Interrupt {
                 ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted
             ),
         };
-        self.arrived |= came;
+        self.received_signal |= came;
         came
     }
 }

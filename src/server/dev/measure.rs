@@ -1,4 +1,4 @@
-//! The load of `sunstar dev` and its figures.
+//! The benchmark that `sunstar dev` runs.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -13,12 +13,11 @@ use crate::client::blocking::Client;
 use crate::client::{self, Command};
 use crate::load::{self, LoadOptions, Workload};
 
-/// Puts the load on `targets`, until a signal comes at most, and prints its figures; a success only if
-/// every command was answered.
+/// Benchmarks `targets`, stopping early on a signal, and prints the results. Succeeds only if every command got a reply.
 ///
 /// # Errors
-/// If it could not run.
-pub(crate) fn measure(
+/// If the benchmark cannot run.
+pub(crate) fn run_benchmark(
     targets: Vec<String>,
     options: &Options,
     interrupt: &mut Interrupt,
@@ -27,7 +26,7 @@ pub(crate) fn measure(
     eprintln!("\nA load for {} s, {} requests in flight:", options.duration_s, options.in_flight);
     let report = load::run_while(&load, &mut |progress| {
         eprintln!("{progress}");
-        !interrupt.wait(GLANCE)
+        !interrupt.wait(SIGNAL_POLL_TIMEOUT)
     });
     let report = report.map_err(Failure::failed)?;
     if options.json {
@@ -38,10 +37,10 @@ pub(crate) fn measure(
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Deletes the keys of the load, by name: the cluster may also hold the user's. A further signal ends this early.
+/// Deletes the benchmark's keys by name, since the cluster may also hold user keys. Another signal aborts this.
 ///
 /// # Errors
-/// If some may be left.
+/// If some keys may remain.
 pub(crate) fn delete_keys(
     targets: &[String],
     interrupt: &mut Interrupt,
@@ -49,8 +48,8 @@ pub(crate) fn delete_keys(
     let mut client = Client::connect(targets, client::Options::default())?;
     let keys: Vec<_> =
         (0..LoadOptions::default().keys).map(|it| format!("load-{it:011}")).collect();
-    for batch in keys.chunks(DELETES_MAX) {
-        if interrupt.wait_for_another(GLANCE) {
+    for batch in keys.chunks(DELETES_IN_FLIGHT_MAX) {
+        if interrupt.wait_for_new_signal(SIGNAL_POLL_TIMEOUT) {
             return Err("stopped by a signal".into());
         }
         let tickets =
@@ -62,11 +61,10 @@ pub(crate) fn delete_keys(
     Ok(())
 }
 
-/// Deletes in flight.
-const DELETES_MAX: usize = 4_096;
+const DELETES_IN_FLIGHT_MAX: usize = 4_096;
 
-/// How long the load looks for a signal, each second.
-pub(super) const GLANCE: Duration = Duration::from_micros(1);
+/// A minimal timeout, used to check for a signal without blocking.
+pub(super) const SIGNAL_POLL_TIMEOUT: Duration = Duration::from_micros(1);
 
 fn load_options(targets: Vec<String>, options: &Options) -> LoadOptions {
     LoadOptions {

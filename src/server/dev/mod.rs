@@ -1,12 +1,12 @@
-//! `sunstar dev`: three nodes on this machine, a load, its figures.
+//! `sunstar dev`: runs three local nodes and a short benchmark.
 //!
 //! ```text
 //! folder ─▶ plan (n1.toml n2.toml n3.toml) ─▶ three child processes ─▶ ready ─▶ load ─▶ figures
 //!                                                    └── stay until Ctrl-C ──▶ SIGTERM, wait
 //! ```
 //!
-//! The nodes are `sunstar start --config n1.toml`, nothing else: what is shown here is what runs
-//! anywhere. They die with this process, whatever ends it.
+//! Each node is an ordinary `sunstar start --config n1.toml`, the same as in production. The nodes exit with this
+//! process, however it ends.
 
 mod folder;
 mod interrupt;
@@ -27,27 +27,27 @@ use super::config::cpu_list;
 use super::config::machine::Machine;
 use folder::Folder;
 use interrupt::Interrupt;
-use node::{Node, Plan};
+use node::{Node, NodePlan};
 use options::Options;
 pub(super) use options::command;
 
-/// Runs the cluster; exit code 0 only if the load met no error.
+/// Runs the development cluster. Exits with 0 only if the benchmark had no errors.
 ///
 /// # Errors
-/// If the nodes could not be made ready, or the load could not run.
+/// If the nodes do not become ready, or the benchmark cannot run.
 pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let options = &Options::read(matches);
+    let options = &Options::from_args(matches);
     if let Some(cpus) = &options.cpuset {
-        confine_to(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
+        apply_cpuset(cpus).map_err(|cause| Failure::usage(format!("--cpuset {cpus}: {cause}")))?;
     }
     let mut interrupt = Interrupt::listen().map_err(Failure::failed)?;
     let folder = match &options.dir {
-        Some(path) => Folder::given(path.as_ref()),
+        Some(path) => Folder::open_or_create(path.as_ref()),
         None => Folder::temporary(options.keep),
     }
     .map_err(Failure::failed)?;
     let mut nodes = Vec::new();
-    let done = run_in(&folder, options, &mut nodes, &mut interrupt);
+    let done = run_cluster(&folder, options, &mut nodes, &mut interrupt);
     node::stop(&mut nodes, &mut interrupt);
     if !folder.is_temporary() && done.is_ok() {
         eprintln!(
@@ -61,13 +61,13 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 }
 
 /// Keeps this process on the listed CPUs. The nodes inherit them.
-fn confine_to(list: &str) -> Result<(), String> {
-    let (machine, cpus) = (Machine::look(), cpu_list::parse(list)?);
+fn apply_cpuset(list: &str) -> Result<(), String> {
+    let (machine, cpus) = (Machine::detect(), cpu_list::parse(list)?);
     machine.check_allowed(&cpus)?;
-    machine.confine_to(&cpus)
+    machine.set_affinity(&cpus)
 }
 
-fn run_in(
+fn run_cluster(
     folder: &Folder,
     options: &Options,
     nodes: &mut Vec<Node>,
@@ -77,20 +77,20 @@ fn run_in(
         nodes.push(Node::start(plan, options.io_backend.as_deref()).map_err(Failure::failed)?);
     }
     await_ready(nodes, interrupt)?;
-    introduce(nodes, folder);
+    print_addresses(nodes, folder);
     let mut code = ExitCode::SUCCESS;
     if options.duration_s > 0 {
         let targets: Vec<_> = nodes.iter().map(|node| node.plan.client_address.clone()).collect();
-        code = measure::measure(targets.clone(), options, interrupt)?;
+        code = measure::run_benchmark(targets.clone(), options, interrupt)?;
         let is_discarded =
-            folder.is_temporary() && (options.once || interrupt.wait(measure::GLANCE));
+            folder.is_temporary() && (options.once || interrupt.wait(measure::SIGNAL_POLL_TIMEOUT));
         if !is_discarded && let Err(cause) = measure::delete_keys(&targets, interrupt) {
             eprintln!("Some of the load's keys (load-*) were not deleted: {cause}");
         }
     }
     if !options.once {
-        suggest(nodes);
-        stay(nodes, interrupt);
+        print_suggestions(nodes);
+        wait_for_signal(nodes, interrupt);
     }
     Ok(code)
 }
@@ -98,31 +98,31 @@ fn run_in(
 /// Waits until every node serves and every group has a leader.
 fn await_ready(nodes: &mut [Node], interrupt: &mut Interrupt) -> Result<(), Failure> {
     let mut last = Vec::new();
-    for _ in 0..READY_STEPS {
+    for _ in 0..READY_POLLS_MAX {
         for node in nodes.iter_mut() {
-            if let Some(end) = node.take_end() {
+            if let Some(end) = node.take_exit_status() {
                 return Err(Failure::failed(format!(
                     "{} ended before it was ready ({end}); the end of {}:\n{}",
                     node.plan.id,
                     node.log_path.display(),
-                    node.log_tail(LOG_LINES)
+                    node.log_tail(LOG_TAIL_LINES)
                 )));
             }
         }
-        last = nodes.iter().filter_map(unready).collect();
+        last = nodes.iter().filter_map(not_ready_reason).collect();
         if last.is_empty() {
             return Ok(());
         }
-        if interrupt.wait(READY_STEP) {
+        if interrupt.wait(READY_POLL_INTERVAL) {
             return Err(Failure::failed("stopped by a signal"));
         }
     }
     Err(Failure::failed(format!("not ready after a minute: {}", last.join("; "))))
 }
 
-/// What `node` still lacks.
-fn unready(node: &Node) -> Option<String> {
-    match status::ask(&node.plan.admin_address, false) {
+/// Returns why `node` is not ready, or `None` if it is.
+fn not_ready_reason(node: &Node) -> Option<String> {
+    match status::fetch(&node.plan.admin_address, false) {
         Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.plan.id)),
         Ok(status) if !status.knows_all_leaders() => {
             Some(format!("{} knows no leader of some groups", node.plan.id))
@@ -132,25 +132,26 @@ fn unready(node: &Node) -> Option<String> {
     }
 }
 
-fn introduce(nodes: &[Node], folder: &Folder) {
+fn print_addresses(nodes: &[Node], folder: &Folder) {
     eprintln!("Three nodes are ready; their data and logs are in {}", folder.path().display());
     for node in nodes {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
-        let Plan { id, client_address, admin_address, plain_address, cluster_address, .. } =
-            &node.plan;
-        let [plain, cluster] = [plain_address, cluster_address]
+        let NodePlan {
+            id, client_address, admin_address, resp_plain_addr, resp_cluster_addr, ..
+        } = &node.plan;
+        let [plain, cluster] = [resp_plain_addr, resp_cluster_addr]
             .map(|address| address.map_or("none".to_owned(), |it| it.to_string()));
         eprintln!(
             "  {id}  clients {client_address}  plain redis {plain}  redis cluster {cluster}  \
              admin http://{admin_address}/  pid {pid}"
         );
     }
-    if status::ask(&nodes[0].plan.admin_address, false).is_ok_and(|it| it.cores_on_epoll() > 0) {
+    if status::fetch(&nodes[0].plan.admin_address, false).is_ok_and(|it| it.cores_on_epoll() > 0) {
         eprintln!("They run on epoll, not io_uring; their logs say why.");
     }
 }
 
-fn suggest(nodes: &[Node]) {
+fn print_suggestions(nodes: &[Node]) {
     let join = |of: fn(&Node) -> &str| nodes.iter().map(of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
     eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
@@ -158,10 +159,10 @@ fn suggest(nodes: &[Node]) {
     eprintln!("  {program} put greeting hello --target {target}");
     eprintln!("  {program} get greeting --target {target}");
     eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.plan.admin_address));
-    if let Some(port) = nodes[0].plan.plain_address.map(|it| it.port()) {
+    if let Some(port) = nodes[0].plan.resp_plain_addr.map(|it| it.port()) {
         eprintln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");
     }
-    if let Some(port) = nodes[0].plan.cluster_address.map(|it| it.port()) {
+    if let Some(port) = nodes[0].plan.resp_cluster_addr.map(|it| it.port()) {
         eprintln!("  redis-cli -c -p {port} set greeting hello   # like Redis Cluster");
     }
     eprintln!(
@@ -176,22 +177,22 @@ fn suggest(nodes: &[Node]) {
     }
 }
 
-/// Until a signal comes; says when a node ends meanwhile.
-fn stay(nodes: &mut [Node], interrupt: &mut Interrupt) {
-    while !interrupt.wait(STAY_STEP) {
+/// Blocks until a signal arrives, and reports any node that exits meanwhile.
+fn wait_for_signal(nodes: &mut [Node], interrupt: &mut Interrupt) {
+    while !interrupt.wait(EXIT_POLL_INTERVAL) {
         for node in nodes.iter_mut() {
-            if let Some(end) = node.take_end() {
+            if let Some(end) = node.take_exit_status() {
                 eprintln!("{} ended ({end}); its log: {}", node.plan.id, node.log_path.display());
             }
         }
     }
 }
 
-const READY_STEP: Duration = Duration::from_millis(50);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-const READY_STEPS: u32 = 1_200;
+const READY_POLLS_MAX: u32 = 1_200;
 
-const STAY_STEP: Duration = Duration::from_millis(500);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Lines of a log shown when its node did not come up.
-const LOG_LINES: usize = 20;
+/// The number of log lines shown for a node that failed to start.
+const LOG_TAIL_LINES: usize = 20;

@@ -17,26 +17,23 @@ use crate::server::node::start::EXIT_WITH_PARENT;
 
 /// A node as a child process.
 pub(crate) struct Node {
-    pub(crate) plan: Plan,
-    /// What it writes to its standard output and error.
+    pub(crate) plan: NodePlan,
+    /// The file that receives the node's standard output and standard error.
     pub(crate) log_path: PathBuf,
-    /// The process; taken when its end was seen.
+    /// The child process, or `None` once its exit has been observed.
     child: Option<Child>,
 }
 
 /// A node's files and addresses.
-pub(crate) struct Plan {
-    /// Which node.
+pub(crate) struct NodePlan {
     pub(crate) id: NodeId,
-    /// For clients.
+    /// The listen address for native clients.
     pub(crate) client_address: String,
-    /// For administration.
     pub(crate) admin_address: String,
-    /// For Redis clients that expect a single server. A kept folder's files may name none.
-    pub(crate) plain_address: Option<SocketAddr>,
-    /// The same for Redis clients in cluster mode.
-    pub(crate) cluster_address: Option<SocketAddr>,
-    /// Its configuration.
+    /// The address for Redis clients that expect a single server. A reused folder's configuration may have none.
+    pub(crate) resp_plain_addr: Option<SocketAddr>,
+    /// The address for Redis clients in cluster mode, if configured.
+    pub(crate) resp_cluster_addr: Option<SocketAddr>,
     pub(crate) config_path: PathBuf,
 }
 
@@ -44,8 +41,8 @@ impl Node {
     /// Starts the node.
     ///
     /// # Errors
-    /// If this very program cannot be run again, or the log cannot be written.
-    pub(crate) fn start(plan: Plan, io_backend: Option<&str>) -> io::Result<Self> {
+    /// If the current executable cannot be spawned, or the log cannot be written.
+    pub(crate) fn start(plan: NodePlan, io_backend: Option<&str>) -> io::Result<Self> {
         let log_path = plan.config_path.with_extension("log");
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
         let mut command = Command::new(std::env::current_exe()?);
@@ -57,37 +54,37 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // A Ctrl-C in the terminal is ours to pass on: a second signal cuts the stop short.
+            // Use a separate process group, so that Ctrl-C does not signal a node twice, which would cut its shutdown
+            // short.
             .process_group(0);
-        // The environment is stronger than the file: what it says of one node must not hit three.
+        // Environment variables override the file, so remove them, or one value would apply to all three nodes.
         for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
-            command.env_remove(setting.variable());
+            command.env_remove(setting.env_variable());
         }
         Ok(Self { plan, log_path, child: Some(command.spawn()?) })
     }
 
-    /// The process id, while it runs.
+    /// Returns the process ID while the node is running.
     pub(crate) fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// How it ended, the first time this is asked after its end.
-    pub(crate) fn take_end(&mut self) -> Option<ExitStatus> {
+    /// Returns the node's exit status, only on the first call after it has exited.
+    pub(crate) fn take_exit_status(&mut self) -> Option<ExitStatus> {
         let end = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(end)
     }
 
-    /// Asks it to stop.
-    pub(crate) fn ask_to_stop(&self) {
+    pub(crate) fn send_sigterm(&self) {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
         if let Some(pid) = pid {
-            // It may have ended meanwhile: nothing to ask then.
+            // Ignore errors, because the process may already have exited.
             let _ = kill_process(pid, Signal::TERM);
         }
     }
 
-    /// The last `count` lines it wrote.
+    /// Returns the last `count` lines of the node's log, indented.
     pub(crate) fn log_tail(&self, count: usize) -> String {
         let text = fs::read(&self.log_path).unwrap_or_default();
         let text = String::from_utf8_lossy(&text);
@@ -96,28 +93,27 @@ impl Node {
     }
 }
 
-/// Stops all nodes: asks, waits, and kills what is still there after ten seconds, or when a signal
-/// says that nobody wants to wait any longer.
+/// Sends SIGTERM to all nodes, and kills any that are still running after ten seconds or another signal.
 pub(crate) fn stop(nodes: &mut [Node], interrupt: &mut Interrupt) {
     for node in nodes.iter() {
-        node.ask_to_stop();
+        node.send_sigterm();
     }
-    for _ in 0..STOP_STEPS {
+    for _ in 0..STOP_POLLS_MAX {
         let mut running = nodes.iter_mut().filter(|node| node.child.is_some());
-        if running.all(|node| node.take_end().is_some()) {
+        if running.all(|node| node.take_exit_status().is_some()) {
             return;
         }
-        if interrupt.wait_for_another(STOP_STEP) {
+        if interrupt.wait_for_new_signal(STOP_POLL_INTERVAL) {
             break;
         }
     }
     for child in nodes.iter_mut().filter_map(|node| node.child.as_mut()) {
-        // Both fail only if it has ended.
+        // `kill` and `wait` fail only if the process has already exited.
         let _ = child.kill();
         let _ = child.wait();
     }
 }
 
-const STOP_STEP: Duration = Duration::from_millis(20);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-const STOP_STEPS: u32 = 500;
+const STOP_POLLS_MAX: u32 = 500;

@@ -1,7 +1,7 @@
 //! The command line of `sunstar dev`.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, value_parser};
-use sunstar_cli::{is_json, output, whole_seconds};
+use sunstar_cli::{is_json, output_flag, whole_seconds};
 
 use crate::load::command_line::{value_size, warn_of_unused};
 
@@ -67,11 +67,11 @@ pub(crate) struct Options {
 pub(crate) fn command() -> Command {
     Options::augment_args(Command::new("dev"))
         .about("Start three local nodes, run a short benchmark, and keep serving until Ctrl-C")
-        .arg(output())
+        .arg(output_flag())
 }
 
 impl Options {
-    pub(crate) fn read(matches: &ArgMatches) -> Self {
+    pub(crate) fn from_args(matches: &ArgMatches) -> Self {
         let options = Self::from_arg_matches(matches).expect("it has these flags");
         if options.duration_s == 0 {
             let unused = ["in_flight", "connections", "workload", "value_size"];

@@ -1,5 +1,5 @@
-//! The configuration files of three nodes: written the first time, read again when the folder has
-//! them, so that a cluster kept with `--dir` comes back with its data and its addresses.
+//! Writes the three nodes' configuration files, or reuses existing ones so that a cluster kept with `--dir` restarts
+//! with the same data and addresses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use sunstar_cli::byte_size;
 use sunstar_cli::failure::Failure;
 
-use super::node::Plan;
+use super::node::NodePlan;
 use super::options::Options;
 use super::ports;
 use crate::base::NodeId;
@@ -17,27 +17,27 @@ use crate::server::config::machine::Machine;
 use crate::server::config::sources::add_file;
 use crate::server::config::{Config, cluster};
 
-/// Nodes of a development cluster: the fewest that outlive one of them.
-pub(crate) const NODES: u16 = 3;
+/// The size of a development cluster: the smallest that survives the loss of one node.
+pub(crate) const NODE_COUNT: u16 = 3;
 
-/// The first port of a plain `sunstar start`, where `put` and the like look. `ctl` looks two further on.
-const USUAL_PORT: u16 = 7_400;
+/// The default client port of `sunstar start`, `put` and `get`. The default admin port is two higher.
+const DEFAULT_CLIENT_PORT: u16 = 7_400;
 
-/// Where clients of Redis look first.
+/// The standard Redis port.
 const REDIS_PORT: u16 = 6_379;
 
-/// Where the listeners of the other mode begin, if the first are at [`REDIS_PORT`].
+/// The first port for the second kind of Redis listener (plain or cluster), if the first kind uses [`REDIS_PORT`].
 const SECOND_REDIS_PORT: u16 = 7_379;
 
-/// Ports of one node: for clients, peers and administration.
-const PORTS: u16 = 3;
+/// The number of ports per node: client, peer and admin.
+const PORTS_PER_NODE: u16 = 3;
 
-/// The nodes of `folder`: as its files say, or new ones.
+/// Reads the nodes' configuration files from `folder`, first creating them if there are none.
 ///
 /// # Errors
-/// If the files cannot be read or written, or say something else than the options.
-pub(crate) fn plan(folder: &Path, options: &Options) -> Result<Vec<Plan>, Failure> {
-    let ids: Vec<NodeId> = (1..=u64::from(NODES)).map(NodeId).collect();
+/// If the files cannot be read or written, or conflict with the options.
+pub(crate) fn plan(folder: &Path, options: &Options) -> Result<Vec<NodePlan>, Failure> {
+    let ids: Vec<NodeId> = (1..=u64::from(NODE_COUNT)).map(NodeId).collect();
     let is_new = ids.iter().all(|&id| !config_path(folder, id).exists());
     if is_new {
         write_all(folder, &ids, options)?;
@@ -49,11 +49,11 @@ fn config_path(folder: &Path, id: NodeId) -> PathBuf {
     folder.join(format!("{id}.toml"))
 }
 
-fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
+fn read(folder: &Path, id: NodeId, options: &Options) -> Result<NodePlan, Failure> {
     let path = config_path(folder, id);
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
-    let settings = Config::read(&layers, &Machine::look())?.settings;
+    let settings = Config::from_layers(&layers, &Machine::detect())?.settings;
     if settings.node.smp as u64 != options.smp {
         return Err(Failure::usage(format!(
             "{} was made for --smp {}: give that, or another --dir",
@@ -77,11 +77,11 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
     }
     let (resp, plain) =
         (settings.resp_addr.first().copied(), settings.resp_plain_addr.first().copied());
-    let (plain_address, cluster_address) =
-        if settings.resp.forward { (resp.or(plain), None) } else { (plain, resp) };
+    let (resp_plain_addr, resp_cluster_addr) =
+        if settings.resp.forwards_commands { (resp.or(plain), None) } else { (plain, resp) };
     let named_port = options.resp_port.unwrap_or(REDIS_PORT);
-    let redirects_there = cluster_address.is_some_and(|address| address.port() == named_port);
-    if options.resp_forward && (plain_address.is_none() || redirects_there) {
+    let redirects_there = resp_cluster_addr.is_some_and(|address| address.port() == named_port);
+    if options.resp_forward && (resp_plain_addr.is_none() || redirects_there) {
         let path = path.display();
         return Err(Failure::usage(format!(
             "{path} was made without --resp-forward: set resp.forward there, or give another --dir"
@@ -90,19 +90,19 @@ fn read(folder: &Path, id: NodeId, options: &Options) -> Result<Plan, Failure> {
     let admin = settings.node.admin_addr.ok_or_else(|| {
         Failure::usage(format!("{}: network.admin_addr is needed here", path.display()))
     })?;
-    Ok(Plan {
+    Ok(NodePlan {
         id,
         client_address: settings.node.client_addr.to_string(),
         admin_address: admin.to_string(),
-        plain_address,
-        cluster_address,
+        resp_plain_addr,
+        resp_cluster_addr,
         config_path: path,
     })
 }
 
 fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Failure> {
     let first = match options.base_port {
-        Some(port) if port > u16::MAX - NODES * (PORTS + 1) => {
+        Some(port) if port > u16::MAX - NODE_COUNT * (PORTS_PER_NODE + 1) => {
             return Err(Failure::usage(format!(
                 "--base-port {port} leaves no room for nine ports"
             )));
@@ -110,7 +110,7 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
         Some(port) => port,
         None => base_port(options)?,
     };
-    let addresses = |position: u16| first + position * PORTS;
+    let addresses = |position: u16| first + position * PORTS_PER_NODE;
     let nodes: Vec<NodeInfo> = (0..)
         .zip(ids)
         .map(|(position, &id)| NodeInfo {
@@ -119,17 +119,17 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
             peer_address: format!("127.0.0.1:{}", addresses(position) + 1),
         })
         .collect();
-    let resp = resp_ports(options, first + NODES * PORTS);
+    let resp = resp_ports(options, first + NODE_COUNT * PORTS_PER_NODE);
     let second = second_resp_ports(first, resp)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
-    let memory = Machine::look().memory / 2 / u64::from(NODES);
+    let memory = Machine::detect().memory / 2 / u64::from(NODE_COUNT);
     for (position, node) in (0..).zip(&nodes) {
-        let ports = OwnPorts {
+        let ports = ExtraPorts {
             admin: addresses(position) + 2,
-            plain: plain + position,
-            cluster: cluster + position,
+            redis_plain: plain + position,
+            redis_cluster: cluster + position,
         };
-        let text = file_text(folder, node, ports, &nodes, options, memory);
+        let text = config_text(folder, node, ports, &nodes, options, memory);
         let path = config_path(folder, node.id);
         fs::write(&path, text)
             .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
@@ -137,30 +137,30 @@ fn write_all(folder: &Path, ids: &[NodeId], options: &Options) -> Result<(), Fai
     Ok(())
 }
 
-/// The first of the nodes' ports, if nobody has named it. Whoever names other Redis ports may run several clusters, which
-/// must not race for the usual ports.
+/// Chooses a base port if `--base-port` is absent. Avoids the default ports with `--resp-port`, because the user may be
+/// starting several clusters, which would race for them.
 fn base_port(options: &Options) -> Result<u16, Failure> {
-    let count = NODES * (PORTS + 1);
+    let count = NODE_COUNT * (PORTS_PER_NODE + 1);
     let wants_usual = options.resp_port.is_none();
-    if wants_usual && (USUAL_PORT..USUAL_PORT + count).all(ports::is_free) {
-        return Ok(USUAL_PORT);
+    if wants_usual && (DEFAULT_CLIENT_PORT..DEFAULT_CLIENT_PORT + count).all(ports::is_free) {
+        return Ok(DEFAULT_CLIENT_PORT);
     }
-    let first = ports::free(count, &[]).map_err(Failure::failed)?;
+    let first = ports::find_free_range(count, &[]).map_err(Failure::failed)?;
     if wants_usual {
         eprintln!(
-            "Port {USUAL_PORT} or one of the next is in use, so the nodes' ports begin at {first}: give `put` and `get` \
+            "Port {DEFAULT_CLIENT_PORT} or one of the next is in use, so the nodes' ports begin at {first}: give `put` and `get` \
              --target {first}."
         );
     }
     Ok(first)
 }
 
-/// The first of the ports for clients of Redis; `others`, if those that they look at first are taken.
+/// Returns the first Redis port, falling back to `others` if the standard Redis ports are taken.
 fn resp_ports(options: &Options, others: u16) -> u16 {
     match options.resp_port {
-        Some(port) if port > 0 => port.min(u16::MAX - NODES),
+        Some(port) if port > 0 => port.min(u16::MAX - NODE_COUNT),
         Some(_) => others,
-        None if (REDIS_PORT..REDIS_PORT + NODES).all(ports::is_free) => REDIS_PORT,
+        None if (REDIS_PORT..REDIS_PORT + NODE_COUNT).all(ports::is_free) => REDIS_PORT,
         None => {
             eprintln!(
                 "Port {REDIS_PORT} or one of the next two is in use, so the Redis ports begin at {others}."
@@ -170,35 +170,35 @@ fn resp_ports(options: &Options, others: u16) -> u16 {
     }
 }
 
-/// The first of the ports for the other kind of Redis client. They do not follow `base` or `resp`, because whoever names
-/// those may have given the next ones to another cluster.
+/// Returns the first port for the second kind of Redis listener (plain or cluster). It is not derived from `base` or
+/// `resp`, because the user may have given the following ports to another cluster.
 fn second_resp_ports(base: u16, resp: u16) -> Result<u16, Failure> {
-    let own = base..base + NODES * (PORTS + 1);
+    let own = base..base + NODE_COUNT * (PORTS_PER_NODE + 1);
     let is_available = |port| !own.contains(&port) && ports::is_free(port);
-    if resp == REDIS_PORT && (SECOND_REDIS_PORT..SECOND_REDIS_PORT + NODES).all(is_available) {
+    if resp == REDIS_PORT && (SECOND_REDIS_PORT..SECOND_REDIS_PORT + NODE_COUNT).all(is_available) {
         return Ok(SECOND_REDIS_PORT);
     }
-    ports::free(NODES, &[own, resp..resp + NODES]).map_err(Failure::failed)
+    ports::find_free_range(NODE_COUNT, &[own, resp..resp + NODE_COUNT]).map_err(Failure::failed)
 }
 
-/// The ports of a node that the list of nodes does not name.
+/// A node's admin and Redis ports, which `initial_nodes` does not list.
 #[derive(Clone, Copy)]
-struct OwnPorts {
+struct ExtraPorts {
     admin: u16,
-    plain: u16,
-    cluster: u16,
+    redis_plain: u16,
+    redis_cluster: u16,
 }
 
-fn file_text(
+fn config_text(
     folder: &Path,
     node: &NodeInfo,
-    OwnPorts { admin, plain, cluster }: OwnPorts,
+    ExtraPorts { admin, redis_plain: plain, redis_cluster: cluster }: ExtraPorts,
     nodes: &[NodeInfo],
     &Options { smp, groups, lanes, .. }: &Options,
     memory: u64,
 ) -> String {
     let auto_placement = groups.is_none();
-    // Said, they need not ask each other for it.
+    // Always write the group count to the file, so that the nodes need not query each other for it.
     let groups = groups.unwrap_or(smp * nodes.len() as u64);
     let lanes = lanes.map(|lanes| format!("lanes = {lanes}\n")).unwrap_or_default();
     let data_dir = toml::Value::String(folder.join(node.id.to_string()).display().to_string());
@@ -214,7 +214,7 @@ fn file_text(
         node.id,
         node.client_address,
         node.peer_address,
-        cluster::nodes_text(nodes),
+        cluster::format_nodes(nodes),
         byte_size::format(memory >> 20 << 20),
     )
 }
@@ -229,12 +229,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_once_is_found_again() {
+    fn existing_config_files_are_reused() {
         let folder = tempfile::tempdir().expect("made");
         let first = plan(folder.path(), &options(2)).expect("planned");
         assert_eq!(first[2].client_address, "127.0.0.1:20006");
         assert_eq!(first[2].admin_address, "127.0.0.1:20008");
-        assert_eq!(first[2].cluster_address, "127.0.0.1:20102".parse().ok());
+        assert_eq!(first[2].resp_cluster_addr, "127.0.0.1:20102".parse().ok());
         let elsewhere = Options { base_port: Some(30_000), ..options(2) };
         let again = plan(folder.path(), &elsewhere).expect("read");
         assert_eq!(again[0].client_address, first[0].client_address);
@@ -243,28 +243,28 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarding_cluster_has_plain_clients_at_the_named_ports() {
+    fn resp_forward_serves_non_cluster_clients_at_resp_port() {
         let folder = tempfile::tempdir().expect("a folder");
         let with =
             |groups| plan(folder.path(), &Options { groups, resp_forward: true, ..options(1) });
         let first = &with(None).expect("read")[0];
-        assert_eq!(first.plain_address, "127.0.0.1:20100".parse().ok());
-        assert!(first.cluster_address.is_some());
+        assert_eq!(first.resp_plain_addr, "127.0.0.1:20100".parse().ok());
+        assert!(first.resp_cluster_addr.is_some());
     }
 
     #[test]
-    fn keys_are_gathered_unless_groups_are_asked_for() {
+    fn explicit_group_count_disables_auto_placement() {
         for (groups, gathers) in [(None, true), (Some(3), false)] {
             let (folder, mut layers) = (tempfile::tempdir().expect("made"), Layers::new());
             let plans = plan(folder.path(), &Options { groups, ..options(1) }).expect("planned");
             add_file(&mut layers, &plans[0].config_path).expect("written");
-            let config = Config::read(&layers, &Machine::look()).expect("valid");
+            let config = Config::from_layers(&layers, &Machine::detect()).expect("valid");
             assert_eq!(config.settings.node.auto_placement, gathers);
         }
     }
 
     #[test]
-    fn the_number_of_groups_is_that_of_the_first_run() {
+    fn reused_folder_rejects_a_different_group_count() {
         let folder = tempfile::tempdir().expect("made");
         let with = |groups| plan(folder.path(), &Options { groups, ..options(1) });
         assert!(with(Some(1)).is_ok() && with(None).is_ok());
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_lanes_is_that_of_the_first_run() {
+    fn reused_folder_rejects_a_different_lane_count() {
         let folder = tempfile::tempdir().expect("made");
         let with = |lanes| plan(folder.path(), &Options { lanes, ..options(1) });
         assert!(with(Some(3)).is_ok() && with(None).is_ok());
@@ -280,16 +280,17 @@ mod tests {
     }
 
     #[test]
-    fn the_usual_ports_are_those_of_a_plain_start() {
-        for (setting, port) in
-            [("network.client_addr", USUAL_PORT), ("network.admin_addr", USUAL_PORT + 2)]
-        {
+    fn default_ports_match_sunstar_start() {
+        for (setting, port) in [
+            ("network.client_addr", DEFAULT_CLIENT_PORT),
+            ("network.admin_addr", DEFAULT_CLIENT_PORT + 2),
+        ] {
             assert_eq!(Layers::new().get(setting).text, format!("127.0.0.1:{port}"));
         }
     }
 
     #[test]
-    fn another_number_of_cores_is_refused() {
+    fn reused_folder_rejects_a_different_core_count() {
         let folder = tempfile::tempdir().expect("made");
         plan(folder.path(), &options(1)).expect("planned");
         let error = plan(folder.path(), &options(2)).err().expect("refused");

@@ -2,35 +2,35 @@
 
 use clap::{Arg, ArgAction, Command};
 use sunstar_backup_driver as backup;
-use sunstar_cli::output;
+use sunstar_cli::output_flag;
 
 use crate::base::GroupId;
 
 pub(crate) fn command() -> Command {
-    let core = Arg::new(CORE)
-        .long(CORE)
+    let core = Arg::new(CORE_ARG)
+        .long(CORE_ARG)
         .value_name("NUMBER")
         .value_parser(clap::value_parser!(u16))
         .help("Only this core's directory");
-    let group = Arg::new(GROUP)
-        .long(GROUP)
+    let group = Arg::new(GROUP_ARG)
+        .long(GROUP_ARG)
         .value_name("GROUP")
         .value_parser(clap::value_parser!(GroupId))
         .help("Only this group, such as g1");
-    let entries = Arg::new(ENTRIES)
-        .long(ENTRIES)
+    let entries = Arg::new(ENTRIES_ARG)
+        .long(ENTRIES_ARG)
         .action(ArgAction::SetTrue)
         .help("List what each batch holds: entries, hard states, restarts");
-    let of_cores = |name, about| part(name, about).arg(core.clone()).arg(group.clone());
+    let of_cores = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
     Command::new("inspect")
         .about("Show and verify the data directory of a stopped node")
         .after_help(INSPECT_HELP)
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(part("superblock", "Show both superblock slots and which is current"))
-        .subcommand(backup::inspect_command().arg(output()))
-        .subcommand(backup::list_command().arg(output()))
-        .subcommand(part("map", "Show the node's shard map: nodes, groups, slots"))
+        .subcommand(subcommand("superblock", "Show both superblock slots and which is current"))
+        .subcommand(backup::inspect_command().arg(output_flag()))
+        .subcommand(backup::list_command().arg(output_flag()))
+        .subcommand(subcommand("map", "Show the node's shard map: nodes, groups, slots"))
         .subcommand(
             of_cores("log", "Show log segments, batches, and each group's entries in them")
                 .arg(entries),
@@ -49,19 +49,19 @@ looks incomplete or damaged.
 
 Exit codes: 0 no damage; 1 damage was found and is listed; 2 nothing could be read.";
 
-fn part(name: &'static str, about: &'static str) -> Command {
-    let path = Arg::new(PATH)
+fn subcommand(name: &'static str, about: &'static str) -> Command {
+    let path = Arg::new(PATH_ARG)
         .value_name("DIR")
         .required(true)
         .help("The node's data directory, or one file in it");
-    Command::new(name).about(about).arg(path).arg(output())
+    Command::new(name).about(about).arg(path).arg(output_flag())
 }
 
-/// Where `inspect` looks.
-pub(super) const PATH: &str = "path";
-/// One core of those there.
-pub(super) const CORE: &str = "core";
-/// One group of those there.
-pub(super) const GROUP: &str = "group";
-/// Whether single entries are shown.
-pub(super) const ENTRIES: &str = "entries";
+/// The ID of the argument that names the data directory or file.
+pub(super) const PATH_ARG: &str = "path";
+/// The ID of the `--core` filter.
+pub(super) const CORE_ARG: &str = "core";
+/// The ID of the `--group` filter.
+pub(super) const GROUP_ARG: &str = "group";
+/// The ID of the `--entries` flag, which lists individual log entries.
+pub(super) const ENTRIES_ARG: &str = "entries";

@@ -1,47 +1,48 @@
-//! `sunstar inspect log`: segments, batches and entries as they lie, and what the log comes to.
+//! `sunstar inspect log`: shows the segments, batches and entries on disk, and the result of recovering them.
 
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Location, Wanted, name_of, read, unreadable};
-use super::report::{Part, Report, Table};
+use super::location::{CoreDirectory, Filter, Location, file_name, read_error, read_file};
+use super::report::{Report, Section, Table};
 use crate::base::{GroupId, Index};
-use crate::io::{read_end_mark, segment_of};
+use crate::io::{parse_segment_name, read_end_mark};
 use crate::wal::{
-    BatchNumber, BatchView, DoubtRecord, EndMark, HeaderView, Identity, LogConfig, LogError,
-    LogView, RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView, Superblock,
+    BatchNumber, BatchView, EndMark, HeaderView, LogConfig, LogError, LogOwner, LogView,
+    LossRecord, RecordView, Recovered, RecoveredGroup, Recovery, SegmentId, SegmentView,
+    Superblock,
 };
 
-/// A core's log: what lies there, and what recovery makes of it.
+/// A core's log: its raw contents, and the result of recovery.
 pub(super) struct CoreLog {
     pub(super) view: LogView,
     pub(super) recovered: Result<Recovered, LogError>,
-    /// The end mark; absent without a superblock, which says whose mark counts.
-    mark: Option<EndMark>,
-    /// What keeps single files out of the log.
-    pub(super) refused: Vec<LogError>,
+    /// The recorded end of the log. `None` without a superblock, which is needed to validate it.
+    end_mark: Option<EndMark>,
+    /// The errors for which individual segment files were excluded from the log.
+    pub(super) segment_errors: Vec<LogError>,
 }
 
-/// Looks at all logs, or at one segment.
-pub(super) fn report(location: &Location, wanted: &Wanted) -> Result<Report, Failure> {
+/// Builds the report for the logs of all selected cores, or for one segment file.
+pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.file() {
-        let segment = segment_of(&name_of(path)).unwrap_or_default();
+        let segment = parse_segment_name(&file_name(path)).unwrap_or_default();
         let mut view = LogView::default();
-        view.push(SegmentView::of(segment, &read(path)?));
-        return Ok(Report { parts: segments(&view, "", wanted) });
+        view.push(SegmentView::parse(segment, &read_file(path)?));
+        return Ok(Report { sections: segment_sections(&view, "", wanted) });
     }
-    let superblock = location.identity();
-    let mut parts = Vec::new();
+    let superblock = location.read_superblock();
+    let mut sections = Vec::new();
     for core in location.cores(wanted)? {
         let log = CoreLog::read(&core, superblock.as_ref())?;
-        parts.push(summary(&core.name, &log, wanted));
-        parts.extend(segments(&log.view, &format!("{}/", core.name), wanted));
+        sections.push(summary(&core.name, &log, wanted));
+        sections.extend(segment_sections(&log.view, &format!("{}/", core.name), wanted));
     }
-    Ok(Report { parts })
+    Ok(Report { sections })
 }
 
 impl CoreLog {
-    /// Reads a core's segments. Without a superblock, the first header says whose they are.
+    /// Reads a core's segments. Without a superblock, the log's identity is taken from the first header.
     ///
     /// # Errors
     /// If a file cannot be read.
@@ -49,15 +50,15 @@ impl CoreLog {
         core: &CoreDirectory,
         superblock: Option<&Superblock>,
     ) -> Result<Self, Failure> {
-        // The mark is read first, because a running node's would get ahead of the segments that were read.
+        // Read the end mark first. Otherwise a running node could advance it past the segments already read.
         let mark = superblock.map(|it| read_end_mark(&core.path, it.log_config(core.core)));
-        let mark = mark.transpose().map_err(unreadable(&core.path.join(EndMark::FILE)))?;
+        let mark = mark.transpose().map_err(read_error(&core.path.join(EndMark::FILE_NAME)))?;
         let mut view = LogView::default();
         let mut bytes_max = 0;
         for (&segment, path) in &core.segments {
-            let bytes = read(path)?;
+            let bytes = read_file(path)?;
             bytes_max = bytes_max.max(bytes.len() as u64);
-            view.push(SegmentView::of(segment, &bytes));
+            view.push(SegmentView::parse(segment, &bytes));
         }
         let first = view.segments.iter().find_map(header).map(|header| header.identity);
         let identity = first.unwrap_or_default();
@@ -67,13 +68,13 @@ impl CoreLog {
             });
         let recovery = mark
             .as_ref()
-            .map_or_else(|| Recovery::new(config), |mark| Recovery::with_mark(config, mark));
-        let (recovered, refused) = recover(core, &view, recovery)?;
-        Ok(Self { view, recovered, mark, refused })
+            .map_or_else(|| Recovery::new(config), |mark| Recovery::with_end_mark(config, mark));
+        let (recovered, segment_errors) = recover(core, &view, recovery)?;
+        Ok(Self { view, recovered, end_mark: mark, segment_errors })
     }
 }
 
-/// Reads the files once more, as a node that starts does.
+/// Runs log recovery on the segment files, as a starting node would.
 fn recover(
     core: &CoreDirectory,
     view: &LogView,
@@ -81,32 +82,32 @@ fn recover(
 ) -> Result<(Result<Recovered, LogError>, Vec<LogError>), Failure> {
     let (mut readable, mut refused) = (Vec::new(), Vec::new());
     for segment in &view.segments {
-        match recovery.inspect_head(segment.id, &read(&core.segments[&segment.id])?) {
+        match recovery.inspect_header(segment.id, &read_file(&core.segments[&segment.id])?) {
             Ok(_) => readable.push(segment.id),
             Err(error) => refused.push(error),
         }
     }
-    refused.extend(feed(core, &mut recovery, &readable)?);
-    if let Some(mut second) = recovery.second_reading() {
+    refused.extend(feed_segments(core, &mut recovery, &readable)?);
+    if let Some(mut second) = recovery.salvage_pass() {
         for segment in &view.segments {
-            // What kept one out the first time does so again.
-            _ = second.inspect_head(segment.id, &read(&core.segments[&segment.id])?);
+            // Ignore errors, because the first pass has already recorded them.
+            _ = second.inspect_header(segment.id, &read_file(&core.segments[&segment.id])?);
         }
-        _ = feed(core, &mut second, &readable)?;
+        _ = feed_segments(core, &mut second, &readable)?;
         recovery = second;
     }
     Ok((recovery.finish(), refused))
 }
 
-/// Feeds whole files, in order. Returns why some of them are no part of the log.
-fn feed(
+/// Feeds segment files to `recovery` in order. Returns the errors of the rejected files.
+fn feed_segments(
     core: &CoreDirectory,
     recovery: &mut Recovery,
     readable: &[SegmentId],
 ) -> Result<Vec<LogError>, Failure> {
     let mut refused = Vec::new();
     for &segment in readable {
-        refused.extend(recovery.feed(segment, &read(&core.segments[&segment])?).err());
+        refused.extend(recovery.feed_segment(segment, &read_file(&core.segments[&segment])?).err());
     }
     Ok(refused)
 }
@@ -115,36 +116,38 @@ fn header(segment: &SegmentView) -> Option<HeaderView> {
     segment.header.as_ref().ok().copied().flatten()
 }
 
-/// What a core's log comes to.
-fn summary(name: &str, log: &CoreLog, wanted: &Wanted) -> Part {
-    let mut part = Part::new(format!("{name}: the log"));
-    part.fact("segments", log.view.segments.len());
-    part.fact("start", log.view.start().0);
-    part.fact("durable_upto", log.view.durable_upto().0);
-    if let Some(batch) = log.mark.as_ref().map(EndMark::batch).filter(|batch| batch.0 > 0) {
-        part.fact("end_mark", batch.0);
+/// Summarizes the result of recovering a core's log.
+fn summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
+    let mut part = Section::new(format!("{name}: the log"));
+    part.add_field("segments", log.view.segments.len());
+    part.add_field("start", log.view.log_start().0);
+    part.add_field("durable_upto", log.view.durable_upto().0);
+    if let Some(batch) =
+        log.end_mark.as_ref().map(EndMark::durable_batch).filter(|batch| batch.0 > 0)
+    {
+        part.add_field("end_mark", batch.0);
     }
-    if let Some(fault) = log.mark.as_ref().and_then(EndMark::fault) {
-        part.damage(&fault);
+    if let Some(fault) = log.end_mark.as_ref().and_then(EndMark::fault) {
+        part.add_damage(&fault);
     }
-    for error in &log.refused {
-        part.damage(error);
+    for error in &log.segment_errors {
+        part.add_damage(error);
     }
     match &log.recovered {
         Ok(recovered) => {
-            part.fact("end", recovered.end().0);
-            part.fact("batches", recovered.batches);
-            part.fact("bytes", recovered.bytes);
-            part.fact("torn_bytes", recovered.torn_bytes);
-            recovered.damage.iter().for_each(|damage| part.damage(damage));
-            part.table(groups(recovered, wanted));
+            part.add_field("end", recovered.last_batch().0);
+            part.add_field("batches", recovered.batch_count);
+            part.add_field("bytes", recovered.bytes);
+            part.add_field("torn_bytes", recovered.torn_bytes);
+            recovered.damage.iter().for_each(|damage| part.add_damage(damage));
+            part.add_table(groups_table(recovered, wanted));
         }
-        Err(error) => part.damage(error),
+        Err(error) => part.add_damage(error),
     }
     part
 }
 
-fn groups(recovered: &Recovered, wanted: &Wanted) -> Table {
+fn groups_table(recovered: &Recovered, wanted: &Filter) -> Table {
     let is_wanted =
         |(group, _): &(&GroupId, &RecoveredGroup)| wanted.group.is_none_or(|one| one == **group);
     let rows = recovered.groups.iter().filter(is_wanted);
@@ -175,55 +178,60 @@ fn group_row(group: GroupId, found: &RecoveredGroup) -> Vec<Value> {
         first.map(|entry| entry.index.0).into(),
         last.map(|entry| entry.index.0).into(),
         last.map(|entry| entry.term.0).into(),
-        found.reset.map(|mark| mark.index.0).into(),
+        found.last_reset.map(|mark| mark.index.0).into(),
         found.retired.into(),
-        found.doubt_kind().map(doubt_kind).into(),
+        found.loss_kind().map(data_loss_kind).into(),
     ]
 }
 
-fn segments(view: &LogView, prefix: &str, wanted: &Wanted) -> Vec<Part> {
-    view.segments.iter().map(|segment| segment_part(view, segment, prefix, wanted)).collect()
+fn segment_sections(view: &LogView, prefix: &str, wanted: &Filter) -> Vec<Section> {
+    view.segments.iter().map(|segment| segment_section(view, segment, prefix, wanted)).collect()
 }
 
-fn segment_part(view: &LogView, segment: &SegmentView, prefix: &str, wanted: &Wanted) -> Part {
-    let mut part = Part::new(format!("{prefix}{}.log", segment.id));
+fn segment_section(
+    view: &LogView,
+    segment: &SegmentView,
+    prefix: &str,
+    wanted: &Filter,
+) -> Section {
+    let mut part = Section::new(format!("{prefix}{}.log", segment.id));
     match &segment.header {
-        Ok(Some(header)) => header_facts(&mut part, header),
-        Ok(None) => part.fact("state", "never used"),
-        Err(error) => part.damage(error),
+        Ok(Some(header)) => add_header_fields(&mut part, header),
+        Ok(None) => part.add_field("state", "never used"),
+        Err(error) => part.add_damage(error),
     }
     let rows = segment.batches.iter().map(|batch| batch_row(view, batch)).collect();
-    part.table(Table { name: "batches", columns: BATCH_COLUMNS, rows });
-    if wanted.entries {
+    part.add_table(Table { name: "batches", columns: BATCH_COLUMNS, rows });
+    if wanted.show_entries {
         let rows = segment.batches.iter().flat_map(|batch| record_rows(batch, wanted)).collect();
-        part.table(Table { name: "records", columns: RECORD_COLUMNS, rows });
+        part.add_table(Table { name: "records", columns: RECORD_COLUMNS, rows });
     }
-    for batch in segment.batches.iter().filter(|batch| !batch.payload_is_whole) {
-        judge(&mut part, view, segment.id, batch);
+    for batch in segment.batches.iter().filter(|batch| !batch.payload_is_intact) {
+        report_bad_payload(&mut part, view, segment.id, batch);
     }
     part
 }
 
-fn header_facts(part: &mut Part, header: &HeaderView) {
-    let Identity { cluster, node, incarnation, core } = header.identity;
-    part.fact("cluster", format!("{:016x}", cluster.0));
-    part.fact("node", node.to_string());
-    part.fact("incarnation", format!("{:016x}", incarnation.0));
-    part.fact("core", core.0);
-    part.fact("order", header.order);
-    part.fact("run", header.run);
-    part.fact("salt", format!("{:016x}", header.salt));
-    part.fact("first_batch", header.first_batch.0);
+fn add_header_fields(part: &mut Section, header: &HeaderView) {
+    let LogOwner { cluster, node, incarnation, core } = header.identity;
+    part.add_field("cluster", format!("{:016x}", cluster.0));
+    part.add_field("node", node.to_string());
+    part.add_field("incarnation", format!("{:016x}", incarnation.0));
+    part.add_field("core", core.0);
+    part.add_field("order", header.sequence);
+    part.add_field("run", header.run_number);
+    part.add_field("salt", format!("{:016x}", header.salt));
+    part.add_field("first_batch", header.first_batch.0);
 }
 
 const BATCH_COLUMNS: &[&str] =
     &["batch", "offset", "bytes", "run", "durable_upto", "start", "records", "chain", "payload"];
 
 fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
-    let starts = batch.number <= view.start();
-    let chain = match view.is_chained(batch) {
+    let starts = batch.number <= view.log_start();
+    let chain = match view.has_predecessor(batch) {
         true => "ok",
-        // What came before the log's start is given up.
+        // Batches before the log's start were discarded, so a missing predecessor is expected.
         false if starts => "begins",
         false => "broken",
     };
@@ -231,19 +239,19 @@ fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
         batch.number.0.into(),
         batch.offset.into(),
         batch.bytes.into(),
-        batch.run.into(),
+        batch.run_number.into(),
         batch.durable_upto.0.into(),
-        batch.start.0.into(),
+        batch.log_start.0.into(),
         batch.records.len().into(),
         chain.into(),
-        if batch.payload_is_whole { "ok" } else { "bad" }.into(),
+        if batch.payload_is_intact { "ok" } else { "bad" }.into(),
     ]
 }
 
 const RECORD_COLUMNS: &[&str] =
     &["batch", "group", "record", "kind", "term", "index", "bytes", "timestamp"];
 
-fn record_rows(batch: &BatchView, wanted: &Wanted) -> Vec<Vec<Value>> {
+fn record_rows(batch: &BatchView, wanted: &Filter) -> Vec<Vec<Value>> {
     let records = batch.records.iter();
     let records = records.filter(|record| wanted.group.is_none_or(|one| one == record.group));
     let row = |record: &RecordView| {
@@ -251,9 +259,9 @@ fn record_rows(batch: &BatchView, wanted: &Wanted) -> Vec<Vec<Value>> {
             batch.number.0.into(),
             record.group.to_string().into(),
             record.kind.into(),
-            record.entry_kind.map(entry_kind).or(record.doubt_kind.map(doubt_kind)).into(),
+            record.entry_kind.map(entry_kind).or(record.data_loss_kind.map(data_loss_kind)).into(),
             record.term.0.into(),
-            index_of(record).into(),
+            record_log_index(record).into(),
             record.bytes.into(),
             record.timestamp.map(|stamp| stamp.0).into(),
         ]
@@ -261,7 +269,7 @@ fn record_rows(batch: &BatchView, wanted: &Wanted) -> Vec<Vec<Value>> {
     records.map(row).collect()
 }
 
-/// The names of `EntryKind` in `schema/peer.fbs`.
+/// Returns the display name of an `EntryKind` value from `schema/peer.fbs`.
 fn entry_kind(number: u8) -> String {
     match number {
         0 => "command".to_owned(),
@@ -271,24 +279,24 @@ fn entry_kind(number: u8) -> String {
     }
 }
 
-/// What a replica may have forgotten, as `/status` says it.
-fn doubt_kind(number: u8) -> String {
+/// Names the kind of data that a replica may have lost, in the terms of `/status`.
+fn data_loss_kind(number: u8) -> String {
     match number {
-        DoubtRecord::ENTRIES => "entries".to_owned(),
-        DoubtRecord::VOTES => "votes".to_owned(),
-        DoubtRecord::EVERYTHING => "everything".to_owned(),
+        LossRecord::ENTRIES => "entries".to_owned(),
+        LossRecord::VOTES => "votes".to_owned(),
+        LossRecord::LOST_ALL => "everything".to_owned(),
         other => format!("unknown ({other})"),
     }
 }
 
-/// A doubt that a preamble repeats drops nothing, and names no entry.
-fn index_of(record: &RecordView) -> Option<u64> {
-    let standing = record.doubt_kind.is_some() && record.index == Index(u64::MAX);
+/// Returns a record's log index, or `None` for a data-loss marker that is repeated at the start of a segment.
+fn record_log_index(record: &RecordView) -> Option<u64> {
+    let standing = record.data_loss_kind.is_some() && record.index == Index(u64::MAX);
     (!standing).then_some(record.index.0)
 }
 
-/// A bad payload is damage where the batch was durable; otherwise its write never finished.
-fn judge(part: &mut Part, view: &LogView, segment: SegmentId, batch: &BatchView) {
+/// Reports a bad payload as damage if the batch was durable, or else as an unfinished write.
+fn report_bad_payload(part: &mut Section, view: &LogView, segment: SegmentId, batch: &BatchView) {
     let named = |record: &RecordView| {
         format!("{} entry {} of term {}", record.group, record.index, record.term)
     };
@@ -297,8 +305,14 @@ fn judge(part: &mut Part, view: &LogView, segment: SegmentId, batch: &BatchView)
     let BatchNumber(number) = batch.number;
     let place = format!("{segment}, offset {}: batch {number}", batch.offset);
     if batch.number <= view.durable_upto() {
-        part.damage(&format!("{place} was durable and its payload is bad: {}", entries.join(", ")));
+        part.add_damage(&format!(
+            "{place} was durable and its payload is bad: {}",
+            entries.join(", ")
+        ));
     } else {
-        part.note(&format!("{place} was never finished nor acknowledged: {}", entries.join(", ")));
+        part.add_note(&format!(
+            "{place} was never finished nor acknowledged: {}",
+            entries.join(", ")
+        ));
     }
 }

@@ -3,15 +3,15 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Location, name_of, read};
-use super::report::{Part, Report, Table};
-use crate::io::KeptMap;
+use super::location::{Location, file_name, read_file};
+use super::report::{Report, Section, Table};
+use crate::io::StoredMap;
 use crate::placement::{GroupInfo, NodeInfo};
 use crate::wal::MapFile;
 
-/// Looks at the map.
+/// Builds the report for the shard map file.
 pub(super) fn report(location: &Location) -> Result<Report, Failure> {
-    let path = location.map();
+    let path = location.map_path();
     if !path.exists() {
         return Err(Failure::usage(format!(
             "`{}` is not there: a node keeps no map until it changes for the first time; before that \
@@ -19,33 +19,33 @@ pub(super) fn report(location: &Location) -> Result<Report, Failure> {
             path.display()
         )));
     }
-    let bytes = read(&path)?;
-    let mut part = Part::new(name_of(&path));
-    part.fact("bytes", bytes.len());
-    part.fact("checksum", MapFile::checksum(&bytes).map(|checksum| format!("{checksum:08x}")));
-    match KeptMap::decode(&bytes) {
+    let bytes = read_file(&path)?;
+    let mut part = Section::new(file_name(&path));
+    part.add_field("bytes", bytes.len());
+    part.add_field("checksum", MapFile::checksum(&bytes).map(|checksum| format!("{checksum:08x}")));
+    match StoredMap::decode(&bytes) {
         Ok(kept) => describe(&kept, &mut part),
-        Err(error) => part.damage(&error),
+        Err(error) => part.add_damage(&error),
     }
-    Ok(Report { parts: vec![part] })
+    Ok(Report { sections: vec![part] })
 }
 
-fn describe(kept: &KeptMap, part: &mut Part) {
+fn describe(kept: &StoredMap, part: &mut Section) {
     let map = &kept.map;
-    part.fact("cluster", format!("{:016x}", kept.cluster.0));
-    part.fact("epoch", map.epoch);
-    part.table(Table {
+    part.add_field("cluster", format!("{:016x}", kept.cluster.0));
+    part.add_field("epoch", map.epoch);
+    part.add_table(Table {
         name: "nodes",
         columns: &["node", "client_address", "peer_address"],
-        rows: map.nodes.iter().map(node).collect(),
+        rows: map.nodes.iter().map(node_row).collect(),
     });
-    let slots = |info: &GroupInfo| map.owned(info.id).len();
-    part.table(Table {
+    let slots = |info: &GroupInfo| map.owned_slots(info.id).len();
+    part.add_table(Table {
         name: "groups",
         columns: &["group", "members", "preferred_leader", "slots"],
-        rows: map.all_groups().map(|info| group(info, slots(info))).collect(),
+        rows: map.all_groups().map(|info| group_row(info, slots(info))).collect(),
     });
-    part.table(Table {
+    part.add_table(Table {
         name: "slots",
         columns: &["first", "last", "group"],
         rows: map
@@ -56,12 +56,12 @@ fn describe(kept: &KeptMap, part: &mut Part) {
     });
 }
 
-fn node(info: &NodeInfo) -> Vec<Value> {
+fn node_row(info: &NodeInfo) -> Vec<Value> {
     let NodeInfo { id, client_address, peer_address, .. } = info;
     vec![id.to_string().into(), client_address.as_str().into(), peer_address.as_str().into()]
 }
 
-fn group(info: &GroupInfo, slots: u32) -> Vec<Value> {
+fn group_row(info: &GroupInfo, slots: u32) -> Vec<Value> {
     let members: Vec<String> = info.members.iter().map(ToString::to_string).collect();
     vec![
         info.id.to_string().into(),

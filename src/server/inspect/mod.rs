@@ -1,4 +1,4 @@
-//! `sunstar inspect`: what lies in a node's data directory, while the node does not run.
+//! `sunstar inspect`: shows and verifies the data directory of a stopped node.
 //!
 //! ```text
 //!   superblock ─┐                            ┌─▶ text
@@ -8,9 +8,8 @@
 //!   sessions  ──┘
 //! ```
 //!
-//! Nothing is opened for writing and no lock is taken, so that damaged files can be looked at as often
-//! as one likes. Every checksum is verified. Exit code 0: all sound; 1: damage was found, and named;
-//! 2: there is nothing to look at.
+//! Nothing is opened for writing and no lock is taken, so that damaged files can be inspected repeatedly. Every
+//! checksum is verified. Exit code 0: no damage; 1: damage was found and listed; 2: nothing could be read.
 
 mod arguments;
 mod location;
@@ -27,35 +26,35 @@ use std::process::ExitCode;
 use clap::ArgMatches;
 
 pub(super) use self::arguments::command;
-use self::arguments::{CORE, ENTRIES, GROUP, PATH};
-use self::location::{Location, Wanted};
+use self::arguments::{CORE_ARG, ENTRIES_ARG, GROUP_ARG, PATH_ARG};
+use self::location::{Filter, Location};
 use self::report::Report;
 use crate::base::GroupId;
 use sunstar_cli::failure::Failure;
 use sunstar_cli::is_json;
 
-/// Shows the part of a data directory that `name` says.
+/// Runs the `inspect` subcommand `name` and prints its report.
 pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let path = matches.get_one::<String>(PATH).expect("required");
+    let path = matches.get_one::<String>(PATH_ARG).expect("required");
     let flag = |name| matches.try_get_one::<bool>(name).ok().flatten() == Some(&true);
     let one = |name| matches.try_get_one::<u16>(name).ok().flatten().copied();
-    let group = matches.try_get_one::<GroupId>(GROUP).ok().flatten().copied();
-    let wanted = Wanted { core: one(CORE), group, entries: flag(ENTRIES) };
-    let location = Location::at(Path::new(path))?;
-    if let Some(process) = location.is_used_by() {
+    let group = matches.try_get_one::<GroupId>(GROUP_ARG).ok().flatten().copied();
+    let wanted = Filter { core: one(CORE_ARG), group, show_entries: flag(ENTRIES_ARG) };
+    let location = Location::open(Path::new(path))?;
+    if let Some(process) = location.lock_holder() {
         eprintln!(
             "sunstar: warning: process {process} works in `{path}`: what it is writing just now \
              looks unfinished here, or damaged. Stop the node and look again before you conclude \
              anything"
         );
     }
-    let report = look(name, &location, &wanted)?;
+    let report = build_report(name, &location, &wanted)?;
     let as_json = is_json(matches);
     print!("{}", if as_json { report.to_json(path) } else { report.to_text() });
-    Ok(if report.is_sound() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.is_intact() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn look(name: &str, location: &Location, wanted: &Wanted) -> Result<Report, Failure> {
+fn build_report(name: &str, location: &Location, wanted: &Filter) -> Result<Report, Failure> {
     match name {
         "superblock" => superblock::report(location),
         "map" => map::report(location),

@@ -1,56 +1,56 @@
-//! What was found, for people and for programs: both see the same facts under the same names.
+//! Inspection reports. The text and JSON forms show the same fields under the same names.
 
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
-use sunstar_cli::table::aligned;
+use sunstar_cli::table::render;
 
-/// Everything that was found.
+/// The result of an inspection.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// In the order in which they are shown.
-    pub(super) parts: Vec<Part>,
+    /// The report's sections, in display order.
+    pub(super) sections: Vec<Section>,
 }
 
-/// What was found in one place.
+/// The report section for one file or directory.
 #[derive(Debug, Default)]
-pub(super) struct Part {
-    /// The place: a file or directory, relative to what was asked for.
+pub(super) struct Section {
+    /// The file or directory, relative to the inspected path.
     name: String,
-    facts: Vec<(&'static str, Value)>,
+    fields: Vec<(&'static str, Value)>,
     tables: Vec<Table>,
-    /// What is wrong, one sentence each.
+    /// Descriptions of the damage found, one sentence each.
     damage: Vec<String>,
-    /// What looks wrong and is not.
+    /// Remarks on harmless anomalies.
     notes: Vec<String>,
 }
 
 /// Rows of values under the names of their columns.
 #[derive(Debug)]
 pub(super) struct Table {
-    /// What a row is, in the plural.
+    /// The table's JSON key, a plural noun such as `batches`.
     pub(super) name: &'static str,
     pub(super) columns: &'static [&'static str],
-    /// Each with a value for every column.
+    /// The rows, each with one value per column.
     pub(super) rows: Vec<Vec<Value>>,
 }
 
 impl Report {
-    /// Whether nothing is wrong.
-    pub(super) fn is_sound(&self) -> bool {
-        self.parts.iter().all(|part| part.damage.is_empty())
+    /// Returns whether no damage was found.
+    pub(super) fn is_intact(&self) -> bool {
+        self.sections.iter().all(|part| part.damage.is_empty())
     }
 
-    /// One JSON object.
+    /// Renders the report as one JSON object.
     pub(super) fn to_json(&self, path: &str) -> String {
-        let parts: Vec<Value> = self.parts.iter().map(Part::json).collect();
-        format!("{}\n", json!({ "path": path, "sound": self.is_sound(), "parts": parts }))
+        let parts: Vec<Value> = self.sections.iter().map(Section::json).collect();
+        format!("{}\n", json!({ "path": path, "sound": self.is_intact(), "parts": parts }))
     }
 
-    /// Text with aligned columns.
+    /// Renders the report as text with aligned columns.
     pub(super) fn to_text(&self) -> String {
-        let parts: Vec<String> = self.parts.iter().map(Part::text).collect();
-        let damage: usize = self.parts.iter().map(|part| part.damage.len()).sum();
+        let parts: Vec<String> = self.sections.iter().map(Section::text).collect();
+        let damage: usize = self.sections.iter().map(|part| part.damage.len()).sum();
         let verdict = match damage {
             0 => "sound".to_owned(),
             1 => "DAMAGED in one place".to_owned(),
@@ -60,33 +60,32 @@ impl Report {
     }
 }
 
-impl Part {
+impl Section {
     pub(super) fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }
 
-    pub(super) fn fact(&mut self, name: &'static str, value: impl Into<Value>) {
-        self.facts.push((name, value.into()));
+    pub(super) fn add_field(&mut self, name: &'static str, value: impl Into<Value>) {
+        self.fields.push((name, value.into()));
     }
 
-    pub(super) fn table(&mut self, table: Table) {
+    pub(super) fn add_table(&mut self, table: Table) {
         self.tables.push(table);
     }
 
-    /// Something is wrong.
-    pub(super) fn damage(&mut self, what: &impl ToString) {
+    pub(super) fn add_damage(&mut self, what: &impl ToString) {
         self.damage.push(what.to_string());
     }
 
-    /// Something looks wrong and is not.
-    pub(super) fn note(&mut self, what: &impl ToString) {
+    /// Records a harmless anomaly.
+    pub(super) fn add_note(&mut self, what: &impl ToString) {
         self.notes.push(what.to_string());
     }
 
     fn json(&self) -> Value {
         let mut object = Map::new();
         object.insert("name".to_owned(), self.name.as_str().into());
-        for (name, value) in &self.facts {
+        for (name, value) in &self.fields {
             object.insert((*name).to_owned(), value.clone());
         }
         for table in &self.tables {
@@ -99,10 +98,11 @@ impl Part {
 
     fn text(&self) -> String {
         let mut text = format!("{}\n", self.name);
-        let width = self.facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-        for (name, value) in &self.facts {
+        let width = self.fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        for (name, value) in &self.fields {
             let name = name.replace('_', " ");
-            writeln!(text, "  {name:<width$}  {}", shown(value)).expect("a string takes all");
+            writeln!(text, "  {name:<width$}  {}", format_value(value))
+                .expect("a string takes all");
         }
         for table in self.tables.iter().filter(|table| !table.rows.is_empty()) {
             text.push('\n');
@@ -129,19 +129,19 @@ impl Table {
 
     fn text(&self) -> String {
         let heads = self.columns.iter().map(|name| name.replace('_', " ").to_uppercase());
-        let rows = self.rows.iter().map(|row| row.iter().map(shown).collect());
+        let rows = self.rows.iter().map(|row| row.iter().map(format_value).collect());
         let lines: Vec<Vec<String>> = std::iter::once(heads.collect()).chain(rows).collect();
-        aligned(&lines).split_inclusive('\n').flat_map(|line| ["  ", line]).collect()
+        render(&lines).split_inclusive('\n').flat_map(|line| ["  ", line]).collect()
     }
 }
 
-fn shown(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::Bool(yes) => if *yes { "yes" } else { "no" }.to_owned(),
         Value::String(text) => text.clone(),
         Value::Array(values) if values.is_empty() => "none".to_owned(),
-        Value::Array(values) => values.iter().map(shown).collect::<Vec<_>>().join(", "),
+        Value::Array(values) => values.iter().map(format_value).collect::<Vec<_>>().join(", "),
         other => other.to_string(),
     }
 }

@@ -1,44 +1,44 @@
-//! `sunstar inspect sessions`: whom each group's newest snapshot remembers, and what the log adds.
+//! `sunstar inspect sessions`: shows the sessions in each group's newest snapshot, and the requests logged since.
 //!
-//! The log is not executed: whether an entry counts, only the group's leader knows. So what its entries
-//! ask for is counted, beside the sessions as they were at the snapshot.
+//! The log is not applied, because only the group's leader knows which entries are committed. Its requests are only
+//! counted.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Location, Wanted, read};
+use super::location::{CoreDirectory, Filter, Location, read_file};
 use super::log::CoreLog;
-use super::report::{Part, Report, Table};
-use super::snapshot::{Contents, contents, place_facts};
+use super::report::{Report, Section, Table};
+use super::snapshot::{DecodedSnapshot, add_log_position, decode_snapshot};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
 use crate::kv::{Machine, SessionView};
 use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
 
-/// Looks at the sessions of all groups.
-pub(super) fn report(location: &Location, wanted: &Wanted) -> Result<Report, Failure> {
+/// Builds the report on the sessions of all selected groups.
+pub(super) fn report(location: &Location, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.file() {
         let path = path.display();
         return Err(Failure::usage(format!(
             "`{path}` is a file: sessions are those of a directory"
         )));
     }
-    let superblock = location.identity();
-    let mut parts = Vec::new();
+    let superblock = location.read_superblock();
+    let mut sections = Vec::new();
     for core in location.cores(wanted)? {
-        parts.extend(core_parts(&core, superblock.as_ref(), wanted)?);
+        sections.extend(core_sections(&core, superblock.as_ref(), wanted)?);
     }
-    Ok(Report { parts })
+    Ok(Report { sections })
 }
 
-fn core_parts(
+fn core_sections(
     core: &CoreDirectory,
     superblock: Option<&Superblock>,
-    wanted: &Wanted,
-) -> Result<Vec<Part>, Failure> {
+    wanted: &Filter,
+) -> Result<Vec<Section>, Failure> {
     let log = CoreLog::read(core, superblock)?;
     let snapshots = core.newest_snapshots();
     let logged = log.recovered.as_ref().map(|recovered| recovered.groups.clone());
@@ -46,16 +46,16 @@ fn core_parts(
     let groups: BTreeSet<GroupId> = snapshots.keys().chain(logged.keys()).copied().collect();
     let mut parts = Vec::new();
     for group in groups.into_iter().filter(|group| wanted.group.is_none_or(|one| one == *group)) {
-        let mut part = Part::new(format!("{}: sessions of {group}", core.name));
+        let mut part = Section::new(format!("{}: sessions of {group}", core.name));
         let mut covered = Index::ZERO;
         if let Some(path) = snapshots.get(&group) {
-            let found = contents(&read(path)?, &mut part);
+            let found = decode_snapshot(&read_file(path)?, &mut part);
             covered = found.as_ref().map_or(Index::ZERO, |found| found.header.index);
-            snapshot_part(&mut part, found);
+            add_snapshot_sessions(&mut part, found);
         }
         match (&log.recovered, logged.get(&group)) {
-            (Err(error), _) => part.damage(error),
-            (Ok(_), Some(logged)) => log_facts(&mut part, logged, covered),
+            (Err(error), _) => part.add_damage(error),
+            (Ok(_), Some(logged)) => add_request_counts(&mut part, logged, covered),
             (Ok(_), None) => {}
         }
         parts.push(part);
@@ -63,12 +63,12 @@ fn core_parts(
     Ok(parts)
 }
 
-fn snapshot_part(part: &mut Part, found: Option<Contents>) {
-    let Some(Contents { header, machine, .. }) = found else { return };
-    place_facts(part, &header);
+fn add_snapshot_sessions(part: &mut Section, found: Option<DecodedSnapshot>) {
+    let Some(DecodedSnapshot { header, machine, .. }) = found else { return };
+    add_log_position(part, &header);
     if let Ok(machine) = machine {
-        part.fact("sessions", machine.sessions());
-        part.table(table(&machine));
+        part.add_field("sessions", machine.session_count());
+        part.add_table(table(&machine));
     }
 }
 
@@ -77,8 +77,8 @@ fn table(machine: &Machine) -> Table {
         vec![
             session.id.to_string().into(),
             session.last_use.0.into(),
-            session.lowest.0.into(),
-            session.results.into(),
+            session.lowest_sequence.0.into(),
+            session.result_count.into(),
         ]
     };
     Table {
@@ -88,41 +88,41 @@ fn table(machine: &Machine) -> Table {
     }
 }
 
-/// What the entries behind the snapshot ask for.
+/// Counts of the requests in the log entries after the snapshot.
 #[derive(Default)]
-struct Asked {
+struct RequestCounts {
     entries: u64,
-    opened: u64,
-    closed: u64,
+    sessions_opened: u64,
+    sessions_closed: u64,
     commands: u64,
     sessions: BTreeSet<SessionId>,
 }
 
-fn log_facts(part: &mut Part, logged: &RecoveredGroup, covered: Index) {
-    let mut asked = Asked::default();
+fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Index) {
+    let mut asked = RequestCounts::default();
     for entry in logged.entries.iter().filter(|entry| entry.index > covered) {
         asked.entries += 1;
-        // Only commands hold frames, and not all of them are clients'; else an entry is counted alone.
+        // Parse only client frames in command entries. Other entries add only to the entry count.
         let payload = AlignedBuf::copy_of(&entry.payload);
         let asked_for = |frame: &Frame<'_>| {
             entry.kind == 0 && !matches!(frame.kind, FrameKind::Order | FrameKind::Allowance)
         };
         for frame in trusted_frames(&payload).filter(asked_for) {
             match parse_request(&frame) {
-                Ok(Request::OpenSession { .. }) => asked.opened += 1,
-                Ok(Request::CloseSession { .. }) => asked.closed += 1,
+                Ok(Request::OpenSession { .. }) => asked.sessions_opened += 1,
+                Ok(Request::CloseSession { .. }) => asked.sessions_closed += 1,
                 Ok(Request::Write(batch)) => {
                     asked.commands += batch.len() as u64;
                     asked.sessions.insert(batch.session);
                 }
                 Ok(_) => {}
-                Err(error) => part.damage(&format!("entry {}: {error}", entry.index)),
+                Err(error) => part.add_damage(&format!("entry {}: {error}", entry.index)),
             }
         }
     }
-    part.fact("log_entries_after", asked.entries);
-    part.fact("log_opens", asked.opened);
-    part.fact("log_closes", asked.closed);
-    part.fact("log_commands", asked.commands);
-    part.fact("log_sessions_used", asked.sessions.len());
+    part.add_field("log_entries_after", asked.entries);
+    part.add_field("log_opens", asked.sessions_opened);
+    part.add_field("log_closes", asked.sessions_closed);
+    part.add_field("log_commands", asked.commands);
+    part.add_field("log_sessions_used", asked.sessions.len());
 }

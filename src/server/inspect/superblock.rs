@@ -1,10 +1,10 @@
-//! `sunstar inspect superblock`: both slots, and which one counts.
+//! `sunstar inspect superblock`: shows both copies of the superblock, and which one is current.
 
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Location, name_of, read};
-use super::report::{Part, Report, Table};
+use super::location::{Location, file_name, read_file};
+use super::report::{Report, Section, Table};
 use crate::wal::{BLOCK, SlotView, Superblock};
 
 const COLUMNS: &[&str] = &[
@@ -21,14 +21,14 @@ const COLUMNS: &[&str] = &[
     "layout",
 ];
 
-/// Looks at the superblock.
+/// Builds the report for the superblock.
 pub(super) fn report(location: &Location) -> Result<Report, Failure> {
-    let path = location.superblock();
-    let mut bytes = read(&path)?;
-    let mut part = Part::new(name_of(&path));
-    part.fact("bytes", bytes.len());
+    let path = location.superblock_path();
+    let mut bytes = read_file(&path)?;
+    let mut part = Section::new(file_name(&path));
+    part.add_field("bytes", bytes.len());
     if bytes.len() != 2 * BLOCK {
-        part.damage(&format!("{} bytes instead of {}", bytes.len(), 2 * BLOCK));
+        part.add_damage(&format!("{} bytes instead of {}", bytes.len(), 2 * BLOCK));
     }
     bytes.resize(2 * BLOCK, 0);
     let slots = [&bytes[..BLOCK], &bytes[BLOCK..]];
@@ -36,42 +36,42 @@ pub(super) fn report(location: &Location) -> Result<Report, Failure> {
     let current = verdict.as_ref().ok().map(|(_, slot)| *slot);
     let mut rows = Vec::new();
     for (slot, bytes) in (0..).zip(slots) {
-        let view = Superblock::look_at(bytes, slot);
-        if view != SlotView::Blank && !matches!(view, SlotView::Whole(_)) {
-            part.damage(&format!("slot {slot} cannot be read: {}", state(&view)));
+        let view = Superblock::inspect_slot(bytes, slot);
+        if view != SlotView::Blank && !matches!(view, SlotView::Valid(_)) {
+            part.add_damage(&format!("slot {slot} cannot be read: {}", state_label(&view)));
         }
         rows.push(row(slot, &view, current == Some(slot)));
     }
-    part.table(Table { name: "slots", columns: COLUMNS, rows });
+    part.add_table(Table { name: "slots", columns: COLUMNS, rows });
     if let Err(error) = verdict {
-        part.damage(&error);
+        part.add_damage(&error);
     }
-    Ok(Report { parts: vec![part] })
+    Ok(Report { sections: vec![part] })
 }
 
 fn row(slot: u8, view: &SlotView, current: bool) -> Vec<Value> {
-    let mut row = vec![slot.into(), state(view).into(), current.into()];
+    let mut row = vec![slot.into(), state_label(view).into(), current.into()];
     match view {
-        SlotView::Whole(block) => row.extend([
+        SlotView::Valid(block) => row.extend([
             block.sequence.into(),
             format!("{:016x}", block.cluster.0).into(),
             block.node.to_string().into(),
             format!("{:016x}", block.incarnation.0).into(),
-            block.smp.into(),
-            block.groups.into(),
+            block.cores.into(),
+            block.initial_groups.into(),
             block.segment_bytes.into(),
-            block.layout.into(),
+            block.generation.into(),
         ]),
         _ => row.resize(COLUMNS.len(), Value::Null),
     }
     row
 }
 
-fn state(view: &SlotView) -> String {
+fn state_label(view: &SlotView) -> String {
     match view {
         SlotView::Blank => "blank".to_owned(),
         SlotView::Damaged => "damaged".to_owned(),
-        SlotView::Refused(error) => error.to_string(),
-        SlotView::Whole(_) => "whole".to_owned(),
+        SlotView::Unsupported(error) => error.to_string(),
+        SlotView::Valid(_) => "whole".to_owned(),
     }
 }

@@ -8,23 +8,23 @@ use super::*;
 use crate::base::{
     Bytes, ClusterId, CoreId, Incarnation, Index, NodeId, Sequence, SlotSet, Term, WallTime,
 };
-use crate::io::KeptMap;
-use crate::kv::{Command, Machine, Operation, Place as At};
+use crate::io::StoredMap;
+use crate::kv::{Command, Machine, Operation, Position as At};
 use crate::placement::{NodeInfo, ShardMap};
 use crate::wal::{
-    BLOCK, DoubtRecord, EntryRecord, HardStateRecord, Identity, Log, LogConfig, SegmentId,
+    BLOCK, EntryRecord, HardStateRecord, Log, LogConfig, LogOwner, LossRecord, SegmentId,
     SnapshotHeader, SnapshotWriter, Superblock,
 };
 
 const G1: GroupId = GroupId(1);
 const SEGMENT_BYTES: usize = 8 * BLOCK;
 
-/// A data directory of one core: a superblock, a log of three entries, a snapshot up to the first.
-struct Made {
+/// A single-core data directory with a superblock, three log entries, and a snapshot at index 1.
+struct TestDataDir {
     directory: TempDir,
 }
 
-impl Made {
+impl TestDataDir {
     fn new() -> Self {
         let made = Self { directory: tempfile::tempdir().expect("a directory") };
         fs::create_dir(made.path("core-0")).expect("a new directory");
@@ -39,16 +39,16 @@ impl Made {
         self.directory.path().join(name)
     }
 
-    fn look(&self, name: &str, wanted: &Wanted) -> Report {
-        let location = Location::at(self.directory.path()).expect("it exists");
-        look(name, &location, wanted).expect("readable")
+    fn inspect(&self, name: &str, wanted: &Filter) -> Report {
+        let location = Location::open(self.directory.path()).expect("it exists");
+        build_report(name, &location, wanted).expect("readable")
     }
 
     fn text(&self, name: &str) -> String {
-        self.look(name, &Wanted { entries: true, ..Wanted::default() }).to_text()
+        self.inspect(name, &Filter { show_entries: true, ..Filter::default() }).to_text()
     }
 
-    fn flip(&self, name: &str, position: usize) {
+    fn flip_bit(&self, name: &str, position: usize) {
         let mut bytes = fs::read(self.path(name)).expect("it exists");
         bytes[position] ^= 1;
         fs::write(self.path(name), bytes).expect("writes");
@@ -57,8 +57,8 @@ impl Made {
 
 const LOG_SEED: u64 = 5;
 
-fn identity() -> Identity {
-    Identity {
+fn identity() -> LogOwner {
+    LogOwner {
         cluster: ClusterId(0xC1),
         node: NodeId(2),
         incarnation: Incarnation(0x33),
@@ -67,27 +67,27 @@ fn identity() -> Identity {
 }
 
 fn superblock() -> Vec<u8> {
-    let Identity { cluster, node, incarnation, .. } = identity();
+    let LogOwner { cluster, node, incarnation, .. } = identity();
     let segment_bytes = SEGMENT_BYTES as u64;
     let old = Superblock {
         sequence: 1,
         cluster,
         node,
         incarnation,
-        smp: 1,
-        groups: 3,
+        cores: 1,
+        initial_groups: 3,
         segment_bytes,
-        layout: 0,
+        generation: 0,
         log_seed: LOG_SEED,
-        homes: Superblock::HOMES,
+        core_mapping: Superblock::CORE_MAPPING,
     };
     [old.encode(0), Superblock { sequence: 2, ..old }.encode(1)].concat()
 }
 
-/// A hard state and three entries, a batch each.
+/// Builds a log segment with a hard state and three entries, one batch per entry.
 fn segment() -> Vec<u8> {
     let state = HardStateRecord { term: Term(2), vote: Some(NodeId(3)) };
-    segment_of(&[
+    build_segment(&[
         &|log| {
             log.stage_hard_state(G1, state);
             log.stage_entry(G1, entry(1));
@@ -104,8 +104,8 @@ fn entry(index: u64) -> EntryRecord {
     EntryRecord { term: Term(2), index: Index(index), timestamp, kind, payload }
 }
 
-/// The first segment of a log in which each turn makes a batch.
-fn segment_of(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
+/// Builds a log's first segment, in which each closure of `turns` stages one batch.
+fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     let segment_bytes = SEGMENT_BYTES as u64;
     let mut log = Log::new(LogConfig { identity: identity(), segment_bytes, seed: LOG_SEED });
     let (mut bytes, mut wanted, mut writes) = (vec![0; SEGMENT_BYTES], Vec::new(), Vec::new());
@@ -115,11 +115,11 @@ fn segment_of(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     }
     for turn in turns {
         turn(&mut log);
-        log.seal(&mut writes).expect("a segment is ready");
+        log.seal_batch(&mut writes).expect("a segment is ready");
         for write in writes.drain(..).filter(|write| write.segment == SegmentId(0)) {
             let at = usize::try_from(write.offset).expect("small");
             bytes[at..at + write.bytes.len()].copy_from_slice(&write.bytes);
-            log.written(write.write);
+            log.write_completed(write.id);
         }
     }
     bytes
@@ -155,8 +155,8 @@ fn snapshot() -> Vec<u8> {
 }
 
 #[test]
-fn a_superblock_is_shown_slot_by_slot() {
-    let made = Made::new();
+fn report_shows_both_superblock_copies() {
+    let made = TestDataDir::new();
     expect![[r#"
         superblock
           bytes  8192
@@ -167,7 +167,7 @@ fn a_superblock_is_shown_slot_by_slot() {
 
         sound
     "#]].assert_eq(&made.text("superblock"));
-    made.flip("superblock", BLOCK + 20);
+    made.flip_bit("superblock", BLOCK + 20);
     expect![[r#"
         superblock
           bytes  8192
@@ -183,7 +183,7 @@ fn a_superblock_is_shown_slot_by_slot() {
 
 #[test]
 fn a_log_is_shown_batch_by_batch() {
-    let made = Made::new();
+    let made = TestDataDir::new();
     expect![[r#"
         core-0: the log
           segments      2
@@ -228,12 +228,12 @@ fn a_log_is_shown_batch_by_batch() {
 }
 
 #[test]
-fn damage_to_a_log_is_named_with_the_entries() {
-    let made = Made::new();
+fn log_damage_report_names_the_affected_entries() {
+    let made = TestDataDir::new();
     let payload = 3 * BLOCK + 64 + 40;
-    made.flip("core-0/segment-0.log", payload);
-    let report = made.look("log", &Wanted::default());
-    assert!(!report.is_sound());
+    made.flip_bit("core-0/segment-0.log", payload);
+    let report = made.inspect("log", &Filter::default());
+    assert!(!report.is_intact());
     expect![[r#"
         core-0: the log
           segments      2
@@ -273,18 +273,18 @@ fn damage_to_a_log_is_named_with_the_entries() {
 }
 
 #[test]
-fn copies_and_doubts_are_shown_by_name() {
-    let made = Made::new();
-    let doubt = |kind| DoubtRecord { kind, resume_after: Index(2) };
-    let log = segment_of(&[
+fn copy_and_data_loss_records_are_labeled() {
+    let made = TestDataDir::new();
+    let doubt = |kind| LossRecord { kind, resume_after: Index(2) };
+    let log = build_segment(&[
         &|log| (1..=2).for_each(|index| log.stage_entry(G1, entry(index))),
-        &|log| log.stage_doubt(G1, doubt(DoubtRecord::VOTES)),
-        &|log| log.stage_doubt(GroupId(2), doubt(DoubtRecord::EVERYTHING)),
+        &|log| log.stage_data_loss(G1, doubt(LossRecord::VOTES)),
+        &|log| log.stage_data_loss(GroupId(2), doubt(LossRecord::LOST_ALL)),
         &|log| log.stage_copy(G1, entry(1)),
-        &|log| log.stage_certainty(G1),
+        &|log| log.stage_loss_repaired(G1),
     ]);
     fs::write(made.path("core-0/segment-0.log"), log).expect("writes");
-    let report = made.look("log", &Wanted { entries: true, ..Wanted::default() });
+    let report = made.inspect("log", &Filter { show_entries: true, ..Filter::default() });
     let text = report.to_text();
     let shown = |head: &str, lines: usize| -> String {
         let rows = text.lines().skip_while(|line| !line.contains(head)).take(lines);
@@ -315,7 +315,7 @@ fn copies_and_doubts_are_shown_by_name() {
 
 #[test]
 fn a_snapshot_and_its_sessions_are_shown() {
-    let made = Made::new();
+    let made = TestDataDir::new();
     expect![[r#"
         core-0/1-1.snap
           bytes            320
@@ -365,9 +365,9 @@ fn a_snapshot_and_its_sessions_are_shown() {
 }
 
 #[test]
-fn the_same_facts_are_given_to_programs() {
-    let made = Made::new();
-    let report = made.look("snapshot", &Wanted::default());
+fn json_has_the_same_fields_as_text() {
+    let made = TestDataDir::new();
+    let report = made.inspect("snapshot", &Filter::default());
     let json: serde_json::Value = serde_json::from_str(&report.to_json("DIR")).expect("JSON");
     assert_eq!((&json["path"], &json["sound"]), (&"DIR".into(), &true.into()));
     let part = &json["parts"][0];
@@ -375,7 +375,7 @@ fn the_same_facts_are_given_to_programs() {
         (&part["group"], &part["index"], &part["keys"]),
         (&"g1".into(), &1.into(), &1.into())
     );
-    let log = made.look("log", &Wanted { entries: true, ..Wanted::default() });
+    let log = made.inspect("log", &Filter { show_entries: true, ..Filter::default() });
     let log: serde_json::Value = serde_json::from_str(&log.to_json("DIR")).expect("JSON");
     assert_eq!(log["parts"][0]["groups"][0]["last"], 3);
     assert_eq!(log["parts"][1]["batches"][1]["payload"], "ok");
@@ -383,35 +383,36 @@ fn the_same_facts_are_given_to_programs() {
 }
 
 #[test]
-fn only_what_is_asked_for_is_shown() {
-    let made = Made::new();
-    let nothing = made.look("snapshot", &Wanted { group: Some(GroupId(2)), ..Wanted::default() });
-    assert!(nothing.parts.is_empty());
-    let location = Location::at(made.directory.path()).expect("it exists");
-    let elsewhere = look("log", &location, &Wanted { core: Some(7), ..Wanted::default() });
+fn filters_restrict_the_report() {
+    let made = TestDataDir::new();
+    let nothing =
+        made.inspect("snapshot", &Filter { group: Some(GroupId(2)), ..Filter::default() });
+    assert!(nothing.sections.is_empty());
+    let location = Location::open(made.directory.path()).expect("it exists");
+    let elsewhere = build_report("log", &location, &Filter { core: Some(7), ..Filter::default() });
     let refused = elsewhere.expect_err("no such core");
     assert!(refused.code == 2 && refused.text.contains("core 7"), "{refused:?}");
-    assert!(Location::at(&made.path("nowhere")).is_err());
+    assert!(Location::open(&made.path("nowhere")).is_err());
 }
 
 #[test]
-fn a_single_file_can_be_looked_at() {
-    let made = Made::new();
+fn a_single_file_can_be_inspected() {
+    let made = TestDataDir::new();
     for (name, file) in [
         ("superblock", "superblock"),
         ("log", "core-0/segment-0.log"),
         ("snapshot", "core-0/1-1.snap"),
     ] {
-        let location = Location::at(&made.path(file)).expect("it exists");
-        let report = look(name, &location, &Wanted::default()).expect("readable");
-        assert!(report.is_sound() && !report.parts.is_empty(), "{name}: {}", report.to_text());
+        let location = Location::open(&made.path(file)).expect("it exists");
+        let report = build_report(name, &location, &Filter::default()).expect("readable");
+        assert!(report.is_intact() && !report.sections.is_empty(), "{name}: {}", report.to_text());
     }
 }
 
-/// Of a superblock, a snapshot, and the part of a log that is known to have been durable.
+/// Corruption must be detected in the superblock, in a snapshot, and in the durable part of the log.
 #[test]
 fn a_flipped_byte_anywhere_is_found() {
-    let made = Made::new();
+    let made = TestDataDir::new();
     let all = |name: &str| -> Vec<usize> {
         (0..fs::read(made.path(name)).expect("it exists").len()).collect()
     };
@@ -424,36 +425,36 @@ fn a_flipped_byte_anywhere_is_found() {
     ];
     for (name, file, positions) in cases {
         for position in positions.into_iter().step_by(7) {
-            made.flip(file, position);
-            let sound = made.look(name, &Wanted::default()).is_sound();
+            made.flip_bit(file, position);
+            let sound = made.inspect(name, &Filter::default()).is_intact();
             assert!(!sound, "{file}: byte {position}");
-            made.flip(file, position);
+            made.flip_bit(file, position);
         }
-        assert!(made.look(name, &Wanted::default()).is_sound(), "{file}");
+        assert!(made.inspect(name, &Filter::default()).is_intact(), "{file}");
     }
 }
 
 #[test]
 fn the_map_is_shown_and_damage_to_it_is_named() {
-    let made = Made::new();
+    let made = TestDataDir::new();
     let node = |id: u64| NodeInfo {
         id: NodeId(id),
         client_address: format!("host{id}:1"),
         peer_address: format!("host{id}:2"),
     };
     let map = ShardMap::initial(vec![node(1), node(2)], 3).expect("two nodes");
-    let kept = KeptMap { cluster: ClusterId(0xC1), map };
+    let kept = StoredMap { cluster: ClusterId(0xC1), map };
     fs::write(made.path("map"), kept.encode()).expect("writes");
     let text = made.text("map");
     for part in ["cluster", "00000000000000c1", "epoch", "host2:1", "g3", "5461", "16383", "sound"]
     {
         assert!(text.contains(part), "{part} in\n{text}");
     }
-    made.flip("map", 60);
-    let report = made.look("map", &Wanted::default());
-    assert!(!report.is_sound() && report.to_text().contains("checksum"), "{}", report.to_text());
+    made.flip_bit("map", 60);
+    let report = made.inspect("map", &Filter::default());
+    assert!(!report.is_intact() && report.to_text().contains("checksum"), "{}", report.to_text());
     fs::remove_file(made.path("map")).expect("it was there");
-    let location = Location::at(made.directory.path()).expect("it exists");
-    let failure = look("map", &location, &Wanted::default()).expect_err("it has none");
+    let location = Location::open(made.directory.path()).expect("it exists");
+    let failure = build_report("map", &location, &Filter::default()).expect_err("it has none");
     assert!(format!("{failure:?}").contains("for the first time"), "{failure:?}");
 }

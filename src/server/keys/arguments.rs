@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use sunstar_cli::seconds::duration;
-use sunstar_cli::{byte_size, output, ports};
+use sunstar_cli::{byte_size, output_flag, ports};
 
 use crate::base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use crate::client::CommandError;
 
-/// Where a plain `sunstar start` and the first node of `sunstar dev` listen.
-const USUAL_TARGET: &str = "127.0.0.1:7400";
+/// The default client address of `sunstar start`, and of the first node of `sunstar dev`.
+const DEFAULT_TARGET: &str = "127.0.0.1:7400";
 
-/// The ID of the key. `key` is that of a certificate.
-const KEY: &str = "name";
+/// The clap ID of the KEY argument. The ID `key` is taken by the TLS private key flag.
+const KEY_ARG: &str = "name";
 
 const AFTER_HELP: &str = "\
 Put -- before a key or value that begins with a dash, and all options before that.
@@ -47,20 +47,20 @@ impl Verb {
     }
 }
 
-/// What is to be done, within the limits of keys and values.
+/// A parsed single-key command whose key and value are within the size limits.
 #[derive(Debug)]
 pub(super) struct Request {
     pub(super) verb: Verb,
     pub(super) key: Vec<u8>,
-    /// Empty if the verb takes none.
+    /// The value to write. Empty for `get` and `delete`.
     pub(super) value: Vec<u8>,
     pub(super) targets: Vec<String>,
     pub(super) timeout: Duration,
 }
 
-/// The four commands.
+/// Returns the definitions of `put`, `append`, `get` and `delete`.
 pub(crate) fn commands() -> impl Iterator<Item = Command> {
-    // Other words with a dash are refused, or a mistyped option would be written as data.
+    // Only negative numbers may start with a dash. Otherwise a mistyped option would be written as data.
     let bytes =
         |id| Arg::new(id).value_parser(value_parser!(OsString)).allow_negative_numbers(true);
     VERBS.into_iter().map(move |(verb, name, about)| {
@@ -75,7 +75,7 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
         Command::new(name).aliases(name_in_redis)
             .about(about)
             .after_help(AFTER_HELP)
-            .arg(bytes(KEY).value_name("KEY").required(true).help("The key"))
+            .arg(bytes(KEY_ARG).value_name("KEY").required(true).help("The key"))
             .args(verb.takes_value().then_some(value))
             .args(options())
     })
@@ -88,22 +88,22 @@ fn options() -> [Arg; 4] {
             .value_name("HOST:PORT,…")
             .value_delimiter(',')
             .action(ArgAction::Append)
-            .value_parser(ports::target)
-            .default_value(USUAL_TARGET)
+            .value_parser(ports::parse_target)
+            .default_value(DEFAULT_TARGET)
             .help("Client addresses of nodes; one that answers is enough. A port alone is on 127.0.0.1"),
         long("timeout")
             .value_name("DURATION")
-            .value_parser(timeout)
+            .value_parser(parse_timeout)
             .default_value("10s")
             .help("How long to wait for a node, and then for the outcome, retries included"),
         long("hex-key")
             .action(ArgAction::SetTrue)
             .help("KEY is in hexadecimal, as one with a zero byte must be"),
-        output(),
+        output_flag(),
     ]
 }
 
-fn timeout(text: &str) -> Result<Duration, String> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     let possible = Duration::from_millis(1)..=Duration::from_hours(24);
     Some(duration(text)?)
         .filter(|it| possible.contains(it))
@@ -111,21 +111,21 @@ fn timeout(text: &str) -> Result<Duration, String> {
 }
 
 impl Request {
-    /// Reads what was typed after the command called `name`, and standard input if that has the value.
+    /// Parses the arguments of the subcommand `name`, reading the value from standard input if necessary.
     ///
     /// # Errors
     /// If the key or the value is too long or cannot be read.
-    pub(super) fn read(name: &str, matches: &ArgMatches) -> Result<Self, String> {
+    pub(super) fn from_args(name: &str, matches: &ArgMatches) -> Result<Self, String> {
         let (verb, ..) = VERBS.into_iter().find(|it| it.1 == name).expect("one of `commands`");
         let typed = |id| matches.get_one::<OsString>(id).map(|text| text.as_bytes());
-        let key = typed(KEY).expect("it is required");
+        let key = typed(KEY_ARG).expect("it is required");
         let key = if matches.get_flag("hex-key") { from_hex(key)? } else { key.to_vec() };
         if key.len() > LONG_KEY_MAX {
             return Err(CommandError::KeyTooLong(key.len()).to_string());
         }
         let value = match verb.takes_value().then(|| typed("value")) {
             None => Vec::new(),
-            // Scripts pass arbitrary values after `--`.
+            // After `--`, a `-` is a literal value, so that scripts can pass arbitrary data.
             Some(Some(value)) if value != b"-" || std::env::args_os().any(|word| word == "--") => {
                 value.to_vec()
             }
@@ -148,12 +148,12 @@ fn read_input() -> io::Result<Vec<u8>> {
     if input.is_terminal() {
         eprintln!("Type the value, and end it with Ctrl-D.");
     }
-    // A file tells its length, a pipe does not.
+    // The remaining length is known for a file, and is 0 for a pipe.
     let left = input.metadata()?.len().saturating_sub(input.stream_position().unwrap_or(0));
     read_at_most(input, left, LONG_VALUE_MAX as u64)
 }
 
-/// All of `input`, which is known to have at least `known` bytes.
+/// Reads all of `input`, failing if it exceeds `max` bytes. `known` is a lower bound on its length.
 fn read_at_most(input: impl Read, known: u64, max: u64) -> io::Result<Vec<u8>> {
     let mut value = Vec::new();
     if known > max || input.take(max + 1).read_to_end(&mut value)? as u64 > max {
@@ -171,8 +171,8 @@ mod tests {
     use crate::server::config::layers::Layers;
 
     #[test]
-    fn the_target_is_where_a_plain_start_listens() {
-        assert_eq!(Layers::new().get("network.client_addr").text, USUAL_TARGET);
+    fn default_target_matches_default_client_address() {
+        assert_eq!(Layers::new().get("network.client_addr").text, DEFAULT_TARGET);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! `sunstar put`, `append`, `get` and `delete`: one command on one key, by the native client.
 //!
-//! The client retries through failovers without executing anything twice. What it cannot find out within `--timeout` is
-//! reported as unknown.
+//! The client retries through failovers without executing anything twice. An outcome that it cannot determine within
+//! `--timeout` is reported as unknown.
 
 mod arguments;
 mod outcome;
@@ -23,9 +23,9 @@ use sunstar_remote::asking::now;
 use sunstar_remote::client_port;
 use sunstar_remote::connection::access;
 
-/// Runs the command called `name`, and prints what became of it.
+/// Runs the subcommand `name` and prints its outcome.
 pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
-    let request = Request::read(name, matches).map_err(Outcome::Invalid);
+    let request = Request::from_args(name, matches).map_err(Outcome::Invalid);
     let outcome = request.and_then(|request| {
         let mut client = connect(&request.targets, request.timeout)?;
         execute(&mut client, &request).map_err(Outcome::from)
@@ -33,7 +33,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
     outcome.unwrap_or_else(|failure| failure).report(is_json(matches))
 }
 
-/// Waits for a node that listens and does not answer yet, as one does that starts. Does not wait at other ports.
+/// Connects, waiting for a node that is still starting. Fails early if the ports are closed or speak another protocol.
 fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
     let failed = |error: ConnectError| match error {
         ConnectError::Refused(_) => {
@@ -41,11 +41,11 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
         }
         _ => Outcome::Unreachable(error.to_string()),
     };
-    // A client has one timeout for connecting and for its commands, so the short attempts need clients of their own.
-    let (until, mut span) = (now() + timeout, Duration::from_micros(ports::DOUBT_AFTER.0));
+    // Use throwaway clients for the short probes, because a client's connect timeout also applies to its commands.
+    let (until, mut span) = (now() + timeout, Duration::from_micros(ports::PROBE_DELAY.0));
     loop {
         match first_to_answer(targets, span.min(until.saturating_duration_since(now()))) {
-            Ok(target) => return attempt(&target, timeout).map_err(failed),
+            Ok(target) => return try_connect(&target, timeout).map_err(failed),
             Err(ConnectError::Unreachable { .. }) => {
                 check_ports(targets).map_err(Outcome::Unreachable)?;
             }
@@ -59,20 +59,20 @@ fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
     }
 }
 
-/// Tries all targets at once. A client tries them in turn, so a node that hangs would use up the time of the others.
+/// Probes all targets in parallel, because a client tries them in turn and a hung node would use up the timeout.
 fn first_to_answer(targets: &[String], timeout: Duration) -> Result<String, ConnectError> {
     let (sender, answers) = mpsc::channel();
     for target in targets {
         let (sender, target) = (sender.clone(), target.clone());
         thread::Builder::new()
-            .spawn(move || _ = sender.send(attempt(&target, timeout).map(|_| target)))?;
+            .spawn(move || _ = sender.send(try_connect(&target, timeout).map(|_| target)))?;
     }
     drop(sender);
     let mut failure = ConnectError::NoAddress;
     for answer in answers {
         match answer {
             Ok(target) => return Ok(target),
-            // A refusal says more than silence does.
+            // Keep a rejection, because it is more informative than a timeout.
             Err(_) if matches!(failure, ConnectError::Refused(_)) => {}
             Err(error) => failure = error,
         }
@@ -80,19 +80,19 @@ fn first_to_answer(targets: &[String], timeout: Duration) -> Result<String, Conn
     Err(failure)
 }
 
-fn attempt(target: &str, timeout: Duration) -> Result<Client, ConnectError> {
+fn try_connect(target: &str, timeout: Duration) -> Result<Client, ConnectError> {
     Client::connect_with(&[target], Options::default().with_operation_timeout(timeout), access())
 }
 
-/// Fails if nobody listens at `targets`, or all speak another protocol.
+/// Fails if all ports in `targets` are closed, or all speak another protocol.
 fn check_ports(targets: &[String]) -> Result<(), String> {
-    if let Some(closed) = ports::describe_closed(targets) {
+    if let Some(closed) = ports::describe_closed_ports(targets) {
         return Err(format!(
             "no node listens at {closed}; run `sunstar start` or `sunstar dev`, or name a node's --client-addr \
              with --target"
         ));
     }
-    client_port::check_kind(targets).map_err(|failure| failure.text)
+    client_port::check_protocol(targets).map_err(|failure| failure.text)
 }
 
 fn execute(

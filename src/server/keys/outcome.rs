@@ -1,4 +1,4 @@
-//! What became of a command on a key, for people and for programs.
+//! The outcome of a single-key command, printed as text or JSON.
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
@@ -12,20 +12,20 @@ use crate::client::ClientError;
 
 #[derive(Debug)]
 pub(super) enum Outcome {
-    /// A put, or a delete that found its key.
+    /// A put succeeded, or a delete removed its key.
     Done,
-    /// An append: the value's new length.
+    /// The value's new length after an append.
     Length(i64),
-    /// A get.
+    /// The value that a get returned.
     Value(Vec<u8>),
     NotFound,
-    /// It did not and will not happen.
+    /// The command was not and will not be executed.
     Rejected(String),
-    /// It may have happened.
+    /// The command may or may not have been executed.
     Unknown(String),
     /// No node has answered, so nothing was sent.
     Unreachable(String),
-    /// No node would take it, so nothing was sent.
+    /// The command is invalid, so it was not sent.
     Invalid(String),
 }
 
@@ -42,16 +42,16 @@ impl From<ClientError> for Outcome {
 }
 
 impl Outcome {
-    /// Prints it, and gives the exit code.
+    /// Prints the outcome and returns the exit code.
     pub(super) fn report(&self, as_json: bool) -> ExitCode {
         let mut output = io::stdout().lock();
         let printed =
             if as_json { writeln!(output, "{}", self.json()) } else { self.print(&mut output) };
         match printed.and_then(|()| output.flush()) {
-            // A reader that has gone, such as `head`, has all that it wants.
+            // A broken pipe is not an error, because a reader such as `head` exits early.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 let code = Failure::failed(format!("standard output: {error}")).report();
-                // The code of a write must go on saying whether it has happened.
+                // Only `get` fails here, because a write's exit code must still say whether the write happened.
                 if matches!(self, Self::Value(_)) {
                     return code;
                 }
@@ -113,7 +113,7 @@ mod tests {
     use crate::client::{Doubt, Rejection};
 
     #[test]
-    fn a_write_in_doubt_is_told_apart_from_one_that_did_not_happen() {
+    fn unknown_outcome_is_distinguished_from_rejection() {
         for (error, name, code) in [
             (ClientError::Rejected(Rejection::NoLeader), "rejected", 1),
             (ClientError::Unknown(Doubt::TimedOut), "unknown", 3),

@@ -1,4 +1,4 @@
-//! The calls that write a collection to the target.
+//! Builds the commands that write a collection to the target cluster.
 
 use std::iter;
 
@@ -7,17 +7,21 @@ use sunstar_rdb::{Collection, Type, payload};
 
 use super::streams;
 
-/// A call ends after so many bytes, so that no log entry holds the target's core up.
-const CALL_BYTES: usize = 256 << 10;
+/// The size at which a command is split, so that no single log entry stalls the target's core.
+const COMMAND_SPLIT_BYTES: usize = 256 << 10;
 
-pub(super) type Calls<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
+pub(super) type Commands<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
 
-/// The calls that replace a key, to be made one after another. A small collection takes one.
-pub(super) fn calls<'a>(key: &'a [u8], value: &'a Collection, expiry_ms: Option<i64>) -> Calls<'a> {
-    // A date of 0 would mean none.
+/// Returns the commands that replace a key, to be executed in order. A small collection needs only one.
+pub(super) fn to_commands<'a>(
+    key: &'a [u8],
+    value: &'a Collection,
+    expiry_ms: Option<i64>,
+) -> Commands<'a> {
+    // Clamp the expiry to 1, because 0 means no expiry.
     let date = expiry_ms.map_or(0, |date| date.max(1)).to_string();
-    if (1..=CALL_BYTES).contains(&value.size()) {
-        let payload = payload::of_collection(value);
+    if (1..=COMMAND_SPLIT_BYTES).contains(&value.size()) {
+        let payload = payload::dump_collection(value);
         return Box::new(iter::once(call_of([
             &b"RESTORE"[..],
             key,
@@ -27,27 +31,27 @@ pub(super) fn calls<'a>(key: &'a [u8], value: &'a Collection, expiry_ms: Option<
             b"ABSTTL",
         ])));
     }
-    // The expiry comes last: were the key to expire halfway, the rest would stay for ever.
+    // Set the expiry last. If the key expired midway, the remaining elements would never expire.
     let expire = expiry_ms.map(|_| call_of([b"PEXPIREAT", key, date.as_bytes()]));
-    Box::new(iter::once(call_of([b"DEL", key])).chain(additions(key, value)).chain(expire))
+    Box::new(iter::once(call_of([b"DEL", key])).chain(insert_commands(key, value)).chain(expire))
 }
 
-fn additions<'a>(key: &'a [u8], collection: &'a Collection) -> Calls<'a> {
+fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> Commands<'a> {
     let command = match collection.kind() {
         Type::List => "RPUSH",
         Type::Set => "SADD",
         Type::Hash if collection.has_deadlines() => {
-            return Box::new(transactions(fields(key, collection)));
+            return Box::new(into_transactions(field_commands(key, collection)));
         }
         Type::Hash => "HSET",
         Type::SortedSet => "ZADD",
-        Type::Stream => return Box::new(stream_additions(key, collection)),
+        Type::Stream => return Box::new(stream_commands(key, collection)),
     };
     let mut elements = collection.elements().peekable();
     Box::new(iter::from_fn(move || {
         elements.peek()?;
         let mut call = call_of([command.as_bytes(), key]);
-        while call.len() < CALL_BYTES
+        while call.len() < COMMAND_SPLIT_BYTES
             && let Some([name, value]) = elements.next()
         {
             if collection.kind() == Type::SortedSet {
@@ -64,10 +68,10 @@ fn additions<'a>(key: &'a [u8], collection: &'a Collection) -> Calls<'a> {
     }))
 }
 
-/// A command for each field, because each has its own deadline. One that has passed stores nothing.
-fn fields<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+/// Returns one command per hash field, because each has its own expiry. An expired field stores nothing.
+fn field_commands<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
     hash.elements().zip(hash.deadlines()).map(move |([name, value], deadline)| {
-        // `HSETEX` takes no later date.
+        // This is the latest expiry that `HSETEX` accepts.
         let date = deadline.min((1 << 46) - 1).to_string();
         match deadline {
             0 => call_of([b"HSET", key, name, value]),
@@ -76,12 +80,12 @@ fn fields<'a>(key: &'a [u8], hash: &'a Collection) -> impl Iterator<Item = Vec<u
     })
 }
 
-fn transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {
+fn into_transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {
     let mut commands = commands.peekable();
     iter::from_fn(move || {
         commands.peek()?;
         let mut call = call_of(["EXEC", "0"]);
-        while call.len() < CALL_BYTES
+        while call.len() < COMMAND_SPLIT_BYTES
             && let Some(command) = commands.next()
         {
             push_argument(&mut call, &command);
@@ -90,8 +94,8 @@ fn transactions(commands: impl Iterator<Item = Vec<u8>>) -> impl Iterator<Item =
     })
 }
 
-/// `XADD` takes one entry, so many of them go into a transaction.
-fn stream_additions<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
-    iter::once(streams::outline(key, stream.stream_state()))
-        .chain(transactions(streams::commands(key, stream)))
+/// Returns the commands that build a stream. `XADD` adds only one entry, so they are batched into transactions.
+fn stream_commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
+    iter::once(streams::create_empty(key, stream.stream_state()))
+        .chain(into_transactions(streams::commands(key, stream)))
 }

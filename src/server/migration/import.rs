@@ -11,10 +11,10 @@ use super::options::Options;
 use super::report::Report;
 use super::{files, live};
 
-/// `sunstar import`.
+/// Runs `sunstar import`.
 ///
 /// # Errors
-/// Why the command has failed, with its exit code.
+/// If the command fails. The error includes the exit code.
 pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let mut options = Options::from_arg_matches(matches).map_err(Failure::usage)?;
     let url = options.url().cloned();
@@ -30,21 +30,21 @@ pub fn import(matches: &ArgMatches) -> Result<ExitCode, Failure> {
         None => files::import(&options, &mut report),
     });
     let outcome = outcome.and(report.skipped.flush());
-    let outcome = outcome.map_err(|failure| with_leftovers(failure, &options, &report));
+    let outcome = outcome.map_err(|failure| with_cleanup_hints(failure, &options, &report));
     report.print(&options, outcome.as_ref().err());
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
 fn find_target(options: &mut Options) -> Result<(), Failure> {
     client_port::check(&options.target)?;
-    options.cluster = client_port::cluster(&options.target)?;
+    options.cluster = client_port::fetch_cluster_id(&options.target)?;
     Ok(())
 }
 
-/// Every remedy ends in another attempt. Adds what that needs because of what this one leaves behind.
-fn with_leftovers(mut failure: Failure, options: &Options, report: &Report) -> Failure {
+/// Adds advice on cleaning up the keys and the skipped-keys file that a failed import leaves, before a retry.
+fn with_cleanup_hints(mut failure: Failure, options: &Options, report: &Report) -> Failure {
     let needs_empty_target = !(options.flush || options.merge || options.dry_run);
-    if report.has_begun && needs_empty_target && !failure.covers_leftovers {
+    if report.may_have_written && needs_empty_target && !failure.has_cleanup_hint {
         failure.text += ". The target may now hold some of the keys, so also add --flush";
     }
     if let Some(list) = &options.skipped_file {

@@ -6,8 +6,8 @@
 //! live ───┘              └─▶ skipped     everything else, counted and named
 //! ```
 //!
-//! A live import copies the state of changed keys instead of replaying Redis' commands. The target expires keys by itself,
-//! so a delayed renewal would find its key gone.
+//! A live import copies the state of changed keys instead of replaying Redis' commands. The target expires keys by
+//! itself, so a delayed TTL renewal would find its key already expired.
 
 mod collections;
 mod files;

@@ -1,6 +1,6 @@
-//! Function libraries: those of one source, and their way into the target's registry.
+//! Imports Redis function libraries.
 //!
-//! Every primary of a Redis Cluster has libraries of its own, while Sunstar has one set. It gets their union.
+//! Each primary of a Redis Cluster has its own libraries, while Sunstar has one set, which receives their union.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_rdb::payload;
 
 use super::options::Options;
-use super::skipped::{Origin, Reason, Skip, Skipped};
+use super::skipped::{Origin, Reason, Skip, SkipLog};
 use super::target::Target;
 
 /// The libraries of one file or server: their code, by name.
@@ -18,14 +18,14 @@ pub(super) struct Libraries(BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl Libraries {
     pub(super) fn add(&mut self, code: Vec<u8>) {
-        self.0.insert(name_in(&code).to_vec(), code);
+        self.0.insert(library_name(&code).to_vec(), code);
     }
 
-    /// Follows a `FUNCTION` command that Redis has executed.
+    /// Applies a `FUNCTION` command that Redis has executed.
     ///
     /// # Errors
     /// If it is unknown or its payload cannot be read.
-    pub(super) fn follow(&mut self, command: &[Vec<u8>]) -> Result<(), Skip> {
+    pub(super) fn apply_command(&mut self, command: &[Vec<u8>]) -> Result<(), Skip> {
         let action = command.get(1).map(|it| it.to_ascii_uppercase()).unwrap_or_default();
         match (&action[..], command) {
             (b"LOAD", [_, _, .., code]) => self.add(code.clone()),
@@ -43,15 +43,15 @@ impl Libraries {
             }
             _ => {
                 let name = [&b"FUNCTION "[..], &action].concat();
-                return Err(Skip { reason: Reason::Functions, name });
+                return Err(Skip { reason: Reason::UnreadableLibrary, name });
             }
         }
         Ok(())
     }
 }
 
-/// The name in a first line such as `#!lua name=library`, or else that line.
-fn name_in(code: &[u8]) -> &[u8] {
+/// Returns the name from a first line such as `#!lua name=library`, or the whole line if it has none.
+fn library_name(code: &[u8]) -> &[u8] {
     let line = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
     let mut words = line.split(u8::is_ascii_whitespace).filter_map(|word| word.split_at_checked(5));
     match words.find(|(label, _)| label.eq_ignore_ascii_case(b"name=")) {
@@ -62,34 +62,34 @@ fn name_in(code: &[u8]) -> &[u8] {
 
 /// Keeps the target's libraries equal to those of all sources. Other libraries of the target stay.
 pub(super) struct Registry {
-    /// For a library that the target had before: `REPLACE` it, or `ENSURE` that it is the same.
-    policy: &'static str,
-    /// By the number of the file or primary.
+    /// How to handle a library that the target already has: `REPLACE` it, or `ENSURE` that it is identical.
+    on_conflict: &'static str,
+    /// The libraries of each source, keyed by the index of the file or primary.
     sources: BTreeMap<usize, Libraries>,
-    /// By code, a library as the target takes it. `None` once it is reported as skipped.
+    /// Maps a library's code to its encoding for the target, or to `None` once it is reported as skipped.
     encoded: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    stored: Libraries,
-    /// Whether `stored` follows from `sources`.
-    is_current: bool,
+    stored_libraries: Libraries,
+    /// Whether the target has been updated since `sources` last changed.
+    is_synced: bool,
 }
 
 impl Registry {
     pub(super) fn new(options: &Options) -> Self {
         Self {
-            policy: if options.flush || options.merge { "REPLACE" } else { "ENSURE" },
+            on_conflict: if options.flush || options.merge { "REPLACE" } else { "ENSURE" },
             sources: BTreeMap::new(),
             encoded: BTreeMap::new(),
-            stored: Libraries::default(),
-            is_current: true,
+            stored_libraries: Libraries::default(),
+            is_synced: true,
         }
     }
 
-    /// Takes the libraries that a source has now, and reports those that Sunstar's Lua cannot load.
+    /// Replaces a source's libraries, and reports those that Sunstar's Lua cannot load.
     pub(super) fn set(
         &mut self,
         source: usize,
         libraries: Libraries,
-        skipped: &mut Skipped,
+        skipped: &mut SkipLog,
     ) -> Result<(), Failure> {
         for (name, code) in &libraries.0 {
             if !self.encoded.contains_key(code) {
@@ -101,41 +101,42 @@ impl Registry {
             }
         }
         self.sources.insert(source, libraries);
-        self.is_current = false;
+        self.is_synced = false;
         Ok(())
     }
 
-    /// Reports libraries that differ between the sources. While they are followed, that is normal for a moment.
-    pub(super) fn report_differences(&self, skipped: &mut Skipped) -> Result<(), Failure> {
-        let wanted = self.wanted();
+    /// Reports libraries that differ between sources. During a live import, a brief difference is normal.
+    pub(super) fn report_differences(&self, skipped: &mut SkipLog) -> Result<(), Failure> {
+        let wanted = self.merged_libraries();
         let all = self.sources.values().flat_map(|libraries| &libraries.0);
         let names: BTreeSet<_> =
             all.filter(|&(name, code)| wanted.0[name] != *code).map(|(name, _)| name).collect();
         names.into_iter().try_for_each(|name| skip(name, "the sources differ in it", skipped))
     }
 
-    /// Deletes before it loads, because a function may have moved from one library to another.
+    /// Updates the target's libraries. Deletes before loading, because a function may have moved between libraries.
     pub(super) fn store(
         &mut self,
         target: &mut Target,
-        skipped: &mut Skipped,
+        skipped: &mut SkipLog,
     ) -> Result<(), Failure> {
-        if std::mem::replace(&mut self.is_current, true) {
+        if std::mem::replace(&mut self.is_synced, true) {
             return Ok(());
         }
-        let wanted = self.wanted();
-        for (name, _) in self.stored.0.extract_if(.., |name, code| wanted.0.get(name) != Some(code))
+        let wanted = self.merged_libraries();
+        for (name, _) in
+            self.stored_libraries.0.extract_if(.., |name, code| wanted.0.get(name) != Some(code))
         {
             target.change_libraries(&[b"DISCARD", &name])?.map_err(Failure::failed)?;
         }
         for (name, code) in wanted.0 {
             let encoded = self.encoded.get_mut(&code).expect("`set` has seen it");
             let Some(library) = encoded.as_deref() else { continue };
-            if self.stored.0.contains_key(&name) {
+            if self.stored_libraries.0.contains_key(&name) {
                 continue;
             }
-            match target.change_libraries(&[b"RESTORE", self.policy.as_bytes(), library])? {
-                Ok(()) => _ = self.stored.0.insert(name, code),
+            match target.change_libraries(&[b"RESTORE", self.on_conflict.as_bytes(), library])? {
+                Ok(()) => _ = self.stored_libraries.0.insert(name, code),
                 Err(refusal) => {
                     *encoded = None;
                     skip(&name, &format!("the target says {refusal}"), skipped)?;
@@ -147,24 +148,24 @@ impl Registry {
 
     /// How many libraries were stored.
     pub(super) fn count(&self) -> usize {
-        self.stored.0.len()
+        self.stored_libraries.0.len()
     }
 
-    /// Of several with one name, that of the first source.
-    fn wanted(&self) -> Libraries {
+    /// Returns the union of all sources' libraries. On a name conflict, the first source wins.
+    fn merged_libraries(&self) -> Libraries {
         Libraries(self.sources.values().rev().flat_map(|libraries| libraries.0.clone()).collect())
     }
 }
 
-/// The name, the code and the names of the functions, as in `schema/values.md`.
+/// Encodes a library's name, code and function names, as specified in `schema/values.md`.
 fn encode(code: &[u8]) -> Result<Vec<u8>, String> {
-    let library = sunstar_lua::describe(code)?;
+    let library = sunstar_lua::describe_library(code)?;
     let functions = library.functions.iter().map(|function| function.name.as_bytes());
     Ok(call_of([library.name.as_bytes(), code].into_iter().chain(functions)))
 }
 
-fn skip(name: &[u8], cause: &str, skipped: &mut Skipped) -> Result<(), Failure> {
-    let reason = Reason::Library(cause.replace(char::is_control, " "));
+fn skip(name: &[u8], cause: &str, skipped: &mut SkipLog) -> Result<(), Failure> {
+    let reason = Reason::BadLibrary(cause.replace(char::is_control, " "));
     skipped.add(Skip { reason, name: name.to_vec() }, Origin::Libraries)
 }
 
@@ -178,10 +179,10 @@ mod tests {
         let mut after = |words: &[&[u8]]| {
             let command: Vec<_> = [&[&b"FUNCTION"[..]], words].concat();
             let command: Vec<_> = command.into_iter().map(<[u8]>::to_vec).collect();
-            libraries.follow(&command).ok()?;
+            libraries.apply_command(&command).ok()?;
             Some(libraries.0.keys().flatten().copied().map(char::from).collect::<String>())
         };
-        let dump = payload::of_functions([&b"#!lua name=c\n"[..]].into_iter());
+        let dump = payload::encode_functions([&b"#!lua name=c\n"[..]].into_iter());
         assert_eq!(after(&[b"load", b"#!lua name=a\r\n1"]).unwrap(), "a");
         assert_eq!(after(&[b"LOAD", b"REPLACE", b"#!lua NAME=\"a\"\n2"]).unwrap(), "a");
         assert_eq!(after(&[b"LOAD", b"#!lua name=b\n"]).unwrap(), "ab");

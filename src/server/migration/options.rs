@@ -8,7 +8,7 @@ use sunstar_base::limits::DATABASES;
 use sunstar_base::scope::database_of;
 use sunstar_cli as cli;
 
-/// The databases that are imported, each under its own number: one, or all that Sunstar has.
+/// The Redis databases to import: a single one, or all supported ones if `None`. Their numbers are preserved.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Databases(pub(super) Option<u8>);
 
@@ -17,13 +17,13 @@ impl Databases {
         self.0.map_or(0..DATABASES, |only| only..only + 1)
     }
 
-    /// A database of the source, if it is among them.
+    /// Returns the source database `number` if it is selected for import.
     pub(super) fn find(self, number: u64) -> Option<u8> {
         self.all().find(|&it| u64::from(it) == number)
     }
 }
 
-// No `Debug`: a source may hold a password.
+// `Debug` is not derived, because a source URL may contain a password.
 #[derive(Args, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(super) struct Options {
@@ -34,7 +34,7 @@ pub(super) struct Options {
         long,
         value_name = "HOST:PORT,…",
         value_delimiter = ',',
-        value_parser = cli::address(),
+        value_parser = cli::address_parser(),
         required_unless_present = "dry_run"
     )]
     pub(super) target: Vec<String>,
@@ -85,8 +85,8 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The first source that is a URL. Mistyped ones count too, because an error about a missing file would print
-    /// their password.
+    /// Returns the first source that looks like a URL, even a mistyped one, because a missing-file error would print
+    /// its password.
     pub(super) fn url(&self) -> Option<&PathBuf> {
         self.sources.iter().find(|it| it.to_string_lossy().contains([':', '@']) && !it.exists())
     }

@@ -1,4 +1,4 @@
-//! What an import tells its user: progress, and the final report.
+//! An import's progress output and final report.
 
 use serde_json::json;
 use sunstar_base::{Micros, Time};
@@ -6,42 +6,51 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Clock;
 
 use super::options::Options;
-use super::skipped::Skipped;
+use super::skipped::SkipLog;
 
 pub(super) struct Report {
-    /// Keys taken from snapshots.
+    /// The number of keys imported from snapshots.
     pub(super) keys: u64,
-    /// Keys of files that were left out because they had expired.
+    /// The number of keys in files that were omitted because they had expired.
     pub(super) expired: u64,
-    /// Libraries of functions that were stored.
+    /// The number of function libraries stored in the target.
     pub(super) libraries: usize,
-    /// Commands of the replication stream that changed keys, or keys that were read again after an event.
+    /// The number of replicated write commands, or of keys reread after a keyspace event.
     pub(super) changes: u64,
-    /// For a running source: whether it refused writes when the import ended.
-    pub(super) fenced: Option<bool>,
-    /// Whether keys may have been sent to a target that was empty.
-    pub(super) has_begun: bool,
-    pub(super) skipped: Skipped,
+    /// Whether a live source was rejecting writes when the import ended. `None` for files.
+    pub(super) source_fenced: Option<bool>,
+    /// Whether the import may have written keys to a previously empty target cluster.
+    pub(super) may_have_written: bool,
+    pub(super) skipped: SkipLog,
     pub(super) progress: Progress,
 }
 
 impl Report {
     pub(super) fn new(options: &Options) -> Result<Self, Failure> {
-        let skipped = Skipped::new(options.skipped_file.as_deref(), options.skip_unsupported)?;
+        let skipped = SkipLog::new(options.skipped_file.as_deref(), options.skip_unsupported)?;
         Ok(Self {
             keys: 0,
             expired: 0,
             libraries: 0,
             changes: 0,
-            fenced: None,
-            has_begun: false,
+            source_fenced: None,
+            may_have_written: false,
             skipped,
             progress: Progress::new(),
         })
     }
 
     pub(super) fn print(&self, options: &Options, failure: Option<&Failure>) {
-        let Self { keys, expired, libraries, changes, fenced, skipped, progress, .. } = self;
+        let Self {
+            keys,
+            expired,
+            libraries,
+            changes,
+            source_fenced: fenced,
+            skipped,
+            progress,
+            ..
+        } = self;
         let seconds = progress.seconds();
         if options.output == "json" {
             let report = json!({
@@ -71,41 +80,41 @@ impl Report {
             None => println!("imported {keys} keys in {seconds:.1} s"),
             Some(fenced) => {
                 println!("imported {keys} keys and {changes} later writes in {seconds:.1} s");
-                println!("{}", if *fenced { FENCED } else { NOT_FENCED });
+                println!("{}", if *fenced { WRITES_BLOCKED_NOTE } else { STILL_WRITABLE_NOTE });
             }
         }
     }
 }
 
-const FENCED: &str =
+const WRITES_BLOCKED_NOTE: &str =
     "Redis refuses writes and the import is complete: point the clients at Sunstar";
-const NOT_FENCED: &str = "Redis may still accept writes: they are no longer copied";
+const STILL_WRITABLE_NOTE: &str = "Redis may still accept writes: they are no longer copied";
 
 /// Prints a line to standard error every two seconds, unless it is the same as the last.
 pub(super) struct Progress {
     clock: Clock,
     started: Time,
-    shown_at: Time,
-    shown: String,
+    last_printed_at: Time,
+    last_line: String,
 }
 
 impl Progress {
     pub(super) fn new() -> Self {
         let clock = Clock::new();
         let started = clock.now();
-        Self { clock, started, shown_at: started, shown: String::new() }
+        Self { clock, started, last_printed_at: started, last_line: String::new() }
     }
 
     pub(super) fn show(&mut self, line: impl FnOnce() -> String) {
         let now = self.clock.now();
-        if now.since(self.shown_at) < Micros::from_secs(2) {
+        if now.since(self.last_printed_at) < Micros::from_secs(2) {
             return;
         }
         let line = line();
-        if line != self.shown {
+        if line != self.last_line {
             eprintln!("{line}");
         }
-        (self.shown_at, self.shown) = (now, line);
+        (self.last_printed_at, self.last_line) = (now, line);
     }
 
     pub(super) fn seconds(&self) -> f64 {
@@ -113,8 +122,8 @@ impl Progress {
     }
 }
 
-/// The time of day in milliseconds since the Unix epoch.
-pub(super) fn date_ms() -> i64 {
+/// Returns the current time in milliseconds since the Unix epoch.
+pub(super) fn unix_time_ms() -> i64 {
     let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }

@@ -5,39 +5,39 @@ use sunstar_rdb::{Collection, Item, Kind, Record, Value};
 
 use super::options::Databases;
 use super::skipped::{Reason, Skip};
-use super::target::{Content, Sizes, Write};
+use super::target::{Content, Limits, Write};
 
-/// What becomes of something that the source holds.
-pub(super) enum Selected {
+/// The decision on one item of the source: write a key, load a library, or skip the item.
+pub(super) enum Action {
     Write(Write),
     /// The code of a library of functions.
     Library(Vec<u8>),
     Skip(Skip),
 }
 
-/// What the user wants and the target can hold.
+/// The import filter: the databases that the user selected, and the target's limits.
 #[derive(Clone, Copy)]
-pub(super) struct Selection {
+pub(super) struct ImportFilter {
     pub(super) databases: Databases,
-    pub(super) sizes: Sizes,
+    pub(super) limits: Limits,
 }
 
-impl Selection {
-    /// Selects an item of a snapshot.
-    pub(super) fn item(self, item: Item) -> Result<Selected, Failure> {
+impl ImportFilter {
+    /// Decides whether to import or skip one item of an RDB snapshot.
+    pub(super) fn select_item(self, item: Item) -> Result<Action, Failure> {
         let (reason, name) = match item {
             Item::Key(Record { key: None, .. }) => {
-                (Reason::KeyTooLong(self.sizes.key_max), b"(too long to show)".to_vec())
+                (Reason::KeyTooLong(self.limits.key_max), b"(too long to show)".to_vec())
             }
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
                 if let Some(database) = self.databases.find(database) {
-                    let write = self.key(database, key, value, expiry_ms);
-                    return Ok(write.map_or_else(Selected::Skip, Selected::Write));
+                    let write = self.select_key(database, key, value, expiry_ms);
+                    return Ok(write.map_or_else(Action::Skip, Action::Write));
                 }
-                (Reason::Database(database), key)
+                (Reason::OtherDatabase(database), key)
             }
-            Item::Library(code) => return Ok(Selected::Library(code)),
-            Item::Functions(name) => (Reason::Functions, name),
+            Item::Library(code) => return Ok(Action::Library(code)),
+            Item::SkippedLibrary(name) => (Reason::UnreadableLibrary, name),
             Item::ModuleData(kind) => (Reason::ModuleData, kind.0.into_bytes()),
             Item::SlotImport => {
                 return Err(Failure::failed(
@@ -46,11 +46,11 @@ impl Selection {
                 ));
             }
         };
-        Ok(Selected::Skip(Skip { reason, name }))
+        Ok(Action::Skip(Skip { reason, name }))
     }
 
-    /// Selects a key of an imported database.
-    pub(super) fn key(
+    /// Decides whether to import or skip a key of a selected database.
+    pub(super) fn select_key(
         self,
         database: u8,
         key: Vec<u8>,
@@ -58,28 +58,30 @@ impl Selection {
         expiry_ms: Option<i64>,
     ) -> Result<Write, Skip> {
         let write = |key, content| Ok(Write { database, key, content, expiry_ms });
-        let value_max = self.sizes.value_max;
+        let value_max = self.limits.value_max;
         let fits = |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_max);
-        let reason = match (self.key_fault(&key), value) {
+        let reason = match (self.key_skip_reason(&key), value) {
             (Some(reason), _) => reason,
             (None, value)
-                if !self.sizes.has_types
+                if !self.limits.has_collections
                     && (database != 0 || matches!(value, Value::Collection(_))) =>
             {
-                Reason::OldTarget
+                Reason::TargetTooOld
             }
             (None, Value::Collection(stream))
                 if !stream.stream_state().groups.is_empty()
-                    && !self.sizes.version.rules().has_consumer_groups() =>
+                    && !self.limits.version.rules().has_consumer_groups() =>
             {
-                Reason::Type(Kind(
+                Reason::UnsupportedType(Kind(
                     "stream with consumer groups (needs cluster version 5)".to_owned(),
                 ))
             }
             (None, Value::Collection(hash))
-                if hash.has_deadlines() && !self.sizes.version.rules().has_expiring_fields() =>
+                if hash.has_deadlines() && !self.limits.version.rules().has_expiring_fields() =>
             {
-                Reason::Type(Kind("hash with expiring fields (needs cluster version 5)".to_owned()))
+                Reason::UnsupportedType(Kind(
+                    "hash with expiring fields (needs cluster version 5)".to_owned(),
+                ))
             }
             (None, Value::String(value)) if value.len() <= value_max => {
                 return write(key, Content::String(value));
@@ -87,7 +89,7 @@ impl Selection {
             (None, Value::Collection(value)) if value.size() <= value_max || fits(&value) => {
                 return write(key, Content::Collection(value));
             }
-            (None, Value::Unsupported(kind)) => Reason::Type(kind),
+            (None, Value::Unsupported(kind)) => Reason::UnsupportedType(kind),
             (None, Value::String(_) | Value::Collection(_) | Value::TooLarge) => {
                 Reason::ValueTooLarge(value_max)
             }
@@ -95,11 +97,11 @@ impl Selection {
         Err(Skip { reason, name: key })
     }
 
-    /// Why the target cannot have a key of this name, if it cannot.
-    pub(super) const fn key_fault(self, key: &[u8]) -> Option<Reason> {
+    /// Returns why the target cannot store a key with this name, or `None` if it can.
+    pub(super) const fn key_skip_reason(self, key: &[u8]) -> Option<Reason> {
         match key.len() {
-            0 if !self.sizes.has_empty_key => Some(Reason::EmptyKey),
-            length if length > self.sizes.key_max => Some(Reason::KeyTooLong(self.sizes.key_max)),
+            0 if !self.limits.has_empty_key => Some(Reason::EmptyKey),
+            length if length > self.limits.key_max => Some(Reason::KeyTooLong(self.limits.key_max)),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! Counts and names what an import leaves behind. Only a few names stay in memory; a file gets all.
+//! Counts and lists the items that an import skips. Memory holds a few examples; `--skipped-file` gets all.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Error, Kind, Reader};
 
-/// Something that is not imported.
+/// A key or library that is not imported, with the reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Skip {
     pub(super) reason: Reason,
@@ -19,44 +19,43 @@ pub(super) struct Skip {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
-    Type(Kind),
-    Database(u64),
-    /// A collection, or a key of another database than 0, for a target that has neither.
-    OldTarget,
+    UnsupportedType(Kind),
+    OtherDatabase(u64),
+    /// The target's cluster version supports neither collections nor databases other than 0.
+    TargetTooOld,
     EmptyKey,
-    /// These two have the limit, in bytes.
+    /// The key is longer than the given limit, in bytes.
     KeyTooLong(usize),
     ValueTooLarge(usize),
     /// A node of a Redis Cluster holds the key but not its slot, so no client sees it.
-    ForeignSlot,
-    /// The command of an append-only log that cannot be run, and its error if Sunstar knows it.
-    Command(String),
-    /// A library of functions that cannot be read.
-    Functions,
-    /// One that can, and why it is not loaded.
-    Library(String),
+    UnownedSlot,
+    /// A command in an append-only log cannot be replayed. Holds its name and, if Sunstar ran it, its error.
+    ReplayFailed(String),
+    UnreadableLibrary,
+    /// A function library was read but cannot be loaded, for the given reason.
+    BadLibrary(String),
     ModuleData,
 }
 
-/// Where a skip was found.
+/// Where a skipped item was found.
 #[derive(Clone, Copy)]
 pub(super) enum Origin {
-    /// In the snapshot of the file or primary with this number.
+    /// The snapshot of the file or primary with this index.
     Snapshot(usize),
-    /// In a later write. A key can be counted many times here.
-    Stream,
-    /// Among the libraries of all sources.
+    /// The item was found in a write after the snapshot, so the same key may be counted many times.
+    LaterWrite,
+    /// The merged function libraries of all sources.
     Libraries,
 }
 
-pub(super) struct Skipped {
-    rows: BTreeMap<Reason, Row>,
-    list: Option<BufWriter<File>>,
-    is_allowed: bool,
+pub(super) struct SkipLog {
+    rows: BTreeMap<Reason, SkipCounts>,
+    file: Option<BufWriter<File>>,
+    may_skip: bool,
 }
 
 #[derive(Default)]
-struct Row {
+struct SkipCounts {
     by_snapshot: BTreeMap<usize, u64>,
     libraries: u64,
     changes: u64,
@@ -66,22 +65,22 @@ struct Row {
 const EXAMPLES_MAX: usize = 3;
 const EXAMPLE_BYTES_MAX: usize = 60;
 
-impl Skipped {
-    pub(super) fn new(list: Option<&Path>, is_allowed: bool) -> Result<Self, Failure> {
-        let list = list.map(File::create_new).transpose().map_err(|error| unwritable(&error))?;
-        Ok(Self { rows: BTreeMap::new(), list: list.map(BufWriter::new), is_allowed })
+impl SkipLog {
+    pub(super) fn new(list: Option<&Path>, may_skip: bool) -> Result<Self, Failure> {
+        let list = list.map(File::create_new).transpose().map_err(|error| write_error(&error))?;
+        Ok(Self { rows: BTreeMap::new(), file: list.map(BufWriter::new), may_skip })
     }
 
     pub(super) fn add(&mut self, skip: Skip, origin: Origin) -> Result<(), Failure> {
         let Skip { reason, name } = skip;
-        if let Some(list) = &mut self.list {
-            writeln!(list, "{reason}\t{}", quoted(&name)).map_err(|error| unwritable(&error))?;
+        if let Some(list) = &mut self.file {
+            writeln!(list, "{reason}\t{}", quoted(&name)).map_err(|error| write_error(&error))?;
         }
         let row = self.rows.entry(reason).or_default();
         match origin {
             Origin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
             Origin::Libraries => row.libraries += 1,
-            Origin::Stream => row.changes += 1,
+            Origin::LaterWrite => row.changes += 1,
         }
         if row.examples.len() < EXAMPLES_MAX {
             let (shown, rest) = name.split_at(name.len().min(EXAMPLE_BYTES_MAX));
@@ -94,7 +93,7 @@ impl Skipped {
     }
 
     /// Resets the counts of a snapshot that is about to be replaced.
-    pub(super) fn forget(&mut self, snapshot: usize) {
+    pub(super) fn reset_snapshot(&mut self, snapshot: usize) {
         for row in self.rows.values_mut() {
             row.by_snapshot.remove(&snapshot);
         }
@@ -102,12 +101,12 @@ impl Skipped {
 
     /// Fails if anything was skipped without the user's consent.
     pub(super) fn check(&self) -> Result<(), Failure> {
-        if self.is_allowed || self.rows.is_empty() {
+        if self.may_skip || self.rows.is_empty() {
             return Ok(());
         }
-        let has_commands = self.rows.keys().any(|reason| matches!(reason, Reason::Command(_)));
+        let has_commands = self.rows.keys().any(|reason| matches!(reason, Reason::ReplayFailed(_)));
         let list =
-            if self.list.is_some() { "" } else { ", and --skipped-file FILE to list all of it" };
+            if self.file.is_some() { "" } else { ", and --skipped-file FILE to list all of it" };
         let advice = if has_commands {
             ". Keys that are skipped for a command may arrive after BGREWRITEAOF, or from the running Redis"
         } else {
@@ -120,7 +119,7 @@ impl Skipped {
     }
 
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        self.list.as_mut().map_or(Ok(()), Write::flush).map_err(|error| unwritable(&error))
+        self.file.as_mut().map_or(Ok(()), Write::flush).map_err(|error| write_error(&error))
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -136,13 +135,13 @@ impl Skipped {
     }
 }
 
-impl Row {
+impl SkipCounts {
     fn count(&self) -> u64 {
         self.by_snapshot.values().sum::<u64>() + self.libraries
     }
 }
 
-impl fmt::Display for Skipped {
+impl fmt::Display for SkipLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (reason, row) in &self.rows {
             write!(f, "skipped, {reason}: {}", row.count())?;
@@ -158,28 +157,28 @@ impl fmt::Display for Skipped {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Type(kind) => write!(f, "type {kind}"),
-            Self::Database(number) => write!(f, "database {number}"),
-            Self::OldTarget => f.write_str("needs cluster version 3"),
+            Self::UnsupportedType(kind) => write!(f, "type {kind}"),
+            Self::OtherDatabase(number) => write!(f, "database {number}"),
+            Self::TargetTooOld => f.write_str("needs cluster version 3"),
             Self::EmptyKey => f.write_str("empty key"),
             Self::KeyTooLong(limit) => write!(f, "key above {} KiB", limit >> 10),
             Self::ValueTooLarge(limit) => write!(f, "value above {} MiB", limit >> 20),
-            Self::ForeignSlot => f.write_str("slot of another node"),
-            Self::Functions => f.write_str("function library"),
-            Self::Library(cause) => write!(f, "function library ({cause})"),
-            Self::Command(name) => write!(f, "command {name}"),
+            Self::UnownedSlot => f.write_str("slot of another node"),
+            Self::UnreadableLibrary => f.write_str("function library"),
+            Self::BadLibrary(cause) => write!(f, "function library ({cause})"),
+            Self::ReplayFailed(name) => write!(f, "command {name}"),
             Self::ModuleData => f.write_str("module data"),
         }
     }
 }
 
-/// A key as `redis-cli` reads it, and safe for a terminal.
+/// Quotes and escapes a key so that `redis-cli` accepts it and it is safe to print to a terminal.
 pub(super) fn quoted(name: &[u8]) -> String {
     format!("\"{}\"", name.escape_ascii())
 }
 
-/// Where and why reading a snapshot has failed, and the remedy if that is known.
-pub(super) fn unreadable_item(
+/// Describes where and why reading a snapshot failed, with a remedy if one is known.
+pub(super) fn describe_rdb_error(
     reader: &Reader<impl io::Read>,
     error: &Error,
 ) -> (String, Option<String>) {
@@ -194,7 +193,7 @@ pub(super) fn unreadable_item(
     (cause, version.map(remedy))
 }
 
-fn unwritable(error: &io::Error) -> Failure {
+fn write_error(error: &io::Error) -> Failure {
     let exists = error.kind() == io::ErrorKind::AlreadyExists;
     let remedy = if exists { "; remove it, or name a new file" } else { "" };
     Failure::failed(format!("cannot write --skipped-file: {error}{remedy}"))

@@ -4,7 +4,8 @@
 //! RESTORE the groups and consumers ─▶ XADD ─▶ XCLAIM and XNACK, forced ─▶ remove the stand-ins ─▶ XSETID
 //! ```
 //!
-//! An ID can be pending after its entry is gone, but only an entry can be claimed. So such an ID gets a *stand-in*.
+//! An ID can be pending after its entry is gone, but only an existing entry can be claimed. So each such ID gets a
+//! *stand-in*: a temporary placeholder entry.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -12,10 +13,10 @@ use std::iter;
 use sunstar_base::call::call_of;
 use sunstar_rdb::{Collection, ConsumerGroup, PendingEntry, StreamId, StreamState, Type, payload};
 
-/// IDs in one command, at most.
-const IDS_MAX: usize = 1_000;
+/// The maximum number of stream IDs in one command.
+const IDS_PER_COMMAND: usize = 1_000;
 
-/// The commands that follow its [`outline`], in order.
+/// Returns the commands that fill a stream after `create_empty` has created it, in order.
 pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterator<Item = Vec<u8>> {
     let command = move |name: &str, words: &str| {
         [call_of([name.as_bytes(), key]), call_of(words.split(' '))].concat()
@@ -23,11 +24,11 @@ pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterat
     let (state, length) = (stream.stream_state(), entries(stream).len() as u64);
     let last = stream.elements().next().map_or(StreamId::ZERO, |it| StreamId::from_bytes(it[1]));
     let first = entries(stream).next().map_or(StreamId::MAX, |it| it.0);
-    let stand_ins = stand_ins(stream);
-    // Those in front are trimmed, because `XDEL` would leave a trace that `XSETID` cannot reset.
+    let stand_ins = placeholder_ids(stream);
+    // Leading placeholders are removed by `XTRIM`, because `XDEL` would leave a trace that `XSETID` cannot reset.
     let mut ending: Vec<_> =
         stand_ins.range(first..).map(|id| command("XDEL", &id.to_string())).collect();
-    let (added, deleted) = (state.removed.saturating_add(length), state.deleted);
+    let (added, deleted) = (state.removed_count.saturating_add(length), state.max_deleted);
     ending.push(command("XTRIM", &format!("MAXLEN {length}")));
     ending.push(command("XSETID", &format!("{last} ENTRIESADDED {added} MAXDELETEDID {deleted}")));
     let (mut real, mut stand_ins) = (entries(stream).peekable(), stand_ins.into_iter().peekable());
@@ -39,7 +40,7 @@ pub(super) fn commands<'a>(key: &'a [u8], stream: &'a Collection) -> impl Iterat
             }
         }
     });
-    let claims = state.groups.iter().flat_map(move |group| claims(key, group));
+    let claims = state.groups.iter().flat_map(move |group| claim_commands(key, group));
     additions.chain(claims).chain(ending)
 }
 
@@ -47,19 +48,19 @@ fn entries(stream: &Collection) -> impl ExactSizeIterator<Item = (StreamId, &[u8
     stream.elements().skip(1).map(|[id, fields]| (StreamId::from_bytes(id), fields))
 }
 
-fn stand_ins(stream: &Collection) -> BTreeSet<StreamId> {
+fn placeholder_ids(stream: &Collection) -> BTreeSet<StreamId> {
     let ids: Vec<_> = entries(stream).map(|it| it.0).collect();
     let pending = stream.stream_state().groups.iter().flat_map(|group| &group.pending);
     pending.map(|it| it.id).filter(|id| ids.binary_search(id).is_err()).collect()
 }
 
-/// Creates the stream with its groups and consumers, and nothing pending.
-pub(super) fn outline(key: &[u8], state: &StreamState) -> Vec<u8> {
+/// Returns a `RESTORE` that creates an empty stream with its consumer groups and consumers.
+pub(super) fn create_empty(key: &[u8], state: &StreamState) -> Vec<u8> {
     let bare = |it: &ConsumerGroup| ConsumerGroup {
         name: it.name.clone(),
         consumers: it.consumers.clone(),
         pending: Vec::new(),
-        released: Vec::new(),
+        unowned_pending: Vec::new(),
         ..*it
     };
     let mut stream = Collection::new(Type::Stream);
@@ -68,12 +69,12 @@ pub(super) fn outline(key: &[u8], state: &StreamState) -> Vec<u8> {
         groups: state.groups.iter().map(bare).collect(),
         ..StreamState::default()
     });
-    call_of([&b"RESTORE"[..], key, b"0", &payload::of_collection(&stream)])
+    call_of([&b"RESTORE"[..], key, b"0", &payload::dump_collection(&stream)])
 }
 
-fn claims<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
+fn claim_commands<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = Vec<u8>> {
     let runs = group.pending.chunk_by(|one, next| *one == PendingEntry { id: one.id, ..*next });
-    let owned = runs.flat_map(|run| run.chunks(IDS_MAX)).filter_map(move |run| {
+    let owned = runs.flat_map(|run| run.chunks(IDS_PER_COMMAND)).filter_map(move |run| {
         let PendingEntry { owner, time_ms, count, .. } = run[0];
         let head = call_of([&b"XCLAIM"[..], key, &group.name, &group.consumers[owner?].name, b"0"]);
         let options = format!("TIME {time_ms} RETRYCOUNT {count} FORCE JUSTID");
@@ -82,7 +83,7 @@ fn claims<'a>(key: &'a [u8], group: &'a ConsumerGroup) -> impl Iterator<Item = V
                 .concat(),
         )
     });
-    let released = group.released.iter().filter_map(move |id| {
+    let released = group.unowned_pending.iter().filter_map(move |id| {
         let count = group.pending[group.pending.binary_search_by_key(id, |it| it.id).ok()?].count;
         let rest = format!("FAIL IDS 1 {id} RETRYCOUNT {count} FORCE");
         Some([call_of([&b"XNACK"[..], key, &group.name]), call_of(rest.split(' '))].concat())

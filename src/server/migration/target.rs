@@ -1,4 +1,4 @@
-//! Writes to the cluster in batches, through the native client, which retries them exactly once.
+//! Writes to the target cluster in batches, through the native client, whose retries have exactly-once semantics.
 
 use std::fmt::Display;
 use std::iter;
@@ -15,7 +15,7 @@ use sunstar_client::{self as client, Answer, ClientError, Command, Rejection, Re
 use sunstar_rdb::Collection;
 use sunstar_remote::{connection, version};
 
-use super::collections::{self, Calls};
+use super::collections::{self, Commands};
 use super::options::{Databases, Options};
 use super::skipped::quoted;
 
@@ -34,29 +34,28 @@ pub(super) enum Content {
     Collection(Collection),
 }
 
-/// The keys, strings and elements that a cluster's version allows.
+/// The data types and the key and value sizes that the target's cluster version supports.
 #[derive(Clone, Copy)]
-pub(super) struct Sizes {
-    /// Whether there are collections, and databases other than 0.
-    pub(super) has_types: bool,
+pub(super) struct Limits {
+    /// Whether collections and databases other than 0 are supported.
+    pub(super) has_collections: bool,
     pub(super) has_empty_key: bool,
-    /// Says which types there are.
+    /// The target's cluster version, which determines the supported data types.
     pub(super) version: ClusterVersion,
     pub(super) key_max: usize,
     pub(super) value_max: usize,
 }
 
-impl Sizes {
-    pub(super) const LONG: Self = Self {
-        has_types: true,
+impl Limits {
+    pub(super) const NEWEST: Self = Self {
+        has_collections: true,
         has_empty_key: true,
         version: ClusterVersion::NEWEST,
         key_max: LONG_KEY_MAX,
         value_max: LONG_VALUE_MAX,
     };
-    /// Before cluster version 4.
-    const SHORT: Self = Self {
-        has_types: true,
+    const BEFORE_VERSION_4: Self = Self {
+        has_collections: true,
         has_empty_key: false,
         version: ClusterVersion::THIRD,
         key_max: KEY_MAX,
@@ -64,22 +63,22 @@ impl Sizes {
     };
 }
 
-/// The writes of a batch have no order, so call [`Target::flush`] before writing a key again.
+/// The cluster being imported into. A batch is unordered, so call [`Target::flush`] before writing a key again.
 pub(super) struct Target {
-    /// `None` in a dry run.
+    /// The connection to the target, or `None` in a dry run.
     client: Option<Client>,
-    /// Submitted only when complete: a command's timeout must not run while the source is awaited.
+    /// Buffered writes. They are submitted together, so that no command's timeout runs while waiting for the source.
     batch: Vec<Write>,
     batch_bytes: usize,
-    /// Whether the user may lack rights for keys or commands; `None` until [`Target::check`] has asked.
-    is_restricted: Option<bool>,
-    /// Keys and calls whose rights are still to be checked.
-    trials: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Whether the user may lack permissions for some keys or commands. `None` until the first permission check.
+    is_user_restricted: Option<bool>,
+    /// The keys and commands whose permissions have yet to be checked.
+    pending_acl_checks: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 pub(super) const BATCH_KEYS_MAX: usize = 16 << 10;
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
-const TRIALS_MAX: usize = 256;
+const PENDING_CHECKS_MAX: usize = 256;
 
 impl Target {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
@@ -90,35 +89,39 @@ impl Target {
             client,
             batch: Vec::new(),
             batch_bytes: 0,
-            is_restricted: None,
-            trials: Vec::new(),
+            is_user_restricted: None,
+            pending_acl_checks: Vec::new(),
         })
     }
 
-    /// If the user may not ask, a write that is too long fails later.
-    pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
-        let Some(client) = &mut self.client else { return Ok(Sizes::LONG) };
+    /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
+    pub(super) fn limits(&mut self) -> Result<Limits, Failure> {
+        let Some(client) = &mut self.client else { return Ok(Limits::NEWEST) };
         Ok(match version::probe_data_types(client)? {
-            version if version.rules().has_long_values() => Sizes { version, ..Sizes::LONG },
-            version => Sizes { has_types: version.rules().has_collections(), ..Sizes::SHORT },
+            version if version.rules().has_long_values() => Limits { version, ..Limits::NEWEST },
+            version => Limits {
+                has_collections: version.rules().has_collections(),
+                ..Limits::BEFORE_VERSION_4
+            },
         })
     }
 
-    /// Fails, here or in [`Self::finish_checks`], if the user may not make this write. Its calls are sent as reads: those
-    /// need the same rights, and change nothing.
-    pub(super) fn check(&mut self, mut write: Write) -> Result<(), Failure> {
+    /// Fails, here or in [`Self::finish_checks`], if the user lacks permission for `write`. Its commands are sent as
+    /// reads, which need the same permissions but change nothing.
+    pub(super) fn check_permission(&mut self, mut write: Write) -> Result<(), Failure> {
         let Some(client) = &mut self.client else { return Ok(()) };
-        // Only a user with all commands and keys may call this.
+        // `SLOTHASH` is allowed only to a user with access to all commands and keys.
         let ask = || client.query(b"k", &[b"SLOTHASH"]).is_err();
-        if !*self.is_restricted.get_or_insert_with(ask) {
+        if !*self.is_user_restricted.get_or_insert_with(ask) {
             return Ok(());
         }
         if let Content::String(value) = &mut write.content {
             value.clear();
         }
-        for call in write.calls().filter(|call| call.len() <= VALUE_MAX) {
-            self.trials.push((write.key.clone(), Scope::of(write.database).around(&call)));
-            if self.trials.len() >= TRIALS_MAX {
+        for call in write.commands().filter(|call| call.len() <= VALUE_MAX) {
+            self.pending_acl_checks
+                .push((write.key.clone(), Scope::of(write.database).around(&call)));
+            if self.pending_acl_checks.len() >= PENDING_CHECKS_MAX {
                 self.finish_checks()?;
             }
         }
@@ -126,14 +129,14 @@ impl Target {
     }
 
     pub(super) fn finish_checks(&mut self) -> Result<(), Failure> {
-        let trials = std::mem::take(&mut self.trials);
+        let trials = std::mem::take(&mut self.pending_acl_checks);
         let Some(client) = &mut self.client else { return Ok(()) };
         let tickets = trials
             .iter()
             .map(|(key, call)| client.submit(Command::Call { key, call, reads: true }));
         let tickets: Vec<_> = tickets.collect::<Result<_, _>>().map_err(Failure::failed)?;
         for ((key, _), ticket) in trials.iter().zip(tickets) {
-            // That is how a denial arrives. A permitted write is rejected too, but by its group and for another reason.
+            // Every write sent as a read is rejected, but only a permission error arrives as `Malformed`.
             if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
                 return Err(Failure::failed(format!(
                     "the target would refuse {}, and is unchanged: extend the rights of its user",
@@ -144,15 +147,15 @@ impl Target {
         Ok(())
     }
 
-    /// Refuses a cluster that has keys in these databases, unless the options say what to do with them.
+    /// Fails if the target has keys in `databases`, unless `--flush` or `--merge` was given.
     pub(super) fn check_empty(
         &mut self,
         options: &Options,
         databases: Databases,
     ) -> Result<(), Failure> {
         for database in databases.all().filter(|_| !options.merge) {
-            // With `--flush` too: a database that is denied must show before another one is emptied.
-            if !self.occupied(database)?.is_empty() && !options.flush {
+            // Count keys even with `--flush`, so that a denied database is detected before another one is emptied.
+            if !self.occupied_slots(database)?.is_empty() && !options.flush {
                 let merge = if options.url().is_some() { "" } else { ", or --merge to keep them" };
                 return Err(Failure::failed(format!(
                     "the target already has keys in database {database}: add --flush to delete them first{merge}"
@@ -162,7 +165,7 @@ impl Target {
         Ok(())
     }
 
-    /// Deletes all keys of these slots in these databases, and drops the batch.
+    /// Deletes all keys of `slots` in `databases`, and discards the buffered writes.
     pub(super) fn clear(
         &mut self,
         slots: &SlotSet,
@@ -170,10 +173,10 @@ impl Target {
     ) -> Result<(), Failure> {
         (self.batch, self.batch_bytes) = (Vec::new(), 0);
         for database in databases {
-            let mut occupied = self.occupied(database)?;
+            let mut occupied = self.occupied_slots(database)?;
             occupied.retain(|&slot| slots.contains(slot));
             while !occupied.is_empty() {
-                occupied = self.thin_out(database, &occupied)?;
+                occupied = self.delete_some_keys(database, &occupied)?;
             }
         }
         Ok(())
@@ -198,12 +201,12 @@ impl Target {
         let Some(client) = &mut self.client else { return Ok(()) };
         let tickets: Result<Vec<_>, _> = batch.iter().map(|write| write.submit(client)).collect();
         for (write, ticket) in batch.iter().zip(tickets?) {
-            write.settle(client, ticket)?;
+            write.await_result(client, ticket)?;
         }
         Ok(())
     }
 
-    /// Calls the registry of function libraries. The inner error is the target's refusal.
+    /// Sends a command to the target's function library registry. The inner error is the target's rejection.
     pub(super) fn change_libraries(
         &mut self,
         arguments: &[&[u8]],
@@ -224,12 +227,12 @@ impl Target {
         }
     }
 
-    /// The keys in these databases, if the user may count them.
-    pub(super) fn count(&mut self, databases: Databases) -> Option<u64> {
-        databases.all().map(|it| self.census(it).ok().map(|it| it.0)).sum()
+    /// Returns the number of keys in `databases`, or `None` if they cannot be counted.
+    pub(super) fn count_keys(&mut self, databases: Databases) -> Option<u64> {
+        databases.all().map(|it| self.count_keys_and_slots(it).ok().map(|it| it.0)).sum()
     }
 
-    /// How many of these keys, each with its database, are certainly not there.
+    /// Counts how many of the (database, key) pairs are definitely absent from the target.
     pub(super) fn count_absent(&mut self, keys: &[(u8, Vec<u8>)]) -> Result<usize, Failure> {
         let Some(client) = &mut self.client else { return Ok(0) };
         let submit = |(database, key): &(u8, Vec<u8>)| {
@@ -256,25 +259,24 @@ impl Target {
         Ok(absent)
     }
 
-    /// The slots that have keys in a database.
-    fn occupied(&mut self, database: u8) -> Result<Vec<Slot>, Failure> {
-        self.census(database).map(|it| it.1)
+    fn occupied_slots(&mut self, database: u8) -> Result<Vec<Slot>, Failure> {
+        self.count_keys_and_slots(database).map(|it| it.1)
     }
 
-    /// How many keys a database has, and the slots that have any.
-    fn census(&mut self, database: u8) -> Result<(u64, Vec<Slot>), Failure> {
+    /// Returns the number of keys in a database, and the slots that hold them.
+    fn count_keys_and_slots(&mut self, database: u8) -> Result<(u64, Vec<Slot>), Failure> {
         let Some(client) = &mut self.client else { return Ok((0, Vec::new())) };
         let call = &Scope::of(database).around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
         let (mut next, mut keys, mut occupied) = (Some(Slot::default()), 0, Vec::new());
         while let Some(slot) = next {
             let ticket = client.submit(Command::CallSlot { slot, call, reads: true });
-            match reply_to(client, slot, ticket.map_err(Failure::failed)?)? {
+            match await_reply(client, slot, ticket.map_err(Failure::failed)?)? {
                 Reply::Array(ref parts)
                     if let [end, Reply::Integer(count), Reply::Array(held)] = &parts[..] =>
                 {
                     keys += count.unsigned_abs();
-                    occupied.extend(held.iter().filter_map(slot_in));
-                    next = slot_in(end);
+                    occupied.extend(held.iter().filter_map(parse_slot));
+                    next = parse_slot(end);
                 }
                 // Before cluster version 3 there is only database 0.
                 Reply::Error(error)
@@ -285,93 +287,95 @@ impl Target {
                 {
                     break;
                 }
-                other => return Err(slot_failed(slot, format!("{other:?}"))),
+                other => return Err(slot_error(slot, format!("{other:?}"))),
             }
         }
         Ok((keys, occupied))
     }
 
-    /// Deletes keys of these slots, and returns the slots that have more.
-    fn thin_out(&mut self, database: u8, slots: &[Slot]) -> Result<Vec<Slot>, Failure> {
+    /// Deletes some keys from each of `slots`, and returns the slots that still have keys.
+    fn delete_some_keys(&mut self, database: u8, slots: &[Slot]) -> Result<Vec<Slot>, Failure> {
         let Some(client) = &mut self.client else { return Ok(Vec::new()) };
         let call = &Scope::of(database).around(&call_of(["FLUSHSLOT"]));
         let submit = |&slot| client.submit(Command::CallSlot { slot, call, reads: false });
         let tickets: Result<Vec<_>, _> = slots.iter().map(submit).collect();
         let mut occupied = Vec::new();
         for (&slot, ticket) in slots.iter().zip(tickets.map_err(Failure::failed)?) {
-            match reply_to(client, slot, ticket)? {
+            match await_reply(client, slot, ticket)? {
                 Reply::Integer(0) => {}
                 Reply::Integer(_) => occupied.push(slot),
-                other => return Err(slot_failed(slot, format!("{other:?}"))),
+                other => return Err(slot_error(slot, format!("{other:?}"))),
             }
         }
         Ok(occupied)
     }
 }
 
-fn reply_to(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Failure> {
+fn await_reply(client: &mut Client, slot: Slot, ticket: Ticket) -> Result<Reply, Failure> {
     let reply = client.wait(ticket).and_then(Answer::into_reply);
     reply.map(|it| it.value).map_err(|error| match error {
         ClientError::Rejected(Rejection::Malformed) => Failure::failed(
             "the target refuses to count or delete keys: extend the rights of its user. One that is restricted \
              needs +dbsize, +flushall and --database 0",
         ),
-        error => slot_failed(slot, error),
+        error => slot_error(slot, error),
     })
 }
 
-pub(super) fn slot_in(reply: &Reply) -> Option<Slot> {
+pub(super) fn parse_slot(reply: &Reply) -> Option<Slot> {
     let Reply::Integer(number) = *reply else { return None };
     Slot::new(number.try_into().ok()?)
 }
 
-fn slot_failed(slot: Slot, cause: impl Display) -> Failure {
+fn slot_error(slot: Slot, cause: impl Display) -> Failure {
     Failure::failed(format!("slot {slot} of the target: {cause}"))
 }
 
 impl Write {
-    /// The calls that make it, one after another, in its database.
-    pub(super) fn calls(&self) -> Calls<'_> {
+    /// Returns the commands that perform this write, to be executed in order in its database.
+    pub(super) fn commands(&self) -> Commands<'_> {
         let key = &self.key[..];
         Box::new(iter::once(match (&self.content, self.expiry_ms) {
-            (Content::Collection(value), date) => return collections::calls(key, value, date),
+            (Content::Collection(value), date) => {
+                return collections::to_commands(key, value, date);
+            }
             (Content::None, _) => call_of([b"DEL", key]),
             (Content::String(value), None) => call_of([b"SET", key, value]),
             (Content::String(value), Some(date)) => {
-                // `SET` refuses dates below 1, which is just as much in the past.
+                // `SET` rejects expiry times below 1, so use 1, which is also in the past.
                 call_of([b"SET", key, value, b"PXAT", Decimal::new(date.max(1)).as_slice()])
             }
         }))
     }
 
-    fn settle(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
-        let reply = client.wait(ticket).map_err(|error| self.failed(error))?.value;
+    fn await_result(&self, client: &mut Client, ticket: Ticket) -> Result<(), Failure> {
+        let reply = client.wait(ticket).map_err(|error| self.error(error))?.value;
         if reply.starts_with(b"-") {
-            Err(self.failed(reply.trim_ascii().escape_ascii()))
+            Err(self.error(reply.trim_ascii().escape_ascii()))
         } else {
             Ok(())
         }
     }
 
-    fn failed(&self, cause: impl Display) -> Failure {
+    fn error(&self, cause: impl Display) -> Failure {
         let key = quoted(&self.key);
         Failure::failed(format!("the import is incomplete; cannot write {key}: {cause}"))
     }
 
-    /// Returns the ticket of its last command. Any before that one are complete.
+    /// Submits the write's commands one by one, waiting for all but the last, whose ticket it returns.
     fn submit(&self, client: &mut Client) -> Result<Ticket, Failure> {
         let Self { database, ref key, expiry_ms, .. } = *self;
         if let (Content::String(value), 0, None) = (&self.content, database, expiry_ms) {
-            return client.submit(Command::Put { key, value }).map_err(|error| self.failed(error));
+            return client.submit(Command::Put { key, value }).map_err(|error| self.error(error));
         }
         let mut last = None;
-        for mut call in self.calls() {
-            last.map_or(Ok(()), |ticket| self.settle(client, ticket))?;
+        for mut call in self.commands() {
+            last.map_or(Ok(()), |ticket| self.await_result(client, ticket))?;
             if database != 0 {
                 call = Scope::of(database).around(&call);
             }
             let ticket = client.submit(Command::Call { key, call: &call, reads: false });
-            last = Some(ticket.map_err(|error| self.failed(error))?);
+            last = Some(ticket.map_err(|error| self.error(error))?);
         }
         Ok(last.expect("there is at least one call"))
     }

@@ -1,4 +1,4 @@
-//! `sunstar check`: whether this machine is fit for a node, and what the node would use of it.
+//! `sunstar check`: checks that this machine can run a node, and shows which resources the node would use.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::json;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::{is_json, output, table};
+use sunstar_cli::{is_json, output_flag, table};
 
 use super::joining;
 use crate::base::Micros;
@@ -35,21 +35,21 @@ pub(crate) fn command() -> Command {
         .arg(switch("save", "Keep the disk measurements in the data directory, to tune the node"))
         .arg(switch("strict", "Exit with 1 on warnings too"))
         .arg(duration)
-        .arg(output())
+        .arg(output_flag())
         .args(sources::flags())
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let machine = Machine::look();
-    let config = Config::read(&sources::gather(file, matches)?, &machine)?;
+    let machine = Machine::detect();
+    let config = Config::from_layers(&sources::collect(file, matches)?, &machine)?;
     config.load_security().map_err(Failure::usage)?;
     let node = match &config.membership {
-        Membership::First(_) => config.node_config()?,
-        Membership::Joining(joining) => joining::before_joining(&config, joining, None)?,
+        Membership::Initial(_) => config.node_config()?,
+        Membership::Joining(joining) => joining::provisional_config(&config, joining, None)?,
     };
     let duration = Micros::from_millis(*matches.get_one("measure-ms").expect("it has a default"));
     let (of_system, disk) = check_machine(&node, duration);
-    let mut findings = vec![cpus(&node, &machine), memory(&node, &machine)];
+    let mut findings = vec![check_cpus(&node, &machine), check_memory(&node, &machine)];
     findings.extend(of_system);
 
     let limit = if matches.get_flag("strict") { Grade::Warn } else { Grade::Fail };
@@ -57,7 +57,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     if is_json(matches) {
         println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
     } else {
-        print!("{}", table::aligned(&findings.iter().map(row).collect::<Vec<_>>()));
+        print!("{}", table::render(&findings.iter().map(row).collect::<Vec<_>>()));
     }
     if matches.get_flag("save") {
         let disk =
@@ -67,7 +67,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn cpus(config: &NodeConfig, machine: &Machine) -> Finding {
+fn check_cpus(config: &NodeConfig, machine: &Machine) -> Finding {
     let (cores, cpuset) = (config.smp, &config.cpuset);
     let placement = if config.overprovisioned {
         format!("sharing CPUs {}", cpu_list::format(cpuset))
@@ -82,8 +82,8 @@ fn cpus(config: &NodeConfig, machine: &Machine) -> Finding {
     )
 }
 
-fn memory(config: &NodeConfig, machine: &Machine) -> Finding {
-    let (data, all) = (config.memory >> 20, machine.memory >> 20);
+fn check_memory(config: &NodeConfig, machine: &Machine) -> Finding {
+    let (data, all) = (config.memory_bytes >> 20, machine.memory >> 20);
     let half = all / 2;
     Finding::ok("memory", format!("{data} MiB for data, of {all} MiB allowed")).warn_if(
         data > half,
@@ -101,13 +101,13 @@ mod tests {
     use crate::server::config::layers::Layers;
 
     #[test]
-    fn settings_beyond_the_control_group_draw_warnings_and_defaults_do_not() {
+    fn only_settings_above_cgroup_limits_cause_warnings() {
         let machine = Machine { cpus: (0..8).collect(), quota: Some(2), memory: 4 << 30 };
         let grades = |file| {
             let mut layers = Layers::new();
             layers.add_file(Path::new("test.toml"), file).unwrap();
-            let config = Config::read(&layers, &machine).unwrap().settings.node;
-            [cpus(&config, &machine).grade, memory(&config, &machine).grade]
+            let config = Config::from_layers(&layers, &machine).unwrap().settings.node;
+            [check_cpus(&config, &machine).grade, check_memory(&config, &machine).grade]
         };
         assert_eq!(grades(""), [Grade::Ok, Grade::Ok]);
         assert_eq!(grades("reactor.smp = 3"), [Grade::Warn, Grade::Ok]);

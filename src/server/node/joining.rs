@@ -1,4 +1,4 @@
-//! `sunstar start --join`: a node that joins a cluster that runs.
+//! `sunstar start --join`: joins a running cluster.
 //!
 //! ```text
 //!   settings and disk are in order
@@ -8,69 +8,70 @@
 //!   ─▶ formats the directory, keeps the map, starts
 //! ```
 //!
-//! What was done up to any point is done again at the next start, to the same end. A node whose directory
-//! holds the map has joined, and just starts: it asks for a newer map if the other one is there, lest it
-//! know only nodes that are no more, and does without if not. One that the cluster has removed is not
-//! added again by being restarted, not even once an empty directory has joined under its ID.
+//! Every step is idempotent, so an interrupted join is repeated at the next start. A node whose directory holds the map
+//! has joined, and just starts: it fetches a newer map if the `--join` node is reachable, in case all nodes in its own
+//! map are gone. Restarting a removed node does not add it again, not even after an empty directory has joined under
+//! its ID.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use sunstar_cli::failure::Failure;
-use sunstar_remote::asking::{Pauses, Unanswered, ask};
+use sunstar_remote::asking::{AdminError, PollTimer, post_json};
 use sunstar_remote::http::{self, Response};
 use sunstar_remote::status;
 
 use crate::base::{ClusterId, ClusterVersion, NodeId};
-use crate::io::{self, GroupReason, KeptMap, NodeConfig, PlacementOperation, PlacementView};
+use crate::io::{self, GroupReason, NodeConfig, PlacementOperation, PlacementView, StoredMap};
 use crate::placement::{NodeInfo, Reason, ShardMap};
-use crate::server::config::membership::Joining;
-use crate::server::config::{Config, Home};
+use crate::server::config::membership::JoinConfig;
+use crate::server::config::{ClusterInfo, Config};
 
-/// How long a cluster is asked to take the node in.
+/// How long a node keeps trying to join the cluster.
 const JOIN_TIMEOUT: Duration = Duration::from_mins(2);
-/// How long one answer may take.
-const ANSWER_TIME: Duration = Duration::from_secs(12);
-/// How long a newer map is waited for by a node that can do without.
-const NEWS_TIME: Duration = Duration::from_secs(1);
-/// How long a call to one of this node's own addresses may take.
-const PROBE_TIME: Duration = Duration::from_secs(1);
-/// Pauses between two lines about what is waited for.
-const PAUSES_BETWEEN_LINES: u128 = 50;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+/// How long a node that has already joined waits for a newer shard map at startup.
+const MAP_REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for a test connection to one of this node's own addresses.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of polls between log lines about the join's progress.
+const POLLS_PER_LOG_LINE: u128 = 50;
 
-/// Has the cluster take the node in, unless it has; what the node is to start with then.
+/// Joins the cluster unless the node is already a member, and returns the configuration to start with.
 ///
 /// # Errors
-/// If the node cannot start here, or the cluster does not take it in.
-pub(crate) fn join(config: &Config, joining: &Joining) -> Result<NodeConfig, Failure> {
-    let kept = KeptMap::read(&config.settings.node.data_dir).map_err(Failure::failed)?;
-    let home = |KeptMap { cluster, map }| Home { cluster, groups: 0, shard_map: map };
-    let told = match kept.map(|kept| newest(kept, joining)).transpose()? {
+/// If the node cannot start on this machine, or the cluster does not admit it.
+pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, Failure> {
+    let kept = StoredMap::read(&config.settings.node.data_dir).map_err(Failure::failed)?;
+    let home = |StoredMap { cluster, map }| ClusterInfo { cluster, groups: 0, shard_map: map };
+    let told = match kept.map(|kept| refresh_map(kept, joining)).transpose()? {
         Some(kept) if kept.map.node(joining.node.id).is_none() => {
             return Err(Failure::failed(format!(
                 "{} was removed from the cluster: to add it again, empty its data directory",
                 joining.node.id
             )));
         }
-        Some(kept) if is_settled(&kept.map, &joining.node) => kept,
+        Some(kept) if is_listed(&kept.map, &joining.node) => kept,
         kept => {
             let cluster = kept.as_ref().map(|kept| kept.cluster);
-            io::preflight(&before_joining(config, joining, cluster)?).map_err(Failure::failed)?;
+            io::preflight(&provisional_config(config, joining, cluster)?)
+                .map_err(Failure::failed)?;
             check_client_address(&config.settings.node, &joining.node)?;
-            let may_move = kept.is_some();
-            let memory = config.settings.node.memory;
+            let may_change_address = kept.is_some();
+            let memory = config.settings.node.memory_bytes;
             let cluster = cluster.unwrap_or_default();
-            Asking { joining, cluster, memory, may_move, is_added: false }.carry_out()?
+            JoinAttempt { config: joining, cluster, memory, may_change_address, is_added: false }
+                .run()?
         }
     };
-    let node = config.node_in(home(told))?;
+    let node = config.node_config_for(home(told))?;
     io::preflight(&node).map_err(Failure::failed)?;
     Ok(node)
 }
 
-/// Refuses a client address that certainly does not lead here. The node would come to lead groups, and no other node
-/// could forward commands to them.
+/// Rejects an advertised client address that definitely does not reach this node. Otherwise no other node could forward
+/// commands to the groups that it later leads.
 ///
 /// A name may not resolve yet, and a node behind NAT may not reach itself. So the address counts as wrong only if its
 /// host refuses the connection, and accepts one at the peer address.
@@ -82,7 +83,7 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
     let listeners = [config.client_addr, config.peer_addr].map(TcpListener::bind);
     let resolve = |name: &String| name.to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
     let (clients, peers) = (resolve(client), resolve(peer));
-    let call = |address: &SocketAddr| TcpStream::connect_timeout(address, PROBE_TIME);
+    let call = |address: &SocketAddr| TcpStream::connect_timeout(address, PROBE_TIMEOUT);
     let is_wrong = listeners.iter().all(Result::is_ok)
         && peers
             .iter()
@@ -100,13 +101,13 @@ fn check_client_address(config: &NodeConfig, me: &NodeInfo) -> Result<(), Failur
     Ok(())
 }
 
-/// What is kept, or something newer that the other node knows at once.
+/// Returns the stored shard map, or a newer one if the `--join` node provides it promptly.
 ///
 /// # Errors
 /// If the newer map has this node's ID only because another directory joined under it.
-fn newest(kept: KeptMap, joining: &Joining) -> Result<KeptMap, Failure> {
+fn refresh_map(kept: StoredMap, joining: &JoinConfig) -> Result<StoredMap, Failure> {
     let me = joining.node.id;
-    let told = match map_of(&joining.through, NEWS_TIME) {
+    let told = match fetch_map(&joining.seed_address, MAP_REFRESH_TIMEOUT) {
         Ok(Ok(told)) if told.cluster == kept.cluster && told.map.epoch > kept.map.epoch => told,
         _ => return Ok(kept),
     };
@@ -120,63 +121,63 @@ fn newest(kept: KeptMap, joining: &Joining) -> Result<KeptMap, Failure> {
     Ok(told)
 }
 
-/// Whether the shard master says at once that a later epoch has removed this node's ID.
-fn is_removed_after(epoch: u64, joining: &Joining) -> bool {
+/// Returns whether the shard master promptly confirms that this node's ID was removed after `epoch`.
+fn is_removed_after(epoch: u64, joining: &JoinConfig) -> bool {
     let operation = PlacementOperation::History { last: usize::MAX };
     let body = serde_json::to_string(&operation).expect("an operation is plain data");
     let removal = Reason::RemoveNode(joining.node.id).to_string();
-    ask::<PlacementView>(&joining.through, "/placement", &body, NEWS_TIME)
+    post_json::<PlacementView>(&joining.seed_address, "/placement", &body, MAP_REFRESH_TIMEOUT)
         .is_ok_and(|view| view.history.iter().any(|it| it.epoch > epoch && it.what == removal))
 }
 
-/// Whether there is nothing to ask the cluster for: the map has this node where it is.
-fn is_settled(map: &ShardMap, me: &NodeInfo) -> bool {
-    map.node(me.id).is_some_and(|listed| is_same(listed, me))
+/// Returns whether `map` already lists this node with its current addresses.
+fn is_listed(map: &ShardMap, me: &NodeInfo) -> bool {
+    map.node(me.id).is_some_and(|listed| has_same_addresses(listed, me))
 }
 
-fn is_same(one: &NodeInfo, other: &NodeInfo) -> bool {
+fn has_same_addresses(one: &NodeInfo, other: &NodeInfo) -> bool {
     (&one.client_address, &one.peer_address) == (&other.client_address, &other.peer_address)
 }
 
-/// Enough of the node to check that it could start here, before the cluster hears of it.
-pub(super) fn before_joining(
+/// Builds a provisional configuration for the preflight checks that run before the node contacts the cluster.
+pub(super) fn provisional_config(
     config: &Config,
-    joining: &Joining,
+    joining: &JoinConfig,
     cluster: Option<ClusterId>,
 ) -> Result<NodeConfig, Failure> {
     let found =
-        io::identity_of(&config.settings.node.data_dir).map(|superblock| superblock.cluster);
+        io::read_identity(&config.settings.node.data_dir).map(|superblock| superblock.cluster);
     let shard_map = ShardMap::initial(vec![joining.node.clone()], 1).map_err(Failure::usage)?;
     let cluster = cluster.or(found).unwrap_or(ClusterId(1));
-    config.node_in(Home { cluster, groups: 0, shard_map })
+    config.node_config_for(ClusterInfo { cluster, groups: 0, shard_map })
 }
 
-/// A node that asks to be taken in.
-struct Asking<'a> {
-    joining: &'a Joining,
-    /// The cluster of the data directory, or else the first that has answered; zero before that.
+/// The state of a node's attempt to join a cluster.
+struct JoinAttempt<'a> {
+    config: &'a JoinConfig,
+    /// The cluster ID from the data directory, or else from the first response. Zero until one is known.
     cluster: ClusterId,
     /// The node's `--memory`.
     memory: u64,
-    /// It was there before, and may be elsewhere now.
-    may_move: bool,
-    /// The shard master has said so.
+    /// Whether the node was a member before, in which case it may change its addresses.
+    may_change_address: bool,
+    /// Whether the shard master has confirmed adding this node.
     is_added: bool,
 }
 
-impl Asking<'_> {
-    /// Asks until the node is in the map.
-    fn carry_out(mut self) -> Result<KeptMap, Failure> {
-        let mut pauses = Pauses::within(JOIN_TIMEOUT);
+impl JoinAttempt<'_> {
+    /// Retries until the shard map lists this node, and returns that map.
+    fn run(mut self) -> Result<StoredMap, Failure> {
+        let mut pauses = PollTimer::with_timeout(JOIN_TIMEOUT);
         loop {
             let waits_for = match self.step()? {
                 Ok(map) => return Ok(map),
                 Err(waits_for) => waits_for,
             };
-            if pauses.left().is_multiple_of(PAUSES_BETWEEN_LINES) {
-                tracing::info!(through = self.joining.through, "joining: {waits_for}");
+            if pauses.polls_left().is_multiple_of(POLLS_PER_LOG_LINE) {
+                tracing::info!(through = self.config.seed_address, "joining: {waits_for}");
             }
-            if !pauses.take_one() {
+            if !pauses.wait() {
                 return Err(Failure::unreachable(format!(
                     "{waits_for}: the cluster has not taken the node in for {} s. Check --join; a \
                      majority of the nodes that hold the shard master (g0) must be up",
@@ -186,24 +187,24 @@ impl Asking<'_> {
         }
     }
 
-    /// Does what can be done now: the map with this node in it, or what is waited for.
-    fn step(&mut self) -> Result<Result<KeptMap, String>, Failure> {
-        let told = match map_of(&self.joining.through, ANSWER_TIME)? {
+    /// Advances the join. Returns the shard map once it lists this node, or else the reason for waiting.
+    fn step(&mut self) -> Result<Result<StoredMap, String>, Failure> {
+        let told = match fetch_map(&self.config.seed_address, REQUEST_TIMEOUT)? {
             Ok(told) => told,
             Err(cause) => return Ok(Err(cause)),
         };
         if !self.cluster.accepts(told.cluster) {
             return Err(Failure::failed(format!(
                 "cluster {:016x} answers at {}, but this node belongs to cluster {:016x}: check --join and --data-dir",
-                told.cluster.0, self.joining.through, self.cluster.0
+                told.cluster.0, self.config.seed_address, self.cluster.0
             )));
         }
         self.cluster = told.cluster;
-        let me = &self.joining.node;
+        let me = &self.config.node;
         if !self.is_added {
-            self.check_free(&told.map)?;
+            self.check_no_conflict(&told.map)?;
         }
-        if told.map.node(me.id).is_some_and(|listed| is_same(listed, me)) {
+        if told.map.node(me.id).is_some_and(|listed| has_same_addresses(listed, me)) {
             return Ok(Ok(told));
         }
         if self.is_added {
@@ -211,22 +212,22 @@ impl Asking<'_> {
         }
         let waits_for = match self.add() {
             Ok(_) => None,
-            Err(Unanswered::Silent(cause) | Unanswered::Starting(cause)) => Some(cause),
-            Err(Unanswered::Refused(refusal)) => match refusal.reason {
+            Err(AdminError::NoResponse(cause) | AdminError::Starting(cause)) => Some(cause),
+            Err(AdminError::Refused(refusal)) => match refusal.reason {
                 GroupReason::NoChange => None,
                 GroupReason::NoLeader | GroupReason::NotReady => Some(refusal.message),
-                _ => return Err(Failure::failed(Unanswered::Refused(refusal).text())),
+                _ => return Err(Failure::failed(AdminError::Refused(refusal).text())),
             },
         };
         self.is_added = waits_for.is_none();
         Ok(Err(waits_for.unwrap_or_else(|| "it was added".to_owned())))
     }
 
-    /// Has the shard master list this node.
-    fn add(&self) -> Result<PlacementView, Unanswered> {
-        let NodeInfo { id, client_address, peer_address } = self.joining.node.clone();
-        let zone = self.joining.zone.clone();
-        let status = status::ask(&self.joining.through, false)?;
+    /// Asks the shard master to add this node.
+    fn add(&self) -> Result<PlacementView, AdminError> {
+        let NodeInfo { id, client_address, peer_address } = self.config.node.clone();
+        let zone = self.config.zone.clone();
+        let status = status::fetch(&self.config.seed_address, false)?;
         let memory = status
             .version()
             .is_none_or(|it| it.rules().takes_memory_of_new_nodes())
@@ -235,12 +236,12 @@ impl Asking<'_> {
             PlacementOperation::AddNode { node: id, client_address, peer_address, zone, memory };
         let body = serde_json::to_string(&operation).expect("an operation is plain data");
         let path = format!("/placement?supports={}", ClusterVersion::NEWEST.0);
-        ask(&self.joining.through, &path, &body, ANSWER_TIME)
+        post_json(&self.config.seed_address, &path, &body, REQUEST_TIMEOUT)
     }
 
-    /// That no other node is called so, or listens here.
-    fn check_free(&self, map: &ShardMap) -> Result<(), Failure> {
-        let (me, through) = (&self.joining.node, &self.joining.through);
+    /// Checks that no other node has this node's ID or addresses.
+    fn check_no_conflict(&self, map: &ShardMap) -> Result<(), Failure> {
+        let (me, through) = (&self.config.node, &self.config.seed_address);
         let taken = |other: &&NodeInfo| {
             other.id != me.id
                 && (other.peer_address == me.peer_address
@@ -260,7 +261,7 @@ impl Asking<'_> {
                  --node-id, or stop that one first"
             )));
         }
-        if self.may_move || is_same(listed, me) {
+        if self.may_change_address || has_same_addresses(listed, me) {
             return Ok(());
         }
         Err(Failure::failed(format!(
@@ -271,27 +272,27 @@ impl Asking<'_> {
     }
 }
 
-/// Whether a node is up, as another one sees it.
+/// Returns whether `node` is up, according to the node at the address `through`.
 fn is_up(node: NodeId, through: &str) -> Result<bool, Failure> {
-    let status = status::ask(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
+    let status = status::fetch(through, false).map_err(|why| Failure::unreachable(why.cause()))?;
     let is_it = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
     let is_up = |peer: &serde_json::Value| is_it(peer) && peer["up"].as_bool() == Some(true);
     Ok(is_it(&status.json) || status.peers().any(is_up))
 }
 
-/// The map that a node goes by, or what to wait for.
+/// Fetches the shard map from `address`. The inner error is transient and worth a retry.
 ///
 /// # Errors
 /// If this node's password or certificate is refused: waiting would not help.
-fn map_of(address: &str, timeout: Duration) -> Result<Result<KeptMap, String>, Failure> {
+fn fetch_map(address: &str, timeout: Duration) -> Result<Result<StoredMap, String>, Failure> {
     let (is_refused, cause) = match http::get(address, "/map", timeout) {
         Ok(Response { code: 200, body }) => {
-            return Ok(KeptMap::decode(&body)
+            return Ok(StoredMap::decode(&body)
                 .map_err(|error| format!("{address} sent no valid shard map: {error}")));
         }
         Ok(response) => (
             matches!(response.code, 400..=403),
-            format!("{address} answers {}: {}", response.code, response.complaint()),
+            format!("{address} answers {}: {}", response.code, response.error_message()),
         ),
         Err(error) => (error.kind() == ErrorKind::PermissionDenied, format!("{address}: {error}")),
     };

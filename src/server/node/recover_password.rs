@@ -1,4 +1,4 @@
-//! `sunstar recover-password`: the way back in when the last administrator's password is lost.
+//! `sunstar recover-password`: restores access after the last administrator's password is lost.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -18,7 +18,7 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config = &Config::read(&sources::gather(file, matches)?, &Machine::look())?;
+    let config = &Config::from_layers(&sources::collect(file, matches)?, &Machine::detect())?;
     let password = config.settings.password().map_err(Failure::usage)?;
     let password =
         password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;

@@ -8,7 +8,7 @@ use sunstar_cli::failure::Failure;
 
 use super::logging;
 use crate::base::{GroupId, NodeId};
-use crate::io::{Forcing, OfflineNode, Survivor};
+use crate::io::{OfflineNode, Override, Survivor};
 use crate::placement::{META, ShardMap, slots_text};
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
@@ -28,16 +28,16 @@ pub(crate) fn command() -> Command {
         )
         .args(sources::flags())
         .arg(
-            Arg::new(GROUPS)
-                .long(GROUPS)
+            Arg::new(GROUP_FLAG)
+                .long(GROUP_FLAG)
                 .value_name("GROUP,…")
                 .value_delimiter(',')
                 .required(true)
                 .help("Group numbers, or `all` for every group with a replica on this node"),
         )
         .arg(
-            Arg::new(VOTERS)
-                .long(VOTERS)
+            Arg::new(VOTERS_FLAG)
+                .long(VOTERS_FLAG)
                 .value_name("NODE,…")
                 .value_delimiter(',')
                 .value_parser(clap::value_parser!(NodeId))
@@ -45,66 +45,65 @@ pub(crate) fn command() -> Command {
                 .help("The new voters: surviving nodes, including this one"),
         )
         .arg(
-            Arg::new(ABANDON)
-                .long(ABANDON)
+            Arg::new(ABANDON_FLAG)
+                .long(ABANDON_FLAG)
                 .value_name("GROUP,…")
                 .value_delimiter(',')
                 .value_parser(clap::value_parser!(GroupId))
                 .help("Groups of which no replica is left on any node; their slots begin empty"),
         )
         .arg(
-            Arg::new(CONSENT)
-                .long(CONSENT)
+            Arg::new(CONFIRM_FLAG)
+                .long(CONFIRM_FLAG)
                 .action(ArgAction::SetTrue)
                 .help("Make the change; without this flag it is a dry run"),
         )
 }
 
-/// Which groups `recover-quorum` is for.
-const GROUPS: &str = "group";
-/// Who is to vote in them.
-const VOTERS: &str = "voters";
-/// Which groups are lost altogether.
-const ABANDON: &str = "abandon";
-/// That it is meant.
-const CONSENT: &str = "i-understand-that-data-may-be-lost";
+/// The flag that lists the groups to recover.
+const GROUP_FLAG: &str = "group";
+/// The flag that lists the new voters.
+const VOTERS_FLAG: &str = "voters";
+/// The flag that lists the groups with no surviving replica.
+const ABANDON_FLAG: &str = "abandon";
+/// The flag that confirms the change. Without it, the command is a dry run.
+const CONFIRM_FLAG: &str = "i-understand-that-data-may-be-lost";
 
-/// Shows what the node's replicas have; with consent, makes the voters that were named the whole of
-/// each group.
+/// Shows the state of this node's replicas and, if confirmed, makes `--voters` the only members of each group.
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config = &Config::read(&sources::gather(file, matches)?, &Machine::look())?;
+    let config = &Config::from_layers(&sources::collect(file, matches)?, &Machine::detect())?;
     _ = logging::start(&config.settings);
-    let voters = matches.get_many::<NodeId>(VOTERS).expect("required");
+    let voters = matches.get_many::<NodeId>(VOTERS_FLAG).expect("required");
     let voters: Vec<NodeId> = voters.copied().collect();
     let node = OfflineNode::open(config.node_config()?);
     let node = node.map_err(Failure::failed)?;
-    let here = node.survivors().map_err(Failure::failed)?;
-    let forcing = Forcing::new(&voters, &abandoned(matches, &here)?, &here);
-    let survivors = wanted(matches, here)?;
+    let here = node.surviving_replicas().map_err(Failure::failed)?;
+    let forcing = Override::new(&voters, &abandoned_groups(matches, &here)?, &here);
+    let survivors = selected_replicas(matches, here)?;
     for survivor in &survivors {
-        println!("found {}", described(survivor));
+        println!("found {}", describe_replica(survivor));
     }
-    tell_consequences(&survivors, node.map());
-    if !matches.get_flag(CONSENT) {
+    print_consequences(&survivors, node.map());
+    if !matches.get_flag(CONFIRM_FLAG) {
         return Err(Failure::usage(format!(
             "nothing was changed. This makes {} the only voters of the groups above. What the other \
              members had acknowledged and this node never received is lost, and if any of them ever \
              starts again with its data, two clusters go on under one name. Where several survive, \
              run it on the one whose last entry is of the highest term, then the highest index. If \
-             that is what you want, repeat the command with --{CONSENT}",
-            named(&voters)
+             that is what you want, repeat the command with --{CONFIRM_FLAG}",
+            format_nodes(&voters)
         )));
     }
     for Survivor { group, .. } in survivors {
-        let forced = node.force(group, &forcing).map_err(Failure::failed)?;
+        let forced = node.force_voters(group, &forcing).map_err(Failure::failed)?;
         tracing::warn!(
             %group,
-            voters = named(&voters),
+            voters = format_nodes(&voters),
             term = %forced.term,
             index = %forced.last_index,
             "the members of a group were rewritten by force: what only the others had is lost"
         );
-        println!("now {}", described(&forced));
+        println!("now {}", describe_replica(&forced));
     }
     println!(
         "Start this node again. The members that were left out must never return with their data: \
@@ -114,12 +113,12 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says which slots are at stake, as far as this node knows, and what happens to them next.
-fn tell_consequences(survivors: &[Survivor], map: &ShardMap) {
+/// Prints which slots may have lost data, as far as this node knows, and what will happen to them.
+fn print_consequences(survivors: &[Survivor], map: &ShardMap) {
     let groups = || survivors.iter().filter(|it| it.group.lane() == 0);
     for Survivor { group, slots, .. } in groups().filter(|it| it.group != META) {
         let mut slots = slots.clone();
-        map.owned(*group).iter().for_each(|slot| slots.insert(slot));
+        map.owned_slots(*group).iter().for_each(|slot| slots.insert(slot));
         let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
         println!("{group}: slots that may have lost data: {slots}");
     }
@@ -141,27 +140,31 @@ fn tell_consequences(survivors: &[Survivor], map: &ShardMap) {
     }
 }
 
-/// The groups that were declared lost.
-fn abandoned(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
-    let groups: Vec<GroupId> = matches.get_many(ABANDON).into_iter().flatten().copied().collect();
+/// Returns the validated groups of `--abandon`.
+fn abandoned_groups(matches: &ArgMatches, here: &[Survivor]) -> Result<Vec<GroupId>, Failure> {
+    let groups: Vec<GroupId> =
+        matches.get_many(ABANDON_FLAG).into_iter().flatten().copied().collect();
     for &group in &groups {
         if group == META || group.lane() > 0 {
             return Err(Failure::usage(format!(
-                "--{ABANDON} {group}: only a group that owns slots can be abandoned"
+                "--{ABANDON_FLAG} {group}: only a group that owns slots can be abandoned"
             )));
         }
         if here.iter().any(|survivor| survivor.group == group) {
             return Err(Failure::usage(format!(
-                "--{ABANDON} {group}: this node has a replica of it; recover it with --{GROUPS}"
+                "--{ABANDON_FLAG} {group}: this node has a replica of it; recover it with --{GROUP_FLAG}"
             )));
         }
     }
     Ok(groups)
 }
 
-/// Those of the groups that were named, each with all its lanes.
-fn wanted(matches: &ArgMatches, survivors: Vec<Survivor>) -> Result<Vec<Survivor>, Failure> {
-    let named: Vec<&String> = matches.get_many(GROUPS).expect("required").collect();
+/// Returns the replicas of the groups in `--group`, including all their lanes.
+fn selected_replicas(
+    matches: &ArgMatches,
+    survivors: Vec<Survivor>,
+) -> Result<Vec<Survivor>, Failure> {
+    let named: Vec<&String> = matches.get_many(GROUP_FLAG).expect("required").collect();
     if named == ["all"] {
         return Ok(survivors);
     }
@@ -171,18 +174,18 @@ fn wanted(matches: &ArgMatches, survivors: Vec<Survivor>) -> Result<Vec<Survivor
         found.map(|survivor| survivor.group.base()).ok_or_else(|| {
             let here: Vec<String> = survivors.iter().map(|one| one.group.to_string()).collect();
             let here = here.join(", ");
-            Failure::usage(format!("--{GROUPS} {text}: this node has replicas of {here}"))
+            Failure::usage(format!("--{GROUP_FLAG} {text}: this node has replicas of {here}"))
         })
     };
     let groups: Vec<GroupId> = named.iter().map(find).collect::<Result<_, _>>()?;
     Ok(survivors.into_iter().filter(|survivor| groups.contains(&survivor.group.base())).collect())
 }
 
-fn described(survivor: &Survivor) -> String {
+fn describe_replica(survivor: &Survivor) -> String {
     let Survivor { group, term, last_index, last_term, configuration, .. } = survivor;
     let mut text = format!(
         "{group}: term {term}, last entry {last_index} of term {last_term}, voters {}",
-        named(&configuration.voters)
+        format_nodes(&configuration.voters)
     );
     let others = [
         ("outgoing voters", &configuration.outgoing),
@@ -190,12 +193,12 @@ fn described(survivor: &Survivor) -> String {
         ("voters to be", &configuration.voters_next),
     ];
     for (what, nodes) in others.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
-        text = format!("{text}, {what} {}", named(nodes));
+        text = format!("{text}, {what} {}", format_nodes(nodes));
     }
     text
 }
 
-fn named(nodes: &[NodeId]) -> String {
+fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(", ")
 }

@@ -1,4 +1,4 @@
-//! What a running node takes from its settings and certificates when they change.
+//! Reloads a running node's settings and certificates.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use clap::ArgMatches;
 
-use super::logging::Refilter;
+use super::logging::SetLogFilter;
 use crate::client::Access;
-use crate::io::{Reload, Security, Unchanged};
+use crate::io::{Reload, Security, UnappliedSetting};
 use crate::server::config::layers::Layers;
 use crate::server::config::machine::Machine;
 use crate::server::config::{Config, sources};
@@ -22,66 +22,66 @@ pub(super) struct ConfigSources {
     pub machine: Machine,
 }
 
-/// Larger files are refused when they are loaded.
-const FILE_MAX: u64 = 8 << 20;
+/// The largest file that is watched for changes. Larger files are rejected when loaded anyway.
+const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// The settings of a running node.
-pub(super) struct Running {
+pub(super) struct LiveSettings {
     sources: ConfigSources,
-    refilter: Refilter,
-    /// `CONFIG SET loglevel` has replaced the level of the settings.
-    has_clients_filter: bool,
-    /// At the start: what holds for the settings that do not reload.
-    started: Layers,
-    /// Of the last reload.
+    set_filter: SetLogFilter,
+    /// Whether `CONFIG SET loglevel` has overridden the configured log level.
+    has_log_override: bool,
+    /// The settings at startup, which stay in effect unless they are reloadable.
+    startup_layers: Layers,
+    /// The configuration as of the last reload.
     config: Config,
-    /// What the cores were given last.
+    /// The security settings most recently sent to the cores.
     security: Security,
-    /// The files of the certificates, and that of the password.
-    watch: Watch,
-    password_watch: Watch,
+    /// Watches the certificate files for changes.
+    tls_watch: FileWatch,
+    password_watch: FileWatch,
 }
 
-impl Running {
-    /// Also returns the first settings for the cores, and what the node presents to others before it runs.
+impl LiveSettings {
+    /// Loads the initial security settings. Also returns them, and the credentials for contacting other nodes at startup.
     pub(super) fn start(
         sources: ConfigSources,
-        started: Layers,
+        startup_layers: Layers,
         config: Config,
-        refilter: Refilter,
+        set_filter: SetLogFilter,
     ) -> Result<(Self, Security, Access), String> {
-        let watch = Watch::new(config.settings.tls_files().as_ref());
-        let password_watch = Watch::of(&config.settings.password_file);
+        let tls_watch = FileWatch::new(config.settings.tls_files().as_ref());
+        let password_watch = FileWatch::from_paths(&config.settings.password_file);
         let (security, access) = config.load_security()?;
         warn_of_certificates(&security);
-        let has_clients_filter = false;
+        let has_log_override = false;
         let running = Self {
             sources,
-            refilter,
-            has_clients_filter,
-            started,
+            set_filter,
+            has_log_override,
+            startup_layers,
             config,
             security: security.clone(),
-            watch,
+            tls_watch,
             password_watch,
         };
         Ok((running, security, access))
     }
 
-    /// A node judges the others by the form of its own certificate. Were that to change on one node after another, the
-    /// cluster would fall apart at the next lost connection.
-    fn check_form(&self, config: &Config, newer: &Security) -> Result<(), String> {
+    /// Rejects a switch between standard and nonstandard certificates. A node validates peers by its own certificate's
+    /// form, so a rolling switch would partition the cluster at the next reconnect.
+    fn check_cert_compatible(&self, config: &Config, newer: &Security) -> Result<(), String> {
         let forms = self.security.tls.as_ref().zip(newer.tls.as_ref());
-        let changes = forms.is_some_and(|(old, new)| old.is_unusual != new.is_unusual);
-        if changes && !config.membership.is_alone() && !config.settings.tls_lenient_peers {
+        let changes = forms.is_some_and(|(old, new)| old.is_nonstandard != new.is_nonstandard);
+        if changes && !config.membership.is_single_node() && !config.settings.tls_lenient_peers {
             return Err("one of the old and the new certificate is for servers only or has no subjectAltName, \
                         so nodes would refuse each other: set tls.lenient_peers on all nodes first"
                 .to_owned());
         }
-        // Others may have joined a node whose settings name none.
+        // Check a single-node configuration too, because other nodes may have joined since.
         if let Some((old, new)) = forms
-            && old.names_node
-            && !(new.names_node || new.is_unusual)
+            && old.covers_node_addresses
+            && !(new.covers_node_addresses || new.is_nonstandard)
             && let Some(warning) = &new.warning
         {
             return Err(format!(
@@ -91,49 +91,53 @@ impl Running {
         Ok(())
     }
 
-    fn unchanged(&self, newer: &Layers, security: &Security) -> Vec<Unchanged> {
-        let fixed = self.started.changes(newer).filter(|setting| !setting.reloads).map(|setting| {
-            let reason = "it takes effect at the next start: restart the node".to_owned();
-            Unchanged { setting: setting.name, reason }
-        });
-        let overridden = self.started.overridden(newer).map(|(setting, origin)| Unchanged {
-            setting,
-            reason: format!("the {origin} overrides the file: restart the node without it"),
-        });
-        // A password that differs is found by core 0, which knows the users.
+    fn unapplied_changes(&self, newer: &Layers, security: &Security) -> Vec<UnappliedSetting> {
+        let fixed =
+            self.startup_layers.changes(newer).filter(|setting| !setting.is_reloadable).map(
+                |setting| {
+                    let reason = "it takes effect at the next start: restart the node".to_owned();
+                    UnappliedSetting { setting: setting.name, reason }
+                },
+            );
+        let overridden =
+            self.startup_layers.overridden(newer).map(|(setting, origin)| UnappliedSetting {
+                setting,
+                reason: format!("the {origin} overrides the file: restart the node without it"),
+            });
+        // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
         let is_password_gone = self.security.policy.first_password.is_some()
             && security.policy.first_password.is_none();
-        fixed.chain(overridden).chain(is_password_gone.then(Unchanged::password)).collect()
+        fixed.chain(overridden).chain(is_password_gone.then(UnappliedSetting::password)).collect()
     }
 }
 
-impl Reload for Running {
-    fn reload(&mut self) -> Result<(Security, Vec<Unchanged>), String> {
+impl Reload for LiveSettings {
+    fn reload(&mut self) -> Result<(Security, Vec<UnappliedSetting>), String> {
         let ConfigSources { file, flags, machine } = &self.sources;
-        let newer = sources::gather(file.as_deref(), flags).map_err(|it| it.to_string())?;
-        let config = Config::read(&newer, machine).map_err(|it| it.to_string())?;
-        let watch = Watch::new(config.settings.tls_files().as_ref());
-        let password_watch = Watch::of(&config.settings.password_file);
+        let newer = sources::collect(file.as_deref(), flags).map_err(|it| it.to_string())?;
+        let config = Config::from_layers(&newer, machine).map_err(|it| it.to_string())?;
+        let watch = FileWatch::new(config.settings.tls_files().as_ref());
+        let password_watch = FileWatch::from_paths(&config.settings.password_file);
         let (security, _) = config.load_security()?;
-        self.check_form(&config, &security)?;
-        if !self.has_clients_filter {
-            (self.refilter)(&config.settings.log_level);
+        self.check_cert_compatible(&config, &security)?;
+        if !self.has_log_override {
+            (self.set_filter)(&config.settings.log_level);
         }
         warn_of_certificates(&security);
-        let unchanged = self.unchanged(&newer, &security);
-        unchanged.iter().for_each(Unchanged::log);
-        (self.config, self.security, self.watch) = (config, security.clone(), watch);
+        let unchanged = self.unapplied_changes(&newer, &security);
+        unchanged.iter().for_each(UnappliedSetting::log);
+        (self.config, self.security, self.tls_watch) = (config, security.clone(), watch);
         self.password_watch = password_watch;
         Ok((security, unchanged))
     }
 
     fn set_log_filter(&mut self, filter: &str) {
-        self.has_clients_filter = true;
-        (self.refilter)(filter);
+        self.has_log_override = true;
+        (self.set_filter)(filter);
         tracing::info!(target: "sunstar::audit", filter, "loglevel has set the filter of the log");
     }
 
-    /// Leaves the configuration file alone: somebody may be preparing it for a later step.
+    /// Reloads changed certificates, but not the configuration file, which may hold edits meant for later.
     fn renew(&mut self) -> Option<Security> {
         if self.password_watch.has_settled_change() {
             self.password_watch.accept();
@@ -141,23 +145,23 @@ impl Reload for Running {
                 "the password file has changed, which changes no password: use `sunstar ctl user set`"
             );
         }
-        if !self.watch.has_settled_change() {
+        if !self.tls_watch.has_settled_change() {
             return None;
         }
         let renewed = self.config.load_tls().and_then(|tls| {
             let security = Security { tls, ..self.security.clone() };
-            self.check_form(&self.config, &security).map(|()| security)
+            self.check_cert_compatible(&self.config, &security).map(|()| security)
         });
         match renewed {
             Ok(security) => {
-                self.watch.accept();
+                self.tls_watch.accept();
                 tracing::info!("the certificates' files have changed, and are in use now");
                 warn_of_certificates(&security);
                 self.security = security.clone();
                 Some(security)
             }
             Err(error) => {
-                if self.watch.refuse() {
+                if self.tls_watch.mark_rejected() {
                     tracing::error!(
                         error,
                         "the certificates' files have changed; the old ones stay in use"
@@ -170,7 +174,7 @@ impl Reload for Running {
 }
 
 fn warn_of_certificates(security: &Security) {
-    for warning in security.tls.iter().flat_map(|tls| &tls.review().warnings) {
+    for warning in security.tls.iter().flat_map(|tls| &tls.diagnostics().warnings) {
         tracing::warn!("{warning}");
     }
     if let Some(warning) = security.tls.as_ref().and_then(|tls| tls.warning.as_ref()) {
@@ -180,49 +184,49 @@ fn warn_of_certificates(security: &Security) {
     }
 }
 
-/// Notices changes by the files' content. Dates and notifications miss swapped links and network file systems.
-struct Watch {
+/// Detects file changes by content hash. Timestamps and notifications miss swapped symlinks and network mounts.
+struct FileWatch {
     paths: Vec<PathBuf>,
-    /// Of the files that are in use. It is taken before they are loaded, so that no change falls in between.
-    served: u64,
-    /// At the last look.
-    seen: u64,
-    /// Of the files that were refused last. They are tried again, because a certificate may not be valid yet.
-    refused: Option<u64>,
+    /// The hash of the files in use. It is computed before they are loaded, so that no change is missed.
+    active_hash: u64,
+    /// The hash of the files at the last check.
+    last_seen_hash: u64,
+    /// The hash of the files last rejected. They are still retried, because a certificate may not be valid yet.
+    rejected_hash: Option<u64>,
 }
 
-impl Watch {
+impl FileWatch {
     fn new(files: Option<&NodeFiles>) -> Self {
-        Self::of(files.into_iter().flat_map(NodeFiles::paths))
+        Self::from_paths(files.into_iter().flat_map(NodeFiles::paths))
     }
 
-    fn of<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
+    fn from_paths<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Self {
         let paths: Vec<_> = paths.into_iter().cloned().collect();
-        let served = hash_of(&paths);
-        Self { paths, served, seen: served, refused: None }
+        let active_hash = hash_files(&paths);
+        Self { paths, active_hash, last_seen_hash: active_hash, rejected_hash: None }
     }
 
-    /// Whether the files differ from those in use, and are as at the last look: half of a CA file may be valid too.
+    /// Returns whether the files have changed and are stable since the last check, as a half-written CA file may parse.
     fn has_settled_change(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.seen, hash_of(&self.paths));
-        self.seen == before && self.seen != self.served
+        let before = std::mem::replace(&mut self.last_seen_hash, hash_files(&self.paths));
+        self.last_seen_hash == before && self.last_seen_hash != self.active_hash
     }
 
     const fn accept(&mut self) {
-        (self.served, self.refused) = (self.seen, None);
+        (self.active_hash, self.rejected_hash) = (self.last_seen_hash, None);
     }
 
-    /// Whether that is news.
-    fn refuse(&mut self) -> bool {
-        self.refused.replace(self.seen) != Some(self.seen)
+    /// Records that the current files were rejected. Returns false if they had already been rejected.
+    fn mark_rejected(&mut self) -> bool {
+        self.rejected_hash.replace(self.last_seen_hash) != Some(self.last_seen_hash)
     }
 }
 
-fn hash_of(paths: &[PathBuf]) -> u64 {
+fn hash_files(paths: &[PathBuf]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for path in paths {
-        // Reading a pipe would take away its content, or wait for ever.
-        let is_plain = path.metadata().is_ok_and(|it| it.is_file() && it.len() <= FILE_MAX);
+        // Skip special files, because reading a pipe would consume its content or block forever.
+        let is_plain = path.metadata().is_ok_and(|it| it.is_file() && it.len() <= FILE_BYTES_MAX);
         is_plain.then(|| fs::read(path).ok()).hash(&mut hasher);
     }
     hasher.finish()
@@ -233,18 +237,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_counts_once_it_has_settled_and_until_it_is_accepted() {
+    fn file_change_is_reported_once_stable_and_until_accepted() {
         let directory = tempfile::tempdir().unwrap();
         let [certificate, key, ca] = ["crt", "key", "ca"].map(|it| directory.path().join(it));
-        let files = NodeFiles { certificate, key, for_nodes: None, ca, client_ca: None };
-        let mut watch = Watch::new(Some(&files));
+        let files = NodeFiles { certificate, key, peer_identity: None, ca, client_ca: None };
+        let mut watch = FileWatch::new(Some(&files));
         assert!(!watch.has_settled_change());
         for path in files.paths() {
             fs::write(path, "new").unwrap();
             assert!(!watch.has_settled_change(), "somebody is writing");
         }
-        assert!(watch.has_settled_change() && watch.refuse());
-        assert!(watch.has_settled_change() && !watch.refuse(), "tried again, logged once");
+        assert!(watch.has_settled_change() && watch.mark_rejected());
+        assert!(watch.has_settled_change() && !watch.mark_rejected(), "tried again, logged once");
         watch.accept();
         assert!(!watch.has_settled_change());
     }

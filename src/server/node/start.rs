@@ -1,4 +1,4 @@
-//! `sunstar start`: one node, until a signal ends it.
+//! `sunstar start`: runs one node until a signal stops it.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use sunstar_cli::failure::Failure;
 use sunstar_remote::connection;
 
-use super::reloading::{ConfigSources, Running};
+use super::reloading::{ConfigSources, LiveSettings};
 use super::{joining, logging};
 use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
 use crate::server::config::machine::Machine;
@@ -37,7 +37,7 @@ pub(crate) fn command() -> Command {
         )
 }
 
-/// The hidden flag by which `dev` ties its nodes to its own life.
+/// The hidden flag with which `sunstar dev` makes its nodes exit when it does.
 pub(crate) const EXIT_WITH_PARENT: &str = "exit-with-parent";
 
 /// Runs the node until it is told to stop.
@@ -47,23 +47,23 @@ pub(crate) fn run(
     exporter: Exporter,
     archiver: Archiver,
 ) -> Result<ExitCode, Failure> {
-    let machine = Machine::look();
-    let layers = sources::gather(file.as_deref(), matches)?;
-    let config = Config::read(&layers, &machine)?;
-    // No other thread runs yet, so all inherit this.
-    machine.confine_to(&config.settings.node.cpuset).map_err(Failure::failed)?;
+    let machine = Machine::detect();
+    let layers = sources::collect(file.as_deref(), matches)?;
+    let config = Config::from_layers(&layers, &machine)?;
+    // No other thread exists yet, so all threads inherit this CPU affinity.
+    machine.set_affinity(&config.settings.node.cpuset).map_err(Failure::failed)?;
     if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT) {
-        follow(parent).map_err(Failure::failed)?;
+        exit_with_parent(parent).map_err(Failure::failed)?;
     }
     let refilter = logging::start(&config.settings);
-    let (running, security, access) = Running::start(
+    let (running, security, access) = LiveSettings::start(
         ConfigSources { file, flags: matches.clone(), machine },
         layers,
         config.clone(),
         refilter,
     )
     .map_err(Failure::usage)?;
-    connection::use_access(access);
+    connection::set_auth_and_tls(access);
     let reloader = Reloader::spawn(running).map_err(Failure::failed)?;
     let on_signal = reloader.clone();
     io::on_hangup(move || match on_signal.reload() {
@@ -76,10 +76,10 @@ pub(crate) fn run(
     })
     .map_err(Failure::failed)?;
     let node = match &config.membership {
-        Membership::First(_) => config.node_config()?,
+        Membership::Initial(_) => config.node_config()?,
         Membership::Joining(joining) => joining::join(&config, joining)?,
     };
-    let ended = io::run_skipping(
+    let ended = io::run_skipping_commands(
         NodeConfig {
             security,
             reloader,
@@ -91,14 +91,14 @@ pub(crate) fn run(
     );
     match ended {
         Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error @ RunError::StartOver) => {
+        Err(error @ RunError::ClusterExists) => {
             Err(Failure::failed(format!("{error}: {}", start_again())))
         }
         Err(error) => Err(Failure::failed(error)),
     }
 }
 
-/// Replaces this process by a new start with the same arguments. Returns only if that fails.
+/// Re-executes this program with the same arguments. Returns only if that fails.
 fn start_again() -> std::io::Error {
     match std::env::current_exe() {
         Ok(program) => process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
@@ -107,10 +107,10 @@ fn start_again() -> std::io::Error {
 }
 
 /// Has the kernel send SIGTERM when the parent dies.
-fn follow(parent: i32) -> Result<(), String> {
+fn exit_with_parent(parent: i32) -> Result<(), String> {
     set_parent_process_death_signal(Some(Signal::TERM))
         .map_err(|error| format!("cannot follow process {parent}: {error}"))?;
-    // It may have died before it was asked for.
+    // The parent may have died before the death signal was requested.
     match getppid() {
         Some(found) if found.as_raw_nonzero().get() == parent => Ok(()),
         _ => Err(format!("process {parent}, which started this one, is gone already")),

@@ -1,4 +1,4 @@
-//! Asking a node at its administration port, and again until something is so.
+//! Sends requests to a node's admin port, and polls with a timeout.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -9,69 +9,68 @@ use sunstar_cli::failure::Failure;
 
 use super::http;
 
-/// Between two questions while waiting.
-const PAUSE: Duration = Duration::from_millis(100);
-/// As good as for ever. An instant much further away would overflow.
-const TIME_MAX: Duration = Duration::from_hours(100 * 365 * 24);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// An effectively infinite timeout. A much longer one would overflow `Instant`.
+const TIMEOUT_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// What to do where nobody answers.
-const ASK_ANOTHER: &str = "see whether the node runs, or name one that does with --admin-addr";
+/// The advice shown when no node responds.
+const NO_RESPONSE_HINT: &str = "see whether the node runs, or name one that does with --admin-addr";
 
-/// Why a question has no answer.
+/// The reason why a request to an admin port failed.
 #[derive(Debug)]
-pub enum Unanswered {
-    /// Nobody answers, or not what is understood.
-    Silent(String),
-    /// The node is starting, and tells only its progress. That counts as silence.
+pub enum AdminError {
+    /// No node responded, or the response could not be parsed.
+    NoResponse(String),
+    /// The node is starting and reports only its progress. Treated like no response.
     Starting(String),
-    /// It cannot be done so.
+    /// The node rejected the request.
     Refused(GroupRefusal),
 }
 
-/// Posts `body` to the node at `address`; `timeout`: how long the answer may take.
+/// Posts `body` to the node at `address`, and parses its JSON response.
 ///
 /// # Errors
 /// If the node does not answer, or refuses.
-pub fn ask<T: DeserializeOwned>(
+pub fn post_json<T: DeserializeOwned>(
     address: &str,
     path: &str,
     body: &str,
     timeout: Duration,
-) -> Result<T, Unanswered> {
-    answer_of(address, http::post(address, path, body, timeout))
+) -> Result<T, AdminError> {
+    parse_json_response(address, http::post(address, path, body, timeout))
 }
 
-/// What a node has answered in JSON.
+/// Parses a node's JSON response.
 ///
 /// # Errors
-/// If the response is none, a refusal, or not a `T`.
-pub fn answer_of<T: DeserializeOwned>(
+/// If the request failed or was rejected, or the body is not a `T`.
+pub fn parse_json_response<T: DeserializeOwned>(
     address: &str,
     response: io::Result<http::Response>,
-) -> Result<T, Unanswered> {
-    let silent = |cause: String| Unanswered::Silent(format!("{address}: {cause}"));
+) -> Result<T, AdminError> {
+    let silent = |cause: String| AdminError::NoResponse(format!("{address}: {cause}"));
     let response = response.map_err(|error| silent(error.to_string()))?;
     if response.code == 200 {
         return serde_json::from_slice(&response.body)
             .map_err(|error| silent(format!("answered what is not understood: {error}")));
     }
     Err(serde_json::from_slice(&response.body)
-        .map_or_else(|_| Unanswered::of_status(address, &response, ""), Unanswered::Refused))
+        .map_or_else(|_| AdminError::from_status(address, &response, ""), AdminError::Refused))
 }
 
-impl Unanswered {
-    /// A response whose status is not 200. `asked` follows that status in the text.
-    pub(crate) fn of_status(address: &str, response: &http::Response, asked: &str) -> Self {
+impl AdminError {
+    /// Builds the error for a status other than 200. `asked` is inserted after the status code in the message.
+    pub(crate) fn from_status(address: &str, response: &http::Response, asked: &str) -> Self {
         let cause =
-            format!("{address}: answered {}{asked}: {}", response.code, response.complaint());
-        if response.is_starting() { Self::Starting(cause) } else { Self::Silent(cause) }
+            format!("{address}: answered {}{asked}: {}", response.code, response.error_message());
+        if response.is_starting() { Self::Starting(cause) } else { Self::NoResponse(cause) }
     }
 
-    /// A part of an answer that a cluster has only from version 5 on.
+    /// Unwraps a response field that exists only from cluster version 5 on.
     ///
     /// # Errors
-    /// If the part is missing.
-    pub fn need_version_5<T>(part: Option<T>) -> Result<T, Self> {
+    /// If the field is missing.
+    pub fn require_cluster_v5<T>(part: Option<T>) -> Result<T, Self> {
         part.ok_or_else(|| {
             let (message, remedy) =
                 ("this needs version 5 of the cluster", "finish the upgrade of all nodes");
@@ -83,79 +82,80 @@ impl Unanswered {
         })
     }
 
-    /// The cause alone, for people.
+    /// Returns the human-readable cause, without the remedy.
     pub fn cause(&self) -> &str {
         match self {
-            Self::Silent(cause) | Self::Starting(cause) => cause,
+            Self::NoResponse(cause) | Self::Starting(cause) => cause,
             Self::Refused(refusal) => &refusal.message,
         }
     }
 
-    /// Cause and remedy, for people.
+    /// Returns the human-readable cause and remedy.
     pub fn text(&self) -> String {
-        let remedy = if let Self::Refused(refusal) = self { &refusal.remedy } else { ASK_ANOTHER };
+        let remedy =
+            if let Self::Refused(refusal) = self { &refusal.remedy } else { NO_RESPONSE_HINT };
         format!("{}; {remedy}", self.cause())
     }
 
-    /// 1: refused; 3: nobody answers, and what became of it is not known.
-    pub fn code(&self) -> u8 {
+    /// Returns the exit code: 1 if the request was rejected, 3 if there was no response and its outcome is unknown.
+    pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) => 1,
-            Self::Silent(_) | Self::Starting(_) => 3,
+            Self::NoResponse(_) | Self::Starting(_) => 3,
         }
     }
 
-    /// Reason, cause and remedy, for programs.
+    /// Returns the reason, cause and remedy as JSON.
     pub fn json(&self) -> serde_json::Value {
         match self {
-            Self::Silent(cause) | Self::Starting(cause) => {
-                serde_json::json!({ "reason": "silent", "message": cause, "remedy": ASK_ANOTHER })
+            Self::NoResponse(cause) | Self::Starting(cause) => {
+                serde_json::json!({ "reason": "silent", "message": cause, "remedy": NO_RESPONSE_HINT })
             }
             Self::Refused(refusal) => serde_json::json!(refusal),
         }
     }
 }
 
-impl From<Unanswered> for Failure {
-    fn from(why: Unanswered) -> Self {
-        Self::new(why.text(), why.code())
+impl From<AdminError> for Failure {
+    fn from(why: AdminError) -> Self {
+        Self::new(why.text(), why.exit_code())
     }
 }
 
-/// The pauses between questions that a time allows. What the questions take is part of it.
-pub struct Pauses {
-    left: u128,
-    end: Instant,
+/// Paces a polling loop until a deadline. The time spent on requests counts toward the deadline.
+pub struct PollTimer {
+    polls_left: u128,
+    deadline: Instant,
 }
 
-impl Pauses {
-    /// The pauses that `time` allows from now on.
-    pub fn within(time: Duration) -> Self {
-        let time = time.min(TIME_MAX);
-        Self { left: time.as_millis() / PAUSE.as_millis(), end: now() + time }
+impl PollTimer {
+    /// Creates a timer whose deadline is `time` from now.
+    pub fn with_timeout(time: Duration) -> Self {
+        let time = time.min(TIMEOUT_MAX);
+        Self { polls_left: time.as_millis() / POLL_INTERVAL.as_millis(), deadline: now() + time }
     }
 
-    /// How many there are still.
-    pub fn left(&self) -> u128 {
-        if self.time_left().is_zero() { 0 } else { self.left }
+    /// Returns the number of polls that remain, or 0 after the deadline.
+    pub fn polls_left(&self) -> u128 {
+        if self.time_left().is_zero() { 0 } else { self.polls_left }
     }
 
-    /// How much of the time there is still.
+    /// Returns the time until the deadline.
     pub fn time_left(&self) -> Duration {
-        self.end.saturating_duration_since(now())
+        self.deadline.saturating_duration_since(now())
     }
 
-    /// Waits a while; false, at once, if the time is over.
+    /// Sleeps for one poll interval. Returns false without sleeping if the deadline has passed.
     #[expect(clippy::disallowed_methods, reason = "another process is waited for, by asking it")]
-    pub fn take_one(&mut self) -> bool {
-        let Some(left) = self.left().checked_sub(1) else { return false };
-        self.left = left;
-        std::thread::sleep(PAUSE);
+    pub fn wait(&mut self) -> bool {
+        let Some(left) = self.polls_left().checked_sub(1) else { return false };
+        self.polls_left = left;
+        std::thread::sleep(POLL_INTERVAL);
         true
     }
 }
 
-/// The present moment, for deadlines.
+/// Returns the current instant, for deadlines.
 #[expect(clippy::disallowed_methods, reason = "people wait, and say how long")]
 pub fn now() -> Instant {
     Instant::now()
@@ -169,7 +169,7 @@ mod tests {
     fn a_starting_node_is_known_by_its_status_and_code() {
         let starts = |code, body: &str| {
             let response = http::Response { code, body: body.into() };
-            matches!(answer_of::<u8>("a:1", Ok(response)), Err(Unanswered::Starting(_)))
+            matches!(parse_json_response::<u8>("a:1", Ok(response)), Err(AdminError::Starting(_)))
         };
         assert!(starts(503, "recovering: applied 20 of 80 log entries\n"));
         assert!(!starts(503, "n1 is recovering: 3 log entries left to apply in g1\n"));

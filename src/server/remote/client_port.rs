@@ -1,4 +1,4 @@
-//! The check of `--target` before a command that would otherwise wait long at a wrong port.
+//! Checks `--target` up front, so that a command does not wait for its whole timeout on a wrong port.
 
 use sunstar_base::ClusterId;
 use sunstar_cli::failure::Failure;
@@ -9,33 +9,33 @@ use sunstar_client::blocking::{Client, ConnectError};
 use super::connection::access;
 use super::identity;
 
-const REMEDY: &str = "--target takes a node's --client-addr (port 7400 by default)";
+const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 by default)";
 
-/// Checks the addresses of `--target`. If they may still be right, it only says what the command waits for.
+/// Checks the addresses of `--target`. If they are merely unresponsive, prints a notice and succeeds.
 ///
 /// # Errors
 /// If every address speaks another protocol, or the nodes refuse the client.
 pub fn check(addresses: &[String]) -> Result<(), Failure> {
-    let options = Options { operation_timeout: ports::DOUBT_AFTER, ..Options::default() };
+    let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
     match Client::connect_with(addresses, options, access()) {
         Err(ConnectError::Unreachable { .. }) => {}
         outcome => return outcome.map(drop).map_err(Failure::unreachable),
     }
-    check_kind(addresses)?;
-    eprintln!("waiting for {} to answer; {REMEDY}", addresses.join(", "));
+    check_protocol(addresses)?;
+    eprintln!("waiting for {} to answer; {WRONG_PORT_HINT}", addresses.join(", "));
     Ok(())
 }
 
-/// The cluster that answers at the addresses of `--target`. A command with several clients gives it to each.
+/// Returns the ID of the cluster at `--target`, so that all of a command's clients can be pinned to it.
 ///
 /// # Errors
 /// If different clusters answer, or none.
-pub fn cluster(addresses: &[String]) -> Result<ClusterId, Failure> {
+pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
     let identify = |address: &str| {
-        let options = Options { operation_timeout: ports::DOUBT_AFTER, ..Options::default() };
+        let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
         Some(Client::connect_with(&[address], options, access()).ok()?.cluster())
     };
-    match identity::common(addresses, identify) {
+    match identity::common_cluster(addresses, identify) {
         Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), access())
             .map(|client| client.cluster())
             .map_err(Failure::unreachable),
@@ -43,12 +43,13 @@ pub fn cluster(addresses: &[String]) -> Result<ClusterId, Failure> {
     }
 }
 
-/// Checks addresses at which no node has answered.
+/// Checks which protocol is spoken at addresses where no node has responded.
 ///
 /// # Errors
-/// If every one speaks another protocol.
-pub fn check_kind(addresses: &[String]) -> Result<(), Failure> {
-    let wrong = ports::describe_wrong(addresses, false, access());
-    wrong
-        .map_or(Ok(()), |wrong| Err(Failure::unreachable(format!("wrong port: {wrong}; {REMEDY}"))))
+/// If every address speaks another protocol.
+pub fn check_protocol(addresses: &[String]) -> Result<(), Failure> {
+    let wrong = ports::describe_mismatch(addresses, false, access());
+    wrong.map_or(Ok(()), |wrong| {
+        Err(Failure::unreachable(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
+    })
 }

@@ -8,23 +8,23 @@ use sunstar_cli::ports;
 use sunstar_client::Access;
 use sunstar_tls::Stream;
 
-/// A process runs one command, as one user.
-static ACCESS: OnceLock<Access> = OnceLock::new();
+/// The credentials and TLS settings. They are global because a process runs one command as one user.
+static AUTH_AND_TLS: OnceLock<Access> = OnceLock::new();
 
 /// Sets the user and TLS of all connections that the command makes.
-pub fn use_access(access: Access) {
-    ACCESS.set(access).expect("it is set before the first connection");
+pub fn set_auth_and_tls(access: Access) {
+    AUTH_AND_TLS.set(access).expect("it is set before the first connection");
 }
 
-/// What was set.
+/// Returns the credentials and TLS settings set by `set_auth_and_tls`, or the defaults.
 pub fn access() -> &'static Access {
-    ACCESS.get_or_init(Access::default)
+    AUTH_AND_TLS.get_or_init(Access::default)
 }
 
-/// [`ports::connect`], with TLS if the command uses it.
+/// Connects to `address`, with TLS if the command uses it.
 ///
 /// # Errors
-/// If nobody accepts the connection within `timeout`.
+/// If the connection is not accepted within `timeout`.
 pub fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
     ports::connect(address, access(), timeout)
 }

@@ -16,14 +16,14 @@ use hyper::client::conn::http1;
 use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST};
 use hyper::http::request::Builder;
 use hyper::rt::ReadBufCursor;
-use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, cluster_in};
+use sunstar_admin::{CLUSTER_HEADER, GroupRefusal, parse_cluster_header};
 use sunstar_base::ClusterId;
 use sunstar_client::Credentials;
 use sunstar_tls::{Stream, explain};
 
 use super::connection::{access, connect};
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
     /// The status code.
@@ -38,8 +38,8 @@ impl Response {
         self.code == 503 && self.body.starts_with(b"recovering:")
     }
 
-    /// The body of a refusal, for people.
-    pub fn complaint(&self) -> String {
+    /// Returns the body of an error response as a human-readable message.
+    pub fn error_message(&self) -> String {
         match serde_json::from_slice(&self.body) {
             Ok(GroupRefusal { message, remedy, .. }) => format!("{message}; {remedy}"),
             Err(_) => String::from_utf8_lossy(&self.body).trim().to_owned(),
@@ -47,23 +47,23 @@ impl Response {
     }
 }
 
-/// Asks `address` (host:port) for `path`; at most `timeout` for connecting, and for each read.
+/// Sends a GET for `path` to `address` (host:port). `timeout` applies to connecting and to each read.
 ///
 /// # Errors
-/// If nobody answers in time, or not with HTTP.
+/// If no HTTP response arrives in time.
 pub fn get(address: &str, path: &str, timeout: Duration) -> io::Result<Response> {
     send(ClusterId(0), address, path, None, timeout)
 }
 
-/// Gives `address` a `body` of JSON for `path`; otherwise as `get`.
+/// Sends a POST with a JSON `body`, otherwise like `get`.
 ///
 /// # Errors
-/// If nobody answers in time, or not with HTTP.
+/// If no HTTP response arrives in time.
 pub fn post(address: &str, path: &str, body: &str, timeout: Duration) -> io::Result<Response> {
     send(ClusterId(0), address, path, Some(body), timeout)
 }
 
-/// A POST of `body`, or a GET without one, that a node of another cluster than `cluster` refuses.
+/// Sends a POST with `body`, or a GET without one. A nonzero `cluster` makes nodes of other clusters reject it.
 pub(crate) fn send(
     cluster: ClusterId,
     address: &str,
@@ -81,31 +81,31 @@ pub(crate) fn send(
     Ok(exchange(connect(address, timeout)?, address, request, body.unwrap_or_default())?.0)
 }
 
-/// A GET that also returns the node's cluster.
-pub(crate) fn probe(address: &str, path: &str, timeout: Duration) -> io::Result<Labelled> {
+/// Sends a GET, and also returns the node's cluster ID.
+pub(crate) fn probe(address: &str, path: &str, timeout: Duration) -> io::Result<TaggedReply> {
     exchange(connect(address, timeout)?, address, Request::get(path), "")
 }
 
-/// A response and the cluster that it names. Nodes name none while they start, or before release 0.1.5.
-type Labelled = (Response, Option<ClusterId>);
+/// A response and the cluster ID in its headers. Nodes omit the ID while starting, and before release 0.1.5.
+type TaggedReply = (Response, Option<ClusterId>);
 
 fn exchange(
     stream: Box<dyn Stream>,
     address: &str,
     request: Builder,
     body: &str,
-) -> io::Result<Labelled> {
+) -> io::Result<TaggedReply> {
     let mut request = request.header(HOST, address).header(CONNECTION, "close");
     if let Some((user, password)) = access().credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }
     let request = request.body(body.to_owned()).map_err(io::Error::other)?;
-    converse(stream, request).map_err(|error| in_words(&*error))
+    round_trip(stream, request).map_err(|error| describe_error(&*error))
 }
 
-/// Why an exchange has failed. Only bytes that are no HTTP prove that the port is another one.
-fn in_words(error: &(dyn Error + 'static)) -> io::Error {
+/// Converts an HTTP error into a readable one. Only a non-HTTP response proves that the port is the wrong one.
+fn describe_error(error: &(dyn Error + 'static)) -> io::Error {
     let mut causes = std::iter::successors(Some(error), |&it| it.source());
     let is_foreign = error.downcast_ref::<hyper::Error>().is_none_or(hyper::Error::is_parse);
     match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
@@ -122,26 +122,26 @@ fn in_words(error: &(dyn Error + 'static)) -> io::Error {
     }
 }
 
-fn converse(
+fn round_trip(
     stream: Box<dyn Stream>,
     request: Request<String>,
-) -> Result<Labelled, Box<dyn Error + Send + Sync>> {
+) -> Result<TaggedReply, Box<dyn Error + Send + Sync>> {
     let (mut sender, connection) =
-        finish(http1::handshake(Blocking { stream, has_sent: false }), || {})?;
+        block_on(http1::handshake(BlockingStream { stream, has_sent: false }), || {})?;
     let mut connection = Some(connection);
-    // When it ends it is dropped, and its error reaches whoever waits for the head or the body.
+    // Drop the connection once it finishes, so that its error reaches the future awaiting the headers or the body.
     let mut advance = || {
         let context = &mut Context::from_waker(Waker::noop());
         connection.take_if(|connection| Pin::new(connection).poll(context).is_ready());
     };
-    let (head, body) = finish(sender.send_request(request), &mut advance)?.into_parts();
-    let body = finish(Limited::new(body, RESPONSE_MAX).collect(), advance)?;
+    let (head, body) = block_on(sender.send_request(request), &mut advance)?.into_parts();
+    let body = block_on(Limited::new(body, RESPONSE_MAX).collect(), advance)?;
     let response = Response { code: head.status.as_u16(), body: body.to_bytes().into() };
-    Ok((response, cluster_in(&head.headers)))
+    Ok((response, parse_cluster_header(&head.headers)))
 }
 
 /// Calls `advance` until `future` is ready. This does not spin, because `advance` blocks while it waits for the node.
-fn finish<T>(future: impl Future<Output = T>, mut advance: impl FnMut()) -> T {
+fn block_on<T>(future: impl Future<Output = T>, mut advance: impl FnMut()) -> T {
     let mut future = pin!(future);
     loop {
         match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -151,14 +151,14 @@ fn finish<T>(future: impl Future<Output = T>, mut advance: impl FnMut()) -> T {
     }
 }
 
-/// A blocking stream as `hyper` wants it.
-struct Blocking {
+/// Adapts a blocking stream to `hyper`'s I/O traits.
+struct BlockingStream {
     stream: Box<dyn Stream>,
-    /// `hyper` tries to read before it writes the request, which would block until the timeout.
+    /// Whether the request was written. `hyper` reads first, which would otherwise block until the timeout.
     has_sent: bool,
 }
 
-impl hyper::rt::Read for Blocking {
+impl hyper::rt::Read for BlockingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -171,7 +171,7 @@ impl hyper::rt::Read for Blocking {
         match self.stream.read(&mut bytes) {
             Ok(count) => room.put_slice(&bytes[..count]),
             Err(error) if error.kind() == ErrorKind::Interrupted => return Poll::Pending,
-            // A node that is starting closes without TLS' notice. `hyper` notices if a body is cut short.
+            // A starting node closes without a TLS `close_notify`. `hyper` still detects a truncated body.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {}
             Err(error) => return Poll::Ready(Err(explain(error))),
         }
@@ -179,7 +179,7 @@ impl hyper::rt::Read for Blocking {
     }
 }
 
-impl hyper::rt::Write for Blocking {
+impl hyper::rt::Write for BlockingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -200,14 +200,14 @@ impl hyper::rt::Write for Blocking {
 
 /// The status code and body of an HTTP response, for tests and fuzz targets.
 pub fn parse_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
-    /// Answers any request with its bytes.
-    struct Node(Cursor<Vec<u8>>);
-    impl Read for Node {
+    /// A mock stream that discards writes and returns canned bytes.
+    struct CannedStream(Cursor<Vec<u8>>);
+    impl Read for CannedStream {
         fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
             self.0.read(room)
         }
     }
-    impl Write for Node {
+    impl Write for CannedStream {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             Ok(bytes.len())
         }
@@ -215,11 +215,11 @@ pub fn parse_response(bytes: &[u8]) -> Option<(u16, Vec<u8>)> {
             Ok(())
         }
     }
-    let node = Box::new(Node(Cursor::new(bytes.to_vec())));
-    converse(node, Request::default()).ok().map(|(it, _)| (it.code, it.body))
+    let node = Box::new(CannedStream(Cursor::new(bytes.to_vec())));
+    round_trip(node, Request::default()).ok().map(|(it, _)| (it.code, it.body))
 }
 
-/// A status of many cores and groups is a few hundred kilobytes.
+/// The size limit of a response. The status of a large node is only a few hundred kilobytes.
 const RESPONSE_MAX: usize = 64 << 20;
 
 #[cfg(test)]
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_http_is_no_answer() {
+    fn non_http_response_is_rejected() {
         for bad in [&b""[..], b"hello\r\n\r\n", b"HTTP/1.1 abc\r\n\r\n", b"HTTP/1.1 200 OK\r\n"] {
             assert!(parse(bad).is_none());
         }

@@ -1,5 +1,5 @@
-//! Which cluster a list of addresses names. Addresses get reused, so a list may name two, and then no command can
-//! tell which one is meant.
+//! Determines which cluster a list of addresses belongs to. Addresses get reused, so a list may span two clusters,
+//! which makes a command ambiguous.
 
 use std::sync::mpsc;
 use std::thread;
@@ -8,20 +8,20 @@ use std::time::Duration;
 use serde_json::Value;
 use sunstar_base::ClusterId;
 
-use super::asking::{answer_of, now};
+use super::asking::{now, parse_json_response};
 use super::http;
 
-/// How long an administration port may take to name its cluster.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// The timeout for querying an admin port's cluster ID.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the other addresses are waited for once one has answered. A node that hangs must not delay every command.
-const STRAGGLER_TIME: Duration = Duration::from_millis(500);
+/// How long to wait for the remaining addresses after the first response, so that a hung node causes little delay.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Asks all addresses at once with `identify`. Returns their cluster, or zero if none answers.
 ///
 /// # Errors
 /// Names two addresses at which different clusters answer.
-pub(crate) fn common(
+pub(crate) fn common_cluster(
     addresses: &[String],
     identify: fn(&str) -> Option<ClusterId>,
 ) -> Result<ClusterId, String> {
@@ -35,7 +35,7 @@ pub(crate) fn common(
     }
     drop(sender);
     let Ok((first, cluster)) = answers.recv() else { return Ok(ClusterId(0)) };
-    let end = now() + STRAGGLER_TIME;
+    let end = now() + STRAGGLER_TIMEOUT;
     while let Ok((address, found)) = answers.recv_timeout(end.saturating_duration_since(now())) {
         if !cluster.accepts(found) {
             return Err(format!(
@@ -47,15 +47,17 @@ pub(crate) fn common(
     Ok(cluster)
 }
 
-/// The cluster that answers at an administration port. Before release 0.1.5 only a node's status names it.
-pub(crate) fn at_admin_port(address: &str) -> Option<ClusterId> {
-    let (_, named) = http::probe(address, "/livez", ANSWER_TIME).ok()?;
+/// Queries the cluster ID at an admin port. Before release 0.1.5, only `/status` includes it.
+pub(crate) fn query_cluster_id(address: &str) -> Option<ClusterId> {
+    let (_, named) = http::probe(address, "/livez", PROBE_TIMEOUT).ok()?;
     named.or_else(|| {
-        in_status(&answer_of(address, http::get(address, "/status", ANSWER_TIME)).ok()?)
+        id_in_status(
+            &parse_json_response(address, http::get(address, "/status", PROBE_TIMEOUT)).ok()?,
+        )
     })
 }
 
-/// The cluster that an answer to `/status` names.
-pub(crate) fn in_status(status: &Value) -> Option<ClusterId> {
+/// Extracts the cluster ID from a `/status` response.
+pub(crate) fn id_in_status(status: &Value) -> Option<ClusterId> {
     u64::from_str_radix(status["cluster"].as_str()?, 16).ok().map(ClusterId)
 }

@@ -1,4 +1,4 @@
-//! Calling running nodes: for `ctl`, backups and imports, and for a node that is about to join them.
+//! Sends requests to running nodes: for `ctl`, backups and imports, and for a node that is about to join them.
 //!
 //! ```text
 //! master ─▶ identity, status, asking ─▶ http ─▶ connection

@@ -1,4 +1,4 @@
-//! Asking the shard master, through any node that answers.
+//! Sends requests to the shard master through any responsive node.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -9,76 +9,76 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sunstar_admin::{
     GroupMembers, GroupOperation, GroupReason, GroupRefusal, PlacementOperation, PlacementView,
-    Replacement, Roster, UserOperation,
+    Replacement, UserOperation, UsersAndSettings,
 };
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{ClusterId, GroupId, Incarnation, NodeId};
-use sunstar_cli::{self as cli, output};
+use sunstar_cli::{self as cli, output_flag};
 
-use super::asking::{Pauses, Unanswered, answer_of};
+use super::asking::{AdminError, PollTimer, parse_json_response};
 use super::{http, identity, status};
 
-/// How long one answer may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long a node may take to say that it is there.
-const HELLO_TIME: Duration = Duration::from_secs(2);
-/// How long a leader of the meta group is waited for.
-const ELECTION_TIME: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+/// The timeout of a readiness or liveness probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the shard master's group to elect a leader.
+const ELECTION_WAIT: Duration = Duration::from_secs(10);
 
-/// A subcommand that asks any node of a cluster.
-pub fn governing(name: &'static str, about: &'static str) -> Command {
+/// Defines a subcommand with `--admin-addr` and `--output`.
+pub fn admin_command(name: &'static str, about: &'static str) -> Command {
     Command::new(name)
         .about(about)
-        .arg(addresses("Admin addresses; the first that answers is used"))
-        .arg(output())
+        .arg(admin_addr_flag("Admin addresses; the first that answers is used"))
+        .arg(output_flag())
 }
 
-/// The flag that [`Master::read`] reads.
-pub fn addresses(help: &'static str) -> Arg {
+/// Returns the `--admin-addr` flag.
+pub fn admin_addr_flag(help: &'static str) -> Arg {
     Arg::new("admin-addr")
         .long("admin-addr")
         .value_name("HOST:PORT,…")
         .value_delimiter(',')
-        .value_parser(cli::address())
+        .value_parser(cli::address_parser())
         .default_value("127.0.0.1:7402")
         .help(help)
 }
 
-/// Nodes to ask, any of which will do.
+/// A client of the shard master, which sends each request through any of several nodes.
 #[derive(Clone, Debug)]
-pub struct Master {
-    /// Administration addresses; the first that is ready is asked, and the next where that one cannot tell.
+pub struct MasterClient {
+    /// The admin addresses. A request goes to the first ready node, and to the next if that one cannot serve it.
     pub addresses: Vec<String>,
-    /// Those that were silent, the latest last. They are asked after the others, or a command of many questions would
-    /// wait for the same node before each one.
-    silent: RefCell<Vec<String>>,
-    /// The cluster that has answered first, or zero. Nodes of any other count as silent from then on.
+    /// The addresses that did not respond, most recent last. They are tried last, so that a command with many requests
+    /// does not wait for the same node each time.
+    unresponsive: RefCell<Vec<String>>,
+    /// The ID of the first cluster that responded, or zero. Nodes of other clusters are then treated as unresponsive.
     cluster: Cell<ClusterId>,
-    /// Whether all addresses were looked at, and have not named two clusters.
-    is_unambiguous: Cell<bool>,
+    /// Whether all addresses have been probed without finding two different clusters.
+    is_single_cluster: Cell<bool>,
 }
 
-impl Master {
-    /// The nodes that were named.
-    pub fn read(matches: &ArgMatches) -> Self {
+impl MasterClient {
+    /// Creates a client for the addresses in `--admin-addr`.
+    pub fn from_args(matches: &ArgMatches) -> Self {
         let addresses = matches.get_many::<String>("admin-addr").into_iter().flatten();
         Self::new(addresses.cloned().collect())
     }
 
     fn new(addresses: Vec<String>) -> Self {
-        let (silent, cluster, is_unambiguous) = Default::default();
-        Self { addresses, silent, cluster, is_unambiguous }
+        let (unresponsive, cluster, is_single_cluster) = Default::default();
+        Self { addresses, unresponsive, cluster, is_single_cluster }
     }
 
-    /// The cluster that was named, for connections to its other ports.
+    /// Returns the cluster's ID, for verifying connections to its other ports.
     ///
     /// # Errors
     /// If nobody answers, or different clusters do.
-    pub fn cluster(&self) -> Result<ClusterId, Unanswered> {
-        self.check_unambiguous()?;
+    pub fn cluster(&self) -> Result<ClusterId, AdminError> {
+        self.check_single_cluster()?;
         if self.cluster.get() == ClusterId(0) {
-            let unnamed = || Unanswered::Silent("the node's status names no cluster".to_owned());
-            self.cluster.set(identity::in_status(&self.get("/status")?).ok_or_else(unnamed)?);
+            let unnamed =
+                || AdminError::NoResponse("the node's status names no cluster".to_owned());
+            self.cluster.set(identity::id_in_status(&self.get("/status")?).ok_or_else(unnamed)?);
         }
         Ok(self.cluster.get())
     }
@@ -86,121 +86,124 @@ impl Master {
     /// The addresses, in the order in which to try them.
     pub fn candidates(&self) -> Vec<&String> {
         let mut addresses: Vec<&String> = self.addresses.iter().collect();
-        addresses
-            .cold_sort_by_key(|&address| self.silent.borrow().iter().position(|it| it == address));
+        addresses.cold_sort_by_key(|&address| {
+            self.unresponsive.borrow().iter().position(|it| it == address)
+        });
         addresses
     }
 
-    /// Asks for what is so, or for a change. Asked again only while it certainly was not done.
+    /// Sends a placement query or change. A change is retried only if it definitely was not applied.
     ///
     /// # Errors
-    /// If nobody answers, or it is refused.
-    pub fn ask(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
+    /// If no node responds, or the request is rejected.
+    pub fn request(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
         let body = serde_json::to_string(operation).expect("an operation is plain data");
-        if !operation.is_question() {
-            self.check_unambiguous()?;
+        if !operation.is_query() {
+            self.check_single_cluster()?;
         }
-        let mut pauses = Pauses::within(ELECTION_TIME);
+        let mut pauses = PollTimer::with_timeout(ELECTION_WAIT);
         loop {
-            // What became of a question that was not answered does not matter.
-            let asks_only = operation.is_question();
-            let passes_on = |it: &Unanswered| it.may_pass() || asks_only && it.is_silence();
-            match self.any(
-                |address| self.send(address, "/placement", Some(&body), ANSWER_TIMEOUT),
+            // A query has no side effects, so it can be retried on another node after a timeout.
+            let asks_only = operation.is_query();
+            let passes_on = |it: &AdminError| it.can_retry() || asks_only && it.is_no_response();
+            match self.try_each(
+                |address| self.send(address, "/placement", Some(&body), REQUEST_TIMEOUT),
                 passes_on,
             ) {
-                Err(unanswered) if unanswered.may_pass() && pauses.take_one() => {}
+                Err(unanswered) if unanswered.can_retry() && pauses.wait() => {}
                 answer => return answer,
             }
         }
     }
 
-    /// Asks for a change, and takes it for done if it is so already.
+    /// Requests a change, and succeeds if the cluster is already in the requested state.
     ///
     /// # Errors
-    /// As `ask`.
-    pub fn ensure(&self, operation: &PlacementOperation) -> Result<PlacementView, Unanswered> {
-        match self.ask(operation) {
-            Err(why) if why.is(GroupReason::NoChange) => {
+    /// As for `request`.
+    pub fn ensure(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
+        match self.request(operation) {
+            Err(why) if why.has_reason(GroupReason::NoChange) => {
                 eprintln!("nothing to do: the cluster is already in that state");
-                self.view()
+                self.placement()
             }
             answer => answer,
         }
     }
 
-    /// The answer of any node at a path.
+    /// Sends a GET for `path` to any node, and parses the response.
     ///
     /// # Errors
-    /// If nobody answers, or it is refused.
-    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Unanswered> {
-        self.any(|address| self.send(address, path, None, ANSWER_TIMEOUT), Unanswered::may_pass)
-    }
-
-    /// The users and settings.
-    ///
-    /// # Errors
-    /// As `get`.
-    pub fn roster(&self) -> Result<Roster, Unanswered> {
-        self.get("/users")
-    }
-
-    /// Everything as it is now.
-    ///
-    /// # Errors
-    /// As `ask`.
-    pub fn view(&self) -> Result<PlacementView, Unanswered> {
-        self.ask(&PlacementOperation::Query { epoch: None })
-    }
-
-    /// Who really belongs to a group.
-    ///
-    /// # Errors
-    /// If nobody answers, the group's leader least of all.
-    pub fn members(&self, group: GroupId) -> Result<GroupMembers, Unanswered> {
-        self.ask_group(group, &GroupOperation::Members {})
-    }
-
-    /// Asks something of one group, once.
-    ///
-    /// # Errors
-    /// If nobody answers, or it is refused.
-    pub fn ask_group(
-        &self,
-        group: GroupId,
-        operation: &GroupOperation,
-    ) -> Result<GroupMembers, Unanswered> {
-        let body = serde_json::to_string(operation).expect("an operation is plain data");
-        let path = format!("/group/{group}");
-        if !matches!(operation, GroupOperation::Members {}) {
-            self.check_unambiguous()?;
-        }
-        self.any(
-            |address| self.send(address, &path, Some(&body), ANSWER_TIMEOUT),
-            Unanswered::may_pass,
+    /// If no node responds, or the request is rejected.
+    pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, AdminError> {
+        self.try_each(
+            |address| self.send(address, path, None, REQUEST_TIMEOUT),
+            AdminError::can_retry,
         )
     }
 
-    /// Takes a node's replacement a step further. Whoever answers does, but the node itself; to be asked twice
-    /// does no harm.
+    /// Fetches the cluster's users and settings.
     ///
     /// # Errors
-    /// If nobody answers within `timeout`, or it is refused.
-    pub fn replace(
+    /// As `get`.
+    pub fn users_and_settings(&self) -> Result<UsersAndSettings, AdminError> {
+        self.get("/users")
+    }
+
+    /// Fetches the current placement of slots and replicas.
+    ///
+    /// # Errors
+    /// As for `request`.
+    pub fn placement(&self) -> Result<PlacementView, AdminError> {
+        self.request(&PlacementOperation::Query { epoch: None })
+    }
+
+    /// Fetches a group's actual members from its leader.
+    ///
+    /// # Errors
+    /// If no node responds, or the group's leader is unavailable.
+    pub fn members(&self, group: GroupId) -> Result<GroupMembers, AdminError> {
+        self.request_group(group, &GroupOperation::Members {})
+    }
+
+    /// Sends an operation to one group, without waiting for an election.
+    ///
+    /// # Errors
+    /// If no node responds, or the request is rejected.
+    pub fn request_group(
+        &self,
+        group: GroupId,
+        operation: &GroupOperation,
+    ) -> Result<GroupMembers, AdminError> {
+        let body = serde_json::to_string(operation).expect("an operation is plain data");
+        let path = format!("/group/{group}");
+        if !matches!(operation, GroupOperation::Members {}) {
+            self.check_single_cluster()?;
+        }
+        self.try_each(
+            |address| self.send(address, &path, Some(&body), REQUEST_TIMEOUT),
+            AdminError::can_retry,
+        )
+    }
+
+    /// Advances the replacement of `node`. Any other node can serve the request, which is idempotent.
+    ///
+    /// # Errors
+    /// If no node responds within `timeout`, or the request is rejected.
+    pub fn replace_node(
         &self,
         node: NodeId,
         incarnation: Option<Incarnation>,
         timeout: Duration,
-    ) -> Result<Replacement, Unanswered> {
+    ) -> Result<Replacement, AdminError> {
         let body = match incarnation {
             Some(incarnation) => serde_json::json!({ "incarnation": incarnation }).to_string(),
             None => "{}".to_owned(),
         };
         let path = format!("/member/{node}");
-        self.check_unambiguous()?;
-        self.any(
+        self.check_single_cluster()?;
+        self.try_each(
             |address| self.send(address, &path, Some(&body), timeout),
-            |it| it.may_pass() || it.is_silence() || it.is(GroupReason::UnknownNode),
+            |it| it.can_retry() || it.is_no_response() || it.has_reason(GroupReason::UnknownNode),
         )
     }
 
@@ -208,50 +211,50 @@ impl Master {
     ///
     /// # Errors
     /// If nobody answers, or it is refused.
-    pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, Unanswered> {
+    pub fn users(&self, operation: Option<&UserOperation>) -> Result<Value, AdminError> {
         let Some(operation) = operation else { return self.get("/users") };
-        self.check_unambiguous()?;
+        self.check_single_cluster()?;
         let body = serde_json::json!(operation).to_string();
-        let question = |address: &str| self.send(address, "/users", Some(&body), ANSWER_TIMEOUT);
-        self.any(question, Unanswered::may_pass)
+        let question = |address: &str| self.send(address, "/users", Some(&body), REQUEST_TIMEOUT);
+        self.try_each(question, AdminError::can_retry)
     }
 
-    /// Who is up, as one node sees it: node and whether.
+    /// Returns each node's ID and whether it is up, as seen by one node.
     ///
     /// # Errors
     /// If nobody answers.
-    pub fn liveness(&self) -> Result<Vec<(u64, bool)>, Unanswered> {
-        let ask = |address: &str| status::ask(address, false);
-        let status = self.any(ask, Unanswered::is_silence)?;
+    pub fn liveness(&self) -> Result<Vec<(u64, bool)>, AdminError> {
+        let ask = |address: &str| status::fetch(address, false);
+        let status = self.try_each(ask, AdminError::is_no_response)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
         let peers = status.peers();
         let itself = status.json["node"].as_u64().map(|node| (node, true));
         Ok(peers.filter_map(peer).chain(itself).collect())
     }
 
-    /// Asks one node after the other, those first that say to be ready, for as long as another one may know
-    /// better: a node that is cut off, or was removed, reaches nobody who could answer.
-    fn any<T>(
+    /// Sends a request to each node in turn, ready nodes first, for as long as `passes_on` accepts the error. A
+    /// partitioned or removed node cannot reach the leader, but another node may.
+    fn try_each<T>(
         &self,
-        question: impl Fn(&str) -> Result<T, Unanswered>,
-        passes_on: impl Fn(&Unanswered) -> bool,
-    ) -> Result<T, Unanswered> {
+        question: impl Fn(&str) -> Result<T, AdminError>,
+        passes_on: impl Fn(&AdminError) -> bool,
+    ) -> Result<T, AdminError> {
         let (mut unready, mut silent, mut last) = (Vec::new(), Vec::new(), None);
         let mut ask = |address: &str| match question(address) {
             Err(unanswered) if passes_on(&unanswered) => {
-                last = Some(unanswered.or_earlier(last.take()));
+                last = Some(unanswered.prefer_retryable(last.take()));
                 None
             }
             answer => Some(answer),
         };
         for address in self.candidates() {
-            match self.standing(address) {
+            match self.probe_ready(address) {
                 Ok(true) if let Some(answer) = ask(address) => return answer,
                 Ok(true) => {}
                 Ok(false) => unready.push(address),
                 Err(error) => {
-                    self.silent.borrow_mut().retain(|it| it != address);
-                    self.silent.borrow_mut().push(address.clone());
+                    self.unresponsive.borrow_mut().retain(|it| it != address);
+                    self.unresponsive.borrow_mut().push(address.clone());
                     silent.push(format!("{address}: {error}"));
                 }
             }
@@ -259,7 +262,7 @@ impl Master {
         if let Some(answer) = unready.into_iter().find_map(|address| ask(address)) {
             return answer;
         }
-        let nobody = || Unanswered::Silent(format!("no node answers: {}", silent.join("; ")));
+        let nobody = || AdminError::NoResponse(format!("no node answers: {}", silent.join("; ")));
         Err(last.unwrap_or_else(nobody))
     }
 
@@ -269,22 +272,22 @@ impl Master {
         path: &str,
         body: Option<&str>,
         timeout: Duration,
-    ) -> Result<T, Unanswered> {
-        answer_of(address, http::send(self.cluster.get(), address, path, body, timeout))
+    ) -> Result<T, AdminError> {
+        parse_json_response(address, http::send(self.cluster.get(), address, path, body, timeout))
     }
 
-    /// Whether a node says to be ready; an error if it says nothing, or belongs to another cluster.
-    fn standing(&self, address: &str) -> io::Result<bool> {
-        let (is_ready, named) = match http::probe(address, "/readyz", HELLO_TIME) {
+    /// Returns whether a node reports being ready. Fails if it does not respond or belongs to another cluster.
+    fn probe_ready(&self, address: &str) -> io::Result<bool> {
+        let (is_ready, named) = match http::probe(address, "/readyz", PROBE_TIMEOUT) {
             Ok((response, named)) => (response.code == 200, named),
-            Err(_) => (false, http::probe(address, "/livez", HELLO_TIME)?.1),
+            Err(_) => (false, http::probe(address, "/livez", PROBE_TIMEOUT)?.1),
         };
-        self.stay_with(named.unwrap_or_default()).map_err(io::Error::other)?;
+        self.pin_cluster(named.unwrap_or_default()).map_err(io::Error::other)?;
         Ok(is_ready)
     }
 
-    /// Keeps the first cluster that is `found`, and fails for any other. Zero is a node that names none.
-    fn stay_with(&self, found: ClusterId) -> Result<(), String> {
+    /// Remembers the first cluster ID found, and fails for any other. Zero means unknown and is ignored.
+    fn pin_cluster(&self, found: ClusterId) -> Result<(), String> {
         match self.cluster.get() {
             _ if found == ClusterId(0) => {}
             meant if meant.accepts(found) => self.cluster.set(found),
@@ -299,39 +302,39 @@ impl Master {
     }
 
     /// Refuses addresses of different clusters. A change must not go to whichever of them is listed first.
-    fn check_unambiguous(&self) -> Result<(), Unanswered> {
-        if self.addresses.len() < 2 || self.is_unambiguous.get() {
+    fn check_single_cluster(&self) -> Result<(), AdminError> {
+        if self.addresses.len() < 2 || self.is_single_cluster.get() {
             return Ok(());
         }
-        let found = identity::common(&self.addresses, identity::at_admin_port);
-        found.and_then(|it| self.stay_with(it)).map_err(|message| {
+        let found = identity::common_cluster(&self.addresses, identity::query_cluster_id);
+        found.and_then(|it| self.pin_cluster(it)).map_err(|message| {
             let remedy = "name only one cluster's nodes in --admin-addr".to_owned();
-            Unanswered::Refused(GroupRefusal { reason: GroupReason::Refused, message, remedy })
+            AdminError::Refused(GroupRefusal { reason: GroupReason::Refused, message, remedy })
         })?;
-        self.is_unambiguous.set(true);
+        self.is_single_cluster.set(true);
         Ok(())
     }
 }
 
-impl Unanswered {
-    /// Whether it certainly was not done, and asking again may help.
-    pub fn may_pass(&self) -> bool {
-        self.is(GroupReason::NoLeader) || self.is(GroupReason::NotReady)
+impl AdminError {
+    /// Returns whether the request definitely was not applied and a retry may succeed.
+    pub fn can_retry(&self) -> bool {
+        self.has_reason(GroupReason::NoLeader) || self.has_reason(GroupReason::NotReady)
     }
 
-    /// The one of two nodes' answers to go by. A node that is recovering must not hide that another one has said
-    /// that an election is worth waiting for.
-    fn or_earlier(self, earlier: Option<Self>) -> Self {
-        earlier.filter(|it| self.is_silence() && it.may_pass()).unwrap_or(self)
+    /// Chooses between two nodes' errors. A recovering node's failure must not hide an earlier retryable error, which
+    /// means that an election is worth waiting for.
+    fn prefer_retryable(self, earlier: Option<Self>) -> Self {
+        earlier.filter(|it| self.is_no_response() && it.can_retry()).unwrap_or(self)
     }
 
-    /// Whether nobody answered, or not in time.
-    pub fn is_silence(&self) -> bool {
-        matches!(self, Self::Silent(_) | Self::Starting(_))
+    /// Returns whether no node gave a usable response in time.
+    pub fn is_no_response(&self) -> bool {
+        matches!(self, Self::NoResponse(_) | Self::Starting(_))
     }
 
-    /// Whether it was refused for this reason.
-    pub fn is(&self, reason: GroupReason) -> bool {
+    /// Returns whether the request was rejected for `reason`.
+    pub fn has_reason(&self, reason: GroupReason) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.reason == reason)
     }
 }
@@ -343,7 +346,7 @@ mod tests {
 
     use super::*;
 
-    /// Gives every request `answer` until a connection says nothing. Returns how many requests there were.
+    /// Responds to every request with `answer` until a connection sends nothing. Returns the number of requests.
     fn serve(listener: &TcpListener, answer: &str) -> usize {
         let mut requests = 0;
         for stream in listener.incoming().map(Result::unwrap) {
@@ -361,11 +364,11 @@ mod tests {
     fn a_silent_node_is_not_asked_again_while_another_answers() {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
-        let master = Master::new(addresses);
+        let master = MasterClient::new(addresses);
         let (asked, requests) = std::thread::scope(|scope| {
             let silent = scope.spawn(|| serve(&listeners[0], ""));
             scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\n\r\n"));
-            let asked = [(); 3].map(|()| master.any(|it| Ok(it.to_owned()), |_| false).ok());
+            let asked = [(); 3].map(|()| master.try_each(|it| Ok(it.to_owned()), |_| false).ok());
             master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
             (asked, silent.join().unwrap())
         });
@@ -374,14 +377,15 @@ mod tests {
     }
 
     #[test]
-    fn a_question_does_not_go_on_to_another_cluster() {
+    fn request_is_not_retried_on_another_cluster() {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let master =
-            Master::new(listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect());
+        let master = MasterClient::new(
+            listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect(),
+        );
         let asked = std::thread::scope(|scope| {
             scope.spawn(|| serve(&listeners[0], "HTTP/1.1 503 No\r\nSunstar-Cluster: c1\r\n\r\n"));
             scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\nSunstar-Cluster: c2\r\n\r\n"));
-            let asked = master.any(|it| Ok(it.to_owned()), |_| false).ok();
+            let asked = master.try_each(|it| Ok(it.to_owned()), |_| false).ok();
             master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
             asked
         });
@@ -390,10 +394,10 @@ mod tests {
 
     #[test]
     fn a_recovering_node_does_not_end_the_wait_for_an_election() {
-        let recovering = || Unanswered::Starting("answered 503: recovering".to_owned());
+        let recovering = || AdminError::Starting("answered 503: recovering".to_owned());
         let (message, remedy) = (String::new(), String::new());
         let refusal = GroupRefusal { reason: GroupReason::NoLeader, message, remedy };
-        assert!(recovering().or_earlier(Some(Unanswered::Refused(refusal))).may_pass());
-        assert!(!recovering().or_earlier(None).may_pass());
+        assert!(recovering().prefer_retryable(Some(AdminError::Refused(refusal))).can_retry());
+        assert!(!recovering().prefer_retryable(None).can_retry());
     }
 }

@@ -1,4 +1,4 @@
-//! What a node says of itself on its administration port, as far as it is shown or waited for here.
+//! Fetches a node's `/status`, and reads the fields that commands display or wait on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,22 +6,22 @@ use std::time::Duration;
 use serde_json::Value;
 use sunstar_base::ClusterVersion;
 
-use super::asking::Unanswered;
+use super::asking::AdminError;
 use super::http;
 
 /// One node's answer to `/status`.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
-    /// The whole answer.
+    /// The full `/status` response.
     pub json: Value,
-    /// Whether the node serves: `/readyz`.
+    /// Whether `/readyz` succeeded.
     pub is_ready: bool,
-    /// The first reason why it does not.
+    /// The first reason that `/readyz` gives if the node is not ready.
     pub reason: String,
 }
 
 impl NodeStatus {
-    /// The newest cluster version by which one of its replicas goes, if it has any.
+    /// Returns the highest cluster version among the node's replicas, if it has any.
     pub fn version(&self) -> Option<ClusterVersion> {
         let cores = self.json["cores"].as_array()?.iter();
         let replicas = cores.filter_map(|core| core["groups"].as_array()).flatten();
@@ -32,19 +32,19 @@ impl NodeStatus {
     }
 }
 
-/// Asks the node at `address`; `with_hash`: have every replica hash its state.
+/// Fetches the status of the node at `address`. With `with_hash`, every replica also hashes its state.
 ///
 /// # Errors
 /// If the node is silent or starting. The cause names the address.
-pub fn ask(address: &str, with_hash: bool) -> Result<NodeStatus, Unanswered> {
+pub fn fetch(address: &str, with_hash: bool) -> Result<NodeStatus, AdminError> {
     let path = if with_hash { "/status?hash=1" } else { "/status" };
-    let fail = |cause: String| Unanswered::Silent(format!("{address}: {cause}"));
+    let fail = |cause: String| AdminError::NoResponse(format!("{address}: {cause}"));
     let ready =
-        http::get(address, "/readyz", ANSWER_TIMEOUT).map_err(|error| fail(error.to_string()))?;
+        http::get(address, "/readyz", REQUEST_TIMEOUT).map_err(|error| fail(error.to_string()))?;
     let status =
-        http::get(address, path, ANSWER_TIMEOUT).map_err(|error| fail(error.to_string()))?;
+        http::get(address, path, REQUEST_TIMEOUT).map_err(|error| fail(error.to_string()))?;
     if status.code != 200 {
-        return Err(Unanswered::of_status(address, &status, &format!(" to {path}")));
+        return Err(AdminError::from_status(address, &status, &format!(" to {path}")));
     }
     let json = serde_json::from_slice(&status.body)
         .map_err(|error| fail(format!("answered what is not JSON: {error}")))?;
@@ -73,11 +73,11 @@ pub fn different_clusters<'a>(nodes: impl IntoIterator<Item = &'a NodeStatus>) -
     })
 }
 
-/// An administration port answers at once or not at all; hashing a large state takes a while.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a status request, which is long only because hashing a large state takes time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeStatus {
-    /// Its cores.
+    /// Returns the status of each of the node's cores.
     pub fn cores(&self) -> &[Value] {
         self.json["cores"].as_array().map_or(&[], Vec::as_slice)
     }
@@ -87,32 +87,32 @@ impl NodeStatus {
         self.cores().iter().filter(|core| core["io_backend"] == "epoll").count()
     }
 
-    /// Its replicas of groups, over all cores.
+    /// Iterates over the node's replicas on all cores.
     pub fn groups(&self) -> impl Iterator<Item = &Value> {
         self.cores().iter().flat_map(|core| core["groups"].as_array().into_iter().flatten())
     }
 
-    /// Other nodes that are there, and that it does not let in.
-    pub fn refused(&self) -> impl Iterator<Item = &Value> {
+    /// Iterates over the peers whose connections the node rejects.
+    pub fn rejected_peers(&self) -> impl Iterator<Item = &Value> {
         self.json["refused"].as_array().into_iter().flatten()
     }
 
-    /// What it says of each other node.
+    /// Iterates over the node's view of each peer.
     pub fn peers(&self) -> impl Iterator<Item = &Value> {
         self.json["peers"].as_array().into_iter().flatten()
     }
 
     /// The sum of a counter over all cores.
-    pub fn total(&self, counter: &str) -> u64 {
+    pub fn sum_counter(&self, counter: &str) -> u64 {
         self.cores().iter().filter_map(|core| core[counter].as_u64()).sum()
     }
 
-    /// How many groups it leads.
-    pub fn leads(&self) -> usize {
+    /// Returns the number of groups that the node leads.
+    pub fn leader_count(&self) -> usize {
         self.groups().filter(|group| group["role"] == "leader").count()
     }
 
-    /// Whether it is not ready, and its first reason is that it still applies its log.
+    /// Returns whether the node is not ready mainly because it is still applying its log.
     pub fn is_catching_up(&self) -> bool {
         let is_hindered = !self.knows_all_leaders()
             || self.cores().iter().any(|core| core["disk_full"] == true)
@@ -121,7 +121,7 @@ impl NodeStatus {
         !self.is_ready && is_behind && !is_hindered
     }
 
-    /// Whether each of its replicas knows a leader.
+    /// Returns whether the node has replicas and each of them knows its leader.
     pub fn knows_all_leaders(&self) -> bool {
         self.groups().next().is_some() && self.groups().all(|group| group["leader"].is_u64())
     }
@@ -131,8 +131,8 @@ impl NodeStatus {
 mod tests {
     use super::*;
 
-    /// A node with one core and two groups, the second without a leader unless `led`.
-    fn sample(led: bool) -> NodeStatus {
+    /// Builds the status of a node with one core and two groups. The second has a leader only if `led` is true.
+    fn sample_status(led: bool) -> NodeStatus {
         let leader = if led { Value::from(2) } else { Value::Null };
         let json = serde_json::json!({
             "node": 1, "stalls": 0, "cores": [{
@@ -148,9 +148,9 @@ mod tests {
     }
 
     #[test]
-    fn a_node_catches_up_if_entries_are_left_and_nothing_graver_is_wrong() {
+    fn node_is_catching_up_only_if_its_backlog_is_the_worst_problem() {
         let behind = |led, entries: u64, is_full: bool| {
-            let mut status = NodeStatus { is_ready: false, ..sample(led) };
+            let mut status = NodeStatus { is_ready: false, ..sample_status(led) };
             status.json["cores"][0]["groups"][0]["catching_up"] = entries.into();
             status.json["cores"][0]["disk_full"] = is_full.into();
             status.is_catching_up()
@@ -160,11 +160,14 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_summed_up() {
-        let status = sample(true);
-        assert_eq!((status.leads(), status.total("commands"), status.groups().count()), (1, 7, 2));
+    fn status_totals_are_summed() {
+        let status = sample_status(true);
+        assert_eq!(
+            (status.leader_count(), status.sum_counter("commands"), status.groups().count()),
+            (1, 7, 2)
+        );
         assert!(status.knows_all_leaders());
-        assert!(!sample(false).knows_all_leaders());
-        assert!(!NodeStatus { json: Value::Null, ..sample(true) }.knows_all_leaders());
+        assert!(!sample_status(false).knows_all_leaders());
+        assert!(!NodeStatus { json: Value::Null, ..sample_status(true) }.knows_all_leaders());
     }
 }

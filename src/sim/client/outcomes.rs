@@ -1,17 +1,17 @@
-//! Records the outcomes of a client's commands, and refuses those that no client may be told.
+//! Records the outcomes of a client's commands, and fails the run on invalid ones.
 
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Completion, Doubt, Outcome, Reply};
 use sunstar_history::Begun;
 
 use super::{Client, Records};
-use crate::calls::{Aside, Repeat};
-use crate::trials::Told;
+use crate::calls::{OnceRetry, Purpose};
+use crate::trials::Status;
 use crate::verdict::Failure;
 use crate::world::World;
 
 impl Client {
-    /// Whether there were any.
+    /// Records all completed commands, and returns whether there were any.
     pub(super) fn take_outcomes(
         &mut self,
         world: &World,
@@ -21,75 +21,77 @@ impl Client {
         while let Some(completion) = self.core.poll_completion() {
             any = true;
             let ticket = completion.ticket;
-            if let Some(aside) = self.asides.remove(&ticket) {
-                if let Aside::Trial(number) = aside {
-                    self.told.push((number, Told::of(&completion.outcome)));
+            if let Some(aside) = self.unrecorded_calls.remove(&ticket) {
+                if let Purpose::LimitTest(sequence) = aside {
+                    self.trial_outcomes.push((sequence, Status::from_outcome(&completion.outcome)));
                     continue;
                 }
-                let token = told_aside(self.number, &aside, &completion, now)?;
-                self.token = token.or(self.token.take());
+                let token = check_unrecorded_reply(self.id, &aside, &completion, now)?;
+                self.session_token = token.or(self.session_token.take());
                 let reply = match completion.outcome {
                     Outcome::Applied(applied) => Reply::read(applied.value),
                     _ => None,
                 };
-                self.go_on_after(aside, reply, world)?;
+                self.advance_sequence(aside, reply, world)?;
                 continue;
             }
-            let Some(begun) = self.begun.remove(&ticket) else {
-                return Err(told_twice(self.number, &completion, now));
+            let Some(begun) = self.pending.remove(&ticket) else {
+                return Err(duplicate_outcome(self.id, &completion, now));
             };
             match completion.outcome {
-                Outcome::Unknown(Doubt::Forgotten) => return Err(forgotten(&begun, now)),
+                Outcome::Unknown(Doubt::Forgotten) => return Err(lost_result(&begun, now)),
                 Outcome::Unknown(_) if begun.operation.is_read() => {
                     return Err(unknown_read(&begun, now));
                 }
                 _ => {}
             }
-            let guise = self.guises.remove(&ticket);
+            let guise = self.redis_operations.remove(&ticket);
             let record = match (guise, completion.outcome) {
                 (Some(guise), Outcome::Applied(applied)) => {
                     let reply = Reply::read(applied.value);
-                    let outcome = reply.as_ref().and_then(|reply| guise.unmask(reply, &applied));
+                    let outcome =
+                        reply.as_ref().and_then(|reply| guise.decode_reply(reply, &applied));
                     let Some(outcome) = outcome else {
-                        return Err(no_reply_to(&begun, applied.value, now));
+                        return Err(invalid_reply(&begun, applied.value, now));
                     };
-                    if let Some((call, number)) = guise.once
+                    if let Some((call, sequence)) = guise.retry
                         && self.random.u32(0..4) == 0
                     {
-                        let (at, key) = (Repeat::time(now, &mut self.random), begun.key.clone());
-                        let told = applied.value.to_vec();
-                        self.repeats.push(Repeat { at, key, call, number, told });
+                        let (due_at, key) =
+                            (OnceRetry::random_due_time(now, &mut self.random), begun.key.clone());
+                        let first_reply = applied.value.to_vec();
+                        self.retries.push(OnceRetry { due_at, key, call, sequence, first_reply });
                     }
                     Completion { ticket, outcome, ..completion }.record(begun, now)
                 }
                 _ => completion.record(begun, now),
             };
             if let Some(answer) = record.answer() {
-                self.chooser.learn(&record.key, &record.operation, answer);
+                self.generator.record_answer(&record.key, &record.operation, answer);
             }
             records.push(record);
         }
         Ok(any)
     }
 
-    /// A call that others follow has its reply, or will have none.
-    fn go_on_after(
+    /// Passes a reply, or its absence, to the probe or `WATCH` transaction that sent the request.
+    fn advance_sequence(
         &mut self,
-        aside: Aside,
+        aside: Purpose,
         reply: Option<Reply>,
         world: &World,
     ) -> Result<(), Failure> {
         let now = world.now();
-        match (aside, reply, &mut self.witness) {
-            (Aside::Witness, reply, Some(witness)) => {
-                witness.told(reply, world).map_err(|(what, detail)| {
-                    let place = format!("client {}", self.number);
+        match (aside, reply, &mut self.probe) {
+            (Purpose::Probe, reply, Some(witness)) => {
+                witness.on_reply(reply, world).map_err(|(what, detail)| {
+                    let place = format!("client {}", self.id);
                     Failure { what: what.to_owned(), place, at: Micros(now.0), detail }
                 })
             }
-            (Aside::Watching(watching), Some(reply), _) => {
+            (Purpose::WatchRequest(watching), Some(reply), _) => {
                 let at = now + Micros(1 << self.random.u32(12..22));
-                self.watchings.extend(watching.told(reply, at));
+                self.watch_transactions.extend(watching.handle_reply(reply, at));
                 Ok(())
             }
             _ => Ok(()),
@@ -97,14 +99,14 @@ impl Client {
     }
 }
 
-fn told_twice(client: u64, completion: &Completion<'_>, now: Time) -> Failure {
+fn duplicate_outcome(client: u64, completion: &Completion<'_>, now: Time) -> Failure {
     client_failure(client, now, "a command has two outcomes", format!("{completion:?}"))
 }
 
-/// The reply to a call that stands in no history; the token, if it asked for one.
-fn told_aside(
+/// Checks the reply to an unrecorded request. Returns the session token, if one was requested.
+fn check_unrecorded_reply(
     client: u64,
-    aside: &Aside,
+    aside: &Purpose,
     completion: &Completion<'_>,
     now: Time,
 ) -> Result<Option<Vec<u8>>, Failure> {
@@ -117,29 +119,29 @@ fn told_aside(
         return Err(failure("the reply to a call cannot be read"));
     };
     match (aside, reply) {
-        (Aside::Open, Reply::Bulk(token)) => Ok(Some(token)),
-        (Aside::Open, _) => Err(failure("a token was not given")),
-        (Aside::Again(told), _) if told != applied.value => {
+        (Purpose::Open, Reply::Bulk(token)) => Ok(Some(token)),
+        (Purpose::Open, _) => Err(failure("a token was not given")),
+        (Purpose::Retry(told), _) if told != applied.value => {
             Err(failure("a command that is to happen once was told something else the second time"))
         }
         _ => Ok(None),
     }
 }
 
-/// An operation was told what it cannot be told.
-fn no_reply_to(begun: &Begun, reply: &[u8], now: Time) -> Failure {
+/// Builds the failure for a reply that is impossible for its operation.
+fn invalid_reply(begun: &Begun, reply: &[u8], now: Time) -> Failure {
     let reply = String::from_utf8_lossy(reply);
     let what = "an operation has a reply that is none to it";
     client_failure(begun.client, now, what, format!("{begun:?}: {reply:?}"))
 }
 
-/// A read that was not answered did not happen: it changes nothing.
+/// Builds the failure for a read of unknown outcome. An unanswered read has no effect, so it must count as rejected.
 fn unknown_read(begun: &Begun, now: Time) -> Failure {
     client_failure(begun.client, now, "the outcome of a read is unknown", format!("{begun:?}"))
 }
 
-/// A group forgets the result of a command only when its client says that it has it.
-fn forgotten(begun: &Begun, now: Time) -> Failure {
+/// Builds the failure for a result that a group discarded before the client acknowledged it.
+fn lost_result(begun: &Begun, now: Time) -> Failure {
     let what = "a group forgot a result that was still awaited";
     client_failure(begun.client, now, what, format!("{begun:?}"))
 }

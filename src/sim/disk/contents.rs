@@ -1,34 +1,34 @@
-//! What one simulated file holds: sparse, since most of a log's segments are zeros, and in two versions
-//! where what was written is not durable yet.
+//! The contents of a simulated file. Storage is sparse, since log segments are mostly zeros. Unsynced sectors have two
+//! versions.
 //!
 //! ```text
 //!   sectors     0      1      2      3      4   …
 //!   read        new    new    old    new    -      what the running system sees
 //!   unsynced    old    -      -      old           what the medium still has; the others are the same there
 //! ```
-//! A power loss puts any part of the unsynced sectors back. What was written into one sector twice since
-//! the last sync is there as it was before both, or as it was after both.
+//! A power loss reverts a random subset of the unsynced sectors. A sector written twice since the last sync keeps both
+//! writes or neither.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use sunstar_wal::BLOCK;
 
-/// What a disk writes as a whole.
+/// The size of an atomic disk write, in bytes.
 pub(super) const SECTOR: usize = 512;
 
 const ZEROES: [u8; BLOCK] = [0; BLOCK];
 
 /// One file's bytes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Contents {
-    /// As the running system sees it.
+pub(super) struct FileContents {
+    /// The file's length, including unsynced writes.
     length: u64,
-    /// As the medium has it.
+    /// The file's length on the durable medium.
     durable_length: u64,
-    /// By number, as the running system sees them; what is missing is zeros.
+    /// The current contents, by block number. Missing blocks are zeros.
     blocks: BTreeMap<u64, Box<[u8; BLOCK]>>,
-    /// By number, what the medium has in place of what was written; nothing for zeros.
+    /// The durable contents of each sector with unsynced writes, by sector number. `None` means zeros.
     unsynced: BTreeMap<u64, Option<Box<[u8; SECTOR]>>>,
     /// Blocks that the medium cannot read, until they are written again.
     unreadable: BTreeSet<u64>,
@@ -36,58 +36,58 @@ pub(super) struct Contents {
 
 /// The medium cannot read a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unreadable;
+pub(super) struct UnreadableBlock;
 
-impl Contents {
+impl FileContents {
     /// A durable file of zeros.
     pub(super) fn zeroes(length: u64) -> Self {
         Self { length, durable_length: length, ..Self::default() }
     }
 
-    /// As the running system sees it.
+    /// Returns the file's length, including unsynced writes.
     pub(super) fn length(&self) -> u64 {
         self.length
     }
 
     /// Writes into the cache: durable with the next `sync`.
     pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) {
-        for (at, piece) in pieces(offset, bytes, SECTOR) {
+        for (at, piece) in chunks(offset, bytes, SECTOR) {
             let sector = at / SECTOR as u64;
             if !self.unsynced.contains_key(&sector) {
                 let before = self.sector(sector).copied().map(Box::new);
                 self.unsynced.insert(sector, before);
             }
-            self.put(at, piece);
+            self.write_in_sector(at, piece);
         }
     }
 
     /// Writes durably.
     pub(super) fn write_durably(&mut self, offset: u64, bytes: &[u8]) {
-        for (at, piece) in pieces(offset, bytes, SECTOR) {
+        for (at, piece) in chunks(offset, bytes, SECTOR) {
             self.unsynced.remove(&(at / SECTOR as u64));
-            self.put(at, piece);
+            self.write_in_sector(at, piece);
         }
         self.durable_length = self.durable_length.max(offset + bytes.len() as u64);
     }
 
-    /// Makes all of it durable, the length included.
+    /// Makes the file's contents and length durable.
     pub(super) fn sync(&mut self) {
         self.unsynced.clear();
         self.durable_length = self.length;
     }
 
-    /// Bytes that the running system sees.
+    /// Reads `range`, including unsynced writes.
     ///
     /// # Errors
-    /// If the medium cannot read one of the blocks.
+    /// If a block is unreadable.
     ///
     /// # Panics
-    /// If it ends before them.
-    pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>, Unreadable> {
+    /// If the range extends past the end of the file.
+    pub(super) fn read(&self, range: Range<u64>) -> Result<Vec<u8>, UnreadableBlock> {
         assert!(range.end <= self.length, "{range:?} of {} bytes", self.length);
         let blocks = range.start / BLOCK as u64..range.end.div_ceil(BLOCK as u64);
         if self.unreadable.range(blocks.clone()).next().is_some() {
-            return Err(Unreadable);
+            return Err(UnreadableBlock);
         }
         let mut bytes = Vec::with_capacity(usize_of(range.end - range.start));
         for number in blocks {
@@ -100,16 +100,16 @@ impl Contents {
         Ok(bytes)
     }
 
-    /// All of it.
+    /// Reads the whole file.
     ///
     /// # Errors
-    /// If the medium cannot read it.
-    pub(super) fn read_all(&self) -> Result<Vec<u8>, Unreadable> {
+    /// If a block is unreadable.
+    pub(super) fn read_all(&self) -> Result<Vec<u8>, UnreadableBlock> {
         self.read(0..self.length)
     }
 
-    /// Makes of all its bytes what a power loss might leave: takes back what was not synced.
-    pub(super) fn forget_cache(&self, bytes: &mut [u8]) {
+    /// Reverts the unsynced sectors in `bytes`, a copy of the whole file, as a power loss might.
+    pub(super) fn revert_unsynced(&self, bytes: &mut [u8]) {
         for (&sector, before) in &self.unsynced {
             let at = usize_of(sector) * SECTOR;
             let before = before.as_ref().map_or(&[0; SECTOR], |before| &**before);
@@ -119,18 +119,17 @@ impl Contents {
         }
     }
 
-    /// How many blocks hold something, or did.
+    /// Returns the number of blocks that have ever held non-zero data.
     pub(super) fn blocks_written(&self) -> usize {
         self.blocks.len()
     }
 
-    /// One of those blocks, by its place among them, and what it holds.
-    pub(super) fn block_written(&self, place: usize) -> Option<(u64, &[u8; BLOCK])> {
+    /// Returns the number and contents of the written block at index `place`.
+    pub(super) fn nth_written_block(&self, place: usize) -> Option<(u64, &[u8; BLOCK])> {
         self.blocks.iter().nth(place).map(|(&number, block)| (number, &**block))
     }
 
-    /// The power fails: of what was not synced some comes true, and some never was. Returns how many
-    /// sectors are as they were before.
+    /// Simulates a power loss, which reverts a random subset of the unsynced sectors. Returns how many.
     pub(super) fn lose_power(&mut self, random: &mut fastrand::Rng) -> usize {
         let mut lost = 0;
         if self.length != self.durable_length && random.bool() {
@@ -140,7 +139,7 @@ impl Contents {
         for (sector, before) in std::mem::take(&mut self.unsynced) {
             if random.u32(0..100) < odds {
                 let before = before.map_or([0; SECTOR], |before| *before);
-                self.put(sector * SECTOR as u64, &before);
+                self.write_in_sector(sector * SECTOR as u64, &before);
                 lost += 1;
             }
         }
@@ -149,11 +148,11 @@ impl Contents {
         lost
     }
 
-    /// Flips bits of one byte, on the medium and in what is read of it.
+    /// Flips the bits `mask` of the byte at offset `at`.
     ///
     /// # Panics
-    /// If the file ends before it.
-    pub(super) fn rot(&mut self, at: u64, mask: u8) {
+    /// If `at` is past the end of the file.
+    pub(super) fn flip_bits(&mut self, at: u64, mask: u8) {
         assert!(at < self.length, "byte {at} of {}", self.length);
         self.block_mut(at / BLOCK as u64)[usize_of(at % BLOCK as u64)] ^= mask;
     }
@@ -163,14 +162,13 @@ impl Contents {
         self.unreadable.insert(block);
     }
 
-    /// Drops what lies behind `length`.
     fn truncate(&mut self, length: u64) {
         self.length = length;
         self.blocks.split_off(&length.div_ceil(BLOCK as u64));
         self.unsynced.split_off(&length.div_ceil(SECTOR as u64));
     }
 
-    /// A sector as the running system sees it; nothing if its block is all zeros.
+    /// Returns a sector's current contents, or `None` if its block is all zeros.
     fn sector(&self, number: u64) -> Option<&[u8; SECTOR]> {
         let at = number * SECTOR as u64;
         let block = self.blocks.get(&(at / BLOCK as u64))?;
@@ -179,7 +177,7 @@ impl Contents {
     }
 
     /// Puts bytes into one sector.
-    fn put(&mut self, at: u64, bytes: &[u8]) {
+    fn write_in_sector(&mut self, at: u64, bytes: &[u8]) {
         let (block, from) = (at / BLOCK as u64, usize_of(at % BLOCK as u64));
         self.unreadable.remove(&block);
         self.length = self.length.max(at + bytes.len() as u64);
@@ -194,8 +192,8 @@ impl Contents {
     }
 }
 
-/// Parts of `bytes`, none of which lies on both sides of a multiple of `size`, and where they go.
-pub(super) fn pieces(offset: u64, bytes: &[u8], size: usize) -> impl Iterator<Item = (u64, &[u8])> {
+/// Splits `bytes` at file offsets that are multiples of `size`, and returns each chunk with its offset.
+pub(super) fn chunks(offset: u64, bytes: &[u8], size: usize) -> impl Iterator<Item = (u64, &[u8])> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
         let at = offset + (bytes.len() - rest.len()) as u64;
@@ -214,34 +212,34 @@ fn usize_of(bytes: u64) -> usize {
 mod tests {
     use super::*;
 
-    const MARK: [u8; 3 * SECTOR] = [7; 3 * SECTOR];
+    const PATTERN: [u8; 3 * SECTOR] = [7; 3 * SECTOR];
 
     #[test]
-    fn what_was_written_is_read_and_the_rest_is_zeros() {
-        let mut file = Contents::zeroes(4 * BLOCK as u64);
+    fn reads_return_written_data_and_zeros_elsewhere() {
+        let mut file = FileContents::zeroes(4 * BLOCK as u64);
         let at = 2 * BLOCK as u64 - 100;
-        file.write(at, &MARK);
-        let read = file.read(at - 1..at + 1 + MARK.len() as u64).expect("readable");
-        assert_eq!(read, [&[0], &MARK[..], &[0]].concat());
+        file.write(at, &PATTERN);
+        let read = file.read(at - 1..at + 1 + PATTERN.len() as u64).expect("readable");
+        assert_eq!(read, [&[0], &PATTERN[..], &[0]].concat());
         assert_eq!(file.read_all().expect("readable").len(), 4 * BLOCK);
         assert_eq!(file.blocks.len(), 2, "only what was written takes room");
     }
 
     #[test]
-    fn a_power_loss_takes_any_sectors_that_were_not_synced_and_no_other() {
+    fn a_power_loss_reverts_only_unsynced_sectors() {
         let (mut survived, mut lost) = ([0; 3], 0);
         for seed in 0..200 {
-            let mut file = Contents::default();
+            let mut file = FileContents::default();
             file.write(0, &[1; 512]);
             file.write_durably(512, &[2; 512]);
             file.write(1024, &[3; 512]);
             file.sync();
-            file.write(512, &MARK);
+            file.write(512, &PATTERN);
             lost += file.lose_power(&mut fastrand::Rng::with_seed(seed));
             let bytes = file.read_all().expect("readable");
             assert!(bytes[..512].iter().all(|&byte| byte == 1), "{seed}");
             for (sector, before) in [(1, 2), (2, 3), (3, 0)] {
-                // The file may also end where it did.
+                // The power loss may also have reverted the file's length.
                 let Some(found) = bytes.get(sector * 512) else { continue };
                 assert!([7, before].contains(found), "{seed}: {found}");
                 survived[sector - 1] += usize::from(*found == 7);
@@ -255,10 +253,10 @@ mod tests {
 
     #[test]
     fn an_unreadable_block_is_readable_once_it_was_written() {
-        let mut file = Contents::zeroes(2 * BLOCK as u64);
+        let mut file = FileContents::zeroes(2 * BLOCK as u64);
         file.make_unreadable(1);
         file.read(0..BLOCK as u64).expect("the other one");
-        assert_eq!(file.read_all(), Err(Unreadable));
+        assert_eq!(file.read_all(), Err(UnreadableBlock));
         file.write_durably(BLOCK as u64, &[1; BLOCK]);
         file.read_all().expect("written anew");
     }

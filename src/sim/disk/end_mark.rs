@@ -1,22 +1,22 @@
-//! The end mark of each core's log, as `io::disk` keeps it, and the loss that only the mark shows.
+//! Simulates the marker file that records the durable end of each core's log, and the tail loss that only it reveals.
 
 use sunstar_base::{CoreId, Time};
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, EndMarkWrite, LogConfig, LogView, SegmentView};
 
-use super::contents::Contents;
+use super::contents::FileContents;
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk, Operation};
 
-/// The most marked batches that a log loses at once.
+/// The maximum number of batches before the end marker that one injected tail loss destroys.
 const LOST_BATCHES_MAX: u64 = 64;
 
 impl Disk {
-    /// Begins to raise a core's end mark to `end`, if that is due. To be called at each tick; no `Done` follows.
+    /// Starts advancing a core's end marker to `end`, if that is due. Call at each tick; no completion follows.
     pub fn mark_end(&mut self, now: Time, core: CoreId, end: BatchNumber) {
         let mark = self.core_mut(core).end_mark.as_mut();
         if let Some(write) = mark.and_then(|mark| mark.poll(now, end)) {
             let took = self.speed.write(write.bytes.len(), false, &mut self.random);
-            self.begin(now + took, core, Operation::EndMark(write));
+            self.schedule(now + took, core, Operation::WriteEndMark(write));
         }
     }
 
@@ -25,12 +25,12 @@ impl Disk {
     /// # Panics
     /// If a process runs.
     pub fn lose_tail(&mut self) -> bool {
-        assert!(self.under_way.is_empty(), "a process writes to it");
+        assert!(self.in_flight.is_empty(), "a process writes to it");
         let Ok(Some(superblock)) = self.superblock() else { return false };
-        let Some(cores) = self.layouts.get_mut(&superblock.layout) else { return false };
+        let Some(cores) = self.layouts.get_mut(&superblock.generation) else { return false };
         let mut is_lost = false;
-        for (core, files) in (0..superblock.smp).map(CoreId).zip(cores) {
-            let marked = read(&files.volume, superblock.log_config(core)).batch();
+        for (core, files) in (0..superblock.cores).map(CoreId).zip(cores) {
+            let marked = read(&files.volume, superblock.log_config(core)).durable_batch();
             is_lost |= zero_tail(&mut files.volume, marked, &mut self.random);
         }
         is_lost
@@ -38,40 +38,43 @@ impl Disk {
 }
 
 impl CoreFiles {
-    /// Opens the mark's file, or creates it durably.
+    /// Opens the log's end marker file, or creates it durably.
     pub(super) fn open_end_mark(&mut self, config: LogConfig) {
         if self.volume.open(FileName::EndMark).is_none() {
-            self.volume.create(FileName::EndMark.entry(), Contents::default());
+            self.volume.create(FileName::EndMark.entry(), FileContents::default());
             self.volume.sync();
         }
         self.end_mark = Some(read(&self.volume, config));
     }
 
-    /// Puts a write of the mark on the medium.
+    /// Durably applies a write to the log's end marker.
     pub(super) fn write_end_mark(&mut self, write: &EndMarkWrite) {
         let file = self.volume.open(FileName::EndMark).expect("the start has created it");
         self.volume.file_mut(file).write_durably(write.offset, &write.bytes);
-        self.end_mark.as_mut().expect("the start has opened it").written();
+        self.end_mark.as_mut().expect("the start has opened it").write_completed();
     }
 }
 
-/// Reads the mark in a core's directory.
+/// Reads the log's end marker from a core's directory.
 pub(super) fn read(volume: &Volume, config: LogConfig) -> EndMark {
     let bytes = volume.open(FileName::EndMark).and_then(|file| volume.file(file).read_all().ok());
     EndMark::read(config, &bytes.unwrap_or_default())
 }
 
-/// Zeroes all batches of a log from one at or before `marked`. Returns whether there was such a batch.
+/// Zeroes a log's tail, starting with a random batch at or before `marked`. Returns whether there was such a batch.
 fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rng) -> bool {
     let mut view = LogView::default();
     for (name, file) in volume.list() {
         if let FileName::Segment(segment) = name {
-            view.push(SegmentView::of(segment, &volume.file(file).read_all().unwrap_or_default()));
+            view.push(SegmentView::parse(
+                segment,
+                &volume.file(file).read_all().unwrap_or_default(),
+            ));
         }
     }
-    // One batch stays that names the log's present start: older segments may have been written over.
-    let start = view.start();
-    let numbers = || view.batches().filter(|it| it.1.start == start).map(|it| it.1.number);
+    // Keep one batch that records the log's current start, because older segments may have been overwritten.
+    let start = view.log_start();
+    let numbers = || view.batches().filter(|it| it.1.log_start == start).map(|it| it.1.number);
     let Some(kept) = numbers().min() else { return false };
     let kept = kept.max(BatchNumber(marked.0.saturating_sub(LOST_BATCHES_MAX)));
     let candidates: Vec<_> = numbers().filter(|&it| kept < it && it <= marked).collect();

@@ -1,5 +1,4 @@
-//! What disks do against all promises: bytes that change at rest, writes that go elsewhere or nowhere,
-//! sectors that cannot be read, errors.
+//! Disk faults: bit rot, lost and misdirected writes, unreadable sectors and write errors.
 
 use sunstar_base::CoreId;
 use sunstar_reactor::LogWrite;
@@ -7,57 +6,57 @@ use sunstar_wal::{BLOCK, SegmentId};
 
 use super::contents::SECTOR;
 use super::volume::{FileId, FileName, Volume};
-use super::{Disk, Done};
+use super::{Disk, Output};
 
-/// What becomes of a log write that is not what should.
+/// A fault injected into a log write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteHarm {
-    /// It is acknowledged, and was never there.
+pub enum WriteFault {
+    /// The write is acknowledged but not stored.
     Lost,
-    /// It is acknowledged, and is somewhere else in the same core's log.
+    /// The write is acknowledged, but stored elsewhere in the same core's log.
     Misdirected,
-    /// It fails; any part of it may be there.
+    /// The write fails, and any part of it may be stored.
     Failed,
 }
 
-impl WriteHarm {
-    /// Whether the process goes on and knows nothing of it.
-    pub(super) fn comes_silently(self) -> bool {
+impl WriteFault {
+    /// Whether the process sees the write as successful.
+    pub(super) fn is_silent(self) -> bool {
         self != Self::Failed
     }
 }
 
-/// Where bytes were harmed.
+/// The position of a byte on a simulated disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FilePosition {
-    /// Whose file; nobody's in the root of the data directory.
+    /// The core that owns the file; `None` for the root of the data directory.
     pub core: Option<CoreId>,
-    /// Which file.
+    /// The file's name.
     pub file: FileName,
-    /// Which byte.
+    /// The byte offset in the file.
     pub at: u64,
 }
 
-/// Places looked at for a misdirected write.
-const TRIES: u32 = 16;
+/// The number of random positions tried for a misdirected write.
+const MISDIRECT_ATTEMPTS: u32 = 16;
 
-/// Of so many places chosen, one is in the superblock.
+/// The odds that a position chosen for damage is in the superblock.
 const SUPERBLOCK_ONE_IN: u32 = 32;
 
 impl Disk {
-    /// Something is to become of a log write: of the next one that begins and has nothing else coming.
-    /// Nothing is if the core has written nothing yet, and may never; whether it is not so.
-    pub fn harm_write(&mut self, core: CoreId, harm: WriteHarm) -> bool {
+    /// Queues a fault for the core's next log write that has none yet. Returns `false` instead if the core has not
+    /// written anything, since it may never write.
+    pub fn fail_write(&mut self, core: CoreId, harm: WriteFault) -> bool {
         let files = self.core_mut(core);
         let writes = !files.segments.list().is_empty();
         if writes {
-            files.harms.push_back(harm);
+            files.write_faults.push_back(harm);
         }
         writes
     }
 
-    /// Chooses a place that was written once; nothing if there is none.
-    pub fn choose_place(&mut self) -> Option<FilePosition> {
+    /// Picks a random position that has been written, if there is one.
+    pub fn random_position(&mut self) -> Option<FilePosition> {
         if self.random.u32(0..SUPERBLOCK_ONE_IN) == 0 {
             let at = self.random.u64(0..2) * BLOCK as u64 + self.random.u64(0..128);
             let file = FileName::Superblock;
@@ -67,109 +66,108 @@ impl Disk {
         let which = self.random.usize(0..cores.len());
         let core = CoreId(u16::try_from(which).expect("cores are numbered by u16"));
         let volume = &cores[which].volume;
-        // Nothing would show the loss of a log's end together with its mark.
+        // Skip the end marker, because losing it together with the log's tail would be undetectable.
         let files = volume.list().filter(|(name, _)| *name != FileName::EndMark);
         let files: Vec<(FileName, FileId)> =
             files.filter(|(_, id)| volume.file(*id).blocks_written() > 0).collect();
         let (file, id) = self.random.choice(files)?;
         let contents = volume.file(id);
         let (block, bytes) =
-            contents.block_written(self.random.usize(0..contents.blocks_written()))?;
-        let within = byte_of(bytes, &mut self.random);
+            contents.nth_written_block(self.random.usize(0..contents.blocks_written()))?;
+        let within = random_offset(bytes, &mut self.random);
         let at = (block * BLOCK as u64 + within as u64).min(contents.length() - 1);
         Some(FilePosition { core: Some(core), file, at })
     }
 
-    /// A bit changes; whether it does, which it does not where nobody could find it.
+    /// Flips a random bit at `place`, unless the damage would be undetectable. Returns whether it did.
     ///
     /// # Panics
-    /// If there is no such place.
-    pub fn rot(&mut self, place: FilePosition) -> bool {
-        if !self.may_rot(place) {
+    /// If the position does not exist.
+    pub fn flip_bit(&mut self, place: FilePosition) -> bool {
+        if !self.may_corrupt(place) {
             return false;
         }
         let mask = 1 << self.random.u32(0..8);
         let (volume, file) = self.locate(place);
-        volume.file_mut(file).rot(place.at, mask);
+        volume.file_mut(file).flip_bits(place.at, mask);
         if let (Some(core), FileName::Snapshot(..)) = (place.core, place.file) {
-            self.core_mut(core).rotten_snapshots.push((file, place.at, mask));
+            self.core_mut(core).corrupt_snapshots.push((file, place.at, mask));
         }
         true
     }
 
-    /// What went bad of snapshots that are still there is as it was. A log that goes back to before a
-    /// snapshot does without it, and some day not any more: harm that is done with must not come back
-    /// when others are ill.
-    pub fn make_snapshots_good(&mut self) {
+    /// Undoes the corruption of the remaining snapshots. A node needs no snapshot while its log reaches back far
+    /// enough, so old damage could otherwise surface later, when other nodes are damaged too.
+    pub fn repair_snapshots(&mut self) {
         for core in self.cores_mut() {
-            for (file, at, mask) in std::mem::take(&mut core.rotten_snapshots) {
-                // A power loss may have taken the end of it, before it was synced.
+            for (file, at, mask) in std::mem::take(&mut core.corrupt_snapshots) {
+                // A power loss may have truncated the snapshot before it was synced.
                 let there = core.volume.list().any(|(_, its)| its == file);
                 if there && at < core.volume.file(file).length() {
-                    core.volume.file_mut(file).rot(at, mask);
+                    core.volume.file_mut(file).flip_bits(at, mask);
                 }
             }
         }
     }
 
-    /// The block with this place cannot be read until it is written anew.
+    /// Makes the block at `place` unreadable until it is rewritten.
     ///
     /// # Panics
-    /// If there is no such place.
+    /// If the position does not exist.
     pub fn make_unreadable(&mut self, place: FilePosition) {
         let (volume, file) = self.locate(place);
         volume.file_mut(file).make_unreadable(place.at / BLOCK as u64);
     }
 
-    /// A core's directory is emptied; the superblock, and with it the name, stays.
+    /// Empties a core's directory. The superblock, and so the node's identity, stays.
     ///
     /// # Panics
     /// If a process runs.
-    pub fn forget(&mut self, core: CoreId) {
-        assert!(self.under_way.is_empty(), "a process writes to it");
+    pub fn wipe_core(&mut self, core: CoreId) {
+        assert!(self.in_flight.is_empty(), "a process writes to it");
         let files = self.core_mut(core);
         files.volume = Volume::default();
-        // The next files have the same numbers.
-        files.rotten_snapshots.clear();
+        // New files will reuse the old file IDs.
+        files.corrupt_snapshots.clear();
     }
 
-    /// A log write is done, one way or another.
+    /// Completes a log write, applying its injected fault, if any.
     pub(super) fn complete_write(
         &mut self,
         core: CoreId,
         write: &LogWrite,
-        harm: Option<WriteHarm>,
-    ) -> Done {
+        harm: Option<WriteFault>,
+    ) -> Output {
         let LogWrite { segment, offset, ref bytes, .. } = *write;
         match harm {
             None => self.file_of(core, segment).write_durably(offset, bytes),
-            Some(WriteHarm::Lost) => self.owe(core, write),
-            Some(WriteHarm::Misdirected) => {
-                if let Some((segment, offset)) = self.elsewhere(core, write) {
+            Some(WriteFault::Lost) => self.record_missing_write(core, write),
+            Some(WriteFault::Misdirected) => {
+                if let Some((segment, offset)) = self.misdirect_target(core, write) {
                     self.file_of(core, segment).write_durably(offset, bytes);
                 }
-                self.owe(core, write);
+                self.record_missing_write(core, write);
             }
-            Some(WriteHarm::Failed) => {
-                self.tear(core, write);
-                return Done::WriteFailed;
+            Some(WriteFault::Failed) => {
+                self.tear_write(core, write);
+                return Output::WriteFailed;
             }
         }
-        Done::LogWritten(write.write)
+        Output::LogWritten(write.write_id)
     }
 
-    /// A place for a write that is not its own, nor in the way of what could not be missed; nothing if
-    /// none was found.
-    fn elsewhere(&mut self, core: CoreId, write: &LogWrite) -> Option<(SegmentId, u64)> {
-        if !self.core(core).owed.is_empty() {
-            // Without what is owed, the end of the log cannot be told.
+    /// Picks a target for a misdirected write that overlaps neither its own range nor the log's tail, where damage
+    /// would be undetectable.
+    fn misdirect_target(&mut self, core: CoreId, write: &LogWrite) -> Option<(SegmentId, u64)> {
+        if !self.core(core).missing_writes.is_empty() {
+            // The log's tail cannot be located while earlier writes are missing.
             return None;
         }
         let tail = self.core(core).tail();
         let open = self.core(core).segments.list();
         let length = write.bytes.len() as u64;
         let last = (self.segment_bytes - length) / BLOCK as u64;
-        let mut tries = (0..TRIES).map(|_| {
+        let mut tries = (0..MISDIRECT_ATTEMPTS).map(|_| {
             let segment = *self.random.choice(&open).expect("one was written to");
             (segment, self.random.u64(0..=last) * BLOCK as u64)
         });
@@ -177,7 +175,7 @@ impl Disk {
             let own = segment == write.segment
                 && offset < write.offset + length
                 && write.offset < offset + length;
-            !own && !tail.holds(segment, offset, offset + length)
+            !own && !tail.overlaps(segment, offset, offset + length)
         })
     }
 
@@ -191,8 +189,8 @@ impl Disk {
     }
 }
 
-/// Some byte of a block, mostly one that is not zero: padding says nothing.
-fn byte_of(block: &[u8; BLOCK], random: &mut fastrand::Rng) -> usize {
+/// Picks an offset in a block, usually of a non-zero byte, since damaged padding tests nothing.
+fn random_offset(block: &[u8; BLOCK], random: &mut fastrand::Rng) -> usize {
     let first = random.usize(0..BLOCK);
     if random.u32(0..8) == 0 {
         return first;

@@ -1,76 +1,73 @@
-//! The shard map that a node keeps, as `io::data_dir` writes it: whole, under its name once it is durable.
+//! Simulates how `io::data_dir` stores the shard map: it is written whole, and renamed once durable.
 //!
-//! One write at a time; of those that come meanwhile only the last matters. Want of room is no failure: it is
-//! tried again.
+//! One write runs at a time, and only the newest waiting map is kept. A write to a full disk is retried.
 
 use sunstar_base::{CoreId, Micros, Time};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::MapWrite;
 use sunstar_reactor::map_bytes::decode_map;
 
-use super::start::Refusal;
-use super::{Disk, Done, FileName, Operation};
+use super::start::OpenError;
+use super::{Disk, FileName, Operation, Output};
 
-/// After so long it is tried again on a disk that has no room.
-const AGAIN: Micros = Micros::from_millis(300);
+/// The delay before a map write to a full disk is retried.
+const RETRY_DELAY: Micros = Micros::from_millis(300);
 
-/// What there is to write.
+/// The state of a disk's shard map writes.
 #[derive(Debug, Default)]
-pub(super) struct MapTask {
-    /// Something is being written.
+pub(super) struct MapWriter {
+    /// Whether a write is in flight.
     busy: bool,
-    /// The last that came since.
-    next: Option<MapWrite>,
+    /// The newest map that is waiting to be written.
+    pending: Option<MapWrite>,
 }
 
 impl Disk {
-    /// Begins to write the shard map, in the place of the one before; `Done::MapWritten` follows, unless a
-    /// later one comes before this is begun.
-    pub fn keep_map(&mut self, now: Time, write: MapWrite) {
-        self.map.next = Some(write);
-        self.go_on_with_map(now);
+    /// Queues a write that replaces the stored shard map. `MapWritten` follows, unless a newer map supersedes it first.
+    pub fn write_map(&mut self, now: Time, write: MapWrite) {
+        self.map_writer.pending = Some(write);
+        self.start_map_write(now);
     }
 
-    /// The map that is kept, if there is one.
+    /// Returns the stored shard map, if any.
     ///
     /// # Errors
     /// If it cannot be read.
-    pub fn kept_map(&self) -> Result<Option<ShardMap>, Refusal> {
-        let Some(bytes) = self.get(FileName::Map) else { return Ok(None) };
+    pub fn stored_map(&self) -> Result<Option<ShardMap>, OpenError> {
+        let Some(bytes) = self.read_root_file(FileName::Map) else { return Ok(None) };
         Ok(Some(decode_map(&bytes)?))
     }
 
-    /// The file is written, durably, and bears its name.
-    pub(super) fn map_written(&mut self, now: Time, write: MapWrite) -> Option<Done> {
+    /// Completes a map write durably, or schedules a retry if the disk is full.
+    pub(super) fn map_written(&mut self, now: Time, write: MapWrite) -> Option<Output> {
         if self.full {
-            let write = self.map.next.take().unwrap_or(write);
-            self.begin(now + AGAIN, CoreId(0), Operation::Map(write));
+            let write = self.map_writer.pending.take().unwrap_or(write);
+            self.schedule(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
             return None;
         }
-        self.put(FileName::Map, &write.bytes);
+        self.write_root_file(FileName::Map, &write.bytes);
         self.sync_root();
-        self.map.busy = false;
-        self.go_on_with_map(now);
-        Some(Done::MapWritten(write.epoch))
+        self.map_writer.busy = false;
+        self.start_map_write(now);
+        Some(Output::MapWritten(write.epoch))
     }
 
-    /// The process dies while a map is written: it bears its name by then, or does not, and the power may
-    /// take that.
-    pub(super) fn leave_map(&mut self, write: &MapWrite) {
+    /// Simulates a crash during a map write. The file may or may not have been renamed, and the rename is not durable.
+    pub(super) fn interrupt_map_write(&mut self, write: &MapWrite) {
         if !self.full && self.random.bool() {
-            self.put(FileName::Map, &write.bytes);
+            self.write_root_file(FileName::Map, &write.bytes);
         }
     }
 
-    fn go_on_with_map(&mut self, now: Time) {
-        if self.map.busy {
+    fn start_map_write(&mut self, now: Time) {
+        if self.map_writer.busy {
             return;
         }
-        let Some(write) = self.map.next.take() else { return };
-        self.map.busy = true;
-        // The file, then its name.
-        let took = [(); 2].map(|()| self.speed.flush(&mut self.random));
-        self.begin(now + took[0] + took[1], CoreId(0), Operation::Map(write));
+        let Some(write) = self.map_writer.pending.take() else { return };
+        self.map_writer.busy = true;
+        // The write takes two flushes: one for the file and one for the directory.
+        let took = [(); 2].map(|()| self.speed.flush_time(&mut self.random));
+        self.schedule(now + took[0] + took[1], CoreId(0), Operation::WriteMap(write));
     }
 }
 
@@ -82,7 +79,7 @@ mod tests {
     use sunstar_placement::NodeInfo;
     use sunstar_reactor::map_bytes::encode_map;
 
-    use super::super::{Settings, Speed};
+    use super::super::{DiskSpeed, Settings};
     use super::*;
 
     fn map(epoch: u64) -> ShardMap {
@@ -102,14 +99,14 @@ mod tests {
 
     fn start(disk: &mut Disk) -> u64 {
         let (cluster, node, map) = (ClusterId(7), NodeId(1), &map(1));
-        let (smp, segment_bytes, dies_on_the_way) = (1, 64 << 10, false);
+        let (cores, segment_bytes, crashes_in_reshard) = (1, 64 << 10, false);
         let settings =
-            Settings { cluster, node, map, joins: false, smp, segment_bytes, dies_on_the_way };
+            Settings { cluster, node, map, joins: false, cores, segment_bytes, crashes_in_reshard };
         disk.start(&settings).expect("undamaged").map.epoch
     }
 
-    /// Lets the disk complete what is due within so long.
-    fn poll(disk: &mut Disk, until: Time) -> Vec<Done> {
+    /// Completes the disk operations that are due by `until`.
+    fn poll(disk: &mut Disk, until: Time) -> Vec<Output> {
         let mut done = Vec::new();
         while let Some(due) = disk.deadline().filter(|&due| due <= until) {
             done.extend(disk.poll(due).map(|(_, done)| done));
@@ -118,21 +115,21 @@ mod tests {
     }
 
     #[test]
-    fn the_old_map_is_kept_or_the_new_one_is() {
+    fn a_map_write_is_atomic() {
         let mut kept: BTreeMap<(bool, u64), u32> = BTreeMap::new();
         for seed in 0..100 {
-            let mut disk = Disk::new(Speed::default(), fastrand::Rng::with_seed(seed));
+            let mut disk = Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(seed));
             assert_eq!(start(&mut disk), 1, "a blank disk keeps none");
-            disk.keep_map(Time(0), write(2));
-            assert_eq!(poll(&mut disk, Time(1_000_000)), [Done::MapWritten(2)]);
+            disk.write_map(Time(0), write(2));
+            assert_eq!(poll(&mut disk, Time(1_000_000)), [Output::MapWritten(2)]);
             for epoch in 3..6 {
-                disk.keep_map(Time(1_000_000), write(epoch));
+                disk.write_map(Time(1_000_000), write(epoch));
             }
             let powerless = seed % 2 == 0;
             if powerless {
                 disk.power_loss();
             } else {
-                disk.kill();
+                disk.crash_process();
             }
             *kept.entry((powerless, start(&mut disk))).or_default() += 1;
         }
@@ -141,23 +138,26 @@ mod tests {
     }
 
     #[test]
-    fn of_those_that_wait_the_last_is_written_once_there_is_room() {
-        let mut disk = Disk::new(Speed::default(), fastrand::Rng::with_seed(1));
+    fn only_the_newest_pending_map_is_written_once_space_is_free() {
+        let mut disk = Disk::new(DiskSpeed::default(), fastrand::Rng::with_seed(1));
         start(&mut disk);
         for epoch in 2..6 {
-            disk.keep_map(Time(0), write(epoch));
+            disk.write_map(Time(0), write(epoch));
         }
-        assert_eq!(poll(&mut disk, Time(1_000_000)), [Done::MapWritten(2), Done::MapWritten(5)]);
-        disk.fill(true);
+        assert_eq!(
+            poll(&mut disk, Time(1_000_000)),
+            [Output::MapWritten(2), Output::MapWritten(5)]
+        );
+        disk.set_full(true);
         for epoch in 6..9 {
-            disk.keep_map(Time(1_000_000), write(epoch));
+            disk.write_map(Time(1_000_000), write(epoch));
         }
         assert_eq!(poll(&mut disk, Time(3_000_000)), []);
-        disk.fill(false);
-        assert_eq!(poll(&mut disk, Time(5_000_000)), [Done::MapWritten(8)]);
+        disk.set_full(false);
+        assert_eq!(poll(&mut disk, Time(5_000_000)), [Output::MapWritten(8)]);
         disk.power_loss();
         assert_eq!(start(&mut disk), 8);
-        disk.kill();
+        disk.crash_process();
         disk.wipe();
         assert_eq!(start(&mut disk), 1);
     }

@@ -1,49 +1,48 @@
-//! A node's groups move to other cores, as `io::data_dir::rehoming` has it: the next layout is written whole beside the
-//! one that counts, then the superblock names it.
+//! Moves a node's groups to other cores, like `io::data_dir::rehoming`: the new directory layout is written next to the
+//! current one, and then the superblock switches to it.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Index};
 use sunstar_placement::ShardMap;
-use sunstar_wal::{Abridgement, LogConfig, RecoveredGroup, Superblock, Transcript, TranscriptStep};
+use sunstar_wal::{BuildStep, LogBuilder, LogConfig, PayloadBudget, RecoveredGroup, Superblock};
 
-use super::contents::Contents;
+use super::contents::FileContents;
 use super::snapshots::snapshots_in;
-use super::start::{Refusal, Settings, read_log};
+use super::start::{OpenError, Settings, read_log};
 use super::volume::{FileName, Volume};
 use super::{CoreFiles, Disk};
 
-/// What a core is to have.
+/// The groups and snapshots of one core in the new layout.
 #[derive(Default)]
-struct Home {
+struct CoreData {
     groups: BTreeMap<GroupId, RecoveredGroup>,
-    snapshots: Vec<(FileName, Contents)>,
+    snapshots: Vec<(FileName, FileContents)>,
 }
 
 impl Disk {
-    /// Lays the logs out anew if the settings want other cores or segments than there are. Returns the
-    /// superblock that counts then.
+    /// Rewrites the logs if the core count or segment size has changed. Returns the resulting superblock.
     ///
     /// # Errors
-    /// If they cannot be read, there is no room, or the process is to die on the way.
-    pub(super) fn rehome(
+    /// If the logs are unreadable, the disk is full, or a crash is injected.
+    pub(super) fn reshard_cores(
         &mut self,
         settings: &Settings<'_>,
         superblock: Superblock,
-    ) -> Result<Superblock, Refusal> {
-        let Settings { smp, segment_bytes, .. } = *settings;
-        if (superblock.smp, superblock.segment_bytes) == (smp, segment_bytes) {
+    ) -> Result<Superblock, OpenError> {
+        let Settings { cores: smp, segment_bytes, .. } = *settings;
+        if (superblock.cores, superblock.segment_bytes) == (smp, segment_bytes) {
             return Ok(superblock);
         }
         if self.full {
-            return Err(Refusal::NoRoom);
+            return Err(OpenError::NoSpace);
         }
-        let homes = self.plan(settings, &superblock)?;
-        let (layout, log_seed) = (superblock.layout + 1, self.random.u64(1..));
-        let next = Superblock { smp, segment_bytes, layout, log_seed, ..superblock };
-        // Where the process dies, if it does: within the new layout, before that is named, or after.
-        let dies_at = settings.dies_on_the_way.then(|| self.random.usize(0..homes.len() + 2));
+        let homes = self.plan_reshard(settings, &superblock)?;
+        let (generation, log_seed) = (superblock.generation + 1, self.random.u64(1..));
+        let next = Superblock { cores: smp, segment_bytes, generation, log_seed, ..superblock };
+        // Pick the crash point, if any: while writing the new layout, before the superblock switch, or after it.
+        let dies_at = settings.crashes_in_reshard.then(|| self.random.usize(0..homes.len() + 2));
         let mut cores = Vec::new();
         for (core, home) in (0..).map(CoreId).zip(homes) {
             if dies_at == Some(cores.len()) {
@@ -53,34 +52,42 @@ impl Disk {
             cores.push(CoreFiles { volume, ..CoreFiles::default() });
         }
         let written = cores.len();
-        self.layouts.insert(layout, cores);
+        self.layouts.insert(generation, cores);
         if dies_at.is_some_and(|at| at <= written) {
-            return Err(Refusal::Died);
+            return Err(OpenError::Crashed);
         }
         let next = self.put_superblock(next);
         if dies_at.is_some() {
-            return Err(Refusal::Died);
+            return Err(OpenError::Crashed);
         }
         self.root.sync();
         Ok(next)
     }
 
-    /// Reads every core's log, and says what each core is to have.
-    fn plan(&self, settings: &Settings<'_>, superblock: &Superblock) -> Result<Vec<Home>, Refusal> {
-        let mut homes: Vec<Home> = (0..settings.smp).map(|_| Home::default()).collect();
-        let home = |group| usize::from(ShardMap::home_core(group, settings.smp).0);
-        for (core, files) in (0..superblock.smp).map(CoreId).zip(self.cores()) {
-            let log =
-                read_log(core, &files.volume, superblock.log_config(core), Abridgement::default())?;
-            // Of a group that is at home elsewhere, nothing here ever counted.
-            let is_ours = |group: GroupId| ShardMap::home_core(group, superblock.smp) == core;
+    /// Reads every core's log, and assigns the groups and snapshots to their new cores.
+    fn plan_reshard(
+        &self,
+        settings: &Settings<'_>,
+        superblock: &Superblock,
+    ) -> Result<Vec<CoreData>, OpenError> {
+        let mut homes: Vec<CoreData> = (0..settings.cores).map(|_| CoreData::default()).collect();
+        let home = |group| usize::from(ShardMap::home_core(group, settings.cores).0);
+        for (core, files) in (0..superblock.cores).map(CoreId).zip(self.cores()) {
+            let log = read_log(
+                core,
+                &files.volume,
+                superblock.log_config(core),
+                PayloadBudget::default(),
+            )?;
+            // Ignore data of groups that belong to another core, because it was never in use.
+            let is_ours = |group: GroupId| ShardMap::home_core(group, superblock.cores) == core;
             let newest: VecMap<GroupId, Index> = snapshots_in(&files.volume).into_iter().collect();
             let mut groups = log.groups;
-            if log.lost_any {
+            if log.has_unknown_loss {
                 for info in settings.map.all_groups() {
                     let here =
                         newest.contains_key(&info.id) || info.founders.contains(&settings.node);
-                    let unrecorded = || RecoveredGroup::unrecorded(here);
+                    let unrecorded = || RecoveredGroup::with_votes_lost(here);
                     groups.entry(info.id).or_insert_with(unrecorded);
                 }
             }
@@ -97,17 +104,17 @@ impl Disk {
     }
 }
 
-impl Home {
-    /// Its directory, durable.
+impl CoreData {
+    /// Writes the core's new directory durably.
     fn write(self, config: LogConfig) -> Volume {
         let mut volume = Volume::default();
-        for step in Transcript::new(config, self.groups) {
+        for step in LogBuilder::new(config, self.groups) {
             match step {
-                TranscriptStep::Create(segment) => {
+                BuildStep::Create(segment) => {
                     let name = FileName::Segment(segment).entry();
-                    volume.create(name, Contents::zeroes(config.segment_bytes));
+                    volume.create(name, FileContents::zeroes(config.segment_bytes));
                 }
-                TranscriptStep::Write(write) => {
+                BuildStep::Write(write) => {
                     let file = volume.open(FileName::Segment(write.segment)).expect("created");
                     volume.file_mut(file).write_durably(write.offset, &write.bytes);
                 }

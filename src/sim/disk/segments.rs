@@ -1,21 +1,20 @@
-//! The segment files that one core has open, and those it is making.
+//! The log segment files of one simulated core.
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_wal::SegmentId;
 
-use super::contents::Contents;
+use super::contents::FileContents;
 use super::volume::{FileId, FileName, Volume};
 
-/// The segment files that one core has open, and those it is making.
+/// The segment files that one core has open or is creating.
 #[derive(Debug, Default)]
 pub(super) struct Segments {
     /// Segments ready to be written.
     open: VecMap<SegmentId, FileId>,
-    /// Those whose blocks are allocated and were not written when they became ready: the first write into
-    /// a block costs more.
-    unwritten: VecSet<SegmentId>,
+    /// The segments that became ready without being zeroed. The first write to each of their blocks is slower.
+    unzeroed: VecSet<SegmentId>,
     /// The segment being created that the log waits for.
-    hurried: Option<SegmentId>,
+    expedited: Option<SegmentId>,
 }
 
 impl Segments {
@@ -27,56 +26,56 @@ impl Segments {
         *self.open.get(&segment).expect("only segments that are ready are written and read")
     }
 
-    /// Those that are ready, ascending.
+    /// Returns the ready segments, ascending.
     pub(super) fn list(&self) -> Vec<SegmentId> {
         self.open.keys().copied().collect()
     }
 
-    /// The log waits for this one.
-    pub(super) fn hurry(&mut self, segment: SegmentId) {
-        self.hurried = Some(segment);
+    /// Records that the log is waiting for `segment`.
+    pub(super) fn expedite(&mut self, segment: SegmentId) {
+        self.expedited = Some(segment);
     }
 
-    /// Whether the log waits for it.
-    pub(super) fn is_hurried(&self, segment: SegmentId) -> bool {
-        self.hurried == Some(segment)
+    /// Whether the log is waiting for `segment`.
+    pub(super) fn is_expedited(&self, segment: SegmentId) -> bool {
+        self.expedited == Some(segment)
     }
 
-    /// Whether it became ready in a hurry.
-    pub(super) fn is_unwritten(&self, segment: SegmentId) -> bool {
-        self.unwritten.contains(&segment)
+    /// Whether `segment` became ready without being zeroed.
+    pub(super) fn is_unzeroed(&self, segment: SegmentId) -> bool {
+        self.unzeroed.contains(&segment)
     }
 
-    /// Begins to make a segment.
+    /// Creates a segment under its temporary name.
     pub(super) fn create(&self, volume: &mut Volume, segment: SegmentId, bytes: u64) {
         assert!(!self.open.contains_key(&segment), "{segment} is there");
-        volume.create(FileName::Segment(segment).temporary(), Contents::zeroes(bytes));
+        volume.create(FileName::Segment(segment).temporary(), FileContents::zeroes(bytes));
     }
 
-    /// Gives it its name, now that all of it is durable.
-    pub(super) fn name(&mut self, volume: &mut Volume, segment: SegmentId) {
+    /// Gives a segment its final name, once its contents are durable.
+    pub(super) fn rename_to_final(&mut self, volume: &mut Volume, segment: SegmentId) {
         let name = FileName::Segment(segment);
         volume.rename(name.temporary(), name.entry());
-        if self.is_hurried(segment) {
-            self.unwritten.insert(segment);
+        if self.is_expedited(segment) {
+            self.unzeroed.insert(segment);
         }
     }
 
-    /// Removes one that is ready.
+    /// Removes a ready segment.
     ///
     /// # Panics
-    /// If it is not.
+    /// If the segment is not ready.
     pub(super) fn remove(&mut self, volume: &mut Volume, segment: SegmentId) {
         let file = self.open.remove(&segment);
         assert!(file.is_some(), "only segments that are ready are removed");
-        self.unwritten.remove(&segment);
+        self.unzeroed.remove(&segment);
         volume.remove(FileName::Segment(segment).entry());
     }
 
-    /// Opens one that is there.
+    /// Opens an existing segment.
     ///
     /// # Panics
-    /// If it is not.
+    /// If the segment does not exist.
     pub(super) fn open(&mut self, volume: &Volume, segment: SegmentId) {
         let file = volume.open(FileName::Segment(segment)).expect("it has its name");
         self.open.insert(segment, file);

@@ -1,5 +1,4 @@
-//! One core's snapshot files, written by one task that does one thing after the other, as
-//! `io::disk` does.
+//! One core's snapshot files, which a single task writes sequentially, as in `io::disk`.
 
 use std::collections::VecDeque;
 
@@ -7,48 +6,48 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Index, Micros, Time};
 use sunstar_reactor::SnapshotWrite;
 
-use super::contents::Contents;
+use super::contents::FileContents;
 use super::volume::{FileId, FileName, Volume};
-use super::{CoreFiles, Disk, Done, Operation};
+use super::{CoreFiles, Disk, Operation, Output};
 
-/// The disk is left to others after a piece, at most.
-const REST_MAX: Micros = Micros::from_millis(50);
+/// The longest pause after a snapshot chunk, which leaves the disk to other writers.
+const CHUNK_PAUSE_MAX: Micros = Micros::from_millis(50);
 
-/// What there is to do for the writing task.
+/// A queued job of the snapshot writer.
 #[derive(Debug)]
 pub(super) enum SnapshotTask {
     Write(SnapshotWrite),
     Remove(GroupId),
 }
 
-/// What the writing task is at, and what comes once that is due.
+/// The snapshot writer's step in flight.
 #[derive(Debug)]
 pub(super) enum SnapshotStep {
-    /// A piece arrives in the file; it took so long.
-    Piece(SnapshotWrite, Micros),
-    /// The task has rested after it.
-    Rested(u64),
-    /// The whole file is durable.
-    Flushed(Whole),
-    /// Its name is, too.
-    Named(Whole),
-    /// The names of a group's files are gone, durably.
-    Removed(GroupId),
+    /// Writes a chunk, which takes the given time.
+    WriteChunk(SnapshotWrite, Micros),
+    /// Pauses after a chunk of the snapshot with this ID.
+    Pause(u64),
+    /// Makes the complete file durable.
+    SyncFile(CompleteSnapshot),
+    /// Makes the file's final name durable.
+    SyncName(CompleteSnapshot),
+    /// Makes the removal of a group's snapshots durable.
+    SyncRemoval(GroupId),
 }
 
-/// A file that is complete.
+/// A snapshot whose chunks have all been written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Whole {
+pub(super) struct CompleteSnapshot {
     snapshot: u64,
     group: GroupId,
     index: Index,
 }
 
-/// What waits for the writing task, and what it has open.
+/// The snapshot writer's queue and open files.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     tasks: VecDeque<SnapshotTask>,
-    /// The task is at something.
+    /// Whether a step is in flight.
     busy: bool,
     /// Files being written.
     unfinished: VecMap<u64, FileId>,
@@ -61,8 +60,8 @@ impl Snapshots {
 }
 
 impl Disk {
-    /// Begins with the task's next, if it is at nothing.
-    pub(super) fn go_on_with_snapshots(&mut self, now: Time, core: CoreId) {
+    /// Starts the snapshot writer's next job, if it is idle.
+    pub(super) fn start_snapshot_task(&mut self, now: Time, core: CoreId) {
         let snapshots = &mut self.core_mut(core).snapshots;
         if snapshots.busy {
             return;
@@ -72,72 +71,72 @@ impl Disk {
         let (took, step) = match task {
             SnapshotTask::Write(write) => {
                 let took = self.speed.write(write.bytes.len(), true, &mut self.random);
-                let due = self.bandwidth.pass(now, write.bytes.len()) + took;
-                (due.since(now), SnapshotStep::Piece(write, took))
+                let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
+                (due.since(now), SnapshotStep::WriteChunk(write, took))
             }
             SnapshotTask::Remove(group) => {
                 self.core_mut(core).remove_snapshots(|its, _| its == group);
-                (self.speed.flush(&mut self.random), SnapshotStep::Removed(group))
+                (self.speed.flush_time(&mut self.random), SnapshotStep::SyncRemoval(group))
             }
         };
-        self.begin(now + took, core, Operation::Snapshot(step));
+        self.schedule(now + took, core, Operation::Snapshot(step));
     }
 
-    /// Carries out what the task was at; it goes on to the next.
+    /// Completes a step of the snapshot writer, and starts the next.
     pub(super) fn snapshot_step(
         &mut self,
         now: Time,
         core: CoreId,
         step: SnapshotStep,
-    ) -> Option<Done> {
+    ) -> Option<Output> {
         let no_room = self.full;
         let files = self.core_mut(core);
         let done = match step {
-            SnapshotStep::Piece(write, _) if no_room => {
-                files.give_up(&write);
-                Done::SnapshotFailed(write.snapshot)
+            SnapshotStep::WriteChunk(write, _) if no_room => {
+                files.abort_snapshot(&write);
+                Output::SnapshotFailed(write.snapshot)
             }
-            SnapshotStep::Piece(write, took) => {
-                files.append(&write);
+            SnapshotStep::WriteChunk(write, took) => {
+                files.append_snapshot_chunk(&write);
                 let SnapshotWrite { snapshot, group, index, last, .. } = write;
                 let (took, next) = if last {
-                    let whole = Whole { snapshot, group, index };
-                    (self.speed.flush(&mut self.random), SnapshotStep::Flushed(whole))
+                    let whole = CompleteSnapshot { snapshot, group, index };
+                    (self.speed.flush_time(&mut self.random), SnapshotStep::SyncFile(whole))
                 } else {
-                    (took.min(REST_MAX), SnapshotStep::Rested(snapshot))
+                    (took.min(CHUNK_PAUSE_MAX), SnapshotStep::Pause(snapshot))
                 };
-                self.begin(now + took, core, Operation::Snapshot(next));
+                self.schedule(now + took, core, Operation::Snapshot(next));
                 return None;
             }
-            SnapshotStep::Rested(snapshot) => Done::SnapshotWritten(snapshot),
-            SnapshotStep::Flushed(whole) => {
-                files.finish(whole);
-                let took = self.speed.flush(&mut self.random);
-                self.begin(now + took, core, Operation::Snapshot(SnapshotStep::Named(whole)));
+            SnapshotStep::Pause(snapshot) => Output::SnapshotWritten(snapshot),
+            SnapshotStep::SyncFile(whole) => {
+                files.finish_snapshot(whole);
+                let took = self.speed.flush_time(&mut self.random);
+                self.schedule(now + took, core, Operation::Snapshot(SnapshotStep::SyncName(whole)));
                 return None;
             }
-            SnapshotStep::Named(Whole { snapshot, group, index }) => {
+            SnapshotStep::SyncName(CompleteSnapshot { snapshot, group, index }) => {
                 files.volume.sync();
                 files.remove_snapshots(|its, other| its == group && other != index);
-                Done::SnapshotWritten(snapshot)
+                Output::SnapshotWritten(snapshot)
             }
-            SnapshotStep::Removed(group) => {
+            SnapshotStep::SyncRemoval(group) => {
                 files.volume.sync();
-                Done::SnapshotsRemoved(group)
+                Output::SnapshotsRemoved(group)
             }
         };
         files.snapshots.busy = false;
-        self.go_on_with_snapshots(now, core);
+        self.start_snapshot_task(now, core);
         Some(done)
     }
 }
 
 impl CoreFiles {
-    fn append(&mut self, write: &SnapshotWrite) {
+    fn append_snapshot_chunk(&mut self, write: &SnapshotWrite) {
         let SnapshotWrite { snapshot, group, index, offset, bytes, .. } = write;
         if *offset == 0 {
             let name = FileName::Snapshot(*group, *index).temporary();
-            let file = self.volume.create(name, Contents::default());
+            let file = self.volume.create(name, FileContents::default());
             self.snapshots.unfinished.insert(*snapshot, file);
         }
         let file = self.snapshots.unfinished.get(snapshot);
@@ -146,14 +145,14 @@ impl CoreFiles {
         file.write(*offset, bytes);
     }
 
-    /// There is no room for a piece: what there is of the file goes.
-    fn give_up(&mut self, write: &SnapshotWrite) {
+    /// Deletes a partial snapshot after the disk ran out of space.
+    fn abort_snapshot(&mut self, write: &SnapshotWrite) {
         self.snapshots.unfinished.remove(&write.snapshot);
         self.volume.remove(FileName::Snapshot(write.group, write.index).temporary());
     }
 
-    /// The file becomes durable, and gets its name.
-    fn finish(&mut self, whole: Whole) {
+    /// Syncs a complete snapshot, and gives it its final name.
+    fn finish_snapshot(&mut self, whole: CompleteSnapshot) {
         let file = self.snapshots.unfinished.remove(&whole.snapshot);
         self.volume.file_mut(file.expect("it was written")).sync();
         let name = FileName::Snapshot(whole.group, whole.index);

@@ -1,69 +1,67 @@
-//! How long a disk takes.
+//! The latency model of a simulated disk.
 
 use sunstar_base::Micros;
 
-/// How long a disk takes. Each operation takes half as long to half as long again; one in a while, far
-/// longer.
+/// A disk's typical latencies. Each operation varies by ±50 %, with occasional spikes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Speed {
-    /// A small durable write, or a read.
-    pub operation: Micros,
-    /// What makes a file or a directory durable.
-    pub flush: Micros,
-    /// Bytes that pass in a micro-second.
+pub struct DiskSpeed {
+    /// The latency of a read or a small durable write.
+    pub io_latency: Micros,
+    /// The latency of syncing a file or directory.
+    pub flush_latency: Micros,
+    /// The sequential throughput, in bytes per microsecond.
     pub bytes_per_us: u64,
-    /// One in so many operations takes 20 times as long.
+    /// The odds that an operation takes 20 times as long.
     pub spike_one_in: u32,
-    /// All of it, times this; 1 unless the disk is slow just now.
-    pub slowness: u32,
+    /// A factor on all latencies; 1 except during a slow-disk fault.
+    pub slowdown: u32,
 }
 
-/// How many times as long a spike takes.
-const SPIKE: u64 = 20;
+/// The factor by which a latency spike slows an operation.
+const SPIKE_FACTOR: u64 = 20;
 
-impl Default for Speed {
-    /// A disk of a laptop, or of a cloud.
+impl Default for DiskSpeed {
+    /// Returns the speed of a typical laptop or cloud disk.
     fn default() -> Self {
         Self {
-            operation: Micros(300),
-            flush: Micros::from_millis(4),
+            io_latency: Micros(300),
+            flush_latency: Micros::from_millis(4),
             bytes_per_us: 500,
             spike_one_in: 500,
-            slowness: 1,
+            slowdown: 1,
         }
     }
 }
 
-impl Speed {
-    /// A write of so many bytes; `unwritten`: into blocks that the file system does not know as written.
+impl DiskSpeed {
+    /// Samples the duration of a write. With `unwritten`, the blocks were never written before, which is slower.
     pub(super) fn write(self, bytes: usize, unwritten: bool, random: &mut fastrand::Rng) -> Micros {
-        let operation = if unwritten { Micros(self.operation.0 * 2) } else { self.operation };
-        Micros(self.some(operation, random).0 + self.sequential(bytes).0)
+        let operation = if unwritten { Micros(self.io_latency.0 * 2) } else { self.io_latency };
+        Micros(self.sample_latency(operation, random).0 + self.transfer_time(bytes).0)
     }
 
-    /// A read of so many bytes.
-    pub(super) fn read(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
-        Micros(self.some(self.operation, random).0 + self.sequential(bytes).0)
+    /// Samples the duration of reading `bytes`.
+    pub(super) fn read_time(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
+        Micros(self.sample_latency(self.io_latency, random).0 + self.transfer_time(bytes).0)
     }
 
-    /// A file of so many bytes of zeros, made durable.
-    pub(super) fn create(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
-        Micros(self.flush(random).0 + self.sequential(bytes).0)
+    /// Samples the duration of durably creating a file with `bytes` zeros.
+    pub(super) fn create_time(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
+        Micros(self.flush_time(random).0 + self.transfer_time(bytes).0)
     }
 
-    /// What makes a file or a directory durable.
-    pub(super) fn flush(self, random: &mut fastrand::Rng) -> Micros {
-        self.some(self.flush, random)
+    /// Samples the duration of syncing a file or directory.
+    pub(super) fn flush_time(self, random: &mut fastrand::Rng) -> Micros {
+        self.sample_latency(self.flush_latency, random)
     }
 
-    /// What so many bytes add to it.
-    fn sequential(self, bytes: usize) -> Micros {
-        Micros(bytes as u64 / self.bytes_per_us * u64::from(self.slowness))
+    fn transfer_time(self, bytes: usize) -> Micros {
+        Micros(bytes as u64 / self.bytes_per_us * u64::from(self.slowdown))
     }
 
-    fn some(self, typical: Micros, random: &mut fastrand::Rng) -> Micros {
+    fn sample_latency(self, typical: Micros, random: &mut fastrand::Rng) -> Micros {
         let took = typical.0 / 2 + random.u64(0..=typical.0);
-        let spike = if random.u32(0..self.spike_one_in) == 0 { SPIKE } else { 1 };
-        Micros((took * spike * u64::from(self.slowness)).max(1))
+        let spike = if random.u32(0..self.spike_one_in) == 0 { SPIKE_FACTOR } else { 1 };
+        Micros((took * spike * u64::from(self.slowdown)).max(1))
     }
 }

@@ -1,67 +1,66 @@
-//! What a start finds on a simulated disk: `io::data_dir`, but for files and threads.
+//! Startup recovery from a simulated disk. It mirrors `io::data_dir`, without real files and threads.
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::MapBytesError;
-use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered, outlines_beyond};
+use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered, payload_budget};
 use sunstar_wal::{
     self as wal, BLOCK, LogConfig, LogError, Recovery, SegmentId, Superblock, SuperblockError,
 };
 
-use super::contents::{Contents, Unreadable};
+use super::contents::{FileContents, UnreadableBlock};
 use super::snapshots::snapshots_in;
 use super::volume::{FileId, FileName, Volume};
 use super::{CoreFiles, Disk, end_mark};
 
-/// What a node is started with.
+/// The settings with which a node opens its disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings<'a> {
-    /// The cluster.
+    /// The ID of the cluster that the disk belongs to.
     pub cluster: ClusterId,
-    /// The node.
+    /// The ID of the node that the disk belongs to.
     pub node: NodeId,
-    /// Who owns what, where no later map is kept.
+    /// The shard map to use if the disk has none.
     pub map: &'a ShardMap,
-    /// Whether a blank disk is formatted to join a running cluster or to return to one, and not for a first start.
+    /// Whether a blank disk is formatted to join or rejoin a running cluster, rather than to create one.
     pub joins: bool,
-    /// Cores.
-    pub smp: u16,
+    /// The number of cores.
+    pub cores: u16,
     /// Bytes of each log segment.
     pub segment_bytes: u64,
-    /// Whether the process dies while it lays the logs out anew, if it does that: cores or segments are
-    /// others than at the last start.
-    pub dies_on_the_way: bool,
+    /// Whether the process crashes while it rewrites the logs for a changed core count or segment size.
+    pub crashes_in_reshard: bool,
 }
 
-/// What a start found.
+/// The state recovered from a disk at startup.
 #[derive(Debug)]
-pub struct Start {
-    /// Whose disk it is: incarnation and log seed are those for the reactors' configurations.
+pub struct RecoveredDisk {
+    /// The disk's identity, including the incarnation and log seed for the reactors' configurations.
     pub superblock: Superblock,
     /// Whether the disk was blank.
     pub formatted: bool,
-    /// The shard map to go by.
+    /// The shard map to start with.
     pub map: ShardMap,
-    /// What each core's directory holds.
+    /// The recovered log and snapshots of each core.
     pub cores: Vec<Recovered>,
 }
 
-/// Why a node cannot start from its disk: an administrator has to see to it.
+/// Why a node cannot start from its disk.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
-    /// Neither slot of the superblock can be read.
+pub enum OpenError {
+    /// Neither copy of the superblock can be read.
     #[error("the superblock cannot be used: {0}")]
     Superblock(#[from] SuperblockError),
     /// A formatted directory without its superblock.
     #[error("there is a log and no superblock")]
     SuperblockMissing,
-    /// There is no room to lay the logs out anew.
+    /// The disk has no space to rewrite the logs.
     #[error("there is no room to write the logs anew for other cores or segments")]
-    NoRoom,
-    /// The process died on the way, as it was to.
+    NoSpace,
+    /// An injected crash interrupted the rewriting of the logs.
     #[error("the process died while it wrote the logs anew")]
-    Died,
+    Crashed,
     /// The shard map cannot be read.
     #[error("the shard map cannot be read: {0}")]
     Map(#[from] MapBytesError),
@@ -71,89 +70,90 @@ pub enum Refusal {
     /// The medium cannot read a file.
     #[error("{core} cannot read {file:?}")]
     Unreadable {
-        /// Whose it is.
+        /// The core that owns the file.
         core: CoreId,
-        /// Which.
+        /// The unreadable file.
         file: FileName,
     },
     /// The log is damaged beyond repair.
     #[error("the log of {core} cannot be used: {source}")]
     Log {
-        /// Whose it is.
+        /// The core that owns the log.
         core: CoreId,
-        /// What is wrong.
+        /// The recovery error.
         source: LogError,
     },
-    /// A snapshot is none that this version writes.
+    /// A snapshot has a format that this version does not write.
     #[error("the snapshots of {core} cannot be used: {source}")]
     Snapshot {
-        /// Whose it is.
+        /// The core that owns the snapshot.
         core: CoreId,
-        /// What is wrong.
+        /// The error from loading the snapshot.
         source: RecoverError,
     },
 }
 
 impl Disk {
-    /// A process starts: formats a blank disk, makes durable what it is going to go by, and reads it.
+    /// Opens the disk for a new process: formats it if blank, syncs the existing data, and recovers it.
     ///
     /// # Errors
-    /// If what is there cannot be used; nothing is lost then.
+    /// If the contents are unusable. No data is lost in that case.
     ///
     /// # Panics
-    /// If a process runs.
-    pub fn start(&mut self, settings: &Settings<'_>) -> Result<Start, Refusal> {
-        assert!(self.under_way.is_empty(), "a process writes to it");
+    /// If a process is running.
+    pub fn start(&mut self, settings: &Settings<'_>) -> Result<RecoveredDisk, OpenError> {
+        assert!(self.in_flight.is_empty(), "a process writes to it");
         let found = self.superblock()?;
         let formatted = found.is_none();
         let superblock = found.unwrap_or_else(|| self.format(settings));
         self.root.sync();
-        self.go_by(&superblock)?;
-        let map = self.kept_map()?.unwrap_or_else(|| settings.map.clone());
-        let superblock = self.rehome(&Settings { map: &map, ..*settings }, superblock)?;
-        self.go_by(&superblock)?;
+        self.select_layout(&superblock)?;
+        let map = self.stored_map()?.unwrap_or_else(|| settings.map.clone());
+        let superblock = self.reshard_cores(&Settings { map: &map, ..*settings }, superblock)?;
+        self.select_layout(&superblock)?;
         for core in self.cores_mut() {
-            core.settle();
+            core.sync_for_recovery();
         }
-        let (superblock, cores) = self.examine()?;
+        let (superblock, cores) = self.inspect()?;
         self.segment_bytes = superblock.segment_bytes;
-        for (id, core) in (0..superblock.smp).map(CoreId).zip(self.cores_mut()) {
-            core.open();
+        for (id, core) in (0..superblock.cores).map(CoreId).zip(self.cores_mut()) {
+            core.open_segments();
             core.open_end_mark(superblock.log_config(id));
         }
-        Ok(Start { superblock, formatted, map, cores })
+        Ok(RecoveredDisk { superblock, formatted, map, cores })
     }
 
-    /// What a start would find, were there one now.
+    /// Returns what a start would recover now, without changing the disk.
     ///
     /// # Errors
-    /// As those of `start`; and if the disk is blank.
-    pub fn examine(&self) -> Result<(Superblock, Vec<Recovered>), Refusal> {
+    /// As for `start`, and if the disk is blank.
+    pub fn inspect(&self) -> Result<(Superblock, Vec<Recovered>), OpenError> {
         let superblock = self.superblock()?.ok_or(SuperblockError::Blank)?;
-        let layout = self.layouts.get(&superblock.layout).map(Vec::as_slice).unwrap_or_default();
-        let cores = (0..superblock.smp).map(CoreId).map(|core| {
-            let files = layout.get(usize::from(core.0)).ok_or(Refusal::CoreMissing(core))?;
+        let layout =
+            self.layouts.get(&superblock.generation).map(Vec::as_slice).unwrap_or_default();
+        let cores = (0..superblock.cores).map(CoreId).map(|core| {
+            let files = layout.get(usize::from(core.0)).ok_or(OpenError::CoreMissing(core))?;
             let recovered = recover(core, &files.volume, superblock.log_config(core));
-            recovered.map(|found| Recovered { has_joined: superblock.groups == 0, ..found })
+            recovered.map(|found| Recovered { has_joined: superblock.initial_groups == 0, ..found })
         });
         Ok((superblock, cores.collect::<Result<_, _>>()?))
     }
 
-    /// What it says of itself; nothing if it is blank.
-    pub(super) fn superblock(&self) -> Result<Option<Superblock>, Refusal> {
+    /// Reads the superblock. Returns `None` if the disk is blank.
+    pub(super) fn superblock(&self) -> Result<Option<Superblock>, OpenError> {
         let Some(file) = self.root.open(FileName::Superblock) else {
             let mut cores = self.layouts.values().flatten();
             let holds_log = cores.any(|core| !core.volume.is_empty());
-            return if holds_log { Err(Refusal::SuperblockMissing) } else { Ok(None) };
+            return if holds_log { Err(OpenError::SuperblockMissing) } else { Ok(None) };
         };
-        let unread = |Unreadable| Refusal::Superblock(SuperblockError::Lost);
+        let unread = |UnreadableBlock| OpenError::Superblock(SuperblockError::Corrupt);
         let bytes = self.root.file(file).read_all().map_err(unread)?;
         let slots = bytes.split_at(bytes.len().min(BLOCK));
         Ok(Some(Superblock::decode([slots.0, slots.1])?.0))
     }
 
     pub(super) fn format(&mut self, settings: &Settings<'_>) -> Superblock {
-        let cores = (0..settings.smp).map(|_| CoreFiles::default()).collect();
+        let cores = (0..settings.cores).map(|_| CoreFiles::default()).collect();
         self.layouts = VecMap::from_iter([(0, cores)]);
         let groups = if settings.joins { 0 } else { settings.map.groups.len() };
         let incarnation = Incarnation(self.random.u64(1..));
@@ -163,40 +163,40 @@ impl Disk {
             cluster: settings.cluster,
             node: settings.node,
             incarnation,
-            smp: settings.smp,
-            groups: u32::try_from(groups).expect("placement limits groups"),
+            cores: settings.cores,
+            initial_groups: u32::try_from(groups).expect("placement limits groups"),
             segment_bytes: settings.segment_bytes,
-            layout: 0,
+            generation: 0,
             log_seed,
-            homes: Superblock::HOMES,
+            core_mapping: Superblock::CORE_MAPPING,
         })
     }
 
-    /// Replaces both slots, the second being the newer one. Returns that; durable once the root is synced.
+    /// Writes both superblock copies, and returns the second, newer one. It is durable once the root is synced.
     pub(super) fn put_superblock(&mut self, before: Superblock) -> Superblock {
         let first = Superblock { sequence: before.sequence + 1, ..before };
         let second = Superblock { sequence: before.sequence + 2, ..before };
         let bytes = [first.encode(0), second.encode(1)].concat();
-        self.put(FileName::Superblock, &bytes);
+        self.write_root_file(FileName::Superblock, &bytes);
         second
     }
 
-    /// From now on the layout counts that the superblock names; others are removed.
-    fn go_by(&mut self, superblock: &Superblock) -> Result<(), Refusal> {
-        let found = self.layouts.get(&superblock.layout).map_or(0, Vec::len);
-        let missing = (0..superblock.smp).map(CoreId).nth(found);
+    /// Switches to the directory layout that the superblock names, and removes the others.
+    fn select_layout(&mut self, superblock: &Superblock) -> Result<(), OpenError> {
+        let found = self.layouts.get(&superblock.generation).map_or(0, Vec::len);
+        let missing = (0..superblock.cores).map(CoreId).nth(found);
         if let Some(core) = missing {
-            return Err(Refusal::CoreMissing(core));
+            return Err(OpenError::CoreMissing(core));
         }
-        self.layout = superblock.layout;
-        self.layouts.retain(|&layout, _| layout == superblock.layout);
+        self.layout = superblock.generation;
+        self.layouts.retain(|&layout, _| layout == superblock.generation);
         Ok(())
     }
 
-    /// Replaces a file in the root of the data directory whole; its name is durable with the next sync
-    /// of the directory, as after `io::data_dir::put_file`.
-    pub fn put(&mut self, name: FileName, bytes: &[u8]) {
-        let mut contents = Contents::default();
+    /// Atomically replaces a file in the data directory's root, like `io::data_dir::replace_unsynced`. The rename is durable
+    /// with the next directory sync.
+    pub fn write_root_file(&mut self, name: FileName, bytes: &[u8]) {
+        let mut contents = FileContents::default();
         contents.write_durably(0, bytes);
         contents.sync();
         self.root.create(name.temporary(), contents);
@@ -209,15 +209,14 @@ impl Disk {
     }
 
     /// A file in the root of the data directory, if it is there and can be read.
-    pub fn get(&self, name: FileName) -> Option<Vec<u8>> {
+    pub fn read_root_file(&self, name: FileName) -> Option<Vec<u8>> {
         self.root.file(self.root.open(name)?).read_all().ok()
     }
 }
 
 impl CoreFiles {
-    /// What is to be gone by becomes durable: the names in the directory, and what writes that were under
-    /// way when the last process died have left in the disk's cache.
-    pub(super) fn settle(&mut self) {
+    /// Syncs everything that recovery relies on: the directory, and cached writes left by the previous process.
+    pub(super) fn sync_for_recovery(&mut self) {
         self.volume.remove_temporary();
         self.volume.sync();
         for file in segments_in(&self.volume).into_values() {
@@ -225,17 +224,17 @@ impl CoreFiles {
         }
     }
 
-    fn open(&mut self) {
+    fn open_segments(&mut self) {
         for &segment in segments_in(&self.volume).keys() {
             self.segments.open(&self.volume, segment);
         }
     }
 }
 
-/// Reads what a core's directory holds.
-fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, Refusal> {
-    // So little that most starts leave payloads on the disk.
-    let outlines = outlines_beyond(config.seed % (8 << 10));
+/// Recovers the log and snapshots in a core's directory.
+fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, OpenError> {
+    // Use a memory budget so small that most starts leave entry payloads on disk.
+    let outlines = payload_budget(config.seed % (8 << 10));
     let mut recovered =
         Recovered { log: read_log(core, volume, config, outlines)?, ..Recovered::default() };
     let newest: VecMap<GroupId, Index> = snapshots_in(volume).into_iter().collect();
@@ -245,8 +244,8 @@ fn recover(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered
         let bytes = file.read_all().map_err(unreadable(core, name))?;
         match LoadedSnapshot::load(&bytes) {
             Ok(snapshot) => recovered.snapshots.push(snapshot),
-            Err(RecoverError::Snapshot(_)) => recovered.lose_snapshot(group, index),
-            Err(source) => return Err(Refusal::Snapshot { core, source }),
+            Err(RecoverError::DamagedSnapshot(_)) => recovered.mark_snapshot_lost(group, index),
+            Err(source) => return Err(OpenError::Snapshot { core, source }),
         }
     }
     Ok(recovered)
@@ -256,45 +255,45 @@ pub(super) fn read_log(
     core: CoreId,
     volume: &Volume,
     config: LogConfig,
-    abridgement: wal::Abridgement,
-) -> Result<wal::Recovered, Refusal> {
+    abridgement: wal::PayloadBudget,
+) -> Result<wal::Recovered, OpenError> {
     let segments = segments_in(volume);
-    let log = |source| Refusal::Log { core, source };
-    let mut recovery =
-        Recovery::with_mark(config, &end_mark::read(volume, config)).abridged(abridgement);
-    feed(core, volume, &segments, &mut recovery)?;
-    if let Some(mut second) = recovery.second_reading() {
-        feed(core, volume, &segments, &mut second)?;
+    let log = |source| OpenError::Log { core, source };
+    let mut recovery = Recovery::with_end_mark(config, &end_mark::read(volume, config))
+        .with_payload_budget(abridgement);
+    feed_segments(core, volume, &segments, &mut recovery)?;
+    if let Some(mut second) = recovery.salvage_pass() {
+        feed_segments(core, volume, &segments, &mut second)?;
         recovery = second;
     }
     recovery.finish().map_err(log)
 }
 
-/// Gives a recovery all it asks for.
-fn feed(
+/// Feeds all segments to `recovery`, in log order.
+fn feed_segments(
     core: CoreId,
     volume: &Volume,
     segments: &VecMap<SegmentId, FileId>,
     recovery: &mut Recovery,
-) -> Result<(), Refusal> {
-    let log = |source| Refusal::Log { core, source };
+) -> Result<(), OpenError> {
+    let log = |source| OpenError::Log { core, source };
     let mut ordered = VecSet::new();
     for (&segment, &file) in segments {
         let name = FileName::Segment(segment);
         let head = volume.file(file).read(0..BLOCK as u64).map_err(unreadable(core, name))?;
-        let order = recovery.inspect_head(segment, &head).map_err(log)?;
+        let order = recovery.inspect_header(segment, &head).map_err(log)?;
         ordered.insert((order.unwrap_or(u64::MAX), segment, file));
     }
     for (_, segment, file) in ordered {
         let name = FileName::Segment(segment);
         let bytes = volume.file(file).read_all().map_err(unreadable(core, name))?;
-        recovery.feed(segment, &bytes).map_err(log)?;
+        recovery.feed_segment(segment, &bytes).map_err(log)?;
     }
     Ok(())
 }
 
-fn unreadable(core: CoreId, file: FileName) -> impl Fn(Unreadable) -> Refusal {
-    move |Unreadable| Refusal::Unreadable { core, file }
+fn unreadable(core: CoreId, file: FileName) -> impl Fn(UnreadableBlock) -> OpenError {
+    move |UnreadableBlock| OpenError::Unreadable { core, file }
 }
 
 /// The segments that a directory holds.

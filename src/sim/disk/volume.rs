@@ -1,27 +1,27 @@
 //! One directory of a simulated file system, with a cache that a power loss empties.
 //!
-//! What POSIX promises, and no more: a file's contents are durable once it was synced, its name once its
-//! directory was. Changes of names come true in order: a power loss undoes some of those since the last
-//! sync, the newest first. The death of a process loses nothing of either.
+//! It gives only the POSIX guarantees: a file's contents are durable once it was synced, its name once its directory
+//! was. Directory changes persist in order: a power loss undoes some of those since the last sync, the newest first. A
+//! process crash loses nothing.
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index};
 use sunstar_wal::SegmentId;
 
-use super::contents::Contents;
+use super::contents::FileContents;
 
-/// What a file is called.
+/// The name of a file on a simulated disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileName {
-    /// In the root of the data directory.
+    /// The superblock, in the root of the data directory.
     Superblock,
-    /// The same: which incarnations of other nodes were seen.
+    /// The known incarnations of other nodes, in the root of the data directory.
     Peers,
-    /// The same: the shard map.
+    /// The shard map, in the root of the data directory.
     Map,
     /// A segment of a core's log.
     Segment(SegmentId),
-    /// The end mark of a core's log.
+    /// The marker of the durable end of a core's log.
     EndMark,
     /// A snapshot of one of a core's groups.
     Snapshot(GroupId, Index),
@@ -31,87 +31,86 @@ pub enum FileName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Entry {
     pub(super) name: FileName,
-    /// Whether it is the name that the file has while it is made.
+    /// Whether this is the temporary name used while the file is written.
     pub(super) temporary: bool,
 }
 
-/// A file, whatever it is called.
+/// The identity of a file independent of its name, like an inode number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileId(u64);
 
-/// A directory and what is in it.
+/// A directory and its files.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Volume {
-    /// As the running system sees it.
+    /// The directory entries, including unsynced changes.
     entries: VecMap<Entry, FileId>,
-    /// Each file that has a name, or had one on the medium.
-    files: VecMap<FileId, Contents>,
+    /// All files that have a name, or that a power loss could give back their name.
+    files: VecMap<FileId, FileContents>,
     /// Changes of names since the last sync, oldest first.
-    unsynced: Vec<Change>,
-    /// The next file's.
-    next: u64,
+    unsynced: Vec<UndoRecord>,
+    next_file_id: u64,
 }
 
-/// What names stood for before one change.
-type Change = Vec<(Entry, Option<FileId>)>;
+/// The undo record of one directory change: the affected entries with their previous files.
+type UndoRecord = Vec<(Entry, Option<FileId>)>;
 
-/// What a power loss took.
+/// The amount of data destroyed by a power loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lost {
-    /// Changes of names.
-    pub names: usize,
-    /// Sectors that were written and are as they were before.
+pub struct PowerLossDamage {
+    /// The number of reverted directory changes.
+    pub directory_changes: usize,
+    /// The number of reverted sectors.
     pub sectors: usize,
 }
 
 impl FileName {
-    /// The name in force.
+    /// Returns the file's final directory entry.
     pub(super) fn entry(self) -> Entry {
         Entry { name: self, temporary: false }
     }
 
-    /// The name while it is made.
+    /// Returns the directory entry used while the file is written.
     pub(super) fn temporary(self) -> Entry {
         Entry { name: self, temporary: true }
     }
 }
 
 impl Volume {
-    /// Creates an empty file, in the place of the one that bears the name.
-    pub(super) fn create(&mut self, entry: Entry, contents: Contents) -> FileId {
-        let id = FileId(self.next);
-        self.next += 1;
+    /// Creates a file with `contents`, replacing any file of that name.
+    pub(super) fn create(&mut self, entry: Entry, contents: FileContents) -> FileId {
+        let id = FileId(self.next_file_id);
+        self.next_file_id += 1;
         self.files.insert(id, contents);
-        self.change(&[(entry, Some(id))]);
+        self.update_entries(&[(entry, Some(id))]);
         id
     }
 
-    /// Gives a file another name, in the place of whatever bears it.
+    /// Renames a file, replacing any file named `to`.
     ///
     /// # Panics
     /// If there is no such file.
     pub(super) fn rename(&mut self, from: Entry, to: Entry) {
         let id = self.entries.get(&from).copied();
         assert!(id.is_some(), "there is no {from:?}");
-        self.change(&[(from, None), (to, id)]);
+        self.update_entries(&[(from, None), (to, id)]);
     }
 
-    /// Removes a name, and the file with it; whether there was one.
+    /// Removes a file, and returns whether it existed.
     pub(super) fn remove(&mut self, entry: Entry) -> bool {
         let known = self.entries.contains_key(&entry);
         if known {
-            self.change(&[(entry, None)]);
+            self.update_entries(&[(entry, None)]);
         }
         known
     }
 
-    /// Makes the names durable.
+    /// Makes the directory entries durable.
     pub(super) fn sync(&mut self) {
         self.unsynced.clear();
-        self.forget_nameless();
+        self.drop_unlinked_files();
     }
 
-    /// The file of that name.
+    /// Looks up a file by its final name.
     pub(super) fn open(&self, name: FileName) -> Option<FileId> {
         self.entries.get(&name.entry()).copied()
     }
@@ -119,31 +118,29 @@ impl Volume {
     /// A file's contents.
     ///
     /// # Panics
-    /// If it lost its name for good.
-    pub(super) fn file(&self, id: FileId) -> &Contents {
+    /// If the file was durably deleted.
+    pub(super) fn file(&self, id: FileId) -> &FileContents {
         self.files.get(&id).expect("a file that has a name")
     }
 
-    /// A file's contents, to be changed.
+    /// Returns a file's contents for modification.
     ///
     /// # Panics
-    /// If it lost its name for good.
-    pub(super) fn file_mut(&mut self, id: FileId) -> &mut Contents {
+    /// If the file was durably deleted.
+    pub(super) fn file_mut(&mut self, id: FileId) -> &mut FileContents {
         self.files.get_mut(&id).expect("a file that has a name")
     }
 
-    /// The names in force, ascending, and their files.
+    /// Lists the non-temporary files, ascending by name.
     pub(super) fn list(&self) -> impl Iterator<Item = (FileName, FileId)> {
         let in_force = self.entries.iter().filter(|(entry, _)| !entry.temporary);
         in_force.map(|(entry, &id)| (entry.name, id))
     }
 
-    /// Whether there is nothing at all.
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Removes what was being made.
     pub(super) fn remove_temporary(&mut self) {
         let doomed: Vec<Entry> =
             self.entries.keys().filter(|entry| entry.temporary).copied().collect();
@@ -152,37 +149,37 @@ impl Volume {
         }
     }
 
-    /// The power fails.
-    pub(super) fn lose_power(&mut self, random: &mut fastrand::Rng) -> Lost {
+    /// Simulates a power loss: reverts some of the unsynced directory changes and sectors.
+    pub(super) fn lose_power(&mut self, random: &mut fastrand::Rng) -> PowerLossDamage {
         let kept = random.usize(0..=self.unsynced.len());
         let undone = self.unsynced.split_off(kept);
-        let names = undone.len();
+        let directory_changes = undone.len();
         for change in undone.into_iter().rev() {
             for (entry, before) in change {
-                self.set(entry, before);
+                self.set_entry(entry, before);
             }
         }
         let sectors = self.files.values_mut().map(|file| file.lose_power(random)).sum();
         self.sync();
-        Lost { names, sectors }
+        PowerLossDamage { directory_changes, sectors }
     }
 
-    fn change(&mut self, to: &[(Entry, Option<FileId>)]) {
+    fn update_entries(&mut self, to: &[(Entry, Option<FileId>)]) {
         let before = to.iter().map(|(entry, _)| (*entry, self.entries.get(entry).copied()));
         self.unsynced.push(before.collect());
         for &(entry, id) in to {
-            self.set(entry, id);
+            self.set_entry(entry, id);
         }
     }
 
-    fn set(&mut self, entry: Entry, id: Option<FileId>) {
+    fn set_entry(&mut self, entry: Entry, id: Option<FileId>) {
         match id {
             Some(id) => self.entries.insert(entry, id),
             None => self.entries.remove(&entry),
         };
     }
 
-    fn forget_nameless(&mut self) {
+    fn drop_unlinked_files(&mut self) {
         let named: VecSet<FileId> = self.entries.values().copied().collect();
         self.files.retain(|id, _| named.contains(id));
     }
@@ -192,27 +189,27 @@ impl Volume {
 mod tests {
     use super::*;
 
-    const ONE: FileName = FileName::Segment(SegmentId(1));
-    const TWO: FileName = FileName::Segment(SegmentId(2));
+    const FIRST_FILE: FileName = FileName::Segment(SegmentId(1));
+    const SECOND_FILE: FileName = FileName::Segment(SegmentId(2));
 
-    fn with_one() -> Volume {
+    fn volume_with_file() -> Volume {
         let mut volume = Volume::default();
-        volume.create(ONE.entry(), Contents::zeroes(512));
+        volume.create(FIRST_FILE.entry(), FileContents::zeroes(512));
         volume.sync();
         volume
     }
 
     #[test]
-    fn a_power_loss_undoes_names_from_the_newest() {
+    fn a_power_loss_reverts_directory_changes_newest_first() {
         let mut outcomes = VecMap::new();
         for seed in 0..100 {
-            let mut volume = with_one();
-            volume.create(TWO.temporary(), Contents::zeroes(1));
-            volume.rename(TWO.temporary(), TWO.entry());
-            volume.remove(ONE.entry());
+            let mut volume = volume_with_file();
+            volume.create(SECOND_FILE.temporary(), FileContents::zeroes(1));
+            volume.rename(SECOND_FILE.temporary(), SECOND_FILE.entry());
+            volume.remove(FIRST_FILE.entry());
             let lost = volume.lose_power(&mut fastrand::Rng::with_seed(seed));
-            let found = (volume.open(ONE).is_some(), volume.open(TWO).is_some());
-            *outcomes.entry((lost.names, found)).or_insert(0) += 1;
+            let found = (volume.open(FIRST_FILE).is_some(), volume.open(SECOND_FILE).is_some());
+            *outcomes.entry((lost.directory_changes, found)).or_insert(0) += 1;
         }
         let kinds: Vec<_> = outcomes.keys().copied().collect();
         let expected =
@@ -221,29 +218,29 @@ mod tests {
     }
 
     #[test]
-    fn names_are_durable_once_synced_and_the_files_gone_that_have_none() {
-        let mut volume = with_one();
-        volume.rename(ONE.entry(), TWO.entry());
-        volume.create(ONE.entry(), Contents::zeroes(7));
-        volume.remove(ONE.entry());
+    fn sync_persists_names_and_drops_unlinked_files() {
+        let mut volume = volume_with_file();
+        volume.rename(FIRST_FILE.entry(), SECOND_FILE.entry());
+        volume.create(FIRST_FILE.entry(), FileContents::zeroes(7));
+        volume.remove(FIRST_FILE.entry());
         volume.sync();
         let lost = volume.lose_power(&mut fastrand::Rng::with_seed(1));
-        assert_eq!(lost, Lost::default());
-        assert_eq!(volume.list().map(|(name, _)| name).collect::<Vec<_>>(), [TWO]);
+        assert_eq!(lost, PowerLossDamage::default());
+        assert_eq!(volume.list().map(|(name, _)| name).collect::<Vec<_>>(), [SECOND_FILE]);
         assert_eq!(volume.files.len(), 1);
     }
 
     #[test]
-    fn a_file_that_takes_anothers_name_gives_it_back() {
-        let mut volume = with_one();
-        let old = volume.open(ONE);
-        volume.create(ONE.temporary(), Contents::zeroes(9));
-        volume.rename(ONE.temporary(), ONE.entry());
-        assert_ne!(volume.open(ONE), old);
+    fn a_reverted_rename_restores_the_replaced_file() {
+        let mut volume = volume_with_file();
+        let old = volume.open(FIRST_FILE);
+        volume.create(FIRST_FILE.temporary(), FileContents::zeroes(9));
+        volume.rename(FIRST_FILE.temporary(), FIRST_FILE.entry());
+        assert_ne!(volume.open(FIRST_FILE), old);
         let seeds = (0..).map(fastrand::Rng::with_seed);
         let lost = seeds.map(|mut random| {
             let mut volume = volume.clone();
-            (volume.lose_power(&mut random).names, volume.open(ONE))
+            (volume.lose_power(&mut random).directory_changes, volume.open(FIRST_FILE))
         });
         assert!(lost.take(20).any(|(names, found)| names > 0 && found == old));
     }

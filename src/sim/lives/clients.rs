@@ -1,8 +1,8 @@
-//! The clients of a life. They increment counters, which have the same names in all clusters.
+//! The clients of a lifecycle run. They increment counters, which have the same names in all clusters.
 //!
-//! Redis clients go to any node that was ever configured for their cluster, strays included. Each cluster counts in
-//! bits of its own, so a reply shows which cluster gave it. Each cluster also has one native client for its whole life,
-//! which keeps the first nodes' addresses although other clusters come to use them.
+//! Redis clients go to any node that was ever configured for their cluster, including former members. Each cluster
+//! counts in bits of its own, so a reply shows which cluster gave it. Each cluster also has one native client for its
+//! whole life, which keeps the first nodes' addresses although other clusters come to use them.
 
 use fastrand::Rng;
 use sunstar_base::collections::{VecMap, VecSet};
@@ -13,12 +13,12 @@ use sunstar_history::{self as history, Operation};
 use super::{Host, Instance, failure};
 use crate::client::{Client, Records};
 use crate::packet::Port;
-use crate::verdict::{Commands, Failure};
-use crate::world::{Happened, World};
+use crate::verdict::{CommandCounts, Failure};
+use crate::world::{ClientEvent, World};
 
-/// The most clusters of a life, so that their counts fit one integer.
+/// The maximum number of clusters in a run, so that all their counts fit into one integer.
 pub(super) const CLUSTERS_MAX: usize = 4;
-const COUNT_BITS: usize = 15;
+const BITS_PER_CLUSTER: usize = 15;
 
 /// The Redis clients' counters, one in each third of the slots.
 const KEYS: [&str; 3] = ["b", "c", "a"];
@@ -28,16 +28,16 @@ const TIMEOUT: Micros = Micros::from_secs(3);
 
 #[derive(Default)]
 pub(super) struct Clients {
-    /// The clients' knowledge of each cluster, by its position.
+    /// The client state for each cluster, by cluster index.
     clusters: Vec<Counters>,
     pipelines: VecMap<ConnectionId, Pipeline>,
     last_connection: u64,
     /// The last answered pipeline of each host: when it was sent, and its error, if any.
-    answered: VecMap<Host, (Time, Option<String>)>,
-    /// Whether `write` does nothing.
+    last_answered: VecMap<Host, (Time, Option<String>)>,
+    /// Whether the clients are paused, and so send no writes.
     pub(super) are_paused: bool,
-    /// What became of the Redis clients' commands.
-    pub(super) commands: Commands,
+    /// The counts of the Redis clients' commands by outcome.
+    pub(super) commands: CommandCounts,
 }
 
 struct Counters {
@@ -45,16 +45,16 @@ struct Counters {
     sent: u64,
     /// The counts that were acknowledged, for each key.
     acknowledged: [VecSet<u64>; KEYS.len()],
-    native: Client,
+    native_client: Client,
     records: Records,
 }
 
-/// One increment of each key, on a connection of its own.
+/// A pipeline that increments each key once, on its own connection.
 struct Pipeline {
     node: Instance,
     sent_at: Time,
     /// The highest count of each key that was acknowledged before `sent_at`.
-    floors: [u64; KEYS.len()],
+    lower_bounds: [u64; KEYS.len()],
     received: String,
 }
 
@@ -64,9 +64,9 @@ impl Clients {
             first_nodes.iter().map(|it| it.info().client_address).collect();
         let (number, never) = (self.clusters.len() as u64 + 1, Time(u64::MAX / 2));
         let options = Options { operation_timeout: Micros::from_secs(60), ..Options::default() };
-        let native = Client::new(number, &addresses, options, random, never);
+        let native_client = Client::new(number, &addresses, options, random, never);
         let (sent, acknowledged, records) = Default::default();
-        self.clusters.push(Counters { sent, acknowledged, native, records });
+        self.clusters.push(Counters { sent, acknowledged, native_client, records });
     }
 
     /// Writes through `node`, and through its cluster's native client if that is idle.
@@ -74,56 +74,64 @@ impl Clients {
         if self.are_paused {
             return Ok(());
         }
-        self.write_through(node, world);
-        let Counters { native, records, .. } = &mut self.clusters[node.cluster];
-        if native.outstanding().len() == 0 {
-            native.begin(b"native".to_vec(), Operation::Increment { delta: 1 }, world.now());
+        self.send_pipeline_to(node, world);
+        let Counters { native_client, records, .. } = &mut self.clusters[node.cluster];
+        if native_client.outstanding().len() == 0 {
+            native_client.submit(
+                b"native".to_vec(),
+                Operation::Increment { delta: 1 },
+                world.now(),
+            );
         }
-        native.serve(None, world, records)
+        native_client.serve(None, world, records)
     }
 
     /// Sends a pipeline to `node`, unless one is in flight there.
-    pub(super) fn write_through(&mut self, node: Instance, world: &mut World) {
+    pub(super) fn send_pipeline_to(&mut self, node: Instance, world: &mut World) {
         let open = self.pipelines.iter().find(|(_, it)| it.node.host == node.host);
         if let Some((&connection, pipeline)) = open {
             if world.now().since(pipeline.sent_at) < TIMEOUT {
                 return;
             }
-            self.give_up(connection, world);
+            self.abandon_pipeline(connection, world);
         }
         self.last_connection += 1;
         let (connection, counters) =
             (ConnectionId(self.last_connection), &mut self.clusters[node.cluster]);
         counters.sent += 1;
-        let floors =
+        let lower_bounds =
             counters.acknowledged.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
         self.pipelines.insert(
             connection,
-            Pipeline { node, sent_at: world.now(), floors, received: String::new() },
+            Pipeline { node, sent_at: world.now(), lower_bounds, received: String::new() },
         );
-        world.connect(connection, &Port::Redis.of(node.host));
-        let lines = KEYS.map(|key| format!("INCRBY {key} {}\r\n", unit_of(node.cluster)));
+        world.connect(connection, &Port::Redis.address(node.host));
+        let lines = KEYS.map(|key| format!("INCRBY {key} {}\r\n", increment_of(node.cluster)));
         world.send_intact(connection, lines.concat().as_bytes());
     }
 
     /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
     pub(super) fn check_served(&self, node: Instance, since: Time) -> Result<(), String> {
-        match self.answered.get(&node.host) {
+        match self.last_answered.get(&node.host) {
             Some((sent_at, None)) if *sent_at >= since => Ok(()),
             last => Err(format!("{node:?} has last answered {last:?}")),
         }
     }
 
-    pub(super) fn handle(&mut self, happened: Happened, world: &mut World) -> Result<(), Failure> {
+    pub(super) fn handle(
+        &mut self,
+        happened: ClientEvent,
+        world: &mut World,
+    ) -> Result<(), Failure> {
         // Native clients are numbered from 1.
         let number = usize::try_from(happened.client()).expect("a few clients");
         if let Some(cluster) = number.checked_sub(1) {
-            let Counters { native, records, .. } = &mut self.clusters[cluster];
-            native.handle(&happened, world.now());
-            return native.serve(None, world, records);
+            let Counters { native_client, records, .. } = &mut self.clusters[cluster];
+            native_client.handle(&happened, world.now());
+            return native_client.serve(None, world, records);
         }
         match happened {
-            Happened::Received { connection, bytes } => {
+            ClientEvent::Received { connection, bytes } => {
                 let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
                 pipeline.received += &String::from_utf8_lossy(&bytes);
                 if pipeline.received.matches('\n').count() == KEYS.len() {
@@ -132,16 +140,16 @@ impl Clients {
                     return self.check_replies(&pipeline, world);
                 }
             }
-            Happened::Closed { connection } => self.give_up(connection, world),
-            Happened::Connected { .. } | Happened::Timer { .. } => {}
+            ClientEvent::Closed { connection } => self.abandon_pipeline(connection, world),
+            ClientEvent::Connected { .. } | ClientEvent::Timer { .. } => {}
         }
         Ok(())
     }
 
     /// Ends the native clients, and checks that each has seen one linearizable counter.
     pub(super) fn check_histories(&mut self, world: &mut World) -> Result<(), Failure> {
-        for Counters { native, mut records, .. } in self.clusters.drain(..) {
-            native.die(world, &mut records);
+        for Counters { native_client, mut records, .. } in self.clusters.drain(..) {
+            native_client.terminate(world, &mut records);
             if let Some(finding) = history::check(&records).iter().find(|it| !it.is_clean()) {
                 return Err(failure(
                     world,
@@ -153,16 +161,16 @@ impl Clients {
         Ok(())
     }
 
-    fn give_up(&mut self, connection: ConnectionId, world: &mut World) {
+    fn abandon_pipeline(&mut self, connection: ConnectionId, world: &mut World) {
         world.close(connection);
         self.pipelines.remove(&connection);
         self.commands.unknown += KEYS.len() as u64;
     }
 
     fn check_replies(&mut self, pipeline: &Pipeline, world: &World) -> Result<(), Failure> {
-        let &Pipeline { node, sent_at, floors, .. } = pipeline;
+        let &Pipeline { node, sent_at, lower_bounds, .. } = pipeline;
         let (counters, unit, mut error) =
-            (&mut self.clusters[node.cluster], unit_of(node.cluster), None);
+            (&mut self.clusters[node.cluster], increment_of(node.cluster), None);
         for (key, reply) in pipeline.received.lines().enumerate() {
             let Some(value) = reply.strip_prefix(':').and_then(|it| it.parse::<u64>().ok()) else {
                 self.commands.unknown += 1;
@@ -172,7 +180,7 @@ impl Clients {
             let count = value / unit;
             let broken = if value % unit != 0 || count > counters.sent {
                 "a counter has writes that its cluster's clients never sent"
-            } else if count <= floors[key] || !counters.acknowledged[key].insert(count) {
+            } else if count <= lower_bounds[key] || !counters.acknowledged[key].insert(count) {
                 "an acknowledged write is lost"
             } else {
                 self.commands.applied += 1;
@@ -180,16 +188,16 @@ impl Clients {
             };
             let detail = format!(
                 "{node:?} counts {count} ({value:#x}) for {}, after {}",
-                KEYS[key], floors[key]
+                KEYS[key], lower_bounds[key]
             );
             return Err(failure(world, broken, detail));
         }
-        self.answered.insert(node.host, (sent_at, error));
+        self.last_answered.insert(node.host, (sent_at, error));
         Ok(())
     }
 }
 
 /// The amount by which a cluster's Redis clients increment.
-const fn unit_of(cluster: usize) -> u64 {
-    1 << (COUNT_BITS * cluster)
+const fn increment_of(cluster: usize) -> u64 {
+    1 << (BITS_PER_CLUSTER * cluster)
 }

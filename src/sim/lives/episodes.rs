@@ -1,52 +1,52 @@
-//! The episodes of a life. Each begins on healthy clusters, and must leave them healthy.
+//! The operator scenarios (episodes) of a lifecycle run. Each starts and must end with healthy clusters.
 
 use sunstar_base::Micros;
 use sunstar_peering::InitialState;
 use sunstar_placement::REPLICAS;
 
 use super::clients::CLUSTERS_MAX;
-use super::{Host, Instance, Story};
-use crate::event::{Event, Relief};
+use super::{Host, Instance, LifecycleRun};
+use crate::event::{Event, FaultEnd};
 use crate::verdict::{Failure, Limits};
 
-/// Milliseconds in which the groups replace a lost leader, and every log's end is marked.
-const QUIET: u64 = 4_000;
+/// Enough milliseconds for groups to replace a lost leader, and for every log's end marker to be written.
+const SETTLE_MS: u64 = 4_000;
 
 /// The most members that a cluster grows to.
 const MEMBERS_MAX: usize = 6;
 
 type Episode<S> = fn(&mut S, usize) -> Result<(), Failure>;
 
-impl Story<'_, '_> {
+impl LifecycleRun<'_, '_> {
     pub(super) fn play_episode(&mut self, limits: &Limits) -> Result<(), Failure> {
         let mut episodes: Vec<(&str, Episode<Self>)> = vec![
             ("resize", Self::resize),
-            ("migrate", Self::migrate),
-            ("revive", Self::revive),
-            ("wipe", Self::wipe),
-            ("roll-back", Self::roll_back),
+            ("migrate", Self::migrate_hosts),
+            ("revive", Self::boot_retired_nodes),
+            ("wipe", Self::wipe_member),
+            ("roll-back", Self::roll_back_disk),
             ("lose-tail", Self::lose_tail),
             ("lose-spares", Self::lose_spares),
-            ("rebuild", Self::rebuild),
+            ("rebuild", Self::rebuild_cluster),
             ("power-loss", Self::lose_power),
         ];
         episodes.retain(|(name, _)| !limits.without.contains(*name));
         let Some((_, episode)) = self.random.choice(episodes) else { return Ok(()) };
         let cluster = self.random.choice(self.live_clusters()).expect("there are two");
         let node = self.any_member(cluster);
-        self.copies.push((node, self.world.nodes[&node.host].copy_disk()));
+        self.disk_copies.push((node, self.world.nodes[&node.host].copy_disk()));
         self.clients.are_paused = false;
         episode(self, cluster)?;
-        while self.crash.is_some() {
-            self.round()?;
+        while self.pending_crash.is_some() {
+            self.run_round()?;
         }
-        self.live_clusters().into_iter().try_for_each(|it| self.settle(it))
+        self.live_clusters().into_iter().try_for_each(|it| self.await_healthy(it))
     }
 
-    /// A node joins, or one is decommissioned, perhaps after it has died.
+    /// Adds a node, or decommissions one that may have died first.
     fn resize(&mut self, cluster: usize) -> Result<(), Failure> {
         let size = self.members(cluster).len();
-        self.plan_mishap(cluster);
+        self.schedule_random_faults(cluster);
         if size <= self.random.usize(REPLICAS..MEMBERS_MAX) {
             return self.join(cluster);
         }
@@ -57,9 +57,9 @@ impl Story<'_, '_> {
         self.decommission(node)
     }
 
-    /// The three oldest nodes give way to new machines, and then boot again.
-    fn migrate(&mut self, cluster: usize) -> Result<(), Failure> {
-        self.note(cluster, "migrate");
+    /// Replaces the three oldest nodes with new machines, and then boots the old ones again.
+    fn migrate_hosts(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.record_event(cluster, "migrate");
         if self.random.bool() {
             (self.members(cluster).len()..2 * REPLICAS).try_for_each(|_| self.join(cluster))?;
         }
@@ -68,45 +68,45 @@ impl Story<'_, '_> {
                 self.join(cluster)?;
             }
             if self.members(cluster).len() > REPLICAS {
-                self.plan_mishap(cluster);
+                self.schedule_random_faults(cluster);
                 self.decommission(node)?;
-                self.settle(cluster)?;
+                self.await_healthy(cluster)?;
             }
         }
-        self.revive(cluster)
+        self.boot_retired_nodes(cluster)
     }
 
-    /// The retired nodes of all clusters boot with their old flags, where their hosts are unused.
-    fn revive(&mut self, _cluster: usize) -> Result<(), Failure> {
-        // A retired founder that finds all first nodes down would take that for a first start.
-        self.crash = None;
+    /// Boots the retired nodes of all clusters with their old flags, if their hosts are unused.
+    fn boot_retired_nodes(&mut self, _cluster: usize) -> Result<(), Failure> {
+        // Cancel any pending crash: a retired founder that found all initial nodes down would create a new cluster.
+        self.pending_crash = None;
         let are_wiped = self.random.u8(..3) > 0;
-        for (node, disk) in std::mem::take(&mut self.retired) {
+        for (node, disk) in std::mem::take(&mut self.retired_nodes) {
             if self.installed.contains_key(&node.host) {
-                self.retired.push((node, disk));
-            } else if are_wiped && self.is_first_node(node) {
-                self.note(node.cluster, "revive-wiped");
-                // Once no first node is left to answer, only the setting tells a retired node from a new one.
+                self.retired_nodes.push((node, disk));
+            } else if are_wiped && self.is_initial_node(node) {
+                self.record_event(node.cluster, "revive-wiped");
+                // Without a live initial node, only `--initial-cluster-state` distinguishes a retired node from a new one.
                 let is_answered =
-                    self.members(node.cluster).iter().any(|&it| self.is_first_node(it));
+                    self.members(node.cluster).iter().any(|&it| self.is_initial_node(it));
                 let is_auto = is_answered && self.random.bool();
                 self.start_blank(
                     node,
                     if is_auto { InitialState::Auto } else { InitialState::Existing },
                 );
             } else {
-                self.note(node.cluster, "revive");
+                self.record_event(node.cluster, "revive");
                 self.install(node);
                 self.world.node_mut(node.host).remount(disk);
                 self.restart(node);
             }
         }
-        self.wait(QUIET)
+        self.wait(SETTLE_MS)
     }
 
     /// A member loses its disk, starts with its usual flags, and is replaced.
-    fn wipe(&mut self, cluster: usize) -> Result<(), Failure> {
-        self.note(cluster, "wipe");
+    fn wipe_member(&mut self, cluster: usize) -> Result<(), Failure> {
+        self.record_event(cluster, "wipe");
         let node =
             if self.random.bool() { self.members(cluster)[0] } else { self.any_member(cluster) };
         self.replace_disk(node)
@@ -114,53 +114,54 @@ impl Story<'_, '_> {
 
     fn replace_disk(&mut self, node: Instance) -> Result<(), Failure> {
         let cluster = node.cluster;
-        if !self.is_first_node(node) {
+        if !self.is_initial_node(node) {
             self.start_joined(node, self.map(cluster).expect("all run").clone());
-            return self.replace(node);
+            return self.readmit(node);
         }
         let state = self.clusters[cluster].state;
         self.start_blank(node, state);
         let founds_alone =
             state == InitialState::Auto && self.clusters[cluster].first_nodes.len() == 1;
         if !founds_alone && self.random.bool() {
-            // A node that hears only strays cannot tell them from its cluster.
-            self.stop_strays();
+            // Stop former members first: a node that reaches only them would mistake them for its cluster.
+            self.stop_non_members();
             let others: Vec<Instance> =
                 self.members(cluster).into_iter().filter(|it| *it != node).collect();
             self.kill_all(&others);
-            self.wait(QUIET)?;
+            self.wait(SETTLE_MS)?;
             self.restart_all(&others);
         }
-        self.wait(QUIET)?;
+        self.wait(SETTLE_MS)?;
         if self.process(node).is_none() {
-            // The node says that two clusters claim it.
-            self.stop_strays();
+            // The node does not start because two clusters claim it, so stop the former members.
+            self.stop_non_members();
         }
-        self.plan_mishap(cluster);
-        self.replace(node)
+        self.schedule_random_faults(cluster);
+        self.readmit(node)
     }
 
-    /// A member goes back to an earlier copy of its disk.
-    fn roll_back(&mut self, cluster: usize) -> Result<(), Failure> {
+    /// Restores a member's disk from an earlier copy.
+    fn roll_back_disk(&mut self, cluster: usize) -> Result<(), Failure> {
         self.wait(1_000)?;
-        let copies: Vec<usize> =
-            (0..self.copies.len()).filter(|&at| self.copies[at].0.cluster == cluster).collect();
+        let copies: Vec<usize> = (0..self.disk_copies.len())
+            .filter(|&at| self.disk_copies[at].0.cluster == cluster)
+            .collect();
         let (node, copy) =
-            self.copies.swap_remove(self.random.choice(copies).expect("one was just taken"));
-        self.note(cluster, "roll-back");
-        // The node votes by its old log until it hears a leader. Together with a member that lags, or with a former one,
-        // it would be a majority that lacks writes.
-        self.stop_strays();
+            self.disk_copies.swap_remove(self.random.choice(copies).expect("one was just taken"));
+        self.record_event(cluster, "roll-back");
+        // The restored node votes by its old log until a leader contacts it. With a lagging or former member, it could
+        // form a majority that lacks writes.
+        self.stop_non_members();
         self.kill(node);
-        // More writes would bring a snapshot, which repairs even a replica that has not noticed its loss.
+        // Usually pause the writes, since they would trigger a snapshot that hides an undetected loss.
         self.clients.are_paused = self.random.u8(..4) > 0;
-        self.wait(QUIET)?;
+        self.wait(SETTLE_MS)?;
         self.world.node_mut(node.host).remount(copy);
         self.restart(node);
-        if !self.members(cluster).into_iter().any(|other| self.recognizes(node, other)) {
-            // The node says that its directory must be emptied.
-            self.note(cluster, "outdated");
-            self.wait(QUIET)?;
+        if !self.members(cluster).into_iter().any(|other| self.trusts_map_from(node, other)) {
+            // The copy is too old for the node to recognize any member, so its directory must be emptied.
+            self.record_event(cluster, "outdated");
+            self.wait(SETTLE_MS)?;
             return self.replace_disk(node);
         }
         if self.random.bool() {
@@ -171,12 +172,12 @@ impl Story<'_, '_> {
         Ok(())
     }
 
-    /// Whether `node` has `other` in its map, and remembers no earlier disk of it. Only then does it take a newer map from it.
-    fn recognizes(&self, node: Instance, other: Instance) -> bool {
+    /// Whether `node` lists `other` and knows no older disk of it. Only then does `node` accept a newer map from `other`.
+    fn trusts_map_from(&self, node: Instance, other: Instance) -> bool {
         let peering = self.process(node).expect("it was a member then").peering();
         let disk = self.process(other).expect("all run").incarnation;
-        peering.nodes().contains_key(&other.name)
-            && peering.incarnations().known(other.name).is_none_or(|it| it.incarnation == disk)
+        peering.nodes().contains_key(&other.node_id)
+            && peering.incarnations().known(other.node_id).is_none_or(|it| it.incarnation == disk)
     }
 
     /// One member misses writes, and another loses them with its log's tail. These two start first.
@@ -184,40 +185,40 @@ impl Story<'_, '_> {
         let mut nodes = self.members(cluster);
         self.random.shuffle(&mut nodes);
         self.kill(nodes[0]);
-        self.demand_service(&nodes[1..])?;
+        self.await_service(&nodes[1..])?;
         self.clients.are_paused = true;
-        self.wait(QUIET)?;
+        self.wait(SETTLE_MS)?;
         self.kill_all(&nodes);
         if self.world.node_mut(nodes[1].host).disk.lose_tail() {
-            self.note(cluster, "lose-tail");
+            self.record_event(cluster, "lose-tail");
         }
         self.clients.are_paused = false;
         self.restart_all(&nodes[..2]);
-        self.wait(QUIET)?;
+        self.wait(SETTLE_MS)?;
         self.restart_all(&nodes[2..]);
-        self.plan_mishap(cluster);
+        self.schedule_random_faults(cluster);
         Ok(())
     }
 
-    /// The members that hold neither keys nor the shard master vanish at once. They return, or are decommissioned.
+    /// Kills all members that hold neither keys nor the shard master, then restarts or decommissions each.
     fn lose_spares(&mut self, cluster: usize) -> Result<(), Failure> {
         (self.members(cluster).len()..REPLICAS + 2).try_for_each(|_| self.join(cluster))?;
         let map = self.map(cluster).expect("all run");
         let holds = |node: &Instance| {
-            let owners = map.groups.iter().filter(|it| !map.owned(it.id).is_empty());
-            owners.chain([&map.meta]).any(|it| it.members.contains(&node.name))
+            let owners = map.groups.iter().filter(|it| !map.owned_slots(it.id).is_empty());
+            owners.chain([&map.meta]).any(|it| it.members.contains(&node.node_id))
         };
         let (holders, spares): (Vec<_>, Vec<_>) =
             self.members(cluster).into_iter().partition(holds);
         if spares.is_empty() {
             return Ok(());
         }
-        self.note(cluster, "lose-spares");
+        self.record_event(cluster, "lose-spares");
         self.kill_all(&spares);
-        self.wait(QUIET)?;
-        self.demand_service(&holders)?;
+        self.wait(SETTLE_MS)?;
+        self.await_service(&holders)?;
         for spare in spares {
-            self.plan_mishap(cluster);
+            self.schedule_random_faults(cluster);
             if self.random.u8(..4) == 0 {
                 self.restart(spare);
             } else {
@@ -227,11 +228,11 @@ impl Story<'_, '_> {
         Ok(())
     }
 
-    /// The cluster is given up, and founded again with the same flags. Then its old nodes boot.
-    fn rebuild(&mut self, cluster: usize) -> Result<(), Failure> {
+    /// Abandons a cluster, creates it again with the same flags, and then boots its old nodes.
+    fn rebuild_cluster(&mut self, cluster: usize) -> Result<(), Failure> {
         let hosts: Vec<Host> =
             self.clusters[cluster].first_nodes.iter().map(|it| it.host).collect();
-        self.stop_strays();
+        self.stop_non_members();
         let is_taken = |host| self.installed.get(host).is_some_and(|it| it.cluster != cluster);
         if self.clusters.len() == CLUSTERS_MAX || hosts.iter().any(is_taken) {
             return Ok(());
@@ -239,23 +240,23 @@ impl Story<'_, '_> {
         if self.members(cluster).len() < MEMBERS_MAX {
             self.join(cluster)?;
         }
-        self.note(cluster, "rebuild");
+        self.record_event(cluster, "rebuild");
         for node in self.members(cluster) {
             self.retire(node);
         }
-        // Wiped, the old first nodes would be the same as the new ones.
+        // Do not boot the old initial nodes: once wiped, they would be indistinguishable from the new ones.
         let first_nodes = &self.clusters[cluster].first_nodes;
-        self.retired.retain(|(node, _)| !first_nodes.contains(node));
-        let rebuilt = self.found(&hosts)?;
+        self.retired_nodes.retain(|(node, _)| !first_nodes.contains(node));
+        let rebuilt = self.create_cluster(&hosts)?;
         if hosts.len() > 1 || self.random.bool() {
             self.clusters[rebuilt].state = InitialState::Existing;
             self.restart_all(&self.members(rebuilt));
         }
-        self.revive(cluster)
+        self.boot_retired_nodes(cluster)
     }
 
     fn lose_power(&mut self, cluster: usize) -> Result<(), Failure> {
-        self.note(cluster, "power-loss");
+        self.record_event(cluster, "power-loss");
         for node in self.members(cluster) {
             self.world.lose_power(node.host);
         }
@@ -264,18 +265,18 @@ impl Story<'_, '_> {
         Ok(())
     }
 
-    /// Perhaps has a member crash within a second, and perhaps cuts a link for up to three.
-    fn plan_mishap(&mut self, cluster: usize) {
+    /// Randomly schedules a member's crash within a second, and a link cut of up to three seconds.
+    fn schedule_random_faults(&mut self, cluster: usize) {
         if self.random.bool() {
             let at = self.world.now() + Micros(self.random.u64(..1_000_000));
-            self.crash = Some((at, self.any_member(cluster)));
+            self.pending_crash = Some((at, self.any_member(cluster)));
         }
         let way = (self.any_member(cluster).host, self.any_member(cluster).host);
         if self.random.bool() && way.0 != way.1 {
-            self.world.out.network.cut(way);
-            self.world.out.plan_in(
+            self.world.env.network.cut_route(way);
+            self.world.env.schedule_in(
                 Micros(self.random.u64(..3_000_000)),
-                Event::Relief(Relief::Mend(vec![way])),
+                Event::EndFault(FaultEnd::RestoreLinks(vec![way])),
             );
         }
     }

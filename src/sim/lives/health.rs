@@ -1,29 +1,29 @@
-//! What a life demands of a cluster after each episode.
+//! The health checks that a lifecycle run makes after each scenario.
 
 use std::fmt::Write;
 
 use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::{GroupMembers, Reactor, ReplicaView};
 
-use super::{Instance, Story};
+use super::{Instance, LifecycleRun};
 use crate::process::Process;
 use crate::verdict::Failure;
 
-impl Story<'_, '_> {
-    /// Waits until the cluster is as its map says, and every member has caught up and serves.
-    pub(super) fn settle(&mut self, cluster: usize) -> Result<(), Failure> {
+impl LifecycleRun<'_, '_> {
+    /// Waits until the cluster matches its map, and every member has caught up and serves clients.
+    pub(super) fn await_healthy(&mut self, cluster: usize) -> Result<(), Failure> {
         let groups =
-            self.until("a cluster does not come to rest", |story| story.groups_at_rest(cluster))?;
+            self.retry("a cluster does not come to rest", |story| story.converged_groups(cluster))?;
         let members = self.members(cluster);
-        self.until("a replica does not catch up", |story| {
+        self.retry("a replica does not catch up", |story| {
             members.iter().try_for_each(|&node| story.check_caught_up(node, &groups))
         })?;
-        self.demand_service(&members)
+        self.await_service(&members)
     }
 
     /// Waits until each of `nodes` is ready, and has acknowledged a new write of every key.
-    pub(super) fn demand_service(&mut self, nodes: &[Instance]) -> Result<(), Failure> {
-        self.until("a node does not become ready", |story| {
+    pub(super) fn await_service(&mut self, nodes: &[Instance]) -> Result<(), Failure> {
+        self.retry("a node does not become ready", |story| {
             nodes.iter().try_for_each(|&node| {
                 let cores: Vec<&Reactor> = story.reactors(node).collect();
                 let unready = Reactor::unready_groups(&cores);
@@ -31,11 +31,11 @@ impl Story<'_, '_> {
             })
         })?;
         let since = self.world.now();
-        self.until("a member does not serve", |story| {
+        self.retry("a member does not serve", |story| {
             let mut result = Ok(());
             for &node in nodes {
                 if let Err(obstacle) = story.clients.check_served(node, since) {
-                    story.clients.write_through(node, &mut story.world);
+                    story.clients.send_pipeline_to(node, &mut story.world);
                     result = Err(obstacle);
                 }
             }
@@ -61,12 +61,14 @@ impl Story<'_, '_> {
         self.map(cluster).ok_or("no member runs")?.all_groups().map(latest).collect()
     }
 
-    /// Every installed node and its replicas, one a line.
+    /// Describes every installed node and its replicas, one per line.
     pub(super) fn describe(&self) -> String {
         let mut text = String::new();
         for &node in self.installed.values() {
-            let waits =
-                self.world.nodes[&node.host].seeker.as_ref().and_then(|it| it.bootstrap.obstacle());
+            let waits = self.world.nodes[&node.host]
+                .bootstrapper
+                .as_ref()
+                .and_then(|it| it.bootstrap.blocker());
             let (is_member, epoch) =
                 (self.is_member(node), self.process(node).map(|it| it.peering().map().epoch));
             _ = writeln!(
@@ -90,7 +92,7 @@ impl Story<'_, '_> {
     }
 
     /// The groups' members, if all nodes reach each other and every group has followed the newest map.
-    fn groups_at_rest(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
+    fn converged_groups(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
         let map = self.map(cluster).ok_or("no member runs")?;
         for node in self.members(cluster) {
             let peering =
@@ -118,10 +120,10 @@ impl Story<'_, '_> {
 
     fn check_caught_up(&self, node: Instance, groups: &[GroupMembers]) -> Result<(), String> {
         let lags = |of: &&GroupMembers| {
-            of.voters.contains(&node.name)
+            of.voters.contains(&node.node_id)
                 && self
                     .replica(node, of)
-                    .is_none_or(|it| !it.certain || it.commit_index < of.commit_index)
+                    .is_none_or(|it| !it.is_intact || it.commit_index < of.commit_index)
         };
         groups.iter().find(lags).map_or(Ok(()), |group| Err(format!("{node:?} in {group:?}")))
     }

@@ -1,25 +1,25 @@
-//! Starts and stops the processes of a life, and moves their disks.
+//! Starts and stops the processes of a lifecycle run, and moves their disks.
 
-use sunstar_peering::{Blueprint, Bootstrap, FirstLanes, Founding, InitialState};
+use sunstar_peering::{Bootstrap, Founding, InitialLaneCounts, InitialState, NewCluster};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::MasterRequest;
 
-use super::{Host, Instance, Story, failure};
+use super::{Host, Instance, LifecycleRun, failure};
 use crate::node::Identity;
 use crate::process::Process;
-use crate::reports::state_of;
-use crate::seeker::Seeker;
+use crate::reports::node_report;
+use crate::seeker::Bootstrapper;
 use crate::shape::node_info;
 use crate::verdict::Failure;
 use crate::world::World;
 
 impl Instance {
     pub(super) fn info(self) -> NodeInfo {
-        NodeInfo { id: self.name, ..node_info(self.host) }
+        NodeInfo { id: self.node_id, ..node_info(self.host) }
     }
 }
 
-impl Story<'_, '_> {
+impl LifecycleRun<'_, '_> {
     pub(super) fn process(&self, node: Instance) -> Option<&Process> {
         self.world.nodes[&node.host].process.as_ref()
     }
@@ -32,7 +32,7 @@ impl Story<'_, '_> {
         hosts
     }
 
-    pub(super) fn is_first_node(&self, node: Instance) -> bool {
+    pub(super) fn is_initial_node(&self, node: Instance) -> bool {
         self.clusters[node.cluster].first_nodes.contains(&node)
     }
 
@@ -40,7 +40,7 @@ impl Story<'_, '_> {
     pub(super) fn install(&mut self, node: Instance) {
         self.kill(node);
         self.world.node_mut(node.host).disk.wipe();
-        self.copies.retain(|(of, _)| *of != node);
+        self.disk_copies.retain(|(of, _)| *of != node);
         self.installed.insert(node.host, node);
     }
 
@@ -50,28 +50,28 @@ impl Story<'_, '_> {
         let shape = &self.world.shape;
         let nodes: Vec<NodeInfo> =
             self.clusters[node.cluster].first_nodes.iter().map(|it| it.info()).collect();
-        // A single node has the default settings, which name no address.
+        // A single-node cluster starts with the default settings, so its peer address is empty.
         let is_alone = nodes.len() == 1;
         let named: Vec<_> = nodes
             .iter()
             .map(|it| (it.id, if is_alone { "" } else { it.peer_address.as_str() }))
             .collect();
-        let lanes = FirstLanes::new("sunstar", &named, None);
+        let lanes = InitialLaneCounts::new("sunstar", &named, None);
         let founders =
             lanes.founders(if is_alone { 1 } else { shape.lanes }).expect("a node for each lane");
         let founding = Founding { founders, groups: Some(shape.groups), state };
         let listed = nodes.iter().map(|it| (it.id, it.peer_address.clone()));
         let bootstrap = Bootstrap::new(
             self.world.now(),
-            node.name,
+            node.node_id,
             listed,
             founding,
             lanes,
             shape.election_timeout,
         );
         let blueprint =
-            Blueprint { nodes, groups: shape.groups, random: Some(self.random.u32(..)) };
-        self.world.node_mut(node.host).seeker = Some(Seeker::new(bootstrap, blueprint));
+            NewCluster { nodes, groups: shape.groups, random: Some(self.random.u32(..)) };
+        self.world.node_mut(node.host).bootstrapper = Some(Bootstrapper::new(bootstrap, blueprint));
     }
 
     /// Starts a node on an empty disk, with the map that `--join` has fetched.
@@ -80,18 +80,18 @@ impl Story<'_, '_> {
         let cluster = self.clusters[node.cluster].identity;
         self.world
             .node_mut(node.host)
-            .enrol(Identity { cluster, name: node.name, founding: None }, map);
+            .set_identity(Identity { cluster, node_id: node.node_id, founding: None }, map);
         self.start(node);
     }
 
     /// Starts a node on the disk that it has, unless that disk says that the node was removed.
     pub(super) fn start(&mut self, node: Instance) {
-        let World { nodes, out, shape, .. } = &mut self.world;
+        let World { nodes, env, shape, .. } = &mut self.world;
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
-        let kept = machine.disk.kept_map().expect("no map is damaged");
-        if kept.is_none_or(|map| map.node(node.name).is_some()) {
+        let kept = machine.disk.stored_map().expect("no map is damaged");
+        if kept.is_none_or(|map| map.node(node.node_id).is_some()) {
             machine
-                .start(out, shape)
+                .start(env, shape)
                 .unwrap_or_else(|why| panic!("{node:?} does not start: {why}"));
         }
     }
@@ -113,12 +113,12 @@ impl Story<'_, '_> {
     pub(super) fn retire(&mut self, node: Instance) {
         self.kill(node);
         self.clusters[node.cluster].members.retain(|it| *it != node);
-        self.copies.retain(|(of, _)| *of != node);
+        self.disk_copies.retain(|(of, _)| *of != node);
         self.installed.remove(&node.host);
-        self.retired.push((node, self.world.node_mut(node.host).unmount()));
+        self.retired_nodes.push((node, self.world.node_mut(node.host).unmount()));
     }
 
-    pub(super) fn stop_strays(&mut self) {
+    pub(super) fn stop_non_members(&mut self) {
         let strays = self.installed.values().copied().filter(|&it| !self.is_member(it));
         for stray in strays.collect::<Vec<_>>() {
             self.kill(stray);
@@ -126,19 +126,19 @@ impl Story<'_, '_> {
         }
     }
 
-    /// Has every running node, strays too, send its state to the shard master that it knows.
-    pub(super) fn report(&mut self) {
-        self.world.report(|process, now| MasterRequest::State {
-            node: self.installed[&process.node].name,
-            state: Box::new(state_of(process, process.peering().map(), now)),
+    /// Sends a report from every running node, including former members, to the shard master that it knows.
+    pub(super) fn send_reports(&mut self) {
+        self.world.send_reports(|process, now| MasterRequest::State {
+            node: self.installed[&process.node].node_id,
+            state: Box::new(node_report(process, process.peering().map(), now)),
         });
     }
 
-    /// Acts as `io` does once a node has found its cluster, or a rival.
-    pub(super) fn supervise(&mut self, node: Instance) -> Result<(), Failure> {
-        let World { nodes, out, .. } = &mut self.world;
+    /// Handles a node's discovery of its own or a conflicting cluster, as the production `io` layer does.
+    pub(super) fn drive_bootstrap(&mut self, node: Instance) -> Result<(), Failure> {
+        let World { nodes, env, .. } = &mut self.world;
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
-        if let Some(home) = machine.seeker.as_mut().and_then(|it| it.tick(out, node.host)) {
+        if let Some(home) = machine.bootstrapper.as_mut().and_then(|it| it.tick(env, node.host)) {
             if home.groups > 0 && self.clusters.iter().any(|it| it.identity == home.cluster) {
                 return Err(failure(
                     &self.world,
@@ -146,16 +146,19 @@ impl Story<'_, '_> {
                     format!("{node:?}"),
                 ));
             }
-            machine.kill(out);
+            machine.kill(env);
             let founding = (home.groups > 0).then_some(home.founding);
-            machine.enrol(Identity { cluster: home.cluster, name: node.name, founding }, home.map);
+            machine.set_identity(
+                Identity { cluster: home.cluster, node_id: node.node_id, founding },
+                home.map,
+            );
             self.start(node);
         }
-        let Some(&Process { rival: Some(rival), has_formatted, .. }) = self.process(node) else {
+        let Some(&Process { conflict: Some(rival), has_formatted, .. }) = self.process(node) else {
             return Ok(());
         };
         if rival.allows_start_over(has_formatted) {
-            self.note(node.cluster, "started-over");
+            self.record_event(node.cluster, "started-over");
             self.start_blank(node, InitialState::Auto);
         } else if self.is_member(node) {
             return Err(failure(

@@ -5,19 +5,20 @@ use sunstar_peering::InitialState;
 use sunstar_placement::{NodeInfo, REPLICAS, ShardMap};
 use sunstar_reactor::{AdminOutcome, GroupOperation, GroupReason, Input, PlacementOperation};
 
-use super::{Cluster, Host, Instance, Story};
-use crate::letter::Letter;
+use super::{Cluster, Host, Instance, LifecycleRun};
+use crate::letter::Queued;
 use crate::verdict::Failure;
 use crate::world::World;
 
-impl Story<'_, '_> {
-    /// Founds a cluster on `hosts`, and grows it until it can lose a node. Returns its position.
-    pub(super) fn found(&mut self, hosts: &[Host]) -> Result<usize, Failure> {
+impl LifecycleRun<'_, '_> {
+    /// Creates a cluster on `hosts`, and grows it until it can lose a node. Returns its index.
+    pub(super) fn create_cluster(&mut self, hosts: &[Host]) -> Result<usize, Failure> {
         let cluster = self.clusters.len();
-        let instance = |(name, &host)| Instance { cluster, name: NodeId(name), host };
+        let instance = |(name, &host)| Instance { cluster, node_id: NodeId(name), host };
         let mut nodes: Vec<Instance> = (1..).zip(hosts).map(instance).collect();
-        let (first_nodes, members, last_name) = (nodes.clone(), nodes.clone(), hosts.len() as u64);
-        self.clusters.push(Cluster { first_nodes, members, last_name, ..Cluster::default() });
+        let (first_nodes, members, last_node_id) =
+            (nodes.clone(), nodes.clone(), hosts.len() as u64);
+        self.clusters.push(Cluster { first_nodes, members, last_node_id, ..Cluster::default() });
         self.clients.add_cluster(&nodes, self.random.fork());
         self.random.shuffle(&mut nodes);
         for node in nodes {
@@ -25,7 +26,7 @@ impl Story<'_, '_> {
             let pause = self.random.u64(..800);
             self.wait(pause)?;
         }
-        self.settle(cluster)?;
+        self.await_healthy(cluster)?;
         self.clusters[cluster].identity = self.world.nodes[&hosts[0]].identity.cluster;
         (hosts.len()..REPLICAS).try_for_each(|_| self.join(cluster))?;
         Ok(cluster)
@@ -34,12 +35,12 @@ impl Story<'_, '_> {
     /// Adds a node, if a host is free.
     pub(super) fn join(&mut self, cluster: usize) -> Result<(), Failure> {
         let Some(host) = self.free_hosts().pop() else { return Ok(()) };
-        self.note(cluster, "join");
-        self.clusters[cluster].last_name += 1;
-        let node = Instance { cluster, name: NodeId(self.clusters[cluster].last_name), host };
+        self.record_event(cluster, "join");
+        self.clusters[cluster].last_node_id += 1;
+        let node = Instance { cluster, node_id: NodeId(self.clusters[cluster].last_node_id), host };
         self.install(node);
         let NodeInfo { id, client_address, peer_address } = node.info();
-        self.govern(
+        self.edit_map(
             cluster,
             &PlacementOperation::AddNode {
                 node: id,
@@ -49,28 +50,28 @@ impl Story<'_, '_> {
                 memory: None,
             },
         )?;
-        let map = self.until("no map names a node that was added", |story| {
+        let map = self.retry("no map names a node that was added", |story| {
             story.map(cluster).filter(|map| map.node(id).is_some()).cloned().ok_or_else(String::new)
         })?;
         self.clusters[cluster].members.push(node);
         self.start_joined(node, map);
-        self.settle(cluster)
+        self.await_healthy(cluster)
     }
 
     /// Drains and removes a node, whether it runs or not.
     pub(super) fn decommission(&mut self, node: Instance) -> Result<(), Failure> {
-        self.note(node.cluster, "decommission");
+        self.record_event(node.cluster, "decommission");
         self.clusters[node.cluster].members.retain(|it| *it != node);
-        self.govern(node.cluster, &PlacementOperation::Drain { node: node.name })?;
-        self.govern(node.cluster, &PlacementOperation::RemoveNode { node: node.name })?;
+        self.edit_map(node.cluster, &PlacementOperation::Drain { node: node.node_id })?;
+        self.edit_map(node.cluster, &PlacementOperation::RemoveNode { node: node.node_id })?;
         self.retire(node);
         Ok(())
     }
 
-    /// Lets in a node's new disk, once each group has committed that the old one is out.
-    pub(super) fn replace(&mut self, node: Instance) -> Result<(), Failure> {
-        let Instance { cluster, name, .. } = node;
-        let incarnation = self.until("a wiped node does not find its cluster", |story| {
+    /// Readmits a node's new disk, once each group has committed the removal of the old one.
+    pub(super) fn readmit(&mut self, node: Instance) -> Result<(), Failure> {
+        let Instance { cluster, node_id, .. } = node;
+        let incarnation = self.retry("a wiped node does not find its cluster", |story| {
             let is_home =
                 story.world.nodes[&node.host].identity.cluster == story.clusters[cluster].identity;
             story
@@ -79,23 +80,24 @@ impl Story<'_, '_> {
                 .map(|it| it.incarnation)
                 .ok_or_else(|| format!("{node:?}"))
         })?;
-        self.until("a wiped node cannot be replaced", |story| {
+        self.retry("a wiped node cannot be replaced", |story| {
             let mut groups = story.groups(cluster)?;
             groups.retain(|(_, it)| {
-                let is_out = it.incarnations.get(&name) == Some(&incarnation)
-                    || it.replicas.iter().all(|replica| replica.node != name);
+                let is_out = it.incarnations.get(&node_id) == Some(&incarnation)
+                    || it.replicas.iter().all(|replica| replica.node != node_id);
                 !(is_out && it.committed && it.outgoing.is_empty())
             });
             for (leader, members) in &groups {
                 let (group, operation) =
-                    (members.group, GroupOperation::Replace { node: name, incarnation });
-                let core = ShardMap::home_core(group, story.world.nodes[&leader.host].smp());
-                story.give(*leader, core, Input::Administer { ticket: 0, group, operation });
+                    (members.group, GroupOperation::Replace { node: node_id, incarnation });
+                let core = ShardMap::home_core(group, story.world.nodes[&leader.host].core_count());
+                story.send(*leader, core, Input::AdminGroup { ticket: 0, group, operation });
             }
             let by = story.any_member(cluster);
-            let World { nodes, out, .. } = &mut story.world;
+            let World { nodes, env, .. } = &mut story.world;
             let machine = nodes.get_mut(&by.host).expect("a host of the pool");
-            let is_in = groups.is_empty() && by != node && machine.let_in(out, name, incarnation);
+            let is_in =
+                groups.is_empty() && by != node && machine.readmit_peer(env, node_id, incarnation);
             is_in.then_some(()).ok_or_else(|| format!("{groups:?}"))
         })
     }
@@ -104,11 +106,11 @@ impl Story<'_, '_> {
         *self.random.choice(&self.clusters[cluster].members).expect("the cluster has members")
     }
 
-    /// Asks members for a change of the map until it is made.
-    fn govern(&mut self, cluster: usize, operation: &PlacementOperation) -> Result<(), Failure> {
-        self.ticket += 1;
-        let (ticket, mut obstacle) = (self.ticket, "no answer".to_owned());
-        self.until("the shard master does not make a change", |story| {
+    /// Retries a shard map change at random members until it succeeds.
+    fn edit_map(&mut self, cluster: usize, operation: &PlacementOperation) -> Result<(), Failure> {
+        self.last_request_id += 1;
+        let (ticket, mut obstacle) = (self.last_request_id, "no answer".to_owned());
+        self.retry("the shard master does not make a change", |story| {
             let answers = story.world.nodes.values_mut().flat_map(|it| it.answers.drain(..));
             for answer in answers.filter(|it| it.ticket == ticket) {
                 match answer.answer {
@@ -119,15 +121,15 @@ impl Story<'_, '_> {
                 }
             }
             let asked = story.any_member(cluster);
-            story.give(asked, CoreId(0), Input::Govern { ticket, operation: operation.clone() });
+            story.send(asked, CoreId(0), Input::Placement { ticket, operation: operation.clone() });
             Err(format!("{operation:?}: {obstacle}"))
         })
     }
 
-    fn give(&mut self, node: Instance, core: CoreId, input: Input<'static>) {
-        let World { nodes, out, .. } = &mut self.world;
+    fn send(&mut self, node: Instance, core: CoreId, input: Input<'static>) {
+        let World { nodes, env, .. } = &mut self.world;
         if let Some(process) = nodes.get_mut(&node.host).and_then(|it| it.process.as_mut()) {
-            process.give(out, core, Letter::Input(input));
+            process.push(env, core, Queued::Input(input));
         }
     }
 }

@@ -1,19 +1,20 @@
-//! Redis clients of transactions across groups. They move money, tokens and members between keys of several slots.
+//! The bank workload, which tests cross-group transactions. Its Redis clients (tellers) move money, tokens and members
+//! between keys of several slots.
 //!
 //! | promise | check |
 //! |---|---|
 //! | a transaction is whole, and nobody sees half of it | every read of all accounts, lists or sets finds their sum |
 //! | it runs once under `ONCE`, and a later read sees it | each teller counts its transfers in a key of its own |
-//! | a held slot runs what it has answered | members that are popped at random are neither lost nor doubled |
-//! | it does so at the time of its answer | a key that was saved from its expiry stays |
-//! | other work on a held slot waits, and runs once | tickets from one counter are all different, and no read of it goes back |
+//! | a prepared slot commits the result that it reported | members that are popped at random are neither lost nor doubled |
+//! | it commits as of the time of its prepare | a key that was saved from its expiry stays |
+//! | other work on a locked slot waits, and runs once | tickets from one counter are all different, and no read of it goes back |
 //! | a read of several groups sees one moment | a baton that goes back and forth is always in one place |
 //! | commands on the whole keyspace see one moment | `KEYS` finds balanced accounts; marks are flushed all or none |
-//! | nothing stays held | the last audit gets its reply |
+//! | nothing stays locked | the last audit gets its reply |
 //!
-//! A slot is held for milliseconds, so tellers that worked at random times would hardly ever meet. They work in *rushes*:
-//! all begin at one moment, on the same kind of business, and do not pause. Their slots are those of the other clients' hot
-//! keys, so that all which is checked of these clients is also checked on held slots.
+//! A slot is locked for milliseconds, so tellers working at random times would rarely conflict. They work in *rounds*:
+//! all start together, on the same kind of operation, and do not pause. Their slots are those of the other clients' hot
+//! keys, so those clients' checks also cover locked slots.
 
 mod business;
 
@@ -23,133 +24,132 @@ use fastrand::Rng;
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
-use self::business::{Business, Expected, PIECES, Places, Rush};
-use super::caller::Caller;
-use super::ledger::Ledger;
-use crate::witness::Broken;
-use crate::world::{Happened, World};
+use self::business::{Activity, ELEMENT_COUNT, Expected, KeyPrefixes, RoundKind};
+use super::caller::RetryingSender;
+use super::ledger::Results;
+use crate::witness::Violation;
+use crate::world::{ClientEvent, World};
 
-/// More than nodes, so that some share a gateway.
-const TELLERS: usize = 5;
+/// The number of bank clients. It exceeds the usual node count, so that some share a gateway.
+const BANK_CLIENTS: usize = 5;
 
-/// Commands of a teller in one rush, on average.
-const RUSH_COMMANDS: u8 = 5;
+/// The mean number of commands that a bank client sends per round.
+const COMMANDS_PER_ROUND: u8 = 5;
 
-/// From one rush to the next, in mean pauses of the other Redis clients.
-pub(super) const RUSH_PAUSES: u64 = 2;
+/// The interval between the bank's rounds, in mean pauses of the other Redis clients.
+pub(super) const PAUSES_PER_ROUND: u64 = 2;
 
-/// How a gateway refuses work across groups before it has heard of the cluster's version.
-pub(super) const TOO_EARLY: [&str; 4] =
+/// The errors with which a gateway rejects cross-group work before it knows the cluster version.
+pub(super) const NOT_READY_ERRORS: [&str; 4] =
     ["CROSSSLOT", "ERR unknown command", "ERR scripts need", "ERR a script can use"];
 
 #[derive(Debug, Default)]
 pub(crate) struct Bank {
-    places: Places,
-    tellers: Vec<Teller>,
-    /// With its number, it chooses what a rush is about.
+    prefixes: KeyPrefixes,
+    clients: Vec<BankClient>,
+    /// Combined with a round's number, this selects the round's kind of operations.
     seed: u64,
-    /// Whether lists, sets and batons are there.
-    is_open: bool,
-    /// All that tellers have been told.
-    tickets: BTreeSet<i64>,
+    /// Whether the workload's initial keys have been created.
+    is_initialized: bool,
+    /// All values that increments of the shared counter have returned.
+    counter_values: BTreeSet<i64>,
 }
 
 #[derive(Debug)]
-struct Teller {
-    number: u64,
+struct BankClient {
+    id: u64,
     random: Rng,
-    caller: Caller,
+    sender: RetryingSender,
     expected: Expected,
-    /// What it does next, and at once, because of its last reply.
-    sequel: Option<Business>,
-    /// Its transactions, and its commands on one slot.
+    /// The operation to send immediately, as a follow-up to the last reply.
+    follow_up: Option<Activity>,
+    /// The numbers of the client's acknowledged transactions and single-slot writes.
     counts: [i64; 2],
-    rests_until: Time,
+    idle_until: Time,
 }
 
 impl Bank {
-    /// `tags`: those of slots that it is to share with other clients.
+    /// Creates the bank's clients. `tags` are the hash tags of the slots to share with other clients.
     pub(crate) fn new(
         next_client: &mut u64,
         tags: impl Iterator<Item = String>,
         random: &mut Rng,
         world: &mut World,
     ) -> Self {
-        let places = Places::new(tags);
-        world.name_slots(places.all().map(|place| Slot::of_key(place.as_bytes())));
-        let numbers = *next_client..*next_client + TELLERS as u64;
+        let prefixes = KeyPrefixes::new(tags);
+        world.add_slots(prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
+        let numbers = *next_client..*next_client + BANK_CLIENTS as u64;
         *next_client = numbers.end;
-        let teller = |number| Teller {
-            number,
+        let teller = |id| BankClient {
+            id,
             random: random.fork(),
-            caller: Caller::new(number, random.fork()),
-            expected: Expected::Token,
-            sequel: None,
+            sender: RetryingSender::new(id, random.fork()),
+            expected: Expected::ListElement,
+            follow_up: None,
             counts: [0; 2],
-            rests_until: Time(0),
+            idle_until: Time(0),
         };
-        let tellers = numbers.map(teller).collect();
-        Self { places, tellers, seed: random.u64(..), ..Self::default() }
+        let clients = numbers.map(teller).collect();
+        Self { prefixes, clients, seed: random.u64(..), ..Self::default() }
     }
 
-    /// What its keys begin with.
-    pub(crate) fn places(&self) -> impl Iterator<Item = String> {
-        self.places.all().cloned()
+    pub(crate) fn prefixes(&self) -> impl Iterator<Item = String> {
+        self.prefixes.all().cloned()
     }
 
-    pub(crate) const fn is_open(&self) -> bool {
-        self.is_open
+    pub(crate) const fn is_initialized(&self) -> bool {
+        self.is_initialized
     }
 
-    pub(crate) fn has(&self, number: u64) -> bool {
-        self.tellers.iter().any(|teller| teller.number == number)
+    pub(crate) fn has_client(&self, number: u64) -> bool {
+        self.clients.iter().any(|teller| teller.id == number)
     }
 
-    /// A command that has no reply yet.
+    /// Returns a command that is still awaiting its reply, if any.
     pub(crate) fn outstanding(&self) -> Option<&String> {
-        self.tellers.iter().find_map(|it| it.caller.command.as_ref().map(|(command, _)| command))
+        self.clients.iter().find_map(|it| it.sender.command.as_ref().map(|(command, _)| command))
     }
 
-    /// Sends what is due. With a mean pause, it also begins new commands.
-    pub(crate) fn serve(&mut self, pause_us: Option<u64>, world: &mut World) {
-        for at in 0..self.tellers.len() {
+    /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
+    pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
+        for at in 0..self.clients.len() {
             if let Some(pause_us) = pause_us
-                && self.tellers[at].caller.command.is_none()
-                && let Some(business) = self.choose(at, RUSH_PAUSES * pause_us, world)
+                && self.clients[at].sender.command.is_none()
+                && let Some(business) = self.choose(at, PAUSES_PER_ROUND * pause_us, world)
             {
-                self.begin(at, business, world.now());
+                self.start_operation(at, business, world.now());
             }
-            let teller = &mut self.tellers[at];
-            teller.caller.serve(teller.rests_until, world);
+            let teller = &mut self.clients[at];
+            teller.sender.poll(teller.idle_until, world);
         }
     }
 
-    /// Reads everything once more.
+    /// Starts the final reads of all accounts, lists and sets.
     pub(crate) fn audit(&mut self, now: Time) {
-        if self.is_open {
-            self.begin(0, Business::Audit, now);
-            self.begin(1, Business::ReadAccounts, now);
+        if self.is_initialized {
+            self.start_operation(0, Activity::Audit, now);
+            self.start_operation(1, Activity::ReadAccounts, now);
         }
     }
 
     pub(crate) fn handle(
         &mut self,
         number: u64,
-        happened: &Happened,
+        happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Ledger,
-    ) -> Result<(), Broken> {
-        let at = self.tellers.iter().position(|it| it.number == number).expect("it has it");
-        let caller = &mut self.tellers[at].caller;
+        ledger: &mut Results,
+    ) -> Result<(), Violation> {
+        let at = self.clients.iter().position(|it| it.id == number).expect("it has it");
+        let caller = &mut self.clients[at].sender;
         let Some(reply) = caller.handle(happened, world, ledger) else { return Ok(()) };
         let (command, began) = caller.command.take().expect("it was answered");
-        if matches!(&reply, Reply::Error(error) if TOO_EARLY.iter().any(|it| error.starts_with(it)))
+        if matches!(&reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)))
         {
-            caller.maybe_repeat(command, began, world);
+            caller.retry_if_uncertain(command, began, world);
             return Ok(());
         }
-        let Some(event) = self.judge(at, &reply) else {
-            let Teller { expected, counts, .. } = &self.tellers[at];
+        let Some(event) = self.check_reply(at, &reply) else {
+            let BankClient { expected, counts, .. } = &self.clients[at];
             let detail = format!("{command}: {reply:?}, not {expected:?} after {counts:?}");
             return Err(("a transaction across groups has a wrong reply", detail));
         };
@@ -157,93 +157,96 @@ impl Bank {
         Ok(())
     }
 
-    /// What a teller without a command does now, if anything. Rushes begin every `period_us`.
-    fn choose(&mut self, at: usize, period_us: u64, world: &World) -> Option<Business> {
-        let (teller, now) = (&mut self.tellers[at], world.now());
-        if teller.sequel.is_some() || now < teller.rests_until {
-            return teller.sequel.take();
+    /// Picks an idle client's next operation, if one is due. A round starts every `period_us`.
+    fn choose(&mut self, at: usize, period_us: u64, world: &World) -> Option<Activity> {
+        let (teller, now) = (&mut self.clients[at], world.now());
+        if teller.follow_up.is_some() || now < teller.idle_until {
+            return teller.follow_up.take();
         }
         let number = now.0 / period_us;
-        let rush = Rush::choose(&mut Rng::with_seed(self.seed ^ number));
-        if !self.is_open || teller.random.u8(..RUSH_COMMANDS) == 0 {
-            teller.rests_until = Time((number + 1) * period_us);
+        let rush = RoundKind::choose(&mut Rng::with_seed(self.seed ^ number));
+        if !self.is_initialized || teller.random.u8(..COMMANDS_PER_ROUND) == 0 {
+            teller.idle_until = Time((number + 1) * period_us);
         }
-        if !self.is_open {
-            return (at == 0).then_some(Business::Open);
+        if !self.is_initialized {
+            return (at == 0).then_some(Activity::Initialize);
         }
-        // A look at all slots takes much work, and too long if that is cut into tiny slices.
+        // Whole-keyspace commands need a high work limit, and take too long with tiny time slices.
         let limits = world.shape.limits;
         let may_use_all = limits.work_max > 1_000_000 && limits.slice_work >= 1 << 12;
-        Some(rush.business(at, may_use_all, &mut teller.random))
+        Some(rush.pick_next(at, may_use_all, &mut teller.random))
     }
 
-    fn begin(&mut self, at: usize, business: Business, now: Time) {
+    fn start_operation(&mut self, at: usize, business: Activity, now: Time) {
         let expected = match business {
-            Business::Open => Expected::Opened,
-            Business::Audit => Expected::Sums,
-            Business::ReadAccounts => {
-                Expected::Accounts(self.tellers.iter().map(|it| it.counts[0]).collect())
+            Activity::Initialize => Expected::Initialized,
+            Activity::Audit => Expected::AuditTotals,
+            Activity::ReadAccounts => {
+                Expected::Balances(self.clients.iter().map(|it| it.counts[0]).collect())
             }
-            Business::Move(..) | Business::RenewMarks => Expected::Count(0),
-            Business::MoveToken(..) => Expected::Token,
-            Business::CountBeside => Expected::Count(1),
-            Business::DrawTicket(..) => Expected::Ticket(self.last_ticket()),
-            Business::ReadTickets(..) => Expected::Tickets(self.last_ticket()),
-            Business::PassBaton(..) | Business::FindBaton(..) | Business::SearchBaton(..) => {
-                Expected::Baton
-            }
-            Business::Lend(place, _) => Expected::Lent(place),
-            Business::Keep(place) => Expected::Kept(place),
-            Business::FindLoan(_, is_there) => Expected::Loan(is_there),
+            Activity::Transfer(..) | Activity::RenewMarkers => Expected::NextWriteCount(0),
+            Activity::MoveListElement(..) => Expected::ListElement,
+            Activity::SingleSlotWrite => Expected::NextWriteCount(1),
+            Activity::IncrementCounter(..) => Expected::CounterAbove(self.highest_counter_value()),
+            Activity::ReadCounter(..) => Expected::CounterAtLeast(self.highest_counter_value()),
+            Activity::MoveKey(..)
+            | Activity::FindMovingKey(..)
+            | Activity::ScanForMovingKey(..) => Expected::OneKeyFound,
+            Activity::SetExpiring(place, _) => Expected::TtlSet(place),
+            Activity::Persist(place) => Expected::PersistResult(place),
+            Activity::CheckPersisted(_, is_there) => Expected::KeyExists(is_there),
         };
-        let (command, is_bare) = (self.places.command(business, at), business.is_bare());
-        let teller = &mut self.tellers[at];
+        let (command, is_bare) = (self.prefixes.command(business, at), business.omits_once());
+        let teller = &mut self.clients[at];
         teller.expected = expected;
-        teller.caller.begin(command, is_bare, now);
+        teller.sender.submit(command, is_bare, now);
     }
 
-    fn last_ticket(&self) -> i64 {
-        self.tickets.last().copied().unwrap_or(0)
+    fn highest_counter_value(&self) -> i64 {
+        self.counter_values.last().copied().unwrap_or(0)
     }
 
-    /// Learns from a reply, and returns what to count it as. `None`: it is wrong.
-    fn judge(&mut self, at: usize, reply: &Reply) -> Option<&'static str> {
-        let teller = &mut self.tellers[at];
+    /// Checks and records a reply. Returns the event name to count, or `None` if the reply is wrong.
+    fn check_reply(&mut self, at: usize, reply: &Reply) -> Option<&'static str> {
+        let teller = &mut self.clients[at];
         match (&teller.expected, reply) {
-            (Expected::Opened, Reply::Null) => {
-                self.is_open = true;
+            (Expected::Initialized, Reply::Null) => {
+                self.is_initialized = true;
                 Some("bank opened")
             }
-            (&Expected::Count(which), &Reply::Integer(count)) => {
+            (&Expected::NextWriteCount(which), &Reply::Integer(count)) => {
                 (count == teller.counts[which] + 1).then(|| {
                     teller.counts[which] = count;
                     ["transfer across slots", "write beside transfers"][which]
                 })
             }
-            (Expected::Token, Reply::Bulk(_) | Reply::Null) => Some("element moved across slots"),
-            (Expected::Accounts(told), Reply::Array(values)) => {
+            (Expected::ListElement, Reply::Bulk(_) | Reply::Null) => {
+                Some("element moved across slots")
+            }
+            (Expected::Balances(told), Reply::Array(values)) => {
                 are_balanced(values, told).then_some("read across slots")
             }
-            (Expected::Sums, Reply::Array(sums)) => {
-                let is_right = *sums == [0, PIECES, PIECES, PIECES].map(Reply::Integer);
+            (Expected::AuditTotals, Reply::Array(sums)) => {
+                let is_right =
+                    *sums == [0, ELEMENT_COUNT, ELEMENT_COUNT, ELEMENT_COUNT].map(Reply::Integer);
                 is_right.then_some("audit across slots")
             }
-            (&Expected::Ticket(last), &Reply::Integer(ticket)) => {
-                (ticket > last && self.tickets.insert(ticket)).then_some("ticket drawn")
+            (&Expected::CounterAbove(last), &Reply::Integer(ticket)) => {
+                (ticket > last && self.counter_values.insert(ticket)).then_some("ticket drawn")
             }
-            (&Expected::Tickets(last), Reply::Bulk(_) | Reply::Null) => {
-                (number_in(reply) >= last).then_some("tickets read")
+            (&Expected::CounterAtLeast(last), Reply::Bulk(_) | Reply::Null) => {
+                (parse_number(reply) >= last).then_some("tickets read")
             }
-            (Expected::Baton, Reply::Integer(1)) => Some("baton found"),
-            (&Expected::Lent(place), Reply::Simple(_)) => {
-                teller.sequel = Some(Business::Keep(place));
+            (Expected::OneKeyFound, Reply::Integer(1)) => Some("baton found"),
+            (&Expected::TtlSet(place), Reply::Simple(_)) => {
+                teller.follow_up = Some(Activity::Persist(place));
                 Some("loan made")
             }
-            (&Expected::Kept(place), &Reply::Integer(kept @ (0 | 1))) => {
-                teller.sequel = Some(Business::FindLoan(place, kept == 1));
+            (&Expected::PersistResult(place), &Reply::Integer(kept @ (0 | 1))) => {
+                teller.follow_up = Some(Activity::CheckPersisted(place, kept == 1));
                 Some(if kept == 1 { "loan kept" } else { "loan expired" })
             }
-            (&Expected::Loan(is_there), &Reply::Integer(found)) => {
+            (&Expected::KeyExists(is_there), &Reply::Integer(found)) => {
                 (found == i64::from(is_there)).then_some("loan checked")
             }
             _ => None,
@@ -253,12 +256,12 @@ impl Bank {
 
 fn are_balanced(values: &[Reply], told: &[i64]) -> bool {
     let (accounts, counts) = values.split_at(values.len().saturating_sub(told.len()));
-    accounts.iter().map(number_in).sum::<i64>() == 0
+    accounts.iter().map(parse_number).sum::<i64>() == 0
         && counts.len() == told.len()
-        && counts.iter().map(number_in).zip(told).all(|(count, told)| count >= *told)
+        && counts.iter().map(parse_number).zip(told).all(|(count, told)| count >= *told)
 }
 
-fn number_in(value: &Reply) -> i64 {
+fn parse_number(value: &Reply) -> i64 {
     match value {
         Reply::Bulk(text) => sunstar_base::decimal::read(text).unwrap_or(i64::MIN / 16),
         _ => 0,

@@ -3,8 +3,8 @@
 //! A node must invalidate a copy when its replica applies the change or loses its leader. The audit needs no time
 //! limit, so it holds during faults:
 //!
-//! 1. Mark the copies that some client has seen change, and note how far every group is.
-//! 2. Wait until each replica on the node is as far, or has no leader.
+//! 1. Mark the copies that some client has seen change, and record every group's log index.
+//! 2. Wait until each replica on the node has reached that index, or has no leader.
 //! 3. Send two `PING`s, one after the other. The first may be answered in the turn that sends the invalidation.
 //! 4. No marked copy may be left.
 
@@ -14,14 +14,14 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index, NodeId, Time};
 use sunstar_client::Reply;
 
-use super::ledger::Ledger;
-use crate::witness::Broken;
+use super::ledger::Results;
+use crate::witness::Violation;
 use crate::world::World;
 
 /// The values that a connection has read and that were not invalidated since.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    copies: BTreeMap<Vec<u8>, Cached>,
+    values: BTreeMap<Vec<u8>, Cached>,
     audit: Audit,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Cache {
 struct Cached {
     length: usize,
     received: Time,
-    is_marked: bool,
+    is_stale: bool,
 }
 
 #[derive(Debug, Default)]
@@ -43,32 +43,32 @@ enum Audit {
 }
 
 impl Cache {
-    pub(super) fn has(&self, key: &[u8]) -> bool {
-        self.copies.contains_key(key)
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.values.contains_key(key)
     }
 
-    pub(super) fn keep(&mut self, key: &[u8], length: usize, received: Time) {
-        self.copies.entry(key.to_vec()).or_insert(Cached { length, received, is_marked: false });
+    pub(super) fn insert(&mut self, key: &[u8], length: usize, received: Time) {
+        self.values.entry(key.to_vec()).or_insert(Cached { length, received, is_stale: false });
     }
 
     /// Drops the keys of an invalidation message; null stands for all.
     pub(super) fn invalidate(&mut self, keys: &Reply) {
         match keys {
             Reply::Array(keys) => {
-                self.copies.retain(|key, _| !keys.contains(&Reply::Bulk(key.clone())));
+                self.values.retain(|key, _| !keys.contains(&Reply::Bulk(key.clone())));
             }
-            _ => self.copies.clear(),
+            _ => self.values.clear(),
         }
     }
 
-    /// Advances the audit. Returns whether to send a `PING`.
-    pub(super) fn audit(&mut self, node: NodeId, world: &World, ledger: &Ledger) -> bool {
+    /// Advances the check for lost invalidations. Returns whether to send a `PING`.
+    pub(super) fn audit(&mut self, node: NodeId, world: &World, ledger: &Results) -> bool {
         if let Audit::Idle = self.audit {
-            for (key, copy) in &mut self.copies {
-                copy.is_marked = ledger.has_changed(key, copy.length, copy.received);
+            for (key, copy) in &mut self.values {
+                copy.is_stale = ledger.has_changed(key, copy.length, copy.received);
             }
-            if self.copies.values().any(|copy| copy.is_marked) {
-                self.audit = Audit::CatchingUp(world.invariants.begun.clone());
+            if self.values.values().any(|copy| copy.is_stale) {
+                self.audit = Audit::CatchingUp(world.invariants.visible_index.clone());
             }
         }
         self.audit = match &self.audit {
@@ -79,11 +79,11 @@ impl Cache {
         true
     }
 
-    /// A `PING` was answered.
-    pub(super) fn pong(&mut self) -> Result<(), Broken> {
+    /// Handles a `PING` reply. After the second one, no stale value may remain cached.
+    pub(super) fn handle_pong(&mut self) -> Result<(), Violation> {
         if let Audit::FirstPing = std::mem::take(&mut self.audit) {
             self.audit = Audit::BetweenPings;
-        } else if let Some((key, copy)) = self.copies.iter().find(|(_, copy)| copy.is_marked) {
+        } else if let Some((key, copy)) = self.values.iter().find(|(_, copy)| copy.is_stale) {
             return Err((
                 "a cached value is not invalidated",
                 format!("{}: {copy:?}", key.escape_ascii()),
@@ -94,10 +94,10 @@ impl Cache {
 }
 
 fn has_caught_up(world: &World, node: NodeId, applied: &VecMap<GroupId, Index>) -> bool {
-    // A core with a turn pending may know more than it has told its gateway.
+    // A core with unprocessed input may not have passed its invalidations to the gateway yet.
     let Some(process) = &world.nodes[&node].process else { return false };
     process.cores().all(|core| {
-        !core.stepped
+        !core.has_input
             && core
                 .reactor
                 .replicas()

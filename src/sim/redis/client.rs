@@ -1,4 +1,4 @@
-//! One Redis client: what it sends, where to, and when it tries again.
+//! A simulated Redis client with pipelining, redirects and retries.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
@@ -6,81 +6,81 @@ use sunstar_client::Reply;
 use sunstar_history::{Begun, Operation, Outcome, Record};
 
 use super::cache::Cache;
-use super::connection::{Awaited, Connection};
-use super::ledger::Ledger;
+use super::connection::{Connection, PendingReply};
+use super::ledger::Results;
 use super::request::{Form, Request, encode, is_refusal};
-use crate::client::{OWN_BITS, Records};
-use crate::node::Standing;
+use crate::client::{LOCAL_ID_BITS, Records};
+use crate::node::Membership;
 use crate::packet::Port;
 use crate::process::Process;
 use crate::surroundings::flip_bit;
-use crate::witness::Broken;
-use crate::workload::{Chooser, Habits};
-use crate::world::{Happened, World};
+use crate::witness::Violation;
+use crate::workload::{CommandGenerator, Workload};
+use crate::world::{ClientEvent, World};
 
-/// A request is sent at most so often.
+/// The maximum number of attempts per request.
 const ATTEMPTS_MAX: u32 = 7;
 
-/// One of so many pipelines loses its connection as soon as it is sent, and as many are followed by garbage.
-const MISHAP_IN: u32 = 25;
+/// The odds that a pipeline's connection drops right after sending, and also that garbage bytes follow a pipeline.
+const FAULT_ONE_IN: u32 = 25;
 
 /// One Redis client.
 #[derive(Debug)]
 pub(crate) struct RedisClient {
-    number: u64,
-    chooser: Chooser,
+    id: u64,
+    generator: CommandGenerator,
     random: fastrand::Rng,
     connections: VecMap<NodeId, Connection>,
-    /// The newest connection's name in the world.
+    /// The ID of the client's newest connection.
     last_connection: ConnectionId,
-    /// Where `MOVED` sent it. Other slots go to `home`.
+    /// The node for each slot, learned from `MOVED`. Other slots go to `home`.
     routes: VecMap<Slot, NodeId>,
-    home: Option<NodeId>,
+    default_node: Option<NodeId>,
     /// Requests that wait to be sent.
     backlog: Vec<Request>,
-    /// For `ONCE`, with the last sequence number used.
+    /// The session token for exactly-once (`ONCE`) commands, with the last sequence number used.
     session: Option<(Vec<u8>, u64)>,
-    /// The next pipeline does not begin before this.
-    rests_until: Time,
-    /// Finished commands, which the run takes.
+    /// The earliest start of the next pipeline.
+    idle_until: Time,
+    /// The finished commands, until the run collects them.
     pub(crate) records: Records,
 }
 
 impl RedisClient {
-    pub(crate) fn new(number: u64, mut random: fastrand::Rng) -> Self {
+    pub(crate) fn new(id: u64, mut random: fastrand::Rng) -> Self {
         Self {
-            number,
-            chooser: Chooser::new(number, random.fork()),
+            id,
+            generator: CommandGenerator::new(id, random.fork()),
             random,
             connections: VecMap::new(),
-            last_connection: ConnectionId(number << OWN_BITS),
+            last_connection: ConnectionId(id << LOCAL_ID_BITS),
             routes: VecMap::new(),
-            home: None,
+            default_node: None,
             backlog: Vec::new(),
             session: None,
-            rests_until: Time(0),
+            idle_until: Time(0),
             records: Records::new(),
         }
     }
 
-    /// How many things wait to be sent or answered.
+    /// Returns the number of requests that are waiting to be sent or answered.
     pub(crate) fn outstanding(&self) -> usize {
         let sent = self
             .connections
             .values()
-            .map(|it| it.awaited.len() + usize::from(it.watched.is_some()));
+            .map(|it| it.pending_replies.len() + usize::from(it.pending_cas.is_some()));
         self.backlog.len() + sent.sum::<usize>()
     }
 
     /// Queues one operation, or several as a transaction.
-    pub(crate) fn begin(&mut self, mut operations: Vec<(Vec<u8>, Operation)>, now: Time) {
+    pub(crate) fn submit(&mut self, mut operations: Vec<(Vec<u8>, Operation)>, now: Time) {
         let form = match (&operations[..], &mut self.session) {
             ([(_, Operation::CompareAndSet { .. })], _) => Form::Watch,
             ([(_, operation)], Some((session, sequence)))
                 if !operation.is_read() && self.random.u32(..3) == 0 =>
             {
                 *sequence += 1;
-                Form::Once(session.clone(), *sequence)
+                Form::ExactlyOnce(session.clone(), *sequence)
             }
             ([_], _) => Form::Plain,
             _ => {
@@ -90,107 +90,108 @@ impl RedisClient {
                 Form::Transaction
             }
         };
-        let begun = |(key, operation)| Begun { client: self.number, key, operation, invoked: now };
+        let begun = |(key, operation)| Begun { client: self.id, key, operation, invoked: now };
         let commands: Vec<Begun> = operations.into_iter().map(begun).collect();
         if !commands.is_empty() {
             self.backlog.push(Request {
                 commands,
                 form,
-                due: now,
+                due_at: now,
                 attempts: 0,
-                is_in_doubt: false,
+                may_have_run: false,
             });
         }
     }
 
-    /// Sends what is due and sets its timer. With `habits` it also begins new pipelines.
-    pub(crate) fn serve(&mut self, habits: Option<&Habits>, world: &mut World, ledger: &Ledger) {
+    /// Sends the requests that are due, and sets the timer. Starts new pipelines only if a workload is given.
+    pub(crate) fn poll(&mut self, habits: Option<&Workload>, world: &mut World, ledger: &Results) {
         let now = world.now();
         let habits =
-            habits.filter(|it| now >= self.rests_until && self.outstanding() < it.outstanding_max);
+            habits.filter(|it| now >= self.idle_until && self.outstanding() < it.outstanding_max);
         if let Some(habits) = habits {
             self.begin_pipeline(habits, world);
         }
-        for request in self.backlog.extract_if(.., |it| it.due <= now).collect::<Vec<_>>() {
+        for request in self.backlog.extract_if(.., |it| it.due_at <= now).collect::<Vec<_>>() {
             self.dispatch(request, world);
         }
         let mut lost = Vec::new();
         for (&node, connection) in &mut self.connections {
-            if let Some(mut request) = connection.watched.take_if(|it| it.due <= now) {
-                (request.form, request.commands[0].invoked) = (Form::Watched, now);
+            if let Some(mut request) = connection.pending_cas.take_if(|it| it.due_at <= now) {
+                (request.form, request.commands[0].invoked) = (Form::ExecAfterWatch, now);
                 connection.send(request);
             }
             if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, ledger)) {
-                connection.ask("PING", Awaited::Pong);
+                connection.queue_command("PING", PendingReply::Pong);
             }
             let sends = connection.flush(node, world);
             // A machine that is switched off for good never resets its connections.
-            let is_gone = world.nodes[&node].standing == Standing::Retired;
-            if is_gone || sends && habits.is_some() && self.random.u32(..MISHAP_IN) == 0 {
+            let is_gone = world.nodes[&node].membership == Membership::Retired;
+            if is_gone || sends && habits.is_some() && self.random.u32(..FAULT_ONE_IN) == 0 {
                 lost.push(node);
             }
         }
         for node in lost {
             self.disconnect(node, world);
         }
-        let watched = self.connections.values().filter_map(|it| it.watched.as_ref());
-        let times = watched.chain(&self.backlog).map(|it| it.due).chain([self.rests_until]);
+        let watched = self.connections.values().filter_map(|it| it.pending_cas.as_ref());
+        let times = watched.chain(&self.backlog).map(|it| it.due_at).chain([self.idle_until]);
         if let Some(at) = times.filter(|&at| at > now).min() {
-            world.set_timer(self.number, at);
+            world.set_timer(self.id, at);
         }
     }
 
-    /// Takes an event of one of its connections.
+    /// Handles an event of one of the client's connections.
     pub(crate) fn handle(
         &mut self,
-        happened: &Happened,
+        happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Ledger,
-    ) -> Result<(), Broken> {
+        ledger: &mut Results,
+    ) -> Result<(), Violation> {
         let found =
             self.connections.iter_mut().find(|(_, it)| Some(it.id) == happened.connection());
         let Some((&node, connection)) = found else { return Ok(()) };
         let now = world.now();
         match happened {
-            Happened::Connected { .. } => connection.is_established = true,
-            Happened::Received { bytes, .. } => {
+            ClientEvent::Connected { .. } => connection.is_established = true,
+            ClientEvent::Received { bytes, .. } => {
                 connection.receive(node, bytes, world);
                 while let Some((awaited, replies)) = self.connection(node).poll(ledger) {
-                    self.replied(node, now, awaited, &replies, ledger)?;
+                    self.handle_replies(node, now, awaited, &replies, ledger)?;
                 }
             }
-            Happened::Closed { .. } => self.disconnect(node, world),
-            Happened::Timer { .. } => {}
+            ClientEvent::Closed { .. } => self.disconnect(node, world),
+            ClientEvent::Timer { .. } => {}
         }
         Ok(())
     }
 
-    fn begin_pipeline(&mut self, habits: &Habits, world: &mut World) {
-        let home = self.home(world);
+    fn begin_pipeline(&mut self, habits: &Workload, world: &mut World) {
+        let home = self.default_node(world);
         if self.session.is_none() {
-            self.connect(home, world).ask("SESSION OPEN", Awaited::Session);
+            self.connect(home, world).queue_command("SESSION OPEN", PendingReply::Session);
         }
         for _ in 0..self.random.usize(1..=habits.outstanding_max) {
-            let operations = self.chooser.choose(habits);
+            let operations = self.generator.generate(habits);
             // Reading a cached key again would hide that the node has stopped tracking it.
             let mut caches = self.connections.values().filter_map(|it| it.cache.as_ref());
-            if !matches!(&operations[..], [(key, Operation::Get)] if caches.any(|it| it.has(key))) {
-                self.begin(operations, world.now());
+            if !matches!(&operations[..], [(key, Operation::Get)] if caches.any(|it| it.contains(key)))
+            {
+                self.submit(operations, world.now());
             }
         }
-        if self.random.u32(..MISHAP_IN) == 0 {
+        if self.random.u32(..FAULT_ONE_IN) == 0 {
             self.send_garbage(home, world);
         }
-        // Some pipelines arrive while the one before is being executed.
+        // Sometimes pause only briefly, so that a pipeline arrives while the previous one is executing.
         let pause = if self.random.u32(..3) == 0 {
             self.random.u64(..2_000)
         } else {
-            self.chooser.pause_us(habits)
+            self.generator.pause_us(habits)
         };
-        self.rests_until = world.now() + Micros(pause + 1);
+        self.idle_until = world.now() + Micros(pause + 1);
     }
 
-    /// RESP has no checksum, so a damaged command may run. It must not disturb other keys or connections.
+    /// Sends a corrupted command. RESP has no checksum, so it may run, but must not affect other keys or connections.
     fn send_garbage(&mut self, node: NodeId, world: &mut World) {
         let mut bytes = Vec::new();
         for _ in 0..3 {
@@ -198,24 +199,25 @@ impl RedisClient {
         }
         flip_bit(&mut bytes, &mut self.random);
         self.last_connection.0 += 1;
-        world.connect(self.last_connection, &Port::Redis.of(node));
+        world.connect(self.last_connection, &Port::Redis.address(node));
         world.send_intact(self.last_connection, &bytes);
         world.close(self.last_connection);
     }
 
     fn dispatch(&mut self, mut request: Request, world: &mut World) {
-        let node = self.routes.get(&request.slot()).copied().unwrap_or_else(|| self.home(world));
+        let node =
+            self.routes.get(&request.slot()).copied().unwrap_or_else(|| self.default_node(world));
         let connection = self.connect(node, world);
         if matches!(request.form, Form::Watch | Form::Transaction) && connection.is_watching() {
             return self.backlog.push(request);
         }
-        // Under the first cluster version `WATCH` misses a key that comes and goes, so only the write is judged.
+        // In cluster version 1, `WATCH` misses a key that is created and deleted again, so only the write is checked.
         if let Operation::CompareAndSet { value, .. } = &request.commands[0].operation
-            && !is_upgraded(request.slot(), world)
+            && !watches_absent_keys(request.slot(), world)
         {
             request.commands[0].operation = Operation::Put { value: value.clone() };
         }
-        if !request.is_in_doubt {
+        if !request.may_have_run {
             for command in &mut request.commands {
                 command.invoked = world.now();
             }
@@ -223,40 +225,40 @@ impl RedisClient {
         connection.send(request);
     }
 
-    fn replied(
+    fn handle_replies(
         &mut self,
         node: NodeId,
         now: Time,
-        awaited: Awaited,
+        awaited: PendingReply,
         replies: &[Reply],
-        ledger: &mut Ledger,
-    ) -> Result<(), Broken> {
+        ledger: &mut Results,
+    ) -> Result<(), Violation> {
         match (awaited, replies) {
-            (Awaited::Request(request), _) => {
-                return self.answered(node, now, request, replies, ledger);
+            (PendingReply::Request(request), _) => {
+                return self.complete_request(node, now, request, replies, ledger);
             }
-            (Awaited::Session, [Reply::Bulk(session)]) => {
+            (PendingReply::Session, [Reply::Bulk(session)]) => {
                 _ = self.session.get_or_insert((session.clone(), 0));
             }
-            (Awaited::Tracking, [Reply::Simple(_)]) => {
+            (PendingReply::Tracking, [Reply::Simple(_)]) => {
                 self.connection(node).cache = Some(Cache::default());
             }
-            (Awaited::Pong, _) => {
-                return self.connection(node).cache.as_mut().map_or(Ok(()), Cache::pong);
+            (PendingReply::Pong, _) => {
+                return self.connection(node).cache.as_mut().map_or(Ok(()), Cache::handle_pong);
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn answered(
+    fn complete_request(
         &mut self,
         node: NodeId,
         now: Time,
         mut request: Request,
         replies: &[Reply],
-        ledger: &mut Ledger,
-    ) -> Result<(), Broken> {
+        ledger: &mut Results,
+    ) -> Result<(), Violation> {
         let unfit = |request: &Request| {
             (
                 "a Redis command has a reply that does not fit it",
@@ -270,7 +272,7 @@ impl RedisClient {
                     return Err(unfit(&request));
                 }
                 if request.form == Form::Watch {
-                    self.connection(node).ask("UNWATCH", Awaited::Ignored);
+                    self.connection(node).queue_command("UNWATCH", PendingReply::Ignored);
                 }
                 if let Some(moved) = error.strip_prefix(&format!("MOVED {} ", request.slot())) {
                     let Some((to, Port::Redis)) = Port::resolve(moved) else {
@@ -288,31 +290,31 @@ impl RedisClient {
                     *expected =
                         if let Reply::Bulk(value) = held { Some(value.clone()) } else { None };
                 }
-                request.due = now + Micros(1 << self.random.u32(8..21));
-                self.connection(node).watched = Some(request);
+                request.due_at = now + Micros(1 << self.random.u32(8..21));
+                self.connection(node).pending_cas = Some(request);
             }
-            (Form::Watched, [.., Reply::Null]) => {
+            (Form::ExecAfterWatch, [.., Reply::Null]) => {
                 ledger.count("aborted");
-                self.give_up(request, "a watched key changed", now);
+                self.record_failure(request, "a watched key changed", now);
             }
             _ => {
-                let answers = replies.last().and_then(|reply| request.answers(reply));
+                let answers = replies.last().and_then(|reply| request.decode_answers(reply));
                 let answers = answers.ok_or_else(|| unfit(&request))?;
                 ledger.count(match request.form {
-                    Form::Watched => "committed",
-                    Form::Once(..) if request.is_in_doubt => "repeated",
+                    Form::ExecAfterWatch => "committed",
+                    Form::ExactlyOnce(..) if request.may_have_run => "repeated",
                     _ => "applied",
                 });
                 for (command, answer) in request.commands.into_iter().zip(answers) {
-                    self.chooser.learn(&command.key, &command.operation, &answer);
+                    self.generator.record_answer(&command.key, &command.operation, &answer);
                     let connection = self.connection(node);
                     if let (Operation::Get, Some(cache)) =
                         (&command.operation, &mut connection.cache)
                     {
-                        cache.keep(&command.key, answer.value.as_ref().map_or(0, Vec::len), now);
+                        cache.insert(&command.key, answer.value.as_ref().map_or(0, Vec::len), now);
                     }
                     let record = record(command, Outcome::Applied(answer), now);
-                    ledger.note(&record, (!request.is_in_doubt).then_some(connection.id));
+                    ledger.record(&record, (!request.may_have_run).then_some(connection.id));
                     self.records.push(record);
                 }
             }
@@ -322,23 +324,23 @@ impl RedisClient {
 
     /// Sends a request again later, if that is safe.
     fn retry(&mut self, mut request: Request, may_have_run: bool, reason: &str, now: Time) {
-        request.is_in_doubt |= may_have_run && !request.is_read() && request.form != Form::Watch;
+        request.may_have_run |= may_have_run && !request.is_read() && request.form != Form::Watch;
         request.attempts += 1;
         let is_safe = match request.form {
-            Form::Once(..) => true,
-            Form::Watched => false,
-            _ => !request.is_in_doubt,
+            Form::ExactlyOnce(..) => true,
+            Form::ExecAfterWatch => false,
+            _ => !request.may_have_run,
         };
         if !is_safe || request.attempts == ATTEMPTS_MAX {
-            return self.give_up(request, reason, now);
+            return self.record_failure(request, reason, now);
         }
-        request.due = now + Micros(200 << (2 * request.attempts));
+        request.due_at = now + Micros(200 << (2 * request.attempts));
         self.backlog.push(request);
     }
 
-    fn give_up(&mut self, request: Request, reason: &str, now: Time) {
+    fn record_failure(&mut self, request: Request, reason: &str, now: Time) {
         let reason = reason.to_owned();
-        let outcome = if request.is_in_doubt {
+        let outcome = if request.may_have_run {
             Outcome::Unknown { reason }
         } else {
             Outcome::Rejected { reason }
@@ -347,8 +349,8 @@ impl RedisClient {
             .extend(request.commands.into_iter().map(|it| record(it, outcome.clone(), now)));
     }
 
-    fn home(&mut self, world: &World) -> NodeId {
-        *self.home.get_or_insert_with(|| {
+    fn default_node(&mut self, world: &World) -> NodeId {
+        *self.default_node.get_or_insert_with(|| {
             self.random.choice(world.members()).expect("a cluster has members")
         })
     }
@@ -356,15 +358,16 @@ impl RedisClient {
     fn connect(&mut self, node: NodeId, world: &mut World) -> &mut Connection {
         self.connections.entry(node).or_insert_with(|| {
             self.last_connection.0 += 1;
-            world.connect(self.last_connection, &Port::Redis.of(node));
+            world.connect(self.last_connection, &Port::Redis.address(node));
             let mut connection = Connection::new(self.last_connection);
             if self.random.u32(..4) == 0 {
-                connection.ask("READONLY", Awaited::Ignored);
+                connection.queue_command("READONLY", PendingReply::Ignored);
             }
             if self.random.bool() {
                 let mode = if self.random.u32(..4) == 0 { " BCAST" } else { "" };
-                connection.ask("HELLO 3", Awaited::Ignored);
-                connection.ask(&format!("CLIENT TRACKING ON{mode}"), Awaited::Tracking);
+                connection.queue_command("HELLO 3", PendingReply::Ignored);
+                connection
+                    .queue_command(&format!("CLIENT TRACKING ON{mode}"), PendingReply::Tracking);
             }
             connection
         })
@@ -374,12 +377,13 @@ impl RedisClient {
         let connection = self.connections.remove(&node).expect("it is connected");
         world.close(connection.id);
         self.routes.retain(|_, to| *to != node);
-        self.home.take_if(|home| *home == node);
-        let sent = connection.awaited.into_iter().filter_map(|(awaited, _)| match awaited {
-            Awaited::Request(request) => Some(request),
-            _ => None,
-        });
-        for request in sent.chain(connection.watched) {
+        self.default_node.take_if(|home| *home == node);
+        let sent =
+            connection.pending_replies.into_iter().filter_map(|(awaited, _)| match awaited {
+                PendingReply::Request(request) => Some(request),
+                _ => None,
+            });
+        for request in sent.chain(connection.pending_cas) {
             self.retry(request, connection.is_established, "the connection broke", world.now());
         }
     }
@@ -389,8 +393,8 @@ impl RedisClient {
     }
 }
 
-/// Whether the group that owns `slot` marks watched keys that are absent.
-fn is_upgraded(slot: Slot, world: &World) -> bool {
+/// Whether the owner of `slot` runs a cluster version in which `WATCH` also tracks absent keys.
+fn watches_absent_keys(slot: Slot, world: &World) -> bool {
     let owner = world.map().group_of(slot);
     let processes = world.nodes.values().filter_map(|node| node.process.as_ref());
     let mut groups =

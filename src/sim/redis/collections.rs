@@ -1,4 +1,4 @@
-//! Redis clients of hashes, lists, sets and sorted sets. `ONCE` gives their commands known outcomes.
+//! Redis clients that test hashes, lists, sets and sorted sets. `ONCE` gives their commands known outcomes.
 //!
 //! | promise | check |
 //! |---|---|
@@ -18,81 +18,82 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
-use super::caller::Caller;
-use super::ledger::Ledger;
-use crate::witness::Broken;
-use crate::world::{Happened, World};
+use super::caller::RetryingSender;
+use super::ledger::Results;
+use crate::witness::Violation;
+use crate::world::{ClientEvent, World};
 
-/// One for each client.
+/// The private collection of each client.
 const OWN_KEYS: [&str; 4] = ["hash{one}", "list{one}", "set{other}", "zset{other}"];
-const LIST: &str = "fifo{one}";
-const RANKED: &str = "ranked{other}";
+const LIST_QUEUE: &str = "fifo{one}";
+const ZSET_QUEUE: &str = "ranked{other}";
 
-/// All these clients of a run; by default there are none.
+/// The clients that test collections. The default has none.
 #[derive(Debug, Default)]
-pub(crate) struct Collections {
+pub(crate) struct CollectionClients {
     clients: VecMap<u64, Client>,
     queues: VecMap<&'static str, Queue>,
 }
 
 #[derive(Debug)]
 struct Client {
-    number: u64,
+    id: u64,
     random: Rng,
-    caller: Caller,
+    sender: RetryingSender,
     model: Model,
-    /// The first client never waits without a timeout, so that it can feed those that do.
-    is_feeder: bool,
-    /// Whether it waits without `ONCE`, as libraries do. Then it sets a timeout: what it is fed may be lost.
-    waits_bare: bool,
-    /// Commands that the end of the run asks for.
-    script: VecDeque<String>,
-    pushed: u64,
-    rests_until: Time,
+    /// Whether this client unblocks the others with pushes, and so never blocks without a timeout itself.
+    is_producer: bool,
+    /// Whether blocking pops omit `ONCE`, as in libraries. They then need a timeout, since a popped element may be lost.
+    blocks_without_once: bool,
+    /// The commands queued for the end of the run.
+    final_commands: VecDeque<String>,
+    push_count: u64,
+    idle_until: Time,
 }
 
-impl Collections {
-    /// Takes the clients' numbers from `next_client`.
+impl CollectionClients {
+    /// Creates the clients, numbering them from `next_client`.
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.name_slots(OWN_KEYS.map(|key| Slot::of_key(key.as_bytes())));
-        let waits_bare = random.u8(..3) == 0;
+        world.add_slots(OWN_KEYS.map(|key| Slot::of_key(key.as_bytes())));
+        let blocks_without_once = random.u8(..3) == 0;
         let clients = OWN_KEYS.map(|key| {
-            let number = *next_client;
+            let id = *next_client;
             *next_client += 1;
             let client = Client {
-                number,
+                id,
                 random: random.fork(),
-                caller: Caller::new(number, random.fork()),
+                sender: RetryingSender::new(id, random.fork()),
                 model: Model::new(key, world.shape.limits.reply_max, random),
-                is_feeder: key == OWN_KEYS[0],
-                waits_bare,
-                script: VecDeque::new(),
-                pushed: 0,
-                rests_until: Time(0),
+                is_producer: key == OWN_KEYS[0],
+                blocks_without_once,
+                final_commands: VecDeque::new(),
+                push_count: 0,
+                idle_until: Time(0),
             };
-            (number, client)
+            (id, client)
         });
         Self { clients: VecMap::from_iter(clients), queues: VecMap::new() }
     }
 
-    /// Sends what is due. With a mean pause, clients also begin new commands.
-    pub(crate) fn serve(&mut self, pause_us: Option<u64>, world: &mut World) {
-        self.clients.values_mut().for_each(|client| client.serve(pause_us, world));
+    /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
+    pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
+        self.clients.values_mut().for_each(|client| client.poll(pause_us, world));
     }
 
-    /// Takes an event of the client `number`, if that is one of these.
+    /// Handles an event of client `number`, if it is a collections client.
     pub(crate) fn handle(
         &mut self,
         number: u64,
-        happened: &Happened,
+        happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Ledger,
-    ) -> Result<(), Broken> {
+        ledger: &mut Results,
+    ) -> Result<(), Violation> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
-        let Some(reply) = client.caller.handle(happened, world, ledger) else { return Ok(()) };
-        let (command, began) = client.caller.command.take().expect("it was answered");
+        let Some(reply) = client.sender.handle(happened, world, ledger) else { return Ok(()) };
+        let (command, began) = client.sender.command.take().expect("it was answered");
         if let Some(key) = queue_of(&command) {
-            self.queues.entry(key).or_default().unanswered += client.caller.unanswered;
+            self.queues.entry(key).or_default().unanswered_pops +=
+                client.sender.unanswered_attempts;
         }
         match &reply {
             // The group has not been upgraded yet.
@@ -121,8 +122,8 @@ impl Collections {
             {
                 ledger.count("woken");
             }
-            // A sorted set tells each element twice: as member and as score.
-            let elements = told.iter().step_by(if key == LIST { 1 } else { 2 });
+            // A sorted set's reply has each element twice: as member and as score.
+            let elements = told.iter().step_by(if key == LIST_QUEUE { 1 } else { 2 });
             queue.pops.extend(elements.map(|&element| (Some(element), span.clone())));
         } else {
             queue.pops.push((None, span));
@@ -130,76 +131,78 @@ impl Collections {
         Ok(())
     }
 
-    /// A command that has no reply yet.
+    /// Returns a command that is still awaiting its reply, if any.
     pub(crate) fn outstanding(&self) -> Option<&String> {
-        self.clients.values().find_map(|it| it.command().or(it.script.front()))
+        self.clients.values().find_map(|it| it.command().or(it.final_commands.front()))
     }
 
-    /// Pushes an element for every pop under way.
-    pub(crate) fn feed(&mut self) {
+    /// Pushes an element for every pop in flight.
+    pub(crate) fn unblock_pops(&mut self) {
         let pops =
             self.clients.values().filter_map(Client::command).filter(|it| it.contains("POP"));
         for key in pops.filter_map(|pop| queue_of(pop)).collect::<Vec<_>>() {
             let feeder = self.clients.values_mut().next().expect("there are clients");
-            let push = feeder.push(key);
-            feeder.script.push_back(push);
+            let push = feeder.push_command(key);
+            feeder.final_commands.push_back(push);
         }
     }
 
     /// Reads every collection once more, and empties the queues.
     pub(crate) fn audit(&mut self) {
         for client in self.clients.values_mut() {
-            client.script.push_back(client.model.read_all());
-            if client.is_feeder {
-                client
-                    .script
-                    .extend([format!("LPOP {LIST} 100000"), format!("ZPOPMIN {RANKED} 100000")]);
+            client.final_commands.push_back(client.model.read_all());
+            if client.is_producer {
+                client.final_commands.extend([
+                    format!("LPOP {LIST_QUEUE} 100000"),
+                    format!("ZPOPMIN {ZSET_QUEUE} 100000"),
+                ]);
             }
         }
     }
 
-    /// Judges the queues after the audit.
-    pub(crate) fn check(&self) -> Result<(), Broken> {
-        self.queues.iter().try_for_each(|(&key, queue)| queue.check(key == LIST))
+    /// Checks the queues' histories. Call after `audit` has emptied the queues.
+    pub(crate) fn check(&self) -> Result<(), Violation> {
+        self.queues.iter().try_for_each(|(&key, queue)| queue.check(key == LIST_QUEUE))
     }
 }
 
 impl Client {
     fn command(&self) -> Option<&String> {
-        self.caller.command.as_ref().map(|(command, _)| command)
+        self.sender.command.as_ref().map(|(command, _)| command)
     }
 
-    fn serve(&mut self, pause_us: Option<u64>, world: &mut World) {
+    fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
         let now = world.now();
         if self.command().is_none() {
-            if let Some(command) = self.script.pop_front() {
-                self.caller.begin(command, false, now);
-            } else if let Some(pause_us) = pause_us.filter(|_| self.rests_until <= now) {
-                let command = self.choose();
-                let is_bare = self.waits_bare && command.starts_with('B');
-                self.caller.begin(command, is_bare, now);
-                self.rests_until = now + Micros(self.random.u64(1..=2 * pause_us));
+            if let Some(command) = self.final_commands.pop_front() {
+                self.sender.submit(command, false, now);
+            } else if let Some(pause_us) = pause_us.filter(|_| self.idle_until <= now) {
+                let command = self.random_command();
+                let is_bare = self.blocks_without_once && command.starts_with('B');
+                self.sender.submit(command, is_bare, now);
+                self.idle_until = now + Micros(self.random.u64(1..=2 * pause_us));
             }
         }
-        self.caller.serve(self.rests_until, world);
+        self.sender.poll(self.idle_until, world);
     }
 
-    fn choose(&mut self) -> String {
-        let (key, pop) = if self.random.bool() { (LIST, "LPOP") } else { (RANKED, "ZPOPMIN") };
+    fn random_command(&mut self) -> String {
+        let (key, pop) =
+            if self.random.bool() { (LIST_QUEUE, "LPOP") } else { (ZSET_QUEUE, "ZPOPMIN") };
         match self.random.u8(..20) {
-            0..4 => self.push(key),
-            4 if self.is_feeder => self.push(key),
-            4 if !self.waits_bare => format!("B{pop} {key} 0"),
+            0..4 => self.push_command(key),
+            4 if self.is_producer => self.push_command(key),
+            4 if !self.blocks_without_once => format!("B{pop} {key} 0"),
             4..8 => format!("B{pop} {key} {}e-3", 1 << self.random.u8(4..13)),
             8 => format!("{pop} {key} 2"),
-            _ => self.model.choose(&mut self.random),
+            _ => self.model.random_command(&mut self.random),
         }
     }
 
-    fn push(&mut self, key: &str) -> String {
-        self.pushed += 1;
-        let element = format!("{}{:06}{}", self.random.u8(1..10), self.pushed, self.number);
-        if key == LIST {
+    fn push_command(&mut self, key: &str) -> String {
+        self.push_count += 1;
+        let element = format!("{}{:06}{}", self.random.u8(1..10), self.push_count, self.id);
+        if key == LIST_QUEUE {
             format!("RPUSH {key} {element}")
         } else {
             format!("ZADD {key} {element} {element}")
@@ -208,7 +211,7 @@ impl Client {
 }
 
 fn queue_of(command: &str) -> Option<&'static str> {
-    [LIST, RANKED].into_iter().find(|&key| command.split(' ').nth(1) == Some(key))
+    [LIST_QUEUE, ZSET_QUEUE].into_iter().find(|&key| command.split(' ').nth(1) == Some(key))
 }
 
 /// All numbers in a reply, whether integers or strings.

@@ -7,7 +7,7 @@ use sunstar_client::Reply;
 use sunstar_wire::resp::{ReadError, Reader, Token};
 
 use super::cache::Cache;
-use super::ledger::Ledger;
+use super::ledger::Results;
 use super::request::{Form, Request, encode};
 use crate::world::World;
 
@@ -15,23 +15,23 @@ use crate::world::World;
 #[derive(Debug, Default)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
-    /// Until then `output` is held back, so nothing on it is in doubt.
+    /// Whether the connection is established. Until then `output` is not sent, so no command can have run.
     pub(super) is_established: bool,
     output: Vec<u8>,
     input: Vec<u8>,
-    /// What was sent, each with its number of replies.
-    pub(super) awaited: VecDeque<(Awaited, usize)>,
-    /// Those that the first has so far.
+    /// The sent requests, each with its expected number of replies.
+    pub(super) pending_replies: VecDeque<(PendingReply, usize)>,
+    /// The replies received so far for the oldest request.
     replies: Vec<Reply>,
-    /// A compare-and-set between its halves.
-    pub(super) watched: Option<Request>,
-    /// Present once the node has agreed to track.
+    /// A compare-and-set that has finished `WATCH` and `GET`, but not yet sent its transaction.
+    pub(super) pending_cas: Option<Request>,
+    /// The client-side cache, once the node has accepted `CLIENT TRACKING`.
     pub(super) cache: Option<Cache>,
 }
 
-/// Why a reply is awaited.
+/// The kind of request that a pending reply belongs to.
 #[derive(Debug)]
-pub(super) enum Awaited {
+pub(super) enum PendingReply {
     Request(Request),
     Session,
     Tracking,
@@ -44,14 +44,14 @@ impl Connection {
         Self { id, ..Self::default() }
     }
 
-    pub(super) fn ask(&mut self, words: &str, awaited: Awaited) {
+    pub(super) fn queue_command(&mut self, words: &str, awaited: PendingReply) {
         encode(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>(), &mut self.output);
-        self.awaited.push_back((awaited, 1));
+        self.pending_replies.push_back((awaited, 1));
     }
 
     pub(super) fn send(&mut self, request: Request) {
         let count = request.encode(&mut self.output);
-        self.awaited.push_back((Awaited::Request(request), count));
+        self.pending_replies.push_back((PendingReply::Request(request), count));
     }
 
     /// Sends the output if it can, and returns whether it did.
@@ -59,7 +59,7 @@ impl Connection {
         let sends = self.is_established && !self.output.is_empty();
         if sends {
             let (id, now, bytes) = (self.id, world.now(), std::mem::take(&mut self.output));
-            world.out.trace.say(now, || format!("Redis {id} to {node}: {}", bytes.escape_ascii()));
+            world.env.trace.log(now, || format!("Redis {id} to {node}: {}", bytes.escape_ascii()));
             world.send_intact(id, &bytes);
         }
         sends
@@ -67,24 +67,23 @@ impl Connection {
 
     pub(super) fn receive(&mut self, node: NodeId, bytes: &[u8], world: &mut World) {
         let (id, now) = (self.id, world.now());
-        world.out.trace.say(now, || format!("Redis {id} from {node}: {}", bytes.escape_ascii()));
+        world.env.trace.log(now, || format!("Redis {id} from {node}: {}", bytes.escape_ascii()));
         self.input.extend_from_slice(bytes);
     }
 
-    /// Whether a key is watched. Another transaction would end that.
+    /// Whether a `WATCH` is active, which another transaction on this connection would cancel.
     pub(super) fn is_watching(&self) -> bool {
-        self.watched.is_some()
-            || self
-                .awaited
-                .iter()
-                .any(|(it, _)| matches!(it, Awaited::Request(Request { form: Form::Watch, .. })))
+        self.pending_cas.is_some()
+            || self.pending_replies.iter().any(|(it, _)| {
+                matches!(it, PendingReply::Request(Request { form: Form::Watch, .. }))
+            })
     }
 
-    /// The next thing that has all its replies. Invalidations before it are applied.
+    /// Returns the next request that has all its replies, after applying earlier invalidations.
     ///
     /// # Panics
-    /// If the node sends what is not RESP, or what nobody asked for.
-    pub(super) fn poll(&mut self, ledger: &mut Ledger) -> Option<(Awaited, Vec<Reply>)> {
+    /// If the node sends invalid RESP or an unsolicited reply.
+    pub(super) fn poll(&mut self, ledger: &mut Results) -> Option<(PendingReply, Vec<Reply>)> {
         loop {
             let mut reader = Reader::new(&self.input);
             let reply = read(&mut reader)?;
@@ -97,10 +96,10 @@ impl Connection {
                 }
                 continue;
             }
-            assert!(!self.awaited.is_empty(), "a reply to no command: {reply:?}");
+            assert!(!self.pending_replies.is_empty(), "a reply to no command: {reply:?}");
             self.replies.push(reply);
             if let Some((awaited, _)) =
-                self.awaited.pop_front_if(|(_, count)| *count == self.replies.len())
+                self.pending_replies.pop_front_if(|(_, count)| *count == self.replies.len())
             {
                 return Some((awaited, std::mem::take(&mut self.replies)));
             }

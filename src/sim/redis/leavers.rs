@@ -1,90 +1,91 @@
-//! Redis clients that close their sending half and read on, one connection for each thing they say.
+//! Redis clients that half-close their connection and keep reading. Each batch of commands uses a new connection.
 //!
-//! Under faults a node may lose an element or a reply that it holds, so only trials use them before all has settled.
+//! Under faults a node may lose a popped element or a reply, so only limit tests use them before the cluster has settled.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
 
-use super::connection::{Awaited, Connection};
-use super::ledger::Ledger;
-use crate::client::OWN_BITS;
+use super::connection::{Connection, PendingReply};
+use super::ledger::Results;
+use crate::client::LOCAL_ID_BITS;
 use crate::packet::Port;
-use crate::world::{Happened, World};
+use crate::world::{ClientEvent, World};
 
-/// All their connections.
+/// The connections of all half-closing Redis clients.
 #[derive(Debug, Default)]
-pub(crate) struct Leavers {
-    number: u64,
-    visits: VecMap<ConnectionId, Visit>,
-    /// Whom the next connection goes to.
+pub(crate) struct HalfCloseClients {
+    client_number: u64,
+    connections: VecMap<ConnectionId, OneShotConnection>,
+    /// The node for the next connection.
     node: NodeId,
 }
 
 #[derive(Debug)]
-struct Visit {
+struct OneShotConnection {
     node: NodeId,
     connection: Connection,
     replies: Vec<Reply>,
-    /// Its sending half is to be closed once it is established.
-    ends_at_once: bool,
+    /// Whether to half-close the connection as soon as it is established.
+    closes_on_connect: bool,
     is_closed: bool,
 }
 
-impl Leavers {
-    pub(crate) const fn new(number: u64, node: NodeId) -> Self {
-        Self { number, visits: VecMap::new(), node }
+impl HalfCloseClients {
+    pub(crate) const fn new(client_number: u64, node: NodeId) -> Self {
+        Self { client_number, connections: VecMap::new(), node }
     }
 
-    /// The next connection goes to `node`.
-    pub(crate) const fn turn_to(&mut self, node: NodeId) {
+    /// Sets the node for the next connection.
+    pub(crate) const fn set_node(&mut self, node: NodeId) {
         self.node = node;
     }
 
     /// Connects and sends commands.
-    pub(crate) fn say(
+    pub(crate) fn start(
         &mut self,
         commands: &[String],
-        ends_at_once: bool,
+        closes_on_connect: bool,
         world: &mut World,
     ) -> ConnectionId {
-        let id = ConnectionId((self.number << OWN_BITS) + self.visits.len() as u64);
-        world.connect(id, &Port::Redis.of(self.node));
+        let id =
+            ConnectionId((self.client_number << LOCAL_ID_BITS) + self.connections.len() as u64);
+        world.connect(id, &Port::Redis.address(self.node));
         let mut connection = Connection::new(id);
         for command in commands {
-            connection.ask(command, Awaited::Ignored);
+            connection.queue_command(command, PendingReply::Ignored);
         }
-        let visit = Visit {
+        let visit = OneShotConnection {
             node: self.node,
             connection,
             replies: Vec::new(),
-            ends_at_once,
+            closes_on_connect,
             is_closed: false,
         };
-        self.visits.insert(id, visit);
+        self.connections.insert(id, visit);
         id
     }
 
-    /// Takes an event, and returns whether it was one of theirs.
+    /// Handles an event, and returns whether it belonged to a half-closing client.
     pub(crate) fn handle(
         &mut self,
-        happened: &Happened,
+        happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Ledger,
+        ledger: &mut Results,
     ) -> bool {
-        let Some(visit) = happened.connection().and_then(|id| self.visits.get_mut(&id)) else {
+        let Some(visit) = happened.connection().and_then(|id| self.connections.get_mut(&id)) else {
             return false;
         };
         let connection = &mut visit.connection;
         match happened {
-            Happened::Connected { .. } => {
+            ClientEvent::Connected { .. } => {
                 connection.is_established = true;
                 connection.flush(visit.node, world);
-                if visit.ends_at_once {
+                if visit.closes_on_connect {
                     world.close_sending(connection.id);
                 }
             }
-            Happened::Received { bytes, .. } => {
+            ClientEvent::Received { bytes, .. } => {
                 connection.receive(visit.node, bytes, world);
                 while let Some((_, replies)) = connection.poll(ledger) {
                     visit.replies.extend(replies);
@@ -95,30 +96,30 @@ impl Leavers {
                     self.node = node;
                 }
             }
-            Happened::Closed { .. } => {
+            ClientEvent::Closed { .. } => {
                 ledger.count("half-closed");
                 visit.is_closed = true;
             }
-            Happened::Timer { .. } => {}
+            ClientEvent::Timer { .. } => {}
         }
         true
     }
 
     /// Sends further commands, and closes the sending half.
-    pub(crate) fn end_with(&mut self, id: ConnectionId, commands: &[String], world: &mut World) {
-        let visit = self.visits.get_mut(&id).expect("it was begun");
+    pub(crate) fn send_last(&mut self, id: ConnectionId, commands: &[String], world: &mut World) {
+        let visit = self.connections.get_mut(&id).expect("it was begun");
         for command in commands {
-            visit.connection.ask(command, Awaited::Ignored);
+            visit.connection.queue_command(command, PendingReply::Ignored);
         }
-        visit.ends_at_once = true;
+        visit.closes_on_connect = true;
         if visit.connection.is_established {
             visit.connection.flush(visit.node, world);
             world.close_sending(id);
         }
     }
 
-    /// All that a connection was answered, once the node has closed it.
+    /// Returns all replies of a connection, once the node has closed it.
     pub(crate) fn replies(&self, id: ConnectionId) -> Option<&[Reply]> {
-        self.visits.get(&id).filter(|visit| visit.is_closed).map(|visit| &visit.replies[..])
+        self.connections.get(&id).filter(|visit| visit.is_closed).map(|visit| &visit.replies[..])
     }
 }

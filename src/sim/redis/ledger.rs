@@ -1,47 +1,47 @@
-//! What all Redis clients of a run have seen.
+//! The combined observations of all Redis clients of a run.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Time};
 use sunstar_history::{Operation, Record};
 
-use super::order::{Pipelines, Rank};
+use super::order::{OrderKey, Pipelines};
 use crate::workload::REDIS_LIST;
 
-/// What all Redis clients of a run have seen.
+/// The combined observations of all Redis clients of a run.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct Results {
     pub(crate) pipelines: Pipelines,
-    /// How often each noteworthy thing happened, to show that the checks had something to judge.
+    /// Counts of notable events, which show that the checks were exercised.
     pub(crate) events: BTreeMap<&'static str, u64>,
     /// The greatest length of each list.
     lengths: BTreeMap<Vec<u8>, usize>,
     /// When the latest acknowledged overwrite of each key began.
-    overwritten: BTreeMap<Vec<u8>, Time>,
+    overwritten_at: BTreeMap<Vec<u8>, Time>,
 }
 
-impl Ledger {
+impl Results {
     pub(crate) fn count(&mut self, event: &'static str) {
         *self.events.entry(event).or_default() += 1;
     }
 
-    /// Notes a command, with the connection on which it ran if that is known.
-    pub(super) fn note(&mut self, record: &Record, connection: Option<ConnectionId>) {
+    /// Records a completed command, with the connection on which it ran if that is known.
+    pub(super) fn record(&mut self, record: &Record, connection: Option<ConnectionId>) {
         let (Some(answer), key) = (record.answer(), &record.key) else { return };
         if let Operation::Put { .. } | Operation::CompareAndSet { .. } = record.operation {
-            let latest = self.overwritten.entry(key.clone()).or_default();
+            let latest = self.overwritten_at.entry(key.clone()).or_default();
             *latest = record.invoked.max(*latest);
         }
         if key.starts_with(REDIS_LIST.as_bytes()) {
             let appended = usize::try_from(answer.number).expect("a length");
-            let length = answer.value.as_ref().map_or(appended, Vec::len);
+            let list_length = answer.value.as_ref().map_or(appended, Vec::len);
             let greatest = self.lengths.entry(key.clone()).or_default();
-            *greatest = length.max(*greatest);
+            *greatest = list_length.max(*greatest);
             if let Some(connection) = connection {
                 self.pipelines.push(
                     connection,
                     key,
-                    Rank { length, is_read: record.operation.is_read() },
+                    OrderKey { list_length, is_read: record.operation.is_read() },
                 );
             }
         }
@@ -49,6 +49,6 @@ impl Ledger {
 
     /// Whether a value of this length, received at this time, has certainly changed since it was read.
     pub(super) fn has_changed(&self, key: &[u8], length: usize, received: Time) -> bool {
-        self.lengths.get(key) > Some(&length) || self.overwritten.get(key) > Some(&received)
+        self.lengths.get(key) > Some(&length) || self.overwritten_at.get(key) > Some(&received)
     }
 }

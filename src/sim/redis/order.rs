@@ -9,33 +9,33 @@ use sunstar_base::{ConnectionId, Slot};
 
 /// The answered commands on lists, in the order in which each connection sent them.
 #[derive(Debug, Default)]
-pub(crate) struct Pipelines(BTreeMap<(ConnectionId, Slot), VecDeque<(String, Rank)>>);
+pub(crate) struct Pipelines(BTreeMap<(ConnectionId, Slot), VecDeque<(String, OrderKey)>>);
 
-/// A command's place among those on its key.
+/// A command's position in the order of all commands on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Rank {
-    /// Of the list, after the command.
-    pub(super) length: usize,
+pub(super) struct OrderKey {
+    /// The list's length after the command.
+    pub(super) list_length: usize,
     pub(super) is_read: bool,
 }
 
 impl Pipelines {
-    pub(super) fn push(&mut self, connection: ConnectionId, key: &[u8], rank: Rank) {
+    pub(super) fn push(&mut self, connection: ConnectionId, key: &[u8], rank: OrderKey) {
         let pipeline = self.0.entry((connection, Slot::of_key(key))).or_default();
         pipeline.push_back((key.escape_ascii().to_string(), rank));
     }
 
-    /// The heads of the pipelines that no order explains, if there are any.
-    pub(crate) fn contradiction(mut self) -> Option<String> {
-        // By key, the latest first.
-        let mut ranks: BTreeMap<String, Vec<Rank>> = BTreeMap::new();
+    /// Describes the first commands of the pipelines that form an ordering cycle, if there is one.
+    pub(crate) fn find_cycle(mut self) -> Option<String> {
+        // Collect each key's ranks in descending order, so that the earliest can be popped.
+        let mut ranks: BTreeMap<String, Vec<OrderKey>> = BTreeMap::new();
         for (key, rank) in self.0.values().flatten() {
             ranks.entry(key.clone()).or_default().push(*rank);
         }
         for ranks in ranks.values_mut() {
             ranks.sort_unstable_by(|one, other| other.cmp(one));
         }
-        let mut take = |(key, rank): &mut (String, Rank)| {
+        let mut take = |(key, rank): &mut (String, OrderKey)| {
             ranks.get_mut(key).and_then(|ranks| ranks.pop_if(|first| first == rank)).is_some()
         };
         while self.0.values_mut().any(|pipeline| pipeline.pop_front_if(&mut take).is_some()) {}
@@ -56,11 +56,12 @@ mod tests {
         let mut pipelines = Pipelines::default();
         for (connection, commands) in (0..).map(ConnectionId).zip(all) {
             for word in commands.split(' ').map(str::as_bytes) {
-                let rank = Rank { length: usize::from(word[2] - b'0'), is_read: word[0] == b'r' };
+                let rank =
+                    OrderKey { list_length: usize::from(word[2] - b'0'), is_read: word[0] == b'r' };
                 pipelines.push(connection, &[b"{t}", &word[1..2]].concat(), rank);
             }
         }
-        pipelines.contradiction().is_none()
+        pipelines.find_cycle().is_none()
     }
 
     #[test]

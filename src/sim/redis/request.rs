@@ -1,4 +1,4 @@
-//! Operations of the history as Redis commands, and what their replies mean.
+//! Encodes the history's operations as Redis commands, and decodes their replies.
 
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
@@ -8,32 +8,32 @@ use sunstar_wire::resp::{Protocol, Writer};
 /// Operations on one slot that are sent, and retried, together.
 #[derive(Debug)]
 pub(super) struct Request {
-    /// One, except in a transaction.
+    /// The request's operations; several only in a transaction.
     pub(super) commands: Vec<Begun>,
     pub(super) form: Form,
-    /// It is not sent before this.
-    pub(super) due: Time,
+    /// The earliest time to send the request.
+    pub(super) due_at: Time,
     pub(super) attempts: u32,
     /// An earlier attempt may have run, or may still run.
-    pub(super) is_in_doubt: bool,
+    pub(super) may_have_run: bool,
 }
 
 /// How a request is sent.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Plain,
-    /// With this session and sequence number.
-    Once(Vec<u8>, u64),
-    /// Between `MULTI` and `EXEC`.
+    /// Wrapped in the exactly-once command `ONCE`, with this session token and sequence number.
+    ExactlyOnce(Vec<u8>, u64),
+    /// Wrapped in `MULTI` and `EXEC`.
     Transaction,
     /// The first half of a compare-and-set: `WATCH` and `GET`.
     Watch,
-    /// Its second half, a transaction on the same connection.
-    Watched,
+    /// The second half of a compare-and-set: a transaction on the connection that sent `WATCH`.
+    ExecAfterWatch,
 }
 
 /// The codes of errors which say that the command did not run.
-const REFUSALS: [&str; 9] = [
+const REJECTION_CODES: [&str; 9] = [
     "MOVED",
     "CLUSTERDOWN",
     "TRYAGAIN",
@@ -54,12 +54,12 @@ impl Request {
         self.commands[0].operation.is_read()
     }
 
-    /// Appends its commands to `out`, and returns their number.
+    /// Appends the request's commands to `out`, and returns their number.
     pub(super) fn encode(&self, out: &mut Vec<u8>) -> usize {
         let first = &self.commands[0];
         match &self.form {
             Form::Plain => encode_operation(&[], first, out),
-            Form::Once(session, sequence) => {
+            Form::ExactlyOnce(session, sequence) => {
                 encode_operation(
                     &[b"ONCE", &first.key, session, sequence.to_string().as_bytes()],
                     first,
@@ -71,7 +71,7 @@ impl Request {
                 encode(&[b"GET", &first.key], out);
                 return 2;
             }
-            Form::Transaction | Form::Watched => {
+            Form::Transaction | Form::ExecAfterWatch => {
                 encode(&[b"MULTI"], out);
                 for command in &self.commands {
                     encode_operation(&[], command, out);
@@ -83,22 +83,22 @@ impl Request {
         1
     }
 
-    /// The answers in its last reply; `None` if that does not fit the commands.
-    pub(super) fn answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
+    /// Decodes the request's final reply. Returns `None` if it does not match the commands.
+    pub(super) fn decode_answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
         let replies = match (&self.form, reply) {
-            (Form::Transaction | Form::Watched, Reply::Array(replies)) => replies,
-            (Form::Plain | Form::Once(..), reply) => std::slice::from_ref(reply),
+            (Form::Transaction | Form::ExecAfterWatch, Reply::Array(replies)) => replies,
+            (Form::Plain | Form::ExactlyOnce(..), reply) => std::slice::from_ref(reply),
             _ => return None,
         };
         if replies.len() != self.commands.len() {
             return None;
         }
-        self.commands.iter().zip(replies).map(|(it, reply)| answer(&it.operation, reply)).collect()
+        self.commands.iter().zip(replies).map(|(it, reply)| decode(&it.operation, reply)).collect()
     }
 }
 
 pub(crate) fn is_refusal(error: &str) -> bool {
-    REFUSALS.iter().any(|code| error.starts_with(code))
+    REJECTION_CODES.iter().any(|code| error.starts_with(code))
 }
 
 pub(super) fn encode(arguments: &[&[u8]], out: &mut Vec<u8>) {
@@ -123,7 +123,7 @@ fn encode_operation(prefix: &[&[u8]], Begun { key, operation, .. }: &Begun, out:
     }
 }
 
-fn answer(operation: &Operation, reply: &Reply) -> Option<Answer> {
+fn decode(operation: &Operation, reply: &Reply) -> Option<Answer> {
     let (status, number, value) = match (operation, reply) {
         (Operation::Get, Reply::Bulk(value)) => (Status::Done, 0, Some(value.clone())),
         (Operation::Get, Reply::Null) | (Operation::Delete, Reply::Integer(0)) => {

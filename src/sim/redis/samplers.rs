@@ -1,8 +1,8 @@
-//! Redis clients that send commands drawn from the table, in slots that the bank holds and the relay claims.
+//! Redis clients that send random commands from the command table, in slots that other workloads keep locking.
 //!
-//! In each *round* a sampler fills new keys, sends one command, and collects what is left of the keys. Nobody else uses them,
-//! so every reply must be that of an undisturbed group, which the sampler keeps for itself. Commands on the whole keyspace
-//! are left to the bank.
+//! In each *round* a client fills new keys, sends one command, and reads the keys back. No other client uses these
+//! keys, so every reply must match that of a private reference state machine. The bank workload covers whole-keyspace
+//! commands.
 
 use std::collections::VecDeque;
 
@@ -12,36 +12,36 @@ use sunstar_base::resp::{Protocol, convert};
 use sunstar_base::scope::Scope;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, Term, Time, WallTime};
 use sunstar_client::Reply;
-use sunstar_commands::{Flags, Tip};
+use sunstar_commands::{CommandTip, Flags};
 use sunstar_generator::{self as generator, Sample};
-use sunstar_kv::{Command, Machine, Operation, Place};
+use sunstar_kv::{Command, Machine, Operation, Position};
 
-use super::bank::{RUSH_PAUSES, TOO_EARLY};
-use super::caller::Caller;
-use super::ledger::Ledger;
-use crate::witness::Broken;
-use crate::world::{Happened, World};
+use super::bank::{NOT_READY_ERRORS, PAUSES_PER_ROUND};
+use super::caller::RetryingSender;
+use super::ledger::Results;
+use crate::witness::Violation;
+use crate::world::{ClientEvent, World};
 
-const SAMPLERS: u64 = 2;
+const FUZZER_COUNT: u64 = 2;
 
-/// Two of the relay's slots.
-const LEGS: [&str; 2] = ["{leg0}", "{leg4}"];
+/// The hash tags of two slots that `Checker` uses.
+const PIPELINE_TAGS: [&str; 2] = ["{leg0}", "{leg4}"];
 
-/// The time of the undisturbed group. No drawn date is near it, or near the cluster's.
-const NOW: WallTime = WallTime(1_700_000_000_000_000);
+/// The reference state machine's fixed time. No generated timestamp is near it or near the cluster's time.
+const REFERENCE_TIME: WallTime = WallTime(1_700_000_000_000_000);
 
-/// Replies to commands with these words depend on the clocks. A deadline's date does too, because a lifetime is elapsed time.
+/// Words of commands whose replies depend on clocks. That includes expiry dates, since a TTL counts elapsed time.
 const TIMED: [&str; 6] = ["CLAIM", "FULL", "HEXPIRETIME", "HPEXPIRETIME", "HPTTL", "HTTL"];
 
-/// Its arguments are commands, each behind its length.
-const FILL: &str = "local at = 1
+/// A script that runs the commands in its arguments, each prefixed with its word count.
+const FILL_SCRIPT: &str = "local at = 1
     while ARGV[at] do redis.call(unpack(ARGV, at + 1, at + ARGV[at])) at = at + ARGV[at] + 1 end";
 
 const CALL: &str = "return redis.pcall(unpack(ARGV))";
 
-/// Returns a digest, because `ONCE` keeps replies and some seeds have little memory. The payloads of streams and of
-/// hashes whose fields expire have dates, which follow each side's own clock.
-const COLLECT: &str = "local all = ''
+/// A script that deletes the keys and returns a digest of them, since `ONCE` stores replies and memory may be low.
+/// Streams and hashes with field TTLs are not dumped, because their dumps contain clock-dependent timestamps.
+const DIGEST_SCRIPT: &str = "local all = ''
     for database = 0, 1 do redis.call('select', database) for _, key in ipairs(KEYS) do
     local value = redis.call('dump', key)
     if redis.call('type', key).ok == 'stream' then value = cjson.encode{redis.call('xrange', key, '-', '+'),
@@ -54,170 +54,165 @@ const COLLECT: &str = "local all = ''
     redis.call('del', key) end end return redis.sha1hex(all)";
 
 #[derive(Default)]
-pub(crate) struct Samplers {
-    /// What keys begin with: each has a hash tag.
-    places: Vec<String>,
-    samplers: Vec<Sampler>,
+pub(crate) struct Fuzzers {
+    /// The key prefixes, each with a hash tag.
+    prefixes: Vec<String>,
+    fuzzers: Vec<CommandFuzzer>,
 }
 
-struct Sampler {
-    number: u64,
+struct CommandFuzzer {
+    id: u64,
     random: Rng,
-    caller: Caller,
-    undisturbed: (Machine, SessionId),
+    sender: RetryingSender,
+    reference_model: (Machine, SessionId),
     rounds: u64,
-    round: Option<Round>,
-    rests_until: Time,
+    round: Option<FuzzRound>,
+    idle_until: Time,
 }
 
-struct Round {
+struct FuzzRound {
     sample: Sample,
-    /// What has no reply yet: the line to send, and the reply of the undisturbed group.
-    steps: VecDeque<(Step, String, Reply)>,
-    /// Whether nobody can know any more what its keys hold.
-    is_in_doubt: bool,
+    /// The remaining steps, each with its command line and the reference state machine's reply.
+    steps: VecDeque<(FuzzStep, String, Reply)>,
+    /// Whether the keys' contents have become unknown, so that replies cannot be checked.
+    is_state_unknown: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    Fill,
-    Command,
-    Collect,
+enum FuzzStep {
+    FillKeys,
+    RunCommand,
+    DigestKeys,
 }
 
-impl Samplers {
-    /// `places`: those of the bank.
+impl Fuzzers {
+    /// Creates the clients. `places` are the bank workload's key prefixes.
     pub(crate) fn new(
         next_client: &mut u64,
-        places: impl Iterator<Item = String>,
+        prefixes: impl Iterator<Item = String>,
         random: &mut Rng,
     ) -> Self {
-        let places: Vec<_> = places.chain(LEGS.map(str::to_owned)).collect();
-        let slots = places.iter().map(|place| Slot::of_key(place.as_bytes())).collect();
-        let numbers = *next_client..*next_client + SAMPLERS;
+        let prefixes: Vec<_> = prefixes.chain(PIPELINE_TAGS.map(str::to_owned)).collect();
+        let slots = prefixes.iter().map(|place| Slot::of_key(place.as_bytes())).collect();
+        let numbers = *next_client..*next_client + FUZZER_COUNT;
         *next_client = numbers.end;
-        let sampler = |number| {
+        let sampler = |id| {
             let mut machine = Machine::new(GroupId(1), &slots);
-            machine.begin_entry(Index(1), Term(1), NOW);
+            machine.begin_entry(Index(1), Term(1), REFERENCE_TIME);
             let session = machine.open_session(0).expect("it is the first");
-            Sampler {
-                number,
+            CommandFuzzer {
+                id,
                 random: random.fork(),
-                caller: Caller::new(number, random.fork()),
-                undisturbed: (machine, session),
+                sender: RetryingSender::new(id, random.fork()),
+                reference_model: (machine, session),
                 rounds: 0,
                 round: None,
-                rests_until: Time(0),
+                idle_until: Time(0),
             }
         };
-        Self { places, samplers: numbers.map(sampler).collect() }
+        Self { prefixes, fuzzers: numbers.map(sampler).collect() }
     }
 
-    pub(crate) fn has(&self, number: u64) -> bool {
-        self.samplers.iter().any(|sampler| sampler.number == number)
+    pub(crate) fn has_client(&self, number: u64) -> bool {
+        self.fuzzers.iter().any(|sampler| sampler.id == number)
     }
 
-    /// A command that has no reply yet.
+    /// Returns a command that is still awaiting its reply, if any.
     pub(crate) fn outstanding(&self) -> Option<&String> {
-        self.samplers.iter().find_map(|it| it.caller.command.as_ref().map(|(command, _)| command))
+        self.fuzzers.iter().find_map(|it| it.sender.command.as_ref().map(|(command, _)| command))
     }
 
-    /// Sends what is due. With a mean pause, it also begins new commands.
-    pub(crate) fn serve(&mut self, pause_us: Option<u64>, world: &mut World) {
-        for sampler in &mut self.samplers {
+    /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
+    pub(crate) fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
+        for sampler in &mut self.fuzzers {
             if let Some(pause_us) = pause_us
-                && sampler.caller.command.is_none()
-                && sampler.rests_until <= world.now()
+                && sampler.sender.command.is_none()
+                && sampler.idle_until <= world.now()
             {
-                sampler.begin_step(&self.places, RUSH_PAUSES * pause_us, world.now());
+                sampler.begin_step(&self.prefixes, PAUSES_PER_ROUND * pause_us, world.now());
             }
-            sampler.caller.serve(sampler.rests_until, world);
+            sampler.sender.poll(sampler.idle_until, world);
         }
     }
 
     pub(crate) fn handle(
         &mut self,
         number: u64,
-        happened: &Happened,
+        happened: &ClientEvent,
         world: &mut World,
-        ledger: &mut Ledger,
-    ) -> Result<(), Broken> {
-        let Sampler { caller, round, .. } =
-            self.samplers.iter_mut().find(|it| it.number == number).expect("it has it");
-        let Some(reply) = caller.handle(happened, world, ledger) else { return Ok(()) };
-        caller.command = None;
+        ledger: &mut Results,
+    ) -> Result<(), Violation> {
+        let CommandFuzzer { sender, round, .. } =
+            self.fuzzers.iter_mut().find(|it| it.id == number).expect("it has it");
+        let Some(reply) = sender.handle(happened, world, ledger) else { return Ok(()) };
+        sender.command = None;
         let round = round.as_mut().expect("a command belongs to a round");
-        round.is_in_doubt |= caller.unanswered > 0 && !round.sample.command.reads();
-        round.judge(&reply, ledger)
+        round.is_state_unknown |= sender.unanswered_attempts > 0 && !round.sample.command.is_read();
+        round.check_reply(&reply, ledger)
     }
 }
 
-impl Sampler {
-    /// The bank's rushes begin every `period_us`, and the drawn command comes just behind one.
+impl CommandFuzzer {
+    /// Starts the next step. The sampled command is timed just after the bank's next round, every `period_us`.
     fn begin_step(&mut self, places: &[String], period_us: u64, now: Time) {
         let round = self.round.take().filter(|round| !round.steps.is_empty());
-        let round = round.unwrap_or_else(|| self.draw_round(places));
+        let round = round.unwrap_or_else(|| self.random_round(places));
         let (step, line, _) = &self.round.insert(round).steps[0];
-        if *step == Step::Fill {
+        if *step == FuzzStep::FillKeys {
             let lag = 1 << self.random.u32(8..16);
-            self.rests_until = Time((now.0 / period_us + 1) * period_us + lag);
+            self.idle_until = Time((now.0 / period_us + 1) * period_us + lag);
         }
-        self.caller.begin(line.clone(), *step == Step::Command && self.random.bool(), now);
+        self.sender.submit(line.clone(), *step == FuzzStep::RunCommand && self.random.bool(), now);
     }
 
-    fn draw_round(&mut self, places: &[String]) -> Round {
+    fn random_round(&mut self, places: &[String]) -> FuzzRound {
         self.rounds += 1;
         let random = &mut self.random;
         let keys = std::array::from_fn(|at| {
-            format!(
-                "{}:{}.{}.{at}:",
-                places[random.usize(..places.len())],
-                self.number,
-                self.rounds
-            )
+            format!("{}:{}.{}.{at}:", places[random.usize(..places.len())], self.id, self.rounds)
         });
-        // Few rows block or have several keys, and these have the most ways through a gateway.
-        let rows: Vec<_> = generator::rows().filter(|row| !row.keys.is_empty()).collect();
-        let drawn = (0..3).map(|_| Sample::draw(rows[random.usize(..rows.len())], &keys, random));
+        // Prefer blocking and multi-key commands: they are rare, and have the most code paths in a gateway.
+        let rows: Vec<_> = generator::commands().filter(|row| !row.keys.is_empty()).collect();
+        let drawn = (0..3).map(|_| Sample::random(rows[random.usize(..rows.len())], &keys, random));
         let sample = drawn.max_by_key(|it| (it.command.has(Flags::BLOCKING), it.key_count > 1));
         let sample = sample.expect("some were drawn");
         let (keys, mut fills) = (&keys[..sample.key_count], Vec::new());
         for (number, key) in keys.iter().enumerate() {
             let content = match random.u8(..8) {
                 0 | 1 => continue,
-                2 => sample.content.other(),
+                2 => sample.content.of_other_type(),
                 _ => sample.content,
             };
-            for words in content.commands(key, number) {
+            for words in content.setup_commands(key, number) {
                 fills.push(words.len().to_string());
                 fills.extend(words);
             }
         }
         let is_scripted = random.u8(..4) == 0;
         let steps = [
-            (Step::Fill, script(FILL, keys, &fills)),
+            (FuzzStep::FillKeys, script(FILL_SCRIPT, keys, &fills)),
             (
-                Step::Command,
+                FuzzStep::RunCommand,
                 if is_scripted { script(CALL, keys, &sample.words) } else { sample.words.clone() },
             ),
-            (Step::Collect, script(COLLECT, keys, &[])),
+            (FuzzStep::DigestKeys, script(DIGEST_SCRIPT, keys, &[])),
         ];
-        let steps =
-            steps.map(|(step, words)| (step, words.join(" "), self.foresee(&keys[0], &words)));
-        Round { sample, steps: steps.into(), is_in_doubt: false }
+        let steps = steps
+            .map(|(step, words)| (step, words.join(" "), self.expected_reply(&keys[0], &words)));
+        FuzzRound { sample, steps: steps.into(), is_state_unknown: false }
     }
 
-    /// Executes a command in the undisturbed group.
-    fn foresee(&mut self, key: &str, words: &[String]) -> Reply {
+    /// Executes a command on the reference state machine.
+    fn expected_reply(&mut self, key: &str, words: &[String]) -> Reply {
         let name: &[&str] = if words[0] == "EVAL" { &["RUN", "", "", ""] } else { &[&words[0]] };
         let call = &Scope::ACROSS.around(&[call_of(name), call_of(&words[1..])].concat());
-        let (machine, session) = &mut self.undisturbed;
+        let (machine, session) = &mut self.reference_model;
         let index = machine.applied().0.next();
-        machine.begin_entry(index, Term(1), NOW);
+        machine.begin_entry(index, Term(1), REFERENCE_TIME);
         let (sequence, slot) = (Sequence(index.0), Slot::of_key(key.as_bytes()));
         let command = Command { sequence, operation: Operation::Call { slot, call } };
         let mut batch = machine.begin_batch(*session, sequence).expect("its time stands still");
-        let stored = batch.apply(Place { index, position: 0 }, Some(command)).reply;
+        let stored = batch.apply(Position { index, position: 0 }, Some(command)).reply;
         let mut bytes = Vec::new();
         convert(&stored.expect("nothing is in its way"), Protocol::Resp2, &mut bytes)
             .expect("a group writes whole replies");
@@ -225,25 +220,29 @@ impl Sampler {
     }
 }
 
-impl Round {
-    fn judge(&mut self, reply: &Reply, ledger: &mut Ledger) -> Result<(), Broken> {
+impl FuzzRound {
+    fn check_reply(&mut self, reply: &Reply, ledger: &mut Results) -> Result<(), Violation> {
         let (step, line, expected) = self.steps.pop_front().expect("it was sent");
-        // Such an error says nothing of earlier attempts at other nodes.
-        self.is_in_doubt |= matches!(reply, Reply::Error(error) if TOO_EARLY.iter().any(|it| error.starts_with(it)));
-        if self.is_in_doubt {
+        // A not-ready error does not show whether earlier attempts ran at other nodes.
+        self.is_state_unknown |= matches!(reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)));
+        if self.is_state_unknown {
             return Ok(());
         }
-        let has_tip = |tip| self.sample.command.tips.contains(&Tip(tip));
+        let has_tip = |tip| self.sample.command.tips.contains(&CommandTip(tip));
         let tells_times = self.sample.words.iter().any(|word| TIMED.contains(&word.as_str()));
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
-            (Step::Command, ..) if has_tip("nondeterministic_output") || tells_times => true,
-            (Step::Command, Reply::Array(found), Reply::Array(all))
+            (FuzzStep::RunCommand, ..) if has_tip("nondeterministic_output") || tells_times => true,
+            (FuzzStep::RunCommand, Reply::Array(found), Reply::Array(all))
                 if has_tip("nondeterministic_output_order") =>
             {
                 found.len() == all.len() && all.iter().all(|it| found.contains(it))
             }
-            (Step::Collect, ..) if self.sample.is_random() && !self.sample.command.reads() => true,
+            (FuzzStep::DigestKeys, ..)
+                if self.sample.picks_at_random() && !self.sample.command.is_read() =>
+            {
+                true
+            }
             _ => *reply == expected,
         };
         if !is_right {
@@ -251,7 +250,7 @@ impl Round {
                 format!("{step:?} of {:?}: {line}: {reply:?}, not {expected:?}", self.sample);
             return Err(("a drawn command does not do what it would undisturbed", detail));
         }
-        if step == Step::Collect {
+        if step == FuzzStep::DigestKeys {
             ledger.count("drawn command");
         }
         Ok(())
@@ -259,6 +258,6 @@ impl Round {
 }
 
 fn script(source: &str, keys: &[String], args: &[String]) -> Vec<String> {
-    // A caller splits its line at spaces.
+    // Use tabs in the source, because the command line is split at spaces.
     [&["EVAL".to_owned(), source.replace(' ', "\t"), keys.len().to_string()], keys, args].concat()
 }

@@ -4,26 +4,26 @@ use sunstar_base::{Micros, Slot};
 use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
 
-use super::{LIVE_WITHIN, NEVER, Run};
+use super::{ELECTION_TIMEOUTS_MAX, NEVER, Run};
 use crate::process::Process;
 use crate::verdict::Failure;
-use crate::workload::{key_in, parted};
+use crate::workload::{find_torn_batch, key_in};
 
-/// Clients go on for so long when the faults have stopped.
-const CALM: Micros = Micros::from_secs(2);
+/// How long clients keep running after the faults have stopped.
+const FAULT_FREE_TIME: Micros = Micros::from_secs(2);
 
-/// All replicas hold the same after so many election timeouts without commands.
-const SETTLED_WITHIN: u64 = 60;
+/// The election timeouts without commands within which all replicas must converge.
+const CONVERGENCE_TIMEOUTS: u64 = 60;
 
-/// Slots are where the newest map has them so much later, however many epochs there were.
-const MOVED_WITHIN: Micros = Micros::from_secs(120);
-/// How often that may pass while slots move.
-const SETTLING_MAX: u32 = 5;
+/// The additional time for slots to reach their owners, regardless of the number of epochs.
+const MIGRATION_TIMEOUT: Micros = Micros::from_secs(120);
+/// How many times the convergence deadline may pass while slots are still moving.
+const CONVERGENCE_ATTEMPTS: u32 = 5;
 
 impl Run<'_, '_> {
-    /// Each group takes a write in time.
-    pub(super) fn probe(&mut self) -> Result<(), Failure> {
-        let bound = self.times_election_timeout(LIVE_WITHIN);
+    /// Checks that each group accepts a write soon after the last fault.
+    pub(super) fn check_liveness(&mut self) -> Result<(), Failure> {
+        let bound = self.election_timeouts(ELECTION_TIMEOUTS_MAX);
         let map = self.world.map().clone();
         let patience = Options {
             operation_timeout: Micros(2 * bound.0),
@@ -34,22 +34,22 @@ impl Run<'_, '_> {
         let now = self.world.now();
         let mut probes = Vec::new();
         for group in map.groups.iter().map(|group| group.id) {
-            let (owned, served) = (map.owned(group), self.world.serves(group));
-            // Whoever has them now is to be found, too.
+            let (owned, served) = (map.owned_slots(group), self.world.served_slots(group));
+            // Also write to a slot that has not reached this owner yet, since clients must find its current holder.
             let elsewhere = owned.iter().filter(|&slot| !served.contains(slot)).collect();
             for key in [&owned, &elsewhere].into_iter().filter_map(|slots| key_in(slots, "probe")) {
                 let number = self.add_client(patience, NEVER);
                 probes.push(number);
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
-                self.client(number).begin(key, operation, now);
-                self.serve(number)?;
+                self.client(number).submit(key, operation, now);
+                self.poll_client(number)?;
             }
         }
         let waiting =
             |run: &Self| probes.iter().any(|number| run.clients[number].outstanding().len() > 0);
-        self.go_on_while(now + bound, waiting)?;
-        // A transaction on the whole keyspace whose gateway has died keeps all slots until its lease is over.
-        self.go_on_while(now + bound + self.lease_of_runs(), waiting)?;
+        self.run_while(now + bound, waiting)?;
+        // If its gateway died, a whole-keyspace transaction keeps all slots locked until its lease expires.
+        self.run_while(now + bound + self.longest_range_lease(), waiting)?;
         for number in probes {
             let late = self.clients[&number].outstanding().next().map(|begun| format!("{begun:?}"));
             if let Some(late) = late {
@@ -60,43 +60,43 @@ impl Run<'_, '_> {
             }
             self.end_client(number);
         }
-        let calm = self.world.now() + CALM;
-        self.go_on_until(calm)
+        let calm = self.world.now() + FAULT_FREE_TIME;
+        self.run_until(calm)
     }
 
-    /// The longest lease with which a run of slots is held; zero if none is.
-    fn lease_of_runs(&self) -> Micros {
+    /// Returns the longest lease of any lock on a range of slots, or zero if there is none.
+    fn longest_range_lease(&self) -> Micros {
         let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
-        let seen = processes.flat_map(Process::cores).flat_map(|core| core.reactor.unfinished());
-        // Only a transaction that needs runs counts as begun at time 0.
+        let seen = processes.flat_map(Process::cores).flat_map(|core| core.reactor.open_txns());
+        // Only transactions that lock slot ranges have a start time of 0.
         let runs = seen.filter(|(left, _)| left.held.is_some() && left.transaction.since == 0);
         let longest = runs.map(|(left, _)| left.transaction.lease_ms).max();
         Micros::from_millis(longest.unwrap_or(0).into())
     }
 
-    /// Every command gets its outcome.
-    pub(super) fn drain(&mut self) -> Result<(), Failure> {
-        self.busy = false;
-        let until = self.world.now() + self.patience();
+    /// Stops the load, and waits until every command has an outcome.
+    pub(super) fn drain_clients(&mut self) -> Result<(), Failure> {
+        self.is_load_on = false;
+        let until = self.world.now() + self.command_time_max();
         let waiting =
             |run: &Self| run.clients.values().any(|client| client.outstanding().len() > 0);
-        self.go_on_while(until, waiting)?;
+        self.run_while(until, waiting)?;
         let numbers: Vec<u64> = self.clients.keys().copied().collect();
         for number in numbers {
             self.end_client(number);
         }
-        self.collections.feed();
-        self.drain_patient_clients()?;
+        self.collections.unblock_pops();
+        self.drain_retrying_clients()?;
         self.drain_redis()
     }
 
-    /// All replicas come to hold the same.
-    pub(super) fn settle(&mut self) -> Result<(), Failure> {
-        let (patience, mut moved) = (self.times_election_timeout(SETTLED_WITHIN), 0);
-        // While slots get to where they belong it goes on; there are only so many.
-        for _ in 0..SETTLING_MAX {
-            let until = self.world.now() + patience + MOVED_WITHIN;
-            self.go_on_while(until, |run| !run.world.is_steady())?;
+    /// Waits until all replicas have the same state.
+    pub(super) fn await_convergence(&mut self) -> Result<(), Failure> {
+        let (patience, mut moved) = (self.election_timeouts(CONVERGENCE_TIMEOUTS), 0);
+        // Extend the deadline as long as slots are still reaching their owners.
+        for _ in 0..CONVERGENCE_ATTEMPTS {
+            let until = self.world.now() + patience + MIGRATION_TIMEOUT;
+            self.run_while(until, |run| !run.world.is_steady())?;
             if self.world.is_steady() {
                 return Ok(());
             }
@@ -108,8 +108,8 @@ impl Run<'_, '_> {
         Err(self.failure("replicas do not come to hold the same", detail))
     }
 
-    /// Every replica holds what its hash says. A call that is undone puts the hash back as it was, so whatever it leaves
-    /// behind shows here, at any later time.
+    /// Checks every replica's contents against its incremental hash. Rolling back a request restores the hash, so any
+    /// leftover of an incomplete rollback is detected here.
     pub(super) fn check_hashes(&self) -> Result<(), Failure> {
         let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
         for reactor in processes.flat_map(Process::cores).map(|core| &core.reactor) {
@@ -125,20 +125,22 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    /// Every key is read once more, and all that was said is checked.
-    pub(super) fn judge(&mut self) -> Result<(), Failure> {
-        let keys = self.plan.habits.keys().chain(self.plan.redis_habits.keys());
-        let keys: Vec<Vec<u8>> =
-            keys.filter(|key| !self.world.is_lost(Slot::of_key(key))).map(<[u8]>::to_vec).collect();
+    /// Reads every key once more, and checks the whole history.
+    pub(super) fn check_history(&mut self) -> Result<(), Failure> {
+        let keys = self.plan.workload.keys().chain(self.plan.redis_load.keys());
+        let keys: Vec<Vec<u8>> = keys
+            .filter(|key| !self.world.is_slot_unreachable(Slot::of_key(key)))
+            .map(<[u8]>::to_vec)
+            .collect();
         let options = Options { operation_timeout: Micros::from_secs(60), ..self.plan.options };
         let reader = self.add_client(options, NEVER);
         let now = self.world.now();
         for key in keys {
-            self.client(reader).begin(key, Operation::Get, now);
+            self.client(reader).submit(key, Operation::Get, now);
         }
-        self.serve(reader)?;
+        self.poll_client(reader)?;
         let until = now + options.operation_timeout;
-        self.go_on_while(until, |run| run.clients[&reader].outstanding().len() > 0)?;
+        self.run_while(until, |run| run.clients[&reader].outstanding().len() > 0)?;
         let unanswered =
             self.records.iter().find(|record| record.client == reader && record.answer().is_none());
         if let Some(record) = unanswered {
@@ -150,14 +152,14 @@ impl Run<'_, '_> {
         let held = read.filter_map(|record| {
             Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
         });
-        if let Some((token, missing)) = parted(&self.records, &held.collect()) {
+        if let Some((token, missing)) = find_torn_batch(&self.records, &held.collect()) {
             let (token, missing) =
                 (token.escape_ascii(), missing.iter().map(|it| it.escape_ascii()));
             let missing: Vec<String> = missing.map(|key| key.to_string()).collect();
             let detail = format!("{token} is not in {}", missing.join(", "));
             return Err(self.failure("an atomic batch happened in part", detail));
         }
-        if let Some(detail) = std::mem::take(&mut self.ledger.pipelines).contradiction() {
+        if let Some(detail) = std::mem::take(&mut self.observations.pipelines).find_cycle() {
             return Err(self.failure("pipelined commands ran out of order", detail));
         }
         let findings = history::check(&self.records);
@@ -166,8 +168,8 @@ impl Run<'_, '_> {
             contradicted.or_else(|| findings.iter().find(|finding| !finding.is_clean()));
         let Some(finding) = objection else { return Ok(()) };
         let what = match contradicted {
-            Some(_) => format!("the history cannot be: {}", finding.check),
-            None => format!("undecided whether the history can be: {}", finding.check),
+            Some(_) => format!("the history cannot be: {}", finding.name),
+            None => format!("undecided whether the history can be: {}", finding.name),
         };
         Err(self.failure(&what, finding.to_string()))
     }

@@ -1,6 +1,6 @@
-//! Runs with little memory: trials fill it during the storm, and the run itself once more when all has settled.
+//! Runs with little memory: limit tests fill it during the faults, and the run itself once more when all has settled.
 //!
-//! - Under faults, a node's states stay within its memory and the overdraft of a member that was away.
+//! - Under faults, a node's states stay within its memory plus the excess allowed for a member that was down.
 //! - Without faults they stay within its memory, however many groups grow at once.
 //! - With full memory a `DEL` runs, also beside a write that is refused, and what it frees can be used again.
 
@@ -9,49 +9,49 @@ use sunstar_base::{Micros, NodeId, Slot};
 use sunstar_client::{Rejection, Reply};
 
 use super::Run;
-use super::trials::{ANSWERED_WITHIN, TAGS};
-use crate::trials::{BALLAST_BYTES, Told, ballast};
+use super::trials::{REPLY_TIMEOUT, TAGS};
+use crate::trials::{FILLER_BYTES, Status, filler_key};
 use crate::verdict::Failure;
 
-/// Beyond a quarter of its memory, as the manual has it.
-const OVERDRAFT_BYTES: u64 = 8 << 20;
+/// The documented amount by which a node may exceed its memory, in addition to a quarter of that memory.
+const EXCESS_BYTES_MAX: u64 = 8 << 20;
 
-/// What each group's sessions and their small replies may add while it is filled: they are never refused.
+/// The extra bytes allowed per group for sessions and their small replies, which full memory never rejects.
 const SESSIONS_BYTES: u64 = 4 << 10;
 
-/// So long a refusal may stand when there is room again.
-const REFUSAL_MAX: Micros = Micros::from_secs(5);
+/// How long writes may still be rejected after memory was freed.
+const RECOVERY_TIMEOUT: Micros = Micros::from_secs(5);
 
-const FULL: Told = Told::Rejected(Rejection::MemoryFull);
+const MEMORY_FULL_ERROR: Status = Status::Rejected(Rejection::MemoryFull);
 
-/// A call, with its key.
-type Call = (String, Vec<u8>);
+/// A key and an encoded command for it.
+type KeyedCommand = (String, Vec<u8>);
 
 impl Run<'_, '_> {
-    /// What holds at any time.
-    pub(super) fn check_overdraft(&self) -> Result<(), Failure> {
+    /// Checks the memory bound that must hold even under faults.
+    pub(super) fn check_memory_bound(&self) -> Result<(), Failure> {
         let memory = self.plan.shape.memory_max;
-        if self.plan.shape.ballast_values() == 0 {
+        if self.plan.shape.filler_values() == 0 {
             return Ok(());
         }
-        self.check_memory(memory + memory / 4 + OVERDRAFT_BYTES)
+        self.check_memory(memory + memory / 4 + EXCESS_BYTES_MAX)
     }
 
-    /// Ends the trials and deletes their ballast: the phases after the storm demand that writes are taken.
-    pub(super) fn unload(&mut self) -> Result<(), Failure> {
-        let values = self.plan.shape.ballast_values();
+    /// Stops the limit tests and deletes their filler values, because the later phases need writes to succeed.
+    pub(super) fn delete_filler(&mut self) -> Result<(), Failure> {
+        let values = self.plan.shape.filler_values();
         if values == 0 {
             return Ok(());
         }
         self.tester.has_stopped = true;
-        self.go_on_while(self.world.now() + ANSWERED_WITHIN, Self::awaits_trials)?;
-        self.free(&TAGS.map(|tag| deletion(&format!("{{{tag}}}"), 0..2 * values)))
+        self.run_while(self.world.now() + REPLY_TIMEOUT, Self::has_pending_trials)?;
+        self.run_deletions(&TAGS.map(|tag| delete_request(&format!("{{{tag}}}"), 0..2 * values)))
     }
 
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
     pub(super) fn fill_memory(&mut self) -> Result<(), Failure> {
-        let values = self.plan.shape.ballast_values();
-        if values == 0 || !self.all_groups_undo_calls() {
+        let values = self.plan.shape.filler_values();
+        if values == 0 || !self.all_groups_roll_back() {
             return Ok(());
         }
         let tags = self.tag_of_each_group();
@@ -59,23 +59,25 @@ impl Run<'_, '_> {
         let bytes_max = held.max(self.plan.shape.memory_max) + SESSIONS_BYTES * tags.len() as u64;
         let (mut next, mut count) = (0, values / 2);
         while count > 0 {
-            let calls: Vec<Call> = tags.iter().map(|tag| growth(tag, next..next + count)).collect();
-            let told = self.ask(&calls, false)?;
+            let calls: Vec<KeyedCommand> =
+                tags.iter().map(|tag| fill_request(tag, next..next + count)).collect();
+            let told = self.run_requests(&calls, false)?;
             self.check_memory(bytes_max)?;
             next += count;
-            if !told.iter().any(|told| matches!(told, Told::Reply(Reply::Array(_)))) {
+            if !told.iter().any(|told| matches!(told, Status::Reply(Reply::Array(_)))) {
                 count /= 4;
             }
         }
-        self.ledger.count("memory filled");
-        let pair = |tag: &String| [growth(tag, next..next + values), deletion(tag, 0..next)];
-        let told = self.ask(&tags.iter().flat_map(pair).collect::<Vec<_>>(), false)?;
-        if !told.chunks(2).all(|told| matches!(told[1], Told::Reply(Reply::Integer(_)))) {
+        self.observations.count("memory filled");
+        let pair =
+            |tag: &String| [fill_request(tag, next..next + values), delete_request(tag, 0..next)];
+        let told = self.run_requests(&tags.iter().flat_map(pair).collect::<Vec<_>>(), false)?;
+        if !told.chunks(2).all(|told| matches!(told[1], Status::Reply(Reply::Integer(_)))) {
             return Err(self.failure("full memory refuses a deletion", format!("{told:?}")));
         }
         self.check_memory(bytes_max)?;
-        let until = self.world.now() + REFUSAL_MAX;
-        while self.ask(&[growth(&tags[0], 0..1)], false)? == [FULL] {
+        let until = self.world.now() + RECOVERY_TIMEOUT;
+        while self.run_requests(&[fill_request(&tags[0], 0..1)], false)? == [MEMORY_FULL_ERROR] {
             if self.world.now() > until {
                 return Err(self.failure("memory that was freed is refused", self.world.describe()));
             }
@@ -83,12 +85,12 @@ impl Run<'_, '_> {
         Ok(())
     }
 
-    fn free(&mut self, deletions: &[Call]) -> Result<(), Failure> {
-        // The first may have met a session that had expired.
+    fn run_deletions(&mut self, deletions: &[KeyedCommand]) -> Result<(), Failure> {
+        // Try twice, because the first attempt may use an expired session.
         for _ in 0..2 {
-            match self.ask(deletions, false)? {
-                told if told.iter().all(|it| matches!(it, Told::Reply(_))) => return Ok(()),
-                told if told.contains(&FULL) => break,
+            match self.run_requests(deletions, false)? {
+                told if told.iter().all(|it| matches!(it, Status::Reply(_))) => return Ok(()),
+                told if told.contains(&MEMORY_FULL_ERROR) => break,
                 _ => {}
             }
         }
@@ -103,7 +105,7 @@ impl Run<'_, '_> {
         Err(self.failure("a node exceeds its memory", detail))
     }
 
-    /// Of each node that runs.
+    /// Returns the total state size of each running node.
     fn state_bytes(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.world.nodes.values().filter_map(|node| {
             let cores = node.process.as_ref()?.cores();
@@ -111,10 +113,10 @@ impl Run<'_, '_> {
         })
     }
 
-    /// Of those that own slots.
+    /// Returns one hash tag for each group that owns slots.
     fn tag_of_each_group(&self) -> Vec<String> {
         let map = self.world.map();
-        let owners = map.groups.iter().map(|it| map.owned(it.id)).filter(|it| !it.is_empty());
+        let owners = map.groups.iter().map(|it| map.owned_slots(it.id)).filter(|it| !it.is_empty());
         let tags = || (0_u64..).map(|number| format!("{{fill{number}}}"));
         owners
             .filter_map(|slots| tags().find(|tag| slots.contains(Slot::of_key(tag.as_bytes()))))
@@ -123,13 +125,13 @@ impl Run<'_, '_> {
 }
 
 /// A small transaction that makes large values.
-fn growth(tag: &str, numbers: std::ops::Range<usize>) -> Call {
-    let last = (BALLAST_BYTES - 1).to_string();
-    let makes = numbers.map(|number| call_of(["SETRANGE", &ballast(tag, number), &last, "x"]));
+fn fill_request(tag: &str, numbers: std::ops::Range<usize>) -> KeyedCommand {
+    let last = (FILLER_BYTES - 1).to_string();
+    let makes = numbers.map(|number| call_of(["SETRANGE", &filler_key(tag, number), &last, "x"]));
     (tag.to_owned(), call_of(["EXEC", "0"].map(Vec::from).into_iter().chain(makes)))
 }
 
-fn deletion(tag: &str, numbers: std::ops::Range<usize>) -> Call {
-    let keys = numbers.map(|number| ballast(tag, number));
+fn delete_request(tag: &str, numbers: std::ops::Range<usize>) -> KeyedCommand {
+    let keys = numbers.map(|number| filler_key(tag, number));
     (tag.to_owned(), call_of(std::iter::once("DEL".to_owned()).chain(keys)))
 }

@@ -5,61 +5,65 @@ use sunstar_history::Operation;
 
 use super::Run;
 use crate::process::Process;
-use crate::redis::{Bank, Collections, RedisClient, Relay, Samplers, Scripts};
+use crate::redis::{Bank, Checker, CollectionClients, Fuzzers, RedisClient, Scripts};
 use crate::siege::Siege;
 use crate::verdict::Failure;
 use crate::workload::REDIS_LIST;
-use crate::world::Happened;
+use crate::world::ClientEvent;
 
-/// Enough for every attempt of every outstanding request to use up the gateway's patience, one after another.
-const ANSWERED_WITHIN: Micros = Micros::from_secs(600);
+/// Long enough for every attempt of every pending request to hit the gateway's timeout in sequence.
+const REPLY_TIMEOUT: Micros = Micros::from_secs(600);
 
-/// How long tellers work by themselves, and their mean pause meanwhile.
-const AMBUSHED_FOR: Micros = Micros::from_secs(40);
-const AMBUSHED_PAUSE_US: u64 = 500_000;
+/// The length of the phase in which bank clients run under commit delays, and their mean pause in it.
+const DELAY_PHASE_LENGTH: Micros = Micros::from_secs(40);
+const DELAY_PHASE_PAUSE_US: u64 = 500_000;
 
 impl Run<'_, '_> {
-    /// Creates the Redis clients at the first call, and serves them all.
-    pub(super) fn look_after_redis_clients(&mut self) {
-        while self.redis_clients.len() < self.plan.redis_habits.clients {
+    /// Creates the Redis clients on the first call, and polls all of them.
+    pub(super) fn maintain_redis_clients(&mut self) {
+        while self.redis_clients.len() < self.plan.redis_load.clients {
             self.redis_clients
                 .insert(self.next_client, RedisClient::new(self.next_client, self.random.fork()));
             self.next_client += 1;
         }
-        self.serve_redis_clients();
+        self.poll_redis_clients();
     }
 
-    pub(super) fn handle_redis(&mut self, number: u64, happened: &Happened) -> Result<(), Failure> {
-        let (world, ledger) = (&mut self.world, &mut self.ledger);
-        if self.leavers.handle(happened, world, ledger)
-            || self.tester.redis.handle(happened, world, ledger)
+    pub(super) fn handle_redis(
+        &mut self,
+        number: u64,
+        happened: &ClientEvent,
+    ) -> Result<(), Failure> {
+        let (world, ledger) = (&mut self.world, &mut self.observations);
+        if self.closers.handle(happened, world, ledger)
+            || self.tester.redis_clients.handle(happened, world, ledger)
         {
             return Ok(());
         }
         let handled = if let Some(client) = self.redis_clients.get_mut(&number) {
             client.handle(happened, world, ledger)
-        } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.number() == number) {
+        } else if let Some(scripts) = self.scripts.as_mut().filter(|it| it.id() == number) {
             scripts.handle(happened, world, ledger)
-        } else if self.bank.has(number) {
+        } else if self.bank.has_client(number) {
             self.bank.handle(number, happened, world, ledger)
-        } else if self.samplers.has(number) {
-            self.samplers.handle(number, happened, world, ledger)
-        } else if self.relay.has(number) {
-            self.relay.handle(number, happened, world, ledger)
+        } else if self.fuzzers.has_client(number) {
+            self.fuzzers.handle(number, happened, world, ledger)
+        } else if self.pipelines.has_client(number) {
+            self.pipelines.handle(number, happened, world, ledger)
         } else {
             self.collections.handle(number, happened, world, ledger)
         };
         handled.map_err(|(what, detail)| self.failure(what, detail))?;
-        // All of them: one's reply can begin the audit of another's cache.
-        self.serve_redis_clients();
+        // Poll all clients, because one client's reply can start the check of another's cache.
+        self.poll_redis_clients();
         Ok(())
     }
 
-    /// Every command gets a reply, or its connection is closed.
+    /// Waits until every Redis command has a reply or a closed connection.
     pub(super) fn drain_redis(&mut self) -> Result<(), Failure> {
         let waits = |client: &&RedisClient| client.outstanding() > 0;
-        let until = self.world.now() + ANSWERED_WITHIN;
-        self.go_on_while(until, |run| run.redis_clients.values().any(|it| waits(&it)))?;
+        let until = self.world.now() + REPLY_TIMEOUT;
+        self.run_while(until, |run| run.redis_clients.values().any(|it| waits(&it)))?;
         match self.redis_clients.values().find(waits) {
             Some(client) => {
                 Err(self.failure("a Redis command gets no reply", format!("{client:?}")))
@@ -68,15 +72,15 @@ impl Run<'_, '_> {
         }
     }
 
-    /// The gateways of a settled cluster execute every write.
-    pub(super) fn probe_redis(&mut self) -> Result<(), Failure> {
+    /// Checks that the gateways of a settled cluster execute every write.
+    pub(super) fn check_redis_liveness(&mut self) -> Result<(), Failure> {
         let before = self.records.len();
         for (number, client) in &mut self.redis_clients {
             for key in
-                self.plan.redis_habits.keys().filter(|key| key.starts_with(REDIS_LIST.as_bytes()))
+                self.plan.redis_load.keys().filter(|key| key.starts_with(REDIS_LIST.as_bytes()))
             {
                 let operation = Operation::Append { value: format!("<{number}.p>").into_bytes() };
-                client.begin(vec![(key.to_vec(), operation)], self.world.now());
+                client.submit(vec![(key.to_vec(), operation)], self.world.now());
             }
         }
         self.drain_redis()?;
@@ -88,84 +92,87 @@ impl Run<'_, '_> {
         }
     }
 
-    /// Those of collections, scripts and the bank. They never give up, so there are none where a group is lost for good.
-    pub(super) fn add_patient_clients(&mut self) {
+    /// Adds the collection, script and bank clients. They retry forever, so runs that lose a group omit them.
+    pub(super) fn add_retrying_clients(&mut self) {
         if self.plan.gateways.is_some() && self.limits.siege != Some(Siege::Loss) {
             self.collections =
-                Collections::new(&mut self.next_client, &mut self.random, &mut self.world);
+                CollectionClients::new(&mut self.next_client, &mut self.random, &mut self.world);
             self.scripts = Some(Scripts::new(self.next_client, &mut self.random, &mut self.world));
             self.next_client += 1;
             if self.plan.gateways.is_some_and(|gateways| gateways.forward) {
-                self.relay = Relay::new(&mut self.next_client, &mut self.random, &mut self.world);
-                // A siege demands service of the other clients' slots, which a transaction with a besieged group would hold.
-                let tags = self.plan.habits.hot_tags().filter(|_| self.limits.siege.is_none());
+                self.pipelines =
+                    Checker::new(&mut self.next_client, &mut self.random, &mut self.world);
+                // With a lasting fault, avoid the other clients' slots: they must stay available, and a stuck
+                // transaction locks them.
+                let tags = self.plan.workload.hot_tags().filter(|_| self.limits.siege.is_none());
                 self.bank =
                     Bank::new(&mut self.next_client, tags, &mut self.random, &mut self.world);
-                self.samplers =
-                    Samplers::new(&mut self.next_client, self.bank.places(), &mut self.random);
+                self.fuzzers =
+                    Fuzzers::new(&mut self.next_client, self.bank.prefixes(), &mut self.random);
             }
         }
     }
 
-    pub(super) fn drain_patient_clients(&mut self) -> Result<(), Failure> {
-        let until = self.world.now() + ANSWERED_WITHIN;
-        self.go_on_while(until, |run| run.patient_command().is_some())?;
-        self.patient_command().map_or(Ok(()), |command| {
+    pub(super) fn drain_retrying_clients(&mut self) -> Result<(), Failure> {
+        let until = self.world.now() + REPLY_TIMEOUT;
+        self.run_while(until, |run| run.pending_retried_command().is_some())?;
+        self.pending_retried_command().map_or(Ok(()), |command| {
             let processes = self.world.nodes.values().filter_map(|node| node.process.as_ref());
             let cores = processes.flat_map(Process::cores);
-            let left: Vec<_> = cores.flat_map(|core| core.reactor.unfinished()).collect();
+            let left: Vec<_> = cores.flat_map(|core| core.reactor.open_txns()).collect();
             let detail = format!("{command}; holds and decisions: {left:?}");
             Err(self.failure("a script or a command on a collection gets no reply", detail))
         })
     }
 
-    /// Tellers work on a settled cluster, with no fault but ambushes. A storm lets too few of them get as far as a commit.
-    pub(super) fn ambush_tellers(&mut self) -> Result<(), Failure> {
-        if !self.bank.is_open() || self.world.out.ambushes.end == Time(0) {
+    /// Runs the bank clients with commit delays as the only fault. Under random faults, too few reach a commit.
+    pub(super) fn run_commit_delay_phase(&mut self) -> Result<(), Failure> {
+        if !self.bank.is_initialized() || self.world.env.commit_delays.ends_at == Time(0) {
             return Ok(());
         }
-        let end = self.world.now() + AMBUSHED_FOR;
-        (self.world.out.ambushes.end, self.tellers_pause_us) = (end, Some(AMBUSHED_PAUSE_US));
-        self.go_on_until(end)?;
-        self.tellers_pause_us = None;
-        self.drain_patient_clients()?;
-        self.settle()
+        let end = self.world.now() + DELAY_PHASE_LENGTH;
+        (self.world.env.commit_delays.ends_at, self.bank_pause_us) =
+            (end, Some(DELAY_PHASE_PAUSE_US));
+        self.run_until(end)?;
+        self.bank_pause_us = None;
+        self.drain_retrying_clients()?;
+        self.await_convergence()
     }
 
-    pub(super) fn audit_patient_clients(&mut self) -> Result<(), Failure> {
+    pub(super) fn audit_retrying_clients(&mut self) -> Result<(), Failure> {
         self.collections.audit();
         self.bank.audit(self.world.now());
         if let Some(scripts) = &mut self.scripts {
             scripts.audit(self.world.now());
         }
-        self.drain_patient_clients()?;
+        self.drain_retrying_clients()?;
         self.collections.check().map_err(|(what, detail)| self.failure(what, detail))
     }
 
-    fn patient_command(&self) -> Option<&String> {
+    fn pending_retried_command(&self) -> Option<&String> {
         let of_scripts = || self.scripts.as_ref()?.outstanding();
-        let across = || self.bank.outstanding().or_else(|| self.relay.outstanding());
+        let across = || self.bank.outstanding().or_else(|| self.pipelines.outstanding());
         self.collections
             .outstanding()
             .or_else(of_scripts)
             .or_else(across)
-            .or_else(|| self.samplers.outstanding())
+            .or_else(|| self.fuzzers.outstanding())
     }
 
-    fn serve_redis_clients(&mut self) {
-        let habits = self.busy.then_some(&self.plan.redis_habits);
-        self.collections.serve(habits.map(|it| it.pause_us / 2), &mut self.world);
+    fn poll_redis_clients(&mut self) {
+        let habits = self.is_load_on.then_some(&self.plan.redis_load);
+        self.collections.poll(habits.map(|it| it.pause_us / 2), &mut self.world);
         if let Some(scripts) = &mut self.scripts {
-            scripts.serve(habits.map(|it| it.pause_us), &mut self.world);
+            scripts.poll(habits.map(|it| it.pause_us), &mut self.world);
         }
-        let pause_us = habits.map(|it| it.pause_us).or(self.tellers_pause_us);
-        let relay_pause_us = pause_us.map(|usual| self.relay_pause_us().unwrap_or(usual));
-        self.relay.serve(relay_pause_us, &mut self.world);
-        self.bank.serve(pause_us, &mut self.world);
-        // Earlier versions lack commands, and work across groups.
-        self.samplers.serve(pause_us.filter(|_| self.tester.is_upgraded), &mut self.world);
+        let pause_us = habits.map(|it| it.pause_us).or(self.bank_pause_us);
+        let relay_pause_us = pause_us.map(|usual| self.pipeline_pause_us().unwrap_or(usual));
+        self.pipelines.poll(relay_pause_us, &mut self.world);
+        self.bank.poll(pause_us, &mut self.world);
+        // Wait for the upgrade, because earlier cluster versions lack some commands and cross-group transactions.
+        self.fuzzers.poll(pause_us.filter(|_| self.tester.is_upgraded), &mut self.world);
         for client in self.redis_clients.values_mut() {
-            client.serve(habits, &mut self.world, &self.ledger);
+            client.poll(habits, &mut self.world, &self.observations);
             self.records.append(&mut client.records);
         }
     }

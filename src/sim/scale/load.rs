@@ -1,4 +1,5 @@
-//! The clients of a counted run: a native one whose history is checked, and Redis clients that make the gateways forward.
+//! The clients of a cost-measuring run: a native one whose history is checked, and Redis clients that make the gateways
+//! forward.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -11,33 +12,33 @@ use sunstar_history::{self as history, Operation, Outcome};
 
 use crate::client::{Client, Records};
 use crate::packet::Port;
-use crate::world::{Happened, World};
+use crate::world::{ClientEvent, World};
 
 /// The native client's number. The Redis clients' connections belong to number 0.
 const NATIVE: u64 = 1;
 
-/// The bytes that filling keeps in flight.
+/// The bytes kept in flight while all keys are being written.
 const FILL_BYTES: usize = 512 << 10;
 
 /// The counters that the native client increments and reads, and how many in each round.
 const COUNTERS: u64 = 1_024;
 const COMMANDS_PER_ROUND: usize = 4;
 
-/// The commands of a Redis client's pipeline.
-const PIPELINE: usize = 4;
+/// The number of commands in a Redis client's pipeline.
+const PIPELINE_LENGTH: usize = 4;
 
-pub(super) struct Load {
+pub(super) struct LoadGenerator {
     native: Client,
     records: Records,
-    /// How many of `records` were counted.
-    counted: usize,
+    /// The number of `records` already included in a phase's statistics.
+    records_counted: usize,
     random: Rng,
     keys: u64,
     value_bytes: usize,
-    /// The keys that filling has yet to write.
-    unfilled: Range<u64>,
-    /// Whether each round begins commands.
-    is_busy: bool,
+    /// The keys that `fill` has yet to write.
+    unwritten_keys: Range<u64>,
+    /// Whether the clients send new commands in each round.
+    is_active: bool,
     /// The bytes of values that each round overwrites.
     pub(super) bytes_per_round: u64,
     /// The replies so far to each pipeline in flight.
@@ -47,19 +48,19 @@ pub(super) struct Load {
     errors: u64,
 }
 
-impl Load {
+impl LoadGenerator {
     pub(super) fn new(world: &World, seed: u64, keys: u64, value_bytes: usize) -> Self {
         let mut random = Rng::with_seed(seed);
         let (options, never) = (Options::default(), Time(u64::MAX / 2));
         Self {
             native: Client::new(NATIVE, &world.addresses(), options, random.fork(), never),
             records: Records::new(),
-            counted: 0,
+            records_counted: 0,
             random,
             keys,
             value_bytes,
-            unfilled: 0..0,
-            is_busy: false,
+            unwritten_keys: 0..0,
+            is_active: false,
             bytes_per_round: 0,
             pipelines: VecMap::new(),
             last_connection: 0,
@@ -67,13 +68,13 @@ impl Load {
         }
     }
 
-    /// Has the next rounds write every key once.
+    /// Schedules one write of every key, spread over the next rounds.
     pub(super) fn fill(&mut self) {
-        (self.unfilled, self.is_busy) = (0..self.keys, true);
+        (self.unwritten_keys, self.is_active) = (0..self.keys, true);
     }
 
     pub(super) fn is_filled(&self) -> bool {
-        self.unfilled.is_empty()
+        self.unwritten_keys.is_empty()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -81,11 +82,11 @@ impl Load {
     }
 
     pub(super) fn begin_round(&mut self, world: &mut World) {
-        if !self.is_busy {
+        if !self.is_active {
             return;
         }
         while self.native.outstanding().len() * self.value_bytes < FILL_BYTES
-            && let Some(number) = self.unfilled.next()
+            && let Some(number) = self.unwritten_keys.next()
         {
             self.put(number, world.now());
         }
@@ -96,44 +97,48 @@ impl Load {
         for _ in 0..COMMANDS_PER_ROUND {
             let operation =
                 if self.random.bool() { Operation::Get } else { Operation::Increment { delta: 1 } };
-            self.native.begin(key(self.keys + self.random.u64(..COUNTERS)), operation, world.now());
+            self.native.submit(
+                key(self.keys + self.random.u64(..COUNTERS)),
+                operation,
+                world.now(),
+            );
         }
-        self.serve(world);
+        self.poll_native(world);
         self.send_pipeline(world);
     }
 
     /// Ends the load with a read of every key.
     pub(super) fn read_all(&mut self, world: &mut World) {
-        self.is_busy = false;
+        self.is_active = false;
         for number in 0..self.keys + COUNTERS {
-            self.native.begin(key(number), Operation::Get, world.now());
+            self.native.submit(key(number), Operation::Get, world.now());
         }
-        self.serve(world);
+        self.poll_native(world);
     }
 
-    pub(super) fn handle(&mut self, happened: Happened, world: &mut World) {
+    pub(super) fn handle(&mut self, happened: ClientEvent, world: &mut World) {
         match happened {
             _ if happened.client() == NATIVE => {
                 self.native.handle(&happened, world.now());
-                self.serve(world);
+                self.poll_native(world);
             }
-            Happened::Received { connection, bytes } => {
+            ClientEvent::Received { connection, bytes } => {
                 let replies = self.pipelines.get_mut(&connection).expect("it is open");
                 *replies += &String::from_utf8_lossy(&bytes);
-                if replies.matches('\n').count() == PIPELINE {
+                if replies.matches('\n').count() == PIPELINE_LENGTH {
                     self.errors += replies.lines().filter(|it| it.starts_with('-')).count() as u64;
                     self.pipelines.remove(&connection);
                     world.close(connection);
                 }
             }
-            Happened::Closed { connection } => _ = self.pipelines.remove(&connection),
-            Happened::Connected { .. } | Happened::Timer { .. } => {}
+            ClientEvent::Closed { connection } => _ = self.pipelines.remove(&connection),
+            ClientEvent::Connected { .. } | ClientEvent::Timer { .. } => {}
         }
     }
 
-    /// The commands that have failed since the last call, and the longest that a native one took.
+    /// Returns the number of failed commands since the last call, and the highest latency of a native command.
     pub(super) fn take_counts(&mut self) -> (u64, Micros) {
-        let new = &self.records[std::mem::replace(&mut self.counted, self.records.len())..];
+        let new = &self.records[std::mem::replace(&mut self.records_counted, self.records.len())..];
         let failed = new.iter().filter(|it| !matches!(it.outcome, Outcome::Applied(_))).count();
         let slowest = new.iter().map(|it| it.completed.since(it.invoked)).max();
         (failed as u64 + std::mem::take(&mut self.errors), slowest.unwrap_or_default())
@@ -148,22 +153,22 @@ impl Load {
     fn put(&mut self, number: u64, now: Time) {
         let mut value = self.random.u64(..).to_le_bytes().to_vec();
         value.resize(self.value_bytes, b'x');
-        self.native.begin(key(number), Operation::Put { value }, now);
+        self.native.submit(key(number), Operation::Put { value }, now);
     }
 
-    fn serve(&mut self, world: &mut World) {
+    fn poll_native(&mut self, world: &mut World) {
         self.native.serve(None, world, &mut self.records).unwrap_or_else(|it| panic!("{it}"));
     }
 
-    /// All pipelines go to the first node, so that its cores come to forward to the whole cluster.
+    /// Sends a Redis pipeline. All go to the first node, so that its cores end up forwarding to the whole cluster.
     fn send_pipeline(&mut self, world: &mut World) {
         self.last_connection += 1;
         let (connection, mut commands) = (ConnectionId(self.last_connection), String::new());
-        for _ in 0..PIPELINE {
+        for _ in 0..PIPELINE_LENGTH {
             _ = write!(commands, "INCR r{}\r\n", self.random.u16(..));
         }
         self.pipelines.insert(connection, String::new());
-        world.connect(connection, &Port::Redis.of(world.map().nodes[0].id));
+        world.connect(connection, &Port::Redis.address(world.map().nodes[0].id));
         world.send_intact(connection, commands.as_bytes());
     }
 }

@@ -12,39 +12,39 @@
 use super::element::{Element, Kind};
 use crate::tree::{Item, Tree};
 
-/// In the order of a hash's item, above the bits of the name's hash.
-pub(super) const TIMED: u64 = 1 << 48;
+/// The bit in a hash field's sort order that marks it as having a deadline. It is above the name's 48-bit hash.
+pub(super) const TTL_BIT: u64 = 1 << 48;
 
 pub(super) const DEADLINE_BYTES: usize = 6;
 
 /// The latest deadline, in milliseconds: the year 10,889.
 pub(super) const DEADLINE_MAX: u64 = (1 << 48) - 1;
 
-/// So few deadlines are searched one by one. An index would double the memory of a small hash.
+/// The most field deadlines that are searched linearly. An index would double the memory of a small hash.
 pub(super) const UNINDEXED_MAX: usize = 31;
 
-/// Whether the item ends with a deadline.
+/// Returns whether a hash field's stored value ends with an expiry time.
 #[inline]
-pub(super) fn is_timed(kind: Kind, order: u64) -> bool {
-    kind == Kind::Hash && order >= TIMED
+pub(super) fn has_deadline(kind: Kind, order: u64) -> bool {
+    kind == Kind::Hash && order >= TTL_BIT
 }
 
-/// Whether bytes from outside can be the value of a timed item.
-pub(super) fn is_valid(value: &[u8]) -> bool {
+/// Returns whether an untrusted field value ends with a non-zero deadline.
+pub(super) fn ends_with_deadline(value: &[u8]) -> bool {
     value.last_chunk::<DEADLINE_BYTES>().is_some_and(|deadline| *deadline != [0; DEADLINE_BYTES])
 }
 
-/// The value of a timed item.
-pub(super) fn join(value: &[u8], deadline: u64) -> Vec<u8> {
+/// Returns `value` followed by the encoded `deadline`.
+pub(super) fn append(value: &[u8], deadline: u64) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(value.len() + DEADLINE_BYTES);
-    sunstar_meter::extend(&mut bytes, value);
+    sunstar_meter::append_with_yields(&mut bytes, value);
     bytes.extend_from_slice(&deadline.min(DEADLINE_MAX).to_le_bytes()[..DEADLINE_BYTES]);
     bytes
 }
 
-/// The field in an item of a hash, and its deadline or 0.
-pub(super) fn split(item: Item<'_>) -> (Element<'_>, u64) {
-    if item.order < TIMED {
+/// Splits a hash's item into its field and its deadline, which is 0 if the field does not expire.
+pub(super) fn split_deadline(item: Item<'_>) -> (Element<'_>, u64) {
+    if item.order < TTL_BIT {
         return (item.into(), 0);
     }
     let (value, stored) = item.value.split_at(item.value.len() - DEADLINE_BYTES);
@@ -53,17 +53,17 @@ pub(super) fn split(item: Item<'_>) -> (Element<'_>, u64) {
     (Element { name: item.name, value }, u64::from_le_bytes(deadline))
 }
 
-/// Where a timed item stands in the index. The name of the row goes on with an ordinal from the second item on that has the
-/// same hash and deadline.
-fn row_of(item: Item<'_>) -> (u64, [u8; 4]) {
+/// Returns a field's key in the deadline index. Further fields with the same hash and deadline append an ordinal to the
+/// name.
+fn index_key(item: Item<'_>) -> (u64, [u8; 4]) {
     let [_, _, a, b, low @ ..] = item.order.to_be_bytes();
-    (split(item).1 << 16 | u64::from(u16::from_be_bytes([a, b])), low)
+    (split_deadline(item).1 << 16 | u64::from(u16::from_be_bytes([a, b])), low)
 }
 
-pub(super) fn add_row(index: &mut Tree, item: Item<'_>) {
-    let (order, low) = row_of(item);
+pub(super) fn add_to_index(index: &mut Tree, item: Item<'_>) {
+    let (order, low) = index_key(item);
     for ordinal in 0_u32.. {
-        let (name, mut is_taken) = (name_of_row(low, ordinal), false);
+        let (name, mut is_taken) = (index_row_name(low, ordinal), false);
         let name = if ordinal == 0 { &low[..] } else { &name[..] };
         index.put(Item { order, name, value: &[] }, &mut |_| is_taken = true);
         if !is_taken {
@@ -72,12 +72,12 @@ pub(super) fn add_row(index: &mut Tree, item: Item<'_>) {
     }
 }
 
-/// Of rows that differ only in their ordinals it removes the last.
-pub(super) fn remove_row(index: &mut Tree, item: Item<'_>) {
-    let (order, low) = row_of(item);
-    index.remove(index.rank((order, &name_of_row(low, u32::MAX))) - 1, &mut |_| {});
+/// Removes a field's row from the deadline index. Among rows that differ only in their ordinal, removes the last.
+pub(super) fn remove_from_index(index: &mut Tree, item: Item<'_>) {
+    let (order, low) = index_key(item);
+    index.remove(index.rank((order, &index_row_name(low, u32::MAX))) - 1, &mut |_| {});
 }
 
-fn name_of_row(low: [u8; 4], ordinal: u32) -> [u8; 8] {
+fn index_row_name(low: [u8; 4], ordinal: u32) -> [u8; 8] {
     (u64::from(u32::from_be_bytes(low)) << 32 | u64::from(ordinal)).to_be_bytes()
 }

@@ -6,13 +6,13 @@ use crate::tree::{Item, Key};
 /// The type of a collection. The numbers are those of `schema/collections.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Values in the order that commands have given them.
+    /// A list. Its elements have values but no names.
     List = 0,
-    /// Names without values.
+    /// A set. Its elements have names but no values.
     Set = 1,
-    /// Names in the order of their scores.
+    /// A sorted set: member names ordered by score.
     SortedSet = 2,
-    /// Names with values.
+    /// A hash: field names with values.
     Hash = 3,
     /// Entries in the order of their IDs, after a [`Header`](super::Header).
     Stream = 16,
@@ -23,15 +23,15 @@ pub enum Kind {
 pub struct Element<'a> {
     /// The field, the member or the ID; empty in a list.
     pub name: &'a [u8],
-    /// Empty in a set.
+    /// The field value, score or list value. Empty in a set.
     pub value: &'a [u8],
 }
 
 impl Kind {
-    /// Those that can be small, by number.
+    /// The types that have a packed representation, indexed by their number.
     pub(super) const PACKABLE: [Self; 4] = [Self::List, Self::Set, Self::SortedSet, Self::Hash];
 
-    /// As `TYPE` reports it.
+    /// Returns the type's name, as `TYPE` reports it.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::List => "list",
@@ -50,8 +50,8 @@ impl<'a> Element<'a> {
         score::read(self.value)
     }
 
-    pub(super) fn by_score(&self) -> Key<'a> {
-        (score::order(self.score()), self.name)
+    pub(super) fn score_key(&self) -> Key<'a> {
+        (score::sort_key(self.score()), self.name)
     }
 }
 

@@ -20,34 +20,35 @@ use sunstar_rdb::StreamId;
 
 use super::deadlines::UNINDEXED_MAX;
 use super::element::{Element, Kind};
-use super::trail::Step;
+use super::trail::UndoStep;
 use super::{deadlines, score, trail};
 use crate::encoding::content_hash;
-use crate::tree::{Item, Key, LazyFree, Leaf, New, Search, Tree, Unfinished, hash_of_name};
+use crate::tree::{Item, Key, LazyFree, Leaf, NewItem, PartialItem, Search, Tree, hash_of_name};
 
-const NAME_SEED: u64 = 0x3c6e_f372_fe94_f82b;
+const NAME_HASH_SEED: u64 = 0x3c6e_f372_fe94_f82b;
 
-/// Instructions to find an item in a tree.
-pub(super) const LOOKUP_WORK: u64 = 50;
+/// The metered cost, in instructions, of finding an item in a tree.
+pub(super) const LOOKUP_CPU_COST: u64 = 50;
 
-/// Instructions to add or remove an item in one tree.
-const CHANGE_WORK: u64 = 120;
+/// The metered cost, in instructions, of adding or removing an item in one tree.
+const CHANGE_COST: u64 = 120;
 
-/// Instructions to hash an item besides its bytes, and to copy the paths to both ends of a cut.
-const HASH_WORK: u64 = 4;
-const CUT_WORK: u64 = 1_000;
+/// The metered base costs of hashing an item, and of copying the paths to both ends of a removed range.
+const HASH_CPU_COST: u64 = 4;
+const BULK_REMOVE_CPU_COST: u64 = 1_000;
 
-/// How many short elements leave their tree by one cut. Fewer do not pay for rebuilding a leaf, and a cut cannot pause.
-const CUT_ITEMS: Range<usize> = 16..256;
+/// The element counts for which a range is removed in bulk. Fewer do not justify rebuilding a leaf, and a bulk removal
+/// cannot yield.
+const BULK_REMOVE_LEN_RANGE: Range<usize> = 16..256;
 
-/// Bytes that trimming copies, unless they are a small part of the collection.
-const COPY_BYTES_MAX: usize = 8 << 20;
+/// The most bytes that a trim may copy to rebuild a collection, unless the kept elements are a small fraction of it.
+const TRIM_COPY_BYTES_MAX: usize = 8 << 20;
 
-/// The label of a list's first element, and the distance between pushed ones.
-const FIRST_LABEL: u64 = 1 << 63;
-const LABEL_STEP: u64 = 1 << 20;
+/// The sort key of a list's first element, and the gap between the sort keys of pushed elements.
+const FIRST_LIST_SORT_KEY: u64 = 1 << 63;
+const LIST_SORT_KEY_GAP: u64 = 1 << 20;
 
-/// Cheap to clone.
+/// A collection stored in copy-on-write trees, which makes it cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Large {
     pub(super) kind: Kind,
@@ -55,44 +56,44 @@ pub(crate) struct Large {
     /// A sorted set's items by score, or a hash's by deadline. A hash with few deadlines may have none here.
     pub(super) index: Tree,
     totals: Totals,
-    /// What has arrived of a long item.
-    pub(super) unfinished: Option<Box<Unfinished>>,
+    /// The chunks received so far of an element above 1 MiB that is being transferred.
+    pub(super) partial_item: Option<Box<PartialItem>>,
     lazy_free: LazyFree,
-    trailing: Trailing,
+    undo_log: ActiveUndoLog,
 }
 
-/// A large collection that a command reads, changes in its key, or has made.
-pub(crate) enum Held<'a> {
+/// A large collection that is borrowed for reading, borrowed for an in-place change, or owned.
+pub(crate) enum LargeRef<'a> {
     Shared(&'a Large),
     InPlace(&'a mut Large),
     Owned(Box<Large>),
 }
 
-pub(crate) type Trail = trail::Trail<Large>;
+pub(crate) type UndoLog = trail::UndoLog<Large>;
 
-/// The trail that a collection leaves, if one is wanted. A clone of the collection leaves none.
+/// The undo log that records a collection's changes, if any. Clones start without one.
 #[derive(Default)]
-struct Trailing(Option<Box<Trail>>);
+struct ActiveUndoLog(Option<Box<UndoLog>>);
 
-impl Clone for Trailing {
+impl Clone for ActiveUndoLog {
     fn clone(&self) -> Self {
         Self(None)
     }
 }
 
-/// Sums over `items`.
+/// Running totals over all items of a large collection.
 #[derive(Clone, Copy, Default)]
 struct Totals {
     hash: u64,
     size: usize,
-    /// Of a hash: the fields that have deadlines.
-    timed: usize,
+    /// The number of hash fields that have a deadline.
+    expiring_fields: usize,
 }
 
 impl Large {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (items, index, totals, unfinished, lazy_free, trailing) = Default::default();
-        Self { kind, items, index, totals, unfinished, lazy_free, trailing }
+        let (items, index, totals, partial_item, lazy_free, undo_log) = Default::default();
+        Self { kind, items, index, totals, partial_item, lazy_free, undo_log }
     }
 
     #[inline]
@@ -105,38 +106,38 @@ impl Large {
         self.items.len()
     }
 
-    /// The bytes of all elements, if they are few.
+    /// Returns the bytes of all elements if they are stored in a single block.
     #[inline]
-    pub(crate) fn only_block(&self) -> Option<&[u8]> {
-        self.items.only_block()
+    pub(crate) fn single_block_bytes(&self) -> Option<&[u8]> {
+        self.items.single_block_bytes()
     }
 
     /// How many fields of a hash have deadlines.
     #[inline]
-    pub(super) const fn timed_len(&self) -> usize {
-        self.totals.timed
+    pub(super) const fn expiring_len(&self) -> usize {
+        self.totals.expiring_fields
     }
 
     /// The sum of the elements' hashes.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
-        self.totals.hash.wrapping_add(self.unfinished.as_deref().map_or(0, Unfinished::hash))
+        self.totals.hash.wrapping_add(self.partial_item.as_deref().map_or(0, PartialItem::hash))
     }
 
-    /// The same, by looking at each element.
+    /// Recomputes the collection's hash from every element.
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        let unfinished = self.unfinished.as_deref().map_or(0, Unfinished::recomputed_hash);
-        self.items.items(0..self.len()).map(hash_of).fold(unfinished, u64::wrapping_add)
+        let unfinished = self.partial_item.as_deref().map_or(0, PartialItem::recomputed_hash);
+        self.items.items(0..self.len()).map(item_hash).fold(unfinished, u64::wrapping_add)
     }
 
-    /// Bytes of names and values.
+    /// Returns the total size of the elements' names and values, in bytes.
     #[inline]
     pub(super) const fn size(&self) -> usize {
         self.totals.size
     }
 
     #[inline]
-    pub(super) fn trees(&self) -> u64 {
+    pub(super) fn tree_count(&self) -> u64 {
         if self.kind == Kind::SortedSet { 2 } else { 1 }
     }
 
@@ -144,148 +145,152 @@ impl Large {
         matches!(self.kind, Kind::List | Kind::Stream)
     }
 
-    /// Its changes are added to `trail` from now on.
-    pub(crate) fn begin_trail(&mut self, trail: Box<Trail>) {
-        self.trailing.0 = Some(trail);
+    /// Starts recording this collection's changes in the undo log `trail`.
+    pub(crate) fn begin_undo_log(&mut self, trail: Box<UndoLog>) {
+        self.undo_log.0 = Some(trail);
     }
 
-    /// The trail, if one was begun. Further changes leave none.
-    pub(crate) const fn take_trail(&mut self) -> Option<Box<Trail>> {
-        self.trailing.0.take()
+    /// Stops recording changes, and returns the undo log if one was started.
+    pub(crate) const fn take_undo_log(&mut self) -> Option<Box<UndoLog>> {
+        self.undo_log.0.take()
     }
 
-    /// Takes back the steps of a trail, whose last one has left it as it is. Items that an earlier trail has
-    /// [copied](trail::Copied) are right again only once that trail is undone too.
-    pub(crate) fn undo(&mut self, trail: Trail) {
+    /// Reverts the changes in the most recent undo log. Items that an earlier log has [saved](trail::SavedItems) are
+    /// restored only when that log is undone too.
+    pub(crate) fn undo(&mut self, trail: UndoLog) {
         for step in trail.into_steps() {
             match step {
-                Step::Added { order, name } => _ = self.remove((order, &name)),
-                Step::Dropped { order, name_size, bytes } => {
+                UndoStep::Added { sort_key: order, name } => _ = self.remove((order, &name)),
+                UndoStep::Dropped { sort_key: order, name_size, bytes } => {
                     let (name, value) = bytes.split_at(name_size);
                     self.put(Item { order, name, value });
                 }
-                // Undoing a waiter's command counts towards the work of its call, and released entries replay by that count.
-                Step::Repeated { size } => self.charge_change(size),
-                Step::Rebuilt(old) => *self = *old,
+                // Nothing needs restoring, but charge the CPU cost anyway, because old log entries must replay at the
+                // same cost.
+                UndoStep::OverwrittenAgain { size } => self.charge_change_cost(size),
+                UndoStep::Rebuilt(old) => *self = *old,
             }
         }
     }
 
-    fn charge_change(&self, size: usize) {
-        let work = if self.grows_at_ends() { CHANGE_WORK / 4 } else { CHANGE_WORK * self.trees() };
+    fn charge_change_cost(&self, size: usize) {
+        let work =
+            if self.grows_at_ends() { CHANGE_COST / 4 } else { CHANGE_COST * self.tree_count() };
         meter::charge_bytes(work, 2 * size);
     }
 
-    pub(crate) fn discard_into(&mut self, lazy_free: LazyFree) {
+    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFree) {
         self.lazy_free = lazy_free;
     }
 
-    /// The beginning of a search for the element of this name, in a hash, a set or a sorted set.
+    /// Starts an incremental search for the element `name` in a hash, set or sorted set.
     pub(crate) fn search_for<'a>(&'a self, name: &'a [u8]) -> Option<Search<'a>> {
-        Search::begin(&self.items, key_of(self.kind, name))
+        Search::begin(&self.items, tree_key(self.kind, name))
     }
 
-    /// Begins a search for the place that a sorted set's member has among the scores.
-    pub(crate) fn search_for_place<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
-        Search::begin(&self.index, scored(member).key())
+    /// Starts an incremental search for a sorted set's member in the score index.
+    pub(crate) fn search_score_index<'a>(&'a self, member: Item<'a>) -> Option<Search<'a>> {
+        Search::begin(&self.index, item_by_score(member).key())
     }
 
     /// Begins a search for the place that a sorted set's member would have with this score.
     pub(crate) fn search_for_score<'a>(&'a self, score: f64, name: &'a [u8]) -> Option<Search<'a>> {
-        Search::begin(&self.index, (score::order(score), name))
+        Search::begin(&self.index, (score::sort_key(score), name))
     }
 
-    /// The tree whose ranks are those that commands mean.
-    pub(super) fn ranked(&self) -> &Tree {
+    /// Returns the tree that defines the ranks seen by commands: the score index for a sorted set.
+    pub(super) fn rank_tree(&self) -> &Tree {
         if self.kind == Kind::SortedSet { &self.index } else { &self.items }
     }
 
     /// Adds or replaces an item.
     pub(super) fn put(&mut self, item: Item<'_>) {
-        self.put_hashed(&New { item, leaf: None }, hash_of(item));
+        self.put_with_hash(&NewItem { item, leaf: None }, item_hash(item));
     }
 
-    /// The same of the only item of a leaf, whose hash is known. Its value is neither read nor copied.
-    pub(super) fn put_leaf(&mut self, leaf: &Leaf, hash: u64) {
-        self.put_hashed(&New { item: leaf.item(0), leaf: Some(leaf) }, hash);
+    /// Adds or replaces the only item of `leaf`, whose hash is given. The value is neither read nor copied.
+    pub(super) fn put_prebuilt_leaf(&mut self, leaf: &Leaf, hash: u64) {
+        self.put_with_hash(&NewItem { item: leaf.item(0), leaf: Some(leaf) }, hash);
     }
 
     #[inline]
-    fn put_hashed(&mut self, new: &New<'_>, hash: u64) {
+    fn put_with_hash(&mut self, new: &NewItem<'_>, hash: u64) {
         let item = new.item;
-        self.charge_change(item.size());
-        let (before, Self { kind, items, index, totals, trailing, .. }) = (self.len(), self);
+        self.charge_change_cost(item.size());
+        let (before, Self { kind, items, index, totals, undo_log, .. }) = (self.len(), self);
         items.put_new(new, &mut |old| {
-            if let Some(trail) = &mut trailing.0 {
-                trail.replaced(old, item);
+            if let Some(trail) = &mut undo_log.0 {
+                trail.record_overwrite(old, item);
             }
-            forget(*kind, old, totals, index);
+            account_removal(*kind, old, totals, index);
         });
-        if let Some(trail) = trailing.0.as_mut().filter(|_| items.len() > before) {
-            trail.added(item);
+        if let Some(trail) = undo_log.0.as_mut().filter(|_| items.len() > before) {
+            trail.record_insert(item);
         }
         totals.hash = totals.hash.wrapping_add(hash);
         totals.size += item.size();
         if *kind == Kind::SortedSet {
-            index.put(scored(item), &mut |_| {});
-        } else if deadlines::is_timed(*kind, item.order) {
-            meter::charge(CHANGE_WORK);
-            totals.timed += 1;
+            index.put(item_by_score(item), &mut |_| {});
+        } else if deadlines::has_deadline(*kind, item.order) {
+            meter::charge(CHANGE_COST);
+            totals.expiring_fields += 1;
             if index.len() > 0 {
-                deadlines::add_row(index, item);
-            } else if totals.timed > UNINDEXED_MAX {
-                let timed = items.items(items.len() - totals.timed..items.len());
-                timed.for_each(|item| deadlines::add_row(index, item));
+                deadlines::add_to_index(index, item);
+            } else if totals.expiring_fields > UNINDEXED_MAX {
+                let timed = items.items(items.len() - totals.expiring_fields..items.len());
+                timed.for_each(|item| deadlines::add_to_index(index, item));
             }
         }
     }
 
-    /// Returns whether there was such an item.
+    /// Removes the item with `key`, and returns whether it existed.
     pub(super) fn remove(&mut self, key: Key<'_>) -> bool {
-        meter::charge_bytes(LOOKUP_WORK, key.1.len());
+        meter::charge_bytes(LOOKUP_CPU_COST, key.1.len());
         let is_there = self.items.get(key).is_some();
         if is_there {
-            self.remove_by(|items, removed| items.remove_key(key, removed));
+            self.remove_and_account(|items, removed| items.remove_key(key, removed));
         }
         is_there
     }
 
-    /// Whether to copy these ranges of ranks rather than remove the rest. A copy takes memory while the call runs.
-    pub(super) fn is_better_to_keep(&self, ranges: &[Range<usize>; 2]) -> bool {
+    /// Returns whether to rebuild the collection from the kept ranges instead of removing the rest. Rebuilding needs
+    /// extra memory.
+    pub(super) fn should_rebuild(&self, ranges: &[Range<usize>; 2]) -> bool {
         if ranges.iter().map(ExactSizeIterator::len).sum::<usize>() >= self.len() / 2 {
             return false;
         }
-        let items = ranges.iter().flat_map(|ranks| self.ranked().items(ranks.clone()));
+        let items = ranges.iter().flat_map(|ranks| self.rank_tree().items(ranks.clone()));
         let kept: usize = items.inspect(|_| meter::charge(2)).map(|item| item.size()).sum();
-        kept <= (self.size() / 2).min(COPY_BYTES_MAX).max(self.size() / 8)
+        kept <= (self.size() / 2).min(TRIM_COPY_BYTES_MAX).max(self.size() / 8)
     }
 
     /// Keeps only the elements of these ranges of ranks, in time proportional to their number.
-    pub(super) fn keep(&mut self, ranges: [Range<usize>; 2]) {
+    pub(super) fn retain_ranges(&mut self, ranges: [Range<usize>; 2]) {
         let mut kept = Self::new(self.kind);
-        for item in ranges.into_iter().flat_map(|ranks| self.ranked().items(ranks)) {
+        for item in ranges.into_iter().flat_map(|ranks| self.rank_tree().items(ranks)) {
             kept.put(if self.kind == Kind::SortedSet {
-                named(self.kind, item.into())
+                item_by_name(self.kind, item.into())
             } else {
                 item
             });
         }
         kept.lazy_free = self.lazy_free.clone();
         let mut old = std::mem::replace(self, kept);
-        if let Some(mut trail) = old.take_trail() {
-            let old_cost = old.counts();
-            trail.rebuilt(old, old_cost, self.counts());
-            self.trailing.0 = Some(trail);
+        if let Some(mut trail) = old.take_undo_log() {
+            let old_cost = old.memory_cost();
+            trail.record_rebuild(old, old_cost, self.memory_cost());
+            self.undo_log.0 = Some(trail);
         }
     }
 
-    /// Removes ranks of a collection without an index, but not all. It only hashes what goes, or what stays if that is less.
-    pub(super) fn cut(&mut self, ranks: Range<usize>) {
+    /// Removes a range of ranks in bulk, hashing only the smaller of the removed and the remaining items. The
+    /// collection must have no index and must not become empty.
+    pub(super) fn bulk_remove(&mut self, ranks: Range<usize>) {
         let old = self.clone();
         let sum = |ranks| {
             old.items.items(ranks).fold((0_u64, 0), |(hash, size), item| {
-                meter::charge_bytes(HASH_WORK, item.size());
-                (hash.wrapping_add(hash_of(item)), size + item.size())
+                meter::charge_bytes(HASH_CPU_COST, item.size());
+                (hash.wrapping_add(item_hash(item)), size + item.size())
             })
         };
         (self.totals.hash, self.totals.size) = if ranks.len() <= self.len() / 2 {
@@ -295,56 +300,56 @@ impl Large {
             let [before, behind] = [0..ranks.start, ranks.end..self.len()].map(sum);
             (before.0.wrapping_add(behind.0), before.1 + behind.1)
         };
-        meter::charge(CUT_WORK);
+        meter::charge(BULK_REMOVE_CPU_COST);
         self.items.cut(ranks);
-        let costs = [old.counts(), self.counts()];
-        if let Some(trail) = &mut self.trailing.0 {
-            trail.cut(old, costs);
+        let costs = [old.memory_cost(), self.memory_cost()];
+        if let Some(trail) = &mut self.undo_log.0 {
+            trail.record_bulk_removal(old, costs);
         }
     }
 
-    /// Removes ranks that exist. Each element is charged and recorded as if it went alone, from the last one down.
+    /// Removes a range of existing ranks. Charges and logs the elements as single removals, last one first.
     pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
-        // A cut joins no sparse leaves, so it suits only the front of a stream, behind the header.
+        // Bulk removal does not merge sparse leaves, so it suits only the front of a stream, after the header.
         let is_cut = self.kind == Kind::Stream
             && ranks.start == 1
-            && CUT_ITEMS.contains(&ranks.len())
+            && BULK_REMOVE_LEN_RANGE.contains(&ranks.len())
             && self.items.items(ranks.clone()).map(|it| it.size()).sum::<usize>()
-                <= meter::STEP_BYTES;
+                <= meter::YIELD_CHUNK_BYTES;
         if !is_cut {
             return ranks.rev().for_each(|rank| self.remove_at(rank));
         }
         for item in self.items.items(ranks.clone()).rev() {
-            if let Some(trail) = &mut self.trailing.0 {
-                trail.dropped(item);
+            if let Some(trail) = &mut self.undo_log.0 {
+                trail.record_removal(item);
             }
-            forget(self.kind, item, &mut self.totals, &mut self.index);
-            self.charge_change(item.size());
+            account_removal(self.kind, item, &mut self.totals, &mut self.index);
+            self.charge_change_cost(item.size());
         }
         self.items.cut(ranks);
     }
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
         if self.kind == Kind::SortedSet {
-            rank = self.items.rank(key_of(self.kind, self.index.at(rank).name));
+            rank = self.items.rank(tree_key(self.kind, self.index.at(rank).name));
         }
         self.remove_item(rank);
     }
 
     fn remove_item(&mut self, rank: usize) {
-        self.remove_by(|items, removed| items.remove(rank, removed));
+        self.remove_and_account(|items, removed| items.remove(rank, removed));
     }
 
-    /// Accounts for the item that `remove` takes out of `items` and shows.
-    fn remove_by(&mut self, remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>))) {
-        let (before, Self { kind, items, index, totals, trailing, .. }) = (self.size(), &mut *self);
+    /// Runs `remove`, and updates the totals, the index and the undo log for the item that it reports.
+    fn remove_and_account(&mut self, remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>))) {
+        let (before, Self { kind, items, index, totals, undo_log, .. }) = (self.size(), &mut *self);
         remove(items, &mut |old| {
-            if let Some(trail) = &mut trailing.0 {
-                trail.dropped(old);
+            if let Some(trail) = &mut undo_log.0 {
+                trail.record_removal(old);
             }
-            forget(*kind, old, totals, index);
+            account_removal(*kind, old, totals, index);
         });
-        self.charge_change(before - self.size());
+        self.charge_change_cost(before - self.size());
     }
 
     /// Inserts an element into a list, before the one at `rank`.
@@ -352,7 +357,7 @@ impl Large {
         let mut reach = 0;
         let (window, (first, step)) = loop {
             let window = rank.saturating_sub(reach)..self.len().min(rank + reach);
-            match self.labels_for(&window) {
+            match self.respace_sort_keys(&window) {
                 Some(labels) => break (window, labels),
                 None => reach = (reach * 2).max(1),
             }
@@ -360,7 +365,7 @@ impl Large {
         if window.is_empty() {
             return self.put(Item { order: first, name: &[], value });
         }
-        let moved: Vec<Vec<u8>> = self.items.items(window.clone()).map(|it| it.joined()).collect();
+        let moved: Vec<Vec<u8>> = self.items.items(window.clone()).map(|it| it.concat()).collect();
         window.clone().for_each(|_| self.remove_item(window.start));
         let (before, after) = moved.split_at(rank - window.start);
         let [before, after] = [before, after].map(|part| part.iter().map(Vec::as_slice));
@@ -369,28 +374,28 @@ impl Large {
         }
     }
 
-    /// The first label and the step for the elements of `window` and one more, if there is room. Larger windows
-    /// demand wider gaps, which keeps the amortised cost logarithmic.
-    fn labels_for(&self, window: &Range<usize>) -> Option<(u64, u64)> {
+    /// Returns the first sort key and the spacing for renumbering the list elements in `window` plus a new one, if they
+    /// fit. Larger windows require wider gaps, which keeps the amortised cost logarithmic.
+    fn respace_sort_keys(&self, window: &Range<usize>) -> Option<(u64, u64)> {
         let count = window.len() as u64 + 1;
         let below = window.start.checked_sub(1).map(|rank| self.items.at(rank).order);
         let above = (window.end < self.len()).then(|| self.items.at(window.end).order);
         let first = match (below, above) {
-            (None, None) => FIRST_LABEL,
-            (None, Some(above)) => above.checked_sub(count * LABEL_STEP)?,
+            (None, None) => FIRST_LIST_SORT_KEY,
+            (None, Some(above)) => above.checked_sub(count * LIST_SORT_KEY_GAP)?,
             (Some(below), None) => {
-                below.checked_add(count * LABEL_STEP).map(|_| below + LABEL_STEP)?
+                below.checked_add(count * LIST_SORT_KEY_GAP).map(|_| below + LIST_SORT_KEY_GAP)?
             }
             (Some(below), Some(above)) => {
                 let step = (above - below) / (count + 1);
-                return (step >= count.min(LABEL_STEP / 2)).then_some((below + step, step));
+                return (step >= count.min(LIST_SORT_KEY_GAP / 2)).then_some((below + step, step));
             }
         };
-        Some((first, LABEL_STEP))
+        Some((first, LIST_SORT_KEY_GAP))
     }
 }
 
-impl Held<'_> {
+impl LargeRef<'_> {
     #[inline]
     pub(super) fn to_mut(&mut self) -> &mut Large {
         match self {
@@ -404,13 +409,13 @@ impl Held<'_> {
     }
 }
 
-impl Clone for Held<'_> {
+impl Clone for LargeRef<'_> {
     fn clone(&self) -> Self {
         Self::Owned(Box::new(Large::clone(self)))
     }
 }
 
-impl Deref for Held<'_> {
+impl Deref for LargeRef<'_> {
     type Target = Large;
 
     #[inline]
@@ -430,40 +435,40 @@ impl Drop for Large {
     }
 }
 
-fn forget(kind: Kind, item: Item<'_>, totals: &mut Totals, index: &mut Tree) {
-    totals.hash = totals.hash.wrapping_sub(hash_of(item));
+fn account_removal(kind: Kind, item: Item<'_>, totals: &mut Totals, index: &mut Tree) {
+    totals.hash = totals.hash.wrapping_sub(item_hash(item));
     totals.size -= item.size();
     if kind == Kind::SortedSet {
-        index.remove_key(scored(item).key(), &mut |_| {});
-    } else if deadlines::is_timed(kind, item.order) {
-        meter::charge(CHANGE_WORK);
-        totals.timed -= 1;
+        index.remove_key(item_by_score(item).key(), &mut |_| {});
+    } else if deadlines::has_deadline(kind, item.order) {
+        meter::charge(CHANGE_COST);
+        totals.expiring_fields -= 1;
         if index.len() > 0 {
-            deadlines::remove_row(index, item);
+            deadlines::remove_from_index(index, item);
         }
     }
 }
 
-/// A hash has 48 bits, so that clients whose numbers are doubles can hold a cursor.
-pub(super) fn key_of(kind: Kind, name: &[u8]) -> Key<'_> {
+/// Returns an element's tree key. Name hashes have 48 bits, so that a scan cursor fits in a client's double.
+pub(super) fn tree_key(kind: Kind, name: &[u8]) -> Key<'_> {
     match kind {
         Kind::Stream => (StreamId::from_bytes(name).parts()[0], name),
-        _ if name.len() > VALUE_MAX => (hash_of_name(NAME_SEED, name) >> 16, name),
-        _ => (content_hash::of_bytes(NAME_SEED, name) >> 16, name),
+        _ if name.len() > VALUE_MAX => (hash_of_name(NAME_HASH_SEED, name) >> 16, name),
+        _ => (content_hash::of_bytes(NAME_HASH_SEED, name) >> 16, name),
     }
 }
 
-pub(super) fn named(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
-    Item { order: key_of(kind, name).0, name, value }
+pub(super) fn item_by_name(kind: Kind, Element { name, value }: Element<'_>) -> Item<'_> {
+    Item { order: tree_key(kind, name).0, name, value }
 }
 
-fn scored(item: Item<'_>) -> Item<'_> {
-    Item { order: score::order(score::read(item.value)), ..item }
+fn item_by_score(item: Item<'_>) -> Item<'_> {
+    Item { order: score::sort_key(score::read(item.value)), ..item }
 }
 
-pub(super) fn hash_of(item: Item<'_>) -> u64 {
-    if item.is_long() {
-        return item.long_hash();
+pub(super) fn item_hash(item: Item<'_>) -> u64 {
+    if item.needs_chunking() {
+        return item.chunked_hash();
     }
     content_hash::of_bytes(content_hash::of_bytes(item.order, item.name), item.value)
 }

@@ -7,24 +7,24 @@ use sunstar_base::decimal;
 
 use super::element::{Element, Kind};
 
-/// The count of elements, in two bytes.
+/// The size of the header, which holds the element count.
 pub(super) const HEADER: usize = 2;
 pub(super) const EMPTY: &[u8] = &[0; HEADER];
 
 // The limits are Redis' defaults, so that small collections also keep their elements in the same order.
 pub(super) const ELEMENTS_MAX: usize = 512;
 const MEMBERS_MAX: usize = 128;
-pub(super) const STRING_MAX: usize = 64;
+pub(super) const STRING_BYTES_MAX: usize = 64;
 pub(super) const LIST_BYTES_MAX: usize = 8 << 10;
 
-/// Encoded elements. It ends early at a malformed one.
+/// An iterator over packed elements. It stops at the first malformed one.
 #[derive(Clone)]
-pub(super) struct Run<'a> {
+pub(super) struct PackedIter<'a> {
     pub(super) kind: Kind,
     pub(super) rest: &'a [u8],
 }
 
-impl<'a> Iterator for Run<'a> {
+impl<'a> Iterator for PackedIter<'a> {
     type Item = Element<'a>;
 
     #[inline]
@@ -41,18 +41,18 @@ pub(super) fn len(bytes: &[u8]) -> usize {
 }
 
 #[inline]
-pub(super) fn elements(kind: Kind, bytes: &[u8]) -> Run<'_> {
-    Run { kind, rest: &bytes[HEADER..] }
+pub(super) fn elements(kind: Kind, bytes: &[u8]) -> PackedIter<'_> {
+    PackedIter { kind, rest: &bytes[HEADER..] }
 }
 
-/// Replaces the elements of these ranks.
+/// Replaces the elements in a range of positions.
 pub(super) fn splice(
     kind: Kind,
     bytes: &mut Cow<'_, [u8]>,
     ranks: Range<usize>,
     new: Option<Element<'_>>,
 ) {
-    // With the searches that lead here.
+    // The CPU cost charged here also covers the searches that precede a splice.
     sunstar_meter::charge_bytes(20 + 3 * len(bytes) as u64, bytes.len());
     let count = len(bytes) - ranks.len() + usize::from(new.is_some());
     let mut run = elements(kind, bytes);
@@ -72,9 +72,9 @@ pub(super) fn splice(
     *bytes = Cow::Owned(spliced);
 }
 
-/// Whether the collection is still small with one more element.
-pub(super) fn has_room(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
-    let is_short = new.name.len().max(new.value.len()) <= STRING_MAX;
+/// Returns whether the collection still fits the packed encoding after adding the element.
+pub(super) fn can_add(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
+    let is_short = new.name.len().max(new.value.len()) <= STRING_BYTES_MAX;
     let (fits, count_max) = match kind {
         Kind::List => (bytes.len() + new.value.len() <= LIST_BYTES_MAX, ELEMENTS_MAX),
         Kind::Stream => return false,
@@ -86,10 +86,10 @@ pub(super) fn has_room(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
 }
 
 /// Where a new element belongs, if not at the end: sorted sets and sets of integers are kept sorted.
-pub(super) fn rank_for(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
+pub(super) fn insertion_rank(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
     let mut all = elements(kind, bytes);
     match kind {
-        Kind::SortedSet => all.position(|it| it.by_score() > new.by_score()),
+        Kind::SortedSet => all.position(|it| it.score_key() > new.score_key()),
         Kind::Set if is_integer(new) && has_only_integers(bytes) => {
             let number = decimal::read(new.name);
             all.position(|it| decimal::read(it.name) > number)
@@ -115,14 +115,14 @@ pub(super) fn push(kind: Kind, element: Element<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// Stands for a length that follows in three bytes.
-const LONG: u8 = 255;
+/// The marker byte that announces a three-byte length.
+const LONG_TAG: u8 = 255;
 
 fn push_string(string: &[u8], out: &mut Vec<u8>) {
     match u8::try_from(string.len()) {
-        Ok(length) if length < LONG => out.push(length),
+        Ok(length) if length < LONG_TAG => out.push(length),
         _ => {
-            out.push(LONG);
+            out.push(LONG_TAG);
             out.extend_from_slice(&string.len().to_le_bytes()[..3]);
         }
     }
@@ -132,7 +132,7 @@ fn push_string(string: &[u8], out: &mut Vec<u8>) {
 #[inline]
 fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, rest) = match **bytes {
-        [LONG, a, b, c, ref rest @ ..] => (u32::from_le_bytes([a, b, c, 0]) as usize, rest),
+        [LONG_TAG, a, b, c, ref rest @ ..] => (u32::from_le_bytes([a, b, c, 0]) as usize, rest),
         [length, ref rest @ ..] => (length.into(), rest),
         [] => return None,
     };

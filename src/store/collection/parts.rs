@@ -1,73 +1,73 @@
-//! Values in snapshots and in pieces of slots. Format: `schema/collections.md`.
+//! The encoding of values in snapshots and slot transfers. Format: `schema/collections.md`.
 //!
-//! A large collection travels in *parts*, each a run of elements to put or to remove. The changes between two of its
+//! A large collection is encoded in *parts*, each a run of elements to put or to remove. The changes between two of its
 //! versions are found by walking both trees and skipping the nodes that they share.
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::StreamId;
 
-use super::deadlines::{self, TIMED, is_timed};
+use super::deadlines::{self, TTL_BIT, has_deadline};
 use super::element::{Element, Kind};
-use super::large::{Large, hash_of, named};
-use super::packed::{self, Run};
+use super::large::{Large, item_by_name, item_hash};
+use super::packed::{self, PackedIter};
 use super::validation::is_valid_packed;
 use super::{score, stream};
 use crate::encoding::{Reader, content_hash};
 use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StringPart};
-use crate::tree::{Chunk, Item, Leaf, Outline, Unfinished};
+use crate::tree::{Chunk, Item, ItemHeader, Leaf, PartialItem};
 
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
 const PUT_CHUNK: u8 = 3;
 const REMOVE_CHUNK: u8 = 4;
-const PUT_TIMED: u8 = 5;
-const REMOVE_TIMED: u8 = 6;
+const PUT_EXPIRING: u8 = 5;
+const REMOVE_EXPIRING: u8 = 6;
 const PUT_PACKED: u8 = 7;
 const REMOVE_PACKED: u8 = 8;
 
-/// A part ends after so many bytes, and after so many pairs of leaves have been compared.
-const PART_BYTES: usize = 512 << 10;
-const PART_LEAVES: usize = 4_096;
+/// The limits of one encoded part of a collection: its size, and the number of leaf pairs compared for it.
+const PART_TARGET_BYTES: usize = 512 << 10;
+const LEAVES_PER_PART_MAX: usize = 4_096;
 
-/// Bytes of a part, at most: its last element may be a field and a value of the largest size that is not cut into chunks.
-pub(crate) const PART_MAX: usize = PART_BYTES + 2 * VALUE_MAX + 16;
+/// The maximum size of an encoded part, whose last element may have the largest unchunked field and value.
+pub(crate) const PART_BYTES_MAX: usize = PART_TARGET_BYTES + 2 * VALUE_MAX + 16;
 
-/// What the value of a record is.
+/// The encoding of the value in a snapshot or slot transfer record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum Format {
     /// A whole short string.
     String,
     /// A whole small collection.
     Packed(Kind),
-    /// A part of a large collection, to be applied to an empty one.
+    /// The first segment of a large collection's encoding, which is applied to an empty collection.
     FirstPart(Kind),
-    /// A part to be applied to what the key holds.
+    /// A later segment of a large collection's encoding, which is applied to the key's current value.
     NextPart(Kind),
-    /// Blocks of a long string, to be applied to an empty one.
-    FirstBlocks,
-    /// Blocks to be applied to the string that the key holds.
-    NextBlocks,
+    /// The first blocks of a long string, which are applied to an empty string.
+    FirstStringPart,
+    /// Further blocks of a long string, which are applied to the key's current value.
+    NextStringPart,
 }
 
-/// The ranks up to which an earlier and a later version have been compared. Of a string, `later` is a block.
+/// The ranks that a diff has reached in a value's old and new versions. For a string, `new_rank` counts blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
-    earlier: usize,
-    later: usize,
-    /// Whose chunks come first, and the number of the next one.
-    chunks: Option<(Source, usize)>,
+pub struct DiffCursor {
+    old_rank: usize,
+    new_rank: usize,
+    /// The element above 1 MiB whose chunks must be written before the diff continues, and its next chunk's number.
+    pending_chunks: Option<(ChunkSource, usize)>,
 }
 
-/// A long item that is being written.
+/// Identifies the element above 1 MiB that a diff is currently writing in chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
-    /// The last one that was compared of the later version, which is put.
-    Later,
-    /// That of the earlier version, which is removed.
-    Earlier,
-    /// The one of which the later version has only some chunks. It comes after all others.
-    Unfinished,
+enum ChunkSource {
+    /// The new version's most recently compared item, which is being added.
+    NewVersion,
+    /// The old version's most recently compared item, which is being removed.
+    OldVersion,
+    /// The new version's partially received item, which is written last.
+    PartialItem,
 }
 
 #[derive(Clone, Copy)]
@@ -77,35 +77,35 @@ enum Change<'a> {
     Chunk(Chunk<'a>),
 }
 
-impl Form {
-    /// The bits that it takes of a record's flags.
+impl Format {
+    /// The mask of the record flags that encode the value's form.
     pub(crate) const FLAGS: u8 = 0b111_1100;
 
-    /// Its bits among the flags of a record.
+    /// Returns this form's bits in a record's flags.
     pub const fn flags(self) -> u8 {
         match self {
             Self::String => 0,
             Self::Packed(kind) => 0x10 | (kind as u8) << 2,
             Self::FirstPart(kind) => 0x20 | (kind as u8) << 2,
             Self::NextPart(kind) => 0x30 | (kind as u8) << 2,
-            Self::FirstBlocks => 0x64,
-            Self::NextBlocks => 0x74,
+            Self::FirstStringPart => 0x64,
+            Self::NextStringPart => 0x74,
         }
     }
 
-    /// Whether the value applies to what the key holds.
-    pub const fn is_further(self) -> bool {
-        matches!(self, Self::NextPart(_) | Self::NextBlocks)
+    /// Returns whether the record modifies the key's current value instead of replacing it.
+    pub const fn is_continuation(self) -> bool {
+        matches!(self, Self::NextPart(_) | Self::NextStringPart)
     }
 
-    /// Whether the value needs cluster version 4.
-    pub(crate) fn is_long(self, value: &[u8]) -> bool {
+    /// Returns whether the value has a long string or chunked items, which need cluster version 4.
+    pub(crate) fn needs_version_4(self, value: &[u8]) -> bool {
         match self {
             Self::String | Self::Packed(_) => false,
             Self::FirstPart(kind) | Self::NextPart(kind) => {
                 changes(kind, value).any(|change| matches!(change, Change::Chunk(_)))
             }
-            Self::FirstBlocks | Self::NextBlocks => true,
+            Self::FirstStringPart | Self::NextStringPart => true,
         }
     }
 
@@ -114,28 +114,29 @@ impl Form {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return false };
         match kind {
             Kind::Hash => has_deadlines(value),
-            Kind::Stream => changes(kind, value)
-                .any(|it| matches!(it, Change::Put(item) if stream::is_of_groups(item.into()))),
+            Kind::Stream => changes(kind, value).any(
+                |it| matches!(it, Change::Put(item) if stream::needs_consumer_groups(item.into())),
+            ),
             _ => false,
         }
     }
 
-    /// Whether the value has a stream's packed entries, or records that came with them.
+    /// Returns whether the value has packed stream entries, or other stream records new in cluster version 6.
     pub(crate) fn needs_version_6(self, value: &[u8]) -> bool {
         matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
             && changes(Kind::Stream, value).any(|change| match change {
-                Change::Put(item) => stream::is_of_version_6(item.into()),
+                Change::Put(item) => stream::needs_version_6(item.into()),
                 Change::Remove(item) => stream::is_packed(item.name),
-                Change::Chunk(chunk) => chunk.outline.sizes[0] < size_of::<StreamId>(),
+                Change::Chunk(chunk) => chunk.header.sizes[0] < size_of::<StreamId>(),
             })
     }
 
-    /// The form of a value from outside, if the value is well-formed.
-    pub fn checked(flags: u8, mut value: &[u8]) -> Option<Self> {
+    /// Validates an untrusted value and returns its form, or `None` if it is malformed.
+    pub fn validate(flags: u8, mut value: &[u8]) -> Option<Self> {
         let kind = match flags & Self::FLAGS {
             0x60 | 0x70 => Kind::Stream,
-            0x64 => return StringPart::read(value).map(|_| Self::FirstBlocks),
-            0x74 => return StringPart::read(value).map(|_| Self::NextBlocks),
+            0x64 => return StringPart::read(value).map(|_| Self::FirstStringPart),
+            0x74 => return StringPart::read(value).map(|_| Self::NextStringPart),
             0x40.. => return None,
             _ => Kind::PACKABLE[usize::from(flags >> 2 & 3)],
         };
@@ -151,28 +152,28 @@ impl Form {
         Some(form)
     }
 
-    /// What a value adds to the hash of a key whose name has the hash `key`, unless it replaces elements.
+    /// Returns the value's contribution to its key's hash, assuming that it replaces no element. `key` hashes the name.
     #[inline]
     pub(crate) fn hash(self, key: u64, value: &[u8]) -> u64 {
         match self {
             Self::String | Self::Packed(_) => {
                 content_hash::of_value(key ^ u64::from(self.flags()), value)
             }
-            Self::FirstPart(kind) => hash_under(key, kind, sum_of(kind, value)),
-            Self::NextPart(kind) => sum_of(kind, value).wrapping_mul(key | 1),
-            Self::FirstBlocks => hash_of_string(key, StringPart::of(value).hash()),
-            Self::NextBlocks => StringPart::of(value).hash().wrapping_mul(key | 1),
+            Self::FirstPart(kind) => keyed_hash(key, kind, sum_of_hashes(kind, value)),
+            Self::NextPart(kind) => sum_of_hashes(kind, value).wrapping_mul(key | 1),
+            Self::FirstStringPart => hash_of_string(key, StringPart::trusted(value).hash()),
+            Self::NextStringPart => StringPart::trusted(value).hash().wrapping_mul(key | 1),
         }
     }
 
-    /// Whether the value leaves its key with something to hold.
+    /// Returns whether applying the value removes nothing and leaves the key non-empty.
     pub fn only_adds(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return true };
         !value.is_empty()
             && changes(kind, value).all(|change| match change {
                 Change::Put(_) => true,
                 Change::Remove(_) => false,
-                Change::Chunk(chunk) => chunk.outline.is_put,
+                Change::Chunk(chunk) => chunk.header.is_put,
             })
     }
 }
@@ -180,145 +181,151 @@ impl Form {
 /// The hash of a large collection under a key. It is linear in the `sum` of the elements' hashes, so parts add up
 /// and renaming looks at no element.
 #[inline]
-pub(crate) fn hash_under(key: u64, kind: Kind, sum: u64) -> u64 {
+pub(crate) fn keyed_hash(key: u64, kind: Kind, sum: u64) -> u64 {
     content_hash::of_words(key, &[kind as u64]).wrapping_add(sum.wrapping_mul(key | 1))
 }
 
-/// The same of a long string.
+/// Returns the hash of a long string under a key. It is linear in `hash`, so the hashes of parts add up.
 pub(crate) fn hash_of_string(key: u64, hash: u64) -> u64 {
-    let form = Form::FirstBlocks.flags().into();
+    let form = Format::FirstStringPart.flags().into();
     content_hash::of_words(key, &[form]).wrapping_add(hash.wrapping_mul(key | 1))
 }
 
-/// As [`Large::part`].
-pub(crate) fn part_of_string(
+/// Encodes the next part of a long string's diff from `earlier`. Also returns where to continue, if anywhere.
+pub(crate) fn encode_string_part(
     string: &LongString,
     earlier: Option<&LongString>,
-    at: Progress,
+    at: DiffCursor,
     about_bytes: usize,
-) -> (Form, Vec<u8>, Option<Progress>) {
-    // Starting again frees the old blocks in steps.
+) -> (Format, Vec<u8>, Option<DiffCursor>) {
+    // Resend a string that has shrunk from scratch, so that the receiver frees the old blocks incrementally.
     let earlier = earlier.filter(|it| it.len() <= string.len());
-    let is_first = earlier.is_none() && at == Progress::default();
-    let (part, next) = string.part(earlier, at.later, about_bytes.min(PART_BYTES));
-    let form = if is_first { Form::FirstBlocks } else { Form::NextBlocks };
-    (form, part, next.map(|later| Progress { later, ..at }))
+    let is_first = earlier.is_none() && at == DiffCursor::default();
+    let (part, next) = string.part(earlier, at.new_rank, about_bytes.min(PART_TARGET_BYTES));
+    let form = if is_first { Format::FirstStringPart } else { Format::NextStringPart };
+    (form, part, next.map(|new_rank| DiffCursor { new_rank, ..at }))
 }
 
 impl Large {
-    /// Applies a part that [`Form::checked`] has accepted.
-    pub(crate) fn apply(&mut self, part: &[u8]) {
+    /// Applies an encoded part that [`Format::validate`] has accepted.
+    pub(crate) fn apply_part(&mut self, part: &[u8]) {
         for change in changes(self.kind, part) {
             match change {
                 Change::Put(item) => self.put(item),
                 Change::Remove(item) => _ = self.remove(item.key()),
-                Change::Chunk(chunk) => self.take_chunk(chunk),
+                Change::Chunk(chunk) => self.apply_chunk(chunk),
             }
         }
     }
 
-    fn take_chunk(&mut self, chunk: Chunk<'_>) {
-        let Some((outline, bytes, hash)) = gather(&mut self.unfinished, chunk) else { return };
-        let Outline { is_put, order, sizes } = outline;
+    fn apply_chunk(&mut self, chunk: Chunk<'_>) {
+        let Some((outline, bytes, hash)) = assemble(&mut self.partial_item, chunk) else { return };
+        let ItemHeader { is_put, sort_key, sizes } = outline;
         let (name, value) = bytes.split_at(sizes[0]);
-        let item = item_of(self.kind, order, Element { name, value });
+        let item = item_of(self.kind, sort_key, Element { name, value });
         if !is_put {
             self.remove(item.key());
-        } else if item.order == order && is_valid(self.kind, item) {
-            self.put_leaf(&Leaf::holding(order, sizes[0], bytes), hash);
+        } else if item.order == sort_key && is_valid(self.kind, item) {
+            self.put_prebuilt_leaf(&Leaf::from_bytes(sort_key, sizes[0], bytes), hash);
         }
     }
 
-    /// The next part of what leads here from `earlier` or from nothing, and where to go on unless it is the last.
-    pub(crate) fn part(
+    /// Encodes the next part of the diff from `earlier`, or from empty. Also returns where to continue, if anywhere.
+    pub(crate) fn encode_part(
         &self,
         earlier: Option<&Self>,
-        mut at: Progress,
+        mut at: DiffCursor,
         about_bytes: usize,
-    ) -> (Form, Vec<u8>, Option<Progress>) {
-        // Starting again is shorter than removing most of the elements.
+    ) -> (Format, Vec<u8>, Option<DiffCursor>) {
+        // Sending the collection from scratch is shorter than removing most of its elements.
         let earlier = earlier.filter(|it| it.kind == self.kind && it.len() / 2 <= self.len());
-        let earlier = earlier.filter(|it| it.unfinished.is_none() && self.unfinished.is_none());
-        let is_first = earlier.is_none() && at == Progress::default();
-        let form = if is_first { Form::FirstPart(self.kind) } else { Form::NextPart(self.kind) };
+        let earlier = earlier.filter(|it| it.partial_item.is_none() && self.partial_item.is_none());
+        let is_first = earlier.is_none() && at == DiffCursor::default();
+        let form =
+            if is_first { Format::FirstPart(self.kind) } else { Format::NextPart(self.kind) };
         let nothing = Self::new(self.kind);
         let earlier = earlier.unwrap_or(&nothing);
-        let end = Progress { earlier: earlier.len(), later: self.len(), chunks: None };
-        let (mut part, size) = (Vec::new(), about_bytes.clamp(1, PART_BYTES));
-        for _ in 0..PART_LEAVES {
-            if let Some((source, number)) = at.chunks {
+        let end =
+            DiffCursor { old_rank: earlier.len(), new_rank: self.len(), pending_chunks: None };
+        let (mut part, size) = (Vec::new(), about_bytes.clamp(1, PART_TARGET_BYTES));
+        for _ in 0..LEAVES_PER_PART_MAX {
+            if let Some((source, number)) = at.pending_chunks {
                 let rest = self.write_chunks(earlier, at, source, number, size, &mut part);
-                at.chunks = rest.map(|number| (source, number));
-                if source == Source::Unfinished {
+                at.pending_chunks = rest.map(|number| (source, number));
+                if source == ChunkSource::PartialItem {
                     return (form, part, rest.map(|_| at));
                 }
             }
             if at == end || part.len() >= size {
                 break;
             }
-            match earlier.items.shared(at.earlier, &self.items, at.later) {
+            match earlier.items.shared_len(at.old_rank, &self.items, at.new_rank) {
                 0 => self.compare_leaves(earlier, &mut at, size, &mut part),
-                count => (at.earlier, at.later) = (at.earlier + count, at.later + count),
+                count => (at.old_rank, at.new_rank) = (at.old_rank + count, at.new_rank + count),
             }
         }
-        if at == end && self.unfinished.is_some() {
-            at.chunks = Some((Source::Unfinished, 0));
+        if at == end && self.partial_item.is_some() {
+            at.pending_chunks = Some((ChunkSource::PartialItem, 0));
             if part.is_empty() {
-                let (_, part, next) = self.part(None, at, about_bytes);
+                let (_, part, next) = self.encode_part(None, at, about_bytes);
                 return (form, part, next);
             }
         }
         (form, part, (at != end).then_some(at))
     }
 
-    /// Writes chunks from the one of this number on until the part has `size` bytes. Returns the next, if there is one.
+    /// Writes chunks, starting at `first`, until the part has `size` bytes. Returns the next chunk's number, if any.
     fn write_chunks(
         &self,
         earlier: &Self,
-        at: Progress,
-        source: Source,
+        at: DiffCursor,
+        source: ChunkSource,
         first: usize,
         size: usize,
         part: &mut Vec<u8>,
     ) -> Option<usize> {
         let chunks = (first..).map_while(|number| match source {
-            Source::Later => self.items.at(at.later - 1).chunk(true, number),
-            Source::Earlier => name_of(earlier.items.at(at.earlier - 1)).chunk(false, number),
-            Source::Unfinished => self.unfinished.as_ref()?.chunk(number),
+            ChunkSource::NewVersion => self.items.at(at.new_rank - 1).chunk(true, number),
+            ChunkSource::OldVersion => {
+                without_value(earlier.items.at(at.old_rank - 1)).chunk(false, number)
+            }
+            ChunkSource::PartialItem => self.partial_item.as_ref()?.chunk(number),
         });
         for chunk in chunks {
             if part.len() >= size {
                 return Some(chunk.number);
             }
-            part.push(if chunk.outline.is_put { PUT_CHUNK } else { REMOVE_CHUNK });
+            part.push(if chunk.header.is_put { PUT_CHUNK } else { REMOVE_CHUNK });
             chunk.write(part);
         }
         None
     }
 
-    /// Writes changes until a leaf of either version ends, a long item comes, or the part has `size` bytes.
-    fn compare_leaves(&self, earlier: &Self, at: &mut Progress, size: usize, part: &mut Vec<u8>) {
-        let mut olds = earlier.items.rest_of_leaf(at.earlier).peekable();
-        let mut news = self.items.rest_of_leaf(at.later).peekable();
-        while part.len() < size && at.chunks.is_none() {
+    /// Encodes differences until the end of a leaf, an element that needs chunking, or an output of `size` bytes.
+    fn compare_leaves(&self, earlier: &Self, at: &mut DiffCursor, size: usize, part: &mut Vec<u8>) {
+        let mut olds = earlier.items.rest_of_leaf(at.old_rank).peekable();
+        let mut news = self.items.rest_of_leaf(at.new_rank).peekable();
+        while part.len() < size && at.pending_chunks.is_none() {
             let key = match (olds.peek(), news.peek()) {
                 (Some(old), Some(new)) => old.key().min(new.key()),
-                (Some(old), None) if at.later == self.len() => old.key(),
-                (None, Some(new)) if at.earlier == earlier.len() => new.key(),
+                (Some(old), None) if at.new_rank == self.len() => old.key(),
+                (None, Some(new)) if at.old_rank == earlier.len() => new.key(),
                 _ => return,
             };
             let [old, new] = [&mut olds, &mut news].map(|it| it.next_if(|it| it.key() == key));
-            at.earlier += usize::from(old.is_some());
-            at.later += usize::from(new.is_some());
+            at.old_rank += usize::from(old.is_some());
+            at.new_rank += usize::from(new.is_some());
             match (old, new) {
                 _ if old == new => {}
-                (_, Some(item)) if item.is_long() => at.chunks = Some((Source::Later, 0)),
+                (_, Some(item)) if item.needs_chunking() => {
+                    at.pending_chunks = Some((ChunkSource::NewVersion, 0))
+                }
                 (_, Some(item)) => push_change(self.kind, PUT, item, part),
-                (Some(item), None) if name_of(item).is_long() => {
-                    at.chunks = Some((Source::Earlier, 0));
+                (Some(item), None) if without_value(item).needs_chunking() => {
+                    at.pending_chunks = Some((ChunkSource::OldVersion, 0));
                 }
                 (Some(item), None) if !is_planted(PlantedBug::RoundMissesElements) => {
-                    push_change(self.kind, REMOVE, name_of(item), part);
+                    push_change(self.kind, REMOVE, without_value(item), part);
                 }
                 _ => {}
             }
@@ -326,26 +333,29 @@ impl Large {
     }
 }
 
-/// Adds a chunk to those that are `held`. Returns their item's outline, bytes and hash if it was the last.
-fn gather(held: &mut Option<Box<Unfinished>>, chunk: Chunk<'_>) -> Option<(Outline, Vec<u8>, u64)> {
-    *held = Unfinished::with(held.take().map(|held| *held), chunk).map(Box::new);
-    let whole = held.take_if(|it| it.is_whole())?;
+/// Adds a chunk to the partial item `held`. Returns the item's header, bytes and hash once it is complete.
+fn assemble(
+    held: &mut Option<Box<PartialItem>>,
+    chunk: Chunk<'_>,
+) -> Option<(ItemHeader, Vec<u8>, u64)> {
+    *held = PartialItem::add_chunk(held.take().map(|held| *held), chunk).map(Box::new);
+    let whole = held.take_if(|it| it.is_complete())?;
     let (hash, (outline, bytes)) = (whole.hash(), whole.finish());
     Some((outline, bytes, hash))
 }
 
-/// Reads the parts of a whole collection without building it. It holds one long item at most.
+/// A streaming decoder for a large collection. It buffers at most one chunked element instead of the whole collection.
 pub(super) struct PartReader {
     kind: Kind,
-    unfinished: Option<Box<Unfinished>>,
+    partial_item: Option<Box<PartialItem>>,
 }
 
 impl PartReader {
     pub(super) const fn new(kind: Kind) -> Self {
-        Self { kind, unfinished: None }
+        Self { kind, partial_item: None }
     }
 
-    /// Shows `visit` the items that the next part completes, in runs.
+    /// Decodes `part` and passes the completed items to `visit` in batches.
     pub(super) fn read<E>(
         &mut self,
         part: &[u8],
@@ -359,9 +369,12 @@ impl PartReader {
                     None
                 }
                 Change::Remove(_) => None,
-                Change::Chunk(chunk) => gather(&mut self.unfinished, chunk),
+                Change::Chunk(chunk) => assemble(&mut self.partial_item, chunk),
             };
-            let Some((Outline { is_put: true, order, sizes }, bytes, _)) = whole else { continue };
+            let Some((ItemHeader { is_put: true, sort_key: order, sizes }, bytes, _)) = whole
+            else {
+                continue;
+            };
             let (name, value) = bytes.split_at(sizes[0]);
             let item = Item { order, name, value };
             if is_valid(self.kind, item) {
@@ -373,32 +386,32 @@ impl PartReader {
     }
 }
 
-/// Whether a part of a hash has a field with a deadline. That shows without hashing the names.
+/// Returns whether an encoded part of a hash has a field with a deadline, without hashing the names.
 fn has_deadlines(mut part: &[u8]) -> bool {
     while let [change, rest @ ..] = part {
         if matches!(*change, PUT | REMOVE) {
-            let mut run = Run { kind: Kind::Hash, rest };
+            let mut run = PackedIter { kind: Kind::Hash, rest };
             part = if run.next().is_some() { run.rest } else { &[] };
             continue;
         }
         match take_change(Kind::Hash, &mut part) {
-            Some(Change::Chunk(chunk)) if !is_timed(Kind::Hash, chunk.outline.order) => {}
+            Some(Change::Chunk(chunk)) if !has_deadline(Kind::Hash, chunk.header.sort_key) => {}
             change => return change.is_some(),
         }
     }
     false
 }
 
-fn sum_of(kind: Kind, part: &[u8]) -> u64 {
+fn sum_of_hashes(kind: Kind, part: &[u8]) -> u64 {
     let hashes = changes(kind, part).map(|change| match change {
-        Change::Put(item) | Change::Remove(item) => hash_of(item),
+        Change::Put(item) | Change::Remove(item) => item_hash(item),
         Change::Chunk(chunk) => chunk.hash(),
     });
     hashes.fold(0, u64::wrapping_add)
 }
 
-/// What it takes to remove an item.
-const fn name_of(item: Item<'_>) -> Item<'_> {
+/// Returns the item without its value, which is enough to encode its removal.
+const fn without_value(item: Item<'_>) -> Item<'_> {
     Item { value: &[], ..item }
 }
 
@@ -407,9 +420,9 @@ fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     out.push(match change {
         PUT if is_packed => PUT_PACKED,
         _ if is_packed => REMOVE_PACKED,
-        _ if !is_timed(kind, item.order) => change,
-        PUT => PUT_TIMED,
-        _ => REMOVE_TIMED,
+        _ if !has_deadline(kind, item.order) => change,
+        PUT => PUT_EXPIRING,
+        _ => REMOVE_EXPIRING,
     });
     if kind == Kind::List || is_packed {
         out.extend_from_slice(&item.order.to_le_bytes());
@@ -432,15 +445,15 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     }
     let is_packed = matches!(change, PUT_PACKED | REMOVE_PACKED);
     let (change, label) = match (change, kind) {
-        (PUT_PACKED, Kind::Stream) => (PUT, reader.word().ok()?),
-        (REMOVE_PACKED, Kind::Stream) => (REMOVE, reader.word().ok()?),
-        (PUT_TIMED, Kind::Hash) => (PUT, TIMED),
-        (REMOVE_TIMED, Kind::Hash) => (REMOVE, TIMED),
-        (_, Kind::List) => (change, reader.word().ok()?),
+        (PUT_PACKED, Kind::Stream) => (PUT, reader.u64().ok()?),
+        (REMOVE_PACKED, Kind::Stream) => (REMOVE, reader.u64().ok()?),
+        (PUT_EXPIRING, Kind::Hash) => (PUT, TTL_BIT),
+        (REMOVE_EXPIRING, Kind::Hash) => (REMOVE, TTL_BIT),
+        (_, Kind::List) => (change, reader.u64().ok()?),
         _ => (change, 0),
     };
-    let mut run = Run { kind, rest: reader.0 };
-    let item = Some(item_of(kind, label, run.next()?)).filter(|item| !item.is_long())?;
+    let mut run = PackedIter { kind, rest: reader.0 };
+    let item = Some(item_of(kind, label, run.next()?)).filter(|item| !item.needs_chunking())?;
     *part = run.rest;
     match change {
         _ if kind == Kind::Stream && is_packed != stream::is_packed(item.name) => None,
@@ -452,13 +465,13 @@ fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<Change<'a>> {
     }
 }
 
-/// The order follows from the element, except that of a list or a packed entry, and a hash's bit for deadlines.
+/// Builds a tree item. `label` is the sort key of a list element or packed stream entry, or a hash field's deadline bit.
 fn item_of(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
     let order = match kind {
         Kind::List => label,
         Kind::Stream if stream::is_packed(name) => label,
-        Kind::Hash => named(kind, element).order | label & TIMED,
-        _ => named(kind, element).order,
+        Kind::Hash => item_by_name(kind, element).order | label & TTL_BIT,
+        _ => item_by_name(kind, element).order,
     };
     Item { order, name, value }
 }
@@ -468,7 +481,7 @@ fn is_valid(kind: Kind, item: Item<'_>) -> bool {
         Kind::List => item.name.is_empty(),
         Kind::Set => item.value.is_empty(),
         Kind::SortedSet => score::is_valid(item.value),
-        Kind::Hash => item.order < TIMED || deadlines::is_valid(item.value),
+        Kind::Hash => item.order < TTL_BIT || deadlines::ends_with_deadline(item.value),
         Kind::Stream => stream::is_valid(item),
     }
 }

@@ -1,4 +1,4 @@
-//! Collections as Redis' serialization has them.
+//! Converts collections to and from Redis' RDB representation.
 
 use sunstar_base::Rules;
 use sunstar_base::call::arguments_of;
@@ -22,7 +22,7 @@ impl Kind {
 }
 
 impl Collection<'_> {
-    /// A copy in the form that Redis' serialization takes. The deadlines of fields are in their slot's time.
+    /// Converts the collection to its RDB representation. Field deadlines stay relative to the slot's clock.
     pub fn to_rdb(&self) -> rdb::Collection {
         let mut out = self.elements_to_rdb();
         if self.kind == Kind::Stream {
@@ -31,19 +31,19 @@ impl Collection<'_> {
         out
     }
 
-    /// The same without a stream's counters and groups.
+    /// Converts only the elements to their RDB representation, without a stream's counters and groups.
     pub fn elements_to_rdb(&self) -> rdb::Collection {
         let mut out = rdb::Collection::new(self.kind.to_rdb());
         if let Some(fields) = self.fields() {
             for (field, deadline) in fields {
-                out.push_until(field.name, field.value, deadline);
+                out.push_expiring(field.name, field.value, deadline);
             }
             return out;
         }
         if self.kind == Kind::Stream {
-            out.push(&StreamId::ZERO.to_bytes(), &self.header().last.to_bytes());
-            for entry in self.entries_in(self.entries(), false) {
-                out.push(&entry.id.to_bytes(), &entry.fields.to_plain());
+            out.push(&StreamId::ZERO.to_bytes(), &self.header().last_id.to_bytes());
+            for entry in self.entries_in(self.entry_ranks(), false) {
+                out.push(&entry.id.to_bytes(), &entry.fields.to_unpacked());
             }
             return out;
         }
@@ -56,7 +56,7 @@ impl Collection<'_> {
         out
     }
 
-    /// `None` if it is empty or repeats a name. `check` sees it after each element, and may stop it.
+    /// Converts from RDB, calling `check` after each element. Returns `None` if `source` is empty or repeats a name.
     ///
     /// # Errors
     /// The first error of `check`.
@@ -77,8 +77,8 @@ impl Collection<'_> {
                 Kind::List => own.insert(own.len(), value),
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
                 Kind::Stream if own.is_empty() => {
-                    let last = StreamId::from_bytes(value);
-                    own.set_header(Header { last, ..Header::default() });
+                    let last_id = StreamId::from_bytes(value);
+                    own.set_header(Header { last_id, ..Header::default() });
                 }
                 Kind::Hash => _ = own.put_until(name, value, deadline),
                 Kind::Stream => {
@@ -94,7 +94,7 @@ impl Collection<'_> {
             return Ok(None);
         }
         if *source.stream_state() != rdb::StreamState::default() {
-            own.add_state(source.stream_state(), rules, check)?;
+            own.restore_stream_state(source.stream_state(), rules, check)?;
         }
         Ok(Some(own))
     }

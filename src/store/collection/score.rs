@@ -1,13 +1,13 @@
 //! Scores as they are stored and as they are sorted.
 
-const SIGN: u64 = 1 << 63;
+const SIGN_BIT: u64 = 1 << 63;
 
 /// A score as an element's value: big-endian IEEE 754 without trailing zero bytes, so small integers are short.
-pub(super) struct Stored([u8; 8]);
+pub(super) struct EncodedScore([u8; 8]);
 
-impl Stored {
+impl EncodedScore {
     /// Negative zero becomes zero, because the two must sort as equal.
-    pub(super) fn of(score: f64) -> Self {
+    pub(super) fn new(score: f64) -> Self {
         Self((score + 0.0).to_be_bytes())
     }
 
@@ -22,11 +22,11 @@ pub(super) fn read(value: &[u8]) -> f64 {
 }
 
 pub(super) fn is_valid(value: &[u8]) -> bool {
-    value.len() <= 8 && !read(value).is_nan() && Stored::of(read(value)).bytes() == value
+    value.len() <= 8 && !read(value).is_nan() && EncodedScore::new(read(value)).bytes() == value
 }
 
-/// A number that sorts as the score does.
-pub(super) fn order(score: f64) -> u64 {
+/// Converts a score to an integer with the same sort order.
+pub(super) fn sort_key(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();
-    if bits & SIGN == 0 { bits | SIGN } else { !bits }
+    if bits & SIGN_BIT == 0 { bits | SIGN_BIT } else { !bits }
 }

@@ -3,14 +3,14 @@
 use super::large::Large;
 use crate::tree::Item;
 
-/// One item is looked at for so many bytes, but no more than `SAMPLES_MAX`.
+/// The number of collection bytes per sampled item, up to `SAMPLES_MAX` samples.
 const SAMPLE_BYTES: u64 = 16 << 10;
 const SAMPLES_MAX: u64 = 64;
 
 impl Large {
-    /// The part of its cost that lies in leaves which `later` does not hold, going by some items.
-    pub(crate) fn unshared_cost(&self, later: &Self) -> u64 {
-        let (cost, len) = (self.cost(), self.len());
+    /// Estimates, by sampling, the memory of the leaves that the clone `later` no longer shares.
+    pub(crate) fn unshared_bytes(&self, later: &Self) -> u64 {
+        let (cost, len) = (self.memory_bytes(), self.len());
         let samples = (cost / SAMPLE_BYTES).clamp(1, SAMPLES_MAX);
         let count = usize::try_from(samples).expect("a small number");
         let ranks = (0..count).map(|sample| (2 * sample + 1) * len / (2 * count));
@@ -20,7 +20,7 @@ impl Large {
             if item.name.len() as u64 <= SAMPLE_BYTES {
                 return !later.items.get(item.key()).is_some_and(is_same);
             }
-            // To find a long name would compare all of it. Its order is a hash, which few others have.
+            // Search by the name's hash, which rarely collides, to avoid comparing a long name in full.
             let from = later.items.items(later.items.rank((item.order, &[]))..later.len());
             !from.take_while(|its| its.order == item.order).any(is_same)
         });

@@ -1,31 +1,31 @@
-//! Collections against plain vectors and maps, and copies that are kept up to date by parts.
+//! Model tests of collections against vectors and maps, and tests of incremental transfer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::element::Kind;
 use super::large::Large;
-use super::parts::{Form, Progress};
+use super::parts::{DiffCursor, Format};
 use super::value::Collection;
 use crate::tree::Item;
 
-fn large_of(collection: &Collection<'_>) -> Large {
-    collection.clone().enlarge().clone()
+fn to_large_collection(collection: &Collection<'_>) -> Large {
+    collection.clone().make_large().clone()
 }
 
-/// Brings `copy` from `earlier` to `later`, and returns the bytes that took.
-fn transfer(copy: &mut Large, earlier: Option<&Large>, later: &Large) -> usize {
-    let (mut next, mut bytes) = (Some(Progress::default()), 0);
+/// Applies the diff from `earlier` to `later` to `copy`, and returns the diff's size in bytes.
+fn apply_diff(copy: &mut Large, earlier: Option<&Large>, later: &Large) -> usize {
+    let (mut next, mut bytes) = (Some(DiffCursor::default()), 0);
     while let Some(at) = next {
-        let (form, part, rest) = later.part(earlier, at, 700);
-        assert_eq!(Form::checked(form.flags(), &part), Some(form));
-        if form == Form::FirstPart(later.kind) {
+        let (form, part, rest) = later.encode_part(earlier, at, 700);
+        assert_eq!(Format::validate(form.flags(), &part), Some(form));
+        if form == Format::FirstPart(later.kind) {
             *copy = Large::new(later.kind);
         }
-        copy.apply(&part);
+        copy.apply_part(&part);
         (next, bytes) = (rest, bytes + part.len());
     }
-    assert_eq!((copy.hash(), copy.cost()), (later.recomputed_hash(), later.cost()));
-    assert!(copy.ranked().items(0..usize::MAX).eq(later.ranked().items(0..usize::MAX)));
+    assert_eq!((copy.hash(), copy.memory_bytes()), (later.recomputed_hash(), later.memory_bytes()));
+    assert!(copy.rank_tree().items(0..usize::MAX).eq(later.rank_tree().items(0..usize::MAX)));
     bytes
 }
 
@@ -37,7 +37,7 @@ fn a_list_holds_what_a_vector_would() {
         let (mut earlier, mut copy) = (Large::new(Kind::List), Large::new(Kind::List));
         for step in 0..12_000_usize {
             let (len, grows) = (model.len(), step % 6_000 < 4_500);
-            // Insertions at one place use up the labels there.
+            // Repeated insertions at one rank exhaust the gaps between the list's order labels.
             let rank = [0, len, len / 2, len.min(40), rng.usize(..=len)][rng.usize(..5)];
             if step % 6_000 == 5_000 {
                 list.keep_range(len / 4..len / 2);
@@ -57,8 +57,8 @@ fn a_list_holds_what_a_vector_would() {
                     list.iter().rev().map(|it| it.value).eq(model.iter().rev()),
                     "seed {seed}, step {step}"
                 );
-                transfer(&mut copy, Some(&earlier), &large_of(&list));
-                earlier = large_of(&list);
+                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&list));
+                earlier = to_large_collection(&list);
             }
         }
     }
@@ -90,8 +90,8 @@ fn a_sorted_set_holds_what_a_map_would() {
                     set.count_below(score.into()),
                     sorted.iter().filter(|it| it.0 < score).count()
                 );
-                transfer(&mut copy, Some(&earlier), &large_of(&set));
-                earlier = large_of(&set);
+                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&set));
+                earlier = to_large_collection(&set);
             }
         }
     }
@@ -120,8 +120,8 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
             if step % 300 == 0 {
                 assert_eq!(hash.len(), model.len() + 1, "seed {seed}");
                 assert!(model.iter().all(|(name, value)| hash.get(name) == Some(value)));
-                transfer(&mut copy, Some(&earlier), &large_of(&hash));
-                earlier = large_of(&hash);
+                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&hash));
+                earlier = to_large_collection(&hash);
             }
         }
         assert_eq!(hash.get(b"large").unwrap().as_ptr(), place, "seed {seed}");
@@ -129,7 +129,7 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
 }
 
 #[test]
-fn a_hash_with_deadlines_shows_what_a_map_without_the_due_fields_would() {
+fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
     for seed in 0..4 {
         let (mut rng, mut now_ms) = (fastrand::Rng::with_seed(seed), 1);
         let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
@@ -144,17 +144,17 @@ fn a_hash_with_deadlines_shows_what_a_map_without_the_due_fields_would() {
                     hash.set_deadline(&name, deadline);
                     model.entry(name).and_modify(|(_, held)| *held = deadline);
                 }
-                8 => _ = hash.remove_hidden(rng.usize(..30)),
+                8 => _ = hash.remove_expired(rng.usize(..30)),
                 _ => assert_eq!(
                     hash.put_until(&name, &value, deadline),
                     model.insert(name, (value, deadline)).is_none()
                 ),
             }
             if step % 100 == 8 {
-                transfer(&mut copy, Some(&earlier), &large_of(&hash));
-                (earlier, now_ms) = (large_of(&hash), now_ms + 1);
+                apply_diff(&mut copy, Some(&earlier), &to_large_collection(&hash));
+                (earlier, now_ms) = (to_large_collection(&hash), now_ms + 1);
                 assert_eq!(copy.count_due(now_ms), earlier.count_due(now_ms), "seed {seed}");
-                hash = hash.at_time(now_ms);
+                hash = hash.hide_expired_at(now_ms);
                 model.retain(|_, (_, deadline)| *deadline == 0 || *deadline > now_ms);
                 check_fields(&hash, &model);
             }
@@ -186,7 +186,7 @@ fn check_fields(hash: &Collection<'_>, model: &BTreeMap<Vec<u8>, (Vec<u8>, u64)>
 
 #[test]
 fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
-    let (mut list, form) = (Large::new(Kind::List), Form::NextPart(Kind::List));
+    let (mut list, form) = (Large::new(Kind::List), Format::NextPart(Kind::List));
     let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
         let words = [name, value, number].map(u32::to_le_bytes);
         [&[3][..], &[9; 8], words.as_flattened(), &vec![7; bytes]].concat()
@@ -198,13 +198,13 @@ fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
         ([0, size, 17], 0),
         ([0, size, 15], 1),
     ] {
-        assert_eq!(Form::checked(form.flags(), &chunk(words, bytes)), None, "{words:?}");
+        assert_eq!(Format::validate(form.flags(), &chunk(words, bytes)), None, "{words:?}");
     }
     let all = || (0..16).flat_map(|number| chunk([0, size, number], 1 << 16));
     let end = chunk([0, size, 16], 1);
-    list.apply(&[&end[..], &all().skip(21 + (1 << 16)).collect::<Vec<_>>(), &end].concat());
+    list.apply_part(&[&end[..], &all().skip(21 + (1 << 16)).collect::<Vec<_>>(), &end].concat());
     assert_eq!((list.len(), list.hash()), (0, 0));
-    list.apply(&all().chain(end).collect::<Vec<_>>());
+    list.apply_part(&all().chain(end).collect::<Vec<_>>());
     assert_eq!(list.size(), size as usize);
 }
 
@@ -212,16 +212,16 @@ fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
 fn a_queue_shares_its_middle_with_an_earlier_version() {
     let mut list = Collection::new(Kind::List);
     (0..20_000).for_each(|rank| list.insert(rank, b"job"));
-    let (earlier, mut copy) = (large_of(&list), large_of(&list));
+    let (earlier, mut copy) = (to_large_collection(&list), to_large_collection(&list));
     list.remove_range(0..1);
     list.insert(list.len(), b"job");
-    let later = large_of(&list);
-    assert_eq!(transfer(&mut copy, Some(&earlier), &later), 10 + 13);
-    assert!((1..20_000).any(|rank| earlier.items.shared(rank, &later.items, rank - 1) > 400));
+    let later = to_large_collection(&list);
+    assert_eq!(apply_diff(&mut copy, Some(&earlier), &later), 10 + 13);
+    assert!((1..20_000).any(|rank| earlier.items.shared_len(rank, &later.items, rank - 1) > 400));
 }
 
 #[test]
-fn labels_begin_again_when_they_run_out() {
+fn a_list_is_relabelled_when_labels_run_out() {
     for (order, rank, expected) in [(5, 0, [b"new", b"old"]), (u64::MAX - 5, 1, [b"old", b"new"])] {
         let mut list = Large::new(Kind::List);
         list.put(Item { order, name: &[], value: b"old" });
@@ -231,7 +231,7 @@ fn labels_begin_again_when_they_run_out() {
 }
 
 #[test]
-fn a_scan_meets_what_stays_while_others_come_and_go() {
+fn a_scan_returns_all_stable_members_despite_changes() {
     let mut set = Collection::new(Kind::Set);
     (0..2_000_u32).for_each(|number| _ = set.add(&number.to_be_bytes()));
     let (mut met, mut cursor) = (BTreeSet::new(), 0);
@@ -248,9 +248,9 @@ fn a_scan_meets_what_stays_while_others_come_and_go() {
 
 #[test]
 fn malformed_values_are_refused() {
-    let (packed, part) = (Form::Packed(Kind::SortedSet), Form::NextPart(Kind::SortedSet));
-    assert_eq!(Form::checked(packed.flags(), b"\x02\0\x01a\0\x01b\x01\x40"), Some(packed));
-    let cases: [(Form, &[u8]); 8] = [
+    let (packed, part) = (Format::Packed(Kind::SortedSet), Format::NextPart(Kind::SortedSet));
+    assert_eq!(Format::validate(packed.flags(), b"\x02\0\x01a\0\x01b\x01\x40"), Some(packed));
+    let cases: [(Format, &[u8]); 8] = [
         (packed, b"\0\0"),
         (packed, b"\x02\0\x01a\0"),
         (packed, b"\x02\0\x01b\0\x01a\0"),
@@ -261,6 +261,6 @@ fn malformed_values_are_refused() {
         (part, b"\x01\x02a"),
     ];
     for (form, value) in cases {
-        assert_eq!(Form::checked(form.flags(), value), None, "{value:?}");
+        assert_eq!(Format::validate(form.flags(), value), None, "{value:?}");
     }
 }

@@ -1,156 +1,164 @@
-//! A large hash in the order of its deadlines.
+//! Access to the fields of a large hash in deadline order.
 
 use std::ops::Range;
 
-use super::deadlines::{DEADLINE_MAX, TIMED, UNINDEXED_MAX, split};
+use super::deadlines::{DEADLINE_MAX, TTL_BIT, UNINDEXED_MAX, split_deadline};
 use super::element::{Element, Kind};
-use super::large::{Large, key_of};
+use super::large::{Large, tree_key};
 use crate::tree::{Item, Items};
 
 /// A field's value and lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Field<'a> {
-    /// The value.
+    /// The hash field's value.
     pub value: &'a [u8],
-    /// When it is gone, in the time of its slot; 0 if it stays.
+    /// The expiry time in milliseconds on the slot's clock, or 0 if the field does not expire.
     pub deadline: u64,
 }
 
-/// Some ranks of the fields that are not hidden, each with its deadline.
-pub(super) enum Fields<'a> {
-    /// None is hidden.
+/// An iterator over a range of a hash's unexpired fields, with their deadlines.
+pub(super) enum FieldIter<'a> {
+    /// No field has expired, so the tree is iterated directly.
     All(Items<'a>),
-    /// Those that stay come first, and then the others by deadline.
-    Live { hash: &'a Large, due: usize, ranks: Range<usize> },
+    /// Skips expired fields: yields the persistent fields first, then the rest in deadline order.
+    Live { hash: &'a Large, expired: usize, ranks: Range<usize> },
 }
 
 impl Large {
-    /// A field of a hash, be it due.
+    /// Returns a hash field, even if it has expired.
     pub(crate) fn field(&self, name: &[u8]) -> Option<Field<'_>> {
-        let order = key_of(Kind::Hash, name).0;
-        let item = self.items.get((order | TIMED, name)).or_else(|| self.items.get((order, name)));
-        let (Element { value, .. }, deadline) = split(item?);
+        let order = tree_key(Kind::Hash, name).0;
+        let item =
+            self.items.get((order | TTL_BIT, name)).or_else(|| self.items.get((order, name)));
+        let (Element { value, .. }, deadline) = split_deadline(item?);
         Some(Field { value, deadline })
     }
 
-    /// Whether it is a hash in which some field has a deadline.
+    /// Returns whether this is a hash with at least one expiring field.
     #[inline]
     pub(crate) const fn has_deadlines(&self) -> bool {
-        self.timed_len() > 0
+        self.expiring_len() > 0
     }
 
     /// How many fields of a hash have no deadline. Their items come first.
-    pub(super) const fn lasting_len(&self) -> usize {
-        self.len() - self.timed_len()
+    pub(super) const fn persistent_len(&self) -> usize {
+        self.len() - self.expiring_len()
     }
 
-    /// How many deadlines are not above `now_ms`.
+    /// Returns the number of hash fields that have expired by `now_ms`.
     pub(crate) fn count_due(&self, now_ms: u64) -> usize {
         if now_ms >= DEADLINE_MAX {
-            return self.timed_len();
+            return self.expiring_len();
         }
         if self.index.len() == 0 {
-            return self.unindexed().filter(|row| row.0 <= now_ms).count();
+            return self.scan_deadlines().filter(|row| row.0 <= now_ms).count();
         }
         self.index.rank(((now_ms + 1) << 16, &[]))
     }
 
-    /// The deadline of this rank, earliest first.
+    /// Returns the `rank`th earliest field deadline, if there is one.
     pub(crate) fn deadline_at(&self, rank: usize) -> Option<u64> {
-        (rank < self.timed_len()).then(|| match self.index.len() {
-            0 => self.unindexed_at(rank).0,
+        (rank < self.expiring_len()).then(|| match self.index.len() {
+            0 => self.nth_deadline_by_scan(rank).0,
             _ => self.index.at(rank).order >> 16,
         })
     }
 
-    /// The last deadline that is not above `now_ms`, and the first that is.
+    /// Returns the latest field deadline at or before `now_ms`, and the earliest one after it.
     pub(crate) fn deadlines_around(&self, now_ms: u64) -> [Option<u64>; 2] {
         let due = self.count_due(now_ms);
         [due.checked_sub(1).and_then(|rank| self.deadline_at(rank)), self.deadline_at(due)]
     }
 
-    /// When the last field goes, unless one stays.
+    /// Returns when the last field expires, or `None` if any field is persistent.
     pub(crate) fn last_deadline(&self) -> Option<u64> {
         self.deadline_at(self.len().checked_sub(1)?)
     }
 
-    /// The rank among the items of the field whose deadline has this rank.
+    /// Converts a field's rank in deadline order to its rank in `items`.
     pub(super) fn rank_by_deadline(&self, rank: usize) -> usize {
         if self.index.len() == 0 {
-            return self.unindexed_at(rank).1;
+            return self.nth_deadline_by_scan(rank).1;
         }
         let row = self.index.at(rank);
         let (&low, ordinal) = row.name.split_first_chunk().expect("it begins with a hash");
         let ordinal = ordinal.try_into().map_or(0, u32::from_be_bytes);
-        let order = TIMED | (row.order & 0xffff) << 32 | u64::from(u32::from_be_bytes(low));
+        let order = TTL_BIT | (row.order & 0xffff) << 32 | u64::from(u32::from_be_bytes(low));
         let first = self.items.rank((order, &[]));
         let alike = (first..).zip(self.items.items(first..self.len()));
-        let mut alike = alike.filter(|&(_, item)| split(item).1 == row.order >> 16);
+        let mut alike = alike.filter(|&(_, item)| split_deadline(item).1 == row.order >> 16);
         alike.nth(ordinal as usize).expect("each row has its item").0
     }
 
-    /// Each deadline with the rank of its item.
-    fn unindexed(&self) -> impl Iterator<Item = (u64, usize)> {
-        let ranks = self.lasting_len()..self.len();
-        self.items.items(ranks.clone()).map(|item| split(item).1).zip(ranks)
+    /// Iterates over the field deadlines, each with its field's position in the tree.
+    fn scan_deadlines(&self) -> impl Iterator<Item = (u64, usize)> {
+        let ranks = self.persistent_len()..self.len();
+        self.items.items(ranks.clone()).map(|item| split_deadline(item).1).zip(ranks)
     }
 
-    /// One of those, in the order that an index would have: replicas may differ in whether they have one.
-    fn unindexed_at(&self, rank: usize) -> (u64, usize) {
+    /// Finds the `rank`th deadline and its field's position by scanning. Ties sort as on replicas that have a deadline
+    /// index.
+    fn nth_deadline_by_scan(&self, rank: usize) -> (u64, usize) {
         let mut rows = [(0, 0); UNINDEXED_MAX];
-        rows.iter_mut().zip(self.unindexed()).for_each(|(place, row)| *place = row);
-        *rows[..self.timed_len()].select_nth_unstable(rank).1
+        rows.iter_mut().zip(self.scan_deadlines()).for_each(|(place, row)| *place = row);
+        *rows[..self.expiring_len()].select_nth_unstable(rank).1
     }
 }
 
-impl<'a> Fields<'a> {
+impl<'a> FieldIter<'a> {
     pub(super) fn new(hash: &'a Large, now_ms: u64, ranks: Range<usize>) -> Self {
         match hash.count_due(now_ms) {
             0 => Self::All(hash.items.items(ranks)),
-            due => Self::Live { hash, due, ranks: ranks.start..ranks.end.min(hash.len() - due) },
+            expired => Self::Live {
+                hash,
+                expired,
+                ranks: ranks.start..ranks.end.min(hash.len() - expired),
+            },
         }
     }
 
     fn live_at(hash: &'a Large, due: usize, rank: usize) -> Item<'a> {
-        let timed = rank.checked_sub(hash.lasting_len());
+        let timed = rank.checked_sub(hash.persistent_len());
         hash.items.at(timed.map_or(rank, |rank| hash.rank_by_deadline(due + rank)))
     }
 }
 
-impl<'a> Iterator for Fields<'a> {
+impl<'a> Iterator for FieldIter<'a> {
     type Item = (Element<'a>, u64);
 
     fn next(&mut self) -> Option<Self::Item> {
-        Some(split(match self {
+        Some(split_deadline(match self {
             Self::All(items) => items.next()?,
-            Self::Live { hash, due, ranks } => Self::live_at(hash, *due, ranks.next()?),
+            Self::Live { hash, expired, ranks } => Self::live_at(hash, *expired, ranks.next()?),
         }))
     }
 }
 
-impl DoubleEndedIterator for Fields<'_> {
+impl DoubleEndedIterator for FieldIter<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        Some(split(match self {
+        Some(split_deadline(match self {
             Self::All(items) => items.next_back()?,
-            Self::Live { hash, due, ranks } => Self::live_at(hash, *due, ranks.next_back()?),
+            Self::Live { hash, expired, ranks } => {
+                Self::live_at(hash, *expired, ranks.next_back()?)
+            }
         }))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::deadlines::join;
+    use super::super::deadlines::append;
     use super::*;
 
     #[test]
-    fn fields_of_one_hash_and_deadline_have_the_same_order_with_and_without_an_index() {
+    fn colliding_fields_sort_equally_with_and_without_an_index() {
         for others in [0, UNINDEXED_MAX as u64] {
             let mut hash = Large::new(Kind::Hash);
-            let (orders, value) = ((0..others).map(|it| TIMED | (9 + it)), &join(b"", 99));
+            let (orders, value) = ((0..others).map(|it| TTL_BIT | (9 + it)), &append(b"", 99));
             orders.clone().for_each(|order| hash.put(Item { order, name: b"z", value }));
             for (name, deadline) in [(b"a", 7), (b"b", 9), (b"c", 7), (b"d", 7)] {
-                hash.put(Item { order: TIMED | 5, name, value: &join(b"", deadline) });
+                hash.put(Item { order: TTL_BIT | 5, name, value: &append(b"", deadline) });
             }
             orders.for_each(|order| assert!(hash.remove((order, b"z"))));
             assert_eq!(hash.index.len() > 0, others > 0);
@@ -159,7 +167,7 @@ mod tests {
                 (0..hash.len()).map(name).collect()
             };
             assert_eq!((names(&hash), hash.count_due(7)), (b"acdb".to_vec(), 3));
-            hash.remove((TIMED | 5, b"a"));
+            hash.remove((TTL_BIT | 5, b"a"));
             assert_eq!((names(&hash), hash.count_due(7)), (b"cdb".to_vec(), 2));
         }
     }

@@ -1,94 +1,95 @@
-//! What a command has done to a large collection in its key, so that it can be undone.
+//! The undo log for in-place changes to a large collection.
 //!
-//! A clone would do as well, but each write beside it would copy a path of nodes. The trail holds only the items that
-//! went, so a transaction can empty a collection when memory is full.
+//! A clone would also work, but each write would then copy a path of nodes. The log holds only removed items, so a
+//! transaction can empty a collection when memory is full.
 //!
-//! A short command can overwrite one long item any number of times: `HEXPIRE` that repeats a field. Undoing needs only the
-//! oldest value, so a call that has recorded much remembers which items it has a copy of, and copies those no more.
+//! A short command can overwrite one long item many times, as when `HEXPIRE` repeats a field. Undoing needs only the
+//! oldest value, so a call with a large log tracks which items it has saved and does not copy them again.
 
 use sunstar_base::Rules;
 use sunstar_base::collections::Set;
 use sunstar_meter as meter;
 
-use crate::allocation::Bytes;
+use crate::allocation::MemoryCost;
 use crate::tree::{Item, ShortBytes};
 
-/// What a step costs besides an item's bytes, about.
-const STEP_BYTES: u64 = 64;
+/// The approximate memory overhead of one undo step, excluding the item's bytes.
+const UNDO_STEP_BYTES: u64 = 64;
 
-/// The nodes that a cut and the writes after it copy, about.
-const PATHS_BYTES: u64 = 16 << 10;
+/// The approximate size of the tree nodes copied by a bulk removal and the writes after it.
+const COPIED_PATHS_BYTES: u64 = 16 << 10;
 
-/// A call that has recorded fewer bytes does not look for repeats, so ordinary writes do not pay for the search.
-const SEARCHED_FROM: u64 = 1 << 20;
+/// The journal size from which repeated overwrites are deduplicated, so that ordinary writes skip the lookup.
+const DEDUP_THRESHOLD_BYTES: u64 = 1 << 20;
 
-/// A copy of an item up to this size takes no more memory than remembering its key.
+/// Items up to this many bytes are always copied, because tracking them for deduplication would take as much memory.
 const SMALL_ITEM_BYTES: usize = 128;
 
-/// The most steps for which a spare trail keeps storage.
-const KEPT_STEPS_MAX: usize = 16;
+/// The maximum step capacity that an undo log keeps for reuse.
+const REUSED_CAPACITY_MAX: usize = 16;
 
-/// The steps of one command in a collection of the type `C`.
-pub(crate) struct Trail<C> {
-    /// Most commands take one step, which needs no allocation then.
-    first: Option<Step<C>>,
-    further: Vec<Step<C>>,
-    /// What it counts for, by content alone. Entries are refused by this count, so by earlier rules it includes copies that were saved.
+/// The undo steps of one command on a collection of type `C`.
+pub(crate) struct UndoLog<C> {
+    /// The first step, stored inline because most commands have only one.
+    first_step: Option<UndoStep<C>>,
+    more_steps: Vec<UndoStep<C>>,
+    /// The undo log's deterministic memory estimate. Commands are rejected based on it, so under older cluster versions
+    /// it still includes the copies that deduplication avoids.
     bytes: u64,
-    /// What the call's journal counted for when this trail began.
-    earlier_bytes: u64,
-    copied: Copied,
-    /// Those of the entry that it is part of.
+    /// The memory estimate of the call's journal when this log was started.
+    journal_bytes: u64,
+    saved_items: SavedItems,
+    /// The cluster version rules of the log entry being applied.
     rules: Rules,
 }
 
-/// The keys of items that a trail of the current call puts back, whatever becomes of them later.
+/// The keys of the items whose old values an undo log of the current call has already saved.
 #[derive(Default)]
-pub(crate) struct Copied(Set<(u64, Box<[u8]>)>);
+pub(crate) struct SavedItems(Set<(u64, Box<[u8]>)>);
 
-/// Bytes of an item. Those that fit a step of [`STEP_BYTES`] need no allocation.
-type Saved = ShortBytes<46, Box<[u8]>>;
+/// A saved item's bytes, stored inline if they fit in a step of [`UNDO_STEP_BYTES`].
+type SavedBytes = ShortBytes<46, Box<[u8]>>;
 
-pub(super) enum Step<C> {
-    /// There was no item of this key.
-    Added { order: u64, name: Saved },
+pub(super) enum UndoStep<C> {
+    /// An item with a new key was added.
+    Added { sort_key: u64, name: SavedBytes },
     /// This item was removed or replaced. Its name is the first `name_size` bytes.
-    Dropped { order: u64, name_size: usize, bytes: Saved },
-    /// An item that is [`Copied`] was replaced by one of the same size.
-    Repeated { size: usize },
-    /// All items were replaced by some of them.
+    Dropped { sort_key: u64, name_size: usize, bytes: SavedBytes },
+    /// An item in [`SavedItems`] was overwritten again, by one of the same size.
+    OverwrittenAgain { size: usize },
+    /// The collection was rebuilt from a subset of its items. Holds the old collection.
     Rebuilt(Box<C>),
 }
 
-impl Copied {
+impl SavedItems {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-impl<C> Trail<C> {
-    /// An empty trail for a call whose journal counts for `earlier_bytes`, and has `copied` these items of the collection.
-    /// It uses the storage of a `spare` trail, whose steps are [forgotten](Self::forget).
-    pub(crate) fn after(
-        earlier_bytes: u64,
-        copied: Copied,
+impl<C> UndoLog<C> {
+    /// Creates an empty log for a call whose journal has `journal_bytes` bytes and has saved the items in `saved_items`.
+    /// Reuses `spare`, which must be [cleared](Self::clear).
+    pub(crate) fn new(
+        journal_bytes: u64,
+        saved_items: SavedItems,
         rules: Rules,
         spare: Option<Box<Self>>,
     ) -> Box<Self> {
         let Some(mut trail) = spare else {
             return Box::new(Self {
-                first: None,
-                further: Vec::new(),
+                first_step: None,
+                more_steps: Vec::new(),
                 bytes: 0,
-                earlier_bytes,
-                copied,
+                journal_bytes,
+                saved_items,
                 rules,
             });
         };
-        assert!(trail.first.is_none(), "a spare trail has steps");
-        (trail.bytes, trail.earlier_bytes, trail.copied, trail.rules) =
-            (0, earlier_bytes, copied, rules);
+        assert!(trail.first_step.is_none(), "a spare trail has steps");
+        (trail.bytes, trail.journal_bytes, trail.saved_items, trail.rules) =
+            (0, journal_bytes, saved_items, rules);
         trail
     }
 
@@ -96,70 +97,72 @@ impl<C> Trail<C> {
         self.bytes
     }
 
-    /// What the call's next trail of this collection need not copy.
-    pub(crate) fn take_copied(&mut self) -> Copied {
-        std::mem::take(&mut self.copied)
+    /// Takes the set of saved items, which the call's next log for this collection need not copy again.
+    pub(crate) fn take_saved_items(&mut self) -> SavedItems {
+        std::mem::take(&mut self.saved_items)
     }
 
-    pub(super) fn added(&mut self, item: Item<'_>) {
-        self.bytes += STEP_BYTES + item.name.len() as u64;
-        self.push(Step::Added { order: item.order, name: Saved::name_of(item) });
+    pub(super) fn record_insert(&mut self, item: Item<'_>) {
+        self.bytes += UNDO_STEP_BYTES + item.name.len() as u64;
+        self.push(UndoStep::Added { sort_key: item.order, name: SavedBytes::from_name(item) });
     }
 
-    pub(super) fn dropped(&mut self, item: Item<'_>) {
+    pub(super) fn record_removal(&mut self, item: Item<'_>) {
         let Item { order, name, .. } = item;
-        self.bytes += STEP_BYTES + item.size() as u64;
-        let bytes = Saved::joining(item);
-        self.push(Step::Dropped { order, name_size: name.len(), bytes });
+        self.bytes += UNDO_STEP_BYTES + item.size() as u64;
+        let bytes = SavedBytes::from_item(item);
+        self.push(UndoStep::Dropped { sort_key: order, name_size: name.len(), bytes });
     }
 
-    pub(super) fn replaced(&mut self, old: Item<'_>, new: Item<'_>) {
+    pub(super) fn record_overwrite(&mut self, old: Item<'_>, new: Item<'_>) {
         let size = old.size();
-        let is_searched = self.earlier_bytes + self.bytes >= SEARCHED_FROM
+        let is_searched = self.journal_bytes + self.bytes >= DEDUP_THRESHOLD_BYTES
             && size > SMALL_ITEM_BYTES
             && size == new.size();
         if !is_searched
-            || self.copied.0.insert((old.order, Item { value: &[], ..old }.joined().into()))
+            || self.saved_items.0.insert((old.order, Item { value: &[], ..old }.concat().into()))
         {
-            return self.dropped(old);
+            return self.record_removal(old);
         }
         let saved = if self.rules.bounds_repeated_arguments() { 0 } else { size as u64 };
-        self.bytes += STEP_BYTES + saved;
-        self.push(Step::Repeated { size });
+        self.bytes += UNDO_STEP_BYTES + saved;
+        self.push(UndoStep::OverwrittenAgain { size });
     }
 
-    /// What stays is held twice. It counts only beyond a seventh of what went: trimming must work when memory is full.
-    pub(super) fn rebuilt(&mut self, old: C, old_cost: Bytes, new_cost: Bytes) {
-        let (old_cost, new_cost) = (old_cost.by(self.rules), new_cost.by(self.rules));
+    /// Records a rebuild. The duplicated items count only beyond a seventh of the removed bytes, so that trimming works
+    /// when memory is full.
+    pub(super) fn record_rebuild(&mut self, old: C, old_cost: MemoryCost, new_cost: MemoryCost) {
+        let (old_cost, new_cost) = (old_cost.new(self.rules), new_cost.new(self.rules));
         let went = old_cost.saturating_sub(new_cost);
-        self.bytes += STEP_BYTES + went + new_cost.saturating_sub(went / 7);
-        self.push(Step::Rebuilt(Box::new(old)));
+        self.bytes += UNDO_STEP_BYTES + went + new_cost.saturating_sub(went / 7);
+        self.push(UndoStep::Rebuilt(Box::new(old)));
     }
 
-    /// What stays is shared with `old`, but for some paths.
-    pub(super) fn cut(&mut self, old: C, [old_cost, new_cost]: [Bytes; 2]) {
-        self.bytes += PATHS_BYTES + old_cost.by(self.rules).saturating_sub(new_cost.by(self.rules));
-        self.push(Step::Rebuilt(Box::new(old)));
+    /// Records a bulk removal. The remaining items are shared with `old`, except for a few tree paths.
+    pub(super) fn record_bulk_removal(&mut self, old: C, [old_cost, new_cost]: [MemoryCost; 2]) {
+        self.bytes +=
+            COPIED_PATHS_BYTES + old_cost.new(self.rules).saturating_sub(new_cost.new(self.rules));
+        self.push(UndoStep::Rebuilt(Box::new(old)));
     }
 
-    /// Newest first.
-    pub(super) fn into_steps(self) -> impl Iterator<Item = Step<C>> {
-        self.first.into_iter().chain(self.further).rev()
+    /// Returns the undo steps, newest first.
+    pub(super) fn into_steps(self) -> impl Iterator<Item = UndoStep<C>> {
+        self.first_step.into_iter().chain(self.more_steps).rev()
     }
 
-    /// Frees the steps in slices, and keeps the storage for a few.
-    pub(crate) fn forget(&mut self) {
-        self.first = None;
-        meter::pace(8);
-        self.further.drain(..).for_each(|_| meter::pace(8));
-        self.further.shrink_to(KEPT_STEPS_MAX);
+    /// Frees the steps, yielding periodically, and keeps a small capacity for reuse.
+    pub(crate) fn clear(&mut self) {
+        self.first_step = None;
+        meter::tick(8);
+        self.more_steps.drain(..).for_each(|_| meter::tick(8));
+        self.more_steps.shrink_to(REUSED_CAPACITY_MAX);
     }
 
     #[inline]
-    fn push(&mut self, step: Step<C>) {
-        match self.first {
-            None => self.first = Some(step),
-            Some(_) => self.further.push(step),
+    fn push(&mut self, step: UndoStep<C>) {
+        match self.first_step {
+            None => self.first_step = Some(step),
+            Some(_) => self.more_steps.push(step),
         }
     }
 }

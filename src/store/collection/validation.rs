@@ -6,7 +6,7 @@ use super::element::{Element, Kind};
 use super::packed::{ELEMENTS_MAX, HEADER, elements, len};
 use super::{digits, score};
 
-/// Whether bytes from outside are a collection that commands can rely on.
+/// Returns whether untrusted bytes are a well-formed packed collection.
 pub(super) fn is_valid_packed(kind: Kind, bytes: &[u8]) -> bool {
     if digits::is_compressed(bytes) {
         return kind == Kind::Set && is_valid_packed(kind, &digits::expand(bytes));
@@ -19,7 +19,7 @@ pub(super) fn is_valid_packed(kind: Kind, bytes: &[u8]) -> bool {
     let mut all: Vec<_> = run.by_ref().take(len(bytes)).collect();
     let is_sorted = kind != Kind::SortedSet
         || all.iter().all(|it| score::is_valid(it.value))
-            && all.is_sorted_by_key(Element::by_score);
+            && all.is_sorted_by_key(Element::score_key);
     if kind != Kind::List {
         all.sort_unstable_by_key(|it| it.name);
         all.dedup_by_key(|it| it.name);

@@ -6,60 +6,60 @@ use std::ops::Range;
 use sunstar_meter as meter;
 
 use super::element::{Element, Kind};
-use super::large::{self, Held, LOOKUP_WORK, Large};
-use super::timed::Fields;
+use super::large::{self, LOOKUP_CPU_COST, Large, LargeRef};
+use super::timed::FieldIter;
 use super::{digits, packed, score};
-use crate::allocation::Bytes;
+use crate::allocation::MemoryCost;
 use crate::tree::{Items, Key};
 
-/// Instructions to go on to the next element.
-const STEP_WORK: u64 = 4;
+/// The metered cost, in instructions, of advancing to the next element.
+const VISIT_CPU_COST: u64 = 4;
 
 /// A collection, borrowed from its key until it is changed.
 #[derive(Clone)]
 pub struct Collection<'a> {
     pub(super) kind: Kind,
     pub(super) storage: Storage<'a>,
-    /// Whether it was written to. A command that changes nothing must not fail a transaction that watches the key.
+    /// Whether the collection was modified. A no-op command must not fail a transaction that watches the key.
     pub(super) is_changed: bool,
-    /// A hash hides the fields whose deadline is not above it. 0 unless some field had one when it was looked up.
+    /// The time against which hash fields expire. Zero if no field had a deadline when the key was looked up.
     pub(super) now_ms: u64,
 }
 
 #[derive(Clone)]
 pub(crate) enum Storage<'a> {
     Packed(Cow<'a, [u8]>),
-    Large(Held<'a>),
+    Large(LargeRef<'a>),
 }
 
 enum Elements<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
     Large(Items<'a>),
-    Timed(Fields<'a>),
+    ExpiringFields(FieldIter<'a>),
 }
 
-/// Reading.
+/// Read operations.
 impl<'a> Collection<'a> {
-    /// An empty one. Allocates nothing.
+    /// Creates an empty collection without allocating.
     #[inline]
     pub const fn new(kind: Kind) -> Self {
-        Self::of(kind, Storage::Packed(Cow::Borrowed(packed::EMPTY)))
+        Self::with_storage(kind, Storage::Packed(Cow::Borrowed(packed::EMPTY)))
     }
 
     #[inline]
-    pub(crate) const fn of(kind: Kind, storage: Storage<'a>) -> Self {
+    pub(crate) const fn with_storage(kind: Kind, storage: Storage<'a>) -> Self {
         Self { kind, storage, is_changed: false, now_ms: 0 }
     }
 
-    /// A small one, from the bytes that its key holds.
+    /// Creates a small collection from its stored, packed bytes.
     #[inline]
-    pub(crate) fn stored(kind: Kind, bytes: &'a [u8]) -> Self {
+    pub(crate) fn from_packed(kind: Kind, bytes: &'a [u8]) -> Self {
         let bytes =
             if digits::is_compressed(bytes) { digits::expand(bytes).into() } else { bytes.into() };
-        Self::of(kind, Storage::Packed(bytes))
+        Self::with_storage(kind, Storage::Packed(bytes))
     }
 
-    /// What its key is to hold.
+    /// Returns the representation to store under the key, compressing a small set of integers.
     #[inline]
     pub(crate) fn into_storage(self) -> Storage<'a> {
         match self.storage {
@@ -70,44 +70,46 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Takes constant time if it is large.
+    /// Returns an owned collection. Takes constant time for a large collection.
     pub fn into_owned(self) -> Collection<'static> {
         let storage = match self.storage {
             Storage::Packed(bytes) => Storage::Packed(Cow::Owned(bytes.into_owned())),
-            Storage::Large(large) => Storage::Large(Held::Owned(Box::new(Large::clone(&large)))),
+            Storage::Large(large) => {
+                Storage::Large(LargeRef::Owned(Box::new(Large::clone(&large))))
+            }
         };
-        Collection::of(self.kind, storage).at_time(self.now_ms)
+        Collection::with_storage(self.kind, storage).hide_expired_at(self.now_ms)
     }
 
-    /// Its type.
+    /// Returns the collection's type.
     #[inline]
     pub const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Whether it was written to since it was looked up.
+    /// Returns whether the collection was modified since it was looked up.
     #[inline]
     pub const fn is_changed(&self) -> bool {
         self.is_changed
     }
 
-    /// How many elements it has, a stream's header included.
+    /// Returns the number of elements, including a stream's header.
     #[inline]
     pub fn len(&self) -> usize {
         match &self.storage {
             Storage::Packed(bytes) => packed::len(bytes),
             Storage::Large(large) if self.now_ms == 0 => large.len(),
-            Storage::Large(large) => large.len() - self.hidden(),
+            Storage::Large(large) => large.len() - self.expired_count(),
         }
     }
 
-    /// Whether it has no elements. No key holds such a collection.
+    /// Returns whether the collection has no elements. An empty collection is never stored under a key.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Bytes of its elements, about.
+    /// Returns the approximate size of the elements in bytes.
     pub fn size(&self) -> usize {
         match &self.storage {
             Storage::Packed(bytes) => bytes.len(),
@@ -115,11 +117,11 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Bytes of memory, about.
-    pub fn cost(&self) -> Bytes {
+    /// Returns the approximate memory use.
+    pub fn cost(&self) -> MemoryCost {
         match &self.storage {
-            Storage::Packed(bytes) => Bytes::alike(bytes.len() as u64),
-            Storage::Large(large) => large.counts(),
+            Storage::Packed(bytes) => MemoryCost::uniform(bytes.len() as u64),
+            Storage::Large(large) => large.memory_cost(),
         }
     }
 
@@ -142,9 +144,9 @@ impl<'a> Collection<'a> {
         self.range(0..self.len())
     }
 
-    /// The elements of those of these ranks that exist.
+    /// Returns the elements in `ranks`, ignoring ranks that are out of bounds.
     pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Element<'_>> {
-        self.charge_lookup(&[]);
+        self.charge_lookup_cost(&[]);
         match &self.storage {
             Storage::Packed(bytes) => {
                 let mut found = Vec::with_capacity(ranks.len().min(packed::len(bytes)));
@@ -152,29 +154,29 @@ impl<'a> Collection<'a> {
                 Elements::Packed(found.into_iter())
             }
             Storage::Large(hash) if hash.has_deadlines() => {
-                Elements::Timed(Fields::new(hash, self.now_ms, ranks))
+                Elements::ExpiringFields(FieldIter::new(hash, self.now_ms, ranks))
             }
-            Storage::Large(large) => Elements::Large(large.ranked().items(ranks)),
+            Storage::Large(large) => Elements::Large(large.rank_tree().items(ranks)),
         }
     }
 
-    /// The same, from the last one down if `reverse`.
+    /// Returns the elements in `ranks`, in descending order if `reverse` is set.
     pub fn walk(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = Element<'_>> {
         let mut range = self.range(ranks);
         std::iter::from_fn(move || if reverse { range.next_back() } else { range.next() })
     }
 
-    /// The element of a rank that exists.
+    /// Returns the element at `rank`, which must be in bounds.
     pub fn at(&self, rank: usize) -> Element<'_> {
-        self.charge_lookup(&[]);
+        self.charge_lookup_cost(&[]);
         match &self.storage {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).nth(rank).expect("it exists")
             }
             Storage::Large(hash) if hash.has_deadlines() => {
-                Fields::new(hash, self.now_ms, rank..rank + 1).next().expect("it exists").0
+                FieldIter::new(hash, self.now_ms, rank..rank + 1).next().expect("it exists").0
             }
-            Storage::Large(large) => large.ranked().at(rank).into(),
+            Storage::Large(large) => large.rank_tree().at(rank).into(),
         }
     }
 
@@ -183,18 +185,18 @@ impl<'a> Collection<'a> {
         if self.has_deadlines() {
             return self.field(name).map(|field| field.value);
         }
-        self.charge_lookup(name);
+        self.charge_lookup_cost(name);
         match &self.storage {
             Storage::Packed(bytes) => {
                 packed::elements(self.kind, bytes).find(|it| it.name == name).map(|it| it.value)
             }
             Storage::Large(large) => {
-                large.items.get(large::key_of(self.kind, name)).map(|it| it.value)
+                large.items.get(large::tree_key(self.kind, name)).map(|it| it.value)
             }
         }
     }
 
-    /// Whether it has this field or member.
+    /// Returns whether the field or member `name` exists.
     #[inline]
     pub fn contains(&self, name: &[u8]) -> bool {
         self.get(name).is_some()
@@ -210,28 +212,28 @@ impl<'a> Collection<'a> {
         self.rank(score, &[])
     }
 
-    /// How many have a lower or the same score.
+    /// Returns the number of sorted set members with a score of at most `score`.
     pub fn count_up_to(&self, score: f64) -> usize {
-        self.rank_of((score::order(score) + 1, &[]))
+        self.rank_of((score::sort_key(score) + 1, &[]))
     }
 
-    /// How many sort before this score and member.
+    /// Returns the number of sorted set members that sort before `(score, member)`.
     pub fn rank(&self, score: f64, member: &[u8]) -> usize {
-        self.rank_of((score::order(score), member))
+        self.rank_of((score::sort_key(score), member))
     }
 
     pub(super) fn rank_of(&self, key: Key<'_>) -> usize {
-        self.charge_lookup(key.1);
+        self.charge_lookup_cost(key.1);
         match &self.storage {
             Storage::Packed(bytes) => {
-                packed::elements(self.kind, bytes).take_while(|it| it.by_score() < key).count()
+                packed::elements(self.kind, bytes).take_while(|it| it.score_key() < key).count()
             }
-            Storage::Large(large) => large.ranked().rank(key),
+            Storage::Large(large) => large.rank_tree().rank(key),
         }
     }
 
-    /// Shows elements from `cursor` on until `visit` has had enough, and returns the next cursor, or 0 at the end.
-    /// An element's cursor depends only on its name. A small collection is shown whole, and a hidden field as `None`.
+    /// Visits elements from `cursor` until `visit` returns true. Returns the next cursor, or 0 at the end. An element's
+    /// cursor depends only on its name. A small collection is visited whole, and an expired field as `None`.
     pub fn scan<'s>(
         &'s self,
         cursor: u64,
@@ -249,25 +251,25 @@ impl<'a> Collection<'a> {
             if last.is_some_and(|last| last != item.order) {
                 return item.order;
             }
-            last = visit(Some(charged(item.into()))).then_some(item.order);
+            last = visit(Some(metered(item.into()))).then_some(item.order);
         }
         0
     }
 
-    /// A small collection is searched from its beginning.
+    /// Charges the meter for one lookup, which is a linear search in a small collection.
     #[inline]
-    pub(super) fn charge_lookup(&self, name: &[u8]) {
+    pub(super) fn charge_lookup_cost(&self, name: &[u8]) {
         let work = match &self.storage {
-            Storage::Packed(bytes) => STEP_WORK + packed::len(bytes) as u64,
-            Storage::Large(_) => LOOKUP_WORK,
+            Storage::Packed(bytes) => VISIT_CPU_COST + packed::len(bytes) as u64,
+            Storage::Large(_) => LOOKUP_CPU_COST,
         };
         meter::charge_bytes(work, name.len());
     }
 }
 
-/// Writing.
+/// Operations that modify the contents.
 impl Collection<'_> {
-    /// Sets a field for good or adds a member; returns whether it is new.
+    /// Sets a field, clearing its deadline, or adds a member. Returns whether the element is new.
     pub fn put(&mut self, name: &[u8], value: &[u8]) -> bool {
         if self.has_deadlines() {
             return self.put_until(name, value, 0);
@@ -277,19 +279,19 @@ impl Collection<'_> {
         if let Storage::Packed(bytes) = &mut self.storage {
             let old = packed::elements(kind, bytes).position(|it| it.name == name);
             if let Some(rank) = old {
-                if kind == Kind::Hash && value.len() <= packed::STRING_MAX {
+                if kind == Kind::Hash && value.len() <= packed::STRING_BYTES_MAX {
                     packed::splice(kind, bytes, rank..rank + 1, Some(new));
                     return false;
                 }
                 packed::splice(kind, bytes, rank..rank + 1, None);
             }
-            if packed::has_room(kind, bytes, new) {
-                let rank = packed::rank_for(kind, bytes, new).unwrap_or(packed::len(bytes));
+            if packed::can_add(kind, bytes, new) {
+                let rank = packed::insertion_rank(kind, bytes, new).unwrap_or(packed::len(bytes));
                 packed::splice(kind, bytes, rank..rank, Some(new));
                 return old.is_none();
             }
         }
-        self.enlarge().put(large::named(kind, new));
+        self.make_large().put(large::item_by_name(kind, new));
         self.len() > before
     }
 
@@ -298,10 +300,10 @@ impl Collection<'_> {
         !self.contains(member) && self.put(member, &[])
     }
 
-    /// Sets a score, which must be a number.
+    /// Sets a member's score, which must not be NaN.
     pub fn set_score(&mut self, member: &[u8], score: f64) {
         assert!(!score.is_nan(), "scores are checked before they are stored");
-        self.put(member, score::Stored::of(score).bytes());
+        self.put(member, score::EncodedScore::new(score).bytes());
     }
 
     /// Removes a field or member; returns whether it was there.
@@ -311,11 +313,11 @@ impl Collection<'_> {
         }
         let was_there = match &mut self.storage {
             Storage::Packed(bytes) => {
-                meter::charge(STEP_WORK + packed::len(bytes) as u64);
+                meter::charge(VISIT_CPU_COST + packed::len(bytes) as u64);
                 let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
                 rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
             }
-            Storage::Large(large) => large.to_mut().remove(large::key_of(self.kind, name)),
+            Storage::Large(large) => large.to_mut().remove(large::tree_key(self.kind, name)),
         };
         self.is_changed |= was_there;
         was_there
@@ -326,33 +328,33 @@ impl Collection<'_> {
         let new = Element { name: &[], value };
         self.is_changed = true;
         match &mut self.storage {
-            Storage::Packed(bytes) if packed::has_room(Kind::List, bytes, new) => {
+            Storage::Packed(bytes) if packed::can_add(Kind::List, bytes, new) => {
                 packed::splice(Kind::List, bytes, rank..rank, Some(new));
             }
-            _ => self.enlarge().insert(rank, value),
+            _ => self.make_large().insert(rank, value),
         }
     }
 
-    /// Removes ranks that exist, in time proportional to what goes, or to what stays if that is little.
+    /// Removes existing ranks, in time proportional to the removed elements, or to the remaining ones if they are few.
     pub fn remove_range(&mut self, ranks: Range<usize>) {
         let len = self.len();
         self.is_changed |= !ranks.is_empty();
         match &mut self.storage {
             _ if ranks.is_empty() => {}
             Storage::Packed(bytes) => packed::splice(self.kind, bytes, ranks, None),
-            Storage::Large(large) if large.is_better_to_keep(&[0..ranks.start, ranks.end..len]) => {
-                large.to_mut().keep([0..ranks.start, ranks.end..len]);
+            Storage::Large(large) if large.should_rebuild(&[0..ranks.start, ranks.end..len]) => {
+                large.to_mut().retain_ranges([0..ranks.start, ranks.end..len]);
             }
             Storage::Large(large) => large.to_mut().remove_range(ranks),
         }
     }
 
-    /// Removes all other ranks, at the same cost. It always counts as a change.
+    /// Removes all elements outside `ranks`, at the cost of `remove_range`. Always counts as a change.
     pub fn keep_range(&mut self, ranks: Range<usize>) {
         self.is_changed = true;
         match &mut self.storage {
-            Storage::Large(large) if large.is_better_to_keep(&[ranks.clone(), 0..0]) => {
-                large.to_mut().keep([ranks, 0..0]);
+            Storage::Large(large) if large.should_rebuild(&[ranks.clone(), 0..0]) => {
+                large.to_mut().retain_ranges([ranks, 0..0]);
             }
             _ => {
                 self.remove_range(ranks.end..self.len());
@@ -361,16 +363,16 @@ impl Collection<'_> {
         }
     }
 
-    pub(super) fn enlarge(&mut self) -> &mut Large {
+    pub(super) fn make_large(&mut self) -> &mut Large {
         if let Storage::Packed(bytes) = &self.storage {
             let mut large = Large::new(self.kind);
             for element in packed::elements(self.kind, bytes) {
                 match self.kind {
                     Kind::List => large.insert(large.len(), element.value),
-                    _ => large.put(large::named(self.kind, element)),
+                    _ => large.put(large::item_by_name(self.kind, element)),
                 }
             }
-            self.storage = Storage::Large(Held::Owned(Box::new(large)));
+            self.storage = Storage::Large(LargeRef::Owned(Box::new(large)));
         }
         let Storage::Large(large) = &mut self.storage else { unreachable!("converted above") };
         large.to_mut()
@@ -385,9 +387,9 @@ impl<'a> Iterator for Elements<'a> {
         match self {
             Self::Packed(elements) => elements.next(),
             Self::Large(items) => items.next().map(Element::from),
-            Self::Timed(fields) => fields.next().map(|(field, _)| field),
+            Self::ExpiringFields(fields) => fields.next().map(|(field, _)| field),
         }
-        .map(charged)
+        .map(metered)
     }
 }
 
@@ -397,14 +399,14 @@ impl DoubleEndedIterator for Elements<'_> {
         match self {
             Self::Packed(elements) => elements.next_back(),
             Self::Large(items) => items.next_back().map(Element::from),
-            Self::Timed(fields) => fields.next_back().map(|(field, _)| field),
+            Self::ExpiringFields(fields) => fields.next_back().map(|(field, _)| field),
         }
-        .map(charged)
+        .map(metered)
     }
 }
 
 #[inline]
-pub(super) fn charged(element: Element<'_>) -> Element<'_> {
-    meter::charge_bytes(STEP_WORK, element.name.len() + element.value.len());
+pub(super) fn metered(element: Element<'_>) -> Element<'_> {
+    meter::charge_bytes(VISIT_CPU_COST, element.name.len() + element.value.len());
     element
 }

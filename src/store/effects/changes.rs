@@ -1,69 +1,69 @@
-//! Which keys change, for whoever tells clients that keep copies of their values.
+//! Tracks changed keys for client-side cache invalidation.
 //!
-//! No part of the state: it is the same on a replica that notes changes and on one that does not.
+//! Tracking does not affect the replicated state.
 
 use sunstar_base::{Change, GroupId, Index};
 
-/// Bytes of keys that are noted one by one, each with an overhead: past it any key may have changed.
-const BYTES_MAX: usize = 4 << 20;
+/// The memory limit for tracked keys, including overhead. Beyond it, all keys are reported as changed.
+const TRACKED_BYTES_MAX: usize = 4 << 20;
 
-/// What a noted key costs besides its bytes, about.
+/// The approximate memory overhead of a tracked key, in bytes.
 const KEY_OVERHEAD: usize = 64;
 
-/// What has changed since it was last taken.
+/// The keys that have changed since the last call of `take`.
 #[derive(Debug, Default)]
-pub struct Changes {
-    /// In their order. One that says that any key may have changed is alone.
-    noted: Vec<Change>,
-    /// That of the keys.
+pub struct KeyChangeLog {
+    /// The changes, in order. `Change::Any`, if present, is the only element.
+    entries: Vec<Change>,
+    /// The memory used by the tracked keys, including overhead.
     bytes: usize,
 }
 
-impl Changes {
-    /// The position of the next change, for [`Self::made_by`].
+impl KeyChangeLog {
+    /// Returns the position of the next change, for [`Self::attribute_to_command`].
     #[inline]
     pub const fn position(&self) -> usize {
-        self.noted.len()
+        self.entries.len()
     }
 
-    /// What is there under a key is another.
+    /// Records that the value of `key` has changed.
     pub(crate) fn add_key(&mut self, key: &[u8]) {
-        if self.noted.first() == Some(&Change::Any) {
+        if self.entries.first() == Some(&Change::Any) {
             return;
         }
         self.bytes += key.len() + KEY_OVERHEAD;
-        if self.bytes > BYTES_MAX {
-            return self.add_any();
+        if self.bytes > TRACKED_BYTES_MAX {
+            return self.invalidate_all();
         }
-        self.noted.push(Change::Key { key: key.to_vec(), by: None });
+        self.entries.push(Change::Key { key: key.to_vec(), by: None });
     }
 
-    /// Any key may have changed.
-    pub fn add_any(&mut self) {
-        self.noted.clear();
-        self.noted.push(Change::Any);
+    /// Records that any key may have changed.
+    pub fn invalidate_all(&mut self) {
+        self.entries.clear();
+        self.entries.push(Change::Any);
     }
 
-    /// The command of this place did what was noted from the position `from` on.
-    pub fn made_by(&mut self, place: (GroupId, Index, u32), from: usize) {
-        for change in self.noted.iter_mut().skip(from) {
+    /// Attributes the changes from position `from` on to the command at log position `place`.
+    pub fn attribute_to_command(&mut self, place: (GroupId, Index, u32), from: usize) {
+        for change in self.entries.iter_mut().skip(from) {
             if let Change::Key { by, .. } = change {
                 *by = Some(place);
             }
         }
     }
 
-    /// What was noted from the position `length` on has not happened. That any key may have changed stays said.
+    /// Discards the changes from position `length` on, after a rollback. `Change::Any` is kept.
     pub(crate) fn truncate(&mut self, length: usize) {
-        if self.noted.first() != Some(&Change::Any) {
-            self.noted.truncate(length);
+        if self.entries.first() != Some(&Change::Any) {
+            self.entries.truncate(length);
         }
     }
 
-    /// What was noted since the last time, in order.
+    /// Removes and returns the recorded changes, in order.
     pub fn take(&mut self) -> Vec<Change> {
         self.bytes = 0;
-        std::mem::take(&mut self.noted)
+        std::mem::take(&mut self.entries)
     }
 }
 
@@ -72,15 +72,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_keys_are_named_and_very_many_are_not() {
-        let mut changes = Changes::default();
+    fn too_many_changed_keys_collapse_into_any() {
+        let mut changes = KeyChangeLog::default();
         changes.add_key(b"a");
         changes.add_key(b"b");
         let by = Some((GroupId(1), Index(2), 3));
-        changes.made_by((GroupId(1), Index(2), 3), 1);
+        changes.attribute_to_command((GroupId(1), Index(2), 3), 1);
         let key = |key: &[u8], by| Change::Key { key: key.to_vec(), by };
         assert_eq!(changes.take(), [key(b"a", None), key(b"b", by)]);
-        let many = BYTES_MAX / KEY_OVERHEAD;
+        let many = TRACKED_BYTES_MAX / KEY_OVERHEAD;
         (0..many).for_each(|_| changes.add_key(b"many"));
         assert_eq!(changes.take(), [Change::Any]);
         changes.add_key(b"a");

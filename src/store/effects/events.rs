@@ -1,127 +1,130 @@
 //! Keyspace events and the messages of scripts, for the one replica that publishes them.
 //!
-//! No part of the state: it is the same whether or not they are recorded.
+//! Recording them does not affect the replicated state.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 
-/// Bytes of events that may wait to be taken. Long messages may have [`LONG_VALUE_MAX`] more.
-const BYTES_MAX: usize = 16 << 20;
+/// The memory limit for queued events. Long messages may use another [`LONG_VALUE_MAX`] bytes.
+const QUEUE_BYTES_MAX: usize = 16 << 20;
 
-/// What an event costs besides its key or message, about.
-const OVERHEAD: usize = 64;
+/// The approximate memory overhead of an event, excluding its key or message.
+const EVENT_OVERHEAD: usize = 64;
 
-/// Something for subscribers.
+/// An event to publish to pub/sub subscribers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A keyspace event.
     Key {
-        /// As Redis calls it.
+        /// The event's name in Redis, such as `del`.
         name: &'static str,
-        /// As clients number it.
+        /// The key's database, by the number that clients use.
         database: u8,
-        /// The key.
+        /// The key that the event concerns.
         key: Vec<u8>,
     },
     /// A call of `PUBLISH` or `SPUBLISH`.
     Message {
-        /// Which of the two.
+        /// Whether the message was sent with `SPUBLISH`.
         is_sharded: bool,
-        /// The channel.
+        /// The pub/sub channel that the message is published to.
         channel: Vec<u8>,
-        /// The message.
+        /// The published payload.
         message: Vec<u8>,
     },
-    /// There were more than could be kept.
+    /// Events were dropped because the queue was full.
     Lost,
 }
 
 /// A keyspace event's class, as a letter of `notify-keyspace-events`, and its name.
-pub type Label = (u8, &'static str);
+pub type EventType = (u8, &'static str);
 
 /// A key was removed.
-pub const DEL: Label = (b'g', "del");
+pub const DEL: EventType = (b'g', "del");
 /// A key was created.
-pub const NEW: Label = (b'n', "new");
+pub const NEW: EventType = (b'n', "new");
 
 /// One change of a key.
-pub struct Touch {
-    /// As clients number it.
+pub struct KeyChange {
+    /// The key's database, by the number that clients use.
     pub database: u8,
-    /// The key. Successive changes share it: `BITFIELD` names a long key once, and may change it thousands of times.
+    /// The changed key. It is shared between changes, because one `BITFIELD` may change a long key thousands of times.
     pub key: Rc<[u8]>,
-    /// Whether the change created it.
+    /// Whether the change created the key.
     pub is_new: bool,
-    /// Whether the change removed it.
-    pub is_gone: bool,
+    /// Whether the change removed the key.
+    pub is_removed: bool,
 }
 
 /// A bounded queue of events. It records nothing until [`Self::set_classes`] turns it on.
 #[derive(Default)]
-pub struct Recorder {
+pub struct EventRecorder {
     /// Whether messages are recorded.
-    is_on: bool,
-    /// For each class that is recorded, the bit with its letter's code.
+    is_enabled: bool,
+    /// A bit mask of the recorded event classes, indexed by the ASCII code of each class letter.
     classes: u128,
-    /// While a command is observed: what it has changed.
-    pub(crate) touches: Option<Vec<Touch>>,
-    /// The databases and keys of streams that are gone while clients may wait on them. These are always recorded.
-    pub(crate) lost_streams: BTreeSet<(u8, Vec<u8>)>,
+    /// The key changes made by the current command, if they are being collected.
+    pub(crate) key_changes: Option<Vec<KeyChange>>,
+    /// The database and key of each removed stream that clients may be blocked on. Recorded even when disabled.
+    pub(crate) removed_streams: BTreeSet<(u8, Vec<u8>)>,
     events: Vec<Event>,
-    /// Their cost, including those that were lost.
+    /// The memory estimate of the recorded events, including dropped ones.
     bytes: usize,
-    /// The long messages among them, which that cost leaves out.
+    /// The size of the queued long messages, which `bytes` excludes.
     long_bytes: usize,
 }
 
-/// How much was recorded at some moment.
+/// A position in the event queue to roll back to.
 #[derive(Clone, Copy)]
-pub(crate) struct RecorderMark {
+pub(crate) struct EventSavepoint {
     events: usize,
     bytes: usize,
     long_bytes: usize,
 }
 
-impl Recorder {
-    /// From now on records nothing, or messages and these classes of keyspace events: for each, the bit with the ASCII
-    /// code of its letter.
+impl EventRecorder {
+    /// Enables recording of messages and of the event classes in the mask, whose bits are indexed by the ASCII code of
+    /// the class letter. `None` disables recording.
     #[inline]
     pub fn set_classes(&mut self, classes: Option<u128>) {
-        (self.is_on, self.classes) = (classes.is_some(), classes.unwrap_or(0));
+        (self.is_enabled, self.classes) = (classes.is_some(), classes.unwrap_or(0));
     }
 
-    /// What was recorded since the last time, in order.
+    /// Removes and returns the recorded events, in order.
     #[inline]
     pub fn take_events(&mut self) -> Vec<Event> {
         (self.bytes, self.long_bytes) = (0, 0);
         std::mem::take(&mut self.events)
     }
 
-    /// The streams that were removed or replaced since the last time, in slots where clients may wait.
+    /// Takes the streams that were removed or replaced in slots where clients may be blocked.
     #[inline]
-    pub fn take_lost_streams(&mut self) -> BTreeSet<(u8, Vec<u8>)> {
-        std::mem::take(&mut self.lost_streams)
+    pub fn take_removed_streams(&mut self) -> BTreeSet<(u8, Vec<u8>)> {
+        std::mem::take(&mut self.removed_streams)
     }
 
-    /// From now on adds each change of a key to `touches`, or to nothing. Returns the list that was in use.
-    pub const fn replace_touches(&mut self, touches: Option<Vec<Touch>>) -> Option<Vec<Touch>> {
-        std::mem::replace(&mut self.touches, touches)
+    /// Collects further key changes in `touches`, or stops collecting if it is `None`. Returns the previous list.
+    pub const fn replace_changes(
+        &mut self,
+        touches: Option<Vec<KeyChange>>,
+    ) -> Option<Vec<KeyChange>> {
+        std::mem::replace(&mut self.key_changes, touches)
     }
 
     #[inline]
-    pub(crate) const fn mark(&self) -> RecorderMark {
-        RecorderMark { events: self.events.len(), bytes: self.bytes, long_bytes: self.long_bytes }
+    pub(crate) const fn mark(&self) -> EventSavepoint {
+        EventSavepoint { events: self.events.len(), bytes: self.bytes, long_bytes: self.long_bytes }
     }
 
-    /// What was recorded since `mark` has not happened.
-    pub(crate) fn truncate(&mut self, mark: RecorderMark) {
+    /// Discards the events recorded since `mark`.
+    pub(crate) fn truncate(&mut self, mark: EventSavepoint) {
         self.events.truncate(mark.events);
         (self.bytes, self.long_bytes) = (mark.bytes, mark.long_bytes);
     }
 
-    /// Moves what was recorded to the end of `events`. It goes on counting until the host takes it.
+    /// Appends the recorded events to `events`. They still count towards the limit until `take_events` is called.
     #[inline]
     pub fn move_events(&mut self, events: &mut Vec<Event>) {
         events.append(&mut self.events);
@@ -129,27 +132,27 @@ impl Recorder {
 
     /// Whether any class of keyspace events is recorded.
     #[inline]
-    pub const fn wants_keys(&self) -> bool {
+    pub const fn records_key_events(&self) -> bool {
         self.classes != 0
     }
 
     /// Records a keyspace event, if its class is wanted.
-    pub fn add_key(&mut self, (class, name): Label, database: u8, key: &[u8]) {
-        if self.classes >> class & 1 == 1 && self.maybe_reserve(key.len()) {
+    pub fn add_key_event(&mut self, (class, name): EventType, database: u8, key: &[u8]) {
+        if self.classes >> class & 1 == 1 && self.try_reserve(key.len()) {
             self.events.push(Event::Key { name, database, key: key.to_vec() });
         }
     }
 
     /// Records a published message, if recording is on.
     pub fn add_message(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) {
-        if !self.is_on {
+        if !self.is_enabled {
             return;
         }
         let is_apart =
             message.len() > VALUE_MAX && self.long_bytes + message.len() <= LONG_VALUE_MAX;
         let apart = if is_apart { message.len() } else { 0 };
         self.long_bytes += apart;
-        if self.maybe_reserve(channel.len() + message.len() - apart) {
+        if self.try_reserve(channel.len() + message.len() - apart) {
             self.events.push(Event::Message {
                 is_sharded,
                 channel: channel.to_vec(),
@@ -158,11 +161,11 @@ impl Recorder {
         }
     }
 
-    fn maybe_reserve(&mut self, size: usize) -> bool {
-        self.bytes += size + OVERHEAD;
-        if self.bytes > BYTES_MAX && self.events.last() != Some(&Event::Lost) {
+    fn try_reserve(&mut self, size: usize) -> bool {
+        self.bytes += size + EVENT_OVERHEAD;
+        if self.bytes > QUEUE_BYTES_MAX && self.events.last() != Some(&Event::Lost) {
             self.events.push(Event::Lost);
         }
-        self.bytes <= BYTES_MAX
+        self.bytes <= QUEUE_BYTES_MAX
     }
 }

@@ -1,9 +1,9 @@
-//! What changes of keys leave for the host to publish: keyspace events, and invalidations of clients' caches.
-//! None of it is part of the replicated state.
+//! Side effects of key changes for the host to publish: keyspace events and client-side cache invalidations. They are
+//! not part of the replicated state.
 
 mod changes;
 mod events;
 
-pub use self::changes::Changes;
-pub(crate) use self::events::RecorderMark;
-pub use self::events::{DEL, Event, Label, NEW, Recorder, Touch};
+pub use self::changes::KeyChangeLog;
+pub(crate) use self::events::EventSavepoint;
+pub use self::events::{DEL, Event, EventRecorder, EventType, KeyChange, NEW};

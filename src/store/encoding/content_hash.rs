@@ -6,35 +6,35 @@
 
 use sunstar_base::Rules;
 
-const LENGTH: u64 = 0x9e37_79b9_7f4a_7c15;
-const WORD: u64 = 0xd6e8_feb8_6659_fd93;
-const FINISH: u64 = 0xa076_1d64_78bd_642f;
-const VERSION: u64 = 0x8f5c_28f5_c28f_5c29;
-const EXPIRY: u64 = 0xe703_7ed1_a0b4_28db;
-/// From one word's place to the next.
-const PLACE: u64 = 0x9e37_79b9_7f4a_7c15;
+const LENGTH_MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+const WORD_MIX: u64 = 0xd6e8_feb8_6659_fd93;
+const FINISH_MIX: u64 = 0xa076_1d64_78bd_642f;
+const VERSION_MIX: u64 = 0x8f5c_28f5_c28f_5c29;
+const EXPIRY_MIX: u64 = 0xe703_7ed1_a0b4_28db;
+/// The increment of the position salt from one word to the next.
+const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The hash of `bytes` after `seed`.
+/// Hashes `bytes` with `seed`.
 #[inline]
 pub fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
-    let mut state = fold(seed ^ LENGTH, bytes.len() as u64 ^ WORD);
+    let mut state = fold(seed ^ LENGTH_MIX, bytes.len() as u64 ^ WORD_MIX);
     let (words, tail) = bytes.as_chunks();
     for &word in words {
-        state = fold(state ^ u64::from_le_bytes(word), WORD);
+        state = fold(state ^ u64::from_le_bytes(word), WORD_MIX);
     }
     if !tail.is_empty() {
-        state = fold(state ^ word_of(tail), WORD);
+        state = fold(state ^ load_partial_word(tail), WORD_MIX);
     }
-    fold(state ^ FINISH, LENGTH)
+    fold(state ^ FINISH_MIX, LENGTH_MIX)
 }
 
-/// The hash of `words` after `seed`.
+/// Hashes `words` with `seed`.
 ///
 /// Only the XOR of `seed` and the first word counts. So one of the two must be a constant or a hash: two counters cancel.
 #[inline]
 pub fn of_words(seed: u64, words: &[u64]) -> u64 {
-    let state = words.iter().fold(seed ^ LENGTH, |state, &word| fold(state ^ word, WORD));
-    fold(state ^ FINISH, LENGTH)
+    let state = words.iter().fold(seed ^ LENGTH_MIX, |state, &word| fold(state ^ word, WORD_MIX));
+    fold(state ^ FINISH_MIX, LENGTH_MIX)
 }
 
 /// The hash of two numbers of which neither is random. Before cluster version 7, pairs with the same XOR collide.
@@ -49,74 +49,72 @@ pub fn of_counters(rules: Rules, [first, second]: [u64; 2]) -> u64 {
 
 /// The hash of `value` under a key of hash `key`: a sum over its words and its length.
 ///
-/// Each word counts by its place alone, so that the sums run side by side in the processor, and an
-/// append needs [`of_value_end`] only.
+/// Each term depends only on its word and position, so the CPU computes them in parallel, and an append needs
+/// [`of_value_suffix`] only.
 #[inline]
 pub(crate) fn of_value(key: u64, value: &[u8]) -> u64 {
-    of_value_end(key, value, 0)
+    of_value_suffix(key, value, 0)
 }
 
-/// What of [`of_value`] depends on the bytes at and behind `position`: an append changes nothing else.
+/// Returns the part of [`of_value`] that depends on the bytes from `position` on, which is all that an append changes.
 #[inline]
-pub(crate) fn of_value_end(key: u64, value: &[u8], position: usize) -> u64 {
+pub(crate) fn of_value_suffix(key: u64, value: &[u8], position: usize) -> u64 {
     let first = position / 8;
     let (words, tail) = value[first * 8..].as_chunks();
-    let mut place = key.wrapping_add((first as u64).wrapping_mul(PLACE));
-    let mut sum = fold(key ^ FINISH, value.len() as u64 ^ LENGTH);
+    let mut place = key.wrapping_add((first as u64).wrapping_mul(POSITION_STEP));
+    let mut sum = fold(key ^ FINISH_MIX, value.len() as u64 ^ LENGTH_MIX);
     for &word in words {
-        sum = sum.wrapping_add(fold(place ^ u64::from_le_bytes(word), WORD));
-        place = place.wrapping_add(PLACE);
+        sum = sum.wrapping_add(fold(place ^ u64::from_le_bytes(word), WORD_MIX));
+        place = place.wrapping_add(POSITION_STEP);
     }
     if !tail.is_empty() {
-        sum = sum.wrapping_add(fold(place ^ word_of(tail), WORD));
+        sum = sum.wrapping_add(fold(place ^ load_partial_word(tail), WORD_MIX));
     }
     sum
 }
 
-/// What of [`of_value`] depends on the bytes from `start` to before `end`, which lie within `value`: a change
-/// of them alone changes nothing else.
+/// Returns the part of [`of_value`] that depends on `value[start..end]`, which is all that overwriting that range changes.
 pub(crate) fn of_value_range(key: u64, value: &[u8], start: usize, end: usize) -> u64 {
     let (first, last) = (start / 8, end.div_ceil(8));
     let words = (first..last).map(|word| {
         let bytes = &value[word * 8..value.len().min(word * 8 + 8)];
         let mut word_bytes = [0; 8];
         word_bytes[..bytes.len()].copy_from_slice(bytes);
-        let place = key.wrapping_add((word as u64).wrapping_mul(PLACE));
-        fold(place ^ u64::from_le_bytes(word_bytes), WORD)
+        let place = key.wrapping_add((word as u64).wrapping_mul(POSITION_STEP));
+        fold(place ^ u64::from_le_bytes(word_bytes), WORD_MIX)
     });
     words.fold(0, u64::wrapping_add)
 }
 
-/// The hash of `bytes` that stand in a long string from `position` on, a multiple of eight: a sum over the words that are
-/// not zero, so that gaps need not be looked at.
+/// Hashes `bytes` at offset `position` (a multiple of 8) of a long string. Zero words add nothing, so gaps can be skipped.
 pub(crate) fn of_sparse(position: usize, bytes: &[u8]) -> u64 {
-    let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold(place ^ word, WORD) };
+    let hash = |place: u64, word: u64| if word == 0 { 0 } else { fold(place ^ word, WORD_MIX) };
     let (words, tail) = bytes.as_chunks();
     let (mut sum, mut place) =
-        (0_u64, (position as u64 / 8).wrapping_mul(PLACE).wrapping_add(FINISH));
+        (0_u64, (position as u64 / 8).wrapping_mul(POSITION_STEP).wrapping_add(FINISH_MIX));
     for &word in words {
         sum = sum.wrapping_add(hash(place, u64::from_le_bytes(word)));
-        place = place.wrapping_add(PLACE);
+        place = place.wrapping_add(POSITION_STEP);
     }
-    if tail.is_empty() { sum } else { sum.wrapping_add(hash(place, word_of(tail))) }
+    if tail.is_empty() { sum } else { sum.wrapping_add(hash(place, load_partial_word(tail))) }
 }
 
-/// What its length adds to that.
+/// Returns the contribution of a long string's length to its hash.
 pub(crate) const fn of_length(length: usize) -> u64 {
-    (length as u64).wrapping_mul(EXPIRY)
+    (length as u64).wrapping_mul(EXPIRY_MIX)
 }
 
-/// The hash of what a key of hash `key` has besides its value: the version, and the expiry if it has one.
+/// Hashes a key's version and expiry, if it has one. `key` is the hash of the key's name.
 #[inline]
-pub(crate) fn of_stamp(key: u64, version: u64, expiry: u64) -> u64 {
-    let hash = fold(key ^ VERSION, version ^ WORD);
-    if expiry == 0 { hash } else { hash.wrapping_add(fold(key ^ EXPIRY, expiry ^ WORD)) }
+pub(crate) fn of_meta(key: u64, version: u64, expiry: u64) -> u64 {
+    let hash = fold(key ^ VERSION_MIX, version ^ WORD_MIX);
+    if expiry == 0 { hash } else { hash.wrapping_add(fold(key ^ EXPIRY_MIX, expiry ^ WORD_MIX)) }
 }
 
 /// One to eight bytes as a little-endian word, by overlapping reads. Copying them into a word would call `memcpy`, and
 /// then stall on reading what was just written in parts.
 #[inline]
-fn word_of(bytes: &[u8]) -> u64 {
+fn load_partial_word(bytes: &[u8]) -> u64 {
     if let (Some(&low), Some(&high)) = (bytes.first_chunk(), bytes.last_chunk()) {
         let half = |half| u64::from(u32::from_le_bytes(half));
         return half(low) | half(high) << (8 * (bytes.len() - 4));
@@ -136,13 +134,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_counters_cancel_only_under_earlier_rules() {
+    fn equal_xor_counters_collide_only_before_version_7() {
         let cancel = |rules| of_counters(rules, [8, 9]) == of_counters(rules, [10, 11]);
         assert!(cancel(sunstar_base::ClusterVersion::SIXTH.rules()) && !cancel(Rules::NEWEST));
     }
 
     #[test]
-    fn values_are_fixed_for_ever() {
+    fn hash_values_are_stable() {
         let text = b"sunstar, a sea star";
         let of_first = |length: usize| of_bytes(1, &text[..length]);
         assert_eq!(of_first(1), 9_512_985_204_167_281_278);
@@ -159,18 +157,18 @@ mod tests {
         for length in 1..=8 {
             let mut word = *b"sunstar!";
             word[length..].fill(0);
-            assert_eq!(word_of(&word[..length]), u64::from_le_bytes(word));
+            assert_eq!(load_partial_word(&word[..length]), u64::from_le_bytes(word));
         }
     }
 
     #[test]
-    fn an_append_changes_the_end_alone() {
+    fn an_append_changes_only_the_suffix_hash() {
         let text = b"sunstar, a sea star, many-armed";
         for old in 0..text.len() {
             for new in old..text.len() {
                 let (before, after) = (&text[..old], &text[..new]);
-                let start = of_value(7, before).wrapping_sub(of_value_end(7, before, old));
-                let whole = start.wrapping_add(of_value_end(7, after, old));
+                let start = of_value(7, before).wrapping_sub(of_value_suffix(7, before, old));
+                let whole = start.wrapping_add(of_value_suffix(7, after, old));
                 assert_eq!(whole, of_value(7, after), "{old} to {new}");
             }
         }
@@ -194,7 +192,7 @@ mod tests {
     fn version_and_expiry_matter() {
         let all = [(1, 0), (2, 0), (1, 1), (1, 2), (2, 1)];
         let seen: std::collections::BTreeSet<u64> =
-            all.iter().map(|&(version, expiry)| of_stamp(9, version, expiry)).collect();
+            all.iter().map(|&(version, expiry)| of_meta(9, version, expiry)).collect();
         assert_eq!(seen.len(), all.len());
     }
 

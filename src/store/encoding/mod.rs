@@ -3,4 +3,4 @@
 pub mod content_hash;
 mod reader;
 
-pub use self::reader::{CutShort, Reader};
+pub use self::reader::{Reader, UnexpectedEnd};

@@ -1,10 +1,10 @@
-//! Reads little-endian fields from bytes that nobody vouches for.
+//! Reads little-endian fields from untrusted bytes.
 
-/// The bytes end before the field does.
+/// The error for input that ends in the middle of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CutShort;
+pub struct UnexpectedEnd;
 
-/// Bytes still to be read.
+/// A cursor over the remaining input bytes.
 pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -13,8 +13,8 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If too few bytes are left.
     #[inline]
-    pub fn take(&mut self, length: usize) -> Result<&'a [u8], CutShort> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(CutShort)?;
+    pub fn take(&mut self, length: usize) -> Result<&'a [u8], UnexpectedEnd> {
+        let (taken, rest) = self.0.split_at_checked(length).ok_or(UnexpectedEnd)?;
         self.0 = rest;
         Ok(taken)
     }
@@ -23,8 +23,8 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If too few bytes are left.
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], CutShort> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(CutShort)?;
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], UnexpectedEnd> {
+        let (taken, rest) = self.0.split_first_chunk().ok_or(UnexpectedEnd)?;
         self.0 = rest;
         Ok(*taken)
     }
@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If too few bytes are left.
     #[inline]
-    pub fn word(&mut self) -> Result<u64, CutShort> {
+    pub fn u64(&mut self) -> Result<u64, UnexpectedEnd> {
         self.array().map(u64::from_le_bytes)
     }
 }

@@ -1,30 +1,31 @@
-//! A value for each slot, found by its number. Only runs of slots that were written take memory.
+//! A sparse array indexed by slot. Memory is allocated only for blocks of slots that were written.
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
-/// Slots whose values are allocated together.
-const RUN: usize = 64;
+/// The number of slots whose values are allocated together.
+const SLOTS_PER_BLOCK: usize = 64;
 
-/// A slot that was never written has the default.
+/// One value per slot. Unwritten slots have the default value.
 #[derive(Default)]
 pub(crate) struct BySlot<T> {
-    /// Empty until something is written.
-    runs: Vec<Option<Box<[T; RUN]>>>,
+    /// The lazily allocated blocks of values. Empty until the first write.
+    blocks: Vec<Option<Box<[T; SLOTS_PER_BLOCK]>>>,
 }
 
 impl<T: Copy + Default> BySlot<T> {
     #[inline]
     pub(crate) fn get(&self, slot: Slot) -> T {
-        let run = self.runs.get(slot.position() / RUN).and_then(Option::as_ref);
-        run.map_or_else(T::default, |run| run[slot.position() % RUN])
+        let run = self.blocks.get(slot.position() / SLOTS_PER_BLOCK).and_then(Option::as_ref);
+        run.map_or_else(T::default, |run| run[slot.position() % SLOTS_PER_BLOCK])
     }
 
     #[inline]
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut T {
-        if self.runs.is_empty() {
-            self.runs.resize(usize::from(SLOT_COUNT) / RUN, None);
+        if self.blocks.is_empty() {
+            self.blocks.resize(usize::from(SLOT_COUNT) / SLOTS_PER_BLOCK, None);
         }
-        let run = &mut self.runs[slot.position() / RUN];
-        &mut run.get_or_insert_with(|| Box::new([T::default(); RUN]))[slot.position() % RUN]
+        let run = &mut self.blocks[slot.position() / SLOTS_PER_BLOCK];
+        &mut run.get_or_insert_with(|| Box::new([T::default(); SLOTS_PER_BLOCK]))
+            [slot.position() % SLOTS_PER_BLOCK]
     }
 }

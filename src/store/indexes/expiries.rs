@@ -1,7 +1,7 @@
-//! Which slot has the next deadline. Its table knows which of its entries that is (`table/deadlines.rs`).
+//! Tracks which slot has the next deadline. The slot's table identifies the entry (`table/deadlines.rs`).
 //!
-//! It follows from the content of the tables alone, and is kept beside them by whoever changes a deadline:
-//! so it is in no snapshot and moves with no slot, and its order is the same on every replica.
+//! The index is derived from the tables and updated on every deadline change. It is neither stored in snapshots nor
+//! migrated with slots, and its order is the same on every replica.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -9,14 +9,14 @@ use std::mem;
 use sunstar_base::Slot;
 
 use super::by_slot::BySlot;
-use super::offsets::Offsets;
+use super::offsets::ClockOffsets;
 
-/// What the deadlines of one slot come to.
+/// A summary of one slot's deadlines.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SlotExpiries {
-    /// The first of its entries and their fields, in the slot's time; 0 if there is none.
-    first: u64,
-    /// Its clients' keys that have an expiry.
+    /// The earliest deadline of the slot's entries and hash fields, on the slot's clock. Zero if there is none.
+    earliest: u64,
+    /// The number of user keys in the slot that have an expiry.
     keys: u64,
 }
 
@@ -25,65 +25,65 @@ pub(crate) struct SlotExpiries {
 pub(crate) struct Expiries {
     slots: BySlot<SlotExpiries>,
     /// The first deadline of each slot that has one, in the group's log time.
-    firsts: BTreeSet<(u64, Slot)>,
-    /// The time of the first of those. Every command asks for it.
+    first_deadlines: BTreeSet<(u64, Slot)>,
+    /// The minimum of `first_deadlines`, cached because every command checks it.
     earliest: Option<u64>,
-    /// What lies between the two times. Unlike the rest it is part of the state.
-    offsets: Offsets,
-    /// Clients' keys that have an expiry, in all slots.
+    /// The offset of each slot's clock from log time. Unlike the other fields, this is replicated state.
+    clock_offsets: ClockOffsets,
+    /// The number of user keys with an expiry, across all slots.
     count: u64,
-    /// Nothing is filed, because its tables are given up before anything is freed.
-    is_off: bool,
+    /// Whether indexing is disabled, for scratch tables that are dropped before any expired key is freed.
+    is_disabled: bool,
 }
 
 impl Expiries {
-    /// One that files nothing.
-    pub(crate) fn off(offsets: Offsets) -> Self {
-        Self { offsets, is_off: true, ..Self::default() }
+    /// Creates an index that tracks no deadlines.
+    pub(crate) fn disabled(clock_offsets: ClockOffsets) -> Self {
+        Self { clock_offsets, is_disabled: true, ..Self::default() }
     }
 
-    /// An entry of `slot` had the first deadline `old` and now has `new`; 0 is none. `first_left` gives the slot's first
-    /// deadline as it is now, and is asked only if the entry had it.
+    /// Records that an entry's earliest deadline changed from `old` to `new` (0: none). `first_left` recomputes the
+    /// slot's earliest deadline, and is called only if that was `old`.
     #[inline]
-    pub(crate) fn replace(
+    pub(crate) fn update(
         &mut self,
         slot: Slot,
         old: u64,
         new: u64,
         first_left: impl FnOnce() -> u64,
     ) {
-        let first = self.slots.get(slot).first;
+        let first = self.slots.get(slot).earliest;
         if new != 0 && (first == 0 || new < first) {
-            self.set_first(slot, new);
+            self.set_first_deadline(slot, new);
         } else if old != 0 && old == first {
-            self.set_first(slot, first_left());
+            self.set_first_deadline(slot, first_left());
         }
     }
 
-    /// A client's key has got an expiry, or has lost it.
-    pub(crate) fn count_key(&mut self, slot: Slot, expires: bool) {
-        if !self.is_off {
+    /// Updates the counts when a user key gains or loses an expiry.
+    pub(crate) fn update_key_count(&mut self, slot: Slot, expires: bool) {
+        if !self.is_disabled {
             for count in [&mut self.slots.get_mut(slot).keys, &mut self.count] {
                 *count = if expires { *count + 1 } else { *count - 1 };
             }
         }
     }
 
-    /// All of a slot's keys are gone. Returns what is needed to put them back.
+    /// Removes a cleared slot from the index, and returns its summary for `restore`.
     pub(crate) fn clear(&mut self, slot: Slot) -> SlotExpiries {
         let cleared = self.slots.get(slot);
-        if cleared.first != 0 {
-            self.set_first(slot, 0);
+        if cleared.earliest != 0 {
+            self.set_first_deadline(slot, 0);
             self.count -= mem::take(&mut self.slots.get_mut(slot).keys);
         }
         cleared
     }
 
-    /// The reverse of [`Self::clear`].
-    pub(crate) fn put_back(&mut self, slot: Slot, SlotExpiries { first, keys }: SlotExpiries) {
-        assert!(!self.has_any_in(slot), "slot {slot} is empty");
-        if first != 0 {
-            self.set_first(slot, first);
+    /// Undoes [`Self::clear`].
+    pub(crate) fn restore(&mut self, slot: Slot, SlotExpiries { earliest, keys }: SlotExpiries) {
+        assert!(!self.has_deadline_in(slot), "slot {slot} is empty");
+        if earliest != 0 {
+            self.set_first_deadline(slot, earliest);
             self.slots.get_mut(slot).keys = keys;
             self.count += keys;
         }
@@ -91,20 +91,20 @@ impl Expiries {
 
     /// How far the time of each slot is ahead of the group's.
     #[inline]
-    pub(crate) const fn offsets(&self) -> &Offsets {
-        &self.offsets
+    pub(crate) const fn clock_offsets(&self) -> &ClockOffsets {
+        &self.clock_offsets
     }
 
-    /// The slot's time is so many milliseconds ahead of the group's from now on.
-    pub(crate) fn set_offset(&mut self, slot: Slot, offset: i64) {
+    /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
+    pub(crate) fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         let cleared = self.clear(slot);
-        self.offsets.set(slot, offset);
-        self.put_back(slot, cleared);
+        self.clock_offsets.set(slot, offset);
+        self.restore(slot, cleared);
     }
 
-    /// The slots with a deadline, each with the log time of its first, in the order of those.
-    pub(crate) fn firsts(&self) -> impl Iterator<Item = (u64, Slot)> {
-        self.firsts.iter().copied()
+    /// Returns each slot's earliest deadline in log time, in ascending order.
+    pub(crate) fn first_deadlines(&self) -> impl Iterator<Item = (u64, Slot)> {
+        self.first_deadlines.iter().copied()
     }
 
     /// Whether some slot has a deadline up to this log time.
@@ -114,8 +114,8 @@ impl Expiries {
     }
 
     #[inline]
-    pub(crate) fn has_any_in(&self, slot: Slot) -> bool {
-        self.slots.get(slot).first != 0
+    pub(crate) fn has_deadline_in(&self, slot: Slot) -> bool {
+        self.slots.get(slot).earliest != 0
     }
 
     /// How many keys have an expiry.
@@ -124,25 +124,25 @@ impl Expiries {
         self.count
     }
 
-    pub(crate) fn count_in(&self, slot: Slot) -> u64 {
+    pub(crate) fn count_in_slot(&self, slot: Slot) -> u64 {
         self.slots.get(slot).keys
     }
 
-    fn set_first(&mut self, slot: Slot, new: u64) {
-        if self.is_off {
+    fn set_first_deadline(&mut self, slot: Slot, new: u64) {
+        if self.is_disabled {
             return;
         }
-        let old = mem::replace(&mut self.slots.get_mut(slot).first, new);
+        let old = mem::replace(&mut self.slots.get_mut(slot).earliest, new);
         if old == new {
             return;
         }
         if old != 0 {
-            self.firsts.remove(&(self.offsets.log_time(slot, old), slot));
+            self.first_deadlines.remove(&(self.clock_offsets.log_time(slot, old), slot));
         }
         if new != 0 {
-            self.firsts.insert((self.offsets.log_time(slot, new), slot));
+            self.first_deadlines.insert((self.clock_offsets.log_time(slot, new), slot));
         }
-        self.earliest = self.firsts.first().map(|&(time, _)| time);
+        self.earliest = self.first_deadlines.first().map(|&(time, _)| time);
     }
 }
 
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_every_slot_is_known() {
+    fn the_earliest_deadline_of_each_slot_is_tracked() {
         let mut rng = fastrand::Rng::with_seed(11);
         let (mut expiries, mut model) = (Expiries::default(), BTreeMap::new());
         let first_in = |model: &BTreeMap<(Slot, u64), u64>, slot| {
@@ -167,20 +167,20 @@ mod tests {
                     expiries.clear(slot);
                     model.retain(|&(held, _), _| held != slot);
                 }
-                1 => expiries.set_offset(slot, rng.i64(-5..5)),
+                1 => expiries.set_clock_offset(slot, rng.i64(-5..5)),
                 _ => {
                     let new = rng.u64(..60).saturating_sub(10);
                     let old = model.insert((slot, key), new).unwrap_or(0);
-                    expiries.replace(slot, old, new, || first_in(&model, slot).unwrap_or(0));
+                    expiries.update(slot, old, new, || first_in(&model, slot).unwrap_or(0));
                     if (old == 0) != (new == 0) {
-                        expiries.count_key(slot, new != 0);
+                        expiries.update_key_count(slot, new != 0);
                     }
                 }
             }
             let first =
-                |slot| Some((expiries.offsets.log_time(slot, first_in(&model, slot)?), slot));
+                |slot| Some((expiries.clock_offsets.log_time(slot, first_in(&model, slot)?), slot));
             let firsts: BTreeSet<_> = slots.into_iter().filter_map(first).collect();
-            assert!(expiries.firsts().eq(firsts.iter().copied()), "step {step}");
+            assert!(expiries.first_deadlines().eq(firsts.iter().copied()), "step {step}");
             assert_eq!(expiries.is_any_due(3), firsts.first().is_some_and(|it| it.0 <= 3));
             assert_eq!(expiries.count(), model.values().filter(|it| **it != 0).count() as u64);
         }

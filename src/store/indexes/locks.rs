@@ -1,6 +1,6 @@
-//! Finds the locks on a slot. `kv/locks` decides who gets them.
+//! An index of the locks on each slot. `kv/locks` decides which locks are granted.
 //!
-//! A lock is a record whose name lists its keys, so whatever adds or removes the record says all there is to know.
+//! A lock is an internal record whose name lists its keys, so the index only has to see records being added and removed.
 
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
@@ -14,18 +14,18 @@ use crate::encoding::Reader;
 use crate::table::records::LOCK;
 use crate::table::{Name, Table};
 
-/// Whose a lock is. Records store these numbers.
+/// The kind of a lock's holder or waiter. The discriminants are stored in records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockKind {
-    /// A prepared transaction's. It alone has no lease.
+    /// Held by a prepared transaction. This is the only kind without a lease.
     Prepared,
-    /// That of some pipelines, until their commands have run.
+    /// Held by pipelines until their commands have run.
     Pipeline,
-    /// A blocked client's, whose element has come.
+    /// Held for a blocked client whose awaited element has arrived.
     Reserved,
-    /// The place in the queue of commands that wait for its keys.
+    /// A lock queue entry for commands that are waiting to use the keys.
     QueuedCommand,
-    /// The same of somebody who waits to lock them.
+    /// A lock queue entry for a client that is waiting to lock the keys.
     QueuedLock,
 }
 
@@ -37,48 +37,48 @@ const KINDS: [LockKind; 5] = [
     LockKind::QueuedLock,
 ];
 
-/// A lock, or a place in the queue for one.
+/// A granted lock, or a queued request for one.
 #[derive(Debug)]
 pub struct Lock {
-    /// The slot that has its record.
-    pub keeper: Slot,
-    /// The name of that record.
+    /// The slot that stores the lock's record.
+    pub home_slot: Slot,
+    /// The name of the lock's record.
     pub name: Vec<u8>,
-    /// What it is for.
+    /// The kind of holder or waiter.
     pub kind: LockKind,
-    /// Names its holder.
+    /// The ID of the lock's holder.
     pub owner: u64,
-    /// Orders the locks of its kind: the lower is the older.
-    pub rank: u64,
-    /// Sorted.
+    /// The lock's age among locks of the same kind. Lower is older.
+    pub age_order: u64,
+    /// The locked keys, sorted.
     pub keys: Vec<KeyLock>,
-    /// The end of its lease in the keeper's time, or 0.
+    /// The end of the lock's lease on the clock of `home_slot`, or 0 if it has no lease.
     pub(crate) expiry: u64,
 }
 
-/// Follows from the content of the tables, so it is in no snapshot. Its order is the same on every replica.
+/// An index of all locks. Derived from the tables, so not in snapshots, and ordered equally on every replica.
 #[derive(Default)]
 pub(crate) struct LockIndex {
-    /// The locks of one slot, and those of transactions, under each slot that they have keys in. A slot has two sorted lists: first
-    /// the shared locks, then the others. Thousands of readers may share a key, and must not each look at all others.
-    narrow: Map<Slot, [Vec<Rc<Lock>>; 2]>,
-    /// How many of those each slot has the record of. This gives them an order.
-    keepers: BTreeMap<Slot, usize>,
-    /// The other locks, with their slots: a few for each gateway.
-    wide: Vec<(Lock, SlotSet)>,
+    /// Single-slot and transaction locks, listed under each slot that they cover. Shared and exclusive locks have
+    /// separate sorted lists, so that thousands of readers of one key need not scan each other.
+    by_slot: Map<Slot, [Vec<Rc<Lock>>; 2]>,
+    /// The number of `by_slot` locks whose record each slot stores. This map provides their iteration order.
+    records_per_slot: BTreeMap<Slot, usize>,
+    /// The multi-slot locks that belong to no transaction, with their slots. There are only a few per gateway.
+    multi_slot: Vec<(Lock, SlotSet)>,
     counts: [usize; KINDS.len()],
-    /// Something may have gone that a queue waits for. No part of the state.
+    /// Whether something that blocks a lock queue may have been released. Not replicated.
     pub(crate) has_changed: bool,
 }
 
 impl LockKind {
-    /// Whether it has its keys, and does not only wait for them.
+    /// Returns whether a lock of this kind holds its keys instead of waiting for them.
     #[inline]
     pub const fn is_granted(self) -> bool {
         !matches!(self, Self::QueuedCommand | Self::QueuedLock)
     }
 
-    /// The name of the record of such a lock. `keys` are normalized.
+    /// Returns the record name for a lock of this kind. `keys` must be normalized.
     pub fn name(self, owner: u64, rank: u64, keys: &[KeyLock]) -> Vec<u8> {
         let mut name = Vec::with_capacity(18 + 8 * keys.len());
         name.extend([LOCK, self as u8]);
@@ -90,40 +90,40 @@ impl LockKind {
 }
 
 impl Lock {
-    /// The lock that a record of this name stands for, if any.
-    pub fn read(keeper: Slot, name: &[u8], expiry: u64) -> Option<Self> {
+    /// Parses a lock from the name of its record. Returns `None` if the record is not a lock.
+    pub fn read(home_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
         let [LOCK, kind] = reader.array().ok()? else { return None };
-        let (kind, owner, rank) =
-            (*KINDS.get(usize::from(kind))?, reader.word().ok()?, reader.word().ok()?);
+        let (kind, owner, age_order) =
+            (*KINDS.get(usize::from(kind))?, reader.u64().ok()?, reader.u64().ok()?);
         let keys = KeyLock::read_list(reader.0)?;
-        Some(Self { keeper, name: name.to_vec(), kind, owner, rank, keys, expiry })
+        Some(Self { home_slot, name: name.to_vec(), kind, owner, age_order, keys, expiry })
     }
 
-    /// Whether the lock is a transaction's, and has keys in other slots than its keeper.
-    pub fn is_grouped(&self) -> bool {
+    /// Returns whether this is a prepared transaction's lock with keys outside `home_slot`.
+    pub fn spans_slots(&self) -> bool {
         self.kind == LockKind::Prepared && self.other_slots().next().is_some()
     }
 
-    /// The slots beside the keeper in which the lock has keys, in ascending order.
+    /// Returns the slots other than `home_slot` in which the lock has keys, in ascending order.
     pub fn other_slots(&self) -> impl Iterator<Item = Slot> {
         let runs = self.keys.chunk_by(|a, b| a.slot() == b.slot());
-        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.keeper)
+        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.home_slot)
     }
 
-    fn place(&self) -> (Slot, &[u8]) {
-        (self.keeper, &self.name)
+    fn record_key(&self) -> (Slot, &[u8]) {
+        (self.home_slot, &self.name)
     }
 
-    /// The order within a slot's lists: by kind and owner, with which names begin.
+    /// Returns the sort key within a slot's lists. Record names start with the kind and owner, so these sort first.
     fn order(&self) -> (&[u8], Slot) {
-        (&self.name, self.keeper)
+        (&self.name, self.home_slot)
     }
 }
 
 impl LockIndex {
-    /// A record now has this expiry; `None`: it has gone.
-    pub(crate) fn note(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
+    /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
+    pub(crate) fn update(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
         self.has_changed |= expiry.is_none();
         if !name.is_record || name.key.first() != Some(&LOCK) {
             return;
@@ -136,37 +136,39 @@ impl LockIndex {
     }
 
     fn insert(&mut self, lock: Lock) {
-        if lock.is_grouped() || lock.keys.iter().all(|key| key.slot() == Some(lock.keeper)) {
+        if lock.spans_slots() || lock.keys.iter().all(|key| key.slot() == Some(lock.home_slot)) {
             let (is_exclusive, lock) =
                 (lock.keys.iter().any(|key| key.is_exclusive()), Rc::new(lock));
-            *self.keepers.entry(lock.keeper).or_default() += 1;
-            for slot in lock.other_slots().chain([lock.keeper]) {
-                let list = &mut self.narrow.entry(slot).or_default()[usize::from(is_exclusive)];
+            *self.records_per_slot.entry(lock.home_slot).or_default() += 1;
+            for slot in lock.other_slots().chain([lock.home_slot]) {
+                let list = &mut self.by_slot.entry(slot).or_default()[usize::from(is_exclusive)];
                 list.insert(list.partition_point(|it| it.order() < lock.order()), lock.clone());
             }
             return;
         }
         let slots = lock.keys.iter().map(|key| key.slot()).collect::<Option<_>>();
-        let at = self.wide.partition_point(|it| it.0.place() < lock.place());
-        self.wide.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
+        let at = self.multi_slot.partition_point(|it| it.0.record_key() < lock.record_key());
+        self.multi_slot.insert(at, (lock, slots.unwrap_or_else(SlotSet::full)));
     }
 
     fn remove(&mut self, keeper: Slot, name: &[u8]) {
-        if let Ok(at) = self.wide.binary_search_by(|it| it.0.place().cmp(&(keeper, name))) {
-            self.counts[self.wide.remove(at).0.kind as usize] -= 1;
-        } else if let Some(lock) = self.unlist(keeper, (name, keeper)) {
+        if let Ok(at) =
+            self.multi_slot.binary_search_by(|it| it.0.record_key().cmp(&(keeper, name)))
+        {
+            self.counts[self.multi_slot.remove(at).0.kind as usize] -= 1;
+        } else if let Some(lock) = self.remove_from_slot(keeper, (name, keeper)) {
             self.counts[lock.kind as usize] -= 1;
-            let kept = self.keepers.remove(&keeper).expect("the lock was listed");
-            self.keepers.extend((kept > 1).then_some((keeper, kept - 1)));
+            let kept = self.records_per_slot.remove(&keeper).expect("the lock was listed");
+            self.records_per_slot.extend((kept > 1).then_some((keeper, kept - 1)));
             for slot in lock.other_slots() {
-                self.unlist(slot, lock.order());
+                self.remove_from_slot(slot, lock.order());
             }
         }
     }
 
     /// Takes a lock out of one slot's lists.
-    fn unlist(&mut self, slot: Slot, order: (&[u8], Slot)) -> Option<Rc<Lock>> {
-        let Entry::Occupied(mut lists) = self.narrow.entry(slot) else { return None };
+    fn remove_from_slot(&mut self, slot: Slot, order: (&[u8], Slot)) -> Option<Rc<Lock>> {
+        let Entry::Occupied(mut lists) = self.by_slot.entry(slot) else { return None };
         let lock = lists.get_mut().iter_mut().find_map(|list| {
             Some(list.remove(list.binary_search_by(|it| it.order().cmp(&order)).ok()?))
         })?;
@@ -178,60 +180,64 @@ impl LockIndex {
 
     /// Removes the locks whose records are in this slot.
     pub(crate) fn clear(&mut self, keeper: Slot) {
-        let kept = self.on(keeper, LockMode::Exclusive).filter(|it| it.keeper == keeper);
-        // The last ones go first, so that the others need not move.
+        let kept = self.locks_on(keeper, LockMode::Exclusive).filter(|it| it.home_slot == keeper);
+        // Remove the locks in reverse order, to avoid shifting the remaining ones.
         for name in kept.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
             self.remove(keeper, name);
         }
     }
 
-    /// The reverse of [`Self::clear`].
-    pub(crate) fn put_back(&mut self, keeper: Slot, table: &Table) {
-        if table.sums().marks > 0 {
-            table.entries().for_each(|it| self.note(keeper, it.name(), Some(it.expiry())));
+    /// Undoes [`Self::clear`].
+    pub(crate) fn restore(&mut self, keeper: Slot, table: &Table) {
+        if table.totals().markers > 0 {
+            table.entries().for_each(|it| self.update(keeper, it.name(), Some(it.expiry())));
         }
     }
 
-    /// Those that have keys in the slot, or their record. For `Shared` it may leave out those that share all their keys.
+    /// Returns the locks that have keys or their record in `slot`. For `Shared`, may omit purely shared locks.
     #[inline]
-    pub(crate) fn on(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
-        let lists = self.narrow.get(&slot).map_or(&[][..], |both| match mode {
+    pub(crate) fn locks_on(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
+        let lists = self.by_slot.get(&slot).map_or(&[][..], |both| match mode {
             LockMode::Shared => &both[1..],
             LockMode::Exclusive => both,
         });
-        lists.iter().flatten().map(Rc::as_ref).chain(self.wide_on(slot))
+        lists.iter().flatten().map(Rc::as_ref).chain(self.multi_slot_locks_on(slot))
     }
 
-    /// Those of one kind and owner among them.
-    pub(crate) fn owned(
+    /// Returns the locks on `slot` that have the given kind and owner.
+    pub(crate) fn owned_by(
         &self,
         slot: Slot,
         kind: LockKind,
         owner: u64,
     ) -> impl Iterator<Item = &Lock> {
         let is_owned = move |it: &&Lock| (it.kind, it.owner) == (kind, owner);
-        let narrow = self.narrow.get(&slot).into_iter().flatten().flat_map(move |list| {
-            // Names have the owner's low byte first.
+        let narrow = self.by_slot.get(&slot).into_iter().flatten().flat_map(move |list| {
+            // Swap the bytes, because the lists are sorted by record name, which stores the owner in little-endian order.
             let order = |kind: LockKind, owner: u64| (kind as u8, owner.swap_bytes());
             let first = list.partition_point(|it| order(it.kind, it.owner) < order(kind, owner));
             list[first..].iter().map(Rc::as_ref).take_while(is_owned)
         });
-        narrow.chain(self.wide_on(slot).filter(is_owned))
+        narrow.chain(self.multi_slot_locks_on(slot).filter(is_owned))
     }
 
     #[inline]
-    fn wide_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
-        self.wide
+    fn multi_slot_locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
+        self.multi_slot
             .iter()
-            .filter(move |it| it.1.contains(slot) || it.0.keeper == slot)
+            .filter(move |it| it.1.contains(slot) || it.0.home_slot == slot)
             .map(|it| &it.0)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
-        let kept = self.keepers.keys().flat_map(|&slot| {
-            self.narrow[&slot].iter().flatten().map(Rc::as_ref).filter(move |it| it.keeper == slot)
+        let kept = self.records_per_slot.keys().flat_map(|&slot| {
+            self.by_slot[&slot]
+                .iter()
+                .flatten()
+                .map(Rc::as_ref)
+                .filter(move |it| it.home_slot == slot)
         });
-        kept.chain(self.wide.iter().map(|it| &it.0))
+        kept.chain(self.multi_slot.iter().map(|it| &it.0))
     }
 
     #[inline]

@@ -1,5 +1,5 @@
-//! What is kept beside the tables so that nothing has to search them: expiries, sizes of databases, prepared
-//! transactions and locks. All but the time offsets of slots follows from the entries, and is in no snapshot.
+//! Secondary indexes that avoid table scans: expiries, database sizes, prepared transactions and locks. Except for the
+//! slots' clock offsets, they are derived from the entries and are not stored in snapshots.
 
 mod by_slot;
 mod databases;
@@ -11,12 +11,12 @@ mod prepared;
 mod slot_locks;
 
 pub(crate) use self::by_slot::BySlot;
-pub(crate) use self::databases::{Databases, Sizes};
-pub use self::databases::{ORDER, Order, Size};
+pub use self::databases::{DB_MAP, DatabaseMap, DatabaseSize};
+pub(crate) use self::databases::{DatabaseSizes, Databases};
 pub(crate) use self::expiries::{Expiries, SlotExpiries};
 pub use self::key_lock::{KeyLock, LockMode};
 pub(crate) use self::locks::LockIndex;
 pub use self::locks::{Lock, LockKind};
-pub use self::offsets::{Offsets, hash_of_offset};
-pub(crate) use self::prepared::PreparedIndex;
+pub use self::offsets::{ClockOffsets, hash_of_offset};
+pub(crate) use self::prepared::PreparedTxnIndex;
 pub(crate) use self::slot_locks::{SlotLock, SlotLockIndex};

@@ -1,36 +1,35 @@
-//! Finds the records of transactions across groups: holds, decisions and fences.
+//! An index of the records of cross-group transactions: prepares (`HOLD`), decisions and fences.
 //!
-//! A slot with a hold is not served, like one that is frozen. So whatever honours a moving slot honours a hold.
+//! A prepared slot is not served, like a frozen one, so all checks for migrating slots also cover prepared slots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use sunstar_base::Slot;
 
-use crate::table::records::{DECISION, FENCE, HOLD, decision_name, hold_name};
+use crate::table::records::{DECISION, FENCE, PREPARE, decision_name, prepare_name};
 use crate::table::{Name, Table};
 
-/// The first byte of a record's name, its slot, and the nonce if it is a decision. Of the hold of a range, the number of the
-/// slot behind it.
-type Place = (u8, Slot, u64);
+/// A record's type byte, its slot, and either a decision's nonce or the exclusive end of a prepared slot range.
+type RecordKey = (u8, Slot, u64);
 
-/// Follows from the content of the tables, so it is in no snapshot.
+/// An index of transaction records. Derived from the tables, so not stored in snapshots.
 #[derive(Default)]
-pub(crate) struct PreparedIndex {
-    records: BTreeSet<Place>,
-    /// How many of them are holds.
-    count: usize,
-    /// The first and the last slot of each range that is held. They do not overlap.
+pub(crate) struct PreparedTxnIndex {
+    records: BTreeSet<RecordKey>,
+    /// The number of prepare (`HOLD`) records.
+    prepared_count: usize,
+    /// The first and last slot of each range locked by a prepared transaction. The ranges do not overlap.
     ranges: BTreeMap<Slot, Slot>,
 }
 
-fn place_of(slot: Slot, name: Name<'_>) -> Option<Place> {
+fn record_key(slot: Slot, name: Name<'_>) -> Option<RecordKey> {
     match *name.key {
         _ if !name.is_record => None,
-        [sign @ (HOLD | FENCE)] => Some((sign, slot, 0)),
-        [HOLD, low, high] => {
+        [sign @ (PREPARE | FENCE)] => Some((sign, slot, 0)),
+        [PREPARE, low, high] => {
             let last = Slot::new(u16::from_le_bytes([low, high]))?;
-            Some((HOLD, slot, u64::from(last.number()) + 1))
+            Some((PREPARE, slot, u64::from(last.number()) + 1))
         }
         [DECISION, ref nonce @ ..] => {
             Some((DECISION, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
@@ -39,81 +38,82 @@ fn place_of(slot: Slot, name: Name<'_>) -> Option<Place> {
     }
 }
 
-/// The last slot, if it is the hold of a range.
-fn last_of((sign, _, behind): Place) -> Option<Slot> {
-    Slot::new(u16::try_from(behind.checked_sub(1)?).ok()?).filter(|_| sign == HOLD)
+/// Returns the last slot of the range if the record prepares a slot range.
+fn range_end((sign, _, behind): RecordKey) -> Option<Slot> {
+    Slot::new(u16::try_from(behind.checked_sub(1)?).ok()?).filter(|_| sign == PREPARE)
 }
 
-fn all_of(sign: u8, slot: Slot) -> RangeInclusive<Place> {
+fn record_range(sign: u8, slot: Slot) -> RangeInclusive<RecordKey> {
     (sign, slot, 0)..=(sign, slot, u64::MAX)
 }
 
-impl PreparedIndex {
-    /// A record has come or gone.
-    pub(crate) fn note(&mut self, slot: Slot, name: Name<'_>, is_there: bool) {
-        let Some(place) = place_of(slot, name) else { return };
-        let is_hold = place.0 == HOLD;
-        match last_of(place) {
+impl PreparedTxnIndex {
+    /// Updates the index after a record was added or removed.
+    pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, is_there: bool) {
+        let Some(place) = record_key(slot, name) else { return };
+        let is_hold = place.0 == PREPARE;
+        match range_end(place) {
             Some(last) if is_there => _ = self.ranges.insert(slot, last),
             Some(_) => _ = self.ranges.remove(&slot),
             None => {}
         }
         if is_there {
-            self.count += usize::from(self.records.insert(place) && is_hold);
+            self.prepared_count += usize::from(self.records.insert(place) && is_hold);
         } else {
-            self.count -= usize::from(self.records.remove(&place) && is_hold);
+            self.prepared_count -= usize::from(self.records.remove(&place) && is_hold);
         }
     }
 
     pub(crate) fn clear(&mut self, slot: Slot) {
-        self.count -= self.records.range(all_of(HOLD, slot)).count();
+        self.prepared_count -= self.records.range(record_range(PREPARE, slot)).count();
         self.ranges.remove(&slot);
-        for sign in [HOLD, DECISION, FENCE] {
-            self.records.extract_if(all_of(sign, slot), |_| true).for_each(drop);
+        for sign in [PREPARE, DECISION, FENCE] {
+            self.records.extract_if(record_range(sign, slot), |_| true).for_each(drop);
         }
     }
 
-    /// The reverse of [`Self::clear`].
-    pub(crate) fn put_back(&mut self, slot: Slot, table: &Table) {
-        if table.sums().marks > 0 {
-            table.entries().for_each(|entry| self.note(slot, entry.name(), true));
+    /// Undoes [`Self::clear`].
+    pub(crate) fn restore(&mut self, slot: Slot, table: &Table) {
+        if table.totals().markers > 0 {
+            table.entries().for_each(|entry| self.update(slot, entry.name(), true));
         }
     }
 
     #[inline]
-    pub(crate) fn has(&self, slot: Slot) -> bool {
-        self.count > 0 && self.look_up(slot)
+    pub(crate) fn is_slot_prepared(&self, slot: Slot) -> bool {
+        self.prepared_count > 0 && self.covers_slot(slot)
     }
 
     #[inline(never)]
-    fn look_up(&self, slot: Slot) -> bool {
-        self.records.contains(&(HOLD, slot, 0)) || self.range_among(slot..=slot).is_some()
+    fn covers_slot(&self, slot: Slot) -> bool {
+        self.records.contains(&(PREPARE, slot, 0)) || self.overlapping(slot..=slot).is_some()
     }
 
-    pub(crate) fn range_among(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
+    pub(crate) fn overlapping(&self, slots: RangeInclusive<Slot>) -> Option<RangeInclusive<Slot>> {
         let (&first, &last) = self.ranges.range(..=*slots.end()).next_back()?;
         (last >= *slots.start()).then_some(first..=last)
     }
 
-    /// Whether one of these slots has a hold of its own.
-    pub(crate) fn has_single_among(&self, slots: &RangeInclusive<Slot>) -> bool {
-        let mut places = self.records.range((HOLD, *slots.start(), 0)..);
-        let single = places.find(|&&place| last_of(place).is_none());
-        single.is_some_and(|(sign, slot, _)| *sign == HOLD && slots.contains(slot))
+    /// Returns whether any of `slots` is prepared individually instead of as part of a range.
+    pub(crate) fn has_single_slot_prepare(&self, slots: &RangeInclusive<Slot>) -> bool {
+        let mut places = self.records.range((PREPARE, *slots.start(), 0)..);
+        let single = places.find(|&&place| range_end(place).is_none());
+        single.is_some_and(|(sign, slot, _)| *sign == PREPARE && slots.contains(slot))
     }
 
-    /// The slots and the record's name of each hold and decision.
+    /// Returns the slot range and record name of each prepare and decision record.
     pub(crate) fn unfinished(&self) -> impl Iterator<Item = (RangeInclusive<Slot>, Vec<u8>)> {
         let places = self.records.iter().take_while(|(sign, ..)| *sign != FENCE);
         places.map(|&place @ (sign, slot, nonce)| {
-            let last = last_of(place);
-            let name = if sign == HOLD { hold_name(last) } else { decision_name(nonce).into() };
+            let last = range_end(place);
+            let name =
+                if sign == PREPARE { prepare_name(last) } else { decision_name(nonce).into() };
             (slot..=last.unwrap_or(slot), name)
         })
     }
 
     #[inline]
-    pub(crate) const fn has_any(&self) -> bool {
-        self.count > 0
+    pub(crate) const fn has_prepared_slots(&self) -> bool {
+        self.prepared_count > 0
     }
 }

@@ -1,7 +1,7 @@
-//! Finds the slot locks of pipelines, which only entries of cluster version 4 make.
+//! An index of pipelines' slot locks, which only log entries of cluster version 4 create.
 //!
-//! A slot lock is one record for many slots. Its name lists them, so whatever adds or removes the record says all there is to know.
-//! It counts until its expiry in log time, whether or not the record has been removed by then.
+//! A slot lock is one record whose name lists many slots, so the index only has to see records being added and removed.
+//! The lock is valid until its expiry in log time, whether or not the record has been removed by then.
 
 use std::cell::Cell;
 
@@ -11,52 +11,52 @@ use sunstar_base::{Slot, SlotSet};
 use crate::table::records::SLOT_LOCK;
 use crate::table::{Name, Table};
 
-/// Follows from the content of the tables, so it is in no snapshot.
+/// An index of pipelines' slot locks. Derived from the tables, so not stored in snapshots.
 #[derive(Default)]
 pub(crate) struct SlotLockIndex {
-    /// A few for each gateway.
+    /// All slot locks. There are only a few per gateway.
     pub(crate) all: Vec<SlotLock>,
-    /// The slot of the call that is running, if that call belongs to the pipeline that has locked it.
-    pub(crate) entered: Cell<Option<Slot>>,
+    /// The locked slot that the running call may access, because the call's own pipeline holds the lock.
+    pub(crate) accessible_slot: Cell<Option<Slot>>,
 }
 
 pub(crate) struct SlotLock {
-    /// Whose record it is.
-    pub(crate) keeper: Slot,
+    /// The slot that stores the lock's record.
+    pub(crate) home_slot: Slot,
     pub(crate) nonce: u64,
     pub(crate) name: Vec<u8>,
     pub(crate) keys: Vec<LockedKey>,
-    /// The slots of the keys.
+    /// The slots that contain the locked keys.
     pub(crate) slots: SlotSet,
-    /// In the keeper's time.
+    /// The end of the lock's lease, on the clock of `home_slot`.
     pub(crate) expiry: u64,
 }
 
 impl SlotLockIndex {
-    /// A record now has this expiry; `None`: it has gone.
-    pub(crate) fn note(&mut self, keeper: Slot, name: Name<'_>, expiry: Option<u64>) {
+    /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
+    pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
         let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK]).filter(|_| name.is_record) else {
             return;
         };
-        self.all.retain(|lock| lock.keeper != keeper || lock.name != name.key);
+        self.all.retain(|lock| lock.home_slot != home_slot || lock.name != name.key);
         if let Some(expiry) = expiry
             && let Some((nonce, rest)) = rest.split_first_chunk()
             && let Some(keys) = locked_keys_of(rest)
         {
             let (name, slots) = (name.key.to_vec(), keys.iter().map(|it| it.slot()).collect());
             let nonce = u64::from_le_bytes(*nonce);
-            self.all.push(SlotLock { keeper, nonce, name, keys, slots, expiry });
+            self.all.push(SlotLock { home_slot, nonce, name, keys, slots, expiry });
         }
     }
 
     pub(crate) fn clear(&mut self, keeper: Slot) {
-        self.all.retain(|lock| lock.keeper != keeper);
+        self.all.retain(|lock| lock.home_slot != keeper);
     }
 
-    /// The reverse of [`Self::clear`].
-    pub(crate) fn put_back(&mut self, keeper: Slot, table: &Table) {
-        if table.sums().marks > 0 {
-            table.entries().for_each(|it| self.note(keeper, it.name(), Some(it.expiry())));
+    /// Undoes [`Self::clear`].
+    pub(crate) fn restore(&mut self, keeper: Slot, table: &Table) {
+        if table.totals().markers > 0 {
+            table.entries().for_each(|it| self.update(keeper, it.name(), Some(it.expiry())));
         }
     }
 

@@ -1,36 +1,36 @@
-//! How many of the tables' bytes are records, and how many are expiring keys (`data`).
+//! Tracks the memory used by internal records and by expiring keys (see `data`).
 //!
-//! Lasting keys are not counted here, so a plain write pays for one comparison.
+//! Keys without an expiry are not counted here, so a plain write costs only one comparison.
 
 use sunstar_base::Slot;
 
 use crate::indexes::BySlot;
 use crate::table::{Entry, cost_of};
 
-/// The bytes of records and of expiring keys, by slot. It follows from the entries, and is in no snapshot.
+/// The memory of internal records and expiring keys, by slot. Derived from the entries, so not in snapshots.
 #[derive(Default)]
-pub(super) struct Breakdown {
-    total: Parts,
-    slots: BySlot<Parts>,
-    /// Tables that only serve to try commands on count nothing.
-    is_off: bool,
+pub(super) struct MemoryBreakdown {
+    total: CategoryBytes,
+    slots: BySlot<CategoryBytes>,
+    /// Whether counting is disabled, as it is for scratch tables.
+    is_disabled: bool,
 }
 
-/// Bytes of some entries that are not those of lasting keys.
+/// The bytes used by internal records and by expiring keys.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Parts {
-    pub(super) records: u64,
-    pub(super) expiring: u64,
+pub(super) struct CategoryBytes {
+    pub(super) internal_records: u64,
+    pub(super) expiring_keys: u64,
 }
 
-impl Parts {
-    /// Those of one entry with this cost and expiry.
+impl CategoryBytes {
+    /// Assigns one entry's `cost` to its category.
     #[inline]
     pub(super) const fn new(is_record: bool, cost: u64, expiry: u64) -> Self {
         match (is_record, expiry) {
-            (true, _) => Self { records: cost, expiring: 0 },
-            (false, 0) => Self { records: 0, expiring: 0 },
-            (false, _) => Self { records: 0, expiring: cost },
+            (true, _) => Self { internal_records: cost, expiring_keys: 0 },
+            (false, 0) => Self { internal_records: 0, expiring_keys: 0 },
+            (false, _) => Self { internal_records: 0, expiring_keys: cost },
         }
     }
 
@@ -39,46 +39,46 @@ impl Parts {
     }
 
     const fn replace(&mut self, old: Self, new: Self) {
-        self.records = self.records - old.records + new.records;
-        self.expiring = self.expiring - old.expiring + new.expiring;
+        self.internal_records = self.internal_records - old.internal_records + new.internal_records;
+        self.expiring_keys = self.expiring_keys - old.expiring_keys + new.expiring_keys;
     }
 }
 
-impl Breakdown {
-    pub(super) fn off() -> Self {
-        Self { is_off: true, ..Self::default() }
+impl MemoryBreakdown {
+    pub(super) fn disabled() -> Self {
+        Self { is_disabled: true, ..Self::default() }
     }
 
-    /// Entries of the slot that came to `old` now come to `new`.
+    /// Updates the totals after some of the slot's entries changed in size from `old` to `new`.
     #[inline]
-    pub(super) fn replace(&mut self, slot: Slot, old: Parts, new: Parts) {
-        if old.records != new.records || old.expiring != new.expiring {
+    pub(super) fn replace(&mut self, slot: Slot, old: CategoryBytes, new: CategoryBytes) {
+        if old.internal_records != new.internal_records || old.expiring_keys != new.expiring_keys {
             self.update(slot, old, new);
         }
     }
 
     #[inline(never)]
-    fn update(&mut self, slot: Slot, old: Parts, new: Parts) {
-        if self.is_off {
+    fn update(&mut self, slot: Slot, old: CategoryBytes, new: CategoryBytes) {
+        if self.is_disabled {
             return;
         }
         self.slots.get_mut(slot).replace(old, new);
         self.total.replace(old, new);
     }
 
-    /// Forgets a slot's entries, and returns what they came to.
-    pub(super) fn clear(&mut self, slot: Slot) -> Parts {
-        let parts = self.of(slot);
-        self.replace(slot, parts, Parts::default());
+    /// Resets a slot's byte counts, and returns their previous values.
+    pub(super) fn clear(&mut self, slot: Slot) -> CategoryBytes {
+        let parts = self.of_slot(slot);
+        self.replace(slot, parts, CategoryBytes::default());
         parts
     }
 
     #[inline]
-    pub(super) const fn total(&self) -> Parts {
+    pub(super) const fn total(&self) -> CategoryBytes {
         self.total
     }
 
-    pub(super) fn of(&self, slot: Slot) -> Parts {
+    pub(super) fn of_slot(&self, slot: Slot) -> CategoryBytes {
         self.slots.get(slot)
     }
 }

@@ -7,70 +7,70 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_meter as meter;
 
-use super::breakdown::Parts;
+use super::breakdown::CategoryBytes;
 use super::journal::Step;
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
-use crate::allocation::Bytes;
-use crate::collection::{Collection, Form, Kind};
-use crate::effects::{DEL, Label, Touch};
-use crate::encoding::content_hash::{of_value_end, of_value_range};
+use crate::allocation::MemoryCost;
+use crate::collection::{Collection, Format, Kind};
+use crate::effects::{DEL, EventType, KeyChange};
+use crate::encoding::content_hash::{of_value_range, of_value_suffix};
 use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, Text};
-use crate::table::{Deadlines, Entry, Located, Meta, Name, cost_of, nominal_cost_of};
+use crate::table::{Deadlines, Entry, Location, Meta, Name, cost_of, v3_memory_cost};
 
-/// Instructions to add, change or remove an entry, besides hashing its bytes.
-const CHANGE_WORK: u64 = 25;
+/// The metered cost of adding, changing or removing an entry, excluding the hashing of its bytes.
+const CHANGE_CPU_COST: u64 = 25;
 
-const FIELDS_EXPIRED: Label = (b'h', "hexpired");
+const FIELDS_EXPIRED_EVENT: EventType = (b'h', "hexpired");
 
-/// One key, found or not, on its way to be read or changed. Reading copies nothing.
+/// A cursor for reading or changing one key, which may be absent. Reading copies nothing.
 ///
-/// Every change but those that say otherwise has the entry that is being applied as its version.
+/// Unless stated otherwise, a change sets the key's version to that of the log entry being applied.
 pub struct KeyCursor<'a> {
     tables: &'a mut SlotTables,
     slot: Slot,
     name: Name<'a>,
-    /// The name's hash.
+    /// The hash of the key's name.
     hash: u64,
-    /// Where the key stands in its slot's table.
+    /// The key's position in its slot's table, or `None` if the key is absent.
     position: Option<usize>,
 }
 
 impl SlotTables {
-    /// Looks up a name in `slot`, which is served, to read or change it. If it is due it is removed.
+    /// Returns a cursor for `name` in the served `slot`. An expired key is removed first.
     #[inline]
     pub fn live_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
-        self.cursor_at(Located { slot, hash: name.hash() }, name)
+        self.cursor_at(Location { slot, hash: name.hash() }, name)
     }
 
-    /// The same where it is known where to look.
+    /// Like `live_cursor`, with a precomputed slot and hash.
     #[inline]
-    pub fn cursor_at<'a>(&'a mut self, at: Located, name: Name<'a>) -> KeyCursor<'a> {
+    pub fn cursor_at<'a>(&'a mut self, at: Location, name: Name<'a>) -> KeyCursor<'a> {
         let (at, name) = self.locate(at, name);
         let mut cursor = self.raw_cursor_at(at, name);
-        if cursor.entry().is_some_and(|entry| cursor.tables.is_gone(at.slot, entry)) {
-            cursor.remove_due();
+        if cursor.entry().is_some_and(|entry| cursor.tables.is_expired(at.slot, entry)) {
+            cursor.remove_expired();
         }
         cursor
     }
 
-    /// Looks up what is stored under that name, be it due.
+    /// Returns a cursor for the entry stored under `name`, even if it has expired.
     #[inline]
     pub fn raw_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
-        self.raw_cursor_at(Located { slot, hash: name.hash() }, name)
+        self.raw_cursor_at(Location { slot, hash: name.hash() }, name)
     }
 
     #[inline]
-    fn raw_cursor_at<'a>(&'a mut self, at: Located, name: Name<'a>) -> KeyCursor<'a> {
-        let Located { slot, hash } = at;
+    fn raw_cursor_at<'a>(&'a mut self, at: Location, name: Name<'a>) -> KeyCursor<'a> {
+        let Location { slot, hash } = at;
         let position = self.table(slot).and_then(|table| table.find(hash, name));
         KeyCursor { tables: self, slot, name, hash, position }
     }
 }
 
 impl KeyCursor<'_> {
-    /// What is there.
+    /// Returns the key's entry, if the key exists.
     #[inline]
     pub fn entry(&self) -> Option<&Entry> {
         let position = self.position?;
@@ -80,96 +80,96 @@ impl KeyCursor<'_> {
 
     /// The length of the key's string; 0 if it has none.
     #[inline]
-    fn length(&self) -> usize {
+    fn string_len(&self) -> usize {
         self.entry().and_then(Entry::text).map_or(0, Text::len)
     }
 
-    /// Sets the value; the key has no expiry then.
+    /// Sets the value and clears the expiry.
     #[inline]
     pub fn put(&mut self, value: &[u8]) {
-        let version = self.tables.moment.version;
-        self.put_as(value, Meta { version, expiry: 0 });
+        let version = self.tables.context.version;
+        self.put_with_meta(value, Meta { version, expiry: 0 });
     }
 
     /// Sets the value; the expiry stays.
-    pub fn put_keeping(&mut self, value: &[u8]) {
+    pub fn put_keep_ttl(&mut self, value: &[u8]) {
         let expiry = self.expiry();
-        self.put_until(value, expiry);
+        self.put_with_expiry(value, expiry);
     }
 
     /// Sets value and expiry.
     #[inline]
-    pub fn put_until(&mut self, value: &[u8], expiry: u64) {
-        let version = self.tables.moment.version;
-        self.put_as(value, Meta { version, expiry });
+    pub fn put_with_expiry(&mut self, value: &[u8], expiry: u64) {
+        let version = self.tables.context.version;
+        self.put_with_meta(value, Meta { version, expiry });
     }
 
     /// Sets value, version and expiry.
     #[inline]
-    pub(crate) fn put_as(&mut self, value: &[u8], meta: Meta) {
-        if value.len() > self.name.flat_max() {
-            return self.put_long_as(LongString::of(value), meta);
+    pub(crate) fn put_with_meta(&mut self, value: &[u8], meta: Meta) {
+        if value.len() > self.name.short_string_max() {
+            return self.put_long_with_meta(LongString::from_bytes(value), meta);
         }
         if self.position.is_none() {
             return self.insert(value, meta);
         }
-        self.rewrite(|entry| entry.set(value, meta));
+        self.modify_or_create(|entry| entry.set(value, meta));
     }
 
     /// Sets value and expiry, in constant time unless the string is short.
-    pub fn put_long(&mut self, string: LongString, expiry: u64) {
-        self.put_long_as(string, Meta { version: self.tables.moment.version, expiry });
+    pub fn put_long_string(&mut self, string: LongString, expiry: u64) {
+        self.put_long_with_meta(string, Meta { version: self.tables.context.version, expiry });
     }
 
     #[inline(never)]
-    fn put_long_as(&mut self, string: LongString, meta: Meta) {
-        if string.len() <= self.name.flat_max() {
-            return self.put_as(&Text::Long(&string).bytes(), meta);
+    fn put_long_with_meta(&mut self, string: LongString, meta: Meta) {
+        if string.len() <= self.name.short_string_max() {
+            return self.put_with_meta(&Text::Long(&string).bytes(), meta);
         }
         let lazy_free = self.tables.discarded.lazy_free();
-        self.rewrite(|entry| entry.set_long(string, meta, lazy_free));
+        self.modify_or_create(|entry| entry.set_long(string, meta, lazy_free));
     }
 
-    /// Takes in the value of a record in a snapshot or a piece.
-    pub fn load(&mut self, form: Form, value: &[u8], meta: Meta) {
-        if form == Form::String {
-            return self.put_as(value, meta);
+    /// Loads a value from a record of a snapshot or slot transfer.
+    pub fn load_encoded(&mut self, form: Format, value: &[u8], meta: Meta) {
+        if form == Format::String {
+            return self.put_with_meta(value, meta);
         }
         let lazy_free = self.tables.discarded.lazy_free();
-        self.rewrite(|entry| entry.load(form, value, meta, lazy_free));
+        self.modify_or_create(|entry| entry.load(form, value, meta, lazy_free));
     }
 
-    /// Sets the key to the value of an entry, in constant time if that is large and no field's deadline is `postponed`.
+    /// Copies the value of `entry`, shifting field deadlines by `postponed_ms`. O(1) for a large, unshifted value.
     pub fn put_copy(&mut self, entry: &Entry, postponed_ms: i64, expiry: u64) {
-        match (entry.collection(), entry.long()) {
-            (Some(it), _) => self.put_collection(it.postponed(postponed_ms), expiry),
-            (_, Some(string)) => self.put_long(string.clone(), expiry),
-            _ => self.put_until(entry.value(), expiry),
+        match (entry.collection(), entry.as_long()) {
+            (Some(it), _) => self.put_collection(it.shift_ttls(postponed_ms), expiry),
+            (_, Some(string)) => self.put_long_string(string.clone(), expiry),
+            _ => self.put_with_expiry(entry.value(), expiry),
         }
     }
 
     /// Sets the key to a collection. An empty one removes it.
     pub fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
-        self.put_collection_as(collection, Meta { version: self.tables.moment.version, expiry });
+        self.store_collection(collection, Meta { version: self.tables.context.version, expiry });
     }
 
-    fn put_collection_as(&mut self, collection: Collection<'_>, meta: Meta) {
+    fn store_collection(&mut self, collection: Collection<'_>, meta: Meta) {
         if collection.is_empty() {
             return self.remove();
         }
         let lazy_free = self.tables.discarded.lazy_free();
-        self.rewrite(|entry| entry.set_collection(collection, meta, lazy_free));
+        self.modify_or_create(|entry| entry.set_collection(collection, meta, lazy_free));
     }
 
-    /// Gives a key that is there another expiry.
+    /// Changes the expiry of the key, if it exists.
     pub fn set_expiry(&mut self, expiry: u64) {
         let Some(entry) = self.entry() else { return };
-        if let Some(small) = entry.collection().filter(|_| entry.large().is_none()) {
+        if let Some(small) = entry.collection().filter(|_| entry.as_large().is_none()) {
             return self.put_collection(small.into_owned(), expiry);
         }
-        let meta = Meta { version: self.tables.moment.version, expiry };
-        self.record(|entry| Step::Restamped(entry.meta()));
-        self.change_whole(|entry| entry.restamp(meta));
+        let meta = Meta { version: self.tables.context.version, expiry };
+        self.record_undo(|entry| Step::MetaChanged(entry.meta()));
+        self.change_and_rehash(|entry| entry.set_meta(meta));
     }
 
     /// Changes the key's collection, or a new one if it has none of this type. The expiry stays.
@@ -177,9 +177,9 @@ impl KeyCursor<'_> {
         let held = self.entry().filter(|entry| entry.kind() == Some(kind));
         let mut meta = held.map(Entry::meta).unwrap_or_default();
         if held.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
-            meta.version = self.tables.moment.version;
+            meta.version = self.tables.context.version;
         }
-        if held.and_then(Entry::large).is_some() {
+        if held.and_then(Entry::as_large).is_some() {
             let (mut edit, mut result) = (Some(edit), None);
             self.edit_large(meta.version, &mut |it| result = edit.take().map(|edit| edit(it)));
             return result.expect("the edit is called once");
@@ -187,38 +187,38 @@ impl KeyCursor<'_> {
         let mut collection = held.and_then(Entry::collection).unwrap_or(Collection::new(kind));
         let result = edit(&mut collection);
         if collection.is_changed() {
-            self.put_collection_as(collection.into_owned(), meta);
+            self.store_collection(collection.into_owned(), meta);
         }
         result
     }
 
-    /// Not generic, or it would be compiled once more for each command that edits.
+    /// Edits a large collection in place. Not generic, to avoid a compiled copy for each command.
     fn edit_large(&mut self, version: u64, edit: &mut dyn FnMut(&mut Collection<'_>)) {
-        let (hash, is_recorded) = (self.hash, self.is_recorded());
+        let (hash, is_recorded) = (self.hash, self.needs_undo_record());
         let entry = self.entry().expect("it was found");
-        let (before, old_version) = (whole(entry, hash), entry.meta().version);
-        let now_ms = if before.2.field == 0 { 0 } else { self.tables.logged_ms(self.slot) };
+        let (before, old_version) = (summarize(entry, hash), entry.meta().version);
+        let now_ms = if before.2.field == 0 { 0 } else { self.tables.slot_log_time_ms(self.slot) };
         let place = (self.slot, self.position.expect("it was found"));
-        let trail = is_recorded.then(|| self.tables.journal.begin_trail(place));
+        let trail = is_recorded.then(|| self.tables.journal.begin_undo_log(place));
         let entry = self.entry_mut();
         if let Some(trail) = trail {
-            entry.large_in_place().expect("it is large").begin_trail(trail);
+            entry.large_collection_mut().expect("it is large").begin_undo_log(trail);
         }
-        let mut collection = entry.large_mut().expect("it is large").at_time(now_ms);
+        let mut collection = entry.edit_large().expect("it is large").hide_expired_at(now_ms);
         edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
-        let mut trail = entry.large_in_place().expect("it is large").take_trail();
+        let mut trail = entry.large_collection_mut().expect("it is large").take_undo_log();
         if is_changed {
             entry.set_version(version);
         }
         if let Some(trail) = &mut trail {
-            self.tables.journal.end_trail(place, trail);
+            self.tables.journal.end_undo_log(place, trail);
         }
         if is_changed {
             if let Some(trail) = trail {
-                self.record(|_| Step::Edited { trail, version: old_version });
+                self.record_undo(|_| Step::Edited { undo_log: trail, version: old_version });
             }
-            self.change(|entry, hash| (before, whole(entry, hash)));
+            self.apply_change(|entry, hash| (before, summarize(entry, hash)));
         }
         if is_empty {
             self.remove();
@@ -229,79 +229,79 @@ impl KeyCursor<'_> {
         self.tables.table_mut(self.slot).entry_mut(self.position.expect("it was found")).0
     }
 
-    /// Changes anything of the entry, which begins as an empty string if there is none.
+    /// Applies an arbitrary change to the entry, first creating it as an empty string if it is absent.
     #[inline]
-    fn rewrite(&mut self, rewrite: impl FnOnce(&mut Entry)) {
+    fn modify_or_create(&mut self, rewrite: impl FnOnce(&mut Entry)) {
         let is_new = self.position.is_none();
         if is_new {
             self.insert(&[], Meta::default());
         }
-        self.record(|entry| Step::Replaced(entry.clone()));
+        self.record_undo(|entry| Step::Replaced(entry.clone()));
         let mut was_stream = false;
-        self.change_whole(|entry| {
+        self.change_and_rehash(|entry| {
             was_stream = is_stream(entry);
             rewrite(entry);
         });
         // For keyspace events, adding the entry and filling it are one change.
         if is_new
             && !self.name.is_record
-            && let Some(touches) = &mut self.tables.recorder.touches
+            && let Some(touches) = &mut self.tables.recorder.key_changes
         {
             touches.pop();
         }
         if was_stream {
-            self.note_lost_stream();
+            self.record_removed_stream();
         }
     }
 
     #[inline]
-    fn change_whole(&mut self, rewrite: impl FnOnce(&mut Entry)) {
-        self.change(|entry, hash| {
-            let (before, length) = (whole(entry, hash), entry.len());
+    fn change_and_rehash(&mut self, rewrite: impl FnOnce(&mut Entry)) {
+        self.apply_change(|entry, hash| {
+            let (before, length) = (summarize(entry, hash), entry.len());
             rewrite(entry);
-            meter::charge_bytes(CHANGE_WORK, length + entry.len());
-            (before, whole(entry, hash))
+            meter::charge_bytes(CHANGE_CPU_COST, length + entry.len());
+            (before, summarize(entry, hash))
         });
     }
 
-    /// Whether the journal wants to know of a change of the entry, which is there.
+    /// Returns whether the entry exists and a change to it needs an undo record.
     #[inline]
-    fn is_recorded(&self) -> bool {
-        self.position.is_some_and(|position| self.tables.journal.wants(self.slot, position))
+    fn needs_undo_record(&self) -> bool {
+        self.position.is_some_and(|position| self.tables.journal.needs_record(self.slot, position))
     }
 
-    /// Tells the journal, if it wants to know, how to undo a change that the table's sums do not have yet.
+    /// Adds an undo record to the journal if needed. Call this before the table's totals are updated.
     #[inline]
-    fn record(&mut self, step: impl FnOnce(&Entry) -> Step) {
+    fn record_undo(&mut self, step: impl FnOnce(&Entry) -> Step) {
         if self.tables.journal.is_open() {
-            self.record_if_wanted(step);
+            self.record_undo_if_needed(step);
         }
     }
 
     #[inline(never)]
-    fn record_if_wanted(&mut self, step: impl FnOnce(&Entry) -> Step) {
-        let Some(position) = self.position.filter(|_| self.is_recorded()) else { return };
+    fn record_undo_if_needed(&mut self, step: impl FnOnce(&Entry) -> Step) {
+        let Some(position) = self.position.filter(|_| self.needs_undo_record()) else { return };
         let step = step(self.entry().expect("it was found"));
         let (sums, _) = self.tables.slot_sums(self.slot);
         self.tables.journal.add((self.slot, position), sums, step);
     }
 
-    /// Puts `tail` behind the value; an absent key counts as an empty value. The expiry stays.
+    /// Appends `tail` to the value and keeps the expiry. An absent key counts as empty.
     pub fn append(&mut self, tail: &[u8]) {
-        let (version, held) = (self.tables.moment.version, self.length());
-        if self.is_long_with(held + tail.len()) {
-            return self.write_long(held, tail);
+        let (version, held) = (self.tables.context.version, self.string_len());
+        if self.needs_long_string(held + tail.len()) {
+            return self.write_long_string(held, tail);
         }
         if self.position.is_none() {
             return self.insert(tail, Meta { version, expiry: 0 });
         }
-        meter::charge_bytes(CHANGE_WORK, tail.len());
-        self.record(|it| Step::Appended { length: held, version: it.meta().version });
-        self.change(|entry, hash| {
+        meter::charge_bytes(CHANGE_CPU_COST, tail.len());
+        self.record_undo(|it| Step::Appended { length: held, version: it.meta().version });
+        self.apply_change(|entry, hash| {
             let (old, deadlines) = (entry.value().len(), entry.deadlines());
             let part = |entry: &Entry| {
-                let end = of_value_end(hash, entry.value(), old);
-                (Cost::of(entry), end.wrapping_add(entry.stamp_hash(hash)), deadlines)
+                let end = of_value_suffix(hash, entry.value(), old);
+                (Cost::new(entry), end.wrapping_add(entry.meta_hash(hash)), deadlines)
             };
             let before = part(entry);
             entry.append(tail, version);
@@ -309,26 +309,25 @@ impl KeyCursor<'_> {
         });
     }
 
-    /// Writes over the value from byte `at` on; a value that ends before is filled up with zeros. The
-    /// expiry stays.
+    /// Overwrites the value from offset `at`, padding a shorter value with zeros. Keeps the expiry.
     pub fn write_at(&mut self, at: usize, bytes: &[u8]) {
-        let (held, end) = (self.length(), at + bytes.len());
-        if self.is_long_with(end) {
-            return self.write_long(at, bytes);
+        let (held, end) = (self.string_len(), at + bytes.len());
+        if self.needs_long_string(end) {
+            return self.write_long_string(at, bytes);
         }
         if end > held || self.position.is_none() {
             self.append(&vec![0; end.saturating_sub(held)]);
         }
-        let version = self.tables.moment.version;
-        meter::charge_bytes(CHANGE_WORK, 2 * bytes.len());
-        self.record(|entry| {
+        let version = self.tables.context.version;
+        meter::charge_bytes(CHANGE_CPU_COST, 2 * bytes.len());
+        self.record_undo(|entry| {
             let bytes = entry.value()[at..end].into();
-            Step::Overwritten { at, bytes, version: entry.meta().version }
+            Step::Overwritten { offset: at, bytes, version: entry.meta().version }
         });
-        self.change(|entry, hash| {
+        self.apply_change(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), at, end);
-                (Cost::of(entry), words.wrapping_add(entry.stamp_hash(hash)), entry.deadlines())
+                (Cost::new(entry), words.wrapping_add(entry.meta_hash(hash)), entry.deadlines())
             };
             let before = part(entry);
             entry.overwrite(at, bytes, version);
@@ -336,66 +335,66 @@ impl KeyCursor<'_> {
         });
     }
 
-    /// Fills the value up with zeros to `length` bytes, which is more than it has.
-    pub fn lengthen(&mut self, length: usize) {
-        if self.is_long_with(length) {
-            self.write_long(length, &[]);
+    /// Pads the value with zeros to `length` bytes, which must exceed its current length.
+    pub fn zero_extend(&mut self, length: usize) {
+        if self.needs_long_string(length) {
+            self.write_long_string(length, &[]);
         } else {
-            self.append(&vec![0; length - self.length()]);
+            self.append(&vec![0; length - self.string_len()]);
         }
     }
 
-    /// Whether the value is a long string once it has at least so many bytes.
+    /// Returns whether the value needs the long-string representation once it has at least `length` bytes.
     #[inline]
-    fn is_long_with(&self, length: usize) -> bool {
-        length > self.name.flat_max() || self.entry().and_then(Entry::long).is_some()
+    fn needs_long_string(&self, length: usize) -> bool {
+        length > self.name.short_string_max() || self.entry().and_then(Entry::as_long).is_some()
     }
 
     #[inline(never)]
-    fn write_long(&mut self, at: usize, bytes: &[u8]) {
+    fn write_long_string(&mut self, at: usize, bytes: &[u8]) {
         let text = self.entry().and_then(Entry::text).unwrap_or_default();
         if let Text::Short(short) = text {
-            let mut string = LongString::of(short);
+            let mut string = LongString::from_bytes(short);
             string.write_at(at, bytes);
-            return self.put_long(string, self.expiry());
+            return self.put_long_string(string, self.expiry());
         }
-        let (version, length, end) = (self.tables.moment.version, text.len(), at + bytes.len());
-        meter::charge(CHANGE_WORK);
+        let (version, length, end) = (self.tables.context.version, text.len(), at + bytes.len());
+        meter::charge(CHANGE_CPU_COST);
         if end >= length {
-            self.record(|entry| Step::Appended { length, version: entry.meta().version });
+            self.record_undo(|entry| Step::Appended { length, version: entry.meta().version });
         }
         if at < length {
-            self.record(|entry| {
-                let bytes = entry.text().unwrap_or_default().bytes_of(at..end.min(length)).into();
-                Step::Overwritten { at, bytes, version: entry.meta().version }
+            self.record_undo(|entry| {
+                let bytes = entry.text().unwrap_or_default().slice(at..end.min(length)).into();
+                Step::Overwritten { offset: at, bytes, version: entry.meta().version }
             });
         }
-        self.change(|entry, hash| {
-            let before = whole(entry, hash);
+        self.apply_change(|entry, hash| {
+            let before = summarize(entry, hash);
             entry.overwrite(at, bytes, version);
-            (before, whole(entry, hash))
+            (before, summarize(entry, hash))
         });
     }
 
-    /// Removes the key, which is due, or all of whose fields are.
-    pub(super) fn remove_due(&mut self) {
-        if self.entry().is_some_and(|entry| entry.end() != entry.expiry()) {
-            self.record_event(FIELDS_EXPIRED);
+    /// Removes a key that has expired, or all of whose fields have expired.
+    pub(super) fn remove_expired(&mut self) {
+        if self.entry().is_some_and(|entry| entry.effective_expiry() != entry.expiry()) {
+            self.record_event(FIELDS_EXPIRED_EVENT);
             self.record_event(DEL);
         } else {
             self.tables.expired += u64::from(!self.name.is_record);
             self.record_event((b'x', "expired"));
         }
-        // The command that has met the key did not remove it.
-        let touches = self.tables.recorder.touches.take();
+        // Do not attribute this removal to the command that happened to find the expired key.
+        let touches = self.tables.recorder.key_changes.take();
         self.remove();
-        self.tables.recorder.touches = touches;
+        self.tables.recorder.key_changes = touches;
     }
 
-    /// Removes up to `count_max` fields that are due, of a hash that has others. Returns how many.
-    pub(super) fn remove_due_fields(&mut self, count_max: usize) -> usize {
-        self.record_event(FIELDS_EXPIRED);
-        self.edit(Kind::Hash, |hash| hash.remove_hidden(count_max))
+    /// Removes up to `count_max` expired fields of a hash that still has live ones. Returns the number removed.
+    pub(super) fn remove_expired_fields(&mut self, count_max: usize) -> usize {
+        self.record_event(FIELDS_EXPIRED_EVENT);
+        self.edit(Kind::Hash, |hash| hash.remove_expired(count_max))
     }
 
     /// Removes the key, if it is there.
@@ -404,51 +403,51 @@ impl KeyCursor<'_> {
             return;
         }
         let entry = self.entry().expect("the key was found there");
-        meter::charge_bytes(CHANGE_WORK, entry.len());
-        let (Cost { bytes: cost, nominal }, hash, deadlines) = whole(entry, self.hash);
+        meter::charge_bytes(CHANGE_CPU_COST, entry.len());
+        let (Cost { bytes: cost, v3_bytes }, hash, deadlines) = summarize(entry, self.hash);
         if is_stream(entry) {
-            self.note_lost_stream();
+            self.record_removed_stream();
         }
         let position = self.position.take().expect("looked at above");
         let table = self.tables.table_mut(self.slot);
-        let (before, removed) = (table.sums(), table.remove(position));
-        let sums = table.sums_mut();
+        let (before, removed) = (table.totals(), table.remove(position));
+        let sums = table.totals_mut();
         sums.bytes = sums.bytes - cost;
-        sums.content = sums.content.wrapping_sub(hash);
-        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_mark()));
+        sums.content_hash = sums.content_hash.wrapping_sub(hash);
+        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_marker()));
         sums.records -= records;
-        sums.marks -= marks;
+        sums.markers -= marks;
         let last = table.len();
         if last == 0 {
-            *self.tables.table_place(self.slot) = None;
+            *self.tables.table_option_mut(self.slot) = None;
         }
         if self.tables.journal.is_open() {
             self.tables.journal.add_removal((self.slot, position), last, before, removed);
         }
-        if let Some(uses) = &mut self.tables.uses {
+        if let Some(uses) = &mut self.tables.usage {
             uses.get_mut().remove(self.slot, position, last);
         }
-        self.note_change(false);
+        self.notify_change(false);
         if !self.name.is_record {
             let place = self.slot.position() % PAGE_SLOTS;
-            self.tables.page_mut(self.slot).last_removal[place] = self.tables.moment.version;
+            self.tables.page_mut(self.slot).last_removal[place] = self.tables.context.version;
         }
-        self.tables.keys -= 1;
+        self.tables.entries -= 1;
         self.tables.records -= u64::from(records);
-        self.tables.marks -= u64::from(marks);
+        self.tables.markers -= u64::from(marks);
         self.tables.bytes = self.tables.bytes - cost;
-        self.recount((cost.actual, deadlines.key), (0, 0));
-        self.tables.nominal_bytes -= nominal;
+        self.update_breakdown((cost.actual, deadlines.key), (0, 0));
+        self.tables.v3_memory_bytes -= v3_bytes;
         self.tables.replace_hash(hash, 0);
         self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
-        self.tables.refile(self.slot, self.name.is_record, [deadlines, Deadlines::default()]);
+        self.tables.index_ttl(self.slot, self.name.is_record, [deadlines, Deadlines::default()]);
     }
 
-    /// Tells who wants to know it that the key changes. What is on its way in or out is read by nobody.
+    /// Records the change for keyspace events and cache invalidation. Unserved slots need no invalidation.
     #[inline]
-    fn note_change(&mut self, is_new: bool) {
-        if self.tables.recorder.touches.is_some() && !self.name.is_record {
-            self.note_touch(is_new);
+    fn notify_change(&mut self, is_new: bool) {
+        if self.tables.recorder.key_changes.is_some() && !self.name.is_record {
+            self.push_key_change(is_new);
         }
         if let Some(changes) = &mut self.tables.changes
             && !self.name.is_record
@@ -459,35 +458,35 @@ impl KeyCursor<'_> {
     }
 
     #[cold]
-    fn note_touch(&mut self, is_new: bool) {
-        let (database, is_gone) = (self.database(), self.position.is_none());
-        let touches = self.tables.recorder.touches.get_or_insert_default();
+    fn push_key_change(&mut self, is_new: bool) {
+        let (database, is_removed) = (self.database(), self.position.is_none());
+        let touches = self.tables.recorder.key_changes.get_or_insert_default();
         let known = touches.last().map(|it| &it.key).filter(|it| ***it == *self.name.key);
         let key = known.map_or_else(|| self.name.key.into(), Rc::clone);
-        touches.push(Touch { database, key, is_new, is_gone });
+        touches.push(KeyChange { database, key, is_new, is_removed });
     }
 
-    /// Waiters count as marks of their slot.
+    /// Records a stream's removal if the slot has transient records, which may belong to clients blocked on the stream.
     #[cold]
-    fn note_lost_stream(&mut self) {
-        if self.tables.slot_sums(self.slot).0.marks > 0 {
+    fn record_removed_stream(&mut self) {
+        if self.tables.slot_sums(self.slot).0.markers > 0 {
             let lost = (self.database(), self.name.key.to_vec());
-            self.tables.recorder.lost_streams.insert(lost);
+            self.tables.recorder.removed_streams.insert(lost);
         }
     }
 
     /// Records a keyspace event of this key.
-    pub fn record_event(&mut self, label: Label) {
-        if self.tables.recorder.wants_keys() && !self.name.is_record {
-            self.tables.recorder.add_key(label, self.database(), self.name.key);
+    pub fn record_event(&mut self, label: EventType) {
+        if self.tables.recorder.records_key_events() && !self.name.is_record {
+            self.tables.recorder.add_key_event(label, self.database(), self.name.key);
         }
     }
 
     /// The key's database, as clients number it.
     fn database(&self) -> u8 {
-        let order = self.tables.order(self.slot);
+        let order = self.tables.database_map(self.slot);
         (0..DATABASES)
-            .find(|&it| order.stored(it) == self.name.database)
+            .find(|&it| order.stored_number(it) == self.name.database)
             .expect("an order has every number")
     }
 
@@ -495,104 +494,104 @@ impl KeyCursor<'_> {
         self.entry().map_or(0, Entry::expiry)
     }
 
-    /// Has `change` change the entry, which gives what it comes to before and after: cost, the part of its
-    /// hash that may differ, and deadlines.
+    /// Runs `change` on the entry and updates all totals and indexes. `change` returns the entry's cost, affected hash
+    /// part and deadlines, both before and after.
     #[inline]
-    fn change(&mut self, change: impl FnOnce(&mut Entry, u64) -> (Part, Part)) {
+    fn apply_change(&mut self, change: impl FnOnce(&mut Entry, u64) -> (Summary, Summary)) {
         let position = self.position.expect("there is an entry to change");
         let table = self.tables.table_mut(self.slot);
         let (entry, sums) = table.entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
         sums.replace((old_cost.bytes, cost.bytes), (old_hash, hash));
-        table.refile(position, self.hash, old.first(), new.first());
-        self.note_change(false);
+        table.update_deadline(position, self.hash, old.earliest(), new.earliest());
+        self.notify_change(false);
         self.tables.bytes = self.tables.bytes - old_cost.bytes + cost.bytes;
-        self.recount((old_cost.bytes.actual, old.key), (cost.bytes.actual, new.key));
-        self.tables.nominal_bytes += cost.nominal - old_cost.nominal;
+        self.update_breakdown((old_cost.bytes.actual, old.key), (cost.bytes.actual, new.key));
+        self.tables.v3_memory_bytes += cost.v3_bytes - old_cost.v3_bytes;
         self.tables.replace_hash(old_hash, hash);
         self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
-        self.tables.refile(self.slot, self.name.is_record, [old, new]);
+        self.tables.index_ttl(self.slot, self.name.is_record, [old, new]);
     }
 
-    /// Keeps the bytes of records and expiring keys up to date. `old`, `new`: the entry's cost and expiry.
+    /// Updates the memory totals of internal records and expiring keys. `old` and `new` are the entry's size and expiry.
     #[inline]
-    fn recount(&mut self, old: (u64, u64), new: (u64, u64)) {
+    fn update_breakdown(&mut self, old: (u64, u64), new: (u64, u64)) {
         if self.name.is_record || old.1 | new.1 != 0 {
-            let parts = |(cost, expiry)| Parts::new(self.name.is_record, cost, expiry);
+            let parts = |(cost, expiry)| CategoryBytes::new(self.name.is_record, cost, expiry);
             self.tables.breakdown.replace(self.slot, parts(old), parts(new));
         }
     }
 
     fn insert(&mut self, value: &[u8], meta: Meta) {
         let mut table = self.tables.table_mut(self.slot);
-        if table.sums().marks > 0 && !self.name.is_record {
-            self.tables.unmark(self.slot, self.hash);
+        if table.totals().markers > 0 && !self.name.is_record {
+            self.tables.remove_watch_mark(self.slot, self.hash);
             table = self.tables.table_mut(self.slot);
         }
-        let (before, position) = (table.sums(), table.push(self.name, value, meta));
+        let (before, position) = (table.totals(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
-        meter::charge_bytes(CHANGE_WORK, entry.len());
-        let (Cost { bytes: cost, nominal }, hash, deadlines) = whole(entry, self.hash);
-        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_mark()));
+        meter::charge_bytes(CHANGE_CPU_COST, entry.len());
+        let (Cost { bytes: cost, v3_bytes }, hash, deadlines) = summarize(entry, self.hash);
+        let (records, marks) = (u32::from(self.name.is_record), u32::from(self.name.is_marker()));
         self.position = Some(position);
-        let sums = table.sums_mut();
+        let sums = table.totals_mut();
         sums.bytes = sums.bytes + cost;
-        sums.content = sums.content.wrapping_add(hash);
+        sums.content_hash = sums.content_hash.wrapping_add(hash);
         sums.records += records;
-        sums.marks += marks;
+        sums.markers += marks;
         if self.tables.journal.is_open() {
             self.tables.journal.add((self.slot, position), before, Step::Inserted);
         }
-        if let Some(uses) = &mut self.tables.uses {
-            uses.get_mut().insert(self.slot, position, self.tables.moment.now_ms);
+        if let Some(uses) = &mut self.tables.usage {
+            uses.get_mut().insert(self.slot, position, self.tables.context.now_ms);
         }
-        self.note_change(true);
-        self.tables.keys += 1;
+        self.notify_change(true);
+        self.tables.entries += 1;
         self.tables.records += u64::from(records);
-        self.tables.marks += u64::from(marks);
+        self.tables.markers += u64::from(marks);
         self.tables.bytes = self.tables.bytes + cost;
-        self.recount((0, 0), (cost.actual, deadlines.key));
-        self.tables.nominal_bytes += nominal;
+        self.update_breakdown((0, 0), (cost.actual, deadlines.key));
+        self.tables.v3_memory_bytes += v3_bytes;
         self.tables.replace_hash(0, hash);
         self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
-        self.tables.refile(self.slot, self.name.is_record, [Deadlines::default(), deadlines]);
+        self.tables.index_ttl(self.slot, self.name.is_record, [Deadlines::default(), deadlines]);
     }
 }
 
-/// Cost, hash or a part of it, deadlines.
-type Part = (Cost, u64, Deadlines);
+/// An entry's memory cost, its hash (or the changing part of it) and its deadlines.
+type Summary = (Cost, u64, Deadlines);
 
 #[derive(Clone, Copy)]
 struct Cost {
-    bytes: Bytes,
-    nominal: i64,
+    bytes: MemoryCost,
+    v3_bytes: i64,
 }
 
 impl Cost {
     #[inline]
-    fn of(entry: &Entry) -> Self {
-        Self { bytes: cost_of(entry), nominal: nominal_cost_of(entry).cast_signed() }
+    fn new(entry: &Entry) -> Self {
+        Self { bytes: cost_of(entry), v3_bytes: v3_memory_cost(entry).cast_signed() }
     }
 }
 
-/// Of most entries the compiler can tell that they have no shared value, and leaves out all that concerns one.
+/// Summarizes an entry. The branch lets the compiler omit all shared-value handling from the common path.
 #[inline]
-fn whole(entry: &Entry, hash: u64) -> Part {
-    if entry.is_shared() { whole_of_shared(entry, hash) } else { whole_of_any(entry, hash) }
+fn summarize(entry: &Entry, hash: u64) -> Summary {
+    if entry.is_shared() { summarize_shared(entry, hash) } else { summarize_inline(entry, hash) }
 }
 
 #[inline(never)]
-fn whole_of_shared(entry: &Entry, hash: u64) -> Part {
-    whole_of_any(entry, hash)
+fn summarize_shared(entry: &Entry, hash: u64) -> Summary {
+    summarize_inline(entry, hash)
 }
 
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "`whole` is to have a copy that knows the kind of entry")]
-fn whole_of_any(entry: &Entry, hash: u64) -> Part {
-    (Cost::of(entry), entry.content_hash_under(hash), entry.deadlines())
+fn summarize_inline(entry: &Entry, hash: u64) -> Summary {
+    (Cost::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }
 
 #[inline]
 fn is_stream(entry: &Entry) -> bool {
-    entry.large().is_some_and(|large| large.kind() == Kind::Stream)
+    entry.as_large().is_some_and(|large| large.kind() == Kind::Stream)
 }

@@ -1,17 +1,17 @@
 //! Which of the tables' bytes are *data*: the keys and values of clients, in slots that are served.
 //!
-//! All else is working memory: records, and the slots that are on their way in or out.
+//! All else is working memory: internal records, and slots that are migrating in or out.
 
 use sunstar_base::Slot;
 use sunstar_base::eviction::Policy;
 
-use super::breakdown::Parts;
+use super::breakdown::CategoryBytes;
 use super::tables::SlotTables;
 use crate::table::{Table, cost_of};
 
 /// Bytes of clients' keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Data {
+pub struct DataSize {
     /// The size of all keys with their values.
     pub bytes: u64,
     /// The part of `bytes` in keys that have an expiry.
@@ -21,15 +21,15 @@ pub struct Data {
 /// Which keys a policy may evict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Evictable {
-    /// `noeviction`.
+    /// No key may be evicted (`noeviction`).
     None,
-    /// The `volatile` policies.
+    /// Only keys with an expiry may be evicted (the `volatile` policies).
     Expiring,
-    /// The `allkeys` policies.
+    /// Any key may be evicted (the `allkeys` policies).
     All,
 }
 
-impl Data {
+impl DataSize {
     /// The bytes that may be evicted.
     pub const fn evictable(self, evictable: Evictable) -> u64 {
         match evictable {
@@ -40,14 +40,14 @@ impl Data {
     }
 
     /// The bytes that may not be evicted.
-    pub const fn kept(self, evictable: Evictable) -> u64 {
+    pub const fn unevictable(self, evictable: Evictable) -> u64 {
         self.bytes - self.evictable(evictable)
     }
 }
 
 impl Evictable {
-    /// `policy`: `None` with `noeviction`.
-    pub const fn under(policy: Option<Policy>) -> Self {
+    /// Returns which keys `policy` may evict. `None` means `noeviction`.
+    pub const fn from_policy(policy: Option<Policy>) -> Self {
         match policy {
             None => Self::None,
             Some(Policy { is_volatile: true, .. }) => Self::Expiring,
@@ -57,31 +57,31 @@ impl Evictable {
 }
 
 impl SlotTables {
-    /// The keys and values of the slots that are served. Takes time for each slot that is moving.
-    pub fn data(&self) -> Data {
-        let mut data = self.all_data();
-        for (slot, _) in self.ownership.moving_from(Slot::default()) {
-            let Parts { records, expiring } = self.breakdown.of(slot);
-            data.bytes -= self.slot_sums(slot).0.bytes.actual - records;
-            data.expiring -= expiring;
+    /// Returns the size of the user data in served slots. Takes time linear in the number of migrating slots.
+    pub fn data_size(&self) -> DataSize {
+        let mut data = self.total_data();
+        for (slot, _) in self.ownership.migrating_slots_from(Slot::default()) {
+            let CategoryBytes { internal_records, expiring_keys } = self.breakdown.of_slot(slot);
+            data.bytes -= self.slot_sums(slot).0.bytes.actual - internal_records;
+            data.expiring -= expiring_keys;
         }
         data
     }
 
-    /// The keys and values of all slots, in constant time. Commands change it by as much as [`Self::data`].
+    /// Returns the size of the user data in all slots, in O(1). Commands change it by as much as [`Self::data_size`].
     #[inline]
-    pub const fn all_data(&self) -> Data {
-        let Parts { records, expiring } = self.breakdown.total();
-        Data { bytes: self.bytes.actual - records, expiring }
+    pub const fn total_data(&self) -> DataSize {
+        let CategoryBytes { internal_records, expiring_keys: expiring } = self.breakdown.total();
+        DataSize { bytes: self.bytes.actual - internal_records, expiring }
     }
 
-    /// [`Self::data`] by looking at every entry.
-    pub fn recounted_data(&self) -> Data {
+    /// Recomputes [`Self::data_size`] from every entry.
+    pub fn recomputed_data_size(&self) -> DataSize {
         let tables = self.ownership.served().iter().filter_map(|slot| self.table(slot));
         let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_record());
-        keys.fold(Data::default(), |sum, entry| Data {
+        keys.fold(DataSize::default(), |sum, entry| DataSize {
             bytes: sum.bytes + cost_of(entry).actual,
-            expiring: sum.expiring + Parts::of(entry).expiring,
+            expiring: sum.expiring + CategoryBytes::of(entry).expiring_keys,
         })
     }
 }

@@ -4,64 +4,66 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 
 use super::tables::SlotTables;
-use crate::indexes::{ORDER, Order, Size};
-use crate::table::{Entry, Located, Name};
+use crate::indexes::{DB_MAP, DatabaseMap, DatabaseSize};
+use crate::table::{Entry, Location, Name};
 
 impl SlotTables {
-    /// The numbers under which the slot stores its databases.
-    pub fn order(&self, slot: Slot) -> Order {
-        self.table(slot).filter(|_| self.databases.orders > 0).map_or(Order::PLAIN, Order::of)
+    /// Returns the slot's mapping from client-visible to stored database numbers.
+    pub fn database_map(&self, slot: Slot) -> DatabaseMap {
+        self.table(slot)
+            .filter(|_| self.databases.swapped > 0)
+            .map_or(DatabaseMap::IDENTITY, DatabaseMap::from_table)
     }
 
-    /// Where the key is stored that a client knows by this name.
+    /// Translates a client-visible key name into its stored location and name, taking `SWAPDB` into account.
     #[inline]
-    pub(super) fn locate<'a>(&self, at: Located, name: Name<'a>) -> (Located, Name<'a>) {
-        if self.databases.orders == 0 || name.is_record {
+    pub(super) fn locate<'a>(&self, at: Location, name: Name<'a>) -> (Location, Name<'a>) {
+        if self.databases.swapped == 0 || name.is_record {
             return (at, name);
         }
         let name = self.stored_name(at.slot, name);
-        (Located { hash: name.hash(), ..at }, name)
+        (Location { hash: name.hash(), ..at }, name)
     }
 
-    /// The name under which the key is stored that a client knows by `name`.
+    /// Translates a client-visible key name into its stored name, taking `SWAPDB` into account.
     #[inline(never)]
     pub fn stored_name<'a>(&self, slot: Slot, name: Name<'a>) -> Name<'a> {
-        Name { database: self.order(slot).stored(name.database), ..name }
+        Name { database: self.database_map(slot).stored_number(name.database), ..name }
     }
 
-    /// What a key holds in each database that has it, be it due.
-    pub fn in_databases<'a>(
+    /// Returns the entry of `key` in each database that has it, even if expired.
+    pub fn find_in_dbs<'a>(
         &'a self,
         slot: Slot,
         key: &[u8],
     ) -> impl Iterator<Item = (u8, &'a Entry)> {
-        let is_plain = self.databases.orders == 0 && !self.databases.sizes.contains_key(&slot);
+        let is_plain = self.databases.swapped == 0 && !self.databases.sizes.contains_key(&slot);
         (0..if is_plain { 1 } else { DATABASES }).filter_map(move |database| {
             let name = Name { database, ..Name::of_key(key) };
-            Some((database, self.stored_at(Located { slot, hash: name.hash() }, name)?))
+            Some((database, self.stored_entry_at(Location { slot, hash: name.hash() }, name)?))
         })
     }
 
-    /// Keys of a database in a slot, including those that are due.
+    /// Returns the number of keys of `database` in `slot`, including expired keys that are not yet removed.
     pub fn keys_in(&self, slot: Slot, database: u8) -> u64 {
         let Some(table) = self.table(slot) else { return 0 };
         let sizes = self.databases.sizes.get(&slot).map_or(&[][..], |sizes| sizes);
-        match usize::from(self.order(slot).stored(database)) {
-            0 => table.len() as u64 - u64::from(table.sums().records) - sum(sizes).0,
+        match usize::from(self.database_map(slot).stored_number(database)) {
+            0 => table.len() as u64 - u64::from(table.totals().records) - sum(sizes).0,
             stored => sizes.get(stored).map_or(0, |size| size.0),
         }
     }
 
     /// Adds the sizes of databases 1 and up to `totals`. Takes time for each slot, once such databases are used.
-    pub fn add_database_sizes(&self, totals: &mut [Size; DATABASES as usize]) {
-        if self.databases.sizes.is_empty() && self.databases.orders == 0 {
+    pub fn add_database_sizes(&self, totals: &mut [DatabaseSize; DATABASES as usize]) {
+        if self.databases.sizes.is_empty() && self.databases.swapped == 0 {
             return;
         }
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
             let mut sizes = self.databases.sizes.get(&slot).copied().unwrap_or_default();
             let (order, others, records) =
-                (self.order(slot), sum(&sizes), u64::from(table.sums().records));
-            let expiring = self.expiries.count_in(slot).saturating_sub(others.1);
+                (self.database_map(slot), sum(&sizes), u64::from(table.totals().records));
+            let expiring = self.expiries.count_in_slot(slot).saturating_sub(others.1);
             sizes[0] = (table.len() as u64 - records - others.0, expiring);
             for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {
                 *total = sum(&[*total, sizes[usize::from(stored)]]);
@@ -74,21 +76,21 @@ impl SlotTables {
         if one == other || self.keys_in(slot, one) + self.keys_in(slot, other) == 0 {
             return;
         }
-        self.note_upheaval();
-        let mut order = self.order(slot);
+        self.record_bulk_removal();
+        let mut order = self.database_map(slot);
         order.0.swap(one.into(), other.into());
-        let mut record = self.raw_cursor(slot, ORDER);
-        if order == Order::PLAIN {
+        let mut record = self.raw_cursor(slot, DB_MAP);
+        if order == DatabaseMap::IDENTITY {
             record.remove();
         } else {
             record.put(&order.0);
         }
         if let Some(changes) = &mut self.changes {
-            changes.add_any();
+            changes.invalidate_all();
         }
     }
 }
 
-fn sum(sizes: &[Size]) -> Size {
+fn sum(sizes: &[DatabaseSize]) -> DatabaseSize {
     sizes.iter().fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
 }

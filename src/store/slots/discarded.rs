@@ -7,10 +7,10 @@
 //! A table that a snapshot or an export still holds is kept until they let go of it: if they were the
 //! last, they would free it in one go.
 //!
-//! Turns free nothing while a call runs, and one entry may hold many calls. So commands also free in proportion to their
-//! work: otherwise a loop that replaces one large value would pile up all its versions.
+//! The event loop frees nothing while a call runs, and one log entry may hold many calls. So commands also free in
+//! proportion to their work: otherwise a loop that replaces one large value would pile up all its versions.
 //!
-//! This is no part of the state: replicas may free at different paces.
+//! This is not replicated state: replicas may free at different paces.
 
 use std::collections::VecDeque;
 
@@ -19,56 +19,56 @@ use sunstar_meter as meter;
 use crate::table::Table;
 use crate::tree::{LazyFree, LazyFreeQueue};
 
-/// A table of so many keys is freed at once.
-pub(crate) const AT_ONCE: usize = 1_024;
+/// The largest table, in keys, that is freed immediately.
+pub(crate) const EAGER_FREE_KEYS_MAX: usize = 1_024;
 
-/// Instructions to free a node or a key. Making one takes several times as many.
-const FREE_WORK: u64 = 8;
+/// The metered cost of freeing a tree node or a key. Creating one costs several times as much.
+const FREE_CPU_COST: u64 = 8;
 
 /// Tables waiting to be freed.
 #[derive(Default)]
-pub(crate) struct Discarded {
+pub(crate) struct DiscardedTables {
     tables: VecDeque<Table>,
-    /// Of this state's large collections, and of those of the states that were appended.
+    /// The lazy-free queue of this state's large collections, and the queues taken over by `append`.
     queue: LazyFreeQueue,
-    inherited: Vec<LazyFreeQueue>,
+    inherited_queues: Vec<LazyFreeQueue>,
 }
 
-impl Discarded {
-    /// Has `table` freed: at once if it is small, by [`Self::free`] else.
+impl DiscardedTables {
+    /// Frees `table` now if it is small, and otherwise queues it for [`Self::free`].
     pub(crate) fn push(&mut self, table: Table) {
-        if table.len() > AT_ONCE {
+        if table.len() > EAGER_FREE_KEYS_MAX {
             self.tables.push_back(table);
         }
     }
 
-    /// Has `table` freed by [`Self::free`], however small it is: it is one of many.
-    pub(crate) fn keep(&mut self, table: Table) {
+    /// Queues `table` for [`Self::free`] even if it is small, for callers that discard many tables at once.
+    pub(crate) fn push_deferred(&mut self, table: Table) {
         if table.len() > 0 {
             self.tables.push_back(table);
         }
     }
 
-    /// Has what another one holds freed by this one.
+    /// Takes over everything that `other` still has to free.
     pub(crate) fn append(&mut self, mut other: Self) {
         self.tables.append(&mut other.tables);
-        self.inherited.extend(other.inherited.into_iter().chain([other.queue]));
-        self.inherited.retain(LazyFreeQueue::is_in_use);
+        self.inherited_queues.extend(other.inherited_queues.into_iter().chain([other.queue]));
+        self.inherited_queues.retain(LazyFreeQueue::is_in_use);
     }
 
-    /// Where large collections are to leave their nodes.
+    /// Returns the handle through which large collections queue their nodes for freeing.
     pub(crate) fn lazy_free(&self) -> LazyFree {
         self.queue.lazy_free()
     }
 
-    /// Subtrees of collections that wait to be freed.
-    pub(crate) fn subtrees(&self) -> usize {
-        self.queue.len() + self.inherited.iter().map(LazyFreeQueue::len).sum::<usize>()
+    /// Returns the number of collection subtrees waiting to be freed.
+    pub(crate) fn subtree_count(&self) -> usize {
+        self.queue.len() + self.inherited_queues.iter().map(LazyFreeQueue::len).sum::<usize>()
     }
 
     /// Whether everything is freed.
     pub(crate) fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.subtrees() == 0
+        self.tables.is_empty() && self.subtree_count() == 0
     }
 
     /// Frees about `keys_max` keys, or all there are; tables held by others are left alone. Returns
@@ -89,34 +89,35 @@ impl Discarded {
                 break;
             }
         }
-        let has_nodes = self.inherited.iter().chain([&self.queue]).any(|it| it.free(keys_max));
+        let has_nodes =
+            self.inherited_queues.iter().chain([&self.queue]).any(|it| it.free(keys_max));
         has_nodes || self.tables.iter().any(|table| !table.is_shared())
     }
 
-    /// Frees more than the current call can have made so far, if so much waits.
+    /// Frees queued memory in proportion to the current call's work, so that freeing outpaces allocation.
     #[inline]
-    pub(crate) fn keep_pace(&mut self) {
+    pub(crate) fn free_proportionally(&mut self) {
         if self.queue.len() > 0 || !self.tables.is_empty() {
-            self.free_in_slices(meter::used() / FREE_WORK);
+            self.free_in_slices(meter::used() / FREE_CPU_COST);
         }
     }
 
-    /// Looks only at the first table: all may be held by a snapshot, and every write would walk them.
+    /// Frees up to `count` keys and nodes. Checks only the first table, since a snapshot may pin all of them.
     #[cold]
     fn free_in_slices(&mut self, count: u64) {
         let mut left = usize::try_from(count).unwrap_or(usize::MAX);
         while left > 0 {
-            let step = left.min(AT_ONCE);
+            let step = left.min(EAGER_FREE_KEYS_MAX);
             let has_nodes = self.queue.free(step);
             let table = self.tables.front_mut().filter(|table| !table.is_shared());
             let has_keys = table.map(|it| it.truncate(it.len().saturating_sub(step))).is_some();
             self.tables.pop_front_if(|table| table.len() == 0);
-            meter::pace(step as u64 * FREE_WORK);
+            meter::tick(step as u64 * FREE_CPU_COST);
             left = if has_nodes || has_keys { left - step } else { 0 };
         }
     }
 
-    /// Keys whose memory is not given back yet.
+    /// Returns the number of keys that are not freed yet.
     pub(crate) fn keys(&self) -> usize {
         self.tables.iter().map(Table::len).sum()
     }
@@ -137,8 +138,8 @@ mod tests {
 
     #[test]
     fn large_tables_are_freed_in_steps_once_nobody_else_holds_them() {
-        let mut discarded = Discarded::default();
-        discarded.push(table(AT_ONCE));
+        let mut discarded = DiscardedTables::default();
+        discarded.push(table(EAGER_FREE_KEYS_MAX));
         assert_eq!(discarded.keys(), 0);
         let (first, second) = (table(3_000), table(2_000));
         let held = first.clone();

@@ -1,4 +1,4 @@
-//! Undoing a call: what it has changed, with what was there before.
+//! The undo journal of a call, which records each change with the previous state.
 //!
 //! ```text
 //! begin ─▶ KeyCursor, clear and set_offset add records ─▶ commit: they are dropped
@@ -17,137 +17,138 @@ use std::mem;
 use sunstar_base::collections::{Map, Set};
 use sunstar_base::{Rules, Slot};
 
-use super::breakdown::Parts;
-use crate::allocation::Bytes;
-use crate::collection::{Copied, Trail};
-use crate::effects::RecorderMark;
-use crate::indexes::{Sizes, SlotExpiries};
+use super::breakdown::CategoryBytes;
+use crate::allocation::MemoryCost;
+use crate::collection::{SavedItems, UndoLog};
+use crate::effects::EventSavepoint;
+use crate::indexes::{DatabaseSizes, SlotExpiries};
 use crate::table::{Entry, Meta, Sums, Table, cost_of};
 
-/// What a record costs besides what it holds, about.
+/// The approximate memory overhead of an undo record, excluding the saved data.
 const RECORD_BYTES: u64 = 128;
 
-/// Storage for so many records is kept between calls.
-const KEPT_MAX: usize = 64;
+/// The capacity, in records, that the journal keeps between calls.
+const REUSED_CAPACITY_MAX: usize = 64;
 
-/// The changes of the current call. No part of the state, but the same on every replica.
+/// The undo records of the current call. Not part of the stored state, but identical on every replica.
 #[derive(Default)]
 pub(super) struct Journal {
-    /// What to go back to; `None` while nothing is recorded.
-    pub(super) start: Option<Start>,
-    pub(super) records: Vec<Record>,
-    /// The slots and present positions of the entries that are covered.
-    pub(super) covered: Set<(Slot, usize)>,
-    /// The items that need no further copy, for each large collection that is not covered, by slot and position.
-    copied: Map<(Slot, usize), Copied>,
-    /// An emptied trail of an earlier call, which saves the next edit its allocations.
-    pub(super) spare_trail: Option<Box<Trail>>,
-    /// The memory that the records hold, by content alone.
+    /// The totals to restore on undo. `None` while the journal is closed.
+    pub(super) baseline: Option<Baseline>,
+    pub(super) records: Vec<UndoRecord>,
+    /// The slot and current position of each entry that is new or fully saved, and so needs no more undo records.
+    pub(super) saved_entries: Set<(Slot, usize)>,
+    /// The already saved items of each partly saved large collection, by slot and position.
+    saved_items: Map<(Slot, usize), SavedItems>,
+    /// A cleared collection undo log from an earlier call, reused to avoid allocations.
+    pub(super) spare_undo_log: Option<Box<UndoLog>>,
+    /// The memory estimate of the undo records, which depends only on their content.
     pub(super) bytes: u64,
-    /// Those of the current call, which say how memory is counted.
+    /// The cluster version rules of the current call, which select the memory accounting.
     pub(super) rules: Rules,
 }
 
-/// What the tables came to when the call began.
-pub(super) struct Start {
-    /// Keys, content hash, records, marks and expired keys.
+/// The group's totals at the start of a call or at a savepoint.
+pub(super) struct Baseline {
+    /// The entry count, content hash, internal record count, watch mark count and expired key count.
     pub(super) totals: [u64; 5],
-    pub(super) bytes: Bytes,
-    pub(super) changes: usize,
-    pub(super) events: RecorderMark,
+    pub(super) bytes: MemoryCost,
+    pub(super) change_count: usize,
+    pub(super) events: EventSavepoint,
 }
 
-pub(super) struct Record {
+pub(super) struct UndoRecord {
     pub(super) slot: Slot,
     pub(super) position: usize,
-    /// Of the slot's table, before the step.
-    pub(super) sums: Sums,
+    /// The totals of the slot's table before the change.
+    pub(super) old_totals: Sums,
     pub(super) step: Step,
 }
 
-/// One change, with what it takes to undo it.
+/// One change to a slot, with the data needed to undo it.
 pub(super) enum Step {
     Inserted,
     Replaced(Entry),
     Removed(Entry),
     /// Only version and expiry changed.
-    Restamped(Meta),
+    MetaChanged(Meta),
     Appended {
         length: usize,
         version: u64,
     },
     Overwritten {
-        at: usize,
+        offset: usize,
         bytes: Box<[u8]>,
         version: u64,
     },
     Edited {
-        trail: Box<Trail>,
+        undo_log: Box<UndoLog>,
         version: u64,
     },
-    Cleared(Box<Cleared>),
+    Cleared(Box<ClearedSlot>),
     Offset(i64),
 }
 
-/// All that a slot held.
-pub(super) struct Cleared {
+/// The former contents of a cleared slot.
+pub(super) struct ClearedSlot {
     pub(super) table: Table,
     pub(super) expiries: SlotExpiries,
-    pub(super) sizes: Option<Box<Sizes>>,
-    pub(super) parts: Parts,
+    pub(super) sizes: Option<Box<DatabaseSizes>>,
+    pub(super) breakdown: CategoryBytes,
 }
 
 impl Journal {
     #[inline]
     pub(super) const fn is_open(&self) -> bool {
-        self.start.is_some()
+        self.baseline.is_some()
     }
 
-    /// Whether a change of the entry at this place is to be recorded.
+    /// Returns whether a change to the entry at `position` in `slot` needs an undo record.
     #[inline]
-    pub(super) fn wants(&self, slot: Slot, position: usize) -> bool {
-        self.is_open() && !self.covered.contains(&(slot, position))
+    pub(super) fn needs_record(&self, slot: Slot, position: usize) -> bool {
+        self.is_open() && !self.saved_entries.contains(&(slot, position))
     }
 
-    /// An empty trail for an edit of the large collection at this place.
+    /// Returns an empty undo log for editing the large collection at `place`.
     #[inline]
-    pub(super) fn begin_trail(&mut self, place: (Slot, usize)) -> Box<Trail> {
-        let copied = if self.copied.is_empty() { None } else { self.copied.remove(&place) };
-        Trail::after(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_trail.take())
+    pub(super) fn begin_undo_log(&mut self, place: (Slot, usize)) -> Box<UndoLog> {
+        let copied =
+            if self.saved_items.is_empty() { None } else { self.saved_items.remove(&place) };
+        UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_undo_log.take())
     }
 
-    /// Keeps what `trail` has copied for the next edit at this place.
+    /// Remembers the items that the undo log has saved, for the next edit of the same collection.
     #[inline]
-    pub(super) fn end_trail(&mut self, place: (Slot, usize), trail: &mut Trail) {
-        let copied = trail.take_copied();
+    pub(super) fn end_undo_log(&mut self, place: (Slot, usize), trail: &mut UndoLog) {
+        let copied = trail.take_saved_items();
         if !copied.is_empty() {
-            self.copied.insert(place, copied);
+            self.saved_items.insert(place, copied);
         }
     }
 
-    /// From now on no change relies on an earlier record to be undone.
+    /// Forgets which entries are saved, so that later changes can be undone without the earlier records.
     #[inline]
-    pub(super) fn uncover(&mut self) {
-        self.covered.clear();
-        if self.copied.capacity() > 0 {
-            self.copied = Map::default();
+    pub(super) fn forget_saved_entries(&mut self) {
+        self.saved_entries.clear();
+        if self.saved_items.capacity() > 0 {
+            self.saved_items = Map::default();
         }
     }
 
-    /// Records a step that is about to be taken in a table of these `sums`.
-    pub(super) fn add(&mut self, (slot, position): (Slot, usize), sums: Sums, step: Step) {
+    /// Adds the undo record for an upcoming change. `sums` are the table's totals before the change.
+    pub(super) fn add(&mut self, (slot, position): (Slot, usize), old_totals: Sums, step: Step) {
         let held = match &step {
-            Step::Replaced(entry) | Step::Removed(entry) => cost_of(entry).by(self.rules),
+            Step::Replaced(entry) | Step::Removed(entry) => cost_of(entry).new(self.rules),
             Step::Overwritten { bytes, .. } => bytes.len() as u64,
-            Step::Edited { trail, .. } => trail.bytes(),
-            Step::Cleared(_) => sums.bytes.by(self.rules),
-            Step::Inserted | Step::Restamped(_) | Step::Appended { .. } | Step::Offset(_) => 0,
+            Step::Edited { undo_log, .. } => undo_log.bytes(),
+            Step::Cleared(_) => old_totals.bytes.new(self.rules),
+            Step::Inserted | Step::MetaChanged(_) | Step::Appended { .. } | Step::Offset(_) => 0,
         };
         self.bytes += RECORD_BYTES + held;
         if matches!(step, Step::Inserted | Step::Replaced(_)) {
-            self.covered.insert((slot, position));
+            self.saved_entries.insert((slot, position));
         }
-        self.records.push(Record { slot, position, sums, step });
+        self.records.push(UndoRecord { slot, position, old_totals, step });
     }
 
     /// Records that `entry` was removed, and that the entry at `last` took its place.
@@ -158,28 +159,28 @@ impl Journal {
         sums: Sums,
         entry: Entry,
     ) {
-        if !self.copied.is_empty() {
-            self.copied.remove(&place);
-            self.copied.remove(&(slot, last));
+        if !self.saved_items.is_empty() {
+            self.saved_items.remove(&place);
+            self.saved_items.remove(&(slot, last));
         }
-        let is_covered = self.covered.remove(&place);
-        if self.covered.remove(&(slot, last)) {
-            self.covered.insert(place);
+        let is_covered = self.saved_entries.remove(&place);
+        if self.saved_entries.remove(&(slot, last)) {
+            self.saved_entries.insert(place);
         }
         let entry = if is_covered { Entry::new(entry.name(), &[], Meta::default()) } else { entry };
         self.add(place, sums, Step::Removed(entry));
     }
 
-    /// Takes the records out, and records no more.
-    pub(super) fn close(&mut self) -> (Start, Vec<Record>) {
-        self.uncover();
-        self.covered.shrink_to(KEPT_MAX);
+    /// Stops recording, and returns the baseline and the undo records.
+    pub(super) fn close(&mut self) -> (Baseline, Vec<UndoRecord>) {
+        self.forget_saved_entries();
+        self.saved_entries.shrink_to(REUSED_CAPACITY_MAX);
         self.bytes = 0;
-        (self.start.take().expect("a journal was begun"), mem::take(&mut self.records))
+        (self.baseline.take().expect("a journal was begun"), mem::take(&mut self.records))
     }
 
-    pub(super) fn keep_storage(&mut self, mut records: Vec<Record>) {
-        records.shrink_to(KEPT_MAX);
+    pub(super) fn recycle_records(&mut self, mut records: Vec<UndoRecord>) {
+        records.shrink_to(REUSED_CAPACITY_MAX);
         self.records = records;
     }
 }

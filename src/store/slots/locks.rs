@@ -1,4 +1,4 @@
-//! The locks that are in force, and what `kv/locks` needs to know of their keys.
+//! Queries on the active key locks, for `kv/locks`.
 
 use sunstar_base::Slot;
 
@@ -16,54 +16,56 @@ impl SlotTables {
             != 0
     }
 
-    /// Whether anybody may wait for a lock.
+    /// Returns whether any request may be queued for a lock.
     #[inline]
-    pub const fn has_queue(&self) -> bool {
+    pub const fn has_waiters(&self) -> bool {
         self.locks.count(LockKind::QueuedCommand) | self.locks.count(LockKind::QueuedLock) != 0
     }
 
-    /// The locks that have keys in the slot, or their record.
+    /// Returns the active locks that have keys or their record in `slot`.
     #[inline]
     pub fn locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
-        self.locks_against(slot, LockMode::Exclusive)
+        self.conflicting_locks(slot, LockMode::Exclusive)
     }
 
-    /// Those of them that may conflict with a lock of this mode.
+    /// Returns the active locks on `slot` that may conflict with a lock in `mode`.
     #[inline]
-    pub fn locks_against(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
-        self.locks.on(slot, mode).filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
+    pub fn conflicting_locks(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
+        self.locks
+            .locks_on(slot, mode)
+            .filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }
 
-    /// Those of them that have this kind and owner.
+    /// Returns the active locks on `slot` that have the given kind and owner.
     pub fn locks_of(&self, slot: Slot, kind: LockKind, owner: u64) -> impl Iterator<Item = &Lock> {
         self.locks
-            .owned(slot, kind, owner)
-            .filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
+            .owned_by(slot, kind, owner)
+            .filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }
 
     /// All locks of the slots that are served.
     pub fn locks(&self) -> impl Iterator<Item = &Lock> {
-        self.locks.all().filter(|lock| self.is_in_force(lock.keeper, lock.expiry))
+        self.locks.all().filter(|lock| self.is_lock_active(lock.home_slot, lock.expiry))
     }
 
-    /// The places in the queue, also of slots that are leaving.
-    pub fn queue(&self) -> impl Iterator<Item = &Lock> {
+    /// Returns all lock queue entries, including those of slots that are migrating away.
+    pub fn lock_waiters(&self) -> impl Iterator<Item = &Lock> {
         self.locks.all().filter(|lock| !lock.kind.is_granted())
     }
 
-    /// Whether a lock or a slot may have gone since this was last asked.
+    /// Returns whether a lock may have been released, or a slot given up, since the last call.
     pub fn take_lock_changes(&mut self) -> bool {
         std::mem::take(&mut self.locks.has_changed)
     }
 
-    /// The record of a lock.
-    pub fn record_of(&self, lock: &Lock) -> Option<&Entry> {
-        self.live(lock.keeper, Name::of_record(&lock.name))
+    /// Returns the internal record that stores `lock`.
+    pub fn lock_record(&self, lock: &Lock) -> Option<&Entry> {
+        self.live(lock.home_slot, Name::of_record(&lock.name))
     }
 
     /// The milliseconds that are left of a lock's lease.
     #[inline]
-    pub fn lease_left(&self, lock: &Lock) -> u64 {
-        lock.expiry.saturating_sub(self.now_ms(lock.keeper))
+    pub fn remaining_lease_ms(&self, lock: &Lock) -> u64 {
+        lock.expiry.saturating_sub(self.now_ms(lock.home_slot))
     }
 }

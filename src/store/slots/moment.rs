@@ -1,38 +1,37 @@
-//! The place and time in the log by which keys are stamped and expire.
+//! The log position and log time that determine key versions and expiry.
 
 use sunstar_base::Rules;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 
-/// When it is, in the log.
+/// The version, time and rules of the log entry being applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moment {
-    /// What the entry that is being applied changes has it as its version.
+pub struct LogContext {
+    /// The version assigned to keys that the current log entry changes.
     pub version: u64,
-    /// The latest time stamp so far, in milliseconds since the Unix epoch: keys whose expiry is not above
-    /// it are not there for anyone.
+    /// The latest log timestamp, in milliseconds since the Unix epoch. Keys that expire at or before it are hidden.
     pub now_ms: u64,
-    /// So much is to be added to that for the time of day, in milliseconds.
-    pub date_ahead_ms: i64,
-    /// By whose rules that entry goes.
+    /// The milliseconds to add to `now_ms` to get the wall-clock time.
+    pub wall_offset_ms: i64,
+    /// The cluster version rules of the current log entry.
     pub rules: Rules,
-    /// Names the group and the term of that entry.
-    pub leadership: u64,
+    /// Identifies the group and the term of the current log entry.
+    pub leader_term_id: u64,
 }
 
-impl Moment {
-    /// Whether keys that are not there may have marks.
+impl LogContext {
+    /// Returns whether the cluster version supports watch marks on absent keys.
     #[inline]
-    pub const fn has_marks(self) -> bool {
+    pub const fn has_watch_marks(self) -> bool {
         self.rules.marks_absent_keys()
     }
 
-    /// Bytes of a key, at most.
+    /// Returns the maximum key length in bytes.
     #[inline]
     pub const fn key_max(self) -> usize {
         if self.rules.has_long_values() { LONG_KEY_MAX } else { KEY_MAX }
     }
 
-    /// Bytes of a string or an element, at most.
+    /// Returns the maximum length of a string or collection element in bytes.
     #[inline]
     pub const fn value_max(self) -> usize {
         if self.rules.has_long_values() { LONG_VALUE_MAX } else { VALUE_MAX }

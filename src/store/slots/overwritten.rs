@@ -1,4 +1,4 @@
-//! What an image of a state costs: the memory that only it still holds, because the state was written over since.
+//! Estimates the memory that only a copy-on-write snapshot (*image*) still holds, because the state was overwritten since.
 //!
 //! Nothing is counted where blocks are copied, so writes pay nothing for this. The image is compared with the state
 //! instead, by reference, a few pages at a time. Large tables and collections are sampled. The result is an estimate,
@@ -9,104 +9,107 @@ use std::rc::Rc;
 
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
 use super::tables::SlotTables;
-use crate::table::{COUNTED_MIN, Entry, Table};
+use crate::table::{Entry, REF_COUNTED_BYTES_MIN, Table};
 
-/// An image is measured, and let go of, in so many parts.
-pub const IMAGE_PAGES: usize = PAGES;
+/// The number of parts in which a snapshot is measured and released.
+pub const SNAPSHOT_PAGES: usize = PAGES;
 
-/// Of a table so many blocks are looked at, within these bounds: one in 16, and one for every 256 KiB.
-const SAMPLES_RANGE: (usize, usize) = (4, 2_048);
+/// The bounds on the blocks sampled per table. The target is one in 16 blocks, or one per 256 KiB if that is more.
+const SAMPLED_BLOCKS_RANGE: (usize, usize) = (4, 2_048);
 
-/// The entries of a table with smaller ones on average are not looked at, because their copies share nothing.
-const SMALL_ENTRY_BYTES: u64 = ENTRY_BYTES + COUNTED_MIN as u64;
+/// Tables with a smaller average entry size are not inspected per entry, because such entries share no storage.
+const SMALL_ENTRY_BYTES: u64 = ENTRY_BYTES + REF_COUNTED_BYTES_MIN as u64;
 
-/// What an entry takes beside its bytes, about.
+/// The approximate memory overhead of an entry, excluding its key and value.
 const ENTRY_BYTES: u64 = 64;
 
-/// The cost of an image, by page, as far as it was measured.
+/// The memory retained only by a snapshot, for each page measured so far.
 #[derive(Debug, Default)]
-pub struct Overwritten {
-    /// Empty until a page costs something.
+pub struct RetainedMemory {
+    /// The retained bytes of each page. Empty until some page retains memory.
     by_page: Vec<u64>,
     bytes: u64,
 }
 
-impl Overwritten {
-    /// The cost of all pages, in bytes.
+impl RetainedMemory {
+    /// Returns the retained bytes of all pages.
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The cost of one page; 0 until it is measured.
-    pub fn of_page(&self, page: usize) -> u64 {
+    /// Returns the retained bytes of one page, or 0 if it has not been measured.
+    pub fn page_bytes(&self, page: usize) -> u64 {
         self.by_page.get(page).copied().unwrap_or(0)
     }
 
-    /// Replaces the cost of one page.
+    /// Sets the retained bytes of one page.
     pub fn set(&mut self, page: usize, bytes: u64) {
-        if bytes != self.of_page(page) {
+        if bytes != self.page_bytes(page) {
             self.by_page.resize(PAGES, 0);
             self.bytes = self.bytes - std::mem::replace(&mut self.by_page[page], bytes) + bytes;
         }
     }
 
-    /// Compares some of the image's `pages` with those of `tables`.
+    /// Measures the snapshot's `pages` in `range` by comparing them with the live `tables`.
     pub fn measure(&mut self, pages: &Pages, tables: &SlotTables, range: Range<usize>) {
         for number in range {
             let Some(old) = &pages[number] else { continue };
             let new = tables.page(number);
             let is_shared = new.is_some_and(|new| std::ptr::eq(new, Rc::as_ptr(old)));
-            self.set(number, if is_shared { 0 } else { of_page(old, new) });
+            self.set(number, if is_shared { 0 } else { retained_by_page(old, new) });
         }
     }
 }
 
-fn of_page(old: &Page, new: Option<&Page>) -> u64 {
-    let cost = |place| Some(of_table(old.table(place)?, new.and_then(|new| new.table(place))));
+fn retained_by_page(old: &Page, new: Option<&Page>) -> u64 {
+    let cost = |place| Some(unshared(old.table(place)?, new.and_then(|new| new.table(place))));
     (0..PAGE_SLOTS).filter_map(cost).sum()
 }
 
-/// Bytes of `old` that `new` does not share.
-pub(crate) fn of_table(old: &Table, new: Option<&Table>) -> u64 {
-    let Some(new) = new else { return old.sums().bytes.actual };
+/// Returns the memory of table `old` that is not shared with table `new`, in bytes.
+pub(crate) fn unshared(old: &Table, new: Option<&Table>) -> u64 {
+    let Some(new) = new else { return old.totals().bytes.actual };
     let is_same = match (old, new) {
-        (Table::Few(old), Table::Few(new)) => Rc::ptr_eq(old, new),
-        (Table::Many(old), Table::Many(new)) => Rc::ptr_eq(old, new),
+        (Table::Small(old), Table::Small(new)) => Rc::ptr_eq(old, new),
+        (Table::Indexed(old), Table::Indexed(new)) => Rc::ptr_eq(old, new),
         _ => false,
     };
     if is_same || old.len() == 0 {
         return 0;
     }
-    let (blocks, bytes) = (old.blocks(), old.sums().bytes.actual);
+    let (blocks, bytes) = (old.block_count(), old.totals().bytes.actual);
     let by_size = usize::try_from(bytes >> 18).unwrap_or(usize::MAX);
-    let samples = by_size.max(blocks / 16).clamp(SAMPLES_RANGE.0, SAMPLES_RANGE.1).min(blocks);
+    let samples =
+        by_size.max(blocks / 16).clamp(SAMPLED_BLOCKS_RANGE.0, SAMPLED_BLOCKS_RANGE.1).min(blocks);
     let chosen = (0..samples).map(|sample| (2 * sample + 1) * blocks / (2 * samples));
     let copied = chosen.filter(|&block| !old.shares_block(new, block));
     if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
         return bytes / samples as u64 * copied.count() as u64;
     }
-    let cost: u64 = copied.map(|block| of_block(old.block(block), new, block)).sum();
+    let cost: u64 = copied.map(|block| retained_by_block(old.block(block), new, block)).sum();
     (cost / samples as u64 * blocks as u64).min(bytes)
 }
 
-/// What the entries of a block cost that was copied to the block of this `number` in `table`.
+/// Returns the bytes retained by the `old` entries, whose block was copied to block `number` of `table`.
 ///
-/// A shared run is sought only at its old position, because a search by name waits for memory several times. So an entry that has
-/// moved into the place of a removed one counts as written over.
-fn of_block(old: &[Entry], table: &Table, number: usize) -> u64 {
+/// Shared storage is looked for only at the old position, because a search by name causes several cache misses. So an
+/// entry that moved into a removed entry's position counts as overwritten.
+fn retained_by_block(old: &[Entry], table: &Table, number: usize) -> u64 {
     let copies = table.block(number);
     let cost = |(position, old): (usize, &Entry)| {
-        let is_shared = copies.get(position).is_some_and(|copy| copy.shares_run(old));
-        ENTRY_BYTES + if is_shared { 0 } else { old.len() as u64 + of_nodes(old, table) }
+        let is_shared = copies.get(position).is_some_and(|copy| copy.shares_storage(old));
+        ENTRY_BYTES + if is_shared { 0 } else { old.len() as u64 + retained_by_nodes(old, table) }
     };
     old.iter().enumerate().map(cost).sum()
 }
 
-/// Bytes in the nodes of an entry's large collection or long string that its namesake in `table` does not share.
-fn of_nodes(old: &Entry, table: &Table) -> u64 {
-    let new = || table.named(old.name());
-    let large = old.large().map_or(0, |large| {
-        new().and_then(Entry::large).map_or_else(|| large.cost(), |new| large.unshared_cost(new))
+/// Returns the bytes of an entry's large collection or long string that the same key in `table` no longer shares.
+fn retained_by_nodes(old: &Entry, table: &Table) -> u64 {
+    let new = || table.get(old.name());
+    let large = old.as_large().map_or(0, |large| {
+        new()
+            .and_then(Entry::as_large)
+            .map_or_else(|| large.memory_bytes(), |new| large.unshared_bytes(new))
     });
-    large + old.long().map_or(0, |string| string.unshared_cost(new().and_then(Entry::long)))
+    large + old.as_long().map_or(0, |string| string.unshared_bytes(new().and_then(Entry::as_long)))
 }

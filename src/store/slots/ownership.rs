@@ -1,4 +1,4 @@
-//! Which slots a group has, and how far each one is on its way in or out.
+//! Slot ownership: which slots a group serves, and the migration state of the others.
 //!
 //! ```text
 //!              begin_arrival            serve_slot          freeze_slot
@@ -8,10 +8,9 @@
 //!      └──────────────────── create_slot ─────────────┘
 //! ```
 //!
-//! A slot is executed on and read while it is `Served`, never else: so if the old owner freezes before
-//! the new one serves, there are not two owners at any moment. A freeze or an arrival is named by the
-//! entry that began it, and whoever ends it says which one is meant: a command that comes late, from a
-//! leader of the past or for an earlier stay of the slot, ends nothing.
+//! Only a `Served` slot accepts reads and writes. So if the old owner freezes before the new one serves, there are not
+//! two owners at any moment. A freeze or an arrival is identified by the log index that began it, and the command that
+//! ends it must give that index. So a late command, from a former leader or for an earlier migration, has no effect.
 
 use std::collections::BTreeMap;
 
@@ -22,78 +21,78 @@ use crate::encoding::content_hash;
 /// Seed of the hashes of slots' states.
 const SEED: u64 = 0x0f3a_94c1_57d2_6be8;
 
-/// What a group has of a slot.
+/// The ownership state of a slot in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotState {
-    /// Nothing.
+    /// The group has no data of the slot.
     Absent,
-    /// All of it; commands are executed and reads answered.
+    /// The group owns the slot, and serves its reads and writes.
     Served,
-    /// All of it, and it does not change any more: it was given away.
+    /// The slot is being handed to another group. Its data is complete and no longer changes.
     Frozen {
-        /// The entry that froze it: the name of this freeze.
-        since: Index,
+        /// The index of the log entry that froze the slot, which identifies this freeze.
+        index: Index,
     },
-    /// What came so far.
-    Arriving(Arrival),
+    /// The slot is migrating into this group, and its data may be incomplete.
+    Arriving(Import),
 }
 
-/// A slot on its way in: see [`SlotPieces`](crate::transfer::SlotPieces) for the pieces and their rounds.
+/// The progress of an incoming slot migration. [`SlotPieces`](crate::apply_diff::SlotPieces) describes the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Arrival {
-    /// The entry that began it: its name. Pieces made for another arrival are refused.
-    pub since: Index,
-    /// The number of the piece that comes next. Counts on from round to round.
+pub struct Import {
+    /// The log index that started, and identifies, this migration. Chunks for another migration are rejected.
+    pub id: Index,
+    /// The sequence number of the next expected chunk. It keeps counting across rounds.
     pub next: u64,
-    /// The hash of the content that the round leads to.
-    pub target: u64,
-    /// Whether the source was frozen at the export that the round leads to.
+    /// The content hash that the slot must have after the current transfer round.
+    pub hash: u64,
+    /// Whether the source slot was frozen when the current round was exported.
     pub is_final: bool,
-    /// Whether the round's last piece came; true before the first round too.
-    pub is_whole: bool,
+    /// Whether the current round's last chunk has arrived. Also true before the first round.
+    pub round_done: bool,
 }
 
-impl Arrival {
-    /// An arrival of which nothing came yet.
-    pub const fn new(since: Index) -> Self {
-        Self { since, next: 0, target: 0, is_final: false, is_whole: true }
+impl Import {
+    /// Creates the state of a migration that has received nothing yet.
+    pub const fn new(id: Index) -> Self {
+        Self { id, next: 0, hash: 0, is_final: false, round_done: true }
     }
 }
 
-/// How many slots are in which state.
+/// The number of slots in each ownership state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotCounts {
-    /// Executed on and read.
+    /// The number of slots that accept reads and writes.
     pub served: u32,
-    /// Given away and not dropped yet.
+    /// The number of slots frozen for handover and not yet dropped.
     pub frozen: u32,
-    /// On their way in.
+    /// The number of slots migrating into the group.
     pub arriving: u32,
 }
 
 /// The states of all slots.
 #[derive(Clone)]
 pub struct Ownership {
-    /// One bit a slot: what every command and every read looks at.
+    /// A bitmap of the served slots, which every command and read checks.
     served: SlotSet,
     /// The slots that are frozen or arriving. None of them is in `served`.
-    moving: BTreeMap<Slot, SlotState>,
+    migrating: BTreeMap<Slot, SlotState>,
     /// The sum of the hashes of all states; that of an absent slot is 0.
     hash: u64,
 }
 
 impl Ownership {
-    /// Those `served`, and no others.
+    /// Creates a state in which exactly the slots in `served` are served.
     pub fn new(served: &SlotSet) -> Self {
-        let (served, moving) = (served.clone(), BTreeMap::new());
+        let (served, migrating) = (served.clone(), BTreeMap::new());
         let hash = served.iter().map(|slot| hash_of_state(slot, SlotState::Served));
         let hash = hash.fold(0, u64::wrapping_add);
-        Self { served, moving, hash }
+        Self { served, migrating, hash }
     }
 
-    /// All slots, for tables whose hash nobody compares.
-    pub(super) fn unhashed() -> Self {
-        Self { served: SlotSet::full(), moving: BTreeMap::new(), hash: 0 }
+    /// Creates a state that serves all slots, without computing its hash. For scratch tables.
+    pub(super) fn all_served_unhashed() -> Self {
+        Self { served: SlotSet::full(), migrating: BTreeMap::new(), hash: 0 }
     }
 
     /// Whether commands for the slot are executed here.
@@ -107,7 +106,7 @@ impl Ownership {
         if self.serves(slot) {
             return SlotState::Served;
         }
-        self.moving.get(&slot).copied().unwrap_or(SlotState::Absent)
+        self.migrating.get(&slot).copied().unwrap_or(SlotState::Absent)
     }
 
     /// Gives the slot another state.
@@ -115,21 +114,22 @@ impl Ownership {
         let old = hash_of_state(slot, self.state(slot));
         self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_of_state(slot, state));
         self.served.remove(slot);
-        self.moving.remove(&slot);
+        self.migrating.remove(&slot);
         match state {
             SlotState::Absent => {}
             SlotState::Served => self.served.insert(slot),
             SlotState::Frozen { .. } | SlotState::Arriving(_) => {
-                self.moving.insert(slot, state);
+                self.migrating.insert(slot, state);
             }
         }
     }
 
-    /// How many slots are in which state.
+    /// Returns the number of slots in each state.
     pub fn counts(&self) -> SlotCounts {
-        let frozen = self.moving.values().filter(|state| matches!(state, SlotState::Frozen { .. }));
+        let frozen =
+            self.migrating.values().filter(|state| matches!(state, SlotState::Frozen { .. }));
         let frozen = u32::try_from(frozen.count()).expect("there are SLOT_COUNT slots");
-        let moving = u32::try_from(self.moving.len()).expect("there are SLOT_COUNT slots");
+        let moving = u32::try_from(self.migrating.len()).expect("there are SLOT_COUNT slots");
         SlotCounts { served: self.served_count(), frozen, arriving: moving - frozen }
     }
 
@@ -144,8 +144,8 @@ impl Ownership {
         self.served.len()
     }
 
-    /// The first run of neighbouring served slots at or after `from`: its first and its last.
-    pub fn served_run(&self, from: Slot) -> Option<(Slot, Slot)> {
+    /// Returns the first and last slot of the first contiguous served range at or after `from`.
+    pub fn next_served_range(&self, from: Slot) -> Option<(Slot, Slot)> {
         let slots = |from: Slot| (from.number()..).map_while(Slot::new);
         let first = slots(from).find(|&slot| self.serves(slot))?;
         let last = slots(first).take_while(|&slot| self.serves(slot)).last()?;
@@ -153,8 +153,8 @@ impl Ownership {
     }
 
     /// The slots at or after `from` that are frozen or arriving, ascending.
-    pub fn moving_from(&self, from: Slot) -> impl Iterator<Item = (Slot, SlotState)> {
-        self.moving.range(from..).map(|(&slot, &state)| (slot, state))
+    pub fn migrating_slots_from(&self, from: Slot) -> impl Iterator<Item = (Slot, SlotState)> {
+        self.migrating.range(from..).map(|(&slot, &state)| (slot, state))
     }
 
     /// A hash of all states.
@@ -162,23 +162,23 @@ impl Ownership {
         self.hash
     }
 
-    /// The same, by looking at every one of them.
+    /// Recomputes the hash from the state of every slot.
     pub fn recomputed_hash(&self) -> u64 {
         let served = self.served.iter().map(|slot| (slot, SlotState::Served));
-        let all = served.chain(self.moving_from(Slot::default()));
+        let all = served.chain(self.migrating_slots_from(Slot::default()));
         all.map(|(slot, state)| hash_of_state(slot, state)).fold(0, u64::wrapping_add)
     }
 }
 
-/// The part of a slot's state in the sum over all slots.
+/// Returns one slot state's contribution to the ownership hash.
 pub fn hash_of_state(slot: Slot, state: SlotState) -> u64 {
     let words = match state {
         SlotState::Absent => return 0,
         SlotState::Served => [1, 0, 0, 0],
-        SlotState::Frozen { since } => [2, since.0, 0, 0],
-        SlotState::Arriving(Arrival { since, next, target, is_final, is_whole }) => {
-            let code = 3 | u64::from(is_final) << 8 | u64::from(is_whole) << 9;
-            [code, since.0, next, target]
+        SlotState::Frozen { index: since } => [2, since.0, 0, 0],
+        SlotState::Arriving(Import { id: since, next, hash, is_final, round_done }) => {
+            let code = 3 | u64::from(is_final) << 8 | u64::from(round_done) << 9;
+            [code, since.0, next, hash]
         }
     };
     content_hash::of_words(SEED ^ u64::from(slot.number()), &words)
@@ -195,18 +195,18 @@ mod tests {
     #[test]
     fn each_slot_has_one_state_and_the_hash_sees_them_all() {
         let mut ownership = Ownership::new(&[slot(0), slot(9)].into_iter().collect());
-        let arrival = Arrival::new(Index(4));
+        let arrival = Import::new(Index(4));
         let states = [
             SlotState::Absent,
             SlotState::Served,
-            SlotState::Frozen { since: Index(4) },
-            SlotState::Frozen { since: Index(5) },
+            SlotState::Frozen { index: Index(4) },
+            SlotState::Frozen { index: Index(5) },
             SlotState::Arriving(arrival),
-            SlotState::Arriving(Arrival { since: Index(5), ..arrival }),
-            SlotState::Arriving(Arrival { next: 1, ..arrival }),
-            SlotState::Arriving(Arrival { target: 1, ..arrival }),
-            SlotState::Arriving(Arrival { is_final: true, ..arrival }),
-            SlotState::Arriving(Arrival { is_whole: false, ..arrival }),
+            SlotState::Arriving(Import { id: Index(5), ..arrival }),
+            SlotState::Arriving(Import { next: 1, ..arrival }),
+            SlotState::Arriving(Import { hash: 1, ..arrival }),
+            SlotState::Arriving(Import { is_final: true, ..arrival }),
+            SlotState::Arriving(Import { round_done: false, ..arrival }),
         ];
         let mut seen = std::collections::BTreeSet::new();
         for number in [7, 16_383] {
@@ -226,13 +226,13 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_as_long_as_can_be() {
+    fn served_ranges_are_maximal() {
         let full = Ownership::new(&SlotSet::full());
-        assert_eq!(full.served_run(slot(5)), Some((slot(5), slot(16_383))));
+        assert_eq!(full.next_served_range(slot(5)), Some((slot(5), slot(16_383))));
         let some = Ownership::new(&[3, 4, 5, 8].map(slot).into_iter().collect());
-        assert_eq!(some.served_run(slot(0)), Some((slot(3), slot(5))));
-        assert_eq!(some.served_run(slot(6)), Some((slot(8), slot(8))));
-        assert_eq!(some.served_run(slot(9)), None);
+        assert_eq!(some.next_served_range(slot(0)), Some((slot(3), slot(5))));
+        assert_eq!(some.next_served_range(slot(6)), Some((slot(8), slot(8))));
+        assert_eq!(some.next_served_range(slot(9)), None);
         assert_eq!(Ownership::new(&SlotSet::new()).hash(), 0);
     }
 }

@@ -6,20 +6,20 @@ use sunstar_base::SLOT_COUNT;
 
 use crate::table::{Entry, Table};
 
-/// Slots of one page.
+/// The number of slots per page.
 pub const PAGE_SLOTS: usize = 64;
 
-/// Pages of all slots.
+/// The number of pages needed for all slots.
 pub const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 
-/// The pages; a missing one holds no keys.
+/// All pages of slot tables. A page that is `None` holds no keys.
 pub type Pages = Vec<Option<Rc<Page>>>;
 
 /// The tables of 64 neighbouring slots; a missing one holds no keys.
 #[derive(Clone)]
 pub struct Page {
     pub(super) tables: [Option<Table>; PAGE_SLOTS],
-    /// Of each, the version of the last entry that has removed one of its keys. No part of the state.
+    /// For each slot, the version of the last log entry that removed one of its keys. Not replicated.
     pub(super) last_removal: [u64; PAGE_SLOTS],
 }
 
@@ -39,13 +39,12 @@ impl Page {
         self.tables[place].as_ref()
     }
 
-    /// Its tables that hold keys.
+    /// Returns the page's non-empty tables.
     pub(crate) fn into_tables(self) -> impl Iterator<Item = Table> {
         self.tables.into_iter().flatten()
     }
 
-    /// Keys held.
-    pub(crate) fn keys(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.tables.iter().flatten().map(Table::len).sum()
     }
 }

@@ -3,26 +3,26 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use super::discarded::Discarded;
+use super::discarded::DiscardedTables;
 use super::page::{Page, Pages};
 use super::tables::SlotTables;
 
-/// Pages and tables that wait to be freed. What somebody else still holds is left to them.
+/// Pages and tables waiting to be freed. Those that are still shared are left to their other owners.
 #[derive(Default)]
 pub struct Reclaimer {
     pages: VecDeque<Rc<Page>>,
-    /// The tables of the page looked at last, and those whose slots were dropped before.
-    tables: Discarded,
+    /// The tables of the most recently dequeued page, and of previously dropped slots.
+    tables: DiscardedTables,
 }
 
 impl Reclaimer {
-    /// Has all keys of a group freed, including those of the slots that it has dropped.
+    /// Queues all of a group's keys for freeing, including those of its dropped slots.
     pub fn add_tables(&mut self, tables: SlotTables) {
         self.tables.append(tables.discarded);
         self.add_pages(tables.pages);
     }
 
-    /// Has these pages freed.
+    /// Queues `pages` for freeing.
     pub fn add_pages(&mut self, pages: Pages) {
         self.pages.extend(pages.into_iter().flatten());
     }
@@ -38,19 +38,19 @@ impl Reclaimer {
                 break;
             }
             let Some(page) = self.pages.pop_front() else { break };
-            // A page of empty tables takes time too.
+            // Count each page against the budget, because freeing it takes time even if it has no keys.
             left = left.saturating_sub(1);
             if let Some(page) = Rc::into_inner(page) {
                 let own = page.into_tables().filter(|table| !table.is_shared());
-                own.for_each(|table| self.tables.keep(table));
+                own.for_each(|table| self.tables.push_deferred(table));
             }
         }
         !self.pages.is_empty() || self.tables.free(0)
     }
 
-    /// Keys whose memory is not given back yet.
-    pub fn keys(&self) -> usize {
-        let pages = self.pages.iter().map(|page| page.keys()).sum::<usize>();
+    /// Returns the number of keys that are not freed yet.
+    pub fn key_count(&self) -> usize {
+        let pages = self.pages.iter().map(|page| page.key_count()).sum::<usize>();
         pages + self.tables.keys()
     }
 

@@ -8,87 +8,87 @@ use crate::indexes::SlotLock;
 use crate::table::Name;
 
 impl SlotTables {
-    /// Whether a slot lock has the slot.
+    /// Returns whether an active pipeline slot lock covers `slot`.
     pub fn has_slot_lock(&self, slot: Slot) -> bool {
-        self.slot_locks.all.iter().any(|lock| lock.slots.contains(slot) && self.counts(lock))
+        self.slot_locks.all.iter().any(|lock| lock.slots.contains(slot) && self.is_held(lock))
     }
 
-    /// Whether a slot lock may have this key.
+    /// Returns whether an active pipeline slot lock may cover `key`.
     pub fn is_key_in_slot_lock(&self, key: LockedKey) -> bool {
         let has_it = |it: &SlotLock| it.slots.contains(key.slot()) && key.meets(&it.keys);
-        self.slot_locks.all.iter().any(|lock| has_it(lock) && self.counts(lock))
+        self.slot_locks.all.iter().any(|lock| has_it(lock) && self.is_held(lock))
     }
 
-    /// Closes the slot to the rest of the running call, if a second slot lock has other keys of it.
+    /// Revokes the running call's access to its locked slot if a second slot lock also covers that slot.
     #[inline]
-    pub fn leave_shared_slot(&self) {
-        if let Some(slot) = self.entered_slot() {
+    pub fn revoke_access_if_shared(&self) {
+        if let Some(slot) = self.accessible_locked_slot() {
             let mut slot_locks =
-                self.slot_locks.all.iter().filter(|it| it.slots.contains(slot) && self.counts(it));
+                self.slot_locks.all.iter().filter(|it| it.slots.contains(slot) && self.is_held(it));
             if slot_locks.nth(1).is_some() {
-                self.leave_slot();
+                self.revoke_slot_access();
             }
         }
     }
 
     /// Whether the slot is locked, or has the record of a slot lock.
-    pub fn is_bound_by_slot_lock(&self, slot: Slot) -> bool {
+    pub fn is_involved_in_slot_lock(&self, slot: Slot) -> bool {
         self.has_slot_lock(slot)
-            || self.slot_locks.all.iter().any(|it| it.keeper == slot && self.counts(it))
+            || self.slot_locks.all.iter().any(|it| it.home_slot == slot && self.is_held(it))
     }
 
-    /// Opens the slot to the running call, if this slot lock has it.
-    pub fn enter_slot_lock(&self, nonce: u64, slot: Slot) -> bool {
+    /// Lets the running call access `slot` if the slot lock `nonce` covers it. Returns whether it does.
+    pub fn grant_access_by_lock(&self, nonce: u64, slot: Slot) -> bool {
         let is_own =
-            |it: &SlotLock| it.nonce == nonce && it.slots.contains(slot) && self.counts(it);
+            |it: &SlotLock| it.nonce == nonce && it.slots.contains(slot) && self.is_held(it);
         let has_it = self.slot_locks.all.iter().any(is_own);
-        self.slot_locks.entered.set(has_it.then_some(slot));
+        self.slot_locks.accessible_slot.set(has_it.then_some(slot));
         has_it
     }
 
-    /// Opens the slot to the running call, which belongs to a pipeline that has locked its keys.
+    /// Lets the running call access `slot`, because the call's pipeline has locked its keys.
     #[inline]
-    pub fn enter_slot(&self, slot: Slot) {
-        self.slot_locks.entered.set(Some(slot));
+    pub fn grant_slot_access(&self, slot: Slot) {
+        self.slot_locks.accessible_slot.set(Some(slot));
     }
 
-    /// The call has ended.
+    /// Revokes the running call's access to a locked slot, when the call ends.
     #[inline]
-    pub fn leave_slot(&self) {
-        self.slot_locks.entered.set(None);
+    pub fn revoke_slot_access(&self) {
+        self.slot_locks.accessible_slot.set(None);
     }
 
-    /// The slot that the running call has entered.
+    /// Returns the locked slot that the running call is allowed to access.
     #[inline]
-    pub const fn entered_slot(&self) -> Option<Slot> {
-        self.slot_locks.entered.get()
+    pub const fn accessible_locked_slot(&self) -> Option<Slot> {
+        self.slot_locks.accessible_slot.get()
     }
 
-    /// The name of this slot lock's record in the slot.
+    /// Returns the record name of the slot lock `nonce`, if it is stored in slot `keeper`.
     pub fn name_of_slot_lock(&self, nonce: u64, keeper: Slot) -> Option<Vec<u8>> {
         let lock =
-            self.slot_locks.all.iter().find(|it| it.nonce == nonce && it.keeper == keeper)?;
+            self.slot_locks.all.iter().find(|it| it.nonce == nonce && it.home_slot == keeper)?;
         Some(lock.name.clone())
     }
 
-    /// The nonces of the slot locks that count.
+    /// Returns the nonces of the active slot locks.
     pub fn slot_lock_nonces(&self) -> impl Iterator<Item = u64> {
-        self.slot_locks.all.iter().filter(|it| self.counts(it)).map(|it| it.nonce)
+        self.slot_locks.all.iter().filter(|it| self.is_held(it)).map(|it| it.nonce)
     }
 
-    /// Gives the slot lock that has this slot a lease of so many milliseconds, if less than half of that is left.
+    /// Renews the lease of the slot lock `nonce` on `slot` to `lease_ms`, if less than half of that remains.
     pub fn renew_slot_lock(&mut self, nonce: u64, slot: Slot, lease_ms: u64) {
-        let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.keeper) + lease_ms / 2;
+        let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.home_slot) + lease_ms / 2;
         let own =
             self.slot_locks.all.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
         if let Some(lock) = own.filter(is_short) {
-            let (keeper, name) = (lock.keeper, lock.name.clone());
+            let (keeper, name) = (lock.home_slot, lock.name.clone());
             let expiry = self.now_ms(keeper) + lease_ms;
-            self.live_cursor(keeper, Name::of_record(&name)).put_until(&[], expiry);
+            self.live_cursor(keeper, Name::of_record(&name)).put_with_expiry(&[], expiry);
         }
     }
 
-    fn counts(&self, lock: &SlotLock) -> bool {
-        self.is_in_force(lock.keeper, lock.expiry)
+    fn is_held(&self, lock: &SlotLock) -> bool {
+        self.is_lock_active(lock.home_slot, lock.expiry)
     }
 }

@@ -1,60 +1,60 @@
-//! Tells eviction which keys commands are using (`spared`). Nothing happens unless the cluster evicts.
+//! Protects the keys that commands are using from eviction (see `spared`). Does nothing unless eviction is enabled.
 
 use sunstar_base::Slot;
 
-use super::moment::Moment;
+use super::moment::LogContext;
 use super::tables::SlotTables;
 use crate::table::{Entry, cost_of};
 
 impl SlotTables {
-    /// The current call has found this entry. That is no use of it, as far as the policy goes.
+    /// Records that the current call looked up `entry`. This does not count as an access for LRU or LFU.
     #[inline]
-    pub fn note_lookup(&self, slot: Slot, entry: &Entry) {
-        if let Some(uses) = &self.uses
+    pub fn record_lookup(&self, slot: Slot, entry: &Entry) {
+        if let Some(uses) = &self.usage
             && self.journal.is_open()
         {
-            uses.borrow_mut().spared.note_use(slot, entry.hash());
+            uses.borrow_mut().protected.record_lookup(slot, entry.hash());
         }
     }
 
-    /// Spares the keys of a call that was just undone for want of room, and is going to be sent again.
-    pub fn spare_used_keys(&self) {
-        if let Some(uses) = &self.uses {
-            uses.borrow_mut().spared.add_used(self.read_time_ms());
+    /// Protects from eviction the keys of a call that was just undone for lack of memory and will be retried.
+    pub fn protect_call_keys(&self) {
+        if let Some(uses) = &self.usage {
+            uses.borrow_mut().protected.add_call_keys(self.read_time_ms());
         }
     }
 
-    /// A call in `slot` is arriving in pieces. The keys of other slots go first, but not all keys of a slot can be spared.
-    pub fn note_arriving_call(&self, slot: Slot) {
-        if let Some(uses) = &self.uses {
-            uses.borrow_mut().spared.note_arriving_call(slot, self.read_time_ms());
+    /// Records a chunked upload to `slot`. Other slots are evicted first, but a whole slot cannot be protected.
+    pub fn record_upload(&self, slot: Slot) {
+        if let Some(uses) = &self.usage {
+            uses.borrow_mut().protected.record_upload(slot, self.read_time_ms());
         }
     }
 
-    /// Spares a key that a call across groups reads before it has locked it.
-    pub fn spare_key(&self, slot: Slot, key: &[u8]) {
-        let Some(uses) = &self.uses else { return };
-        for (_, entry) in self.in_databases(slot, key) {
-            uses.borrow_mut().spared.add(slot, entry.hash(), self.read_time_ms());
+    /// Protects from eviction a key that a cross-group call reads before locking it.
+    pub fn protect_key(&self, slot: Slot, key: &[u8]) {
+        let Some(uses) = &self.usage else { return };
+        for (_, entry) in self.find_in_dbs(slot, key) {
+            uses.borrow_mut().protected.add(slot, entry.hash(), self.read_time_ms());
         }
     }
 
-    /// Spares the keys of the entry that has just ended, unless another has lately added more data.
+    /// Protects from eviction the keys written by the last log entry, unless a recent entry added more data.
     #[inline]
-    pub fn spare_written_keys(&self) {
-        if let Some(uses) = &self.uses {
-            let Moment { version, now_ms, .. } = self.moment;
-            uses.borrow_mut().spared.note_entry(version, self.all_data().bytes, now_ms);
+    pub fn protect_written_keys(&self) {
+        if let Some(uses) = &self.usage {
+            let LogContext { version, now_ms, .. } = self.context;
+            uses.borrow_mut().protected.record_write(version, self.total_data().bytes, now_ms);
         }
     }
 
-    /// Bytes of the evictable keys that are spared one by one at the log time `now_ms`.
-    pub fn spared_bytes(&self, now_ms: u64) -> u64 {
-        let Some(uses) = &self.uses else { return 0 };
+    /// Returns the size of the otherwise evictable keys that are individually protected at log time `now_ms`.
+    pub fn protected_bytes(&self, now_ms: u64) -> u64 {
+        let Some(uses) = &self.usage else { return 0 };
         let mut uses = uses.borrow_mut();
-        let is_volatile = uses.rule.policy.is_volatile;
-        uses.spared.bytes(now_ms, |slot, hash| {
-            let entry = self.table(slot).filter(|_| self.owns(slot))?.with_hash(hash)?;
+        let is_volatile = uses.config.policy.is_volatile;
+        uses.protected.bytes(now_ms, |slot, hash| {
+            let entry = self.table(slot).filter(|_| self.owns(slot))?.find_by_hash(hash)?;
             (!is_volatile || entry.expiry() != 0).then(|| cost_of(entry).actual)
         })
     }

@@ -12,182 +12,184 @@ use std::rc::Rc;
 use sunstar_base::Slot;
 use sunstar_meter as meter;
 
-use super::breakdown::Breakdown;
-use super::discarded::{AT_ONCE, Discarded};
-use super::journal::{Cleared, Journal, Step};
-use super::moment::Moment;
+use super::breakdown::MemoryBreakdown;
+use super::discarded::{DiscardedTables, EAGER_FREE_KEYS_MAX};
+use super::journal::{ClearedSlot, Journal, Step};
+use super::moment::LogContext;
 use super::ownership::Ownership;
 use super::page::{PAGE_SLOTS, PAGES, Page, Pages};
-use super::uses::Uses;
-use crate::allocation::Bytes;
-use crate::effects::{Changes, Recorder};
-use crate::indexes::{Databases, Expiries, LockIndex, Offsets, PreparedIndex, SlotLockIndex};
-use crate::table::{Deadlines, Entry, Located, Name, Sums, Table, scan_rank};
+use super::uses::Tracker;
+use crate::allocation::MemoryCost;
+use crate::effects::{EventRecorder, KeyChangeLog};
+use crate::indexes::{
+    ClockOffsets, Databases, Expiries, LockIndex, PreparedTxnIndex, SlotLockIndex,
+};
+use crate::table::{Deadlines, Entry, Location, Name, Sums, Table, scan_rank};
 
-/// Slots, and keys of each, that an average goes by, at most.
-const SAMPLES_MAX: usize = 16;
+/// The maximum number of slots, and of keys per slot, sampled for the average TTL.
+const TTL_SAMPLES_MAX: usize = 16;
 
-/// What time a read has it. The log may be behind: nobody may have written for a while.
+/// The clock of the current read. It may be ahead of log time if there were no recent writes.
 #[derive(Debug, Default)]
-pub(super) struct Reading {
-    /// In milliseconds of log time; 0 while nothing is read.
+pub(super) struct ReadClock {
+    /// The read's time in milliseconds of log time, or 0 if no read is running.
     pub(super) now_ms: Cell<u64>,
-    /// The latest expiry that the read met of what is due by then, and not by the log.
-    pub(super) met: Cell<u64>,
+    /// The latest deadline seen by the read that has passed on its clock but not yet in the log.
+    pub(super) unlogged_expiry: Cell<u64>,
 }
 
 /// The tables of all slots of a group.
 pub struct SlotTables {
-    /// `PAGES` of them.
+    /// The pages of slot tables. The length is always `PAGES`.
     pub(super) pages: Pages,
     /// The states of all slots; those that are absent are empty.
     pub(super) ownership: Rc<Ownership>,
-    /// Keys in all tables.
-    pub(super) keys: u64,
-    /// What all entries count for (`footprint`): a function of content alone.
-    pub(super) bytes: Bytes,
-    /// Follows their nominal cost as single keys change. Only its differences within a call mean anything.
-    pub(super) nominal_bytes: i64,
+    /// The number of entries in all tables, including internal records.
+    pub(super) entries: u64,
+    /// The memory estimate of all entries (see `footprint`), which depends only on their content.
+    pub(super) bytes: MemoryCost,
+    /// A running memory count under cluster versions 1 to 3. Only its differences within a call are meaningful.
+    pub(super) v3_memory_bytes: i64,
     /// The sum of the hashes of all entries, each under its name: equal content, equal sum, whatever the
     /// order.
-    pub(super) content: u64,
-    /// Entries that are no client's.
+    pub(super) hash: u64,
+    /// The number of internal records, which are entries that are not user keys.
     pub(super) records: u64,
-    /// Entries of those that mark keys which are not there.
-    pub(super) marks: u64,
-    /// How much of `bytes` is records, and expiring keys.
-    pub(super) breakdown: Breakdown,
-    /// What is to go when: follows from the entries.
+    /// The number of internal records that are markers, such as the watch marks of absent keys.
+    pub(super) markers: u64,
+    /// The share of `bytes` used by internal records and by expiring keys.
+    pub(super) breakdown: MemoryBreakdown,
+    /// The expiry index, derived from the entries.
     pub(super) expiries: Expiries,
     pub(super) databases: Databases,
-    pub(super) prepared: PreparedIndex,
+    pub(super) prepared_txns: PreparedTxnIndex,
     pub(super) locks: LockIndex,
     pub(super) slot_locks: SlotLockIndex,
-    /// The version of the last entry at which keys may have gone without a trace in their page. No part of the state.
-    upheaval: u64,
-    /// When it is, in the log.
-    pub(super) moment: Moment,
-    /// What a read goes by meanwhile. No part of the state.
-    pub(super) reading: Reading,
-    /// What was dropped and is not freed yet. No part of the state.
-    pub(super) discarded: Discarded,
+    /// The version of the last log entry that may have removed keys without updating `last_removal`. Not replicated.
+    last_bulk_removal: u64,
+    /// The version, time and rules of the log entry being applied.
+    pub(super) context: LogContext,
+    /// The clock of the current read. Not replicated.
+    pub(super) read_clock: ReadClock,
+    /// Dropped tables and values that are not freed yet. Not replicated.
+    pub(super) discarded: DiscardedTables,
     pub(super) journal: Journal,
-    /// What changed, if anybody wants to know. No part of the state.
-    pub(super) changes: Option<Box<Changes>>,
-    /// Events for subscribers. No part of the state.
-    pub(super) recorder: Recorder,
-    /// Keys removed for being due since that was last asked. No part of the state.
+    /// The changed keys, if they are tracked for cache invalidation. Not replicated.
+    pub(super) changes: Option<Box<KeyChangeLog>>,
+    /// The queue of pub/sub events. Not replicated.
+    pub(super) recorder: EventRecorder,
+    /// The number of keys expired since the last `take_expired_count`. Not replicated.
     pub(super) expired: u64,
-    /// The same of those that were evicted.
-    pub(super) evicted: u64,
-    /// How keys are used, while the cluster evicts. No part of the state.
-    pub(super) uses: Option<Box<RefCell<Uses>>>,
+    /// The number of keys evicted since the last `take_evicted_count`. Not replicated.
+    pub(super) evicted_count: u64,
+    /// The LRU or LFU access statistics, present while eviction is enabled. Not replicated.
+    pub(super) usage: Option<Box<RefCell<Tracker>>>,
 }
 
-/// Something that has a group's present tables, such as its state machine.
+/// A type that provides a group's current tables, such as its state machine.
 pub trait HasTables {
-    /// The tables as they are now.
+    /// Returns the group's current tables.
     fn slot_tables(&self) -> &SlotTables;
 }
 
 impl SlotTables {
-    /// Empty tables.
+    /// Creates empty tables with the given slot ownership.
     pub fn new(ownership: Ownership) -> Self {
         Self {
             pages: vec![None; PAGES],
             ownership: Rc::new(ownership),
-            keys: 0,
-            bytes: Bytes::default(),
-            nominal_bytes: 0,
-            content: 0,
+            entries: 0,
+            bytes: MemoryCost::default(),
+            v3_memory_bytes: 0,
+            hash: 0,
             records: 0,
-            marks: 0,
-            breakdown: Breakdown::default(),
+            markers: 0,
+            breakdown: MemoryBreakdown::default(),
             expiries: Expiries::default(),
             databases: Databases::default(),
-            prepared: PreparedIndex::default(),
+            prepared_txns: PreparedTxnIndex::default(),
             locks: LockIndex::default(),
             slot_locks: SlotLockIndex::default(),
-            upheaval: 0,
-            moment: Moment::default(),
-            reading: Reading::default(),
-            discarded: Discarded::default(),
+            last_bulk_removal: 0,
+            context: LogContext::default(),
+            read_clock: ReadClock::default(),
+            discarded: DiscardedTables::default(),
             journal: Journal::default(),
             changes: None,
-            recorder: Recorder::default(),
+            recorder: EventRecorder::default(),
             expired: 0,
-            evicted: 0,
-            uses: None,
+            evicted_count: 0,
+            usage: None,
         }
     }
 
-    /// Empty tables with all slots, to try commands on. What is due there is hidden, and never freed.
-    pub fn scratch() -> Self {
+    /// Creates empty tables that serve all slots, for trial runs. Expired keys are hidden but never freed.
+    pub fn new_scratch() -> Self {
         Self {
-            expiries: Expiries::off(Offsets::default()),
-            breakdown: Breakdown::off(),
-            ..Self::new(Ownership::unhashed())
+            expiries: Expiries::disabled(ClockOffsets::default()),
+            breakdown: MemoryBreakdown::disabled(),
+            ..Self::new(Ownership::all_served_unhashed())
         }
     }
 
-    /// The same with these keys, which they share until either side writes.
+    /// Creates scratch tables for trial runs that share this group's keys, copy-on-write.
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
-            pages: self.share(),
-            keys: self.keys,
+            pages: self.share_pages(),
+            entries: self.entries,
             bytes: self.bytes,
             records: self.records,
-            marks: self.marks,
-            breakdown: Breakdown::off(),
-            expiries: Expiries::off(self.offsets().clone()),
+            markers: self.markers,
+            breakdown: MemoryBreakdown::disabled(),
+            expiries: Expiries::disabled(self.offsets().clone()),
             databases: self.databases.clone(),
-            ..Self::new(Ownership::unhashed())
+            ..Self::new(Ownership::all_served_unhashed())
         }
     }
 
-    /// What time it is in `slot` for whoever reads or changes something, in milliseconds.
+    /// Returns the current time on the clock of `slot`, in milliseconds.
     #[inline]
     pub fn now_ms(&self, slot: Slot) -> u64 {
         let log_time = self.read_time_ms();
-        log_time.saturating_add_signed(self.offsets().of(slot))
+        log_time.saturating_add_signed(self.offsets().get(slot))
     }
 
-    /// What is to be added to the time of `slot` for the time of day, in milliseconds.
-    pub fn date_ahead_ms(&self, slot: Slot) -> i64 {
-        self.moment.date_ahead_ms.saturating_sub(self.offsets().of(slot))
+    /// Returns the milliseconds to add to the clock of `slot` to get the wall-clock time.
+    pub fn wall_offset_ms(&self, slot: Slot) -> i64 {
+        self.context.wall_offset_ms.saturating_sub(self.offsets().get(slot))
     }
 
     /// How far the time of each slot is ahead of the group's.
     #[inline]
-    pub const fn offsets(&self) -> &Offsets {
-        self.expiries.offsets()
+    pub const fn offsets(&self) -> &ClockOffsets {
+        self.expiries.clock_offsets()
     }
 
-    /// The slot's time is so many milliseconds ahead of the group's from now on.
-    pub fn set_offset(&mut self, slot: Slot, offset: i64) {
+    /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
+    pub fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         if self.journal.is_open() {
-            self.journal.add((slot, 0), Sums::default(), Step::Offset(self.offsets().of(slot)));
+            self.journal.add((slot, 0), Sums::default(), Step::Offset(self.offsets().get(slot)));
         }
-        self.expiries.set_offset(slot, offset);
+        self.expiries.set_clock_offset(slot, offset);
     }
 
-    /// The log time at which an entry of `slot` goes, if it does.
+    /// Returns the log time at which an entry of `slot` expires, if it has an expiry.
     #[inline]
-    fn due_at(&self, slot: Slot, entry: &Entry) -> Option<u64> {
+    fn expires_at(&self, slot: Slot, entry: &Entry) -> Option<u64> {
         let expiry = entry.expiry();
         (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
     }
 
-    /// Whether a lock with this expiry counts. A copy of its record in a slot that is on its way here does not.
+    /// Returns whether a lock with `expiry`, stored in slot `keeper`, is active. A copy in an arriving slot is not.
     #[inline]
-    pub(super) fn is_in_force(&self, keeper: Slot, expiry: u64) -> bool {
+    pub(super) fn is_lock_active(&self, keeper: Slot, expiry: u64) -> bool {
         let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(keeper, expiry) };
-        let counts = self.moment.now_ms < due && self.owns(keeper);
-        // A read's own clock must not end it, because the log may still let its commands in. So the read waits for the log's
-        // time, which on a full disk passes only for those who wait.
-        if counts && due <= self.reading.now_ms.get() {
-            self.reading.met.set(self.reading.met.get().max(due));
+        let counts = self.context.now_ms < due && self.owns(keeper);
+        // A read's clock must not expire the lock, because the log may still admit the holder's commands. So the read
+        // waits for log time, which on a full disk advances only while requests wait for it.
+        if counts && due <= self.read_clock.now_ms.get() {
+            self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
         }
         counts
     }
@@ -195,70 +197,69 @@ impl SlotTables {
     /// The time of the current read, or else the log's, in milliseconds.
     #[inline]
     pub fn read_time_ms(&self) -> u64 {
-        self.moment.now_ms.max(self.reading.now_ms.get())
+        self.context.now_ms.max(self.read_clock.now_ms.get())
     }
 
-    /// What is read until [`Self::end_reading`] is read at that time.
+    /// Sets the clock for reads to `now_ms` until [`Self::end_reading`] is called.
     #[inline]
     pub fn begin_reading(&self, now_ms: u64) {
-        self.reading.now_ms.set(now_ms);
+        self.read_clock.now_ms.set(now_ms);
     }
 
-    /// Returns the latest expiry that was met of what is due by the time of the read, and not by the log; 0 if
-    /// there was none.
+    /// Ends a read. Returns the latest deadline that it saw pass on its own clock but not yet in the log, or 0.
     #[inline]
     pub fn end_reading(&self) -> u64 {
-        self.reading.now_ms.set(0);
-        self.reading.met.take()
+        self.read_clock.now_ms.set(0);
+        self.read_clock.unlogged_expiry.take()
     }
 
-    /// When it is, in the log.
+    /// Returns the version, time and rules of the log entry being applied.
     #[inline]
-    pub const fn moment(&self) -> Moment {
-        self.moment
+    pub const fn context(&self) -> LogContext {
+        self.context
     }
 
-    /// Says when it is, in the log.
+    /// Sets the version, time and rules for subsequent operations.
     #[inline]
-    pub const fn set_moment(&mut self, moment: Moment) {
-        self.moment = moment;
+    pub const fn set_log_context(&mut self, moment: LogContext) {
+        self.context = moment;
     }
 
-    /// The events for subscribers.
+    /// Returns the queue of pub/sub events.
     #[inline]
-    pub const fn recorder(&self) -> &Recorder {
+    pub const fn recorder(&self) -> &EventRecorder {
         &self.recorder
     }
 
-    /// The same, to add or take events.
+    /// Returns the queue of pub/sub events, for adding or taking events.
     #[inline]
-    pub const fn recorder_mut(&mut self) -> &mut Recorder {
+    pub const fn recorder_mut(&mut self) -> &mut EventRecorder {
         &mut self.recorder
     }
 
-    /// From now on notes which keys change; returns whether it did not before.
+    /// Starts tracking changed keys. Returns whether tracking was previously off.
     #[inline]
-    pub fn note_changes(&mut self) -> bool {
+    pub fn track_changes(&mut self) -> bool {
         let is_new = self.changes.is_none();
         self.changes.get_or_insert_default();
         is_new
     }
 
-    /// Notes changes no longer.
+    /// Stops tracking changed keys.
     #[inline]
-    pub fn ignore_changes(&mut self) {
+    pub fn untrack_changes(&mut self) {
         self.changes = None;
     }
 
-    /// The keys that have changed, if they are noted.
+    /// Returns the changed keys, if they are tracked.
     #[inline]
-    pub fn changes_mut(&mut self) -> Option<&mut Changes> {
+    pub fn changes_mut(&mut self) -> Option<&mut KeyChangeLog> {
         self.changes.as_deref_mut()
     }
 
-    /// How many keys were removed for being due since this was last asked.
+    /// Returns the number of keys removed by expiry since the last call.
     #[inline]
-    pub fn take_expired(&mut self) -> u64 {
+    pub fn take_expired_count(&mut self) -> u64 {
         std::mem::take(&mut self.expired)
     }
 
@@ -268,61 +269,62 @@ impl SlotTables {
         self.owns(slot) && !self.is_slot_locked(slot)
     }
 
-    /// The same if no pipeline had locked it. Expiry has no order to keep with pipelines, and surveys of the keyspace wait once for all locks.
+    /// Like `serves`, but ignores pipeline locks. Expiry need not respect them, and keyspace scans wait for them
+    /// separately.
     pub fn serves_or_has_slot_lock(&self, slot: Slot) -> bool {
-        self.owns(slot) && !self.prepared.has(slot)
+        self.owns(slot) && !self.prepared_txns.is_slot_prepared(slot)
     }
 
-    /// The same if no transaction held it either.
+    /// Returns whether this group owns `slot`, regardless of any locks.
     #[inline]
     pub fn owns(&self, slot: Slot) -> bool {
         self.ownership.serves(slot)
     }
 
-    /// With [`Self::upheaval`], it stays the same for as long as no key of the slot goes.
+    /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_purge`].
     pub fn last_removal(&self, slot: Slot) -> u64 {
         let page = self.page(slot.position() / PAGE_SLOTS);
         page.map_or(0, |page| page.last_removal[slot.position() % PAGE_SLOTS])
     }
 
-    /// The version of the last entry at which keys may have gone without showing in [`Self::last_removal`].
-    pub const fn upheaval(&self) -> u64 {
-        self.upheaval
+    /// Returns the version of the last log entry that may have removed keys without updating [`Self::last_removal`].
+    pub const fn last_purge(&self) -> u64 {
+        self.last_bulk_removal
     }
 
-    /// Keys may go now, or may have gone, of which their pages know nothing.
-    pub const fn note_upheaval(&mut self) {
-        self.upheaval = self.moment.version;
+    /// Records that the current log entry may remove keys without updating `last_removal`.
+    pub const fn record_bulk_removal(&mut self) {
+        self.last_bulk_removal = self.context.version;
     }
 
-    /// The entry of this name had the first deadlines and now has the second. `None`: it is not there.
+    /// Updates the database and lock indexes for an entry's `[old, new]` deadlines. `None` means absent.
     #[inline]
     pub(super) fn reindex(&mut self, slot: Slot, name: Name<'_>, change: [Option<Deadlines>; 2]) {
         let expiries = change.map(|it| it.map(|it| it.key));
-        self.databases.replace(slot, name, expiries);
+        self.databases.update(slot, name, expiries);
         if name.is_record {
-            self.prepared.note(slot, name, expiries[1].is_some());
-            self.locks.note(slot, name, expiries[1]);
-            self.slot_locks.note(slot, name, expiries[1]);
+            self.prepared_txns.update(slot, name, expiries[1].is_some());
+            self.locks.update(slot, name, expiries[1]);
+            self.slot_locks.update(slot, name, expiries[1]);
         }
     }
 
-    /// The same for the index of expiries, once the slot's table knows of the change.
+    /// Updates the expiry index for a changed entry. The slot's table must already reflect the change.
     #[inline]
-    pub(super) fn refile(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
+    pub(super) fn index_ttl(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
         if old.key | old.field | new.key | new.field != 0 {
-            self.refile_expiring(slot, is_record, [old, new]);
+            self.update_expiries_slow(slot, is_record, [old, new]);
         }
     }
 
     #[inline(never)]
-    fn refile_expiring(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
+    fn update_expiries_slow(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
         if (old.key == 0) != (new.key == 0) && !is_record {
-            self.expiries.count_key(slot, new.key != 0);
+            self.expiries.update_key_count(slot, new.key != 0);
         }
-        if old.first() != new.first() {
+        if old.earliest() != new.earliest() {
             let first_left = || table_in(&self.pages, slot).map_or(0, Table::first_deadline);
-            self.expiries.replace(slot, old.first(), new.first(), first_left);
+            self.expiries.update(slot, old.earliest(), new.earliest(), first_left);
         }
     }
 
@@ -332,87 +334,86 @@ impl SlotTables {
         &self.ownership
     }
 
-    /// The same as they are now.
+    /// Returns a snapshot of the slot states, which later changes do not affect.
     pub fn share_ownership(&self) -> Rc<Ownership> {
         self.ownership.clone()
     }
 
-    /// The states of all slots, to change them.
+    /// Returns the ownership states of all slots, for modification.
     pub fn ownership_mut(&mut self) -> &mut Ownership {
-        self.note_upheaval();
+        self.record_bulk_removal();
         self.locks.has_changed = true;
         Rc::make_mut(&mut self.ownership)
     }
 
-    /// Entries held: keys, what is due and not removed yet included, and records.
+    /// Returns the number of entries, including internal records and expired keys that are not yet removed.
     #[inline]
-    pub const fn keys(&self) -> u64 {
-        self.keys
+    pub const fn entry_count(&self) -> u64 {
+        self.entries
     }
 
-    /// Entries of those that are no client's.
+    /// Returns the number of internal records, which are entries that are not user keys.
     #[inline]
-    pub const fn records(&self) -> u64 {
+    pub const fn record_count(&self) -> u64 {
         self.records
     }
 
-    /// Entries of those that mark keys which are not there.
+    /// Returns the number of internal records that are markers, such as the watch marks of absent keys.
     #[inline]
-    pub const fn marks(&self) -> u64 {
-        self.marks
+    pub const fn markers(&self) -> u64 {
+        self.markers
     }
 
-    /// Keys that are to go by themselves.
+    /// Returns the number of keys that have an expiry.
     #[inline]
     pub const fn expiring_keys(&self) -> u64 {
         self.expiries.count()
     }
 
-    /// How long keys that expire have on average, in milliseconds, going by some of them: the same number of
-    /// each of some slots.
-    pub fn mean_lifetime(&self) -> Option<u64> {
-        let apart = |count: usize| count.div_ceil(SAMPLES_MAX).max(1);
-        let step = apart(self.expiries.firsts().count());
+    /// Estimates the average TTL of expiring keys in milliseconds, from equal-sized samples of a few slots.
+    pub fn average_ttl_ms(&self) -> Option<u64> {
+        let apart = |count: usize| count.div_ceil(TTL_SAMPLES_MAX).max(1);
+        let step = apart(self.expiries.first_deadlines().count());
         let (mut sum, mut count) = (0, 0);
-        for (first, slot) in self.expiries.firsts().step_by(step) {
+        for (first, slot) in self.expiries.first_deadlines().step_by(step) {
             let Some(table) = self.table(slot) else { continue };
             let places = (0..table.len()).step_by(apart(table.len()));
             let keys = places.filter_map(|place| table.entry(place)).filter(|it| !it.is_record());
             let mut expiries: Vec<u64> =
-                keys.filter_map(|entry| self.due_at(slot, entry)).collect();
-            if expiries.is_empty() && table.sums().records == 0 {
+                keys.filter_map(|entry| self.expires_at(slot, entry)).collect();
+            if expiries.is_empty() && table.totals().records == 0 {
                 expiries.push(first);
             }
-            let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.moment.now_ms));
+            let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.context.now_ms));
             sum += left.map(u128::from).sum::<u128>();
             count += expiries.len() as u128;
         }
         u64::try_from(sum.checked_div(count)?).ok()
     }
 
-    /// Bytes held, about, by the count of the present rules.
+    /// Returns the memory estimate of all entries under the current cluster version.
     #[inline]
     pub const fn bytes(&self) -> u64 {
-        self.bytes.by(self.moment.rules)
+        self.bytes.new(self.context.rules)
     }
 
-    /// A count that has grown by the nominal cost of what single keys gained, since any earlier reading.
-    pub const fn nominal_bytes(&self) -> i64 {
-        self.nominal_bytes
+    /// Returns a running memory count under cluster versions 1 to 3. Only differences between readings are meaningful.
+    pub const fn v3_memory_bytes(&self) -> i64 {
+        self.v3_memory_bytes
     }
 
     /// A hash of all keys and values.
     pub const fn content_hash(&self) -> u64 {
-        self.content
+        self.hash
     }
 
-    /// The same, by looking at every one of them.
+    /// Recomputes the content hash from every entry.
     pub fn recomputed_content_hash(&self) -> u64 {
         self.entries().map(Entry::recomputed_content_hash).fold(0, u64::wrapping_add)
     }
 
-    /// References to all pages as they are now: later writes do not show through them.
-    pub fn share(&self) -> Pages {
+    /// Returns a copy-on-write snapshot of all pages, which later writes do not affect.
+    pub fn share_pages(&self) -> Pages {
         self.pages.clone()
     }
 
@@ -421,15 +422,15 @@ impl SlotTables {
         self.pages[number].as_deref()
     }
 
-    /// A reference to the table of one slot as it is now.
+    /// Returns a copy-on-write snapshot of one slot's table.
     pub fn share_table(&self, slot: Slot) -> Table {
         self.table(slot).map_or_else(Table::new, Table::clone)
     }
 
-    /// What the content of a slot comes to, and how many entries there are.
+    /// Returns a slot's size and hash totals, and its number of entries.
     #[inline]
     pub fn slot_sums(&self, slot: Slot) -> (Sums, usize) {
-        self.table(slot).map_or_else(Default::default, |table| (table.sums(), table.len()))
+        self.table(slot).map_or_else(Default::default, |table| (table.totals(), table.len()))
     }
 
     /// The entries of a slot, from the position `from` on, in the table's order.
@@ -441,15 +442,15 @@ impl SlotTables {
         })
     }
 
-    /// Meets the entries of a slot at `cursor`, and returns the next cursor, or 0 at the end. A scan from 0 to the end
-    /// meets every key that is there all the while.
+    /// Visits a slot's entries at `cursor`, and returns the next cursor, or 0 at the end. A full scan visits every key
+    /// that exists throughout the scan.
     pub fn scan<'a>(&'a self, slot: Slot, cursor: u32, meet: impl FnMut(&'a Entry)) -> u32 {
         self.table(slot).map_or(0, |table| table.scan(cursor, meet))
     }
 
-    /// About `count` entries of a slot from `cursor` on, each with the cursor behind it, and whether more may follow. Unlike
-    /// the steps of [`Self::scan`] they follow from the content alone, so replicas agree on them.
-    pub fn scan_exactly(
+    /// Returns about `count` entries from `cursor` on, each with its next cursor, and whether more may follow. Unlike
+    /// [`Self::scan`], the result depends only on the content, so replicas agree on it.
+    pub fn scan_deterministic(
         &self,
         slot: Slot,
         cursor: u32,
@@ -458,7 +459,7 @@ impl SlotTables {
         let Some(table) = self.table(slot) else { return (Vec::new(), false) };
         let (mut found, mut next) = (Vec::new(), cursor);
         loop {
-            meter::pace(4);
+            meter::tick(4);
             next = table.scan(next, |entry| found.push((scan_rank(entry), entry)));
             if next == 0 || found.len() > count {
                 found.retain(|&(rank, _)| rank >= cursor.reverse_bits());
@@ -468,7 +469,7 @@ impl SlotTables {
             }
         }
         found.sort_unstable_by_key(|&(rank, entry)| (rank, entry.key(), entry.name().database));
-        // No cursor lies between entries of one rank, or behind the highest.
+        // Include all entries of the last rank, because no cursor lies between equal ranks or after the highest.
         let last = (found.len() > count).then(|| found[count.max(1) - 1].0);
         found.retain(|&(rank, _)| last.is_none_or(|last| rank <= last));
         for (rank, _) in &mut found {
@@ -479,35 +480,35 @@ impl SlotTables {
 
     /// The hash of the content of one slot.
     pub fn slot_content_hash(&self, slot: Slot) -> u64 {
-        self.table(slot).map_or(0, |table| table.sums().content)
+        self.table(slot).map_or(0, |table| table.totals().content_hash)
     }
 
-    /// Takes all keys out of a slot. Their memory is given back by [`Self::reclaim`], if they are many.
+    /// Removes all keys of a slot. A large slot's memory is freed later by [`Self::reclaim`].
     pub fn clear(&mut self, slot: Slot) {
         if self.table(slot).is_none() {
             return;
         }
-        self.note_upheaval();
-        self.prepared.clear(slot);
+        self.record_bulk_removal();
+        self.prepared_txns.clear(slot);
         self.locks.clear(slot);
         self.slot_locks.clear(slot);
-        if let Some(uses) = &mut self.uses {
+        if let Some(uses) = &mut self.usage {
             uses.get_mut().clear(slot);
         }
         if self.owns(slot)
             && let Some(changes) = &mut self.changes
         {
-            changes.add_any();
+            changes.invalidate_all();
         }
-        let table = self.table_place(slot).take().expect("looked at above");
-        let sums @ Sums { bytes, content, records, marks } = table.sums();
-        self.keys -= table.len() as u64;
+        let table = self.table_option_mut(slot).take().expect("looked at above");
+        let sums @ Sums { bytes, content_hash, records, markers } = table.totals();
+        self.entries -= table.len() as u64;
         self.records -= u64::from(records);
-        self.marks -= u64::from(marks);
+        self.markers -= u64::from(markers);
         let (expiries, sizes) = (self.expiries.clear(slot), self.databases.clear(slot, &table));
         self.bytes = self.bytes - bytes;
-        self.replace_hash(content, 0);
-        let cleared = Cleared { table, expiries, sizes, parts: self.breakdown.clear(slot) };
+        self.replace_hash(content_hash, 0);
+        let cleared = ClearedSlot { table, expiries, sizes, breakdown: self.breakdown.clear(slot) };
         if self.journal.is_open() {
             self.journal.add((slot, 0), sums, Step::Cleared(Box::new(cleared)));
         } else {
@@ -515,13 +516,13 @@ impl SlotTables {
         }
     }
 
-    pub(super) fn discard(&mut self, Cleared { table, .. }: Cleared) {
-        meter::pace(10 * table.len().min(AT_ONCE) as u64);
+    pub(super) fn discard(&mut self, ClearedSlot { table, .. }: ClearedSlot) {
+        meter::tick(10 * table.len().min(EAGER_FREE_KEYS_MAX) as u64);
         self.discarded.push(table);
     }
 
-    /// A planted bug: takes what is no client's out of a slot.
-    pub fn forget_records(&mut self, slot: Slot) {
+    /// Removes a slot's internal records. Only used by a planted bug.
+    pub fn remove_internal_records(&mut self, slot: Slot) {
         let records = self.slot_entries(slot, 0).filter(|entry| entry.is_record());
         let records: Vec<Vec<u8>> = records.map(|entry| entry.key().to_vec()).collect();
         for key in records {
@@ -536,13 +537,13 @@ impl SlotTables {
 
     /// Frees discarded values in proportion to the work of the current call. To be called after each command.
     #[inline]
-    pub fn reclaim_in_step(&mut self) {
-        self.discarded.keep_pace();
+    pub fn reclaim_after_command(&mut self) {
+        self.discarded.free_proportionally();
     }
 
-    /// Keys of dropped slots whose memory is not given back yet.
+    /// Returns the number of discarded keys and subtrees that are not freed yet.
     pub fn unreclaimed_keys(&self) -> usize {
-        self.discarded.keys() + self.discarded.subtrees()
+        self.discarded.keys() + self.discarded.subtree_count()
     }
 
     /// All entries, slot by slot, in their tables' order.
@@ -554,35 +555,35 @@ impl SlotTables {
             .flat_map(Table::entries)
     }
 
-    /// What is there under that name, and not due.
+    /// Returns the entry for `name`, unless it is absent or expired.
     #[inline]
     pub fn live(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
-        self.live_at(Located { slot, hash: name.hash() }, name)
+        self.live_entry_at(Location { slot, hash: name.hash() }, name)
     }
 
-    /// The same where it is known where to look.
+    /// Like `live`, with a precomputed slot and hash.
     #[inline]
-    pub fn live_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
-        self.stored_at(at, name).filter(|entry| !self.is_gone(at.slot, entry))
+    pub fn live_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
+        self.stored_entry_at(at, name).filter(|entry| !self.is_expired(at.slot, entry))
     }
 
-    /// What is there under that name, be it due.
+    /// Returns the entry for `name`, even if it has expired.
     #[inline]
-    pub(super) fn stored_at(&self, at: Located, name: Name<'_>) -> Option<&Entry> {
+    pub(super) fn stored_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
         let (at, name) = self.locate(at, name);
         let table = self.table(at.slot)?;
         table.entry(table.find(at.hash, name)?)
     }
 
-    /// The keys of a slot, if there ever were any.
+    /// Returns the table of `slot`, if it has one.
     #[inline]
     pub(crate) fn table(&self, slot: Slot) -> Option<&Table> {
         table_in(&self.pages, slot)
     }
 
-    /// The slot's place for a table in a page that no snapshot holds.
+    /// Returns the slot's optional table for writing, first copying its page if a snapshot shares it.
     #[inline]
-    pub(super) fn table_place(&mut self, slot: Slot) -> &mut Option<Table> {
+    pub(super) fn table_option_mut(&mut self, slot: Slot) -> &mut Option<Table> {
         &mut self.page_mut(slot).tables[slot.position() % PAGE_SLOTS]
     }
 
@@ -592,16 +593,16 @@ impl SlotTables {
         Rc::make_mut(page.get_or_insert_with(|| Rc::new(Page::EMPTY)))
     }
 
-    /// In the place of content of the hash `old` is now one of the hash `new`.
+    /// Replaces the contribution `old` to the content hash with `new`.
     #[inline]
     pub(super) const fn replace_hash(&mut self, old: u64, new: u64) {
-        self.content = self.content.wrapping_sub(old).wrapping_add(new);
+        self.hash = self.hash.wrapping_sub(old).wrapping_add(new);
     }
 
     /// The slot's table; an empty one is made if there is none.
     #[inline]
     pub(super) fn table_mut(&mut self, slot: Slot) -> &mut Table {
-        self.table_place(slot).get_or_insert_with(Table::new)
+        self.table_option_mut(slot).get_or_insert_with(Table::new)
     }
 }
 

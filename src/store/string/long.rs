@@ -20,36 +20,36 @@ use sunstar_meter as meter;
 use crate::encoding::content_hash::{of_length, of_sparse};
 use crate::tree::LazyFree;
 
-/// Bytes of a block. It belongs to the format of parts.
+/// The block size. It is part of the snapshot and transfer format.
 pub(super) const BLOCK_BYTES: usize = 16 << 10;
 
-/// Blocks of a page.
+/// The number of blocks per page.
 pub(super) const PAGE_BLOCKS: usize = 128;
 
-/// Memory of a string besides its blocks, and of a block besides its bytes.
-const STRING_COST: u64 = 2 << 10;
-const BLOCK_COST: u64 = 48;
+/// The memory overheads of a long string and of each block.
+const STRING_OVERHEAD: u64 = 2 << 10;
+const BLOCK_OVERHEAD: u64 = 48;
 
-/// So many pages are freed at once.
-const AT_ONCE: usize = 2;
+/// The largest string, in pages, that is freed immediately.
+const EAGER_FREE_PAGES_MAX: usize = 2;
 
 pub(super) static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
-/// The bytes are an allocation of their own: with a reference count before them they would take the next size.
+/// A block's bytes. They are allocated separately, because a leading reference count would need the next size class.
 #[derive(Clone)]
 pub(super) struct Block(pub(super) Box<[u8]>);
 
-/// A block that would hold only zeros is a gap.
+/// A page of block references. A block of only zeros is `None`.
 type Page = [Option<Rc<Block>>; PAGE_BLOCKS];
 
-/// Up to 4 GiB, less one byte. Cheap to clone.
+/// A sparse, copy-on-write string of less than 4 GiB. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct LongString {
-    /// What lies beyond them is a gap. All bytes from `len` on are zero.
+    /// The pages of blocks. Missing pages read as zeros, and all bytes from `len` on are zero.
     pages: Rc<Vec<Option<Rc<Page>>>>,
     pub(super) len: usize,
     /// The sum of the hashes of all blocks.
-    sum: u64,
+    block_hash_sum: u64,
     lazy_free: LazyFree,
 }
 
@@ -60,80 +60,80 @@ impl LongString {
     }
 
     /// A copy of `bytes`.
-    pub fn of(bytes: &[u8]) -> Self {
+    pub fn from_bytes(bytes: &[u8]) -> Self {
         let mut string = Self::new();
         string.append(bytes);
         string
     }
 
-    /// Whether it has no bytes.
+    /// Returns whether the string is empty.
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its length in bytes.
+    /// Returns the length in bytes.
     #[inline]
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// A hash of the bytes, whichever way they came. Takes constant time.
+    /// Returns a hash of the content, independent of its write history. Takes constant time.
     #[inline]
     pub const fn hash(&self) -> u64 {
-        self.sum.wrapping_add(of_length(self.len))
+        self.block_hash_sum.wrapping_add(of_length(self.len))
     }
 
-    /// The same, by looking at them.
+    /// Recomputes the hash from every block.
     pub(crate) fn recomputed_hash(&self) -> u64 {
         let hash = |number| Some(of_sparse(number * BLOCK_BYTES, &self.block(number)?.0));
         (0..self.block_count()).filter_map(hash).fold(of_length(self.len), u64::wrapping_add)
     }
 
-    /// Bytes of memory, about. Gaps count, so that it follows from the length, and filling one is never refused.
+    /// Returns the memory estimate. Gaps count in full, so filling one is never rejected for lack of memory.
     #[inline]
-    pub(crate) const fn cost(&self) -> u64 {
-        STRING_COST + self.block_count() as u64 * (BLOCK_BYTES as u64 + BLOCK_COST)
+    pub(crate) const fn memory_bytes(&self) -> u64 {
+        STRING_OVERHEAD + self.block_count() as u64 * (BLOCK_BYTES as u64 + BLOCK_OVERHEAD)
     }
 
-    /// Bytes of the blocks that `later` does not share.
-    pub(crate) fn unshared_cost(&self, later: Option<&Self>) -> u64 {
+    /// Returns the memory, in bytes, of the blocks that the clone `later` no longer shares.
+    pub(crate) fn unshared_bytes(&self, later: Option<&Self>) -> u64 {
         let nothing = Self::new();
-        let differences = self.differences(later.unwrap_or(&nothing), 0);
+        let differences = self.diff_blocks(later.unwrap_or(&nothing), 0);
         differences.filter(|&number| self.block(number).is_some()).count() as u64
             * BLOCK_BYTES as u64
     }
 
-    /// The bytes of a range within it, in runs that are not empty. Charges nothing.
+    /// Returns the bytes in `range` as non-empty slices. The work is not metered.
     pub fn blocks(&self, range: Range<usize>) -> impl Iterator<Item = &[u8]> {
         assert!(range.end <= self.len, "{range:?} of {} bytes", self.len);
-        cut(range)
+        split_into_blocks(range)
             .map(|(number, within)| &self.block(number).map_or(&ZEROS[..], |it| &it.0)[within])
     }
 
-    /// Adds bytes at its end.
+    /// Appends `tail` to the string.
     pub fn append(&mut self, tail: &[u8]) {
         self.write_at(self.len, tail);
     }
 
-    /// Writes from byte `at` on, with zeros before it where there is nothing. Charges the meter block by block.
+    /// Writes `bytes` at offset `at`, padding a shorter string with zeros. Charges the meter per block.
     pub(crate) fn write_at(&mut self, at: usize, mut bytes: &[u8]) {
         self.len = self.len.max(at + bytes.len());
         assert!(u32::try_from(self.len).is_ok(), "a string of {} bytes", self.len);
-        for (number, within) in cut(at..at + bytes.len()) {
+        for (number, within) in split_into_blocks(at..at + bytes.len()) {
             let run = bytes.split_off(..within.len()).expect("the runs add up to the bytes");
             meter::charge_bytes(0, 2 * run.len());
             self.write_block(number, within.start, run);
         }
     }
 
-    /// Cuts it off, or fills it up with zeros.
+    /// Truncates or zero-extends the string to `len` bytes.
     pub(crate) fn resize(&mut self, len: usize) {
         let kept = len.div_ceil(BLOCK_BYTES);
         for number in kept..self.block_count() {
-            meter::pace(if self.block(number).is_some() { BLOCK_BYTES as u64 / 16 } else { 1 });
+            meter::tick(if self.block(number).is_some() { BLOCK_BYTES as u64 / 16 } else { 1 });
             self.write_block(number, 0, &ZEROS);
         }
-        for (number, within) in cut(len..self.len.min(kept * BLOCK_BYTES)) {
+        for (number, within) in split_into_blocks(len..self.len.min(kept * BLOCK_BYTES)) {
             self.write_block(number, within.start, &ZEROS[within]);
         }
         if len < self.len {
@@ -142,8 +142,8 @@ impl LongString {
         self.len = len;
     }
 
-    /// Its pages are left there when its last holder lets go of it.
-    pub(crate) fn discard_into(&mut self, lazy_free: LazyFree) {
+    /// Sets the queue that frees the string's pages after its last clone is dropped.
+    pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFree) {
         self.lazy_free = lazy_free;
     }
 
@@ -165,14 +165,14 @@ impl LongString {
         let hash = |all: &[u8]| of_sparse(number * BLOCK_BYTES + words.start, &all[words.clone()]);
         let before = if is_new { 0 } else { hash(block) };
         block[at..][..bytes.len()].copy_from_slice(bytes);
-        self.sum = self.sum.wrapping_sub(before).wrapping_add(hash(block));
+        self.block_hash_sum = self.block_hash_sum.wrapping_sub(before).wrapping_add(hash(block));
         if is_zero && **block == ZEROS {
             *place = None;
         }
     }
 
-    /// The numbers of its blocks, from `first` on, that are not the very same in `other`. Looks at no byte.
-    pub(super) fn differences(&self, other: &Self, first: usize) -> impl Iterator<Item = usize> {
+    /// Returns the numbers of the blocks, from `first` on, that `other` does not share. Compares only pointers.
+    pub(super) fn diff_blocks(&self, other: &Self, first: usize) -> impl Iterator<Item = usize> {
         let pages = first / PAGE_BLOCKS..self.block_count().div_ceil(PAGE_BLOCKS);
         pages
             .filter(|&page| self.page(page).map(Rc::as_ptr) != other.page(page).map(Rc::as_ptr))
@@ -199,18 +199,19 @@ impl LongString {
 
 impl Drop for LongString {
     fn drop(&mut self) {
-        let Some(pages) = Rc::get_mut(&mut self.pages).filter(|it| it.len() > AT_ONCE) else {
+        let Some(pages) = Rc::get_mut(&mut self.pages).filter(|it| it.len() > EAGER_FREE_PAGES_MAX)
+        else {
             return;
         };
         for page in pages.drain(..).flatten().filter(|page| Rc::strong_count(page) == 1) {
             let own = page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count();
-            self.lazy_free.discard_lump(page, own.max(1));
+            self.lazy_free.discard_opaque(page, own.max(1));
         }
     }
 }
 
-/// A range of bytes as the numbers of blocks, each with a range within it.
-fn cut(range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
+/// Splits a byte range into block numbers, each with its range within the block.
+fn split_into_blocks(range: Range<usize>) -> impl Iterator<Item = (usize, Range<usize>)> {
     let end = if range.is_empty() { 0 } else { range.end.div_ceil(BLOCK_BYTES) };
     (range.start / BLOCK_BYTES..end).map(move |number| {
         let first = number * BLOCK_BYTES;

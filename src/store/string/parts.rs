@@ -1,7 +1,7 @@
-//! Long strings in snapshots and in pieces of slots. Format: `schema/collections.md`.
+//! The encoding of long strings in snapshots and slot transfers. Format: `schema/collections.md`.
 //!
-//! A string travels in *parts*, each some of its blocks. Those that an earlier version shares are left out, and so are
-//! gaps. The string grows with its parts, as the room that was reserved for them is used up.
+//! A string is encoded in *parts* of several blocks, omitting gaps and blocks shared with an earlier version. The
+//! string grows with each part, in step with the memory reserved for it.
 
 use sunstar_base::limits::VALUE_MAX;
 
@@ -9,37 +9,38 @@ use super::long::{BLOCK_BYTES, LongString, ZEROS};
 use crate::encoding::Reader;
 use crate::encoding::content_hash::{of_length, of_sparse};
 
-/// A part that is well-formed.
+/// A validated part of an encoded long string.
 #[derive(Clone, Copy)]
 pub(crate) struct StringPart<'a> {
-    /// Of the string once the part is applied, and how much of that the part adds.
+    /// The string's length after this part is applied, and the growth that the part causes.
     len: usize,
-    added: usize,
+    added_len: usize,
     blocks: &'a [u8],
 }
 
 impl<'a> StringPart<'a> {
-    /// Looks at bytes from outside.
+    /// Parses and validates an untrusted part.
     pub(crate) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let (len, added, blocks) = (take_number(&mut reader)?, take_number(&mut reader)?, reader.0);
+        let (len, added_len, blocks) =
+            (take_number(&mut reader)?, take_number(&mut reader)?, reader.0);
         while !reader.0.is_empty() {
             take_block(&mut reader).filter(|(number, bytes)| {
                 bytes.len() <= BLOCK_BYTES && number * BLOCK_BYTES + bytes.len().max(1) <= len
             })?;
         }
-        (len > VALUE_MAX).then_some(Self { len, added, blocks })
+        (len > VALUE_MAX).then_some(Self { len, added_len, blocks })
     }
 
-    /// The same of bytes that were looked at before, or written here.
-    pub(crate) fn of(bytes: &'a [u8]) -> Self {
+    /// Parses a part that was already validated or was encoded locally.
+    pub(crate) fn trusted(bytes: &'a [u8]) -> Self {
         Self::read(bytes).expect("the part was checked")
     }
 
-    /// What it adds to the string's hash, unless it replaces blocks.
+    /// Returns this part's contribution to the string's hash, assuming that it replaces no block.
     pub(crate) fn hash(self) -> u64 {
         let hashes = self.blocks().map(|(number, bytes)| of_sparse(number * BLOCK_BYTES, bytes));
-        hashes.fold(of_length(self.added), u64::wrapping_add)
+        hashes.fold(of_length(self.added_len), u64::wrapping_add)
     }
 
     /// The length of the string once the part is applied.
@@ -47,8 +48,8 @@ impl<'a> StringPart<'a> {
         self.len
     }
 
-    /// Its bytes, each run with its offset in the string. What lies between the runs is zero.
-    pub(crate) fn runs(self) -> impl Iterator<Item = (usize, &'a [u8])> {
+    /// Returns the part's byte slices, each with its offset in the string. The bytes between them are zero.
+    pub(crate) fn extents(self) -> impl Iterator<Item = (usize, &'a [u8])> {
         self.blocks().map(|(number, bytes)| (number * BLOCK_BYTES, bytes))
     }
 
@@ -59,7 +60,7 @@ impl<'a> StringPart<'a> {
 }
 
 impl LongString {
-    pub(crate) fn apply(&mut self, part: StringPart<'_>) {
+    pub(crate) fn apply_part(&mut self, part: StringPart<'_>) {
         self.resize(part.len);
         for (number, bytes) in part.blocks() {
             self.write_block(number, bytes.len(), &ZEROS[bytes.len()..]);
@@ -67,8 +68,8 @@ impl LongString {
         }
     }
 
-    /// The part from block `first` on of what leads here from `earlier` or from nothing, and the block at which to go
-    /// on unless it is the last. It has at least one block if any differs.
+    /// Encodes the diff from `earlier`, or from empty, starting at block `first`. Also returns the block to continue
+    /// at, if any. The part has at least one block if any differs.
     pub(crate) fn part(
         &self,
         earlier: Option<&Self>,
@@ -76,10 +77,10 @@ impl LongString {
         about_bytes: usize,
     ) -> (Vec<u8>, Option<usize>) {
         let (nothing, mut part) = (Self::new(), vec![0; 8]);
-        let mut differences = self.differences(earlier.unwrap_or(&nothing), first);
+        let mut differences = self.diff_blocks(earlier.unwrap_or(&nothing), first);
         for number in differences.by_ref() {
-            let bytes = self.block(number).map_or(&[][..], |block| trimmed(&block.0));
-            part.extend_from_slice([narrow(number), narrow(bytes.len())].as_flattened());
+            let bytes = self.block(number).map_or(&[][..], |block| trim_trailing_zeros(&block.0));
+            part.extend_from_slice([encode_u32(number), encode_u32(bytes.len())].as_flattened());
             part.extend_from_slice(bytes);
             if part.len() >= about_bytes {
                 break;
@@ -89,7 +90,7 @@ impl LongString {
         let reach = |block: usize| (block * BLOCK_BYTES).max(held).max(VALUE_MAX + 1).min(self.len);
         let len = next.map_or(self.len, reach);
         let added = len.saturating_sub(if first == 0 { held } else { reach(first) });
-        part[..8].copy_from_slice([narrow(len), narrow(added)].as_flattened());
+        part[..8].copy_from_slice([encode_u32(len), encode_u32(added)].as_flattened());
         (part, next)
     }
 }
@@ -103,13 +104,12 @@ fn take_number(reader: &mut Reader<'_>) -> Option<usize> {
     reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
 }
 
-/// Without the zeros at its end.
-fn trimmed(block: &[u8]) -> &[u8] {
+fn trim_trailing_zeros(block: &[u8]) -> &[u8] {
     let lines = block.as_chunks::<64>().0.iter().rposition(|line| *line != [0; 64]);
     let block = &block[..lines.map_or(0, |last| (last + 1) * 64)];
     &block[..block.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1)]
 }
 
-fn narrow(number: usize) -> [u8; 4] {
+fn encode_u32(number: usize) -> [u8; 4] {
     u32::try_from(number).expect("a string has less than 4 GiB").to_le_bytes()
 }

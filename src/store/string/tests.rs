@@ -5,15 +5,15 @@ use super::parts::StringPart;
 use super::text::Text;
 use crate::tree::LazyFreeQueue;
 
-/// Brings `copy`, which equals `earlier`, up to `later`. Returns the bytes that it took.
-fn send(copy: &mut LongString, earlier: Option<&LongString>, later: &LongString) -> usize {
+/// Applies the diff from `earlier` to `later` to `copy`, and returns the diff's size in bytes.
+fn apply_diff(copy: &mut LongString, earlier: Option<&LongString>, later: &LongString) -> usize {
     let (mut next, mut bytes, mut hash) = (Some(0), 0, 0_u64);
     while let Some(first) = next {
         let written;
         (written, next) = later.part(earlier, first, 20_000);
         assert!(written.len() < 20_000 + BLOCK_BYTES + 8);
         let part = StringPart::read(&written).expect("as it was written");
-        copy.apply(part);
+        copy.apply_part(part);
         (bytes, hash) = (bytes + written.len(), hash.wrapping_add(part.hash()));
     }
     assert!(earlier.is_some() || hash == later.hash(), "the parts add up");
@@ -22,14 +22,14 @@ fn send(copy: &mut LongString, earlier: Option<&LongString>, later: &LongString)
 }
 
 #[test]
-fn holds_what_a_vector_would_and_so_do_its_clones_and_copies() {
+fn a_string_its_clones_and_its_copies_match_a_vector() {
     for seed in 0..4 {
         let mut random = fastrand::Rng::with_seed(seed);
         let (mut string, mut model) = (LongString::new(), vec![0; VALUE_MAX + 1]);
         string.resize(model.len());
         let (mut earlier, mut copy) = ((string.clone(), model.clone()), string.clone());
         for step in 1..=120 {
-            // Near the edges of blocks and pages, so that writes meet.
+            // Write near block and page boundaries, so that the writes overlap.
             let edge = random.choice([0, 1, 2, 64, 65, 127, 128, 129, 300]).unwrap() * BLOCK_BYTES;
             let at = (edge + random.usize(..40)).saturating_sub(20);
             let mut bytes = vec![0; random.choice([0, 1, 7, 30, 2 * BLOCK_BYTES + 9]).unwrap()];
@@ -46,17 +46,17 @@ fn holds_what_a_vector_would_and_so_do_its_clones_and_copies() {
                 model[at..at + bytes.len()].copy_from_slice(&bytes);
             }
             let range = at.min(model.len())..model.len().min(at + 40_000);
-            assert!(Text::Long(&string).bytes_of(range.clone()) == &model[range], "{seed} {step}");
+            assert!(Text::Long(&string).slice(range.clone()) == &model[range], "{seed} {step}");
             if step % 20 == 0 {
-                send(&mut copy, Some(&earlier.0), &string);
-                send(&mut LongString::new(), None, &string);
+                apply_diff(&mut copy, Some(&earlier.0), &string);
+                apply_diff(&mut LongString::new(), None, &string);
                 for (string, model) in
                     [(&string, &model), (&copy, &model), (&earlier.0, &earlier.1)]
                 {
                     assert!(Text::Long(string).to_vec() == *model, "{seed} {step}");
                     assert_eq!(string.hash(), string.recomputed_hash(), "{seed} {step}");
                 }
-                let rebuilt = LongString::of(&model);
+                let rebuilt = LongString::from_bytes(&model);
                 assert_eq!(rebuilt.hash(), string.hash(), "{seed} {step}");
                 assert!(rebuilt.part(None, 0, usize::MAX) == string.part(None, 0, usize::MAX));
                 earlier = (string.clone(), model.clone());
@@ -67,23 +67,23 @@ fn holds_what_a_vector_would_and_so_do_its_clones_and_copies() {
 
 #[test]
 fn a_change_copies_and_sends_one_block() {
-    let mut string = LongString::of(&vec![7; 3 << 20]);
+    let mut string = LongString::from_bytes(&vec![7; 3 << 20]);
     let (earlier, mut copy) = (string.clone(), string.clone());
     string.write_at(2 << 20, b"x");
     string.append(b"tail");
-    assert_eq!(earlier.unshared_cost(Some(&string)), BLOCK_BYTES as u64);
-    assert_eq!(send(&mut copy, Some(&earlier), &string), 8 + 8 + BLOCK_BYTES + 8 + 4);
+    assert_eq!(earlier.unshared_bytes(Some(&string)), BLOCK_BYTES as u64);
+    assert_eq!(apply_diff(&mut copy, Some(&earlier), &string), 8 + 8 + BLOCK_BYTES + 8 + 4);
 }
 
 #[test]
 fn a_copy_grows_with_its_parts() {
-    let (string, mut copy) = (LongString::of(&vec![7; 3 << 20]), LongString::new());
-    copy.apply(StringPart::of(&string.part(None, 0, 2 << 20).0));
+    let (string, mut copy) = (LongString::from_bytes(&vec![7; 3 << 20]), LongString::new());
+    copy.apply_part(StringPart::trusted(&string.part(None, 0, 2 << 20).0));
     assert_eq!(copy.len(), 2 << 20);
 }
 
 #[test]
-fn every_bit_its_place_and_the_length_matter() {
+fn the_hash_depends_on_every_bit_its_position_and_the_length() {
     let mut seen = std::collections::BTreeSet::new();
     for (one, other) in (0..40).flat_map(|one| (0..=one).map(move |other| (one, other))) {
         for length in [400, 401] {
@@ -111,9 +111,9 @@ fn a_malformed_part_is_refused() {
 }
 
 #[test]
-fn its_last_holder_leaves_it_to_be_freed_in_steps() {
+fn a_dropped_string_is_freed_incrementally() {
     let (garbage, mut string) = (LazyFreeQueue::default(), LongString::new());
-    string.discard_into(garbage.lazy_free());
+    string.set_lazy_free(garbage.lazy_free());
     (0..5 * PAGE_BLOCKS).for_each(|number| string.write_at(number * BLOCK_BYTES, b"x"));
     let clone = string.clone();
     drop(string);

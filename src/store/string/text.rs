@@ -7,22 +7,22 @@ use sunstar_meter as meter;
 
 use super::long::LongString;
 
-/// The value of a key or a record that is no collection.
+/// A borrowed string value of a key or an internal record.
 #[derive(Clone, Copy)]
 pub enum Text<'a> {
-    /// In its entry's own bytes.
+    /// A short string, stored in the entry itself.
     Short(&'a [u8]),
-    /// In shared blocks.
+    /// A long string, stored in shared blocks.
     Long(&'a LongString),
 }
 
 impl<'a> Text<'a> {
-    /// Whether it has no bytes.
+    /// Returns whether the string is empty.
     pub const fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Its length in bytes.
+    /// Returns the length in bytes.
     #[inline]
     pub const fn len(self) -> usize {
         match self {
@@ -31,13 +31,13 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Its bytes unless it is long. No long string is a number.
+    /// Returns the bytes of a short string, or `None` for a long string, which is never a number.
     #[inline]
     pub const fn short(self) -> Option<&'a [u8]> {
         if let Self::Short(bytes) = self { Some(bytes) } else { None }
     }
 
-    /// The bytes of a range within it, in runs that are not empty. Charges nothing.
+    /// Returns the bytes in `range` as non-empty slices. The work is not metered.
     #[inline]
     pub fn blocks(self, range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         let (short, long) = match self {
@@ -47,9 +47,9 @@ impl<'a> Text<'a> {
         short.into_iter().chain(long.into_iter().flatten())
     }
 
-    /// The same in one run. Those of a long string are copied, in slices.
+    /// Returns the bytes in `range` contiguously. A long string's bytes are copied block by block.
     #[inline]
-    pub fn bytes_of(self, range: Range<usize>) -> Cow<'a, [u8]> {
+    pub fn slice(self, range: Range<usize>) -> Cow<'a, [u8]> {
         if let Self::Short(bytes) = self {
             return bytes[range].into();
         }
@@ -61,18 +61,18 @@ impl<'a> Text<'a> {
         bytes.into()
     }
 
-    /// All of it in one run.
+    /// Returns the whole string as contiguous bytes.
     #[inline]
     pub fn bytes(self) -> Cow<'a, [u8]> {
-        self.bytes_of(0..self.len())
+        self.slice(0..self.len())
     }
 
-    /// A copy of all its bytes.
+    /// Copies the string into a vector.
     pub fn to_vec(self) -> Vec<u8> {
         self.bytes().into_owned()
     }
 
-    /// One of its bytes; 0 beyond its end.
+    /// Returns the byte at offset `at`, or 0 beyond the end.
     #[inline]
     pub fn byte(self, at: usize) -> u8 {
         match self {
@@ -82,24 +82,24 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Whether it has these bytes from `at` on.
+    /// Returns whether the string contains `bytes` at offset `at`.
     #[inline]
-    pub fn has_at(self, at: usize, mut bytes: &[u8]) -> bool {
+    pub fn matches_at(self, at: usize, mut bytes: &[u8]) -> bool {
         let end = at + bytes.len();
         match self {
             Self::Short(held) => held.get(at..end) == Some(bytes),
             Self::Long(string) if end > string.len() => false,
             Self::Long(string) => string.blocks(at..end).all(|block| {
-                meter::pace(block.len() as u64 / 64);
+                meter::tick(block.len() as u64 / 64);
                 bytes.split_off(..block.len()) == Some(block)
             }),
         }
     }
 
-    /// Whether it is these bytes.
+    /// Returns whether the string equals `bytes`.
     #[inline]
-    pub fn is(self, bytes: &[u8]) -> bool {
-        self.len() == bytes.len() && self.has_at(0, bytes)
+    pub fn equals(self, bytes: &[u8]) -> bool {
+        self.len() == bytes.len() && self.matches_at(0, bytes)
     }
 }
 

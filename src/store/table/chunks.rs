@@ -1,21 +1,19 @@
-//! A vector shared by pieces: a clone copies references, and the first write to a piece copies that
-//! piece alone.
+//! A chunked copy-on-write vector: a clone copies references, and a write copies only its own chunk.
 //!
-//! What a snapshot costs the writes beside it is what they copy. A slot may hold many keys with large
-//! values; to copy all of them for one write would be felt.
+//! This keeps writes cheap during a snapshot, even if a slot has many keys with large values.
 
 use std::mem;
 use std::rc::Rc;
 
-/// Items of one piece. Nine entries and their reference counts exactly fill one of the allocator's size classes.
-pub const CHUNK: usize = 9;
+/// The number of items per chunk. Nine entries and the reference counts exactly fill an allocator size class.
+pub const CHUNK_LEN: usize = 9;
 
-/// Items by position, dense.
+/// A dense vector stored in reference-counted chunks.
 #[derive(Clone)]
 pub(crate) struct Chunks<T> {
-    /// Full ones, but for the last. None is without items.
-    chunks: Vec<Rc<[T; CHUNK]>>,
-    /// Items in use; those after it in the last piece are empty.
+    /// The chunks. All but the last are full, and none is empty.
+    chunks: Vec<Rc<[T; CHUNK_LEN]>>,
+    /// The number of items. The rest of the last chunk holds default values.
     len: usize,
 }
 
@@ -34,57 +32,55 @@ impl<T: Clone + Default> Chunks<T> {
     /// The item at `position`.
     #[inline]
     pub(crate) fn get(&self, position: usize) -> Option<&T> {
-        (position < self.len).then(|| &self.chunks[position / CHUNK][position % CHUNK])
+        (position < self.len).then(|| &self.chunks[position / CHUNK_LEN][position % CHUNK_LEN])
     }
 
-    /// How many hold the piece with the item at `position`.
+    /// Returns the reference count of the chunk that contains `position`.
     #[inline]
-    pub(crate) fn references(&self, position: usize) -> usize {
-        Rc::strong_count(&self.chunks[position / CHUNK])
+    pub(crate) fn ref_count(&self, position: usize) -> usize {
+        Rc::strong_count(&self.chunks[position / CHUNK_LEN])
     }
 
-    /// The item at `position`, to change.
+    /// Returns a mutable reference to the item at `position`.
     ///
     /// # Panics
     /// If there is none.
     #[inline]
     pub(crate) fn get_mut(&mut self, position: usize) -> &mut T {
         assert!(position < self.len, "item {position} of {}", self.len);
-        &mut Rc::make_mut(&mut self.chunks[position / CHUNK])[position % CHUNK]
+        &mut Rc::make_mut(&mut self.chunks[position / CHUNK_LEN])[position % CHUNK_LEN]
     }
 
-    /// Puts an item behind the last.
+    /// Appends an item.
     pub(crate) fn push(&mut self, item: T) {
-        if self.len.is_multiple_of(CHUNK) {
+        if self.len.is_multiple_of(CHUNK_LEN) {
             self.chunks.push(Rc::default());
         }
         self.len += 1;
         *self.get_mut(self.len - 1) = item;
     }
 
-    /// How many pieces there are.
-    pub(crate) const fn chunks(&self) -> usize {
+    pub(crate) const fn chunk_count(&self) -> usize {
         self.chunks.len()
     }
 
-    /// The items of the piece numbered `number`; none if there is no such piece.
+    /// Returns the items of chunk `number`, or an empty slice if it does not exist.
     #[inline]
     pub(crate) fn chunk(&self, number: usize) -> &[T] {
         let Some(chunk) = self.chunks.get(number) else { return &[] };
-        &chunk[..(self.len - number * CHUNK).min(CHUNK)]
+        &chunk[..(self.len - number * CHUNK_LEN).min(CHUNK_LEN)]
     }
 
-    /// Whether the piece numbered `number` is the same one in `other`: then its items are the same,
-    /// since whoever writes to a shared piece copies it first.
+    /// Returns whether `other` shares chunk `number`, which implies equal items because writes copy shared chunks.
     pub(crate) fn shares_chunk(&self, other: &Self, number: usize) -> bool {
         let (here, there) = (self.chunks.get(number), other.chunks.get(number));
         here.zip(there).is_some_and(|(here, there)| Rc::ptr_eq(here, there))
     }
 
-    /// Lets go of the last pieces, those that are not needed for the first `len` items.
+    /// Drops the chunks that are not needed for the first `len` items.
     pub(crate) fn truncate_chunks(&mut self, len: usize) {
-        self.chunks.truncate(len.div_ceil(CHUNK));
-        self.len = self.len.min(self.chunks.len() * CHUNK);
+        self.chunks.truncate(len.div_ceil(CHUNK_LEN));
+        self.len = self.len.min(self.chunks.len() * CHUNK_LEN);
     }
 
     /// Removes the item at `position`; the last one takes its place.
@@ -98,7 +94,7 @@ impl<T: Clone + Default> Chunks<T> {
             assert!(position < self.len, "item {position} of {}", self.len + 1);
             mem::swap(self.get_mut(position), &mut item);
         }
-        self.chunks.truncate(self.len.div_ceil(CHUNK));
+        self.chunks.truncate(self.len.div_ceil(CHUNK_LEN));
         if self.chunks.len() * 4 < self.chunks.capacity() {
             self.chunks.shrink_to(self.chunks.len() * 2);
         }
@@ -115,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_what_a_vector_would_and_clones_stay_as_they_are() {
+    fn matches_a_vector_and_clones_are_unaffected() {
         let mut rng = fastrand::Rng::with_seed(3);
         let (mut chunks, mut model) = (Chunks::default(), Vec::new());
         let mut frozen = (chunks.clone(), model.clone());
@@ -148,11 +144,11 @@ mod tests {
     }
 
     #[test]
-    fn a_write_copies_its_piece_alone() {
+    fn a_write_copies_only_its_chunk() {
         let mut chunks = Chunks::default();
-        (0..3 * CHUNK).for_each(|number| chunks.push(number));
+        (0..3 * CHUNK_LEN).for_each(|number| chunks.push(number));
         let frozen = chunks.clone();
-        *chunks.get_mut(CHUNK) = 0;
+        *chunks.get_mut(CHUNK_LEN) = 0;
         let shared = |at: usize| Rc::ptr_eq(&chunks.chunks[at], &frozen.chunks[at]);
         assert_eq!([0, 1, 2].map(shared), [true, false, true]);
     }

@@ -1,59 +1,59 @@
 //! A key, its value and its expiry in 40 bytes, with storage on the heap only when they are long.
 //!
-//! Key and content are one run of bytes. Held in place it costs no allocation, no pointer to follow and no
-//! allocator overhead; otherwise it costs one of each. The expiry is always held in place, so that a search for
-//! what is due follows no pointer.
+//! Key and content are one byte string. Stored inline, it costs no allocation, no pointer to follow and no allocator
+//! overhead; otherwise it costs one of each. The expiry is always inline, so that a search for expired keys follows no
+//! pointer.
 //!
-//! A write beside a snapshot clones all entries of its block. So clones share a long run, and only the one that is written
-//! gets new storage.
+//! A write during a snapshot clones all entries of its block. So clones share long byte strings, and only the one that
+//! is written gets new storage.
 
 use std::rc::Rc;
 use std::{iter, mem};
 
-use crate::allocation::allocated;
+use crate::allocation::allocated_size;
 use crate::collection::{Kind, Large};
 use crate::string::LongString;
 
-/// Bytes held in place, at most. An expiry takes the last [`EXPIRY_BYTES`] of them.
+/// The inline capacity in bytes. An expiry uses the last [`EXPIRY_BYTES`] of it.
 pub(crate) const INLINE_MAX: usize = 35;
 
 pub(crate) const EXPIRY_BYTES: usize = size_of::<u64>();
 
-/// Heap storage comes in multiples of it, as allocators hand it out.
-const GRAIN: usize = 16;
+/// The allocator's granularity, to which heap sizes are rounded up.
+const ALLOC_GRANULARITY: usize = 16;
 
-/// Clones copy a shorter run, which costs about as much as to count its references.
-pub(crate) const COUNTED_MIN: usize = 256;
+/// The minimum size for reference-counted storage. Copying less costs about as much as counting references.
+pub(crate) const REF_COUNTED_BYTES_MIN: usize = 256;
 
-/// What `Rc` stores before its value.
-const COUNTS_BYTES: usize = 2 * size_of::<usize>();
+/// The size of the reference counts that `Rc` stores before its value.
+const RC_HEADER_BYTES: usize = 2 * size_of::<usize>();
 
-const _: () = assert!(size_of::<Compact>() == 40, "tag, lengths and bytes share five words");
+const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes share five words");
 
-/// The key is the first `key` bytes, and the content runs from there to `end`. `kind` is `None` for a string.
+/// An entry's storage: `key` bytes of key, followed by the content up to `end`. `kind` is `None` for a string.
 ///
-/// It has no room to say whether there is an expiry. So its owner knows, and passes the expiry to each change; 0 is none.
+/// There is no space for a has-expiry flag, so the owner tracks that and passes the expiry (0: none) to each change.
 #[derive(Clone)]
-pub(crate) enum Compact {
+pub(crate) enum CompactEntry {
     Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
     Heap { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Box<[u8]> },
     Counted { kind: Option<Kind>, database: u8, key: u32, end: u32, expiry: u64, storage: Rc<[u8]> },
-    Shared { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<Beside> },
+    Shared { kind: Option<Kind>, database: u8, expiry: u64, key: Box<[u8]>, value: Box<BigValue> },
 }
 
-/// A value that clones share, which is held beside the key. There is no content then.
+/// A large value that is stored apart from its key and shared between clones. The entry's content is then empty.
 #[derive(Clone)]
-pub(crate) enum Beside {
+pub(crate) enum BigValue {
     Collection(Large),
     String(LongString),
 }
 
-impl Compact {
-    /// No bytes.
+impl CompactEntry {
+    /// An empty key with an empty value.
     pub(crate) const EMPTY: Self =
         Self::Inline { kind: None, database: 0, key: 0, end: 0, bytes: [0; INLINE_MAX] };
 
-    /// A copy of `key` and `content`.
+    /// Creates an entry from copies of `key` and `content`.
     pub(crate) fn new(kind: Option<Kind>, key: &[u8], content: &[u8], expiry: u64) -> Self {
         let end = key.len() + content.len();
         if !fits_inline(end, expiry) {
@@ -63,7 +63,7 @@ impl Compact {
         write_expiry(&mut bytes, expiry);
         bytes[..key.len()].copy_from_slice(key);
         bytes[key.len()..end].copy_from_slice(content);
-        Self::Inline { kind, database: 0, key: short(key.len()), end: short(end), bytes }
+        Self::Inline { kind, database: 0, key: to_u8(key.len()), end: to_u8(end), bytes }
     }
 
     #[inline]
@@ -85,7 +85,7 @@ impl Compact {
     }
 
     #[inline]
-    pub(crate) const fn in_database(mut self, number: u8) -> Self {
+    pub(crate) const fn with_database(mut self, number: u8) -> Self {
         let (Self::Inline { database, .. }
         | Self::Heap { database, .. }
         | Self::Counted { database, .. }
@@ -99,11 +99,11 @@ impl Compact {
         matches!(self, Self::Inline { .. })
     }
 
-    /// The expiry, if the last change had one.
+    /// Returns the stored expiry. Only meaningful if the last change passed one.
     #[inline]
     pub(crate) const fn expiry(&self) -> u64 {
         match self {
-            Self::Inline { bytes, .. } => u64::from_le_bytes(*bytes.last_chunk().expect(HAS_ROOM)),
+            Self::Inline { bytes, .. } => u64::from_le_bytes(*bytes.last_chunk().expect(TTL_FITS)),
             Self::Heap { expiry, .. }
             | Self::Counted { expiry, .. }
             | Self::Shared { expiry, .. } => *expiry,
@@ -144,9 +144,9 @@ impl Compact {
         }
     }
 
-    /// Key and content.
+    /// Returns the key followed by the content.
     #[inline]
-    pub(crate) fn run(&self) -> &[u8] {
+    pub(crate) fn raw_bytes(&self) -> &[u8] {
         match self {
             Self::Inline { end, bytes, .. } => &bytes[..usize::from(*end)],
             Self::Heap { end, storage, .. } => &storage[..*end as usize],
@@ -155,7 +155,7 @@ impl Compact {
         }
     }
 
-    /// Bytes of key and content.
+    /// Returns the combined length of the key and the content, in bytes.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
@@ -166,23 +166,24 @@ impl Compact {
     }
 
     #[inline]
-    pub(crate) fn beside(&self) -> Option<&Beside> {
+    pub(crate) fn big_value(&self) -> Option<&BigValue> {
         if let Self::Shared { value, .. } = self { Some(value) } else { None }
     }
 
     #[inline]
-    pub(crate) fn beside_mut(&mut self) -> Option<&mut Beside> {
+    pub(crate) fn big_value_mut(&mut self) -> Option<&mut BigValue> {
         if let Self::Shared { value, .. } = self { Some(value) } else { None }
     }
 
-    /// Takes a shared value out. Only [`Self::set`] or [`Self::set_beside`] may follow.
-    pub(crate) fn take_beside(&mut self) -> Option<Beside> {
-        Some(mem::replace(self.beside_mut()?, Beside::String(LongString::new())))
+    /// Takes the shared value out. The next call must be [`Self::set`] or [`Self::set_shared`].
+    pub(crate) fn take_shared(&mut self) -> Option<BigValue> {
+        Some(mem::replace(self.big_value_mut()?, BigValue::String(LongString::new())))
     }
 
     /// Replaces all but the key by a shared value.
-    pub(crate) fn set_beside(&mut self, new: Beside, new_expiry: u64) {
-        let new_kind = if let Beside::Collection(large) = &new { Some(large.kind()) } else { None };
+    pub(crate) fn set_shared(&mut self, new: BigValue, new_expiry: u64) {
+        let new_kind =
+            if let BigValue::Collection(large) = &new { Some(large.kind()) } else { None };
         if let Self::Shared { kind, expiry, value, .. } = self {
             (*kind, *expiry, **value) = (new_kind, new_expiry, new);
         } else {
@@ -191,29 +192,29 @@ impl Compact {
         }
     }
 
-    /// Replaces all but the key, in the storage at hand if that fits closely: only the content is counted.
+    /// Replaces all but the key. Reuses the allocation only if it fits closely, since spare capacity is not accounted.
     #[inline]
     pub(crate) fn set(&mut self, new_kind: Option<Kind>, content: &[u8], new_expiry: u64) {
         let new = self.key().len() + content.len();
         let is_inline = fits_inline(new, new_expiry);
         match self {
             Self::Inline { kind, end, bytes, .. } if is_inline => {
-                (*kind, *end) = (new_kind, short(new));
+                (*kind, *end) = (new_kind, to_u8(new));
                 write_expiry(bytes, new_expiry);
             }
             Self::Heap { kind, end, expiry, storage, .. }
-                if !is_inline && (new..=room_for(new)).contains(&storage.len()) =>
+                if !is_inline && (new..=max_capacity(new)).contains(&storage.len()) =>
             {
-                (*kind, *end, *expiry) = (new_kind, long(new), new_expiry);
+                (*kind, *end, *expiry) = (new_kind, heap_len(new), new_expiry);
             }
             Self::Counted { kind, end, expiry, storage, .. }
-                if is_own(storage) && (new..=room_for(new)).contains(&storage.len()) =>
+                if is_unique(storage) && (new..=max_capacity(new)).contains(&storage.len()) =>
             {
-                (*kind, *end, *expiry) = (new_kind, long(new), new_expiry);
+                (*kind, *end, *expiry) = (new_kind, heap_len(new), new_expiry);
             }
             _ => {
                 let new = Self::new(new_kind, self.key(), content, new_expiry);
-                return *self = new.in_database(self.database());
+                return *self = new.with_database(self.database());
             }
         }
         self.content_mut().copy_from_slice(content);
@@ -230,31 +231,30 @@ impl Compact {
         }
     }
 
-    /// Puts `tail` behind the content; storage grows by a fraction, so that many appends cost a few copies each
-    /// on average.
+    /// Appends `tail` to the content. The storage grows geometrically, so appends take amortized constant time.
     pub(crate) fn append(&mut self, tail: &[u8], expiry: u64) {
         let old = self.len();
         let new = old + tail.len();
         match self {
             Self::Inline { end, bytes, .. } if fits_inline(new, expiry) => {
                 bytes[old..new].copy_from_slice(tail);
-                *end = short(new);
+                *end = to_u8(new);
             }
             Self::Heap { end, storage, .. } => {
                 if new > storage.len() {
-                    grow(storage, room_for(new));
+                    grow(storage, max_capacity(new));
                 }
                 storage[old..new].copy_from_slice(tail);
-                *end = long(new);
+                *end = heap_len(new);
             }
             Self::Counted { end, storage, .. } if new <= storage.len() => {
                 Rc::make_mut(storage)[old..new].copy_from_slice(tail);
-                *end = long(new);
+                *end = heap_len(new);
             }
             _ => {
                 let parts = [self.key(), self.content(), tail];
-                *self = Self::on_heap(self.kind(), parts, expiry, room_for(new))
-                    .in_database(self.database());
+                *self = Self::on_heap(self.kind(), parts, expiry, max_capacity(new))
+                    .with_database(self.database());
             }
         }
     }
@@ -263,27 +263,30 @@ impl Compact {
     pub(crate) fn truncate(&mut self, length: usize, expiry: u64) {
         let new = self.key().len() + length;
         match self {
-            Self::Heap { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
-                *end = long(new);
+            Self::Heap { end, storage, .. } if storage.len() <= max_capacity(max_capacity(new)) => {
+                *end = heap_len(new);
             }
-            Self::Counted { end, storage, .. } if storage.len() <= room_for(room_for(new)) => {
-                *end = long(new);
+            Self::Counted { end, storage, .. }
+                if storage.len() <= max_capacity(max_capacity(new)) =>
+            {
+                *end = heap_len(new);
             }
             _ => self.rebuild(length, expiry),
         }
     }
 
-    /// Moves the key and the first `length` bytes of the content to where they fit.
+    /// Copies the key and the first `length` bytes of the content into storage of the right size.
     fn rebuild(&mut self, length: usize, expiry: u64) {
         *self = Self::new(self.kind(), self.key(), &self.content()[..length], expiry)
-            .in_database(self.database());
+            .with_database(self.database());
     }
 
-    /// A copy of `parts`, the key first, with room for `room` bytes or a little more.
+    /// Concatenates `parts`, starting with the key, into heap storage of at least `room` bytes.
     fn on_heap(kind: Option<Kind>, parts: [&[u8]; 3], expiry: u64, room: usize) -> Self {
-        let room = room.next_multiple_of(GRAIN);
-        let (key, end) = (long(parts[0].len()), long(parts.iter().map(|it| it.len()).sum()));
-        if is_counted(room) {
+        let room = room.next_multiple_of(ALLOC_GRANULARITY);
+        let (key, end) =
+            (heap_len(parts[0].len()), heap_len(parts.iter().map(|it| it.len()).sum()));
+        if is_ref_counted(room) {
             let mut storage: Rc<[u8]> = iter::repeat_n(0, room).collect();
             parts.into_iter().fold(Rc::make_mut(&mut storage), |free, part| {
                 let (filled, rest) = free.split_at_mut(part.len());
@@ -300,8 +303,8 @@ impl Compact {
         Self::Heap { kind, database: 0, key, end, expiry, storage: storage.into_boxed_slice() }
     }
 
-    /// Whether both hold their runs in the same storage.
-    pub(crate) fn shares_run(&self, other: &Self) -> bool {
+    /// Returns whether `self` and `other` share one reference-counted allocation.
+    pub(crate) fn shares_storage(&self, other: &Self) -> bool {
         matches!(
             (self, other),
             (Self::Counted { storage: own, .. }, Self::Counted { storage, .. }) if Rc::ptr_eq(own, storage)
@@ -309,41 +312,41 @@ impl Compact {
     }
 }
 
-/// Whether clones share storage of this size. The counts must fit into what the allocator adds anyway: replicas refuse
-/// commands by an entry's footprint, which knows nothing of them.
-fn is_counted(room: usize) -> bool {
-    room >= COUNTED_MIN && (room + COUNTS_BYTES) as u64 <= allocated(room as u64)
+/// Returns whether storage of this size is reference-counted. The counts must fit in the allocator's padding, because
+/// the memory estimate by which replicas reject commands excludes them.
+fn is_ref_counted(room: usize) -> bool {
+    room >= REF_COUNTED_BYTES_MIN && (room + RC_HEADER_BYTES) as u64 <= allocated_size(room as u64)
 }
 
 #[inline]
-fn is_own(storage: &Rc<[u8]>) -> bool {
+fn is_unique(storage: &Rc<[u8]>) -> bool {
     Rc::strong_count(storage) == 1
 }
 
-const HAS_ROOM: &str = "an expiry is shorter than what is held in place";
+const TTL_FITS: &str = "an expiry is shorter than what is held in place";
 
 #[inline]
 const fn fits_inline(bytes: usize, expiry: u64) -> bool {
     bytes <= if expiry == 0 { INLINE_MAX } else { INLINE_MAX - EXPIRY_BYTES }
 }
 
-/// Without an expiry the bytes stay, because they may be content.
+/// Stores a non-zero expiry in the last inline bytes. Otherwise leaves them, because they may be content.
 #[inline]
 const fn write_expiry(bytes: &mut [u8; INLINE_MAX], expiry: u64) {
     if expiry != 0 {
-        *bytes.last_chunk_mut().expect(HAS_ROOM) = expiry.to_le_bytes();
+        *bytes.last_chunk_mut().expect(TTL_FITS) = expiry.to_le_bytes();
     }
 }
 
-/// Storage that so many bytes may take.
+/// Returns the largest capacity allowed for `bytes` bytes of data.
 #[inline]
-const fn room_for(bytes: usize) -> usize {
-    bytes + bytes / 8 + GRAIN
+const fn max_capacity(bytes: usize) -> usize {
+    bytes + bytes / 8 + ALLOC_GRANULARITY
 }
 
-/// Gives `storage` room for `room` bytes or a little more.
+/// Grows `storage` to at least `room` bytes.
 fn grow(storage: &mut Box<[u8]>, room: usize) {
-    let room = room.next_multiple_of(GRAIN);
+    let room = room.next_multiple_of(ALLOC_GRANULARITY);
     let mut bytes = mem::take(storage).into_vec();
     bytes.reserve_exact(room - bytes.len());
     bytes.resize(room, 0);
@@ -351,12 +354,12 @@ fn grow(storage: &mut Box<[u8]>, room: usize) {
 }
 
 #[inline]
-fn short(length: usize) -> u8 {
+fn to_u8(length: usize) -> u8 {
     u8::try_from(length).expect("at most INLINE_MAX")
 }
 
 #[inline]
-fn long(length: usize) -> u32 {
+fn heap_len(length: usize) -> u32 {
     u32::try_from(length).expect("keys and values are bounded far below 4 GiB")
 }
 
@@ -367,10 +370,10 @@ mod tests {
     #[test]
     fn holds_what_a_vector_would() {
         let mut rng = fastrand::Rng::with_seed(7);
-        let (mut compact, mut model) = (Compact::new(None, b"key", b"", 0), Vec::new());
+        let (mut compact, mut model) = (CompactEntry::new(None, b"key", b"", 0), Vec::new());
         let (mut expiry, mut kept) = (0, (compact.clone(), Vec::new()));
         for step in 0..20_000 {
-            let length_max = if step / 100 % 2 == 0 { 50 } else { 3 * COUNTED_MIN };
+            let length_max = if step / 100 % 2 == 0 { 50 } else { 3 * REF_COUNTED_BYTES_MIN };
             let content: Vec<u8> = (0..rng.usize(..length_max)).map(|_| rng.u8(..)).collect();
             let other = if rng.bool() { 0 } else { rng.u64(1..) };
             match rng.u8(..9) {
@@ -406,22 +409,22 @@ mod tests {
     }
 
     #[test]
-    fn clones_share_a_long_run_if_that_takes_no_more_memory() {
+    fn clones_share_long_storage_if_that_takes_no_more_memory() {
         let is_shared = |length| {
-            let compact = Compact::new(None, &[1; 16], &vec![2; length], 0);
-            compact.clone().shares_run(&compact)
+            let compact = CompactEntry::new(None, &[1; 16], &vec![2; length], 0);
+            compact.clone().shares_storage(&compact)
         };
         assert_eq!([128, 992, 993, 1_024].map(is_shared), [false, true, false, true]);
     }
 
     #[test]
     fn storage_is_reused_while_it_fits_and_given_back_when_much_is_unused() {
-        let room = |compact: &Compact| match compact {
-            Compact::Heap { storage, .. } => storage.len(),
-            Compact::Counted { storage, .. } => storage.len(),
+        let room = |compact: &CompactEntry| match compact {
+            CompactEntry::Heap { storage, .. } => storage.len(),
+            CompactEntry::Counted { storage, .. } => storage.len(),
             _ => 0,
         };
-        let mut compact = Compact::new(None, b"key", &[1; 1000], 0);
+        let mut compact = CompactEntry::new(None, b"key", &[1; 1000], 0);
         let before = compact.content().as_ptr();
         compact.set(None, &[2; 900], 0);
         compact.set_expiry(5);

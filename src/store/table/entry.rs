@@ -4,12 +4,12 @@ use std::borrow::Cow;
 
 use sunstar_base::limits::{DATABASES, VALUE_MAX};
 
-use super::compact::{Beside, Compact, EXPIRY_BYTES};
+use super::compact::{BigValue, CompactEntry, EXPIRY_BYTES};
 use super::records;
-use crate::allocation::Bytes;
+use crate::allocation::MemoryCost;
 use crate::collection::{
-    Collection, Form, Held, Kind, Large, PART_MAX, Progress, Storage, hash_of_string, hash_under,
-    part_of_string,
+    Collection, DiffCursor, Format, Kind, Large, LargeRef, PART_BYTES_MAX, Storage,
+    encode_string_part, hash_of_string, keyed_hash,
 };
 use crate::encoding::content_hash;
 use crate::string::{LongString, StringPart, Text};
@@ -18,184 +18,187 @@ use crate::tree::LazyFree;
 /// Seed of the keys' hashes; their order in a table does not depend on it.
 const KEY_SEED: u64 = 0x51af_d7ed_558c_cd25;
 
-/// Seed of the hashes of names that are no client's.
+/// The hash seed for the names of internal records.
 const RECORD_SEED: u64 = 0x2545_f491_4f6c_dd1d;
 
 /// A key and its value, its version and, if it has one, its expiry.
 #[derive(Clone)]
 pub struct Entry {
-    /// The key, the value and the expiry. A key that never expires pays nothing for those that do.
-    bytes: Compact,
-    /// The version, with `EXPIRES` and `RECORD`.
-    pub(super) stamp: u64,
+    /// The key, the value and the expiry. A key without an expiry uses no extra space for one.
+    bytes: CompactEntry,
+    /// The version, combined with `EXPIRES_BIT` and `RECORD_BIT`.
+    pub(super) version_and_flags: u64,
 }
 
-/// In an entry's stamp: it has an expiry.
-const EXPIRES: u64 = 1 << 63;
+/// The flag that marks an entry as having an expiry.
+const EXPIRES_BIT: u64 = 1 << 63;
 
-/// In an entry's stamp: it is no client's key.
-const RECORD: u64 = 1 << 62;
+/// The flag that marks an entry as an internal record instead of a user key.
+const RECORD_BIT: u64 = 1 << 62;
 
-/// Versions lie below it: the log ends before.
-pub const VERSION_END: u64 = RECORD;
+/// The exclusive upper bound of key versions, which no log reaches.
+pub const VERSION_END: u64 = RECORD_BIT;
 
 const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 
-/// What a key has besides its value.
+/// A key's metadata: its version and expiry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// Says which entry changed it last, in the log of the group that had the slot then. Below `VERSION_END`.
+    /// Identifies the log entry that last changed the key, in the group that owned the slot then. Below `VERSION_END`.
     pub version: u64,
-    /// The log time at which it is gone, in milliseconds since the Unix epoch; 0 if it stays.
+    /// The log time at which the key expires, in milliseconds since the Unix epoch. Zero means never.
     pub expiry: u64,
 }
 
-/// When an entry goes, and when the first of its fields does; 0 for never.
+/// The expiry of an entry, and the earliest deadline of its hash fields. Zero means never.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadlines {
     pub(crate) key: u64,
     pub(crate) field: u64,
 }
 
-/// A key, and whose it is.
+/// An entry's full name: its key, its database, and whether it is an internal record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Name<'a> {
-    /// The key.
+    /// The key's bytes.
     pub key: &'a [u8],
-    /// Whether it names a record of ours: clients' keys of the same bytes are others, and no client sees it.
+    /// Whether this names an internal record. Records have their own namespace, which clients cannot see.
     pub is_record: bool,
-    /// 0 for a record. See `indexes/databases.rs`.
+    /// The database number, or 0 for an internal record. See `indexes/databases.rs`.
     pub database: u8,
 }
 
 impl Entry {
-    pub(super) const EMPTY: Self = Self { bytes: Compact::EMPTY, stamp: 0 };
+    pub(super) const EMPTY: Self = Self { bytes: CompactEntry::EMPTY, version_and_flags: 0 };
 
     pub(crate) fn new(name: Name<'_>, value: &[u8], meta: Meta) -> Self {
-        let bytes = Compact::new(None, name.key, value, meta.expiry).in_database(name.database);
-        let mut entry = Self { bytes, stamp: if name.is_record { RECORD } else { 0 } };
-        entry.set_stamp(meta);
+        let bytes =
+            CompactEntry::new(None, name.key, value, meta.expiry).with_database(name.database);
+        let mut entry =
+            Self { bytes, version_and_flags: if name.is_record { RECORD_BIT } else { 0 } };
+        entry.set_version_and_flags(meta);
         entry
     }
 
-    /// The key.
+    /// Returns the entry's key.
     #[inline]
     pub fn key(&self) -> &[u8] {
         self.bytes.key()
     }
 
-    /// A short string, or the bytes of a small collection. Where a string may be long, ask for its [`Self::text`].
+    /// Returns a short string or a packed collection. Use [`Self::text`] if the string may be long.
     #[inline]
     pub fn value(&self) -> &[u8] {
-        debug_assert!(self.long().is_none(), "a long string is read as a short one");
-        self.flat()
+        debug_assert!(self.as_long().is_none(), "a long string is read as a short one");
+        self.embedded_value()
     }
 
-    /// What it holds of its value in its own bytes.
+    /// Returns the value bytes stored with the key, which are empty for a shared value.
     #[inline]
-    fn flat(&self) -> &[u8] {
+    fn embedded_value(&self) -> &[u8] {
         self.bytes.content()
     }
 
-    /// Key and name.
+    /// Returns the key together with its database and record flag.
     #[inline]
     pub fn name(&self) -> Name<'_> {
         Name { key: self.key(), is_record: self.is_record(), database: self.bytes.database() }
     }
 
-    /// Whether it is a client's key that is stored under this database number.
+    /// Returns whether this is a user key stored under database number `stored`.
     #[inline]
     pub const fn is_key_in(&self, stored: u8) -> bool {
         !self.is_record() && self.bytes.database() == stored
     }
 
-    /// Version and expiry.
+    /// Returns the entry's version and expiry.
     #[inline]
     pub const fn meta(&self) -> Meta {
-        Meta { version: self.stamp & (VERSION_END - 1), expiry: self.expiry() }
+        Meta { version: self.version_and_flags & (VERSION_END - 1), expiry: self.expiry() }
     }
 
-    /// When it is gone; 0 if it stays.
+    /// Returns the entry's expiry time, or 0 if it has none.
     #[inline]
     pub const fn expiry(&self) -> u64 {
-        if self.stamp & EXPIRES == 0 { 0 } else { self.bytes.expiry() }
+        if self.version_and_flags & EXPIRES_BIT == 0 { 0 } else { self.bytes.expiry() }
     }
 
-    /// When it is gone, by its own expiry or with its last field; 0 if it stays.
+    /// Returns when the entry expires or loses its last hash field, whichever is earlier. Zero means never.
     #[inline]
-    pub(crate) fn end(&self) -> u64 {
-        match (self.expiry(), self.timed_hash().and_then(Large::last_deadline)) {
+    pub(crate) fn effective_expiry(&self) -> u64 {
+        match (self.expiry(), self.expiring_hash().and_then(Large::last_deadline)) {
             (expiry, None) => expiry,
             (0, Some(last)) => last,
             (expiry, Some(last)) => expiry.min(last),
         }
     }
 
-    /// When the first of its fields is gone; 0 if they stay.
+    /// Returns the earliest deadline of the entry's hash fields, or 0 if there is none.
     #[inline]
     pub(crate) fn first_field_deadline(&self) -> u64 {
-        self.timed_hash().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
+        self.expiring_hash().and_then(|hash| hash.deadline_at(0)).unwrap_or(0)
     }
 
-    /// Its own deadline, and that of its first field to go.
+    /// Returns the entry's expiry and its earliest field deadline.
     #[inline]
     pub(crate) fn deadlines(&self) -> Deadlines {
         Deadlines { key: self.expiry(), field: self.first_field_deadline() }
     }
 
-    /// Its hash, if some field has a deadline. Those in a record go by the clock of the slot that it comes from, and do not count.
+    /// Returns the value if it is a hash with expiring fields. Excludes records, whose deadlines use another slot's clock.
     #[inline]
-    pub(crate) fn timed_hash(&self) -> Option<&Large> {
-        self.large().filter(|it| it.kind() == Kind::Hash && !self.is_record() && it.has_deadlines())
+    pub(crate) fn expiring_hash(&self) -> Option<&Large> {
+        self.as_large()
+            .filter(|it| it.kind() == Kind::Hash && !self.is_record() && it.has_deadlines())
     }
 
-    /// Whether it is no client's.
+    /// Returns whether this is an internal record instead of a user key.
     #[inline]
     pub const fn is_record(&self) -> bool {
-        self.stamp & RECORD != 0
+        self.version_and_flags & RECORD_BIT != 0
     }
 
     #[inline]
-    pub(super) fn is(&self, name: Name<'_>) -> bool {
+    pub(super) fn has_name(&self, name: Name<'_>) -> bool {
         self.name() == name
     }
 
-    /// Bytes of key, value and expiry.
+    /// Returns the combined size of the key, value and expiry, in bytes.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.run_len() + if self.stamp & EXPIRES == 0 { 0 } else { EXPIRY_BYTES }
+        self.raw_len() + if self.version_and_flags & EXPIRES_BIT == 0 { 0 } else { EXPIRY_BYTES }
     }
 
-    /// Bytes of key and value.
+    /// Returns the combined size of the key and value, in bytes.
     #[inline]
-    pub(super) fn run_len(&self) -> usize {
+    pub(super) fn raw_len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// A word of both cache lines that it may lie in.
+    /// Loads both cache lines that the entry may span. The result is meaningless.
     #[inline]
-    pub(crate) fn both_ends(&self) -> usize {
+    pub(crate) fn prefetch(&self) -> usize {
         usize::from(self.is_record()) ^ usize::from(self.bytes.is_inline())
     }
 
-    /// Whether its value is a large collection or a long string.
+    /// Returns whether the value is a large collection or a long string.
     #[inline]
     pub(crate) fn is_shared(&self) -> bool {
-        self.bytes.beside().is_some()
+        self.bytes.big_value().is_some()
     }
 
-    /// Whether it holds key and value in the same storage as another, of which it is a clone.
-    pub(crate) fn shares_run(&self, other: &Self) -> bool {
-        self.bytes.shares_run(&other.bytes)
+    /// Returns whether this entry and its clone `other` still share their key and value storage.
+    pub(crate) fn shares_storage(&self, other: &Self) -> bool {
+        self.bytes.shares_storage(&other.bytes)
     }
 
-    /// Key and value in one run.
+    /// Returns the key followed by the value.
     #[inline]
-    pub(crate) fn run(&self) -> &[u8] {
-        self.bytes.run()
+    pub(crate) fn raw_bytes(&self) -> &[u8] {
+        self.bytes.raw_bytes()
     }
 
-    /// Has another value, version and expiry.
+    /// Replaces the value, version and expiry.
     #[inline]
     pub(crate) fn set(&mut self, value: &[u8], meta: Meta) {
         self.set_typed(None, value, meta);
@@ -204,16 +207,16 @@ impl Entry {
     #[inline]
     fn set_typed(&mut self, kind: Option<Kind>, value: &[u8], meta: Meta) {
         self.bytes.set(kind, value, meta.expiry);
-        self.set_stamp(meta);
+        self.set_version_and_flags(meta);
     }
 
-    /// The type of its collection; `None` for a string.
+    /// Returns the collection type, or `None` for a string.
     #[inline]
     pub const fn kind(&self) -> Option<Kind> {
         self.bytes.kind()
     }
 
-    /// As `TYPE` reports it.
+    /// Returns the name of the value's type, as `TYPE` reports it.
     pub fn type_name(&self) -> &'static str {
         self.kind().map_or("string", Kind::name)
     }
@@ -223,60 +226,78 @@ impl Entry {
     pub fn text(&self) -> Option<Text<'_>> {
         self.kind()
             .is_none()
-            .then(|| self.long().map_or_else(|| Text::Short(self.flat()), Text::Long))
+            .then(|| self.as_long().map_or_else(|| Text::Short(self.embedded_value()), Text::Long))
     }
 
     /// The value, if it is a long string.
     #[inline]
-    pub fn long(&self) -> Option<&LongString> {
-        if let Some(Beside::String(string)) = self.bytes.beside() { Some(string) } else { None }
+    pub fn as_long(&self) -> Option<&LongString> {
+        if let Some(BigValue::String(string)) = self.bytes.big_value() {
+            Some(string)
+        } else {
+            None
+        }
     }
 
-    /// Its long string, to be changed where it is.
-    pub(crate) fn long_mut(&mut self) -> Option<&mut LongString> {
-        if let Some(Beside::String(string)) = self.bytes.beside_mut() { Some(string) } else { None }
+    /// Returns the value for in-place changes, if it is a long string.
+    pub(crate) fn long_string_mut(&mut self) -> Option<&mut LongString> {
+        if let Some(BigValue::String(string)) = self.bytes.big_value_mut() {
+            Some(string)
+        } else {
+            None
+        }
     }
 
     #[inline]
-    pub(crate) fn large(&self) -> Option<&Large> {
-        if let Some(Beside::Collection(large)) = self.bytes.beside() { Some(large) } else { None }
+    pub(crate) fn as_large(&self) -> Option<&Large> {
+        if let Some(BigValue::Collection(large)) = self.bytes.big_value() {
+            Some(large)
+        } else {
+            None
+        }
     }
 
-    /// How many elements it has, if it is a large collection.
-    pub fn large_len(&self) -> Option<usize> {
-        self.large().map(Large::len)
+    /// Returns the number of elements if the value is a large collection.
+    pub fn large_collection_len(&self) -> Option<usize> {
+        self.as_large().map(Large::len)
     }
 
     /// The memory of a value that its clones share: a large collection or a long string.
     #[inline]
-    pub fn shared_cost(&self) -> Bytes {
-        match self.bytes.beside() {
-            None => Bytes::default(),
-            Some(Beside::Collection(large)) => large.counts(),
-            Some(Beside::String(string)) => Bytes::alike(string.cost()),
+    pub fn shared_value_memory(&self) -> MemoryCost {
+        match self.bytes.big_value() {
+            None => MemoryCost::default(),
+            Some(BigValue::Collection(large)) => large.memory_cost(),
+            Some(BigValue::String(string)) => MemoryCost::uniform(string.memory_bytes()),
         }
     }
 
-    /// The value, if it is a collection. A hash still has the fields that are due.
+    /// Returns the value if it is a collection. Expired hash fields are not hidden.
     #[inline]
     pub fn collection(&self) -> Option<Collection<'_>> {
-        Some(match self.large() {
-            Some(large) => Collection::of(large.kind(), Storage::Large(Held::Shared(large))),
-            None => Collection::stored(self.kind()?, self.value()),
+        Some(match self.as_large() {
+            Some(large) => {
+                Collection::with_storage(large.kind(), Storage::Large(LargeRef::Shared(large)))
+            }
+            None => Collection::from_packed(self.kind()?, self.value()),
         })
     }
 
-    /// The tree of its large collection, to be changed where it is.
+    /// Returns the value for in-place changes, if it is a large collection.
     #[inline]
-    pub(crate) fn large_in_place(&mut self) -> Option<&mut Large> {
-        if let Some(Beside::Collection(it)) = self.bytes.beside_mut() { Some(it) } else { None }
+    pub(crate) fn large_collection_mut(&mut self) -> Option<&mut Large> {
+        if let Some(BigValue::Collection(it)) = self.bytes.big_value_mut() {
+            Some(it)
+        } else {
+            None
+        }
     }
 
-    /// The same as a collection.
+    /// Returns a `Collection` that edits a large value in place.
     #[inline]
-    pub(crate) fn large_mut(&mut self) -> Option<Collection<'_>> {
-        let large = self.large_in_place()?;
-        Some(Collection::of(large.kind(), Storage::Large(Held::InPlace(large))))
+    pub(crate) fn edit_large(&mut self) -> Option<Collection<'_>> {
+        let large = self.large_collection_mut()?;
+        Some(Collection::with_storage(large.kind(), Storage::Large(LargeRef::InPlace(large))))
     }
 
     pub(crate) fn set_collection(
@@ -293,25 +314,25 @@ impl Entry {
     }
 
     fn set_large(&mut self, mut large: Large, meta: Meta, lazy_free: LazyFree) {
-        large.discard_into(lazy_free);
-        self.bytes.set_beside(Beside::Collection(large), meta.expiry);
-        self.set_stamp(meta);
+        large.set_lazy_free(lazy_free);
+        self.bytes.set_shared(BigValue::Collection(large), meta.expiry);
+        self.set_version_and_flags(meta);
     }
 
-    /// Holds a string that is longer than [`Name::flat_max`].
+    /// Sets the value to a string longer than [`Name::short_string_max`].
     pub(crate) fn set_long(&mut self, mut string: LongString, meta: Meta, lazy_free: LazyFree) {
-        string.discard_into(lazy_free);
-        self.bytes.set_beside(Beside::String(string), meta.expiry);
-        self.set_stamp(meta);
+        string.set_lazy_free(lazy_free);
+        self.bytes.set_shared(BigValue::String(string), meta.expiry);
+        self.set_version_and_flags(meta);
     }
 
-    /// One without a name that holds a value of one [part](Self::part).
-    pub fn of_part(form: Form, value: &[u8]) -> Self {
-        Self::of_parts([(form, value)])
+    /// Creates an entry without a key from one segment of a value's [transfer encoding](Self::encode_part).
+    pub fn from_part(form: Format, value: &[u8]) -> Self {
+        Self::from_parts([(form, value)])
     }
 
-    /// One without a name that holds the value of these parts.
-    pub fn of_parts<'a>(parts: impl IntoIterator<Item = (Form, &'a [u8])>) -> Self {
+    /// Creates an entry without a key from the segments of a value's transfer encoding.
+    pub fn from_parts<'a>(parts: impl IntoIterator<Item = (Format, &'a [u8])>) -> Self {
         let mut entry = Self::EMPTY;
         for (form, value) in parts {
             entry.load(form, value, Meta::default(), LazyFree::default());
@@ -319,115 +340,114 @@ impl Entry {
         entry
     }
 
-    /// Takes in the value of a record in a snapshot or a piece.
-    pub(crate) fn load(&mut self, form: Form, value: &[u8], meta: Meta, lazy_free: LazyFree) {
-        let held = if form.is_further() { self.bytes.take_beside() } else { None };
+    /// Loads a value, or a further part of it, from a snapshot or slot transfer.
+    pub(crate) fn load(&mut self, form: Format, value: &[u8], meta: Meta, lazy_free: LazyFree) {
+        let held = if form.is_continuation() { self.bytes.take_shared() } else { None };
         match form {
-            Form::String => self.set(value, meta),
-            Form::Packed(kind) => self.set_typed(Some(kind), value, meta),
-            Form::FirstPart(kind) | Form::NextPart(kind) => {
+            Format::String => self.set(value, meta),
+            Format::Packed(kind) => self.set_typed(Some(kind), value, meta),
+            Format::FirstPart(kind) | Format::NextPart(kind) => {
                 let mut large = match held {
-                    Some(Beside::Collection(held)) if held.kind() == kind => held,
+                    Some(BigValue::Collection(held)) if held.kind() == kind => held,
                     _ => Large::new(kind),
                 };
-                large.apply(value);
+                large.apply_part(value);
                 self.set_large(large, meta, lazy_free);
             }
-            Form::FirstBlocks | Form::NextBlocks => {
+            Format::FirstStringPart | Format::NextStringPart => {
                 let mut string =
-                    if let Some(Beside::String(held)) = held { held } else { LongString::new() };
-                string.apply(StringPart::of(value));
+                    if let Some(BigValue::String(held)) = held { held } else { LongString::new() };
+                string.apply_part(StringPart::trusted(value));
                 self.set_long(string, meta, lazy_free);
             }
         }
     }
 
-    /// Its next record for a snapshot or a piece, and where to go on if there is more. A large value comes in parts of
-    /// about `about_bytes`, which hold only what differs from `earlier`.
+    /// Encodes the value's next part for a snapshot or slot transfer, and returns where to continue. A large value is
+    /// split into parts of about `about_bytes`, which hold only its differences from `earlier`.
     #[inline]
-    pub fn part(
+    pub fn encode_part(
         &self,
         earlier: Option<&Self>,
-        at: Progress,
+        at: DiffCursor,
         about_bytes: usize,
-    ) -> (Form, Cow<'_, [u8]>, Option<Progress>) {
-        let (form, part, next) = match self.bytes.beside() {
-            None => return (self.form(), self.flat().into(), None),
-            Some(Beside::Collection(large)) => {
-                large.part(earlier.and_then(Self::large), at, about_bytes)
+    ) -> (Format, Cow<'_, [u8]>, Option<DiffCursor>) {
+        let (form, part, next) = match self.bytes.big_value() {
+            None => return (self.value_encoding(), self.embedded_value().into(), None),
+            Some(BigValue::Collection(large)) => {
+                large.encode_part(earlier.and_then(Self::as_large), at, about_bytes)
             }
-            Some(Beside::String(string)) => {
-                part_of_string(string, earlier.and_then(Self::long), at, about_bytes)
+            Some(BigValue::String(string)) => {
+                encode_string_part(string, earlier.and_then(Self::as_long), at, about_bytes)
             }
         };
         (form, part.into(), next)
     }
 
-    /// That of a value that is not large.
+    /// Returns the encoding form of a short string or small collection.
     #[inline]
-    fn form(&self) -> Form {
-        self.kind().map_or(Form::String, Form::Packed)
+    fn value_encoding(&self) -> Format {
+        self.kind().map_or(Format::String, Format::Packed)
     }
 
-    /// Has bytes behind its value, and another version.
+    /// Appends `tail` to the value and sets the version.
     pub(crate) fn append(&mut self, tail: &[u8], version: u64) {
         self.bytes.append(tail, self.expiry());
-        self.set_stamp(Meta { version, ..self.meta() });
+        self.set_version_and_flags(Meta { version, ..self.meta() });
     }
 
-    /// Has only the first `length` bytes of its value, and another version.
+    /// Truncates the value to `length` bytes and sets the version.
     pub(crate) fn truncate(&mut self, length: usize, version: u64) {
-        match self.long_mut() {
+        match self.long_string_mut() {
             Some(string) => string.resize(length),
             None => self.bytes.truncate(length, self.expiry()),
         }
         self.set_version(version);
     }
 
-    /// Has other bytes within its value, and another version.
+    /// Overwrites part of the value and sets the version.
     pub(crate) fn overwrite(&mut self, at: usize, bytes: &[u8], version: u64) {
-        match self.long_mut() {
+        match self.long_string_mut() {
             Some(string) => string.write_at(at, bytes),
             None => self.bytes.content_mut()[at..][..bytes.len()].copy_from_slice(bytes),
         }
         self.set_version(version);
     }
 
-    /// Has another version and expiry.
-    pub(crate) fn restamp(&mut self, meta: Meta) {
+    /// Sets the version and expiry.
+    pub(crate) fn set_meta(&mut self, meta: Meta) {
         self.bytes.set_expiry(meta.expiry);
-        self.set_stamp(meta);
+        self.set_version_and_flags(meta);
     }
 
-    /// Has another version.
     pub(crate) fn set_version(&mut self, version: u64) {
-        self.set_stamp(Meta { version, ..self.meta() });
+        self.set_version_and_flags(Meta { version, ..self.meta() });
     }
 
     #[inline]
-    fn set_stamp(&mut self, Meta { version, expiry }: Meta) {
+    fn set_version_and_flags(&mut self, Meta { version, expiry }: Meta) {
         assert!(version < VERSION_END, "version {version}");
-        let expires = if expiry == 0 { 0 } else { EXPIRES };
-        self.stamp = version | expires | self.stamp & RECORD;
+        let expires = if expiry == 0 { 0 } else { EXPIRES_BIT };
+        self.version_and_flags = version | expires | self.version_and_flags & RECORD_BIT;
     }
 
-    /// The hash of its name.
+    /// Returns the hash of the entry's name.
     pub(crate) fn hash(&self) -> u64 {
         self.name().hash()
     }
 
-    /// A hash of all of it.
+    /// Returns a hash of the name, value, version and expiry.
     pub fn content_hash(&self) -> u64 {
-        self.content_hash_under(self.hash())
+        self.content_hash_seeded(self.hash())
     }
 
-    /// The same, its name's hash being known.
+    /// Like `content_hash`, with a precomputed name hash.
     #[inline]
-    pub(crate) fn content_hash_under(&self, hash: u64) -> u64 {
+    pub(crate) fn content_hash_seeded(&self, hash: u64) -> u64 {
         self.hash_by(hash, Large::hash, LongString::hash)
     }
 
-    /// The same, by looking at every element.
+    /// Recomputes the content hash from every element.
     pub fn recomputed_content_hash(&self) -> u64 {
         self.hash_by(self.hash(), Large::recomputed_hash, LongString::recomputed_hash)
     }
@@ -443,52 +463,52 @@ impl Entry {
         of_large: impl Fn(&Large) -> u64,
         of_long: impl Fn(&LongString) -> u64,
     ) -> u64 {
-        let value = match self.bytes.beside() {
-            None => self.form().hash(hash, self.flat()),
-            Some(Beside::Collection(large)) => hash_under(hash, large.kind(), of_large(large)),
-            Some(Beside::String(string)) => hash_of_string(hash, of_long(string)),
+        let value = match self.bytes.big_value() {
+            None => self.value_encoding().hash(hash, self.embedded_value()),
+            Some(BigValue::Collection(large)) => keyed_hash(hash, large.kind(), of_large(large)),
+            Some(BigValue::String(string)) => hash_of_string(hash, of_long(string)),
         };
-        value.wrapping_add(self.stamp_hash(hash))
+        value.wrapping_add(self.meta_hash(hash))
     }
 
-    /// What of that is not the value's.
+    /// Returns the contribution of the version and expiry to the content hash.
     #[inline]
-    pub(crate) fn stamp_hash(&self, hash: u64) -> u64 {
+    pub(crate) fn meta_hash(&self, hash: u64) -> u64 {
         let Meta { version, expiry } = self.meta();
-        content_hash::of_stamp(hash, version, expiry)
+        content_hash::of_meta(hash, version, expiry)
     }
 
-    /// Whether all of it is the same in `other`, which has its name.
-    pub(crate) fn is_alike(&self, other: &Self) -> bool {
+    /// Returns whether `other`, an entry with the same name, has the same value, version and expiry.
+    pub(crate) fn has_same_content(&self, other: &Self) -> bool {
         let outline = |it: &Self| {
-            let shared = (it.large().map(Large::hash), it.long().map(LongString::hash));
-            (it.stamp, it.expiry(), it.kind(), shared)
+            let shared = (it.as_large().map(Large::hash), it.as_long().map(LongString::hash));
+            (it.version_and_flags, it.expiry(), it.kind(), shared)
         };
         outline(self) == outline(other) && self.bytes.content() == other.bytes.content()
     }
 }
 
 impl Deadlines {
-    /// The earlier one; 0 if there is none.
+    /// Returns the earlier of the two deadlines, or 0 if neither is set.
     #[inline]
-    pub(crate) fn first(self) -> u64 {
+    pub(crate) fn earliest(self) -> u64 {
         self.key.wrapping_sub(1).min(self.field.wrapping_sub(1)).wrapping_add(1)
     }
 }
 
 impl<'a> Name<'a> {
-    /// Flags in snapshots and pieces: it is a record's; its first byte is a database.
-    pub(crate) const OURS: u8 = 1;
-    const NUMBERED: u8 = 0x80;
-    pub(crate) const FLAGS: u8 = Self::OURS | Self::NUMBERED;
+    /// Flags of an encoded name: it belongs to an internal record, or it starts with a database number.
+    pub(crate) const RECORD_FLAG: u8 = 1;
+    const DATABASE_FLAG: u8 = 0x80;
+    pub(crate) const FLAGS: u8 = Self::RECORD_FLAG | Self::DATABASE_FLAG;
 
-    /// Of a client's key.
+    /// Returns the name of a user key in database 0.
     #[inline]
     pub const fn of_key(key: &'a [u8]) -> Self {
         Self { key, is_record: false, database: 0 }
     }
 
-    /// Of a record of ours.
+    /// Returns the name of an internal record.
     #[inline]
     pub const fn of_record(key: &'a [u8]) -> Self {
         Self { key, is_record: true, database: 0 }
@@ -498,15 +518,15 @@ impl<'a> Name<'a> {
     pub fn read(flags: u8, bytes: &'a [u8]) -> Option<Self> {
         match (flags & Self::FLAGS, bytes) {
             (0, key) => Some(Self::of_key(key)),
-            (Self::OURS, key) => Some(Self::of_record(key)),
-            (Self::NUMBERED, &[database @ 1..DATABASES, ref key @ ..]) => {
+            (Self::RECORD_FLAG, key) => Some(Self::of_record(key)),
+            (Self::DATABASE_FLAG, &[database @ 1..DATABASES, ref key @ ..]) => {
                 Some(Self { database, ..Self::of_key(key) })
             }
             _ => None,
         }
     }
 
-    /// Appends it to a snapshot or a piece.
+    /// Encodes the name for a snapshot or slot transfer.
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend((self.database != 0).then_some(self.database));
@@ -519,40 +539,40 @@ impl<'a> Name<'a> {
         usize::from(self.database != 0) + self.key.len()
     }
 
-    /// The flags that [`Self::read`] needs with those bytes.
+    /// Returns the flags that [`Self::read`] needs to decode this name.
     #[inline]
     pub const fn flags(&self) -> u8 {
         match self.database {
-            _ if self.is_record => Self::OURS,
+            _ if self.is_record => Self::RECORD_FLAG,
             0 => 0,
-            _ => Self::NUMBERED,
+            _ => Self::DATABASE_FLAG,
         }
     }
 
-    /// What a record in a snapshot or a piece adds to the content hash, unless it replaces something.
-    pub fn record_hash(&self, form: Form, value: &[u8], meta: Meta) -> u64 {
+    /// Returns what a snapshot or transfer record adds to the content hash, assuming that it replaces nothing.
+    pub fn record_hash(&self, form: Format, value: &[u8], meta: Meta) -> u64 {
         let key = self.hash();
-        let stamp = if form.is_further() {
+        let stamp = if form.is_continuation() {
             0
         } else {
-            content_hash::of_stamp(key, meta.version, meta.expiry)
+            content_hash::of_meta(key, meta.version, meta.expiry)
         };
         form.hash(key, value).wrapping_add(stamp)
     }
 
-    /// A string of more bytes under it is a long one. Cluster versions 1 to 3 could not hold such a string, so theirs
-    /// keep their hashes and formats.
+    /// Returns the size above which a string under this name is stored as a long string. All strings of cluster
+    /// versions 1 to 3 are within it, so they keep their hashes and formats.
     #[inline]
-    pub(crate) const fn flat_max(&self) -> usize {
-        if self.is_record { PART_MAX } else { VALUE_MAX }
+    pub(crate) const fn short_string_max(&self) -> usize {
+        if self.is_record { PART_BYTES_MAX } else { VALUE_MAX }
     }
 
-    /// Whether it is a record that connected clients rely on: of `WATCH`, or of a blocking command.
-    pub fn is_mark(&self) -> bool {
-        self.is_record && records::is_mark(self.key)
+    /// Returns whether this names a transient record, such as that of a `WATCH`, a blocked client or a lock.
+    pub fn is_marker(&self) -> bool {
+        self.is_record && records::is_transient(self.key)
     }
 
-    /// A hash: the key is found by a part of it, and its content's hash begins with it.
+    /// Returns the name's hash, which is used for lookups and seeds the content hash.
     #[inline]
     pub fn hash(&self) -> u64 {
         let seed = if self.is_record { RECORD_SEED } else { KEY_SEED };

@@ -1,53 +1,54 @@
-//! How much memory an entry counts for.
+//! The memory estimate of an entry.
 //!
-//! Replicas refuse commands by this count, so it follows from an entry's content alone and belongs to the cluster
+//! Replicas reject commands by this estimate, so it depends only on an entry's content and is fixed by the cluster
 //! version. It is calibrated to the server's allocator: `tests/system/limits/memory.py` makes the comparison.
 
 use super::compact::INLINE_MAX;
 use super::entry::Entry;
-use crate::allocation::{Bytes, allocated};
+use crate::allocation::{MemoryCost, allocated_size};
 use crate::collection::Large;
 
-/// An entry, its share of its block, and of the index.
-const KEY_BYTES: u64 = 60;
+/// The per-key overhead: the entry, plus its share of its block and of the hash index.
+const KEY_OVERHEAD: u64 = 60;
 
 /// An entry's share of the index of deadlines.
 const EXPIRY_BYTES: u64 = 6;
 
-/// The same in the programs of cluster versions 1 to 5.
-const FORMER_EXPIRY_BYTES: u64 = 40;
+/// The overhead of an expiry under cluster versions 1 to 5.
+const LEGACY_EXPIRY_BYTES: u64 = 40;
 
-/// What a key cost by the count of cluster versions 1 to 3.
-const NOMINAL_KEY_BYTES: u64 = 72;
+/// The per-key overhead under cluster versions 1 to 3.
+const V3_KEY_OVERHEAD: u64 = 72;
 
-/// Bytes that an entry takes, about.
+/// Returns the approximate memory use of an entry.
 #[inline(always)]
 #[expect(
     clippy::inline_always,
     reason = "twice in every write, and the parts share their branches"
 )]
-pub fn cost_of(entry: &Entry) -> Bytes {
-    let mut own = Bytes::alike(KEY_BYTES);
+pub fn cost_of(entry: &Entry) -> MemoryCost {
+    let mut own = MemoryCost::uniform(KEY_OVERHEAD);
     if entry.len() > INLINE_MAX {
-        let (actual, former) = (allocated(entry.run_len() as u64), allocated(entry.len() as u64));
-        own = own + Bytes { actual, former };
+        let (actual, legacy) =
+            (allocated_size(entry.raw_len() as u64), allocated_size(entry.len() as u64));
+        own = own + MemoryCost { actual, legacy };
     }
     if entry.expiry() != 0 {
-        own = own + Bytes { actual: EXPIRY_BYTES, former: FORMER_EXPIRY_BYTES };
+        own = own + MemoryCost { actual: EXPIRY_BYTES, legacy: LEGACY_EXPIRY_BYTES };
     }
-    own + entry.shared_cost()
+    own + entry.shared_value_memory()
 }
 
-/// The same as cluster versions 1 to 3 count it. They derive a script's work from it, and reply with it.
+/// Returns an entry's memory estimate under cluster versions 1 to 3, which use it to meter scripts and in replies.
 #[inline(always)]
 #[expect(
     clippy::inline_always,
     reason = "twice in every write, and the parts share their branches"
 )]
-pub fn nominal_cost_of(entry: &Entry) -> u64 {
-    let large = entry.large().map_or(0, Large::nominal_cost);
-    let expiry = if entry.expiry() == 0 { 0 } else { FORMER_EXPIRY_BYTES };
-    NOMINAL_KEY_BYTES + entry.len() as u64 + expiry + large
+pub fn v3_memory_cost(entry: &Entry) -> u64 {
+    let large = entry.as_large().map_or(0, Large::v3_memory_bytes);
+    let expiry = if entry.expiry() == 0 { 0 } else { LEGACY_EXPIRY_BYTES };
+    V3_KEY_OVERHEAD + entry.len() as u64 + expiry + large
 }
 
 #[cfg(test)]
@@ -56,11 +57,11 @@ mod tests {
     use crate::table::{Meta, Name};
 
     #[test]
-    fn an_expiry_counts_for_less_than_in_earlier_programs() {
+    fn an_expiry_costs_less_than_in_the_legacy_accounting() {
         let cost = |value: &[u8], expiry| {
-            let Bytes { actual, former } =
+            let MemoryCost { actual, legacy } =
                 cost_of(&Entry::new(Name::of_key(&[1; 16]), value, Meta { version: 1, expiry }));
-            [actual, former]
+            [actual, legacy]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);
         assert_eq!(cost(&[2; 16], 5), [98, 148]);
@@ -72,6 +73,6 @@ mod tests {
     fn blocks_have_the_sizes_of_the_allocator() {
         let sizes = [36, 48, 49, 128, 129, 1_000, 1_025, 16_006, 500_000, (1 << 20) + 1];
         let blocks = [48, 48, 64, 128, 160, 1_024, 1_280, 16_384, 512 << 10, 1_088 << 10];
-        assert_eq!(sizes.map(allocated), blocks);
+        assert_eq!(sizes.map(allocated_size), blocks);
     }
 }

@@ -13,28 +13,28 @@
 use std::convert::identity;
 use std::mem;
 
-/// Buckets of a narrow index, at most. Three bits of the hash are then left to tell apart the keys of one bucket.
-const NARROW_MAX: usize = 1 << 13;
+/// The most buckets of an index with 16-bit hashes. This leaves three hash bits to distinguish keys in a bucket.
+const NARROW_BUCKETS_MAX: usize = 1 << 13;
 
-/// Hash → position in the vector beside it.
+/// Maps a key's hash to its position in the table's entry vector.
 #[derive(Clone, Default)]
 pub(crate) struct HashIndex {
-    /// The buckets, of one word each or two: a power of two of them, at most three quarters in use; or none.
+    /// The buckets, of one or two words each. Their count is zero or a power of two, with a load of at most 3/4.
     words: Vec<u32>,
-    /// Buckets in use.
+    /// The number of occupied buckets.
     used: usize,
 }
 
 #[derive(Clone, Copy, Default)]
 struct Bucket {
-    /// Of the key, as far as it is kept; its low bits say where the search begins.
+    /// The stored bits of the key's hash. The low bits select the bucket at which probing starts.
     hash: u32,
     /// The entry's position plus one; 0: an empty bucket.
-    link: u32,
+    entry: u32,
 }
 
 impl HashIndex {
-    /// The position filed under `hash` of which `matches` says that it is the one.
+    /// Returns the first position stored under `hash` for which `matches` is true.
     #[inline]
     pub(crate) fn find(&self, hash: u32, matches: impl Fn(usize) -> bool) -> Option<usize> {
         let mask = self.buckets().checked_sub(1)?;
@@ -42,7 +42,7 @@ impl HashIndex {
         let mut at = hash as usize & mask;
         loop {
             let bucket = self.get(at);
-            let position = (bucket.link as usize).checked_sub(1)?;
+            let position = (bucket.entry as usize).checked_sub(1)?;
             if bucket.hash == hash && matches(position) {
                 return Some(position);
             }
@@ -50,39 +50,39 @@ impl HashIndex {
         }
     }
 
-    /// What the bucket holds at which the search for this hash begins.
+    /// Loads the bucket at which probing for `hash` starts, to bring it into the cache.
     #[inline]
-    pub(crate) fn first_link(&self, hash: u32) -> usize {
+    pub(crate) fn prefetch_bucket(&self, hash: u32) -> usize {
         let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
-        self.get(hash as usize & mask).link as usize
+        self.get(hash as usize & mask).entry as usize
     }
 
-    /// Files the next position under `hash`. `hash_at` tells the hashes of those before it.
+    /// Inserts the next position under `hash`. `hash_at` returns the hashes of earlier positions, for resizing.
     pub(crate) fn push(&mut self, hash: u32, hash_at: impl Fn(usize) -> u32) {
         if (self.used + 1) * 4 > self.buckets() * 3 {
             let buckets = ((self.used + 1) * 2).next_power_of_two();
-            if self.is_narrow() && buckets > NARROW_MAX {
-                let whole = |it: Bucket| Bucket { hash: hash_at(it.link as usize - 1), ..it };
+            if self.is_narrow() && buckets > NARROW_BUCKETS_MAX {
+                let whole = |it: Bucket| Bucket { hash: hash_at(it.entry as usize - 1), ..it };
                 self.resize(buckets, whole);
             } else {
                 self.resize(buckets, identity);
             }
         }
-        self.place(Bucket { hash, link: link(self.used) });
+        self.insert_bucket(Bucket { hash, entry: encode_position(self.used) });
         self.used += 1;
     }
 
-    /// Removes `position`, filed under `hash`.
+    /// Removes `position`, which is stored under `hash`.
     ///
     /// # Panics
-    /// If it is not filed there: a bug of the caller's.
+    /// If the index does not contain it.
     pub(crate) fn remove(&mut self, hash: u32, position: usize) {
         let mask = self.buckets() - 1;
         let mut hole = self.bucket_of(hash, position);
         let mut next = (hole + 1) & mask;
-        while self.get(next).link != 0 {
+        while self.get(next).entry != 0 {
             let start = self.get(next).hash as usize & mask;
-            // An entry may move back to the hole unless its search begins behind the hole.
+            // An entry may shift back into the hole unless its home bucket lies after the hole.
             if next.wrapping_sub(start) & mask >= next.wrapping_sub(hole) & mask {
                 self.set(hole, self.get(next));
                 hole = next;
@@ -93,27 +93,25 @@ impl HashIndex {
         self.used -= 1;
     }
 
-    /// Files under the position `to` what was filed under `from`.
+    /// Changes the position stored under `hash` from `from` to `to`.
     ///
     /// # Panics
-    /// If nothing is filed there: a bug of the caller's.
+    /// If the index does not contain `from`.
     pub(crate) fn relocate(&mut self, hash: u32, from: usize, to: usize) {
         let at = self.bucket_of(hash, from);
-        self.set(at, Bucket { hash, link: link(to) });
+        self.set(at, Bucket { hash, entry: encode_position(to) });
     }
 
-    /// Meets the positions whose search begins at the bucket that `cursor` says, and returns the cursor that
-    /// comes next, 0 at the end.
+    /// Visits the positions whose home bucket is `cursor`, and returns the next cursor, or 0 at the end.
     ///
-    /// The cursor counts the buckets from its highest bit down. So what one of a small table stands for is
-    /// what several of a large one do, and those behind it are those behind them: a table may grow and
-    /// shrink in between, or be another one with the same keys, and no key is passed over that was there
-    /// all the while. Some may be met twice. Source: Pieter Noordhuis' `dictScan` in Redis.
+    /// The cursor is incremented in reversed bit order, so a small table's bucket maps to consecutive cursors of a
+    /// larger one. The table may therefore be resized, or replaced by one with the same keys, without skipping a key
+    /// that exists throughout. Keys may be visited twice. Source: Pieter Noordhuis' `dictScan` in Redis.
     pub(crate) fn scan(&self, cursor: u32, mut meet: impl FnMut(usize)) -> u32 {
         let Some(mask) = self.buckets().checked_sub(1) else { return 0 };
         let home = cursor as usize & mask;
         let mut at = home;
-        while let Some(position) = (self.get(at).link as usize).checked_sub(1) {
+        while let Some(position) = (self.get(at).entry as usize).checked_sub(1) {
             if self.get(at).hash as usize & mask == home {
                 meet(position);
             }
@@ -124,37 +122,37 @@ impl HashIndex {
         (cursor | !mask).reverse_bits().wrapping_add(1).reverse_bits()
     }
 
-    /// Gives storage back where less than an eighth of it is in use.
+    /// Shrinks the index if less than an eighth of its buckets are in use.
     pub(crate) fn maybe_shrink(&mut self) {
         if self.used * 8 < self.buckets() {
             self.resize((self.used * 2).next_power_of_two(), identity);
         }
     }
 
-    /// The bucket in which `position` is filed under `hash`.
+    /// Returns the bucket that stores `position` under `hash`.
     fn bucket_of(&self, hash: u32, position: usize) -> usize {
         let mask = self.buckets() - 1;
         let mut at = hash as usize & mask;
-        while self.get(at).link != link(position) {
-            assert!(self.get(at).link != 0, "position {position} is not filed under {hash:x}");
+        while self.get(at).entry != encode_position(position) {
+            assert!(self.get(at).entry != 0, "position {position} is not filed under {hash:x}");
             at = (at + 1) & mask;
         }
         at
     }
 
     fn resize(&mut self, buckets: usize, convert: impl Fn(Bucket) -> Bucket) {
-        let words = vec![0; if buckets <= NARROW_MAX { buckets } else { 2 * buckets }];
+        let words = vec![0; if buckets <= NARROW_BUCKETS_MAX { buckets } else { 2 * buckets }];
         let old = mem::replace(self, Self { words, used: self.used });
-        for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.link != 0) {
-            self.place(convert(bucket));
+        for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.entry != 0) {
+            self.insert_bucket(convert(bucket));
         }
     }
 
-    /// Puts a bucket where its search first finds an empty one; there is one.
-    fn place(&mut self, bucket: Bucket) {
+    /// Stores `bucket` in the first empty bucket of its probe sequence. The index must not be full.
+    fn insert_bucket(&mut self, bucket: Bucket) {
         let mask = self.buckets() - 1;
         let mut at = bucket.hash as usize & mask;
-        while self.get(at).link != 0 {
+        while self.get(at).entry != 0 {
             at = (at + 1) & mask;
         }
         self.set(at, bucket);
@@ -162,7 +160,7 @@ impl HashIndex {
 
     #[inline]
     const fn is_narrow(&self) -> bool {
-        self.words.len() <= NARROW_MAX
+        self.words.len() <= NARROW_BUCKETS_MAX
     }
 
     #[inline]
@@ -173,23 +171,23 @@ impl HashIndex {
     #[inline]
     fn get(&self, at: usize) -> Bucket {
         if self.is_narrow() {
-            Bucket { hash: self.words[at] & 0xffff, link: self.words[at] >> 16 }
+            Bucket { hash: self.words[at] & 0xffff, entry: self.words[at] >> 16 }
         } else {
-            Bucket { hash: self.words[2 * at], link: self.words[2 * at + 1] }
+            Bucket { hash: self.words[2 * at], entry: self.words[2 * at + 1] }
         }
     }
 
     #[inline]
-    fn set(&mut self, at: usize, Bucket { hash, link }: Bucket) {
+    fn set(&mut self, at: usize, Bucket { hash, entry }: Bucket) {
         if self.is_narrow() {
-            self.words[at] = link << 16 | hash & 0xffff;
+            self.words[at] = entry << 16 | hash & 0xffff;
         } else {
-            (self.words[2 * at], self.words[2 * at + 1]) = (hash, link);
+            (self.words[2 * at], self.words[2 * at + 1]) = (hash, entry);
         }
     }
 }
 
-fn link(position: usize) -> u32 {
+fn encode_position(position: usize) -> u32 {
     u32::try_from(position + 1).expect("memory runs out before four billion keys of one slot")
 }
 

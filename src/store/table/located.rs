@@ -5,36 +5,36 @@ use sunstar_base::call::split_argument;
 
 use super::entry::Name;
 
-/// Bounds of the search for a call's key. That of a script follows a dozen other arguments.
+/// Limits of the search for a call's key. A script's key comes after about a dozen other arguments.
 const ARGUMENTS_MAX: usize = 16;
 const KEY_BYTES_MAX: usize = 128;
 
-/// Where a key is to be looked for.
+/// A key's precomputed slot and hash.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Located {
-    /// Whose table has it.
+pub struct Location {
+    /// The slot whose table contains the key.
     pub slot: Slot,
-    /// The hash of its name.
+    /// The hash of the key's name.
     pub hash: u64,
 }
 
-impl Located {
-    /// Where a client's key is.
+impl Location {
+    /// Computes the slot and hash of a user key.
     #[inline]
     pub fn of_key(key: &[u8]) -> Self {
         Self { slot: Slot::of_key(key), hash: Name::of_key(key).hash() }
     }
 
-    /// Where a key of a call for `slot` probably is: the first argument that hashes to the slot. Only good for prefetching.
-    pub fn in_call(slot: Slot, call: &[u8]) -> Self {
-        let mut arguments = arguments_in(call).skip(1);
+    /// Guesses a call's key as the first argument that hashes to `slot`. Only suitable for prefetching.
+    pub fn guess(slot: Slot, call: &[u8]) -> Self {
+        let mut arguments = leading_arguments(call).skip(1);
         let key = arguments.find(|it| it.len() <= KEY_BYTES_MAX && Slot::of_key(it) == slot);
         Self { slot, hash: key.map_or(0, |key| Name::of_key(key).hash()) }
     }
 }
 
-/// The first arguments of a call, as far as they are whole.
-pub(crate) fn arguments_in(mut call: &[u8]) -> impl Iterator<Item = &[u8]> {
+/// Returns up to `ARGUMENTS_MAX` leading arguments of a call, stopping at a truncated one.
+pub(crate) fn leading_arguments(mut call: &[u8]) -> impl Iterator<Item = &[u8]> {
     let next = move || {
         let argument;
         (argument, call) = split_argument(call)?;

@@ -8,8 +8,8 @@
 //! together with a byte of each key's hash, so that a lookup touches the block's head and the entry.
 //! From the ninth key on a vector and a hash index take over.
 //!
-//! Tables are reference-counted: a clone shares its content, and the first write to either copies what
-//! it touches: a block of a few keys with their short values, the index if keys come or go.
+//! Tables are reference-counted: a clone shares its content, and the first write to either copies what it touches: a
+//! block of a few keys with their short values, and the index if keys are added or removed.
 
 mod chunks;
 mod compact;
@@ -24,83 +24,87 @@ use std::mem;
 use std::rc::Rc;
 
 use self::chunks::Chunks;
-use self::deadlines::Tournament;
+use self::deadlines::ExpiryTree;
 use self::hash_index::HashIndex;
-use crate::allocation::Bytes;
+use crate::allocation::MemoryCost;
 
-pub use self::chunks::CHUNK;
-pub(crate) use self::compact::COUNTED_MIN;
-pub(crate) use self::deadlines::Due;
+pub use self::chunks::CHUNK_LEN;
+pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
+pub(crate) use self::deadlines::Expiry;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, Meta, Name, VERSION_END};
-pub use self::footprint::{cost_of, nominal_cost_of};
-pub use self::located::Located;
-pub(crate) use self::located::arguments_in;
+pub use self::footprint::{cost_of, v3_memory_cost};
+pub use self::located::Location;
+pub(crate) use self::located::leading_arguments;
 
-/// Keys that fit one block.
-const FEW: usize = 8;
+/// The maximum number of keys in a table without a hash index.
+const SMALL_MAX: usize = 8;
 
 /// The keys of one slot and their values.
 #[derive(Clone)]
 pub enum Table {
-    /// At most `FEW` keys.
-    Few(Rc<Few>),
-    /// More, now or earlier.
-    Many(Rc<Many>),
+    /// A single block of at most `SMALL_MAX` keys.
+    Small(Rc<SmallTable>),
+    /// A table with a hash index, used once it has exceeded `SMALL_MAX` keys.
+    Indexed(Rc<IndexedTable>),
 }
 
-/// What the content of a table comes to; kept up to date by whoever changes it. It lies beside what a
-/// lookup touches anyway.
+/// Running totals of a table's content, updated on every change. Stored next to data that lookups touch anyway.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sums {
     /// Bytes of keys and values, with a fixed overhead for each key.
-    pub bytes: Bytes,
+    pub bytes: MemoryCost,
     /// The sum of the hashes of all values, versions and expiries, each under its key: equal content, equal
     /// sum, whatever the order.
-    pub content: u64,
-    /// Entries that are no client's.
+    pub content_hash: u64,
+    /// The number of internal records, which are entries that are not user keys.
     pub records: u32,
-    /// Entries of those that mark keys which are not there.
-    pub marks: u32,
+    /// The number of internal records that are markers, such as the watch marks of absent keys.
+    pub markers: u32,
 }
 
 /// One block of keys. The order of its fields puts the reference count and all but the entries in one cache line.
 #[derive(Clone)]
 #[repr(C)]
-pub struct Few {
+pub struct SmallTable {
     /// The last byte of each key's hash. Those past `count` are stale.
-    tags: [u8; FEW],
-    /// Entries in use.
+    fingerprints: [u8; SMALL_MAX],
+    /// The number of entries in use.
     count: u8,
-    sums: Sums,
-    /// The first `count` are in use, the others are empty.
-    entries: [Entry; FEW],
+    totals: Sums,
+    /// The table's entries. The first `count` are in use, and the rest are empty.
+    entries: [Entry; SMALL_MAX],
 }
 
 /// A vector of keys with an index beside it.
 #[derive(Clone, Default)]
-pub struct Many {
-    /// Each key once.
+pub struct IndexedTable {
+    /// The entries, one per key.
     entries: Chunks<Entry>,
     /// The position of every entry by its key's hash.
     index: Rc<HashIndex>,
-    deadlines: Tournament,
-    sums: Sums,
+    deadlines: ExpiryTree,
+    totals: Sums,
 }
 
 impl Table {
     /// A table without keys.
     pub(crate) fn new() -> Self {
-        let (tags, entries) = ([0; FEW], [const { Entry::EMPTY }; FEW]);
-        Self::Few(Rc::new(Few { tags, count: 0, sums: Sums::default(), entries }))
+        let (fingerprints, entries) = ([0; SMALL_MAX], [const { Entry::EMPTY }; SMALL_MAX]);
+        Self::Small(Rc::new(SmallTable {
+            fingerprints,
+            count: 0,
+            totals: Sums::default(),
+            entries,
+        }))
     }
 
     /// How many entries there are.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         match self {
-            Self::Few(few) => usize::from(few.count),
-            Self::Many(many) => many.entries.len(),
+            Self::Small(few) => usize::from(few.count),
+            Self::Indexed(many) => many.entries.len(),
         }
     }
 
@@ -108,72 +112,72 @@ impl Table {
     #[inline]
     pub(crate) fn entry(&self, position: usize) -> Option<&Entry> {
         match self {
-            Self::Few(few) => few.entries[..usize::from(few.count)].get(position),
-            Self::Many(many) => many.entries.get(position),
+            Self::Small(few) => few.entries[..usize::from(few.count)].get(position),
+            Self::Indexed(many) => many.entries.get(position),
         }
     }
 
-    /// What the content comes to.
+    /// Returns the table's running totals.
     #[inline]
-    pub fn sums(&self) -> Sums {
+    pub fn totals(&self) -> Sums {
         match self {
-            Self::Few(few) => few.sums,
-            Self::Many(many) => many.sums,
+            Self::Small(few) => few.totals,
+            Self::Indexed(many) => many.totals,
         }
     }
 
-    /// The same, to be kept up to date.
+    /// Returns the table's running totals, for updating.
     #[inline]
-    pub(crate) fn sums_mut(&mut self) -> &mut Sums {
+    pub(crate) fn totals_mut(&mut self) -> &mut Sums {
         match self {
-            Self::Few(few) => &mut Rc::make_mut(few).sums,
-            Self::Many(many) => &mut Rc::make_mut(many).sums,
+            Self::Small(few) => &mut Rc::make_mut(few).totals,
+            Self::Indexed(many) => &mut Rc::make_mut(many).totals,
         }
     }
 
     /// How many blocks of entries there are.
-    pub(crate) fn blocks(&self) -> usize {
+    pub(crate) fn block_count(&self) -> usize {
         match self {
-            Self::Few(_) => 1,
-            Self::Many(many) => many.entries.chunks(),
+            Self::Small(_) => 1,
+            Self::Indexed(many) => many.entries.chunk_count(),
         }
     }
 
     /// The entries of a block; none if there is no such block.
     pub(crate) fn block(&self, number: usize) -> &[Entry] {
         match self {
-            Self::Few(few) if number == 0 => &few.entries[..usize::from(few.count)],
-            Self::Few(_) => &[],
-            Self::Many(many) => many.entries.chunk(number),
+            Self::Small(few) if number == 0 => &few.entries[..usize::from(few.count)],
+            Self::Small(_) => &[],
+            Self::Indexed(many) => many.entries.chunk(number),
         }
     }
 
-    /// Whether a block is the very same in `other`, and so are its entries. Looks at no entry.
+    /// Returns whether `other` shares block `number`, and thus its entries. Compares only pointers.
     pub(crate) fn shares_block(&self, other: &Self, number: usize) -> bool {
         match (self, other) {
-            (Self::Few(here), Self::Few(there)) => Rc::ptr_eq(here, there),
-            (Self::Many(here), Self::Many(there)) => {
+            (Self::Small(here), Self::Small(there)) => Rc::ptr_eq(here, there),
+            (Self::Indexed(here), Self::Indexed(there)) => {
                 here.entries.shares_chunk(&there.entries, number)
             }
             _ => false,
         }
     }
 
-    /// Whether someone else holds a reference to it.
+    /// Returns whether a clone, such as a snapshot's, shares this table.
     pub(crate) fn is_shared(&self) -> bool {
         match self {
-            Self::Few(few) => Rc::strong_count(few) > 1,
-            Self::Many(many) => Rc::strong_count(many) > 1,
+            Self::Small(few) => Rc::strong_count(few) > 1,
+            Self::Indexed(many) => Rc::strong_count(many) > 1,
         }
     }
 
-    /// Frees the last entries, to the block, of a table that is on its way out: about `len` are left,
-    /// and nothing can be found in it any more. A small table is left as it is, unless `len` is 0.
+    /// Frees the trailing blocks of a discarded table, leaving about `len` entries. Lookups no longer work afterwards.
+    /// A small table is unchanged unless `len` is 0.
     pub(crate) fn truncate(&mut self, len: usize) {
         match self {
             _ if len == 0 => *self = Self::new(),
-            Self::Few(_) => {}
-            Self::Many(many) => {
+            Self::Small(_) => {}
+            Self::Indexed(many) => {
                 let many = Rc::make_mut(many);
                 (many.index, many.deadlines) = Default::default();
                 many.entries.truncate_chunks(len);
@@ -186,74 +190,74 @@ impl Table {
         (0..self.len()).map_while(|position| self.entry(position))
     }
 
-    /// Where `key`, of this `key_hash`, stands.
+    /// Returns the position of the entry for `name`, whose hash is `hash`.
     #[inline]
     pub(crate) fn find(&self, hash: u64, name: Name<'_>) -> Option<usize> {
-        let hash = found_by(hash);
+        let hash = lookup_hash(hash);
         match self {
-            Self::Few(few) => few.find(hash, name),
-            Self::Many(many) => {
+            Self::Small(few) => few.find(hash, name),
+            Self::Indexed(many) => {
                 let held =
-                    |position| many.entries.get(position).is_some_and(|entry| entry.is(name));
+                    |position| many.entries.get(position).is_some_and(|entry| entry.has_name(name));
                 many.index.find(hash, held)
             }
         }
     }
 
-    /// An entry of this `hash` that has this `expiry`, or whose first field to go has.
+    /// Returns an entry with this name hash whose own expiry, or earliest field deadline, is `expiry`.
     pub(crate) fn find_expiring(&self, hash: u64, expiry: u64) -> Option<&Entry> {
         self.find_by(hash, |it| it.expiry() == expiry || it.first_field_deadline() == expiry)
     }
 
     /// An entry whose name has this `hash`.
-    pub(crate) fn with_hash(&self, hash: u64) -> Option<&Entry> {
+    pub(crate) fn find_by_hash(&self, hash: u64) -> Option<&Entry> {
         self.find_by(hash, |_| true)
     }
 
     fn find_by(&self, hash: u64, fits: impl Fn(&Entry) -> bool) -> Option<&Entry> {
         let is_it = |entry: &&Entry| fits(entry) && entry.hash() == hash;
         match self {
-            Self::Few(_) => self.block(0).iter().find(is_it),
-            Self::Many(many) => {
+            Self::Small(_) => self.block(0).iter().find(is_it),
+            Self::Indexed(many) => {
                 let held = |position| many.entries.get(position).as_ref().is_some_and(is_it);
-                many.entries.get(many.index.find(found_by(hash), held)?)
+                many.entries.get(many.index.find(lookup_hash(hash), held)?)
             }
         }
     }
 
-    /// Meets the entries at `cursor`, and returns the cursor that comes next, 0 at the end. Who begins at 0
-    /// and goes on to the end meets every key that is there all the while: see [`HashIndex::scan`].
+    /// Visits the entries at `cursor`, and returns the next cursor, or 0 at the end. A full scan visits every key that
+    /// exists throughout: see [`HashIndex::scan`].
     pub(crate) fn scan<'a>(&'a self, cursor: u32, mut meet: impl FnMut(&'a Entry)) -> u32 {
         match self {
-            Self::Few(_) => {
+            Self::Small(_) => {
                 self.block(0).iter().for_each(meet);
                 0
             }
-            Self::Many(many) => many.index.scan(cursor, |position| {
+            Self::Indexed(many) => many.index.scan(cursor, |position| {
                 meet(many.entries.get(position).expect("the index knows the entries"));
             }),
         }
     }
 
     /// The entry of `name`.
-    pub fn named(&self, name: Name<'_>) -> Option<&Entry> {
+    pub fn get(&self, name: Name<'_>) -> Option<&Entry> {
         if self.len() == 0 {
             return None;
         }
         self.entry(self.find(name.hash(), name)?)
     }
 
-    /// The entry at `position`, to change, and the sums to keep up to date.
+    /// Returns the entry at `position` for writing, with the totals that the caller must update.
     #[inline]
     pub(crate) fn entry_mut(&mut self, position: usize) -> (&mut Entry, &mut Sums) {
         match self {
-            Self::Few(few) => {
+            Self::Small(few) => {
                 let few = Rc::make_mut(few);
-                (&mut few.entries[position], &mut few.sums)
+                (&mut few.entries[position], &mut few.totals)
             }
-            Self::Many(many) => {
+            Self::Indexed(many) => {
                 let many = Rc::make_mut(many);
-                (many.entries.get_mut(position), &mut many.sums)
+                (many.entries.get_mut(position), &mut many.totals)
             }
         }
     }
@@ -267,14 +271,14 @@ impl Table {
     fn push_entry(&mut self, entry: Entry) -> usize {
         let position = self.len();
         match self {
-            Self::Few(few) if position < FEW => Rc::make_mut(few).push(entry),
-            Self::Few(few) => {
-                let mut many = Many { sums: few.sums, ..Many::default() };
+            Self::Small(few) if position < SMALL_MAX => Rc::make_mut(few).push(entry),
+            Self::Small(few) => {
+                let mut many = IndexedTable { totals: few.totals, ..IndexedTable::default() };
                 Rc::make_mut(few).entries.iter_mut().for_each(|old| many.push(mem::take(old)));
                 many.push(entry);
-                *self = Self::Many(Rc::new(many));
+                *self = Self::Indexed(Rc::new(many));
             }
-            Self::Many(many) => Rc::make_mut(many).push(entry),
+            Self::Indexed(many) => Rc::make_mut(many).push(entry),
         }
         position
     }
@@ -282,142 +286,144 @@ impl Table {
     /// Removes the entry at `position`; the last one takes its place.
     pub(crate) fn remove(&mut self, position: usize) -> Entry {
         match self {
-            Self::Few(few) => Rc::make_mut(few).remove(position),
-            Self::Many(many) => Rc::make_mut(many).remove(position),
+            Self::Small(few) => Rc::make_mut(few).remove(position),
+            Self::Indexed(many) => Rc::make_mut(many).remove(position),
         }
     }
 
     /// The reverse of [`Self::remove`]: the entry at `position` goes to the end again.
-    pub(crate) fn put_back(&mut self, position: usize, entry: Entry) {
+    pub(crate) fn undo_remove(&mut self, position: usize, entry: Entry) {
         let last = self.push_entry(entry);
         match self {
             _ if position == last => {}
-            Self::Few(few) => {
+            Self::Small(few) => {
                 let few = Rc::make_mut(few);
                 few.entries.swap(position, last);
-                few.tags.swap(position, last);
+                few.fingerprints.swap(position, last);
             }
-            Self::Many(many) => Rc::make_mut(many).swap_with_last(position),
+            Self::Indexed(many) => Rc::make_mut(many).swap_with_last(position),
         }
     }
 }
 
-/// The steps of a lookup, for [`fetch`](crate::slots::fetch). The words that they return mean nothing.
+/// The steps of a lookup, for [`prefetch_keys`](crate::slots::prefetch_keys). The loaded words are meaningless.
 impl Table {
-    /// A word of the index's head, and of the list of blocks.
+    /// Loads the headers of the hash index and of the block list into the cache.
     #[inline]
-    pub(crate) fn heads(&self) -> usize {
+    pub(crate) fn prefetch_headers(&self) -> usize {
         match self {
-            Self::Few(_) => 0,
-            Self::Many(many) => many.index.buckets() ^ many.entries.chunk(0).as_ptr().addr(),
+            Self::Small(_) => 0,
+            Self::Indexed(many) => many.index.buckets() ^ many.entries.chunk(0).as_ptr().addr(),
         }
     }
 
-    /// What stands where the search for a key of this hash begins.
+    /// Loads the bucket at which the search for `hash` begins into the cache.
     #[inline]
-    pub(crate) fn first_place(&self, hash: u64) -> usize {
+    pub(crate) fn prefetch_bucket(&self, hash: u64) -> usize {
         match self {
-            Self::Few(few) => usize::from(few.tags[0]),
-            Self::Many(many) => many.index.first_link(found_by(hash)),
+            Self::Small(few) => usize::from(few.fingerprints[0]),
+            Self::Indexed(many) => many.index.prefetch_bucket(lookup_hash(hash)),
         }
     }
 
     /// The position that a key of this hash probably has, or would follow. Reads no entry.
     #[inline]
-    pub(crate) fn candidate(&self, hash: u64) -> Option<usize> {
-        let hash = found_by(hash);
+    pub(crate) fn likely_position(&self, hash: u64) -> Option<usize> {
+        let hash = lookup_hash(hash);
         match self {
-            Self::Few(few) => Some(few.first_match(hash).min(self.len().checked_sub(1)?)),
-            Self::Many(many) => many.index.find(hash, |_| true).or(self.len().checked_sub(1)),
+            Self::Small(few) => Some(few.first_match(hash).min(self.len().checked_sub(1)?)),
+            Self::Indexed(many) => many.index.find(hash, |_| true).or(self.len().checked_sub(1)),
         }
     }
 
-    /// A word of what a write at this position looks at beside the entry: its block's reference count and first deadline.
+    /// Loads the reference count and earliest deadline of the block at `position`, which a write needs.
     #[inline]
-    pub(crate) fn beside_entry(&self, position: usize) -> usize {
-        let Self::Many(many) = self else { return 0 };
-        let first = many.deadlines.of_block(position / CHUNK);
-        many.entries.references(position) ^ usize::from(first.hash & 1 == 1)
+    pub(crate) fn prefetch_block_meta(&self, position: usize) -> usize {
+        let Self::Indexed(many) = self else { return 0 };
+        let first = many.deadlines.earliest_in_block(position / CHUNK_LEN);
+        many.entries.ref_count(position) ^ usize::from(first.hash & 1 == 1)
     }
 }
 
-/// Deadlines.
+/// Deadline tracking.
 impl Table {
-    /// The entry at this position, of this hash, had the first deadline `old` and now has `new`; 0 is none. Whoever
-    /// changes an entry in place says so.
+    /// Records that an entry's earliest deadline changed from `old` to `new` (0: none). Call this after every in-place
+    /// change.
     #[inline]
-    pub(crate) fn refile(&mut self, position: usize, hash: u64, old: u64, new: u64) {
-        if let Self::Many(many) = self
+    pub(crate) fn update_deadline(&mut self, position: usize, hash: u64, old: u64, new: u64) {
+        if let Self::Indexed(many) = self
             && old != new
         {
-            Rc::make_mut(many).refile(position, hash, old, new);
+            Rc::make_mut(many).update_deadline(position, hash, old, new);
         }
     }
 
-    /// The first deadline of its entries and their fields; 0 if there is none.
+    /// Returns the earliest deadline of the table's entries and hash fields, or 0 if there is none.
     pub(crate) fn first_deadline(&self) -> u64 {
         match self {
-            Self::Few(_) => deadlines::first_deadline(self.block(0)),
-            Self::Many(many) => many.deadlines.first().map_or(0, |first| first.deadline),
+            Self::Small(_) => deadlines::first_deadline(self.block(0)),
+            Self::Indexed(many) => many.deadlines.earliest().map_or(0, |first| first.deadline),
         }
     }
 
-    /// The first entry to go, or to lose a field.
-    pub(crate) fn first_due(&self) -> Option<Due> {
+    /// Returns the entry that will be the first to expire or to lose a field.
+    pub(crate) fn first_expiry(&self) -> Option<Expiry> {
         match self {
-            Self::Few(_) => deadlines::first_due(self.block(0)),
-            Self::Many(many) => many.deadlines.first(),
+            Self::Small(_) => deadlines::first_expiry(self.block(0)),
+            Self::Indexed(many) => many.deadlines.earliest(),
         }
     }
 
-    /// The same among those that fit.
-    pub(crate) fn first_fitting(&self, fits: &dyn Fn(Due) -> bool) -> Option<Due> {
+    /// Returns the first entry to expire among those for which `fits` is true.
+    pub(crate) fn first_expiry_where(&self, fits: &dyn Fn(Expiry) -> bool) -> Option<Expiry> {
         match self {
-            Self::Few(_) => deadlines::first_fitting(self.block(0), fits),
-            Self::Many(many) => many.deadlines.first_fitting(&|block| self.block(block), fits),
+            Self::Small(_) => deadlines::first_expiry_where(self.block(0), fits),
+            Self::Indexed(many) => {
+                many.deadlines.earliest_matching(&|block| self.block(block), fits)
+            }
         }
     }
 
     /// The position of an entry that has a deadline, chosen by a random number.
-    pub(crate) fn any_expiring(&self, draw: u64) -> Option<usize> {
+    pub(crate) fn random_expiring(&self, draw: u64) -> Option<usize> {
         let block = match self {
-            Self::Few(_) => 0,
-            Self::Many(many) => many.deadlines.any_block(draw)?,
+            Self::Small(_) => 0,
+            Self::Indexed(many) => many.deadlines.random_block(draw)?,
         };
-        let expires = |(_, entry): &(usize, &Entry)| entry.deadlines().first() != 0;
+        let expires = |(_, entry): &(usize, &Entry)| entry.deadlines().earliest() != 0;
         let mut expiring = self.block(block).iter().enumerate().filter(expires);
         let chosen = usize::from(draw.to_be_bytes()[0]).checked_rem(expiring.clone().count())?;
-        Some(block * CHUNK + expiring.nth(chosen)?.0)
+        Some(block * CHUNK_LEN + expiring.nth(chosen)?.0)
     }
 }
 
 impl Sums {
-    /// In the place of so many bytes are now others, and the first hash is now the second.
+    /// Replaces an entry's old size and hash with its new ones.
     #[inline]
-    pub(crate) fn replace(&mut self, (old, new): (Bytes, Bytes), hashes: (u64, u64)) {
+    pub(crate) fn replace(&mut self, (old, new): (MemoryCost, MemoryCost), hashes: (u64, u64)) {
         self.bytes = self.bytes - old + new;
-        self.content = self.content.wrapping_sub(hashes.0).wrapping_add(hashes.1);
+        self.content_hash = self.content_hash.wrapping_sub(hashes.0).wrapping_add(hashes.1);
     }
 }
 
-impl Few {
+impl SmallTable {
     #[inline]
     fn find(&self, hash: u32, name: Name<'_>) -> Option<usize> {
-        let tag = tag(hash);
-        let tags = self.tags[..usize::from(self.count)].iter().zip(&self.entries);
-        tags.into_iter().position(|(&found, entry)| found == tag && entry.is(name))
+        let tag = hash_fingerprint(hash);
+        let tags = self.fingerprints[..usize::from(self.count)].iter().zip(&self.entries);
+        tags.into_iter().position(|(&found, entry)| found == tag && entry.has_name(name))
     }
 
-    /// The first place with the tag of `hash`, or `FEW`. Without a branch, which would be mispredicted.
+    /// Returns the first position with the tag of `hash`, or `SMALL_MAX`. Branch-free, to avoid mispredictions.
     #[inline]
     fn first_match(&self, hash: u32) -> usize {
-        let matches = self.tags.map(|found| u8::from(found == tag(hash)));
+        let matches = self.fingerprints.map(|found| u8::from(found == hash_fingerprint(hash)));
         u64::from_le_bytes(matches).trailing_zeros() as usize / 8
     }
 
     fn push(&mut self, entry: Entry) {
         let position = usize::from(self.count);
-        self.tags[position] = tag(found_by(entry.hash()));
+        self.fingerprints[position] = hash_fingerprint(lookup_hash(entry.hash()));
         self.entries[position] = entry;
         self.count += 1;
     }
@@ -425,53 +431,55 @@ impl Few {
     fn remove(&mut self, position: usize) -> Entry {
         let last = usize::from(self.count) - 1;
         self.entries.swap(position, last);
-        self.tags[position] = self.tags[last];
+        self.fingerprints[position] = self.fingerprints[last];
         self.count -= 1;
         mem::take(&mut self.entries[last])
     }
 }
 
-impl Many {
+impl IndexedTable {
     fn push(&mut self, entry: Entry) {
         let (position, hash, deadline) =
-            (self.entries.len(), entry.hash(), entry.deadlines().first());
-        let hash_at = |position| found_by(hash_at(&self.entries, position));
-        Rc::make_mut(&mut self.index).push(found_by(hash), hash_at);
+            (self.entries.len(), entry.hash(), entry.deadlines().earliest());
+        let hash_at = |position| lookup_hash(entry_hash_at(&self.entries, position));
+        Rc::make_mut(&mut self.index).push(lookup_hash(hash), hash_at);
         self.entries.push(entry);
         if deadline != 0 {
-            self.refile(position, hash, 0, deadline);
+            self.update_deadline(position, hash, 0, deadline);
         }
     }
 
+    /// Swap-removes the entry at `position`. Panics if there is none.
+    ///
     /// # Panics
     /// If there is no entry at `position`: a bug of the caller's.
     fn remove(&mut self, position: usize) -> Entry {
         let last = self.entries.len() - 1;
-        let hash = hash_at(&self.entries, position);
-        let last_hash = (position != last).then(|| hash_at(&self.entries, last));
+        let hash = entry_hash_at(&self.entries, position);
+        let last_hash = (position != last).then(|| entry_hash_at(&self.entries, last));
         let index = Rc::make_mut(&mut self.index);
-        index.remove(found_by(hash), position);
+        index.remove(lookup_hash(hash), position);
         if let Some(last_hash) = last_hash {
-            index.relocate(found_by(last_hash), last, position);
+            index.relocate(lookup_hash(last_hash), last, position);
         }
         index.maybe_shrink();
         let removed = self.entries.swap_remove(position);
         if !self.deadlines.is_unused() {
-            self.refile(position, hash, removed.deadlines().first(), 0);
+            self.update_deadline(position, hash, removed.deadlines().earliest(), 0);
             if let Some((moved, hash)) = self.entries.get(position).zip(last_hash) {
-                let deadline = moved.deadlines().first();
-                self.refile(last, hash, deadline, 0);
-                self.refile(position, hash, 0, deadline);
+                let deadline = moved.deadlines().earliest();
+                self.update_deadline(last, hash, deadline, 0);
+                self.update_deadline(position, hash, 0, deadline);
             }
-            self.deadlines.maybe_shrink(self.entries.chunks());
+            self.deadlines.maybe_shrink(self.entries.chunk_count());
         }
         removed
     }
 
     #[inline]
-    fn refile(&mut self, position: usize, hash: u64, old: u64, new: u64) {
-        let block = position / CHUNK;
-        self.deadlines.replace(block, hash, old, new, || self.entries.chunk(block));
+    fn update_deadline(&mut self, position: usize, hash: u64, old: u64, new: u64) {
+        let block = position / CHUNK_LEN;
+        self.deadlines.update(block, hash, old, new, || self.entries.chunk(block));
     }
 
     fn swap_with_last(&mut self, position: usize) {
@@ -480,23 +488,23 @@ impl Many {
     }
 }
 
-fn hash_at(entries: &Chunks<Entry>, position: usize) -> u64 {
+fn entry_hash_at(entries: &Chunks<Entry>, position: usize) -> u64 {
     entries.get(position).expect("a position that was found").hash()
 }
 
-/// Scans meet entries in this order, however many buckets the index has.
+/// Returns an entry's position in scan order, which is independent of the index's bucket count.
 pub(crate) fn scan_rank(entry: &Entry) -> u32 {
-    found_by(entry.hash()).reverse_bits()
+    lookup_hash(entry.hash()).reverse_bits()
 }
 
-/// The bits of a key's hash by which it is found.
+/// Returns the 32 bits of a key's hash that table lookups use.
 #[inline]
-fn found_by(hash: u64) -> u32 {
+fn lookup_hash(hash: u64) -> u32 {
     u32::try_from(hash >> 32).expect("32 bits are left")
 }
 
 #[inline]
-const fn tag(hash: u32) -> u8 {
+const fn hash_fingerprint(hash: u32) -> u8 {
     hash.to_le_bytes()[0]
 }
 
@@ -506,7 +514,7 @@ mod tests {
 
     const META: Meta = Meta { version: 1, expiry: 0 };
 
-    /// The same order kept by a plain vector, searched from end to end.
+    /// A reference model: a plain vector in the table's order, searched linearly.
     #[derive(Default)]
     struct Model(Vec<(Vec<u8>, Vec<u8>)>);
 
@@ -549,7 +557,7 @@ mod tests {
 
     #[test]
     fn a_clone_does_not_see_later_writes() {
-        for keys in [1, FEW, FEW + 1, 50] {
+        for keys in [1, SMALL_MAX, SMALL_MAX + 1, 50] {
             let mut table = Table::new();
             for key in 0..keys {
                 table.push(Name::of_key(&key.to_le_bytes()), b"old", META);

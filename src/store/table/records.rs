@@ -6,39 +6,42 @@
 use sunstar_base::Slot;
 use sunstar_base::locked_key::{LockedKey, bytes_of};
 
-/// What the name of a mark begins with.
-pub(crate) const MARK: u8 = b'?';
+/// The name prefix of a `WATCH` mark on an absent key.
+pub(crate) const WATCH: u8 = b'?';
 
-/// What the name of a staged call, reply or value begins with.
+/// The name prefix of a call, reply or value that is stored temporarily for a chunked transfer.
 pub const STAGED: u8 = b'&';
 
-/// What the name of a waiting client's record begins with.
+/// The name prefix of a blocked client's record.
 pub const WAITER: u8 = b'!';
 
-/// What the name of a key's line of waiting clients begins with.
-pub const LINE: u8 = b'>';
+/// The name prefix of a key's queue of blocked clients.
+pub const WAITERS: u8 = b'>';
 
-/// The name of a slot's hold. That of a range is in its first slot, and the last slot follows in its name.
-pub const HOLD: u8 = b'#';
+/// The name of a slot's prepare record. For a range, it is stored in the first slot, with the last slot appended.
+pub const PREPARE: u8 = b'#';
 
-/// What the name of a decision begins with. Its transaction's nonce follows.
+/// The name prefix of a transaction's commit decision. The transaction's nonce follows.
 pub const DECISION: u8 = b'^';
 
-/// The name of a slot's fence.
+/// The name of a slot's fence: the counter that keeps aborted transactions from committing later.
 pub const FENCE: u8 = b'|';
 
-/// What the name of a slot lock begins with. Its nonce and its keys follow.
+/// The name prefix of a slot lock. The lock's nonce and keys follow.
 pub(crate) const SLOT_LOCK: u8 = b'~';
 
-/// What the name of a lock begins with. Its kind, owner, rank and keys follow.
+/// The name prefix of a key lock. The lock's kind, owner, rank and keys follow.
 pub const LOCK: u8 = b'@';
 
 /// The name of the cluster's function libraries. It holds a tag that changes with the content, then the libraries.
 pub const LIBRARIES: &[u8] = b"$libraries";
 
-/// Whether a record of this name is a mark. Those of waiters, pieces, transactions and locks are counted with them.
-pub(crate) fn is_mark(name: &[u8]) -> bool {
-    matches!(name, [MARK | STAGED | WAITER | LINE | HOLD | DECISION | FENCE | SLOT_LOCK | LOCK, ..])
+/// Returns whether the record is transient: a watch mark, waiter, staged chunk, transaction record or lock.
+pub(crate) fn is_transient(name: &[u8]) -> bool {
+    matches!(
+        name,
+        [WATCH | STAGED | WAITER | WAITERS | PREPARE | DECISION | FENCE | SLOT_LOCK | LOCK, ..]
+    )
 }
 
 /// The name of the decision of the transaction with this nonce.
@@ -48,14 +51,14 @@ pub fn decision_name(nonce: u64) -> [u8; 9] {
     name
 }
 
-/// The name of the value with this number that the transaction with this nonce has staged in a slot.
+/// Returns the record name of staged value `number` of the transaction `nonce`.
 pub fn staged_value_name(nonce: u64, number: u32) -> Vec<u8> {
     [&[STAGED][..], &nonce.to_le_bytes(), &number.to_le_bytes()].concat()
 }
 
-/// The name of the hold of a slot, or of a range that ends at `last`.
-pub fn hold_name(last: Option<Slot>) -> Vec<u8> {
-    [HOLD].into_iter().chain(last.into_iter().flat_map(|it| it.number().to_le_bytes())).collect()
+/// Returns the name of the prepare record of one slot, or of a range that ends at `last`.
+pub fn prepare_name(last: Option<Slot>) -> Vec<u8> {
+    [PREPARE].into_iter().chain(last.into_iter().flat_map(|it| it.number().to_le_bytes())).collect()
 }
 
 /// The name of a slot lock on these keys and slots, which are sorted.

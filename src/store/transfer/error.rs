@@ -1,71 +1,71 @@
-//! Why a step of a slot's move is refused.
+//! The errors of slot migration steps.
 
 use sunstar_base::{Index, Slot};
 
 use super::piece::PieceError;
 use crate::slots::SlotState;
 
-/// Why a slot stays as it is.
+/// Why a slot migration step was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
-    /// In its state this cannot be done.
-    #[error("slot {slot} is {}: this cannot be done to it", name_of(.state))]
+    /// The step is not allowed in the slot's current state.
+    #[error("slot {slot} is {}: this cannot be done to it", state_name(.state))]
     WrongState {
-        /// The slot.
+        /// The slot being migrated.
         slot: Slot,
-        /// Its state.
+        /// The slot's current state.
         state: SlotState,
     },
-    /// Meant was an earlier arrival or freeze.
+    /// The step refers to an earlier migration or freeze of the slot.
     #[error("slot {slot}: entry {named} was meant, but it is as it is since entry {since}")]
-    Stale {
-        /// The slot.
+    StaleMigration {
+        /// The slot being migrated.
         slot: Slot,
-        /// Which one was meant.
+        /// The log index of the migration or freeze that the step refers to.
         named: Index,
-        /// Which one it is.
+        /// The log index of the slot's current migration or freeze.
         since: Index,
     },
-    /// The bytes are not a piece.
+    /// A chunk of slot data is malformed.
     #[error("a piece of a slot cannot be read: {0}")]
     BadPiece(#[from] PieceError),
-    /// A piece came before those that it follows.
+    /// A chunk of slot data arrived before its predecessors.
     #[error("slot {slot}: piece {found} came in the place of piece {expected}")]
-    Early {
-        /// The slot.
+    TooEarly {
+        /// The slot being migrated.
         slot: Slot,
-        /// The number of the piece to come.
+        /// The number of the expected chunk.
         expected: u64,
-        /// The number of the one that came.
+        /// The number of the received chunk.
         found: u64,
     },
-    /// A piece belongs to another round than those before it.
+    /// A chunk belongs to a different transfer round than the preceding chunks.
     #[error("slot {slot}: piece {number} is of another round than those before it")]
-    OtherRound {
-        /// The slot.
+    WrongTransferRound {
+        /// The slot being migrated.
         slot: Slot,
-        /// The piece's number.
+        /// The chunk's sequence number.
         number: u64,
     },
-    /// The content is not the one that the round begins with or leads to: restart the arrival.
+    /// The slot's content hash is wrong at the start or end of a transfer round, so the migration must restart.
     #[error("slot {slot} has content {found:016x}, not {expected:016x}: restart its arrival")]
     WrongContent {
-        /// The slot.
+        /// The slot being migrated.
         slot: Slot,
-        /// The hash of what it was to have.
+        /// The expected content hash.
         expected: u64,
-        /// The hash of what it has.
+        /// The actual content hash.
         found: u64,
     },
-    /// Pieces are missing, or none came of a frozen source: it may have changed since.
+    /// The migration is incomplete: chunks are missing, or the source was not frozen and may have changed since.
     #[error("slot {slot} has not arrived: the last piece of a frozen source did not come")]
-    NotArrived {
-        /// The slot.
+    MigrationIncomplete {
+        /// The slot being migrated.
         slot: Slot,
     },
 }
 
-fn name_of(state: &SlotState) -> &'static str {
+fn state_name(state: &SlotState) -> &'static str {
     match state {
         SlotState::Absent => "not here",
         SlotState::Served => "served",

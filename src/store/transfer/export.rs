@@ -1,4 +1,4 @@
-//! A slot's content on its way to another group, read out in pieces while the slot goes on changing.
+//! Exports a slot to another group in chunks (*pieces*), while the slot keeps accepting writes.
 //!
 //! ```text
 //! source   export A ──────── export B ──────── freeze, export C
@@ -7,85 +7,84 @@
 //! arrival  empty ──────▶ = A ────────────▶ = B ──────────▶ = C, final: can be served
 //! ```
 //!
-//! Each row of pieces is a *round*: it leads from the content of one export to that of another. The first
-//! one begins with nothing. Every piece names both contents by hash, so an arrival takes no round that
-//! does not fit what it has, and is served only when it has what the source had.
+//! Each row of pieces is a *round*: it leads from the content of one export to that of another. The first one begins
+//! with nothing. Every piece names both contents by hash, so the destination rejects a round that does not match its
+//! data, and serves the slot only once it equals the source.
 //!
-//! An export is a reference to the slot's table, which is copied block by block by those who write to it.
-//! What two exports share is found by comparing references: a round of changes costs a comparison of two
-//! words for each block of a few keys, and a look at the keys of those blocks that were written. A key
-//! that only moved, because the last one takes a deleted one's place, is looked at and not sent.
+//! An export is a reference to the slot's table, which writers copy block by block. What two exports share is found by
+//! comparing references: a round of changes costs a comparison of two words for each block of a few keys, and a look at
+//! the keys of those blocks that were written. A key that only moved, because the last one takes a deleted one's place,
+//! is looked at and not sent.
 //!
-//! While an export is held, the writes beside it copy what they touch; where it is let go, the memory
-//! that it alone still held is freed at once.
+//! While an export is held, concurrent writes copy what they touch. When it is dropped, the memory that it alone still
+//! held is freed at once.
 
 use sunstar_base::{Index, Rules, Slot, WallTime};
 
 use super::piece::{Change, Header, mark_last};
-use crate::collection::Progress;
-use crate::slots::{HasTables, of_table};
+use crate::collection::DiffCursor;
+use crate::slots::{HasTables, unshared};
 use crate::table::Table;
 
-/// A slot's content frozen at one entry. Cheap to make and to clone.
+/// A copy-on-write snapshot of one slot. Cheap to create and to clone.
 #[derive(Clone)]
 pub struct SlotExport {
     slot: Slot,
     table: Table,
-    /// Whether the slot was frozen: then nothing comes after it.
-    is_final: bool,
-    /// The slot's time then: what was gone by it must not come back where it is earlier.
-    time: WallTime,
-    /// Those by which its bytes are counted.
+    /// Whether the slot was frozen, so that its content cannot change any more.
+    is_frozen: bool,
+    /// The slot's clock at the export. Keys expired by then must not reappear in a group whose clock is behind.
+    slot_time: WallTime,
+    /// The cluster version rules that select the memory accounting.
     rules: Rules,
 }
 
 impl SlotExport {
-    /// `is_final`: whether the slot is frozen. `time`: the slot's own.
-    pub const fn new(slot: Slot, table: Table, is_final: bool, time: WallTime) -> Self {
-        Self { slot, table, is_final, time, rules: Rules::NEWEST }
+    /// Creates an export of `table`. `is_final` means that the slot is frozen, and `time` is the slot's clock.
+    pub const fn new(slot: Slot, table: Table, is_frozen: bool, slot_time: WallTime) -> Self {
+        Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
     }
 
-    /// The same with its bytes counted as a group of these rules counts them.
+    /// Returns this export with its memory accounted under `rules`.
     #[must_use]
-    pub fn counted_by(self, rules: Rules) -> Self {
+    pub fn with_rules(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 
-    /// A table outside any move, for a backup. `None` stands for an empty one.
-    pub fn of_table(slot: Slot, table: Option<&Table>) -> Self {
+    /// Creates an export for a backup instead of a migration. `None` means an empty table.
+    pub fn for_backup(slot: Slot, table: Option<&Table>) -> Self {
         Self::new(slot, table.map_or_else(Table::new, Table::clone), false, WallTime(0))
     }
 
-    /// Whether the slot was frozen, so that its content is the last.
-    pub const fn is_final(&self) -> bool {
-        self.is_final
+    /// Returns whether the slot was frozen, so that this is its final content.
+    pub const fn is_frozen(&self) -> bool {
+        self.is_frozen
     }
 
-    /// Keys in it.
-    pub fn keys(&self) -> u64 {
+    /// Returns the number of entries in the export.
+    pub fn key_count(&self) -> u64 {
         self.table.len() as u64
     }
 
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub fn bytes(&self) -> u64 {
-        self.table.sums().bytes.by(self.rules)
+        self.table.totals().bytes.new(self.rules)
     }
 
     /// A hash of the keys and their values, whatever their order.
     pub fn content_hash(&self) -> u64 {
-        self.table.sums().content
+        self.table.totals().content_hash
     }
 
-    /// All of it, for the arrival of that name, which has nothing yet.
+    /// Returns the chunks of a full transfer for the migration that started at log index `arrival`.
     pub fn contents(&self, arrival: Index) -> SlotPieces {
         SlotPieces::new(arrival, 0, Table::new(), self)
     }
 
-    /// What leads from `earlier` to this one, for the arrival of that name, which has `earlier`; its
-    /// first piece gets the number `first`.
+    /// Returns the chunks of the diff from `earlier`, numbered from `first`, for the migration `arrival`.
     ///
     /// # Panics
-    /// If `earlier` is of another slot: a bug of the caller's.
+    /// If `earlier` belongs to another slot.
     pub fn changes_since(&self, earlier: &Self, arrival: Index, first: u64) -> SlotPieces {
         let (slot, other) = (self.slot, earlier.slot);
         assert!(slot == other, "changes of slot {slot} asked for since an export of slot {other}");
@@ -93,122 +92,124 @@ impl SlotExport {
     }
 }
 
-/// One round of pieces. Cheap to clone: a clone gives the same pieces from there on.
+/// Produces the chunks of one slot transfer round. Cheap to clone; a clone yields the same remaining chunks.
 #[derive(Clone)]
 pub struct SlotPieces {
-    /// Of the piece that comes next.
+    /// The header of the next chunk.
     header: Header,
-    /// What the round begins with.
-    from: Table,
-    /// What it leads to.
-    to: Table,
-    /// What was not compared yet; nothing once the last piece was written.
-    next: Option<Next>,
+    /// The content that the destination has before this round.
+    old_table: Table,
+    /// The content that the destination has after this round.
+    new_table: Table,
+    /// Where the diff continues, or `None` after the last chunk.
+    position: Option<Next>,
 }
 
-/// What is to be compared next.
+/// A position in the diff of two tables.
 #[derive(Clone, Copy)]
 enum Next {
-    /// A block in both tables.
+    /// Checks whether the two tables share this block.
     Block(usize),
-    /// From this place on the keys of a block of `from`: those not in `to` are removed.
-    Old(usize, usize),
-    /// From this place on the keys of a block of `to`: those that differ in `from` are put.
-    New(usize, usize, Progress),
+    /// Scans the old table from this block and offset, for keys that were removed.
+    OldKeys(usize, usize),
+    /// Scans the new table from this block and offset, for keys that were added or changed.
+    NewKeys(usize, usize, DiffCursor),
 }
 
 impl SlotPieces {
-    fn new(arrival: Index, number: u64, from: Table, to: &SlotExport) -> Self {
-        let SlotExport { slot, table: to, is_final, time, .. } = to.clone();
-        let (before, after) = (from.sums().content, to.sums().content);
+    fn new(import_id: Index, sequence: u64, old_table: Table, new_table: &SlotExport) -> Self {
+        let SlotExport { slot, table: new_table, is_frozen: is_final, slot_time: time, .. } =
+            new_table.clone();
+        let (before, after) = (old_table.totals().content_hash, new_table.totals().content_hash);
         let header = Header {
             slot,
             is_last: false,
             is_final,
-            arrival,
-            number,
-            from: before,
-            to: after,
+            import_id,
+            sequence,
+            old_hash: before,
+            new_hash: after,
             time,
         };
-        Self { header, from, to, next: Some(Next::Block(0)) }
+        Self { header, old_table, new_table, position: Some(Next::Block(0)) }
     }
 
-    /// The number of the piece that comes next.
+    /// Returns the sequence number of the next chunk.
     pub const fn number(&self) -> u64 {
-        self.header.number
+        self.header.sequence
     }
 
-    /// Bytes that it holds and `owner` does not, about.
-    pub fn overwritten_bytes(&self, owner: &impl HasTables) -> u64 {
+    /// Estimates the memory that this round retains beyond the live tables of `owner`.
+    pub fn retained_bytes(&self, owner: &impl HasTables) -> u64 {
         let present = owner.slot_tables().table(self.header.slot);
-        of_table(&self.from, Some(&self.to)) + of_table(&self.to, present)
+        unshared(&self.old_table, Some(&self.new_table)) + unshared(&self.new_table, present)
     }
 
-    /// Whether the last piece has been given out.
+    /// Returns whether the last chunk has been produced.
     pub const fn is_finished(&self) -> bool {
-        self.next.is_none()
+        self.position.is_none()
     }
 
-    /// The next piece: as a rule of at least `about_bytes`, and longer than that by one key with its
-    /// short value, one element or one block at most. `None` after the last one; every round has at least one.
+    /// Returns the next chunk, or `None` after the last; a round has at least one. A chunk usually reaches
+    /// `about_bytes`, and exceeds it by at most one small key, one element or one block.
     pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
-        self.next?;
-        let mut piece = Vec::with_capacity(about_bytes.min(ROOM_MAX));
+        self.position?;
+        let mut piece = Vec::with_capacity(about_bytes.min(INITIAL_CAPACITY_MAX));
         self.header.write(&mut piece);
         let header_bytes = piece.len();
-        while let Some(next) = self.next
+        while let Some(next) = self.position
             && (piece.len() == header_bytes || piece.len() < about_bytes)
         {
-            self.next = self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
-            // An unfinished value has used up the piece's bytes or its time.
-            if matches!(self.next, Some(Next::New(.., at)) if at != Progress::default()) {
+            self.position =
+                self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
+            // A value that stops part-way has exhausted this chunk's size or work budget.
+            if matches!(self.position, Some(Next::NewKeys(.., at)) if at != DiffCursor::default()) {
                 break;
             }
         }
-        self.header.number += 1;
-        if self.next.is_none() {
+        self.header.sequence += 1;
+        if self.position.is_none() {
             mark_last(&mut piece);
-            (self.from, self.to) = (Table::new(), Table::new());
+            (self.old_table, self.new_table) = (Table::new(), Table::new());
         }
         Some(piece)
     }
 
-    /// Writes one record or none, and says what comes after it.
+    /// Writes at most one record, and returns the next diff position.
     fn write_next(&self, next: Next, room: usize, out: &mut Vec<u8>) -> Option<Next> {
-        let (from, to) = (&self.from, &self.to);
+        let (from, to) = (&self.old_table, &self.new_table);
         match next {
-            Next::Block(block) if block >= from.blocks().max(to.blocks()) => None,
+            Next::Block(block) if block >= from.block_count().max(to.block_count()) => None,
             Next::Block(block) if from.shares_block(to, block) => Some(Next::Block(block + 1)),
-            Next::Block(block) => Some(Next::Old(block, 0)),
-            Next::Old(block, at) => {
+            Next::Block(block) => Some(Next::OldKeys(block, 0)),
+            Next::OldKeys(block, at) => {
                 let Some(entry) = from.block(block).get(at) else {
-                    return Some(Next::New(block, 0, Progress::default()));
+                    return Some(Next::NewKeys(block, 0, DiffCursor::default()));
                 };
                 let name = entry.name();
-                if to.named(name).is_none() {
+                if to.get(name).is_none() {
                     Change::Remove { name }.write(out);
                 }
-                Some(Next::Old(block, at + 1))
+                Some(Next::OldKeys(block, at + 1))
             }
-            Next::New(block, at, progress) => {
+            Next::NewKeys(block, at, progress) => {
                 let Some(entry) = to.block(block).get(at) else {
                     return Some(Next::Block(block + 1));
                 };
                 let name = entry.name();
-                let old = from.named(name);
-                if !old.is_some_and(|old| old.is_alike(entry)) {
-                    let (form, value, rest) = entry.part(old, progress, room);
+                let old = from.get(name);
+                if !old.is_some_and(|old| old.has_same_content(entry)) {
+                    let (form, value, rest) = entry.encode_part(old, progress, room);
                     Change::Put { name, meta: entry.meta(), form, value: &value }.write(out);
                     if let Some(rest) = rest {
-                        return Some(Next::New(block, at, rest));
+                        return Some(Next::NewKeys(block, at, rest));
                     }
                 }
-                Some(Next::New(block, at + 1, Progress::default()))
+                Some(Next::NewKeys(block, at + 1, DiffCursor::default()))
             }
         }
     }
 }
 
-/// Room made for a piece at first.
-const ROOM_MAX: usize = 1 << 20;
+/// The largest initial capacity of a chunk's buffer.
+const INITIAL_CAPACITY_MAX: usize = 1 << 20;

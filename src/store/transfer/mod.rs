@@ -1,4 +1,4 @@
-//! A slot's content outside its group: exported in pieces for a move or a backup, and rebuilt from them.
+//! Exports a slot's content in chunks (*pieces*) for migration or backup, and rebuilds it from them.
 
 mod error;
 mod export;
@@ -9,7 +9,7 @@ mod whole_round;
 pub use self::error::SlotError;
 pub use self::export::{SlotExport, SlotPieces};
 pub use self::piece::{
-    Change, Header, Piece, PieceError, PiecePlace, format_of, round_begun_by, set_time,
+    Change, Header, Piece, PieceAddress, PieceError, format_of, round_base_hash, set_time,
 };
 pub use self::slot_content::{PieceSummary, SlotContent};
-pub use self::whole_round::{Pieces, WholeRound};
+pub use self::whole_round::{PieceSource, StreamedSlot};

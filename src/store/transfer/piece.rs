@@ -1,60 +1,57 @@
-//! One piece of a slot's content on its way to another group. The bytes are laid out in
-//! `schema/slot.md`.
+//! The format of a *piece*: one chunk of a slot's content in a transfer. See `schema/slot.md`.
 //!
-//! They come from another node: all of them are looked at before the first one counts.
+//! Pieces come from another node, so each is validated completely before any of it is applied.
 
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::{ClusterVersion, Index, Slot, WallTime};
 
-use crate::collection::{Form, PART_MAX};
-use crate::encoding::{CutShort, Reader};
+use crate::collection::{Format, PART_BYTES_MAX};
+use crate::encoding::{Reader, UnexpectedEnd};
 use crate::table::records::WAITER;
 use crate::table::{Meta, Name, VERSION_END};
 
-/// Version of the format.
-const FORMAT: u16 = 2;
+/// The oldest supported format version.
+const OLDEST_FORMAT: u16 = 2;
 
-/// That of a piece with collections, waiters, databases or scripts, which came with cluster version 3.
-const TYPED_FORMAT: u16 = 3;
+/// The format for collections, blocked clients, databases and scripts, added in cluster version 3.
+const FORMAT_V3: u16 = 3;
 
-/// That of a piece with long keys, strings or elements, which came with cluster version 4.
-const LONG_FORMAT: u16 = 4;
+/// The format for long keys, strings and elements, added in cluster version 4.
+const FORMAT_V4: u16 = 4;
 
-/// That of a piece with what came with cluster version 5.
-const FIFTH_FORMAT: u16 = 5;
+/// The format for consumer groups and hash field deadlines, added in cluster version 5.
+const FORMAT_V5: u16 = 5;
 
-/// That of a piece with streams as cluster version 6 stores them.
-const SIXTH_FORMAT: u16 = 6;
+/// The format for the stream encoding of cluster version 6.
+const FORMAT_V6: u16 = 6;
 
-/// Where the flags stand.
-const FLAGS_AT: usize = 4;
+const FLAGS_OFFSET: usize = 4;
 
-/// Where the time stands.
-const TIME_AT: usize = FLAGS_AT + 1 + 4 * size_of::<u64>();
+const TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
 
-/// Flag: the last piece of its round.
-const LAST: u8 = 1;
+/// The header flag of the last chunk of a transfer round.
+const LAST_PIECE_FLAG: u8 = 1;
 
-/// Flag: the source was frozen at the export that the round leads to.
-const FINAL: u8 = 2;
+/// The header flag of a round that was exported from a frozen slot.
+const FINAL_ROUND_FLAG: u8 = 2;
 
-/// Kinds of records.
+/// The type tags of the records in a chunk of slot data.
 const PUT: u8 = 1;
 const REMOVE: u8 = 2;
 
-/// Flag of a record: there is an expiry.
-const EXPIRES: u8 = 2;
+/// The record flag of a key that has an expiry.
+const EXPIRES_FLAG: u8 = 2;
 
-/// Why bytes are not a piece of a slot.
+/// Why a chunk of slot data is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PieceError {
-    /// It ends within its header or a record.
+    /// The chunk ends within its header or within a record.
     #[error("it is cut short")]
     Truncated,
-    /// The format is another version's.
-    #[error("it has format {0}; this version reads formats {FORMAT} to {SIXTH_FORMAT}")]
+    /// The format version is not supported.
+    #[error("it has format {0}; this version reads formats {OLDEST_FORMAT} to {FORMAT_V6}")]
     Format(u16),
-    /// There is no such slot.
+    /// The slot number is out of range.
     #[error("it is of slot {0}, which does not exist")]
     BadSlot(u16),
     /// A flag that is not known.
@@ -63,163 +60,163 @@ pub enum PieceError {
     /// A record of unknown kind.
     #[error("it has a record of unknown kind {0}")]
     UnknownRecord(u8),
-    /// A key or a value exceeds what may be.
+    /// A key or value exceeds its size limit.
     #[error("it has a key or a value of {0} bytes, more than there may be")]
     TooLong(u32),
-    /// A key's slot is another one.
+    /// A key does not belong to the chunk's slot.
     #[error("it has a key that is not of slot {0}")]
     BadKey(Slot),
     /// A collection is malformed.
     #[error("it has a malformed collection")]
     BadCollection,
-    /// A version or an expiry that cannot be.
+    /// A key has an invalid version or expiry.
     #[error("it has a key of version {version} and expiry {expiry}, which cannot be")]
     BadMeta {
-        /// The version.
+        /// The key's version, as found in the chunk.
         version: u64,
-        /// The expiry.
+        /// The key's expiry, as found in the chunk.
         expiry: u64,
     },
 }
 
-impl From<CutShort> for PieceError {
-    fn from(_: CutShort) -> Self {
+impl From<UnexpectedEnd> for PieceError {
+    fn from(_: UnexpectedEnd) -> Self {
         Self::Truncated
     }
 }
 
-/// What a piece begins with.
+/// The header of a chunk of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The slot.
+    /// The slot whose data the chunk carries.
     pub slot: Slot,
-    /// Whether the round ends with it.
+    /// Whether this is the last chunk of its transfer round.
     pub is_last: bool,
-    /// Whether the source was frozen at the export that the round leads to.
+    /// Whether the source slot was frozen when this round was exported.
     pub is_final: bool,
-    /// The name of the arrival that it is for.
-    pub arrival: Index,
-    /// Its number within that arrival.
-    pub number: u64,
-    /// The hash of the content that the round begins with.
-    pub from: u64,
-    /// The hash of the content that the round leads to.
-    pub to: u64,
-    /// The slot's time when the piece was sent.
+    /// The log index that identifies the migration at the destination.
+    pub import_id: Index,
+    /// The chunk's sequence number within the migration.
+    pub sequence: u64,
+    /// The slot's content hash before this transfer round.
+    pub old_hash: u64,
+    /// The slot's content hash after this transfer round.
+    pub new_hash: u64,
+    /// The slot's clock when the chunk was sent.
     pub time: WallTime,
 }
 
 impl Header {
-    /// Begins a piece with it; whether it is the last one is said by [`mark_last`].
+    /// Encodes the header without `is_last`, which [`mark_last`] sets afterwards.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&FORMAT.to_le_bytes());
+        out.extend_from_slice(&OLDEST_FORMAT.to_le_bytes());
         out.extend_from_slice(&self.slot.number().to_le_bytes());
-        out.push(if self.is_final { FINAL } else { 0 });
-        for word in [self.arrival.0, self.number, self.from, self.to, self.time.0] {
+        out.push(if self.is_final { FINAL_ROUND_FLAG } else { 0 });
+        for word in [self.import_id.0, self.sequence, self.old_hash, self.new_hash, self.time.0] {
             out.extend_from_slice(&word.to_le_bytes());
         }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
         let format = u16::from_le_bytes(reader.array()?);
-        if !(FORMAT..=SIXTH_FORMAT).contains(&format) {
+        if !(OLDEST_FORMAT..=FORMAT_V6).contains(&format) {
             return Err(PieceError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.array()?);
         let slot = Slot::new(slot).ok_or(PieceError::BadSlot(slot))?;
         let flags = u8::from_le_bytes(reader.array()?);
-        if flags & !(LAST | FINAL) != 0 {
+        if flags & !(LAST_PIECE_FLAG | FINAL_ROUND_FLAG) != 0 {
             return Err(PieceError::BadFlags(flags));
         }
-        let (is_last, is_final) = (flags & LAST != 0, flags & FINAL != 0);
-        let (arrival, number) = (Index(reader.word()?), reader.word()?);
-        let (from, to) = (reader.word()?, reader.word()?);
-        let time = WallTime(reader.word()?);
-        Ok(Self { slot, is_last, is_final, arrival, number, from, to, time })
+        let (is_last, is_final) = (flags & LAST_PIECE_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
+        let (import_id, sequence) = (Index(reader.u64()?), reader.u64()?);
+        let (old_hash, new_hash) = (reader.u64()?, reader.u64()?);
+        let time = WallTime(reader.u64()?);
+        Ok(Self { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, time })
     }
 }
 
-/// Where a piece belongs, for who passes it on.
+/// The header fields needed to forward a chunk of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PiecePlace {
-    /// The slot.
+pub struct PieceAddress {
+    /// The slot whose data the chunk carries.
     pub slot: Slot,
-    /// The name of the arrival that it is for.
-    pub arrival: Index,
-    /// Its number within that arrival.
-    pub number: u64,
-    /// Whether the slot can be served when it is taken in, all those before it having been.
+    /// The log index that identifies the migration at the destination.
+    pub import_id: Index,
+    /// The chunk's sequence number within the migration.
+    pub sequence: u64,
+    /// Whether the slot can be served once this chunk and all earlier ones are applied.
     pub completes: bool,
-    /// Whether the slot is served by nobody: it was frozen before the piece was made.
+    /// Whether the source was already frozen, so that no group is serving the slot.
     pub is_final: bool,
 }
 
-impl PiecePlace {
-    /// Where a piece belongs. What follows its header is not looked at.
+impl PieceAddress {
+    /// Parses only the header of a chunk.
     ///
     /// # Errors
-    /// If it does not begin as pieces do.
-    pub fn of(piece: &[u8]) -> Result<Self, PieceError> {
-        let Header { slot, is_last, is_final, arrival, number, .. } =
+    /// If the header is malformed.
+    pub fn parse(piece: &[u8]) -> Result<Self, PieceError> {
+        let Header { slot, is_last, is_final, import_id, sequence, .. } =
             Header::read(&mut Reader(piece))?;
-        Ok(Self { slot, arrival, number, completes: is_last && is_final, is_final })
+        Ok(Self { slot, import_id, sequence, completes: is_last && is_final, is_final })
     }
 }
 
-/// If a piece is the first of a round of a backup: the content hash that the round begins with, which is 0 for nothing.
-pub fn round_begun_by(piece: &[u8]) -> Option<u64> {
+/// If `piece` is the first chunk of a backup round, returns the content hash that the round starts from (0: empty).
+pub fn round_base_hash(piece: &[u8]) -> Option<u64> {
     let header = Header::read(&mut Reader(piece)).ok()?;
-    (header.number == 0).then_some(header.from)
+    (header.sequence == 0).then_some(header.old_hash)
 }
 
-/// The format that bytes say they have.
+/// Returns the format version that an encoded chunk declares.
 pub fn format_of(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)
 }
 
-/// Says in a piece that was written that it is the last one of its round.
+/// Marks an encoded chunk as the last of its round.
 pub(crate) fn mark_last(piece: &mut [u8]) {
-    piece[FLAGS_AT] |= LAST;
+    piece[FLAGS_OFFSET] |= LAST_PIECE_FLAG;
 }
 
-/// Gives a piece that was written another time.
+/// Overwrites the timestamp in an encoded chunk.
 pub fn set_time(piece: &mut [u8], time: WallTime) {
-    piece[TIME_AT..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
+    piece[TIME_OFFSET..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
 }
 
-/// What becomes of one key.
+/// A change to one key in a slot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// It has this value.
+    /// Sets the key's value, or applies a part of it.
     Put {
-        /// The key.
+        /// The key to set.
         name: Name<'a>,
-        /// Its version and expiry.
+        /// The key's version and expiry.
         meta: Meta,
-        /// How `value` is to be read.
-        form: Form,
-        /// Its value, or a part of it.
+        /// The encoding of `value`.
+        form: Format,
+        /// The encoded value, or a part of it.
         value: &'a [u8],
     },
-    /// It is not there any more.
+    /// Removes the key.
     Remove {
-        /// The key.
+        /// The key to remove.
         name: Name<'a>,
     },
 }
 
 impl<'a> Change<'a> {
-    /// Appends its record to a piece.
+    /// Appends this change to an encoded chunk, raising the chunk's format version if needed.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let length = |length: usize| {
             let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
             length.to_le_bytes()
         };
-        let format = self.format().max(format_of(out).expect("the header is written"));
+        let format = self.min_format().max(format_of(out).expect("the header is written"));
         out[..2].copy_from_slice(&format.to_le_bytes());
         match *self {
             Self::Put { name, meta: Meta { version, expiry }, form, value } => {
-                let expires = if expiry == 0 { 0 } else { EXPIRES };
+                let expires = if expiry == 0 { 0 } else { EXPIRES_FLAG };
                 out.extend_from_slice(&[PUT, name.flags() | expires | form.flags()]);
                 out.extend_from_slice(&length(name.written_len()));
                 out.extend_from_slice(&length(value.len()));
@@ -239,13 +236,13 @@ impl<'a> Change<'a> {
     }
 
     fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, PieceError> {
-        let (is_typed, is_long) = (format >= TYPED_FORMAT, format >= LONG_FORMAT);
+        let (is_typed, is_long) = (format >= FORMAT_V3, format >= FORMAT_V4);
         let [kind, flags] = reader.array()?;
         let known = match kind {
-            PUT if is_typed => Name::FLAGS | EXPIRES | Form::FLAGS,
-            PUT => Name::OURS | EXPIRES,
+            PUT if is_typed => Name::FLAGS | EXPIRES_FLAG | Format::FLAGS,
+            PUT => Name::RECORD_FLAG | EXPIRES_FLAG,
             REMOVE if is_typed => Name::FLAGS,
-            REMOVE => Name::OURS,
+            REMOVE => Name::RECORD_FLAG,
             kind => return Err(PieceError::UnknownRecord(kind)),
         };
         if flags & !known != 0 {
@@ -253,46 +250,48 @@ impl<'a> Change<'a> {
         }
         let name_of = |bytes| Name::read(flags, bytes).ok_or(PieceError::BadFlags(flags));
         let key_max = if is_long { LONG_KEY_MAX } else { KEY_MAX };
-        let key_length = length(reader, key_max + usize::from(flags & Name::FLAGS > Name::OURS))?;
+        let key_length =
+            read_length(reader, key_max + usize::from(flags & Name::FLAGS > Name::RECORD_FLAG))?;
         if kind == REMOVE {
             return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
-        let is_string = !is_typed || flags & (Name::OURS | Form::FLAGS) == 0;
-        let value_length = length(reader, if is_string { VALUE_MAX } else { PART_MAX })?;
-        let version = reader.word()?;
-        let expiry = if flags & EXPIRES == 0 { 0 } else { reader.word()? };
-        if version >= VERSION_END || (flags & EXPIRES != 0) != (expiry != 0) {
+        let is_string = !is_typed || flags & (Name::RECORD_FLAG | Format::FLAGS) == 0;
+        let value_length = read_length(reader, if is_string { VALUE_MAX } else { PART_BYTES_MAX })?;
+        let version = reader.u64()?;
+        let expiry = if flags & EXPIRES_FLAG == 0 { 0 } else { reader.u64()? };
+        if version >= VERSION_END || (flags & EXPIRES_FLAG != 0) != (expiry != 0) {
             return Err(PieceError::BadMeta { version, expiry });
         }
         let name = name_of(reader.take(key_length)?)?;
         let meta = Meta { version, expiry };
         let value = reader.take(value_length)?;
-        let form = Form::checked(flags, value).filter(|form| is_long || !form.is_long(value));
-        let form = form.filter(|form| format >= FIFTH_FORMAT || !form.needs_version_5(value));
-        let form = form.filter(|form| format >= SIXTH_FORMAT || !form.needs_version_6(value));
+        let form =
+            Format::validate(flags, value).filter(|form| is_long || !form.needs_version_4(value));
+        let form = form.filter(|form| format >= FORMAT_V5 || !form.needs_version_5(value));
+        let form = form.filter(|form| format >= FORMAT_V6 || !form.needs_version_6(value));
         let form = form.ok_or(PieceError::BadCollection)?;
-        if matches!(form, Form::FirstBlocks | Form::NextBlocks) && !name.is_record {
-            length(&mut Reader(value), LONG_VALUE_MAX)?;
+        if matches!(form, Format::FirstStringPart | Format::NextStringPart) && !name.is_record {
+            read_length(&mut Reader(value), LONG_VALUE_MAX)?;
         }
         Ok(Self::Put { name, meta, form, value })
     }
 
-    /// The oldest format that can hold it.
-    fn format(&self) -> u16 {
+    /// Returns the oldest format version that can encode this change.
+    fn min_format(&self) -> u16 {
         match *self {
-            Self::Put { form, value, .. } if form.needs_version_6(value) => SIXTH_FORMAT,
-            Self::Put { form, value, .. } if form.needs_version_5(value) => FIFTH_FORMAT,
-            _ if self.name().key.len() > KEY_MAX => LONG_FORMAT,
-            Self::Put { form, value, .. } if form.is_long(value) => LONG_FORMAT,
-            _ if self.is_typed() => TYPED_FORMAT,
-            _ => FORMAT,
+            Self::Put { form, value, .. } if form.needs_version_6(value) => FORMAT_V6,
+            Self::Put { form, value, .. } if form.needs_version_5(value) => FORMAT_V5,
+            _ if self.name().key.len() > KEY_MAX => FORMAT_V4,
+            Self::Put { form, value, .. } if form.needs_version_4(value) => FORMAT_V4,
+            _ if self.needs_version_3() => FORMAT_V3,
+            _ => OLDEST_FORMAT,
         }
     }
 
-    /// Whether it needs cluster version 3, which also brought the records that never expire.
-    fn is_typed(&self) -> bool {
+    /// Returns whether the change needs cluster version 3, which also introduced records without an expiry.
+    fn needs_version_3(&self) -> bool {
         let Self::Put { name, meta, form, .. } = *self else { return self.name().database != 0 };
-        form != Form::String
+        form != Format::String
             || name.database != 0
             || name.is_record && (meta.expiry == 0 || name.key.starts_with(&[WAITER]))
     }
@@ -304,8 +303,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// A length that is not above `max`.
-fn length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
+/// Reads a length, and rejects it if it exceeds `max`.
+fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
     let length = u32::from_le_bytes(reader.array()?);
     match usize::try_from(length) {
         Ok(length) if length <= max => Ok(length),
@@ -313,20 +312,20 @@ fn length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
     }
 }
 
-/// A piece all of whose bytes are in order.
+/// A fully validated chunk of slot data.
 pub struct Piece<'a> {
-    /// Its slot, and its place in its round.
+    /// The chunk's slot and position in the transfer.
     pub header: Header,
     format: u16,
-    /// Records, one after another.
+    /// The concatenated, encoded changes.
     records: &'a [u8],
 }
 
 impl<'a> Piece<'a> {
-    /// Looks at all of a piece.
+    /// Parses and validates a whole chunk.
     ///
     /// # Errors
-    /// If it is not one.
+    /// If the chunk is malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PieceError> {
         let mut reader = Reader(bytes);
         let header = Header::read(&mut reader)?;
@@ -341,18 +340,18 @@ impl<'a> Piece<'a> {
         Ok(Self { header, format, records })
     }
 
-    /// The cluster version that it needs.
-    pub const fn version(&self) -> ClusterVersion {
+    /// Returns the minimum cluster version that can apply this chunk.
+    pub const fn min_cluster_version(&self) -> ClusterVersion {
         match self.format {
-            FORMAT => ClusterVersion::FIRST,
-            TYPED_FORMAT => ClusterVersion::THIRD,
-            LONG_FORMAT => ClusterVersion::FOURTH,
-            FIFTH_FORMAT => ClusterVersion::FIFTH,
+            OLDEST_FORMAT => ClusterVersion::FIRST,
+            FORMAT_V3 => ClusterVersion::THIRD,
+            FORMAT_V4 => ClusterVersion::FOURTH,
+            FORMAT_V5 => ClusterVersion::FIFTH,
             _ => ClusterVersion::SIXTH,
         }
     }
 
-    /// What it changes, in order.
+    /// Returns the chunk's changes, in order.
     pub fn changes(&self) -> impl Iterator<Item = Change<'a>> {
         let (mut reader, format) = (Reader(self.records), self.format);
         std::iter::from_fn(move || Change::read(&mut reader, format).ok())
@@ -367,33 +366,47 @@ mod tests {
     use super::*;
 
     fn header() -> Header {
-        let (slot, arrival) = (Slot::of_key(b"{a}"), Index(0x42));
-        let (from, to) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
+        let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
+        let (old_hash, new_hash) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let time = WallTime(0x2122_2324_2526_2728);
-        Header { slot, is_last: false, is_final: true, arrival, number: 3, from, to, time }
+        Header {
+            slot,
+            is_last: false,
+            is_final: true,
+            import_id,
+            sequence: 3,
+            old_hash,
+            new_hash,
+            time,
+        }
     }
 
-    const FOR_EVER: Meta = Meta { version: 0x31, expiry: 0 };
-    const FOR_A_WHILE: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
+    const PERSISTENT: Meta = Meta { version: 0x31, expiry: 0 };
+    const EXPIRING: Meta = Meta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
     const CHANGES: [Change<'static>; 4] = [
         Change::Put {
             name: Name::of_key(b"{a}one"),
-            meta: FOR_EVER,
-            form: Form::String,
+            meta: PERSISTENT,
+            form: Format::String,
             value: b"1",
         },
         Change::Remove { name: Name::of_key(b"{a}two") },
-        Change::Put { name: Name::of_key(b"{a}"), meta: FOR_EVER, form: Form::String, value: b"" },
+        Change::Put {
+            name: Name::of_key(b"{a}"),
+            meta: PERSISTENT,
+            form: Format::String,
+            value: b"",
+        },
         Change::Put {
             name: Name::of_record(b"told"),
-            meta: FOR_A_WHILE,
-            form: Form::String,
+            meta: EXPIRING,
+            form: Format::String,
             value: b"OK",
         },
     ];
 
-    fn written() -> Vec<u8> {
+    fn encoded_piece() -> Vec<u8> {
         let mut bytes = Vec::new();
         header().write(&mut bytes);
         for change in CHANGES {
@@ -404,19 +417,20 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_the_one_written_down() {
-        expect_file!["../../../schema/slot.hex"].assert_eq(&hex_dump::of(&written()));
-        let bytes = hex_dump::bytes(include_str!("../../../schema/slot.hex"), written().len());
+    fn the_encoding_matches_the_schema() {
+        expect_file!["../../../schema/slot.hex"].assert_eq(&hex_dump::of(&encoded_piece()));
+        let bytes =
+            hex_dump::bytes(include_str!("../../../schema/slot.hex"), encoded_piece().len());
         let piece = Piece::parse(&bytes).expect("as it was written");
         assert_eq!(piece.header, Header { is_last: true, ..header() });
         assert!(piece.changes().eq(CHANGES));
     }
 
     #[test]
-    fn a_piece_is_whole_or_refused() {
-        let bytes = written();
+    fn a_piece_truncated_within_a_record_is_rejected() {
+        let bytes = encoded_piece();
         let error = |bytes: &[u8]| Piece::parse(bytes).err();
-        // Cut between records it is a shorter piece: that one is missing is seen by the content's hash.
+        // Truncation between records gives a valid, shorter chunk. The content hash detects the missing records.
         let whole = [45, 70, 82, 103];
         assert_eq!(whole.map(|at| error(&bytes[..at])), [None; 4]);
         let cuts = (0..bytes.len()).filter(|at| !whole.contains(at));
@@ -426,15 +440,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn each_corruption_gives_its_specific_error() {
         let error = |at: usize, with: &[u8]| {
-            let mut bytes = written();
+            let mut bytes = encoded_piece();
             bytes[at..at + with.len()].copy_from_slice(with);
             Piece::parse(&bytes).err()
         };
         assert_eq!(error(0, &[1]), Some(PieceError::Format(1)));
         assert_eq!(error(2, &[0, 0x40]), Some(PieceError::BadSlot(16_384)));
-        assert_eq!(error(FLAGS_AT, &[4]), Some(PieceError::BadFlags(4)));
+        assert_eq!(error(FLAGS_OFFSET, &[4]), Some(PieceError::BadFlags(4)));
         assert_eq!(error(45, &[0]), Some(PieceError::UnknownRecord(0)));
         assert_eq!(error(46, &[4]), Some(PieceError::BadFlags(4)));
         assert_eq!(error(47, &[0xff; 4]), Some(PieceError::TooLong(u32::MAX)));

@@ -9,52 +9,59 @@ use sunstar_base::{Slot, WallTime};
 use super::error::SlotError;
 use super::export::SlotExport;
 use super::piece::{Change, Header, Piece, PieceError};
-use crate::indexes::{ORDER, Order};
+use crate::indexes::{DB_MAP, DatabaseMap};
 use crate::slots::SlotTables;
 use crate::table::records::LIBRARIES;
 use crate::table::{Entry, Meta, Name, Table};
 use crate::tree::LazyFree;
 
-/// Versions below this name no group, so no write under cluster version 2 or later gives one of them.
-const UNNAMED_VERSIONS: u64 = 1 << 42;
+/// Key versions below this contain no group ID, so no write under cluster version 2 or later produces one.
+const LEGACY_KEY_VERSION_END: u64 = 1 << 42;
 
-/// What can be told of a piece without the slot's earlier content.
+/// A summary of a chunk of slot data, computed without the slot's earlier content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PieceSummary {
-    /// The slot.
+    /// The slot whose data the chunk carries.
     pub slot: Slot,
-    /// The piece's number.
-    pub number: u64,
-    /// Whether its round ends with it.
-    pub is_last: bool,
-    /// The content hash that its round begins with; 0 for an empty slot.
-    pub from: u64,
-    /// The content hash that its round leads to.
-    pub to: u64,
-    /// The wrapping sum of the hashes of the entries that it puts.
-    pub puts: u64,
+    /// The chunk's sequence number.
+    pub sequence: u64,
+    /// Whether this is the last chunk of its round.
+    pub ends_round: bool,
+    /// The slot's content hash before the chunk's round. Zero for an empty slot.
+    pub old_hash: u64,
+    /// The slot's content hash after the chunk's round.
+    pub new_hash: u64,
+    /// The wrapping sum of the hashes of the entries that the chunk writes.
+    pub put_hash: u64,
 }
 
 impl PieceSummary {
-    /// Checks and summarises a piece.
+    /// Validates and summarises a chunk of slot data.
     ///
     /// # Errors
-    /// If the bytes are not a piece.
-    pub fn of(bytes: &[u8]) -> Result<Self, PieceError> {
+    /// If the chunk is malformed.
+    pub fn parse(bytes: &[u8]) -> Result<Self, PieceError> {
         let piece = Piece::parse(bytes)?;
         let hashes = piece.changes().map(|change| match change {
             Change::Put { name, meta, form, value } => name.record_hash(form, value, meta),
             Change::Remove { .. } => 0,
         });
-        let Header { slot, number, is_last, from, to, .. } = piece.header;
-        Ok(Self { slot, number, is_last, from, to, puts: hashes.fold(0, u64::wrapping_add) })
+        let Header { slot, sequence, is_last, old_hash, new_hash, .. } = piece.header;
+        Ok(Self {
+            slot,
+            sequence,
+            ends_round: is_last,
+            old_hash,
+            new_hash,
+            put_hash: hashes.fold(0, u64::wrapping_add),
+        })
     }
 }
 
 /// The keys and records of one slot.
 pub struct SlotContent {
     slot: Slot,
-    /// Of its sums, only the content hash is kept up to date.
+    /// The slot's entries. Of the table's totals, only the content hash is maintained.
     table: Table,
 }
 
@@ -64,28 +71,28 @@ impl SlotContent {
         Self { slot, table: Table::new() }
     }
 
-    /// The slot.
+    /// Returns the slot that this content belongs to.
     pub const fn slot(&self) -> Slot {
         self.slot
     }
 
     /// The content that `slot` has in `tables`.
-    pub fn of(tables: &SlotTables, slot: Slot) -> Self {
+    pub fn from_tables(tables: &SlotTables, slot: Slot) -> Self {
         Self { slot, table: tables.share_table(slot) }
     }
 
-    /// Its entries.
+    /// Returns the table of the slot's entries.
     pub const fn table(&self) -> &Table {
         &self.table
     }
 
-    /// Applies the slot's next piece. A round that begins with nothing replaces the content.
+    /// Applies the slot's next chunk. A round that starts from empty replaces the content.
     ///
     /// # Errors
-    /// If the bytes are not a piece, or its round ends with other content than the source had.
+    /// If the chunk is malformed, or the content hash is wrong at the end of its round.
     pub fn apply(&mut self, bytes: &[u8]) -> Result<(), SlotError> {
         let piece = Piece::parse(bytes)?;
-        if (piece.header.number, piece.header.from) == (0, 0) {
+        if (piece.header.sequence, piece.header.old_hash) == (0, 0) {
             self.table = Table::new();
         }
         for change in piece.changes() {
@@ -96,46 +103,45 @@ impl SlotContent {
                 Change::Remove { name } => self.remove(name),
             }
         }
-        let (expected, found) = (piece.header.to, self.content_hash());
+        let (expected, found) = (piece.header.new_hash, self.content_hash());
         if piece.header.is_last && found != expected {
             return Err(SlotError::WrongContent { slot: self.slot, expected, found });
         }
         Ok(())
     }
 
-    /// The hash that a group has for this content.
+    /// Returns the content hash, as a group would compute it for this slot.
     pub fn content_hash(&self) -> u64 {
-        self.table.sums().content
+        self.table.totals().content_hash
     }
 
     /// A hash of what a restore preserves: keys, values, expiries and the results of `ONCE`.
     pub fn digest(&self) -> u64 {
         let hash = |it: &Entry| with_version(it, 0).content_hash();
-        self.lasting().map(hash).fold(0, u64::wrapping_add)
+        self.persistent().map(hash).fold(0, u64::wrapping_add)
     }
 
-    /// How many keys clients have in it.
+    /// Returns the number of user keys.
     pub fn key_count(&self) -> usize {
         self.table.entries().filter(|entry| !entry.is_record()).count()
     }
 
-    /// The databases that have keys in it, in ascending order.
+    /// Returns the databases that have keys in this slot, in ascending order.
     pub fn databases(&self) -> impl Iterator<Item = u8> {
         let keys = self.table.entries().filter(|entry| !entry.is_record());
         let stored = keys.fold(0_u16, |all, entry| all | 1 << entry.name().database);
-        let order = Order::of(&self.table);
-        (0..DATABASES).filter(move |&database| stored >> order.stored(database) & 1 == 1)
+        let order = DatabaseMap::from_table(&self.table);
+        (0..DATABASES).filter(move |&database| stored >> order.stored_number(database) & 1 == 1)
     }
 
-    /// The code of each function library, if it is the slot that holds those of the cluster.
+    /// Returns the code of each function library, if this is the slot that stores the cluster's libraries.
     pub fn libraries(&self) -> Vec<&[u8]> {
-        let record = self.table.named(Name::of_record(LIBRARIES));
+        let record = self.table.get(Name::of_record(LIBRARIES));
         let parts = record.and_then(|it| arguments_of(it.value())).unwrap_or_default();
         parts.into_iter().skip(1).filter_map(|it| arguments_of(it)?.get(1).copied()).collect()
     }
 
-    /// The keys of a database that hold collections, each with a copy of it and its expiry or 0. Expiries and the deadlines of
-    /// fields are in the slot's time.
+    /// Returns each collection in `database` as (key, RDB copy, expiry or 0). All deadlines use the slot's clock.
     pub fn collections(
         &self,
         database: u8,
@@ -152,40 +158,41 @@ impl SlotContent {
 
     /// The earliest expiry of any key, field or record, in the slot's time.
     pub fn first_expiry(&self) -> Option<u64> {
-        let deadlines = self.lasting().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
+        let deadlines = self.persistent().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
         deadlines.filter(|&expiry| expiry != 0).min()
     }
 
-    /// The content to load into a cluster. It begins with the key and value `first`.
+    /// Returns an export for restoring this slot into a cluster. The key and value `first` come first.
     ///
     /// All entries get one version, derived from `salt`. Their old versions could equal those of later writes in
     /// the new cluster, and `WATCH` would miss such a write.
-    pub fn to_restore(&self, salt: u64, first: Option<(&[u8], &[u8])>) -> SlotExport {
-        let version = (salt % UNNAMED_VERSIONS).max(1);
-        let database = Order::of(&self.table).stored(0);
+    pub fn export_for_restore(&self, salt: u64, first: Option<(&[u8], &[u8])>) -> SlotExport {
+        let version = (salt % LEGACY_KEY_VERSION_END).max(1);
+        let database = DatabaseMap::from_table(&self.table).stored_number(0);
         let first = first.map(|(key, value)| (Name { database, ..Name::of_key(key) }, value));
         let mut restored = Self::new(self.slot);
-        // Without the order, `first` would be in another database until the last piece has come.
-        if let Some(order) = self.table.named(ORDER) {
-            restored.put(ORDER, |new| *new = with_version(order, version));
+        // Put the `SWAPDB` mapping first, or `first` would appear in the wrong database until the last chunk arrives.
+        if let Some(order) = self.table.get(DB_MAP) {
+            restored.put(DB_MAP, |new| *new = with_version(order, version));
         }
         if let Some((name, value)) = first {
             restored.put(name, |entry| entry.set(value, Meta { version, expiry: 0 }));
         }
-        for entry in self.lasting().filter(|it| first.is_none_or(|(name, _)| name != it.name())) {
+        for entry in self.persistent().filter(|it| first.is_none_or(|(name, _)| name != it.name()))
+        {
             restored.put(entry.name(), |new| *new = with_version(entry, version));
         }
         SlotExport::new(self.slot, restored.table, false, WallTime(0))
     }
 
     fn keys_in(&self, database: u8) -> impl Iterator<Item = &Entry> {
-        let stored = Order::of(&self.table).stored(database);
+        let stored = DatabaseMap::from_table(&self.table).stored_number(database);
         self.table.entries().filter(move |entry| entry.is_key_in(stored))
     }
 
-    /// Everything but the marks of `WATCH` and the waiters, which belong to connections.
-    fn lasting(&self) -> impl Iterator<Item = &Entry> {
-        self.table.entries().filter(|entry| !entry.name().is_mark())
+    /// Returns all entries except transient records, such as watch marks and waiters, which belong to connections.
+    fn persistent(&self) -> impl Iterator<Item = &Entry> {
+        self.table.entries().filter(|entry| !entry.name().is_marker())
     }
 
     pub(super) fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {
@@ -193,11 +200,11 @@ impl SlotContent {
         let position = found.unwrap_or_else(|| self.table.push(name, &[], Meta::default()));
         let (entry, sums) = self.table.entry_mut(position);
         let before = found.map_or(0, |_| entry.content_hash());
-        let old = entry.deadlines().first();
+        let old = entry.deadlines().earliest();
         write(entry);
         sums.replace(Default::default(), (before, entry.content_hash()));
-        let new = entry.deadlines().first();
-        self.table.refile(position, name.hash(), old, new);
+        let new = entry.deadlines().earliest();
+        self.table.update_deadline(position, name.hash(), old, new);
     }
 
     fn remove(&mut self, name: Name<'_>) {

@@ -1,7 +1,7 @@
-//! Writes a slot to an RDB file straight from the pieces of a round that begins with nothing.
+//! Writes a slot to an RDB file directly from the chunks of a full transfer round.
 //!
-//! A node does this for `SYNC`, beside its own data, and one slot may hold nearly all of those. So only the slot's records
-//! are rebuilt. The parts of a large value follow each other, and are read once to count and once to write.
+//! A node does this for `SYNC` while holding its own data, nearly all of which may be in one slot. So only internal
+//! records are rebuilt. The parts of a large value are consecutive, and are read once to count and once to write.
 
 use std::io::{self, ErrorKind, Write};
 
@@ -11,39 +11,39 @@ use sunstar_rdb::Writer;
 
 use super::piece::{Change, Piece};
 use super::slot_content::SlotContent;
-use crate::collection::{Form, Parts, write_parts};
-use crate::indexes::Order;
+use crate::collection::{Format, PartSource, write_parts};
+use crate::indexes::DatabaseMap;
 use crate::string::StringPart;
 use crate::table::{Entry, Meta};
 use crate::tree::LazyFree;
 
-/// Reads a round's piece of this number, as often as it is asked; `None` after the last.
-pub type Pieces<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
+/// A repeatable source that returns a round's chunk by number, or `None` after the last.
+pub type PieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 
-/// A slot whose keys stay in their pieces.
-pub struct WholeRound<'a> {
-    pieces: Pieces<'a>,
+/// A full slot export whose keys are streamed from its chunks instead of being loaded into memory.
+pub struct StreamedSlot<'a> {
+    pieces: PieceSource<'a>,
     records: SlotContent,
     key_count: usize,
     digest: u64,
 }
 
-impl<'a> WholeRound<'a> {
-    /// Reads the pieces once. Their hashes must have been checked.
+impl<'a> StreamedSlot<'a> {
+    /// Scans the chunks once to load the internal records and count the keys. Their hashes must have been checked.
     ///
     /// # Errors
     /// If a piece cannot be read.
-    pub fn read(slot: Slot, pieces: Pieces<'a>) -> io::Result<Self> {
+    pub fn read(slot: Slot, pieces: PieceSource<'a>) -> io::Result<Self> {
         let mut round = Self { pieces, records: SlotContent::new(slot), key_count: 0, digest: 0 };
         for_each_piece(pieces, 0, |_, changes| {
             for &change in changes {
                 let Change::Put { name, meta, form, value } = change else { continue };
                 if name.is_record {
                     round.records.put(name, |it| it.load(form, value, meta, LazyFree::default()));
-                } else if !form.is_further() {
+                } else if !form.is_continuation() {
                     round.key_count += 1;
                 }
-                if !name.is_mark() {
+                if !name.is_marker() {
                     let hash = name.record_hash(form, value, Meta { version: 0, ..meta });
                     round.digest = round.digest.wrapping_add(hash);
                 }
@@ -53,65 +53,65 @@ impl<'a> WholeRound<'a> {
         Ok(round)
     }
 
-    /// The slot without its keys.
+    /// Returns the slot's internal records, without its user keys.
     pub const fn records(&self) -> &SlotContent {
         &self.records
     }
 
-    /// As [`SlotContent::key_count`].
+    /// Returns the number of user keys.
     pub const fn key_count(&self) -> usize {
         self.key_count
     }
 
-    /// As [`SlotContent::digest`].
+    /// Returns the hash of the restorable content, like [`SlotContent::digest`].
     pub const fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Writes all keys. `ahead_ms` turns the slot's time into dates. `disputed` hears the key of each
-    /// [disputed](sunstar_rdb::Element::is_disputed) stream.
+    /// Writes all keys, adding `ahead_ms` to deadlines to get Unix times. Calls `disputed` with the key of each stream
+    /// that [`sunstar_rdb::Element::depends_on_version`] flags.
     ///
     /// # Errors
-    /// If a piece cannot be read, or the writer fails.
+    /// If a chunk cannot be read, or the writer fails.
     pub fn write(
         &self,
         writer: &mut Writer<impl Write>,
         ahead_ms: i64,
         mut disputed: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        let order = Order::of(self.records.table());
+        let order = DatabaseMap::from_table(self.records.table());
         for_each_piece(self.pieces, 0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
                 let Change::Put { name, meta: Meta { expiry, .. }, form, value } = change else {
                     continue;
                 };
-                let database = (0..DATABASES).find(|&it| order.stored(it) == name.database);
+                let database = (0..DATABASES).find(|&it| order.stored_number(it) == name.database);
                 let Some(database) = database.filter(|_| !name.is_record) else { continue };
                 let date = (expiry != 0).then(|| ahead_ms.saturating_add_unsigned(expiry));
-                let parts: Parts<'_> = &|visit| {
+                let parts: PartSource<'_> = &|visit| {
                     visit(value)?;
-                    if visit_further(form, &changes[at + 1..], visit)? {
+                    if visit_continuations(form, &changes[at + 1..], visit)? {
                         for_each_piece(self.pieces, number + 1, |_, later| {
-                            visit_further(form, later, visit)
+                            visit_continuations(form, later, visit)
                         })?;
                     }
                     Ok(())
                 };
                 writer.select(database);
                 match form {
-                    Form::String => writer.string(name.key, value, date)?,
-                    Form::Packed(_) => {
-                        let entry = Entry::of_part(form, value);
+                    Format::String => writer.string(name.key, value, date)?,
+                    Format::Packed(_) => {
+                        let entry = Entry::from_part(form, value);
                         let small = entry.collection().expect("it is packed").to_rdb();
                         writer.collection(name.key, &small, date)?;
                     }
-                    Form::FirstPart(kind) => {
+                    Format::FirstPart(kind) => {
                         if write_parts(writer, name.key, date, kind, parts, ahead_ms)? {
                             disputed(name.key);
                         }
                     }
-                    Form::FirstBlocks => write_blocks(writer, name.key, date, parts)?,
-                    Form::NextPart(_) | Form::NextBlocks => {}
+                    Format::FirstStringPart => write_long_string(writer, name.key, date, parts)?,
+                    Format::NextPart(_) | Format::NextStringPart => {}
                 }
             }
             Ok(true)
@@ -119,9 +119,9 @@ impl<'a> WholeRound<'a> {
     }
 }
 
-/// Gives `visit` the number and the changes of each piece from `first` on, while it returns true.
+/// Calls `visit` with the number and changes of each chunk from `first` on, until it returns false.
 fn for_each_piece(
-    pieces: Pieces<'_>,
+    pieces: PieceSource<'_>,
     first: usize,
     mut visit: impl FnMut(usize, &[Change<'_>]) -> io::Result<bool>,
 ) -> io::Result<()> {
@@ -137,14 +137,17 @@ fn for_each_piece(
     Ok(())
 }
 
-/// Shows `visit` the leading changes that continue a value whose first part has the form `first`. Returns whether all do.
-fn visit_further(
-    first: Form,
+/// Visits the leading changes that continue a large value of encoding `first`. Returns whether every change continued it.
+fn visit_continuations(
+    first: Format,
     changes: &[Change<'_>],
     visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<bool> {
-    let next =
-        if let Form::FirstPart(kind) = first { Form::NextPart(kind) } else { Form::NextBlocks };
+    let next = if let Format::FirstPart(kind) = first {
+        Format::NextPart(kind)
+    } else {
+        Format::NextStringPart
+    };
     for change in changes {
         match *change {
             Change::Put { form, value, .. } if form == next => visit(value)?,
@@ -154,16 +157,15 @@ fn visit_further(
     Ok(true)
 }
 
-/// Writes a long string.
-fn write_blocks(
+fn write_long_string(
     writer: &mut Writer<impl Write>,
     key: &[u8],
     expiry_ms: Option<i64>,
-    parts: Parts<'_>,
+    parts: PartSource<'_>,
 ) -> io::Result<()> {
     let (mut length, mut written) = (0, 0);
     parts(&mut |part| {
-        length = length.max(StringPart::of(part).string_len());
+        length = length.max(StringPart::trusted(part).string_len());
         Ok(())
     })?;
     writer.begin_string(key, length, expiry_ms);
@@ -177,6 +179,8 @@ fn write_blocks(
         written = offset + bytes.len();
         writer.string_bytes(bytes)
     };
-    parts(&mut |part| StringPart::of(part).runs().try_for_each(|(at, bytes)| write_at(at, bytes)))?;
+    parts(&mut |part| {
+        StringPart::trusted(part).extents().try_for_each(|(at, bytes)| write_at(at, bytes))
+    })?;
     write_at(length, &[])
 }

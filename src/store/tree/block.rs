@@ -8,7 +8,7 @@
 //! distances from a base, in as few bytes as the block needs: one for a list's labels, none if all are equal. So any item
 //! is read in constant time, and takes about five bytes beside its own.
 //!
-//! A block has a size that the allocator has, and moves to the next one when it is full.
+//! A block fills one of the allocator's size classes, and moves to the next class when it is full.
 
 use std::cmp::Ordering;
 use std::hint::{black_box, select_unpredictable};
@@ -17,34 +17,34 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::item::{Item, Key, compare_names};
-use crate::allocation::allocated;
+use crate::allocation::allocated_size;
 
-/// What an allocation holds besides the block: the two counts of its [`Rc`], and the word that an allocator may add to
-/// align them. Without room for that word, a block would take the next larger size.
-const ALLOCATION_BYTES: usize = 24;
+/// The allocation overhead of a block: the two [`Rc`] counts and a possible alignment word. Ignoring that word would
+/// push the block into the next size class.
+const ALLOCATION_OVERHEAD: usize = 24;
 const HEADER_BYTES: usize = 12;
-const SPAN_BYTES: usize = 4;
+const ITEM_SPAN_BYTES: usize = 4;
 const WORD_BYTES: usize = 8;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// The largest block, and the most items that its header can count.
-const BYTES_MAX: usize = (2 << 10) - ALLOCATION_BYTES;
+const BYTES_MAX: usize = (2 << 10) - ALLOCATION_OVERHEAD;
 const ITEMS_MAX: usize = 255;
 
-/// An insertion moves the items behind it. So only appends enlarge a block beyond both of these limits.
-const MOVED_BYTES_MAX: usize = (1 << 10) - ALLOCATION_BYTES;
-const MOVED_ITEMS_MAX: usize = 32;
+/// An insertion shifts all later items, so only appends may grow a block beyond both of these limits.
+const INSERT_SHIFT_BYTES_MAX: usize = (1 << 10) - ALLOCATION_OVERHEAD;
+const INSERT_SHIFT_ITEMS_MAX: usize = 32;
 
-/// A search by name among this many items reads at most four of them.
-const FEW_ITEMS: usize = 15;
+/// The most items that are searched by name without prefetching. A binary search reads at most four of them.
+const NO_PREFETCH_ITEMS_MAX: usize = 15;
 
 /// The largest item that a block can hold.
-pub(super) const ITEM_BYTES_MAX: usize = BYTES_MAX - size_for(1, 0, 0);
+pub(super) const ITEM_BYTES_MAX: usize = BYTES_MAX - block_size_for(1, 0, 0);
 
-/// A block is sparse if it has at most these items and bytes, by either row.
+/// Alternative (items, bytes) limits. A block within either pair is sparse and may be merged.
 const SPARSE: [(usize, usize); 2] = [(64, 496), (15, 888)];
 
-// Two sparse blocks fit one, however wide their orders become.
+// Two sparse blocks must fit in one, even if their sort orders then need the full eight bytes.
 const _: () = assert!(2 * (SPARSE[0].0 * WORD_BYTES + SPARSE[0].1) <= BYTES_MAX);
 const _: () = assert!(2 * (SPARSE[1].0 * WORD_BYTES + SPARSE[1].1) <= BYTES_MAX);
 
@@ -56,28 +56,28 @@ pub(crate) struct Block(Rc<[u8]>);
 
 #[derive(Clone, Copy)]
 struct Header {
-    code: Code,
+    encoding: SortKeyEncoding,
     len: usize,
-    /// The position behind the last insertion, where an ascending run would go on. Only a hint for splitting.
-    next: usize,
+    /// The position after the last insertion, where an ascending run would continue. Only a hint for splitting.
+    hint: usize,
 }
 
-/// How a block stores orders: each is `base + (distance << shift)`, with a distance of `width` bytes.
+/// The encoding of a block's sort orders: each is `base + (distance << shift)`, with `width` bytes per distance.
 #[derive(Clone, Copy)]
-struct Code {
+struct SortKeyEncoding {
     base: u64,
     shift: u8,
     width: u8,
 }
 
-/// Whether a code must cover more orders than its block has, so that one that grows at an end seldom needs another.
+/// Whether an order encoding covers a wider range than needed, so that a growing block is rarely re-encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
+enum Headroom {
     Spare,
     None,
 }
 
-/// Reading.
+/// Read operations.
 impl Block {
     #[inline]
     pub(super) fn len(&self) -> usize {
@@ -103,29 +103,28 @@ impl Block {
     #[expect(clippy::inline_always, reason = "most callers need only a part of the item")]
     pub(super) fn item(&self, at: usize) -> Item<'_> {
         let (name, value) = self.name_and_value(at);
-        Item { order: self.header().order(&self.0, at), name, value }
+        Item { order: self.header().sort_key(&self.0, at), name, value }
     }
 
     pub(super) fn items(&self, range: Range<usize>) -> impl Iterator<Item = Item<'_>> + Clone {
         range.map(|at| self.item(at))
     }
 
-    /// Has the processor fetch all of it at once. Blocks are seldom in the cache, and a search would wait for one line
-    /// after another.
+    /// Prefetches the whole block. Blocks are rarely cached, and a search would otherwise miss on one line after another.
     #[inline]
-    pub(super) fn fetch(&self) {
+    pub(super) fn prefetch(&self) {
         for line in self.0.as_chunks::<CACHE_LINE_BYTES>().0 {
             black_box(line[0]);
         }
         black_box(self.0[self.0.len() - 1]);
     }
 
-    /// Where the key is, or else where it belongs.
+    /// Returns `Ok` with the key's position, or `Err` with its insertion point.
     pub(super) fn search(&self, (order, name): Key<'_>) -> Result<usize, usize> {
         let header @ Header { len, .. } = self.header();
-        // Lists and streams grow at their ends, and a stream appends many entries of one order.
+        // Check the last item first, because lists and streams grow at the end, often with equal sort orders.
         let by_name = || compare_names(self.name_and_value(len - 1).0, name);
-        match header.order(&self.0, len - 1).cmp(&order).then_with(by_name) {
+        match header.sort_key(&self.0, len - 1).cmp(&order).then_with(by_name) {
             Ordering::Less => return Err(len),
             Ordering::Equal => return Ok(len - 1),
             Ordering::Greater if len == 1 => return Err(0),
@@ -143,24 +142,24 @@ impl Block {
         Err(start)
     }
 
-    /// Where to split a block of several items that has no room for one at `at`.
+    /// Returns where to split a full block of several items for an insertion at `at`.
     ///
-    /// Halves would stay half full behind items that arrive in ascending order. So a block is split where such a run goes
-    /// on, or at a gap that dwarfs all others, as between a stream's entries and its groups.
+    /// Splitting in half would leave blocks half full under ascending inserts. So the split is made where such a run
+    /// continues, or at a gap far larger than all others, as between a stream's entries and its groups.
     pub(super) fn split_point(&self, at: usize) -> usize {
-        let header @ Header { len, next, .. } = self.header();
-        let order = |at| header.order(&self.0, at);
+        let header @ Header { len, hint, .. } = self.header();
+        let order = |at| header.sort_key(&self.0, at);
         let spread = order(len - 1) - order(0);
         let is_gap = |&at: &usize| order(at) - order(at - 1) > spread - (spread >> 8);
-        let run = (at == next && (1..len).contains(&at)).then_some(at);
+        let run = (at == hint && (1..len).contains(&at)).then_some(at);
         (1..len).find(is_gap).or(run).unwrap_or(len / 2)
     }
 
-    /// The positions of the items that have this order, among the first `len`.
+    /// Returns the positions of the items with this sort key, among the first `len` items.
     #[inline]
     fn positions_of(&self, order: u64, len: usize) -> Range<usize> {
         let header = self.header();
-        let order_at = |at| header.order(&self.0, at);
+        let order_at = |at| header.sort_key(&self.0, at);
         let (first, last) = (order_at(0), order_at(len - 1));
         if order > last {
             return len..len;
@@ -168,11 +167,12 @@ impl Block {
         if order < first {
             return 0..0;
         }
-        // A search that reads few items would not use most of the block.
-        if order > first || len > FEW_ITEMS && order_at(1) == order {
-            self.fetch();
+        // Prefetch only if the search will read more than a few items.
+        if order > first || len > NO_PREFETCH_ITEMS_MAX && order_at(1) == order {
+            self.prefetch();
         }
-        let start = if order == first { 0 } else { partition(0..len, |at| order_at(at) < order) };
+        let start =
+            if order == first { 0 } else { partition_point(0..len, |at| order_at(at) < order) };
         if order == last {
             start..len
         } else if order_at(start) != order {
@@ -180,7 +180,7 @@ impl Block {
         } else if order_at(start + 1) != order {
             start..start + 1
         } else {
-            start..partition(start..len, |at| order_at(at) <= order)
+            start..partition_point(start..len, |at| order_at(at) <= order)
         }
     }
 
@@ -190,9 +190,9 @@ impl Block {
         reason = "a few instructions, whose result a call would return in memory"
     )]
     fn name_and_value(&self, at: usize) -> (&[u8], &[u8]) {
-        let (bytes, start) = (&*self.0, span_start(at));
-        let spans: [u8; 2 * SPAN_BYTES] =
-            bytes[start..start + 2 * SPAN_BYTES].try_into().expect("these are two spans");
+        let (bytes, start) = (&*self.0, span_offset(at));
+        let spans: [u8; 2 * ITEM_SPAN_BYTES] =
+            bytes[start..start + 2 * ITEM_SPAN_BYTES].try_into().expect("these are two spans");
         let [before, reach, name_size] =
             [0, 4, 6].map(|at| usize::from(u16::from_le_bytes([spans[at], spans[at + 1]])));
         bytes[bytes.len().wrapping_sub(reach)..bytes.len().wrapping_sub(before)].split_at(name_size)
@@ -203,66 +203,66 @@ impl Block {
         Header::read(&self.0)
     }
 
-    /// Bytes in use.
+    /// Returns the number of bytes in use in the block.
     #[inline]
     fn size(&self) -> usize {
-        let Header { code, len, .. } = self.header();
-        size_for(len, code.width, span(&self.0, len).0)
+        let Header { encoding, len, .. } = self.header();
+        block_size_for(len, encoding.width, item_span(&self.0, len).0)
     }
 }
 
-/// Writing.
+/// Operations that modify the contents.
 impl Block {
-    /// The block of sorted items that fit one.
-    pub(super) fn of<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
-        // Room for further orders may take a wider code than the items had in the full block that they come from.
-        let (header, size) = Some(Header::of(items.clone(), Room::Spare))
+    /// Builds a block from sorted items, which must fit in one.
+    pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
+        // Drop the headroom if it widens the encoding so much that the items of a full block no longer fit.
+        let (header, size) = Some(Header::for_items(items.clone(), Headroom::Spare))
             .filter(|&(_, size)| size <= BYTES_MAX)
-            .unwrap_or_else(|| Header::of(items.clone(), Room::None));
+            .unwrap_or_else(|| Header::for_items(items.clone(), Headroom::None));
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         header.write(bytes);
         let mut reach = 0;
         for (at, item) in items.enumerate() {
             reach += item.size();
-            set_span(bytes, at + 1, reach, item.name.len());
-            header.set_order(bytes, at, item.order);
+            set_item_span(bytes, at + 1, reach, item.name.len());
+            header.set_sort_key(bytes, at, item.order);
             let start = bytes.len() - reach;
             item.write(&mut bytes[start..][..item.size()]);
         }
         block
     }
 
-    /// Inserts the item at `at`, if there is room.
-    pub(super) fn maybe_insert(&mut self, at: usize, item: Item<'_>) -> bool {
-        let old @ Header { code, len, .. } = self.header();
-        if !code.covers(item.order) {
-            return self.maybe_insert_recoding(at, item);
+    /// Inserts `item` at `at`, and returns false if it does not fit.
+    pub(super) fn try_insert(&mut self, at: usize, item: Item<'_>) -> bool {
+        let old @ Header { encoding, len, .. } = self.header();
+        if !encoding.covers(item.order) {
+            return self.try_insert_reencoding(at, item);
         }
-        let width = usize::from(code.width);
-        let size = self.size() + SPAN_BYTES + width + item.size();
-        if !self.admits(at, size) {
+        let width = usize::from(encoding.width);
+        let size = self.size() + ITEM_SPAN_BYTES + width + item.size();
+        if !self.can_insert(at, size) {
             return false;
         }
-        let (bytes, new) = (self.reserve(size), Header { code, len: len + 1, next: at + 1 });
+        let (bytes, new) = (self.reserve(size), Header { encoding, len: len + 1, hint: at + 1 });
         if at < len {
             bytes.copy_within(old.order_start(at)..old.order_start(len), new.order_start(at + 1));
         }
-        bytes.copy_within(span_start(at + 1)..old.order_start(at), span_start(at + 2));
+        bytes.copy_within(span_offset(at + 1)..old.order_start(at), span_offset(at + 2));
         new.write(bytes);
-        new.set_order(bytes, at, item.order);
-        set_span(bytes, at + 1, span(bytes, at).0, item.name.len());
+        new.set_sort_key(bytes, at, item.order);
+        set_item_span(bytes, at + 1, item_span(bytes, at).0, item.name.len());
         item.write(resize_item(bytes, at, new.len, item.size()));
         true
     }
 
     #[cold]
-    fn maybe_insert_recoding(&mut self, at: usize, item: Item<'_>) -> bool {
+    fn try_insert_reencoding(&mut self, at: usize, item: Item<'_>) -> bool {
         let len = self.len();
         let items = self.items(0..at).chain(iter::once(item)).chain(self.items(at..len));
-        let has_room = self.admits(at, Header::of(items.clone(), Room::Spare).1);
+        let has_room = self.can_insert(at, Header::for_items(items.clone(), Headroom::Spare).1);
         if has_room {
-            *self = Self::of(items);
+            *self = Self::from_items(items);
         }
         has_room
     }
@@ -270,23 +270,23 @@ impl Block {
     /// Whether [`Self::replace`] has room for the item.
     #[inline]
     pub(super) fn can_replace(&self, at: usize, item: Item<'_>) -> bool {
-        self.size_with(at, item) <= BYTES_MAX
+        self.size_after_replace(at, item) <= BYTES_MAX
     }
 
-    /// Replaces the item at `at` by one of the same key. One of the same size moves nothing.
+    /// Replaces the item at `at` with one that has the same key. Moves no other item if the size is unchanged.
     pub(super) fn replace(&mut self, at: usize, item: Item<'_>) {
-        let (len, size) = (self.len(), self.size_with(at, item));
+        let (len, size) = (self.len(), self.size_after_replace(at, item));
         item.write(resize_item(self.reserve(size), at, len, item.size()));
         self.maybe_shrink();
     }
 
-    /// Removes one of several items.
+    /// Removes the item at `at`, which must not be the only one.
     pub(super) fn remove(&mut self, at: usize) {
-        let old @ Header { len, next, .. } = self.header();
-        let new = Header { len: len - 1, next: next - usize::from(at < next), ..old };
+        let old @ Header { len, hint, .. } = self.header();
+        let new = Header { len: len - 1, hint: hint - usize::from(at < hint), ..old };
         let bytes = self.bytes_mut();
         resize_item(bytes, at, len, 0);
-        bytes.copy_within(span_start(at + 2)..old.order_start(at), span_start(at + 1));
+        bytes.copy_within(span_offset(at + 2)..old.order_start(at), span_offset(at + 1));
         if at < new.len {
             bytes.copy_within(old.order_start(at + 1)..old.order_start(len), new.order_start(at));
         }
@@ -294,20 +294,21 @@ impl Block {
         self.maybe_shrink();
     }
 
-    /// Whether it may come to `size` bytes by a new item at `at`.
+    /// Returns whether an insertion at `at` may grow the block to `size` bytes.
     #[inline]
-    fn admits(&self, at: usize, size: usize) -> bool {
+    fn can_insert(&self, at: usize, size: usize) -> bool {
         let len = self.len();
-        let moves_little = at == len || len < MOVED_ITEMS_MAX || size <= MOVED_BYTES_MAX;
+        let moves_little =
+            at == len || len < INSERT_SHIFT_ITEMS_MAX || size <= INSERT_SHIFT_BYTES_MAX;
         len < ITEMS_MAX && (size <= self.0.len() || moves_little && size <= BYTES_MAX)
     }
 
     #[inline]
-    fn size_with(&self, at: usize, item: Item<'_>) -> usize {
-        self.size() + item.size() - (span(&self.0, at + 1).0 - span(&self.0, at).0)
+    fn size_after_replace(&self, at: usize, item: Item<'_>) -> usize {
+        self.size() + item.size() - (item_span(&self.0, at + 1).0 - item_span(&self.0, at).0)
     }
 
-    /// Its bytes, at least `size` of them and shared with no clone.
+    /// Returns the block's unshared bytes, grown to at least `size`.
     #[inline]
     fn reserve(&mut self, size: usize) -> &mut [u8] {
         if size > self.0.len() {
@@ -316,7 +317,7 @@ impl Block {
         self.bytes_mut()
     }
 
-    /// Its bytes, which are copied first if a clone shares them.
+    /// Returns the block's bytes, copying them first if a clone shares them.
     #[inline]
     fn bytes_mut(&mut self) -> &mut [u8] {
         if self.is_shared() {
@@ -325,8 +326,8 @@ impl Block {
         Rc::get_mut(&mut self.0).expect("no clone shares it")
     }
 
-    /// Only the items are counted as memory, so a block must not keep much more than they need. Shrinking in smaller steps
-    /// would leave the allocator with half-empty pages of every size.
+    /// Shrinks an oversized block, because the memory estimate counts only its items. Shrinking in smaller steps would
+    /// leave the allocator with half-empty pages of every size.
     #[inline]
     fn maybe_shrink(&mut self) {
         let size = self.size();
@@ -338,7 +339,7 @@ impl Block {
     #[inline(never)]
     fn reallocate(&mut self, size: usize) {
         let header = self.header();
-        let (front, back) = (header.order_start(header.len), span(&self.0, header.len).0);
+        let (front, back) = (header.order_start(header.len), item_span(&self.0, header.len).0);
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         let start = bytes.len() - back;
@@ -348,146 +349,146 @@ impl Block {
     }
 
     fn zeroed(size: usize) -> Self {
-        let whole = usize::try_from(allocated((ALLOCATION_BYTES + size) as u64));
-        Self(ZEROS[..whole.expect("blocks are small") - ALLOCATION_BYTES].into())
+        let whole = usize::try_from(allocated_size((ALLOCATION_OVERHEAD + size) as u64));
+        Self(ZEROS[..whole.expect("blocks are small") - ALLOCATION_OVERHEAD].into())
     }
 }
 
 impl Header {
     /// The header for some sorted items, and the size of their block.
-    fn of<'a>(mut items: impl Iterator<Item = Item<'a>>, room: Room) -> (Self, usize) {
+    fn for_items<'a>(mut items: impl Iterator<Item = Item<'a>>, room: Headroom) -> (Self, usize) {
         let first = items.next().expect("no block is empty");
         let (mut len, mut bytes, mut spread, mut bits) = (1, first.size(), 0, 0);
         for item in items {
             spread = item.order - first.order;
             (len, bytes, bits) = (len + 1, bytes + item.size(), bits | spread);
         }
-        let code = Code::new(first.order, spread, bits.trailing_zeros() % u64::BITS, room);
-        (Self { code, len, next: len }, size_for(len, code.width, bytes))
+        let encoding =
+            SortKeyEncoding::new(first.order, spread, bits.trailing_zeros() % u64::BITS, room);
+        (Self { encoding, len, hint: len }, block_size_for(len, encoding.width, bytes))
     }
 
     #[inline]
     fn read(bytes: &[u8]) -> Self {
         let [base @ .., shift, width, len, next] =
             *bytes.first_chunk::<HEADER_BYTES>().expect("a block has a header");
-        let code = Code { base: u64::from_le_bytes(base), shift, width };
-        Self { code, len: len.into(), next: next.into() }
+        let encoding = SortKeyEncoding { base: u64::from_le_bytes(base), shift, width };
+        Self { encoding, len: len.into(), hint: next.into() }
     }
 
     #[inline]
     fn write(self, bytes: &mut [u8]) {
-        let Code { base, shift, width } = self.code;
-        let [len, next] = [self.len, self.next].map(|it| u8::try_from(it).expect("items are few"));
+        let SortKeyEncoding { base, shift, width } = self.encoding;
+        let [len, next] = [self.len, self.hint].map(|it| u8::try_from(it).expect("items are few"));
         bytes[..WORD_BYTES].copy_from_slice(&base.to_le_bytes());
         bytes[WORD_BYTES..HEADER_BYTES].copy_from_slice(&[shift, width, len, next]);
     }
 
-    /// Positions are below a few hundred. The mask says so, which spares a search its checks for overflow.
+    /// Returns the offset of item `at`'s sort order. The mask bounds `at`, so the compiler omits overflow checks.
     #[inline]
     fn order_start(self, at: usize) -> usize {
-        span_start(self.len + 1) + (at & 0xffff) * usize::from(self.code.width)
+        span_offset(self.len + 1) + (at & 0xffff) * usize::from(self.encoding.width)
     }
 
-    /// A distance of any width is read as the low end of the big-endian word that ends with it.
+    /// Returns the range of the big-endian word whose low bytes hold item `at`'s encoded sort order.
     #[inline]
-    fn word_range(self, at: usize) -> Range<usize> {
-        let end = self.order_start(at) + usize::from(self.code.width);
+    fn sort_key_word_range(self, at: usize) -> Range<usize> {
+        let end = self.order_start(at) + usize::from(self.encoding.width);
         end - WORD_BYTES..end
     }
 
     #[inline]
-    fn word(self, bytes: &[u8], at: usize) -> u64 {
-        u64::from_be_bytes(bytes[self.word_range(at)].try_into().expect("it is a word"))
+    fn sort_key_word(self, bytes: &[u8], at: usize) -> u64 {
+        u64::from_be_bytes(bytes[self.sort_key_word_range(at)].try_into().expect("it is a word"))
     }
 
     #[inline]
-    fn order(self, bytes: &[u8], at: usize) -> u64 {
-        let distance = self.word(bytes, at) & self.code.distance_max();
-        self.code.base.wrapping_add(distance.wrapping_shl(self.code.shift.into()))
+    fn sort_key(self, bytes: &[u8], at: usize) -> u64 {
+        let distance = self.sort_key_word(bytes, at) & self.encoding.delta_max();
+        self.encoding.base.wrapping_add(distance.wrapping_shl(self.encoding.shift.into()))
     }
 
     #[inline]
-    fn set_order(self, bytes: &mut [u8], at: usize, order: u64) {
-        let distance = (order - self.code.base) >> self.code.shift;
-        let word = self.word(bytes, at) & !self.code.distance_max() | distance;
-        bytes[self.word_range(at)].copy_from_slice(&word.to_be_bytes());
+    fn set_sort_key(self, bytes: &mut [u8], at: usize, order: u64) {
+        let distance = (order - self.encoding.base) >> self.encoding.shift;
+        let word = self.sort_key_word(bytes, at) & !self.encoding.delta_max() | distance;
+        bytes[self.sort_key_word_range(at)].copy_from_slice(&word.to_be_bytes());
     }
 }
 
-impl Code {
-    /// The code for orders from `first` to `first + spread` that agree in their lowest `shift` bits. Its unused distances lie
-    /// on both sides of them.
-    fn new(first: u64, spread: u64, shift: u32, room: Room) -> Self {
+impl SortKeyEncoding {
+    /// Creates an encoding for `first..=first + spread`, whose lowest `shift` bits are equal. The unused range is split
+    /// between both sides.
+    fn new(first: u64, spread: u64, shift: u32, room: Headroom) -> Self {
         let steps = spread >> shift;
-        let spare = if room == Room::Spare { steps / 4 } else { 0 };
+        let spare = if room == Headroom::Spare { steps / 4 } else { 0 };
         let width = (u64::BITS - steps.saturating_add(spare).leading_zeros()).div_ceil(8);
         let [shift, width] = [shift, width].map(|it| u8::try_from(it).expect("it is below 64"));
         let code = Self { base: first, shift, width };
-        let below = ((code.distance_max() - steps) / 2).min(first >> shift);
+        let below = ((code.delta_max() - steps) / 2).min(first >> shift);
         Self { base: first - (below << shift), ..code }
     }
 
     #[inline]
-    fn distance_max(self) -> u64 {
+    fn delta_max(self) -> u64 {
         !u64::MAX.unbounded_shl(8 * u32::from(self.width))
     }
 
     #[inline]
     fn covers(self, order: u64) -> bool {
         order.checked_sub(self.base).is_some_and(|above| {
-            above.trailing_zeros() >= self.shift.into()
-                && above >> self.shift <= self.distance_max()
+            above.trailing_zeros() >= self.shift.into() && above >> self.shift <= self.delta_max()
         })
     }
 }
 
-/// Bytes of a block of `len` items, whose orders have this `width` and whose names and values have these `bytes`.
+/// Returns the size of a block with `len` items, `width` bytes per sort order, and `bytes` of names and values.
 #[inline]
-const fn size_for(len: usize, width: u8, bytes: usize) -> usize {
-    span_start(len + 1) + len * width as usize + bytes
+const fn block_size_for(len: usize, width: u8, bytes: usize) -> usize {
+    span_offset(len + 1) + len * width as usize + bytes
 }
 
-/// Span 0 is zero, and item `at` has span `at + 1`.
+/// Returns the offset of span descriptor `number`. Span 0 is all zeros, and item `at` has span `at + 1`.
 #[inline]
-const fn span_start(number: usize) -> usize {
-    HEADER_BYTES + (number & 0xffff) * SPAN_BYTES
+const fn span_offset(number: usize) -> usize {
+    HEADER_BYTES + (number & 0xffff) * ITEM_SPAN_BYTES
 }
 
 /// How far before the block's end an item begins, and the size of its name.
 #[inline]
-fn span(bytes: &[u8], number: usize) -> (usize, usize) {
-    let start = span_start(number);
-    let [a, b, c, d] = bytes[start..start + SPAN_BYTES].try_into().expect("it is a span");
+fn item_span(bytes: &[u8], number: usize) -> (usize, usize) {
+    let start = span_offset(number);
+    let [a, b, c, d] = bytes[start..start + ITEM_SPAN_BYTES].try_into().expect("it is a span");
     (u16::from_le_bytes([a, b]).into(), u16::from_le_bytes([c, d]).into())
 }
 
 #[inline]
-fn set_span(bytes: &mut [u8], number: usize, reach: usize, name_size: usize) {
-    let span = narrow(reach) | narrow(name_size) << 16;
-    bytes[span_start(number)..][..SPAN_BYTES].copy_from_slice(&span.to_le_bytes());
+fn set_item_span(bytes: &mut [u8], number: usize, reach: usize, name_size: usize) {
+    let span = encode_span_field(reach) | encode_span_field(name_size) << 16;
+    bytes[span_offset(number)..][..ITEM_SPAN_BYTES].copy_from_slice(&span.to_le_bytes());
 }
 
-/// Gives item `at` of `len` this size by moving the later ones, and returns its place. The block has the room.
+/// Resizes item `at` by moving the later items, and returns its bytes. The block must have enough free space.
 #[inline]
 fn resize_item(bytes: &mut [u8], at: usize, len: usize, size: usize) -> &mut [u8] {
-    let [end, old_start, last] = [at, at + 1, len].map(|it| bytes.len() - span(bytes, it).0);
+    let [end, old_start, last] = [at, at + 1, len].map(|it| bytes.len() - item_span(bytes, it).0);
     let start = end - size;
     if start != old_start {
         if last != old_start {
             bytes.copy_within(last..old_start, last + start - old_start);
         }
-        // Wraps, so that the loop has no overflow check and handles several spans at a time.
-        let growth = narrow(old_start).wrapping_sub(narrow(start));
-        for span in bytes[span_start(at + 1)..span_start(len + 1)].as_chunks_mut().0 {
+        // Wrapping arithmetic avoids overflow checks, so that the loop is vectorized.
+        let growth = encode_span_field(old_start).wrapping_sub(encode_span_field(start));
+        for span in bytes[span_offset(at + 1)..span_offset(len + 1)].as_chunks_mut().0 {
             *span = u32::from_le_bytes(*span).wrapping_add(growth).to_le_bytes();
         }
     }
     &mut bytes[start..end]
 }
 
-/// The first position of a range, which is not empty, that is not `is_before`. No branch depends on the answers.
+/// Returns the first position in the non-empty `range` for which `is_before` is false, by branch-free binary search.
 #[inline]
-fn partition(range: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
+fn partition_point(range: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
     let (mut start, mut len) = (range.start, range.len());
     while len > 1 {
         let middle = start + len / 2;
@@ -498,6 +499,6 @@ fn partition(range: Range<usize>, is_before: impl Fn(usize) -> bool) -> usize {
 }
 
 #[inline]
-fn narrow(size: usize) -> u32 {
+fn encode_span_field(size: usize) -> u32 {
     u16::try_from(size).expect("blocks are small").into()
 }

@@ -18,30 +18,30 @@ pub(crate) struct Tree {
     pub(super) len: usize,
 }
 
-/// An item to be put.
-pub(crate) struct New<'a> {
+/// An item to insert, optionally with a prebuilt leaf.
+pub(crate) struct NewItem<'a> {
     pub(crate) item: Item<'a>,
-    /// A leaf that holds it alone, which saves copying it if it is solitary.
+    /// A leaf that holds only this item, which avoids copying an oversized item.
     pub(crate) leaf: Option<&'a Leaf>,
 }
 
-/// What became of an item that was to be put.
+/// The result of inserting an item into a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Put {
     Added,
     Replaced,
-    /// The leaf where the item belongs was split, to make room for it.
-    Again,
+    /// The target leaf was split, and the insertion must be retried.
+    Retry,
 }
 
-/// An item to be removed, which exists.
+/// Identifies an existing item to remove.
 #[derive(Clone, Copy)]
 enum Target<'a> {
     Rank(usize),
     Key(Key<'a>),
 }
 
-/// The items of a range of ranks.
+/// An iterator over the tree's items in a range of positions.
 pub(crate) struct Items<'a> {
     tree: &'a Tree,
     ranks: Range<usize>,
@@ -49,14 +49,14 @@ pub(crate) struct Items<'a> {
     current: Option<(&'a Leaf, Range<usize>)>,
 }
 
-/// The leaf and the position behind the item that [`Tree::get_near`] has found last.
+/// A search hint: the leaf and position just after the item that [`Tree::get_with_hint`] found last.
 #[derive(Default)]
-pub(crate) struct Finger<'a>(Option<(&'a Leaf, usize)>);
+pub(crate) struct SearchHint<'a>(Option<(&'a Leaf, usize)>);
 
 impl Tree {
-    /// The bytes of its only leaf, for [`fetch`](crate::slots::fetch).
+    /// Returns the bytes of the root if it is a leaf block, for [`prefetch_keys`](crate::slots::prefetch_keys).
     #[inline]
-    pub(crate) fn only_block(&self) -> Option<&[u8]> {
+    pub(crate) fn single_block_bytes(&self) -> Option<&[u8]> {
         let Node::Leaf(Leaf::Block(block)) = self.root.as_ref()? else { return None };
         Some(block.bytes())
     }
@@ -96,10 +96,10 @@ impl Tree {
         }
     }
 
-    /// Finds an item, without a search if it follows the one that `finger` has found last in this tree.
-    pub(crate) fn get_near<'a>(
+    /// Finds an item, skipping the search if it directly follows the item last found with `finger` in this tree.
+    pub(crate) fn get_with_hint<'a>(
         &'a self,
-        finger: &mut Finger<'a>,
+        finger: &mut SearchHint<'a>,
         key: Key<'_>,
     ) -> Option<Item<'a>> {
         let (leaf, at) = match finger.0 {
@@ -128,7 +128,7 @@ impl Tree {
         }
     }
 
-    /// The item of a rank that exists.
+    /// Returns the item at `rank`, which must be in bounds.
     #[inline]
     pub(crate) fn at(&self, rank: usize) -> Item<'_> {
         let (leaf, ranks) = self.leaf_at(rank);
@@ -146,8 +146,8 @@ impl Tree {
         Items { tree: self, ranks: rank..end, current }
     }
 
-    /// The size of the largest node that begins at `rank` here and at `other_rank` in `other`; 0 if there is none.
-    pub(crate) fn shared(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
+    /// Returns the item count of the largest shared node that starts at `rank` here and `other_rank` in `other`, or 0.
+    pub(crate) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let is_shared = |node: &Node| {
             other
                 .path(other_rank)
@@ -157,15 +157,15 @@ impl Tree {
         found.map_or(0, |(.., count)| count)
     }
 
-    /// Adds an item. One of the same key is replaced, and shown to `replaced` first.
+    /// Inserts an item. An existing item with the same key is passed to `replaced` and then overwritten.
     pub(crate) fn put(&mut self, item: Item<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
-        self.put_new(&New { item, leaf: None }, replaced);
+        self.put_new(&NewItem { item, leaf: None }, replaced);
     }
 
-    /// As [`Self::put`], for an item that may bring its leaf.
-    pub(crate) fn put_new(&mut self, new: &New<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
+    /// Like [`Self::put`], for an item that may come with a prebuilt leaf.
+    pub(crate) fn put_new(&mut self, new: &NewItem<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
         let Some(root) = &mut self.root else {
-            *self = Self { root: Some(Node::Leaf(new.own_leaf())), len: 1 };
+            *self = Self { root: Some(Node::Leaf(new.to_leaf())), len: 1 };
             return;
         };
         let mut right = None;
@@ -174,19 +174,19 @@ impl Tree {
         if let Some(right) = right {
             let count = self.len - right.count;
             let left = Child { bound: Bound::default(), count, node: root.clone() };
-            *root = Node::Branch(Rc::new(Branch::of([left, right].into_iter())));
+            *root = Node::Branch(Rc::new(Branch::from_children([left, right].into_iter())));
         }
-        if put == Put::Again {
+        if put == Put::Retry {
             self.put_new(new, replaced);
         }
     }
 
-    /// Removes the item of a rank that exists, and shows it to `removed` first.
+    /// Removes the item at `rank`, which must exist, after passing it to `removed`.
     pub(crate) fn remove(&mut self, rank: usize, removed: &mut dyn FnMut(Item<'_>)) {
         self.remove_target(Target::Rank(rank), removed);
     }
 
-    /// Removes the item of a key that exists, and shows it to `removed` first.
+    /// Removes the item with `key`, which must exist, after passing it to `removed`.
     pub(crate) fn remove_key(&mut self, key: Key<'_>, removed: &mut dyn FnMut(Item<'_>)) {
         self.remove_target(Target::Key(key), removed);
     }
@@ -220,7 +220,7 @@ impl Tree {
         }
     }
 
-    /// The leaf with the item of a rank that exists, and the ranks of its items.
+    /// Returns the leaf that contains `rank`, which must be in bounds, and the rank range of that leaf.
     fn leaf_at(&self, rank: usize) -> (&Leaf, Range<usize>) {
         assert!(rank < self.len, "rank {rank} of {}", self.len);
         let mut node = self.root.as_ref().expect("it has items");
@@ -249,10 +249,10 @@ impl Tree {
 }
 
 impl Node {
-    /// Leaves its right part in `right` if it is split.
+    /// Inserts an item into this subtree. If the node splits, stores its right half in `right`.
     fn put(
         &mut self,
-        new: &New<'_>,
+        new: &NewItem<'_>,
         replaced: &mut dyn FnMut(Item<'_>),
         right: &mut Option<Child>,
     ) -> Put {
@@ -267,12 +267,12 @@ impl Node {
                             block.replace(at, item);
                             return Put::Replaced;
                         }
-                        Err(at) if block.maybe_insert(at, item) => return Put::Added,
+                        Err(at) if block.try_insert(at, item) => return Put::Added,
                         _ => {}
                     }
                 }
                 let put;
-                (put, *right) = put_without_room(leaf, found, new, replaced);
+                (put, *right) = put_into_full_leaf(leaf, found, new, replaced);
                 put
             }
             Self::Branch(branch) => {
@@ -282,14 +282,14 @@ impl Node {
                 let put = child.put(new, replaced, right);
                 *count += usize::from(put == Put::Added);
                 if right.is_some() {
-                    *right = right.take().and_then(|right| branch.adopt(at, right));
+                    *right = right.take().and_then(|right| branch.insert_split(at, right));
                 }
                 put
             }
         }
     }
 
-    /// A leaf that loses the last of its `count` items is left as it is, for the caller to drop.
+    /// Removes an item from this subtree of `count` items. The caller must drop a leaf that loses its last item.
     fn remove(&mut self, target: Target<'_>, count: usize, removed: &mut dyn FnMut(Item<'_>)) {
         match self {
             Self::Leaf(leaf) => {
@@ -316,55 +316,55 @@ impl Node {
                 let (child, count) = branch.child_mut(at);
                 child.remove(target, *count, removed);
                 *count -= 1;
-                branch.tidy(at);
+                branch.rebalance_child(at);
             }
         }
     }
 }
 
-/// Gives an item that was `found` at an end of `leaf` a leaf of its own, so that lists and sorted input leave full leaves
-/// behind. Otherwise splits the leaf. Returns the new right neighbour too.
+/// Inserts into a full leaf and returns any new right sibling. An item at either end gets its own leaf, so that lists
+/// and sorted input produce full leaves. Otherwise the leaf is split.
 #[cold]
-fn put_without_room(
+fn put_into_full_leaf(
     leaf: &mut Leaf,
     found: Result<usize, usize>,
-    new: &New<'_>,
+    new: &NewItem<'_>,
     replaced: &mut dyn FnMut(Item<'_>),
 ) -> (Put, Option<Child>) {
     let (item, len) = (new.item, leaf.len());
     let (put, bound, right) = match found {
         Ok(at) if len == 1 => {
             replaced(leaf.item(at));
-            *leaf = new.own_leaf();
+            *leaf = new.to_leaf();
             return (Put::Replaced, None);
         }
-        // The gap goes to the new leaf, or each further item in it would get a leaf of its own too.
-        Err(0) => {
-            (Put::Added, Bound::below(leaf.item(0), item), mem::replace(leaf, new.own_leaf()))
+        // Assign the key gap to the new leaf. Otherwise each further item in the gap would get its own leaf too.
+        Err(0) => (Put::Added, Bound::below(leaf.item(0), item), mem::replace(leaf, new.to_leaf())),
+        Err(at) if at == len => {
+            (Put::Added, Bound::just_above(leaf.item(at - 1), item), new.to_leaf())
         }
-        Err(at) if at == len => (Put::Added, Bound::above(leaf.item(at - 1), item), new.own_leaf()),
         Ok(at) | Err(at) => {
             let Leaf::Block(block) = leaf else { unreachable!("it has several items") };
-            let at = if item.is_solitary() { at.max(1) } else { block.split_point(at) };
-            // Further items are likely to come near this one.
+            let at = if item.is_oversized() { at.max(1) } else { block.split_point(at) };
+            // Place the separator so that future items near the new one land in the same leaf.
             let (before, behind) = (block.item(at - 1), block.item(at));
             let upper_half = before.order.midpoint(behind.order)..behind.order;
             let bound = if upper_half.contains(&item.order) && item.order > before.order {
-                Bound::above(before, behind)
+                Bound::just_above(before, behind)
             } else {
                 Bound::below(behind, before)
             };
-            let [left, right] = [0..at, at..len].map(|range| Block::of(block.items(range)));
+            let [left, right] = [0..at, at..len].map(|range| Block::from_items(block.items(range)));
             *block = left;
-            (Put::Again, bound, Leaf::Block(right))
+            (Put::Retry, bound, Leaf::Block(right))
         }
     };
     (put, Some(Child { bound, count: right.len(), node: Node::Leaf(right) }))
 }
 
-impl New<'_> {
-    fn own_leaf(&self) -> Leaf {
-        self.leaf.cloned().unwrap_or_else(|| Leaf::of(self.item))
+impl NewItem<'_> {
+    fn to_leaf(&self) -> Leaf {
+        self.leaf.cloned().unwrap_or_else(|| Leaf::from_item(self.item))
     }
 }
 

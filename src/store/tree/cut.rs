@@ -9,12 +9,12 @@ use super::btree::Tree;
 use super::leaf::Leaf;
 
 impl Tree {
-    /// Removes ranks that exist, and are not all. The nodes are freed at once unless a clone holds them.
+    /// Removes `ranks`, which must be in bounds and leave at least one item. Unshared nodes are freed at once.
     pub(crate) fn cut(&mut self, ranks: Range<usize>) {
         assert!(ranks.end <= self.len && ranks.len() < self.len, "{ranks:?} of {}", self.len);
         let root = self.root.as_mut().expect("some item stays");
         self.len -= ranks.len();
-        root.cut(ranks);
+        root.remove_range(ranks);
         while let Node::Branch(branch) = root
             && branch.len() == 1
         {
@@ -24,16 +24,16 @@ impl Tree {
 }
 
 impl Node {
-    /// Some of its items stay.
-    fn cut(&mut self, ranks: Range<usize>) {
+    /// Removes `ranks` from this subtree, which must keep at least one item.
+    fn remove_range(&mut self, ranks: Range<usize>) {
         match self {
             _ if ranks.is_empty() => {}
             Self::Leaf(Leaf::Block(block)) => {
                 let staying =
                     block.items(0..ranks.start).chain(block.items(ranks.end..block.len()));
-                *block = Block::of(staying);
+                *block = Block::from_items(staying);
             }
-            Self::Leaf(Leaf::Solitary(_)) => unreachable!("its only item stays"),
+            Self::Leaf(Leaf::Oversized(_)) => unreachable!("its only item stays"),
             Self::Branch(branch) => {
                 let branch = Rc::make_mut(branch);
                 let mut end = branch.count_before(branch.len());
@@ -43,9 +43,9 @@ impl Node {
                     let [first, last] = [ranks.start, ranks.end].map(|it| it.clamp(start, end));
                     *count -= last - first;
                     if *count == 0 {
-                        branch.tidy(at);
+                        branch.rebalance_child(at);
                     } else {
-                        child.cut(first - start..last - start);
+                        child.remove_range(first - start..last - start);
                     }
                     end = start;
                 }
@@ -59,7 +59,7 @@ mod tests {
     use crate::tree::{Item, Tree};
 
     #[test]
-    fn what_stays_is_found_and_a_clone_keeps_all() {
+    fn range_removal_keeps_other_items_and_leaves_clones_intact() {
         let (mut tree, mut model, random) =
             (Tree::default(), Vec::new(), &mut fastrand::Rng::with_seed(0));
         let orders = |tree: &Tree| tree.items(0..tree.len()).map(|it| it.order).collect::<Vec<_>>();

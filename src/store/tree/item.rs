@@ -1,8 +1,8 @@
-//! What a tree holds.
+//! The items of a tree, and their sort keys.
 
 use std::cmp::Ordering;
 
-/// What items are sorted by: order, then name.
+/// An item's sort key: its numeric order, then its name.
 pub(crate) type Key<'a> = (u64, &'a [u8]);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl<'a> Item<'a> {
         self.name.len() + self.value.len()
     }
 
-    /// Copies its name and its value to a `place` of their size. An empty one costs no call.
+    /// Copies the name and value into `place`, which has exactly their size. Skips `memcpy` for an empty part.
     #[inline]
     pub(super) fn write(&self, place: &mut [u8]) {
         let (name, value) = place.split_at_mut(self.name.len());
@@ -32,16 +32,16 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// A copy of its name and its value in one run.
-    pub(crate) fn joined(&self) -> Vec<u8> {
+    /// Returns the concatenated name and value.
+    pub(crate) fn concat(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.size());
-        sunstar_meter::extend(&mut bytes, self.name);
-        sunstar_meter::extend(&mut bytes, self.value);
+        sunstar_meter::append_with_yields(&mut bytes, self.name);
+        sunstar_meter::append_with_yields(&mut bytes, self.value);
         bytes
     }
 }
 
-/// Orders two names as slices do. Most names are a few words, which take less time than a call of `memcmp`.
+/// Compares two names lexicographically. Most are only a few words long, so this is faster than calling `memcmp`.
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "the step of each search by name")]
 pub(super) fn compare_names(one: &[u8], other: &[u8]) -> Ordering {
@@ -50,7 +50,7 @@ pub(super) fn compare_names(one: &[u8], other: &[u8]) -> Ordering {
     let by_bytes = match common {
         0..4 => one.iter().cmp(other),
         16..=64 => {
-            // The last part overlaps bytes that are known to be equal.
+            // The last 16-byte chunk may overlap bytes that are already known to be equal.
             let part = |name: &[u8], at: usize| {
                 u128::from_be_bytes(*name[at..].first_chunk().expect("a part is left"))
             };

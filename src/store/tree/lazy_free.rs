@@ -1,7 +1,7 @@
 //! Trees and long strings that nobody refers to any more, freed a few nodes at a time.
 //!
 //! The last holder of a large collection may be a key, a snapshot, an export or a dropped slot. So the collection
-//! itself knows where to leave its nodes. This is no part of the replicated state.
+//! itself holds a handle to the free queue. This is not part of the replicated state.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -10,16 +10,16 @@ use std::rc::{Rc, Weak};
 use super::branch::Node;
 use super::btree::Tree;
 
-/// A tree of so many items is freed at once.
-const AT_ONCE: usize = 128;
+/// The largest tree, in items, that is freed immediately.
+const EAGER_FREE_ITEMS_MAX: usize = 128;
 
-type Nodes = RefCell<Vec<Waste>>;
+type Nodes = RefCell<Vec<Garbage>>;
 
-enum Waste {
+enum Garbage {
     Node(Node),
-    /// It is freed in one go, which takes as long as for so many nodes.
-    Lump {
-        _held: Rc<dyn Any>,
+    /// An allocation that is freed in one step, at the cost of `weight` nodes.
+    Opaque {
+        _allocation: Rc<dyn Any>,
         weight: usize,
     },
 }
@@ -28,7 +28,7 @@ enum Waste {
 #[derive(Default)]
 pub(crate) struct LazyFreeQueue(Rc<Nodes>);
 
-/// Where a collection leaves its nodes. By default, and once the [`LazyFreeQueue`] is gone, they are freed at once.
+/// A handle for queueing nodes to be freed. Without a live [`LazyFreeQueue`], nodes are freed immediately.
 #[derive(Clone, Default)]
 pub(crate) struct LazyFree(Weak<Nodes>);
 
@@ -37,13 +37,13 @@ impl LazyFreeQueue {
         LazyFree(Rc::downgrade(&self.0))
     }
 
-    /// How many subtrees wait.
+    /// Returns the number of queued subtrees.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.0.borrow().len()
     }
 
-    /// Whether nodes wait, or may still come.
+    /// Returns whether nodes are queued, or a handle exists that could queue more.
     pub(crate) fn is_in_use(&self) -> bool {
         self.len() > 0 || Rc::weak_count(&self.0) > 0
     }
@@ -56,14 +56,14 @@ impl LazyFreeQueue {
             && let Some(waste) = nodes.pop()
         {
             match waste {
-                Waste::Lump { weight, .. } => left = left.saturating_sub(weight),
-                Waste::Node(node) => {
+                Garbage::Opaque { weight, .. } => left = left.saturating_sub(weight),
+                Garbage::Node(node) => {
                     left -= 1;
                     if let Node::Branch(branch) = node
                         && let Some(branch) = Rc::into_inner(branch)
                     {
                         let own = branch.into_nodes().filter(|child| !child.is_shared());
-                        nodes.extend(own.map(Waste::Node));
+                        nodes.extend(own.map(Garbage::Node));
                     }
                 }
             }
@@ -74,18 +74,18 @@ impl LazyFreeQueue {
 
 impl LazyFree {
     pub(crate) fn discard(&self, tree: &mut Tree) {
-        if tree.len() > AT_ONCE
+        if tree.len() > EAGER_FREE_ITEMS_MAX
             && let Some(nodes) = self.0.upgrade()
         {
             let root = tree.take_root().filter(|root| !root.is_shared());
-            nodes.borrow_mut().extend(root.map(Waste::Node));
+            nodes.borrow_mut().extend(root.map(Garbage::Node));
         }
     }
 
-    /// Leaves something that takes as long to free as `weight` nodes.
-    pub(crate) fn discard_lump(&self, lump: Rc<dyn Any>, weight: usize) {
+    /// Queues an allocation that takes as long to free as `weight` nodes.
+    pub(crate) fn discard_opaque(&self, lump: Rc<dyn Any>, weight: usize) {
         if let Some(nodes) = self.0.upgrade() {
-            nodes.borrow_mut().push(Waste::Lump { _held: lump, weight });
+            nodes.borrow_mut().push(Garbage::Opaque { _allocation: lump, weight });
         }
     }
 }

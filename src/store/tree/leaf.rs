@@ -7,47 +7,47 @@ use std::rc::Rc;
 use super::block::{Block, ITEM_BYTES_MAX};
 use super::item::{Item, Key};
 
-/// Cheap to clone.
+/// A reference-counted leaf node, which is cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Leaf {
     Block(Block),
-    /// It is never written, so no change of a neighbour copies it.
-    Solitary(Rc<Solitary>),
+    /// One item that is too large for a block. It is immutable, so changes to its neighbours never copy it.
+    Oversized(Rc<OversizedItem>),
 }
 
-pub(crate) struct Solitary {
-    order: u64,
+pub(crate) struct OversizedItem {
+    sort_key: u64,
     name_size: usize,
-    /// The name, then the value.
+    /// The item's name, followed by its value.
     bytes: Vec<u8>,
 }
 
 impl Item<'_> {
-    /// Whether it needs a leaf to itself.
-    pub(super) const fn is_solitary(&self) -> bool {
+    /// Returns whether the item is too large for a block and needs its own leaf.
+    pub(super) const fn is_oversized(&self) -> bool {
         self.size() > ITEM_BYTES_MAX
     }
 }
 
 impl Leaf {
-    pub(super) fn of(item: Item<'_>) -> Self {
-        if item.is_solitary() {
-            Self::holding(item.order, item.name.len(), item.joined())
+    pub(super) fn from_item(item: Item<'_>) -> Self {
+        if item.is_oversized() {
+            Self::from_bytes(item.order, item.name.len(), item.concat())
         } else {
-            Self::Block(Block::of(iter::once(item)))
+            Self::Block(Block::from_items(iter::once(item)))
         }
     }
 
     /// The leaf of one item, whose name is the first `name_size` of its `bytes`.
-    pub(crate) fn holding(order: u64, name_size: usize, bytes: Vec<u8>) -> Self {
-        Self::Solitary(Rc::new(Solitary { order, name_size, bytes }))
+    pub(crate) fn from_bytes(sort_key: u64, name_size: usize, bytes: Vec<u8>) -> Self {
+        Self::Oversized(Rc::new(OversizedItem { sort_key, name_size, bytes }))
     }
 
     #[inline]
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Block(block) => block.len(),
-            Self::Solitary(_) => 1,
+            Self::Oversized(_) => 1,
         }
     }
 
@@ -56,19 +56,19 @@ impl Leaf {
     pub(crate) fn item(&self, at: usize) -> Item<'_> {
         match self {
             Self::Block(block) => block.item(at),
-            Self::Solitary(solitary) => {
+            Self::Oversized(solitary) => {
                 let (name, value) = solitary.bytes.split_at(solitary.name_size);
-                Item { order: solitary.order, name, value }
+                Item { order: solitary.sort_key, name, value }
             }
         }
     }
 
-    /// Where the key is, or else where it belongs.
+    /// Returns `Ok` with the key's position, or `Err` with its insertion point.
     #[inline]
     pub(super) fn search(&self, key: Key<'_>) -> Result<usize, usize> {
         match self {
             Self::Block(block) => block.search(key),
-            Self::Solitary(_) => match key.cmp(&self.item(0).key()) {
+            Self::Oversized(_) => match key.cmp(&self.item(0).key()) {
                 Ordering::Less => Err(0),
                 Ordering::Equal => Ok(0),
                 Ordering::Greater => Err(1),

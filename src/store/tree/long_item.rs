@@ -1,4 +1,4 @@
-//! Items whose name or value is above a MiB. They travel in chunks, so that no part grows with them.
+//! Items whose name or value is above a MiB. They are transferred in chunks, which bounds the size of an encoded part.
 //!
 //! The hash of such an item is the sum of those of its chunks. So the hashes of parts still add up, and a collection that
 //! has only some chunks of an item has a hash like any other: its slot may be written to a snapshot in between.
@@ -12,52 +12,52 @@ use sunstar_meter as meter;
 use super::item::Item;
 use crate::encoding::{Reader, content_hash};
 
-/// Bytes of a chunk, but for the last of a name and the last of a value. It belongs to the format.
+/// The chunk size, which is part of the format. The last chunk of a name or value may be shorter.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Loose chunks that are joined when one comes, at most.
-const JOINED_AT_ONCE: usize = 16;
+/// The most buffered chunks that are copied into the item's storage when a new chunk arrives.
+const MERGE_CHUNKS_MAX: usize = 16;
 
-/// What each chunk says of its item.
+/// The header that each chunk of an item above 1 MiB carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Outline {
-    /// Whether the item is to be put, or else removed.
+pub(crate) struct ItemHeader {
+    /// Whether the item is being inserted instead of removed.
     pub(crate) is_put: bool,
-    pub(crate) order: u64,
-    /// Of the name and of the value.
+    pub(crate) sort_key: u64,
+    /// The lengths of the item's name and value.
     pub(crate) sizes: [usize; 2],
 }
 
-/// Some bytes of an item. Those of its name come first.
+/// One chunk of an item above 1 MiB. The name's chunks precede the value's.
 #[derive(Clone, Copy)]
 pub(crate) struct Chunk<'a> {
-    pub(crate) outline: Outline,
+    pub(crate) header: ItemHeader,
     pub(crate) number: usize,
     bytes: &'a [u8],
 }
 
-/// The first chunks of an item. No command sees them.
+/// An item above 1 MiB of which only the first chunks have arrived. It is invisible to commands.
 ///
-/// They gather in the storage that the item will have, so the last one costs no more than the others.
+/// Chunks are copied into the item's final storage as they arrive, so the last one costs no more than the others.
 #[derive(Clone)]
-pub(crate) struct Unfinished {
-    outline: Outline,
-    /// The bytes of the first `joined` chunks, with room for all.
-    run: Rc<Vec<u8>>,
-    joined: usize,
-    /// Those behind them. They came while a clone held the run, which writing to it would have copied.
-    loose: VecDeque<Rc<[u8]>>,
+pub(crate) struct PartialItem {
+    header: ItemHeader,
+    /// The bytes of the first `merged_count` chunks, with capacity for the whole item.
+    buffer: Rc<Vec<u8>>,
+    merged_count: usize,
+    /// Later chunks, which arrived while a clone shared `buffer`, so that appending would have copied it.
+    pending_chunks: VecDeque<Rc<[u8]>>,
     hash: u64,
 }
 
 impl<'a> Item<'a> {
-    /// Cluster versions 1 to 3 had no such item.
+    /// Returns whether the name or value exceeds `VALUE_MAX`, which cluster versions 1 to 3 do not allow.
     #[inline]
-    pub(crate) const fn is_long(&self) -> bool {
+    pub(crate) const fn needs_chunking(&self) -> bool {
         self.name.len() > VALUE_MAX || self.value.len() > VALUE_MAX
     }
 
-    /// Its chunk of this number, if it has so many.
+    /// Returns the item's chunk `number`, if it exists.
     pub(crate) fn chunk(self, is_put: bool, number: usize) -> Option<Chunk<'a>> {
         let sizes = [self.name.len(), self.value.len()];
         let mut names = self.name.chunks(CHUNK_BYTES);
@@ -65,30 +65,34 @@ impl<'a> Item<'a> {
             None => names.nth(number),
             Some(number) => self.value.chunks(CHUNK_BYTES).nth(number),
         };
-        Some(Chunk { outline: Outline { is_put, order: self.order, sizes }, number, bytes: bytes? })
+        Some(Chunk {
+            header: ItemHeader { is_put, sort_key: self.order, sizes },
+            number,
+            bytes: bytes?,
+        })
     }
 
     #[cold]
-    pub(crate) fn long_hash(self) -> u64 {
+    pub(crate) fn chunked_hash(self) -> u64 {
         let chunks = (0..).map_while(|number| self.chunk(true, number));
         chunks.map(Chunk::hash).fold(0, u64::wrapping_add)
     }
 }
 
-impl Outline {
+impl ItemHeader {
     fn chunks(self) -> usize {
         self.sizes.iter().map(|size| size.div_ceil(CHUNK_BYTES)).sum()
     }
 
-    /// Where in name and value together a chunk begins.
-    fn start_of(self, number: usize) -> usize {
+    /// Returns a chunk's offset in the concatenated name and value.
+    fn chunk_offset(self, number: usize) -> usize {
         match number.checked_sub(self.sizes[0].div_ceil(CHUNK_BYTES)) {
             None => number * CHUNK_BYTES,
             Some(number) => self.sizes[0] + number * CHUNK_BYTES,
         }
     }
 
-    fn size_of(self, number: usize) -> usize {
+    fn chunk_len(self, number: usize) -> usize {
         let [name, value] = self.sizes;
         CHUNK_BYTES.min(match number.checked_sub(name.div_ceil(CHUNK_BYTES)) {
             None => name - number * CHUNK_BYTES,
@@ -98,22 +102,23 @@ impl Outline {
 }
 
 impl<'a> Chunk<'a> {
-    /// Reads bytes from outside. So many bytes may trail the longest value in its item.
+    /// Parses an untrusted chunk. The item's value may exceed the size limit by `trailing` bytes.
     pub(crate) fn read(is_put: bool, trailing: usize, reader: &mut Reader<'a>) -> Option<Self> {
-        let order = reader.word().ok()?;
+        let sort_key = reader.u64().ok()?;
         let mut next = || reader.array().ok().map(|bytes| u32::from_le_bytes(bytes) as usize);
-        let (outline, number) = (Outline { is_put, order, sizes: [next()?, next()?] }, next()?);
-        let longest = outline.sizes[0].max(outline.sizes[1]);
-        if longest <= VALUE_MAX || longest > LONG_VALUE_MAX + trailing || number >= outline.chunks()
+        let (header, number) =
+            (ItemHeader { is_put, sort_key, sizes: [next()?, next()?] }, next()?);
+        let longest = header.sizes[0].max(header.sizes[1]);
+        if longest <= VALUE_MAX || longest > LONG_VALUE_MAX + trailing || number >= header.chunks()
         {
             return None;
         }
-        Some(Self { outline, number, bytes: reader.take(outline.size_of(number)).ok()? })
+        Some(Self { header, number, bytes: reader.take(header.chunk_len(number)).ok()? })
     }
 
     pub(crate) fn write(self, out: &mut Vec<u8>) {
-        let Outline { order, sizes: [name, value], .. } = self.outline;
-        out.extend_from_slice(&order.to_le_bytes());
+        let ItemHeader { sort_key, sizes: [name, value], .. } = self.header;
+        out.extend_from_slice(&sort_key.to_le_bytes());
         for number in [name, value, self.number] {
             out.extend(u32::try_from(number).expect("elements are bounded").to_le_bytes());
         }
@@ -121,62 +126,62 @@ impl<'a> Chunk<'a> {
     }
 
     pub(crate) fn hash(self) -> u64 {
-        meter::pace(self.bytes.len() as u64 / 32);
-        let Outline { is_put, order, sizes: [name, value] } = self.outline;
+        meter::tick(self.bytes.len() as u64 / 32);
+        let ItemHeader { is_put, sort_key, sizes: [name, value] } = self.header;
         let place = [is_put.into(), name, value, self.number].map(|number: usize| number as u64);
-        content_hash::of_value(content_hash::of_words(order, &place), self.bytes)
+        content_hash::of_value(content_hash::of_words(sort_key, &place), self.bytes)
     }
 }
 
-impl Unfinished {
-    /// What there is once `chunk` has come. One that is out of place leaves nothing, which the content's hash shows.
-    pub(crate) fn with(held: Option<Self>, chunk: Chunk<'_>) -> Option<Self> {
-        let Chunk { outline, number, bytes } = chunk;
+impl PartialItem {
+    /// Adds `chunk` to `held`. An out-of-order chunk discards the item, which the content hash later detects.
+    pub(crate) fn add_chunk(held: Option<Self>, chunk: Chunk<'_>) -> Option<Self> {
+        let Chunk { header, number, bytes } = chunk;
         let mut all = match number {
             0 => {
-                let run = Rc::new(Vec::with_capacity(outline.sizes.iter().sum()));
-                Self { outline, run, joined: 0, loose: VecDeque::new(), hash: 0 }
+                let buffer = Rc::new(Vec::with_capacity(header.sizes.iter().sum()));
+                Self { header, buffer, merged_count: 0, pending_chunks: VecDeque::new(), hash: 0 }
             }
-            _ => held.filter(|it| (it.outline, it.len()) == (outline, number))?,
+            _ => held.filter(|it| (it.header, it.len()) == (header, number))?,
         };
-        all.loose.push_back(bytes.into());
-        if let Some(run) = Rc::get_mut(&mut all.run) {
-            let count = all.loose.len().min(JOINED_AT_ONCE);
-            all.loose.drain(..count).for_each(|chunk| run.extend_from_slice(&chunk));
-            all.joined += count;
+        all.pending_chunks.push_back(bytes.into());
+        if let Some(buffer) = Rc::get_mut(&mut all.buffer) {
+            let count = all.pending_chunks.len().min(MERGE_CHUNKS_MAX);
+            all.pending_chunks.drain(..count).for_each(|chunk| buffer.extend_from_slice(&chunk));
+            all.merged_count += count;
         }
         all.hash = all.hash.wrapping_add(chunk.hash());
         Some(all)
     }
 
     fn len(&self) -> usize {
-        self.joined + self.loose.len()
+        self.merged_count + self.pending_chunks.len()
     }
 
-    pub(crate) fn is_whole(&self) -> bool {
-        self.len() == self.outline.chunks()
+    pub(crate) fn is_complete(&self) -> bool {
+        self.len() == self.header.chunks()
     }
 
-    /// The name and the value in one run.
-    pub(crate) fn finish(self) -> (Outline, Vec<u8>) {
-        let mut bytes = Rc::try_unwrap(self.run).unwrap_or_else(|held| {
+    /// Returns the item's header and its concatenated name and value.
+    pub(crate) fn finish(self) -> (ItemHeader, Vec<u8>) {
+        let mut bytes = Rc::try_unwrap(self.buffer).unwrap_or_else(|held| {
             let mut copy = Vec::with_capacity(held.capacity());
-            meter::extend(&mut copy, &held);
+            meter::append_with_yields(&mut copy, &held);
             copy
         });
-        for chunk in self.loose {
-            meter::extend(&mut bytes, &chunk);
+        for chunk in self.pending_chunks {
+            meter::append_with_yields(&mut bytes, &chunk);
         }
-        (self.outline, bytes)
+        (self.header, bytes)
     }
 
     pub(crate) fn chunk(&self, number: usize) -> Option<Chunk<'_>> {
-        let outline = self.outline;
-        let bytes = match number.checked_sub(self.joined) {
-            None => &self.run[outline.start_of(number)..][..outline.size_of(number)],
-            Some(at) => self.loose.get(at)?,
+        let header = self.header;
+        let bytes = match number.checked_sub(self.merged_count) {
+            None => &self.buffer[header.chunk_offset(number)..][..header.chunk_len(number)],
+            Some(at) => self.pending_chunks.get(at)?,
         };
-        Some(Chunk { outline, number, bytes })
+        Some(Chunk { header, number, bytes })
     }
 
     pub(crate) const fn hash(&self) -> u64 {
@@ -187,16 +192,16 @@ impl Unfinished {
         (0..).map_while(|number| self.chunk(number)).map(Chunk::hash).fold(0, u64::wrapping_add)
     }
 
-    /// Bytes of memory, about.
-    pub(crate) fn cost(&self) -> u64 {
+    /// Returns the approximate memory use in bytes.
+    pub(crate) fn memory_bytes(&self) -> u64 {
         (self.len() * CHUNK_BYTES) as u64
     }
 }
 
-/// The hash of a long name.
+/// Hashes an element name that is longer than 1 MiB.
 #[cold]
 pub(crate) fn hash_of_name(seed: u64, name: &[u8]) -> u64 {
-    Item { order: seed, name, value: &[] }.long_hash()
+    Item { order: seed, name, value: &[] }.chunked_hash()
 }
 
 #[cfg(test)]
@@ -204,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_gather_in_place_whoever_holds_a_clone_meanwhile() {
+    fn chunks_assemble_in_place_even_while_a_clone_exists() {
         let mut bytes = vec![0; 70_000 + 2 * VALUE_MAX + 5];
         fastrand::Rng::with_seed(1).fill(&mut bytes);
         let (name, value) = bytes.split_at(70_000);
@@ -212,15 +217,15 @@ mod tests {
         for held_until in [0, 5, 30, usize::MAX] {
             let (mut all, mut image) = (None, None);
             for chunk in (0..).map_while(|number| item.chunk(true, number)) {
-                all = Unfinished::with(all, chunk);
+                all = PartialItem::add_chunk(all, chunk);
                 let it = all.as_ref().expect("they come in order");
                 assert_eq!(it.recomputed_hash(), it.hash());
                 image = image.or_else(|| all.clone()).filter(|_| chunk.number < held_until);
             }
-            let all = all.filter(Unfinished::is_whole).expect("all have come");
-            let (place, hash) = (all.run.as_ptr(), all.hash());
+            let all = all.filter(PartialItem::is_complete).expect("all have come");
+            let (place, hash) = (all.buffer.as_ptr(), all.hash());
             let (_, run) = all.finish();
-            assert!(run == bytes && hash == item.long_hash());
+            assert!(run == bytes && hash == item.chunked_hash());
             assert_eq!(run.as_ptr() == place, image.is_none(), "held until {held_until}");
         }
     }

@@ -11,11 +11,11 @@ mod long_item;
 mod search;
 mod short_bytes;
 
-pub(crate) use self::btree::{Finger, Items, New, Tree};
+pub(crate) use self::btree::{Items, NewItem, SearchHint, Tree};
 pub(crate) use self::item::{Item, Key};
 pub(crate) use self::lazy_free::{LazyFree, LazyFreeQueue};
 pub(crate) use self::leaf::Leaf;
-pub(crate) use self::long_item::{Chunk, Outline, Unfinished, hash_of_name};
+pub(crate) use self::long_item::{Chunk, ItemHeader, PartialItem, hash_of_name};
 pub(crate) use self::search::Search;
 pub(crate) use self::short_bytes::ShortBytes;
 

@@ -1,4 +1,4 @@
-//! A search that goes down one level at a time, so that several can wait for memory together.
+//! A tree search that descends one level at a time, so that the cache misses of several searches overlap.
 
 use super::branch::Node;
 use super::btree::Tree;
@@ -17,17 +17,17 @@ impl<'a> Search<'a> {
         Some(Self { node: tree.root.as_ref()?, key })
     }
 
-    /// Has the processor fetch what the next step looks at.
+    /// Prefetches the node that the next step reads.
     #[inline]
-    pub(crate) fn fetch(&self) {
+    pub(crate) fn prefetch(&self) {
         match self.node {
-            Node::Branch(branch) => branch.fetch(),
-            Node::Leaf(Leaf::Block(block)) => block.fetch(),
-            Node::Leaf(Leaf::Solitary(_)) => {}
+            Node::Branch(branch) => branch.prefetch(),
+            Node::Leaf(Leaf::Block(block)) => block.prefetch(),
+            Node::Leaf(Leaf::Oversized(_)) => {}
         }
     }
 
-    /// Goes one level down, unless it is at a leaf. Returns whether it did.
+    /// Moves the search one level down the tree. Returns false if it is already at a leaf.
     #[inline]
     pub(crate) fn descend(&mut self) -> bool {
         let Node::Branch(branch) = self.node else { return false };
@@ -35,7 +35,7 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// The item of its key, if it is at the leaf and that has one.
+    /// Returns the item with the searched key, if the search has reached a leaf that contains it.
     pub(crate) fn item(self) -> Option<Item<'a>> {
         let Node::Leaf(leaf) = self.node else { return None };
         leaf.search(self.key).ok().map(|at| leaf.item(at))

@@ -1,10 +1,10 @@
-//! Bytes that are usually few, and then need no allocation.
+//! A byte string that is stored inline when it is short.
 
 use std::ops::Deref;
 
 use super::item::Item;
 
-/// Up to `N` bytes lie in the value itself, and more behind the pointer `P`.
+/// Stores up to `N` bytes inline, and longer strings behind the pointer `P`.
 #[derive(Clone)]
 pub(crate) enum ShortBytes<const N: usize, P> {
     Inline { len: u8, bytes: [u8; N] },
@@ -14,20 +14,20 @@ pub(crate) enum ShortBytes<const N: usize, P> {
 impl<const N: usize, P: From<Vec<u8>>> ShortBytes<N, P> {
     /// A copy of an item's name.
     #[inline]
-    pub(crate) fn name_of(item: Item<'_>) -> Self {
-        Self::joining(Item { value: &[], ..item })
+    pub(crate) fn from_name(item: Item<'_>) -> Self {
+        Self::from_item(Item { value: &[], ..item })
     }
 
-    /// A copy of an item's name and its value in one run.
+    /// Copies an item's concatenated name and value.
     #[inline]
-    pub(crate) fn joining(item: Item<'_>) -> Self {
+    pub(crate) fn from_item(item: Item<'_>) -> Self {
         match u8::try_from(item.size()) {
             Ok(len) if item.size() <= N => {
                 let mut bytes = [0; N];
                 item.write(&mut bytes[..item.size()]);
                 Self::Inline { len, bytes }
             }
-            _ => Self::Allocated(item.joined().into()),
+            _ => Self::Allocated(item.concat().into()),
         }
     }
 }

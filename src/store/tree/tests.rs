@@ -1,36 +1,36 @@
-//! Trees against a map, and the memory that their nodes take.
+//! Model tests of the tree against a map, and tests of its memory overhead.
 
 use std::collections::BTreeMap;
 
 use super::block::ITEM_BYTES_MAX;
 use super::branch::{Branch, Node};
 use super::item::compare_names;
-use super::{Finger, Item, Leaf, Tree};
-use crate::allocation::allocated;
+use super::{Item, Leaf, SearchHint, Tree};
+use crate::allocation::allocated_size;
 
 type Model = BTreeMap<(u64, Vec<u8>), Vec<u8>>;
 
 impl Tree {
-    /// The bytes that the allocator has given to its nodes, without long bounds.
+    /// Returns the bytes allocated for the tree's nodes, excluding long separator names.
     pub(crate) fn allocated_bytes(&self) -> u64 {
         self.root.as_ref().map_or(0, bytes_of)
     }
 }
 
 fn bytes_of(node: &Node) -> u64 {
-    let counted = |size: usize| allocated(24 + size as u64);
+    let counted = |size: usize| allocated_size(24 + size as u64);
     match node {
         Node::Leaf(Leaf::Block(block)) => counted(block.bytes().len()),
-        Node::Leaf(leaf) => counted(40) + allocated(leaf.item(0).size() as u64),
+        Node::Leaf(leaf) => counted(40) + allocated_size(leaf.item(0).size() as u64),
         Node::Branch(branch) => {
-            let children = allocated(8 + 48 * branch.len().next_multiple_of(4) as u64);
+            let children = allocated_size(8 + 48 * branch.len().next_multiple_of(4) as u64);
             let below: u64 = (0..branch.len()).map(|at| bytes_of(branch.node(at))).sum();
             counted(size_of::<Branch>()) + children + below
         }
     }
 }
 
-/// The depth of a node that is to hold `count` items.
+/// Asserts that `node` is balanced and holds `count` items, and returns its depth.
 fn checked_depth(node: &Node, count: usize) -> usize {
     assert!(count > 0);
     match node {
@@ -48,17 +48,17 @@ fn checked_depth(node: &Node, count: usize) -> usize {
     }
 }
 
-/// Returns the tree's depth.
+/// Asserts that `tree` matches `model`, and returns the tree's depth.
 fn check(tree: &Tree, model: &Model) -> usize {
     let items = || model.iter().map(|((order, name), value)| Item { order: *order, name, value });
     assert_eq!(tree.len(), model.len());
     assert!(tree.items(0..usize::MAX).eq(items()));
     assert!(tree.items(0..usize::MAX).rev().eq(items().rev()));
     assert_eq!(tree.first(), items().next());
-    let mut finger = Finger::default();
+    let mut finger = SearchHint::default();
     for (rank, item) in items().enumerate() {
         if rank % 5 > 0 {
-            assert_eq!(tree.get_near(&mut finger, item.key()), Some(item));
+            assert_eq!(tree.get_with_hint(&mut finger, item.key()), Some(item));
         } else {
             let above = (item.order, &[item.name, &[0]].concat()[..]);
             assert!(tree.items_from(above).take(2).eq(tree.items(rank + 1..rank + 3)));
@@ -123,7 +123,7 @@ fn fill_and_empty(
 }
 
 #[test]
-fn orders_of_every_width_and_shift_are_kept() {
+fn sort_keys_of_every_width_and_shift_round_trip() {
     for bits in [1, 7, 8, 9, 16, 23, 32, 40, 47, 56, 63, 64] {
         for shift in [0, (64 - bits) / 2, 64 - bits] {
             fill_and_empty(bits * 100 + shift, 600, &[0, 3, 30], |_, rng| {
@@ -135,7 +135,7 @@ fn orders_of_every_width_and_shift_are_kept() {
 }
 
 #[test]
-fn orders_at_the_ends_of_their_range_share_leaves_with_all_others() {
+fn extreme_sort_keys_share_leaves_with_other_keys() {
     fill_and_empty(1, 3_000, &[0, 20], |_, rng| {
         let ends = [0, 1, 1 << 63, u64::MAX - 1, u64::MAX, rng.u64(..) >> rng.u32(..64)];
         (ends[rng.usize(..ends.len())], vec![rng.u8(..); rng.usize(..3)])
@@ -143,7 +143,7 @@ fn orders_at_the_ends_of_their_range_share_leaves_with_all_others() {
 }
 
 #[test]
-fn labels_grow_at_both_ends_and_in_the_middle() {
+fn list_keys_insert_at_both_ends_and_in_the_middle() {
     for (seed, sizes) in [(1, &[0][..]), (2, &[8]), (3, &[0, 8, 300])] {
         fill_and_empty(seed, 4_000, sizes, |step, rng| {
             let order = match rng.u16(..200) {
@@ -157,7 +157,7 @@ fn labels_grow_at_both_ends_and_in_the_middle() {
 }
 
 #[test]
-fn equal_orders_are_sorted_by_short_and_long_names_in_a_deep_tree() {
+fn equal_sort_keys_are_ordered_by_name_in_a_deep_tree() {
     for (seed, order) in [(1, 0), (2, u64::MAX)] {
         let depth = fill_and_empty(seed, 6_000, &[5, 700, 1_500], |_, rng| {
             let prefix = vec![b'n'; [0, 19, 20, 21, 22, 300][rng.usize(..6)]];
@@ -179,47 +179,47 @@ fn items_change_between_blocks_and_leaves_of_their_own() {
     }
 }
 
-/// Bytes of memory for each item beyond its name and its value, which have 30.
-fn overhead(others: &[Item<'_>], key: impl Fn(u64) -> (u64, u64)) -> u64 {
-    const COUNT: u64 = 10_000;
+/// Returns the memory overhead per item, beyond its 30 bytes of name and value.
+fn overhead_per_item(others: &[Item<'_>], key: impl Fn(u64) -> (u64, u64)) -> u64 {
+    const ITEM_COUNT: u64 = 10_000;
     let mut tree = Tree::default();
     for &item in others {
         tree.put(item, &mut |_| {});
     }
-    for (order, name) in (0..COUNT).map(key) {
+    for (order, name) in (0..ITEM_COUNT).map(key) {
         tree.put(Item { order, name: &name.to_be_bytes(), value: &[7; 22] }, &mut |_| {});
     }
-    tree.allocated_bytes().div_ceil(COUNT) - 30
+    tree.allocated_bytes().div_ceil(ITEM_COUNT) - 30
 }
 
 #[test]
-fn sorted_input_leaves_full_leaves_behind_wherever_it_goes() {
+fn sorted_input_fills_leaves_at_any_position() {
     let ends = [0, u64::MAX].map(|order| Item { order, name: &[0xff; 25], value: &[1; 30] });
     for others in [&[][..], &ends] {
         let overheads = [
-            overhead(others, |step| ((1 << 40) + step / 50, step)),
-            overhead(others, |step| ((1 << 40) + step * 100, 0)),
-            overhead(others, |step| ((1 << 40) - step, 0)),
-            overhead(others, |step| (u64::MAX, step)),
+            overhead_per_item(others, |step| ((1 << 40) + step / 50, step)),
+            overhead_per_item(others, |step| ((1 << 40) + step * 100, 0)),
+            overhead_per_item(others, |step| ((1 << 40) - step, 0)),
+            overhead_per_item(others, |step| (u64::MAX, step)),
         ];
         assert!(overheads.iter().all(|&it| it <= 10), "{overheads:?}");
     }
 }
 
 #[test]
-fn items_that_descend_into_the_gap_behind_a_full_leaf_share_leaves() {
+fn descending_inserts_after_a_full_leaf_share_leaves() {
     for full in 50..70 {
         let key = |step| (if step < full { step } else { 20_000 - step }, 0);
-        assert!(overhead(&[], key) <= 11, "{full}: {}", overhead(&[], key));
+        assert!(overhead_per_item(&[], key) <= 11, "{full}: {}", overhead_per_item(&[], key));
     }
 }
 
 #[test]
-fn a_full_block_whose_orders_fill_their_width_is_split_at_any_place() {
+fn a_full_block_with_full_width_sort_keys_splits_anywhere() {
     for (len, step) in [(120, 2), (150, 1), (220, 1), (250, 1)] {
         for size in (0..16).filter(|size| len * (size + 5) < 2_100) {
             let (mut tree, mut model) = (Tree::default(), Model::new());
-            // From 0 a block has no room below, so its distances use all values of a byte.
+            // A block that starts at order 0 has no headroom below it, so its encoded distances use a byte's full range.
             let orders = [0, 1].into_iter().chain((2..len as u64).map(|it| it * step));
             orders.for_each(|order| put(&mut tree, &mut model, (order, vec![]), vec![1; size]));
             for order in [1, 2, len as u64 / 2, (len as u64 - 2) * step] {

@@ -1,4 +1,4 @@
-//! The limits of authorities, wherever they stand in a chain.
+//! Tests that a CA's constraints are enforced at every position in a chain.
 
 use std::time::Duration;
 
@@ -9,35 +9,36 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{CertificateError, Error};
 use sunstar_test_authority::{VERDICTS, chain};
 
-use super::forms::{HERE, assert_refused, call, here};
+use super::forms::{LOCAL, assert_refused, handshake, localhost};
 use super::*;
-use crate::authorities::{Authorities, Listed};
-use crate::client::name_of;
-use crate::trust::{Party, Trust};
+use crate::authorities::{Authorities, TrustedCert};
+use crate::client::server_name;
+use crate::trust::{Mode, Verifier};
 
-/// When the verdicts were given.
-const IN_2030: u64 = 1_900_000_000;
-/// The last second of the certificates called `brief`, in 2079.
-const BRIEF_UNTIL: u64 = 1_577_836_800 + 21_900 * 86_400;
+/// The verification time, in Unix seconds, for which OpenSSL's verdicts were recorded.
+const VERIFY_TIME: u64 = 1_900_000_000;
+/// The expiry, in Unix seconds (2079), of the test certificates named `brief`.
+const EARLY_EXPIRY: u64 = 1_577_836_800 + 21_900 * 86_400;
 
 fn certificates(names: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(chain(names).as_bytes()).map(Result::unwrap).collect()
 }
 
-fn trust(listed: &str, party: Party) -> Arc<Trust> {
-    let listed = certificates(listed).into_iter().map(|it| Listed::new(it).unwrap());
-    Trust::new(Authorities::new(listed.collect()).into(), party)
+fn trust(listed: &str, party: Mode) -> Arc<Verifier> {
+    let listed = certificates(listed).into_iter().map(|it| TrustedCert::new(it).unwrap());
+    Verifier::new(Authorities::new(listed.collect()).into(), party)
 }
 
-/// As a server, and as a client.
-fn verify(trust: &Trust, sent: &str, seconds: u64) -> [Result<(), Error>; 2] {
+/// Verifies the chain `sent` first as a server's, then as a client's.
+fn verify(trust: &Verifier, sent: &str, seconds: u64) -> [Result<(), Error>; 2] {
     let (sent, now) =
         (certificates(sent), UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-    let server = trust.verify_server_cert(&sent[0], &sent[1..], &name_of(HERE).unwrap(), &[], now);
+    let server =
+        trust.verify_server_cert(&sent[0], &sent[1..], &server_name(LOCAL).unwrap(), &[], now);
     [server.map(drop), trust.verify_client_cert(&sent[0], &sent[1..], now).map(drop)]
 }
 
-fn node(own: &str, ca: &str, client_ca: Option<&str>) -> Result<NodeTls, TlsError> {
+fn load_node(own: &str, ca: &str, client_ca: Option<&str>) -> Result<NodeTls, TlsError> {
     let directory = tempfile::tempdir().unwrap();
     let write = |name, names: &str| {
         let file = directory.path().join(name);
@@ -47,11 +48,11 @@ fn node(own: &str, ca: &str, client_ca: Option<&str>) -> Result<NodeTls, TlsErro
     let files = NodeFiles {
         certificate: write("node.crt", own),
         key: write("node.key", "key"),
-        for_nodes: None,
+        peer_identity: None,
         ca: write("ca.crt", ca),
         client_ca: client_ca.map(|it| write("clients.crt", it)),
     };
-    NodeTls::load(&files, &here())
+    NodeTls::load(&files, &localhost())
 }
 
 #[test]
@@ -60,8 +61,8 @@ fn chains_are_judged_as_openssl_judges_them() {
         let [listed, sent, verdict] = line.split('|').collect::<Vec<_>>()[..] else {
             panic!("{line}")
         };
-        // OpenSSL was given no host, and the host is checked last.
-        let accepted = verify(&trust(listed, Party::Any), sent, IN_2030).map(|it| {
+        // Ignore a host name mismatch, which is checked last, because OpenSSL's verdicts were made without a host.
+        let accepted = verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME).map(|it| {
             matches!(
                 it,
                 Ok(())
@@ -79,29 +80,32 @@ fn chains_are_judged_as_openssl_judges_them() {
 
 #[test]
 fn an_authority_expires_after_it_was_loaded() {
-    for party in [Party::Any, Party::Pinned, Party::Public, Party::Node, Party::LenientNode] {
+    for party in [Mode::Standard, Mode::Pinned, Mode::SystemRoots, Mode::Node, Mode::LenientNode] {
         for listed in ["root-brief", "root-brief middle", "middle-brief"] {
             let trust = trust(listed, party);
-            assert_eq!(verify(&trust, "leaf middle", BRIEF_UNTIL), [Ok(()), Ok(())]);
-            for late in verify(&trust, "leaf middle", BRIEF_UNTIL + 1) {
-                assert_refused(late.map_err(|it| error::refused(&it)), &["expired at 2079-12-17"]);
+            assert_eq!(verify(&trust, "leaf middle", EARLY_EXPIRY), [Ok(()), Ok(())]);
+            for late in verify(&trust, "leaf middle", EARLY_EXPIRY + 1) {
+                assert_refused(
+                    late.map_err(|it| error::handshake_error(&it)),
+                    &["expired at 2079-12-17"],
+                );
             }
         }
     }
 }
 
 #[test]
-fn a_node_expires_with_its_last_path() {
-    let until = |ca| node("leaf", ca, None).unwrap().expires_at;
-    assert_eq!(["root-brief middle", "root middle-brief"].map(until), [BRIEF_UNTIL; 2]);
+fn node_expiry_is_that_of_its_longest_lived_chain() {
+    let until = |ca| load_node("leaf", ca, None).unwrap().expires_at;
+    assert_eq!(["root-brief middle", "root middle-brief"].map(until), [EARLY_EXPIRY; 2]);
     for renewed in ["root-brief root middle", "root middle-brief middle"] {
-        assert!(until(renewed) == until("root middle") && until(renewed) > BRIEF_UNTIL);
+        assert!(until(renewed) == until("root middle") && until(renewed) > EARLY_EXPIRY);
     }
 }
 
 #[test]
-fn a_node_is_told_which_authority_refuses_it() {
-    let other = node("leaf", "root middle", None).unwrap();
+fn load_error_names_the_invalid_authority() {
+    let other = load_node("leaf", "root middle", None).unwrap();
     for (ca, cause) in [
         ("root-expired middle", "\"root\" expired at 2020-01-31"),
         ("root middle-future", "\"middle\" is not valid before 2098"),
@@ -112,31 +116,31 @@ fn a_node_is_told_which_authority_refuses_it() {
         ("root middle-sha1", "SHA-1"),
         ("rsa-1024 middle-by-rsa-1024", "weak key"),
     ] {
-        assert_refused(node("leaf", ca, None), &[cause]);
-        // A node that has another path for itself runs, warns or notes, and refuses.
-        let node = node("self", &format!("self {ca}"), None).unwrap();
-        let Review { warnings, notes } = node.review();
+        assert_refused(load_node("leaf", ca, None), &[cause]);
+        // With a valid certificate of its own, the node starts, but reports the bad CA and rejects what that CA signed.
+        let node = load_node("self", &format!("self {ca}"), None).unwrap();
+        let CertDiagnostics { warnings, notes } = node.diagnostics();
         assert!(warnings.iter().chain(notes).any(|it| it.cause.contains(cause)), "{ca}");
-        assert_refused(call(&node.outgoing, HERE, other.accept_node()), &[cause]);
+        assert_refused(handshake(&node.connector, LOCAL, other.accept_node()), &[cause]);
     }
 }
 
 #[test]
-fn nodes_that_are_for_servers_only_in_any_way_accept_each_other() {
+fn nodes_with_server_only_certificates_accept_each_other() {
     for (own, ca) in [
         ("leaf", "root-expired root middle-servers"),
         ("leaf", "root-servers root-expired middle"),
         ("leaf-netscape-server", "root middle"),
     ] {
-        let both = node(own, ca, None).unwrap();
-        assert!(both.is_unusual && both.review().notes[0].cause.contains("lenient_peers"));
-        call(&both.outgoing, HERE, both.accept_node()).unwrap();
-        assert_refused(node(own, ca, Some("self")), &["tls.peer_cert_file"]);
+        let both = load_node(own, ca, None).unwrap();
+        assert!(both.is_nonstandard && both.diagnostics().notes[0].cause.contains("lenient_peers"));
+        handshake(&both.connector, LOCAL, both.accept_node()).unwrap();
+        assert_refused(load_node(own, ca, Some("self")), &["tls.peer_cert_file"]);
     }
 }
 
 #[test]
-fn only_authorities_that_refuse_all_clients_are_warned_of() {
+fn warns_only_about_cas_that_reject_every_client() {
     for (client_ca, count) in [
         ("root middle", 0),
         ("root-expired root middle-expired middle", 0),
@@ -146,8 +150,8 @@ fn only_authorities_that_refuse_all_clients_are_warned_of() {
         ("root stranger-expired", 1),
         ("root-expired middle", 2),
     ] {
-        let node = node("self", "self", Some(client_ca)).unwrap();
-        let warnings = &node.review().warnings;
+        let node = load_node("self", "self", Some(client_ca)).unwrap();
+        let warnings = &node.diagnostics().warnings;
         assert_eq!(warnings.len(), count, "{client_ca}: {warnings:?}");
         assert!(warnings.iter().all(|it| it.path.ends_with("clients.crt")));
     }
@@ -158,22 +162,24 @@ fn no_host_is_accepted_beyond_the_constraints_of_a_root() {
     for (listed, sent) in
         [("root-hosts middle", "middle"), ("root-other-addresses middle", "leaf-cn-address")]
     {
-        assert!(verify(&trust("root middle", Party::Any), sent, IN_2030)[0].is_ok());
-        assert!(verify(&trust(listed, Party::Any), sent, IN_2030)[0].is_err(), "{sent}");
+        assert!(verify(&trust("root middle", Mode::Standard), sent, VERIFY_TIME)[0].is_ok());
+        assert!(verify(&trust(listed, Mode::Standard), sent, VERIFY_TIME)[0].is_err(), "{sent}");
     }
 }
 
 #[test]
-fn a_damaged_root_causes_no_panic_and_lifts_no_other_limit() {
-    let middle = Listed::new(certificates("middle-servers").remove(0)).unwrap();
+fn corrupt_root_neither_panics_nor_bypasses_intermediate_limits() {
+    let middle = TrustedCert::new(certificates("middle-servers").remove(0)).unwrap();
     for sound in certificates("root-hosts root-directory") {
         for position in 0..sound.len() {
             let mut changed = sound.to_vec();
             changed[position] ^= 1 << (position % 8);
-            let Ok(root) = Listed::new(changed.into()) else { continue };
+            let Ok(root) = TrustedCert::new(changed.into()) else { continue };
             let all = Authorities::new(vec![root, middle.clone()]);
-            Review::default().add(Path::new("ca.crt"), &all, 2, &[]);
-            assert!(verify(&Trust::new(all.into(), Party::Any), "leaf", IN_2030)[1].is_err());
+            CertDiagnostics::default().add(Path::new("ca.crt"), &all, 2, &[]);
+            assert!(
+                verify(&Verifier::new(all.into(), Mode::Standard), "leaf", VERIFY_TIME)[1].is_err()
+            );
         }
     }
 }

@@ -1,99 +1,99 @@
-//! The locks that a transaction has met, and its places in their queues.
+//! A transaction's lock conflicts and lock queue entries.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{Micros, Slot, Time};
 
 use crate::answer::Answer;
-use crate::locks::{ANY_OWNER, OVERDUE, Verb};
+use crate::locks::{ANY_OWNER, OVERDUE_PREFIX, Verb};
 
-/// How often a shared transaction may repeat a round at once, before it waits its turn.
+/// How often a multi-client transaction may retry a round immediately before it joins the lock queue.
 const RETRIES_MAX: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
-    /// The slots that met a lock in this round, each with the keys to wait for if its group has a lock queue.
-    met: Vec<(Slot, Option<Vec<u8>>)>,
-    /// The slot of the first of those locks. It is another one if a keeper has met the lock.
-    contested: Slot,
-    /// One of those locks is an older transaction's, so this transaction must release its own before it waits.
+    /// The slots that hit a lock in this round, each with the keys to wait for if its group has a lock queue.
+    blocked_slots: Vec<(Slot, Option<Vec<u8>>)>,
+    /// The slot of the round's first conflicting lock. For a per-group step, it may differ from the slot that replied.
+    contested_slot: Slot,
+    /// Whether an older transaction holds a conflicting lock, so this one must release its locks before waiting.
     pub(super) must_yield: bool,
-    /// Since when the transaction has made no progress.
-    since: Option<Time>,
-    /// No lock queue has confirmed that the last wait was for an owner that is still at work.
-    pub(super) is_in_vain: bool,
-    /// A lock queue has reported that the owner's lease has ended.
+    /// The time of the first conflict since the transaction last made progress.
+    blocked_since: Option<Time>,
+    /// Whether the last wait ended without a lock queue confirming that the lock's owner is still active.
+    pub(super) unconfirmed: bool,
+    /// Whether a lock queue has reported that the lock owner's lease has expired.
     pub(super) is_overdue: bool,
-    /// The slots in whose queues the transaction has a place. It keeps them to its end, so each attempt gets further than the last.
-    places: BTreeSet<Slot>,
-    /// How many rounds were repeated at once.
+    /// The slots where the transaction has a lock queue entry. Entries outlive restarts, so each attempt gets further.
+    queued_slots: BTreeSet<Slot>,
+    /// The number of rounds that were retried immediately.
     retries: usize,
 }
 
 impl Conflicts {
     /// Records that a slot has answered `Busy` or `Draining`, because of a lock in the slot `contested`.
-    pub(super) fn meet(&mut self, slot: Slot, contested: Slot, answer: &[u8], now: Time) {
-        if self.met.is_empty() {
-            self.contested = contested;
+    pub(super) fn record(&mut self, slot: Slot, contested: Slot, answer: &[u8], now: Time) {
+        if self.blocked_slots.is_empty() {
+            self.contested_slot = contested;
         }
         self.must_yield |= Answer::read(answer) == Some(Answer::Busy(true));
-        self.met.push((slot, Answer::wanted(answer).map(<[u8]>::to_vec)));
-        self.since.get_or_insert(now);
+        self.blocked_slots.push((slot, Answer::wanted(answer).map(<[u8]>::to_vec)));
+        self.blocked_since.get_or_insert(now);
     }
 
-    /// The slot of the first lock that this round has met.
-    pub(super) fn first(&self) -> Option<Slot> {
-        self.met.first().map(|_| self.contested)
+    /// Returns the slot of this round's first conflicting lock.
+    pub(super) fn first_slot(&self) -> Option<Slot> {
+        self.blocked_slots.first().map(|_| self.contested_slot)
     }
 
-    pub(super) fn is_hopeless(&self, now: Time, patience: Micros) -> bool {
-        self.is_in_vain && self.since.is_some_and(|since| now.since(since) >= patience)
+    pub(super) fn has_timed_out(&self, now: Time, patience: Micros) -> bool {
+        self.unconfirmed && self.blocked_since.is_some_and(|since| now.since(since) >= patience)
     }
 
-    pub(super) const fn note_progress(&mut self) {
-        (self.since, self.is_in_vain, self.is_overdue) = (None, false, false);
+    pub(super) const fn record_progress(&mut self) {
+        (self.blocked_since, self.unconfirmed, self.is_overdue) = (None, false, false);
     }
 
-    /// Ends the round, and returns the calls that wait in the lock queues. A transaction that `has_locks` waits only for
-    /// the owners that it has met, because the next ones may be older.
-    pub(super) fn queue(&mut self, ticket: u64, has_locks: bool) -> Vec<(Slot, Vec<u8>)> {
+    /// Ends the round, and returns the calls that wait in the lock queues. With `has_locks`, they wait only for the
+    /// current owners, because later owners may be older.
+    pub(super) fn join_queues(&mut self, ticket: u64, has_locks: bool) -> Vec<(Slot, Vec<u8>)> {
         (self.must_yield, self.is_overdue) = (false, false);
-        self.is_in_vain = self.met.iter().any(|(_, wanted)| wanted.is_none());
-        let calls = self.met.drain(..).filter_map(|(slot, wanted)| {
+        self.unconfirmed = self.blocked_slots.iter().any(|(_, wanted)| wanted.is_none());
+        let calls = self.blocked_slots.drain(..).filter_map(|(slot, wanted)| {
             let mut wanted = wanted?;
             if !has_locks {
                 wanted[..ANY_OWNER.len()].copy_from_slice(&ANY_OWNER);
             }
-            self.places.insert(slot);
-            Some((slot, Verb::Await.call(&[&ticket.to_le_bytes(), &wanted])))
+            self.queued_slots.insert(slot);
+            Some((slot, Verb::QueueForLock.call(&[&ticket.to_le_bytes(), &wanted])))
         });
         calls.collect()
     }
 
-    /// Records the answer with which a wait has ended, or `None` if the wait has failed.
-    pub(super) fn note_answer(&mut self, answer: Option<&[u8]>) {
-        self.is_overdue |= answer.is_some_and(|it| it.starts_with(OVERDUE));
-        self.is_in_vain |= answer.is_none() || self.is_overdue;
+    /// Records the reply that ended a lock wait, or `None` if the wait failed.
+    pub(super) fn on_wait_reply(&mut self, answer: Option<&[u8]>) {
+        self.is_overdue |= answer.is_some_and(|it| it.starts_with(OVERDUE_PREFIX));
+        self.unconfirmed |= answer.is_none() || self.is_overdue;
     }
 
     /// Ends the round so that it is repeated at once, if that is much cheaper than preparing the `locked` slots again.
     pub(super) fn maybe_retry(&mut self, locked: usize) -> bool {
-        let pays = self.retries < RETRIES_MAX && 2 * self.met.len() < locked;
+        let pays = self.retries < RETRIES_MAX && 2 * self.blocked_slots.len() < locked;
         if pays {
             self.retries += 1;
-            self.forget_round();
+            self.clear_round();
         }
         pays
     }
 
     /// Forgets this round's conflicts, because the round has failed for another reason.
-    pub(super) fn forget_round(&mut self) {
-        (self.met, self.must_yield) = (Vec::new(), false);
+    pub(super) fn clear_round(&mut self) {
+        (self.blocked_slots, self.must_yield) = (Vec::new(), false);
     }
 
-    /// Returns the calls that give up the transaction's places in the lock queues.
-    pub(super) fn leave(&mut self, ticket: u64) -> Vec<(Slot, Vec<u8>)> {
-        let places = std::mem::take(&mut self.places).into_iter();
-        places.map(|slot| (slot, Verb::Leave.call(&[&ticket.to_le_bytes()]))).collect()
+    /// Returns the calls that remove the transaction's lock queue entries.
+    pub(super) fn leave_queues(&mut self, ticket: u64) -> Vec<(Slot, Vec<u8>)> {
+        let places = std::mem::take(&mut self.queued_slots).into_iter();
+        places.map(|slot| (slot, Verb::LeaveQueue.call(&[&ticket.to_le_bytes()]))).collect()
     }
 }

@@ -1,7 +1,7 @@
-//! Lets a transaction pay for its groups and not for its slots: the [`Keepers`] take the steps for all slots of their groups.
+//! Prepares a transaction once per group instead of once per slot, at one representative slot each ([`Keepers`]).
 //!
-//! That is an optimistic course. If a group cannot follow it, because a slot has moved or a step is too large, the transaction
-//! releases its locks and begins again slot by slot. So an attempt never has locks of both kinds.
+//! This is optimistic. If a group rejects it, because a slot has moved or a step is too large, the transaction releases
+//! its locks and begins again slot by slot. So an attempt never has locks of both kinds.
 
 use std::collections::BTreeMap;
 
@@ -14,92 +14,96 @@ use crate::keepers::Keepers;
 use crate::rehearsal::Plan;
 use crate::step::Step;
 
-/// The size in bytes of the largest plan of a rehearsal that is prepared by groups.
+/// The largest commit plan of a trial run, in bytes, that is prepared per group.
 const PLAN_BYTES_MAX: usize = 1 << 20;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Decides whether the transaction begins by groups. A woken client's does not: its keys are reserved slot by slot.
-    pub(super) fn begin_grouping(&mut self, slots: &[Slot], host: &impl Host<B>) {
-        let delegates = self.method == Method::Delegated;
-        if delegates {
+    /// Decides whether to prepare per group. A woken blocked client cannot, because its keys are reserved per slot.
+    pub(super) fn begin_per_group(&mut self, slots: &[Slot], host: &impl Host<B>) {
+        let delegates_scripts = self.method == Method::Delegated;
+        if delegates_scripts {
             self.method = Method::Drafted;
         }
-        self.grouping = Some(Grouping { slots: Vec::new(), keepers: None, delegates });
-        if !host.prepares_groups() || self.terms.is_woken || self.method == Method::Tried {
-            self.stop_grouping();
+        self.per_group =
+            Some(Grouping { slots: Vec::new(), representatives: None, delegates_scripts });
+        if !host.prepares_groups() || self.params.is_woken || self.method == Method::Tried {
+            self.stop_per_group();
         }
-        self.name_slots(slots);
+        self.set_slots(slots);
     }
 
-    /// Notes the slots that the call names, while the transaction has no locks.
-    pub(super) fn name_slots(&mut self, slots: &[Slot]) {
-        match &mut self.grouping {
+    /// Records the slots that the call uses. The transaction must hold no locks.
+    pub(super) fn set_slots(&mut self, slots: &[Slot]) {
+        match &mut self.per_group {
             Some(grouping) if slots.len() <= Keepers::SLOTS_MAX => grouping.slots = slots.to_vec(),
-            _ => self.stop_grouping(),
+            _ => self.stop_per_group(),
         }
     }
 
-    /// Has the transaction go slot by slot from now on. The caller sees to it that no lock of a group remains.
-    pub(super) fn stop_grouping(&mut self) {
-        if self.grouping.take().is_some_and(|it| it.delegates) {
+    /// Switches to per-slot prepares. The caller must ensure that no per-group lock remains.
+    pub(super) fn stop_per_group(&mut self) {
+        if self.per_group.take().is_some_and(|it| it.delegates_scripts) {
             self.method = Method::Rehearsed;
         }
     }
 
-    /// Ends this attempt, so that the next goes slot by slot.
+    /// Ends this attempt, so that the next one prepares slot by slot.
     pub(super) fn fall_back_to_slots(&mut self) {
-        self.stop_grouping();
+        self.stop_per_group();
         self.phase = Phase::Failing(None, self.transaction.home);
     }
 
-    /// Goes on slot by slot. Returns false if the attempt had to be ended for that.
-    pub(super) fn go_on_by_slots(&mut self) -> bool {
-        let has_grouped_locks = self.grouping.is_some() && !self.participants.is_empty();
+    /// Switches to per-slot prepares. Returns false if that required ending the attempt.
+    pub(super) fn continue_per_slot(&mut self) -> bool {
+        let has_grouped_locks = self.per_group.is_some() && !self.participants.is_empty();
         if has_grouped_locks {
             self.fall_back_to_slots();
         }
-        self.stop_grouping();
+        self.stop_per_group();
         !has_grouped_locks
     }
 
-    /// Chooses the keepers for this attempt's primary slot, unless it has them.
-    pub(super) fn choose_keepers(&mut self, host: &impl Host<B>) {
+    /// Chooses each group's representative slot for this attempt, unless that was already done.
+    pub(super) fn choose_representatives(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
-        if let Some(Grouping { slots, keepers: keepers @ None, .. }) = &mut self.grouping {
+        if let Some(Grouping { slots, representatives: keepers @ None, .. }) = &mut self.per_group {
             let keepers = keepers.insert(Keepers::new(primary, host.group_of(primary)));
-            // A rehearsal may not use the keys that it names, and a keeper should have some.
+            // For a trial run, add no slots yet: it may not use all declared keys, and a group's representative should
+            // be a used slot.
             for &slot in slots.iter().filter(|_| self.method != Method::Rehearsed) {
                 keepers.add(slot, host.group_of(slot));
             }
         }
     }
 
-    pub(super) fn keepers(&self) -> Option<&Keepers> {
-        self.grouping.as_ref()?.keepers.as_ref()
+    pub(super) fn representatives(&self) -> Option<&Keepers> {
+        self.per_group.as_ref()?.representatives.as_ref()
     }
 
-    /// Whether the scripts of the call are requests, so that each step which has requests needs their sources.
-    pub(super) fn delegates(&self) -> bool {
-        self.grouping.as_ref().is_some_and(|it| it.delegates)
+    /// Returns whether whole scripts are sent as requests, so that each prepare must carry their sources.
+    pub(super) fn delegates_scripts(&self) -> bool {
+        self.per_group.as_ref().is_some_and(|it| it.delegates_scripts)
     }
 
-    /// The beginning of a step that may lock keys.
-    pub(super) fn head_of(&self, step: Step) -> Vec<u8> {
-        if self.grouping.is_some() {
-            step.grouped(&self.transaction, &self.terms)
+    /// Encodes the start of a locking step, in its per-group or per-slot form.
+    pub(super) fn step_prefix(&self, step: Step) -> Vec<u8> {
+        if self.per_group.is_some() {
+            step.grouped(&self.transaction, &self.params)
         } else {
-            step.on_terms(&self.transaction, &self.terms)
+            step.on_terms(&self.transaction, &self.params)
         }
     }
 
-    /// Joins the parts of a rehearsal's plan into one for each keeper. Returns false if the attempt has ended instead.
-    pub(super) fn group_plan(&mut self, plan: &mut Plan, host: &impl Host<B>) -> bool {
+    /// Merges a trial run's per-slot plan into one part per group. Returns false if the attempt was ended instead.
+    pub(super) fn merge_plan_by_group(&mut self, plan: &mut Plan, host: &impl Host<B>) -> bool {
         let bytes: usize = plan.parts.iter().map(|(_, body)| body.len()).sum();
         if plan.parts.len() > Keepers::SLOTS_MAX || bytes > PLAN_BYTES_MAX {
-            return self.go_on_by_slots();
+            return self.continue_per_slot();
         }
-        self.choose_keepers(host);
-        let Some(Grouping { keepers: Some(keepers), .. }) = &mut self.grouping else { return true };
+        self.choose_representatives(host);
+        let Some(Grouping { representatives: Some(keepers), .. }) = &mut self.per_group else {
+            return true;
+        };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();
         for (slot, body) in &plan.parts {
             let own = joined.entry(keepers.add(*slot, host.group_of(*slot))).or_default();
@@ -107,8 +111,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
             push_argument(own, body);
         }
         plan.parts = joined.into_iter().collect();
-        // The decision names the keepers, which get the `RUN`s, and for an operator's report the slots that have the writes.
-        let kept = plan.writers.iter().filter_map(|&slot| Some([slot, keepers.keeper_of(slot)?]));
+        // The decision lists the representative slots, which receive `RUN`, and for operator reports the written slots.
+        let kept = plan.writers.iter().filter_map(|&slot| Some([slot, keepers.delegate_of(slot)?]));
         plan.writers = kept.filter(|it| it[1] != keepers.primary()).flatten().collect();
         plan.writers.sort_unstable();
         plan.writers.dedup();

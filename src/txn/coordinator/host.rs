@@ -1,4 +1,4 @@
-//! What a coordinator needs of the gateway or the client that runs it.
+//! The interface between a transaction coordinator and the gateway or client that runs it.
 
 use std::fmt::Debug;
 use std::ops::Deref;
@@ -6,22 +6,22 @@ use std::ops::Deref;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use crate::keepers::Keepers;
-use crate::rehearsal::{Bodies, Cue};
+use crate::rehearsal::{Cue, SlotPayloads};
 use crate::slot_ranges::SlotRanges;
 use crate::transaction::Transaction;
 
 /// The gateway or client that runs a coordinator: it sends the steps, and supplies time and random numbers.
 pub trait Host<B: Buffer> {
-    /// The present moment.
+    /// Returns the current monotonic time.
     fn now(&self) -> Time;
 
     /// The timeout for a lock that has outlasted its lease.
     fn patience(&self) -> Micros;
 
-    /// A number that no other attempt has, anywhere.
+    /// Returns a globally unique ID for a transaction attempt.
     fn nonce(&mut self) -> u64;
 
-    /// Chooses the primary slot among these. After a conflict they are the slot of the conflict and the last primary slot.
+    /// Chooses the primary slot from `slots`. After a conflict, these are the contested slot and the previous primary.
     fn choose_home(&self, slots: &[Slot]) -> Slot;
 
     /// A random pause of up to `longest`, so that transactions which have collided do not collide again.
@@ -30,7 +30,7 @@ pub trait Host<B: Buffer> {
     /// Sends a write to a slot after a pause. The host must pass its outcome to [`Coordinator::take`](super::Coordinator::take).
     fn send(&mut self, pause: Micros, slot: Slot, call: B);
 
-    /// The first slot of each range of the shard map. Without them, a call on the whole keyspace finds them by asking.
+    /// Returns the first slot of each range in the shard map. If empty, the ranges are discovered from the groups' replies.
     fn range_starts(&self) -> Vec<Slot> {
         Vec::new()
     }
@@ -40,43 +40,44 @@ pub trait Host<B: Buffer> {
         self.send(pause, slot, call);
     }
 
-    /// Drafts `call`: runs it without any keys, to find its requests for each slot, beginning with the slot that it uses
-    /// first. With keepers, only those of other groups than the primary's get requests. `None` if a draft cannot tell.
-    fn draft(&mut self, _call: &B, _: Option<&Keepers>) -> Option<Bodies> {
+    /// Runs `call` without data to derive its requests per slot, starting with the slot that it uses first. With
+    /// per-group prepares, only groups other than the primary's get requests. Returns `None` if they cannot be derived.
+    fn draft(&mut self, _call: &B, _: Option<&Keepers>) -> Option<SlotPayloads> {
         None
     }
 
-    /// Whether the groups take [grouped](crate::GROUPED) steps, and [`Self::group_of`] tells which slots share a group.
+    /// Returns whether groups accept [per-group](crate::GROUPED) steps and [`Self::group_of`] reports real groups.
     fn prepares_groups(&self) -> bool {
         false
     }
 
-    /// Starts a new rehearsal of `call`, replacing the last one. If ranges are given, all of them are locked for it.
+    /// Starts a trial run of `call` on copies of its keys, replacing any earlier run. Any given ranges are already locked.
     fn begin_rehearsal(&mut self, _call: &B, _: &Transaction, _: Option<&SlotRanges>) {}
 
-    /// Resumes the rehearsal with the receipts that it has asked for. After `Pause` the coordinator sends an empty call,
-    /// which the host must complete, with any outcome, once the pause is over.
-    fn rehearse(&mut self, _receipts: Bodies, _has_locks: bool) -> Cue {
+    /// Resumes the trial run with the read results that it requested. After `Pause` the coordinator sends an empty
+    /// call, which the host must complete, with any outcome, once the pause is over.
+    fn rehearse(&mut self, _receipts: SlotPayloads, _has_locks: bool) -> Cue {
         unreachable!("this host has asked for no rehearsal")
     }
 
-    /// Whether the rehearsal's last run has met a limit.
+    /// Returns whether the last trial run exceeded a limit.
     fn has_rehearsal_failed(&self) -> bool {
         false
     }
 
-    /// The bytes of receipts beyond which a call is rehearsed instead. `None` if the host cannot rehearse.
+    /// Returns the size of prepare results above which a call gets a trial run instead. `None` if the host has no trial
+    /// runs.
     fn receipts_max(&self) -> Option<usize> {
         None
     }
 
-    /// Ends the rehearsal, if there is one. Returns, once, the bodies of the `ASK`s that free its scratch copies.
-    fn end_rehearsal(&mut self, _has_committed: bool) -> Bodies {
+    /// Ends the trial run, if any. Returns, only once, the `ASK` payloads that free its scratch copies.
+    fn end_rehearsal(&mut self, _has_committed: bool) -> SlotPayloads {
         Vec::new()
     }
 
-    /// Whether the transaction is large and meets locks only by chance, so that it may ask again at once. On a contested key that
-    /// would only keep its other locks longer.
+    /// Returns whether the transaction is large and its conflicts are incidental, so that it may retry at once. For a
+    /// hot key, retrying would only hold its other locks longer.
     fn meets_locks_by_chance(&self) -> bool {
         false
     }
@@ -96,12 +97,12 @@ pub trait Host<B: Buffer> {
         slot.number().into()
     }
 
-    /// The last fence that a slot has reported, or 0. An outdated one only aborts an attempt, because fences never fall.
+    /// Returns a slot's last reported fence value, or 0. Fences only grow, so a stale value merely aborts an attempt.
     fn fence_of(&self, _: Slot) -> u64 {
         0
     }
 
-    /// The present date by the groups' clocks, in milliseconds, or 0 if no group has reported one.
+    /// Returns the current time on the groups' clocks in Unix milliseconds, or 0 if no group has reported it.
     fn date(&self) -> u64 {
         0
     }
@@ -110,22 +111,22 @@ pub trait Host<B: Buffer> {
     fn note(&mut self, _: Event) {}
 }
 
-/// How a transaction finds its requests for slots other than its primary. Each method also suits the calls of those before it.
+/// How a transaction determines its requests to non-primary slots. Each method can handle the calls of earlier variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
-    /// The host drafts the call, which saves the first try. That is for calls whose requests depend on no reply.
+    /// The host derives the requests locally, which saves the first `TRY`. They must not depend on any reply.
     #[default]
     Drafted,
-    /// As `Drafted`, and each script is a request to the group of its keys. If one needs another group, the call is rehearsed.
+    /// Like `Drafted`, with each script sent whole to its keys' group. Falls back to `Rehearsed` if a script spans groups.
     Delegated,
     /// The primary slot tries the call, and answers with the requests that it needs.
     Tried,
-    /// The host rehearses the call and has its reply. The primary slot sees only the writes.
+    /// The host runs the call on copies of its keys and produces the reply. The primary slot sees only the writes.
     Rehearsed,
 }
 
 impl Method {
-    /// Whether a call of this method may come to be rehearsed.
+    /// Returns whether this method may involve a trial run at the host.
     pub const fn may_rehearse(self) -> bool {
         matches!(self, Self::Delegated | Self::Rehearsed)
     }
@@ -136,20 +137,20 @@ impl Method {
 pub struct Start {
     /// When the transaction began. In a conflict the older transaction wins.
     pub since: WallTime,
-    /// How the transaction finds its requests.
+    /// How the transaction determines its requests to each slot.
     pub method: Method,
-    /// The transaction is the command of a blocked client that has waited `since` then, and for which a key is reserved.
+    /// Whether this is the command of a blocked client with a reserved key. If so, `since` is the start of its wait.
     pub is_woken: bool,
     /// The transaction's call is an `EACH`: it merges the calls of several clients.
     pub is_shared: bool,
 }
 
-/// The bytes of a call. A gateway shares long parts between calls instead of copying them.
+/// A buffer for an encoded call. A gateway's implementation shares large byte strings instead of copying them.
 pub trait Buffer: Debug + Default + From<Vec<u8>> {
     /// The bytes of an answer, or a part of them.
     type Piece: Debug + Deref<Target = [u8]> + From<Vec<u8>>;
 
-    /// Makes a piece of `part`, which was borrowed from `piece`.
+    /// Returns an owned handle to `part`, which must be a subslice of `piece`.
     fn share(piece: &Self::Piece, part: &[u8]) -> Self::Piece;
 
     /// The buffer's length in bytes.
@@ -158,27 +159,27 @@ pub trait Buffer: Debug + Default + From<Vec<u8>> {
     /// Appends a few whole arguments, or the length of one.
     fn add_bytes(&mut self, bytes: &[u8]);
 
-    /// Appends a piece.
+    /// Appends the bytes of `piece`.
     fn add_piece(&mut self, piece: &Self::Piece);
 
     /// Appends another buffer.
     fn add_all(&mut self, other: &Self);
 }
 
-/// Why a step or a transaction has no reply. `E` is the host's own error. A step fails in one of the first three ways.
+/// Why a step or transaction failed. `E` is the host's error type. Steps use only the first three variants.
 #[derive(Debug)]
 pub enum Failure<E> {
     /// The step or transaction has had no effect.
     Refused(E),
     /// The step or transaction may have taken effect.
     Uncertain(E),
-    /// A group does not know the steps.
+    /// A group's cluster version does not support the transaction's steps.
     TooOld,
     /// The transaction may have committed: the primary slot's answer cannot be decoded.
     Unreadable,
     /// Another transaction kept a key locked for too long.
     Held,
-    /// The transaction needed further slots in round after round.
+    /// The transaction exceeded the round limit, because it kept needing more slots.
     Endless,
     /// The calls that share the transaction have large replies, so each must try again by itself.
     Unshared,
@@ -186,20 +187,20 @@ pub enum Failure<E> {
     TimedOut,
 }
 
-/// What has happened to a transaction.
+/// An event that the coordinator reports to its host.
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
     /// The primary slot has committed the transaction.
     Committed,
-    /// Another node's resolver has aborted an attempt.
+    /// Another node's transaction recovery has aborted an attempt.
     Aborted,
-    /// The transaction met a lock in this slot.
+    /// The transaction hit a conflicting lock in this slot.
     Met(Slot),
-    /// A group's clock showed this date, between that moment and now.
+    /// A group's clock had this Unix time at some point between the given local time and now.
     Dated(u64, Time),
-    /// This slot has reported its fence.
+    /// The slot has reported the current value of its fence, which a transaction needs in order to commit there.
     Fenced(Slot, u64),
-    /// The primary slot was asked what became of the transaction, and has answered.
+    /// The primary slot has answered a query for the transaction's decision.
     Resolved,
 }
 

@@ -1,4 +1,4 @@
-//! What must hold of a coordinator between two calls of its host.
+//! The invariants that hold for a coordinator between calls from its host.
 
 use super::host::Buffer;
 use super::{Coordinator, Phase};
@@ -11,33 +11,36 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// # Panics
     /// If the transaction could hang, leave a lock behind, or commit without one: a bug of ours.
     pub fn check_invariants(&self) {
-        let Self { transaction, in_flight, participants, locked, .. } = self;
+        let Self { transaction, in_flight, participants, locked_slots: locked, .. } = self;
         assert!(locked.is_subset(participants), "{transaction:?} would not release {locked:?}");
         assert!(
             self.ranges.is_none() || transaction.is_wide(),
             "{transaction:?} locks ranges, but is not the oldest"
         );
 
-        // The host calls only with the outcome of a step.
-        let has_ended = matches!(self.phase, Phase::Ending(false) | Phase::Forgetting);
+        // Without a step in flight the host would never call again, so an unfinished transaction would hang.
+        let has_ended = matches!(self.phase, Phase::Ending(false) | Phase::RemovingDecision);
         assert!(*in_flight > 0 || has_ended, "{transaction:?} waits, but has no step in flight");
 
         match self.phase {
             Phase::Trying => self.check_commit(),
             Phase::Preparing => self.check_round(),
-            Phase::Yielding(_) | Phase::Probing(_) | Phase::Ending(true) | Phase::Forgetting => {
+            Phase::Backoff(_)
+            | Phase::Probing(_)
+            | Phase::Ending(true)
+            | Phase::RemovingDecision => {
                 assert!(locked.is_empty(), "{transaction:?} has let go, but keeps {locked:?}");
             }
             _ => {}
         }
     }
 
-    /// The step in flight may commit, so all that it relies on must be locked.
+    /// Checks that everything that a possibly committing step relies on is locked.
     fn check_commit(&self) {
         let Self { transaction, in_flight, .. } = self;
         assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
         assert!(self.requests.is_empty(), "{transaction:?} commits without all receipts");
-        let unlocked = self.receipts.keys().find(|slot| !self.locked.contains(slot));
+        let unlocked = self.votes.keys().find(|slot| !self.locked_slots.contains(slot));
         assert!(
             unlocked.is_none(),
             "{transaction:?} commits on a receipt without a lock: {unlocked:?}"
@@ -45,8 +48,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn check_round(&self) {
-        let Self { transaction, window, .. } = self;
-        // Without the fence a resolver could not abort the transaction whose lock it finds.
+        let Self { transaction, bytes_in_flight: window, .. } = self;
+        // Without the primary slot's fence, recovery could not abort a transaction whose lock it finds.
         assert!(
             self.step == Step::Ask || transaction.fence != NO_FENCE,
             "{transaction:?} locks without a fence"

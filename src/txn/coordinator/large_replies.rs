@@ -1,53 +1,54 @@
-//! Keeps large replies out of the log. A receipt travels to the host, on to every replica of the primary slot, and back in the
-//! reply, and all keys are locked meanwhile. A rehearsal reads each value once, before it takes any lock.
+//! Keeps large replies out of the log. A prepare result goes to the host, to every replica of the primary slot, and
+//! back in the reply, all under locks. A trial run at the gateway instead reads each value once, before locking.
 
 use super::host::{Buffer, Failure, Host, Method};
-use super::{Coordinator, Phase, Replies};
-use crate::answer::LARGE_REPLY;
+use super::{Coordinator, Phase, ReplyMode};
+use crate::answer::REPLY_TOO_LARGE;
 
-/// Receipts up to this multiple of the call's size do not count as large: they come from many requests, and not from values.
-const RECEIPT_BYTES_PER_CALL_BYTE: usize = 4;
+/// Prepare results up to this multiple of the call's size are not large: they reflect many requests, not big values.
+const RESULT_TO_CALL_SIZE_RATIO: usize = 4;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Whether the host must keep its rehearsal: for the reply, or until a failing attempt has released the scratch copies.
+    /// Returns whether the host must keep the trial run's state, either for the reply or to clean up a failing attempt.
     pub fn needs_rehearsal(&self) -> bool {
         self.method == Method::Rehearsed || matches!(self.phase, Phase::Failing(..))
     }
 
-    /// Ends the attempt after a group has refused a grouped step with this answer.
-    pub(super) fn strayed(&mut self, answer: &[u8], host: &impl Host<B>) {
-        if answer != LARGE_REPLY || !self.avoid_log(host) {
+    /// Ends the attempt after a group has rejected a per-group step with `answer`.
+    pub(super) fn on_reject(&mut self, answer: &[u8], host: &impl Host<B>) {
+        if answer != REPLY_TOO_LARGE || !self.switch_to_trial_run(host) {
             self.fall_back_to_slots();
         }
     }
 
-    /// Ends the attempt if its receipts are too large to be sent to the primary slot. Returns whether it has.
-    pub(super) fn maybe_avoid_log(&mut self, host: &impl Host<B>) -> bool {
-        let bytes: usize = self.receipts.values().map(|receipt| receipt.len()).sum();
-        let beyond = bytes.saturating_sub(RECEIPT_BYTES_PER_CALL_BYTE * self.call.size());
-        host.receipts_max().is_some_and(|max| beyond > max) && self.avoid_log(host)
+    /// Ends the attempt if its prepare results are too large to send to the primary slot. Returns whether it did.
+    pub(super) fn divert_large_replies(&mut self, host: &impl Host<B>) -> bool {
+        let bytes: usize = self.votes.values().map(|receipt| receipt.len()).sum();
+        let beyond = bytes.saturating_sub(RESULT_TO_CALL_SIZE_RATIO * self.call.size());
+        host.receipts_max().is_some_and(|max| beyond > max) && self.switch_to_trial_run(host)
     }
 
-    /// Ends the attempt so that the call is rehearsed. Returns false if the call has to run in its primary slot.
-    fn avoid_log(&mut self, host: &impl Host<B>) -> bool {
-        let needs_primary = self.is_bound || self.terms.is_woken || self.replies == Replies::Logged;
-        if self.delegates() {
+    /// Ends the attempt so that the call gets a trial run at the gateway. Returns false if it must run in its primary slot.
+    fn switch_to_trial_run(&mut self, host: &impl Host<B>) -> bool {
+        let needs_primary =
+            self.is_pinned || self.params.is_woken || self.reply_mode == ReplyMode::Logged;
+        if self.delegates_scripts() {
             self.fall_back_to_slots();
-        } else if self.terms.is_shared {
+        } else if self.params.is_shared {
             self.phase = Phase::Failing(Some(Failure::Unshared), self.transaction.home);
         } else if needs_primary || host.receipts_max().is_none() {
             return false;
         } else {
-            (self.method, self.replies) = (Method::Rehearsed, Replies::Rehearsed);
+            (self.method, self.reply_mode) = (Method::Rehearsed, ReplyMode::Rehearsed);
             self.phase = Phase::Failing(None, self.transaction.home);
         }
         true
     }
 
-    /// Ends the attempt of a call that is rehearsed only for its size, and has met a limit. Entries may have the memory that
-    /// reads or the host lack.
-    pub(super) fn return_to_log(&mut self) {
-        (self.method, self.replies) = (Method::Drafted, Replies::Logged);
+    /// Executes the call through the log after all, because the trial run that was to keep its large replies out of the
+    /// log hit a limit. Log entries may have more memory available than reads or the host.
+    pub(super) fn fall_back_to_log(&mut self) {
+        (self.method, self.reply_mode) = (Method::Drafted, ReplyMode::Logged);
         self.fall_back_to_slots();
     }
 }

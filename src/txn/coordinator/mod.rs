@@ -1,5 +1,5 @@
-//! Leads one transaction through its steps. It knows nothing of commands: the primary says what it needs of other slots,
-//! and they answer with receipts.
+//! Drives one transaction through two-phase commit. It does not interpret commands: the primary slot lists its requests
+//! to other slots, and they answer with *receipts* (prepare results).
 //!
 //! ```text
 //!          ┌───────── receipts ─────────┐
@@ -38,41 +38,41 @@ use self::conflicts::Conflicts;
 use crate::answer::Answer;
 use crate::dating::{Terms, Timing, Validity};
 use crate::keepers::Keepers;
-use crate::locks::ticket_of;
+use crate::locks::lock_queue_ticket;
 use crate::planted::{PlantedBug, is_planted};
-use crate::rehearsal::{Bodies, CHANGED, Plan};
+use crate::rehearsal::{KEYS_CHANGED, Plan, SlotPayloads};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
 use crate::transaction::{NO_FENCE, Transaction, Unfinished};
 
 pub use host::{Buffer, Event, Failure, Host, Method, Start};
 
-/// The lease of a new transaction, during which no resolver aborts it. It grows by a microsecond per `LEASE_BYTES_PER_MICRO` of its call.
-const LEASE: Micros = Micros::from_secs(2);
+/// The base lease, during which recovery does not abort a transaction. Each `LEASE_BYTES_PER_MICRO` call bytes add 1 µs.
+const BASE_LEASE: Micros = Micros::from_secs(2);
 const LEASE_BYTES_PER_MICRO: u64 = 2;
 
 /// A transaction that would need a longer lease fails.
 const LEASE_MAX: Micros = Micros::from_secs(3_600);
 
-/// The pause before a slot is asked again where no lock queue wakes the transaction, as before cluster version 5.
-const PAUSE: Micros = Micros::from_millis(5);
+/// The pause before retrying a locked slot that has no lock queue, as before cluster version 5.
+const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
 /// How many times the pause before a new attempt doubles.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// About the most bytes of requests in flight at once. Each step has the usual timeout, however many others there are.
-const WINDOW: usize = 4 << 20;
+/// The approximate limit on request bytes in flight. Each step has the same timeout, however many are in flight.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
-/// The most rounds of an attempt that its primary slot tries. After `TIME_MAX` the limit falls to `ROUNDS_MIN`.
-const ROUNDS_MAX: u32 = 1_000;
-const TIME_MAX: Micros = Micros::from_secs(10);
-const ROUNDS_MIN: u32 = 16;
+/// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `PREPARE_ROUNDS_MIN`.
+const PREPARE_ROUNDS_MAX: u32 = 1_000;
+const PREPARE_TIME_MAX: Micros = Micros::from_secs(10);
+const PREPARE_ROUNDS_MIN: u32 = 16;
 
-/// `TIME_MAX` for a transaction that locks ranges. All other clients wait for it, and must get their turn before they time out.
-const RANGES_TIME_MAX: Micros = Micros::from_secs(2);
+/// `PREPARE_TIME_MAX` for a transaction that locks ranges. All other clients wait for it, and must get their turn before they time out.
+const RANGE_LOCK_TIME_MAX: Micros = Micros::from_secs(2);
 
-/// The size in bytes of the largest call that is drafted.
-const DRAFT_BYTES_MAX: usize = 512 << 10;
+/// The largest call whose per-slot requests the host derives locally, without asking the primary slot.
+const LOCAL_PLAN_BYTES_MAX: usize = 512 << 10;
 
 /// The answer to a step, or the reply to the transaction.
 pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
@@ -80,122 +80,122 @@ pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
 /// Leads a transaction from its first attempt until its last slot is released.
 #[derive(Debug)]
 pub struct Coordinator<B: Buffer, E> {
-    /// The `SOURCES` prefix that goes before the step which carries the call, and the call itself.
-    sources: Vec<u8>,
+    /// The encoded script sources (`SOURCES` prefix) that are sent ahead of the call, and the transaction's call.
+    scripts: Vec<u8>,
     call: B,
-    /// The primary slot may not change, because the call keeps a record there.
-    is_bound: bool,
+    /// Whether the primary slot is fixed, as when the call stores a record there.
+    is_pinned: bool,
     /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
     ranges: Option<SlotRanges>,
-    /// How the requests are found. `Drafted` becomes `Tried` once a draft has failed.
+    /// How the per-slot requests are determined. Falls back from `Drafted` to `Tried` if deriving them locally fails.
     method: Method,
-    rehearsal: Rehearsing,
-    replies: Replies,
-    /// `None` if the transaction prepares slot by slot.
-    grouping: Option<Grouping>,
+    trial_run: TrialRunState,
+    reply_mode: ReplyMode,
+    /// The state for preparing once per group, or `None` if the transaction prepares slot by slot.
+    per_group: Option<Grouping>,
     transaction: Transaction,
-    /// The transaction's ticket and date. The groups' clocks showed that date at `dated_at`.
-    terms: Terms,
-    dated_at: Time,
+    /// The lock queue ticket and timestamp. The groups' clocks read that timestamp at the local time `timestamp_taken_at`.
+    params: Terms,
+    timestamp_taken_at: Time,
     /// When the steps of this round were sent.
     sent_at: Time,
-    began: Time,
+    started_at: Time,
     lease: Micros,
     phase: Phase<E>,
-    /// How often the transaction has begun again.
+    /// The number of times the transaction has restarted.
     attempts: u32,
     /// How many rounds of requests this attempt has had, and the slots that may have locks for it.
     rounds: u32,
     participants: BTreeSet<Slot>,
     /// The participants that have confirmed their locks.
-    locked: BTreeSet<Slot>,
-    receipts: BTreeMap<Slot, B::Piece>,
+    locked_slots: BTreeSet<Slot>,
+    votes: BTreeMap<Slot, B::Piece>,
     /// The step that this round sends to each slot.
     step: Step,
-    /// The requests that have no receipt yet, the slots among them that are not sent yet, and the bytes of those that are.
+    /// The unanswered requests, the slots whose requests are not sent yet, and the total size of the sent ones.
     requests: BTreeMap<Slot, B::Piece>,
     unsent: VecDeque<Slot>,
-    window: usize,
+    bytes_in_flight: usize,
     in_flight: usize,
     conflicts: Conflicts,
     /// The groups that have answered a probe although they seemed down.
-    trusted: BTreeSet<u32>,
+    responsive_groups: BTreeSet<u32>,
 }
 
-/// The state of a transaction that prepares by groups.
+/// The state of a transaction that sends one prepare per group instead of one per slot.
 #[derive(Debug)]
 struct Grouping {
-    /// The slots that the call names.
+    /// The slots of the keys in the transaction's call.
     slots: Vec<Slot>,
-    /// The keepers of this attempt, once it has settled on its primary slot.
-    keepers: Option<Keepers>,
-    /// The call has scripts that are requests. No single slot takes such a request.
-    delegates: bool,
+    /// The representative slot of each group, chosen once this attempt has its primary slot.
+    representatives: Option<Keepers>,
+    /// Whether whole scripts are sent to their groups as requests, which only per-group steps support.
+    delegates_scripts: bool,
 }
 
-/// What the size of a transaction's replies has meant for its method (`large_replies`).
+/// Whether large replies have changed how a transaction is executed (see `large_replies`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Replies {
-    /// No reply has changed the method.
+enum ReplyMode {
+    /// The replies are small, so the transaction keeps its original method.
     Ordinary,
-    /// The call is rehearsed because its replies are large.
+    /// The replies are large, so the call gets a trial run at the gateway to keep them out of the log.
     Rehearsed,
-    /// That rehearsal has met a limit, so the replies go through the log after all.
+    /// The trial run at the gateway hit a limit, so the large replies go through the log after all.
     Logged,
 }
 
-/// How far this attempt's rehearsal has come.
+/// The progress of this attempt's trial run at the gateway.
 #[derive(Debug, Default)]
-struct Rehearsing {
+struct TrialRunState {
     has_begun: bool,
-    /// The receipts with which the rehearsal is resumed next.
-    receipts: Bodies,
-    /// What the rehearsal has read and written, from its end to the commit. Only the primary slot's part stays here.
+    /// The read results to pass to the trial run when it resumes.
+    read_results: SlotPayloads,
+    /// The finished trial run's reads and writes, kept until the commit. Only the primary slot's part remains here.
     plan: Option<Plan>,
-    /// When the leases of all the rehearsal's locks were last renewed.
+    /// When the leases of all the trial run's locks were last renewed.
     renewed_at: Time,
-    /// The `ASK`s of this round may be answered by a leader that has been deposed.
-    is_provisional: bool,
+    /// Whether this round's reads may be stale, so that a deposed leader may answer them.
+    allows_stale_reads: bool,
 }
 
 #[derive(Debug)]
 enum Phase<E> {
     Trying,
     Preparing,
-    /// The rehearsal lets the host do other work.
+    /// The trial run has yielded, so that the host can do other work.
     Paused,
-    /// The rehearsal has its reply, and nothing to commit.
-    Rehearsed,
-    /// This attempt is over once the steps in flight are. With an error, so is the transaction.
+    /// The trial run has its reply and nothing to commit.
+    TrialRunDone,
+    /// The attempt ends once its in-flight steps complete. With an error the transaction fails; otherwise it restarts.
     Failing(Option<Failure<E>>, Slot),
-    /// The transaction keeps its locks, and waits for those of others.
-    Queued,
-    /// The transaction releases its locks, and waits for its turn. The next attempt may have this primary slot.
-    Yielding(Slot),
-    /// The transaction releases its locks, and some groups must answer before it takes any again.
+    /// The transaction keeps its own locks while it waits for conflicting ones.
+    AwaitingLocks,
+    /// The transaction releases its locks and waits to restart. Holds the suggested primary slot for the next attempt.
+    Backoff(Slot),
+    /// The transaction releases its locks, and checks that the groups it needs are reachable before locking again.
     Probing(Probe<E>),
     /// The primary slot is being asked whether the transaction has committed.
     Resolving,
-    /// The slots are being released for good. `true`: the record of the decision can be removed afterwards.
+    /// The slots are being committed or aborted. If `true`, the decision record can be removed afterwards.
     Ending(bool),
     /// The record of the decision is being removed.
-    Forgetting,
+    RemovingDecision,
 }
 
-/// The wait for groups that have to answer before the next attempt.
+/// The state of a check that some groups are reachable before the next attempt.
 #[derive(Debug)]
 struct Probe<E> {
-    since: Time,
-    /// The transaction ends with this error, once the steps in flight have.
+    start: Time,
+    /// The error with which the transaction fails once its in-flight steps complete.
     error: Option<Failure<E>>,
-    /// The groups that are asked because they seem down. With any, the wait may be long.
+    /// The groups that are probed because they seem to be down. If there are any, the wait may be long.
     suspects: BTreeSet<u32>,
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Begins a transaction. `slots`: those that it is known to need. `primary`: the primary slot, if the call dictates one.
+    /// Begins a transaction. `slots` are the slots known to be needed, and `primary` fixes the primary slot if set.
     pub fn begin(
-        (sources, call): (Vec<u8>, B),
+        (scripts, call): (Vec<u8>, B),
         (slots, primary): (&[Slot], Option<Slot>),
         Start { since, method, is_woken, is_shared }: Start,
         host: &mut impl Host<B>,
@@ -208,64 +208,65 @@ impl<B: Buffer, E> Coordinator<B, E> {
             lease_ms: 0,
             joins: 0,
         };
-        let lease = Micros(LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
-        let idle = Self::idle(transaction, host.now());
-        let ticket = ticket_of(since.0, transaction.nonce);
-        let terms = Terms { ticket, is_woken, is_shared, ..idle.terms };
+        let lease = Micros(BASE_LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
+        let idle = Self::new_idle(transaction, host.now());
+        let ticket = lock_queue_ticket(since.0, transaction.nonce);
+        let params = Terms { ticket, is_woken, is_shared, ..idle.params };
         let mut coordinator =
-            Self { sources, call, is_bound: primary.is_some(), method, terms, lease, ..idle };
-        coordinator.begin_grouping(slots, host);
-        coordinator.propose_date(host);
+            Self { scripts, call, is_pinned: primary.is_some(), method, params, lease, ..idle };
+        coordinator.begin_per_group(slots, host);
+        coordinator.propose_timestamp(host);
         coordinator.begin_round(Micros(0), host);
         coordinator
     }
 
-    /// Finishes the transaction of a host that may be gone.
+    /// Recovers an unfinished transaction whose original coordinator may have failed.
     pub fn take_over(left: Unfinished, host: &mut impl Host<B>) -> Self {
-        let mut coordinator = Self::idle(left.transaction, host.now());
+        let mut coordinator = Self::new_idle(left.transaction, host.now());
         coordinator.participants.extend(left.held);
-        coordinator.resolve(host);
+        coordinator.send_resolve(host);
         coordinator
     }
 
-    fn idle(transaction: Transaction, now: Time) -> Self {
-        let (sources, call, participants, locked, receipts, requests, unsent) = Default::default();
+    fn new_idle(transaction: Transaction, now: Time) -> Self {
+        let (scripts, call, participants, locked_slots, votes, requests, unsent) =
+            Default::default();
         Self {
-            sources,
+            scripts,
             call,
-            is_bound: false,
+            is_pinned: false,
             ranges: None,
             method: Method::Tried,
-            rehearsal: Rehearsing::default(),
-            replies: Replies::Ordinary,
-            grouping: None,
+            trial_run: TrialRunState::default(),
+            reply_mode: ReplyMode::Ordinary,
+            per_group: None,
             step: Step::Hold,
             transaction,
-            terms: Terms::default(),
-            dated_at: now,
+            params: Terms::default(),
+            timestamp_taken_at: now,
             sent_at: now,
-            began: now,
-            lease: LEASE,
+            started_at: now,
+            lease: BASE_LEASE,
             phase: Phase::Trying,
             attempts: 0,
             rounds: 0,
             participants,
-            locked,
-            receipts,
+            locked_slots,
+            votes,
             requests,
             unsent,
-            window: 0,
+            bytes_in_flight: 0,
             in_flight: 0,
             conflicts: Conflicts::default(),
-            trusted: BTreeSet::new(),
+            responsive_groups: BTreeSet::new(),
         }
     }
 
     /// Whether the transaction has no locks and is about to begin again. Its call may then be [replaced](Self::extend).
     pub const fn is_yielding(&self) -> bool {
-        matches!(self.phase, Phase::Yielding(_))
+        matches!(self.phase, Phase::Backoff(_))
             && self.ranges.is_none()
-            && matches!(self.replies, Replies::Ordinary)
+            && matches!(self.reply_mode, ReplyMode::Ordinary)
     }
 
     /// Whether the transaction is in its first attempt, and waits only for the answers to its steps.
@@ -273,28 +274,28 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::Trying)
     }
 
-    /// Whether the transaction has ended, and every slot has been told so.
+    /// Returns whether the transaction has ended and every slot has been notified.
     pub const fn has_released(&self) -> bool {
         matches!(self.phase, Phase::Ending(_)) && self.in_flight == 0
-            || matches!(self.phase, Phase::Forgetting)
+            || matches!(self.phase, Phase::RemovingDecision)
     }
 
-    /// Whether only `FORGET` is in flight, which no key waits for.
+    /// Returns whether only `FORGET` is in flight, so that no key is still locked.
     pub const fn is_forgetting(&self) -> bool {
-        matches!(self.phase, Phase::Forgetting)
+        matches!(self.phase, Phase::RemovingDecision)
     }
 
-    /// Replaces the call by one that further clients have joined. `slots`: those that it names.
+    /// Replaces the call with one that more clients have joined, and that uses `slots`.
     ///
     /// # Panics
-    /// If the transaction is not yielding: a bug of ours.
+    /// Unless `is_yielding` is true.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
         assert!(self.is_yielding(), "round {} of attempt {}", self.rounds, self.attempts);
-        (self.sources, self.call, self.terms.is_shared) = (sources, call, true);
-        self.name_slots(slots);
+        (self.scripts, self.call, self.params.is_shared) = (sources, call, true);
+        self.set_slots(slots);
     }
 
-    /// Takes the outcome of a step. Returns the transaction's reply, once.
+    /// Handles the outcome of a step. Returns the transaction's result exactly once.
     pub fn take(
         &mut self,
         slot: Slot,
@@ -303,115 +304,118 @@ impl<B: Buffer, E> Coordinator<B, E> {
     ) -> Option<Told<B, E>> {
         self.in_flight -= 1;
         match &mut self.phase {
-            Phase::Trying => return self.tried(outcome, host),
-            Phase::Resolving => self.resolved(outcome, host),
-            Phase::Preparing => self.prepared(slot, outcome, host),
-            Phase::Probing(_) => self.probed(slot, outcome, host),
+            Phase::Trying => return self.on_try(outcome, host),
+            Phase::Resolving => self.on_resolve_reply(outcome, host),
+            Phase::Preparing => self.on_prepare_reply(slot, outcome, host),
+            Phase::Probing(_) => self.on_probe_reply(slot, outcome, host),
             Phase::Ending(is_done) => {
                 *is_done &= outcome.is_ok() || is_planted(PlantedBug::DecisionForgottenEarly);
             }
-            Phase::Queued | Phase::Yielding(_) => {
-                self.conflicts.note_answer(outcome.ok().as_deref());
+            Phase::AwaitingLocks | Phase::Backoff(_) => {
+                self.conflicts.on_wait_reply(outcome.ok().as_deref());
             }
-            Phase::Failing(..) | Phase::Paused | Phase::Rehearsed | Phase::Forgetting => {}
+            Phase::Failing(..) | Phase::Paused | Phase::TrialRunDone | Phase::RemovingDecision => {}
         }
-        self.go_on(host)
+        self.advance_phase(host)
     }
 
     /// Begins the next phase if this one has no step in flight.
-    fn go_on(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
+    fn advance_phase(&mut self, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         while self.in_flight == 0 {
             match std::mem::replace(&mut self.phase, Phase::Ending(false)) {
-                Phase::Preparing | Phase::Trying if let Some(slot) = self.conflicts.first() => {
-                    self.wait(slot, host);
+                Phase::Preparing | Phase::Trying
+                    if let Some(slot) = self.conflicts.first_slot() =>
+                {
+                    self.wait_for_locks(slot, host);
                 }
                 Phase::Preparing | Phase::Paused => self.begin_round(Micros(0), host),
-                Phase::Rehearsed => {
-                    self.end(&[], host);
+                Phase::TrialRunDone => {
+                    self.finish(&[], host);
                     return Some(Ok(Vec::new().into()));
                 }
-                Phase::Queued => self.ask_again(host),
+                Phase::AwaitingLocks => self.retry_round(host),
                 Phase::Failing(Some(error), _) => {
-                    self.end(&[], host);
+                    self.finish(&[], host);
                     return Some(Err(error));
                 }
                 Phase::Failing(None, primary) => {
-                    self.drop_all(host);
-                    self.conflicts.forget_round();
-                    self.phase = Phase::Yielding(primary);
+                    self.abort_participants(host);
+                    self.conflicts.clear_round();
+                    self.phase = Phase::Backoff(primary);
                 }
-                Phase::Yielding(primary) => self.begin_again(primary, host),
+                Phase::Backoff(primary) => self.restart(primary, host),
                 Phase::Probing(probe) => self.phase = self.end_probe(probe),
                 Phase::Ending(true) => {
-                    self.phase = Phase::Forgetting;
+                    self.phase = Phase::RemovingDecision;
                     self.send(self.transaction.home, Step::Forget, host);
                 }
-                Phase::Ending(false) | Phase::Forgetting => break,
+                Phase::Ending(false) | Phase::RemovingDecision => break,
                 Phase::Trying | Phase::Resolving => unreachable!("their one step is in flight"),
             }
         }
         None
     }
 
-    /// Lets the rehearsal go on, or prepares what a draft needs, or else asks the primary.
+    /// Starts a round: resumes the trial run, prepares the locally derived requests, or sends `TRY` to the primary slot.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        let draft = self.draft(host);
+        let draft = self.plan_requests_locally(host);
         if self.method == Method::Rehearsed {
-            return self.rehearse(pause, host);
+            return self.advance_trial_run(pause, host);
         }
-        self.choose_keepers(host);
-        let Some(mut needs) = draft else { return self.attempt(pause, host) };
-        if self.attempts == 0 && !self.is_bound && self.grouping.is_none() && !needs.is_empty() {
+        self.choose_representatives(host);
+        let Some(mut needs) = draft else { return self.send_try_to_primary(pause, host) };
+        if self.attempts == 0 && !self.is_pinned && self.per_group.is_none() && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
         let primary = self.transaction.home;
         needs.retain(|&(slot, _)| slot != primary);
         if needs.is_empty() {
-            return self.attempt(pause, host);
+            return self.send_try_to_primary(pause, host);
         }
         if needs.iter().map(|&(slot, _)| slot).chain([primary]).any(|slot| host.seems_down(slot)) {
-            // Only the primary could release the locks, so they would stop slots of healthy groups until it is back.
-            self.stop_drafting();
-            return self.attempt(pause, host);
+            // Do not prepare yet: while a group is down, the locks could block slots of healthy groups until it recovers.
+            self.stop_local_planning();
+            return self.send_try_to_primary(pause, host);
         }
         self.transaction.fence = host.fence_of(primary);
         self.begin_step(Step::Hold, needs, pause, host);
     }
 
-    fn draft(&mut self, host: &mut impl Host<B>) -> Option<Bodies> {
+    fn plan_requests_locally(&mut self, host: &mut impl Host<B>) -> Option<SlotPayloads> {
         if self.method != Method::Drafted || self.rounds > 0 {
             return None;
         }
-        let fits = self.call.size() <= DRAFT_BYTES_MAX;
-        self.choose_keepers(host);
-        let needs = if fits { host.draft(&self.call, self.keepers()) } else { None };
+        let fits = self.call.size() <= LOCAL_PLAN_BYTES_MAX;
+        self.choose_representatives(host);
+        let needs = if fits { host.draft(&self.call, self.representatives()) } else { None };
         if needs.is_none() {
-            self.stop_drafting();
-            self.stop_grouping();
+            self.stop_local_planning();
+            self.stop_per_group();
         }
         needs
     }
 
-    fn stop_drafting(&mut self) {
+    fn stop_local_planning(&mut self) {
         if self.method == Method::Drafted {
             self.method = Method::Tried;
         }
     }
 
-    fn attempt(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        if self.maybe_avoid_log(host) || self.maybe_stall(host) {
+    fn send_try_to_primary(&mut self, pause: Micros, host: &mut impl Host<B>) {
+        if self.divert_large_replies(host) || self.probe_if_group_down(host) {
             return;
         }
-        // Most calls need the same of other slots whatever happens at the primary meanwhile, and leave it free. This one has not.
+        // Only the first round leaves the primary slot unlocked. Later rounds lock it, so that writes cannot keep
+        // changing the requests.
         let step = if self.rounds > 0 { Step::TryHolding } else { Step::Try };
-        self.renew(host.now());
-        let mut call = B::from([&self.sources[..], &self.head_of(step)].concat());
-        let others = self.receipts.iter().filter(|(slot, _)| **slot != self.transaction.home);
+        self.renew_lease(host.now());
+        let mut call = B::from([&self.scripts[..], &self.step_prefix(step)].concat());
+        let others = self.votes.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let receipts = others.map(|(_, receipt)| receipt);
         add_length(&mut call, receipts.clone().map(|it| size_of::<u32>() + it.len()).sum());
-        add_receipts(&mut call, receipts);
-        if let Some(keepers) = self.keepers() {
+        append_prepare_results(&mut call, receipts);
+        if let Some(keepers) = self.representatives() {
             call.add_bytes(&call_of([keepers.to_bytes()]));
         }
         if let Some(ranges) = &self.ranges {
@@ -423,123 +427,128 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host.send(pause, self.transaction.home, call);
     }
 
-    /// Renews the lease, which grows with the time taken. The growth is capped, or others would wait an hour for a host
-    /// that was suspended for one.
-    fn renew(&mut self, now: Time) {
-        let lease = self.lease.0 + now.since(self.began).min(TIME_MAX).0;
+    /// Renews the lease, which grows with the elapsed time. The growth is capped, so that a host that was suspended for
+    /// an hour does not get an hour's lease.
+    fn renew_lease(&mut self, now: Time) {
+        let lease = self.lease.0 + now.since(self.started_at).min(PREPARE_TIME_MAX).0;
         self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
-        self.terms.age = now.since(self.dated_at).0 / 1_000;
+        self.params.age = now.since(self.timestamp_taken_at).0 / 1_000;
     }
 
-    /// Proposes the host's present date. The attempt has no receipts yet, so any date will do.
-    fn propose_date(&mut self, host: &impl Host<B>) {
-        let Terms { ticket, is_woken, is_shared, .. } = self.terms;
-        self.terms = Terms { ticket, is_woken, is_shared, date: host.date(), ..Terms::default() };
-        self.dated_at = host.now();
+    /// Proposes the host's current time as the timestamp. No slot is prepared yet, so any value is valid.
+    fn propose_timestamp(&mut self, host: &impl Host<B>) {
+        let Terms { ticket, is_woken, is_shared, .. } = self.params;
+        self.params = Terms { ticket, is_woken, is_shared, date: host.date(), ..Terms::default() };
+        self.timestamp_taken_at = host.now();
     }
 
-    /// Adopts the date at which the primary slot has run the call, and drops the receipts if they were true only at another.
-    fn adopt_date(&mut self, Timing { now, date, validity }: Timing, host: &mut impl Host<B>) {
+    /// Adopts the timestamp that the primary slot used, and drops the prepare results if they are not valid at it.
+    fn adopt_timestamp(
+        &mut self,
+        Timing { now, ran_at, validity }: Timing,
+        host: &mut impl Host<B>,
+    ) {
         host.note(Event::Dated(now, self.sent_at));
-        if !self.terms.holds_at(date) {
-            self.receipts.clear();
-            self.terms.validity = Validity::default();
+        if !self.params.holds_at(ran_at) {
+            self.votes.clear();
+            self.params.validity = Validity::default();
         }
-        self.terms.validity.locked_at = validity.locked_at;
-        (self.terms.date, self.terms.is_confirmed) = (date, true);
-        self.dated_at =
-            Time(host.now().0.saturating_sub(now.saturating_sub(date).saturating_mul(1_000)));
+        self.params.validity.locked_at = validity.locked_at;
+        (self.params.date, self.params.is_confirmed) = (ran_at, true);
+        self.timestamp_taken_at =
+            Time(host.now().0.saturating_sub(now.saturating_sub(ran_at).saturating_mul(1_000)));
     }
 
-    fn tried(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
+    fn on_try(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) -> Option<Told<B, E>> {
         let primary = self.transaction.home;
         let bytes = match outcome {
             Ok(bytes) => bytes,
-            Err(error @ Failure::Uncertain(_)) => return Some(self.doubt(error, host)),
+            Err(error @ Failure::Uncertain(_)) => return Some(self.on_unknown_commit(error, host)),
             Err(error) => {
-                self.refused(error, primary, host);
-                return self.go_on(host);
+                self.on_rejection(error, primary, host);
+                return self.advance_phase(host);
             }
         };
         match Answer::read(&bytes) {
             Some(Answer::Committed(slots, reply)) => {
                 host.note(Event::Committed);
                 self.participants.remove(&primary);
-                self.release_copies(true, host);
-                self.end(&slots, host);
+                self.release_scratch_copies(true, host);
+                self.finish(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
             }
-            // Each round is within the limits of a call, so only this check ends a loop.
-            Some(Answer::Needs(..)) if self.is_endless(host.now()) => {
+            // Per-call limits apply to each round separately, so only this check stops an endless series of rounds.
+            Some(Answer::Needs(..)) if self.exceeds_round_limit(host.now()) => {
                 self.participants.insert(primary);
                 self.phase = Phase::Failing(Some(Failure::Endless), primary);
             }
             Some(Answer::Needs(fence, needs)) => {
                 self.participants.extend((self.rounds > 0).then_some(primary));
-                self.locked.extend((self.rounds > 0).then_some(primary));
-                self.stop_drafting();
-                if let Some(timing) = Timing::of(&bytes) {
-                    self.adopt_date(timing, host);
+                self.locked_slots.extend((self.rounds > 0).then_some(primary));
+                self.stop_local_planning();
+                if let Some(timing) = Timing::from_answer(&bytes) {
+                    self.adopt_timestamp(timing, host);
                 }
                 self.transaction.fence = fence;
                 host.note(Event::Fenced(primary, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
                 self.begin_step(Step::Hold, needs, Micros(0), host);
             }
-            Some(Answer::Receipt(CHANGED)) => {
+            Some(Answer::Receipt(KEYS_CHANGED)) => {
                 self.participants.insert(primary);
-                self.locked.insert(primary);
+                self.locked_slots.insert(primary);
                 host.note(Event::Met(primary));
-                (self.rehearsal.plan, self.phase) = (None, Phase::Preparing);
+                (self.trial_run.plan, self.phase) = (None, Phase::Preparing);
             }
-            Some(Answer::NeedsRuns) if self.ranges.is_none() => self.need_ranges(host),
-            Some(Answer::Foreign) if self.grouping.is_some() => self.strayed(&bytes, host),
-            Some(Answer::Busy(_)) => self.meet_lock(primary, &bytes, host),
+            Some(Answer::NeedsRuns) if self.ranges.is_none() => self.restart_with_ranges(host),
+            Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
+            Some(Answer::Busy(_)) => self.on_lock_conflict(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
                 match Answer::fence(&bytes) {
                     Some(fence) => host.note(Event::Fenced(primary, fence)),
-                    // Only a `TRY` without a fence learns the primary slot's fence.
-                    None => self.stop_drafting(),
+                    // Start the next attempt with a `TRY`, because only that returns the primary slot's current fence.
+                    None => self.stop_local_planning(),
                 }
                 self.lease = Micros(2 * self.lease.0);
                 let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
                 self.phase = Phase::Failing(error, primary);
             }
-            _ => return Some(self.doubt(Failure::Unreadable, host)),
+            _ => return Some(self.on_unknown_commit(Failure::Unreadable, host)),
         }
-        self.go_on(host)
+        self.advance_phase(host)
     }
 
-    /// Starts over with ranges. The transaction will wait for all who have locks in them, so it becomes the oldest: none of
-    /// them may wait for it.
-    fn need_ranges(&mut self, host: &mut impl Host<B>) {
+    /// Restarts with locks on all slot ranges. The transaction becomes the oldest, because it waits for every lock
+    /// holder and none may wait for it.
+    fn restart_with_ranges(&mut self, host: &mut impl Host<B>) {
         let primary = self.transaction.home;
-        (self.is_bound, self.transaction.since) = (true, 0);
+        (self.is_pinned, self.transaction.since) = (true, 0);
         self.ranges = Some(SlotRanges::new([], primary));
-        self.stop_drafting();
-        self.stop_grouping();
+        self.stop_local_planning();
+        self.stop_per_group();
         self.probe_all(host);
     }
 
-    fn is_endless(&self, now: Time) -> bool {
-        let time_max = if self.ranges.is_some() { RANGES_TIME_MAX } else { TIME_MAX };
-        self.rounds >= ROUNDS_MAX || self.rounds >= ROUNDS_MIN && now.since(self.began) >= time_max
+    fn exceeds_round_limit(&self, now: Time) -> bool {
+        let time_max = if self.ranges.is_some() { RANGE_LOCK_TIME_MAX } else { PREPARE_TIME_MAX };
+        self.rounds >= PREPARE_ROUNDS_MAX
+            || self.rounds >= PREPARE_ROUNDS_MIN && now.since(self.started_at) >= time_max
     }
 
-    /// Handles a commit whose outcome is unknown. The client is told so at once, while the primary slot is asked.
-    fn doubt(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
+    /// Reports an unknown commit outcome to the client at once, and asks the primary slot for the decision.
+    fn on_unknown_commit(&mut self, error: Failure<E>, host: &mut impl Host<B>) -> Told<B, E> {
         self.phase = Phase::Ending(false);
         if is_planted(PlantedBug::DoubtDropsHolds) {
-            self.drop_all(host);
+            self.abort_participants(host);
         } else if !self.participants.is_empty() {
             self.transaction.lease_ms = 0;
-            self.resolve(host);
+            self.send_resolve(host);
         }
         Err(error)
     }
 
-    /// Begins a round in which each of these slots gets the step, with its body.
+    /// Starts a round that sends `step` to each slot in `bodies`, with that slot's payload.
     fn begin_step(
         &mut self,
         step: Step,
@@ -547,9 +556,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         pause: Micros,
         host: &mut impl Host<B>,
     ) {
-        // Other slots were prepared for the transaction, so it has made progress.
+        // Reaching a further round means that slots were prepared, which counts as progress for the lock timeout.
         if self.rounds > 0 {
-            self.conflicts.note_progress();
+            self.conflicts.record_progress();
         }
         (self.rounds, self.step) = (self.rounds.saturating_add(1), step);
         self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
@@ -557,37 +566,40 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     fn begin_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        if self.maybe_stall(host) {
+        if self.probe_if_group_down(host) {
             return;
         }
         self.unsent = self.requests.keys().copied().collect();
-        (self.phase, self.sent_at, self.window) = (Phase::Preparing, host.now(), 0);
+        (self.phase, self.sent_at, self.bytes_in_flight) = (Phase::Preparing, host.now(), 0);
         self.send_requests(pause, host);
     }
 
     fn send_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        while self.window < WINDOW
+        while self.bytes_in_flight < IN_FLIGHT_BYTES_MAX
             && let Some(slot) = self.unsent.pop_front()
         {
-            self.window += self.requests[&slot].len();
+            self.bytes_in_flight += self.requests[&slot].len();
             self.send_prepare(slot, pause, host);
         }
     }
 
     fn send_prepare(&mut self, slot: Slot, pause: Micros, host: &mut impl Host<B>) {
-        self.renew(host.now());
+        self.renew_lease(host.now());
         let head = match self.step {
             Step::Ask => {
-                let terms = Terms { is_provisional: self.rehearsal.is_provisional, ..self.terms };
+                let terms =
+                    Terms { is_provisional: self.trial_run.allows_stale_reads, ..self.params };
                 Step::Ask.on_terms(&self.transaction, &terms)
             }
-            step if self.delegates() => [&self.sources[..], &self.head_of(step)].concat(),
-            step => self.head_of(step),
+            step if self.delegates_scripts() => {
+                [&self.scripts[..], &self.step_prefix(step)].concat()
+            }
+            step => self.step_prefix(step),
         };
         let (mut call, requests) = (B::from(head), &self.requests[&slot]);
         add_length(&mut call, requests.len());
         call.add_piece(requests);
-        self.add_last_slot(&mut call, slot);
+        self.append_range_end(&mut call, slot);
         self.in_flight += 1;
         if self.step == Step::Ask {
             return host.read(pause, slot, call);
@@ -597,155 +609,157 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Appends the last slot of the range that begins at `slot`, if the transaction locks ranges.
-    fn add_last_slot(&self, call: &mut B, slot: Slot) {
+    fn append_range_end(&self, call: &mut B, slot: Slot) {
         if let Some(ranges) = &self.ranges {
             call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
         }
     }
 
-    fn prepared(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
+    fn on_prepare_reply(&mut self, slot: Slot, outcome: Told<B, E>, host: &mut impl Host<B>) {
         let bytes = match outcome {
             Ok(bytes) => bytes,
-            // Whether or not the slot is prepared, nothing has been executed.
-            Err(Failure::Uncertain(_)) => return self.fail(Failure::TimedOut, slot, host),
-            // The draft may have made a request that the real call never would, such as a write that finds no memory.
+            // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
+            Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
+            // A locally derived request may be one that the real call would never make, such as a write while out of
+            // memory.
             Err(Failure::Refused(_))
                 if self.method == Method::Drafted
-                    && self.grouping.is_none()
-                    && self.is_young(host) =>
+                    && self.per_group.is_none()
+                    && self.can_retry(host) =>
             {
-                self.stop_drafting();
+                self.stop_local_planning();
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
             Err(Failure::Refused(_))
-                if self.replies == Replies::Rehearsed && self.is_young(host) =>
+                if self.reply_mode == ReplyMode::Rehearsed && self.can_retry(host) =>
             {
-                return self.return_to_log();
+                return self.fall_back_to_log();
             }
-            Err(error) if self.step == Step::Ask => return self.fail(error, slot, host),
-            Err(error) => return self.refused(error, slot, host),
+            Err(error) if self.step == Step::Ask => return self.fail_attempt(error, slot, host),
+            Err(error) => return self.on_rejection(error, slot, host),
         };
         match Answer::read(&bytes) {
             Some(Answer::Receipt(receipt)) => {
-                self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                match (self.step, &mut self.rehearsal.plan) {
-                    (Step::Hold, _) => _ = self.receipts.insert(slot, B::share(&bytes, receipt)),
+                self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                match (self.step, &mut self.trial_run.plan) {
+                    (Step::Hold, _) => _ = self.votes.insert(slot, B::share(&bytes, receipt)),
                     _ if receipt.is_empty() => {}
                     (_, Some(plan)) => {
                         plan.is_stale = true;
                         host.note(Event::Met(slot));
                     }
-                    (_, None) => self.rehearsal.receipts.push((slot, receipt.to_vec())),
+                    (_, None) => self.trial_run.read_results.push((slot, receipt.to_vec())),
                 }
-                self.locked.extend((self.step != Step::Ask).then_some(slot));
-                if let Some(timing) = Timing::of(&bytes) {
+                self.locked_slots.extend((self.step != Step::Ask).then_some(slot));
+                if let Some(timing) = Timing::from_answer(&bytes) {
                     host.note(Event::Dated(timing.now, self.sent_at));
-                    self.terms.validity = self.terms.validity.and(timing.validity);
+                    self.params.validity = self.params.validity.and(timing.validity);
                 }
                 self.send_requests(Micros(0), host);
             }
-            // The primary names the requests of the shorter ranges in the next round.
+            // Split the range. In the next round, the primary slot lists the requests for the shorter ranges.
             Some(Answer::Lacks(lacked)) => {
-                self.window -= self.requests.remove(&slot).map_or(0, |it| it.len());
+                self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
                 self.ranges.iter_mut().for_each(|ranges| ranges.cut(lacked));
                 self.send_requests(Micros(0), host);
             }
-            Some(Answer::Foreign) if self.grouping.is_some() => self.strayed(&bytes, host),
+            Some(Answer::Foreign) if self.per_group.is_some() => self.on_reject(&bytes, host),
             Some(Answer::Draining) => {
-                self.locked.insert(slot);
-                self.meet_lock(slot, &bytes, host);
+                self.locked_slots.insert(slot);
+                self.on_lock_conflict(slot, &bytes, host);
             }
             Some(Answer::Busy(_)) => {
-                if !self.locked.contains(&slot) {
+                if !self.locked_slots.contains(&slot) {
                     self.participants.remove(&slot);
                 }
-                self.meet_lock(slot, &bytes, host);
+                self.on_lock_conflict(slot, &bytes, host);
             }
-            _ => self.fail(Failure::TimedOut, slot, host),
+            _ => self.fail_attempt(Failure::TimedOut, slot, host),
         }
     }
 
-    /// Whether a refusal has come so soon that another way is worth a try. A slow one comes from a group that does not serve,
-    /// and would only take as long again.
-    fn is_young(&self, host: &impl Host<B>) -> bool {
-        host.now().since(self.began).0 < host.patience().0 / 4
+    /// Returns whether a rejection came early enough to try another method. A slow rejection means that the group is
+    /// unavailable, so a retry would take just as long.
+    fn can_retry(&self, host: &impl Host<B>) -> bool {
+        host.now().since(self.started_at).0 < host.patience().0 / 4
     }
 
-    /// Handles the refusal of a step that may lock keys. What a group refuses as a whole, its slots may take one by one.
-    fn refused(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
-        if self.grouping.is_some() && (matches!(error, Failure::TooOld) || self.is_young(host)) {
+    /// Handles the rejection of a locking step. A rejected per-group step may still succeed slot by slot.
+    fn on_rejection(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
+        if self.per_group.is_some() && (matches!(error, Failure::TooOld) || self.can_retry(host)) {
             self.fall_back_to_slots();
         } else {
-            self.fail(error, slot, host);
+            self.fail_attempt(error, slot, host);
         }
     }
 
-    /// Fails the attempt after a step that has had no effect. `TooOld` is retried, because a group takes up a cluster
-    /// version a moment after a gateway hears of it.
-    fn fail(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
+    /// Fails the attempt after a step that has had no effect. `TooOld` is retried, because a group may adopt a cluster
+    /// version slightly later than the gateway.
+    fn fail_attempt(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_early =
-            matches!(error, Failure::TooOld) && host.now().since(self.began) < host.patience();
-        self.conflicts.is_in_vain = true;
+            matches!(error, Failure::TooOld) && host.now().since(self.started_at) < host.patience();
+        self.conflicts.unconfirmed = true;
         self.phase = Phase::Failing((!is_early).then_some(error), slot);
     }
 
-    fn ask_again(&mut self, host: &mut impl Host<B>) {
-        let pause = if self.conflicts.is_in_vain { PAUSE } else { Micros(0) };
+    fn retry_round(&mut self, host: &mut impl Host<B>) {
+        let pause = if self.conflicts.unconfirmed { RETRY_PAUSE } else { Micros(0) };
         if !self.requests.is_empty() {
             self.begin_requests(pause, host);
         } else if self.method == Method::Rehearsed {
-            self.rehearse(pause, host);
+            self.advance_trial_run(pause, host);
         } else {
-            self.attempt(pause, host);
+            self.send_try_to_primary(pause, host);
         }
     }
 
-    fn begin_again(&mut self, primary: Slot, host: &mut impl Host<B>) {
+    fn restart(&mut self, primary: Slot, host: &mut impl Host<B>) {
         let own = self.transaction.home;
-        let primary = if self.is_bound { own } else { host.choose_home(&[primary, own]) };
+        let primary = if self.is_pinned { own } else { host.choose_home(&[primary, own]) };
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
-        (self.rounds, self.rehearsal, self.receipts, self.requests) = Default::default();
-        self.grouping.iter_mut().for_each(|it| it.keepers = None);
-        self.propose_date(host);
+        (self.rounds, self.trial_run, self.votes, self.requests) = Default::default();
+        self.per_group.iter_mut().for_each(|it| it.representatives = None);
+        self.propose_timestamp(host);
         if let Some(ranges) = &mut self.ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
         }
-        let longest = (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - PAUSE.0;
+        let longest = (RETRY_PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)) - RETRY_PAUSE.0;
         self.attempts += 1;
-        let pause = if self.conflicts.is_in_vain { host.pause(Micros(longest)) } else { Micros(0) };
+        let pause =
+            if self.conflicts.unconfirmed { host.pause(Micros(longest)) } else { Micros(0) };
         self.begin_round(pause, host);
     }
 
-    fn resolve(&mut self, host: &mut impl Host<B>) {
+    fn send_resolve(&mut self, host: &mut impl Host<B>) {
         self.phase = Phase::Resolving;
         self.send(self.transaction.home, Step::Resolve, host);
     }
 
-    fn resolved(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
+    fn on_resolve_reply(&mut self, outcome: Told<B, E>, host: &mut impl Host<B>) {
         self.phase = Phase::Ending(false);
         match outcome.ok().as_deref().and_then(Answer::read) {
-            Some(Answer::Committed(slots, _)) => self.end(&slots, host),
-            Some(Answer::Aborted) => self.end(&[], host),
+            Some(Answer::Committed(slots, _)) => self.finish(&slots, host),
+            Some(Answer::Aborted) => self.finish(&[], host),
             _ => return,
         }
         host.note(Event::Resolved);
     }
 
-    /// Ends the transaction: these slots execute their writes, and all others are released.
-    fn end(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
+    /// Ends the transaction: commits `slots` and aborts all other participants.
+    fn finish(&mut self, slots: &[Slot], host: &mut impl Host<B>) {
         self.phase = Phase::Ending(!slots.is_empty());
-        (self.call, self.rehearsal, self.receipts, self.requests) = Default::default();
-        let keepers = self.grouping.take().and_then(|it| it.keepers);
-        let keeper_of = |slot| keepers.as_ref().and_then(|it| it.keeper_of(slot)).unwrap_or(slot);
+        (self.call, self.trial_run, self.votes, self.requests) = Default::default();
+        let keepers = self.per_group.take().and_then(|it| it.representatives);
+        let keeper_of = |slot| keepers.as_ref().and_then(|it| it.delegate_of(slot)).unwrap_or(slot);
         for &slot in slots.iter().filter(|&&slot| keeper_of(slot) == slot) {
             self.participants.remove(&slot);
             self.send(slot, Step::Run, host);
         }
-        self.drop_all(host);
-        let calls = self.conflicts.leave(self.terms.ticket);
+        self.abort_participants(host);
+        let calls = self.conflicts.leave_queues(self.params.ticket);
         self.send_all(calls, host);
     }
 
@@ -756,9 +770,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    fn drop_all(&mut self, host: &mut impl Host<B>) {
-        self.locked.clear();
-        self.release_copies(false, host);
+    fn abort_participants(&mut self, host: &mut impl Host<B>) {
+        self.locked_slots.clear();
+        self.release_scratch_copies(false, host);
         for slot in std::mem::take(&mut self.participants) {
             self.send(slot, Step::Drop, host);
         }
@@ -770,8 +784,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 }
 
-/// Appends each receipt as an argument.
-fn add_receipts<'a, B: Buffer<Piece: 'a>>(
+/// Appends each prepare result as an argument.
+fn append_prepare_results<'a, B: Buffer<Piece: 'a>>(
     call: &mut B,
     receipts: impl Iterator<Item = &'a B::Piece>,
 ) {

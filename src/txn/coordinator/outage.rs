@@ -25,10 +25,10 @@ impl<B: Buffer, E> Coordinator<B, E> {
         matches!(&self.phase, Phase::Probing(probe) if !probe.suspects.is_empty())
     }
 
-    /// Lets a stalled transaction make no further attempt. It has had no effect, and will have none.
+    /// Stops a stalled transaction from retrying. It has had no effect, and will have none.
     ///
     /// # Panics
-    /// If the transaction is not stalled: a bug of ours.
+    /// If the transaction is not stalled.
     pub fn give_up(&mut self) {
         let Phase::Probing(probe) = &mut self.phase else { panic!("only a stalled one gives up") };
         probe.error.get_or_insert(Failure::TimedOut);
@@ -36,43 +36,43 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Tells the coordinator that further groups seem down. It releases its locks at once if a step in flight may wait for one of them.
     pub fn review_outages(&mut self, host: &mut impl Host<B>) {
-        if self.can_let_go() && !self.is_stalled() {
-            self.maybe_stall(host);
+        if self.can_abort() && !self.is_stalled() {
+            self.probe_if_group_down(host);
         }
     }
 
-    /// Releases the transaction's locks at once and lets it make no further attempt, unless its commit was sent. Returns
-    /// whether it has: the transaction then has had no effect, and will have none.
+    /// Releases the locks and stops retrying, unless the commit was already sent. Returns whether the transaction was
+    /// abandoned, in which case it has no effect.
     pub fn maybe_abandon(&mut self, host: &mut impl Host<B>) -> bool {
-        if !self.can_let_go() {
+        if !self.can_abort() {
             return is_planted(PlantedBug::AbandonedAfterCommit);
         }
         self.probe(Vec::new(), BTreeSet::new(), host);
         self.give_up();
-        let calls = self.conflicts.leave(self.terms.ticket);
+        let calls = self.conflicts.leave_queues(self.params.ticket);
         self.send_all(calls, host);
         true
     }
 
-    /// Whether the transaction waits for steps of which none can commit it.
-    const fn can_let_go(&self) -> bool {
+    /// Returns whether steps are in flight and none of them can commit the transaction.
+    const fn can_abort(&self) -> bool {
         self.in_flight > 0
             && matches!(
                 self.phase,
                 Phase::Preparing
-                    | Phase::Queued
+                    | Phase::AwaitingLocks
                     | Phase::Failing(..)
-                    | Phase::Yielding(_)
+                    | Phase::Backoff(_)
                     | Phase::Probing(_)
             )
     }
 
-    /// Begins to probe if this round needs a group that seems down. Returns whether it has.
-    pub(super) fn maybe_stall(&mut self, host: &mut impl Host<B>) -> bool {
+    /// Starts probing if this round needs a group that seems to be down. Returns whether it did.
+    pub(super) fn probe_if_group_down(&mut self, host: &mut impl Host<B>) -> bool {
         if !host.has_outages() {
             return false;
         }
-        // A rehearsal that has only read may still choose another primary.
+        // Ignore the primary slot while a trial run has only read, because another primary may still be chosen.
         let is_reading = self.step == Step::Ask && self.participants.is_empty();
         let primary = (!is_reading).then_some(self.transaction.home);
         let ranges = self.ranges.iter().flat_map(|_| host.range_starts());
@@ -82,7 +82,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             .chain(ranges)
             .filter(|&slot| host.seems_down(slot))
             .map(|slot| (host.group_of(slot), slot))
-            .filter(|(group, _)| !self.trusted.contains(group))
+            .filter(|(group, _)| !self.responsive_groups.contains(group))
             .collect();
         if suspects.is_empty() {
             return false;
@@ -92,41 +92,41 @@ impl<B: Buffer, E> Coordinator<B, E> {
         true
     }
 
-    /// Probes every group before all slots are locked. The host may not know of an outage yet, and every client would pay for that.
+    /// Probes every group before locking all slots, because an undetected outage would then block every client.
     pub(super) fn probe_all(&mut self, host: &mut impl Host<B>) {
-        if !self.maybe_stall(host) {
+        if !self.probe_if_group_down(host) {
             let starts = host.range_starts().into_iter();
             let groups: BTreeMap<_, _> = starts.map(|slot| (host.group_of(slot), slot)).collect();
             self.probe(groups.into_values().collect(), BTreeSet::new(), host);
         }
     }
 
-    /// Ends this attempt, and asks the groups of `slots`.
+    /// Ends this attempt, and probes the groups that own `slots`.
     fn probe(&mut self, slots: Vec<Slot>, suspects: BTreeSet<u32>, host: &mut impl Host<B>) {
-        let (since, is_stalled) = (host.now(), !suspects.is_empty());
+        let (start, is_stalled) = (host.now(), !suspects.is_empty());
         let error = match std::mem::replace(&mut self.phase, Phase::Paused) {
             Phase::Failing(error, _) | Phase::Probing(Probe { error, .. }) => error,
             _ => None,
         };
-        self.phase = Phase::Probing(Probe { since, error, suspects });
-        // A prepare in flight may still lock its slot behind the `DROP`, so that slot gets another at the end.
+        self.phase = Phase::Probing(Probe { start, error, suspects });
+        // An in-flight prepare may lock its slot after the `DROP`, so that slot gets another `DROP` at the end.
         let unsettled =
             if self.in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
         self.participants.extend(slots);
-        self.drop_all(host);
+        self.abort_participants(host);
         self.participants = unsettled;
-        self.conflicts.forget_round();
+        self.conflicts.clear_round();
         if is_stalled {
-            let calls = self.conflicts.leave(self.terms.ticket);
+            let calls = self.conflicts.leave_queues(self.params.ticket);
             self.send_all(calls, host);
         }
     }
 
-    /// Takes the outcome of a probe, or of a step that was in flight before the probe.
-    pub(super) fn probed(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
+    /// Handles the outcome of a probe, or of a step that was sent before the probe.
+    pub(super) fn on_probe_reply(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
         let Phase::Probing(probe) = &mut self.phase else { unreachable!("the caller has looked") };
-        // A quick refusal comes from a group that serves. The next attempt finds out whether it matters.
-        let is_slow = host.now().since(probe.since).0 >= host.patience().0 / 4;
+        // A quick rejection shows that the group is available. The next attempt finds out whether the rejection matters.
+        let is_slow = host.now().since(probe.start).0 >= host.patience().0 / 4;
         match outcome {
             Err(Failure::Uncertain(_)) => _ = probe.error.get_or_insert(Failure::TimedOut),
             Err(error @ Failure::Refused(_)) if is_slow || host.seems_down(slot) => {
@@ -138,8 +138,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Returns the phase that follows once all steps of the probe have their outcomes.
     pub(super) fn end_probe(&mut self, probe: Probe<E>) -> Phase<E> {
-        // The host may go on suspecting a group that has answered, which must not stop every attempt.
-        self.trusted.extend(probe.suspects);
+        // Remember the groups that answered the probe. The host may still report them as down, which would stall every
+        // attempt.
+        self.responsive_groups.extend(probe.suspects);
         Phase::Failing(probe.error, self.transaction.home)
     }
 }

@@ -1,16 +1,16 @@
-//! A transaction's steps, with a host that only notes them.
+//! Tests of the coordinator with a host that only records the steps sent.
 
 use sunstar_base::call::arguments_of;
 
 use super::*;
 
 #[derive(Default)]
-struct Notebook {
+struct RecordingHost {
     now: Time,
     sent: Vec<Vec<u8>>,
 }
 
-impl Host<Vec<u8>> for Notebook {
+impl Host<Vec<u8>> for RecordingHost {
     fn now(&self) -> Time {
         self.now
     }
@@ -37,8 +37,8 @@ impl Host<Vec<u8>> for Notebook {
 }
 
 #[test]
-fn a_host_that_was_suspended_asks_for_no_lease_of_that_length() {
-    let (mut host, slots) = (Notebook::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
+fn a_long_host_suspension_does_not_inflate_the_lease() {
+    let (mut host, slots) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
     let (call, how) = (
         (Vec::new(), call_of(["DEL", "a", "b"])),
         Start {
@@ -55,15 +55,15 @@ fn a_host_that_was_suspended_asks_for_no_lease_of_that_length() {
     assert_eq!(Transaction::take(&mut named).unwrap().lease_ms, 12_000);
 }
 
-type Tested = Coordinator<Vec<u8>, ()>;
+type TestCoordinator = Coordinator<Vec<u8>, ()>;
 
-/// A transaction on two slots after this many of its steps have their answers. Its invariants hold after each.
-fn after_steps(count: usize) -> Tested {
-    let (mut host, [a, b]) = (Notebook::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
+/// Returns a two-slot transaction after `count` steps were answered, checking its invariants after each.
+fn after_steps(count: usize) -> TestCoordinator {
+    let (mut host, [a, b]) = (RecordingHost::default(), [b"a", b"b"].map(|key| Slot::of_key(key)));
     let (since, method) = (sunstar_base::WallTime(1), Method::Tried);
     let how = Start { since, method, is_woken: false, is_shared: false };
     let call = (Vec::new(), call_of(["DEL", "a", "b"]));
-    let mut coordinator = Tested::begin(call, (&[a, b], None), how, &mut host);
+    let mut coordinator = TestCoordinator::begin(call, (&[a, b], None), how, &mut host);
     let answers = [
         (a, Answer::Needs(0, vec![(b, b"request")]).to_bytes()),
         (b, Answer::Receipt(b"receipt").to_bytes()),
@@ -80,18 +80,18 @@ fn after_steps(count: usize) -> Tested {
 
 #[test]
 fn the_invariants_hold_to_the_end_and_catch_each_breach() {
-    type Breach = fn(&mut Tested);
+    type Breach = fn(&mut TestCoordinator);
     assert!(after_steps(4).is_forgetting() && after_steps(5).has_released());
     let breaches: [(usize, Breach, &str); 9] = [
         (2, |it| it.participants.clear(), "would not release"),
         (1, |it| it.ranges = Some(SlotRanges::new([], Slot::default())), "not the oldest"),
         (1, |it| it.in_flight = 0, "no step in flight"),
-        (2, |it| it.phase = Phase::Yielding(Slot::default()), "has let go"),
+        (2, |it| it.phase = Phase::Backoff(Slot::default()), "has let go"),
         (2, |it| it.in_flight = 2, "beside other steps"),
         (1, |it| it.phase = Phase::Trying, "without all receipts"),
-        (2, |it| it.locked.clear(), "without a lock"),
+        (2, |it| it.locked_slots.clear(), "without a lock"),
         (1, |it| it.transaction.fence = NO_FENCE, "without a fence"),
-        (1, |it| it.window = 0, "bytes as sent"),
+        (1, |it| it.bytes_in_flight = 0, "bytes as sent"),
     ];
     for (count, breach, expected) in breaches {
         let mut coordinator = after_steps(count);

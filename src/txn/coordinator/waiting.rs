@@ -1,4 +1,4 @@
-//! What a transaction does when it meets a lock: ask again, wait with its own locks, or yield them.
+//! Handles a transaction's lock conflicts: retry at once, wait while holding locks, or release them and restart.
 
 use sunstar_base::Slot;
 
@@ -8,42 +8,42 @@ use crate::answer::Answer;
 use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    pub(super) fn meet_lock(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
-        let wanted = Answer::wanted_slot(answer).filter(|_| self.grouping.is_some());
+    pub(super) fn on_lock_conflict(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
+        let wanted = Answer::wanted_slot(answer).filter(|_| self.per_group.is_some());
         let contested = wanted.unwrap_or(slot);
         host.note(Event::Met(contested));
-        self.conflicts.meet(slot, contested, answer, host.now());
+        self.conflicts.record(slot, contested, answer, host.now());
     }
 
-    /// Waits for the locks that the round has met, the first of them in `slot`.
-    pub(super) fn wait(&mut self, slot: Slot, host: &mut impl Host<B>) {
-        if self.conflicts.is_hopeless(host.now(), host.patience()) {
+    /// Waits for the locks that blocked this round. `slot` has the first of them.
+    pub(super) fn wait_for_locks(&mut self, slot: Slot, host: &mut impl Host<B>) {
+        if self.conflicts.has_timed_out(host.now(), host.patience()) {
             self.phase = Phase::Failing(Some(Failure::Held), slot);
             return;
         }
-        // Most locks are gone a round or two later. Asking again at once takes no place in a queue, so it cannot deadlock.
+        // Most locks are released within a round or two. An immediate retry joins no queue, so it cannot deadlock.
         if host.meets_locks_by_chance()
             && self.step == Step::Hold
-            && self.conflicts.maybe_retry(self.locked.len())
+            && self.conflicts.maybe_retry(self.locked_slots.len())
         {
-            self.phase = Phase::Queued;
+            self.phase = Phase::AwaitingLocks;
             return;
         }
-        // A transaction that waits for an overdue lock must not pass the delay on to its other keys.
+        // Also release the locks when waiting for an expired lease, so that the delay does not spread to other keys.
         let yields =
-            self.conflicts.must_yield || self.locked.is_empty() || self.conflicts.is_overdue;
-        // A rehearsal that has no locks to give up keeps what it has done.
+            self.conflicts.must_yield || self.locked_slots.is_empty() || self.conflicts.is_overdue;
+        // A trial run that holds no locks has nothing to release, so it keeps its progress while it waits.
         if self.step == Step::Ask && self.participants.is_empty() && self.rounds > 1 {
-            self.phase = Phase::Queued;
-            let calls = self.conflicts.queue(self.terms.ticket, false);
+            self.phase = Phase::AwaitingLocks;
+            let calls = self.conflicts.join_queues(self.params.ticket, false);
             return self.send_all(calls, host);
         }
         if yields {
-            self.drop_all(host);
+            self.abort_participants(host);
         }
-        // If this slot is the next attempt's primary, it needs no prepare.
-        self.phase = if yields { Phase::Yielding(slot) } else { Phase::Queued };
-        let calls = self.conflicts.queue(self.terms.ticket, !yields || self.terms.is_woken);
+        // Suggest the contested slot as the next primary, because the primary slot needs no prepare.
+        self.phase = if yields { Phase::Backoff(slot) } else { Phase::AwaitingLocks };
+        let calls = self.conflicts.join_queues(self.params.ticket, !yields || self.params.is_woken);
         self.send_all(calls, host);
     }
 }

@@ -1,4 +1,4 @@
-//! Calls as coordinators and gateways encode them, and as logs have stored them.
+//! Tests decoding of the calls that coordinators and gateways send, and that existing logs contain.
 
 use sunstar_base::call::{arguments_of, call_of};
 
@@ -19,27 +19,27 @@ const TERMS: Terms = Terms {
     validity: Validity { locked_at: 9, expiry: 10, is_dated: true },
 };
 const HEADER: Header = Header { transaction: TRANSACTION, terms: Some(TERMS), is_grouped: false };
-const GET: Words<'_> = &[b"GET", b"k"];
-const SEVEN: &[u8] = &7_u64.to_le_bytes();
-const EIGHT: &[u8] = &8_u64.to_le_bytes();
+const GET: CallArgs<'_> = &[b"GET", b"k"];
+const ENCODED_SEVEN: &[u8] = &7_u64.to_le_bytes();
+const ENCODED_EIGHT: &[u8] = &8_u64.to_le_bytes();
 const LAST: &[u8] = &[0x34, 0x12];
 
-fn assert_decodes(head: Vec<u8>, rest: Words<'_>, expected: Envelope<'_>) {
+fn assert_decodes(head: Vec<u8>, rest: CallArgs<'_>, expected: Envelope<'_>) {
     let call = [head, call_of(rest)].concat();
     assert_eq!(Envelope::read(&arguments_of(&call).unwrap()), Some(expected));
 }
 
-fn named(step: Step) -> Vec<u8> {
+fn prefix(step: Step) -> Vec<u8> {
     step.on_terms(&TRANSACTION, &TERMS)
 }
 
 #[test]
-fn every_step_comes_back() {
+fn every_step_round_trips() {
     let attempt = |header, locks_primary| StepCall::Try {
         header,
         locks_primary,
-        receipts: b"r",
-        keepers: b"",
+        votes: b"r",
+        delegates: b"",
         call: GET,
     };
     let commit = |extent| StepCall::Commit {
@@ -50,54 +50,62 @@ fn every_step_comes_back() {
         extent,
     };
     let without_terms = Header { terms: None, ..HEADER };
-    let cases: [(Vec<u8>, Words<'_>, StepCall<'_>); 20] = [
-        (Step::Local.head(), GET, StepCall::Local(GET)),
+    let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
+        (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
         (Step::Peek.head(), GET, StepCall::Peek(GET)),
-        (Step::Stamp.head(), GET, StepCall::Stamp(GET)),
-        (Step::Age.head(), GET, StepCall::Age(GET)),
-        (Step::Past.head(), &[b"", b"GET", b"k"], StepCall::Past { earlier: Some(b""), call: GET }),
-        (Step::Within.of_claim(7), GET, StepCall::Within { nonce: Some(7), call: GET }),
-        (Step::Release.of_claim(7), &[], StepCall::Release(7)),
-        (Step::Claim.of_claim(7), &[b"keys"], StepCall::Claim(7, b"keys")),
+        (Step::Stamp.head(), GET, StepCall::Version(GET)),
+        (Step::Age.head(), GET, StepCall::ReadAge(GET)),
+        (
+            Step::Past.head(),
+            &[b"", b"GET", b"k"],
+            StepCall::ReadAfter { awaited: Some(b""), call: GET },
+        ),
+        (Step::Within.of_claim(7), GET, StepCall::UnderLock { nonce: Some(7), call: GET }),
+        (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
+        (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
-        (named(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
-        (named(Step::Hold), &[b"r"], StepCall::Hold(HEADER, b"r", Extent::Slot)),
-        (named(Step::Hold), &[b"r", LAST], StepCall::Hold(HEADER, b"r", Extent::Range(SLOT))),
-        (named(Step::Ask), &[b"b"], StepCall::Ask(HEADER, b"b", Extent::Slot)),
-        (named(Step::Prepare), &[b"b", LAST], StepCall::Prepare(HEADER, b"b", Extent::Range(SLOT))),
-        (named(Step::Commit), &[b"w", b"c", b"b"], commit(Extent::Slot)),
-        (named(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(Extent::Malformed)),
-        (Step::Run.of(&TRANSACTION), &[], StepCall::Run(TRANSACTION)),
-        (Step::Drop.of(&TRANSACTION), &[], StepCall::Drop(TRANSACTION)),
+        (prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
+        (prefix(Step::Hold), &[b"r"], StepCall::Stage(HEADER, b"r", Extent::Slot)),
+        (prefix(Step::Hold), &[b"r", LAST], StepCall::Stage(HEADER, b"r", Extent::Range(SLOT))),
+        (prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", Extent::Slot)),
+        (
+            prefix(Step::Prepare),
+            &[b"b", LAST],
+            StepCall::Prepare(HEADER, b"b", Extent::Range(SLOT)),
+        ),
+        (prefix(Step::Commit), &[b"w", b"c", b"b"], commit(Extent::Slot)),
+        (prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(Extent::Malformed)),
+        (Step::Run.of(&TRANSACTION), &[], StepCall::Apply(TRANSACTION)),
+        (Step::Drop.of(&TRANSACTION), &[], StepCall::Abort(TRANSACTION)),
         (Step::Resolve.of(&TRANSACTION), &[], StepCall::Resolve(TRANSACTION)),
         (Step::Forget.of(&TRANSACTION), &[], StepCall::Forget(TRANSACTION)),
     ];
     for (head, rest, step) in cases {
         assert_decodes(head, rest, Envelope::Step(step));
     }
-    assert_eq!(transaction_step(&named(Step::Hold)), Some((Step::Hold, TRANSACTION)));
+    assert_eq!(transaction_step(&prefix(Step::Hold)), Some((Step::Hold, TRANSACTION)));
 }
 
 #[test]
-fn every_call_of_the_lock_table_comes_back() {
-    let cases: [(Verb, Words<'_>, LockCall<'_>); 7] = [
-        (Verb::Queue, &[SEVEN, b"keys"], LockCall::Queue(7, b"keys")),
-        (Verb::Await, &[SEVEN, b"keys"], LockCall::Await(7, b"keys")),
-        (Verb::Leave, &[SEVEN], LockCall::Leave(7)),
+fn every_lock_table_call_round_trips() {
+    let cases: [(Verb, CallArgs<'_>, LockCall<'_>); 7] = [
+        (Verb::Queue, &[ENCODED_SEVEN, b"keys"], LockCall::QueueCommands(7, b"keys")),
+        (Verb::QueueForLock, &[ENCODED_SEVEN, b"keys"], LockCall::QueueForLock(7, b"keys")),
+        (Verb::LeaveQueue, &[ENCODED_SEVEN], LockCall::LeaveQueue(7)),
         (
-            Verb::Take,
-            &[SEVEN, EIGHT, b"k", b"r"],
-            LockCall::Take { nonce: 7, ticket: 8, keys: b"k", recurring: b"r" },
+            Verb::Lock,
+            &[ENCODED_SEVEN, ENCODED_EIGHT, b"k", b"r"],
+            LockCall::Acquire { nonce: 7, ticket: 8, keys: b"k", repeated_keys: b"r" },
         ),
         (
             Verb::Watch,
-            &[b"id", SEVEN, EIGHT, b"GET", b"k"],
-            LockCall::Watch { id: b"id", since: 7, left_ms: 8, command: GET },
+            &[b"id", ENCODED_SEVEN, ENCODED_EIGHT, b"GET", b"k"],
+            LockCall::Watch { id: b"id", start: 7, left_ms: 8, command: GET },
         ),
         (
             Verb::Watch,
-            &[b"id", b"", EIGHT, b"ONCE", b"t", b"1"],
-            LockCall::WatchOnce { id: b"id", left_ms: 8, token: b"t", sequence: b"1" },
+            &[b"id", b"", ENCODED_EIGHT, b"ONCE", b"t", b"1"],
+            LockCall::WatchOnce { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" },
         ),
         (Verb::Unwatch, &[b"id"], LockCall::Unwatch(b"id")),
     ];
@@ -112,38 +120,38 @@ fn logged_bytes_keep_their_meaning() {
         \x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\x34\x12\x05\
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
         \x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x01";
-    assert_eq!(named(Step::Hold), hold);
+    assert_eq!(prefix(Step::Hold), hold);
     assert_decodes(
         hold.to_vec(),
         &[b"r"],
-        Envelope::Step(StepCall::Hold(HEADER, b"r", Extent::Slot)),
+        Envelope::Step(StepCall::Stage(HEADER, b"r", Extent::Slot)),
     );
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
-    assert_eq!(Verb::Leave.call(&[SEVEN]), leave);
-    assert_decodes(leave.to_vec(), &[], Envelope::Locks(LockCall::Leave(7)));
+    assert_eq!(Verb::LeaveQueue.call(&[ENCODED_SEVEN]), leave);
+    assert_decodes(leave.to_vec(), &[], Envelope::Locks(LockCall::LeaveQueue(7)));
 
-    assert_decodes(b"\x04\0\0\0RUNS\x01\0\0\0f".to_vec(), GET, Envelope::Ranges(b"f", GET));
-    assert_decodes(b"\x04\0\0\0EACH".to_vec(), GET, Envelope::Each(GET));
-    assert_decodes(b"\x05\0\0\0READS".to_vec(), GET, Envelope::Reads(GET));
+    assert_decodes(b"\x04\0\0\0RUNS\x01\0\0\0f".to_vec(), GET, Envelope::WholeKeyspace(b"f", GET));
+    assert_decodes(b"\x04\0\0\0EACH".to_vec(), GET, Envelope::SharedCalls(GET));
+    assert_decodes(b"\x05\0\0\0READS".to_vec(), GET, Envelope::TrackReads(GET));
 
     let steps = "LOCAL PEEK STAMP TRY TRYHOLD HOLD RUN DROP RESOLVE FORGET CLAIM IN RELEASE AGE PAST ASK PREPARE COMMIT";
     for (number, name) in steps.split(' ').enumerate() {
         assert_eq!(Step::named(name.as_bytes()).map(|step| step as usize), Some(number), "{name}");
     }
     for (number, name) in "QUEUE AWAIT LEAVE TAKE WATCH UNWATCH".split(' ').enumerate() {
-        assert_eq!(Verb::named(name.as_bytes()).map(|verb| verb as usize), Some(number), "{name}");
+        assert_eq!(Verb::parse(name.as_bytes()).map(|verb| verb as usize), Some(number), "{name}");
     }
 }
 
 #[test]
 fn a_malformed_call_is_no_ordinary_command() {
-    let cases: [(Step, Vec<u8>, Words<'_>); 7] = [
+    let cases: [(Step, Vec<u8>, CallArgs<'_>); 7] = [
         (Step::Local, Step::Local.head(), &[]),
         (Step::Within, Step::Within.of_claim(7), &[]),
         (Step::Release, Step::Release.head(), &[b"short"]),
-        (Step::Try, named(Step::Try), &[b"r"]),
-        (Step::Hold, named(Step::Hold), &[b"r", LAST, b"more"]),
+        (Step::Try, prefix(Step::Try), &[b"r"]),
+        (Step::Hold, prefix(Step::Hold), &[b"r", LAST, b"more"]),
         (Step::Ask, Step::Ask.head(), &[b"short", b"b"]),
         (Step::Run, Step::Run.of(&TRANSACTION), &[b"more"]),
     ];
@@ -152,8 +160,8 @@ fn a_malformed_call_is_no_ordinary_command() {
     }
     assert_decodes(Vec::new(), &[CROSS], Envelope::Step(StepCall::Malformed(None)));
     assert_decodes(Vec::new(), &[LOCKS, b"STEAL"], Envelope::Locks(LockCall::Malformed(None)));
-    let malformed = Envelope::Locks(LockCall::Malformed(Some(Verb::Leave)));
-    assert_decodes(Verb::Leave.call(&[b"short"]), &[], malformed);
+    let malformed = Envelope::Locks(LockCall::Malformed(Some(Verb::LeaveQueue)));
+    assert_decodes(Verb::LeaveQueue.call(&[b"short"]), &[], malformed);
 
     assert_decodes(call_of(["SERVE", "id"]), GET, Envelope::Serve(b"id", GET));
     assert_decodes(call_of(["SOURCES", "list"]), GET, Envelope::Sources(b"list", GET));
@@ -162,7 +170,8 @@ fn a_malformed_call_is_no_ordinary_command() {
     let block = Envelope::Block { step: b"START", id: b"id", call: GET };
     assert_decodes(call_of(["BLOCK", "START", "id"]), GET, block);
 
-    let ordinary: [Words<'_>; 4] = [GET, &[b"cross", b"LOCAL"], &[READS], &[RUNS, b"f"]];
+    let ordinary: [CallArgs<'_>; 4] =
+        [GET, &[b"cross", b"LOCAL"], &[TRACK_READS_PREFIX], &[RUNS, b"f"]];
     assert_eq!(ordinary.map(Envelope::read), [None; 4]);
 }
 
@@ -171,10 +180,10 @@ fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
     let (grouped, header) =
         (|step: Step| step.grouped(&TRANSACTION, &TERMS), Header { is_grouped: true, ..HEADER });
     let attempt =
-        StepCall::Try { header, locks_primary: true, receipts: b"r", keepers: b"k", call: GET };
-    let cases: [(Step, Words<'_>, StepCall<'_>); 5] = [
+        StepCall::Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
+    let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
-        (Step::Hold, &[b"r"], StepCall::Hold(header, b"r", Extent::Slot)),
+        (Step::Hold, &[b"r"], StepCall::Stage(header, b"r", Extent::Slot)),
         (Step::Hold, &[b"r", LAST], StepCall::Malformed(None)),
         (Step::Ask, &[b"b"], StepCall::Malformed(None)),
         (Step::Run, &[], StepCall::Malformed(None)),
@@ -190,13 +199,13 @@ fn encoded_calls_are_told_apart_without_splitting_them() {
     let get = call_of(GET);
     let (within, aged) =
         ([&Step::Within.of_claim(7)[..], &get].concat(), [&Step::Age.head()[..], &get].concat());
-    assert_eq!([split_within(&within), split_within(&aged)], [Some((7, &get[..])), None]);
-    assert_eq!([split_aged(&aged), split_aged(&within)], [Some(&get[..]), None]);
+    assert_eq!([split_locked_call(&within), split_locked_call(&aged)], [Some((7, &get[..])), None]);
+    assert_eq!([strip_age_prefix(&aged), strip_age_prefix(&within)], [Some(&get[..]), None]);
     let local = [&Step::Local.head()[..], &get].concat();
-    assert_eq!([split_local(&local), split_local(&aged)], [Some(&get[..]), None]);
+    assert_eq!([strip_local_prefix(&local), strip_local_prefix(&aged)], [Some(&get[..]), None]);
 
     let provisional = Terms { is_provisional: true, ..TERMS };
     assert!(is_provisional_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
-    let others = [named(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
+    let others = [prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];
     assert!(!others.iter().any(|call| is_provisional_read(call)));
 }

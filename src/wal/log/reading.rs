@@ -4,73 +4,79 @@ use sunstar_base::{GroupId, Index};
 
 use super::Log;
 use crate::BatchNumber;
-use crate::stretch::Stretch;
+use crate::stretch::ReadSpan;
 
 impl Log {
     /// The first entry of `group` that can be read back, if any can.
-    pub fn first_stored(&self, group: GroupId) -> Option<Index> {
-        self.ledger.first_stored(group)
+    pub fn first_stored_index(&self, group: GroupId) -> Option<Index> {
+        self.ledger.first_stored_index(group)
     }
 
-    /// Bytes of this log, about, that are to be read to send all entries of `group` from `from` on,
-    /// whatever groups they are of; nothing if the first is not there any more.
-    pub fn span_from(&self, group: GroupId, from: Index) -> Option<u64> {
-        self.ledger.span_from(group, from)
+    /// Returns roughly how many log bytes, including other groups' records, must be read to send the entries of `group`
+    /// from `from` on. Returns `None` if those entries are no longer stored.
+    pub fn bytes_from_entry(&self, group: GroupId, from: Index) -> Option<u64> {
+        self.ledger.bytes_from_entry(group, from)
     }
 
-    /// Where to read the entries of `group` from `from` on: as many durable ones as lie together in
-    /// about `bytes_max`, at least one; nothing if that is not there any more, or not durable yet.
-    /// Until [`Self::end_read`] the segment is not used again.
-    pub fn begin_read(&mut self, group: GroupId, from: Index, bytes_max: usize) -> Option<Stretch> {
-        let stretch = self.ledger.locate(group, from, self.window.durable(), bytes_max)?;
-        let (last, durable) = (stretch.last_batch(), self.window.durable());
+    /// Returns the span to read for the durable entries of `group` from `from` on: about `bytes_max` at most, but at
+    /// least one entry. Returns `None` if the first entry is gone or not yet durable. Pins the segment until
+    /// [`Self::end_read`].
+    pub fn begin_read(
+        &mut self,
+        group: GroupId,
+        from: Index,
+        bytes_max: usize,
+    ) -> Option<ReadSpan> {
+        let stretch = self.ledger.locate(group, from, self.window.durable_upto(), bytes_max)?;
+        let (last, durable) = (stretch.last_batch(), self.window.durable_upto());
         assert!(last <= durable, "reads batch {last}, durable up to {durable}");
-        self.ledger.count_reader(stretch.segment, 1);
+        self.ledger.adjust_read_count(stretch.segment, 1);
         Some(stretch)
     }
 
-    /// Like [`Self::begin_read`] for several groups, each from its index on. The read serves the group whose entry lies
-    /// earliest, and the others as far as their entries lie in the same bytes.
+    /// Like [`Self::begin_read`] for several groups, each with a start index. The span starts at the earliest requested
+    /// entry, and includes the other groups' requested entries that fall within it.
     pub fn begin_shared_read(
         &mut self,
         wanted: &[(GroupId, Index)],
         bytes_max: usize,
-    ) -> Option<Stretch> {
-        let stretch = self.ledger.locate_shared(wanted, self.window.durable(), bytes_max)?;
-        self.ledger.count_reader(stretch.segment, 1);
+    ) -> Option<ReadSpan> {
+        let stretch =
+            self.ledger.locate_for_groups(wanted, self.window.durable_upto(), bytes_max)?;
+        self.ledger.adjust_read_count(stretch.segment, 1);
         Some(stretch)
     }
 
-    /// Keeps each group's entries from its index on readable, whatever is trimmed, until the next call.
-    pub fn keep(&mut self, needs: impl Iterator<Item = (GroupId, Index)>) {
-        self.ledger.keep(needs, self.window.issued().next());
-        self.release();
+    /// Keeps each group's entries from the given index on readable, even if trimmed, until the next call.
+    pub fn retain_entries(&mut self, needs: impl Iterator<Item = (GroupId, Index)>) {
+        self.ledger.retain_entries(needs, self.window.last_issued().next());
+        self.release_segments();
     }
 
-    /// How many of the segments in use are kept so.
-    pub fn kept_segments(&self) -> usize {
-        self.ledger.kept_segments()
+    /// Returns how many segments `retain_entries` keeps in use.
+    pub fn retained_segments(&self) -> usize {
+        self.ledger.retained_segments()
     }
 
-    /// Where to read entries that are to be written again ([`Self::stage_copy`]) to free the oldest
-    /// segment, from batch `from` on: as many as lie together in about `bytes_max`; nothing if there are
-    /// none. Until [`Self::end_read`] the segment is not used again.
-    pub fn begin_rewrite(&mut self, from: BatchNumber, bytes_max: usize) -> Option<Stretch> {
+    /// Returns a span of entries, from batch `from` on, to rewrite ([`Self::stage_copy`]) so that the oldest segment is
+    /// freed. The span is about `bytes_max` at most. Returns `None` if there are no such entries. Pins the segment
+    /// until [`Self::end_read`].
+    pub fn begin_rewrite(&mut self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
         let oldest = self.oldest_segment()?;
-        let stretch = self.ledger.locate_needed(from, bytes_max)?;
-        // Writes into two segments may be in flight.
-        if stretch.last_batch() > self.window.durable() {
+        let stretch = self.ledger.locate_pinning(from, bytes_max)?;
+        // Even the oldest segment may still have writes in flight, because writes to two segments can overlap.
+        if stretch.last_batch() > self.window.durable_upto() {
             return None;
         }
-        // `end_read` releases the stretch's segment.
+        // `end_read` unpins the span's segment, so that must be the one pinned here.
         assert_eq!(stretch.segment, oldest, "a rewrite reads another segment than it holds");
-        self.ledger.count_reader(oldest, 1);
+        self.ledger.adjust_read_count(oldest, 1);
         Some(stretch)
     }
 
-    /// A read is over, whatever came of it.
-    pub fn end_read(&mut self, stretch: &Stretch) {
-        self.ledger.count_reader(stretch.segment, -1);
-        self.release();
+    /// Unpins the segment of a finished read, whether or not the read succeeded.
+    pub fn end_read(&mut self, stretch: &ReadSpan) {
+        self.ledger.adjust_read_count(stretch.segment, -1);
+        self.release_segments();
     }
 }

@@ -1,49 +1,53 @@
-//! A snapshot's header: its group, its place in the log, and the members there.
+//! A snapshot's header: its group, its log position, and the membership at that position.
 
 use std::ops::Range;
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId, Term, WallTime};
 
-use super::{SnapshotError, WORD};
-use crate::Identity;
+use super::{ALIGNMENT, SnapshotError};
+use crate::LogOwner;
 use crate::field::{put, u16_at, u32_at, u64_at};
 
-/// What a snapshot is of.
+/// A snapshot's metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// Who made it. An installed one may come from another node.
-    pub identity: Identity,
-    /// The group.
+    /// The snapshot's creator, which may be another node for an installed snapshot.
+    pub identity: LogOwner,
+    /// The Raft group whose state the snapshot holds.
     pub group: GroupId,
-    /// The last entry it covers.
+    /// The index of the last entry that the snapshot covers.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the last covered entry.
     pub term: Term,
-    /// That entry's time stamp.
+    /// The timestamp of the last covered entry.
     pub timestamp: WallTime,
-    /// The voters at that entry.
+    /// The voters as of the snapshot.
     pub voters: Vec<NodeId>,
-    /// The voters that a change under way replaces; empty otherwise.
+    /// The old voters during joint consensus; otherwise empty.
     pub outgoing: Vec<NodeId>,
-    /// The learners at that entry.
+    /// The learners as of the snapshot.
     pub learners: Vec<NodeId>,
-    /// The voters to be, while they catch up; empty otherwise.
+    /// The future voters while they catch up; otherwise empty.
     pub voters_next: Vec<NodeId>,
-    /// Which incarnation of a member counts, for those of which it is said.
+    /// The accepted incarnation of each member that has one recorded.
     pub incarnations: Vec<(NodeId, Incarnation)>,
-    /// Of a group with several lanes: the moment of their merged order. Opaque here; empty of other groups.
-    pub cut: Vec<u8>,
+    /// The encoded position in the lanes' merged order. Opaque here, and empty for a single-lane group.
+    pub merge_position: Vec<u8>,
 }
 
 pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
-    // The log is trimmed once a snapshot is written, long before anybody reads it.
-    assert!(header.cut.len() <= CUT_BYTES_MAX, "a cut of {} bytes", header.cut.len());
+    // Check the limit when writing, because the log is trimmed long before a reader would reject the snapshot.
+    assert!(
+        header.merge_position.len() <= POSITION_BYTES_MAX,
+        "a cut of {} bytes",
+        header.merge_position.len()
+    );
     let members = [&header.voters, &header.outgoing, &header.learners, &header.voters_next];
     let count: usize = members.iter().map(|list| list.len()).sum();
-    let mut bytes = vec![0; HEADER_BYTES + (count + 2 * header.incarnations.len()) * WORD];
+    let mut bytes = vec![0; HEADER_BYTES + (count + 2 * header.incarnations.len()) * ALIGNMENT];
     put(&mut bytes, AT_MAGIC, MAGIC);
-    let version = if header.cut.is_empty() { VERSION } else { VERSION_WITH_CUT };
+    let version = if header.merge_position.is_empty() { VERSION } else { VERSION_MULTI_LANE };
     put(&mut bytes, AT_VERSION, &version.to_le_bytes());
     put(&mut bytes, AT_CLUSTER, &header.identity.cluster.0.to_le_bytes());
     put(&mut bytes, AT_NODE, &header.identity.node.0.to_le_bytes());
@@ -53,26 +57,26 @@ pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
     put(&mut bytes, AT_TIMESTAMP, &header.timestamp.0.to_le_bytes());
     put(&mut bytes, AT_GROUP, &header.group.0.to_le_bytes());
     put(&mut bytes, AT_CORE, &header.identity.core.0.to_le_bytes());
-    for (list, at) in members.iter().zip(AT_COUNTS) {
+    for (list, at) in members.iter().zip(AT_MEMBER_COUNTS) {
         let count = u16::try_from(list.len()).expect("a group has few members");
         put(&mut bytes, at, &count.to_le_bytes());
     }
     for (position, node) in members.into_iter().flatten().enumerate() {
-        put(&mut bytes, HEADER_BYTES + position * WORD, &node.0.to_le_bytes());
+        put(&mut bytes, HEADER_BYTES + position * ALIGNMENT, &node.0.to_le_bytes());
     }
     let known = u16::try_from(header.incarnations.len()).expect("a group has few members");
     put(&mut bytes, AT_INCARNATIONS, &known.to_le_bytes());
     for (position, (node, incarnation)) in header.incarnations.iter().enumerate() {
-        let at = HEADER_BYTES + (count + 2 * position) * WORD;
+        let at = HEADER_BYTES + (count + 2 * position) * ALIGNMENT;
         put(&mut bytes, at, &node.0.to_le_bytes());
-        put(&mut bytes, at + WORD, &incarnation.0.to_le_bytes());
+        put(&mut bytes, at + ALIGNMENT, &incarnation.0.to_le_bytes());
     }
-    if !header.cut.is_empty() {
-        bytes.extend_from_slice(&(header.cut.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(&header.cut);
-        bytes.resize(bytes.len().next_multiple_of(WORD), 0);
+    if !header.merge_position.is_empty() {
+        bytes.extend_from_slice(&(header.merge_position.len() as u64).to_le_bytes());
+        bytes.extend_from_slice(&header.merge_position);
+        bytes.resize(bytes.len().next_multiple_of(ALIGNMENT), 0);
     }
-    let crc = crc32c(&bytes[CHECKED_FROM..]);
+    let crc = crc32c(&bytes[CRC_INPUT_START..]);
     put(&mut bytes, AT_CRC, &crc.to_le_bytes());
     debug_assert_eq!(decode_header(&bytes), Ok((header.clone(), bytes.len())));
     bytes
@@ -85,29 +89,29 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
         return Err(SnapshotError::NotASnapshot);
     }
     let fixed = bytes.get(..HEADER_BYTES).ok_or(SnapshotError::Truncated { offset: 0 })?;
-    let (found, expected) = (u32_at(fixed, AT_VERSION), VERSION_WITH_CUT);
+    let (found, expected) = (u32_at(fixed, AT_VERSION), VERSION_MULTI_LANE);
     if found != expected && found != VERSION {
-        return Err(SnapshotError::Version { found, expected });
+        return Err(SnapshotError::UnknownVersion { found, expected });
     }
-    let counts = AT_COUNTS.map(|at| usize::from(u16_at(fixed, at)));
+    let counts = AT_MEMBER_COUNTS.map(|at| usize::from(u16_at(fixed, at)));
     let (members, known) =
         (counts.iter().sum::<usize>(), usize::from(u16_at(fixed, AT_INCARNATIONS)));
-    let nodes_end = HEADER_BYTES + (members + 2 * known) * WORD;
-    let cut = if found == VERSION { 0..0 } else { cut_behind(bytes, nodes_end)? };
-    let end = cut.end.next_multiple_of(WORD).max(nodes_end);
+    let nodes_end = HEADER_BYTES + (members + 2 * known) * ALIGNMENT;
+    let cut = if found == VERSION { 0..0 } else { merge_position_range(bytes, nodes_end)? };
+    let end = cut.end.next_multiple_of(ALIGNMENT).max(nodes_end);
     let header = bytes.get(..end).ok_or(SnapshotError::Truncated { offset: 0 })?;
-    if crc32c(&header[CHECKED_FROM..]) != u32_at(header, AT_CRC) {
+    if crc32c(&header[CRC_INPUT_START..]) != u32_at(header, AT_CRC) {
         return Err(SnapshotError::Damaged { offset: 0 });
     }
     let mut nodes =
-        header[HEADER_BYTES..nodes_end].chunks_exact(WORD).map(|node| NodeId(u64_at(node, 0)));
+        header[HEADER_BYTES..nodes_end].chunks_exact(ALIGNMENT).map(|node| NodeId(u64_at(node, 0)));
     let [voters, outgoing, learners, voters_next] =
         counts.map(|count| nodes.by_ref().take(count).collect());
-    let pairs = header[HEADER_BYTES + members * WORD..nodes_end].chunks_exact(2 * WORD);
+    let pairs = header[HEADER_BYTES + members * ALIGNMENT..nodes_end].chunks_exact(2 * ALIGNMENT);
     let incarnations =
-        pairs.map(|pair| (NodeId(u64_at(pair, 0)), Incarnation(u64_at(pair, WORD)))).collect();
+        pairs.map(|pair| (NodeId(u64_at(pair, 0)), Incarnation(u64_at(pair, ALIGNMENT)))).collect();
     let header = SnapshotHeader {
-        identity: Identity {
+        identity: LogOwner {
             cluster: ClusterId(u64_at(header, AT_CLUSTER)),
             node: NodeId(u64_at(header, AT_NODE)),
             incarnation: Incarnation(u64_at(header, AT_INCARNATION)),
@@ -122,32 +126,33 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
         learners,
         voters_next,
         incarnations,
-        cut: header[cut].to_vec(),
+        merge_position: header[cut].to_vec(),
     };
     Ok((header, end))
 }
 
-/// Where the moment of the lanes' merged order stands, behind the nodes and its length.
-fn cut_behind(bytes: &[u8], nodes_end: usize) -> Result<Range<usize>, SnapshotError> {
-    let begins = nodes_end + WORD;
+/// Returns the byte range of the merge position, which follows the member lists and a length field.
+fn merge_position_range(bytes: &[u8], nodes_end: usize) -> Result<Range<usize>, SnapshotError> {
+    let begins = nodes_end + ALIGNMENT;
     let length = bytes.get(nodes_end..begins).ok_or(SnapshotError::Truncated { offset: 0 })?;
-    let length = usize::try_from(u64_at(length, 0)).ok().filter(|&length| length <= CUT_BYTES_MAX);
+    let length =
+        usize::try_from(u64_at(length, 0)).ok().filter(|&length| length <= POSITION_BYTES_MAX);
     Ok(begins..begins + length.ok_or(SnapshotError::Damaged { offset: 0 })?)
 }
 
 const MAGIC: &[u8; 8] = b"SUNSTSNP";
-/// Of a group with one lane.
+/// The format version for a group with one lane.
 const VERSION: u32 = 1;
-/// Of one with several: what follows the nodes is of it alone.
-const VERSION_WITH_CUT: u32 = 2;
-/// More lanes and nodes than there are: a length that is damaged must not pass for bytes that are yet to come.
-const CUT_BYTES_MAX: usize = 16 << 20;
+/// The format version for a group with several lanes, which adds the merge position after the member lists.
+const VERSION_MULTI_LANE: u32 = 2;
+/// A generous size limit for the merge position, so that a corrupt length is not mistaken for incomplete input.
+const POSITION_BYTES_MAX: usize = 16 << 20;
 
 const AT_MAGIC: usize = 0;
 const AT_VERSION: usize = 8;
 pub(super) const AT_CRC: usize = 12;
 /// The checksum covers everything after itself, the members included.
-pub(super) const CHECKED_FROM: usize = 16;
+pub(super) const CRC_INPUT_START: usize = 16;
 const AT_CLUSTER: usize = 16;
 const AT_NODE: usize = 24;
 const AT_INCARNATION: usize = 32;
@@ -156,6 +161,6 @@ const AT_TERM: usize = 48;
 const AT_TIMESTAMP: usize = 56;
 const AT_GROUP: usize = 64;
 const AT_CORE: usize = 68;
-const AT_COUNTS: [usize; 4] = [70, 72, 74, 76];
+const AT_MEMBER_COUNTS: [usize; 4] = [70, 72, 74, 76];
 const AT_INCARNATIONS: usize = 78;
 pub(super) const HEADER_BYTES: usize = 80;

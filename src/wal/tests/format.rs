@@ -1,5 +1,4 @@
-//! The bytes themselves: a change of a format shows as a change of `schema/*.hex`, and what is written
-//! there must be read.
+//! Golden-file tests: a format change shows up in `schema/*.hex`, and those files must stay readable.
 
 use expect_test::expect_file;
 use sunstar_base::hex_dump;
@@ -9,10 +8,10 @@ use crate::testing::{Disk, config};
 use crate::{BLOCK, EntryRecord, HardStateRecord, Log, SegmentId, SnapshotMark, Superblock};
 
 #[test]
-fn the_log_is_the_one_written_down() {
+fn the_log_matches_its_golden_file() {
     let config = config(8);
     let (mut log, mut disk, mut writes) = (Log::new(config), Disk::default(), Vec::new());
-    disk.prepare(&mut log, config.segment_bytes);
+    disk.create_segments(&mut log, config.segment_bytes);
     let vote = Some(NodeId(3));
     log.stage_reset(GroupId(6), SnapshotMark { index: Index(0x50), term: Term(8) });
     let hard_state = HardStateRecord { term: Term(9), vote };
@@ -29,10 +28,10 @@ fn the_log_is_the_one_written_down() {
         log.stage_entry(GroupId(7), entry);
     }
     log.stage_copy(GroupId(7), entries[0].clone());
-    log.seal(&mut writes).expect("a segment is ready");
-    disk.perform(&mut log, &mut writes);
-    log.seal_idle(&mut writes).expect("the window is open");
-    disk.perform(&mut log, &mut writes);
+    log.seal_batch(&mut writes).expect("a segment is ready");
+    disk.perform_writes(&mut log, &mut writes);
+    log.seal_closing_batch(&mut writes).expect("the window is open");
+    disk.perform_writes(&mut log, &mut writes);
     let written = &disk.files[&SegmentId(0)];
     expect_file!["../../../schema/log.hex"].assert_eq(&hex_dump::of(written));
 
@@ -41,24 +40,24 @@ fn the_log_is_the_one_written_down() {
     let recovered = disk.recover(&config).expect("undamaged");
     assert_eq!(recovered.groups[&GroupId(7)].entries, entries);
     assert_eq!(recovered.groups[&GroupId(7)].hard_state, Some(hard_state));
-    assert_eq!(recovered.groups[&GroupId(6)].reset.map(|mark| mark.index), Some(Index(0x50)));
+    assert_eq!(recovered.groups[&GroupId(6)].last_reset.map(|mark| mark.index), Some(Index(0x50)));
 }
 
 #[test]
-fn the_superblock_is_the_one_written_down() {
+fn the_superblock_matches_its_golden_file() {
     let old = Superblock {
         sequence: 4,
         cluster: ClusterId(0x0102_0304_0506_0708),
         node: NodeId(2),
         incarnation: Incarnation(0x1112_1314_1516_1718),
-        smp: 3,
-        groups: 12,
+        cores: 3,
+        initial_groups: 12,
         segment_bytes: 64 << 20,
-        layout: 5,
+        generation: 5,
         log_seed: 0x2122_2324_2526_2728,
-        homes: Superblock::HOMES,
+        core_mapping: Superblock::CORE_MAPPING,
     };
-    let new = Superblock { sequence: 5, smp: 4, ..old };
+    let new = Superblock { sequence: 5, cores: 4, ..old };
     let written = [old.encode(0), new.encode(1)].concat();
     expect_file!["../../../schema/superblock.hex"].assert_eq(&hex_dump::of(&written));
 

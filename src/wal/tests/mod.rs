@@ -1,4 +1,4 @@
-//! The log as a whole: what is written is found again, whatever happens in between.
+//! Tests of the whole log: written data is recovered after crashes and damage.
 
 mod damage;
 mod end_mark;

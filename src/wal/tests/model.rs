@@ -1,40 +1,40 @@
-//! Random lives of a log beside a plain model of it: after every power failure the log must be what
-//! the model was after some batch between the last one acknowledged and the last one issued.
+//! Runs random operations on a log and a simple model. After each power loss, the log must equal the model at some
+//! batch between the last one acknowledged and the last one issued.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
-use super::transcript::transcribe;
+use super::transcript::build_log;
 use crate::record::{GroupRecord, Record};
 use crate::testing::{Disk, config};
 use crate::{
-    BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, RecoveredGroup, SnapshotMark,
-    Stretch, Write,
+    BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, ReadSpan, RecoveredGroup,
+    SnapshotMark, Write,
 };
 
 const GROUPS: u32 = 4;
 const SEGMENT_BLOCKS: u64 = 16;
-/// More files than ever needed would mean that segments are not recycled.
+/// The limit on segment files. Exceeding it means that segments are not being recycled.
 const FILES_MAX: usize = 40;
 
 type Entries = BTreeMap<Index, EntryRecord>;
 
-/// What a group's log ought to be.
+/// The expected state of a group's log.
 #[derive(Clone, Debug, Default)]
-struct Group {
+struct ExpectedGroup {
     hard_state: Option<HardStateRecord>,
     reset: Option<SnapshotMark>,
     retired: bool,
-    /// It left once: what it had acknowledged is forgotten.
-    in_doubt: bool,
+    /// Whether the group has ever left the node, which drops its acknowledged entries.
+    has_lost_entries: bool,
     entries: Entries,
 }
 
-type State = BTreeMap<GroupId, Group>;
+type Expected = BTreeMap<GroupId, ExpectedGroup>;
 
-impl Group {
+impl ExpectedGroup {
     fn apply(&mut self, record: &Record) {
         match record {
             Record::HardState(state) => self.hard_state = Some(*state),
@@ -49,43 +49,43 @@ impl Group {
             }
             Record::Retired => {
                 self.reset = None;
-                (self.retired, self.in_doubt) = (true, true);
+                (self.retired, self.has_lost_entries) = (true, true);
                 self.entries.clear();
             }
-            Record::Copy(_) => {}
-            Record::Standing(_) | Record::Doubt(..) | Record::Certain => {
+            Record::EntryCopy(_) => {}
+            Record::RepeatedReset(_) | Record::DataLoss(..) | Record::LossRepaired => {
                 unreachable!("never staged")
             }
         }
     }
 
-    fn last(&self) -> Index {
+    fn last_index(&self) -> Index {
         let mark = self.reset.map_or(Index::ZERO, |mark| mark.index);
         self.entries.last_key_value().map_or(mark, |(&index, _)| index)
     }
 }
 
 /// One log, its disk, and the model of both.
-struct World {
+struct ModelTest {
     rng: Rng,
     config: LogConfig,
     log: Log,
     disk: Disk,
-    /// Staged in the log, not yet sealed.
+    /// The records that are staged in the log but not yet sealed into a batch.
     staged: VecDeque<GroupRecord>,
-    /// What all that was staged adds up to.
-    latest: State,
-    /// What each batch since the last durable one makes of the log; the first is durable.
-    states: VecDeque<(BatchNumber, State)>,
-    /// What snapshots cover; durable by definition.
-    trimmed: BTreeMap<GroupId, Index>,
-    /// Makes every entry different.
-    counter: u64,
+    /// The expected state after all staged records.
+    latest_state: Expected,
+    /// The expected state after each batch, starting with the last durable one.
+    states: VecDeque<(BatchNumber, Expected)>,
+    /// The last index that each group's snapshot covers. Snapshots are always durable here.
+    snapshot_indices: BTreeMap<GroupId, Index>,
+    /// A counter that makes each generated entry unique.
+    entry_counter: u64,
     /// How many entries were read back.
     entries_read: usize,
 }
 
-impl World {
+impl ModelTest {
     fn new(seed: u64) -> Self {
         let config = config(SEGMENT_BLOCKS);
         let mut world = Self {
@@ -94,18 +94,18 @@ impl World {
             log: Log::new(config),
             disk: Disk::default(),
             staged: VecDeque::new(),
-            latest: State::default(),
-            states: [(BatchNumber(0), State::default())].into(),
-            trimmed: BTreeMap::new(),
-            counter: 0,
+            latest_state: Expected::default(),
+            states: [(BatchNumber(0), Expected::default())].into(),
+            snapshot_indices: BTreeMap::new(),
+            entry_counter: 0,
             entries_read: 0,
         };
-        world.prepare();
+        world.create_segments();
         world
     }
 
-    fn prepare(&mut self) {
-        self.disk.prepare(&mut self.log, self.config.segment_bytes);
+    fn create_segments(&mut self) {
+        self.disk.create_segments(&mut self.log, self.config.segment_bytes);
         assert!(self.disk.files.len() <= FILES_MAX, "segments are not recycled");
     }
 
@@ -122,7 +122,7 @@ impl World {
             90..93 => self.trim(),
             93..95 => self.rewrite(),
             95..97 => self.read(),
-            97..99 => self.prepare(),
+            97..99 => self.create_segments(),
             _ => self.crash(),
         }
     }
@@ -131,19 +131,19 @@ impl World {
         GroupId(self.rng.u32(0..GROUPS))
     }
 
-    fn covered(&self, group: GroupId) -> Index {
-        self.trimmed.get(&group).copied().unwrap_or_default()
+    fn snapshot_index(&self, group: GroupId) -> Index {
+        self.snapshot_indices.get(&group).copied().unwrap_or_default()
     }
 
     fn stage(&mut self, group: GroupId, record: Record) {
-        self.latest.entry(group).or_default().apply(&record);
+        self.latest_state.entry(group).or_default().apply(&record);
         match record.clone() {
             Record::HardState(state) => self.log.stage_hard_state(group, state),
             Record::Entry(entry) => self.log.stage_entry(group, entry),
-            Record::Copy(entry) => self.log.stage_copy(group, entry),
+            Record::EntryCopy(entry) => self.log.stage_copy(group, entry),
             Record::Reset(mark) => self.log.stage_reset(group, mark),
             Record::Retired => self.log.stage_retirement(group),
-            Record::Standing(_) | Record::Doubt(..) | Record::Certain => {
+            Record::RepeatedReset(_) | Record::DataLoss(..) | Record::LossRepaired => {
                 unreachable!("never staged")
             }
         }
@@ -152,11 +152,11 @@ impl World {
 
     fn stage_entries(&mut self) {
         let group = self.any_group();
-        if self.latest.get(&group).is_some_and(|latest| latest.retired) {
-            self.restart_group(group, self.covered(group).next());
+        if self.latest_state.get(&group).is_some_and(|latest| latest.retired) {
+            self.install_snapshot(group, self.snapshot_index(group).next());
         }
-        let last = self.latest.get(&group).map_or(Index::ZERO, Group::last);
-        let floor = self.covered(group).next().0;
+        let last = self.latest_state.get(&group).map_or(Index::ZERO, ExpectedGroup::last_index);
+        let floor = self.snapshot_index(group).next().0;
         let replaces = self.rng.u32(0..8) == 0 && floor <= last.0;
         let first = if replaces { self.rng.u64(floor..=last.0) } else { last.next().0 };
         for index in first..first + self.rng.u64(1..4) {
@@ -166,11 +166,11 @@ impl World {
     }
 
     fn entry(&mut self, index: Index) -> EntryRecord {
-        self.counter += 1;
+        self.entry_counter += 1;
         let length = if self.rng.u32(0..20) == 0 { 20_000 } else { 600 };
         let payload: Vec<u8> = (0..self.rng.usize(0..length)).map(|_| self.rng.u8(..)).collect();
         EntryRecord {
-            term: Term(self.counter),
+            term: Term(self.entry_counter),
             index,
             timestamp: WallTime(self.rng.u64(..)),
             kind: self.rng.u8(..),
@@ -179,17 +179,17 @@ impl World {
     }
 
     fn stage_hard_state(&mut self) {
-        self.counter += 1;
+        self.entry_counter += 1;
         let vote = self.rng.bool().then(|| NodeId(self.rng.u64(1..=3)));
-        let state = HardStateRecord { term: Term(self.counter), vote };
+        let state = HardStateRecord { term: Term(self.entry_counter), vote };
         let group = self.any_group();
         self.stage(group, Record::HardState(state));
     }
 
     fn stage_reset(&mut self) {
         let group = self.any_group();
-        let ahead = Index(self.covered(group).0 + self.rng.u64(1..20));
-        self.restart_group(group, ahead);
+        let ahead = Index(self.snapshot_index(group).0 + self.rng.u64(1..20));
+        self.install_snapshot(group, ahead);
     }
 
     fn stage_retirement(&mut self) {
@@ -197,19 +197,19 @@ impl World {
         self.stage(group, Record::Retired);
     }
 
-    /// A snapshot that covers `index` is durable, and the group's log restarts after it.
-    fn restart_group(&mut self, group: GroupId, index: Index) {
-        self.counter += 1;
-        self.trimmed.insert(group, index);
+    /// Simulates installing a durable snapshot at `index`, which resets the group's log.
+    fn install_snapshot(&mut self, group: GroupId, index: Index) {
+        self.entry_counter += 1;
+        self.snapshot_indices.insert(group, index);
         self.log.trim(group, index);
-        self.stage(group, Record::Reset(SnapshotMark { index, term: Term(self.counter) }));
+        self.stage(group, Record::Reset(SnapshotMark { index, term: Term(self.entry_counter) }));
     }
 
     fn seal(&mut self) {
         let mut writes = Vec::new();
-        let before = self.log.durable();
-        let number = self.log.seal(&mut writes);
-        self.enter(&writes);
+        let before = self.log.durable_batch();
+        let number = self.log.seal_batch(&mut writes);
+        self.track_writes(&writes);
         if let Some(number) = number {
             let mut state = self.states.back().expect("never empty").1.clone();
             let mut bytes: usize = self.staged.iter().map(GroupRecord::length).sum();
@@ -223,22 +223,22 @@ impl World {
             assert_eq!(last.0, number);
             last.1 = state;
         }
-        assert_eq!(self.log.durable(), before);
+        assert_eq!(self.log.durable_batch(), before);
         self.disk.in_flight.extend(writes);
     }
 
     fn seal_idle(&mut self) {
         let mut writes = Vec::new();
-        self.log.seal_idle(&mut writes);
-        self.enter(&writes);
+        self.log.seal_closing_batch(&mut writes);
+        self.track_writes(&writes);
         self.disk.in_flight.extend(writes);
     }
 
-    /// Each write is a batch, which changes nothing unless it is the one that takes what was staged.
-    fn enter(&mut self, writes: &[Write]) {
+    /// Adds a model state for each write, as a copy of the previous one. `seal` then applies the staged records.
+    fn track_writes(&mut self, writes: &[Write]) {
         for write in writes {
             let (number, state) = self.states.back().expect("never empty").clone();
-            assert_eq!(write.write.0, number.next().0);
+            assert_eq!(write.id.0, number.next().0);
             self.states.push_back((number.next(), state));
         }
     }
@@ -247,7 +247,7 @@ impl World {
         if !self.disk.in_flight.is_empty() {
             let position = self.rng.usize(0..self.disk.in_flight.len());
             let write = self.disk.complete(position);
-            let durable = self.log.written(write);
+            let durable = self.log.write_completed(write);
             self.states.retain(|(number, _)| *number >= durable);
             assert_eq!(self.states[0].0, durable);
         }
@@ -260,33 +260,34 @@ impl World {
         }
     }
 
-    /// A snapshot of what is committed: durable here, and never to be replaced.
+    /// Simulates snapshots of committed entries, i.e. those that are durable and will never be replaced.
     fn trim(&mut self) {
         let mut groups = vec![self.any_group()];
         if self.rng.bool() {
             groups.clear();
             let mut holders = Vec::new();
-            self.log.groups_holding_oldest(&mut holders);
+            self.log.groups_pinning_oldest(&mut holders);
             groups.extend(holders.iter().map(|holder| holder.group));
         }
         for group in groups {
-            if let Some(index) = self.committed(group) {
-                self.trimmed.insert(group, index);
+            if let Some(index) = self.committed_index(group) {
+                self.snapshot_indices.insert(group, index);
                 self.log.trim(group, index);
             }
         }
     }
 
-    /// Writes entries again for which the oldest segment is needed, but for those replaced since.
+    /// Rewrites entries that pin the oldest segment, except those that have been replaced.
     fn rewrite(&mut self) {
         let mut from = BatchNumber(0);
         for _ in 0..self.rng.u32(1..4) {
             let bytes_max = self.rng.usize(0..50_000);
             let Some(stretch) = self.log.begin_rewrite(from, bytes_max) else { break };
             for (group, entry) in self.decode(&stretch) {
-                let latest = self.latest.get(&group).and_then(|g| g.entries.get(&entry.index));
+                let latest =
+                    self.latest_state.get(&group).and_then(|g| g.entries.get(&entry.index));
                 if latest == Some(&entry) {
-                    self.stage(group, Record::Copy(entry));
+                    self.stage(group, Record::EntryCopy(entry));
                 }
             }
             from = stretch.last_batch().next();
@@ -294,18 +295,18 @@ impl World {
         }
     }
 
-    fn decode(&self, stretch: &Stretch) -> Vec<(GroupId, EntryRecord)> {
+    fn decode(&self, stretch: &ReadSpan) -> Vec<(GroupId, EntryRecord)> {
         let start = usize::try_from(stretch.offset).expect("within memory");
         let bytes = &self.disk.files[&stretch.segment][start..start + stretch.length];
         stretch.decode(bytes).expect("undamaged")
     }
 
-    /// Reads entries back, some while their segment is on its way to being given up.
+    /// Reads entries back and checks them, sometimes from a segment that is about to be released.
     fn read(&mut self) {
         let group = self.any_group();
         let sealed = &self.states.back().expect("never empty").1;
         let Some(entries) = sealed.get(&group).map(|group| group.entries.clone()) else { return };
-        let from = self.log.first_stored(group).map_or(1, |first| first.0);
+        let from = self.log.first_stored_index(group).map_or(1, |first| first.0);
         let last = entries.last_key_value().map_or(from, |(last, _)| last.0.max(from));
         let from = Index(self.rng.u64(from..=last));
         let bytes_max = self.rng.usize(0..100_000);
@@ -320,62 +321,62 @@ impl World {
         }
     }
 
-    /// The last entry that every state the log may come back with has.
-    fn committed(&self, group: GroupId) -> Option<Index> {
+    /// Returns the last entry that is present in every state that recovery could yield.
+    fn committed_index(&self, group: GroupId) -> Option<Index> {
         let durable = &self.states[0].1.get(&group)?.entries;
-        let all = || self.states.iter().map(|(_, state)| state).chain([&self.latest]);
+        let all = || self.states.iter().map(|(_, state)| state).chain([&self.latest_state]);
         let everywhere = |index: &Index, entry: &EntryRecord| {
             all().all(|state| state[&group].entries.get(index) == Some(entry))
         };
-        let mut entries = durable.range(self.covered(group).next()..);
+        let mut entries = durable.range(self.snapshot_index(group).next()..);
         entries.rfind(|(index, entry)| everywhere(index, entry)).map(|(&index, _)| index)
     }
 
     fn crash(&mut self) {
         let odds = self.rng.u32(0..=4);
         // The newest possible mark must not make a torn write look like damage.
-        if self.counter.is_multiple_of(2) {
-            self.disk.mark(self.config, self.log.durable_end());
+        if self.entry_counter.is_multiple_of(2) {
+            self.disk.write_end_mark(self.config, self.log.durable_data_batch());
         }
         let rng = &mut self.rng;
         self.disk.lose_power(|| rng.u32(0..4) < odds);
         self.restart();
     }
 
-    /// Reads the log back, compares it with the model, and goes on with it.
+    /// Recovers the log, compares it with the model, and resumes it.
     fn restart(&mut self) {
         let recovered = self.disk.recover(&self.config).expect("nothing was damaged");
-        let end = recovered.state.end;
-        let acknowledged = self.log.durable();
+        let end = recovered.state.last_batch;
+        let acknowledged = self.log.durable_batch();
         let position = self.states.iter().position(|(number, _)| *number == end);
         let position = position.unwrap_or_else(|| panic!("{end} after {acknowledged}"));
         let state = self.states.swap_remove_back(position).expect("just found").1;
-        self.compare(&recovered.groups, &state);
+        self.verify(&recovered.groups, &state);
 
         self.config.seed += 1;
         self.log = Log::resume(self.config, recovered.state);
-        assert_eq!(self.log.durable(), end);
+        assert_eq!(self.log.durable_batch(), end);
         self.staged.clear();
-        self.latest = state.clone();
+        self.latest_state = state.clone();
         self.states = [(end, state)].into();
-        for (group, index) in self.trimmed.clone() {
+        for (group, index) in self.snapshot_indices.clone() {
             self.log.trim(group, index);
-            if index > self.latest.entry(group).or_default().last() {
-                self.restart_group(group, index);
+            if index > self.latest_state.entry(group).or_default().last_index() {
+                self.install_snapshot(group, index);
             }
         }
-        self.prepare();
+        self.create_segments();
     }
 
-    fn compare(&self, found: &BTreeMap<GroupId, RecoveredGroup>, expected: &State) {
+    fn verify(&self, found: &BTreeMap<GroupId, RecoveredGroup>, expected: &Expected) {
         for (&group, expected) in expected {
             let found = found.get(&group).cloned().unwrap_or_default();
             assert_eq!(found.hard_state, expected.hard_state, "{group}");
-            assert_eq!(found.reset, expected.reset, "{group}");
+            assert_eq!(found.last_reset, expected.reset, "{group}");
             assert_eq!(found.retired, expected.retired, "{group}");
-            assert_eq!(found.doubt.is_some(), expected.in_doubt, "{group}");
-            // At the front the log may have more than is needed, or end before what is covered.
-            let needed = self.covered(group).next();
+            assert_eq!(found.data_loss.is_some(), expected.has_lost_entries, "{group}");
+            // The log may still hold entries that the snapshot covers, or may end before the snapshot's index.
+            let needed = self.snapshot_index(group).next();
             let first = found.entries.first().map_or(needed, |entry| entry.index.min(needed));
             let entries: Vec<_> = expected.entries.range(first..).map(|(_, entry)| entry).collect();
             assert!(found.entries.iter().eq(entries.iter().copied()), "{group}: {found:?}");
@@ -383,37 +384,37 @@ impl World {
         assert!(found.keys().all(|group| expected.contains_key(group)));
     }
 
-    /// Lets everything become durable, and known as such.
-    fn settle(&mut self) {
-        while self.log.has_staged() || self.log.needs_idle_seal() || self.log.in_flight() > 0 {
+    /// Makes all records durable, and writes the closing batch.
+    fn flush_all(&mut self) {
+        while self.log.has_staged() || self.log.needs_closing_batch() || self.log.in_flight() > 0 {
             self.seal();
             self.complete_all();
-            self.prepare();
+            self.create_segments();
             self.seal_idle();
         }
     }
 }
 
 #[test]
-fn a_log_is_what_the_model_is_after_every_crash() {
+fn the_log_matches_the_model_after_every_crash() {
     let mut entries_read = 0;
     for seed in 0..60 {
-        let mut world = World::new(seed);
+        let mut world = ModelTest::new(seed);
         for _ in 0..1500 {
             world.step();
         }
-        world.settle();
+        world.flush_all();
         world.restart();
         entries_read += world.entries_read;
     }
     assert!(entries_read > 1_000, "{entries_read} entries read back");
 }
 
-/// First starts that end soon, again and again: whatever arrives of their first writes.
+/// Repeatedly crashes a new log early, so that any subset of its first writes survives.
 #[test]
-fn a_young_log_is_what_the_model_is_after_every_crash() {
+fn a_new_log_matches_the_model_after_early_crashes() {
     for seed in 0..400 {
-        let mut world = World::new(seed);
+        let mut world = ModelTest::new(seed);
         for _ in 0..6 {
             for _ in 0..world.rng.u32(1..40) {
                 world.step();
@@ -424,29 +425,29 @@ fn a_young_log_is_what_the_model_is_after_every_crash() {
 }
 
 #[test]
-fn a_log_written_anew_is_what_the_model_is() {
+fn a_rebuilt_log_matches_the_model() {
     for seed in 200..220 {
-        let mut world = World::new(seed);
+        let mut world = ModelTest::new(seed);
         for _ in 0..1000 {
             world.step();
         }
-        world.settle();
+        world.flush_all();
         let found = world.disk.recover(&world.config).expect("nothing was damaged").groups;
         let config = config(world.rng.u64(16..64));
-        let anew = transcribe(config, &found).recover(&config).expect("an undamaged log").groups;
+        let anew = build_log(config, &found).recover(&config).expect("an undamaged log").groups;
         assert_eq!(anew, found);
-        world.compare(&anew, &world.latest);
+        world.verify(&anew, &world.latest_state);
     }
 }
 
 #[test]
-fn damage_to_a_settled_log_changes_nothing_or_is_reported() {
+fn damage_to_a_flushed_log_is_harmless_or_reported() {
     for seed in 100..110 {
-        let mut world = World::new(seed);
+        let mut world = ModelTest::new(seed);
         for _ in 0..600 {
             world.step();
         }
-        world.settle();
+        world.flush_all();
         let (mut reported, mut harmless) = (0, 0);
         for _ in 0..300 {
             let mut disk = world.disk.clone();
@@ -459,7 +460,7 @@ fn damage_to_a_settled_log_changes_nothing_or_is_reported() {
                 Ok(found) if !found.damage.is_empty() => reported += 1,
                 Ok(found) => {
                     println!("seed {seed}, file {file}, byte {position}");
-                    world.compare(&found.groups, &world.latest);
+                    world.verify(&found.groups, &world.latest_state);
                     harmless += 1;
                 }
             }

@@ -1,63 +1,63 @@
-//! Single situations, each for one rule.
+//! Scenario tests, each for one rule of the log.
 
 use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use crate::testing::{Disk, config};
 use crate::{
-    BLOCK, BatchNumber, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError,
+    BLOCK, BatchNumber, EntryRecord, HardStateRecord, Log, LogConfig, LogError, LossRecord,
     Recovered, RecoveredGroup, SegmentId, SnapshotMark, Write,
 };
 
 pub(super) const G1: GroupId = GroupId(1);
 pub(super) const G2: GroupId = GroupId(2);
 
-/// A log and its disk, writes performed at once unless a test holds them back.
-pub(super) struct Bench {
+/// A log on a simulated disk. Writes complete immediately unless the test delays them.
+pub(super) struct TestLog {
     pub(super) config: LogConfig,
     pub(super) log: Log,
     pub(super) disk: Disk,
     pub(super) writes: Vec<Write>,
 }
 
-impl Bench {
+impl TestLog {
     pub(super) fn new(segment_blocks: u64) -> Self {
         let config = config(segment_blocks);
         let mut bench =
             Self { config, log: Log::new(config), disk: Disk::default(), writes: Vec::new() };
-        bench.prepare();
+        bench.create_segments();
         bench
     }
 
-    pub(super) fn prepare(&mut self) {
-        self.disk.prepare(&mut self.log, self.config.segment_bytes);
+    pub(super) fn create_segments(&mut self) {
+        self.disk.create_segments(&mut self.log, self.config.segment_bytes);
     }
 
     pub(super) fn stage(&mut self, group: GroupId, index: u64, payload: &[u8]) {
         self.log.stage_entry(group, entry(index, payload));
     }
 
-    /// Seals what is staged and leaves the writes in `writes`.
+    /// Seals the staged records into a batch, and leaves its writes pending in `writes`.
     pub(super) fn seal(&mut self) -> BatchNumber {
-        let number = self.log.seal(&mut self.writes).expect("something staged and a segment ready");
-        self.prepare();
+        let number =
+            self.log.seal_batch(&mut self.writes).expect("something staged and a segment ready");
+        self.create_segments();
         number
     }
 
-    pub(super) fn perform(&mut self) {
-        self.disk.perform(&mut self.log, &mut self.writes);
+    pub(super) fn perform_writes(&mut self) {
+        self.disk.perform_writes(&mut self.log, &mut self.writes);
     }
 
-    /// One entry in a batch of its own, durable.
+    /// Durably writes one entry in its own batch.
     pub(super) fn write(&mut self, group: GroupId, index: u64, payload: &[u8]) -> BatchNumber {
         self.stage(group, index, payload);
         let number = self.seal();
-        self.perform();
+        self.perform_writes();
         number
     }
 
-    /// Writes entries of the first group, the one after `index` first, until so many segments are in use.
-    /// Returns the last one's index.
-    pub(super) fn fill(&mut self, index: &mut u64, segments: usize) -> Index {
+    /// Writes entries of `G1` after `index` until `segments` segments are in use. Returns the last index.
+    pub(super) fn fill_segments(&mut self, index: &mut u64, segments: usize) -> Index {
         while self.log.live_segments() < segments {
             *index += 1;
             self.write(G1, *index, &[1; 3000]);
@@ -66,20 +66,20 @@ impl Bench {
     }
 
     pub(super) fn seal_idle(&mut self) {
-        self.log.seal_idle(&mut self.writes).expect("something to tell");
-        self.perform();
+        self.log.seal_closing_batch(&mut self.writes).expect("something to tell");
+        self.perform_writes();
     }
 
     pub(super) fn recover(&self) -> Recovered {
         self.disk.recover(&self.config).expect("an undamaged log")
     }
 
-    /// The process starts again.
-    pub(super) fn restart(&mut self) -> BTreeGroups {
+    /// Simulates a process restart, and returns the recovered groups.
+    pub(super) fn restart(&mut self) -> RecoveredGroups {
         let recovered = self.recover();
         self.log = Log::resume(self.config, recovered.state);
         self.writes.clear();
-        self.prepare();
+        self.create_segments();
         recovered.groups
     }
 
@@ -88,7 +88,7 @@ impl Bench {
     }
 }
 
-pub(super) type BTreeGroups = std::collections::BTreeMap<GroupId, RecoveredGroup>;
+pub(super) type RecoveredGroups = std::collections::BTreeMap<GroupId, RecoveredGroup>;
 
 pub(super) fn entry(index: u64, payload: &[u8]) -> EntryRecord {
     EntryRecord {
@@ -105,8 +105,8 @@ pub(super) fn indices(group: &RecoveredGroup) -> Vec<u64> {
 }
 
 #[test]
-fn what_was_written_is_found() {
-    let mut bench = Bench::new(16);
+fn written_records_are_recovered() {
+    let mut bench = TestLog::new(16);
     let state = HardStateRecord { term: Term(4), vote: Some(NodeId(3)) };
     bench.log.stage_hard_state(G1, state);
     bench.stage(G1, 1, b"one");
@@ -116,8 +116,8 @@ fn what_was_written_is_found() {
     assert_eq!(bench.seal(), BatchNumber(2));
     assert!(!bench.log.has_staged());
     assert_eq!(bench.log.in_flight(), 2);
-    bench.perform();
-    assert_eq!(bench.log.durable(), BatchNumber(2));
+    bench.perform_writes();
+    assert_eq!(bench.log.durable_batch(), BatchNumber(2));
 
     let groups = bench.restart();
     let expected = RecoveredGroup {
@@ -132,7 +132,7 @@ fn what_was_written_is_found() {
 
 #[test]
 fn an_entry_replaces_everything_from_its_index_on() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     for index in 1..=5 {
         bench.write(G1, index, b"old");
     }
@@ -146,40 +146,40 @@ fn an_entry_replaces_everything_from_its_index_on() {
 
 #[test]
 fn a_reset_drops_what_came_before_and_nothing_after() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"gone");
     let mark = SnapshotMark { index: Index(70), term: Term(3) };
     bench.log.stage_reset(G1, mark);
     bench.stage(G1, 71, b"kept");
     bench.seal();
-    bench.perform();
+    bench.perform_writes();
     let groups = bench.restart();
-    assert_eq!((groups[&G1].reset, indices(&groups[&G1])), (Some(mark), vec![71]));
+    assert_eq!((groups[&G1].last_reset, indices(&groups[&G1])), (Some(mark), vec![71]));
 }
 
 #[test]
 fn a_preamble_repeats_what_a_recycled_segment_held() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     let state = HardStateRecord { term: Term(9), vote: None };
     let mark = SnapshotMark { index: Index(4), term: Term(3) };
     bench.log.stage_hard_state(G1, state);
     bench.log.stage_reset(G1, mark);
     bench.seal();
-    bench.perform();
+    bench.perform_writes();
     for index in 5..200 {
         bench.write(G1, index, &[1; 3000]);
         bench.log.trim(G1, Index(index - 1));
     }
     assert!(bench.disk.files.len() <= 4, "{} files", bench.disk.files.len());
     let groups = bench.restart();
-    assert_eq!((groups[&G1].hard_state, groups[&G1].reset), (Some(state), Some(mark)));
+    assert_eq!((groups[&G1].hard_state, groups[&G1].last_reset), (Some(state), Some(mark)));
     assert_eq!(groups[&G1].entries.last(), Some(&entry(199, &[1; 3000])));
 }
 
 #[test]
-fn entries_of_a_segment_that_was_given_up_are_not_found_though_it_is_not_written_over_yet() {
-    let (mut bench, mut index) = (Bench::new(16), 0);
-    let first_kept = bench.fill(&mut index, 2);
+fn entries_of_a_released_segment_are_not_recovered() {
+    let (mut bench, mut index) = (TestLog::new(16), 0);
+    let first_kept = bench.fill_segments(&mut index, 2);
     bench.log.trim(G1, first_kept);
     bench.write(G1, index + 1, b"tells that the first segment is given up");
     assert_eq!(bench.log.live_segments(), 1);
@@ -187,8 +187,8 @@ fn entries_of_a_segment_that_was_given_up_are_not_found_though_it_is_not_written
 }
 
 #[test]
-fn of_a_retired_group_only_the_hard_state_is_kept_until_it_comes_back() {
-    let mut bench = Bench::new(16);
+fn a_retired_group_keeps_only_its_hard_state() {
+    let mut bench = TestLog::new(16);
     let state = HardStateRecord { term: Term(9), vote: Some(NodeId(2)) };
     bench.log.stage_hard_state(G1, state);
     bench.write(G1, 1, b"gone");
@@ -198,11 +198,12 @@ fn of_a_retired_group_only_the_hard_state_is_kept_until_it_comes_back() {
         bench.write(G2, index, &[1; 3000]);
         bench.log.trim(G2, Index(index - 1));
     }
-    // What it had acknowledged is gone, too: coming back, it does not know what that was.
-    let forgotten = DoubtRecord { kind: DoubtRecord::ENTRIES, resume_after: Index(u64::MAX) };
-    let doubt = Some(forgotten);
+    // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
+    let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
+    let data_loss = Some(forgotten);
     let hard_state = Some(state);
-    let expected = RecoveredGroup { hard_state, doubt, retired: true, ..RecoveredGroup::default() };
+    let expected =
+        RecoveredGroup { hard_state, data_loss, retired: true, ..RecoveredGroup::default() };
     assert_eq!(bench.restart()[&G1], expected);
 
     let mark = SnapshotMark::default();
@@ -213,18 +214,18 @@ fn of_a_retired_group_only_the_hard_state_is_kept_until_it_comes_back() {
         bench.log.trim(G2, Index(index - 1));
     }
     let entries = vec![entry(1, b"back")];
-    let reset = Some(mark);
+    let last_reset = Some(mark);
     let expected =
-        RecoveredGroup { hard_state, reset, doubt, entries, ..RecoveredGroup::default() };
+        RecoveredGroup { hard_state, last_reset, data_loss, entries, ..RecoveredGroup::default() };
     assert_eq!(bench.restart()[&G1], expected, "an old snapshot covers nothing of it");
-    bench.log.stage_certainty(G1);
+    bench.log.stage_loss_repaired(G1);
     bench.write(G1, 2, b"and certain");
-    assert_eq!(bench.restart()[&G1].doubt, None);
+    assert_eq!(bench.restart()[&G1].data_loss, None);
 }
 
 #[test]
 fn one_group_keeps_the_oldest_segment_and_is_named() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.write(G2, 1, b"lagging");
     for index in 1..100 {
         bench.write(G1, index, &[1; 3000]);
@@ -234,14 +235,14 @@ fn one_group_keeps_the_oldest_segment_and_is_named() {
     assert!(segments > 5, "{segments}");
     assert_eq!(bench.log.live_bytes(), segments as u64 * bench.config.segment_bytes);
     let mut holding = Vec::new();
-    bench.log.groups_holding_oldest(&mut holding);
+    bench.log.groups_pinning_oldest(&mut holding);
     assert_eq!(holding.iter().map(|holder| holder.group).collect::<Vec<_>>(), [G2]);
     bench.log.trim(G2, Index(1));
     assert_eq!(bench.log.live_segments(), 1);
 }
 
-/// Writes again what the oldest segment is needed for, as read back.
-fn rewrite(bench: &mut Bench) {
+/// Reads back and rewrites the entries that pin the oldest segment.
+fn rewrite(bench: &mut TestLog) {
     let mut from = BatchNumber(0);
     while let Some(stretch) = bench.log.begin_rewrite(from, 2 * BLOCK) {
         let start = usize::try_from(stretch.offset).expect("small");
@@ -253,12 +254,12 @@ fn rewrite(bench: &mut Bench) {
         bench.log.end_read(&stretch);
     }
     bench.seal();
-    bench.perform();
+    bench.perform_writes();
 }
 
 #[test]
-fn a_lagging_group_is_written_forward_and_found_again() {
-    let mut bench = Bench::new(16);
+fn a_lagging_groups_entries_are_rewritten_and_recovered() {
+    let mut bench = TestLog::new(16);
     let kept: Vec<EntryRecord> = (1..=3).map(|index| entry(index, b"kept")).collect();
     for entry in &kept {
         bench.log.stage_entry(G2, entry.clone());
@@ -277,7 +278,7 @@ fn a_lagging_group_is_written_forward_and_found_again() {
         }
     }
     assert!(most <= 4, "{most} segments for three small entries");
-    // What was written again can be replaced like anything else, and goes on where it was.
+    // Rewritten entries can be replaced and appended to like any others.
     bench.write(G2, 3, b"other");
     assert_eq!(indices(&bench.restart()[&G2]), [1, 2, 3]);
     bench.write(G2, 4, b"next");
@@ -286,11 +287,11 @@ fn a_lagging_group_is_written_forward_and_found_again() {
 
 #[test]
 fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     (1..=3).for_each(|index| bench.stage(G2, index, b"kept"));
     for index in 1..200 {
         if index == 100 {
-            // The originals are written over by now, so nothing says which entry was the last.
+            // The original entries are overwritten by now, so recovery cannot know the group's last index.
             bench.restart();
             bench.write(G2, 2, b"other");
         }
@@ -305,22 +306,22 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
 }
 
 #[test]
-fn a_copy_of_what_a_reset_dropped_does_not_count() {
-    let mut bench = Bench::new(16);
+fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"dropped");
     bench.log.stage_reset(G1, SnapshotMark { index: Index(5), term: Term(1) });
     bench.stage(G1, 6, b"kept");
     bench.log.stage_copy(G1, entry(1, b"dropped"));
     bench.log.stage_copy(G1, entry(5, b"dropped"));
     bench.seal();
-    bench.perform();
-    assert_eq!(bench.log.first_stored(G1), Some(Index(6)));
+    bench.perform_writes();
+    assert_eq!(bench.log.first_stored_index(G1), Some(Index(6)));
     assert_eq!(indices(&bench.restart()[&G1]), [6]);
 }
 
 #[test]
 fn entries_are_read_back_only_while_their_segment_stays() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     for index in 1..=4 {
         bench.write(G1, index, &[1; 3000]);
     }
@@ -350,7 +351,7 @@ fn entries_are_read_back_only_while_their_segment_stays() {
 
 #[test]
 fn what_is_not_durable_is_not_read_back() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"durable");
     bench.stage(G1, 2, b"on its way");
     bench.seal();
@@ -361,8 +362,8 @@ fn what_is_not_durable_is_not_read_back() {
 }
 
 #[test]
-fn what_follows_a_hole_was_never_acknowledged_and_never_comes_back() {
-    let mut bench = Bench::new(16);
+fn batches_after_a_torn_write_are_never_recovered() {
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"one");
     bench.stage(G1, 2, b"lost");
     bench.seal();
@@ -375,7 +376,7 @@ fn what_follows_a_hole_was_never_acknowledged_and_never_comes_back() {
     assert!(bench.recover().torn_bytes > 0);
     assert_eq!(indices(&bench.restart()[&G1]), [1]);
 
-    // The next life fills the hole; what lies behind it must not be taken for its successor.
+    // After the restart, a new batch fills the hole. The stale batch after it must not be taken for its successor.
     bench.write(G1, 2, b"lost");
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
     bench.write(G1, 3, b"new");
@@ -384,9 +385,9 @@ fn what_follows_a_hole_was_never_acknowledged_and_never_comes_back() {
 }
 
 #[test]
-fn a_hole_filled_with_the_same_bytes_still_ends_what_was_behind_it() {
-    // Without the run in the header this would make the very same batch, and the chain would hold.
-    let mut bench = Bench::new(16);
+fn refilling_a_hole_identically_does_not_revive_later_batches() {
+    // Without the process run in the header, the rewritten batch would be identical and pass the checksum chain.
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"one");
     bench.seal_idle();
     bench.stage(G1, 2, b"same");
@@ -402,15 +403,15 @@ fn a_hole_filled_with_the_same_bytes_still_ends_what_was_behind_it() {
 }
 
 #[test]
-fn much_at_once_is_split_and_stays_in_order() {
-    let mut bench = Bench::new(64);
+fn many_staged_records_are_split_into_ordered_batches() {
+    let mut bench = TestLog::new(64);
     for index in 1..=40 {
         bench.stage(G1, index, &[5; 8000]);
     }
     let mut batches = 0;
     while bench.log.has_staged() {
         bench.seal();
-        bench.perform();
+        bench.perform_writes();
         batches += 1;
     }
     assert!((5..=8).contains(&batches), "{batches}");
@@ -420,7 +421,7 @@ fn much_at_once_is_split_and_stays_in_order() {
 
 #[test]
 fn one_entry_may_be_larger_than_a_batch() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"small");
     bench.write(G1, 2, &vec![7; 12 * BLOCK]);
     bench.write(G1, 3, b"small");
@@ -430,7 +431,7 @@ fn one_entry_may_be_larger_than_a_batch() {
 #[test]
 #[should_panic(expected = "do not fit an empty segment")]
 fn an_entry_larger_than_a_segment_is_a_bug() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.stage(G1, 1, &vec![7; 16 * BLOCK]);
     bench.seal();
 }
@@ -438,7 +439,7 @@ fn an_entry_larger_than_a_segment_is_a_bug() {
 #[test]
 #[should_panic(expected = "entry 3 of g1 comes after entry 1")]
 fn a_gap_between_entries_is_a_bug() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.stage(G1, 1, b"");
     bench.stage(G1, 3, b"");
     bench.seal();
@@ -450,7 +451,7 @@ fn without_a_segment_everything_stays_staged() {
     let mut log = Log::new(config);
     let (mut wanted, mut writes) = (Vec::new(), Vec::new());
     log.stage_entry(G1, entry(1, b"waits"));
-    assert_eq!(log.seal(&mut writes), None);
+    assert_eq!(log.seal_batch(&mut writes), None);
     assert!(log.has_staged() && writes.is_empty());
 
     log.segments_wanted(&mut wanted);
@@ -460,16 +461,16 @@ fn without_a_segment_everything_stays_staged() {
     log.segments_wanted(&mut wanted);
     assert_eq!(wanted, [SegmentId(0), SegmentId(0)], "and again after a failure");
     log.segment_ready(SegmentId(0));
-    assert_eq!(log.seal(&mut writes), Some(BatchNumber(2)));
+    assert_eq!(log.seal_batch(&mut writes), Some(BatchNumber(2)));
     assert_eq!(writes.len(), 2);
     log.segments_wanted(&mut wanted);
     assert_eq!(wanted.last(), Some(&SegmentId(1)), "one ahead");
 }
 
-/// The disk fills up: no segment can be made any more. Snapshots then free what is there.
+/// The disk fills up, so no segment can be created. Snapshots then free the existing segments.
 #[test]
 fn a_full_disk_heals_by_snapshots_alone() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     let mut index = 1;
     while bench.disk.files.len() < 4 {
         bench.write(G1, index, &[1; 3000]);
@@ -477,33 +478,33 @@ fn a_full_disk_heals_by_snapshots_alone() {
     }
     let number = loop {
         bench.stage(G1, index, &[1; 3000]);
-        match bench.log.seal(&mut bench.writes) {
-            Some(_) => bench.perform(),
+        match bench.log.seal_batch(&mut bench.writes) {
+            Some(_) => bench.perform_writes(),
             None => break index,
         }
         index += 1;
     };
     assert!(bench.writes.is_empty());
     bench.log.trim(G1, Index(number - 1));
-    assert_eq!(bench.log.seal(&mut bench.writes), None, "only tells what was given up");
-    bench.perform();
-    assert!(bench.log.seal(&mut bench.writes).is_some());
-    bench.perform();
+    assert_eq!(bench.log.seal_batch(&mut bench.writes), None, "only tells what was given up");
+    bench.perform_writes();
+    assert!(bench.log.seal_batch(&mut bench.writes).is_some());
+    bench.perform_writes();
     assert!(!bench.log.has_staged());
     assert_eq!(bench.restart()[&G1].entries.last(), Some(&entry(number, &[1; 3000])));
 }
 
-/// A new segment's beginning is lost, what was written behind it arrives.
+/// The header write of a new segment is lost, but later writes to the segment reach the disk.
 #[test]
 fn a_segment_whose_beginning_was_lost_is_used_again() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     let mut index = 0;
     while bench.log.live_segments() < 2 {
         index += 1;
         bench.stage(G1, index, &[1; 3000]);
         bench.seal();
         if bench.log.live_segments() < 2 {
-            bench.perform();
+            bench.perform_writes();
         }
     }
     assert_eq!(bench.writes.len(), 2, "the head of the segment, and the batch");
@@ -520,9 +521,9 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
         let mut writes = Vec::new();
         for index in index..index + 30 {
             log.stage_entry(G1, entry(index, &[2; 3000]));
-            log.seal(&mut writes).expect("a segment is ready");
-            torn.perform(&mut log, &mut writes);
-            torn.prepare(&mut log, bench.config.segment_bytes);
+            log.seal_batch(&mut writes).expect("a segment is ready");
+            torn.perform_writes(&mut log, &mut writes);
+            torn.create_segments(&mut log, bench.config.segment_bytes);
         }
         let recovered = torn.recover(&bench.config).expect("an undamaged log");
         let found = indices(&recovered.groups[&G1]);
@@ -530,10 +531,10 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
     }
 }
 
-/// The very first life ends with nothing durable, and only what lies in its second segment arrives.
+/// The first process run crashes with nothing durable, and only writes to its second segment reach the disk.
 #[test]
 fn a_log_whose_first_segment_never_arrived_is_empty() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     let mut index = 0;
     while bench.log.live_segments() < 2 {
         index += 1;
@@ -553,19 +554,18 @@ fn a_log_whose_first_segment_never_arrived_is_empty() {
         let mut log = Log::resume(bench.config, recovered.state);
         let mut writes = Vec::new();
         log.stage_entry(G1, entry(1, b"anew"));
-        log.seal(&mut writes).expect("there are segments");
-        disk.perform(&mut log, &mut writes);
+        log.seal_batch(&mut writes).expect("there are segments");
+        disk.perform_writes(&mut log, &mut writes);
         let recovered = disk.recover(&bench.config).expect("an undamaged log");
         assert_eq!(recovered.groups[&G1].entries, [entry(1, b"anew")]);
     }
 }
 
-/// The write that began a segment went nowhere: what lay there before is there still, zeros or the head of
-/// a segment long given up.
+/// A segment's header write was lost, so the file still starts with zeros or an old segment's header.
 #[test]
-fn the_lost_head_of_the_newest_segment_is_found() {
+fn a_lost_header_of_the_newest_segment_is_detected() {
     for segments in [1, 2, 9] {
-        let mut bench = Bench::new(16);
+        let mut bench = TestLog::new(16);
         let (mut index, mut begun, mut before) = (0, 0, bench.disk.clone());
         while begun < segments {
             index += 1;
@@ -585,27 +585,27 @@ fn the_lost_head_of_the_newest_segment_is_found() {
         bench.file(newest)[..BLOCK].copy_from_slice(&head);
         match bench.disk.recover(&bench.config) {
             Ok(found) => assert!(found.groups[&G1].votes_lost, "{segments}: {found:?}"),
-            Err(error) => assert_eq!(error, LogError::Missing { start: BatchNumber(1) }),
+            Err(error) => assert_eq!(error, LogError::MissingSegment { start: BatchNumber(1) }),
         }
     }
 }
 
-/// Every batch is gone and the headers are left: they know that there was something.
+/// All batches are gone, but the segment headers prove that durable batches existed.
 #[test]
 fn a_log_of_nothing_but_headers_is_refused() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     let mut index = 0;
-    bench.fill(&mut index, 3);
+    bench.fill_segments(&mut index, 3);
     bench.disk.files.values_mut().for_each(|file| file[BLOCK..].fill(0));
     let error = bench.disk.recover(&bench.config).expect_err("all of it is gone");
-    assert_eq!(error, LogError::Missing { start: BatchNumber(1) });
+    assert_eq!(error, LogError::MissingSegment { start: BatchNumber(1) });
     bench.disk.files.remove(&SegmentId(1));
     bench.disk.recover(&bench.config).expect_err("all of it is gone");
 }
 
 #[test]
-fn a_missing_segment_file_is_found() {
-    let mut bench = Bench::new(16);
+fn a_missing_segment_file_is_detected() {
+    let mut bench = TestLog::new(16);
     for index in 1..60 {
         bench.write(G1, index, &[1; 3000]);
     }
@@ -616,14 +616,14 @@ fn a_missing_segment_file_is_found() {
         let mut disk = bench.disk.clone();
         disk.files.remove(&segment);
         let result = disk.recover(&bench.config);
-        // The last one's absence cannot be seen if nothing after it tells of it; and there is a spare.
+        // The absence of the last segment is undetectable, because nothing refers to it. A missing spare is harmless.
         assert_eq!(result.is_err(), position < segments - 1, "{segment}: {result:?}");
     }
 }
 
 #[test]
-fn a_log_of_someone_else_is_refused_by_name() {
-    let mut bench = Bench::new(16);
+fn a_log_with_another_identity_is_rejected() {
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"");
     let mut stranger = bench.config;
     stranger.identity.node = NodeId(7);
@@ -640,10 +640,10 @@ fn a_log_of_someone_else_is_refused_by_name() {
     assert!(error.to_string().contains("format version 9"), "{error}");
 }
 
-/// Two lives that do not know of each other, as when all that the first wrote was unreadable.
+/// Two process runs write independently, as if all writes of the first had been unreadable.
 #[test]
 fn the_chain_refuses_a_successor_of_another_batch() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     bench.write(G1, 1, b"one");
     bench.restart();
     let mut twin = Log::resume(bench.config, bench.recover().state);
@@ -651,7 +651,7 @@ fn the_chain_refuses_a_successor_of_another_batch() {
     let mut stale = Vec::new();
     for (index, payload) in [(2, b"lost"), (3, b"late")] {
         twin.stage_entry(G1, entry(index, payload));
-        twin.seal(&mut stale);
+        twin.seal_batch(&mut stale);
     }
     bench.write(G1, 2, b"kept");
     bench.disk.in_flight.extend(stale.pop());
@@ -659,13 +659,13 @@ fn the_chain_refuses_a_successor_of_another_batch() {
     assert_eq!(indices(&bench.restart()[&G1]), [1, 2]);
 }
 
-/// Only a batch behind a hole tells that the oldest segment was given up. Were that segment written
-/// over at once, and the hole's filling lost again, the log would have no beginning.
+/// Only a batch after a hole records the release of the oldest segment. If that segment were overwritten at once, and
+/// the write that fills the hole were lost too, the log would have no start.
 #[test]
-fn a_segment_given_up_by_a_lost_batch_is_not_written_over() {
-    let mut bench = Bench::new(16);
+fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
+    let mut bench = TestLog::new(16);
     let mut index = 0;
-    bench.fill(&mut index, 2);
+    bench.fill_segments(&mut index, 2);
     bench.log.trim(G1, Index(index));
     assert_eq!(bench.log.live_segments(), 1);
     for index in index + 1..=index + 2 {
@@ -683,18 +683,18 @@ fn a_segment_given_up_by_a_lost_batch_is_not_written_over() {
     log.segments_wanted(&mut wanted);
     assert_eq!(wanted, [SegmentId(2)], "the first segment is no spare yet");
     log.stage_entry(G1, entry(index + 1, b""));
-    log.seal(&mut bench.writes);
-    bench.disk.perform(&mut log, &mut bench.writes);
+    log.seal_batch(&mut bench.writes);
+    bench.disk.perform_writes(&mut log, &mut bench.writes);
     log.segment_failed(SegmentId(2));
     wanted.clear();
     log.segments_wanted(&mut wanted);
     assert_eq!(wanted, [], "now it is");
 }
 
-/// What the driver needs to know to give up zeroing: nothing goes on before this file is there.
+/// The I/O driver stops zeroing a new segment file when the log is blocked on it.
 #[test]
 fn a_segment_is_awaited_only_while_nothing_can_be_written() {
-    let mut bench = Bench::new(16);
+    let mut bench = TestLog::new(16);
     assert_eq!(bench.log.awaited_segment(), None);
     let (mut wanted, mut index) = (Vec::new(), 0);
     // The current segment and the spare are filled while the next file is being made.
@@ -702,25 +702,25 @@ fn a_segment_is_awaited_only_while_nothing_can_be_written() {
         bench.log.segments_wanted(&mut wanted);
         index += 1;
         bench.log.stage_entry(G1, entry(index, &[1; 3000]));
-        if bench.log.seal(&mut bench.writes).is_none() {
+        if bench.log.seal_batch(&mut bench.writes).is_none() {
             break bench.log.awaited_segment();
         }
         assert_eq!(bench.log.awaited_segment(), None, "entry {index} was sealed");
-        bench.perform();
+        bench.perform_writes();
     };
     assert_eq!(awaited, wanted.first().copied(), "the one that was asked for");
     assert!(awaited.is_some());
     bench.log.segment_ready(awaited.expect("just seen"));
     assert_eq!(bench.log.awaited_segment(), None);
-    bench.log.seal(&mut bench.writes).expect("a segment is ready");
+    bench.log.seal_batch(&mut bench.writes).expect("a segment is ready");
 }
 
 #[test]
-fn the_first_segment_of_all_may_take_its_time() {
+fn the_first_segment_is_never_reported_as_awaited() {
     let mut log = Log::new(config(16));
     let mut wanted = Vec::new();
     log.segments_wanted(&mut wanted);
     log.stage_entry(G1, entry(1, b"first"));
-    assert!(log.seal(&mut Vec::new()).is_none() && wanted.len() == 1);
+    assert!(log.seal_batch(&mut Vec::new()).is_none() && wanted.len() == 1);
     assert_eq!(log.awaited_segment(), None, "every block of it is better written before the first");
 }

@@ -1,4 +1,4 @@
-//! A log written anew holds what the old ones held.
+//! Tests that a rebuilt log has the same contents as the logs it was built from.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +7,22 @@ use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, WallTime};
 
 use crate::testing::{Disk, config};
 use crate::{
-    BLOCK, DoubtRecord, EntryRecord, HardStateRecord, Log, LogConfig, LogError, RecoveredGroup,
-    SEGMENT_BYTES_MIN, SegmentId, SnapshotMark, Transcript, TranscriptStep,
+    BLOCK, BuildStep, EntryRecord, HardStateRecord, Log, LogBuilder, LogConfig, LogError,
+    LossRecord, RecoveredGroup, SEGMENT_BYTES_MIN, SegmentId, SnapshotMark,
 };
 
 type Groups = BTreeMap<GroupId, RecoveredGroup>;
 
-/// Performs a transcript of `groups`.
-pub(super) fn transcribe(config: LogConfig, groups: &Groups) -> Disk {
+/// Builds a new log from `groups` on a simulated disk.
+pub(super) fn build_log(config: LogConfig, groups: &Groups) -> Disk {
     let mut disk = Disk::default();
-    for step in Transcript::new(config, groups.clone()) {
+    for step in LogBuilder::new(config, groups.clone()) {
         match step {
-            TranscriptStep::Create(segment) => {
+            BuildStep::Create(segment) => {
                 let bytes = vec![0; usize::try_from(config.segment_bytes).unwrap()];
                 assert!(disk.files.insert(segment, bytes).is_none(), "{segment} exists");
             }
-            TranscriptStep::Write(write) => {
+            BuildStep::Write(write) => {
                 disk.in_flight.push(write);
                 disk.complete(0);
             }
@@ -36,7 +36,7 @@ fn entry(index: u64, bytes: usize) -> EntryRecord {
     EntryRecord { term: Term(7), index: Index(index), timestamp: WallTime(index), kind: 1, payload }
 }
 
-/// Groups in every state that recovery may find them in.
+/// Returns sample groups that cover every state that recovery can produce.
 fn groups() -> Groups {
     let hard_state = Some(HardStateRecord { term: Term(9), vote: Some(NodeId(3)) });
     let reset = |index| Some(SnapshotMark { index: Index(index), term: Term(4) });
@@ -44,13 +44,13 @@ fn groups() -> Groups {
         range.map(|index| entry(index, bytes)).collect::<Vec<_>>()
     };
     let doubt = |retired: bool| {
-        let forgotten = DoubtRecord { kind: DoubtRecord::ENTRIES, resume_after: Index(u64::MAX) };
+        let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
         retired.then_some(forgotten)
     };
     let found = |hard_state, reset, retired, entries| RecoveredGroup {
         hard_state,
-        reset,
-        doubt: doubt(retired),
+        last_reset: reset,
+        data_loss: doubt(retired),
         retired,
         entries,
         ..RecoveredGroup::default()
@@ -71,35 +71,35 @@ fn groups() -> Groups {
 }
 
 #[test]
-fn what_was_found_is_found_again_whatever_the_segments() {
+fn rebuilding_preserves_groups_for_any_segment_size() {
     for blocks in [16, 40, 1_000] {
         let config = config(blocks);
-        let disk = transcribe(config, &groups());
+        let disk = build_log(config, &groups());
         let recovered = disk.recover(&config).expect("an undamaged log");
         assert_eq!(recovered.groups, groups(), "{blocks} blocks a segment");
         assert_eq!(recovered.torn_bytes, 0);
 
         let mut log = Log::resume(config, recovered.state);
-        assert!(!log.needs_idle_seal(), "nothing is in doubt");
+        assert!(!log.needs_closing_batch(), "nothing is in doubt");
         let (mut disk, mut writes) = (disk, Vec::new());
-        disk.prepare(&mut log, config.segment_bytes);
+        disk.create_segments(&mut log, config.segment_bytes);
         log.stage_entry(GroupId(3), entry(152, 5));
-        log.seal(&mut writes).expect("a segment is ready");
-        disk.perform(&mut log, &mut writes);
+        log.seal_batch(&mut writes).expect("a segment is ready");
+        disk.perform_writes(&mut log, &mut writes);
         let groups = disk.recover(&config).expect("an undamaged log").groups;
         assert_eq!(groups[&GroupId(3)].entries.last(), Some(&entry(152, 5)), "it goes on");
     }
 }
 
 #[test]
-fn no_groups_make_no_log() {
-    assert!(transcribe(config(16), &Groups::new()).files.is_empty());
+fn building_a_log_without_groups_creates_no_files() {
+    assert!(build_log(config(16), &Groups::new()).files.is_empty());
 }
 
 #[test]
-fn damage_anywhere_in_a_transcript_is_reported() {
+fn damage_anywhere_in_a_rebuilt_log_is_reported() {
     let config = config(40);
-    let good = transcribe(config, &groups());
+    let good = build_log(config, &groups());
     for (&segment, bytes) in &good.files {
         // Every header and every batch begins a block; the last batch is the one without records.
         let written = |block: &usize| bytes[*block..*block + BLOCK].iter().any(|&byte| byte != 0);
@@ -117,19 +117,19 @@ fn damage_anywhere_in_a_transcript_is_reported() {
     let mut disk = good;
     disk.files.pop_first();
     let error = disk.recover(&config).expect_err("a file is missing");
-    assert!(matches!(error, LogError::Missing { .. }), "{error}");
+    assert!(matches!(error, LogError::MissingSegment { .. }), "{error}");
 }
 
 #[test]
 fn the_longest_entry_fits_the_smallest_segment_beside_very_many_groups() {
     let config = config(SEGMENT_BYTES_MIN / BLOCK as u64);
-    // A group that has left keeps its hard state, its retirement and its doubt in every preamble.
+    // A group that has left takes three records in every preamble: hard state, retirement and `LossRecord`.
     let left = groups().into_values().find(|found| found.retired).unwrap();
     let mut groups: Groups = (0..100_000).map(|number| (GroupId(number), left.clone())).collect();
     let entries = vec![entry(1, PEER_FRAME_BODY_MAX), entry(2, PEER_FRAME_BODY_MAX)];
     groups.insert(GroupId(100_000), RecoveredGroup { entries, ..RecoveredGroup::default() });
-    let writes = Transcript::new(config, groups).filter_map(|step| match step {
-        TranscriptStep::Write(write) if write.bytes.len() > PEER_FRAME_BODY_MAX => Some(write),
+    let writes = LogBuilder::new(config, groups).filter_map(|step| match step {
+        BuildStep::Write(write) if write.bytes.len() > PEER_FRAME_BODY_MAX => Some(write),
         _ => None,
     });
     let ends = writes.map(|write| (write.segment, write.offset + write.bytes.len() as u64));

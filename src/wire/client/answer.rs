@@ -1,4 +1,4 @@
-//! Fates: of a frame and of one command.
+//! The result codes of a whole frame and of one command.
 
 use sunstar_base::Index;
 
@@ -15,7 +15,7 @@ macro_rules! fate {
         }
 
         impl $name {
-            /// As the wire has it.
+            /// Returns the code's wire value.
             #[must_use]
             pub const fn number(self) -> u8 {
                 match self {
@@ -24,7 +24,7 @@ macro_rules! fate {
                 }
             }
 
-            /// From the wire.
+            /// Converts a wire value.
             #[must_use]
             pub const fn from_number(number: u8) -> Self {
                 match schema::$name(number) {
@@ -37,7 +37,7 @@ macro_rules! fate {
 }
 
 fate! {
-    /// The fate of a whole frame. All but `Ok`, `Unknown` and `Other` mean: did not and will not happen.
+    /// The result of a whole frame. Except with `Ok`, `Unknown` and `Other`, the frame was not and will not be executed.
     Outcome {
         /// Each command has an answer of its own.
         Ok,
@@ -51,27 +51,27 @@ fate! {
         Overloaded,
         /// The frame could not be read; the reply's `detail` says why.
         Malformed,
-        /// Another leader's entry took the place of this one.
+        /// Another leader's entry has replaced the frame's entry in the log.
         Superseded,
-        /// The group holds as many sessions as it may.
+        /// The group has reached its session limit.
         SessionsFull,
-        /// None of its commands has room in memory. Reads, and writes that do not grow the state, go on.
+        /// None of the frame's commands fits in memory. Reads, and writes that do not grow the state, still work.
         MemoryFull,
-        /// May or may not have happened.
+        /// The frame may or may not have been executed.
         Unknown,
         /// The leader's disk is full; reads go on.
         DiskFull,
         /// The user may not run the commands whose answers say `Denied`.
         Denied,
     } else
-    /// From a newer server: may or may not have happened.
+    /// An unknown code from a newer server. The frame may or may not have been executed.
     Other
 }
 
 fate! {
-    /// The fate of one command of an `Ok` frame.
+    /// The result of one command in a frame whose outcome is `Ok`.
     Status {
-        /// Done.
+        /// The command succeeded.
         Ok,
         /// Get, Delete: the key is absent.
         NotFound,
@@ -85,14 +85,14 @@ fate! {
         Overflow,
         /// The value would exceed the limit.
         ValueTooLarge,
-        /// It may have been executed, but its result cannot be told: the sequence lies below `lowest_awaited`, or
-        /// its reply does not fit the frame.
+        /// The command may have been executed, but its result is unavailable: its sequence is below `lowest_awaited`,
+        /// or its reply does not fit the frame.
         Forgotten,
         /// The sequence lies too far above `lowest_awaited`.
         WindowExceeded,
         /// A command of this kind is not known here.
         UnknownCommand,
-        /// Get: it was read, but the values before it filled the reply; ask again.
+        /// The read's value was omitted, because earlier values filled the reply. The client should retry.
         ReplyFull,
         /// Another command of its atomic batch failed; nothing was done.
         Aborted,
@@ -100,26 +100,26 @@ fate! {
         Denied,
         /// The command needs a string, and the key holds a collection; nothing was done.
         WrongType,
-        /// A call left its client waiting; the number is the waiter's token.
+        /// A blocking call is waiting. The answer's `number` is the waiter's token.
         Waiting,
-        /// It needs more memory than a member of the group has; nothing was done.
+        /// The command needs more memory than a member of the group has; nothing was done.
         MemoryFull,
     } else
-    /// From a newer server.
+    /// An unknown code from a newer server.
     Other
 }
 
-/// One command's result but for the value read.
+/// One command's result, without its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// What became of the command.
+    /// The command's result code.
     pub status: Status,
-    /// Append: the new length. Increment: the new value. Delete: 1 if it existed. Call, the first time: in the lower
-    /// half how many keys it read, in the upper half how many it looked for in vain. Otherwise 0.
+    /// Append: the new length. Increment: the new value. Delete: 1 if the key existed. A call's first execution: its
+    /// key hits in the lower half, and its misses in the upper half. Otherwise 0.
     pub number: i64,
-    /// A write's entry, of its first execution; a read's applied index.
+    /// For a write, the log index of its first execution. For a read, the applied index.
     pub index: Index,
-    /// The command's place within that entry, from 0.
+    /// The command's zero-based position in its log entry.
     pub position: u32,
 }
 

@@ -8,7 +8,7 @@ use sunstar_base::ConnectionId;
 use super::OwnedReply;
 use crate::map::ClusterView;
 
-/// Marks a reactor's name for a local connection. No socket has this bit.
+/// The bit that marks a reactor's connection ID as local. No socket's ID has it.
 pub const LOCAL: u64 = 1 << 63;
 
 /// Whether a reactor's `connection` is a local one.
@@ -17,17 +17,17 @@ pub const fn is_local(connection: ConnectionId) -> bool {
     connection.0 & LOCAL != 0
 }
 
-/// What a reactor says on a local connection.
+/// A reactor's reply on a local connection.
 #[derive(Debug)]
 pub enum LocalReply {
-    /// In place of a `Reply` frame.
+    /// The equivalent of a `Reply` frame.
     Answers(OwnedReply),
-    /// In place of a `MapReply` frame.
+    /// The equivalent of a `MapReply` frame.
     Map(ClusterView),
 }
 
 impl LocalReply {
-    /// Bytes of memory that its answers hold.
+    /// Returns the bytes of memory that the reply's answers take.
     pub fn size(&self) -> usize {
         match self {
             Self::Answers(reply) => reply.size(),

@@ -15,37 +15,37 @@ use crate::frame::{Frame, FrameKind, HEADER};
 use crate::generated::client as schema;
 use crate::map::SlotRun;
 
-/// Bytes of values in one reply, at most.
+/// The maximum total size of the values in one reply.
 pub const REPLY_VALUES_MAX: usize =
     CLIENT_FRAME_BODY_MAX - FRAME_COMMANDS_MAX * size_of::<schema::Answer>() - DETAIL_MAX - 256;
 
-/// Bytes of a refusal's explanation, at most; a longer one is cut.
+/// The maximum length of a rejection's explanation; a longer one is truncated.
 const DETAIL_MAX: usize = 1024;
 
 const _: () = assert!(VALUE_MAX <= REPLY_VALUES_MAX, "any value fits a reply of its own");
 const _: () = assert!(FRAME_REPLIES_MAX <= REPLY_VALUES_MAX, "a write's replies fit one frame");
 
-/// What a reply says of its frame as a whole.
+/// The fields of a reply that concern the whole request frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyHead {
-    /// The client's own number, from the request.
+    /// The ID of the request.
     pub request: u64,
     /// The request's group.
     pub group: GroupId,
-    /// The fate of the whole frame.
+    /// The result of the whole frame.
     pub outcome: Outcome,
-    /// The session opened; else zero.
+    /// The newly opened session, or zero.
     pub session: SessionId,
-    /// Who leads the group, if the outcome is `NotLeader` and it is known; else zero.
+    /// The group's leader if the outcome is `NotLeader` and the leader is known, or else zero.
     pub leader: NodeId,
     /// The epoch of the sender's shard map.
     pub epoch: u64,
 }
 
-/// Gathers answers and encodes them as one frame; used again and again, it allocates nothing.
+/// Collects answers and encodes them as one frame. It does not allocate when it is reused.
 #[derive(Default)]
 pub struct ReplyBuilder {
-    /// At most `FRAME_COMMANDS_MAX`.
+    /// The encoded answers; at most `FRAME_COMMANDS_MAX`.
     answers: Vec<Row>,
     /// The values read, one after another: at most `REPLY_VALUES_MAX` bytes.
     data: Vec<u8>,
@@ -59,12 +59,12 @@ impl ReplyBuilder {
         Self::default()
     }
 
-    /// How many answers it holds.
+    /// Returns the number of answers.
     pub fn len(&self) -> usize {
         self.answers.len()
     }
 
-    /// Whether it holds none.
+    /// Whether there are no answers.
     pub fn is_empty(&self) -> bool {
         self.answers.is_empty()
     }
@@ -75,22 +75,22 @@ impl ReplyBuilder {
     /// # Panics
     /// If there are more answers than a request can hold commands.
     pub fn push(&mut self, answer: Answer, value: Option<&[u8]>) {
-        self.push_or(Status::ReplyFull, answer, value);
+        self.push_or_status(Status::ReplyFull, answer, value);
     }
 
     /// Adds the answer to the next write, with its reply. If that does not fit any more, the answer is
-    /// `Status::Forgotten`, which clients of every release report as an unknown outcome. Upon `Status::ReplyFull` those of
-    /// the first two would execute the write again.
+    /// `Status::Forgotten`, which clients of every release report as an unknown outcome. With `Status::ReplyFull`,
+    /// clients of the first two releases would execute the write again.
     ///
     /// # Panics
     /// If there are more answers than a request can hold commands.
     #[inline]
-    pub fn push_written(&mut self, answer: Answer, reply: Option<&[u8]>) {
-        self.push_or(Status::Forgotten, answer, reply);
+    pub fn push_write(&mut self, answer: Answer, reply: Option<&[u8]>) {
+        self.push_or_status(Status::Forgotten, answer, reply);
     }
 
     #[inline]
-    fn push_or(&mut self, without_room: Status, answer: Answer, value: Option<&[u8]>) {
+    fn push_or_status(&mut self, without_room: Status, answer: Answer, value: Option<&[u8]>) {
         assert!(self.answers.len() < FRAME_COMMANDS_MAX, "more answers than commands");
         let value = value.unwrap_or_default();
         if self.data.len() + value.len() > REPLY_VALUES_MAX {
@@ -101,12 +101,12 @@ impl ReplyBuilder {
         self.data.extend_from_slice(value);
     }
 
-    /// To add to [`ReplyView::notes`]. They are left out of a frame whose values leave no room.
+    /// Returns the buffer for [`ReplyView::notes`], which are omitted if the frame's values leave no space.
     pub const fn notes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.notes
     }
 
-    /// Bytes of its answers and their values.
+    /// Returns the size in bytes of the answers and their values.
     pub fn size(&self) -> usize {
         size_of_val(&self.answers[..]) + self.data.len()
     }
@@ -116,9 +116,9 @@ impl ReplyBuilder {
         self.answers.last().map(|&row| Status::from_number(schema::Answer(row).status()))
     }
 
-    /// Replaces the number of each answer of this status by what `number` makes of it.
+    /// Replaces the numeric result of each answer that has this status by mapping it through `number`.
     #[inline]
-    pub fn renumber(&mut self, status: Status, number: impl Fn(i64) -> i64) {
+    pub fn map_answer_numbers(&mut self, status: Status, number: impl Fn(i64) -> i64) {
         for row in &mut self.answers {
             let mut answer = schema::Answer(*row);
             if answer.status() == status.number() {
@@ -128,21 +128,19 @@ impl ReplyBuilder {
         }
     }
 
-    /// Appends a `Reply` frame with the answers to `out`, and is empty again.
+    /// Appends a `Reply` frame with the answers to `out`, and clears the builder.
     pub fn encode(&mut self, head: &ReplyHead, out: &mut Vec<u8>) {
         self.encode_with(head, None, out);
     }
 
-    /// Appends a `Reply` frame without answers to `out`: what became of the whole frame, and in
-    /// `detail` why, for people. Answers gathered are dropped.
+    /// Appends a `Reply` frame that rejects the whole request, with a human-readable `detail`. Drops any collected answers.
     pub fn encode_refusal(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
         self.clear();
         self.encode_with(head, detail, out);
     }
 
-    /// Replaces the answers by those of a refusal for want of room, which say whom to ask for some ascending runs of
-    /// slots.
-    pub fn name_elsewhere(&mut self, runs: &[SlotRun]) {
+    /// For a rejection for lack of capacity: replaces the answers with the groups to use for these ascending slot ranges.
+    pub fn set_redirects(&mut self, runs: &[SlotRun]) {
         self.clear();
         for &SlotRun { first, last, group } in runs {
             let (position, index) = (first.into(), Index(last.into()));
@@ -153,17 +151,17 @@ impl ReplyBuilder {
         }
     }
 
-    /// Hands the answers over as they are, to a client in this process, and is empty again.
+    /// Moves the answers into a reply for a client in this process, without encoding them.
     pub fn take(&mut self, head: &ReplyHead) -> OwnedReply {
         OwnedReply {
             head: *head,
-            answers: hand_over(&mut self.answers),
-            data: hand_over(&mut self.data),
-            notes: hand_over(&mut self.notes),
+            answers: take_buffer(&mut self.answers),
+            data: take_buffer(&mut self.data),
+            notes: take_buffer(&mut self.notes),
         }
     }
 
-    /// Drops the answers; the storage stays.
+    /// Removes all answers, and keeps the allocated capacity.
     pub fn clear(&mut self) {
         self.answers.clear();
         self.data.clear();
@@ -172,7 +170,8 @@ impl ReplyBuilder {
 
     fn encode_with(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
         let unless_empty = |is_empty, field| if is_empty { Field::Absent } else { field };
-        let detail = detail.map_or(Field::Absent, |text| Field::bytes(cut(text).as_bytes()));
+        let detail =
+            detail.map_or(Field::Absent, |text| Field::bytes(truncate_detail(text).as_bytes()));
         let has_notes =
             !self.notes.is_empty() && self.data.len() + self.notes.len() <= REPLY_VALUES_MAX;
         let fields = [
@@ -189,30 +188,30 @@ impl ReplyBuilder {
         ];
         let body_start = out.len() + HEADER;
         append_flat(FrameKind::Reply, &fields, out);
-        // The client would drop the connection, retry, and get the same reply.
+        // An oversized reply would loop forever: the client would drop the connection, retry, and get it again.
         let length = out.len() - body_start;
         assert!(length <= CLIENT_FRAME_BODY_MAX, "a reply of {length} bytes");
         self.clear();
     }
 }
 
-/// Takes what `buffer` holds, and leaves room for about as much, because growing would copy the next reply.
-fn hand_over<T>(buffer: &mut Vec<T>) -> Vec<T> {
+/// Takes the contents of `buffer`, and leaves a similar capacity so that the next reply needs no reallocation.
+fn take_buffer<T>(buffer: &mut Vec<T>) -> Vec<T> {
     if buffer.is_empty() {
         return Vec::new();
     }
     mem::replace(buffer, Vec::with_capacity(buffer.capacity().min(2 * buffer.len())))
 }
 
-/// A `schema::Answer` as it lies in the frame.
+/// An encoded `schema::Answer`.
 type Row = [u8; size_of::<schema::Answer>()];
 
-/// The longest beginning of `text` that is within `DETAIL_MAX`.
-fn cut(text: &str) -> &str {
+/// Truncates `text` to `DETAIL_MAX` bytes, at a character boundary.
+fn truncate_detail(text: &str) -> &str {
     &text[..text.floor_char_boundary(DETAIL_MAX)]
 }
 
-/// A reply that never was a frame: the buffers in which a [`ReplyBuilder`] gathered it.
+/// An unencoded reply for an in-process client, which owns the buffers of its [`ReplyBuilder`].
 #[derive(Debug)]
 pub struct OwnedReply {
     head: ReplyHead,
@@ -222,7 +221,7 @@ pub struct OwnedReply {
 }
 
 impl OwnedReply {
-    /// What [`parse_reply`] would make of its frame, without the `detail` for people.
+    /// Returns the view that [`parse_reply`] would give for the encoded reply, without `detail`.
     pub fn view(&self) -> ReplyView<'_> {
         let Self { head, answers, data, notes } = self;
         ReplyView { head: *head, detail: "", notes, answers, data }
@@ -233,7 +232,7 @@ impl OwnedReply {
         self.data
     }
 
-    /// Bytes of memory that it holds.
+    /// Returns the bytes of memory that the reply takes.
     pub fn size(&self) -> usize {
         size_of::<Self>() + self.answers.capacity() * size_of::<Row>() + self.data.capacity()
     }
@@ -242,31 +241,31 @@ impl OwnedReply {
 /// A reply, read in place.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyView<'a> {
-    /// What it says of the whole frame.
+    /// The fields that concern the whole frame.
     pub head: ReplyHead,
-    /// Why a frame was refused, for people; else empty.
+    /// A human-readable reason if the frame was rejected, or else empty.
     pub detail: &'a str,
-    /// What the frame's scripts have done (`schema/scripts.md`).
+    /// The encoded events of the frame's scripts (`schema/scripts.md`).
     pub notes: &'a [u8],
-    /// At most `FRAME_COMMANDS_MAX`.
+    /// The encoded answers; at most `FRAME_COMMANDS_MAX`.
     answers: &'a [Row],
-    /// As many bytes as the answers' lengths add up to.
+    /// The concatenated values of the answers.
     data: &'a [u8],
 }
 
 impl<'a> ReplyView<'a> {
-    /// How many answers: as many as the request had commands, if the outcome is `Ok`.
+    /// Returns the number of answers: one per command if the outcome is `Ok`.
     pub fn len(&self) -> usize {
         self.answers.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no answers.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Of a refusal for want of room: the group to ask for `slot` instead, if it names one.
-    pub fn elsewhere(&self, slot: Slot) -> Option<GroupId> {
+    /// Returns the group to use for `slot` instead, if this is a rejection for lack of capacity that names one.
+    pub fn redirect_for(&self, slot: Slot) -> Option<GroupId> {
         let is_before = |row: &Row| schema::Answer(*row).index() < slot.number().into();
         let run = schema::Answer(*self.answers.get(self.answers.partition_point(is_before))?);
         let group = u32::try_from(run.number()).ok().map(GroupId);
@@ -287,9 +286,9 @@ impl<'a> ReplyView<'a> {
 /// A reply's answers with the values read.
 #[derive(Clone, Debug)]
 pub struct Answers<'a> {
-    /// Those to come.
+    /// The remaining answers.
     rows: slice::Iter<'a, Row>,
-    /// Their values: as many bytes as the rows' lengths add up to.
+    /// The concatenated values of the remaining answers.
     data: &'a [u8],
 }
 
@@ -322,7 +321,7 @@ pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
     check_answers(answers, data)?;
     let detail = reply.vector::<1>(schema::Reply::VT_DETAIL)?.unwrap_or_default().as_flattened();
     let detail =
-        str::from_utf8(detail).map_err(|error| WireError::Structure(error.to_string().into()))?;
+        str::from_utf8(detail).map_err(|error| WireError::Malformed(error.to_string().into()))?;
     Ok(ReplyView {
         head: ReplyHead {
             request: reply.u64(schema::Reply::VT_REQUEST)?,

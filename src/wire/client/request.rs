@@ -10,16 +10,16 @@ use crate::flat::FlatTable;
 use crate::frame::{Frame, FrameKind};
 use crate::generated::client as schema;
 
-/// In an operation's flags: `Compare` and `CompareAndSet` want the key to be absent.
+/// Operation flag: `Compare` or `CompareAndSet` expects the key to be absent.
 pub const EXPECT_ABSENT: u8 = 1;
 
-/// In an operation's flags: `Call` has no key; in its place is the slot in two little-endian bytes.
+/// Operation flag: the key field of a `Call` holds its slot, as two little-endian bytes.
 pub const BY_SLOT: u8 = 2;
 
-/// In an operation's flags: it is put off unless the group has run the one before it (`schema/across.md`).
+/// Operation flag: the operation is deferred unless the group has run the previous one (`schema/across.md`).
 pub const FOLLOWS: u8 = 4;
 
-/// In an operation's flags: it keeps no order with those before it, should one of them have to wait for a lock.
+/// Operation flag: the operation may overtake earlier ones that wait for a lock.
 pub const APART: u8 = 8;
 
 /// A client's frame after its handshake.
@@ -31,31 +31,31 @@ pub enum Request<'a> {
     Read(ReadBatch<'a>),
     /// Opens a session in a group.
     OpenSession {
-        /// The client's own number, returned in the reply.
+        /// The request ID, which the reply echoes.
         request: u64,
-        /// The group.
+        /// The target group.
         group: GroupId,
-        /// The gateway that asks, if the client is one.
+        /// The gateway that opens the session, if the client is a gateway.
         owner: Option<SessionOwner>,
     },
     /// Closes a session of a group.
     CloseSession {
-        /// The client's own number, returned in the reply.
+        /// The request ID, which the reply echoes.
         request: u64,
-        /// The group.
+        /// The target group.
         group: GroupId,
-        /// The session.
+        /// The session to close.
         session: SessionId,
     },
     /// Asks for the shard map.
     Map {
-        /// The client's own number, returned in the reply.
+        /// The request ID, which the reply echoes.
         request: u64,
     },
 }
 
 impl Request<'_> {
-    /// What [`route`] says of its frame.
+    /// Returns the request's ID and group, like [`route`].
     pub const fn route(&self) -> (u64, GroupId) {
         match *self {
             Self::Write(WriteBatch { request, group, .. })
@@ -70,27 +70,26 @@ impl Request<'_> {
 /// Commands of one session for one group.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBatch<'a> {
-    /// The client's own number, returned in the reply.
+    /// The request ID, which the reply echoes.
     pub request: u64,
-    /// Whose commands these are.
+    /// The target group.
     pub group: GroupId,
-    /// The session they belong to.
+    /// The session that the commands belong to.
     pub session: SessionId,
-    /// Every sequence below it has had its result.
+    /// The client has received the results of all sequence numbers below this one.
     pub lowest_awaited: Sequence,
-    /// Whether all of the commands happen or none. Then their sequences follow one another and their
-    /// keys share one slot.
+    /// Whether the commands are all-or-nothing. If so, their sequences are consecutive and their keys share one slot.
     pub atomic: bool,
     batch: Batch<'a>,
 }
 
 impl<'a> WriteBatch<'a> {
-    /// How many commands.
+    /// Returns the number of commands.
     pub fn len(&self) -> usize {
         self.batch.rows.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no commands.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -106,23 +105,23 @@ impl<'a> WriteBatch<'a> {
     }
 }
 
-/// Reads of one group. No operation of it is known to be anything but a `Get` or a `Call`.
+/// A batch of reads for one group. Each operation is a `Get`, a `Call`, or of an unknown kind.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadBatch<'a> {
-    /// The client's own number, returned in the reply.
+    /// The request ID, which the reply echoes.
     pub request: u64,
-    /// Whose keys these are.
+    /// The target group.
     pub group: GroupId,
     batch: Batch<'a>,
 }
 
 impl<'a> ReadBatch<'a> {
-    /// How many reads.
+    /// Returns the number of reads.
     pub fn len(&self) -> usize {
         self.batch.rows.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no reads.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -133,7 +132,7 @@ impl<'a> ReadBatch<'a> {
     }
 }
 
-/// What a command does.
+/// The type of a native command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OperationKind {
     /// Reads the value.
@@ -152,12 +151,12 @@ pub enum OperationKind {
     Compare,
     /// Carries out one of Redis' commands: the value is its arguments (`base::call`).
     Call,
-    /// From a newer client.
+    /// An unknown kind from a newer client.
     Unknown(u8),
 }
 
 impl OperationKind {
-    /// As the wire has it.
+    /// Returns the kind's wire value.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
@@ -173,7 +172,7 @@ impl OperationKind {
         }
     }
 
-    /// From the wire.
+    /// Converts a wire value.
     #[must_use]
     pub const fn from_number(number: u8) -> Self {
         match schema::OperationKind(number) {
@@ -193,9 +192,9 @@ impl OperationKind {
 /// One command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation<'a> {
-    /// Its number within the session; 0 for reads.
+    /// The command's sequence number in its session; 0 for reads.
     pub sequence: Sequence,
-    /// What it does.
+    /// The command's type.
     pub kind: OperationKind,
     /// Any of `EXPECT_ABSENT`, `BY_SLOT`, `FOLLOWS` and `APART`.
     pub flags: u8,
@@ -208,7 +207,7 @@ pub struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    /// The slot it concerns; `None` if it names one that there is not.
+    /// Returns the command's slot, or `None` if it gives an invalid slot number.
     pub fn slot(&self) -> Option<Slot> {
         if self.flags & BY_SLOT == 0 {
             return Some(Slot::of_key(self.key));
@@ -220,9 +219,9 @@ impl Operation<'_> {
 /// The commands of a batch, in order.
 #[derive(Clone, Debug)]
 pub struct Operations<'a> {
-    /// Those to come.
-    rows: slice::Iter<'a, Row>,
-    /// Their bytes, one command's after another's: as many as the rows' lengths add up to.
+    /// The remaining commands.
+    rows: slice::Iter<'a, EncodedOperation>,
+    /// The concatenated keys and values of the remaining commands.
     data: &'a [u8],
 }
 
@@ -244,7 +243,7 @@ impl<'a> Iterator for Operations<'a> {
 
     #[inline]
     fn nth(&mut self, skipped: usize) -> Option<Operation<'a>> {
-        let size = |row: &Row| {
+        let size = |row: &EncodedOperation| {
             let row = schema::Operation(*row);
             usize::from(row.key_length())
                 + row.value_length() as usize
@@ -272,21 +271,21 @@ impl<'a> Operations<'a> {
     }
 }
 
-/// A `schema::Operation` as it lies in the frame.
-pub(super) type Row = [u8; size_of::<schema::Operation>()];
+/// An encoded `schema::Operation`.
+pub(super) type EncodedOperation = [u8; size_of::<schema::Operation>()];
 
-/// Rows and data that fit together.
+/// A frame's command headers and data, with validated lengths.
 #[derive(Clone, Copy, Debug)]
 struct Batch<'a> {
-    /// At most `FRAME_COMMANDS_MAX`, each within the limits.
-    rows: &'a [Row],
-    /// As many bytes as the rows' lengths add up to.
+    /// The command headers; at most `FRAME_COMMANDS_MAX`, each within the size limits.
+    rows: &'a [EncodedOperation],
+    /// The concatenated keys and values of the commands.
     data: &'a [u8],
 }
 
 impl<'a> Batch<'a> {
-    fn of(
-        rows: &'a [Row],
+    fn validated(
+        rows: &'a [EncodedOperation],
         data: &'a [[u8; 1]],
         check: impl Fn(usize, &schema::Operation) -> Result<(), WireError>,
     ) -> Result<Self, WireError> {
@@ -312,7 +311,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The bytes of a command in `data`, if its lengths are within the limits.
+/// Checks a command's lengths against the limits, and returns their sum.
 fn checked_length(position: usize, row: &schema::Operation) -> Result<usize, WireError> {
     let key = usize::from(row.key_length());
     let (value, expected) = (row.value_length() as usize, row.expected_length() as usize);
@@ -332,8 +331,8 @@ fn checked_length(position: usize, row: &schema::Operation) -> Result<usize, Wir
     Ok(key + value + expected)
 }
 
-/// What shall happen as one has one place where it is decided, and one memory of having been.
-fn check_is_one(mut operations: Operations<'_>) -> Result<(), WireError> {
+/// Checks that an atomic batch has one slot and consecutive sequences, so that it is decided and deduplicated as a unit.
+fn check_atomic(mut operations: Operations<'_>) -> Result<(), WireError> {
     let Some(first) = operations.next() else { return Ok(()) };
     let slot = first.slot();
     let mut before = first.sequence;
@@ -349,8 +348,8 @@ fn check_is_one(mut operations: Operations<'_>) -> Result<(), WireError> {
     Ok(())
 }
 
-/// A frame of reads is not replicated: executing a write out of it would split the replicas. What a call is,
-/// the state machine sees.
+/// Rejects a write in a `Read` frame, which is not replicated and would make replicas diverge. The state machine checks
+/// calls.
 fn check_is_read(position: usize, row: &schema::Operation) -> Result<(), WireError> {
     match OperationKind::from_number(row.kind()) {
         OperationKind::Get | OperationKind::Call | OperationKind::Unknown(_) => Ok(()),
@@ -358,14 +357,14 @@ fn check_is_read(position: usize, row: &schema::Operation) -> Result<(), WireErr
     }
 }
 
-/// Reads a client's frame: its structure, lengths and limits are those of the schema.
+/// Parses a client's frame, and validates its structure, lengths and limits.
 ///
 /// # Errors
 /// If the frame is no request, or breaks the schema or a limit.
 pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
     match frame.kind {
-        FrameKind::Write => write_batch(frame.body).map(Request::Write),
-        FrameKind::Read => read_batch(frame.body).map(Request::Read),
+        FrameKind::Write => parse_write_batch(frame.body).map(Request::Write),
+        FrameKind::Read => parse_read_batch(frame.body).map(Request::Read),
         FrameKind::OpenSession => {
             let (request, group) = route(frame)?;
             let open = FlatTable::root(frame.body)?;
@@ -387,14 +386,14 @@ pub fn parse_request<'a>(frame: &Frame<'a>) -> Result<Request<'a>, WireError> {
     }
 }
 
-fn write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
+fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
     let write = FlatTable::root(body)?;
     let (rows, data) =
         (write.required(schema::Write::VT_OPERATIONS)?, write.required(schema::Write::VT_DATA)?);
     let (atomic, batch) =
-        (write.u8(schema::Write::VT_ATOMIC)? != 0, Batch::of(rows, data, |_, _| Ok(()))?);
+        (write.u8(schema::Write::VT_ATOMIC)? != 0, Batch::validated(rows, data, |_, _| Ok(()))?);
     if atomic {
-        check_is_one(batch.operations())?;
+        check_atomic(batch.operations())?;
     }
     Ok(WriteBatch {
         request: write.u64(schema::Write::VT_REQUEST)?,
@@ -406,18 +405,18 @@ fn write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
     })
 }
 
-fn read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
+fn parse_read_batch(body: &[u8]) -> Result<ReadBatch<'_>, WireError> {
     let read = FlatTable::root(body)?;
     let (rows, data) =
         (read.required(schema::Read::VT_OPERATIONS)?, read.required(schema::Read::VT_DATA)?);
     Ok(ReadBatch {
         request: read.u64(schema::Read::VT_REQUEST)?,
         group: GroupId(read.u32(schema::Read::VT_GROUP)?),
-        batch: Batch::of(rows, data, check_is_read)?,
+        batch: Batch::validated(rows, data, check_is_read)?,
     })
 }
 
-/// The request's number and the group it is for, without a look at its commands.
+/// Returns the request's ID and target group, without parsing its commands.
 ///
 /// A map request is for no group and any core can answer it: it has group 0 here.
 ///
@@ -452,6 +451,6 @@ pub fn operation_kinds(frame: &Frame<'_>) -> Result<Vec<u8>, WireError> {
         FrameKind::Read => schema::Read::VT_OPERATIONS,
         other => return Err(WireError::UnexpectedKind(other)),
     };
-    let rows: &[Row] = FlatTable::root(frame.body)?.required(field)?;
+    let rows: &[EncodedOperation] = FlatTable::root(frame.body)?.required(field)?;
     Ok(rows.iter().map(|&row| schema::Operation(row).kind()).collect())
 }

@@ -7,27 +7,27 @@ use sunstar_base::limits::{
 };
 use sunstar_base::{GroupId, Sequence, SessionId, SessionOwner};
 
-use super::request::Row;
+use super::request::EncodedOperation;
 use super::{Operation, OperationKind};
 use crate::flat::{Field, append_flat, write_prefix};
 use crate::frame::{FrameKind, HEADER, add_checksums, finish_frame};
 use crate::generated::client as schema;
 
-/// Gathers commands and encodes them as one frame; used again and again, it allocates nothing.
+/// Collects commands and encodes them as one frame. It does not allocate when it is reused.
 ///
 /// The commands' bytes end the frame. They are written behind some headroom, so that sealing can put the rest in front
 /// of them without moving them.
 #[derive(Default)]
 pub struct RequestBuilder {
-    /// At most `FRAME_COMMANDS_MAX`.
-    rows: Vec<Row>,
-    /// `headroom` bytes of no meaning, then the commands' bytes: as many as the rows' lengths add up to.
+    /// The encoded command headers; at most `FRAME_COMMANDS_MAX`.
+    rows: Vec<EncodedOperation>,
+    /// `headroom` unused bytes, followed by the commands' keys and values.
     buffer: Vec<u8>,
-    /// A multiple of eight. Grows when a frame needs more, and halves after each that needs far less.
+    /// The bytes reserved for the frame's prefix: a multiple of eight that grows on demand, and halves when mostly unused.
     headroom: usize,
-    /// Scratch space for what precedes the commands' bytes.
+    /// Scratch space for the part of the frame before the commands' data.
     prefix: Vec<u8>,
-    /// Whether all of the commands are to happen or none; the next `clear` ends it.
+    /// Whether the commands are all-or-nothing. `clear` resets it.
     atomic: bool,
 }
 
@@ -35,7 +35,7 @@ pub struct RequestBuilder {
 #[derive(Debug, Default)]
 pub struct SealedRequest {
     buffer: Vec<u8>,
-    /// Where in it the frame begins.
+    /// The offset of the frame in `buffer`.
     start: usize,
     has_checksums: bool,
 }
@@ -61,18 +61,17 @@ impl RequestBuilder {
         Self::default()
     }
 
-    /// All of the commands shall happen or none: their sequences must follow one another, and their
-    /// keys share one slot.
+    /// Makes the commands all-or-nothing. Their sequences must be consecutive, and their keys must share one slot.
     pub const fn make_atomic(&mut self) {
         self.atomic = true;
     }
 
-    /// How many commands it holds.
+    /// Returns the number of commands.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether it holds none.
+    /// Whether there are no commands.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -85,19 +84,19 @@ impl RequestBuilder {
 
     /// Whether one more command with this many bytes of key, value and expected value fits the frame.
     pub fn fits(&self, bytes: usize) -> bool {
-        Self::holds(self.rows.len() + 1, self.data_len() + bytes)
+        Self::fits_frame(self.rows.len() + 1, self.data_len() + bytes)
     }
 
-    /// Whether one frame holds so many commands with so many bytes of keys, values and expected values.
-    pub const fn holds(commands: usize, bytes: usize) -> bool {
-        let body = BODY_OVERHEAD + commands * size_of::<Row>() + bytes;
+    /// Whether `commands` commands with `bytes` bytes of keys, values and expected values fit one frame.
+    pub const fn fits_frame(commands: usize, bytes: usize) -> bool {
+        let body = BODY_OVERHEAD + commands * size_of::<EncodedOperation>() + bytes;
         commands <= FRAME_COMMANDS_MAX && body <= CLIENT_FRAME_BODY_MAX
     }
 
     /// Adds a command.
     ///
     /// # Panics
-    /// If the key, value or expected value breaks a limit, or the frame is full: `fits` tells.
+    /// If the key, value or expected value breaks a limit, or the frame is full (see `fits`).
     pub fn push(&mut self, operation: &Operation<'_>) {
         self.push_with(operation, 0, |_| {});
     }
@@ -132,7 +131,7 @@ impl RequestBuilder {
         );
         self.rows.push(row.0);
         let end = self.buffer.len() + size;
-        self.buffer.reserve(size + SUFFIX_MAX);
+        self.buffer.reserve(size + SUFFIX_BYTES_MAX);
         self.buffer.extend_from_slice(key);
         if !value.is_empty() {
             self.buffer.extend_from_slice(value);
@@ -153,7 +152,7 @@ impl RequestBuilder {
         self.push(&Operation { sequence, kind, flags: 0, key, value: &[], expected: &[] });
     }
 
-    /// Appends a `Write` frame of the commands to `out`. They stay, to be sent again or cleared.
+    /// Appends a `Write` frame to `out`. The builder keeps the commands until `clear`.
     pub fn encode_write(
         &self,
         request: u64,
@@ -168,17 +167,17 @@ impl RequestBuilder {
         self.append(FrameKind::Write, &fields, out);
     }
 
-    /// Appends a `Read` frame of the commands to `out`. They stay, to be sent again or cleared.
+    /// Appends a `Read` frame to `out`. The builder keeps the commands until `clear`.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
         let data = Field::bytes(&self.buffer[self.headroom..]);
         self.append(FrameKind::Read, &read_fields(request, group, &self.rows, data), out);
     }
 
-    /// Turns the commands into a frame where they are, and is empty again: a `Write` of a session with its lowest
-    /// awaited sequence, or without one a `Read`. The builder goes on in the buffer of `spare`.
+    /// Finishes the frame in place: a `Write` if `session` (with its lowest awaited sequence) is given, or else a
+    /// `Read`. The builder is cleared, and reuses the buffer of `spare`.
     ///
     /// # Panics
-    /// If the frame is larger than `holds` expects: a bug of ours.
+    /// If the frame is larger than `fits_frame` assumes, which would be a bug.
     pub fn seal(
         &mut self,
         request: u64,
@@ -215,7 +214,7 @@ impl RequestBuilder {
         SealedRequest { buffer, start, has_checksums: false }
     }
 
-    /// Drops the commands; the storage stays.
+    /// Removes all commands, and keeps the allocated capacity.
     pub fn clear(&mut self) {
         self.rows.clear();
         self.buffer.resize(self.headroom, 0);
@@ -228,7 +227,7 @@ impl RequestBuilder {
         self.check_overhead(out.len() - start - self.data_len());
     }
 
-    /// `holds` relies on it: a server closes the connection of a frame that is too large.
+    /// Asserts the overhead that `fits_frame` assumes, because a server closes the connection after an oversized frame.
     fn check_overhead(&self, frame_without_data: usize) {
         let overhead = frame_without_data - HEADER - size_of_val(&self.rows[..]);
         assert!(overhead <= BODY_OVERHEAD, "{overhead} bytes beside the commands of a frame");
@@ -241,7 +240,7 @@ const fn write_fields<'a>(
     group: GroupId,
     (session, lowest_awaited): (SessionId, Sequence),
     atomic: bool,
-    rows: &'a [Row],
+    rows: &'a [EncodedOperation],
     data: Field<'a>,
 ) -> [Field<'a>; 7] {
     [
@@ -259,20 +258,21 @@ const fn write_fields<'a>(
 const fn read_fields<'a>(
     request: u64,
     group: GroupId,
-    rows: &'a [Row],
+    rows: &'a [EncodedOperation],
     data: Field<'a>,
 ) -> [Field<'a>; 4] {
     [Field::U64(request), Field::U32(group.0), Field::structs(rows), data]
 }
 
-/// Bytes of a frame behind its commands' bytes, at most: a zero, and padding.
-const SUFFIX_MAX: usize = 8;
+/// The maximum bytes of a frame after its commands' data: a zero, and padding.
+const SUFFIX_BYTES_MAX: usize = 8;
 
-/// Bytes of a `Write` or `Read` body beside its rows and data, at most.
+/// The maximum bytes of a `Write` or `Read` body besides its command headers and data.
 const BODY_OVERHEAD: usize = 128;
 
 const _: () = assert!(
-    BODY_OVERHEAD + size_of::<Row>() + KEY_MAX + 2 * VALUE_MAX <= CLIENT_FRAME_BODY_MAX,
+    BODY_OVERHEAD + size_of::<EncodedOperation>() + KEY_MAX + 2 * VALUE_MAX
+        <= CLIENT_FRAME_BODY_MAX,
     "any command fits a frame"
 );
 

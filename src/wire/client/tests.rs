@@ -18,7 +18,7 @@ const HEAD: ReplyHead = ReplyHead {
 
 const ANSWER: Answer = Answer { status: Status::Ok, number: 0, index: Index(1), position: 0 };
 
-/// A command of somebody's own making, whose bytes the test keeps.
+/// An arbitrary command that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Command {
     sequence: u64,
@@ -80,7 +80,7 @@ fn writes_arrive_as_they_were_sent() {
     }
 }
 
-/// Puts of `keys` under `sequences`, as an atomic batch.
+/// Encodes an atomic batch that puts `keys` with these `sequences`.
 fn atomic(keys: &[&[u8]], sequences: &[u64]) -> AlignedBuf {
     let mut builder = RequestBuilder::new();
     for (&key, &sequence) in keys.iter().zip(sequences) {
@@ -106,7 +106,7 @@ fn an_atomic_batch_has_one_slot_and_no_gaps() {
     assert_eq!(refusal(&crossing), Some(WireError::CrossSlot { position: 2 }));
 }
 
-/// What clients wrote before there were atomic batches means what it meant.
+/// Frames of older clients, which have no `atomic` field, keep their meaning.
 #[test]
 fn a_frame_without_the_flag_is_not_atomic() {
     let row = schema::Operation::new(5, 1, 0, 1, OperationKind::Put.number(), 0, 0);
@@ -152,7 +152,7 @@ fn reads_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn sessions_and_maps_are_asked_for() {
+fn session_and_map_requests_round_trip() {
     let (group, session) = (GroupId(7), SessionId(8));
     let open = encoded(|out| encode_open_session(1, group, out));
     let close = encoded(|out| encode_close_session(2, group, session, out));
@@ -193,8 +193,8 @@ fn a_write_among_reads_is_refused_and_an_unknown_command_is_not() {
     }
 }
 
-/// A `Write` with these rows and data, whatever they are.
-fn forged(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
+/// Encodes a `Write` frame from unvalidated command headers and data.
+fn unvalidated_write(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
     let mut encoder = FrameEncoder::default();
     let data = Some(encoder.bytes(data));
     let operations = Some(encoder.body().create_vector(rows));
@@ -207,41 +207,41 @@ fn row(key: u16, value: u32, expected: u32) -> schema::Operation {
     schema::Operation::new(1, value, expected, key, 1, 0, 0)
 }
 
-fn refusal(rows: &[schema::Operation], data: &[u8]) -> String {
-    let buffer = forged(rows, data);
+fn parse_error(rows: &[schema::Operation], data: &[u8]) -> String {
+    let buffer = unvalidated_write(rows, data);
     parse_request(&sole_frame(&buffer)).expect_err("forged").to_string()
 }
 
 #[test]
-fn lengths_that_lie_are_refused() {
-    assert!(parse_request(&sole_frame(&forged(&[row(1, 1, 1)], b"kve"))).is_ok());
+fn inconsistent_lengths_are_rejected() {
+    assert!(parse_request(&sole_frame(&unvalidated_write(&[row(1, 1, 1)], b"kve"))).is_ok());
     assert_eq!(
-        refusal(&[row(1, 1, 1)], b"kv"),
+        parse_error(&[row(1, 1, 1)], b"kv"),
         "the lengths in the frame add up to 3 bytes, but it holds 2"
     );
     assert_eq!(
-        refusal(&[row(1, 1, 1)], b"kvex"),
+        parse_error(&[row(1, 1, 1)], b"kvex"),
         "the lengths in the frame add up to 3 bytes, but it holds 4"
     );
     assert_eq!(
-        refusal(&[row(1, 0, 0), row(0, 0, 0)], b"k"),
+        parse_error(&[row(1, 0, 0), row(0, 0, 0)], b"k"),
         "command 1 of the frame: its key has 0 bytes; 1 to 16384 are accepted"
     );
     assert_eq!(
-        refusal(&[row(16_385, 0, 0)], &vec![0; 16_385]),
+        parse_error(&[row(16_385, 0, 0)], &vec![0; 16_385]),
         "command 0 of the frame: its key has 16385 bytes; 1 to 16384 are accepted"
     );
     assert_eq!(
-        refusal(&[row(1, u32::MAX, 0)], b"k"),
+        parse_error(&[row(1, u32::MAX, 0)], b"k"),
         "command 0 of the frame: its value has 4294967295 bytes; 0 to 1048576 are accepted"
     );
     assert_eq!(
-        refusal(&[row(1, 0, 1_048_577)], b"k"),
+        parse_error(&[row(1, 0, 1_048_577)], b"k"),
         "command 0 of the frame: its expected value has 1048577 bytes; 0 to 1048576 are accepted"
     );
     let many = vec![row(1, 0, 0); FRAME_COMMANDS_MAX + 1];
     assert_eq!(
-        refusal(&many, &vec![b'k'; FRAME_COMMANDS_MAX + 1]),
+        parse_error(&many, &vec![b'k'; FRAME_COMMANDS_MAX + 1]),
         "16385 commands in one frame; at most 16384 are accepted"
     );
 }
@@ -365,7 +365,7 @@ fn values_that_do_not_fit_a_reply_are_asked_for_again() {
 fn a_write_whose_reply_does_not_fit_is_not_asked_for_again() {
     let mut builder = ReplyBuilder::new();
     for _ in 0..4 {
-        builder.push_written(ANSWER, Some(&vec![7; VALUE_MAX]));
+        builder.push_write(ANSWER, Some(&vec![7; VALUE_MAX]));
     }
     let buffer = encoded(|out| builder.encode(&HEAD, out));
     let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
@@ -374,7 +374,7 @@ fn a_write_whose_reply_does_not_fit_is_not_asked_for_again() {
 }
 
 #[test]
-fn a_reply_whose_lengths_lie_is_refused() {
+fn a_reply_with_inconsistent_lengths_is_rejected() {
     let mut encoder = FrameEncoder::default();
     let body = encoder.body();
     let answers = [ANSWER.to_schema(4), ANSWER.to_schema(1 << 20)];
@@ -392,7 +392,7 @@ fn a_reply_whose_lengths_lie_is_refused() {
 }
 
 #[test]
-fn every_number_is_kept() {
+fn every_enum_value_round_trips() {
     for number in 0..=u8::MAX {
         assert_eq!(OperationKind::from_number(number).number(), number);
         assert_eq!(Outcome::from_number(number).number(), number);
@@ -435,7 +435,7 @@ fn a_frame_sealed_in_place_has_the_bytes_of_one_that_is_encoded() {
 }
 
 #[test]
-fn a_reply_that_is_handed_over_reads_as_its_frame_does() {
+fn an_owned_reply_matches_its_encoded_frame() {
     let mut builder = ReplyBuilder::new();
     for values in [&[&b"one"[..], b"", b"three"][..], &[], &[b""]] {
         let fill = |builder: &mut ReplyBuilder| {

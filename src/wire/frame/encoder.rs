@@ -3,7 +3,7 @@
 use flatbuffers::{FlatBufferBuilder, Vector, WIPOffset};
 use sunstar_base::checksum::crc32c;
 
-use super::{ALIGNMENT, FrameKind, HEADER, HEADER_CHECKED, Header};
+use super::{ALIGNMENT, FrameKind, HEADER, HEADER_CHECKSUMMED_BYTES, Header};
 
 /// Appends a frame with this body to `out`.
 ///
@@ -13,14 +13,14 @@ use super::{ALIGNMENT, FrameKind, HEADER, HEADER_CHECKED, Header};
 /// If `out` ends in the middle of a frame.
 pub fn append_frame(kind: FrameKind, body: &[u8], out: &mut Vec<u8>) {
     out.reserve(HEADER + body.len().next_multiple_of(ALIGNMENT));
-    append_written(kind, out, |out| out.extend_from_slice(body));
+    append_with(kind, out, |out| out.extend_from_slice(body));
 }
 
-/// The same with the body that `write` appends.
-pub(crate) fn append_written(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+/// Appends a frame to `out`, whose body `write` produces.
+pub(crate) fn append_with(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
-    // Most frames are the only one of their buffer, and fit this.
+    // Most buffers hold a single small frame, so one allocation is usually enough.
     out.reserve(512);
     out.extend_from_slice(&[0; HEADER]);
     write(out);
@@ -33,26 +33,26 @@ pub(crate) fn finish_frame(kind: FrameKind, out: &mut Vec<u8>, start: usize) {
     let body_start = start + HEADER;
     let length = out.len() - body_start;
     out.resize(body_start + length.next_multiple_of(ALIGNMENT), 0);
-    out[start..body_start].copy_from_slice(&Header::of(kind, length));
+    out[start..body_start].copy_from_slice(&Header::encode(kind, length));
 }
 
 /// Fills in the checksums of a finished frame.
 pub(crate) fn add_checksums(frame: &mut [u8]) {
     let (header, padded) = frame.split_at_mut(HEADER);
-    header[8..HEADER_CHECKED].copy_from_slice(&crc32c(padded).to_le_bytes());
-    let own_crc = crc32c(&header[..HEADER_CHECKED]);
-    header[HEADER_CHECKED..].copy_from_slice(&own_crc.to_le_bytes());
+    header[8..HEADER_CHECKSUMMED_BYTES].copy_from_slice(&crc32c(padded).to_le_bytes());
+    let own_crc = crc32c(&header[..HEADER_CHECKSUMMED_BYTES]);
+    header[HEADER_CHECKSUMMED_BYTES..].copy_from_slice(&own_crc.to_le_bytes());
 }
 
-/// Builds bodies in storage it keeps, so that encoding allocates nothing once it is warm.
+/// Builds frame bodies in a reused buffer, so that steady-state encoding does not allocate.
 pub(crate) struct FrameEncoder {
-    /// Empty between frames; its storage grows with the largest of them, `KEPT_MAX` or less.
+    /// The body under construction; empty between frames. It retains the capacity of bodies up to `RETAINED_BYTES_MAX`.
     body: FlatBufferBuilder<'static>,
 }
 
 impl Default for FrameEncoder {
     fn default() -> Self {
-        Self { body: FlatBufferBuilder::with_capacity(STORAGE_AT_FIRST) }
+        Self { body: FlatBufferBuilder::with_capacity(INITIAL_CAPACITY) }
     }
 }
 
@@ -62,7 +62,7 @@ impl FrameEncoder {
         &mut self.body
     }
 
-    /// A vector of bytes for the body.
+    /// Adds a byte vector to the body.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> WIPOffset<Vector<'static, u8>> {
         // `create_vector` copies element by element; this copies all at once. It leaves a zero after
         // the vector, which does no harm.
@@ -74,18 +74,17 @@ impl FrameEncoder {
         self.body.unfinished_data().len()
     }
 
-    /// Appends the frame whose root table is `root` to `out`, and is empty again.
+    /// Appends the frame whose root table is `root` to `out`, and resets the encoder.
     pub(crate) fn finish<T>(&mut self, kind: FrameKind, root: WIPOffset<T>, out: &mut Vec<u8>) {
         self.body.finish_minimal(root);
         let body = self.body.finished_data();
         append_frame(kind, body, out);
-        if body.len() > KEPT_MAX { *self = Self::default() } else { self.body.reset() }
+        if body.len() > RETAINED_BYTES_MAX { *self = Self::default() } else { self.body.reset() }
     }
 }
 
-/// Bytes of storage an encoder begins with: most handshakes and answers fit.
-const STORAGE_AT_FIRST: usize = 256;
+/// An encoder's initial capacity, which fits most handshakes and responses.
+const INITIAL_CAPACITY: usize = 256;
 
-/// The storage of a body larger than this is given back: one rare large frame would otherwise hold
-/// its memory for ever, in every encoder that met one.
-const KEPT_MAX: usize = 1 << 20;
+/// The largest body whose buffer is retained. Otherwise one rare large frame would pin its memory forever.
+const RETAINED_BYTES_MAX: usize = 1 << 20;

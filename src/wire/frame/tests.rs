@@ -8,12 +8,12 @@ fn frame(kind: FrameKind, body: &[u8]) -> AlignedBuf {
     AlignedBuf::copy_of(&out)
 }
 
-/// A frame whose header was changed and sealed again.
-fn resealed(change: impl FnOnce(&mut [u8])) -> AlignedBuf {
+/// Returns a frame with a modified header and a recomputed header checksum.
+fn edit_header(change: impl FnOnce(&mut [u8])) -> AlignedBuf {
     let mut frame = frame(FrameKind::Ping, b"body");
     change(frame.as_mut_slice());
-    let crc = crc32c(&frame[..HEADER_CHECKED]);
-    frame.as_mut_slice()[HEADER_CHECKED..HEADER].copy_from_slice(&crc.to_le_bytes());
+    let crc = crc32c(&frame[..HEADER_CHECKSUMMED_BYTES]);
+    frame.as_mut_slice()[HEADER_CHECKSUMMED_BYTES..HEADER].copy_from_slice(&crc.to_le_bytes());
     frame
 }
 
@@ -33,7 +33,7 @@ fn the_bytes_are_those_of_the_schema() {
 }
 
 #[test]
-fn frames_lie_end_to_end() {
+fn consecutive_frames_are_scanned() {
     let mut out = Vec::new();
     let bodies: [&[u8]; 4] = [b"", b"1", b"12345678", b"123456789"];
     for body in bodies {
@@ -52,7 +52,7 @@ fn frames_lie_end_to_end() {
 }
 
 #[test]
-fn trusted_bytes_that_are_no_frame_end_the_frames() {
+fn trusted_frames_stops_at_a_truncated_frame() {
     let mut out = Vec::new();
     append_frame(FrameKind::Write, b"whole", &mut out);
     append_frame(FrameKind::Write, b"cut", &mut out);
@@ -65,11 +65,11 @@ fn trusted_bytes_that_are_no_frame_end_the_frames() {
 fn each_refusal_names_its_cause() {
     let cases: [(AlignedBuf, FrameError); 6] = [
         (AlignedBuf::copy_of(b"GET / HTTP/1.1\r\n"), FrameError::BadHeader),
-        (resealed(|bytes| bytes[5] = 2), FrameError::UnknownVersion(2)),
-        (resealed(|bytes| bytes[4] = 99), FrameError::UnknownKind(99)),
-        (resealed(|bytes| bytes[7] = 1), FrameError::BadHeader),
-        (resealed(|bytes| bytes[0] = 101), FrameError::TooLarge { length: 101, max: 100 }),
-        (resealed(|bytes| bytes[HEADER + 5] = 1), FrameError::BadChecksum),
+        (edit_header(|bytes| bytes[5] = 2), FrameError::UnknownVersion(2)),
+        (edit_header(|bytes| bytes[4] = 99), FrameError::UnknownKind(99)),
+        (edit_header(|bytes| bytes[7] = 1), FrameError::BadHeader),
+        (edit_header(|bytes| bytes[0] = 101), FrameError::TooLarge { length: 101, max: 100 }),
+        (edit_header(|bytes| bytes[HEADER + 5] = 1), FrameError::BadChecksum),
     ];
     for (bytes, error) in cases {
         assert_eq!(scan(&bytes, 100), Err(error), "{error}");

@@ -84,9 +84,9 @@ fn an_unknown_purpose_is_refused() {
     assert_eq!(PeerHello::parse(&sole_frame(&buffer)), Err(WireError::UnknownPurpose(2)));
 }
 
-/// A change of these bytes keeps old and new nodes, and old clients, apart.
+/// Changing the handshake's encoding would break compatibility with older nodes and clients.
 #[test]
-fn the_bytes_are_those_written_down() {
+fn the_handshake_encoding_is_stable() {
     let cluster = ClusterId(0x0102_0304_0506_0708);
     let (node, incarnation) = (NodeId(2), Incarnation(0x1112_1314_1516_1718));
     let protocol = PROTOCOL_VERSION;

@@ -1,7 +1,7 @@
 use super::*;
 use crate::tests::{encoded, sample_map, sole_frame};
 
-fn through_the_wire(view: &ClusterView) -> Result<(u64, ClusterView), WireError> {
+fn round_trip(view: &ClusterView) -> Result<(u64, ClusterView), WireError> {
     let buffer = encoded(|out| view.encode(42, out));
     parse_map_reply(&sole_frame(&buffer))
 }
@@ -9,7 +9,7 @@ fn through_the_wire(view: &ClusterView) -> Result<(u64, ClusterView), WireError>
 #[test]
 fn a_map_arrives_as_it_was_sent() {
     for view in [sample_map(), ClusterView::default()] {
-        assert_eq!(through_the_wire(&view), Ok((42, view)));
+        assert_eq!(round_trip(&view), Ok((42, view)));
     }
 }
 
@@ -38,7 +38,7 @@ fn the_largest_map_passes() {
 }
 
 #[test]
-fn slots_that_do_not_fit_together_are_refused() {
+fn invalid_slot_ranges_are_rejected() {
     let run = |first, last, group| SlotRun { first, last, group: GroupId(group) };
     let bad = [
         vec![run(5, 4, 1)],
@@ -51,26 +51,26 @@ fn slots_that_do_not_fit_together_are_refused() {
     for slots in bad {
         let SlotRun { first, last, .. } = *slots.last().expect("at least one");
         let view = ClusterView { slots, ..sample_map() };
-        assert_eq!(through_the_wire(&view), Err(WireError::SlotRange { first, last }));
+        assert_eq!(round_trip(&view), Err(WireError::SlotRange { first, last }));
     }
     let holes = ClusterView { slots: vec![run(1, 2, 2), run(4, 4, 1)], ..sample_map() };
-    assert!(through_the_wire(&holes).is_ok());
+    assert!(round_trip(&holes).is_ok());
 }
 
 #[test]
 fn more_nodes_or_members_than_a_cluster_has_are_refused() {
     let mut view = sample_map();
     view.groups[0].members = vec![NodeId(1); NODES_MAX + 1];
-    let error = through_the_wire(&view).expect_err("too many");
+    let error = round_trip(&view).expect_err("too many");
     assert_eq!(error.to_string(), "257 members of a group in one frame; at most 256 are accepted");
     let mut view = sample_map();
     view.nodes = vec![view.nodes[0].clone(); NODES_MAX + 1];
-    assert!(through_the_wire(&view).is_err());
+    assert!(round_trip(&view).is_err());
 }
 
-/// Many nodes that share one long address would be many copies of it in memory.
+/// If many nodes pointed to one long address, parsing would make many copies of it.
 #[test]
-fn a_map_does_not_unfold_into_more_than_it_is() {
+fn shared_offsets_cannot_inflate_a_map() {
     let mut encoder = FrameEncoder::default();
     let body = encoder.body();
     let client_address = Some(body.create_string(&"x".repeat(100_000)));

@@ -1,186 +1,184 @@
 //! Messages between groups.
 
 use sunstar_base::{GroupId, Index, NodeId, Slot};
-use sunstar_placement::Inventory;
+use sunstar_placement::SlotInventory;
 
-use super::{Award, Fields, groups_of, holdings_of, runs_of, slot_of};
+use super::{Fields, SlotAssignment, parse_groups, parse_holdings, parse_slot, ranges_of};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind};
 use crate::generated::movement as schema;
 use crate::map::SlotRun;
 
-/// What the leader of one group says to that of another.
+/// A message from one group's leader to another's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
-    /// To the meta group: what does this epoch mean for my group?
+    /// Asks the meta group which slots the sender gains and loses in an epoch.
     TransitionWanted {
-        /// Who asks.
+        /// The requesting group.
         group: GroupId,
-        /// Which.
+        /// The shard map epoch of the transition.
         epoch: u64,
     },
-    /// The answer.
+    /// The response to `TransitionWanted`.
     Transition {
-        /// Which.
+        /// The shard map epoch of the transition.
         epoch: u64,
-        /// The slots that the group is to have, and of whom.
+        /// The slots that the group gains, with their source groups.
         gained: Vec<SlotRun>,
-        /// The slots that it is to give up, and to whom.
+        /// The slots that the group loses, with their destination groups.
         lost: Vec<SlotRun>,
     },
-    /// To the new owner: these slots are served here.
+    /// Informs the destination group that the sender currently serves these slots.
     Offer {
         /// The epoch of the map that names the new owner.
         epoch: u64,
-        /// Who holds them.
+        /// The source group.
         group: GroupId,
-        /// Which.
+        /// The offered slots.
         slots: Vec<SlotRun>,
     },
-    /// To the old owner: what it froze of these slots will never be served by the group that the runs name.
+    /// Informs the source group that the destination group in `slots` will never serve these frozen slots.
     Refused {
-        /// In which epoch they were frozen.
+        /// The epoch in which the slots were frozen.
         epoch: u64,
-        /// Which.
+        /// The refused slots.
         slots: Vec<SlotRun>,
     },
-    /// To the old owner: the next piece of a slot, please.
+    /// Requests the next chunk of a slot from the source group.
     Pull {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The new owner, who asks.
+        /// The destination group.
         group: GroupId,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The arrival's name.
-        arrival: Index,
-        /// The piece's number.
+        /// The log index that identifies this transfer of the slot.
+        transfer: Index,
+        /// The number of the requested chunk.
         next: u64,
-        /// For so many bytes more of the slot there is room, in memory and on disk, whatever else comes. 0: an older
-        /// program, which does not say.
+        /// The further bytes that the destination has reserved for the slot, in memory and on disk. Older releases send 0.
         room: u64,
     },
-    /// To the new owner: the slot waits for its turn, which an `Offer` announces.
+    /// Informs the destination group that the slot is queued. An `Offer` follows when it is ready.
     Queued {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
     },
-    /// To the new owner: before more of the slot can come, there has to be room for so much.
+    /// Asks the destination group to reserve capacity before more of the slot is sent.
     RoomWanted {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The arrival's name.
-        arrival: Index,
-        /// Bytes, about.
+        /// The log index that identifies this transfer of the slot.
+        transfer: Index,
+        /// The approximate number of bytes to reserve.
         bytes: u64,
     },
-    /// The piece.
+    /// A chunk of a slot, in response to `Pull`.
     PieceSent {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The arrival's name.
-        arrival: Index,
-        /// See `schema/slot.md`.
+        /// The log index that identifies this transfer of the slot.
+        transfer: Index,
+        /// The encoded chunk (`schema/slot.md`).
         bytes: &'a [u8],
     },
-    /// Nothing is known any more of what that arrival has: it has to begin anew.
+    /// The source group has lost track of this transfer, which must restart.
     ArrivalUnknown {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The arrival's name.
-        arrival: Index,
+        /// The log index that identifies this transfer of the slot.
+        transfer_id: Index,
     },
-    /// To the new owner: are these slots served?
+    /// Asks the destination group whether it serves these slots yet.
     TakenAsked {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The old owner, who asks.
+        /// The source group.
         group: GroupId,
-        /// Which.
+        /// The slots whose migration status is requested.
         slots: Vec<SlotRun>,
     },
-    /// To the group's other voters: a member's disk is full no longer.
+    /// Informs the group's other voters that a member's disk is no longer full.
     DiskHasRoom {
-        /// The member.
+        /// The member whose disk has free space again.
         node: NodeId,
     },
-    /// To a group's other voters: a member does not reach some of them, or is otherwise unfit to lead.
+    /// Informs a group's other voters that a member cannot reach some of them, or is otherwise unfit to lead.
     LinkBroken {
-        /// The member.
+        /// The member that is unfit to lead.
         node: NodeId,
-        /// The IDs of the voters that it misses, little-endian. Empty if it is unfit for another reason, or runs an older
-        /// program.
-        missed: &'a [[u8; 8]],
+        /// The little-endian IDs of the unreachable voters. Empty for any other reason, or from an older release.
+        unreachable: &'a [[u8; 8]],
     },
-    /// To the group's other voters: a member has no room for entries but those that nobody can do without.
+    /// Informs the group's other voters that a member's disk has space only for essential entries.
     DiskFull {
-        /// The member.
+        /// The member whose disk is full.
         node: NodeId,
     },
-    /// These slots are served by the new owner.
+    /// Confirms that the destination group serves these slots.
     Taken {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// Which.
+        /// The slots that have migrated.
         slots: Vec<SlotRun>,
     },
-    /// To the meta group: how far a group is.
+    /// Reports a group's migration progress to the meta group.
     Progress {
-        /// Which.
+        /// The reporting group.
         group: GroupId,
-        /// Its epoch.
+        /// The epoch that the group has reached.
         epoch: u64,
-        /// The members of which epoch it has.
+        /// The epoch whose membership the group has adopted.
         members_epoch: u64,
-        /// Slots on their way in.
+        /// The number of slots that are still migrating in.
         arriving: u32,
-        /// Slots not given up yet.
+        /// The number of slots that are still migrating out.
         leaving: u32,
     },
-    /// To the meta group: somebody did this to a group by hand, and the map is to say so, too.
+    /// Asks the meta group to record in the shard map a change that an operator made directly to a group.
     DoneByHand {
-        /// See `schema/map.fbs`.
+        /// The encoded shard master command (`schema/map.fbs`).
         command: &'a [u8],
     },
-    /// From the meta group: halt, and say what you have.
+    /// The meta group asks a group to halt migrations and report its slots, during disaster recovery.
     Census {
-        /// Which census; 0 only asks whether the group is there.
+        /// The recovery round; 0 only checks that the group is reachable.
         round: u64,
     },
-    /// To the meta group: the answer, which a halted group also gives unasked.
-    Inventory(Return),
-    /// From the meta group: the outcome.
-    Award(Award),
+    /// The response to `Census`, which a halted group also sends unprompted.
+    Inventory(InventoryReport),
+    /// The meta group's decision on which slots the group serves after a recovery.
+    Award(SlotAssignment),
 }
 
-/// A group's answer to a census.
+/// A group's report of its slots during disaster recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Return {
-    /// Which group.
+pub struct InventoryReport {
+    /// The reporting group.
     pub group: GroupId,
-    /// Its epoch.
+    /// The epoch that the group has reached.
     pub epoch: u64,
-    /// The epoch of its leader's map.
+    /// The epoch of the shard map at the group's leader.
     pub map_epoch: u64,
-    /// The census that it is halted for; 0 if none.
+    /// The recovery round for which the group is halted; 0 if none.
     pub round: u64,
-    /// The entry that halted it; 0 if it is not halted.
-    pub halt: Index,
-    /// The groups that were declared lost when it was recovered.
-    pub abandoned: Vec<GroupId>,
-    /// What it has; no holdings unless it is halted for a census.
-    pub inventory: Inventory,
-    /// Its holds and decisions (`txn::traces`); likewise.
-    pub traces: Vec<u8>,
+    /// The index of the entry that halted the group; 0 if it is not halted.
+    pub halt_index: Index,
+    /// The groups that were declared lost when this group was recovered.
+    pub lost_groups: Vec<GroupId>,
+    /// The group's slots and their states; no slots are listed unless it is halted.
+    pub inventory: SlotInventory,
+    /// The group's prepared transactions and decisions (`txn::traces`); empty unless it is halted.
+    pub txn_records: Vec<u8>,
 }
 
 impl Message<'_> {
@@ -199,20 +197,20 @@ impl Message<'_> {
             Message::Transition { epoch, ref gained, ref lost } => {
                 Fields { kind: Kind::Transition, epoch, gained, lost, ..none }
             }
-            Message::Pull { epoch, group, slot, arrival: name, next, room } => {
+            Message::Pull { epoch, group, slot, transfer: name, next, room } => {
                 Fields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
             }
-            // Older programs take it for a request of no room, which asks nothing of them.
+            // `Queued` is encoded as a `RoomWanted` for 0 bytes, which is harmless to older releases.
             Message::Queued { epoch, slot } => {
                 Fields { kind: Kind::RoomWanted, epoch, slot, ..none }
             }
-            Message::RoomWanted { epoch, slot, arrival: name, bytes: room } => {
+            Message::RoomWanted { epoch, slot, transfer: name, bytes: room } => {
                 Fields { kind: Kind::RoomWanted, epoch, slot, name, room, ..none }
             }
-            Message::PieceSent { epoch, slot, arrival, bytes } => {
+            Message::PieceSent { epoch, slot, transfer: arrival, bytes } => {
                 Fields { kind: Kind::PieceSent, epoch, slot, name: arrival, data: bytes, ..none }
             }
-            Message::ArrivalUnknown { epoch, slot, arrival } => {
+            Message::ArrivalUnknown { epoch, slot, transfer_id: arrival } => {
                 Fields { kind: Kind::ArrivalUnknown, epoch, slot, name: arrival, ..none }
             }
             Message::TakenAsked { epoch, group, ref slots } => {
@@ -224,8 +222,8 @@ impl Message<'_> {
             Message::Refused { epoch, ref slots } => {
                 Fields { kind: Kind::Refused, epoch, gained: slots, ..none }
             }
-            Message::LinkBroken { node, missed } => {
-                let data = missed.as_flattened();
+            Message::LinkBroken { node, unreachable } => {
+                let data = unreachable.as_flattened();
                 Fields { kind: Kind::LinkBroken, name: Index(node.0), data, ..none }
             }
             Message::DiskHasRoom { node } => {
@@ -249,11 +247,11 @@ impl Message<'_> {
                 epoch: it.epoch,
                 room: it.map_epoch,
                 next: it.round,
-                name: it.halt,
-                groups: &it.abandoned,
+                name: it.halt_index,
+                groups: &it.lost_groups,
                 arriving: it.inventory.is_recovered.into(),
-                holdings: &it.inventory.holdings,
-                data: &it.traces,
+                holdings: &it.inventory.ranges,
+                data: &it.txn_records,
                 ..none
             },
             Message::DoneByHand { command } => {
@@ -263,31 +261,31 @@ impl Message<'_> {
     }
 }
 
-/// Reads a message; nothing if it is of a kind that is not known here.
+/// Parses a migration message; `None` if its kind is unknown.
 ///
 /// # Errors
 /// As for [`parse_order`](super::parse_order).
 pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireError> {
     use schema::Kind;
     let step = verified_root::<schema::Step<'_>>(frame.body_of(FrameKind::Movement)?)?;
-    let (epoch, name, slot) = (step.epoch(), Index(step.name()), slot_of(&step)?);
+    let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
     let (group, next) = (GroupId(step.group()), step.next());
     let data = step.data().map_or(&[][..], |data| data.bytes());
     Ok(Some(match step.kind() {
         Kind::TransitionWanted => Message::TransitionWanted { group, epoch },
         Kind::Transition => {
-            let (gained, lost) = (runs_of(step.gained())?, runs_of(step.lost())?);
+            let (gained, lost) = (ranges_of(step.gained())?, ranges_of(step.lost())?);
             Message::Transition { epoch, gained, lost }
         }
-        Kind::Pull => Message::Pull { epoch, group, slot, arrival: name, next, room: step.room() },
+        Kind::Pull => Message::Pull { epoch, group, slot, transfer: name, next, room: step.room() },
         Kind::RoomWanted if step.room() == 0 => Message::Queued { epoch, slot },
-        Kind::RoomWanted => Message::RoomWanted { epoch, slot, arrival: name, bytes: step.room() },
-        Kind::PieceSent => Message::PieceSent { epoch, slot, arrival: name, bytes: data },
-        Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, arrival: name },
-        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: runs_of(step.lost())? },
-        Kind::Offer => Message::Offer { epoch, group, slots: runs_of(step.lost())? },
-        Kind::Refused => Message::Refused { epoch, slots: runs_of(step.gained())? },
-        Kind::Taken => Message::Taken { epoch, slots: runs_of(step.gained())? },
+        Kind::RoomWanted => Message::RoomWanted { epoch, slot, transfer: name, bytes: step.room() },
+        Kind::PieceSent => Message::PieceSent { epoch, slot, transfer: name, bytes: data },
+        Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, transfer_id: name },
+        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: ranges_of(step.lost())? },
+        Kind::Offer => Message::Offer { epoch, group, slots: ranges_of(step.lost())? },
+        Kind::Refused => Message::Refused { epoch, slots: ranges_of(step.gained())? },
+        Kind::Taken => Message::Taken { epoch, slots: ranges_of(step.gained())? },
         Kind::Progress => Message::Progress {
             group,
             epoch,
@@ -296,24 +294,24 @@ pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireE
             leaving: step.leaving(),
         },
         Kind::LinkBroken => {
-            Message::LinkBroken { node: NodeId(name.0), missed: data.as_chunks().0 }
+            Message::LinkBroken { node: NodeId(name.0), unreachable: data.as_chunks().0 }
         }
         Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
         Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
         Kind::Census => Message::Census { round: next },
-        Kind::Award => Message::Award(Award::of(&step)?),
-        Kind::Inventory => Message::Inventory(Return {
+        Kind::Award => Message::Award(SlotAssignment::decode(&step)?),
+        Kind::Inventory => Message::Inventory(InventoryReport {
             group,
             epoch,
             map_epoch: step.room(),
             round: next,
-            halt: name,
-            abandoned: groups_of(&step)?,
-            inventory: Inventory {
+            halt_index: name,
+            lost_groups: parse_groups(&step)?,
+            inventory: SlotInventory {
                 is_recovered: step.arriving() > 0,
-                holdings: holdings_of(&step)?,
+                ranges: parse_holdings(&step)?,
             },
-            traces: data.to_vec(),
+            txn_records: data.to_vec(),
         }),
         Kind::DoneByHand => Message::DoneByHand { command: data },
         _ => return Ok(None),

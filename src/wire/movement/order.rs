@@ -1,225 +1,225 @@
-//! Orders in a group's log.
+//! Internal commands (*orders*) in a group's log.
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot};
 
-use super::{Fields, groups_of, runs_of, slot_of};
+use super::{Fields, parse_groups, parse_slot, ranges_of};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::frame::{Frame, FrameKind, scan_trusted};
 use crate::generated::movement as schema;
 use crate::map::SlotRun;
 
-/// Bytes that an entry has at most which raises its group's version or sets its date.
-const SHORT_BYTES_MAX: usize = 128;
+/// The maximum size of an entry that raises its group's version, sets its date, or only advances time.
+const SMALL_ENTRY_BYTES_MAX: usize = 128;
 
-/// What a group's log has its replicas do, beside the commands of clients.
+/// An internal command in a group's log, which a server rather than a client has proposed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order<'a> {
-    /// The group goes on to the next epoch.
+    /// Advances the group to the next shard map epoch.
     BeginEpoch {
-        /// Which.
+        /// The new epoch.
         epoch: u64,
-        /// The slots that it is to have, and of whom.
+        /// The slots that the group gains, with their source groups.
         gained: Vec<SlotRun>,
-        /// The slots that it is to give up, and to whom.
+        /// The slots that the group loses, with their destination groups.
         lost: Vec<SlotRun>,
     },
-    /// The group goes on to a later epoch, whatever lies between or is left to do.
+    /// Moves the group directly to a later epoch, regardless of skipped epochs and unfinished migrations.
     Adopt {
-        /// Which.
+        /// The new epoch.
         epoch: u64,
-        /// The epoch in which the group began.
-        born: u64,
-        /// All slots that it is to have, and who may hold them; group 0 where that is not known.
+        /// The epoch in which the group was created.
+        created: u64,
+        /// All slots that the group will own, with their likely current holders; group 0 if unknown.
         owned: Vec<SlotRun>,
-        /// The other slots that it holds or awaits, and whose they are to be.
+        /// The other slots that the group holds or awaits, with their new owners.
         lost: Vec<SlotRun>,
     },
-    /// Slots that the group awaits are held by others than it thought.
+    /// Corrects the source groups of slots that this group awaits.
     Expect {
-        /// Which, and by whom.
+        /// The slots, with their actual source groups.
         slots: Vec<SlotRun>,
     },
-    /// The taker has refused a frozen slot for good: it is served again.
+    /// Serves a frozen slot again, because the destination group has permanently refused it.
     Thaw {
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The freeze's name.
-        freeze: Index,
+        /// The log index that identifies the slot's freeze.
+        freeze_index: Index,
     },
-    /// A piece of a slot that arrives.
+    /// Stores a chunk of an incoming slot.
     Piece {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// See `schema/slot.md`.
+        /// The encoded chunk (`schema/slot.md`).
         bytes: &'a [u8],
     },
-    /// A slot has arrived.
+    /// Starts serving a slot that has been fully received.
     Serve {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The arrival's name.
-        arrival: Index,
+        /// The log index that identifies this transfer of the slot.
+        transfer: Index,
     },
-    /// What came of a slot goes, and it arrives anew.
+    /// Discards the received part of a slot, and restarts its transfer.
     RestartArrival {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The arrival's name.
-        arrival: Index,
+        /// The log index that identifies this transfer of the slot.
+        transfer_id: Index,
     },
-    /// A slot is served no longer.
+    /// Stops serving an outgoing slot.
     Freeze {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
     },
-    /// The new owner serves a slot: it goes.
+    /// Deletes a slot that its destination group now serves.
     Drop {
-        /// In which epoch.
+        /// The shard map epoch of the migration.
         epoch: u64,
-        /// The slot.
+        /// The migrating slot.
         slot: Slot,
-        /// The freeze's name.
+        /// The log index that identifies the slot's freeze.
         freeze: Index,
     },
-    /// The group has the members that the map of this epoch gave it.
+    /// Records that the group's membership matches the shard map of this epoch.
     MembersSettled {
-        /// Which.
+        /// The epoch whose membership was reached.
         epoch: u64,
     },
     /// A command of the shard master. In the meta group only.
     Govern {
-        /// See `schema/map.fbs`; nothing asks only.
+        /// The encoded command (`schema/map.fbs`); empty for a mere query.
         command: &'a [u8],
     },
-    /// A new table of users, unless that version is taken. In the meta group only.
+    /// Installs a new table of ACL users, unless its version exists already. In the meta group only.
     SetUsers {
-        /// One more than that of the table that it was made from.
+        /// The new version: one more than that of the table that was edited.
         version: u64,
-        /// See `schema/users.md`.
+        /// The encoded table (`schema/users.md`).
         table: &'a [u8],
     },
-    /// The shard master begins. In the meta group only.
+    /// Initializes the shard master. In the meta group only.
     FoundMaster {
         /// The map of the first epoch: see `schema/map.fbs`.
         map: &'a [u8],
-        /// Whether later leaders are to give the new cluster a policy, and if so whether that balances.
-        balances: Option<bool>,
+        /// `Some` if later leaders should give the new cluster a placement policy; the value says whether that policy
+        /// rebalances.
+        auto_rebalance: Option<bool>,
     },
-    /// From the next entry on the group goes by the rules of this version, unless another epoch has begun. The
-    /// only order of its entry.
+    /// Raises the group's cluster version from the next entry on, unless another epoch has begun. It is alone in its entry.
     Raise {
-        /// The epoch that the shard master is in; of other groups 0.
+        /// The shard master's current epoch; 0 for other groups.
         epoch: u64,
-        /// Which version.
+        /// The new cluster version.
         version: ClusterVersion,
     },
-    /// It is a date so much later than log time; earlier, if it is negative.
+    /// Sets the offset from the group's log time to wall time.
     SetDate {
-        /// µs.
-        ahead: i64,
+        /// The microseconds by which wall time is ahead of log time; may be negative.
+        offset_micros: i64,
     },
-    /// Keys go, unless they have changed since they were chosen.
+    /// Evicts keys, unless they have changed since they were chosen.
     Evict {
-        /// See `schema/values.md`.
+        /// The encoded keys to evict (`schema/values.md`).
         victims: &'a [u8],
     },
-    /// Another lane takes part in what the group's state is made of. The only order of its entry.
+    /// Adds a lane to the logs from which the group's state is built. It is alone in its entry.
     AddLane {
-        /// Which.
+        /// The lane (additional Raft log) to add.
         lane: GroupId,
     },
-    /// The log may have lost entries before this one: `recover-quorum` wrote it.
+    /// A marker written by `recover-quorum`: the log may have lost entries before this one.
     Recovered {
-        /// The groups of which, the operator says, no replica is left.
-        abandoned: Vec<GroupId>,
+        /// The groups that the operator has declared to have no replica left.
+        lost_groups: Vec<GroupId>,
     },
-    /// No slot changes its state until `Settle`.
+    /// Halts all slot migration until `Settle`.
     Halt {
-        /// Of the census that asks for it.
+        /// The recovery round that requested the halt.
         round: u64,
     },
-    /// A halt ends.
-    Settle(Award),
-    /// A census has an outcome, and an epoch begins. In the meta group only.
+    /// Ends a `Halt`, and assigns the group its slots.
+    Settle(SlotAssignment),
+    /// Records the result of a disaster recovery, and starts a new epoch. In the meta group only.
     Reconcile {
-        /// Which.
+        /// The new epoch.
         epoch: u64,
         /// The newest map that any node has: see `schema/map.fbs`.
         map: &'a [u8],
-        /// The groups to forget.
-        abandoned: Vec<GroupId>,
+        /// The lost groups, which are removed from the map.
+        lost: Vec<GroupId>,
         /// The slots that may lack writes.
-        doubted: Vec<SlotRun>,
-        /// The slots that begin empty.
+        suspect: Vec<SlotRun>,
+        /// The slots that restart empty.
         emptied: Vec<SlotRun>,
-        /// The slots of transactions that may be left in part.
+        /// The slots of transactions that may be only partly applied.
         torn: Vec<SlotRun>,
     },
 }
 
-/// What a census leaves to one group.
+/// The slots that a disaster recovery assigns to one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Award {
-    /// The epoch that the group goes on from.
+pub struct SlotAssignment {
+    /// The epoch from which the group resumes.
     pub epoch: u64,
-    /// The census.
+    /// The recovery round.
     pub round: u64,
-    /// The entry that halted the group for it.
-    pub halt: Index,
-    /// All slots that it is to serve.
+    /// The index of the entry that halted the group for this round.
+    pub halt_index: Index,
+    /// All slots that the group must serve.
     pub slots: Vec<SlotRun>,
 }
 
-impl Award {
+impl SlotAssignment {
     pub(super) fn fields(&self, kind: schema::Kind) -> Fields<'_> {
-        let Self { epoch, round: next, halt: name, slots: ref gained } = *self;
+        let Self { epoch, round: next, halt_index: name, slots: ref gained } = *self;
         Fields { kind, epoch, name, next, gained, ..Fields::default() }
     }
 
-    pub(super) fn of(step: &schema::Step<'_>) -> Result<Self, WireError> {
-        let (epoch, round, halt) = (step.epoch(), step.next(), Index(step.name()));
-        Ok(Self { epoch, round, halt, slots: runs_of(step.gained())? })
+    pub(super) fn decode(step: &schema::Step<'_>) -> Result<Self, WireError> {
+        let (epoch, round, halt_index) = (step.epoch(), step.next(), Index(step.name()));
+        Ok(Self { epoch, round, halt_index, slots: ranges_of(step.gained())? })
     }
 }
 
 impl Order<'_> {
-    /// An eviction without victims. From cluster version 6 on, its entry removes no keys that are due either.
-    pub const PASS_TIME: Order<'static> = Order::Evict { victims: &[] };
+    /// An empty eviction, which only advances log time. Since cluster version 6, its entry removes no expired keys either.
+    pub const ADVANCE_TIME: Order<'static> = Order::Evict { victims: &[] };
 
-    /// Whether an entry with this payload is [`Self::PASS_TIME`].
-    pub fn only_passes_time(payload: &[u8]) -> bool {
-        matches!(Self::short(payload), Some(Order::Evict { victims: [] }))
+    /// Whether an entry with this payload is [`Self::ADVANCE_TIME`].
+    pub fn only_advances_time(payload: &[u8]) -> bool {
+        matches!(Self::parse_small_entry(payload), Some(Order::Evict { victims: [] }))
     }
 
-    /// To which version an entry with this payload raises its group, if it does. Costs nothing for most entries.
-    pub fn raises(payload: &[u8]) -> Option<ClusterVersion> {
-        match Self::short(payload)? {
+    /// Returns the cluster version to which an entry with this payload raises its group, if any. Cheap for most entries.
+    pub fn raised_version(payload: &[u8]) -> Option<ClusterVersion> {
+        match Self::parse_small_entry(payload)? {
             Order::Raise { version, .. } => Some(version),
             _ => None,
         }
     }
 
-    /// How far the date is ahead of log time by an entry with this payload, if it says that.
-    pub fn sets_date(payload: &[u8]) -> Option<i64> {
-        match Self::short(payload)? {
-            Order::SetDate { ahead } => Some(ahead),
+    /// Returns the offset from log time to wall time that an entry with this payload sets, if any.
+    pub fn date_offset(payload: &[u8]) -> Option<i64> {
+        match Self::parse_small_entry(payload)? {
+            Order::SetDate { offset_micros } => Some(offset_micros),
             _ => None,
         }
     }
 
-    fn short(payload: &[u8]) -> Option<Order<'_>> {
-        let frame = (payload.len() <= SHORT_BYTES_MAX).then(|| scan_trusted(payload))??;
+    fn parse_small_entry(payload: &[u8]) -> Option<Order<'_>> {
+        let frame = (payload.len() <= SMALL_ENTRY_BYTES_MAX).then(|| scan_trusted(payload))??;
         (frame.kind == FrameKind::Order).then(|| parse_order(&frame).ok()?)?
     }
 
-    /// Appends the order's frame to `out`, which holds whole frames only.
+    /// Appends the command's frame to `out`, which holds whole frames only.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
         self.fields().encode(FrameKind::Order, out);
@@ -228,7 +228,7 @@ impl Order<'_> {
             self,
             Order::Raise { .. } | Order::SetDate { .. } | Order::Evict { victims: [] }
         ) {
-            assert!(frame.len() <= SHORT_BYTES_MAX, "`short` would overlook {self:?}");
+            assert!(frame.len() <= SMALL_ENTRY_BYTES_MAX, "`short` would overlook {self:?}");
         }
     }
 
@@ -239,10 +239,10 @@ impl Order<'_> {
             Order::BeginEpoch { epoch, ref gained, ref lost } => {
                 Fields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
             }
-            Order::Adopt { epoch, born, ref owned, ref lost } => {
-                Fields { kind: Kind::Adopt, epoch, next: born, gained: owned, lost, ..none }
+            Order::Adopt { epoch, created, ref owned, ref lost } => {
+                Fields { kind: Kind::Adopt, epoch, next: created, gained: owned, lost, ..none }
             }
-            Order::Recovered { abandoned: ref groups } => {
+            Order::Recovered { lost_groups: ref groups } => {
                 Fields { kind: Kind::Recovered, groups, ..none }
             }
             Order::Halt { round } => Fields { kind: Kind::Halt, next: round, ..none },
@@ -250,23 +250,25 @@ impl Order<'_> {
             Order::Reconcile {
                 epoch,
                 map: data,
-                ref abandoned,
-                ref doubted,
+                lost: ref abandoned,
+                ref suspect,
                 ref emptied,
                 ref torn,
             } => {
-                let (groups, gained, lost) = (abandoned, doubted, emptied);
+                let (groups, gained, lost) = (abandoned, suspect, emptied);
                 Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, torn, ..none }
             }
             Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
-            Order::Thaw { slot, freeze } => Fields { kind: Kind::Thaw, slot, name: freeze, ..none },
+            Order::Thaw { slot, freeze_index: freeze } => {
+                Fields { kind: Kind::Thaw, slot, name: freeze, ..none }
+            }
             Order::Piece { epoch, bytes } => {
                 Fields { kind: Kind::Piece, epoch, data: bytes, ..none }
             }
-            Order::Serve { epoch, slot, arrival } => {
+            Order::Serve { epoch, slot, transfer: arrival } => {
                 Fields { kind: Kind::Serve, epoch, slot, name: arrival, ..none }
             }
-            Order::RestartArrival { epoch, slot, arrival } => {
+            Order::RestartArrival { epoch, slot, transfer_id: arrival } => {
                 Fields { kind: Kind::RestartArrival, epoch, slot, name: arrival, ..none }
             }
             Order::Freeze { epoch, slot } => Fields { kind: Kind::Freeze, epoch, slot, ..none },
@@ -277,13 +279,13 @@ impl Order<'_> {
             Order::SetUsers { version, table } => {
                 Fields { kind: Kind::SetUsers, next: version, data: table, ..none }
             }
-            Order::FoundMaster { map, balances } => {
-                let next = balances.map_or(0, |balances| 1 + u64::from(balances));
+            Order::FoundMaster { map, auto_rebalance } => {
+                let next = auto_rebalance.map_or(0, |auto_rebalance| 1 + u64::from(auto_rebalance));
                 Fields { kind: Kind::FoundMaster, data: map, next, ..none }
             }
             Order::Govern { command } => Fields { kind: Kind::Govern, data: command, ..none },
-            Order::SetDate { ahead } => {
-                Fields { kind: Kind::SetDate, next: ahead.cast_unsigned(), ..none }
+            Order::SetDate { offset_micros } => {
+                Fields { kind: Kind::SetDate, next: offset_micros.cast_unsigned(), ..none }
             }
             Order::Evict { victims } => Fields { kind: Kind::Evict, data: victims, ..none },
             Order::AddLane { lane } => Fields { kind: Kind::AddLane, group: lane, ..none },
@@ -294,52 +296,53 @@ impl Order<'_> {
     }
 }
 
-/// Reads an order; nothing if it is of a kind that is not known here.
+/// Parses an `Order` frame; `None` if the command's kind is unknown.
 ///
 /// # Errors
-/// If the frame is no order, breaks the schema, or names what is no slot, or more runs than there are slots.
+/// If the frame is of another kind or malformed, or has an invalid slot or too many slot ranges.
 pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError> {
     use schema::Kind;
     let step = verified_root::<schema::Step<'_>>(frame.body_of(FrameKind::Order)?)?;
-    let (epoch, name, slot) = (step.epoch(), Index(step.name()), slot_of(&step)?);
+    let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
     let data = step.data().map_or(&[][..], |data| data.bytes());
     Ok(Some(match step.kind() {
         Kind::BeginEpoch => Order::BeginEpoch {
             epoch,
-            gained: runs_of(step.gained())?,
-            lost: runs_of(step.lost())?,
+            gained: ranges_of(step.gained())?,
+            lost: ranges_of(step.lost())?,
         },
         Kind::Adopt => Order::Adopt {
             epoch,
-            born: step.next(),
-            owned: runs_of(step.gained())?,
-            lost: runs_of(step.lost())?,
+            created: step.next(),
+            owned: ranges_of(step.gained())?,
+            lost: ranges_of(step.lost())?,
         },
-        Kind::Recovered => Order::Recovered { abandoned: groups_of(&step)? },
+        Kind::Recovered => Order::Recovered { lost_groups: parse_groups(&step)? },
         Kind::Halt => Order::Halt { round: step.next() },
-        Kind::Settle => Order::Settle(Award::of(&step)?),
+        Kind::Settle => Order::Settle(SlotAssignment::decode(&step)?),
         Kind::Reconcile => Order::Reconcile {
             epoch,
             map: data,
-            abandoned: groups_of(&step)?,
-            doubted: runs_of(step.gained())?,
-            emptied: runs_of(step.lost())?,
-            torn: runs_of(step.torn())?,
+            lost: parse_groups(&step)?,
+            suspect: ranges_of(step.gained())?,
+            emptied: ranges_of(step.lost())?,
+            torn: ranges_of(step.torn())?,
         },
-        Kind::Expect => Order::Expect { slots: runs_of(step.gained())? },
-        Kind::Thaw => Order::Thaw { slot, freeze: name },
+        Kind::Expect => Order::Expect { slots: ranges_of(step.gained())? },
+        Kind::Thaw => Order::Thaw { slot, freeze_index: name },
         Kind::Piece => Order::Piece { epoch, bytes: data },
-        Kind::Serve => Order::Serve { epoch, slot, arrival: name },
-        Kind::RestartArrival => Order::RestartArrival { epoch, slot, arrival: name },
+        Kind::Serve => Order::Serve { epoch, slot, transfer: name },
+        Kind::RestartArrival => Order::RestartArrival { epoch, slot, transfer_id: name },
         Kind::Freeze => Order::Freeze { epoch, slot },
         Kind::Drop => Order::Drop { epoch, slot, freeze: name },
         Kind::MembersSettled => Order::MembersSettled { epoch },
         Kind::Govern => Order::Govern { command: data },
         Kind::SetUsers => Order::SetUsers { version: step.next(), table: data },
-        Kind::FoundMaster => {
-            Order::FoundMaster { map: data, balances: step.next().checked_sub(1).map(|it| it > 0) }
-        }
-        Kind::SetDate => Order::SetDate { ahead: step.next().cast_signed() },
+        Kind::FoundMaster => Order::FoundMaster {
+            map: data,
+            auto_rebalance: step.next().checked_sub(1).map(|it| it > 0),
+        },
+        Kind::SetDate => Order::SetDate { offset_micros: step.next().cast_signed() },
         Kind::Evict => Order::Evict { victims: data },
         Kind::AddLane => Order::AddLane { lane: GroupId(step.group()) },
         Kind::Raise => Order::Raise { epoch, version: ClusterVersion(step.version()) },

@@ -5,17 +5,17 @@ use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, Term};
 
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
-use super::{PeerBody, PeerClock, PeerEntry, SharedEntry, StateMessage, UsersMessage, Versions};
+use super::{HashMessage, PeerBody, PeerClock, PeerEntry, SharedEntry, UsersMessage, Versions};
 use crate::flat::{Field, append_flat};
 use crate::frame::{FrameEncoder, FrameKind, HEADER};
 use crate::generated::peer as schema;
 
-/// Gathers a turn's messages for one peer core, in storage that it uses again.
+/// Collects one event-loop turn's messages for one peer core, in reused buffers.
 #[derive(Default)]
 pub struct PeerBatchBuilder {
-    /// What replicas say all the time.
+    /// The encoded headers of the `Append` messages.
     appends: Vec<EntriesRow>,
-    /// Of `appends`: as many as their counts add up to.
+    /// The entry headers of all `appends`, concatenated.
     entries: Vec<EntryRow>,
     /// The payload of each of `entries`. They are first copied when the frame is written.
     payloads: Vec<Bytes>,
@@ -23,20 +23,20 @@ pub struct PeerBatchBuilder {
     payload_bytes: usize,
     acknowledgements: Vec<AcknowledgementRow>,
     clocks: Vec<ClockRow>,
-    /// The body under construction: the other messages pushed so far are in it.
+    /// The body under construction, which holds the messages other than appends and acknowledgements.
     encoder: FrameEncoder,
-    /// Where they are in it; empty between frames.
+    /// The offsets of the messages in `encoder`; empty between frames.
     messages: Vec<WIPOffset<schema::Message<'static>>>,
     versions: Versions,
-    users: u64,
+    users_version: u64,
 }
 
-/// Where an append stands in its group's log.
+/// The log position and commit index of an `Append`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendHead {
-    /// The entry before the first.
+    /// The index of the entry that precedes the appended ones.
     pub previous_index: Index,
-    /// That entry's term.
+    /// The term of the entry at `previous_index`.
     pub previous_term: Term,
     /// The leader's commit index.
     pub commit_index: Index,
@@ -49,17 +49,17 @@ impl PeerBatchBuilder {
         Self::default()
     }
 
-    /// What its frames say of versions from now on.
+    /// Sets the cluster versions that later frames report.
     pub fn set_versions(&mut self, versions: Versions) {
         self.versions = versions;
     }
 
-    /// Which version of the table of users its frames name from now on.
+    /// Sets the version of the ACL user table that later frames report.
     pub fn set_users_version(&mut self, version: u64) {
-        self.users = version;
+        self.users_version = version;
     }
 
-    /// How many messages it holds.
+    /// Returns the number of messages.
     pub fn len(&self) -> usize {
         self.messages.len() + self.appends.len() + self.acknowledgements.len()
     }
@@ -69,7 +69,7 @@ impl PeerBatchBuilder {
         self.len() == 0 && self.clocks.is_empty()
     }
 
-    /// Bytes the frame's body would have, or a few more.
+    /// Returns a close upper bound on the size of the frame's body.
     pub fn len_bytes(&self) -> usize {
         let packed = size_of_val(&self.appends[..])
             + size_of_val(&self.entries[..])
@@ -89,7 +89,7 @@ impl PeerBatchBuilder {
     /// Adds a message.
     ///
     /// # Panics
-    /// If the body is `Unknown`: nothing this program says.
+    /// If the body is `Unknown`, which is never sent.
     pub fn push(&mut self, group: GroupId, term: Term, body: &PeerBody<'_>) {
         if let PeerBody::Append { previous_index, previous_term, commit_index, entries } = body {
             let (previous_index, previous_term) = (*previous_index, *previous_term);
@@ -102,7 +102,7 @@ impl PeerBatchBuilder {
                 schema::Acknowledgement::new(term.0, match_index.0, group.0, provisional, partial);
             return self.acknowledgements.push(row.0);
         }
-        let of_node = self.encode_of_node(body);
+        let of_node = self.encode_node_message(body);
         let (body_type, body) = of_node.unwrap_or_else(|| self.encode_body(body));
         self.push_message(group, term, body_type, body);
     }
@@ -152,17 +152,17 @@ impl PeerBatchBuilder {
         self.appends.push(row.0);
     }
 
-    /// Adds what this node knows of the time.
+    /// Adds a sample of this node's clocks.
     pub fn push_clock(&mut self, clock: PeerClock) {
         let PeerClock { group, log_time, wall, clock } = clock;
         let log_time = log_time.unwrap_or_default();
         self.clocks.push(schema::Clock::new(log_time.0, wall.0, clock.0, group.0).0);
     }
 
-    /// Appends the frame to `out`, if there is anything to send, and is empty again.
+    /// Appends the frame to `out` if there is anything to send, and clears the builder.
     ///
     /// # Panics
-    /// If the frame is larger than a peer accepts: `fits` tells.
+    /// If the frame is larger than a peer accepts (see `fits`).
     pub fn finish(&mut self, out: &mut Vec<u8>) {
         if self.is_empty() {
             return;
@@ -175,7 +175,7 @@ impl PeerBatchBuilder {
         } else {
             self.finish_with_tables(out);
         }
-        // An estimate that is too low would show only in a full frame, as a link that the peer closes.
+        // Check the estimate on every frame. Otherwise an underestimate would show only when a peer rejects a full frame.
         let written = out.len() - body_start;
         assert!(written <= length, "a batch of {written} bytes was estimated at {length}");
         self.appends.clear();
@@ -191,12 +191,12 @@ impl PeerBatchBuilder {
             Field::bytes(&[]),
             Field::structs(&self.appends),
             Field::structs(&self.entries),
-            Field::Joined(&self.payloads),
+            Field::ChunkedBytes(&self.payloads),
             Field::structs(&self.acknowledgements),
             Field::U8(self.versions.knows.0),
             Field::U8(self.versions.in_force.0),
             if self.clocks.is_empty() { Field::Absent } else { Field::structs(&self.clocks) },
-            if self.users == 0 { Field::Absent } else { Field::U64(self.users) },
+            if self.users_version == 0 { Field::Absent } else { Field::U64(self.users_version) },
         ];
         append_flat(FrameKind::PeerBatch, &fields, out);
     }
@@ -227,7 +227,7 @@ impl PeerBatchBuilder {
             knows,
             in_force,
             clocks,
-            users: self.users,
+            users: self.users_version,
         };
         let root = schema::PeerBatch::create(body, &args);
         self.encoder.finish(FrameKind::PeerBatch, root, out);
@@ -247,8 +247,8 @@ impl PeerBatchBuilder {
         self.messages.push(message);
     }
 
-    /// Encodes what nodes rather than replicas say to each other.
-    fn encode_of_node(
+    /// Encodes a node-level message, or returns `None` for a core Raft message.
+    fn encode_node_message(
         &mut self,
         body: &PeerBody<'_>,
     ) -> Option<(schema::Body, WIPOffset<UnionWIPOffset>)> {
@@ -317,7 +317,7 @@ impl PeerBatchBuilder {
         })
     }
 
-    /// The same for what replicas in doubt, or of one state or another, ask and are told.
+    /// Encodes a message for recovering from data loss or for comparing state hashes, or returns `None` for any other.
     fn encode_survey(
         &mut self,
         body: &PeerBody<'_>,
@@ -453,23 +453,23 @@ impl PeerBatchBuilder {
     }
 }
 
-fn state_args(message: StateMessage) -> schema::StateArgs {
+fn state_args(message: HashMessage) -> schema::StateArgs {
     use schema::StateTopic as Topic;
     let (topic, index, hash) = match message {
-        StateMessage::Ask { index } => (Topic::Ask, index, 0),
-        StateMessage::Answer { index, hash } => (Topic::Answer, index, hash),
-        StateMessage::Quarantined { index } => (Topic::Quarantined, index, 0),
-        StateMessage::Verdict { index, hash } => (Topic::Verdict, index, hash),
-        StateMessage::Undecided { index, hash } => (Topic::Undecided, index, hash),
-        StateMessage::Wants => (Topic::Wants, Index::ZERO, 0),
+        HashMessage::Ask { index } => (Topic::Ask, index, 0),
+        HashMessage::Answer { index, hash } => (Topic::Answer, index, hash),
+        HashMessage::Quarantined { index } => (Topic::Quarantined, index, 0),
+        HashMessage::Verdict { index, hash } => (Topic::Verdict, index, hash),
+        HashMessage::Undecided { index, hash } => (Topic::Undecided, index, hash),
+        HashMessage::Wants => (Topic::Wants, Index::ZERO, 0),
     };
     schema::StateArgs { topic, index: index.0, hash }
 }
 
-/// Bytes of a batch's root table and vectors beside what they hold, at most.
+/// The maximum overhead of a batch's root table and vectors.
 const BATCH_OVERHEAD: usize = 160;
 
-/// Bytes of a message with its body and their vtables, but for entries and data, at most.
+/// The maximum size of a message with its vtables, excluding entries and data.
 const MESSAGE_BYTES_MAX: usize = 256;
 
 /// Bytes of an entry beside its payload.

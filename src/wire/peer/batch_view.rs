@@ -3,8 +3,8 @@
 use flatbuffers::{ForwardsUOffset, Vector, VectorIter};
 use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, WallTime};
 
-use super::packed::{ClockRow, Packed};
-use super::{PeerBody, PeerClock, PeerMessage, PeerRefusal, StateMessage, UsersMessage, Versions};
+use super::packed::{ClockRow, PackedMessages};
+use super::{HashMessage, PeerBody, PeerClock, PeerMessage, PeerRefusal, UsersMessage, Versions};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::flat::FlatTable;
@@ -14,44 +14,44 @@ use crate::generated::peer as schema;
 type Tables<'a, T> = Vector<'a, ForwardsUOffset<T>>;
 type TablesIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;
 
-/// One turn's messages.
+/// A parsed batch of peer messages.
 #[derive(Clone)]
 pub struct PeerBatchView<'a> {
-    packed: Packed<'a>,
-    /// The others, if there are any.
+    packed: PackedMessages<'a>,
+    /// The messages other than appends and acknowledgements, if any.
     tables: Option<Tables<'a, schema::Message<'a>>>,
     versions: Versions,
-    users: u64,
+    users_version: u64,
     clocks: &'a [ClockRow],
 }
 
 impl<'a> PeerBatchView<'a> {
-    /// How many messages.
+    /// Returns the number of messages.
     pub fn len(&self) -> usize {
         self.packed.len() + self.tables.map_or(0, |tables| tables.len())
     }
 
-    /// Whether there are none.
+    /// Whether there are no messages.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What the sender says of versions.
+    /// Returns the cluster versions that the sender reports.
     pub const fn versions(&self) -> Versions {
         self.versions
     }
 
     /// The version of the table of users that the sender has.
     pub const fn users_version(&self) -> u64 {
-        self.users
+        self.users_version
     }
 
-    /// The messages: appends, acknowledgements, then all others, each in the order they were said.
+    /// The messages: appends, acknowledgements, then all others, each in the order in which they were added.
     pub fn messages(&self) -> Messages<'a> {
         Messages { packed: self.packed.clone(), tables: self.tables.map(|tables| tables.iter()) }
     }
 
-    /// What the sender knows of the time: to be taken after its messages.
+    /// Returns the sender's clock samples, which must be processed after the messages.
     pub fn clocks(&self) -> impl Iterator<Item = PeerClock> + use<'a> {
         self.clocks.iter().map(|&row| {
             let row = schema::Clock(row);
@@ -65,7 +65,7 @@ impl<'a> PeerBatchView<'a> {
 /// The messages of a batch, in order.
 #[derive(Clone)]
 pub struct Messages<'a> {
-    packed: Packed<'a>,
+    packed: PackedMessages<'a>,
     tables: Option<TablesIter<'a, schema::Message<'a>>>,
 }
 
@@ -76,7 +76,7 @@ impl<'a> Iterator for Messages<'a> {
         self.packed.next().or_else(|| {
             let message = self.tables.as_mut()?.next()?;
             let (group, term) = (GroupId(message.group()), Term(message.term()));
-            Some(PeerMessage { group, term, body: body_of(&message) })
+            Some(PeerMessage { group, term, body: parse_body(&message) })
         })
     }
 }
@@ -85,32 +85,32 @@ fn bytes_of(bytes: Option<Vector<'_, u8>>) -> &[u8] {
     bytes.map_or(&[], |bytes| bytes.bytes())
 }
 
-/// Reads a turn's messages.
+/// Parses a batch of peer messages.
 ///
 /// # Errors
-/// If the frame is no batch, breaks the schema, or unfolds into more payload than it has bytes.
+/// If the frame is of another kind or malformed, or its payloads add up to more than its size.
 pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, WireError> {
     let body = frame.body_of(FrameKind::PeerBatch)?;
     let batch = FlatTable::root(body)?;
-    let packed = Packed::of(&batch)?;
-    // Absent, and 0, where a program knows only the first.
+    let packed = PackedMessages::parse(&batch)?;
+    // Releases that know only cluster version 1 omit the version fields, which then read as 0.
     let version = |field| batch.u8(field).map(|it| ClusterVersion(it).max(ClusterVersion::FIRST));
     let versions = Versions {
         knows: version(schema::PeerBatch::VT_KNOWS)?,
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
-    let users = batch.u64(schema::PeerBatch::VT_USERS)?;
+    let users_version = batch.u64(schema::PeerBatch::VT_USERS)?;
     let offsets = batch.required::<{ size_of::<u32>() }>(schema::PeerBatch::VT_MESSAGES)?;
     let clocks = batch.vector(schema::PeerBatch::VT_CLOCKS)?.unwrap_or_default();
     if offsets.is_empty() {
-        return Ok(PeerBatchView { packed, tables: None, versions, users, clocks });
+        return Ok(PeerBatchView { packed, tables: None, versions, users_version, clocks });
     }
     let messages = verified_root::<schema::PeerBatch<'_>>(body)?.messages();
     check_payloads(messages, body.len())?;
-    Ok(PeerBatchView { packed, tables: Some(messages), versions, users, clocks })
+    Ok(PeerBatchView { packed, tables: Some(messages), versions, users_version, clocks })
 }
 
-/// Proposals are copied out of a batch, each its payload: many that share one would grow in memory.
+/// Rejects payloads that exceed the frame's size. Each proposal is copied, so shared payloads would multiply in memory.
 fn check_payloads(
     messages: Tables<'_, schema::Message<'_>>,
     present: usize,
@@ -120,31 +120,31 @@ fn check_payloads(
     if claimed <= present { Ok(()) } else { Err(WireError::DataLength { claimed, present }) }
 }
 
-/// Verified: what the body's type says is there.
-const THERE: &str = "the verifier requires the body that its type names";
+/// The panic message for a missing union value, which verification rules out.
+const VERIFIED: &str = "the verifier requires the body that its type names";
 
-fn body_of<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
+fn parse_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     match message.body_type() {
         schema::Body::PreVote => {
-            let vote = message.body_as_pre_vote().expect(THERE);
+            let vote = message.body_as_pre_vote().expect(VERIFIED);
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
             PeerBody::PreVote { last_index, last_term }
         }
         schema::Body::PreVoteResponse => {
-            let response = message.body_as_pre_vote_response().expect(THERE);
+            let response = message.body_as_pre_vote_response().expect(VERIFIED);
             PeerBody::PreVoteResponse { granted: response.granted() }
         }
         schema::Body::Vote => {
-            let vote = message.body_as_vote().expect(THERE);
+            let vote = message.body_as_vote().expect(VERIFIED);
             let (last_index, last_term) = (Index(vote.last_index()), Term(vote.last_term()));
             PeerBody::Vote { last_index, last_term, transfer: vote.transfer() }
         }
         schema::Body::VoteResponse => {
-            let response = message.body_as_vote_response().expect(THERE);
+            let response = message.body_as_vote_response().expect(VERIFIED);
             PeerBody::VoteResponse { granted: response.granted() }
         }
         schema::Body::AppendReject => {
-            let reject = message.body_as_append_reject().expect(THERE);
+            let reject = message.body_as_append_reject().expect(VERIFIED);
             PeerBody::AppendReject {
                 rejected_index: Index(reject.rejected_index()),
                 hint_index: Index(reject.hint_index()),
@@ -153,53 +153,58 @@ fn body_of<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             }
         }
         schema::Body::Heartbeat => {
-            let beat = message.body_as_heartbeat().expect(THERE);
+            let beat = message.body_as_heartbeat().expect(VERIFIED);
             PeerBody::Heartbeat { commit_index: Index(beat.commit_index()), round: beat.round() }
         }
         schema::Body::HeartbeatResponse => {
-            let response = message.body_as_heartbeat_response().expect(THERE);
+            let response = message.body_as_heartbeat_response().expect(VERIFIED);
             let commit_index = Index(response.commit_index());
             let (round, promised) = (response.round(), Micros(response.promised()));
             let (clock, provisional) = (Time(response.clock()), response.provisional());
             PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
         schema::Body::ReadIndex => {
-            let read = message.body_as_read_index().expect(THERE);
+            let read = message.body_as_read_index().expect(VERIFIED);
             PeerBody::ReadIndex { request: read.request() }
         }
         schema::Body::ReadIndexResponse => {
-            let response = message.body_as_read_index_response().expect(THERE);
+            let response = message.body_as_read_index_response().expect(VERIFIED);
             let index = response.known().then(|| Index(response.index()));
             PeerBody::ReadIndexResponse { request: response.request(), index }
         }
         schema::Body::Survey => {
-            let survey = message.body_as_survey().expect(THERE);
+            let survey = message.body_as_survey().expect(VERIFIED);
             PeerBody::Survey { request: survey.request() }
         }
         schema::Body::SurveyResponse => {
-            survey_response_of(&message.body_as_survey_response().expect(THERE))
+            parse_survey_response(&message.body_as_survey_response().expect(VERIFIED))
         }
         schema::Body::TimeoutNow => PeerBody::TimeoutNow,
         schema::Body::WhoLeads => PeerBody::WhoLeads,
         schema::Body::Propose => {
-            let propose = message.body_as_propose().expect(THERE);
+            let propose = message.body_as_propose().expect(VERIFIED);
             let (request, kind) = (propose.request(), propose.kind().0);
             PeerBody::Propose { request, kind, payload: bytes_of(propose.payload()) }
         }
         schema::Body::ProposeResponse => {
-            let response = message.body_as_propose_response().expect(THERE);
-            PeerBody::ProposeResponse { request: response.request(), result: result_of(&response) }
+            let response = message.body_as_propose_response().expect(VERIFIED);
+            PeerBody::ProposeResponse {
+                request: response.request(),
+                result: read_result(&response),
+            }
         }
-        _ => body_of_node(message),
+        _ => parse_node_body(message),
     }
 }
 
-/// What nodes rather than replicas say to each other.
-fn body_of_node<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
+/// Parses a node-level message, as opposed to a core Raft message.
+fn parse_node_body<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
     match message.body_type() {
-        schema::Body::SnapshotChunk => chunk_of(&message.body_as_snapshot_chunk().expect(THERE)),
+        schema::Body::SnapshotChunk => {
+            parse_chunk(&message.body_as_snapshot_chunk().expect(VERIFIED))
+        }
         schema::Body::SnapshotAck => {
-            let ack = message.body_as_snapshot_ack().expect(THERE);
+            let ack = message.body_as_snapshot_ack().expect(VERIFIED);
             PeerBody::SnapshotAck {
                 transfer: ack.transfer(),
                 next_offset: ack.next_offset(),
@@ -207,45 +212,47 @@ fn body_of_node<'a>(message: &schema::Message<'a>) -> PeerBody<'a> {
             }
         }
         schema::Body::Whereabouts => {
-            let told = message.body_as_whereabouts().expect(THERE);
+            let told = message.body_as_whereabouts().expect(VERIFIED);
             let committed = (Term(told.committed_term()), Index(told.committed_index()));
             let (leader, configuration) = (NodeId(told.leader()), bytes_of(told.configuration()));
             PeerBody::Whereabouts { committed, leader, configuration }
         }
         schema::Body::AdminRequest => {
-            let asked = message.body_as_admin_request().expect(THERE);
+            let asked = message.body_as_admin_request().expect(VERIFIED);
             PeerBody::AdminRequest { request: asked.request(), body: bytes_of(asked.body()) }
         }
         schema::Body::AdminReply => {
-            let reply = message.body_as_admin_reply().expect(THERE);
+            let reply = message.body_as_admin_reply().expect(VERIFIED);
             PeerBody::AdminReply { request: reply.request(), body: bytes_of(reply.body()) }
         }
         schema::Body::Users => {
-            let users = message.body_as_users().expect(THERE);
+            let users = message.body_as_users().expect(VERIFIED);
             let (held, applied, stored) = (users.held(), users.applied(), users.stored());
             let (asks, table) = (users.asks(), bytes_of(users.body()));
             PeerBody::Users(UsersMessage { held, applied, stored, asks, table })
         }
         schema::Body::PubSub => {
-            PeerBody::PubSub(bytes_of(message.body_as_pub_sub().expect(THERE).body()))
+            PeerBody::PubSub(bytes_of(message.body_as_pub_sub().expect(VERIFIED).body()))
         }
         schema::Body::Map => {
-            let map = message.body_as_map().expect(THERE);
+            let map = message.body_as_map().expect(VERIFIED);
             PeerBody::Map { epoch: map.epoch(), body: bytes_of(map.body()) }
         }
         schema::Body::Movement => {
-            let said = message.body_as_movement().expect(THERE);
+            let said = message.body_as_movement().expect(VERIFIED);
             let (sender, sent) = (GroupId(said.sender()), said.sent());
             PeerBody::Movement { body: bytes_of(said.body()), sender, sent }
         }
-        schema::Body::Room => super::RoomMessage::of(&message.body_as_room().expect(THERE))
-            .map_or(PeerBody::Unknown { kind: schema::Body::Room.0 }, PeerBody::Room),
-        schema::Body::State => state_of(&message.body_as_state().expect(THERE)),
+        schema::Body::Room => {
+            super::MemoryMessage::decode(&message.body_as_room().expect(VERIFIED))
+                .map_or(PeerBody::Unknown { kind: schema::Body::Room.0 }, PeerBody::Room)
+        }
+        schema::Body::State => parse_state(&message.body_as_state().expect(VERIFIED)),
         other => PeerBody::Unknown { kind: other.0 },
     }
 }
 
-fn survey_response_of<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<'a> {
+fn parse_survey_response<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<'a> {
     let last = (Term(response.last_term()), Index(response.last_index()));
     PeerBody::SurveyResponse {
         request: response.request(),
@@ -255,22 +262,22 @@ fn survey_response_of<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<'a>
     }
 }
 
-fn state_of<'a>(said: &schema::State<'_>) -> PeerBody<'a> {
+fn parse_state<'a>(said: &schema::State<'_>) -> PeerBody<'a> {
     use schema::StateTopic as Topic;
     let (index, hash) = (Index(said.index()), said.hash());
     PeerBody::State(match said.topic() {
-        Topic::Ask => StateMessage::Ask { index },
-        Topic::Answer => StateMessage::Answer { index, hash },
-        Topic::Quarantined => StateMessage::Quarantined { index },
-        Topic::Verdict => StateMessage::Verdict { index, hash },
-        Topic::Undecided => StateMessage::Undecided { index, hash },
-        Topic::Wants => StateMessage::Wants,
-        // Something that only newer nodes know.
+        Topic::Ask => HashMessage::Ask { index },
+        Topic::Answer => HashMessage::Answer { index, hash },
+        Topic::Quarantined => HashMessage::Quarantined { index },
+        Topic::Verdict => HashMessage::Verdict { index, hash },
+        Topic::Undecided => HashMessage::Undecided { index, hash },
+        Topic::Wants => HashMessage::Wants,
+        // The message subtype is unknown, because a newer release sent it.
         _ => return PeerBody::Unknown { kind: schema::Body::State.0 },
     })
 }
 
-fn result_of(response: &schema::ProposeResponse<'_>) -> Result<(Term, Index), PeerRefusal> {
+fn read_result(response: &schema::ProposeResponse<'_>) -> Result<(Term, Index), PeerRefusal> {
     match response.refusal().0 {
         0 => Ok((Term(response.term()), Index(response.index()))),
         reason => {
@@ -280,7 +287,7 @@ fn result_of(response: &schema::ProposeResponse<'_>) -> Result<(Term, Index), Pe
     }
 }
 
-fn chunk_of<'a>(chunk: &schema::SnapshotChunk<'a>) -> PeerBody<'a> {
+fn parse_chunk<'a>(chunk: &schema::SnapshotChunk<'a>) -> PeerBody<'a> {
     PeerBody::SnapshotChunk {
         transfer: chunk.transfer(),
         index: Index(chunk.index()),

@@ -1,5 +1,5 @@
-//! What replicas say all the time: entries to append, and acknowledgements. Structs beside one blob of
-//! payloads, read in place.
+//! The packed encoding of the most frequent messages, appends and acknowledgements: structs and one payload blob, read
+//! in place.
 
 use std::fmt;
 use std::slice;
@@ -11,25 +11,25 @@ use crate::WireError;
 use crate::flat::FlatTable;
 use crate::generated::peer as schema;
 
-/// A `schema::Entries` as it lies in the frame.
+/// An encoded `schema::Entries`.
 pub(super) type EntriesRow = [u8; size_of::<schema::Entries>()];
 
-/// A `schema::EntryHead` as it lies in the frame.
+/// An encoded `schema::EntryHead`.
 pub(super) type EntryRow = [u8; size_of::<schema::EntryHead>()];
 
-/// A `schema::Acknowledgement` as it lies in the frame.
+/// An encoded `schema::Acknowledgement`.
 pub(super) type AcknowledgementRow = [u8; size_of::<schema::Acknowledgement>()];
 
-/// A `schema::Clock` as it lies in the frame.
+/// An encoded `schema::Clock`.
 pub(super) type ClockRow = [u8; size_of::<schema::Clock>()];
 
-/// The messages of a batch that are packed, in order: those to come.
+/// An iterator over a batch's appends and acknowledgements.
 #[derive(Clone)]
-pub(super) struct Packed<'a> {
+pub(super) struct PackedMessages<'a> {
     appends: &'a [EntriesRow],
-    /// Of `appends`: as many as their counts add up to.
+    /// The entry headers of all `appends`, concatenated.
     entries: &'a [EntryRow],
-    /// Of `entries`: as many bytes as their lengths add up to.
+    /// The payloads of all `entries`, concatenated.
     payloads: &'a [u8],
     acknowledgements: &'a [AcknowledgementRow],
 }
@@ -37,18 +37,18 @@ pub(super) struct Packed<'a> {
 /// The entries of an append, in order.
 #[derive(Clone, Default)]
 pub struct Entries<'a> {
-    /// Those to come.
+    /// The headers of the remaining entries.
     rows: slice::Iter<'a, EntryRow>,
-    /// Their payloads: as many bytes as their lengths add up to.
+    /// The concatenated payloads of the remaining entries.
     payloads: &'a [u8],
 }
 
-impl<'a> Packed<'a> {
-    /// Those of `batch`.
+impl<'a> PackedMessages<'a> {
+    /// Parses the appends and acknowledgements of `batch`.
     ///
     /// # Errors
-    /// If they are not there, or do not fit together.
-    pub(super) fn of(batch: &FlatTable<'a>) -> Result<Self, WireError> {
+    /// If their vectors are out of bounds, or have inconsistent counts or lengths.
+    pub(super) fn parse(batch: &FlatTable<'a>) -> Result<Self, WireError> {
         let payloads = batch.vector::<1>(schema::PeerBatch::VT_PAYLOADS)?.unwrap_or_default();
         let packed = Self {
             appends: batch.vector(schema::PeerBatch::VT_APPENDS)?.unwrap_or_default(),
@@ -60,9 +60,9 @@ impl<'a> Packed<'a> {
         };
         let counts = packed.appends.iter().map(|&row| schema::Entries(row).count() as usize);
         if counts.sum::<usize>() != packed.entries.len() {
-            return Err(WireError::Structure("its appends have other entries than it has".into()));
+            return Err(WireError::Malformed("its appends have other entries than it has".into()));
         }
-        let (claimed, present) = (length_of(packed.entries), packed.payloads.len());
+        let (claimed, present) = (payload_bytes(packed.entries), packed.payloads.len());
         if claimed == present {
             Ok(packed)
         } else {
@@ -70,7 +70,6 @@ impl<'a> Packed<'a> {
         }
     }
 
-    /// How many.
     pub(super) const fn len(&self) -> usize {
         self.appends.len() + self.acknowledgements.len()
     }
@@ -78,10 +77,10 @@ impl<'a> Packed<'a> {
     fn next_append(&mut self) -> Option<PeerMessage<'a>> {
         let row = schema::Entries(*self.appends.split_off_first()?);
         let (rows, entries) = self.entries.split_at(row.count() as usize);
-        let (own, payloads) = self.payloads.split_at(length_of(rows));
+        let (own, payloads) = self.payloads.split_at(payload_bytes(rows));
         (self.entries, self.payloads) = (entries, payloads);
         if self.appends.is_empty() {
-            // `of` has checked the sums.
+            // `parse` has checked that the counts and lengths add up.
             assert_eq!((entries.len(), payloads.len()), (0, 0), "entries of no append");
         }
         let body = PeerBody::Append {
@@ -102,7 +101,7 @@ impl<'a> Packed<'a> {
     }
 }
 
-impl<'a> Iterator for Packed<'a> {
+impl<'a> Iterator for PackedMessages<'a> {
     type Item = PeerMessage<'a>;
 
     #[inline]
@@ -136,8 +135,7 @@ impl fmt::Debug for Entries<'_> {
     }
 }
 
-/// Bytes of the entries' payloads.
 #[inline]
-fn length_of(entries: &[EntryRow]) -> usize {
+fn payload_bytes(entries: &[EntryRow]) -> usize {
     entries.iter().map(|&row| schema::EntryHead(row).length() as usize).sum()
 }

@@ -1,38 +1,38 @@
-//! What the members of a group say to each other about memory.
+//! The messages with which a group's members reserve memory.
 
 use sunstar_base::Index;
 
 use crate::generated::peer as schema;
 
-/// About room for a group's state. Sizes are in bytes, and of the whole state unless they are called data.
+/// A message about memory for a group's state. Sizes are in bytes, and cover the whole state unless they are named `data`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RoomMessage<'a> {
-    /// Who proposes commands asks a member to reserve room.
-    Ask(RoomAsk),
-    /// The member's answer.
-    Offer(RoomOffer),
-    /// The member needs the room that the group does not use.
+pub enum MemoryMessage<'a> {
+    /// A leader asks a member to reserve memory.
+    Ask(Reserve),
+    /// A member's response to `Ask`.
+    Offer(MemoryOffer),
+    /// A member asks the leader to release the group's unused reservation.
     Reclaim,
-    /// The member has no room for the next entry, and asks its leader for the present state.
+    /// A member lacks the memory for the next entry, and asks its leader for the current state.
     Stalled {
-        /// The largest state that it can take.
+        /// The largest state that the member can hold.
         bytes: u64,
     },
-    /// The member's node holds too much, and asks the leader to evict keys. Only in cluster version 5.
+    /// A member's node is over its memory limit, and asks the leader to evict keys. Only in cluster version 5.
     Shrink {
-        /// The size that the state is to have.
+        /// The target size of the state.
         bytes: u64,
     },
-    /// The member's node seems to hold too much, and asks the leader what the group has.
+    /// A member's node seems to be over its memory limit, and asks the leader for the group's usage.
     Survey {
-        /// Increases with each survey of a core.
+        /// The request's number, which increases per core.
         number: u64,
     },
-    /// The leader's answer.
+    /// The leader's response to `Survey`.
     Report {
-        /// The survey's.
+        /// The number of the `Survey`.
         number: u64,
-        /// The group's data, without what is being evicted.
+        /// The size of the group's data, excluding keys that are being evicted.
         data: u64,
         /// The part of `data` that may count in another group too.
         unsure: u64,
@@ -43,64 +43,64 @@ pub enum RoomMessage<'a> {
         /// A sample of the evictable keys: `schema/peer.fbs`.
         ranks: &'a [u8],
     },
-    /// The member asks the leader to evict keys, going by a report.
+    /// A member asks the leader to evict keys, based on a `Report`.
     Evict {
-        /// No more is to go.
+        /// The maximum bytes to evict.
         bytes: u64,
-        /// No less data is to stay.
+        /// The minimum bytes of data to keep.
         data: u64,
-        /// Only keys go that are as cold as one of this rank.
+        /// Only keys that are at least as cold as this eviction rank are evicted.
         rank_min: u64,
     },
 }
 
-/// A request for room. It takes the place of the sender's earlier ones.
+/// A request to reserve memory, which replaces the sender's earlier requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RoomAsk {
-    /// Increases with each request of a process.
+pub struct Reserve {
+    /// The request's number, which increases per process.
     pub number: u64,
     /// The size of the sender's state.
     pub size: u64,
-    /// Less is of no use to a command or slot that waits; 0 if none does.
+    /// The smallest reservation that is useful to a waiting command or incoming slot; 0 if none waits.
     pub least: u64,
-    /// What that one is to get, even if other groups must give room back for it.
+    /// The reservation that the waiting command or slot should get, even if other groups must release memory.
     pub needed: u64,
-    /// What is to be reserved if it is free. The sender uses no more than this, or `needed`, from now on.
+    /// The reservation to make if memory is free. From now on the sender uses at most the larger of this and `needed`.
     pub wanted: u64,
-    /// The last entry that may bear an earlier allowance; `None` in a group with several lanes.
+    /// The last entry that may rely on an earlier reservation; `None` in a group with several lanes.
     pub fence: Option<Index>,
-    /// No key is to be evicted for the command, because it might be refused even so. From cluster version 6 on.
+    /// Whether eviction is forbidden for the waiting command, which might be rejected anyway. Since cluster version 6.
     pub spares_keys: bool,
 }
 
-/// A member's answer to a [`RoomAsk`].
+/// A member's answer to a [`Reserve`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoomOffer {
-    /// The request's.
+pub struct MemoryOffer {
+    /// The number of the request.
     pub number: u64,
-    /// What is reserved.
+    /// The bytes that are reserved.
     pub bytes: u64,
-    /// Whether more is to come.
+    /// Whether the reservation suffices, or may still grow.
     pub verdict: Verdict,
     /// The member's `--memory`.
     pub memory: u64,
 }
 
-/// What a member says of its offer.
+/// The status of a member's memory reservation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It covers what is needed.
+    /// The reservation covers the needed size.
     Enough,
-    /// Other groups are giving room back: another offer follows.
+    /// Other groups are releasing memory, and another offer will follow.
     Pending,
-    /// The node does not have what is needed.
+    /// The node does not have the needed memory.
     Exhausted,
-    /// The node does not have what is needed, and evicts keys for it. From cluster version 6 on.
+    /// The node lacks the needed memory, and is evicting keys to free it. Since cluster version 6.
     Evicting,
 }
 
-impl<'a> RoomMessage<'a> {
-    /// Its bytes of variable length, which [`Self::args`] leaves out.
+impl<'a> MemoryMessage<'a> {
+    /// Returns a `Report`'s sample of eviction ranks, which [`Self::args`] omits because its length varies.
     pub(super) const fn ranks(self) -> Option<&'a [u8]> {
         if let Self::Report { ranks, .. } = self { Some(ranks) } else { None }
     }
@@ -120,7 +120,7 @@ impl<'a> RoomMessage<'a> {
                 spared: ask.spares_keys.into(),
                 ..none
             },
-            Self::Offer(RoomOffer { number, bytes, verdict, memory }) => {
+            Self::Offer(MemoryOffer { number, bytes, verdict, memory }) => {
                 let topic = match verdict {
                     Verdict::Enough => Topic::Enough,
                     Verdict::Pending => Topic::Pending,
@@ -148,17 +148,17 @@ impl<'a> RoomMessage<'a> {
         }
     }
 
-    /// Nothing if only newer programs know the topic.
-    pub(super) fn of(said: &schema::Room<'a>) -> Option<Self> {
+    /// Decodes a message; `None` if its subtype is unknown because a newer release sent it.
+    pub(super) fn decode(said: &schema::Room<'a>) -> Option<Self> {
         use schema::RoomTopic as Topic;
         let (number, bytes) = (said.number(), said.bytes());
         let (size, least, needed) = (said.size(), said.least(), said.needed());
         let spares_keys = said.spared() != 0;
         let ask = |fence| {
-            Self::Ask(RoomAsk { number, size, least, needed, wanted: bytes, fence, spares_keys })
+            Self::Ask(Reserve { number, size, least, needed, wanted: bytes, fence, spares_keys })
         };
         let offer =
-            |verdict| Self::Offer(RoomOffer { number, bytes, verdict, memory: said.memory() });
+            |verdict| Self::Offer(MemoryOffer { number, bytes, verdict, memory: said.memory() });
         Some(match said.topic() {
             Topic::Ask => ask(Some(Index(said.fence()))),
             Topic::AskForLane => ask(None),

@@ -68,7 +68,7 @@ fn entries_arrive_as_they_were_sent() {
         let batch = parse_peer_batch(&frame).expect("a batch");
         assert_eq!(batch.len(), appends.len());
         for (message, sent) in batch.messages().zip(&appends) {
-            // A view can be pushed again as it is.
+            // A parsed message can be pushed into a builder unchanged.
             builder.push(message.group, message.term, &message.body);
             let PeerBody::Append { previous_index, previous_term, commit_index, entries } =
                 message.body
@@ -84,11 +84,11 @@ fn entries_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn nothing_said_is_no_frame() {
+fn an_empty_batch_writes_no_frame() {
     assert!(encoded(|out| PeerBatchBuilder::new().finish(out)).is_empty());
 }
 
-/// The verifier's bounds must not refuse what is small and honest: thousands of messages and entries.
+/// The verifier's limits must accept a valid batch with thousands of small messages and entries.
 #[test]
 fn many_small_messages_and_entries_pass() {
     let mut builder = PeerBatchBuilder::new();
@@ -109,7 +109,7 @@ fn many_small_messages_and_entries_pass() {
 }
 
 #[test]
-fn what_fits_is_accepted_to_the_last_byte() {
+fn a_batch_filled_to_the_limit_is_accepted() {
     let mut builder = PeerBatchBuilder::new();
     let largest = vec![7; ENTRY_BYTES_MAX + CLIENT_FRAME_BODY_MAX];
     let mut count = 0;
@@ -129,8 +129,8 @@ fn what_fits_is_accepted_to_the_last_byte() {
     assert!(parse_peer_batch(&frame).is_ok());
 }
 
-/// So many proposals that share one payload.
-fn forged(proposals: usize, payload: &[u8]) -> sunstar_base::AlignedBuf {
+/// Builds a batch in which `proposals` proposals point to one payload.
+fn shared_payload_batch(proposals: usize, payload: &[u8]) -> sunstar_base::AlignedBuf {
     let mut encoder = FrameEncoder::default();
     let payload = Some(encoder.bytes(payload));
     let body = encoder.body();
@@ -151,11 +151,12 @@ fn forged(proposals: usize, payload: &[u8]) -> sunstar_base::AlignedBuf {
 
 #[test]
 fn proposals_that_share_a_payload_are_refused() {
-    assert!(parse_peer_batch(&sole_frame(&forged(1, &[1; 10_000]))).is_ok());
-    let error = parse_peer_batch(&sole_frame(&forged(3, &[1; 10_000]))).map(|_| ());
+    assert!(parse_peer_batch(&sole_frame(&shared_payload_batch(1, &[1; 10_000]))).is_ok());
+    let error = parse_peer_batch(&sole_frame(&shared_payload_batch(3, &[1; 10_000]))).map(|_| ());
     assert!(matches!(error, Err(WireError::DataLength { claimed: 30_000, .. })), "{error:?}");
-    let error = parse_peer_batch(&sole_frame(&forged(1_000, &[1; 10_000]))).map(|_| ());
-    assert!(matches!(error, Err(WireError::Structure(_))), "{error:?}");
+    let error =
+        parse_peer_batch(&sole_frame(&shared_payload_batch(1_000, &[1; 10_000]))).map(|_| ());
+    assert!(matches!(error, Err(WireError::Malformed(_))), "{error:?}");
 }
 
 #[test]
@@ -175,8 +176,8 @@ fn entries_that_do_not_add_up_are_refused() {
         parse_peer_batch(&sole_frame(&frame)).err()
     };
     assert_eq!(refusal(&[1, 0, 2], &[2, 0, 1], b"abc"), None);
-    assert!(matches!(refusal(&[1, 0], &[2, 1], b"abc"), Some(WireError::Structure(_))));
-    assert!(matches!(refusal(&[u32::MAX; 3], &[1], b"a"), Some(WireError::Structure(_))));
+    assert!(matches!(refusal(&[1, 0], &[2, 1], b"abc"), Some(WireError::Malformed(_))));
+    assert!(matches!(refusal(&[u32::MAX; 3], &[1], b"a"), Some(WireError::Malformed(_))));
     let error = refusal(&[2], &[2, u32::MAX], b"abc");
     assert_eq!(error, Some(WireError::DataLength { claimed: 2 + u32::MAX as usize, present: 3 }));
 }

@@ -1,9 +1,9 @@
-//! What the shard master answers.
+//! Encodes the shard master's responses.
 
 use sunstar_base::limits::ADDRESS_MAX;
 use sunstar_base::{GroupId, NodeId};
 
-use super::{Body, MapBytesError, Refusal, address_of, aligned, finish};
+use super::{Body, MapBytesError, Refusal, aligned, finish, parse_address};
 use crate::WireError;
 use crate::error::verified_root;
 use crate::generated::map::{self as schema, AnswerArgs, Refusal as Code};
@@ -11,7 +11,7 @@ use crate::generated::map::{self as schema, AnswerArgs, Refusal as Code};
 /// The epoch that a command began, or why it changed nothing.
 pub type Answer = Result<u64, Refusal>;
 
-/// The bytes of an answer.
+/// Encodes a response of the shard master.
 pub fn encode_answer(answer: &Answer) -> Vec<u8> {
     let mut body = Body::new();
     let args = match answer {
@@ -42,52 +42,54 @@ fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
         Refusal::NoChange => plain(Code::NoChange),
         Refusal::MetaGroup => plain(Code::MetaGroup),
         Refusal::UnknownGroup(group) => of_group(Code::UnknownGroup, group),
-        Refusal::Leaving(group) => of_group(Code::Leaving, group),
+        Refusal::GroupLeaving(group) => of_group(Code::Leaving, group),
         Refusal::NotLeaving(group) => of_group(Code::NotLeaving, group),
         Refusal::LastGroup => plain(Code::LastGroup),
         Refusal::TooManyGroups => plain(Code::TooManyGroups),
         Refusal::TooManyLanes { lanes, replicas } => AnswerArgs {
-            count: count_of(lanes),
-            left: count_of(replicas),
+            count: saturating_u32(lanes),
+            left: saturating_u32(replicas),
             ..plain(Code::TooManyLanes)
         },
-        Refusal::Replicas { replicas, nodes } => {
-            AnswerArgs { count: count_of(replicas), left: count_of(nodes), ..plain(Code::Replicas) }
-        }
+        Refusal::Replicas { replicas, nodes } => AnswerArgs {
+            count: saturating_u32(replicas),
+            left: saturating_u32(nodes),
+            ..plain(Code::Replicas)
+        },
         Refusal::UnknownNode(node) => of_node(Code::UnknownNode, node),
         Refusal::TooManyNodes => plain(Code::TooManyNodes),
         Refusal::Recovering => plain(Code::Recovering),
         Refusal::ZeroNode => plain(Code::ZeroNode),
         Refusal::LongAddress { length } => {
-            AnswerArgs { count: count_of(length), ..plain(Code::LongAddress) }
+            AnswerArgs { count: saturating_u32(length), ..plain(Code::LongAddress) }
         }
         Refusal::AddressTaken { node, ref address } => {
             assert!(address.len() <= ADDRESS_MAX, "{} bytes were refused", address.len());
             of_node(Code::AddressTaken, node)
         }
         Refusal::TooFewNodes { group, replicas, left } => AnswerArgs {
-            count: count_of(replicas),
-            left: count_of(left),
+            count: saturating_u32(replicas),
+            left: saturating_u32(left),
             ..of_group(Code::TooFewNodes, group)
         },
         Refusal::NotDrained(node) => of_node(Code::NotDrained, node),
     }
 }
 
-/// Far below the largest there is, but for what a stranger's command claims.
-fn count_of(count: usize) -> u32 {
+/// Converts a count to `u32`. Only the absurd values of an invalid command saturate.
+fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
 fn refusal_of(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
     let (group, node) = (GroupId(answer.group()), NodeId(answer.node()));
     let (count, left) = (answer.count() as usize, answer.left() as usize);
-    let address = address_of(answer.address().unwrap_or_default())?;
+    let address = parse_address(answer.address().unwrap_or_default())?;
     Ok(match answer.refusal() {
         Code::NoChange => Refusal::NoChange,
         Code::MetaGroup => Refusal::MetaGroup,
         Code::UnknownGroup => Refusal::UnknownGroup(group),
-        Code::Leaving => Refusal::Leaving(group),
+        Code::Leaving => Refusal::GroupLeaving(group),
         Code::NotLeaving => Refusal::NotLeaving(group),
         Code::LastGroup => Refusal::LastGroup,
         Code::TooManyGroups => Refusal::TooManyGroups,

@@ -9,16 +9,16 @@ use crate::WireError;
 use crate::error::check_count;
 use crate::generated::map as schema;
 
-/// An empty one is left out, so the bytes of earlier cluster versions stay as they were.
-pub(super) fn catalogue_built(
+/// Encodes the backup catalogue. An empty one is omitted, which keeps the encoding of earlier cluster versions.
+pub(super) fn build_catalogue(
     catalogue: &Catalogue,
     body: &mut Body,
 ) -> Option<WIPOffset<schema::Catalogue<'static>>> {
     if *catalogue == Catalogue::default() {
         return None;
     }
-    let schedule = catalogue.schedule.as_ref().map(|it| schedule_built(it, body));
-    let backups: Vec<_> = catalogue.backups.iter().map(|it| entry_built(it, body)).collect();
+    let schedule = catalogue.schedule.as_ref().map(|it| build_schedule(it, body));
+    let backups: Vec<_> = catalogue.backups.iter().map(|it| build_entry(it, body)).collect();
     let backups = Some(body.create_vector(&backups));
     let args = schema::CatalogueArgs { schedule, backups, began_ms: catalogue.began_ms };
     Some(schema::Catalogue::create(body, &args))
@@ -28,54 +28,54 @@ pub(super) fn catalogue_of(stored: Option<schema::Catalogue<'_>>) -> Result<Cata
     let backups = stored.and_then(|it| it.backups());
     check_count("backups", backups.map_or(0, |it| it.len()), BACKUPS_MAX)?;
     Ok(Catalogue {
-        schedule: stored.and_then(|it| it.schedule()).map(schedule_of),
+        schedule: stored.and_then(|it| it.schedule()).map(parse_schedule),
         began_ms: stored.and_then(|it| it.began_ms()),
-        backups: backups.into_iter().flatten().map(entry_of).collect(),
+        backups: backups.into_iter().flatten().map(parse_entry).collect(),
     })
 }
 
-pub(super) fn change_built(
+pub(super) fn build_change(
     change: &CatalogueChange,
     body: &mut Body,
 ) -> WIPOffset<schema::ChangeCatalogue<'static>> {
     let mut args = schema::ChangeCatalogueArgs::default();
     match change {
         CatalogueChange::Schedule(it) => {
-            args.schedule = it.as_ref().map(|it| schedule_built(it, body));
+            args.schedule = it.as_ref().map(|it| build_schedule(it, body));
         }
-        CatalogueChange::Note(entry) => args.note = Some(entry_built(entry, body)),
+        CatalogueChange::Note(entry) => args.note = Some(build_entry(entry, body)),
         CatalogueChange::Forget(location) => args.forget = Some(body.create_string(location)),
     }
     schema::ChangeCatalogue::create(body, &args)
 }
 
-pub(super) fn change_of(change: &schema::ChangeCatalogue<'_>) -> CatalogueChange {
+pub(super) fn parse_change(change: &schema::ChangeCatalogue<'_>) -> CatalogueChange {
     match (change.note(), change.forget()) {
-        (Some(entry), _) => CatalogueChange::Note(entry_of(entry)),
+        (Some(entry), _) => CatalogueChange::Note(parse_entry(entry)),
         (None, Some(location)) => CatalogueChange::Forget(location.to_owned()),
-        (None, None) => CatalogueChange::Schedule(change.schedule().map(schedule_of)),
+        (None, None) => CatalogueChange::Schedule(change.schedule().map(parse_schedule)),
     }
 }
 
-fn schedule_built(schedule: &Schedule, body: &mut Body) -> WIPOffset<schema::Schedule<'static>> {
+fn build_schedule(schedule: &Schedule, body: &mut Body) -> WIPOffset<schema::Schedule<'static>> {
     let Schedule { every_s, keep, keep_s, since_ms, .. } = *schedule;
     let to = Some(body.create_string(&schedule.to));
     schema::Schedule::create(body, &schema::ScheduleArgs { to, every_s, keep, keep_s, since_ms })
 }
 
-fn schedule_of(it: schema::Schedule<'_>) -> Schedule {
+fn parse_schedule(it: schema::Schedule<'_>) -> Schedule {
     let (every_s, keep, keep_s, since_ms) = (it.every_s(), it.keep(), it.keep_s(), it.since_ms());
     Schedule { to: it.to().to_owned(), every_s, keep, keep_s, since_ms }
 }
 
-fn entry_built(entry: &BackupEntry, body: &mut Body) -> WIPOffset<schema::Backup<'static>> {
+fn build_entry(entry: &BackupEntry, body: &mut Body) -> WIPOffset<schema::Backup<'static>> {
     let BackupEntry { cut_ms, bytes, follows, begun_ms, noted_ms, .. } = *entry;
     let (location, node) = (Some(body.create_string(&entry.location)), entry.node.map(|it| it.0));
     let args = schema::BackupArgs { location, node, cut_ms, bytes, follows, begun_ms, noted_ms };
     schema::Backup::create(body, &args)
 }
 
-fn entry_of(it: schema::Backup<'_>) -> BackupEntry {
+fn parse_entry(it: schema::Backup<'_>) -> BackupEntry {
     BackupEntry {
         location: it.location().to_owned(),
         node: it.node().map(NodeId),

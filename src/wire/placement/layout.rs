@@ -1,4 +1,4 @@
-//! Whether slots are gathered or spread, in maps, commands and changes.
+//! Encodes the slot layout: whether slots are gathered in one group or spread over many.
 
 use flatbuffers::WIPOffset;
 
@@ -6,8 +6,8 @@ use super::{Body, Layout};
 use crate::WireError;
 use crate::generated::map::{self as schema, LayoutArgs, LayoutKind as Kind};
 
-/// `Manual` is left out, so the bytes of earlier cluster versions stay as they were.
-pub(super) fn layout_built(
+/// Encodes a layout. `Manual` is omitted, which keeps the encoding of earlier cluster versions.
+pub(super) fn build_layout(
     layout: Layout,
     body: &mut Body,
 ) -> Option<WIPOffset<schema::Layout<'static>>> {
@@ -27,7 +27,7 @@ pub(super) fn layout_built(
     Some(schema::Layout::create(body, &args))
 }
 
-pub(super) fn layout_of(layout: Option<schema::Layout<'_>>) -> Result<Layout, WireError> {
+pub(super) fn parse_layout(layout: Option<schema::Layout<'_>>) -> Result<Layout, WireError> {
     let Some(layout) = layout else { return Ok(Layout::Manual) };
     Ok(match layout.kind() {
         Kind::Manual => Layout::Manual,

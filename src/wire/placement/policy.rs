@@ -1,27 +1,27 @@
-//! The policy and the cluster's own steps, in commands and in the shard master's state.
+//! Encodes the placement policy and the automatic placement steps.
 
 use flatbuffers::WIPOffset;
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{GroupId, NodeId};
-use sunstar_placement::{Action, Choices, Policy, PolicyChange, Step};
+use sunstar_placement::{Action, Overrides, Policy, PolicyChange, Step};
 
 use super::{
-    Body, BuiltTables, SLOTS_MAX, Tables, group_ids_built, group_ids_of, identities_built,
-    identities_of, node_ids_built, node_ids_of,
+    Body, SLOTS_MAX, Tables, TablesOffset, build_group_ids, build_identities, build_node_ids,
+    node_ids_of, parse_group_ids, parse_identities,
 };
 use crate::WireError;
 use crate::error::check_count;
 use crate::generated::map::{self as schema, StepKind as Kind};
 
-/// The default is left out, so the bytes of earlier cluster versions stay as they were.
-pub(super) fn policy_built(
+/// Encodes a policy. The default is omitted, which keeps the encoding of earlier cluster versions.
+pub(super) fn build_policy(
     policy: &Policy,
     body: &mut Body,
 ) -> Option<WIPOffset<schema::Policy<'static>>> {
     if *policy == Policy::default() {
         return None;
     }
-    let choices = Choices {
+    let choices = Overrides {
         replicas: Some(policy.replicas),
         replace_after_s: Some(policy.replace_after_s),
         balances: Some(policy.balances),
@@ -29,76 +29,76 @@ pub(super) fn policy_built(
         leader_zone: Some(policy.leader_zone.clone()),
     };
     let args = schema::PolicyArgs {
-        choices: Some(choices_built(&choices, body)),
-        flags: Some(choices_built(&policy.flags, body)),
-        zones: Some(zones_built(policy.zones.iter(), body)),
-        away: Some(node_ids_built(&Vec::from_iter(policy.away.clone()), body)),
-        lost: Some(node_ids_built(&Vec::from_iter(policy.lost.clone()), body)),
-        pinned: Some(group_ids_built(&Vec::from_iter(policy.pinned.clone()), body)),
-        handled: Some(group_ids_built(&Vec::from_iter(policy.handled.clone()), body)),
+        choices: Some(build_choices(&choices, body)),
+        flags: Some(build_choices(&policy.flags, body)),
+        zones: Some(build_zones(policy.zones.iter(), body)),
+        away: Some(build_node_ids(&Vec::from_iter(policy.away.clone()), body)),
+        lost: Some(build_node_ids(&Vec::from_iter(policy.lost.clone()), body)),
+        pinned: Some(build_group_ids(&Vec::from_iter(policy.pinned.clone()), body)),
+        handled: Some(build_group_ids(&Vec::from_iter(policy.handled.clone()), body)),
     };
     Some(schema::Policy::create(body, &args))
 }
 
-pub(super) fn policy_of(stored: Option<schema::Policy<'_>>) -> Result<Policy, WireError> {
+pub(super) fn parse_policy(stored: Option<schema::Policy<'_>>) -> Result<Policy, WireError> {
     let Some(stored) = stored else { return Ok(Policy::default()) };
     let mut policy = Policy {
-        flags: choices_of(stored.flags()),
-        zones: zones_of(stored.zones())?.into_iter().collect(),
+        flags: parse_choices(stored.flags()),
+        zones: parse_zones(stored.zones())?.into_iter().collect(),
         away: node_ids_of(stored.away())?.into_iter().collect(),
         lost: node_ids_of(stored.lost())?.into_iter().collect(),
-        pinned: group_ids_of(stored.pinned())?.into_iter().collect(),
-        handled: group_ids_of(stored.handled())?.into_iter().collect(),
+        pinned: parse_group_ids(stored.pinned())?.into_iter().collect(),
+        handled: parse_group_ids(stored.handled())?.into_iter().collect(),
         ..Policy::default()
     };
-    policy.choose(&choices_of(stored.choices()));
+    policy.apply_settings(&parse_choices(stored.choices()));
     Ok(policy)
 }
 
-pub(super) fn change_built(
+pub(super) fn build_change(
     change: &PolicyChange,
     body: &mut Body,
 ) -> WIPOffset<schema::SetPolicy<'static>> {
-    fn marked<T: Copy>(items: &[(T, bool)], mark: bool) -> Vec<T> {
+    fn with_flag<T: Copy>(items: &[(T, bool)], mark: bool) -> Vec<T> {
         items.iter().filter(|it| it.1 == mark).map(|it| it.0).collect()
     }
     let args = schema::SetPolicyArgs {
-        choices: Some(choices_built(&change.choices, body)),
-        are_flags: change.are_flags,
-        zones: Some(zones_built(change.zones.iter().map(|(node, zone)| (node, zone)), body)),
-        away: Some(node_ids_built(&marked(&change.away, true), body)),
-        back: Some(node_ids_built(&marked(&change.away, false), body)),
-        pinned: Some(group_ids_built(&marked(&change.pins, true), body)),
-        released: Some(group_ids_built(&marked(&change.pins, false), body)),
+        choices: Some(build_choices(&change.settings, body)),
+        are_flags: change.is_from_flags,
+        zones: Some(build_zones(change.zones.iter().map(|(node, zone)| (node, zone)), body)),
+        away: Some(build_node_ids(&with_flag(&change.maintenance, true), body)),
+        back: Some(build_node_ids(&with_flag(&change.maintenance, false), body)),
+        pinned: Some(build_group_ids(&with_flag(&change.pins, true), body)),
+        released: Some(build_group_ids(&with_flag(&change.pins, false), body)),
     };
     schema::SetPolicy::create(body, &args)
 }
 
-pub(super) fn change_of(change: &schema::SetPolicy<'_>) -> Result<PolicyChange, WireError> {
-    fn marks<T>(set: Vec<T>, cleared: Vec<T>) -> Vec<(T, bool)> {
+pub(super) fn parse_change(change: &schema::SetPolicy<'_>) -> Result<PolicyChange, WireError> {
+    fn merge_flags<T>(set: Vec<T>, cleared: Vec<T>) -> Vec<(T, bool)> {
         set.into_iter()
             .map(|it| (it, true))
             .chain(cleared.into_iter().map(|it| (it, false)))
             .collect()
     }
     Ok(PolicyChange {
-        choices: choices_of(change.choices()),
-        are_flags: change.are_flags(),
-        zones: zones_of(change.zones())?,
-        away: marks(node_ids_of(change.away())?, node_ids_of(change.back())?),
-        pins: marks(group_ids_of(change.pinned())?, group_ids_of(change.released())?),
+        settings: parse_choices(change.choices()),
+        is_from_flags: change.are_flags(),
+        zones: parse_zones(change.zones())?,
+        maintenance: merge_flags(node_ids_of(change.away())?, node_ids_of(change.back())?),
+        pins: merge_flags(parse_group_ids(change.pinned())?, parse_group_ids(change.released())?),
     })
 }
 
-fn choices_built(choices: &Choices, body: &mut Body) -> WIPOffset<schema::Choices<'static>> {
-    let Choices { replicas, replace_after_s, balances, is_paused, .. } = *choices;
+fn build_choices(choices: &Overrides, body: &mut Body) -> WIPOffset<schema::Choices<'static>> {
+    let Overrides { replicas, replace_after_s, balances, is_paused, .. } = *choices;
     let leader_zone = choices.leader_zone.as_deref().map(|zone| body.create_string(zone));
     let args = schema::ChoicesArgs { replicas, replace_after_s, balances, is_paused, leader_zone };
     schema::Choices::create(body, &args)
 }
 
-fn choices_of(choices: Option<schema::Choices<'_>>) -> Choices {
-    choices.map_or_else(Choices::default, |it| Choices {
+fn parse_choices(choices: Option<schema::Choices<'_>>) -> Overrides {
+    choices.map_or_else(Overrides::default, |it| Overrides {
         replicas: it.replicas(),
         replace_after_s: it.replace_after_s(),
         balances: it.balances(),
@@ -107,10 +107,10 @@ fn choices_of(choices: Option<schema::Choices<'_>>) -> Choices {
     })
 }
 
-fn zones_built<'a>(
+fn build_zones<'a>(
     zones: impl Iterator<Item = (&'a NodeId, &'a String)>,
     body: &mut Body,
-) -> BuiltTables<schema::Zone<'static>> {
+) -> TablesOffset<schema::Zone<'static>> {
     let build = |(&NodeId(node), name): (&NodeId, &String)| {
         let name = Some(body.create_string(name));
         schema::Zone::create(body, &schema::ZoneArgs { node, name })
@@ -119,19 +119,19 @@ fn zones_built<'a>(
     body.create_vector(&zones)
 }
 
-fn zones_of(zones: Tables<'_, schema::Zone<'_>>) -> Result<Vec<(NodeId, String)>, WireError> {
+fn parse_zones(zones: Tables<'_, schema::Zone<'_>>) -> Result<Vec<(NodeId, String)>, WireError> {
     check_count("nodes", zones.map_or(0, |zones| zones.len()), NODES_MAX)?;
     Ok(zones.into_iter().flatten().map(|it| (NodeId(it.node()), it.name().to_owned())).collect())
 }
 
-pub(super) fn step_built(step: &Step, body: &mut Body) -> WIPOffset<schema::Step<'static>> {
-    let why = Some(body.create_string(&step.why));
+pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step<'static>> {
+    let why = Some(body.create_string(&step.reason));
     let plain =
         |kind| schema::StepArgs { kind, epoch: step.epoch, why, ..schema::StepArgs::default() };
     let args = match &step.action {
         Action::Place { groups, lost } => {
             let build = |(GroupId(group), members): &(GroupId, Vec<NodeId>)| {
-                let members = Some(node_ids_built(members, body));
+                let members = Some(build_node_ids(members, body));
                 schema::SetMembers::create(
                     body,
                     &schema::SetMembersArgs { group: *group, members, since: 0 },
@@ -139,29 +139,29 @@ pub(super) fn step_built(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
             };
             let groups: Vec<_> = groups.iter().map(build).collect();
             let (groups, nodes) =
-                (Some(body.create_vector(&groups)), Some(node_ids_built(lost, body)));
+                (Some(body.create_vector(&groups)), Some(build_node_ids(lost, body)));
             schema::StepArgs { groups, nodes, ..plain(Kind::Place) }
         }
-        &Action::Welcome(NodeId(node)) => schema::StepArgs { node, ..plain(Kind::Welcome) },
+        &Action::ReinstateNode(NodeId(node)) => schema::StepArgs { node, ..plain(Kind::Welcome) },
         Action::AddGroup { members, incarnations } => schema::StepArgs {
-            nodes: Some(node_ids_built(members, body)),
-            incarnations: identities_built(incarnations, body),
+            nodes: Some(build_node_ids(members, body)),
+            incarnations: build_identities(incarnations, body),
             ..plain(Kind::AddGroup)
         },
-        Action::MoveSlots { from, to, runs } => {
-            let runs: Vec<_> =
-                runs.iter().map(|&(first, last)| schema::Slots::new(first, last)).collect();
-            let slots = Some(body.create_vector(&runs));
+        Action::MoveSlots { from, to, ranges } => {
+            let ranges: Vec<_> =
+                ranges.iter().map(|&(first, last)| schema::Slots::new(first, last)).collect();
+            let slots = Some(body.create_vector(&ranges));
             schema::StepArgs { group: from.0, to: to.0, slots, ..plain(Kind::MoveSlots) }
         }
-        &Action::Lead(GroupId(group), NodeId(node)) => {
+        &Action::SetLeader(GroupId(group), NodeId(node)) => {
             schema::StepArgs { group, node, ..plain(Kind::Lead) }
         }
     };
     schema::Step::create(body, &args)
 }
 
-pub(super) fn step_of(step: &schema::Step<'_>) -> Result<Step, WireError> {
+pub(super) fn parse_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
     let (group, node, nodes) =
         (GroupId(step.group()), NodeId(step.node()), node_ids_of(step.nodes())?);
     check_count("groups", step.groups().map_or(0, |it| it.len()), SLOTS_MAX)?;
@@ -175,17 +175,18 @@ pub(super) fn step_of(step: &schema::Step<'_>) -> Result<Step, WireError> {
                 step.groups().into_iter().flatten().map(place).collect();
             Action::Place { groups: groups?, lost: nodes }
         }
-        Kind::Welcome => Action::Welcome(node),
-        Kind::AddGroup => {
-            Action::AddGroup { members: nodes, incarnations: identities_of(step.incarnations())? }
-        }
+        Kind::Welcome => Action::ReinstateNode(node),
+        Kind::AddGroup => Action::AddGroup {
+            members: nodes,
+            incarnations: parse_identities(step.incarnations())?,
+        },
         Kind::MoveSlots => {
-            let runs =
+            let ranges =
                 step.slots().into_iter().flatten().map(|it| (it.first(), it.last())).collect();
-            Action::MoveSlots { from: group, to: GroupId(step.to()), runs }
+            Action::MoveSlots { from: group, to: GroupId(step.to()), ranges }
         }
-        Kind::Lead => Action::Lead(group, node),
+        Kind::Lead => Action::SetLeader(group, node),
         Kind(number) => return Err(WireError::Unknown { what: "the cluster's step", number }),
     };
-    Ok(Step { epoch: step.epoch(), why: step.why().to_owned(), action })
+    Ok(Step { epoch: step.epoch(), reason: step.why().to_owned(), action })
 }

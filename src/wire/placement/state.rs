@@ -1,30 +1,30 @@
-//! All that the shard master keeps.
+//! Encodes the shard master's state.
 
 use flatbuffers::{Push, Vector, WIPOffset};
 use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
-use sunstar_placement::{Catalogue, Change, Former, Losses, Master, MasterParts, Policy, Reason};
+use sunstar_placement::{Catalogue, Change, ListDiff, Losses, Master, MasterParts, Policy, Reason};
 
-use super::catalogue::{catalogue_built, catalogue_of};
-use super::layout::{layout_built, layout_of};
-use super::policy::{policy_built, policy_of};
+use super::catalogue::{build_catalogue, catalogue_of};
+use super::layout::{build_layout, parse_layout};
+use super::policy::{build_policy, parse_policy};
 use super::{
-    Body, Map, MapBytesError, aligned, finish, group_built, group_ids_built, group_ids_of,
-    group_of, groups_built, groups_of, map_built, map_of, node_ids_built, node_ids_of, nodes_built,
-    nodes_of, runs_built, runs_of,
+    Body, Map, MapBytesError, aligned, build_group, build_group_ids, build_groups, build_map,
+    build_node_ids, build_nodes, build_ranges, finish, node_ids_of, parse_group, parse_group_ids,
+    parse_groups, parse_map, parse_nodes, parse_ranges,
 };
 use crate::WireError;
 use crate::error::{check_count, verified_root};
 use crate::generated::map::{self as schema, ChangeArgs, Reason as Code};
 
-/// The bytes of the shard master's state.
+/// Encodes the shard master's state.
 pub fn encode_master(master: &Master) -> Vec<u8> {
     encode_master_parts(
-        &master.latest().parts(),
+        &master.latest().to_parts(),
         master.history(),
         master.next_group(),
         master.users(),
-        master.recovered(),
+        master.pending_recovery(),
         master.policy(),
         master.catalogue(),
     )
@@ -48,14 +48,14 @@ pub(super) fn encode_master_parts<'a>(
     catalogue: &Catalogue,
 ) -> Vec<u8> {
     let mut body = Body::new();
-    let map = Some(map_built(map, &mut body));
-    let history: Vec<_> = history.map(|change| change_built(change, &mut body)).collect();
+    let map = Some(build_map(map, &mut body));
+    let history: Vec<_> = history.map(|change| build_change(change, &mut body)).collect();
     let history = Some(body.create_vector(&history));
     let users_version = users.version;
     let users = (users_version > 0).then(|| body.create_vector(&users.bytes));
-    let recovered = recovered.map(|groups| group_ids_built(groups, &mut body));
+    let recovered = recovered.map(|groups| build_group_ids(groups, &mut body));
     let (policy, catalogue) =
-        (policy_built(policy, &mut body), catalogue_built(catalogue, &mut body));
+        (build_policy(policy, &mut body), build_catalogue(catalogue, &mut body));
     let args = schema::MasterArgs {
         map,
         history,
@@ -75,11 +75,11 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
     let master = verified_root::<schema::Master<'_>>(&bytes)?;
     check_count("epochs", master.history().len(), EPOCHS_MAX)?;
     Ok(MasterParts {
-        map: map_of(&master.map())?,
-        history: master.history().iter().map(change_of).collect::<Result<_, _>>()?,
+        map: parse_map(&master.map())?,
+        history: master.history().iter().map(parse_change).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
-        recovered: master.recovered().map(|groups| group_ids_of(Some(groups))).transpose()?,
-        policy: policy_of(master.policy())?,
+        recovery: master.recovered().map(|groups| parse_group_ids(Some(groups))).transpose()?,
+        policy: parse_policy(master.policy())?,
         catalogue: catalogue_of(master.catalogue())?,
         users: UserTable {
             version: master.users_version(),
@@ -88,7 +88,7 @@ pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError
     })
 }
 
-/// What most changes have none of takes no room.
+/// Builds a vector unless `list` is empty, as most of a change's lists are.
 fn unless_empty<T, B: Push>(
     list: &[T],
     body: &mut Body,
@@ -97,43 +97,46 @@ fn unless_empty<T, B: Push>(
     (!list.is_empty()).then(|| build(list, body))
 }
 
-fn change_built(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'static>> {
+fn build_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'static>> {
     // The order in which vectors are built decides the bytes, which replicas compare.
     let reason = reason_args(&change.reason, body);
     let args = ChangeArgs {
         epoch: change.epoch,
         at: change.at.0,
-        slots: unless_empty(&change.ranges, body, runs_built),
-        new_nodes: unless_empty(&change.nodes.new, body, node_ids_built),
-        old_nodes: unless_empty(&change.nodes.old, body, nodes_built),
-        new_groups: unless_empty(&change.groups.new, body, group_ids_built),
-        old_groups: unless_empty(&change.groups.old, body, groups_built),
-        meta: change.meta.as_ref().map(|meta| group_built(meta, body)),
-        draining: unless_empty(&change.draining, body, node_ids_built),
-        leaving: unless_empty(&change.leaving, body, group_ids_built),
+        slots: unless_empty(&change.ranges, body, build_ranges),
+        new_nodes: unless_empty(&change.nodes.new, body, build_node_ids),
+        old_nodes: unless_empty(&change.nodes.old, body, build_nodes),
+        new_groups: unless_empty(&change.groups.new, body, build_group_ids),
+        old_groups: unless_empty(&change.groups.old, body, build_groups),
+        meta: change.meta.as_ref().map(|meta| build_group(meta, body)),
+        draining: unless_empty(&change.draining, body, build_node_ids),
+        leaving: unless_empty(&change.leaving, body, build_group_ids),
         author: change.author.as_deref().map(|author| body.create_string(author)),
-        layout: layout_built(change.layout, body),
+        layout: build_layout(change.layout, body),
         ..reason
     };
     schema::Change::create(body, &args)
 }
 
-fn change_of(change: schema::Change<'_>) -> Result<Change, WireError> {
+fn parse_change(change: schema::Change<'_>) -> Result<Change, WireError> {
     Ok(Change {
         epoch: change.epoch(),
         at: WallTime(change.at()),
-        reason: reason_of(&change)?,
+        reason: parse_reason(&change)?,
         author: change.author().map(str::to_owned),
-        ranges: runs_of(change.slots())?,
-        nodes: Former { new: node_ids_of(change.new_nodes())?, old: nodes_of(change.old_nodes())? },
-        groups: Former {
-            new: group_ids_of(change.new_groups())?,
-            old: groups_of(change.old_groups())?,
+        ranges: parse_ranges(change.slots())?,
+        nodes: ListDiff {
+            new: node_ids_of(change.new_nodes())?,
+            old: parse_nodes(change.old_nodes())?,
         },
-        meta: change.meta().map(|meta| group_of(&meta)).transpose()?,
+        groups: ListDiff {
+            new: parse_group_ids(change.new_groups())?,
+            old: parse_groups(change.old_groups())?,
+        },
+        meta: change.meta().map(|meta| parse_group(&meta)).transpose()?,
         draining: node_ids_of(change.draining())?,
-        leaving: group_ids_of(change.leaving())?,
-        layout: layout_of(change.layout())?,
+        leaving: parse_group_ids(change.leaving())?,
+        layout: parse_layout(change.layout())?,
     })
 }
 
@@ -144,17 +147,19 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
     match *reason {
         Reason::Join { groups } => ChangeArgs { count: groups, ..plain(Code::Join) },
         Reason::Leave { ref groups } => {
-            ChangeArgs { left: unless_empty(groups, body, group_ids_built), ..plain(Code::Leave) }
+            ChangeArgs { left: unless_empty(groups, body, build_group_ids), ..plain(Code::Leave) }
         }
         Reason::Move { slots, to } => ChangeArgs { count: slots, ..of_group(Code::Move, to) },
-        Reason::Recover(Losses { ref doubted, ref emptied, ref torn }) => ChangeArgs {
-            doubted: unless_empty(doubted, body, runs_built),
-            emptied: unless_empty(emptied, body, runs_built),
-            torn: unless_empty(torn, body, runs_built),
-            ..plain(Code::Recover)
-        },
-        Reason::Arrange(layout) => {
-            ChangeArgs { arranged: layout_built(layout, body), ..plain(Code::Arrange) }
+        Reason::Recover(Losses { ref maybe_stale, ref emptied, ref partly_applied }) => {
+            ChangeArgs {
+                doubted: unless_empty(maybe_stale, body, build_ranges),
+                emptied: unless_empty(emptied, body, build_ranges),
+                torn: unless_empty(partly_applied, body, build_ranges),
+                ..plain(Code::Recover)
+            }
+        }
+        Reason::SetLayout(layout) => {
+            ChangeArgs { arranged: build_layout(layout, body), ..plain(Code::Arrange) }
         }
         Reason::Policy(ref words) => {
             ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Policy) }
@@ -174,19 +179,19 @@ fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
     }
 }
 
-fn reason_of(change: &schema::Change<'_>) -> Result<Reason, WireError> {
+fn parse_reason(change: &schema::Change<'_>) -> Result<Reason, WireError> {
     let (group, node) = (GroupId(change.group()), NodeId(change.node()));
-    let (count, left) = (change.count(), group_ids_of(change.left())?);
+    let (count, left) = (change.count(), parse_group_ids(change.left())?);
     Ok(match change.reason() {
         Code::Join => Reason::Join { groups: count },
         Code::Leave => Reason::Leave { groups: left },
         Code::Move => Reason::Move { slots: count, to: group },
         Code::Recover => Reason::Recover(Losses {
-            doubted: runs_of(change.doubted())?,
-            emptied: runs_of(change.emptied())?,
-            torn: runs_of(change.torn())?,
+            maybe_stale: parse_ranges(change.doubted())?,
+            emptied: parse_ranges(change.emptied())?,
+            partly_applied: parse_ranges(change.torn())?,
         }),
-        Code::Arrange => Reason::Arrange(layout_of(change.arranged())?),
+        Code::Arrange => Reason::SetLayout(parse_layout(change.arranged())?),
         Code::Policy => Reason::Policy(change.words().unwrap_or_default().to_owned()),
         Code::Step => Reason::Step(change.words().unwrap_or_default().to_owned()),
         Code::AddNode => Reason::AddNode(node),

@@ -1,12 +1,13 @@
 mod master;
 
 use sunstar_base::{Incarnation, Slot, UserTable, WallTime};
-use sunstar_placement::Former;
+use sunstar_placement::ListDiff;
 
 use super::state::{decode_master_parts, encode_master_parts};
 use super::*;
 use sunstar_placement::{
-    Action, BackupEntry, Catalogue, CatalogueChange, Choices, Policy, PolicyChange, Schedule, Step,
+    Action, BackupEntry, Catalogue, CatalogueChange, Overrides, Policy, PolicyChange, Schedule,
+    Step,
 };
 
 fn node(id: u64) -> Node {
@@ -19,7 +20,7 @@ fn node(id: u64) -> Node {
 
 fn group(id: u32) -> Group {
     let (members, preferred_leader) = ([1, 2].map(NodeId).to_vec(), NodeId(2));
-    // Some have had other members at first.
+    // Odd-numbered groups get initial members that differ from their current members.
     let founders = if id.is_multiple_of(2) { members.clone() } else { vec![] };
     let incarnations = founders.iter().map(|&node| (node, Incarnation(node.0 << 40))).collect();
     let (id, born, members_epoch) = (GroupId(id), 3, 5);
@@ -52,8 +53,8 @@ fn change() -> Change {
         at: WallTime(1 << 50),
         reason: Reason::Leave { groups: vec![GroupId(4)] },
         ranges: map().ranges,
-        nodes: Former { new: vec![NodeId(2)], old: vec![node(1), node(3)] },
-        groups: Former { new: vec![GroupId(4)], old: vec![group(1), group(2)] },
+        nodes: ListDiff { new: vec![NodeId(2)], old: vec![node(1), node(3)] },
+        groups: ListDiff { new: vec![GroupId(4)], old: vec![group(1), group(2)] },
         meta: Some(group(0)),
         draining: vec![NodeId(1)],
         leaving: vec![GroupId(1)],
@@ -68,8 +69,8 @@ fn empty_change() -> Change {
         author: None,
         reason: Reason::Drain(NodeId(0)),
         ranges: vec![],
-        nodes: Former { new: vec![], old: vec![] },
-        groups: Former { new: vec![], old: vec![] },
+        nodes: ListDiff { new: vec![], old: vec![] },
+        groups: ListDiff { new: vec![], old: vec![] },
         meta: None,
         draining: vec![],
         leaving: vec![],
@@ -82,12 +83,12 @@ fn master() -> Master {
         history: vec![empty_change(), change()],
         next_group: GroupId(9),
         users: UserTable { version: 3, bytes: b"users".to_vec() },
-        recovered: Some(vec![GroupId(4)]),
+        recovery: Some(vec![GroupId(4)]),
         policy: Policy {
             replicas: 5,
             is_paused: true,
             leader_zone: "b".to_owned(),
-            flags: Choices { replace_after_s: Some(0), ..Choices::default() },
+            flags: Overrides { replace_after_s: Some(0), ..Overrides::default() },
             zones: [(NodeId(2), "b".to_owned())].into(),
             away: [NodeId(1)].into(),
             lost: [NodeId(3)].into(),
@@ -121,23 +122,24 @@ fn backup() -> BackupEntry {
 }
 
 #[test]
-fn the_commands_of_a_cluster_that_looks_after_itself_are_read_back() {
+fn automatic_placement_commands_round_trip() {
     let (g1, n1, nodes) = (GroupId(1), NodeId(1), vec![NodeId(1), NodeId(2)]);
     let change = PolicyChange {
-        choices: Choices::of_new_cluster(false),
-        are_flags: true,
+        settings: Overrides::for_new_cluster(false),
+        is_from_flags: true,
         zones: vec![(n1, String::new())],
-        away: vec![(n1, true), (NodeId(2), false)],
+        maintenance: vec![(n1, true), (NodeId(2), false)],
         pins: vec![(g1, true), (GroupId(2), false)],
     };
     let steps = [
         Action::Place { groups: vec![(g1, nodes.clone())], lost: vec![NodeId(3)] },
-        Action::Welcome(n1),
+        Action::ReinstateNode(n1),
         Action::AddGroup { members: nodes, incarnations: vec![(n1, Incarnation(7))] },
-        Action::MoveSlots { from: g1, to: GroupId(2), runs: vec![(9, 12), (0, 3)] },
-        Action::Lead(g1, n1),
+        Action::MoveSlots { from: g1, to: GroupId(2), ranges: vec![(9, 12), (0, 3)] },
+        Action::SetLeader(g1, n1),
     ];
-    let steps = steps.map(|action| Command::Take(Step { epoch: 5, why: "why".to_owned(), action }));
+    let steps =
+        steps.map(|action| Command::Take(Step { epoch: 5, reason: "why".to_owned(), action }));
     let backups = [
         CatalogueChange::Schedule(None),
         CatalogueChange::Schedule(Some(schedule())),
@@ -151,13 +153,13 @@ fn the_commands_of_a_cluster_that_looks_after_itself_are_read_back() {
 }
 
 fn encoded(master: &Master) -> Vec<u8> {
-    let Master { map, history, next_group, users, recovered, policy, catalogue } = master;
+    let Master { map, history, next_group, users, recovery, policy, catalogue } = master;
     encode_master_parts(
         map,
         history.iter(),
         *next_group,
         users,
-        recovered.as_deref(),
+        recovery.as_deref(),
         policy,
         catalogue,
     )
@@ -181,13 +183,13 @@ fn commands() -> Vec<Command> {
         Command::Undrain(NodeId(2)),
         Command::RemoveNode(NodeId(3)),
         Command::Forget(GroupId(4)),
-        Command::SetMembers { group: GroupId(1), members: [1, 4].map(NodeId).to_vec(), since: 6 },
+        Command::SetMembers { group: GroupId(1), members: [1, 4].map(NodeId).to_vec(), epoch: 6 },
         Command::SetLeader { group: GroupId(1), leader: NodeId(4) },
     ]
 }
 
 #[test]
-fn what_is_written_is_read_wherever_it_lies() {
+fn values_round_trip_at_any_alignment() {
     let shifted = |bytes: Vec<u8>| [&[0][..], &bytes].concat();
     assert_eq!(decode_map_parts(&encode_map_parts(&map())), Ok(map()));
     assert_eq!(decode_master_parts(&encoded(&master())), Ok(master()));
@@ -198,7 +200,7 @@ fn what_is_written_is_read_wherever_it_lies() {
 }
 
 #[test]
-fn slots_are_asked_for_once_each_and_in_order() {
+fn moved_slots_are_sorted_and_deduplicated() {
     let slots: Vec<Slot> = [9, 2, 3, 9].into_iter().filter_map(Slot::new).collect();
     let (ascending, to) = ([2, 3, 9].into_iter().filter_map(Slot::new).collect(), GroupId(1));
     let read = decode_command(&encode_command(&Command::Move { slots, to }));
@@ -206,7 +208,7 @@ fn slots_are_asked_for_once_each_and_in_order() {
 }
 
 #[test]
-fn runs_of_slots_that_cannot_be_are_refused() {
+fn invalid_slot_ranges_are_rejected() {
     for runs in [&[(5, 4)][..], &[(0, SLOT_COUNT)], &[(0, 3), (3, 5)], &[(0, u16::MAX)]] {
         let mut body = Body::new();
         let slots: Vec<_> =
@@ -225,7 +227,7 @@ fn runs_of_slots_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn more_than_can_be_is_refused_by_name() {
+fn exceeded_limits_are_named_in_the_error() {
     let too_many = |what, count, max| WireError::TooMany { what, count, max };
     let long = Node { client_address: "h".repeat(263), ..node(1) };
     assert_eq!(
@@ -244,7 +246,7 @@ fn more_than_can_be_is_refused_by_name() {
 }
 
 #[test]
-fn what_is_not_known_here_is_refused_by_name() {
+fn unknown_values_are_named_in_the_error() {
     let mut body = Body::new();
     let order = schema::Join::create(&mut body, &schema::JoinArgs::default());
     let (order_type, order) = (schema::Order(77), Some(order.as_union_value()));
@@ -268,9 +270,9 @@ fn what_is_not_known_here_is_refused_by_name() {
 }
 
 #[test]
-fn no_part_of_a_state_is_taken_for_one() {
+fn a_truncated_state_does_not_decode_as_the_original() {
     let bytes = encoded(&master());
-    // The last few may be padding.
+    // Skip the last eight bytes, which may be padding.
     for length in 0..bytes.len() - 8 {
         let read = decode_master_parts(&bytes[..length]);
         assert!(read != Ok(master()), "{length} of {} bytes", bytes.len());
@@ -278,7 +280,7 @@ fn no_part_of_a_state_is_taken_for_one() {
     assert!(decode_map_parts(&[]).is_err() && decode_command(&[]).is_err());
 }
 
-/// The largest state there can be: verified as any other.
+/// The largest possible state must pass the verifier's limits.
 #[test]
 fn many_epochs_are_read() {
     let change = Change { ranges: vec![map().ranges[0]; 8_192], ..change() };

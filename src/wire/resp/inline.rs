@@ -1,9 +1,8 @@
-//! Lines of words, as people type them: `SET greeting "hello\n"`.
+//! Parses inline commands, as people type them: `SET greeting "hello world"`.
 
 use std::ops::Range;
 
-/// Splits `line` into words, unquoted into `text`, as Redis' `sdssplitargs` does. Whether its quotes
-/// are balanced.
+/// Splits `line` into words, unquoted into `text`, like Redis' `sdssplitargs`. Returns whether its quotes are balanced.
 pub(super) fn split_line(line: &[u8], text: &mut Vec<u8>, words: &mut Vec<Range<usize>>) -> bool {
     let mut rest = line;
     loop {
@@ -13,20 +12,20 @@ pub(super) fn split_line(line: &[u8], text: &mut Vec<u8>, words: &mut Vec<Range<
             return true;
         }
         let start = text.len();
-        let Some(after) = word(rest, text) else { return false };
+        let Some(after) = parse_word(rest, text) else { return false };
         words.push(start..text.len());
         rest = after;
     }
 }
 
-/// Appends the word that `rest` begins with; what follows it.
-fn word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
+/// Appends the first word of `rest` to `text`, and returns the remaining input.
+fn parse_word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         match *rest {
             [] => return Some(rest),
             [byte, ..] if is_space(byte) || byte == 0 => return Some(&rest[1..]),
-            [b'"', ..] => return closed(double_quoted(&rest[1..], text)?),
-            [b'\'', ..] => return closed(single_quoted(&rest[1..], text)?),
+            [b'"', ..] => return check_after_quote(double_quoted(&rest[1..], text)?),
+            [b'\'', ..] => return check_after_quote(single_quoted(&rest[1..], text)?),
             [byte, ..] => {
                 text.push(byte);
                 rest = &rest[1..];
@@ -35,8 +34,8 @@ fn word<'a>(mut rest: &'a [u8], text: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// A closing quote ends its word: a space follows, or nothing.
-fn closed(rest: &[u8]) -> Option<&[u8]> {
+/// Checks that a closing quote is followed by a space or the end of the line.
+fn check_after_quote(rest: &[u8]) -> Option<&[u8]> {
     rest.first().is_none_or(|&byte| is_space(byte)).then_some(rest)
 }
 

@@ -1,4 +1,4 @@
-//! Commands as clients send them: arrays of bulk strings, or lines of words.
+//! Parses RESP commands: arrays of bulk strings, or inline commands.
 
 use std::ops::Range;
 
@@ -6,55 +6,55 @@ use sunstar_base::decimal;
 use sunstar_base::limits::LONG_CALL_MAX;
 
 use super::inline::split_line;
-use super::passing::Passing;
+use super::passing::StreamingParser;
 
-/// Bytes of a line, at most: a command of words, or a length.
+/// The maximum size of an inline command or a length line.
 const LINE_MAX: usize = 64 << 10;
 
-/// Bytes of an argument that is passed over, at most. A length beyond that of any command is taken for garbage.
-pub(super) const ARGUMENT_PASSED_MAX: usize = LONG_CALL_MAX;
+/// The maximum length of a streamed or skipped argument. A larger length is a protocol error.
+pub(super) const STREAMED_ARGUMENT_MAX: usize = LONG_CALL_MAX;
 
-/// Arguments whose places a parser keeps memory for between commands.
-const ARGUMENTS_KEPT: usize = 16;
-/// The same of bytes of a line's words.
-const WORDS_KEPT: usize = 256;
+/// The capacity for argument ranges that a parser retains between commands.
+const RETAINED_ARGUMENTS_MAX: usize = 16;
+/// The capacity in bytes for inline commands that a parser retains between commands.
+const RETAINED_INLINE_BYTES: usize = 256;
 
-/// What a command may be made of.
+/// The size limits of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of an argument, at most (`proto-max-bulk-len`).
+    /// The maximum length of an argument (`proto-max-bulk-len`).
     pub argument_max: usize,
-    /// Arguments, at most. Redis' own limit is `i32::MAX`.
+    /// The maximum number of arguments. Redis' own limit is `i32::MAX`.
     pub arguments_max: usize,
 }
 
-/// Bytes that are no command. The connection cannot be read any further.
+/// A violation of RESP. The connection cannot be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// A line of words does not end.
+    /// An inline command is too long.
     #[error("Protocol error: too big inline request")]
     BigInline,
-    /// A line of words has a quote that is not closed.
+    /// An inline command has an unclosed quote.
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// The number of arguments does not end.
+    /// The line with the argument count is too long.
     #[error("Protocol error: too big mbulk count string")]
-    BigCount,
-    /// The number of arguments is none, or there are more than may be.
+    CountLineTooLong,
+    /// The argument count is not a number, or exceeds the limit.
     #[error("Protocol error: invalid multibulk length")]
-    Count,
+    InvalidCount,
     /// An argument does not begin with its length.
     #[error("Protocol error: expected '$', got '{}'", char::from(*.0))]
-    NoBulk(u8),
-    /// The length of an argument does not end.
+    ExpectedBulk(u8),
+    /// The line with an argument's length is too long.
     #[error("Protocol error: too big bulk count string")]
-    BigLength,
-    /// The length of an argument is none, or it is longer than may be.
+    LengthLineTooLong,
+    /// An argument's length is not a number, or exceeds the limit.
     #[error("Protocol error: invalid bulk length")]
-    Length,
+    InvalidLength,
 }
 
-/// What a look at the bytes brought.
+/// The result of one call to the parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// More bytes are needed.
@@ -63,39 +63,42 @@ pub enum Step {
     Command(usize),
 }
 
-/// Reads one command after another.
+/// An incremental parser of RESP commands.
 ///
-/// Call `step` with all bytes from the command's first on; after `Incomplete` with the same and more,
-/// after `Command` with what follows it.
+/// Call `step` with all bytes from the command's start. After `Incomplete`, call it with those bytes and more; after
+/// `Command`, with the bytes that follow the command.
 #[derive(Clone, Debug, Default)]
 pub struct RequestParser {
-    /// Where the arguments are, those of a line in `words` and others in the bytes given.
+    /// The arguments' ranges: in `words` for an inline command, or else in the input.
     arguments: Vec<Range<usize>>,
-    /// The words of a line, unquoted, one after another.
+    /// The concatenated, unquoted words of an inline command.
     words: Vec<u8>,
-    is_line: bool,
+    is_inline: bool,
     /// Arguments still to come; `None`: the command has not begun.
-    missing: Option<usize>,
-    /// The length of the argument that comes.
+    remaining_arguments: Option<usize>,
+    /// The length of the current argument, once its length line is parsed.
     length: Option<usize>,
-    /// Bytes that were looked at.
+    /// The number of input bytes parsed so far.
     position: usize,
     /// The command is whole: the next step begins another.
     done: bool,
 }
 
 impl RequestParser {
-    /// Looks at the bytes from the command's first on.
+    /// Continues parsing. `bytes` must begin at the start of the command.
     ///
     /// # Errors
-    /// If they are no command.
+    /// If the input violates the protocol.
     pub fn step(&mut self, bytes: &[u8], limits: &Limits) -> Result<Step, ProtocolError> {
         if self.done {
             self.restart();
         }
         let Some(&first) = bytes.first() else { return Ok(Step::Incomplete) };
-        let is_whole =
-            if first == b'*' { self.array(bytes, limits)? } else { self.line(bytes, limits)? };
+        let is_whole = if first == b'*' {
+            self.parse_array(bytes, limits)?
+        } else {
+            self.inline(bytes, limits)?
+        };
         if !is_whole {
             return Ok(Step::Incomplete);
         }
@@ -103,14 +106,13 @@ impl RequestParser {
         Ok(Step::Command(self.position))
     }
 
-    /// How the rest of a command is passed over that is too large: one that has begun, or that `step` refused for the
-    /// length of an argument ([`ProtocolError::Length`]). With it the number of bytes that are passed already;
-    /// `None`: its end cannot be found.
-    pub fn pass_over(&self) -> Option<(usize, Passing)> {
-        let missing = self.missing.filter(|_| !self.done && !self.is_line)?;
+    /// Returns the bytes consumed so far, and a streaming parser for the rest of a command that is incomplete or failed
+    /// with [`ProtocolError::InvalidLength`]. Returns `None` if the command's end cannot be found.
+    pub fn stream_rest(&self) -> Option<(usize, StreamingParser)> {
+        let missing = self.remaining_arguments.filter(|_| !self.done && !self.is_inline)?;
         let passing = match self.length {
-            Some(length) => Passing::new(missing - 1, length + 2),
-            None => Passing::new(missing, 0),
+            Some(length) => StreamingParser::new(missing - 1, length + 2),
+            None => StreamingParser::new(missing, 0),
         };
         Some((self.position, passing))
     }
@@ -122,30 +124,32 @@ impl RequestParser {
 
     /// The arguments of the whole command that `bytes` begins with.
     pub fn arguments<'a>(&'a self, bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + Clone {
-        let source = if self.is_line { &self.words } else { bytes };
+        let source = if self.is_inline { &self.words } else { bytes };
         self.arguments.iter().map(move |range| &source[range.clone()])
     }
 
     /// The argument at `position` of the whole command that `bytes` begins with, the name being 0.
     ///
     /// # Panics
-    /// If there are fewer: `len` tells.
+    /// If `position` is not below `len`.
     #[inline]
     pub fn argument<'a>(&'a self, bytes: &'a [u8], position: usize) -> &'a [u8] {
-        let source = if self.is_line { &self.words } else { bytes };
+        let source = if self.is_inline { &self.words } else { bytes };
         &source[self.arguments[position].clone()]
     }
 
-    /// Where the arguments are that were found so far in `bytes`, and the bytes that those places refer to.
+    /// Returns the ranges of the arguments parsed so far, and the buffer that they refer to.
     #[inline]
-    pub fn places<'a>(&'a self, bytes: &'a [u8]) -> (&'a [Range<usize>], &'a [u8]) {
-        (&self.arguments, if self.is_line { &self.words } else { bytes })
+    pub fn ranges<'a>(&'a self, bytes: &'a [u8]) -> (&'a [Range<usize>], &'a [u8]) {
+        (&self.arguments, if self.is_inline { &self.words } else { bytes })
     }
 
-    /// Gives back the memory that only long commands need. To be called between two commands.
+    /// Frees the memory that only long commands need. Call it between two commands.
     #[inline]
-    pub fn relax(&mut self) {
-        if self.arguments.capacity() > ARGUMENTS_KEPT || self.words.capacity() > WORDS_KEPT {
+    pub fn shrink(&mut self) {
+        if self.arguments.capacity() > RETAINED_ARGUMENTS_MAX
+            || self.words.capacity() > RETAINED_INLINE_BYTES
+        {
             *self = Self::default();
         }
     }
@@ -153,12 +157,12 @@ impl RequestParser {
     fn restart(&mut self) {
         self.arguments.clear();
         self.words.clear();
-        (self.missing, self.length, self.position) = (None, None, 0);
-        (self.is_line, self.done) = (false, false);
+        (self.remaining_arguments, self.length, self.position) = (None, None, 0);
+        (self.is_inline, self.done) = (false, false);
     }
 
-    /// Whether the line that `bytes` begins with is whole.
-    fn line(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
+    /// Parses an inline command, and returns whether it is complete.
+    fn inline(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
         let Some(length) = bytes[self.position..].iter().position(|&byte| byte == b'\n') else {
             self.position = bytes.len();
             return if bytes.len() > LINE_MAX { Err(ProtocolError::BigInline) } else { Ok(false) };
@@ -168,34 +172,34 @@ impl RequestParser {
             return Err(ProtocolError::BigInline);
         }
         let line = bytes[..end].strip_suffix(b"\r").unwrap_or(&bytes[..end]);
-        self.is_line = true;
+        self.is_inline = true;
         if !split_line(line, &mut self.words, &mut self.arguments) {
             return Err(ProtocolError::UnbalancedQuotes);
         }
         if self.arguments.iter().any(|word| word.len() > limits.argument_max) {
-            return Err(ProtocolError::Length);
+            return Err(ProtocolError::InvalidLength);
         }
         self.position = end + 1;
         Ok(true)
     }
 
-    /// Whether the array that `bytes` begins with is whole.
-    fn array(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
-        let mut missing = match self.missing {
+    /// Parses an array of bulk strings, and returns whether it is complete.
+    fn parse_array(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
+        let mut missing = match self.remaining_arguments {
             Some(missing) => missing,
-            None => match self.number(bytes, ProtocolError::BigCount)? {
+            None => match self.read_number_line(bytes, ProtocolError::CountLineTooLong)? {
                 None => return Ok(false),
-                Some(text) => count_of(text, limits)?,
+                Some(text) => parse_count(text, limits)?,
             },
         };
         while missing > 0 {
             if self.length.is_none() {
-                missing -= self.short_arguments(bytes, limits, missing);
+                missing -= self.parse_short_arguments(bytes, limits, missing);
                 if missing == 0 {
                     break;
                 }
             }
-            self.missing = Some(missing);
+            self.remaining_arguments = Some(missing);
             if !self.next_argument(bytes, limits)? {
                 return Ok(false);
             }
@@ -204,10 +208,10 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// Takes up to `count` whole arguments of under 1,000 bytes, and returns how many. Nearly all are such, and
-    /// need none of the state that [`Self::next_argument`] keeps.
+    /// Fast path: parses up to `count` complete arguments of under 1,000 bytes, and returns how many. It needs none of
+    /// the state that [`Self::next_argument`] keeps.
     #[inline]
-    fn short_arguments(&mut self, bytes: &[u8], limits: &Limits, count: usize) -> usize {
+    fn parse_short_arguments(&mut self, bytes: &[u8], limits: &Limits, count: usize) -> usize {
         let number =
             |digits: &[u8]| digits.iter().fold(0, |sum, it| 10 * sum + usize::from(it - b'0'));
         let (mut position, mut taken) = (self.position, 0);
@@ -231,7 +235,7 @@ impl RequestParser {
         taken
     }
 
-    /// Whether the next argument is whole.
+    /// Parses the next argument, and returns whether it is complete.
     fn next_argument(&mut self, bytes: &[u8], limits: &Limits) -> Result<bool, ProtocolError> {
         let length = if let Some(length) = self.length {
             length
@@ -239,22 +243,22 @@ impl RequestParser {
             match bytes.get(self.position) {
                 None => return Ok(false),
                 Some(b'$') => {}
-                Some(&other) => return Err(ProtocolError::NoBulk(other)),
+                Some(&other) => return Err(ProtocolError::ExpectedBulk(other)),
             }
-            let Some(text) = self.number(bytes, ProtocolError::BigLength)? else {
+            let Some(text) = self.read_number_line(bytes, ProtocolError::LengthLineTooLong)? else {
                 return Ok(false);
             };
-            let length = length_of(text);
+            let length = parse_length(text);
             // Without a length the end of the command cannot be found.
-            self.missing = self.missing.filter(|_| length.is_ok());
+            self.remaining_arguments = self.remaining_arguments.filter(|_| length.is_ok());
             length?
         };
         self.length = Some(length);
         if length > limits.argument_max {
-            return Err(ProtocolError::Length);
+            return Err(ProtocolError::InvalidLength);
         }
         let end = self.position + length;
-        // What stands for the line's end is not looked at, as in Redis.
+        // As in Redis, the two bytes after an argument are skipped without checking that they are CRLF.
         if bytes.len() < end + 2 {
             return Ok(false);
         }
@@ -264,8 +268,8 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// The rest of the line at `position`, without the first byte, if its end is there.
-    fn number<'a>(
+    /// Consumes the line at `position` and returns it without its type byte, or `None` if it is incomplete.
+    fn read_number_line<'a>(
         &mut self,
         bytes: &'a [u8],
         too_long: ProtocolError,
@@ -275,7 +279,7 @@ impl RequestParser {
         let Some(end) = seen.iter().position(|&byte| byte == b'\r') else {
             return if rest.len() > LINE_MAX { Err(too_long) } else { Ok(None) };
         };
-        // The line feed behind it must be there, too.
+        // The line feed after the carriage return must have arrived too.
         if rest.len() < end + 2 {
             return Ok(None);
         }
@@ -284,22 +288,22 @@ impl RequestParser {
     }
 }
 
-fn count_of(text: &[u8], limits: &Limits) -> Result<usize, ProtocolError> {
+fn parse_count(text: &[u8], limits: &Limits) -> Result<usize, ProtocolError> {
     match decimal::read(text) {
         // An empty command is ignored.
         Some(count) if count <= 0 => Ok(0),
         Some(count) => match usize::try_from(count) {
             Ok(count) if count <= limits.arguments_max => Ok(count),
-            _ => Err(ProtocolError::Count),
+            _ => Err(ProtocolError::InvalidCount),
         },
-        None => Err(ProtocolError::Count),
+        None => Err(ProtocolError::InvalidCount),
     }
 }
 
-fn length_of(text: &[u8]) -> Result<usize, ProtocolError> {
+fn parse_length(text: &[u8]) -> Result<usize, ProtocolError> {
     match decimal::read(text).map(usize::try_from) {
-        Some(Ok(length)) if length <= ARGUMENT_PASSED_MAX => Ok(length),
-        _ => Err(ProtocolError::Length),
+        Some(Ok(length)) if length <= STREAMED_ARGUMENT_MAX => Ok(length),
+        _ => Err(ProtocolError::InvalidLength),
     }
 }
 
@@ -307,7 +311,7 @@ fn length_of(text: &[u8]) -> Result<usize, ProtocolError> {
 mod tests {
     use super::*;
 
-    /// A claim of a million arguments costs nothing before they are there.
+    /// Declaring a million arguments allocates nothing until they arrive.
     #[test]
     fn nothing_is_allocated_for_what_a_length_claims() {
         let mut parser = RequestParser::default();

@@ -1,4 +1,4 @@
-//! The codec beside examples of Redis' own, and beside itself when bytes come in pieces.
+//! Tests the parser against Redis' behaviour, and with input that arrives in chunks.
 
 use super::{Limits, Protocol, ProtocolError, RequestParser, Step, Writer};
 
@@ -6,11 +6,11 @@ const LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 1 << 20 };
 
 /// All commands of `bytes`, and the error that ends them, if one does.
 fn commands(bytes: &[u8]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
-    in_pieces(bytes, &[])
+    parse_chunked(bytes, &[])
 }
 
-/// The same, if the bytes come in pieces of these lengths, and then the rest.
-fn in_pieces(bytes: &[u8], lengths: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
+/// Like `commands`, but feeds the input in chunks of these lengths, and then the rest.
+fn parse_chunked(bytes: &[u8], lengths: &[usize]) -> (Vec<Vec<Vec<u8>>>, Option<ProtocolError>) {
     let mut parser = RequestParser::default();
     let mut found = Vec::new();
     let (mut start, mut end) = (0, 0);
@@ -53,7 +53,7 @@ fn arrays_and_lines_may_follow_each_other() {
 }
 
 #[test]
-fn errors_are_redis_to_the_letter() {
+fn error_texts_match_redis() {
     for (bytes, text) in [
         (b"*x\r\n".as_slice(), "Protocol error: invalid multibulk length"),
         (b"*1048577\r\n", "Protocol error: invalid multibulk length"),
@@ -71,10 +71,10 @@ fn errors_are_redis_to_the_letter() {
     }
     let mut count = b"*".to_vec();
     count.resize((64 << 10) + 1, b'1');
-    assert_eq!(commands(&count).1, Some(ProtocolError::BigCount));
+    assert_eq!(commands(&count).1, Some(ProtocolError::CountLineTooLong));
     let mut length = b"*1\r\n$".to_vec();
     length.resize(length.len() + (64 << 10), b'1');
-    assert_eq!(commands(&length).1, Some(ProtocolError::BigLength));
+    assert_eq!(commands(&length).1, Some(ProtocolError::LengthLineTooLong));
 }
 
 #[test]
@@ -102,6 +102,6 @@ fn pieces_of_any_length_are_the_same_commands() {
         }
         let whole = commands(&bytes);
         let lengths: Vec<usize> = (0..bytes.len()).map(|_| random.usize(0..9)).collect();
-        assert_eq!(in_pieces(&bytes, &lengths), whole, "round {round}: {bytes:?}");
+        assert_eq!(parse_chunked(&bytes, &lengths), whole, "round {round}: {bytes:?}");
     }
 }

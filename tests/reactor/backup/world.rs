@@ -8,12 +8,12 @@ use sunstar::base::{
 use sunstar::kv::SlotContent;
 use sunstar::raft::Lease;
 use sunstar::reactor::{GroupOperation, Input, PlacementOperation};
-use sunstar::wire::backup::{BackupStep, Pinned};
+use sunstar::wire::backup::{BackupStep, PinInfo};
 use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_backup::{
-    Backup, BackupError, Chain, Host, Identity, Progress, Question, Replica, Response,
+    Backup, BackupError, BackupIo, Identity, Progress, Replica, Request, Response, Verifier,
 };
 
 use super::clients::{Counter, number};
@@ -36,7 +36,7 @@ pub(super) struct World {
     /// Rounds for which the answers to pins are late, as if one of them waited behind a script.
     pub(super) pin_rounds: usize,
     /// The questions that are repeated, and until when.
-    repeated: (Vec<(Replica, Question)>, Time),
+    repeated: (Vec<(Replica, Request)>, Time),
     pinned: BTreeMap<Replica, Index>,
     counters: Vec<Counter>,
     parts: Vec<Vec<u8>>,
@@ -68,7 +68,7 @@ impl World {
         if self.parts.is_empty() {
             return Backup::create(self, Identity::default()).expect("storing cannot fail");
         }
-        let mut chain = Chain::default();
+        let mut chain = Verifier::default();
         for part in &self.parts {
             chain.read(part).expect("as written");
         }
@@ -78,7 +78,7 @@ impl World {
     /// Adds a cut, which must be possible soon.
     pub(super) fn insist(&mut self, backup: &mut Backup) {
         let mut errors = Vec::new();
-        while let Err(error) = backup.add_cut(self) {
+        while let Err(error) = backup.add_point(self) {
             errors.push(error);
             assert!(errors.len() < 50, "{errors:?}");
             self.run(100);
@@ -100,14 +100,14 @@ impl World {
 
     /// At each cut, all counters must have values that they can have had at the cut's one moment.
     pub(super) fn check_cuts(&self) -> Result<(), String> {
-        let (mut chain, mut slots, mut cuts) = (Chain::default(), BTreeMap::new(), 0);
+        let (mut chain, mut slots, mut cuts) = (Verifier::default(), BTreeMap::new(), 0);
         for bytes in &self.parts {
             let part = chain.read(bytes).expect("as written");
-            for (slot, piece) in part.pieces {
+            for (slot, piece) in part.chunks {
                 let content = slots.entry(slot).or_insert_with(|| SlotContent::new(slot));
                 content.apply(piece).expect("it leads to the source's hash");
             }
-            let Some(cut) = part.cut else { continue };
+            let Some(cut) = part.restore_point else { continue };
             cuts = cut.number;
             for counter @ Counter { key, .. } in &self.counters {
                 let found =
@@ -168,7 +168,7 @@ impl World {
             }
             _ => {
                 let operation = GroupOperation::Transfer { node };
-                self.cluster.step(node, Input::Administer { ticket: 0, group, operation });
+                self.cluster.step(node, Input::AdminGroup { ticket: 0, group, operation });
             }
         }
     }
@@ -190,7 +190,7 @@ impl World {
                 }
             }
         };
-        self.cluster.step(node, Input::Govern { ticket: 0, operation });
+        self.cluster.step(node, Input::Placement { ticket: 0, operation });
     }
 
     /// A node that is up, and a group.
@@ -235,22 +235,22 @@ impl World {
         }
     }
 
-    fn forge(&mut self, (replica, question): &(Replica, Question), response: &mut Response) {
-        if let Question::Step(_, BackupStep::Pin { .. }) = question {
+    fn forge(&mut self, (replica, question): &(Replica, Request), response: &mut Response) {
+        if let Request::Backup(_, BackupStep::PinSnapshot { .. }) = question {
             self.pinned
-                .insert(*replica, Pinned::parse(&response.value).expect("well formed").index);
+                .insert(*replica, PinInfo::parse(&response.value).expect("well formed").index);
         }
         response.index = self.pinned.get(replica).copied().unwrap_or_default();
     }
 }
 
-fn encode((replica, question): &(Replica, Question)) -> (NodeId, Vec<u8>) {
+fn encode((replica, question): &(Replica, Request)) -> (NodeId, Vec<u8>) {
     let mut frame = Vec::new();
     question.encode(0, replica.group, &mut frame);
     (replica.node, frame)
 }
 
-impl Host for World {
+impl BackupIo for World {
     fn now(&self) -> WallTime {
         WallTime(self.cluster.now.0)
     }
@@ -263,20 +263,20 @@ impl Host for World {
         Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
     }
 
-    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
+    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
         let replies = self.deliver(&questions.iter().map(encode).collect::<Vec<_>>());
-        if let [(_, Question::Step(_, BackupStep::Pin { .. })), ..] = questions {
+        if let [(_, Request::Backup(_, BackupStep::PinSnapshot { .. })), ..] = questions {
             self.delay_pins();
         }
         let decode = |(reply, question): (Option<AlignedBuf>, _)| {
             let reply =
                 reply.filter(|_| !self.is_stormy || self.random.u8(..) > 0).ok_or("no reply")?;
             let frame = scan_trusted(&reply).expect("a frame");
-            let mut response = Response::of(&parse_reply(&frame).expect("a reply"))?;
+            let mut response = Response::from_reply(&parse_reply(&frame).expect("a reply"))?;
             if self.forges_reads {
                 self.forge(question, &mut response);
             }
-            if let (_, Question::Step(_, BackupStep::Fetch(_))) = question
+            if let (_, Request::Backup(_, BackupStep::Fetch(_))) = question
                 && let [_, _, .., last] = &mut response.value[..]
             {
                 *last ^= u8::from(self.corrupts_values);
@@ -286,7 +286,7 @@ impl Host for World {
         replies.into_iter().zip(questions).map(decode).collect()
     }
 
-    fn repeat(&mut self, questions: &[(Replica, Question)], limit: Micros) {
+    fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
         self.repeated = (questions.to_vec(), self.cluster.now + limit);
     }
 

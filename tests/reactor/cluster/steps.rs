@@ -111,8 +111,10 @@ impl Cluster {
     }
 
     /// Sets the newest cluster version that the running nodes may adopt.
-    pub(crate) fn hold_version(&mut self, newest: ClusterVersion) {
-        self.ids().into_iter().for_each(|id| self.step(id, Input::HoldVersion { newest }));
+    pub(crate) fn hold_version(&mut self, version_max: ClusterVersion) {
+        self.ids()
+            .into_iter()
+            .for_each(|id| self.step(id, Input::CapClusterVersion { version_max }));
     }
 
     /// Drops all traffic between two nodes, in both directions.

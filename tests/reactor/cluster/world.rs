@@ -83,7 +83,7 @@ impl Cluster {
         let disk = self.disks.get_mut(&id).expect("every node has a disk");
         let node = self.nodes.get_mut(&id).expect("it runs");
         let full = self.full.contains(&id);
-        self.hurried.extend(effects.hurried_segment.map(|segment| (id, segment)));
+        self.hurried.extend(effects.urgent_segment.map(|segment| (id, segment)));
         for prepare in effects.prepare_segments {
             if full {
                 self.no_room += 1;
@@ -130,14 +130,14 @@ impl Cluster {
             node.completions.push((now, Completion::Snapshot(write.snapshot)));
         }
         self.admin_answers.extend(effects.admin_answers);
-        self.changes.entry(id).or_default().extend(effects.changes);
+        self.changes.entry(id).or_default().extend(effects.invalidations);
         if let Some(MapWrite { epoch, bytes }) = effects.map_write
             && !self.keep_no_map.contains(&id)
         {
             disk.map = Some(bytes);
             node.completions.push((now, Completion::Map(epoch)));
         }
-        self.users.extend(effects.users.map(|users| (id, users)));
+        self.users.extend(effects.user_table.map(|users| (id, users)));
         if let Some(table) = effects.users_write.filter(|_| !self.keep_no_map.contains(&id)) {
             node.completions.push((now, Completion::Users(table.version)));
             disk.users = table;
@@ -159,7 +159,7 @@ impl Cluster {
         if let Some(inbox) = self.gateways.get_mut(&id) {
             return inbox.extend(messages);
         }
-        for answer in messages.iter().filter_map(ToGateway::unserved) {
+        for answer in messages.iter().filter_map(ToGateway::empty_response) {
             self.step(id, Input::PubSub(answer));
         }
     }

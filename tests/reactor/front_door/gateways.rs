@@ -31,7 +31,7 @@ impl Door {
             ..self.settings.clone()
         };
         let mut gateway = Gateway::new(settings, View { node, ..view(&self.cluster) });
-        gateway.see_version(ClusterVersion::NEWEST);
+        gateway.set_version(ClusterVersion::NEWEST);
         gateway.enable_barriers();
         gateway.commit_cross_group();
         self.cluster.gateways.insert(node, Vec::new());

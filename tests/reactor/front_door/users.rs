@@ -3,17 +3,17 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use sunstar::acl::{Edit, Editor, EditorOutput, Guard, Policy};
+use sunstar::acl::{Acl, Edit, Editor, EditorOutput, Policy};
 use sunstar::base::settings::ClusterSettings;
 use sunstar::base::{Freshness, NodeId, UserTable};
 use sunstar::reactor::{AdminOutcome, Input, MasterRequest};
-use sunstar::resp::catalogue;
+use sunstar::resp::acl_lookup;
 
 use super::Door;
 
 /// What stands between a gateway and its node's table. It ends with the gateway.
 pub(super) struct Keeper {
-    guard: Rc<RefCell<Guard>>,
+    guard: Rc<RefCell<Acl>>,
     pub(super) editor: Editor<u64>,
     /// It hears of no newer table.
     lags: bool,
@@ -21,8 +21,8 @@ pub(super) struct Keeper {
 
 impl Default for Keeper {
     fn default() -> Self {
-        let guard = Rc::new(Guard::new(Policy::default(), Freshness::Current).into());
-        Self { guard, editor: Editor::new(catalogue, [7; 32]), lags: false }
+        let guard = Rc::new(Acl::new(Policy::default(), Freshness::Current).into());
+        Self { guard, editor: Editor::new(acl_lookup, [7; 32]), lags: false }
     }
 }
 
@@ -38,7 +38,7 @@ impl Door {
         settings.set(name, value);
         let guard = self.keepers.entry(at).or_default().guard.clone();
         let version = guard.borrow().users().version() + 1;
-        let edited = guard.borrow().users().edited(&Edit::Configure(settings), catalogue, [7; 32]);
+        let edited = guard.borrow().users().apply(&Edit::Configure(settings), acl_lookup, [7; 32]);
         let table = UserTable { version, bytes: edited.expect("it fits").0 };
         let request = Box::new(MasterRequest::SetUsers(table));
         self.cluster.step(at, Input::AskMaster { ticket: at.0 << 32, request });
@@ -52,16 +52,16 @@ impl Door {
         let newer = self.cluster.users.get(&at).filter(|it| it.0.version > known);
         if let Some((table, _)) = newer.filter(|_| !keeper.lags) {
             keeper.guard.borrow_mut().update(table, Freshness::Current);
-            self.at(at).follow_guard(&keeper.guard);
+            self.at(at).set_guard(&keeper.guard);
         }
         if let Some(settings) = self.at(at).unstored_settings() {
-            keeper.editor.offer(settings, &keeper.guard.borrow(), now);
+            keeper.editor.auto_store_settings(settings, &keeper.guard.borrow(), now);
         }
         // A ticket is the node, and then the editor's number.
         for it in self.cluster.admin_answers.extract_if(.., |it| it.ticket >> 32 == at.0) {
             let AdminOutcome::Placement(answer) = it.answer else { panic!("no group is asked") };
             let answer = answer.map(drop).map_err(|refusal| refusal.message);
-            keeper.editor.answered(it.ticket ^ at.0 << 32, answer, now);
+            keeper.editor.handle_result(it.ticket ^ at.0 << 32, answer, now);
         }
         while let Some(output) = keeper.editor.poll(&keeper.guard.borrow(), now) {
             match output {

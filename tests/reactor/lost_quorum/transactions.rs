@@ -35,11 +35,11 @@ fn resolved(cluster: Cluster) -> Door {
     for _ in 0..100 {
         let up = door.cluster.ids().into_iter().filter(|&node| door.cluster.is_up(node));
         let unfinished: Vec<_> =
-            up.flat_map(|node| door.cluster.reactor(node).unfinished()).collect();
+            up.flat_map(|node| door.cluster.reactor(node).open_txns()).collect();
         if unfinished.is_empty() {
             return door;
         }
-        door.gateway.resolve(&unfinished, door.cluster.now);
+        door.gateway.resolve_abandoned(&unfinished, door.cluster.now);
         door.pass(100);
     }
     panic!("something stays held");

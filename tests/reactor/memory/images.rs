@@ -5,7 +5,9 @@ use sunstar::reactor::PlacementOperation;
 use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
-use sunstar_backup::{Backup, BackupError, Host, Identity, Progress, Question, Replica, Response};
+use sunstar_backup::{
+    Backup, BackupError, BackupIo, Identity, Progress, Replica, Request, Response,
+};
 
 use super::{G1, MIB, ONE, ROUNDS, THREE, restart_with, started, state};
 use crate::client::Client;
@@ -67,9 +69,9 @@ impl Scene {
         for &node in &self.members {
             let Some(node) = self.cluster.nodes.get(&node) else { continue };
             let view = node.reactor.memory();
-            let held = view.state + view.images + view.received;
+            let held = view.state_bytes + view.image_bytes + view.incoming_snapshot_bytes;
             assert!(held <= self.memory * 7 / 5 + LAG, "{view:?}");
-            self.peak = self.peak.max(view.images);
+            self.peak = self.peak.max(view.image_bytes);
         }
     }
 
@@ -99,7 +101,7 @@ impl Scene {
     }
 }
 
-impl Host for Scene {
+impl BackupIo for Scene {
     fn now(&self) -> WallTime {
         WallTime(self.cluster.now.0)
     }
@@ -111,12 +113,14 @@ impl Host for Scene {
         Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
     }
 
-    fn exchange(&mut self, questions: &[(Replica, Question)]) -> Vec<Result<Response, String>> {
-        let ask = |(replica, question): &(Replica, Question)| {
+    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+        let ask = |(replica, question): &(Replica, Request)| {
             let mut frame = Vec::new();
             question.encode(0, replica.group, &mut frame);
             let reply = self.ask(replica.node, frame);
-            Response::of(&parse_reply(&scan_trusted(&reply).expect("a frame")).expect("a reply"))
+            Response::from_reply(
+                &parse_reply(&scan_trusted(&reply).expect("a frame")).expect("a reply"),
+            )
         };
         questions.iter().map(ask).collect()
     }
@@ -136,7 +140,7 @@ impl Host for Scene {
 fn a_backup_follows_a_full_node_that_is_written_over() {
     let mut scene = Scene::new(started(1, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
     let mut backup = Backup::create(&mut scene, Identity::default()).expect("storing cannot fail");
-    let failures: Vec<_> = (0..3).map(|_| backup.add_cut(&mut scene).is_err()).collect();
+    let failures: Vec<_> = (0..3).map(|_| backup.add_point(&mut scene).is_err()).collect();
     assert_eq!(failures, [true, false, false], "the first cut is dropped, and no other");
     assert!(scene.written > scene.keys.len() && scene.peak > 2 * MIB, "it was tried");
 }

@@ -12,7 +12,7 @@ const ABSENT: &str = "*3 $-1 $-1 $-1 :0";
 pub(super) fn outcome(door: &mut Door) -> String {
     door.pass(8_000);
     for node in door.cluster.ids() {
-        assert_eq!(door.cluster.reactor(node).unfinished(), []);
+        assert_eq!(door.cluster.reactor(node).open_txns(), []);
     }
     let client = door.connect(9);
     door.say(client, "MGET a b c\r\nLLEN c")
@@ -185,7 +185,7 @@ fn a_waiter_of_one_group_is_served_as_soon_as_its_other_slot_is_free() {
 #[test]
 fn nothing_is_split_whatever_version_a_gateway_believes_in() {
     let (mut door, client) = Door::atomic(1).with_client();
-    door.gateway.see_version(ClusterVersion::FIRST);
+    door.gateway.set_version(ClusterVersion::FIRST);
     assert_eq!(door.say(client, "MSETNX a 1 b 2"), ":1");
     let mut door = Door::of_version(1, true, ClusterVersion::THIRD);
     door.gateway.commit_cross_group();
@@ -203,7 +203,7 @@ fn a_reactor_advises_splitting_only_once_it_knows_that_the_version_is_too_low() 
     for (version, can) in [(ClusterVersion::THIRD, false), (ClusterVersion::FOURTH, true)] {
         let mut door = Door::of_version(3, true, version);
         let advice =
-            |door: &Door| door.cluster.reactor(NodeId(2)).can_commit_across(door.cluster.now);
+            |door: &Door| door.cluster.reactor(NodeId(2)).supports_atomic_commit(door.cluster.now);
         assert_eq!(advice(&door), Some(can));
         door.cluster.restart(NodeId(2));
         assert_ne!(advice(&door), Some(false), "it has heard of no leader yet");
@@ -237,7 +237,7 @@ fn transactions_on_the_same_slots_share_their_rounds_but_not_their_failures() {
     for (client, count) in clients.iter().zip(1..) {
         assert!(door.heard(*client).ends_with(&format!("*3 :-{count} :{count} :{count}")));
     }
-    let totals = door.gateway.cross_totals();
+    let totals = door.gateway.cross_group_totals();
     assert_eq!((totals.committed, totals.conflicts), (40, 0));
 
     let too_long = "MULTI\r\nINCR b\r\nSETRANGE a 536870912 x\r\nEXEC";

@@ -65,7 +65,7 @@ fn a_batch_keeps_its_locks_while_another_transaction_ends() {
     door.ask(first, &wide("x"));
     door.ask_and_pass(second, &(wide("y") + " b 1"), QUIET);
     assert_eq!([older, first, second].map(|it| door.heard(it)), ["+OK"; 3]);
-    assert!(door.gateway.cross_totals().conflicts > 0);
+    assert!(door.gateway.cross_group_totals().conflicts > 0);
     assert_eq!(door.count_sent(b"\x04\0\0\0DROP"), 0);
 }
 

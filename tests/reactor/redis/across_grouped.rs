@@ -107,7 +107,7 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing_in_every_slot() {
         door.stalled.clear();
         door.start_gateway(NodeId(3));
         door.pass(3_500);
-        assert_eq!(door.cluster.reactor(NodeId(1)).unfinished(), []);
+        assert_eq!(door.cluster.reactor(NodeId(1)).open_txns(), []);
         super::rivals::warm_client(&mut door, 3);
         common_value(&mut door)
     });

@@ -172,5 +172,5 @@ fn a_transaction_that_only_counts_keys_holds_nothing() {
     door.say(client, "SET a 1");
     let reply = door.say(client, "MULTI\r\nDBSIZE\r\nSELECT 1\r\nKEYS *\r\nPING\r\nEXEC");
     assert!(reply.ends_with("*4 :1 +OK *0 +PONG"), "{reply}");
-    assert_eq!(door.gateway.cross_totals().committed, 0);
+    assert_eq!(door.gateway.cross_group_totals().committed, 0);
 }

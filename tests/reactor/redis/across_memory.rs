@@ -10,7 +10,7 @@ const NODE: NodeId = NodeId(1);
 fn overfull(keys: &[String]) -> (Door, ConnectionId) {
     let mut door = Door::atomic(1);
     // Plain writes are replayed in one turn. After calls, the last group would find the memory taken, and stall.
-    door.gateway.unorder_pipelines();
+    door.gateway.relax_pipeline_order();
     let client = door.connect(1);
     for key in keys {
         door.ask(client, &format!("SET {key} 1"));
@@ -48,10 +48,10 @@ fn a_removal_whose_gateway_dies_leaves_nothing_held() {
     let (mut door, client) = overfull(&["a", "b", "c"].map(String::from));
     door.lost = Some(b"TRYHOLD");
     assert_eq!(door.say_briefly(client, "DEL a b c"), "");
-    assert_eq!(door.cluster.reactor(NODE).unfinished().len(), 2);
+    assert_eq!(door.cluster.reactor(NODE).open_txns().len(), 2);
     door.restart(true);
     door.pass(8_000);
-    assert_eq!(door.cluster.reactor(NODE).unfinished(), []);
+    assert_eq!(door.cluster.reactor(NODE).open_txns(), []);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_gateway_collects_no_more_replies_than_its_budget_holds() {
     let (mut door, client) = Door::atomic(1).with_client();
     door.say(client, "SETRANGE a 900000 x\r\nSETRANGE b 900000 x\r\nSETRANGE c 900000 x");
     // Other cores hold all of it.
-    door.gateway.share_budget(1 << 30);
+    door.gateway.sync_budget(1 << 30);
     let reads = "GET a\r\nGET b\r\nGET c\r\n".repeat(2);
     for request in ["MGET a a b b c c".to_owned(), format!("MULTI\r\nSET d 1\r\n{reads}EXEC")] {
         let reply = door.say(client, &request);

@@ -29,7 +29,7 @@ fn a_command_waits_for_an_earlier_one_whose_slot_is_held() {
         {
             let mut door = Door::atomic(1);
             if !is_ordered {
-                door.gateway.unorder_pipelines();
+                door.gateway.relax_pipeline_order();
             }
             let (holder, writer, reader) =
                 (door.connect(1), pipelining(&mut door, 2), door.connect(3));
@@ -256,6 +256,6 @@ fn a_deferred_command_does_not_become_a_long_one_that_others_overtake() {
     let mut door = Door::atomic(1);
     let client = pipelining(&mut door, 1);
     door.ask(client, &format!("SET a 1\r\nAPPEND b {}\r\nAPPEND b y", "x".repeat(300)));
-    door.gateway.shrink_pieces(200, 64);
+    door.gateway.set_chunk_limits(200, 64);
     assert_eq!(door.hear_all(client), "+OK :300 :301");
 }

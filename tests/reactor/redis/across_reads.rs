@@ -39,7 +39,7 @@ fn so_is_one_that_is_renamed_between_two_steps_in_one_group() {
         "SET a 1\r\nEVAL \"for i = 1, 21000 do redis.call('set', '{c}' .. i, 1) end\" 1 c",
     );
     check_renames(&mut door, "KEYS ?", &["*1 $1 a", "*1 $1 b"]);
-    assert_eq!(door.gateway.cross_totals().committed, 0);
+    assert_eq!(door.gateway.cross_group_totals().committed, 0);
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn keys_that_only_change_their_values_are_counted_without_a_hold() {
         door.ask_and_pass(writer, "INCR a", 1);
     }
     assert_eq!(door.hear_all(reader), ":1");
-    assert_eq!(door.gateway.cross_totals().committed, 0);
+    assert_eq!(door.gateway.cross_group_totals().committed, 0);
 }
 
 #[test]
@@ -60,13 +60,13 @@ fn commands_that_are_longer_than_a_call_are_answered() {
     let tagged = scattered.iter().map(|key| format!("{{a}}{key}")).collect();
     for (keys, holds) in [(scattered, false), (tagged, true)] {
         let mut door = Door::atomic(1);
-        door.gateway.shrink_pieces(400, 256);
+        door.gateway.set_chunk_limits(400, 256);
         let (client, keys) = (door.connect(1), keys.join(" "));
         let reads =
             format!("SET b 1\r\nMGET {keys} b\r\nEXISTS b {keys} b\r\nTOUCH {keys} b\r\nGET b");
         let expected = format!("+OK *201{} $1 1 :2 :1 $1 1", " $-1".repeat(200));
         assert_eq!(door.say(client, &reads), expected);
-        assert_eq!(door.gateway.cross_totals().committed > 0, holds);
+        assert_eq!(door.gateway.cross_group_totals().committed > 0, holds);
         let others = format!(
             "SADD c x\r\nSUNION {keys} c\r\nSINTER c {keys}\r\nWATCH {keys} b\r\nMULTI\r\nINCR b\r\nEXEC\r\n\
              DEL {keys} b c\r\nGET b"

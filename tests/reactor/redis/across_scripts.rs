@@ -172,7 +172,7 @@ fn a_gateway_that_dies_at_any_step_leaves_all_or_nothing() {
             interrupt(&mut door, &eval(source, "a b"), step);
             door.kill_gateway(NodeId(3), step % 2 == 0);
             door.pass(4_000);
-            assert_eq!(door.cluster.reactor(NodeId(1)).unfinished(), []);
+            assert_eq!(door.cluster.reactor(NodeId(1)).open_txns(), []);
             let client = door.connect_to(1);
             door.call(client, "MGET a b c")
         })

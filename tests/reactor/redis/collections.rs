@@ -94,7 +94,7 @@ fn nothing_is_popped_once_a_wait_has_ended() {
         (|door, _| door.restart(true), ""),
         (
             |door, _| {
-                door.gateway.part();
+                door.gateway.begin_shutdown();
                 door.settle();
                 door.restart(false);
             },

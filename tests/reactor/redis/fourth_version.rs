@@ -26,7 +26,7 @@ fn small_work_is_atomic() {
          KEYS *\r\nFLUSHALL\r\nGET b",
     );
     assert!(heard.ends_with("*7 +OK +OK +OK :2 :2 +OK +OK *1 $1 b +OK $-1"), "{heard}");
-    assert_eq!(door.gateway.cross_totals().committed, 2);
+    assert_eq!(door.gateway.cross_group_totals().committed, 2);
 }
 
 #[test]

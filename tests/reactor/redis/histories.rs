@@ -189,7 +189,7 @@ impl Change {
             Self::Leader => {
                 let Some(leader) = door.cluster.leader(group) else { return };
                 let operation = GroupOperation::Transfer { node: NodeId(leader.0 % 3 + 1) };
-                door.cluster.step(leader, Input::Administer { ticket: leader.0, group, operation });
+                door.cluster.step(leader, Input::AdminGroup { ticket: leader.0, group, operation });
             }
             Self::Slot => {
                 let all = door.cluster.map().groups.iter().map(|it| it.id);

@@ -16,7 +16,7 @@ fn door() -> (Door, ConnectionId, ConnectionId) {
 }
 
 fn end(door: &mut Door, client: ConnectionId) {
-    door.gateway.ended(client, door.cluster.now);
+    door.gateway.input_ended(client, door.cluster.now);
 }
 
 /// The worker's command waits, and the push that serves it is on its way when the worker leaves.

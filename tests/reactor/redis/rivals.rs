@@ -79,7 +79,7 @@ pub(super) fn owner(door: &Door, key: &str) -> GroupId {
 pub(super) fn begin_move(door: &mut Door, key: &str, to: GroupId) {
     let slot = Slot::of_key(key.as_bytes()).number();
     let operation = PlacementOperation::Move { slots: vec![(slot, slot)], to };
-    door.cluster.step(NodeId(1), Input::Govern { ticket: 1, operation });
+    door.cluster.step(NodeId(1), Input::Placement { ticket: 1, operation });
 }
 
 pub(super) fn serves(door: &Door, group: GroupId, key: &str) -> bool {

@@ -25,7 +25,7 @@ const SETUPS: [Setup; 8] = [
     ("stale-map", with_stale_map),
     ("unordered", || {
         let mut door = Door::atomic(1);
-        door.gateway.unorder_pipelines();
+        door.gateway.relax_pipeline_order();
         door
     }),
     ("split", || Door::new(1, true)),

@@ -457,9 +457,9 @@ impl FakeCluster {
                 (Answer { status, number, index, position }, reply)
             };
             if self.faults.replies_left_out > 0 && self.happens(self.faults.replies_left_out) {
-                builder.push_written(Answer { status: Status::ReplyFull, ..answer }, None);
+                builder.push_write(Answer { status: Status::ReplyFull, ..answer }, None);
             } else {
-                builder.push_written(answer, reply.as_deref());
+                builder.push_write(answer, reply.as_deref());
             }
             results.insert(sequence, (answer, reply));
         }

@@ -22,7 +22,7 @@ impl Input {
         reader
             .read_until(b'\n', &mut first)
             .map_err(|error| format!("cannot read {name}: {error}"))?;
-        let has_transactions = Header::is_meant(&String::from_utf8_lossy(&first));
+        let has_transactions = Header::is_transaction_file(&String::from_utf8_lossy(&first));
         Ok(Self { name, has_transactions, reader: Box::new(Cursor::new(first).chain(reader)) })
     }
 

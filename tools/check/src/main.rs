@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use sunstar_history::{CHECKS, Finding, History, Keys, Record, Shape, Writer, generate};
+use sunstar_history::{CHECKS, Finding, History, Record, RecordsByKey, Shape, Writer, generate};
 
 use crate::input::Input;
 use crate::watch::Watch;
@@ -131,7 +131,7 @@ fn write_transactions(
         Workload::Transfers => sunstar_serial::Workload::Transfers,
         Workload::Mixed => sunstar_serial::Workload::Mixed,
     };
-    let mut shape = sunstar_serial::Shape::new(workload, count, arguments.seed);
+    let mut shape = sunstar_serial::Config::new(workload, count, arguments.seed);
     shape.keys = arguments.keys.max(1).try_into().unwrap_or(u32::MAX);
     shape.clients = arguments.clients.try_into().unwrap_or(count).min(count).max(1);
     (shape.unknown_per_mille, shape.failed_per_mille) = (arguments.unknown, 1);
@@ -172,7 +172,7 @@ fn check(inputs: impl Iterator<Item = Result<Input, String>>) -> Result<Verdict,
     let mut watch = Watch::new();
     let records = read(inputs)?;
     let read_s = watch.lap();
-    let keys = Keys::of(&records);
+    let keys = RecordsByKey::from_records(&records);
     let findings: Vec<(Finding, f64)> =
         CHECKS.iter().map(|check| (check(&keys), watch.lap())).collect();
     let count = |is_so: fn(&Record) -> bool| records.iter().filter(|record| is_so(record)).count();
@@ -276,13 +276,13 @@ impl Verdict {
 
     fn report(&self) -> Report<'_> {
         let checks = self.findings.iter().map(|(finding, seconds)| ReportedCheck {
-            check: finding.check,
+            check: finding.name,
             ok: finding.is_clean(),
             seconds: *seconds,
             checked: finding.checked,
             undecided: finding.unchecked,
             unfinished_keys: finding
-                .unfinished
+                .unfinished_keys
                 .iter()
                 .map(|key| key.escape_ascii().to_string())
                 .collect(),

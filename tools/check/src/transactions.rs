@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::BufRead as _;
 
 use serde_json::json;
-use sunstar_serial::{Cited, Header, History, Summary, Transaction, Verdict, check_with_effort};
+use sunstar_serial::{Header, History, Summary, Transaction, TxnRef, Verdict, check_with_effort};
 
 use crate::input::Input;
 use crate::watch::Watch;
@@ -70,7 +70,7 @@ fn read(
 }
 
 impl Places {
-    fn of(&self, cited: &Cited) -> (&str, u64) {
+    fn of(&self, cited: &TxnRef) -> (&str, u64) {
         let file = self.files.partition_point(|&(_, first)| first <= cited.index) - 1;
         (&self.files[file].0, self.lines[cited.index])
     }
@@ -82,7 +82,7 @@ impl Judgement {
     }
 
     pub(crate) fn to_json(&self) -> serde_json::Value {
-        let cite = |cited: &Cited| {
+        let cite = |cited: &TxnRef| {
             let (file, line) = self.places.of(cited);
             json!({"file": file, "line": line, "description": cited.description})
         };
@@ -91,7 +91,9 @@ impl Judgement {
             Verdict::Violated { anomalies, count, .. } => {
                 ("violated", &anomalies[..], *count, None)
             }
-            Verdict::Undecided { furthest, .. } => ("undecided", &[][..], 0, Some(cite(furthest))),
+            Verdict::Undecided { stuck_at: furthest, .. } => {
+                ("undecided", &[][..], 0, Some(cite(furthest)))
+            }
             other => unreachable!("a verdict that this program was not taught: {other:?}"),
         };
         let anomalies = anomalies.iter().map(|anomaly| {
@@ -114,7 +116,7 @@ impl Judgement {
         })
     }
 
-    fn cite(&self, cited: &Cited) -> String {
+    fn cite(&self, cited: &TxnRef) -> String {
         let (file, line) = self.places.of(cited);
         format!("{file}:{line}: {}", cited.description)
     }
@@ -147,12 +149,12 @@ impl fmt::Display for Judgement {
                     "\nNOT strictly serializable: anomalies found {count}, shown {shown}, in {total_s:.2} s"
                 )
             }
-            Verdict::Undecided { furthest, .. } => {
+            Verdict::Undecided { stuck_at, .. } => {
                 writeln!(
                     f,
                     "No anomaly was found, but no valid order either. The search did not get past"
                 )?;
-                writeln!(f, "    {}", self.cite(furthest))?;
+                writeln!(f, "    {}", self.cite(stuck_at))?;
                 writeln!(
                     f,
                     "Raise --effort, use fewer clients, or use lists, which are always decided."

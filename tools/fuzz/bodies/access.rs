@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use sunstar::acl::{Digest, Edit, Guard, Policy, Users};
+use sunstar::acl::{Acl, Digest, Edit, Policy, Users};
 use sunstar::base::{ClusterId, ConnectionId, Freshness, Micros, NodeId, Time};
 use sunstar::placement::ShardMap;
-use sunstar::resp::{Gateway, Output, Settings, View, catalogue};
+use sunstar::resp::{Gateway, Output, Settings, View, acl_lookup};
 use sunstar::wire::resp::{Reader, Token};
 
 /// Without the password, nothing is answered but errors, `QUIT` and `RESET`, and nothing is done.
@@ -23,7 +23,7 @@ pub(super) fn stranger(input: &[u8]) {
         while let Some(output) = gateway.poll() {
             match output {
                 Output::Send { bytes, .. } => replies.extend(bytes),
-                Output::Core(_) | Output::Tell { .. } | Output::EditUsers { .. } => {
+                Output::Native(_) | Output::ToCore { .. } | Output::EditUsers { .. } => {
                     panic!("{output:?}")
                 }
                 _ => {}
@@ -44,23 +44,23 @@ fn gateway(first_password: Option<Digest>) -> Gateway {
         forward: true,
         timeout: Micros(1_000_000),
         seed: 1,
-        started: Time(0),
+        started_at: Time(0),
         wall_offset: 0,
         memory: 1 << 30,
-        process: 1,
-        run: String::new(),
+        process_id: 1,
+        run_id: String::new(),
         directory: String::new(),
         keepalive_seconds: 0,
-        unguessable: |bytes| bytes.fill(0),
+        secure_random: |bytes| bytes.fill(0),
     };
-    let (leaders, nodes, figures) = Default::default();
+    let (leaders, nodes, stats) = Default::default();
     let map = Rc::new(ShardMap::initial(vec![super::maps::node(1)], 1).expect("valid"));
     let mut gateway = Gateway::new(
         settings,
-        View { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, figures },
+        View { cluster: ClusterId::default(), node: NodeId(1), map, leaders, nodes, stats },
     );
     let policy = Policy { first_password, ..Policy::default() };
-    gateway.follow_guard(&Rc::new(RefCell::new(Guard::new(policy, Freshness::Current))));
+    gateway.set_guard(&Rc::new(RefCell::new(Acl::new(policy, Freshness::Current))));
     gateway
 }
 
@@ -122,9 +122,9 @@ pub(super) fn users(input: &[u8]) {
     let mut words = input.split(|&byte| byte == b';').map(Vec::from);
     let name = words.next().unwrap_or_default();
     let edit = Edit::Set(name.clone(), words.collect());
-    let Ok((table, _)) = Users::first(None).edited(&edit, catalogue, [1; 32]) else { return };
+    let Ok((table, _)) = Users::initial(None).apply(&edit, acl_lookup, [1; 32]) else { return };
     let users = Users::decode(1, &table).expect("what is stored can be read");
-    assert_eq!(users.edited(&Edit::Set(name, Vec::new()), catalogue, [2; 32]), Ok((table, 0)));
+    assert_eq!(users.apply(&Edit::Set(name, Vec::new()), acl_lookup, [2; 32]), Ok((table, 0)));
 }
 
 pub(super) fn users_seeds() -> Vec<Vec<u8>> {
@@ -132,6 +132,7 @@ pub(super) fn users_seeds() -> Vec<Vec<u8>> {
         "app;on;>pw;~app:*;%R~a[bc]?;&news;+@read;-get;+config|get;+select|0",
         "default;reset;nopass;(+set;%W~k);(~* +@all)",
     ];
-    let table = Users::first(None).edited(&Edit::Set(b"u".into(), Vec::new()), catalogue, [1; 32]);
+    let table =
+        Users::initial(None).apply(&Edit::Set(b"u".into(), Vec::new()), acl_lookup, [1; 32]);
     rules.map(Vec::from).into_iter().chain([table.expect("valid").0]).collect()
 }

@@ -4,23 +4,28 @@ use sunstar::base::call::{call_of, push_argument};
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{Slot, WallTime};
 use sunstar::kv::{PieceSummary, SlotContent, SlotError};
-use sunstar::wire::backup::TimedSlots;
-use sunstar_backup::{Chain, part_name, part_number};
+use sunstar::wire::backup::SlotOffsets;
+use sunstar_backup::{Verifier, file_name, parse_file_number};
 
 use super::calls::{Replica, slot};
 
 /// The first part of a backup, without its checksum.
 pub(super) fn part(input: &[u8]) {
     let name = String::from_utf8_lossy(input);
-    assert!(part_number(&name).is_none_or(|number| part_name(number) == name));
+    assert!(parse_file_number(&name).is_none_or(|number| file_name(number) == name));
     let sealed = [input, &crc32c(input).to_le_bytes()].concat();
-    let Ok(part) = Chain::default().read(&sealed) else { return };
-    for (slot, piece) in part.pieces {
+    let Ok(part) = Verifier::default().read(&sealed) else { return };
+    for (slot, piece) in part.chunks {
         let _ = SlotContent::new(slot).apply(piece);
     }
-    if let Some(cut) = part.cut {
+    if let Some(cut) = part.restore_point {
         assert!(cut.time > WallTime(0));
-        assert!(cut.dates.iter().take(64).all(|(slot, ahead)| cut.dates.of(slot) == ahead));
+        assert!(
+            cut.time_offsets
+                .iter()
+                .take(64)
+                .all(|(slot, ahead)| cut.time_offsets.get(slot) == ahead)
+        );
     }
 }
 
@@ -29,14 +34,14 @@ pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     let piece = piece_seeds().remove(0);
     let mut part = [&b"SUNSTARB\x01\0\0\0"[..], &[7; 16], &[0; 12], &[1]].concat();
     push_argument(&mut part, &piece);
-    let content = PieceSummary::of(&piece).expect("of our own writing").to;
+    let content = PieceSummary::parse(&piece).expect("of our own writing").new_hash;
     let mut cut = [1, 9, content].map(u64::to_le_bytes).concat();
-    Slot::all().map(|slot| (slot, -2)).collect::<TimedSlots>().encode(&mut cut);
+    Slot::all().map(|slot| (slot, -2)).collect::<SlotOffsets>().encode(&mut cut);
     part.push(2);
     push_argument(&mut part, &cut);
     let sealed = [&part[..], &crc32c(&part).to_le_bytes()].concat();
-    assert!(Chain::default().read(&sealed).is_ok_and(|part| part.cut.is_some()));
-    vec![part, part_name(7).into()]
+    assert!(Verifier::default().read(&sealed).is_ok_and(|part| part.restore_point.is_some()));
+    vec![part, file_name(7).into()]
 }
 
 /// A piece with values of every type. One that is accepted can be exported, restored and read.
@@ -65,6 +70,6 @@ pub(super) fn piece(input: &[u8]) {
 }
 
 pub(super) fn piece_seeds() -> Vec<Vec<u8>> {
-    let image = Replica::filled().machine.image();
-    vec![image.pieces(slot(), None).next_piece(1 << 16).expect("the slot has keys")]
+    let image = Replica::filled().machine.backup_view();
+    vec![image.slot_chunks(slot(), None).next_piece(1 << 16).expect("the slot has keys")]
 }

@@ -4,7 +4,7 @@ use sunstar::base::call::call_of;
 use sunstar::base::{
     ClusterVersion, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime,
 };
-use sunstar::kv::{Command, Limits, Machine, Operation, Place};
+use sunstar::kv::{Command, Limits, Machine, Operation, Position};
 use sunstar::wire::resp::{Protocol, convert};
 
 use super::commands::through_snapshot;
@@ -24,7 +24,7 @@ impl Replica {
     pub(super) fn new() -> Self {
         let mut served = SlotSet::new();
         served.insert(slot());
-        let mut machine = Machine::of_version(ClusterVersion::NEWEST, GroupId(1), &served);
+        let mut machine = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &served);
         machine.set_limits(Limits { work_max: 200_000, reply_max: 1 << 16, ..Limits::default() });
         machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
         let session = machine.open_session(0).expect("room for one");
@@ -56,7 +56,7 @@ impl Replica {
         let (sequence, operation) = (Sequence(index.0 - 1), Operation::Call { slot: slot(), call });
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("it is open");
         let answer =
-            batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }));
+            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
         let Some(reply) = answer.reply else { return Vec::new() };
         let converted = convert(&reply, Protocol::Resp2, &mut Vec::new());
         assert!(converted.is_ok(), "{}", reply.escape_ascii());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, Sequence, SlotSet, Term, WallTime};
 use sunstar::history::{self, Specification};
-use sunstar::kv::{Answer, Command, Machine, Operation, Place, Restore, Status};
+use sunstar::kv::{Answer, Command, Machine, Operation, Position, Restorer, Status};
 
 use super::cursor::Cursor;
 
@@ -22,7 +22,7 @@ pub(super) fn execute(input: &[u8]) {
     while !cursor.is_empty() {
         index += 1;
         machine.begin_entry(Index(index), Term(1), WallTime(index));
-        let place = Place { index: Index(index), position: 0 };
+        let place = Position { index: Index(index), position: 0 };
         match cursor.below(8) {
             0 => machine = through_snapshot(&machine),
             1 if !first_answers.is_empty() => {
@@ -32,7 +32,7 @@ pub(super) fn execute(input: &[u8]) {
                     Command { sequence: Sequence(sequence), operation: of(key, operation) };
                 let mut batch = machine.begin_batch(session, Sequence(1)).expect("it is open");
                 let answer = batch.apply(place, Some(command));
-                assert_eq!(answer, Answer { repeated: true, ..first.clone() });
+                assert_eq!(answer, Answer { duplicate: true, ..first.clone() });
             }
             _ => {
                 let key = vec![b'k', cursor.below(5)];
@@ -44,7 +44,7 @@ pub(super) fn execute(input: &[u8]) {
                 let answer = batch.apply(place, Some(command));
                 let (status, number, _) = store.execute(&key, &operation);
                 assert_eq!((name(answer.status), answer.number), (Some(status), number));
-                assert_eq!((answer.place, answer.repeated), (place, false));
+                assert_eq!((answer.logged_at, answer.duplicate), (place, false));
                 first_answers.insert(sequence, (key, operation, answer));
             }
         }
@@ -58,9 +58,9 @@ pub(super) fn execute(input: &[u8]) {
 
 pub(super) fn through_snapshot(machine: &Machine) -> Machine {
     let mut snapshot = machine.snapshot();
-    let mut restore = Restore::new(GROUP);
+    let mut restore = Restorer::new(GROUP);
     while let Some(chunk) = snapshot.next_chunk(64) {
-        restore.chunk(&chunk).expect("of our own writing");
+        restore.read_chunk(&chunk).expect("of our own writing");
     }
     let restored = restore.finish().expect("of our own writing");
     assert_eq!(restored.state_hash(), machine.state_hash());

@@ -2,8 +2,8 @@
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
-use sunstar::wire::allowance::{AllowanceView, Excess, encode_allowance};
-use sunstar::wire::backup::{BackupRequest, BackupStep, Fetch};
+use sunstar::wire::allowance::{GrowthLimitView, OnFull, encode_allowance};
+use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
     Status, encode_close_session, encode_map_request, encode_open_session, parse_reply,
@@ -74,8 +74,8 @@ pub(super) fn control(input: &[u8]) {
             request.encode(&mut again);
             as_written(&again, |frame| assert_eq!(BackupRequest::parse(frame).ok(), Some(request)));
         }
-        let _ = AllowanceView::of(frame).map(|allowance| allowance.memory_of(NodeId(1)));
-        let _ = (Order::raises(frame.bytes), Order::sets_date(frame.bytes));
+        let _ = GrowthLimitView::parse(frame).map(|allowance| allowance.memory_of(NodeId(1)));
+        let _ = (Order::raised_version(frame.bytes), Order::date_offset(frame.bytes));
     });
 }
 
@@ -176,20 +176,24 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
         encode(&mut frame);
         inputs.push(input_of(&frame));
     };
-    let (epoch, group, slot, arrival) = (3, GroupId(2), Slot::of_key(b"a"), Index(9));
+    let (epoch, group, slot, transfer) = (3, GroupId(2), Slot::of_key(b"a"), Index(9));
     let runs = |first| vec![SlotRun { first, last: first + 9, group }];
-    add(&|out| Order::Adopt { epoch, born: 2, owned: runs(0), lost: runs(50) }.encode(out));
-    add(&|out| Order::Serve { epoch, slot, arrival }.encode(out));
+    add(&|out| Order::Adopt { epoch, created: 2, owned: runs(0), lost: runs(50) }.encode(out));
+    add(&|out| Order::Serve { epoch, slot, transfer }.encode(out));
     add(&|out| Order::SetUsers { version: 1, table: b"users" }.encode(out));
-    add(&|out| Order::SetDate { ahead: -5 }.encode(out));
+    add(&|out| Order::SetDate { offset_micros: -5 }.encode(out));
     add(&|out| Message::Transition { epoch, gained: runs(0), lost: runs(50) }.encode(out));
-    add(&|out| Message::Pull { epoch, group, slot, arrival, next: 1, room: 99 }.encode(out));
-    add(&|out| Message::PieceSent { epoch, slot, arrival, bytes: b"piece" }.encode(out));
+    add(&|out| Message::Pull { epoch, group, slot, transfer, next: 1, room: 99 }.encode(out));
+    add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     add(&|out| {
-        encode_allowance(1 << 20, Excess::Refused, None, [(NodeId(1), 1 << 30)].into_iter(), out);
+        encode_allowance(1 << 20, OnFull::Reject, None, [(NodeId(1), 1 << 30)].into_iter(), out);
     });
-    let step =
-        BackupStep::Fetch(Fetch { index: arrival, bytes: 99, piece: 0, slots: vec![(slot, 7)] });
+    let step = BackupStep::Fetch(FetchRequest {
+        index: transfer,
+        bytes: 99,
+        next_chunk: 0,
+        slots: vec![(slot, 7)],
+    });
     add(&|out| BackupRequest { request: 1, group, backup: 2, step: step.clone() }.encode(out));
     inputs
 }

@@ -1,8 +1,8 @@
 //! Histories of clients: the file, and the checks of whatever was in it.
 
 use sunstar::history::{
-    History, Keys, Outcome, Place, Shape, Writer, check_appends, check_counters, check_order,
-    check_replay, check_search, generate,
+    History, Outcome, Place, RecordsByKey, Shape, Writer, check_appends, check_counters,
+    check_order, check_replay, check_search, generate,
 };
 
 /// A file: if it can be read it can be written again, and the checks come to an end.
@@ -18,7 +18,7 @@ pub(super) fn read(input: &[u8]) {
     }
     let again = History::read(written(&history).as_slice()).expect("of our own writing");
     assert_eq!(again, history);
-    let keys = Keys::of(&history.records);
+    let keys = RecordsByKey::from_records(&history.records);
     let replay = check_replay(&keys);
     let search = check_search(&keys, 2_000);
     let order = check_order(&keys);
@@ -26,7 +26,7 @@ pub(super) fn read(input: &[u8]) {
         let _ = finding.to_string();
     }
     // What has an order of places has an order.
-    let decided = replay.unchecked == 0 && search.unfinished.is_empty();
+    let decided = replay.unchecked == 0 && search.unfinished_keys.is_empty();
     if decided && order.is_clean() && replay.is_clean() {
         assert!(search.is_clean(), "{search}");
     }

@@ -33,7 +33,7 @@ pub(super) fn recover(input: &[u8]) {
     }
     let mut view = LogView::default();
     for (&segment, bytes) in &disk.files {
-        view.push(SegmentView::of(segment, bytes));
+        view.push(SegmentView::parse(segment, bytes));
     }
     let _ = view.durable_upto();
     let read_back = || disk.recover_with(Recovery::new(config));
@@ -73,13 +73,13 @@ fn written(mut log: Log) -> Disk {
         };
         log.stage_entry(group, record);
         for _ in 0..4 {
-            disk.prepare(&mut log, SEGMENT_BYTES as u64);
-            log.seal(&mut writes);
-            disk.perform(&mut log, &mut writes);
+            disk.create_segments(&mut log, SEGMENT_BYTES as u64);
+            log.seal_batch(&mut writes);
+            disk.perform_writes(&mut log, &mut writes);
         }
     }
-    log.seal_idle(&mut writes);
-    disk.perform(&mut log, &mut writes);
+    log.seal_closing_batch(&mut writes);
+    disk.perform_writes(&mut log, &mut writes);
     disk
 }
 

@@ -36,7 +36,7 @@ pub(super) fn read(input: &[u8]) {
 fn use_all(master: &mut Master) {
     let epochs: Vec<u64> = master.history().map(|change| change.epoch).collect();
     for epoch in epochs {
-        assert!(master.query(epoch).is_some() && master.query(epoch - 1).is_some(), "{epoch}");
+        assert!(master.map_at(epoch).is_some() && master.map_at(epoch - 1).is_some(), "{epoch}");
     }
     let _ = master.apply(&Command::Join { groups: 1, lanes: 1, incarnations: vec![] }, WallTime(9));
 }

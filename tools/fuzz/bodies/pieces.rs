@@ -1,7 +1,7 @@
 //! Pieces of a slot that come from another node: taken in or refused, never anything in between.
 
 use sunstar::base::{GroupId, Index, Sequence, Slot, SlotSet, Term, WallTime};
-use sunstar::kv::{Command, Machine, Operation, Place, Restore, SlotState};
+use sunstar::kv::{Command, Machine, Operation, Position, Restorer, SlotState};
 
 use super::cursor::Cursor;
 
@@ -29,7 +29,7 @@ fn pieces() -> Vec<Vec<u8>> {
             let key = [b'{', b'a', b'}', number];
             let operation = Operation::Put { key: &key, value };
             let command = Command { sequence: Sequence(sequence.into()), operation };
-            batch.apply(Place { index, position: 0 }, Some(command));
+            batch.apply(Position { index, position: 0 }, Some(command));
         }
     };
     put(&mut source, 0..20, 1, b"a value");
@@ -48,9 +48,9 @@ fn pieces() -> Vec<Vec<u8>> {
 fn group(taken: usize) -> Machine {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
     machine.begin_entry(Index(1), Term(1), WallTime(5));
-    machine.begin_arrival(slot()).expect("the slot is not here");
+    machine.begin_import(slot()).expect("the slot is not here");
     for piece in pieces().iter().take(taken) {
-        machine.take_piece(piece).expect("the next one");
+        machine.import_chunk(piece).expect("the next one");
     }
     machine
 }
@@ -60,25 +60,25 @@ pub(super) fn take(input: &[u8]) {
     let mut cursor = Cursor(input);
     let mut machine = group(cursor.byte().into());
     let before = machine.state_hash();
-    let Ok(arrival) = machine.take_piece(cursor.0) else {
+    let Ok(arrival) = machine.import_chunk(cursor.0) else {
         assert_eq!(machine.state_hash(), before, "refused, and yet something changed");
         return;
     };
     let after = machine.state_hash();
     assert_eq!(after, machine.recomputed_state_hash());
-    assert_eq!(machine.take_piece(cursor.0), Ok(arrival), "again");
+    assert_eq!(machine.import_chunk(cursor.0), Ok(arrival), "again");
     assert_eq!(machine.state_hash(), after, "taken in twice");
     let mut snapshot = machine.snapshot();
-    let mut restore = Restore::new(GROUP);
+    let mut restore = Restorer::new(GROUP);
     while let Some(chunk) = snapshot.next_chunk(64) {
-        restore.chunk(&chunk).expect("of our own writing");
+        restore.read_chunk(&chunk).expect("of our own writing");
     }
     assert_eq!(restore.finish().expect("of our own writing").state_hash(), after);
-    if machine.serve_slot(slot(), arrival.since).is_ok() {
+    if machine.serve_slot(slot(), arrival.id).is_ok() {
         assert_eq!(machine.slot_state(slot()), SlotState::Served);
-        assert!(arrival.is_whole && arrival.is_final, "{arrival:?}");
+        assert!(arrival.round_done && arrival.is_final, "{arrival:?}");
         let content = machine.export(slot()).expect("it is served").content_hash();
-        assert_eq!(content, arrival.target, "not what the source had");
+        assert_eq!(content, arrival.hash, "not what the source had");
     }
 }
 

@@ -12,7 +12,7 @@ pub(super) fn read(input: &[u8]) {
     let Ok(mut reader) = Reader::new(input) else { return };
     while let Ok(Some(item)) = reader.next_item() {
         if let Item::Key(Record { value: Value::String(text), .. }) = item {
-            assert_eq!(payload::read(&payload::of_string(&text)).ok(), Some(Value::String(text)));
+            assert_eq!(payload::read(&payload::dump_string(&text)).ok(), Some(Value::String(text)));
         }
     }
     assert!(reader.position() <= input.len() as u64);
@@ -23,7 +23,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         include_bytes!("../../../src/rdb/fixtures/redis-6.2.rdb").to_vec(),
         include_bytes!("../../../src/rdb/fixtures/redis-7.4.rdb").to_vec(),
         include_bytes!("../../../src/rdb/fixtures/valkey-9.rdb").to_vec(),
-        payload::of_string(b"value"),
+        payload::dump_string(b"value"),
     ]
 }
 
@@ -67,7 +67,7 @@ pub(super) fn payload_seeds() -> Vec<Vec<u8>> {
         other => panic!("{other:?}"),
     };
     let mut payloads = ["a", "h", "l", "s", "z", "x"].map(dump).to_vec();
-    payloads.push(payload::of_functions([&b"#!lua name=a"[..], b"second"].into_iter()));
+    payloads.push(payload::encode_functions([&b"#!lua name=a"[..], b"second"].into_iter()));
     let mut bodies: Vec<_> = payloads.iter().map(|it| it[..it.len() - 8].to_vec()).collect();
     assert!(
         bodies.iter().zip(&payloads).all(|(body, it)| it.ends_with(&crc64(body).to_le_bytes()))

@@ -16,7 +16,7 @@ use sunstar::wire::client::{
     Operation, OperationKind, RequestBuilder, encode_close_session, encode_open_session,
 };
 use sunstar::wire::frame::{FrameKind, append_frame};
-use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerBody, PeerEntry, StateMessage};
+use sunstar::wire::peer::{AppendHead, HashMessage, PeerBatchBuilder, PeerBody, PeerEntry};
 
 use super::cursor::Cursor;
 
@@ -69,7 +69,7 @@ impl Host {
             heartbeat_interval: Micros::from_millis(10),
             lease: None,
             segment_bytes: SEGMENT_BYTES as u64,
-            log_seed: 2,
+            log_salt_seed: 2,
             log_writes_in_flight_max: 4,
             live_segments_max: 2,
             entries_memory_max: 1 << 20,
@@ -83,7 +83,7 @@ impl Host {
         let mut host = Self { reactor, now, segments: BTreeMap::new() };
         for node in 2..=nodes {
             let (node, incarnation) = (NodeId(node), Incarnation(node));
-            let up = Input::NodeUp { node, incarnation, first: true, smp: 1 };
+            let up = Input::NodeUp { node, incarnation, is_first: true, smp: 1 };
             host.reactor.step(host.now, up);
         }
         for _ in 0..40 {
@@ -108,12 +108,12 @@ impl Host {
             let offset = usize::try_from(write.offset).expect("within a segment");
             let file = self.segments.get_mut(&write.segment).expect("prepared before");
             file[offset..offset + write.bytes.len()].copy_from_slice(&write.bytes);
-            self.reactor.step(self.now, Input::LogWritten { write: write.write });
+            self.reactor.step(self.now, Input::LogWritten { write_id: write.write_id });
         }
         for read in effects.log_reads {
             let offset = usize::try_from(read.offset).expect("within a segment");
             let bytes = &self.segments[&read.segment][offset..offset + read.length];
-            self.reactor.step(self.now, Input::LogReadDone { read: read.read, bytes });
+            self.reactor.step(self.now, Input::LogReadDone { id: read.read_id, bytes });
         }
         for write in effects.snapshot_writes {
             // A piece is answered when it is the last.
@@ -184,7 +184,7 @@ impl Host {
             1 => Input::PeerLinkReset { peer: PeerCore { node, core: CoreId(0) } },
             _ => {
                 let incarnation = Incarnation(node.0 + u64::from(cursor.below(2)));
-                Input::NodeUp { node, incarnation, first: cursor.flag(), smp: 1 }
+                Input::NodeUp { node, incarnation, is_first: cursor.flag(), smp: 1 }
             }
         };
         self.reactor.step(self.now, input);
@@ -304,12 +304,12 @@ fn body<'a>(kind: u8, cursor: &mut Cursor<'a>) -> PeerBody<'a> {
         21 => PeerBody::AdminRequest { request: cursor.number(), body: cursor.bytes(60) },
         22 => PeerBody::AdminReply { request: cursor.number(), body: cursor.bytes(60) },
         _ => PeerBody::State(match cursor.below(6) {
-            0 => StateMessage::Ask { index },
-            1 => StateMessage::Answer { index, hash: cursor.number() },
-            2 => StateMessage::Quarantined { index },
-            3 => StateMessage::Verdict { index, hash: cursor.number() },
-            4 => StateMessage::Undecided { index, hash: cursor.number() },
-            _ => StateMessage::Wants,
+            0 => HashMessage::Ask { index },
+            1 => HashMessage::Answer { index, hash: cursor.number() },
+            2 => HashMessage::Quarantined { index },
+            3 => HashMessage::Verdict { index, hash: cursor.number() },
+            4 => HashMessage::Undecided { index, hash: cursor.number() },
+            _ => HashMessage::Wants,
         }),
     }
 }

@@ -5,7 +5,7 @@ use sunstar::base::{Bytes, ClusterId, GroupId, Index, Micros, NodeId, Slot};
 use sunstar::merge::Cut;
 use sunstar::raft::Configuration;
 use sunstar::wal::MapFile;
-use sunstar::wire::backup::{Fetched, Pinned};
+use sunstar::wire::backup::{Fetched, PinInfo};
 use sunstar::wire::pubsub::{Answer, Batch, BatchId, Kind, Notifications, Packet, Request};
 
 /// What is accepted is the same when written and read again.
@@ -20,13 +20,13 @@ pub(super) fn read(input: &[u8]) {
             assert_eq!(Packet::parse(&packet.encode()).ok(), Some(packet));
         }
         1 => {
-            let Ok(pinned) = Pinned::parse(bytes) else { return };
-            assert_eq!(Pinned::parse(&pinned.encode()).ok(), Some(pinned));
+            let Ok(pinned) = PinInfo::parse(bytes) else { return };
+            assert_eq!(PinInfo::parse(&pinned.encode()).ok(), Some(pinned));
         }
         2 => {
-            let Ok(Fetched { complete, pieces }) = Fetched::parse(bytes) else { return };
-            let pieces = pieces.into_iter().map(Vec::from).collect();
-            assert_eq!(Fetched { complete, pieces }.encode(), bytes);
+            let Ok(Fetched { completed, chunks }) = Fetched::parse(bytes) else { return };
+            let chunks = chunks.into_iter().map(Vec::from).collect();
+            assert_eq!(Fetched { completed, chunks }.encode(), bytes);
         }
         3 => {
             let Ok(cut) = Cut::decode(bytes) else { return };
@@ -48,15 +48,15 @@ pub(super) fn read(input: &[u8]) {
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {
-    let (id, mut batch) = (BatchId { run: 1, number: 2 }, Batch::default());
+    let (id, mut batch) = (BatchId { run_id: 1, number: 2 }, Batch::default());
     batch.push(Request::Publish(Kind::Shard, b"news", b"message"));
     batch.push(Request::List(Kind::Pattern, b"*"));
     batch.push(Request::Configure(Notifications::default()));
-    batch.push(Request::Lost(Micros(5)));
-    batch.push(Request::Begin(BatchId { run: 3, number: 4 }, Kind::Channel, b"news", 2 << 20));
-    batch.push(Request::Piece(BatchId { run: 3, number: 4 }, 0, b"bytes"));
+    batch.push(Request::MessagesLost(Micros(5)));
+    batch.push(Request::Begin(BatchId { run_id: 3, number: 4 }, Kind::Channel, b"news", 2 << 20));
+    batch.push(Request::Chunk(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
     let answer = Answer { count: 2, names: [b"news".to_vec()].into(), is_partial: false };
-    let served = Slot::all().step_by(5_000).zip(-1..).collect();
+    let served_slots = Slot::all().step_by(5_000).zip(-1..).collect();
     let mut configuration = Configuration::new((1..=3).map(NodeId));
     configuration.learners.push(NodeId(4));
     let mut cut = Cut::first([GroupId(1), GroupId(4)]);
@@ -64,8 +64,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     [
         (0, Packet::Batch(id, batch).encode()),
         (0, Packet::Ack(id, vec![answer]).encode()),
-        (1, Pinned { index: Index(9), served, ..Pinned::default() }.encode()),
-        (2, Fetched { complete: 1, pieces: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
+        (1, PinInfo { index: Index(9), served_slots, ..PinInfo::default() }.encode()),
+        (2, Fetched { completed: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
         (3, cut.encode()),
         (4, configuration.encode().to_vec()),
         (5, MapFile { cluster: ClusterId(7), epoch: 3, map: b"a map".to_vec() }.encode()),

@@ -47,13 +47,13 @@ pub(super) fn reply(input: &[u8]) {
     }
     let mut parser = RequestParser::default();
     let _ = parser.step(input, &Limits { argument_max: 2, ..LIMITS });
-    let Some((passed, mut whole)) = parser.pass_over() else { return };
+    let Some((passed, mut whole)) = parser.stream_rest() else { return };
     let (mut pieces, mut slowly) = (whole.clone(), Ok((0, false)));
     for byte in input[passed..].chunks(1) {
         let Ok((before, false)) = slowly else { break };
-        slowly = pieces.step(byte).map(|(taken, is_last)| (before + taken, is_last));
+        slowly = pieces.skip(byte).map(|(taken, is_last)| (before + taken, is_last));
     }
-    assert_eq!(whole.step(&input[passed..]), slowly);
+    assert_eq!(whole.skip(&input[passed..]), slowly);
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {

@@ -1,7 +1,7 @@
 //! Snapshots: the container, and the state inside of it.
 
 use sunstar::base::{Bytes, GroupId, Index, NodeId, Sequence, SlotSet, Term, WallTime};
-use sunstar::kv::{Command, Machine, Operation, Place, Restore};
+use sunstar::kv::{Command, Machine, Operation, Position, Restorer};
 use sunstar::reactor::LoadedSnapshot;
 use sunstar::wal::{SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
 
@@ -51,17 +51,17 @@ fn drain(
 pub(super) fn state(input: &[u8]) {
     let mut cursor = Cursor(input);
     let length = 1 + usize::from(cursor.byte());
-    let mut restore = Restore::new(GROUP);
+    let mut restore = Restorer::new(GROUP);
     // Records do not span chunks in what is written, but may in what is read here: an error then.
     let chunks: Vec<&[u8]> =
         if length == 256 { vec![cursor.0] } else { cursor.0.chunks(length * 16).collect() };
-    if chunks.iter().all(|chunk| restore.chunk(chunk).is_ok())
+    if chunks.iter().all(|chunk| restore.read_chunk(chunk).is_ok())
         && let Ok(machine) = restore.finish()
     {
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash());
-        let mut again = Restore::new(GROUP);
+        let mut again = Restorer::new(GROUP);
         for chunk in written(&machine) {
-            again.chunk(&chunk).expect("of our own writing");
+            again.read_chunk(&chunk).expect("of our own writing");
         }
         let again = again.finish().expect("of our own writing");
         assert_eq!(again.state_hash(), machine.state_hash());
@@ -75,7 +75,7 @@ pub(super) fn annex(input: &[u8]) {
 
 fn load_with_annex(annex: &[u8]) -> Result<LoadedSnapshot, sunstar::reactor::RecoverError> {
     let mut machine = Replica::new().machine;
-    machine.set_annex(Bytes::copy_of(annex));
+    machine.set_host_metadata(Bytes::copy_of(annex));
     LoadedSnapshot::load(&file_of(&machine))
 }
 
@@ -109,7 +109,7 @@ fn machine() -> Machine {
         let key = [b'k', number];
         let operation = Operation::Put { key: &key, value: &[number; 30] };
         let sequence = Sequence(u64::from(number) + 1);
-        let place = Place { index: Index(2), position: number.into() };
+        let place = Position { index: Index(2), position: number.into() };
         batch.apply(place, Some(Command { sequence, operation }));
     }
     machine

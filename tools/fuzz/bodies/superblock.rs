@@ -28,7 +28,7 @@ pub(super) fn decode(input: &[u8]) {
             let crc = crc32c(&slot[12..]);
             slot[8..12].copy_from_slice(&crc.to_le_bytes());
         }
-        let _ = Superblock::look_at(slot, u8::try_from(number).expect("two slots"));
+        let _ = Superblock::inspect_slot(slot, u8::try_from(number).expect("two slots"));
     }
     if let Ok((found, slot)) = Superblock::decode([&slots[0], &slots[1]]) {
         // What counts can be written again, and read.
@@ -45,12 +45,12 @@ fn superblock(sequence: u64) -> Superblock {
         cluster: ClusterId(1),
         node: NodeId(2),
         incarnation: Incarnation(3),
-        smp: 2,
-        groups: 4,
+        cores: 2,
+        initial_groups: 4,
         segment_bytes: 64 << 20,
-        layout: 0,
+        generation: 0,
         log_seed: 9,
-        homes: Superblock::HOMES,
+        core_mapping: Superblock::CORE_MAPPING,
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
-use sunstar_history::{CHECKS, Check, History, Keys};
+use sunstar_history::{CHECKS, Check, History, RecordsByKey};
 use sunstar_serial::Verdict;
 
 use crate::cluster::Cluster;
@@ -64,12 +64,12 @@ pub(crate) fn check_history(
     let file = BufReader::new(File::open(path).map_err(at("open", path))?);
     let history = History::read(file);
     let history = history.map_err(|error| Trouble::broken(format!("the history: {error}")))?;
-    let keys = Keys::of(&history.records);
+    let keys = RecordsByKey::from_records(&history.records);
     let check = |check: &Check| {
         let start = pace.now();
         let finding = check(&keys);
         Checked {
-            check: finding.check,
+            check: finding.name,
             ok: finding.is_clean(),
             answers: finding.checked,
             undecided: finding.unchecked,

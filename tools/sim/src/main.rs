@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Parser;
-use sunstar_simulation::{self as sim, Limits, Report, Seen, Watch, shrink};
+use sunstar_simulation::{self as sim, Limits, Monitor, Report, RunUpdate, shrink};
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -109,12 +109,12 @@ fn one(arguments: &Arguments, seed: u64) -> Result<ExitCode, String> {
     let limits = arguments.limits();
     let report = if arguments.trace {
         show_log();
-        let see = &mut |seen| {
-            if let Seen::Line(line) = seen {
+        let hook = &mut |seen| {
+            if let RunUpdate::TraceLine(line) = seen {
                 println!("{line}");
             }
         };
-        sim::run(seed, &limits, &mut Watch { lines: true, see })
+        sim::run(seed, &limits, &mut Monitor { trace: true, hook })
     } else {
         let order = Order { seed, limits: limits.clone(), twice: !arguments.once };
         Worker::new().run(&order).map_err(|error| error.to_string())?

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::planted;
-use sunstar_simulation::{Limits, Report, Siege, crosses_groups};
+use sunstar_simulation::{Limits, Report, Siege, has_cross_group_txns};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -75,7 +75,8 @@ fn hunt_one(name: &str) -> io::Result<Hunt> {
     let mut faultless = Worker::new();
     let mut seeds = 0;
     let mut found = None;
-    let mut fitting = (0..).filter(|&seed| !ACROSS_GROUPS.contains(&name) || crosses_groups(seed));
+    let mut fitting =
+        (0..).filter(|&seed| !ACROSS_GROUPS.contains(&name) || has_cross_group_txns(seed));
     while found.is_none() && (elapsed(begun) < PATIENCE || seeds < SEEDS) {
         let limits =
             Limits { siege: siege(name), lives: IN_LIVES.contains(&name), ..Limits::default() };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use sunstar::base::Micros;
-use sunstar_simulation::{Commands, Report};
+use sunstar_simulation::{CommandCounts, Report};
 
 /// What all runs together were like.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -22,7 +22,7 @@ pub(crate) struct Summary {
     /// Faults by kind.
     pub(crate) faults: BTreeMap<String, u64>,
     pub(crate) faults_in_all: u64,
-    pub(crate) commands: Commands,
+    pub(crate) commands: CommandCounts,
     /// What Redis clients and trials of limits met, by kind.
     redis: BTreeMap<String, u64>,
     pub(crate) map_changes: u64,
@@ -59,7 +59,7 @@ impl Summary {
         }
         self.map_changes += report.map_changes;
         self.slots_moved += report.slots_moved;
-        let Commands { applied, rejected, unknown } = report.commands;
+        let CommandCounts { applied, rejected, unknown } = report.commands;
         self.commands.applied += applied;
         self.commands.rejected += rejected;
         self.commands.unknown += unknown;
@@ -95,7 +95,7 @@ impl fmt::Display for Summary {
             writeln!(f, "{kind:<28} {:>12}", grouped(count))?;
         }
         writeln!(f, "{:<28} {:>12}", "in all", grouped(self.faults_in_all))?;
-        let Commands { applied, rejected, unknown } = self.commands;
+        let CommandCounts { applied, rejected, unknown } = self.commands;
         writeln!(
             f,
             "\n{} commands executed, {} rejected, {} of unknown outcome",

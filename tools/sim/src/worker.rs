@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sunstar::base::Micros;
-use sunstar_simulation::{self as sim, Failure, Limits, Report, Seen, Watch};
+use sunstar_simulation::{self as sim, Failure, Limits, Monitor, Report, RunUpdate};
 
 /// What is asked of a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -77,12 +77,12 @@ fn run(order: &Order) -> Report {
     let changes = order.limits.map_changes.unwrap_or_default();
     PATIENCE.store(PATIENCE_MS + CHANGE_MS * changes, Relaxed);
     BEGUN.store(cpu_ms() + 1, Relaxed);
-    let see = &mut |seen| {
-        if let Seen::Moment(at) = seen {
+    let hook = &mut |seen| {
+        if let RunUpdate::Elapsed(at) = seen {
             AT.store(at.0, Relaxed);
         }
     };
-    let report = sim::run(order.seed, &order.limits, &mut Watch { lines: false, see });
+    let report = sim::run(order.seed, &order.limits, &mut Monitor { trace: false, hook });
     BEGUN.store(0, Relaxed);
     report
 }

@@ -2,9 +2,9 @@
 
 use crate::api::reply::Reply;
 
-/// What a reply can be read as.
+/// A type that can be decoded from a reply.
 pub(super) trait Decode: Sized {
-    /// `None` if the reply has another form.
+    /// Decodes a reply, or returns `None` if it has an unexpected type.
     fn decode(reply: Reply) -> Option<Self>;
 }
 
@@ -22,7 +22,7 @@ impl Decode for i64 {
 
 impl Decode for u64 {
     fn decode(reply: Reply) -> Option<Self> {
-        // Cursors are strings.
+        // Also accept a decimal string, because scan cursors are sent as strings.
         if let Reply::Integer(number) = reply { number.try_into().ok() } else { parse(reply) }
     }
 }
@@ -67,21 +67,21 @@ impl<T: Decode> Decode for Vec<T> {
 
 impl<A: Decode, B: Decode> Decode for (A, B) {
     fn decode(reply: Reply) -> Option<Self> {
-        let [first, second] = array(reply)?;
+        let [first, second] = fixed_array(reply)?;
         Some((A::decode(first)?, B::decode(second)?))
     }
 }
 
-/// A cursor, and pairs that come as one flat array.
-pub(super) fn page_of_pairs<T: Decode>(reply: Reply) -> Option<(u64, Vec<T>)> {
-    let [cursor, Reply::Array(values)] = array(reply)? else { return None };
+/// Decodes a scan reply: a cursor and a flat array of pairs.
+pub(super) fn decode_pair_page<T: Decode>(reply: Reply) -> Option<(u64, Vec<T>)> {
+    let [cursor, Reply::Array(values)] = fixed_array(reply)? else { return None };
     let mut values = values.into_iter();
     let pairs = std::iter::from_fn(|| values.next().zip(values.next())).collect();
     Some((u64::decode(cursor)?, Vec::decode(Reply::Map(pairs))?))
 }
 
-/// The reply of a blocking pop, without the key that it begins with.
-pub(super) fn popped<T: Decode>(reply: Reply) -> Option<T> {
+/// Decodes the reply to a blocking pop, dropping the leading key.
+pub(super) fn pop_reply<T: Decode>(reply: Reply) -> Option<T> {
     T::decode(match reply {
         Reply::Array(mut values) if values.len() == 2 => values.pop()?,
         Reply::Array(values) => Reply::Array(values.into_iter().skip(1).collect()),
@@ -89,7 +89,7 @@ pub(super) fn popped<T: Decode>(reply: Reply) -> Option<T> {
     })
 }
 
-pub(super) fn array<const N: usize>(reply: Reply) -> Option<[Reply; N]> {
+pub(super) fn fixed_array<const N: usize>(reply: Reply) -> Option<[Reply; N]> {
     if let Reply::Array(values) = reply { values.try_into().ok() } else { None }
 }
 

@@ -1,9 +1,9 @@
-//! The commands of each type.
+//! Key handles that build the commands for each collection type.
 
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
-use super::decode::{Decode, page_of_pairs, popped};
+use super::decode::{Decode, decode_pair_page, pop_reply};
 use super::request::{Request, read, write};
 use crate::api::reply::Reply;
 
@@ -41,9 +41,9 @@ impl<'a> Hash<'a> {
         self,
         fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) -> Request<'a, u64> {
-        fields.into_iter().fold(write("HSET", self.0), |request, (field, value)| {
-            request.bytes(field).bytes(value)
-        })
+        fields
+            .into_iter()
+            .fold(write("HSET", self.0), |request, (field, value)| request.arg(field).arg(value))
     }
 
     /// Sets a field unless it exists, and returns whether it did (`HSETNX`).
@@ -52,22 +52,22 @@ impl<'a> Hash<'a> {
         field: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Request<'a, bool> {
-        write("HSETNX", self.0).bytes(field).bytes(value)
+        write("HSETNX", self.0).arg(field).arg(value)
     }
 
     /// Adds to an integer field, and returns the sum (`HINCRBY`).
     pub fn increment(self, field: impl AsRef<[u8]>, delta: i64) -> Request<'a, i64> {
-        write("HINCRBY", self.0).bytes(field).number(delta)
+        write("HINCRBY", self.0).arg(field).number(delta)
     }
 
     /// Removes fields, and returns how many existed (`HDEL`).
     pub fn remove(self, fields: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("HDEL", self.0).all(fields)
+        write("HDEL", self.0).args(fields)
     }
 
     /// The value of a field (`HGET`).
     pub fn get(self, field: impl AsRef<[u8]>) -> Request<'a, Option<Vec<u8>>> {
-        read("HGET", self.0).bytes(field)
+        read("HGET", self.0).arg(field)
     }
 
     /// The value of each field (`HMGET`).
@@ -75,12 +75,12 @@ impl<'a> Hash<'a> {
         self,
         fields: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, Vec<Option<Vec<u8>>>> {
-        read("HMGET", self.0).all(fields)
+        read("HMGET", self.0).args(fields)
     }
 
     /// Whether a field exists (`HEXISTS`).
     pub fn contains(self, field: impl AsRef<[u8]>) -> Request<'a, bool> {
-        read("HEXISTS", self.0).bytes(field)
+        read("HEXISTS", self.0).arg(field)
     }
 
     /// All fields with their values (`HGETALL`).
@@ -95,7 +95,11 @@ impl<'a> Hash<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`HSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Field>)> {
-        read("HSCAN", self.0).number(cursor).bytes("COUNT").number(count).decoded_by(page_of_pairs)
+        read("HSCAN", self.0)
+            .number(cursor)
+            .arg("COUNT")
+            .number(count)
+            .with_decoder(decode_pair_page)
     }
 }
 
@@ -110,7 +114,7 @@ impl<'a> List<'a> {
         end: End,
         elements: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, u64> {
-        write(end.pick("LPUSH", "RPUSH"), self.0).all(elements)
+        write(end.pick("LPUSH", "RPUSH"), self.0).args(elements)
     }
 
     /// Pops up to `count` elements (`LPOP`, `RPOP`).
@@ -120,15 +124,15 @@ impl<'a> List<'a> {
 
     /// Pops an element, waiting up to `timeout` for one (`BLPOP`, `BRPOP`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Vec<u8>>> {
-        write(end.pick("BLPOP", "BRPOP"), self.0).waiting(timeout).decoded_by(popped)
+        write(end.pick("BLPOP", "BRPOP"), self.0).timeout_arg(timeout).with_decoder(pop_reply)
     }
 
     /// Moves an element to a list of the same slot, and returns it (`LMOVE`).
     pub fn move_to(self, from: End, target: Self, to: End) -> Request<'a, Option<Vec<u8>>> {
-        write("LMOVE", self.0).bytes(target.0).all([from, to].map(|end| end.pick("LEFT", "RIGHT")))
+        write("LMOVE", self.0).arg(target.0).args([from, to].map(|end| end.pick("LEFT", "RIGHT")))
     }
 
-    /// The same, waiting up to `timeout` for an element (`BLMOVE`).
+    /// Moves an element to a list in the same slot, waiting up to `timeout` for one (`BLMOVE`).
     pub fn move_within(
         self,
         from: End,
@@ -137,19 +141,19 @@ impl<'a> List<'a> {
         timeout: Duration,
     ) -> Request<'a, Option<Vec<u8>>> {
         write("BLMOVE", self.0)
-            .bytes(target.0)
-            .all([from, to].map(|end| end.pick("LEFT", "RIGHT")))
-            .waiting(timeout)
+            .arg(target.0)
+            .args([from, to].map(|end| end.pick("LEFT", "RIGHT")))
+            .timeout_arg(timeout)
     }
 
     /// Replaces an element; fails if there is none (`LSET`).
     pub fn set(self, index: i64, element: impl AsRef<[u8]>) -> Request<'a, ()> {
-        write("LSET", self.0).number(index).bytes(element)
+        write("LSET", self.0).number(index).arg(element)
     }
 
     /// Removes the first `count` equal elements, the last if negative, all if 0, and returns how many (`LREM`).
     pub fn remove(self, element: impl AsRef<[u8]>, count: i64) -> Request<'a, u64> {
-        write("LREM", self.0).number(count).bytes(element)
+        write("LREM", self.0).number(count).arg(element)
     }
 
     /// Keeps only the elements from `start` to `stop`, inclusive (`LTRIM`).
@@ -164,7 +168,7 @@ impl<'a> List<'a> {
 
     /// The index of the first equal element (`LPOS`).
     pub fn position(self, element: impl AsRef<[u8]>) -> Request<'a, Option<u64>> {
-        read("LPOS", self.0).bytes(element)
+        read("LPOS", self.0).arg(element)
     }
 
     /// The elements from `start` to `stop`, inclusive (`LRANGE`).
@@ -185,12 +189,12 @@ pub struct Set<'a>(pub &'a [u8]);
 impl<'a> Set<'a> {
     /// Adds members, and returns how many are new (`SADD`).
     pub fn insert(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("SADD", self.0).all(members)
+        write("SADD", self.0).args(members)
     }
 
     /// Removes members, and returns how many existed (`SREM`).
     pub fn remove(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("SREM", self.0).all(members)
+        write("SREM", self.0).args(members)
     }
 
     /// Pops up to `count` random members (`SPOP`).
@@ -200,12 +204,12 @@ impl<'a> Set<'a> {
 
     /// Moves a member to another set, and returns whether it existed (`SMOVE`).
     pub fn move_to(self, target: Self, member: impl AsRef<[u8]>) -> Request<'a, bool> {
-        write("SMOVE", self.0).bytes(target.0).bytes(member)
+        write("SMOVE", self.0).arg(target.0).arg(member)
     }
 
     /// Whether a member exists (`SISMEMBER`).
     pub fn contains(self, member: impl AsRef<[u8]>) -> Request<'a, bool> {
-        read("SISMEMBER", self.0).bytes(member)
+        read("SISMEMBER", self.0).arg(member)
     }
 
     /// All members (`SMEMBERS`).
@@ -215,17 +219,17 @@ impl<'a> Set<'a> {
 
     /// The members of this set or any of the others (`SUNION`).
     pub fn union(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
-        read("SUNION", self.0).all(others.iter().map(|other| other.0))
+        read("SUNION", self.0).args(others.iter().map(|other| other.0))
     }
 
-    /// The members that all others have too (`SINTER`).
+    /// Returns the members that are also in all of `others` (`SINTER`).
     pub fn intersection(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
-        read("SINTER", self.0).all(others.iter().map(|other| other.0))
+        read("SINTER", self.0).args(others.iter().map(|other| other.0))
     }
 
-    /// The members that none of the others has (`SDIFF`).
+    /// Returns the members that are in none of `others` (`SDIFF`).
     pub fn difference(self, others: &[Self]) -> Request<'a, Vec<Vec<u8>>> {
-        read("SDIFF", self.0).all(others.iter().map(|other| other.0))
+        read("SDIFF", self.0).args(others.iter().map(|other| other.0))
     }
 
     /// The number of members (`SCARD`).
@@ -235,7 +239,7 @@ impl<'a> Set<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`SSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Vec<u8>>)> {
-        read("SSCAN", self.0).number(cursor).bytes("COUNT").number(count)
+        read("SSCAN", self.0).number(cursor).arg("COUNT").number(count)
     }
 }
 
@@ -250,23 +254,23 @@ impl<'a> SortedSet<'a> {
         members: impl IntoIterator<Item = (impl AsRef<[u8]>, f64)>,
     ) -> Request<'a, u64> {
         members.into_iter().fold(write("ZADD", self.0), |request, (member, score)| {
-            request.number(score).bytes(member)
+            request.number(score).arg(member)
         })
     }
 
     /// Adds to a score, and returns the sum (`ZINCRBY`).
     pub fn increment(self, member: impl AsRef<[u8]>, delta: f64) -> Request<'a, f64> {
-        write("ZINCRBY", self.0).number(delta).bytes(member)
+        write("ZINCRBY", self.0).number(delta).arg(member)
     }
 
     /// Removes members, and returns how many existed (`ZREM`).
     pub fn remove(self, members: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, u64> {
-        write("ZREM", self.0).all(members)
+        write("ZREM", self.0).args(members)
     }
 
     /// Removes the members with these scores, and returns how many (`ZREMRANGEBYSCORE`).
     pub fn remove_by_score(self, scores: impl RangeBounds<f64>) -> Request<'a, u64> {
-        write("ZREMRANGEBYSCORE", self.0).all(bounds(&scores))
+        write("ZREMRANGEBYSCORE", self.0).args(score_bounds(&scores))
     }
 
     /// Pops up to `count` members (`ZPOPMIN`, `ZPOPMAX`).
@@ -276,22 +280,22 @@ impl<'a> SortedSet<'a> {
 
     /// Pops a member, waiting up to `timeout` for one (`BZPOPMIN`, `BZPOPMAX`).
     pub fn pop_within(self, end: End, timeout: Duration) -> Request<'a, Option<Scored>> {
-        write(end.pick("BZPOPMIN", "BZPOPMAX"), self.0).waiting(timeout).decoded_by(popped)
+        write(end.pick("BZPOPMIN", "BZPOPMAX"), self.0).timeout_arg(timeout).with_decoder(pop_reply)
     }
 
     /// The score of a member (`ZSCORE`).
     pub fn score(self, member: impl AsRef<[u8]>) -> Request<'a, Option<f64>> {
-        read("ZSCORE", self.0).bytes(member)
+        read("ZSCORE", self.0).arg(member)
     }
 
     /// How many members come before this one (`ZRANK`).
     pub fn rank(self, member: impl AsRef<[u8]>) -> Request<'a, Option<u64>> {
-        read("ZRANK", self.0).bytes(member)
+        read("ZRANK", self.0).arg(member)
     }
 
     /// The members from index `start` to `stop`, inclusive, counted from `end`; -1 is the last (`ZRANGE`, `ZREVRANGE`).
     pub fn range(self, end: End, start: i64, stop: i64) -> Request<'a, Vec<Scored>> {
-        read(end.pick("ZRANGE", "ZREVRANGE"), self.0).number(start).number(stop).bytes("WITHSCORES")
+        read(end.pick("ZRANGE", "ZREVRANGE"), self.0).number(start).number(stop).arg("WITHSCORES")
     }
 
     /// The first `count` members with these scores (`ZRANGEBYSCORE`).
@@ -301,14 +305,14 @@ impl<'a> SortedSet<'a> {
         count: u32,
     ) -> Request<'a, Vec<Scored>> {
         read("ZRANGEBYSCORE", self.0)
-            .all(bounds(&scores))
-            .all(["WITHSCORES", "LIMIT", "0"])
+            .args(score_bounds(&scores))
+            .args(["WITHSCORES", "LIMIT", "0"])
             .number(count)
     }
 
     /// The number of members with these scores (`ZCOUNT`).
     pub fn count(self, scores: impl RangeBounds<f64>) -> Request<'a, u64> {
-        read("ZCOUNT", self.0).all(bounds(&scores))
+        read("ZCOUNT", self.0).args(score_bounds(&scores))
     }
 
     /// The number of members (`ZCARD`).
@@ -318,7 +322,11 @@ impl<'a> SortedSet<'a> {
 
     /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`ZSCAN`).
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Scored>)> {
-        read("ZSCAN", self.0).number(cursor).bytes("COUNT").number(count).decoded_by(page_of_pairs)
+        read("ZSCAN", self.0)
+            .number(cursor)
+            .arg("COUNT")
+            .number(count)
+            .with_decoder(decode_pair_page)
     }
 }
 
@@ -333,7 +341,7 @@ impl<'a> Geo<'a> {
         members: impl IntoIterator<Item = (impl AsRef<[u8]>, Position)>,
     ) -> Request<'a, u64> {
         members.into_iter().fold(write("GEOADD", self.0), |request, (member, at)| {
-            request.number(at.longitude).number(at.latitude).bytes(member)
+            request.number(at.longitude).number(at.latitude).arg(member)
         })
     }
 
@@ -342,7 +350,7 @@ impl<'a> Geo<'a> {
         self,
         members: impl IntoIterator<Item: AsRef<[u8]>>,
     ) -> Request<'a, Vec<Option<Position>>> {
-        read("GEOPOS", self.0).all(members)
+        read("GEOPOS", self.0).args(members)
     }
 
     /// The distance between two members, if both exist (`GEODIST`).
@@ -351,7 +359,7 @@ impl<'a> Geo<'a> {
         one: impl AsRef<[u8]>,
         other: impl AsRef<[u8]>,
     ) -> Request<'a, Option<f64>> {
-        read("GEODIST", self.0).bytes(one).bytes(other)
+        read("GEODIST", self.0).arg(one).arg(other)
     }
 
     /// The nearest `count` members within `radius`, with their distances (`GEORADIUS_RO`).
@@ -360,7 +368,7 @@ impl<'a> Geo<'a> {
             .number(centre.longitude)
             .number(centre.latitude)
             .number(radius)
-            .all(["M", "WITHDIST", "COUNT"])
+            .args(["M", "WITHDIST", "COUNT"])
             .number(count)
     }
 }
@@ -370,17 +378,17 @@ impl<'a> Geo<'a> {
 pub struct HyperLogLog<'a>(pub &'a [u8]);
 
 impl<'a> HyperLogLog<'a> {
-    /// Counts elements, and returns whether the estimate may have changed (`PFADD`).
+    /// Adds elements, and returns whether the estimate may have changed (`PFADD`).
     pub fn insert(self, elements: impl IntoIterator<Item: AsRef<[u8]>>) -> Request<'a, bool> {
-        write("PFADD", self.0).all(elements)
+        write("PFADD", self.0).args(elements)
     }
 
-    /// Counts the elements of others in the same slot too (`PFMERGE`).
+    /// Merges `others`, which must be in the same slot, into this key (`PFMERGE`).
     pub fn merge(self, others: &[Self]) -> Request<'a, ()> {
-        write("PFMERGE", self.0).all(others.iter().map(|other| other.0))
+        write("PFMERGE", self.0).args(others.iter().map(|other| other.0))
     }
 
-    /// The estimate (`PFCOUNT`).
+    /// Returns the estimated number of distinct elements (`PFCOUNT`).
     pub fn count(self) -> Request<'a, u64> {
         read("PFCOUNT", self.0)
     }
@@ -401,7 +409,7 @@ impl Decode for Position {
     }
 }
 
-fn bounds(scores: &impl RangeBounds<f64>) -> [String; 2] {
+fn score_bounds(scores: &impl RangeBounds<f64>) -> [String; 2] {
     [(scores.start_bound(), "-inf"), (scores.end_bound(), "inf")].map(|(bound, open)| match bound {
         Bound::Included(score) => score.to_string(),
         Bound::Excluded(score) => format!("({score}"),

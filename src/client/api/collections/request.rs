@@ -8,7 +8,7 @@ use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::signal::Signal;
 
 use super::decode::Decode;
-use super::wait::Wait;
+use super::wait::BlockingWait;
 use crate::api::answer::{Answer, At, ClientError};
 use crate::api::command::Command;
 use crate::api::outcome::Applied;
@@ -20,11 +20,11 @@ use crate::api::reply::Reply;
 pub struct Request<'a, T> {
     key: &'a [u8],
     call: Vec<u8>,
-    /// How long it may wait for an element, if at all.
+    /// How long the request may wait for an element. `None` if it does not block.
     timeout: Option<Micros>,
-    /// Present while a client runs a request that blocks.
-    wait: Option<Wait>,
-    reads: bool,
+    /// The progress of a blocking request. Set only while a client is running the request.
+    wait_state: Option<BlockingWait>,
+    read_only: bool,
     decode: fn(Reply) -> Option<T>,
 }
 
@@ -43,13 +43,13 @@ pub enum RequestError {
     Failed(String),
 }
 
-/// A command whose first argument is `key`, and that may write.
+/// Builds a write request whose first argument is `key`.
 pub(super) fn write<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
-    headed([name], key).bytes(key)
+    request_from_words([name], key).arg(key)
 }
 
-/// A command that begins with these words, names `key` later, and may write.
-pub(super) fn headed<'a, T: Decode, const N: usize>(
+/// Builds a write request that starts with `words`. `key` is only used for routing; the caller appends it.
+pub(super) fn request_from_words<'a, T: Decode, const N: usize>(
     words: [&str; N],
     key: &'a [u8],
 ) -> Request<'a, T> {
@@ -57,15 +57,15 @@ pub(super) fn headed<'a, T: Decode, const N: usize>(
         key,
         call: call_of(words),
         timeout: None,
-        wait: None,
-        reads: false,
+        wait_state: None,
+        read_only: false,
         decode: T::decode,
     }
 }
 
-/// A command whose first argument is `key`, and that only reads.
+/// Builds a read-only request whose first argument is `key`.
 pub(super) fn read<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request<'a, T> {
-    write(name, key).only_reading()
+    write(name, key).read_only()
 }
 
 impl<'a> Request<'a, Option<Vec<u8>>> {
@@ -75,12 +75,12 @@ impl<'a> Request<'a, Option<Vec<u8>>> {
 }
 
 impl<T> Request<'_, T> {
-    /// The command, to pipeline it with a client's `submit` or `execute`. Sent that way, a pop never waits.
+    /// Returns the raw command, for pipelining with `submit` or `execute`. A blocking pop sent that way does not block.
     pub fn command(&self) -> Command<'_> {
-        Command::Call { key: self.key, call: &self.call, reads: self.reads }
+        Command::Call { key: self.key, call: &self.call, reads: self.read_only }
     }
 
-    /// The result in the answer to [`command`](Self::command).
+    /// Decodes the answer to [`command`](Self::command).
     ///
     /// # Errors
     /// If the command failed, or its reply has an unexpected form.
@@ -95,7 +95,7 @@ impl<T> Request<'_, T> {
         }
     }
 
-    pub(crate) fn call(&self) -> &[u8] {
+    pub(crate) fn encoded_call(&self) -> &[u8] {
         &self.call
     }
 
@@ -103,62 +103,64 @@ impl<T> Request<'_, T> {
         self.call
     }
 
-    /// Makes its command the first step.
+    /// Wraps a blocking command in the internal `BLOCK START` call, which begins the wait on the server.
     pub(crate) fn start(&mut self, step_timeout: Micros) {
         if let Some(timeout) = self.timeout {
-            let wait = Wait::new(std::mem::take(&mut self.call), timeout, step_timeout);
-            self.call = self.wait.insert(wait).call("START");
+            let wait = BlockingWait::new(std::mem::take(&mut self.call), timeout, step_timeout);
+            self.call = self.wait_state.insert(wait).encode_step("START");
         }
     }
 
-    /// Returns the final answer, or makes its command the next step.
+    /// Handles an answer. Returns it if it is final; otherwise prepares the blocking request's next call.
     pub(crate) fn advance(
         &mut self,
         outcome: Result<Answer, ClientError>,
     ) -> Result<Option<Answer>, ClientError> {
-        let Some(wait) = &mut self.wait else { return outcome.map(Some) };
+        let Some(wait) = &mut self.wait_state else { return outcome.map(Some) };
         wait.advance(outcome, &mut self.call)
     }
 
-    /// Whether the group still keeps this answer. If so, makes its command the step that frees it.
-    pub(crate) fn release(&mut self, answer: &Answer) -> bool {
-        let kept = self.wait.take().filter(|_| answer.number == Applied::SERVED);
-        kept.map(|wait| self.call = wait.call("CANCEL")).is_some()
+    /// Returns whether the server still stores a blocking command's `answer`. If so, prepares the call that frees it.
+    pub(crate) fn prepare_release(&mut self, answer: &Answer) -> bool {
+        let kept = self.wait_state.take().filter(|_| answer.number == Applied::SERVED);
+        kept.map(|wait| self.call = wait.encode_step("CANCEL")).is_some()
     }
 
-    pub(super) fn bytes(mut self, argument: impl AsRef<[u8]>) -> Self {
+    pub(super) fn arg(mut self, argument: impl AsRef<[u8]>) -> Self {
         push_argument(&mut self.call, argument.as_ref());
         self
     }
 
-    pub(super) fn all(self, arguments: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
-        arguments.into_iter().fold(self, Self::bytes)
+    pub(super) fn args(self, arguments: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        arguments.into_iter().fold(self, Self::arg)
     }
 
     pub(super) fn number(self, argument: impl Display) -> Self {
-        self.bytes(argument.to_string())
+        self.arg(argument.to_string())
     }
 
-    pub(super) fn waiting(self, timeout: Duration) -> Self {
-        // A server takes zero for no limit, and refuses a deadline that overflows.
-        self.number(timeout.as_secs_f64().clamp(0.001, 1e9)).within(timeout)
+    pub(super) fn timeout_arg(self, timeout: Duration) -> Self {
+        // Clamp the timeout, because a server treats zero as unlimited and rejects a deadline that overflows.
+        self.number(timeout.as_secs_f64().clamp(0.001, 1e9)).with_timeout(timeout)
     }
 
-    /// The same as an option of a stream's reader.
-    pub(super) fn blocking(self, timeout: Duration) -> Self {
-        self.bytes("BLOCK").number(timeout.as_millis().clamp(1, 1_000_000_000_000)).within(timeout)
+    /// Appends the `BLOCK` option of a stream read, and makes the request wait up to `timeout`.
+    pub(super) fn block_option(self, timeout: Duration) -> Self {
+        self.arg("BLOCK")
+            .number(timeout.as_millis().clamp(1, 1_000_000_000_000))
+            .with_timeout(timeout)
     }
 
-    pub(super) fn only_reading(self) -> Self {
-        Self { reads: true, ..self }
+    pub(super) fn read_only(self) -> Self {
+        Self { read_only: true, ..self }
     }
 
-    fn within(self, timeout: Duration) -> Self {
+    fn with_timeout(self, timeout: Duration) -> Self {
         let timeout = Some(Micros(timeout.as_micros().try_into().unwrap_or(u64::MAX)));
         Self { timeout, ..self }
     }
 
-    pub(super) fn decoded_by(self, decode: fn(Reply) -> Option<T>) -> Self {
+    pub(super) fn with_decoder(self, decode: fn(Reply) -> Option<T>) -> Self {
         Self { decode, ..self }
     }
 }

@@ -1,9 +1,9 @@
-//! What the commands of streams return.
+//! The result types of stream commands.
 
 use std::fmt;
 use std::time::Duration;
 
-use super::decode::{Decode, array};
+use super::decode::{Decode, fixed_array};
 use super::handles::Field;
 use crate::api::reply::Reply;
 
@@ -21,9 +21,9 @@ pub struct EntryId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// Its ID.
+    /// The entry's ID.
     pub id: EntryId,
-    /// Empty if the entry is still pending but was removed from the stream.
+    /// The entry's fields. Empty if the entry is still pending but was removed from the stream.
     pub fields: Vec<Field>,
 }
 
@@ -31,23 +31,23 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pending {
-    /// Its ID.
+    /// The entry's ID.
     pub id: EntryId,
-    /// Who has it; empty if it was released.
+    /// The consumer that owns the entry. Empty if the entry was released.
     pub consumer: Vec<u8>,
-    /// The time since its last delivery; `None` if it was released.
+    /// The time since the entry's last delivery. `None` if the entry was released.
     pub idle: Option<Duration>,
-    /// How often it was delivered.
+    /// The number of times the entry was delivered.
     pub deliveries: u64,
 }
 
-/// What a search for idle entries has found.
+/// The result of claiming idle entries with `XAUTOCLAIM`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Claimed {
-    /// Where to go on; `None` at the end.
+    /// The ID at which to continue the scan, or `None` if the scan is complete.
     pub next: Option<EntryId>,
-    /// The entries that were taken over.
+    /// The claimed entries.
     pub entries: Vec<Entry>,
     /// IDs that are no longer pending, because their entries were removed.
     pub gone: Vec<EntryId>,
@@ -57,20 +57,20 @@ pub struct Claimed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupInfo {
-    /// Its name.
+    /// The group's name.
     pub name: Vec<u8>,
-    /// How many consumers it has.
+    /// The number of consumers in the group.
     pub consumers: u64,
     /// How many entries are pending.
     pub pending: u64,
-    /// Higher IDs are new to it.
+    /// The ID of the last entry delivered to the group.
     pub last: EntryId,
-    /// How many entries are new to it, if that is known.
+    /// The number of entries not yet delivered to the group, if known.
     pub lag: Option<u64>,
 }
 
 impl EntryId {
-    /// Below the ID of every entry.
+    /// The ID `0-0`, which is lower than that of any entry.
     pub const ZERO: Self = Self::new(0, 0);
 
     /// The ID `ms-sequence`.
@@ -103,7 +103,7 @@ impl Decode for Entry {
 
 impl Decode for Pending {
     fn decode(reply: Reply) -> Option<Self> {
-        let [id, consumer, idle, deliveries] = array(reply)?;
+        let [id, consumer, idle, deliveries] = fixed_array(reply)?;
         Some(Self {
             id: EntryId::decode(id)?,
             consumer: Vec::decode(consumer)?,
@@ -115,7 +115,7 @@ impl Decode for Pending {
 
 impl Decode for Claimed {
     fn decode(reply: Reply) -> Option<Self> {
-        let [next, entries, gone] = array(reply)?;
+        let [next, entries, gone] = fixed_array(reply)?;
         let next = Some(EntryId::decode(next)?).filter(|&id| id != EntryId::ZERO);
         Some(Self { next, entries: Vec::decode(entries)?, gone: Vec::decode(gone)? })
     }

@@ -4,7 +4,7 @@ use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
 use super::decode::Decode;
-use super::request::{Request, headed, read, write};
+use super::request::{Request, read, request_from_words, write};
 use super::stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};
 use crate::api::reply::Reply;
 
@@ -32,10 +32,8 @@ impl<'a> Stream<'a> {
         self,
         fields: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
     ) -> Request<'a, EntryId> {
-        let request = write("XADD", self.0).bytes("*");
-        fields
-            .into_iter()
-            .fold(request, |request, (field, value)| request.bytes(field).bytes(value))
+        let request = write("XADD", self.0).arg("*");
+        fields.into_iter().fold(request, |request, (field, value)| request.arg(field).arg(value))
     }
 
     /// Removes entries, and returns how many existed (`XDEL`).
@@ -45,17 +43,17 @@ impl<'a> Stream<'a> {
 
     /// Keeps the newest `length` entries, and returns how many it removed (`XTRIM`).
     pub fn trim(self, length: u64) -> Request<'a, u64> {
-        write("XTRIM", self.0).bytes("MAXLEN").number(length)
+        write("XTRIM", self.0).arg("MAXLEN").number(length)
     }
 
     /// Removes the entries that all groups have read and acknowledged, and returns how many (`XTRIM … ACKED`).
     pub fn trim_acknowledged(self) -> Request<'a, u64> {
-        self.trim(0).bytes("ACKED")
+        self.trim(0).arg("ACKED")
     }
 
     /// The first `count` entries in a range of IDs (`XRANGE`).
     pub fn range(self, ids: impl RangeBounds<EntryId>, count: u32) -> Request<'a, Vec<Entry>> {
-        read("XRANGE", self.0).all(bounds(&ids)).bytes("COUNT").number(count)
+        read("XRANGE", self.0).args(id_bounds(&ids)).arg("COUNT").number(count)
     }
 
     /// Up to `count` entries after an ID, or all if 0, waiting up to `timeout` for the first (`XREAD`).
@@ -65,7 +63,8 @@ impl<'a> Stream<'a> {
         count: u32,
         timeout: Duration,
     ) -> Request<'a, Vec<Entry>> {
-        of_stream(headed(["XREAD"], self.0).blocking(timeout), self.0, count).number(after)
+        with_stream_args(request_from_words(["XREAD"], self.0).block_option(timeout), self.0, count)
+            .number(after)
     }
 
     /// The number of entries (`XLEN`).
@@ -73,107 +72,108 @@ impl<'a> Stream<'a> {
         read("XLEN", self.0)
     }
 
-    /// Its consumer groups; fails if there is no such stream (`XINFO GROUPS`).
+    /// Returns the stream's consumer groups; fails if the stream does not exist (`XINFO GROUPS`).
     pub fn groups(self) -> Request<'a, Vec<GroupInfo>> {
-        headed(["XINFO", "GROUPS"], self.0).bytes(self.0).only_reading()
+        request_from_words(["XINFO", "GROUPS"], self.0).arg(self.0).read_only()
     }
 
-    /// Names one of its consumer groups.
+    /// Returns a handle to a consumer group of this stream.
     pub const fn group(self, name: &'a [u8]) -> ConsumerGroup<'a> {
         ConsumerGroup { key: self.0, name }
     }
 }
 
 impl<'a> ConsumerGroup<'a> {
-    /// Creates the group, and the stream if necessary; fails if the group exists. It reads after this ID, or without one
-    /// after the stream's last (`XGROUP CREATE`).
+    /// Creates the group, and the stream if necessary; fails if the group exists. Delivery starts after the ID `after`,
+    /// or with `None` at the end of the stream (`XGROUP CREATE`).
     pub fn create(self, after: Option<EntryId>) -> Request<'a, ()> {
-        self.manage("CREATE").bytes(position(after)).bytes("MKSTREAM")
+        self.xgroup("CREATE").arg(id_or_last(after)).arg("MKSTREAM")
     }
 
-    /// Has it read after this ID, or without one after the stream's last (`XGROUP SETID`).
+    /// Sets the group's last delivered ID; `None` means the end of the stream (`XGROUP SETID`).
     pub fn seek(self, after: Option<EntryId>) -> Request<'a, ()> {
-        self.manage("SETID").bytes(position(after))
+        self.xgroup("SETID").arg(id_or_last(after))
     }
 
     /// Removes the group, and returns whether it existed (`XGROUP DESTROY`).
     pub fn destroy(self) -> Request<'a, bool> {
-        self.manage("DESTROY")
+        self.xgroup("DESTROY")
     }
 
     /// Marks entries as done, and returns how many were pending (`XACK`).
     pub fn acknowledge(self, ids: impl IntoIterator<Item = EntryId>) -> Request<'a, u64> {
-        ids.into_iter().fold(write("XACK", self.key).bytes(self.name), Request::number)
+        ids.into_iter().fold(write("XACK", self.key).arg(self.name), Request::number)
     }
 
     /// Lets any consumer claim pending entries at once, and returns how many (`XNACK … FAIL`).
     pub fn release(self, ids: impl IntoIterator<Item = EntryId>) -> Request<'a, u64> {
         let ids: Vec<_> = ids.into_iter().map(|id| id.to_string()).collect();
-        write("XNACK", self.key).bytes(self.name).all(["FAIL", "IDS"]).number(ids.len()).all(ids)
+        write("XNACK", self.key).arg(self.name).args(["FAIL", "IDS"]).number(ids.len()).args(ids)
     }
 
     /// The first `count` pending entries in a range of IDs (`XPENDING`).
     pub fn pending(self, ids: impl RangeBounds<EntryId>, count: u32) -> Request<'a, Vec<Pending>> {
-        read("XPENDING", self.key).bytes(self.name).all(bounds(&ids)).number(count)
+        read("XPENDING", self.key).arg(self.name).args(id_bounds(&ids)).number(count)
     }
 
-    /// Names one of its consumers.
+    /// Returns a handle to a consumer in this group.
     pub const fn consumer(self, name: &'a [u8]) -> Consumer<'a> {
         Consumer { group: self, name }
     }
 
-    fn manage<T: Decode>(self, subcommand: &str) -> Request<'a, T> {
-        headed(["XGROUP", subcommand], self.key).all([self.key, self.name])
+    fn xgroup<T: Decode>(self, subcommand: &str) -> Request<'a, T> {
+        request_from_words(["XGROUP", subcommand], self.key).args([self.key, self.name])
     }
 }
 
 impl<'a> Consumer<'a> {
     /// Takes up to `count` entries that are new to the group, or all if 0 (`XREADGROUP`).
     pub fn read(self, count: u32) -> Request<'a, Vec<Entry>> {
-        of_stream(self.reading(), self.group.key, count).bytes(">")
+        with_stream_args(self.xreadgroup(), self.group.key, count).arg(">")
     }
 
-    /// The same, waiting up to `timeout` for the first.
+    /// Reads up to `count` undelivered entries, or all if 0, waiting up to `timeout` for the first (`XREADGROUP`).
     pub fn read_within(self, count: u32, timeout: Duration) -> Request<'a, Vec<Entry>> {
-        of_stream(self.reading().blocking(timeout), self.group.key, count).bytes(">")
+        with_stream_args(self.xreadgroup().block_option(timeout), self.group.key, count).arg(">")
     }
 
-    /// Delivers its own pending entries after an ID again: up to `count`, or all if 0 (`XREADGROUP`).
+    /// Redelivers this consumer's pending entries after an ID: up to `count`, or all if 0 (`XREADGROUP`).
     pub fn read_pending(self, after: EntryId, count: u32) -> Request<'a, Vec<Entry>> {
-        of_stream(self.reading(), self.group.key, count).number(after)
+        with_stream_args(self.xreadgroup(), self.group.key, count).number(after)
     }
 
-    /// Takes over those of these pending entries that have been idle for so long (`XCLAIM`).
+    /// Claims the given pending entries if they have been idle for at least `idle` (`XCLAIM`).
     pub fn claim(
         self,
         idle: Duration,
         ids: impl IntoIterator<Item = EntryId>,
     ) -> Request<'a, Vec<Entry>> {
-        ids.into_iter().fold(self.claiming("XCLAIM", idle), Request::number)
+        ids.into_iter().fold(self.claim_request("XCLAIM", idle), Request::number)
     }
 
-    /// Takes over up to `count` pending entries, from an ID on, that have been idle for so long (`XAUTOCLAIM`).
+    /// Claims up to `count` pending entries, starting at `from`, that were idle for at least `idle` (`XAUTOCLAIM`).
     pub fn claim_idle(self, idle: Duration, from: EntryId, count: u32) -> Request<'a, Claimed> {
-        self.claiming("XAUTOCLAIM", idle).number(from).bytes("COUNT").number(count)
+        self.claim_request("XAUTOCLAIM", idle).number(from).arg("COUNT").number(count)
     }
 
     /// Removes the consumer, and returns how many entries thereby stop being pending (`XGROUP DELCONSUMER`).
     pub fn remove(self) -> Request<'a, u64> {
-        self.group.manage("DELCONSUMER").bytes(self.name)
+        self.group.xgroup("DELCONSUMER").arg(self.name)
     }
 
-    fn reading(self) -> Request<'a, Vec<Entry>> {
-        headed(["XREADGROUP", "GROUP"], self.group.key).all([self.group.name, self.name])
+    fn xreadgroup(self) -> Request<'a, Vec<Entry>> {
+        request_from_words(["XREADGROUP", "GROUP"], self.group.key)
+            .args([self.group.name, self.name])
     }
 
-    fn claiming<T: Decode>(self, name: &str, idle: Duration) -> Request<'a, T> {
+    fn claim_request<T: Decode>(self, name: &str, idle: Duration) -> Request<'a, T> {
         let millis = i64::try_from(idle.as_millis()).unwrap_or(i64::MAX);
-        write(name, self.group.key).all([self.group.name, self.name]).number(millis)
+        write(name, self.group.key).args([self.group.name, self.name]).number(millis)
     }
 }
 
-/// Adds all that a read of one stream has before its ID.
-fn of_stream<'a>(
+/// Appends `COUNT count STREAMS key` to a single-stream read and sets its decoder. The caller appends the ID.
+fn with_stream_args<'a>(
     request: Request<'a, Vec<Entry>>,
     key: &[u8],
     count: u32,
@@ -182,10 +182,10 @@ fn of_stream<'a>(
         Reply::Map(mut streams) => Vec::decode(streams.pop()?.1),
         other => Vec::decode(other),
     };
-    request.bytes("COUNT").number(count).bytes("STREAMS").bytes(key).decoded_by(decode)
+    request.arg("COUNT").number(count).arg("STREAMS").arg(key).with_decoder(decode)
 }
 
-fn bounds(ids: &impl RangeBounds<EntryId>) -> [String; 2] {
+fn id_bounds(ids: &impl RangeBounds<EntryId>) -> [String; 2] {
     [(ids.start_bound(), "-"), (ids.end_bound(), "+")].map(|(bound, open)| match bound {
         Bound::Included(id) => id.to_string(),
         Bound::Excluded(id) => format!("({id}"),
@@ -193,6 +193,6 @@ fn bounds(ids: &impl RangeBounds<EntryId>) -> [String; 2] {
     })
 }
 
-fn position(after: Option<EntryId>) -> String {
+fn id_or_last(after: Option<EntryId>) -> String {
     after.map_or_else(|| "$".to_owned(), |id| id.to_string())
 }

@@ -6,32 +6,33 @@ use sunstar_base::signal::Signal;
 
 use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::Doubt;
-use crate::api::seed::random;
+use crate::api::seed::random_u64;
 
-/// A request that may wait.
+/// The state of a blocking request.
 #[derive(Clone, Debug)]
-pub(super) struct Wait {
+pub(super) struct BlockingWait {
     id: String,
     command: Vec<u8>,
-    /// From then on an element may be popped at any time, so a failure leaves the outcome unknown.
-    has_waited: bool,
-    /// What is left of its timeout, at most. Requests have no clock: pauses and timed-out steps are subtracted.
-    left: Micros,
-    /// How long a step takes that finds no majority.
+    /// Whether the server has registered the waiter. It may then pop an element at any time, so a failure's outcome is
+    /// unknown.
+    is_registered: bool,
+    /// An upper bound on the remaining timeout. Requests have no clock, so pauses and timed-out steps are subtracted.
+    timeout: Micros,
+    /// The time after which a step fails if the group has no quorum.
     step_timeout: Micros,
 }
 
-impl Wait {
+impl BlockingWait {
     pub(super) fn new(command: Vec<u8>, timeout: Micros, step_timeout: Micros) -> Self {
-        let id = format!("{:016x}{:016x}", random(), random());
-        Self { id, command, has_waited: false, left: timeout, step_timeout }
+        let id = format!("{:016x}{:016x}", random_u64(), random_u64());
+        Self { id, command, is_registered: false, timeout, step_timeout }
     }
 
-    pub(super) fn call(&self, step: &str) -> Vec<u8> {
+    pub(super) fn encode_step(&self, step: &str) -> Vec<u8> {
         [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
     }
 
-    /// Returns the final answer, or leaves the next step in `call`.
+    /// Handles one answer of a blocking wait. Returns the final answer, or writes the next request into `call`.
     pub(super) fn advance(
         &mut self,
         outcome: Result<Answer, ClientError>,
@@ -39,13 +40,15 @@ impl Wait {
     ) -> Result<Option<Answer>, ClientError> {
         match outcome {
             Ok(answer) if answer.value.starts_with(b"+WAITING") => {
-                (*call, self.has_waited) = (self.call("RENEW"), true);
-                self.left.0 = self.left.0.saturating_sub(pause_of(&answer.value).0);
+                (*call, self.is_registered) = (self.encode_step("RENEW"), true);
+                self.timeout.0 = self.timeout.0.saturating_sub(renewal_delay(&answer.value).0);
                 Ok(None)
             }
-            // The step did nothing, and is taken again.
-            Err(ClientError::Rejected(why)) if why.is_outage() && self.left > self.step_timeout => {
-                self.left.0 -= self.step_timeout.0;
+            // The rejected step had no effect, so it is retried.
+            Err(ClientError::Rejected(why))
+                if why.is_outage() && self.timeout > self.step_timeout =>
+            {
+                self.timeout.0 -= self.step_timeout.0;
                 Ok(None)
             }
             Ok(answer)
@@ -56,7 +59,7 @@ impl Wait {
             {
                 Err(ClientError::Unknown(Doubt::Forgotten))
             }
-            Err(ClientError::Rejected(_)) if self.has_waited => {
+            Err(ClientError::Rejected(_)) if self.is_registered => {
                 Err(ClientError::Unknown(Doubt::TimedOut))
             }
             outcome => outcome.map(Some),
@@ -64,8 +67,8 @@ impl Wait {
     }
 }
 
-/// The last word of a `+WAITING`: after how long the wait is to be renewed.
-pub(crate) fn pause_of(notice: &[u8]) -> Micros {
+/// Parses the last word of a `+WAITING` reply: the delay after which the client must renew the wait.
+pub(crate) fn renewal_delay(notice: &[u8]) -> Micros {
     let pause =
         str::from_utf8(notice).ok().and_then(|it| it.split_whitespace().last()?.parse().ok());
     Micros::from_millis(pause.unwrap_or(0_u16).into())

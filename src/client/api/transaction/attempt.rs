@@ -1,4 +1,4 @@
-//! What one run of the closure has read and queued.
+//! The read set and queued writes of one run of a transaction's closure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +9,20 @@ use sunstar_commands::Command as Row;
 use super::exchange::Call;
 use super::result::TransactionError;
 
-/// Keys with the signs that they had before they were first read.
-pub(super) type Signs = BTreeMap<Vec<u8>, Vec<u8>>;
+/// The version of each key, taken before the key was first read.
+pub(super) type KeyVersions = BTreeMap<Vec<u8>, Vec<u8>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Attempt {
-    pub(super) watched: BTreeMap<Slot, Signs>,
-    /// How many reads were sent.
-    pub(super) reads: usize,
+    pub(super) watched: BTreeMap<Slot, KeyVersions>,
+    /// The number of reads sent.
+    pub(super) read_count: usize,
     /// The queued calls, and the slots of their keys.
-    pub(super) queued: Vec<Vec<u8>>,
+    pub(super) queued_calls: Vec<Vec<u8>>,
     pub(super) slots: BTreeSet<Slot>,
     /// For each key, the position of the last queued call that may change it.
-    pub(super) written: BTreeMap<Vec<u8>, usize>,
-    /// The first failure that is not the answer of a key. It ends the transaction, also if the closure ignores it.
+    pub(super) last_write_by_key: BTreeMap<Vec<u8>, usize>,
+    /// The first failure not caused by a key's value. It ends the transaction even if the closure ignores it.
     pub(super) failure: Option<TransactionError>,
 }
 
@@ -31,9 +31,10 @@ impl Attempt {
         match keys_of(&call) {
             Ok((row, keys)) => {
                 self.slots.extend(keys.iter().map(|key| Slot::of_key(key)));
-                let changed = keys.into_iter().filter(|_| !row.reads());
-                self.written.extend(changed.map(|key| (key.to_vec(), self.queued.len())));
-                self.queued.push(call);
+                let changed = keys.into_iter().filter(|_| !row.is_read());
+                self.last_write_by_key
+                    .extend(changed.map(|key| (key.to_vec(), self.queued_calls.len())));
+                self.queued_calls.push(call);
             }
             Err(error) => _ = self.fail(error),
         }
@@ -41,8 +42,8 @@ impl Attempt {
 
     /// The value of a key whose last queued write is a put or a delete.
     #[expect(clippy::option_option, reason = "it may be known that the key is absent")]
-    pub(crate) fn own_value(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        match arguments_of(&self.queued[*self.written.get(key)?])?[..] {
+    pub(crate) fn queued_value(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        match arguments_of(&self.queued_calls[*self.last_write_by_key.get(key)?])?[..] {
             [b"SET", _, value] => Some(Some(value.to_vec())),
             [b"DEL", ..] => Some(None),
             _ => None,
@@ -54,32 +55,35 @@ impl Attempt {
         error
     }
 
-    /// The calls that release the marks of the absent keys that it has read, one for each slot.
-    pub(crate) fn releases(&self) -> impl Iterator<Item = Call> {
+    /// Returns one `UNWATCH` per slot, to release the watch marks that this attempt set on absent keys.
+    pub(crate) fn unwatch_calls(&self) -> impl Iterator<Item = Call> {
         self.watched.iter().filter(|(_, signs)| has_marks(signs)).map(|(&slot, signs)| {
-            let pairs = pairs_of(signs).flatten();
-            Call { slot, bytes: call_of([&b"UNWATCH"[..]].into_iter().chain(pairs)), reads: false }
+            let pairs = versions(signs).flatten();
+            Call {
+                slot,
+                bytes: call_of([&b"UNWATCH"[..]].into_iter().chain(pairs)),
+                read_only: false,
+            }
         })
     }
 }
 
-/// Whether one of the keys was absent: only the sign of a mark has a position.
-pub(super) fn has_marks(signs: &Signs) -> bool {
+/// Returns whether any watched key was absent, and so got a marker record. Its version then has a `.position` suffix.
+pub(super) fn has_marks(signs: &KeyVersions) -> bool {
     signs.values().any(|sign| sign.contains(&b'.'))
 }
 
-/// Each key with its sign.
-pub(super) fn pairs_of(signs: &Signs) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
+pub(super) fn versions(signs: &KeyVersions) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
     signs.iter().map(|(key, sign)| [&key[..], sign])
 }
 
-/// The command of a call and its keys, of which there is at least one.
+/// Returns the command-table row and the keys of an encoded command. Fails if it has no key.
 pub(super) fn keys_of(call: &[u8]) -> Result<(&'static Row, Vec<&[u8]>), TransactionError> {
     let refuse = TransactionError::Unsupported;
     let args = arguments_of(call).ok_or(refuse("an empty command"))?;
-    let row = Row::executed_for(&args).filter(|row| row.id.is_keyed());
+    let row = Row::from_call(&args).filter(|row| row.id.is_keyed());
     let row = row.ok_or(refuse("no command on keys, or its name is not in upper case"))?;
-    if !row.accepts(args.len()) {
+    if !row.arity_ok(args.len()) {
         return Err(refuse("a command with the wrong number of arguments"));
     }
     if row.keys.iter().any(|keys| keys.pattern(&args).is_some()) {

@@ -1,14 +1,14 @@
-//! Ends an attempt by the cheapest way that is open to it.
+//! Commits a transaction attempt with the cheapest applicable protocol.
 //!
 //! ```text
-//! nothing to write ──▶ each slot compares its signs          one slot ──▶ EXEC          several ──▶ EXEC, in two phases
+//! nothing to write ──▶ each slot compares versions          one slot ──▶ EXEC          several ──▶ EXEC, in two phases
 //! ```
 //!
-//! Comparing needs no holds: all signs were taken before any is compared, so at a moment in between every key was as it
-//! was read. The marks that no `EXEC` has released are released last.
+//! Comparing needs no locks: all versions were taken before any is compared, so at a moment in between every key was as
+//! it was read. Watch marks on absent keys that no `EXEC` has released are released last.
 //!
-//! Two phases would keep keys locked in healthy groups while they wait for one that is down. So the slots that the attempt has
-//! not read are *probed* by a read, together with the first step, which locks nothing.
+//! Two-phase commit would keep keys locked in healthy groups while waiting for one that is down. So the slots that the
+//! attempt has not read are *probed* by a read, together with the first step, which locks nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,80 +17,80 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
 
-use super::attempt::{Attempt, has_marks, pairs_of};
-use super::exchange::{Call, Exchange, Round, refusal, reply_of};
+use super::attempt::{Attempt, has_marks, versions};
+use super::exchange::{Call, CallRound, Exchange, error_from_reply, reply_of};
 use super::result::TransactionError;
 use crate::api::answer::{Answer, ClientError};
 use crate::api::outcome::{Doubt, Rejection};
 use crate::api::reply::Reply;
-use crate::api::seed::random;
+use crate::api::seed::random_u64;
 
 /// The replies to the writes. [`TransactionError::Contended`] if another attempt may succeed.
-pub(crate) type Verdict = Result<Vec<Reply>, TransactionError>;
+pub(crate) type TxnResult = Result<Vec<Reply>, TransactionError>;
 
 #[derive(Debug)]
 pub(crate) struct Commit {
-    way: Way,
+    mode: Mode,
     outbox: Outbox,
-    /// The `UNWATCH` of each slot whose marks are certainly not released.
-    releases: BTreeMap<Slot, Call>,
-    verdict: Verdict,
+    /// The `UNWATCH` call for each slot that is known to still watch absent keys for this attempt.
+    unwatch_calls: BTreeMap<Slot, Call>,
+    result: TxnResult,
 }
 
 #[derive(Debug)]
-enum Way {
-    /// With the reply that each slot gives if nothing has changed.
-    Comparing(BTreeMap<Slot, Reply>),
-    Plain,
-    TwoPhase(Box<TwoPhase>),
-    Releasing,
+enum Mode {
+    /// Validates a read-only attempt. Holds the reply expected from each slot if no key has changed.
+    ValidatingReads(BTreeMap<Slot, Reply>),
+    SingleSlot,
+    TwoPhase(Box<TwoPhaseCommit>),
+    Unwatching,
 }
 
 #[derive(Debug)]
-struct TwoPhase {
+struct TwoPhaseCommit {
     coordinator: Coordinator<Vec<u8>, TransactionError>,
-    /// The slots whose probes have no outcome yet.
-    probed: BTreeSet<Slot>,
-    /// The coordinator has given the reply.
-    is_told: bool,
+    /// The slots whose availability probes are still in flight.
+    pending_probes: BTreeSet<Slot>,
+    /// Whether the coordinator has returned the transaction's result.
+    has_result: bool,
 }
 
 #[derive(Debug)]
 struct Outbox {
-    round: Round,
+    next_round: CallRound,
     now: Time,
-    patience: Micros,
-    /// Not from `Options::seed`: clients may share that, and must not share nonces.
+    lock_timeout: Micros,
+    /// The random generator. It ignores `Options::seed`, because clients may share a seed but must not share nonces.
     random: fastrand::Rng,
 }
 
 impl Commit {
-    /// `writes`: whether the closure wants what it has queued. `patience`: how long to wait for a held slot.
+    /// Starts the commit. Queued writes run only if `writes` is set. `patience` limits the wait for a locked slot.
     pub(crate) fn begin(
         mut attempt: Attempt,
         writes: bool,
         now: Time,
         wall: WallTime,
-        patience: Micros,
+        lock_timeout: Micros,
     ) -> Self {
-        let releases = attempt.releases().map(|call| (call.slot, call)).collect();
-        let random = fastrand::Rng::with_seed(random());
-        let mut outbox = Outbox { round: Round::default(), now, patience, random };
-        let verdict = attempt.failure.take().map_or(Ok(Vec::new()), Err);
-        let way = match (&verdict, writes && !attempt.queued.is_empty()) {
-            (Ok(_), true) => execute(attempt, wall, &mut outbox),
-            // A single read is of one moment by itself.
-            (Ok(_), false) if attempt.reads > 1 => compare(attempt, &mut outbox),
-            _ => Way::Releasing,
+        let unwatch_calls = attempt.unwatch_calls().map(|call| (call.slot, call)).collect();
+        let random = fastrand::Rng::with_seed(random_u64());
+        let mut outbox = Outbox { next_round: CallRound::default(), now, lock_timeout, random };
+        let result = attempt.failure.take().map_or(Ok(Vec::new()), Err);
+        let mode = match (&result, writes && !attempt.queued_calls.is_empty()) {
+            (Ok(_), true) => start_exec(attempt, wall, &mut outbox),
+            // A single read is atomic by itself and needs no validation.
+            (Ok(_), false) if attempt.read_count > 1 => start_validation(attempt, &mut outbox),
+            _ => Mode::Unwatching,
         };
-        Self { way, outbox, releases, verdict }
+        Self { mode, outbox, unwatch_calls, result }
     }
 
-    pub(crate) fn finish(self) -> Verdict {
-        self.verdict
+    pub(crate) fn finish(self) -> TxnResult {
+        self.result
     }
 
-    fn take_exec(&mut self, outcome: Result<Vec<u8>, TransactionError>) {
+    fn on_exec_reply(&mut self, outcome: Result<Vec<u8>, TransactionError>) {
         let reply = outcome.and_then(|bytes| Ok(Reply::read(&bytes).ok_or(ClientError::Reply)?));
         let may_have_run = matches!(
             reply,
@@ -98,92 +98,94 @@ impl Commit {
                 | Err(TransactionError::Client(ClientError::Unknown(_) | ClientError::Reply))
         );
         if may_have_run {
-            // A second release would take a mark from others who rely on it.
-            self.releases.clear();
+            // Watches on absent keys are reference-counted, so a second `UNWATCH` would release another client's watch.
+            self.unwatch_calls.clear();
         }
-        self.verdict = reply.and_then(|reply| match reply {
+        self.result = reply.and_then(|reply| match reply {
             Reply::Array(replies) if replies.iter().any(|it| matches!(it, Reply::Error(_))) => {
                 Err(TransactionError::Partial(replies))
             }
             Reply::Array(replies) => Ok(replies),
             Reply::Null => Err(TransactionError::Contended),
-            Reply::Error(text) => Err(refusal(text)),
+            Reply::Error(text) => Err(error_from_reply(text)),
             _ => Err(ClientError::Reply.into()),
         });
     }
 }
 
 impl Exchange for Commit {
-    fn round(&mut self) -> Option<Round> {
-        let mut round = std::mem::take(&mut self.outbox.round);
+    fn round(&mut self) -> Option<CallRound> {
+        let mut round = std::mem::take(&mut self.outbox.next_round);
         if round.calls.is_empty() {
-            self.way = Way::Releasing;
-            round = Round::of(std::mem::take(&mut self.releases).into_values());
+            self.mode = Mode::Unwatching;
+            round = CallRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
         }
         Some(round).filter(|round| !round.calls.is_empty())
     }
 
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time) {
         self.outbox.now = now;
-        match &mut self.way {
-            Way::Comparing(unchanged) => {
+        match &mut self.mode {
+            Mode::ValidatingReads(unchanged) => {
                 if !matches!(outcome, Err(ClientError::Rejected(_))) {
-                    self.releases.remove(&slot);
+                    self.unwatch_calls.remove(&slot);
                 }
                 match reply_of(outcome) {
                     Ok(reply) if reply == unchanged[&slot] => {}
-                    Ok(_) => self.verdict = Err(TransactionError::Contended),
-                    Err(error) => self.verdict = Err(error),
+                    Ok(_) => self.result = Err(TransactionError::Contended),
+                    Err(error) => self.result = Err(error),
                 }
             }
-            Way::Plain => self.take_exec(outcome.map(|it| it.value).map_err(Into::into)),
-            Way::TwoPhase(phases) if phases.probed.contains(&slot) => {
-                phases.probed.remove(&slot);
-                // The first step precedes the probes, so its outcome is known, and what follows from it is not sent yet.
-                if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.is_told) {
-                    (self.way, self.outbox.round) = (Way::Releasing, Round::default());
-                    self.verdict = Err(error.into());
+            Mode::SingleSlot => self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into)),
+            Mode::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
+                phases.pending_probes.remove(&slot);
+                // Aborting on a failed probe is safe: the coordinator's first step is answered, and its second is not
+                // sent yet.
+                if let Some(error) = outcome.err().filter(|it| is_outage(it) && !phases.has_result)
+                {
+                    (self.mode, self.outbox.next_round) = (Mode::Unwatching, CallRound::default());
+                    self.result = Err(error.into());
                 }
             }
-            Way::TwoPhase(phases) => {
+            Mode::TwoPhase(phases) => {
                 let outcome = step_outcome(outcome);
                 if let Some(told) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
-                    phases.is_told = true;
-                    self.take_exec(told.map_err(error_of));
+                    phases.has_result = true;
+                    self.on_exec_reply(told.map_err(error_from_failure));
                 }
             }
-            // A mark that stays goes after a day.
-            Way::Releasing => {}
+            // A failed `UNWATCH` is ignored, because the server drops the watch after a day anyway.
+            Mode::Unwatching => {}
         }
     }
 }
 
-fn execute(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Way {
-    let mut call = exec_head(attempt.watched.values().flat_map(pairs_of));
-    for queued in &attempt.queued {
+fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut Outbox) -> Mode {
+    let mut call = exec_head(attempt.watched.values().flat_map(versions));
+    for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
     }
     attempt.slots.extend(attempt.watched.keys());
     let slots: Vec<_> = attempt.slots.into_iter().collect();
     if let [slot] = slots[..] {
         outbox.send(Micros(0), slot, call);
-        return Way::Plain;
+        return Mode::SingleSlot;
     }
     let how = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
     let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), how, outbox);
-    // With one slot besides the primary, no other is locked while that one is waited for.
+    // Probe availability only for three or more slots. With two, no lock is held while waiting for the second slot.
     let others = if slots.len() > 2 { &slots[1..] } else { &[] };
-    let mut probed = BTreeSet::new();
-    for key in attempt.written.keys() {
+    let mut pending_probes = BTreeSet::new();
+    for key in attempt.last_write_by_key.keys() {
         let slot = Slot::of_key(key);
         let is_unheard =
             others.binary_search(&slot).is_ok() && !attempt.watched.contains_key(&slot);
-        if is_unheard && probed.insert(slot) {
+        if is_unheard && pending_probes.insert(slot) {
             let bytes = call_of([&b"VERSION"[..], key]);
-            outbox.round.calls.push(Call { slot, bytes, reads: true });
+            outbox.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    Way::TwoPhase(Box::new(TwoPhase { coordinator, probed, is_told: false }))
+    Mode::TwoPhase(Box::new(TwoPhaseCommit { coordinator, pending_probes, has_result: false }))
 }
 
 const fn is_outage(error: &ClientError) -> bool {
@@ -193,22 +195,22 @@ const fn is_outage(error: &ClientError) -> bool {
     )
 }
 
-fn compare(attempt: Attempt, outbox: &mut Outbox) -> Way {
+fn start_validation(attempt: Attempt, outbox: &mut Outbox) -> Mode {
     let mut unchanged = BTreeMap::new();
     for (slot, signs) in attempt.watched {
-        // `VERSION` costs no entry, but does not tell marks.
-        let reads = !has_marks(&signs);
-        let (bytes, reply) = if reads {
+        // `VERSION` needs no log entry, but does not report the watch marks of absent keys.
+        let read_only = !has_marks(&signs);
+        let (bytes, reply) = if read_only {
             let keys = signs.keys().map(Vec::as_slice);
             let bytes = call_of([&b"VERSION"[..]].into_iter().chain(keys));
             (bytes, signs.into_values().map(Reply::Bulk).collect())
         } else {
-            (exec_head(pairs_of(&signs)), Vec::new())
+            (exec_head(versions(&signs)), Vec::new())
         };
-        outbox.round.calls.push(Call { slot, bytes, reads });
+        outbox.next_round.calls.push(Call { slot, bytes, read_only });
         unchanged.insert(slot, Reply::Array(reply));
     }
-    Way::Comparing(unchanged)
+    Mode::ValidatingReads(unchanged)
 }
 
 fn step_outcome(
@@ -216,12 +218,12 @@ fn step_outcome(
 ) -> Result<Vec<u8>, Failure<TransactionError>> {
     match outcome {
         Ok(answer) => match &answer.value[..] {
-            // The group checks the rights of a call that travels in pieces.
+            // A chunked command's permissions are checked by the group, so the denial arrives as a reply.
             value if Signal::in_reply(value) == Some(Signal::Denied) => {
                 Err(Failure::Refused(TransactionError::NeedsAllRights))
             }
             [b'-', text @ .., b'\r', b'\n'] => {
-                Err(match refusal(String::from_utf8_lossy(text).into_owned()) {
+                Err(match error_from_reply(String::from_utf8_lossy(text).into_owned()) {
                     TransactionError::ClusterTooOld => Failure::TooOld,
                     error => Failure::Refused(error),
                 })
@@ -229,7 +231,7 @@ fn step_outcome(
             _ => Ok(answer.value),
         },
         Err(ClientError::Rejected(Rejection::UnknownCommand)) => Err(Failure::TooOld),
-        // The steps are well formed, so this is the node's denial.
+        // The steps are well formed, so `Malformed` means that the node denied permission.
         Err(ClientError::Rejected(Rejection::Malformed)) => {
             Err(Failure::Refused(TransactionError::NeedsAllRights))
         }
@@ -238,7 +240,7 @@ fn step_outcome(
     }
 }
 
-fn error_of(failure: Failure<TransactionError>) -> TransactionError {
+fn error_from_failure(failure: Failure<TransactionError>) -> TransactionError {
     match failure {
         Failure::Refused(error) | Failure::Uncertain(error) => error,
         Failure::TooOld => TransactionError::ClusterTooOld,
@@ -254,14 +256,14 @@ impl Host<Vec<u8>> for Outbox {
     }
 
     fn patience(&self) -> Micros {
-        self.patience
+        self.lock_timeout
     }
 
     fn nonce(&mut self) -> u64 {
         self.random.u64(..)
     }
 
-    /// At first that is the lowest slot, so that transactions on the same keys have the same home.
+    /// Picks the first slot, initially the lowest, so that transactions on the same keys share a primary slot.
     fn choose_home(&self, slots: &[Slot]) -> Slot {
         slots[0]
     }
@@ -271,7 +273,7 @@ impl Host<Vec<u8>> for Outbox {
     }
 
     fn send(&mut self, pause: Micros, slot: Slot, bytes: Vec<u8>) {
-        self.round.pause = self.round.pause.max(pause);
-        self.round.calls.push(Call { slot, bytes, reads: false });
+        self.next_round.pause = self.next_round.pause.max(pause);
+        self.next_round.calls.push(Call { slot, bytes, read_only: false });
     }
 }

@@ -1,4 +1,4 @@
-//! Work that takes rounds of calls.
+//! The interface for transaction operations that need several round trips.
 
 use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time};
@@ -9,18 +9,18 @@ use crate::api::command::Command;
 use crate::api::outcome::Rejection;
 use crate::api::reply::Reply;
 
-/// A client sends each round's calls together, and hands over all their outcomes before it asks for the next round.
+/// An operation of several rounds. The driver sends a round's calls and reports all outcomes before the next round.
 pub(crate) trait Exchange {
-    /// The next calls. `None`: the work is done.
-    fn round(&mut self) -> Option<Round>;
+    /// Returns the next round of calls, or `None` if the operation is finished.
+    fn round(&mut self) -> Option<CallRound>;
 
-    /// The outcome of a call to this slot.
+    /// Handles the outcome of the call sent to `slot`.
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time);
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Round {
-    /// The calls are sent after so long.
+pub(crate) struct CallRound {
+    /// The delay before the calls are sent.
     pub(crate) pause: Micros,
     pub(crate) calls: Vec<Call>,
 }
@@ -29,26 +29,26 @@ pub(crate) struct Round {
 pub(crate) struct Call {
     pub(crate) slot: Slot,
     pub(super) bytes: Vec<u8>,
-    pub(super) reads: bool,
+    pub(super) read_only: bool,
 }
 
-impl Round {
-    pub(super) fn of(calls: impl IntoIterator<Item = Call>) -> Self {
+impl CallRound {
+    pub(super) fn from_calls(calls: impl IntoIterator<Item = Call>) -> Self {
         Self { pause: Micros(0), calls: calls.into_iter().collect() }
     }
 }
 
 impl Call {
     pub(crate) fn command(&self) -> Command<'_> {
-        Command::CallSlot { slot: self.slot, call: &self.bytes, reads: self.reads }
+        Command::CallSlot { slot: self.slot, call: &self.bytes, reads: self.read_only }
     }
 }
 
-/// The reply to a call that changes no key. Whatever became of that call, the transaction has not happened.
+/// Parses the reply to a call that changes no key. An unknown outcome is therefore reported as a rejection.
 pub(super) fn reply_of(outcome: Result<Answer, ClientError>) -> Result<Reply, TransactionError> {
     match outcome.and_then(Answer::into_reply) {
         Ok(reply) => match reply.value {
-            Reply::Error(text) => Err(refusal(text)),
+            Reply::Error(text) => Err(error_from_reply(text)),
             reply => Ok(reply),
         },
         Err(ClientError::Unknown(_)) => Err(ClientError::Rejected(Rejection::TimedOut).into()),
@@ -57,8 +57,8 @@ pub(super) fn reply_of(outcome: Result<Answer, ClientError>) -> Result<Reply, Tr
     }
 }
 
-/// What the error means that one of the transaction's own calls was answered with.
-pub(super) fn refusal(text: String) -> TransactionError {
+/// Converts an error reply to one of the transaction's internal calls into a `TransactionError`.
+pub(super) fn error_from_reply(text: String) -> TransactionError {
     if matches!(Signal::read(text.as_bytes()), Some(Signal::UnknownCommand { .. })) {
         TransactionError::ClusterTooOld
     } else {

@@ -1,8 +1,8 @@
 //! Optimistic transactions on any keys, without I/O. Each client runs the caller's closure and drives the [`Exchange`]s.
 //!
 //! ```text
-//! read ──▶ the signs of its keys, then the read itself (`reading`)      write ──▶ queued (`attempt`)
-//! the closure returns ──▶ the signs are compared and the writes executed (`commit`) ── a sign differs ──▶ again (`retries`)
+//! read ──▶ its keys' versions, then the read itself (`reading`)      write ──▶ queued (`attempt`)
+//! the closure returns ──▶ versions are compared and the writes executed (`commit`) ── a version differs ──▶ retry (`retries`)
 //! ```
 
 mod attempt;
@@ -15,8 +15,8 @@ mod retries;
 mod tests;
 
 pub(crate) use attempt::{Attempt, writes};
-pub(crate) use commit::{Commit, Verdict};
+pub(crate) use commit::{Commit, TxnResult};
 pub(crate) use exchange::Exchange;
-pub(crate) use reading::Reading;
+pub(crate) use reading::WatchedRead;
 pub use result::{Committed, TransactionError};
 pub(crate) use retries::Retries;

@@ -1,4 +1,4 @@
-//! What became of a transaction.
+//! The result and error types of transactions.
 
 use crate::api::answer::ClientError;
 use crate::api::collections::RequestError;
@@ -8,11 +8,11 @@ use crate::api::reply::Reply;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Committed<T> {
-    /// What the closure returned the last time.
+    /// The value returned by the closure's last run.
     pub value: T,
     /// Redis' reply to each write, in order.
     pub replies: Vec<Reply>,
-    /// How often the closure ran.
+    /// The number of times the closure ran.
     pub attempts: u32,
 }
 
@@ -24,7 +24,7 @@ pub enum TransactionError {
     /// ([`ClientError::Reply`]).
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Others changed or held its keys in every attempt, until the operation timeout.
+    /// Other clients changed or locked the transaction's keys in every attempt, until the operation timeout.
     #[error("others changed or held the transaction's keys in every attempt")]
     Contended,
     /// A key that was read holds another type.
@@ -36,19 +36,19 @@ pub enum TransactionError {
     /// A key was read whose value depends on a queued write.
     #[error("the transaction reads a key that it has written: read it first")]
     ReadAfterWrite,
-    /// The closure does what a transaction cannot do, for this reason.
+    /// The closure attempted an unsupported operation, which the string describes.
     #[error("not supported in a transaction: {0}")]
     Unsupported(&'static str),
     /// Transactions need cluster version 2, and version 4 if they write and have keys of several slots.
     #[error("the transaction needs cluster version 4: finish the upgrade of all nodes")]
     ClusterTooOld,
-    /// The nodes have refused to hold slots for this user, which only one with all commands and keys may have them do.
+    /// The nodes refused to lock slots for this user, because that requires permission for all commands and keys.
     #[error(
         "a transaction that writes and has keys of several slots needs a user with all commands and keys: \
          give its keys the same {{tag}}, or send it to the Redis port"
     )]
     NeedsAllRights,
-    /// It has committed, and every write took effect except those whose replies are errors, as in Redis' `EXEC`.
+    /// The transaction committed, and every write took effect except those whose replies are errors, as in Redis' `EXEC`.
     #[error("committed, but not every write took effect: {}", first_error(.0))]
     Partial(Vec<Reply>),
 }

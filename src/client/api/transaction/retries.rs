@@ -1,54 +1,54 @@
-//! Whether the closure runs again, and when.
+//! The retry and back-off policy of transactions.
 
 use std::ops::ControlFlow;
 
 use sunstar_base::{Micros, Time};
 
-use super::commit::Verdict;
+use super::commit::TxnResult;
 use super::result::{Committed, TransactionError};
-use crate::api::seed::random;
+use crate::api::seed::random_u64;
 
-/// The longest pause after the first attempt. It doubles so often.
-const PAUSE: Micros = Micros::from_millis(2);
+/// The maximum back-off after the first attempt. It doubles up to `DOUBLINGS_MAX` times.
+const INITIAL_BACKOFF: Micros = Micros::from_millis(2);
 const DOUBLINGS_MAX: u32 = 7;
 
-/// How long an attempt waits for a held slot, and a transaction for a group to take up the cluster's version.
-const PATIENCE: Micros = Micros::from_secs(4);
+/// How long an attempt waits for a locked slot, and a transaction for a group to adopt the cluster version.
+const LOCK_WAIT_TIMEOUT: Micros = Micros::from_secs(4);
 
 #[derive(Debug)]
 pub(crate) struct Retries {
-    began: Time,
-    /// No attempt begins later than this after `began`.
+    started_at: Time,
+    /// The time after `started_at` beyond which no new attempt starts.
     timeout: Micros,
-    /// Those that have ended.
+    /// The number of finished attempts.
     attempts: u32,
 }
 
 impl Retries {
     pub(crate) const fn new(now: Time, timeout: Micros) -> Self {
-        Self { began: now, timeout, attempts: 0 }
+        Self { started_at: now, timeout, attempts: 0 }
     }
 
-    pub(crate) fn patience(&self) -> Micros {
-        PATIENCE.min(self.timeout)
+    pub(crate) fn wait_timeout(&self) -> Micros {
+        LOCK_WAIT_TIMEOUT.min(self.timeout)
     }
 
-    /// The transaction's result, or the pause before the next attempt. `returned`: by the closure.
-    pub(crate) fn judge<T, E: From<TransactionError>>(
+    /// Returns the transaction's result, or the pause before the next attempt. `returned` is the closure's result.
+    pub(crate) fn finish_attempt<T, E: From<TransactionError>>(
         &mut self,
         returned: Result<T, E>,
-        verdict: Verdict,
+        verdict: TxnResult,
         now: Time,
     ) -> ControlFlow<Result<Committed<T>, E>, Micros> {
-        let pause = Micros(random() % (PAUSE.0 << self.attempts.min(DOUBLINGS_MAX)));
+        let pause = Micros(random_u64() % (INITIAL_BACKOFF.0 << self.attempts.min(DOUBLINGS_MAX)));
         self.attempts = self.attempts.saturating_add(1);
-        let (attempts, next) = (self.attempts, (now + pause).since(self.began));
+        let (attempts, next) = (self.attempts, (now + pause).since(self.started_at));
         ControlFlow::Break(match verdict {
             Ok(replies) => returned.map(|value| Committed { value, replies, attempts }),
             Err(TransactionError::Contended) if next < self.timeout => {
                 return ControlFlow::Continue(pause);
             }
-            Err(TransactionError::ClusterTooOld) if next < self.patience() => {
+            Err(TransactionError::ClusterTooOld) if next < self.wait_timeout() => {
                 return ControlFlow::Continue(pause);
             }
             Err(error) => Err(error.into()),

@@ -1,21 +1,21 @@
-//! What is sent, and what the caller is told, when steps fail.
+//! Tests the calls that a transaction sends, and the result that it reports, when steps fail.
 
 use std::ops::ControlFlow;
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::{Micros, Time, WallTime};
 
-use super::{Attempt, Commit, Exchange, Reading, Retries, TransactionError, Verdict};
+use super::{Attempt, Commit, Exchange, Retries, TransactionError, TxnResult, WatchedRead};
 use crate::{Answer, ClientError, Doubt, Effect, Place, Rejection};
 
-type Told = Result<&'static str, ClientError>;
+type Canned = Result<&'static str, ClientError>;
 
 const UNKNOWN: ClientError = ClientError::Unknown(Doubt::TimedOut);
 const FULL: ClientError = ClientError::Rejected(Rejection::MemoryFull);
-const PATIENCE: Micros = Micros::from_secs(4);
+const LOCK_TIMEOUT: Micros = Micros::from_secs(4);
 
-/// Expects exactly these calls, by name, and gives each its outcome when the patience is over.
-fn play(exchange: &mut impl Exchange, script: &[(&str, Told)]) {
+/// Asserts that `exchange` sends exactly the calls in `script`, and answers each after the lock timeout.
+fn run_script(exchange: &mut impl Exchange, script: &[(&str, Canned)]) {
     let mut script = script.iter();
     while let Some(round) = exchange.round() {
         for call in round.calls {
@@ -24,17 +24,17 @@ fn play(exchange: &mut impl Exchange, script: &[(&str, Told)]) {
             let (effect, place) = (Effect::Done, Place::default());
             let outcome =
                 told.map(|value| Answer { effect, number: 0, value: value.into(), place });
-            exchange.take(call.slot, outcome, Time(0) + PATIENCE);
+            exchange.take(call.slot, outcome, Time(0) + LOCK_TIMEOUT);
         }
     }
     assert_eq!(script.next(), None);
 }
 
 /// Reads the absent key `a`, and commits a write of `key`.
-fn commit(key: &str, wants_writes: bool, script: &[(&str, Told)]) -> Verdict {
+fn commit(key: &str, wants_writes: bool, script: &[(&str, Canned)]) -> TxnResult {
     let mut attempt = Attempt::default();
-    play(
-        &mut Reading::begin(&mut attempt, call_of(["GET", "a"])).unwrap(),
+    run_script(
+        &mut WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap(),
         &[
             ("VERSION", Ok("*1\r\n_\r\n")),
             ("WATCH", Ok("*1\r\n$3\r\n7.0\r\n")),
@@ -42,13 +42,13 @@ fn commit(key: &str, wants_writes: bool, script: &[(&str, Told)]) -> Verdict {
         ],
     );
     attempt.queue(call_of(["SET", key, "1"]));
-    let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), PATIENCE);
-    play(&mut commit, script);
+    let mut commit = Commit::begin(attempt, wants_writes, Time(0), WallTime(0), LOCK_TIMEOUT);
+    run_script(&mut commit, script);
     commit.finish()
 }
 
 #[test]
-fn a_mark_is_released_only_if_the_commit_certainly_has_not() {
+fn unwatch_is_sent_only_if_exec_definitely_did_not_run() {
     let release = ("UNWATCH", Ok("+OK\r\n"));
     assert_eq!(commit("a", false, &[release]), Ok(Vec::new()));
     assert_eq!(commit("a", true, &[("EXEC", Ok("_\r\n"))]), Err(TransactionError::Contended));
@@ -61,12 +61,12 @@ fn a_mark_is_released_only_if_the_commit_certainly_has_not() {
 }
 
 #[test]
-fn nothing_is_locked_while_a_group_that_was_not_read_is_down() {
+fn no_slot_is_locked_while_a_write_only_group_is_down() {
     let mut attempt = Attempt::default();
     for key in ["a", "b", "c"] {
         attempt.queue(call_of(["SET", key, "1"]));
     }
-    let mut commit = Commit::begin(attempt, true, Time(0), WallTime(0), PATIENCE);
+    let mut commit = Commit::begin(attempt, true, Time(0), WallTime(0), LOCK_TIMEOUT);
     let calls = commit.round().unwrap().calls;
     let [primary, healthy, down] = [0, 1, 2].map(|at| calls[at].slot);
     let answer =
@@ -81,22 +81,23 @@ fn nothing_is_locked_while_a_group_that_was_not_read_is_down() {
 }
 
 #[test]
-fn a_failed_read_leaves_no_doubt_about_the_transaction() {
+fn a_failed_read_never_makes_the_outcome_unknown() {
     let mut attempt = Attempt::default();
-    let mut reading = Reading::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
-    play(&mut reading, &[("VERSION", Ok("*1\r\n_\r\n")), ("WATCH", Err(UNKNOWN))]);
+    let mut reading = WatchedRead::begin(&mut attempt, call_of(["GET", "a"])).unwrap();
+    run_script(&mut reading, &[("VERSION", Ok("*1\r\n_\r\n")), ("WATCH", Err(UNKNOWN))]);
     assert_eq!(reading.finish(), Err(ClientError::Rejected(Rejection::TimedOut).into()));
 }
 
 #[test]
 fn an_unknown_outcome_is_not_retried() {
     let mut retries = Retries::new(Time(0), Micros(u64::MAX));
-    let mut judge = |error| retries.judge(Ok::<_, TransactionError>(()), Err(error), Time(0));
+    let mut judge =
+        |error| retries.finish_attempt(Ok::<_, TransactionError>(()), Err(error), Time(0));
     assert!(judge(TransactionError::Contended).is_continue());
     assert_eq!(judge(UNKNOWN.into()), ControlFlow::Break(Err(UNKNOWN.into())));
 }
 
-/// A script at the primary slot would need the guesses that groups keep only for cluster version 4.
+/// Scripts are rejected, because running one at the primary slot relies on key guesses that only cluster version 4 keeps.
 #[test]
 fn no_script_gets_into_a_transaction() {
     for line in [
@@ -111,6 +112,6 @@ fn no_script_gets_into_a_transaction() {
         let mut attempt = Attempt::default();
         attempt.queue(call_of(line.split(' ')));
         assert!(matches!(attempt.failure, Some(TransactionError::Unsupported(_))), "{line}");
-        assert!(attempt.queued.is_empty(), "{line}");
+        assert!(attempt.queued_calls.is_empty(), "{line}");
     }
 }

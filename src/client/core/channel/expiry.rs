@@ -1,40 +1,40 @@
-//! What time does to a channel: lost patience, silent nodes, and the end of the client.
+//! A channel's handling of command timeouts, unresponsive nodes and client shutdown.
 
 use sunstar_base::{ConnectionId, Sequence};
 use sunstar_wire::client::encode_close_session;
 
-use super::reply::settle;
+use super::reply::fail_batch;
 use super::{Channel, Session};
 use crate::api::{Doubt, Evidence, Outcome, Rejection};
-use crate::core::batch::{Batch, BatchState, Staged};
+use crate::core::batch::{Batch, BatchState, StagedBatch};
 use crate::core::shared::Shared;
 
 impl Channel {
-    /// Settles what ran out of time, asks another node where this one is silent, and says when to look
-    /// again. A connection on which others are answered stays theirs.
+    /// Fails timed-out commands, abandons unresponsive nodes and schedules the next wake-up. A connection stays open if
+    /// other channels still receive replies on it.
     pub(crate) fn expire(&mut self, shared: &mut Shared) {
-        self.settle_overdue(shared);
+        self.fail_overdue(shared);
         while let Some(link) = self.silent_link(shared) {
             if shared.is_silent(link) {
-                shared.silent.push(link);
+                shared.silent_links.push(link);
             }
             self.on_closed(link, shared);
         }
-        self.set_wake(shared);
+        self.schedule_wakeup(shared);
     }
 
-    /// The group says on `link` that it is busy with long calls: what was sent there is not lost.
+    /// Restarts the timeouts of the requests on `link` after the group reports that it is busy with long calls.
     pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &Shared) {
-        self.seeks_since.take_if(|_| self.link == Some(link));
-        if let Session::Opening { on, at, .. } = &mut self.session
-            && *on == link
+        self.leader_search_start.take_if(|_| self.link == Some(link));
+        if let Session::Opening { connection, sent_at, .. } = &mut self.session
+            && *connection == link
         {
-            *at = shared.now;
+            *sent_at = shared.now;
         }
         for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
-            batch.state = BatchState::Sent { on: link, at: shared.now };
+            batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
         }
-        if !shared.outwaits_long_calls {
+        if !shared.waits_while_busy {
             return;
         }
         let sealed = self.in_flight.iter_mut().map(|it| (&mut it.deadline, &mut it.callers));
@@ -49,10 +49,10 @@ impl Channel {
         }
     }
 
-    /// A timeout also asks for a new map, because a group that is down cannot redirect to its slots' new owners.
-    fn settle_overdue(&mut self, shared: &mut Shared) {
+    /// Fails timed-out commands and requests a new map, because a group that is down cannot send redirects.
+    fn fail_overdue(&mut self, shared: &mut Shared) {
         let now = shared.now;
-        let refusal = self.refusal;
+        let refusal = self.last_rejection;
         let mut at = 0;
         while let Some(batch) = self.in_flight.get(at) {
             if batch.deadline > now {
@@ -60,15 +60,15 @@ impl Channel {
                 continue;
             }
             shared.map_stale = true;
-            if self.maybe_linger(at, shared) {
+            if self.retain_blocking_calls(at, shared) {
                 continue;
             }
             let batch = self.in_flight.remove(at).expect("at is in range");
-            let outcome = last_word(&batch, refusal, Doubt::TimedOut);
-            settle(batch, outcome, shared);
+            let outcome = abandoned_outcome(&batch, refusal, Doubt::TimedOut);
+            fail_batch(batch, outcome, shared);
         }
         for queue in [&mut self.staged_writes, &mut self.staged_reads] {
-            // Not in the order of their deadlines: commands from other channels have waited there.
+            // Check the whole queue: commands rerouted from other channels may have earlier deadlines.
             if queue.iter().all(|staged| staged.deadline > now) {
                 continue;
             }
@@ -83,36 +83,36 @@ impl Channel {
         }
     }
 
-    /// A connection on which a frame went unanswered for too long.
+    /// Returns a connection on which a frame has gone unanswered for too long, if any.
     fn silent_link(&self, shared: &Shared) -> Option<ConnectionId> {
         let patience = shared.options.request_timeout;
-        self.attempts().find(|&(_, at)| at + patience <= shared.now).map(|(link, _)| link)
+        self.sent_requests().find(|&(_, at)| at + patience <= shared.now).map(|(link, _)| link)
     }
 
-    fn set_wake(&self, shared: &mut Shared) {
+    fn schedule_wakeup(&self, shared: &mut Shared) {
         let patience = shared.options.request_timeout;
-        if let Session::Opening { at, .. } = self.session {
-            shared.wake_before(at + patience);
+        if let Session::Opening { sent_at, .. } = self.session {
+            shared.schedule_wakeup(sent_at + patience);
         }
         for batch in &self.in_flight {
-            shared.wake_before(batch.deadline);
-            if let BatchState::Sent { at, .. } = batch.state {
-                shared.wake_before(at + patience);
+            shared.schedule_wakeup(batch.deadline);
+            if let BatchState::Sent { sent_at, .. } = batch.state {
+                shared.schedule_wakeup(sent_at + patience);
             }
         }
         for queue in [&self.staged_writes, &self.staged_reads] {
             for staged in queue {
-                shared.wake_before(staged.deadline);
+                shared.schedule_wakeup(staged.deadline);
             }
         }
     }
 
-    /// The client ends: settles everything and asks the group to forget the session. The number of that
-    /// question, if it was asked, and the connection it was asked on.
+    /// Fails all outstanding commands and closes the session. Returns the ID and connection of the close request, if
+    /// one was sent.
     pub(crate) fn shut_down(&mut self, shared: &mut Shared) -> Option<(u64, ConnectionId)> {
         for batch in std::mem::take(&mut self.in_flight) {
-            let outcome = last_word(&batch, Rejection::Closed, Doubt::Closed);
-            settle(batch, outcome, shared);
+            let outcome = abandoned_outcome(&batch, Rejection::Closed, Doubt::Closed);
+            fail_batch(batch, outcome, shared);
         }
         for queue in [&mut self.staged_writes, &mut self.staged_reads] {
             for staged in std::mem::take(queue) {
@@ -122,10 +122,10 @@ impl Channel {
         self.close_session(shared)
     }
 
-    /// Settles what waits for a session, with the last refusal. It was never sent.
+    /// Rejects the unsent writes that are waiting for a session, with the latest failure reason.
     pub(super) fn reject_staged_writes(&mut self, shared: &mut Shared) {
         for staged in std::mem::take(&mut self.staged_writes) {
-            reject_staged(staged, self.refusal, shared);
+            reject_staged(staged, self.last_rejection, shared);
         }
         self.next_sequence = Sequence(1);
     }
@@ -134,23 +134,23 @@ impl Channel {
         let Session::Open(session) = self.session else { return None };
         let link = self.link.filter(|&link| shared.is_ready(link))?;
         self.session = Session::Closed;
-        let request = shared.take_request();
+        let request = shared.next_request_id();
         encode_close_session(request, self.group, session, shared.output(link));
         Some((request, link))
     }
 }
 
 /// The outcome of a frame whose reply will not be awaited any longer.
-fn last_word(batch: &Batch, refusal: Rejection, doubt: Doubt) -> Outcome<'static> {
+fn abandoned_outcome(batch: &Batch, refusal: Rejection, doubt: Doubt) -> Outcome<'static> {
     let sent = matches!(batch.state, BatchState::Sent { .. });
-    match batch.identity {
-        Some(_) if sent || batch.in_doubt => Outcome::Unknown(doubt),
+    match batch.write_id {
+        Some(_) if sent || batch.maybe_ran => Outcome::Unknown(doubt),
         None if sent && refusal != Rejection::Closed => Outcome::Rejected(Rejection::TimedOut),
         _ => Outcome::Rejected(refusal),
     }
 }
 
-fn reject_staged(staged: Staged, refusal: Rejection, shared: &mut Shared) {
+fn reject_staged(staged: StagedBatch, refusal: Rejection, shared: &mut Shared) {
     let never_sent = staged.callers.iter().map(|caller| (caller, Evidence::default()));
     shared.fail_all(never_sent, Outcome::Rejected(refusal));
     shared.recycle_staged(staged);

@@ -7,7 +7,7 @@
 //!
 //! A reply names only the first lane's leader. If the group has several, the member that has answered is asked for the map.
 //!
-//! A gateway sends no probes while it asks the leader that its node knows, because the node will name the successor.
+//! A gateway sends no probes while it targets the leader known to its node, because the node will report the successor.
 
 use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{Outcome as Fate, ReplyHead, RequestBuilder};
@@ -17,90 +17,92 @@ use super::{Channel, Session};
 use crate::core::batch::BatchState;
 use crate::core::shared::Shared;
 
-/// A channel is stalled after this time plus twice its group's latency.
-const STALL_MIN: Micros = Micros::from_millis(100);
+/// The base time without a reply after which a channel probes for a new leader. Twice the group's latency is added.
+const STALL_TIMEOUT_MIN: Micros = Micros::from_millis(100);
 
 /// The shortest pause between two probes of one member.
-const PAUSE_MIN: Micros = Micros::from_millis(10);
+const PROBE_PAUSE_MIN: Micros = Micros::from_millis(10);
 
-/// The longest pause between two probes, and the one before a lost member is called again.
-const PAUSE_MAX: Micros = Micros::from_millis(500);
+/// The longest pause between two probes, and the delay before reconnecting to a lost member.
+const PROBE_PAUSE_MAX: Micros = Micros::from_millis(500);
 
-/// A pause adds one part in so many to the time that the channel has waited, so a dead group gets few probes.
-const PAUSE_PARTS: u64 = 64;
+/// The probe pause grows by the stall duration divided by this, so a dead group gets few probes.
+const PROBE_PAUSE_DIVISOR: u64 = 64;
 
-/// The latency is the moving average of about so many frames.
-const LATENCY_FRAMES: u64 = 8;
+/// The approximate window of the latency's moving average, in frames.
+const LATENCY_WINDOW_FRAMES: u64 = 8;
 
 impl Channel {
-    /// Where and when each request that awaits its reply was sent.
-    pub(super) fn attempts(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
+    /// Returns the connection and send time of each request in flight.
+    pub(super) fn sent_requests(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
         let opening = match self.session {
-            Session::Opening { on, at, .. } => Some((on, at)),
+            Session::Opening { connection, sent_at, .. } => Some((connection, sent_at)),
             _ => None,
         };
         opening.into_iter().chain(self.in_flight.iter().filter_map(|batch| match batch.state {
-            BatchState::Sent { on, at } => Some((on, at)),
+            BatchState::Sent { connection, sent_at } => Some((connection, sent_at)),
             BatchState::Waiting => None,
         }))
     }
 
-    /// Takes the time in which a frame was answered. An outage counts only up to the patience.
-    pub(super) fn note_latency(&mut self, taken: Micros) {
-        let (taken, before) = (taken.min(self.patience()).0, self.latency.0);
-        let average = (before * (LATENCY_FRAMES - 1) + taken) / LATENCY_FRAMES;
+    /// Adds a response time to the moving average, capped at the stall timeout so that outages do not skew it.
+    pub(super) fn record_latency(&mut self, taken: Micros) {
+        let (taken, before) = (taken.min(self.stall_timeout()).0, self.latency.0);
+        let average = (before * (LATENCY_WINDOW_FRAMES - 1) + taken) / LATENCY_WINDOW_FRAMES;
         self.latency = Micros(if before == 0 { taken } else { average });
     }
 
-    /// How long the channel waits before it is stalled.
-    const fn patience(&self) -> Micros {
-        Micros(STALL_MIN.0 + 2 * self.latency.0)
+    /// Returns how long the channel waits for a reply before it probes for a new leader.
+    const fn stall_timeout(&self) -> Micros {
+        Micros(STALL_TIMEOUT_MIN.0 + 2 * self.latency.0)
     }
 
-    /// Since when the channel has waited for a reply, or sought a leader.
-    fn waits_since(&self) -> Option<Time> {
-        self.attempts().map(|(_, at)| at).chain(self.seeks_since).min()
+    /// Returns when the channel started waiting for a reply or searching for a leader.
+    fn waiting_since(&self) -> Option<Time> {
+        self.sent_requests().map(|(_, at)| at).chain(self.leader_search_start).min()
     }
 
     pub(super) fn is_stalled(&self, shared: &Shared) -> bool {
-        self.waits_since().is_some_and(|since| since + self.patience() <= shared.now)
+        self.waiting_since().is_some_and(|since| since + self.stall_timeout() <= shared.now)
     }
 
-    /// Whether the client is a gateway that can leave it to its node to name the next leader.
-    fn is_guided(&self, shared: &Shared) -> bool {
+    /// Returns whether the client is a gateway that can rely on its own node to report the next leader.
+    fn relies_on_local_hint(&self, shared: &Shared) -> bool {
         let is_at_target = |(link, _)| self.link == Some(link);
-        shared.owner.is_some()
+        shared.session_owner.is_some()
             && (!self.has_lanes() || self.has_own_lane(shared))
-            && self.named.is_none_or(|it| it == self.target && self.attempts().all(is_at_target))
+            && self
+                .hint
+                .is_none_or(|it| it == self.target && self.sent_requests().all(is_at_target))
     }
 
-    /// Sends the probes that are due if the channel is stalled, and otherwise ends the inquiry.
-    pub(super) fn inquire(&mut self, shared: &mut Shared) {
+    /// Sends the due leader probes if the channel is stalled, and otherwise stops probing.
+    pub(super) fn probe_if_stalled(&mut self, shared: &mut Shared) {
         if self.is_idle() {
-            self.seeks_since = None;
+            self.leader_search_start = None;
         }
-        let is_needed = !self.is_idle() && !self.is_guided(shared);
-        let Some(since) = is_needed.then(|| self.waits_since()).flatten() else {
-            return self.end_inquiry(shared);
+        let is_needed = !self.is_idle() && !self.relies_on_local_hint(shared);
+        let Some(since) = is_needed.then(|| self.waiting_since()).flatten() else {
+            return self.stop_probing(shared);
         };
-        if shared.now < since + self.patience() {
-            shared.wake_before(since + self.patience());
-            return self.end_inquiry(shared);
+        if shared.now < since + self.stall_timeout() {
+            shared.schedule_wakeup(since + self.stall_timeout());
+            return self.stop_probing(shared);
         }
         for &node in &self.members {
             if self.probes.iter().all(|it| it.node != node) {
-                self.probes.push(Probe { node, link: None, request: None, due: shared.now });
+                self.probes.push(Probe { node, link: None, request_id: None, due: shared.now });
             }
         }
-        // The only leader answers a probe without asking anybody, even if it has been deposed.
+        // Skip a single-lane group's leader: it answers probes without confirming its leadership, even if deposed.
         let only_leader = (!self.has_lanes()).then_some(self.target);
         for probe in self.probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
             if shared.now < probe.due {
-                shared.wake_before(probe.due);
-            } else if probe.request.is_none() {
-                probe.link = probe.link.or_else(|| shared.join(probe.node, self.group));
+                shared.schedule_wakeup(probe.due);
+            } else if probe.request_id.is_none() {
+                probe.link = probe.link.or_else(|| shared.acquire_link(probe.node, self.group));
                 if let Some(link) = probe.link.filter(|&link| shared.is_ready(link)) {
-                    let request = *probe.request.insert(shared.take_request());
+                    let request = *probe.request_id.insert(shared.next_request_id());
                     RequestBuilder::new().encode_read(request, self.group, shared.output(link));
                 }
             }
@@ -108,46 +110,47 @@ impl Channel {
     }
 
     #[inline]
-    pub(super) fn end_inquiry(&mut self, shared: &mut Shared) {
+    pub(super) fn stop_probing(&mut self, shared: &mut Shared) {
         while let Some(probe) = self.probes.pop() {
             if let Some(link) = probe.link {
-                shared.leave(link);
+                shared.release_link(link);
             }
         }
     }
 
-    /// Takes a reply that belongs to no frame of commands, and so may answer a probe.
+    /// Handles a reply that matches no command frame and may therefore answer a leader probe.
     pub(super) fn on_probe_reply(
         &mut self,
         link: ConnectionId,
         head: &ReplyHead,
         shared: &mut Shared,
     ) {
-        let Some(at) = self.probes.iter().position(|it| it.request == Some(head.request)) else {
+        let Some(at) = self.probes.iter().position(|it| it.request_id == Some(head.request)) else {
             return;
         };
-        let waited = shared.now.since(self.waits_since().unwrap_or(shared.now));
-        let mut pause = Micros(PAUSE_MIN.0 + waited.0 / PAUSE_PARTS).min(PAUSE_MAX);
+        let waited = shared.now.since(self.waiting_since().unwrap_or(shared.now));
+        let mut pause =
+            Micros(PROBE_PAUSE_MIN.0 + waited.0 / PROBE_PAUSE_DIVISOR).min(PROBE_PAUSE_MAX);
         match head.outcome {
             Fate::Ok if self.has_lanes() => shared.ask_for_leaders(link),
             Fate::Ok if head.leader == self.target => {
-                pause = pause.max(self.patience());
+                pause = pause.max(self.stall_timeout());
                 self.resume_at = shared.now;
                 self.abandon_former_leaders(shared);
             }
-            Fate::Ok => self.call_successor(head.leader, shared),
+            Fate::Ok => self.prepare_switch(head.leader, shared),
             Fate::NotLeader => {}
-            _ => pause = PAUSE_MAX,
+            _ => pause = PROBE_PAUSE_MAX,
         }
-        (self.probes[at].request, self.probes[at].due) = (None, shared.now + pause);
+        (self.probes[at].request_id, self.probes[at].due) = (None, shared.now + pause);
     }
 
-    /// Forgets the probe on a connection that is gone.
-    pub(super) fn lose_probe(&mut self, link: ConnectionId, shared: &mut Shared) {
+    /// Resets the probe that used a closed connection, and schedules its retry.
+    pub(super) fn reset_probe(&mut self, link: ConnectionId, shared: &mut Shared) {
         if let Some(probe) = self.probes.iter_mut().find(|it| it.link == Some(link)) {
-            (probe.link, probe.request, probe.due) = (None, None, shared.now + PAUSE_MAX);
-            shared.wake_before(probe.due);
-            shared.leave(link);
+            (probe.link, probe.request_id, probe.due) = (None, None, shared.now + PROBE_PAUSE_MAX);
+            shared.schedule_wakeup(probe.due);
+            shared.release_link(link);
         }
     }
 }

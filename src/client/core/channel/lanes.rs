@@ -1,9 +1,9 @@
 //! Chooses among the leaders of a group with several lanes. Each of them accepts every command.
 //!
-//! - A leader is *near* if the longer way to it adds little to the time that the group takes to answer. So a far leader is
+//! - A leader is *near* if its extra round-trip time is small compared with the group's latency. So a far leader is
 //!   spared while the nearest one keeps up, and is used once commands queue there.
-//! - Each frame of writes goes to the near leader with the fewest unanswered bytes. Frames that are in flight together have
-//!   no order: a frame that must follow another is not sealed before that one is settled.
+//! - Each frame of writes goes to the near leader with the fewest unanswered bytes. Frames that are in flight together
+//!   have no order: a frame that must follow another is not sealed before that one has completed.
 //! - Everything else goes to the channel's target, because a long reply is fetched from the replica that has read it.
 //! - A gateway sends its writes to the target too, so that its frames stay in order. Its target is its own node, if that
 //!   leads a lane.
@@ -17,39 +17,40 @@ use super::Channel;
 use super::members::Lanes;
 use crate::core::shared::Shared;
 
-/// A difference between two round trips that never counts.
-const DISTANCE_NOISE: Micros = Micros(250);
+/// Round-trip time differences up to this value are ignored as noise.
+const RTT_NOISE: Micros = Micros(250);
 
-/// The longer way to a near leader adds at most one part in so many to the group's latency.
-const LATENCY_PARTS: u64 = 4;
+/// A leader counts as near if its extra round-trip time is at most the group's latency divided by this.
+const RTT_TOLERANCE_DIVISOR: u64 = 4;
 
-/// Frames that each leader is to have in flight, so that one crosses the network while another is answered.
+/// The target number of frames in flight per leader, so that network transfer overlaps with execution.
 const FRAMES_PER_LEADER: usize = 2;
 
-/// Writes are not divided into smaller frames than this, because each frame has a fixed cost.
-const SHARE_BYTES_MIN: usize = 16 << 10;
+/// The minimum frame size when writes are split among leaders, because each frame has a fixed cost.
+const SPLIT_FRAME_BYTES_MIN: usize = 16 << 10;
 
 impl Channel {
-    /// Connects to all leaders, and asks one of them for the map when that is due. A gateway whose node leads a lane
-    /// needs neither.
-    pub(super) fn reach_leaders(&mut self, shared: &mut Shared) {
+    /// Connects to all lane leaders and periodically requests the shard map, unless the gateway's own node leads a lane.
+    pub(super) fn connect_leaders(&mut self, shared: &mut Shared) {
         if self.has_own_lane(shared) {
-            return self.lanes.leave(shared);
+            return self.lanes.release_links(shared);
         }
-        let Lanes { leaders, maps_asked, .. } = &mut self.lanes;
+        let Lanes { leaders, map_request_count, .. } = &mut self.lanes;
         for leader in leaders.iter_mut().filter(|it| it.link.is_none() && !it.has_failed) {
-            leader.link = shared.join(leader.node, self.group);
+            leader.link = shared.acquire_link(leader.node, self.group);
         }
-        if shared.now >= shared.leaders_due {
-            *maps_asked += 1;
-            let mut links = leaders[*maps_asked % leaders.len()].link.into_iter().chain(self.link);
+        if shared.now >= shared.leader_refresh_at {
+            *map_request_count += 1;
+            let mut links =
+                leaders[*map_request_count % leaders.len()].link.into_iter().chain(self.link);
             if let Some(link) = links.find(|&link| shared.is_ready(link)) {
                 shared.ask_for_leaders(link);
             }
         }
     }
 
-    /// Takes the leaders from a map that was asked for their sake. `is_fetching`: the target may hold a long reply.
+    /// Updates the lane leaders from a new shard map. `is_fetching`: the target node may hold a reply that is being
+    /// downloaded.
     pub(crate) fn on_leaders(
         &mut self,
         leaders: (NodeId, &[NodeId]),
@@ -67,41 +68,41 @@ impl Channel {
 
     /// Whether the group has several lanes.
     pub(crate) const fn has_lanes(&self) -> bool {
-        self.lanes.are_several()
+        self.lanes.is_multi_lane()
     }
 
     /// Whether the client is a gateway whose node leads one of several lanes.
     pub(super) fn has_own_lane(&self, shared: &Shared) -> bool {
-        self.has_lanes() && shared.owner.is_some_and(|owner| self.named == Some(owner.node))
+        self.has_lanes() && shared.session_owner.is_some_and(|owner| self.hint == Some(owner.node))
     }
 
-    /// Turns to a near leader. Clients prefer different ones, by their numbers.
+    /// Selects a nearby lane leader as the target. The client number spreads clients over the leaders.
     pub(super) fn choose_target(&mut self, shared: &mut Shared) {
         if !self.has_lanes() || self.has_own_lane(shared) {
             return;
         }
         let near = || self.near_leaders(shared).map(|(at, _)| (at, self.lanes.leaders[at].node));
-        let preferred = shared.number() % self.lanes.leaders.len() as u64;
+        let preferred = shared.client_number() % self.lanes.leaders.len() as u64;
         let chosen = near().min_by_key(|&(at, node)| (at as u64 != preferred, node != self.target));
         if let Some((_, leader)) = chosen {
-            self.call_successor(leader, shared);
+            self.prepare_switch(leader, shared);
         }
     }
 
-    /// The positions and connections of the leaders that are connected and near.
+    /// Returns the index and connection of each connected lane leader with a low round-trip time.
     fn near_leaders(&self, shared: &Shared) -> impl Iterator<Item = (usize, ConnectionId)> {
         let connected = self.lanes.leaders.iter().enumerate().filter_map(|(at, leader)| {
             let link = leader.link.filter(|&link| shared.is_ready(link))?;
-            Some((at, link, shared.distance(leader.node)?.0))
+            Some((at, link, shared.round_trip_time(leader.node)?.0))
         });
         let nearest = connected.clone().map(|(.., distance)| distance).min().unwrap_or(0);
-        let limit = nearest + DISTANCE_NOISE.0 + self.latency.0 / LATENCY_PARTS;
+        let limit = nearest + RTT_NOISE.0 + self.latency.0 / RTT_TOLERANCE_DIVISOR;
         connected.filter(move |&(.., distance)| distance <= limit).map(|(at, link, _)| (at, link))
     }
 
     /// The connection for the next frame of writes, if writes are spread over the leaders.
     pub(super) fn next_lane(&mut self, shared: &Shared) -> Option<ConnectionId> {
-        if !self.has_lanes() || shared.owner.is_some() {
+        if !self.has_lanes() || shared.session_owner.is_some() {
             return None;
         }
         let unanswered = |link| -> usize {
@@ -109,21 +110,21 @@ impl Channel {
         };
         let (at, link) = self
             .near_leaders(shared)
-            .min_by_key(|&(at, link)| (unanswered(link), at < self.lanes.next_written))?;
-        self.lanes.next_written = at + 1;
+            .min_by_key(|&(at, link)| (unanswered(link), at < self.lanes.next_leader))?;
+        self.lanes.next_leader = at + 1;
         Some(link)
     }
 
     /// Sizes the next frames so that the outstanding writes occupy all near leaders. Ordered writes are not divided,
     /// because their frames would wait for each other.
-    pub(super) fn divide_writes(&mut self, shared: &Shared) {
-        let sealed = self.in_flight.iter().filter(|it| it.identity.is_some());
+    pub(super) fn update_split_size(&mut self, shared: &Shared) {
+        let sealed = self.in_flight.iter().filter(|it| it.write_id.is_some());
         let staged = self.staged_writes.iter().take(shared.options.frames_in_flight_max);
         let sizes = sealed.map(|it| it.frame.bytes().len());
         let bytes: usize = sizes.chain(staged.map(|it| it.builder.data_len())).sum();
         let leaders = self.near_leaders(shared).count();
         let frames = (leaders * FRAMES_PER_LEADER).min(shared.options.frames_in_flight_max);
-        self.lanes.share_bytes = (leaders > 1 && frames > 1 && !shared.options.in_order)
-            .then(|| (bytes / frames).max(SHARE_BYTES_MIN));
+        self.lanes.split_bytes = (leaders > 1 && frames > 1 && !shared.options.in_order)
+            .then(|| (bytes / frames).max(SPLIT_FRAME_BYTES_MIN));
     }
 }

@@ -1,44 +1,42 @@
-//! What a channel knows of its group's members beside its target.
+//! A channel's per-member state: leader probes and lane leaders.
 
 use sunstar_base::{ConnectionId, NodeId, Time};
 
 use crate::core::shared::Shared;
 
-/// A stalled channel's question to one member.
+/// An empty read that a stalled channel sends to one member to discover the leader.
 #[derive(Debug)]
 pub(super) struct Probe {
     pub(super) node: NodeId,
     pub(super) link: Option<ConnectionId>,
-    /// The number of the frame whose answer is awaited.
-    pub(super) request: Option<u64>,
-    /// The member is not asked before this.
+    /// The request ID of the probe in flight, if any.
+    pub(super) request_id: Option<u64>,
+    /// The earliest time for the next probe of this member.
     pub(super) due: Time,
 }
 
-/// What a channel knows of its group's lanes.
+/// A channel's view of its group's lane leaders.
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
     /// The lanes' leaders, in the order of their IDs. Empty if the group has one lane.
     pub(super) leaders: Vec<Leader>,
     /// Where in `leaders` the search for the next frame's leader begins, so that idle leaders take turns.
-    pub(super) next_written: usize,
-    /// How many maps this channel has asked for.
-    pub(super) maps_asked: usize,
-    /// The bytes at which a frame of writes is full, while writes are divided among several leaders.
-    pub(super) share_bytes: Option<usize>,
+    pub(super) next_leader: usize,
+    pub(super) map_request_count: usize,
+    /// The frame size limit, in bytes, that applies while writes are split among several leaders.
+    pub(super) split_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
 pub(super) struct Leader {
     pub(super) node: NodeId,
     pub(super) link: Option<ConnectionId>,
-    /// Whether the node has refused to lead or was lost, since the last map named it.
+    /// Whether the node has denied being a leader, or disconnected, since the last map listed it.
     pub(super) has_failed: bool,
 }
 
 impl Lanes {
-    /// Whether the group has several lanes.
-    pub(super) const fn are_several(&self) -> bool {
+    pub(super) const fn is_multi_lane(&self) -> bool {
         !self.leaders.is_empty()
     }
 
@@ -48,11 +46,11 @@ impl Lanes {
     }
 
     /// Whether `link` is the connection to one of the leaders.
-    pub(super) fn uses(&self, link: ConnectionId) -> bool {
+    pub(super) fn uses_link(&self, link: ConnectionId) -> bool {
         self.leaders.iter().any(|it| it.link == Some(link))
     }
 
-    /// Takes the leaders from a map. Those that stay keep their connections.
+    /// Replaces the lane leaders with those of a shard map. Unchanged leaders keep their connections.
     pub(super) fn update(&mut self, (first, others): (NodeId, &[NodeId]), shared: &mut Shared) {
         let mut before = std::mem::take(&mut self.leaders);
         for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {
@@ -63,22 +61,21 @@ impl Lanes {
             }
         }
         for link in before.into_iter().filter_map(|it| it.link) {
-            shared.leave(link);
+            shared.release_link(link);
         }
     }
 
-    /// Avoids the leader at the end of `link` until a map names it again.
-    pub(super) fn fail(&mut self, link: ConnectionId, shared: &mut Shared) {
+    /// Marks the leader on connection `link` as failed, so that it is skipped until a shard map lists it again.
+    pub(super) fn mark_failed(&mut self, link: ConnectionId, shared: &mut Shared) {
         if let Some(leader) = self.leaders.iter_mut().find(|it| it.link == Some(link)) {
             (leader.link, leader.has_failed) = (None, true);
-            shared.leave(link);
+            shared.release_link(link);
         }
     }
 
-    /// Leaves the connections to all leaders.
-    pub(super) fn leave(&mut self, shared: &mut Shared) {
+    pub(super) fn release_links(&mut self, shared: &mut Shared) {
         for link in self.leaders.iter_mut().filter_map(|it| it.link.take()) {
-            shared.leave(link);
+            shared.release_link(link);
         }
     }
 }

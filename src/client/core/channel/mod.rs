@@ -1,4 +1,4 @@
-//! One group's channel: its session, the commands on their way to it, and whom to send them to.
+//! One group's channel: its session, its outstanding commands, and the node to send them to.
 //!
 //! ```text
 //! stage ──▶ staged ──seal──▶ in flight: Waiting ⇄ Sent ──reply──▶ settled
@@ -6,9 +6,9 @@
 //!                                          └───────┘ refused, lost, timed out
 //! ```
 //!
-//! Sequences are given when a command is staged and belong to the session that is open or will be
-//! opened next. A frame once sealed never changes session: should the session end, what certainly
-//! did not happen is staged anew, and what may have happened becomes `Unknown`.
+//! Sequence numbers are assigned when a command is staged and belong to the session that is open or will be opened
+//! next. A sealed frame never changes session. If the session ends, unexecuted commands are staged again, and commands
+//! that may have executed become `Unknown`.
 
 mod expiry;
 mod inquiry;
@@ -28,94 +28,94 @@ use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, Sequence, SessionId, T
 use sunstar_wire::client::{FOLLOWS, encode_open_owned_session, encode_open_session};
 
 use self::members::{Lanes, Probe};
-use super::batch::{Batch, BatchState, Staged};
+use super::batch::{Batch, BatchState, StagedBatch};
 use super::fields::Fields;
 use super::planted::{PlantedBug, is_planted};
 use super::shared::Shared;
 use super::stray::Caller;
 use crate::api::Rejection;
 
-/// The way to one group.
+/// The client's session, queues and target node for one group.
 #[derive(Debug)]
 pub(super) struct Channel {
     pub(super) group: GroupId,
-    /// Where this channel stands among its client's.
-    position: usize,
-    /// Whether the newest map lists the group. If not, nothing new is sent, and the channel goes away
-    /// once nothing is in doubt.
-    listed: bool,
-    /// The group's nodes, as the last map that lists it says.
+    /// This channel's index in the client's channel list.
+    own_index: usize,
+    /// Whether the latest shard map lists the group. If not, no new command is sent, and the channel is removed once
+    /// its outstanding frames are resolved.
+    is_in_map: bool,
+    /// The group's nodes, according to the last shard map that listed the group.
     members: Vec<NodeId>,
-    /// Whom frames go to: the leader as far as is known, else one member after another.
+    /// The node that frames are sent to: the leader if known, otherwise each member in turn.
     target: NodeId,
     lanes: Lanes,
-    /// In a gateway, the leader that its node knows.
-    named: Option<NodeId>,
-    /// The average time in which the group has lately answered a frame; zero before the first.
+    /// In a gateway, the group's leader according to the local node.
+    hint: Option<NodeId>,
+    /// The moving average of the group's response time. Zero before the first reply.
     latency: Micros,
-    /// Since when the channel has been connecting or redirected, without an answer from a node that serves it.
-    seeks_since: Option<Time>,
-    /// One for each member while the channel is stalled.
+    /// When the channel started connecting or being redirected. Cleared once a node serves the group.
+    leader_search_start: Option<Time>,
+    /// The leader-discovery probe for each member. Empty unless the channel is stalled.
     probes: Vec<Probe>,
-    /// The leader that is to become the target, and the connection that was begun to it.
-    successor: Option<(NodeId, ConnectionId)>,
-    /// A target that answers is not left again before this.
-    successor_at: Time,
-    /// The connection to `target`, shared with all channels that enter at the same core there. Frames sent on an
-    /// older connection may still be answered there.
+    /// The leader that will become the target, and the connection being opened to it.
+    next_target: Option<(NodeId, ConnectionId)>,
+    /// The earliest time for the next attempt to switch away from a responsive target.
+    next_switch_at: Time,
+    /// The connection to `target`, shared by all channels that use the same server core. Frames sent on a previous
+    /// connection may still be answered on that connection.
     link: Option<ConnectionId>,
     session: Session,
-    /// The sequence of the next write staged; starts at 1 with every session.
+    /// The sequence number for the next write. Starts at 1 in every session.
     next_sequence: Sequence,
-    staged_writes: VecDeque<Staged>,
-    staged_reads: VecDeque<Staged>,
-    /// Sealed frames in the order of sealing, so writes of one session ascend.
+    staged_writes: VecDeque<StagedBatch>,
+    staged_reads: VecDeque<StagedBatch>,
+    /// The sealed frames in sealing order, so the writes of a session have ascending sequence numbers.
     in_flight: VecDeque<Batch>,
-    /// Nothing is sent before this.
+    /// The end of the current back-off, before which nothing is sent.
     resume_at: Time,
     /// Failures and refusals since the last success.
     failures: u32,
-    /// Why the group could last not be served: what callers learn who lose patience.
-    refusal: Rejection,
-    /// Whether the channel is in the list of those to pump.
-    pub(super) queued: bool,
+    /// The latest failure reason, which is reported for commands that time out.
+    last_rejection: Rejection,
+    /// Whether the channel is in the client core's `dirty_channels`.
+    pub(super) is_dirty: bool,
 }
 
 /// The channel's session with its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Session {
     Closed,
-    /// Asked for.
+    /// The request to open the session is in flight.
     Opening {
-        request: u64,
-        on: ConnectionId,
-        at: Time,
+        request_id: u64,
+        connection: ConnectionId,
+        sent_at: Time,
     },
     Open(SessionId),
 }
 
-/// Commands staged this much later than a frame's first begin another frame, so that nobody's
-/// patience is cut short by more.
-const STAGING_SPAN: Micros = Micros::from_millis(500);
+/// The largest deadline difference within a frame. A frame has one deadline, so this bounds how early a command can
+/// time out.
+const DEADLINE_SPREAD_MAX: Micros = Micros::from_millis(500);
 
-/// Without a hint of who leads, the same node is asked this often before the next one is.
+/// The number of attempts on one node, without a leader hint, before the next member is tried.
 const TRIES_PER_MEMBER: u32 = 4;
 
 impl Channel {
-    pub(super) fn new(group: GroupId, position: usize) -> Self {
+    pub(super) fn new(group: GroupId, own_index: usize) -> Self {
         Self {
             group,
-            position,
-            listed: true,
+            own_index,
+            is_in_map: true,
             members: Vec::new(),
             target: NodeId::default(),
             lanes: Lanes::default(),
-            named: None,
+            hint: None,
             latency: Micros(0),
-            seeks_since: None,
+            leader_search_start: None,
             probes: Vec::new(),
-            successor: None,
-            successor_at: Time(0),
+            next_target: None,
+            next_switch_at: Time(0),
             link: None,
             session: Session::Closed,
             next_sequence: Sequence(1),
@@ -124,41 +124,40 @@ impl Channel {
             in_flight: VecDeque::new(),
             resume_at: Time(0),
             failures: 0,
-            refusal: Rejection::Unreachable,
-            queued: false,
+            last_rejection: Rejection::Unreachable,
+            is_dirty: false,
         }
     }
 
-    /// The place of a group that is gone, for the next one.
-    pub(super) fn vacant(position: usize) -> Self {
+    /// Creates a placeholder for a removed group's channel, whose index can be reused.
+    pub(super) fn placeholder(position: usize) -> Self {
         Self::new(GroupId::default(), position)
     }
 
-    /// A newer map: the group's members, and who leads it, if known; `others`: who else does.
-    pub(super) fn update(
+    /// Applies a new shard map: the group's members, its leader if known, and the leaders of its other lanes.
+    pub(super) fn apply_map(
         &mut self,
         members: &[NodeId],
         (leader, others): (NodeId, &[NodeId]),
         shared: &mut Shared,
     ) {
-        self.listed = true;
+        self.is_in_map = true;
         members.clone_into(&mut self.members);
         self.lanes.update((leader, others), shared);
         if self.link.is_some() {
-            // The node at its other end says itself when it is the wrong one.
+            // Keep the current connection, because its node will redirect the client if it is not the leader.
             return;
         }
-        // The map may come from another node, which would name its own lane.
-        let leader = self.named.filter(|_| self.has_own_lane(shared)).unwrap_or(leader);
+        // Prefer the local lane leader, because a map from another node would name that node as leader.
+        let leader = self.hint.filter(|_| self.has_own_lane(shared)).unwrap_or(leader);
         if members.contains(&leader) {
             self.target = leader;
         } else if !members.contains(&self.target) {
-            self.rotate();
+            self.rotate_target();
         }
     }
 
-    /// Adds a command to the frame in the making, or several as a frame of their own: then all of
-    /// them happen or none.
+    /// Adds one command to the current unsealed frame, or stages several as an atomic frame of their own.
     pub(super) fn stage(&mut self, commands: &[Fields<'_>], caller: Caller, shared: &mut Shared) {
         let read = commands[0].is_read();
         let atomic = commands.len() > 1;
@@ -166,20 +165,20 @@ impl Channel {
         let begins = queue.back().is_none_or(|staged| {
             atomic
                 || staged.is_full_for(commands[0].size(), &shared.options)
-                || self.lanes.share_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
-                || staged.deadline.0.abs_diff(caller.deadline.0) > STAGING_SPAN.0
+                || self.lanes.split_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
+                || staged.deadline.0.abs_diff(caller.deadline.0) > DEADLINE_SPREAD_MAX.0
         });
         if begins {
-            let staged = shared.take_staged();
-            let follows = shared.options.in_order && !read && !queue.is_empty();
-            queue.push_back(Staged { deadline: caller.deadline, atomic, follows, ..staged });
-            shared.wake_before(caller.deadline);
+            let staged = shared.new_staged_batch();
+            let must_wait = shared.options.in_order && !read && !queue.is_empty();
+            queue.push_back(StagedBatch { deadline: caller.deadline, atomic, must_wait, ..staged });
+            shared.schedule_wakeup(caller.deadline);
         }
         let staged = queue.back_mut().expect("pushed above if there was none");
         if atomic {
             staged.builder.make_atomic();
         }
-        for (fields, caller) in commands.iter().zip(caller.and_following()) {
+        for (fields, caller) in commands.iter().zip(caller.batch_callers()) {
             if read {
                 staged.push(Sequence(0), fields, caller);
             } else {
@@ -189,9 +188,9 @@ impl Channel {
         }
     }
 
-    /// Adds a command right behind its predecessor, if that is the last of a frame in the making that has room.
+    /// Adds a command to the unsent frame that ends with its predecessor, if such a frame exists and is not full.
     #[inline]
-    pub(super) fn maybe_follow(
+    pub(super) fn try_stage_chained(
         &mut self,
         command: &Fields<'_>,
         caller: Caller,
@@ -200,7 +199,7 @@ impl Channel {
         let queue =
             if command.is_read() { &mut self.staged_reads } else { &mut self.staged_writes };
         let Some(staged) = queue.back_mut() else { return false };
-        if staged.callers.last().is_none_or(|last| last.serial + 1 != caller.serial)
+        if staged.callers.last().is_none_or(|last| last.submit_order + 1 != caller.submit_order)
             || staged.is_full_for(command.size(), &shared.options)
         {
             return false;
@@ -208,39 +207,39 @@ impl Channel {
         if command.is_read() {
             staged.push(Sequence(0), command, caller);
         } else {
-            let flags = command.flags | if shared.marks_chains { FOLLOWS } else { 0 };
+            let flags = command.flags | if shared.flags_chained_writes { FOLLOWS } else { 0 };
             staged.push(self.next_sequence, &Fields { flags, ..*command }, caller);
             self.next_sequence.0 += 1;
         }
         true
     }
 
-    /// Sends what can be sent now.
-    pub(super) fn pump(&mut self, shared: &mut Shared) {
+    /// Sends all frames and probes that are ready.
+    pub(super) fn flush(&mut self, shared: &mut Shared) {
         if self.has_lanes() && !self.is_idle() {
-            self.reach_leaders(shared);
+            self.connect_leaders(shared);
         }
-        if !self.turn_to_successor(shared) && self.has_work() {
-            self.send_work(shared);
+        if !self.switch_if_ready(shared) && self.has_unsent_frames() {
+            self.send_frames(shared);
         }
-        self.inquire(shared);
+        self.probe_if_stalled(shared);
     }
 
-    fn send_work(&mut self, shared: &mut Shared) {
+    fn send_frames(&mut self, shared: &mut Shared) {
         if shared.now < self.resume_at {
-            shared.wake_before(self.resume_at);
+            shared.schedule_wakeup(self.resume_at);
             return;
         }
         let Some(link) = self.ready_link(shared) else {
-            self.seeks_since.get_or_insert(shared.now);
+            self.leader_search_start.get_or_insert(shared.now);
             return;
         };
         self.open_session(link, shared);
-        self.send_waiting(link, shared);
+        self.resend_frames(link, shared);
         self.seal_writes(link, shared);
         self.seal_reads(link, shared);
         if self.has_lanes() {
-            self.divide_writes(shared);
+            self.update_split_size(shared);
         }
     }
 
@@ -249,20 +248,20 @@ impl Channel {
         self.in_flight.is_empty() && self.staged_writes.is_empty() && self.staged_reads.is_empty()
     }
 
-    fn has_work(&self) -> bool {
+    fn has_unsent_frames(&self) -> bool {
         !self.staged_writes.is_empty()
             || !self.staged_reads.is_empty()
             || self.in_flight.iter().any(|batch| batch.state == BatchState::Waiting)
     }
 
-    /// The connection to the target, if it stands; else begins one.
+    /// Returns the connection to the target if it is ready. Starts connecting if there is none.
     fn ready_link(&mut self, shared: &mut Shared) -> Option<ConnectionId> {
         if let Some(link) = self.link {
             return shared.is_ready(link).then_some(link);
         }
-        let Some(link) = shared.join(self.target, self.group) else {
-            self.fail(shared);
-            self.rotate();
+        let Some(link) = shared.acquire_link(self.target, self.group) else {
+            self.back_off(shared);
+            self.rotate_target();
             shared.map_stale = true;
             return None;
         };
@@ -270,60 +269,60 @@ impl Channel {
         shared.is_ready(link).then_some(link)
     }
 
-    /// Another connection, or none, is for this channel from now on.
-    pub(super) fn leave(&mut self, shared: &mut Shared) {
-        for link in self.link.take().into_iter().chain(self.successor.take().map(|it| it.1)) {
-            shared.leave(link);
+    /// Releases the connections to the current target and the next target.
+    pub(super) fn release_target_links(&mut self, shared: &mut Shared) {
+        for link in self.link.take().into_iter().chain(self.next_target.take().map(|it| it.1)) {
+            shared.release_link(link);
         }
     }
 
-    /// Leaves the connections to the group's other members too.
-    pub(super) fn leave_all(&mut self, shared: &mut Shared) {
-        self.leave(shared);
-        self.lanes.leave(shared);
-        self.end_inquiry(shared);
+    /// Releases the connections to all of the group's members.
+    pub(super) fn release_all_links(&mut self, shared: &mut Shared) {
+        self.release_target_links(shared);
+        self.lanes.release_links(shared);
+        self.stop_probing(shared);
     }
 
-    /// Leaves a connection that a new limit does not allow. A busy channel stays, since its frames could overtake each other.
-    pub(super) fn leave_surplus_link(&mut self, shared: &mut Shared) {
-        if self.is_idle() && shared.entry_group(self.target, self.group) != self.group {
-            self.leave_all(shared);
+    /// Releases a connection that exceeds a new limit. A busy channel keeps it, to avoid reordering its frames.
+    pub(super) fn release_surplus_link(&mut self, shared: &mut Shared) {
+        if self.is_idle() && shared.ingress_group(self.target, self.group) != self.group {
+            self.release_all_links(shared);
         }
     }
 
-    /// A connection stands; whether this channel may have waited for it.
+    /// Handles a connection becoming ready. Returns whether this channel may have been waiting for it.
     pub(super) fn on_ready(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
         let waited = self.link == Some(link);
-        if waited && !shared.suits(link, self.group) {
-            // The node runs another number of cores than was thought.
-            self.leave(shared);
+        if waited && !shared.link_serves_group(link, self.group) {
+            // The node's core count differs from the assumed one, so the connection reaches the wrong core.
+            self.release_target_links(shared);
         }
-        if self.lanes.uses(link) {
+        if self.lanes.uses_link(link) {
             self.choose_target(shared);
         }
-        waited || self.successor.is_some() || !self.probes.is_empty()
+        waited || self.next_target.is_some() || !self.probes.is_empty()
     }
 
     fn open_session(&mut self, link: ConnectionId, shared: &mut Shared) {
         if self.session != Session::Closed || self.staged_writes.is_empty() {
             return;
         }
-        let request = shared.take_request();
-        match shared.owner {
+        let request_id = shared.next_request_id();
+        match shared.session_owner {
             Some(owner) => {
-                encode_open_owned_session(request, self.group, owner, shared.output(link));
+                encode_open_owned_session(request_id, self.group, owner, shared.output(link));
             }
-            None => encode_open_session(request, self.group, shared.output(link)),
+            None => encode_open_session(request_id, self.group, shared.output(link)),
         }
-        self.session = Session::Opening { request, on: link, at: shared.now };
-        shared.wake_before(shared.now + shared.options.request_timeout);
+        self.session = Session::Opening { request_id, connection: link, sent_at: shared.now };
+        shared.schedule_wakeup(shared.now + shared.options.request_timeout);
     }
 
-    fn send_waiting(&mut self, link: ConnectionId, shared: &mut Shared) {
+    fn resend_frames(&mut self, link: ConnectionId, shared: &mut Shared) {
         for batch in &mut self.in_flight {
             if batch.state == BatchState::Waiting {
                 shared.counters.frames_repeated += 1;
-                send(batch, self.position, link, shared);
+                send(batch, self.own_index, link, shared);
             }
         }
     }
@@ -331,10 +330,10 @@ impl Channel {
     fn seal_writes(&mut self, link: ConnectionId, shared: &mut Shared) {
         let Session::Open(session) = self.session else { return };
         while self.frames_in_flight(true) < shared.options.frames_in_flight_max {
-            let lowest_awaited = self.lowest_awaited(session);
+            let lowest_awaited = self.min_pending_sequence(session);
             let alone = self.frames_in_flight(true) == 0;
-            let fits = |staged: &Staged| {
-                if staged.follows && !alone {
+            let fits = |staged: &StagedBatch| {
+                if staged.must_wait && !alone {
                     return false;
                 }
                 let end = staged.first_sequence.0 + staged.callers.len() as u64;
@@ -344,59 +343,59 @@ impl Channel {
                 break;
             };
             let link = self.next_lane(shared).unwrap_or(link);
-            self.launch(staged, Some((session, lowest_awaited)), link, shared);
+            self.seal_and_send(staged, Some((session, lowest_awaited)), link, shared);
         }
     }
 
     fn seal_reads(&mut self, link: ConnectionId, shared: &mut Shared) {
         while self.frames_in_flight(false) < shared.options.frames_in_flight_max {
             let Some(staged) = self.staged_reads.pop_front() else { break };
-            self.launch(staged, None, link, shared);
+            self.seal_and_send(staged, None, link, shared);
         }
     }
 
-    /// Seals a frame and sends it. Writes have a `session`, with its lowest awaited sequence.
-    fn launch(
+    /// Finishes encoding a frame and sends it. For writes, `session` has the session ID and its lowest pending sequence.
+    fn seal_and_send(
         &mut self,
-        mut staged: Staged,
+        mut staged: StagedBatch,
         session: Option<(SessionId, Sequence)>,
         link: ConnectionId,
         shared: &mut Shared,
     ) {
-        let (request, spare) =
-            (shared.take_request(), shared.spare_frames.pop().unwrap_or_default());
-        let frame = staged.builder.seal(request, self.group, session, spare);
-        let identity = session.map(|(session, _)| (session, staged.first_sequence));
+        let (request_id, spare) =
+            (shared.next_request_id(), shared.spare_frames.pop().unwrap_or_default());
+        let frame = staged.builder.seal(request_id, self.group, session, spare);
+        let write_id = session.map(|(session, _)| (session, staged.first_sequence));
         let spare = shared.spare_callers.pop().unwrap_or_default();
         let callers = std::mem::replace(&mut staged.callers, spare);
-        let Staged { deadline, atomic, .. } = staged;
+        let StagedBatch { deadline, atomic, .. } = staged;
         shared.recycle_staged(staged);
         let state = BatchState::Waiting;
-        let is_followed =
-            identity.is_some() && self.staged_writes.front().is_some_and(|next| next.follows);
+        let blocks_staged_writes =
+            write_id.is_some() && self.staged_writes.front().is_some_and(|next| next.must_wait);
         let mut batch = Batch {
-            request,
-            identity,
+            request_id,
+            write_id,
             frame,
             callers,
             deadline,
             state,
             atomic,
-            in_doubt: false,
-            is_followed,
+            maybe_ran: false,
+            blocks_staged_writes,
         };
-        send(&mut batch, self.position, link, shared);
+        send(&mut batch, self.own_index, link, shared);
         self.in_flight.push_back(batch);
     }
 
-    /// The frame with this number, unless it is settled.
-    pub(super) fn frame(&self, request: u64) -> Option<&[u8]> {
-        let batch = self.in_flight.iter().rfind(|batch| batch.request == request)?;
+    /// Returns the bytes of the frame with this request ID, unless it has completed.
+    pub(super) fn in_flight_frame(&self, request: u64) -> Option<&[u8]> {
+        let batch = self.in_flight.iter().rfind(|batch| batch.request_id == request)?;
         Some(batch.frame.bytes())
     }
 
     /// Whether the command with this ticket is staged or in flight.
-    pub(super) fn carries(&self, ticket: u64) -> bool {
+    pub(super) fn contains(&self, ticket: u64) -> bool {
         let staged = self.staged_writes.iter().chain(&self.staged_reads).map(|it| &it.callers);
         self.in_flight
             .iter()
@@ -407,12 +406,12 @@ impl Channel {
     }
 
     fn frames_in_flight(&self, writes: bool) -> usize {
-        self.in_flight.iter().filter(|batch| batch.identity.is_some() == writes).count()
+        self.in_flight.iter().filter(|batch| batch.write_id.is_some() == writes).count()
     }
 
-    /// The lowest sequence of `session` without an outcome.
-    fn lowest_awaited(&self, session: SessionId) -> Sequence {
-        let in_flight = self.in_flight.iter().find_map(|batch| match batch.identity {
+    /// Returns the lowest sequence number in `session` that has no outcome yet.
+    fn min_pending_sequence(&self, session: SessionId) -> Sequence {
+        let in_flight = self.in_flight.iter().find_map(|batch| match batch.write_id {
             Some((of, first)) if of == session => Some(first),
             _ => None,
         });
@@ -421,27 +420,27 @@ impl Channel {
         in_flight.or_else(staged).unwrap_or(self.next_sequence)
     }
 
-    /// The next member is asked from now on.
-    fn rotate(&mut self) {
+    /// Makes the next member of the group the target.
+    fn rotate_target(&mut self) {
         let position = self.members.iter().position(|&member| member == self.target);
         let next = position.map_or(0, |position| (position + 1) % self.members.len());
         self.target = self.members.get(next).copied().unwrap_or_default();
     }
 
-    /// Something went wrong: pauses, longer each time.
-    fn fail(&mut self, shared: &mut Shared) {
+    /// Records a failure and pauses the channel with exponential back-off.
+    fn back_off(&mut self, shared: &mut Shared) {
         self.failures = self.failures.saturating_add(1);
-        self.resume_at = shared.now + shared.pause(self.failures);
+        self.resume_at = shared.now + shared.backoff(self.failures);
     }
 
-    /// The session is gone: what is staged gets sequences of the next one.
+    /// Discards the session, and reroutes the staged writes so that they are renumbered in the next session.
     fn forget_session(&mut self, shared: &mut Shared) {
         self.session = Session::Closed;
         self.unstage_writes(shared);
         self.next_sequence = Sequence(1);
     }
 
-    /// Gives back the writes that were not sent; the next ones have their sequences.
+    /// Queues the unsent writes for rerouting, and frees their sequence numbers for reuse.
     fn unstage_writes(&mut self, shared: &mut Shared) {
         if let Some(first) = self.staged_writes.front() {
             self.next_sequence = first.first_sequence;
@@ -453,8 +452,8 @@ impl Channel {
 }
 
 fn send(batch: &mut Batch, channel: usize, link: ConnectionId, shared: &mut Shared) {
-    shared.announce(link).send(batch, channel);
-    batch.state = BatchState::Sent { on: link, at: shared.now };
+    shared.schedule_send(link).send(batch, channel);
+    batch.state = BatchState::Sent { connection: link, sent_at: shared.now };
     shared.counters.frames_sent += 1;
-    shared.wake_before(shared.now + shared.options.request_timeout);
+    shared.schedule_wakeup(shared.now + shared.options.request_timeout);
 }

@@ -1,35 +1,35 @@
-//! The channel of a group that is gone: it settles what is in doubt there, and is over.
+//! Winds down the channel of a removed group, after resolving writes that may have executed.
 
 use super::Channel;
 use crate::core::batch::{Batch, BatchState};
 use crate::core::shared::Shared;
 
 impl Channel {
-    /// A newer map does not list the group, unless `update` follows.
-    pub(crate) const fn unlist(&mut self) {
-        self.listed = false;
+    /// Marks the group as absent from the shard map. `apply_map` reverses this if the new map lists it.
+    pub(crate) const fn mark_removed(&mut self) {
+        self.is_in_map = false;
     }
 
     /// Whether the newest map lists the group.
-    pub(crate) const fn is_listed(&self) -> bool {
-        self.listed
+    pub(crate) const fn is_in_map(&self) -> bool {
+        self.is_in_map
     }
 
-    /// Whether the group is gone and nothing of it is in doubt any more.
-    pub(crate) fn is_over(&self) -> bool {
-        !self.listed && self.is_idle()
+    /// Returns whether the group was removed and the channel has no outstanding commands.
+    pub(crate) fn is_removable(&self) -> bool {
+        !self.is_in_map && self.is_idle()
     }
 
-    /// Of a group that is gone, gives back what certainly did not happen, for other groups. What is
-    /// in doubt stays: that group alone can say what became of it.
-    pub(crate) fn hand_back(&mut self, shared: &mut Shared) {
-        if self.listed {
+    /// If the group was removed, reroutes its unexecuted commands. Writes that may have executed stay, because only
+    /// this group knows their outcome.
+    pub(crate) fn reroute_if_removed(&mut self, shared: &mut Shared) {
+        if self.is_in_map {
             return;
         }
         let harmless = |batch: &Batch| {
-            batch.state == BatchState::Waiting && (batch.identity.is_none() || !batch.in_doubt)
+            batch.state == BatchState::Waiting && (batch.write_id.is_none() || !batch.maybe_ran)
         };
-        if self.in_flight.iter().all(|batch| !batch.is_followed || harmless(batch)) {
+        if self.in_flight.iter().all(|batch| !batch.blocks_staged_writes || harmless(batch)) {
             self.forget_session(shared);
         }
         for staged in std::mem::take(&mut self.staged_reads) {

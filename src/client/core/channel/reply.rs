@@ -1,4 +1,4 @@
-//! What a channel makes of replies, refusals and lost connections.
+//! A channel's handling of replies, rejections and lost connections.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -6,32 +6,32 @@ use std::ops::Range;
 use sunstar_base::{ConnectionId, NodeId, sources};
 use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
-use super::steps::{may_be_long, step_of};
-use super::verdict::{Verdict, Verdicts};
+use super::steps::{may_start_transfer, step_outcome};
+use super::verdict::{AnswerClassifier, AnswerVerdict};
 use super::{Channel, Session, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
-use crate::core::batch::{Batch, BatchState, strays_of};
-use crate::core::completions::is_step;
+use crate::core::batch::{Batch, BatchState, decode_all};
+use crate::core::completions::is_internal_ticket;
 use crate::core::planted::{PlantedBug, is_planted};
-use crate::core::shared::{Misplaced, Shared};
+use crate::core::shared::{Misrouted, Shared};
 
 /// The reply does not match its request: the connection cannot be trusted any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mismatch;
+pub(crate) struct ReplyMismatch;
 
 impl Channel {
-    /// A reply came in on `link`. The caller then supplies its values to the completions.
+    /// Handles a reply received on `link`. The caller must then attach the reply's values to the completions.
     ///
     /// # Errors
-    /// If it does not match its request.
+    /// If the reply does not match its request.
     pub(crate) fn on_reply(
         &mut self,
         link: ConnectionId,
         reply: &ReplyView<'_>,
         shared: &mut Shared,
-    ) -> Result<(), Mismatch> {
+    ) -> Result<(), ReplyMismatch> {
         match self.session {
-            Session::Opening { request, .. } if request == reply.head.request => {
+            Session::Opening { request_id, .. } if request_id == reply.head.request => {
                 self.on_session_reply(link, reply, shared);
             }
             _ => self.on_batch_reply(link, reply, shared)?,
@@ -39,14 +39,14 @@ impl Channel {
         Ok(())
     }
 
-    /// Notes that a node serves the group, unless `fate` sends the client elsewhere.
-    fn end_search(&mut self, fate: Fate) {
-        self.seeks_since.take_if(|_| !matches!(fate, Fate::NotLeader | Fate::WrongGroup));
+    /// Ends the search for a leader, unless `fate` is a redirect.
+    fn end_leader_search(&mut self, fate: Fate) {
+        self.leader_search_start.take_if(|_| !matches!(fate, Fate::NotLeader | Fate::WrongGroup));
     }
 
     fn on_session_reply(&mut self, link: ConnectionId, reply: &ReplyView<'_>, shared: &mut Shared) {
         self.session = Session::Closed;
-        self.end_search(reply.head.outcome);
+        self.end_leader_search(reply.head.outcome);
         match reply.head.outcome {
             Fate::Ok => {
                 self.session = Session::Open(reply.head.session);
@@ -57,16 +57,16 @@ impl Channel {
                 self.redirect(link, reply.head.leader, shared);
             }
             fate => {
-                self.refusal = rejection(fate);
-                // Without room for a session there is none for what was to be written in it.
+                self.last_rejection = rejection(fate);
+                // A disk that is too full to open a session is also too full for the writes that wait for the session.
                 if fate == Fate::DiskFull && !reply.is_empty() {
-                    let before = shared.strays.len();
+                    let before = shared.unrouted.len();
                     self.unstage_writes(shared);
-                    self.send_on_or_reject(before, reply, shared);
+                    self.forward_or_reject(before, reply, shared);
                 } else if fate == Fate::DiskFull {
                     self.reject_staged_writes(shared);
                 }
-                self.fail(shared);
+                self.back_off(shared);
             }
         }
     }
@@ -76,159 +76,159 @@ impl Channel {
         link: ConnectionId,
         reply: &ReplyView<'_>,
         shared: &mut Shared,
-    ) -> Result<(), Mismatch> {
+    ) -> Result<(), ReplyMismatch> {
         let request = reply.head.request;
         let alike = |batch: &Batch| {
             is_planted(PlantedBug::ReplyToAnyFrame) && batch.callers.len() == reply.len()
         };
-        let ours = |batch: &Batch| batch.request == request || alike(batch);
+        let ours = |batch: &Batch| batch.request_id == request || alike(batch);
         let Some(at) = self.in_flight.iter().position(ours) else {
-            // Unless the reply is to a probe, its frame was settled before.
+            // The reply answers either a probe or a frame that has already completed.
             self.on_probe_reply(link, &reply.head, shared);
             return Ok(());
         };
-        self.end_search(reply.head.outcome);
+        self.end_leader_search(reply.head.outcome);
         if reply.head.outcome == Fate::Ok {
             let batch = &self.in_flight[at];
-            let is_ordered_read = shared.options.in_order && batch.identity.is_none();
+            let is_ordered_read = shared.options.in_order && batch.write_id.is_none();
             match batch.state {
-                BatchState::Sent { on, at } if on == link => {
-                    self.note_latency(shared.now.since(at));
+                BatchState::Sent { connection, sent_at: at } if connection == link => {
+                    self.record_latency(shared.now.since(at));
                 }
-                // Another node answers the reads around this one, from an earlier or a later state.
+                // Ignore this late reply: another node answers the adjacent reads, possibly from an older or newer state.
                 _ if is_ordered_read && !is_planted(PlantedBug::AbandonedReadCounts) => {
                     return Ok(());
                 }
                 _ => {}
             }
             if self.link == Some(link) {
-                self.note_leader(reply.head.leader, shared);
+                self.on_leader_hint(reply.head.leader, shared);
             }
-            return self.settle_answers(at, reply, shared);
+            return self.complete_batch(at, reply, shared);
         }
         let batch = &mut self.in_flight[at];
         if !batch.is_on(link) {
-            // The refusal of an attempt that was given up says nothing about the present one.
+            // The rejection of an abandoned attempt says nothing about the current attempt.
             return Ok(());
         }
         match reply.head.outcome {
             fate @ (Fate::NotLeader | Fate::WrongGroup) => {
                 batch.state = BatchState::Waiting;
-                batch.in_doubt &= !is_planted(PlantedBug::RefusalEndsDoubt);
+                batch.maybe_ran &= !is_planted(PlantedBug::RefusalEndsDoubt);
                 shared.map_stale |= fate == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
             }
-            Fate::Denied if reply.len() != batch.callers.len() => return Err(Mismatch),
-            Fate::Denied if !batch.in_doubt || batch.identity.is_none() => {
+            Fate::Denied if reply.len() != batch.callers.len() => return Err(ReplyMismatch),
+            Fate::Denied if !batch.maybe_ran || batch.write_id.is_none() => {
                 self.on_denied(at, reply, shared);
             }
             Fate::SessionExpired => self.on_session_expired(at, shared),
-            fate @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.in_doubt => {
+            fate @ (Fate::Malformed | Fate::MemoryFull | Fate::DiskFull) if !batch.maybe_ran => {
                 let batch = self.in_flight.remove(at).expect("found above");
                 if reply.is_empty() {
-                    settle(batch, Outcome::Rejected(rejection(fate)), shared);
+                    fail_batch(batch, Outcome::Rejected(rejection(fate)), shared);
                 } else {
-                    if batch.is_followed {
+                    if batch.blocks_staged_writes {
                         self.unstage_writes(shared);
                     }
-                    let before = shared.strays.len();
+                    let before = shared.unrouted.len();
                     shared.reroute_batch(batch);
-                    self.send_on_or_reject(before, reply, shared);
+                    self.forward_or_reject(before, reply, shared);
                 }
             }
             fate => {
                 batch.state = BatchState::Waiting;
-                batch.in_doubt |= !is_refusal(fate);
-                self.refusal = rejection(fate);
-                self.fail(shared);
+                batch.maybe_ran |= !is_refusal(fate);
+                self.last_rejection = rejection(fate);
+                self.back_off(shared);
             }
         }
         Ok(())
     }
 
-    /// Nothing of the frame at `at` has happened. Commands that merely shared it with a denied one are sent again.
+    /// Handles a frame that was denied and not executed: fails the denied commands and resends the rest.
     fn on_denied(&mut self, at: usize, reply: &ReplyView<'_>, shared: &mut Shared) {
         let batch = self.in_flight.remove(at).expect("found by the caller");
         if batch.atomic {
-            return settle(batch, Outcome::Rejected(Rejection::Malformed), shared);
+            return fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
         }
         let mut strays = Vec::new();
-        strays_of(&batch.frame, &batch.callers, &mut strays);
+        decode_all(&batch.frame, &batch.callers, &mut strays);
         for ((stray, caller), (row, _)) in
             strays.into_iter().zip(&batch.callers).zip(reply.answers())
         {
             if row.status == Status::Denied {
-                shared.completions.failed(
+                shared.completions.fail(
                     caller.ticket,
                     Outcome::Rejected(Rejection::Malformed),
                     Evidence::default(),
                 );
             } else {
-                shared.strays.push(stray);
+                shared.unrouted.push(stray);
             }
         }
-        if batch.is_followed {
+        if batch.blocks_staged_writes {
             self.unstage_writes(shared);
         }
     }
 
-    /// The strays from position `first` on were refused for want of room. Those of slots that the group does not serve
-    /// go where `refusal` says.
-    fn send_on_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut Shared) {
+    /// Handles the unrouted commands from index `first` on, which a group rejected for lack of space. A command is
+    /// forwarded if `refusal` names another owner for its slot, and fails otherwise.
+    fn forward_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut Shared) {
         let outcome = Outcome::Rejected(rejection(refusal.head.outcome));
-        for stray in shared.strays.split_off(first) {
-            if let Some(named) = refusal.elsewhere(stray.slot()) {
-                shared.misplaced.push(Misplaced {
-                    stray,
-                    asked: self.position,
-                    named,
-                    wanted: Vec::new(),
+        for command in shared.unrouted.split_off(first) {
+            if let Some(target) = refusal.redirect_for(command.slot()) {
+                shared.redirected.push(Misrouted {
+                    command,
+                    source: self.own_index,
+                    target,
+                    lock: Vec::new(),
                 });
                 continue;
             }
-            for caller in stray.callers() {
-                shared.completions.failed(caller.ticket, outcome, Evidence::default());
+            for caller in command.callers() {
+                shared.completions.fail(caller.ticket, outcome, Evidence::default());
             }
         }
     }
 
-    fn settle_answers(
+    fn complete_batch(
         &mut self,
         at: usize,
         reply: &ReplyView<'_>,
         shared: &mut Shared,
-    ) -> Result<(), Mismatch> {
+    ) -> Result<(), ReplyMismatch> {
         let batch = &self.in_flight[at];
-        if reply.len() != batch.callers.len() || batch.atomic && splits(batch, reply) {
-            return Err(Mismatch);
+        if reply.len() != batch.callers.len() || batch.atomic && splits_atomic_batch(batch, reply) {
+            return Err(ReplyMismatch);
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
         self.failures = 0;
         let (mut again, mut offset) = (false, 0);
-        let evidence = batch.evidence();
-        let (mut commands, mut verdicts) = (Vec::new(), Verdicts::of(&batch));
+        let evidence = batch.command_identities();
+        let (mut commands, mut verdicts) = (Vec::new(), AnswerClassifier::new(&batch));
         for (at, ((caller, evidence), (row, value))) in
             batch.callers.iter().zip(evidence).zip(reply.answers()).enumerate()
         {
-            let verdict = verdicts.judge(row, value, caller);
-            again |= verdict.is_again();
+            let verdict = verdicts.classify(row, value, caller);
+            again |= verdict.needs_resubmit();
             let place = Place { group: self.group, index: row.index, position: row.position };
             let evidence = Evidence { place, ..evidence };
             let range = offset..offset + value.len();
             offset = range.end;
-            if (is_step(caller.ticket) || may_be_long(row, value))
+            if (is_internal_ticket(caller.ticket) || may_start_transfer(row, value))
                 && let Some(step) =
-                    step_of(&batch, &mut commands, at, &verdict, row, value, evidence)
+                    step_outcome(&batch, &mut commands, at, &verdict, row, value, evidence)
             {
-                shared.completions.steps.push(step);
+                shared.completions.step_outcomes.push(step);
                 continue;
             }
-            settle_answer(caller.ticket, evidence, &verdict, row.number, value, range, shared);
+            complete_command(caller.ticket, evidence, &verdict, row.number, value, range, shared);
         }
         if again {
-            self.send_back(&batch, reply, shared);
-            if batch.is_followed {
-                // What was to come behind it still does.
+            self.requeue_unexecuted(&batch, reply, shared);
+            if batch.blocks_staged_writes {
+                // Reroute the staged writes too, so that they still execute after the resubmitted commands.
                 self.unstage_writes(shared);
             }
         }
@@ -236,61 +236,62 @@ impl Channel {
         Ok(())
     }
 
-    /// Gives back what is to be submitted anew.
-    fn send_back(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut Shared) {
+    /// Queues the commands of `batch` that had no effect for resubmission.
+    fn requeue_unexecuted(&self, batch: &Batch, reply: &ReplyView<'_>, shared: &mut Shared) {
         let mut strays = Vec::new();
-        strays_of(&batch.frame, &batch.callers, &mut strays);
-        let (mut rows, mut verdicts) = (reply.answers(), Verdicts::of(batch));
-        // Once one call has missed a source, those behind it bring theirs too, which saves each a round trip.
+        decode_all(&batch.frame, &batch.callers, &mut strays);
+        let (mut rows, mut verdicts) = (reply.answers(), AnswerClassifier::new(batch));
+        // Once the server misses one script's source, resend later calls with their sources too, to save round trips.
         let mut brought = None;
         for mut stray in strays {
-            // Those of an atomic batch are alike.
+            // The commands of an atomic batch are retried together, so the last answer represents all of them.
             let (row, value) = rows.nth(stray.len() - 1).expect("one for each command");
-            let Verdict::Again(no_effect) = verdicts.judge(row, value, &stray.caller) else {
+            let AnswerVerdict::Resubmit(no_effect) = verdicts.classify(row, value, &stray.caller)
+            else {
                 continue;
             };
             let is_put_off = matches!(row.status, Status::WindowExceeded | Status::ReplyFull);
             if is_put_off && row.number == sources::MISSING {
                 brought = Some(BTreeSet::new());
             }
-            if brought.as_mut().is_none_or(|brought| shared.sources.supply(&mut stray, brought)) {
-                no_effect.submit_anew(stray, self.position, value, shared);
+            if brought.as_mut().is_none_or(|brought| shared.scripts.restore(&mut stray, brought)) {
+                no_effect.resubmit(stray, self.own_index, value, shared);
             } else {
                 let outcome = Outcome::Rejected(Rejection::Malformed);
-                shared.completions.failed(stray.caller.ticket, outcome, Evidence::default());
+                shared.completions.fail(stray.caller.ticket, outcome, Evidence::default());
             }
         }
     }
 
-    /// The session of the frame at `at` is over. If no attempt is in doubt, its commands certainly
-    /// did not happen and get another session; else nobody can say any more.
+    /// Handles the session expiry of the frame at index `at`. Its commands are retried in a new session, unless an
+    /// earlier attempt may have executed, which makes their outcome unknown.
     fn on_session_expired(&mut self, at: usize, shared: &mut Shared) {
         let batch = self.in_flight.remove(at).expect("found by the caller");
-        let Some((session, _)) = batch.identity else {
-            // Reads have no session: whatever the server means, it did not read.
-            settle(batch, Outcome::Rejected(Rejection::Malformed), shared);
+        let Some((session, _)) = batch.write_id else {
+            // Reads have no session, so this reply is invalid and carries no result.
+            fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
             return;
         };
-        // Routed again now, staged writes could overtake the frame that they follow. They learn of the expiry later.
-        let must_stay = self.in_flight.iter().any(|other| other.is_followed);
+        // Keep the expired session while unsent writes wait for an earlier frame. Rerouting them now could reorder them.
+        let must_stay = self.in_flight.iter().any(|other| other.blocks_staged_writes);
         if self.session == Session::Open(session) && !must_stay {
             self.forget_session(shared);
         }
-        if batch.in_doubt && !is_planted(PlantedBug::ExpiryEndsDoubt) {
-            settle(batch, Outcome::Unknown(Doubt::SessionExpired), shared);
+        if batch.maybe_ran && !is_planted(PlantedBug::ExpiryEndsDoubt) {
+            fail_batch(batch, Outcome::Unknown(Doubt::SessionExpired), shared);
         } else {
             shared.reroute_batch(batch);
         }
     }
 
-    /// The node at the end of `link` does not lead; `leader` does, if it is known.
+    /// Handles a not-leader reply on `link`. `leader` is the server's leader hint, if it has one.
     fn redirect(&mut self, link: ConnectionId, leader: NodeId, shared: &mut Shared) {
         shared.counters.redirects += 1;
-        self.refusal = Rejection::NoLeader;
-        self.seeks_since.get_or_insert(shared.now);
-        self.lanes.fail(link, shared);
+        self.last_rejection = Rejection::NoLeader;
+        self.leader_search_start.get_or_insert(shared.now);
+        self.lanes.mark_failed(link, shared);
         if self.link != Some(link) {
-            // Already turned to another node by an earlier refusal.
+            // An earlier redirect has already switched the channel to another node.
             return;
         }
         let known = shared.routing.as_ref().is_some_and(|map| map.addresses.contains_key(&leader));
@@ -298,119 +299,119 @@ impl Channel {
             self.target = leader;
             self.failures = self.failures.saturating_add(1);
             if self.failures as usize > self.members.len() {
-                // Hints that lead in a circle: the nodes have yet to agree.
-                self.resume_at = shared.now + shared.pause(self.failures);
+                // The leader hints form a loop, so back off until the nodes agree.
+                self.resume_at = shared.now + shared.backoff(self.failures);
             }
         } else {
-            self.fail(shared);
+            self.back_off(shared);
             if !self.failures.is_multiple_of(TRIES_PER_MEMBER) {
                 return;
             }
-            // Where every known member knows no leader, the group may have other members by now.
+            // If no known member knows a leader, the group's membership may have changed.
             let tried = (self.failures / TRIES_PER_MEMBER) as usize;
             shared.map_stale |= tried.is_multiple_of(self.members.len());
-            self.rotate();
+            self.rotate_target();
         }
-        self.leave(shared);
+        self.release_target_links(shared);
     }
 
-    /// Whether a reply to this channel is to come on `link`.
-    pub(crate) fn awaits(&self, link: ConnectionId) -> bool {
-        self.attempts().any(|(on, _)| on == link)
+    pub(crate) fn awaits_reply_on(&self, link: ConnectionId) -> bool {
+        self.sent_requests().any(|(on, _)| on == link)
     }
 
-    /// Stops waiting for replies on `link`. What was sent there is in doubt, and is sent again.
-    pub(super) fn abandon(&mut self, link: ConnectionId) {
+    /// Stops waiting for replies on `link`. Its frames may have executed, and will be resent.
+    pub(super) fn abandon_requests(&mut self, link: ConnectionId) {
         for batch in self.in_flight.iter_mut().filter(|batch| batch.is_on(link)) {
-            batch.lose();
+            batch.mark_reply_lost();
         }
-        if matches!(self.session, Session::Opening { on, .. } if on == link) {
+        if matches!(self.session, Session::Opening { connection, .. } if connection == link) {
             self.session = Session::Closed;
         }
     }
 
-    /// A connection is gone, or answers this channel no more: what was sent on it is in doubt until it is
-    /// answered, here or elsewhere. Whether it was this channel's.
+    /// Handles a closed or unresponsive connection. Its frames have an unknown outcome until some node answers them.
+    /// Returns whether this channel used the connection.
     pub(crate) fn on_closed(&mut self, link: ConnectionId, shared: &mut Shared) -> bool {
-        self.lanes.fail(link, shared);
-        self.lose_probe(link, shared);
-        let was_called = self.successor.take_if(|it| it.1 == link).is_some();
+        self.lanes.mark_failed(link, shared);
+        self.reset_probe(link, shared);
+        let was_called = self.next_target.take_if(|it| it.1 == link).is_some();
         if was_called {
-            shared.leave(link);
+            shared.release_link(link);
         }
-        if self.link != Some(link) && !self.awaits(link) {
+        if self.link != Some(link) && !self.awaits_reply_on(link) {
             return was_called;
         }
-        self.abandon(link);
+        self.abandon_requests(link);
         if is_planted(PlantedBug::RetriedAsNew) {
             for batch in std::mem::take(&mut self.in_flight) {
                 shared.reroute_batch(batch);
             }
         }
         if self.link == Some(link) {
-            self.turn_away(shared);
+            self.fail_over(shared);
         }
         true
     }
 
-    /// The node asked is not heard any more: the next one is asked.
-    fn turn_away(&mut self, shared: &mut Shared) {
-        self.leave(shared);
-        self.refusal = Rejection::Unreachable;
-        self.seeks_since.get_or_insert(shared.now);
-        self.rotate();
+    /// Switches to the next member after the target has become unreachable.
+    fn fail_over(&mut self, shared: &mut Shared) {
+        self.release_target_links(shared);
+        self.last_rejection = Rejection::Unreachable;
+        self.leader_search_start.get_or_insert(shared.now);
+        self.rotate_target();
         if self.failures == 0 {
-            // The first loss: most likely the leader died, and another node may know more.
+            // Retry at once after the first failure: the leader probably died, and another node may know its successor.
             self.failures = 1;
         } else {
-            self.fail(shared);
+            self.back_off(shared);
             // Every member has been tried. If the group has left them all, only a new map can say where it is.
             shared.map_stale |= (self.failures as usize).is_multiple_of(self.members.len());
         }
     }
 }
 
-/// Whether the reply to an atomic batch says of a part of it that it is to be sent elsewhere.
-fn splits(batch: &Batch, reply: &ReplyView<'_>) -> bool {
-    let is_elsewhere = |(row, _): (Answer, &[u8])| Verdict::of(row, batch).is_again();
+/// Returns whether the reply asks to resend only part of an atomic batch.
+fn splits_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
+    let is_elsewhere =
+        |(row, _): (Answer, &[u8])| AnswerVerdict::from_answer(row, batch).needs_resubmit();
     reply.answers().any(is_elsewhere) && !reply.answers().all(is_elsewhere)
 }
 
 /// Gives every command of `batch` the same outcome.
-pub(super) fn settle(batch: Batch, outcome: Outcome<'static>, shared: &mut Shared) {
-    shared.fail_all(batch.callers.iter().zip(batch.evidence()), outcome);
+pub(super) fn fail_batch(batch: Batch, outcome: Outcome<'static>, shared: &mut Shared) {
+    shared.fail_all(batch.callers.iter().zip(batch.command_identities()), outcome);
     shared.recycle_batch(batch.frame, batch.callers);
 }
 
-/// Gives one command its outcome; one that is to be submitted anew gets none yet.
+/// Completes one command, unless it has to be resubmitted.
 #[inline]
-fn settle_answer(
+fn complete_command(
     ticket: u64,
     evidence: Evidence,
-    verdict: &Verdict,
+    verdict: &AnswerVerdict,
     number: i64,
     value: &[u8],
     range: Range<usize>,
     shared: &mut Shared,
 ) {
     match *verdict {
-        Verdict::Applied(effect) => {
-            shared.completions.applied(ticket, (effect, number), evidence, range);
+        AnswerVerdict::Applied(effect) => {
+            shared.completions.push_applied(ticket, (effect, number), evidence, range);
         }
-        Verdict::Waiting => shared.hold((ticket, number), evidence, value, range),
-        Verdict::Rejected(rejection) => {
-            shared.completions.failed(ticket, Outcome::Rejected(rejection), evidence);
+        AnswerVerdict::Waiting => shared.defer_outcome((ticket, number), evidence, value, range),
+        AnswerVerdict::Rejected(rejection) => {
+            shared.completions.fail(ticket, Outcome::Rejected(rejection), evidence);
         }
-        Verdict::Unknown(doubt) => {
-            // The place may be that of the refusal.
+        AnswerVerdict::Unknown(doubt) => {
+            // Clear the log position, because it may be that of the failed retry instead of the execution.
             let evidence = Evidence { place: Place::default(), ..evidence };
-            shared.completions.failed(ticket, Outcome::Unknown(doubt), evidence);
+            shared.completions.fail(ticket, Outcome::Unknown(doubt), evidence);
         }
-        Verdict::Again(_) => {}
+        AnswerVerdict::Resubmit(_) => {}
     }
 }
 
-/// Whether a frame with this fate certainly did not happen in this attempt.
+/// Returns whether this reply status guarantees that the attempt did not execute the frame.
 fn is_refusal(fate: Fate) -> bool {
     matches!(
         fate,
@@ -426,7 +427,7 @@ fn is_refusal(fate: Fate) -> bool {
     )
 }
 
-/// What a caller is told who loses patience after this refusal.
+/// Converts a frame's reply status into the rejection reported to the caller.
 fn rejection(fate: Fate) -> Rejection {
     match fate {
         Fate::NotLeader | Fate::Superseded => Rejection::NoLeader,

@@ -1,29 +1,29 @@
-//! Answers that are for a transfer, not for a caller: those to its steps, and those that say that the answer proper does
-//! not fit the frame.
+//! Detects answers that belong to a chunked transfer: replies to its steps, and notices that a result does not fit in
+//! the frame.
 
 use sunstar_base::stage::{CROWDED, Handle};
 use sunstar_wire::client::{Answer, OperationKind, Status};
 
-use super::verdict::Verdict;
+use super::verdict::AnswerVerdict;
 use crate::api::{Applied, Effect, Evidence, Outcome};
-use crate::core::batch::{Batch, strays_of};
-use crate::core::completions::{Step, is_step};
-use crate::core::stray::Stray;
+use crate::core::batch::{Batch, decode_all};
+use crate::core::completions::{Step, is_internal_ticket};
+use crate::core::stray::Unrouted;
 
-/// Whether an answer begins a transfer, if it is to the right kind of command.
+/// Returns whether an answer may start a chunked transfer, depending on the kind of command.
 #[inline]
-pub(super) fn may_be_long(row: Answer, value: &[u8]) -> bool {
+pub(super) fn may_start_transfer(row: Answer, value: &[u8]) -> bool {
     row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
 }
 
-/// What the answer to the command at `at` is to a transfer, if anything. `commands` keeps those of `batch` once they
-/// were read.
+/// Converts the answer to the command at index `at` into a transfer step's outcome, if it is one. `commands` caches the
+/// decoded commands of `batch`.
 #[cold]
-pub(super) fn step_of(
+pub(super) fn step_outcome(
     batch: &Batch,
-    commands: &mut Vec<Stray>,
+    commands: &mut Vec<Unrouted>,
     at: usize,
-    verdict: &Verdict,
+    verdict: &AnswerVerdict,
     row: Answer,
     value: &[u8],
     evidence: Evidence,
@@ -33,17 +33,17 @@ pub(super) fn step_of(
         Outcome::Applied(Applied { effect, number: row.number, value: &[], place: evidence.place })
     };
     let outcome = match *verdict {
-        Verdict::Applied(effect) => applied(effect),
-        Verdict::Waiting if is_step(ticket) => applied(Effect::Done),
-        Verdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
+        AnswerVerdict::Applied(effect) => applied(effect),
+        AnswerVerdict::Waiting if is_internal_ticket(ticket) => applied(Effect::Done),
+        AnswerVerdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
         _ => return None,
     };
     let step = Step { ticket, outcome, evidence, value: value.to_vec(), command: None };
-    if is_step(ticket) {
+    if is_internal_ticket(ticket) {
         return Some(step);
     }
     if commands.is_empty() {
-        strays_of(&batch.frame, &batch.callers, commands);
+        decode_all(&batch.frame, &batch.callers, commands);
     }
     let command = commands.get(at)?;
     let is_long = match command.kind() {

@@ -1,113 +1,116 @@
-//! Turns a channel to a leader that no refusal has named.
+//! Switches a channel to a new leader that it learned of without a redirect.
 //!
-//! A follower answers reads, a silent leader answers nothing, and each leader of a lane accepts everything. So the channel
-//! also learns of leaders from replies, from an inquiry (`inquiry`), from maps (`lanes`), and in a gateway from its node.
+//! A follower answers reads, a silent leader answers nothing, and each leader of a lane accepts everything. So the
+//! channel also learns of leaders from replies, from probes (`inquiry`), from maps (`lanes`), and in a gateway from its
+//! node.
 //!
 //! ```text
 //! named ─▶ connecting ─▶ new frames wait ─┬─ the target has answered all ──────────────────┬─▶ the successor is the target
 //!                                         └─ the target is silent: its frames are in doubt ┘
 //! ```
 //!
-//! The channel goes on with its target until the new connection stands, so a leader that this client cannot reach costs it
-//! nothing. Frames in doubt are sent again under their sequences, as after a lost connection.
+//! The channel keeps its target until the new connection is ready, so a leader that this client cannot reach costs it
+//! nothing. Unanswered frames are resent with the same sequence numbers, as after a lost connection.
 
 use sunstar_base::{ConnectionId, Micros, NodeId};
 
 use super::Channel;
 use crate::core::shared::Shared;
 
-/// The time between two attempts to leave a target that answers.
-const CALL_EVERY: Micros = Micros::from_secs(2);
+/// The minimum time between attempts to switch away from a responsive target.
+const LEADER_SWITCH_INTERVAL: Micros = Micros::from_secs(2);
 
 impl Channel {
-    /// The target has answered a frame, and says that `leader` leads the first lane.
+    /// Handles the leader hint in a successful reply from the target. `leader` leads the first lane.
     #[inline]
-    pub(super) fn note_leader(&mut self, leader: NodeId, shared: &mut Shared) {
+    pub(super) fn on_leader_hint(&mut self, leader: NodeId, shared: &mut Shared) {
         if self.has_lanes() {
             return;
         }
-        if let Some((_, call)) = self.successor.take_if(|it| it.0 != leader) {
-            shared.leave(call);
+        if let Some((_, call)) = self.next_target.take_if(|it| it.0 != leader) {
+            shared.release_link(call);
         }
-        self.call_when_due(leader, shared);
+        self.prepare_switch_if_due(leader, shared);
     }
 
-    /// Takes the leader that a gateway's node knows. Returns whether the channel is to be pumped.
+    /// Handles the leader reported by a gateway's own node. Returns whether the channel needs flushing.
     ///
-    /// The node's knowledge may be older than the last redirection, so only a change counts. The node's own lane is tried
-    /// again and again, because no other leader would send the gateway back.
-    pub(crate) fn see_leader(
+    /// The report may be older than the last redirect, so only a change counts. A lane led by the local node is retried
+    /// periodically, because no other leader would redirect the gateway back to it.
+    pub(crate) fn on_local_hint(
         &mut self,
         leader: Option<NodeId>,
         is_up: impl Fn(NodeId) -> bool,
         shared: &mut Shared,
     ) -> bool {
-        let is_news = std::mem::replace(&mut self.named, leader) != leader;
+        let is_news = std::mem::replace(&mut self.hint, leader) != leader;
         let counts = self.has_own_lane(shared) || is_news && !self.has_lanes();
         let Some(leader) = leader.filter(|_| counts) else { return is_news };
         if !is_news {
-            self.call_when_due(leader, shared);
-        } else if !is_up(self.target) || self.attempts().next().is_none() {
-            self.turn_to(leader, shared);
+            self.prepare_switch_if_due(leader, shared);
+        } else if !is_up(self.target) || self.sent_requests().next().is_none() {
+            self.switch_target(leader, shared);
         } else {
             self.resume_at = shared.now;
-            self.call_successor(leader, shared);
+            self.prepare_switch(leader, shared);
         }
-        is_news || self.successor.is_some()
+        is_news || self.next_target.is_some()
     }
 
     #[inline]
-    fn call_when_due(&mut self, leader: NodeId, shared: &mut Shared) {
-        if leader != self.target && self.successor.is_none() && shared.now >= self.successor_at {
-            self.call_successor(leader, shared);
-            if self.successor.is_some() {
-                self.successor_at = shared.now + CALL_EVERY;
+    fn prepare_switch_if_due(&mut self, leader: NodeId, shared: &mut Shared) {
+        if leader != self.target && self.next_target.is_none() && shared.now >= self.next_switch_at
+        {
+            self.prepare_switch(leader, shared);
+            if self.next_target.is_some() {
+                self.next_switch_at = shared.now + LEADER_SWITCH_INTERVAL;
             }
         }
     }
 
-    /// Connects to `leader`, in place of any earlier successor. If it is the target, the channel stays.
-    pub(super) fn call_successor(&mut self, leader: NodeId, shared: &mut Shared) {
-        if let Some((_, call)) = self.successor.take() {
-            shared.leave(call);
+    /// Connects to `leader` as the next target, unless it is the current one. Cancels any pending switch.
+    pub(super) fn prepare_switch(&mut self, leader: NodeId, shared: &mut Shared) {
+        if let Some((_, call)) = self.next_target.take() {
+            shared.release_link(call);
         }
         if leader != self.target {
-            self.successor = shared.join(leader, self.group).map(|call| (leader, call));
+            self.next_target = shared.acquire_link(leader, self.group).map(|call| (leader, call));
         }
     }
 
-    /// Turns to the successor, if its connection stands. Returns whether new frames must wait for that: they are not to
-    /// overtake those that the target has yet to answer.
-    pub(super) fn turn_to_successor(&mut self, shared: &mut Shared) -> bool {
-        let Some((leader, _)) = self.successor.filter(|it| shared.is_ready(it.1)) else {
+    /// Switches to the next target if its connection is ready. Returns whether new frames must wait, so that they do
+    /// not overtake frames that the current target has not answered.
+    pub(super) fn switch_if_ready(&mut self, shared: &mut Shared) -> bool {
+        let Some((leader, _)) = self.next_target.filter(|it| shared.is_ready(it.1)) else {
             return false;
         };
-        let waits = self.link.is_some_and(|link| self.awaits(link)) && !self.is_stalled(shared);
+        let waits =
+            self.link.is_some_and(|link| self.awaits_reply_on(link)) && !self.is_stalled(shared);
         if !waits {
-            self.turn_to(leader, shared);
+            self.switch_target(leader, shared);
         }
         waits
     }
 
-    /// Makes `leader` the target at once. It gets the frames that the last target has not answered.
-    fn turn_to(&mut self, leader: NodeId, shared: &mut Shared) {
+    /// Switches to `leader` immediately, and resends to it the frames that the previous node has not answered.
+    fn switch_target(&mut self, leader: NodeId, shared: &mut Shared) {
         if let Some(link) = self.link.filter(|_| leader != self.target) {
-            self.abandon(link);
+            self.abandon_requests(link);
         }
-        // The successor's connection lingers, and is joined again if it leads to the group's core.
-        self.leave(shared);
-        (self.target, self.resume_at, self.seeks_since) = (leader, shared.now, None);
+        // The released connection to `leader` stays open, and is reacquired if it reaches the group's core.
+        self.release_target_links(shared);
+        (self.target, self.resume_at, self.leader_search_start) = (leader, shared.now, None);
         self.abandon_former_leaders(shared);
     }
 
     /// Stops waiting for the nodes that are neither the target nor the leader of a lane.
     pub(super) fn abandon_former_leaders(&mut self, shared: &Shared) {
         let leads = |node| node == self.target || self.lanes.has_leader(node);
-        let links = self.attempts().map(|(link, _)| link);
+        let links = self.sent_requests().map(|(link, _)| link);
         let former: Vec<ConnectionId> =
-            links.filter(|&link| !shared.node_at(link).is_some_and(leads)).collect();
+            links.filter(|&link| !shared.remote_node(link).is_some_and(leads)).collect();
         for link in former {
-            self.abandon(link);
+            self.abandon_requests(link);
         }
     }
 }

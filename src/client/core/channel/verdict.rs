@@ -1,100 +1,108 @@
-//! What an answer means for its command: the caller's outcome, or that it had no effect and is to be submitted anew.
+//! Classifies a command's answer as a final outcome or as a reason to resubmit.
 //!
-//! A command that is submitted anew gets another sequence, under which no session knows it. So only a [`NoEffect`] leads
-//! there, and only this file makes one.
+//! A resubmitted command gets a new sequence number and is not deduplicated. Resubmitting therefore requires a
+//! [`NoEffectProof`], which only this file can create.
 
 use sunstar_base::GroupId;
-use sunstar_txn::FOREIGN;
+use sunstar_txn::FOREIGN_KEY_ANSWER;
 use sunstar_wire::client::{Answer, Status};
 
 use crate::api::{Doubt, Effect, Rejection};
 use crate::core::batch::Batch;
-use crate::core::long::meaning_of;
+use crate::core::long::status_to_result;
 use crate::core::planted::{PlantedBug, is_planted};
-use crate::core::shared::{Misplaced, Shared};
-use crate::core::stray::{Caller, Stray};
+use crate::core::shared::{Misrouted, Shared};
+use crate::core::stray::{Caller, Unrouted};
 
-/// What a group says of one command.
-pub(super) enum Verdict {
+/// The classification of a group's answer to one command.
+pub(super) enum AnswerVerdict {
     Applied(Effect),
-    /// It waits for an element.
+    /// The command is blocked, waiting for an element.
     Waiting,
     Rejected(Rejection),
     Unknown(Doubt),
-    Again(NoEffect),
+    Resubmit(NoEffectProof),
 }
 
-/// Proof that a command changed nothing, and never will under its sequence. That holds for a write even if earlier
-/// attempts were in doubt: its session remembers the answer, and gives it to any copy of the frame that is still on its way.
-pub(super) struct NoEffect {
+/// Proof that a command had no effect, and never will under its sequence number. For a write this holds even after lost
+/// replies, because the session returns the same answer to any delayed duplicate.
+pub(super) struct NoEffectProof {
     /// The group to ask instead, if the slot is not served where it was sent.
-    elsewhere: Option<GroupId>,
+    redirect_to: Option<GroupId>,
 }
 
-/// Judges the answers to one frame, in their order.
-pub(super) struct Verdicts<'a> {
+/// Classifies the answers to one frame, in order.
+pub(super) struct AnswerClassifier<'a> {
     batch: &'a Batch,
-    /// The last one was a read that has no result yet. Its followers are read again, or they would be older than it.
-    is_stopped: bool,
-    /// The same for the later reads of its stream, if it has met a lock.
+    /// Whether the previous read has no result yet. If so, reads ordered after it are resent, so that they see no older
+    /// state.
+    previous_read_pending: bool,
+    /// The command stream in which a read hit a lock. Its later reads are repeated, to preserve their order.
     locked_stream: Option<u64>,
 }
 
-impl<'a> Verdicts<'a> {
-    pub(super) const fn of(batch: &'a Batch) -> Self {
-        Self { batch, is_stopped: false, locked_stream: None }
+impl<'a> AnswerClassifier<'a> {
+    pub(super) const fn new(batch: &'a Batch) -> Self {
+        Self { batch, previous_read_pending: false, locked_stream: None }
     }
 
     #[inline]
-    pub(super) fn judge(&mut self, row: Answer, value: &[u8], caller: &Caller) -> Verdict {
+    pub(super) fn classify(&mut self, row: Answer, value: &[u8], caller: &Caller) -> AnswerVerdict {
         let is_behind_lock =
             self.locked_stream == Some(caller.stream) && row.status != Status::WrongSlot;
-        if self.is_stopped && caller.follows || is_behind_lock {
-            return Verdict::Again(NoEffect { elsewhere: None });
+        if self.previous_read_pending && caller.follows_previous || is_behind_lock {
+            return AnswerVerdict::Resubmit(NoEffectProof { redirect_to: None });
         }
-        self.is_stopped = (row.status == Status::WrongSlot || caller.is_call && value == FOREIGN)
-            && self.batch.identity.is_none();
-        if self.is_stopped && row.status == Status::WrongSlot && !value.is_empty() {
+        self.previous_read_pending = (row.status == Status::WrongSlot
+            || caller.is_redis_command && value == FOREIGN_KEY_ANSWER)
+            && self.batch.write_id.is_none();
+        if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
             self.locked_stream = Some(caller.stream);
         }
-        Verdict::of(row, self.batch)
+        AnswerVerdict::from_answer(row, self.batch)
     }
 }
 
-impl Verdict {
-    /// Of the answer `row` to one of the commands of `batch`.
+impl AnswerVerdict {
+    /// Classifies the answer `row` to a command of `batch`.
     #[inline]
-    pub(super) fn of(row: Answer, batch: &Batch) -> Self {
-        let is_read = batch.identity.is_none();
+    pub(super) fn from_answer(row: Answer, batch: &Batch) -> Self {
+        let is_read = batch.write_id.is_none();
         match row.status {
             Status::Waiting => Self::Waiting,
             Status::WrongSlot => {
                 let named = GroupId(u32::try_from(row.number).unwrap_or_default());
-                Self::Again(NoEffect { elsewhere: Some(named) })
+                Self::Resubmit(NoEffectProof { redirect_to: Some(named) })
             }
-            // It was put off. No sequence is sent that lies beyond its session's window.
-            Status::WindowExceeded => Self::Again(NoEffect { elsewhere: None }),
+            // This status means that the group deferred the command, since the client never exceeds the session window.
+            Status::WindowExceeded => Self::Resubmit(NoEffectProof { redirect_to: None }),
             Status::ReplyFull if is_read || is_planted(PlantedBug::ExecutedSentAgain) => {
-                Self::Again(NoEffect { elsewhere: None })
+                Self::Resubmit(NoEffectProof { redirect_to: None })
             }
             Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
-            status => meaning_of(status).map_or_else(Self::Rejected, Self::Applied),
+            status => status_to_result(status).map_or_else(Self::Rejected, Self::Applied),
         }
     }
 
-    pub(super) const fn is_again(&self) -> bool {
-        matches!(self, Self::Again(_))
+    pub(super) const fn needs_resubmit(&self) -> bool {
+        matches!(self, Self::Resubmit(_))
     }
 }
 
-impl NoEffect {
-    /// Has the command routed anew. `asked`: the position of the channel that sent it, and `value` that of the answer.
-    pub(super) fn submit_anew(self, stray: Stray, asked: usize, value: &[u8], shared: &mut Shared) {
-        match self.elsewhere {
-            Some(named) => {
-                shared.misplaced.push(Misplaced { stray, asked, named, wanted: value.to_vec() });
+impl NoEffectProof {
+    /// Queues the command for rerouting. `asked` is the index of its channel, and `value` is the answer's payload.
+    pub(super) fn resubmit(
+        self,
+        command: Unrouted,
+        source: usize,
+        value: &[u8],
+        shared: &mut Shared,
+    ) {
+        match self.redirect_to {
+            Some(target) => {
+                shared.redirected.push(Misrouted { command, source, target, lock: value.to_vec() });
             }
-            None => shared.strays.push(stray),
+            None => shared.unrouted.push(command),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Commands that keep their order between slots, at no cost while one group runs them all.
 //!
 //! A command may *follow* the one that was submitted before it. A group stops such a chain at the first command that it
-//! cannot run now (`schema/across.md`); for reads, `channel/verdict` does.
+//! cannot run now (`schema/across.md`); for reads, the client stops the chain itself.
 //!
-//! **Invariant:** a follower is sent only right behind its predecessor, in the same frame. Whenever that cannot be, it is
-//! *parked*, and so are those behind it. Only the caller knows when the predecessor has ended, so the caller resumes them.
+//! **Invariant:** a follower is sent only right behind its predecessor, in the same frame. Otherwise it is *parked*,
+//! with the rest of its chain. Only the caller knows when the predecessor has ended, so the caller resumes them.
 
 use sunstar_base::{Slot, Time};
 use sunstar_wire::client::OperationKind;
@@ -12,41 +12,41 @@ use sunstar_wire::client::OperationKind;
 use super::Core;
 use crate::api::Rejection;
 use crate::core::fields::Fields;
-use crate::core::stray::{Caller, Parked, Stray};
+use crate::core::stray::{Caller, Parked, Unrouted};
 
 #[doc(hidden)]
 impl Core {
-    /// Sets whether each further command of `submit_with_tail` and `resume` follows the one before it. Needs
+    /// Sets whether `submit_with_tail` and `resume` chain each command to run directly after the previous one. Needs
     /// `Options::in_order`.
     #[inline]
     pub const fn chain(&mut self, follows: bool) {
         self.is_chaining = follows;
     }
 
-    /// If the next command is a follower, it is parked.
+    /// Makes the next ordered command wait for the caller to resume it, instead of sending it after its predecessor.
     pub const fn break_chain(&mut self) {
-        self.serial += 1;
+        self.last_submit_order += 1;
     }
 
-    /// Sets whether groups are told of chains. They take no such writes before cluster version 5.
+    /// Sets whether chained writes are flagged on the wire. Groups accept the flag from cluster version 5.
     pub const fn mark_chains(&mut self, marks: bool) {
-        self.shared.marks_chains = marks;
+        self.shared.flags_chained_writes = marks;
     }
 
-    /// The next command that was parked. It has no outcome until it is resumed or rejected.
+    /// Takes the next command that was held back to preserve order. It has no outcome until it is resumed or rejected.
     #[inline]
     pub fn take_parked(&mut self) -> Option<Parked> {
-        self.parked.pop_front()
+        self.parked_commands.pop_front()
     }
 
-    /// Submits it again, with a new deadline.
+    /// Resubmits a parked command with a new deadline.
     pub fn resume(&mut self, now: Time, Parked(stray): &Parked) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         let caller = self.chained_caller(stray.caller.ticket, stray.kind());
         self.route(stray.slot(), &stray.fields(), caller);
     }
 
-    /// Gives it this outcome.
+    /// Completes a parked command as rejected for `reason`.
     pub fn reject_parked(&mut self, Parked(stray): &Parked, reason: Rejection) {
         self.reject_all(std::slice::from_ref(stray), reason);
     }
@@ -55,15 +55,16 @@ impl Core {
 impl Core {
     #[inline]
     pub(super) fn chained_caller(&mut self, ticket: u64, kind: OperationKind) -> Caller {
-        let (follows, is_call) = (self.is_chaining, kind == OperationKind::Call);
-        Caller { follows, is_call, ..self.caller(ticket) }
+        let (follows_previous, is_redis_command) = (self.is_chaining, kind == OperationKind::Call);
+        Caller { follows_previous, is_redis_command, ..self.new_caller(ticket) }
     }
 
     #[inline]
-    pub(super) fn follow_or_park(&mut self, slot: Slot, command: &Fields<'_>, caller: Caller) {
+    pub(super) fn chain_or_park(&mut self, slot: Slot, command: &Fields<'_>, caller: Caller) {
         let channel = self.channel_of(slot).map(|position| &mut self.channels[position]);
-        if !channel.is_some_and(|channel| channel.maybe_follow(command, caller, &self.shared)) {
-            self.parked.push_back(Parked(Stray::new(&[*command], caller)));
+        if !channel.is_some_and(|channel| channel.try_stage_chained(command, caller, &self.shared))
+        {
+            self.parked_commands.push_back(Parked(Unrouted::new(&[*command], caller)));
         }
     }
 }

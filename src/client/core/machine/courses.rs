@@ -1,11 +1,11 @@
-//! Which channel a command takes, and where it waits while there is none.
+//! Routes commands to their group's channel, and queues those that cannot be routed yet.
 //!
 //! ```text
-//!   submit ─▶ slot ─▶ detour, else map ─▶ channel ─────▶ …
+//!   submit ─▶ slot ─▶ redirect, or map ─▶ channel ─────▶ …
 //!               ▲          │
-//!               │          ├ slot on its way: waits in its detour for a pause to end
-//!               │          └ no group known:  waits in `unmapped` for a map
-//!               └── strays, at the next poll ◀── a channel certainly did not execute it
+//!               │          ├ migrating slot:  waits for the redirect's pause to end
+//!               │          └ no group known:  waits in `awaiting_map` for a map
+//!               └── rerouted at the next poll ◀── a channel certainly did not execute it
 //! ```
 
 use std::slice;
@@ -16,142 +16,143 @@ use sunstar_wire::client::OperationKind;
 
 use super::Core;
 use crate::api::{Evidence, Outcome, Rejection};
-use crate::core::detours::{Turn, take_late};
+use crate::core::detours::{Redirect, take_expired};
 use crate::core::fields::Fields;
 use crate::core::planted::{PlantedBug, is_planted};
-use crate::core::shared::Misplaced;
-use crate::core::stray::{Caller, Stray};
+use crate::core::shared::Misrouted;
+use crate::core::stray::{Caller, Unrouted};
 
-/// More than a round trip to most clusters.
-const LAST_CALL_MAX: Micros = Micros::from_millis(500);
+/// The cap on the time that a command must have left to be retried. It exceeds a round trip to most clusters.
+const RETRY_TIME_MARGIN_MAX: Micros = Micros::from_millis(500);
 
 impl Core {
-    /// Stages a command, or an atomic batch of several, with the channel of its slot, or keeps it until
-    /// that is known. `caller`: of the first.
+    /// Stages a command or atomic batch on its slot's channel, or queues it until it can be routed. `caller` belongs to
+    /// the first command.
     pub(super) fn route(&mut self, slot: Slot, commands: &[Fields<'_>], caller: Caller) {
-        if caller.follows
+        if caller.follows_previous
             && !(is_planted(PlantedBug::PipelinePassesHold)
-                && (self.detours.has_waiting() || !self.queued.is_empty()))
+                && (self.redirects.has_paused_commands() || !self.waiters.is_empty()))
         {
-            self.follow_or_park(slot, &commands[0], caller);
-        } else if !self.queued.is_empty()
-            && let Some(place) = self.queued.ahead_of(caller.stream, slot)
-            && !passes_locks(&commands[0])
+            self.chain_or_park(slot, &commands[0], caller);
+        } else if !self.waiters.is_empty()
+            && let Some(place) = self.waiters.find_by_stream(caller.stream, slot)
+            && !bypasses_locks(&commands[0])
             && !is_planted(PlantedBug::PipelinePassesHold)
         {
-            self.queued.join(place, Stray::new(commands, caller));
+            self.waiters.add_command(place, Unrouted::new(commands, caller));
         } else if self.unmapped_slots.contains(&slot) {
-            self.await_map(Stray::new(commands, caller));
-        } else if self.detours.is_paused(slot, self.shared.now)
-            && !(is_planted(PlantedBug::PipelinePassesHold) && self.detours.has_waiting())
+            self.await_map(Unrouted::new(commands, caller));
+        } else if self.redirects.is_paused(slot, self.shared.now)
+            && !(is_planted(PlantedBug::PipelinePassesHold) && self.redirects.has_paused_commands())
         {
-            if caller.deadline <= self.shared.now + self.last_call() {
-                return self.reject(&Stray::new(commands, caller), Rejection::SlotMoving);
+            if caller.deadline <= self.shared.now + self.retry_margin() {
+                return self.reject(&Unrouted::new(commands, caller), Rejection::SlotMoving);
             }
-            let resume_at = self.detours.hold(slot, Stray::new(commands, caller));
-            self.shared.wake_before(resume_at.min(caller.deadline));
+            let resume_at = self.redirects.pause_command(slot, Unrouted::new(commands, caller));
+            self.shared.schedule_wakeup(resume_at.min(caller.deadline));
         } else if let Some(position) = self.channel_of(slot) {
             self.channels[position].stage(commands, caller, &mut self.shared);
-            self.queue(position);
+            self.mark_dirty(position);
         } else {
-            self.await_map(Stray::new(commands, caller));
+            self.await_map(Unrouted::new(commands, caller));
         }
     }
 
-    /// The same for a new command. The steps of a transaction end holds, so they do not wait like those that met one.
+    /// Routes a newly submitted command. Transaction steps bypass a slot's pause, because they release its locks.
     #[inline]
     pub(super) fn route_new(&mut self, slot: Slot, command: &Fields<'_>, caller: Caller) {
-        if self.detours.has_waiting()
-            && passes_locks(command)
+        if self.redirects.has_paused_commands()
+            && bypasses_locks(command)
             && let Some(position) = self.channel_of(slot)
         {
             self.channels[position].stage(slice::from_ref(command), caller, &mut self.shared);
-            return self.queue(position);
+            return self.mark_dirty(position);
         }
         self.route(slot, slice::from_ref(command), caller);
     }
 
-    /// Routes what came back from a channel, and what waited for the end of a pause.
-    pub(super) fn route_strays(&mut self) {
-        let resume_at = self.detours.release(self.shared.now, &mut self.shared.strays);
+    /// Routes the commands that channels have returned, and those whose redirect pause has ended.
+    pub(super) fn route_pending(&mut self) {
+        let resume_at = self.redirects.resume(self.shared.now, &mut self.shared.unrouted);
         if let Some(time) = resume_at {
-            self.shared.wake_before(time);
+            self.shared.schedule_wakeup(time);
         }
-        if self.shared.strays.is_empty() {
+        if self.shared.unrouted.is_empty() {
             return;
         }
-        let mut strays = std::mem::take(&mut self.shared.strays);
+        let mut strays = std::mem::take(&mut self.shared.unrouted);
         // Commands of about the same age share a frame, which has one deadline.
-        strays.sort_by_key(|stray| (stray.caller.serial, stray.caller.deadline));
+        strays.sort_by_key(|stray| (stray.caller.submit_order, stray.caller.deadline));
         for stray in strays {
             self.route(stray.slot(), &stray.fields(), stray.caller);
         }
     }
 
-    /// Sends on what came back because the group asked does not serve the slot: to the group that
-    /// was named, unless an earlier answer or a newer map has turned the slot already.
-    pub(super) fn send_on(&mut self) {
-        for Misplaced { stray, asked, named, wanted } in std::mem::take(&mut self.shared.misplaced)
+    /// Forwards commands that were sent to the wrong group. They follow the redirect, unless an earlier redirect or a
+    /// newer map has already changed the slot's target.
+    pub(super) fn forward_redirected(&mut self) {
+        for Misrouted { command: stray, source, target, lock } in
+            std::mem::take(&mut self.shared.redirected)
         {
             let slot = stray.slot();
             self.shared.counters.rerouted += stray.len() as u64;
-            if !wanted.is_empty() {
-                self.enqueue(stray, wanted);
-            } else if self.channel_of(slot) != Some(asked) {
-                self.shared.strays.push(stray);
-            } else if let Some(named) = self.listed_channel(named) {
-                let turn = Turn { asked, named, mapped: self.mapped_channel(slot) };
+            if !lock.is_empty() {
+                self.wait_for_lock(stray, lock);
+            } else if self.channel_of(slot) != Some(source) {
+                self.shared.unrouted.push(stray);
+            } else if let Some(target) = self.channel_of_group(target) {
+                let turn = Redirect { source, target, owner: self.mapped_channel(slot) };
                 self.shared.map_stale |=
-                    self.detours.turn(slot, turn, self.shared.now, &mut self.shared.random);
-                self.shared.strays.push(stray);
+                    self.redirects.record(slot, turn, self.shared.now, &mut self.shared.random);
+                self.shared.unrouted.push(stray);
             } else {
-                let waiting = self.detours.forget(slot);
-                self.shared.strays.extend(waiting);
+                let waiting = self.redirects.remove_redirect(slot);
+                self.shared.unrouted.extend(waiting);
                 self.await_map(stray);
             }
         }
     }
 
-    /// A newer map than was known: what the groups said before counts no more.
-    pub(super) fn forget_detours(&mut self) {
-        let waiting = self.detours.clear();
-        self.shared.strays.extend(waiting);
+    /// Discards all slot redirects, which a newer map supersedes, and requeues their paused commands.
+    pub(super) fn clear_redirects(&mut self) {
+        let waiting = self.redirects.clear();
+        self.shared.unrouted.extend(waiting);
     }
 
-    /// Settles what waits for a channel and ran out of time.
-    pub(super) fn expire_strays(&mut self) {
+    /// Rejects the commands that timed out while waiting to be routed.
+    pub(super) fn expire_unrouted(&mut self) {
         let now = self.shared.now;
         let mut late = Vec::new();
-        let resume_at = self.detours.expire(now, &mut late);
+        let resume_at = self.redirects.expire(now, &mut late);
         self.reject_all(&late, Rejection::SlotMoving);
         late.clear();
-        let mapped_by = take_late(&mut self.unmapped, now, &mut late);
-        if self.unmapped.is_empty() {
+        let mapped_by = take_expired(&mut self.awaiting_map, now, &mut late);
+        if self.awaiting_map.is_empty() {
             self.unmapped_slots.clear();
         }
         self.reject_all(&late, Rejection::Unreachable);
         for time in [resume_at, mapped_by].into_iter().flatten() {
-            self.shared.wake_before(time);
+            self.shared.schedule_wakeup(time);
         }
     }
 
-    /// Settles what waits for a channel: the client ends.
-    pub(super) fn reject_strays(&mut self) {
-        self.forget_detours();
-        let mut strays = std::mem::take(&mut self.shared.strays);
-        strays.append(&mut self.unmapped);
+    /// Rejects all commands that are waiting to be routed, because the client is closing.
+    pub(super) fn reject_unrouted(&mut self) {
+        self.clear_redirects();
+        let mut strays = std::mem::take(&mut self.shared.unrouted);
+        strays.append(&mut self.awaiting_map);
         strays.extend(
-            std::mem::take(&mut self.queued).places.into_values().flat_map(|it| it.commands),
+            std::mem::take(&mut self.waiters).entries.into_values().flat_map(|it| it.commands),
         );
         self.reject_all(&strays, Rejection::Closed);
     }
 
     /// The channel of the group to be asked for `slot`, as far as is known.
     pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
-        self.detours.channel_of(slot).or_else(|| self.mapped_channel(slot))
+        self.redirects.channel_of(slot).or_else(|| self.mapped_channel(slot))
     }
 
-    /// That group.
+    /// Returns the group that commands for `slot` are currently sent to.
     #[doc(hidden)]
     #[inline]
     pub fn group_of(&self, slot: Slot) -> Option<GroupId> {
@@ -163,40 +164,40 @@ impl Core {
     }
 
     /// The channel of a group that the newest map lists.
-    fn listed_channel(&self, group: GroupId) -> Option<usize> {
+    fn channel_of_group(&self, group: GroupId) -> Option<usize> {
         let position = *self.by_group.get(&group)?;
-        self.channels[position].is_listed().then_some(position)
+        self.channels[position].is_in_map().then_some(position)
     }
 
-    fn await_map(&mut self, stray: Stray) {
+    fn await_map(&mut self, stray: Unrouted) {
         self.shared.map_stale = true;
-        self.shared.wake_before(stray.caller.deadline);
+        self.shared.schedule_wakeup(stray.caller.deadline);
         if self.shared.options.in_order {
             self.unmapped_slots.insert(stray.slot());
         }
-        self.unmapped.push(stray);
+        self.awaiting_map.push(stray);
     }
 
-    /// How much patience must be left for another attempt at a slot on its way: one that is under
-    /// way when patience ends leaves a doubt where there was none.
-    pub(super) fn last_call(&self) -> Micros {
-        LAST_CALL_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
+    /// Returns the time that a command must have left to retry a migrating slot. Timing out in flight would turn a
+    /// definite rejection into an unknown outcome.
+    pub(super) fn retry_margin(&self) -> Micros {
+        RETRY_TIME_MARGIN_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
     }
 
-    pub(super) fn reject_all(&mut self, strays: &[Stray], reason: Rejection) {
+    pub(super) fn reject_all(&mut self, strays: &[Unrouted], reason: Rejection) {
         for stray in strays {
             self.reject(stray, reason);
         }
     }
 
-    fn reject(&mut self, stray: &Stray, reason: Rejection) {
+    fn reject(&mut self, stray: &Unrouted, reason: Rejection) {
         for caller in stray.callers() {
             let outcome = Outcome::Rejected(reason);
-            self.shared.completions.failed(caller.ticket, outcome, Evidence::default());
+            self.shared.completions.fail(caller.ticket, outcome, Evidence::default());
         }
     }
 }
 
-fn passes_locks(command: &Fields<'_>) -> bool {
+fn bypasses_locks(command: &Fields<'_>) -> bool {
     command.kind == OperationKind::Call && Step::passes_holds(command.value)
 }

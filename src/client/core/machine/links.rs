@@ -1,71 +1,70 @@
-//! Connections that come about, break, fall silent or are not needed any more, and the channels on them.
+//! The connection lifecycle (handshake, loss, timeout, idle close) and its effect on channels.
 
 use sunstar_base::{ConnectionId, PeerCore, Time};
 
-use super::{Core, Distrust};
-use crate::core::link::{LINGER, Phase, Purpose};
+use super::{BadFrame, Core};
+use crate::core::link::{IDLE_TIMEOUT, Phase, Purpose};
 use crate::core::map_fetch::MapFetch;
 
 impl Core {
-    /// The connection has reached `end`, on a node of `smp` cores: what waited for it can be sent.
+    /// Handles a completed handshake with `end`, on a node with `smp` cores, and wakes the waiting channels.
     pub(super) fn on_ready(
         &mut self,
         connection: ConnectionId,
         end: PeerCore,
         smp: u16,
-    ) -> Result<(), Distrust> {
+    ) -> Result<(), BadFrame> {
         let link = self.shared.links.get_mut(&connection).expect("found by the caller");
-        if !link.welcome(end.node, end.core) {
-            return Err(Distrust);
+        if !link.finish_handshake(end.node, end.core) {
+            return Err(BadFrame);
         }
         let purpose = link.purpose;
-        self.refusals = None;
-        self.shared.learn_smp(end.node, smp);
-        self.shared.learn_distance(end.node, connection);
-        if purpose == Purpose::Map {
-            MapFetch::ask(connection, &mut self.shared);
+        self.connect_refusals = None;
+        self.shared.record_core_count(end.node, smp);
+        self.shared.record_handshake_rtt(end.node, connection);
+        if purpose == Purpose::MapFetch {
+            MapFetch::send_request(connection, &mut self.shared);
             return Ok(());
         }
-        self.keep(connection);
+        self.reset_idle_timer(connection);
         for position in 0..self.channels.len() {
             if self.channels[position].on_ready(connection, &mut self.shared) {
-                self.queue(position);
+                self.mark_dirty(position);
             }
         }
         Ok(())
     }
 
-    /// Ends a connection whose other end is silent or does not speak as it should.
-    pub(super) fn give_up(&mut self, connection: ConnectionId) {
+    /// Closes a connection whose server is unresponsive or has violated the protocol.
+    pub(super) fn abort_link(&mut self, connection: ConnectionId) {
         let Some(link) = self.shared.links.get(&connection) else { return };
         let purpose = link.purpose;
         self.shared.counters.connections_lost += 1;
         self.shared.close(connection);
-        self.after_loss(connection, purpose);
+        self.on_link_lost(connection, purpose);
     }
 
-    /// Gives up the connections on which channels have waited in vain, for all channels.
-    pub(super) fn give_up_silent(&mut self) {
-        for connection in std::mem::take(&mut self.shared.silent) {
-            self.give_up(connection);
+    /// Closes the connections that any channel has found unresponsive.
+    pub(super) fn abort_silent_links(&mut self) {
+        for connection in std::mem::take(&mut self.shared.silent_links) {
+            self.abort_link(connection);
         }
     }
 
-    /// A connection is gone: all that was sent on it must be said again elsewhere.
-    pub(super) fn after_loss(&mut self, connection: ConnectionId, purpose: Purpose) {
-        if purpose == Purpose::Map {
-            return self.map.on_closed(connection, &mut self.shared);
+    /// Notifies the users of a lost connection, so that they resend their requests elsewhere.
+    pub(super) fn on_link_lost(&mut self, connection: ConnectionId, purpose: Purpose) {
+        if purpose == Purpose::MapFetch {
+            return self.map_fetch.on_closed(connection, &mut self.shared);
         }
-        self.farewells.retain(|_, on| *on != connection);
+        self.pending_closes.retain(|_, on| *on != connection);
         for position in 0..self.channels.len() {
             if self.channels[position].on_closed(connection, &mut self.shared) {
-                self.queue(position);
+                self.mark_dirty(position);
             }
         }
     }
 
-    /// Gives up connections that take too long to come about, or to answer with a map, and closes those
-    /// that nobody needs any more.
+    /// Closes connections whose handshake or map request has timed out, and idle connections.
     pub(super) fn expire_links(&mut self) {
         let now = self.shared.now;
         let mut late = Vec::new();
@@ -81,25 +80,25 @@ impl Core {
             }
         }
         if let Some(time) = earliest {
-            self.shared.wake_before(time);
+            self.shared.schedule_wakeup(time);
         }
         for (connection, phase, purpose) in late {
-            if phase != Phase::Ready || purpose == Purpose::Map {
-                self.give_up(connection);
-            } else if self.channels.iter().any(|channel| channel.awaits(connection)) {
-                self.keep(connection);
+            if phase != Phase::Ready || purpose == Purpose::MapFetch {
+                self.abort_link(connection);
+            } else if self.channels.iter().any(|channel| channel.awaits_reply_on(connection)) {
+                self.reset_idle_timer(connection);
             } else {
                 self.shared.close(connection);
             }
         }
     }
 
-    /// The connection is kept for a while, whether a channel uses it or not.
-    fn keep(&mut self, connection: ConnectionId) {
-        let until = self.shared.now + LINGER;
+    /// Keeps the connection open for another idle timeout, even if no channel uses it.
+    fn reset_idle_timer(&mut self, connection: ConnectionId) {
+        let until = self.shared.now + IDLE_TIMEOUT;
         if let Some(link) = self.shared.links.get_mut(&connection) {
             link.deadline = until;
-            self.shared.wake_before(until);
+            self.shared.schedule_wakeup(until);
         }
     }
 }

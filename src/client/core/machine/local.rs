@@ -8,53 +8,53 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::LocalReply;
 use sunstar_wire::frame::trusted_frames;
 
-use super::{Core, Distrust};
-use crate::core::link::{Loan, Purpose};
+use super::{BadFrame, Core};
+use crate::core::link::{FrameRef, Purpose};
 use crate::core::relay::Relay;
 
 #[doc(hidden)]
 impl Core {
-    /// Opens sessions in the name of this gateway, which ends those of its earlier runs.
+    /// Opens future sessions on behalf of gateway `owner`, which closes the sessions from before its restart.
     pub const fn set_owner(&mut self, owner: SessionOwner) {
-        self.shared.owner = Some(owner);
+        self.shared.session_owner = Some(owner);
     }
 
     /// Limits the connections to each other node to two, for the `gateway` of a node with `smp` cores; `None` lifts the limit.
     pub fn limit_links(&mut self, gateway: Option<PeerCore>, smp: u16) {
-        let relay = gateway.map(|it| Relay::of(it, smp));
+        let relay = gateway.map(|it| Relay::for_gateway(it, smp));
         if std::mem::replace(&mut self.shared.relay, relay) != relay {
             for channel in &mut self.channels {
-                channel.leave_surplus_link(&mut self.shared);
+                channel.release_surplus_link(&mut self.shared);
             }
         }
     }
 
-    /// In place of `handle_connected`: the address is that of the client's own `node`, which has `smp` cores.
+    /// Like `handle_connected`, for a connection to the client's own `node`, which has `smp` cores.
     pub fn handle_connected_locally(
         &mut self,
         connection: ConnectionId,
         (node, smp): (NodeId, u16),
         now: Time,
     ) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
-        link.heard_at = self.shared.now;
-        link.loans = Some(Vec::new());
-        // Reactors pass a frame on to its group's core.
+        link.last_received_at = self.shared.now;
+        link.frame_refs = Some(Vec::new());
+        // Treat the connection as reaching the group's own core, because the reactor forwards each frame there.
         let end = PeerCore { node, core: ShardMap::home_core(link.group, smp) };
         if self.on_ready(connection, end, smp).is_err() {
-            self.give_up(connection);
+            self.abort_link(connection);
         }
     }
 
     /// Fetches the map from the client's own node, because other nodes have left or moved. Otherwise the next command
     /// would wait at each of their old addresses in turn.
     pub fn refresh_map(&mut self) {
-        self.map.restart(&mut self.shared);
+        self.map_fetch.restart(&mut self.shared);
     }
 
-    /// Takes what the client's own node knows: each group's leader, and which nodes are up. Of several leaders, the
-    /// node names itself if it is one.
+    /// Applies the local node's view of each group's leader and of which nodes are up. For a multi-lane group,
+    /// `leader_of` returns the local node if it leads a lane.
     pub fn see_leaders(
         &mut self,
         leader_of: &dyn Fn(GroupId) -> Option<NodeId>,
@@ -62,20 +62,22 @@ impl Core {
     ) {
         for position in 0..self.channels.len() {
             let channel = &mut self.channels[position];
-            if channel.see_leader(leader_of(channel.group), is_up, &mut self.shared) {
-                self.queue(position);
+            if channel.on_local_hint(leader_of(channel.group), is_up, &mut self.shared) {
+                self.mark_dirty(position);
             }
         }
     }
 
-    /// In place of `unsent` and `handle_sent`: shows `receive` each frame that is to be sent, in order.
+    /// Passes each outgoing frame to `receive`, in order. Replaces `unsent` and `handle_sent` on local connections.
     pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         let mut sent = 0;
-        for Loan { channel, request, behind } in link.loans.iter_mut().flat_map(|it| it.drain(..)) {
-            trusted_frames(&link.output[sent..behind]).for_each(|frame| receive(frame.bytes));
-            sent = behind;
-            if let Some(frame) = self.channels[channel].frame(request) {
+        for FrameRef { channel, request_id, offset } in
+            link.frame_refs.iter_mut().flat_map(|it| it.drain(..))
+        {
+            trusted_frames(&link.output[sent..offset]).for_each(|frame| receive(frame.bytes));
+            sent = offset;
+            if let Some(frame) = self.channels[channel].in_flight_frame(request_id) {
                 receive(frame);
             }
         }
@@ -83,22 +85,22 @@ impl Core {
         link.output.clear();
     }
 
-    /// What groups have said of scripts (`schema/scripts.md`), to be emptied. It is kept from the first call on.
+    /// Returns the groups' script notifications (`schema/scripts.md`) to drain. The first call enables collection.
     #[inline]
     pub fn script_notes(&mut self) -> &mut Vec<u8> {
-        self.script_notes.get_or_insert_default()
+        self.script_notifications.get_or_insert_default()
     }
 
-    /// In place of `handle_bytes`.
+    /// Handles a reply on a local connection, in place of `handle_bytes`.
     pub fn handle_local_reply(&mut self, connection: ConnectionId, reply: LocalReply, now: Time) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
-        link.heard_at = self.shared.now;
+        link.last_received_at = self.shared.now;
         let result = match (link.purpose, reply) {
-            (Purpose::Map, LocalReply::Map(view)) => self.on_map(connection, &view),
+            (Purpose::MapFetch, LocalReply::Map(view)) => self.on_map(connection, &view),
             (Purpose::Commands(_), LocalReply::Answers(reply)) => {
                 let result = self.on_reply(connection, &reply.view());
-                self.shared.completions.supply(|| reply.into_values());
+                self.shared.completions.attach_values(|| reply.into_values());
                 self.advance_transfers();
                 result
             }
@@ -106,10 +108,10 @@ impl Core {
                 self.on_leaders(connection, &view);
                 Ok(())
             }
-            (Purpose::Map, LocalReply::Answers(_)) => Err(Distrust),
+            (Purpose::MapFetch, LocalReply::Answers(_)) => Err(BadFrame),
         };
         if result.is_err() {
-            self.give_up(connection);
+            self.abort_link(connection);
         }
     }
 }

@@ -1,57 +1,57 @@
-//! A new shard map: channels for the groups that came, and none for those that went.
+//! Applies new shard maps: creates channels for added groups and retires those of removed groups.
 
 use sunstar_base::{ClusterId, ConnectionId, GroupId};
 use sunstar_wire::map::ClusterView;
 
-use super::{Core, Distrust};
+use super::{BadFrame, Core};
 use crate::core::channel::Channel;
-use crate::core::routing::{Routing, SlotRun};
-use crate::core::shared::LEADERS_EVERY;
+use crate::core::routing::{Routing, SlotRoute};
+use crate::core::shared::LEADER_REFRESH_INTERVAL;
 
 impl Core {
-    /// A map came: channels learn their members, slots their channels. An older one than is known only
-    /// ends the asking, to be begun again later.
+    /// Applies a fetched shard map to the channels and the routing table. An outdated map is ignored, and the fetch is
+    /// retried later.
     pub(super) fn on_map(
         &mut self,
         connection: ConnectionId,
         view: &ClusterView,
-    ) -> Result<(), Distrust> {
+    ) -> Result<(), BadFrame> {
         self.check_cluster(view.cluster)?;
         self.cluster = view.cluster;
         if self.shared.routing.as_ref().is_some_and(|routing| routing.epoch > view.epoch) {
-            self.map.done(connection, &mut self.shared);
+            self.map_fetch.on_fetched(connection, &mut self.shared);
             self.shared.map_stale = true;
             return Ok(());
         }
         if self.shared.routing.as_ref().is_none_or(|routing| routing.epoch < view.epoch) {
-            self.forget_detours();
-            self.map.note_newer_epoch();
+            self.clear_redirects();
+            self.map_fetch.on_newer_epoch();
         }
-        self.install(view);
-        self.shared.strays.append(&mut self.unmapped);
+        self.install_map(view);
+        self.shared.unrouted.append(&mut self.awaiting_map);
         self.unmapped_slots.clear();
-        self.map.done(connection, &mut self.shared);
+        self.map_fetch.on_fetched(connection, &mut self.shared);
         Ok(())
     }
 
-    /// Takes the leaders of groups with several lanes from a map that came on a connection for commands.
+    /// Updates the leaders of multi-lane groups from a map received on a command connection.
     pub(super) fn on_leaders(&mut self, connection: ConnectionId, view: &ClusterView) {
-        self.shared.note_leaders_told(connection);
-        let is_fetching = !self.transfers.all.is_empty();
+        self.shared.record_map_rtt(connection);
+        let is_fetching = !self.transfers.active.is_empty();
         for group in &view.groups {
             let position = self.by_group.get(&group.group).copied();
             if let Some(position) = position.filter(|&it| self.channels[it].has_lanes()) {
-                // An earlier release names no other leaders while it knows only one.
+                // Servers of an earlier release leave `other_leaders` empty while they know only one leader.
                 let (first, others) = ([group.leader], &group.other_leaders[..]);
                 let leaders = (group.leader, if others.is_empty() { &first[..] } else { others });
                 self.channels[position].on_leaders(leaders, is_fetching, &mut self.shared);
-                self.queue(position);
+                self.mark_dirty(position);
             }
         }
     }
 
-    /// Distrusts a node of another cluster. Before the first map that counts as a refusal, since the seeds are wrong.
-    pub(super) fn check_cluster(&mut self, found: ClusterId) -> Result<(), Distrust> {
+    /// Rejects a node of another cluster. Before the first map this counts as a refusal, since the seeds are wrong.
+    pub(super) fn check_cluster(&mut self, found: ClusterId) -> Result<(), BadFrame> {
         if self.cluster.accepts(found) {
             return Ok(());
         }
@@ -62,40 +62,40 @@ impl Core {
                 "another cluster answers: {found:016x}, not {meant:016x}"
             ));
         }
-        Err(Distrust)
+        Err(BadFrame)
     }
 
-    fn install(&mut self, view: &ClusterView) {
+    fn install_map(&mut self, view: &ClusterView) {
         let mut routing = Routing { epoch: view.epoch, ..Routing::default() };
         for node in &view.nodes {
             routing.addresses.insert(node.node, node.client_address.clone());
-            self.shared.learn_smp(node.node, node.smp);
+            self.shared.record_core_count(node.node, node.smp);
         }
         for &position in self.by_group.values() {
-            self.channels[position].unlist();
+            self.channels[position].mark_removed();
         }
         for group in &view.groups {
             let position = self.channel_for(group.group);
             let leaders = (group.leader, &group.other_leaders[..]);
-            self.channels[position].update(&group.members, leaders, &mut self.shared);
+            self.channels[position].apply_map(&group.members, leaders, &mut self.shared);
         }
         for run in &view.slots {
             let channel = self.by_group[&run.group];
-            routing.runs.push(SlotRun { first: run.first, last: run.last, channel });
+            routing.ranges.push(SlotRoute { first_slot: run.first, last_slot: run.last, channel });
         }
         self.shared.routing = Some(routing);
-        self.shared.leaders_due = self.shared.now + LEADERS_EVERY;
+        self.shared.leader_refresh_at = self.shared.now + LEADER_REFRESH_INTERVAL;
         for position in 0..self.channels.len() {
-            self.queue(position);
+            self.mark_dirty(position);
         }
     }
 
-    /// The position of the group's channel, which is made if there is none.
+    /// Returns the index of the group's channel, creating the channel if necessary.
     fn channel_for(&mut self, group: GroupId) -> usize {
         if let Some(&position) = self.by_group.get(&group) {
             return position;
         }
-        let position = self.vacant.pop().unwrap_or(self.channels.len());
+        let position = self.vacant_channels.pop().unwrap_or(self.channels.len());
         let channel = Channel::new(group, position);
         if position < self.channels.len() {
             self.channels[position] = channel;
@@ -106,12 +106,12 @@ impl Core {
         position
     }
 
-    /// The group is gone and nothing of it is in doubt any more: its channel makes room.
-    pub(super) fn vacate(&mut self, position: usize) {
-        self.channels[position].leave_all(&mut self.shared);
+    /// Removes the drained channel of a removed group, and frees its index.
+    pub(super) fn remove_channel(&mut self, position: usize) {
+        self.channels[position].release_all_links(&mut self.shared);
         let group =
-            std::mem::replace(&mut self.channels[position], Channel::vacant(position)).group;
+            std::mem::replace(&mut self.channels[position], Channel::placeholder(position)).group;
         assert_eq!(self.by_group.remove(&group), Some(position), "the channel of {group}");
-        self.vacant.push(position);
+        self.vacant_channels.push(position);
     }
 }

@@ -19,18 +19,18 @@ use sunstar_base::sources::Name;
 use sunstar_base::{ClusterId, ConnectionId, GroupId, Micros, PeerCore, Slot, Time};
 use sunstar_wire::client::{OperationKind, Outcome as Fate, ReplyView, parse_reply};
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION, Scan, scan};
-use sunstar_wire::handshake::{ClientHelloReply, is_lasting_refusal};
+use sunstar_wire::handshake::{ClientHelloReply, is_permanent_refusal};
 use sunstar_wire::map::parse_map_reply;
 
 use super::action::Action;
 use super::channel::Channel;
-use super::detours::Detours;
+use super::detours::SlotRedirects;
 use super::fields::{Fields, Tail, check_batch};
 use super::link::{Phase, Purpose};
 use super::map_fetch::MapFetch;
-use super::queued::Queued;
+use super::queued::LockWaiters;
 use super::shared::{Counters, Shared};
-use super::stray::{Caller, Parked, Stray};
+use super::stray::{Caller, Parked, Unrouted};
 use super::transfer::Transfers;
 use crate::api::{
     Command, CommandError, Completion, Credentials, Evidence, Options, Outcome, Rejection,
@@ -43,42 +43,41 @@ pub struct Core {
     credentials: Option<Credentials>,
     /// The cluster that every connection must reach. Zero until the caller or the first map names one.
     cluster: ClusterId,
-    /// How often nodes have refused the client since one last let it in, and the last reason.
-    refusals: Option<(usize, String)>,
-    /// One per group that the newest map lists or that has a command in doubt; a group keeps its
-    /// position as long as it has one.
+    /// The number of refused connections since the last successful handshake, and the latest reason.
+    connect_refusals: Option<(usize, String)>,
+    /// One channel per group that is in the latest map or has outstanding commands. A channel's index never changes.
     channels: Vec<Channel>,
-    /// Positions in `channels` without a group, to be given to the next ones.
-    vacant: Vec<usize>,
+    /// Unused indexes in `channels`, available for new groups.
+    vacant_channels: Vec<usize>,
     /// A group's position in `channels`.
     by_group: VecMap<GroupId, usize>,
-    /// Channels that may have something to send; each at most once, marked by `Channel::queued`.
-    to_pump: Vec<usize>,
-    map: MapFetch,
-    /// Slots for which groups named another group than the map does.
-    detours: Detours,
-    queued: Queued,
-    /// What groups have said of scripts, if the caller wants it.
-    script_notes: Option<Vec<u8>>,
+    /// The channels that may have something to send. `Channel::is_dirty` prevents duplicates.
+    dirty_channels: Vec<usize>,
+    map_fetch: MapFetch,
+    /// The per-slot redirects that override the shard map.
+    redirects: SlotRedirects,
+    waiters: LockWaiters,
+    /// The script notifications received in replies. `None` unless the caller has asked for them.
+    script_notifications: Option<Vec<u8>>,
     /// Commands whose slots have no known group: they wait for a map.
-    unmapped: Vec<Stray>,
-    /// With `Options::in_order`, their slots: other commands on these wait too, so as not to overtake them.
+    awaiting_map: Vec<Unrouted>,
+    /// With `Options::in_order`, the slots in `awaiting_map`. New commands for them also wait, to preserve order.
     unmapped_slots: BTreeSet<Slot>,
-    /// Commands and replies that travel in pieces.
+    /// The chunked transfers of long commands and replies.
     transfers: Transfers,
-    /// The last `Caller::serial` given.
-    serial: u64,
-    /// The last `Caller::stream` given, and whether new commands get it too.
-    stream: u64,
-    shares_stream: bool,
-    /// New commands follow the one before them.
+    /// The most recently assigned `Caller::submit_order`.
+    last_submit_order: u64,
+    /// The most recently assigned `Caller::stream`, and whether new commands share it.
+    last_order_stream: u64,
+    shares_order_stream: bool,
+    /// Whether each new command must be sent directly after the previous one, in the same frame.
     is_chaining: bool,
-    /// Followers that the caller has yet to take back.
-    parked: VecDeque<Parked>,
-    /// Set by `shut_down`: nothing is taken any more.
+    /// Commands that could not be sent directly after their predecessor, until `take_parked` collects them.
+    parked_commands: VecDeque<Parked>,
+    /// Set by `shut_down`. New commands are rejected.
     closing: bool,
-    /// Replies to `CloseSession` still awaited: request, and the connection it was sent on.
-    farewells: VecMap<u64, ConnectionId>,
+    /// The `CloseSession` requests in flight, each with the connection that it was sent on.
+    pending_closes: VecMap<u64, ConnectionId>,
 }
 
 impl Core {
@@ -89,37 +88,37 @@ impl Core {
     pub fn new(seeds: &[String], options: Options) -> Self {
         assert!(!seeds.is_empty(), "a client needs an address to begin with");
         let mut shared = Shared::new(options);
-        let map = MapFetch::new(seeds, &mut shared.random);
+        let map_fetch = MapFetch::new(seeds, &mut shared.random);
         Self {
-            shares_stream: shared.options.in_order,
-            stream: 0,
-            queued: Queued::default(),
-            script_notes: None,
+            shares_order_stream: shared.options.in_order,
+            last_order_stream: 0,
+            waiters: LockWaiters::default(),
+            script_notifications: None,
             shared,
             credentials: None,
             cluster: ClusterId(0),
-            refusals: None,
+            connect_refusals: None,
             channels: Vec::new(),
-            vacant: Vec::new(),
+            vacant_channels: Vec::new(),
             by_group: VecMap::new(),
-            to_pump: Vec::new(),
-            map,
-            detours: Detours::default(),
-            unmapped: Vec::new(),
+            dirty_channels: Vec::new(),
+            map_fetch,
+            redirects: SlotRedirects::default(),
+            awaiting_map: Vec::new(),
             unmapped_slots: BTreeSet::new(),
             transfers: Transfers::default(),
-            serial: 0,
+            last_submit_order: 0,
             is_chaining: false,
-            parked: VecDeque::new(),
+            parked_commands: VecDeque::new(),
             closing: false,
-            farewells: VecMap::new(),
+            pending_closes: VecMap::new(),
         }
     }
 
-    /// Takes a command; its outcome will come with `ticket`.
+    /// Submits a command, whose completion will carry `ticket`.
     ///
     /// # Errors
-    /// If no server would accept it; then no outcome will come.
+    /// If the command is invalid. No completion follows.
     pub fn submit(
         &mut self,
         now: Time,
@@ -128,13 +127,13 @@ impl Core {
     ) -> Result<(), CommandError> {
         let mut delta = [0; 8];
         let fields = command.fields(&mut delta);
-        fields.check()?;
+        fields.check_limits()?;
         self.submit_checked(now, ticket, &[fields]);
         Ok(())
     }
 
-    /// [`submit`](Self::submit) for a command whose value may continue with a `Tail`. `slot`, if given, is the command's,
-    /// and saves hashing its key. A [long](Self::is_long) one keeps no order with others, whatever the options say.
+    /// [`submit`](Self::submit) for a command whose value may continue with a `Tail`. `slot`, if given, is the
+    /// command's, and saves hashing its key. A [long](Self::is_long) command is unordered, regardless of the options.
     /// The sources of a call's scripts are sent only if its group lacks them.
     ///
     /// # Errors
@@ -147,19 +146,20 @@ impl Core {
         (command, tail): (Command<'_>, Option<&Tail<'_>>),
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
-        let (mut delta, string_max) = ([0; 8], self.transfers.string_max);
-        let fields = Fields { tail, ..command.fields(&mut delta) }.limited(string_max.as_ref());
-        fields.check()?;
-        self.shared.advance(now);
+        let (mut delta, string_max) = ([0; 8], self.transfers.string_bytes_max);
+        let fields =
+            Fields { suffix: tail, ..command.fields(&mut delta) }.with_limit(string_max.as_ref());
+        fields.check_limits()?;
+        self.shared.advance_clock(now);
         if self.closing {
             let outcome = Outcome::Rejected(Rejection::Closed);
-            self.shared.completions.failed(ticket, outcome, Evidence::default());
+            self.shared.completions.fail(ticket, outcome, Evidence::default());
             return Ok(());
         }
-        if fields.fits_frame(self.transfers.call_max) {
+        if fields.fits_frame(self.transfers.chunk_threshold) {
             let is_call = fields.kind == OperationKind::Call;
             let named =
-                is_call.then(|| self.shared.sources.withhold(ticket, fields.value)).flatten();
+                is_call.then(|| self.shared.scripts.strip_sources(ticket, fields.value)).flatten();
             let fields = Fields { value: named.as_deref().unwrap_or(fields.value), ..fields };
             let caller = self.chained_caller(ticket, fields.kind);
             self.route_new(slot.unwrap_or_else(|| fields.slot()), &fields, caller);
@@ -169,21 +169,20 @@ impl Core {
         Ok(())
     }
 
-    /// Holds a source that the call of this ticket names without bringing it, until the call has its outcome. The call must
-    /// not be [long](Self::is_long) even with its sources.
+    /// Keeps a script source that the call with `ticket` references by name, until the call completes. The call must
+    /// not be [long](Self::is_long) even with its sources included.
     #[doc(hidden)]
     pub fn lend_source(&mut self, ticket: u64, name: &Name, source: &Arc<[u8]>) {
-        self.shared.sources.hold(ticket, name, || source.clone());
+        self.shared.scripts.keep(ticket, name, || source.clone());
     }
 
-    /// Takes commands that happen all or not at all, on keys of one slot; the outcome of each will
-    /// come, with `ticket` and those that follow it.
+    /// Submits an atomic batch on keys of one slot. Its completions have consecutive tickets from `ticket` on.
     ///
-    /// They see what those before them do. If one of them fails, that one's outcome says why, and the
-    /// others' that they were [aborted](Rejection::Aborted).
+    /// Each command sees the effects of the earlier ones. If one fails, its outcome gives the reason, and the others
+    /// are [aborted](Rejection::Aborted).
     ///
     /// # Errors
-    /// If no server would accept them; then no outcome will come.
+    /// If the batch is invalid. No completion follows.
     pub fn submit_multi(
         &mut self,
         now: Time,
@@ -198,46 +197,46 @@ impl Core {
         Ok(())
     }
 
-    /// Takes one command, or an atomic batch, that has passed its checks.
+    /// Submits an already validated command or atomic batch.
     pub(crate) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[Fields<'_>]) {
-        self.shared.advance(now);
-        let caller = self.caller(ticket);
+        self.shared.advance_clock(now);
+        let caller = self.new_caller(ticket);
         if self.closing {
-            self.reject_all(&[Stray::new(commands, caller)], Rejection::Closed);
+            self.reject_all(&[Unrouted::new(commands, caller)], Rejection::Closed);
         } else {
             self.submit_in_order(commands, caller);
         }
     }
 
-    /// Sets whether a call of `BLOCK` with this ticket completes as soon as it is answered, although its client waits.
+    /// Sets whether the blocking command with `ticket` completes on its first reply, even if that says it is still waiting.
     #[doc(hidden)]
     pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
-        self.shared.held.hurry(ticket, is_hurried, &mut self.shared.completions);
+        self.shared.blocked.set_undeferred(ticket, is_hurried, &mut self.shared.completions);
     }
 
-    /// Takes back a call of `BLOCK` that was answered and whose client waits. Returns whether it was one; then no outcome comes.
+    /// Drops a blocking command that is waiting on the server. Returns whether it existed; if so, it never completes.
     #[doc(hidden)]
     pub fn withdraw(&mut self, ticket: u64) -> bool {
-        self.shared.held.withdraw(ticket)
+        self.shared.blocked.withdraw(ticket)
     }
 
-    /// Sets how long past its deadline a call of `BLOCK` may stay in doubt.
+    /// Sets how long past its deadline a blocking command with an unknown outcome is retried.
     #[doc(hidden)]
     pub const fn linger_for(&mut self, span: Micros) {
-        self.shared.held.lingering = Some(span);
+        self.shared.blocked.grace_period = Some(span);
     }
 
-    /// From now on `operation_timeout` starts anew whenever a group says that it is busy with long calls.
+    /// Makes `operation_timeout` restart whenever a group reports that it is busy with long calls.
     #[doc(hidden)]
     pub const fn outwait_long_calls(&mut self) {
-        self.shared.outwaits_long_calls = true;
+        self.shared.waits_while_busy = true;
     }
 
     pub(crate) const fn operation_timeout(&self) -> Micros {
         self.shared.options.operation_timeout
     }
 
-    /// Whether a shard map is known. Before, commands wait.
+    /// Returns whether a shard map is known. Commands wait until one is.
     pub const fn is_ready(&self) -> bool {
         self.shared.routing.is_some()
     }
@@ -247,7 +246,7 @@ impl Core {
         self.credentials = credentials;
     }
 
-    /// Uses no cluster but this one. Zero means the first that answers.
+    /// Restricts the client to `cluster`. Zero accepts the first cluster that answers.
     ///
     /// # Panics
     /// If the client already has a shard map.
@@ -261,19 +260,19 @@ impl Core {
         self.cluster
     }
 
-    /// Why the client is not let in, once it was refused as often as it has seeds.
+    /// Returns why nodes refuse the client, once it has been refused as many times as it has seeds.
     pub fn refusal(&self) -> Option<&str> {
-        let (count, reason) = self.refusals.as_ref()?;
-        (*count >= self.map.seed_count()).then_some(reason)
+        let (count, reason) = self.connect_refusals.as_ref()?;
+        (*count >= self.map_fetch.seed_count()).then_some(reason)
     }
 
-    /// A node has refused the client, or the driver a node's certificate.
+    /// Records that a node refused the client, or that the driver rejected a node's certificate.
     pub fn handle_refusal(&mut self, reason: &str) {
-        let before = self.refusals.take().map_or(0, |(count, _)| count);
+        let before = self.connect_refusals.take().map_or(0, |(count, _)| count);
         if before == 0 {
             tracing::warn!(reason, "a connection to a node is refused");
         }
-        self.refusals = Some((before + 1, reason.to_owned()));
+        self.connect_refusals = Some((before + 1, reason.to_owned()));
     }
 
     /// How many nodes the shard map names.
@@ -281,7 +280,7 @@ impl Core {
         self.shared.routing.as_ref().map_or(0, |routing| routing.addresses.len())
     }
 
-    /// What this client went through.
+    /// Returns the client's cumulative statistics.
     pub const fn counters(&self) -> Counters {
         self.shared.counters
     }
@@ -291,20 +290,20 @@ impl Core {
         self.shared.wake_at
     }
 
-    /// The connection stands.
+    /// Handles a newly established connection by starting the handshake.
     pub fn handle_connected(&mut self, connection: ConnectionId, now: Time) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
-        link.greet(self.cluster, self.credentials.as_ref());
+        link.send_hello(self.cluster, self.credentials.as_ref());
         self.shared.output(connection);
     }
 
-    /// Bytes came in, in order.
+    /// Handles the next bytes received on `connection`.
     pub fn handle_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
-        link.heard_at = self.shared.now;
-        // Out of the link, so that handling a frame may change anything, this link included.
+        link.last_received_at = self.shared.now;
+        // Move the buffer out of the link, because handling a frame may modify or remove the link.
         let mut input = std::mem::take(&mut link.input);
         let is_read_in_place = input.is_empty() && bytes.as_ptr().addr().is_multiple_of(8);
         if !is_read_in_place {
@@ -321,69 +320,69 @@ impl Core {
                     link.input = input;
                 }
             }
-            Err(Distrust) => self.give_up(connection),
+            Err(BadFrame) => self.abort_link(connection),
         }
     }
 
-    /// The connection is gone, or never came to be.
+    /// Handles a connection that was closed or could not be established.
     pub fn handle_closed(&mut self, connection: ConnectionId, now: Time) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         if let Some(link) = self.shared.links.remove(&connection) {
             self.shared.counters.connections_lost += 1;
-            self.after_loss(connection, link.purpose);
+            self.on_link_lost(connection, link.purpose);
         }
     }
 
-    /// Time passed.
+    /// Advances the clock and handles all expired timers.
     pub fn handle_timeout(&mut self, now: Time) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         if self.shared.wake_at.is_none_or(|wake| self.shared.now < wake) {
             return;
         }
         self.shared.wake_at = None;
-        self.shared.release_held(self.shared.now);
+        self.shared.release_blocked_calls(self.shared.now);
         self.expire_links();
-        self.expire_strays();
-        self.expire_places();
+        self.expire_unrouted();
+        self.expire_lock_waiters();
         for position in 0..self.channels.len() {
             self.channels[position].expire(&mut self.shared);
-            self.queue(position);
+            self.mark_dirty(position);
         }
-        self.give_up_silent();
+        self.abort_silent_links();
         self.resume_transfers();
     }
 
-    /// The next thing to do, if any.
+    /// Returns the next I/O action for the driver, if any.
     #[inline]
     pub fn poll_action(&mut self) -> Option<Action> {
-        self.transfers.newest = None;
-        self.stream += 1;
+        self.transfers.last_chunked_write = None;
+        self.last_order_stream += 1;
         let is_idle = self.shared.actions.is_empty()
-            && self.shared.completions.steps.is_empty()
-            && self.to_pump.is_empty()
-            && self.shared.strays.is_empty()
+            && self.shared.completions.step_outcomes.is_empty()
+            && self.dirty_channels.is_empty()
+            && self.shared.unrouted.is_empty()
             && !self.shared.map_stale
-            && !self.detours.has_waiting();
+            && !self.redirects.has_paused_commands();
         if is_idle { None } else { self.next_action() }
     }
 
     fn next_action(&mut self) -> Option<Action> {
         if self.shared.actions.is_empty() {
-            self.pump();
+            self.flush();
         }
         let action = self.shared.actions.pop_front();
         if let Some(Action::Send { connection }) = action
             && let Some(link) = self.shared.links.get_mut(&connection)
         {
-            link.announced = false;
+            link.send_queued = false;
         }
         action
     }
 
-    /// The next outcome, if any; its value is to be read before the next call.
+    /// Returns the next completion, if any. Its value is valid until the next call.
     #[inline]
     pub fn poll_completion(&mut self) -> Option<Completion<'_>> {
-        self.shared.sources.release(self.shared.completions.next_ticket()?);
+        self.shared.scripts.release(self.shared.completions.next_ticket()?);
         self.shared.completions.take()
     }
 
@@ -393,22 +392,22 @@ impl Core {
         !self.shared.completions.is_empty()
     }
 
-    /// What is to be sent on `connection`; empty if it is gone.
+    /// Returns the bytes waiting to be sent on `connection`, or none if it is closed.
     pub fn unsent(&self, connection: ConnectionId) -> &[u8] {
         self.shared.links.get(&connection).map_or(&[], |link| link.unsent())
     }
 
-    /// The first `count` bytes of `unsent` went out.
+    /// Records that the driver wrote the first `count` bytes of `unsent`.
     ///
     /// # Panics
-    /// If there were fewer: a bug of the driver's.
+    /// If `count` exceeds the length of `unsent`.
     pub fn handle_sent(&mut self, connection: ConnectionId, count: usize) {
         if let Some(link) = self.shared.links.get_mut(&connection) {
             link.consume(count);
         }
     }
 
-    /// Takes all of `unsent`, as if it went out.
+    /// Removes and returns all unsent bytes of `connection`, treating them as sent.
     #[doc(hidden)]
     pub fn take_unsent(&mut self, connection: ConnectionId) -> Vec<u8> {
         let Some(link) = self.shared.links.get_mut(&connection) else { return Vec::new() };
@@ -416,69 +415,69 @@ impl Core {
         std::mem::take(&mut link.output)
     }
 
-    /// Ends the client: everything outstanding gets an outcome, and the groups are asked to forget
-    /// its sessions. Drive it on until `is_closed`, or drop it and let the sessions expire.
+    /// Completes all outstanding commands and starts closing the sessions. Keep driving the client until `is_closed`,
+    /// or drop it and let the sessions expire.
     pub fn shut_down(&mut self, now: Time) {
-        self.shared.advance(now);
+        self.shared.advance_clock(now);
         self.closing = true;
-        self.shared.release_held(Time(u64::MAX));
-        self.reject_strays();
+        self.shared.release_blocked_calls(Time(u64::MAX));
+        self.reject_unrouted();
         for channel in &mut self.channels {
-            self.farewells.extend(channel.shut_down(&mut self.shared));
+            self.pending_closes.extend(channel.shut_down(&mut self.shared));
         }
         self.end_transfers();
     }
 
     /// Whether nothing more needs to be sent or awaited after `shut_down`.
     pub fn is_closed(&self) -> bool {
-        self.closing && self.farewells.is_empty()
+        self.closing && self.pending_closes.is_empty()
     }
 
-    fn caller(&mut self, ticket: u64) -> Caller {
-        self.serial += u64::from(self.shared.options.in_order);
+    fn new_caller(&mut self, ticket: u64) -> Caller {
+        self.last_submit_order += u64::from(self.shared.options.in_order);
         let deadline = self.shared.now + self.shared.options.operation_timeout;
-        self.stream += u64::from(!self.shares_stream);
+        self.last_order_stream += u64::from(!self.shares_order_stream);
         Caller {
             ticket,
             deadline,
-            serial: self.serial,
-            stream: self.stream,
-            follows: false,
-            is_call: false,
+            submit_order: self.last_submit_order,
+            stream: self.last_order_stream,
+            follows_previous: false,
+            is_redis_command: false,
         }
     }
 
-    fn queue(&mut self, position: usize) {
+    fn mark_dirty(&mut self, position: usize) {
         let channel = &mut self.channels[position];
-        channel.hand_back(&mut self.shared);
-        if !channel.queued {
-            channel.queued = true;
-            self.to_pump.push(position);
+        channel.reroute_if_removed(&mut self.shared);
+        if !channel.is_dirty {
+            channel.is_dirty = true;
+            self.dirty_channels.push(position);
         }
     }
 
-    fn pump(&mut self) {
+    fn flush(&mut self) {
         self.advance_transfers();
-        self.route_strays();
-        self.leave_used_places();
+        self.route_pending();
+        self.leave_finished_queues();
         self.advance_transfers();
-        for at in 0..self.to_pump.len() {
-            let position = self.to_pump[at];
+        for at in 0..self.dirty_channels.len() {
+            let position = self.dirty_channels[at];
             let channel = &mut self.channels[position];
-            channel.queued = false;
-            channel.pump(&mut self.shared);
-            if channel.is_over() {
-                self.vacate(position);
+            channel.is_dirty = false;
+            channel.flush(&mut self.shared);
+            if channel.is_removable() {
+                self.remove_channel(position);
             }
         }
-        self.to_pump.clear();
+        self.dirty_channels.clear();
         if !self.closing {
-            self.map.pump(&mut self.shared);
+            self.map_fetch.start_if_due(&mut self.shared);
         }
     }
 
-    /// Handles every whole frame of `input`; how many bytes these were.
-    fn handle_frames(&mut self, connection: ConnectionId, input: &[u8]) -> Result<usize, Distrust> {
+    /// Handles every complete frame in `input`, and returns the number of bytes consumed.
+    fn handle_frames(&mut self, connection: ConnectionId, input: &[u8]) -> Result<usize, BadFrame> {
         let mut taken = 0;
         loop {
             match scan(&input[taken..], CLIENT_FRAME_BODY_MAX) {
@@ -489,7 +488,7 @@ impl Core {
                 }
                 Err(error) => {
                     tracing::debug!(%connection, %error, "unreadable frame from a server");
-                    return Err(Distrust);
+                    return Err(BadFrame);
                 }
             }
         }
@@ -499,19 +498,20 @@ impl Core {
         &mut self,
         connection: ConnectionId,
         frame: &Frame<'_>,
-    ) -> Result<(), Distrust> {
-        // A frame before it may have closed the connection.
+    ) -> Result<(), BadFrame> {
+        // An earlier frame in the same read may have closed the connection.
         let Some(link) = self.shared.links.get(&connection) else { return Ok(()) };
         match (link.phase, link.purpose) {
-            (Phase::Greeting, _) => {
-                let hello = ClientHelloReply::parse(frame).map_err(|_| Distrust)?;
-                if let Some(reason) = hello.refusal.as_deref().filter(|it| is_lasting_refusal(it)) {
+            (Phase::Handshaking, _) => {
+                let hello = ClientHelloReply::parse(frame).map_err(|_| BadFrame)?;
+                if let Some(reason) = hello.refusal.as_deref().filter(|it| is_permanent_refusal(it))
+                {
                     self.handle_refusal(reason);
-                    return Err(Distrust);
+                    return Err(BadFrame);
                 }
                 self.check_cluster(hello.cluster)?;
                 if hello.refusal.is_some() || hello.protocol != PROTOCOL_VERSION {
-                    return Err(Distrust);
+                    return Err(BadFrame);
                 }
                 self.on_ready(
                     connection,
@@ -519,65 +519,68 @@ impl Core {
                     hello.smp,
                 )
             }
-            (Phase::Ready, Purpose::Map) if frame.kind == FrameKind::MapReply => {
-                self.on_map(connection, &parse_map_reply(frame).map_err(|_| Distrust)?.1)
+            (Phase::Ready, Purpose::MapFetch) if frame.kind == FrameKind::MapReply => {
+                self.on_map(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1)
             }
             (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::MapReply => {
-                self.on_leaders(connection, &parse_map_reply(frame).map_err(|_| Distrust)?.1);
+                self.on_leaders(connection, &parse_map_reply(frame).map_err(|_| BadFrame)?.1);
                 Ok(())
             }
             (Phase::Ready, Purpose::Commands(_)) if frame.kind == FrameKind::Reply => {
-                let reply = parse_reply(frame).map_err(|_| Distrust)?;
+                let reply = parse_reply(frame).map_err(|_| BadFrame)?;
                 let result = self.on_reply(connection, &reply);
-                self.shared.completions.supply(|| reply.values().to_vec());
+                self.shared.completions.attach_values(|| reply.values().to_vec());
                 self.advance_transfers();
                 result
             }
-            _ => Err(Distrust),
+            _ => Err(BadFrame),
         }
     }
 
-    /// The caller then supplies the reply's values to the completions.
+    /// Handles a reply frame. The caller must then attach the reply's values to the completed commands.
     fn on_reply(
         &mut self,
         connection: ConnectionId,
         reply: &ReplyView<'_>,
-    ) -> Result<(), Distrust> {
+    ) -> Result<(), BadFrame> {
         if self.closing {
-            self.farewells.remove(&reply.head.request);
+            self.pending_closes.remove(&reply.head.request);
             return Ok(());
         }
-        if let Some(notes) = self.script_notes.as_mut().filter(|_| !reply.notes.is_empty()) {
+        if let Some(notes) = self.script_notifications.as_mut().filter(|_| !reply.notes.is_empty())
+        {
             notes.extend_from_slice(reply.notes);
         }
         if reply.head.request == 0 && reply.head.outcome != Fate::Overloaded {
             for (row, value) in reply.answers() {
-                match self.queued.of_token(row.number) {
-                    Some(place) => self.take_turn(place),
-                    None => self.shared.held.serve(row.number, value, &mut self.shared.completions),
+                match self.waiters.find_by_token(row.number) {
+                    Some(place) => self.wake_lock_waiters(place),
+                    None => {
+                        self.shared.blocked.serve(row.number, value, &mut self.shared.completions)
+                    }
                 }
             }
             return Ok(());
         }
-        // Nothing is in doubt in a group that has no channel: the answer comes too late.
+        // A group without a channel has no outstanding commands, so this reply is stale.
         let Some(&position) = self.by_group.get(&reply.head.group) else { return Ok(()) };
         let channel = &mut self.channels[position];
         if reply.head.request == 0 {
             channel.on_busy(connection, &self.shared);
             return Ok(());
         }
-        channel.on_reply(connection, reply, &mut self.shared).map_err(|_| Distrust)?;
-        self.queue(position);
-        self.send_on();
+        channel.on_reply(connection, reply, &mut self.shared).map_err(|_| BadFrame)?;
+        self.mark_dirty(position);
+        self.forward_redirected();
         let known = self.shared.routing.as_ref().map_or(0, |routing| routing.epoch);
         if reply.head.epoch > known {
             self.shared.map_stale = true;
-            self.map.note_newer_epoch();
+            self.map_fetch.on_newer_epoch();
         }
         Ok(())
     }
 }
 
-/// The other end of a connection does not speak as it should.
+/// The server violated the protocol, so the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Distrust;
+struct BadFrame;

@@ -1,4 +1,4 @@
-//! Takes commands through the queue of a lock.
+//! The protocol by which commands that hit a lock wait in the group's lock queue.
 //!
 //! ```text
 //! refused ─▶ QUEUE ─▶ +WAITING ─▶ the group's notice ─▶ the commands again ─▶ their answers ─▶ LEAVE
@@ -7,127 +7,138 @@
 //! ```
 
 use sunstar_base::{Micros, Slot};
-use sunstar_txn::locks::{FREE, OVERDUE, Verb, WAITING};
+use sunstar_txn::locks::{FREE, OVERDUE_PREFIX, Verb, WAITING_PREFIX};
 
 use super::Core;
-use crate::api::collections::pause_of;
+use crate::api::collections::renewal_delay;
 use crate::api::{Outcome, Rejection};
-use crate::core::completions::{Step, UNAWAITED};
-use crate::core::queued::{InUse, Place};
-use crate::core::shared::Misplaced;
-use crate::core::stray::Stray;
+use crate::core::completions::{IGNORED_TICKET, Step};
+use crate::core::queued::{GrantedEntry, Waiter};
+use crate::core::shared::Misrouted;
+use crate::core::stray::Unrouted;
 
 impl Core {
-    /// Sets whether the commands that are submitted next form one stream, or each a stream of its own. With
-    /// `Options::in_order`, those between two polls do at first.
+    /// Sets whether subsequent commands share one ordered stream or each get their own. By default, with
+    /// `Options::in_order`, the commands between two polls share one.
     #[doc(hidden)]
     #[inline]
     pub const fn share_stream(&mut self, is_shared: bool) {
-        (self.stream, self.shares_stream) = (self.stream + 1, is_shared);
+        (self.last_order_stream, self.shares_order_stream) =
+            (self.last_order_stream + 1, is_shared);
     }
 
-    /// A command has met a lock.
-    pub(super) fn enqueue(&mut self, command: Stray, wanted: Vec<u8>) {
+    /// Adds a command that hit a lock to the matching lock queue entry, creating the entry if necessary.
+    pub(super) fn wait_for_lock(&mut self, command: Unrouted, wanted: Vec<u8>) {
         let (stream, wanted) = (command.caller.stream, (command.slot(), wanted));
-        let known =
-            self.queued.ahead_of(stream, wanted.0).or_else(|| self.queued.waiting_for(&wanted));
+        let known = self
+            .waiters
+            .find_by_stream(stream, wanted.0)
+            .or_else(|| self.waiters.find_by_lock(&wanted));
         let id = known.unwrap_or_else(|| {
             self.transfers.last_ticket += 1;
-            // Clients may share a seed.
+            // Mix in the time, because clients may share a random seed.
             let name = (self.shared.random.u64(..) ^ self.shared.now.0).to_le_bytes();
-            self.queued.open(self.transfers.last_ticket, name, wanted);
-            self.ask_queue(self.transfers.last_ticket);
+            self.waiters.insert(self.transfers.last_ticket, name, wanted);
+            self.send_queue_request(self.transfers.last_ticket);
             self.transfers.last_ticket
         });
-        self.shared.wake_before(command.caller.deadline);
-        self.queued.join(id, command);
+        self.shared.schedule_wakeup(command.caller.deadline);
+        self.waiters.add_command(id, command);
     }
 
-    fn ask_queue(&mut self, id: u64) {
-        let place = self.queued.places.get_mut(&id).expect("it is open");
+    fn send_queue_request(&mut self, id: u64) {
+        let place = self.waiters.entries.get_mut(&id).expect("it is open");
         place.renew_at = None;
-        let (slot, call) = (place.slot, Verb::Queue.call(&[&place.name, &place.wanted]));
+        let (slot, call) = (place.slot, Verb::Queue.call(&[&place.id, &place.lock]));
         self.send_step(id, slot, false, &call);
     }
 
-    /// A call of `QUEUE` has its outcome.
-    pub(super) fn take_queue_answer(&mut self, Step { ticket: id, outcome, value, .. }: &Step) {
+    /// Handles the reply to a `QUEUE` request.
+    pub(super) fn on_queue_reply(&mut self, Step { ticket: id, outcome, value, .. }: &Step) {
         match outcome {
-            _ if value == FREE => self.take_turn(*id),
-            Outcome::Applied(applied) if value.starts_with(WAITING) => {
-                let renew_at = self.shared.now + pause_of(value);
-                self.queued.expect(*id, applied.number, renew_at);
-                self.shared.wake_before(renew_at);
-                if !value.starts_with(OVERDUE) {
-                    self.extend_patience(*id);
+            _ if value == FREE => self.wake_lock_waiters(*id),
+            Outcome::Applied(applied) if value.starts_with(WAITING_PREFIX) => {
+                let renew_at = self.shared.now + renewal_delay(value);
+                self.waiters.set_token(*id, applied.number, renew_at);
+                self.shared.schedule_wakeup(renew_at);
+                if !value.starts_with(OVERDUE_PREFIX) {
+                    self.extend_deadlines(*id);
                 }
             }
-            _ => self.poll_instead(*id),
+            _ => self.fall_back_to_polling(*id),
         }
     }
 
-    /// A lock whose holder is at work is outwaited like a long call.
-    fn extend_patience(&mut self, id: u64) {
+    /// Extends the waiters' deadlines while the lock holder is active, if the client waits for busy groups.
+    fn extend_deadlines(&mut self, id: u64) {
         let deadline = self.shared.now + Micros(self.shared.options.operation_timeout.0 / 2);
-        let place = self.queued.places.get_mut(&id).filter(|_| self.shared.outwaits_long_calls);
+        let place = self.waiters.entries.get_mut(&id).filter(|_| self.shared.waits_while_busy);
         for command in place.into_iter().flat_map(|it| &mut it.commands) {
             command.caller.deadline = deadline.max(command.caller.deadline);
         }
     }
 
-    pub(super) fn take_turn(&mut self, id: u64) {
-        self.extend_patience(id);
-        let Place { name, slot, mut commands, .. } = self.queued.close(id);
-        let last_call = self.shared.now + self.last_call();
+    pub(super) fn wake_lock_waiters(&mut self, id: u64) {
+        self.extend_deadlines(id);
+        let Waiter { id: name, slot, mut commands, .. } = self.waiters.remove_entry(id);
+        let last_call = self.shared.now + self.retry_margin();
         let late: Vec<_> = commands.extract_if(.., |it| it.caller.deadline <= last_call).collect();
         self.reject_all(&late, Rejection::SlotMoving);
         match commands.last() {
-            Some(last) => self.queued.in_use.push(InUse { name, slot, ticket: last.caller.ticket }),
+            Some(last) => self.waiters.granted_entries.push(GrantedEntry {
+                server_entry_id: name,
+                slot,
+                ticket: last.caller.ticket,
+            }),
             None => self.leave_queue(name, slot),
         }
-        self.shared.strays.extend(commands);
+        self.shared.unrouted.extend(commands);
     }
 
-    /// The group cannot give a place, as when its disks are full.
-    fn poll_instead(&mut self, id: u64) {
-        let Place { slot, commands, .. } = self.queued.close(id);
-        let Some(asked) = self.channel_of(slot) else { return self.shared.strays.extend(commands) };
-        let named = self.channels[asked].group;
-        let refused = |stray| Misplaced { stray, asked, named, wanted: Vec::new() };
-        self.shared.misplaced.extend(commands.into_iter().map(refused));
-        self.send_on();
+    /// Falls back to retrying with back-off when the group cannot queue the commands, as when its disks are full.
+    fn fall_back_to_polling(&mut self, id: u64) {
+        let Waiter { slot, commands, .. } = self.waiters.remove_entry(id);
+        let Some(source) = self.channel_of(slot) else {
+            return self.shared.unrouted.extend(commands);
+        };
+        let target = self.channels[source].group;
+        let refused = |command| Misrouted { command, source, target, lock: Vec::new() };
+        self.shared.redirected.extend(commands.into_iter().map(refused));
+        self.forward_redirected();
     }
 
-    /// Gives up the places whose commands are answered. No command is on its way to a channel.
-    pub(super) fn leave_used_places(&mut self) {
-        for place in std::mem::take(&mut self.queued.in_use) {
-            if self.channel_of(place.slot).is_some_and(|it| self.channels[it].carries(place.ticket))
+    /// Leaves the lock queues whose resent commands were answered. No command may be awaiting routing.
+    pub(super) fn leave_finished_queues(&mut self) {
+        for place in std::mem::take(&mut self.waiters.granted_entries) {
+            if self
+                .channel_of(place.slot)
+                .is_some_and(|it| self.channels[it].contains(place.ticket))
             {
-                self.queued.in_use.push(place);
+                self.waiters.granted_entries.push(place);
             } else {
-                self.leave_queue(place.name, place.slot);
+                self.leave_queue(place.server_entry_id, place.slot);
             }
         }
     }
 
     fn leave_queue(&mut self, name: [u8; 8], slot: Slot) {
-        self.send_step(UNAWAITED, slot, false, &Verb::Leave.call(&[&name]));
+        self.send_step(IGNORED_TICKET, slot, false, &Verb::LeaveQueue.call(&[&name]));
     }
 
-    /// Rejects the commands that have waited too long, and renews the places of the others.
-    pub(super) fn expire_places(&mut self) {
-        let late = self.queued.take_late(self.shared.now);
+    /// Rejects commands that timed out in a lock queue, and renews the remaining queue entries.
+    pub(super) fn expire_lock_waiters(&mut self) {
+        let late = self.waiters.take_expired(self.shared.now);
         self.reject_all(&late, Rejection::SlotMoving);
-        for id in self.queued.places.keys().copied().collect::<Vec<_>>() {
-            let Place { commands, renew_at, .. } = &self.queued.places[&id];
+        for id in self.waiters.entries.keys().copied().collect::<Vec<_>>() {
+            let Waiter { commands, renew_at, .. } = &self.waiters.entries[&id];
             let Some(deadline) = commands.iter().map(|it| it.caller.deadline).min() else {
-                self.take_turn(id);
+                self.wake_lock_waiters(id);
                 continue;
             };
-            self.shared.wake_before(deadline);
+            self.shared.schedule_wakeup(deadline);
             match *renew_at {
-                Some(at) if at <= self.shared.now => self.ask_queue(id),
-                Some(at) => self.shared.wake_before(at),
+                Some(at) if at <= self.shared.now => self.send_queue_request(id),
+                Some(at) => self.shared.schedule_wakeup(at),
                 None => {}
             }
         }

@@ -17,7 +17,7 @@ use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 use super::{Action, Core};
 use crate::{Command, CommandError, Doubt, Effect, Options, Outcome, Place, Rejection};
 
-/// What the network carries.
+/// An event delivered by the simulated network.
 enum Event {
     Connected(ConnectionId),
     ToServer(ConnectionId, Vec<u8>),
@@ -25,25 +25,25 @@ enum Event {
     Closed(ConnectionId),
 }
 
-/// What goes wrong on the way, in percent of sends.
+/// Network fault probabilities, in percent of sends.
 #[derive(Clone, Copy, Default)]
-struct Weather {
+struct NetFaults {
     /// The connection breaks before the bytes arrive.
     lost: u32,
-    /// It breaks before the reply arrives.
+    /// The connection breaks before the reply arrives.
     reply_lost: u32,
-    /// It falls silent: nothing more arrives, and nobody is told.
-    silent: u32,
+    /// The connection silently drops all further data, without closing.
+    blackholed: u32,
     /// Connections are refused.
     refused: u32,
-    /// So many replies arrive before the connection breaks instead of the next; 0: no end.
+    /// The number of replies delivered before the next one is lost with its connection. Zero disables this.
     reply_lost_after: u64,
 }
 
-/// The outcome as the caller keeps it.
+/// An owned copy of a command's outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Kept {
-    Applied { effect: Effect, number: i64, value: Vec<u8>, place: Place },
+enum Saved {
+    Applied { effect: Effect, number: i64, value: Vec<u8>, log_position: Place },
     Rejected(Rejection),
     Unknown(Doubt),
 }
@@ -51,21 +51,20 @@ enum Kept {
 struct World {
     core: Core,
     cluster: FakeCluster,
-    weather: Weather,
+    network_faults: NetFaults,
     random: fastrand::Rng,
     now: Time,
     queue: BTreeMap<(Time, u64), Event>,
     next_event: u64,
-    /// When the last bytes arrive, per connection and direction: a stream keeps its order.
-    arrivals: BTreeMap<(ConnectionId, bool), Time>,
-    silent: BTreeSet<ConnectionId>,
-    /// How much longer than others the way to some addresses is.
-    far: BTreeMap<String, Micros>,
-    /// The same of connections.
-    delays: BTreeMap<ConnectionId, Micros>,
-    /// Replies that arrived since one was lost.
-    replies: u64,
-    outcomes: BTreeMap<u64, Kept>,
+    /// The latest arrival time per connection and direction, which keeps each stream in order.
+    last_arrival_times: BTreeMap<(ConnectionId, bool), Time>,
+    blackholed: BTreeSet<ConnectionId>,
+    /// The extra network delay for each address.
+    address_delays: BTreeMap<String, Micros>,
+    /// The extra network delay for each connection.
+    link_delays: BTreeMap<ConnectionId, Micros>,
+    replies_since_loss: u64,
+    outcomes: BTreeMap<u64, Saved>,
 }
 
 impl World {
@@ -74,45 +73,45 @@ impl World {
         Self {
             core: Core::new(&seeds, Options { seed, ..options }),
             cluster: FakeCluster::new(3, groups, seed),
-            weather: Weather::default(),
+            network_faults: NetFaults::default(),
             random: fastrand::Rng::with_seed(seed ^ 0xABCD),
             now: Time(0),
             queue: BTreeMap::new(),
             next_event: 0,
-            arrivals: BTreeMap::new(),
-            silent: BTreeSet::new(),
-            far: BTreeMap::new(),
-            delays: BTreeMap::new(),
-            replies: 0,
+            last_arrival_times: BTreeMap::new(),
+            blackholed: BTreeSet::new(),
+            address_delays: BTreeMap::new(),
+            link_delays: BTreeMap::new(),
+            replies_since_loss: 0,
             outcomes: BTreeMap::new(),
         }
     }
 
-    /// The client is the gateway of a core of `node`.
-    fn of_gateway(node: u64, core: u64, options: Options) -> Self {
+    /// Creates a world whose client is the gateway on `core` of `node`.
+    fn with_gateway(node: u64, core: u64, options: Options) -> Self {
         let mut world = Self::new(1, 1, Options { in_order: true, ..options });
         world.core.set_owner(SessionOwner { node: NodeId(node), core, started: WallTime(1) });
         world
     }
 
-    /// The gateway's node names the leader of all groups.
-    fn see_leader(&mut self, leader: u64) {
+    /// Makes the gateway's node report `leader` as the leader of all groups.
+    fn report_leader(&mut self, leader: u64) {
         let stopped = self.cluster.stopped;
         self.core.see_leaders(&|_| Some(NodeId(leader)), &|node| stopped != Some(node));
     }
 
-    /// Appends one byte to the key `k` so many times, one after another. Returns how many writes each node has seen of them.
-    fn append_singly(&mut self, count: u64) -> [usize; 3] {
+    /// Appends a byte to the key `k`, `count` times in sequence. Returns the number of writes that each node saw.
+    fn append_serially(&mut self, count: u64) -> [usize; 3] {
         self.cluster.writes_by_node.clear();
         let first = self.outcomes.len() as u64;
         for ticket in first..first + count {
             self.submit(ticket, Command::Append { key: b"k", value: b"x" });
             self.run_until(ticket + 1);
         }
-        self.take_writes()
+        self.take_write_counts()
     }
 
-    fn take_writes(&mut self) -> [usize; 3] {
+    fn take_write_counts(&mut self) -> [usize; 3] {
         [1, 2, 3].map(|node| self.cluster.writes_by_node.remove(&NodeId(node)).unwrap_or(0))
     }
 
@@ -120,25 +119,25 @@ impl World {
         self.core.submit(self.now, ticket, command).expect("within the limits");
     }
 
-    fn happens(&mut self, percent: u32) -> bool {
+    fn roll_percent(&mut self, percent: u32) -> bool {
         self.random.u32(0..100) < percent
     }
 
     fn schedule(&mut self, connection: ConnectionId, to_server: bool, event: Event) {
-        let arrival = self.arrivals.entry((connection, to_server)).or_default();
-        let delay = self.delays.get(&connection).copied().unwrap_or_default();
+        let arrival = self.last_arrival_times.entry((connection, to_server)).or_default();
+        let delay = self.link_delays.get(&connection).copied().unwrap_or_default();
         *arrival = (*arrival).max(self.now + delay + Micros(self.random.u64(50..2_000)));
         self.queue.insert((*arrival, self.next_event), event);
         self.next_event += 1;
     }
 
-    fn perform(&mut self) {
+    fn perform_actions(&mut self) {
         while let Some(action) = self.core.poll_action() {
             match action {
                 Action::Connect { connection, address } => {
-                    let delay = self.far.get(&address).copied();
-                    self.delays.extend(delay.map(|delay| (connection, delay)));
-                    if self.happens(self.weather.refused) {
+                    let delay = self.address_delays.get(&address).copied();
+                    self.link_delays.extend(delay.map(|delay| (connection, delay)));
+                    if self.roll_percent(self.network_faults.refused) {
                         self.schedule(connection, false, Event::Closed(connection));
                     } else {
                         self.cluster.connect(connection, &address);
@@ -151,14 +150,14 @@ impl World {
         }
         while let Some(completion) = self.core.poll_completion() {
             let kept = match completion.outcome {
-                Outcome::Applied(applied) => Kept::Applied {
+                Outcome::Applied(applied) => Saved::Applied {
                     effect: applied.effect,
                     number: applied.number,
                     value: applied.value.to_vec(),
-                    place: applied.place,
+                    log_position: applied.place,
                 },
-                Outcome::Rejected(reason) => Kept::Rejected(reason),
-                Outcome::Unknown(doubt) => Kept::Unknown(doubt),
+                Outcome::Rejected(reason) => Saved::Rejected(reason),
+                Outcome::Unknown(doubt) => Saved::Unknown(doubt),
             };
             let before = self.outcomes.insert(completion.ticket, kept);
             assert!(before.is_none(), "ticket {} completed twice", completion.ticket);
@@ -167,25 +166,25 @@ impl World {
 
     fn send(&mut self, connection: ConnectionId) {
         let bytes = self.core.unsent(connection).to_vec();
-        // Sockets take what they can.
+        // Simulate a partial socket write now and then.
         let taken = if self.random.u8(0..4) == 0 { bytes.len().div_ceil(2) } else { bytes.len() };
         self.core.handle_sent(connection, taken);
         for part in [&bytes[..taken], &bytes[taken..]] {
-            if self.happens(self.weather.lost) {
+            if self.roll_percent(self.network_faults.lost) {
                 return self.schedule(connection, true, Event::Closed(connection));
             }
-            if self.happens(self.weather.silent) {
-                self.silent.insert(connection);
+            if self.roll_percent(self.network_faults.blackholed) {
+                self.blackholed.insert(connection);
             }
             self.schedule(connection, true, Event::ToServer(connection, part.to_vec()));
         }
         self.core.handle_sent(connection, bytes.len() - taken);
     }
 
-    /// Lets the next thing happen; false if nothing ever will.
+    /// Runs the next event or timer. Returns false if there is none.
     fn advance(&mut self) -> bool {
-        self.perform();
-        let Some(next) = self.next_moment() else { return false };
+        self.perform_actions();
+        let Some(next) = self.next_event_time() else { return false };
         self.now = self.now.max(next);
         if let Some(event) = self.queue.first_entry()
             && event.key().0 <= self.now
@@ -194,21 +193,21 @@ impl World {
             self.deliver(event);
         }
         self.core.handle_timeout(self.now);
-        self.perform();
+        self.perform_actions();
         true
     }
 
     fn deliver(&mut self, event: Event) {
         match event {
             Event::Connected(connection) => self.core.handle_connected(connection, self.now),
-            Event::ToServer(connection, _) if self.silent.contains(&connection) => {}
+            Event::ToServer(connection, _) if self.blackholed.contains(&connection) => {}
             Event::ToServer(connection, bytes) => {
                 let replies = self.cluster.receive(connection, &bytes);
-                self.replies += u64::from(!replies.is_empty());
-                let after = self.weather.reply_lost_after;
-                let due = after > 0 && self.replies > after;
-                if due || self.happens(self.weather.reply_lost) {
-                    self.replies = 0;
+                self.replies_since_loss += u64::from(!replies.is_empty());
+                let after = self.network_faults.reply_lost_after;
+                let due = after > 0 && self.replies_since_loss > after;
+                if due || self.roll_percent(self.network_faults.reply_lost) {
+                    self.replies_since_loss = 0;
                     self.cluster.disconnect(connection);
                     self.schedule(connection, false, Event::Closed(connection));
                 } else if !replies.is_empty() {
@@ -227,21 +226,21 @@ impl World {
         }
     }
 
-    /// Lets `span` pass, and everything happen that happens meanwhile.
+    /// Advances virtual time by `span`, running all events that fall due.
     fn wait(&mut self, span: Micros) {
         let until = self.now + span;
-        self.perform();
-        while let Some(next) = self.next_moment()
+        self.perform_actions();
+        while let Some(next) = self.next_event_time()
             && next <= until
         {
             self.advance();
         }
         self.now = until;
         self.core.handle_timeout(until);
-        self.perform();
+        self.perform_actions();
     }
 
-    fn next_moment(&self) -> Option<Time> {
+    fn next_event_time(&self) -> Option<Time> {
         let event_at = self.queue.first_key_value().map(|(&(time, _), _)| time);
         [event_at, self.core.deadline()].into_iter().flatten().min()
     }
@@ -257,7 +256,7 @@ impl World {
         panic!("{} outcomes of {count} after a million events", self.outcomes.len());
     }
 
-    /// Lets everything on its way to the servers arrive.
+    /// Delivers all data that is in flight to the servers.
     fn drain(&mut self) {
         while let Some((_, event)) = self.queue.pop_first() {
             if matches!(event, Event::ToServer(..)) {
@@ -268,7 +267,7 @@ impl World {
 
     fn applied(&self, ticket: u64) -> (Effect, i64, &[u8]) {
         match &self.outcomes[&ticket] {
-            Kept::Applied { effect, number, value, .. } => (*effect, *number, value),
+            Saved::Applied { effect, number, value, .. } => (*effect, *number, value),
             other => panic!("{other:?}"),
         }
     }
@@ -279,7 +278,7 @@ fn key(number: u64) -> Vec<u8> {
 }
 
 #[test]
-fn what_was_put_is_read() {
+fn get_returns_the_value_of_a_put() {
     let mut world = World::new(3, 1, Options::default());
     for number in 0..50 {
         world.submit(number, Command::Put { key: &key(number), value: b"value" });
@@ -306,7 +305,7 @@ fn commands_between_two_polls_share_a_frame() {
 }
 
 #[test]
-fn a_frame_takes_no_more_than_it_may() {
+fn frames_respect_the_size_limit() {
     let options = Options { frame_bytes_max: 1_000, frames_in_flight_max: 2, ..Options::default() };
     let mut world = World::new(1, 1, options);
     for number in 0..20 {
@@ -318,7 +317,7 @@ fn a_frame_takes_no_more_than_it_may() {
 }
 
 #[test]
-fn a_refused_command_costs_nothing() {
+fn an_oversized_command_is_rejected_locally() {
     let mut world = World::new(1, 1, Options::default());
     let mut submit = |command| world.core.submit(Time(0), 1, command);
     let long = vec![0; LONG_VALUE_MAX + 1];
@@ -330,17 +329,17 @@ fn a_refused_command_costs_nothing() {
     world.run_until(1);
     world.submit(2, Command::Increment { key: b"k", delta: 1 });
     world.run_until(2);
-    assert_eq!(world.outcomes[&2], Kept::Rejected(Rejection::NotANumber));
+    assert_eq!(world.outcomes[&2], Saved::Rejected(Rejection::NotANumber));
 }
 
 #[test]
 fn a_lost_reply_does_not_double_the_command() {
-    // Handshakes and redirects are lost too, so a command may need hundreds of attempts.
+    // Use a long timeout: handshake and redirect replies are lost too, so a command may need hundreds of attempts.
     let options = Options { operation_timeout: Micros::from_secs(300), ..Options::default() };
     let mut world = World::new(1, 5, options);
     world.submit(0, Command::Append { key: b"k", value: b"a" });
     world.run_until(1);
-    world.weather.reply_lost = 60;
+    world.network_faults.reply_lost = 60;
     for ticket in 1..=20 {
         world.submit(ticket, Command::Append { key: b"k", value: b"b" });
         world.run_until(ticket + 1);
@@ -362,7 +361,7 @@ fn leaders_are_followed() {
     assert!(world.core.counters().redirects >= 20);
 }
 
-/// The group is gone from the node that the map named before the client first needed it.
+/// The group moves off the nodes in the client's map before the client first uses it.
 #[test]
 fn a_group_that_left_its_nodes_is_found() {
     for seed in 4..12 {
@@ -384,7 +383,7 @@ fn a_group_that_left_its_nodes_is_found() {
 }
 
 #[test]
-fn commands_of_an_ended_session_that_did_not_happen_get_another() {
+fn unexecuted_commands_are_retried_in_a_new_session() {
     let mut world = World::new(1, 3, Options::default());
     for ticket in 0..10 {
         world.cluster.end_sessions(GroupId(1));
@@ -395,45 +394,45 @@ fn commands_of_an_ended_session_that_did_not_happen_get_another() {
 }
 
 #[test]
-fn nobody_there_is_a_rejection() {
+fn an_unreachable_cluster_causes_a_rejection() {
     let mut world = World::new(1, 3, Options::default());
-    world.weather.refused = 100;
+    world.network_faults.refused = 100;
     world.submit(0, Command::Append { key: b"k", value: b"x" });
     world.submit(1, Command::Get { key: b"k" });
     world.run_until(2);
-    assert_eq!(world.outcomes[&0], Kept::Rejected(Rejection::Unreachable));
-    assert_eq!(world.outcomes[&1], Kept::Rejected(Rejection::Unreachable));
+    assert_eq!(world.outcomes[&0], Saved::Rejected(Rejection::Unreachable));
+    assert_eq!(world.outcomes[&1], Saved::Rejected(Rejection::Unreachable));
     assert!(world.now >= Time(0) + Options::default().operation_timeout);
 }
 
 #[test]
-fn full_disks_are_told_at_once_with_a_session_and_without() {
+fn disk_full_is_reported_at_once_with_or_without_a_session() {
     let mut world = World::new(1, 3, Options::default());
     for ticket in [0, 2] {
         world.cluster.faults.disks_full = true;
         world.submit(ticket, Command::Append { key: b"k", value: b"x" });
         world.run_until(ticket + 1);
-        assert_eq!(world.outcomes[&ticket], Kept::Rejected(Rejection::DiskFull));
+        assert_eq!(world.outcomes[&ticket], Saved::Rejected(Rejection::DiskFull));
         world.cluster.faults.disks_full = false;
         world.submit(ticket + 1, Command::Append { key: b"k", value: b"x" });
         world.run_until(ticket + 2);
-        assert!(matches!(world.outcomes[&(ticket + 1)], Kept::Applied { .. }));
+        assert!(matches!(world.outcomes[&(ticket + 1)], Saved::Applied { .. }));
     }
     assert!(world.now < Time(0) + Options::default().operation_timeout, "nobody waited for it");
     assert_eq!(world.cluster.store[&b"k"[..]], b"xx");
 }
 
 #[test]
-fn silence_after_sending_is_doubt_for_a_write_and_rejection_for_a_read() {
+fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
     let mut world = World::new(1, 3, Options::default());
     world.submit(0, Command::Append { key: b"k", value: b"x" });
     world.run_until(1);
-    world.weather.silent = 100;
+    world.network_faults.blackholed = 100;
     world.submit(1, Command::Append { key: b"k", value: b"x" });
     world.submit(2, Command::Get { key: b"k" });
     world.run_until(3);
-    assert_eq!(world.outcomes[&1], Kept::Unknown(Doubt::TimedOut));
-    assert!(matches!(world.outcomes[&2], Kept::Rejected(_)));
+    assert_eq!(world.outcomes[&1], Saved::Unknown(Doubt::TimedOut));
+    assert!(matches!(world.outcomes[&2], Saved::Rejected(_)));
 }
 
 #[test]
@@ -449,12 +448,12 @@ fn a_closed_client_leaves_no_session() {
     while !world.core.is_closed() {
         assert!(world.advance());
     }
-    assert_eq!(world.outcomes[&100], Kept::Rejected(Rejection::Closed));
+    assert_eq!(world.outcomes[&100], Saved::Rejected(Rejection::Closed));
     assert_eq!(world.cluster.session_count(), 0);
 }
 
-/// Every append is found as often as its outcome says: applied once, rejected never, unknown at
-/// most once; and no two stand at one place.
+/// Asserts that applied appends are stored once, rejected ones never and unknown ones at most once, and that no two
+/// share a log position.
 fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
     let mut places = BTreeSet::new();
     for (&ticket, key) in appends {
@@ -462,17 +461,17 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
         let stored = world.cluster.store.get(key).map_or(&[][..], Vec::as_slice);
         let found = std::str::from_utf8(stored).expect("ascii").matches(&record).count();
         match &world.outcomes[&ticket] {
-            Kept::Applied { place, .. } => {
+            Saved::Applied { log_position: place, .. } => {
                 assert_eq!(found, 1, "{record} was acknowledged");
                 assert!(places.insert(*place), "{record} shares its place {place}");
             }
-            Kept::Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
-            Kept::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
+            Saved::Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
+            Saved::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
         }
     }
 }
 
-fn storm_options() -> Options {
+fn chaos_options() -> Options {
     Options {
         operation_timeout: Micros::from_millis(1_500),
         request_timeout: Micros::from_millis(200),
@@ -482,7 +481,7 @@ fn storm_options() -> Options {
     }
 }
 
-fn storm_faults() -> Faults {
+fn chaos_cluster_faults() -> Faults {
     Faults {
         disks_full: false,
         refused: 5,
@@ -497,17 +496,17 @@ fn storm_faults() -> Faults {
     }
 }
 
-fn storm_weather() -> Weather {
-    Weather { lost: 4, reply_lost: 4, silent: 1, refused: 10, ..Weather::default() }
+fn chaos_network_faults() -> NetFaults {
+    NetFaults { lost: 4, reply_lost: 4, blackholed: 1, refused: 10, ..NetFaults::default() }
 }
 
-/// One group for each node, or several on two cores of each.
-fn storm(seed: u64) -> World {
+/// Runs appends under random faults. Each node leads one group, or for even seeds several on two cores.
+fn run_chaos(seed: u64) -> World {
     let many = seed.is_multiple_of(2);
-    let mut world = World::new(if many { 12 } else { 3 }, seed, storm_options());
+    let mut world = World::new(if many { 12 } else { 3 }, seed, chaos_options());
     world.cluster.smp = if many { 2 } else { 1 };
-    world.cluster.faults = storm_faults();
-    world.weather = storm_weather();
+    world.cluster.faults = chaos_cluster_faults();
+    world.network_faults = chaos_network_faults();
     let mut appends = BTreeMap::new();
     for round in 0..20_u64 {
         for number in 0..20 {
@@ -518,7 +517,7 @@ fn storm(seed: u64) -> World {
             appends.insert(ticket, key);
         }
         world.submit(round * 100 + 50, Command::Get { key: &key(round % 8) });
-        // Not all of them: commands of several rounds are outstanding together.
+        // Wait for only some outcomes, so that commands of several rounds are outstanding together.
         world.run_until(world.outcomes.len() as u64 + 10);
     }
     world.run_until(20 * 21);
@@ -526,20 +525,21 @@ fn storm(seed: u64) -> World {
     check_outcomes(&world, &appends);
     for round in 0..20 {
         let read = &world.outcomes[&(round * 100 + 50)];
-        assert!(!matches!(read, Kept::Unknown(_)), "a read has no doubt: {read:?}");
+        assert!(!matches!(read, Saved::Unknown(_)), "a read has no doubt: {read:?}");
     }
     world
 }
 
 #[test]
-fn outcomes_are_true_in_any_storm() {
+fn outcomes_are_correct_under_random_faults() {
     let (mut applied, mut unknown, mut repetitions) = (0, 0, 0);
     for seed in 0..200 {
-        let world = storm(seed);
-        let count =
-            |wanted: fn(&Kept) -> bool| world.outcomes.values().filter(|kept| wanted(kept)).count();
-        applied += count(|kept| matches!(kept, Kept::Applied { .. }));
-        unknown += count(|kept| matches!(kept, Kept::Unknown(_)));
+        let world = run_chaos(seed);
+        let count = |wanted: fn(&Saved) -> bool| {
+            world.outcomes.values().filter(|kept| wanted(kept)).count()
+        };
+        applied += count(|kept| matches!(kept, Saved::Applied { .. }));
+        unknown += count(|kept| matches!(kept, Saved::Unknown(_)));
         repetitions += world.cluster.repetitions;
     }
     assert!(applied > 200 * 20 * 21 / 2, "most commands happen: {applied}");
@@ -550,7 +550,7 @@ fn outcomes_are_true_in_any_storm() {
 #[test]
 fn equal_seeds_give_equal_runs() {
     let run = || {
-        let world = storm(77);
+        let world = run_chaos(77);
         (world.now, world.core.counters(), world.outcomes)
     };
     assert_eq!(run(), run());

@@ -14,45 +14,44 @@ use sunstar_base::{ClusterId, ConnectionId, Micros, Time};
 
 use crate::api::{
     Answer, At, ClientError, Command, CommandError, Credentials, Multi, MultiAnswer, Options,
-    Reply, seeded,
+    Reply, ensure_seed,
 };
 use crate::core::{Action, Core, Counters};
 use crate::drivers::operations::operations;
 
-/// A future of this thread.
+/// A boxed future that need not be `Send`.
 pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// What a runtime supplies.
+/// The clock, timer and connections that an async runtime provides to the client.
 pub trait Runtime {
-    /// A connection.
+    /// The byte stream of a connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
 
-    /// The present moment of a monotonic clock.
+    /// Returns the current time of a monotonic clock.
     fn now(&self) -> Time;
 
     /// Connects to `address`, `host:port`.
     fn connect(&self, address: String) -> LocalFuture<io::Result<Self::Stream>>;
 
-    /// Is ready when `span` is over.
+    /// Returns a future that completes after `span`.
     fn sleep(&self, span: Micros) -> LocalFuture<()>;
 }
 
 /// A client whose calls are futures.
 ///
-/// A future that is dropped gives up the outcome, not the command: that may still happen.
+/// Dropping a future discards the outcome, but the command may still execute.
 pub struct Client<R: Runtime> {
     shared: Rc<Shared<R>>,
 }
 
-/// Moves bytes and time for its clients; to be spawned on their thread. Ends after the last client
-/// is dropped.
+/// The future that performs the clients' I/O. Spawn it on their thread; it ends after the last client is dropped.
 #[must_use = "nothing happens unless the driver is polled"]
 pub struct Driver<R: Runtime> {
     shared: Rc<Shared<R>>,
     connections: VecMap<ConnectionId, Connection<R::Stream>>,
-    /// Sleeps until the moment beside it, which is never later than the core's deadline.
+    /// The pending sleep and its expiry time, which is never later than the core's deadline.
     timer: Option<(Time, LocalFuture<()>)>,
-    /// Where received bytes land before the core takes them.
+    /// The buffer for socket reads.
     buffer: Box<[u8]>,
 }
 
@@ -68,16 +67,16 @@ struct Shared<R> {
 
 struct State {
     core: Core,
-    /// Those who wait for outcomes, by ticket.
+    /// The waker and outcome of each command's future, by ticket.
     waiters: Map<u64, Waiter>,
     next_ticket: u64,
-    /// Clients alive; at zero the driver closes the sessions.
-    clients: usize,
+    /// The number of live client handles. When it reaches zero, the driver closes the sessions.
+    client_count: usize,
     closing: bool,
-    /// Whether the driver was dropped: then every command is settled at once.
-    abandoned: bool,
-    /// The driver's, to be woken when there is something to send.
-    driver: Option<Waker>,
+    /// Whether the driver was dropped, in which case every command fails immediately.
+    driver_dropped: bool,
+    /// Wakes the driver when there is something to send.
+    driver_waker: Option<Waker>,
 }
 
 #[derive(Default)]
@@ -86,8 +85,7 @@ struct Waiter {
     waker: Option<Waker>,
 }
 
-/// Bytes taken from a stream at once.
-const BUFFER: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A client of the cluster that the nodes at `addresses` (`host:port`) belong to, and its driver.
 /// Commands wait until one of the nodes has answered.
@@ -100,20 +98,20 @@ pub fn connect<R: Runtime>(
     runtime: R,
 ) -> (Client<R>, Driver<R>) {
     let state = State {
-        core: Core::new(addresses, seeded(options)),
+        core: Core::new(addresses, ensure_seed(options)),
         waiters: Map::default(),
         next_ticket: 1,
-        clients: 1,
+        client_count: 1,
         closing: false,
-        abandoned: false,
-        driver: None,
+        driver_dropped: false,
+        driver_waker: None,
     };
     let shared = Rc::new(Shared { runtime, state: RefCell::new(state) });
     let driver = Driver {
         shared: Rc::clone(&shared),
         connections: VecMap::new(),
         timer: None,
-        buffer: vec![0; BUFFER].into_boxed_slice(),
+        buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
     };
     (Client { shared }, driver)
 }
@@ -125,7 +123,7 @@ impl<R: Runtime> Client<R> {
         self.shared.state.borrow_mut().core.set_credentials(Some(credentials));
     }
 
-    /// Uses no cluster but this one; call it before the driver runs.
+    /// Restricts the client to `cluster`; call it before the driver runs.
     ///
     /// # Panics
     /// If the client already has a shard map.
@@ -133,11 +131,10 @@ impl<R: Runtime> Client<R> {
         self.shared.state.borrow_mut().core.set_cluster(cluster);
     }
 
-    /// Submits a command at once; the future is its outcome. Commands submitted before the driver
-    /// runs again travel together.
+    /// Submits a command now and returns its future outcome. Commands submitted before the driver next runs are batched.
     ///
     /// # Errors
-    /// The future's: if the command was not, or not certainly, executed.
+    /// The future fails if the command was rejected or its outcome is unknown.
     pub fn execute(&self, command: Command<'_>) -> Execution<R> {
         let mut state = self.shared.state.borrow_mut();
         let ticket = state.next_ticket;
@@ -145,10 +142,10 @@ impl<R: Runtime> Client<R> {
         let submitted = state.core.submit(self.shared.runtime.now(), ticket, command);
         let outcome = submitted.err().map(|error| Err(error.into()));
         state.waiters.insert(ticket, Waiter { outcome, waker: None });
-        if state.abandoned {
-            state.take_outcomes();
+        if state.driver_dropped {
+            state.deliver_outcomes();
         }
-        wake(state.driver.take());
+        wake(state.driver_waker.take());
         Execution { shared: Rc::clone(&self.shared), ticket }
     }
 
@@ -159,10 +156,10 @@ impl<R: Runtime> Client<R> {
         state.next_ticket += commands.len() as u64;
         let tickets = first..state.next_ticket;
         state.waiters.extend(tickets.clone().map(|ticket| (ticket, Waiter::default())));
-        if state.abandoned {
-            state.take_outcomes();
+        if state.driver_dropped {
+            state.deliver_outcomes();
         }
-        wake(state.driver.take());
+        wake(state.driver_waker.take());
         let execution = |ticket| Execution { shared: Rc::clone(&self.shared), ticket };
         Ok(tickets.map(execution).collect())
     }
@@ -189,7 +186,7 @@ impl<R: Runtime> Client<R> {
         MultiAnswer::of(outcomes)
     }
 
-    /// What this client went through.
+    /// Returns the client's cumulative statistics.
     pub fn counters(&self) -> Counters {
         self.shared.state.borrow().core.counters()
     }
@@ -197,7 +194,7 @@ impl<R: Runtime> Client<R> {
 
 impl<R: Runtime> Clone for Client<R> {
     fn clone(&self) -> Self {
-        self.shared.state.borrow_mut().clients += 1;
+        self.shared.state.borrow_mut().client_count += 1;
         Self { shared: Rc::clone(&self.shared) }
     }
 }
@@ -205,8 +202,8 @@ impl<R: Runtime> Clone for Client<R> {
 impl<R: Runtime> Drop for Client<R> {
     fn drop(&mut self) {
         let mut state = self.shared.state.borrow_mut();
-        state.clients -= 1;
-        wake(state.driver.take());
+        state.client_count -= 1;
+        wake(state.driver_waker.take());
     }
 }
 
@@ -222,7 +219,7 @@ impl<R: Runtime> fmt::Debug for Driver<R> {
     }
 }
 
-/// A submitted command's outcome to come.
+/// The future outcome of a submitted command.
 #[must_use = "the command is submitted, but its outcome is lost unless awaited"]
 pub struct Execution<R: Runtime> {
     shared: Rc<Shared<R>>,
@@ -263,20 +260,20 @@ impl<R: Runtime> Future for Driver<R> {
         let shared = Rc::clone(&this.shared);
         loop {
             let mut state = shared.state.borrow_mut();
-            state.driver = Some(context.waker().clone());
-            if state.clients == 0 && !state.closing {
+            state.driver_waker = Some(context.waker().clone());
+            if state.client_count == 0 && !state.closing {
                 state.closing = true;
                 state.core.shut_down(shared.runtime.now());
             }
             this.perform(&mut state.core);
             let moved = this.move_bytes(&mut state.core, context)
                 | this.move_time(&mut state.core, context);
-            let wakers = state.take_outcomes();
+            let wakers = state.deliver_outcomes();
             if state.closing && state.core.is_closed() {
                 return Poll::Ready(());
             }
             drop(state);
-            // Without a borrow: who is woken may run at once.
+            // Wake only after releasing the borrow, because a woken task may run immediately.
             wakers.into_iter().for_each(Waker::wake);
             if !moved {
                 return Poll::Pending;
@@ -286,20 +283,19 @@ impl<R: Runtime> Future for Driver<R> {
 }
 
 impl<R: Runtime> Drop for Driver<R> {
-    /// Nobody moves bytes any more: everything outstanding gets its outcome now.
+    /// Fails all outstanding commands, because no further I/O will happen.
     fn drop(&mut self) {
         let mut state = self.shared.state.borrow_mut();
-        state.abandoned = true;
+        state.driver_dropped = true;
         state.core.shut_down(self.shared.runtime.now());
-        let wakers = state.take_outcomes();
+        let wakers = state.deliver_outcomes();
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
 }
 
 impl<R: Runtime> Driver<R> {
-    /// Begins and ends connections as the core wants; what there is to send is seen by
-    /// `move_bytes`.
+    /// Opens and closes connections as the core requests. `move_bytes` does the sending.
     fn perform(&mut self, core: &mut Core) {
         while let Some(action) = core.poll_action() {
             match action {
@@ -315,7 +311,7 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
-    /// Moves bytes both ways as far as they go; whether the core learnt anything.
+    /// Reads and writes on all connections until they would block. Returns whether the core received an event.
     fn move_bytes(&mut self, core: &mut Core, context: &mut Context<'_>) -> bool {
         let now = self.shared.runtime.now();
         let mut learnt = false;
@@ -331,7 +327,7 @@ impl<R: Runtime> Driver<R> {
         learnt
     }
 
-    /// Tells the core when its deadline has come; whether it has.
+    /// Polls the timer for the core's deadline, and returns whether it fired.
     fn move_time(&mut self, core: &mut Core, context: &mut Context<'_>) -> bool {
         let Some(deadline) = core.deadline() else { return false };
         if self.timer.as_ref().is_none_or(|&(at, _)| deadline < at) {
@@ -348,11 +344,10 @@ impl<R: Runtime> Driver<R> {
     }
 }
 
-/// The connection is over.
 #[derive(Clone, Copy)]
-struct Over;
+struct ConnectionClosed;
 
-/// Moves one connection's bytes; whether the core learnt anything.
+/// Reads and writes on one connection. Returns whether the core received an event.
 fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     id: ConnectionId,
     connection: &mut Connection<S>,
@@ -360,12 +355,12 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     now: Time,
     buffer: &mut [u8],
     context: &mut Context<'_>,
-) -> Result<bool, Over> {
+) -> Result<bool, ConnectionClosed> {
     let mut learnt = false;
     if let Connection::Connecting(future) = connection {
         match future.as_mut().poll(context) {
             Poll::Pending => return Ok(false),
-            Poll::Ready(Err(_)) => return Err(Over),
+            Poll::Ready(Err(_)) => return Err(ConnectionClosed),
             Poll::Ready(Ok(stream)) => *connection = Connection::Open(stream),
         }
         core.handle_connected(id, now);
@@ -377,7 +372,7 @@ fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     while let Poll::Ready(received) = stream.as_mut().poll_read(context, buffer) {
         match received {
             Ok(count) if count > 0 => core.handle_bytes(id, &buffer[..count], now),
-            _ => return Err(Over),
+            _ => return Err(ConnectionClosed),
         }
         learnt = true;
     }
@@ -389,26 +384,26 @@ fn send<S: AsyncWrite>(
     mut stream: Pin<&mut S>,
     core: &mut Core,
     context: &mut Context<'_>,
-) -> Result<(), Over> {
+) -> Result<(), ConnectionClosed> {
     while !core.unsent(id).is_empty() {
         match stream.as_mut().poll_write(context, core.unsent(id)) {
             Poll::Ready(Ok(count)) if count > 0 => core.handle_sent(id, count),
-            Poll::Ready(_) => return Err(Over),
+            Poll::Ready(_) => return Err(ConnectionClosed),
             Poll::Pending => break,
         }
     }
     match stream.poll_flush(context) {
-        Poll::Ready(Err(_)) => Err(Over),
+        Poll::Ready(Err(_)) => Err(ConnectionClosed),
         _ => Ok(()),
     }
 }
 
 impl State {
-    /// Hands outcomes to those who wait; whom to wake.
-    fn take_outcomes(&mut self) -> Vec<Waker> {
+    /// Stores completed outcomes for their futures, and returns the wakers to call.
+    fn deliver_outcomes(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         while let Some(completion) = self.core.poll_completion() {
-            // Nobody may wait any more: its future was dropped.
+            // The waiter is missing if its future was dropped.
             if let Some(waiter) = self.waiters.get_mut(&completion.ticket) {
                 waiter.outcome = Some(Answer::of(completion.outcome));
                 wakers.extend(waiter.waker.take());

@@ -1,9 +1,8 @@
 //! The client for asynchronous programs, on any single-threaded runtime.
 //!
-//! `connect` returns a `Client`, whose methods are futures, and a `Driver`, a future to be spawned
-//! beside them that moves bytes and time. The runtime supplies streams with the `futures-io` traits,
-//! a clock and a timer (`Runtime`). Clients are cheap to clone; when the last is dropped the driver
-//! closes its sessions and ends.
+//! `connect` returns a `Client`, whose methods are futures, and a `Driver`, a future to be spawned beside them that
+//! performs the I/O and runs the timers. The runtime supplies streams with the `futures-io` traits, a clock and a timer
+//! (`Runtime`). Clients are cheap to clone; when the last is dropped the driver closes its sessions and ends.
 //!
 //! Client and driver share one thread (`!Send`): a thread-per-core program has a client per core.
 

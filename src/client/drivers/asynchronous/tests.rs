@@ -14,30 +14,29 @@ use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 use super::{Client, LocalFuture, Runtime, connect};
 use crate::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
-/// A cluster at the other end of pipes in memory. A pipe breaks after as many writes as `writes`
-/// says.
+/// A runtime that connects to a fake cluster over in-memory pipes, which break after `writes_per_pipe` writes.
 #[derive(Clone)]
-struct Memory {
+struct MemoryRuntime {
     cluster: Rc<RefCell<FakeCluster>>,
     now: Rc<Cell<u64>>,
-    next: Rc<Cell<u64>>,
-    writes: u32,
+    last_connection: Rc<Cell<u64>>,
+    writes_per_pipe: u32,
 }
 
 struct Pipe {
-    memory: Memory,
+    runtime: MemoryRuntime,
     connection: ConnectionId,
     inbox: Vec<u8>,
     writes_left: u32,
-    reader: Option<Waker>,
+    read_waker: Option<Waker>,
 }
 
-impl Memory {
-    fn new(faults: Faults, writes: u32) -> Self {
+impl MemoryRuntime {
+    fn new(faults: Faults, writes_per_pipe: u32) -> Self {
         let mut cluster = FakeCluster::new(3, 3, 1);
         cluster.faults = faults;
-        let (now, next) = (Rc::default(), Rc::default());
-        Self { cluster: Rc::new(RefCell::new(cluster)), now, next, writes }
+        let (now, last_connection) = (Rc::default(), Rc::default());
+        Self { cluster: Rc::new(RefCell::new(cluster)), now, last_connection, writes_per_pipe }
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -45,7 +44,7 @@ impl Memory {
     }
 }
 
-impl Runtime for Memory {
+impl Runtime for MemoryRuntime {
     type Stream = Pipe;
 
     fn now(&self) -> Time {
@@ -53,20 +52,20 @@ impl Runtime for Memory {
     }
 
     fn connect(&self, address: String) -> LocalFuture<io::Result<Pipe>> {
-        self.next.set(self.next.get() + 1);
-        let connection = ConnectionId(self.next.get());
-        let memory = self.clone();
+        self.last_connection.set(self.last_connection.get() + 1);
+        let connection = ConnectionId(self.last_connection.get());
+        let runtime = self.clone();
         Box::pin(async move {
-            if !memory.addresses().contains(&address) {
+            if !runtime.addresses().contains(&address) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            memory.cluster.borrow_mut().connect(connection, &address);
-            let writes_left = memory.writes;
-            Ok(Pipe { memory, connection, inbox: Vec::new(), writes_left, reader: None })
+            runtime.cluster.borrow_mut().connect(connection, &address);
+            let writes_left = runtime.writes_per_pipe;
+            Ok(Pipe { runtime, connection, inbox: Vec::new(), writes_left, read_waker: None })
         })
     }
 
-    /// Time passes a millisecond whenever a sleeper is polled, so that nobody waits for long.
+    /// Advances virtual time by a millisecond on each poll, so that sleeps finish quickly.
     fn sleep(&self, span: Micros) -> LocalFuture<()> {
         let now = Rc::clone(&self.now);
         let until = now.get() + span.0;
@@ -91,7 +90,7 @@ impl AsyncRead for Pipe {
             if self.writes_left == 0 {
                 return Poll::Ready(Ok(0));
             }
-            self.reader = Some(context.waker().clone());
+            self.read_waker = Some(context.waker().clone());
             return Poll::Pending;
         }
         let count = buffer.len().min(self.inbox.len()).min(1_000);
@@ -111,12 +110,12 @@ impl AsyncWrite for Pipe {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         self.writes_left -= 1;
-        let replies = self.memory.cluster.borrow_mut().receive(self.connection, bytes);
+        let replies = self.runtime.cluster.borrow_mut().receive(self.connection, bytes);
         // The reply to the last write is lost.
         if self.writes_left > 0 {
             self.inbox.extend_from_slice(&replies);
         }
-        if let Some(reader) = self.reader.take() {
+        if let Some(reader) = self.read_waker.take() {
             reader.wake();
         }
         Poll::Ready(Ok(bytes.len()))
@@ -131,15 +130,15 @@ impl AsyncWrite for Pipe {
     }
 }
 
-/// With the default seed, each run would take another course.
-fn repeatable() -> Options {
+/// Returns options with a fixed seed, which makes the tests deterministic.
+fn seeded_options() -> Options {
     Options { seed: 1, ..Options::default() }
 }
 
 #[test]
 fn calls_return_what_the_cluster_answers_and_the_driver_ends() {
-    let memory = Memory::new(Faults::default(), u32::MAX);
-    let (client, driver) = connect(&memory.addresses(), repeatable(), memory.clone());
+    let memory = MemoryRuntime::new(Faults::default(), u32::MAX);
+    let (client, driver) = connect(&memory.addresses(), seeded_options(), memory.clone());
     let calls = async move {
         assert_eq!(client.get(b"k").await.expect("a reply").value, None);
         client.put(b"k", b"value").await.expect("a reply");
@@ -163,10 +162,10 @@ fn calls_return_what_the_cluster_answers_and_the_driver_ends() {
 }
 
 #[test]
-fn broken_pipes_neither_lose_nor_double() {
-    let memory = Memory::new(Faults { leader_changes: 5, ..Faults::default() }, 7);
-    let (client, driver) = connect(&memory.addresses(), repeatable(), memory.clone());
-    let append = |client: Client<Memory>| async move {
+fn broken_pipes_neither_lose_nor_duplicate_commands() {
+    let memory = MemoryRuntime::new(Faults { leader_changes: 5, ..Faults::default() }, 7);
+    let (client, driver) = connect(&memory.addresses(), seeded_options(), memory.clone());
+    let append = |client: Client<MemoryRuntime>| async move {
         for _ in 0..100 {
             client.append(b"k", b"x").await.expect("applied in the end");
         }
@@ -182,10 +181,10 @@ fn broken_pipes_neither_lose_nor_double() {
 }
 
 #[test]
-fn nobody_there_is_a_rejection_and_a_dropped_future_no_harm() {
-    let memory = Memory::new(Faults::default(), u32::MAX);
+fn unreachable_nodes_reject_and_dropped_futures_are_harmless() {
+    let memory = MemoryRuntime::new(Faults::default(), u32::MAX);
     let nowhere = ["nowhere".to_owned()];
-    let (client, driver) = connect(&nowhere, repeatable(), memory);
+    let (client, driver) = connect(&nowhere, seeded_options(), memory);
     let calls = async move {
         drop(client.execute(Command::Put { key: b"k", value: b"v" }));
         let outcome = client.put(b"k", b"v").await;
@@ -195,9 +194,9 @@ fn nobody_there_is_a_rejection_and_a_dropped_future_no_harm() {
 }
 
 #[test]
-fn without_a_driver_everything_is_settled() {
-    let memory = Memory::new(Faults::default(), u32::MAX);
-    let (client, driver) = connect(&memory.addresses(), repeatable(), memory);
+fn dropping_the_driver_fails_all_commands() {
+    let memory = MemoryRuntime::new(Faults::default(), u32::MAX);
+    let (client, driver) = connect(&memory.addresses(), seeded_options(), memory);
     let submitted = client.execute(Command::Put { key: b"k", value: b"v" });
     drop(driver);
     let closed = Err(ClientError::Rejected(Rejection::Closed));

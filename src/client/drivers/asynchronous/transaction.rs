@@ -10,7 +10,7 @@ use sunstar_base::{Micros, Time};
 use super::client::{Client, LocalFuture, Runtime};
 use crate::api::collections::Request;
 use crate::api::transaction::{
-    Attempt, Commit, Committed, Exchange, Reading, Retries, TransactionError, Verdict, writes,
+    Attempt, Commit, Committed, Exchange, Retries, TransactionError, TxnResult, WatchedRead, writes,
 };
 use crate::api::{Answer, Reply};
 use crate::drivers::clock::wall_time;
@@ -27,22 +27,22 @@ impl<R: Runtime> Client<R> {
         self.runtime().sleep(span)
     }
 
-    async fn conclude(&self, mut commit: Commit) -> Verdict {
+    async fn run_commit(&self, mut commit: Commit) -> TxnResult {
         self.drive(&mut commit).await;
         commit.finish()
     }
 }
 
-struct Giver<T>(Rc<Cell<Option<T>>>);
+struct CellSender<T>(Rc<Cell<Option<T>>>);
 
-/// A way to give one value, and to take it if it has been given.
-fn handover<T>() -> (Giver<T>, impl FnOnce() -> Option<T>) {
+/// Returns a sender for one value, and a closure that takes the value if it was sent.
+fn oneshot_cell<T>() -> (CellSender<T>, impl FnOnce() -> Option<T>) {
     let place = Rc::new(Cell::new(None));
-    (Giver(Rc::clone(&place)), move || place.take())
+    (CellSender(Rc::clone(&place)), move || place.take())
 }
 
-impl<T> Giver<T> {
-    fn give(self, value: T) {
+impl<T> CellSender<T> {
+    fn send(self, value: T) {
         self.0.set(Some(value));
     }
 }

@@ -8,11 +8,11 @@ use super::sockets::Sockets;
 use crate::api::collections::{Request, RequestError};
 use crate::api::{
     Access, Answer, At, ClientError, Command, CommandError, Multi, MultiAnswer, Options, Reply,
-    seeded,
+    ensure_seed,
 };
 use crate::core::{Core, Counters};
 use crate::drivers::clock::Clock;
-use crate::drivers::lifecycle::{ConnectError, FAREWELL};
+use crate::drivers::lifecycle::{CLOSE_TIMEOUT, ConnectError};
 
 /// A client whose calls wait for their outcomes.
 #[derive(Debug)]
@@ -20,12 +20,12 @@ pub struct Client {
     pub(super) core: Core,
     sockets: Sockets,
     pub(super) clock: Clock,
-    /// Outcomes that nobody waited for yet.
+    /// Outcomes that `wait` has not collected yet, by ticket.
     outcomes: Map<u64, Result<Answer, ClientError>>,
     next_ticket: u64,
 }
 
-/// Names a submitted command until its outcome is taken.
+/// A handle to a submitted command, used to wait for its outcome.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "the outcome must be waited for"]
 pub struct Ticket(u64);
@@ -40,7 +40,7 @@ impl Client {
         Self::connect_with(addresses, options, &Access::default())
     }
 
-    /// The same, as a user or over TLS.
+    /// Connects to a cluster with the credentials and TLS settings in `access`.
     ///
     /// # Errors
     /// As [`connect`](Self::connect), and at once if the nodes refuse the client.
@@ -54,7 +54,7 @@ impl Client {
             return Err(ConnectError::NoAddress);
         }
         let mut client = Self {
-            core: Core::new(&addresses, seeded(options)),
+            core: Core::new(&addresses, ensure_seed(options)),
             sockets: Sockets::with_access(access.clone())?,
             clock: Clock::new(),
             outcomes: Map::default(),
@@ -71,7 +71,7 @@ impl Client {
                 let seconds = options.operation_timeout.0 / 1_000_000;
                 return Err(ConnectError::Unreachable { addresses: addresses.join(", "), seconds });
             }
-            client.turn(Some(until));
+            client.poll_once(Some(until));
         }
         Ok(client)
     }
@@ -86,8 +86,8 @@ impl Client {
 
     /// Reads the values of many keys, of any slots: one answer per key, in the order of `keys`.
     ///
-    /// Each key is read linearizably, by itself: all writes acknowledged before the call are seen. It is
-    /// no picture of one moment: between the reads of two keys others may write.
+    /// Each key is read linearizably, by itself: all writes acknowledged before the call are seen. The result is not a
+    /// snapshot: other clients may write between two of the reads.
     pub fn mget(&mut self, keys: &[&[u8]]) -> Vec<Result<At<Option<Vec<u8>>>, ClientError>> {
         let tickets: Vec<_> = keys.iter().map(|key| self.submit(Command::Get { key })).collect();
         let wait = |ticket: Result<Ticket, CommandError>| Ok(self.wait(ticket?)?.into_value());
@@ -102,7 +102,7 @@ impl Client {
         Ok(self.execute(Command::Put { key, value })?.into_unit())
     }
 
-    /// Adds to a value's end; the new length.
+    /// Appends to a value and returns its new length.
     ///
     /// # Errors
     /// If the command was not, or not certainly, executed.
@@ -110,7 +110,7 @@ impl Client {
         Ok(self.execute(Command::Append { key, value })?.into_number())
     }
 
-    /// Removes a key; whether it was there.
+    /// Removes a key and returns whether it existed.
     ///
     /// # Errors
     /// If the command was not, or not certainly, executed.
@@ -118,7 +118,7 @@ impl Client {
         Ok(self.execute(Command::Delete { key })?.into_success())
     }
 
-    /// Sets a value if the key holds `expected` (`None`: is absent); whether it did.
+    /// Sets a value if the key holds `expected` (`None`: is absent), and returns whether it did.
     ///
     /// # Errors
     /// If the command was not, or not certainly, executed.
@@ -131,7 +131,7 @@ impl Client {
         Ok(self.execute(Command::CompareAndSet { key, expected, value })?.into_success())
     }
 
-    /// Adds to a decimal integer value; the sum.
+    /// Adds to a decimal integer value and returns the sum.
     ///
     /// # Errors
     /// If the command was not, or not certainly, executed.
@@ -139,20 +139,20 @@ impl Client {
         Ok(self.execute(Command::Increment { key, delta })?.into_number())
     }
 
-    /// Carries out one of Redis' commands, exactly once, on keys that share the slot of `key`: the name in upper
-    /// case and the arguments as Redis has them. An error that the command gives is a [`Reply::Error`].
+    /// Executes a Redis command exactly once, on keys in the slot of `key`. `arguments` starts with the command's name
+    /// in upper case. An error of the command itself is a [`Reply::Error`].
     ///
     /// # Errors
-    /// If the command was not, or not certainly, executed.
+    /// If the command was rejected or its outcome is unknown.
     pub fn call(&mut self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
         let call = call_of(arguments);
         self.execute(Command::Call { key, call: &call, reads: false })?.into_reply()
     }
 
-    /// Carries out one of Redis' commands that change nothing, linearizably, on keys that share the slot of `key`.
+    /// Executes a read-only Redis command linearizably, on keys in the slot of `key`.
     ///
     /// # Errors
-    /// If the command was not executed, because it may change something too.
+    /// If the command was rejected, as is any command that may write.
     pub fn query(&mut self, key: &[u8], arguments: &[&[u8]]) -> Result<At<Reply>, ClientError> {
         let call = call_of(arguments);
         self.execute(Command::Call { key, call: &call, reads: true })?.into_reply()
@@ -167,8 +167,9 @@ impl Client {
         loop {
             let outcome = self.execute(request.command());
             let Some(answer) = request.advance(outcome)? else { continue };
-            if request.release(&answer) {
-                // It leaves with the next command. No caller has ticket 0.
+            if request.prepare_release(&answer) {
+                // The request that frees the stored reply is sent with the next command. Ticket 0 is never given to a
+                // caller.
                 _ = self.core.submit(self.clock.now(), 0, request.command());
             }
             return request.result(answer);
@@ -187,7 +188,7 @@ impl Client {
         MultiAnswer::of(tickets.map(|number| self.wait(Ticket(number))).collect())
     }
 
-    /// Submits a command without waiting. What is submitted before a `wait` travels together.
+    /// Submits a command without waiting. Commands submitted before a `wait` are sent as a batch.
     ///
     /// # Errors
     /// If no server would accept the command.
@@ -213,7 +214,7 @@ impl Client {
             if let Some(outcome) = self.outcomes.remove(&number) {
                 return outcome;
             }
-            self.turn(None);
+            self.poll_once(None);
         }
     }
 
@@ -222,7 +223,7 @@ impl Client {
         self.core.cluster()
     }
 
-    /// What this client went through.
+    /// Returns the client's cumulative statistics.
     pub const fn counters(&self) -> Counters {
         self.core.counters()
     }
@@ -232,8 +233,8 @@ impl Client {
         self.wait(ticket)
     }
 
-    /// Sends, waits for something to happen until `until` at most, and takes outcomes.
-    pub(super) fn turn(&mut self, until: Option<Time>) {
+    /// Runs one event-loop turn: sends, waits for I/O no later than `until`, and collects the outcomes.
+    pub(super) fn poll_once(&mut self, until: Option<Time>) {
         self.sockets.perform(0, &mut self.core, self.clock.now());
         if !self.core.has_completions() {
             let wake = [self.core.deadline(), until].into_iter().flatten().min();
@@ -251,14 +252,14 @@ impl Client {
 }
 
 impl Drop for Client {
-    /// Asks the groups to forget the sessions, and waits for it a little: a server keeps only so
-    /// many, and would keep these until they expire.
+    /// Closes the sessions and waits briefly for confirmation. Otherwise they would count against the server's session
+    /// limit until they expire.
     fn drop(&mut self) {
-        let until = self.clock.now() + FAREWELL;
+        let until = self.clock.now() + CLOSE_TIMEOUT;
         self.core.shut_down(self.clock.now());
         self.sockets.perform(0, &mut self.core, self.clock.now());
         while !self.core.is_closed() && self.clock.now() < until {
-            self.turn(Some(until));
+            self.poll_once(Some(until));
         }
     }
 }

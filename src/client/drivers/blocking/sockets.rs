@@ -1,7 +1,7 @@
 //! Non-blocking sockets of any number of clients behind one epoll instance.
 //!
-//! Every socket is registered once, edge-triggered for both directions: in the steady state a turn
-//! costs one wait, and a send and a receive per connection that has something to say.
+//! Every socket is registered once, edge-triggered for both directions: in the steady state a turn costs one wait, and
+//! a send and a receive per active connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,54 +25,53 @@ use crate::drivers::transport::Transport;
 pub struct Sockets {
     epoll: OwnedFd,
     access: Access,
-    /// By token, the number the kernel returns with an event; tokens are never reused.
-    open: BTreeMap<u64, Socket>,
+    /// The open sockets by epoll token. Tokens are never reused.
+    by_token: BTreeMap<u64, Socket>,
     /// The token of each core's connection.
     tokens: BTreeMap<(usize, ConnectionId), u64>,
     next_token: u64,
-    /// Where nobody answered: the next attempt takes another address of the name.
+    /// Addresses that failed to connect. The next attempt tries another address of the same host.
     unreachable: Unreachable<SocketAddr>,
-    /// What the last wait brought; taken from the back.
+    /// The unhandled events of the last `wait`, consumed from the back.
     events: Vec<epoll::Event>,
-    /// Where received bytes land before the core takes them.
+    /// The buffer for socket reads.
     buffer: Box<[u8]>,
 }
 
 #[derive(Debug)]
 struct Socket {
-    /// Which core it belongs to.
-    owner: usize,
+    /// The index of the client core that owns this socket.
+    client_index: usize,
     connection: ConnectionId,
     address: SocketAddr,
     stream: TcpStream,
     transport: Transport,
-    /// Whether the core knows that it stands.
+    /// Whether the connection has been reported to the core as established.
     established: bool,
 }
 
 impl fmt::Debug for Sockets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Sockets({})", self.open.len())
+        write!(f, "Sockets({})", self.by_token.len())
     }
 }
 
-/// Something happened to a socket.
+/// A readiness event for one socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Readiness {
     token: u64,
     flags: EventFlags,
-    /// The core it belongs to, as given to `perform`.
+    /// The index of the client core that owns the socket, as passed to `perform`.
     pub owner: usize,
 }
 
-/// Bytes taken from a socket at once.
-const BUFFER: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 
-/// Events taken at once.
-const EVENTS: usize = 256;
+/// The maximum number of events returned by one `epoll` wait.
+const EVENTS_MAX: usize = 256;
 
 impl Sockets {
-    /// No sockets yet.
+    /// Creates an empty socket set.
     ///
     /// # Errors
     /// If the system has no descriptor left.
@@ -80,7 +79,7 @@ impl Sockets {
         Self::with_access(Access::default())
     }
 
-    /// The same, using the TLS of `access`.
+    /// Creates an empty socket set that uses the TLS settings of `access`.
     ///
     /// # Errors
     /// As [`new`](Self::new).
@@ -88,16 +87,16 @@ impl Sockets {
         Ok(Self {
             access,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
-            open: BTreeMap::new(),
+            by_token: BTreeMap::new(),
             tokens: BTreeMap::new(),
             next_token: 1,
             unreachable: Unreachable::default(),
-            events: Vec::with_capacity(EVENTS),
-            buffer: vec![0; BUFFER].into_boxed_slice(),
+            events: Vec::with_capacity(EVENTS_MAX),
+            buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
         })
     }
 
-    /// Performs everything that `core`, known here as `owner`, wants done.
+    /// Performs all pending actions of `core`. `owner` identifies the core in later events.
     pub fn perform(&mut self, owner: usize, core: &mut impl Machine, now: Time) {
         while let Some(action) = core.poll_action() {
             match action {
@@ -117,7 +116,7 @@ impl Sockets {
         }
     }
 
-    /// Waits until something happens, or for at most `timeout`. It may return earlier.
+    /// Waits for a socket event, for at most `timeout`. May return early.
     pub fn wait(&mut self, timeout: Option<Micros>) {
         let timespec = |span: Duration| Timespec::try_from(span).expect("at most an hour");
         // Before Linux 5.11, `epoll` counts in milliseconds. So a longer wait is rounded down, and `ppoll` times a
@@ -136,25 +135,25 @@ impl Sockets {
         }
     }
 
-    /// The next of the last wait's events.
+    /// Returns the next event from the last `wait`.
     pub fn take_ready(&mut self) -> Option<Readiness> {
         loop {
             let event = self.events.pop()?;
             let (token, flags) = (event.data.u64(), event.flags);
-            // The connection may have been closed since.
-            if let Some(socket) = self.open.get(&token) {
-                return Some(Readiness { token, flags, owner: socket.owner });
+            // The connection may have been closed after the event was reported.
+            if let Some(socket) = self.by_token.get(&token) {
+                return Some(Readiness { token, flags, owner: socket.client_index });
             }
         }
     }
 
-    /// Tells `core` what happened.
+    /// Performs the I/O for a readiness event, and reports the results to `core`.
     ///
     /// # Panics
     /// If the event belongs to another core.
     pub fn handle(&mut self, ready: Readiness, core: &mut impl Machine, now: Time) {
         let Readiness { token, flags, .. } = ready;
-        if !self.establish(token, flags, core, now) {
+        if !self.finish_connect(token, flags, core, now) {
             return;
         }
         let is_ending = flags.intersects(EventFlags::RDHUP | EventFlags::HUP | EventFlags::ERR);
@@ -166,10 +165,15 @@ impl Sockets {
         }
     }
 
-    fn connect(&mut self, owner: usize, connection: ConnectionId, address: &str) -> io::Result<()> {
+    fn connect(
+        &mut self,
+        client_index: usize,
+        connection: ConnectionId,
+        address: &str,
+    ) -> io::Result<()> {
         let token = self.next_token;
         self.next_token += 1;
-        let transport = Transport::to(address, &self.access)?;
+        let transport = Transport::new(address, &self.access)?;
         let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
         let address = self.unreachable.choose(&addresses).ok_or(ErrorKind::NotFound)?;
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
@@ -186,27 +190,28 @@ impl Sockets {
         stream.set_nodelay(true)?;
         let interest = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
         epoll::add(&self.epoll, &stream, EventData::new_u64(token), interest)?;
-        let socket = Socket { owner, connection, address, stream, transport, established: false };
-        self.open.insert(token, socket);
-        self.tokens.insert((owner, connection), token);
+        let socket =
+            Socket { client_index, connection, address, stream, transport, established: false };
+        self.by_token.insert(token, socket);
+        self.tokens.insert((client_index, connection), token);
         Ok(())
     }
 
-    /// Tells the core once that the connection stands; false if it does not.
-    fn establish(
+    /// Completes a pending connect and reports it to the core. Returns whether the connection is established.
+    fn finish_connect(
         &mut self,
         token: u64,
         flags: EventFlags,
         core: &mut impl Machine,
         now: Time,
     ) -> bool {
-        let Some(socket) = self.open.get_mut(&token) else { return false };
+        let Some(socket) = self.by_token.get_mut(&token) else { return false };
         if socket.established {
             return true;
         }
         let connection = socket.connection;
         if flags.intersects(EventFlags::ERR | EventFlags::HUP) {
-            self.lose(token, core, now);
+            self.fail_connection(token, core, now);
             return false;
         }
         if flags.contains(EventFlags::OUT) {
@@ -217,57 +222,56 @@ impl Sockets {
         false
     }
 
-    /// Hands the core what has arrived. An end that came with the last bytes raises no edge of its own.
+    /// Passes received bytes to the core. With `is_ending`, reads on to EOF, which triggers no further epoll event.
     fn receive(&mut self, token: u64, is_ending: bool, core: &mut impl Machine, now: Time) {
-        while let Some(socket) = self.open.get_mut(&token) {
+        while let Some(socket) = self.by_token.get_mut(&token) {
             match socket.stream.read(&mut self.buffer) {
-                Ok(0) => return self.lose(token, core, now),
+                Ok(0) => return self.fail_connection(token, core, now),
                 Ok(count) => {
                     if socket
                         .transport
-                        .received(core, socket.connection, &self.buffer[..count], now)
+                        .on_received(core, socket.connection, &self.buffer[..count], now)
                         .is_err()
                     {
-                        // The alert tells the server why.
+                        // Send the TLS alert, so that the server learns why the connection closes.
                         self.flush(token, core, now);
-                        return self.lose(token, core, now);
+                        return self.fail_connection(token, core, now);
                     }
                     if count < self.buffer.len() && !is_ending {
-                        // The socket is empty; more will raise another edge.
+                        // A short read has drained the socket. New data will trigger another event.
                         return;
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return self.lose(token, core, now),
+                Err(_) => return self.fail_connection(token, core, now),
             }
         }
     }
 
-    /// Sends what the core has for the connection, as far as the socket takes it; the rest goes
-    /// when the socket has room again.
+    /// Writes the connection's unsent bytes until the socket would block. The rest is sent once it is writable.
     fn flush(&mut self, token: u64, core: &mut impl Machine, now: Time) {
-        let Some(socket) = self.open.get_mut(&token) else { return };
+        let Some(socket) = self.by_token.get_mut(&token) else { return };
         loop {
             let Ok(unsent) = socket.transport.unsent(core, socket.connection) else {
-                return self.lose(token, core, now);
+                return self.fail_connection(token, core, now);
             };
             if unsent.is_empty() || !socket.established {
                 return;
             }
             match socket.stream.write(unsent) {
-                Ok(count) => socket.transport.sent(core, socket.connection, count),
+                Ok(count) => socket.transport.on_sent(core, socket.connection, count),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return self.lose(token, core, now),
+                Err(_) => return self.fail_connection(token, core, now),
             }
         }
     }
 
-    /// The connection broke: the core is told.
-    fn lose(&mut self, token: u64, core: &mut impl Machine, now: Time) {
-        if let Some(socket) = self.open.remove(&token) {
-            self.tokens.remove(&(socket.owner, socket.connection));
+    /// Removes a broken connection and reports it to the core.
+    fn fail_connection(&mut self, token: u64, core: &mut impl Machine, now: Time) {
+        if let Some(socket) = self.by_token.remove(&token) {
+            self.tokens.remove(&(socket.client_index, socket.connection));
             if !socket.established {
                 self.unreachable.note(socket.address);
             }
@@ -275,13 +279,13 @@ impl Sockets {
         }
     }
 
-    /// The core closed the connection; dropping the stream also ends its registration.
+    /// Closes a connection at the core's request. Dropping the stream also removes it from epoll.
     fn remove(&mut self, owner: usize, connection: ConnectionId) {
         let Some(token) = self.tokens.remove(&(owner, connection)) else { return };
-        if let Some(socket) = self.open.remove(&token)
+        if let Some(socket) = self.by_token.remove(&token)
             && !socket.established
         {
-            // The core has lost its patience.
+            // The connection attempt timed out.
             self.unreachable.note(socket.address);
         }
     }

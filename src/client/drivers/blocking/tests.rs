@@ -7,15 +7,15 @@ use sunstar_fake_cluster::serve::Served;
 use super::{Client, ConnectError};
 use crate::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
-/// With the default seed, each run would take another course.
-fn repeatable() -> Options {
+/// Returns options with a fixed seed, which makes the tests repeatable.
+fn seeded_options() -> Options {
     Options { seed: 1, ..Options::default() }
 }
 
 #[test]
 fn calls_return_what_the_cluster_answers() {
     let served = Served::start(1, Faults::default());
-    let mut client = Client::connect(&served.addresses, repeatable()).expect("it serves");
+    let mut client = Client::connect(&served.addresses, seeded_options()).expect("it serves");
     assert_eq!(client.get(b"k").expect("a reply").value, None);
     client.put(b"k", b"value").expect("a reply");
     assert_eq!(client.append(b"k", b"+").expect("a reply").value, 6);
@@ -27,7 +27,7 @@ fn calls_return_what_the_cluster_answers() {
 #[test]
 fn many_keys_are_read_in_order_by_one_frame_for_each_group() {
     let served = Served::start(1, Faults::default());
-    let mut client = Client::connect(&served.addresses, repeatable()).expect("it serves");
+    let mut client = Client::connect(&served.addresses, seeded_options()).expect("it serves");
     let keys: Vec<Vec<u8>> = (0..90).map(|number| format!("key-{number}").into_bytes()).collect();
     for key in &keys[..60] {
         client.put(key, key).expect("a reply");
@@ -53,7 +53,7 @@ fn many_keys_are_read_in_order_by_one_frame_for_each_group() {
 #[test]
 fn a_batch_on_one_slot_happens_whole_or_not_at_all() {
     let served = Served::start(1, Faults { slots_move: 30, ..Faults::default() });
-    let mut client = Client::connect(&served.addresses, repeatable()).expect("it serves");
+    let mut client = Client::connect(&served.addresses, seeded_options()).expect("it serves");
     let (account, journal): (&[u8], &[u8]) = (b"{alice}euros", b"{alice}journal");
     client.put(account, b"7").expect("a reply");
     let pay = |client: &mut Client, held: &[u8]| {
@@ -74,11 +74,10 @@ fn a_batch_on_one_slot_happens_whole_or_not_at_all() {
 
 #[test]
 fn thousands_of_commands_may_be_outstanding_while_leaders_change() {
-    // How commands fall into frames depends on the sockets: of the 300 frames at the least, so many
-    // go wrong that some do in any run.
+    // Batching depends on socket timing, but with at least 300 frames these rates cause faults in every run.
     let faults = Faults { refused: 10, doubtful: 10, leader_changes: 5, ..Faults::default() };
     let served = Served::start(2, faults);
-    let options = Options { frame_commands_max: 10, ..repeatable() };
+    let options = Options { frame_commands_max: 10, ..seeded_options() };
     let mut client = Client::connect(&served.addresses[..1], options).expect("it serves");
     let key = |number: usize| format!("key-{}", number % 10).into_bytes();
     let submit = |number| client.submit(Command::Append { key: &key(number), value: b"x" });
@@ -94,8 +93,8 @@ fn thousands_of_commands_may_be_outstanding_while_leaders_change() {
 }
 
 #[test]
-fn nobody_there_is_said_in_time() {
-    let options = Options { operation_timeout: Micros::from_millis(50), ..repeatable() };
+fn connect_times_out_if_no_node_answers() {
+    let options = Options { operation_timeout: Micros::from_millis(50), ..seeded_options() };
     let refused = Client::connect(&["127.0.0.1:1"], options);
     assert!(matches!(refused, Err(ConnectError::Unreachable { .. })));
     let nobody: [&str; 0] = [];
@@ -107,7 +106,7 @@ fn a_client_uses_only_the_cluster_that_it_names() {
     let served = Served::start(1, Faults::default());
     let connect = |cluster| {
         let access = crate::Access::default().with_cluster(crate::ClusterId(cluster));
-        Client::connect_with(&served.addresses, repeatable(), &access).map(|it| it.cluster().0)
+        Client::connect_with(&served.addresses, seeded_options(), &access).map(|it| it.cluster().0)
     };
     assert_eq!([0, 7].map(|it| connect(it).unwrap()), [7, 7]);
     assert!(connect(8).unwrap_err().to_string().contains("another cluster answers"));

@@ -8,7 +8,7 @@ use sunstar_base::call::call_of;
 use super::client::Client;
 use crate::api::collections::Request;
 use crate::api::transaction::{
-    Attempt, Commit, Committed, Exchange, Reading, Retries, TransactionError, writes,
+    Attempt, Commit, Committed, Exchange, Retries, TransactionError, WatchedRead, writes,
 };
 use crate::api::{Answer, Reply};
 use crate::drivers::clock::wall_time;
@@ -21,11 +21,11 @@ pub struct Transaction<'a> {
 }
 
 impl Client {
-    /// Runs `body` and commits its writes, on keys of any slots, at a moment when all that it has read is still true.
+    /// Runs `body` and commits its writes, on keys of any slots, provided that no key that it read has changed.
     ///
-    /// If a key that it read has changed, `body` runs again, until the operation timeout. So it may see values that never
-    /// existed together, and should have no effects of its own. An error that it returns discards its writes, and is passed
-    /// on only if its reads were true at one moment.
+    /// If a key that it read has changed, `body` runs again, until the operation timeout. So it may see values that
+    /// never existed together, and should have no effects of its own. An error that it returns discards its writes, and
+    /// is passed on only if its reads formed a consistent snapshot.
     ///
     /// # Errors
     /// That of `body`, or a [`TransactionError`]. An unknown outcome is not retried.
@@ -40,17 +40,17 @@ impl Client {
             let attempt = transaction.attempt;
             let (now, wall) = (self.clock.now(), wall_time());
             let mut commit =
-                Commit::begin(attempt, returned.is_ok(), now, wall, retries.patience());
-            // To its end, not only until the reply: between calls nothing would release the held slots.
-            self.drive(&mut commit);
-            match retries.judge(returned, commit.finish(), self.clock.now()) {
+                Commit::begin(attempt, returned.is_ok(), now, wall, retries.wait_timeout());
+            // Run the commit to completion, not only to its reply, because no background task would release the locks.
+            self.run_exchange(&mut commit);
+            match retries.finish_attempt(returned, commit.finish(), self.clock.now()) {
                 ControlFlow::Break(result) => return result,
                 ControlFlow::Continue(pause) => self.pause(pause),
             }
         }
     }
 
-    fn drive(&mut self, exchange: &mut impl Exchange) {
+    fn run_exchange(&mut self, exchange: &mut impl Exchange) {
         while let Some(round) = exchange.round() {
             self.pause(round.pause);
             let calls = round.calls.into_iter();
@@ -65,18 +65,18 @@ impl Client {
     fn pause(&mut self, span: Micros) {
         let until = self.clock.now() + span;
         while self.clock.now() < until {
-            self.turn(Some(until));
+            self.poll_once(Some(until));
         }
     }
 }
 
 impl Transaction<'_> {
-    /// Reads a value; `None` if the key is absent. After a put or a delete of the key, it is what they leave.
+    /// Reads a value; `None` if the key is absent. Sees this transaction's queued put or delete of the key.
     ///
     /// # Errors
     /// If the read failed, or another write of the key is queued.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, TransactionError> {
-        self.attempt.own_value(key).map_or_else(|| self.read(Request::get(key)), Ok)
+        self.attempt.queued_value(key).map_or_else(|| self.read(Request::get(key)), Ok)
     }
 
     /// Executes a read-only Redis command on keys of one slot. An error of the command itself is a [`Reply::Error`].
@@ -84,7 +84,7 @@ impl Transaction<'_> {
     /// # Errors
     /// If the read was rejected, or a write of one of its keys is queued.
     pub fn query(&mut self, arguments: &[&[u8]]) -> Result<Reply, TransactionError> {
-        Ok(self.answer(call_of(arguments))?.into_reply()?.value)
+        Ok(self.execute_read(call_of(arguments))?.into_reply()?.value)
     }
 
     /// Executes a typed read of a collection.
@@ -92,15 +92,15 @@ impl Transaction<'_> {
     /// # Errors
     /// If the read failed, or a write of one of its keys is queued.
     pub fn read<T>(&mut self, request: Request<'_, T>) -> Result<T, TransactionError> {
-        let answer = self.answer(request.call().to_vec())?;
+        let answer = self.execute_read(request.encoded_call().to_vec())?;
         Ok(request.result(answer)?.value)
     }
 
     writes!();
 
-    fn answer(&mut self, call: Vec<u8>) -> Result<Answer, TransactionError> {
-        let mut reading = Reading::begin(&mut self.attempt, call)?;
-        self.client.drive(&mut reading);
+    fn execute_read(&mut self, call: Vec<u8>) -> Result<Answer, TransactionError> {
+        let mut reading = WatchedRead::begin(&mut self.attempt, call)?;
+        self.client.run_exchange(&mut reading);
         reading.finish()
     }
 }

@@ -10,21 +10,21 @@ use tokio::time::Instant;
 use super::driver::{Driver, Request, Status, Waiter};
 use crate::api::{
     Access, Answer, At, ClientError, Command, Doubt, Multi, MultiAnswer, Options, Rejection, Reply,
-    seeded,
+    ensure_seed,
 };
-use crate::core::{Counters, Owned, check_batch};
+use crate::core::{Counters, OwnedWireFields, check_batch};
 use crate::drivers::lifecycle::ConnectError;
 use crate::drivers::operations::operations;
 
 /// A client of a cluster: cheap to clone, and usable from any task or thread.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// Unbounded so that `execute` need not wait. The driver drains it whatever the cluster does.
+    /// The queue to the driver. Unbounded, so that `execute` never waits; the driver drains it even during outages.
     requests: mpsc::UnboundedSender<Request>,
     status: watch::Receiver<Status>,
     operation_timeout: sunstar_base::Micros,
-    /// The `Time(0)` of its transactions.
-    pub(super) origin: Instant,
+    /// The instant that corresponds to `Time(0)` in this client's transactions.
+    pub(super) clock_origin: Instant,
 }
 
 /// The future outcome of a submitted command.
@@ -33,7 +33,7 @@ pub struct Client {
 pub struct Execution {
     outcome: oneshot::Receiver<Result<Answer, ClientError>>,
     /// The outcome if the runtime shuts down before the driver has answered.
-    if_abandoned: ClientError,
+    shutdown_error: ClientError,
     /// Keeps the driver running when every `Client` is dropped first.
     _requests: mpsc::UnboundedSender<Request>,
 }
@@ -53,7 +53,7 @@ impl Client {
         Self::connect_with(addresses, options, &Access::default()).await
     }
 
-    /// The same, as a user or over TLS.
+    /// Connects to a cluster with the credentials and TLS settings in `access`.
     ///
     /// # Errors
     /// As [`connect`](Self::connect), and at once if the nodes refuse the client.
@@ -66,20 +66,20 @@ impl Client {
         if addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
-        let (requests, mut status) = Driver::spawn(&addresses, seeded(options), access);
-        let ready = status.wait_for(|status| status.start.is_some());
+        let (requests, mut status) = Driver::spawn(&addresses, ensure_seed(options), access);
+        let ready = status.wait_for(|status| status.connect_result.is_some());
         let timeout = options.operation_timeout.into();
         if !matches!(tokio::time::timeout(timeout, ready).await, Ok(Ok(_))) {
             let seconds = timeout.as_secs();
             return Err(ConnectError::Unreachable { addresses: addresses.join(", "), seconds });
         }
-        let start = status.borrow().start.clone();
+        let start = status.borrow().connect_result.clone();
         start.transpose().map_err(ConnectError::Refused)?;
         Ok(Self {
             requests,
             status,
             operation_timeout: options.operation_timeout,
-            origin: Instant::now(),
+            clock_origin: Instant::now(),
         })
     }
 
@@ -91,9 +91,9 @@ impl Client {
     pub fn execute(&self, command: Command<'_>) -> Execution {
         let mut number = [0; 8];
         let fields = command.fields(&mut number);
-        let (waiter, execution) = self.execution(fields.is_read());
-        match fields.check() {
-            Ok(()) => self.send(Request::Single(Owned::of(&fields), waiter)),
+        let (waiter, execution) = self.new_execution(fields.is_read());
+        match fields.check_limits() {
+            Ok(()) => self.send(Request::Single(OwnedWireFields::from_fields(&fields), waiter)),
             Err(error) => _ = waiter.send(Err(error.into())),
         }
         execution
@@ -110,11 +110,12 @@ impl Client {
     /// # Errors
     /// If the batch was rejected or its outcome is unknown. A failed comparison is not an error.
     pub async fn multi(&self, batch: &Multi<'_>) -> Result<MultiAnswer, ClientError> {
-        let owned = |command: &Command<'_>| Owned::of(&command.fields(&mut [0; 8]));
+        let owned =
+            |command: &Command<'_>| OwnedWireFields::from_fields(&command.fields(&mut [0; 8]));
         let commands: Vec<_> = batch.commands().iter().map(owned).collect();
-        check_batch(&commands.iter().map(Owned::fields).collect::<Vec<_>>())?;
+        check_batch(&commands.iter().map(OwnedWireFields::fields).collect::<Vec<_>>())?;
         let (waiters, executions): (_, Vec<_>) =
-            commands.iter().map(|_| self.execution(false)).unzip();
+            commands.iter().map(|_| self.new_execution(false)).unzip();
         self.send(Request::Atomic(commands, waiters));
         let mut outcomes = Vec::with_capacity(executions.len());
         for execution in executions {
@@ -138,14 +139,14 @@ impl Client {
         self.requests.closed().await;
     }
 
-    fn execution(&self, is_read: bool) -> (Waiter, Execution) {
+    fn new_execution(&self, is_read: bool) -> (Waiter, Execution) {
         let (waiter, outcome) = oneshot::channel();
-        let if_abandoned = if is_read {
+        let shutdown_error = if is_read {
             ClientError::Rejected(Rejection::Closed)
         } else {
             ClientError::Unknown(Doubt::Closed)
         };
-        (waiter, Execution { outcome, if_abandoned, _requests: self.requests.clone() })
+        (waiter, Execution { outcome, shutdown_error, _requests: self.requests.clone() })
     }
 
     fn send(&self, request: Request) {
@@ -160,6 +161,6 @@ impl Future for Execution {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let received = Pin::new(&mut self.outcome).poll(context);
-        received.map(|outcome| outcome.unwrap_or(Err(self.if_abandoned)))
+        received.map(|outcome| outcome.unwrap_or(Err(self.shutdown_error)))
     }
 }

@@ -23,7 +23,7 @@ impl Connection {
     /// `rotation` chooses which of the host's addresses is tried first. In a fixed order, a silent
     /// first address would use up the connect timeout of every attempt.
     pub(super) fn open(address: String, access: &Access, rotation: usize) -> Self {
-        let transport = Transport::to(&address, access);
+        let transport = Transport::new(&address, access);
         Self::Opening(Box::pin(async move {
             let mut addresses: Vec<_> = lookup_host(address).await?.collect();
             let first = rotation % addresses.len().max(1);
@@ -34,8 +34,8 @@ impl Connection {
         }))
     }
 
-    /// Writes what the socket takes and reads once. Returns whether the core was told of an event; if
-    /// so, the caller must poll again, because no wake-up may be registered.
+    /// Writes until the socket would block, then reads once. Returns whether the core received an event; if so, the
+    /// caller must poll again, because no wake-up may be registered.
     ///
     /// # Errors
     /// If the connection failed or the server closed it.
@@ -59,7 +59,7 @@ impl Connection {
         while let unsent @ [_, ..] = transport.unsent(core, id)? {
             match stream.as_mut().poll_write(context, unsent)? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(count) => transport.sent(core, id, count),
+                Poll::Ready(count) => transport.on_sent(core, id, count),
                 Poll::Pending => break,
             }
         }
@@ -70,7 +70,7 @@ impl Connection {
         if received.filled().is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        transport.received(core, id, received.filled(), now)?;
+        transport.on_received(core, id, received.filled(), now)?;
         Ok(true)
     }
 }

@@ -11,26 +11,26 @@ use tokio::time::{Instant, Sleep};
 
 use super::connection::Connection;
 use crate::api::{Access, Answer, ClientError, Options, Rejection};
-use crate::core::{Action, Core, Counters, Fields, Owned};
-use crate::drivers::lifecycle::FAREWELL;
+use crate::core::{Action, Core, Counters, Fields, OwnedWireFields};
+use crate::drivers::lifecycle::CLOSE_TIMEOUT;
 
-/// What a client asks of its driver. The client has checked the commands.
+/// A request from a client handle to its driver task. The commands are already validated.
 #[derive(Debug)]
 pub(super) enum Request {
-    Single(Owned, Waiter),
-    /// One waiter per command.
-    Atomic(Vec<Owned>, Vec<Waiter>),
+    Single(OwnedWireFields, Waiter),
+    /// An atomic batch, with one outcome sender per command.
+    Atomic(Vec<OwnedWireFields>, Vec<Waiter>),
     Close,
 }
 
-/// Where the outcome of one command goes. Sending fails, harmlessly, if the caller was cancelled.
+/// The sender for one command's outcome. Sending fails, harmlessly, if the caller was cancelled.
 pub(super) type Waiter = oneshot::Sender<Result<Answer, ClientError>>;
 
-/// What the driver publishes after each turn.
+/// The client status that the driver publishes after each poll.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Status {
     /// Set once the shard map is known, or the nodes have refused the client.
-    pub(super) start: Option<Result<(), String>>,
+    pub(super) connect_result: Option<Result<(), String>>,
     pub(super) counters: Counters,
 }
 
@@ -39,23 +39,23 @@ pub(super) struct Driver {
     access: Access,
     requests: mpsc::UnboundedReceiver<Request>,
     status: watch::Sender<Status>,
-    /// By ticket: one for each command that the core has not completed.
+    /// The outcome sender of each outstanding command, by ticket.
     waiters: Map<u64, Waiter>,
     next_ticket: u64,
     connections: VecMap<ConnectionId, Connection>,
     /// Chooses which of a host's addresses is tried first.
     random: fastrand::Rng,
-    /// Where received bytes land before the core takes them.
+    /// The buffer for socket reads.
     buffer: Box<[u8]>,
-    /// The core's `Time(0)`.
-    origin: Instant,
+    /// The instant that corresponds to the core's `Time(0)`.
+    clock_origin: Instant,
     timer: Pin<Box<Sleep>>,
-    /// Set when closing begins: the task ends then, even if sessions are still open.
-    close_by: Option<Time>,
+    /// The deadline at which a closing driver exits, even if sessions are still open.
+    close_deadline: Option<Time>,
 }
 
 impl Request {
-    /// Tells the callers that the client was closed before their commands were sent.
+    /// Fails the request's unsent commands, because the client is closed.
     pub(super) fn reject(self) {
         let reject =
             |waiter: Waiter| _ = waiter.send(Err(ClientError::Rejected(Rejection::Closed)));
@@ -76,7 +76,7 @@ impl Driver {
     ) -> (mpsc::UnboundedSender<Request>, watch::Receiver<Status>) {
         let (sender, requests) = mpsc::unbounded_channel();
         let (status, receiver) = watch::channel(Status::default());
-        let origin = Instant::now();
+        let clock_origin = Instant::now();
         let mut core = Core::new(addresses, options);
         core.set_credentials(access.credentials.clone());
         core.set_cluster(access.cluster);
@@ -90,26 +90,26 @@ impl Driver {
             connections: VecMap::new(),
             random: fastrand::Rng::with_seed(options.seed),
             buffer: vec![0; READ_BYTES_MAX].into_boxed_slice(),
-            origin,
-            timer: Box::pin(tokio::time::sleep_until(origin)),
-            close_by: None,
+            clock_origin,
+            timer: Box::pin(tokio::time::sleep_until(clock_origin)),
+            close_deadline: None,
         };
-        // A turn is bounded and then yields. Under tokio's budget a busy channel would use up the
-        // turn, and the connections polled after it would starve.
+        // Each poll is bounded and then yields. Under tokio's cooperative budget, a busy request queue would starve the
+        // connections that are polled after it.
         tokio::spawn(tokio::task::unconstrained(driver));
         (sender, receiver)
     }
 
-    /// Returns whether the turn's limit was reached, so that more requests may be waiting.
+    /// Submits queued requests. Returns whether the per-poll limit was reached, so that more may be waiting.
     fn take_requests(&mut self, now: Time, context: &mut Context<'_>) -> bool {
-        for _ in 0..TURN_REQUESTS_MAX {
+        for _ in 0..REQUESTS_PER_POLL_MAX {
             match self.requests.poll_recv(context) {
                 Poll::Pending => return false,
                 Poll::Ready(Some(Request::Single(command, waiter))) => {
                     self.submit(now, &[command.fields()], [waiter]);
                 }
                 Poll::Ready(Some(Request::Atomic(commands, waiters))) => {
-                    let commands: Vec<_> = commands.iter().map(Owned::fields).collect();
+                    let commands: Vec<_> = commands.iter().map(OwnedWireFields::fields).collect();
                     self.submit(now, &commands, waiters);
                 }
                 Poll::Ready(Some(Request::Close)) => self.close(now),
@@ -134,8 +134,8 @@ impl Driver {
     }
 
     fn close(&mut self, now: Time) {
-        if self.close_by.is_none() {
-            self.close_by = Some(now + FAREWELL);
+        if self.close_deadline.is_none() {
+            self.close_deadline = Some(now + CLOSE_TIMEOUT);
             self.core.shut_down(now);
         }
     }
@@ -147,14 +147,14 @@ impl Driver {
                     let opening = Connection::open(address, &self.access, self.random.usize(..));
                     self.connections.insert(connection, opening);
                 }
-                // Every connection is offered its unsent bytes in every turn.
+                // Nothing to do: `poll_connections` always writes each connection's unsent bytes.
                 Action::Send { .. } => {}
                 Action::Close { connection } => _ = self.connections.remove(&connection),
             }
         }
     }
 
-    /// Returns whether the core was told of any event.
+    /// Reads and writes on all connections. Returns whether the core received an event.
     fn poll_connections(&mut self, now: Time, context: &mut Context<'_>) -> bool {
         let mut progressed = false;
         self.connections.retain(|&id, connection| {
@@ -171,26 +171,26 @@ impl Driver {
 
     /// Returns whether a deadline has passed; otherwise the task is woken when one does.
     fn poll_timer(&mut self, now: Time, context: &mut Context<'_>) -> bool {
-        let deadlines = [self.core.deadline(), self.close_by];
+        let deadlines = [self.core.deadline(), self.close_deadline];
         let Some(deadline) = deadlines.into_iter().flatten().min() else { return false };
         if deadline <= now {
             self.core.handle_timeout(now);
             return true;
         }
-        let instant = self.origin + Duration::from_micros(deadline.0);
+        let instant = self.clock_origin + Duration::from_micros(deadline.0);
         if self.timer.deadline() != instant {
             self.timer.as_mut().reset(instant);
         }
         self.timer.as_mut().poll(context).is_ready()
     }
 
-    fn publish(&mut self) {
-        // Before the outcomes, so that a caller finds its own command counted.
+    fn publish_results(&mut self) {
+        // Publish the counters before the outcomes, so that a caller sees its own command counted.
         let refused = || self.core.refusal().map(|reason| Err(reason.to_owned()));
         self.status.send_if_modified(|status| {
             status.counters = self.core.counters();
             let start = self.core.is_ready().then_some(Ok(())).or_else(refused);
-            std::mem::replace(&mut status.start, start) != status.start
+            std::mem::replace(&mut status.connect_result, start) != status.connect_result
         });
         while let Some(completion) = self.core.poll_completion() {
             let waiter = self.waiters.remove(&completion.ticket).expect("one outcome per ticket");
@@ -202,15 +202,15 @@ impl Driver {
 impl Future for Driver {
     type Output = ();
 
-    /// One turn.
+    /// Runs one bounded event-loop turn.
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let now = Time(0) + Micros::from(self.origin.elapsed());
+        let now = Time(0) + Micros::from(self.clock_origin.elapsed());
         let mut again = self.take_requests(now, context);
         self.perform_actions();
         again |= self.poll_connections(now, context);
         again |= self.poll_timer(now, context);
-        self.publish();
-        if self.core.is_closed() || self.close_by.is_some_and(|deadline| deadline <= now) {
+        self.publish_results();
+        if self.core.is_closed() || self.close_deadline.is_some_and(|deadline| deadline <= now) {
             return Poll::Ready(());
         }
         if again {
@@ -221,7 +221,7 @@ impl Future for Driver {
 }
 
 impl Drop for Driver {
-    /// Commands still in the channel were never sent, so their callers can be told with certainty.
+    /// Rejects the requests that are still queued, which were definitely never sent.
     fn drop(&mut self) {
         self.requests.close();
         while let Ok(request) = self.requests.try_recv() {
@@ -230,8 +230,8 @@ impl Drop for Driver {
     }
 }
 
-/// Requests taken from the channel in one turn, at most.
-const TURN_REQUESTS_MAX: usize = 4_096;
+/// The maximum number of requests dequeued per poll of the driver.
+const REQUESTS_PER_POLL_MAX: usize = 4_096;
 
-/// Bytes read from one connection in one turn, at most.
+/// The maximum number of bytes read from one connection per poll of the driver.
 const READ_BYTES_MAX: usize = 64 << 10;

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::client::Client;
 use crate::api::collections::Request;
 use crate::api::transaction::{
-    Attempt, Commit, Committed, Exchange, Reading, Retries, TransactionError, Verdict, writes,
+    Attempt, Commit, Committed, Exchange, Retries, TransactionError, TxnResult, WatchedRead, writes,
 };
 use crate::api::{Answer, ClientError, Doubt, Reply};
 use crate::drivers::clock::wall_time;
@@ -19,15 +19,15 @@ transactions!();
 
 impl Client {
     fn now(&self) -> Time {
-        Time(0) + Micros::from(self.origin.elapsed())
+        Time(0) + Micros::from(self.clock_origin.elapsed())
     }
 
     async fn pause(&self, span: Micros) {
         tokio::time::sleep(span.into()).await;
     }
 
-    /// In a task of its own: a caller that is cancelled would leave slots held until their lease ends.
-    async fn conclude(&self, mut commit: Commit) -> Verdict {
+    /// Runs the commit in its own task. Otherwise a cancelled caller would leave slots locked until their lease ends.
+    async fn run_commit(&self, mut commit: Commit) -> TxnResult {
         let client = self.clone();
         let task = tokio::spawn(async move {
             client.drive(&mut commit).await;
@@ -37,16 +37,16 @@ impl Client {
     }
 }
 
-struct Giver<T>(oneshot::Sender<T>);
+struct CellSender<T>(oneshot::Sender<T>);
 
-/// A way to give one value, and to take it if it has been given.
-fn handover<T>() -> (Giver<T>, impl FnOnce() -> Option<T>) {
+/// Returns a sender for one value, and a closure that takes the value if it was sent.
+fn oneshot_cell<T>() -> (CellSender<T>, impl FnOnce() -> Option<T>) {
     let (sender, mut receiver) = oneshot::channel();
-    (Giver(sender), move || receiver.try_recv().ok())
+    (CellSender(sender), move || receiver.try_recv().ok())
 }
 
-impl<T> Giver<T> {
-    fn give(self, value: T) {
+impl<T> CellSender<T> {
+    fn send(self, value: T) {
         drop(self.0.send(value));
     }
 }

@@ -11,17 +11,17 @@ fn directory() -> tempfile::TempDir {
 }
 
 #[test]
-fn a_directory_is_formatted_once_and_known_again() {
+fn directory_is_formatted_once_and_recognized_on_reopen() {
     let directory = directory();
     let config = config(directory.path());
     let first = DataDir::open(&config).expect("a first start");
-    assert!(first.formatted);
+    assert!(first.newly_formatted);
     assert!(first.layout().core_dir(1).is_dir());
     let superblock = first.superblock();
     drop(first);
     DataDir::check(&config).expect("unlocked and ours");
     let second = DataDir::open(&config).expect("a second start");
-    assert!(!second.formatted);
+    assert!(!second.newly_formatted);
     assert_eq!(second.superblock(), superblock);
 }
 
@@ -37,7 +37,7 @@ fn a_directory_in_use_is_refused() {
 }
 
 #[test]
-fn a_directory_of_another_is_refused_by_what_differs() {
+fn foreign_directory_is_rejected_naming_the_mismatch() {
     let directory = directory();
     let ours = config(directory.path());
     DataDir::open(&ours).expect("a first start");
@@ -55,20 +55,23 @@ fn a_directory_of_another_is_refused_by_what_differs() {
         DataDirError::OtherNode { found: NodeId(1), expected: NodeId(2), .. }
     ));
     assert!(matches!(
-        open(&|config| config.groups = 3),
-        DataDirError::Changed { setting: "--groups", found: 2, expected: 3, .. }
+        open(&|config| config.initial_groups = 3),
+        DataDirError::SettingChanged { setting: "--groups", found: 2, expected: 3, .. }
     ));
-    assert!(matches!(open(&|config| config.groups = 0), DataDirError::DidNotJoin { .. }));
+    assert!(matches!(
+        open(&|config| config.initial_groups = 0),
+        DataDirError::JoinOnInitialNode { .. }
+    ));
 }
 
 #[test]
-fn a_node_that_joined_is_told_how_to_start_again() {
+fn error_explains_how_to_restart_a_joined_node() {
     let directory = directory();
-    let joined = NodeConfig { groups: 0, ..config(directory.path()) };
+    let joined = NodeConfig { initial_groups: 0, ..config(directory.path()) };
     drop(DataDir::open(&joined).expect("it joins"));
     drop(DataDir::open(&joined).expect("it starts again"));
     let error = DataDir::open(&config(directory.path())).expect_err("as if it had not");
-    assert!(matches!(error, DataDirError::Joined { .. }));
+    assert!(matches!(error, DataDirError::NotInitialNode { .. }));
     assert!(error.to_string().contains("--join"), "{error}");
 }
 
@@ -78,11 +81,11 @@ fn an_interrupted_formatting_is_done_again() {
     let config = config(directory.path());
     create_directory(&config.data_dir.join("core-0")).expect("created");
     fs::write(config.data_dir.join("superblock.tmp"), b"half").expect("written");
-    assert!(DataDir::open(&config).expect("a first start still").formatted);
+    assert!(DataDir::open(&config).expect("a first start still").newly_formatted);
 }
 
 #[test]
-fn a_log_without_a_superblock_is_lost_and_not_blank() {
+fn log_without_a_superblock_is_an_error_not_a_first_start() {
     let directory = directory();
     let config = config(directory.path());
     DataDir::open(&config).expect("a first start");

@@ -1,12 +1,12 @@
 use sunstar_base::{Bytes, Index, NodeId, Term, WallTime};
 use sunstar_placement::{GroupInfo, NodeInfo, ShardMap};
-use sunstar_wal::{BLOCK, DoubtRecord, EntryRecord, HardStateRecord, SnapshotMark};
+use sunstar_wal::{BLOCK, EntryRecord, HardStateRecord, LossRecord, SnapshotMark};
 
 use super::*;
 
 const GROUPS: u32 = 7;
-/// Groups of the map of which no log says anything, one at home on each of two cores.
-const SILENT: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
+/// Groups in the shard map that have no log records, one on each of two cores.
+const UNLOGGED_GROUPS: [GroupId; 2] = [GroupId(GROUPS + 1), GroupId(GROUPS + 2)];
 const SEGMENT_BYTES: u64 = 64 << 10;
 
 fn config(directory: &Path, smp: usize) -> NodeConfig {
@@ -16,7 +16,7 @@ fn config(directory: &Path, smp: usize) -> NodeConfig {
         smp,
         shard_map: ShardMap::initial(default.shard_map.nodes.clone(), GROUPS + 2)
             .expect("one node"),
-        groups: GROUPS + 2,
+        initial_groups: GROUPS + 2,
         segment_bytes: SEGMENT_BYTES,
         ..default
     }
@@ -24,8 +24,8 @@ fn config(directory: &Path, smp: usize) -> NodeConfig {
 
 type Groups = BTreeMap<GroupId, RecoveredGroup>;
 
-/// Groups of which each has something else; together some segments' worth.
-fn groups() -> Groups {
+/// Returns groups with distinct log contents, which together fill several segments.
+fn sample_groups() -> Groups {
     let group = |number: u32| {
         let entries = (1..=12 * u64::from(number)).map(|index| EntryRecord {
             term: Term(3),
@@ -35,12 +35,12 @@ fn groups() -> Groups {
             payload: Bytes::copy_of(&vec![u8::try_from(number).unwrap(); 1_000]),
         });
         let retired = number == GROUPS;
-        // What it had acknowledged is gone.
-        let forgotten = DoubtRecord { kind: DoubtRecord::ENTRIES, resume_after: Index(u64::MAX) };
+        // Mark the group that was removed from this node as having lost acknowledged entries.
+        let forgotten = LossRecord { kind: LossRecord::ENTRIES, resume_after: Index(u64::MAX) };
         let found = RecoveredGroup {
             hard_state: Some(HardStateRecord { term: Term(4), vote: Some(NodeId(1)) }),
-            reset: (!retired).then_some(SnapshotMark { index: Index(90), term: Term(2) }),
-            doubt: retired.then_some(forgotten),
+            last_reset: (!retired).then_some(SnapshotMark { index: Index(90), term: Term(2) }),
+            data_loss: retired.then_some(forgotten),
             retired,
             entries: if retired { vec![] } else { entries.collect() },
             ..RecoveredGroup::default()
@@ -51,17 +51,17 @@ fn groups() -> Groups {
 }
 
 /// A data directory of `smp` cores that hold `groups()`, and a snapshot of each but the last.
-fn filled(smp: usize) -> tempfile::TempDir {
+fn populated_dir(smp: usize) -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = config(directory.path(), smp);
     let data_dir = DataDir::open(&config).expect("a first start");
     let layout = data_dir.layout();
     let mut homes: Vec<_> = (0..config.cores())
         .map(|core| {
-            Home::empty(layout.core_dir(core), data_dir.superblock().log_config(CoreId(core)))
+            NewCoreDir::empty(layout.core_dir(core), data_dir.superblock().log_config(CoreId(core)))
         })
         .collect();
-    for (group, found) in groups() {
+    for (group, found) in sample_groups() {
         let home = &mut homes[usize::from(ShardMap::home_core(group, config.cores()).0)];
         home.groups.insert(group, found);
         if group.0 < GROUPS {
@@ -78,11 +78,11 @@ fn filled(smp: usize) -> tempfile::TempDir {
     directory
 }
 
-/// What a node would find: its groups, and what is in their newest snapshots.
-fn found(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
+/// Reads the groups in `data_dir` and the contents of their newest snapshots.
+fn read_contents(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     let (mut groups, mut snapshots) = (Groups::new(), BTreeMap::new());
     for core in (0..data_dir.cores()).map(CoreId) {
-        let found = read(data_dir, core, &Progress::default()).expect("undamaged");
+        let found = read_core(data_dir, core, &Progress::default()).expect("undamaged");
         groups.extend(found.groups);
         snapshots.extend(
             found
@@ -94,14 +94,14 @@ fn found(data_dir: &DataDir) -> (Groups, BTreeMap<GroupId, String>) {
     (groups, snapshots)
 }
 
-/// Starts with `smp` cores, and demands that everything is at home there and nothing is left over.
-fn start(directory: &Path, smp: usize) {
+/// Starts with `smp` cores, and asserts that all data was migrated and no stale files remain.
+fn start_and_verify(directory: &Path, smp: usize) {
     let config = config(directory, smp);
     let opened = DataDir::open(&config).expect("ours");
-    let data_dir = rehome(&config, opened, &Progress::default()).expect("done");
+    let data_dir = migrate(&config, opened, &Progress::default()).expect("done");
     assert_eq!(usize::from(data_dir.cores()), smp);
     let snapshots = (1..GROUPS).map(|group| (GroupId(group), format!("g{group} 100")));
-    assert_eq!(found(&data_dir), (groups(), snapshots.collect()));
+    assert_eq!(read_contents(&data_dir), (sample_groups(), snapshots.collect()));
 
     let layout = data_dir.layout();
     let mut expected = vec!["lock".to_owned(), "superblock".to_owned()];
@@ -110,14 +110,17 @@ fn start(directory: &Path, smp: usize) {
         number => expected.push(format!("layout-{number}")),
     }
     expected.sort();
-    assert_eq!(names(&config.data_dir), expected);
-    assert_eq!(names(&layout.root()).iter().filter(|name| name.starts_with("core-")).count(), smp);
+    assert_eq!(file_names(&config.data_dir), expected);
+    assert_eq!(
+        file_names(&layout.root()).iter().filter(|name| name.starts_with("core-")).count(),
+        smp
+    );
     drop(data_dir);
     let again = DataDir::open(&config).expect("ours");
-    assert!(is_at_home(&config, &again), "both slots say so");
+    assert!(layout_matches(&config, &again), "both slots say so");
 }
 
-fn names(directory: &Path) -> Vec<String> {
+fn file_names(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).expect("listed");
     let mut names: Vec<_> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
@@ -126,35 +129,35 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn groups_are_found_with_any_number_of_cores_after_any_other() {
-    let directory = filled(1);
+fn groups_survive_any_change_of_core_count() {
+    let directory = populated_dir(1);
     for smp in [1, 2, 3, 3, 1, 9, 2] {
-        start(directory.path(), smp);
+        start_and_verify(directory.path(), smp);
     }
 }
 
 #[test]
-fn segments_change_their_size_in_the_same_way() {
-    let directory = filled(2);
+fn groups_survive_a_change_of_segment_size() {
+    let directory = populated_dir(2);
     let mut config = config(directory.path(), 2);
     config.segment_bytes *= 2;
-    let data_dir =
-        rehome(&config, DataDir::open(&config).expect("ours"), &Progress::default()).expect("done");
+    let data_dir = migrate(&config, DataDir::open(&config).expect("ours"), &Progress::default())
+        .expect("done");
     assert_eq!((data_dir.segment_bytes(), data_dir.cores()), (2 * SEGMENT_BYTES, 2));
-    assert_eq!(found(&data_dir).0, groups());
+    assert_eq!(read_contents(&data_dir).0, sample_groups());
     drop(data_dir);
-    start(directory.path(), 2);
+    start_and_verify(directory.path(), 2);
 }
 
-/// Performs a change from two cores to three as far as a crash lets it, once for every place where it
-/// may be cut short.
-fn cut_short(directory: &Path, steps: usize) -> bool {
+/// Simulates a crash after `steps` steps of a migration from two cores to three. Returns whether any steps remained.
+fn migrate_partially(directory: &Path, steps: usize) -> bool {
     let config = config(directory, 3);
     let mut data_dir = DataDir::open(&config).expect("ours");
-    let rehoming = Rehoming::plan(&config, &data_dir, &Progress::default()).expect("undamaged");
+    let rehoming =
+        LayoutMigration::plan(&config, &data_dir, &Progress::default()).expect("undamaged");
     let before = data_dir.layout();
-    let torn = |home: &Home| {
-        let mut files = names(&home.directory);
+    let torn = |home: &NewCoreDir| {
+        let mut files = file_names(&home.directory);
         let last = home.directory.join(files.pop().expect("it has a log"));
         fs::write(last, b"torn").expect("written");
     };
@@ -164,7 +167,7 @@ fn cut_short(directory: &Path, steps: usize) -> bool {
     };
     let mut plan: Vec<Box<dyn FnMut() + '_>> = Vec::new();
     plan.push(Box::new(|| fs::create_dir(rehoming.layout.root()).expect("made")));
-    for home in &rehoming.homes {
+    for home in &rehoming.core_dirs {
         plan.push(Box::new(|| {
             home.write(&Progress::default()).expect("written");
             torn(home);
@@ -189,12 +192,12 @@ fn cut_short(directory: &Path, steps: usize) -> bool {
 }
 
 #[test]
-fn a_change_that_was_cut_short_anywhere_loses_nothing() {
+fn migration_interrupted_at_any_step_loses_nothing() {
     for smp in [3, 2, 1] {
         for steps in 0.. {
-            let directory = filled(2);
-            let more = cut_short(directory.path(), steps);
-            start(directory.path(), smp);
+            let directory = populated_dir(2);
+            let more = migrate_partially(directory.path(), steps);
+            start_and_verify(directory.path(), smp);
             if !more {
                 assert_eq!(steps, 12, "as many places as are tried");
                 break;
@@ -204,19 +207,19 @@ fn a_change_that_was_cut_short_anywhere_loses_nothing() {
 }
 
 #[test]
-fn without_room_nothing_changes() {
-    let directory = filled(2);
+fn insufficient_disk_space_changes_nothing() {
+    let directory = populated_dir(2);
     let mut large = config(directory.path(), 3);
     large.segment_bytes = 1 << 50;
-    let error = rehome(&large, DataDir::open(&large).expect("ours"), &Progress::default())
+    let error = migrate(&large, DataDir::open(&large).expect("ours"), &Progress::default())
         .expect_err("no disk is so large");
     let said = error.to_string();
     assert!(said.contains("--smp 2") && said.contains("make room"), "{said}");
-    start(directory.path(), 2);
+    start_and_verify(directory.path(), 2);
 }
 
 /// Flips a bit of the log of core 1.
-fn flip(directory: &Path, position: usize) {
+fn flip_log_bit(directory: &Path, position: usize) {
     let path = directory.join("data/core-1/segment-0.log");
     let mut bytes = fs::read(&path).expect("there");
     bytes[position] ^= 1;
@@ -224,33 +227,33 @@ fn flip(directory: &Path, position: usize) {
 }
 
 #[test]
-fn a_log_that_cannot_be_read_stays_where_it_is() {
-    let directory = filled(2);
+fn unreadable_log_is_not_migrated() {
+    let directory = populated_dir(2);
     let in_the_header = 20;
-    flip(directory.path(), in_the_header);
+    flip_log_bit(directory.path(), in_the_header);
     let config = config(directory.path(), 3);
-    let error = rehome(&config, DataDir::open(&config).expect("ours"), &Progress::default())
+    let error = migrate(&config, DataDir::open(&config).expect("ours"), &Progress::default())
         .expect_err("damaged");
     assert!(error.to_string().starts_with("core c1: the log in"), "{error}");
-    flip(directory.path(), in_the_header);
-    start(directory.path(), 3);
+    flip_log_bit(directory.path(), in_the_header);
+    start_and_verify(directory.path(), 3);
 }
 
 #[test]
-fn what_a_log_has_lost_is_in_doubt_in_the_new_one_too() {
-    let directory = filled(2);
-    flip(directory.path(), 9_000);
+fn data_loss_markers_carry_over_to_the_new_log() {
+    let directory = populated_dir(2);
+    flip_log_bit(directory.path(), 9_000);
     let kinds = |groups: &Groups| -> Vec<_> {
-        groups.iter().map(|(&group, found)| (group, found.doubt_kind())).collect()
+        groups.iter().map(|(&group, found)| (group, found.loss_kind())).collect()
     };
     let config = config(directory.path(), 3);
     let data_dir = DataDir::open(&config).expect("ours");
-    let (before, _) = found(&data_dir);
-    assert!(before[&GroupId(1)].doubt_kind().is_some(), "the first batch of core 1 is damaged");
-    assert_eq!(before[&GroupId(2)], groups()[&GroupId(2)], "another core's");
-    let data_dir = rehome(&config, data_dir, &Progress::default()).expect("done");
-    let (mut after, _) = found(&data_dir);
-    after.retain(|group, _| !SILENT.contains(group));
+    let (before, _) = read_contents(&data_dir);
+    assert!(before[&GroupId(1)].loss_kind().is_some(), "the first batch of core 1 is damaged");
+    assert_eq!(before[&GroupId(2)], sample_groups()[&GroupId(2)], "another core's");
+    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("done");
+    let (mut after, _) = read_contents(&data_dir);
+    after.retain(|group, _| !UNLOGGED_GROUPS.contains(group));
     assert_eq!(kinds(&after), kinds(&before));
     for (group, found) in &after {
         assert_eq!(found.entries, before[group].entries, "{group}");
@@ -258,31 +261,35 @@ fn what_a_log_has_lost_is_in_doubt_in_the_new_one_too() {
     }
 }
 
-/// A batch is lost of which nothing can be read: it may have held anybody's vote.
+/// An unreadable log batch may have held any group's Raft vote, so every group may have lost data.
 #[test]
-fn groups_that_a_damaged_log_says_nothing_of_are_in_doubt_too() {
-    let directory = filled(2);
+fn groups_missing_from_a_damaged_log_are_marked_as_possibly_lost() {
+    let directory = populated_dir(2);
     let config = config(directory.path(), 3);
     let damaged = 2 * BLOCK;
-    (damaged..damaged + 20).for_each(|position| flip(directory.path(), position));
+    (damaged..damaged + 20).for_each(|position| flip_log_bit(directory.path(), position));
     let data_dir = DataDir::open(&config).expect("ours");
-    let data_dir = rehome(&config, data_dir, &Progress::default()).expect("done");
-    let (after, _) = found(&data_dir);
-    let kind = |group| after.get(&group).map(RecoveredGroup::doubt_kind);
-    assert_eq!(SILENT.map(kind), [None, Some(Some(DoubtRecord::VOTES))], "core 1 had the second");
+    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("done");
+    let (after, _) = read_contents(&data_dir);
+    let kind = |group| after.get(&group).map(RecoveredGroup::loss_kind);
+    assert_eq!(
+        UNLOGGED_GROUPS.map(kind),
+        [None, Some(Some(LossRecord::VOTES))],
+        "core 1 had the second"
+    );
     for group in (1..=GROUPS).map(GroupId) {
         assert!(group.0 % 2 == 1 || kind(group) == Some(None), "{group} is another core's");
     }
 }
 
-/// The map may have given a group to others that this node still has, or one to it that never came.
+/// The shard map may omit a replica that the node still hosts, or list one that it has not received yet.
 #[test]
-fn a_damaged_log_is_taken_to_have_held_what_its_node_founded() {
+fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     let (moved_away, to_come) = (GroupId(GROUPS + 2), GroupId(GROUPS + 4));
-    let directory = filled(2);
+    let directory = populated_dir(2);
     let mut config = config(directory.path(), 3);
     let (me, other) = (config.node, NodeId(2));
-    let mut parts = config.shard_map.parts();
+    let mut parts = config.shard_map.to_parts();
     parts.epoch = 5;
     let addresses = ("127.0.0.1:3".to_owned(), "127.0.0.1:4".to_owned());
     parts.nodes.push(NodeInfo {
@@ -297,27 +304,27 @@ fn a_damaged_log_is_taken_to_have_held_what_its_node_founded() {
     config.shard_map = ShardMap::from_parts(parts).expect("sound");
 
     let damaged = 2 * BLOCK;
-    (damaged..damaged + 20).for_each(|position| flip(directory.path(), position));
+    (damaged..damaged + 20).for_each(|position| flip_log_bit(directory.path(), position));
     let data_dir = DataDir::open(&config).expect("ours");
-    let data_dir = rehome(&config, data_dir, &Progress::default()).expect("done");
-    let (after, _) = found(&data_dir);
-    let judged = |group| after.get(&group).map(|found| (found.doubt_kind(), found.retired));
-    let votes = Some(DoubtRecord::VOTES);
+    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("done");
+    let (after, _) = read_contents(&data_dir);
+    let judged = |group| after.get(&group).map(|found| (found.loss_kind(), found.retired));
+    let votes = Some(LossRecord::VOTES);
     assert_eq!(judged(moved_away), Some((votes, false)), "it may have it still");
     assert_eq!(judged(to_come), Some((votes, true)), "nothing says that it had come");
 }
 
 /// An earlier version had the logs of all lanes of a group on one core, and no snapshots of them.
 #[test]
-fn lanes_that_are_not_on_cores_of_their_own_are_refused_and_nothing_else() {
-    let directory = filled(2);
+fn legacy_layout_is_rejected_only_if_it_has_lanes() {
+    let directory = populated_dir(2);
     let config = config(directory.path(), 2);
     let mut data_dir = DataDir::open(&config).expect("ours");
-    let earlier = Superblock { homes: 0, ..data_dir.superblock() };
-    data_dir.move_to(earlier).expect("written");
+    let earlier = Superblock { core_mapping: 0, ..data_dir.superblock() };
+    data_dir.switch_superblock(earlier).expect("written");
 
     let mut with_lanes = config.clone();
-    let mut parts = config.shard_map.parts();
+    let mut parts = config.shard_map.to_parts();
     let (me, other) = (config.node, NodeId(2));
     let addresses = ("127.0.0.1:3".to_owned(), "127.0.0.1:4".to_owned());
     let (client_address, peer_address) = addresses;
@@ -327,28 +334,28 @@ fn lanes_that_are_not_on_cores_of_their_own_are_refused_and_nothing_else() {
         parts.groups.push(GroupInfo::new(group.with_lane(lane), vec![me, other], leader, 1));
     }
     with_lanes.shard_map = ShardMap::from_parts(parts).expect("sound");
-    let error = rehome(&with_lanes, data_dir, &Progress::default()).expect_err("refused");
+    let error = migrate(&with_lanes, data_dir, &Progress::default()).expect_err("refused");
     assert!(error.to_string().contains(&format!("sunstar ctl leave {group}")), "{error}");
 
     let data_dir = DataDir::open(&config).expect("ours");
-    assert_eq!(data_dir.superblock().homes, 0, "as it was");
-    let data_dir = rehome(&config, data_dir, &Progress::default()).expect("it has no lanes");
-    assert_eq!(data_dir.superblock().homes, Superblock::HOMES);
+    assert_eq!(data_dir.superblock().core_mapping, 0, "as it was");
+    let data_dir = migrate(&config, data_dir, &Progress::default()).expect("it has no lanes");
+    assert_eq!(data_dir.superblock().core_mapping, Superblock::CORE_MAPPING);
     drop(data_dir);
-    start(directory.path(), 2);
+    start_and_verify(directory.path(), 2);
 }
 
-/// The superblock comes back from a copy made before the last change.
+/// The superblock is restored from a copy made before the last layout change.
 #[test]
-fn an_old_superblock_removes_nothing() {
-    let directory = filled(2);
+fn restoring_an_outdated_superblock_deletes_no_data() {
+    let directory = populated_dir(2);
     let superblock = directory.path().join("data/superblock");
     let old = fs::read(&superblock).expect("there");
-    start(directory.path(), 3);
+    start_and_verify(directory.path(), 3);
     let new = fs::read(&superblock).expect("there");
     fs::write(&superblock, old).expect("written");
     let error = DataDir::open(&config(directory.path(), 3)).expect_err("what it names is gone");
     assert!(matches!(error, DataDirError::CoreMissing { .. }), "{error}");
     fs::write(&superblock, new).expect("written");
-    start(directory.path(), 3);
+    start_and_verify(directory.path(), 3);
 }

@@ -6,29 +6,29 @@ use sunstar_admin::EXECUTOR_MEMLOCK;
 
 use super::Finding;
 use crate::config::{IoBackend, NodeConfig};
-use crate::node::backend::{memlock, open_io_uring, raise_memlock};
-use crate::node::preflight::{check_calls, raise_descriptor_limit};
+use crate::node::backend::{memlock_limit, open_io_uring, raise_memlock};
+use crate::node::preflight::{check_syscalls, raise_descriptor_limit};
 use crate::system::{Features, is_clock_synchronized};
 
-/// Below this limit, ordinary connection pools can use up the descriptors.
+/// The recommended descriptor limit. Ordinary connection pools can exhaust a lower one.
 const DESCRIPTORS_ADVISED: u64 = 10_000;
 const CLOCK_SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
 
 pub(super) fn findings(config: &NodeConfig) -> Vec<Finding> {
-    let calls = check_calls(config.overprovisioned).map(|()| "allowed");
+    let calls = check_syscalls(config.overprovisioned).map(|()| "allowed");
     vec![
-        // These two raise the limits as a start does, so they come first.
+        // `open_files` and `locked_memory` raise the limits as startup does, so they run first.
         open_files(config.smp),
         locked_memory(config.io_backend),
         io_uring(config),
-        Finding::of("system_calls", calls),
+        Finding::from_result("system_calls", calls),
         clock(fs::read_to_string(CLOCK_SOURCE).ok().as_deref(), is_clock_synchronized().ok()),
     ]
 }
 
 fn open_files(cores: usize) -> Finding {
     let limit = raise_descriptor_limit(cores);
-    Finding::of("open_files", limit.as_ref()).warn_if(
+    Finding::from_result("open_files", limit.as_ref()).warn_if(
         limit.is_ok_and(|limit| limit < DESCRIPTORS_ADVISED),
         "Each connection takes one: raise the limit with `ulimit -n` or LimitNOFILE=",
     )
@@ -36,12 +36,12 @@ fn open_files(cores: usize) -> Finding {
 
 fn locked_memory(backend: IoBackend) -> Finding {
     raise_memlock();
-    let found = match memlock() {
+    let found = match memlock_limit() {
         u64::MAX => "unlimited".to_owned(),
         bytes => format!("{} KiB", bytes >> 10),
     };
     Finding::ok("locked_memory", found).warn_if(
-        memlock() < EXECUTOR_MEMLOCK && backend != IoBackend::Epoll,
+        memlock_limit() < EXECUTOR_MEMLOCK && backend != IoBackend::Epoll,
         "Rings may not fit: raise the limit with `ulimit -l` or LimitMEMLOCK=",
     )
 }
@@ -57,13 +57,14 @@ fn io_uring(config: &NodeConfig) -> Finding {
         return found.warn_if(true, &why.to_string());
     }
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
-    Finding::of("io_uring", ring.as_ref().map(|_| format!("available in Linux {release}"))).warn_if(
-        ring.is_ok_and(|ring| ring.features() != Features::ALL),
-        "Some features are missing, so requests cost more CPU time: use Linux 6.1 or later",
-    )
+    Finding::from_result("io_uring", ring.as_ref().map(|_| format!("available in Linux {release}")))
+        .warn_if(
+            ring.is_ok_and(|ring| ring.features() != Features::ALL),
+            "Some features are missing, so requests cost more CPU time: use Linux 6.1 or later",
+        )
 }
 
-/// The finding on the clock's source and synchronization. A container may hide both.
+/// Grades the clock's source and synchronization, either of which a container may hide.
 fn clock(source: Option<&str>, is_synchronized: Option<bool>) -> Finding {
     let source = source.map_or("unknown", str::trim);
     let state = match is_synchronized {

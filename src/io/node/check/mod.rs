@@ -1,5 +1,5 @@
-//! Whether a machine is fit for a node. A start stops at the first unmet requirement (`preflight`); this reports all of
-//! them, and also what would only make the node slow.
+//! Checks whether a machine is suitable for a node. Unlike `preflight`, which stops at the first unmet requirement,
+//! this reports all of them, as well as performance problems.
 
 mod kernel;
 mod storage;
@@ -14,12 +14,12 @@ use super::preflight::bind;
 use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, DataDirError};
 
-/// How a check ended.
+/// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Grade {
-    /// Nothing is wrong.
+    /// The check passed.
     Ok,
     /// The node starts, but something needs attention.
     Warn,
@@ -44,9 +44,9 @@ impl Grade {
 pub struct Finding {
     /// The name of the check.
     pub name: &'static str,
-    /// How the check ended.
+    /// The severity of the result.
     pub grade: Grade,
-    /// What was found and, unless it is fine, the remedy.
+    /// The observation and, for a warning or failure, the remedy.
     pub message: String,
 }
 
@@ -60,7 +60,7 @@ impl Finding {
         Self { grade: Grade::Fail, ..Self::ok(name, error) }
     }
 
-    fn of(name: &'static str, result: Result<impl Display, impl Display>) -> Self {
+    fn from_result(name: &'static str, result: Result<impl Display, impl Display>) -> Self {
         result.map_or_else(|error| Self::failed(name, error), |found| Self::ok(name, found))
     }
 
@@ -84,8 +84,9 @@ pub fn check_machine(config: &NodeConfig, duration: Micros) -> (Vec<Finding>, Op
         findings.push(Finding::ok("data_dir", config.data_dir.display()).warn_if(true, advice));
         return (findings, None);
     }
-    findings.push(Finding::of("ports", bind(config).map(|_| "all listen addresses are free")));
-    findings.push(Finding::of("data_dir", identity.map(|()| config.data_dir.display())));
+    findings
+        .push(Finding::from_result("ports", bind(config).map(|_| "all listen addresses are free")));
+    findings.push(Finding::from_result("data_dir", identity.map(|()| config.data_dir.display())));
     let (of_storage, profile) = storage::findings(config, duration);
     findings.extend(of_storage);
     (findings, profile)

@@ -12,10 +12,10 @@ use crate::node::file_system::{PAGE_CACHE_ADVICE, WritePath, check_disk};
 
 /// Segments that a core prepares ahead of its log.
 const SPARE_SEGMENTS: u64 = 2;
-/// A slower 99th percentile of durable writes draws a warning.
+/// The p99 latency of durable writes above which the check warns.
 const P99_ADVISED: Micros = Micros::from_millis(10);
-/// The quickest disks take longer than this for a durable write.
-const P50_PLAUSIBLE: Micros = Micros(6);
+/// The lowest plausible median latency of a durable write. Even the fastest disks are slower.
+const WRITE_P50_MIN: Micros = Micros(6);
 /// Durable writes that should fit into an election timeout. An election takes several in a row.
 const WRITES_PER_ELECTION: u64 = 10;
 
@@ -23,7 +23,7 @@ pub(super) fn findings(
     config: &NodeConfig,
     duration: Micros,
 ) -> (Vec<Finding>, Option<DiskProfile>) {
-    // A start would create the rest of the path on this file system.
+    // Check the nearest existing ancestor, on whose file system startup would create the directory.
     let directory = config.data_dir.ancestors().find(|path| path.exists());
     let directory = directory.unwrap_or(&config.data_dir);
     let write_path = match file_system(directory) {
@@ -43,11 +43,11 @@ pub(super) fn findings(
     let findings = vec![
         file_system,
         match rustix::fs::statvfs(directory) {
-            Ok(status) => space(config, status.f_bavail.saturating_mul(status.f_frsize)),
+            Ok(status) => check_space(config, status.f_bavail.saturating_mul(status.f_frsize)),
             Err(error) => Finding::failed("disk_space", error),
         },
         match &profile {
-            Ok(profile) => speed(profile, write_path, config.election_timeout),
+            Ok(profile) => check_speed(profile, write_path, config.election_timeout),
             Err(error) => {
                 Finding::failed("disk_speed", format!("{error}: free space, or use another disk"))
             }
@@ -67,7 +67,7 @@ fn file_system(directory: &Path) -> Result<WritePath, String> {
     check_disk(directory).map_err(|error| error.to_string())
 }
 
-fn space(config: &NodeConfig, free: u64) -> Finding {
+fn check_space(config: &NodeConfig, free: u64) -> Finding {
     let found = format!("{} MiB free", free >> 20);
     let one_segment_each = config.smp as u64 * config.segment_bytes;
     let remedy = |bytes: u64| format!("{} MiB: free space, or use a larger disk", bytes >> 20);
@@ -75,13 +75,13 @@ fn space(config: &NodeConfig, free: u64) -> Finding {
     if free < needed {
         return Finding::failed("disk_space", format!("{found}. The logs need {}", remedy(needed)));
     }
-    // A snapshot is deleted only when its successor is complete.
-    let advised = needed + LIVE_SEGMENTS_MAX as u64 * one_segment_each + 2 * config.memory;
+    // Count the memory size twice, because the old snapshot remains until the new one is complete.
+    let advised = needed + LIVE_SEGMENTS_MAX as u64 * one_segment_each + 2 * config.memory_bytes;
     let advice = format!("With --memory used up, logs and snapshots take {}", remedy(advised));
     Finding::ok("disk_space", found).warn_if(free < advised, &advice)
 }
 
-fn speed(profile: &DiskProfile, write_path: WritePath, election_timeout: Micros) -> Finding {
+fn check_speed(profile: &DiskProfile, write_path: WritePath, election_timeout: Micros) -> Finding {
     let [one, .., most] = profile.durable_writes;
     let found = format!(
         "{} durable writes/s (p50 {} µs, p99 {} µs), {}/s with {} in flight; {} in flight advised",
@@ -96,7 +96,7 @@ fn speed(profile: &DiskProfile, write_path: WritePath, election_timeout: Micros)
     let timeout_ms = advised_us.div_ceil(1_000);
     Finding::ok("disk_speed", found)
         .warn_if(
-            one.p50_us < P50_PLAUSIBLE.0,
+            one.p50_us < WRITE_P50_MIN.0,
             "No disk is that fast: the file system probably ignores syncs, or lies in memory",
         )
         .warn_if(one.p99_us > P99_ADVISED.0, "Every write waits for the disk: use a dedicated SSD")
@@ -110,13 +110,13 @@ fn speed(profile: &DiskProfile, write_path: WritePath, election_timeout: Micros)
 mod tests {
     use super::super::Grade;
     use super::*;
-    use crate::node::disk_profile::Sample;
+    use crate::node::disk_profile::WriteStats;
 
     #[test]
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
         let with = |p99_us| {
-            let sample = Sample { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
-            speed(
+            let sample = WriteStats { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
+            check_speed(
                 &DiskProfile { durable_writes: [sample; 3] },
                 WritePath::Direct,
                 Micros::from_secs(1),

@@ -8,5 +8,5 @@ fn an_address_in_use_is_named_with_its_flag() {
     assert!(matches!(error, PreflightError::AddressInUse { flag: "--peer-addr", .. }), "{error}");
     let nowhere = "203.0.113.1:1".parse().expect("an address of nobody here");
     let error = listen("--client-addr", nowhere).expect_err("not ours");
-    assert!(matches!(error, PreflightError::Address { .. }), "{error}");
+    assert!(matches!(error, PreflightError::ListenFailed { .. }), "{error}");
 }

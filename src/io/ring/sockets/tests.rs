@@ -5,26 +5,26 @@ use sunstar_base::{CoreId, Micros, NodeId, PeerCore};
 use sunstar_testbed::machine::or_stand_aside;
 
 use super::super::role::CloseReason;
-use super::super::socket::{FLOOD_BYTES, FLOOD_READ_BYTES, PAUSE_BYTES};
+use super::super::socket::{BACKPRESSURE_BYTES, FLOOD_READ_BYTES, THROTTLE_AT_BYTES};
 use super::*;
 use crate::system::{Completion, Features, calls};
 
-/// A table on a ring, driven as a core drives it.
-struct Table {
+/// A socket table and a ring, driven like a core's event loop.
+struct Harness {
     ring: Ring,
     sockets: Sockets,
     listener: TcpListener,
 }
 
 /// Runs `test` on epoll, and with each combination of the features of `io_uring` that concern sockets.
-fn on_every_kernel(test: impl Fn(Table)) {
-    let open = |(multishot, deferred)| {
-        or_stand_aside(Ring::io_uring(32, Features { multishot, deferred, messages: false }))
+fn on_every_backend(test: impl Fn(Harness)) {
+    let open = |(multishot, defer_taskrun)| {
+        or_stand_aside(Ring::io_uring(32, Features { multishot, defer_taskrun, msg_ring: false }))
     };
     let features = [(false, false), (true, false), (false, true), (true, true)];
     for ring in features.into_iter().map_while(open).chain([Ring::epoll().unwrap()]) {
         println!("{} {:?}", ring.backend(), ring.features());
-        test(Table {
+        test(Harness {
             ring,
             sockets: Sockets::default(),
             listener: TcpListener::bind("127.0.0.1:0").unwrap(),
@@ -32,12 +32,12 @@ fn on_every_kernel(test: impl Fn(Table)) {
     }
 }
 
-impl Table {
-    /// A new socket, and its other end.
+impl Harness {
+    /// Accepts a new socket, and returns its token and the remote end.
     fn accept(&mut self, role: Role) -> (Token, TcpStream) {
         let other = TcpStream::connect(self.listener.local_addr().unwrap()).unwrap();
         let (stream, address) = self.listener.accept().unwrap();
-        (self.sockets.insert(Handed::new(stream, address), role).unwrap(), other)
+        (self.sockets.insert(Detached::new(stream, address), role).unwrap(), other)
     }
 
     fn socket(&mut self, token: Token) -> &mut Socket {
@@ -47,7 +47,7 @@ impl Table {
     fn turn(&mut self) {
         self.sockets.submit_to_nodes(&mut self.ring);
         self.sockets.submit_to_clients(&mut self.ring);
-        self.ring.wait(Wait { events: 1, at_most: Micros(100) });
+        self.ring.wait(WaitParams { min_events: 1, timeout: Micros(100) });
         let mut completions = Vec::new();
         self.ring.take_completions(&mut completions);
         for completion in completions {
@@ -62,18 +62,20 @@ impl Table {
                     let bytes = socket.read(&mut [0; 8 << 10]).to_vec();
                     socket.append_input(&bytes);
                 }
-                Completion::Broken(tag, error) => self.socket(Token(tag)).end(error.into()),
-                Completion::Sent(tag, bytes, result) => {
-                    _ = self.socket(Token(tag)).sent(bytes, result).unwrap();
+                Completion::ReceiveFailed(tag, error) => {
+                    self.socket(Token(tag)).end_input(error.into())
                 }
-                Completion::Writable(tag) => self.socket(Token(tag)).writable().unwrap(),
+                Completion::Sent(tag, bytes, result) => {
+                    _ = self.socket(Token(tag)).complete_send(bytes, result).unwrap();
+                }
+                Completion::Writable(tag) => self.socket(Token(tag)).on_writable().unwrap(),
                 _ => {}
             }
         }
     }
 
-    fn input(&mut self, token: Token) -> Result<Vec<u8>, CloseReason> {
-        while !self.socket(token).is_unread() {
+    fn wait_for_input(&mut self, token: Token) -> Result<Vec<u8>, CloseReason> {
+        while !self.socket(token).is_input_ready() {
             self.turn();
         }
         self.socket(token).take_input().map(|input| input.to_vec())
@@ -82,39 +84,39 @@ impl Table {
 
 #[test]
 fn the_replies_of_a_turn_take_one_system_call() {
-    on_every_kernel(|mut table| {
+    on_every_backend(|mut table| {
         let clients = [(); 10].map(|()| table.accept(Role::Client));
-        let before = calls::so_far();
+        let before = calls::syscall_total();
         for (token, _) in clients.iter().chain(&clients) {
             table.socket(*token).send(b"ok".to_vec()).unwrap();
         }
         table.turn();
-        // epoll also takes a send and a watch for each socket.
+        // With epoll, each socket also costs one system call to send and one to watch.
         let expected = if matches!(table.ring, Ring::Epoll(_)) { 21 } else { 1 };
-        assert_eq!(calls::so_far() - before, expected);
+        assert_eq!(calls::syscall_total() - before, expected);
         assert!(table.sockets.all_sent());
     });
 }
 
 #[test]
-fn more_sockets_than_entries_and_buffers_are_all_heard() {
-    on_every_kernel(|mut table| {
+fn all_sockets_are_read_when_they_outnumber_entries_and_buffers() {
+    on_every_backend(|mut table| {
         let mut clients: Vec<_> = (0..300).map(|_| table.accept(Role::Resp)).collect();
         for round in 0..3 {
             for (token, other) in &mut clients {
                 other.write_all(&(token.0 + round).to_le_bytes()).unwrap();
             }
             for (token, _) in &clients {
-                assert_eq!(table.input(*token).unwrap(), (token.0 + round).to_le_bytes());
+                assert_eq!(table.wait_for_input(*token).unwrap(), (token.0 + round).to_le_bytes());
             }
         }
-        assert_eq!(table.sockets.buffers.clients(), 0, "an idle connection holds nothing");
+        assert_eq!(table.sockets.buffers.client_bytes(), 0, "an idle connection holds nothing");
     });
 }
 
 #[test]
-fn a_stream_that_is_paused_and_resumed_arrives_whole_before_its_end() {
-    on_every_kernel(|mut table| {
+fn paused_and_resumed_stream_arrives_completely_before_eof() {
+    on_every_backend(|mut table| {
         let (token, mut other) = table.accept(Role::Resp);
         let mut random = fastrand::Rng::with_seed(1);
         let (mut sent, mut received) = (vec![0; 10 << 20], Vec::new());
@@ -122,7 +124,7 @@ fn a_stream_that_is_paused_and_resumed_arrives_whole_before_its_end() {
         std::thread::scope(|scope| {
             let sent = &sent;
             scope.spawn(move || other.write_all(sent).unwrap());
-            while let Ok(bytes) = table.input(token) {
+            while let Ok(bytes) = table.wait_for_input(token) {
                 received.extend(bytes);
                 table.socket(token).is_paused = true;
                 (0..random.u8(..3)).for_each(|_| table.turn());
@@ -134,38 +136,38 @@ fn a_stream_that_is_paused_and_resumed_arrives_whole_before_its_end() {
 }
 
 #[test]
-fn a_redis_client_that_floods_is_read_a_part_in_each_turn() {
-    on_every_kernel(|mut table| {
+fn flooding_redis_client_is_read_in_bounded_chunks() {
+    on_every_backend(|mut table| {
         let (token, mut other) = table.accept(Role::Resp);
         table.turn();
-        table.socket(token).append_input(&vec![0; FLOOD_BYTES]);
-        assert_eq!(table.input(token).unwrap().len(), FLOOD_BYTES);
+        table.socket(token).append_input(&vec![0; THROTTLE_AT_BYTES]);
+        assert_eq!(table.wait_for_input(token).unwrap().len(), THROTTLE_AT_BYTES);
         other.set_nonblocking(true).unwrap();
         let mut left = other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap();
-        // The ring's last receive may take whatever has come until it is cancelled.
+        // The multishot receive may deliver any amount of data until its cancellation takes effect.
         table.turn();
         left -= table.socket(token).take_input().unwrap().len();
         for _ in 0..100 {
             left += other.write(&vec![1; 4 * FLOOD_READ_BYTES]).unwrap_or(0);
-            let read = table.input(token).unwrap().len();
+            let read = table.wait_for_input(token).unwrap().len();
             assert!(read <= FLOOD_READ_BYTES, "{read} bytes in one turn");
             left -= read;
         }
         while left > 0 {
-            left -= table.input(token).unwrap().len();
+            left -= table.wait_for_input(token).unwrap().len();
         }
         other.write_all(b"PING").unwrap();
-        assert_eq!(table.input(token).unwrap(), b"PING");
+        assert_eq!(table.wait_for_input(token).unwrap(), b"PING");
     });
 }
 
 #[test]
-fn what_the_other_side_does_not_take_waits_and_pauses_reading() {
-    on_every_kernel(|mut table| {
+fn unsent_output_is_buffered_and_pauses_reading() {
+    on_every_backend(|mut table| {
         for piece in [30_000, 300_000] {
             let (token, mut other) = table.accept(Role::Client);
             let (mut random, mut sent) = (fastrand::Rng::with_seed(2), Vec::new());
-            while table.socket(token).backlog() <= 8 * PAUSE_BYTES {
+            while table.socket(token).backlog() <= 8 * BACKPRESSURE_BYTES {
                 let mut bytes = vec![0; piece];
                 random.fill(&mut bytes);
                 sent.extend_from_slice(&bytes);
@@ -185,24 +187,24 @@ fn what_the_other_side_does_not_take_waits_and_pauses_reading() {
                 }
             });
             assert!(received == sent, "the bytes arrive unchanged and in order");
-            assert_eq!(table.input(token).unwrap(), b"more");
+            assert_eq!(table.wait_for_input(token).unwrap(), b"more");
         }
     });
 }
 
 #[test]
-fn a_claimed_length_takes_no_memory_and_its_end_is_reported() {
-    on_every_kernel(|mut table| {
+fn declared_frame_length_allocates_nothing_and_eof_is_reported() {
+    on_every_backend(|mut table| {
         let (token, _) = table.accept(Role::Client);
-        table.socket(token).keep(b"header", 4 << 20);
-        assert_eq!(table.sockets.buffers.clients(), 6);
-        assert!(matches!(table.input(token), Err(CloseReason::Truncated(6))));
+        table.socket(token).buffer_partial(b"header", 4 << 20);
+        assert_eq!(table.sockets.buffers.client_bytes(), 6);
+        assert!(matches!(table.wait_for_input(token), Err(CloseReason::Truncated(6))));
     });
 }
 
 #[test]
-fn a_closed_socket_sends_its_last_words_and_its_token_finds_nothing() {
-    on_every_kernel(|mut table| {
+fn closing_flushes_output_and_invalidates_the_token() {
+    on_every_backend(|mut table| {
         let (old, mut other) = table.accept(Role::Client);
         table.turn();
         table.socket(old).send(b"bye".to_vec()).unwrap();
@@ -220,46 +222,49 @@ fn a_closed_socket_sends_its_last_words_and_its_token_finds_nothing() {
 }
 
 #[test]
-fn a_socket_moves_with_what_was_read_behind_its_greeting() {
-    on_every_kernel(|mut table| {
+fn detached_socket_keeps_bytes_read_after_the_handshake() {
+    on_every_backend(|mut table| {
         let (token, mut other) = table.accept(Role::ClientGreeting);
         other.write_all(b"hello one").unwrap();
-        let read = table.input(token).unwrap();
-        let handed = table.sockets.hand_over(token, &read[6..]).unwrap();
+        let read = table.wait_for_input(token).unwrap();
+        let handed = table.sockets.detach(token, &read[6..]).unwrap();
         other.write_all(b"two").unwrap();
         table.turn();
         let token = table.sockets.insert(handed, Role::Client).unwrap();
-        assert_eq!([table.input(token).unwrap(), table.input(token).unwrap()], [b"one", b"two"]);
+        assert_eq!(
+            [table.wait_for_input(token).unwrap(), table.wait_for_input(token).unwrap()],
+            [b"one", b"two"]
+        );
     });
 }
 
 #[test]
-fn a_call_to_nobody_ends() {
-    on_every_kernel(|mut table| {
-        // Nobody listens at the port of a connection's calling end.
+fn connecting_to_a_closed_port_fails() {
+    on_every_backend(|mut table| {
+        // Connect to a client socket's ephemeral port, on which nothing listens.
         let (_, other) = table.accept(Role::Client);
         let token = table
             .sockets
             .connect(other.local_addr().unwrap(), None, Role::Calling, |_| true)
             .unwrap();
-        assert!(table.input(token).is_err());
+        assert!(table.wait_for_input(token).is_err());
     });
 }
 
 #[test]
-fn only_a_link_gets_room_for_a_whole_frame_at_once() {
-    on_every_kernel(|mut table| {
+fn only_peer_links_preallocate_a_whole_frame() {
+    on_every_backend(|mut table| {
         let link = Role::LinkIn(PeerCore { node: NodeId(2), core: CoreId(0) });
         for (role, capacity) in [(link, 3_000), (Role::Client, 4_000)] {
             let (token, _other) = table.accept(role);
             let socket = table.socket(token);
-            socket.keep(&[1; 1_000], 3_000);
+            socket.buffer_partial(&[1; 1_000], 3_000);
             for missing in [2_000, 1_000] {
-                assert_eq!(socket.missing(), missing);
+                assert_eq!(socket.missing_bytes(), missing);
                 socket.append_input(&[1; 1_000]);
             }
             assert_eq!(socket.take_input().ok().map(|it| it.capacity()), Some(capacity));
-            assert_eq!(socket.missing(), 0);
+            assert_eq!(socket.missing_bytes(), 0);
         }
     });
 }

@@ -1,4 +1,4 @@
-//! What both back ends promise alike.
+//! Tests of the behavior that the `io_uring` and `epoll` backends share.
 
 use std::fs::File;
 use std::io::Write;
@@ -18,33 +18,33 @@ impl Ring {
     }
 
     fn next_completions(&mut self) -> Vec<Completion> {
-        while !self.wait(Wait { events: 1, at_most: Micros(300) }) {}
+        while !self.wait(WaitParams { min_events: 1, timeout: Micros(300) }) {}
         let mut completions = Vec::new();
         self.take_completions(&mut completions);
         completions
     }
 }
 
-fn both() -> impl Iterator<Item = Ring> {
+fn all_backends() -> impl Iterator<Item = Ring> {
     [Ring::epoll().unwrap()].into_iter().chain(or_stand_aside(Ring::io_uring(8, Features::ALL)))
 }
 
 #[test]
-fn each_watch_of_a_socket_completes_once_and_leaves_the_other() {
-    for mut ring in both() {
+fn read_and_write_watches_complete_once_and_independently() {
+    for mut ring in all_backends() {
         let (near, mut far) = UnixStream::pair().unwrap();
         ring.watch(7, &near, Interest::Readable);
         ring.watch(7, &near, Interest::Writable);
         assert!(matches!(ring.next_completions()[..], [Completion::Writable(7)]));
         far.write_all(b"never read").unwrap();
         assert!(matches!(ring.next_completions()[..], [Completion::Readable(7)]));
-        assert!(!ring.wait(Wait { events: 1, at_most: Micros(1_500) }));
+        assert!(!ring.wait(WaitParams { min_events: 1, timeout: Micros(1_500) }));
     }
 }
 
 #[test]
-fn a_cancelled_watch_is_silent_although_a_copy_keeps_its_socket_open() {
-    for mut ring in both() {
+fn cancelled_watch_stays_silent_even_if_the_socket_was_cloned() {
+    for mut ring in all_backends() {
         let (near, mut far) = UnixStream::pair().unwrap();
         let _copy = near.try_clone().unwrap();
         ring.watch(7, &near, Interest::Readable);
@@ -54,24 +54,24 @@ fn a_cancelled_watch_is_silent_although_a_copy_keeps_its_socket_open() {
         let (next, _silent) = UnixStream::pair().unwrap();
         ring.watch(8, &next, Interest::Readable);
         far.write_all(b"late").unwrap();
-        assert!(!ring.wait(Wait::NOT));
+        assert!(!ring.wait(WaitParams::NON_BLOCKING));
     }
 }
 
 #[test]
 fn each_of_many_transfers_completes_with_its_own_result() {
-    for mut ring in both() {
+    for mut ring in all_backends() {
         let named = tempfile::NamedTempFile::new().unwrap();
         let files = [named.reopen(), File::open(&named)].map(|file| Arc::new(file.unwrap()));
         for number in 0..=40_u8 {
             let (mut memory, tag) = (BlockMemory::default(), number.into());
-            memory.make_room(1);
+            memory.ensure_len(1);
             memory[..1][0] = number;
             let file = files[usize::from(number % 2)].clone();
-            ring.transfer(Transfer { tag, is_write: true, file, offset: tag, memory, length: 1 });
+            ring.transfer(FileIo { tag, is_write: true, file, offset: tag, memory, length: 1 });
         }
         for completion in std::iter::repeat_with(|| ring.next_completions()).flatten().take(41) {
-            let Completion::Transferred(transfer, result) = completion else { panic!("unasked") };
+            let Completion::FileIoDone(transfer, result) = completion else { panic!("unasked") };
             assert_eq!(result.ok(), (transfer.tag % 2 == 0).then_some(1), "odd ones may only read");
         }
         let expected = (0..=40).map(|number| if number % 2 == 0 { number } else { 0 });

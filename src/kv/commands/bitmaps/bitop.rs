@@ -1,4 +1,4 @@
-//! `BITOP`: combines strings bit by bit. Shorter ones go on with zeros.
+//! `BITOP`: combines strings bit by bit, padding shorter ones with zeros.
 
 use std::ops::Range;
 
@@ -8,43 +8,43 @@ use sunstar_meter as meter;
 use sunstar_store::string::{LongString, Text};
 use sunstar_store::table::Entry;
 
-use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit, worded};
+use crate::calls::failure::{Failure, SYNTAX, formatted, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// The most bytes of values that one `BITOP` reads before cluster version 4, which takes some milliseconds.
-const OPERANDS_MAX: usize = 64 << 20;
+/// The limit on the bytes that one `BITOP` reads before cluster version 4: a few milliseconds of work.
+const OPERAND_BYTES_MAX: usize = 64 << 20;
 
 /// How many bytes `BITOP` computes at a time.
-const STRETCH_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Combines the bytes of a source with those of the result so far.
-type Join = fn(&mut [u8], &[u8]);
+type CombineFn = fn(&mut [u8], &[u8]);
 
-const OR: Join = |result, source| each(result, source, |a, b| a | b);
-const AND: Join = |result, source| each(result, source, |a, b| a & b);
+const OR: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
+const AND: CombineFn = |result, source| zip_with(result, source, |a, b| a & b);
 
 #[derive(Clone, Copy)]
 enum Operator {
-    /// Joins every source to a result that begins as these bytes.
-    Fold(u8, Join),
-    /// Joins the first source to the union of the others.
-    FirstToRest(Join),
-    /// The bits that exactly one source has.
-    One,
+    /// Folds all sources into a result that is initially filled with the given byte.
+    Fold(u8, CombineFn),
+    /// Combines the first source with the union of the other sources.
+    FirstWithRest(CombineFn),
+    /// Keeps the bits that are set in exactly one source.
+    ExactlyOne,
 }
 
 pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (target, sources) = (args[2], &args[3..]);
-    let operator = Operator::read(args[1], sources.len(), space.rules())?;
+    let operator = Operator::parse(args[1], sources.len(), space.rules())?;
     sources.iter().try_for_each(|key| space.look_up_value(key).map(drop))?;
-    let lengths = sources.iter().flat_map(|key| space.length(key));
+    let lengths = sources.iter().flat_map(|key| space.string_len(key));
     let longest = lengths.max().unwrap_or(0);
-    if longest * sources.len() > OPERANDS_MAX && !space.rules().meters_calls() {
-        return Err(fixed_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
+    if longest * sources.len() > OPERAND_BYTES_MAX && !space.rules().meters_calls() {
+        return Err(static_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
     }
-    space.check_room(longest)?;
+    space.check_memory(longest)?;
     let texts =
         sources.iter().map(|key| space.entry(key).and_then(Entry::text).unwrap_or_default());
     let texts: Vec<_> = texts.collect();
@@ -55,36 +55,38 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         space.put(target, &result, 0);
     } else {
         let mut result = LongString::new();
-        for start in (0..longest).step_by(STRETCH_BYTES) {
-            result.append(&operator.apply(&texts, &(start..longest.min(start + STRETCH_BYTES)))?);
+        for start in (0..longest).step_by(CHUNK_BYTES) {
+            result.append(&operator.apply(&texts, &(start..longest.min(start + CHUNK_BYTES)))?);
         }
-        space.put_long(target, result, 0);
+        space.put_long_string(target, result, 0);
     }
     reply.count(longest);
     Ok(())
 }
 
 impl Operator {
-    fn read(name: &[u8], sources: usize, rules: Rules) -> Result<Self, Failure> {
+    fn parse(name: &[u8], sources: usize, rules: Rules) -> Result<Self, Failure> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
             b"AND" => Self::Fold(0xff, AND),
             b"OR" => Self::Fold(0, OR),
-            b"XOR" => Self::Fold(0, |result, source| each(result, source, |a, b| a ^ b)),
+            b"XOR" => Self::Fold(0, |result, source| zip_with(result, source, |a, b| a ^ b)),
             b"NOT" if sources == 1 => {
-                Self::Fold(0, |result, source| each(result, source, |_, b| !b))
+                Self::Fold(0, |result, source| zip_with(result, source, |_, b| !b))
             }
-            b"NOT" => return Err(fixed("ERR BITOP NOT must be called with a single source key.")),
+            b"NOT" => {
+                return Err(static_error("ERR BITOP NOT must be called with a single source key."));
+            }
             _ if !rules.has_newer_options() => return Err(SYNTAX),
-            b"DIFF" => Self::FirstToRest(|rest, first| each(rest, first, |a, b| !a & b)),
-            b"DIFF1" => Self::FirstToRest(|rest, first| each(rest, first, |a, b| a & !b)),
-            b"ANDOR" => Self::FirstToRest(AND),
-            b"ONE" => Self::One,
+            b"DIFF" => Self::FirstWithRest(|rest, first| zip_with(rest, first, |a, b| !a & b)),
+            b"DIFF1" => Self::FirstWithRest(|rest, first| zip_with(rest, first, |a, b| a & !b)),
+            b"ANDOR" => Self::FirstWithRest(AND),
+            b"ONE" => Self::ExactlyOne,
             _ => return Err(SYNTAX),
         };
-        if matches!(operator, Self::FirstToRest(_)) && sources < 2 {
+        if matches!(operator, Self::FirstWithRest(_)) && sources < 2 {
             let name = name.escape_ascii();
-            return Err(worded(format!(
+            return Err(formatted(format!(
                 "ERR BITOP {name} must be called with at least two source keys."
             )));
         }
@@ -96,28 +98,28 @@ impl Operator {
         let zeros = || vec![0; range.len()];
         match self {
             Self::Fold(neutral, join) => fold(vec![neutral; range.len()], sources, range, join),
-            Self::FirstToRest(join) => {
+            Self::FirstWithRest(join) => {
                 fold(fold(zeros(), &sources[1..], range, OR)?, &sources[..1], range, join)
             }
-            Self::One => {
+            Self::ExactlyOne => {
                 let (mut seen, mut repeated) = (zeros(), zeros());
                 for source in sources.chunks(1) {
                     OR(&mut repeated, &fold(seen.clone(), source, range, AND)?);
                     seen = fold(seen, source, range, OR)?;
                 }
-                each(&mut seen, &repeated, |a, b| a & !b);
+                zip_with(&mut seen, &repeated, |a, b| a & !b);
                 Ok(seen)
             }
         }
     }
 }
 
-/// Joins a range of each source to `result`, which is as long.
+/// Folds `range` of each source into `result`, which has the range's length.
 fn fold(
     mut result: Vec<u8>,
     sources: &[Text<'_>],
     range: &Range<usize>,
-    join: Join,
+    join: CombineFn,
 ) -> Result<Vec<u8>, Failure> {
     for source in sources {
         meter::charge_bytes(4, range.len());
@@ -131,6 +133,6 @@ fn fold(
     Ok(result)
 }
 
-fn each(result: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
+fn zip_with(result: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
     result.iter_mut().zip(source).for_each(|(a, &b)| *a = combine(*a, b));
 }

@@ -1,4 +1,4 @@
-//! Values as rows of bits: bit 0 is the highest of the first byte.
+//! Bitmap commands. Bit 0 is the most significant bit of the first byte.
 
 mod bitfield;
 mod bitop;
@@ -7,10 +7,10 @@ use sunstar_commands::{BitmapCommand, Id};
 use sunstar_meter as meter;
 use sunstar_store::string::Text;
 
-use self::bitfield::{BAD_OFFSET, BITS_END};
-use super::strings::{nearest_range, range_of};
-use crate::calls::arguments::{integer, is};
-use crate::calls::failure::{Failure, SYNTAX, fixed};
+use self::bitfield::{BAD_OFFSET, BIT_OFFSET_LIMIT};
+use super::strings::{clamped_range, range_of};
+use crate::calls::arguments::{integer, is_arg};
+use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, number};
@@ -27,8 +27,8 @@ pub(super) const fn handler(id: BitmapCommand) -> Handler {
 }
 
 /// Parses a bit's offset.
-fn offset_of(text: &[u8]) -> Result<usize, Failure> {
-    let offset = number::natural(text).filter(|&offset| offset < BITS_END);
+fn parse_offset(text: &[u8]) -> Result<usize, Failure> {
+    let offset = number::unsigned(text).filter(|&offset| offset < BIT_OFFSET_LIMIT);
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
     offset.ok_or(BAD_OFFSET)
 }
@@ -38,18 +38,18 @@ const fn bit_of(byte: u8, offset: usize) -> u8 {
 }
 
 fn getbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let offset = offset_of(args[2])?;
+    let offset = parse_offset(args[2])?;
     let byte = space.look_up_value(args[1])?.unwrap_or_default().byte(offset / 8);
     reply.integer(bit_of(byte, offset).into());
     Ok(())
 }
 
 fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let offset = offset_of(args[2])?;
+    let offset = parse_offset(args[2])?;
     let bit = match args[3] {
         b"0" => 0,
         b"1" => 1,
-        _ => return Err(fixed("ERR bit is not an integer or out of range")),
+        _ => return Err(static_error("ERR bit is not an integer or out of range")),
     };
     if offset / 8 >= space.string_max {
         return Err(BAD_OFFSET);
@@ -59,32 +59,32 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let old = bit_of(byte, offset);
     let mask = 0x80 >> (offset % 8);
     let byte = if bit == 1 { byte | mask } else { byte & !mask };
-    space.write_over(args[1], offset / 8, &[byte]);
+    space.write_if_changed(args[1], offset / 8, &[byte]);
     reply.integer(old.into());
     Ok(())
 }
 
 /// Turns a start and an end into the first and last index among a given count of bits or bytes.
-type Range = fn((i64, i64), usize) -> Option<(usize, usize)>;
+type RangeResolver = fn((i64, i64), usize) -> Option<(usize, usize)>;
 
 /// The part of a value that `BITCOUNT` or `BITPOS` looks at.
 #[derive(Clone, Copy)]
-struct Span {
-    ends: (i64, i64),
+struct BitmapRange {
+    bounds: (i64, i64),
     in_bits: bool,
 }
 
-impl Span {
+impl BitmapRange {
     /// Reads `[start [end [BYTE | BIT]]]`.
-    fn read(space: &Keyspace<'_>, id: Id, words: &[&[u8]]) -> Result<Self, Failure> {
-        let is_unit = |word| is(word, "BIT") || is(word, "BYTE");
-        let ends = match *words {
+    fn parse(space: &Keyspace<'_>, id: Id, words: &[&[u8]]) -> Result<Self, Failure> {
+        let is_unit = |word| is_arg(word, "BIT") || is_arg(word, "BYTE");
+        let bounds = match *words {
             [] => (0, -1),
             [_] if id == Id::BITCOUNT => return Err(SYNTAX),
             [start] => (integer(start)?, -1),
             // `BITPOS` checks the unit before the end.
             [start, _, unit]
-                if id == Id::BITPOS && space.has_corrected_replies() && !is_unit(unit) =>
+                if id == Id::BITPOS && space.uses_redis_reply_fixes() && !is_unit(unit) =>
             {
                 return integer(start).and(Err(SYNTAX));
             }
@@ -92,41 +92,41 @@ impl Span {
             [start, end, ..] => (integer(start)?, integer(end)?),
         };
         match *words {
-            [] | [_] | [_, _] => Ok(Self { ends, in_bits: false }),
-            [_, _, unit] if is_unit(unit) => Ok(Self { ends, in_bits: is(unit, "BIT") }),
+            [] | [_] | [_, _] => Ok(Self { bounds, in_bits: false }),
+            [_, _, unit] if is_unit(unit) => Ok(Self { bounds, in_bits: is_arg(unit, "BIT") }),
             _ => Err(SYNTAX),
         }
     }
 
-    /// The span's first and last bit in a value of `length` bytes; `None` if the span is empty.
-    fn bits(self, length: usize, range_of: Range) -> Option<(usize, usize)> {
+    /// Returns the span's first and last bit in a value of `length` bytes; `None` if the span is empty.
+    fn first_and_last_bit(self, length: usize, range_of: RangeResolver) -> Option<(usize, usize)> {
         if self.in_bits {
-            return range_of(self.ends, length * 8);
+            return range_of(self.bounds, length * 8);
         }
-        range_of(self.ends, length).map(|(first, last)| (first * 8, last * 8 + 7))
+        range_of(self.bounds, length).map(|(first, last)| (first * 8, last * 8 + 7))
     }
 }
 
-/// The key's value, and the span in the arguments from `first` on. Redis 7.2 read these only if it found a string.
-fn look_up_span<'a>(
+/// Looks up the key and parses the range from argument `first` on. Redis 7.2 parsed it only if the key held a string.
+fn look_up_with_range<'a>(
     space: &'a Keyspace<'_>,
     args: Args<'_>,
     first: usize,
-) -> Result<Option<(Text<'a>, Span)>, Failure> {
-    let read = || Span::read(space, args.id(), &args[first..]);
+) -> Result<Option<(Text<'a>, BitmapRange)>, Failure> {
+    let read = || BitmapRange::parse(space, args.id(), &args[first..]);
     let span = space.rules().follows_redis_7_4().then(read).transpose()?;
     let Some(value) = space.look_up_value(args[1])? else { return Ok(None) };
     Ok(Some((value, span.map_or_else(read, Ok)?)))
 }
 
 fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let Some((value, span)) = look_up_span(space, args, 2)? else {
+    let Some((value, span)) = look_up_with_range(space, args, 2)? else {
         reply.integer(0);
         return Ok(());
     };
-    let count = span.bits(value.len(), range_of).map_or(0, |(first, last)| {
+    let count = span.first_and_last_bit(value.len(), range_of).map_or(0, |(first, last)| {
         let (from, to) = (first / 8, last / 8);
-        let all: usize = value.blocks(from..to + 1).map(ones_in).sum();
+        let all: usize = value.blocks(from..to + 1).map(count_ones).sum();
         let before = value.byte(from) & !(0xff_u8 >> (first % 8));
         let behind = value.byte(to) & (0x7f_u8 >> (last % 8));
         all - (before.count_ones() + behind.count_ones()) as usize
@@ -135,7 +135,7 @@ fn bitcount(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     Ok(())
 }
 
-fn ones_in(bytes: &[u8]) -> usize {
+fn count_ones(bytes: &[u8]) -> usize {
     meter::charge((bytes.len() as u64 - 1) / 8);
     let (words, tail) = bytes.as_chunks();
     let words = words.iter().map(|&word| u64::from_le_bytes(word).count_ones());
@@ -146,25 +146,25 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let bit = match integer(args[2])? {
         0 => 0,
         1 => 1,
-        _ => return Err(fixed("ERR The bit argument must be 1 or 0.")),
+        _ => return Err(static_error("ERR The bit argument must be 1 or 0.")),
     };
-    let Some((value, span)) = look_up_span(space, args, 3)? else {
+    let Some((value, span)) = look_up_with_range(space, args, 3)? else {
         reply.integer(-i64::from(bit));
         return Ok(());
     };
-    let range_of = if space.has_corrected_replies() { nearest_range } else { range_of };
-    let range = span.bits(value.len(), range_of);
+    let range_of = if space.uses_redis_reply_fixes() { clamped_range } else { range_of };
+    let range = span.first_and_last_bit(value.len(), range_of);
     let found = range.and_then(|range| first_bit(value, bit, range));
     match found {
         Some(at) => reply.count(at),
-        // Zeros go on behind the end, unless an end was named.
+        // Without an explicit end, the string counts as padded with zeros.
         None if bit == 0 && args.len() < 5 && range.is_some() => reply.count(value.len() * 8),
         None => reply.integer(-1),
     }
     Ok(())
 }
 
-/// The first bit from `first` to `last` that is `bit`.
+/// Returns the first bit from `first` to `last` that is `bit`.
 fn first_bit(value: Text<'_>, bit: u8, (first, last): (usize, usize)) -> Option<usize> {
     let (none, mut start) = (if bit == 1 { 0 } else { 0xff }, first / 8 * 8);
     value.blocks(first / 8..last / 8 + 1).find_map(|block| {

@@ -1,4 +1,4 @@
-//! Clients that wait across groups, and are served by the transaction of the first one in their line.
+//! *Guests*: clients blocked across groups that are served by the transaction of the first client in their wait queue.
 //!
 //! ```text
 //! RPUSH b x y z ─▶ b is reserved for the first watcher, and the next two get `invitations`
@@ -9,7 +9,7 @@
 //! A guest's gateway runs no other pop for it, so nobody is served twice. The transaction locks each guest's earlier keys, and
 //! the destination of its move. So each pop takes effect at the commit, and is what the client's whole command would do then.
 //!
-//! A guest only saves rounds. Whenever it cannot be served it is dismissed, and its watcher has the next turn.
+//! A guest only saves round trips. Whenever it cannot be served it is dismissed, and its watcher has the next turn.
 
 use std::collections::BTreeSet;
 
@@ -18,66 +18,67 @@ use sunstar_base::call::arguments_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
-use sunstar_txn::guests::Seat;
+use sunstar_txn::guests::JoinRequest;
 
-use super::lines::{hand_reply, leave, make_room, stand_before, waiter_at};
-use super::reservations::{self, owner_of};
-use super::returns::{source_of, texts_of};
+use super::lines::{deliver_reply, dequeue, enqueue_before, ensure_capacity, waiter_at_rank};
+use super::reservations::{self, owner_id};
+use super::returns::{capture_pop_origin, reply_strings};
 use super::watchers::{end_lease, is_watcher};
 use crate::calls::Outcome;
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::{DatabaseKey, Keyspace};
 use crate::calls::reply::Reply;
-use crate::calls::wait::{Attempt, line_of};
+use crate::calls::wait::{Attempt, queue_id_of};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{Waiter, name_of};
+use crate::state::waiters::{Waiter, record_name};
 
-/// The most guests that one transaction serves. Its first run guesses that all succeed, so each that fails wastes so many.
-const GUESTS_MAX: usize = 128;
+/// The limit on other blocked clients that one transaction serves. Its first run assumes that all succeed, so each
+/// failure wastes up to this many pops.
+const EXTRA_WAITERS_MAX: usize = 128;
 
-/// A transaction serves no further guest once the replies have this many bytes. A moved element travels in its requests.
-const REPLIES_MAX: usize = 1 << 20;
+/// The total reply size at which a transaction stops serving other clients: its requests carry the moved elements.
+const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The most keys that a transaction looks at for the sake of its guests, unless one guest has more.
-const EARLIER_MAX: usize = 256;
+/// The limit on higher-priority keys that a transaction checks for the clients it serves. One client may exceed it.
+const PRIORITY_KEYS_MAX: usize = 256;
 
 /// A blocking command that takes elements from a list or a sorted set.
-struct Pop<'a> {
+struct BlockingPop<'a> {
     kind: Kind,
     database: u8,
-    /// The last key that the command may take from, and those that it names before.
+    /// The last key that the command may pop from, and the keys listed before it.
     source: &'a [u8],
-    earlier: Vec<&'a [u8]>,
+    prior_keys: Vec<&'a [u8]>,
     destination: Option<&'a [u8]>,
 }
 
-/// What a transaction has done for the guests of one key so far.
-struct Serving<'a> {
-    /// The pop of the transaction's own client, whose source is that key.
-    own: Pop<'a>,
-    /// The keys in which the transaction has found no element for a pop of this kind.
-    empty: BTreeSet<Vec<u8>>,
-    /// The owner of the reservations of the transaction's own client.
-    owner: u64,
-    guests: usize,
-    bytes: usize,
+/// The progress of a transaction that serves further clients blocked on the key that it popped from.
+struct ServeProgress<'a> {
+    /// The pop of the client that started the transaction.
+    own_pop: BlockingPop<'a>,
+    /// The keys that the transaction has found to hold nothing to pop.
+    empty_keys: BTreeSet<Vec<u8>>,
+    /// The lock owner ID of the client that started the transaction.
+    lock_owner: u64,
+    served_count: usize,
+    reply_bytes: usize,
 }
 
-/// Gives a new guest the place before its watcher, and returns the line. `None` if the key is not reserved for somebody else,
-/// or the watcher is gone: no transaction will serve the guest then.
-pub(super) fn take_seat(
+/// Queues a client to share another client's transaction, just ahead of its existing queue entry, and returns the
+/// queue's ID. `None` if the key is not reserved for another client, or the existing entry is gone.
+pub(super) fn enqueue_joining_waiter(
     space: &mut Keyspace<'_>,
     name: &[u8],
     seat: &[u8],
     command: &[&[u8]],
 ) -> Result<Option<u64>, Failure> {
-    let (Seat { watcher: (slot, id), .. }, pop) = Seat::read(seat)
-        .zip(Pop::read(space, command))
-        .filter(|(_, pop)| pop.earlier.is_empty() && Slot::of_key(pop.source) == space.slot)
+    let (JoinRequest { watcher: (slot, id), .. }, pop) = JoinRequest::read(seat)
+        .zip(BlockingPop::parse(space, command))
+        .filter(|(_, pop)| pop.prior_keys.is_empty() && Slot::of_key(pop.source) == space.slot)
         .ok_or(SYNTAX)?;
-    let (line, watcher) = (pop.line(), name_of(id));
-    if !reservations::is_taken(space, pop.source)
+    let (line, watcher) = (pop.queue_id(), record_name(id));
+    if !reservations::is_reserved_exclusively(space, pop.source)
         || reservations::is_reserved(
             space,
             &watcher,
@@ -86,64 +87,70 @@ pub(super) fn take_seat(
     {
         return Ok(None);
     }
-    make_room(space, &[line])?;
-    Ok(stand_before(space, name, line, slot, &watcher).then_some(line))
+    ensure_capacity(space, &[line])?;
+    Ok(enqueue_before(space, name, line, slot, &watcher).then_some(line))
 }
 
-/// Ends the wait of a guest whose turn has come outside a transaction. Only one that needs no other key can be served.
-pub(super) fn serve_or_dismiss(space: &mut Keyspace<'_>, name: &[u8], guest: Waiter) {
+/// Ends a wait to share a transaction, outside that transaction: pops if no other key is needed, else replies null.
+pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], guest: Waiter) {
     let command = arguments_of(&guest.call).unwrap_or_default();
-    let is_alone = Seat::read(&guest.seat).is_some_and(|seat| seat.earlier.is_empty())
-        && Pop::read(space, &command).is_some_and(|pop| pop.destination.is_none())
+    let is_alone = JoinRequest::read(&guest.join).is_some_and(|seat| seat.earlier_keys.is_empty())
+        && BlockingPop::parse(space, &command).is_some_and(|pop| pop.destination.is_none())
         && !space.tables().is_slot_locked(space.slot);
-    let served = is_alone.then(|| run(space, &guest, &command).ok()).flatten();
+    let served = is_alone.then(|| run_pop(space, &guest, &command).ok()).flatten();
     let reply = served.unwrap_or_else(|| {
-        let mut nothing = space.waiter_reply(Vec::new());
+        let mut nothing = space.new_waiter_reply(Vec::new());
         nothing.null_array();
         nothing.into_bytes()
     });
-    hand_reply(space, name, guest, reply);
+    deliver_reply(space, name, guest, reply);
 }
 
-/// `SERVE`: runs the pop of the client whose wait has this ID, releases its reservation, and serves those behind it in the line.
-pub(crate) fn serve_guests(
+/// Handles `SERVE`: runs the pop of waiter `id`, releases its reservation, and serves the clients queued behind it.
+pub(crate) fn pop_and_serve_waiters(
     space: &mut Keyspace<'_>,
     id: &[u8],
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let (own, start) = (Pop::read(space, command).ok_or(SYNTAX)?, reply.len());
+    let (own, start) = (BlockingPop::parse(space, command).ok_or(SYNTAX)?, reply.len());
     space.call(command, reply)?;
-    // A draft has no lines.
+    // When the gateway only predicts the call's requests, on an empty keyspace, there are no blocked clients to serve.
     if Slot::of_key(own.source) != space.slot {
         return Ok(());
     }
-    reservations::release(space, &name_of(id), [space.slot]);
-    // Asking again for the keys that the pop has passed over would cost a round, because the gateway's draft asks once.
-    let has_passed =
-        !own.earlier.is_empty() && texts_of(&reply.since(start)).first() == Some(&own.source);
-    let empty = own.earlier.iter().filter(|_| has_passed).map(|key| key.to_vec()).collect();
+    reservations::release(space, &record_name(id), [space.slot]);
+    // Treat the keys that the pop skipped as empty, because querying them again would cost another round trip.
+    let has_passed = !own.prior_keys.is_empty()
+        && reply_strings(&reply.bytes_from(start)).first() == Some(&own.source);
+    let empty_keys = own.prior_keys.iter().filter(|_| has_passed).map(|key| key.to_vec()).collect();
     let scope = Scope::of(own.database);
-    let serving = Serving { own, empty, owner: owner_of(&name_of(id)), guests: 0, bytes: 0 };
-    space.within(space.slot, scope, |space| serving.run(space))
+    let serving = ServeProgress {
+        own_pop: own,
+        empty_keys,
+        lock_owner: owner_id(&record_name(id)),
+        served_count: 0,
+        reply_bytes: 0,
+    };
+    space.in_scope(space.slot, scope, |space| serving.run(space))
 }
 
-impl Serving<'_> {
-    /// Serves the line up to the first waiter that needs a turn of its own. The end of the call gives it that.
+impl ServeProgress<'_> {
+    /// Serves the queue up to the first waiter that must run separately, which is handled when the call ends.
     fn run(mut self, space: &mut Keyspace<'_>) -> Outcome {
-        let (key, line, mut rank) = (self.own.source, self.own.line(), 0);
-        while self.guests < GUESTS_MAX
-            && self.bytes < REPLIES_MAX
-            && space.collection(key, self.own.kind).is_ok_and(|it| !it.is_empty())
-            && !reservations::is_taken(space, key)
-            && let Some((slot, name, waiter)) = waiter_at(space, line, rank)
+        let (key, line, mut rank) = (self.own_pop.source, self.own_pop.queue_id(), 0);
+        while self.served_count < EXTRA_WAITERS_MAX
+            && self.reply_bytes < REPLY_BYTES_MAX
+            && space.collection(key, self.own_pop.kind).is_ok_and(|it| !it.is_empty())
+            && !reservations::is_reserved_exclusively(space, key)
+            && let Some((slot, name, waiter)) = waiter_at_rank(space, line, rank)
         {
             let Some(waiter) = waiter.filter(|it| it.has_lease(space.tables(), slot)) else {
                 rank += 1;
                 continue;
             };
-            if owner_of(&name) == self.owner {
-                space.within(slot, space.scope, |space| end_lease(space, &name, waiter));
+            if owner_id(&name) == self.lock_owner {
+                space.in_scope(slot, space.scope, |space| end_lease(space, &name, waiter));
                 rank += 1;
                 continue;
             }
@@ -155,7 +162,8 @@ impl Serving<'_> {
                 Ok(true) => {}
                 Ok(false) => break,
                 Err(failure) if failure.is_limit() => return Err(failure),
-                // The error must not become the reply of a client that has popped. The guest gets it from a try of its own.
+                // Undo only this waiter's pop, so that served clients keep their replies. The waiter sees the error
+                // when it retries.
                 Err(_) => {
                     space.state_mut().roll_back(savepoint);
                     break;
@@ -165,7 +173,7 @@ impl Serving<'_> {
         Ok(())
     }
 
-    /// Serves a guest, or a waiter of one group that pops from this key alone. Returns whether it has.
+    /// Serves a blocked client that has joined this transaction, or pops only from this key. Returns whether it was served.
     fn serve(
         &mut self,
         space: &mut Keyspace<'_>,
@@ -174,36 +182,38 @@ impl Serving<'_> {
     ) -> Result<bool, Failure> {
         let command = arguments_of(&waiter.call).filter(|_| !is_watcher(&waiter));
         let Some((pop, command)) =
-            command.as_deref().and_then(|it| Some((Pop::read(space, it)?, it)))
+            command.as_deref().and_then(|it| Some((BlockingPop::parse(space, it)?, it)))
         else {
             return Ok(false);
         };
-        let earlier = Seat::read(&waiter.seat).map(|seat| seat.earlier).unwrap_or_default();
-        if (pop.source, pop.database) != (self.own.source, self.own.database)
-            || !pop.earlier.is_empty()
-            || pop.destination.is_some() && !waiter.is_guest()
+        let earlier =
+            JoinRequest::read(&waiter.join).map(|seat| seat.earlier_keys).unwrap_or_default();
+        if (pop.source, pop.database) != (self.own_pop.source, self.own_pop.database)
+            || !pop.prior_keys.is_empty()
+            || pop.destination.is_some() && !waiter.has_joined_transaction()
             || !self.are_empty(space, &earlier)?
         {
             return Ok(false);
         }
-        self.guests += 1;
-        let serial = u32::try_from(self.guests).expect("there are few");
-        let source = source_of(space, pop.source, pop.line(), serial);
-        let reply = run(space, &waiter, command)?;
-        self.bytes += reply.len();
+        self.served_count += 1;
+        let serial = u32::try_from(self.served_count).expect("there are few");
+        let source = capture_pop_origin(space, pop.source, pop.queue_id(), serial);
+        let reply = run_pop(space, &waiter, command)?;
+        self.reply_bytes += reply.len();
         if let Some(destination) = pop.destination {
-            self.empty.remove(destination);
+            self.empty_keys.remove(destination);
         }
-        hand_reply(space, name, Waiter { source, ..waiter }, reply);
+        deliver_reply(space, name, Waiter { source, ..waiter }, reply);
         Ok(true)
     }
 
-    /// Whether a pop that has waited passes over all these keys. The transaction locks each, and asks for it only once.
+    /// Returns whether none of `keys` has an element to pop. The transaction locks each key and queries it only once.
     fn are_empty(&mut self, space: &mut Keyspace<'_>, keys: &[&[u8]]) -> Result<bool, Failure> {
-        let filled: &[u8] = if self.own.kind == Kind::List { b"+list\r\n" } else { b"+zset\r\n" };
-        let is_full = self.empty.len() >= EARLIER_MAX;
+        let filled: &[u8] =
+            if self.own_pop.kind == Kind::List { b"+list\r\n" } else { b"+zset\r\n" };
+        let is_full = self.empty_keys.len() >= PRIORITY_KEYS_MAX;
         for &key in keys {
-            if self.empty.contains(key) || is_planted(PlantedBug::GuestSkipsEarlierKeys) {
+            if self.empty_keys.contains(key) || is_planted(PlantedBug::GuestSkipsEarlierKeys) {
                 continue;
             }
             if is_full {
@@ -214,28 +224,33 @@ impl Serving<'_> {
             if reply.into_bytes() == filled {
                 return Ok(false);
             }
-            self.empty.insert(key.to_vec());
+            self.empty_keys.insert(key.to_vec());
         }
         Ok(true)
     }
 }
 
-/// Runs the command of a waiter whose key has an element, and returns its reply. A guest's watcher loses its turn by that.
-fn run(space: &mut Keyspace<'_>, waiter: &Waiter, command: &[&[u8]]) -> Result<Vec<u8>, Failure> {
-    let mut reply = space.waiter_reply(Vec::new());
+/// Runs a blocked client's pop and returns the reply. A client that joined the transaction also loses its other queue
+/// entry.
+fn run_pop(
+    space: &mut Keyspace<'_>,
+    waiter: &Waiter,
+    command: &[&[u8]],
+) -> Result<Vec<u8>, Failure> {
+    let mut reply = space.new_waiter_reply(Vec::new());
     space.attempt = Attempt::Last;
     space.call(command, &mut reply)?;
-    if let Some(Seat { watcher: (slot, id), .. }) = Seat::read(&waiter.seat) {
-        space.within(slot, space.scope, |space| leave(space, &name_of(id), &waiter.lines));
+    if let Some(JoinRequest { watcher: (slot, id), .. }) = JoinRequest::read(&waiter.join) {
+        space.in_scope(slot, space.scope, |space| dequeue(space, &record_name(id), &waiter.queues));
     }
     Ok(reply.into_bytes())
 }
 
-impl<'a> Pop<'a> {
-    fn read(space: &Keyspace<'_>, command: &'a [&'a [u8]]) -> Option<Self> {
+impl<'a> BlockingPop<'a> {
+    fn parse(space: &Keyspace<'_>, command: &'a [&'a [u8]]) -> Option<Self> {
         let call = Call::resolve(space, command);
         let id =
-            call.command.filter(|it| it.has(Flags::BLOCKING) && it.accepts(call.args.len()))?.id;
+            call.command.filter(|it| it.has(Flags::BLOCKING) && it.arity_ok(call.args.len()))?.id;
         let kind = match id {
             Id::List(_) => Kind::List,
             Id::SortedSet(_) => Kind::SortedSet,
@@ -244,10 +259,10 @@ impl<'a> Pop<'a> {
         let mut keys: Vec<_> = call.keys().collect();
         let destination = keys.pop_if(|_| matches!(id, Id::BLMOVE | Id::BRPOPLPUSH));
         let (database, source) = (call.scope.database, keys.pop()?);
-        Some(Self { kind, database, source, earlier: keys, destination })
+        Some(Self { kind, database, source, prior_keys: keys, destination })
     }
 
-    fn line(&self) -> u64 {
-        line_of(self.kind, self.database, self.source)
+    fn queue_id(&self) -> u64 {
+        queue_id_of(self.kind, self.database, self.source)
     }
 }

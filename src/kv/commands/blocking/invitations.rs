@@ -1,7 +1,7 @@
-//! Tells the watchers behind a reservation that the key has elements for them too, so that their clients become `guests`.
+//! Invites clients queued behind a reservation to share its transaction (`guests`) if the key has enough elements.
 //!
-//! An invitation changes no state and promises nothing. So it is sent once, at the end of an entry, however often that has passed the
-//! key on, and it does no harm if the reservation was undone.
+//! An invitation changes no state and guarantees nothing. So it is sent once, at the end of a log entry, however often
+//! the reservation changed hands, and it is harmless if the reservation was rolled back.
 
 use sunstar_base::Slot;
 use sunstar_base::call::arguments_of;
@@ -12,56 +12,58 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, Name};
 use sunstar_txn::guests::INVITED;
 
-use super::lines::{members_of, waiter_of};
-use super::reservations::owner_of;
-use super::watchers::{is_sociable, is_watcher};
+use super::lines::{queue_members, waiter_for_member};
+use super::reservations::owner_id;
+use super::watchers::{can_share, is_watcher};
 use crate::calls::Args;
 use crate::state::State;
-use crate::state::waiters::{StoppedLine, Waiter, token_of};
+use crate::state::waiters::{PausedQueue, Waiter, wakeup_token};
 
-/// The most clients that one entry invites to a key.
-const INVITED_MAX: usize = 1_024;
+/// The limit on blocked clients per key and log entry that are invited to share a transaction.
+const INVITED_WAITERS_MAX: usize = 1_024;
 
-/// The most places of a line that are looked at. A guest has two, and a watcher without a lease keeps its own.
-const PLACES_MAX: usize = 4 * INVITED_MAX;
+/// The limit on wait queue entries scanned. It allows for clients with two entries, and for entries with expired leases.
+const SCANNED_WAITERS_MAX: usize = 4 * INVITED_WAITERS_MAX;
 
-/// Adds the invitations to the waiters that the entry has served.
-pub(crate) fn send(state: &mut State) {
-    while let Some(stopped) = state.stopped_lines.pop_first() {
-        invite(&state.tables, &stopped, &mut state.served);
+/// Queues the notices that invite blocked clients to share a transaction, at the end of a log entry.
+pub(crate) fn send_invitations(state: &mut State) {
+    while let Some(stopped) = state.paused_wait_queues.pop_first() {
+        invite_waiters(&state.tables, &stopped, &mut state.wakeups);
     }
 }
 
-/// Invites one watcher for each element but the reserved one, up to the first watcher that has to pop by itself.
-fn invite(tables: &SlotTables, stopped: &StoppedLine, notices: &mut Vec<(u64, Vec<u8>)>) {
-    let &StoppedLine { line, database, ref key } = stopped;
+/// Invites one blocked client per spare element to share the transaction, stopping at the first that cannot share.
+fn invite_waiters(tables: &SlotTables, stopped: &PausedQueue, notices: &mut Vec<(u64, Vec<u8>)>) {
+    let &PausedQueue { queue_id, database, ref key } = stopped;
     let entry = tables.live(Slot::of_key(key), Name { database, ..Name::of_key(key) });
     let elements = entry.and_then(Entry::collection).map_or(0, |it| it.len());
-    let Some(members) = members_of(tables, line) else { return };
+    let Some(members) = queue_members(tables, queue_id) else { return };
     let is_woken = |name: &[u8]| {
-        tables.locks_of(Slot::of_key(key), LockKind::Reserved, owner_of(name)).next().is_some()
+        tables.locks_of(Slot::of_key(key), LockKind::Reserved, owner_id(name)).next().is_some()
     };
-    let waiters = members.iter().take(PLACES_MAX).filter_map(|member| {
-        let (slot, name, waiter) = waiter_of(tables, line, member.name)?;
+    let waiters = members.iter().take(SCANNED_WAITERS_MAX).filter_map(|member| {
+        let (slot, name, waiter) = waiter_for_member(tables, queue_id, member.name)?;
         Some((name, waiter.filter(|it| it.has_lease(tables, slot) && !is_woken(name))?))
     });
-    // A guest stands right before its client's watcher, and the two count once.
+    // A client that has joined a transaction has two adjacent queue entries, so skip the second.
     let mut follows_guest = false;
-    let clients = waiters.filter(|(_, it)| !std::mem::replace(&mut follows_guest, it.is_guest()));
-    for (name, waiter) in clients.take(elements.saturating_sub(1).min(INVITED_MAX)) {
+    let clients = waiters
+        .filter(|(_, it)| !std::mem::replace(&mut follows_guest, it.has_joined_transaction()));
+    for (name, waiter) in clients.take(elements.saturating_sub(1).min(INVITED_WAITERS_MAX)) {
         if !is_watcher(&waiter) {
             continue;
         }
-        let Some(position) = position_in(&waiter, key).filter(|_| is_sociable(name)) else {
+        let Some(position) = key_position(&waiter, key).filter(|_| can_share(name)) else {
             return;
         };
-        notices.push((token_of(name), [INVITED, format!("{position}\r\n").as_bytes()].concat()));
+        notices
+            .push((wakeup_token(name), [INVITED, format!("{position}\r\n").as_bytes()].concat()));
     }
 }
 
-/// The position of a key among those of a watcher.
-fn position_in(watcher: &Waiter, key: &[u8]) -> Option<usize> {
+/// Returns the index of `key` among the keys of a blocked client's command.
+fn key_position(watcher: &Waiter, key: &[u8]) -> Option<usize> {
     let args = arguments_of(&watcher.call)?;
     let all = unscoped(args.get(2..)?);
-    Args { command: Command::executed_for(all)?, all }.keys().position(|it| it == key)
+    Args { command: Command::from_call(all)?, all }.keys().position(|it| it == key)
 }

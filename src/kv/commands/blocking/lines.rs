@@ -1,4 +1,4 @@
-//! The line of waiters at each key, in the order of their arrival.
+//! The FIFO queue (*line*) of blocked clients at each key.
 
 use sunstar_base::Slot;
 use sunstar_store::collection::{Collection, Kind};
@@ -6,44 +6,44 @@ use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Name;
 use sunstar_txn::locks::Notice;
 
-use super::records::{KEPT_MS, place_of};
+use super::records::{RECORD_TTL_MS, locate};
 use crate::calls::Outcome;
-use crate::calls::failure::fixed;
+use crate::calls::failure::static_error;
 use crate::calls::keyspace::Keyspace;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::waiters::{Waiter, token_of};
+use crate::state::waiters::{Waiter, wakeup_token};
 
 /// How often a waiter must be renewed, and how long its lease lasts, in milliseconds.
-const RENEWAL_MS: u64 = 1_000;
+const RENEWAL_INTERVAL_MS: u64 = 1_000;
 const LEASE_MS: u64 = 3_000;
 
-/// The most waiters for one key. One entry may have to serve them all.
-const LINE_MAX: usize = 65_536;
+/// The limit on clients blocked on one key. A single log entry may have to serve them all.
+const QUEUE_LEN_MAX: usize = 65_536;
 
-/// Fails if one of the lines has no room for a new waiter.
-pub(super) fn make_room(space: &mut Keyspace<'_>, lines: &[u64]) -> Outcome {
+/// Drops a few dead waiters from each wait queue, and fails if a queue is still full.
+pub(super) fn ensure_capacity(space: &mut Keyspace<'_>, lines: &[u64]) -> Outcome {
     for &line in lines {
         // Waiters whose clients died must not pile up at a key that nobody pushes to.
         for _ in 0..2 {
-            if let Some((slot, first, None)) = waiter_at(space, line, 0) {
-                space.within(slot, space.scope, |space| leave(space, &first, &[line]));
+            if let Some((slot, first, None)) = waiter_at_rank(space, line, 0) {
+                space.in_scope(slot, space.scope, |space| dequeue(space, &first, &[line]));
             }
         }
-        if line_in(space, line).is_some_and(|line| line.len() >= LINE_MAX) {
-            return Err(fixed("ERR too many clients wait for this key"));
+        if find_queue(space, line).is_some_and(|line| line.len() >= QUEUE_LEN_MAX) {
+            return Err(static_error("ERR too many clients wait for this key"));
         }
     }
     Ok(())
 }
 
-/// Gives the waiter a lease, and a place in each of its lines where it has none.
-pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
-    let (now, member) = (space.now_ms(), &member_of(space.slot, name));
+/// Renews the waiter's lease, and appends it to each of its wait queues that lacks it.
+pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
+    let (now, member) = (space.now_ms(), &encode_queue_member(space.slot, name));
     waiter.lease = (now + LEASE_MS).min(waiter.deadline);
-    waiter.leadership = space.tables().moment().leadership;
-    space.put_record(name, &waiter.encode(), now + KEPT_MS);
-    for (slot, line) in waiter.lines.iter().copied().map(place_of) {
-        let expiry = space.tables().now_ms(slot) + KEPT_MS;
+    waiter.leadership = space.tables().context().leader_term_id;
+    space.put_record(name, &waiter.encode(), now + RECORD_TTL_MS);
+    for (slot, line) in waiter.queues.iter().copied().map(locate) {
+        let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
         let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
         cursor.edit(Kind::SortedSet, |line| {
             if !line.contains(member) {
@@ -59,60 +59,61 @@ pub(super) fn stand(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) 
     }
 }
 
-/// Gives a waiter of this slot the place right before another one. Returns false if that is not in the line.
-pub(super) fn stand_before(
+/// Inserts a waiter into a wait queue just before `other`. Returns false if `other` is not queued.
+pub(super) fn enqueue_before(
     space: &mut Keyspace<'_>,
     name: &[u8],
     line: u64,
     slot: Slot,
     other: &[u8],
 ) -> bool {
-    let score = line_in(space, line).and_then(|line| line.score(&member_of(slot, other)));
+    let score =
+        find_queue(space, line).and_then(|line| line.score(&encode_queue_member(slot, other)));
     let Some(score) = score else { return false };
-    let (member, (slot, line)) = (member_of(space.slot, name), place_of(line));
+    let (member, (slot, line)) = (encode_queue_member(space.slot, name), locate(line));
     let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&line));
-    // The scores of others are at least 1 apart.
+    // The scores of ordinary waiters are at least 1 apart, so this one falls between two of them.
     cursor.edit(Kind::SortedSet, |line| line.set_score(&member, score - 0.5));
     true
 }
 
-/// Takes a waiter out of its lines, keeps its reply, and has that sent to its client.
-pub(super) fn hand_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
-    leave(space, name, &waiter.lines);
-    let mut waiter = Waiter { lines: Vec::new(), seat: Vec::new(), reply, ..waiter };
-    space.put_record(name, &waiter.encode(), space.now_ms() + KEPT_MS);
-    let token = token_of(name);
-    if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_max {
-        // The reply fits no frame, so the client is told to renew at once and fetch it.
+/// Dequeues a waiter, stores its reply, and queues the reply for sending to its client.
+pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
+    dequeue(space, name, &waiter.queues);
+    let mut waiter = Waiter { queues: Vec::new(), join: Vec::new(), reply, ..waiter };
+    space.put_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
+    let token = wakeup_token(name);
+    if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {
+        // The reply does not fit a frame, so the client is asked to renew immediately and fetch it.
         waiter.reply = Notice { token, pause_ms: 0 }.encode();
     }
-    space.state_mut().served.push((token, waiter.reply));
+    space.state_mut().wakeups.push((token, waiter.reply));
 }
 
-/// The line in which all watchers of a slot also stand. Locks name keys by other hashes than lines do, so a lock cannot
-/// find the line of its key.
-pub(super) fn line_of_slot(slot: Slot) -> u64 {
+/// Returns the ID of the extra queue that lists all of a slot's cross-group waiters. Locks and wait queues hash keys
+/// differently, so a key's queue cannot be found from its lock.
+pub(super) fn slot_queue_id(slot: Slot) -> u64 {
     slot.number().into()
 }
 
-/// Whether a client waits for a key of the slot, and for keys of other groups.
+/// Returns whether any client is blocked on both a key of `slot` and keys of other groups.
 pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
-    tables.live(slot, Name::of_record(&place_of(line_of_slot(slot)).1)).is_some()
+    tables.live(slot, Name::of_record(&locate(slot_queue_id(slot)).1)).is_some()
 }
 
-/// The time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
+/// Returns the time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
 pub(super) const fn next_renewal(now: u64) -> u64 {
-    (now + RENEWAL_MS / 10).next_multiple_of(RENEWAL_MS)
+    (now + RENEWAL_INTERVAL_MS / 10).next_multiple_of(RENEWAL_INTERVAL_MS)
 }
 
-pub(super) fn forget(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
-    leave(space, name, &waiter.lines);
+pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
+    dequeue(space, name, &waiter.queues);
     space.record_cursor(name).remove();
 }
 
-pub(super) fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
-    let (member, tables) = (member_of(space.slot, name), space.tables_mut());
-    for (slot, line) in lines.iter().copied().map(place_of) {
+pub(super) fn dequeue(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
+    let (member, tables) = (encode_queue_member(space.slot, name), space.tables_mut());
+    for (slot, line) in lines.iter().copied().map(locate) {
         if tables.serves(slot) {
             let mut cursor = tables.live_cursor(slot, Name::of_record(&line));
             cursor.edit(Kind::SortedSet, |line| line.remove(&member));
@@ -120,42 +121,42 @@ pub(super) fn leave(space: &mut Keyspace<'_>, name: &[u8], lines: &[u64]) {
     }
 }
 
-/// The slot and name at a place in a line, and its waiter if that still waits there.
-pub(super) fn waiter_at(
+/// Returns the slot and name at position `rank` of a wait queue, and the waiter if it is still waiting.
+pub(super) fn waiter_at_rank(
     space: &Keyspace<'_>,
     line: u64,
     rank: usize,
 ) -> Option<(Slot, Vec<u8>, Option<Waiter>)> {
-    let members = line_in(space, line)?;
+    let members = find_queue(space, line)?;
     let member = members.range(rank..rank + 1).next()?.name;
-    let (slot, name, waiter) = waiter_of(space.tables(), line, member)?;
+    let (slot, name, waiter) = waiter_for_member(space.tables(), line, member)?;
     Some((slot, name.to_vec(), waiter))
 }
 
-/// The slot and name in a member of a line, and its waiter if that still waits there.
-pub(super) fn waiter_of<'m>(
+/// Decodes a wait queue member into its slot and name, and the waiter if it is still waiting.
+pub(super) fn waiter_for_member<'m>(
     tables: &SlotTables,
     line: u64,
     member: &'m [u8],
 ) -> Option<(Slot, &'m [u8], Option<Waiter>)> {
     let (slot, name) = member.split_first_chunk()?;
     let slot = Slot::new(u16::from_le_bytes(*slot))?;
-    let waiter =
-        Waiter::find(tables, slot, name).filter(|it| tables.owns(slot) && it.lines.contains(&line));
+    let waiter = Waiter::find(tables, slot, name)
+        .filter(|it| tables.owns(slot) && it.queues.contains(&line));
     Some((slot, name, waiter))
 }
 
-/// The member that stands for a waiter in a line's sorted set.
-fn member_of(slot: Slot, name: &[u8]) -> Vec<u8> {
+/// Encodes a waiter as a member of a wait queue's sorted set.
+fn encode_queue_member(slot: Slot, name: &[u8]) -> Vec<u8> {
     [&slot.number().to_le_bytes(), name].concat()
 }
 
-pub(super) fn line_in<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
-    members_of(space.tables(), line)
+pub(super) fn find_queue<'a>(space: &'a Keyspace<'_>, line: u64) -> Option<Collection<'a>> {
+    queue_members(space.tables(), line)
 }
 
-pub(super) fn members_of(tables: &SlotTables, line: u64) -> Option<Collection<'_>> {
-    let (slot, name) = place_of(line);
+pub(super) fn queue_members(tables: &SlotTables, line: u64) -> Option<Collection<'_>> {
+    let (slot, name) = locate(line);
     let record = tables.live(slot, Name::of_record(&name))?;
     record.collection().filter(|line| line.kind() == Kind::SortedSet)
 }

@@ -1,17 +1,17 @@
 //! Where the records of waiting clients are kept, and for how long.
 
 use sunstar_base::{SLOT_COUNT, Slot};
-use sunstar_store::table::records::LINE;
+use sunstar_store::table::records::WAITERS;
 
-/// How long a record stays, in milliseconds.
-pub(super) const KEPT_MS: u64 = 60_000;
+/// The TTL of a blocked client's records, in milliseconds.
+pub(super) const RECORD_TTL_MS: u64 = 60_000;
 
-/// The most bytes of a waiter's ID.
-pub(super) const ID_MAX: usize = 128;
+/// The length limit of a waiter's ID, in bytes.
+pub(super) const ID_BYTES_MAX: usize = 128;
 
-/// The slot and the name of a line's record.
-pub(super) fn place_of(line: u64) -> (Slot, [u8; 9]) {
-    let mut name = [LINE; 9];
+/// Returns the slot and name of a wait queue's record.
+pub(super) fn locate(line: u64) -> (Slot, [u8; 9]) {
+    let mut name = [WAITERS; 9];
     name[1..].copy_from_slice(&line.to_le_bytes());
     let slot = Slot::new(u16::from_le_bytes([name[1], name[2]]) % SLOT_COUNT);
     (slot.expect("below the count"), name)

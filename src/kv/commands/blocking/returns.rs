@@ -1,7 +1,7 @@
-//! Puts back what was popped for a client that has left (`schema/collections.md`).
+//! Pushes back the elements that were popped for a disconnected client (`schema/collections.md`).
 //!
-//! The waiter's record holds the reply, so whoever forgets the record can put its elements back, and only once. They are
-//! pushed by ordinary commands, so that events, watches and other waiters see them.
+//! The waiter's record holds the reply, so the call that deletes the record can put its elements back, and only once.
+//! They are pushed by ordinary commands, so that events, watches and other waiters see them.
 
 use sunstar_base::resp::{Reader, Token};
 use sunstar_base::{Slot, decimal};
@@ -9,29 +9,29 @@ use sunstar_commands::Id;
 use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 
-use super::records::{KEPT_MS, place_of};
-use crate::calls::arguments::{End, is};
+use super::records::{RECORD_TTL_MS, locate};
+use crate::calls::arguments::{End, is_arg};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::wait::line_of;
+use crate::calls::wait::queue_id_of;
 use crate::calls::{Args, Outcome};
-use crate::state::waiters::{Source, Stamp, Waiter};
+use crate::state::waiters::{PopOrder, PopOrigin, Waiter};
 
-/// The most returned elements at one end of a list whose order is kept.
-const RUN_MAX: usize = 1_024;
+/// The number of pushed-back elements at one end of a list whose original order is preserved.
+const TRACKED_ELEMENTS_MAX: usize = 1_024;
 
-/// An element that has gone back.
+/// A list element that was pushed back after its client disconnected.
 #[derive(Clone, Copy)]
 struct Returned {
-    popped: Stamp,
-    put_back: Stamp,
+    popped_at: PopOrder,
+    returned_at: PopOrder,
     hash: u64,
 }
 
-/// `BLOCK PUSH`: runs the push that a client's node has made of a reply which the group no longer keeps.
-pub(super) fn push(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
+/// Pushes back the popped elements of an undelivered reply that the group no longer stores (`BLOCK PUSH`).
+pub(super) fn push_back(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
     let call = Call::resolve(space, command);
     match call.id() {
         Some(Id::LPUSH | Id::RPUSH | Id::ZADD) => call.run(space, reply),
@@ -41,11 +41,11 @@ pub(super) fn push(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Repl
 
 /// Undoes the command of a waiter that was served. Returns false, and changes nothing, if it has popped nothing, ran
 /// under `ONCE`, or if its key has another type or group by now.
-pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
+pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
     let Call { scope, args: all, command: Some(command) } = Call::resolve(space, command) else {
         return false;
     };
-    let (args, texts) = (Args { command, all }, texts_of(&waiter.reply));
+    let (args, texts) = (Args { command, all }, reply_strings(&waiter.reply));
     let (key, end, elements) = match (args.id(), &texts[..]) {
         (Id::BLPOP | Id::BRPOP, [key, elements @ ..]) => {
             (*key, Some(End::last_if(args.id() == Id::BRPOP)), elements)
@@ -53,31 +53,32 @@ pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
         (Id::BLMPOP, [key, elements @ ..]) => {
             let keys = decimal::read(args[2]).and_then(|it| usize::try_from(it).ok());
             let side = keys.and_then(|keys| args.get(3 + keys));
-            (*key, Some(End::last_if(side.is_some_and(|it| is(it, "RIGHT")))), elements)
+            (*key, Some(End::last_if(side.is_some_and(|it| is_arg(it, "RIGHT")))), elements)
         }
         (Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP, [key, pairs @ ..]) => (*key, None, pairs),
-        (Id::BLMOVE, [_]) => (args[1], Some(End::last_if(is(args[3], "RIGHT"))), &texts[..]),
+        (Id::BLMOVE, [_]) => (args[1], Some(End::last_if(is_arg(args[3], "RIGHT"))), &texts[..]),
         (Id::BRPOPLPUSH, [_]) => (args[1], Some(End::Last), &texts[..]),
         _ => return false,
     };
     let (slot, kind) =
         (Slot::of_key(key), if end.is_some() { Kind::List } else { Kind::SortedSet });
-    let line = line_of(kind, scope.database, key);
+    let line = queue_id_of(kind, scope.database, key);
     let source = waiter.source.unwrap_or_default();
-    let expiry = if source.line == line { source.expiry } else { 0 };
-    space.has_met_lock |= args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
-        || space.within(slot, scope, |space| space.use_keys(args).is_err());
+    let expiry = if source.queue == line { source.expiry } else { 0 };
+    space.has_lock_conflict |=
+        args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
+            || space.in_scope(slot, scope, |space| space.check_key_locks(args).is_err());
     space.tables().serves(slot)
-        && space.within(slot, scope, |space| {
-            if space.collection(key, kind).is_err() || !withdraw(space, args, elements) {
+        && space.in_scope(slot, scope, |space| {
+            if space.collection(key, kind).is_err() || !undo_move(space, args, elements) {
                 return false;
             }
-            let is_new = !space.has(key);
+            let is_new = !space.contains(key);
             if is_new && (1..=space.now_ms()).contains(&expiry) {
                 return true;
             }
             let is_back = match end {
-                Some(end) => return_to_list(space, key, line, end, elements, source.stamp),
+                Some(end) => return_to_list(space, key, line, end, elements, source.order),
                 None => return_to_sorted_set(space, key, elements),
             };
             if is_new && expiry != 0 {
@@ -87,16 +88,16 @@ pub(super) fn put_back(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
         })
 }
 
-/// Takes a moved element out of its destination. Returns false if somebody else has, or if it is out of reach.
-fn withdraw(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> bool {
+/// Removes a moved element from its destination list. Returns false if it is already gone or inaccessible.
+fn undo_move(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> bool {
     let count: &[u8] = match args.id() {
-        Id::BLMOVE if is(args[4], "RIGHT") => b"-1",
+        Id::BLMOVE if is_arg(args[4], "RIGHT") => b"-1",
         Id::BLMOVE | Id::BRPOPLPUSH => b"1",
         _ => return true,
     };
     let mut reply = Reply::default();
     let outcome = space.call(&[b"LREM", args[2], count, elements[0]], &mut reply);
-    outcome.is_ok() && *reply.since(0) == *b":1\r\n"
+    outcome.is_ok() && *reply.bytes_from(0) == *b":1\r\n"
 }
 
 /// Puts popped members back. A member that was added again meanwhile keeps its newer score.
@@ -106,20 +107,21 @@ fn return_to_sorted_set(space: &mut Keyspace<'_>, key: &[u8], pairs: &[&[u8]]) -
     space.call(&command, &mut Reply::default()).is_ok()
 }
 
-/// Puts popped elements back. Several clients may leave at once, and their elements come back in any order. So a record
-/// lists the returned elements at this end, and those that were popped earlier stay in front.
+/// Pushes popped elements back in their original order. Several clients may disconnect at once and return elements in
+/// any order, so a record tracks when each returned element was popped.
 fn return_to_list(
     space: &mut Keyspace<'_>,
     key: &[u8],
     line: u64,
     end: End,
     elements: &[&[u8]],
-    stamp: Stamp,
+    stamp: PopOrder,
 ) -> bool {
     let is_last = end == End::Last;
-    let name = [&place_of(line).1[..], &[u8::from(is_last)]].concat();
-    let mut run = run_at(space, &name, key, is_last);
-    let earlier = run.iter().take_while(|it| it.popped < stamp && stamp < it.put_back).count();
+    let name = [&locate(line).1[..], &[u8::from(is_last)]].concat();
+    let mut run = returned_at(space, &name, key, is_last);
+    let earlier =
+        run.iter().take_while(|it| it.popped_at < stamp && stamp < it.returned_at).count();
     let mut command = vec![if is_last { b"RPUSH" } else { &b"LPUSH"[..] }, key];
     command.extend(elements.iter().rev());
     if space.call(&command, &mut Reply::default()).is_err() {
@@ -127,36 +129,38 @@ fn return_to_list(
     }
     if earlier > 0 {
         _ = space.edit(key, Kind::List, |list| {
-            list.remove_range(end.ranks(elements.len(), list.len()));
+            list.remove_range(end.rank_range(elements.len(), list.len()));
             for (depth, element) in (earlier..).zip(elements) {
                 list.insert(if is_last { list.len() - depth } else { depth }, element);
             }
         });
     }
-    let put_back = stamp_of(space, 0);
-    let note = |value: &&[u8]| Returned { popped: stamp, put_back, hash: hash_of(value) };
-    run.splice(earlier..earlier, elements.iter().take(RUN_MAX).map(note));
-    let words = run.iter().take(RUN_MAX);
-    let words = words.flat_map(|it| it.popped.into_iter().chain(it.put_back).chain([it.hash]));
+    let put_back = pop_order(space, 0);
+    let note =
+        |value: &&[u8]| Returned { popped_at: stamp, returned_at: put_back, hash: hash_of(value) };
+    run.splice(earlier..earlier, elements.iter().take(TRACKED_ELEMENTS_MAX).map(note));
+    let words = run.iter().take(TRACKED_ELEMENTS_MAX);
+    let words =
+        words.flat_map(|it| it.popped_at.into_iter().chain(it.returned_at).chain([it.hash]));
     let record: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
-    space.put_record(&name, &record, space.now_ms() + KEPT_MS);
+    space.put_record(&name, &record, space.now_ms() + RECORD_TTL_MS);
     true
 }
 
-/// The returned elements that are still at an end of a list, outermost first.
-fn run_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<Returned> {
+/// Returns the returned elements that are still at an end of a list, outermost first.
+fn returned_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<Returned> {
     let (Some(record), Ok(list)) = (space.record(name), space.collection(key, Kind::List)) else {
         return Vec::new();
     };
     let words: Vec<u64> =
         record.value().as_chunks().0.iter().map(|it| u64::from_le_bytes(*it)).collect();
     let read = |words: &[u64; 7]| Returned {
-        popped: [words[0], words[1], words[2]],
-        put_back: [words[3], words[4], words[5]],
+        popped_at: [words[0], words[1], words[2]],
+        returned_at: [words[3], words[4], words[5]],
         hash: words[6],
     };
     let run: Vec<Returned> = words.as_chunks().0.iter().map(read).collect();
-    let ranks = End::last_if(is_last).ranks(run.len(), list.len());
+    let ranks = End::last_if(is_last).rank_range(run.len(), list.len());
     let held: Vec<u64> = list.walk(ranks, is_last).map(|it| hash_of(it.value)).collect();
     let is_still_there =
         |rest: &&[Returned]| rest.iter().map(|it| &it.hash).eq(held.iter().take(rest.len()));
@@ -164,14 +168,14 @@ fn run_at(space: &Keyspace<'_>, name: &[u8], key: &[u8], is_last: bool) -> Vec<R
 }
 
 fn hash_of(value: &[u8]) -> u64 {
-    content_hash::of_bytes(0, &value[..value.len().min(HASHED_MAX)]) ^ value.len() as u64
+    content_hash::of_bytes(0, &value[..value.len().min(HASHED_BYTES_MAX)]) ^ value.len() as u64
 }
 
-/// How many bytes of a value are hashed to tell it from others. Hashing whole values would make a return cost as much as its neighbours.
-const HASHED_MAX: usize = 1_024;
+/// The number of leading bytes hashed to identify a value, so that the cost does not grow with the neighbours' sizes.
+const HASHED_BYTES_MAX: usize = 1_024;
 
-/// The strings and doubles of a reply, in order.
-pub(super) fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
+/// Returns the strings and doubles of a reply, in order.
+pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
     let (mut reader, mut texts) = (Reader::new(reply), Vec::new());
     while let Ok(token) = reader.token() {
         if let Token::Bulk(text) | Token::Double(text) = token {
@@ -181,18 +185,18 @@ pub(super) fn texts_of(reply: &[u8]) -> Vec<&[u8]> {
     texts
 }
 
-/// What a waiter for `line` is about to be served from. `serial` counts the waiters that one call serves.
-pub(super) fn source_of(
+/// Captures the key's state before a pop, so that the pop can be undone. `serial` numbers the waiters of one call.
+pub(super) fn capture_pop_origin(
     space: &Keyspace<'_>,
     key: &[u8],
-    line: u64,
+    queue: u64,
     serial: u32,
-) -> Option<Source> {
+) -> Option<PopOrigin> {
     let returns = space.rules().returns_elements();
-    returns.then(|| Source { line, expiry: space.expiry(key), stamp: stamp_of(space, serial) })
+    returns.then(|| PopOrigin { queue, expiry: space.expiry(key), order: pop_order(space, serial) })
 }
 
-fn stamp_of(space: &Keyspace<'_>, serial: u32) -> Stamp {
-    let place = space.origin.place;
+fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {
+    let place = space.origin.log_position;
     [space.now_ms(), place.index.0, u64::from(place.position) << 32 | u64::from(serial)]
 }

@@ -7,8 +7,8 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
 
-use crate::calls::arguments::{integer, is, magnitude, omits_values, signed};
-use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::arguments::{integer, is_arg, is_no_values_option, magnitude, parse_signed};
+use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
@@ -26,13 +26,13 @@ pub(super) fn kind_of(id: Id) -> Kind {
     }
 }
 
-/// `HLEN`, `LLEN`, `SCARD` and `ZCARD`.
+/// Handles `HLEN`, `LLEN`, `SCARD` and `ZCARD`.
 pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.look_up_collection(args[1], kind_of(args.id()))?.len());
     Ok(())
 }
 
-/// `HEXISTS`, `SISMEMBER` and `SMISMEMBER`.
+/// Handles `HEXISTS`, `SISMEMBER` and `SMISMEMBER`.
 pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let collection = space.look_up_elements(args[1], kind_of(args.id()), &args[2..])?;
     if args.id() == Id::SMISMEMBER {
@@ -41,10 +41,10 @@ pub(super) fn contains(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     for name in &args[2..] {
         reply.integer(collection.contains(name).into());
     }
-    reply.check()
+    reply.check_size()
 }
 
-/// `HDEL`, `SREM` and `ZREM`.
+/// Handles `HDEL`, `SREM` and `ZREM`.
 pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.edit(args[1], kind_of(args.id()), |collection| {
         args[2..].iter().filter(|name| collection.remove(name)).count()
@@ -52,37 +52,39 @@ pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
+/// Handles `HRANDFIELD`, `SRANDMEMBER` and `ZRANDMEMBER`.
 pub(super) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let kind = kind_of(args.id());
     if kind == Kind::Set && args.len() > 3 {
         return Err(SYNTAX);
     }
-    let Some((count, repeats)) = args.get(2).map(|count| signed(count)).transpose()? else {
+    let Some((count, repeats)) = args.get(2).map(|count| parse_signed(count)).transpose()? else {
         let all = space.look_up_collection(args[1], kind)?;
-        reply.maybe_bulk((!all.is_empty()).then(|| all.at(space.draw(all.len())).name));
+        reply.maybe_bulk((!all.is_empty()).then(|| all.at(space.random_below(all.len())).name));
         return Ok(());
     };
     let with_values = match args[3..] {
         [] => false,
-        [word] if is(word, if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" }) => true,
+        [word] if is_arg(word, if kind == Kind::Hash { "WITHVALUES" } else { "WITHSCORES" }) => {
+            true
+        }
         _ => return Err(SYNTAX),
     };
     if with_values && count > magnitude(i64::MAX / 2) {
-        return Err(fixed("ERR value is out of range"));
+        return Err(static_error("ERR value is out of range"));
     }
     let all = space.look_up_collection(args[1], kind)?;
     let ranks = if repeats && !all.is_empty() {
         work::check(count)?;
-        (0..count).map(|_| space.draw(all.len())).collect()
+        (0..count).map(|_| space.random_below(all.len())).collect()
     } else {
-        sample(space, count, all.len())?
+        sample_ranks(space, count, all.len())?
     };
-    list(reply, kind, with_values, ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
+    reply_list(reply, kind, with_values, ranks.len(), ranks.iter().map(|&rank| all.at(rank)))
 }
 
-/// Up to `count` different ranks below `len`: the first steps of a Fisher-Yates shuffle.
-pub(super) fn sample(
+/// Samples up to `count` distinct ranks below `len`, using a partial Fisher-Yates shuffle.
+pub(super) fn sample_ranks(
     space: &Keyspace<'_>,
     count: usize,
     len: usize,
@@ -92,19 +94,19 @@ pub(super) fn sample(
         return Ok((0..len).collect());
     }
     if count == 1 {
-        return Ok(vec![space.draw(len)]);
+        return Ok(vec![space.random_below(len)]);
     }
     let mut swapped = BTreeMap::new();
     let pick = |step| {
         let (chosen, displaced) =
-            (step + space.draw(len - step), *swapped.get(&step).unwrap_or(&step));
+            (step + space.random_below(len - step), *swapped.get(&step).unwrap_or(&step));
         swapped.insert(chosen, displaced).unwrap_or(chosen)
     };
     Ok((0..count).map(pick).collect())
 }
 
 /// Replies with the names of `count` elements, alone or paired with their values or scores.
-pub(super) fn list<'a>(
+pub(super) fn reply_list<'a>(
     reply: &mut Reply,
     kind: Kind,
     with_values: bool,
@@ -118,40 +120,42 @@ pub(super) fn list<'a>(
     reply.pairs(count);
     elements.try_for_each(|element| {
         reply.array(2);
-        pair(reply, kind, element)
+        reply_pair(reply, kind, element)
     })
 }
 
-/// Replies with a set.
-pub(super) fn members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
+/// Replies with all members of `set`.
+pub(super) fn reply_members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
     reply.set(set.len());
     set.iter().try_for_each(|member| reply.element(member.name))
 }
 
 /// Writes a name and its value or score.
-pub(super) fn pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Outcome {
+pub(super) fn reply_pair(reply: &mut Reply, kind: Kind, element: Element<'_>) -> Outcome {
     reply.bulk(element.name);
     match kind {
         Kind::SortedSet => reply.double(element.score()),
         _ => reply.bulk(element.value),
     }
-    reply.check()
+    reply.check_size()
 }
 
-/// `HSCAN`, `SSCAN` and `ZSCAN`.
+/// Handles `HSCAN`, `SSCAN` and `ZSCAN`.
 pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (kind, cursor) = (kind_of(args.id()), cursor_of(args[2], space.rules())?);
+    let (kind, cursor) = (kind_of(args.id()), parse_cursor(args[2], space.rules())?);
     let all = space.look_up_collection(args[1], kind)?;
     let mut options = if all.is_empty() { &[] } else { &args[3..] };
     let (mut count, mut pattern, mut names_only) = (10, None, kind == Kind::Set);
     while let Some(word) = options.split_off_first() {
-        if omits_values(word, Some(kind), space.rules())? {
+        if is_no_values_option(word, Some(kind), space.rules())? {
             names_only = true;
             continue;
         }
         match *options.split_off_first().ok_or(SYNTAX)? {
-            given if is(word, "COUNT") && integer(given)? > 0 => count = magnitude(integer(given)?),
-            given if is(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
+            given if is_arg(word, "COUNT") && integer(given)? > 0 => {
+                count = magnitude(integer(given)?)
+            }
+            given if is_arg(word, "MATCH") => pattern = Some(given).filter(|it| *it != b"*"),
             _ => return Err(SYNTAX),
         }
     }
@@ -159,7 +163,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let cursor = all.scan(cursor, |element| {
         visited += 1;
         if let Some(element) = element {
-            if pattern.is_none_or(|pattern| work::matches(pattern, element.name)) {
+            if pattern.is_none_or(|pattern| work::matches_glob(pattern, element.name)) {
                 found.push(element);
             }
             bytes += element.name.len() + element.value.len();
@@ -182,8 +186,8 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-fn cursor_of(text: &[u8], rules: Rules) -> Result<u64, Failure> {
+fn parse_cursor(text: &[u8], rules: Rules) -> Result<u64, Failure> {
     work::charge_parsing(text);
-    let read = if rules.follows_redis_7_4() { cursor::read } else { cursor::read_loosely };
-    read(text).ok_or(fixed("ERR invalid cursor"))
+    let read = if rules.follows_redis_7_4() { cursor::read } else { cursor::read_lenient };
+    read(text).ok_or(static_error("ERR invalid cursor"))
 }

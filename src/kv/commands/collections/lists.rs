@@ -1,12 +1,14 @@
-//! Lists, except for what pops from them (`pops`).
+//! List commands, except the pops and moves in `pops`.
 
 use sunstar_commands::{Id, ListCommand};
 use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::List;
 
 use super::{elements, pops};
-use crate::calls::arguments::{End, at_least, integer, is, magnitude, ranks, signed};
-use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::arguments::{
+    End, at_least, indexes_to_ranks, integer, is_arg, magnitude, parse_signed,
+};
+use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
@@ -16,23 +18,23 @@ pub(crate) const fn handler(id: ListCommand) -> Handler {
         ListCommand::BLMOVE
         | ListCommand::BRPOPLPUSH
         | ListCommand::LMOVE
-        | ListCommand::RPOPLPUSH => pops::transfer,
-        ListCommand::BLMPOP | ListCommand::LMPOP => pops::many_of_any,
-        ListCommand::BLPOP | ListCommand::BRPOP => pops::one_of_any,
-        ListCommand::LINDEX => get,
-        ListCommand::LINSERT => insert,
+        | ListCommand::RPOPLPUSH => pops::lmove,
+        ListCommand::BLMPOP | ListCommand::LMPOP => pops::multi_pop,
+        ListCommand::BLPOP | ListCommand::BRPOP => pops::blocking_pop,
+        ListCommand::LINDEX => lindex,
+        ListCommand::LINSERT => linsert,
         ListCommand::LLEN => elements::length,
-        ListCommand::LPOP | ListCommand::RPOP => pops::list,
-        ListCommand::LPOS => position,
+        ListCommand::LPOP | ListCommand::RPOP => pops::pop_list,
+        ListCommand::LPOS => lpos,
         ListCommand::LPUSH | ListCommand::LPUSHX | ListCommand::RPUSH | ListCommand::RPUSHX => push,
-        ListCommand::LRANGE => range,
-        ListCommand::LREM => remove,
-        ListCommand::LSET => set,
-        ListCommand::LTRIM => trim,
+        ListCommand::LRANGE => lrange,
+        ListCommand::LREM => lrem,
+        ListCommand::LSET => lset,
+        ListCommand::LTRIM => ltrim,
     }
 }
 
-/// `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
+/// Handles `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
 fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let creates = matches!(args.id(), Id::LPUSH | Id::RPUSH);
     let is_left = matches!(args.id(), Id::LPUSH | Id::LPUSHX);
@@ -47,30 +49,27 @@ fn push(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     Ok(())
 }
 
-/// `LRANGE`.
-fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn lrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let indexes = (integer(args[2])?, integer(args[3])?);
     let list = space.look_up_collection(args[1], List)?;
-    let ranks = ranks(indexes, list.len());
+    let ranks = indexes_to_ranks(indexes, list.len());
     reply.array(ranks.len());
     list.range(ranks).try_for_each(|element| reply.element(element.value))
 }
 
-/// `LINDEX`.
-fn get(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn lindex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let list = space.look_up_collection(args[1], List)?;
     let rank = if list.is_empty() { None } else { rank_of(args[2], &list)? };
     reply.maybe_bulk(rank.map(|rank| list.at(rank).value));
     Ok(())
 }
 
-/// `LSET`.
-fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn lset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.edit(args[1], List, |list| {
         if list.is_empty() {
-            return Err(fixed("ERR no such key"));
+            return Err(static_error("ERR no such key"));
         }
-        let rank = rank_of(args[2], list)?.ok_or(fixed("ERR index out of range"))?;
+        let rank = rank_of(args[2], list)?.ok_or(static_error("ERR index out of range"))?;
         list.remove_range(rank..rank + 1);
         list.insert(rank, args[3]);
         reply.ok();
@@ -79,26 +78,24 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 }
 
 fn rank_of(index: &[u8], list: &Collection<'_>) -> Result<Option<usize>, Failure> {
-    integer(index).map(|index| ranks((index, index), list.len()).next())
+    integer(index).map(|index| indexes_to_ranks((index, index), list.len()).next())
 }
 
-/// `LTRIM`.
-fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn ltrim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let indexes = (integer(args[2])?, integer(args[3])?);
     space.edit(args[1], List, |list| {
-        let kept = ranks(indexes, list.len());
-        work::check_cut(list, kept.len())?;
+        let kept = indexes_to_ranks(indexes, list.len());
+        work::check_trim(list, kept.len())?;
         list.keep_range(kept);
         reply.ok();
         Ok(())
     })?
 }
 
-/// `LINSERT`.
-fn insert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_after = End::read(args[2], ["BEFORE", "AFTER"])? == End::Last;
+fn linsert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let is_after = End::parse(args[2], ["BEFORE", "AFTER"])? == End::Last;
     space.edit(args[1], List, |list| {
-        match (Search { count: 1, ..Search::default() }).run(list, args[3])?.first() {
+        match (ListSearch { count: 1, ..ListSearch::default() }).run(list, args[3])?.first() {
             Some(pivot) => {
                 list.insert(pivot + usize::from(is_after), args[4]);
                 reply.count(list.len());
@@ -109,13 +106,13 @@ fn insert(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     })?
 }
 
-/// `LREM`.
-fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn lrem(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if space.rules().follows_redis_7_4() {
-        signed(args[2])?;
+        parse_signed(args[2])?;
     }
     let count = integer(args[2])?;
-    let search = Search { count: magnitude(count), reverse: count < 0, ..Search::default() };
+    let search =
+        ListSearch { count: magnitude(count), reverse: count < 0, ..ListSearch::default() };
     space.edit(args[1], List, |list| {
         let mut found = search.run(list, args[3])?;
         found.sort_unstable();
@@ -125,24 +122,24 @@ fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     })?
 }
 
-/// `LPOS`.
-fn position(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    const RANK_ZERO: Failure = fixed(
+fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    const RANK_ZERO_ERROR: Failure = static_error(
         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
          negative to start from the end of the list",
     );
-    let (mut search, mut count) = (Search::default(), None);
+    let (mut search, mut count) = (ListSearch::default(), None);
     for option in args[3..].chunks(2) {
         match *option {
-            [word, given] if is(word, "RANK") => {
-                let (rank, reverse) = signed(given)?;
-                (search.skipped, search.reverse) = (rank.checked_sub(1).ok_or(RANK_ZERO)?, reverse);
+            [word, given] if is_arg(word, "RANK") => {
+                let (rank, reverse) = parse_signed(given)?;
+                (search.skip_count, search.reverse) =
+                    (rank.checked_sub(1).ok_or(RANK_ZERO_ERROR)?, reverse);
             }
-            [word, given] if is(word, "COUNT") => {
+            [word, given] if is_arg(word, "COUNT") => {
                 count = Some(at_least(0, given, "ERR COUNT can't be negative")?);
             }
-            [word, given] if is(word, "MAXLEN") => {
-                search.compared = at_least(0, given, "ERR MAXLEN can't be negative")?;
+            [word, given] if is_arg(word, "MAXLEN") => {
+                search.comparisons_max = at_least(0, given, "ERR MAXLEN can't be negative")?;
             }
             _ => return Err(SYNTAX),
         }
@@ -157,31 +154,31 @@ fn position(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     for rank in found {
         reply.count(rank);
     }
-    reply.check()
+    reply.check_size()
 }
 
-/// A search for equal elements.
+/// The options of a search for a value in a list.
 #[derive(Clone, Copy, Default)]
-struct Search {
+struct ListSearch {
     reverse: bool,
-    /// How many matches to pass over first.
-    skipped: usize,
-    /// The most matches to find, and the most elements to compare; 0 means all.
+    /// The number of initial matches to skip.
+    skip_count: usize,
+    /// The limits on matches found and on elements compared; 0 means unlimited.
     count: usize,
-    compared: usize,
+    comparisons_max: usize,
 }
 
-impl Search {
+impl ListSearch {
     fn run(mut self, list: &Collection<'_>, value: &[u8]) -> Result<Vec<usize>, Failure> {
         let (mut found, len) = (Vec::new(), list.len());
-        let compared = if self.compared == 0 { len } else { self.compared };
+        let compared = if self.comparisons_max == 0 { len } else { self.comparisons_max };
         for (step, element) in list.walk(0..len, self.reverse).take(compared).enumerate() {
-            work::check(found.len() + step / work::SEARCH_DISCOUNT)?;
+            work::check(found.len() + step / work::LIST_SEARCH_COST_DIVISOR)?;
             if element.value != value {
                 continue;
             }
-            if self.skipped > 0 {
-                self.skipped -= 1;
+            if self.skip_count > 0 {
+                self.skip_count -= 1;
                 continue;
             }
             found.push(if self.reverse { len - 1 - step } else { step });

@@ -1,4 +1,4 @@
-//! Hashes, lists, sets and sorted sets: a file for each family, and those for the commands that several share.
+//! Commands on hashes, lists, sets and sorted sets: one module per type, plus modules for shared commands.
 
 mod algebra;
 mod elements;

@@ -7,8 +7,8 @@ use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::SortedSet;
 
 use super::elements;
-use crate::calls::arguments::{self, End, integer, is};
-use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::arguments::{self, End, integer, is_arg};
+use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
@@ -17,23 +17,23 @@ use crate::calls::{Args, Outcome, float, work};
 enum By {
     Rank,
     Score,
-    Name,
+    Lex,
 }
 
 enum Interval<'a> {
     Indexes(i64, i64),
-    Between(Cut<'a>, Cut<'a>),
+    Between(Endpoint<'a>, Endpoint<'a>),
 }
 
-/// A place between two elements. `true` means after the elements that are equal, not before them.
-enum Cut<'a> {
+/// A bound of a sorted set range. `true` places the bound after equal elements instead of before them.
+enum Endpoint<'a> {
     End(End),
     Score(f64, bool),
-    Name(&'a [u8], bool),
+    Lex(&'a [u8], bool),
 }
 
-/// What a command of the `ZRANGE` family selects.
-struct Query<'a> {
+/// The parsed arguments of a command of the `ZRANGE` family.
+struct RangeQuery<'a> {
     interval: Interval<'a>,
     reverse: bool,
     with_scores: bool,
@@ -41,43 +41,48 @@ struct Query<'a> {
     limit: (i64, i64),
 }
 
-/// `ZRANGE`, and its older forms such as `ZREVRANGEBYSCORE`.
+/// Handles `ZRANGE`, and its older forms such as `ZREVRANGEBYSCORE`.
 pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = Query::read(args.id(), &args[2..])?;
+    let query = RangeQuery::read(args.id(), &args[2..])?;
     let set = space.look_up_collection(args[1], SortedSet)?;
     let ranks = query.ranks(&set);
-    elements::list(reply, SortedSet, query.with_scores, ranks.len(), set.walk(ranks, query.reverse))
+    elements::reply_list(
+        reply,
+        SortedSet,
+        query.with_scores,
+        ranks.len(),
+        set.walk(ranks, query.reverse),
+    )
 }
 
-/// `ZRANGESTORE`.
-pub(super) fn store(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = Query::read(args.id(), &args[3..])?;
+pub(super) fn zrangestore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let query = RangeQuery::read(args.id(), &args[3..])?;
     let set = space.look_up_collection(args[2], SortedSet)?;
     let (ranks, mut result) = (query.ranks(&set), Collection::new(SortedSet));
-    work::check_share(&set, ranks.len())?;
+    work::check_elements(&set, ranks.len())?;
     for member in set.range(ranks) {
         result.set_score(member.name, member.score());
-        space.check_result(&result)?;
+        space.check_result_limits(&result)?;
     }
     reply.count(result.len());
-    space.store(args[1], result);
+    space.store_collection(args[1], result);
     Ok(())
 }
 
-/// `ZCOUNT` and `ZLEXCOUNT`.
+/// Handles `ZCOUNT` and `ZLEXCOUNT`.
 pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let by = if args.id() == Id::ZCOUNT { By::Score } else { By::Name };
-    let interval = Interval::read(by, [args[2], args[3]])?;
+    let by = if args.id() == Id::ZCOUNT { By::Score } else { By::Lex };
+    let interval = Interval::parse(by, [args[2], args[3]])?;
     reply.count(interval.ranks(&space.look_up_collection(args[1], SortedSet)?).len());
     Ok(())
 }
 
-/// `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
+/// Handles `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
 pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let interval = Interval::read(By::of(args.id()), [args[2], args[3]])?;
+    let interval = Interval::parse(By::for_command(args.id()), [args[2], args[3]])?;
     space.edit(args[1], SortedSet, |set| {
         let ranks = interval.ranks(set);
-        work::check_cut(set, ranks.len())?;
+        work::check_trim(set, ranks.len())?;
         reply.count(ranks.len());
         set.remove_range(ranks);
         Ok(())
@@ -85,52 +90,52 @@ pub(super) fn remove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 }
 
 impl By {
-    fn of(id: Id) -> Self {
+    fn for_command(id: Id) -> Self {
         match id {
             Id::ZRANGEBYSCORE | Id::ZREVRANGEBYSCORE | Id::ZREMRANGEBYSCORE => Self::Score,
-            Id::ZRANGEBYLEX | Id::ZREVRANGEBYLEX | Id::ZREMRANGEBYLEX => Self::Name,
+            Id::ZRANGEBYLEX | Id::ZREVRANGEBYLEX | Id::ZREMRANGEBYLEX => Self::Lex,
             _ => Self::Rank,
         }
     }
 }
 
-impl<'a> Query<'a> {
+impl<'a> RangeQuery<'a> {
     /// Parses a query. `words`: both ends, then the options.
     fn read(id: Id, words: &[&'a [u8]]) -> Result<Self, Failure> {
         let is_general = matches!(id, Id::ZRANGE | Id::ZRANGESTORE);
-        let mut by = By::of(id);
+        let mut by = By::for_command(id);
         let mut reverse = matches!(id, Id::ZREVRANGE | Id::ZREVRANGEBYSCORE | Id::ZREVRANGEBYLEX);
         let (mut with_scores, mut limit, mut options) = (false, (0, -1), &words[2..]);
         while let Some(word) = options.split_off_first() {
             match options {
-                [offset, count, rest @ ..] if is(word, "LIMIT") => {
+                [offset, count, rest @ ..] if is_arg(word, "LIMIT") => {
                     (limit, options) = ((integer(offset)?, integer(count)?), rest);
                 }
-                _ if is(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
-                _ if is(word, "REV") && is_general && !reverse => reverse = true,
-                _ if is(word, "BYSCORE") && is_general && by == By::Rank => by = By::Score,
-                _ if is(word, "BYLEX") && is_general && by == By::Rank => by = By::Name,
+                _ if is_arg(word, "WITHSCORES") && id != Id::ZRANGESTORE => with_scores = true,
+                _ if is_arg(word, "REV") && is_general && !reverse => reverse = true,
+                _ if is_arg(word, "BYSCORE") && is_general && by == By::Rank => by = By::Score,
+                _ if is_arg(word, "BYLEX") && is_general && by == By::Rank => by = By::Lex,
                 _ => return Err(SYNTAX),
             }
         }
         if by == By::Rank && limit.1 != -1 {
-            return Err(fixed(
+            return Err(static_error(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
-        if by == By::Name && with_scores {
-            return Err(fixed(
+        if by == By::Lex && with_scores {
+            return Err(static_error(
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
             ));
         }
         let ends =
             if reverse && by != By::Rank { [words[1], words[0]] } else { [words[0], words[1]] };
-        Ok(Self { interval: Interval::read(by, ends)?, reverse, with_scores, limit })
+        Ok(Self { interval: Interval::parse(by, ends)?, reverse, with_scores, limit })
     }
 
     fn ranks(&self, set: &Collection<'_>) -> Range<usize> {
         let found = self.interval.ranks(set);
-        // `part` counts from the end of `whole` at which the reply begins.
+        // `whole` is the candidate range of ranks, and `part` the selected offsets in it, counted from the end if reversed.
         let (whole, part) = if let Interval::Indexes(..) = self.interval {
             (0..set.len(), found)
         } else {
@@ -149,17 +154,21 @@ impl<'a> Query<'a> {
 }
 
 impl<'a> Interval<'a> {
-    fn read(by: By, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
+    fn parse(by: By, [min, max]: [&'a [u8]; 2]) -> Result<Self, Failure> {
         Ok(match by {
             By::Rank => Self::Indexes(integer(min)?, integer(max)?),
-            By::Score => Self::Between(Cut::of_score(min, false)?, Cut::of_score(max, true)?),
-            By::Name => Self::Between(Cut::of_name(min, false)?, Cut::of_name(max, true)?),
+            By::Score => {
+                Self::Between(Endpoint::parse_score(min, false)?, Endpoint::parse_score(max, true)?)
+            }
+            By::Lex => {
+                Self::Between(Endpoint::parse_lex(min, false)?, Endpoint::parse_lex(max, true)?)
+            }
         })
     }
 
     fn ranks(&self, set: &Collection<'_>) -> Range<usize> {
         match self {
-            Self::Indexes(start, stop) => arguments::ranks((*start, *stop), set.len()),
+            Self::Indexes(start, stop) => arguments::indexes_to_ranks((*start, *stop), set.len()),
             Self::Between(min, max) => {
                 let start = min.rank(set);
                 start..max.rank(set).max(start)
@@ -168,33 +177,33 @@ impl<'a> Interval<'a> {
     }
 }
 
-impl<'a> Cut<'a> {
-    fn of_score(text: &[u8], is_max: bool) -> Result<Self, Failure> {
+impl<'a> Endpoint<'a> {
+    fn parse_score(text: &[u8], is_max: bool) -> Result<Self, Failure> {
         let excluded = text.strip_prefix(b"(");
-        let score = float::read_leniently(excluded.unwrap_or(text));
+        let score = float::parse_lenient(excluded.unwrap_or(text));
         Ok(Self::Score(
-            score.ok_or(fixed("ERR min or max is not a float"))?,
+            score.ok_or(static_error("ERR min or max is not a float"))?,
             is_max == excluded.is_none(),
         ))
     }
 
-    const fn of_name(text: &'a [u8], is_max: bool) -> Result<Self, Failure> {
+    const fn parse_lex(text: &'a [u8], is_max: bool) -> Result<Self, Failure> {
         match text {
             b"-" => Ok(Self::End(End::First)),
             b"+" => Ok(Self::End(End::Last)),
-            [b'[', name @ ..] => Ok(Self::Name(name, is_max)),
-            [b'(', name @ ..] => Ok(Self::Name(name, !is_max)),
-            _ => Err(fixed("ERR min or max not valid string range item")),
+            [b'[', name @ ..] => Ok(Self::Lex(name, is_max)),
+            [b'(', name @ ..] => Ok(Self::Lex(name, !is_max)),
+            _ => Err(static_error("ERR min or max not valid string range item")),
         }
     }
 
     fn rank(&self, set: &Collection<'_>) -> usize {
         match *self {
-            Self::End(end) => end.ranks(0, set.len()).start,
+            Self::End(end) => end.rank_range(0, set.len()).start,
             Self::Score(score, false) => set.count_below(score),
             Self::Score(score, true) => set.count_up_to(score),
-            // The search goes by names alone, so that it also works where scores differ but ascend with the names.
-            Self::Name(name, is_after) => {
+            // The search compares only names, so it also works when scores differ but ascend with the names.
+            Self::Lex(name, is_after) => {
                 let mut open = 0..set.len();
                 while !open.is_empty() {
                     let middle = open.start.midpoint(open.end);

@@ -1,4 +1,4 @@
-//! Sets, except for what combines them (`algebra`).
+//! Set commands, except the unions, intersections and differences in `algebra`.
 
 use sunstar_commands::SetCommand;
 use sunstar_store::collection::Kind::Set;
@@ -11,7 +11,7 @@ use crate::calls::{Args, Handler, Outcome};
 
 pub(crate) const fn handler(id: SetCommand) -> Handler {
     match id {
-        SetCommand::SADD => add,
+        SetCommand::SADD => sadd,
         SetCommand::SCARD => elements::length,
         SetCommand::SDIFF
         | SetCommand::SDIFFSTORE
@@ -21,30 +21,27 @@ pub(crate) const fn handler(id: SetCommand) -> Handler {
         | SetCommand::SUNION
         | SetCommand::SUNIONSTORE => algebra::combine,
         SetCommand::SISMEMBER | SetCommand::SMISMEMBER => elements::contains,
-        SetCommand::SMEMBERS => members,
-        SetCommand::SMOVE => transfer,
-        SetCommand::SPOP => pop,
+        SetCommand::SMEMBERS => smembers,
+        SetCommand::SMOVE => smove,
+        SetCommand::SPOP => spop,
         SetCommand::SRANDMEMBER => elements::random,
         SetCommand::SREM => elements::remove,
         SetCommand::SSCAN => elements::scan,
     }
 }
 
-/// `SADD`.
-fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn sadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(space.edit(args[1], Set, |set| args[2..].iter().filter(|it| set.add(it)).count())?);
     Ok(())
 }
 
-/// `SMEMBERS`.
-fn members(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    elements::members(&space.look_up_collection(args[1], Set)?, reply)
+fn smembers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    elements::reply_members(&space.look_up_collection(args[1], Set)?, reply)
 }
 
-/// `SMOVE`.
-fn transfer(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn smove(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to, member) = (args[1], args[2], args[3]);
-    if space.has(from) {
+    if space.contains(from) {
         space.collection(to, Set)?;
     }
     let is_member = space.collection(from, Set)?.contains(member);
@@ -56,11 +53,10 @@ fn transfer(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     Ok(())
 }
 
-/// `SPOP`.
-fn pop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn spop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let count = pop_count(&args[2..])?;
     let set = space.collection(args[1], Set)?;
-    let mut ranks = elements::sample(space, count.unwrap_or(1), set.len())?;
+    let mut ranks = elements::sample_ranks(space, count.unwrap_or(1), set.len())?;
     if count.is_some() {
         reply.set(ranks.len());
     } else if ranks.is_empty() {

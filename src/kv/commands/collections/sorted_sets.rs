@@ -1,19 +1,19 @@
-//! Members of sorted sets. See also `ranges`, `pops` and `algebra`.
+//! Sorted set commands on individual members. See also `ranges`, `pops` and `algebra`.
 
 use sunstar_commands::{Id, SortedSetCommand};
 use sunstar_store::collection::Kind::SortedSet;
 
 use super::{algebra, elements, pops, ranges};
-use crate::calls::arguments::is;
-use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, wrong_arity};
+use crate::calls::arguments::is_arg;
+use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, float};
 
 pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
     match id {
-        SortedSetCommand::BZMPOP | SortedSetCommand::ZMPOP => pops::many_of_any,
-        SortedSetCommand::BZPOPMAX | SortedSetCommand::BZPOPMIN => pops::one_of_any,
+        SortedSetCommand::BZMPOP | SortedSetCommand::ZMPOP => pops::multi_pop,
+        SortedSetCommand::BZPOPMAX | SortedSetCommand::BZPOPMIN => pops::blocking_pop,
         SortedSetCommand::ZADD | SortedSetCommand::ZINCRBY => add,
         SortedSetCommand::ZCARD => elements::length,
         SortedSetCommand::ZCOUNT | SortedSetCommand::ZLEXCOUNT => ranges::count,
@@ -25,7 +25,7 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
         | SortedSetCommand::ZUNION
         | SortedSetCommand::ZUNIONSTORE => algebra::combine,
         SortedSetCommand::ZMSCORE | SortedSetCommand::ZSCORE => score,
-        SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::sorted,
+        SortedSetCommand::ZPOPMAX | SortedSetCommand::ZPOPMIN => pops::pop_sorted_set,
         SortedSetCommand::ZRANDMEMBER => elements::random,
         SortedSetCommand::ZRANGE
         | SortedSetCommand::ZRANGEBYLEX
@@ -33,7 +33,7 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
         | SortedSetCommand::ZREVRANGE
         | SortedSetCommand::ZREVRANGEBYLEX
         | SortedSetCommand::ZREVRANGEBYSCORE => ranges::range,
-        SortedSetCommand::ZRANGESTORE => ranges::store,
+        SortedSetCommand::ZRANGESTORE => ranges::zrangestore,
         SortedSetCommand::ZRANK | SortedSetCommand::ZREVRANK => rank,
         SortedSetCommand::ZREM => elements::remove,
         SortedSetCommand::ZREMRANGEBYLEX
@@ -46,7 +46,7 @@ pub(crate) const fn handler(id: SortedSetCommand) -> Handler {
 /// The options of `ZADD`.
 #[derive(Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of the command")]
-struct Options {
+struct ZaddOptions {
     only_new: bool,
     only_present: bool,
     only_greater: bool,
@@ -55,23 +55,25 @@ struct Options {
     increments: bool,
 }
 
-/// `ZADD` and `ZINCRBY`.
+/// Handles `ZADD` and `ZINCRBY`.
 pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let mut options = Options { increments: args.id() == Id::ZINCRBY, ..Options::default() };
-    let words = args[2..].iter().take_while(|word| options.take(word)).count();
+    let mut options =
+        ZaddOptions { increments: args.id() == Id::ZINCRBY, ..ZaddOptions::default() };
+    let words = args[2..].iter().take_while(|word| options.parse_flag(word)).count();
     let (pairs @ [[first, _], further @ ..], []) = args[2 + words..].as_chunks() else {
         return Err(SYNTAX);
     };
-    options.check(pairs.len())?;
-    // All scores are checked before the first is set. A single one needs no allocation.
-    let first = float::read(first).ok_or(NOT_A_FLOAT)?;
-    let further: Option<Vec<f64>> = further.iter().map(|[score, _]| float::read(score)).collect();
+    options.validate(pairs.len())?;
+    // All scores are validated before any is stored. The first is kept separately, so a single score needs no allocation.
+    let first = float::parse_strict(first).ok_or(NOT_A_FLOAT)?;
+    let further: Option<Vec<f64>> =
+        further.iter().map(|[score, _]| float::parse_strict(score)).collect();
     let scores = std::iter::once(first).chain(further.ok_or(NOT_A_FLOAT)?);
     space.edit(args[1], SortedSet, |set| {
         let (mut count, mut new) = (0, None);
         for ([_, member], given) in pairs.iter().zip(scores) {
             let old = set.score(member);
-            new = options.score_after(old, given)?;
+            new = options.new_score(old, given)?;
             if let Some(score) = new.filter(|_| new != old) {
                 set.set_score(member, score);
                 count += usize::from(old.is_none() || options.counts_changed);
@@ -86,9 +88,9 @@ pub(crate) fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     })?
 }
 
-impl Options {
-    /// Sets the option that this word names. Returns whether it names one.
-    fn take(&mut self, word: &[u8]) -> bool {
+impl ZaddOptions {
+    /// Sets the option named by `word`. Returns false if `word` is not an option.
+    fn parse_flag(&mut self, word: &[u8]) -> bool {
         let flags = [
             ("NX", &mut self.only_new),
             ("XX", &mut self.only_present),
@@ -97,38 +99,44 @@ impl Options {
             ("CH", &mut self.counts_changed),
             ("INCR", &mut self.increments),
         ];
-        flags.into_iter().find(|(name, _)| is(word, name)).map(|(_, flag)| *flag = true).is_some()
+        flags
+            .into_iter()
+            .find(|(name, _)| is_arg(word, name))
+            .map(|(_, flag)| *flag = true)
+            .is_some()
     }
 
-    fn check(self, pairs: usize) -> Outcome {
+    fn validate(self, pairs: usize) -> Outcome {
         if self.only_new && self.only_present {
-            return Err(fixed("ERR XX and NX options at the same time are not compatible"));
+            return Err(static_error("ERR XX and NX options at the same time are not compatible"));
         }
         if u8::from(self.only_new) + u8::from(self.only_greater) + u8::from(self.only_less) > 1 {
-            return Err(fixed("ERR GT, LT, and/or NX options at the same time are not compatible"));
+            return Err(static_error(
+                "ERR GT, LT, and/or NX options at the same time are not compatible",
+            ));
         }
         if self.increments && pairs > 1 {
-            return Err(fixed("ERR INCR option supports a single increment-element pair"));
+            return Err(static_error("ERR INCR option supports a single increment-element pair"));
         }
         Ok(())
     }
 
-    /// The member's new score, unless an option rules it out.
-    fn score_after(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Failure> {
+    /// Returns the member's new score, unless an option rules it out.
+    fn new_score(self, old: Option<f64>, given: f64) -> Result<Option<f64>, Failure> {
         let Some(old) = old else { return Ok((!self.only_present).then_some(given)) };
         let new = if self.increments { old + given } else { given };
         if self.only_new || self.only_greater && new <= old || self.only_less && new >= old {
             return Ok(None);
         }
         if new.is_nan() {
-            Err(fixed("ERR resulting score is not a number (NaN)"))
+            Err(static_error("ERR resulting score is not a number (NaN)"))
         } else {
             Ok(Some(new))
         }
     }
 }
 
-/// `ZSCORE` and `ZMSCORE`.
+/// Handles `ZSCORE` and `ZMSCORE`.
 fn score(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let set = space.look_up_collection(args[1], SortedSet)?;
     if args.id() == Id::ZMSCORE {
@@ -136,15 +144,15 @@ fn score(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
     }
     args[2..].iter().try_for_each(|member| {
         reply.maybe_double(set.score(member));
-        reply.check()
+        reply.check_size()
     })
 }
 
-/// `ZRANK` and `ZREVRANK`.
+/// Handles `ZRANK` and `ZREVRANK`.
 fn rank(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let with_score = match args[3..] {
         [] => false,
-        [word] if is(word, "WITHSCORE") => true,
+        [word] if is_arg(word, "WITHSCORE") => true,
         [_] => return Err(SYNTAX),
         _ => return Err(wrong_arity(args[0])),
     };

@@ -1,4 +1,4 @@
-//! How the steps answer the coordinator.
+//! Encodes the answers of transaction steps to the coordinator.
 
 use sunstar_base::Slot;
 use sunstar_txn::Answer;
@@ -10,32 +10,33 @@ use crate::locks::conflicts::Conflict;
 use crate::locks::queue::WantedKeys;
 
 pub(crate) fn write_answer(reply: &mut Reply, answer: &Answer<'_>) -> Outcome {
-    reply.encoded(&answer.to_bytes());
+    reply.push_raw(&answer.to_bytes());
     Ok(())
 }
 
-/// Writes the head of `Committed`, which precedes the call's own reply, and returns its length. The head does not count
-/// towards the reply's limit.
-pub(crate) fn begin_committed(
+/// Writes the `Committed` header that precedes the call's own reply, and returns its length. The header does not count
+/// towards the reply's size limit.
+pub(crate) fn write_commit_header(
     space: &mut Keyspace<'_>,
     slots: Vec<Slot>,
     reply: &mut Reply,
 ) -> usize {
-    reply.encoded(&Answer::Committed(slots, &[]).to_bytes());
-    space.reply_head = reply.len();
+    reply.push_raw(&Answer::Committed(slots, &[]).to_bytes());
+    space.reply_header_len = reply.len();
     reply.len()
 }
 
-/// Writes `Busy` or `Draining`, followed by what the coordinator must wait for.
-pub(crate) fn refuse(
+/// Writes `Busy` or `Draining`, followed by the lock that the coordinator must wait for.
+pub(crate) fn reject(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,
     conflict: Conflict,
     reply: &mut Reply,
 ) -> Outcome {
     write_answer(reply, answer)?;
-    reply.encoded(
-        &WantedKeys { behind: conflict.owner, keys: vec![conflict.key] }.into_bytes(space.tables()),
+    reply.push_raw(
+        &WantedKeys { awaited_owner: conflict.owner, keys: vec![conflict.key] }
+            .into_bytes(space.tables()),
     );
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! Commands that combine whole values of several slots, such as `ZUNIONSTORE`, `BITOP` and `SORT`. Copies of the values are
-//! brought into tables of their own, the usual handler runs there, and what it has stored is sent back.
+//! Commands that combine whole values of several slots, such as `ZUNIONSTORE`, `BITOP` and `SORT`. The values are
+//! copied into scratch tables, the usual handler runs on those, and the results are written back.
 //!
-//! This is the way of a primary slot, which the Rust client's transactions take. A gateway has its own (`rehearsal/combining`).
+//! This runs in the primary slot, for the Rust client's transactions. Gateways use `rehearsal/combining` instead.
 
 use std::collections::BTreeSet;
 
@@ -18,25 +18,25 @@ use crate::commands::keys::sort;
 use crate::state::State;
 
 pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (sources, targets) = args.roles();
-    // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of that time asked for it.
+    let (sources, targets) = args.read_and_written_keys();
+    // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of older cluster versions must fetch it.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
-    // `GEORADIUS` stores in only one of its targets.
+    // With several destinations, fetch them too: `GEORADIUS` writes only one, and the others must keep their values.
     let read_targets = targets.iter().filter(|_| reads_all || targets.len() > 1);
     let sources: BTreeSet<_> = sources.iter().chain(read_targets).map(|key| key.to_vec()).collect();
-    let mut state = State::scratch(space.tables().moment());
-    if !bring(space, &mut state, &sources)? {
+    let mut state = State::new_scratch(space.tables().context());
+    if !copy_to_scratch(space, &mut state, &sources)? {
         return Ok(());
     }
     if matches!(args.id(), Id::SORT | Id::SORT_RO) {
         let named = run_on(space, &mut state, |copies| sort::keys_of_patterns(copies, args))?;
-        if !bring(space, &mut state, &(&named - &sources))? {
+        if !copy_to_scratch(space, &mut state, &(&named - &sources))? {
             return Ok(());
         }
     }
     run_on(space, &mut state, |copies| copies.dispatch(args, reply))?;
     for key in BTreeSet::from_iter(targets) {
-        let value = run_on(space, &mut state, |copies| fetch(copies.at_key(key), key))?;
+        let value = run_on(space, &mut state, |copies| fetch(copies.set_slot(key), key))?;
         space.with_working_memory(size(state.tables.bytes()), |space| {
             store(space, key, value.flatten().as_ref())
         })?;
@@ -45,7 +45,7 @@ pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
 }
 
 /// Copies keys into `state`. Returns whether their slots had replied for all of them.
-fn bring(
+fn copy_to_scratch(
     space: &mut Keyspace<'_>,
     state: &mut State,
     keys: &BTreeSet<Vec<u8>>,
@@ -54,8 +54,8 @@ fn bring(
     for key in keys {
         match space.with_working_memory(size(state.tables.bytes()), |space| fetch(space, key))? {
             Some(Some(value)) if has_all => {
-                run_on(space, state, |copies| store(copies.at_key(key), key, Some(&value)))?;
-                space.check_room(size(state.tables.bytes()))?;
+                run_on(space, state, |copies| store(copies.set_slot(key), key, Some(&value)))?;
+                space.check_memory(size(state.tables.bytes()))?;
             }
             value => has_all &= value.is_some(),
         }

@@ -3,54 +3,55 @@
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Id};
 
-use super::replies::{body_of, bulk_in, number_in};
+use super::replies::{body_of, parse_bulk, parse_int};
 use super::requests::{Response, request};
-use crate::calls::arguments::is;
-use crate::calls::failure::{Failure, MALFORMED, SYNTAX, fixed_limit};
+use crate::calls::arguments::is_arg;
+use crate::calls::failure::{Failure, MALFORMED, SYNTAX, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::keyspace::{self, slots};
 
-/// Runs `KEYSPACE command…`.
-pub(crate) fn call(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles the internal `KEYSPACE command…` call, which wraps a keyspace-wide command such as `FLUSHALL`.
+pub(crate) fn handle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let all = &args.all[1..];
-    let command = Command::named(all[0]).filter(|it| it.accepts(all.len())).ok_or(MALFORMED)?;
-    // Scripts have always been free to pass anything to a flush.
+    let command = Command::named(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
+    // For compatibility, the arguments of a flush from a script are not validated.
     let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.range.is_none();
     match all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
-        [_, mode] if is_checked && !is(mode, "ASYNC") && !is(mode, "SYNC") => Err(SYNTAX),
+        [_, mode] if is_checked && !is_arg(mode, "ASYNC") && !is_arg(mode, "SYNC") => Err(SYNTAX),
         _ => run(space, Args { command, all }, reply),
     }
 }
 
-/// Executes a command on the whole keyspace: here, unless it is part of a transaction across groups.
+/// Executes a keyspace-wide command locally or, in a cross-group transaction, on every slot range.
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if space.remote.is_some() && space.range.is_none() && keyspace::handler(args.id()).is_some() {
-        ask_all(space, args, reply)
+        run_on_all_ranges(space, args, reply)
     } else {
         keyspace::run(space, args, reply)
     }
 }
 
 #[cold]
-fn ask_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn run_on_all_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let remote = space.remote.as_mut().expect("only a transaction across groups comes here");
-    let Some(ranges) = remote.ranges.clone() else {
-        remote.needs_ranges = true;
-        return Err(fixed_limit("ERR no client is told this"));
+    let Some(ranges) = remote.slot_ranges.clone() else {
+        remote.needs_slot_ranges = true;
+        return Err(static_limit("ERR no client is told this"));
     };
     if args.id() == Id::SCAN {
-        let cursor = u16::try_from(slots::cursor_of(args[1])?).ok().and_then(Slot::new);
-        let response = ask(space, cursor.map_or(space.slot, |slot| ranges.first_of(slot)), args)?;
-        reply.encoded(response.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
-        return reply.check();
+        let cursor = u16::try_from(slots::parse_cursor(args[1])?).ok().and_then(Slot::new);
+        let response =
+            run_at(space, cursor.map_or(space.slot, |slot| ranges.first_of(slot)), args)?;
+        reply.push_raw(response.as_deref().unwrap_or(b"*2\r\n$1\r\n0\r\n*0\r\n"));
+        return reply.check_size();
     }
     // The primary slot comes first: if the command is malformed, no other slot is asked.
     let (primary, mut replies) = (space.slot, Vec::new());
     for first in [primary].into_iter().chain(ranges.firsts().filter(|&first| first != primary)) {
-        replies.extend(ask(space, first, args)?);
+        replies.extend(run_at(space, first, args)?);
     }
     merge(space, args.id(), &replies, reply)
 }
@@ -62,26 +63,26 @@ pub(crate) fn merge(
     replies: &[Vec<u8>],
     reply: &mut Reply,
 ) -> Outcome {
-    let sum = || replies.iter().map(|response| count_in(response)).sum();
+    let sum = || replies.iter().map(|response| parse_count(response)).sum();
     match id {
         Id::DBSIZE => reply.count(sum()),
         Id::KEYS => {
             reply.array(sum());
             for response in replies {
-                reply.encoded(body_of(response));
+                reply.push_raw(body_of(response));
             }
         }
         Id::RANDOMKEY => {
-            let keys: Vec<_> = replies.iter().filter_map(|response| bulk_in(response)).collect();
-            reply.maybe_bulk(keys.get(space.draw(keys.len().max(1))).copied());
+            let keys: Vec<_> = replies.iter().filter_map(|response| parse_bulk(response)).collect();
+            reply.maybe_bulk(keys.get(space.random_below(keys.len().max(1))).copied());
         }
         _ => reply.ok(),
     }
-    reply.check()
+    reply.check_size()
 }
 
-/// Has the range that begins at `first` execute the command.
-fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response, Failure> {
+/// Executes the command on the slot range that starts at `first`.
+fn run_at(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response, Failure> {
     if first != space.slot {
         return request(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
     }
@@ -92,7 +93,7 @@ fn ask(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Result<Response
     outcome.map(|()| Some(reply.into_bytes()))
 }
 
-/// The value of an integer reply, or the length of an array reply.
-fn count_in(response: &[u8]) -> usize {
-    usize::try_from(number_in(&response[..response.len() - body_of(response).len()])).unwrap_or(0)
+/// Returns the value of an integer reply, or the length of an array reply.
+fn parse_count(response: &[u8]) -> usize {
+    usize::try_from(parse_int(&response[..response.len() - body_of(response).len()])).unwrap_or(0)
 }

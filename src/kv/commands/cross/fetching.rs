@@ -1,71 +1,74 @@
-//! Fetches the keys of a grouped step into the processor's cache, several at a time, before its commands run one by one.
+//! Prefetches the keys of a multi-slot transaction step into the CPU cache, in batches, before its commands run.
 
 use sunstar_base::Slot;
-use sunstar_store::slots::{AHEAD, Intent, SlotTables, fetch};
-use sunstar_store::table::{Located, Name};
+use sunstar_store::slots::{BATCH, Intent, SlotTables, prefetch_keys};
+use sunstar_store::table::{Location, Name};
 
-use super::prepared::Part;
+use super::prepared::Writes;
 use crate::calls::named_keys::visit_keys;
 use crate::calls::words::Arguments;
 
-/// The keys that are next to be fetched.
-struct Fetcher<'a> {
+/// A batch of keys to prefetch into the CPU cache.
+struct Prefetcher<'a> {
     tables: &'a SlotTables,
-    keys: [Located; AHEAD],
+    keys: [Location; BATCH],
     count: usize,
 }
 
-/// Fetches those keys of a call that are in this group.
-pub(super) fn fetch_call(tables: &SlotTables, call: &[&[u8]]) {
-    let mut fetcher = Fetcher::new(tables);
+/// Prefetches the keys of a call that belong to this group.
+pub(super) fn prefetch_call(tables: &SlotTables, call: &[&[u8]]) {
+    let mut fetcher = Prefetcher::new(tables);
     visit_keys(call, &mut |key| fetcher.add_key(key));
     fetcher.flush();
 }
 
-/// Fetches the keys of a prepare's requests.
-pub(super) fn fetch_requests(tables: &SlotTables, requests: &[&[u8]]) {
-    let mut fetcher = Fetcher::new(tables);
+/// Prefetches the keys of the requests to be prepared.
+pub(super) fn prefetch_requests(tables: &SlotTables, requests: &[&[u8]]) {
+    let mut fetcher = Prefetcher::new(tables);
     for request in requests {
-        if let Some(call) = Arguments::new().read(request) {
+        if let Some(call) = Arguments::new().parse(request) {
             visit_keys(call, &mut |key| fetcher.add_key(key));
         }
     }
     fetcher.flush();
 }
 
-/// Fetches the key of each part's first write. A grouped step makes a part of every write.
-pub(super) fn fetch_parts<'p>(tables: &SlotTables, parts: impl Iterator<Item = Part<'p>>) {
-    let mut fetcher = Fetcher::new(tables);
-    for Part { slot, writes, .. } in parts {
-        fetcher.add(Located::in_call(slot, writes.get(size_of::<u32>()..).unwrap_or_default()));
+/// Prefetches the first key of each per-slot section of a prepare record. A multi-slot step stores one write per section.
+pub(super) fn prefetch_slot_writes<'p>(
+    tables: &SlotTables,
+    parts: impl Iterator<Item = Writes<'p>>,
+) {
+    let mut fetcher = Prefetcher::new(tables);
+    for Writes { slot, writes, .. } in parts {
+        fetcher.add(Location::guess(slot, writes.get(size_of::<u32>()..).unwrap_or_default()));
     }
     fetcher.flush();
 }
 
-impl<'a> Fetcher<'a> {
+impl<'a> Prefetcher<'a> {
     fn new(tables: &'a SlotTables) -> Self {
-        Self { tables, keys: [Located::default(); AHEAD], count: 0 }
+        Self { tables, keys: [Location::default(); BATCH], count: 0 }
     }
 
     fn add_key(&mut self, key: &[u8]) {
         let slot = Slot::of_key(key);
         if self.tables.owns(slot) {
-            self.add(Located { slot, hash: Name::of_key(key).hash() });
+            self.add(Location { slot, hash: Name::of_key(key).hash() });
         }
     }
 
-    fn add(&mut self, key: Located) {
+    fn add(&mut self, key: Location) {
         self.keys[self.count] = key;
         self.count += 1;
-        if self.count == AHEAD {
+        if self.count == BATCH {
             self.flush();
         }
     }
 
     fn flush(&mut self) {
-        // A single key has nothing to be fetched beside.
+        // Prefetching a single key gains nothing, because there are no cache misses to overlap.
         if self.count > 1 {
-            fetch(self.tables, &self.keys[..self.count], Intent::Write);
+            prefetch_keys(self.tables, &self.keys[..self.count], Intent::Write);
         }
         self.count = 0;
     }

@@ -1,7 +1,8 @@
-//! Runs the requests of a grouped step: each in the slot of its keys, and a script in all slots of the group.
+//! Runs a *grouped* transaction step, which covers a whole group: each request in its keys' slot, a script in all slots.
 //!
-//! A script runs once. What is prepared is the list of its writes, so the commit needs neither the interpreter nor the source.
-//! A script *strays* if that list cannot stand for it, if it is long, or if it needs another group. Its transaction is then rehearsed instead.
+//! A script runs once. Only its writes are prepared, so the commit needs neither the interpreter nor the source. The
+//! step is aborted (*strays*) if the writes cannot replace the script, if it runs long, or if it needs another group.
+//! The gateway then runs it instead.
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
@@ -10,52 +11,53 @@ use sunstar_commands::Id;
 use sunstar_commands::script_notes::MONITORED;
 use sunstar_meter as meter;
 
-use super::elsewhere::is_sorted_by_caller;
-use super::prepared::{DRAWS_APART, ExecutionContext, Part};
+use super::elsewhere::is_nonlocal_sort;
+use super::prepared::{ExecutionContext, RANDOM_STRIDE_BITS, Writes};
 use super::requests::request_verbatim;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::usage::Grouped;
+use crate::calls::usage::GroupWideStep;
 use crate::calls::{Args, Outcome, work};
 use crate::planted::{PlantedBug, is_planted};
 
-/// The most bytes that the writes of a prepare, or its receipt, may have. Both go through the log, and a short request can
-/// make much of either.
-pub(super) const BYTES_MAX: usize = 1 << 20;
+/// The size limit of a prepare's writes, and of its replies. Both are logged, and a short request can make either large.
+pub(super) const PREPARE_BYTES_MAX: usize = 1 << 20;
 
-/// A step may take this fraction of a call's work. A longer one would outlast its lease and run again, each time on every
-/// replica, and a rehearsal runs once and can be killed.
-const WORK_DIVISOR: u64 = 16;
+/// A per-group step gets a call's work limit divided by this. A longer step would outlast its lease and rerun on every
+/// replica, whereas a trial run at the gateway runs once and can be killed.
+const WORK_LIMIT_DIVISOR: u64 = 16;
 
-/// Runs `step` as a grouped step. `prepares`: its writes are to be kept for a later commit.
-pub(crate) fn as_step<T>(
+/// Runs `step` with access to all slots of the group. If `prepares`, its writes are recorded for a later commit.
+pub(crate) fn run_step<T>(
     space: &mut Keyspace<'_>,
     prepares: bool,
     step: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
     let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
-    space.usage.grouped =
-        Some(Box::new(Grouped { parts: prepares.then(Vec::new), ..Grouped::default() }));
-    // A draft has a small limit of its own.
-    if !space.remote.as_ref().is_some_and(|remote| remote.is_draft) {
-        work::begin(space.work_max() / WORK_DIVISOR, work::terms_of(space.rules()));
+    space.key_usage.group_step = Some(Box::new(GroupWideStep {
+        writes: prepares.then(Vec::new),
+        ..GroupWideStep::default()
+    }));
+    // The gateway's keyless dry run has its own, smaller work limit.
+    if !space.remote.as_ref().is_some_and(|remote| remote.is_dry_run) {
+        work::begin(space.work_max() / WORK_LIMIT_DIVISOR, work::policy_for(space.rules()));
     }
     let result = step(space);
     if meter::is_exhausted() {
-        space.stray();
+        space.abort_step();
     }
-    space.begin_work();
+    space.start_work_meter();
     space.dispatcher = dispatcher;
     result
 }
 
-/// Ends a grouped step whose receipt or reply exceeds [`BYTES_MAX`].
+/// Aborts a per-group step whose replies exceed [`PREPARE_BYTES_MAX`].
 pub(super) fn refuse_large_reply(space: &mut Keyspace<'_>) -> Failure {
     let is_reported = space.rules().reports_large_replies();
-    space.usage.grouped.iter_mut().for_each(|it| it.has_large_reply = is_reported);
-    space.stray()
+    space.key_usage.group_step.iter_mut().for_each(|it| it.has_large_reply = is_reported);
+    space.abort_step()
 }
 
 /// Executes one request of a prepare. `encoded`: the request as it was sent.
@@ -70,14 +72,14 @@ pub(super) fn run_request(
         _ => call.keys().next(),
     };
     let Some(slot) = key.map(Slot::of_key).filter(|&slot| space.tables().serves(slot)) else {
-        return Err(space.stray());
+        return Err(space.abort_step());
     };
-    space.within(slot, space.scope, |space| {
+    space.in_scope(slot, space.scope, |space| {
         let ordinal = begin_command(space);
         call.run(space, reply)?;
         match call.id() {
-            Some(id) if is_script(id) || call.reads() => Ok(()),
-            _ => keep_write(space, ordinal, encoded),
+            Some(id) if is_script(id) || call.is_read_only() => Ok(()),
+            _ => record_write(space, ordinal, encoded),
         }
     })
 }
@@ -86,7 +88,7 @@ pub(super) const fn is_script(id: Id) -> bool {
     matches!(id, Id::CALL_RUN | Id::CALL_RUN_RO)
 }
 
-/// Runs a command as it would run outside a grouped step.
+/// Runs a command with the call's original dispatcher.
 fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     (space.base_dispatcher)(space, args, reply)
 }
@@ -94,28 +96,28 @@ fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if space.is_scripted {
         run_for_script(space, args, reply)
-    } else if !is_script(args.id()) || !args.command.accepts(args.len()) {
+    } else if !is_script(args.id()) || !args.command.arity_ok(args.len()) {
         run_command(space, args, reply)
     } else if space.remote.is_some() {
-        delegate(space, args, reply)
+        delegate_script(space, args, reply)
     } else if args.keys().all(|key| space.tables().serves(Slot::of_key(key))) {
         space.scope.is_across = true;
         run_command(space, args, reply)
     } else {
-        Err(space.stray())
+        Err(space.abort_step())
     }
 }
 
-/// Has the group that has a script's keys run it. A script for `MONITOR` strays, or its lines would come in any order.
-fn delegate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let keepers = space.remote.as_ref().and_then(|remote| remote.keepers.as_ref());
-    let keeper_of = |slot| keepers.and_then(|it| it.keeper_of(slot));
+/// Sends a script to the group that has its keys. Aborts under `MONITOR`, whose output would be out of order.
+fn delegate_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let keepers = space.remote.as_ref().and_then(|remote| remote.record_slots.as_ref());
+    let keeper_of = |slot| keepers.and_then(|it| it.delegate_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
     let slot = slots.next().filter(|&first| slots.all(|it| keeper_of(it) == keeper_of(first)));
     let is_monitored = args[1].split(|&byte| byte == b' ').any(|word| word == MONITORED);
-    let Some(slot) = slot.filter(|_| !is_monitored) else { return Err(space.stray()) };
+    let Some(slot) = slot.filter(|_| !is_monitored) else { return Err(space.abort_step()) };
     match request_verbatim(space, slot, args.all)? {
-        Some(response) => reply.encoded(&response),
+        Some(response) => reply.push_raw(&response),
         None => reply.null(),
     }
     Ok(())
@@ -125,71 +127,73 @@ fn delegate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
 fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
         Id::TIME => {
-            // The script must not see an earlier time than the last script on its keys. So this reply lapses if they are locked later.
-            let end = space.date() + 1;
-            space.usage.expiries.update(|(last, next)| (last, next.min(end)));
+            // Make the `TIME` reply invalid if the keys are locked later, so time never goes backwards between scripts
+            // on those keys.
+            let end = space.unix_ms() + 1;
+            space.key_usage.expiries.update(|(last, next)| (last, next.min(end)));
             run_command(space, args, reply)
         }
         Id::ECHO | Id::INFO | Id::PING | Id::SELECT | Id::WAIT | Id::WAITAOF => {
             run_command(space, args, reply)
         }
         id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
-            if is_sorted_by_caller(space, args) {
-                Err(space.stray())
+            if is_nonlocal_sort(space, args) {
+                Err(space.abort_step())
             } else {
-                run_keyed(space, args, reply)
+                run_key_command(space, args, reply)
             }
         }
-        // A message would lose its order among those of other groups, and a command on the whole keyspace needs them all.
-        _ => Err(space.stray()),
+        // Published messages would be reordered across groups, and keyspace-wide commands need all groups.
+        _ => Err(space.abort_step()),
     }
 }
 
-fn run_keyed(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let ordinal = begin_command(space);
-    if args.command.reads() {
+    if args.command.is_read() {
         let outcome = run_command(space, args, reply);
-        return outcome
-            .map_err(|it| if matches!(it, Failure::Elsewhere) { space.stray() } else { it });
+        return outcome.map_err(|it| {
+            if matches!(it, Failure::SlotNotServed) { space.abort_step() } else { it }
+        });
     }
-    // A backup finishes a transaction in each slot by itself, so a write may have only one.
+    // A backup commits a transaction separately in each slot, so each write must stay within one slot.
     let mut slots = args.keys().map(Slot::of_key);
     let slot =
         slots.next().filter(|&first| space.tables().serves(first) && slots.all(|it| it == first));
-    let Some(slot) = slot else { return Err(space.stray()) };
+    let Some(slot) = slot else { return Err(space.abort_step()) };
     let scope = Scope::of(space.scope.database);
-    space.within(slot, scope, |space| {
-        // The write runs as it will at the commit, where there is no script.
+    space.in_scope(slot, scope, |space| {
+        // Clear the script flag so that the write behaves as at commit, where it is replayed without the script.
         space.is_scripted = false;
         let outcome = run_command(space, args, reply);
         space.is_scripted = true;
         outcome?;
-        let prepares = space.usage.grouped.as_ref().is_some_and(|it| it.parts.is_some());
+        let prepares = space.key_usage.group_step.as_ref().is_some_and(|it| it.writes.is_some());
         if !prepares || is_planted(PlantedBug::ScriptWritesNotPrepared) {
             return Ok(());
         }
-        keep_write(space, ordinal, &scope.around(&call_of(args.all)))
+        record_write(space, ordinal, &scope.around(&call_of(args.all)))
     })
 }
 
 /// Gives the next command random numbers of its own, and returns its ordinal.
 fn begin_command(space: &mut Keyspace<'_>) -> u32 {
-    let grouped = space.usage.grouped.as_mut().expect("the step is grouped");
-    grouped.commands += 1;
-    let ordinal = grouped.commands;
-    space.draw_from(u64::from(ordinal) << DRAWS_APART);
+    let grouped = space.key_usage.group_step.as_mut().expect("the step is grouped");
+    grouped.command_count += 1;
+    let ordinal = grouped.command_count;
+    space.set_rng_position(u64::from(ordinal) << RANDOM_STRIDE_BITS);
     ordinal
 }
 
-/// Adds a write that has just run in the present slot to the parts of the record.
-fn keep_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
-    let (slot, context) = (space.slot, ExecutionContext::of(space));
-    let Some(parts) = space.usage.grouped.as_mut().and_then(|it| it.parts.as_mut()) else {
+/// Appends a write that has just run in the current slot to the transaction's prepare record.
+fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
+    let (slot, context) = (space.slot, ExecutionContext::capture(space));
+    let Some(parts) = space.key_usage.group_step.as_mut().and_then(|it| it.writes.as_mut()) else {
         return Ok(());
     };
-    if parts.len() + write.len() > BYTES_MAX {
-        return Err(space.stray());
+    if parts.len() + write.len() > PREPARE_BYTES_MAX {
+        return Err(space.abort_step());
     }
-    Part::write_one(slot, context, ordinal, write, parts);
+    Writes::encode_single(slot, context, ordinal, write, parts);
     Ok(())
 }

@@ -1,9 +1,9 @@
-//! What a call at the primary slot goes on with while another slot has yet to reply. No guess is ever committed.
+//! Placeholder replies that a call in the primary slot uses until another slot replies. No guess is ever committed.
 
 use sunstar_commands::Id;
 
-/// The reply for a key that does not exist. Empty where null is as good as anything.
-pub(super) const fn guess_for(id: Id) -> &'static [u8] {
+/// Returns the command's reply for a missing key, or an empty slice if null is an adequate guess.
+pub(super) const fn placeholder_reply(id: Id) -> &'static [u8] {
     match id {
         Id::DEL
         | Id::DELEX

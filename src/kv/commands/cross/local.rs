@@ -1,8 +1,8 @@
-//! `LOCAL`: tries a call in one group, in the hope that it needs no transaction across groups.
+//! `LOCAL`: optimistically runs a call in one group, to avoid a cross-group transaction.
 
 use sunstar_txn::{Answer, STRAYED};
 
-use super::answers::{begin_committed, write_answer};
+use super::answers::{write_answer, write_commit_header};
 use super::participant;
 use crate::calls::Outcome;
 use crate::calls::call::Call;
@@ -12,28 +12,28 @@ use crate::calls::reply::Reply;
 use crate::commands::keyspace;
 use crate::locks::conflicts::Conflict;
 
-/// `LOCAL`: executes a call, unless it meets a key that is in another group or is locked.
+/// Handles `LOCAL`: executes a call, unless one of its keys is locked or in another group.
 pub(crate) fn run(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     if space.tables().is_slot_locked(space.slot) {
-        return Err(space.meet(Conflict::with_locked_slot(space.slot)));
+        return Err(space.conflict(Conflict::with_locked_slot(space.slot)));
     }
-    let call = space.maybe_note_reads(call);
+    let call = space.maybe_track_reads(call);
     let call = Call::resolve(space, call);
-    if is_sure_flush(space, call) {
-        begin_committed(space, Vec::new(), reply);
+    if is_local_flush(space, call) {
+        write_commit_header(space, Vec::new(), reply);
         return participant::flush_without_limits(space, call, reply);
     }
     let savepoint = space.state_mut().savepoint();
-    if try_here(space, call, reply)? {
+    if try_locally(space, call, reply)? {
         space.roll_back(savepoint);
     } else if space.has_used_other_slots.get() {
-        reply.amend_first(STRAYED);
+        reply.set_first_byte(STRAYED);
     }
     Ok(())
 }
 
-/// Whether a call is nothing but a flush, in a group that has all slots and no locks.
-fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
+/// Returns whether a call is nothing but a flush, in a group that has all slots and no locks.
+fn is_local_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     keyspace::is_flush(call)
         && call.scope.is_across
         && space.rules().meters_flushes()
@@ -42,34 +42,34 @@ fn is_sure_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
         && !space.tables().has_locks()
 }
 
-/// Whether a call should wait for the lock that it has met. A transaction across groups would only add locks that send
-/// further calls the same way.
+/// Returns whether a call should wait for a conflicting lock. Falling back to a cross-group transaction would only take
+/// more locks, and force further calls to fall back.
 fn waits_for_lock(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
-    // A read is in no log, so it needs no version.
-    (space.may_queue()
-        || !space.is_in_entry() && tables.has_all_slots() && tables.has_locked_slots())
-        && tables.entered_slot().is_none()
+    // Reads are not logged, so their behaviour need not depend on the cluster version.
+    (space.may_queue_for_lock()
+        || !space.is_in_log_entry() && tables.has_all_slots() && tables.has_locked_slots())
+        && tables.accessible_locked_slot().is_none()
 }
 
 /// Runs a `LOCAL` call that is a read, or a write that the caller undoes if need be. Returns whether the call has to run
 /// across groups instead.
-pub(crate) fn try_here(
+pub(crate) fn try_locally(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
     reply: &mut Reply,
 ) -> Result<bool, Failure> {
-    let start = begin_committed(space, Vec::new(), reply);
-    space.may_go_across = true;
+    let start = write_commit_header(space, Vec::new(), reply);
+    space.may_cross_groups = true;
     let outcome = call.run(space, reply);
-    space.may_go_across = false;
+    space.may_cross_groups = false;
     match outcome {
         Err(Failure::Locked) if waits_for_lock(space) => return Err(Failure::Locked),
-        Err(Failure::Elsewhere | Failure::Locked) => {
+        Err(Failure::SlotNotServed | Failure::Locked) => {
             reply.truncate(0);
             return write_answer(reply, &Answer::Foreign).map(|()| true);
         }
-        outcome => reply.catch(start, outcome)?,
+        outcome => reply.catch_error(start, outcome)?,
     }
     space.append_read_keys(reply);
     Ok(false)

@@ -1,39 +1,39 @@
-//! A participant in two-phase commit: a slot other than the primary. It tries its requests out at the prepare, and executes
-//! them at the commit.
+//! A participant in two-phase commit: a slot other than the primary. It dry-runs its requests at the prepare, and
+//! executes them at the commit.
 
 use std::ops::Range;
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::{Flags, Id};
-use sunstar_meter::Terms;
+use sunstar_meter::Policy;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::Extent;
 use sunstar_txn::{Answer, Transaction};
 
-use super::answers::{refuse, write_answer};
-use super::prepared::{DRAWS_APART, ExecutionContext, Part, Prepared};
-use super::proposal::{Proposal, Refusal, validity_of};
+use super::answers::{reject, write_answer};
+use super::prepared::{ExecutionContext, Prepared, RANDOM_STRIDE_BITS, Writes};
+use super::proposal::{Refusal, TxnStep, validity_window};
 use super::{fetching, grouped, legacy, transfers};
-use crate::api::allowance::Room;
+use crate::api::allowance::Budget;
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED, limit};
+use crate::calls::failure::{Failure, MALFORMED, over_limit};
 use crate::calls::keyspace::Keyspace;
-use crate::calls::remote::{LIMIT, digest_of};
-use crate::calls::reply::{Bound, Reply};
-use crate::calls::usage::Role;
+use crate::calls::remote::{LIMIT_ERROR_TAG, digest_of};
+use crate::calls::reply::{Reply, ReplyLimit};
+use crate::calls::usage::LockRole;
 use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole, work};
-use crate::commands::blocking::OwedKeys;
+use crate::commands::blocking::AwaitedKeys;
 use crate::commands::keyspace;
-use crate::locks::conflicts::{Conflict, conflict_in};
+use crate::locks::conflicts::{Conflict, conflict_in_slots};
 use crate::planted::{PlantedBug, is_planted};
 
-/// `HOLD`: prepares these requests in this slot, its group, or the range from here to `last`. They replace the transaction's earlier ones.
+/// Prepares a transaction's requests in this slot, its group, or a slot range, replacing any prepared earlier (`HOLD`).
 pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
-    proposal: &Proposal,
+    proposal: &TxnStep,
     requests: &[u8],
     extent: Extent,
     reply: &mut Reply,
@@ -42,78 +42,77 @@ pub(crate) fn prepare(
     {
         return Err(MALFORMED);
     }
-    let Some(prepared) = admit(space, proposal, extent, reply)? else { return Ok(()) };
-    grant(space, proposal, prepared, requests, reply)
+    let Some(prepared) = begin(space, proposal, extent, reply)? else { return Ok(()) };
+    finish_prepare(space, proposal, prepared, requests, reply)
 }
 
-/// The record that the transaction is to get. `None` if others have locked whole slots; the answer then says so.
-pub(crate) fn admit(
+/// Returns the transaction's new prepare record. On a conflict with a slot lock, writes the answer and returns `None`.
+pub(crate) fn begin(
     space: &mut Keyspace<'_>,
-    proposal: &Proposal,
+    proposal: &TxnStep,
     extent: Extent,
     reply: &mut Reply,
 ) -> Result<Option<Prepared>, Failure> {
     match extent {
         Extent::Slot => {}
         Extent::Range(last) if last >= space.slot => {
-            return admit_to_range(space, proposal, last, reply);
+            return begin_range_prepare(space, proposal, last, reply);
         }
         _ => return Err(MALFORMED),
     }
-    match Prepared::of(space, &proposal.transaction) {
+    match Prepared::find(space, &proposal.transaction) {
         Ok(own) => Ok(Some(Prepared::new(space, proposal.transaction, own.as_ref()))),
         Err(busy) => {
-            refuse(space, &busy, Conflict::with_locked_slot(space.slot), reply).map(|()| None)
+            reject(space, &busy, Conflict::with_locked_slot(space.slot), reply).map(|()| None)
         }
     }
 }
 
-/// Like [`admit`] for a range. The range keeps new locks away while it waits for the present ones, or a steady stream of
-/// them would starve it.
-fn admit_to_range(
+/// Like [`begin`], for a slot range. The range blocks new locks while existing ones drain, so that it cannot starve.
+fn begin_range_prepare(
     space: &mut Keyspace<'_>,
-    proposal: &Proposal,
+    proposal: &TxnStep,
     last: Slot,
     reply: &mut Reply,
 ) -> Result<Option<Prepared>, Failure> {
     let (range, tables) = (space.slot..=last, space.tables());
-    let own = match Prepared::of_range(space, &proposal.transaction, last) {
-        Ok(Some(own)) if own.last != Some(last) => return Err(MALFORMED),
+    let own = match Prepared::find_range(space, &proposal.transaction, last) {
+        Ok(Some(own)) if own.last_slot != Some(last) => return Err(MALFORMED),
         Ok(own) => own,
         Err(busy) => {
             let locked = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
-            return refuse(space, &busy, Conflict::with_locked_slot(locked), reply).map(|()| None);
+            return reject(space, &busy, Conflict::with_locked_slot(locked), reply).map(|()| None);
         }
     };
     let mut slots = (space.slot.number()..=last.number()).filter_map(Slot::new);
     if let Some(lacked) = slots.find(|&slot| !tables.owns(slot)) {
         return write_answer(reply, &Answer::Lacks(lacked)).map(|()| None);
     }
-    // A client with a reserved key could not run in a locked range. So it goes first, but only once.
-    let turn = proposal.turn(space);
+    // A range lock would stall clients for which a key is reserved, so the first attempt to take it lets them go first.
+    let turn = proposal.queue_position(space);
     let goes_first =
-        |it: &Lock| turn.follows(it) || it.kind == LockKind::Reserved && turn.arrival.is_none();
+        |it: &Lock| turn.is_behind(it) || it.kind == LockKind::Reserved && turn.rank.is_none();
     if own.is_none()
-        && let Some(conflict) = conflict_in(tables, &range, goes_first)
+        && let Some(conflict) = conflict_in_slots(tables, &range, goes_first)
     {
         return proposal.refuse(space, Refusal::Locked(conflict), reply).map(|()| None);
     }
     let mut prepared = Prepared {
-        last: Some(last),
-        keys: None,
+        last_slot: Some(last),
+        locked_keys: None,
         ..Prepared::new(space, proposal.transaction, own.as_ref())
     };
-    let holder = conflict_in(tables, &range, |it| {
+    let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
     });
     if (holder.is_some() || tables.has_locked_slot_in(&range))
         && !is_planted(PlantedBug::RunOverHeldSlots)
     {
-        prepared.drain();
+        prepared.clear_context();
         prepared.store(space, 0);
         space.exempt_record();
         match holder {
-            Some(conflict) => refuse(space, &Answer::Draining, conflict, reply)?,
+            Some(conflict) => reject(space, &Answer::Draining, conflict, reply)?,
             None => write_answer(reply, &Answer::Draining)?,
         }
         return Ok(None);
@@ -121,148 +120,154 @@ fn admit_to_range(
     Ok(Some(prepared))
 }
 
-fn grant(
+fn finish_prepare(
     space: &mut Keyspace<'_>,
-    proposal: &Proposal,
+    proposal: &TxnStep,
     mut prepared: Prepared,
     requests: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    // The requests take memory twice: in the call, and in the record.
+    // The requests are in memory twice: in the call, and in the prepare record.
     let bytes = 2 * requests.len();
     space.check_working_memory(bytes)?;
     let requests = arguments_of(requests).ok_or(MALFORMED)?;
-    let (has_date, start) = (proposal.date(space, &mut prepared), space.state_mut().savepoint());
+    let (has_date, start) =
+        (proposal.set_time(space, &mut prepared), space.state_mut().savepoint());
     prepared.remove(space);
     proposal.begin_answer(&Answer::Receipt(&space.slot.number().to_le_bytes()), reply);
     let (savepoint, before) = (space.state_mut().savepoint(), space.tables().bytes());
-    let data = space.tables().all_data().bytes;
-    let owed = OwedKeys::new(proposal.terms.is_some_and(|it| it.is_shared));
+    let data = space.tables().total_data().bytes;
+    let owed = AwaitedKeys::new(proposal.ordering.is_some_and(|it| it.is_shared));
     let try_all = |space: &mut Keyspace<'_>| {
         space.with_working_memory(bytes, |space| {
-            prepared.apply(space, |space| try_out(space, &requests, owed, false, reply))
+            prepared.apply(space, |space| run_requests(space, &requests, owed, false, reply))
         })
     };
-    let (tried, mut usage) = space.using(proposal.usage(&prepared), |space| {
-        if proposal.is_grouped { grouped::as_step(space, true, try_all) } else { try_all(space) }
+    let (tried, mut usage) = space.with_usage(proposal.usage(&prepared), |space| {
+        if proposal.group_wide { grouped::run_step(space, true, try_all) } else { try_all(space) }
     });
-    prepared.parts = usage.grouped.as_mut().and_then(|it| it.parts.take()).unwrap_or_default();
+    prepared.writes_by_slot =
+        usage.group_step.as_mut().and_then(|it| it.writes.take()).unwrap_or_default();
     let growth = space.tables().bytes().saturating_sub(before);
-    let fits = space.check_prepared_data(prepared.transaction.nonce, data);
-    // The record is larger than what its writes remove, and must not be refused where they would free memory.
-    let brings_data = space.brings_data && growth > 0;
+    let fits = space.check_prepare_maxmemory(prepared.transaction.nonce, data);
+    // The prepare record takes more memory than its writes remove, but writes that free memory must not be rejected.
+    let brings_data = space.adds_data && growth > 0;
     space.roll_back(savepoint);
-    let validity = validity_of(space, &usage);
-    if let Some(refusal) = proposal.judge(space, &mut prepared, usage, true) {
+    let validity = validity_window(space, &usage);
+    if let Some(refusal) = proposal.validate(space, &mut prepared, usage, true) {
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
     }
     let validity = if has_date { validity } else { validity.apart() };
     proposal.end_answer(space, &prepared, validity, reply);
-    space.brings_data = brings_data;
+    space.adds_data = brings_data;
     prepared.writes = tried?;
     fits?;
-    keep(space, &prepared, before..before + growth)
+    store(space, &prepared, before..before + growth)
 }
 
-/// Stores the record of a prepare whose writes make the tables grow over this range of bytes.
-pub(crate) fn keep(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<u64>) -> Outcome {
-    space.room.check(bytes.end, space.brings_data)?;
+/// Stores a prepare record, reserving memory for its writes. `bytes`: the tables' size before and after the writes.
+pub(crate) fn store(space: &mut Keyspace<'_>, prepared: &Prepared, bytes: Range<u64>) -> Outcome {
+    space.budget.check(bytes.end, space.adds_data)?;
     prepared.store(
         space,
         if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start },
     );
-    if bytes.is_empty() && prepared.all_parts(space.slot).all(|it| only_remove(space, it.writes)) {
+    if bytes.is_empty()
+        && prepared.all_writes(space.slot).all(|it| only_removes_keys(space, it.writes))
+    {
         space.exempt_record();
     }
     Ok(())
 }
 
-/// Whether writes do nothing but remove keys. Their record then has names, and no values.
-fn only_remove(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
+/// Returns whether `writes` only remove keys, so that their prepare record contains no values.
+fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
     std::iter::from_fn(|| take_argument(&mut writes).and_then(arguments_of)).all(|args| {
         let call = Call::resolve(space, &args);
         keyspace::is_flush(call) || call.command.is_some_and(|it| it.has(Flags::REMOVES_KEYS))
     })
 }
 
-/// Executes requests and writes their receipt, up to the first that meets a limit. Returns those that may write.
-/// `is_final`: the caller will not undo them. A grouped step keeps its writes in the usage instead.
-pub(crate) fn try_out(
+/// Executes requests and appends their replies to `receipt`, stopping at a limit error. Returns the requests that may
+/// write; a per-group step records those in `space.usage` instead. `is_final`: the caller will not roll back.
+pub(crate) fn run_requests(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
-    mut owed: OwedKeys,
+    mut owed: AwaitedKeys,
     is_final: bool,
     receipt: &mut Reply,
 ) -> Result<Vec<u8>, Failure> {
     let (mut writes, mut written, mut buffer) = (Vec::new(), 0, Vec::new());
-    let is_grouped = space.usage.grouped.is_some();
+    let is_grouped = space.key_usage.group_step.is_some();
     if is_grouped {
-        fetching::fetch_requests(space.tables(), requests);
+        fetching::prefetch_requests(space.tables(), requests);
     }
     let mut arguments = Arguments::new();
     for (request, number) in requests.iter().zip(0..) {
-        let call = Call::resolve(space, arguments.read(request).ok_or(MALFORMED)?);
+        let call = Call::resolve(space, arguments.parse(request).ok_or(MALFORMED)?);
         let is_script = is_grouped && call.id().is_some_and(grouped::is_script);
-        if !is_request(call, space.range.is_some()) && !is_script && !transfers::is_one(space, call)
+        if !is_valid_request(call, space.range.is_some())
+            && !is_script
+            && !transfers::is_transfer(space, call)
         {
             return Err(MALFORMED);
         }
-        // Only writes run again, so they are numbered by themselves.
-        let reads = call.reads();
-        space.draw_from(if reads { !number } else { written } << DRAWS_APART);
+        // Only writes are replayed at commit, so they are numbered separately from reads.
+        let reads = call.is_read_only();
+        space.set_rng_position(if reads { !number } else { written } << RANDOM_STRIDE_BITS);
         if !reads && !is_grouped {
             push_argument(&mut writes, request);
             written += 1;
         }
         let mut reply = space.inner_reply(buffer);
-        // Nothing depends on a flush at the end. Left untried, it may be of any size.
+        // If the last request is a flush, skip its dry run: no later request depends on it, so it may be of any size.
         let is_last = number + 1 == requests.len() as u64;
         let outcome = if is_last && !is_final && keyspace::is_flush(call) {
             reply.ok();
             Ok(())
         } else if is_grouped {
-            owed.guard(space, |space| grouped::run_request(space, call, request, &mut reply))
+            owed.run_guarded(space, |space| grouped::run_request(space, call, request, &mut reply))
         } else {
-            owed.guard(space, |space| transfers::run(space, call, &mut reply))
+            owed.run_guarded(space, |space| transfers::run(space, call, &mut reply))
         };
-        space.check_working_memory(receipt.copied() + 2 * reply.len())?;
-        let outcome = whole::check_running(space, reply.len()).and(outcome);
-        if space.may_queue() {
+        space.check_working_memory(receipt.copied_bytes() + 2 * reply.len())?;
+        let outcome = whole::check_limits(space, reply.len()).and(outcome);
+        if space.may_queue_for_lock() {
             return Err(Failure::Locked);
         }
-        if let Err(failure @ Failure::NoRoom(_)) = outcome {
+        if let Err(failure @ Failure::NoMemory(_)) = outcome {
             return Err(failure);
         }
         if let Err(failure) = &outcome {
             reply.truncate(0);
             if failure.is_limit() {
-                reply.encoded(&[&[LIMIT], failure.text().as_bytes()].concat());
+                reply.push_raw(&[&[LIMIT_ERROR_TAG], failure.message().as_bytes()].concat());
             } else {
-                reply.error(failure.text());
+                reply.error(failure.message());
             }
         }
-        if is_grouped && receipt.len() + reply.len() > grouped::BYTES_MAX {
+        if is_grouped && receipt.len() + reply.len() > grouped::PREPARE_BYTES_MAX {
             return Err(grouped::refuse_large_reply(space));
         }
         buffer = reply.into_bytes();
         let length = u32::try_from(buffer.len()).map_err(|_| Failure::TooLarge)?;
-        receipt.encoded(&digest_of(request).to_le_bytes());
-        receipt.encoded(&length.to_le_bytes());
-        receipt.encoded(&buffer);
+        receipt.push_raw(&digest_of(request).to_le_bytes());
+        receipt.push_raw(&length.to_le_bytes());
+        receipt.push_raw(&buffer);
         if outcome.is_err_and(|failure| failure.is_limit()) {
             break;
         }
-        receipt.check()?;
+        receipt.check_size()?;
     }
     Ok(writes)
 }
 
-/// Whether a call can touch nothing but keys of its own slot, or of its range.
-fn is_request(call: Call<'_>, has_range: bool) -> bool {
+/// Returns whether a call can touch nothing but keys of its own slot, or of its range.
+fn is_valid_request(call: Call<'_>, has_range: bool) -> bool {
     call.scope.is_across == has_range
         && call.id().is_some_and(|id| match (id, call.args) {
-            // Such an `EXEC` only checks one watched key.
+            // An `EXEC` without queued commands only checks one watched key.
             (Id::CALL_EXEC, [_, b"1", _, _])
             | (Id::CALL_CLOCK | Id::CALL_MEMORY | Id::CALL_OBJECT, _) => true,
             (Id::CALL_KEYSPACE, _) => has_range,
@@ -270,11 +275,11 @@ fn is_request(call: Call<'_>, has_range: bool) -> bool {
         })
 }
 
-/// `DROP`: releases the transaction's locks here. It may come twice, or after `RUN`.
+/// Aborts the transaction in this slot and releases its locks (`DROP`). Idempotent, and harmless after the commit.
 pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
-    if let Ok(Some(prepared)) = Prepared::of(space, it) {
+    if let Ok(Some(prepared)) = Prepared::find(space, it) {
         prepared.remove(space);
-        transfers::unstage(space, it.nonce);
+        transfers::remove_staged_values(space, it.nonce);
     }
     reply.ok();
     Ok(())
@@ -283,46 +288,46 @@ pub(crate) fn abort(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Repl
 /// Executes the writes that this transaction has prepared here, if any. No limit applies to them, nor to serving the
 /// clients that wait for them.
 ///
-/// Fails if a write cannot run all the same, which is a bug. The call is then undone, so the record keeps its writes and the
+/// Fails if a write still cannot run, which is a bug. The call is then undone, so the record keeps its writes and the
 /// health rule `slot_held` names it.
 pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transaction) -> Outcome {
-    let Ok(Some(mut prepared)) = Prepared::of(space, transaction) else { return Ok(()) };
+    let Ok(Some(mut prepared)) = Prepared::find(space, transaction) else { return Ok(()) };
     prepared.remove(space);
     if is_planted(PlantedBug::HeldRunsLater) {
-        prepared.context = ExecutionContext::of(space);
+        prepared.context = ExecutionContext::capture(space);
     }
-    execute(space, &prepared)?;
-    transfers::unstage(space, transaction.nonce);
-    space.usage.role = Role::Command;
+    apply_prepared(space, &prepared)?;
+    transfers::remove_staged_values(space, transaction.nonce);
+    space.key_usage.role = LockRole::Command;
     if !commits_without_limits(space) {
-        space.begin_work();
+        space.start_work_meter();
     }
     Ok(())
 }
 
-/// Executes the writes of a record of the present slot. A slot that is not here is passed over: a recovery has given it
-/// to another group, or a backup is finishing one slot at a time.
-pub(crate) fn execute(space: &mut Keyspace<'_>, prepared: &Prepared) -> Outcome {
+/// Executes the writes of the current slot's prepare record. Skips slots that are not owned: a recovery has reassigned
+/// them, or a backup is committing one slot at a time.
+pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &Prepared) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
-        space.room = Room::UNLIMITED;
+        space.budget = Budget::UNLIMITED;
     }
-    space.usage.role = Role::Exempt;
-    if !prepared.parts.is_empty() {
-        fetching::fetch_parts(space.tables(), prepared.all_parts(space.slot).skip(1));
+    space.key_usage.role = LockRole::Exempt;
+    if !prepared.writes_by_slot.is_empty() {
+        fetching::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
     }
-    // Nobody reads the replies: the receipts had them.
-    let reply = &mut Reply::outer(Vec::new(), Bound::NONE);
-    let mut parts = prepared.all_parts(space.slot);
+    // The replies are discarded, because they were already returned by the prepare.
+    let reply = &mut Reply::for_client(Vec::new(), ReplyLimit::NONE);
+    let mut parts = prepared.all_writes(space.slot);
     parts
         .next()
-        .map_or(Ok(()), |own| prepared.apply(space, |space| run_part(space, own, reply)))?;
+        .map_or(Ok(()), |own| prepared.apply(space, |space| run_slot_writes(space, own, reply)))?;
     for mut part in parts {
         if space.tables().owns(part.slot) {
-            space.within(part.slot, space.scope, |space| {
+            space.in_scope(part.slot, space.scope, |space| {
                 if is_planted(PlantedBug::HeldRunsLater) {
-                    part.context = ExecutionContext::of(space);
+                    part.context = ExecutionContext::capture(space);
                 }
-                part.context.apply(space, |space| run_part(space, part, reply))
+                part.context.apply(space, |space| run_slot_writes(space, part, reply))
             })?;
         }
     }
@@ -333,19 +338,19 @@ fn commits_without_limits(space: &Keyspace<'_>) -> bool {
     space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit)
 }
 
-fn run_part(
+fn run_slot_writes(
     space: &mut Keyspace<'_>,
-    Part { ordinal, mut writes, .. }: Part<'_>,
+    Writes { position, mut writes, .. }: Writes<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let mut ordinal = u64::from(ordinal) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
+    let mut position = u64::from(position) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
     let mut arguments = Arguments::new();
-    while let Some(args) = take_argument(&mut writes).and_then(|it| arguments.read(it)) {
-        space.draw_from(ordinal << DRAWS_APART);
-        ordinal += 1;
+    while let Some(args) = take_argument(&mut writes).and_then(|it| arguments.parse(it)) {
+        space.set_rng_position(position << RANDOM_STRIDE_BITS);
+        position += 1;
         let call = Call::resolve(space, args);
         if commits_without_limits(space) {
-            run_committed(space, call, writes.is_empty(), reply)?;
+            run_committed_write(space, call, writes.is_empty(), reply)?;
         } else {
             legacy::commit(space, call);
         }
@@ -353,24 +358,26 @@ fn run_part(
     Ok(())
 }
 
-fn run_committed(
+fn run_committed_write(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
     is_last: bool,
     reply: &mut Reply,
 ) -> Outcome {
     reply.truncate(0);
-    // This flush was not tried out, so no memory is reserved for its journal.
+    // A final flush was not dry-run during the prepare, so no memory is reserved for its journal.
     let outcome = if is_last && space.range.is_some() && keyspace::is_flush(call) {
         flush_without_limits(space, call, reply)
     } else {
-        work::begin(u64::MAX, &Terms::UNLIMITED);
+        work::begin(u64::MAX, &Policy::UNLIMITED);
         transfers::run(space, call, reply)
     };
     match outcome {
-        // The receipt had the same error, so the client has been told.
+        // The prepare returned the same error, so the client already has it.
         Ok(()) | Err(Failure::Error(_)) => Ok(()),
-        Err(failure) => Err(limit(format!("ERR a committed write failed: {}", failure.text()))),
+        Err(failure) => {
+            Err(over_limit(format!("ERR a committed write failed: {}", failure.message())))
+        }
     }
 }
 
@@ -380,8 +387,8 @@ pub(super) fn flush_without_limits(
     call: Call<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    work::begin(u64::MAX, &Terms::UNLIMITED);
-    space.room = Room::UNLIMITED;
+    work::begin(u64::MAX, &Policy::UNLIMITED);
+    space.budget = Budget::UNLIMITED;
     space.tables_mut().commit();
     let outcome = call.run(space, reply);
     space.tables_mut().begin_journal();

@@ -1,5 +1,5 @@
-//! Reads of several groups without locks. If no key's stamp has changed between two rounds of reads, there was a moment
-//! between them at which all replies were true together.
+//! Lock-free reads across groups. If no key's version stamp changes between two rounds of reads, all replies were valid
+//! together at some instant between the rounds.
 
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::resp::{Protocol, Writer};
@@ -9,11 +9,11 @@ use sunstar_store::collection::Kind;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::{Entry, Located, Name};
+use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Answer;
 use sunstar_txn::dating::Validity;
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::envelope::split_aged;
+use sunstar_txn::envelope::strip_age_prefix;
 
 use super::answers::write_answer;
 use crate::calls::Outcome;
@@ -21,16 +21,16 @@ use crate::calls::call::Call;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::{Keyspace, Origin};
 use crate::calls::reply::Reply;
-use crate::commands::keyspace::slots::{keys_of, served_from};
-use crate::locks::conflicts::is_open;
+use crate::commands::keyspace::slots::{key_count, served_slots_from};
+use crate::locks::conflicts::is_unlocked;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
-use crate::state::applied::index_in;
+use crate::state::applied::index_of_version;
 
-/// The longest value that is read without a keyspace. It is far below every limit on replies.
-const DIRECT_BYTES_MAX: usize = 4 << 10;
+/// The largest value that the `AGE GET` fast path returns. It is far below every reply limit.
+const FAST_PATH_BYTES_MAX: usize = 4 << 10;
 
-/// `PEEK`, or `STAMP` if not `wants_reply`.
+/// Handles `PEEK`, a read with a version stamp of its keys, or `STAMP` (the stamp alone) if not `wants_reply`.
 pub(crate) fn peek(
     space: &mut Keyspace<'_>,
     mut call: Call<'_>,
@@ -39,34 +39,34 @@ pub(crate) fn peek(
 ) -> Outcome {
     call.scope.is_across = true;
     let mut validity = Validity::default();
-    let stamp = space.within(space.slot, call.scope, |space| {
+    let stamp = space.in_scope(space.slot, call.scope, |space| {
         let first = content_hash::of_counters(
             space.rules(),
-            [space.origin.group.0.into(), space.tables().upheaval()],
+            [space.origin.group.0.into(), space.tables().last_purge()],
         );
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
-            return Ok(stamp_of_slots(space, first));
+            return Ok(slots_version_stamp(space, first));
         }
         call.keys().try_fold(first, |stamp, key| {
             space.check_key(key)?;
-            // The read goes on past a lock, so that it waits for all its keys at once.
-            _ = space.use_key(key, LockMode::Shared);
+            // The check continues after a lock conflict, so that the read waits for all its keys at once.
+            _ = space.check_key_lock(key, LockMode::Shared);
             sunstar_meter::charge_bytes(20, key.len());
-            // A key that is not there has no version, and may have come and gone.
+            // A missing key has no version but may have been created and deleted, so the slot's last removal is used.
             let entry = space.entry(key);
-            validity = validity.and(validity_of(space, key, entry));
+            validity = validity.and(validity_window(space, key, entry));
             let sign = match entry {
-                Some(entry) => [1 + space.hidden_fields(key, entry), entry.meta().version],
+                Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
                 None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
                 None => [0, space.tables().last_removal(Slot::of_key(key))],
             };
             Ok::<_, Failure>(content_hash::of_words(stamp, &sign))
         })
     });
-    if matches!(stamp, Err(Failure::Elsewhere)) {
+    if matches!(stamp, Err(Failure::SlotNotServed)) {
         return write_answer(reply, &Answer::Foreign);
     }
-    if space.may_queue() {
+    if space.may_queue_for_lock() {
         return Err(Failure::Locked);
     }
     let mut rest = Vec::new();
@@ -77,71 +77,72 @@ pub(crate) fn peek(
     if wants_reply { call.run(space, reply) } else { Ok(()) }
 }
 
-/// The dates at which a key is as it was read. Clocks differ a little, so one group may still have a key when another has
-/// lost one of the same expiry.
-fn validity_of(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> Validity {
+/// Returns the time window in which a read of `key` is valid. Clocks differ slightly, so keys with the same expiry may
+/// expire at different moments in different groups.
+fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> Validity {
     let (any, slot) = (Validity::default(), Slot::of_key(key));
-    let Some(entry) = entry else { return Validity { locked_at: space.date(), ..any } };
+    let Some(entry) = entry else { return Validity { locked_at: space.unix_ms(), ..any } };
     let [_, next] = space.tables().deadlines_around(slot, entry);
-    let date = |deadline: u64| deadline.saturating_add_signed(space.tables().date_ahead_ms(slot));
-    // Fields that have expired leave no trace.
-    let locked_at = if entry.kind() == Some(Kind::Hash) { space.date() } else { any.locked_at };
+    let date = |deadline: u64| deadline.saturating_add_signed(space.tables().wall_offset_ms(slot));
+    // A hash may have lost expired fields at an unknown time, so its reply is valid only from now on.
+    let locked_at = if entry.kind() == Some(Kind::Hash) { space.unix_ms() } else { any.locked_at };
     Validity { locked_at, expiry: next.map_or(any.expiry, date), ..any }
 }
 
-/// A stamp that changes whenever a key comes or goes in the slots that `COUNTSLOTS` counts. It is a sum, so it does not
-/// matter where locks have cut the slots into calls.
-fn stamp_of_slots(space: &Keyspace<'_>, seed: u64) -> u64 {
+/// Returns a stamp that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is a
+/// sum, so it does not depend on how locks split the slots among calls.
+fn slots_version_stamp(space: &Keyspace<'_>, seed: u64) -> u64 {
     let stamp_of = |slot: Slot| {
-        let (removal, keys) = (space.tables().last_removal(slot), keys_of(space, slot) as u64);
+        let (removal, keys) = (space.tables().last_removal(slot), key_count(space, slot) as u64);
         if (removal, keys) == (0, 0) {
             return seed;
         }
         content_hash::of_words(seed, &[slot.number().into(), removal, keys])
     };
-    served_from(space.tables(), space.slot).map(stamp_of).fold(0, u64::wrapping_add)
+    served_slots_from(space.tables(), space.slot).map(stamp_of).fold(0, u64::wrapping_add)
 }
 
-/// `AGE`: a read with the index of its keys' last change. A gateway knows which entries were committed before it sent a
-/// pipeline. Replies that have been true since then were true together.
-pub(crate) fn age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
+/// Runs a read and also returns the log index of its keys' last change (`AGE`). A pipeline's reads are mutually
+/// consistent if all those indexes were committed before the gateway sent the pipeline.
+pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
     let (slot, origin) = (space.slot, space.origin);
-    let last = space.within(slot, call.scope, |space| {
+    let last = space.in_scope(slot, call.scope, |space| {
         let change_of = |key| match space.entry(key) {
-            Some(entry) if space.hidden_fields(key, entry) > 0 => origin.place.index,
+            Some(entry) if space.expired_field_count(key, entry) > 0 => origin.log_position.index,
             entry => last_change(space.tables(), origin, slot, entry),
         };
-        call.keys().map(change_of).max().unwrap_or(index_of(origin, space.tables().upheaval()))
+        call.keys().map(change_of).max().unwrap_or(log_index(origin, space.tables().last_purge()))
     });
     write_answer(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
-    space.reply_head = start;
+    space.reply_header_len = start;
     let outcome = call.run(space, reply);
-    reply.catch(start, outcome)
+    reply.catch_error(start, outcome)
 }
 
-/// Answers `AGE GET key` as directly as a native read. `None` leaves the call to [`age`], and nothing has happened.
+/// The fast path of [`read_age`] for a plain `GET`. Returns `None`, with no side effects, if it does not
+/// apply.
 #[inline]
-pub(crate) fn age_of_get(
+pub(crate) fn get_with_change_index(
     state: &State,
     origin: Origin,
     slot: Slot,
     call: &[u8],
 ) -> Option<Vec<u8>> {
-    let mut rest = split_aged(call)?.strip_prefix(b"\x03\0\0\0GET")?;
+    let mut rest = strip_age_prefix(call)?.strip_prefix(b"\x03\0\0\0GET")?;
     let (key, tables) = (take_argument(&mut rest).filter(|_| rest.is_empty())?, &state.tables);
-    let (at, name) = (Located::of_key(key), Name::of_key(key));
-    let is_plain = at.slot == slot && key.len() <= KEY_MAX && tables.moment().rules.locks_keys();
-    if !(is_plain && tables.serves(slot) && is_open(tables, at, key, LockMode::Shared)) {
+    let (at, name) = (Location::of_key(key), Name::of_key(key));
+    let is_plain = at.slot == slot && key.len() <= KEY_MAX && tables.context().rules.locks_keys();
+    if !(is_plain && tables.serves(slot) && is_unlocked(tables, at, key, LockMode::Shared)) {
         return None;
     }
-    let entry = tables.live_at(at, name);
+    let entry = tables.live_entry_at(at, name);
     let value = match entry {
-        Some(entry) => Some(entry.text()?.short().filter(|it| it.len() <= DIRECT_BYTES_MAX)?),
+        Some(entry) => Some(entry.text()?.short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?),
         None => None,
     };
     tables.touch(at, name);
-    state.lookups.update(|it| it.and(entry.is_some()));
+    state.lookups.update(|it| it.with_lookup(entry.is_some()));
     let mut bytes = Vec::with_capacity(24 + value.map_or(0, <[u8]>::len));
     Answer::begin_stamped(last_change(tables, origin, slot, entry).0, &mut bytes);
     let mut writer = Writer::new(&mut bytes, Protocol::Resp3);
@@ -152,13 +153,15 @@ pub(crate) fn age_of_get(
     Some(bytes)
 }
 
-/// The last entry that may have changed a key of this slot, which has this entry or none.
+/// Returns the index of the last log entry that may have changed a key. `entry` is `None` for a missing key.
 fn last_change(tables: &SlotTables, origin: Origin, slot: Slot, entry: Option<&Entry>) -> Index {
     let version = entry.map_or_else(|| tables.last_removal(slot), |it| it.meta().version);
-    index_of(origin, version).max(index_of(origin, tables.upheaval()))
+    log_index(origin, version).max(log_index(origin, tables.last_purge()))
 }
 
-/// The index of a version. One from another group's log has come with its slot, and `upheaval` has the index of that arrival.
-fn index_of(origin: Origin, version: u64) -> Index {
-    index_in(origin.group, version).filter(|&index| index <= origin.place.index).unwrap_or_default()
+/// Returns a key version's log index; 0 for a version from another group, since the slot's arrival is tracked separately.
+fn log_index(origin: Origin, version: u64) -> Index {
+    index_of_version(origin.group, version)
+        .filter(|&index| index <= origin.log_position.index)
+        .unwrap_or_default()
 }

@@ -1,32 +1,32 @@
 //! Keeps the order of a pipeline whose commands run in several groups at once.
 //!
-//! The gateway first locks all the commands' keys, and only then sends the commands. So whoever sees the effect of one command cannot
-//! find the key of another as it was before. That is two-phase locking without a commit: each command stands by itself, and
-//! a lock that is left behind just lapses.
+//! The gateway first locks all the commands' keys, and only then sends the commands. So a client that sees one
+//! command's effect cannot see another command's key unchanged. That is two-phase locking without a commit: each
+//! command takes effect independently, and an abandoned lock expires.
 
 use sunstar_store::indexes::{KeyLock, Lock, LockKind};
 use sunstar_txn::Answer;
-use sunstar_txn::locks::TAKEN;
+use sunstar_txn::locks::ACQUIRED_PREFIX;
 
 use crate::calls::Outcome;
-use crate::calls::failure::{Failure, fixed};
+use crate::calls::failure::{Failure, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::commands::blocking::has_watchers;
-use crate::locks::conflicts::{Conflict, Locker, find};
+use crate::locks::conflicts::{Conflict, LockRequester, find};
 use crate::locks::leases::{self, LEASE_MS};
 use crate::locks::queue::{self, QueuePosition};
 use crate::planted::{PlantedBug, is_planted};
 
-const LAPSED: Failure = fixed(
+const LOCK_EXPIRED: Failure = static_error(
     "TRYAGAIN it has reached its group too late to keep its place in the pipeline. Nothing was executed",
 );
 
-/// `LOCKS TAKE`: locks those keys of pipelines that are free. It waits for nobody, so anybody may wait for it.
+/// Handles `LOCKS TAKE`: locks the unlocked keys of a pipeline. It never waits, so it cannot deadlock.
 ///
-/// One command may fill a `recurring` key and another use it. A client that waits for several groups could not be served between
-/// the two, so such a key is refused in a slot that has such a client.
-pub(crate) fn take(
+/// One command may push to a `recurring` key and another use it. A client blocked across groups could not be served
+/// between the two, so recurring keys are rejected in slots with such clients.
+pub(crate) fn take_locks(
     space: &mut Keyspace<'_>,
     nonce: u64,
     ticket: u64,
@@ -35,29 +35,31 @@ pub(crate) fn take(
     reply: &mut Reply,
 ) {
     let (keeper, tables) = (space.slot, space.tables_mut());
-    let (turn, can_keep) =
-        (QueuePosition::of(tables, keeper, ticket), !queue::is_leaving(tables, keeper));
+    let (turn, can_keep) = (
+        QueuePosition::for_ticket(tables, keeper, ticket),
+        !queue::is_migration_queued(tables, keeper),
+    );
     let is_free = |key: KeyLock| {
         can_keep
             && key.slot().is_some_and(|slot| {
                 tables.serves(slot)
                     && !(key.conflict_with(recurring).is_some() && has_watchers(tables, slot))
             })
-            && find(tables, key, |it| it.kind.is_granted() || turn.follows(it)).is_none()
+            && find(tables, key, |it| it.kind.is_granted() || turn.is_behind(it)).is_none()
     };
     let refused: Vec<_> = keys.extract_if(.., |key| !is_free(*key)).collect();
     queue::leave(tables, keeper, ticket);
     if !keys.is_empty() {
         leases::put(tables, keeper, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
     }
-    let mut answer = TAKEN.to_vec();
+    let mut answer = ACQUIRED_PREFIX.to_vec();
     KeyLock::write_list(&refused, &mut answer);
-    reply.encoded(&answer);
+    reply.push_raw(&answer);
 }
 
-/// `RELEASE`: releases a pipeline's lock.
+/// Handles `RELEASE`: releases a pipeline's lock.
 pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -> Outcome {
-    let lock = leases::owned(space.tables(), space.slot, LockKind::Pipeline, nonce);
+    let lock = leases::by_owner(space.tables(), space.slot, LockKind::Pipeline, nonce);
     let name = lock.map(|it| it.name.clone());
     if let Some(name) = name.or_else(|| space.tables().name_of_slot_lock(nonce, space.slot)) {
         space.record_cursor(&name).remove();
@@ -66,39 +68,42 @@ pub(crate) fn release(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -
     Ok(())
 }
 
-/// `IN`: lets the call use the keys of the pipeline's lock with this nonce. The caller leaves the slot afterwards.
-pub(crate) fn enter(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
-    if enter_lock(space, nonce) || is_planted(PlantedBug::LapsedClaimEntered) {
+/// Handles `IN`: lets the call use the keys locked by pipeline `nonce`. The caller must leave the slot afterwards.
+pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Outcome {
+    if try_use_pipeline_lock(space, nonce) || is_planted(PlantedBug::LapsedClaimEntered) {
         Ok(())
     } else {
-        Err(LAPSED)
+        Err(LOCK_EXPIRED)
     }
 }
 
-/// Enters a pipeline's lock and returns whether it is still there. Its use in an entry renews its lease, however long its
-/// commands take together.
-fn enter_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
+/// Runs the call under a pipeline's lock, and returns whether the lock still exists. Each use in a log entry renews the
+/// lease, so the pipeline may take any time.
+fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let (slot, tables) = (space.slot, space.tables());
-    let Some(lock) = leases::owned(tables, slot, LockKind::Pipeline, nonce) else {
-        let has_slot_lock = tables.enter_slot_lock(nonce, slot);
-        if has_slot_lock && space.is_in_entry() {
+    let Some(lock) = leases::by_owner(tables, slot, LockKind::Pipeline, nonce) else {
+        let has_slot_lock = tables.grant_access_by_lock(nonce, slot);
+        if has_slot_lock && space.is_in_log_entry() {
             space.tables_mut().renew_slot_lock(nonce, slot, LEASE_MS);
         }
         return has_slot_lock;
     };
-    tables.enter_slot(slot);
-    if leases::is_due(tables, lock) && space.is_in_entry() {
-        let (keeper, name) = (lock.keeper, lock.name.clone());
+    tables.grant_slot_access(slot);
+    if leases::needs_renewal(tables, lock) && space.is_in_log_entry() {
+        let (keeper, name) = (lock.home_slot, lock.name.clone());
         leases::put(space.tables_mut(), keeper, &name, &[], LEASE_MS);
     }
-    // A client that one of the pipeline's commands wakes has its turn after the other commands.
-    space.usage.locker = Locker { owner: Some(nonce), seniority: Some(0) };
+    // A blocked client woken by one of the pipeline's commands is served after the remaining commands.
+    space.key_usage.lock_requester = LockRequester { owner: Some(nonce), priority: Some(0) };
     true
 }
 
-/// `PAST`: a read of many slots waits only for the pipeline locks that its first try has found, or it would starve. On that
-/// first try, returns the answer that lists them, if there are any.
-pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+/// Makes a multi-slot read wait only for the pipeline locks that existed at its first attempt, so that it cannot starve
+/// (`PAST`). On the first attempt, returns an answer that lists those locks, if any.
+pub(crate) fn check_earlier(
+    space: &Keyspace<'_>,
+    known: &[u8],
+) -> Result<Option<Vec<u8>>, Failure> {
     let tables = space.tables();
     let locks =
         tables.locks().filter(|it| it.kind == LockKind::Pipeline).map(|it| (it.owner, Some(it)));
@@ -107,7 +112,8 @@ pub(crate) fn find_earlier(space: &Keyspace<'_>, known: &[u8]) -> Result<Option<
         let found: Vec<_> = all.flat_map(|(nonce, _)| nonce.to_le_bytes()).collect();
         return Ok((!found.is_empty()).then(|| Answer::Claims(&found).to_bytes()));
     }
-    let wait_for = |lock: &Lock| space.meet(Conflict::of(lock, lock.keys[0].exclusive()));
+    let wait_for =
+        |lock: &Lock| space.conflict(Conflict::from_lock(lock, lock.keys[0].exclusive()));
     let earlier = all.find(|(nonce, _)| known.as_chunks().0.contains(&nonce.to_le_bytes()));
     earlier.map_or(Ok(None), |(_, lock)| Err(lock.map_or(Failure::Locked, wait_for)))
 }

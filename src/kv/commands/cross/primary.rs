@@ -10,93 +10,101 @@ use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{Envelope, Extent};
 use sunstar_txn::{Answer, Keepers, NO_FENCE, SlotRanges, Transaction};
 
-use super::answers::{begin_committed, write_answer};
-use super::participant::admit;
+use super::answers::{write_answer, write_commit_header};
+use super::participant::begin;
 use super::prepared::Prepared;
-use super::proposal::{Proposal, validity_of};
+use super::proposal::{TxnStep, validity_window};
 use super::{fetching, grouped, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::remote::Remote;
 use crate::calls::reply::Reply;
-use crate::calls::usage::Usage;
+use crate::calls::usage::KeyUsage;
 use crate::calls::wait::Attempt;
 use crate::calls::words::Arguments;
 use crate::calls::{Outcome, whole};
-use crate::commands::blocking::{OwedKeys, serve_guests};
+use crate::commands::blocking::{AwaitedKeys, pop_and_serve_waiters};
 use crate::planted::{PlantedBug, is_planted};
 
-/// One run of a transaction's call at its primary.
-struct Run {
+/// The result of executing a transaction's call once in its primary slot.
+struct CommitAttempt {
     outcome: Outcome,
     reply: Reply,
-    remote: Box<Remote>,
-    usage: Usage,
-    /// The call's requests have used up its memory, so preparing them would only take more.
+    remote_requests: Box<Remote>,
+    key_usage: KeyUsage,
+    /// Whether the requests alone exceeded the call's memory limit, so that preparing them is pointless.
     is_too_large: bool,
 }
 
-/// A transaction's call, and the receipts of the other slots.
+/// A transaction's call, and the prepared replies of the other slots.
 #[derive(Clone, Copy)]
-pub(crate) struct Work<'a> {
-    pub(crate) receipts: &'a [u8],
-    /// The encoded keepers, if the step is grouped.
-    pub(crate) keepers: Option<&'a [u8]>,
+pub(crate) struct TryCommit<'a> {
+    pub(crate) prepared_replies: &'a [u8],
+    /// The encoded map from slots to the slot with their group's prepare record, if the transaction prepares per group.
+    pub(crate) record_slots: Option<&'a [u8]>,
     pub(crate) call: &'a [&'a [u8]],
 }
 
-/// `TRY` and `TRYHOLD`: runs the call, and commits it if the receipts answer all its requests.
-pub(crate) fn attempt(
+/// Handles `TRY` and `TRYHOLD`: runs the call, and commits it if the other slots have prepared all its requests.
+pub(crate) fn try_commit(
     space: &mut Keyspace<'_>,
-    mut proposal: Proposal,
+    mut proposal: TxnStep,
     locks_primary: bool,
-    work: Work<'_>,
+    work: TryCommit<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let fence = fence_of(space);
-    let opened = work.open(space)?;
-    let is_first = proposal.transaction.fence == NO_FENCE && work.receipts.is_empty();
+    let fence = current_abort_fence(space);
+    let opened = work.decode(space)?;
+    let is_first = proposal.transaction.fence == NO_FENCE && work.prepared_replies.is_empty();
     if !is_first && proposal.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         return write_answer(reply, &Answer::Aborted);
     }
     proposal.transaction.fence = fence;
-    let Some(mut prepared) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
-    proposal.date(space, &mut prepared);
-    if proposal.is_grouped {
-        fetching::fetch_call(space.tables(), work.call);
+    let Some(mut prepared) = begin(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
+    proposal.set_time(space, &mut prepared);
+    if proposal.group_wide {
+        fetching::prefetch_call(space.tables(), work.call);
     }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
-    let mut run = Run::of(space, &proposal, &prepared, opened);
-    let validity = run.validity(space, &proposal);
+    let mut run = CommitAttempt::of(space, &proposal, &prepared, opened);
+    let validity = run.validity_window(space, &proposal);
     if let Some(date) =
-        run.later_date(space, &prepared, validity).filter(|_| proposal.terms.is_some())
+        run.retry_timestamp(space, &prepared, validity).filter(|_| proposal.ordering.is_some())
     {
         drop(run);
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
-        prepared.context.set_date(date);
-        run = Run::of(space, &proposal, &prepared, work.open(space)?);
+        prepared.context.set_wall_clock_ms(date);
+        run = CommitAttempt::of(space, &proposal, &prepared, work.decode(space)?);
     }
-    let Run { outcome, reply: response, remote, usage, is_too_large } = run;
-    if remote.needs_ranges {
+    let CommitAttempt { outcome, reply: response, remote_requests, key_usage, is_too_large } = run;
+    if remote_requests.needs_slot_ranges {
         space.roll_back(savepoint);
         return write_answer(reply, &Answer::NeedsRuns);
     }
-    let is_stale = proposal.terms.is_some_and(|it| !it.holds_at(prepared.context.date()));
-    let needs = remote.needs(is_stale);
+    let is_stale = proposal.ordering.is_some_and(|it| !it.holds_at(prepared.context.unix_ms()));
+    let needs = remote_requests.requests_to_prepare(is_stale);
     if let Some(refusal) =
-        proposal.judge(space, &mut prepared, usage, locks_primary && !needs.is_empty())
+        proposal.validate(space, &mut prepared, key_usage, locks_primary && !needs.is_empty())
     {
         space.roll_back(start);
         return proposal.refuse(space, refusal, reply);
     }
-    if is_too_large || outcome.as_ref().is_err_and(Failure::is_limit) && !remote.has_guessed() {
+    if is_too_large
+        || outcome.as_ref().is_err_and(Failure::is_limit) && !remote_requests.has_guessed()
+    {
         return outcome;
     }
     if needs.is_empty() {
-        return commit(space, &proposal.transaction, &remote, outcome.map(|()| response), reply);
+        return commit(
+            space,
+            &proposal.transaction,
+            &remote_requests,
+            outcome.map(|()| response),
+            reply,
+        );
     }
     space.roll_back(savepoint);
     if locks_primary {
@@ -108,15 +116,15 @@ pub(crate) fn attempt(
     Ok(())
 }
 
-impl<'a> Work<'a> {
-    fn open(self, space: &Keyspace<'_>) -> Result<(Box<Remote>, &'a [&'a [u8]]), Failure> {
-        let mut remote = Box::new(Remote::new(self.receipts).ok_or(MALFORMED)?);
-        if let Some(keepers) = self.keepers {
-            remote.keepers = Some(Keepers::read(keepers, space.slot).ok_or(MALFORMED)?);
+impl<'a> TryCommit<'a> {
+    fn decode(self, space: &Keyspace<'_>) -> Result<(Box<Remote>, &'a [&'a [u8]]), Failure> {
+        let mut remote = Box::new(Remote::new(self.prepared_replies).ok_or(MALFORMED)?);
+        if let Some(keepers) = self.record_slots {
+            remote.record_slots = Some(Keepers::read(keepers, space.slot).ok_or(MALFORMED)?);
         }
         let call = match Envelope::read(self.call) {
-            Some(Envelope::Ranges(firsts, call)) if self.keepers.is_none() => {
-                remote.ranges = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
+            Some(Envelope::WholeKeyspace(firsts, call)) if self.record_slots.is_none() => {
+                remote.slot_ranges = Some(SlotRanges::read(firsts, space.slot).ok_or(MALFORMED)?);
                 call
             }
             _ => self.call,
@@ -125,61 +133,64 @@ impl<'a> Work<'a> {
     }
 }
 
-impl Run {
+impl CommitAttempt {
     fn of(
         space: &mut Keyspace<'_>,
-        proposal: &Proposal,
+        proposal: &TxnStep,
         prepared: &Prepared,
         (remote, call): (Box<Remote>, &[&[u8]]),
     ) -> Self {
-        let mut reply = space.outer_reply(Vec::new());
+        let mut reply = space.new_client_reply(Vec::new());
         space.remote = Some(remote);
-        space.attempt = if proposal.is_woken() { Attempt::Last } else { Attempt::Only };
+        space.attempt =
+            if proposal.is_for_woken_waiter() { Attempt::Last } else { Attempt::NoWait };
         let mut run = |space: &mut Keyspace<'_>| {
             let outcome = prepared.context.apply(space, |space| run_call(space, call, &mut reply));
-            let is_large = proposal.is_grouped && reply.len() > grouped::BYTES_MAX;
+            let is_large = proposal.group_wide && reply.len() > grouped::PREPARE_BYTES_MAX;
             if is_large && space.rules().reports_large_replies() {
                 return Err(grouped::refuse_large_reply(space));
             }
             outcome
         };
-        let (outcome, usage) = space.using(proposal.usage(prepared), |space| {
-            if proposal.is_grouped { grouped::as_step(space, false, run) } else { run(space) }
+        let (outcome, key_usage) = space.with_usage(proposal.usage(prepared), |space| {
+            if proposal.group_wide { grouped::run_step(space, false, run) } else { run(space) }
         });
-        let is_too_large = matches!(outcome, Err(Failure::NoRoom(_))) && space.working_memory() > 0;
+        let is_too_large =
+            matches!(outcome, Err(Failure::NoMemory(_))) && space.working_memory() > 0;
         Self {
             outcome,
             reply,
-            remote: space.remote.take().expect("it was put there"),
-            usage,
+            remote_requests: space.remote.take().expect("it was put there"),
+            key_usage,
             is_too_large,
         }
     }
 
-    /// The dates at which the replies of all slots are true. The clock of a slot that is far ahead is ignored.
-    fn validity(&self, space: &Keyspace<'_>, proposal: &Proposal) -> Validity {
-        let mut others = proposal.terms.unwrap_or_default().validity;
-        if others.locked_at > space.date() + 2 * SKEW_MAX_MS {
+    /// Returns the time window in which the replies of all slots are valid. Ignores a slot whose clock is far ahead.
+    fn validity_window(&self, space: &Keyspace<'_>, proposal: &TxnStep) -> Validity {
+        let mut others = proposal.ordering.unwrap_or_default().validity;
+        if others.locked_at > space.unix_ms() + 2 * SKEW_MAX_MS {
             others.locked_at = 0;
         }
-        others.and(validity_of(space, &self.usage))
+        others.and(validity_window(space, &self.key_usage))
     }
 
-    /// A later date at which the call has to run instead, if any (`txn/dating`). A script must not see an earlier time than
-    /// the last script on its keys.
-    fn later_date(
+    /// Returns a later timestamp with which the call must rerun, if any (`txn/dating`). Time must not go backwards
+    /// between scripts on the same keys.
+    fn retry_timestamp(
         &self,
         space: &Keyspace<'_>,
         prepared: &Prepared,
         validity: Validity,
     ) -> Option<u64> {
         let for_expiry = validity.has_lapsed().then_some(validity.locked_at);
-        let for_script = (self.remote.has_read_time && !prepared.is_renewed).then(|| space.date());
-        for_expiry.max(for_script).filter(|&date| date > prepared.context.date())
+        let for_script =
+            (self.remote_requests.has_read_clock && !prepared.is_renewed).then(|| space.unix_ms());
+        for_expiry.max(for_script).filter(|&date| date > prepared.context.unix_ms())
     }
 }
 
-/// Commits the transaction: the call's effect here stands, and the other slots must follow.
+/// Commits the transaction: keeps the call's writes in this slot, and records the decision for the other slots.
 fn commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
@@ -187,79 +198,81 @@ fn commit(
     outcome: Result<Reply, Failure>,
     reply: &mut Reply,
 ) -> Outcome {
-    decide(space, transaction, remote.slots(), reply)?;
+    record_commit(space, transaction, remote.slots(), reply)?;
     match outcome {
         Ok(response) => reply.append(response),
-        Err(failure) => reply.error(failure.text()),
+        Err(failure) => reply.error(failure.message()),
     }
     Ok(())
 }
 
-/// Stores the decision that these slots must execute their writes, and begins the answer.
-pub(crate) fn decide(
+/// Stores the commit decision for `slots`, and writes the header of the answer.
+pub(crate) fn record_commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
     slots: Vec<Slot>,
     reply: &mut Reply,
 ) -> Outcome {
     if !slots.is_empty() {
-        // The call's own data need room, and the decision does not.
-        space.check_data()?;
-        space.room.check(space.tables().bytes(), std::mem::take(&mut space.brings_data))?;
+        // The memory limits apply to the call's own data, but not to the decision record.
+        space.check_maxmemory()?;
+        space.budget.check(space.tables().bytes(), std::mem::take(&mut space.adds_data))?;
         let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
         space.put_record(&decision_name(transaction.nonce), &decision, 0);
         space.exempt_record();
     }
-    begin_committed(space, slots, reply);
+    write_commit_header(space, slots, reply);
     Ok(())
 }
 
-/// Runs the call of one client, or those of several.
+/// Runs a transaction's call, which may bundle the calls of several clients.
 pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     match Envelope::read(call) {
-        Some(Envelope::Each(calls)) => run_each(space, calls, reply),
+        Some(Envelope::SharedCalls(calls)) => run_batched_calls(space, calls, reply),
         Some(Envelope::Serve(id, pop @ [_, ..]))
             if space.remote.is_some() && space.rules().serves_guests() =>
         {
-            serve_guests(space, id, pop, reply)
+            pop_and_serve_waiters(space, id, pop, reply)
         }
         _ => space.call(call, reply),
     }
 }
 
-/// Runs the calls of several clients, one after another. A limit undoes all of them.
-fn run_each(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
+/// Runs the calls of several clients in order. Exceeding a limit rolls all of them back.
+fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.array(calls.len());
-    let mut owed = OwedKeys::new(space.rules().serves_waiters_between_calls());
+    let mut owed = AwaitedKeys::new(space.rules().serves_waiters_between_calls());
     let mut arguments = Arguments::new();
     for call in calls {
         let start = reply.len();
-        let args = arguments.read(call).ok_or(MALFORMED)?;
-        let outcome = owed.guard(space, |space| space.call(args, reply));
-        reply.catch(start, outcome)?;
+        let args = arguments.parse(call).ok_or(MALFORMED)?;
+        let outcome = owed.run_guarded(space, |space| space.call(args, reply));
+        reply.catch_error(start, outcome)?;
         whole::check_reply(space, reply)?;
     }
     Ok(())
 }
 
-/// `RESOLVE`: returns the transaction's decision, and aborts the transaction if it has neither a decision nor a lease.
+/// Handles `RESOLVE`: returns the transaction's decision, and aborts the transaction if it has neither a decision nor a
+/// lease.
 pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
     if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
-    if let Ok(Some(prepared)) = Prepared::of(space, transaction) {
-        // The transaction's own coordinator asks without a lease.
+    if let Ok(Some(prepared)) = Prepared::find(space, transaction) {
+        // The transaction's own coordinator sends `lease_ms` 0, so it can abort before the lease ends.
         let has_lease =
-            space.now_ms() < prepared.until_ms || is_planted(PlantedBug::AskingRenewsHold);
+            space.now_ms() < prepared.lease_end_ms || is_planted(PlantedBug::AskingRenewsHold);
         if has_lease && transaction.lease_ms > 0 {
             return Answer::Alive;
         }
         prepared.remove(space);
-        transfers::unstage(space, transaction.nonce);
+        transfers::remove_staged_values(space, transaction.nonce);
     }
-    let fence = fence_of(space);
-    // A gateway may remember a higher fence, from before a recovery emptied the slot. No later abort may raise the fence to that value.
+    let fence = current_abort_fence(space);
+    // Raise the abort fence above the transaction's own, which may be higher than the slot's if a recovery emptied the
+    // slot. Otherwise a later abort could make the two match.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
         space.put_record(&[FENCE], &(transaction.fence + 1).to_le_bytes(), 0);
         space.exempt_record();
@@ -267,13 +280,13 @@ pub(crate) fn resolve(space: &mut Keyspace<'_>, transaction: &Transaction) -> An
     Answer::Aborted
 }
 
-/// `FORGET`: removes the decision, once every slot has executed its writes.
+/// Handles `FORGET`: removes the decision, once every slot has executed its writes.
 pub(crate) fn forget(space: &mut Keyspace<'_>, it: &Transaction, reply: &mut Reply) -> Outcome {
     space.record_cursor(&decision_name(it.nonce)).remove();
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn fence_of(space: &Keyspace<'_>) -> u64 {
+pub(crate) fn current_abort_fence(space: &Keyspace<'_>) -> u64 {
     space.record(&[FENCE]).and_then(|record| take_word(&mut record.value())).unwrap_or(0)
 }

@@ -1,122 +1,133 @@
-//! A transaction as its steps name it, and what follows for its locks and its date in one slot.
+//! The transaction header of a step, and the rules for taking its locks and choosing its timestamp in one slot.
 
 use sunstar_base::Rules;
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_txn::dating::{Terms, Timing, Validity};
 use sunstar_txn::envelope::Header;
-use sunstar_txn::locks::ticket_of;
-use sunstar_txn::{Answer, LARGE_REPLY, Transaction};
+use sunstar_txn::locks::lock_queue_ticket;
+use sunstar_txn::{Answer, REPLY_TOO_LARGE, Transaction};
 
-use super::answers::{refuse, write_answer};
+use super::answers::{reject, write_answer};
 use super::prepared::Prepared;
 use crate::calls::Outcome;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
-use crate::calls::usage::{Role, Usage};
-use crate::locks::conflicts::{Conflict, Locker};
+use crate::calls::usage::{KeyUsage, LockRole};
+use crate::locks::conflicts::{Conflict, LockRequester};
 use crate::locks::queue::QueuePosition;
 use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Clone, Copy)]
-pub(crate) struct Proposal {
+pub(crate) struct TxnStep {
     pub(crate) transaction: Transaction,
-    /// The ticket and the date. `None` before cluster version 5, and from the Rust clients of that time.
-    pub(crate) terms: Option<Terms>,
-    /// The step may use all slots of its group.
-    pub(crate) is_grouped: bool,
+    /// The lock queue ticket and the proposed timestamp. `None` before cluster version 5, and from older Rust clients.
+    pub(crate) ordering: Option<Terms>,
+    /// Whether the transaction step may use all slots of its group.
+    pub(crate) group_wide: bool,
 }
 
-/// Why a step cannot go on now.
+/// The reason that a transaction step is rejected.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusal {
     Locked(Conflict),
-    /// This group's clock has yet to reach a date of expiry that the transaction has passed.
-    Premature,
-    /// The group cannot take a grouped step, so the transaction has to go slot by slot.
-    Strayed,
-    /// The receipt or the reply is too large for a grouped step.
+    /// The transaction saw a key as expired that has not yet expired by this group's clock.
+    ClockBehind,
+    /// The step cannot run for the whole group at once, so the transaction must prepare slot by slot.
+    NeedsPerSlotSteps,
+    /// The replies are too large for a step that covers the whole group.
     LargeReply,
 }
 
-impl Proposal {
-    pub(crate) fn of(Header { transaction, terms, is_grouped }: Header, rules: Rules) -> Self {
-        Self { transaction, terms: terms.filter(|_| rules.has_transaction_terms()), is_grouped }
+impl TxnStep {
+    pub(crate) fn new(Header { transaction, terms, is_grouped }: Header, rules: Rules) -> Self {
+        Self {
+            transaction,
+            ordering: terms.filter(|_| rules.has_transaction_terms()),
+            group_wide: is_grouped,
+        }
     }
 
-    pub(crate) fn is_woken(&self) -> bool {
-        self.terms.is_some_and(|terms| terms.is_woken)
+    pub(crate) fn is_for_woken_waiter(&self) -> bool {
+        self.ordering.is_some_and(|terms| terms.is_woken)
     }
 
-    pub(crate) fn turn(&self, space: &Keyspace<'_>) -> QueuePosition {
+    pub(crate) fn queue_position(&self, space: &Keyspace<'_>) -> QueuePosition {
         let Transaction { since, nonce, .. } = self.transaction;
-        QueuePosition::of(
+        QueuePosition::for_ticket(
             space.tables(),
             space.slot,
-            self.terms.map_or(ticket_of(since, nonce), |it| it.ticket),
+            self.ordering.map_or(lock_queue_ticket(since, nonce), |it| it.ticket),
         )
     }
 
-    /// The usage with which the transaction's commands begin. The owner of a range has waited for the locks in it, but not
-    /// for later reservations.
-    pub(crate) fn usage(&self, prepared: &Prepared) -> Usage {
-        let seniority =
-            (self.is_woken() || prepared.last.is_some()).then_some(self.transaction.since);
-        let locker = Locker { owner: Some(self.transaction.nonce), seniority };
+    /// Returns the initial lock-tracking state for the transaction's commands. The owner of a slot range has waited for
+    /// existing locks, but does not wait for later reservations.
+    pub(crate) fn usage(&self, prepared: &Prepared) -> KeyUsage {
+        let priority = (self.is_for_woken_waiter() || prepared.last_slot.is_some())
+            .then_some(self.transaction.since);
+        let lock_requester = LockRequester { owner: Some(self.transaction.nonce), priority };
         let whole = || {
             prepared
                 .is_renewed
-                .then_some(KeyLock::of_all(LockMode::Exclusive))
+                .then_some(KeyLock::of_all_slots(LockMode::Exclusive))
                 .into_iter()
                 .collect()
         };
-        Usage {
-            locker,
-            owned: prepared.keys.clone().unwrap_or_else(whole),
-            ..Usage::new(Role::Transaction)
+        KeyUsage {
+            lock_requester,
+            owned_locks: prepared.locked_keys.clone().unwrap_or_else(whole),
+            ..KeyUsage::new(LockRole::Transaction)
         }
     }
 
-    /// Gives the record the proposed date, unless this group's clock is too far from it. Returns whether the record has that date.
-    pub(crate) fn date(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
-        let Some(terms) = self.terms.filter(|_| !is_planted(PlantedBug::OwnDates)) else {
+    /// Sets the record's timestamp to the proposed one, unless the clock skew is too large. Returns whether they match.
+    pub(crate) fn set_time(&self, space: &Keyspace<'_>, prepared: &mut Prepared) -> bool {
+        let Some(terms) = self.ordering.filter(|_| !is_planted(PlantedBug::OwnDates)) else {
             return false;
         };
-        if terms.suits(space.date()) || terms.is_confirmed && self.transaction.home == space.slot {
-            prepared.context.set_date(terms.date);
+        if terms.suits(space.unix_ms()) || terms.is_confirmed && self.transaction.home == space.slot
+        {
+            prepared.context.set_wall_clock_ms(terms.date);
         }
-        prepared.context.date() == terms.date
+        prepared.context.unix_ms() == terms.date
     }
 
-    /// Why what the commands have found cannot stand, if it cannot. Otherwise, with `locks`, their keys are added to the record.
-    pub(crate) fn judge(
+    /// Returns the reason to reject the commands' results, if any. Otherwise, if `locks`, adds their keys to the record.
+    pub(crate) fn validate(
         &self,
         space: &Keyspace<'_>,
         prepared: &mut Prepared,
-        usage: Usage,
+        usage: KeyUsage,
         locks: bool,
     ) -> Option<Refusal> {
         match usage.conflict.get().filter(|it| it.owner != 0) {
             Some(conflict) => Some(Refusal::Locked(conflict)),
-            None if usage.grouped.as_ref().is_some_and(|it| it.has_large_reply) => {
+            None if usage.group_step.as_ref().is_some_and(|it| it.has_large_reply) => {
                 Some(Refusal::LargeReply)
             }
-            None if self.is_grouped && self.has_strayed(space, &usage) => Some(Refusal::Strayed),
-            None if self.terms.is_some() && prepared.context.is_premature(space, &usage) => {
-                Some(Refusal::Premature)
+            None if self.group_wide && self.needs_fallback(space, &usage) => {
+                Some(Refusal::NeedsPerSlotSteps)
+            }
+            None if self.ordering.is_some()
+                && prepared.context.saw_premature_expiry(space, &usage) =>
+            {
+                Some(Refusal::ClockBehind)
             }
             None if locks => self.lock(space, prepared, usage).err(),
             None => None,
         }
     }
 
-    /// Whether a grouped step has strayed, or has used a slot that another of the transaction's keepers has locked. A move has
-    /// then brought the two into one group, and neither would see the other's writes.
-    fn has_strayed(&self, space: &Keyspace<'_>, usage: &Usage) -> bool {
+    /// Returns whether a per-group step was aborted, or used a slot locked by another prepare record of this
+    /// transaction. That happens when a migration puts two records into one group; neither would see the other's
+    /// writes.
+    fn needs_fallback(&self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
         let is_kept_elsewhere = |slot| {
             let mut own = space.tables().locks_of(slot, LockKind::Prepared, self.transaction.nonce);
-            own.any(|lock| lock.keeper != space.slot) && !is_planted(PlantedBug::KeepersShareGroup)
+            own.any(|lock| lock.home_slot != space.slot)
+                && !is_planted(PlantedBug::KeepersShareGroup)
         };
-        usage.grouped.as_ref().is_some_and(|it| it.has_strayed)
+        usage.group_step.as_ref().is_some_and(|it| it.needs_fallback)
             || usage.keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
     }
 
@@ -125,22 +136,24 @@ impl Proposal {
         &self,
         space: &Keyspace<'_>,
         prepared: &mut Prepared,
-        usage: Usage,
+        usage: KeyUsage,
     ) -> Result<(), Refusal> {
-        let Some(locked) = &mut prepared.keys else { return Ok(()) };
+        let Some(locked) = &mut prepared.locked_keys else { return Ok(()) };
         locked.extend(usage.keys.into_inner());
         KeyLock::normalize(locked);
-        // The keys were too many, and whole slots have taken their place.
-        if self.is_grouped && locked.iter().any(|key| key.is_whole()) {
-            return Err(Refusal::Strayed);
+        // There were too many keys, so their locks were escalated to whole slots.
+        if self.group_wide && locked.iter().any(|key| key.covers_whole_slot()) {
+            return Err(Refusal::NeedsPerSlotSteps);
         }
-        let (tables, turn) = (space.tables(), self.turn(space));
+        let (tables, turn) = (space.tables(), self.queue_position(space));
         for &key in &*locked {
-            // Too many keys have been replaced by a lock on the whole slot.
+            // A lock escalated to the whole slot covers keys that have not been checked for conflicts yet.
             let is_whole = key.exclusive() == KeyLock::of_slot(space.slot, LockMode::Exclusive);
-            let holder = is_whole
-                .then(|| Locker { seniority: Some(0), ..usage.locker }.blocker(tables, key));
-            let waiter = (!self.is_woken() && !key.is_within(&usage.owned))
+            let holder = is_whole.then(|| {
+                LockRequester { priority: Some(0), ..usage.lock_requester }
+                    .blocking_lock(tables, key)
+            });
+            let waiter = (!self.is_for_woken_waiter() && !key.is_within(&usage.owned_locks))
                 .then(|| turn.blocker(tables, key));
             holder.flatten().or(waiter.flatten()).map_or(Ok(()), |it| Err(Refusal::Locked(it)))?;
         }
@@ -156,22 +169,22 @@ impl Proposal {
         reply.truncate(0);
         match refusal {
             Refusal::Locked(it) => {
-                refuse(space, &Answer::Busy(it.since <= self.transaction.since), it, reply)
+                reject(space, &Answer::Busy(it.holder_since <= self.transaction.since), it, reply)
             }
-            Refusal::Premature => write_answer(reply, &Answer::Busy(false)),
-            Refusal::Strayed => write_answer(reply, &Answer::Foreign),
+            Refusal::ClockBehind => write_answer(reply, &Answer::Busy(false)),
+            Refusal::NeedsPerSlotSteps => write_answer(reply, &Answer::Foreign),
             Refusal::LargeReply => {
-                reply.encoded(LARGE_REPLY);
+                reply.push_raw(REPLY_TOO_LARGE);
                 Ok(())
             }
         }
     }
 
-    /// Begins `Needs` or a receipt, which [`Self::end_answer`] must end.
+    /// Starts a `Needs` or `Receipt` answer, which [`Self::end_answer`] must finish.
     pub(crate) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
         let mut bytes = answer.to_bytes();
-        bytes[0] |= self.terms.map_or(0, |_| Timing::MARK);
-        reply.encoded(&bytes);
+        bytes[0] |= self.ordering.map_or(0, |_| Timing::PRESENT_BIT);
+        reply.push_raw(&bytes);
     }
 
     pub(crate) fn end_answer(
@@ -181,17 +194,18 @@ impl Proposal {
         validity: Validity,
         reply: &mut Reply,
     ) {
-        if self.terms.is_some() {
-            reply.encoded(
-                &Timing { now: space.date(), date: prepared.context.date(), validity }.to_bytes(),
+        if self.ordering.is_some() {
+            reply.push_raw(
+                &Timing { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity }
+                    .to_bytes(),
             );
         }
     }
 }
 
-/// How the replies of commands with this usage depend on the date.
-pub(crate) fn validity_of(space: &Keyspace<'_>, usage: &Usage) -> Validity {
-    let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned));
-    let locked_at = if has_new_keys { space.date() } else { 0 };
+/// Returns the time window in which the replies of the commands tracked by `usage` are valid.
+pub(crate) fn validity_window(space: &Keyspace<'_>, usage: &KeyUsage) -> Validity {
+    let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned_locks));
+    let locked_at = if has_new_keys { space.unix_ms() } else { 0 };
     Validity { locked_at, expiry: usage.expiries.get().1, is_dated: usage.has_read_clock.get() }
 }

@@ -1,27 +1,27 @@
-//! Reads the replies that other slots have given.
+//! Parses the RESP replies of other slots.
 
 use sunstar_base::decimal;
 
-pub(crate) fn number_in(response: &[u8]) -> i64 {
+pub(crate) fn parse_int(response: &[u8]) -> i64 {
     decimal::read(response[1..].trim_ascii_end()).unwrap_or(0)
 }
 
-/// The bytes of a bulk string reply; `None` for null.
-pub(crate) fn bulk_in(response: &[u8]) -> Option<&[u8]> {
+/// Returns the bytes of a bulk string reply; `None` for null.
+pub(crate) fn parse_bulk(response: &[u8]) -> Option<&[u8]> {
     response.starts_with(b"$").then(|| &body_of(response)[..body_of(response).len() - 2])
 }
 
-/// What follows a reply's first line.
+/// Returns the bytes after a reply's first line.
 pub(crate) fn body_of(response: &[u8]) -> &[u8] {
     response.iter().position(|&byte| byte == b'\n').map_or(&[], |end| &response[end + 1..])
 }
 
-/// The elements of an array of bulk strings.
-pub(crate) fn strings_in(response: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+/// Returns the elements of an array of bulk strings.
+pub(crate) fn parse_strings(response: &[u8]) -> impl Iterator<Item = Vec<u8>> {
     let mut rest = body_of(response);
     std::iter::from_fn(move || {
         let (line, body) = rest.split_at(rest.len() - body_of(rest).len());
-        let length = usize::try_from(number_in(Some(line).filter(|it| !it.is_empty())?)).ok()?;
+        let length = usize::try_from(parse_int(Some(line).filter(|it| !it.is_empty())?)).ok()?;
         rest = body.get(length + 2..)?;
         Some(body[..length].to_vec())
     })

@@ -9,22 +9,23 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::state::State;
 
-/// Fails as the command would if none of its keys were there.
+/// Validates a command's arguments by running it on an empty keyspace.
 pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    run_on(space, &mut State::scratch(space.tables().moment()), |copies| {
+    run_on(space, &mut State::new_scratch(space.tables().context()), |copies| {
         copies.dispatch(args, &mut Reply::default())
     })
 }
 
-/// Runs `work` on this state.
+/// Runs `work` on the scratch tables in `state`, with the limits and database of `space`.
 pub(super) fn run_on<T>(
     space: &Keyspace<'_>,
     state: &mut State,
     work: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
-    let mut copies = Keyspace::write(state, space.base_dispatcher, Slot::default(), space.bounds());
+    let mut copies =
+        Keyspace::for_write(state, space.base_dispatcher, Slot::default(), space.bounds());
     copies.scope = Scope { is_across: true, ..space.scope };
-    (copies.owner, copies.is_scripted) = (space.owner, space.is_scripted);
+    (copies.owner_id, copies.is_scripted) = (space.owner_id, space.is_scripted);
     copies.working_bytes = size(space.used_bytes());
     work(&mut copies)
 }

@@ -13,11 +13,11 @@ use super::prepared::Prepared;
 use crate::commands::describing::describe_all;
 use crate::state::transactions::transaction_of;
 
-pub(crate) fn traces_in(tables: &SlotTables) -> impl Iterator<Item = (Transaction, Trace)> {
+pub(crate) fn collect(tables: &SlotTables) -> impl Iterator<Item = (Transaction, Trace)> {
     tables.unfinished_records().flat_map(|(slots, is_prepared, record)| {
         let bytes = record.text().unwrap_or_default().bytes();
         let traces = if is_prepared {
-            Prepared::decode(&bytes, None).map(|it| holds_of(&it, &slots))
+            Prepared::decode(&bytes, None).map(|it| describe_prepare_record(&it, &slots))
         } else {
             bytes.get(Transaction::BYTES..).and_then(slots_of).map(|it| vec![Trace::Decision(it)])
         };
@@ -26,10 +26,10 @@ pub(crate) fn traces_in(tables: &SlotTables) -> impl Iterator<Item = (Transactio
     })
 }
 
-/// One trace for the slot or range of a record, and one for each other slot in which it has writes.
-fn holds_of(prepared: &Prepared, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
+/// Describes a prepare record: one trace for its own slot or range, and one for each other slot that it writes.
+fn describe_prepare_record(prepared: &Prepared, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
     let mut writes = BTreeMap::<_, Vec<u8>>::new();
-    for part in prepared.all_parts(*slots.start()) {
+    for part in prepared.all_writes(*slots.start()) {
         writes.entry(part.slot).or_default().extend_from_slice(part.writes);
     }
     let holds = writes.into_iter().map(|(first, writes)| {

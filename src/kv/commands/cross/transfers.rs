@@ -1,11 +1,11 @@
-//! Requests that set a key to a value from another slot, or remove the key that it has come from. They have no rows, so
-//! no other call can contain them. Each names the client's command, whose keyspace events it sends.
+//! Requests that set a key to a value from another slot, or remove the key that it has come from. They are not in the
+//! command table, so no other call can contain them. Each names the client's command, whose keyspace events it sends.
 //!
 //! A value of one part is in the request. A larger one was *staged* in a record, part by part, and is only renamed.
 
 use sunstar_base::Slot;
 use sunstar_commands::{Command, Event, Flags};
-use sunstar_store::collection::Form;
+use sunstar_store::collection::Format;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
 use sunstar_store::table::records::{STAGED, staged_value_name};
@@ -18,43 +18,45 @@ use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 use crate::commands::notifications;
 
-/// `INSTALL key times form value command…`. The times are the time of the value's former slot, and its expiry there. The form
-/// is that of a part, or [`IS_STAGED`] if the value names a record, or empty if the key is to be removed.
+/// The request `INSTALL key times form value command…`, which stores a value from another slot. `times`: the source
+/// slot's time and the expiry. `form`: the value's encoding, [`STAGED_ENCODING`] if `value` names a record, or empty to
+/// remove the key.
 pub(crate) const INSTALL: &[u8] = b"INSTALL";
-pub(crate) const IS_STAGED: &[u8] = b"staged";
+pub(crate) const STAGED_ENCODING: &[u8] = b"staged";
 
 /// `VACATE key command…`: removes the key that a value was moved from.
-pub(crate) const VACATE: &[u8] = b"VACATE";
+pub(crate) const REMOVE_SOURCE_REQUEST: &[u8] = b"VACATE";
 
-/// `CARRY command key element`: a push or `SADD` of an element that another slot gives up. Gateways send it once cluster
-/// version 6 is in force, when the receiving group may still be about to take that version up.
-pub(crate) const CARRY: &[u8] = b"CARRY";
+/// `CARRY command key element`: a push or `SADD` of an element moved from another slot. Gateways send it once cluster
+/// version 6 is active, even if the receiving group has not adopted that version yet.
+pub(crate) const ADD_ELEMENT_REQUEST: &[u8] = b"CARRY";
 
-pub(super) fn is_one(space: &Keyspace<'_>, call: Call<'_>) -> bool {
+pub(super) fn is_transfer(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     call.command.is_none()
-        && matches!(call.args[0], INSTALL | VACATE | CARRY)
+        && matches!(call.args[0], INSTALL | REMOVE_SOURCE_REQUEST | ADD_ELEMENT_REQUEST)
         && space.rules().has_rehearsals()
 }
 
-/// Executes any request.
+/// Executes a transaction's request: `INSTALL`, `VACATE`, `CARRY` or an ordinary command.
 #[inline]
 pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
-    if !is_one(space, call) {
+    if !is_transfer(space, call) {
         return call.run(space, reply);
     }
-    if let [CARRY, ref command @ ..] = *call.args {
-        return space.within(space.slot, call.scope, |space| carry(space, command, reply));
+    if let [ADD_ELEMENT_REQUEST, ref command @ ..] = *call.args {
+        return space
+            .in_scope(space.slot, call.scope, |space| add_moved_element(space, command, reply));
     }
-    space.within(space.slot, call.scope, |space| match *call.args {
+    space.in_scope(space.slot, call.scope, |space| match *call.args {
         [INSTALL, key, times, form, value, ref command @ ..] => {
-            let args = enter(space, key, command)?;
-            let entry = value_of(space, form, value)?;
-            install(space, key, entry.as_ref(), times, args)
+            let args = check(space, key, command)?;
+            let entry = decode(space, form, value)?;
+            store_moved_value(space, key, entry.as_ref(), times, args)
         }
-        [VACATE, key, ref command @ ..] => {
-            if let Event::Rename(label, _) = enter(space, key, command)?.command.event {
+        [REMOVE_SOURCE_REQUEST, key, ref command @ ..] => {
+            if let Event::Rename(label, _) = check(space, key, command)?.command.event {
                 let database = space.scope.database;
-                space.tables_mut().recorder_mut().add_key(label, database, key);
+                space.tables_mut().recorder_mut().add_key_event(label, database, key);
             }
             space.remove(key);
             Ok(())
@@ -65,47 +67,48 @@ pub(crate) fn run(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -
     Ok(())
 }
 
-fn carry(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
+fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
     let [b"LPUSH" | b"RPUSH" | b"SADD", _, _] = *command else { return Err(MALFORMED) };
-    let brings_data = space.brings_data;
+    let brings_data = space.adds_data;
     let outcome = space.call(command, reply);
-    space.brings_data = brings_data;
+    space.adds_data = brings_data;
     outcome
 }
 
 /// Checks the key against the locks, and returns the client's command.
-fn enter<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Args<'a>, Failure> {
+fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Result<Args<'a>, Failure> {
     space.check_key(key)?;
-    space.use_key(key, LockMode::Exclusive)?;
-    let command = all.first().and_then(|name| Command::of_call(name));
+    space.check_key_lock(key, LockMode::Exclusive)?;
+    let command = all.first().and_then(|name| Command::by_call(name));
     let is_store =
-        |it: &&Command| it.accepts(all.len()) && it.id.is_keyed() && it.has(Flags::WRITE);
+        |it: &&Command| it.arity_ok(all.len()) && it.id.is_keyed() && it.has(Flags::WRITE);
     Ok(Args { command: command.filter(is_store).ok_or(MALFORMED)?, all })
 }
 
-fn value_of(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Option<Entry>, Failure> {
+fn decode(space: &mut Keyspace<'_>, form: &[u8], value: &[u8]) -> Result<Option<Entry>, Failure> {
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),
-        IS_STAGED if value.first() == Some(&STAGED) => {
+        STAGED_ENCODING if value.first() == Some(&STAGED) => {
             let (entry, before) = (space.record(value).cloned(), space.tables().journal_bytes());
             let entry = entry.ok_or(MALFORMED)?;
-            // The record stays, emptied, or `unstage` would not find the records after it.
+            // Empty the record instead of removing it, because the cleanup of staged values stops at the first missing
+            // record.
             space.put_record(value, &[], 0);
             let kept = space.tables().journal_bytes() - before;
-            let shared = entry.shared_cost().by(space.rules());
-            space.tables_mut().note_shared(shared.min(kept));
+            let shared = entry.shared_value_memory().new(space.rules());
+            space.tables_mut().discount_moved_value(shared.min(kept));
             Ok(Some(entry))
         }
         &[flags] => {
-            let form = Form::checked(flags, value).filter(|it| !it.is_further());
-            Ok(Some(Entry::of_part(form.ok_or(MALFORMED)?, value)))
+            let form = Format::validate(flags, value).filter(|it| !it.is_continuation());
+            Ok(Some(Entry::from_part(form.ok_or(MALFORMED)?, value)))
         }
         _ => Err(MALFORMED),
     }
 }
 
-fn install(
+fn store_moved_value(
     space: &mut Keyspace<'_>,
     key: &[u8],
     entry: Option<&Entry>,
@@ -113,7 +116,7 @@ fn install(
     args: Args<'_>,
 ) -> Outcome {
     let (sent_at, expiry) = take_word(&mut times).zip(take_word(&mut times)).ok_or(MALFORMED)?;
-    space.brings_data |= args.command.has(Flags::DENYOOM);
+    space.adds_data |= args.command.has(Flags::DENYOOM);
     space.slot = Slot::of_key(key);
     let put = |space: &mut Keyspace<'_>| {
         let behind = space.now_ms().wrapping_sub(sent_at).cast_signed();
@@ -123,15 +126,15 @@ fn install(
         }
         Ok(())
     };
-    if space.tables().recorder().wants_keys() {
-        notifications::observe(space, args, put)
+    if space.tables().recorder().records_key_events() {
+        notifications::run_recording_events(space, args, put)
     } else {
         put(space)
     }
 }
 
-/// Removes what a transaction has staged in the slot. Its values are numbered without gaps.
-pub(crate) fn unstage(space: &mut Keyspace<'_>, nonce: u64) {
+/// Removes the temporary records of the values that a transaction uploaded to the slot. They are numbered without gaps.
+pub(crate) fn remove_staged_values(space: &mut Keyspace<'_>, nonce: u64) {
     for name in (0..).map(|number| staged_value_name(nonce, number)) {
         if space.record(&name).is_none() {
             return;

@@ -1,4 +1,4 @@
-//! Runs a call without any keys, to find its requests before a log is asked.
+//! A *draft*: a dry run of a call on an empty keyspace, to predict its per-slot requests before anything is logged.
 //!
 //! That suits calls such as `MSET`, whose requests depend on no reply. A draft is only advice: the primary slot runs the call
 //! itself, and compares.
@@ -6,11 +6,11 @@
 use sunstar_base::call::arguments_of;
 use sunstar_base::{Rules, Slot};
 use sunstar_meter as meter;
-use sunstar_store::slots::Moment;
+use sunstar_store::slots::LogContext;
 use sunstar_txn::Keepers;
-use sunstar_txn::rehearsal::Bodies;
+use sunstar_txn::rehearsal::SlotPayloads;
 
-use crate::api::allowance::{Allowance, Room};
+use crate::api::allowance::{Budget, SizeLimit};
 use crate::api::limits::Limits;
 use crate::calls::keyspace::{Bounds, Keyspace, Origin};
 use crate::commands::cross::grouped;
@@ -18,32 +18,34 @@ use crate::commands::cross::primary::run_call;
 use crate::commands::dispatch::run_command;
 use crate::state::State;
 
-/// A draft's limits, under which it stops its core for some milliseconds at most.
-const LIMITS: Limits = Limits { work_max: 1_000_000, journal_max: 1 << 20, ..Limits::STANDARD };
-const ALLOWANCE: Allowance = Allowance { bytes_max: 1 << 20, is_final: true };
+/// The limits of a keyless dry run, which keep it from blocking its core for more than a few milliseconds.
+const DRY_RUN_LIMITS: Limits =
+    Limits { work_max: 1_000_000, journal_max: 1 << 20, ..Limits::STANDARD };
+const DRY_RUN_MEMORY_LIMIT: SizeLimit = SizeLimit { bytes_max: 1 << 20, is_hard: true };
 
-/// The slot in which a draft runs. Its few keys get no requests, which the primary slot's own run of the call corrects.
-const SLOT: Slot = Slot::new(0x3fff).expect("below the count");
+/// The slot in which a dry run executes. Keys of this slot produce no requests; the primary slot's real run corrects that.
+const DRY_RUN_SLOT: Slot = Slot::new(0x3fff).expect("below the count");
 
-/// What a call would ask of each slot, in the order of their first use. `None` if only the primary slot can tell.
+/// Predicts a call's requests to each slot, in order of first use. `None` if only the primary slot can determine them.
 ///
-/// With keepers, only those of other groups than the primary's are asked. Only then may the call have scripts.
-pub fn draft(call: &[u8], keepers: Option<&Keepers>) -> Option<Bodies> {
+/// With `keepers`, requests are collected per group, except for the primary's group, and scripts are allowed.
+pub fn predict_requests(call: &[u8], keepers: Option<&Keepers>) -> Option<SlotPayloads> {
     let args = arguments_of(call)?;
-    let mut state = State::scratch(Moment { rules: Rules::NEWEST, ..Moment::default() });
-    let room = Room::new(ALLOWANCE, &LIMITS, 0, 0);
-    let bounds = Bounds { origin: Origin::default(), limits: &LIMITS, room };
-    let mut space = Keyspace::write(&mut state, run_command, SLOT, bounds);
+    let mut state =
+        State::new_scratch(LogContext { rules: Rules::NEWEST, ..LogContext::default() });
+    let room = Budget::new(DRY_RUN_MEMORY_LIMIT, &DRY_RUN_LIMITS, 0, 0);
+    let bounds = Bounds { origin: Origin::default(), limits: &DRY_RUN_LIMITS, room };
+    let mut space = Keyspace::for_write(&mut state, run_command, DRY_RUN_SLOT, bounds);
     let remote = space.remote.insert(Box::default());
-    (remote.keepers, remote.is_draft) = (keepers.cloned(), true);
-    space.begin_work();
-    let mut reply = space.outer_reply(Vec::new());
+    (remote.record_slots, remote.is_dry_run) = (keepers.cloned(), true);
+    space.start_work_meter();
+    let mut reply = space.new_client_reply(Vec::new());
     let mut run = |space: &mut Keyspace<'_>| run_call(space, &args, &mut reply);
     let outcome =
-        if keepers.is_some() { grouped::as_step(&mut space, false, run) } else { run(&mut space) };
+        if keepers.is_some() { grouped::run_step(&mut space, false, run) } else { run(&mut space) };
     let is_limit = outcome.is_err_and(|it| it.is_limit());
-    // The gateway's other work must not inherit the small limit.
+    // Reset the thread's work meter, so that the gateway's other work does not inherit the dry run's small limit.
     meter::begin_call(u64::MAX);
     let remote = space.remote.take().expect("it was put there");
-    (!is_limit && !remote.needs_primary).then(|| remote.needs_by_first_use())
+    (!is_limit && !remote.needs_primary_slot).then(|| remote.requests_by_first_use())
 }

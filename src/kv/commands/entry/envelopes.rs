@@ -11,38 +11,41 @@ use crate::calls::reply::Reply;
 use crate::commands::blocking;
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::legacy::slot_locks;
-use crate::commands::cross::proposal::Proposal;
+use crate::commands::cross::proposal::TxnStep;
 use crate::commands::cross::{local, participant, pipelines, primary};
 use crate::commands::rehearsal::prepare;
 use crate::commands::transactions::once;
 use crate::locks::queue::{self, WantedKeys};
 
-/// Runs a step. One that the group's rules do not know, or that has come to the wrong slot, counts as malformed.
+/// Runs a transaction step. A step unknown to the cluster version, or sent to the wrong slot, counts as malformed.
 pub(super) fn run_step(
     space: &mut Keyspace<'_>,
     step: &StepCall<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     let (rules, slot) = (space.rules(), space.slot);
-    let proposal = |header| Proposal::of(header, rules);
+    let proposal = |header| TxnStep::new(header, rules);
     let is_primary = |transaction: Transaction| transaction.home == slot;
     if step.header().is_some_and(|it| it.is_grouped) && !rules.prepares_groups() {
         return Err(MALFORMED);
     }
     match *step {
-        StepCall::Local(call) => local::run(space, call, reply),
-        StepCall::Claim(nonce, keys) if !rules.locks_keys() => {
+        StepCall::RunIfLocal(call) => local::run(space, call, reply),
+        StepCall::LockPipeline(nonce, keys) if !rules.locks_keys() => {
             slot_locks::lock(space, nonce, keys, reply)
         }
-        StepCall::Release(nonce) => pipelines::release(space, nonce, reply),
-        StepCall::Try { header, locks_primary, receipts, keepers, call }
+        StepCall::UnlockPipeline(nonce) => pipelines::release(space, nonce, reply),
+        StepCall::Try { header, locks_primary, votes: receipts, delegates, call }
             if is_primary(header.transaction) =>
         {
-            let work =
-                primary::Work { receipts, keepers: header.is_grouped.then_some(keepers), call };
-            primary::attempt(space, proposal(header), locks_primary, work, reply)
+            let work = primary::TryCommit {
+                prepared_replies: receipts,
+                record_slots: header.is_grouped.then_some(delegates),
+                call,
+            };
+            primary::try_commit(space, proposal(header), locks_primary, work, reply)
         }
-        StepCall::Hold(header, requests, extent) => {
+        StepCall::Stage(header, requests, extent) => {
             participant::prepare(space, &proposal(header), requests, extent, reply)
         }
         StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
@@ -53,8 +56,8 @@ pub(super) fn run_step(
         {
             prepare::commit(space, &proposal(header), [writers, closing, body], extent, reply)
         }
-        StepCall::Run(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
-        StepCall::Drop(it) => participant::abort(space, &it, reply),
+        StepCall::Apply(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
+        StepCall::Abort(it) => participant::abort(space, &it, reply),
         StepCall::Resolve(it) if is_primary(it) => {
             write_answer(reply, &primary::resolve(space, &it))
         }
@@ -68,28 +71,28 @@ pub(super) fn run_lock_call(
     call: &LockCall<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let (slot, arrival) = (space.slot, space.origin.place.index.0);
+    let (slot, arrival) = (space.slot, space.origin.log_position.index.0);
     match *call {
-        LockCall::Queue(ticket, keys) | LockCall::Await(ticket, keys) => {
-            let is_command = matches!(call, LockCall::Queue(..));
+        LockCall::QueueCommands(ticket, keys) | LockCall::QueueForLock(ticket, keys) => {
+            let is_command = matches!(call, LockCall::QueueCommands(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
-            let wanted = WantedKeys::read(keys).ok_or(MALFORMED)?;
-            reply.encoded(&queue::enter(space.tables_mut(), slot, kind, ticket, arrival, wanted));
+            let wanted = WantedKeys::decode(keys).ok_or(MALFORMED)?;
+            reply.push_raw(&queue::enter(space.tables_mut(), slot, kind, ticket, arrival, wanted));
         }
-        LockCall::Leave(ticket) => {
+        LockCall::LeaveQueue(ticket) => {
             queue::leave(space.tables_mut(), slot, ticket);
             reply.ok();
         }
-        LockCall::Take { nonce, ticket, keys, recurring } => {
+        LockCall::Acquire { nonce, ticket, keys, repeated_keys } => {
             let list = |bytes| KeyLock::read_list(bytes).ok_or(MALFORMED);
-            pipelines::take(space, nonce, ticket, list(keys)?, &list(recurring)?, reply);
+            pipelines::take_locks(space, nonce, ticket, list(keys)?, &list(repeated_keys)?, reply);
         }
-        LockCall::WatchOnce { id, left_ms, token, sequence } => {
-            let ready = once::is_settled(space, token, sequence).then_some(0);
+        LockCall::WatchOnce { id, remaining_ms: left_ms, token, sequence } => {
+            let ready = once::skips_execution(space, token, sequence).then_some(0);
             blocking::answer_watcher(space, id, left_ms, ready, reply);
         }
-        LockCall::Watch { id, since, left_ms, command } => {
-            let ready = blocking::watch(space, id, since, left_ms == 0, command)?;
+        LockCall::Watch { id, start, left_ms, command } => {
+            let ready = blocking::watch(space, id, start, left_ms == 0, command)?;
             blocking::answer_watcher(space, id, left_ms, ready, reply);
         }
         LockCall::Unwatch(id) => {

@@ -1,5 +1,4 @@
-//! Where a call enters, from the log or as a read: its envelopes are opened, its command is dispatched, and its reply
-//! is finished.
+//! The entry point for logged calls and reads: unwraps envelopes, dispatches the command and finishes the reply.
 
 pub(crate) mod draft;
 mod envelopes;
@@ -9,7 +8,7 @@ mod staged_rights;
 use sunstar_base::Slot;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_txn::Step;
-use sunstar_txn::envelope::{Envelope, StepCall, Words};
+use sunstar_txn::envelope::{CallArgs, Envelope, StepCall};
 
 use super::blocking;
 use super::cross::{local, peeking, pipelines};
@@ -30,11 +29,11 @@ use crate::locks::conflicts::Conflict;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::State;
 
-/// Carries out a call of the slot `slot`, within an entry. `buffer` takes the reply, if the status is `Ok`. The
-/// status `WindowExceeded` says that the call names a source which the group lacks.
+/// Executes a logged call in `slot`. If the status is `Ok`, `buffer` holds the reply. `WindowExceeded` means that the
+/// call refers to a script source that the group lacks.
 ///
 /// # Errors
-/// If the call needs more memory than it has room for. It has then changed nothing.
+/// If the call exceeds its memory budget. Nothing was changed.
 pub(crate) fn execute(
     state: &mut State,
     slot: Slot,
@@ -47,31 +46,31 @@ pub(crate) fn execute(
     if !state.tables.owns(slot) {
         return Ok(Status::WrongSlot);
     }
-    let mut space = Keyspace::write(state, run_command, slot, bounds);
+    let mut space = Keyspace::for_write(state, run_command, slot, bounds);
     space.string_max = string_max;
-    if named::is_missing(&space, call) {
+    if named::has_missing_source(&space, call) {
         return Ok(Status::WindowExceeded);
     }
     let mut reply = begin_reply(&mut space, owner, std::mem::take(buffer));
-    space.begin_work();
-    let outcome = match Arguments::new().read(call) {
+    space.start_work_meter();
+    let outcome = match Arguments::new().parse(call) {
         None => Err(MALFORMED),
         Some(args) if space.is_undoable() => whole::run(&mut space, &mut reply, |space, reply| {
-            carry_out(space, args, reply).and_then(|()| stage::keep_reply(space, reply))
+            run_unwrapped(space, args, reply).and_then(|()| stage::stage_reply(space, reply))
         }),
-        Some(args) => carry_out(&mut space, args, &mut reply),
+        Some(args) => run_unwrapped(&mut space, args, &mut reply),
     };
-    space.tables().leave_slot();
-    if let Err(Failure::NoRoom(shortage)) = outcome {
+    space.tables().revoke_slot_access();
+    if let Err(Failure::NoMemory(shortage)) = outcome {
         return Err(shortage);
     }
     let status;
-    (status, *buffer) = conclude(&space, outcome, reply);
+    (status, *buffer) = finish_reply(&space, outcome, reply);
     Ok(status)
 }
 
-/// Carries out a read of the slot `slot`. A call that may write gets the status `UnknownCommand`. With `WrongSlot`, the
-/// bytes say what to wait for.
+/// Executes a read in `slot`. A call that may write gets `UnknownCommand`. With `WrongSlot`, the returned bytes list
+/// the locks to wait for.
 pub(crate) fn read(
     state: &State,
     slot: Slot,
@@ -80,11 +79,11 @@ pub(crate) fn read(
     origin: Origin,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
-    if let Some(answer) = peeking::age_of_get(state, origin, slot, call) {
+    if let Some(answer) = peeking::get_with_change_index(state, origin, slot, call) {
         return (Status::Ok, answer);
     }
     let answer = answer_read(state, slot, owner, call, origin, limits);
-    state.tables.leave_slot();
+    state.tables.revoke_slot_access();
     answer
 }
 
@@ -97,69 +96,70 @@ fn answer_read(
     origin: Origin,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
-    let mut space = Keyspace::read(state, run_command, slot, origin, limits);
+    let mut space = Keyspace::for_read(state, run_command, slot, origin, limits);
     let mut reply = begin_reply(&mut space, owner, Vec::with_capacity(64));
     let mut arguments = Arguments::new();
-    let Some(mut args) = arguments.read(call) else {
-        return conclude(&space, Err(MALFORMED), reply);
+    let Some(mut args) = arguments.parse(call) else {
+        return finish_reply(&space, Err(MALFORMED), reply);
     };
     if args[0] == STAGE
-        && let Some(piece) = stage::fetch(&space, args)
+        && let Some(piece) = stage::fetch_chunk(&space, args)
     {
         return (Status::Ok, piece);
     }
     let mut envelope = Envelope::read(args);
-    if let Some(Envelope::Step(step @ (StepCall::Ask(..) | StepCall::Malformed(Some(Step::Ask))))) =
-        &envelope
+    if let Some(Envelope::Step(
+        step @ (StepCall::TrialRead(..) | StepCall::Malformed(Some(Step::Ask))),
+    )) = &envelope
     {
-        let outcome = scratch::ask(&mut space, step, &mut reply);
-        return conclude_read(&space, outcome, reply);
+        let outcome = scratch::handle(&mut space, step, &mut reply);
+        return finish_read(&space, outcome, reply);
     }
-    if named::is_missing(&space, call) {
+    if named::has_missing_source(&space, call) {
         return (Status::WindowExceeded, Vec::new());
     }
-    space.touches = !matches!(envelope, Some(Envelope::Untouched(_)));
+    space.touches_keys = !matches!(envelope, Some(Envelope::Untouched(_)));
     if let Some(Envelope::Untouched(call)) = envelope {
         (args, envelope) = (call, Envelope::read(call));
     }
     let opened = enter_envelopes(&mut space, args, &mut envelope);
     if state.tables.is_slot_locked(slot) && !is_planted(PlantedBug::HeldSlotRead) {
-        return conclude(&space, Err(space.meet(Conflict::with_locked_slot(slot))), reply);
+        return finish_reply(&space, Err(space.conflict(Conflict::with_locked_slot(slot))), reply);
     }
     let step = match &envelope {
         Some(Envelope::Step(step)) if space.rules().has_holds() => Some(step),
         _ => None,
     };
     let args = match (opened, step) {
-        (Err(failure), _) => return conclude(&space, Err(failure), reply),
+        (Err(failure), _) => return finish_reply(&space, Err(failure), reply),
         (Ok(args), None) => args,
-        (_, Some(StepCall::Local(call))) => space.maybe_note_reads(call),
-        (_, Some(StepCall::Peek(call) | StepCall::Stamp(call) | StepCall::Age(call))) => call,
-        (_, Some(StepCall::Past { earlier, call })) => {
-            match earlier.map_or(Ok(None), |earlier| pipelines::find_earlier(&space, earlier)) {
+        (_, Some(StepCall::RunIfLocal(call))) => space.maybe_track_reads(call),
+        (_, Some(StepCall::Peek(call) | StepCall::Version(call) | StepCall::ReadAge(call))) => call,
+        (_, Some(StepCall::ReadAfter { awaited, call })) => {
+            match awaited.map_or(Ok(None), |awaited| pipelines::check_earlier(&space, awaited)) {
                 Ok(None) => call,
                 Ok(Some(answer)) => return (Status::Ok, answer),
-                Err(failure) => return conclude(&space, Err(failure), reply),
+                Err(failure) => return finish_reply(&space, Err(failure), reply),
             }
         }
-        _ => return conclude(&space, Err(MALFORMED), reply),
+        _ => return finish_reply(&space, Err(MALFORMED), reply),
     };
     let call = Call::resolve(&space, args);
-    if !call.reads() {
+    if !call.is_read_only() {
         return (Status::UnknownCommand, Vec::new());
     }
-    space.begin_work();
+    space.start_work_meter();
     let mut outcome = match step {
-        Some(StepCall::Local(_)) => local::try_here(&mut space, call, &mut reply).map(drop),
-        Some(StepCall::Age(_)) => peeking::age(&mut space, call, &mut reply),
+        Some(StepCall::RunIfLocal(_)) => local::try_locally(&mut space, call, &mut reply).map(drop),
+        Some(StepCall::ReadAge(_)) => peeking::read_age(&mut space, call, &mut reply),
         Some(StepCall::Peek(_)) => peeking::peek(&mut space, call, true, &mut reply),
-        Some(StepCall::Stamp(_)) => peeking::peek(&mut space, call, false, &mut reply),
-        _ => call.run_by(run_command, &mut space, &mut reply),
+        Some(StepCall::Version(_)) => peeking::peek(&mut space, call, false, &mut reply),
+        _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
     };
     if space.is_undoable() {
-        outcome = outcome.and_then(|()| whole::check_running(&space, reply.len()));
+        outcome = outcome.and_then(|()| whole::check_limits(&space, reply.len()));
     }
-    conclude_read(&space, outcome, reply)
+    finish_read(&space, outcome, reply)
 }
 
 /// Loads the scripts of a `SOURCES` envelope, and enters the pipeline lock that a `CROSS IN` envelope names. Returns the
@@ -167,10 +167,10 @@ fn answer_read(
 #[inline]
 fn enter_envelopes<'a>(
     space: &mut Keyspace<'_>,
-    mut args: Words<'a>,
+    mut args: CallArgs<'a>,
     envelope: &mut Option<Envelope<'a>>,
-) -> Result<Words<'a>, Failure> {
-    // A staged call may have a list, so the reverse would let calls nest without end.
+) -> Result<CallArgs<'a>, Failure> {
+    // `STAGE` may wrap `SOURCES`, so allowing `SOURCES` to wrap `STAGE` would permit unbounded nesting.
     if let Some(Envelope::Sources(list, call @ [name, ..])) = *envelope
         && *name != STAGE
         && space.rules().keeps_scripts()
@@ -179,22 +179,22 @@ fn enter_envelopes<'a>(
         (args, *envelope) = (call, Envelope::read(call));
     }
     match *envelope {
-        Some(Envelope::Step(StepCall::Within { nonce, call })) if space.rules().has_holds() => {
+        Some(Envelope::Step(StepCall::UnderLock { nonce, call })) if space.rules().has_holds() => {
             *envelope = Envelope::read(call);
-            pipelines::enter(space, nonce.ok_or(MALFORMED)?).map(|()| call)
+            pipelines::require_pipeline_lock(space, nonce.ok_or(MALFORMED)?).map(|()| call)
         }
         _ => Ok(args),
     }
 }
 
-/// An empty reply. It may become long if the client names an `owner` for its pieces, and the rules know long replies.
+/// Creates an empty reply. It may exceed a frame if `owner` is given and the cluster version supports chunked replies.
 #[inline]
 fn begin_reply(space: &mut Keyspace<'_>, owner: Option<Owner>, buffer: Vec<u8>) -> Reply {
-    space.owner = owner.filter(|_| space.rules().has_long_values());
-    space.outer_reply(buffer)
+    space.owner_id = owner.filter(|_| space.rules().has_long_values());
+    space.new_client_reply(buffer)
 }
 
-fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+fn run_unwrapped(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     let mut envelope = Envelope::read(args);
     let args = enter_envelopes(space, args, &mut envelope)?;
     // These calls have no rows in the table of commands, so that no other call can contain them.
@@ -206,45 +206,47 @@ fn carry_out(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Out
         (Some(Envelope::Locks(call)), _) if rules.locks_keys() => {
             envelopes::run_lock_call(space, call, reply)
         }
-        (_, [STAGE, ..]) if rules.has_long_values() => stage::step(space, args, carry_out, reply),
+        (_, [STAGE, ..]) if rules.has_long_values() => {
+            stage::handle_stage(space, args, run_unwrapped, reply)
+        }
         _ if space.tables().is_slot_locked(space.slot) => {
-            Err(space.meet(Conflict::with_locked_slot(space.slot)))
+            Err(space.conflict(Conflict::with_locked_slot(space.slot)))
         }
         (_, [OPERATIONS, ..]) if rules.has_long_values() => operations::run(space, args, reply),
         (Some(Envelope::Block { step, id, call: call @ [_, ..] }), _)
             if rules.has_blocking_commands() =>
         {
             let outcome = blocking::block(space, step, id, call, reply);
-            // Blocking commands only move elements, and one that is given back must not be refused.
-            space.brings_data = false;
-            if space.has_met_lock { Err(Failure::Locked) } else { outcome }
+            // Blocking commands only move elements, and pushing an element back must not fail for lack of memory.
+            space.adds_data = false;
+            if space.has_lock_conflict { Err(Failure::Locked) } else { outcome }
         }
-        _ => Call::resolve(space, args).run_by(run_command, space, reply),
+        _ => Call::resolve(space, args).run_with_dispatcher(run_command, space, reply),
     };
     if !(space.is_undoable() && outcome.as_ref().is_err_and(Failure::is_limit)) {
-        // A waiter may use any key of the slot.
-        space.tables().leave_shared_slot();
-        space.usage.locker.seniority = None;
-        blocking::serve(space);
+        // Drop the pipeline lock's restrictions before serving blocked clients, which may use any key of the slot.
+        space.tables().revoke_access_if_shared();
+        space.key_usage.lock_requester.priority = None;
+        blocking::serve_waiters(space);
     }
     outcome
 }
 
 #[inline]
-fn conclude_read(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
+fn finish_read(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
     if outcome.is_ok() {
-        stage::keep_read_reply(space, &mut reply);
+        stage::buffer_read_reply(space, &mut reply);
     }
-    conclude(space, outcome, reply)
+    finish_reply(space, outcome, reply)
 }
 
-fn conclude(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
+fn finish_reply(space: &Keyspace<'_>, outcome: Outcome, mut reply: Reply) -> (Status, Vec<u8>) {
     if let Err(failure) = outcome {
         reply.truncate(0);
         match failure {
             Failure::TooLarge => return (Status::ValueTooLarge, reply.into_bytes()),
-            Failure::Locked => return (Status::WrongSlot, space.wanted()),
-            _ => reply.error(failure.text()),
+            Failure::Locked => return (Status::WrongSlot, space.encode_wanted_locks()),
+            _ => reply.error(failure.message()),
         }
     }
     (Status::Ok, reply.into_bytes())

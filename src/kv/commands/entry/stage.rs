@@ -1,8 +1,8 @@
 //! Calls and replies that are longer than a frame (`schema/values.md`).
 //!
-//! The pieces of a call gather in a record of its slot, and so does the long reply to a call in an entry. A record is
-//! hashed, snapshotted, counted, undone and moved like a key, and goes when it is due. So the next leader, or the slot's
-//! next group, can go on with it. Running a call removes its record in the same step, which makes it run once.
+//! The chunks of a call are staged in a record of its slot, and so is a long reply to a logged call. A record is
+//! hashed, snapshotted, counted, undone and moved like a key, and has a TTL. So the next leader, or the slot's next
+//! group, can go on with it. Running a call removes its record in the same step, which makes it run once.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{LONG_CALL_MAX, VALUE_MAX};
@@ -15,56 +15,56 @@ use sunstar_store::table::Entry;
 use sunstar_store::table::records::STAGED;
 
 use super::staged_rights;
-use crate::calls::failure::{Failure, MALFORMED, limit};
+use crate::calls::failure::{Failure, MALFORMED, over_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::long_replies::handle_of;
+use crate::state::long_replies::reply_handle;
 
-/// How long the pieces of a call stay after the last one, in milliseconds. A reply stays a second more for each mebibyte.
-const KEPT_MS: u64 = 60_000;
+/// The TTL of a staged call after its latest chunk, in milliseconds. A staged reply gets one more second per MiB.
+const STAGED_TTL_MS: u64 = 60_000;
 
-/// The most bytes of a reply that is kept in a record.
-const KEPT_REPLY_MAX: usize = 2 << 30;
+/// The size limit of a reply that is staged in a record, in bytes.
+const STAGED_REPLY_BYTES_MAX: usize = 2 << 30;
 
 /// The most bytes that one `STAGE GET` fetches.
-const PIECE_MAX: usize = 1 << 20;
+const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// The bytes of long replies to reads beyond which a replica keeps no more, unless half of its state is more.
-const KEPT_READS_MIN: u64 = 256 << 20;
+/// A replica buffers long read replies up to this many bytes or half its state's size, whichever is larger.
+const READ_BUFFER_BYTES_MIN: u64 = 256 << 20;
 
-/// Executes a call once its pieces are joined.
-type CarryOut = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
+/// The function that executes a call once its chunks are reassembled.
+type CallExecutor = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
 
-/// Runs a call of `STAGE` within an entry.
-pub(super) fn step(
+/// Handles `STAGE`, the internal call that uploads and runs a large command in chunks, within a log entry.
+pub(super) fn handle_stage(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
-    carry_out: CarryOut,
+    carry_out: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
-    let (Some(stage), Some(owner)) = (Stage::read(args), space.owner) else {
+    let (Some(stage), Some(owner)) = (Stage::read(args), space.owner_id) else {
         return Err(MALFORMED);
     };
     if matches!(stage, Stage::Open(_) | Stage::Put(..)) {
-        space.tables().note_arriving_call(space.slot);
+        space.tables().record_upload(space.slot);
     }
     match stage {
         Stage::Open(length) => {
             if length > LONG_CALL_MAX as u64 {
                 return Err(Failure::TooLarge);
             }
-            // The call is refused now rather than after most of it was sent. The members reserve the memory while it arrives.
-            space.room.check(space.tables().bytes() + length, false)?;
+            // Reject the call now rather than after most of it was sent. Replicas reserve the memory during the upload.
+            space.budget.check(space.tables().bytes() + length, false)?;
             let token = new_token(space, owner);
-            space.put_record(&name_of(&token), &[], space.now_ms() + KEPT_MS);
-            reply.encoded(&Handle { token, length }.to_reply());
+            space.put_record(&record_name(&token), &[], space.now_ms() + STAGED_TTL_MS);
+            reply.push_raw(&Handle { token, length }.to_reply());
         }
-        Stage::Put(token, offset, bytes) => return put(space, token, offset, bytes, reply),
+        Stage::Put(token, offset, bytes) => return put_chunk(space, token, offset, bytes, reply),
         Stage::Run(token, envelope) => return run(space, token, envelope, carry_out, reply),
         Stage::Drop(token) => {
-            space.record_cursor(&name_of(token)).remove();
+            space.record_cursor(&record_name(token)).remove();
             reply.ok();
         }
         _ => return Err(MALFORMED),
@@ -72,16 +72,16 @@ pub(super) fn step(
     Ok(())
 }
 
-fn put(
+fn put_chunk(
     space: &mut Keyspace<'_>,
     token: &Token,
     offset: u64,
     bytes: &[u8],
     reply: &mut Reply,
 ) -> Outcome {
-    let name = name_of(token);
-    let Some(length) = text_of(space, &name).map(Text::len) else {
-        reply.encoded(GONE);
+    let name = record_name(token);
+    let Some(length) = staged_bytes(space, &name).map(Text::len) else {
+        reply.push_raw(GONE);
         return Ok(());
     };
     if offset != length as u64 {
@@ -90,12 +90,12 @@ fn put(
     if length + bytes.len() > LONG_CALL_MAX {
         return Err(Failure::TooLarge);
     }
-    let expiry = space.now_ms() + KEPT_MS;
+    let expiry = space.now_ms() + STAGED_TTL_MS;
     let mut cursor = space.record_cursor(&name);
     if !is_planted(PlantedBug::PieceDropped) || length == 0 {
         cursor.append(bytes);
     } else {
-        cursor.lengthen(length + bytes.len());
+        cursor.zero_extend(length + bytes.len());
     }
     cursor.set_expiry(expiry);
     reply.ok();
@@ -106,24 +106,26 @@ fn run(
     space: &mut Keyspace<'_>,
     token: &Token,
     Envelope { before, after, grants }: Envelope<'_>,
-    carry_out: CarryOut,
+    carry_out: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
-    let name = name_of(token);
-    let Some(text) = text_of(space, &name) else {
-        reply.encoded(GONE);
+    let name = record_name(token);
+    let Some(text) = staged_bytes(space, &name) else {
+        reply.push_raw(GONE);
         return Ok(());
     };
     let (call, value) = match text {
-        Text::Long(string) if let Some(call) = without_value(before, after, string.len()) => {
+        Text::Long(string)
+            if let Some(call) = call_with_empty_value(before, after, string.len()) =>
+        {
             (call, Some(string.clone()))
         }
-        _ => (joined(before, after, text), None),
+        _ => (reassemble(before, after, text), None),
     };
-    // The call is judged by what the state was without its pieces.
+    // The call's growth is measured from the state's size without its staged chunks.
     let held = space.tables().bytes();
     space.record_cursor(&name).remove();
-    space.room.leave_out(held - space.tables().bytes());
+    space.budget.exclude_staged_bytes(held - space.tables().bytes());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
         staged_rights::check(grants, &args)?;
@@ -134,16 +136,16 @@ fn run(
     outcome
 }
 
-/// The call with an empty value, if the staged bytes are a value that the command stores as it is. The command then gets
-/// the long string from [`Keyspace::staged_value`], and takes the same time for any length.
-fn without_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
+/// If the uploaded bytes are just the value of a `SET`-like command, returns the call with that value left empty. The
+/// command then takes the value from [`Keyspace::staged_value`] without copying it.
+fn call_with_empty_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
     let (head, announced) = before.split_last_chunk()?;
     if u32::from_le_bytes(*announced) as usize != length || length <= VALUE_MAX {
         return None;
     }
     let args = arguments_of(head)?;
     let args = unscoped(&args);
-    let is_value = match Command::of_call(args[0])?.id {
+    let is_value = match Command::by_call(args[0])?.id {
         Id::SET | Id::SETNX | Id::GETSET => args.len() == 2,
         Id::SETEX | Id::PSETEX => args.len() == 3,
         _ => false,
@@ -151,66 +153,73 @@ fn without_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> 
     is_value.then(|| [head, &[0; 4], after].concat())
 }
 
-fn joined(before: &[u8], after: &[u8], text: Text<'_>) -> Vec<u8> {
+fn reassemble(before: &[u8], after: &[u8], text: Text<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
     for block in text.blocks(0..text.len()) {
-        // The call pays for its arguments itself.
-        meter::pace(block.len() as u64 / 8);
+        // Copying only yields and is not charged, because the call is charged for its arguments when it runs.
+        meter::tick(block.len() as u64 / 8);
         call.extend_from_slice(block);
     }
     call.extend_from_slice(after);
     call
 }
 
-/// Within an entry: puts a reply that is too long for a frame into a record, and a handle in its place.
-pub(super) fn keep_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
+/// Moves a logged call's reply into a record if it exceeds a frame, and replies with a handle instead.
+pub(super) fn stage_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> Outcome {
     let length = reply.len();
-    let Some(owner) = space.owner.filter(|_| length > space.limits.inline_reply_max) else {
+    let Some(owner) = space.owner_id.filter(|_| length > space.limits.inline_reply_bytes_max)
+    else {
         return Ok(());
     };
     whole::check_work_and_reply(space, length)?;
-    if length > KEPT_REPLY_MAX {
-        return Err(limit(format!(
-            "ERR the reply would exceed {KEPT_REPLY_MAX} bytes: read outside of a transaction"
+    if length > STAGED_REPLY_BYTES_MAX {
+        return Err(over_limit(format!(
+            "ERR the reply would exceed {STAGED_REPLY_BYTES_MAX} bytes: read outside of a transaction"
         )));
     }
-    // A call that takes a value out of the state needs no more memory to reply with it.
-    space.room.check(space.tables().bytes() + length.saturating_sub(length / 64) as u64, false)?;
+    // Count slightly less than the reply's length, so that a call which removes a value always has memory to return it.
+    space
+        .budget
+        .check(space.tables().bytes() + length.saturating_sub(length / 64) as u64, false)?;
     let string = reply.take_parts().into_string();
     let (token, expiry) =
-        (new_token(space, owner), space.now_ms() + KEPT_MS + length as u64 / 1_024);
-    space.record_cursor(&name_of(&token)).put_long(string, expiry);
-    reply.encoded(&Handle { token, length: length as u64 }.to_reply());
+        (new_token(space, owner), space.now_ms() + STAGED_TTL_MS + length as u64 / 1_024);
+    space.record_cursor(&record_name(&token)).put_long_string(string, expiry);
+    reply.push_raw(&Handle { token, length: length as u64 }.to_reply());
     Ok(())
 }
 
-/// Between entries: keeps a read's long reply in this replica's memory, and puts a handle in its place.
-pub(super) fn keep_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
-    let Some(owner) = space.owner.filter(|_| reply.len() > space.limits.inline_reply_max) else {
+/// Buffers a read's reply in this replica's memory if it exceeds a frame, and replies with a handle instead.
+pub(super) fn buffer_read_reply(space: &Keyspace<'_>, reply: &mut Reply) {
+    let Some(owner) = space.owner_id.filter(|_| reply.len() > space.limits.inline_reply_bytes_max)
+    else {
         return;
     };
     let (tables, parts) = (space.tables(), reply.take_parts());
-    let (handle, bytes_max) = (handle_of(owner, &parts), KEPT_READS_MIN.max(tables.bytes() / 2));
+    let (handle, bytes_max) =
+        (reply_handle(owner, &parts), READ_BUFFER_BYTES_MIN.max(tables.bytes() / 2));
     let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-    if space.state().long_replies.borrow_mut().keep(parts, handle, bytes_max, tables.read_time_ms())
+    if space.state().long_replies.borrow_mut().add(parts, handle, bytes_max, tables.read_time_ms())
     {
-        reply.encoded(&handle.to_reply());
+        reply.push_raw(&handle.to_reply());
     } else {
-        reply.encoded(CROWDED);
+        reply.push_raw(CROWDED);
     }
 }
 
-/// The reply to `STAGE GET`, if the call is that.
-pub(super) fn fetch(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
+/// Handles `STAGE GET`: returns a chunk of a long reply. `None` for any other call.
+pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
     let Stage::Get(token, offset, length) = Stage::read(args)? else { return None };
     let [offset, length] = [offset, length].map(|it| usize::try_from(it).unwrap_or(usize::MAX));
-    let (tables, length) = (space.tables(), length.min(PIECE_MAX));
+    let (tables, length) = (space.tables(), length.min(CHUNK_BYTES_MAX));
     let mut piece = Vec::with_capacity(1 + length);
     piece.push(RAW);
     let now_ms = tables.read_time_ms();
     if !space.state().long_replies.borrow_mut().fetch(token, offset, length, now_ms, &mut piece) {
-        let Some(text) = text_of(space, &name_of(token)) else { return Some(GONE.to_vec()) };
+        let Some(text) = staged_bytes(space, &record_name(token)) else {
+            return Some(GONE.to_vec());
+        };
         let range = offset.min(text.len())..offset.saturating_add(length).min(text.len());
         text.blocks(range).for_each(|block| piece.extend_from_slice(block));
     }
@@ -218,19 +227,19 @@ pub(super) fn fetch(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8>> {
     Some(piece)
 }
 
-fn text_of<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<Text<'a>> {
+fn staged_bytes<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<Text<'a>> {
     space.record(name).and_then(Entry::text)
 }
 
-/// A token that is unique, because no other command of any log has this command's place.
+/// Creates a staging token from the command's group and log position, which make it unique.
 fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
-    let (group, place) = (space.origin.group.0, space.origin.place);
+    let (group, place) = (space.origin.group.0, space.origin.log_position);
     let parts = [&owner[..], &group.to_le_bytes(), &place.index.0.to_le_bytes()];
     let token = [&parts.concat()[..], &place.position.to_le_bytes()].concat();
     token.try_into().expect("24 bytes")
 }
 
-fn name_of(token: &Token) -> [u8; 25] {
+fn record_name(token: &Token) -> [u8; 25] {
     let mut name = [STAGED; 25];
     name[1..].copy_from_slice(token);
     name

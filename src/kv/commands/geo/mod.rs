@@ -7,10 +7,10 @@ use sunstar_commands::{GeoCommand, Id};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::indexes::LockMode;
 
-use self::query::{Query, read_point, read_unit};
+use self::query::{GeoQuery, read_point, read_unit};
 use self::sphere::Point;
 use super::collections::sorted_sets;
-use crate::calls::arguments::is;
+use crate::calls::arguments::is_arg;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
@@ -21,7 +21,7 @@ pub(super) const fn handler(id: GeoCommand) -> Handler {
     match id {
         GeoCommand::GEOADD => add,
         GeoCommand::GEODIST => distance,
-        GeoCommand::GEOHASH | GeoCommand::GEOPOS => locate,
+        GeoCommand::GEOHASH | GeoCommand::GEOPOS => position_or_hash,
         GeoCommand::GEORADIUS
         | GeoCommand::GEORADIUS_RO
         | GeoCommand::GEORADIUSBYMEMBER
@@ -32,18 +32,18 @@ pub(super) const fn handler(id: GeoCommand) -> Handler {
 }
 
 /// A member within the area of a search.
-struct Found<'a> {
+struct Hit<'a> {
     name: &'a [u8],
     score: f64,
     metres: f64,
 }
 
-/// `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
+/// Handles `GEOADD key [NX | XX] [CH] longitude latitude member …`, as a `ZADD`.
 fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_option = |word: &[u8]| ["NX", "XX", "CH"].iter().any(|it| is(word, it));
+    let is_option = |word: &[u8]| ["NX", "XX", "CH"].iter().any(|it| is_arg(word, it));
     let (options, places) =
         args[2..].split_at(args[2..].iter().take_while(|it| is_option(it)).count());
-    let has = |option| options.iter().any(|word| is(word, option));
+    let has = |option| options.iter().any(|word| is_arg(word, option));
     let (places, rest) = places.as_chunks::<3>();
     if !rest.is_empty() || has("NX") && has("XX") {
         return Err(SYNTAX);
@@ -62,75 +62,75 @@ fn distance(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         _ => return Err(SYNTAX),
     };
     let index = space.look_up_collection(args[1], Kind::SortedSet)?;
-    match [args[2], args[3]].map(|member| index.score(member).map(Point::of_score)) {
+    match [args[2], args[3]].map(|member| index.score(member).map(Point::from_score)) {
         [Some(one), Some(other)] => write_distance(one.distance(other) / unit, reply),
         _ => reply.null(),
     }
     Ok(())
 }
 
-/// `GEOPOS` and `GEOHASH`.
-fn locate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles `GEOPOS` and `GEOHASH`.
+fn position_or_hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let index = space.look_up_collection(args[1], Kind::SortedSet)?;
     reply.array(args.len() - 2);
     for member in &args[2..] {
-        match (args.id(), index.score(member).map(Point::of_score)) {
+        match (args.id(), index.score(member).map(Point::from_score)) {
             (Id::GEOPOS, Some(point)) => write_point(point, reply),
             (Id::GEOPOS, None) => reply.null_array(),
             (_, Some(point)) => reply.bulk(&point.geohash()),
             (_, None) => reply.null(),
         }
-        reply.check()?;
+        reply.check_size()?;
     }
     Ok(())
 }
 
-/// `GEOSEARCH`, `GEORADIUS` and their variants.
+/// Handles `GEOSEARCH`, `GEORADIUS` and their variants.
 fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let source = if args.id() == Id::GEOSEARCHSTORE { args[2] } else { args[1] };
     let index = space.look_up_collection(source, Kind::SortedSet)?;
-    let query = Query::read(args, &index, space.rules())?;
+    let query = GeoQuery::read(args, &index, space.rules())?;
     let found = find(&index, &query)?;
-    let Some(target) = query.target else {
+    let Some(target) = query.store_key else {
         reply.array(found.len());
-        return found.iter().try_for_each(|found| write_found(found, &query, reply));
+        return found.iter().try_for_each(|found| write_hit(found, &query, reply));
     };
-    // The row finds only the first STORE, while the last one counts.
+    // The command table's key spec finds only the first `STORE`, but the last one takes effect.
     space.check_key(target)?;
-    space.use_key(target, LockMode::Exclusive)?;
+    space.check_key_lock(target, LockMode::Exclusive)?;
     let mut stored = Collection::new(Kind::SortedSet);
-    for Found { name, score, metres } in found {
+    for Hit { name, score, metres } in found {
         stored.set_score(name, if query.stores_distances { metres / query.unit } else { score });
-        space.check_working_memory(size(stored.cost().by(space.rules())))?;
+        space.check_working_memory(size(stored.cost().new(space.rules())))?;
     }
     reply.count(stored.len());
-    space.store(target, stored);
+    space.store_collection(target, stored);
     Ok(())
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the scores of positions have 52 bits")]
-fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a>>, Failure> {
+fn find<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Result<Vec<Hit<'a>>, Failure> {
     let (mut found, count) = (Vec::new(), query.count.unwrap_or(usize::MAX));
     let Some((centre, area)) = query.centre.zip(query.area.as_ref()) else { return Ok(found) };
     let rank = |score: u64| index.count_below(score as f64);
     sunstar_meter::charge(300);
-    let cells = area.cover(centre).into_iter();
+    let cells = area.covering_ranges(centre).into_iter();
     for (visited, element) in
         cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end))).enumerate()
     {
         work::check(visited)?;
         sunstar_meter::charge(40);
         let (name, score) = (element.name, element.score());
-        found.extend(area.distance_within(centre, Point::of_score(score)).map(|metres| Found {
+        found.extend(area.distance_within(centre, Point::from_score(score)).map(|metres| Hit {
             name,
             score,
             metres,
         }));
-        if query.takes_any && found.len() == count {
+        if query.has_any_option && found.len() == count {
             break;
         }
     }
-    let wants_nearest = query.count.is_some() && !query.takes_any;
+    let wants_nearest = query.count.is_some() && !query.has_any_option;
     match query.ascends.or(wants_nearest.then_some(true)) {
         Some(true) => work::sort_by(&mut found, |one, other| one.metres.total_cmp(&other.metres)),
         Some(false) => work::sort_by(&mut found, |one, other| other.metres.total_cmp(&one.metres)),
@@ -141,8 +141,8 @@ fn find<'a>(index: &'a Collection<'_>, query: &Query<'_>) -> Result<Vec<Found<'a
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the score of a position is an integer")]
-fn write_found(found: &Found<'_>, query: &Query<'_>, reply: &mut Reply) -> Outcome {
-    let details = query.details;
+fn write_hit(found: &Hit<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Outcome {
+    let details = query.reply_options;
     if details.count() > 0 {
         reply.array(1 + details.count());
     }
@@ -154,7 +154,7 @@ fn write_found(found: &Found<'_>, query: &Query<'_>, reply: &mut Reply) -> Outco
         reply.integer(found.score as i64);
     }
     if details.point {
-        write_point(Point::of_score(found.score), reply);
+        write_point(Point::from_score(found.score), reply);
     }
     Ok(())
 }
@@ -168,7 +168,7 @@ fn write_point(point: Point, reply: &mut Reply) {
     reply.array(2);
     for degrees in [point.longitude, point.latitude] {
         let text = format!("{degrees:.17}");
-        reply.encoded(
+        reply.push_raw(
             format!(",{}\r\n", text.trim_end_matches('0').trim_end_matches('.')).as_bytes(),
         );
     }

@@ -3,47 +3,47 @@
 use sunstar_base::Rules;
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::Collection;
-use sunstar_txn::envelope::Words;
+use sunstar_txn::envelope::CallArgs;
 
 use super::sphere::{Area, Point};
 use crate::calls::arguments::integer;
-use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, fixed, worded};
+use crate::calls::failure::{Failure, NOT_A_FLOAT, SYNTAX, formatted, static_error};
 use crate::calls::{Args, Outcome, float};
 
 #[derive(Default)]
-pub(super) struct Query<'a> {
-    /// The centre and the area. They can be absent only if the key is.
+pub(super) struct GeoQuery<'a> {
+    /// The centre and area of the search. `None` only if the key does not exist.
     pub(super) centre: Option<Point>,
     pub(super) area: Option<Area>,
     /// The length of the search's unit, in metres.
     pub(super) unit: f64,
     pub(super) ascends: Option<bool>,
     pub(super) count: Option<usize>,
-    /// The search stops at `count` members, whether or not they are the nearest.
-    pub(super) takes_any: bool,
-    pub(super) details: Details,
+    /// Whether `ANY` was given: the search stops at `count` members, even if they are not the nearest.
+    pub(super) has_any_option: bool,
+    pub(super) reply_options: ReplyOptions,
     /// Where the result is stored instead of being returned.
-    pub(super) target: Option<&'a [u8]>,
+    pub(super) store_key: Option<&'a [u8]>,
     pub(super) stores_distances: bool,
     is_from_member: bool,
     rules: Rules,
 }
 
-/// What is returned beside each name.
+/// The `WITHDIST`, `WITHHASH` and `WITHCOORD` options of a search.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Details {
+pub(super) struct ReplyOptions {
     pub(super) distance: bool,
     pub(super) hash: bool,
     pub(super) point: bool,
 }
 
-impl Details {
+impl ReplyOptions {
     pub(super) fn count(self) -> usize {
         usize::from(self.distance) + usize::from(self.hash) + usize::from(self.point)
     }
 }
 
-impl<'a> Query<'a> {
+impl<'a> GeoQuery<'a> {
     pub(super) fn read(
         args: Args<'a>,
         index: &Collection<'_>,
@@ -54,7 +54,7 @@ impl<'a> Query<'a> {
         while let [option, values @ ..] = options {
             options = &values[query.read_option(args.command, option, values, index)?..];
         }
-        query.check(args).map(|()| query)
+        query.validate(args).map(|()| query)
     }
 
     /// Parses the arguments before the options, and returns where the options begin.
@@ -66,7 +66,7 @@ impl<'a> Query<'a> {
         match args.id() {
             Id::GEOSEARCH => Ok(2),
             Id::GEOSEARCHSTORE => {
-                self.target = Some(args[1]);
+                self.store_key = Some(args[1]);
                 Ok(3)
             }
             Id::GEORADIUS | Id::GEORADIUS_RO => {
@@ -86,26 +86,26 @@ impl<'a> Query<'a> {
         &mut self,
         command: &Command,
         option: &[u8],
-        values: Words<'a>,
+        values: CallArgs<'a>,
         index: &Collection<'_>,
     ) -> Result<usize, Failure> {
         let option = option.to_ascii_uppercase();
         match (&option[..], values) {
-            (b"WITHDIST", _) => self.details.distance = true,
-            (b"WITHHASH", _) => self.details.hash = true,
-            (b"WITHCOORD", _) => self.details.point = true,
-            (b"ANY", _) => self.takes_any = true,
+            (b"WITHDIST", _) => self.reply_options.distance = true,
+            (b"WITHHASH", _) => self.reply_options.hash = true,
+            (b"WITHCOORD", _) => self.reply_options.point = true,
+            (b"ANY", _) => self.has_any_option = true,
             (b"ASC" | b"DESC", _) => self.ascends = Some(option == b"ASC"),
             (b"STOREDIST", _) if command.id == Id::GEOSEARCHSTORE => self.stores_distances = true,
             (b"COUNT", [count, ..]) => {
                 let count = usize::try_from(integer(count)?).ok();
                 self.count =
-                    Some(count.filter(|&it| it > 0).ok_or(fixed("ERR COUNT must be > 0"))?);
+                    Some(count.filter(|&it| it > 0).ok_or(static_error("ERR COUNT must be > 0"))?);
                 return Ok(1);
             }
-            _ if is_search(command.id) => return self.read_place(&option, values, index),
-            (b"STORE" | b"STOREDIST", [target, ..]) if !command.reads() => {
-                (self.target, self.stores_distances) = (Some(*target), option == b"STOREDIST");
+            _ if is_search(command.id) => return self.read_centre_or_area(&option, values, index),
+            (b"STORE" | b"STOREDIST", [target, ..]) if !command.is_read() => {
+                (self.store_key, self.stores_distances) = (Some(*target), option == b"STOREDIST");
                 return Ok(1);
             }
             _ => return Err(SYNTAX),
@@ -114,14 +114,14 @@ impl<'a> Query<'a> {
     }
 
     /// Parses the centre or area of `GEOSEARCH`, like [`Self::read_option`]. Each may be repeated, but only in the same form.
-    fn read_place(
+    fn read_centre_or_area(
         &mut self,
         option: &[u8],
-        values: Words<'a>,
+        values: CallArgs<'a>,
         index: &Collection<'_>,
     ) -> Result<usize, Failure> {
         match (option, values, &self.area) {
-            (b"BYPOLYGON", [count, rest @ ..], _) if !rest.is_empty() && self.takes_polygon() => {
+            (b"BYPOLYGON", [count, rest @ ..], _) if !rest.is_empty() && self.allows_polygon() => {
                 self.read_polygon(count, rest)
             }
             (.., Some(Area::Polygon(_))) => Err(SYNTAX),
@@ -143,17 +143,17 @@ impl<'a> Query<'a> {
     }
 
     fn read_member(&mut self, member: &[u8], index: &Collection<'_>) -> Outcome {
-        (self.centre, self.is_from_member) = (index.score(member).map(Point::of_score), true);
+        (self.centre, self.is_from_member) = (index.score(member).map(Point::from_score), true);
         if self.centre.is_none() && !index.is_empty() {
-            return Err(fixed("ERR could not decode requested zset member"));
+            return Err(static_error("ERR could not decode requested zset member"));
         }
         Ok(())
     }
 
     fn read_circle(&mut self, radius: &[u8], unit: &[u8]) -> Outcome {
-        let radius = float::read(radius).ok_or(fixed("ERR need numeric radius"))?;
+        let radius = float::parse_strict(radius).ok_or(static_error("ERR need numeric radius"))?;
         if radius < 0.0 {
-            return Err(fixed("ERR radius cannot be negative"));
+            return Err(static_error("ERR radius cannot be negative"));
         }
         self.unit = read_unit(unit)?;
         self.area = Some(Area::Circle { radius: radius * self.unit });
@@ -161,57 +161,58 @@ impl<'a> Query<'a> {
     }
 
     fn read_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Outcome {
-        let width = float::read(width).ok_or(fixed("ERR need numeric width"))?;
-        let height = float::read(height).ok_or(fixed("ERR need numeric height"))?;
+        let width = float::parse_strict(width).ok_or(static_error("ERR need numeric width"))?;
+        let height = float::parse_strict(height).ok_or(static_error("ERR need numeric height"))?;
         if width < 0.0 || height < 0.0 {
-            return Err(fixed("ERR height or width cannot be negative"));
+            return Err(static_error("ERR height or width cannot be negative"));
         }
         self.unit = read_unit(unit)?;
         self.area = Some(Area::Box { width: width * self.unit, height: height * self.unit });
         Ok(())
     }
 
-    /// Whether `BYPOLYGON` may come now. A polygon has its own centre.
-    const fn takes_polygon(&self) -> bool {
+    /// Returns whether `BYPOLYGON` is compatible with the options so far. A polygon defines its own centre.
+    const fn allows_polygon(&self) -> bool {
         match self.area {
             None => self.rules.has_newer_options() && self.centre.is_none() && !self.is_from_member,
             Some(ref area) => matches!(area, Area::Polygon(_)),
         }
     }
 
-    /// Parses a polygon, and returns how many words it has, with its count.
-    fn read_polygon(&mut self, count: &[u8], words: Words<'_>) -> Result<usize, Failure> {
+    /// Parses a polygon, and returns the number of arguments consumed, including the vertex count.
+    fn read_polygon(&mut self, count: &[u8], words: CallArgs<'_>) -> Result<usize, Failure> {
         let count = integer(count).ok().and_then(|count| i32::try_from(count).ok());
-        let count =
-            usize::try_from(count.ok_or(fixed("ERR invalid number of vertices"))?).unwrap_or(0);
+        let count = usize::try_from(count.ok_or(static_error("ERR invalid number of vertices"))?)
+            .unwrap_or(0);
         let pairs = words.as_chunks().0.get(..count).filter(|_| count >= 3);
-        let pairs = pairs.ok_or(fixed("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+        let pairs =
+            pairs.ok_or(static_error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
         let vertices = pairs.iter().map(|[longitude, latitude]| {
             sunstar_meter::charge(20);
             read_point(longitude, latitude)
         });
         let vertices = vertices.collect::<Result<Vec<_>, _>>()?;
-        (self.centre, self.unit) = (Some(Point::amid(&vertices)), 1.0);
+        (self.centre, self.unit) = (Some(Point::centroid(&vertices)), 1.0);
         self.area = Some(Area::Polygon(vertices));
         Ok(1 + 2 * count)
     }
 
-    fn check(&self, args: Args<'_>) -> Outcome {
+    fn validate(&self, args: Args<'_>) -> Outcome {
         let name = String::from_utf8_lossy(args[0]);
         let is_search = is_search(args.id());
         let missing =
-            |what| Err(worded(format!("ERR exactly one of {what} can be specified for {name}")));
-        if self.target.is_some() && self.details.count() > 0 {
+            |what| Err(formatted(format!("ERR exactly one of {what} can be specified for {name}")));
+        if self.store_key.is_some() && self.reply_options.count() > 0 {
             let what = if is_search { &name } else { "STORE option in GEORADIUS" };
-            Err(worded(format!(
+            Err(formatted(format!(
                 "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
             )))
         } else if is_search && self.centre.is_none() && !self.is_from_member {
             missing("FROMMEMBER or FROMLONLAT")
         } else if is_search && self.area.is_none() {
             missing("BYRADIUS and BYBOX")
-        } else if self.takes_any && self.count.is_none() {
-            Err(fixed("ERR the ANY argument requires COUNT argument"))
+        } else if self.has_any_option && self.count.is_none() {
+            Err(static_error("ERR the ANY argument requires COUNT argument"))
         } else {
             Ok(())
         }
@@ -220,21 +221,21 @@ impl<'a> Query<'a> {
 
 pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Result<Point, Failure> {
     let (longitude, latitude) =
-        float::read(longitude).zip(float::read(latitude)).ok_or(NOT_A_FLOAT)?;
+        float::parse_strict(longitude).zip(float::parse_strict(latitude)).ok_or(NOT_A_FLOAT)?;
     let point = Some(Point { longitude, latitude }).filter(|point| point.is_valid());
     point.ok_or_else(|| {
-        worded(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
+        formatted(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
     })
 }
 
-/// A unit's length in metres.
+/// Returns a unit's length in metres.
 pub(super) fn read_unit(unit: &[u8]) -> Result<f64, Failure> {
     match &unit.to_ascii_lowercase()[..] {
         b"m" => Ok(1.0),
         b"km" => Ok(1_000.0),
         b"ft" => Ok(0.3048),
         b"mi" => Ok(1_609.34),
-        _ => Err(fixed("ERR unsupported unit provided. please use M, KM, FT, MI")),
+        _ => Err(static_error("ERR unsupported unit provided. please use M, KM, FT, MI")),
     }
 }
 

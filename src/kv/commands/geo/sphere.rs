@@ -8,7 +8,7 @@ use std::ops::Range;
 
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// Half of the equator in the Web Mercator projection.
-const MERCATOR_M: f64 = 20_037_726.37;
+const HALF_EQUATOR_M: f64 = 20_037_726.37;
 const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 
 /// Bits of each coordinate in a score.
@@ -18,7 +18,7 @@ const LONGITUDE: Axis = Axis(180.0);
 const LATITUDE: Axis = Axis(85.051_128_78);
 
 /// A cell and its neighbours, as steps east and north.
-const AROUND: [(i32, i32); 9] =
+const NEIGHBOUR_OFFSETS: [(i32, i32); 9] =
     [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
 
 /// A position, in degrees.
@@ -42,12 +42,12 @@ pub(super) enum Area {
     Polygon(Vec<Point>),
 }
 
-/// A coordinate, by its greatest magnitude.
+/// A coordinate axis, represented by its maximum absolute value in degrees.
 #[derive(Clone, Copy)]
 struct Axis(f64);
 
-/// What an area spans of one coordinate.
-struct Extent {
+/// An area's interval on one coordinate axis.
+struct AxisInterval {
     axis: Axis,
     centre: f64,
     low: f64,
@@ -55,18 +55,18 @@ struct Extent {
 }
 
 impl Point {
-    /// The centre of the cell that a score names.
+    /// Returns the centre of the geohash cell that `score` encodes.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturates")]
-    pub(super) fn of_score(score: f64) -> Self {
+    pub(super) fn from_score(score: f64) -> Self {
         let hash = score as u64;
         Self {
-            longitude: LONGITUDE.centre(gather(hash >> 1)),
-            latitude: LATITUDE.centre(gather(hash)),
+            longitude: LONGITUDE.centre(deinterleave(hash >> 1)),
+            latitude: LATITUDE.centre(deinterleave(hash)),
         }
     }
 
-    /// The point above the mean of these points in space.
-    pub(super) fn amid(points: &[Self]) -> Self {
+    /// Returns the three-dimensional mean of `points`, projected onto the sphere.
+    pub(super) fn centroid(points: &[Self]) -> Self {
         let [x, y, z] = points.iter().fold([0.0; 3], |[x, y, z], point| {
             sunstar_meter::charge(20);
             let (east, ahead) = libm::sincos(radians(point.longitude));
@@ -79,7 +79,8 @@ impl Point {
         }
     }
 
-    /// Whether the point is in a polygon, by the even-odd rule: a ray to the east crosses an odd number of its edges.
+    /// Returns whether the point is in a polygon, by the even-odd rule: a ray to the east crosses an odd number of its
+    /// edges.
     fn is_inside(self, vertices: &[Self]) -> bool {
         sunstar_meter::charge(vertices.len() as u64);
         let is_crossed = |(from, to): &(&Self, &Self)| {
@@ -95,12 +96,12 @@ impl Point {
         self.longitude.abs() <= LONGITUDE.0 && self.latitude.abs() <= LATITUDE.0
     }
 
-    /// The point's score.
+    /// Returns the point's 52-bit geohash, which is its sorted set score.
     pub(super) fn hash(self) -> u64 {
         interleave(LONGITUDE.cell(self.longitude, BITS), LATITUDE.cell(self.latitude, BITS))
     }
 
-    /// The standard geohash, whose latitudes reach the poles. A score has bits for ten of its letters.
+    /// Returns the standard geohash, whose latitudes reach the poles. A score has bits for ten of its letters.
     pub(super) fn geohash(self) -> [u8; 11] {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let hash =
@@ -108,7 +109,7 @@ impl Point {
         std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
     }
 
-    /// The distance in metres, by the haversine formula.
+    /// Returns the distance in metres, by the haversine formula.
     pub(super) fn distance(self, other: Self) -> f64 {
         let (from, to) = (radians(self.latitude), radians(other.latitude));
         let across = libm::sin((radians(other.longitude) - radians(self.longitude)) / 2.0);
@@ -123,7 +124,7 @@ impl Point {
 }
 
 impl Area {
-    /// The distance of `point` from `centre`, if it is inside.
+    /// Returns the distance of `point` from `centre`, or `None` if `point` is outside the area.
     pub(super) fn distance_within(&self, centre: Point, point: Point) -> Option<f64> {
         match *self {
             Self::Circle { radius } => Some(centre.distance(point)).filter(|&it| it <= radius),
@@ -138,32 +139,34 @@ impl Area {
         }
     }
 
-    /// Up to nine disjoint ranges of scores in which to look for the area's points.
-    pub(super) fn cover(&self, centre: Point) -> Vec<Range<u64>> {
+    /// Returns up to nine disjoint ranges of scores in which to look for the area's points.
+    pub(super) fn covering_ranges(&self, centre: Point) -> Vec<Range<u64>> {
         let ([columns, rows], radius) = match *self {
-            Self::Circle { radius } => (Extent::around(centre, (radius, radius)), radius),
+            Self::Circle { radius } => (AxisInterval::around(centre, (radius, radius)), radius),
             Self::Box { width, height } => (
-                Extent::around(centre, (width / 2.0, height / 2.0)),
+                AxisInterval::around(centre, (width / 2.0, height / 2.0)),
                 libm::hypot(width, height) / 2.0,
             ),
-            Self::Polygon(ref vertices) => Extent::of_polygon(centre, vertices),
+            Self::Polygon(ref vertices) => AxisInterval::from_polygon(centre, vertices),
         };
-        let mut bits = grid_for(radius, centre.latitude);
+        let mut bits = grid_bits(radius, centre.latitude);
         if bits > 1 && (rows.exceeds_neighbours(bits) || columns.exceeds_neighbours(bits)) {
             bits -= 1;
         }
         // Near a pole, or the long way around the Earth, a polygon spans more cells than its radius suggests.
         while matches!(self, Self::Polygon(_))
             && bits > 1
-            && !(rows.fits(bits) && columns.fits(bits))
+            && !(rows.fits_neighbours(bits) && columns.fits_neighbours(bits))
         {
             bits -= 1;
         }
         let mut ranges = Vec::new();
-        for (east, north) in AROUND {
-            let hash = interleave(columns.neighbour(east, bits), rows.neighbour(north, bits));
+        for (east, north) in NEIGHBOUR_OFFSETS {
+            let hash =
+                interleave(columns.neighbour_cell(east, bits), rows.neighbour_cell(north, bits));
             let range = hash << (2 * (BITS - bits))..(hash + 1) << (2 * (BITS - bits));
-            let is_reached = bits == 1 || columns.reaches(east, bits) && rows.reaches(north, bits);
+            let is_reached = bits == 1
+                || columns.reaches_neighbour(east, bits) && rows.reaches_neighbour(north, bits);
             if is_reached && !ranges.contains(&range) {
                 ranges.push(range);
             }
@@ -190,8 +193,8 @@ impl Axis {
     }
 }
 
-impl Extent {
-    /// The longitudes and latitudes within `across` and `along` metres of `centre`.
+impl AxisInterval {
+    /// Returns the longitudes and latitudes within `across` and `along` metres of `centre`.
     fn around(centre: Point, (across, along): (f64, f64)) -> [Self; 2] {
         let extent = |axis, centre: f64, reach: f64| Self {
             axis,
@@ -206,11 +209,11 @@ impl Extent {
         [extent(LONGITUDE, centre.longitude, east), extent(LATITUDE, centre.latitude, north)]
     }
 
-    /// The longitudes and latitudes of a polygon, and the metres from `centre` to their farthest corner.
-    fn of_polygon(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
+    /// Returns the longitudes and latitudes of a polygon, and the metres from `centre` to their farthest corner.
+    fn from_polygon(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
         let extent = |axis: Axis, of: fn(&Point) -> f64| Self {
             axis,
-            // The centre may lie beyond the last cell.
+            // Clamp the polygon's centre, because it may lie beyond the last geohash cell.
             centre: of(&centre).clamp(-axis.0, axis.centre((1 << BITS) - 1)),
             low: vertices.iter().map(of).fold(axis.0, f64::min),
             high: vertices.iter().map(of).fold(-axis.0, f64::max),
@@ -223,25 +226,25 @@ impl Extent {
         ([columns, rows], distances.fold(0.0, f64::max))
     }
 
-    /// Whether the extent lies within the centre's cell and its two neighbours, without wrapping around.
-    fn fits(&self, bits: u32) -> bool {
-        let Range { start, end } = self.axis.edges(self.neighbour(0, bits), bits);
+    /// Returns whether the extent lies within the centre's cell and its two neighbours, without wrapping around.
+    fn fits_neighbours(&self, bits: u32) -> bool {
+        let Range { start, end } = self.axis.edges(self.neighbour_cell(0, bits), bits);
         start - (end - start) <= self.low && self.high <= end + (end - start)
     }
 
-    /// The cell `step` away from the centre's; the grid wraps around.
-    fn neighbour(&self, step: i32, bits: u32) -> u32 {
+    /// Returns the cell `step` away from the centre's; the grid wraps around.
+    fn neighbour_cell(&self, step: i32, bits: u32) -> u32 {
         let cell = self.axis.cell(self.centre, bits);
         if step == 0 { cell } else { cell.wrapping_add_signed(step) % (1 << bits) }
     }
 
     fn exceeds_neighbours(&self, bits: u32) -> bool {
-        let edges = |step| self.axis.edges(self.neighbour(step, bits), bits);
+        let edges = |step| self.axis.edges(self.neighbour_cell(step, bits), bits);
         edges(1).end < self.high || edges(-1).start > self.low
     }
 
-    fn reaches(&self, step: i32, bits: u32) -> bool {
-        let own = self.axis.edges(self.neighbour(0, bits), bits);
+    fn reaches_neighbour(&self, step: i32, bits: u32) -> bool {
+        let own = self.axis.edges(self.neighbour_cell(0, bits), bits);
         match step {
             1 => own.end <= self.high,
             -1 => own.start >= self.low,
@@ -250,10 +253,10 @@ impl Extent {
     }
 }
 
-/// The bits of a grid whose cells are about as wide as a circle. Cells narrow towards the poles.
-fn grid_for(radius: f64, latitude: f64) -> u32 {
+/// Returns the precision, in bits, of a grid whose cells roughly fit `radius`. Cells narrow towards the poles.
+fn grid_bits(radius: f64, latitude: f64) -> u32 {
     let doublings =
-        (0..30).find(|&count| radius * f64::from(1 << count) >= MERCATOR_M).unwrap_or(30u32);
+        (0..30).find(|&count| radius * f64::from(1 << count) >= HALF_EQUATOR_M).unwrap_or(30u32);
     let coarser = 1 + u32::from(latitude.abs() > 66.0) + u32::from(latitude.abs() > 80.0);
     doublings.saturating_sub(coarser).clamp(1, BITS)
 }
@@ -263,7 +266,7 @@ fn radians(degrees: f64) -> f64 {
 }
 
 /// For each power of two, a mask of alternating runs of that many bits.
-const STRIPES: [u64; 6] = [
+const INTERLEAVE_MASKS: [u64; 6] = [
     0x5555_5555_5555_5555,
     0x3333_3333_3333_3333,
     0x0f0f_0f0f_0f0f_0f0f,
@@ -274,14 +277,15 @@ const STRIPES: [u64; 6] = [
 
 fn interleave(odd: u32, even: u32) -> u64 {
     let spread = |bits: u32| {
-        (0..5).rfold(u64::from(bits), |bits, at| (bits | bits << (1 << at)) & STRIPES[at])
+        (0..5).rfold(u64::from(bits), |bits, at| (bits | bits << (1 << at)) & INTERLEAVE_MASKS[at])
     };
     spread(odd) << 1 | spread(even)
 }
 
 /// Packs the even bits of a hash.
-fn gather(hash: u64) -> u32 {
-    let bits =
-        (0..5).fold(hash & STRIPES[0], |bits, at| (bits | bits >> (1 << at)) & STRIPES[at + 1]);
+fn deinterleave(hash: u64) -> u32 {
+    let bits = (0..5).fold(hash & INTERLEAVE_MASKS[0], |bits, at| {
+        (bits | bits >> (1 << at)) & INTERLEAVE_MASKS[at + 1]
+    });
     u32::try_from(bits).expect("masked")
 }

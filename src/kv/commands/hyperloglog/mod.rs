@@ -9,7 +9,7 @@ use sunstar_meter as meter;
 use sunstar_store::string::Text;
 
 use self::sketch::{REGISTERS, Sketch, describe_runs};
-use crate::calls::failure::{Failure, fixed, worded};
+use crate::calls::failure::{Failure, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
@@ -25,10 +25,10 @@ pub(super) const fn handler(id: HyperLogLogCommand) -> Handler {
 }
 
 /// Merging one sketch takes about as long as visiting this many elements of a collection.
-const MERGE_WORK: usize = 250;
+const MERGE_COST: usize = 250;
 
-/// Instructions of one pass over a sketch's registers.
-const PASS_WORK: u64 = 8_000;
+/// The cost of one pass over a sketch's registers, in metered instructions.
+const REGISTER_SCAN_COST: u64 = 8_000;
 
 fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let value = space.value(args[1])?;
@@ -39,7 +39,7 @@ fn add(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     });
     if changed {
         let bytes = sketch.encode();
-        space.put_keeping(args[1], &bytes);
+        space.put_keeping_ttl(args[1], &bytes);
     }
     reply.integer(changed.into());
     Ok(())
@@ -52,25 +52,26 @@ fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 
 fn merge(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let bytes = union(space, &args[1..])?.encode();
-    space.put_keeping(args[1], &bytes);
+    space.put_keeping_ttl(args[1], &bytes);
     reply.ok();
     Ok(())
 }
 
-/// `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
+/// Handles `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`.
 fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let value = space.value(args[2])?.ok_or(fixed("ERR The specified key does not exist"))?;
+    let value =
+        space.value(args[2])?.ok_or(static_error("ERR The specified key does not exist"))?;
     let mut sketch = decode(Some(value))?;
-    meter::charge(4 * PASS_WORK);
+    meter::charge(4 * REGISTER_SCAN_COST);
     let (action, was_sparse) = (args[1].to_ascii_uppercase(), !sketch.is_dense());
     match &action[..] {
         b"ENCODING" => reply.simple(if was_sparse { "sparse" } else { "dense" }),
         b"DECODE" if was_sparse => reply.bulk(describe_runs(&value.bytes()).as_bytes()),
-        b"DECODE" => return Err(fixed("ERR HLL encoding is not sparse")),
+        b"DECODE" => return Err(static_error("ERR HLL encoding is not sparse")),
         b"TODENSE" => reply.integer(was_sparse.into()),
         b"GETREG" => {
             let mut values = vec![0; REGISTERS.into()];
-            sketch.each(|index, value| values[usize::from(index)] = value);
+            sketch.for_each_register(|index, value| values[usize::from(index)] = value);
             reply.array(values.len());
             for value in values {
                 reply.integer(value.into());
@@ -78,18 +79,18 @@ fn debug(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
         }
         _ => {
             let action = String::from_utf8_lossy(args[1]);
-            return Err(worded(format!("ERR Unknown PFDEBUG subcommand '{action:.128}'")));
+            return Err(formatted(format!("ERR Unknown PFDEBUG subcommand '{action:.128}'")));
         }
     }
     if was_sparse && matches!(&action[..], b"TODENSE" | b"GETREG") {
         sketch.make_dense();
         let bytes = sketch.encode();
-        space.put_keeping(args[2], &bytes);
+        space.put_keeping_ttl(args[2], &bytes);
     }
     Ok(())
 }
 
-/// `PFSELFTEST`: both encodings give the same estimates, within six standard errors.
+/// Handles `PFSELFTEST`: both encodings give the same estimates, within six standard errors.
 fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut sparse, mut dense) = (Sketch::EMPTY, Sketch::EMPTY);
     dense.make_dense();
@@ -100,7 +101,7 @@ fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
         if count.is_power_of_two() {
             let (estimate, count) = (dense.estimate(), i64::from(count));
             if sparse.estimate() != estimate || (estimate - count).abs() > count / 20 + 1 {
-                return Err(worded(format!("TESTFAILED wrong estimate for {count} elements")));
+                return Err(formatted(format!("TESTFAILED wrong estimate for {count} elements")));
             }
         }
     }
@@ -109,22 +110,22 @@ fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
 }
 
 fn union<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Result<Sketch<'a>, Failure> {
-    work::check(keys.len() * MERGE_WORK)?;
-    meter::charge(PASS_WORK);
+    work::check(keys.len() * MERGE_COST)?;
+    meter::charge(REGISTER_SCAN_COST);
     let mut union = decode(space.look_up_value(keys[0])?)?;
     for key in &keys[1..] {
-        meter::charge(PASS_WORK);
+        meter::charge(REGISTER_SCAN_COST);
         union.merge(&decode(space.look_up_value(key)?)?);
     }
     Ok(union)
 }
 
 fn decode(value: Option<Text<'_>>) -> Result<Sketch<'_>, Failure> {
-    // No sketch is a long string.
+    // A valid sketch is never stored as a long string, so a long string is decoded as empty and rejected.
     let value = value.map(|text| text.short().unwrap_or_default());
     let length = value.map_or(0, <[u8]>::len);
     let sketch = value.map_or(Ok(Sketch::EMPTY), Sketch::decode);
-    // Runs are decoded one by one.
+    // The sparse encoding costs more, because its runs are decoded one by one.
     let runs = if sketch.as_ref().is_ok_and(Sketch::is_dense) { 0 } else { length as u64 };
     meter::charge_bytes(runs, length);
     sketch

@@ -10,26 +10,26 @@
 
 use std::borrow::Cow;
 
-use crate::calls::failure::{Failure, fixed};
+use crate::calls::failure::{Failure, static_error};
 
 const INDEX_BITS: u32 = 14;
 pub(super) const REGISTERS: u16 = 1 << INDEX_BITS;
 /// The bits of a hash that remain for counting zeros.
 const RANK_BITS: usize = 64 - INDEX_BITS as usize;
 
-const HEADER: usize = 16;
+const HEADER_BYTES: usize = 16;
 const DENSE_BYTES: usize = REGISTERS as usize * 6 / 8;
-const STALE: u64 = 1 << 63;
+const STALE_COUNT_BIT: u64 = 1 << 63;
 
 /// Redis' default for `hll-sparse-max-bytes`.
 const SPARSE_BYTES_MAX: usize = 3_000;
 const SPARSE_VALUE_MAX: u8 = 32;
 
-const NO_HEADER: Failure = fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
-/// The runs of a sparse string do not add up to all registers.
-const CORRUPT: Failure = fixed("INVALIDOBJ Corrupted HLL object detected");
+const NO_HEADER: Failure = static_error("WRONGTYPE Key is not a valid HyperLogLog string value.");
+/// The error for a sparse string whose run lengths do not add up to the register count.
+const CORRUPT: Failure = static_error("INVALIDOBJ Corrupted HLL object detected");
 
-/// The registers.
+/// The registers of a `HyperLogLog`, in sparse or dense form.
 #[derive(Debug)]
 pub(super) enum Sketch<'a> {
     /// The index and value of each register above zero, by index.
@@ -41,7 +41,7 @@ impl<'a> Sketch<'a> {
     pub(super) const EMPTY: Self = Self::Sparse(Vec::new());
 
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, Failure> {
-        match bytes.split_first_chunk::<HEADER>() {
+        match bytes.split_first_chunk::<HEADER_BYTES>() {
             Some(([b'H', b'Y', b'L', b'L', 0, ..], body)) if body.len() == DENSE_BYTES => {
                 Ok(Self::Dense(Cow::Borrowed(body)))
             }
@@ -52,16 +52,16 @@ impl<'a> Sketch<'a> {
         }
     }
 
-    /// The string, without a cached count. It is dense if a sparse one would be too long.
+    /// Encodes the sketch without a cached count. Uses the dense form if the sparse form would be too long.
     pub(super) fn encode(mut self) -> Vec<u8> {
-        let mut bytes = [*b"HYLL\0\0\0\0", STALE.to_le_bytes()].concat();
+        let mut bytes = [*b"HYLL\0\0\0\0", STALE_COUNT_BIT.to_le_bytes()].concat();
         if let Self::Sparse(registers) = &self {
             encode_runs(registers, &mut bytes);
             if bytes.len() <= SPARSE_BYTES_MAX {
                 bytes[4] = 1;
                 return bytes;
             }
-            bytes.truncate(HEADER);
+            bytes.truncate(HEADER_BYTES);
         }
         bytes.extend_from_slice(self.make_dense());
         bytes
@@ -75,7 +75,7 @@ impl<'a> Sketch<'a> {
     pub(super) fn make_dense(&mut self) -> &mut Cow<'a, [u8]> {
         if !self.is_dense() {
             let mut packed = vec![0; DENSE_BYTES];
-            self.each(|index, value| set(&mut packed, index, value));
+            self.for_each_register(|index, value| set(&mut packed, index, value));
             *self = Self::Dense(Cow::Owned(packed));
         }
         let Self::Dense(packed) = self else { unreachable!("converted above") };
@@ -87,19 +87,19 @@ impl<'a> Sketch<'a> {
     pub(super) fn add(&mut self, element: &[u8]) -> bool {
         let hash = murmur(element);
         let zeros = (hash >> INDEX_BITS | 1 << RANK_BITS).trailing_zeros();
-        self.raise(hash as u16 % REGISTERS, zeros as u8 + 1)
+        self.raise_register(hash as u16 % REGISTERS, zeros as u8 + 1)
     }
 
-    /// Becomes the sketch of the union.
+    /// Merges `other` into this sketch, which then represents the union.
     pub(super) fn merge(&mut self, other: &Sketch<'_>) {
         if other.is_dense() {
             self.make_dense();
         }
-        other.each(|index, value| _ = self.raise(index, value));
+        other.for_each_register(|index, value| _ = self.raise_register(index, value));
     }
 
     /// Visits index and value of each register above zero, by index.
-    pub(super) fn each(&self, mut visit: impl FnMut(u16, u8)) {
+    pub(super) fn for_each_register(&self, mut visit: impl FnMut(u16, u8)) {
         let visit = |(index, value)| visit(index, value);
         match self {
             Self::Sparse(registers) => registers.iter().copied().for_each(visit),
@@ -115,7 +115,7 @@ impl<'a> Sketch<'a> {
     pub(super) fn estimate(&self) -> i64 {
         const ALPHA: f64 = std::f64::consts::LOG2_E / 2.0;
         let mut histogram = [0u16; 64];
-        self.each(|_, value| histogram[usize::from(value)] += 1);
+        self.for_each_register(|_, value| histogram[usize::from(value)] += 1);
         let all = f64::from(REGISTERS);
         let zeros = all - f64::from(histogram.iter().sum::<u16>());
         let saturated = all * tau(1.0 - f64::from(histogram[RANK_BITS + 1]) / all);
@@ -124,7 +124,7 @@ impl<'a> Sketch<'a> {
         libm::round(ALPHA * all * all / (sum + all * sigma(zeros / all))) as i64
     }
 
-    fn raise(&mut self, index: u16, value: u8) -> bool {
+    fn raise_register(&mut self, index: u16, value: u8) -> bool {
         if let Self::Sparse(registers) = self
             && value <= SPARSE_VALUE_MAX
             && registers.len() < SPARSE_BYTES_MAX
@@ -145,9 +145,9 @@ impl<'a> Sketch<'a> {
     }
 }
 
-/// The runs of a valid sparse string, as `PFDEBUG DECODE` shows them.
+/// Returns the runs of a valid sparse string, as `PFDEBUG DECODE` shows them.
 pub(super) fn describe_runs(bytes: &[u8]) -> String {
-    let mut body = &bytes[HEADER..];
+    let mut body = &bytes[HEADER_BYTES..];
     let runs = std::iter::from_fn(|| take_run(&mut body)).map(|run| match run {
         (0, length @ ..=64) => format!("z:{length}"),
         (0, length) => format!("Z:{length}"),
@@ -156,7 +156,7 @@ pub(super) fn describe_runs(bytes: &[u8]) -> String {
     runs.collect::<Vec<_>>().join(" ")
 }
 
-/// Value and length of the first run.
+/// Decodes the next run of a sparse string, and returns its value and length.
 fn take_run(body: &mut &[u8]) -> Option<(u8, u16)> {
     let first = *body.split_off_first()?;
     Some(match first >> 6 {
@@ -195,46 +195,46 @@ fn encode_runs(registers: &[(u16, u8)], out: &mut Vec<u8>) {
     zeros(REGISTERS - next, out);
 }
 
-/// Four registers share three bytes: their offset, their value, and the shift of this register in it.
-fn locate(packed: &[u8], index: u16) -> (usize, u32, u16) {
+/// Returns the offset and value of the three bytes that hold register `index`, and its shift within them.
+fn locate_register(packed: &[u8], index: u16) -> (usize, u32, u16) {
     let at = usize::from(index / 4) * 3;
     (at, u32::from_le_bytes([packed[at], packed[at + 1], packed[at + 2], 0]), index % 4 * 6)
 }
 
 fn get(packed: &[u8], index: u16) -> u8 {
-    let (_, word, shift) = locate(packed, index);
+    let (_, word, shift) = locate_register(packed, index);
     (word >> shift & 63) as u8
 }
 
 fn set(packed: &mut [u8], index: u16, value: u8) {
-    let (at, word, shift) = locate(packed, index);
+    let (at, word, shift) = locate_register(packed, index);
     let word = word & !(63 << shift) | u32::from(value) << shift;
     packed[at..at + 3].copy_from_slice(&word.to_le_bytes()[..3]);
 }
 
-/// The correction for the share of registers that are zero.
+/// Returns the correction for the share of registers that are zero.
 fn sigma(share: f64) -> f64 {
     if share >= 1.0 {
         return f64::INFINITY;
     }
     let (mut power, mut weight) = (share, 0.5);
-    series(share, || {
+    sum_series(share, || {
         (power, weight) = (power * power, weight * 2.0);
         power * weight
     })
 }
 
-/// The correction for the share of registers that are not saturated.
+/// Returns the correction for the share of registers that are not saturated.
 fn tau(share: f64) -> f64 {
     let (mut root, mut weight) = (share, 1.0);
-    series(1.0 - share, || {
+    sum_series(1.0 - share, || {
         (root, weight) = (libm::sqrt(root), weight * 0.5);
         -(1.0 - root) * (1.0 - root) * weight
     }) / 3.0
 }
 
 /// Adds terms until one is too small to change the sum.
-fn series(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
+fn sum_series(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
     loop {
         let next = sum + term();
         if next.to_bits() == sum.to_bits() {
@@ -286,11 +286,11 @@ mod tests {
         (0..20).for_each(|number| _ = sketch.add(&[number]));
         let bytes = sketch.encode();
         assert!((0..bytes.len()).all(|cut| Sketch::decode(&bytes[..cut]).is_err()));
-        let overlong = [&bytes[..HEADER], &b"\x7f\xfe".repeat(9)].concat();
-        assert_eq!(Sketch::decode(&overlong).unwrap_err().text(), CORRUPT.text());
+        let overlong = [&bytes[..HEADER_BYTES], &b"\x7f\xfe".repeat(9)].concat();
+        assert_eq!(Sketch::decode(&overlong).unwrap_err().message(), CORRUPT.message());
         for value in [33, 51, 63] {
             let mut sketch = Sketch::EMPTY;
-            (0..REGISTERS).for_each(|index| _ = sketch.raise(index, value));
+            (0..REGISTERS).for_each(|index| _ = sketch.raise_register(index, value));
             assert!(sketch.is_dense() && sketch.estimate() > 1 << 40);
         }
     }

@@ -3,157 +3,164 @@
 use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 use sunstar_store::collection::{Collection, Kind};
-use sunstar_store::slots::Use;
+use sunstar_store::slots::Usage;
 use sunstar_store::string::{LongString, Text};
 use sunstar_store::table::Entry;
 
-use super::lifetimes::Until;
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed, limit};
+use super::lifetimes::TtlForm;
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, over_limit, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 
 /// The bytes that a pending entry of a stream takes while it is dumped.
-const PENDING_BYTES: usize = 128;
+const PENDING_ENTRY_BYTES: usize = 128;
 
 pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let entry = space.look_up(args[1]);
     let Some(collection) = entry.and_then(Entry::collection) else {
         match entry.and_then(Entry::text) {
-            Some(Text::Long(string)) => dump_long(space, string, reply)?,
-            text => reply.maybe_bulk(text.and_then(Text::short).map(payload::of_string).as_deref()),
+            Some(Text::Long(string)) => dump_long_string(space, string, reply)?,
+            text => {
+                reply.maybe_bulk(text.and_then(Text::short).map(payload::dump_string).as_deref())
+            }
         }
         return Ok(());
     };
-    let collection = space.without_due(args[1], collection, None);
-    let plain_size = collection.plain_size();
-    sunstar_meter::note_unpacked(plain_size.saturating_sub(collection.size()));
-    if plain_size > reply.room() {
-        return Err(reply.too_long());
+    let collection = space.without_expired_fields(args[1], collection, None);
+    let plain_size = collection.unpacked_size();
+    sunstar_meter::add_unpacked_bytes(plain_size.saturating_sub(collection.size()));
+    if plain_size > reply.remaining_bytes() {
+        return Err(reply.too_long_error());
     }
     let has_state = collection.kind() == Kind::Stream && space.rules().has_consumer_groups();
-    let pending = if has_state { pending_in(&collection) } else { 0 };
+    let pending = if has_state { count_pending(&collection) } else { 0 };
     work::check(collection.len().max(pending))?;
-    // Of elements, payload and reply, two are in memory at a time.
-    space.check_working_memory(2 * plain_size + pending * PENDING_BYTES)?;
+    // At most two of the three copies (elements, payload and reply) are in memory at a time.
+    space.check_working_memory(2 * plain_size + pending * PENDING_ENTRY_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
-    copy.postpone(space.date_ahead());
-    let payload = payload::of_collection(&copy);
+    copy.shift_deadlines(space.wall_offset());
+    let payload = payload::dump_collection(&copy);
     reply.element(&payload)
 }
 
-fn pending_in(stream: &Collection<'_>) -> usize {
+fn count_pending(stream: &Collection<'_>) -> usize {
     size(stream.groups().map(|it| it.1.pending_count(stream)).fold(0, u64::saturating_add))
 }
 
-fn dump_long(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
-    space.check_room(string.len())?;
+fn dump_long_string(space: &Keyspace<'_>, string: &LongString, reply: &mut Reply) -> Outcome {
+    space.check_memory(string.len())?;
     let (mut dumped, blocks) = (LongString::new(), string.blocks(0..string.len()));
     payload::write_long_string(string.len(), blocks, |bytes| dumped.append(bytes));
-    reply.text(Text::Long(&dumped), 0..dumped.len());
+    reply.bulk_range(Text::Long(&dumped), 0..dumped.len());
     Ok(())
 }
 
-/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
+/// Handles `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]`, checked in Redis' order.
 pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (key, options) = (args[1], Options::read(&args[4..])?);
-    if !options.replaces && space.has(key) {
-        return Err(fixed("BUSYKEY Target key name already exists."));
+    let (key, options) = (args[1], RestoreOptions::read(&args[4..])?);
+    if !options.replaces && space.contains(key) {
+        return Err(static_error("BUSYKEY Target key name already exists."));
     }
     let ttl = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
     if ttl < 0 {
-        return Err(fixed("ERR Invalid TTL value, must be >= 0"));
+        return Err(static_error("ERR Invalid TTL value, must be >= 0"));
     }
-    // In Redis, a sum that overflows lies in the past.
-    let moment = (ttl != 0).then(|| options.until.moment(ttl, space).unwrap_or(0));
+    // As in Redis, an expiry that overflows counts as being in the past.
+    let moment = (ttl != 0).then(|| options.ttl_format.to_deadline(ttl, space).unwrap_or(0));
     let expiry = moment.unwrap_or(0).cast_unsigned();
     match decode(space, args[3])? {
         _ if moment.is_some_and(|moment| moment <= space.now()) => _ = space.remove(key),
-        Decoded::String(value) => space.put(key, &value, expiry),
-        Decoded::Collection(collection) => {
-            let collection = space.without_due(key, collection, None);
+        DecodedValue::String(value) => space.put(key, &value, expiry),
+        DecodedValue::Collection(collection) => {
+            let collection = space.without_expired_fields(key, collection, None);
             space.store_until(key, collection, expiry);
         }
     }
-    if let Some(known) = options.used {
-        space.set_use(key, known);
+    if let Some(known) = options.access_stats {
+        space.set_access_stats(key, known);
     }
     reply.ok();
     Ok(())
 }
 
-enum Decoded {
+enum DecodedValue {
     String(Vec<u8>),
     Collection(Collection<'static>),
 }
 
-fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<Decoded, Failure> {
+fn decode(space: &Keyspace<'_>, bytes: &[u8]) -> Result<DecodedValue, Failure> {
     /// Bytes that a compressed payload may expand to before cluster version 4.
-    const DECODED_MAX: usize = 32 << 20;
-    const BAD_FORMAT: Failure = fixed("ERR Bad data format");
+    const DECODED_BYTES_MAX: usize = 32 << 20;
+    const BAD_FORMAT: Failure = static_error("ERR Bad data format");
     let rules = space.rules();
     let newest = if rules.restores_redis_8() { REDIS_8_8 } else { REDIS_7_4 };
-    space.check_room(bytes.len())?;
-    let size_max = space.room_left().min(LONG_CALL_MAX);
+    space.check_memory(bytes.len())?;
+    let size_max = space.free_bytes().min(LONG_CALL_MAX);
     let value = if rules.has_long_values() {
-        payload::read_by(bytes, size_max, newest, rules)
+        payload::read_with_rules(bytes, size_max, newest, rules)
     } else {
-        payload::read_up_to(bytes, DECODED_MAX, newest)
+        payload::read_up_to(bytes, DECODED_BYTES_MAX, newest)
     };
     let expansion = |decoded: usize| decoded.saturating_sub(bytes.len());
     match value {
         Ok(Value::String(value)) => {
             space.check_working_memory(value.len() + expansion(value.len()))?;
-            Ok(Decoded::String(value))
+            Ok(DecodedValue::String(value))
         }
         Ok(Value::Collection(mut collection)) => {
-            collection.postpone(-space.date_ahead());
+            collection.shift_deadlines(-space.wall_offset());
             work::check(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check = |it: &Collection<'_>| {
-                space.check_working_memory(size(it.cost().by(space.rules())) + expansion)
+                space.check_working_memory(size(it.cost().new(space.rules())) + expansion)
             };
             Collection::from_rdb(&collection, rules, check)?
-                .map(Decoded::Collection)
+                .map(DecodedValue::Collection)
                 .ok_or(BAD_FORMAT)
         }
-        // The value's size is not known, so the call asks for twice the room.
+        // The value's size is unknown, so the call requests twice the available memory.
         Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
-            space.check_room(2 * size_max + 1).and(Err(Failure::TooLarge))
+            space.check_memory(2 * size_max + 1).and(Err(Failure::TooLarge))
         }
         Ok(Value::TooLarge) => Err(Failure::TooLarge),
-        Ok(Value::Unsupported(kind)) => Err(limit(format!("ERR the type {kind} is not supported"))),
+        Ok(Value::Unsupported(kind)) => {
+            Err(over_limit(format!("ERR the type {kind} is not supported")))
+        }
         Err(Error::Checksum | Error::Version(_)) => {
-            Err(fixed("ERR DUMP payload version or checksum are wrong"))
+            Err(static_error("ERR DUMP payload version or checksum are wrong"))
         }
         Err(_) => Err(BAD_FORMAT),
     }
 }
 
-struct Options {
+struct RestoreOptions {
     replaces: bool,
-    until: Until,
-    used: Option<Use>,
+    ttl_format: TtlForm,
+    access_stats: Option<Usage>,
 }
 
-impl Options {
+impl RestoreOptions {
     fn read(words: &[&[u8]]) -> Result<Self, Failure> {
-        let mut options = Self { replaces: false, until: Until::InMillis, used: None };
+        let mut options =
+            Self { replaces: false, ttl_format: TtlForm::InMillis, access_stats: None };
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let mut number = || number::integer(words.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER);
             match &word.to_ascii_uppercase()[..] {
                 b"REPLACE" => options.replaces = true,
-                b"ABSTTL" => options.until = Until::AtMillis,
-                b"IDLETIME" if !matches!(options.used, Some(Use::Frequency(_))) => {
-                    let invalid = |_| fixed("ERR Invalid IDLETIME value, must be >= 0");
+                b"ABSTTL" => options.ttl_format = TtlForm::AtMillis,
+                b"IDLETIME" if !matches!(options.access_stats, Some(Usage::Frequency(_))) => {
+                    let invalid = |_| static_error("ERR Invalid IDLETIME value, must be >= 0");
                     let seconds = u64::try_from(number()?).map_err(invalid)?;
-                    options.used = Some(Use::Idle(seconds.saturating_mul(1_000)));
+                    options.access_stats = Some(Usage::Idle(seconds.saturating_mul(1_000)));
                 }
-                b"FREQ" if !matches!(options.used, Some(Use::Idle(_))) => {
-                    let invalid = |_| fixed("ERR Invalid FREQ value, must be >= 0 and <= 255");
-                    options.used = Some(Use::Frequency(number()?.try_into().map_err(invalid)?));
+                b"FREQ" if !matches!(options.access_stats, Some(Usage::Idle(_))) => {
+                    let invalid =
+                        |_| static_error("ERR Invalid FREQ value, must be >= 0 and <= 255");
+                    options.access_stats =
+                        Some(Usage::Frequency(number()?.try_into().map_err(invalid)?));
                 }
                 _ => return Err(SYNTAX),
             }

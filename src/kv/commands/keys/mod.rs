@@ -6,12 +6,12 @@ pub(super) mod sort;
 
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
-use sunstar_store::slots::Use;
+use sunstar_store::slots::Usage;
 use sunstar_store::string::Text;
-use sunstar_store::table::{Entry, cost_of, nominal_cost_of};
+use sunstar_store::table::{Entry, cost_of, v3_memory_cost};
 
 use crate::calls::failure::{
-    Failure, NOT_AN_INTEGER, SYNTAX, fixed, unknown_subcommand, wrong_arity,
+    Failure, NOT_AN_INTEGER, SYNTAX, static_error, unknown_subcommand, wrong_arity,
 };
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -22,7 +22,7 @@ pub(super) const fn handler(id: GenericCommand) -> Handler {
         GenericCommand::COPY => copy,
         GenericCommand::DEL | GenericCommand::UNLINK => delete,
         GenericCommand::DUMP => dump::dump,
-        GenericCommand::EXISTS | GenericCommand::TOUCH => exist,
+        GenericCommand::EXISTS | GenericCommand::TOUCH => exists,
         GenericCommand::EXPIRE
         | GenericCommand::EXPIREAT
         | GenericCommand::PEXPIRE
@@ -30,44 +30,44 @@ pub(super) const fn handler(id: GenericCommand) -> Handler {
         GenericCommand::EXPIRETIME
         | GenericCommand::PEXPIRETIME
         | GenericCommand::PTTL
-        | GenericCommand::TTL => lifetimes::remaining,
+        | GenericCommand::TTL => lifetimes::ttl,
         GenericCommand::MOVE => move_key,
         GenericCommand::PERSIST => lifetimes::persist,
         GenericCommand::RENAME | GenericCommand::RENAMENX => rename,
         GenericCommand::RESTORE => dump::restore,
         GenericCommand::SORT | GenericCommand::SORT_RO => sort::sort,
-        GenericCommand::TYPE => kind,
+        GenericCommand::TYPE => key_type,
     }
 }
 
-const SAME_OBJECT: Failure = fixed("ERR source and destination objects are the same");
+const SAME_OBJECT: Failure = static_error("ERR source and destination objects are the same");
 
-/// `DEL` and `UNLINK`.
+/// Handles `DEL` and `UNLINK`.
 fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let removed = args[1..].iter().filter(|key| space.remove(key)).count();
     reply.count(removed);
     Ok(())
 }
 
-/// `EXISTS` and `TOUCH`: a key that is named twice counts twice.
-fn exist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles `EXISTS` and `TOUCH`: a key that is named twice counts twice.
+fn exists(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.count(args[1..].iter().filter(|key| space.look_up(key).is_some()).count());
     Ok(())
 }
 
-fn kind(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn key_type(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.simple(space.look_up(args[1]).map_or("none", Entry::type_name));
     Ok(())
 }
 
-/// `RENAME` and `RENAMENX`.
+/// Handles `RENAME` and `RENAMENX`.
 fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (from, to) = (args[1], args[2]);
     let only_absent = args.id() == Id::RENAMENX;
-    if !space.has(from) {
-        return Err(fixed("ERR no such key"));
+    if !space.contains(from) {
+        return Err(static_error("ERR no such key"));
     }
-    let refused = only_absent && space.has(to);
+    let refused = only_absent && space.contains(to);
     if !refused && from != to {
         move_value(space, from, space.scope.database, to);
     }
@@ -80,40 +80,41 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 }
 
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
-    let shared = space.entry(from).map_or(0, |entry| entry.shared_cost().by(space.rules()));
+    let shared =
+        space.entry(from).map_or(0, |entry| entry.shared_value_memory().new(space.rules()));
     copy_value(space, from, database, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
-    // The journal keeps no copy of what the call itself has stored.
+    // The moved value shares memory with its undo journal copy, if the removal made one. Do not count those bytes twice.
     let kept = space.tables().journal_bytes() - before;
-    space.tables_mut().note_shared(shared.min(kept));
+    space.tables_mut().discount_moved_value(shared.min(kept));
 }
 
 fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let Some(entry) = space.entry(from) else { return };
-    // Each slot has its own time.
-    let [source, target] = [from, to].map(|key| space.tables().offsets().of(space.slot_of(key)));
+    // Each slot has its own clock offset, so expiries must be converted.
+    let [source, target] = [from, to].map(|key| space.tables().offsets().get(space.slot_of(key)));
     let expiry = match entry.expiry() {
         0 => 0,
         expiry => expiry.saturating_add_signed(target - source),
     };
-    if let Some(collection) = entry.collection().map(|it| it.postponed(target - source)) {
+    if let Some(collection) = entry.collection().map(|it| it.shift_ttls(target - source)) {
         return space.in_database(database, |space| space.store_until(to, collection, expiry));
     }
-    if let Some(string) = entry.long().cloned() {
-        return space.in_database(database, |space| space.put_long(to, string, expiry));
+    if let Some(string) = entry.as_long().cloned() {
+        return space.in_database(database, |space| space.put_long_string(to, string, expiry));
     }
     let value = entry.value().to_vec();
     space.in_database(database, |space| space.put(to, &value, expiry));
 }
 
-/// `MOVE`.
+/// Handles `MOVE`.
 fn move_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (key, database) = (args[1], database_of(args[2]).map_err(fixed)?);
+    let (key, database) = (args[1], database_of(args[2]).map_err(static_error)?);
     if database == space.scope.database {
         return Err(SAME_OBJECT);
     }
-    let moves = space.has(key) && !space.in_database(database, |space| space.has(key));
+    let moves = space.contains(key) && !space.in_database(database, |space| space.contains(key));
     if moves {
         move_value(space, key, database, key);
     }
@@ -128,12 +129,12 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         match &word.to_ascii_uppercase()[..] {
             b"REPLACE" => replaces = true,
             b"DB" if space.rules().has_databases() => {
-                database = database_of(words.next().ok_or(SYNTAX)?).map_err(fixed)?;
+                database = database_of(words.next().ok_or(SYNTAX)?).map_err(static_error)?;
             }
             b"DB" => {
                 let database = number::integer(words.next().ok_or(SYNTAX)?);
                 if database.ok_or(NOT_AN_INTEGER)? != 0 {
-                    return Err(fixed("ERR DB index is out of range"));
+                    return Err(static_error("ERR DB index is out of range"));
                 }
             }
             _ => return Err(SYNTAX),
@@ -143,7 +144,7 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
         return Err(SAME_OBJECT);
     }
     let copied = space.look_up(from).is_some()
-        && (replaces || !space.in_database(database, |space| space.has(to)));
+        && (replaces || !space.in_database(database, |space| space.contains(to)));
     if copied {
         copy_value(space, from, database, to);
     }
@@ -151,13 +152,13 @@ fn copy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     Ok(())
 }
 
-/// `CLOCK key`: the date in the key's slot.
-pub(super) fn clock(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.integer(space.date().cast_signed());
-    reply.check()
+/// Handles `CLOCK key`: replies with the wall-clock time of the key's slot.
+pub(super) fn slot_wall_clock(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.integer(space.unix_ms().cast_signed());
+    reply.check_size()
 }
 
-/// `OBJECT`. Values are not shared: each has one reference. Where nothing is known of a key's use, it counts as just used.
+/// Handles `OBJECT`. The reference count is always 1. A key without access statistics counts as just accessed.
 pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let sub = args[1].to_ascii_uppercase();
     if !matches!(&sub[..], b"ENCODING" | b"REFCOUNT" | b"IDLETIME" | b"FREQ") {
@@ -170,23 +171,23 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         reply.null();
         return Ok(());
     };
-    match (&sub[..], space.use_of(key)) {
+    match (&sub[..], space.access_stats(key)) {
         (b"ENCODING", _) => reply.bulk(encoding(entry)),
         (b"REFCOUNT", _) => reply.integer(1),
-        (b"FREQ", Some(Use::Frequency(count))) => reply.integer(count.into()),
-        (b"IDLETIME", Some(Use::Idle(millis))) => reply.integer((millis / 1_000).cast_signed()),
-        (b"IDLETIME", Some(Use::Frequency(_))) => {
-            return Err(fixed(
+        (b"FREQ", Some(Usage::Frequency(count))) => reply.integer(count.into()),
+        (b"IDLETIME", Some(Usage::Idle(millis))) => reply.integer((millis / 1_000).cast_signed()),
+        (b"IDLETIME", Some(Usage::Frequency(_))) => {
+            return Err(static_error(
                 "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
                  switching between policies at runtime LRU and LFU data will take some time to adjust.",
             ));
         }
-        (b"IDLETIME", None) if space.has_corrected_replies() => reply.integer(0),
+        (b"IDLETIME", None) if space.uses_redis_reply_fixes() => reply.integer(0),
         (b"IDLETIME", None) => {
-            return Err(fixed("ERR the time of a key's last use is not tracked"));
+            return Err(static_error("ERR the time of a key's last use is not tracked"));
         }
         _ => {
-            return Err(fixed(
+            return Err(static_error(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
                  note that when switching between policies at runtime LRU and LFU data will take \
                  some time to adjust.",
@@ -196,21 +197,21 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// The encoding that Redis would report, judged by the value alone.
+/// Returns the encoding that Redis would report, judged by the value alone.
 fn encoding(entry: &Entry) -> &'static [u8] {
-    const EMBEDDED_MAX: usize = 44;
+    const EMBSTR_BYTES_MAX: usize = 44;
     if let Some(collection) = entry.collection() {
         return collection.encoding().as_bytes();
     }
     let Some(value) = entry.text().and_then(Text::short) else { return b"raw" };
     match number::integer(value) {
         Some(_) => b"int",
-        None if value.len() <= EMBEDDED_MAX => b"embstr",
+        None if value.len() <= EMBSTR_BYTES_MAX => b"embstr",
         None => b"raw",
     }
 }
 
-/// `MEMORY USAGE`: what the key counts for in this server's memory.
+/// Handles `MEMORY USAGE`: replies with the bytes accounted to the key.
 pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !args[1].eq_ignore_ascii_case(b"USAGE") {
         return Err(unknown_subcommand(&args));
@@ -218,7 +219,7 @@ pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     match args[2..] {
         [_] => {}
         [_, word, samples] if word.eq_ignore_ascii_case(b"SAMPLES") => {
-            number::natural(samples).ok_or(NOT_AN_INTEGER)?;
+            number::unsigned(samples).ok_or(NOT_AN_INTEGER)?;
         }
         [] => return Err(wrong_arity(b"memory|usage")),
         _ => return Err(SYNTAX),
@@ -226,9 +227,9 @@ pub(super) fn memory(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let rules = space.rules();
     let cost = |entry: &Entry| {
         if rules.reports_allocated_sizes() {
-            cost_of(entry).by(rules)
+            cost_of(entry).new(rules)
         } else {
-            nominal_cost_of(entry)
+            v3_memory_cost(entry)
         }
     };
     match space.entry(args[2]).map(cost) {

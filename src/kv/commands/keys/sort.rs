@@ -9,8 +9,8 @@ use sunstar_store::collection::{Collection, Element, Kind};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::string::Text;
 
-use crate::calls::arguments::{integer, is, magnitude};
-use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, fixed, worded};
+use crate::calls::arguments::{integer, is_arg, magnitude};
+use crate::calls::failure::{Failure, SYNTAX, WRONG_TYPE, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, float, work};
@@ -18,120 +18,121 @@ use crate::calls::{Args, Outcome, float, work};
 /// The memory for one element that is being sorted, beside its weight.
 const ROW_BYTES: usize = 96;
 
-/// Bytes of weights whose comparisons take one instruction on each level of the sort. Most end at an early byte.
-const COMPARED_BYTES: u64 = 96;
+/// The bytes of sort keys per metered instruction on each level of the sort. Most comparisons end early.
+const BYTES_PER_INSTRUCTION: u64 = 96;
 
 #[derive(Default)]
-struct Options<'a> {
+struct SortOptions<'a> {
     descending: bool,
     alphabetic: bool,
     /// A `BY` pattern had no `*`, so the elements are not sorted.
     is_unsorted: bool,
     offset: usize,
     count: Option<usize>,
-    by: Option<&'a [u8]>,
-    gets: Vec<&'a [u8]>,
-    store: Option<&'a [u8]>,
+    by_pattern: Option<&'a [u8]>,
+    get_patterns: Vec<&'a [u8]>,
+    store_key: Option<&'a [u8]>,
 }
 
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let mut options = Options::read(space, args)?;
+    let mut options = SortOptions::read(space, args)?;
     let source = source_of(space, args[1])?;
-    options.order_set(space, source.kind() == Kind::Set);
-    let chosen = options.choose(space, &source)?;
-    let count = chosen.len() * options.gets.len();
+    options.force_set_order(space, source.kind() == Kind::Set);
+    let chosen = options.select_elements(space, &source)?;
+    let count = chosen.len() * options.get_patterns.len();
     work::check(count)?;
-    let mut wanted = chosen.iter().flat_map(|&it| options.gets.iter().map(move |&get| (get, it)));
-    let Some(destination) = options.store else {
+    let mut wanted =
+        chosen.iter().flat_map(|&it| options.get_patterns.iter().map(move |&get| (get, it)));
+    let Some(destination) = options.store_key else {
         reply.array(count);
         return wanted.try_for_each(|(pattern, element)| {
-            reply.maybe_bulk(fetch(space, pattern, element).as_deref());
+            reply.maybe_bulk(look_up_pattern(space, pattern, element).as_deref());
             work::check(0)?;
-            reply.check()
+            reply.check_size()
         });
     };
     let mut list = Collection::new(Kind::List);
     for (pattern, element) in wanted {
-        list.insert(list.len(), &fetch(space, pattern, element).unwrap_or_default());
+        list.insert(list.len(), &look_up_pattern(space, pattern, element).unwrap_or_default());
         work::check_bytes(list.size())?;
-        space.check_result(&list)?;
+        space.check_result_limits(&list)?;
     }
-    space.store(destination, list);
+    space.store_collection(destination, list);
     reply.count(count);
     Ok(())
 }
 
-/// Whether a `SORT` reads keys that it does not name.
+/// Returns whether a `SORT` reads keys that it does not name.
 pub(crate) fn has_patterns(args: Args<'_>) -> bool {
     args.command.keys.iter().any(|keys| keys.pattern(args.all).is_some())
 }
 
-/// Whether a `SORT` may order a set only because a script calls it, which another group would not know.
+/// Returns whether a script's `SORT … BY` may have to sort a set. Another group would not know that a script called it.
 pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     space.is_scripted
         && space.rules().orders_distant_sets()
-        && args[2..].iter().any(|it| is(it, "BY"))
+        && args[2..].iter().any(|it| is_arg(it, "BY"))
 }
 
-/// All keys that the patterns of a `SORT` name for the elements of its source.
+/// Returns all keys to which the `BY` and `GET` patterns of a `SORT` expand.
 pub(crate) fn keys_of_patterns(
     space: &Keyspace<'_>,
     args: Args<'_>,
 ) -> Result<BTreeSet<Vec<u8>>, Failure> {
-    let (options, source) = (Options::read(space, args)?, source_of(space, args[1])?);
-    let patterns: Vec<_> = options.by.into_iter().chain(options.gets).collect();
+    let (options, source) = (SortOptions::read(space, args)?, source_of(space, args[1])?);
+    let patterns: Vec<_> = options.by_pattern.into_iter().chain(options.get_patterns).collect();
     work::check(source.len() * patterns.len())?;
     let texts =
         source.iter().map(|it| if source.kind() == Kind::List { it.value } else { it.name });
-    let named =
-        texts.flat_map(|text| patterns.iter().filter_map(move |it| named_by(space, it, text)));
+    let named = texts
+        .flat_map(|text| patterns.iter().filter_map(move |it| expand_pattern(space, it, text)));
     let (mut keys, mut bytes) = (BTreeSet::new(), 0);
     for (key, _) in named {
         sunstar_meter::surcharge(key.len() as u64 / 2);
         bytes += ROW_BYTES + key.len();
-        // The caller copies the keys once more.
+        // Count the keys' memory twice, because the caller makes a copy of them.
         space.check_working_memory(2 * bytes)?;
         keys.extend(space.check_key_length(&key).is_ok().then_some(key));
     }
     Ok(keys)
 }
 
-/// A `SORT` whose choice of a few elements depends on its source alone, as two commands.
-pub(crate) struct Halves {
-    /// The command that replies with the chosen elements.
-    pub(crate) choosing: Vec<Vec<u8>>,
-    /// The command that does the rest, on a list of the chosen elements in place of the source.
-    pub(crate) finishing: Vec<Vec<u8>>,
+/// A `SORT` with a small `LIMIT`, split into two commands: one selects the elements, the other applies `GET` and `STORE`.
+pub(crate) struct SplitSort {
+    /// The `SORT_RO` command that returns the elements within the `LIMIT`.
+    pub(crate) select_command: Vec<Vec<u8>>,
+    /// The command that applies `GET` and `STORE`, run on a list of the selected elements instead of the source.
+    pub(crate) finish_command: Vec<Vec<u8>>,
 }
 
-impl Halves {
+impl SplitSort {
     /// Splits a `SORT`. `None` if it sorts by other keys, or may choose more than `count_max` elements.
-    pub(crate) fn of(
+    pub(crate) fn split(
         space: &Keyspace<'_>,
         args: Args<'_>,
         is_set: bool,
         count_max: usize,
     ) -> Result<Option<Self>, Failure> {
-        let mut options = Options::read(space, args)?;
-        options.order_set(space, is_set);
-        let is_own = options.is_unsorted || options.by.is_none();
+        let mut options = SortOptions::read(space, args)?;
+        options.force_set_order(space, is_set);
+        let is_own = options.is_unsorted || options.by_pattern.is_none();
         let Some(count) = options.count.filter(|&it| is_own && it <= count_max) else {
             return Ok(None);
         };
         let [offset, count] = [options.offset, count].map(|it| it.to_string().into_bytes());
         let mut choosing: Vec<&[u8]> = vec![b"SORT_RO", args[1], b"LIMIT", &offset, &count];
-        choosing.extend(options.is_unsorted.then_some(UNSORTED).into_iter().flatten());
+        choosing.extend(options.is_unsorted.then_some(BY_NOSORT_ARGS).into_iter().flatten());
         choosing.extend(options.descending.then_some(&b"DESC"[..]));
         choosing.extend(options.alphabetic.then_some(&b"ALPHA"[..]));
-        let mut finishing = [&args.all[..2], &UNSORTED].concat();
-        finishing.extend(options.gets.iter().flat_map(|&get| [b"GET", get]));
-        finishing.extend(options.store.into_iter().flat_map(|key| [b"STORE", key]));
+        let mut finishing = [&args.all[..2], &BY_NOSORT_ARGS].concat();
+        finishing.extend(options.get_patterns.iter().flat_map(|&get| [b"GET", get]));
+        finishing.extend(options.store_key.into_iter().flat_map(|key| [b"STORE", key]));
         let owned = |words: Vec<&[u8]>| words.into_iter().map(<[u8]>::to_vec).collect();
-        Ok(Some(Self { choosing: owned(choosing), finishing: owned(finishing) }))
+        Ok(Some(Self { select_command: owned(choosing), finish_command: owned(finishing) }))
     }
 }
 
-const UNSORTED: [&[u8]; 2] = [b"BY", b"nosort"];
+const BY_NOSORT_ARGS: [&[u8]; 2] = [b"BY", b"nosort"];
 
 fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, Failure> {
     let Some(entry) = space.look_up(key) else { return Ok(Collection::new(Kind::List)) };
@@ -141,80 +142,80 @@ fn source_of<'a>(space: &'a Keyspace<'_>, key: &[u8]) -> Result<Collection<'a>, 
         .ok_or(WRONG_TYPE)
 }
 
-impl<'a> Options<'a> {
+impl<'a> SortOptions<'a> {
     fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let (mut options, mut words) = (Self::default(), args[2..].iter().copied());
         while let Some(word) = words.next() {
             let mut next = || words.next().ok_or(SYNTAX);
             match &word.to_ascii_uppercase()[..] {
-                b"ASC" | b"DESC" => options.descending = is(word, "DESC"),
+                b"ASC" | b"DESC" => options.descending = is_arg(word, "DESC"),
                 b"ALPHA" => options.alphabetic = true,
                 b"LIMIT" => {
                     let (offset, count) = (next()?, next()?);
                     options.offset = magnitude(integer(offset)?.max(0));
                     options.count = usize::try_from(integer(count)?).ok();
                 }
-                b"STORE" if args.id() == Id::SORT => options.store = Some(next()?),
+                b"STORE" if args.id() == Id::SORT => options.store_key = Some(next()?),
                 b"BY" => {
-                    let pattern = options.by.insert(confined(next()?, space, "BY")?);
+                    let pattern = options.by_pattern.insert(check_pattern(next()?, space, "BY")?);
                     options.is_unsorted |= !pattern.contains(&b'*');
                 }
-                b"GET" => options.gets.push(confined(next()?, space, "GET")?),
+                b"GET" => options.get_patterns.push(check_pattern(next()?, space, "GET")?),
                 _ => return Err(SYNTAX),
             }
         }
-        if options.gets.is_empty() {
-            options.gets.push(b"#");
+        if options.get_patterns.is_empty() {
+            options.get_patterns.push(b"#");
         }
         Ok(options)
     }
 
     /// Sorts a set despite `BY nosort`, because a set has no order of its own that could be stored or shown to a script.
-    fn order_set(&mut self, space: &Keyspace<'_>, is_set: bool) {
-        if self.is_unsorted && is_set && (self.store.is_some() || space.is_scripted) {
-            (self.is_unsorted, self.alphabetic, self.by) = (false, true, None);
+    fn force_set_order(&mut self, space: &Keyspace<'_>, is_set: bool) {
+        if self.is_unsorted && is_set && (self.store_key.is_some() || space.is_scripted) {
+            (self.is_unsorted, self.alphabetic, self.by_pattern) = (false, true, None);
         }
     }
 
-    fn window(&self, len: usize) -> Range<usize> {
+    fn limit_range(&self, len: usize) -> Range<usize> {
         let start = self.offset.min(len);
         start..start + self.count.unwrap_or(len).min(len - start)
     }
 
-    /// The elements within the limit, in order.
-    fn choose<'c>(
+    /// Sorts `source` and returns the elements selected by `LIMIT`.
+    fn select_elements<'c>(
         &self,
         space: &Keyspace<'_>,
         source: &'c Collection<'_>,
     ) -> Result<Vec<&'c [u8]>, Failure> {
         let text = |it: Element<'c>| if source.kind() == Kind::List { it.value } else { it.name };
-        let (len, window) = (source.len(), self.window(source.len()));
+        let (len, window) = (source.len(), self.limit_range(source.len()));
         if self.is_unsorted {
-            work::check_share(source, window.len())?;
+            work::check_elements(source, window.len())?;
             let reverse = self.descending && source.kind() != Kind::Set;
             let ranks = if reverse { len - window.end..len - window.start } else { window };
             return Ok(source.walk(ranks, reverse).map(text).collect());
         }
-        work::check_share(source, len)?;
+        work::check_elements(source, len)?;
         space.check_working_memory(len * ROW_BYTES)?;
         let (mut rows, mut bytes) = (Vec::with_capacity(len), 0);
         for element in source.iter().map(text) {
-            let weight = fetch(space, self.by.unwrap_or(b"#"), element);
+            let weight = look_up_pattern(space, self.by_pattern.unwrap_or(b"#"), element);
             bytes += weight.as_ref().map_or(0, Vec::len);
             work::check_bytes(bytes)?;
-            space.check_room(bytes)?;
-            // Equal numbers are ordered by their elements; equal texts stay as they are.
+            space.check_memory(bytes)?;
+            // Numeric ties are broken by comparing the elements; `ALPHA` ties keep their original order.
             let key = if self.alphabetic {
                 (0.0, weight, &[][..])
             } else {
-                (number(weight.as_deref())?, None, element)
+                (parse_weight(weight.as_deref())?, None, element)
             };
             rows.push((key, element));
         }
         let compared = if self.alphabetic { bytes } else { source.size() } as u64;
-        sunstar_meter::surcharge(compared * u64::from(len.max(1).ilog2()) / COMPARED_BYTES);
+        sunstar_meter::surcharge(compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION);
         work::sort_by(&mut rows, |(one, _), (other, _)| {
-            sunstar_meter::pace(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
+            sunstar_meter::tick(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
             let order = one.partial_cmp(other).expect("no weight is NaN");
             if self.descending { order.reverse() } else { order }
         });
@@ -222,46 +223,46 @@ impl<'a> Options<'a> {
     }
 }
 
-fn number(weight: Option<&[u8]>) -> Result<f64, Failure> {
+fn parse_weight(weight: Option<&[u8]>) -> Result<f64, Failure> {
     sunstar_meter::charge(weight.map_or(0, <[u8]>::len) as u64 / 4);
     match weight {
         None | Some([]) => Ok(0.0),
-        Some(text) => float::read(text.trim_ascii_start())
-            .ok_or(fixed("ERR One or more scores can't be converted into double")),
+        Some(text) => float::parse_strict(text.trim_ascii_start())
+            .ok_or(static_error("ERR One or more scores can't be converted into double")),
     }
 }
 
-/// Accepts a pattern whose keys are all in scope. For one slot, its hash tag must end before the `*`.
-fn confined<'a>(
+/// Checks that all keys of a pattern are accessible. In a single-slot call, its hash tag must end before the `*`.
+fn check_pattern<'a>(
     pattern: &'a [u8],
     space: &Keyspace<'_>,
     option: &str,
 ) -> Result<&'a [u8], Failure> {
-    let is_confined = split(pattern, b"*").is_none_or(|(prefix, _)| {
-        let tag = split(prefix, b"{").and_then(|(_, rest)| split(rest, b"}"));
+    let is_confined = split_once(pattern, b"*").is_none_or(|(prefix, _)| {
+        let tag = split_once(prefix, b"{").and_then(|(_, rest)| split_once(rest, b"}"));
         tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
     });
     if is_confined && pattern.contains(&b'*') {
-        space.use_all(KeyLock::of_slot(space.slot, LockMode::Shared))?;
+        space.check_lock(KeyLock::of_slot(space.slot, LockMode::Shared))?;
     }
-    if (is_confined || space.check_all_slots().is_ok())
-        && pattern.len() <= space.tables().moment().key_max()
+    if (is_confined || space.check_all_slots_readable().is_ok())
+        && pattern.len() <= space.tables().context().key_max()
     {
         return Ok(pattern);
     }
-    if (space.may_go_across || space.may_queue()) && !is_confined {
+    if (space.may_cross_groups || space.may_queue_for_lock()) && !is_confined {
         return Err(Failure::Locked);
     }
-    Err(worded(format!("ERR {option} option of SORT denied in Cluster mode.")))
+    Err(formatted(format!("ERR {option} option of SORT denied in Cluster mode.")))
 }
 
-/// What a pattern names for an element: itself (`#`), a string (`a*b`), or a field (`a*b->field`).
-fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
+/// Looks up a pattern's value for an element: the element itself (`#`), a string (`a*b`), or a field (`a*b->field`).
+fn look_up_pattern(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     sunstar_meter::charge(30 + pattern.len() as u64 / 2);
     if pattern == b"#" {
         return Some(element.to_vec());
     }
-    let value = match named_by(space, pattern, element)? {
+    let value = match expand_pattern(space, pattern, element)? {
         (key, Some(field)) => {
             space.look_up_collection(&key, Kind::Hash).ok()?.get(field).map(Vec::from)
         }
@@ -271,20 +272,20 @@ fn fetch(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>
     Some(value)
 }
 
-/// The key, and perhaps the field, that a pattern with a `*` names for an element.
-fn named_by<'a>(
+/// Substitutes `element` for the `*` of a pattern. Returns the key and the optional hash field.
+fn expand_pattern<'a>(
     space: &Keyspace<'_>,
     pattern: &'a [u8],
     element: &[u8],
 ) -> Option<(Vec<u8>, Option<&'a [u8]>)> {
-    let (prefix, rest) =
-        split(pattern, b"*").filter(|_| element.len() <= space.tables().moment().key_max())?;
-    let with_field = split(rest, b"->").filter(|(_, field)| !field.is_empty());
+    let (prefix, rest) = split_once(pattern, b"*")
+        .filter(|_| element.len() <= space.tables().context().key_max())?;
+    let with_field = split_once(rest, b"->").filter(|(_, field)| !field.is_empty());
     let (suffix, field) = with_field.map_or((rest, None), |(suffix, field)| (suffix, Some(field)));
     Some(([prefix, element, suffix].concat(), field))
 }
 
-fn split<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+fn split_once<'a>(text: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let at = text.windows(separator.len()).position(|window| window == separator)?;
     Some((&text[..at], &text[at + separator.len()..]))
 }

@@ -13,61 +13,62 @@ use sunstar_commands::Id;
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::Entry;
 
-use self::pages::Page;
-use self::reach::{all_slots, check_entries, entries_in_reach, is_in_reach, write_keys};
-use self::slots::{SCANNED_MAX, Search, keys_of, live_keys};
-use crate::calls::arguments::is;
+use self::pages::ScanPage;
+use self::reach::{all_slots, check_entries, entries_in_range, is_in_range, write_keys};
+use self::slots::{SCANNED_KEYS_MAX, ScanArgs, key_count, live_keys};
+use crate::calls::arguments::is_arg;
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED, fixed};
+use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, work};
 use crate::planted::{PlantedBug, is_planted};
 
-/// The most keys that a flush in a transaction removes one by one. Beyond that, or without room for their journal, it runs across groups,
-/// where the last request needs no journal. A script does not, because it would then run again for each of its steps.
-const JOURNALED_KEYS: u64 = 250_000;
+/// The limit on keys that a flush in a transaction removes one by one. Beyond it, or without memory for the journal,
+/// the flush runs as a cross-group transaction, whose last request needs no journal. Scripts are exempt: they would
+/// rerun for each step.
+const JOURNALED_KEYS_MAX: u64 = 250_000;
 
-/// Whether the call is `KEYSPACE FLUSHALL` or `KEYSPACE FLUSHDB`.
+/// Returns whether the call is `KEYSPACE FLUSHALL` or `KEYSPACE FLUSHDB`.
 pub(super) fn is_flush(call: Call<'_>) -> bool {
     call.id() == Some(Id::CALL_KEYSPACE)
-        && call.args.get(1).is_some_and(|name| is(name, "FLUSHALL") || is(name, "FLUSHDB"))
+        && call.args.get(1).is_some_and(|name| is_arg(name, "FLUSHALL") || is_arg(name, "FLUSHDB"))
 }
 
-/// Executes a command on the slots that are in reach here.
+/// Executes a keyspace-wide command on the call's slot range, or on all slots.
 pub(super) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = handler(args.id()).ok_or(MALFORMED)?;
-    if space.may_go_across && space.check_all_slots().is_err() {
+    if space.may_cross_groups && space.check_all_slots_readable().is_err() {
         return Err(Failure::Locked);
     }
-    let mode = LockMode::of(args.command.reads());
+    let mode = LockMode::new(args.command.is_read());
     match &space.range {
         // Only the primary slot's range needs a lock. The other ranges were drained of locks.
-        Some(range) => space.use_all(KeyLock::of_slot(*range.start(), mode))?,
+        Some(range) => space.check_lock(KeyLock::of_slot(*range.start(), mode))?,
         None if space.tables().has_all_slots() && !is_planted(PlantedBug::KeyspaceIgnoresHolds) => {
-            space.use_all(KeyLock::of_all(mode))?;
+            space.check_lock(KeyLock::of_all_slots(mode))?;
         }
         None => {}
     }
     handler(space, args, reply)
 }
 
-/// The handler of a command on the whole keyspace; `None` for any other command.
+/// Returns the handler of a command on the whole keyspace; `None` for any other command.
 pub(super) fn handler(id: Id) -> Option<Handler> {
     let handler = match id {
-        Id::DBSIZE => size,
+        Id::DBSIZE => dbsize,
         Id::FLUSHALL | Id::FLUSHDB => flush,
         Id::KEYS => keys,
-        Id::RANDOMKEY => random,
+        Id::RANDOMKEY => randomkey,
         Id::SCAN => scan,
-        Id::SWAPDB => swap,
+        Id::SWAPDB => swapdb,
         _ => return None,
     };
     Some(handler)
 }
 
-fn swap(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (one, other) = databases_to_swap(args[1], args[2]).map_err(fixed)?;
+fn swapdb(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (one, other) = databases_to_swap(args[1], args[2]).map_err(static_error)?;
     for slot in all_slots(space)? {
         space.tables_mut().swap_databases(slot, one, other);
     }
@@ -75,50 +76,60 @@ fn swap(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     Ok(())
 }
 
-fn size(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(all_slots(space)?.map(|slot| keys_of(space, slot)).sum());
+fn dbsize(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    reply.count(all_slots(space)?.map(|slot| key_count(space, slot)).sum());
     Ok(())
 }
 
-fn random(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    let slots = all_slots(space)?.skip(space.draw(SLOT_COUNT.into()));
-    let mut slots = slots.chain(Slot::all().filter(|&slot| is_in_reach(space, slot)));
+fn randomkey(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
+    let slots = all_slots(space)?.skip(space.random_below(SLOT_COUNT.into()));
+    let mut slots = slots.chain(Slot::all().filter(|&slot| is_in_range(space, slot)));
     reply.maybe_bulk(slots.find_map(|slot| live_keys(space, slot, 0).next()).map(Entry::key));
     Ok(())
 }
 
 fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    check_entries(entries_in_reach(space))?;
-    write_keys(space, all_slots(space)?, &Search::read(&[b"MATCH", args[1]], space.rules())?, reply)
+    check_entries(entries_in_range(space))?;
+    write_keys(
+        space,
+        all_slots(space)?,
+        &ScanArgs::parse(&[b"MATCH", args[1]], space.rules())?,
+        reply,
+    )
 }
 
 fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if !space.rules().scans_within_slots() || space.range.is_some() {
         return scan_slots(space, args, reply);
     }
-    let (cursor, search) = (pages::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
+    let (cursor, search) =
+        (pages::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     all_slots(space).map(drop)?;
-    let Page { keys, next } = Page::read(space, cursor, &search)?;
-    pages::write(next, keys.into_iter().map(|(_, key)| key), reply)
+    let ScanPage { keys, next } = ScanPage::read(space, cursor, &search)?;
+    pages::write_reply(next, keys.into_iter().map(|(_, key)| key), reply)
 }
 
-/// `SCAN` by whole slots, as in a range that a primary slot asks, and before cluster version 5. The cursor is the next slot.
+/// Handles `SCAN` in whole slots, with the next slot as the cursor. Used in slot ranges and before cluster version 5.
 fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (slots, entries) = scanned(space, args)?;
+    let (slots, entries) = next_slots(space, args)?;
     check_entries(entries)?;
     reply.array(2);
     reply.bulk(
         slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
     );
-    write_keys(space, slots.into_iter(), &Search::read(&args[2..], space.rules())?, reply)
+    write_keys(space, slots.into_iter(), &ScanArgs::parse(&args[2..], space.rules())?, reply)
 }
 
-/// The slots that a `SCAN` by whole slots takes, and how many entries they have.
-pub(super) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>, u64), Failure> {
-    let (cursor, search) = (slots::cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
+/// Returns the slots that a `SCAN` by whole slots takes, and how many entries they have.
+pub(super) fn next_slots(
+    space: &Keyspace<'_>,
+    args: Args<'_>,
+) -> Result<(Vec<Slot>, u64), Failure> {
+    let (cursor, search) =
+        (slots::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     let (mut slots, mut entries) = (Vec::new(), 0);
-    // Across groups each step of a scan costs two rounds.
-    let count = if space.range.is_some() { SCANNED_MAX } else { search.count };
+    // Across groups each scan step costs two round trips, so pages are as large as possible.
+    let count = if space.range.is_some() { SCANNED_KEYS_MAX } else { search.count };
     for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
         slots.push(slot);
         entries += space.tables().slot_sums(slot).1 as u64;
@@ -130,16 +141,16 @@ pub(super) fn scanned(space: &Keyspace<'_>, args: Args<'_>) -> Result<(Vec<Slot>
 }
 
 fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    // Caching clients also remember which keys were absent, and Redis has them start afresh.
+    // As in Redis, a flush invalidates all client-side caches, which also record missing keys.
     if let Some(changes) = space.tables_mut().changes_mut() {
-        changes.add_any();
+        changes.invalidate_all();
     }
     if !space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit) {
         return legacy::flush(space, args, reply);
     }
     let own = space.scope.database;
     let databases = if args.id() == Id::FLUSHALL { 0..DATABASES } else { own..own + 1 };
-    let (mut journaled, may_go_across) = (0, space.may_go_across && !space.is_scripted);
+    let (mut journaled, may_go_across) = (0, space.may_cross_groups && !space.is_scripted);
     for slot in all_slots(space)? {
         let entries = space.tables().slot_sums(slot).1 as u64;
         if entries == 0 {
@@ -152,12 +163,12 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
             continue;
         }
         journaled += keys;
-        if journaled > JOURNALED_KEYS && may_go_across {
+        if journaled > JOURNALED_KEYS_MAX && may_go_across {
             return Err(Failure::Locked);
         }
         for database in databases.clone() {
-            match space.within(slot, Scope::of(database), remove_keys) {
-                Err(Failure::NoRoom(_)) if may_go_across => return Err(Failure::Locked),
+            match space.in_scope(slot, Scope::of(database), remove_keys) {
+                Err(Failure::NoMemory(_)) if may_go_across => return Err(Failure::Locked),
                 outcome => outcome?,
             }
         }
@@ -169,7 +180,7 @@ fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 /// Removes the database's keys from a slot that holds other entries too. It goes backwards, because the last entry takes
 /// the place of one that is removed.
 fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
-    let (slot, stored) = (space.slot, space.stored_database(space.slot));
+    let (slot, stored) = (space.slot, space.physical_database(space.slot));
     for position in (0..space.tables().slot_sums(slot).1).rev() {
         if space.tables().keys_in(slot, space.scope.database) == 0 {
             break;
@@ -178,7 +189,7 @@ fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
         if let Some(key) = entry.filter(|it| it.is_key_in(stored)).map(|it| it.key().to_vec()) {
             space.remove(&key);
             work::check(0)?;
-            space.check_room(0)?;
+            space.check_memory(0)?;
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! `SCAN` in a script. Every replica runs it, so its pages follow from the keys alone.
+//! `SCAN` in a script. Every replica runs it, so its pages must depend only on the keys.
 //!
 //! A cursor is the one that clients get: the slot in the lower 14 bits, and the place in it above them. With 46 bits it has
 //! 14 digits, which is as many as Lua prints of a number.
@@ -6,8 +6,8 @@
 use sunstar_base::decimal::Decimal;
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::slots::Search;
-use crate::calls::failure::{Failure, fixed};
+use super::slots::ScanArgs;
+use crate::calls::failure::{Failure, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::memory::size;
 use crate::calls::reply::Reply;
@@ -15,37 +15,38 @@ use crate::calls::{Outcome, work};
 
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
-/// Instructions to look at an entry, and to put it in order.
-const ENTRY_WORK: u64 = 20;
+/// The cost of examining and ordering one entry, in metered instructions.
+const ENTRY_SCAN_COST: u64 = 20;
 
-/// What one step of a scan has found.
-pub(crate) struct Page<'a> {
+/// The result of one `SCAN` step.
+pub(crate) struct ScanPage<'a> {
     /// The keys, each with the cursor after it.
     pub(crate) keys: Vec<(u64, &'a [u8])>,
     /// The cursor of the next page, or 0 at the end.
     pub(crate) next: u64,
 }
 
-impl<'a> Page<'a> {
-    /// Looks at as many entries as `search` says. The page ends with the call's range of slots, if it has one.
+impl<'a> ScanPage<'a> {
+    /// Scans `search.count` entries from `cursor`, stopping at the end of the call's slot range, if it has one.
     pub(crate) fn read(
         space: &'a Keyspace<'_>,
         cursor: u64,
-        search: &Search<'_>,
+        search: &ScanArgs<'_>,
     ) -> Result<Self, Failure> {
         let end = space.range.as_ref().map_or(SLOT_COUNT, |range| range.end().number() + 1);
         let (tables, mut left, mut keys) = (space.tables(), size(search.count), Vec::new());
-        let (first, mut place) = place_of(cursor);
+        let (first, mut place) = split_cursor(cursor);
         for slot in (first.number()..end).filter_map(Slot::new) {
             let cursor_at = |place: u32| u64::from(place) << SLOT_BITS | u64::from(slot.number());
             if left == 0 {
                 return Ok(Self { keys, next: cursor_at(0) });
             }
-            let (entries, has_more) = tables.scan_exactly(slot, std::mem::take(&mut place), left);
-            sunstar_meter::charge(2 + ENTRY_WORK * entries.len() as u64);
-            let stored = space.stored_database(slot);
+            let (entries, has_more) =
+                tables.scan_deterministic(slot, std::mem::take(&mut place), left);
+            sunstar_meter::charge(2 + ENTRY_SCAN_COST * entries.len() as u64);
+            let stored = space.physical_database(slot);
             let found = entries.iter().filter(|(_, entry)| {
-                entry.is_key_in(stored) && !tables.is_gone(slot, entry) && search.matches(entry)
+                entry.is_key_in(stored) && !tables.is_expired(slot, entry) && search.matches(entry)
             });
             keys.extend(found.map(|&(place, entry)| (cursor_at(place), entry.key())));
             work::check(0)?;
@@ -58,19 +59,19 @@ impl<'a> Page<'a> {
     }
 }
 
-pub(crate) fn cursor_of(text: &[u8]) -> Result<u64, Failure> {
-    sunstar_commands::cursor::read(text).ok_or(fixed("ERR invalid cursor"))
+pub(crate) fn parse_cursor(text: &[u8]) -> Result<u64, Failure> {
+    sunstar_commands::cursor::read(text).ok_or(static_error("ERR invalid cursor"))
 }
 
-/// The slot of a cursor, and the place in it. A cursor that no `SCAN` has returned may stand for any.
-pub(crate) fn place_of(cursor: u64) -> (Slot, u32) {
+/// Splits a cursor into its slot and the position within the slot. Accepts any value.
+pub(crate) fn split_cursor(cursor: u64) -> (Slot, u32) {
     let slot = u16::try_from(cursor % u64::from(SLOT_COUNT)).ok().and_then(Slot::new);
     let place = u32::try_from(cursor >> SLOT_BITS & u64::from(u32::MAX));
     (slot.expect("below the count"), place.expect("32 bits are left"))
 }
 
-/// The reply of `SCAN`.
-pub(crate) fn write<'a>(
+/// Writes the reply of `SCAN`.
+pub(crate) fn write_reply<'a>(
     next: u64,
     mut keys: impl ExactSizeIterator<Item = &'a [u8]>,
     reply: &mut Reply,

@@ -2,37 +2,38 @@
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::slots::{Search, live_keys};
-use crate::calls::failure::{Failure, fixed_limit};
+use super::slots::{ScanArgs, live_keys};
+use crate::calls::failure::{Failure, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, work};
 
-/// The slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by pattern would miss keys.
+/// Returns the slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by
+/// pattern would miss keys.
 pub(super) fn all_slots(
     space: &Keyspace<'_>,
 ) -> Result<impl Iterator<Item = Slot> + use<>, Failure> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
     let numbers = match &space.range {
         Some(range) => range.start().number()..range.end().number() + 1,
-        None => match space.check_all_slots() {
+        None => match space.check_all_slots_readable() {
             Ok(()) => 0..SLOT_COUNT,
             Err(Failure::Locked) => return Err(Failure::Locked),
-            Err(_) => return Err(fixed_limit(error)),
+            Err(_) => return Err(static_limit(error)),
         },
     };
     Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
 }
 
-pub(super) fn is_in_reach(space: &Keyspace<'_>, slot: Slot) -> bool {
+pub(super) fn is_in_range(space: &Keyspace<'_>, slot: Slot) -> bool {
     space.range.as_ref().is_none_or(|range| range.contains(&slot))
 }
 
-pub(super) fn entries_in_reach(space: &Keyspace<'_>) -> u64 {
+pub(super) fn entries_in_range(space: &Keyspace<'_>) -> u64 {
     if space.range.is_none() {
-        return space.tables().keys();
+        return space.tables().entry_count();
     }
-    let slots = Slot::all().filter(|&slot| is_in_reach(space, slot));
+    let slots = Slot::all().filter(|&slot| is_in_range(space, slot));
     slots.map(|slot| space.tables().slot_sums(slot).1 as u64).sum()
 }
 
@@ -43,7 +44,7 @@ pub(super) fn check_entries(entries: u64) -> Outcome {
 pub(super) fn write_keys(
     space: &Keyspace<'_>,
     slots: impl Iterator<Item = Slot>,
-    search: &Search<'_>,
+    search: &ScanArgs<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     let found: Vec<_> =

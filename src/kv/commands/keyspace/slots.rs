@@ -6,34 +6,34 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
-use crate::calls::arguments::{is, omits_values};
-use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, fixed};
+use crate::calls::arguments::{is_arg, is_no_values_option};
+use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number, work};
 use crate::locks::conflicts::has_prepared_writes;
 
 /// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
-const FLUSHED_MAX: usize = 1_024;
+const FLUSHED_KEYS_MAX: usize = 1_024;
 
 /// About the most keys that one `SCANSLOT` looks at.
-pub(crate) const SCANNED_MAX: u64 = 10_000;
+pub(crate) const SCANNED_KEYS_MAX: u64 = 10_000;
 
-/// What a scan looks for.
-pub(crate) struct Search<'a> {
-    /// About how many keys to look at.
+/// The options of a `SCAN`.
+pub(crate) struct ScanArgs<'a> {
+    /// The approximate number of keys to examine (`COUNT`).
     pub(crate) count: u64,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> ScanArgs<'a> {
     /// Parses `[COUNT n] [MATCH pattern] [TYPE type]`.
-    pub(crate) fn read(words: &[&'a [u8]], rules: Rules) -> Result<Self, Failure> {
+    pub(crate) fn parse(words: &[&'a [u8]], rules: Rules) -> Result<Self, Failure> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            omits_values(word, None, rules)?;
+            is_no_values_option(word, None, rules)?;
             let given = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
                 b"COUNT" => count = number::integer(given).ok_or(NOT_AN_INTEGER)?,
@@ -45,61 +45,61 @@ impl<'a> Search<'a> {
         if count < 1 {
             return Err(SYNTAX);
         }
-        let count = count.cast_unsigned().min(SCANNED_MAX);
+        let count = count.cast_unsigned().min(SCANNED_KEYS_MAX);
         Ok(Self { count, pattern, type_name })
     }
 
     pub(super) fn matches(&self, entry: &Entry) -> bool {
-        self.type_name.is_none_or(|name| is(name, entry.type_name()))
-            && self.pattern.is_none_or(|pattern| work::matches(pattern, entry.key()))
+        self.type_name.is_none_or(|name| is_arg(name, entry.type_name()))
+            && self.pattern.is_none_or(|pattern| work::matches_glob(pattern, entry.key()))
     }
 }
 
 /// The keys that a scan has found.
 #[derive(Default)]
-struct Found<'a> {
+struct ScanResult<'a> {
     keys: Vec<&'a [u8]>,
     bytes: usize,
-    /// How many entries and buckets were looked at. A bucket without keys costs something too.
-    steps: u64,
+    /// The number of entries and buckets visited, including empty buckets.
+    visited_count: u64,
 }
 
-impl<'a> Found<'a> {
+impl<'a> ScanResult<'a> {
     /// Scans a slot from `cursor`, until it ends or enough is found. Returns the next cursor, or 0 at the end.
     fn scan(
         &mut self,
         space: &'a Keyspace<'_>,
         slot: Slot,
         mut cursor: u32,
-        search: &Search<'_>,
+        search: &ScanArgs<'_>,
     ) -> u32 {
-        let (tables, stored) = (space.tables(), space.stored_database(slot));
+        let (tables, stored) = (space.tables(), space.physical_database(slot));
         loop {
             cursor = tables.scan(slot, cursor, |entry| {
-                self.steps += 1;
-                sunstar_meter::pace(10);
+                self.visited_count += 1;
+                sunstar_meter::tick(10);
                 let is_meant = entry.is_key_in(stored)
                     && search.matches(entry)
-                    && !tables.is_gone(slot, entry);
+                    && !tables.is_expired(slot, entry);
                 if is_meant {
                     self.bytes += entry.key().len() + 16;
                     self.keys.push(entry.key());
                 }
             });
-            self.steps += 1;
-            if cursor == 0 || self.is_enough(search) {
+            self.visited_count += 1;
+            if cursor == 0 || self.is_page_full(search) {
                 return cursor;
             }
         }
     }
 
-    fn is_enough(&self, search: &Search<'_>) -> bool {
-        self.steps >= 2 * search.count
+    fn is_page_full(&self, search: &ScanArgs<'_>) -> bool {
+        self.visited_count >= 2 * search.count
             || self.keys.len() as u64 >= search.count
-            || self.bytes > SCAN_BYTES
+            || self.bytes > SCAN_BYTES_MAX
     }
 
-    fn tell(&self, reply: &mut Reply) {
+    fn write_keys(&self, reply: &mut Reply) {
         reply.array(self.keys.len());
         for key in &self.keys {
             reply.bulk(key);
@@ -107,71 +107,72 @@ impl<'a> Found<'a> {
     }
 }
 
-/// `SCANSLOT cursor [COUNT n] [MATCH pattern] [TYPE type]`.
+/// Handles `SCANSLOT cursor [COUNT n] [MATCH pattern] [TYPE type]`.
 pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
-    let mut found = Found::default();
+    let (cursor, search) = (parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
+    let mut found = ScanResult::default();
     let cursor = found.scan(space, space.slot, cursor, &search);
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
-    found.tell(reply);
+    found.write_keys(reply);
     Ok(())
 }
 
-/// `SCANSLOTS cursor …`: like `SCANSLOT`, but goes on through the following slots as far as they are served here. The reply
-/// says in which slot to go on, and at which cursor there.
-pub(crate) fn scan_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (mut cursor, search) = (cursor_of(args[1])?, Search::read(&args[2..], space.rules())?);
-    let (tables, mut found) = (space.tables(), Found::default());
-    let mut run = served_from(tables, space.slot).peekable();
+/// Handles `SCANSLOTS cursor …`: like `SCANSLOT`, but continues through consecutive slots served by this group. The
+/// reply contains the slot and cursor at which to resume.
+pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (mut cursor, search) =
+        (parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
+    let (tables, mut found) = (space.tables(), ScanResult::default());
+    let mut run = served_slots_from(tables, space.slot).peekable();
     let mut next = space.slot.number();
     while let Some(slot) = run.next() {
         cursor = found.scan(space, slot, cursor, &search);
         next = slot.number() + u16::from(cursor == 0);
-        if cursor != 0 || found.is_enough(&search) {
+        if cursor != 0 || found.is_page_full(&search) {
             break;
         }
-        // Slots without keys cost next to nothing, whatever was asked for.
-        while run.next_if(|&slot| keys_of(space, slot) == 0).is_some() {
+        // Empty slots are nearly free to skip, so they do not count towards `COUNT`.
+        while run.next_if(|&slot| key_count(space, slot) == 0).is_some() {
             next += 1;
         }
     }
     reply.array(3);
     reply.integer(i64::from(next));
     reply.integer(i64::from(cursor));
-    found.tell(reply);
+    found.write_keys(reply);
     Ok(())
 }
 
-pub(crate) fn cursor_of(text: &[u8]) -> Result<u32, Failure> {
-    let cursor = number::natural(text).and_then(|cursor| u32::try_from(cursor).ok());
-    cursor.ok_or(fixed("ERR invalid cursor"))
+pub(crate) fn parse_cursor(text: &[u8]) -> Result<u32, Failure> {
+    let cursor = number::unsigned(text).and_then(|cursor| u32::try_from(cursor).ok());
+    cursor.ok_or(static_error("ERR invalid cursor"))
 }
 
-/// A slot and those after it, as far as all of them are served here and no transaction is about to write there.
-pub(crate) fn served_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
+/// Iterates over consecutive slots from `first`, while this group serves them and they have no prepared writes.
+pub(crate) fn served_slots_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
     (first.number()..).map_while(Slot::new).take_while(|&slot| {
         tables.serves_or_has_slot_lock(slot) && !has_prepared_writes(tables, slot)
     })
 }
 
-/// The bytes of keys after which a scan stops. One bucket's keys may come on top.
-const SCAN_BYTES: usize = CALL_REPLY_MAX / 4;
+/// The total key size at which a scan stops. The last bucket's keys may exceed it.
+const SCAN_BYTES_MAX: usize = CALL_REPLY_MAX / 4;
 
-/// `COUNTSLOT`: counts the slot's keys. As in Redis, that includes expired keys which are not removed yet.
+/// Handles `COUNTSLOT`: counts the slot's keys. As in Redis, that includes expired keys which are not removed yet.
 pub(crate) fn count(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(keys_of(space, space.slot));
+    reply.count(key_count(space, space.slot));
     Ok(())
 }
 
-/// `COUNTSLOTS n`: counts a slot and those after it, as far as they are served here. Replies with the next slot, the number
-/// of keys, and the first n slots that have any.
-pub(crate) fn count_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let wanted = number::natural(args[1]).ok_or(NOT_AN_INTEGER)?;
+/// Handles `COUNTSLOTS n`: counts the keys in consecutive slots served by this group. Replies with the next slot, the
+/// key count, and the first n non-empty slots.
+pub(crate) fn count_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let wanted = number::unsigned(args[1]).ok_or(NOT_AN_INTEGER)?;
     let (tables, mut next) = (space.tables(), space.slot.number());
     let (mut keys, mut held) = (0, Vec::new());
-    for slot in served_from(tables, space.slot) {
-        let own = keys_of(space, slot);
+    for slot in served_slots_from(tables, space.slot) {
+        let own = key_count(space, slot);
         if own > 0 && (held.len() as u64) < wanted {
             held.push(slot);
         }
@@ -188,30 +189,30 @@ pub(crate) fn count_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     Ok(())
 }
 
-pub(crate) fn keys_of(space: &Keyspace<'_>, slot: Slot) -> usize {
+pub(crate) fn key_count(space: &Keyspace<'_>, slot: Slot) -> usize {
     sunstar_meter::charge(2);
     usize::try_from(space.tables().keys_in(slot, space.scope.database)).expect("they are in memory")
 }
 
-/// The database's keys in a slot, from a position in its table on. All replicas have the same order.
+/// Returns the database's keys in a slot, from a position in its table on. All replicas have the same order.
 pub(super) fn live_keys<'a>(
     space: &'a Keyspace<'_>,
     slot: Slot,
     from: usize,
 ) -> impl Iterator<Item = &'a Entry> {
-    let (tables, stored) = (space.tables(), space.stored_database(slot));
+    let (tables, stored) = (space.tables(), space.physical_database(slot));
     let entries = tables.slot_entries(slot, from);
-    entries.filter(move |entry| entry.is_key_in(stored) && !tables.is_gone(slot, entry))
+    entries.filter(move |entry| entry.is_key_in(stored) && !tables.is_expired(slot, entry))
 }
 
-/// `SWAPSLOTS a b`: swaps two databases in a slot and those behind it, as far as they are served here. Replies with
-/// the next slot.
-pub(crate) fn swap_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (one, other) = (database_of(args[1]).map_err(fixed)?, database_of(args[2]).map_err(fixed)?);
+/// Handles `SWAPSLOTS a b`: swaps two databases in consecutive slots served by this group. Replies with the next slot.
+pub(crate) fn swap_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let (one, other) =
+        (database_of(args[1]).map_err(static_error)?, database_of(args[2]).map_err(static_error)?);
     if space.scope.is_across {
-        space.check_all_slots()?;
+        space.check_all_slots_readable()?;
     }
-    let run: Vec<Slot> = served_from(space.tables(), space.slot).collect();
+    let run: Vec<Slot> = served_slots_from(space.tables(), space.slot).collect();
     for &slot in &run {
         sunstar_meter::charge(10);
         space.tables_mut().swap_databases(slot, one, other);
@@ -220,9 +221,9 @@ pub(crate) fn swap_on(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// `KEYSSLOT n`: the first n keys.
+/// Handles `KEYSSLOT n`: the first n keys.
 pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let wanted = number::natural(args[1]).ok_or(fixed("ERR Invalid number of keys"))?;
+    let wanted = number::unsigned(args[1]).ok_or(static_error("ERR Invalid number of keys"))?;
     let mut bytes = 0;
     let live = live_keys(space, space.slot, 0).take(usize::try_from(wanted).unwrap_or(usize::MAX));
     let keys = live.map(Entry::key).take_while(|key| {
@@ -230,15 +231,15 @@ pub(crate) fn keys(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         bytes <= CALL_REPLY_MAX / 2
     });
     let keys: Vec<&[u8]> = keys.collect();
-    Found { keys, ..Found::default() }.tell(reply);
+    ScanResult { keys, ..ScanResult::default() }.write_keys(reply);
     Ok(())
 }
 
-/// `RANDOMSLOT [number]`: one of the keys, chosen by the number; whoever asks again gives another one.
-pub(crate) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles `RANDOMSLOT [number]`: replies with one key of the slot, selected by the caller's random `number`.
+pub(crate) fn random_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let number = match args.get(1) {
-        Some(number) => number::natural(number).ok_or(NOT_AN_INTEGER)?,
-        None => space.origin.place.index.0,
+        Some(number) => number::unsigned(number).ok_or(NOT_AN_INTEGER)?,
+        None => space.origin.log_position.index.0,
     };
     let (_, entries) = space.tables().slot_sums(space.slot);
     let start = number.checked_rem(entries as u64).unwrap_or(0);
@@ -248,18 +249,18 @@ pub(crate) fn random(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// `FLUSHSLOT`: removes the database's keys, or as many as one entry may, and replies with how many are left. The records of `ONCE` stay.
+/// Handles `FLUSHSLOT`: removes the database's keys, up to a limit, and replies with how many remain. Keeps `ONCE` records.
 pub(crate) fn flush(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (slot, stored) = (space.slot, space.stored_database(space.slot));
-    if keys_of(space, slot) == space.tables().slot_sums(slot).1 {
+    let (slot, stored) = (space.slot, space.physical_database(space.slot));
+    if key_count(space, slot) == space.tables().slot_sums(slot).1 {
         space.tables_mut().clear(slot);
     } else {
         let entries = space.tables().slot_entries(slot, 0).filter(|entry| entry.is_key_in(stored));
-        let keys = entries.take(FLUSHED_MAX).map(|entry| entry.key().to_vec());
+        let keys = entries.take(FLUSHED_KEYS_MAX).map(|entry| entry.key().to_vec());
         for key in keys.collect::<Vec<_>>() {
             space.remove(&key);
         }
     }
-    reply.count(keys_of(space, slot));
+    reply.count(key_count(space, slot));
     Ok(())
 }

@@ -1,40 +1,40 @@
-//! The calls that caches, sessions, locks and rate limits send, run as directly as a native operation, also in a locked batch.
+//! A fast path for common `SET` and `EXPIRE` calls, which run like native operations, also in a locked pipeline.
 //!
-//! A call needs a keyspace, a journal and a reply of its own, since it may do anything and be undone. These cannot fail once
-//! their arguments are read. Whatever is unusual about one, an error included, is left to its handler. Both ways have the same
-//! effect and reply, so replicas may take different ones.
+//! A general call needs a keyspace, a journal and a reply buffer, since it may be rolled back. These commands cannot
+//! fail once their arguments are parsed. Unusual cases and errors fall back to the handler. Both paths have the same
+//! effect and reply, so replicas may choose differently.
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Slot, decimal};
 use sunstar_store::indexes::{KeyLock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::{Located, Name};
-use sunstar_txn::envelope::split_within;
+use sunstar_store::table::{Location, Name};
+use sunstar_txn::envelope::split_locked_call;
 
 use crate::api::reply_bytes::ReplyBytes;
-use crate::calls::arguments::is;
+use crate::calls::arguments::is_arg;
 use crate::calls::words::Arguments;
 use crate::calls::work;
-use crate::locks::conflicts::Locker;
+use crate::locks::conflicts::LockRequester;
 use crate::locks::leases;
 use crate::planted::{PlantedBug, is_planted};
 
-/// More instructions than such a call takes, even if it replaces the longest value that an entry holds in its own bytes.
-pub(crate) const WORK_MAX: u64 = VALUE_MAX as u64;
+/// An upper bound on the instructions of a fast-path call, even one that replaces the longest inline value.
+pub(crate) const FAST_PATH_WORK_MAX: u64 = VALUE_MAX as u64;
 
-/// `SET`, alone or with `EX`, `PX` or `NX`, `SETEX`, `PSETEX`, `EXPIRE` or `PEXPIRE`.
-struct Write<'a> {
+/// A parsed fast-path command: `SET` (with optional `EX`, `PX` or `NX`), `SETEX`, `PSETEX`, `EXPIRE` or `PEXPIRE`.
+struct FastPathWrite<'a> {
     key: &'a [u8],
-    /// The new value, or `None` if only the lifetime changes.
+    /// The new value, or `None` if only the TTL changes.
     value: Option<&'a [u8]>,
-    /// The lifetime, above 0, or `None` for no expiry.
-    lifetime_ms: Option<i64>,
+    /// The TTL in milliseconds, above 0, or `None` for no expiry.
+    ttl_ms: Option<i64>,
     only_new: bool,
 }
 
-/// Runs such a call of `slot`, and returns its reply. `None` leaves it to its handler, and nothing has happened.
+/// Runs a call on the fast path and returns its reply. Returns `None`, with no side effects, if it does not qualify.
 ///
-/// The caller has made sure of room for twice the call's bytes, and that it may take [`WORK_MAX`].
+/// The caller must ensure free memory for twice the call's size, and a work budget of [`FAST_PATH_WORK_MAX`].
 #[inline]
 pub(crate) fn maybe_execute(
     tables: &mut SlotTables,
@@ -42,23 +42,23 @@ pub(crate) fn maybe_execute(
     call: &[u8],
 ) -> Option<ReplyBytes> {
     let (nonce, call) =
-        split_within(call).map_or((None, call), |(nonce, rest)| (Some(nonce), rest));
+        split_locked_call(call).map_or((None, call), |(nonce, rest)| (Some(nonce), rest));
     // The first two letters of the name rule out most other calls.
     let may_be =
         matches!(call.get(4..6)?, b"SE" | b"EX" | b"PS" | b"PE") && call.len() <= VALUE_MAX;
-    let is_plain = || tables.serves(slot) && !tables.recorder().wants_keys();
+    let is_plain = || tables.serves(slot) && !tables.recorder().records_key_events();
     if may_be && is_plain() { execute(tables, slot, nonce, call) } else { None }
 }
 
-/// Whether a key may be written without more ado: it is free, or in the pipeline's lock with this nonce, which needs no renewal.
+/// Returns whether a key is unlocked, or locked by pipeline `nonce` with a lease that needs no renewal.
 #[inline(never)]
-fn may_write(tables: &SlotTables, at: Located, nonce: Option<u64>) -> bool {
+fn may_write(tables: &SlotTables, at: Location, nonce: Option<u64>) -> bool {
     let is_entered = nonce.is_none_or(|nonce| {
-        leases::owned(tables, at.slot, LockKind::Pipeline, nonce)
-            .is_some_and(|it| !leases::is_due(tables, it))
+        leases::by_owner(tables, at.slot, LockKind::Pipeline, nonce)
+            .is_some_and(|it| !leases::needs_renewal(tables, it))
     });
-    let locker = Locker { owner: nonce, seniority: None };
-    let is_free = locker.blocker(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none();
+    let locker = LockRequester { owner: nonce, priority: None };
+    let is_free = locker.blocking_lock(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none();
     is_entered && (is_free || is_planted(PlantedBug::DirectWritePassesLock))
 }
 
@@ -70,32 +70,32 @@ fn execute(
     call: &[u8],
 ) -> Option<ReplyBytes> {
     let mut arguments = Arguments::new();
-    let args = arguments.read(call)?;
-    let Write { key, value, lifetime_ms, only_new } = Write::read(args)?;
-    let (at, name) = (Located::of_key(key), Name::of_key(key));
-    if at.slot != slot || key.len() > tables.moment().key_max() {
+    let args = arguments.parse(call)?;
+    let FastPathWrite { key, value, ttl_ms, only_new } = FastPathWrite::parse(args)?;
+    let (at, name) = (Location::of_key(key), Name::of_key(key));
+    if at.slot != slot || key.len() > tables.context().key_max() {
         return None;
     }
     if (nonce.is_some() || tables.has_locks()) && !may_write(tables, at, nonce) {
         return None;
     }
-    let expiry = match lifetime_ms {
+    let expiry = match ttl_ms {
         Some(lifetime) => lifetime.checked_add(tables.now_ms(slot).cast_signed())?.cast_unsigned(),
         None => 0,
     };
-    let held = tables.live_at(at, name);
-    // Clients may be waiting for a stream.
+    let held = tables.live_entry_at(at, name);
+    // Overwriting a collection takes the slow path, because clients may be blocked on a stream.
     if value.is_some() && held.is_some_and(|held| held.kind().is_some()) {
         return None;
     }
     let is_there = held.is_some();
-    work::begin(WORK_MAX, work::terms_of(tables.moment().rules));
+    work::begin(FAST_PATH_WORK_MAX, work::policy_for(tables.context().rules));
     work::charge_command(args);
     tables.touch(at, name);
     let reply: &[u8] = match value {
         Some(_) if only_new && is_there => b"_\r\n",
         Some(value) => {
-            tables.cursor_at(at, name).put_until(value, expiry);
+            tables.cursor_at(at, name).put_with_expiry(value, expiry);
             b"+OK\r\n"
         }
         None if is_there => {
@@ -104,20 +104,20 @@ fn execute(
         }
         None => b":0\r\n",
     };
-    tables.reclaim_in_step();
+    tables.reclaim_after_command();
     Some(reply.into())
 }
 
-impl<'a> Write<'a> {
+impl<'a> FastPathWrite<'a> {
     #[inline]
-    fn read(args: &[&'a [u8]]) -> Option<Self> {
+    fn parse(args: &[&'a [u8]]) -> Option<Self> {
         let (key, value, lifetime, only_new) = match *args {
             [b"SET", key, value, ref options @ ..] => match *options {
                 [] => (key, Some(value), None, false),
-                [word] if is(word, "NX") => (key, Some(value), None, true),
-                [unit, number] => (key, Some(value), Some((unit_of(unit)?, number)), false),
-                [word, unit, number] | [unit, number, word] if is(word, "NX") => {
-                    (key, Some(value), Some((unit_of(unit)?, number)), true)
+                [word] if is_arg(word, "NX") => (key, Some(value), None, true),
+                [unit, number] => (key, Some(value), Some((millis_per_unit(unit)?, number)), false),
+                [word, unit, number] | [unit, number, word] if is_arg(word, "NX") => {
+                    (key, Some(value), Some((millis_per_unit(unit)?, number)), true)
                 }
                 _ => return None,
             },
@@ -127,19 +127,19 @@ impl<'a> Write<'a> {
             [b"PEXPIRE", key, number] => (key, None, Some((1, number)), false),
             _ => return None,
         };
-        let lifetime_ms = match lifetime {
+        let ttl_ms = match lifetime {
             Some((unit, number)) => {
                 Some(decimal::read(number).filter(|&number| number > 0)?.checked_mul(unit)?)
             }
             None => None,
         };
-        Some(Self { key, value, lifetime_ms, only_new })
+        Some(Self { key, value, ttl_ms, only_new })
     }
 }
 
-/// The milliseconds that an option of `SET` counts in.
+/// Returns the milliseconds per unit of the option `EX` or `PX`.
 #[inline]
-const fn unit_of(option: &[u8]) -> Option<i64> {
+const fn millis_per_unit(option: &[u8]) -> Option<i64> {
     match option {
         [b'E' | b'e', b'X' | b'x'] => Some(1_000),
         [b'P' | b'p', b'X' | b'x'] => Some(1),

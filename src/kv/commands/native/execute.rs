@@ -1,5 +1,4 @@
-//! What each operation does to the tables, or that it does nothing because the group does not serve the
-//! key's slot.
+//! Applies native operations to the tables, or rejects them if the group does not serve the key's slot.
 //!
 //! **`WrongSlot` is an outcome like any other.** It is decided where the entry is applied: by the log's
 //! order alone the command came before the slot was served here or after it was frozen, and every replica
@@ -14,25 +13,25 @@
 //! slot is now. So a command is executed at most once without the new owner knowing what the old one
 //! remembers.
 //!
-//! A key whose expiry has come is absent. A put ends a key's expiry, an append or an increment keeps it.
+//! An expired key counts as absent. A put clears a key's TTL; an append or an increment keeps it.
 
 use sunstar_base::decimal::{self, Decimal};
 use sunstar_store::effects::{DEL, NEW};
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{KeyCursor, SlotTables};
 use sunstar_store::string::Text;
-use sunstar_store::table::{Entry, Located, Name};
+use sunstar_store::table::{Entry, Location, Name};
 
 use crate::api::command::{Operation, Status};
-use crate::locks::conflicts::is_open;
+use crate::locks::conflicts::is_unlocked;
 use crate::planted::{PlantedBug, is_planted};
 
-/// An operation's outcome and the number that goes with it.
+/// An operation's status and its numeric result.
 pub(crate) type Outcome = (Status, i64);
 
-/// What becomes of an operation's key.
+/// The change that an operation makes to its key.
 #[derive(Clone, Copy, Debug)]
-enum Change<'a> {
+enum KeyChange<'a> {
     /// The key stays as it is.
     Keep,
     /// The key is removed.
@@ -45,9 +44,9 @@ enum Change<'a> {
     Append(&'a [u8]),
 }
 
-/// Executes `operation`, which is no call. Any status but `Ok` means that nothing was changed.
+/// Executes `operation`, which must not be a Redis call. Any status but `Ok` means that nothing was changed.
 pub(crate) fn execute(tables: &mut SlotTables, operation: &Operation<'_>) -> Outcome {
-    execute_at(tables, operation, operation.locate())
+    execute_at(tables, operation, operation.locate_key())
 }
 
 /// Like [`execute`], with the location of the key already computed.
@@ -55,16 +54,17 @@ pub(crate) fn execute(tables: &mut SlotTables, operation: &Operation<'_>) -> Out
 pub(crate) fn execute_at(
     tables: &mut SlotTables,
     operation: &Operation<'_>,
-    at: Located,
+    at: Location,
 ) -> Outcome {
     let passes_lock = is_planted(PlantedBug::HeldSlotWritten) && tables.owns(at.slot);
     let is_served =
-        tables.serves(at.slot) && is_open(tables, at, operation.key(), LockMode::Exclusive);
+        tables.serves(at.slot) && is_unlocked(tables, at, operation.key(), LockMode::Exclusive);
     if !is_served && !passes_lock {
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
-    let (has_events, value_max) = (tables.recorder().wants_keys(), tables.moment().value_max());
-    if tables.notes_use() {
+    let (has_events, value_max) =
+        (tables.recorder().records_key_events(), tables.context().value_max());
+    if tables.tracks_usage() {
         tables.touch(at, Name::of_key(operation.key()));
     }
     let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
@@ -72,14 +72,14 @@ pub(crate) fn execute_at(
         return (Status::WrongType, 0);
     }
     let held = || cursor.entry().map(|it| it.text().unwrap_or_default());
-    let (number, change) = match judge(operation, value_max, held) {
+    let (number, change) = match evaluate(operation, value_max, held) {
         Ok(done) => done,
         Err(status) => return (status, 0),
     };
     if has_events {
-        change.record(&mut cursor);
+        change.record_events(&mut cursor);
     }
-    change.make(&mut cursor);
+    change.apply(&mut cursor);
     (Status::Ok, number)
 }
 
@@ -90,61 +90,61 @@ fn is_wrong_type<'e>(operation: &Operation<'_>, entry: impl FnOnce() -> Option<&
         && entry().is_some_and(|entry| entry.kind().is_some())
 }
 
-/// The number that `operation` answers and what it does, given what its key holds; or why it does nothing.
+/// Computes an operation's numeric result and its change from the key's current value, or returns a failure status.
 #[inline]
-fn judge<'a, 'h>(
+fn evaluate<'a, 'h>(
     operation: &Operation<'a>,
     value_max: usize,
     held: impl Fn() -> Option<Text<'h>>,
-) -> Result<(i64, Change<'a>), Status> {
+) -> Result<(i64, KeyChange<'a>), Status> {
     let checked = |length| if length > value_max { Err(Status::ValueTooLarge) } else { Ok(length) };
     match *operation {
         Operation::Append { value, .. } => {
             let length = checked(held().map_or(0, Text::len) + value.len())?;
-            Ok((i64::try_from(length).expect("at most `value_max`"), Change::Append(value)))
+            Ok((i64::try_from(length).expect("at most `value_max`"), KeyChange::Append(value)))
         }
-        Operation::Delete { .. } => held().map(|_| (1, Change::Remove)).ok_or(Status::NotFound),
+        Operation::Delete { .. } => held().map(|_| (1, KeyChange::Remove)).ok_or(Status::NotFound),
         Operation::CompareAndSet { expected, .. } | Operation::Compare { expected, .. }
             if !is_expected(held(), expected) =>
         {
             Err(Status::CompareFailed)
         }
         Operation::Put { value, .. } | Operation::CompareAndSet { value, .. } => {
-            checked(value.len()).map(|_| (0, Change::Put(value)))
+            checked(value.len()).map(|_| (0, KeyChange::Put(value)))
         }
-        Operation::Compare { .. } => Ok((0, Change::Keep)),
+        Operation::Compare { .. } => Ok((0, KeyChange::Keep)),
         Operation::Increment { delta, .. } => {
             let old = held().map_or(Some(0), |text| decimal::read(text.short()?));
             let new = old.ok_or(Status::NotANumber)?.checked_add(delta).ok_or(Status::Overflow)?;
-            Ok((new, Change::PutNumber(new)))
+            Ok((new, KeyChange::PutNumber(new)))
         }
-        // Calls are carried out by `calls`, and are part of no atomic batch.
+        // Redis calls are executed by `commands::entry`, and are not allowed in an atomic batch.
         Operation::Call { .. } => Err(Status::UnknownCommand),
     }
 }
 
 fn is_expected(held: Option<Text<'_>>, expected: Option<&[u8]>) -> bool {
     match (held, expected) {
-        (Some(held), Some(expected)) => held.is(expected),
+        (Some(held), Some(expected)) => held.equals(expected),
         (held, expected) => held.is_none() && expected.is_none(),
     }
 }
 
-impl Change<'_> {
+impl KeyChange<'_> {
     #[inline]
-    fn make(self, cursor: &mut KeyCursor<'_>) {
+    fn apply(self, cursor: &mut KeyCursor<'_>) {
         match self {
             Self::Keep => {}
             Self::Remove => cursor.remove(),
             Self::Put(value) => cursor.put(value),
-            Self::PutNumber(number) => cursor.put_keeping(Decimal::new(number).as_slice()),
+            Self::PutNumber(number) => cursor.put_keep_ttl(Decimal::new(number).as_slice()),
             Self::Append(tail) => cursor.append(tail),
         }
     }
 
     /// Records the keyspace events of a change that is about to be made.
     #[cold]
-    fn record(self, cursor: &mut KeyCursor<'_>) {
+    fn record_events(self, cursor: &mut KeyCursor<'_>) {
         let label = match self {
             Self::Keep => return,
             Self::Remove => DEL,
@@ -163,18 +163,18 @@ impl Change<'_> {
 mod tests {
     use sunstar_base::limits::VALUE_MAX;
     use sunstar_base::{ClusterVersion, Rules, Slot, SlotSet};
-    use sunstar_store::slots::{Moment, Ownership};
+    use sunstar_store::slots::{LogContext, Ownership};
 
     use super::*;
 
-    /// Runs operations on one key in turn and gives each outcome, then the value.
+    /// Runs operations on one key, and returns their outcomes and the key's final value.
     fn run(operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
-        run_by(Rules::NEWEST, operations)
+        run_with(Rules::NEWEST, operations)
     }
 
-    fn run_by(rules: Rules, operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
+    fn run_with(rules: Rules, operations: &[Operation<'_>]) -> (Vec<Outcome>, Option<Vec<u8>>) {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
-        tables.set_moment(Moment { rules, ..Moment::default() });
+        tables.set_log_context(LogContext { rules, ..LogContext::default() });
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
         let key = operations[0].key();
         (
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn the_largest_value_fits_and_no_larger() {
         let (key, value) = (&b"k"[..], vec![b'x'; VALUE_MAX + 1]);
-        let (outcomes, held) = run_by(
+        let (outcomes, held) = run_with(
             ClusterVersion::THIRD.rules(),
             &[
                 Operation::Put { key, value: &value },
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn increments_count_from_zero_and_stop_at_the_edge() {
+    fn increment_starts_at_zero_and_rejects_overflow() {
         let key = &b"k"[..];
         let add = |delta| Operation::Increment { key, delta };
         let (outcomes, held) =
@@ -259,7 +259,7 @@ mod tests {
             ]
         );
         assert_eq!(held, Some(i64::MAX.to_string().into_bytes()));
-        // What another number would be written as is none.
+        // Only the canonical decimal form counts as a number.
         for value in [&b"1x"[..], b"", b" 1", b"007", b"+7", b"-0"] {
             let (outcomes, held) = run(&[Operation::Put { key, value }, add(1)]);
             assert_eq!(outcomes[1], (Status::NotANumber, 0), "{value:?}");

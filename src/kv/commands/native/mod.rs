@@ -1,4 +1,4 @@
-//! The operations of the native protocol, alone or gathered in a call.
+//! The operations of the native protocol, executed singly or batched in a call.
 
 pub(crate) mod direct;
 pub(crate) mod execute;

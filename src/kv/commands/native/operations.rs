@@ -1,4 +1,4 @@
-//! `OPERATIONS`: native operations that no frame takes as they are, all or none of them (`schema/values.md`).
+//! `OPERATIONS`: an atomic batch of native operations that is too large for a frame (`schema/values.md`).
 
 use sunstar_base::signal::batch_aborted;
 use sunstar_base::stage::{self, RAW, operations_of};
@@ -7,36 +7,37 @@ use sunstar_store::indexes::LockMode;
 
 use super::execute::execute;
 use crate::api::command::Operation;
-use crate::calls::failure::{MALFORMED, limit};
+use crate::calls::failure::{MALFORMED, over_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Outcome, whole};
 
-/// Instructions of one operation, beside its bytes.
-const OPERATION_WORK: u64 = 60;
+/// The base cost of one operation in metered instructions, excluding the per-byte cost.
+const OPERATION_BASE_COST: u64 = 60;
 
 pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
-    reply.encoded(&[RAW]);
+    reply.push_raw(&[RAW]);
     for (position, fields) in operations_of(args).ok_or(MALFORMED)?.into_iter().enumerate() {
-        // The failure is a limit, so that it undoes the operations before it.
-        let operation = operation_of(fields).ok_or_else(|| limit(MALFORMED.text().to_owned()))?;
-        space.check_key(fields.key).map_err(|failure| limit(failure.text().to_owned()))?;
-        space.use_key(fields.key, LockMode::Exclusive)?;
-        space.brings_data |= operation.size() > fields.key.len();
-        meter::charge_bytes(OPERATION_WORK, fields.key.len() + fields.expected.len());
+        // A limit error is used because it rolls back the preceding operations.
+        let operation =
+            decode_operation(fields).ok_or_else(|| over_limit(MALFORMED.message().to_owned()))?;
+        space.check_key(fields.key).map_err(|failure| over_limit(failure.message().to_owned()))?;
+        space.check_key_lock(fields.key, LockMode::Exclusive)?;
+        space.adds_data |= operation.size() > fields.key.len();
+        meter::charge_bytes(OPERATION_BASE_COST, fields.key.len() + fields.expected.len());
         let (status, number) = execute(space.tables_mut(), &operation);
-        if !status.is_done() {
-            return Err(limit(batch_aborted(position, status.code())));
+        if !status.is_success() {
+            return Err(over_limit(batch_aborted(position, status.code())));
         }
-        reply.encoded(&[status.code()]);
-        reply.encoded(&number.to_le_bytes());
-        whole::check_running(space, reply.len())?;
+        reply.push_raw(&[status.code()]);
+        reply.push_raw(&number.to_le_bytes());
+        whole::check_limits(space, reply.len())?;
     }
     Ok(())
 }
 
 /// Decodes an operation by the numbers of `OperationKind` in `schema/client.fbs`.
-fn operation_of(fields: stage::Operation<'_>) -> Option<Operation<'_>> {
+fn decode_operation(fields: stage::Operation<'_>) -> Option<Operation<'_>> {
     let stage::Operation { kind, flags, key, value, expected, .. } = fields;
     let expected = (flags & 1 == 0).then_some(expected);
     Some(match kind {

@@ -1,10 +1,11 @@
-//! The large collections that a core's rehearsals have left, so that the next need not bring them again.
+//! Caches the large collections fetched by a core's trial runs, so that later runs need not fetch them again.
 //!
-//! Nothing invalidates a copy, and it may hold writes that were never committed. A run adopts it only if the key's slot
-//! describes the same content. Keys have no versions in a scratch copy or at the gateway, so both signs depend on content alone.
+//! Copies are never invalidated, and may hold uncommitted writes. A run uses a copy only if the key's slot reports the
+//! same content hash. Keys have no versions in a scratch copy or at the gateway, so both hashes depend on content
+//! alone.
 //!
-//! The rounds that a key's commands take add up from one rehearsal to the next, until they have cost as much as bringing it. If
-//! others write the key too, that copy is in vain. Each such *miss* halves what the rounds of earlier rehearsals count for.
+//! A key is fetched once its commands' round trips, summed over runs, have cost as much as fetching it. If other
+//! clients write the key too, the copy is wasted. Each such *miss* halves the weight of earlier runs' round trips.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,107 +15,111 @@ use std::rc::Rc;
 use sunstar_base::{Micros, Time};
 use sunstar_store::table::{Entry, cost_of};
 
-use super::link::Situation;
+use super::link::ResumeContext;
 use crate::calls::memory::size;
 
-/// A core's cache takes up to `CAPACITY` bytes, and up to this fraction of the gateway's free budget.
-const CAPACITY: usize = 8 << 20;
-const ROOM_DIVISOR: usize = 32;
+/// A core's cache uses at most `CAPACITY` bytes, and at most the gateway's free memory over `FREE_MEMORY_DIVISOR`.
+const CAPACITY_BYTES: usize = 8 << 20;
+const FREE_MEMORY_DIVISOR: usize = 32;
 
-/// The memory for a key's record, beside its name and its values.
-const RECORD_BYTES: usize = 256;
+/// The overhead of a cache record in bytes, excluding its key and values.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// How long a key stays after its last use.
-const IDLE_TIME: Micros = Micros::from_secs(2);
+/// The time after its last use at which a key is evicted from the cache.
+const IDLE_TIMEOUT: Micros = Micros::from_secs(2);
 
-/// The copies of large collections that the rehearsals of one core share. Its clones refer to the same copies.
+/// A cache of large collections, shared by the trial runs of one gateway core. Clones share the same cache.
 #[derive(Clone, Default)]
-pub struct CopyCache(Rc<RefCell<Records>>);
+pub struct KeyCopyCache(Rc<RefCell<CacheEntries>>);
 
 #[derive(Default)]
-struct Records {
-    by_key: BTreeMap<Vec<u8>, Record>,
+struct CacheEntries {
+    by_key: BTreeMap<Vec<u8>, CacheEntry>,
     /// The sum of the records' bytes.
     bytes: usize,
 }
 
 #[derive(Default)]
-struct Record {
+struct CacheEntry {
     used_at: Time,
-    /// The rounds that the key's commands have taken since the gateway last had a copy.
-    rounds: u64,
-    /// How many more of the key's copies have been in vain than have been adopted.
+    /// The round trips spent on the key's commands since the gateway last had a copy.
+    round_trips: u64,
+    /// The number of wasted copies of the key, minus the number of cache hits.
     misses: u32,
-    copy: Option<Values>,
+    cached_values: Option<Values>,
 }
 
-/// All that a key holds.
+/// A key's values in all databases, with their content hash.
 #[derive(Clone)]
 pub(super) struct Values {
-    pub(super) sign: u64,
+    pub(super) hash: u64,
     /// The key's entry in each database that has it.
     pub(super) entries: Vec<(u8, Entry)>,
 }
 
-impl CopyCache {
-    /// About how many bytes of memory the cache takes.
-    pub fn memory(&self) -> usize {
+impl KeyCopyCache {
+    /// Returns about how many bytes of memory the cache takes.
+    pub fn memory_bytes(&self) -> usize {
         self.0.borrow().bytes
     }
 
-    /// Drops the keys that no rehearsal has used lately.
+    /// Evicts the keys that have not been used recently.
     pub fn expire(&self, now: Time) {
-        let Records { by_key, bytes } = &mut *self.0.borrow_mut();
-        for (key, record) in by_key.extract_if(.., |_, it| now.since(it.used_at) >= IDLE_TIME) {
+        let CacheEntries { by_key, bytes } = &mut *self.0.borrow_mut();
+        for (key, record) in by_key.extract_if(.., |_, it| now.since(it.used_at) >= IDLE_TIMEOUT) {
             *bytes -= record.bytes(&key);
         }
     }
 
     pub(super) fn has_copy(&self, key: &[u8]) -> bool {
-        self.0.borrow().by_key.get(key).is_some_and(|record| record.copy.is_some())
+        self.0.borrow().by_key.get(key).is_some_and(|record| record.cached_values.is_some())
     }
 
-    /// The rounds of earlier rehearsals that count towards bringing a key. None count if a copy of this `cost` could not stay.
-    pub(super) fn earlier_rounds(&self, key: &[u8], cost: u64, at: Situation) -> u64 {
+    /// Returns the earlier round trips that count towards fetching `key`; 0 if a copy of `cost` bytes would not fit.
+    pub(super) fn earlier_round_trips(&self, key: &[u8], cost: u64, at: ResumeContext) -> u64 {
         let records = self.0.borrow();
         let record = records.by_key.get(key).filter(|_| records.fits(size(cost), at));
-        record.map_or(0, |it| it.rounds.unbounded_shr(it.misses))
+        record.map_or(0, |it| it.round_trips.unbounded_shr(it.misses))
     }
 
-    /// The copy of a key, if `is_current` accepts its sign. Otherwise the copy is dropped.
-    pub(super) fn adopt(&self, key: &[u8], is_current: impl FnOnce(u64) -> bool) -> Option<Values> {
-        let Records { by_key, bytes } = &mut *self.0.borrow_mut();
+    /// Returns the cached copy of `key` if `is_current` accepts its content hash. Otherwise drops the copy.
+    pub(super) fn get_valid(
+        &self,
+        key: &[u8],
+        is_current: impl FnOnce(u64) -> bool,
+    ) -> Option<Values> {
+        let CacheEntries { by_key, bytes } = &mut *self.0.borrow_mut();
         let record = by_key.get_mut(key)?;
-        if is_current(record.copy.as_ref()?.sign) {
+        if is_current(record.cached_values.as_ref()?.hash) {
             record.misses = record.misses.saturating_sub(1);
         } else {
-            *bytes -= record.copy.take()?.bytes();
+            *bytes -= record.cached_values.take()?.bytes();
             record.misses = record.misses.saturating_add(1);
         }
-        record.copy.clone()
+        record.cached_values.clone()
     }
 
-    /// Notes the rounds that a run has taken for a key which it has not brought.
-    pub(super) fn add_rounds(&self, key: &[u8], rounds: u64, at: Situation) {
-        self.update(key, at, |record| record.rounds += rounds);
+    /// Records the round trips that a run spent on a key that it did not fetch.
+    pub(super) fn add_round_trips(&self, key: &[u8], rounds: u64, at: ResumeContext) {
+        self.update(key, at, |record| record.round_trips += rounds);
     }
 
-    /// Keeps a key as a run has left it. Only large collections stay: strings and packed collections have a weaker hash,
-    /// which is not relied on without a version.
-    pub(super) fn keep(&self, key: &[u8], values: Values, at: Situation) {
+    /// Caches a key's values at the end of a run. Only large collections are cached: the hash of strings and packed
+    /// collections is too weak to rely on without a version.
+    pub(super) fn insert(&self, key: &[u8], values: Values, at: ResumeContext) {
         let stays = !values.entries.is_empty()
-            && values.entries.iter().all(|(_, entry)| entry.large_len().is_some());
+            && values.entries.iter().all(|(_, entry)| entry.large_collection_len().is_some());
         self.update(key, at, |record| {
             record.misses = record.misses.saturating_add(u32::from(!stays));
-            (record.rounds, record.copy) = (0, stays.then_some(values));
+            (record.round_trips, record.cached_values) = (0, stays.then_some(values));
         });
     }
 
     /// Changes a key's record, and drops it if it does not fit.
-    fn update(&self, key: &[u8], at: Situation, change: impl FnOnce(&mut Record)) {
+    fn update(&self, key: &[u8], at: ResumeContext, change: impl FnOnce(&mut CacheEntry)) {
         let mut records = self.0.borrow_mut();
         let earlier = records.by_key.remove(key).inspect(|it| records.bytes -= it.bytes(key));
-        let mut record = Record { used_at: at.now, ..earlier.unwrap_or_default() };
+        let mut record = CacheEntry { used_at: at.now, ..earlier.unwrap_or_default() };
         change(&mut record);
         if records.fits(record.bytes(key), at) {
             records.bytes += record.bytes(key);
@@ -123,15 +128,15 @@ impl CopyCache {
     }
 }
 
-impl Records {
-    fn fits(&self, bytes: usize, at: Situation) -> bool {
-        self.bytes.saturating_add(bytes) <= CAPACITY.min(at.room / ROOM_DIVISOR)
+impl CacheEntries {
+    fn fits(&self, bytes: usize, at: ResumeContext) -> bool {
+        self.bytes.saturating_add(bytes) <= CAPACITY_BYTES.min(at.free_bytes / FREE_MEMORY_DIVISOR)
     }
 }
 
-impl Record {
+impl CacheEntry {
     fn bytes(&self, key: &[u8]) -> usize {
-        RECORD_BYTES + key.len() + self.copy.as_ref().map_or(0, Values::bytes)
+        ENTRY_OVERHEAD_BYTES + key.len() + self.cached_values.as_ref().map_or(0, Values::bytes)
     }
 }
 
@@ -141,8 +146,8 @@ impl Values {
     }
 }
 
-impl fmt::Debug for CopyCache {
+impl fmt::Debug for KeyCopyCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CopyCache").field("memory", &self.memory()).finish_non_exhaustive()
+        f.debug_struct("CopyCache").field("memory", &self.memory_bytes()).finish_non_exhaustive()
     }
 }

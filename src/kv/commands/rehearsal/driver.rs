@@ -1,4 +1,4 @@
-//! A rehearsal as its gateway sees it, and the loop of its runs.
+//! The gateway's handle to a trial run of a cross-group call, and the loop that retries the run on conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,128 +11,128 @@ use sunstar_base::{Micros, Rules, Slot, sources};
 use sunstar_meter as meter;
 use sunstar_meter::{Progress, Task};
 use sunstar_txn::envelope::Envelope;
-use sunstar_txn::rehearsal::{Bodies, Cue, Plan};
+use sunstar_txn::rehearsal::{Cue, Plan, SlotPayloads};
 
-use super::dispatch::{RunState, dispatch};
-use super::fills::Fills;
-use super::groups::{Groups, Queries};
-use super::link::{Link, Situation};
-use super::listing::Listing;
-use super::run::{Run, empty_state, space_on};
-use super::setting::Setting;
+use super::dispatch::{TrialRunState, dispatch};
+use super::fills::PushedKeys;
+use super::groups::{Participants, Queries};
+use super::link::{Link, ResumeContext};
+use super::listing::KeyScanState;
+use super::run::{Run, empty_state, keyspace_on};
+use super::setting::RehearsalConfig;
 use crate::api::limits::Limits;
-use crate::calls::failure::{Failure, MALFORMED, fixed_limit};
+use crate::calls::failure::{Failure, MALFORMED, static_limit};
 use crate::calls::named_keys::visit_keys;
 use crate::calls::{whole, work};
 use crate::commands::cross::primary::run_call;
 use crate::planted::{PlantedBug, is_planted};
 
-/// How often a call that only reads runs before it locks its keys.
-const UNLOCKED_RUNS: u32 = 2;
+/// The number of lock-free attempts of a read-only call before it locks its keys.
+const LOCK_FREE_ATTEMPTS: u32 = 2;
 
-/// Each run keeps the locks of those before it. After this many runs the rehearsal locks all slots, and then has to succeed.
-const RUNS_MAX: u32 = 16;
+/// The number of attempts after which a trial run locks all slots, and so must succeed. Each attempt keeps earlier locks.
+const ATTEMPTS_MAX: u32 = 16;
 
-/// The most that one round adds to a script's time. A longer round has waited for a lock or a group, which is not the script's fault.
-const ROUND_TIME_MAX: Micros = Micros::from_millis(50);
+/// The most that one round trip adds to a script's running time. A longer one was waiting for a lock or a group.
+const ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
 
-const UNSTEADY: Failure =
-    fixed_limit("TRYAGAIN its keys have changed each time that it ran. Nothing was executed");
+const TOO_MANY_CONFLICTS: Failure =
+    static_limit("TRYAGAIN its keys have changed each time that it ran. Nothing was executed");
 
-/// A call across groups that its gateway runs itself.
+/// A trial run: a cross-group call that the gateway executes on copies of its keys, before committing its writes.
 pub struct Rehearsal {
-    /// The suspended rehearsal. `None` before it is first resumed, and after it has ended.
+    /// The suspended coroutine. `None` before the first `resume`, and after the run has ended.
     task: Option<Task<()>>,
-    start: Option<(Vec<u8>, Setting)>,
+    input: Option<(Vec<u8>, RehearsalConfig)>,
     link: Link,
     is_abandoned: bool,
 }
 
-/// What each run begins with.
-struct Script<'a> {
+/// The input to each attempt of a trial run: the call's arguments, script sources and known keys.
+struct RunInput<'a> {
     args: Vec<&'a [u8]>,
-    sources: BTreeMap<sources::Name, Rc<[u8]>>,
+    script_sources: BTreeMap<sources::Name, Rc<[u8]>>,
     /// The keys that the call names, and those that the last run has used.
     keys: Vec<Vec<u8>>,
 }
 
 impl Rehearsal {
-    /// A rehearsal that has not started. `call` may begin with `SOURCES`.
-    pub fn new(call: Vec<u8>, setting: Setting) -> Self {
-        let start = Some((call, setting));
-        Self { task: None, start, link: Link::default(), is_abandoned: false }
+    /// Creates a trial run without starting it. `call` may begin with `SOURCES`.
+    pub fn new(call: Vec<u8>, setting: RehearsalConfig) -> Self {
+        let input = Some((call, setting));
+        Self { task: None, input, link: Link::default(), is_abandoned: false }
     }
 
-    /// Resumes the rehearsal with the receipts for its last cue, until it needs more or has used its slice of time.
-    pub fn resume(&mut self, receipts: Bodies, situation: Situation) -> Cue {
+    /// Resumes the run with the responses to its last request, until it makes another request or its time slice ends.
+    pub fn resume(&mut self, receipts: SlotPayloads, situation: ResumeContext) -> Cue {
         let mut mailbox = self.link.0.borrow_mut();
-        let round = situation.now.since(mailbox.situation.now).min(ROUND_TIME_MAX);
+        let round = situation.now.since(mailbox.context.now).min(ROUND_TRIP_TIME_MAX);
         mailbox.script_time = mailbox.script_time.map(|time| Micros(time.0 + round.0));
-        (mailbox.receipts, mailbox.situation) = (receipts, situation);
-        mailbox.memory_max = mailbox.memory.saturating_add(situation.room);
+        (mailbox.responses, mailbox.context) = (receipts, situation);
+        mailbox.memory_max = mailbox.memory_bytes.saturating_add(situation.free_bytes);
         drop(mailbox);
         meter::begin_slice(Limits::STANDARD.slice_work);
-        let (link, start) = (self.link.clone(), self.start.take());
+        let (link, start) = (self.link.clone(), self.input.take());
         let progress = match (self.task.take(), start) {
             (Some(task), _) => task.resume(),
-            (_, Some((call, setting))) => Task::start(move || rehearse(&call, &setting, &link)),
+            (_, Some((call, setting))) => Task::start(move || retry_loop(&call, &setting, &link)),
             _ => Progress::Done(()),
         };
-        // The gateway's other work must not inherit the limit.
+        // Reset the thread's work meter, so that the gateway's other work does not inherit the trial run's limit.
         meter::begin_call(u64::MAX);
         let Progress::Suspended(task) = progress else { return Cue::Done };
         self.task = Some(task);
-        self.link.0.borrow_mut().cue.take().unwrap_or(Cue::Pause)
+        self.link.0.borrow_mut().request.take().unwrap_or(Cue::Pause)
     }
 
-    /// For how long the script has run in which the rehearsal is suspended; `None` if it is suspended outside scripts.
+    /// Returns the running time of the current script; `None` if no script is running.
     pub fn script_time(&self) -> Option<Micros> {
         self.link.0.borrow().script_time
     }
 
-    /// Whether the rehearsal runs the calls of several clients.
-    pub fn is_shared(&self) -> bool {
+    /// Returns whether this run combines the calls of several clients.
+    pub fn has_multiple_clients(&self) -> bool {
         self.link.0.borrow().is_shared
     }
 
-    /// Makes this error the reply. The caller must not resume the rehearsal again, and so nothing of it is committed.
+    /// Aborts the run with `error` as its reply. The caller must not resume it again, so nothing is committed.
     pub fn abandon(&mut self, error: &str) {
         let mut mailbox = self.link.0.borrow_mut();
         let error =
             if mailbox.is_transaction { transaction_discarded(error) } else { error.to_owned() };
-        (mailbox.reply, mailbox.notes) = (Some(Err(error)), Vec::new());
+        (mailbox.reply, mailbox.script_notes) = (Some(Err(error)), Vec::new());
         self.is_abandoned = true;
     }
 
-    /// Whether [`Self::abandon`] has made the reply.
+    /// Returns whether [`Self::abandon`] was called.
     pub const fn is_abandoned(&self) -> bool {
         self.is_abandoned
     }
 
-    /// Whether the last run has met a limit.
+    /// Returns whether the last attempt exceeded a limit.
     pub fn has_failed(&self) -> bool {
         matches!(self.link.0.borrow().reply, Some(Err(_)))
     }
 
-    /// About how many bytes of memory the rehearsal takes.
-    pub fn memory(&self) -> usize {
-        self.link.0.borrow().memory
+    /// Returns the run's approximate memory use in bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.link.0.borrow().memory_bytes
     }
 
-    /// Ends the rehearsal for good. Returns, once, the bodies of the `ASK`s that release its scratch copies.
-    pub fn release(&mut self, has_committed: bool) -> Bodies {
+    /// Ends the run. The first call returns the bodies of the `ASK` requests that free its scratch copies.
+    pub fn release(&mut self, has_committed: bool) -> SlotPayloads {
         let mut leases = self.link.leases();
         if has_committed {
-            leases.end_planned();
+            leases.end_commit_plan_leases();
         }
         leases.release()
     }
 
-    /// The reply of the last run, once that is done or committed. An error has had no effect. What the scripts have done is
-    /// added to `notes`.
+    /// Returns the final reply, once the run is done or committed; an error means that it had no effect. Appends the
+    /// scripts' activity records to `notes`.
     pub fn into_reply(self, notes: &mut Vec<u8>) -> Option<Result<Vec<u8>, String>> {
         let mut mailbox = self.link.0.borrow_mut();
-        notes.append(&mut mailbox.notes);
+        notes.append(&mut mailbox.script_notes);
         mailbox.reply.take()
     }
 }
@@ -147,42 +147,43 @@ impl Drop for Rehearsal {
 
 impl fmt::Debug for Rehearsal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rehearsal").field("memory", &self.memory()).finish_non_exhaustive()
+        f.debug_struct("Rehearsal").field("memory", &self.memory_bytes()).finish_non_exhaustive()
     }
 }
 
-/// Runs a call until a run stands, or nobody waits for it any more.
-fn rehearse(call: &[u8], setting: &Setting, link: &Link) {
+/// Retries a call until an attempt passes validation, or until it is cancelled.
+fn retry_loop(call: &[u8], setting: &RehearsalConfig, link: &Link) {
     let (list, call) = sources::split(call).unwrap_or((&[], call));
-    let sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
+    let script_sources = sources::read(list).map(|(name, text)| (*name, Rc::from(text))).collect();
     let mut script =
-        Script { args: arguments_of(call).unwrap_or_default(), sources, keys: Vec::new() };
-    link.0.borrow_mut().is_shared = matches!(Envelope::read(&script.args), Some(Envelope::Each(_)));
+        RunInput { args: arguments_of(call).unwrap_or_default(), script_sources, keys: Vec::new() };
+    link.0.borrow_mut().is_shared =
+        matches!(Envelope::read(&script.args), Some(Envelope::SharedCalls(_)));
     visit_keys(&script.args, &mut |key| {
         script.keys.extend((key.len() <= LONG_KEY_MAX).then(|| key.to_vec()));
     });
-    for number in 0..=RUNS_MAX {
-        if number == RUNS_MAX && setting.ranges.is_none() {
+    for number in 0..=ATTEMPTS_MAX {
+        if number == ATTEMPTS_MAX && setting.slot_ranges.is_none() {
             _ = link.wait(Cue::Ranges);
         }
-        if link.0.borrow().is_cancelled || release_copies(link).is_err() {
+        if link.0.borrow().is_cancelled || release_scratch_copies(link).is_err() {
             return;
         }
-        let run = Run::new(Groups::new(link.clone(), setting.clone(), number));
+        let run = Run::new(Participants::new(link.clone(), setting.clone(), number));
         let (state, reply) = script.run(run);
-        if setting.ranges.is_none() {
+        if setting.slot_ranges.is_none() {
             script.keys.extend(state.run.used_keys().cloned());
         }
-        if conclude(state, reply, number) {
+        if validate_and_commit(state, reply, number) {
             return;
         }
     }
-    link.0.borrow_mut().reply = Some(Err(UNSTEADY.text().to_owned()));
+    link.0.borrow_mut().reply = Some(Err(TOO_MANY_CONFLICTS.message().to_owned()));
 }
 
-/// Releases the scratch copies that the last run has left. A round has only one body for each slot.
-fn release_copies(link: &Link) -> Result<(), Failure> {
-    link.leases().end_planned();
+/// Frees the scratch copies of the previous attempt. Each round trip can carry only one request per slot.
+fn release_scratch_copies(link: &Link) -> Result<(), Failure> {
+    link.leases().end_commit_plan_leases();
     let mut left = link.leases().release();
     while !left.is_empty() {
         let mut slots = BTreeSet::new();
@@ -191,77 +192,79 @@ fn release_copies(link: &Link) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Has a run's keys validated, and its writes committed. Returns whether the rehearsal is over.
-fn conclude(
-    RunState { mut run, mut closing, .. }: RunState,
+/// Validates an attempt's keys and commits its writes. Returns false if another attempt is needed.
+fn validate_and_commit(
+    TrialRunState { mut run, commit_calls: mut closing, .. }: TrialRunState,
     reply: Result<Vec<u8>, Failure>,
     number: u32,
 ) -> bool {
     let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
     if reply.is_err() && !is_stale {
-        // A limit counts like a reply: only if the values that have led to it were true.
-        run.groups.forget_writes();
+        // A limit error is validated like any reply: it is reported only if the values that caused it were current.
+        run.groups.discard_writes();
         closing.clear();
     }
     if is_stale {
-        run.use_large_keys();
+        run.mark_large_keys_used();
     } else if reply.is_ok() {
         run.fill_cache();
     }
     link.0.borrow_mut().reply =
-        (!is_stale).then(|| reply.map_err(|failure| failure.text().to_owned()));
+        (!is_stale).then(|| reply.map_err(|failure| failure.message().to_owned()));
     meter::begin_call(u64::MAX);
     let only_reads = run.groups.writers.is_empty() && closing.is_empty();
-    if only_reads && number < UNLOCKED_RUNS && !link.situation().has_locks {
+    if only_reads && number < LOCK_FREE_ATTEMPTS && !link.context().has_locks {
         return !is_stale
             && (is_planted(PlantedBug::RehearsalNotValidated)
-                || run.is_unchanged().unwrap_or(false));
+                || run.validate_reads().unwrap_or(false));
     }
-    let (signs, date, writers) = (run.signs(), run.groups.date(), run.groups.writers.clone());
-    let parts = run.into_groups().into_parts(signs);
+    let (signs, date, writers) = (run.read_sets(), run.groups.time(), run.groups.writers.clone());
+    let parts = run.into_participants().into_prepare_bodies(signs);
     link.wait(Cue::Commit(Plan { parts, writers, closing, date, is_stale })).is_err()
 }
 
-impl Script<'_> {
-    /// Runs the call once. The result is an error only if the call meets a limit.
-    fn run(&self, mut run: Run) -> (RunState, Result<Vec<u8>, Failure>) {
+impl RunInput<'_> {
+    /// Runs the call once. The result is an error only if the call exceeds a limit.
+    fn run(&self, mut run: Run) -> (TrialRunState, Result<Vec<u8>, Failure>) {
         meter::begin_call(u64::MAX);
-        let begun = self.fetch(&mut run);
-        let (mut copies, room) = (empty_state(Rules::NEWEST, run.groups.date()), run.room());
-        copies.distant.0 = room as u64;
+        let begun = self.fetch_known_keys(&mut run);
+        let (mut copies, room) = (empty_state(Rules::NEWEST, run.groups.time()), run.free_bytes());
+        copies.remote_size_and_growth.0 = room as u64;
         let limits = run.groups.limits;
-        let mut space = space_on(&mut copies, dispatch, room);
-        (space.limits, space.sources) = (&limits, self.sources.clone());
-        space.origin.place.index.0 = run.groups.setting.nonce;
-        let (listing, fills, closing) = (Listing::default(), Fills::default(), Vec::new());
-        space.rehearsal = Some(Box::new(RunState { run, listing, fills, closing }));
-        space.begin_work();
-        let mut reply = space.outer_reply(Vec::new());
-        let args = space.maybe_note_reads(&self.args);
+        let mut space = keyspace_on(&mut copies, dispatch, room);
+        (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
+        space.origin.log_position.index.0 = run.groups.config.nonce;
+        let (scan_state, pushed_keys, commit_calls) =
+            (KeyScanState::default(), PushedKeys::default(), Vec::new());
+        space.trial_run_state =
+            Some(Box::new(TrialRunState { run, scan_state, pushed_keys, commit_calls }));
+        space.start_work_meter();
+        let mut reply = space.new_client_reply(Vec::new());
+        let args = space.maybe_track_reads(&self.args);
         let outcome = begun.and_then(|()| run_call(&mut space, args, &mut reply));
         let outcome = reply
-            .catch(0, outcome)
+            .catch_error(0, outcome)
             .and_then(|()| work::check(0))
             .and_then(|()| whole::check_reply(&space, &reply));
         space.append_read_keys(&mut reply);
-        let state = space.rehearsal.take().and_then(|it| it.downcast().ok());
-        let state: RunState = *state.expect("it was put there");
+        let state = space.trial_run_state.take().and_then(|it| it.downcast().ok());
+        let state: TrialRunState = *state.expect("it was put there");
         let mut notes = Vec::new();
         space.state_mut().script_notes.get_mut().drain(Some(&mut notes));
-        state.run.groups.link.0.borrow_mut().notes = notes;
+        state.run.groups.link.0.borrow_mut().script_notes = notes;
         (state, outcome.map(|()| reply.into_bytes()))
     }
 
-    /// Does the first round, which fetches the keys that are known and gives the run its date.
-    fn fetch(&self, run: &mut Run) -> Result<(), Failure> {
-        let setting = &run.groups.setting;
-        let slots: Vec<Slot> = match &setting.ranges {
+    /// Performs the first round trip, which fetches the known keys and determines the run's timestamp.
+    fn fetch_known_keys(&self, run: &mut Run) -> Result<(), Failure> {
+        let setting = &run.groups.config;
+        let slots: Vec<Slot> = match &setting.slot_ranges {
             Some(ranges) => ranges.firsts().collect(),
-            None => self.keys.is_empty().then_some(setting.home).into_iter().collect(),
+            None => self.keys.is_empty().then_some(setting.primary).into_iter().collect(),
         };
         let keys: Vec<_> = self.keys.iter().map(Vec::as_slice).collect();
         run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;
-        run.groups.choose_date();
+        run.groups.choose_timestamp();
         if self.args.is_empty() { Err(MALFORMED) } else { Ok(()) }
     }
 }

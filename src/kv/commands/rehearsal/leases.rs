@@ -1,29 +1,29 @@
-//! The scratch copies that slots keep for a rehearsal, so that each is released however the rehearsal ends.
+//! Tracks the scratch copies that slots keep for a trial run, so that all are freed however the run ends.
 //!
 //! A copy may be as large as its node's free memory, and its lease lasts half a minute.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::Slot;
-use sunstar_txn::rehearsal::Bodies;
+use sunstar_txn::rehearsal::SlotPayloads;
 
 use super::format::Header;
 use crate::commands::cross::prepared::ExecutionContext;
 
-/// The leases by the number of their copy. A run has at most one in a slot, beside one that gathers the fragments of long queries.
+/// The leases by scratch copy ID. A run has at most one per slot, plus one that reassembles long queries.
 #[derive(Default)]
-pub(super) struct Leases(BTreeMap<u64, Lease>);
+pub(super) struct ScratchLeases(BTreeMap<u64, ScratchLease>);
 
-struct Lease {
+struct ScratchLease {
     slot: Slot,
-    /// The run's plan names the copy, so the slot frees it at the prepare.
-    is_planned: bool,
+    /// Whether the commit plan refers to the scratch copy, so that the slot frees it at prepare.
+    is_in_commit_plan: bool,
 }
 
-impl Leases {
+impl ScratchLeases {
     /// Records that the slot may keep this copy from now on.
     pub(super) fn begin(&mut self, slot: Slot, scratch: u64) {
-        self.0.insert(scratch, Lease { slot, is_planned: false });
+        self.0.insert(scratch, ScratchLease { slot, is_in_commit_plan: false });
     }
 
     /// Records that the slot has not kept this copy.
@@ -31,20 +31,21 @@ impl Leases {
         self.0.remove(&scratch);
     }
 
-    pub(super) fn plan(&mut self, scratch: u64) {
-        self.0.entry(scratch).and_modify(|lease| lease.is_planned = true);
+    pub(super) fn mark_in_commit_plan(&mut self, scratch: u64) {
+        self.0.entry(scratch).and_modify(|lease| lease.is_in_commit_plan = true);
     }
 
-    /// Forgets the copies of the plan, once all its slots are prepared.
-    pub(super) fn end_planned(&mut self) {
-        self.0.retain(|_, lease| !lease.is_planned);
+    /// Removes the leases of the scratch copies in the commit plan, once all its slots are prepared.
+    pub(super) fn end_commit_plan_leases(&mut self) {
+        self.0.retain(|_, lease| !lease.is_in_commit_plan);
     }
 
-    /// Ends all leases, and returns for each an `ASK` that begins its copy anew and does not keep it.
-    pub(super) fn release(&mut self) -> Bodies {
-        let bodies = std::mem::take(&mut self.0).into_iter().map(|(scratch, lease)| {
+    /// Ends all leases, and returns for each an `ASK` request that makes the slot discard its scratch copy.
+    pub(super) fn release(&mut self) -> SlotPayloads {
+        let bodies = std::mem::take(&mut self.0).into_iter().map(|(copy_id, lease)| {
             let (context, mut body) = (ExecutionContext::at(0, 0, 0, 0), Vec::new());
-            Header { context, scratch, reads: 0, is_kept: false, has_more: false }.write(&mut body);
+            Header { context, copy_id, reads: 0, keep_copy: false, has_more: false }
+                .encode(&mut body);
             (lease.slot, body)
         });
         bodies.collect()

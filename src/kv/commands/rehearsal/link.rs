@@ -1,50 +1,50 @@
-//! How a rehearsal, which has a stack of its own, waits for its gateway.
+//! The channel between a trial run, which is a coroutine, and its gateway.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
 
 use sunstar_base::{Micros, Time};
 use sunstar_meter as meter;
-use sunstar_txn::rehearsal::{Bodies, Cue};
+use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 
-use super::leases::Leases;
+use super::leases::ScratchLeases;
 use crate::calls::failure::Failure;
 
-/// The memory that a rehearsal may always take, so ordinary calls run however full the gateway is.
-const FREE_BYTES: usize = 4 << 20;
+/// The memory that a trial run may always use, so ordinary calls run however full the gateway is.
+const GUARANTEED_MEMORY_BYTES: usize = 4 << 20;
 
-/// What a gateway tells its rehearsal each time that it resumes it.
+/// The gateway's state, passed to a trial run each time it is resumed.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Situation {
+pub struct ResumeContext {
     /// The time by the gateway's own clock.
     pub now: Time,
     /// Whether the transaction has any locks.
     pub has_locks: bool,
-    /// The bytes that the rehearsal may take beyond those that it has.
-    pub room: usize,
+    /// The additional bytes that the trial run may allocate.
+    pub free_bytes: usize,
 }
 
-/// What the rehearsal and its gateway leave for each other.
+/// The state shared between a trial run and its gateway.
 #[derive(Default)]
 pub(super) struct Mailbox {
-    pub(super) cue: Option<Cue>,
-    pub(super) receipts: Bodies,
-    pub(super) situation: Situation,
-    /// The bytes that the rehearsal has, and may have.
-    pub(super) memory: usize,
+    pub(super) request: Option<Cue>,
+    pub(super) responses: SlotPayloads,
+    pub(super) context: ResumeContext,
+    /// The trial run's current memory use and its limit, in bytes.
+    pub(super) memory_bytes: usize,
     pub(super) memory_max: usize,
-    /// The reply, once a run has ended. An error has had no effect.
+    /// The reply, once an attempt has ended. An error means that the call had no effect.
     pub(super) reply: Option<Result<Vec<u8>, String>>,
-    /// What the scripts of that run have done.
-    pub(super) notes: Vec<u8>,
-    pub(super) leases: Leases,
+    /// The encoded activity records of the last attempt's scripts.
+    pub(super) script_notes: Vec<u8>,
+    pub(super) leases: ScratchLeases,
     /// For how long the present script has run; `None` between scripts.
     pub(super) script_time: Option<Micros>,
-    /// The call merges those of several clients.
+    /// Whether the run combines the calls of several clients.
     pub(super) is_shared: bool,
     /// The call has begun an `EXEC`.
     pub(super) is_transaction: bool,
-    /// Nobody waits for the rehearsal any more.
+    /// Whether the gateway has dropped the run.
     pub(super) is_cancelled: bool,
 }
 
@@ -52,29 +52,29 @@ pub(super) struct Mailbox {
 pub(super) struct Link(pub(super) Rc<RefCell<Mailbox>>);
 
 impl Link {
-    /// Suspends the rehearsal until the gateway has done what `cue` asks.
-    pub(super) fn wait(&self, cue: Cue) -> Result<Bodies, Failure> {
-        self.0.borrow_mut().cue = Some(cue);
+    /// Suspends the run until the gateway has performed the request `cue`.
+    pub(super) fn wait(&self, cue: Cue) -> Result<SlotPayloads, Failure> {
+        self.0.borrow_mut().request = Some(cue);
         meter::pause();
         let mut mailbox = self.0.borrow_mut();
         if mailbox.is_cancelled {
             return Err(Failure::Locked);
         }
-        Ok(std::mem::take(&mut mailbox.receipts))
+        Ok(std::mem::take(&mut mailbox.responses))
     }
 
-    pub(super) fn leases(&self) -> RefMut<'_, Leases> {
+    pub(super) fn leases(&self) -> RefMut<'_, ScratchLeases> {
         RefMut::map(self.0.borrow_mut(), |mailbox| &mut mailbox.leases)
     }
 
-    pub(super) fn situation(&self) -> Situation {
-        self.0.borrow().situation
+    pub(super) fn context(&self) -> ResumeContext {
+        self.0.borrow().context
     }
 
-    /// Notes the bytes that the rehearsal has by now, and returns how many more it may take.
-    pub(super) fn room_beside(&self, memory: usize) -> usize {
+    /// Records the run's current memory use, and returns how many more bytes it may allocate.
+    pub(super) fn update_memory(&self, memory: usize) -> usize {
         let mut mailbox = self.0.borrow_mut();
-        mailbox.memory = memory;
-        mailbox.memory_max.max(FREE_BYTES).saturating_sub(memory)
+        mailbox.memory_bytes = memory;
+        mailbox.memory_max.max(GUARANTEED_MEMORY_BYTES).saturating_sub(memory)
     }
 }

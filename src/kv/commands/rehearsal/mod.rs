@@ -1,5 +1,5 @@
-//! Runs a call across groups at its gateway, on copies of its keys, and then has the groups do what it has done
-//! (`schema/across.md`). A script so sees only true replies, and no group runs it.
+//! A *rehearsal* is a trial run of a cross-group call at its gateway, on copies of its keys. The groups then commit its
+//! writes (`schema/across.md`). So a script sees only real replies, and no group runs it.
 //!
 //! ```text
 //! gateway                                          owner of a key
@@ -28,7 +28,7 @@ pub(super) mod scratch;
 mod setting;
 mod shipping;
 
-pub use self::cache::CopyCache;
+pub use self::cache::KeyCopyCache;
 pub use self::driver::Rehearsal;
-pub use self::link::Situation;
-pub use self::setting::Setting;
+pub use self::link::ResumeContext;
+pub use self::setting::RehearsalConfig;

@@ -1,7 +1,7 @@
-//! `ASK`: a slot describes its keys to a rehearsal, and executes its commands on a scratch copy of them.
+//! `ASK`: a slot describes its keys to a gateway's trial run, and executes the run's commands on a scratch copy.
 //!
-//! A large value shares its nodes with its copy, so a command costs there what it costs on the key. A rehearsal that
-//! has locked a range of slots gets a copy of all tables.
+//! A large value shares its nodes with its copy, so a command costs the same on the copy. A run that has locked a range
+//! of slots gets a copy of all tables.
 
 use std::ops::RangeInclusive;
 
@@ -11,15 +11,16 @@ use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{Moment, SlotTables};
-use sunstar_store::table::{Located, Name, cost_of};
+use sunstar_store::slots::{LogContext, SlotTables};
+use sunstar_store::table::{Location, Name, cost_of};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
 use sunstar_txn::envelope::{Extent, StepCall};
 
 use super::format::{
-    ASIDE, CHECK, DESCRIBE, Description, FETCH, Header, LIST, LOAD, PART, Part, RECALL, REPLAY,
-    RUN, Reading, Response, STAGED, WATCHED, sign_of, write_response,
+    CHECK_WATCH, Chunk, DESCRIBE, GET_REPLY, Header, KeySummary, LIST, LOAD, LOAD_STAGED,
+    QUERY_CHECK_KEY, QUERY_FETCH_KEY, QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK,
+    REPLAY, ReplyHead, Response, hash_key, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -28,89 +29,92 @@ use crate::calls::memory::size;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
 use crate::commands::cross::answers::write_answer;
-use crate::commands::cross::participant::admit;
-use crate::commands::cross::prepared::DRAWS_APART;
-use crate::commands::cross::proposal::Proposal;
+use crate::commands::cross::participant::begin;
+use crate::commands::cross::prepared::RANDOM_STRIDE_BITS;
+use crate::commands::cross::proposal::TxnStep;
 use crate::commands::cross::transfers;
-use crate::commands::keyspace::pages::Page;
-use crate::commands::keyspace::slots::Search;
+use crate::commands::keyspace::pages::ScanPage;
+use crate::commands::keyspace::slots::ScanArgs;
 use crate::commands::transactions::{once, watch};
 use crate::state::State;
-use crate::state::scratches::Scratch;
+use crate::state::scratches::ScratchCopy;
 
-/// The failure that ends a read whose rehearsal has to run again. The read's receipt is empty.
-const STALE: Failure = Failure::Elsewhere;
+/// The failure of a query whose trial run must be retried. It produces an empty response.
+const STALE: Failure = Failure::SlotNotServed;
 
-/// One `ASK` that is being answered.
-struct Asking<'a> {
+/// The state of a slot while it answers one batch of queries from a gateway's trial run.
+struct QueryHandler<'a> {
     header: Header,
-    scratch: &'a mut Scratch,
-    /// The range that the rehearsal has locked from this slot on, if it uses the whole keyspace.
+    scratch: &'a mut ScratchCopy,
+    /// The slot range, starting at this slot, that the trial run has locked for keyspace-wide commands.
     range: Option<RangeInclusive<Slot>>,
     /// The instructions that the commands have taken so far.
-    work: u64,
+    work_used: u64,
 }
 
-/// Answers an `ASK`, which may be malformed.
-pub(crate) fn ask(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Reply) -> Outcome {
+/// Validates and answers a batch of queries (`ASK`) from a gateway's trial run.
+pub(crate) fn handle(space: &mut Keyspace<'_>, step: &StepCall<'_>, reply: &mut Reply) -> Outcome {
     if !space.rules().has_rehearsals() {
         return Err(unknown_command(&[b"ASK"]));
     }
-    let StepCall::Ask(named, mut body, extent) = *step else { return Err(MALFORMED) };
-    let proposal = Proposal::of(named, space.rules());
-    let header = Header::take(&mut body).ok_or(MALFORMED)?;
+    let StepCall::TrialRead(named, mut body, extent) = *step else { return Err(MALFORMED) };
+    let proposal = TxnStep::new(named, space.rules());
+    let header = Header::decode(&mut body).ok_or(MALFORMED)?;
     if header.reads == 0 {
-        // This is also how a gateway releases a copy, which no lock may delay.
-        space.state().scratches.borrow_mut().take(header.scratch);
+        // Request number 0 discards any old scratch copy. Gateways free copies this way, so do it before any lock check.
+        space.state().key_copies.borrow_mut().take(header.copy_id);
     }
-    let Some(mut prepared) = admit(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
-    let kept = space.state().scratches.borrow_mut().take(header.scratch);
+    let Some(mut prepared) = begin(space, &proposal, Extent::Slot, reply)? else { return Ok(()) };
+    let kept = space.state().key_copies.borrow_mut().take(header.copy_id);
     let mut scratch = kept.unwrap_or_default();
     let mut receipt = Err(STALE);
-    if scratch.reads == header.reads && prepared.last.is_none() == (extent == Extent::Slot) {
-        let range = prepared.last.map(|last| space.slot..=last);
-        let mut asking = Asking { header, scratch: &mut scratch, range, work: 0 };
+    if scratch.read_count == header.reads
+        && prepared.last_slot.is_none() == (extent == Extent::Slot)
+    {
+        let range = prepared.last_slot.map(|last| space.slot..=last);
+        let mut asking = QueryHandler { header, scratch: &mut scratch, range, work_used: 0 };
         let usage;
         (receipt, usage) =
-            space.using(proposal.usage(&prepared), |space| asking.answer(space, body));
-        if let Some(refusal) = proposal.judge(space, &mut prepared, usage, false) {
-            // Only a slot's own keys are locked, so the same read will do.
-            keep(space, header, scratch);
+            space.with_usage(proposal.usage(&prepared), |space| asking.answer(space, body));
+        if let Some(refusal) = proposal.validate(space, &mut prepared, usage, false) {
+            // Keep the scratch copy so that the request can be retried: the lock conflict concerns only the real keys.
+            retain_scratch(space, header, scratch);
             return proposal.refuse(space, refusal, reply);
         }
-    } else if scratch.reads == header.reads.wrapping_add(1) {
-        receipt = Ok(std::mem::take(&mut scratch.receipt));
+    } else if scratch.read_count == header.reads.wrapping_add(1) {
+        receipt = Ok(std::mem::take(&mut scratch.last_response));
     }
     write_answer(reply, &Answer::Receipt(&[]))?;
     match receipt {
         Ok(receipt) => {
-            reply.encoded(&receipt);
-            if header.is_kept || header.has_more || scratch.export.is_some() {
+            reply.push_raw(&receipt);
+            if header.keep_copy || header.has_more || scratch.export_position.is_some() {
                 let fragment = if header.has_more { body } else { &[] };
-                let repeats = scratch.reads != header.reads;
-                scratch.fragments.truncate(if header.has_more { usize::MAX } else { 0 });
-                scratch.fragments.extend_from_slice(if repeats { &[] } else { fragment });
-                (scratch.reads, scratch.receipt) = (header.reads.wrapping_add(1), receipt);
-                keep(space, header, scratch);
+                let repeats = scratch.read_count != header.reads;
+                scratch.query_fragments.truncate(if header.has_more { usize::MAX } else { 0 });
+                scratch.query_fragments.extend_from_slice(if repeats { &[] } else { fragment });
+                (scratch.read_count, scratch.last_response) =
+                    (header.reads.wrapping_add(1), receipt);
+                retain_scratch(space, header, scratch);
             }
             Ok(())
         }
-        Err(Failure::Elsewhere) => Ok(()),
+        Err(Failure::SlotNotServed) => Ok(()),
         Err(failure) => Err(failure),
     }
 }
 
-fn keep(space: &Keyspace<'_>, header: Header, scratch: Box<Scratch>) {
-    if scratch.reads > 0 {
-        space.state().scratches.borrow_mut().keep(header.scratch, scratch, space.tables());
+fn retain_scratch(space: &Keyspace<'_>, header: Header, scratch: Box<ScratchCopy>) {
+    if scratch.read_count > 0 {
+        space.state().key_copies.borrow_mut().insert(header.copy_id, scratch, space.tables());
     }
 }
 
-impl Asking<'_> {
-    /// Runs the queries, and returns the receipt. It ends with the first query that meets a limit.
+impl QueryHandler<'_> {
+    /// Runs the queries and returns the encoded response. Stops after the first query that exceeds a limit.
     fn answer(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Response {
         let joined;
-        let mut queries = match &self.scratch.fragments[..] {
+        let mut queries = match &self.scratch.query_fragments[..] {
             _ if self.header.has_more => &[],
             [] => fragment,
             earlier => {
@@ -120,9 +124,9 @@ impl Asking<'_> {
         };
         let mut replies = Vec::new();
         while let Some(query) = take_argument(&mut queries) {
-            space.begin_work();
+            space.start_work_meter();
             let response = match self.query(space, &arguments_of(query).ok_or(MALFORMED)?) {
-                Err(Failure::Elsewhere) => return Err(STALE),
+                Err(Failure::SlotNotServed) => return Err(STALE),
                 response => response.transpose(),
             };
             if let Some(response) = &response {
@@ -133,9 +137,11 @@ impl Asking<'_> {
                 break;
             }
         }
-        let (date, date_ahead_ms, mut receipt) = (space.date(), space.date_ahead(), Vec::new());
+        let (unix_ms, wall_offset_ms, mut receipt) =
+            (space.unix_ms(), space.wall_offset(), Vec::new());
         let (work_max, reply_max) = (space.limits.work_max, space.limits.long_reply_max as u64);
-        Reading { date, date_ahead_ms, work_max, work: self.work, reply_max }.write(&mut receipt);
+        ReplyHead { unix_ms, wall_offset_ms, work_max, work: self.work_used, reply_max }
+            .encode(&mut receipt);
         receipt.extend_from_slice(&replies);
         Ok(receipt)
     }
@@ -148,78 +154,81 @@ impl Asking<'_> {
         let number = |mut bytes: &[u8]| take_word(&mut bytes).ok_or(MALFORMED);
         let (slot, tables) = (space.slot, space.tables());
         let response = match *query {
-            [FETCH, key, bytes_max] => {
-                // Counts as a use for eviction in every database: the commands run on a copy, and their database is not known here.
-                if tables.notes_use() {
-                    for (database, _) in tables.in_databases(Slot::of_key(key), key) {
+            [QUERY_FETCH_KEY, key, bytes_max] => {
+                // Record an access for eviction in every database, because the database that the commands will use is
+                // unknown here.
+                if tables.tracks_usage() {
+                    for (database, _) in tables.find_in_dbs(Slot::of_key(key), key) {
                         let name = Name { database, ..Name::of_key(key) };
-                        tables.touch(Located { slot: Slot::of_key(key), hash: name.hash() }, name);
+                        tables.touch(Location { slot: Slot::of_key(key), hash: name.hash() }, name);
                     }
-                    tables.spare_key(Slot::of_key(key), key);
+                    tables.protect_key(Slot::of_key(key), key);
                 }
-                describe(space, key, number(bytes_max)?)
+                describe_key(space, key, number(bytes_max)?)
             }
-            [CHECK, key] => {
+            [QUERY_CHECK_KEY, key] => {
                 wait_for_log(space, key);
-                describe(space, key, 0)
+                describe_key(space, key, 0)
             }
-            [WATCHED, key, sign] => {
-                let is_unchanged = space.within(Slot::of_key(key), Scope::default(), |space| {
+            [CHECK_WATCH, key, sign] => {
+                let is_unchanged = space.in_scope(Slot::of_key(key), Scope::default(), |space| {
                     watch::is_unchanged(space, key, sign)
                 });
                 Ok(vec![is_unchanged?.into()])
             }
-            [RECALL, _, token, sequence] if once::is_settled(space, token, sequence) => {
+            [GET_REPLY, _, token, sequence] if once::skips_execution(space, token, sequence) => {
                 let (all, mut reply) = (&[query, &[b"PING"]].concat(), Reply::default());
                 once::once(space, Args { command: Id::CALL_ONCE.command(), all }, &mut reply)?;
                 Ok(reply.into_bytes())
             }
-            [RECALL, ..] => Ok(Vec::new()),
-            [LOAD, key, sign] if sign_of(tables, key) == number(sign)? => {
+            [GET_REPLY, ..] => Ok(Vec::new()),
+            [LOAD, key, sign] if hash_key(tables, key) == number(sign)? => {
                 let copy = self.tables(space);
-                for (database, entry) in tables.in_databases(Slot::of_key(key), key) {
+                for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {
                     let name = Name { database, ..Name::of_key(key) };
                     copy.raw_cursor(Slot::of_key(key), name).put_copy(entry, 0, entry.expiry());
                 }
                 return Ok(None);
             }
-            [STAGED, name] if let Some(entry) = space.record(name) => {
+            [LOAD_STAGED, name] if let Some(entry) = space.record(name) => {
                 self.tables(space).raw_cursor(slot, Name::of_record(name)).put_copy(entry, 0, 0);
                 return Ok(None);
             }
-            [LOAD | STAGED, ..] => Err(STALE),
+            [LOAD | LOAD_STAGED, ..] => Err(STALE),
             [REPLAY, first, mut writes] => {
                 for ordinal in number(first)?.. {
                     let Some(write) = take_argument(&mut writes) else { break };
-                    space.begin_work();
-                    self.on_copy(space, |copy| execute(copy, ordinal, write)).map_err(|it| {
+                    space.start_work_meter();
+                    self.with_copy(space, |copy| execute(copy, ordinal, write)).map_err(|it| {
                         // The write has succeeded before, so an error means that a key has changed.
                         if it.is_limit() { it } else { STALE }
                     })?;
                 }
                 return Ok(None);
             }
-            [name @ (RUN | ASIDE), ordinal, request] => {
+            [name @ (QUERY_RUN_COMMAND | QUERY_RUN_ANY_SLOT), ordinal, request] => {
                 let ordinal = number(ordinal)?;
-                let response = self.on_copy(space, |copy| {
-                    copy.range.take_if(|_| name == ASIDE);
+                let response = self.with_copy(space, |copy| {
+                    copy.range.take_if(|_| name == QUERY_RUN_ANY_SLOT);
                     execute(copy, ordinal, request)
                 });
-                self.work += meter::used();
+                self.work_used += meter::used();
                 response
             }
             [DESCRIBE, key, bytes_max] => {
-                Ok(Description::of(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
+                Ok(KeySummary::new(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
             }
-            [PART, key, &[database]] => Ok(self.next_part(space, key, database)),
+            [QUERY_VALUE_CHUNK, key, &[database]] => {
+                Ok(self.next_value_chunk(space, key, database))
+            }
             [LIST, cursor, count, &[database], ref options @ ..] => {
-                let mut search = Search::read(options, space.rules())?;
+                let mut search = ScanArgs::parse(options, space.rules())?;
                 search.count = number(count)?;
                 let cursor = number(cursor)?;
-                let response = self.on_copy(space, |copy| {
-                    copy.in_database(database, |copy| list(copy, cursor, &search))
+                let response = self.with_copy(space, |copy| {
+                    copy.in_database(database, |copy| encode_scan_page(copy, cursor, &search))
                 });
-                self.work += meter::used();
+                self.work_used += meter::used();
                 response
             }
             _ => Err(MALFORMED),
@@ -229,76 +238,85 @@ impl Asking<'_> {
 
     fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
         self.scratch.tables.get_or_insert_with(|| {
-            let mut tables =
-                if self.range.is_some() { space.tables().fork() } else { SlotTables::scratch() };
-            tables.set_moment(Moment { rules: space.rules(), ..Moment::default() });
+            let mut tables = if self.range.is_some() {
+                space.tables().fork()
+            } else {
+                SlotTables::new_scratch()
+            };
+            tables.set_log_context(LogContext { rules: space.rules(), ..LogContext::default() });
             tables
         })
     }
 
-    /// Runs `work` on the copy, at the rehearsal's time.
-    fn on_copy<T>(&mut self, space: &Keyspace<'_>, work: impl FnOnce(&mut Keyspace<'_>) -> T) -> T {
+    /// Runs `work` on the scratch copy, with the trial run's timestamp.
+    fn with_copy<T>(
+        &mut self,
+        space: &Keyspace<'_>,
+        work: impl FnOnce(&mut Keyspace<'_>) -> T,
+    ) -> T {
         self.tables(space);
-        let mut state = State::of(self.scratch.tables.take().expect("they were just made"));
-        let mut copy = Keyspace::write(&mut state, space.dispatcher, space.slot, space.bounds());
-        (copy.owner, copy.scope.is_across) = (space.owner, self.range.is_some());
+        let mut state =
+            State::from_tables(self.scratch.tables.take().expect("they were just made"));
+        let mut copy =
+            Keyspace::for_write(&mut state, space.dispatcher, space.slot, space.bounds());
+        (copy.owner_id, copy.scope.is_across) = (space.owner_id, self.range.is_some());
         copy.range.clone_from(&self.range);
-        // The copies of other rehearsals come out of the same room.
-        copy.working_bytes = size(space.state().scratches.borrow().bytes());
+        // The scratch copies of other trial runs count against the same memory budget.
+        copy.working_bytes = size(space.state().key_copies.borrow().bytes());
         let result = self.header.context.apply(&mut copy, work);
         drop(copy);
         self.scratch.tables = Some(state.tables);
         result
     }
 
-    /// The next part of a key's value; empty if the key does not exist. From cluster version 6 on, the cost of the whole
-    /// value follows the part.
-    fn next_part(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
-        space.tables().spare_key(Slot::of_key(key), key);
-        let (at, mut bytes) = (self.scratch.export.take().unwrap_or_default(), Vec::new());
-        let mut entries = self.tables(space).in_databases(Slot::of_key(key), key);
+    /// Returns the next part of a key's value; empty if the key does not exist. From cluster version 6 on, the cost of
+    /// the whole value follows the part.
+    fn next_value_chunk(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
+        space.tables().protect_key(Slot::of_key(key), key);
+        let (at, mut bytes) = (self.scratch.export_position.take().unwrap_or_default(), Vec::new());
+        let mut entries = self.tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
-        let found = entry.map(|entry| (Part::of(entry, at), cost_of(entry).actual));
+        let found = entry.map(|entry| (Chunk::new(entry, at), cost_of(entry).actual));
         drop(entries);
         if let Some(((part, next), cost)) = found {
             part.write(&mut bytes);
             if space.rules().announces_staged_cost() {
                 bytes.extend(cost.to_le_bytes());
             }
-            self.scratch.export = next;
+            self.scratch.export_position = next;
         }
         bytes
     }
 }
 
-/// Executes a request as the write with this ordinal would be at the commit. Returns its reply.
+/// Executes a request with the random numbers that write number `ordinal` will get at commit. Returns its reply.
 pub(super) fn execute(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
     let args = arguments_of(request).ok_or(MALFORMED)?;
-    space.draw_from(ordinal << DRAWS_APART);
+    space.set_rng_position(ordinal << RANDOM_STRIDE_BITS);
     let mut reply = space.inner_reply(Vec::new());
     let outcome = transfers::run(space, Call::resolve(space, &args), &mut reply);
-    whole::check_running(space, reply.len()).and(outcome)?;
+    whole::check_limits(space, reply.len()).and(outcome)?;
     Ok(reply.into_bytes())
 }
 
-/// Describes a key. The read goes on past a lock, so that the rehearsal waits for all its keys at once.
-fn describe(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
+/// Describes a key. A lock conflict is only recorded, so that the trial run waits for all its keys at once.
+fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
     space.check_key(key)?;
-    _ = space.use_key(key, LockMode::Shared);
-    Ok(Description::of(space.tables(), space.slot, key, bytes_max).to_bytes())
+    _ = space.check_key_lock(key, LockMode::Shared);
+    Ok(KeySummary::new(space.tables(), space.slot, key, bytes_max).to_bytes())
 }
 
-/// Touches what has expired of a key by the read's own clock. The read then counts only once the log has reached that time.
+/// Checks the key and its fields for expiry by the read's clock. If any expired, the read waits for the log to catch up.
 fn wait_for_log(space: &Keyspace<'_>, key: &[u8]) {
     let (slot, tables) = (space.slot, space.tables());
-    for (_, entry) in tables.in_databases(slot, key).filter(|it| !tables.is_gone(slot, it.1)) {
-        entry.collection().map(|collection| space.without_due(key, collection, None));
+    for (_, entry) in tables.find_in_dbs(slot, key).filter(|it| !tables.is_expired(slot, it.1)) {
+        entry.collection().map(|collection| space.without_expired_fields(key, collection, None));
     }
 }
 
 /// Encodes a page of `SCAN`: the next cursor, and each key after its own cursor.
-fn list(space: &Keyspace<'_>, cursor: u64, search: &Search<'_>) -> Response {
-    let Page { keys, next } = Page::read(space, cursor, search)?;
+fn encode_scan_page(space: &Keyspace<'_>, cursor: u64, search: &ScanArgs<'_>) -> Response {
+    let ScanPage { keys, next } = ScanPage::read(space, cursor, search)?;
     let mut bytes = next.to_le_bytes().to_vec();
     for (cursor, key) in keys {
         bytes.extend(cursor.to_le_bytes());

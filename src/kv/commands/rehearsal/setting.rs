@@ -1,25 +1,25 @@
-//! What a gateway gives a rehearsal at its start.
+//! The configuration with which a gateway starts a trial run.
 
 use sunstar_base::{Rules, Slot};
 use sunstar_txn::SlotRanges;
 
-use super::cache::CopyCache;
+use super::cache::KeyCopyCache;
 
-/// The parameters that stay the same throughout a rehearsal.
+/// The parameters that stay the same in all attempts of a gateway's trial run.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct RehearsalConfig {
     /// The nonce of the transaction, which seeds the call's random numbers.
     pub nonce: u64,
-    /// The primary slot. It gives the date if the call names no key.
-    pub home: Slot,
-    /// The ranges, if all slots are locked for the rehearsal.
-    pub ranges: Option<SlotRanges>,
+    /// The primary slot. Its clock supplies the timestamp if the call declares no key.
+    pub primary: Slot,
+    /// The locked slot ranges, if the transaction has locked all slots.
+    pub slot_ranges: Option<SlotRanges>,
     /// The gateway's `proto-max-bulk-len`.
-    pub string_max: usize,
-    /// The most bytes of one read.
-    pub call_max: usize,
+    pub string_bytes_max: usize,
+    /// The size limit of one request to a group, in bytes.
+    pub call_bytes_max: usize,
     /// The rules of the cluster version in force. Groups may not know the requests of a later one.
     pub rules: Rules,
-    /// The copies that the core's earlier rehearsals have left.
-    pub cache: CopyCache,
+    /// The cache of key copies from earlier trial runs on this core.
+    pub cache: KeyCopyCache,
 }

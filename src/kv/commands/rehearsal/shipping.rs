@@ -1,112 +1,124 @@
-//! Takes a value to the key that a command stores it in: from the gateway, or part by part from another slot.
+//! Transfers a value to a command's destination key: from the gateway, or in parts from another slot.
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_store::collection::Progress;
+use sunstar_store::collection::DiffCursor;
 use sunstar_store::table::records::staged_value_name;
 use sunstar_store::table::{Entry, cost_of};
 use sunstar_txn::rehearsal::Cue;
 
-use super::format::{PUT, Part, STAGED};
-use super::groups::{STALE, push_query};
-use super::run::{Run, carrying};
+use super::format::{Chunk, LOAD_STAGED, PREPARE_CHUNK_TAG};
+use super::groups::{STALE_RUN_ERROR, push_query};
+use super::run::{Run, run_unmetered};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
-use crate::commands::cross::transfers::{INSTALL, IS_STAGED, VACATE};
+use crate::commands::cross::transfers::{INSTALL, REMOVE_SOURCE_REQUEST, STAGED_ENCODING};
 
 const OK: &[u8] = b"+OK\r\n";
 
-/// Where a value is.
+/// The location of a value to transfer.
 pub(super) enum Source<'a> {
-    /// The value is at the gateway. The number is the time by which its deadlines go.
-    Here(Option<Entry>, u64),
-    /// The value is in the scratch copy of the first key's slot, under this database and key.
-    There(&'a [u8], DatabaseKey<'a>),
+    /// The value is held at the gateway. Also carries the current time on the clock that the value's expiries use.
+    Local(Option<Entry>, u64),
+    /// The value is in a slot's scratch copy. The fields are a key that selects the slot, and the value's database and key.
+    Remote(&'a [u8], DatabaseKey<'a>),
 }
 
 /// A value as it is sent to its new slot.
 #[derive(Default)]
-pub(super) struct Parcel {
-    /// The time of the slot that the value has come from, and its expiry there.
-    times: [u64; 2],
-    form: Vec<u8>,
+pub(super) struct EncodedValue {
+    /// The source slot's time, and the value's expiry on that clock.
+    clock_and_expiry: [u64; 2],
+    encoding: Vec<u8>,
     value: Vec<u8>,
-    /// The bytes of all the value's parts.
-    bytes: u64,
+    /// The total size of the value's chunks, in bytes.
+    total_bytes: u64,
 }
 
-/// Packs a value for the slot of `target`. A large one is staged there, so the gateway has only one part at a time.
-pub(super) fn ship(run: &mut Run, source: &Source<'_>, target: &[u8]) -> Result<Parcel, Failure> {
-    let (slot, mut at) = (run.groups.slot_of(target), Some(Progress::default()));
-    let (number, mut parcel) = (run.groups.participant(slot).staged, Parcel::default());
+/// Encodes a value for the slot of `target`. A large value is staged in that slot, so the gateway holds one part at a time.
+pub(super) fn send(
+    run: &mut Run,
+    source: &Source<'_>,
+    target: &[u8],
+) -> Result<EncodedValue, Failure> {
+    let (slot, mut at) = (run.groups.slot_of(target), Some(DiffCursor::default()));
+    let (number, mut parcel) =
+        (run.groups.participant(slot).staged_value_count, EncodedValue::default());
     loop {
-        let is_first = parcel.form.is_empty();
+        let is_first = parcel.encoding.is_empty();
         let (part, now_ms) = match source {
-            Source::Here(entry, now_ms) => {
-                let found = entry.as_ref().zip(at).map(|(it, at)| carrying(|| Part::of(it, at)));
+            Source::Local(entry, now_ms) => {
+                let found =
+                    entry.as_ref().zip(at).map(|(it, at)| run_unmetered(|| Chunk::new(it, at)));
                 at = found.as_ref().and_then(|it| it.1);
                 (found.map(|it| it.0).zip(entry.as_ref().map(|it| cost_of(it).actual)), *now_ms)
             }
-            Source::There(key, name) => {
-                (run.next_part(key, *name, is_first)?, run.context(key).now_ms())
+            Source::Remote(key, name) => {
+                (run.fetch_value_chunk(key, *name, is_first)?, run.context(key).now_ms())
             }
         };
-        let Some((Part { expiry, flags, is_last, bytes }, cost)) = part else { return Ok(parcel) };
+        let Some((Chunk { expiry, flags, is_last, bytes }, cost)) = part else { return Ok(parcel) };
         sunstar_meter::charge_bytes(0, bytes.len());
-        (parcel.times, parcel.bytes) = ([now_ms, expiry], parcel.bytes + bytes.len() as u64);
+        (parcel.clock_and_expiry, parcel.total_bytes) =
+            ([now_ms, expiry], parcel.total_bytes + bytes.len() as u64);
         if is_first && is_last {
-            return Ok(Parcel { form: vec![flags], value: bytes, ..parcel });
+            return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..parcel });
         }
         let mut head = number.to_le_bytes().to_vec();
-        if is_first && run.groups.setting.rules.announces_staged_cost() {
+        if is_first && run.groups.config.rules.announces_staged_cost() {
             head.extend(cost.to_le_bytes());
         }
-        let body = call_of([PUT, &head, &[flags], &bytes]);
-        if !run.groups.wait(Cue::Stage(slot, body))?.is_empty() {
+        let body = call_of([PREPARE_CHUNK_TAG, &head, &[flags], &bytes]);
+        if !run.groups.round_trip(Cue::Stage(slot, body))?.is_empty() {
             run.groups.is_stale = true;
-            return Err(STALE);
+            return Err(STALE_RUN_ERROR);
         }
-        parcel.form = IS_STAGED.to_vec();
+        parcel.encoding = STAGED_ENCODING.to_vec();
         if is_last {
-            run.groups.participant(slot).staged += 1;
-            return Ok(Parcel {
-                value: staged_value_name(run.groups.setting.nonce, number),
+            run.groups.participant(slot).staged_value_count += 1;
+            return Ok(EncodedValue {
+                value: staged_value_name(run.groups.config.nonce, number),
                 ..parcel
             });
         }
     }
 }
 
-/// Sets a key to the value, as the client's command does.
+/// Stores a transferred value in its destination key, on behalf of the client's command `args`.
 pub(super) fn install(
     run: &mut Run,
     target: DatabaseKey<'_>,
-    Parcel { times, form, value, bytes }: Parcel,
+    EncodedValue { clock_and_expiry, encoding, value, total_bytes }: EncodedValue,
     args: Args<'_>,
 ) -> Outcome {
-    if form == IS_STAGED {
+    if encoding == STAGED_ENCODING {
         let slot = run.groups.slot_of(target.key);
-        push_query(&mut run.groups.participant(slot).loads, &[STAGED, &value]);
+        push_query(&mut run.groups.participant(slot).loads, &[LOAD_STAGED, &value]);
     }
-    if form == IS_STAGED || run.distant_cost(target.key).is_some() {
-        run.send_away(target.key, bytes);
+    if encoding == STAGED_ENCODING || run.remote_size(target.key).is_some() {
+        run.drop_copy(target.key, total_bytes);
     }
-    let times = times.map(u64::to_le_bytes);
-    write(run, target, &[INSTALL, target.key, times.as_flattened(), &form, &value], args)
+    let clock_and_expiry = clock_and_expiry.map(u64::to_le_bytes);
+    write(
+        run,
+        target,
+        &[INSTALL, target.key, clock_and_expiry.as_flattened(), &encoding, &value],
+        args,
+    )
 }
 
 /// Removes the source of a rename.
-pub(super) fn vacate(run: &mut Run, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
-    write(run, source, &[VACATE, source.key], args)
+pub(super) fn remove_source(run: &mut Run, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
+    write(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
 }
 
-/// Adds a request to the plan. Its reply is known, so a key without a copy at the gateway costs no round.
+/// Adds a write to the commit plan. Its reply is always `OK`, so a remote key needs no round trip.
 fn write(run: &mut Run, target: DatabaseKey<'_>, head: &[&[u8]], args: Args<'_>) -> Outcome {
     let request = Scope::of(target.database).around(&call_of(head.iter().chain(args.all)));
-    if run.distant_cost(target.key).is_some() {
-        run.record(&[target.key], &request, OK, false)
+    if run.remote_size(target.key).is_some() {
+        run.record_write(&[target.key], &request, OK, false)
     } else {
-        run.execute_here(&[target.key], &request, true).map(drop)
+        run.execute_locally(&[target.key], &request, true).map(drop)
     }
 }

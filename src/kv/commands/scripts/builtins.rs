@@ -1,16 +1,16 @@
-//! Commands that a gateway answers for a client, and that a script must have answered where it runs.
+//! Script-side implementations of the commands that the gateway normally answers, such as `PING` and `TIME`.
 
 use sunstar_base::scope::database_of;
 use sunstar_commands::Id;
 
-use crate::calls::arguments::is;
-use crate::calls::failure::{NOT_AN_INTEGER, fixed, wrong_arity};
+use crate::calls::arguments::is_arg;
+use crate::calls::failure::{NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 use crate::commands::cross::everywhere;
 
-/// Executes a command of gateways whose row says that it runs in scripts.
+/// Executes a gateway command that the command table allows in scripts.
 pub(crate) fn run(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = match args.id() {
         Id::ECHO | Id::PING => echo,
@@ -32,24 +32,24 @@ fn echo(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     Ok(())
 }
 
-/// `INFO`, with only the fields that are the same on every replica. Scripts look here for the version of Redis, and whether
-/// they run on a master.
+/// Handles `INFO`, with only the fields that are the same on every replica. Scripts look here for the version of Redis,
+/// and whether they run on a master.
 fn info(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     const SECTIONS: [(&str, &str); 3] = [
         ("server", "# Server\r\nredis_version:7.4.0\r\nserver_name:sunstar\r\n"),
         ("persistence", "# Persistence\r\nloading:0\r\naof_enabled:1\r\n"),
         ("replication", "# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"),
     ];
-    let is_named = |name| args[1..].iter().any(|word| is(word, name));
+    let is_named = |name| args[1..].iter().any(|word| is_arg(word, name));
     let all = args.len() == 1 || ["all", "everything", "default"].into_iter().any(is_named);
     let response = SECTIONS.into_iter().filter(|(name, _)| all || is_named(name));
     reply.bulk(response.map(|(_, text)| text).collect::<Vec<_>>().join("\r\n").as_bytes());
     Ok(())
 }
 
-/// `WAIT` and `WAITAOF`. As in Redis a script does not wait, and counts no replica.
+/// Handles `WAIT` and `WAITAOF`. As in Redis a script does not wait, and counts no replica.
 fn wait(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    args[1..].iter().try_for_each(|word| number::natural(word).map(drop).ok_or(NOT_AN_INTEGER))?;
+    args[1..].iter().try_for_each(|word| number::unsigned(word).map(drop).ok_or(NOT_AN_INTEGER))?;
     if args.id() == Id::WAITAOF {
         reply.array(2);
         reply.integer(1);
@@ -59,15 +59,15 @@ fn wait(_: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
 }
 
 fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.scope.database = database_of(args[1]).map_err(fixed)?;
+    space.scope.database = database_of(args[1]).map_err(static_error)?;
     reply.ok();
     Ok(())
 }
 
-/// `TIME`: the entry's date, which stands still while the script runs.
+/// Handles `TIME`: replies with the log entry's timestamp, which is constant while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.remote.iter_mut().for_each(|remote| remote.has_read_time = true);
-    let millis = space.date();
+    space.remote.iter_mut().for_each(|remote| remote.has_read_clock = true);
+    let millis = space.unix_ms();
     reply.array(2);
     reply.bulk((millis / 1_000).to_string().as_bytes());
     reply.bulk((millis % 1_000 * 1_000).to_string().as_bytes());

@@ -1,92 +1,94 @@
 //! A script's limits grow with the data that it handles, from cluster version 4 on.
 //!
-//! The limits exist to end a script that never would. One that reads much data needs room for it, and one that keeps
+//! The limits exist to stop infinite loops. A script that reads much data needs memory for it, and one that keeps
 //! removing data is not in an endless loop. Both amounts are bounded by what the group held when the script began.
 
-use sunstar_lua::Credit;
+use sunstar_lua::LimitIncrease;
 use sunstar_meter as meter;
 
 use crate::calls::keyspace::Keyspace;
 
 /// Bytes that Lua takes for one byte of a reply, if its elements are short.
-const BYTES_PER_REPLY_BYTE: u64 = 10;
+const MEMORY_PER_REPLY_BYTE: u64 = 10;
 
-/// Replies earn a script at most `STATE_COPIES_MAX` times the group's size, and at most `MEMORY_MAX` bytes.
-const STATE_COPIES_MAX: u64 = 4;
+/// Command replies raise a script's memory limit by at most `STATE_SIZE_FACTOR_MAX` times the group's size, up to `MEMORY_MAX`.
+const STATE_SIZE_FACTOR_MAX: u64 = 4;
 const MEMORY_MAX: u64 = 2 << 30;
 
-/// A removal earns this share of a call's work: 8,000 instructions, or about twenty simple commands.
-const REMOVALS_PER_CALL: u64 = 50_000;
+/// Each removal adds a call's work limit divided by this to the budget: 8,000 instructions, or about twenty commands.
+const REMOVAL_CREDIT_DIVISOR: u64 = 50_000;
 
-/// The smallest credits that are worth passing to the interpreter.
-const MEMORY_STEP: u64 = 1 << 20;
+/// The smallest increases of the memory and work limits that are worth passing to the interpreter.
+const MEMORY_CREDIT_BYTES_MIN: u64 = 1 << 20;
 const REMOVALS_PER_STEP: u64 = 64;
 
-/// What one script has earned.
-pub(super) struct Account {
-    /// The credit that the interpreter has not taken yet.
-    due: Credit,
-    /// The memory that replies have earned. It exceeds neither [`Self::earnable`] nor `room`.
-    memory_earned: u64,
-    room: u64,
-    /// The group's size when the script began, and whether what the call unpacks from streams adds to that size.
+/// The extra memory and work granted to one script for the data that it reads and removes.
+pub(super) struct ScriptCredit {
+    /// The limit increases not yet passed to the interpreter.
+    pending_credit: LimitIncrease,
+    /// The extra memory granted for replies. At most [`Self::memory_credit_max`] and `free_bytes`.
+    extra_memory_bytes: u64,
+    free_bytes: u64,
+    /// The group's data size when the script began, and whether bytes unpacked from streams are added to that size.
     data_bytes: u64,
-    credits_unpacked: bool,
-    /// What a removal earns, and all that removals have earned. The latter never exceeds the work done, so a script that
-    /// stops removing ends as soon as any other.
-    removal_work: u64,
-    work_earned: u64,
-    /// The smallest that the state has been during the script.
-    lowest_bytes: i64,
+    unpacking_raises_limits: bool,
+    /// The extra instructions granted per removal, and in total. The total never exceeds the work done, so a script
+    /// that stops removing data is stopped as soon as any other.
+    work_per_removal: u64,
+    extra_work: u64,
+    /// The minimum size of the state since the script began.
+    lowest_state_bytes: i64,
 }
 
-impl Account {
+impl ScriptCredit {
     pub(super) fn new(space: &Keyspace<'_>) -> Self {
         let state = space.state();
-        // Between two collections a script may have twice its limit.
-        let room =
-            if space.charges_working_memory() { space.room_left() as u64 / 2 } else { MEMORY_MAX };
+        // Between two garbage collections a script may use twice its memory limit.
+        let free_bytes =
+            if space.charges_working_memory() { space.free_bytes() as u64 / 2 } else { MEMORY_MAX };
         Self {
-            due: Credit::default(),
-            memory_earned: 0,
-            room,
+            pending_credit: LimitIncrease::default(),
+            extra_memory_bytes: 0,
+            free_bytes,
             data_bytes: state.data_bytes(),
-            credits_unpacked: space.credits_unpacked(),
-            removal_work: space.limits.work_max / REMOVALS_PER_CALL,
-            work_earned: 0,
-            lowest_bytes: state.nominal_bytes(),
+            unpacking_raises_limits: space.unpacking_raises_limits(),
+            work_per_removal: space.limits.work_max / REMOVAL_CREDIT_DIVISOR,
+            extra_work: 0,
+            lowest_state_bytes: state.nominal_bytes(),
         }
     }
 
-    /// Credits the script for a command whose reply has `reply_bytes`.
-    pub(super) fn note_command(&mut self, space: &Keyspace<'_>, reply_bytes: usize) {
-        let left = self.earnable().min(self.room).saturating_sub(self.memory_earned);
-        let memory = (BYTES_PER_REPLY_BYTE * reply_bytes as u64).min(left);
-        self.memory_earned += memory;
-        self.due.memory += memory;
+    /// Raises the script's limits after a command, for its reply of `reply_bytes` and for any data that it removed.
+    pub(super) fn credit_command(&mut self, space: &Keyspace<'_>, reply_bytes: usize) {
+        let left =
+            self.memory_credit_max().min(self.free_bytes).saturating_sub(self.extra_memory_bytes);
+        let memory = (MEMORY_PER_REPLY_BYTE * reply_bytes as u64).min(left);
+        self.extra_memory_bytes += memory;
+        self.pending_credit.memory += memory;
         let bytes = space.state().nominal_bytes();
-        if bytes < self.lowest_bytes {
-            let work = self.removal_work.min(meter::used().saturating_sub(self.work_earned));
-            meter::extend_call(work);
-            self.due.work += work;
-            (self.lowest_bytes, self.work_earned) = (bytes, self.work_earned + work);
+        if bytes < self.lowest_state_bytes {
+            let work = self.work_per_removal.min(meter::used().saturating_sub(self.extra_work));
+            meter::raise_work_limit(work);
+            self.pending_credit.work += work;
+            (self.lowest_state_bytes, self.extra_work) = (bytes, self.extra_work + work);
         }
     }
 
-    /// Whether a larger allowance would have let the script hold more.
-    pub(super) fn lacks_room(&self) -> bool {
-        self.room < self.earnable() && self.memory_earned == self.room
+    /// Returns whether the script's memory limit was capped by the call's available memory.
+    pub(super) fn is_memory_capped(&self) -> bool {
+        self.free_bytes < self.memory_credit_max() && self.extra_memory_bytes == self.free_bytes
     }
 
-    /// The most memory that replies can earn, given enough room.
-    fn earnable(&self) -> u64 {
-        let unpacked = if self.credits_unpacked { meter::unpacked() as u64 } else { 0 };
-        (STATE_COPIES_MAX * (self.data_bytes + unpacked)).min(MEMORY_MAX)
+    /// Returns the most extra memory that replies can earn, ignoring the call's memory budget.
+    fn memory_credit_max(&self) -> u64 {
+        let unpacked =
+            if self.unpacking_raises_limits { meter::unpacked_bytes() as u64 } else { 0 };
+        (STATE_SIZE_FACTOR_MAX * (self.data_bytes + unpacked)).min(MEMORY_MAX)
     }
 
-    pub(super) fn take(&mut self) -> Option<Credit> {
-        let is_worthwhile =
-            self.due.memory >= MEMORY_STEP || self.due.work > REMOVALS_PER_STEP * self.removal_work;
-        is_worthwhile.then(|| std::mem::take(&mut self.due))
+    pub(super) fn take_pending(&mut self) -> Option<LimitIncrease> {
+        let is_worthwhile = self.pending_credit.memory >= MEMORY_CREDIT_BYTES_MIN
+            || self.pending_credit.work > REMOVALS_PER_STEP * self.work_per_removal;
+        is_worthwhile.then(|| std::mem::take(&mut self.pending_credit))
     }
 }

@@ -1,83 +1,84 @@
 //! `redis.call`: which commands a script may run, and what each adds to its count of instructions.
 //!
-//! From cluster version 4 on that is nothing, because commands pay the meter of the call themselves. Before, it is an
-//! estimate (`legacy`).
+//! From cluster version 4 on, commands charge the call's meter directly and add nothing. Older versions add an estimate
+//! (`legacy`).
 
 use std::mem;
 
 use sunstar_base::limits::{LONG_CALL_MAX, LONG_KEY_MAX};
 use sunstar_commands::grants::Grants;
-use sunstar_commands::rights::{Denial, KeyAccess, Need, denial_of_pattern};
-use sunstar_commands::script_notes::{Note, shown};
-use sunstar_commands::{Command, Flags, Id, InScripts};
-use sunstar_lua::Credit;
+use sunstar_commands::rights::{Denial, KeyAccess, Need, sort_pattern_error};
+use sunstar_commands::script_notes::{ScriptNote, encode_truncated};
+use sunstar_commands::{Command, Flags, Id, ScriptMode};
+use sunstar_lua::LimitIncrease;
 
-use super::credit::Account;
+use super::credit::ScriptCredit;
 use super::legacy::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
-use crate::calls::failure::{Failure, fixed, worded};
+use crate::calls::failure::{Failure, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, whole};
 
-const NON_LOCAL: &str = "ERR Script attempted to access a non local key in a cluster node";
+const NON_LOCAL_KEY_ERROR: &str =
+    "ERR Script attempted to access a non local key in a cluster node";
 
-/// Why a script cannot call a command, whoever its user is.
+/// The reason that a script cannot call a command, regardless of permissions.
 enum Uncallable {
     Unknown,
     NotAllowed,
     Arity,
 }
 
-pub(super) struct Host<'h, 'k> {
+pub(super) struct ScriptHost<'h, 'k> {
     pub(super) space: &'h mut Keyspace<'k>,
     /// The reply to which the script's result will be added.
     pub(super) reply: &'h Reply,
-    /// The rights of the script's user, or `None` if everything is permitted.
+    /// The permissions of the script's user, or `None` if everything is permitted.
     pub(super) grants: Option<Grants<'h>>,
-    /// The size of `grants`. Each key is compared with all of them, which counts as work.
+    /// The encoded size of `grants`, which is charged as work for each key that is checked.
     pub(super) grants_bytes: usize,
     pub(super) may_write: bool,
     /// The ID of the script's client, and whether `MONITOR` wants the script's commands.
     pub(super) client: &'h [u8],
     pub(super) is_monitored: bool,
-    /// The limit that a command has met, which has ended the script.
-    pub(super) limit: Option<Failure>,
-    /// The script's credit, from cluster version 4 on.
-    pub(super) account: Option<Account>,
+    /// The limit error of the command that ended the script, if any.
+    pub(super) limit_error: Option<Failure>,
+    /// The extra memory and work granted to the script, from cluster version 4 on.
+    pub(super) script_credit: Option<ScriptCredit>,
 }
 
-impl sunstar_lua::Host for Host<'_, '_> {
+impl sunstar_lua::Host for ScriptHost<'_, '_> {
     fn call(&mut self, args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         self.call_as(args[0], args, out)
     }
 
     fn call_as(&mut self, name: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
         let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
-        let (held, is_undoable) = (self.space.tables().nominal_bytes(), self.space.is_undoable());
+        let (held, is_undoable) = (self.space.tables().v3_memory_bytes(), self.space.is_undoable());
         let mut outcome = self.execute(name, args, &mut reply, &mut work);
         if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit) {
-            outcome = whole::check_running(self.space, reply.len())
+            outcome = whole::check_limits(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
                 .and(outcome);
         }
         if let Err(failure) = outcome {
-            let is_non_local = matches!(failure, Failure::Elsewhere);
+            let is_non_local = matches!(failure, Failure::SlotNotServed);
             let failure =
-                if is_non_local && self.space.may_go_across { Failure::Locked } else { failure };
+                if is_non_local && self.space.may_cross_groups { Failure::Locked } else { failure };
             if is_undoable && failure.is_limit() {
-                self.limit = Some(failure);
+                self.limit_error = Some(failure);
                 return u64::MAX;
             }
             work += reply.len() as u64;
             reply.truncate(0);
-            // The script may have written already, so no client must be invited to send it again.
-            reply.error(if is_non_local { NON_LOCAL } else { failure.text() });
+            // The script may already have written, so the error must not be one that makes clients retry.
+            reply.error(if is_non_local { NON_LOCAL_KEY_ERROR } else { failure.message() });
         }
         *out = reply.into_bytes();
-        if let Some(account) = &mut self.account {
-            account.note_command(self.space, out.len());
+        if let Some(account) = &mut self.script_credit {
+            account.credit_command(self.space, out.len());
         }
-        let grown = u64::try_from(self.space.tables().nominal_bytes() - held).unwrap_or(0);
+        let grown = u64::try_from(self.space.tables().v3_memory_bytes() - held).unwrap_or(0);
         if self.space.rules().meters_calls() {
             0
         } else {
@@ -86,7 +87,7 @@ impl sunstar_lua::Host for Host<'_, '_> {
     }
 
     fn reply_max(&self) -> Option<usize> {
-        Some(self.reply.room())
+        Some(self.reply.remaining_bytes())
     }
 
     fn meters_all_bytes(&self) -> bool {
@@ -101,20 +102,20 @@ impl sunstar_lua::Host for Host<'_, '_> {
         self.space.remote.as_ref().is_none_or(|remote| !remote.has_guessed())
     }
 
-    fn take_credit(&mut self) -> Option<Credit> {
-        self.account.as_mut()?.take()
+    fn take_credit(&mut self) -> Option<LimitIncrease> {
+        self.script_credit.as_mut()?.take_pending()
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
-        match self.resolve(args) {
-            Ok(args) => Ok(self.check_rights(args, false).is_ok()),
+        match self.resolve_command(args) {
+            Ok(args) => Ok(self.check_permissions(args, false).is_ok()),
             Err(Uncallable::NotAllowed) => Ok(false),
             Err(_) => Err("ERR Invalid command passed to redis.acl_check_cmd()".to_owned()),
         }
     }
 }
 
-impl Host<'_, '_> {
+impl ScriptHost<'_, '_> {
     fn execute(
         &mut self,
         name: &[u8],
@@ -122,16 +123,16 @@ impl Host<'_, '_> {
         reply: &mut Reply,
         work: &mut u64,
     ) -> Outcome {
-        let args = self.resolve(args).map_err(|cause| {
-            fixed(match cause {
+        let args = self.resolve_command(args).map_err(|cause| {
+            static_error(match cause {
                 Uncallable::Unknown => "ERR Unknown Redis command called from script",
                 Uncallable::NotAllowed => "ERR This Redis command is not allowed from script",
                 Uncallable::Arity => "ERR Wrong number of args calling Redis command from script",
             })
         })?;
-        self.check_rights(args, true)?;
+        self.check_permissions(args, true)?;
         if !self.may_write && args.command.has(Flags::WRITE) {
-            return Err(fixed("ERR Write commands are not allowed from read-only scripts."));
+            return Err(static_error("ERR Write commands are not allowed from read-only scripts."));
         }
         let bytes: usize = args.iter().map(|argument| argument.len()).sum();
         if self.space.rules().has_long_values() {
@@ -143,7 +144,7 @@ impl Host<'_, '_> {
             legacy::check_sizes(args, bytes)?;
         }
         if !self.space.rules().meters_calls() {
-            *work += bytes as u64 / BYTES_PER_INSTRUCTION + legacy::work_of(self.space, args);
+            *work += bytes as u64 / BYTES_PER_INSTRUCTION + legacy::estimate_work(self.space, args);
         }
         if let Some(keys) = &mut self.space.read_keys
             && args.command.has(Flags::READONLY)
@@ -155,18 +156,18 @@ impl Host<'_, '_> {
         let outcome = self.space.dispatch(args, reply);
         self.space.slot = slot;
         let mut notes = self.space.state().script_notes.borrow_mut();
-        notes.count(args.command, outcome.is_err());
+        notes.count_command(args.command, outcome.is_err());
         if self.is_monitored {
-            let call = &shown(name, &args.all[1..], notes.room());
-            notes.push(Note::Ran { database, call });
+            let call = &encode_truncated(name, &args.all[1..], notes.remaining_bytes());
+            notes.push(ScriptNote::MonitoredCommand { database, call });
         }
         outcome
     }
 
-    fn resolve<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, Uncallable> {
+    fn resolve_command<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, Uncallable> {
         let rules = self.space.rules();
-        let named = Command::named(all[0]).filter(|command| self.space.knows(command));
-        let named = named.map(|command| command.narrowed(all.get(1).copied()));
+        let named = Command::named(all[0]).filter(|command| self.space.supports(command));
+        let named = named.map(|command| command.resolve_subcommand(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))
                 if command.id == Id::SWAPDB && !rules.swaps_databases_in_scripts()
@@ -174,16 +175,16 @@ impl Host<'_, '_> {
             {
                 return Err(Uncallable::NotAllowed);
             }
-            Some((command, InScripts::Runs)) => command,
-            Some((_, InScripts::RunsAs(call))) => call.command(),
-            Some((_, InScripts::NotAllowed)) => return Err(Uncallable::NotAllowed),
-            Some((_, InScripts::Unknown)) | None => return Err(Uncallable::Unknown),
+            Some((command, ScriptMode::Runs)) => command,
+            Some((_, ScriptMode::RunsAs(call))) => call.command(),
+            Some((_, ScriptMode::NotAllowed)) => return Err(Uncallable::NotAllowed),
+            Some((_, ScriptMode::Unknown)) | None => return Err(Uncallable::Unknown),
         };
-        if command.accepts(all.len()) { Ok(Args { command, all }) } else { Err(Uncallable::Arity) }
+        if command.arity_ok(all.len()) { Ok(Args { command, all }) } else { Err(Uncallable::Arity) }
     }
 
-    /// Checks the user's rights for a command. `is_called`: the script runs it rather than just asks, so a denial goes to `ACL LOG`.
-    fn check_rights(&self, args: Args<'_>, is_called: bool) -> Outcome {
+    /// Checks the user's permissions for a command. If `is_called`, as opposed to just queried, a denial goes to `ACL LOG`.
+    fn check_permissions(&self, args: Args<'_>, is_called: bool) -> Outcome {
         let Some(grants) = &self.grants else { return Ok(()) };
         let is_nested = matches!(args.id(), Id::CALL_MEMORY | Id::CALL_OBJECT);
         let names = if is_nested || args.command.is_subcommand() { 2 } else { 1 };
@@ -195,14 +196,14 @@ impl Host<'_, '_> {
             }
             need => need,
         };
-        let needs: Vec<_> = args.command.needs(args.all).map(amend).collect();
+        let needs: Vec<_> = args.command.permissions(args.all).map(amend).collect();
         sunstar_meter::charge_bytes(0, self.grants_bytes * (1 + needs.len()));
         let verdict = grants.check(&name, &needs);
         sunstar_meter::surcharge(grants.take_steps() / 2);
         verdict.map_err(|denial| {
             let (reason, object) = match denial {
                 Denial::Unmet(_, Need::AllKeys(pattern)) if follows_redis_7_4 => {
-                    return worded(denial_of_pattern(args.all, pattern));
+                    return formatted(sort_pattern_error(args.all, pattern));
                 }
                 Denial::Command => ("command", &name[..]),
                 Denial::Unmet(_, need) | Denial::Undecided(need) => match need {
@@ -213,7 +214,7 @@ impl Host<'_, '_> {
             if is_called {
                 let (client, user, reason) = (self.client, grants.user, reason.as_bytes());
                 let object = &object[..object.len().min(LONG_KEY_MAX)];
-                self.space.state().script_notes.borrow_mut().push(Note::Denied {
+                self.space.state().script_notes.borrow_mut().push(ScriptNote::Denied {
                     client,
                     user,
                     reason,
@@ -228,7 +229,7 @@ impl Host<'_, '_> {
                 Denial::Unmet(_, Need::Channel(_)) => "No permissions to access a channel",
                 _ => "No permissions to access a key",
             };
-            worded(format!("ERR ACL failure in script: {reason}"))
+            formatted(format!("ERR ACL failure in script: {reason}"))
         })
     }
 }

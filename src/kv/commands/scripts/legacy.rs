@@ -1,34 +1,34 @@
-//! The limits of scripts in cluster version 3, which had no meter for commands: each adds an estimate to its script's count of
-//! instructions. Logs of that version replay by this code for ever.
+//! The limits of scripts in cluster version 3, which had no meter for commands: each adds an estimate to its script's
+//! count of instructions. Kept permanently to replay logs of that version.
 
 use sunstar_base::SLOT_COUNT;
 use sunstar_base::limits::{CALL_MAX, DATABASES, VALUE_MAX};
 use sunstar_commands::{Flags, Id};
 
-use crate::calls::failure::{Failure, fixed_limit};
+use crate::calls::failure::{Failure, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome};
-use crate::commands::keyspace::scanned;
+use crate::commands::keyspace::next_slots;
 
-/// Instructions that take about as long as a simple command.
+/// The estimated cost of a simple command, in Lua instructions.
 pub(super) const COMMAND_COST: u64 = 100;
 
 /// Bytes that are copied or hashed in the time of one instruction.
 pub(super) const BYTES_PER_INSTRUCTION: u64 = 8;
 
-/// Instructions that take about as long as work on one element.
+/// The estimated cost of processing one collection element, in Lua instructions.
 const ELEMENT_COST: u64 = 30;
 
-/// Work that shows neither in the arguments nor in the reply, estimated from the content alone.
-pub(super) fn work_of(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
+/// Estimates a command's cost beyond that of its arguments and reply, from the sizes of its keys.
+pub(super) fn estimate_work(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     debug_assert!(!space.rules().meters_calls());
-    // What a collection's element costs, and how many bytes of a string cost one instruction.
+    // Select the command's cost per collection element, and the string bytes that it processes per instruction.
     let (element_cost, bytes) = match args.id() {
         Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SCAN => {
-            return work_on_keyspace(space, args);
+            return keyspace_command_cost(space, args);
         }
         Id::LCS => {
-            let lengths = args.keys().map(|key| space.length(key).unwrap_or(0) as u64);
+            let lengths = args.keys().map(|key| space.string_len(key).unwrap_or(0) as u64);
             return lengths.product::<u64>() / 2;
         }
         Id::PFCOUNT | Id::PFDEBUG | Id::PFMERGE => return 10_000 * args.len() as u64,
@@ -80,12 +80,14 @@ pub(super) fn work_of(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     cost.sum()
 }
 
-/// The cost of a command on the whole keyspace, in instructions.
-fn work_on_keyspace(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
+/// Returns the cost of a command on the whole keyspace, in instructions.
+fn keyspace_command_cost(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     let (slots, entries) = match args.id() {
-        Id::SCAN => scanned(space, args).map_or((0, 0), |(slots, entries)| (slots.len(), entries)),
+        Id::SCAN => {
+            next_slots(space, args).map_or((0, 0), |(slots, entries)| (slots.len(), entries))
+        }
         Id::DBSIZE => (SLOT_COUNT.into(), 0),
-        _ => (SLOT_COUNT.into(), space.tables().keys()),
+        _ => (SLOT_COUNT.into(), space.tables().entry_count()),
     };
     let passes = if args.id() == Id::FLUSHALL { DATABASES } else { 1 };
     slots as u64 * u64::from(passes) * 2 + entries * ELEMENT_COST / 4
@@ -97,7 +99,7 @@ pub(super) fn check_sizes(args: Args<'_>, bytes: usize) -> Outcome {
         return Err(Failure::TooLarge);
     }
     if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
-        return Err(fixed_limit("ERR empty keys are not supported"));
+        return Err(static_limit("ERR empty keys are not supported"));
     }
     Ok(())
 }

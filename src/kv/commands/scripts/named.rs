@@ -1,23 +1,24 @@
-//! `SOURCES list call…`: finds the sources that a call names, and keeps those that it brings.
+//! `SOURCES list call…`: resolves the script sources that a call refers to by hash, and caches those that it includes.
 
 use std::rc::Rc;
 
 use sunstar_base::sources::{self, Name};
 
-use crate::calls::failure::{Failure, MALFORMED, fixed};
+use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::keyspace::Keyspace;
-use crate::state::sources::name_of;
+use crate::state::sources::script_sha1;
 
-/// The error for a missing source in a staged call, which [`is_missing`] could not check first.
-const NOT_KEPT: Failure =
-    fixed("NOSCRIPT the group does not have the source: send it with the call");
+/// The error for a missing source in a staged call, which [`has_missing_source`] could not check first.
+const SOURCE_MISSING: Failure =
+    static_error("NOSCRIPT the group does not have the source: send it with the call");
 
-/// Whether the call names a source that it does not bring and that is not here.
+/// Returns whether the call refers to a script source that is neither included nor cached.
 #[inline]
-pub(crate) fn is_missing(space: &Keyspace<'_>, call: &[u8]) -> bool {
+pub(crate) fn has_missing_source(space: &Keyspace<'_>, call: &[u8]) -> bool {
     sources::split(call).is_some_and(|(list, _)| {
         space.rules().keeps_scripts()
-            && sources::read(list).any(|(name, it)| it.is_empty() && find(space, name).is_none())
+            && sources::read(list)
+                .any(|(name, it)| it.is_empty() && find_source(space, name).is_none())
     })
 }
 
@@ -26,31 +27,32 @@ pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Result<(), 
     let mut new = Vec::new();
     for (name, brought) in sources::read(list) {
         sunstar_meter::charge_bytes(20, brought.len());
-        let source = match find(space, name) {
+        let source = match find_source(space, name) {
             Some(kept) if brought.is_empty() || *kept == *brought => kept,
-            None if brought.is_empty() => return Err(NOT_KEPT),
-            _ if name_of(brought) != *name => return Err(MALFORMED),
+            None if brought.is_empty() => return Err(SOURCE_MISSING),
+            _ if script_sha1(brought) != *name => return Err(MALFORMED),
             _ => {
                 new.push(*name);
                 brought.into()
             }
         };
-        space.sources.insert(*name, source);
+        space.script_sources.insert(*name, source);
     }
-    // The new sources are stored only now, because they may displace those that the call names.
+    // New sources are cached last, because they may evict sources that this call refers to.
     for name in new {
-        let source = space.sources[&name].clone();
-        if space.is_in_entry() {
+        let source = space.script_sources[&name].clone();
+        if space.is_in_log_entry() {
             space.state_mut().sources.insert(name, source);
         } else {
-            space.state().read_sources.borrow_mut().insert(name, source);
+            space.state().read_script_sources.borrow_mut().insert(name, source);
         }
     }
     Ok(())
 }
 
-fn find(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
+fn find_source(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
     let state = space.state();
-    let of_reads = || state.read_sources.borrow().get(name).filter(|_| !space.is_in_entry());
+    let of_reads =
+        || state.read_script_sources.borrow().get(name).filter(|_| !space.is_in_log_entry());
     state.sources.get(name).or_else(of_reads)
 }

@@ -6,40 +6,40 @@ use std::collections::BTreeSet;
 
 use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_store::collection::{Collection, Form, Kind};
+use sunstar_store::collection::{Collection, Format, Kind};
 use sunstar_store::encoding::content_hash;
 use sunstar_store::table::records::LIBRARIES;
 
-use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit, worded};
+use crate::calls::failure::{Failure, SYNTAX, formatted, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
 /// The records that map SHA-1 to source: one for `SCRIPT LOAD`, and one for `EVAL`.
-const LOADED: &[u8] = b"$loaded";
-const EVALUATED: &[u8] = b"$evaluated";
+const LOADED_SCRIPTS_RECORD: &[u8] = b"$loaded";
+const EVAL_SCRIPTS_RECORD: &[u8] = b"$evaluated";
 
 /// The most scripts that are cached for `EVAL`, as in Redis 7.4. Programs that put their data into the source must not fill the memory.
-const EVALUATED_MAX: usize = 500;
-const EVALUATED_BYTES_MAX: usize = 16 << 20;
+const EVAL_SCRIPTS_MAX: usize = 500;
+const EVAL_BYTES_MAX: usize = 16 << 20;
 
 /// A function library: its name, its source, then the names of its functions.
 type Library<'a> = Vec<&'a [u8]>;
 
-/// Whether a backup's record belongs to the registry.
-pub(crate) fn is_record(name: &[u8], form: Form) -> bool {
+/// Returns whether a backup's record belongs to the registry.
+pub(crate) fn is_record(name: &[u8], form: Format) -> bool {
     match form {
-        Form::String => name == LIBRARIES,
-        Form::Packed(kind) | Form::FirstPart(kind) | Form::NextPart(kind) => {
-            kind == Kind::Hash && matches!(name, LOADED | EVALUATED)
+        Format::String => name == LIBRARIES,
+        Format::Packed(kind) | Format::FirstPart(kind) | Format::NextPart(kind) => {
+            kind == Kind::Hash && matches!(name, LOADED_SCRIPTS_RECORD | EVAL_SCRIPTS_RECORD)
         }
-        Form::FirstBlocks | Form::NextBlocks => false,
+        Format::FirstStringPart | Format::NextStringPart => false,
     }
 }
 
-/// `REGISTRY_RO …`.
+/// Handles `REGISTRY_RO`, which looks up stored scripts and function libraries.
 pub(crate) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let scripts: Vec<_> = [LOADED, EVALUATED]
+    let scripts: Vec<_> = [LOADED_SCRIPTS_RECORD, EVAL_SCRIPTS_RECORD]
         .into_iter()
         .filter_map(|name| space.record(name)?.collection())
         .collect();
@@ -59,33 +59,34 @@ pub(crate) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         _ => return Err(SYNTAX),
     }
-    reply.check()
+    reply.check_size()
 }
 
-/// `REGISTRY …`.
+/// Handles `REGISTRY`, which stores and deletes scripts and function libraries.
 pub(crate) fn write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args[1..] {
-        [b"KEEP", source] => return keep(space, LOADED, source, reply),
-        [b"CACHE", source] => return keep(space, EVALUATED, source, reply),
+        [b"KEEP", source] => return store(space, LOADED_SCRIPTS_RECORD, source, reply),
+        [b"CACHE", source] => return store(space, EVAL_SCRIPTS_RECORD, source, reply),
         [b"FORGET"] => {
-            space.record_cursor(LOADED).remove();
-            space.record_cursor(EVALUATED).remove();
+            space.record_cursor(LOADED_SCRIPTS_RECORD).remove();
+            space.record_cursor(EVAL_SCRIPTS_RECORD).remove();
         }
         [how @ (b"DELETE" | b"DISCARD"), name] => edit_libraries(space, &[], |all| {
             let removed = all.extract_if(.., |library| library[0] == name).count();
             if removed > 0 || how == b"DISCARD" {
                 Ok(())
             } else {
-                Err(fixed("ERR Library not found"))
+                Err(static_error("ERR Library not found"))
             }
         })?,
         [b"LOAD", policy, library] => {
-            let library = library_of(library)?;
+            let library = decode_library(library)?;
             reply.bulk(library[0]);
             return add_libraries(space, policy, &[library], "'");
         }
         [b"RESTORE", policy, ref libraries @ ..] => {
-            let libraries: Result<Vec<_>, _> = libraries.iter().copied().map(library_of).collect();
+            let libraries: Result<Vec<_>, _> =
+                libraries.iter().copied().map(decode_library).collect();
             add_libraries(space, policy, &libraries?, "")?;
         }
         _ => return Err(SYNTAX),
@@ -94,18 +95,17 @@ pub(crate) fn write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     Ok(())
 }
 
-fn keep(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Reply) -> Outcome {
+fn store(space: &mut Keyspace<'_>, record: &[u8], source: &[u8], reply: &mut Reply) -> Outcome {
     if source.len() > VALUE_MAX {
         return Err(Failure::TooLarge);
     }
-    let (sha, chance) = (sunstar_lua::sha1_hex(source), space.draw(usize::MAX));
-    let is_full =
-        |it: &Collection<'_>| it.len() >= EVALUATED_MAX || it.size() > EVALUATED_BYTES_MAX;
+    let (sha, chance) = (sunstar_lua::sha1_hex(source), space.random_below(usize::MAX));
+    let is_full = |it: &Collection<'_>| it.len() >= EVAL_SCRIPTS_MAX || it.size() > EVAL_BYTES_MAX;
     space.record_cursor(record).edit(Kind::Hash, |scripts| {
         if scripts.contains(sha.as_bytes()) {
             return;
         }
-        while record == EVALUATED && is_full(scripts) {
+        while record == EVAL_SCRIPTS_RECORD && is_full(scripts) {
             let victim = scripts.at(chance % scripts.len()).name.to_vec();
             scripts.remove(&victim);
         }
@@ -122,7 +122,7 @@ fn add_libraries(
     new: &[Library<'_>],
     quote: &str,
 ) -> Outcome {
-    space.brings_data = true;
+    space.adds_data = true;
     let (new_names, new_ones): (BTreeSet<_>, BTreeSet<_>) =
         new.iter().map(|library| (library[0], library)).unzip();
     edit_libraries(space, new, |all| {
@@ -135,22 +135,22 @@ fn add_libraries(
         let (mut names, mut functions) = (BTreeSet::new(), BTreeSet::new());
         for library in all.iter().chain(new) {
             if !names.insert(library[0]) {
-                return Err(worded(format!(
+                return Err(formatted(format!(
                     "ERR Library {quote}{}{quote} already exists",
-                    shown(library[0])
+                    escape(library[0])
                 )));
             }
             if let Some(name) =
                 library[2..].iter().find(|it| !functions.insert(it.to_ascii_lowercase()))
             {
-                return Err(worded(format!("ERR Function {} already exists", shown(name))));
+                return Err(formatted(format!("ERR Function {} already exists", escape(name))));
             }
         }
         Ok(())
     })
 }
 
-/// Stores what `edit` leaves of the libraries, and the `new` ones.
+/// Applies `edit` to the stored libraries, appends the `new` ones, and stores the result.
 fn edit_libraries(
     space: &mut Keyspace<'_>,
     new: &[Library<'_>],
@@ -158,13 +158,13 @@ fn edit_libraries(
 ) -> Outcome {
     sunstar_meter::charge(stored_libraries(space).len() as u64);
     let stored = arguments_of(stored_libraries(space)).unwrap_or_default();
-    let mut all = stored.into_iter().skip(1).flat_map(library_of).collect();
+    let mut all = stored.into_iter().skip(1).flat_map(decode_library).collect();
     edit(&mut all)?;
     let libraries = call_of(all.iter().chain(new).map(call_of));
     let record =
         [&call_of([content_hash::of_bytes(0, &libraries).to_le_bytes()])[..], &libraries].concat();
     if record.len() > VALUE_MAX {
-        return Err(fixed_limit(
+        return Err(static_limit(
             "ERR all function libraries together would exceed 1 MiB: delete or shorten one",
         ));
     }
@@ -181,10 +181,10 @@ fn stored_libraries<'a>(space: &'a Keyspace<'_>) -> &'a [u8] {
     space.record(LIBRARIES).map_or(&[], |record| record.value())
 }
 
-fn library_of(bytes: &[u8]) -> Result<Library<'_>, Failure> {
+fn decode_library(bytes: &[u8]) -> Result<Library<'_>, Failure> {
     arguments_of(bytes).filter(|parts| parts.len() > 2).ok_or(SYNTAX)
 }
 
-fn shown(name: &[u8]) -> String {
+fn escape(name: &[u8]) -> String {
     name.escape_ascii().take(128).map(char::from).collect()
 }

@@ -6,11 +6,11 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Header};
 
 use super::ids;
-use super::lookup::announce;
-use super::options::{Policy, value_of};
-use super::references::References;
+use super::lookup::emit_event;
+use super::options::{DeletePolicy, take_value};
+use super::references::GroupReferences;
 use crate::calls::arguments::at_least;
-use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
@@ -18,22 +18,22 @@ use crate::calls::{Args, Outcome, work};
 /// What `XDELEX` and `XACKDEL` reply for an ID.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
-const STILL_NEEDED: i64 = 2;
+const STILL_REFERENCED: i64 = 2;
 
-/// `XDEL key id …`.
+/// Handles `XDEL key id …`.
 pub(super) fn delete(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let counts = space.rules().counts_removed_entries();
     space.edit(args[1], Stream, |stream| {
         let mut ids = ids::read_all(if stream.is_empty() { &[] } else { &args[2..] })?;
         ids.retain(|&id| stream.remove_entry(id));
-        note_deleted(stream, &ids, counts);
+        record_deletions(stream, &ids, counts);
         reply.count(ids.len());
         Ok(())
     })?
 }
 
-/// `XDELEX key [policy] IDS count id …`, and `XACKDEL key group …`, to which only the IDs that are pending in the group count as found.
-pub(super) fn by_policy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles `XDELEX` and `XACKDEL`. For `XACKDEL`, only IDs that are pending in the group count as found.
+pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, name) = (args[1], (args.id() == Id::XACKDEL).then(|| args[2]));
     let (options, mut deleted) = (&args[2 + usize::from(name.is_some())..], Vec::new());
     space.edit(key, Stream, |stream| -> Outcome {
@@ -43,48 +43,48 @@ pub(super) fn by_policy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
             (0..texts.len()).for_each(|_| reply.integer(NOT_FOUND));
             return Ok(());
         }
-        let references = References::of(stream, policy);
+        let references = GroupReferences::for_policy(stream, policy);
         for id in ids::read_all(texts)? {
             work::check(0)?;
             reply.integer(if own.is_some_and(|group| group.acknowledge(stream, &[id]) == 0) {
                 NOT_FOUND
-            } else if references.protect(stream, id) {
-                STILL_NEEDED
+            } else if references.is_protected(stream, id) {
+                STILL_REFERENCED
             } else {
-                references.forget(stream, &[id])?;
+                references.remove_pending(stream, &[id])?;
                 let was_there = stream.remove_entry(id);
                 deleted.extend(was_there.then_some(id));
                 if was_there || own.is_some() { DELETED } else { NOT_FOUND }
             });
         }
-        note_deleted(stream, &deleted, true);
+        record_deletions(stream, &deleted, true);
         Ok(())
     })??;
     if !deleted.is_empty() {
-        announce(space, key, "xdel");
+        emit_event(space, key, "xdel");
     }
     Ok(())
 }
 
-fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(Policy, &'a [&'a [u8]]), Failure> {
-    const MISCOUNTED: Failure =
-        fixed("ERR The `numids` parameter must match the number of arguments");
+fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Result<(DeletePolicy, &'a [&'a [u8]]), Failure> {
+    const WRONG_ID_COUNT: Failure =
+        static_error("ERR The `numids` parameter must match the number of arguments");
     let (mut policy, mut ids) = (None, None);
     while let Some(word) = rest.split_off_first() {
-        if let Some(count) = value_of(word, "IDS", &mut rest) {
+        if let Some(count) = take_value(word, "IDS", &mut rest) {
             let count = at_least(1, count, "ERR Number of IDs must be a positive integer")?;
-            ids = Some(rest.split_off(..count).ok_or(MISCOUNTED)?);
+            ids = Some(rest.split_off(..count).ok_or(WRONG_ID_COUNT)?);
         } else {
-            policy = Some(Policy::named(word).filter(|_| policy.is_none()).ok_or(SYNTAX)?);
+            policy = Some(DeletePolicy::parse(word).filter(|_| policy.is_none()).ok_or(SYNTAX)?);
         }
     }
-    Ok((policy.unwrap_or_default(), ids.ok_or(fixed("ERR IDS option is required"))?))
+    Ok((policy.unwrap_or_default(), ids.ok_or(static_error("ERR IDS option is required"))?))
 }
 
-/// Updates the stream's header for deleted entries. `counts`: whether the rules count removed entries.
-fn note_deleted(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
+/// Updates the stream's header for deleted entries. `counts`: whether this cluster version tracks how many were removed.
+fn record_deletions(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
     let Some(&highest) = ids.iter().max() else { return };
-    let Header { last, deleted, removed } = stream.header();
+    let Header { last_id, max_deleted_id, removed } = stream.header();
     let removed = removed.saturating_add(if counts { ids.len() as u64 } else { 0 });
-    stream.set_header(Header { last, deleted: deleted.max(highest), removed });
+    stream.set_header(Header { last_id, max_deleted_id: max_deleted_id.max(highest), removed });
 }

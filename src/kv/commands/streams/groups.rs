@@ -1,4 +1,4 @@
-//! `XGROUP`. Each subcommand names a key and a group.
+//! The subcommands of `XGROUP`, which manage consumer groups.
 
 use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
@@ -6,15 +6,15 @@ use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Header};
 
 use super::lookup::{bad_subcommand, check_name, group_of_subcommand};
-use super::options::value_of;
+use super::options::take_value;
 use super::{ids, replies};
-use crate::calls::arguments::{integer, is};
-use crate::calls::failure::{Failure, fixed};
+use crate::calls::arguments::{integer, is_arg};
+use crate::calls::failure::{Failure, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-const NEEDS_KEY: Failure = fixed(
+const NEEDS_KEY: Failure = static_error(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option \
      to create an empty stream automatically.",
 );
@@ -22,16 +22,16 @@ const NEEDS_KEY: Failure = fixed(
 /// How many pending IDs of a deleted consumer are in memory at a time.
 const BATCH: usize = 4_096;
 
-/// `CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
+/// Handles `CREATE key group id [MKSTREAM] [ENTRIESREAD count]`.
 pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (options, rules) = (Options::read(args)?, space.rules());
+    let (options, rules) = (GroupOptions::read(args)?, space.rules());
     space.edit(args[2], Stream, |stream| {
         if stream.is_empty() && !options.makes_stream {
             return Err(NEEDS_KEY);
         }
         let position = options.position(stream, args)?;
         if stream.group(args[3]).is_some() {
-            return Err(fixed("BUSYGROUP Consumer Group name already exists"));
+            return Err(static_error("BUSYGROUP Consumer Group name already exists"));
         }
         check_name(args[3])?;
         if stream.is_empty() {
@@ -43,23 +43,23 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     })?
 }
 
-/// `SETID key group id [ENTRIESREAD count]`.
+/// Handles `SETID key group id [ENTRIESREAD count]`.
 pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let options = Options::read(args)?;
+    let options = GroupOptions::read(args)?;
     edit(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
         let (last, entries_read) = options.position(stream, args)?;
-        if last > group.last {
-            stream.note_skipped(group.last);
+        if last > group.last_id {
+            stream.mark_entries_skipped(group.last_id);
         }
-        (group.last, group.entries_read) = (last, entries_read);
+        (group.last_id, group.entries_read) = (last, entries_read);
         stream.put_group(args[3], &group);
         reply.ok();
         Ok(())
     })
 }
 
-/// `DESTROY key group`.
+/// Handles `DESTROY key group`.
 pub(super) fn destroy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     edit(space, args, &mut |stream| {
         let group = stream.group(args[3]).inspect(|group| stream.remove_group(args[3], group));
@@ -68,13 +68,13 @@ pub(super) fn destroy(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     })
 }
 
-/// `CREATECONSUMER key group consumer`.
+/// Handles `CREATECONSUMER key group consumer`.
 pub(super) fn create_consumer(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let date = space.date();
+    let date = space.unix_ms();
     edit(space, args, &mut |stream| {
         let mut group = group_of_subcommand(stream, args)?;
         check_name(args[4])?;
@@ -88,7 +88,7 @@ pub(super) fn create_consumer(
     })
 }
 
-/// `DELCONSUMER key group consumer`.
+/// Handles `DELCONSUMER key group consumer`.
 pub(super) fn delete_consumer(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
@@ -104,7 +104,7 @@ pub(super) fn delete_consumer(
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
             work::check(0)?;
-            let ids: Vec<_> = group.owned_from(stream, consumer.id, first).take(BATCH).collect();
+            let ids: Vec<_> = group.pending_ids(stream, consumer.id, first).take(BATCH).collect();
             group.acknowledge(stream, &ids);
             next = ids.last().and_then(|id| id.next());
         }
@@ -113,33 +113,37 @@ pub(super) fn delete_consumer(
     })
 }
 
-/// Changes a stream that has to exist. Its waiters then try again: their group may be gone, or further back.
+/// Modifies a stream that must exist, and wakes its blocked readers: their group may have been deleted or rewound.
 fn edit(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     change: &mut dyn FnMut(&mut Collection<'_>) -> Outcome,
 ) -> Outcome {
     space.edit(args[2], Stream, |it| if it.is_empty() { Err(NEEDS_KEY) } else { change(it) })??;
-    space.note_created(args[2], Stream);
+    space.signal_key_ready(args[2], Stream);
     Ok(())
 }
 
 /// The options of `CREATE` and `SETID`.
 #[derive(Default)]
-struct Options {
+struct GroupOptions {
     makes_stream: bool,
     entries_read: Option<u64>,
 }
 
-impl Options {
+impl GroupOptions {
     fn read(args: Args<'_>) -> Result<Self, Failure> {
         let (mut options, mut rest) = (Self::default(), &args[5..]);
         while let Some(word) = rest.split_off_first() {
-            if is(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
+            if is_arg(word, "MKSTREAM") && args.id() == Id::XGROUP_CREATE {
                 options.makes_stream = true;
-            } else if let Some(count) = value_of(word, "ENTRIESREAD", &mut rest) {
+            } else if let Some(count) = take_value(word, "ENTRIESREAD", &mut rest) {
                 options.entries_read = match integer(count)? {
-                    ..-1 => return Err(fixed("ERR value for ENTRIESREAD must be positive or -1")),
+                    ..-1 => {
+                        return Err(static_error(
+                            "ERR value for ENTRIESREAD must be positive or -1",
+                        ));
+                    }
                     count => count.try_into().ok(),
                 };
             } else {
@@ -149,7 +153,7 @@ impl Options {
         Ok(options)
     }
 
-    /// The group's last ID, and how many entries it has read.
+    /// Returns the group's last ID, and how many entries it has read.
     fn position(
         &self,
         stream: &Collection<'_>,
@@ -157,13 +161,13 @@ impl Options {
     ) -> Result<(StreamId, Option<u64>), Failure> {
         let counters = stream.counters();
         let last = match (args[4], args.id()) {
-            // Only repeated options make this many arguments.
+            // Only repeated options can produce more than 8 arguments.
             _ if args.len() > 8 => return Err(bad_subcommand(args)),
-            (b"$", _) => counters.header.last,
+            (b"$", _) => counters.header.last_id,
             (b"-", Id::XGROUP_SETID) => StreamId::ZERO,
             (b"+", Id::XGROUP_SETID) => StreamId::MAX,
             (id, _) => ids::read(id, 0)?,
         };
-        Ok((last, self.entries_read.map(|it| it.min(counters.added()))))
+        Ok((last, self.entries_read.map(|it| it.min(counters.entries_added()))))
     }
 }

@@ -1,42 +1,43 @@
-//! The IDs of entries, as commands give them.
+//! Parses the stream entry IDs in command arguments.
 
 use sunstar_rdb::StreamId;
 
 use crate::calls::arguments::End;
-use crate::calls::failure::{Failure, fixed, worded};
+use crate::calls::failure::{Failure, formatted, static_error};
 use crate::calls::work;
 
-const INVALID: Failure = fixed("ERR Invalid stream ID specified as stream command argument");
+const INVALID_ID: Failure =
+    static_error("ERR Invalid stream ID specified as stream command argument");
 
 /// The ID that `XADD` asks for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NewId {
-    /// `*`.
-    Any,
-    /// `ms-*`.
-    Within(u64),
+    /// `*`: a fully generated ID.
+    Auto,
+    /// `ms-*`: the given milliseconds with a generated sequence number.
+    AutoSequence(u64),
     Exactly(StreamId),
 }
 
 impl NewId {
-    pub(super) fn read(text: &[u8]) -> Result<Self, Failure> {
+    pub(super) fn parse(text: &[u8]) -> Result<Self, Failure> {
         match text {
-            b"*" => Ok(Self::Any),
-            [ms @ .., b'-', b'*'] => number(ms).map(Self::Within),
+            b"*" => Ok(Self::Auto),
+            [ms @ .., b'-', b'*'] => number(ms).map(Self::AutoSequence),
             _ => read(text, 0).map(Self::Exactly),
         }
     }
 
-    /// The ID of the entry that follows `last` at this date.
-    pub(super) fn after(self, last: StreamId, date_ms: u64) -> Result<StreamId, Failure> {
-        let next = last.next().ok_or(fixed(
+    /// Returns the ID for a new entry, given the stream's `last` ID and the current time.
+    pub(super) fn resolve(self, last: StreamId, date_ms: u64) -> Result<StreamId, Failure> {
+        let next = last.next().ok_or(static_error(
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
         match self {
-            Self::Any => Ok(next.max(StreamId::new(date_ms, 0))),
-            Self::Within(ms) if ms >= next.parts()[0] => Ok(next.max(StreamId::new(ms, 0))),
+            Self::Auto => Ok(next.max(StreamId::new(date_ms, 0))),
+            Self::AutoSequence(ms) if ms >= next.parts()[0] => Ok(next.max(StreamId::new(ms, 0))),
             Self::Exactly(id) if id >= next => Ok(id),
-            _ => Err(fixed(
+            _ => Err(static_error(
                 "ERR The ID specified in XADD is equal or smaller than the target stream top item",
             )),
         }
@@ -46,7 +47,7 @@ impl NewId {
 /// Parses `ms-sequence`, or `ms` with the default sequence.
 pub(super) fn read(text: &[u8], default_sequence: u64) -> Result<StreamId, Failure> {
     let mut numbers = text.splitn(2, |&byte| byte == b'-').map(number);
-    let ms = numbers.next().ok_or(INVALID)??;
+    let ms = numbers.next().ok_or(INVALID_ID)??;
     Ok(StreamId::new(ms, numbers.next().unwrap_or(Ok(default_sequence))?))
 }
 
@@ -55,7 +56,7 @@ pub(super) fn read_all(texts: &[&[u8]]) -> Result<Vec<StreamId>, Failure> {
     texts.iter().map(|text| read(text, 0)).collect()
 }
 
-/// The first or last ID that a range includes.
+/// Parses one end of an ID range into an inclusive bound.
 pub(super) fn bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
     let (name, sequence, inward) = match end {
         End::First => ("start", 0, 1),
@@ -66,7 +67,7 @@ pub(super) fn bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
         b"+" => Ok(StreamId::MAX),
         [b'(', id @ ..] => {
             let id = read(id, sequence)?.0.checked_add_signed(inward).map(StreamId);
-            id.ok_or_else(|| worded(format!("ERR invalid {name} ID for the interval")))
+            id.ok_or_else(|| formatted(format!("ERR invalid {name} ID for the interval")))
         }
         _ => read(text, sequence),
     }
@@ -74,5 +75,5 @@ pub(super) fn bound(text: &[u8], end: End) -> Result<StreamId, Failure> {
 
 fn number(text: &[u8]) -> Result<u64, Failure> {
     work::charge_parsing(text);
-    str::from_utf8(text.trim_ascii_start()).ok().and_then(|it| it.parse().ok()).ok_or(INVALID)
+    str::from_utf8(text.trim_ascii_start()).ok().and_then(|it| it.parse().ok()).ok_or(INVALID_ID)
 }

@@ -6,7 +6,7 @@ use sunstar_store::collection::{Collection, Consumer, ConsumerId, Counters, Grou
 
 use super::lookup::{NO_KEY, bad_subcommand, group_of_subcommand};
 use super::{replies, trimming};
-use crate::calls::arguments::{integer, is, magnitude};
+use crate::calls::arguments::{integer, is_arg, magnitude};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -15,9 +15,9 @@ use crate::calls::{Args, Outcome, work};
 /// How many entries each list of `FULL` has by default.
 const DEFAULT_COUNT: usize = 10;
 
-/// `CONSUMERS key group`.
+/// Handles `CONSUMERS key group`.
 pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let (stream, date) = (existing(space, args)?, space.date());
+    let (stream, date) = (existing_stream(space, args)?, space.unix_ms());
     let group = group_of_subcommand(&stream, args)?;
     let since = |time_ms| date.saturating_sub(time_ms).cast_signed();
     reply.array(group.consumer_count(&stream));
@@ -31,9 +31,9 @@ pub(super) fn consumers(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     Ok(())
 }
 
-/// `GROUPS key`.
+/// Handles `GROUPS key`.
 pub(super) fn groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let stream = existing(space, args)?;
+    let stream = existing_stream(space, args)?;
     let counters = stream.counters();
     reply.array(stream.group_count());
     for (name, group) in stream.groups() {
@@ -46,13 +46,13 @@ pub(super) fn groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// `STREAM key [FULL [COUNT count]]`.
+/// Handles `STREAM key [FULL [COUNT count]]`.
 pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let stream = existing(space, args)?;
+    let stream = existing_stream(space, args)?;
     let count = match args[3..] {
         [] => None,
-        [full] if is(full, "FULL") => Some(DEFAULT_COUNT),
-        [full, word, count] if is(full, "FULL") && is(word, "COUNT") => {
+        [full] if is_arg(full, "FULL") => Some(DEFAULT_COUNT),
+        [full, word, count] if is_arg(full, "FULL") && is_arg(word, "COUNT") => {
             Some(match integer(count)? {
                 ..0 => DEFAULT_COUNT,
                 0 => usize::MAX,
@@ -66,16 +66,16 @@ pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     replies::number(counters.length, field("length", reply));
     field("radix-tree-keys", reply).count(blocks);
     field("radix-tree-nodes", reply).count(blocks + 1);
-    replies::id(counters.header.last, field("last-generated-id", reply));
-    replies::id(counters.header.deleted, field("max-deleted-entry-id", reply));
-    replies::number(counters.added(), field("entries-added", reply));
-    replies::id(counters.first, field("recorded-first-entry-id", reply));
+    replies::id(counters.header.last_id, field("last-generated-id", reply));
+    replies::id(counters.header.max_deleted_id, field("max-deleted-entry-id", reply));
+    replies::number(counters.entries_added(), field("entries-added", reply));
+    replies::id(counters.first_id, field("recorded-first-entry-id", reply));
     if let Some(count) = count {
-        return Full { stream: &stream, counters, count }.write(reply);
+        return FullReport { stream: &stream, counters, count }.write(reply);
     }
     field("groups", reply).count(stream.group_count());
     for (name, reverse) in [("first-entry", false), ("last-entry", true)] {
-        match stream.entries_in(stream.entries(), reverse).next() {
+        match stream.entries_in(stream.entry_ranks(), reverse).next() {
             Some(entry) => replies::entry(entry, field(name, reply))?,
             None => field(name, reply).null(),
         }
@@ -83,17 +83,17 @@ pub(super) fn stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// What `FULL` adds.
-struct Full<'a> {
+/// The writer of the additional sections of `XINFO STREAM FULL`.
+struct FullReport<'a> {
     stream: &'a Collection<'a>,
     counters: Counters,
-    /// Entries in each list, at most.
+    /// The maximum number of entries in each list of the reply.
     count: usize,
 }
 
-impl Full<'_> {
+impl FullReport<'_> {
     fn write(&self, reply: &mut Reply) -> Outcome {
-        let (stream, ranks) = (self.stream, self.stream.entries());
+        let (stream, ranks) = (self.stream, self.stream.entry_ranks());
         field("entries", reply).array(ranks.len().min(self.count));
         let mut entries = stream.entries_in(ranks, false).take(self.count);
         entries.try_for_each(|entry| replies::entry(entry, reply))?;
@@ -103,8 +103,8 @@ impl Full<'_> {
 
     fn write_group(&self, name: &[u8], group: &Group, reply: &mut Reply) -> Outcome {
         let stream = self.stream;
-        // Redis 8.8 brought this field with `XNACK`, so only groups that have released entries show it.
-        let released = group.owned_count(stream, ConsumerId::NOBODY);
+        // Redis 8.8 added `nacked-count` together with `XNACK`, so it is shown only for groups with released entries.
+        let released = group.owned_count(stream, ConsumerId::UNOWNED);
         reply.map(7 + usize::from(released > 0));
         field("name", reply).element(name)?;
         write_position(&self.counters, group, reply);
@@ -112,7 +112,7 @@ impl Full<'_> {
         if released > 0 {
             replies::number(released, field("nacked-count", reply));
         }
-        let pending = || group.pending_from(stream, StreamId::ZERO).take(self.count);
+        let pending = || group.pending_from_id(stream, StreamId::ZERO).take(self.count);
         field("pending", reply).array(pending().count());
         for (id, delivery) in pending() {
             reply.array(4);
@@ -138,7 +138,7 @@ impl Full<'_> {
         replies::number(consumer.seen_ms, field("seen-time", reply));
         field("active-time", reply).integer(consumer.active_ms.map_or(-1, u64::cast_signed));
         replies::number(group.owned_count(stream, consumer.id), field("pel-count", reply));
-        let owned = || group.owned_from(stream, consumer.id, StreamId::ZERO).take(self.count);
+        let owned = || group.pending_ids(stream, consumer.id, StreamId::ZERO).take(self.count);
         field("pending", reply).array(owned().count());
         owned().try_for_each(|id| {
             let (time_ms, count) =
@@ -147,17 +147,17 @@ impl Full<'_> {
             replies::id(id, reply);
             replies::number(time_ms, reply);
             replies::number(count, reply);
-            reply.check().and_then(|()| work::check(0))
+            reply.check_size().and_then(|()| work::check(0))
         })
     }
 }
 
-fn existing<'s>(space: &'s Keyspace<'_>, args: Args<'_>) -> Result<Collection<'s>, Failure> {
+fn existing_stream<'s>(space: &'s Keyspace<'_>, args: Args<'_>) -> Result<Collection<'s>, Failure> {
     Some(space.look_up_collection(args[2], Stream)?).filter(|it| !it.is_empty()).ok_or(NO_KEY)
 }
 
 fn write_position(counters: &Counters, group: &Group, reply: &mut Reply) {
-    replies::id(group.last, field("last-delivered-id", reply));
+    replies::id(group.last_id, field("last-delivered-id", reply));
     let read = group.entries_read.map(u64::cast_signed);
     for (name, number) in [("entries-read", read), ("lag", counters.lag(group))] {
         match number {

@@ -1,29 +1,29 @@
-//! A consumer at work in its group: what reading and claiming have in common.
+//! A consumer together with its group: the update logic shared by `XREADGROUP` and the claim commands.
 
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Consumer, ConsumerId, Delivery, Group, Update};
 
-use super::lookup::{announce, check_name};
+use super::lookup::{check_name, emit_event};
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 
-pub(super) struct Member {
+pub(super) struct GroupConsumer {
     pub(super) group: Group,
-    /// The consumer, with the present date as its `seen_ms`.
+    /// The consumer, with `seen_ms` set to the current time.
     pub(super) consumer: Consumer,
 }
 
-impl Member {
-    /// Runs `work` for a consumer of `group`, which is the stream's present one of that name. The consumer is created if it
-    /// is new, and what `work` changes of both is stored.
-    pub(super) fn act<T>(
+impl GroupConsumer {
+    /// Runs `work` on a consumer of `group`, creating the consumer if needed, and stores any changes to either. `group`
+    /// must be the stream's current state of `group_name`.
+    pub(super) fn update<T>(
         space: &mut Keyspace<'_>,
         [key, group_name, name]: [&[u8]; 3],
         group: Group,
         work: impl FnOnce(&mut Self, &mut Collection<'_>) -> T,
     ) -> Result<T, Failure> {
         check_name(name)?;
-        let (seen_ms, rules) = (space.date(), space.rules());
+        let (seen_ms, rules) = (space.unix_ms(), space.rules());
         let (is_new, result) = space.edit(key, Stream, |stream| {
             let (mut changed, known) = (group, group.consumer(stream, name));
             if rules.searches_pending_entries() {
@@ -41,30 +41,30 @@ impl Member {
             (known.is_none(), result)
         })?;
         if is_new {
-            announce(space, key, "xgroup-createconsumer");
+            emit_event(space, key, "xgroup-createconsumer");
         }
         Ok(result)
     }
 
-    /// A first delivery to this consumer, at the present date.
-    pub(super) const fn delivery(&self) -> Delivery {
+    /// Returns the record of a first delivery to this consumer at the current time.
+    pub(super) const fn first_delivery(&self) -> Delivery {
         Delivery { owner: self.consumer.id, time_ms: self.consumer.seen_ms, count: 1 }
     }
 
     /// Records that the consumer has been given entries.
-    pub(super) const fn note_active(&mut self) {
+    pub(super) const fn mark_active(&mut self) {
         self.consumer.active_ms = Some(self.consumer.seen_ms);
     }
 }
 
-/// The update by which `new` replaces `old`, and adds to its count.
-pub(super) fn redelivered(old: Delivery, new: Delivery) -> Update {
+/// Returns the update that replaces the delivery `old` with `new`, summing their delivery counts.
+pub(super) fn redelivery_update(old: Delivery, new: Delivery) -> Update {
     let count = old.count.saturating_add(new.count).min(i64::MAX.cast_unsigned());
     Update::Set(Delivery { count, ..new })
 }
 
-/// Whether an entry has been idle for `idle_ms` at this date. An entry that was released always has.
+/// Returns whether an entry has been idle for `idle_ms` at `date_ms`. Always true for an entry released by `XNACK`.
 pub(super) fn is_idle(delivery: Delivery, idle_ms: i64, date_ms: u64) -> bool {
-    delivery.owner == ConsumerId::NOBODY
+    delivery.owner == ConsumerId::UNOWNED
         || date_ms.saturating_sub(delivery.time_ms).cast_signed() >= idle_ms
 }

@@ -7,8 +7,8 @@
 //!                                          idle ─────────────────┘
 //! ```
 //!
-//! Each delivery is a write, so it is in the log before its consumer hears of it. Arguments are checked in Redis' order,
-//! which often looks at the key first.
+//! Each delivery is a write, so it is in the log before its consumer receives it. Arguments are checked in Redis'
+//! order, which often looks at the key first.
 
 mod acknowledging;
 mod adding;
@@ -30,15 +30,15 @@ mod trimming;
 
 use sunstar_commands::StreamCommand;
 
-pub(super) use self::delivering::check_apart;
+pub(super) use self::delivering::validate_group_read;
 use crate::calls::Handler;
 use crate::calls::failure::unknown_subcommand;
 
 pub(super) const fn handler(id: StreamCommand) -> Handler {
     match id {
         StreamCommand::XACK => acknowledging::acknowledge,
-        StreamCommand::XACKDEL | StreamCommand::XDELEX => deleting::by_policy,
-        StreamCommand::XADD => adding::add,
+        StreamCommand::XACKDEL | StreamCommand::XDELEX => deleting::delete_ids,
+        StreamCommand::XADD => adding::xadd,
         StreamCommand::XAUTOCLAIM => claiming::claim_idle,
         StreamCommand::XCLAIM => claiming::claim,
         StreamCommand::XDEL => deleting::delete,
@@ -51,7 +51,7 @@ pub(super) const fn handler(id: StreamCommand) -> Handler {
         StreamCommand::XINFO_GROUPS => info::groups,
         StreamCommand::XINFO_STREAM => info::stream,
         StreamCommand::XLEN => reading::length,
-        StreamCommand::XNACK => acknowledging::release,
+        StreamCommand::XNACK => acknowledging::xnack,
         StreamCommand::XPENDING => pending::pending,
         StreamCommand::XRANGE | StreamCommand::XREVRANGE => reading::range,
         StreamCommand::XREAD => reading::read,

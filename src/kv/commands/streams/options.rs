@@ -5,31 +5,31 @@ use sunstar_commands::Id;
 use sunstar_rdb::StreamId;
 
 use super::ids::{self, NewId};
-use crate::calls::arguments::{integer, is};
-use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
+use crate::calls::arguments::{integer, is_arg};
+use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::{Args, Outcome};
 
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
-pub(super) struct Options {
-    pub(super) keep: Option<Keep>,
+pub(super) struct AddTrimOptions {
+    pub(super) threshold: Option<TrimTo>,
     pub(super) is_approximate: bool,
     pub(super) limit: Option<usize>,
-    pub(super) policy: Option<Policy>,
+    pub(super) policy: Option<DeletePolicy>,
     pub(super) needs_stream: bool,
     pub(super) id: Option<NewId>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Keep {
-    Newest(usize),
-    From(StreamId),
+pub(super) enum TrimTo {
+    MaxLen(usize),
+    MinId(StreamId),
 }
 
-/// What removing an entry means for the consumer groups.
+/// How removing a stream entry affects the consumer groups.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Policy {
-    /// The entry's ID stays pending wherever it is.
+pub(super) enum DeletePolicy {
+    /// `KEEPREF`: the entry's ID stays in the groups' pending lists.
     #[default]
     KeepReferences,
     /// The entry counts as acknowledged in all groups.
@@ -38,18 +38,18 @@ pub(super) enum Policy {
     Acknowledged,
 }
 
-impl Policy {
-    pub(super) fn named(word: &[u8]) -> Option<Self> {
+impl DeletePolicy {
+    pub(super) fn parse(word: &[u8]) -> Option<Self> {
         let all = [
             ("KEEPREF", Self::KeepReferences),
             ("DELREF", Self::DeleteReferences),
             ("ACKED", Self::Acknowledged),
         ];
-        all.into_iter().find(|it| is(word, it.0)).map(|it| it.1)
+        all.into_iter().find(|it| is_arg(word, it.0)).map(|it| it.1)
     }
 }
 
-impl Options {
+impl AddTrimOptions {
     /// Parses the options, and also returns the arguments after the ID.
     pub(super) fn read(args: Args<'_>, rules: Rules) -> Result<(Self, &[&[u8]]), Failure> {
         let (mut options, mut rest, adds) =
@@ -57,24 +57,24 @@ impl Options {
         while options.id.is_none()
             && let Some(word) = rest.split_off_first()
         {
-            if (is(word, "MAXLEN") || is(word, "MINID")) && !rest.is_empty() {
+            if (is_arg(word, "MAXLEN") || is_arg(word, "MINID")) && !rest.is_empty() {
                 options.read_threshold(word, &mut rest)?;
-            } else if let Some(limit) = value_of(word, "LIMIT", &mut rest) {
-                options.limit = Some(natural(limit, "ERR The LIMIT argument must be >= 0.")?);
+            } else if let Some(limit) = take_value(word, "LIMIT", &mut rest) {
+                options.limit = Some(unsigned(limit, "ERR The LIMIT argument must be >= 0.")?);
             } else if options.policy.is_none()
                 && rules.trims_like_redis()
-                && let Some(policy) = Policy::named(word)
+                && let Some(policy) = DeletePolicy::parse(word)
             {
                 options.policy = Some(policy);
             } else if !adds {
                 return Err(SYNTAX);
-            } else if is(word, "NOMKSTREAM") {
+            } else if is_arg(word, "NOMKSTREAM") {
                 options.needs_stream = true;
             } else {
-                options.id = Some(NewId::read(word)?);
+                options.id = Some(NewId::parse(word)?);
             }
         }
-        Err(syntax(match (options.keep, options.limit) {
+        Err(syntax_error(match (options.threshold, options.limit) {
             (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
             (None, _) if !adds => "XTRIM must be called with a trimming strategy",
             (_, Some(_)) if !options.is_approximate => {
@@ -85,31 +85,37 @@ impl Options {
     }
 
     fn read_threshold(&mut self, word: &[u8], rest: &mut &[&[u8]]) -> Outcome {
-        if self.keep.is_some() {
-            return Err(syntax("MAXLEN and MINID options at the same time are not compatible"));
+        if self.threshold.is_some() {
+            return Err(syntax_error(
+                "MAXLEN and MINID options at the same time are not compatible",
+            ));
         }
         if let [sign @ (b"~" | b"="), _, ..] = **rest {
             (self.is_approximate, *rest) = (sign == b"~", &rest[1..]);
         }
         let threshold = rest.split_off_first().ok_or(SYNTAX)?;
-        self.keep = Some(if is(word, "MAXLEN") {
-            Keep::Newest(natural(threshold, "ERR The MAXLEN argument must be >= 0.")?)
+        self.threshold = Some(if is_arg(word, "MAXLEN") {
+            TrimTo::MaxLen(unsigned(threshold, "ERR The MAXLEN argument must be >= 0.")?)
         } else {
-            Keep::From(ids::read(threshold, 0)?)
+            TrimTo::MinId(ids::read(threshold, 0)?)
         });
         Ok(())
     }
 }
 
-pub(super) fn natural(text: &[u8], if_negative: &'static str) -> Result<usize, Failure> {
-    usize::try_from(integer(text)?).map_err(|_| fixed(if_negative))
+pub(super) fn unsigned(text: &[u8], if_negative: &'static str) -> Result<usize, Failure> {
+    usize::try_from(integer(text)?).map_err(|_| static_error(if_negative))
 }
 
-fn syntax(reason: &str) -> Failure {
-    worded(format!("ERR syntax error, {reason}"))
+fn syntax_error(reason: &str) -> Failure {
+    formatted(format!("ERR syntax error, {reason}"))
 }
 
 /// Takes the option's value from `rest`, if `word` is that option and a value follows.
-pub(super) fn value_of<'a>(word: &[u8], option: &str, rest: &mut &[&'a [u8]]) -> Option<&'a [u8]> {
-    if is(word, option) { rest.split_off_first().copied() } else { None }
+pub(super) fn take_value<'a>(
+    word: &[u8],
+    option: &str,
+    rest: &mut &[&'a [u8]],
+) -> Option<&'a [u8]> {
+    if is_arg(word, option) { rest.split_off_first().copied() } else { None }
 }

@@ -1,4 +1,4 @@
-//! `XPENDING`.
+//! The `XPENDING` command.
 
 use sunstar_base::Rules;
 use sunstar_base::decimal::Decimal;
@@ -9,30 +9,30 @@ use sunstar_store::collection::{Collection, ConsumerId, Delivery, Group};
 use super::lookup;
 use super::member::is_idle;
 use super::{ids, replies};
-use crate::calls::arguments::{End, integer, is, magnitude};
+use crate::calls::arguments::{End, integer, is_arg, magnitude};
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// `[IDLE ms] start end count [consumer]`.
-struct Filter<'a> {
+/// The optional arguments of `XPENDING`: `[IDLE ms] start end count [consumer]`.
+struct PendingFilter<'a> {
     idle_ms: i64,
-    first: StreamId,
-    last: StreamId,
+    first_id: StreamId,
+    last_id: StreamId,
     count: usize,
     consumer: Option<&'a [u8]>,
 }
 
-/// `XPENDING key group [filter]`.
+/// Handles `XPENDING key group [filter]`.
 pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let filter = (args.len() > 3).then(|| Filter::read(&args.all[3..])).transpose()?;
+    let filter = (args.len() > 3).then(|| PendingFilter::parse(&args.all[3..])).transpose()?;
     let stream = space.look_up_collection(args[1], Stream)?;
     let group = lookup::group(&stream, args)?;
     let Some(filter) = filter else { return summarise(&stream, &group, space.rules(), reply) };
-    let (date, mut rows, mut count) = (space.date(), space.inner_reply(Vec::new()), 0);
+    let (date, mut rows, mut count) = (space.unix_ms(), space.inner_reply(Vec::new()), 0);
     let mut candidates =
-        filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last);
+        filter.candidates(&stream, group, date).take_while(|it| it.0 <= filter.last_id);
     while count < filter.count
         && let Some((id, delivery)) = candidates.next()
     {
@@ -43,20 +43,20 @@ pub(super) fn pending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
             replies::id(id, &mut rows);
             rows.element(group.name_of(&stream, owner))?;
             let idle_ms = date.saturating_sub(time_ms).cast_signed();
-            rows.integer(if owner == ConsumerId::NOBODY { -1 } else { idle_ms });
+            rows.integer(if owner == ConsumerId::UNOWNED { -1 } else { idle_ms });
             replies::number(delivery.count, &mut rows);
             count += 1;
         }
     }
     reply.array(count);
-    reply.encoded(&rows.since(0));
-    reply.check()
+    reply.push_raw(&rows.bytes_from(0));
+    reply.check_size()
 }
 
 fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut Reply) -> Outcome {
     reply.array(4);
     replies::number(group.pending_count(stream), reply);
-    let first = group.pending_from(stream, StreamId::ZERO).next();
+    let first = group.pending_from_id(stream, StreamId::ZERO).next();
     let Some(((first, _), last)) = first.zip(group.last_pending(stream)) else {
         reply.null();
         reply.null();
@@ -82,20 +82,21 @@ fn summarise(stream: &Collection<'_>, group: &Group, rules: Rules, reply: &mut R
     })
 }
 
-impl<'a> Filter<'a> {
-    fn read(words: &[&'a [u8]]) -> Result<Self, Failure> {
+impl<'a> PendingFilter<'a> {
+    fn parse(words: &[&'a [u8]]) -> Result<Self, Failure> {
         let (idle_ms, rest) = match words {
             _ if !(3..=6).contains(&words.len()) => return Err(SYNTAX),
-            [word, idle, rest @ ..] if is(word, "IDLE") => (integer(idle)?, rest),
+            [word, idle, rest @ ..] if is_arg(word, "IDLE") => (integer(idle)?, rest),
             _ => (0, words),
         };
-        let [first, last, count, rest @ ..] = rest else { return Err(SYNTAX) };
+        let [first_id, last_id, count, rest @ ..] = rest else { return Err(SYNTAX) };
         let count = magnitude(integer(count)?.max(0));
-        let (first, last) = (ids::bound(first, End::First)?, ids::bound(last, End::Last)?);
-        Ok(Self { idle_ms, first, last, count, consumer: rest.first().copied() })
+        let (first_id, last_id) =
+            (ids::bound(first_id, End::First)?, ids::bound(last_id, End::Last)?);
+        Ok(Self { idle_ms, first_id, last_id, count, consumer: rest.first().copied() })
     }
 
-    /// The group's or the consumer's pending entries from the first ID on, without some that are not idle at this date.
+    /// Iterates over the pending entries of the group or consumer from the first ID on. May skip entries that are not idle.
     fn candidates<'s>(
         &self,
         stream: &'s Collection<'s>,
@@ -108,6 +109,6 @@ impl<'a> Filter<'a> {
         };
         let time_ms =
             (self.idle_ms > 0).then(|| date_ms.saturating_sub(self.idle_ms.cast_unsigned()));
-        group.pending_since(stream, owner, self.first, time_ms)
+        group.filter_pending(stream, owner, self.first_id, time_ms)
     }
 }

@@ -2,84 +2,84 @@
 
 use sunstar_commands::Id;
 
-use super::options::value_of;
-use crate::calls::arguments::{integer, is, magnitude};
-use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
+use super::options::take_value;
+use crate::calls::arguments::{integer, is_arg, magnitude};
+use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::{Args, Outcome, number};
 use crate::commands::collections::pops::deadline_after;
 
-/// Without `COUNT`, the streams share about this many bytes. Otherwise a reader that is far behind could never catch up.
-const UNCOUNTED_BYTES: usize = 64 << 20;
+/// The approximate reply size limit without `COUNT`. Otherwise a reader that is far behind could never catch up.
+const DEFAULT_REPLY_BYTES: usize = 64 << 20;
 
 #[derive(Default)]
-pub(super) struct Query<'a> {
-    /// The most entries of each stream.
+pub(super) struct ReadQuery<'a> {
+    /// The maximum number of entries to read from each stream.
     pub(super) count: usize,
     pub(super) deadline: Option<u64>,
     /// The names of the group and the consumer.
-    pub(super) reader: Option<[&'a [u8]; 2]>,
+    pub(super) group_and_consumer: Option<[&'a [u8]; 2]>,
     /// `NOACK`: new entries do not become pending.
-    pub(super) forgets: bool,
+    pub(super) no_ack: bool,
     /// `CLAIM`: pending entries that have been idle for this long come first.
     pub(super) idle_ms: Option<u64>,
     pub(super) keys: &'a [&'a [u8]],
     pub(super) ids: &'a [&'a [u8]],
 }
 
-impl<'a> Query<'a> {
+impl<'a> ReadQuery<'a> {
     pub(super) fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let (mut query, mut rest) = (Self { count: usize::MAX, ..Self::default() }, &args.all[1..]);
-        while !matches!(rest, [word, _, ..] if is(word, "STREAMS")) {
+        while !matches!(rest, [word, _, ..] if is_arg(word, "STREAMS")) {
             query.read_option(space, args.id(), &mut rest)?;
         }
         (query.keys, query.ids) = rest[1..].split_at((rest.len() - 1) / 2);
         if query.keys.len() != query.ids.len() {
             let (name, sign) = (args.command.name, if args.id() == Id::XREAD { '$' } else { '>' });
-            return Err(worded(format!(
+            return Err(formatted(format!(
                 "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
             )));
         }
         Ok(query)
     }
 
-    /// The bytes of one stream after which no entry is added, given `room` for all streams.
+    /// Returns the reply size at which reading one stream stops, given `room` bytes for all streams.
     pub(super) fn bytes_max(&self, room: usize) -> usize {
         if self.count < usize::MAX {
             usize::MAX
         } else {
-            (room.min(UNCOUNTED_BYTES) / self.keys.len()).max(1)
+            (room.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
         }
     }
 
     /// Takes one option from `rest`.
     fn read_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
         let check_grouped = |option: &str| match id {
-            Id::XREAD => Err(worded(format!(
+            Id::XREAD => Err(formatted(format!(
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             ))),
             _ => Ok(()),
         };
         let word = rest.split_off_first().ok_or(SYNTAX)?;
-        if let Some(given) = value_of(word, "COUNT", rest) {
+        if let Some(given) = take_value(word, "COUNT", rest) {
             self.count = Some(integer(given)?).filter(|&it| it > 0).map_or(usize::MAX, magnitude);
-        } else if let Some(timeout) = value_of(word, "BLOCK", rest) {
+        } else if let Some(timeout) = take_value(word, "BLOCK", rest) {
             let millis = number::integer(timeout)
-                .ok_or(fixed("ERR timeout is not an integer or out of range"))?;
+                .ok_or(static_error("ERR timeout is not an integer or out of range"))?;
             self.deadline = Some(deadline_after(millis, space.now())?);
-        } else if let Some(group) = value_of(word, "GROUP", rest) {
-            self.reader = Some([group, rest.split_off_first().ok_or(SYNTAX)?]);
+        } else if let Some(group) = take_value(word, "GROUP", rest) {
+            self.group_and_consumer = Some([group, rest.split_off_first().ok_or(SYNTAX)?]);
             check_grouped("GROUP")?;
-        } else if is(word, "NOACK") {
+        } else if is_arg(word, "NOACK") {
             check_grouped("NOACK")?;
-            self.forgets = true;
+            self.no_ack = true;
         } else if space.rules().has_consumer_groups()
-            && let Some(idle) = value_of(word, "CLAIM", rest)
+            && let Some(idle) = take_value(word, "CLAIM", rest)
         {
             check_grouped("CLAIM")?;
             let idle = number::integer(idle)
-                .ok_or(fixed("ERR min-idle-time is not an integer or out of range"))?;
-            let negative = |_| fixed("ERR min-idle-time must be a positive integer");
+                .ok_or(static_error("ERR min-idle-time is not an integer or out of range"))?;
+            let negative = |_| static_error("ERR min-idle-time must be a positive integer");
             self.idle_ms = Some(idle.try_into().map_err(negative)?);
         } else {
             return Err(SYNTAX);

@@ -6,37 +6,37 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Collection;
 use sunstar_store::collection::Kind::Stream;
 
-use super::query::Query;
+use super::query::ReadQuery;
 use super::{ids, replies};
-use crate::calls::arguments::{End, integer, is, magnitude};
-use crate::calls::failure::{Failure, SYNTAX, fixed};
+use crate::calls::arguments::{End, integer, is_arg, magnitude};
+use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::wait::{Attempt, Wait};
 use crate::calls::{Args, Outcome};
 
-/// `XREAD` adds no entry to a reply of this size that must fit a frame. An entry of 1 MiB, 1.5 in RESP, still fits.
-const SHORT_BYTES: usize = 448 << 10;
+/// The size at which `XREAD` stops if its reply must fit a frame. One more entry of 1 MiB (1.5 in RESP) still fits.
+const FRAME_REPLY_BYTES: usize = 448 << 10;
 
-/// `XLEN`.
+/// Handles `XLEN`.
 pub(super) fn length(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    reply.count(space.look_up_collection(args[1], Stream)?.entries().len());
+    reply.count(space.look_up_collection(args[1], Stream)?.entry_ranks().len());
     Ok(())
 }
 
-/// `XRANGE` and `XREVRANGE`.
+/// Handles `XRANGE` and `XREVRANGE`.
 pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (reverse, mut count) = (args.id() == Id::XREVRANGE, usize::MAX);
     let (first, last) = if reverse { (args[3], args[2]) } else { (args[2], args[3]) };
     let (first, last) = (ids::bound(first, End::First)?, ids::bound(last, End::Last)?);
     for option in args[4..].chunks(2) {
         match *option {
-            [word, given] if is(word, "COUNT") => count = magnitude(integer(given)?.max(0)),
+            [word, given] if is_arg(word, "COUNT") => count = magnitude(integer(given)?.max(0)),
             _ => return Err(SYNTAX),
         }
     }
     let stream = space.look_up_collection(args[1], Stream)?;
-    let ranks = stream.rank_from(first)..stream.rank_above(last);
+    let ranks = stream.rank_at_or_after(first)..stream.rank_after_id(last);
     if count == 0 && !stream.is_empty() {
         reply.null_array();
     } else {
@@ -45,20 +45,22 @@ pub(super) fn range(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     stream.entries_in(ranks, reverse).take(count).try_for_each(|entry| replies::entry(entry, reply))
 }
 
-/// `XREAD`. Its caller goes on from the last ID that it got, so a reply may be cut short rather than refused.
+/// Handles `XREAD`. Clients resume from the last ID received, so a long reply is truncated rather than rejected.
 pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let query = Query::read(space, args)?;
-    let is_short = !space.rules().reads_streams_like_redis() || reply.room() <= CALL_REPLY_MAX;
-    let (mut positions, mut found, mut streams) = (Vec::new(), space.inner_reply(Vec::new()), 0);
+    let query = ReadQuery::read(space, args)?;
+    let is_short =
+        !space.rules().reads_streams_like_redis() || reply.remaining_bytes() <= CALL_REPLY_MAX;
+    let (mut stream_positions, mut found, mut streams) =
+        (Vec::new(), space.inner_reply(Vec::new()), 0);
     for (at, key) in query.keys.iter().enumerate() {
-        let (stream, position) = source(space, &query, at)?;
-        positions.push(position);
+        let (stream, position) = stream_and_position(space, &query, at)?;
+        stream_positions.push(position);
         let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
-        let mut newer = stream.entries_in(stream.entries_above(position), false).take(query.count);
+        let mut newer = stream.entries_in(stream.ranks_after_id(position), false).take(query.count);
         let bytes_max = if is_short {
-            SHORT_BYTES.saturating_sub(found.len())
+            FRAME_REPLY_BYTES.saturating_sub(found.len())
         } else {
-            query.bytes_max(found.room() / 2)
+            query.bytes_max(found.remaining_bytes() / 2)
         };
         while entries.len() < bytes_max
             && let Some(entry) = newer.next()
@@ -69,44 +71,44 @@ pub(super) fn read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         if count > 0 {
             found.bulk(key);
             found.array(count);
-            found.encoded(&entries.since(0));
+            found.push_raw(&entries.bytes_from(0));
             streams += 1;
             if !is_short {
-                found.check()?;
+                found.check_size()?;
             }
         }
     }
     match (streams, query.deadline, space.attempt) {
-        (0, Some(deadline), Attempt::First | Attempt::Again) => {
+        (0, Some(deadline), Attempt::First | Attempt::Retry) => {
             let wait = Wait::new(space.scope.database, Stream, query.keys, deadline);
-            return Err(Failure::WouldBlock(Box::new(Wait { positions, ..wait })));
+            return Err(Failure::WouldBlock(Box::new(Wait { stream_positions, ..wait })));
         }
         (0, ..) => reply.null_array(),
         _ => reply.nested_map(streams),
     }
-    reply.encoded(&found.since(0));
-    reply.check()
+    reply.push_raw(&found.bytes_from(0));
+    reply.check_size()
 }
 
-/// One of the streams, and the ID after which it is read.
-fn source<'s>(
+/// Returns stream number `at` of the query, and the ID after which to read it.
+fn stream_and_position<'s>(
     space: &'s Keyspace<'_>,
-    query: &Query<'_>,
+    query: &ReadQuery<'_>,
     at: usize,
 ) -> Result<(Collection<'s>, StreamId), Failure> {
-    if let Some(&position) = space.positions.get(at) {
+    if let Some(&position) = space.stream_positions.get(at) {
         // A client that already waits is not woken by a value of another type.
         let stream = space.collection(query.keys[at], Stream);
         return Ok((stream.unwrap_or(Collection::new(Stream)), position));
     }
     let stream = space.look_up_collection(query.keys[at], Stream)?;
     let position = match query.ids[at] {
-        b"$" => Ok(stream.header().last),
+        b"$" => Ok(stream.header().last_id),
         b"+" if space.rules().reads_streams_like_redis() => {
-            let newest = stream.ids_in(stream.entries(), true).next();
+            let newest = stream.ids_in(stream.entry_ranks(), true).next();
             Ok(newest.map_or(StreamId::ZERO, |it| StreamId(it.0 - 1)))
         }
-        b">" => Err(fixed(
+        b">" => Err(static_error(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
                  <consumer> option.",
         )),

@@ -1,4 +1,4 @@
-//! How a stream's consumer groups protect or forget the entries that are removed.
+//! The `ACKED` and `DELREF` policies: how consumer groups constrain or follow the removal of stream entries.
 
 use std::ops::Range;
 
@@ -7,35 +7,35 @@ use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{Collection, Counters, Group};
 
-use super::options::Policy;
+use super::options::DeletePolicy;
 use crate::calls::failure::Failure;
 use crate::calls::{Outcome, work};
 
-/// The groups of a stream, as far as a policy cares for them.
-pub(super) struct References {
-    /// The groups that keep entries which they have yet to read or acknowledge.
-    protecting: Vec<Group>,
-    /// The groups that forget the entries which are removed.
-    forgetting: Vec<Group>,
+/// The consumer groups that a removal policy has to consult or update.
+pub(super) struct GroupReferences {
+    /// Under `ACKED`: the groups whose unread or unacknowledged entries must not be removed.
+    blockers: Vec<Group>,
+    /// Under `DELREF`: the groups from whose pending lists removed entries are dropped.
+    groups_to_clean: Vec<Group>,
 }
 
-impl References {
-    pub(super) fn of(stream: &Collection<'_>, policy: Policy) -> Self {
+impl GroupReferences {
+    pub(super) fn for_policy(stream: &Collection<'_>, policy: DeletePolicy) -> Self {
         let under = |wanted| {
             if policy == wanted { stream.groups().map(|it| it.1).collect() } else { Vec::new() }
         };
         Self {
-            protecting: under(Policy::Acknowledged),
-            forgetting: under(Policy::DeleteReferences),
+            blockers: under(DeletePolicy::Acknowledged),
+            groups_to_clean: under(DeletePolicy::DeleteReferences),
         }
     }
 
-    /// Whether an entry has to stay.
-    pub(super) fn protect(&self, stream: &Collection<'_>, id: StreamId) -> bool {
-        self.protecting.iter().any(|it| id > it.last || it.delivery(stream, id).is_some())
+    /// Returns whether a consumer group has yet to read or acknowledge the entry `id`.
+    pub(super) fn is_protected(&self, stream: &Collection<'_>, id: StreamId) -> bool {
+        self.blockers.iter().any(|it| id > it.last_id || it.delivery(stream, id).is_some())
     }
 
-    /// The first `count` entries below the rank `end` that need not stay, which the caller removes.
+    /// Returns the first `count` entries below rank `end` that no consumer group still needs. The caller removes them.
     pub(super) fn take_unprotected(
         &self,
         stream: &mut Collection<'_>,
@@ -43,43 +43,44 @@ impl References {
         count: usize,
         rules: Rules,
     ) -> Result<Vec<StreamId>, Failure> {
-        let read = self.protecting.iter().map(|it| it.last).min().unwrap_or(StreamId::MAX);
-        let (start, unread) = (stream.entries().start, stream.rank_above(read));
-        let Counters { first, header, .. } = stream.counters();
+        let read = self.blockers.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);
+        let (start, unread) = (stream.entry_ranks().start, stream.rank_after_id(read));
+        let Counters { first_id, header, .. } = stream.counters();
         let mut found = Vec::new();
-        if !rules.keeps_trim_frontier() || self.protecting.is_empty() {
-            self.walk(stream, start..end.min(unread), first, count, &mut found)?;
+        if !rules.keeps_trim_frontier() || self.blockers.is_empty() {
+            self.collect_unprotected(stream, start..end.min(unread), first_id, count, &mut found)?;
             return Ok(found);
         }
-        // Records stand behind the entries, so the ranks stay.
-        self.protecting.iter().for_each(|group| group.settle(stream));
+        // Group records are stored after the entries, so updating them does not shift the entries' ranks.
+        self.blockers.iter().for_each(|group| group.flush_acks(stream));
         let id_at = |stream: &Collection<'_>, rank| {
             stream.ids_in(rank..stream.end_of_entries(), false).next()
         };
         let (bound, mut looked_at) = (id_at(stream, end), Vec::new());
-        for id in stream.loose().take_while(|&id| bound.is_none_or(|it| id < it)) {
+        for id in stream.trim_candidates().take_while(|&id| bound.is_none_or(|it| id < it)) {
             if found.len() == count {
                 break;
             }
             work::check(found.len())?;
             looked_at.push(id);
-            found.extend((stream.has_entry(id) && !self.protect(stream, id)).then_some(id));
+            found.extend((stream.has_entry(id) && !self.is_protected(stream, id)).then_some(id));
         }
-        let first = first.max(stream.frontier());
-        let ranks = stream.rank_from(first)..end.min(unread);
-        let reached = self.walk(stream, ranks, first, count, &mut found)?;
-        // Later entries are protected too, unless all groups are ahead of the stream.
+        let first_id = first_id.max(stream.trim_frontier());
+        let ranks = stream.rank_at_or_after(first_id)..end.min(unread);
+        let reached = self.collect_unprotected(stream, ranks, first_id, count, &mut found)?;
+        // Unread and future entries are protected from removal too, unless every consumer group is past the stream's
+        // last ID.
         let frontier = match id_at(stream, reached).filter(|_| reached < unread) {
-            None if read <= header.last => StreamId::MAX,
-            id => id.unwrap_or(header.last),
+            None if read <= header.last_id => StreamId::MAX,
+            id => id.unwrap_or(header.last_id),
         };
-        stream.note_protected(&looked_at, frontier);
+        stream.mark_untrimmable(&looked_at, frontier);
         Ok(found)
     }
 
-    /// Adds the unprotected entries of these ranks to `found`, until that has `count`. Returns the rank at which it has
-    /// stopped. One pass goes through each group's pending IDs from `first` on.
-    fn walk(
+    /// Adds the unprotected entries in `ranks` to `found` until it has `count`, and returns the rank reached. Makes a
+    /// single pass over each group's pending IDs from `first` on.
+    fn collect_unprotected(
         &self,
         stream: &Collection<'_>,
         ranks: Range<usize>,
@@ -88,8 +89,8 @@ impl References {
         found: &mut Vec<StreamId>,
     ) -> Result<usize, Failure> {
         let pending_of =
-            |group: &Group| group.pending_from(stream, first).map(|it| it.0).peekable();
-        let mut pending: Vec<_> = self.protecting.iter().map(pending_of).collect();
+            |group: &Group| group.pending_from_id(stream, first).map(|it| it.0).peekable();
+        let mut pending: Vec<_> = self.blockers.iter().map(pending_of).collect();
         let (mut reached, mut ids) = (ranks.start, stream.ids_in(ranks, false));
         while found.len() < count
             && let Some(id) = ids.next()
@@ -106,9 +107,9 @@ impl References {
         Ok(reached)
     }
 
-    /// Has the groups forget these entries, which are being removed.
-    pub(super) fn forget(&self, stream: &mut Collection<'_>, ids: &[StreamId]) -> Outcome {
-        self.forgetting.iter().try_for_each(|group| {
+    /// Removes `ids` from the consumer groups' pending lists, under `DELREF`.
+    pub(super) fn remove_pending(&self, stream: &mut Collection<'_>, ids: &[StreamId]) -> Outcome {
+        self.groups_to_clean.iter().try_for_each(|group| {
             group.acknowledge(stream, ids);
             work::check(0)
         })

@@ -1,4 +1,4 @@
-//! IDs and entries in replies.
+//! Writes stream IDs and entries to replies.
 
 use sunstar_rdb::StreamId;
 use sunstar_store::collection::{EntryFields, EntryFinder, StreamEntry};
@@ -16,8 +16,8 @@ pub(super) fn entry(entry: StreamEntry<'_>, reply: &mut Reply) -> Outcome {
     fields(Some(entry.fields), reply)
 }
 
-/// The entry of a pending ID, which may have been deleted.
-pub(super) fn entry_of(
+/// Writes the entry of a pending ID, with null fields if the entry was deleted.
+pub(super) fn pending_entry(
     entries: &mut EntryFinder<'_>,
     pending: StreamId,
     reply: &mut Reply,
@@ -30,7 +30,7 @@ pub(super) fn entry_of(
 pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outcome {
     let Some(fields) = fields else {
         reply.null_array();
-        return reply.check();
+        return reply.check_size();
     };
     let start = reply.len();
     reply.array(2 * fields.count());
@@ -40,12 +40,12 @@ pub(super) fn fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -> Outc
     })?;
     if fields.is_packed() {
         let plain = size_of::<StreamId>() + reply.len() - start;
-        sunstar_meter::note_unpacked(plain.saturating_sub(fields.stored_size()));
+        sunstar_meter::add_unpacked_bytes(plain.saturating_sub(fields.stored_size()));
     }
     Ok(())
 }
 
-/// A count or a time, which Redis keeps in 64 bits and reports with a sign.
+/// Writes an unsigned count or time as a signed integer, as Redis does.
 pub(super) fn number(number: u64, reply: &mut Reply) {
     reply.integer(number.cast_signed());
 }

@@ -1,7 +1,8 @@
 //! Removing a stream's oldest entries.
 //!
-//! With `~`, Redis removes only whole nodes, of up to 100 entries and 4 KiB. Here any count costs the same, but programs
-//! are tuned to Redis' lengths. So entries go in *blocks*, which end where its nodes would if the entries were of one size.
+//! With `~`, Redis removes only whole nodes, of up to 100 entries and 4 KiB. Here any count costs the same, but
+//! programs are tuned to Redis' lengths. So entries are removed in *blocks*, which end where its nodes would if the
+//! entries were of one size.
 
 use std::ops::Range;
 
@@ -9,9 +10,9 @@ use sunstar_base::Rules;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, EntryFields, Header};
 
-use super::lookup::withhold_event;
-use super::options::{Keep, Options, Policy};
-use super::references::References;
+use super::lookup::suppress_event;
+use super::options::{AddTrimOptions, DeletePolicy, TrimTo};
+use super::references::GroupReferences;
 use crate::calls::failure::Failure;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
@@ -26,23 +27,23 @@ const DEFAULT_LIMIT: usize = 100 * BLOCK_ENTRIES;
 const NODE_OVERHEAD: usize = 15;
 const ENTRY_OVERHEAD: usize = 8;
 
-/// How many IDs are in memory at a time while the groups forget them.
+/// The number of IDs removed from the groups' pending lists per batch.
 const BATCH: usize = 4_096;
 
-/// `XTRIM`.
+/// Handles `XTRIM`.
 pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let rules = space.rules();
-    let (options, _) = Options::read(args, rules)?;
+    let (options, _) = AddTrimOptions::read(args, rules)?;
     let count = space.edit(args[1], Stream, |stream| {
         if rules.trims_like_redis() {
             return apply(stream, &options, rules);
         }
-        let excess = checked_first_excess(stream, &options)?;
+        let excess = checked_legacy_trim_range(stream, &options)?;
         stream.remove_range(excess.clone());
         Ok(excess.len())
     })??;
     if count == 0 {
-        withhold_event(space);
+        suppress_event(space);
     }
     reply.count(count);
     Ok(())
@@ -51,12 +52,12 @@ pub(super) fn trim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 /// Trims a stream, and returns how many entries it has removed.
 pub(super) fn apply(
     stream: &mut Collection<'_>,
-    options: &Options,
+    options: &AddTrimOptions,
     rules: Rules,
 ) -> Result<usize, Failure> {
-    let Some(keep) = options.keep else { return Ok(0) };
-    let all = stream.entries();
-    let (excess, limit) = (excess_of(stream, &all, keep), limit_of(options));
+    let Some(keep) = options.threshold else { return Ok(0) };
+    let all = stream.entry_ranks();
+    let (excess, limit) = (excess_entry_count(stream, &all, keep), trim_limit(options));
     if excess == 0 {
         return Ok(0);
     }
@@ -64,22 +65,24 @@ pub(super) fn apply(
     let in_blocks = |count| whole_blocks(stream, &all, header.removed, count);
     let mut count = match policy {
         _ if !options.is_approximate => excess,
-        Policy::KeepReferences => in_blocks(excess.min(limit)),
-        // Under the other policies Redis looks at each entry, and only the limit goes by nodes.
+        DeletePolicy::KeepReferences => in_blocks(excess.min(limit)),
+        // Under the other policies Redis removes single entries, and rounds only `LIMIT` to whole nodes.
         _ => excess.min(in_blocks(limit.min(excess + BLOCK_ENTRIES))),
     };
-    let references = References::of(stream, policy);
-    if policy == Policy::Acknowledged {
-        // Younger entries go in place of those that are protected, until the stream is short enough.
-        let end = if matches!(keep, Keep::Newest(_)) { all.end } else { all.start + excess };
+    let references = GroupReferences::for_policy(stream, policy);
+    if policy == DeletePolicy::Acknowledged {
+        // With `MAXLEN`, newer entries are removed instead of protected ones, until the stream is short enough.
+        let end = if matches!(keep, TrimTo::MaxLen(_)) { all.end } else { all.start + excess };
         let ids = references.take_unprotected(stream, end, count, rules)?;
         count = ids.into_iter().filter(|&id| stream.remove_entry(id)).count();
     } else {
         let ranks = all.start..all.start + count;
-        work::check_cut(stream, count)?;
-        for start in ranks.clone().step_by(BATCH).filter(|_| policy == Policy::DeleteReferences) {
+        work::check_trim(stream, count)?;
+        for start in
+            ranks.clone().step_by(BATCH).filter(|_| policy == DeletePolicy::DeleteReferences)
+        {
             let ids: Vec<_> = stream.ids_in(start..ranks.end, false).take(BATCH).collect();
-            references.forget(stream, &ids)?;
+            references.remove_pending(stream, &ids)?;
         }
         stream.remove_entries(ranks, rules);
     }
@@ -90,59 +93,59 @@ pub(super) fn apply(
     Ok(count)
 }
 
-/// How many blocks a stream has, going by its first entry.
+/// Estimates how many listpack nodes Redis would use for a stream, from the size of its first entry.
 pub(super) fn block_count(stream: &Collection<'_>) -> usize {
-    let all = stream.entries();
+    let all = stream.entry_ranks();
     let first = stream.entries_in(all.clone(), false).next();
     first.map_or(0, |it| all.len().div_ceil(block_length(it.fields)))
 }
 
-/// The ranks that a trim removes. Every block has 100 entries.
-pub(super) fn first_excess(stream: &Collection<'_>, options: &Options) -> Range<usize> {
-    let Some(keep) = options.keep else { return 0..0 };
-    let all = stream.entries();
-    let mut count = excess_of(stream, &all, keep).min(limit_of(options));
+/// Returns the ranks that a trim removes in cluster version 3, where `~` rounds to blocks of 100 entries.
+pub(super) fn legacy_trim_range(stream: &Collection<'_>, options: &AddTrimOptions) -> Range<usize> {
+    let Some(keep) = options.threshold else { return 0..0 };
+    let all = stream.entry_ranks();
+    let mut count = excess_entry_count(stream, &all, keep).min(trim_limit(options));
     if options.is_approximate && count < all.len() {
         count -= count % BLOCK_ENTRIES;
     }
     all.start..all.start + count
 }
 
-/// Like [`first_excess`], but fails if the entries are too many for one command.
-pub(super) fn checked_first_excess(
+/// Like [`legacy_trim_range`], but fails if the range exceeds the work limit of one command.
+pub(super) fn checked_legacy_trim_range(
     stream: &Collection<'_>,
-    options: &Options,
+    options: &AddTrimOptions,
 ) -> Result<Range<usize>, Failure> {
-    let excess = first_excess(stream, options);
-    work::check_cut(stream, excess.len()).map(|()| excess)
+    let excess = legacy_trim_range(stream, options);
+    work::check_trim(stream, excess.len()).map(|()| excess)
 }
 
-fn excess_of(stream: &Collection<'_>, all: &Range<usize>, keep: Keep) -> usize {
+fn excess_entry_count(stream: &Collection<'_>, all: &Range<usize>, keep: TrimTo) -> usize {
     match keep {
-        Keep::Newest(kept) => all.len().saturating_sub(kept),
-        Keep::From(id) => stream.rank_from(id) - all.start,
+        TrimTo::MaxLen(kept) => all.len().saturating_sub(kept),
+        TrimTo::MinId(id) => stream.rank_at_or_after(id) - all.start,
     }
 }
 
-fn limit_of(options: &Options) -> usize {
+fn trim_limit(options: &AddTrimOptions) -> usize {
     match options.limit.unwrap_or(DEFAULT_LIMIT) {
         limit @ 1.. if options.is_approximate => limit,
         _ => usize::MAX,
     }
 }
 
-/// How many of the first `count` entries are in whole blocks. `removed` entries have come before them.
+/// Rounds `count` down to a block boundary. `removed`: the number of entries removed from the stream earlier.
 fn whole_blocks(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: usize) -> usize {
     if count >= all.len() {
         return all.len();
     }
-    // The block that is cut decides, so a large entry never stays for the sake of small ones before it.
+    // The block size is taken from the last entry to remove, so earlier small entries never keep a large one alive.
     let length = block_length(stream.entry_at(all.start + count - 1).fields) as u64;
     let beyond = removed.wrapping_add(count as u64) % length;
     count.saturating_sub(usize::try_from(beyond).expect("less than a block"))
 }
 
-/// How many entries with such fields fill a node. It holds their names once, and is full when the next might not fit.
+/// Returns how many entries like `fields` fit a Redis node, which stores names once and ends when an entry might not fit.
 fn block_length(fields: EntryFields<'_>) -> usize {
     if fields.stored_size() >= 2 * BLOCK_BYTES {
         return 1;

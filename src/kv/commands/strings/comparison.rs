@@ -6,18 +6,18 @@ use sunstar_meter as meter;
 use sunstar_store::string::Text;
 use twox_hash::XxHash3_64;
 
-use crate::calls::failure::{Failure, fixed, wrong_arity};
+use crate::calls::failure::{Failure, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, work};
 
-/// Hexadecimal digits of a digest.
-const DIGITS: usize = 16;
+/// The length of a value's digest, in hexadecimal digits.
+const DIGEST_DIGITS: usize = 16;
 
 /// Bytes that are hashed in the time of one instruction.
 const BYTES_PER_INSTRUCTION: u64 = 32;
 
-/// `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
+/// A value condition: `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Comparison {
     by_digest: bool,
@@ -25,8 +25,8 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
-    /// The comparison of this name, which is in upper case.
-    pub(super) const fn named(name: &[u8]) -> Option<Self> {
+    /// Parses a condition from its uppercase name.
+    pub(super) const fn parse(name: &[u8]) -> Option<Self> {
         Some(match name {
             b"IFEQ" => Self { by_digest: false, wants_equal: true },
             b"IFNE" => Self { by_digest: false, wants_equal: false },
@@ -36,16 +36,16 @@ impl Comparison {
         })
     }
 
-    /// Whether the comparison is true. A missing value equals nothing. As in Redis, only a digest's length is checked, and
-    /// only if there is a value.
+    /// Returns whether the comparison is true. A missing value equals nothing. As in Redis, only a digest's length is
+    /// checked, and only if there is a value.
     pub(super) fn holds(self, value: Option<Text<'_>>, operand: &[u8]) -> Result<bool, Failure> {
         let is_equal = match value {
             None => false,
-            Some(value) if !self.by_digest => value.is(operand),
-            Some(value) if operand.len() == DIGITS => {
+            Some(value) if !self.by_digest => value.equals(operand),
+            Some(value) if operand.len() == DIGEST_DIGITS => {
                 operand.eq_ignore_ascii_case(digest_of(value)?.as_bytes())
             }
-            Some(_) => return Err(fixed("ERR must be exactly 16 hexadecimal characters")),
+            Some(_) => return Err(static_error("ERR must be exactly 16 hexadecimal characters")),
         };
         Ok(is_equal == self.wants_equal)
     }
@@ -57,17 +57,17 @@ pub(super) fn digest(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-/// `DELEX`. Redis reports a missing key first, then its type, and only then a bad condition.
+/// Handles `DELEX`. Redis reports a missing key first, then its type, and only then a bad condition.
 pub(super) fn delex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let holds = match (&args[2..], space.entry(args[1])) {
         ([], _) => true,
         ([_, _], None) => false,
         ([name, operand], Some(entry)) => {
-            let value = entry
-                .text()
-                .ok_or(fixed("ERR Key should be of string type if conditions are specified"))?;
-            Comparison::named(&name.to_ascii_uppercase())
-                .ok_or(fixed("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?
+            let value = entry.text().ok_or(static_error(
+                "ERR Key should be of string type if conditions are specified",
+            ))?;
+            Comparison::parse(&name.to_ascii_uppercase())
+                .ok_or(static_error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?
                 .holds(Some(value), operand)?
         }
         _ => return Err(wrong_arity(args[0])),
@@ -77,7 +77,7 @@ pub(super) fn delex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
 }
 
 pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let is_equal = space.value(args[1])?.is_some_and(|value| value.is(args[2]));
+    let is_equal = space.value(args[1])?.is_some_and(|value| value.equals(args[2]));
     reply.integer((is_equal && space.remove(args[1])).into());
     Ok(())
 }
@@ -90,5 +90,5 @@ fn digest_of(value: Text<'_>) -> Result<String, Failure> {
         work::check(0)?;
         hasher.write(block);
     }
-    Ok(format!("{:0DIGITS$x}", hasher.finish()))
+    Ok(format!("{:0DIGEST_DIGITS$x}", hasher.finish()))
 }

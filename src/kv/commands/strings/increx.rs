@@ -1,4 +1,4 @@
-//! `INCREX`: a counter with bounds and a lifetime. Arguments are checked in the order in which Redis 8.8 reports errors.
+//! `INCREX`: a counter with bounds and a TTL. Arguments are checked in the order in which Redis 8.8 reports errors.
 
 use std::mem;
 use std::ops::RangeInclusive;
@@ -6,31 +6,31 @@ use std::ops::RangeInclusive;
 use sunstar_store::string::Text;
 
 use super::storing::store;
-use crate::calls::failure::{Failure, SYNTAX, fixed, worded};
+use crate::calls::failure::{Failure, SYNTAX, formatted, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
-use crate::commands::keys::lifetimes::{Until, expiry_of};
+use crate::commands::keys::lifetimes::{TtlForm, parse_expiry};
 
-/// A number beyond all decimals, and beyond their default bounds.
+/// The sentinel for infinity: greater than any decimal and than the default bounds.
 const INFINITY: i128 = i128::MAX;
 
-/// What is counted. Both kinds are computed as `i128`: a decimal by its [`Decimal::units`].
+/// The numeric type of an `INCREX` counter. Both are computed as `i128`, a decimal as its [`Decimal::to_fixed_point`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum NumberKind {
     Integer,
     Decimal,
 }
 
 #[derive(Default)]
 struct Options<'a> {
-    increment: Option<(Kind, i128)>,
-    lower: Option<&'a [u8]>,
-    upper: Option<&'a [u8]>,
+    increment: Option<(NumberKind, i128)>,
+    lower_bound: Option<&'a [u8]>,
+    upper_bound: Option<&'a [u8]>,
     /// `SATURATE`: a sum beyond a bound becomes that bound. Otherwise it changes nothing.
     saturates: bool,
-    until: Option<(Until, &'a [u8])>,
+    expiry_option: Option<(TtlForm, &'a [u8])>,
     persists: bool,
     /// `ENX`: a key that has an expiry keeps it.
     keeps_expiry: bool,
@@ -38,12 +38,12 @@ struct Options<'a> {
 
 pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (key, options) = (args[1], Options::read(&args[2..])?);
-    let (kind, increment) = options.increment.unwrap_or((Kind::Integer, 1));
+    let (kind, increment) = options.increment.unwrap_or((NumberKind::Integer, 1));
     let bounds = options.bounds(kind)?;
     let expiry = options.expiry(space, key)?;
-    // A long string is no number, and neither is an empty one.
+    // A long string cannot be a number, so it is replaced by an empty one, which fails to parse.
     let held = space.value(key)?.map_or(Some(&b"0"[..]), Text::short).unwrap_or_default();
-    let held = finite(kind.read(held, "value")?, "value")?;
+    let held = require_finite(kind.parse(held, "value")?, "value")?;
     let sum = held.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
     let is_applied = options.saturates || bounds.contains(&sum);
     let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { held };
@@ -53,8 +53,8 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     }
     reply.array(texts.len());
     for text in texts {
-        let marker = if kind == Kind::Integer { ':' } else { ',' };
-        reply.encoded(format!("{marker}{text}\r\n").as_bytes());
+        let marker = if kind == NumberKind::Integer { ':' } else { ',' };
+        reply.push_raw(format!("{marker}{text}\r\n").as_bytes());
     }
     Ok(())
 }
@@ -66,21 +66,24 @@ impl<'a> Options<'a> {
             let mut operand = || words.next().ok_or(SYNTAX);
             let is_repeated = match &word.to_ascii_uppercase()[..] {
                 name @ (b"BYINT" | b"BYFLOAT") if options.increment.is_none() => {
-                    let kind = if name == b"BYINT" { Kind::Integer } else { Kind::Decimal };
-                    let by = finite(kind.read(operand()?, "Increment")?, "BYFLOAT increment")?;
+                    let kind =
+                        if name == b"BYINT" { NumberKind::Integer } else { NumberKind::Decimal };
+                    let by =
+                        require_finite(kind.parse(operand()?, "Increment")?, "BYFLOAT increment")?;
                     options.increment.replace((kind, by)).is_some()
                 }
-                b"LBOUND" => options.lower.replace(operand()?).is_some(),
-                b"UBOUND" => options.upper.replace(operand()?).is_some(),
+                b"LBOUND" => options.lower_bound.replace(operand()?).is_some(),
+                b"UBOUND" => options.upper_bound.replace(operand()?).is_some(),
                 b"SATURATE" => mem::replace(&mut options.saturates, true),
                 b"PERSIST" => mem::replace(&mut options.persists, true),
                 b"ENX" => mem::replace(&mut options.keeps_expiry, true),
                 name => {
-                    let until = Until::named(name).ok_or(SYNTAX)?;
-                    options.until.replace((until, operand()?)).is_some()
+                    let until = TtlForm::from_option(name).ok_or(SYNTAX)?;
+                    options.expiry_option.replace((until, operand()?)).is_some()
                 }
             };
-            if is_repeated || options.persists && (options.until.is_some() || options.keeps_expiry)
+            if is_repeated
+                || options.persists && (options.expiry_option.is_some() || options.keeps_expiry)
             {
                 return Err(SYNTAX);
             }
@@ -88,59 +91,59 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn bounds(&self, kind: Kind) -> Result<RangeInclusive<i128>, Failure> {
+    fn bounds(&self, kind: NumberKind) -> Result<RangeInclusive<i128>, Failure> {
         let (least, greatest) = match kind {
-            Kind::Integer => (i64::MIN.into(), i64::MAX.into()),
-            Kind::Decimal => (1 - INFINITY, INFINITY - 1),
+            NumberKind::Integer => (i64::MIN.into(), i64::MAX.into()),
+            NumberKind::Decimal => (1 - INFINITY, INFINITY - 1),
         };
-        let lower = self.lower.map_or(Ok(least), |text| kind.read(text, "LBOUND"))?;
-        let upper = self.upper.map_or(Ok(greatest), |text| kind.read(text, "UBOUND"))?;
+        let lower = self.lower_bound.map_or(Ok(least), |text| kind.parse(text, "LBOUND"))?;
+        let upper = self.upper_bound.map_or(Ok(greatest), |text| kind.parse(text, "UBOUND"))?;
         if lower > upper {
-            return Err(fixed("ERR LBOUND can't be greater than UBOUND"));
+            return Err(static_error("ERR LBOUND can't be greater than UBOUND"));
         }
         Ok(lower..=upper)
     }
 
-    /// The key's new expiry, if it is to get one.
+    /// Returns the key's new expiry, if it is to get one.
     fn expiry(&self, space: &Keyspace<'_>, key: &[u8]) -> Result<Option<u64>, Failure> {
-        match self.until {
-            None if self.keeps_expiry => Err(fixed("ERR ENX flag requires an expiration")),
+        match self.expiry_option {
+            None if self.keeps_expiry => Err(static_error("ERR ENX flag requires an expiration")),
             None => Ok(None),
             Some((until, number)) => {
-                let expiry = expiry_of(space, until, number, b"increx")?;
+                let expiry = parse_expiry(space, until, number, b"increx")?;
                 Ok((!self.keeps_expiry || space.expiry(key) == 0).then_some(expiry))
             }
         }
     }
 }
 
-impl Kind {
+impl NumberKind {
     /// Parses a number of this kind. `role`: what an error calls the number.
-    fn read(self, text: &[u8], role: &str) -> Result<i128, Failure> {
+    fn parse(self, text: &[u8], role: &str) -> Result<i128, Failure> {
         let (number, expected) = match self {
             Self::Integer => (number::integer(text).map(i128::from), "an integer or out of range"),
             Self::Decimal if number::is_infinite(text) => {
                 return Ok(if text[0] == b'-' { -INFINITY } else { INFINITY });
             }
-            Self::Decimal => (Decimal::read(text).map(Decimal::units), "a valid float"),
+            Self::Decimal => (Decimal::parse(text).map(Decimal::to_fixed_point), "a valid float"),
         };
-        number.ok_or_else(|| worded(format!("ERR {role} is not {expected}")))
+        number.ok_or_else(|| formatted(format!("ERR {role} is not {expected}")))
     }
 
     fn text(self, number: i128) -> Result<String, Failure> {
         match self {
             Self::Integer if i64::try_from(number).is_ok() => Ok(number.to_string()),
-            Self::Integer => Err(fixed("ERR applied increment would overflow")),
-            Self::Decimal => Decimal::of_units(number)
+            Self::Integer => Err(static_error("ERR applied increment would overflow")),
+            Self::Decimal => Decimal::from_fixed_point(number)
                 .map(Decimal::text)
-                .ok_or(fixed("ERR applied increment would be Infinity")),
+                .ok_or(static_error("ERR applied increment would be Infinity")),
         }
     }
 }
 
-fn finite(number: i128, role: &str) -> Result<i128, Failure> {
+fn require_finite(number: i128, role: &str) -> Result<i128, Failure> {
     if number.abs() == INFINITY {
-        return Err(worded(format!("ERR {role} cannot be Infinity")));
+        return Err(formatted(format!("ERR {role} cannot be Infinity")));
     }
     Ok(number)
 }

@@ -1,19 +1,19 @@
 //! The longest common subsequence of two values: `LCS`.
 
 use crate::calls::arguments::integer;
-use crate::calls::failure::{Failure, SYNTAX, fixed, fixed_limit};
+use crate::calls::failure::{Failure, SYNTAX, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
 /// The most pairs of bytes that are compared, which takes some ten milliseconds and 16 MiB.
-const CELLS_MAX: usize = 4 << 20;
+const TABLE_CELLS_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Options {
     length_only: bool,
     ranges: bool,
-    shortest: usize,
+    match_len_min: usize,
     with_lengths: bool,
 }
 
@@ -27,14 +27,14 @@ impl Options {
                 b"WITHMATCHLEN" => options.with_lengths = true,
                 b"MINMATCHLEN" => {
                     let number = integer(words.next().ok_or(SYNTAX)?)?;
-                    options.shortest = usize::try_from(number).unwrap_or(0);
+                    options.match_len_min = usize::try_from(number).unwrap_or(0);
                 }
                 _ => return Err(SYNTAX),
             }
         }
         if options.length_only && options.ranges {
             let text = "ERR If you want both the length and indexes, please just use IDX.";
-            return Err(fixed(text));
+            return Err(static_error(text));
         }
         Ok(options)
     }
@@ -43,25 +43,25 @@ impl Options {
 /// A run of bytes that both values have: where it begins in each, and how long it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
-    first: usize,
-    second: usize,
+    start_a: usize,
+    start_in_second: usize,
     length: usize,
 }
 
 pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     if args[1..3].iter().any(|key| space.value(key).is_err()) {
-        return Err(fixed("ERR The specified keys must contain string values"));
+        return Err(static_error("ERR The specified keys must contain string values"));
     }
     let options = Options::read(&args[3..])?;
     let value = |key| space.look_up_value(key).map(Option::unwrap_or_default);
     let (first, second) = (value(args[1])?, value(args[2])?);
-    if (first.len() + 1) * (second.len() + 1) > CELLS_MAX {
-        return Err(fixed_limit(
+    if (first.len() + 1) * (second.len() + 1) > TABLE_CELLS_MAX {
+        return Err(static_limit(
             "ERR Insufficient memory, failed allocating transient memory for LCS",
         ));
     }
     let (first, second) = (&*first.bytes(), &*second.bytes());
-    let lengths = Lengths::of(first, second);
+    let lengths = LcsTable::compute(first, second);
     let total = lengths.at(first.len(), second.len()) as usize;
     if options.length_only {
         reply.count(total);
@@ -71,17 +71,17 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let matches = lengths.matches(first, second);
     if !options.ranges {
         let runs = matches.iter().rev();
-        let common: Vec<&[u8]> = runs.map(|run| &first[run.first..][..run.length]).collect();
+        let common: Vec<&[u8]> = runs.map(|run| &first[run.start_a..][..run.length]).collect();
         reply.bulk(&common.concat());
         return Ok(());
     }
-    let long = || matches.iter().filter(|run| run.length >= options.shortest);
+    let long = || matches.iter().filter(|run| run.length >= options.match_len_min);
     reply.map(2);
     reply.bulk(b"matches");
     reply.array(long().count());
     for run in long() {
         reply.array(if options.with_lengths { 3 } else { 2 });
-        for start in [run.first, run.second] {
+        for start in [run.start_a, run.start_in_second] {
             reply.array(2);
             reply.count(start);
             reply.count(start + run.length - 1);
@@ -96,20 +96,20 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
 }
 
 /// The length of the longest common subsequence of each pair of prefixes.
-struct Lengths {
+struct LcsTable {
     cells: Vec<u32>,
     /// The cells of one row: one for each prefix of the second value.
-    row: usize,
+    row_len: usize,
 }
 
-impl Lengths {
-    fn of(first: &[u8], second: &[u8]) -> Self {
-        let row = second.len() + 1;
-        let mut lengths = Self { cells: vec![0; (first.len() + 1) * row], row };
+impl LcsTable {
+    fn compute(first: &[u8], second: &[u8]) -> Self {
+        let row_len = second.len() + 1;
+        let mut lengths = Self { cells: vec![0; (first.len() + 1) * row_len], row_len };
         for i in 1..=first.len() {
-            sunstar_meter::charge(4 + row as u64 / 2);
-            for j in 1..row {
-                lengths.cells[i * row + j] = if first[i - 1] == second[j - 1] {
+            sunstar_meter::charge(4 + row_len as u64 / 2);
+            for j in 1..row_len {
+                lengths.cells[i * row_len + j] = if first[i - 1] == second[j - 1] {
                     lengths.at(i - 1, j - 1) + 1
                 } else {
                     lengths.at(i - 1, j).max(lengths.at(i, j - 1))
@@ -120,10 +120,10 @@ impl Lengths {
     }
 
     fn at(&self, i: usize, j: usize) -> u32 {
-        self.cells[i * self.row + j]
+        self.cells[i * self.row_len + j]
     }
 
-    /// The runs of one longest subsequence, the last one first: the one that Redis finds.
+    /// Returns the runs of the same longest common subsequence that Redis finds, in reverse order.
     fn matches(&self, first: &[u8], second: &[u8]) -> Vec<Match> {
         let (mut i, mut j) = (first.len(), second.len());
         let mut matches: Vec<Match> = Vec::new();
@@ -131,10 +131,10 @@ impl Lengths {
             if first[i - 1] == second[j - 1] {
                 (i, j) = (i - 1, j - 1);
                 match matches.last_mut() {
-                    Some(run) if (run.first, run.second) == (i + 1, j + 1) => {
-                        *run = Match { first: i, second: j, length: run.length + 1 };
+                    Some(run) if (run.start_a, run.start_in_second) == (i + 1, j + 1) => {
+                        *run = Match { start_a: i, start_in_second: j, length: run.length + 1 };
                     }
-                    _ => matches.push(Match { first: i, second: j, length: 1 }),
+                    _ => matches.push(Match { start_a: i, start_in_second: j, length: 1 }),
                 }
             } else if self.at(i - 1, j) > self.at(i, j - 1) {
                 i -= 1;

@@ -10,13 +10,13 @@ mod storing;
 
 use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::StringCommand;
-use sunstar_store::slots::AHEAD;
+use sunstar_store::slots::BATCH;
 use sunstar_store::string::Text;
 
-use self::options::{Condition, Options};
+use self::options::{Options, SetCondition};
 use self::storing::store;
-use super::keys::lifetimes::{Until, expiry_of};
-use crate::calls::failure::{NOT_AN_INTEGER, fixed, fixed_limit};
+use super::keys::lifetimes::{TtlForm, parse_expiry};
+use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Handler, Outcome, number};
@@ -27,7 +27,7 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
         StringCommand::DECR
         | StringCommand::DECRBY
         | StringCommand::INCR
-        | StringCommand::INCRBY => numbers::count,
+        | StringCommand::INCRBY => numbers::increment,
         StringCommand::DELEX => comparison::delex,
         StringCommand::DELIFEQ => comparison::delifeq,
         StringCommand::DIGEST => comparison::digest,
@@ -36,7 +36,7 @@ pub(super) const fn handler(id: StringCommand) -> Handler {
         StringCommand::GETEX => getex,
         StringCommand::GETRANGE | StringCommand::SUBSTR => getrange,
         StringCommand::GETSET => getset,
-        StringCommand::INCRBYFLOAT => numbers::count_decimal,
+        StringCommand::INCRBYFLOAT => numbers::increment_decimal,
         StringCommand::INCREX => increx::increx,
         StringCommand::LCS => lcs::lcs,
         StringCommand::MGET => mget,
@@ -61,9 +61,11 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.check_length(value.len())?;
     let refused = match options.condition {
         None => false,
-        Some(Condition::Absent) => space.has(key),
-        Some(Condition::Present) => !space.has(key),
-        Some(Condition::Compares(how)) => !how.holds(space.value(key)?, options.operand)?,
+        Some(SetCondition::Absent) => space.contains(key),
+        Some(SetCondition::Present) => !space.contains(key),
+        Some(SetCondition::Compares(how)) => {
+            !how.holds(space.value(key)?, options.comparison_operand)?
+        }
     };
     if options.get {
         reply.maybe_text(space.look_up_value(key)?);
@@ -73,14 +75,14 @@ fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
         reply.ok();
     }
     if !refused {
-        store(space, key, value, expiry, options.keep);
+        store(space, key, value, expiry, options.keep_ttl);
     }
     Ok(())
 }
 
 fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     space.check_length(args[2].len())?;
-    let there = space.has(args[1]);
+    let there = space.contains(args[1]);
     if !there {
         space.put(args[1], args[2], 0);
     }
@@ -89,7 +91,7 @@ fn setnx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 fn setex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let expiry = expiry_of(space, Until::of_command(args.id()), args[2], args[0])?;
+    let expiry = parse_expiry(space, TtlForm::for_command(args.id()), args[2], args[0])?;
     space.check_length(args[3].len())?;
     store(space, args[1], args[3], Some(expiry), false);
     reply.ok();
@@ -111,7 +113,7 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::read(space, args, 2)?;
-    if space.has_corrected_replies() && space.value(args[1])?.is_none() {
+    if space.uses_redis_reply_fixes() && space.value(args[1])?.is_none() {
         // An absent key gives null, even if the expiry is invalid.
         reply.maybe_text(space.look_up_value(args[1])?);
         return Ok(());
@@ -130,27 +132,27 @@ fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome
 }
 
 fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let bytes = args[1..].iter().map(|key| space.length(key).unwrap_or(0) + 16);
-    let is_long = space.owner.is_some();
+    let bytes = args[1..].iter().map(|key| space.string_len(key).unwrap_or(0) + 16);
+    let is_long = space.owner_id.is_some();
     if !is_long && bytes.sum::<usize>() > CALL_REPLY_MAX {
-        return Err(fixed_limit("ERR the values together exceed what one reply may hold"));
+        return Err(static_limit("ERR the values together exceed what one reply may hold"));
     }
     reply.array(args.len() - 1);
     for (at, key) in args[1..].iter().enumerate() {
-        if at.is_multiple_of(AHEAD) {
+        if at.is_multiple_of(BATCH) {
             space.prefetch(args[1 + at..].iter().copied());
         }
         reply.maybe_text(space.look_up_value(key).unwrap_or(None));
         if is_long {
-            reply.check()?;
+            reply.check_size()?;
         }
     }
     Ok(())
 }
 
 fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let length = space.length(args[1])? + args[2].len();
-    space.check_extension(length)?;
+    let length = space.string_len(args[1])? + args[2].len();
+    space.check_extended_length(length)?;
     space.append(args[1], args[2]);
     reply.count(length);
     Ok(())
@@ -166,18 +168,18 @@ fn getrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let end = number::integer(args[3]).ok_or(NOT_AN_INTEGER)?;
     let value = space.look_up_value(args[1])?.unwrap_or_default();
     let range = range_of((start, end), value.len());
-    reply.text(value, range.map_or(0..0, |(first, last)| first..last + 1));
+    reply.bulk_range(value, range.map_or(0..0, |(first, last)| first..last + 1));
     Ok(())
 }
 
-/// The first and the last index among `length` that `start` and `end` mean, each counted from the end if it is negative;
-/// `None` if the range is empty.
+/// Returns the first and the last index among `length` that `start` and `end` mean, each counted from the end if it is
+/// negative; `None` if the range is empty.
 pub(super) fn range_of((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
-    if start < 0 && end < 0 && start > end { None } else { nearest_range((start, end), length) }
+    if start < 0 && end < 0 && start > end { None } else { clamped_range((start, end), length) }
 }
 
-/// Like [`range_of`], but a number before the first index means that index, whatever the other number is.
-pub(super) fn nearest_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
+/// Like [`range_of`], but clamps both indexes before comparing them, so two indexes before the start select index 0.
+pub(super) fn clamped_range((start, end): (i64, i64), length: usize) -> Option<(usize, usize)> {
     let count = i64::try_from(length).expect("fits into memory");
     let from_end = |at: i64| if at < 0 { at.saturating_add(count).max(0) } else { at };
     let (first, last) = (from_end(start), from_end(end).min(count - 1));
@@ -187,12 +189,12 @@ pub(super) fn nearest_range((start, end): (i64, i64), length: usize) -> Option<(
 
 fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = number::integer(args[2]).ok_or(NOT_AN_INTEGER)?;
-    let offset = usize::try_from(offset).map_err(|_| fixed("ERR offset is out of range"))?;
+    let offset = usize::try_from(offset).map_err(|_| static_error("ERR offset is out of range"))?;
     space.value(args[1])?;
     if !args[3].is_empty() {
-        space.check_extension(offset.saturating_add(args[3].len()))?;
+        space.check_extended_length(offset.saturating_add(args[3].len()))?;
         space.write_at(args[1], offset, args[3]);
     }
-    reply.count(space.length(args[1])?);
+    reply.count(space.string_len(args[1])?);
     Ok(())
 }

@@ -1,48 +1,48 @@
-//! Values that are numbers.
+//! The increment and decrement commands on numeric strings.
 
 use sunstar_commands::Id;
 use sunstar_store::string::Text;
 
-use crate::calls::failure::{NOT_A_FLOAT, NOT_AN_INTEGER, fixed};
+use crate::calls::failure::{NOT_A_FLOAT, NOT_AN_INTEGER, static_error};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::number::{self, Decimal};
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome};
 
-/// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
-pub(super) fn count(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+/// Handles `INCR`, `DECR`, `INCRBY` and `DECRBY`.
+pub(super) fn increment(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let by = args.get(2).map_or(Some(1), |by| number::integer(by)).ok_or(NOT_AN_INTEGER)?;
     let by = if matches!(args.id(), Id::DECR | Id::DECRBY) {
-        by.checked_neg().ok_or(fixed("ERR decrement would overflow"))?
+        by.checked_neg().ok_or(static_error("ERR decrement would overflow"))?
     } else {
         by
     };
     let held = space.value(args[1])?.map_or(Some(0), |text| number::integer(text.short()?));
     let held = held.ok_or(NOT_AN_INTEGER)?;
-    let overflow = fixed("ERR increment or decrement would overflow");
+    let overflow = static_error("ERR increment or decrement would overflow");
     let sum = held.checked_add(by).ok_or(overflow)?;
-    space.put_keeping(args[1], sum.to_string().as_bytes());
+    space.put_keeping_ttl(args[1], sum.to_string().as_bytes());
     reply.integer(sum);
     Ok(())
 }
 
-/// `INCRBYFLOAT`: see [`Decimal`].
-pub(super) fn count_decimal(
+/// Handles `INCRBYFLOAT`: see [`Decimal`].
+pub(super) fn increment_decimal(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
     // `None` stands for an infinite number.
-    let read = |text: &[u8]| match Decimal::read(text) {
-        None if !(space.has_corrected_replies() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
+    let read = |text: &[u8]| match Decimal::parse(text) {
+        None if !(space.uses_redis_reply_fixes() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
         number => Ok(number),
     };
     let held = space.value(args[1])?.map_or(Some(&b"0"[..]), Text::short);
     let held = read(held.ok_or(NOT_A_FLOAT)?)?;
     let by = read(args[2])?;
     let sum = held.zip(by).and_then(|(held, by)| held.plus(by));
-    let sum = sum.ok_or(fixed("ERR increment would produce NaN or Infinity"))?.text();
-    space.put_keeping(args[1], sum.as_bytes());
+    let sum = sum.ok_or(static_error("ERR increment would produce NaN or Infinity"))?.text();
+    space.put_keeping_ttl(args[1], sum.as_bytes());
     reply.bulk(sum.as_bytes());
     Ok(())
 }

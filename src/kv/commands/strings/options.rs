@@ -7,30 +7,30 @@ use crate::calls::Args;
 use crate::calls::failure::{Failure, SYNTAX};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::words::Keyword;
-use crate::commands::keys::lifetimes::{Until, expiry_of};
+use crate::commands::keys::lifetimes::{TtlForm, parse_expiry};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Options<'a> {
-    pub(super) condition: Option<Condition>,
-    /// What [`Condition::Compares`] compares with.
-    pub(super) operand: &'a [u8],
+    pub(super) condition: Option<SetCondition>,
+    /// The value or digest for a [`SetCondition::Compares`].
+    pub(super) comparison_operand: &'a [u8],
     pub(super) get: bool,
-    pub(super) keep: bool,
+    pub(super) keep_ttl: bool,
     pub(super) persist: bool,
-    /// The expiry, and the two words that give it.
-    pub(super) until: Option<(Until, [&'a [u8]; 2])>,
+    /// The expiry option's format, and its two arguments (such as `EX` and `10`).
+    pub(super) expiry: Option<(TtlForm, [&'a [u8]; 2])>,
 }
 
-/// What must hold of a key for it to be set.
+/// The condition under which a key is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(super) enum SetCondition {
     Absent,
     Present,
     Compares(Comparison),
 }
 
 impl<'a> Options<'a> {
-    /// Reads the arguments from `first` on. Of an option that is repeated, the last one counts.
+    /// Parses the options from argument `first` on. If an option is repeated, the last value wins.
     pub(super) fn read(
         space: &Keyspace<'_>,
         args: Args<'a>,
@@ -39,22 +39,24 @@ impl<'a> Options<'a> {
         let (mut options, mut words) = (Self::default(), args.all[first..].iter().copied());
         let (is_set, stores) = (args.id() == Id::SET, args.id() != Id::GETEX);
         while let Some(word) = words.next() {
-            match &*Keyword::of(word) {
-                b"NX" if stores => options.require(Condition::Absent)?,
-                b"XX" if stores => options.require(Condition::Present)?,
+            match &*Keyword::new(word) {
+                b"NX" if stores => options.set_condition(SetCondition::Absent)?,
+                b"XX" if stores => options.set_condition(SetCondition::Present)?,
                 b"GET" if is_set => options.get = true,
-                b"KEEPTTL" if stores && options.until.is_none() => options.keep = true,
-                b"PERSIST" if !stores && options.until.is_none() => options.persist = true,
-                name if let Some(until) = Until::named(name) => {
-                    let clashes = |(held, _)| held != until || !space.has_corrected_replies();
-                    if options.keep || options.persist || options.until.is_some_and(clashes) {
+                b"KEEPTTL" if stores && options.expiry.is_none() => options.keep_ttl = true,
+                b"PERSIST" if !stores && options.expiry.is_none() => options.persist = true,
+                name if let Some(until) = TtlForm::from_option(name) => {
+                    let clashes = |(held, _)| held != until || !space.uses_redis_reply_fixes();
+                    if options.keep_ttl || options.persist || options.expiry.is_some_and(clashes) {
                         return Err(SYNTAX);
                     }
-                    options.until = Some((until, [word, words.next().ok_or(SYNTAX)?]));
+                    options.expiry = Some((until, [word, words.next().ok_or(SYNTAX)?]));
                 }
                 name if is_set && space.rules().has_newer_options() => {
-                    options.require(Condition::Compares(Comparison::named(name).ok_or(SYNTAX)?))?;
-                    options.operand = words.next().ok_or(SYNTAX)?;
+                    options.set_condition(SetCondition::Compares(
+                        Comparison::parse(name).ok_or(SYNTAX)?,
+                    ))?;
+                    options.comparison_operand = words.next().ok_or(SYNTAX)?;
                 }
                 _ => return Err(SYNTAX),
             }
@@ -62,12 +64,12 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    fn require(&mut self, condition: Condition) -> Result<(), Failure> {
+    fn set_condition(&mut self, condition: SetCondition) -> Result<(), Failure> {
         if *self.condition.get_or_insert(condition) == condition { Ok(()) } else { Err(SYNTAX) }
     }
 
-    /// The expiry in log time, if one is given. `name`: the command's name, for an error.
+    /// Returns the expiry in log time, if one is given. `name`: the command's name, for an error.
     pub(super) fn expiry(&self, space: &Keyspace<'_>, name: &[u8]) -> Result<Option<u64>, Failure> {
-        self.until.map(|(until, [_, number])| expiry_of(space, until, number, name)).transpose()
+        self.expiry.map(|(until, [_, number])| parse_expiry(space, until, number, name)).transpose()
     }
 }

@@ -1,21 +1,21 @@
 //! `MSET`, `MSETNX` and `MSETEX`, which set all of their keys or none.
 
 use sunstar_commands::Id;
-use sunstar_store::slots::AHEAD;
+use sunstar_store::slots::BATCH;
 
-use super::options::{Condition, Options};
+use super::options::{Options, SetCondition};
 use super::storing::store;
 use crate::calls::arguments::magnitude;
-use crate::calls::failure::{Failure, fixed, wrong_arity};
+use crate::calls::failure::{Failure, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, number};
 
-/// The latest expiry, because `TTL` and its kin compute with signed numbers.
-const EXPIRY_MAX: u64 = i64::MAX.cast_unsigned();
+/// The maximum expiry, because `TTL` and related commands compute with signed numbers.
+const EXPIRY_MS_MAX: u64 = i64::MAX.cast_unsigned();
 
 /// The checked arguments of `MSET`, `MSETNX` or `MSETEX`.
-pub(crate) struct Assignments<'a> {
+pub(crate) struct MsetArgs<'a> {
     /// Keys and their values.
     pub(crate) pairs: &'a [[&'a [u8]; 2]],
     id: Id,
@@ -24,52 +24,52 @@ pub(crate) struct Assignments<'a> {
 }
 
 pub(super) fn set(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let all = Assignments::read(space, args)?;
+    let all = MsetArgs::parse(space, args)?;
     all.pairs.iter().try_for_each(|[_, value]| space.check_length(value.len()))?;
-    let holds = |wanted| all.pairs.iter().all(|[key, _]| space.has(key) == wanted);
+    let holds = |wanted| all.pairs.iter().all(|[key, _]| space.contains(key) == wanted);
     let is_allowed = all.must_exist().is_none_or(holds);
     let first_now = space.now();
     for (at, &[key, value]) in all.pairs.iter().enumerate().filter(|_| is_allowed) {
-        if at.is_multiple_of(AHEAD) {
+        if at.is_multiple_of(BATCH) {
             space.prefetch(all.pairs[at..].iter().map(|&[key, _]| key));
         }
-        // A slot that has moved keeps its own time.
+        // A migrated slot has its own clock offset, so the expiry is converted for each key.
         let expiry = all.expiry.map(|it| {
-            it.saturating_add_signed(space.at_key(key).now() - first_now).min(EXPIRY_MAX)
+            it.saturating_add_signed(space.set_slot(key).now() - first_now).min(EXPIRY_MS_MAX)
         });
-        store(space, key, value, expiry, all.options.keep);
+        store(space, key, value, expiry, all.options.keep_ttl);
     }
     all.write_reply(is_allowed, reply);
     Ok(())
 }
 
-impl<'a> Assignments<'a> {
-    pub(crate) fn read(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
+impl<'a> MsetArgs<'a> {
+    pub(crate) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Result<Self, Failure> {
         let id = args.id();
         let (pairs, options) = if id == Id::MSETEX {
             let count = number::integer(args[1]).filter(|it| (1..=i32::MAX.into()).contains(it));
-            let count = magnitude(count.ok_or(fixed("ERR invalid numkeys value"))?);
+            let count = magnitude(count.ok_or(static_error("ERR invalid numkeys value"))?);
             let pairs = args.all[2..].as_chunks().0.get(..count);
-            let pairs = pairs.ok_or(fixed("ERR wrong number of key-value pairs"))?;
+            let pairs = pairs.ok_or(static_error("ERR wrong number of key-value pairs"))?;
             (pairs, Options::read(space, args, 2 + 2 * count)?)
         } else {
             let (pairs, []) = args.all[1..].as_chunks() else { return Err(wrong_arity(args[0])) };
-            let condition = (id == Id::MSETNX).then_some(Condition::Absent);
+            let condition = (id == Id::MSETNX).then_some(SetCondition::Absent);
             (pairs, Options { condition, ..Options::default() })
         };
         Ok(Self { pairs, id, options, expiry: options.expiry(space, args[0])? })
     }
 
-    /// Whether all keys must exist, or none may; `None` if it does not matter.
+    /// Returns whether all keys must exist, or none may; `None` if it does not matter.
     pub(crate) fn must_exist(&self) -> Option<bool> {
-        self.options.condition.map(|condition| condition == Condition::Present)
+        self.options.condition.map(|condition| condition == SetCondition::Present)
     }
 
-    /// The options with which `SET` gives one key the same lifetime.
-    pub(crate) fn lifetime(&self) -> &[&'a [u8]] {
-        match &self.options.until {
+    /// Returns the `SET` options that give a single key this command's TTL.
+    pub(crate) fn ttl_options(&self) -> &[&'a [u8]] {
+        match &self.options.expiry {
             Some((_, words)) => words,
-            None if self.options.keep => &[b"KEEPTTL"],
+            None if self.options.keep_ttl => &[b"KEEPTTL"],
             None => &[],
         }
     }

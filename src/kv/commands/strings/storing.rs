@@ -1,8 +1,8 @@
-//! Sets a string together with its lifetime.
+//! Stores a string together with its TTL.
 
 use crate::calls::keyspace::Keyspace;
 
-/// Sets a key until `expiry`, or removes it if that has passed. Without one, the key `keeps` the expiry that it has, or gets none.
+/// Sets a key with `expiry`, or removes it if that has passed. Without `expiry`, the old TTL is kept only if `keeps`.
 #[inline]
 pub(super) fn store(
     space: &mut Keyspace<'_>,
@@ -14,10 +14,10 @@ pub(super) fn store(
     match expiry {
         Some(expiry) if expiry <= space.now_ms() => {
             space.remove(key);
-            space.unmark(key);
+            space.remove_watch_mark(key);
         }
         Some(expiry) => space.put(key, value, expiry),
-        None if keeps => space.put_keeping(key, value),
+        None if keeps => space.put_keeping_ttl(key, value),
         None => space.put(key, value, 0),
     }
 }

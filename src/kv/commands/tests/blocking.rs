@@ -1,14 +1,14 @@
-//! Who is served, when, and who is passed over.
+//! Tests which blocked clients are served or skipped, and in what order.
 
 use super::*;
 
-fn wait(host: &mut Host, step: &str) {
-    let reply = host.say(&format!("BLOCK {step}"));
+fn assert_blocks(host: &mut Host, step: &str) {
+    let reply = host.send(&format!("BLOCK {step}"));
     assert!(reply.starts_with("+WAITING "), "{step}: {reply}");
 }
 
 #[test]
-fn a_push_serves_the_longest_waiters_and_their_records_go() {
+fn push_serves_oldest_waiters_and_removes_their_records() {
     let mut host = Host::new();
     for step in [
         "START 1 BLPOP {t}b {t}a 0",
@@ -16,13 +16,13 @@ fn a_push_serves_the_longest_waiters_and_their_records_go() {
         "START 3 BRPOP {t}a 0",
         "START 4 BLPOP {t}a 0",
     ] {
-        wait(&mut host, step);
+        assert_blocks(&mut host, step);
     }
-    wait(&mut host, "RENEW 1 BLPOP {t}b {t}a 0");
+    assert_blocks(&mut host, "RENEW 1 BLPOP {t}b {t}a 0");
     let mut host = host.restored();
-    host.script("BLOCK CANCEL 2 BLPOP {t}a 0 => +CANCELLED\nRPUSH {t}a x y => :2");
-    assert_eq!(host.machine.take_served().len(), 2);
-    host.script(
+    host.assert_replies("BLOCK CANCEL 2 BLPOP {t}a 0 => +CANCELLED\nRPUSH {t}a x y => :2");
+    assert_eq!(host.machine.take_wakeups().len(), 2);
+    host.assert_replies(
         "COUNTSLOT => :0
          RPUSH {t}b z => :1
          LPOP {t}b => $1 z
@@ -37,52 +37,52 @@ fn a_push_serves_the_longest_waiters_and_their_records_go() {
 #[test]
 fn waiters_see_only_the_end_of_a_transaction_and_may_serve_each_other() {
     let mut host = Host::new();
-    wait(&mut host, "START 1 BLPOP {t}b 0");
-    wait(&mut host, "START 2 BRPOPLPUSH {t}a {t}b 0");
+    assert_blocks(&mut host, "START 1 BLPOP {t}b 0");
+    assert_blocks(&mut host, "START 2 BRPOPLPUSH {t}a {t}b 0");
     let calls = ["RPUSH {t}a x", "DEL {t}a", "BLPOP {t}a 0", "ZADD {t}a 1 m"]
         .map(|it| call_of(it.split(' ')));
     assert_eq!(
         host.call(&[&[b"EXEC".to_vec(), b"0".to_vec()][..], &calls].concat()),
         "*4 :1 :1 *-1 :1"
     );
-    wait(&mut host, "RENEW 2 BRPOPLPUSH {t}a {t}b 0");
-    host.script("RPUSH {t}c y => :1\nRENAME {t}c {t}a => +OK\nBLOCK RENEW 1 BLPOP {t}b 0 => *2 $4 {t}b $1 y");
+    assert_blocks(&mut host, "RENEW 2 BRPOPLPUSH {t}a {t}b 0");
+    host.assert_replies("RPUSH {t}c y => :1\nRENAME {t}c {t}a => +OK\nBLOCK RENEW 1 BLPOP {t}b 0 => *2 $4 {t}b $1 y");
 }
 
 #[test]
-fn nothing_is_popped_for_a_waiter_without_a_lease_until_it_returns() {
+fn waiter_without_lease_is_not_served_until_renewed() {
     let losses: [fn(&mut Host); 2] =
         [|host| host.now_ms += 3_000, |host| host.machine.suspend_waiter(slot(), b"1")];
     for lose in losses {
         let mut host = Host::new();
-        wait(&mut host, "START 1 BZPOPMIN {t}a 0");
+        assert_blocks(&mut host, "START 1 BZPOPMIN {t}a 0");
         lose(&mut host);
-        host.script("ZADD {t}a 2 m => :1\nZCARD {t}a => :1\nBLOCK RENEW 1 BZPOPMIN {t}a 0 => *3 $4 {t}a $1 m ,2");
+        host.assert_replies("ZADD {t}a 2 m => :1\nZCARD {t}a => :1\nBLOCK RENEW 1 BZPOPMIN {t}a 0 => *3 $4 {t}a $1 m ,2");
     }
 }
 
 #[test]
 fn a_wait_ends_at_its_timeout_and_an_abandoned_one_is_forgotten() {
     let mut host = Host::new();
-    wait(&mut host, "START 1 BLMOVE {t}a {t}b LEFT LEFT 0.5");
-    wait(&mut host, "START 2 BLPOP {t}a 0");
+    assert_blocks(&mut host, "START 1 BLMOVE {t}a {t}b LEFT LEFT 0.5");
+    assert_blocks(&mut host, "START 2 BLPOP {t}a 0");
     host.now_ms += 500;
-    wait(&mut host, "RENEW 1 BLMOVE {t}a {t}b LEFT LEFT 0.5");
+    assert_blocks(&mut host, "RENEW 1 BLMOVE {t}a {t}b LEFT LEFT 0.5");
     host.now_ms += 1;
-    assert_eq!(host.say("BLOCK RENEW 1 BLMOVE {t}a {t}b LEFT LEFT 0.5"), "*-1");
+    assert_eq!(host.send("BLOCK RENEW 1 BLMOVE {t}a {t}b LEFT LEFT 0.5"), "*-1");
     host.now_ms += 60_000;
-    assert!(host.say("BLOCK RENEW 2 BLPOP {t}a 0").starts_with("-UNCERTAIN"));
+    assert!(host.send("BLOCK RENEW 2 BLPOP {t}a 0").starts_with("-UNCERTAIN"));
     assert_eq!(host.machine.content_hash(), 0);
 }
 
 #[test]
-fn copies_of_a_once_take_one_element_between_them() {
+fn duplicates_of_a_blocked_once_pop_only_one_element() {
     let (mut host, once) = (Host::new(), "ONCE {t}a 1000-7-1 1 BLPOP {t}a 0");
-    wait(&mut host, &format!("START lost {once}"));
-    wait(&mut host, &format!("START resent {once}"));
-    host.say("RPUSH {t}a x y");
+    assert_blocks(&mut host, &format!("START lost {once}"));
+    assert_blocks(&mut host, &format!("START resent {once}"));
+    host.send("RPUSH {t}a x y");
     for step in ["RENEW resent", "START again"] {
-        assert_eq!(host.say(&format!("BLOCK {step} {once}")), "*2 $4 {t}a $1 x");
+        assert_eq!(host.send(&format!("BLOCK {step} {once}")), "*2 $4 {t}a $1 x");
     }
-    assert_eq!(host.say("LRANGE {t}a 0 -1"), "*1 $1 y");
+    assert_eq!(host.send("LRANGE {t}a 0 -1"), "*1 $1 y");
 }

@@ -1,4 +1,4 @@
-//! Collections in the machine. `tests/system/likeness` compares the commands' replies with Redis'.
+//! Tests of collections in the state machine. `tests/system/likeness` compares the commands' replies with Redis'.
 
 use sunstar_base::hex_dump;
 
@@ -13,7 +13,7 @@ fn fill(host: &mut Host, command: &str, numbers: std::ops::Range<u32>) -> String
     host.call(&words.collect::<Vec<_>>())
 }
 
-fn pieces(mut round: SlotPieces) -> Vec<Vec<u8>> {
+fn collect_chunks(mut round: SlotPieces) -> Vec<Vec<u8>> {
     std::iter::from_fn(|| round.next_piece(2_000)).collect()
 }
 
@@ -44,8 +44,8 @@ fn random_write(host: &mut Host, rng: &mut fastrand::Rng) {
 fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
     for seed in 0..4 {
         let (mut rng, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
-        let mut taker = Machine::of_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
-        let arrival = taker.begin_arrival(slot()).unwrap();
+        let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
+        let arrival = taker.begin_import(slot()).unwrap();
         let (mut backup, mut earlier, mut next) =
             (SlotContent::new(slot()), host.machine.export(slot()).unwrap(), 0);
         for _ in 0..12 {
@@ -60,8 +60,8 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
                 "seed {seed}"
             );
             let later = host.machine.export(slot()).unwrap();
-            for piece in pieces(later.changes_since(&earlier, arrival, next)) {
-                next = taker.take_piece(&piece).unwrap().next;
+            for piece in collect_chunks(later.changes_since(&earlier, arrival, next)) {
+                next = taker.import_chunk(&piece).unwrap().next;
                 backup.apply(&piece).unwrap();
             }
             for database in 0..3 {
@@ -72,15 +72,16 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
             }
             assert_eq!(
                 (taker.content_hash(), taker.bytes()),
-                (later.content_hash(), later.clone().counted_by(taker.rules()).bytes()),
+                (later.content_hash(), later.clone().with_rules(taker.rules()).bytes()),
                 "seed {seed}"
             );
             earlier = later;
         }
         assert_eq!(taker.version(), ClusterVersion::SIXTH, "it has taken packed entries");
-        let (export, mut target, mut sum) = (backup.to_restore(1, None), Host::new(), 0_u64);
-        for piece in pieces(export.contents(Index::ZERO)) {
-            sum = sum.wrapping_add(PieceSummary::of(&piece).unwrap().puts);
+        let (export, mut target, mut sum) =
+            (backup.export_for_restore(1, None), Host::new(), 0_u64);
+        for piece in collect_chunks(export.contents(Index::ZERO)) {
+            sum = sum.wrapping_add(PieceSummary::parse(&piece).unwrap().put_hash);
             assert!(
                 target.call(&[&b"LOADSLOT"[..], b"0", &piece]).starts_with("*3"),
                 "seed {seed}"
@@ -91,80 +92,80 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
 }
 
 #[test]
-fn collections_exist_from_the_third_version_on() {
-    let mut old = Host::of_version(ClusterVersion::SECOND);
+fn collections_require_cluster_version_3() {
+    let mut old = Host::at_version(ClusterVersion::SECOND);
     for command in
         ["LPUSH {t}a 1", "HLEN {t}a", "IN 1 GET {t}a", "ACROSS GET a", "BLOCK START 1 BLPOP {t}a 0"]
     {
-        assert!(old.say(command).starts_with("-ERR unknown command"), "{command}");
+        assert!(old.send(command).starts_with("-ERR unknown command"), "{command}");
     }
 }
 
 #[test]
 fn commands_for_strings_leave_a_collection_alone() {
     let (mut host, key) = (Host::new(), &b"{t}a"[..]);
-    host.say("SADD {t}a 1");
+    host.send("SADD {t}a 1");
     let commands = "GET @;GETDEL @;GETEX @ EX 1;GETSET @ x;SET @ x GET;APPEND @ x;INCR @;INCRBYFLOAT @ 1;\
         SETRANGE @ 0 x;SETBIT @ 1 1;BITFIELD @ SET u8 0 1;BITOP NOT @ @;LPUSH @ 1;ZADD @ 1 a";
     for command in commands.split(';') {
-        assert_eq!(host.say(&command.replace('@', "{t}a")), WRONG_TYPE, "{command}");
+        assert_eq!(host.send(&command.replace('@', "{t}a")), WRONG_TYPE, "{command}");
     }
     let swap = Operation::CompareAndSet { key, expected: None, value: b"x" };
     for operation in
         [swap, Operation::Append { key, value: b"x" }, Operation::Increment { key, delta: 1 }]
     {
-        assert_eq!(host.entry(operation).status, Status::WrongType);
+        assert_eq!(host.apply(operation).status, Status::WrongType);
     }
-    host.restored().script(
+    host.restored().assert_replies(
         "MGET {t}a => *1 _\nSMEMBERS {t}a => ~1 $1 1\nSET {t}a x => +OK\nTYPE {t}a => +string",
     );
 }
 
 #[test]
-fn only_a_change_gives_a_new_version() {
+fn key_version_changes_only_when_the_collection_does() {
     for size in [5, 900] {
         let mut host = Host::new();
         fill(&mut host, "SADD {t}a", 0..size);
-        let version = host.say("VERSION {t}a");
-        host.script("SADD {t}a 1 => :0\nSREM {t}a x => :0\nSPOP {t}a 0 => ~0");
-        assert_eq!(host.say("VERSION {t}a"), version);
-        host.say("SREM {t}a 1");
-        assert_ne!(host.say("VERSION {t}a"), version);
+        let version = host.send("VERSION {t}a");
+        host.assert_replies("SADD {t}a 1 => :0\nSREM {t}a x => :0\nSPOP {t}a 0 => ~0");
+        assert_eq!(host.send("VERSION {t}a"), version);
+        host.send("SREM {t}a 1");
+        assert_ne!(host.send("VERSION {t}a"), version);
     }
 }
 
 #[test]
-fn what_is_too_much_is_refused_and_changes_nothing() {
-    let (mut host, element) = (Host::of_version(ClusterVersion::THIRD), "x".repeat(1 << 20));
+fn commands_over_a_limit_fail_without_effect() {
+    let (mut host, element) = (Host::at_version(ClusterVersion::THIRD), "x".repeat(1 << 20));
     host.call(&["RPUSH", "{t}a", &element, &element, "y"]);
     for command in ["LRANGE {t}a 0 -1", "LPOP {t}a 2", "DUMP {t}a"] {
-        assert!(host.say(command).starts_with("-ERR the reply would exceed"), "{command}");
+        assert!(host.send(command).starts_with("-ERR the reply would exceed"), "{command}");
     }
     let call = call_of(["RPUSH", "{t}a", &(element + "x")]);
     assert_eq!(
-        host.entry(Operation::Call { slot: slot(), call: &call }).status,
+        host.apply(Operation::Call { slot: slot(), call: &call }).status,
         Status::ValueTooLarge
     );
-    assert_eq!(host.restored().say("LLEN {t}a"), ":3");
+    assert_eq!(host.restored().send("LLEN {t}a"), ":3");
     fill(&mut host, "SADD {t}s", 0..1_000);
-    assert!(host.say(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
-    assert!(host.say("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
-    // Now the meter bounds the time, and the limits on elements only the memory.
-    host.machine.raise(ClusterVersion::FOURTH);
-    assert_eq!(host.say(&format!("SUNIONSTORE {{t}}u{}", " {t}s".repeat(501))), ":1000");
+    assert!(host.send(&format!("SUNION{}", " {t}s".repeat(501))).starts_with("-ERR too much work"));
+    assert!(host.send("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
+    // From cluster version 4 on, the work meter limits a command's time, so the element limits only bound its memory.
+    host.machine.raise_version(ClusterVersion::FOURTH);
+    assert_eq!(host.send(&format!("SUNIONSTORE {{t}}u{}", " {t}s".repeat(501))), ":1000");
     assert!(
-        host.say(&format!("SUNION{}", " {t}s".repeat(4_001))).starts_with("-ERR too much work")
+        host.send(&format!("SUNION{}", " {t}s".repeat(4_001))).starts_with("-ERR too much work")
     );
-    assert!(host.say("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
+    assert!(host.send("SRANDMEMBER {t}s -9000000000").starts_with("-ERR too much work"));
 }
 
 #[test]
-fn a_large_collection_is_freed_in_steps_whoever_holds_it_last() {
+fn large_collection_is_freed_incrementally_by_its_last_owner() {
     for command in ["DEL {t}a", "SET {t}a x", "LTRIM {t}a 0 0", "PEXPIRE {t}a 0", "FLUSHSLOT"] {
         let mut host = Host::new();
         fill(&mut host, "RPUSH {t}a", 0..30_000);
         let snapshot = host.machine.snapshot();
-        host.say(command);
+        host.send(command);
         assert!(!host.machine.reclaim(10), "{command}");
         drop(snapshot);
         assert!(host.machine.unreclaimed_keys() > 0, "{command}");
@@ -183,34 +184,34 @@ fn every_type_survives_dump_and_restore() {
         let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
         let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
         assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}b", b"70", payload]), "+OK");
-        assert_eq!((host.say("DUMP {t}b"), host.say("PTTL {t}b")), (text(&reply), ":70".into()));
+        assert_eq!((host.send("DUMP {t}b"), host.send("PTTL {t}b")), (text(&reply), ":70".into()));
     }
 }
 
 #[test]
-fn the_example_of_the_schema_is_what_is_written() {
+fn encoding_matches_the_schema_example() {
     let mut host = Host::new();
     for command in ["RPUSH {t}l a b", "HSET {t}h f v", "ZADD {t}z 1.5 m"] {
-        host.say(command);
+        host.send(command);
     }
     fill(&mut host, "RPUSH {t}q", 0..600);
-    host.say("LTRIM {t}q 0 1");
-    let piece = pieces(host.machine.export(slot()).unwrap().contents(Index::ZERO)).concat();
+    host.send("LTRIM {t}q 0 1");
+    let piece = collect_chunks(host.machine.export(slot()).unwrap().contents(Index::ZERO)).concat();
     expect_test::expect_file!["../../../../schema/collections.hex"]
         .assert_eq(&hex_dump::of(&piece));
 }
 
 #[test]
-fn collections_without_streams_raise_their_receiver_to_version_3_only() {
+fn importing_collections_without_streams_needs_only_version_3() {
     let mut host = Host::new();
     for command in ["RPUSH {t}list", "SADD {t}set"] {
         fill(&mut host, command, 0..1_000);
     }
-    host.script("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
-    let mut taker = Machine::of_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
-    let arrival = taker.begin_arrival(slot()).unwrap();
-    for piece in pieces(host.machine.export(slot()).unwrap().contents(arrival)) {
-        taker.take_piece(&piece).unwrap();
+    host.assert_replies("HSET {t}hash f v => :1\nZADD {t}sorted 1 m => :1");
+    let mut taker = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
+    let arrival = taker.begin_import(slot()).unwrap();
+    for piece in collect_chunks(host.machine.export(slot()).unwrap().contents(arrival)) {
+        taker.import_chunk(&piece).unwrap();
     }
     assert_eq!(taker.version(), ClusterVersion::THIRD);
 }

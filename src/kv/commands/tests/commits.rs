@@ -1,4 +1,4 @@
-//! The writes of a committed transaction meet no limit.
+//! Tests that the writes of a committed transaction are not subject to limits.
 
 use sunstar_txn::{Answer as Told, Step, Transaction};
 
@@ -10,8 +10,8 @@ use crate::Limits;
 const MANY: usize = 510_000;
 
 impl Host {
-    /// Holds the run that has only the slot of `o`, and runs these requests under `limits`. Returns the answer to `RUN`.
-    fn commit_run(&mut self, requests: &[&str], limits: Limits) -> String {
+    /// Prepares `requests` in a range with only the slot of `o`, and commits under `limits`. Returns the answer to `RUN`.
+    fn commit_in_slot_range(&mut self, requests: &[&str], limits: Limits) -> String {
         let transaction =
             Transaction { since: 0, nonce: 1, home: slot(), fence: 0, lease_ms: 100, joins: 0 };
         let requests = call_of(requests.iter().map(|words| call_of(words.split(' '))));
@@ -29,13 +29,13 @@ impl Host {
 fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
     let (old, new) = (ClusterVersion::FOURTH, ClusterVersion::NEWEST);
     for (version, is_local, left) in [(old, false, MANY), (new, false, 0), (new, true, 0)] {
-        let mut host = Host::of_version(version);
-        host.there("SET o stays");
-        host.there("MOVE o 1");
+        let mut host = Host::at_version(version);
+        host.remote("SET o stays");
+        host.remote("MOVE o 1");
         for first in (0..MANY).step_by(MANY / 5) {
             let pairs = (first..first + MANY / 5).flat_map(|it| [format!("{{o}}{it}"), "1".into()]);
             let call = [call_of(["MSET"]), call_of(pairs)].concat();
-            host.entry(Operation::Call { slot: other(), call: &call });
+            host.apply(Operation::Call { slot: other(), call: &call });
         }
         if is_local {
             let flush = call_of(["KEYSPACE", "FLUSHDB"]);
@@ -50,26 +50,26 @@ fn a_flush_removes_any_number_of_keys_and_version_4_replays_as_it_ran() {
             let done = Told::Committed(Vec::new(), b"+OK\r\n");
             assert_eq!(host.step(slot(), &local(&flush)), done.to_bytes());
         } else {
-            assert_eq!(host.commit_run(&["KEYSPACE FLUSHDB"], Limits::STANDARD), "+OK");
+            assert_eq!(host.commit_in_slot_range(&["KEYSPACE FLUSHDB"], Limits::STANDARD), "+OK");
         }
         assert_eq!(host.machine.keys(), 1 + left as u64, "version {version}");
     }
 }
 
 #[test]
-fn a_write_on_many_elements_does_what_its_receipt_said() {
+fn large_committed_write_matches_its_prepared_reply() {
     let mut host = Host::new();
-    host.there("RPUSH o a b");
+    host.remote("RPUSH o a b");
     let sort = format!("SORT o BY nosort{} STORE {{o}}copy", " GET #".repeat(MANY / 2));
-    assert_eq!(host.commit_run(&[&sort, "DEL o"], Limits::STANDARD), "+OK");
-    assert_eq!(host.there("LLEN {o}copy"), format!(":{MANY}"));
+    assert_eq!(host.commit_in_slot_range(&[&sort, "DEL o"], Limits::STANDARD), "+OK");
+    assert_eq!(host.remote("LLEN {o}copy"), format!(":{MANY}"));
 }
 
 #[test]
 fn serving_waiters_does_not_undo_a_commit() {
     let mut host = Host::new();
-    host.there("BLOCK START 1 BLPOP o 0");
+    host.remote("BLOCK START 1 BLPOP o 0");
     let limits = Limits { work_max: 10, ..Limits::STANDARD };
-    assert_eq!(host.commit_run(&["RPUSH o a b"], limits), "+OK");
-    assert_eq!(host.there("BLOCK RENEW 1 BLPOP o 0"), "*2 $1 o $1 a");
+    assert_eq!(host.commit_in_slot_range(&["RPUSH o a b"], limits), "+OK");
+    assert_eq!(host.remote("BLOCK RENEW 1 BLPOP o 0"), "*2 $1 o $1 a");
 }

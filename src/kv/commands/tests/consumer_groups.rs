@@ -1,32 +1,32 @@
-//! Consumer groups in the machine: what takes time, waiting, limits or another replica. `tests/system/likeness` compares their
-//! replies with Redis'.
+//! Tests of consumer groups that involve time, blocking, limits or a second replica. `tests/system/likeness` compares
+//! their replies with Redis'.
 
 use sunstar_store::effects::Event;
 
 use super::*;
 use crate::Limits;
 
-const READ: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS {t}s >";
+const BLOCKING_READ: &str = "XREADGROUP GROUP g c BLOCK 0 STREAMS {t}s >";
 const FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
 
-/// A stream with the IDs from 1 to `count`, and a group `g` that has read none.
-fn queue(count: u32) -> Host {
+/// Returns a stream with the IDs from 1 to `count`, and a group `g` that has read none.
+fn host_with_stream(count: u32) -> Host {
     let mut host = Host::new();
-    host.say("XGROUP CREATE {t}s g 0 MKSTREAM");
+    host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
     for id in 1..=count {
-        host.say(&format!("XADD {{t}}s {id} f v"));
+        host.send(&format!("XADD {{t}}s {id} f v"));
     }
     host
 }
 
-/// One with pending entries of every sort.
-fn busy() -> Host {
-    let mut host = queue(300);
+/// Creates a stream whose group has acknowledged, deleted, trimmed and ordinary pending entries.
+fn host_with_pending_entries() -> Host {
+    let mut host = host_with_stream(300);
     for round in 0..40 {
         host.now_ms += 1;
-        host.say(&format!("XREADGROUP GROUP g c{} COUNT 7 STREAMS {{t}}s >", round % 3));
+        host.send(&format!("XREADGROUP GROUP g c{} COUNT 7 STREAMS {{t}}s >", round % 3));
     }
-    host.script(
+    host.assert_replies(
         "XACK {t}s g 9 100 => :2
          XDEL {t}s 50 => :1
          XTRIM {t}s MINID 3 => :2
@@ -36,16 +36,16 @@ fn busy() -> Host {
     host
 }
 
-fn served(host: &mut Host) -> Vec<String> {
-    host.machine.take_served().iter().map(|it| text(&it.1)).collect()
+fn take_served(host: &mut Host) -> Vec<String> {
+    host.machine.take_wakeups().iter().map(|it| text(&it.1)).collect()
 }
 
 #[test]
 fn an_entry_is_claimed_once_it_has_been_idle() {
-    let mut host = queue(3);
-    host.say("XREADGROUP GROUP g c STREAMS {t}s >");
+    let mut host = host_with_stream(3);
+    host.send("XREADGROUP GROUP g c STREAMS {t}s >");
     host.now_ms += 100;
-    host.script(
+    host.assert_replies(
         "XCLAIM {t}s g d 101 1 => *0
          XCLAIM {t}s g d 100 1 1 => *1 *2 $3 1-0 *2 $1 f $1 v
          XPENDING {t}s g - 2 9 => *2 *4 $3 1-0 $1 d :0 :2 *4 $3 2-0 $1 c :100 :1
@@ -60,8 +60,8 @@ fn an_entry_is_claimed_once_it_has_been_idle() {
 
 #[test]
 fn an_error_in_a_later_stream_or_id_changes_nothing() {
-    let mut host = busy();
-    let before = host.say(FULL);
+    let mut host = host_with_pending_entries();
+    let before = host.send(FULL);
     for command in [
         "XREADGROUP GROUP g new STREAMS {t}s {t}none > >",
         "XREADGROUP GROUP g new STREAMS {t}s {t}s > $",
@@ -72,9 +72,9 @@ fn an_error_in_a_later_stream_or_id_changes_nothing() {
         "XGROUP CREATE {t}none g x MKSTREAM",
         &format!("XGROUP CREATECONSUMER {{t}}s g {}", "c".repeat(65_537)),
     ] {
-        assert!(host.say(command).starts_with('-'), "{command}");
+        assert!(host.send(command).starts_with('-'), "{command}");
     }
-    assert_eq!([host.say(FULL), host.say("EXISTS {t}none")], [&before, ":0"]);
+    assert_eq!([host.send(FULL), host.send("EXISTS {t}none")], [&before, ":0"]);
 }
 
 #[test]
@@ -86,15 +86,15 @@ fn a_command_that_runs_out_of_work_is_undone() {
         "XGROUP DESTROY {t}s g",
         "XTRIM {t}s MAXLEN 1 DELREF",
     ] {
-        let mut host = busy();
-        let before = host.say(FULL);
+        let mut host = host_with_pending_entries();
+        let before = host.send(FULL);
         let mut limits = (8..20).map(|power| Limits { work_max: 1 << power, ..Limits::STANDARD });
         let refusals = limits.position(|limits| {
             host.machine.set_limits(limits);
-            let is_done = !host.say(command).starts_with("-ERR too much work");
+            let is_done = !host.send(command).starts_with("-ERR too much work");
             host.machine.set_limits(Limits::STANDARD);
-            assert_eq!(host.say(FULL) != before, is_done, "{command}");
-            host.check();
+            assert_eq!(host.send(FULL) != before, is_done, "{command}");
+            host.check_invariants();
             is_done
         });
         assert!(refusals > Some(1), "{command}");
@@ -103,50 +103,52 @@ fn a_command_that_runs_out_of_work_is_undone() {
 
 #[test]
 fn snapshots_payloads_and_copies_have_all_of_the_groups() {
-    let mut host = busy();
+    let mut host = host_with_pending_entries();
     for release in ["XLEN {t}s", "XNACK {t}s g FAIL IDS 2 30 20"] {
-        host.say(release);
-        let (all, mut other) = (host.say(FULL), Host::new());
-        assert_eq!(host.restored().say(FULL), all);
+        host.send(release);
+        let (all, mut other) = (host.send(FULL), Host::new());
+        assert_eq!(host.restored().send(FULL), all);
         assert_eq!(other.call(&[&b"RESTORE"[..], b"{t}s", b"0", &payload_of(&host)]), "+OK");
-        assert_eq!((other.say(FULL), payload_of(&other)), (all.clone(), payload_of(&host)));
-        host.script(
+        assert_eq!((other.send(FULL), payload_of(&other)), (all.clone(), payload_of(&host)));
+        host.assert_replies(
             "COPY {t}s {t}copy => :1\nXGROUP DESTROY {t}s g => :1\nRENAME {t}copy {t}s => +OK",
         );
-        assert_eq!(host.say(FULL), all);
+        assert_eq!(host.send(FULL), all);
     }
 }
 
 #[test]
 fn each_group_serves_its_longest_waiter() {
-    let mut host = queue(0);
-    host.say("XGROUP CREATE {t}s h 0");
+    let mut host = host_with_stream(0);
+    host.send("XGROUP CREATE {t}s h 0");
     for (id, reader) in ["g c", "g d", "h c"].iter().enumerate() {
-        host.say(&format!("BLOCK START {id} {}", READ.replace("g c", reader)));
+        host.send(&format!("BLOCK START {id} {}", BLOCKING_READ.replace("g c", reader)));
     }
-    host.say("XADD {t}s 1 f v");
-    assert_eq!(served(&mut host), ["%+1 $4 {t}s *1 *2 $3 1-0 *2 $1 f $1 v"; 2]);
-    host.script("XPENDING {t}s g - + 9 => *1 *4 $3 1-0 $1 c :0 :1\nXGROUP DESTROY {t}s g => :1");
-    assert!(matches!(&served(&mut host)[..], [reply] if reply.starts_with("-NOGROUP")));
+    host.send("XADD {t}s 1 f v");
+    assert_eq!(take_served(&mut host), ["%+1 $4 {t}s *1 *2 $3 1-0 *2 $1 f $1 v"; 2]);
+    host.assert_replies(
+        "XPENDING {t}s g - + 9 => *1 *4 $3 1-0 $1 c :0 :1\nXGROUP DESTROY {t}s g => :1",
+    );
+    assert!(matches!(&take_served(&mut host)[..], [reply] if reply.starts_with("-NOGROUP")));
 }
 
 #[test]
-fn a_waiter_that_claims_comes_back_when_an_entry_is_idle() {
-    let (mut host, read) = (queue(1), READ.replace("BLOCK", "CLAIM 70 BLOCK"));
-    host.say(READ);
+fn blocked_claiming_reader_wakes_when_an_entry_becomes_idle() {
+    let (mut host, read) = (host_with_stream(1), BLOCKING_READ.replace("BLOCK", "CLAIM 70 BLOCK"));
+    host.send(BLOCKING_READ);
     host.now_ms += 20;
-    assert!(host.say(&format!("BLOCK START 0 {read}")).ends_with(" 50"));
+    assert!(host.send(&format!("BLOCK START 0 {read}")).ends_with(" 50"));
     host.now_ms += 50;
-    assert!(host.say(&format!("BLOCK RENEW 0 {read}")).ends_with(":70 :1"));
+    assert!(host.send(&format!("BLOCK RENEW 0 {read}")).ends_with(":70 :1"));
 }
 
 #[test]
-fn events_tell_of_groups_and_consumers_but_not_of_deliveries() {
-    let mut host = queue(3);
+fn group_and_consumer_changes_emit_events_but_deliveries_do_not() {
+    let mut host = host_with_stream(3);
     host.machine.record_events(Some(u128::MAX));
     for (command, expected) in [
         ("XGROUP CREATE {t}new g 0 MKSTREAM", "new xgroup-create"),
-        (READ, "xgroup-createconsumer"),
+        (BLOCKING_READ, "xgroup-createconsumer"),
         ("XCLAIM {t}s g c 0 1", ""),
         ("XGROUP CREATECONSUMER {t}s g c", ""),
         ("XDELEX {t}s ACKED IDS 1 1", ""),
@@ -158,7 +160,7 @@ fn events_tell_of_groups_and_consumers_but_not_of_deliveries() {
         ("XGROUP DESTROY {t}s g", "xgroup-destroy"),
         ("XGROUP DESTROY {t}s g", ""),
     ] {
-        host.say(command);
+        host.send(command);
         let name = |event| if let Event::Key { name, .. } = event { name } else { "other" };
         let names: Vec<_> = host.machine.take_events().into_iter().map(name).collect();
         assert_eq!(names.join(" "), expected, "{command}");
@@ -166,9 +168,9 @@ fn events_tell_of_groups_and_consumers_but_not_of_deliveries() {
 }
 
 #[test]
-fn the_fourth_version_knows_nothing_of_groups() {
-    let mut host = Host::of_version(ClusterVersion::FOURTH);
-    host.script(
+fn version_4_rejects_consumer_group_commands() {
+    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    host.assert_replies(
         "XADD {t}s 1 f v => $3 1-0
          XGROUP DESTROY {t}s g => -ERR unknown command 'XGROUP', with args beginning with: 'DESTROY' '{t}s' 'g'
          XREAD STREAMS {t}s + => -ERR Invalid stream ID specified as stream command argument
@@ -177,17 +179,18 @@ fn the_fourth_version_knows_nothing_of_groups() {
          XDEL {t}s 1 => :1",
     );
     assert_eq!(payload_of(&host)[..6], [15, 0, 0, 1, 0, 0]);
-    let reply = host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload_of(&busy())]);
+    let reply =
+        host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", &payload_of(&host_with_pending_entries())]);
     assert_eq!(reply, "-ERR the type stream with consumer groups is not supported");
-    let (image, mut newest) = (busy().machine.image(), Host::new());
-    let piece = image.pieces(slot(), None).next_piece(1 << 20).unwrap();
+    let (image, mut newest) = (host_with_pending_entries().machine.backup_view(), Host::new());
+    let piece = image.slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
     let load = [&b"LOADSLOT"[..], b"0", &piece];
     assert!(host.call(&load).starts_with("-ERR bad piece: it has format 6"));
     newest.call(&load);
-    assert_eq!(newest.say(FULL), busy().say(FULL));
-    let mut fifth = Host::of_version(ClusterVersion::FIFTH);
-    fifth.script("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
-    let piece = fifth.machine.image().pieces(slot(), None).next_piece(1 << 20).unwrap();
+    assert_eq!(newest.send(FULL), host_with_pending_entries().send(FULL));
+    let mut fifth = Host::at_version(ClusterVersion::FIFTH);
+    fifth.assert_replies("XGROUP CREATE {t}s g 0 MKSTREAM => +OK");
+    let piece = fifth.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
     let reply = host.call(&[&b"LOADSLOT"[..], b"0", &piece]);
     assert!(reply.starts_with("-ERR bad piece: it has format 5"), "{reply}");
 }

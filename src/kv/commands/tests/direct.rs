@@ -1,11 +1,11 @@
-//! Calls have the same effect on their direct path as by their handlers.
+//! Tests that the fast path and the general handlers have the same effect.
 
 use sunstar_txn::Step;
 
-use super::locks::take;
+use super::locks::lock_call;
 use super::*;
-use crate::commands::native::direct::{WORK_MAX, maybe_execute};
-use crate::{Allowance, Limits};
+use crate::commands::native::direct::{FAST_PATH_WORK_MAX, maybe_execute};
+use crate::{Limits, SizeLimit};
 
 fn random_command(rng: &mut fastrand::Rng) -> String {
     let mut any = |words: &[&str]| words[rng.usize(..words.len())].to_owned();
@@ -33,11 +33,11 @@ fn random_command(rng: &mut fastrand::Rng) -> String {
     ])
 }
 
-/// A command, alone or under one of two pipelines' locks, or a call that takes or releases such a lock.
+/// Returns a command, alone or under one of two pipelines' locks, or a call that takes or releases such a lock.
 fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
     let (nonce, command) = (rng.u64(1..3), call_of(random_command(rng).split(' ')));
     match rng.u8(..40) {
-        0 => take(nonce, &[["{t}a", "{t}b"][rng.usize(..2)]]),
+        0 => lock_call(nonce, &[["{t}a", "{t}b"][rng.usize(..2)]]),
         1 => Step::Release.of_claim(nonce),
         2..16 => [Step::Within.of_claim(nonce), command].concat(),
         _ => command,
@@ -45,29 +45,29 @@ fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
 }
 
 /// Applies a call in an entry that lets the state grow by `room`.
-fn apply_with_room(host: &mut Host, call: &[u8], room: u64) -> Answer {
+fn apply_with_headroom(host: &mut Host, call: &[u8], room: u64) -> Answer {
     let index = host.machine.applied().0.next();
     host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
-    host.machine.allow(Allowance { bytes_max: host.machine.bytes() + room, is_final: true });
+    host.machine.set_limit(SizeLimit { bytes_max: host.machine.bytes() + room, is_hard: true });
     host.sequence += 1;
     let (sequence, operation) = (Sequence(host.sequence), Operation::Call { slot: slot(), call });
     let mut batch = host.machine.begin_batch(host.session, sequence).expect("open");
-    batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }))
+    batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }))
 }
 
 #[test]
-fn both_ways_give_the_same_replies_and_state() {
+fn fast_path_matches_the_handlers_in_replies_and_state() {
     let versions = [ClusterVersion::FOURTH, ClusterVersion::FIFTH, ClusterVersion::NEWEST];
     for (seed, version) in (0..).zip(versions) {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut direct, mut handled) = (Host::of_version(version), Host::of_version(version));
-        handled.machine.set_limits(Limits { work_max: WORK_MAX - 1, ..Limits::STANDARD });
+        let (mut direct, mut handled) = (Host::at_version(version), Host::at_version(version));
+        handled.machine.set_limits(Limits { work_max: FAST_PATH_WORK_MAX - 1, ..Limits::STANDARD });
         for step in 0..3_000 {
             let (call, pause_ms) = (random_call(&mut rng), rng.u64(..30));
             let room = [u64::MAX / 2, 200_000, 1_000, 0][rng.usize(..8).saturating_sub(4)];
             let outcomes = [&mut direct, &mut handled].map(|host| {
                 host.now_ms += pause_ms;
-                (apply_with_room(host, &call, room), host.machine.state_hash())
+                (apply_with_headroom(host, &call, room), host.machine.state_hash())
             });
             assert_eq!(
                 outcomes[0],
@@ -76,12 +76,12 @@ fn both_ways_give_the_same_replies_and_state() {
                 call.escape_ascii()
             );
         }
-        direct.check();
+        direct.check_invariants();
     }
 }
 
 #[test]
-fn the_usual_forms_take_the_direct_path() {
+fn common_set_and_expire_forms_take_the_fast_path() {
     let mut host = Host::new();
     let mut reply = |words: &str| {
         let call = call_of(words.split(' '));
@@ -107,8 +107,8 @@ fn the_usual_forms_take_the_direct_path() {
 #[test]
 fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
     let mut host = Host::new();
-    host.step(slot(), &take(1, &["{t}a"]));
-    host.step(slot(), &take(2, &["{t}b"]));
+    host.step(slot(), &lock_call(1, &["{t}a"]));
+    host.step(slot(), &lock_call(2, &["{t}b"]));
     let mut is_direct = |nonce: Option<u64>, key| {
         let head = nonce.map(|it| Step::Within.of_claim(it)).unwrap_or_default();
         let call = [head, call_of(["SET", key, "v"])].concat();
@@ -121,17 +121,17 @@ fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
 }
 
 #[test]
-fn an_aged_get_has_the_same_answer_both_ways() {
+fn age_get_fast_path_matches_the_handler() {
     let (mut rng, mut host) = (fastrand::Rng::with_seed(80), Host::new());
     for step in 0..2_000 {
         host.now_ms += rng.u64(..30);
-        apply_with_room(&mut host, &random_call(&mut rng), u64::MAX / 2);
+        apply_with_headroom(&mut host, &random_call(&mut rng), u64::MAX / 2);
         let key = ["{t}a", "{t}b", "{t}c", "elsewhere"][rng.usize(..4)];
-        // A call that names its database goes to its handler.
+        // A call with an explicit database bypasses the fast path.
         let answers = [&["GET", key][..], &["IN", "0", "GET", key]].map(|words| {
-            host.machine.take_lookups();
+            host.machine.take_lookup_counts();
             let call = [Step::Age.head(), call_of(words)].concat();
-            (host.machine.answer_call(None, slot(), &call), host.machine.take_lookups())
+            (host.machine.answer_call(None, slot(), &call), host.machine.take_lookup_counts())
         });
         assert_eq!(answers[0], answers[1], "step {step}: {key}");
     }

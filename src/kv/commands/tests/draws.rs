@@ -1,4 +1,4 @@
-//! Calls do not share their random numbers.
+//! Tests that different calls get different random numbers.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ const SCRIPT: [&str; 6] = ["RUN", "", "", "", "return math.random(1e9)", "0"];
 #[test]
 fn scripts_draw_different_numbers_although_time_and_index_advance_together() {
     let distinct = |version| {
-        let mut host = Host::of_version(version);
+        let mut host = Host::at_version(version);
         let draw = |_| {
             host.now_ms = 1_024 + host.machine.applied().0.next().0;
             host.call(&SCRIPT)

@@ -1,15 +1,15 @@
-//! Fields that expire, in the machine: what takes time, many fields or another replica. `tests/system/likeness` compares replies
-//! with Redis'.
+//! Tests of hash field expiry that involve time, many fields or a second replica. `tests/system/likeness` compares
+//! replies with Redis'.
 
 use sunstar_store::effects::Event;
 
 use super::*;
 
-/// A hash whose fields from 0 to `count` go at 2,000 ms, beside `late` and `lasting`.
-fn crowded(count: usize) -> Host {
+/// Creates a hash with `count` fields that expire at 2,000 ms, plus `late` (3,000 ms) and `lasting` (no TTL).
+fn host_with_expiring_fields(count: usize) -> Host {
     let mut host = Host::new();
     let pairs: String = (0..count).flat_map(|field| [format!(" {field}"), " v".into()]).collect();
-    host.script(&format!(
+    host.assert_replies(&format!(
         "HSETEX {{t}}h PXAT 2000 FIELDS {count}{pairs} => :1
          HSETEX {{t}}h PXAT 3000 FIELDS 1 late 1 => :1
          HSET {{t}}h lasting 2 => :1"
@@ -20,7 +20,7 @@ fn crowded(count: usize) -> Host {
 #[test]
 fn a_field_keeps_its_deadline_until_it_is_set_anew() {
     let mut host = Host::new();
-    host.script(
+    host.assert_replies(
         "HSET {t}h a 1 b 2 c 3 => :3
          HPEXPIRE {t}h 1500 FIELDS 3 a b none => *3 :1 :1 :-2
          HPEXPIRE {t}h 1500 GT FIELDS 2 a c => *2 :0 :0
@@ -36,20 +36,20 @@ fn a_field_keeps_its_deadline_until_it_is_set_anew() {
          RENAME {t}h {t}g => +OK
          HPEXPIRETIME {t}g FIELDS 1 a => *1 :2500",
     );
-    assert_eq!((host.machine.next_expiry(), host.machine.expiring_keys()), (Some(2_500), 0));
+    assert_eq!((host.machine.next_expiry(), host.machine.expiring_key_count()), (Some(2_500), 0));
     host = host.restored();
     host.now_ms = 2_499;
-    host.script("HLEN {t}g => :3");
+    host.assert_replies("HLEN {t}g => :3");
     host.now_ms = 2_500;
-    host.script("HMGET {t}g a b c => *3 _ $1 7 $1 3");
+    host.assert_replies("HMGET {t}g a b c => *3 _ $1 7 $1 3");
     assert_eq!(host.machine.next_expiry(), None);
 }
 
 #[test]
 fn bad_arguments_change_nothing() {
-    let mut host = crowded(1);
-    let before = host.say("DUMP {t}h");
-    host.script(
+    let mut host = host_with_expiring_fields(1);
+    let before = host.send("DUMP {t}h");
+    host.assert_replies(
         "HEXPIRE {t}h -1 FIELDS 1 late => -ERR invalid expire time, must be >= 0
          HPEXPIREAT {t}h 70368744177664 FIELDS 1 late => -ERR invalid expire time in 'hpexpireat' command
          HEXPIRE {t}h 0 NX XX FIELDS 1 late => -ERR Mandatory argument FIELDS is missing or not at the right position
@@ -60,15 +60,15 @@ fn bad_arguments_change_nothing() {
          HSETEX {t}h FIELDS 9223372036854775807 late 1 => -ERR wrong number of arguments
          HSETEX {t}h FIELDS 1 late 1 PERSIST => -ERR unknown argument: PERSIST",
     );
-    assert_eq!(host.say("DUMP {t}h"), before);
+    assert_eq!(host.send("DUMP {t}h"), before);
 }
 
 #[test]
-fn many_fields_are_gone_at_once_and_freed_in_steps() {
-    let mut host = crowded(60_000);
-    let (full, sign) = (host.machine.bytes(), host.say("VERSION {t}h"));
+fn expired_fields_vanish_at_once_and_are_freed_incrementally() {
+    let mut host = host_with_expiring_fields(60_000);
+    let (full, sign) = (host.machine.bytes(), host.send("VERSION {t}h"));
     host.now_ms = 2_000;
-    host.script(
+    host.assert_replies(
         "HLEN {t}h => :2
          HGETALL {t}h => %2 $7 lasting $1 2 $4 late $1 1
          HRANDFIELD {t}h 9 => *2 $7 lasting $4 late
@@ -82,12 +82,12 @@ fn many_fields_are_gone_at_once_and_freed_in_steps() {
          HLEN {t}g => :4
          DEL {t}g => :1",
     );
-    assert_ne!(host.say("VERSION {t}h"), sign);
+    assert_ne!(host.send("VERSION {t}h"), sign);
     assert!(host.machine.bytes() > full / 3, "an entry frees only some");
     let mut twin = host.restored();
     for host in [&mut host, &mut twin] {
         while host.machine.next_expiry() == Some(2_000) {
-            assert_eq!(host.say("HLEN {t}h"), ":4");
+            assert_eq!(host.send("HLEN {t}h"), ":4");
         }
     }
     assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
@@ -95,12 +95,12 @@ fn many_fields_are_gone_at_once_and_freed_in_steps() {
 }
 
 #[test]
-fn watchers_notice_a_field_that_is_due_behind_many_others() {
-    let mut host = crowded(20_000);
-    host.script("HSETEX {t}w PXAT 2001 FIELDS 1 a 1 => :1\nHSET {t}w b 2 => :1");
-    let told = host.say("VERSION {t}w");
+fn watch_detects_an_expired_field_that_is_not_yet_removed() {
+    let mut host = host_with_expiring_fields(20_000);
+    host.assert_replies("HSETEX {t}w PXAT 2001 FIELDS 1 a 1 => :1\nHSET {t}w b 2 => :1");
+    let told = host.send("VERSION {t}w");
     let exec =
-        |host: &mut Host| host.say(&format!("EXEC 1 {{t}}w {}", &told[6..]).replace("  ", " "));
+        |host: &mut Host| host.send(&format!("EXEC 1 {{t}}w {}", &told[6..]).replace("  ", " "));
     assert_eq!(exec(&mut host), "*0");
     host.now_ms = 2_001;
     assert_ne!(exec(&mut host), "*0");
@@ -108,24 +108,26 @@ fn watchers_notice_a_field_that_is_due_behind_many_others() {
 }
 
 #[test]
-fn a_hash_goes_with_its_last_field() {
-    let mut host = crowded(20_000);
+fn hash_is_deleted_when_its_last_field_expires() {
+    let mut host = host_with_expiring_fields(20_000);
     host.machine.record_events(Some(u128::MAX));
     host.now_ms = 3_000;
-    host.script("HDEL {t}h lasting => :1\nEXISTS {t}h => :0\nHSETEX {t}g PX 5 FIELDS 1 a 1 => :1");
+    host.assert_replies(
+        "HDEL {t}h lasting => :1\nEXISTS {t}h => :0\nHSETEX {t}g PX 5 FIELDS 1 a 1 => :1",
+    );
     host.now_ms = 3_005;
-    host.script("TYPE {t}g => +none");
+    host.assert_replies("TYPE {t}g => +none");
     let name = |event| if let Event::Key { name, .. } = event { name } else { "" };
     let names: Vec<_> = host.machine.take_events().into_iter().map(name).collect();
     assert_eq!(names, ["hexpired", "hdel", "del", "new", "hset", "hexpire", "hexpired", "del"]);
-    assert_eq!((host.machine.keys(), host.machine.take_expired()), (0, 0));
+    assert_eq!((host.machine.keys(), host.machine.take_expired_count()), (0, 0));
 }
 
 #[test]
 fn a_read_waits_for_the_log_only_if_it_meets_a_due_field() {
-    let host = crowded(3);
+    let host = host_with_expiring_fields(3);
     let read_at =
-        |ms: u64, words| host.machine.read_at(WallTime(ms * 1_000), || host.read(words).1);
+        |ms: u64, words| host.machine.read_at_time(WallTime(ms * 1_000), || host.read(words).1);
     assert_eq!(read_at(1_999, "HLEN {t}h"), Ok(":5".into()));
     assert_eq!(read_at(2_001, "HGET {t}h late"), Ok("$1 1".into()));
     assert_eq!(read_at(2_001, "HPTTL {t}h FIELDS 1 late"), Ok("*1 :999".into()));
@@ -135,22 +137,22 @@ fn a_read_waits_for_the_log_only_if_it_meets_a_due_field() {
 }
 
 #[test]
-fn deadlines_are_dates_in_a_dump() {
-    let (mut source, mut target) = (crowded(3), Host::new());
-    source.machine.set_date(7_000_000);
-    target.machine.set_date(8_500_000);
+fn dump_stores_field_deadlines_as_wall_clock_times() {
+    let (mut source, mut target) = (host_with_expiring_fields(3), Host::new());
+    source.machine.set_wall_clock_offset(7_000_000);
+    target.machine.set_wall_clock_offset(8_500_000);
     let (_, reply) = source.machine.call(slot(), &call_of(["DUMP", "{t}h"])).unwrap();
     let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
     let restore = [&b"RESTORE"[..], b"{t}h", b"0", payload];
     assert_eq!(target.call(&restore), "+OK");
-    target.script("HPEXPIRETIME {t}h FIELDS 3 0 late lasting => *3 :-2 :10000 :-1");
-    let refusal = Host::of_version(ClusterVersion::FOURTH).call(&restore);
+    target.assert_replies("HPEXPIRETIME {t}h FIELDS 3 0 late lasting => *3 :-2 :10000 :-1");
+    let refusal = Host::at_version(ClusterVersion::FOURTH).call(&restore);
     assert_eq!(refusal, "-ERR the type hash with expiring fields is not supported");
 }
 
 #[test]
 fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
-    let mut host = crowded(3);
+    let mut host = host_with_expiring_fields(3);
     host.machine.set_limits(crate::Limits { reply_max: 20, ..crate::Limits::STANDARD });
     let commands =
         ["HPERSIST {t}h FIELDS 3 0 1 2", "HSETEX {t}g PX 1 FIELDS 1 a 1", "HGETALL {t}h"];
@@ -160,6 +162,6 @@ fn a_call_that_is_undone_leaves_the_deadlines_as_they_were() {
     assert!(reply.starts_with("-EXECABORT") && reply.contains("reply would exceed"), "{reply}");
     assert_eq!(host.machine.next_expiry(), Some(2_000));
     host.now_ms = 2_000;
-    host.script("HLEN {t}h => :2");
+    host.assert_replies("HLEN {t}h => :2");
     assert_eq!(host.machine.next_expiry(), Some(3_000));
 }

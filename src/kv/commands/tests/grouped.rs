@@ -1,4 +1,4 @@
-//! Steps for all of a transaction's slots in a group, sent by hand to one machine that has all slots. `o` is the keeper.
+//! Tests transaction steps that cover several slots of a group, on one state machine. The slot of `o` stores the record.
 
 use sunstar_txn::dating::{Terms, Timing};
 use sunstar_txn::traces::{self, Trace};
@@ -6,7 +6,7 @@ use sunstar_txn::{Answer as Told, Keepers, Step, Transaction};
 
 use super::cross::other;
 use super::*;
-use crate::{Decisions, SlotContent};
+use crate::{CommitDecisions, SlotContent};
 
 fn slot_of(key: &str) -> Slot {
     Slot::of_key(key.as_bytes())
@@ -20,13 +20,13 @@ fn requests_of(commands: &[&str]) -> Vec<u8> {
     call_of(commands.iter().map(|words| call_of(words.split(' '))))
 }
 
-fn script_on_o(source: &str) -> Vec<u8> {
+fn key_script(source: &str) -> Vec<u8> {
     call_of([call_of(["RUN", "", "", "", source, "1", "o"])])
 }
 
 impl Host {
-    /// Returns the receipt, unless the group has sent the transaction away.
-    fn hold_grouped(&mut self, keeper: &str, requests: &[u8]) -> Option<Vec<u8>> {
+    /// Prepares `requests` for the whole group. Returns their replies, or `None` if the group requires per-slot steps.
+    fn prepare_group(&mut self, keeper: &str, requests: &[u8]) -> Option<Vec<u8>> {
         let head = Step::Hold.grouped(&transaction(), &Terms::default());
         match Told::read(&self.step(slot_of(keeper), &[head, call_of([requests])].concat())) {
             Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
@@ -48,11 +48,11 @@ impl Host {
         (slots, text(reply))
     }
 
-    fn end(&mut self, step: Step, key: &str) {
+    fn send_step(&mut self, step: Step, key: &str) {
         self.step(slot_of(key), &step.of(&transaction()));
     }
 
-    fn at(&mut self, words: &str) -> String {
+    fn run_in_key_slot(&mut self, words: &str) -> String {
         let key = words.split(' ').nth(1).expect("a key");
         text(&self.step(slot_of(key), &call_of(words.split(' '))))
     }
@@ -63,9 +63,9 @@ impl Host {
 }
 
 #[test]
-fn one_record_locks_the_keys_of_all_slots_until_its_keeper_has_run() {
+fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
     let mut host = Host::new();
-    let receipt = host.hold_grouped("o", &requests_of(&["INCR o", "INCR p", "INCR p"])).unwrap();
+    let receipt = host.prepare_group("o", &requests_of(&["INCR o", "INCR p", "INCR p"])).unwrap();
     let (slots, reply) = host.commit_grouped(&receipt, &["INCR o", "INCR u", "INCR p", "INCR p"]);
     assert_eq!(reply, "*4 :1 :1 :1 :2");
     assert!(
@@ -73,58 +73,58 @@ fn one_record_locks_the_keys_of_all_slots_until_its_keeper_has_run() {
     );
 
     let mut host = host.restored();
-    assert_eq!(host.machine.unfinished().count(), 2, "one prepare, and the decision");
-    assert_eq!(host.at("GET u"), "$1 1", "the primary's group has needed no prepare");
-    // A resolver sends `RUN` to every slot of the decision.
-    host.end(Step::Run, "p");
+    assert_eq!(host.machine.open_txns().count(), 2, "one prepare, and the decision");
+    assert_eq!(host.run_in_key_slot("GET u"), "$1 1", "the primary's group has needed no prepare");
+    // Recovery sends the commit to every participant slot. Slot `p` stores no prepare record, so nothing happens there.
+    host.send_step(Step::Run, "p");
     assert!(host.is_locked("o") && host.is_locked("p") && !host.is_locked("{p}free"));
-    host.end(Step::Run, "o");
-    host.end(Step::Run, "o");
-    assert_eq!([host.at("GET o"), host.at("GET p")], ["$1 1", "$1 2"]);
+    host.send_step(Step::Run, "o");
+    host.send_step(Step::Run, "o");
+    assert_eq!([host.run_in_key_slot("GET o"), host.run_in_key_slot("GET p")], ["$1 1", "$1 2"]);
 }
 
 #[test]
-fn no_slot_leaves_while_a_record_has_keys_of_several() {
+fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
     let mut host = Host::new();
-    host.hold_grouped("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
+    host.prepare_group("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
     for key in ["o", "p"] {
         assert!(host.machine.freeze_slot(slot_of(key)).is_err(), "{key}");
     }
-    assert!(host.machine.tables().has_queue(), "new locks are kept away meanwhile");
+    assert!(host.machine.tables().has_waiters(), "new locks are kept away meanwhile");
     host.now_ms += 2_000;
-    host.at("DEL x");
+    host.run_in_key_slot("DEL x");
     assert!(host.machine.freeze_slot(slot_of("p")).is_err());
-    assert!(!host.machine.tables().has_queue(), "but not for a transaction that was abandoned");
-    host.end(Step::Drop, "o");
+    assert!(!host.machine.tables().has_waiters(), "but not for a transaction that was abandoned");
+    host.send_step(Step::Drop, "o");
     assert!(host.machine.freeze_slot(slot_of("p")).is_ok());
-    assert_eq!(host.hold_grouped("o", &requests_of(&["INCR o", "INCR p"])), None);
+    assert_eq!(host.prepare_group("o", &requests_of(&["INCR o", "INCR p"])), None);
     assert!(!host.is_locked("o"));
 }
 
 #[test]
-fn two_keepers_in_one_group_do_not_share_a_slot() {
+fn two_prepare_records_in_one_group_cannot_share_a_slot() {
     let mut host = Host::new();
-    host.hold_grouped("p", &requests_of(&["INCR p"])).unwrap();
-    assert_eq!(host.hold_grouped("o", &script_on_o("return redis.call('incr', 'p')")), None);
-    assert!(host.hold_grouped("o", &script_on_o("return redis.call('incr', 'q')")).is_some());
+    host.prepare_group("p", &requests_of(&["INCR p"])).unwrap();
+    assert_eq!(host.prepare_group("o", &key_script("return redis.call('incr', 'p')")), None);
+    assert!(host.prepare_group("o", &key_script("return redis.call('incr', 'q')")).is_some());
 }
 
 #[test]
-fn a_script_s_writes_run_later_as_its_reply_has_said() {
+fn committed_script_writes_match_the_prepared_reply() {
     let mut host = Host::new();
-    host.at("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
+    host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('select', 0) redis.pcall('incr', 'p') redis.call('srandmember', 'p') \
         local taken = redis.call('spop', 'p', 3) redis.call('set', 'o', table.concat(taken, '_'), 'px', 500)";
-    host.hold_grouped("o", &script_on_o(source)).unwrap();
+    host.prepare_group("o", &key_script(source)).unwrap();
     host.now_ms += 200;
-    host.end(Step::Run, "o");
-    assert_eq!([host.at("PTTL o"), host.at("SCARD p")], [":300", ":17"]);
-    let taken = host.at("GET o").split(' ').nth(1).unwrap().replace('_', " ");
-    assert_eq!(host.at(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
+    host.send_step(Step::Run, "o");
+    assert_eq!([host.run_in_key_slot("PTTL o"), host.run_in_key_slot("SCARD p")], [":300", ":17"]);
+    let taken = host.run_in_key_slot("GET o").split(' ').nth(1).unwrap().replace('_', " ");
+    assert_eq!(host.run_in_key_slot(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
 }
 
 #[test]
-fn a_script_that_its_writes_cannot_stand_for_leaves_nothing() {
+fn script_that_cannot_be_prepared_as_writes_has_no_effect() {
     let mut host = Host::new();
     host.machine.freeze_slot(slot_of("q")).unwrap();
     for call in [
@@ -137,14 +137,14 @@ fn a_script_that_its_writes_cannot_stand_for_leaves_nothing() {
         "'set', 'p', string.rep('x', 2000000)",
     ] {
         let source = format!("redis.call('incr', 'o') redis.pcall({call}) return 1");
-        assert_eq!(host.hold_grouped("o", &script_on_o(&source)), None, "{call}");
-        assert_eq!(host.at("EXISTS o"), ":0");
+        assert_eq!(host.prepare_group("o", &key_script(&source)), None, "{call}");
+        assert_eq!(host.run_in_key_slot("EXISTS o"), ":0");
     }
 }
 
 #[test]
 fn a_group_of_version_5_refuses_grouped_steps() {
-    let mut host = Host::of_version(ClusterVersion::FIFTH);
+    let mut host = Host::at_version(ClusterVersion::FIFTH);
     let head = Step::Hold.grouped(&transaction(), &Terms::default());
     let answer = host.step(other(), &[head, call_of([requests_of(&["INCR o"])])].concat());
     assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", text(&answer));
@@ -153,42 +153,42 @@ fn a_group_of_version_5_refuses_grouped_steps() {
 #[test]
 fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
     let slots = ["{t}", "o", "p", "q", "u"].map(slot_of);
-    // One `Decisions` sees all backups, as when rounds that begin with nothing follow each other.
-    let mut decisions = Decisions::default();
+    // All backups share one `CommitDecisions`, as consecutive full backup rounds do.
+    let mut decisions = CommitDecisions::default();
     let mut backed_up = |host: &Host| {
-        let (image, mut contents) = (host.machine.image(), slots.map(SlotContent::new));
+        let (image, mut contents) = (host.machine.backup_view(), slots.map(SlotContent::new));
         for content in &mut contents {
-            let mut pieces = image.pieces(content.slot(), None);
+            let mut pieces = image.slot_chunks(content.slot(), None);
             while let Some(piece) = pieces.next_piece(100) {
-                decisions.note(&piece);
+                decisions.scan_chunk(&piece);
                 content.apply(&piece).expect("as it was made");
             }
         }
         contents.map(|mut content| {
-            decisions.complete(&mut content);
+            decisions.apply_committed_writes(&mut content);
             content.digest()
         })
     };
-    // The slot of `q` is empty, and its write makes the record a long string.
+    // The write to `q` covers two edge cases: an empty slot, and a prepare record large enough to be a long string.
     let commands = ["INCR o", "SPOP p", "PEXPIRE p 900", "SETRANGE q 3000000 x", "INCR u"];
     let mut host = Host::new();
-    host.at("SADD p 1 2 3 4 5 6 7 8 9");
+    host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9");
     let before = backed_up(&host);
-    let receipt = host.hold_grouped("o", &requests_of(&commands[..4])).unwrap();
+    let receipt = host.prepare_group("o", &requests_of(&commands[..4])).unwrap();
     assert_eq!(backed_up(&host), before);
     host.commit_grouped(&receipt, &commands);
     let between = backed_up(&host);
     host.now_ms += 50;
-    host.end(Step::Run, "o");
+    host.send_step(Step::Run, "o");
     assert_eq!(backed_up(&host), between, "the decision is still there, and the record is not");
     assert!((1..5).all(|at| between[at] != before[at]));
 }
 
 #[test]
-fn an_operator_is_told_the_writes_of_each_slot() {
+fn traces_list_the_prepared_writes_of_each_slot() {
     let mut host = Host::new();
-    host.hold_grouped("o", &requests_of(&["INCR p", "INCR o", "DEL p"])).unwrap();
-    let bytes = traces::encode(crate::commands::cross::traces::traces_in(host.machine.tables()));
+    host.prepare_group("o", &requests_of(&["INCR p", "INCR o", "DEL p"])).unwrap();
+    let bytes = traces::encode(crate::commands::cross::traces::collect(host.machine.tables()));
     let found: Vec<_> = traces::decode(&bytes).map(|it| it.1).collect();
     for (key, writes) in [("o", r#"INCR "o""#), ("p", r#"INCR "p", DEL "p""#)] {
         let hold =
@@ -198,45 +198,45 @@ fn an_operator_is_told_the_writes_of_each_slot() {
 }
 
 #[test]
-fn a_copy_that_a_recovery_keeps_writes_to_no_other_slot() {
+fn recovered_slot_copy_commits_only_its_own_writes() {
     let mut host = Host::new();
-    host.hold_grouped("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
+    host.prepare_group("o", &requests_of(&["INCR o", "INCR p"])).unwrap();
     let export = host.machine.export(other()).unwrap();
-    host.end(Step::Run, "o");
+    host.send_step(Step::Run, "o");
     host.machine.discard_slot(other());
-    let mut pieces = export.contents(host.machine.begin_arrival(other()).unwrap());
+    let mut pieces = export.contents(host.machine.begin_import(other()).unwrap());
     while let Some(piece) = pieces.next_piece(1_000) {
-        host.machine.take_piece(&piece).unwrap();
+        host.machine.import_chunk(&piece).unwrap();
     }
-    assert!(host.machine.has_copy(other()) && !host.is_locked("p"));
-    host.machine.keep_slot(other());
-    host.end(Step::Run, "o");
-    assert_eq!(host.at("GET p"), "$1 1");
+    assert!(host.machine.has_complete_copy(other()) && !host.is_locked("p"));
+    host.machine.force_serve_slot(other());
+    host.send_step(Step::Run, "o");
+    assert_eq!(host.run_in_key_slot("GET p"), "$1 1");
 }
 
 #[test]
 fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
-    let mut host = Host::of_version(ClusterVersion::SIXTH);
-    host.at("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
+    let mut host = Host::at_version(ClusterVersion::SIXTH);
+    host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('set', 'o', table.concat(redis.call('spop', 'p', 3), '_'))";
-    host.hold_grouped("o", &script_on_o(source)).unwrap();
-    host.machine.raise(ClusterVersion::NEWEST);
-    host.end(Step::Run, "o");
-    let taken = host.at("GET o").split(' ').nth(1).unwrap().replace('_', " ");
-    assert_eq!(host.at(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
+    host.prepare_group("o", &key_script(source)).unwrap();
+    host.machine.raise_version(ClusterVersion::NEWEST);
+    host.send_step(Step::Run, "o");
+    let taken = host.run_in_key_slot("GET o").split(' ').nth(1).unwrap().replace('_', " ");
+    assert_eq!(host.run_in_key_slot(&format!("SMISMEMBER p {taken}")), "*3 :0 :0 :0");
 }
 
 #[test]
-fn a_receipt_lapses_if_it_has_measured_a_lifetime_from_before_that_was_given() {
+fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
     let lapses = |version, read| {
-        let mut host = Host::of_version(version);
+        let mut host = Host::at_version(version);
         let terms = Terms { date: host.now_ms, ..Terms::default() };
         host.now_ms += 5;
         for words in ["HSET o f v", "HPEXPIRE o 9000 FIELDS 1 f", "PEXPIRE o 9000"] {
-            host.at(words);
+            host.run_in_key_slot(words);
         }
         let step = [Step::Hold.grouped(&transaction(), &terms), call_of([requests_of(&[read])])];
-        Timing::of(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
+        Timing::from_answer(&host.step(other(), &step.concat())).unwrap().validity.has_lapsed()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
         assert!(

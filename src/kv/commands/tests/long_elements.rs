@@ -1,14 +1,14 @@
-//! Elements beyond a MiB, and the work that long values take.
+//! Tests of elements larger than 1 MiB, and of the work charged for long values.
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::payload;
 
 use super::*;
-use crate::{Allowance, Limits, Progress, SlotState};
+use crate::{Limits, Progress, SizeLimit, SlotState};
 
 impl Host {
-    /// As [`Self::script`], with a long text of `a` for each `A` and one of `b` for each `B`, also in replies.
-    fn long_script(&mut self, lines: &str) {
+    /// Like [`Self::assert_replies`], but expands the words `A` and `B` to long strings, in commands and replies.
+    fn assert_long_replies(&mut self, lines: &str) {
         let [a, b] = ["a", "b"].map(|letter| letter.repeat(VALUE_MAX + 1));
         let expand = |word| match word {
             "A" => &a,
@@ -19,14 +19,14 @@ impl Host {
             let reply = self.call(&words.split(' ').map(expand).collect::<Vec<_>>());
             assert!(reply.split(' ').eq(expected.split(' ').map(expand)), "{words}: {reply:.99}");
         }
-        self.check();
+        self.check_invariants();
     }
 }
 
 #[test]
 fn long_elements_of_every_type_move_and_are_backed_up() {
-    let (mut source, (mut target, arrival)) = (Host::new(), Host::awaiting());
-    source.long_script(
+    let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
+    source.assert_long_replies(
         "RPUSH {t}l A x => :2
          LINSERT {t}l AFTER A y => :3
          SADD {t}s A m A => :2
@@ -35,8 +35,8 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
          XADD {t}x 1-1 f A => $3 1-1",
     );
     let earlier = source.export();
-    assert!(target.take_round(earlier.contents(arrival)) < 5 * VALUE_MAX + 10_000);
-    source.long_script(
+    assert!(target.import_round(earlier.contents(arrival)) < 5 * VALUE_MAX + 10_000);
+    source.assert_long_replies(
         "LPUSH {t}l first => :4
          SREM {t}s A => :1
          ZINCRBY {t}z 0 m => ,1
@@ -46,10 +46,10 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
     );
     let SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
     let round = source.export().changes_since(&earlier, arrival, state.next);
-    assert!(target.take_round(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
-    target.machine.keep_slot(slot());
-    for mut host in [source.restored(), source.through_backup(), target] {
-        host.long_script(
+    assert!(target.import_round(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
+    target.machine.force_serve_slot(slot());
+    for mut host in [source.restored(), source.restored_from_backup(), target] {
+        host.assert_long_replies(
             "LRANGE {t}l 0 -1 => *4 $5 first $1048577 A $1 y $1 x
              SMEMBERS {t}s => ~1 $1 m
              ZRANK {t}z A => :1
@@ -60,78 +60,78 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
 }
 
 #[test]
-fn a_snapshot_keeps_the_first_chunks_of_an_only_element() {
-    let (mut source, (mut target, arrival)) = (Host::new(), Host::awaiting());
-    source.long_script("RPUSH {t}l A => :1");
-    target.take_round(source.export().contents(arrival));
-    target.machine.keep_slot(slot());
-    target.long_script("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
+fn snapshot_keeps_a_partly_imported_long_element() {
+    let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
+    source.assert_long_replies("RPUSH {t}l A => :1");
+    target.import_round(source.export().contents(arrival));
+    target.machine.force_serve_slot(slot());
+    target.assert_long_replies("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
 }
 
 #[test]
 fn long_elements_are_put_back_when_a_call_is_undone() {
     let mut host = Host::new();
-    host.long_script("HSET {t}h A 1 f B => :2");
+    host.assert_long_replies("HSET {t}h A 1 f B => :2");
     let (before, long) = (host.export().content_hash(), "a".repeat(VALUE_MAX + 1));
     let changes = [call_of(["HDEL", "{t}h", &long]), call_of(["HSET", "{t}h", "f", &long])];
     let too_long = call_of(["SETRANGE", "{t}s", "536870912", "x"]);
     let reply = host.call(&[&b"EXEC"[..], b"0", &changes[0], &changes[1], &too_long]);
     assert!(reply.starts_with("-EXECABORT"), "{reply}");
     assert_eq!(host.export().content_hash(), before);
-    host.long_script("HGET {t}h f => $1048577 B\nHGET {t}h A => $1 1");
+    host.assert_long_replies("HGET {t}h f => $1048577 B\nHGET {t}h A => $1 1");
 }
 
 #[test]
 fn long_values_survive_dump_and_restore_from_version_4_on() {
     let mut host = Host::new();
-    host.long_script("SET {t}s A => +OK\nRPUSH {t}l A => :1\nXADD {t}x 1-1 f A => $3 1-1");
+    host.assert_long_replies("SET {t}s A => +OK\nRPUSH {t}l A => :1\nXADD {t}x 1-1 f A => $3 1-1");
     for key in ["{t}s", "{t}l", "{t}x"] {
         let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", key])).unwrap();
         let dumped = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
-        assert!(key != "{t}s" || dumped == payload::of_string(&vec![b'a'; VALUE_MAX + 1]));
+        assert!(key != "{t}s" || dumped == payload::dump_string(&vec![b'a'; VALUE_MAX + 1]));
         let restore = call_of([&b"RESTORE"[..], b"{t}copy", b"0", dumped, b"REPLACE"]);
         let restore = Operation::Call { slot: slot(), call: &restore };
-        let mut old = Host::of_version(ClusterVersion::THIRD);
-        assert_eq!(old.entry(restore).status, Status::ValueTooLarge);
-        assert_eq!(host.entry(restore).status, Status::Ok);
+        let mut old = Host::at_version(ClusterVersion::THIRD);
+        assert_eq!(old.apply(restore).status, Status::ValueTooLarge);
+        assert_eq!(host.apply(restore).status, Status::Ok);
         assert!(host.machine.call(slot(), &call_of(["DUMP", "{t}copy"])).unwrap().1 == reply);
     }
 }
 
 #[test]
-fn a_long_result_that_has_no_room_is_refused() {
+fn long_result_is_rejected_without_enough_memory() {
     let mut host = Host::with_limits(Limits { journal_max: 1 << 10, ..Limits::STANDARD });
-    host.long_script("SETBIT {t}b 4294967295 1 => :0");
-    let dumped = payload::of_string(&vec![7; 40 << 20]);
+    host.assert_long_replies("SETBIT {t}b 4294967295 1 => :0");
+    let dumped = payload::dump_string(&vec![7; 40 << 20]);
     for call in [
         call_of(["BITOP", "NOT", "{t}c", "{t}b"]),
         call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]),
     ] {
         let index = host.machine.applied().0.next();
         host.machine.begin_entry(index, Term(1), WallTime(host.now_ms * 1_000));
-        host.machine.allow(Allowance { bytes_max: host.machine.bytes(), is_final: true });
+        host.machine.set_limit(SizeLimit { bytes_max: host.machine.bytes(), is_hard: true });
         host.sequence += 1;
         let (sequence, operation) =
             (Sequence(host.sequence), Operation::Call { slot: slot(), call: &call });
         let mut batch = host.machine.begin_batch(host.session, sequence).unwrap();
         let answer =
-            batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }));
+            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
         assert_eq!(answer.status, Status::MemoryFull);
         assert!(sunstar_meter::used() < 3_000_000, "it is refused before it is made");
     }
 }
 
 #[test]
-fn a_pass_over_a_long_string_is_sliced() {
+fn scanning_a_long_string_yields_between_time_slices() {
     let mut host = Host::with_limits(Limits { slice_work: 10_000, ..Limits::STANDARD });
-    host.say("SETBIT {t}b 16777215 1");
+    host.send("SETBIT {t}b 16777215 1");
     for words in ["BITCOUNT {t}b", "BITPOS {t}b 1", "DUMP {t}b"] {
-        host.machine.begin_slice();
+        host.machine.begin_time_slice();
         let call = call_of(words.split(' '));
         let (mut progress, mut slices) =
             (host.machine.read_in_slices(move |it| it.call(slot(), &call)), 1);
         while let Progress::Suspended(rest) = progress {
-            host.machine.begin_slice();
+            host.machine.begin_time_slice();
             (progress, slices) = (rest.resume(&mut host.machine), slices + 1);
         }
         assert!(slices > 20, "{words}: {slices}");

@@ -1,4 +1,4 @@
-//! Strings beyond a MiB, in commands and on their way.
+//! Tests of strings larger than 1 MiB in commands, slot migrations and backups.
 
 use sunstar_base::limits::{LONG_KEY_MAX, VALUE_MAX};
 use sunstar_meter as meter;
@@ -6,15 +6,15 @@ use sunstar_meter as meter;
 use super::*;
 use crate::{PieceSummary, SlotContent, SlotExport};
 
-/// Bytes of a piece in these tests.
-const PIECE_BYTES: usize = 100_000;
+/// The size of a slot transfer chunk in these tests.
+const CHUNK_BYTES: usize = 100_000;
 
 impl Host {
-    /// A group without slots, which awaits that of the tests; and the name of the arrival.
-    pub(super) fn awaiting() -> (Self, Index) {
-        let mut host = Self::of_version(ClusterVersion::THIRD);
+    /// Creates a host that has begun importing the test slot. Also returns the import's ID.
+    pub(super) fn with_import_started() -> (Self, Index) {
+        let mut host = Self::at_version(ClusterVersion::THIRD);
         host.machine.discard_slot(slot());
-        let arrival = host.machine.begin_arrival(slot()).unwrap();
+        let arrival = host.machine.begin_import(slot()).unwrap();
         (host, arrival)
     }
 
@@ -22,38 +22,38 @@ impl Host {
         self.machine.export(slot()).unwrap()
     }
 
-    /// Takes in a round, with a restart from a snapshot after its first piece. Returns its bytes.
-    pub(super) fn take_round(&mut self, mut round: crate::SlotPieces) -> usize {
+    /// Imports one round of chunks, restarting from a snapshot after the first chunk. Returns the total bytes.
+    pub(super) fn import_round(&mut self, mut round: crate::SlotPieces) -> usize {
         let mut bytes = 0;
-        while let Some(piece) = round.next_piece(PIECE_BYTES) {
-            assert!(piece.len() < PIECE_BYTES + LONG_KEY_MAX + (65 << 10), "{}", piece.len());
-            self.machine.take_piece(&piece).unwrap();
+        while let Some(piece) = round.next_piece(CHUNK_BYTES) {
+            assert!(piece.len() < CHUNK_BYTES + LONG_KEY_MAX + (65 << 10), "{}", piece.len());
+            self.machine.import_chunk(&piece).unwrap();
             if bytes == 0 {
                 *self = self.restored();
             }
             bytes += piece.len();
         }
-        self.check();
-        assert!(self.machine.has_copy(slot()));
+        self.check_invariants();
+        assert!(self.machine.has_complete_copy(slot()));
         bytes
     }
 
     /// Another group, into which the slot was restored from a backup.
-    pub(super) fn through_backup(&self) -> Self {
+    pub(super) fn restored_from_backup(&self) -> Self {
         let (mut content, mut sum) = (SlotContent::new(slot()), 0_u64);
-        let mut pieces = self.machine.image().pieces(slot(), None);
-        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+        let mut pieces = self.machine.backup_view().slot_chunks(slot(), None);
+        while let Some(piece) = pieces.next_piece(CHUNK_BYTES) {
             content.apply(&piece).unwrap();
-            sum = sum.wrapping_add(PieceSummary::of(&piece).unwrap().puts);
+            sum = sum.wrapping_add(PieceSummary::parse(&piece).unwrap().put_hash);
         }
         assert_eq!(sum, self.export().content_hash());
-        let (mut other, export) = (Self::new(), content.to_restore(5, None));
+        let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
         let mut pieces = export.contents(Index::ZERO);
-        while let Some(piece) = pieces.next_piece(PIECE_BYTES) {
+        while let Some(piece) = pieces.next_piece(CHUNK_BYTES) {
             let reply = other.call(&[&b"LOADSLOT"[..], b"0", &piece]);
             assert!(reply.starts_with("*3"), "{reply}");
         }
-        other.check();
+        other.check_invariants();
         assert_eq!(other.export().content_hash(), export.content_hash());
         other
     }
@@ -64,8 +64,8 @@ impl Host {
         entry.unwrap().text().unwrap().to_vec()
     }
 
-    fn work_of(&mut self, words: &str) -> u64 {
-        assert!(!self.say(words).starts_with('-'), "{words}");
+    fn measure_work(&mut self, words: &str) -> u64 {
+        assert!(!self.send(words).starts_with('-'), "{words}");
         meter::used()
     }
 }
@@ -73,7 +73,7 @@ impl Host {
 #[test]
 fn commands_work_on_long_strings() {
     let mut host = Host::new();
-    host.script(
+    host.assert_replies(
         "SETRANGE {t}a 1048574 ab => :1048576
          PEXPIRE {t}a 5000 => :1
          APPEND {t}a cd => :1048578
@@ -122,20 +122,20 @@ fn commands_work_on_long_strings() {
     );
     let value = "v".repeat(VALUE_MAX + 1);
     assert_eq!(host.call(&["SET", "{t}v", &value]), "+OK");
-    assert!(host.restored().say("GETDEL {t}v") == format!("$1048577 {value}"));
+    assert!(host.restored().send("GETDEL {t}v") == format!("$1048577 {value}"));
     host.machine
         .get_all([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
     let call = call_of(["APPEND", "{t}last", "x"]);
     assert_eq!(
-        host.entry(Operation::Call { slot: slot(), call: &call }).status,
+        host.apply(Operation::Call { slot: slot(), call: &call }).status,
         Status::ValueTooLarge
     );
 }
 
 #[test]
-fn a_small_change_costs_what_it_costs_on_a_short_string() {
+fn small_edit_costs_the_same_on_long_and_short_strings() {
     let mut host = Host::new();
-    host.script("SETRANGE {t}a 99 x => :100\nSETRANGE {t}b 499999999 x => :500000000");
+    host.assert_replies("SETRANGE {t}a 99 x => :100\nSETRANGE {t}b 499999999 x => :500000000");
     for command in [
         "APPEND K tail",
         "SETRANGE K 50 text",
@@ -148,29 +148,29 @@ fn a_small_change_costs_what_it_costs_on_a_short_string() {
         "RENAME K {t}d",
     ] {
         let [short, long] = ["{t}a", "{t}b"]
-            .map(|key| host.work_of(&command.replacen(" K", &format!(" {key}"), 1)));
+            .map(|key| host.measure_work(&command.replacen(" K", &format!(" {key}"), 1)));
         assert!(long <= short + 16, "{command}: {long} and {short}");
     }
 }
 
 #[test]
-fn a_long_string_moves_once_however_it_is_appended_to() {
-    let (mut source, (mut target, arrival)) = (Host::new(), Host::awaiting());
+fn migration_sends_a_long_string_once_despite_appends() {
+    let (mut source, (mut target, arrival)) = (Host::new(), Host::with_import_started());
     let key = format!("{:k<LONG_KEY_MAX$}", "{t}");
     source.call(&["SET", "{t}log", &"x".repeat(3 << 20)]);
     source.call(&["SETBIT", &key, "99999999", "1"]);
     let mut earlier = source.export();
-    assert!(target.take_round(earlier.contents(arrival)) < (3 << 20) + 100_000);
+    assert!(target.import_round(earlier.contents(arrival)) < (3 << 20) + 100_000);
     assert_eq!(target.machine.version(), ClusterVersion::FOURTH);
     for change in ["APPEND {t}log more", "SETRANGE {t}log 70000 y", "EXPIRE {t}log 50"] {
-        source.say(change);
+        source.send(change);
         let crate::SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
         let round = source.export().changes_since(&earlier, arrival, state.next);
-        assert!(target.take_round(round) < 17_000, "{change}");
+        assert!(target.import_round(round) < 17_000, "{change}");
         earlier = source.export();
     }
     assert!(target.value("{t}log") == source.value("{t}log"));
-    let mut restored = source.through_backup();
+    let mut restored = source.restored_from_backup();
     assert!(restored.value("{t}log") == source.value("{t}log"));
     assert_eq!(restored.call(&["BITPOS", &key, "1", "12000000"]), ":99999999");
 }
@@ -178,10 +178,10 @@ fn a_long_string_moves_once_however_it_is_appended_to() {
 #[test]
 fn a_group_of_version_3_loads_no_long_string() {
     let mut source = Host::new();
-    source.say("SETBIT {t}a 99999999 1");
+    source.send("SETBIT {t}a 99999999 1");
     let piece = source.export().contents(Index::ZERO).next_piece(1).unwrap();
     assert_eq!(
-        Host::of_version(ClusterVersion::THIRD).call(&[&b"LOADSLOT"[..], b"0", &piece]),
+        Host::at_version(ClusterVersion::THIRD).call(&[&b"LOADSLOT"[..], b"0", &piece]),
         "-ERR bad piece: it has format 4; this version reads formats 2 and 3"
     );
 }
@@ -191,7 +191,7 @@ fn scripts_store_long_strings_and_empty_keys_from_version_4_on() {
     let long = "return redis.call('append', '{t}a', string.rep('x', 2^22))";
     let empty = "redis.call('set', '', 'v') return redis.call('get', '')";
     let run = |host: &mut Host, source| host.call(&["ACROSS", "RUN", "", "", "", source, "0"]);
-    let (mut old, mut new) = (Host::of_version(ClusterVersion::THIRD), Host::new());
+    let (mut old, mut new) = (Host::at_version(ClusterVersion::THIRD), Host::new());
     assert!(run(&mut old, long).starts_with("-ERR string exceeds"));
     assert!(run(&mut old, empty).starts_with("-ERR empty keys"));
     assert_eq!([run(&mut new, long), run(&mut new, empty)], [":4194304", "$1 v"]);

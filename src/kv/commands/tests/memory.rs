@@ -1,46 +1,46 @@
-//! What a call holds only while it runs counts against its room too.
+//! Tests that a call's temporary memory counts against its memory budget.
 
 use sunstar_txn::{NO_FENCE, Step, Transaction};
 
 use super::*;
-use crate::{Allowance, Limits};
+use crate::{Limits, SizeLimit};
 
 const MIB: usize = 1 << 20;
 
-/// A host with a list of 6 MiB, and one of 200 short elements.
-fn host_of(version: ClusterVersion) -> Host {
-    let mut host = Host::of_version(version);
+/// Returns a host with a list of 6 MiB, and one of 200 short elements.
+fn list_host(version: ClusterVersion) -> Host {
+    let mut host = Host::at_version(version);
     host.machine.set_limits(Limits { journal_max: 1 << 20, ..Limits::STANDARD });
     for _ in 0..6 {
         host.call(&["RPUSH", "{t}list", &"e".repeat(MIB)]);
     }
     for number in 0..200 {
-        host.say(&format!("RPUSH {{t}}ids {number}"));
+        host.send(&format!("RPUSH {{t}}ids {number}"));
     }
     host
 }
 
 impl Host {
-    /// The status of a call whose client takes long replies, if the node has so many mebibytes free.
+    /// Applies a call with `free` MiB of free memory and chunked replies enabled, and returns its status.
     pub(super) fn with_free(&mut self, free: u64, call: &[u8]) -> Status {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
         let bytes_max = self.machine.bytes() + (free << 20);
-        self.machine.allow(Allowance { bytes_max, is_final: true });
+        self.machine.set_limit(SizeLimit { bytes_max, is_hard: true });
         self.sequence += 1;
         let (sequence, operation) =
             (Sequence(self.sequence), Operation::Call { slot: slot(), call });
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        batch.set_owner(Some([1; _]));
+        batch.set_staging_owner(Some([1; _]));
         let answer =
-            batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }));
+            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
         assert!(answer.reply.as_ref().is_none_or(|it| !it.starts_with(b"-")), "{answer:?}");
         answer.status
     }
 }
 
-/// The first step of a transaction across groups.
-fn tried(call: Vec<u8>) -> Vec<u8> {
+/// Wraps `call` in `TRY`, the first step of a cross-group transaction.
+fn wrap_try(call: Vec<u8>) -> Vec<u8> {
     let transaction =
         Transaction { since: 1, nonce: 1, home: slot(), fence: NO_FENCE, lease_ms: 100, joins: 0 };
     [Step::Try.of(&transaction), call_of([""]), call].concat()
@@ -57,24 +57,25 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
         script("return #redis.call('lrange', '{t}list', 0, -1)"),
         script("return #redis.call('dump', '{t}list')"),
         pages(8, "'publish', 'news'"),
-        tried(pages(3, "'set', 'page' .. i")),
-        tried(call_of(["RENAME", "{t}list", "o"])),
-        tried(call_of(["SORT", "{t}ids", "BY", &format!("{{t}}{}*", "k".repeat(50_000))])),
+        wrap_try(pages(3, "'set', 'page' .. i")),
+        wrap_try(call_of(["RENAME", "{t}list", "o"])),
+        wrap_try(call_of(["SORT", "{t}ids", "BY", &format!("{{t}}{}*", "k".repeat(50_000))])),
     ] {
-        let (mut host, shown) = (host_of(ClusterVersion::NEWEST), format!("{:.200}", text(&call)));
+        let (mut host, shown) =
+            (list_host(ClusterVersion::NEWEST), format!("{:.200}", text(&call)));
         let before = host.machine.content_hash();
         assert_eq!(host.with_free(8, &call), Status::MemoryFull, "{shown}");
         assert_eq!(host.machine.content_hash(), before);
-        assert!(host.machine.take_wanted_bytes() > Some(host.machine.bytes() + (8 << 20)));
+        assert!(host.machine.take_needed_memory_bytes() > Some(host.machine.bytes() + (8 << 20)));
         assert_eq!(host.with_free(100, &call), Status::Ok, "{shown}");
-        assert_eq!(host_of(ClusterVersion::FOURTH).with_free(8, &call), Status::Ok, "{shown}");
+        assert_eq!(list_host(ClusterVersion::FOURTH).with_free(8, &call), Status::Ok, "{shown}");
     }
 }
 
 #[test]
-fn a_script_holds_no_more_of_its_replies_than_there_is_room_for() {
-    let mut host = host_of(ClusterVersion::NEWEST);
-    host.say("SETRANGE {t}page 100000000 x");
+fn script_memory_for_replies_is_capped_by_free_memory() {
+    let mut host = list_host(ClusterVersion::NEWEST);
+    host.send("SETRANGE {t}page 100000000 x");
     let hoard = script(
         "local t = {} for i = 1, 110 do t[i] = redis.call('getrange', '{t}page', i, 1e6) end",
     );
@@ -83,32 +84,32 @@ fn a_script_holds_no_more_of_its_replies_than_there_is_room_for() {
 }
 
 #[test]
-fn a_full_node_gives_out_what_it_holds() {
-    let mut host = host_of(ClusterVersion::NEWEST);
+fn full_node_still_pops_large_values() {
+    let mut host = list_host(ClusterVersion::NEWEST);
     assert_eq!(host.with_free(0, &call_of(["LPOP", "{t}list", "6"])), Status::Ok);
 }
 
 #[test]
 fn a_read_that_repeats_a_value_stops_at_the_share_of_its_group() {
-    let mut host = host_of(ClusterVersion::NEWEST);
+    let mut host = list_host(ClusterVersion::NEWEST);
     host.call(&["HSET", "{t}hash", "f", &"v".repeat(MIB)]);
     let call = call_of([&["HMGET", "{t}hash"], &["f"; 80][..]].concat());
     for (share, is_refused) in [(0, true), (100 << 20, false)] {
-        host.machine.allow_reads(1 << 30, share);
-        let (_, reply) = host.machine.call_for(Some([1; _]), slot(), &call).expect("served");
+        host.machine.set_read_memory_limit(1 << 30, share);
+        let (_, reply) = host.machine.call_with_owner(Some([1; _]), slot(), &call).expect("served");
         assert_eq!(reply.starts_with(b"-OOM"), is_refused);
     }
 }
 
 #[test]
-fn a_chain_of_waiters_copies_its_element_only_so_often_in_one_call() {
+fn chained_blocking_moves_copy_bounded_bytes_per_call() {
     let mut host = Host::new();
     for link in 0..100 {
-        host.say(&format!("BLOCK START {link} BRPOPLPUSH {{t}}{link} {{t}}{} 0", link + 1));
+        host.send(&format!("BLOCK START {link} BRPOPLPUSH {{t}}{link} {{t}}{} 0", link + 1));
     }
     host.call(&["RPUSH", "{t}0", &"e".repeat(MIB - 100)]);
-    let served = host.machine.take_served().len();
+    let served = host.machine.take_wakeups().len();
     assert!((50..70).contains(&served), "{served}");
-    host.say(&format!("BLOCK RENEW {served} BRPOPLPUSH {{t}}{served} {{t}}{} 0", served + 1));
-    assert_eq!(host.say("LLEN {t}100"), ":1");
+    host.send(&format!("BLOCK RENEW {served} BRPOPLPUSH {{t}}{served} {{t}}{} 0", served + 1));
+    assert_eq!(host.send("LLEN {t}100"), ":1");
 }

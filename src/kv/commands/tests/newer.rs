@@ -1,12 +1,12 @@
-//! What came after Redis 7.2 for strings, bitmaps, scans, sorted sets and places.
+//! Tests of the string, bitmap, scan, sorted set and geo features added after Redis 7.2.
 
 use sunstar_base::ClusterVersion;
 
 use super::Host;
 
 #[test]
-fn strings_are_set_and_deleted_if_they_compare() {
-    Host::new().script(
+fn set_and_delete_honour_value_conditions() {
+    Host::new().assert_replies(
         "SET {t}a x IFEQ abc => _
          SET {t}a abc IFNE abc EX 5 => +OK
          DIGEST {t}a => $16 78af5f94892f3950
@@ -31,8 +31,8 @@ fn strings_are_set_and_deleted_if_they_compare() {
 }
 
 #[test]
-fn several_strings_share_a_condition_and_a_lifetime() {
-    Host::new().script(
+fn msetex_applies_one_condition_and_ttl_to_all_keys() {
+    Host::new().assert_replies(
         "MSETEX 2 {t}a 1 {t}b 2 NX EX 5 => :1
          MSETEX 2 {t}c 3 {t}b 3 NX => :0
          MSETEX 2 {t}a 3 {t}c 3 XX => :0
@@ -47,8 +47,8 @@ fn several_strings_share_a_condition_and_a_lifetime() {
 }
 
 #[test]
-fn a_counter_keeps_its_bounds() {
-    Host::new().script(
+fn increx_respects_its_bounds() {
+    Host::new().assert_replies(
         "INCREX {t}n BYINT 5 UBOUND 4 EX 9 => *2 :0 :0
          EXISTS {t}n => :0
          INCREX {t}n BYINT 5 UBOUND 4 SATURATE EX 9 ENX => *2 :4 :4
@@ -66,7 +66,7 @@ fn a_counter_keeps_its_bounds() {
 /// The last polygon goes the long way around the Earth, away from its own centre.
 #[test]
 fn a_polygon_may_be_concave_or_wide() {
-    Host::new().script(
+    Host::new().assert_replies(
         "GEOADD {t}g 1 1 left 5 8 notch 9 2 right 20 1 far => :4
          GEOSEARCH {t}g BYPOLYGON 5 0 0 10 0 10 9 5 3 0 9 ASC => *2 $5 right $4 left
          GEOSEARCH {t}g BYPOLYGON 3 0 0 10 0 10 => -ERR GEOSEARCH BYPOLYGON must have at least 3 vertices
@@ -78,9 +78,9 @@ fn a_polygon_may_be_concave_or_wide() {
 #[test]
 fn entries_of_version_4_keep_their_replies() {
     const SYNTAX: &str = "-ERR syntax error";
-    let [mut old, mut new] = [ClusterVersion::FOURTH, ClusterVersion::FIFTH].map(Host::of_version);
+    let [mut old, mut new] = [ClusterVersion::FOURTH, ClusterVersion::FIFTH].map(Host::at_version);
     for (command, before, now) in [
-        // Their low bits are 0011, 0101 and 1001.
+        // The low bits of the three values are 0011, 0101 and 1001.
         ("MSET {t}a 3 {t}b e {t}c y", "+OK", "+OK"),
         ("BITOP DIFF {t}d {t}a {t}b {t}c", SYNTAX, ":1"),
         ("GET {t}d", "_", "$1 \x02"),
@@ -107,10 +107,10 @@ fn entries_of_version_4_keep_their_replies() {
         ("ZSCAN {t}z 0 NOVALUES", SYNTAX, "-ERR NOVALUES option can only be used in HSCAN"),
         ("ZINTER 2 {t}z {t}z WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES", SYNTAX, "*+1 *2 $1 m ,5"),
     ] {
-        assert_eq!([old.say(command), new.say(command)], [before, now], "{command}");
+        assert_eq!([old.send(command), new.send(command)], [before, now], "{command}");
     }
     for command in ["DELEX {t}a", "DELIFEQ {t}a 3", "DIGEST {t}a", "INCREX {t}a", "MSETEX 1 {t}a 1"]
     {
-        assert!(old.say(command).starts_with("-ERR unknown command"), "{command}");
+        assert!(old.send(command).starts_with("-ERR unknown command"), "{command}");
     }
 }

@@ -3,8 +3,8 @@
 use super::Host;
 
 #[test]
-fn places_are_stored_measured_and_found() {
-    Host::new().script(
+fn geo_commands_match_recorded_redis_replies() {
+    Host::new().assert_replies(
         "GEOADD {t}g 10.75 59.91 oslo 5.32 60.39 bergen 179.9 -16.5 east -179.9 -16.5 west => :4
          GEOADD {t}g 0 0 fine 0 86 pole => -ERR invalid longitude,latitude pair 0.000000,86.000000
          ZMSCORE {t}g oslo fine => *2 ,3684363709426071 _
@@ -22,8 +22,8 @@ fn places_are_stored_measured_and_found() {
 }
 
 #[test]
-fn estimates_are_strings() {
-    Host::new().script(
+fn hyperloglog_commands_match_recorded_redis_replies() {
+    Host::new().assert_replies(
         "PFADD {t}p a b c => :1
          PFSELFTEST => +OK
          PFADD {t}p c => :0
@@ -40,10 +40,10 @@ fn estimates_are_strings() {
     );
 }
 
-/// Redis would set the first element, and keep the sign.
+/// Unlike Sunstar, Redis wraps the `LSET` index 2³² to the first element, and keeps the sign of a negative zero.
 #[test]
-fn the_documented_differences_hold() {
-    Host::new().script(
+fn replies_differ_from_redis_as_documented() {
+    Host::new().assert_replies(
         "RPUSH {t}l a => :1
          LSET {t}l 4294967296 b => -ERR index out of range
          ZADD {t}z 0 a => :1

@@ -1,5 +1,5 @@
-//! Short calls that meet one large value, long name or long key again and again. `states/repeating` tries every command on
-//! large values; these cases need more than that, or an exact result.
+//! Tests of short calls that use one large value, name or key repeatedly. `states/repeating` tries every command on
+//! large values; these cases need more setup or an exact result.
 
 use expect_test::expect;
 
@@ -9,8 +9,8 @@ use crate::Limits;
 const MIB: usize = 1 << 20;
 const VERSIONS: [ClusterVersion; 2] = [ClusterVersion::FIFTH, ClusterVersion::NEWEST];
 
-/// The most mebibytes that `work` holds at a time.
-fn peak_of(work: impl FnOnce()) -> u64 {
+/// Returns the peak memory allocated by `work`, in MiB.
+fn peak_mib(work: impl FnOnce()) -> u64 {
     allocation_counter::measure(work).bytes_max >> 20
 }
 
@@ -26,24 +26,24 @@ fn hexpire(count: usize) -> String {
     format!("HEXPIRE {{t}}h 600 FIELDS {count}{}", " f".repeat(count))
 }
 
-fn with_a_large_field(version: ClusterVersion) -> Host {
-    let mut host = Host::of_version(version);
+fn host_with_large_field(version: ClusterVersion) -> Host {
+    let mut host = Host::at_version(version);
     host.machine.set_limits(Limits { work_max: 8_000_000, journal_max: 0, ..Limits::STANDARD });
     host.call(&["HSET", "{t}h", "f", &"v".repeat(MIB / 2)]);
     host
 }
 
-/// Release 0.1.3 computes the same counts and hashes, and holds a copy for each repeat.
+/// The expected counts and hashes match release 0.1.3, which kept a copy of the field for each repetition.
 #[test]
 fn a_repeated_field_replays_as_it_ran_at_version_5() {
-    let (mut host, mut seen) = (with_a_large_field(ClusterVersion::FIFTH), Vec::new());
-    let peak = peak_of(|| {
+    let (mut host, mut seen) = (host_with_large_field(ClusterVersion::FIFTH), Vec::new());
+    let peak = peak_mib(|| {
         let status = host.with_free(8, &call_of(exec([command(&hexpire(60))])));
-        seen.push(format!("{status:?} {:?}", host.machine.take_wanted_bytes()));
+        seen.push(format!("{status:?} {:?}", host.machine.take_needed_memory_bytes()));
         for count in [300, 60] {
-            let reply = host.say(&hexpire(count));
+            let reply = host.send(&hexpire(count));
             seen.push(format!("{reply:.31} {:016x}", host.machine.state_hash()));
-            host.check();
+            host.check_invariants();
         }
         seen.push(sunstar_meter::used().to_string());
     });
@@ -58,23 +58,23 @@ fn a_repeated_field_replays_as_it_ran_at_version_5() {
 
 #[test]
 fn a_field_is_not_copied_once_the_work_is_used_up() {
-    let (mut host, before) = (with_a_large_field(ClusterVersion::FIFTH), Machine::work_done());
-    assert!(host.say(&hexpire(1_000)).starts_with("-ERR too much work"));
+    let (mut host, before) = (host_with_large_field(ClusterVersion::FIFTH), Machine::work_done());
+    assert!(host.send(&hexpire(1_000)).starts_with("-ERR too much work"));
     assert!(Machine::work_done() - before < 40_000_000, "{}", Machine::work_done() - before);
 }
 
 #[test]
-fn a_repeated_field_is_paid_for_once() {
-    let mut host = with_a_large_field(ClusterVersion::NEWEST);
+fn repeated_hash_field_is_charged_once() {
+    let mut host = host_with_large_field(ClusterVersion::NEWEST);
     assert_eq!(host.with_free(2, &call_of(exec([command(&hexpire(1_000))]))), Status::Ok);
-    let sign = host.say("VERSION {t}h");
-    host.script("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
-    assert_ne!(host.say("VERSION {t}h"), sign, "the same deadline is a write too");
-    host.script("HTTL {t}h FIELDS 1 f => *1 :600");
+    let sign = host.send("VERSION {t}h");
+    host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");
+    assert_ne!(host.send("VERSION {t}h"), sign, "the same deadline is a write too");
+    host.assert_replies("HTTL {t}h FIELDS 1 f => *1 :600");
 }
 
 #[test]
-fn items_that_are_overwritten_again_and_again_are_put_back() {
+fn rollback_restores_repeatedly_overwritten_items() {
     for seed in 0..40 {
         let (mut host, mut random) = (Host::new(), fastrand::Rng::with_seed(seed));
         let ballast = call_of(["HSET", "{t}ballast", "f", &"v".repeat(MIB)]);
@@ -83,7 +83,7 @@ fn items_that_are_overwritten_again_and_again_are_put_back() {
         };
         host.call(&exec([ballast.clone()]));
         for key in 0..3 {
-            host.say(&format!("HSET {{t}}{key} 0 {} 1 {0}", value(&mut random)));
+            host.send(&format!("HSET {{t}}{key} 0 {} 1 {0}", value(&mut random)));
         }
         let draw = |_| {
             let (key, field) = (format!("{{t}}{}", random.u8(..3)), random.u8(..2));
@@ -107,13 +107,13 @@ fn items_that_are_overwritten_again_and_again_are_put_back() {
 #[test]
 fn a_repeated_stream_does_not_repeat_the_name_of_its_group() {
     for version in VERSIONS {
-        let (mut host, group) = (Host::of_version(version), "g".repeat(60_000));
-        host.say("XADD {t}s 1 a b");
-        host.say(&format!("XGROUP CREATE {{t}}s {group} 0"));
-        host.say(&format!("XREADGROUP GROUP {group} c STREAMS {{t}}s >"));
+        let (mut host, group) = (Host::at_version(version), "g".repeat(60_000));
+        host.send("XADD {t}s 1 a b");
+        host.send(&format!("XGROUP CREATE {{t}}s {group} 0"));
+        host.send(&format!("XREADGROUP GROUP {group} c STREAMS {{t}}s >"));
         let (keys, ids) = (" {t}s".repeat(300), " 0".repeat(300));
         let read = format!("XREADGROUP GROUP {group} c STREAMS{keys}{ids}");
-        let peak = peak_of(|| assert!(host.say(&read).contains("300 ")));
+        let peak = peak_mib(|| assert!(host.send(&read).contains("300 ")));
         assert!(peak < 4, "{peak} MiB at version {version}");
     }
 }
@@ -121,11 +121,11 @@ fn a_repeated_stream_does_not_repeat_the_name_of_its_group() {
 #[test]
 fn a_repeated_set_of_integers_is_unpacked_once() {
     for version in VERSIONS {
-        let mut host = Host::of_version(version);
+        let mut host = Host::at_version(version);
         let members: Vec<_> = (0..500).map(|it| (i64::MAX - it).to_string()).collect();
-        host.say(&format!("SADD {{t}}s {}", members.join(" ")));
+        host.send(&format!("SADD {{t}}s {}", members.join(" ")));
         let keys = format!("SINTER {{t}}none{}", " {t}s".repeat(1_000));
-        let peak = peak_of(|| assert_eq!(host.say(&keys), "~0"));
+        let peak = peak_mib(|| assert_eq!(host.send(&keys), "~0"));
         assert!(peak < 1, "{peak} MiB at version {version}");
     }
 }
@@ -135,25 +135,25 @@ fn events_do_not_repeat_a_long_key_for_each_change() {
     let (mut host, key) = (Host::new(), format!("{{t}}{}", "k".repeat(50_000)));
     host.machine.record_events(Some(u128::MAX));
     let bitfield = format!("BITFIELD {key}{}", " INCRBY u8 0 1".repeat(200));
-    let peak = peak_of(|| assert!(host.say(&bitfield).ends_with(":200")));
+    let peak = peak_mib(|| assert!(host.send(&bitfield).ends_with(":200")));
     assert!(peak < 1, "{peak} MiB");
     assert_eq!(host.machine.take_events().len(), 2, "`new` and `setbit`");
 }
 
 #[test]
-fn a_loop_that_stores_in_long_keys_notes_each_once() {
+fn repeated_stores_to_long_keys_record_each_key_once() {
     let mut host = Host::new();
-    host.say("SADD {t}s a");
-    host.say("WATCH {t}absent");
+    host.send("SADD {t}s a");
+    host.send("WATCH {t}absent");
     let source = "local key = '{t}' .. string.rep('k', 50000) \
         for i = 1, 200 do redis.call('sunionstore', key .. i % 2, '{t}s') end";
     let run = |host: &mut Host, source| host.call(&["RUN", "", "", "", source, "0"]);
     run(&mut host, "return");
-    let peak = peak_of(|| assert_eq!(run(&mut host, source), "_"));
+    let peak = peak_mib(|| assert_eq!(run(&mut host, source), "_"));
     assert!(peak < 4, "{peak} MiB");
 }
 
-/// No turn comes between the commands of a call, or the calls of an entry.
+/// No event-loop turn frees garbage between the commands of a call, or between the calls of a log entry.
 #[test]
 fn values_that_are_replaced_again_and_again_do_not_pile_up() {
     let members: Vec<_> = (0..1_000).map(|it| format!("{it:04000}")).collect();
@@ -167,14 +167,14 @@ fn values_that_are_replaced_again_and_again_do_not_pile_up() {
         ),
     ] {
         let mut host = Host::new();
-        host.say(&setup);
+        host.send(&setup);
         let rounds = || round.iter().cycle().take(10 * round.len());
-        let peak = peak_of(|| {
+        let peak = peak_mib(|| {
             if round.len() == 1 {
                 assert!(host.call(&exec(rounds().cloned())).starts_with("*10 :"));
             }
             for call in rounds() {
-                let answer = host.entry(Operation::Call { slot: slot(), call });
+                let answer = host.apply(Operation::Call { slot: slot(), call });
                 assert!(answer.reply.is_some_and(|it| !it.starts_with(b"-")));
             }
         });

@@ -1,30 +1,30 @@
-//! What scripts can do to a machine.
+//! Tests of scripts in the state machine: determinism, limits and permissions.
 
 use sunstar_base::sources;
 use sunstar_commands::grants::Grants;
-use sunstar_commands::{Command as Row, InScripts};
+use sunstar_commands::{Command as Row, ScriptMode};
 
 use super::*;
-use crate::state::sources::name_of;
-use crate::{Allowance, Limits};
+use crate::state::sources::script_sha1;
+use crate::{Limits, SizeLimit};
 
 fn run(host: &mut Host, grants: &[u8], source: &str) -> String {
     host.call(&[&b"RUN"[..], b"", grants, b"", source.as_bytes(), b"0"])
 }
 
 #[test]
-fn a_restored_replica_scans_and_gives_up_at_the_same_place() {
+fn restored_replica_scans_and_hits_script_limits_identically() {
     for version in [ClusterVersion::THIRD, ClusterVersion::FOURTH] {
-        scan_and_give_up(Host::of_version(version));
+        check_scan_and_limits(Host::at_version(version));
     }
 }
 
-fn scan_and_give_up(mut host: Host) {
+fn check_scan_and_limits(mut host: Host) {
     run(&mut host, b"", "for i = 1, 300 do redis.call('mset', i, i, '{t}' .. i, i) end");
     run(&mut host, b"", "for i = 21, 300 do redis.call('del', '{t}' .. i) end");
     let mut twin = host.restored();
-    host.machine.set_limits(whole::SMALL);
-    twin.machine.set_limits(whole::SMALL);
+    host.machine.set_limits(whole::SMALL_LIMITS);
+    twin.machine.set_limits(whole::SMALL_LIMITS);
     let scan = "local all, step = {}, {0}
         repeat step = redis.call('scan', step[1]) for _, key in ipairs(step[2]) do all[#all + 1] = key end
         until step[1] == '0'
@@ -71,9 +71,9 @@ fn a_script_has_only_its_users_rights() {
 #[test]
 fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
     let mut host = Host::new();
-    let kept = host.say("REGISTRY KEEP kept").split_off(4);
+    let kept = host.send("REGISTRY KEEP kept").split_off(4);
     let shas: Vec<_> =
-        (0..600).map(|it| host.say(&format!("REGISTRY CACHE {it}")).split_off(4)).collect();
+        (0..600).map(|it| host.send(&format!("REGISTRY CACHE {it}")).split_off(4)).collect();
     let host = host.restored();
     assert_eq!(
         host.read(&format!("REGISTRY_RO EXISTS {}", shas.join(" "))).1.matches(":1").count(),
@@ -84,7 +84,7 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
 
 #[test]
 fn a_script_exceeds_its_limits_once_per_entry() {
-    let mut host = Host::of_version(ClusterVersion::THIRD);
+    let mut host = Host::at_version(ClusterVersion::THIRD);
     let greedy = call_of(["RUN", "", "", "", "redis.call('incr', 'n') string.rep('x', 1e9)", "0"]);
     let other = call_of(["RUN", "", "", "", "return redis.call('get', 'n')", "0"]);
     for runs in ["1", "2"] {
@@ -94,36 +94,38 @@ fn a_script_exceeds_its_limits_once_per_entry() {
 }
 
 #[test]
-fn only_in_version_3_does_a_script_s_own_error_count_as_an_overrun() {
+fn script_error_counts_as_exceeded_limit_only_in_version_3() {
     let feigning = call_of(["RUN", "", "", "", "return {err = 'ERR Script exceeded'}", "0"]);
     for (version, counts) in [(ClusterVersion::THIRD, true), (ClusterVersion::FOURTH, false)] {
-        let reply = Host::of_version(version).call(&[&b"EXEC"[..], b"0", &feigning, &feigning]);
+        let reply = Host::at_version(version).call(&[&b"EXEC"[..], b"0", &feigning, &feigning]);
         assert_eq!(reply.ends_with("has just exceeded a limit"), counts, "{reply}");
     }
 }
 
 #[test]
-fn a_script_can_call_what_the_rows_say() {
+fn callable_commands_match_the_command_table() {
     let mut host = Host::new();
     for row in Row::all() {
         let arguments = ",'1'".repeat(row.arity.unsigned_abs() as usize - 1);
         let reply = run(&mut host, b"", &format!("return redis.pcall('{}'{arguments})", row.name));
         let found = (reply.contains("Unknown Redis command"), reply.contains("not allowed from"));
-        let said = (row.in_scripts == InScripts::Unknown, row.in_scripts == InScripts::NotAllowed);
+        let said =
+            (row.in_scripts == ScriptMode::Unknown, row.in_scripts == ScriptMode::NotAllowed);
         assert_eq!(found, said, "{row:?}: {reply}");
     }
 }
 
-/// A call of `run` that names its script, and `brings` so much of it.
-fn named(run: &str, source: &str, brings: &str) -> Vec<u8> {
-    let (name, mut call) = (name_of(source.as_bytes()), Vec::new());
+/// Builds a `run` call that refers to `source` by hash, and includes `brings` as the source text.
+fn by_hash(run: &str, source: &str, brings: &str) -> Vec<u8> {
+    let (name, mut call) = (script_sha1(source.as_bytes()), Vec::new());
     sources::write([(&name, brings.as_bytes())], &mut call);
     [call, call_of([run.as_bytes(), b"", b"", b"", &name, b"0"])].concat()
 }
 
-/// The reply to it, or nothing if the source is missing.
-fn run_named(host: &mut Host, source: &str, brings: &str) -> Option<String> {
-    let answer = host.entry(Operation::Call { slot: slot(), call: &named("RUN", source, brings) });
+/// Runs a script by hash. Returns its reply, or `None` if the source is missing.
+fn run_by_hash(host: &mut Host, source: &str, brings: &str) -> Option<String> {
+    let answer =
+        host.apply(Operation::Call { slot: slot(), call: &by_hash("RUN", source, brings) });
     let is_missing = (answer.status, answer.number) == (Status::WindowExceeded, sources::MISSING);
     assert_eq!(is_missing, answer.reply.is_none());
     answer.reply.map(|reply| text(&reply))
@@ -133,18 +135,18 @@ fn run_named(host: &mut Host, source: &str, brings: &str) -> Option<String> {
 fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
     let mut host = Host::new();
     let sources: Vec<_> = (0..9).map(|n| format!("return {n} --{}", " ".repeat(500_000))).collect();
-    assert_eq!(run_named(&mut host, &sources[0], ""), None);
-    assert!(run_named(&mut host, &sources[0], "return 1").unwrap().starts_with("-ERR"));
+    assert_eq!(run_by_hash(&mut host, &sources[0], ""), None);
+    assert!(run_by_hash(&mut host, &sources[0], "return 1").unwrap().starts_with("-ERR"));
     for source in &sources[..8] {
-        run_named(&mut host, source, source).unwrap();
+        run_by_hash(&mut host, source, source).unwrap();
     }
     let mut twin = host.restored();
     for host in [&mut host, &mut twin] {
-        assert_eq!(run_named(host, &sources[0], "").unwrap(), ":0");
-        assert_eq!(run_named(host, &sources[8], &sources[8]).unwrap(), ":8");
-        assert_eq!(run_named(host, &sources[0], ""), None);
-        assert_eq!(run_named(host, &sources[1], "").unwrap(), ":1");
-        host.check();
+        assert_eq!(run_by_hash(host, &sources[0], "").unwrap(), ":0");
+        assert_eq!(run_by_hash(host, &sources[8], &sources[8]).unwrap(), ":8");
+        assert_eq!(run_by_hash(host, &sources[0], ""), None);
+        assert_eq!(run_by_hash(host, &sources[1], "").unwrap(), ":1");
+        host.check_invariants();
     }
     assert_eq!(host.machine.state_hash(), twin.machine.state_hash());
 }
@@ -152,9 +154,10 @@ fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
 #[test]
 fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
     let (mut host, source) = (Host::new(), "return redis.call('del', '{t}n')");
-    host.say("SET {t}n 1");
-    let calls = [named("RUN", source, ""), call_of(["DEL", "{t}n"]), named("RUN", source, source)];
-    // The second time it is a late copy of the frame. There is never any memory.
+    host.send("SET {t}n 1");
+    let calls =
+        [by_hash("RUN", source, ""), call_of(["DEL", "{t}n"]), by_hash("RUN", source, source)];
+    // The repeated frame simulates a late duplicate. Memory is full throughout.
     for (first, calls, status) in [
         (10, &calls[..], Status::WindowExceeded),
         (20, &calls[2..], Status::Ok),
@@ -163,43 +166,43 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
     ] {
         let index = host.machine.applied().0.next();
         host.machine.begin_entry(index, Term(1), WallTime(0));
-        host.machine.allow(Allowance { bytes_max: 0, is_final: true });
+        host.machine.set_limit(SizeLimit { bytes_max: 0, is_hard: true });
         let mut batch = host.machine.begin_batch(host.session, Sequence(1)).unwrap();
         for (sequence, call) in (first..).map(Sequence).zip(calls) {
             let command = Command { sequence, operation: Operation::Call { slot: slot(), call } };
-            assert_eq!(batch.apply(Place { index, position: 0 }, Some(command)).status, status);
+            assert_eq!(batch.apply(Position { index, position: 0 }, Some(command)).status, status);
         }
         assert!(first > 10 || index.0 > 3 || host.machine.get(b"{t}n").unwrap().is_some());
     }
 }
 
 #[test]
-fn a_source_that_a_read_has_brought_serves_only_reads() {
+fn source_cached_by_a_read_is_visible_only_to_reads() {
     let (mut host, source) = (Host::new(), "return 7");
-    let read = |host: &Host, brings| host.machine.call(slot(), &named("RUN_RO", source, brings));
+    let read = |host: &Host, brings| host.machine.call(slot(), &by_hash("RUN_RO", source, brings));
     let (hash, seven) = (host.machine.state_hash(), Ok((Status::Ok, b":7\r\n".to_vec())));
     assert_eq!(read(&host, ""), Ok((Status::WindowExceeded, Vec::new())));
     assert_eq!([read(&host, source), read(&host, "")], [seven.clone(), seven]);
     assert_eq!(host.machine.state_hash(), hash);
-    assert_eq!(run_named(&mut host, source, ""), None);
+    assert_eq!(run_by_hash(&mut host, source, ""), None);
 }
 
 #[test]
-fn version_3_knows_no_names_and_collects_no_garbage() {
+fn version_3_has_no_source_hashes_or_garbage_collection() {
     let join = "local s = '' for n = 1, 4000 do s = s .. 'member:' .. n .. ',' end return #s";
     assert_eq!(run(&mut Host::new(), b"", join), ":46893");
-    let mut host = Host::of_version(ClusterVersion::THIRD);
+    let mut host = Host::at_version(ClusterVersion::THIRD);
     assert!(run(&mut host, b"", join).contains("64 MiB of memory"));
     for brings in ["", "return 1"] {
-        assert!(run_named(&mut host, "return 1", brings).unwrap().starts_with("-ERR unknown"));
+        assert!(run_by_hash(&mut host, "return 1", brings).unwrap().starts_with("-ERR unknown"));
     }
 }
 
 #[test]
-fn a_script_may_go_on_while_it_removes_data_and_no_longer() {
+fn script_work_limit_grows_only_while_it_removes_data() {
     let mut host = Host::new();
     run(&mut host, b"", "for i = 1, 30000 do redis.call('rpush', 'ids', i) end");
-    // Each pop earns 8,000 instructions of the standard 400 million, and here 160.
+    // Each pop adds 8,000 instructions to the standard limit of 400 million, and 160 to this smaller limit.
     host.machine.set_limits(Limits { work_max: 8_000_000, ..Limits::STANDARD });
     let each = |command| format!("for i = 1, 30000 do redis.call({command}) end");
     let (look, drain) = (each("'lindex', 'ids', 0"), each("'lpop', 'ids'"));
@@ -215,19 +218,19 @@ fn the_clock_counts_instructions_from_version_5_on() {
     let wait = "local n = 0 while os.clock() < 0.001 do n = n + 1 end return {n > 100, os.clock() < 0.0011}";
     let mut host = Host::new();
     assert_eq!(run(&mut host, b"", wait), "*2 :1 :1");
-    let old = run(&mut Host::of_version(ClusterVersion::FOURTH), b"", wait);
+    let old = run(&mut Host::at_version(ClusterVersion::FOURTH), b"", wait);
     assert!(old.contains("nonexistent global variable 'os'"), "{old}");
 
-    // Removing keys earns work, which must not set the clock back.
+    // Removing keys raises the work limit, which must not set `os.clock` back.
     run(&mut host, b"", "for i = 1, 500 do redis.call('set', i, i) end");
     let drain = "for i = 1, 500 do redis.call('del', i) end return os.clock() * 1e9";
     assert_eq!(run(&mut host, b"", drain), run(&mut Host::new(), b"", drain));
 }
 
 #[test]
-fn a_bad_log_level_has_the_error_of_its_version() {
+fn bad_log_level_error_depends_on_the_cluster_version() {
     for (version, error) in [(4, "-ERR Invalid debug level."), (5, "-ERR Invalid log level.")] {
-        let reply = run(&mut Host::of_version(ClusterVersion(version)), b"", "redis.log(9, 'x')");
+        let reply = run(&mut Host::at_version(ClusterVersion(version)), b"", "redis.log(9, 'x')");
         assert!(reply.starts_with(error), "{reply}");
     }
 }

@@ -1,4 +1,4 @@
-//! The claims of pipelines at cluster version 4, sent by hand to one machine that has all slots.
+//! Tests cluster version 4's pipeline locks (`CLAIM`) on one state machine that has all slots.
 
 use sunstar_base::locked_key::{LockedKey, bytes_of};
 use sunstar_txn::{Answer as Told, Step};
@@ -10,65 +10,66 @@ fn stake(key: &str) -> LockedKey {
 }
 
 impl Host {
-    /// Returns the stakes that are refused.
-    fn claim(&mut self, nonce: u64, keys: &[&str]) -> Vec<LockedKey> {
+    /// Locks `keys` for pipeline `nonce`, and returns the keys that could not be locked.
+    fn lock_keys(&mut self, nonce: u64, keys: &[&str]) -> Vec<LockedKey> {
         let mut stakes: Vec<_> = keys.iter().map(|key| stake(key)).collect();
         stakes.sort_unstable();
         let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&stakes)])].concat();
-        let reply = self.entry(Operation::Call { slot: slot(), call: &call }).reply.unwrap();
+        let reply = self.apply(Operation::Call { slot: slot(), call: &call }).reply.unwrap();
         let Some(Told::Claimed(refused)) = Told::read(&reply) else { panic!("{reply:?}") };
         refused
     }
 
-    pub(super) fn within(&mut self, nonce: u64, key: &str) -> String {
+    pub(super) fn incr_in_pipeline(&mut self, nonce: u64, key: &str) -> String {
         let call = [Step::Within.of_claim(nonce), call_of(["INCR", key])].concat();
-        let answer = self.entry(Operation::Call { slot: stake(key).slot(), call: &call });
-        self.check();
+        let answer = self.apply(Operation::Call { slot: stake(key).slot(), call: &call });
+        self.check_invariants();
         text(&answer.reply.unwrap())
     }
 
     pub(super) fn is_served(&mut self, key: &str) -> bool {
         let is_read = self.machine.get(key.as_bytes()).is_ok();
         let compare = Operation::Compare { key: key.as_bytes(), expected: None };
-        assert_eq!(self.entry(compare).status != Status::WrongSlot, is_read);
+        assert_eq!(self.apply(compare).status != Status::WrongSlot, is_read);
         is_read
     }
 }
 
 #[test]
-fn a_claim_lets_in_only_its_own_commands_also_after_a_snapshot() {
-    let mut host = Host::of_version(ClusterVersion::FOURTH);
-    assert_eq!(host.claim(1, &["a", "b"]), []);
+fn slot_lock_admits_only_its_own_pipeline_across_snapshots() {
+    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    assert_eq!(host.lock_keys(1, &["a", "b"]), []);
     let mut host = host.restored();
-    assert_eq!(host.claim(2, &["b", "c"]), [stake("b")]);
+    assert_eq!(host.lock_keys(2, &["b", "c"]), [stake("b")]);
     assert!(!host.is_served("a") && !host.is_served("{a}other") && host.is_served("d"));
-    assert_eq!(host.within(1, "a"), ":1");
-    assert!(!host.is_served("a") && host.within(2, "a").starts_with("-TRYAGAIN"));
+    assert_eq!(host.incr_in_pipeline(1, "a"), ":1");
+    assert!(!host.is_served("a") && host.incr_in_pipeline(2, "a").starts_with("-TRYAGAIN"));
     for nonce in [1, 2] {
-        host.entry(Operation::Call { slot: slot(), call: &Step::Release.of_claim(nonce) });
+        host.apply(Operation::Call { slot: slot(), call: &Step::Release.of_claim(nonce) });
     }
     assert!(host.is_served("a") && host.is_served("c"));
     assert_eq!(host.machine.next_expiry(), None);
 }
 
 #[test]
-fn a_claim_lapses_only_when_it_is_not_used() {
-    let mut host = Host::of_version(ClusterVersion::FOURTH);
-    host.claim(1, &["a"]);
+fn slot_lock_expires_only_when_unused() {
+    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    host.lock_keys(1, &["a"]);
     for count in 1..=5 {
         host.now_ms += 1_500;
-        assert_eq!(host.within(1, "a"), format!(":{count}"));
+        assert_eq!(host.incr_in_pipeline(1, "a"), format!(":{count}"));
     }
     host.now_ms += 2_000;
-    assert!(host.within(1, "a").starts_with("-TRYAGAIN") && host.is_served("a"));
+    assert!(host.incr_in_pipeline(1, "a").starts_with("-TRYAGAIN") && host.is_served("a"));
 }
 
 #[test]
 fn a_read_that_finds_a_claim_overdue_waits_for_the_log_to_say_so() {
-    let mut host = Host::of_version(ClusterVersion::FOURTH);
-    host.claim(1, &["a"]);
-    let read_at =
-        |ms: u64| host.machine.read_at(WallTime(ms * 1_000), || host.machine.get(b"a").is_ok());
+    let mut host = Host::at_version(ClusterVersion::FOURTH);
+    host.lock_keys(1, &["a"]);
+    let read_at = |ms: u64| {
+        host.machine.read_at_time(WallTime(ms * 1_000), || host.machine.get(b"a").is_ok())
+    };
     assert_eq!(read_at(2_999), Ok(false));
     assert_eq!(read_at(3_000), Err(WallTime(3_000_000)));
 }

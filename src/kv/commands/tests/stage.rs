@@ -1,4 +1,4 @@
-//! Calls and replies in pieces.
+//! Tests of calls and replies that are transferred in chunks.
 
 use sunstar_base::call::call_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, LONG_CALL_MAX, VALUE_MAX};
@@ -6,11 +6,11 @@ use sunstar_base::stage::{Envelope, GONE, Handle, Owner, RAW, Stage, Token};
 use sunstar_commands::grants::Grants;
 
 use super::*;
-use crate::Allowance;
+use crate::SizeLimit;
 
 const OWNER: Owner = [5; 8];
 
-fn bytes(length: usize) -> Vec<u8> {
+fn random_bytes(length: usize) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(length as u64);
     let mut bytes = vec![0; length];
     random.fill(&mut bytes);
@@ -22,58 +22,58 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 }
 
 impl Host {
-    /// A call of a client that takes long replies, in an entry that may give the state `bytes_max`.
-    fn owned_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
+    /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
+    fn chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
-        self.machine.allow(Allowance { bytes_max, is_final: true });
+        self.machine.set_limit(SizeLimit { bytes_max, is_hard: true });
         self.sequence += 1;
         let (sequence, operation) =
             (Sequence(self.sequence), Operation::Call { slot: slot(), call });
         let mut batch = self.machine.begin_batch(self.session, sequence).unwrap();
-        batch.set_owner(Some(OWNER));
+        batch.set_staging_owner(Some(OWNER));
         let answer =
-            batch.apply(Place { index, position: 0 }, Some(Command { sequence, operation }));
+            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
     }
 
-    fn owned(&mut self, call: &[u8]) -> Vec<u8> {
-        self.owned_within(u64::MAX, call).unwrap()
+    fn chunked(&mut self, call: &[u8]) -> Vec<u8> {
+        self.chunked_within(u64::MAX, call).unwrap()
     }
 
-    fn owned_read(&self, call: &[u8]) -> Vec<u8> {
-        self.machine.call_for(Some(OWNER), slot(), call).unwrap().1
+    fn read_chunked(&self, call: &[u8]) -> Vec<u8> {
+        self.machine.call_with_owner(Some(OWNER), slot(), call).unwrap().1
     }
 
     fn stage(&mut self, body: &[u8]) -> Token {
-        let opened = self.owned(&Stage::Open(body.len() as u64).to_call());
+        let opened = self.chunked(&Stage::Open(body.len() as u64).to_call());
         let token = Handle::read(&opened).unwrap().token;
         for (number, piece) in body.chunks(300_000).enumerate() {
             let put = Stage::Put(&token, number as u64 * 300_000, piece);
-            assert_eq!(self.owned(&put.to_call()), b"+OK\r\n");
+            assert_eq!(self.chunked(&put.to_call()), b"+OK\r\n");
         }
         token
     }
 
     fn run_staged(&mut self, call: &[u8], grants: &[u8]) -> Vec<u8> {
         let token = self.stage(call);
-        self.owned(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
+        self.chunked(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
     }
 
     fn fetch(&self, reply: &[u8]) -> Vec<u8> {
         let (handle, mut all) = (Handle::read(reply).unwrap(), Vec::new());
         while (all.len() as u64) < handle.length {
             let piece =
-                self.owned_read(&Stage::Get(&handle.token, all.len() as u64, 700_000).to_call());
+                self.read_chunked(&Stage::Get(&handle.token, all.len() as u64, 700_000).to_call());
             all.extend_from_slice(piece.strip_prefix(&[RAW]).unwrap());
         }
         all
     }
 
     fn restart(&mut self) {
-        let (mut snapshot, mut restore) = (self.machine.snapshot(), Restore::new(GroupId(7)));
+        let (mut snapshot, mut restore) = (self.machine.snapshot(), Restorer::new(GroupId(7)));
         while let Some(chunk) = snapshot.next_chunk(1 << 16) {
-            restore.chunk(&chunk).unwrap();
+            restore.read_chunk(&chunk).unwrap();
         }
         self.machine = restore.finish().unwrap();
     }
@@ -81,20 +81,20 @@ impl Host {
 
 #[test]
 fn a_staged_call_runs_once_also_after_a_restart() {
-    let (mut host, value) = (Host::new(), bytes(2 * VALUE_MAX));
+    let (mut host, value) = (Host::new(), random_bytes(2 * VALUE_MAX));
     let token = host.stage(&call_of([&b"APPEND"[..], b"{t}k", &value]));
-    assert_eq!((host.say("EXISTS {t}k"), host.machine.keys()), (":0".to_owned(), 0));
+    assert_eq!((host.send("EXISTS {t}k"), host.machine.keys()), (":0".to_owned(), 0));
     host.restart();
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.owned(&run), format!(":{}\r\n", value.len()).into_bytes());
-    assert_eq!(host.owned(&run), GONE);
-    assert_eq!(host.owned(&Stage::Put(&token, 0, b"late").to_call()), GONE);
-    assert!(host.fetch(&host.owned_read(&call_of(["GET", "{t}k"]))) == bulk(&value));
+    assert_eq!(host.chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
+    assert_eq!(host.chunked(&run), GONE);
+    assert_eq!(host.chunked(&Stage::Put(&token, 0, b"late").to_call()), GONE);
+    assert!(host.fetch(&host.read_chunked(&call_of(["GET", "{t}k"]))) == bulk(&value));
 }
 
 #[test]
 fn a_staged_value_is_stored_as_its_command_would_store_it() {
-    let value = bytes(VALUE_MAX + 9);
+    let value = random_bytes(VALUE_MAX + 9);
     for words in [
         "SET {t}k V",
         "SET {t}k V KEEPTTL",
@@ -112,16 +112,16 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
         let end = call_of(&words[..=at]).len();
         let results =
             hosts.iter_mut().zip([end - value.len()..end, 0..call.len()]).map(|(host, body)| {
-                host.say("SET {t}k old EX 100");
+                host.send("SET {t}k old EX 100");
                 let token = host.stage(&call[body.clone()]);
                 let envelope =
                     Envelope { before: &call[..body.start], after: &call[body.end..], grants: b"" };
-                let reply = host.owned(&Stage::Run(&token, envelope).to_call());
-                host.say("SET {t}next small");
-                host.check();
+                let reply = host.chunked(&Stage::Run(&token, envelope).to_call());
+                host.send("SET {t}next small");
+                host.check_invariants();
                 let state =
                     ["PTTL {t}k", "STRLEN {t}k", "STRLEN {t}n", "BITCOUNT {t}k", "GET {t}next"];
-                (reply, state.map(|words| host.say(words)))
+                (reply, state.map(|words| host.send(words)))
             });
         let results: Vec<_> = results.collect();
         assert_eq!(results[0], results[1], "{}", words[0].escape_ascii());
@@ -129,76 +129,76 @@ fn a_staged_value_is_stored_as_its_command_would_store_it() {
 }
 
 #[test]
-fn pieces_that_nobody_runs_expire_and_are_no_keys() {
+fn abandoned_chunks_expire_and_do_not_count_as_keys() {
     let mut host = Host::new();
     let before = host.machine.tables().bytes();
-    let token = host.stage(&bytes(2 * VALUE_MAX));
-    host.say("FLUSHSLOT");
+    let token = host.stage(&random_bytes(2 * VALUE_MAX));
+    host.send("FLUSHSLOT");
     assert!(host.machine.tables().bytes() > 2 * VALUE_MAX as u64);
     assert_eq!((host.machine.keys(), host.machine.records()), (0, 0));
     host.now_ms += 61_000;
-    assert_eq!(host.owned(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
+    assert_eq!(host.chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
     assert_eq!(host.machine.tables().bytes(), before);
 }
 
 #[test]
-fn what_has_no_room_is_refused_before_it_is_sent() {
+fn upload_without_enough_memory_is_rejected_at_open() {
     let mut host = Host::new();
     let open = |length: usize| Stage::Open(length as u64).to_call();
-    assert_eq!(host.owned_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
-    assert_eq!(host.owned_within(u64::MAX, &open(LONG_CALL_MAX + 1)), Err(Status::ValueTooLarge));
-    // The pieces may use the reserve, and the value that they bring may not.
-    let token = host.stage(&call_of([&b"SET"[..], b"{t}k", &bytes(100_000)]));
+    assert_eq!(host.chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
+    assert_eq!(host.chunked_within(u64::MAX, &open(LONG_CALL_MAX + 1)), Err(Status::ValueTooLarge));
+    // Staged chunks may use the memory reserve, but the value that they store may not.
+    let token = host.stage(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.owned_within(50_000, &run), Err(Status::MemoryFull));
-    assert_eq!(host.owned_within(200_000, &run).unwrap(), b"+OK\r\n");
+    assert_eq!(host.chunked_within(50_000, &run), Err(Status::MemoryFull));
+    assert_eq!(host.chunked_within(200_000, &run).unwrap(), b"+OK\r\n");
 }
 
 #[test]
 fn the_long_reply_to_a_write_is_part_of_the_state() {
-    let (mut host, value) = (Host::new(), bytes(CALL_REPLY_MAX + 1));
+    let (mut host, value) = (Host::new(), random_bytes(CALL_REPLY_MAX + 1));
     host.run_staged(&call_of([&b"SET"[..], b"{t}k", &value]), b"");
     let take = call_of(["GETDEL", "{t}k"]);
-    let refused = host.entry(Operation::Call { slot: slot(), call: &take }).reply.unwrap();
+    let refused = host.apply(Operation::Call { slot: slot(), call: &take }).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"), "a client that takes none");
-    let reply = host.owned_within(host.machine.bytes(), &take).unwrap();
+    let reply = host.chunked_within(host.machine.bytes(), &take).unwrap();
     host.restart();
     assert!(host.fetch(&reply) == bulk(&value));
-    host.owned(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
-    assert_eq!(host.machine.tables().keys(), 0);
+    host.chunked(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
+    assert_eq!(host.machine.tables().entry_count(), 0);
 }
 
 #[test]
 fn the_long_reply_to_a_read_is_what_was_there_then() {
-    let (mut host, line) = (Host::new(), bytes(300));
+    let (mut host, line) = (Host::new(), random_bytes(300));
     for _ in 0..20 {
         host.call(&[&[&b"RPUSH"[..], b"{t}log"], &[&line[..]; 500][..]].concat());
     }
     let range = call_of(["LRANGE", "{t}log", "0", "-1"]);
-    let (hash, replies) = (host.machine.state_hash(), [(); 3].map(|()| host.owned_read(&range)));
+    let (hash, replies) = (host.machine.state_hash(), [(); 3].map(|()| host.read_chunked(&range)));
     assert_eq!(host.machine.state_hash(), hash);
-    host.say("DEL {t}log");
+    host.send("DEL {t}log");
     let expected = [&b"*10000\r\n"[..], &bulk(&line).repeat(10_000)].concat();
     assert!(host.fetch(&replies[0]) == expected && host.fetch(&replies[1]) == expected);
     host.now_ms += 31_000;
-    host.say("DEL {t}log");
+    host.send("DEL {t}log");
     let get = Stage::Get(&Handle::read(&replies[2]).unwrap().token, 0, 1).to_call();
-    assert_eq!(host.owned_read(&get), GONE);
+    assert_eq!(host.read_chunked(&get), GONE);
 }
 
 #[test]
-fn a_waiter_fetches_a_long_element_and_an_earlier_client_leaves_it() {
-    let (mut host, value) = (Host::new(), bytes(CALL_REPLY_MAX / 2));
+fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
+    let (mut host, value) = (Host::new(), random_bytes(CALL_REPLY_MAX / 2));
     let step =
         |step| call_of(["BLOCK", step, "w", "BLMPOP", "0", "1", "{t}q", "LEFT", "COUNT", "3"]);
     let push = call_of([&b"RPUSH"[..], b"{t}q", &value, &value, &value]);
-    assert!(host.owned(&step("START")).starts_with(b"+WAITING"));
-    host.owned(&push);
-    assert!(host.machine.take_served()[0].1.ends_with(b" 0\r\n"), "it is to renew at once");
-    let refused = host.entry(Operation::Call { slot: slot(), call: &step("RENEW") }).reply.unwrap();
+    assert!(host.chunked(&step("START")).starts_with(b"+WAITING"));
+    host.chunked(&push);
+    assert!(host.machine.take_wakeups()[0].1.ends_with(b" 0\r\n"), "it is to renew at once");
+    let refused = host.apply(Operation::Call { slot: slot(), call: &step("RENEW") }).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"));
-    assert_eq!(host.say("LLEN {t}q"), ":3");
-    let reply = host.owned(&step("START"));
+    assert_eq!(host.send("LLEN {t}q"), ":3");
+    let reply = host.chunked(&step("START"));
     assert!(host.fetch(&reply).ends_with(&bulk(&value).repeat(3)));
 }
 
@@ -213,17 +213,17 @@ fn operations_happen_all_or_not_at_all() {
         call
     };
     let failing = operations(&[(1, "{t}a", "1"), (6, "{t}a", "")]);
-    assert_eq!(host.owned(&failing), b"-ABORTED 1 2\r\n");
+    assert_eq!(host.chunked(&failing), b"-ABORTED 1 2\r\n");
     assert!(
-        host.owned(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")])).starts_with(b"-CROSSSLOT")
+        host.chunked(&operations(&[(1, "{t}a", "1"), (1, "{u}", "")])).starts_with(b"-CROSSSLOT")
     );
     assert_eq!(host.machine.keys(), 0);
-    let done = host.owned(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
-    assert_eq!((done.len(), done[20], host.say("STRLEN {t}a")), (28, 2, ":2".to_owned()));
+    let done = host.chunked(&operations(&[(1, "{t}a", "x"), (4, "{t}a", "y"), (2, "{t}a", "z")]));
+    assert_eq!((done.len(), done[20], host.send("STRLEN {t}a")), (28, 2, ":2".to_owned()));
 }
 
 #[test]
-fn a_staged_call_needs_the_rights_that_it_carries() {
+fn staged_call_is_checked_against_its_permissions() {
     let (mut host, mut grants) = (Host::new(), call_of(["alice"]));
     let allowed = ["set", "exec"].map(str::to_owned);
     Grants::push_selector(&mut grants, &allowed, &vec![String::new(); 3], &[b"~{t}own*".to_vec()]);
@@ -246,7 +246,7 @@ fn a_staged_call_needs_the_rights_that_it_carries() {
     assert_eq!(host.machine.keys(), 2);
 }
 
-/// Or a client could nest them until every replica's stack overflows.
+/// Nested staged calls would let a client overflow every replica's stack.
 #[test]
 fn a_staged_call_cannot_run_another() {
     for head in [&[][..], &["SOURCES", ""], &["SOURCES", "", "SOURCES", ""], &["ACROSS"]] {
@@ -255,42 +255,42 @@ fn a_staged_call_cannot_run_another() {
         let inner = Stage::Run(&token, Envelope::default()).to_call();
         let reply = host.run_staged(&[call_of(head), inner].concat(), &[]);
         assert!(reply.starts_with(b"-ERR"), "{head:?}: {}", reply.escape_ascii());
-        assert_eq!(host.say("EXISTS {t}k"), ":0");
+        assert_eq!(host.send("EXISTS {t}k"), ":0");
     }
 }
 
 #[test]
-fn earlier_versions_know_none_of_it() {
-    let mut host = Host::of_version(ClusterVersion::THIRD);
+fn version_3_rejects_stage_and_operations() {
+    let mut host = Host::at_version(ClusterVersion::THIRD);
     for call in [Stage::Open(1).to_call(), call_of(["OPERATIONS"])] {
-        assert!(host.owned(&call).starts_with(b"-ERR unknown command"));
+        assert!(host.chunked(&call).starts_with(b"-ERR unknown command"));
     }
-    host.say("SETRANGE {t}k 1048575 x");
+    host.send("SETRANGE {t}k 1048575 x");
     assert!(
-        host.owned(&call_of(["MGET", "{t}k", "{t}k"])).starts_with(b"-ERR the values together")
+        host.chunked(&call_of(["MGET", "{t}k", "{t}k"])).starts_with(b"-ERR the values together")
     );
 }
 
 #[test]
 fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
-    let mut host = Host::of_version(ClusterVersion::SIXTH);
+    let mut host = Host::at_version(ClusterVersion::SIXTH);
     let fill = "for i = 1, 40000 do redis.call('xadd', '{t}s', '*', ARGV[1], 1) end";
     assert_eq!(host.call(&["RUN", "", "", "", fill, "0", &"n".repeat(2_000)]), "_");
     let is_whole = |reply: Vec<u8>| Handle::read(&reply).is_some_and(|it| it.length > 80_000_000);
     let (dump, range) = (call_of(["DUMP", "{t}s"]), call_of(["XRANGE", "{t}s", "-", "+"]));
-    assert!(!host.owned_read(&dump).starts_with(b"-"));
-    host.machine.allow_reads(1 << 20, 1 << 20);
-    assert!(host.owned_read(&range).starts_with(b"-OOM"), "memory still bounds the reply");
-    host.machine.allow_reads(100 << 20, 1 << 20);
-    assert!(is_whole(host.owned_read(&range)));
-    host.machine.share_read_room(16);
-    assert!(host.owned_read(&range).starts_with(b"-OOM"), "other groups may unpack as much");
+    assert!(!host.read_chunked(&dump).starts_with(b"-"));
+    host.machine.set_read_memory_limit(1 << 20, 1 << 20);
+    assert!(host.read_chunked(&range).starts_with(b"-OOM"), "memory still bounds the reply");
+    host.machine.set_read_memory_limit(100 << 20, 1 << 20);
+    assert!(is_whole(host.read_chunked(&range)));
+    host.machine.divide_read_memory(16);
+    assert!(host.read_chunked(&range).starts_with(b"-OOM"), "other groups may unpack as much");
 
     assert!(
-        host.owned(&dump).starts_with(b"-ERR the reply"),
+        host.chunked(&dump).starts_with(b"-ERR the reply"),
         "released entries replay as they ran"
     );
-    host.machine.raise(ClusterVersion::NEWEST);
+    host.machine.raise_version(ClusterVersion::NEWEST);
     let script = "return redis.call('xrange', '{t}s', '-', '+')";
-    assert!(is_whole(host.owned(&call_of(["RUN", "", "", "", script, "0"]))));
+    assert!(is_whole(host.chunked(&call_of(["RUN", "", "", "", script, "0"]))));
 }

@@ -1,4 +1,4 @@
-//! Every command meets every state.
+//! Runs every command against every key state.
 //!
 //! Commands are drawn from the table. Each is sent in every form and by several routes (`gateway`), while each of its keys
 //! is in turn absent, expired, of another type or out of reach, and while memory or a limit is short (`groups`).
@@ -20,82 +20,82 @@ use std::ops::Range;
 
 use fastrand::Rng;
 use sunstar_base::resp::{Protocol, convert};
-use sunstar_commands::{Categories, Command, Flags, Id, Tip};
+use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
 use sunstar_generator::{self as generator, KEYS_MAX, Sample};
 
 use self::gateway::{Form, Request, Route};
-use self::groups::{Fill, Groups, Keys, OBSTACLES, Obstacle, Shortage};
+use self::groups::{Groups, KEY_BLOCKERS, Obstacle, Setup, Shortage, ValuesByKey};
 
-/// Draws within which every row has to succeed.
-const DRAWS_MAX: usize = 200;
+/// The number of random attempts within which valid arguments must be found for each command.
+const SAMPLE_ATTEMPTS_MAX: usize = 200;
 
-type Fills = [Fill; KEYS_MAX];
+type KeyStates = [Setup; KEYS_MAX];
 
-const FILLED: Fills = [Fill::Suited; KEYS_MAX];
+const ALL_POPULATED: KeyStates = [Setup::Populated; KEYS_MAX];
 
 #[test]
-fn alone() {
-    meet_all(Form::Alone);
+fn standalone_commands_handle_every_key_state() {
+    check_all_commands(Form::Plain);
 }
 
 #[test]
-fn in_multi() {
-    meet_all(Form::Multi);
+fn commands_in_multi_handle_every_key_state() {
+    check_all_commands(Form::Multi);
 }
 
 #[test]
-fn in_a_script() {
-    meet_all(Form::Script);
+fn commands_in_scripts_handle_every_key_state() {
+    check_all_commands(Form::Script);
 }
 
 #[test]
-fn under_once() {
-    meet_all(Form::Once);
+fn commands_under_once_handle_every_key_state() {
+    check_all_commands(Form::Once);
 }
 
-/// Whether a group prepares the call, runs it at the commit or leaves it to a rehearsal, all comes out as in one group.
+/// The result must match a single group's, whether a call is prepared, run at commit, or run at the gateway.
 #[test]
-fn by_groups() {
+fn per_group_transactions_match_a_single_group() {
     let compare = |request: &Request, random: &mut Rng| {
         for (fills, _) in states_of(request, random)
             .into_iter()
             .filter(|it| it.1.is_none())
-            .chain([(FILLED, None)])
+            .chain([(ALL_POPULATED, None)])
         {
             let is_beside = random.u8(..3) == 0;
-            let _named = Named((fills, is_beside));
+            let _named = PrintOnPanic((fills, is_beside));
             let mut groups = request.prepare(Route::Direct, fills);
-            groups.pass_time();
+            groups.advance_clock();
             let call = request.call(&groups, 0);
             let reply =
                 rehearsing::delegate(&mut groups, call, is_beside).expect("nothing is in its way");
-            let seen = fills.map(|fill| if fill == Fill::Expired { Fill::Absent } else { fill });
-            assert_eq!(Outcome::of(request, &reply, &groups), undisturbed(request, seen));
+            let seen = fills.map(|fill| if fill == Setup::Expired { Setup::Absent } else { fill });
+            assert_eq!(Outcome::new(request, &reply, &groups), run_without_fault(request, seen));
         }
     };
     for form in [Form::Multi, Form::Script] {
-        for_each_row(form, compare, |row| !row.keys.is_empty());
+        for_each_command(form, compare, |row| !row.keys.is_empty());
     }
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Disturbance {
-    /// In the slot of the key of this number.
-    Obstacle(usize, Obstacle),
-    Shortage(Shortage),
+    /// An obstacle, such as a lock or a migration, in the slot of the key with this index.
+    BlockedKey(usize, Obstacle),
+    LowLimit(Shortage),
 }
 
-/// What a command has replied and left, as far as that is promised.
+/// A command's reply and resulting keys, without the parts that may legitimately vary.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
     reply: Vec<String>,
-    keys: Keys,
+    keys: ValuesByKey,
 }
 
-/// Names a case if anything panics in it.
-struct Named<T: Debug>(T);
+/// A guard that prints the test case if it is dropped during a panic.
+struct PrintOnPanic<T: Debug>(T);
 
-impl<T: Debug> Drop for Named<T> {
+impl<T: Debug> Drop for PrintOnPanic<T> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("in {:?}", self.0);
@@ -110,24 +110,26 @@ fn seeds() -> Range<u64> {
     seeds.expect("SUNSTAR_STATES is a range of seeds, such as 1..100")
 }
 
-/// Tries all rows before it fails, because the list of those that fail says much about the cause.
-fn for_each_row(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Command) -> bool) {
+/// Runs `test` for each wanted command, and fails only at the end: the list of failures helps find the cause.
+fn for_each_command(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Command) -> bool) {
     let (only, mut failed) = (std::env::var("SUNSTAR_STATES_ONLY").ok(), Vec::new());
     let is_named = |row: &Command| {
         only.as_ref().is_none_or(|all| all.split(',').any(|name| row.is_named(name.as_bytes())))
     };
-    assert!(generator::rows().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
+    assert!(generator::commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
     for seed in seeds() {
-        for row in generator::rows().filter(|row| wanted(row) && is_named(row) && form.suits(row)) {
+        for row in
+            generator::commands().filter(|row| wanted(row) && is_named(row) && form.supports(row))
+        {
             let trial = || {
-                // By its name, so that a new row leaves the cases of the others as they are.
+                // The seed depends on the command's name, so adding a command does not change the other commands' cases.
                 let own = sunstar_store::encoding::content_hash::of_bytes(
                     seed,
                     format!("{row:?}{form:?}").as_bytes(),
                 );
                 let mut random = Rng::with_seed(own);
-                let request = Request::new(draw_valid(row, &mut random), form, &mut random);
-                let _named = Named((seed, &request));
+                let request = Request::new(valid_sample(row, &mut random), form, &mut random);
+                let _named = PrintOnPanic((seed, &request));
                 test(&request, &mut random);
             };
             failed.extend(std::panic::catch_unwind(trial).is_err().then_some((seed, row)));
@@ -136,18 +138,18 @@ fn for_each_row(form: Form, test: fn(&Request, &mut Rng), wanted: fn(&Command) -
     assert!(failed.is_empty(), "seeds and commands that fail: {failed:?}");
 }
 
-fn meet_all(form: Form) {
-    for_each_row(form, meet_states, |_| true);
+fn check_all_commands(form: Form) {
+    for_each_command(form, check_all_states, |_| true);
 }
 
-fn draw_valid(row: &'static Command, random: &mut Rng) -> Sample {
+fn valid_sample(row: &'static Command, random: &mut Rng) -> Sample {
     let mut error = String::new();
-    for _ in 0..DRAWS_MAX {
-        let sample = Sample::draw(row, &groups::keys(), random);
-        let _named = Named(sample.words.clone());
-        let form = if Form::Alone.suits(row) { Form::Alone } else { Form::Script };
+    for _ in 0..SAMPLE_ATTEMPTS_MAX {
+        let sample = Sample::random(row, &groups::keys(), random);
+        let _named = PrintOnPanic(sample.words.clone());
+        let form = if Form::Plain.supports(row) { Form::Plain } else { Form::Script };
         let request = Request::new(sample, form, random);
-        let mut groups = request.prepare(Route::Direct, FILLED);
+        let mut groups = request.prepare(Route::Direct, ALL_POPULATED);
         let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
         // As in Redis without an LFU policy, `OBJECT FREQ` always fails.
         if !request.is_error(&reply) || row.id == Id::OBJECT_FREQ {
@@ -158,27 +160,28 @@ fn draw_valid(row: &'static Command, random: &mut Rng) -> Sample {
     panic!("{row:?} never succeeds: give it values in generator/values.rs. {error}");
 }
 
-fn meet_states(request: &Request, random: &mut Rng) {
+fn check_all_states(request: &Request, random: &mut Rng) {
     let mut known = BTreeMap::new();
-    let mut meet = |route, fills: Fills, disturbance| {
-        let _named = Named((route, fills, disturbance));
-        let seen = fills.map(|fill| if fill == Fill::Expired { Fill::Absent } else { fill });
-        let expected = known.entry(seen).or_insert_with(|| undisturbed(request, seen));
-        assert_eq!(disturbed(request, route, fills, disturbance, expected), *expected);
+    let mut meet = |route, fills: KeyStates, disturbance| {
+        let _named = PrintOnPanic((route, fills, disturbance));
+        let seen = fills.map(|fill| if fill == Setup::Expired { Setup::Absent } else { fill });
+        let expected = known.entry(seen).or_insert_with(|| run_without_fault(request, seen));
+        assert_eq!(run_with_fault(request, route, fills, disturbance, expected), *expected);
     };
     let (states, mut routes) = (states_of(request, random), request.routes());
     if uses_keyspace(request.sample.command) {
-        // Each case visits all slots, which is slow, so each state gets one route.
-        meet(Route::Runs, FILLED, None);
+        // Keyspace-wide commands are slow because they visit all slots, so test each key state by only one route.
+        meet(Route::SlotRanges, ALL_POPULATED, None);
         for (fills, disturbance) in states {
-            let is_short = matches!(disturbance, Some(Disturbance::Shortage(Shortage::Work(_))));
-            let route = if is_short { Route::Runs } else { routes[random.usize(..routes.len())] };
+            let is_short = matches!(disturbance, Some(Disturbance::LowLimit(Shortage::Work(_))));
+            let route =
+                if is_short { Route::SlotRanges } else { routes[random.usize(..routes.len())] };
             meet(route, fills, disturbance);
         }
         return;
     }
     for &route in &routes[1..] {
-        meet(route, FILLED, None);
+        meet(route, ALL_POPULATED, None);
     }
     for (fills, disturbance) in states {
         random.shuffle(&mut routes[1..]);
@@ -188,67 +191,70 @@ fn meet_states(request: &Request, random: &mut Rng) {
     }
 }
 
-fn states_of(request: &Request, random: &mut Rng) -> Vec<(Fills, Option<Disturbance>)> {
-    const UNSUITED: [Fill; 3] = [Fill::Absent, Fill::Expired, Fill::OtherType];
+fn states_of(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<Disturbance>)> {
+    const UNUSABLE_STATES: [Setup; 3] = [Setup::Absent, Setup::Expired, Setup::OtherType];
     let command = request.sample.command;
-    // To a command on the whole keyspace all keys are alike.
+    // Keyspace-wide commands treat all keys the same, so varying one key is enough.
     let one = random.usize(..KEYS_MAX);
     let keys = if uses_keyspace(command) { one..one + 1 } else { 0..request.key_count() };
-    let with = |key, fill| std::array::from_fn(|at| if at == key { fill } else { Fill::Suited });
-    let mut states = vec![([Fill::Absent; KEYS_MAX], None)];
-    let mut disturbances = Shortage::each(random).map(Disturbance::Shortage).to_vec();
+    let with =
+        |key, fill| std::array::from_fn(|at| if at == key { fill } else { Setup::Populated });
+    let mut states = vec![([Setup::Absent; KEYS_MAX], None)];
+    let mut disturbances = Shortage::random_variants(random).map(Disturbance::LowLimit).to_vec();
     for key in keys.clone() {
-        states.extend(UNSUITED.map(|fill| (with(key, fill), None)));
-        disturbances.extend(OBSTACLES.map(|obstacle| Disturbance::Obstacle(key, obstacle)));
+        states.extend(UNUSABLE_STATES.map(|fill| (with(key, fill), None)));
+        disturbances.extend(KEY_BLOCKERS.map(|obstacle| Disturbance::BlockedKey(key, obstacle)));
     }
     for disturbance in disturbances {
-        let fill = UNSUITED.get(random.usize(..9)).copied().unwrap_or(Fill::Suited);
+        let fill = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(Setup::Populated);
         states.push((with(random.usize(keys.clone()), fill), Some(disturbance)));
     }
     states.retain(|(fills, disturbance)| match command.id {
-        // As in Redis, it counts keys that are due and not removed yet.
-        Id::DBSIZE => !fills.contains(&Fill::Expired),
+        // As in Redis, `DBSIZE` counts keys that have expired but are not removed yet.
+        Id::DBSIZE => !fills.contains(&Setup::Expired),
         // As in Redis, an offset beyond the longest string is an ordinary error, which undoes nothing around it.
-        Id::Bitmap(_) => !matches!(disturbance, Some(Disturbance::Shortage(Shortage::String(_)))),
+        Id::Bitmap(_) => {
+            !matches!(disturbance, Some(Disturbance::LowLimit(Shortage::StringBytes(_))))
+        }
         _ => true,
     });
     states
 }
 
-fn undisturbed(request: &Request, fills: Fills) -> Outcome {
+fn run_without_fault(request: &Request, fills: KeyStates) -> Outcome {
     let mut groups = request.prepare(Route::Direct, fills);
     let before = groups.named_keys();
     let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
-    if request.is_error(&reply) || request.sample.command.reads() {
+    if request.is_error(&reply) || request.sample.command.is_read() {
         assert_eq!(groups.named_keys(), before, "an error or a read has changed a key");
     }
-    Outcome::of(request, &reply, &groups)
+    Outcome::new(request, &reply, &groups)
 }
 
-fn disturbed(
+fn run_with_fault(
     request: &Request,
     route: Route,
-    fills: Fills,
+    fills: KeyStates,
     disturbance: Option<Disturbance>,
     expected: &Outcome,
 ) -> Outcome {
     let mut groups = request.prepare(route, fills);
     if let Some(disturbance) = disturbance {
-        disturbance.begin(&mut groups);
+        disturbance.inject(&mut groups);
     }
-    groups.pass_time();
-    let (before, keys_before) = (groups.hashes(), groups.keys());
-    // Limits and slots that are elsewhere may be told by an error.
+    groups.advance_clock();
+    let (before, keys_before) = (groups.slot_hashes(), groups.keys());
+    // An exceeded limit or an unserved slot may be reported as an error reply, which counts as a rejection.
     let reply = request.send(&mut groups, route).filter(|reply| {
-        reply[0] != b'-' || disturbance.is_none() || lines_of(request, reply) == expected.reply
+        reply[0] != b'-' || disturbance.is_none() || normalize(request, reply) == expected.reply
     });
     if reply.is_none() {
         assert!(disturbance.is_some(), "it is refused without a cause");
-        assert_eq!(groups.hashes(), before, "a refusal has changed something");
-    } else if let Some(Disturbance::Obstacle(key, obstacle)) = disturbance {
-        // Across groups a command asks only for the keys that it turns out to need.
+        assert_eq!(groups.slot_hashes(), before, "a refusal has changed something");
+    } else if let Some(Disturbance::BlockedKey(key, obstacle)) = disturbance {
+        // A cross-group command may succeed despite the blocked key, because it requests only the keys that it needs.
         let may_pass = route.crosses_groups() && request.key_count() > 1;
-        if matches!(obstacle, Obstacle::Held | Obstacle::Claimed) {
+        if matches!(obstacle, Obstacle::Locked | Obstacle::PipelineLock) {
             let name = (groups::KEYS[key].to_owned(), 0);
             let has_no_keys =
                 request.sample.key_count == 0 && !uses_keyspace(request.sample.command);
@@ -261,56 +267,56 @@ fn disturbed(
         } else {
             assert!(may_pass, "it has used a slot that is out of reach");
             assert_eq!(
-                groups.hashes()[key],
+                groups.slot_hashes()[key],
                 before[key],
                 "a slot that is out of reach has changed"
             );
         }
     }
-    groups.relieve();
+    groups.clear_faults();
     let reply = reply.or_else(|| request.send(&mut groups, route)).expect("it stays refused");
     if request.form == Form::Once {
         let again = request.send(&mut groups, route).expect("a repeat is refused");
-        assert_eq!(lines_of(request, &again), lines_of(request, &reply), "of a repeat");
+        assert_eq!(normalize(request, &again), normalize(request, &reply), "of a repeat");
     }
-    Outcome::of(request, &reply, &groups)
+    Outcome::new(request, &reply, &groups)
 }
 
 impl Disturbance {
-    fn begin(self, groups: &mut Groups) {
+    fn inject(self, groups: &mut Groups) {
         match self {
-            Self::Obstacle(key, obstacle) => groups.obstruct(key, obstacle),
-            Self::Shortage(shortage) => groups.shortage = Some(shortage),
+            Self::BlockedKey(key, obstacle) => groups.block_key(key, obstacle),
+            Self::LowLimit(shortage) => groups.shortage = Some(shortage),
         }
     }
 }
 
 impl Outcome {
-    fn of(request: &Request, reply: &[u8], groups: &Groups) -> Self {
-        groups.check_at_rest();
+    fn new(request: &Request, reply: &[u8], groups: &Groups) -> Self {
+        groups.check_quiescent();
         let mut keys = groups.keys();
-        if request.sample.is_random() && !request.sample.command.reads() {
+        if request.sample.picks_at_random() && !request.sample.command.is_read() {
             for value in keys.values_mut() {
                 value.dump.clear();
             }
         }
-        Self { reply: lines_of(request, reply), keys }
+        Self { reply: normalize(request, reply), keys }
     }
 }
 
-/// A reply without what may differ between two right ones.
-fn lines_of(request: &Request, reply: &[u8]) -> Vec<String> {
+/// Splits a reply into lines, dropping whatever may differ between two correct replies.
+fn normalize(request: &Request, reply: &[u8]) -> Vec<String> {
     let (command, mut resp3) = (request.sample.command, Vec::new());
     convert(reply, Protocol::Resp3, &mut resp3).expect("one whole reply");
-    // A timeout and a single try have different nulls in RESP2.
+    // Compare blocking commands in RESP3, because RESP2 has different nulls for a timeout and a non-blocking attempt.
     let text = String::from_utf8_lossy(if command.has(Flags::BLOCKING) { &resp3 } else { reply });
     let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
     if command.id == Id::SCAN {
-        // How far one step goes depends on the runs.
+        // The size of a `SCAN` page depends on how the slots are split into ranges.
         lines.truncate(1);
-    } else if request.sample.is_random() && !request.is_error(reply) {
+    } else if request.sample.picks_at_random() && !request.is_error(reply) {
         lines.fill(String::new());
-    } else if command.tips.contains(&Tip("nondeterministic_output_order")) {
+    } else if command.tips.contains(&CommandTip("nondeterministic_output_order")) {
         lines.sort();
     }
     lines

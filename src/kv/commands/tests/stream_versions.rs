@@ -1,4 +1,4 @@
-//! Streams as cluster version 6 stores them reply as those of version 5 do, also where both forms are mixed.
+//! Tests that the stream encodings of cluster versions 5 and 6 give the same replies, also when mixed.
 
 use fastrand::Rng;
 use sunstar_store::effects::Event;
@@ -6,10 +6,10 @@ use sunstar_store::transfer::Piece;
 
 use super::*;
 
-const FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
+const XINFO_FULL: &str = "XINFO STREAM {t}s FULL COUNT 0";
 
-/// A command on a stream whose last ID is about `last`.
-fn some_command(random: &mut Rng, last: &mut u64) -> String {
+/// Returns a command on a stream whose last ID is about `last`.
+fn random_command(random: &mut Rng, last: &mut u64) -> String {
     let (group, consumer) = (random.u8(..5) / 4, random.u8(..4));
     let id = |random: &mut Rng| {
         let number = last.saturating_sub(random.u64(..600) >> random.u8(..6));
@@ -55,22 +55,22 @@ fn some_command(random: &mut Rng, last: &mut u64) -> String {
     }
 }
 
-/// The reply and the keyspace events.
-fn outcome(host: &mut Host, command: &str) -> (String, Vec<Event>) {
+/// Runs `command`, and returns its reply and keyspace events.
+fn reply_and_events(host: &mut Host, command: &str) -> (String, Vec<Event>) {
     host.now_ms += 1;
-    (host.say(command), host.machine.take_events())
+    (host.send(command), host.machine.take_events())
 }
 
-/// A stream with a group, and both forms of entry if the version is raised in between.
-fn mixed(is_raised: bool) -> Host {
-    let (mut host, mut last) = (Host::of_version(ClusterVersion::FIFTH), 0);
+/// Creates a stream with a group. If `is_raised`, the cluster version is raised midway, so both encodings occur.
+fn host_with_mixed_stream(is_raised: bool) -> Host {
+    let (mut host, mut last) = (Host::at_version(ClusterVersion::FIFTH), 0);
     let random = &mut Rng::with_seed(1);
-    host.say("XGROUP CREATE {t}s g0 0 MKSTREAM");
+    host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
     for round in 0..600 {
         if round == 300 && is_raised {
-            host.machine.raise(ClusterVersion::SIXTH);
+            host.machine.raise_version(ClusterVersion::SIXTH);
         }
-        outcome(&mut host, &some_command(random, &mut last));
+        reply_and_events(&mut host, &random_command(random, &mut last));
     }
     host
 }
@@ -79,39 +79,39 @@ fn mixed(is_raised: bool) -> Host {
 fn random_commands_have_the_replies_and_events_of_the_fifth_version() {
     for (seed, raised_at) in (0..4).zip([0, 1_500].into_iter().cycle()) {
         let (random, mut last) = (&mut Rng::with_seed(seed), 0);
-        let [mut old, mut new] = [ClusterVersion::FIFTH; 2].map(Host::of_version);
+        let [mut old, mut new] = [ClusterVersion::FIFTH; 2].map(Host::at_version);
         for round in 0..5_000 {
             if round == raised_at {
-                new.machine.raise(ClusterVersion::SIXTH);
+                new.machine.raise_version(ClusterVersion::SIXTH);
             }
             if round % 1_000 == 0 {
-                new.check();
+                new.check_invariants();
                 new = new.restored();
                 for host in [&mut old, &mut new] {
                     host.machine.record_events(Some(u128::MAX));
-                    outcome(host, "XGROUP CREATE {t}s g0 0 MKSTREAM");
+                    reply_and_events(host, "XGROUP CREATE {t}s g0 0 MKSTREAM");
                 }
                 assert_eq!(payload_of(&old), payload_of(&new), "seed {seed}");
             }
-            let command = some_command(random, &mut last);
+            let command = random_command(random, &mut last);
             assert_eq!(
-                outcome(&mut old, &command),
-                outcome(&mut new, &command),
+                reply_and_events(&mut old, &command),
+                reply_and_events(&mut new, &command),
                 "seed {seed}: {command}"
             );
         }
-        assert_eq!(old.say(FULL), new.say(FULL), "seed {seed}");
+        assert_eq!(old.send(XINFO_FULL), new.send(XINFO_FULL), "seed {seed}");
     }
 }
 
-/// The numbers are those of the release that closed version 5.
+/// The expected numbers come from the release that finalised cluster version 5.
 #[test]
-fn the_fifth_version_keeps_its_state_and_its_charges() {
-    let (mut host, mut last, mut work) = (Host::of_version(ClusterVersion::FIFTH), 0, 0_u64);
+fn version_5_state_and_work_costs_are_unchanged() {
+    let (mut host, mut last, mut work) = (Host::at_version(ClusterVersion::FIFTH), 0, 0_u64);
     let random = &mut Rng::with_seed(0);
-    host.say("XGROUP CREATE {t}s g0 0 MKSTREAM");
+    host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
     for _ in 0..5_000 {
-        outcome(&mut host, &some_command(random, &mut last));
+        reply_and_events(&mut host, &random_command(random, &mut last));
         work = work.wrapping_mul(31).wrapping_add(sunstar_meter::used());
     }
     let payload = payload_of(&host);
@@ -124,11 +124,11 @@ fn the_fifth_version_keeps_its_state_and_its_charges() {
 
 /// Replicas of two releases execute the same entries, so faster code must keep these numbers.
 #[test]
-fn the_sixth_version_keeps_its_replies_its_state_and_its_charges() {
-    let (mut host, mut last, mut sum) = (Host::of_version(ClusterVersion::SIXTH), 0, 0);
+fn version_6_replies_state_and_work_costs_are_unchanged() {
+    let (mut host, mut last, mut sum) = (Host::at_version(ClusterVersion::SIXTH), 0, 0);
     let random = &mut Rng::with_seed(0);
-    host.say("XGROUP CREATE {t}s g0 0 MKSTREAM");
-    host.say("XGROUP CREATE {t}deep g 0 MKSTREAM");
+    host.send("XGROUP CREATE {t}s g0 0 MKSTREAM");
+    host.send("XGROUP CREATE {t}deep g 0 MKSTREAM");
     for round in 1..12_000 {
         let (id, consumer) = (random.u32(..round), random.u8(..4));
         let on_backlog = match random.u8(..8) {
@@ -138,49 +138,51 @@ fn the_sixth_version_keeps_its_replies_its_state_and_its_charges() {
             _ => format!("XAUTOCLAIM {{t}}deep g c{consumer} 0 {id} COUNT 5"),
         };
         let add = format!("XADD {{t}}deep MAXLEN ~ 9000 {round} f {id}");
-        for command in [add, on_backlog, some_command(random, &mut last)] {
-            let (reply, _) = outcome(&mut host, &command);
+        for command in [add, on_backlog, random_command(random, &mut last)] {
+            let (reply, _) = reply_and_events(&mut host, &command);
             let text = format!("{reply} {}", sunstar_meter::used());
             sum = sunstar_base::checksum::crc32c_append(sum, text.as_bytes());
         }
     }
-    host.check();
+    host.check_invariants();
     let found = [sum.into(), host.machine.bytes(), host.machine.state_hash()];
     assert_eq!(found, [3_029_444_863, 384_513, 14_543_529_236_352_385_591]);
 }
 
-/// A group that takes in a piece goes by that version from then on.
+/// Importing a chunk raises the destination group to the cluster version that the chunk requires.
 #[test]
-fn only_a_piece_with_new_forms_needs_the_sixth_version() {
+fn only_chunks_with_new_encodings_require_version_6() {
     let version_of = |host: &Host| {
-        let piece = host.machine.image().pieces(slot(), None).next_piece(1 << 20).unwrap();
-        Piece::parse(&piece).unwrap().version()
+        let piece =
+            host.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
+        Piece::parse(&piece).unwrap().min_cluster_version()
     };
     for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
-        let mut host = mixed(false);
-        host.machine.raise(ClusterVersion::SIXTH);
+        let mut host = host_with_mixed_stream(false);
+        host.machine.raise_version(ClusterVersion::SIXTH);
         assert_eq!(version_of(&host), ClusterVersion::FIFTH);
-        host.say(command);
+        host.send(command);
         assert_eq!(version_of(&host), ClusterVersion::SIXTH, "{command}");
     }
 }
 
 #[test]
 fn mixed_entries_survive_payloads_copies_and_backups() {
-    let (mut host, expected) = (mixed(true), mixed(false).say(FULL));
-    let piece = host.machine.image().pieces(slot(), None).next_piece(1 << 20).unwrap();
+    let (mut host, expected) =
+        (host_with_mixed_stream(true), host_with_mixed_stream(false).send(XINFO_FULL));
+    let piece = host.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap();
     let (load, payload) = ([&b"LOADSLOT"[..], b"0", &piece], payload_of(&host));
     assert_eq!(
-        Host::of_version(ClusterVersion::FIFTH).call(&load),
+        Host::at_version(ClusterVersion::FIFTH).call(&load),
         "-ERR bad piece: it has format 6; this version reads formats 2 to 5"
     );
     let mut loaded = Host::new();
     let relabelled = [&[5], &piece[1..]].concat();
     assert!(loaded.call(&[load[0], load[1], &relabelled]).ends_with("a malformed collection"));
     loaded.call(&load);
-    assert_eq!(loaded.say(FULL), expected);
-    host.script("COPY {t}s {t}copy => :1\nDEL {t}s => :1\nRENAME {t}copy {t}s => +OK");
-    assert_eq!(host.say(FULL), expected);
+    assert_eq!(loaded.send(XINFO_FULL), expected);
+    host.assert_replies("COPY {t}s {t}copy => :1\nDEL {t}s => :1\nRENAME {t}copy {t}s => +OK");
+    assert_eq!(host.send(XINFO_FULL), expected);
     assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}s", b"0", &payload, b"REPLACE"]), "+OK");
-    assert_eq!(host.say(FULL), expected);
+    assert_eq!(host.send(XINFO_FULL), expected);
 }

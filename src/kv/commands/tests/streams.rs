@@ -1,11 +1,11 @@
-//! Streams in the machine. `tests/system/types/streams.py` compares their replies and payloads with Redis'.
+//! Tests of streams in the state machine. `tests/system/types/streams.py` compares replies and payloads with Redis'.
 
 use super::*;
 
 #[test]
 fn ids_only_rise_even_after_the_last_entry_is_gone() {
     let mut host = Host::new();
-    host.script(
+    host.assert_replies(
         "XADD {t}s NOMKSTREAM * a 1 => _
          XADD {t}s * a 1 => $6 1000-0
          XADD {t}s * a 2 => $6 1000-1
@@ -15,7 +15,7 @@ fn ids_only_rise_even_after_the_last_entry_is_gone() {
          XDEL {t}s 0 2000 2000 => :1
          XTRIM {t}s MINID 5000 => :1",
     );
-    host.restored().script(
+    host.restored().assert_replies(
         "TYPE {t}s => +stream
          XLEN {t}s => :0
          XSETID {t}s 1999 => -ERR The ID specified in XSETID is smaller than current max_deleted_entry_id
@@ -27,9 +27,9 @@ fn ids_only_rise_even_after_the_last_entry_is_gone() {
 fn approximate_trimming_removes_whole_blocks() {
     let mut host = Host::new();
     for _ in 0..350 {
-        host.say("XADD {t}s * a 1");
+        host.send("XADD {t}s * a 1");
     }
-    host.script(
+    host.assert_replies(
         "XTRIM {t}s MAXLEN ~ 251 => :0
          XTRIM {t}s MAXLEN ~ 0 LIMIT 199 => :100
          XTRIM {t}s MAXLEN ~ 1 => :200
@@ -37,20 +37,20 @@ fn approximate_trimming_removes_whole_blocks() {
     );
 }
 
-/// The counts of version 5 are those of Redis.
+/// The expected trim counts for cluster version 5 match Redis.
 #[test]
-fn blocks_keep_their_places_and_have_fewer_entries_if_those_are_large() {
+fn trim_blocks_are_aligned_and_shrink_for_large_entries() {
     for (version, counts) in
         [(ClusterVersion::FOURTH, [":0", ":0"]), (ClusterVersion::FIFTH, [":70", ":16"])]
     {
-        let mut host = Host::of_version(version);
+        let mut host = Host::at_version(version);
         for _ in 0..120 {
-            host.say("XADD {t}s * a 1");
+            host.send("XADD {t}s * a 1");
             host.call(&["XADD", "{t}large", "*", "a", &"x".repeat(1_000)]);
         }
-        host.say("XTRIM {t}s MAXLEN 90");
+        host.send("XTRIM {t}s MAXLEN 90");
         assert_eq!(
-            [host.say("XTRIM {t}s MAXLEN ~ 5"), host.say("XTRIM {t}large MAXLEN ~ 101")],
+            [host.send("XTRIM {t}s MAXLEN ~ 5"), host.send("XTRIM {t}large MAXLEN ~ 101")],
             counts
         );
     }
@@ -59,29 +59,29 @@ fn blocks_keep_their_places_and_have_fewer_entries_if_those_are_large() {
 #[test]
 fn every_reader_gets_what_was_added_since_it_began_to_wait() {
     let (mut host, read) = (Host::new(), "XREAD BLOCK 0 STREAMS {t}none {t}s $ $");
-    host.say("XADD {t}s 1 a old");
+    host.send("XADD {t}s 1 a old");
     for id in 0..3 {
-        assert!(host.say(&format!("BLOCK START {id} {read}")).starts_with("+WAITING"));
+        assert!(host.send(&format!("BLOCK START {id} {read}")).starts_with("+WAITING"));
     }
     host.machine.suspend_waiter(slot(), b"0");
     let mut host = host.restored();
-    host.say("XADD {t}s 2 a new");
-    assert_eq!(host.machine.take_served().len(), 2);
+    host.send("XADD {t}s 2 a new");
+    assert_eq!(host.machine.take_wakeups().len(), 2);
     for id in 0..3 {
-        let reply = host.say(&format!("BLOCK RENEW {id} {read}"));
+        let reply = host.send(&format!("BLOCK RENEW {id} {read}"));
         assert_eq!(reply, "%+1 $4 {t}s *1 *2 $3 2-0 *2 $1 a $3 new");
     }
-    assert_eq!(host.say(read), "*-1");
+    assert_eq!(host.send(read), "*-1");
 }
 
 #[test]
-fn a_reader_far_behind_gets_a_part() {
+fn xread_truncates_the_reply_for_a_reader_far_behind() {
     let mut host = Host::new();
     for _ in 0..3 {
         host.call(&["XADD", "{t}s", "*", "a", &"x".repeat(900_000)]);
     }
-    assert!(host.say("XREAD STREAMS {t}s 0").starts_with("%+1 $4 {t}s *1 *2 $6 1000-0 "));
-    assert!(host.say("XRANGE {t}s - +").starts_with("-ERR the reply would exceed"));
+    assert!(host.send("XREAD STREAMS {t}s 0").starts_with("%+1 $4 {t}s *1 *2 $6 1000-0 "));
+    assert!(host.send("XRANGE {t}s - +").starts_with("-ERR the reply would exceed"));
 }
 
 #[test]
@@ -91,10 +91,10 @@ fn entries_and_the_last_id_survive_dump_and_restore() {
         let (id, value) = (format!("{}-{}", number << 33, 200 - number), "x".repeat(number));
         host.call(&["XADD", "{t}s", &id, ["a", "b"][number % 2], &value]);
     }
-    host.say("XSETID {t}s 9999999999999-7");
+    host.send("XSETID {t}s 9999999999999-7");
     let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}s"])).unwrap();
     let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
     assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}copy", b"0", payload]), "+OK");
-    assert_eq!(host.say("XRANGE {t}copy - +"), host.say("XRANGE {t}s - +"));
-    assert_eq!(host.say("XADD {t}copy * a 1"), "$15 9999999999999-8");
+    assert_eq!(host.send("XRANGE {t}copy - +"), host.send("XRANGE {t}s - +"));
+    assert_eq!(host.send("XADD {t}copy * a 1"), "$15 9999999999999-8");
 }

@@ -1,10 +1,10 @@
-//! A call that meets a limit changes nothing, and one that is suspended does what it would have done at once.
+//! Tests that a call which exceeds a limit changes nothing, and that suspending a call does not affect its result.
 
 use super::*;
-use crate::{Allowance, Limits, Progress};
+use crate::{Limits, Progress, SizeLimit};
 
-/// Small enough to reach quickly without optimisation.
-pub(super) const SMALL: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
+/// Limits that are small enough to reach quickly in an unoptimised build.
+pub(super) const SMALL_LIMITS: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
 
 /// Every way in which a command changes the tables. `K` and `L` stand for keys, `N` for a number, `V` for a value.
 const COMMANDS: &[&str] = &[
@@ -64,7 +64,7 @@ fn command(random: &mut fastrand::Rng) -> Vec<u8> {
     }))
 }
 
-/// Up to 60 commands. `SWAPSLOTS` visits every slot, so it is rare.
+/// Builds a random transaction of up to 60 commands. `SWAPSLOTS` visits every slot, so it is made rare.
 fn transaction(random: &mut fastrand::Rng) -> Vec<Vec<u8>> {
     let mut words = vec![b"EXEC".to_vec(), b"0".to_vec()];
     for _ in 0..random.usize(1..60) {
@@ -81,37 +81,43 @@ impl Host {
         host
     }
 
-    /// All that the tables hold and that follows from it, in their order.
-    fn picture(&self) -> String {
+    /// Formats the tables' entries, in order, and all derived totals, for comparison.
+    fn fingerprint(&self) -> String {
         let tables = self.machine.tables();
         let entries: Vec<_> =
             tables.entries().map(|it| (it.name(), it.recomputed_content_hash())).collect();
         let databases = [0, 1].map(|database| tables.keys_in(slot(), database));
-        let totals = (tables.content_hash(), tables.bytes(), tables.keys(), tables.records());
+        let totals =
+            (tables.content_hash(), tables.bytes(), tables.entry_count(), tables.record_count());
         let expiries = (tables.next_expiry(), tables.expiring_keys());
         format!("{totals:?} {:?} {expiries:?} {databases:?} {entries:?}", tables.slot_sums(slot()))
     }
 
-    /// Applies an entry of calls that may give the state `more` bytes than it has.
-    fn allowed(&mut self, more: u64, is_final: bool, operations: &[Operation<'_>]) -> Vec<Answer> {
+    /// Applies `operations` in one log entry that lets the state grow by `more` bytes.
+    fn apply_capped(
+        &mut self,
+        more: u64,
+        is_hard: bool,
+        operations: &[Operation<'_>],
+    ) -> Vec<Answer> {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(self.now_ms * 1_000));
         let lowest = Sequence(self.sequence + 1);
-        // Results that are forgotten make no room.
+        // Discard the session's old results first, so that freeing them does not add headroom.
         self.machine.begin_batch(self.session, lowest).expect("open");
-        self.machine.allow(Allowance { bytes_max: self.machine.bytes() + more, is_final });
+        self.machine.set_limit(SizeLimit { bytes_max: self.machine.bytes() + more, is_hard });
         let mut batch = self.machine.begin_batch(self.session, lowest).expect("open");
         let apply = |(&operation, position)| {
             self.sequence += 1;
             let command = Command { sequence: Sequence(self.sequence), operation };
-            batch.apply(Place { index, position }, Some(command))
+            batch.apply(Position { index, position }, Some(command))
         };
         operations.iter().zip(0..).map(apply).collect()
     }
 
-    /// The status of a call when memory is full.
-    fn when_full(&mut self, call: &[u8]) -> Status {
-        self.allowed(0, true, &[Operation::Call { slot: slot(), call }])[0].status
+    /// Returns the status of a call when memory is full.
+    fn apply_when_full(&mut self, call: &[u8]) -> Status {
+        self.apply_capped(0, true, &[Operation::Call { slot: slot(), call }])[0].status
     }
 }
 
@@ -121,15 +127,15 @@ fn an_undone_transaction_leaves_no_trace() {
     for seed in 0..6 {
         let (mut random, mut host) = (fastrand::Rng::with_seed(seed), Host::new());
         host.machine.record_events(Some(u128::MAX));
-        host.machine.note_changes();
+        host.machine.track_changes();
         for round in 0..60 {
             host.call(&transaction(&mut random));
             host.call(&["BLOCK", "START", &round.to_string(), "BLPOP", "{t}l0", "0"]);
             host.now_ms += random.u64(..8);
-            // What is due goes with this entry, and not with the next.
-            host.say("EXISTS {t}");
+            // Remove expired keys in this log entry, so that the next entry does not change them.
+            host.send("EXISTS {t}");
             let (before, snapshot) =
-                (host.picture(), random.bool().then(|| host.machine.snapshot()));
+                (host.fingerprint(), random.bool().then(|| host.machine.snapshot()));
             let _ = (host.machine.take_events(), host.machine.take_changes());
             let mut words = transaction(&mut random);
             words.push(too_long.clone());
@@ -138,25 +144,25 @@ fn an_undone_transaction_leaves_no_trace() {
                 reply.starts_with("-EXECABORT Transaction discarded because of: string"),
                 "{reply}"
             );
-            assert_eq!(host.picture(), before, "seed {seed}, round {round}");
-            assert_eq!((host.machine.take_events(), host.machine.take_served()), (vec![], vec![]));
+            assert_eq!(host.fingerprint(), before, "seed {seed}, round {round}");
+            assert_eq!((host.machine.take_events(), host.machine.take_wakeups()), (vec![], vec![]));
             let changes = host.machine.take_changes();
             assert!(changes.iter().all(|it| *it == sunstar_base::Change::Any), "{changes:?}");
             drop(snapshot);
-            host.check();
+            host.check_invariants();
         }
-        assert_eq!(host.restored().picture(), host.picture());
+        assert_eq!(host.restored().fingerprint(), host.fingerprint());
     }
 }
 
 #[test]
 fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
-    let mut host = Host::with_limits(SMALL);
+    let mut host = Host::with_limits(SMALL_LIMITS);
     let element = "e".repeat(700_000);
     host.call(&["RPUSH", "{t}events", &element, &element, &element]);
     host.call(&["SET", "{t}page", &element]);
-    let token = host.say("SESSION OPEN").split(' ').nth(1).unwrap().to_owned();
-    let (before, long_key) = (host.picture(), format!("{{t}}{}", "k".repeat(62_000)));
+    let token = host.send("SESSION OPEN").split(' ').nth(1).unwrap().to_owned();
+    let (before, long_key) = (host.fingerprint(), format!("{{t}}{}", "k".repeat(62_000)));
     for (cause, words) in [
         ("reply would exceed", vec!["LRANGE", "{t}events", "0", "-1"]),
         ("values together exceed", vec!["MGET", "{t}page", "{t}page", "{t}page", "{t}page"]),
@@ -172,7 +178,7 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
         let once = [&["ONCE", "{t}", &token, "1"], &run[..]].concat();
         for reply in [host.call(&exec), host.call(&run), host.call(&once)] {
             assert!(reply.starts_with('-') && reply.contains(cause), "{cause}: {reply:.200}");
-            assert_eq!(host.picture(), before, "{cause}");
+            assert_eq!(host.fingerprint(), before, "{cause}");
         }
     }
     for (cause, source) in [
@@ -187,45 +193,45 @@ fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
         let source = format!("redis.call('sadd', '{{t}}set', 'm') {source}");
         let reply = host.call(&["RUN", "", "", "", &source, "0"]);
         assert!(reply.contains(cause) && reply.ends_with("changed nothing"), "{reply:.200}");
-        assert_eq!(host.picture(), before, "{source}");
+        assert_eq!(host.fingerprint(), before, "{source}");
     }
 }
 
 #[test]
 fn a_script_that_has_exceeded_a_limit_does_not_run_again_in_its_entry() {
     let endless = Operation::Call { slot: slot(), call: &script("while true do end") };
-    let answers = Host::with_limits(SMALL).allowed(0, true, &[endless, endless]);
+    let answers = Host::with_limits(SMALL_LIMITS).apply_capped(0, true, &[endless, endless]);
     assert!(text(answers[1].reply.as_ref().unwrap()).ends_with("has just exceeded a limit"));
 }
 
 #[test]
-fn errors_that_redis_has_too_undo_nothing() {
+fn ordinary_redis_errors_do_not_roll_back() {
     let (mut host, add) = (Host::new(), call_of(["INCR", "{t}n"]));
     let reply = host.call(&[&b"EXEC"[..], b"0", &add, &call_of(["LPOP", "{t}n"]), &add]);
     assert!(reply.starts_with("*3 :1 -WRONGTYPE") && reply.ends_with(":2"), "{reply}");
     host.call(&["RUN", "", "", "", "redis.call('incr', '{t}n') error('no')", "0"]);
-    assert_eq!(host.say("GET {t}n"), "$1 3");
+    assert_eq!(host.send("GET {t}n"), "$1 3");
 }
 
 #[test]
 fn a_transaction_may_fill_the_whole_reply() {
     for (version, executed) in [(ClusterVersion::THIRD, "$1 1"), (ClusterVersion::FOURTH, "$1 2")] {
-        let mut host = Host::of_version(version);
+        let mut host = Host::at_version(version);
         host.call(&["SET", "{t}page", &"p".repeat(1_000_000)]);
         let (add, get) = (call_of(["INCR", "{t}n"]), call_of(["GET", "{t}page"]));
         host.call(&[&b"EXEC"[..], b"0", &add, &get, &get, &add]);
-        assert_eq!(host.say("GET {t}n"), executed, "version {version}");
+        assert_eq!(host.send("GET {t}n"), executed, "version {version}");
     }
 }
 
 #[test]
 fn replicas_stop_a_transaction_at_the_same_work() {
-    let mut host = Host::with_limits(SMALL);
+    let mut host = Host::with_limits(SMALL_LIMITS);
     for member in 0..400 {
-        host.say(&format!("ZADD {{t}}z {member} player:{member}"));
+        host.send(&format!("ZADD {{t}}z {member} player:{member}"));
     }
     let mut twin = host.restored();
-    twin.machine.set_limits(SMALL);
+    twin.machine.set_limits(SMALL_LIMITS);
     twin.machine.record_events(Some(u128::MAX));
     let (union, mut replies) = (call_of(["ZUNIONSTORE", "{t}all", "1", "{t}z"]), Vec::new());
     for count in [1, 8, 12, 16, 100] {
@@ -239,14 +245,14 @@ fn replicas_stop_a_transaction_at_the_same_work() {
 }
 
 #[test]
-fn with_full_memory_what_brings_no_more_data_runs() {
-    let mut host = Host::with_limits(Limits { journal_max: 100_000, ..SMALL });
+fn commands_that_add_no_data_run_when_memory_is_full() {
+    let mut host = Host::with_limits(Limits { journal_max: 100_000, ..SMALL_LIMITS });
     let value = "v".repeat(2_000);
     for number in 0..300 {
         host.call(&["RPUSH", "{t}jobs", &value]);
         host.call(&["HSET", "{t}index", &number.to_string(), &value]);
     }
-    host.script("SET {t}lock me => +OK \n SET {t}other me => +OK");
+    host.assert_replies("SET {t}lock me => +OK \n SET {t}other me => +OK");
     let exec = |commands: &[&str]| {
         let calls = commands.iter().map(|words| call_of(words.split(' ')));
         call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(calls))
@@ -266,59 +272,60 @@ fn with_full_memory_what_brings_no_more_data_runs() {
         script("for i = 1, 290 do redis.call('lpop', '{t}jobs') end"),
         exec(&["DEL {t}old", "DEL {t}jobs"]),
     ] {
-        let answers = host.allowed(0, true, &[Operation::Call { slot: slot(), call: &call }]);
+        let answers = host.apply_capped(0, true, &[Operation::Call { slot: slot(), call: &call }]);
         let reply = answers[0].reply.as_deref().map(text);
         assert!(reply.is_some_and(|it| !it.contains('-')), "{}", call.escape_ascii());
     }
-    let before = host.picture();
+    let before = host.fingerprint();
     for call in [
         words("SET {t}more 1"),
         call_of(["RPUSH", "{t}taken", &value]),
         exec(&["DEL {t}new", "SETBIT {t}bits 9000 1"]),
         script("for i = 1, 1e9 do redis.call('setbit', '{t}' .. i, 80000, 1) end"),
     ] {
-        assert_eq!(host.when_full(&call), Status::MemoryFull, "{}", call.escape_ascii());
-        assert_eq!(host.picture(), before);
+        assert_eq!(host.apply_when_full(&call), Status::MemoryFull, "{}", call.escape_ascii());
+        assert_eq!(host.fingerprint(), before);
     }
 }
 
 #[test]
-fn a_command_beyond_its_allowance_is_refused_alone_or_put_off_with_those_behind_it() {
+fn command_over_memory_limit_is_rejected_or_defers_its_frame() {
     let (mut host, large) = (Host::new(), [7; 5_000]);
     let put = |key, value| Operation::Put { key, value };
     let frame = [put(b"a", b"1"), put(b"b", &large), Operation::Delete { key: b"a" }];
     let statuses = |answers: Vec<Answer>| answers.iter().map(|it| it.status).collect::<Vec<_>>();
     let put_off = [Status::Ok, Status::WindowExceeded, Status::WindowExceeded];
-    assert_eq!(statuses(host.allowed(1_000, false, &frame)), put_off);
-    assert!(host.machine.take_wanted_bytes() > Some(5_000));
+    assert_eq!(statuses(host.apply_capped(1_000, false, &frame)), put_off);
+    assert!(host.machine.take_needed_memory_bytes() > Some(5_000));
     assert_eq!(
-        statuses(host.allowed(1_000, true, &frame)),
+        statuses(host.apply_capped(1_000, true, &frame)),
         [Status::Ok, Status::MemoryFull, Status::Ok]
     );
     assert_eq!(host.machine.keys(), 0);
-    assert_eq!(statuses(host.allowed(6_000, true, &frame)), [Status::Ok; 3]);
+    assert_eq!(statuses(host.apply_capped(6_000, true, &frame)), [Status::Ok; 3]);
 }
 
 #[test]
-fn trimming_copies_no_large_elements_and_renaming_hides_nothing() {
-    let mut host = Host::with_limits(Limits { journal_max: 1 << 20, ..SMALL });
+fn trim_copies_no_large_elements_and_rename_is_accounted() {
+    let mut host = Host::with_limits(Limits { journal_max: 1 << 20, ..SMALL_LIMITS });
     let element = "e".repeat(300_000);
     for key in ["{t}list", "{t}other"] {
         host.call(&["RPUSH", key, &element, &element, &element, &element]);
     }
     let trims = "for i = 1, 50 do redis.call('rpush', '{t}list', 1, 2, 3, 4, 5, 6, 7) \
                  redis.call('ltrim', '{t}list', 0, 3) end return 1";
-    let answers = host.allowed(0, true, &[Operation::Call { slot: slot(), call: &script(trims) }]);
+    let answers =
+        host.apply_capped(0, true, &[Operation::Call { slot: slot(), call: &script(trims) }]);
     assert_eq!(answers[0].reply.as_deref().map(text).as_deref(), Some(":1"));
     let renames = "local e = redis.call('lindex', '{t}other', 0) for i = 1, 8 do \
                    redis.call('lset', '{t}other', 0, e) \
                    redis.call('rename', '{t}list', '{t}to') redis.call('rename', '{t}to', '{t}list') end";
-    assert_eq!(host.when_full(&script(renames)), Status::MemoryFull);
+    assert_eq!(host.apply_when_full(&script(renames)), Status::MemoryFull);
 }
 
 #[test]
-fn decoding_and_looking_up_are_work() {
-    let mut host = Host::with_limits(SMALL);
+fn decoding_and_lookups_are_metered() {
+    let mut host = Host::with_limits(SMALL_LIMITS);
     let member = "m".repeat(500_000);
     host.call(&["SADD", "{t}set", &member]);
     let reply = host.call(&[&["SINTERCARD", "500"], &["{t}set"; 500][..]].concat());
@@ -330,19 +337,21 @@ fn decoding_and_looking_up_are_work() {
 }
 
 #[test]
-fn slices_change_no_result() {
+fn time_slicing_does_not_change_results() {
     let (mut random, mut pauses) = (fastrand::Rng::with_seed(1), 0);
-    let (mut host, mut sliced) =
-        (Host::with_limits(SMALL), Host::with_limits(Limits { slice_work: 700, ..SMALL }));
+    let (mut host, mut sliced) = (
+        Host::with_limits(SMALL_LIMITS),
+        Host::with_limits(Limits { slice_work: 700, ..SMALL_LIMITS }),
+    );
     let endless = script("for i = 1, 1e9 do redis.call('hset', '{t}h', i % 900, tostring({})) end");
     for round in 0..40 {
         let call = if round == 20 { endless.clone() } else { call_of(transaction(&mut random)) };
-        let expected = host.entry(Operation::Call { slot: slot(), call: &call });
+        let expected = host.apply(Operation::Call { slot: slot(), call: &call });
         let (machine, session, sequence) =
             (&mut sliced.machine, sliced.session, Sequence(round + 1));
-        let (place, before) = (expected.place, (machine.applied(), machine.state_hash()));
+        let (place, before) = (expected.logged_at, (machine.applied(), machine.state_hash()));
         machine.begin_entry(place.index, Term(1), WallTime(host.now_ms * 1_000));
-        machine.begin_slice();
+        machine.begin_time_slice();
         let mut progress = machine.apply_in_slices(move |machine| {
             let operation = Operation::Call { slot: slot(), call: &call };
             let mut batch = machine.begin_batch(session, sequence).expect("open");
@@ -354,7 +363,7 @@ fn slices_change_no_result() {
                 Progress::Suspended(rest) => {
                     assert_eq!((machine.applied(), machine.state_hash()), before);
                     pauses += 1;
-                    machine.begin_slice();
+                    machine.begin_time_slice();
                     progress = rest.resume(machine);
                 }
             }

@@ -9,10 +9,10 @@ const LENGTH: usize = 400_000;
 #[test]
 fn long_values_are_charged_although_no_argument_or_reply_has_them() {
     for version in [ClusterVersion::FOURTH, ClusterVersion::NEWEST] {
-        let (mut host, digits) = (Host::of_version(version), "1".repeat(LENGTH));
+        let (mut host, digits) = (Host::at_version(version), "1".repeat(LENGTH));
         host.call(&["SET", "{t}string:1", &digits]);
         host.call(&["HSET", "{t}hash:1", "f", &digits]);
-        host.say("SADD {t}ids 1");
+        host.send("SADD {t}ids 1");
         for command in [
             "SORT {t}ids BY {t}hash:*->f ALPHA",
             "SORT {t}ids BY {t}string:* ALPHA",
@@ -20,7 +20,7 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
             "INCRBYFLOAT {t}string:1 1",
             "HINCRBYFLOAT {t}hash:1 f 1",
         ] {
-            host.say(command);
+            host.send(command);
             let is_charged = sunstar_meter::used() >= LENGTH as u64 / 16;
             assert_eq!(
                 is_charged,
@@ -35,13 +35,13 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
 fn unpacking_a_set_of_integers_is_charged_alike_on_the_replica_that_records_events() {
     let mut host = Host::new();
     for member in 0..500 {
-        host.say(&format!("SADD {{t}}set {}", i64::MAX - member));
+        host.send(&format!("SADD {{t}}set {}", i64::MAX - member));
     }
     let mut twin = host.restored();
     twin.machine.record_events(Some(u128::MAX));
     for command in ["XADD {t}set * f v", "SCARD {t}set"] {
         let [one, other] =
-            [&mut host, &mut twin].map(|it| (it.say(command), sunstar_meter::used()));
+            [&mut host, &mut twin].map(|it| (it.send(command), sunstar_meter::used()));
         assert_eq!(one, other);
     }
     assert!(sunstar_meter::used() > 2_000);
@@ -57,9 +57,9 @@ fn a_script_pays_for_matching_its_keys_with_the_patterns_of_its_user() {
 }
 
 #[test]
-fn long_numbers_among_the_arguments_cost_more_than_their_copy() {
+fn long_numeric_arguments_are_charged_for_parsing() {
     for command in ["XRANGE {t}x Z +", "SSCAN {t}s Z", "ZCOUNT {t}z Z 1", "ZADD {t}z Z m"] {
-        Host::new().say(&command.replace(" Z", &format!(" {}", "0".repeat(LENGTH))));
+        Host::new().send(&command.replace(" Z", &format!(" {}", "0".repeat(LENGTH))));
         assert!(sunstar_meter::used() >= LENGTH as u64 / 2, "{command}");
     }
 }

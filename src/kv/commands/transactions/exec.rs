@@ -1,12 +1,11 @@
-//! `EXEC`: what a client queued, one after another with nothing in between, if nothing that it watches has
-//! changed.
+//! `EXEC`: runs a client's queued commands atomically, unless a watched key has changed.
 //!
 //! ```text
 //! "EXEC" count (key sign)* call*
 //! ```
 //!
-//! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo
-//! those before it, as in Redis, unless it has met a limit of Sunstar's own (`whole`).
+//! Everything is in one entry of one group's log, so nothing comes between. A command that fails does not undo those
+//! before it, as in Redis, unless it exceeded a Sunstar-specific limit (`whole`).
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{CALL_REPLY_MAX, VALUE_MAX};
@@ -14,9 +13,9 @@ use sunstar_base::signal::transaction_discarded;
 use sunstar_commands::Id;
 use sunstar_store::indexes::LockMode;
 
-use super::watch::{forget, is_unchanged};
+use super::watch::{is_unchanged, release_watch};
 use crate::calls::call::Call;
-use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, fixed, wrong_arity};
+use crate::calls::failure::{Failure, MALFORMED, NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::keyspace::Keyspace;
 use crate::calls::reply::Reply;
 use crate::calls::{Args, Outcome, named_keys, number, whole};
@@ -25,33 +24,33 @@ use crate::planted::{PlantedBug, is_planted};
 
 /// Before cluster version 4, a transaction executes no more commands once their replies have this many bytes. The last one
 /// may add a value and its framing.
-const REPLIES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
+const LEGACY_REPLY_BYTES_MAX: usize = CALL_REPLY_MAX - VALUE_MAX - 64 * 1_024;
 
 pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let watched = number::natural(args[1]).and_then(|count| usize::try_from(count).ok());
+    let watched = number::unsigned(args[1]).and_then(|count| usize::try_from(count).ok());
     let watched = watched.ok_or(NOT_AN_INTEGER)?;
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
     let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
     let (watched, _) = watched.as_chunks::<2>();
     if space.scope.is_across && space.remote.is_none() {
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
-        calls.try_for_each(|args| Call::resolve(space, &args).check_served(space))?;
+        calls.try_for_each(|args| Call::resolve(space, &args).check_keys_served(space))?;
     }
     let (mut unchanged, mut here) = (true, Vec::new());
     for pair @ [key, sign] in watched {
         sunstar_meter::charge_bytes(100, key.len());
         unchanged &= match space.check_key(key) {
             Err(failure) if space.remote.is_none() || failure.is_limit() => return Err(failure),
-            Err(_) => elsewhere::is_unchanged(space, key, sign)?,
+            Err(_) => elsewhere::is_watched_key_unchanged(space, key, sign)?,
             Ok(()) => {
-                space.use_key(key, LockMode::Exclusive)?;
+                space.check_key_lock(key, LockMode::Exclusive)?;
                 here.push(pair);
                 is_unchanged(space, key, sign)?
             }
         };
     }
     for [key, sign] in here {
-        forget(space, key, sign);
+        release_watch(space, key, sign);
     }
     if !unchanged && !is_planted(PlantedBug::WatchIgnored) {
         reply.null();
@@ -63,31 +62,32 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         match run_queued(space, call, reply) {
             Ok(()) => {}
             Err(Failure::Locked) if space.remote.is_none() => {
-                // The transaction waits for all its keys at once.
+                // Collect the keys of all queued commands, so that the transaction waits for all their locks at once.
                 for args in queued.iter().filter_map(|call| arguments_of(call)) {
-                    named_keys::of_command(&args, space.usage.keys.get_mut());
+                    named_keys::collect_command_locks(&args, space.key_usage.keys.get_mut());
                 }
                 return Err(Failure::Locked);
             }
             Err(failure) if failure.is_limit() && space.is_undoable() => {
-                return Err(failure.reworded(transaction_discarded));
+                return Err(failure.with_message(transaction_discarded));
             }
             Err(failure) => {
                 reply.truncate(start);
-                reply.error(failure.text());
+                reply.error(failure.message());
             }
         }
         if space.is_undoable() {
-            whole::check_reply(space, reply).map_err(|it| it.reworded(transaction_discarded))?;
+            whole::check_reply(space, reply)
+                .map_err(|it| it.with_message(transaction_discarded))?;
         }
     }
     Ok(())
 }
 
 fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {
-    if !space.is_undoable() && reply.len() > REPLIES_MAX {
+    if !space.is_undoable() && reply.len() > LEGACY_REPLY_BYTES_MAX {
         let text = "ERR not executed: the replies before it fill the transaction's";
-        return Err(fixed(text));
+        return Err(static_error(text));
     }
     let args = arguments_of(call).ok_or(MALFORMED)?;
     let call = Call::resolve(space, &args);
@@ -96,11 +96,11 @@ fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outco
             id,
             Id::CALL_EXEC | Id::CALL_ONCE | Id::CALL_SESSION | Id::CALL_WATCH | Id::CALL_UNWATCH
         ),
-        // Released versions give unknown names of this form the same error, and entries replay by their rules.
-        None => call.args[0].ends_with(b"WATCH") && space.has_marks(),
+        // Older releases gave this error for any unknown name ending in `WATCH`, and their logs must replay identically.
+        None => call.args[0].ends_with(b"WATCH") && space.has_watch_marks(),
     };
     if is_apart {
-        return Err(fixed("ERR Command not allowed inside a transaction"));
+        return Err(static_error("ERR Command not allowed inside a transaction"));
     }
     call.run(space, reply)
 }

@@ -1,22 +1,22 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{GroupId, Sequence, SessionId, SlotSet, Term, WallTime};
-use sunstar_store::table::CHUNK;
+use sunstar_store::table::CHUNK_LEN;
 
 use super::*;
 use crate::{
-    Answer, Command, Operation, PieceError, Place, Restore, SlotPieces, Status, WrongSlot,
+    Answer, Command, Operation, PieceError, Position, Restorer, SlotPieces, Status, WrongSlot,
 };
 
-/// A group with a session.
-struct Group {
+/// A test fixture: one group's state machine with an open session.
+struct TestGroup {
     id: GroupId,
     machine: Machine,
     session: SessionId,
     sequence: u64,
 }
 
-impl Group {
+impl TestGroup {
     fn new(id: u32, served: &SlotSet) -> Self {
         let mut machine = Machine::new(GroupId(id), served);
         machine.begin_entry(Index(1), Term(1), WallTime(1));
@@ -34,12 +34,12 @@ impl Group {
     fn execute(&mut self, operation: Operation<'_>) -> Answer {
         self.sequence += 1;
         let sequence = Sequence(self.sequence);
-        self.repeat(sequence, operation)
+        self.apply_with_sequence(sequence, operation)
     }
 
-    fn repeat(&mut self, sequence: Sequence, operation: Operation<'_>) -> Answer {
+    fn apply_with_sequence(&mut self, sequence: Sequence, operation: Operation<'_>) -> Answer {
         let session = self.session;
-        let place = Place { index: self.entry().applied().0, position: 0 };
+        let place = Position { index: self.entry().applied().0, position: 0 };
         let mut batch = self.machine.begin_batch(session, Sequence(1)).expect("open");
         batch.apply(place, Some(Command { sequence, operation }))
     }
@@ -48,22 +48,22 @@ impl Group {
         self.execute(Operation::Put { key, value }).status
     }
 
-    /// What a replica would be that starts from a snapshot.
-    fn restored(&self) -> Machine {
+    /// Returns a machine restored from this group's snapshot.
+    fn clone_via_snapshot(&self) -> Machine {
         let mut snapshot = self.machine.snapshot();
-        let mut restore = Restore::new(self.id);
+        let mut restore = Restorer::new(self.id);
         while let Some(chunk) = snapshot.next_chunk(200) {
-            restore.chunk(&chunk).expect("as it was written");
+            restore.read_chunk(&chunk).expect("as it was written");
         }
         restore.finish().expect("all of it")
     }
 
-    /// That the sums kept are those of what is held, also after a snapshot.
-    fn check(&self) {
+    /// Asserts that the incremental hashes and sizes match the content, also after restoring a snapshot.
+    fn check_invariants(&self) {
         let hash = self.machine.state_hash();
         assert_eq!(hash, self.machine.recomputed_state_hash());
-        assert_eq!(self.machine.data(), self.machine.recounted_data());
-        let restored = self.restored();
+        assert_eq!(self.machine.data_size(), self.machine.recomputed_data_size());
+        let restored = self.clone_via_snapshot();
         assert_eq!((restored.state_hash(), restored.recomputed_state_hash()), (hash, hash));
         assert_eq!(restored.bytes(), self.machine.bytes());
         assert_eq!(restored.slot_counts(), self.machine.slot_counts());
@@ -75,8 +75,8 @@ fn slot() -> Slot {
     Slot::of_key(b"{tag}")
 }
 
-fn pair() -> (Group, Group) {
-    (Group::new(1, &[slot()].into_iter().collect()), Group::new(2, &SlotSet::new()))
+fn source_and_target() -> (TestGroup, TestGroup) {
+    (TestGroup::new(1, &[slot()].into_iter().collect()), TestGroup::new(2, &SlotSet::new()))
 }
 
 fn state(error: SlotError) -> SlotState {
@@ -86,54 +86,54 @@ fn state(error: SlotError) -> SlotState {
     }
 }
 
-/// Takes in all pieces.
-fn take_all(group: &mut Group, pieces: &mut SlotPieces, about_bytes: usize) {
+/// Imports all chunks of a transfer round into `group`.
+fn import_all(group: &mut TestGroup, pieces: &mut SlotPieces, about_bytes: usize) {
     while let Some(piece) = pieces.next_piece(about_bytes) {
-        group.entry().take_piece(&piece).expect("the next one");
+        group.entry().import_chunk(&piece).expect("the next one");
     }
 }
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// A slot that changes and moves at random, beside what it should hold.
-struct Random {
+/// A slot that is randomly written and migrated, with a model of its expected content.
+struct RandomMigration {
     rng: fastrand::Rng,
-    source: Group,
-    target: Group,
+    source: TestGroup,
+    target: TestGroup,
     model: Content,
-    /// How many different keys there may be.
-    keys: u32,
-    /// The arrival's name, and the newest export that it has or is taking in.
-    arrival: Option<(Index, SlotExport)>,
-    /// What is being taken in.
-    round: Option<SlotPieces>,
-    /// Whether all of it was taken in.
-    is_taken: bool,
-    /// A piece that was taken in already.
-    earlier: Vec<u8>,
+    /// The number of distinct keys to choose from.
+    key_count: u32,
+    /// The import's ID, and the newest export that it has received or is receiving.
+    current_import: Option<(Index, SlotExport)>,
+    /// The remaining chunks of the current transfer round.
+    remaining_chunks: Option<SlotPieces>,
+    /// Whether all chunks of the current round were imported.
+    is_round_done: bool,
+    /// The most recently imported chunk, for testing duplicates.
+    last_chunk: Vec<u8>,
 }
 
-impl Random {
+impl RandomMigration {
     fn new(seed: u64) -> Self {
-        let (source, target) = pair();
+        let (source, target) = source_and_target();
         let mut rng = fastrand::Rng::with_seed(seed);
-        let keys = [3, 12, 60, 400][rng.usize(..4)];
-        let (model, earlier) = (Content::new(), Vec::new());
+        let key_count = [3, 12, 60, 400][rng.usize(..4)];
+        let (model, last_chunk) = (Content::new(), Vec::new());
         Self {
             rng,
             source,
             target,
             model,
-            keys,
-            arrival: None,
-            round: None,
-            is_taken: false,
-            earlier,
+            key_count,
+            current_import: None,
+            remaining_chunks: None,
+            is_round_done: false,
+            last_chunk,
         }
     }
 
     fn write(&mut self) {
-        let key = format!("{{tag}}{}", self.rng.u32(..self.keys)).into_bytes();
+        let key = format!("{{tag}}{}", self.rng.u32(..self.key_count)).into_bytes();
         let value = vec![self.rng.u8(..); self.rng.usize(..60)];
         match self.rng.u32(..4) {
             0 => {
@@ -151,92 +151,93 @@ impl Random {
         }
     }
 
-    /// Begins or restarts the arrival.
+    /// Begins or restarts the slot import.
     fn begin(&mut self) {
         let target = self.target.entry();
-        let since = match &self.arrival {
-            None => target.begin_arrival(slot()),
-            Some((since, _)) => target.restart_arrival(slot(), *since),
+        let since = match &self.current_import {
+            None => target.begin_import(slot()),
+            Some((since, _)) => target.restart_import(slot(), *since),
         };
         let since = since.expect("the slot is not here");
         let export = self.source.machine.export(slot()).expect("served or frozen");
-        assert_eq!(export.keys(), self.model.len() as u64);
-        (self.round, self.is_taken) = (Some(export.contents(since)), false);
-        self.arrival = Some((since, export));
+        assert_eq!(export.key_count(), self.model.len() as u64);
+        (self.remaining_chunks, self.is_round_done) = (Some(export.contents(since)), false);
+        self.current_import = Some((since, export));
     }
 
-    /// Takes in the next piece, or begins the next round.
+    /// Imports the next chunk, or begins the next transfer round.
     fn advance(&mut self) {
-        let Some((since, newest)) = &mut self.arrival else { return self.begin() };
+        let Some((since, newest)) = &mut self.current_import else { return self.begin() };
         let about_bytes = self.rng.usize(..900);
-        let piece = self.round.as_mut().and_then(|round| round.next_piece(about_bytes));
-        self.is_taken = piece.is_none();
+        let piece = self.remaining_chunks.as_mut().and_then(|round| round.next_piece(about_bytes));
+        self.is_round_done = piece.is_none();
         if let Some(piece) = piece {
-            let arrival = self.target.entry().take_piece(&piece).expect("the next one");
-            self.earlier = piece;
-            let again = self.target.entry().take_piece(&self.earlier);
+            let arrival = self.target.entry().import_chunk(&piece).expect("the next one");
+            self.last_chunk = piece;
+            let again = self.target.entry().import_chunk(&self.last_chunk);
             assert_eq!(again, Ok(arrival), "a piece that is there already");
             return;
         }
-        if newest.is_final() {
+        if newest.is_frozen() {
             return;
         }
         let SlotState::Arriving(arrival) = self.target.machine.slot_state(slot()) else {
             panic!("{:?}", self.target.machine.slot_state(slot()))
         };
-        assert!(arrival.is_whole);
-        assert_eq!(arrival.target, newest.content_hash());
+        assert!(arrival.round_done);
+        assert_eq!(arrival.hash, newest.content_hash());
         let export = self.source.machine.export(slot()).expect("served or frozen");
         let round = export.changes_since(newest, *since, arrival.next);
-        (self.round, self.is_taken) = (Some(round), false);
+        (self.remaining_chunks, self.is_round_done) = (Some(round), false);
         *newest = export;
     }
 
-    /// Brings the move to its end and the slot's content to the test.
+    /// Completes the migration, and checks the slot's content against the model.
     fn finish(&mut self) {
         let frozen = self.source.entry().freeze_slot(slot()).expect("served");
-        let is_final =
-            |random: &Self| random.arrival.as_ref().is_some_and(|(_, export)| export.is_final());
-        while !(is_final(self) && self.is_taken) {
+        let is_final = |random: &Self| {
+            random.current_import.as_ref().is_some_and(|(_, export)| export.is_frozen())
+        };
+        while !(is_final(self) && self.is_round_done) {
             self.advance();
         }
-        let (since, export) = self.arrival.take().expect("it has come");
-        self.source.check();
-        self.target.check();
+        let (since, export) = self.current_import.take().expect("it has come");
+        self.source.check_invariants();
+        self.target.check_invariants();
         self.target.entry().serve_slot(slot(), since).expect("all of it has come");
         self.source.entry().drop_slot(slot(), frozen).expect("frozen");
         let here = self.target.machine.export(slot()).expect("served");
         assert_eq!(here.content_hash(), export.content_hash());
-        assert_eq!((here.keys(), here.bytes()), (export.keys(), export.bytes()));
+        assert_eq!((here.key_count(), here.bytes()), (export.key_count(), export.bytes()));
         for (key, value) in &self.model {
             assert_eq!(self.target.machine.get(key), Ok(Some(value.as_slice())));
         }
         assert_eq!(self.target.machine.keys(), self.model.len() as u64);
         assert_eq!(self.source.machine.keys(), 0);
-        self.source.check();
-        self.target.check();
+        self.source.check_invariants();
+        self.target.check_invariants();
     }
 }
 
 #[test]
-fn a_slot_arrives_as_it_left_whatever_happened_meanwhile() {
+fn migrated_slot_matches_its_source_despite_concurrent_writes() {
     for seed in 0..60 {
-        let mut random = Random::new(seed);
+        let mut random = RandomMigration::new(seed);
         let steps = random.rng.u32(1..400);
         for step in 0..steps {
             match random.rng.u32(..40) {
                 0..30 => random.write(),
                 30 if random.rng.u32(..4) == 0 => random.begin(),
-                31 => random.target.check(),
+                31 => random.target.check_invariants(),
                 _ => random.advance(),
             }
             if step % 64 == 0 {
                 // Another replica takes over from a snapshot.
-                random.target.machine = random.target.restored();
+                random.target.machine = random.target.clone_via_snapshot();
             }
         }
         random.finish();
-        // And back again, by way of a group that was empty all the while in between.
+        // Migrate the slot back to the original group, which has been empty since the first migration.
         std::mem::swap(&mut random.source, &mut random.target);
         (0..20).for_each(|_| random.write());
         random.finish();
@@ -244,8 +245,8 @@ fn a_slot_arrives_as_it_left_whatever_happened_meanwhile() {
 }
 
 #[test]
-fn a_round_of_changes_costs_what_changed() {
-    let (mut source, _) = pair();
+fn incremental_round_sends_only_changed_keys() {
+    let (mut source, _) = source_and_target();
     for key in 0..5_000 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"a value of some length");
     }
@@ -261,7 +262,7 @@ fn a_round_of_changes_costs_what_changed() {
     let piece = round.next_piece(1 << 20).expect("the changes");
     assert_eq!(round.next_piece(1 << 20), None);
     let piece = Piece::parse(&piece).expect("a piece");
-    assert_eq!((piece.header.number, piece.header.is_last), (4, true));
+    assert_eq!((piece.header.sequence, piece.header.is_last), (4, true));
     let mut changes: Vec<_> = piece
         .changes()
         .map(|change| match change {
@@ -270,7 +271,7 @@ fn a_round_of_changes_costs_what_changed() {
         })
         .collect();
     changes.sort_unstable();
-    // What was written is sent, be it the same as before: its version is another.
+    // A rewritten key is sent even if its value is unchanged, because its version differs.
     let expected: [(&[u8], Option<&[u8]>); 4] = [
         (b"{tag}7", Some(b"changed")),
         (b"{tag}8", Some(b"a value of some length")),
@@ -281,32 +282,32 @@ fn a_round_of_changes_costs_what_changed() {
 }
 
 #[test]
-fn each_step_is_refused_out_of_its_place_and_may_be_made_again() {
-    let (mut source, mut target) = pair();
+fn migration_steps_are_idempotent_and_rejected_out_of_order() {
+    let (mut source, mut target) = source_and_target();
     source.put(b"{tag}1", b"one");
     let absent = SlotState::Absent;
     let slot = slot();
     assert_eq!(target.machine.export(slot).err().map(state), Some(absent));
     assert_eq!(target.entry().freeze_slot(slot).map_err(state), Err(absent));
     assert_eq!(target.entry().serve_slot(slot, Index(1)).map_err(state), Err(absent));
-    assert_eq!(target.entry().restart_arrival(slot, Index(1)).map_err(state), Err(absent));
+    assert_eq!(target.entry().restart_import(slot, Index(1)).map_err(state), Err(absent));
     assert_eq!(target.entry().drop_slot(slot, Index(1)), Ok(()));
-    assert_eq!(source.entry().begin_arrival(slot).map_err(state), Err(SlotState::Served));
+    assert_eq!(source.entry().begin_import(slot).map_err(state), Err(SlotState::Served));
     assert_eq!(source.entry().drop_slot(slot, Index(1)).map_err(state), Err(SlotState::Served));
 
-    let first = target.entry().begin_arrival(slot).expect("absent");
-    assert_eq!(target.entry().begin_arrival(slot), Ok(first));
-    let since = target.entry().restart_arrival(slot, first).expect("under way");
-    let stale = Err(SlotError::Stale { slot, named: first, since });
-    assert_eq!(target.entry().restart_arrival(slot, first).map(|_| ()), stale);
+    let first = target.entry().begin_import(slot).expect("absent");
+    assert_eq!(target.entry().begin_import(slot), Ok(first));
+    let since = target.entry().restart_import(slot, first).expect("under way");
+    let stale = Err(SlotError::StaleMigration { slot, named: first, since });
+    assert_eq!(target.entry().restart_import(slot, first).map(|_| ()), stale);
     assert_eq!(target.entry().drop_slot(slot, first), stale);
     assert_eq!(target.entry().serve_slot(slot, first), stale);
-    let missing = Err(SlotError::NotArrived { slot });
+    let missing = Err(SlotError::MigrationIncomplete { slot });
     assert_eq!(target.entry().serve_slot(slot, since), missing);
 
-    // All pieces of a source that still serves are not enough.
+    // Importing all chunks is not enough while the source has not frozen the slot.
     let open = source.machine.export(slot).expect("served");
-    take_all(&mut target, &mut open.contents(since), 1);
+    import_all(&mut target, &mut open.contents(since), 1);
     assert_eq!(target.entry().serve_slot(slot, since), missing);
     assert_eq!(target.machine.get(b"{tag}1"), Err(WrongSlot), "nothing is read yet");
     let refused = target.machine.export(slot).err().map(state);
@@ -318,87 +319,87 @@ fn each_step_is_refused_out_of_its_place_and_may_be_made_again() {
     assert_eq!(source.machine.get(b"{tag}1"), Err(WrongSlot));
     let last = source.machine.export(slot).expect("frozen");
     let SlotState::Arriving(arrival) = target.machine.slot_state(slot) else { panic!("arriving") };
-    take_all(&mut target, &mut last.changes_since(&open, since, arrival.next), 1);
+    import_all(&mut target, &mut last.changes_since(&open, since, arrival.next), 1);
     target.entry().serve_slot(slot, since).expect("it has arrived");
     assert_eq!(target.entry().serve_slot(slot, since), Ok(()));
     assert_eq!(target.machine.get(b"{tag}1"), Ok(Some(&b"one"[..])));
     assert_eq!(target.put(b"{tag}1", b"two"), Status::Ok);
 
-    let stale = Err(SlotError::Stale { slot, named: Index(1), since: frozen });
+    let stale = Err(SlotError::StaleMigration { slot, named: Index(1), since: frozen });
     assert_eq!(source.entry().drop_slot(slot, Index(1)), stale);
     assert_eq!(source.entry().drop_slot(slot, frozen), Ok(()));
     assert_eq!(source.entry().drop_slot(slot, frozen), Ok(()));
-    assert_eq!((source.machine.keys(), source.machine.slots()), (0, 0));
-    source.check();
-    target.check();
+    assert_eq!((source.machine.keys(), source.machine.served_slot_count()), (0, 0));
+    source.check_invariants();
+    target.check_invariants();
 }
 
 #[test]
-fn only_the_piece_to_come_is_taken_in() {
-    let (mut source, mut target) = pair();
+fn only_the_next_expected_chunk_is_imported() {
+    let (mut source, mut target) = source_and_target();
     for key in 0..30 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"some value");
     }
     let slot = slot();
-    let since = target.entry().begin_arrival(slot).expect("absent");
+    let since = target.entry().begin_import(slot).expect("absent");
     let earlier = source.machine.export(slot).expect("served");
     let mut pieces = earlier.contents(since);
     let pieces: Vec<Vec<u8>> = std::iter::from_fn(|| pieces.next_piece(300)).collect();
-    let early = SlotError::Early { slot, expected: 0, found: 1 };
-    assert_eq!(target.entry().take_piece(&pieces[1]), Err(early));
-    target.entry().take_piece(&pieces[0]).expect("the next one");
+    let early = SlotError::TooEarly { slot, expected: 0, found: 1 };
+    assert_eq!(target.entry().import_chunk(&pieces[1]), Err(early));
+    target.entry().import_chunk(&pieces[0]).expect("the next one");
 
-    // Of another round, for another arrival, for a slot that does not arrive, cut short.
+    // Chunks are rejected if they belong to another round, import or slot, or are truncated.
     source.put(b"{tag}1", b"changed");
     let later = source.machine.export(slot).expect("served");
     let of_later = later.changes_since(&earlier, since, 1).next_piece(200).expect("a piece");
-    let other = SlotError::OtherRound { slot, number: 1 };
-    assert_eq!(target.entry().take_piece(&of_later), Err(other));
+    let other = SlotError::WrongTransferRound { slot, number: 1 };
+    assert_eq!(target.entry().import_chunk(&of_later), Err(other));
     let elsewhere = later.contents(Index(99)).next_piece(200).expect("a piece");
-    let stale = SlotError::Stale { slot, named: Index(99), since };
-    assert_eq!(target.entry().take_piece(&elsewhere), Err(stale));
-    assert_eq!(source.entry().take_piece(&pieces[1]).map_err(state), Err(SlotState::Served));
-    let cut = target.entry().take_piece(&pieces[1][..50]);
+    let stale = SlotError::StaleMigration { slot, named: Index(99), since };
+    assert_eq!(target.entry().import_chunk(&elsewhere), Err(stale));
+    assert_eq!(source.entry().import_chunk(&pieces[1]).map_err(state), Err(SlotState::Served));
+    let cut = target.entry().import_chunk(&pieces[1][..50]);
     assert_eq!(cut, Err(SlotError::BadPiece(PieceError::Truncated)));
 
-    // A piece that lost a record: the next round does not fit, and nothing but a restart helps.
+    // After a chunk with a missing record, the next round is rejected until the import restarts.
     for piece in &pieces[1..pieces.len() - 1] {
-        target.entry().take_piece(piece).expect("the next one");
+        target.entry().import_chunk(piece).expect("the next one");
     }
     let last = &pieces[pieces.len() - 1];
-    let arrival = target.entry().take_piece(&last[..45]).expect("the next one");
-    assert!(arrival.is_whole);
+    let arrival = target.entry().import_chunk(&last[..45]).expect("the next one");
+    assert!(arrival.round_done);
     let mut changes = later.changes_since(&earlier, since, arrival.next);
-    let refused = target.entry().take_piece(&changes.next_piece(200).expect("a piece"));
+    let refused = target.entry().import_chunk(&changes.next_piece(200).expect("a piece"));
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
-    let since = target.entry().restart_arrival(slot, since).expect("under way");
+    let since = target.entry().restart_import(slot, since).expect("under way");
     assert_eq!(target.machine.keys(), 0);
-    take_all(&mut target, &mut later.contents(since), 200);
-    target.check();
+    import_all(&mut target, &mut later.contents(since), 200);
+    target.check_invariants();
 
-    // Content that is not the source's is not served, be it said of a frozen source.
+    // Content that differs from the source's is not served, even after the final round.
     source.entry().freeze_slot(slot).expect("served");
-    let since = target.entry().restart_arrival(slot, since).expect("under way");
+    let since = target.entry().restart_import(slot, since).expect("under way");
     let mut whole = source.machine.export(slot).expect("frozen").contents(since);
     let whole = whole.next_piece(1 << 20).expect("all of it");
-    let arrival = target.entry().take_piece(&whole[..45]).expect("a shorter one");
-    assert!(arrival.is_whole && arrival.is_final);
+    let arrival = target.entry().import_chunk(&whole[..45]).expect("a shorter one");
+    assert!(arrival.round_done && arrival.is_final);
     let refused = target.entry().serve_slot(slot, since);
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
 }
 
 #[test]
 fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
-    let (mut source, mut target) = pair();
+    let (mut source, mut target) = source_and_target();
     let slot = slot();
     let frozen = source.entry().freeze_slot(slot).expect("served");
     let put = Operation::Put { key: b"{tag}", value: b"v" };
     let refused = source.execute(put);
     assert_eq!(refused.status, Status::WrongSlot);
-    let carry = |from: &mut Group, to: &mut Group, frozen: Index| {
-        let since = to.entry().begin_arrival(slot).expect("absent");
+    let carry = |from: &mut TestGroup, to: &mut TestGroup, frozen: Index| {
+        let since = to.entry().begin_import(slot).expect("absent");
         let export = from.machine.export(slot).expect("frozen");
-        take_all(to, &mut export.contents(since), 100);
+        import_all(to, &mut export.contents(since), 100);
         to.entry().serve_slot(slot, since).expect("it has arrived");
         from.entry().drop_slot(slot, frozen).expect("frozen");
     };
@@ -406,15 +407,15 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     assert_eq!(target.put(b"{tag}other", b"v"), Status::Ok);
     let frozen = target.entry().freeze_slot(slot).expect("served");
     carry(&mut target, &mut source, frozen);
-    let late = source.repeat(Sequence(1), put);
-    assert_eq!(late, Answer { repeated: true, ..refused });
+    let late = source.apply_with_sequence(Sequence(1), put);
+    assert_eq!(late, Answer { duplicate: true, ..refused });
     assert_eq!(source.machine.get(b"{tag}"), Ok(None));
     assert_eq!(source.machine.get(b"{tag}other"), Ok(Some(&b"v"[..])));
 }
 
 #[test]
-fn a_dropped_slot_goes_on_in_snapshots_and_its_memory_is_given_back_in_steps() {
-    let (mut source, _) = pair();
+fn dropped_slot_stays_in_snapshots_and_is_freed_incrementally() {
+    let (mut source, _) = source_and_target();
     for key in 0..4_000 {
         source.put(format!("{{tag}}{key}").as_bytes(), b"v");
     }
@@ -428,31 +429,31 @@ fn a_dropped_slot_goes_on_in_snapshots_and_its_memory_is_given_back_in_steps() {
     assert!(!source.machine.reclaim(1_000), "the snapshot has it still");
     assert_eq!(source.machine.unreclaimed_keys(), 4_000);
 
-    let mut restore = Restore::new(GroupId(1));
-    restore.chunk(&chunk).expect("as it was written");
+    let mut restore = Restorer::new(GroupId(1));
+    restore.read_chunk(&chunk).expect("as it was written");
     while let Some(chunk) = snapshot.next_chunk(5_000) {
-        restore.chunk(&chunk).expect("as it was written");
+        restore.read_chunk(&chunk).expect("as it was written");
     }
     let restored = restore.finish().expect("all of it");
     assert_eq!((restored.state_hash(), restored.bytes()), (hash, before));
     assert!(source.machine.reclaim(1_000));
-    assert_eq!(source.machine.unreclaimed_keys(), 3_000_usize.next_multiple_of(CHUNK));
+    assert_eq!(source.machine.unreclaimed_keys(), 3_000_usize.next_multiple_of(CHUNK_LEN));
     while source.machine.reclaim(1_000) {}
     assert_eq!(source.machine.unreclaimed_keys(), 0);
-    source.check();
+    source.check_invariants();
 }
 
 #[test]
-fn a_slot_that_nobody_had_is_served_without_an_arrival() {
-    let (mut source, mut target) = pair();
+fn unowned_slot_can_be_created_without_an_import() {
+    let (mut source, mut target) = source_and_target();
     let slot = slot();
     source.put(b"{tag}", b"v");
     assert_eq!(source.entry().create_slot(slot), Ok(()), "it is served");
     assert_eq!(source.machine.get(b"{tag}"), Ok(Some(&b"v"[..])));
     let frozen = source.entry().freeze_slot(slot).expect("served");
     let refused = source.entry().create_slot(slot).map_err(state);
-    assert_eq!(refused, Err(SlotState::Frozen { since: frozen }));
-    let since = target.entry().begin_arrival(slot).expect("absent");
+    assert_eq!(refused, Err(SlotState::Frozen { index: frozen }));
+    let since = target.entry().begin_import(slot).expect("absent");
     let refused = target.entry().create_slot(slot).map_err(state);
     assert!(matches!(refused, Err(SlotState::Arriving(_))), "{refused:?}");
     target.entry().drop_slot(slot, since).expect("arriving");
@@ -460,14 +461,14 @@ fn a_slot_that_nobody_had_is_served_without_an_arrival() {
     assert_eq!(target.machine.get(b"{tag}"), Ok(None));
     assert_eq!(target.put(b"{tag}", b"v"), Status::Ok);
     assert_eq!(target.machine.slot_counts(), SlotCounts { served: 1, ..SlotCounts::default() });
-    target.check();
+    target.check_invariants();
 }
 
 #[test]
 fn a_group_without_slots_works() {
-    let mut empty = Group::new(2, &SlotSet::new());
+    let mut empty = TestGroup::new(2, &SlotSet::new());
     assert_eq!(empty.put(b"k", b"v"), Status::WrongSlot);
     assert_eq!(empty.machine.get(b"k"), Err(WrongSlot));
     assert_eq!(empty.machine.slot_counts(), SlotCounts::default());
-    empty.check();
+    empty.check_invariants();
 }

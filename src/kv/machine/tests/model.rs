@@ -1,4 +1,4 @@
-//! The specification, said as plainly as possible, and random histories to try it with.
+//! A simple reference model of the state machine, and a generator of random log entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,13 @@ use sunstar_base::limits::{LONG_VALUE_MAX, SESSION_WINDOW_MAX};
 use sunstar_base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
 use crate::{
-    Answer, Arrival, Command, Machine, Operation, Place, SESSION_IDLE_MAX, SessionError,
+    Answer, Command, Import, Machine, Operation, Position, SESSION_IDLE_MAX, SessionError,
     SlotCounts, SlotState, Status,
 };
 
 /// An operation that owns its bytes; each kind's fields as in `Operation`.
 #[derive(Clone, Debug)]
-pub(super) enum Owned {
+pub(super) enum OwnedOp {
     Put(Vec<u8>, Vec<u8>),
     Append(Vec<u8>, Vec<u8>),
     Delete(Vec<u8>),
@@ -22,7 +22,7 @@ pub(super) enum Owned {
     Unknown,
 }
 
-impl Owned {
+impl OwnedOp {
     pub(super) fn operation(&self) -> Option<Operation<'_>> {
         Some(match self {
             Self::Put(key, value) => Operation::Put { key, value },
@@ -40,31 +40,31 @@ impl Owned {
     }
 }
 
-/// What one entry holds.
+/// The payload of one log entry.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// Open so many sessions.
-    Open(u32),
-    Close(SessionId),
+    /// Opens the given number of sessions.
+    OpenSessions(u32),
+    CloseSession(SessionId),
     Batch {
         session: SessionId,
         lowest: Sequence,
-        commands: Vec<(Sequence, Owned)>,
-        /// All or none of them.
+        commands: Vec<(Sequence, OwnedOp)>,
+        /// Whether the batch's commands are applied atomically.
         atomic: bool,
     },
-    /// Serve the slot no longer.
-    Freeze(Slot),
-    /// Serve the slot, which nobody had.
-    Create(Slot),
-    /// Drop the slot, whatever it is called.
-    Drop(Slot),
-    /// Begin its arrival.
-    Begin(Slot),
-    /// All of its content comes, and it is served.
+    /// Stops serving the slot.
+    FreezeSlot(Slot),
+    /// Starts serving a slot that had no owner.
+    CreateSlot(Slot),
+    /// Drops a frozen or importing slot, using its current migration ID.
+    DropSlot(Slot),
+    /// Begins importing the slot.
+    BeginImport(Slot),
+    /// Imports the given keys and values, and starts serving the slot.
     Receive(Slot, BTreeMap<Vec<u8>, Vec<u8>>),
-    /// Keep these bytes of the host's.
-    Metadata(Bytes),
+    /// Replaces the host's metadata.
+    SetMetadata(Bytes),
 }
 
 /// An entry of the log.
@@ -76,96 +76,97 @@ pub(super) struct Entry {
     pub(super) event: Event,
 }
 
-/// Everything that an entry made known.
+/// The observable result of applying a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Told {
-    Opened(Vec<Result<SessionId, SessionError>>),
+pub(super) enum Output {
+    SessionsOpened(Vec<Result<SessionId, SessionError>>),
     Done,
-    Expired,
+    SessionExpired,
     Answers(Vec<Answer>),
-    /// Whether what was asked for a slot was done.
+    /// Whether a slot operation succeeded.
     Slot(bool),
 }
 
 /// Applies an entry to a machine.
-pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Told {
+pub(super) fn apply(machine: &mut Machine, entry: &Entry) -> Output {
     machine.begin_entry(entry.index, entry.term, entry.timestamp);
     match &entry.event {
-        Event::Open(count) => {
-            Told::Opened((0..*count).map(|ordinal| machine.open_session(ordinal)).collect())
-        }
-        Event::Close(session) => {
+        Event::OpenSessions(count) => Output::SessionsOpened(
+            (0..*count).map(|ordinal| machine.open_session(ordinal)).collect(),
+        ),
+        Event::CloseSession(session) => {
             machine.close_session(*session);
-            Told::Done
+            Output::Done
         }
         Event::Batch { session, lowest, commands, atomic } => {
             let Ok(mut batch) = machine.begin_batch(*session, *lowest) else {
-                return Told::Expired;
+                return Output::SessionExpired;
             };
             let commands = commands.iter().map(|(sequence, owned)| {
                 let command = owned.operation();
                 command.map(|operation| Command { sequence: *sequence, operation })
             });
-            let place = |position| Place { index: entry.index, position };
+            let place = |position| Position { index: entry.index, position };
             if *atomic {
                 let commands: Vec<_> = commands.collect();
-                return Told::Answers(batch.apply_atomic(place(0), &commands));
+                return Output::Answers(batch.apply_atomic(place(0), &commands));
             }
             let answers = (0..)
                 .zip(commands)
                 .map(|(position, command)| batch.apply(place(position), command));
-            Told::Answers(answers.collect())
+            Output::Answers(answers.collect())
         }
-        Event::Create(slot) => Told::Slot(machine.create_slot(*slot).is_ok()),
-        Event::Freeze(slot) => Told::Slot(machine.freeze_slot(*slot).is_ok()),
-        Event::Drop(slot) => {
+        Event::CreateSlot(slot) => Output::Slot(machine.create_slot(*slot).is_ok()),
+        Event::FreezeSlot(slot) => Output::Slot(machine.freeze_slot(*slot).is_ok()),
+        Event::DropSlot(slot) => {
             let named = match machine.slot_state(*slot) {
-                SlotState::Frozen { since } | SlotState::Arriving(Arrival { since, .. }) => since,
+                SlotState::Frozen { index: since }
+                | SlotState::Arriving(Import { id: since, .. }) => since,
                 SlotState::Absent | SlotState::Served => entry.index,
             };
-            Told::Slot(machine.drop_slot(*slot, named).is_ok())
+            Output::Slot(machine.drop_slot(*slot, named).is_ok())
         }
-        Event::Begin(slot) => Told::Slot(machine.begin_arrival(*slot).is_ok()),
-        Event::Receive(slot, content) => Told::Slot(receive(machine, *slot, content)),
-        Event::Metadata(bytes) => {
-            machine.set_annex(bytes.clone());
-            Told::Done
+        Event::BeginImport(slot) => Output::Slot(machine.begin_import(*slot).is_ok()),
+        Event::Receive(slot, content) => Output::Slot(finish_import(machine, *slot, content)),
+        Event::SetMetadata(bytes) => {
+            machine.set_host_metadata(bytes.clone());
+            Output::Done
         }
     }
 }
 
-/// Gives an arriving slot to the machine, as from a group that had this `content`.
-fn receive(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, Vec<u8>>) -> bool {
-    let SlotState::Arriving(Arrival { since, .. }) = machine.slot_state(slot) else { return false };
+/// Completes the import of `slot` from a temporary source group that holds `content`.
+fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, Vec<u8>>) -> bool {
+    let SlotState::Arriving(Import { id, .. }) = machine.slot_state(slot) else { return false };
     let mut source = Machine::new(GroupId(9), &SlotSet::full());
     source.begin_entry(Index(1), Term(1), WallTime(1));
     let session = source.open_session(0).expect("there is room");
     let mut batch = source.begin_batch(session, Sequence(1)).expect("open");
     for (sequence, (key, value)) in (1..).map(Sequence).zip(content) {
         let command = Command { sequence, operation: Operation::Put { key, value } };
-        batch.apply(Place { index: Index(1), position: 0 }, Some(command));
+        batch.apply(Position { index: Index(1), position: 0 }, Some(command));
     }
     source.freeze_slot(slot).expect("served");
-    let mut pieces = source.export(slot).expect("frozen").contents(since);
+    let mut pieces = source.export(slot).expect("frozen").contents(id);
     while let Some(piece) = pieces.next_piece(50) {
-        machine.take_piece(&piece).expect("the next one");
+        machine.import_chunk(&piece).expect("the next one");
     }
-    machine.serve_slot(slot, since).is_ok()
+    machine.serve_slot(slot, id).is_ok()
 }
 
 #[derive(Default)]
 struct ModelSession {
     last_use: u64,
-    lowest: u64,
+    lowest_sequence: u64,
     answers: BTreeMap<u64, Answer>,
 }
 
-/// The specification.
+/// The reference model of the state machine.
 pub(super) struct Model {
     owned: BTreeSet<u16>,
     frozen: BTreeSet<u16>,
-    arriving: BTreeSet<u16>,
-    pub(super) annex: Bytes,
+    importing: BTreeSet<u16>,
+    pub(super) metadata: Bytes,
     pub(super) keys: BTreeMap<Vec<u8>, Vec<u8>>,
     sessions: BTreeMap<SessionId, ModelSession>,
     now: u64,
@@ -174,9 +175,9 @@ pub(super) struct Model {
 impl Model {
     pub(super) fn new(owned: &SlotSet) -> Self {
         let owned = owned.iter().map(Slot::number).collect();
-        let (frozen, arriving) = (BTreeSet::new(), BTreeSet::new());
+        let (frozen, importing) = (BTreeSet::new(), BTreeSet::new());
         let (keys, sessions) = (BTreeMap::new(), BTreeMap::new());
-        Self { owned, frozen, arriving, annex: Bytes::new(), keys, sessions, now: 0 }
+        Self { owned, frozen, importing, metadata: Bytes::new(), keys, sessions, now: 0 }
     }
 
     pub(super) fn owns(&self, key: &[u8]) -> bool {
@@ -184,7 +185,7 @@ impl Model {
     }
 
     pub(super) fn slot_counts(&self) -> SlotCounts {
-        let [served, frozen, arriving] = [&self.owned, &self.frozen, &self.arriving]
+        let [served, frozen, arriving] = [&self.owned, &self.frozen, &self.importing]
             .map(|set| u32::try_from(set.len()).expect("few"));
         SlotCounts { served, frozen, arriving }
     }
@@ -197,7 +198,8 @@ impl Model {
         WallTime(self.now)
     }
 
-    /// 60 bytes a key and a block of the allocator for more than 35, 128 a session, 24 for each sequence in its window.
+    /// Returns the expected memory use: 60 bytes per key, plus an allocator block if key and value exceed 35 bytes; 128
+    /// per session, plus 24 per sequence in its window.
     pub(super) fn bytes(&self) -> u64 {
         let block = |size: usize| {
             let step = (size.next_power_of_two() / 8).clamp(16, 64 << 10);
@@ -207,71 +209,73 @@ impl Model {
         let keys: usize = self.keys.iter().map(cost).sum();
         let sessions = self.sessions.values().map(|session| {
             let highest = session.answers.keys().last();
-            128 + 24 * highest.map_or(0, |highest| highest + 1 - session.lowest)
+            128 + 24 * highest.map_or(0, |highest| highest + 1 - session.lowest_sequence)
         });
-        (keys + self.annex.len()) as u64 + sessions.sum::<u64>()
+        (keys + self.metadata.len()) as u64 + sessions.sum::<u64>()
     }
 
-    pub(super) fn apply(&mut self, entry: &Entry) -> Told {
+    pub(super) fn apply(&mut self, entry: &Entry) -> Output {
         self.now = self.now.max(entry.timestamp.0);
         match &entry.event {
-            Event::Open(count) => {
+            Event::OpenSessions(count) => {
                 let ids = (0..u64::from(*count)).map(|at| SessionId((entry.index.0 << 16) + at));
-                Told::Opened(ids.map(|id| Ok(self.open(id))).collect())
+                Output::SessionsOpened(ids.map(|id| Ok(self.open_session(id))).collect())
             }
-            Event::Close(session) => {
+            Event::CloseSession(session) => {
                 self.sessions.remove(session);
-                Told::Done
+                Output::Done
             }
             Event::Batch { session, lowest, commands, atomic } => {
-                let Some(mut state) = self.sessions.remove(session) else { return Told::Expired };
+                let Some(mut state) = self.sessions.remove(session) else {
+                    return Output::SessionExpired;
+                };
                 state.last_use = self.now;
-                state.lowest = state.lowest.max(lowest.0);
-                state.answers.retain(|&sequence, _| sequence >= state.lowest);
-                let place = |position| Place { index: entry.index, position };
+                state.lowest_sequence = state.lowest_sequence.max(lowest.0);
+                state.answers.retain(|&sequence, _| sequence >= state.lowest_sequence);
+                let place = |position| Position { index: entry.index, position };
                 let answers = if *atomic {
-                    self.atomic(&mut state, place(0), commands)
+                    self.apply_atomic(&mut state, place(0), commands)
                 } else {
                     let rows = (0..).zip(commands).map(|(position, (sequence, owned))| {
-                        self.command(&mut state, place(position), sequence.0, owned)
+                        self.apply_command(&mut state, place(position), sequence.0, owned)
                     });
                     rows.collect()
                 };
                 self.sessions.insert(*session, state);
-                Told::Answers(answers)
+                Output::Answers(answers)
             }
-            Event::Create(slot) => {
+            Event::CreateSlot(slot) => {
                 let slot = slot.number();
-                let is_moving = self.frozen.contains(&slot) || self.arriving.contains(&slot);
+                let is_moving = self.frozen.contains(&slot) || self.importing.contains(&slot);
                 if !is_moving {
                     self.owned.insert(slot);
                 }
-                Told::Slot(!is_moving)
+                Output::Slot(!is_moving)
             }
-            Event::Metadata(bytes) => {
-                self.annex = bytes.clone();
-                Told::Done
+            Event::SetMetadata(bytes) => {
+                self.metadata = bytes.clone();
+                Output::Done
             }
-            Event::Freeze(slot) => {
+            Event::FreezeSlot(slot) => {
                 let slot = slot.number();
-                Told::Slot(self.frozen.contains(&slot) || self.freeze(slot))
+                Output::Slot(self.frozen.contains(&slot) || self.freeze(slot))
             }
-            Event::Drop(slot) => Told::Slot(self.drop_slot(slot.number())),
-            Event::Begin(slot) => {
+            Event::DropSlot(slot) => Output::Slot(self.drop_slot(slot.number())),
+            Event::BeginImport(slot) => {
                 let slot = slot.number();
                 let is_here = self.owned.contains(&slot) || self.frozen.contains(&slot);
                 if !is_here {
-                    self.arriving.insert(slot);
+                    self.importing.insert(slot);
                 }
-                Told::Slot(!is_here)
+                Output::Slot(!is_here)
             }
             Event::Receive(slot, content) => {
-                let was_arriving = self.arriving.remove(&slot.number());
+                let was_arriving = self.importing.remove(&slot.number());
                 if was_arriving {
                     self.owned.insert(slot.number());
                     self.keys.extend(content.clone());
                 }
-                Told::Slot(was_arriving)
+                Output::Slot(was_arriving)
             }
         }
     }
@@ -285,51 +289,52 @@ impl Model {
             return false;
         }
         self.frozen.remove(&slot);
-        self.arriving.remove(&slot);
+        self.importing.remove(&slot);
         self.keys.retain(|key, _| Slot::of_key(key).number() != slot);
         true
     }
 
-    fn open(&mut self, id: SessionId) -> SessionId {
+    fn open_session(&mut self, id: SessionId) -> SessionId {
         let now = self.now;
         self.sessions.retain(|_, session| now - session.last_use <= SESSION_IDLE_MAX.0);
-        let session = ModelSession { last_use: now, lowest: 1, answers: BTreeMap::new() };
+        let session = ModelSession { last_use: now, lowest_sequence: 1, answers: BTreeMap::new() };
         self.sessions.insert(id, session);
         id
     }
 
-    fn command(
+    fn apply_command(
         &mut self,
         session: &mut ModelSession,
-        place: Place,
+        logged_at: Position,
         sequence: u64,
-        owned: &Owned,
+        owned: &OwnedOp,
     ) -> Answer {
         let answer =
-            |status, number| Answer { status, number, place, repeated: false, reply: None };
+            |status, number| Answer { status, number, logged_at, duplicate: false, reply: None };
         let Some(operation) = owned.operation() else { return answer(Status::UnknownCommand, 0) };
-        if sequence < session.lowest {
+        if sequence < session.lowest_sequence {
             return answer(Status::Forgotten, 0);
         }
-        if sequence - session.lowest >= SESSION_WINDOW_MAX {
+        if sequence - session.lowest_sequence >= SESSION_WINDOW_MAX {
             return answer(Status::WindowExceeded, 0);
         }
         if let Some(first) = session.answers.get(&sequence) {
-            return Answer { repeated: true, ..first.clone() };
+            return Answer { duplicate: true, ..first.clone() };
         }
-        let (status, number) = self.operation(operation);
+        let (status, number) = self.apply_operation(operation);
         session.answers.insert(sequence, answer(status, number));
         answer(status, number)
     }
 
-    fn atomic(
+    fn apply_atomic(
         &mut self,
         session: &mut ModelSession,
-        first: Place,
-        commands: &[(Sequence, Owned)],
+        first: Position,
+        commands: &[(Sequence, OwnedOp)],
     ) -> Vec<Answer> {
         let is_new = |sequence: u64| {
-            (session.lowest..session.lowest + SESSION_WINDOW_MAX).contains(&sequence)
+            (session.lowest_sequence..session.lowest_sequence + SESSION_WINDOW_MAX)
+                .contains(&sequence)
                 && !session.answers.contains_key(&sequence)
         };
         let all_new = commands.iter().all(|(sequence, _)| is_new(sequence.0));
@@ -341,21 +346,26 @@ impl Model {
         };
         let rows = (first.position..).zip(commands).zip(outcomes);
         let answers = rows.map(|((position, (sequence, owned)), (status, number))| {
-            let place = Place { position, ..first };
-            let answer =
-                |status, number| Answer { status, number, place, repeated: false, reply: None };
+            let logged_at = Position { position, ..first };
+            let answer = |status, number| Answer {
+                status,
+                number,
+                logged_at,
+                duplicate: false,
+                reply: None,
+            };
             if !all_known {
                 let known = owned.operation().is_some();
                 return answer(if known { Status::Aborted } else { Status::UnknownCommand }, 0);
             }
-            if sequence.0 < session.lowest {
+            if sequence.0 < session.lowest_sequence {
                 return answer(Status::Forgotten, 0);
             }
-            if sequence.0 - session.lowest >= SESSION_WINDOW_MAX {
+            if sequence.0 - session.lowest_sequence >= SESSION_WINDOW_MAX {
                 return answer(Status::WindowExceeded, 0);
             }
             if let Some(first) = session.answers.get(&sequence.0) {
-                return Answer { repeated: true, ..first.clone() };
+                return Answer { duplicate: true, ..first.clone() };
             }
             session.answers.insert(sequence.0, answer(status, number));
             answer(status, number)
@@ -363,10 +373,11 @@ impl Model {
         answers.collect()
     }
 
-    /// Executes the commands; if one fails, everything is as before.
-    fn all_or_none(&mut self, commands: &[(Sequence, Owned)]) -> Vec<(Status, i64)> {
+    /// Executes the commands, and rolls all of them back if one fails.
+    fn all_or_none(&mut self, commands: &[(Sequence, OwnedOp)]) -> Vec<(Status, i64)> {
         let before = self.keys.clone();
-        let execute = |(_, owned): &(_, Owned)| self.operation(owned.operation().expect("known"));
+        let execute =
+            |(_, owned): &(_, OwnedOp)| self.apply_operation(owned.operation().expect("known"));
         let mut outcomes: Vec<_> = commands.iter().map(execute).collect();
         let is_done = |&(status, _): &_| matches!(status, Status::Ok | Status::NotFound);
         if let Some(failed) = outcomes.iter().position(|outcome| !is_done(outcome)) {
@@ -380,7 +391,7 @@ impl Model {
         outcomes
     }
 
-    fn operation(&mut self, operation: Operation<'_>) -> (Status, i64) {
+    fn apply_operation(&mut self, operation: Operation<'_>) -> (Status, i64) {
         let key = operation.key().to_vec();
         if !self.owns(&key) {
             return (Status::WrongSlot, 0);
@@ -428,16 +439,16 @@ impl Model {
     }
 }
 
-/// Random entries: few keys and few sessions, so that everything meets everything.
-pub(super) struct Histories {
+/// A generator of random log entries. It uses few keys and sessions, so that operations often interact.
+pub(super) struct EntryGenerator {
     rng: fastrand::Rng,
     index: u64,
     now: u64,
-    /// Ids given so far with the highest sequence used in each.
+    /// The session IDs issued so far, each with the highest sequence number used.
     sessions: Vec<(SessionId, u64)>,
 }
 
-impl Histories {
+impl EntryGenerator {
     pub(super) fn new(seed: u64) -> Self {
         Self { rng: fastrand::Rng::with_seed(seed), index: 0, now: 1, sessions: Vec::new() }
     }
@@ -449,7 +460,7 @@ impl Histories {
             1 => SESSION_IDLE_MAX.0 + 1,
             _ => self.rng.u64(..1_000_000),
         };
-        // Some stamps lie before earlier ones.
+        // Some timestamps go backwards, as with a skewed leader clock.
         let timestamp = WallTime(self.now - self.rng.u64(..self.now.min(1_000_000)));
         let (index, term) = (Index(self.index), Term(self.index / 100));
         Entry { index, term, timestamp, event: self.event() }
@@ -459,9 +470,9 @@ impl Histories {
         match self.rng.u32(..40) {
             _ if self.sessions.is_empty() => self.open(),
             0 => self.open(),
-            1 => Event::Close(self.session().0),
+            1 => Event::CloseSession(self.session().0),
             2..5 => self.slot_event(),
-            5 => Event::Metadata(Bytes::copy_of(&self.value())),
+            5 => Event::SetMetadata(Bytes::copy_of(&self.value())),
             6..12 => self.atomic_batch(),
             _ => self.batch(),
         }
@@ -471,17 +482,17 @@ impl Histories {
         let count = self.rng.u32(1..4);
         let ids = (0..u64::from(count)).map(|ordinal| SessionId((self.index << 16) + ordinal));
         self.sessions.extend(ids.map(|id| (id, 0)));
-        Event::Open(count)
+        Event::OpenSessions(count)
     }
 
     fn slot_event(&mut self) -> Event {
         let key = self.key();
         let slot = Slot::of_key(&key);
         match self.rng.u32(..10) {
-            0..2 => Event::Freeze(slot),
-            2..4 => Event::Drop(slot),
-            4..6 => Event::Begin(slot),
-            6 => Event::Create(slot),
+            0..2 => Event::FreezeSlot(slot),
+            2..4 => Event::DropSlot(slot),
+            4..6 => Event::BeginImport(slot),
+            6 => Event::CreateSlot(slot),
             _ => {
                 let others = std::iter::repeat_with(|| self.key()).take(9).collect::<Vec<_>>();
                 let of_slot = others.into_iter().filter(|key| Slot::of_key(key) == slot);
@@ -491,7 +502,7 @@ impl Histories {
         }
     }
 
-    /// A session opened lately, or now and then any.
+    /// Picks a recently opened session or, occasionally, any session.
     fn session(&mut self) -> &mut (SessionId, u64) {
         let recent =
             if self.rng.u32(..10) == 0 { 0 } else { self.sessions.len().saturating_sub(6) };
@@ -510,7 +521,7 @@ impl Histories {
         Event::Batch { session: id, lowest: Sequence(lowest), commands, atomic: false }
     }
 
-    /// A few commands for the keys of one slot, mostly new ones.
+    /// Generates an atomic batch of a few commands on one slot, mostly with new sequence numbers.
     fn atomic_batch(&mut self) -> Event {
         let count = self.rng.u64(1..6);
         let first = self.key();
@@ -537,7 +548,7 @@ impl Histories {
         Event::Batch { session: id, lowest: Sequence(lowest), commands, atomic: true }
     }
 
-    /// The next sequence, an earlier one, or one ahead.
+    /// Picks a sequence number: usually `next`, sometimes an earlier or later one.
     fn sequence(&mut self, next: u64) -> Sequence {
         Sequence(match self.rng.u32(..10) {
             0..3 => next.saturating_sub(self.rng.u64(..50)),
@@ -547,26 +558,26 @@ impl Histories {
         })
     }
 
-    fn command(&mut self) -> Owned {
+    fn command(&mut self) -> OwnedOp {
         let key = self.key();
         match self.rng.u32(..20) {
-            0..6 => Owned::Put(key, self.value()),
-            6..10 => Owned::Append(key, self.value()),
-            10..14 => Owned::Delete(key),
+            0..6 => OwnedOp::Put(key, self.value()),
+            6..10 => OwnedOp::Append(key, self.value()),
+            10..14 => OwnedOp::Delete(key),
             14..16 => {
                 let expected = self.rng.bool().then(|| self.value());
-                Owned::CompareAndSet(key, expected, self.value())
+                OwnedOp::CompareAndSet(key, expected, self.value())
             }
-            16 => Owned::Compare(key, self.rng.bool().then(|| self.value())),
+            16 => OwnedOp::Compare(key, self.rng.bool().then(|| self.value())),
             17..19 => {
                 let deltas = [1, 1, 1, -7, i64::MAX];
-                Owned::Increment(key, deltas[self.rng.usize(..deltas.len())])
+                OwnedOp::Increment(key, deltas[self.rng.usize(..deltas.len())])
             }
-            _ => Owned::Unknown,
+            _ => OwnedOp::Unknown,
         }
     }
 
-    /// One of some keys in slots of their own, or one of many in a single slot.
+    /// Picks a random key: either one of many that share a slot, or one of several in separate slots.
     pub(super) fn key(&mut self) -> Vec<u8> {
         match self.rng.u32(..3) {
             0 => format!("{{tag}}{}", self.rng.u32(..60)).into_bytes(),
@@ -575,7 +586,7 @@ impl Histories {
         }
     }
 
-    /// Short ones are often the same, so that comparing succeeds now and then.
+    /// Picks a random value. Short values often repeat, so that comparisons sometimes succeed.
     fn value(&mut self) -> Vec<u8> {
         match self.rng.u32(..10) {
             0..5 => vec![b'0'; self.rng.usize(..2)],

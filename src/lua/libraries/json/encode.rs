@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Settings, Switch};
+use super::{Settings, Toggle};
 use crate::binding::{Table, Value};
 use crate::native::{Fault, Meter, Result};
 use crate::number;
@@ -12,28 +12,29 @@ pub(super) fn encode<'a>(
     settings: &Settings,
     value: Value<'a>,
 ) -> Result<Value<'a>> {
-    let mut encoder = Encoder { meter, settings, out: Vec::with_capacity(128), open: Vec::new() };
+    let mut encoder =
+        Encoder { meter, settings, out: Vec::with_capacity(128), open_tables: Vec::new() };
     encoder.value(value)?;
-    while let Some(open) = encoder.open.last_mut() {
+    while let Some(open) = encoder.open_tables.last_mut() {
         match open {
-            Open::Array(table, indices) => match indices.next() {
+            OpenTable::Array(table, indices) => match indices.next() {
                 Some(index) => {
                     let value = meter.element(*table, index)?;
                     encoder.member(None, value)?;
                 }
                 None => encoder.close(b']'),
             },
-            Open::Object(entries) => match entries.next() {
+            OpenTable::Object(entries) => match entries.next() {
                 Some((key, value)) => encoder.member(Some(key), value)?,
                 None => encoder.close(b'}'),
             },
         }
     }
-    meter.string(encoder.out)
+    meter.new_string(encoder.out)
 }
 
-/// What is left to write of a table.
-enum Open<'a> {
+/// The remaining elements of a table that is being encoded.
+enum OpenTable<'a> {
     Array(Table<'a>, RangeInclusive<usize>),
     Object(std::vec::IntoIter<(Value<'a>, Value<'a>)>),
 }
@@ -42,7 +43,7 @@ struct Encoder<'a, 's> {
     meter: &'a Meter<'a>,
     settings: &'s Settings,
     out: Vec<u8>,
-    open: Vec<Open<'a>>,
+    open_tables: Vec<OpenTable<'a>>,
 }
 
 impl<'a> Encoder<'a, '_> {
@@ -61,62 +62,63 @@ impl<'a> Encoder<'a, '_> {
         if let Value::String(text) = key {
             return self.string(text.bytes());
         }
-        let unsupported = || cannot(key.type_name(), "table key must be a number or string");
-        self.string(self.numeral(number::of(key).ok_or_else(unsupported)?)?.as_bytes())
+        let unsupported = || error(key.type_name(), "table key must be a number or string");
+        self.string(self.numeral(number::as_number(key).ok_or_else(unsupported)?)?.as_bytes())
     }
 
     fn value(&mut self, value: Value<'a>) -> Result<()> {
         let text = match value {
             Value::String(text) => return self.string(text.bytes()),
-            Value::Table(table) => return self.begin(table),
+            Value::Table(table) => return self.begin_table(table),
             Value::Nil | Value::Null => "null",
             Value::Boolean(true) => "true",
             Value::Boolean(false) => "false",
             _ => &self.numeral(
-                number::of(value).ok_or_else(|| cannot(value.type_name(), "type not supported"))?,
+                number::as_number(value)
+                    .ok_or_else(|| error(value.type_name(), "type not supported"))?,
             )?,
         };
         self.meter.append(&mut self.out, text.as_bytes())
     }
 
-    fn begin(&mut self, table: Table<'a>) -> Result<()> {
-        let (settings, depth) = (self.settings, self.open.len() + 1);
+    fn begin_table(&mut self, table: Table<'a>) -> Result<()> {
+        let (settings, depth) = (self.settings, self.open_tables.len() + 1);
         if depth > settings.encode_depth_max {
             return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
         }
         let entries = self.meter.entries(table)?;
-        let last = number::last_index(&entries).unwrap_or(0);
+        let last = number::max_array_index(&entries).unwrap_or(0);
         let is_sparse = settings.sparse_ratio > 0
             && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);
-        if is_sparse && settings.sparse_convert == Switch::Off {
-            return Err(cannot("table", "excessively sparse array"));
+        if is_sparse && settings.sparse_convert == Toggle::Off {
+            return Err(error("table", "excessively sparse array"));
         }
         if last == 0 || is_sparse {
             self.out.push(b'{');
-            self.open.push(Open::Object(entries.into_iter()));
+            self.open_tables.push(OpenTable::Object(entries.into_iter()));
         } else {
             self.out.push(b'[');
-            self.open.push(Open::Array(table, 1..=last));
+            self.open_tables.push(OpenTable::Array(table, 1..=last));
         }
         Ok(())
     }
 
     fn close(&mut self, bracket: u8) {
-        self.open.pop();
+        self.open_tables.pop();
         self.out.push(bracket);
     }
 
     fn numeral(&self, number: f64) -> Result<String> {
         let precision = self.settings.precision;
-        // With fewer digits, integers take the slow path too.
+        // With reduced precision, integers also take the slow formatting path, so they are charged like fractions.
         self.meter.charge(
-            number::print_work(if precision < number::PRECISION { 0.5 } else { number }),
+            number::format_cost(if precision < number::PRECISION { 0.5 } else { number }),
             0,
         )?;
         match self.settings.encode_invalid {
-            Switch::Off if !number.is_finite() => Err(cannot("number", "must not be NaN or Inf")),
-            Switch::Null if !number.is_finite() => Ok("null".into()),
-            _ => Ok(number::general(number, precision)),
+            Toggle::Off if !number.is_finite() => Err(error("number", "must not be NaN or Inf")),
+            Toggle::Null if !number.is_finite() => Ok("null".into()),
+            _ => Ok(number::format_general(number, precision)),
         }
     }
 
@@ -139,6 +141,6 @@ impl<'a> Encoder<'a, '_> {
     }
 }
 
-fn cannot(kind: &str, reason: &str) -> Fault {
+fn error(kind: &str, reason: &str) -> Fault {
     format!("Cannot serialise {kind}: {reason}").into()
 }

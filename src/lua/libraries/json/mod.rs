@@ -1,9 +1,9 @@
-//! `cjson` and its settings. Neither direction recurses, because scripts choose the depth.
+//! `cjson` and its settings. Encoding and decoding are iterative, because scripts control the nesting depth.
 
 mod decode;
 mod encode;
 
-use super::{Group, Natives, Run, install};
+use super::{LibraryKind, LibraryState, Natives, install};
 use crate::binding::{Value, meter};
 use crate::native::{Arguments, Fault, Result, check_argument};
 use crate::number;
@@ -11,28 +11,28 @@ use crate::number;
 pub(super) const NATIVES: Natives = &[
     ("encode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(args.returns(encode::encode(args.meter, settings(run), args.get(0))?))
+        Ok(args.set_result(encode::encode(args.meter, settings(run), args.get(0))?))
     }),
     ("decode", |run, args| {
         check_argument(args.values.len() == 1, 0, "expected 1 argument")?;
-        Ok(args.returns(decode::decode(args.meter, settings(run), args.text(0)?)?))
+        Ok(args.set_result(decode::decode(args.meter, settings(run), args.text(0)?)?))
     }),
     ("encode_sparse_array", sparse_array),
     ("encode_max_depth", |run, args| {
-        one_integer(args, &mut settings(run).encode_depth_max, INT_MAX)
+        single_integer_option(args, &mut settings(run).encode_depth_max, INT_MAX)
     }),
     ("decode_max_depth", |run, args| {
-        one_integer(args, &mut settings(run).decode_depth_max, INT_MAX)
+        single_integer_option(args, &mut settings(run).decode_depth_max, INT_MAX)
     }),
     ("encode_number_precision", |run, args| {
-        one_integer(args, &mut settings(run).precision, number::PRECISION)
+        single_integer_option(args, &mut settings(run).precision, number::PRECISION)
     }),
-    ("encode_keep_buffer", |run, args| one_switch(args, &mut settings(run).keep_buffer, false)),
+    ("encode_keep_buffer", |run, args| one_toggle(args, &mut settings(run).keep_buffer, false)),
     ("encode_invalid_numbers", |run, args| {
-        one_switch(args, &mut settings(run).encode_invalid, true)
+        one_toggle(args, &mut settings(run).encode_invalid, true)
     }),
     ("decode_invalid_numbers", |run, args| {
-        one_switch(args, &mut settings(run).decode_invalid, false)
+        one_toggle(args, &mut settings(run).decode_invalid, false)
     }),
     ("new", new),
 ];
@@ -40,7 +40,7 @@ pub(super) const NATIVES: Natives = &[
 const INT_MAX: usize = i32::MAX as usize;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Switch {
+enum Toggle {
     Off,
     On,
     Null,
@@ -48,74 +48,74 @@ enum Switch {
 
 pub(super) struct Settings {
     /// Whether an array that is too sparse becomes an object instead of an error.
-    sparse_convert: Switch,
-    /// An array is too sparse if its last index exceeds `sparse_safe`, and its elements times this ratio.
+    sparse_convert: Toggle,
+    /// An array is too sparse if its last index exceeds both `sparse_safe` and its element count times this ratio.
     sparse_ratio: usize,
     sparse_safe: usize,
     encode_depth_max: usize,
     decode_depth_max: usize,
     precision: usize,
-    /// Has no effect.
-    keep_buffer: Switch,
-    /// Whether to allow numbers that JSON does not have.
-    encode_invalid: Switch,
-    decode_invalid: Switch,
+    /// The `encode_keep_buffer` setting, which is stored for compatibility but has no effect.
+    keep_buffer: Toggle,
+    /// Whether to allow numbers that are invalid in JSON, such as NaN and infinity.
+    encode_invalid: Toggle,
+    decode_invalid: Toggle,
 }
 
 const DEFAULTS: Settings = Settings {
-    sparse_convert: Switch::Off,
+    sparse_convert: Toggle::Off,
     sparse_ratio: 2,
     sparse_safe: 10,
     encode_depth_max: 1000,
     decode_depth_max: 1000,
     precision: number::PRECISION,
-    keep_buffer: Switch::On,
-    encode_invalid: Switch::Off,
-    decode_invalid: Switch::On,
+    keep_buffer: Toggle::On,
+    encode_invalid: Toggle::Off,
+    decode_invalid: Toggle::On,
 };
 
-fn settings<'a>(run: &'a mut Run) -> &'a mut Settings {
-    if run.json.is_empty() {
-        run.json.push(DEFAULTS);
+fn settings<'a>(run: &'a mut LibraryState) -> &'a mut Settings {
+    if run.json_settings.is_empty() {
+        run.json_settings.push(DEFAULTS);
     }
-    &mut run.json[run.instance]
+    &mut run.json_settings[run.json_instance]
 }
 
-fn new(run: &mut Run, args: Arguments) -> Result {
+fn new(run: &mut LibraryState, args: Arguments) -> Result {
     args.meter.charge(1000, 2048)?;
-    let (table, instance) = (args.meter.table()?, run.json.len().max(1));
-    run.json.resize_with(instance + 1, || DEFAULTS);
+    let (table, instance) = (args.meter.table()?, run.json_settings.len().max(1));
+    run.json_settings.resize_with(instance + 1, || DEFAULTS);
     meter::charge_lookup();
-    install(args.meter.heap, table, Group::Json, instance);
-    Ok(args.returns(Value::Table(table)))
+    install(args.meter.heap, table, LibraryKind::Json, instance);
+    Ok(args.set_result(Value::Table(table)))
 }
 
-fn sparse_array(run: &mut Run, args: Arguments) -> Result {
-    at_most(args, 3)?;
+fn sparse_array(run: &mut LibraryState, args: Arguments) -> Result {
+    check_argument_count(args, 3)?;
     let settings = settings(run);
-    Ok(args.meter.returns([
-        switch(args, &mut settings.sparse_convert, false)?,
-        integer(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
-        integer(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
+    Ok(args.meter.push_results([
+        toggle(args, &mut settings.sparse_convert, false)?,
+        update_integer(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
+        update_integer(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
     ]))
 }
 
-fn one_integer(args: Arguments, setting: &mut usize, max: usize) -> Result {
-    at_most(args, 1)?;
-    Ok(args.returns(integer(args, 0, setting, 1, max)?))
+fn single_integer_option(args: Arguments, setting: &mut usize, max: usize) -> Result {
+    check_argument_count(args, 1)?;
+    Ok(args.set_result(update_integer(args, 0, setting, 1, max)?))
 }
 
-fn one_switch(args: Arguments, setting: &mut Switch, allows_null: bool) -> Result {
-    at_most(args, 1)?;
-    Ok(args.returns(switch(args, setting, allows_null)?))
+fn one_toggle(args: Arguments, setting: &mut Toggle, allows_null: bool) -> Result {
+    check_argument_count(args, 1)?;
+    Ok(args.set_result(toggle(args, setting, allows_null)?))
 }
 
-fn at_most(args: Arguments, count: usize) -> Result<()> {
+fn check_argument_count(args: Arguments, count: usize) -> Result<()> {
     check_argument(args.values.len() <= count, count, "found too many arguments")
 }
 
-/// Changes a setting unless the argument is nil, and returns it.
-fn integer<'a>(
+/// Updates an integer setting unless the argument is nil, and returns the setting's value.
+fn update_integer<'a>(
     args: Arguments<'a>,
     index: usize,
     setting: &mut usize,
@@ -128,20 +128,20 @@ fn integer<'a>(
             Fault::Argument(0, format!("expected integer between {min} and {max}"))
         })?;
     }
-    Ok(number::value(*setting))
+    Ok(number::from_count(*setting))
 }
 
-fn switch<'a>(args: Arguments<'a>, setting: &mut Switch, allows_null: bool) -> Result<Value<'a>> {
+fn toggle<'a>(args: Arguments<'a>, setting: &mut Toggle, allows_null: bool) -> Result<Value<'a>> {
     *setting = match args.get(0) {
         Value::Nil => *setting,
-        Value::Boolean(false) => Switch::Off,
-        Value::Boolean(true) => Switch::On,
+        Value::Boolean(false) => Toggle::Off,
+        Value::Boolean(true) => Toggle::On,
         _ => match args.text(0)? {
-            b"off" => Switch::Off,
-            b"on" => Switch::On,
-            b"null" if allows_null => Switch::Null,
+            b"off" => Toggle::Off,
+            b"on" => Toggle::On,
+            b"null" if allows_null => Toggle::Null,
             other => {
-                args.meter.surcharge(2 * other.len())?;
+                args.meter.charge_since_v5(2 * other.len())?;
                 return Err(Fault::Argument(
                     0,
                     format!("invalid option '{}'", String::from_utf8_lossy(other)),
@@ -150,7 +150,7 @@ fn switch<'a>(args: Arguments<'a>, setting: &mut Switch, allows_null: bool) -> R
         },
     };
     match *setting {
-        Switch::Null => args.meter.string("null"),
-        setting => Ok(Value::Boolean(setting == Switch::On)),
+        Toggle::Null => args.meter.new_string("null"),
+        setting => Ok(Value::Boolean(setting == Toggle::On)),
     }
 }

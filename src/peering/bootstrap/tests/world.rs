@@ -15,14 +15,14 @@ use crate::{Incarnations, Output, Peering, Settings};
 
 const NODES: usize = 5;
 const STEP: Micros = Micros::from_millis(20);
-/// A failure detector calls at least this often.
-const BETWEEN_CALLS: Micros = Micros::from_millis(2_100);
+/// The longest time between two connection attempts of a failure detector.
+const DIAL_INTERVAL_MAX: Micros = Micros::from_millis(2_100);
 
 #[derive(Default)]
 enum Process {
     #[default]
     Down,
-    Seeking(Bootstrap),
+    Starting(Bootstrap),
     Running(Box<Peering<u32>>),
 }
 
@@ -30,11 +30,11 @@ enum Process {
 struct Directory {
     cluster: ClusterId,
     incarnation: Incarnation,
-    /// Formatted for a first start, so its node begins the first groups.
+    /// Whether the directory was formatted for a first start, so that its node bootstraps the initial groups.
     is_founder: bool,
-    /// The cluster with the data was founded on it.
+    /// Whether the directory took part in founding the original cluster, which has the data.
     is_original: bool,
-    /// Formatted by the process that runs.
+    /// Whether the directory was formatted by the current process.
     is_new: bool,
     has_rival: bool,
     peers: Disk,
@@ -48,7 +48,7 @@ struct Machine {
     is_cut_off: bool,
     /// For how long the process has run within reach of a node that has joined the first cluster.
     reachable_for: Micros,
-    /// At some moment the process was out of such reach.
+    /// Whether the process was ever unable to reach any node that joined the original cluster.
     was_out_of_reach: bool,
 }
 
@@ -59,11 +59,11 @@ struct World {
     founders: usize,
     state: InitialState,
     /// The cluster that has the data, once all nodes are in it.
-    first: Option<ClusterId>,
+    original: Option<ClusterId>,
     /// The two ends of each connection, by its number.
     sockets: Vec<[usize; 2]>,
-    /// How often a node returned, founded a second cluster, started over, and stopped for a rival.
-    seen: [usize; 4],
+    /// How often a node rejoined, founded a second cluster, started over, and stopped for a conflicting cluster.
+    outcome_counts: [usize; 4],
 }
 
 fn id(at: usize) -> NodeId {
@@ -84,16 +84,16 @@ fn map(nodes: usize) -> Rc<ShardMap> {
 }
 
 impl World {
-    fn hash(&self) -> Founders {
+    fn founders_hash(&self) -> Founders {
         founders(self.founders as u64)
     }
 
     fn start(&mut self, at: usize) {
-        let (hash, count) = (self.hash(), self.founders);
+        let (hash, count) = (self.founders_hash(), self.founders);
         let machine = &mut self.machines[at];
         (machine.reachable_for, machine.was_out_of_reach) = (Micros(0), false);
         machine.process = match &machine.directory {
-            None => Process::Seeking(blank(id(at), count as u64, self.state, self.now)),
+            None => Process::Starting(blank(id(at), count as u64, self.state, self.now)),
             Some(directory) if directory.has_rival => Process::Down,
             Some(directory) => {
                 let settings = Settings {
@@ -112,7 +112,7 @@ impl World {
                     plain_address: None,
                     encode_map: |_| vec![7],
                 };
-                let nodes = if self.first == Some(directory.cluster) { NODES } else { count };
+                let nodes = if self.original == Some(directory.cluster) { NODES } else { count };
                 let met = Incarnations::parse(&directory.peers.text).unwrap();
                 Process::Running(Box::new(Peering::new(self.now, settings, map(nodes), met)))
             }
@@ -133,7 +133,7 @@ impl World {
             cluster,
             incarnation,
             is_founder,
-            is_original: self.first.is_none(),
+            is_original: self.original.is_none(),
             is_new: true,
             has_rival: false,
             peers,
@@ -160,7 +160,7 @@ impl World {
             {
                 self.perform(at, output);
             }
-            self.check();
+            self.check_invariants();
         }
     }
 
@@ -176,33 +176,33 @@ impl World {
         let inquiries = match &mut self.machines[at].process {
             Process::Down => return,
             Process::Running(peering) => return peering.tick(now),
-            Process::Seeking(bootstrap) => bootstrap.tick(now),
+            Process::Starting(bootstrap) => bootstrap.tick(now),
         };
         let ask = |(address, hello): (String, PeerHello)| {
             (hello.wanted_node, self.inquire([at, position(&address)], &hello), address)
         };
         let replies: Vec<_> = inquiries.into_iter().map(ask).collect();
-        let Process::Seeking(bootstrap) = &mut self.machines[at].process else { unreachable!() };
+        let Process::Starting(bootstrap) = &mut self.machines[at].process else { unreachable!() };
         for (node, reply, address) in replies {
-            bootstrap.answered(now, node, &address, reply.ok_or_else(String::new));
+            bootstrap.handle_reply(now, node, &address, reply.ok_or_else(String::new));
         }
-        match bootstrap.origin().unwrap() {
+        match bootstrap.decision().unwrap() {
             None => {}
-            Some(Origin::Founder) => {
-                if self.first.is_some() {
+            Some(StartMode::Founder) => {
+                if self.original.is_some() {
                     assert!(
                         self.machines[at].was_out_of_reach,
                         "it founds within reach of its cluster"
                     );
                     assert_eq!(self.state, InitialState::Auto, "founding is forbidden");
-                    self.seen[1] += 1;
+                    self.outcome_counts[1] += 1;
                 }
-                let cluster = self.hash().drawn(1, self.random.u32(..));
+                let cluster = self.founders_hash().random_id(1, self.random.u32(..));
                 self.format(at, cluster, true);
             }
-            Some(Origin::FirstStart(cluster)) => self.format(at, cluster, true),
-            Some(Origin::Member(cluster, _)) => {
-                self.seen[0] += 1;
+            Some(StartMode::FirstStart(cluster)) => self.format(at, cluster, true),
+            Some(StartMode::Member(cluster, _)) => {
+                self.outcome_counts[0] += 1;
                 self.format(at, cluster, false);
             }
         }
@@ -231,7 +231,7 @@ impl World {
         self.sockets.push(ends);
         self.is_connected(ends).then_some(())?;
         if let Some(peering) = self.peering(to) {
-            peering.accepted(now, socket);
+            peering.handle_accept(now, socket);
         }
         Some(socket)
     }
@@ -241,9 +241,9 @@ impl World {
         for frame in trusted_frames(&AlignedBuf::copy_of(bytes)) {
             match (&mut machine.process, &mut machine.directory, PeerHello::parse(&frame)) {
                 (Process::Running(peering), Some(directory), _) => {
-                    peering.frame((now, WallTime(now.0)), socket, &frame, &mut directory.peers);
+                    peering.on_frame((now, WallTime(now.0)), socket, &frame, &mut directory.peers);
                 }
-                (Process::Seeking(bootstrap), _, Ok(hello)) => bootstrap.called(now, hello),
+                (Process::Starting(bootstrap), _, Ok(hello)) => bootstrap.handle_hello(now, hello),
                 _ => {}
             }
         }
@@ -258,32 +258,32 @@ impl World {
         match output {
             Output::Dial(dial, address) => {
                 let socket = u32::try_from(self.sockets.len()).unwrap();
-                // A call that does not get through is refused at once, or never answered.
+                // A connection attempt to an unreachable node is either refused at once or never answered.
                 let seems_open =
                     self.connect([from, position(&address)]).is_some() || self.random.bool();
-                self.peering(from).unwrap().dialled(now, dial, seems_open.then_some(socket));
+                self.peering(from).unwrap().handle_dial(now, dial, seems_open.then_some(socket));
             }
             Output::Send(socket, bytes) if let Some(to) = other_end(socket) => {
                 self.deliver(to, socket, &bytes);
             }
             Output::Close(socket, _) if let Some(to) = other_end(socket) => {
                 if let Some(peering) = self.peering(to) {
-                    peering.closed(now, socket);
+                    peering.handle_close(now, socket);
                 }
             }
-            Output::Rival(rival) => {
+            Output::RivalCluster(rival) => {
                 let directory = self.machines[from].directory.as_mut().unwrap();
                 assert!(!directory.is_original, "the cluster with the data yields");
-                if rival.is_unformed && directory.is_new {
+                if rival.has_no_acks && directory.is_new {
                     assert!(
                         self.founders > 1 && directory.peers.text.is_empty(),
                         "it may have data"
                     );
                     self.machines[from].directory = None;
-                    self.seen[2] += 1;
+                    self.outcome_counts[2] += 1;
                 } else {
                     directory.has_rival = true;
-                    self.seen[3] += 1;
+                    self.outcome_counts[3] += 1;
                 }
                 self.kill(from);
                 self.start(from);
@@ -292,8 +292,8 @@ impl World {
         }
     }
 
-    fn check(&mut self) {
-        let Some(first) = self.first else { return };
+    fn check_invariants(&mut self) {
+        let Some(first) = self.original else { return };
         for at in 0..self.founders {
             let is_reachable = (self.founders..NODES).any(|joined| self.is_connected([at, joined]));
             let machine = &mut self.machines[at];
@@ -303,7 +303,7 @@ impl World {
             let is_astray =
                 machine.directory.as_ref().is_some_and(|it| it.cluster != first && it.is_founder);
             assert!(
-                !is_astray || machine.reachable_for <= BETWEEN_CALLS,
+                !is_astray || machine.reachable_for <= DIAL_INTERVAL_MAX,
                 "a second cluster serves"
             );
         }
@@ -318,8 +318,8 @@ impl World {
         );
     }
 
-    /// The first nodes start in any order, and the others join them.
-    fn grow(&mut self) {
+    /// Starts the initial nodes in random order, and then lets the remaining nodes join.
+    fn form_cluster(&mut self) {
         let mut order: Vec<usize> = (0..self.founders).collect();
         self.random.shuffle(&mut order);
         for at in order {
@@ -330,8 +330,8 @@ impl World {
         self.run(4_000);
         let cluster = self.clusters()[0].expect("the first node has founded");
         assert_eq!(self.clusters()[..self.founders], vec![Some(cluster); self.founders]);
-        assert_ne!(cluster, self.hash().derived(1));
-        self.first = Some(cluster);
+        assert_ne!(cluster, self.founders_hash().derived_id(1));
+        self.original = Some(cluster);
         for at in 0..self.founders {
             let directory = self.machines[at].directory.as_ref().unwrap();
             assert!(directory.is_founder, "a first start was taken for a lost disk");
@@ -345,7 +345,7 @@ impl World {
         self.machines.iter().map(|it| Some(it.directory.as_ref()?.cluster)).collect()
     }
 
-    fn harm(&mut self) {
+    fn inject_fault(&mut self) {
         let (at, founder) = (self.random.usize(..NODES), self.random.usize(..self.founders));
         match self.random.u8(..8) {
             0 => self.kill(at),
@@ -374,15 +374,15 @@ impl World {
         self.start(at);
     }
 
-    /// Ends all faults. The operator empties the directories of the nodes that have stopped for a rival, or that have
-    /// returned to a second cluster.
+    /// Ends all faults. Like an operator, wipes the nodes that stopped for a conflicting cluster or joined a second one.
     fn heal(&mut self) {
         for machine in &mut self.machines {
             (machine.is_paused, machine.is_cut_off) = (false, false);
         }
         for _ in 0..3 {
             for at in 0..NODES {
-                let is_astray = |it: &Directory| !it.is_founder && Some(it.cluster) != self.first;
+                let is_astray =
+                    |it: &Directory| !it.is_founder && Some(it.cluster) != self.original;
                 if self.machines[at].directory.as_ref().is_some_and(is_astray) {
                     self.wipe(at);
                 } else if matches!(self.machines[at].process, Process::Down) {
@@ -396,7 +396,7 @@ impl World {
 }
 
 #[test]
-fn a_wiped_founder_serves_nothing_of_its_own_while_its_cluster_can_reach_it() {
+fn a_wiped_founder_serves_no_second_cluster_while_reachable() {
     let mut seen = [0; 4];
     for seed in 0..200 {
         println!("seed {seed}");
@@ -406,22 +406,22 @@ fn a_wiped_founder_serves_nothing_of_its_own_while_its_cluster_can_reach_it() {
             machines: Default::default(),
             founders: if seed % 2 == 0 { 1 } else { 3 },
             state: InitialState::Auto,
-            first: None,
+            original: None,
             sockets: Vec::new(),
-            seen,
+            outcome_counts: seen,
         };
-        world.grow();
+        world.form_cluster();
         if seed % 5 == 0 {
             world.state = InitialState::Existing;
         }
         for _ in 0..20 {
-            world.harm();
+            world.inject_fault();
             let millis = world.random.u64(..3_000);
             world.run(millis);
         }
         world.heal();
-        assert_eq!(world.clusters(), [world.first; NODES]);
-        seen = world.seen;
+        assert_eq!(world.clusters(), [world.original; NODES]);
+        seen = world.outcome_counts;
     }
     assert!(seen.iter().all(|&count| count >= 10), "a case is too rare: {seen:?}");
 }

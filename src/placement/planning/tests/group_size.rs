@@ -1,25 +1,25 @@
-//! Groups that outgrow one core.
+//! Tests the splitting of groups that are too large for one core.
 
 use super::*;
 
 const CORES: u16 = 32;
 
-/// Nodes with 200 GiB each, whose gathered keys have so many GiB.
-fn large(nodes: usize, gibibytes: u64) -> World {
-    let mut world = World::gathered(&vec![200 << 10; nodes], 0);
+/// Creates nodes with 200 GiB each, and `gibibytes` of keys in one group.
+fn large_cluster(nodes: usize, gibibytes: u64) -> World {
+    let mut world = World::with_gathered_slots(&vec![200 << 10; nodes], 0);
     world.states.values_mut().for_each(|state| state.cores = CORES);
     world.fill_percent = 100 * gibibytes;
     world
 }
 
-fn bound(world: &mut World, bytes: u64) {
+fn set_size_limit(world: &mut World, bytes: u64) {
     world.states.get_mut(&NodeId(2)).unwrap().group_bytes_max = Some(bytes);
 }
 
 #[test]
-fn keys_that_spread_for_memory_use_many_groups_and_cores() {
-    let mut world = large(6, 120);
-    world.settle();
+fn spreading_under_memory_pressure_uses_many_groups_and_cores() {
+    let mut world = large_cluster(6, 120);
+    world.converge();
     let mut cores = BTreeMap::<_, u64>::new();
     for (group, bytes) in world.sizes() {
         assert!(bytes <= 8 << 30, "{group} has {bytes}");
@@ -31,20 +31,20 @@ fn keys_that_spread_for_memory_use_many_groups_and_cores() {
 }
 
 #[test]
-fn keys_stay_together_unless_a_node_names_a_bound() {
-    let mut world = large(3, 60);
-    assert_eq!((world.settle().len(), world.sizes().len()), (0, 1));
-    let told = world.supervisor.answer(NodeId(1), NodeId(1)).spreading.unwrap();
+fn a_single_group_is_split_only_with_an_explicit_size_limit() {
+    let mut world = large_cluster(3, 60);
+    assert_eq!((world.converge().len(), world.sizes().len()), (0, 1));
+    let told = world.supervisor.respond(NodeId(1), NodeId(1)).spreading.unwrap();
     assert!(told.contains("a restart takes roughly 8 min"), "{told}");
-    bound(&mut world, 20 << 30);
-    assert_eq!(world.settle().len(), 1);
+    set_size_limit(&mut world, 20 << 30);
+    assert_eq!(world.converge().len(), 1);
     assert!(world.sizes().values().all(|bytes| (10 << 30..=20 << 30).contains(bytes)));
 }
 
 #[test]
-fn a_slot_beyond_the_bound_causes_no_endless_steps() {
-    let mut world = large(3, 1);
-    world.slot = |slot| (if slot < 512 { 2 << 20 } else { 0 }, 0);
-    bound(&mut world, 1 << 19);
-    assert!(world.settle().len() < 40);
+fn an_oversized_slot_causes_no_endless_splitting() {
+    let mut world = large_cluster(3, 1);
+    world.usage = |slot| (if slot < 512 { 2 << 20 } else { 0 }, 0);
+    set_size_limit(&mut world, 1 << 19);
+    assert!(world.converge().len() < 40);
 }

@@ -1,54 +1,54 @@
-//! Nodes of unequal memory that fill up, come and go, and an operator who asks for whatever comes to mind.
+//! Tests nodes of unequal memory that fill up, join and leave, under arbitrary operator commands.
 
 use super::*;
 
-/// All slots together, at a `fill_percent` of 100.
+/// The total size of all slots at a `fill_percent` of 100.
 const GIB: u64 = 1 << 30;
 
 impl World {
-    /// A new cluster with a plain listener, whose nodes have so many MiB each.
-    pub(super) fn gathered(mebibytes: &[u64], zones: u64) -> Self {
-        let mut world = Self::first(mebibytes.len() as u64, zones);
+    /// Creates a cluster that starts with all slots in one group. `mebibytes` gives each node's memory.
+    pub(super) fn with_gathered_slots(mebibytes: &[u64], zones: u64) -> Self {
+        let mut world = Self::initial(mebibytes.len() as u64, zones);
         world
             .states
             .values_mut()
             .zip(mebibytes)
             .for_each(|(state, size)| state.memory = size << 20);
-        world.choose(Choices::of_new_cluster(true)).unwrap();
-        let (master, settled) = (&world.master, &BTreeSet::new());
-        let seat = Seat { master, version: world.version, own: NodeId(1), settled };
-        let command = world.supervisor.arrange(Time(0), seat, Layout::New).unwrap();
+        world.set_policy(Overrides::for_new_cluster(true)).unwrap();
+        let (master, settled_groups) = (&world.master, &BTreeSet::new());
+        let seat = View { master, version: world.version, leader: NodeId(1), settled_groups };
+        let command = world.supervisor.relayout(Time(0), seat, Layout::New).unwrap();
         world.apply(&command).unwrap();
         world
     }
 
-    /// An operator's command. What is admitted is checked and applied.
-    fn ask(&mut self, command: Command) -> Result<(), Objection> {
-        self.ask_for(&Request {
+    /// Submits an operator's command. If it is accepted, applies it and checks the result.
+    fn submit(&mut self, command: Command) -> Result<(), Violation> {
+        self.request(&Request {
             command,
-            at: Time(self.second * 1_000_000),
+            time: Time(self.now_s * 1_000_000),
             is_forced: false,
             memory: None,
         })
     }
 
-    fn ask_for(&mut self, request: &Request) -> Result<(), Objection> {
+    fn request(&mut self, request: &Request) -> Result<(), Violation> {
         let command = loop {
-            let (now, down) = (Time(self.second * 1_000_000), &self.down.keys().copied().collect());
-            let seat = Seat {
+            let (now, down) = (Time(self.now_s * 1_000_000), &self.down.keys().copied().collect());
+            let seat = View {
                 master: &self.master,
                 version: self.version,
-                own: NodeId(1),
-                settled: &BTreeSet::new(),
+                leader: NodeId(1),
+                settled_groups: &BTreeSet::new(),
             };
             match self.supervisor.admit(now, seat, down, request) {
                 Verdict::Admitted(command) => break command,
                 Verdict::Refused(objection) => return Err(objection),
-                Verdict::Waits => self.steps = self.run(2),
+                Verdict::Deferred => self.steps = self.run(2),
             }
         };
         let (before, held, policy) =
-            (self.master.latest().clone(), self.held(), self.master.policy().clone());
+            (self.master.latest().clone(), self.usage(), self.master.policy().clone());
         if self.apply(&command).is_err() || request.is_forced {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl World {
             assert!(newcomers.all(|it| !policy.away.contains(it)), "{command:?}");
         }
         if self.master.policy().replicas >= policy.replicas {
-            self.assert_as_strong(
+            self.assert_tolerance(
                 &before,
                 kept.iter().map(|it| (it.0.id, it.0.id)).collect(),
                 &format!("{command:?}"),
@@ -70,14 +70,15 @@ impl World {
         Ok(())
     }
 
-    fn add(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), Objection> {
+    fn add_node(&mut self, id: u64, mebibytes: u64, zone: &str) -> Result<(), Violation> {
         let (command, memory) = (Command::AddNodeIn(node(id), zone.to_owned()), mebibytes << 20);
         self.states.insert(
             NodeId(id),
             NodeState { zone: zone.to_owned(), memory, ..NodeState::default() },
         );
-        let at = Time(self.second * 1_000_000);
-        let result = self.ask_for(&Request { command, at, is_forced: false, memory: Some(memory) });
+        let time = Time(self.now_s * 1_000_000);
+        let result =
+            self.request(&Request { command, time, is_forced: false, memory: Some(memory) });
         self.states.retain(|node, _| self.master.latest().node(*node).is_some());
         result
     }
@@ -85,26 +86,27 @@ impl World {
     /// Lowers `--replicas` to one. The nodes hold the other replicas for `seconds` more.
     fn drop_replicas(&mut self, seconds: u64) {
         let (before, sizes) = (self.master.latest().clone(), self.sizes());
-        self.ask(replicas(1)).unwrap();
-        self.leftovers = (Vec::new(), self.second + seconds);
+        self.submit(set_replicas(1)).unwrap();
+        self.leftover_replicas = (Vec::new(), self.now_s + seconds);
         for (&group, &bytes) in &sizes {
             let [old, new] = [&before, self.master.latest()].map(|it| it.group(group).unwrap());
             let dropped = old.members.iter().filter(|it| !new.members.contains(it));
-            self.leftovers.0.extend(dropped.map(|&node| (node, group, bytes)));
+            self.leftover_replicas.0.extend(dropped.map(|&node| (node, group, bytes)));
         }
     }
 
-    fn mark_away(&mut self, id: u64, is_away: bool) {
-        let away = vec![(NodeId(id), is_away)];
-        _ = self.apply(&Command::SetPolicy(PolicyChange { away, ..PolicyChange::default() }));
+    fn set_maintenance(&mut self, id: u64, is_away: bool) {
+        let maintenance = vec![(NodeId(id), is_away)];
+        _ = self
+            .apply(&Command::SetPolicy(PolicyChange { maintenance, ..PolicyChange::default() }));
     }
 
-    fn owners(&self) -> usize {
+    fn owner_count(&self) -> usize {
         self.master.latest().owning_groups().len()
     }
 
     fn fullest_percent(&self) -> u64 {
-        self.held()
+        self.usage()
             .iter()
             .map(|(node, bytes)| bytes * 100 / self.states[node].memory)
             .max()
@@ -116,24 +118,24 @@ impl World {
     }
 }
 
-fn replicas(count: u8) -> Command {
-    let choices = Choices { replicas: Some(count), ..Choices::default() };
-    Command::SetPolicy(PolicyChange { choices, ..PolicyChange::default() })
+fn set_replicas(count: u8) -> Command {
+    let settings = Overrides { replicas: Some(count), ..Overrides::default() };
+    Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
 }
 
 #[test]
 fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
     for (founders, zones) in [(1, 0), (3, 0), (5, 0), (6, 3)] {
-        let mut world = World::gathered(&vec![4_096; founders], zones);
-        world.settle();
+        let mut world = World::with_gathered_slots(&vec![4_096; founders], zones);
+        world.converge();
         let leader = world.master.latest().groups[0].preferred_leader;
         for id in founders as u64 + 1..=6 {
-            world.add(id, 4_096, "").unwrap();
+            world.add_node(id, 4_096, "").unwrap();
         }
         world.fill_percent = 199;
-        assert_eq!((world.settle(), world.owners()), (vec![], 1), "{founders} founders");
+        assert_eq!((world.converge(), world.owner_count()), (vec![], 1), "{founders} founders");
         assert_eq!(world.master.latest().groups[0].preferred_leader, leader);
-        let said = world.supervisor.answer(NodeId(0), NodeId(1)).spreading.unwrap();
+        let said = world.supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
         assert!(said.contains("over half of its memory") && said.ends_with("uses 50%."), "{said}");
 
         world.fill_percent = 210;
@@ -141,7 +143,7 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
         world.fill_percent = 100;
         assert_eq!(world.run(700), [""; 0], "a peak that passes");
         world.fill_percent = 210;
-        let steps = world.settle();
+        let steps = world.converge();
         assert!(steps.len() == 1 && steps[0].contains("uses 52% of its memory"), "{steps:?}");
         world.assert_even_and_spread();
     }
@@ -149,37 +151,37 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
 
 #[test]
 fn a_node_that_is_nearly_full_is_relieved_at_the_first_report() {
-    let mut world = World::gathered(&[1_100; 4], 0);
+    let mut world = World::with_gathered_slots(&[1_100; 4], 0);
     assert_eq!(world.run(2).len(), 1);
     assert!(world.fullest_percent() < 76, "{}%", world.fullest_percent());
 }
 
 #[test]
 fn before_version_6_keys_spread_one_step_at_a_time() {
-    let mut world = World::gathered(&[1_900; 3], 0);
+    let mut world = World::with_gathered_slots(&[1_900; 3], 0);
     world.version = ClusterVersion::FIFTH;
-    world.add(4, 1_900, "").unwrap();
-    assert!(world.settle().len() > 2 && world.fullest_percent() <= 50);
+    world.add_node(4, 1_900, "").unwrap();
+    assert!(world.converge().len() > 2 && world.fullest_percent() <= 50);
 }
 
 #[test]
-fn a_small_member_hands_its_replica_to_a_large_spare_and_the_keys_stay_together() {
-    let mut world = World::gathered(&[4_096, 4_096, 1_900, 4_096], 0);
-    world.settle();
-    assert_eq!((world.owners(), world.members(1)), (1, vec![1, 2, 4]));
+fn a_small_node_moves_its_whole_replica_to_a_large_spare() {
+    let mut world = World::with_gathered_slots(&[4_096, 4_096, 1_900, 4_096], 0);
+    world.converge();
+    assert_eq!((world.owner_count(), world.members(1)), (1, vec![1, 2, 4]));
 }
 
 #[test]
-fn a_node_that_has_just_handed_its_replica_over_takes_slots_from_those_that_stay_full() {
-    let mut world = World::gathered(&[1_280, 1_280, 1_280, 1_920], 0);
+fn a_just_emptied_node_takes_slots_from_full_nodes() {
+    let mut world = World::with_gathered_slots(&[1_280, 1_280, 1_280, 1_920], 0);
     world.run(20);
-    assert!(world.held().len() == 4 && world.fullest_percent() < 62, "{:?}", world.held());
+    assert!(world.usage().len() == 4 && world.fullest_percent() < 62, "{:?}", world.usage());
 }
 
 #[test]
 fn a_node_counts_as_replaced_only_if_all_its_replicas_have_a_place() {
-    let mut world = World::gathered(&[4_096, 4_096, 4_096, 512], 0);
-    world.settle();
+    let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 512], 0);
+    world.converge();
     world.kill([3]);
     world.run(320);
     assert_eq!((world.members(0), world.members(1)), (vec![1, 2, 4], vec![1, 2, 3]));
@@ -188,55 +190,60 @@ fn a_node_counts_as_replaced_only_if_all_its_replicas_have_a_place() {
 
 #[test]
 fn nodes_are_filled_by_the_share_of_their_memory_or_of_maxmemory() {
-    let mut world = World::gathered(&[1_200, 1_200, 1_200, 1_200, 150], 0);
-    world.settle();
-    for (node, bytes) in world.held() {
+    let mut world = World::with_gathered_slots(&[1_200, 1_200, 1_200, 1_200, 150], 0);
+    world.converge();
+    for (node, bytes) in world.usage() {
         assert!(
             (52..70).contains(&(bytes * 100 / world.states[&node].memory)),
             "{:?}",
-            world.held()
+            world.usage()
         );
     }
 
-    let mut world = World::gathered(&[8_192; 4], 0);
+    let mut world = World::with_gathered_slots(&[8_192; 4], 0);
     world.states.values_mut().for_each(|state| (state.maxmemory, state.evicts) = (GIB, true));
-    world.settle();
+    world.converge();
     world.assert_even_and_spread();
 }
 
 #[test]
 fn a_node_that_is_too_small_gets_its_replica_once_that_fits() {
-    let mut world = World::gathered(&[4_096], 0);
+    let mut world = World::with_gathered_slots(&[4_096], 0);
     world.run(10);
-    world.add(2, 4_096, "").unwrap();
-    world.add(3, 512, "").unwrap();
+    world.add_node(2, 4_096, "").unwrap();
+    world.add_node(3, 512, "").unwrap();
     assert_eq!(
-        (world.settle(), world.members(1), world.members(0)),
+        (world.converge(), world.members(1), world.members(0)),
         (vec![], vec![1, 2], vec![1, 2, 3])
     );
     assert_eq!(world.waits(), "g1 cannot get 3 replicas: no other node has room; let one join");
     world.fill_percent = 20;
-    assert_eq!(world.settle(), ["replicas are missing: put g1 on n3"]);
+    assert_eq!(world.converge(), ["replicas are missing: put g1 on n3"]);
 }
 
 #[test]
-fn a_change_that_does_not_fit_is_refused_with_the_numbers_and_can_be_forced() {
+fn an_oversized_change_is_rejected_unless_forced() {
     for version in [ClusterVersion::FIFTH, ClusterVersion::SIXTH] {
-        let mut world = World::gathered(&[1_000; 5], 0);
-        world.settle();
-        world.ask(Command::Drain(NodeId(5))).unwrap();
+        let mut world = World::with_gathered_slots(&[1_000; 5], 0);
+        world.converge();
+        world.submit(Command::Drain(NodeId(5))).unwrap();
         world.run(700);
         world.version = version;
-        let objection = world.ask(Command::Drain(NodeId(4))).unwrap_err().to_string();
+        let objection = world.submit(Command::Drain(NodeId(4))).unwrap_err().to_string();
         assert!(objection.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{objection}");
-        _ = world.ask(Command::Arrange(Layout::Pinned));
-        assert!(world.owners() > 1, "no group has room for all keys");
+        _ = world.submit(Command::Arrange(Layout::Pinned));
+        assert!(world.owner_count() > 1, "no group has room for all keys");
         assert!(matches!(
-            world.ask(Command::Undrain(NodeId(5))).and_then(|()| world.ask(replicas(5))),
-            Err(Objection::NoRoom { .. })
+            world.submit(Command::Undrain(NodeId(5))).and_then(|()| world.submit(set_replicas(5))),
+            Err(Violation::TooFull { .. })
         ));
         world
-            .ask_for(&Request { command: replicas(5), at: Time(0), is_forced: true, memory: None })
+            .request(&Request {
+                command: set_replicas(5),
+                time: Time(0),
+                is_forced: true,
+                memory: None,
+            })
             .unwrap();
         assert_eq!(world.fullest_percent(), 102);
     }
@@ -245,22 +252,22 @@ fn a_change_that_does_not_fit_is_refused_with_the_numbers_and_can_be_forced() {
 #[test]
 fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
     for is_dead in [false, true] {
-        let mut world = World::gathered(&[4_096, 4_096, 4_096, 700, 700], 0);
-        world.settle();
+        let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 700, 700], 0);
+        world.converge();
         if is_dead {
             world.kill([3]);
             world.run(20);
             assert!(world.waits().ends_with(" min"), "{}", world.waits());
             world.run(300);
         } else {
-            world.ask(Command::Drain(NodeId(3))).unwrap();
+            world.submit(Command::Drain(NodeId(3))).unwrap();
             assert_eq!(
                 world.apply(&Command::RemoveNode(NodeId(3))),
                 Err(Refusal::NotDrained(NodeId(3)))
             );
             world.supervisor = Supervisor::default();
         }
-        world.settle();
+        world.converge();
         assert!(
             world
                 .master
@@ -268,27 +275,27 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
                 .all_groups()
                 .all(|it| it.members.len() == 3 && !it.members.contains(&NodeId(3)))
         );
-        assert!(world.fullest_percent() < 80, "{:?}", world.held());
+        assert!(world.fullest_percent() < 80, "{:?}", world.usage());
     }
 }
 
 #[test]
-fn a_replica_that_is_given_back_before_its_node_has_deleted_it_counts_once() {
+fn a_reassigned_leftover_replica_is_counted_once() {
     for mebibytes in [&[1_400; 3][..], &[900; 5]] {
-        let mut world = World::gathered(mebibytes, 0);
-        world.settle();
+        let mut world = World::with_gathered_slots(mebibytes, 0);
+        world.converge();
         world.drop_replicas(u64::MAX / 2);
-        assert_eq!(world.ask(replicas(3)), Ok(()), "{mebibytes:?}");
+        assert_eq!(world.submit(set_replicas(3)), Ok(()), "{mebibytes:?}");
     }
 }
 
 #[test]
-fn a_change_that_fits_once_other_replicas_are_deleted_waits_for_that_or_says_so() {
+fn a_change_blocked_by_leftover_replicas_waits_or_reports_them() {
     let drain_beside_leftover = |seconds| {
-        let mut world = World::gathered(&[4_096, 4_096, 4_096, 1_400], 0);
-        world.settle();
-        world.leftovers = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.second + seconds);
-        world.ask(Command::Drain(NodeId(1)))
+        let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 1_400], 0);
+        world.converge();
+        world.leftover_replicas = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.now_s + seconds);
+        world.submit(Command::Drain(NodeId(1)))
     };
     assert_eq!(drain_beside_leftover(5), Ok(()));
     let objection = drain_beside_leftover(60).unwrap_err();
@@ -297,60 +304,60 @@ fn a_change_that_fits_once_other_replicas_are_deleted_waits_for_that_or_says_so(
 }
 
 #[test]
-fn a_command_goes_by_sizes_that_were_reported_after_it() {
-    let mut world = World::gathered(&[4_096, 4_096, 4_096, 1_000], 0);
+fn a_command_uses_sizes_reported_after_its_arrival() {
+    let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 1_000], 0);
     world.fill_percent = 10;
     world.run(10);
     world.fill_percent = 100;
     assert!(matches!(
-        world.ask(Command::Drain(NodeId(1))),
-        Err(Objection::NoRoom { node: NodeId(4), .. })
+        world.submit(Command::Drain(NodeId(1))),
+        Err(Violation::TooFull { node: NodeId(4), .. })
     ));
     world.supervisor = Supervisor::default();
-    world.silent.insert(GroupId(1));
+    world.omitted.insert(GroupId(1));
     assert!(
-        world.ask(Command::Drain(NodeId(1))).is_err(),
+        world.submit(Command::Drain(NodeId(1))).is_err(),
         "a new leader hears it from the followers"
     );
     world.kill([1, 2, 3]);
     world.supervisor = Supervisor::default();
-    assert_eq!(world.ask(Command::Drain(NodeId(1))), Err(Objection::UnknownSize(GroupId(1))));
+    assert_eq!(world.submit(Command::Drain(NodeId(1))), Err(Violation::UnknownSize(GroupId(1))));
 }
 
 #[test]
 fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
-    let mut world = World::gathered(&[4_096; 5], 0);
-    world.settle();
-    world.mark_away(4, true);
+    let mut world = World::with_gathered_slots(&[4_096; 5], 0);
+    world.converge();
+    world.set_maintenance(4, true);
     world.kill([5]);
     assert!(matches!(
-        world.ask(Command::Drain(NodeId(1))),
-        Err(Objection::Down { node: NodeId(5), .. })
+        world.submit(Command::Drain(NodeId(1))),
+        Err(Violation::Down { node: NodeId(5), .. })
     ));
     world.down.clear();
-    world.ask(Command::Drain(NodeId(1))).unwrap();
+    world.submit(Command::Drain(NodeId(1))).unwrap();
     assert_eq!(world.members(1), [2, 3, 5]);
     assert!(matches!(
-        world.ask(Command::Drain(NodeId(2))),
-        Err(Objection::Away { node: NodeId(4), .. })
+        world.submit(Command::Drain(NodeId(2))),
+        Err(Violation::InMaintenance { node: NodeId(4), .. })
     ));
 
-    let mut world = World::settled(6, 3);
-    world.mark_away(2, true);
-    assert!(matches!(world.ask(Command::Drain(NodeId(1))), Err(Objection::Zone { .. })));
-    world.mark_away(2, false);
+    let mut world = World::new_converged(6, 3);
+    world.set_maintenance(2, true);
+    assert!(matches!(world.submit(Command::Drain(NodeId(1))), Err(Violation::ZoneLoss { .. })));
+    world.set_maintenance(2, false);
     world.kill([1, 2]);
     for id in [1, 2] {
-        world.ask(Command::Drain(NodeId(id))).expect("the zone is gone");
+        world.submit(Command::Drain(NodeId(id))).expect("the zone is gone");
     }
-    assert!(world.master.latest().all_groups().all(|it| world.up(it).len() == 3));
+    assert!(world.master.latest().all_groups().all(|it| world.live(it).len() == 3));
 }
 
 #[test]
-fn the_plan_promises_only_replacements_that_can_come() {
+fn the_plan_announces_only_feasible_replacements() {
     let said = |mebibytes: &[u64], dead: &[u64]| {
-        let mut world = World::gathered(mebibytes, 0);
-        world.settle();
+        let mut world = World::with_gathered_slots(mebibytes, 0);
+        world.converge();
         for &id in dead {
             world.kill([id]);
             world.run(10);
@@ -369,14 +376,14 @@ fn the_plan_promises_only_replacements_that_can_come() {
     assert!(said(&[4_096; 7], &[4, 5]).contains("it has no majority"));
 }
 
-/// Seven nodes with their keys gathered on the first three. Two spares are lost; returns the groups that they strand.
+/// Creates seven nodes with all keys on the first three, and kills two spares. Returns the groups without a majority.
 fn with_lost_spares() -> (World, Vec<GroupId>) {
-    let mut world = World::gathered(&[4_096; 7], 0);
-    world.settle();
+    let mut world = World::with_gathered_slots(&[4_096; 7], 0);
+    world.converge();
     world.kill([4, 5]);
     world.run(10);
     let groups = world.master.latest().groups.iter();
-    let stranded: Vec<_> = groups.filter(|it| world.up(it).len() < 2).map(|it| it.id).collect();
+    let stranded: Vec<_> = groups.filter(|it| world.live(it).len() < 2).map(|it| it.id).collect();
     assert_ne!(stranded, []);
     (world, stranded)
 }
@@ -386,10 +393,10 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
     for is_asked in [false, true] {
         let (mut world, stranded) = with_lost_spares();
         let by_hand = Command::Move { slots: vec![Slot::default()], to: stranded[0] };
-        assert_eq!(world.ask(by_hand), Err(Objection::Stranded(stranded[0])));
+        assert_eq!(world.submit(by_hand), Err(Violation::NoMajority(stranded[0])));
         for _ in 0..2 {
             if is_asked {
-                world.ask(Command::Arrange(Layout::Spread)).unwrap();
+                world.submit(Command::Arrange(Layout::Spread)).unwrap();
             } else {
                 world.fill_percent = 210;
                 world.run(20);
@@ -404,25 +411,25 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
 }
 
 #[test]
-fn a_forced_gathering_takes_the_slots_of_a_group_of_unknown_size() {
-    let mut world = World::settled(7, 0);
+fn forced_slot_consolidation_accepts_unknown_group_sizes() {
+    let mut world = World::new_converged(7, 0);
     world.kill(world.members(4));
     world.supervisor = Supervisor::default();
     world.run(10);
     let command = Command::Arrange(Layout::Pinned);
-    assert!(matches!(world.ask(command.clone()), Err(Objection::UnknownSize(_))));
-    let at = Time(world.second * 1_000_000);
-    world.ask_for(&Request { command, at, is_forced: true, memory: None }).unwrap();
-    assert_eq!(world.owners(), 1);
+    assert!(matches!(world.submit(command.clone()), Err(Violation::UnknownSize(_))));
+    let time = Time(world.now_s * 1_000_000);
+    world.request(&Request { command, time, is_forced: true, memory: None }).unwrap();
+    assert_eq!(world.owner_count(), 1);
 }
 
 #[test]
-fn lost_spares_count_as_replaced_once_their_stranded_groups_are_forgotten() {
+fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
     let (mut world, stranded) = with_lost_spares();
-    world.choose(Choices { replace_after_s: Some(1), ..Choices::default() }).unwrap();
+    world.set_policy(Overrides { replace_after_s: Some(1), ..Overrides::default() }).unwrap();
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
-    for command in world.master.succession(&stranded, &up) {
+    for command in world.master.successors(&stranded, &up) {
         world.apply(&command).unwrap();
     }
     world.run(4);
@@ -430,35 +437,39 @@ fn lost_spares_count_as_replaced_once_their_stranded_groups_are_forgotten() {
 }
 
 #[test]
-fn idle_groups_get_their_replicas_back_after_a_recovery_unless_an_operator_chose_them() {
-    let mut world = World::gathered(&[4_096; 3], 0);
+fn recovery_restores_replicas_of_idle_groups_unless_set_manually() {
+    let mut world = World::with_gathered_slots(&[4_096; 3], 0);
     let map = world.master.latest().clone();
     let (newest, epoch) = (map.clone(), map.epoch + 1);
     world.master.reconcile(newest, epoch, &[], crate::Losses::default(), WallTime(0)).unwrap();
     for (group, author) in [(1, None), (2, None), (3, Some("admin"))] {
         let alone =
-            Command::SetMembers { group: GroupId(group), members: vec![NodeId(1)], since: 1 };
-        world.master.apply_by(&alone, WallTime(0), author).unwrap();
+            Command::SetMembers { group: GroupId(group), members: vec![NodeId(1)], epoch: 1 };
+        world.master.apply_with_author(&alone, WallTime(0), author).unwrap();
     }
     world.run(6);
     assert_eq!([1, 2, 3].map(|group| world.members(group).len()), [1, 3, 1]);
 }
 
 #[test]
-fn only_what_the_policy_may_evict_is_room_for_a_drain_or_a_repair() {
-    // Three nodes would each hold 1,024 MiB, and may be given 810 MiB that they cannot evict.
+fn only_evictable_bytes_count_as_free_for_a_drain_or_repair() {
+    // Each of the three remaining nodes would hold 1,024 MiB, of which at most 810 MiB may be unevictable.
     for (kept_percent, fits) in
         [(Some(0), true), (Some(78), true), (Some(81), false), (None, false)]
     {
         for is_dead in [false, true] {
-            let mut world = World::settled(4, 0);
+            let mut world = World::new_converged(4, 0);
             world.states.values_mut().for_each(|it| (it.maxmemory, it.evicts) = (900 << 20, true));
-            world.kept_percent = kept_percent;
+            world.unevictable_percent = kept_percent;
             if is_dead {
                 world.kill([4]);
                 world.run(340);
             } else {
-                assert_eq!(world.ask(Command::Drain(NodeId(4))).is_ok(), fits, "{kept_percent:?}");
+                assert_eq!(
+                    world.submit(Command::Drain(NodeId(4))).is_ok(),
+                    fits,
+                    "{kept_percent:?}"
+                );
             }
             assert_eq!(world.bytes(NodeId(4)) == 0, fits, "{kept_percent:?}");
         }
@@ -466,41 +477,41 @@ fn only_what_the_policy_may_evict_is_room_for_a_drain_or_a_repair() {
 }
 
 #[test]
-fn a_group_whose_replicas_are_still_loading_does_not_weigh_zero() {
-    let mut world = World::gathered(&[4_096, 4_096, 4_096, 512], 0);
-    world.silent.insert(GroupId(1));
+fn a_loading_group_does_not_count_as_empty() {
+    let mut world = World::with_gathered_slots(&[4_096, 4_096, 4_096, 512], 0);
+    world.omitted.insert(GroupId(1));
     world.states.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
     let command = Command::Drain(NodeId(1));
-    let request = Request { command, at: Time(0), is_forced: false, memory: None };
-    let (master, settled) = (&world.master, &BTreeSet::new());
-    let seat = Seat { master, version: world.version, own: NodeId(1), settled };
-    let now = Time(world.second * 1_000_000);
-    assert_eq!(world.supervisor.admit(now, seat, &BTreeSet::new(), &request), Verdict::Waits);
+    let request = Request { command, time: Time(0), is_forced: false, memory: None };
+    let (master, settled_groups) = (&world.master, &BTreeSet::new());
+    let seat = View { master, version: world.version, leader: NodeId(1), settled_groups };
+    let now = Time(world.now_s * 1_000_000);
+    assert_eq!(world.supervisor.admit(now, seat, &BTreeSet::new(), &request), Verdict::Deferred);
     world.states.values_mut().for_each(|state| state.partial.clear());
-    assert!(matches!(world.ask_for(&request), Err(Objection::NoRoom { .. })));
+    assert!(matches!(world.request(&request), Err(Violation::TooFull { .. })));
 }
 
-/// What an operator or fate does next. Returns the objection to it, if any.
-fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Objection> {
+/// Applies a random operator command or fault. Fails if the safety check rejects the command.
+fn perturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<(), Violation> {
     let map = world.master.latest().clone();
     let (id, group) =
         (random.choice(&map.nodes).unwrap().id, random.choice(&map.groups).unwrap().id);
     match random.u8(..16) {
         0 | 1 => {
             let zone = if zones == 0 { String::new() } else { format!("z{}", random.u64(..zones)) };
-            world.add(map.nodes.last().unwrap().id.0 + 1, 256 << random.u8(..4), &zone)?;
+            world.add_node(map.nodes.last().unwrap().id.0 + 1, 256 << random.u8(..4), &zone)?;
         }
-        2..=4 => world.ask(Command::Drain(id))?,
-        5 => world.ask(Command::Undrain(id))?,
-        6 => world.mark_away(id.0, random.bool()),
-        7 => world.ask(replicas([1, 3, 3, 5][random.usize(..4)]))?,
-        8 => world.ask(Command::Arrange(
+        2..=4 => world.submit(Command::Drain(id))?,
+        5 => world.submit(Command::Undrain(id))?,
+        6 => world.set_maintenance(id.0, random.bool()),
+        7 => world.submit(set_replicas([1, 3, 3, 5][random.usize(..4)]))?,
+        8 => world.submit(Command::Arrange(
             [Layout::Spread, Layout::Gathered, Layout::Pinned][random.usize(..3)],
         ))?,
-        9 => world.ask(Command::Join { groups: 1, lanes: 1, incarnations: Vec::new() })?,
-        10 => world.ask(Command::Leave { groups: vec![group] })?,
-        11 => world.ask(Command::Move {
+        9 => world.submit(Command::Join { groups: 1, lanes: 1, incarnations: Vec::new() })?,
+        10 => world.submit(Command::Leave { groups: vec![group] })?,
+        11 => world.submit(Command::Move {
             slots: Slot::all().take(random.usize(..8_000)).collect(),
             to: group,
         })?,
@@ -508,7 +519,7 @@ fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<
         12 => world.down.clear(),
         13 => world.supervisor = Supervisor::default(),
         14 => {
-            world.silent =
+            world.omitted =
                 map.groups.iter().map(|it| it.id).filter(|_| random.u8(..3) == 0).collect();
         }
         _ => fill(world, random.u64(10..=90)),
@@ -516,39 +527,39 @@ fn disturb(world: &mut World, random: &mut fastrand::Rng, zones: u64) -> Result<
     Ok(())
 }
 
-/// Has the fullest node use this much of its memory. A silent group is not written to.
+/// Scales the data so that the fullest node uses `percent` of its memory. All groups resume reporting first.
 fn fill(world: &mut World, percent: u64) {
-    world.silent.clear();
+    world.omitted.clear();
     world.fill_percent = 1_000;
     world.fill_percent = (1_000 * percent / (world.fullest_percent() + 1)).max(1);
     world.run(2);
 }
 
 #[test]
-fn no_change_overfills_a_node_or_weakens_a_group_and_every_run_comes_to_rest() {
+fn random_changes_stay_safe_and_converge() {
     let (mut admitted, mut refused) = (0, BTreeSet::new());
     for seed in 0..std::env::var("SEEDS").map_or(40, |it| it.parse().unwrap()) {
         println!("seed {seed}");
         let mut random = fastrand::Rng::with_seed(seed);
         let sizes: Vec<u64> = (0..random.usize(3..=7)).map(|_| 256 << random.u8(..4)).collect();
         let zones = if sizes.len() > 4 && random.bool() { 3 } else { 0 };
-        let mut world = World::gathered(&sizes, zones);
+        let mut world = World::with_gathered_slots(&sizes, zones);
         if random.bool() {
-            world.slot = |slot| (SLOT_BYTES / 4 + u64::from(slot) * 6, 0);
+            world.usage = |slot| (SLOT_BYTES / 4 + u64::from(slot) * 6, 0);
         }
-        world.choose(Choices { replace_after_s: Some(10), ..Choices::default() }).unwrap();
+        world.set_policy(Overrides { replace_after_s: Some(10), ..Overrides::default() }).unwrap();
         fill(&mut world, random.u64(10..=90));
         for _ in 0..16 {
-            match disturb(&mut world, &mut random, zones) {
+            match perturb(&mut world, &mut random, zones) {
                 Ok(()) => admitted += 1,
                 Err(objection) => _ = refused.insert(objection.remedy()),
             }
             world.run(random.u64(..16));
         }
-        world.silent.clear();
-        world.settle();
+        world.omitted.clear();
+        world.converge();
         world.down.clear();
-        world.settle();
+        world.converge();
         let is_explained = world.waits().contains("is drained, but");
         assert!(!world.master.latest().has_drained_members() || is_explained, "{}", world.waits());
     }

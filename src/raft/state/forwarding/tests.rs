@@ -4,7 +4,7 @@ use super::*;
 use crate::WaitFor;
 
 #[test]
-fn a_window_agrees_with_a_set_of_all_numbers() {
+fn the_dedup_window_matches_a_reference_set() {
     let mut random = fastrand::Rng::with_seed(3);
     let mut window = DedupWindow { newest: 1_000, seen_bits: 1 };
     let mut seen = BTreeSet::from([1_000_u64]);
@@ -47,7 +47,7 @@ fn the_least_recently_active_sender_is_evicted() {
     }
     assert!(!forwarding.record_if_new(NodeId(1), 0), "and is now the most recent");
     assert!(forwarding.record_if_new(NodeId(2), 1));
-    assert_eq!(forwarding.seen.len(), SENDER_RUNS_MAX);
+    assert_eq!(forwarding.seen_requests.len(), SENDER_RUNS_MAX);
     assert!(!forwarding.record_if_new(NodeId(1), 0), "the second was forgotten instead");
 }
 

@@ -13,7 +13,7 @@ fn config(messages: usize, bytes: usize) -> RaftConfig {
 }
 
 /// Returns the progress of a follower that has acknowledged the leader's whole log of five entries.
-fn replicating() -> Progress {
+fn replicating_progress() -> Progress {
     let mut progress = Progress::new(NodeId(2), Index(5), Time(0));
     progress.append_sent(Time(0), Index(5), 0);
     progress.count_ack(Index(5));
@@ -50,7 +50,7 @@ fn stale_and_duplicate_rejections_are_ignored() {
 
 #[test]
 fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
-    let mut progress = replicating();
+    let mut progress = replicating_progress();
     progress.append_sent(Time(1), Index(6), 40);
     progress.append_sent(Time(1), Index(7), 40);
     assert!(progress.may_send(&config(3, 100)));
@@ -62,14 +62,14 @@ fn the_window_fills_by_count_or_bytes_and_empties_by_acknowledgement() {
 
 #[test]
 fn stale_acknowledgements_are_ignored() {
-    let mut progress = replicating();
+    let mut progress = replicating_progress();
     progress.acknowledge(Time(1), Index(3), Index(0));
     assert_eq!((progress.match_index, progress.next_index), (Index(5), Index(6)));
 }
 
 #[test]
 fn a_heartbeat_response_reveals_lost_appends() {
-    let mut progress = replicating();
+    let mut progress = replicating_progress();
     assert_eq!(
         progress.heartbeat_answered(Time(500), INTERVAL),
         HeartbeatAction::Continue,
@@ -112,7 +112,7 @@ fn a_follower_is_probed_before_it_is_sent_a_snapshot() {
     let mut unknown = Progress::new(NodeId(2), Index(9), Time(0));
     unknown.reset(log);
     assert_eq!(unknown.next_index, Index(10), "nothing is known: as in the beginning");
-    let mut behind = replicating();
+    let mut behind = replicating_progress();
     behind.reset(log);
     assert_eq!(behind.next_index, Index(8), "6 is forgotten, but may be there");
     behind.reset(LogRange { base: Index(2), ..log });
@@ -121,7 +121,7 @@ fn a_follower_is_probed_before_it_is_sent_a_snapshot() {
 
 #[test]
 fn heartbeats_are_due_after_silence_in_either_direction() {
-    let mut progress = replicating();
+    let mut progress = replicating_progress();
     let due = |progress: &Progress| progress.heartbeat_due(INTERVAL, None);
     assert_eq!(due(&progress), Time(100));
     progress.last_contact = Time(60);

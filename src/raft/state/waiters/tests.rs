@@ -26,7 +26,7 @@ fn resolve(waiters: &mut Waiters, terms: &[u64]) -> Vec<(u64, Outcome)> {
     output.outcomes
 }
 
-fn done(term: u64, index: u64) -> (u64, Outcome) {
+fn done_outcome(term: u64, index: u64) -> (u64, Outcome) {
     (index, Outcome::Done { term: Term(term), index: Index(index) })
 }
 
@@ -34,9 +34,9 @@ fn done(term: u64, index: u64) -> (u64, Outcome) {
 fn committed_proposals_are_done_and_overwritten_ones_rejected() {
     let mut waiters = waiters(WaitFor::Committed, &[(1, 2), (1, 3), (1, 4), (2, 5)]);
     let rejected = |index| (index, Outcome::Rejected(REFUSAL));
-    assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1]), [done(1, 2), done(1, 3)]);
+    assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1]), [done_outcome(1, 2), done_outcome(1, 3)]);
     assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1, 2]), [rejected(4)]);
-    assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1, 2, 2]), [done(2, 5)]);
+    assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1, 2, 2]), [done_outcome(2, 5)]);
     assert_eq!(waiters.count(), 0);
 }
 
@@ -61,7 +61,7 @@ fn a_late_waiter_from_an_old_term_is_rejected() {
 #[test]
 fn a_compacted_entry_has_an_unknown_outcome() {
     let mut waiters = waiters(WaitFor::Committed, &[(1, 1), (1, 2)]);
-    assert_eq!(resolve(&mut waiters, &[0, 0, 1]), [(1, Outcome::Unknown), done(1, 2)]);
+    assert_eq!(resolve(&mut waiters, &[0, 0, 1]), [(1, Outcome::Unknown), done_outcome(1, 2)]);
 }
 
 #[test]
@@ -72,9 +72,9 @@ fn committed_waiters_survive_a_timeout_until_applied() {
     waiters.abandon(&mut output);
     waiters.applied_to(Index(1), &mut output);
     waiters.applied_to(Index(1), &mut output);
-    assert_eq!(output.outcomes, [(3, Outcome::Unknown), done(1, 1)]);
+    assert_eq!(output.outcomes, [(3, Outcome::Unknown), done_outcome(1, 1)]);
     waiters.applied_to(Index(3), &mut output);
-    assert_eq!(output.outcomes.last(), Some(&done(1, 2)));
+    assert_eq!(output.outcomes.last(), Some(&done_outcome(1, 2)));
 }
 
 #[test]

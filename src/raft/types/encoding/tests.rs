@@ -2,12 +2,12 @@ use std::fmt::Debug;
 
 use super::*;
 
-/// A number below 256 as eight bytes.
+/// Encodes a number below 256 as eight bytes.
 fn u64_bytes(low: u8) -> Vec<u8> {
     u64::from(low).to_le_bytes().to_vec()
 }
 
-/// Joins bytes, written as they are, and numbers of eight bytes, written in brackets.
+/// Builds a byte vector: a plain literal is one byte, and a literal in brackets is an eight-byte number.
 macro_rules! bytes {
     (@ [$number:literal]) => { u64_bytes($number) };
     (@ $byte:literal) => { vec![$byte] };
@@ -19,7 +19,7 @@ fn entry(kind: EntryKind, payload: &[u8]) -> Entry {
     Entry { term: Term(4), index: Index(5), timestamp: WallTime(6), kind, payload }
 }
 
-/// Every kind of message and of refusal, with its bytes as the format's page gives them.
+/// Returns every kind of message and rejection, each with its documented encoding.
 fn messages() -> Vec<(Message, Vec<u8>)> {
     use MessageBody as B;
     let (index, term, other, request) = (Index(7), Term(8), Index(9), 10);

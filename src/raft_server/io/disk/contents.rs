@@ -1,65 +1,65 @@
-//! What the logs hold, in memory, and the records of `sunstar_wal` that store each change of it. No I/O.
+//! Keeps the logs' contents in memory, and stages the `sunstar_wal` records for each change. No I/O.
 //!
 //! Segments are recycled oldest first, so a log that is written rarely would keep all of them for a few entries. Once
-//! the segments are much larger than what is needed of them, the logs that hold the oldest one are copied to the head,
-//! a part with each write. A log is copied whole, so that it is copied only once in each round through the segments.
+//! the segments are much larger than their live data, the logs that pin the oldest one are copied to the head, a part
+//! with each write. A log is copied whole, so that it is copied only once in each round through the segments.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{GroupId, Index, Term};
 use sunstar_raft::{Doubt, Entry, EntryKind, HardState};
 use sunstar_wal::{
-    BLOCK, DoubtRecord, EntryRecord, HardStateRecord, Log, RecoveredGroup, SnapshotMark,
+    BLOCK, EntryRecord, HardStateRecord, Log, LossRecord, RecoveredGroup, SnapshotMark,
 };
 
 use crate::parts::{Record, StoredLog};
 
 /// The bytes that a record takes in a batch, beside its payload.
-const RECORD_BYTES: u64 = 40;
-/// The segments that may be in use, beyond twice the needed bytes, before logs are copied.
+const RECORD_OVERHEAD: u64 = 40;
+/// Logs are rewritten to free segments once disk usage exceeds twice the live data plus this many segments.
 const SLACK_SEGMENTS: u64 = 3;
 
 #[derive(Default)]
-pub(super) struct Contents {
-    logs: BTreeMap<GroupId, Held>,
+pub(super) struct LogContents {
+    logs: BTreeMap<GroupId, CachedLog>,
     /// The bytes that the entries of all logs take in batches.
     needed_bytes: u64,
     /// The bytes of the largest entry so far, which may have to be copied.
     entry_bytes_max: u64,
     /// Logs whose trim waits until the records before it are durable. Otherwise a crash could keep the trim and lose
     /// those records, and entries that they replace would seem to follow the snapshot.
-    trims: Vec<GroupId>,
-    copies: VecDeque<Copying>,
+    pending_trims: Vec<GroupId>,
+    pending_copies: VecDeque<PendingCopy>,
 }
 
 #[derive(Default)]
-struct Held {
+struct CachedLog {
     stored: StoredLog,
-    /// The highest trim since the log was created or the storage opened.
-    trimmed: Index,
+    /// The highest index trimmed since the log was created or the storage was opened.
+    trim_index: Index,
 }
 
-/// A log whose entries from `next` to `last` are yet to be copied.
-struct Copying {
+/// A log whose entries from `next_index` to `last` must still be rewritten to free old segments.
+struct PendingCopy {
     log: GroupId,
-    next: Index,
-    last: Index,
+    next_index: Index,
+    last_index: Index,
 }
 
-impl Contents {
-    /// The error says what a later format has stored.
+impl LogContents {
+    /// Builds the contents from recovered groups. Fails if a log has records of a later format.
     pub(super) fn recover(groups: BTreeMap<GroupId, RecoveredGroup>) -> Result<Self, String> {
         let mut contents = Self::default();
         for (log, group) in groups {
-            // A log exists from its first reset until it is retired, which drops the reset.
-            let Some(reset) = group.reset else { continue };
+            // Skip a log without a reset record, because it was never created or has been removed.
+            let Some(reset) = group.last_reset else { continue };
             let stored = decode(reset, group).ok_or_else(|| {
                 format!("the log of {log} has records of an unknown kind. Use a later program")
             })?;
-            contents.needed_bytes += stored.entries.iter().map(size).sum::<u64>();
+            contents.needed_bytes += stored.entries.iter().map(entry_bytes).sum::<u64>();
             contents.entry_bytes_max =
-                stored.entries.iter().map(size).fold(contents.entry_bytes_max, u64::max);
-            contents.logs.insert(log, Held { stored, trimmed: Index::ZERO });
+                stored.entries.iter().map(entry_bytes).fold(contents.entry_bytes_max, u64::max);
+            contents.logs.insert(log, CachedLog { stored, trim_index: Index::ZERO });
         }
         Ok(contents)
     }
@@ -75,33 +75,35 @@ impl Contents {
         let mut batch_bytes = self.entry_bytes_max.max(segment_bytes / 4);
         for (log, record) in records {
             match record {
-                Record::Entry(entry) => batch_bytes = batch_bytes.max(size(entry)),
+                Record::Entry(entry) => batch_bytes = batch_bytes.max(entry_bytes(entry)),
                 Record::Reset { .. } => logs += u64::from(!self.logs.contains_key(log)),
                 _ => {}
             }
         }
-        // The header and the reserve take a block each, and the two batches at most two each for headers and padding.
-        logs * 3 * RECORD_BYTES + batch_bytes + 6 * BLOCK as u64 <= segment_bytes
+        // The segment header and the reserved block take one block each. Each of the two batches needs up to two more.
+        logs * 3 * RECORD_OVERHEAD + batch_bytes + 6 * BLOCK as u64 <= segment_bytes
     }
 
+    /// Applies `record` in memory and stages it in `wal`.
+    ///
     /// # Panics
-    /// If an entry or a reset goes back behind a trim: the segments would not keep the entries that follow.
+    /// If an entry or a reset precedes the trim point, because the segments would not retain the entries after it.
     pub(super) fn stage(&mut self, wal: &mut Log, log: GroupId, record: Record) {
         if record == Record::Remove {
             if let Some(held) = self.logs.remove(&log) {
-                self.needed_bytes -= held.stored.entries.iter().map(size).sum::<u64>();
+                self.needed_bytes -= held.stored.entries.iter().map(entry_bytes).sum::<u64>();
                 wal.stage_retirement(log);
             }
             return;
         }
-        let Held { stored, trimmed } = self.logs.entry(log).or_insert_with(|| {
-            // A retired log keeps its vote and is in doubt. Both go before the reset makes the log exist again.
+        let CachedLog { stored, trim_index: trimmed } = self.logs.entry(log).or_insert_with(|| {
+            // A removed log still has its vote and a data-loss mark. Clear both before the reset recreates the log.
             wal.stage_hard_state(log, HardStateRecord::default());
-            wal.stage_certainty(log);
+            wal.stage_loss_repaired(log);
             if !matches!(record, Record::Reset { .. }) {
                 wal.stage_reset(log, SnapshotMark { index: Index::ZERO, term: Term::ZERO });
             }
-            Held::default()
+            CachedLog::default()
         });
         let entries = &mut stored.entries;
         match record {
@@ -112,71 +114,73 @@ impl Contents {
             Record::Entry(entry) => {
                 assert!(entry.index > *trimmed, "{log}: entry {} is trimmed", entry.index);
                 while let Some(replaced) = entries.pop_if(|last| last.index >= entry.index) {
-                    self.needed_bytes -= size(&replaced);
+                    self.needed_bytes -= entry_bytes(&replaced);
                 }
-                self.needed_bytes += size(&entry);
-                self.entry_bytes_max = self.entry_bytes_max.max(size(&entry));
+                self.needed_bytes += entry_bytes(&entry);
+                self.entry_bytes_max = self.entry_bytes_max.max(entry_bytes(&entry));
                 wal.stage_entry(log, encode_entry(&entry));
                 entries.push(entry);
             }
             Record::Doubt(doubt) => {
                 stored.doubt = doubt;
                 match doubt {
-                    Some(doubt) => wal.stage_doubt(log, encode_doubt(doubt)),
-                    None => wal.stage_certainty(log),
+                    Some(doubt) => wal.stage_data_loss(log, encode_data_loss(doubt)),
+                    None => wal.stage_loss_repaired(log),
                 }
             }
             Record::Reset { index, term } => {
                 assert!(index >= *trimmed, "{log}: a reset at {index}, trimmed at {trimmed}");
-                self.needed_bytes -= std::mem::take(entries).iter().map(size).sum::<u64>();
+                self.needed_bytes -= std::mem::take(entries).iter().map(entry_bytes).sum::<u64>();
                 stored.reset = index;
                 wal.stage_reset(log, SnapshotMark { index, term });
             }
             Record::Trim(index) => {
                 let covered = entries.partition_point(|entry| entry.index <= index);
-                self.needed_bytes -= entries.drain(..covered).map(|it| size(&it)).sum::<u64>();
+                self.needed_bytes -=
+                    entries.drain(..covered).map(|it| entry_bytes(&it)).sum::<u64>();
                 entries.shrink_to(2 * covered.max(entries.len()));
                 *trimmed = index.max(*trimmed);
-                self.trims.push(log);
+                self.pending_trims.push(log);
             }
             Record::Remove => unreachable!("a removal has returned"),
         }
     }
 
-    /// Stages planned copies until they have used up `budget`, in bytes.
+    /// Stages the pending entry rewrites, which free old segments, up to `budget` bytes.
     pub(super) fn stage_copies(&mut self, wal: &mut Log, budget: &mut u64) {
-        while let Some(copying) = self.copies.front_mut() {
+        while let Some(copying) = self.pending_copies.front_mut() {
             let entries = self.logs.get(&copying.log).map_or(&[][..], |it| &it.stored.entries);
-            let rest = &entries[entries.partition_point(|entry| entry.index < copying.next)..];
-            for entry in rest.iter().take_while(|entry| entry.index <= copying.last) {
+            let rest =
+                &entries[entries.partition_point(|entry| entry.index < copying.next_index)..];
+            for entry in rest.iter().take_while(|entry| entry.index <= copying.last_index) {
                 if *budget == 0 {
-                    copying.next = entry.index;
+                    copying.next_index = entry.index;
                     return;
                 }
-                *budget = budget.saturating_sub(size(entry));
+                *budget = budget.saturating_sub(entry_bytes(entry));
                 wal.stage_copy(copying.log, encode_entry(entry));
             }
-            self.copies.pop_front();
+            self.pending_copies.pop_front();
         }
     }
 
-    /// Everything staged is durable: applies the trims, and plans the next copies.
-    pub(super) fn settle(&mut self, wal: &mut Log) {
+    /// Applies the pending trims and plans the next copies. All staged records must be durable.
+    pub(super) fn after_flush(&mut self, wal: &mut Log) {
         assert!(!wal.has_staged() && wal.in_flight() == 0, "records are not durable yet");
         let (segments, mut trimmed) = (wal.live_segments(), None);
-        for log in self.trims.drain(..) {
+        for log in self.pending_trims.drain(..) {
             let Some(held) = self.logs.get(&log) else { continue };
-            wal.trim(log, held.trimmed);
+            wal.trim(log, held.trim_index);
             trimmed = Some((log, held.stored.hard_state));
         }
         let allowed = 2 * self.needed_bytes + SLACK_SEGMENTS * wal.segment_bytes();
-        if self.copies.is_empty() && wal.live_bytes() > allowed {
+        if self.pending_copies.is_empty() && wal.live_bytes() > allowed {
             self.plan_copies(wal);
         }
-        // Segments are free only once a batch says so. If no closing batch is due, a record that changes nothing does.
+        // Segments become free only once a batch records their release. Stage a no-op record if no closing batch is due.
         if let Some((log, hard_state)) = trimmed
             && wal.live_segments() < segments
-            && !wal.needs_idle_seal()
+            && !wal.needs_closing_batch()
         {
             wal.stage_hard_state(log, encode_hard_state(hard_state));
         }
@@ -184,23 +188,27 @@ impl Contents {
 
     fn plan_copies(&mut self, wal: &mut Log) {
         let mut holders = Vec::new();
-        wal.groups_holding_oldest(&mut holders);
+        wal.groups_pinning_oldest(&mut holders);
         for holder in holders {
             let log = holder.group;
             let entries = self.logs.get(&log).map_or(&[][..], |held| &held.stored.entries);
             match entries.first().zip(entries.last()) {
                 Some((first, last)) if first.index <= holder.last => {
-                    self.copies.push_back(Copying { log, next: first.index, last: last.index });
+                    self.pending_copies.push_back(PendingCopy {
+                        log,
+                        next_index: first.index,
+                        last_index: last.index,
+                    });
                 }
-                // Copies that were trimmed before a restart, and that recovery has dropped for the gap behind them.
+                // The segment is pinned only by rewritten entries that were trimmed before a restart, so repeat the trim.
                 _ => wal.trim(log, holder.last),
             }
         }
     }
 }
 
-fn size(entry: &Entry) -> u64 {
-    RECORD_BYTES + entry.payload.len() as u64
+fn entry_bytes(entry: &Entry) -> u64 {
+    RECORD_OVERHEAD + entry.payload.len() as u64
 }
 
 fn encode_hard_state(HardState { term, vote }: HardState) -> HardStateRecord {
@@ -217,23 +225,23 @@ pub(super) fn encode_entry(entry: &Entry) -> EntryRecord {
     EntryRecord { term, index, timestamp, kind, payload: payload.clone() }
 }
 
-fn encode_doubt(doubt: Doubt) -> DoubtRecord {
+fn encode_data_loss(doubt: Doubt) -> LossRecord {
     let kind = match doubt {
-        Doubt::Entries => DoubtRecord::ENTRIES,
-        Doubt::Votes => DoubtRecord::VOTES,
-        Doubt::Blank => DoubtRecord::EVERYTHING,
+        Doubt::Entries => LossRecord::ENTRIES,
+        Doubt::Votes => LossRecord::VOTES,
+        Doubt::Blank => LossRecord::LOST_ALL,
     };
-    // Any lower index would drop the entries behind it.
-    DoubtRecord { kind, resume_after: Index(u64::MAX) }
+    // Use the maximum index, because recovery drops all entries after `resume_after`.
+    LossRecord { kind, resume_after: Index(u64::MAX) }
 }
 
 fn decode(reset: SnapshotMark, group: RecoveredGroup) -> Option<StoredLog> {
     let HardStateRecord { term, vote } = group.hard_state.unwrap_or_default();
-    let doubt = match group.doubt.map(|doubt| doubt.kind) {
+    let doubt = match group.data_loss.map(|doubt| doubt.kind) {
         None => None,
-        Some(DoubtRecord::ENTRIES) => Some(Doubt::Entries),
-        Some(DoubtRecord::VOTES) => Some(Doubt::Votes),
-        Some(DoubtRecord::EVERYTHING) => Some(Doubt::Blank),
+        Some(LossRecord::ENTRIES) => Some(Doubt::Entries),
+        Some(LossRecord::VOTES) => Some(Doubt::Votes),
+        Some(LossRecord::LOST_ALL) => Some(Doubt::Blank),
         Some(_) => return None,
     };
     let entries = group.entries.into_iter().map(decode_entry).collect::<Option<_>>()?;

@@ -1,5 +1,5 @@
-//! Keeps the log's end mark (`sunstar_wal::EndMark`) on a thread of its own, so that no write waits for the mark, and
-//! the mark waits neither for a busy executor nor for a segment or a snapshot.
+//! Writes the log's last durable batch number (`sunstar_wal::EndMark`) on a dedicated thread. Log writes thus never
+//! wait for the mark, and the mark never waits for a busy executor, a segment or a snapshot.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -9,19 +9,19 @@ use std::sync::{Arc, Weak, mpsc};
 use futures_channel::oneshot;
 use sunstar_wal::{BatchNumber, EndMark, LogConfig};
 
-use super::directory::{Directory, failed, is_disk_full};
+use super::directory::{Directory, io_error, is_disk_full};
 use super::worker::Worker;
 use crate::parts::StorageError;
 
-/// The journal's side of the thread.
+/// The journal's handle to the thread that writes the end mark.
 pub(super) struct EndMarkWriter {
-    ends: mpsc::Sender<BatchNumber>,
-    /// Dropping this sender ends the thread's rest. The thread does not rest on `ends`, lest each write wake it.
-    running: mpsc::Sender<()>,
+    batch_sender: mpsc::Sender<BatchNumber>,
+    /// Dropping this sender interrupts the thread's sleep. Sleeping on `batch_sender` would wake it for every write.
+    stop_guard: mpsc::Sender<()>,
     done: oneshot::Receiver<Result<(), StorageError>>,
 }
 
-/// The open file of the mark. Every call blocks.
+/// The open file that records the log's last durable batch. All methods block.
 pub(super) struct EndMarkFile {
     mark: EndMark,
     file: File,
@@ -32,25 +32,25 @@ impl EndMarkWriter {
         file: EndMarkFile,
         directory: &Arc<Directory>,
     ) -> Result<Self, StorageError> {
-        let ((ends, queue), (running, rest)) = (mpsc::channel(), mpsc::channel());
+        let ((batch_sender, queue), (stop_guard, rest)) = (mpsc::channel(), mpsc::channel());
         let directory = Arc::downgrade(directory);
         let worker = Worker::start("raft-log-end", ())?;
-        let done = worker.post(move |()| file.follow(&directory, &queue, &rest));
-        Ok(Self { ends, running, done })
+        let done = worker.post(move |()| file.write_loop(&directory, &queue, &rest));
+        Ok(Self { batch_sender, stop_guard, done })
     }
 
-    /// Has the mark raised to `end` soon. Fails if an earlier write of the mark has failed.
-    pub(super) fn raise(&mut self, end: BatchNumber) -> Result<(), StorageError> {
-        match self.ends.send(end) {
+    /// Asks the thread to advance the mark to `end`. Fails if an earlier write of the mark failed.
+    pub(super) fn advance(&mut self, end: BatchNumber) -> Result<(), StorageError> {
+        match self.batch_sender.send(end) {
             Ok(()) => Ok(()),
             Err(_) => self.done.try_recv().ok().flatten().unwrap_or(Ok(())),
         }
     }
 
-    /// Waits until the last end is marked and the file is closed.
+    /// Waits until the latest batch number is written and the file is closed.
     pub(super) async fn close(self) -> Result<(), StorageError> {
-        drop((self.ends, self.running));
-        // If the result is gone, `raise` has returned it.
+        drop((self.batch_sender, self.stop_guard));
+        // A closed channel means that `advance` has already returned the thread's result.
         self.done.await.unwrap_or(Ok(()))
     }
 }
@@ -59,19 +59,19 @@ impl EndMarkFile {
     /// Opens or creates the file that `mark` was read from. The caller syncs the directory. Returns `None` if the disk has
     /// no room even for an empty file.
     pub(super) fn open(directory: &Directory, mark: EndMark) -> Result<Option<Self>, StorageError> {
-        let path = directory.end_mark();
+        let path = directory.end_mark_path();
         match File::options().write(true).create(true).truncate(false).open(&path) {
             Ok(file) => Ok(Some(Self { mark, file })),
             Err(error) if is_disk_full(&error) => {
                 tracing::warn!(path = %path.display(), %error, "the log has no end mark until the next start");
                 Ok(None)
             }
-            Err(error) => Err(failed("open", &path)(error)),
+            Err(error) => Err(io_error("open", &path)(error)),
         }
     }
 
-    /// Marks the newest of `ends` once a period, until the storage is closed or dropped.
-    fn follow(
+    /// Writes the newest batch number from `ends` at most once per period, until the storage is closed or dropped.
+    fn write_loop(
         mut self,
         directory: &Weak<Directory>,
         ends: &mpsc::Receiver<BatchNumber>,
@@ -81,11 +81,11 @@ impl EndMarkFile {
             let Some(locked) = directory.upgrade() else { break };
             let end = ends.try_iter().last().unwrap_or(end);
             match self.write(end) {
-                Err(error) if is_disk_full(&error) => self.mark.failed(),
-                written => written.map_err(failed("write", &locked.end_mark()))?,
+                Err(error) if is_disk_full(&error) => self.mark.write_failed(),
+                written => written.map_err(io_error("write", &locked.end_mark_path()))?,
             }
             drop(locked);
-            _ = rest.recv_timeout(EndMark::PERIOD.into());
+            _ = rest.recv_timeout(EndMark::WRITE_INTERVAL.into());
         }
         Ok(())
     }
@@ -94,18 +94,19 @@ impl EndMarkFile {
         while let Some(write) = self.mark.next_write(end) {
             self.file.write_all_at(&write.bytes, write.offset)?;
             self.file.sync_data()?;
-            self.mark.written();
+            self.mark.write_completed();
         }
         Ok(())
     }
 }
 
-/// Reads a directory's end mark. A directory without that file has a mark that says nothing.
+/// Reads a directory's end mark. A missing file yields an empty mark.
 pub(super) fn read(directory: &Directory, log: LogConfig) -> Result<EndMark, StorageError> {
-    let (path, mut bytes) = (directory.end_mark(), Vec::new());
-    match File::open(&path).and_then(|file| file.take(EndMark::BYTES).read_to_end(&mut bytes)) {
+    let (path, mut bytes) = (directory.end_mark_path(), Vec::new());
+    match File::open(&path).and_then(|file| file.take(EndMark::FILE_BYTES).read_to_end(&mut bytes))
+    {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        read => _ = read.map_err(failed("read", &path))?,
+        read => _ = read.map_err(io_error("read", &path))?,
     }
     let mark = EndMark::read(log, &bytes);
     if let Some(fault) = mark.fault() {

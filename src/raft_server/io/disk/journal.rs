@@ -1,4 +1,4 @@
-//! The task that owns the log. It serves one request at a time, and writes the closing batch when they pause.
+//! The task that owns the log. It serves one request at a time, and writes a closing batch when idle.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -13,21 +13,21 @@ use futures_lite::{FutureExt, StreamExt};
 use sunstar_base::GroupId;
 use sunstar_wal::{BatchNumber, Log, SegmentId, Write};
 
-use super::contents::Contents;
-use super::directory::{Directory, failed};
+use super::contents::LogContents;
+use super::directory::{Directory, io_error};
 use super::end_mark::EndMarkWriter;
 use super::options::Options;
-use super::recovery::Found;
+use super::recovery::RecoveredDir;
 use super::segment::Segment;
-use super::snapshot::Outcome;
-use super::spares::Spares;
+use super::snapshot::SnapshotOutcome;
+use super::spares::SpareSegments;
 use crate::io::timers::{Sleep, sleep};
 use crate::parts::{Record, StorageError, StoredLog};
 
-/// The bytes of copies that even the smallest write may carry. They add little to its latency.
-const COPY_BYTES_MIN: u64 = 64 << 10;
-/// How often a log that is not written looks after the segment that it has asked for.
-const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
+/// The bytes of rewritten entries that even the smallest write may carry. They add little latency.
+const REWRITE_BYTES_MIN: u64 = 64 << 10;
+/// How often an idle log polls the creation of the segment that it has requested.
+const SPARE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
 
@@ -38,43 +38,43 @@ pub(super) enum Request {
 }
 
 enum Event {
-    /// `None` if the storage was dropped.
+    /// A request from the storage, or `None` if the storage was dropped.
     Request(Option<Request>),
-    Snapshot(Outcome),
-    Timer,
-    Review,
+    Snapshot(SnapshotOutcome),
+    IdleTimer,
+    PollSpares,
 }
 
 pub(super) struct Journal {
-    /// Weak, because an executor that ends may never drop this task, and the lock must not stay with it.
+    /// The locked directory. Weak, so that the lock is released even if a stopped executor leaks this task.
     directory: Weak<Directory>,
     options: Options,
     wal: Log,
-    contents: Contents,
-    spares: Spares,
-    /// What the storage tells its host.
+    contents: LogContents,
+    spares: SpareSegments,
+    /// Whether the disk is full. Shared with `DiskStorage`, which reports it to the host.
     is_full: Rc<Cell<bool>>,
-    /// Absent if the disk had no room for the file.
+    /// The writer of the end mark. `None` if the disk had no space for its file.
     end_mark: Option<EndMarkWriter>,
     /// The segment of the last write.
-    head: Option<Segment>,
-    /// Whether a staged record retires a log.
-    has_retirements: bool,
+    current_segment: Option<Segment>,
+    /// Whether a staged record removes a log.
+    has_staged_removal: bool,
     /// The first error of a write. What the disk holds is unknown from then on, so every request gets this error.
     health: Result<(), StorageError>,
 }
 
 impl Journal {
     pub(super) async fn open(
-        found: Found,
+        found: RecoveredDir,
         options: Options,
         is_full: Rc<Cell<bool>>,
     ) -> Result<Self, StorageError> {
-        let Found { directory, marker, end_mark, contents, log: mut wal } = found;
+        let RecoveredDir { directory, marker, end_mark, contents, log: mut wal } = found;
         let is_new = marker.segments.is_empty();
-        let mut spares = Spares::start(marker, options)?;
+        let mut spares = SpareSegments::start(marker, options)?;
         if is_new {
-            spares.make_first(&mut wal, &directory).await?;
+            spares.create_first(&mut wal, &directory).await?;
         }
         let end_mark = end_mark.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
         let mut journal = Self {
@@ -85,42 +85,42 @@ impl Journal {
             spares,
             is_full,
             end_mark,
-            head: None,
-            has_retirements: false,
+            current_segment: None,
+            has_staged_removal: false,
             health: Ok(()),
         };
         if !journal.wal.has_spare() {
-            journal.reclaim(&directory).await?;
+            journal.reclaim_segments(&directory).await?;
         }
         if !journal.wal.has_spare() {
-            // The host must know of a full disk before it stores a command, or each start would use up more of the reserve.
-            // An error was logged, and returns when a write needs the file.
-            _ = journal.spares.demand(&mut journal.wal, &directory).await;
+            // Detect a full disk before the host stores a command, or each restart would use more of the reserved
+            // space. An error has been logged, and recurs when a write needs the file.
+            _ = journal.spares.await_segment(&mut journal.wal, &directory).await;
         }
-        journal.publish_room(&directory);
-        journal.mark_end()?;
+        journal.publish_disk_full(&directory);
+        journal.advance_end_mark()?;
         Ok(journal)
     }
 
     pub(super) async fn serve(
         mut self,
         mut requests: mpsc::UnboundedReceiver<Request>,
-        mut outcomes: mpsc::UnboundedReceiver<Outcome>,
+        mut outcomes: mpsc::UnboundedReceiver<SnapshotOutcome>,
     ) {
-        // One timer serves many writes: it is set again if there was one since it was set. An idle log has none.
-        let mut timer = self.wal.needs_idle_seal().then(|| sleep(self.options.idle_delay));
+        // One idle timer serves many writes: on expiry it is rearmed if a write happened meanwhile. An idle log has none.
+        let mut timer = self.wal.needs_closing_batch().then(|| sleep(self.options.idle_delay));
         let (mut has_written, mut review) = (false, None);
         loop {
             if review.is_none() && self.health.is_ok() && self.spares.is_busy() {
-                review = Some(sleep(REVIEW_INTERVAL));
+                review = Some(sleep(SPARE_POLL_INTERVAL));
             }
             let event = poll_fn(|context| match outcomes.poll_next(context) {
                 Poll::Ready(Some(outcome)) => Poll::Ready(Event::Snapshot(outcome)),
                 _ if let Poll::Ready(request) = requests.poll_next(context) => {
                     Poll::Ready(Event::Request(request))
                 }
-                _ if has_rung(&mut timer, context) => Poll::Ready(Event::Timer),
-                _ if has_rung(&mut review, context) => Poll::Ready(Event::Review),
+                _ if poll_expired(&mut timer, context) => Poll::Ready(Event::IdleTimer),
+                _ if poll_expired(&mut review, context) => Poll::Ready(Event::PollSpares),
                 _ => Poll::Pending,
             })
             .await;
@@ -143,21 +143,21 @@ impl Journal {
                     _ = reply.send(closed);
                     return;
                 }
-                Event::Timer if has_written => {
+                Event::IdleTimer if has_written => {
                     (timer, has_written) = (Some(sleep(self.options.idle_delay)), false);
                 }
-                Event::Timer => self.rest(&directory).await,
-                Event::Review => self.spares.replenish(&mut self.wal, &directory),
+                Event::IdleTimer => self.seal_idle(&directory).await,
+                Event::PollSpares => self.spares.replenish(&mut self.wal, &directory),
                 Event::Snapshot(outcome) => {
-                    if self.health.is_ok() && matches!(outcome, Outcome::NoRoom(_)) {
-                        self.health = self.reclaim(&directory).await;
+                    if self.health.is_ok() && matches!(outcome, SnapshotOutcome::NoRoom(_)) {
+                        self.health = self.reclaim_segments(&directory).await;
                     }
-                    self.spares.note_snapshot(&mut self.wal, &directory, outcome);
+                    self.spares.on_snapshot(&mut self.wal, &directory, outcome);
                 }
             }
-            self.publish_room(&directory);
+            self.publish_disk_full(&directory);
         }
-        if let Some(head) = self.head.take() {
+        if let Some(head) = self.current_segment.take() {
             head.close().await;
         }
     }
@@ -174,36 +174,37 @@ impl Journal {
                 "an entry is too large, or there are too many logs, for segments of {segment_bytes} bytes"
             );
             let error = io::Error::new(io::ErrorKind::InvalidInput, cause);
-            return Err(failed("write the log in", directory.path())(error));
+            return Err(io_error("write the log in", directory.path())(error));
         }
         for (log, record) in records {
-            self.has_retirements |= matches!(record, Record::Remove);
+            self.has_staged_removal |= matches!(record, Record::Remove);
             self.contents.stage(&mut self.wal, log, record);
         }
-        // Copies must free segments faster than records fill them: in bytes, and in segments, of which a round frees one.
+        // Rewriting must free segments faster than new records fill them, so both the byte budget and the number of
+        // rounds (one segment each) are twice the staged size.
         let bytes = self.wal.staged_bytes() as u64;
-        let mut budget = (2 * bytes).max(COPY_BYTES_MIN.min(segment_bytes / 8));
+        let mut budget = (2 * bytes).max(REWRITE_BYTES_MIN.min(segment_bytes / 8));
         for _ in 0..=2 * bytes / segment_bytes {
             if !self.spares.reserve.is_low(&self.wal) {
                 self.contents.stage_copies(&mut self.wal, &mut budget);
             }
             self.flush(directory, reply).await?;
-            self.contents.settle(&mut self.wal);
+            self.contents.after_flush(&mut self.wal);
         }
         self.flush(directory, reply).await?;
-        self.mark_end()
+        self.advance_end_mark()
     }
 
-    /// Makes spares of the segments that were given up. After a start, none of them is one until a batch is written.
-    async fn reclaim(&mut self, directory: &Arc<Directory>) -> Result<(), StorageError> {
+    /// Turns released segments into spares. After a restart, that requires writing a batch.
+    async fn reclaim_segments(&mut self, directory: &Arc<Directory>) -> Result<(), StorageError> {
         let mut writes = Vec::new();
-        self.wal.tell_release(&mut writes);
-        self.perform(directory, writes).await
+        self.wal.persist_release(&mut writes);
+        self.perform_writes(directory, writes).await
     }
 
-    fn publish_room(&self, directory: &Directory) {
+    fn publish_disk_full(&self, directory: &Directory) {
         let (is_full, directory) =
-            (self.spares.reserve.is_reached(&self.wal), directory.path().display());
+            (self.spares.reserve.is_nearly_full(&self.wal), directory.path().display());
         match (self.is_full.replace(is_full), is_full) {
             (false, true) => {
                 tracing::warn!(%directory, "the disk is full: the log has only its reserve");
@@ -213,12 +214,12 @@ impl Journal {
         }
     }
 
-    /// Has the end mark follow the log. Does not wait.
-    fn mark_end(&mut self) -> Result<(), StorageError> {
-        self.end_mark.as_mut().map_or(Ok(()), |mark| mark.raise(self.wal.durable_end()))
+    /// Advances the end mark to the log's durable end, without waiting.
+    fn advance_end_mark(&mut self) -> Result<(), StorageError> {
+        self.end_mark.as_mut().map_or(Ok(()), |mark| mark.advance(self.wal.durable_data_batch()))
     }
 
-    /// Makes what is staged durable, one batch after the other. Waits for room as long as somebody waits for `reply`.
+    /// Writes all staged records durably, batch by batch. On a full disk, waits for space until `reply` is cancelled.
     async fn flush(
         &mut self,
         directory: &Arc<Directory>,
@@ -226,84 +227,85 @@ impl Journal {
     ) -> Result<(), StorageError> {
         while self.wal.has_staged() {
             self.spares.replenish(&mut self.wal, directory);
-            self.publish_room(directory);
+            self.publish_disk_full(directory);
             let mut writes = Vec::new();
-            self.wal.seal(&mut writes);
-            if self.has_retirements {
+            self.wal.seal_batch(&mut writes);
+            if self.has_staged_removal {
                 self.wal.forget_retired();
             }
             if writes.is_empty() {
-                self.spares.demand(&mut self.wal, directory).await?;
+                self.spares.await_segment(&mut self.wal, directory).await?;
                 if !self.wal.has_spare() {
                     if reply.is_canceled() {
-                        return Err(failed("write the log in", directory.path())(
+                        return Err(io_error("write the log in", directory.path())(
                             io::ErrorKind::StorageFull.into(),
                         ));
                     }
-                    self.publish_room(directory);
-                    sleep(REVIEW_INTERVAL).await;
+                    self.publish_disk_full(directory);
+                    sleep(SPARE_POLL_INTERVAL).await;
                 }
             }
-            self.perform(directory, writes).await?;
+            self.perform_writes(directory, writes).await?;
         }
-        self.has_retirements = false;
+        self.has_staged_removal = false;
         Ok(())
     }
 
-    async fn perform(
+    async fn perform_writes(
         &mut self,
         directory: &Arc<Directory>,
         writes: Vec<Write>,
     ) -> Result<(), StorageError> {
-        for Write { write, segment, offset, bytes } in writes {
-            self.segment(directory, segment).await?.write(directory, bytes, offset).await?;
-            self.wal.written(write);
+        for Write { id, segment, offset, bytes } in writes {
+            self.open_segment(directory, segment).await?.write(directory, bytes, offset).await?;
+            self.wal.write_completed(id);
             if offset == 0 {
-                self.spares.note_segment(&mut self.wal, directory);
+                self.spares.on_segment_started(&mut self.wal, directory);
                 self.spares.replenish(&mut self.wal, directory);
             }
         }
         Ok(())
     }
 
-    /// Makes segment `id` the head.
-    async fn segment(
+    /// Opens segment `id` for writing, closing the previous segment if it differs.
+    async fn open_segment(
         &mut self,
         directory: &Directory,
         id: SegmentId,
     ) -> Result<&Segment, StorageError> {
-        if let Some(previous) = self.head.take_if(|head| head.id != id) {
+        if let Some(previous) = self.current_segment.take_if(|head| head.id != id) {
             previous.close().await;
         }
-        if self.head.is_none() {
-            let head = Segment::open(id, directory.segment(id), self.options.is_direct).await?;
+        if self.current_segment.is_none() {
+            let head =
+                Segment::open(id, directory.segment_path(id), self.options.is_direct).await?;
             if self.options.is_direct && !head.is_direct() {
                 let directory = directory.path().display();
                 tracing::info!(%directory, "no direct I/O here: the log is synced through the page cache");
                 self.options.is_direct = false;
             }
-            self.head = Some(head);
+            self.current_segment = Some(head);
         }
-        Ok(self.head.as_ref().expect("the head was opened"))
+        Ok(self.current_segment.as_ref().expect("the head was opened"))
     }
 
-    /// Writes the closing batch, without which damage to the last batch would pass for a torn write.
-    async fn rest(&mut self, directory: &Arc<Directory>) {
+    /// Writes the closing batch, without which damage to the last batch would look like a torn write.
+    async fn seal_idle(&mut self, directory: &Arc<Directory>) {
         if self.health.is_ok() {
             let mut writes = Vec::new();
-            self.wal.seal_idle(&mut writes);
-            self.health = self.perform(directory, writes).await;
+            self.wal.seal_closing_batch(&mut writes);
+            self.health = self.perform_writes(directory, writes).await;
         }
         if self.health.is_ok() {
-            self.spares.note_idle(&mut self.wal, directory);
+            self.spares.on_idle(&mut self.wal, directory);
         }
     }
 
     async fn close(mut self, directory: Arc<Directory>) -> Result<(), StorageError> {
-        self.rest(&directory).await;
+        self.seal_idle(&directory).await;
         let mut end: Option<(BatchNumber, SegmentId)> = None;
-        if let Some(head) = self.head.take() {
-            end = self.health.is_ok().then(|| (self.wal.durable(), head.id));
+        if let Some(head) = self.current_segment.take() {
+            end = self.health.is_ok().then(|| (self.wal.durable_batch(), head.id));
             head.close().await;
         }
         self.spares.close(&directory, end).await;
@@ -314,7 +316,7 @@ impl Journal {
     }
 }
 
-/// Whether a timer is set and over. It is then removed.
-fn has_rung(timer: &mut Option<Sleep>, context: &mut Context<'_>) -> bool {
+/// Returns whether `timer` has expired, and clears it if so.
+fn poll_expired(timer: &mut Option<Sleep>, context: &mut Context<'_>) -> bool {
     timer.take_if(|sleep| sleep.poll(context).is_ready()).is_some()
 }

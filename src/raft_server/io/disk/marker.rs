@@ -1,4 +1,4 @@
-//! The file that says whose directory this is, and what must be in it.
+//! The marker file, which names the directory's owner and lists its segments.
 //!
 //! The log cannot show that its newest segment is gone: it would seem to end earlier. So the marker lists every segment
 //! from before its first use until its last.
@@ -10,24 +10,24 @@ use std::str::{FromStr, Lines};
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{Incarnation, NodeId};
-use sunstar_wal::{BLOCK, BatchNumber, Identity, LogConfig, SegmentId};
+use sunstar_wal::{BLOCK, BatchNumber, LogConfig, LogOwner, SegmentId};
 
-use super::directory::{Directory, damaged, failed, unusable};
+use super::directory::{Directory, damaged_error, io_error, unusable_error};
 use crate::io::clock;
 use crate::parts::StorageError;
 
 const VERSION: u32 = 1;
-/// Enough for a million segments. A longer file is read in part, and fails its checksum.
-const BYTES_MAX: u64 = 16 << 20;
+/// The marker's size limit, enough for a million segments. A longer file is read in part and fails its checksum.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The shortest segment that `sunstar_wal` takes.
 const SEGMENT_BYTES_MIN: u64 = 8 * BLOCK as u64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Marker {
     pub node: NodeId,
-    /// Random. It stands in every segment and snapshot, and tells them from those of another directory.
+    /// A random id, stored in every segment and snapshot to distinguish them from another directory's.
     incarnation: Incarnation,
-    /// Random. The log's salts follow from it.
+    /// The random seed for the log's segment salts.
     seed: u64,
     segment_bytes: u64,
     pub segments: BTreeSet<SegmentId>,
@@ -47,8 +47,8 @@ impl Marker {
         })
     }
 
-    pub(super) fn identity(&self) -> Identity {
-        Identity { node: self.node, incarnation: self.incarnation, ..Identity::default() }
+    pub(super) fn identity(&self) -> LogOwner {
+        LogOwner { node: self.node, incarnation: self.incarnation, ..LogOwner::default() }
     }
 
     pub(super) fn log_config(&self) -> LogConfig {
@@ -56,14 +56,15 @@ impl Marker {
     }
 
     pub(super) fn load(directory: &Directory) -> Result<Self, StorageError> {
-        let (path, mut bytes) = (directory.marker(), Vec::new());
+        let (path, mut bytes) = (directory.marker_path(), Vec::new());
         File::open(&path)
-            .and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes))
-            .map_err(failed("read", &path))?;
-        let text = verified(&bytes).ok_or_else(|| damaged(&path, "its checksum is wrong"))?;
+            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+            .map_err(io_error("read", &path))?;
+        let text =
+            verify_checksum(&bytes).ok_or_else(|| damaged_error(&path, "its checksum is wrong"))?;
         let mut lines = text.lines();
-        match number::<u32>(&mut lines, "sunstar-raft-host") {
-            Some(version) if version != VERSION => Err(unusable(
+        match next_number::<u32>(&mut lines, "sunstar-raft-host") {
+            Some(version) if version != VERSION => Err(unusable_error(
                 directory.path(),
                 format!(
                     "it has format version {version}, and this program reads version {VERSION}. Use the program \
@@ -72,12 +73,12 @@ impl Marker {
             )),
             version => version
                 .and_then(|_| Self::parse(lines))
-                .ok_or_else(|| damaged(&path, "a line is missing or invalid")),
+                .ok_or_else(|| damaged_error(&path, "a line is missing or invalid")),
         }
     }
 
     pub(super) fn store(&self, directory: &Directory) -> Result<(), StorageError> {
-        directory.replace(&directory.marker(), self.encode().as_bytes())
+        directory.replace(&directory.marker_path(), self.encode().as_bytes())
     }
 
     fn encode(&self) -> String {
@@ -102,17 +103,17 @@ impl Marker {
         let is_valid = |it: &u64| *it >= SEGMENT_BYTES_MIN && it.is_multiple_of(BLOCK as u64);
         let segment = |word: &str| word.parse().ok().map(SegmentId);
         Some(Self {
-            node: NodeId(number(lines, "node")?),
-            incarnation: Incarnation(number(lines, "incarnation")?),
-            seed: number(lines, "seed")?,
-            segment_bytes: number(lines, "segment-bytes").filter(is_valid)?,
-            segments: value(lines, "segments")?
+            node: NodeId(next_number(lines, "node")?),
+            incarnation: Incarnation(next_number(lines, "incarnation")?),
+            seed: next_number(lines, "seed")?,
+            segment_bytes: next_number(lines, "segment-bytes").filter(is_valid)?,
+            segments: next_field(lines, "segments")?
                 .split_whitespace()
                 .map(segment)
                 .collect::<Option<_>>()?,
             closed_at: (
-                BatchNumber(number(lines, "closed-at-batch")?),
-                SegmentId(number(lines, "closed-in-segment")?),
+                BatchNumber(next_number(lines, "closed-at-batch")?),
+                SegmentId(next_number(lines, "closed-in-segment")?),
             ),
         })
     }
@@ -123,18 +124,18 @@ fn checksum_line(text: &str) -> String {
 }
 
 /// The text before the last line, if that line is its checksum.
-fn verified(bytes: &[u8]) -> Option<&str> {
+fn verify_checksum(bytes: &[u8]) -> Option<&str> {
     let whole = str::from_utf8(bytes).ok()?;
     let (text, last) = whole.split_at(whole.rfind("checksum ")?);
     (last == checksum_line(text)).then_some(text)
 }
 
-fn value<'a>(lines: &mut Lines<'a>, name: &str) -> Option<&'a str> {
+fn next_field<'a>(lines: &mut Lines<'a>, name: &str) -> Option<&'a str> {
     lines.next()?.strip_prefix(name)?.strip_prefix(' ')
 }
 
-fn number<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
-    value(lines, name)?.parse().ok()
+fn next_number<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
+    next_field(lines, name)?.parse().ok()
 }
 
 fn random() -> Result<u64, StorageError> {

@@ -10,9 +10,10 @@
 //!
 //! On `epoll`, a fourth thread makes the journal's writes.
 //!
-//! The host drops futures that it gives up. glommio then only asks the kernel to cancel, so a dropped write may land
-//! after a later one, and a dropped `open` leaks its descriptor. Therefore no caller's future owns an operation: the
-//! journal's task and the threads finish what they have begun, in order, and the directory stays locked until then.
+//! The host cancels operations by dropping their futures. glommio then only asks the kernel to cancel, so a dropped
+//! write may land after a later one, and a dropped `open` leaks its descriptor. Therefore no caller's future owns an
+//! operation: the journal's task and the threads finish what they have begun, in order, and the directory stays locked
+//! until then.
 //!
 //! `sunstar_wal` has the formats of segments and snapshots, and `schema/raft-server.md` that of the directory.
 
@@ -59,11 +60,11 @@ use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 /// [Close](Storage::close) it before its executor ends. Dropping it loses nothing, but a write that the executor never
 /// finishes keeps the directory locked until the process exits.
 pub struct DiskStorage {
-    /// Holds the lock. The journal and the threads share it only while they work.
+    /// The locked directory. The journal and the worker threads share it only while they work.
     directory: Arc<Directory>,
     journal: mpsc::UnboundedSender<Request>,
     snapshots: Snapshots,
-    /// The journal keeps this up to date.
+    /// Whether the disk is full. Updated by the journal task.
     is_full: Rc<Cell<bool>>,
 }
 
@@ -94,11 +95,14 @@ impl DiskStorage {
         Ok(Self { directory, journal, snapshots, is_full })
     }
 
-    async fn ask<T>(&self, request: impl FnOnce(Reply<T>) -> Request) -> Result<T, StorageError> {
+    async fn call_journal<T>(
+        &self,
+        request: impl FnOnce(Reply<T>) -> Request,
+    ) -> Result<T, StorageError> {
         let (reply, answer) = oneshot::channel();
-        // A request that cannot be sent drops its reply.
+        // A failed send drops the reply sender, which is reported as an error below.
         _ = self.journal.unbounded_send(request(reply));
-        answer.await.unwrap_or_else(|_| Err(directory::closed()))
+        answer.await.unwrap_or_else(|_| Err(directory::closed_error()))
     }
 }
 
@@ -107,11 +111,11 @@ impl Storage for DiskStorage {
     type Reader = DiskSnapshotReader;
 
     async fn read_log(&self, log: GroupId) -> Result<Option<StoredLog>, StorageError> {
-        self.ask(|reply| Request::Read(log, reply)).await
+        self.call_journal(|reply| Request::Read(log, reply)).await
     }
 
     async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
-        self.ask(|reply| Request::Write(records, reply)).await
+        self.call_journal(|reply| Request::Write(records, reply)).await
     }
 
     fn is_full(&self) -> bool {
@@ -132,13 +136,13 @@ impl Storage for DiskStorage {
 
     async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
         let mut file = self.snapshots.create_spill().await?;
-        file.fill(entries).await?;
+        file.write_entries(entries).await?;
         Ok(Some(Box::new(file)))
     }
 
     async fn close(self) -> Result<(), StorageError> {
-        let closed = self.ask(Request::Close).await;
-        self.snapshots.settle().await;
+        let closed = self.call_journal(Request::Close).await;
+        self.snapshots.wait_idle().await;
         closed
     }
 }

@@ -9,13 +9,13 @@ use sunstar_wal::SEGMENT_BYTES_MIN;
 pub(super) struct Options {
     /// The length of a new directory's segments.
     pub segment_bytes: u64,
-    /// How long the log must rest before it writes its closing batch.
+    /// How long the log must be idle before it writes its closing batch.
     pub idle_delay: Duration,
     /// How long to wait for the lock: a storage that was dropped may still be finishing a write.
     pub lock_timeout: Duration,
     /// Whether to try direct I/O.
     pub is_direct: bool,
-    /// Called with the directory before a segment is made. It fails to imitate a full disk.
+    /// A hook that runs before each segment is created. Tests make it fail to simulate a full disk.
     pub check_room: fn(&Path) -> std::io::Result<()>,
 }
 

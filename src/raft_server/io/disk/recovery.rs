@@ -1,4 +1,4 @@
-//! Opens a directory: checks that it is this node's and whole, and reads its log. Nothing in it changes before that.
+//! Opens a directory: verifies its owner and integrity, and reads its log. No file changes until the checks pass.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,20 +9,22 @@ use rustix::fs::{Advice, fadvise};
 use sunstar_base::NodeId;
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, LogError, Recovered, Recovery, SegmentId};
 
-use super::contents::Contents;
-use super::directory::{Directory, Listing, damaged, failed, lacks_room, unusable};
+use super::contents::LogContents;
+use super::directory::{
+    Directory, Listing, damaged_error, io_error, is_out_of_space, unusable_error,
+};
 use super::end_mark::{self, EndMarkFile};
 use super::marker::Marker;
 use super::options::Options;
 use super::worker::Worker;
 use crate::parts::StorageError;
 
-/// A directory that is sound, locked and tidy.
-pub(super) struct Found {
+/// A verified and locked directory, with its recovered log.
+pub(super) struct RecoveredDir {
     pub directory: Arc<Directory>,
     pub marker: Marker,
     pub end_mark: Option<EndMarkFile>,
-    pub contents: Contents,
+    pub contents: LogContents,
     pub log: sunstar_wal::Log,
 }
 
@@ -31,27 +33,29 @@ pub(super) async fn recover(
     path: &Path,
     node: NodeId,
     options: Options,
-) -> Result<Found, StorageError> {
+) -> Result<RecoveredDir, StorageError> {
     let path = path.to_owned();
-    let (directory, listing, marker) = worker.run(move |()| claim(&path, node, options)).await?;
+    let (directory, listing, marker) =
+        worker.run(move |()| claim_directory(&path, node, options)).await?;
     let directory = Arc::new(directory);
     let recovered = read_log(worker, &directory, &marker, &listing.segments).await?;
     let (held, config) = (Arc::clone(&directory), marker.log_config());
     let mark = worker.run(move |()| end_mark::read(&held, config)).await?;
-    check_end(&directory, recovered.end(), &mark)?;
+    check_end(&directory, recovered.last_batch(), &mark)?;
     let Recovered { groups, state, .. } = recovered;
-    let contents = Contents::recover(groups).map_err(|it| unusable(directory.path(), it))?;
+    let contents =
+        LogContents::recover(groups).map_err(|it| unusable_error(directory.path(), it))?;
     let held = Arc::clone(&directory);
     let end_mark = worker.run(move |()| EndMarkFile::open(&held, mark)).await?;
     let held = Arc::clone(&directory);
-    let marker = worker.run(move |()| tidy(&held, listing, marker)).await?;
+    let marker = worker.run(move |()| clean_up(&held, listing, marker)).await?;
     let mut log = sunstar_wal::Log::resume(marker.log_config(), state);
     log.forget_retired();
-    Ok(Found { directory, marker, end_mark, contents, log })
+    Ok(RecoveredDir { directory, marker, end_mark, contents, log })
 }
 
-/// Locks the directory, and reads its marker or makes its first.
-fn claim(
+/// Locks the directory, and reads its marker file or creates one.
+fn claim_directory(
     path: &Path,
     node: NodeId,
     options: Options,
@@ -61,7 +65,7 @@ fn claim(
     if !listing.has_marker {
         check_empty(&directory, &listing)?;
         let marker = Marker::new(node, options.segment_bytes)?;
-        directory.prepare();
+        directory.prepare_empty();
         marker.store(&directory)?;
         return Ok((directory, listing, marker));
     }
@@ -71,19 +75,19 @@ fn claim(
             "it belongs to node {}, and this host is node {}. Correct the node ID, or give this host its own directory",
             marker.node.0, node.0
         );
-        return Err(unusable(directory.path(), detail));
+        return Err(unusable_error(directory.path(), detail));
     }
     let is_missing = |segment: &&SegmentId| listing.segments.binary_search(segment).is_err();
     match marker.segments.iter().find(is_missing) {
-        Some(&segment) => Err(damaged(&directory.segment(segment), "it is missing")),
+        Some(&segment) => Err(damaged_error(&directory.segment_path(segment), "it is missing")),
         None => Ok((directory, listing, marker)),
     }
 }
 
-/// The marker is a directory's first file, so a directory without one must have nothing else.
+/// Checks that a directory without a marker is empty, because the marker is always the first file created.
 fn check_empty(directory: &Directory, listing: &Listing) -> Result<(), StorageError> {
     if listing.has_snapshots || listing.has_end_mark || !listing.segments.is_empty() {
-        return Err(damaged(&directory.marker(), "it is missing"));
+        return Err(damaged_error(&directory.marker_path(), "it is missing"));
     }
     let cause = match listing.foreign.first() {
         None => return Ok(()),
@@ -92,7 +96,10 @@ fn check_empty(directory: &Directory, listing: &Listing) -> Result<(), StorageEr
         }
         Some(name) => format!("it holds other files, such as {name:?}"),
     };
-    Err(unusable(directory.path(), format!("{cause}. Give this host a new or empty directory")))
+    Err(unusable_error(
+        directory.path(),
+        format!("{cause}. Give this host a new or empty directory"),
+    ))
 }
 
 async fn read_log(
@@ -103,17 +110,18 @@ async fn read_log(
 ) -> Result<Recovered, StorageError> {
     let config = marker.log_config();
     let read = |segment, count| {
-        let path = directory.segment(segment);
+        let path = directory.segment_path(segment);
         worker.run(move |()| read_segment(&path, config.segment_bytes, count))
     };
     let mut recovery = Recovery::new(config);
     let mut ordered = Vec::new();
-    // A segment with a batch and no header. If the log lacks something, it is most likely there.
+    // Track a segment that has a batch but no header, because it is the likeliest location of any missing data.
     let mut headless = None;
     for &segment in segments {
         let head = read(segment, 2 * BLOCK as u64).await?;
-        let order =
-            recovery.inspect_head(segment, &head).map_err(|it| explain(directory, &it, None))?;
+        let order = recovery
+            .inspect_header(segment, &head)
+            .map_err(|it| map_error(directory, &it, None))?;
         if order.is_none() && head.iter().any(|&byte| byte != 0) {
             headless = Some(segment);
         }
@@ -122,79 +130,83 @@ async fn read_log(
     ordered.sort_unstable();
     for (_, segment) in ordered {
         let bytes = read(segment, config.segment_bytes).await?;
-        recovery.feed(segment, &bytes).map_err(|it| explain(directory, &it, None))?;
+        recovery.feed_segment(segment, &bytes).map_err(|it| map_error(directory, &it, None))?;
     }
-    let recovered = recovery.finish().map_err(|it| explain(directory, &it, headless))?;
+    let recovered = recovery.finish().map_err(|it| map_error(directory, &it, headless))?;
     if let Some(damage) = recovered.damage.first() {
-        let detail = format!("batch {} at offset {} cannot be read", damage.first, damage.offset);
-        return Err(damaged(&directory.segment(damage.segment), detail));
+        let detail =
+            format!("batch {} at offset {} cannot be read", damage.first_batch, damage.offset);
+        return Err(damaged_error(&directory.segment_path(damage.segment), detail));
     }
-    let (end, (closed_at, segment)) = (recovered.end(), marker.closed_at);
+    let (end, (closed_at, segment)) = (recovered.last_batch(), marker.closed_at);
     if end < closed_at {
         let detail = format!("the log ends at batch {end}, but was closed at batch {closed_at}");
-        return Err(damaged(&directory.segment(segment), detail));
+        return Err(damaged_error(&directory.segment_path(segment), detail));
     }
     Ok(recovered)
 }
 
-/// Refuses a log that seems whole, but ends before its mark.
+/// Rejects a log that looks intact, but ends before the batch in its end mark.
 fn check_end(directory: &Directory, end: BatchNumber, mark: &EndMark) -> Result<(), StorageError> {
-    let (durable, file) = (mark.batch(), EndMark::FILE);
+    let (durable, file) = (mark.durable_batch(), EndMark::FILE_NAME);
     if end < durable {
         let detail = format!(
             "the log ends at batch {end}, but `{file}` says that batch {durable} was durable"
         );
-        return Err(damaged(directory.path(), detail));
+        return Err(damaged_error(directory.path(), detail));
     }
     Ok(())
 }
 
 /// Reads the first `count` bytes of a segment, which must have `length`.
 fn read_segment(path: &Path, length: u64, count: u64) -> Result<Vec<u8>, StorageError> {
-    let file = File::open(path).map_err(failed("open", path))?;
-    let found = file.metadata().map_err(failed("read", path))?.len();
+    let file = File::open(path).map_err(io_error("open", path))?;
+    let found = file.metadata().map_err(io_error("read", path))?.len();
     if found != length {
-        return Err(damaged(path, format!("it has {found} bytes instead of {length}")));
+        return Err(damaged_error(path, format!("it has {found} bytes instead of {length}")));
     }
-    // The host will rely on what it reads, which a process that was killed may have left in a cache.
-    file.sync_data().map_err(failed("sync", path))?;
+    // Sync before relying on the contents, because a killed process may have left them only in a cache.
+    file.sync_data().map_err(io_error("sync", path))?;
     let mut bytes = Vec::with_capacity(usize::try_from(count).expect("a segment fits memory"));
-    (&file).take(count).read_to_end(&mut bytes).map_err(failed("read", path))?;
-    // Each direct write would have to evict cached pages.
+    (&file).take(count).read_to_end(&mut bytes).map_err(io_error("read", path))?;
+    // Drop the cached pages, or each direct write would have to evict them.
     _ = fadvise(&file, 0, None, Advice::DontNeed);
     Ok(bytes)
 }
 
-fn explain(directory: &Directory, error: &LogError, headless: Option<SegmentId>) -> StorageError {
+fn map_error(directory: &Directory, error: &LogError, headless: Option<SegmentId>) -> StorageError {
     let (segment, detail) = match (error, headless) {
-        (LogError::Missing { .. } | LogError::Corrupt { .. }, Some(segment)) => {
+        (LogError::MissingSegment { .. } | LogError::Corrupt { .. }, Some(segment)) => {
             (segment, "its header is blank".to_owned())
         }
-        (LogError::Missing { start }, None) => {
-            return damaged(directory.path(), format!("no segment begins with batch {start}"));
+        (LogError::MissingSegment { start }, None) => {
+            return damaged_error(
+                directory.path(),
+                format!("no segment begins with batch {start}"),
+            );
         }
         (&LogError::Corrupt { segment, offset, batch, .. }, None) => {
             (segment, format!("batch {batch} at offset {offset} cannot be read"))
         }
-        // The marker has the directory's format version, so another one in a segment is damage.
-        (&(LogError::DamagedHeader { segment } | LogError::Version { segment, .. }), _) => {
+        // An unknown segment version means corruption, because the marker file sets the whole directory's format version.
+        (&(LogError::DamagedHeader { segment } | LogError::UnknownVersion { segment, .. }), _) => {
             (segment, "its header is invalid".to_owned())
         }
-        (&LogError::Stranger { segment, .. }, _) => {
+        (&LogError::ForeignSegment { segment, .. }, _) => {
             (segment, "it comes from another directory".to_owned())
         }
         (
-            &(LogError::Length { segment, .. }
-            | LogError::Twice { segment, .. }
-            | LogError::Nonsense { segment, .. }),
+            &(LogError::WrongLength { segment, .. }
+            | LogError::DuplicateSegment { segment, .. }
+            | LogError::InvalidBatch { segment, .. }),
             _,
         ) => (segment, error.to_string()),
     };
-    damaged(&directory.segment(segment), detail)
+    damaged_error(&directory.segment_path(segment), detail)
 }
 
-/// Finishes or undoes what a crash has interrupted.
-fn tidy(
+/// Removes temporary files and registers unlisted segments that a crash left behind.
+fn clean_up(
     directory: &Directory,
     listing: Listing,
     mut marker: Marker,
@@ -207,8 +219,11 @@ fn tidy(
     if marker.segments.len() < listing.segments.len() {
         marker.segments.extend(listing.segments);
         match marker.store(directory) {
-            // Each start reads the segments that are not listed, and the marker's next write lists them.
-            Err(error) if lacks_room(&error) => tracing::warn!("a segment stays unlisted: {error}"),
+            // A full disk is harmless here: recovery also reads unlisted segments, and the next marker file write lists
+            // them.
+            Err(error) if is_out_of_space(&error) => {
+                tracing::warn!("a segment stays unlisted: {error}")
+            }
             stored => stored?,
         }
     }

@@ -11,9 +11,9 @@ use glommio::io::{BufferedFile, DmaFile, OpenOptions};
 use rustix::fs::{OFlags, fcntl_getfl};
 use sunstar_wal::{BLOCK, SegmentId};
 
-use super::directory::{Directory, failed};
+use super::directory::{Directory, io_error};
 use super::worker::Worker;
-use crate::io::clock::note_io_poll;
+use crate::io::clock::record_io_poll;
 use crate::io::runtime::is_on_epoll;
 use crate::parts::StorageError;
 
@@ -27,7 +27,7 @@ pub(super) struct Segment {
 enum Handle {
     Direct(DmaFile),
     Buffered(BufferedFile),
-    /// On `epoll` a thread writes the file, and shares it only during a write.
+    /// The file and the worker thread that writes it on the `epoll` backend. The thread holds the file only per write.
     Blocking(Arc<File>, Worker<()>),
 }
 
@@ -45,12 +45,12 @@ impl Segment {
         } else {
             open(&path, wants_direct).await
         };
-        let file = opened.map_err(failed("open", &path))?;
+        let file = opened.map_err(io_error("open", &path))?;
         Ok(Self { id, path, file })
     }
 
     pub(super) fn is_direct(&self) -> bool {
-        // On tmpfs, glommio leaves the flag out by itself.
+        // Check the actual flag, because glommio silently omits `O_DIRECT` on tmpfs.
         let has_flag = |file: BorrowedFd<'_>| {
             fcntl_getfl(file).is_ok_and(|flags| flags.contains(OFlags::DIRECT))
         };
@@ -86,17 +86,17 @@ impl Segment {
             }
         };
         if !matches!(self.file, Handle::Blocking(..)) {
-            note_io_poll();
+            record_io_poll();
         }
         let error = match written {
             Ok(count) if count == length => return Ok(()),
             Ok(count) => io::Error::other(format!("the disk took {count} of {length} bytes")),
             Err(error) => error,
         };
-        Err(failed("write", &self.path)(error))
+        Err(io_error("write", &self.path)(error))
     }
 
-    /// Dropping would close the file only at the executor's next turn, which may never come.
+    /// Closes the file now. Dropping would defer that to the executor's next iteration, which may never happen.
     pub(super) async fn close(self) {
         // Every write was durable, so an error loses nothing.
         _ = match self.file {

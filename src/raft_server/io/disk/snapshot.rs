@@ -1,6 +1,6 @@
 //! Snapshot files, in the container of `sunstar_wal`: a header, checksummed chunks, a footer.
 //!
-//! One thread does all their I/O in order. So what a dropped writer has begun is over before a later call takes effect.
+//! One thread does all their I/O in order. So a dropped writer's I/O finishes before a later call takes effect.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,54 +14,55 @@ use std::sync::{Arc, Weak};
 use futures_channel::mpsc::UnboundedSender;
 use rustix::fs::{Advice, fadvise};
 use sunstar_base::GroupId;
-use sunstar_wal::{BLOCK, Identity, SnapshotError, SnapshotHeader};
+use sunstar_wal::{BLOCK, LogOwner, SnapshotError, SnapshotHeader};
 
-use super::directory::{Directory, damaged, failed, lacks_room};
+use super::directory::{Directory, damaged_error, io_error, is_out_of_space};
 use super::spill::SpillFile;
 use super::worker::Worker;
 use crate::parts::{CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
 
 /// The bytes between two syncs. One sync of a whole snapshot would fill the disk's queue, and hold up the log.
-const SYNC_BYTES: u64 = 2 << 20;
+const BYTES_PER_SYNC: u64 = 2 << 20;
 /// The bytes read at a time.
-const READ_BYTES: usize = 512 << 10;
+const BYTES_PER_READ: usize = 512 << 10;
 
-/// How the writing of a snapshot has ended, as far as that concerns the log's use of the disk.
+/// The result of writing a snapshot, which determines how many spare segments the log may keep.
 #[derive(Clone, Copy)]
-pub(super) enum Outcome {
+pub(super) enum SnapshotOutcome {
     Committed,
     /// The disk had no room for this many bytes.
     NoRoom(u64),
 }
 
 pub(super) struct Snapshots {
-    outcomes: UnboundedSender<Outcome>,
+    outcomes: UnboundedSender<SnapshotOutcome>,
     directory: Weak<Directory>,
     worker: Worker<()>,
-    identity: Identity,
-    /// The writers so far.
-    serial: Cell<u64>,
+    identity: LogOwner,
+    /// The serial number for the next temporary file.
+    next_temp_id: Cell<u64>,
 }
 
 impl Snapshots {
     pub(super) fn new(
         directory: &Arc<Directory>,
         worker: Worker<()>,
-        identity: Identity,
-        outcomes: UnboundedSender<Outcome>,
+        identity: LogOwner,
+        outcomes: UnboundedSender<SnapshotOutcome>,
     ) -> Self {
         Self {
             outcomes,
             directory: Arc::downgrade(directory),
             worker,
             identity,
-            serial: Cell::new(0),
+            next_temp_id: Cell::new(0),
         }
     }
 
     pub(super) async fn create(&self, group: GroupId) -> Result<DiskSnapshotWriter, StorageError> {
-        let directory = Directory::hold(&self.directory)?;
-        let path = directory.unfinished_snapshot(group, self.serial.replace(self.serial.get() + 1));
+        let directory = Directory::upgrade_weak(&self.directory)?;
+        let path = directory
+            .temp_snapshot_path(group, self.next_temp_id.replace(self.next_temp_id.get() + 1));
         let encoder = sunstar_wal::SnapshotWriter::new(&self.header(group));
         let header = encoder.header();
         // The writer exists before its file, so that it removes the file if this future is dropped.
@@ -77,10 +78,10 @@ impl Snapshots {
         };
         let created = self.worker.run(move |()| {
             let _lock = directory;
-            let file = File::create(&path).map_err(failed("create", &path))?;
-            file.write_all_at(&header, 0).map_err(failed("write", &path)).map(|()| file)
+            let file = File::create(&path).map_err(io_error("create", &path))?;
+            file.write_all_at(&header, 0).map_err(io_error("write", &path)).map(|()| file)
         });
-        writer.file = Some(created.await.inspect_err(|error| writer.report(error))?);
+        writer.file = Some(created.await.inspect_err(|error| writer.report_no_space(error))?);
         Ok(writer)
     }
 
@@ -88,7 +89,7 @@ impl Snapshots {
         &self,
         group: GroupId,
     ) -> Result<Option<DiskSnapshotReader>, StorageError> {
-        let path = Directory::hold(&self.directory)?.snapshot(group);
+        let path = Directory::upgrade_weak(&self.directory)?.snapshot_path(group);
         let opening = path.clone();
         let opened = self.worker.run(move |()| {
             let file = File::open(opening)?;
@@ -96,7 +97,7 @@ impl Snapshots {
         });
         let (length, file) = match opened.await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(failed("open", &path))?,
+            opened => opened.map_err(io_error("open", &path))?,
         };
         Ok(Some(DiskSnapshotReader {
             worker: self.worker.clone(),
@@ -106,28 +107,28 @@ impl Snapshots {
             decoder: sunstar_wal::SnapshotReader::default(),
             offset: 0,
             length,
-            end: None,
+            final_result: None,
         }))
     }
 
     pub(super) async fn remove(&self, group: GroupId) -> Result<(), StorageError> {
-        let directory = Directory::hold(&self.directory)?;
-        self.worker.run(move |()| directory.remove(&directory.snapshot(group))).await
+        let directory = Directory::upgrade_weak(&self.directory)?;
+        self.worker.run(move |()| directory.remove(&directory.snapshot_path(group))).await
     }
 
     pub(super) async fn create_spill(&self) -> Result<SpillFile, StorageError> {
-        let directory = Directory::hold(&self.directory)?;
-        let path =
-            directory.unfinished_snapshot(GroupId(0), self.serial.replace(self.serial.get() + 1));
+        let directory = Directory::upgrade_weak(&self.directory)?;
+        let path = directory
+            .temp_snapshot_path(GroupId(0), self.next_temp_id.replace(self.next_temp_id.get() + 1));
         SpillFile::create(directory, self.worker.clone(), path).await
     }
 
     /// Waits for the work that dropped writers and readers have left.
-    pub(super) async fn settle(&self) {
+    pub(super) async fn wait_idle(&self) {
         self.worker.run(|()| ()).await;
     }
 
-    /// The host describes a snapshot in its first chunk, so the container's header says only whose it is.
+    /// Builds the file header, which names only the owner and group. The host's metadata is in the first chunk.
     fn header(&self, group: GroupId) -> SnapshotHeader {
         SnapshotHeader { identity: self.identity, group, ..SnapshotHeader::default() }
     }
@@ -139,25 +140,25 @@ pub struct DiskSnapshotWriter {
     worker: Worker<()>,
     group: GroupId,
     path: PathBuf,
-    /// The thread has it during a write. It does not come back from one that failed or was dropped.
+    /// The open file. Moved to the worker thread during a write, and lost if that write fails or is cancelled.
     file: Option<File>,
     encoder: sunstar_wal::SnapshotWriter,
     length: u64,
-    /// A panic cannot leave the channel half changed.
-    outcomes: AssertUnwindSafe<UnboundedSender<Outcome>>,
+    /// Reports the result to the journal. Unwind-safe, because a panic cannot leave the channel inconsistent.
+    outcomes: AssertUnwindSafe<UnboundedSender<SnapshotOutcome>>,
 }
 
 impl DiskSnapshotWriter {
-    /// Asks the log for room, if that is what this snapshot lacks.
-    fn report(&self, error: &StorageError) {
-        if lacks_room(error) {
-            _ = self.outcomes.unbounded_send(Outcome::NoRoom(self.length));
+    /// Asks the log to free disk space, if `error` is a full disk.
+    fn report_no_space(&self, error: &StorageError) {
+        if is_out_of_space(error) {
+            _ = self.outcomes.unbounded_send(SnapshotOutcome::NoRoom(self.length));
         }
     }
 
     fn take_file(&mut self) -> Result<File, StorageError> {
         let error = || io::Error::other("an earlier write did not complete");
-        self.file.take().ok_or_else(|| failed("write", &self.path)(error()))
+        self.file.take().ok_or_else(|| io_error("write", &self.path)(error()))
     }
 }
 
@@ -166,14 +167,15 @@ impl SnapshotWriter for DiskSnapshotWriter {
         assert!(chunk.len() <= CHUNK_BYTES_MAX, "a chunk of {} bytes", chunk.len());
         let (file, part, offset) = (self.take_file()?, self.encoder.chunk(chunk), self.length);
         self.length += part.len() as u64;
-        let needs_sync = offset / SYNC_BYTES < self.length / SYNC_BYTES;
+        let needs_sync = offset / BYTES_PER_SYNC < self.length / BYTES_PER_SYNC;
         let path = self.path.clone();
         let directory = Weak::clone(&self.directory);
         let written = self.worker.run(move |()| {
             let written = file
                 .write_all_at(&part, offset)
                 .and_then(|()| if needs_sync { sync(&file) } else { Ok(()) });
-            // The log needs a block for its marker before it can give segments back, so the file goes at once.
+            // Delete the file at once, because the log needs a free block for its marker before it can delete spare
+            // segments.
             if written.is_err()
                 && let Some(_lock) = directory.upgrade()
             {
@@ -181,29 +183,29 @@ impl SnapshotWriter for DiskSnapshotWriter {
             }
             written.map(|()| file)
         });
-        let written = written.await.map_err(failed("write", &self.path));
-        self.file = Some(written.inspect_err(|error| self.report(error))?);
+        let written = written.await.map_err(io_error("write", &self.path));
+        self.file = Some(written.inspect_err(|error| self.report_no_space(error))?);
         Ok(())
     }
 
     async fn commit(mut self) -> Result<(), StorageError> {
-        let directory = Directory::hold(&self.directory)?;
+        let directory = Directory::upgrade_weak(&self.directory)?;
         let (file, footer, offset) = (self.take_file()?, self.encoder.footer(), self.length);
         let (path, group) = (self.path.clone(), self.group);
         let committed = self.worker.run(move |()| {
             let written = file.write_all_at(&footer, offset).and_then(|()| sync(&file));
-            written.map_err(failed("write", &path))?;
-            directory.rename(&path, &directory.snapshot(group))
+            written.map_err(io_error("write", &path))?;
+            directory.rename(&path, &directory.snapshot_path(group))
         });
-        committed.await.inspect_err(|error| self.report(error))?;
-        _ = self.outcomes.unbounded_send(Outcome::Committed);
+        committed.await.inspect_err(|error| self.report_no_space(error))?;
+        _ = self.outcomes.unbounded_send(SnapshotOutcome::Committed);
         Ok(())
     }
 }
 
 impl Drop for DiskSnapshotWriter {
     fn drop(&mut self) {
-        // Once the storage is closed, the name may be another's. The next start removes the file.
+        // After the storage closes, another host may use this file name. Leave the file for the next start to remove.
         let Some(directory) = self.directory.upgrade() else { return };
         let (path, file) = (std::mem::take(&mut self.path), self.file.take());
         drop(self.worker.post(move |()| {
@@ -225,35 +227,35 @@ pub struct DiskSnapshotReader {
     /// The header that the file must have.
     header: SnapshotHeader,
     path: PathBuf,
-    /// Shared with the thread, so that a read can be dropped and repeated. `None` only while the reader is dropped.
+    /// The open file, shared with the worker thread so that a cancelled read can be retried. `None` only in `drop`.
     file: Option<Arc<File>>,
     decoder: sunstar_wal::SnapshotReader,
-    /// The bytes that the decoder has been fed, of the file's `length`.
+    /// The number of bytes fed to the decoder so far.
     offset: u64,
     length: u64,
-    /// How reading has ended. Later reads repeat it.
-    end: Option<Result<(), StorageError>>,
+    /// The final result, once reading has ended. Later reads return it again.
+    final_result: Option<Result<(), StorageError>>,
 }
 
 impl DiskSnapshotReader {
     async fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StorageError> {
         let start = self.offset;
         loop {
-            let header = self.decoder.header().map_err(|it| explain(&self.path, it))?;
+            let header = self.decoder.header().map_err(|it| map_error(&self.path, it))?;
             if header.is_some_and(|header| *header != self.header) {
-                return Err(damaged(&self.path, "it comes from another group or directory"));
+                return Err(damaged_error(&self.path, "it comes from another group or directory"));
             }
-            if let Some(chunk) = self.decoder.chunk().map_err(|it| explain(&self.path, it))? {
+            if let Some(chunk) = self.decoder.chunk().map_err(|it| map_error(&self.path, it))? {
                 return Ok(Some(chunk.to_vec()));
             }
             if self.offset == self.length {
                 let finished = std::mem::take(&mut self.decoder).finish();
-                return finished.map(|_| None).map_err(|it| explain(&self.path, it));
+                return finished.map(|_| None).map_err(|it| map_error(&self.path, it));
             }
-            // The decoder would gather as many bytes as a damaged length asks for.
+            // Bound the input, because the decoder would buffer as many bytes as a corrupt length claims.
             if self.offset - start > (CHUNK_BYTES_MAX + BLOCK) as u64 {
                 let detail = format!("a chunk before offset {} has no end", self.offset);
-                return Err(damaged(&self.path, detail));
+                return Err(damaged_error(&self.path, detail));
             }
             self.feed().await?;
         }
@@ -261,15 +263,15 @@ impl DiskSnapshotReader {
 
     async fn feed(&mut self) -> Result<(), StorageError> {
         let (file, offset) = (self.file.clone().expect("the reader is not dropped"), self.offset);
-        let count =
-            usize::try_from(self.length - offset).map_or(READ_BYTES, |it| it.min(READ_BYTES));
+        let count = usize::try_from(self.length - offset)
+            .map_or(BYTES_PER_READ, |it| it.min(BYTES_PER_READ));
         let read = self.worker.run(move |()| {
             let mut bytes = vec![0; count];
             file.read_exact_at(&mut bytes, offset).map(|()| bytes)
         });
         let bytes = read.await.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => damaged(&self.path, "it was truncated"),
-            _ => failed("read", &self.path)(error),
+            io::ErrorKind::UnexpectedEof => damaged_error(&self.path, "it was truncated"),
+            _ => io_error("read", &self.path)(error),
         })?;
         self.decoder.feed(&bytes);
         self.offset += count as u64;
@@ -279,21 +281,21 @@ impl DiskSnapshotReader {
 
 impl SnapshotReader for DiskSnapshotReader {
     async fn read(&mut self) -> Result<Option<Vec<u8>>, StorageError> {
-        if let Some(end) = &self.end {
+        if let Some(end) = &self.final_result {
             return end.clone().map(|()| None);
         }
         let chunk = self.next_chunk().await;
         match &chunk {
             Ok(Some(_)) => {}
-            Ok(None) => self.end = Some(Ok(())),
-            Err(error) => self.end = Some(Err(error.clone())),
+            Ok(None) => self.final_result = Some(Ok(())),
+            Err(error) => self.final_result = Some(Err(error.clone())),
         }
         chunk
     }
 }
 
 impl Drop for DiskSnapshotReader {
-    /// Closing a file that has been replaced frees its blocks, which takes long.
+    /// Closes the file on the worker thread, because freeing the blocks of a replaced file is slow.
     fn drop(&mut self) {
         let file = self.file.take();
         drop(self.worker.post(move |()| drop(file)));
@@ -313,14 +315,14 @@ fn sync(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-fn explain(path: &Path, error: SnapshotError) -> StorageError {
+fn map_error(path: &Path, error: SnapshotError) -> StorageError {
     let detail = match error {
-        // The marker has the directory's format version, so another one in a snapshot is damage.
-        SnapshotError::NotASnapshot | SnapshotError::Version { .. } => {
+        // An unknown snapshot version means corruption, because the marker file sets the whole directory's format version.
+        SnapshotError::NotASnapshot | SnapshotError::UnknownVersion { .. } => {
             "its header is invalid".to_owned()
         }
         SnapshotError::Truncated { offset } => format!("it ends in the part at offset {offset}"),
         SnapshotError::Damaged { offset } => format!("the part at offset {offset} is invalid"),
     };
-    damaged(path, detail)
+    damaged_error(path, detail)
 }

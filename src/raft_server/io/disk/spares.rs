@@ -1,10 +1,10 @@
-//! Makes and removes segment files on a thread, and keeps the marker's list of them true.
+//! Creates and deletes segment files on a thread, and keeps the marker file's list of them up to date.
 //!
 //! A durable write is cheapest into blocks that were written before, so a new segment is filled with zeros. The log's
-//! own writes would wait behind those, so they are written in small slices with rests between. If the log needs the file
-//! sooner, it gets it with the rest allocated only.
+//! own writes would wait behind those, so they are written in small slices with pauses between. If the log needs the
+//! file sooner, it gets it with the rest allocated only.
 //!
-//! `sunstar_wal::Reserve` decides what happens when the disk has no room.
+//! `sunstar_wal::DiskReserve` decides what happens when the disk has no room.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,151 +17,153 @@ use std::time::Duration;
 use futures_channel::oneshot;
 use rustix::fs::{FallocateFlags, OFlags, fallocate, fcntl_setfl};
 use rustix::io::Errno;
-use sunstar_wal::{BLOCK, BatchNumber, Log, Reserve, SegmentId};
+use sunstar_wal::{BLOCK, BatchNumber, DiskReserve, Log, SegmentId};
 
-use super::directory::{Directory, failed, lacks_room, temporary};
+use super::directory::{Directory, io_error, is_out_of_space, temp_path};
 use super::marker::Marker;
 use super::options::Options;
-use super::snapshot::Outcome;
+use super::snapshot::SnapshotOutcome;
 use super::worker::Worker;
 use crate::io::clock::SystemClock;
 use crate::parts::{Clock, StorageError};
 
 /// The bytes zeroed at a time.
-const SLICE_BYTES: usize = 128 << 10;
-/// The rest after each slice, while the log is in service.
-const REST: Duration = Duration::from_millis(2);
-/// The spares that are never given back. The log asks for no more than these.
+const ZEROING_CHUNK_BYTES: usize = 128 << 10;
+/// The pause after zeroing each slice, while the log is in use.
+const ZEROING_PAUSE: Duration = Duration::from_millis(2);
+/// The number of spare segments that are never deleted as surplus. The log requests no more than this.
 const SPARES_KEPT: u64 = 3;
 
-pub(super) struct Spares {
-    /// Only this thread changes the marker.
+pub(super) struct SpareSegments {
+    /// The only thread that modifies the marker file.
     worker: Worker<Marker>,
-    making: Option<Making>,
-    /// The removals in flight. Each returns the segments that had to stay.
+    pending: Option<PendingSegment>,
+    /// The segment deletions in flight. Each yields the segments that it could not delete.
     removals: Vec<oneshot::Receiver<Vec<SegmentId>>>,
-    pub reserve: Reserve,
+    pub reserve: DiskReserve,
     options: Options,
-    /// The last file could not be made, and a warning has said so.
+    /// Whether the last segment creation failed and a warning was logged.
     has_warned: bool,
-    /// The segments that the log is to begin before the present period ends. A period is one round through all files.
-    period_left: u64,
-    /// The fewest spares that there were in this period: the log did not need these.
-    unused: u64,
+    /// The segments left to start before surplus spares are deleted. A period is one cycle through all files.
+    segments_until_prune: u64,
+    /// The minimum number of spares during the current period, i.e. how many the log did not need.
+    idle_spares: u64,
 }
 
-/// A segment file on its way.
-struct Making {
+/// A segment file being created.
+struct PendingSegment {
     segment: SegmentId,
-    /// A message ends the zeroing early. Dropping the sender gives the file up.
-    hurry: mpsc::Sender<()>,
+    /// Sending a message ends the zeroing early. Dropping the sender cancels the creation.
+    stop_zeroing: mpsc::Sender<()>,
     done: oneshot::Receiver<Result<(), StorageError>>,
 }
 
-impl Spares {
+impl SpareSegments {
     pub(super) fn start(marker: Marker, options: Options) -> Result<Self, StorageError> {
         let worker = Worker::start("raft-segments", marker)?;
         Ok(Self {
             worker,
-            making: None,
+            pending: None,
             removals: Vec::new(),
-            reserve: Reserve::default(),
+            reserve: DiskReserve::default(),
             options,
             has_warned: false,
-            period_left: 0,
-            unused: 0,
+            segments_until_prune: 0,
+            idle_spares: 0,
         })
     }
 
     /// Makes a new log's first segment, at the disk's full speed.
-    pub(super) async fn make_first(
+    pub(super) async fn create_first(
         &mut self,
         wal: &mut Log,
         directory: &Arc<Directory>,
     ) -> Result<(), StorageError> {
-        self.order(wal, directory, Duration::ZERO);
-        self.receive(wal).await
+        self.start_creation(wal, directory, Duration::ZERO);
+        self.await_creation(wal).await
     }
 
-    /// Gives the log a file that is finished, and orders the next that it wants. Does not wait.
+    /// Hands a finished segment file to the log, and starts creating the next one if needed. Does not wait.
     pub(super) fn replenish(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        if let Some(making) = &mut self.making
+        if let Some(making) = &mut self.pending
             && let Some(result) = making.done.try_recv().expect("no job panics")
         {
-            // The log does not need the file yet, and asks for it again.
-            _ = self.finish(wal, result);
+            // Ignore a failure, because the log does not need the file yet and will request it again.
+            _ = self.finish_creation(wal, result);
         }
         self.removals.retain_mut(|removal| {
             let Some(kept) = removal.try_recv().expect("no job panics") else { return true };
             for segment in kept {
-                wal.keep_spare(segment);
+                wal.restore_spare(segment);
             }
             false
         });
-        self.order(wal, directory, REST);
-        if let Some(making) = self.making.as_ref().filter(|_| self.reserve.is_reached(wal)) {
-            _ = making.hurry.send(());
+        self.start_creation(wal, directory, ZEROING_PAUSE);
+        if let Some(making) = self.pending.as_ref().filter(|_| self.reserve.is_nearly_full(wal)) {
+            _ = making.stop_zeroing.send(());
         }
     }
 
     /// Whether [`Self::replenish`] will have work even if nothing is written.
     pub(super) fn is_busy(&self) -> bool {
-        self.making.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
+        self.pending.is_some() || !self.removals.is_empty() || self.reserve.retry_at().is_some()
     }
 
-    /// Waits for a file, without which the log cannot go on. Makes none on a full disk, or before a retry is due.
-    pub(super) async fn demand(
+    /// Waits for a segment file that the log is blocked on. Creates none on a full disk, or before a retry is due.
+    pub(super) async fn await_segment(
         &mut self,
         wal: &mut Log,
         directory: &Arc<Directory>,
     ) -> Result<(), StorageError> {
-        self.order(wal, directory, REST);
-        let Some(making) = &self.making else { return Ok(()) };
-        _ = making.hurry.send(());
-        self.receive(wal)
+        self.start_creation(wal, directory, ZEROING_PAUSE);
+        let Some(making) = &self.pending else { return Ok(()) };
+        _ = making.stop_zeroing.send(());
+        self.await_creation(wal)
             .await
-            .or_else(|error| if lacks_room(&error) { Ok(()) } else { Err(error) })
+            .or_else(|error| if is_out_of_space(&error) { Ok(()) } else { Err(error) })
     }
 
-    /// Gives spares back for a snapshot that has found no room, until one is committed.
-    pub(super) fn note_snapshot(
+    /// Deletes spare segments if a snapshot ran out of disk space, and allows new ones once a snapshot is committed.
+    pub(super) fn on_snapshot(
         &mut self,
         wal: &mut Log,
         directory: &Arc<Directory>,
-        outcome: Outcome,
+        outcome: SnapshotOutcome,
     ) {
         let mut segments = Vec::new();
         match outcome {
-            Outcome::Committed => self.reserve.snapshot_made(),
-            Outcome::NoRoom(bytes) => self.reserve.give_way(wal, bytes, &mut segments),
+            SnapshotOutcome::Committed => self.reserve.snapshot_completed(),
+            SnapshotOutcome::NoRoom(bytes) => {
+                self.reserve.yield_to_snapshot(wal, bytes, &mut segments)
+            }
         }
         self.remove(directory, segments);
     }
 
-    /// The log has begun a segment. At the end of a period, gives back the spares that were not needed in it.
-    pub(super) fn note_segment(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.unused = self.unused.min(count(wal));
-        if self.period_left == 0 {
-            self.give_back(wal, directory, self.unused);
-            self.unused = count(wal);
-            self.period_left = count(wal) + wal.live_segments() as u64;
+    /// Counts a newly started segment. After each cycle through all files, deletes the spares that stayed unused.
+    pub(super) fn on_segment_started(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
+        self.idle_spares = self.idle_spares.min(spare_count(wal));
+        if self.segments_until_prune == 0 {
+            self.discard_surplus(wal, directory, self.idle_spares);
+            self.idle_spares = spare_count(wal);
+            self.segments_until_prune = spare_count(wal) + wal.live_segments() as u64;
         }
-        self.period_left -= 1;
+        self.segments_until_prune -= 1;
     }
 
-    /// The log is idle, and needs none of its spares.
-    pub(super) fn note_idle(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.give_back(wal, directory, count(wal));
-        self.unused = self.unused.min(count(wal));
+    /// Deletes surplus spare segments, because the log is idle.
+    pub(super) fn on_idle(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
+        self.discard_surplus(wal, directory, spare_count(wal));
+        self.idle_spares = self.idle_spares.min(spare_count(wal));
     }
 
-    /// Gives up the file on its way, notes where the log ends if that is new, and waits for the thread.
+    /// Cancels any segment creation, stores the log's `end` in the marker if given, and waits for the thread.
     pub(super) async fn close(
         &mut self,
         directory: &Arc<Directory>,
         end: Option<(BatchNumber, SegmentId)>,
     ) {
-        self.making = None;
+        self.pending = None;
         let directory = Arc::clone(directory);
         let noted = self.worker.run(move |marker| {
             let Some(end) = end else { return Ok(()) };
@@ -173,33 +175,34 @@ impl Spares {
         }
     }
 
-    fn order(&mut self, wal: &mut Log, directory: &Arc<Directory>, rest: Duration) {
+    fn start_creation(&mut self, wal: &mut Log, directory: &Arc<Directory>, pause: Duration) {
         let mut wanted = Vec::new();
         self.reserve.segments_wanted(wal, SystemClock.now(), &mut wanted);
         let Some(segment) = wanted.pop() else { return };
-        assert!(wanted.is_empty() && self.making.is_none(), "one file is made at a time");
-        let ((hurry, hurried), directory) = (mpsc::channel(), Arc::clone(directory));
-        let pace = Pace { rest, hurried };
+        assert!(wanted.is_empty() && self.pending.is_none(), "one file is made at a time");
+        let ((hurry, stop_zeroing), directory) = (mpsc::channel(), Arc::clone(directory));
+        let pace = ZeroingPace { pause, stop_zeroing };
         let check_room = self.options.check_room;
         let done = self.worker.post(move |marker| {
-            check_room(directory.path()).map_err(failed("create", &directory.segment(segment)))?;
+            check_room(directory.path())
+                .map_err(io_error("create", &directory.segment_path(segment)))?;
             create(&directory, marker, segment, &pace)
         });
-        self.making = Some(Making { segment, hurry, done });
+        self.pending = Some(PendingSegment { segment, stop_zeroing: hurry, done });
     }
 
-    async fn receive(&mut self, wal: &mut Log) -> Result<(), StorageError> {
-        let making = self.making.as_mut().expect("a file was ordered");
+    async fn await_creation(&mut self, wal: &mut Log) -> Result<(), StorageError> {
+        let making = self.pending.as_mut().expect("a file was ordered");
         let result = (&mut making.done).await.expect("no job panics");
-        self.finish(wal, result)
+        self.finish_creation(wal, result)
     }
 
-    fn finish(
+    fn finish_creation(
         &mut self,
         wal: &mut Log,
         result: Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let Making { segment, .. } = self.making.take().expect("a file was ordered");
+        let PendingSegment { segment, .. } = self.pending.take().expect("a file was ordered");
         if let Err(error) = &result {
             self.reserve.segment_failed(wal, segment, SystemClock.now());
             if !self.has_warned {
@@ -213,8 +216,8 @@ impl Spares {
     }
 
     /// Removes all but [`SPARES_KEPT`] of `unused` spares.
-    fn give_back(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
-        let segments: Vec<_> = (SPARES_KEPT..unused).map_while(|_| wal.give_back_spare()).collect();
+    fn discard_surplus(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
+        let segments: Vec<_> = (SPARES_KEPT..unused).map_while(|_| wal.discard_spare()).collect();
         self.remove(directory, segments);
     }
 
@@ -227,14 +230,14 @@ impl Spares {
     }
 }
 
-/// How a file is zeroed.
-struct Pace {
-    rest: Duration,
-    hurried: mpsc::Receiver<()>,
+/// Controls how fast a new segment file is zeroed.
+struct ZeroingPace {
+    pause: Duration,
+    stop_zeroing: mpsc::Receiver<()>,
 }
 
-/// The log's spares. The room in its head is less than a segment.
-fn count(wal: &Log) -> u64 {
+/// Returns the number of spare segments. The current segment's free space is rounded away.
+fn spare_count(wal: &Log) -> u64 {
     wal.free_bytes() / wal.segment_bytes()
 }
 
@@ -242,17 +245,17 @@ fn create(
     directory: &Directory,
     marker: &mut Marker,
     segment: SegmentId,
-    pace: &Pace,
+    pace: &ZeroingPace,
 ) -> Result<(), StorageError> {
     if marker.segments.contains(&segment) {
-        // The last attempt made the file, and then found no room for the marker.
+        // A previous attempt created the segment, but ran out of disk space when listing it in the marker file.
         return marker.store(directory);
     }
-    let path = directory.segment(segment);
-    let temporary = temporary(&path);
-    if let Err(error) = fill(&temporary, marker.log_config().segment_bytes, pace) {
+    let path = directory.segment_path(segment);
+    let temporary = temp_path(&path);
+    if let Err(error) = write_zeros(&temporary, marker.log_config().segment_bytes, pace) {
         _ = fs::remove_file(&temporary);
-        return Err(failed("create", &path)(error));
+        return Err(io_error("create", &path)(error));
     }
     directory.rename(&temporary, &path)?;
     marker.segments.insert(segment);
@@ -263,18 +266,18 @@ fn create(
 fn remove(directory: &Directory, marker: &mut Marker, segments: Vec<SegmentId>) -> Vec<SegmentId> {
     marker.segments.retain(|segment| !segments.contains(segment));
     let stored = marker.store(directory);
-    if stored.as_ref().is_err_and(lacks_room) {
+    if stored.as_ref().is_err_and(is_out_of_space) {
         marker.segments.extend(&segments);
         return segments;
     }
-    let remove = |&segment| directory.remove(&directory.segment(segment));
+    let remove = |&segment| directory.remove(&directory.segment_path(segment));
     if let Err(error) = stored.and_then(|()| segments.iter().try_for_each(remove)) {
         tracing::warn!("spare segments stay until the next start: {error}");
     }
     Vec::new()
 }
 
-fn fill(path: &Path, length: u64, pace: &Pace) -> io::Result<()> {
+fn write_zeros(path: &Path, length: u64, pace: &ZeroingPace) -> io::Result<()> {
     let file = File::create(path)?;
     let is_allocated = match fallocate(&file, FallocateFlags::empty(), 0, length) {
         Err(Errno::OPNOTSUPP) => false,
@@ -282,13 +285,14 @@ fn fill(path: &Path, length: u64, pace: &Pace) -> io::Result<()> {
     };
     // Without direct I/O the zeros go through the page cache, which is only slower.
     _ = fcntl_setfl(&file, OFlags::DIRECT);
-    let memory = vec![0; SLICE_BYTES + BLOCK];
-    let zeros = &memory[memory.as_ptr().align_offset(BLOCK)..][..SLICE_BYTES];
-    let mut rest = pace.rest;
-    for offset in (0..length).step_by(SLICE_BYTES) {
-        let count = usize::try_from(length - offset).map_or(SLICE_BYTES, |it| it.min(SLICE_BYTES));
+    let memory = vec![0; ZEROING_CHUNK_BYTES + BLOCK];
+    let zeros = &memory[memory.as_ptr().align_offset(BLOCK)..][..ZEROING_CHUNK_BYTES];
+    let mut rest = pace.pause;
+    for offset in (0..length).step_by(ZEROING_CHUNK_BYTES) {
+        let count = usize::try_from(length - offset)
+            .map_or(ZEROING_CHUNK_BYTES, |it| it.min(ZEROING_CHUNK_BYTES));
         file.write_all_at(&zeros[..count], offset)?;
-        match pace.hurried.recv_timeout(rest) {
+        match pace.stop_zeroing.recv_timeout(rest) {
             Ok(()) if is_allocated => break,
             Ok(()) => rest = Duration::ZERO,
             Err(RecvTimeoutError::Timeout) => {}

@@ -1,4 +1,4 @@
-//! Entries in a file without a name, which the kernel removes once it is closed or its process ends.
+//! Stores log entries in an unlinked file, which the kernel frees when it is closed or the process ends.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -12,16 +12,16 @@ use sunstar_raft::Entry;
 use sunstar_wal::EntryRecord;
 
 use super::contents::{decode_entry, encode_entry};
-use super::directory::{Directory, damaged, failed};
+use super::directory::{Directory, damaged_error, io_error};
 use super::worker::Worker;
 use crate::parts::{CHUNK_BYTES_MAX, Spill, StorageError};
-use crate::protocol::codec::{Put, Reader};
+use crate::protocol::codec::{PutFields, Reader};
 
 pub(super) struct SpillFile {
     worker: Worker<()>,
     /// The name that the file had, for errors.
     path: PathBuf,
-    /// `None` only while this is dropped.
+    /// The open file. `None` only during `drop`.
     file: Option<Arc<File>>,
     blocks: Vec<Block>,
 }
@@ -29,14 +29,14 @@ pub(super) struct SpillFile {
 /// Entries that are written and read together.
 #[derive(Clone, Copy)]
 struct Block {
-    first: Index,
+    first_index: Index,
     offset: u64,
     bytes: usize,
     checksum: u32,
 }
 
 impl SpillFile {
-    /// `path` must be a name that a start removes, in case the process ends before it does so itself.
+    /// Creates a file and unlinks it. `path` must be a name that startup cleans up, in case of a crash in between.
     pub(super) async fn create(
         directory: Arc<Directory>,
         worker: Worker<()>,
@@ -47,26 +47,26 @@ impl SpillFile {
             let _lock = directory;
             File::create_new(&name).and_then(|file| fs::remove_file(&name).map(|()| file))
         });
-        let file = Some(Arc::new(created.await.map_err(failed("create", &path))?));
+        let file = Some(Arc::new(created.await.map_err(io_error("create", &path))?));
         Ok(Self { worker, path, file, blocks: Vec::new() })
     }
 
-    pub(super) async fn fill(&mut self, entries: Vec<Entry>) -> Result<(), StorageError> {
+    pub(super) async fn write_entries(&mut self, entries: Vec<Entry>) -> Result<(), StorageError> {
         let (mut entries, mut offset) = (entries.into_iter().peekable(), 0);
-        while let Some(first) = entries.peek().map(|entry| entry.index) {
+        while let Some(first_index) = entries.peek().map(|entry| entry.index) {
             let mut bytes = Vec::new();
             while let Some(entry) = entries.next_if(|_| bytes.len() < CHUNK_BYTES_MAX) {
                 encode(&entry, &mut bytes);
             }
             let (file, block) = (
                 self.file(),
-                Block { first, offset, bytes: bytes.len(), checksum: crc32c(&bytes) },
+                Block { first_index, offset, bytes: bytes.len(), checksum: crc32c(&bytes) },
             );
             // Without the sync, the kernel would later write all blocks at once, and hold up the log.
             let written = self
                 .worker
                 .run(move |()| file.write_all_at(&bytes, offset).and_then(|()| file.sync_data()));
-            written.await.map_err(failed("write", &self.path))?;
+            written.await.map_err(io_error("write", &self.path))?;
             offset += block.bytes as u64;
             self.blocks.push(block);
         }
@@ -83,25 +83,28 @@ impl Spill for SpillFile {
         &self,
         from: Index,
     ) -> Pin<Box<dyn Future<Output = Result<Vec<Entry>, StorageError>> + '_>> {
-        let (file, block) =
-            (self.file(), self.blocks[self.blocks.partition_point(|it| it.first <= from) - 1]);
+        let (file, block) = (
+            self.file(),
+            self.blocks[self.blocks.partition_point(|it| it.first_index <= from) - 1],
+        );
         Box::pin(async move {
             let read = self.worker.run(move |()| {
                 let mut bytes = vec![0; block.bytes];
                 file.read_exact_at(&mut bytes, block.offset).map(|()| bytes)
             });
-            let bytes = read.await.map_err(failed("read", &self.path))?;
+            let bytes = read.await.map_err(io_error("read", &self.path))?;
             if crc32c(&bytes) != block.checksum {
-                return Err(damaged(&self.path, "a block has a wrong checksum"));
+                return Err(damaged_error(&self.path, "a block has a wrong checksum"));
             }
             let mut reader = Reader(&bytes);
-            let entries = (block.first.0..).map_while(|index| decode(Index(index), &mut reader));
+            let entries =
+                (block.first_index.0..).map_while(|index| decode(Index(index), &mut reader));
             Ok(entries.filter(|entry| entry.index >= from).collect())
         })
     }
 }
 
-/// Closing frees the file's blocks, which would hold up the executor.
+/// Closes the file on the worker thread, because freeing its blocks would stall the executor.
 impl Drop for SpillFile {
     fn drop(&mut self) {
         let file = self.file.take();

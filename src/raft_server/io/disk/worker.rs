@@ -28,7 +28,7 @@ impl<S: Send + 'static> Worker<S> {
         Ok(Self { jobs })
     }
 
-    /// Queues a job, which runs whether or not anybody waits. What it has captured is dropped before its result is sent.
+    /// Queues a job, which runs even if its result is not awaited. Its captures are dropped before the result is sent.
     pub(super) fn post<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut S) -> T + Send + 'static,

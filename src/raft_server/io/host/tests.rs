@@ -9,16 +9,16 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::io::runtime::is_on_epoll;
-use crate::io::tests::{PATIENCE, Reserved, run, until};
+use crate::io::tests::{ReservedPort, TEST_TIMEOUT, run, wait_until};
 use crate::{
     BoxError, GroupConfig, GroupId, Handle, Members, NodeId, Position, Reason, StateMachine,
 };
 
-/// Keeps every command's bytes, and answers with their number so far.
+/// A state machine that appends each command's bytes, and returns their total length.
 #[derive(Default)]
-struct Journal(Vec<u8>);
+struct AppendMachine(Vec<u8>);
 
-impl StateMachine for Journal {
+impl StateMachine for AppendMachine {
     type Output = usize;
 
     fn apply(&mut self, command: &[u8], _: Position) -> usize {
@@ -37,50 +37,54 @@ impl StateMachine for Journal {
     }
 }
 
-/// What a host keeps from one start to the next.
-struct Site {
+/// A test host's ID, port and directory, which persist across restarts.
+struct TestNode {
     node: NodeId,
-    port: Reserved,
-    parent: TempDir,
+    port: ReservedPort,
+    temp_dir: TempDir,
 }
 
-impl Site {
+impl TestNode {
     fn new(node: u16) -> Self {
-        Self { node: NodeId(node.into()), port: Reserved::new(), parent: TempDir::new().unwrap() }
+        Self {
+            node: NodeId(node.into()),
+            port: ReservedPort::new(),
+            temp_dir: TempDir::new().unwrap(),
+        }
     }
 
     fn config(&self) -> HostConfig {
         let mut config = HostConfig::new(self.node, self.port.address);
-        config.request_timeout = PATIENCE;
+        config.request_timeout = TEST_TIMEOUT;
         config
     }
 
     fn io(&self) -> IoConfig {
-        self.parent.path().join("data").into()
+        self.temp_dir.path().join("data").into()
     }
 
-    fn spawn(&self, group: &GroupConfig) -> Handle<Journal> {
+    fn spawn(&self, group: &GroupConfig) -> Handle<AppendMachine> {
         self.spawn_on(IoBackend::Auto, group)
     }
 
-    fn spawn_on(&self, backend: IoBackend, group: &GroupConfig) -> Handle<Journal> {
+    fn spawn_on(&self, backend: IoBackend, group: &GroupConfig) -> Handle<AppendMachine> {
         let host = HostHandle::spawn(self.config(), IoConfig { backend, ..self.io() }).unwrap();
-        host.start(group.clone(), Journal::default).wait().unwrap()
+        host.start(group.clone(), AppendMachine::default).wait().unwrap()
     }
 }
 
-fn group_of<'a>(sites: impl IntoIterator<Item = &'a Site>) -> GroupConfig {
+fn group_of<'a>(sites: impl IntoIterator<Item = &'a TestNode>) -> GroupConfig {
     let members = sites.into_iter().map(|site| (site.node, site.port.address));
     GroupConfig::new(GroupId(1), Members::new(members))
 }
 
-fn contents(server: &Handle<Journal>) -> Vec<u8> {
+fn contents(server: &Handle<AppendMachine>) -> Vec<u8> {
     server.read(|journal| journal.0.clone()).wait().unwrap()
 }
 
 #[test]
 fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart() {
-    let sites = [1, 2, 3].map(Site::new);
+    let sites = [1, 2, 3].map(TestNode::new);
     let group = group_of(&sites);
     let servers = sites.each_ref().map(|site| site.spawn(&group));
     for server in &servers {
@@ -128,16 +132,16 @@ fn three_hosts_take_commands_from_threads_and_tokio_and_keep_them_over_a_restart
 }
 
 #[test]
-fn hosts_on_both_back_ends_form_a_group_and_change_places() {
+fn hosts_on_both_backends_form_a_group_and_swap_backends() {
     use IoBackend::{Auto, Epoll};
-    let sites = [1, 2].map(Site::new);
+    let sites = [1, 2].map(TestNode::new);
     let (group, mut expected) = (group_of(&sites), Vec::<u8>::new());
     for backends in [[Epoll, Auto], [Auto, Epoll]] {
         let servers = [0, 1].map(|it| sites[it].spawn_on(backends[it], &group));
         for (byte, server) in (1..).zip(&servers) {
             server.ready().wait().unwrap();
             assert!(contents(server) == expected);
-            // More than a socket takes at once.
+            // The command is larger than a socket accepts in one write.
             let command = vec![byte; 1 << 20];
             expected.extend(&command);
             assert_eq!(server.submit(command).wait().unwrap(), expected.len());
@@ -154,15 +158,15 @@ fn hosts_on_both_back_ends_form_a_group_and_change_places() {
 #[test]
 fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     use std::io::{Read, Write};
-    let sites = [1, 2].map(Site::new);
-    let authority = sunstar_test_authority::Authority::new(sites[0].parent.path(), "ca");
+    let sites = [1, 2].map(TestNode::new);
+    let authority = sunstar_test_authority::Authority::new(sites[0].temp_dir.path(), "ca");
     let own = authority.issue("own", &["127.0.0.1"]);
     let tls = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
     let servers =
         [(&sites[0], IoBackend::Auto), (&sites[1], IoBackend::Epoll)].map(|(site, backend)| {
             let io = IoConfig { backend, tls: Some(tls.clone()), ..site.io() };
             let host = HostHandle::spawn(site.config(), io).unwrap();
-            host.start(group_of(&sites), Journal::default).wait().unwrap()
+            host.start(group_of(&sites), AppendMachine::default).wait().unwrap()
         });
     servers[0].submit("secret").wait().unwrap();
     assert_eq!(contents(&servers[1]), b"secret");
@@ -178,14 +182,14 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
 
 /// Stops a host once its end mark covers `command`. Leaves its files as a kill would have, but with zeros in the log
 /// from that command on.
-fn kill_and_zero_from(site: &Site, server: &Handle<Journal>, command: &[u8]) {
+fn kill_and_zero_from(site: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
     let files = ["segment-0.log", "log-end", "raft-host"];
     let [segment, mark, marker] = files.map(|name| site.io().directory.join(name));
     let mut log = fs::read(&segment).unwrap();
     let at = log.windows(command.len()).position(|it| it == command).unwrap() / BLOCK * BLOCK;
-    let kept = SegmentView::of(SegmentId(0), &log[..at]).batches.len() as u64;
+    let kept = SegmentView::parse(SegmentId(0), &log[..at]).batches.len() as u64;
     let covers = |slot: &[u8]| u64::from_le_bytes(slot[32..40].try_into().unwrap()) > kept;
-    run(until(|| fs::read(&mark).unwrap().chunks(BLOCK).any(covers)));
+    run(wait_until(|| fs::read(&mark).unwrap().chunks(BLOCK).any(covers)));
     let killed = [mark, marker].map(|path| (fs::read(&path).unwrap(), path));
     server.host().stop().wait().unwrap();
     log[at..].fill(0);
@@ -196,7 +200,7 @@ fn kill_and_zero_from(site: &Site, server: &Handle<Journal>, command: &[u8]) {
 
 #[test]
 fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
-    let sites = [1, 2, 3].map(Site::new);
+    let sites = [1, 2, 3].map(TestNode::new);
     let group = group_of(&sites);
     let servers = sites.each_ref().map(|site| site.spawn(&group));
     for server in &servers {
@@ -224,8 +228,8 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
 }
 
 #[test]
-fn the_only_host_goes_on_without_its_logs_end_once_the_mark_is_deleted() {
-    let site = Site::new(1);
+fn a_sole_host_starts_after_tail_loss_if_its_mark_is_deleted() {
+    let site = TestNode::new(1);
     let server = site.spawn(&group_of([&site]));
     for command in ["kept", "lost command"] {
         server.submit(command).wait().unwrap();
@@ -240,11 +244,11 @@ fn the_only_host_goes_on_without_its_logs_end_once_the_mark_is_deleted() {
 
 #[test]
 fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
-    let site = Site::new(1);
+    let site = TestNode::new(1);
     run(async {
         for round in 1..=3 {
             let host = Host::open(site.config(), site.io()).await.unwrap();
-            let server = host.start(group_of([&site]), Journal::default).await.unwrap();
+            let server = host.start(group_of([&site]), AppendMachine::default).await.unwrap();
             assert_eq!(server.submit([0]).await.unwrap(), round);
             host.stop().await.unwrap();
             TcpListener::bind(site.port.address).unwrap();
@@ -254,7 +258,7 @@ fn a_host_in_the_callers_executor_frees_its_port_and_directory_when_it_stops() {
 
 #[test]
 fn a_wrong_setting_creates_nothing() {
-    let site = Site::new(1);
+    let site = TestNode::new(1);
     let refused = |change: fn(&mut HostConfig, &mut IoConfig), remedy: &str| {
         let (mut config, mut io) = (site.config(), site.io());
         change(&mut config, &mut io);
@@ -271,7 +275,7 @@ fn a_wrong_setting_creates_nothing() {
 
 #[test]
 fn a_directory_in_use_is_refused_and_leaves_the_port_free() {
-    let (first, second) = (Site::new(1), Site::new(1));
+    let (first, second) = (TestNode::new(1), TestNode::new(1));
     let host = HostHandle::spawn(first.config(), first.io()).unwrap();
     let error = HostHandle::spawn(second.config(), first.io()).unwrap_err();
     assert!(matches!(error, Error::Rejected(Reason::Storage(_))), "{error}");
@@ -280,13 +284,13 @@ fn a_directory_in_use_is_refused_and_leaves_the_port_free() {
 }
 
 #[test]
-fn a_spawned_host_has_a_named_thread_on_its_cpu_and_listens_where_it_is_told() {
-    let (site, elsewhere) = (Site::new(7), Reserved::new());
+fn a_spawned_host_honours_thread_name_cpu_and_listen_address() {
+    let (site, elsewhere) = (TestNode::new(7), ReservedPort::new());
     let allowed = sched_getaffinity(None).unwrap();
     let cpu = (0..CpuSet::MAX_CPU).rfind(|&cpu| allowed.is_set(cpu)).unwrap();
     let io = IoConfig { cpu: Some(cpu), listen: Some(elsewhere.address.to_string()), ..site.io() };
     let host = HostHandle::spawn(site.config(), io).unwrap();
-    let server = host.start(group_of([&site]), Journal::default).wait().unwrap();
+    let server = host.start(group_of([&site]), AppendMachine::default).wait().unwrap();
     let seen = server.read_stale(|_| (thread::current(), sched_getaffinity(None).unwrap()));
     let (thread, cpus) = seen.wait().unwrap();
     assert_eq!((thread.name(), cpus.count(), cpus.is_set(cpu)), (Some("raft-host-7"), 1, true));
@@ -297,7 +301,7 @@ fn a_spawned_host_has_a_named_thread_on_its_cpu_and_listens_where_it_is_told() {
 
 #[test]
 fn a_panic_of_the_state_machine_ends_the_host_and_answers_its_callers() {
-    let site = Site::new(1);
+    let site = TestNode::new(1);
     let server = site.spawn(&group_of([&site]));
     assert!(server.submit("panic").wait().unwrap_err().is_unknown());
     server.read_barrier().wait().unwrap_err();

@@ -2,18 +2,18 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-/// The longest name in the DNS, and the longest part of one. Source: RFC 1035, section 2.3.4.
+/// The length limit of a DNS name. Source: RFC 1035, section 2.3.4.
 const NAME_BYTES_MAX: usize = 253;
 const LABEL_BYTES_MAX: usize = 63;
 
 /// Checks that `address` is `host:port`, without resolving it. The error says what is wrong, and what is right.
 pub(super) fn check(address: &str) -> Result<(), String> {
-    check_parts(address).map_err(|flaw| {
+    check_host_and_port(address).map_err(|flaw| {
         format!("{flaw}: it must be a host and a port, such as db1:7000, 10.0.0.1:7000 or [fd00::1]:7000")
     })
 }
 
-fn check_parts(address: &str) -> Result<(), &'static str> {
+fn check_host_and_port(address: &str) -> Result<(), &'static str> {
     if address.contains(char::is_whitespace) {
         return Err("it has white space");
     }
@@ -32,7 +32,7 @@ fn check_parts(address: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Lets `0.0.0.0` pass: Linux dials it as this machine, so a group on one machine works with it.
+/// Rejects multicast and broadcast addresses. Allows `0.0.0.0`, which Linux dials as the local machine.
 fn check_ip(ip: IpAddr) -> Result<(), &'static str> {
     if ip.is_multicast() || matches!(ip, IpAddr::V4(ip) if ip.is_broadcast()) {
         return Err("its IP address is not that of one machine");
@@ -41,7 +41,7 @@ fn check_ip(ip: IpAddr) -> Result<(), &'static str> {
 }
 
 fn check_name(name: &str) -> Result<(), &'static str> {
-    // Names of containers have underscores.
+    // Allow underscores, which occur in container names.
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
@@ -49,7 +49,7 @@ fn check_name(name: &str) -> Result<(), &'static str> {
     if name.len() > NAME_BYTES_MAX || !name.split('.').all(is_label) {
         return Err("its host is no valid name");
     }
-    // The resolver would take `10.0.1` for 10.0.0.1. A container's ID may have only digits.
+    // Reject dotted numbers, since the resolver reads `10.0.1` as 10.0.0.1. Plain digits may be a container ID.
     if name.contains('.') && name.split('.').all(is_number) {
         return Err("its host is no valid IPv4 address");
     }

@@ -13,7 +13,7 @@ use super::socket::Socket;
 #[cfg(feature = "tls")]
 use crate::{api::members::Address, io::tls::Session};
 
-/// Carries the bytes of `wire`. After a write that took nothing, the next one must offer the same bytes first.
+/// A byte stream over TCP or TLS. After a write that accepted nothing, the next must start with the same bytes.
 pub(super) struct Channel {
     pub socket: Socket,
     /// A session whose handshake is complete.
@@ -30,7 +30,7 @@ impl Channel {
         }
     }
 
-    /// Passes what has arrived to `consume`: no bytes if the other end has closed.
+    /// Passes received bytes to `consume`, or an empty slice if the peer has closed the connection.
     pub(super) fn poll_read<T>(
         &self,
         context: &mut Context<'_>,
@@ -47,7 +47,7 @@ impl Channel {
         self.socket.poll_read(context, consume)
     }
 
-    /// Writes what the socket takes at once, and returns the number of bytes. An error will come again.
+    /// Writes without blocking, and returns the number of bytes written. An error yields 0, and recurs on the next write.
     pub(super) fn write(&self, slices: &[IoSlice<'_>]) -> usize {
         #[cfg(feature = "tls")]
         if let Some(session) = &self.session {
@@ -80,7 +80,7 @@ impl Channel {
         std::future::poll_fn(|context| {
             loop {
                 ready!(session.poll_flush(|it| socket.poll_write(context, it)))
-                    .map_err(Fault::of_io)?;
+                    .map_err(Fault::from_io)?;
                 if !session.is_handshaking() {
                     return Poll::Ready(Ok(()));
                 }
@@ -88,9 +88,9 @@ impl Channel {
                     Ok(true) => {}
                     Ok(false) => return Poll::Ready(Err(Fault::Closed)),
                     Err(error) => {
-                        // The alert tells the other end why, if the socket takes it.
+                        // Try to send the TLS alert, so that the peer learns why the handshake failed.
                         _ = session.poll_flush(|it| socket.write(it).into());
-                        return Poll::Ready(Err(Fault::of_io(error)));
+                        return Poll::Ready(Err(Fault::from_io(error)));
                     }
                 }
             }
@@ -99,11 +99,11 @@ impl Channel {
         Ok(Self { socket, session: Some(session.into()) })
     }
 
-    /// Checks that the other end may call itself `address`.
-    pub(super) fn check_name(&self, address: &Address) -> Result<(), Fault> {
+    /// Checks that the peer's certificate is valid for `address`.
+    pub(super) fn check_peer_name(&self, address: &Address) -> Result<(), Fault> {
         self.session
             .as_ref()
-            .map_or(Ok(()), |it| it.borrow().check_name(address))
+            .map_or(Ok(()), |it| it.borrow().check_peer_name(address))
             .map_err(Fault::Refused)
     }
 }

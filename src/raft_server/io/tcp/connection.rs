@@ -5,7 +5,7 @@ use std::io;
 use std::task::{Context, Poll, Waker, ready};
 
 use super::channel::Channel;
-use super::queues::Backlog;
+use super::queues::SendQueue;
 use super::wire::{Greeting, Packet};
 use crate::api::members::Address;
 use crate::io::runtime::{Task, spawn};
@@ -15,22 +15,22 @@ use crate::io::runtime::{Task, spawn};
 pub(super) struct Connection {
     /// The address that this host dialled, or `None` if the other end did.
     pub dialled: Option<Address>,
-    /// Empty while the dial or the TLS handshake is in flight.
+    /// The byte stream. Empty while the dial or the TLS handshake is in flight.
     pub channel: OnceCell<Channel>,
-    /// Empty until the other end has greeted.
+    /// The peer's greeting, once received.
     pub peer: OnceCell<Greeting>,
-    /// The sweeps since the socket was connected.
+    /// The number of one-second sweeps since the socket connected.
     pub age: Cell<u32>,
-    /// The sweeps since something was sent or received.
+    /// The number of one-second sweeps since data was last sent or received.
     pub idle: Cell<u32>,
-    /// The sweeps since the certificates with which the connection began were replaced.
+    /// The number of one-second sweeps since this connection's certificates were replaced.
     #[cfg(feature = "tls")]
     pub outdated: Cell<Option<u32>>,
-    /// Whether the goodbye is queued or sent. No route leads here from then on.
+    /// Whether the closing packet is queued or sent, after which no frames are routed to this connection.
     pub has_said_goodbye: Cell<bool>,
     pub has_heard_goodbye: Cell<bool>,
-    pub backlog: RefCell<Backlog>,
-    /// The writing task, while the backlog is empty.
+    pub backlog: RefCell<SendQueue>,
+    /// Wakes the writing task, which sleeps while the backlog is empty.
     writer: Cell<Option<Waker>>,
     /// The reading and the writing task. Dropping them cancels them.
     tasks: RefCell<Vec<Task<()>>>,
@@ -55,7 +55,7 @@ impl Connection {
         }
     }
 
-    /// Takes the open channel, and puts this host's greeting before the frames that have waited for it.
+    /// Attaches the connected stream, and queues this host's greeting ahead of the pending frames.
     pub(super) fn attach(&self, channel: Channel, own: &Greeting) -> &Channel {
         let mut backlog = self.backlog.borrow_mut();
         let frames = backlog.take();
@@ -70,7 +70,7 @@ impl Connection {
         let is_first = backlog.is_empty();
         backlog.push(packet);
         if let (true, Some(channel)) = (is_first, self.channel.get()) {
-            let count = backlog.offer(|slices| channel.write(slices));
+            let count = backlog.with_slices(|slices| channel.write(slices));
             backlog.advance(count);
             if !backlog.is_empty() {
                 self.wake_writer();
@@ -78,13 +78,13 @@ impl Connection {
         }
     }
 
-    /// Writes the backlog whenever there is one. Completes once both ends have said goodbye.
+    /// Writes queued packets to the socket. Completes once both sides have sent their closing packet.
     pub(super) fn poll_write(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let channel = self.channel.get().expect("the writing task begins after the dial");
         let mut backlog = self.backlog.borrow_mut();
         while !backlog.is_empty() {
-            let count = ready!(backlog.offer(|slices| channel.poll_write(context, slices)))?;
-            // On a slow link, one frame can take longer than a connection may be idle.
+            let count = ready!(backlog.with_slices(|slices| channel.poll_write(context, slices)))?;
+            // Count partial writes as activity, because on a slow link one frame can outlast the idle timeout.
             self.idle.set(0);
             backlog.advance(count);
         }

@@ -1,4 +1,4 @@
-//! Why connections end, and how that gets into the log without flooding it.
+//! Connection failures, and their rate-limited logging.
 
 use std::io;
 use std::mem::{Discriminant, discriminant};
@@ -7,18 +7,18 @@ use super::queues::QUEUE_BYTES_MAX;
 use super::wire::WireError;
 use crate::api::members::Address;
 
-/// The most lines between two calls of [`FaultLog::forget`].
-const LINES_MAX: usize = 64;
+/// The most log lines between two calls of [`FaultLog::reset`].
+const LOG_LINES_MAX: usize = 64;
 
 /// Why frames may be lost.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
     #[error("cannot accept a connection: {0}")]
-    Accept(io::Error),
+    AcceptFailed(io::Error),
     #[error("cannot connect: {0}")]
-    Connect(io::Error),
+    ConnectFailed(io::Error),
     #[error("the connection broke: {0}")]
-    Broken(io::Error),
+    ConnectionBroken(io::Error),
     #[error("the connection is refused: {0}")]
     Refused(io::Error),
     #[error("the other end has closed the connection")]
@@ -26,44 +26,45 @@ pub(super) enum Fault {
     #[error("the other end has restarted")]
     Restarted,
     #[error("the other end does not greet: it hangs, or is no Raft host")]
-    Silent,
+    GreetingTimeout,
     #[error("frames are dropped, because {} MiB wait to be sent", QUEUE_BYTES_MAX >> 20)]
     Overflow,
     #[error(transparent)]
-    Wire(#[from] WireError),
+    Protocol(#[from] WireError),
 }
 
 impl Fault {
-    /// Tells the refusal of a certificate, by either end, from other errors of a connection.
-    pub(super) fn of_io(error: io::Error) -> Self {
+    /// Converts an I/O error, distinguishing a rejected certificate from other connection failures.
+    pub(super) fn from_io(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::PermissionDenied {
             Self::Refused(error)
         } else {
-            Self::Broken(error)
+            Self::ConnectionBroken(error)
         }
     }
 }
 
-/// Logs each kind of fault once for each peer. All strangers count as one peer.
+/// Logs each kind of fault once per peer. All unidentified remotes count as one peer.
 #[derive(Default)]
 pub(super) struct FaultLog {
-    logged: Vec<(Kind, Option<Address>)>,
+    logged: Vec<(FaultKind, Option<Address>)>,
 }
 
-type Kind = (Discriminant<Fault>, Option<Discriminant<WireError>>);
+type FaultKind = (Discriminant<Fault>, Option<Discriminant<WireError>>);
 
 impl FaultLog {
-    /// Returns whether the fault is news, and was logged. `remote` names a stranger.
-    pub(super) fn note(
+    /// Logs the fault unless it is a repeat, and returns whether it did. `remote` names an unidentified peer.
+    pub(super) fn log_once(
         &mut self,
         fault: &Fault,
         own: &Address,
         peer: Option<&Address>,
         remote: &str,
     ) -> bool {
-        let wire = if let Fault::Wire(error) = fault { Some(discriminant(error)) } else { None };
+        let wire =
+            if let Fault::Protocol(error) = fault { Some(discriminant(error)) } else { None };
         let key = ((discriminant(fault), wire), peer.cloned());
-        if self.logged.len() == LINES_MAX || self.logged.contains(&key) {
+        if self.logged.len() == LOG_LINES_MAX || self.logged.contains(&key) {
             return false;
         }
         self.logged.push(key);
@@ -77,7 +78,7 @@ impl FaultLog {
     }
 
     /// Lets each fault be logged once more.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.logged.clear();
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A host dials when it has a frame and no connection. The other end answers on the same connection, since the greeting
 //! tells it the dialler's address. If both dial at once, the dial of the lower address stays. A connection that is not
-//! needed ends by a goodbye in each direction, so no frame is lost and nothing is reported.
+//! needed ends with a `Goodbye` packet in each direction, so no frame is lost and nothing is reported.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,56 +15,57 @@ use super::connection::Connection;
 use super::faults::{Fault, FaultLog};
 use super::queues::Inbox;
 use super::socket::{Listener, Socket};
-use super::wire::{Decoder, Greeting, Item, Packet, WireError};
+use super::wire::{Decoded, Decoder, Greeting, Packet, WireError};
 use crate::api::members::Address;
 use crate::io::timers::sleep;
 #[cfg(feature = "tls")]
 use crate::io::tls::Certificates;
 use crate::parts::{Arrival, FRAME_BYTES_MAX};
 
-/// Timeouts count sweeps, so that no frame reads a clock, and a pause of this host is not held against its peers.
+/// The interval of timeout checks. Timeouts count these sweeps, so frames need no clock reads, and a local pause does
+/// not time peers out.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the other end may take to greet.
-pub(super) const GREETING_SWEEPS: u32 = 5;
-/// How long a connection may be unused. The other end then has as long again to answer the goodbye.
-pub(super) const IDLE_SWEEPS: u32 = 60;
-/// How long the log says nothing more of a fault.
-const QUIET_SWEEPS: u32 = 60;
-/// The most connections that have not greeted. Strangers must not use up the files that the storage needs.
-const UNGREETED_MAX: usize = 128;
-/// The pause before the next accept, if one has failed or too many have not greeted.
+/// The timeout for the peer's greeting, in one-second sweeps.
+pub(super) const GREETING_TIMEOUT_SECS: u32 = 5;
+/// The idle timeout, in one-second sweeps. The peer then has the same time to acknowledge the close.
+pub(super) const IDLE_TIMEOUT_SECS: u32 = 60;
+/// How long repeats of a logged fault are suppressed, in one-second sweeps.
+const LOG_MUTE_SECS: u32 = 60;
+/// The limit on connections without a greeting, so that unknown clients cannot exhaust the file descriptors.
+const PENDING_GREETINGS_MAX: usize = 128;
+/// The delay before accepting again after an error, or while too many connections have sent no greeting.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// After this many bytes a reader lets the executor poll its other I/O.
-const BURST_BYTES: usize = 1 << 20;
+const READ_YIELD_BYTES: usize = 1 << 20;
 
-pub(super) struct Links {
-    own: Greeting,
-    /// With certificates, every connection has TLS.
+pub(super) struct ConnectionPool {
+    greeting: Greeting,
+    /// The TLS certificates. If set, every connection uses TLS.
     #[cfg(feature = "tls")]
     pub certificates: Option<Certificates>,
     /// The open connections, oldest first.
     pub connections: RefCell<Vec<Rc<Connection>>>,
-    /// The connection for each address: an open one that has not said goodbye. Aliases may share one.
+    /// The connection that carries frames to each address. Never a closing one. Aliases may share a connection.
     routes: RefCell<BTreeMap<Address, Rc<Connection>>>,
     pub inbox: RefCell<Inbox>,
     log: RefCell<FaultLog>,
-    sweeps: Cell<u32>,
-    /// Set once the ports are shut, after which each accept fails.
+    sweep_count: Cell<u32>,
+    /// Whether the listening sockets have been shut down, after which every accept fails.
     pub is_closing: Cell<bool>,
 }
 
-impl Links {
-    pub(super) fn new(own: Greeting) -> Self {
-        let (connections, routes, inbox, log, sweeps, is_closing) = Default::default();
+impl ConnectionPool {
+    pub(super) fn new(greeting: Greeting) -> Self {
+        let (connections, routes, inbox, log, sweep_count, is_closing) = Default::default();
         Self {
-            own,
+            greeting,
             #[cfg(feature = "tls")]
             certificates: None,
             connections,
             routes,
             inbox,
             log,
-            sweeps,
+            sweep_count,
             is_closing,
         }
     }
@@ -76,7 +77,7 @@ impl Links {
         }
         let route = self.routes.borrow().get(to).cloned();
         let connection = route.unwrap_or_else(|| self.find_route(to));
-        if !connection.backlog.borrow().has_room(&frame) {
+        if !connection.backlog.borrow().has_capacity(&frame) {
             return self.drop_frame(to, &Fault::Overflow);
         }
         connection.send(Packet::frame(frame));
@@ -86,7 +87,7 @@ impl Links {
     pub(super) async fn listen(self: Rc<Self>, listener: Listener) {
         loop {
             while self.select(|it| it.dialled.is_none() && it.peer.get().is_none()).len()
-                >= UNGREETED_MAX
+                >= PENDING_GREETINGS_MAX
             {
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -98,30 +99,31 @@ impl Links {
                     connection.spawn(self.clone().serve(connection.clone(), socket));
                 }
                 Err(error) => {
-                    self.note(&Fault::Accept(error), None, "unknown");
+                    self.log_fault(&Fault::AcceptFailed(error), None, "unknown");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
     }
 
-    /// Ends the connections that do not greet, or are not used. It is called every [`SWEEP_INTERVAL`].
-    pub(super) fn sweep(&self) {
-        self.sweeps.update(|sweeps| (sweeps + 1) % QUIET_SWEEPS);
-        if self.sweeps.get() == 0 {
-            self.log.borrow_mut().forget();
+    /// Closes idle connections and those whose greeting has timed out. Called every [`SWEEP_INTERVAL`].
+    pub(super) fn sweep_timeouts(&self) {
+        self.sweep_count.update(|sweeps| (sweeps + 1) % LOG_MUTE_SECS);
+        if self.sweep_count.get() == 0 {
+            self.log.borrow_mut().reset();
         }
         #[cfg(feature = "tls")]
-        self.renew();
+        self.renew_certificates();
         for connection in self.select(|it| it.channel.get().is_some()) {
             connection.age.update(|age| age.saturating_add(1));
             connection.idle.update(|idle| idle + 1);
-            if connection.peer.get().is_none() && connection.age.get() > GREETING_SWEEPS {
-                self.fail(&connection, &Fault::Silent);
-            } else if connection.idle.get() > IDLE_SWEEPS && connection.has_said_goodbye.get() {
+            if connection.peer.get().is_none() && connection.age.get() > GREETING_TIMEOUT_SECS {
+                self.fail(&connection, &Fault::GreetingTimeout);
+            } else if connection.idle.get() > IDLE_TIMEOUT_SECS && connection.has_said_goodbye.get()
+            {
                 self.close(&connection);
-            } else if connection.idle.get() > IDLE_SWEEPS {
-                self.retire(&connection);
+            } else if connection.idle.get() > IDLE_TIMEOUT_SECS {
+                self.begin_close(&connection);
             }
         }
     }
@@ -133,7 +135,7 @@ impl Links {
         }
     }
 
-    /// Takes the newest connection whose other end has this address, or else dials.
+    /// Returns the newest connection to `address`, or opens a new one if there is none.
     fn find_route(self: &Rc<Self>, to: &Address) -> Rc<Connection> {
         let known = self.select(|it| it.peer_address() == Some(to) && !it.has_said_goodbye.get());
         let connection = known.last().cloned().unwrap_or_else(|| self.add(Some(to.clone())));
@@ -147,7 +149,7 @@ impl Links {
     async fn dial(self: Rc<Self>, connection: Rc<Connection>, to: Address) {
         match Socket::connect(to.as_str()).await {
             Ok(socket) => self.serve(connection, socket).await,
-            Err(error) => self.fail(&connection, &Fault::Connect(error)),
+            Err(error) => self.fail(&connection, &Fault::ConnectFailed(error)),
         }
     }
 
@@ -156,19 +158,19 @@ impl Links {
         #[cfg(feature = "tls")]
         let channel = match self.open_channel(&connection, socket).await {
             Ok(channel) => channel,
-            Err(fault) => return self.fail_at(&connection, &fault, &remote),
+            Err(fault) => return self.fail_with_remote(&connection, &fault, &remote),
         };
         #[cfg(not(feature = "tls"))]
         let channel = Channel::plain(socket);
-        let channel = connection.attach(channel, &self.own);
+        let channel = connection.attach(channel, &self.greeting);
         connection.spawn(self.clone().write(connection.clone()));
         if let Err(fault) = self.read(&connection, channel).await {
-            self.fail_at(&connection, &fault, &remote);
+            self.fail_with_remote(&connection, &fault, &remote);
         }
     }
 
     async fn write(self: Rc<Self>, connection: Rc<Connection>) {
-        // An error is the reader's to report, after the last frames of the other end.
+        // Leave errors to the reading task, which reports them after delivering the peer's last frames.
         _ = poll_fn(|context| connection.poll_write(context)).await;
         if connection.has_heard_goodbye.get() {
             self.close(&connection);
@@ -177,17 +179,17 @@ impl Links {
         }
     }
 
-    /// Delivers what arrives, until the other end says goodbye.
+    /// Delivers incoming frames until the peer sends its closing packet.
     async fn read(&self, connection: &Rc<Connection>, channel: &Channel) -> Result<(), Fault> {
         let (mut decoder, mut items, mut burst) = (Decoder::default(), Vec::new(), 0);
         loop {
-            poll_fn(|context| self.inbox.borrow_mut().poll_room(context)).await;
+            poll_fn(|context| self.inbox.borrow_mut().poll_capacity(context)).await;
             let mut decode = |mut bytes: &[u8]| {
                 if bytes.is_empty() {
                     return Err(Fault::Closed);
                 }
                 burst += bytes.len();
-                while !bytes.is_empty() && items.last() != Some(&Item::Goodbye) {
+                while !bytes.is_empty() && items.last() != Some(&Decoded::Goodbye) {
                     items.extend(decoder.next(&mut bytes)?);
                 }
                 Ok(())
@@ -196,30 +198,30 @@ impl Links {
             connection.idle.set(0);
             for item in items.drain(..) {
                 match item {
-                    Item::Greeting(greeting) => {
+                    Decoded::Greeting(greeting) => {
                         #[cfg(feature = "tls")]
-                        channel.check_name(&greeting.address)?;
-                        self.greeted(connection, greeting);
+                        channel.check_peer_name(&greeting.address)?;
+                        self.handle_greeting(connection, greeting);
                     }
-                    Item::Frame(frame) => self.inbox.borrow_mut().push(Arrival::Frame(frame)),
-                    Item::Goodbye => {
+                    Decoded::Frame(frame) => self.inbox.borrow_mut().push(Arrival::Frame(frame)),
+                    Decoded::Goodbye => {
                         connection.has_heard_goodbye.set(true);
-                        self.retire(connection);
+                        self.begin_close(connection);
                         connection.wake_writer();
                         return Ok(());
                     }
                 }
             }
-            result.map_err(Fault::of_io)??;
-            if burst >= BURST_BYTES {
+            result.map_err(Fault::from_io)??;
+            if burst >= READ_YIELD_BYTES {
                 burst = 0;
                 sleep(Duration::ZERO).await;
             }
         }
     }
 
-    fn greeted(&self, connection: &Rc<Connection>, greeting: Greeting) {
-        // A machine that lost its power has closed nothing.
+    fn handle_greeting(&self, connection: &Rc<Connection>, greeting: Greeting) {
+        // Close the connections from before the peer's restart, which stay open if it lost power.
         let is_earlier =
             |peer: &Greeting| peer.address == greeting.address && peer.life != greeting.life;
         for earlier in self.select(|it| it.peer.get().is_some_and(is_earlier)) {
@@ -231,23 +233,27 @@ impl Links {
         }
         let rival = self.routes.borrow().get(address).filter(|it| it.dialled.is_some()).cloned();
         match rival {
-            // The other end has seen no greeting of a dial in flight, which may never get through.
+            // Prefer the accepted connection, because the peer has not seen this host's pending dial, which may never
+            // succeed.
             Some(rival) if rival.channel.get().is_none() => {
                 self.close(&rival);
                 rival.backlog.borrow_mut().take().into_iter().for_each(|it| connection.send(it));
             }
-            // Both have dialled at once. If this host's dial is older, the other end has given it up.
-            Some(rival) if rival.age.get() <= GREETING_SWEEPS && self.own.address <= *address => {
+            // Both hosts dialled at once, and the lower address wins. An old dial loses, because the peer has abandoned it.
+            Some(rival)
+                if rival.age.get() <= GREETING_TIMEOUT_SECS
+                    && self.greeting.address <= *address =>
+            {
                 return;
             }
-            Some(rival) => self.retire(&rival),
+            Some(rival) => self.begin_close(&rival),
             None => {}
         }
         self.routes.borrow_mut().insert(address.clone(), connection.clone());
     }
 
-    /// Sends nothing more on a connection, but reads it until the other end does likewise.
-    fn retire(&self, connection: &Rc<Connection>) {
+    /// Starts a graceful close: sends no more frames, but keeps reading until the peer closes too.
+    fn begin_close(&self, connection: &Rc<Connection>) {
         self.remove_routes(connection);
         if !connection.has_said_goodbye.replace(true) {
             connection.send(Packet::goodbye());
@@ -256,23 +262,23 @@ impl Links {
 
     fn fail(&self, connection: &Rc<Connection>, fault: &Fault) {
         let remote = connection.channel.get().map(|it| it.socket.remote());
-        self.fail_at(connection, fault, &remote.unwrap_or_default());
+        self.fail_with_remote(connection, fault, &remote.unwrap_or_default());
     }
 
-    /// Closes a connection, and reports the addresses whose frames it carried. The end of one that a newer connection
-    /// has replaced says nothing about the peer, unless its bytes were damaged.
-    fn fail_at(&self, connection: &Rc<Connection>, fault: &Fault, remote: &str) {
+    /// Closes a failed connection, and reports a disconnect for each address routed over it. A connection that was
+    /// already replaced by a newer one is reported only if it received corrupt data.
+    fn fail_with_remote(&self, connection: &Rc<Connection>, fault: &Fault, remote: &str) {
         let mut addresses = self.remove_routes(connection);
         if !self.close(connection) {
             return;
         }
-        if addresses.is_empty() && matches!(fault, Fault::Wire(_)) {
+        if addresses.is_empty() && matches!(fault, Fault::Protocol(_)) {
             addresses.extend(connection.peer_address().cloned());
         }
         if !addresses.is_empty()
-            || matches!(fault, Fault::Wire(_) | Fault::Silent | Fault::Refused(_))
+            || matches!(fault, Fault::Protocol(_) | Fault::GreetingTimeout | Fault::Refused(_))
         {
-            self.note(fault, addresses.first(), remote);
+            self.log_fault(fault, addresses.first(), remote);
         }
         for address in addresses {
             self.inbox.borrow_mut().push(Arrival::Disconnected(address));
@@ -280,12 +286,12 @@ impl Links {
     }
 
     fn drop_frame(&self, to: &Address, fault: &Fault) {
-        self.note(fault, Some(to), "");
+        self.log_fault(fault, Some(to), "");
         self.inbox.borrow_mut().push(Arrival::Disconnected(to.clone()));
     }
 
-    fn note(&self, fault: &Fault, peer: Option<&Address>, remote: &str) {
-        self.log.borrow_mut().note(fault, &self.own.address, peer, remote);
+    fn log_fault(&self, fault: &Fault, peer: Option<&Address>, remote: &str) {
+        self.log.borrow_mut().log_once(fault, &self.greeting.address, peer, remote);
     }
 
     fn add(&self, dialled: Option<Address>) -> Rc<Connection> {
@@ -294,7 +300,7 @@ impl Links {
         connection
     }
 
-    /// Returns whether the connection was open.
+    /// Closes and unregisters a connection. Returns whether it was open.
     fn close(&self, connection: &Rc<Connection>) -> bool {
         self.remove_routes(connection);
         self.connections.borrow_mut().retain(|it| !Rc::ptr_eq(it, connection));
@@ -312,7 +318,7 @@ impl Links {
 }
 
 #[cfg(feature = "tls")]
-impl Links {
+impl ConnectionPool {
     /// Makes the TLS handshake, if this host has certificates.
     async fn open_channel(
         &self,
@@ -320,18 +326,19 @@ impl Links {
         socket: Socket,
     ) -> Result<Channel, Fault> {
         let Some(certificates) = &self.certificates else { return Ok(Channel::plain(socket)) };
-        let session = certificates.begin(connection.dialled.as_ref()).map_err(Fault::Refused)?;
+        let session =
+            certificates.begin_session(connection.dialled.as_ref()).map_err(Fault::Refused)?;
         let timeout = async {
-            for _ in 0..GREETING_SWEEPS {
+            for _ in 0..GREETING_TIMEOUT_SECS {
                 sleep(SWEEP_INTERVAL).await;
             }
-            Err(Fault::Silent)
+            Err(Fault::GreetingTimeout)
         };
         futures_lite::future::or(Channel::handshake(socket, session), timeout).await
     }
 
-    /// Ends the connections that began with earlier certificates, since their peers' authority may have been dropped.
-    fn renew(&self) {
+    /// Closes the connections that use replaced certificates, because their peers' CA may no longer be trusted.
+    fn renew_certificates(&self) {
         if self.certificates.as_ref().is_some_and(Certificates::maybe_renew) {
             for connection in self.connections.borrow().iter() {
                 connection.outdated.update(|sweeps| sweeps.or(Some(0)));
@@ -339,10 +346,10 @@ impl Links {
         }
         for connection in self.select(|it| it.outdated.get().is_some() && it.peer.get().is_some()) {
             connection.outdated.update(|sweeps| sweeps.map(|it| it + 1));
-            if connection.outdated.get() > Some(IDLE_SWEEPS) {
+            if connection.outdated.get() > Some(IDLE_TIMEOUT_SECS) {
                 self.close(&connection);
             } else {
-                self.retire(&connection);
+                self.begin_close(&connection);
             }
         }
     }

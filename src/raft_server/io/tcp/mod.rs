@@ -4,7 +4,7 @@
 //! socket did not take at once.
 //!
 //! # Deliberately absent
-//! Retries: the protocol repeats what matters.
+//! Retries: the protocol retransmits important messages itself.
 
 mod address;
 mod channel;
@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use self::links::{Links, SWEEP_INTERVAL};
+use self::links::{ConnectionPool, SWEEP_INTERVAL};
 use self::socket::Port;
 use self::wire::Greeting;
 use super::clock::SystemClock;
-use super::refusal::refusal;
+use super::refusal::os_error;
 use super::runtime::{Task, spawn, watch_executor};
 use super::timers::sleep;
 #[cfg(feature = "tls")]
@@ -38,8 +38,8 @@ use crate::api::error::Error;
 use crate::api::members::Address;
 use crate::parts::{Arrival, Clock, Transport};
 
-/// How often a closing transport waits a millisecond for its sockets to take the last frames.
-const CLOSING_PAUSES_MAX: u32 = 200;
+/// How many 1 ms pauses a closing transport waits for its last frames to be written.
+const CLOSE_WAIT_MILLIS: u32 = 200;
 
 /// Carries frames over TCP. An address is `host:port`, with a name, an IPv4 address or an
 /// IPv6 address in brackets.
@@ -47,9 +47,9 @@ const CLOSING_PAUSES_MAX: u32 = 200;
 /// After [`bind`](Self::bind) it neither encrypts nor authenticates, so keep its port in a network that you trust. With
 /// the feature `tls`, `bind_tls` does both.
 pub struct TcpTransport {
-    links: Rc<Links>,
+    links: Rc<ConnectionPool>,
     ports: Vec<Port>,
-    /// They accept and sweep until they are dropped.
+    /// The accept tasks and the timeout sweep, which run until dropped.
     tasks: Vec<Task<()>>,
 }
 
@@ -62,7 +62,7 @@ impl TcpTransport {
     /// # Panics
     /// Outside a glommio executor or [`IoBackend::run`](crate::IoBackend::run).
     pub async fn bind(listen: &str, advertised: &Address) -> Result<Self, Error> {
-        Self::listen(listen, Links::new(greeting(advertised)?)).await
+        Self::listen(listen, ConnectionPool::new(greeting(advertised)?)).await
     }
 
     /// As [`bind`](Self::bind), but with mutual TLS on every connection.
@@ -78,12 +78,12 @@ impl TcpTransport {
         advertised: &Address,
         tls: &TlsConfig,
     ) -> Result<Self, Error> {
-        let mut links = Links::new(greeting(advertised)?);
+        let mut links = ConnectionPool::new(greeting(advertised)?);
         links.certificates = Some(Certificates::watch(tls, advertised)?);
         Self::listen(listen, links).await
     }
 
-    async fn listen(listen: &str, links: Links) -> Result<Self, Error> {
+    async fn listen(listen: &str, links: ConnectionPool) -> Result<Self, Error> {
         check_port(listen, "IoConfig::listen")?;
         let _watchdog = watch_executor();
         let refused = |error| cannot_listen(listen, &error);
@@ -97,7 +97,7 @@ impl TcpTransport {
         transport.tasks.push(spawn(async move {
             loop {
                 sleep(SWEEP_INTERVAL).await;
-                links.sweep();
+                links.sweep_timeouts();
             }
         }));
         Ok(transport)
@@ -120,8 +120,8 @@ impl Transport for TcpTransport {
     async fn close(mut self) {
         self.links.is_closing.set(true);
         self.ports.clear();
-        for _ in 0..CLOSING_PAUSES_MAX {
-            // The first pause also lets an accept that has completed hand over its socket, which would leak.
+        for _ in 0..CLOSE_WAIT_MILLIS {
+            // Sleep at least once, so that an already completed accept delivers its socket instead of leaking it.
             sleep(Duration::from_millis(1)).await;
             if self.links.connections.borrow().iter().all(|it| it.backlog.borrow().is_empty()) {
                 break;
@@ -155,7 +155,7 @@ fn check_port(address: &str, what: &str) -> Result<(), Error> {
     let is_host = |host: &str| !host.is_empty() && (!host.contains(':') || host.starts_with('['));
     match address.rsplit_once(':') {
         Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(()),
-        _ => Err(refusal(format!(
+        _ => Err(os_error(format!(
             "{what} is {address:?}, but must be a host and a port, such as 10.0.0.1:7000 or [::1]:7000"
         ))),
     }
@@ -172,5 +172,5 @@ fn cannot_listen(listen: &str, error: &io::Error) -> Error {
              one that is, such as 0.0.0.0 with the port"
         }
     };
-    refusal(format!("cannot listen on {listen}: {error}; {remedy}"))
+    os_error(format!("cannot listen on {listen}: {error}; {remedy}"))
 }

@@ -1,4 +1,4 @@
-//! Names, listening sockets and connected sockets: what the transport asks of the operating system.
+//! Name resolution, listening sockets and connected sockets.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice};
@@ -20,11 +20,11 @@ use rustix::net::{SendAncillaryBuffer, SendFlags, Shutdown, getpeername, getsock
 use crate::io::runtime::is_on_epoll;
 use crate::io::timers::sleep;
 
-/// For each of a name's addresses. It lets the kernel repeat a lost SYN once.
+/// The connect timeout for each resolved address. It allows one SYN retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long sent bytes may stay unacknowledged. TCP's own retries grow minutes apart, and would outlast a partition.
 const UNACKNOWLEDGED_MILLIS_MAX: u32 = 5_000;
-/// The kernel tears down a killed process's `io_uring` in the background, and only then frees its port.
+/// How often to try binding a port. A killed process keeps its port until the kernel has torn down its `io_uring`.
 const BIND_ATTEMPTS: u32 = 100;
 const BIND_PAUSE: Duration = Duration::from_millis(10);
 const READ_BYTES: usize = 64 << 10;
@@ -44,7 +44,7 @@ pub(super) struct Socket {
     descriptor: RawFd,
 }
 
-/// A socket as either executor has it.
+/// A socket stream of either the glommio or the `epoll` executor.
 trait Stream: AsyncBufRead + AsyncWrite + Unpin {}
 
 impl<S: AsyncBufRead + AsyncWrite + Unpin> Stream for S {}
@@ -52,7 +52,7 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> Stream for S {}
 impl Port {
     /// Listens on each address of `name` that is this machine's.
     pub(super) async fn bind_all(name: &str) -> io::Result<Vec<Self>> {
-        let (mut ports, mut failure) = (Vec::new(), no_address());
+        let (mut ports, mut failure) = (Vec::new(), no_address_error());
         for address in resolve(name).await? {
             match Self::bind(address).await {
                 Ok(port) => ports.push(port),
@@ -86,7 +86,7 @@ impl Port {
     }
 }
 
-/// Closing is not enough: an accept in the ring keeps the socket listening until the executor has cancelled it.
+/// Shuts the socket down, because a pending `io_uring` accept would keep it listening even after a close.
 impl Drop for Port {
     fn drop(&mut self) {
         _ = rustix::net::shutdown(&self.0, Shutdown::Read);
@@ -110,7 +110,7 @@ impl Socket {
     }
 
     pub(super) async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<Self> {
-        let mut failure = no_address();
+        let mut failure = no_address_error();
         for address in addresses {
             let connect = async {
                 if is_on_epoll() {
@@ -131,7 +131,7 @@ impl Socket {
         Err(failure)
     }
 
-    /// With a buffer, glommio receives inside the ring, which costs no system call of its own.
+    /// Wraps a glommio stream with a buffer, so that receives go through `io_uring` without extra system calls.
     fn on_glommio(stream: TcpStream) -> io::Result<Self> {
         Self::new(stream.as_raw_fd(), Box::new(stream.buffered_with(Preallocated::new(READ_BYTES))))
     }
@@ -142,9 +142,10 @@ impl Socket {
 
     fn new(descriptor: RawFd, stream: Box<dyn Stream>) -> io::Result<Self> {
         let socket = Self { stream: stream.into(), descriptor };
-        // A dial to a free port of this machine may get that very port as its own, and would then keep a host from it.
+        // Detect a TCP self-connect: a dial to a free local port may be assigned that port, and block a host from
+        // binding it.
         let is_looped = Some(getsockname(&socket)?) == getpeername(&socket)?;
-        // glommio accepts without this flag, and a child process would keep the connection open.
+        // Set `CLOEXEC`, which glommio's accept omits. Otherwise a child process would keep the connection open.
         fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
         sockopt::set_socket_reuseaddr(&socket, true)?;
         sockopt::set_tcp_nodelay(&socket, true)?;
@@ -158,7 +159,7 @@ impl Socket {
         address.map_or_else(|| "unknown".to_owned(), |address| address.to_string())
     }
 
-    /// Passes what has arrived to `consume`: no bytes if the other end has closed.
+    /// Passes received bytes to `consume`, or an empty slice if the peer has closed the connection.
     pub(super) fn poll_read<T>(
         &self,
         context: &mut Context<'_>,
@@ -171,7 +172,7 @@ impl Socket {
         Poll::Ready(Ok(result))
     }
 
-    /// One system call that neither blocks nor raises `SIGPIPE`.
+    /// Writes with a single system call that neither blocks nor raises `SIGPIPE`.
     pub(super) fn write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         Ok(rustix::net::sendmsg(self, slices, &mut SendAncillaryBuffer::default(), flags)?)
@@ -191,7 +192,7 @@ impl Socket {
         }
     }
 
-    /// Ends the connection now, although a read in the ring still holds the socket. What has arrived can still be read.
+    /// Ends the connection now, even if a pending `io_uring` read holds the socket. Received data stays readable.
     pub(super) fn shut_down(&self) {
         _ = rustix::net::shutdown(self, Shutdown::Both);
     }
@@ -223,6 +224,6 @@ async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-fn no_address() -> io::Error {
+fn no_address_error() -> io::Error {
     io::Error::new(ErrorKind::NotFound, "the name has no address")
 }

@@ -1,4 +1,4 @@
-//! Transports on loopback. Those of one test share an executor, so the test decides what happens at once.
+//! Tests transports on loopback. A test's transports share one executor, so the test controls their interleaving.
 
 mod tls;
 
@@ -10,33 +10,33 @@ use async_io::Async;
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 
 use super::faults::{Fault, FaultLog};
-use super::links::{GREETING_SWEEPS, IDLE_SWEEPS};
+use super::links::{GREETING_TIMEOUT_SECS, IDLE_TIMEOUT_SECS};
 use super::queues::QUEUE_BYTES_MAX;
 use super::socket::Socket;
 use super::wire::{Packet, WireError};
 use super::*;
-use crate::io::tests::{Reserved, run, until};
+use crate::io::tests::{ReservedPort, run, wait_until};
 use crate::parts::FRAME_BYTES_MAX;
 
-/// A transport, and the port that stays its own while it is down.
-struct End {
+/// A transport, and a port that stays reserved for it while it is down.
+struct Endpoint {
     transport: TcpTransport,
     address: Address,
-    port: Reserved,
+    port: ReservedPort,
 }
 
-impl End {
+impl Endpoint {
     async fn new() -> Self {
-        Self::at(Reserved::new()).await
+        Self::bind(ReservedPort::new()).await
     }
 
-    async fn at(port: Reserved) -> Self {
+    async fn bind(port: ReservedPort) -> Self {
         let address = Address::from(port.address);
         let transport = TcpTransport::bind(address.as_str(), &address).await.unwrap();
         Self { transport, address, port }
     }
 
-    async fn close(self) -> Reserved {
+    async fn close(self) -> ReservedPort {
         self.transport.close().await;
         self.port
     }
@@ -53,7 +53,7 @@ impl End {
         assert_eq!(self.receive().await, Arrival::Frame(frame.to_vec()));
     }
 
-    async fn expect_loss(&mut self, of: &Address) {
+    async fn expect_disconnect(&mut self, of: &Address) {
         assert_eq!(self.receive().await, Arrival::Disconnected(of.clone()));
     }
 
@@ -61,20 +61,20 @@ impl End {
         self.transport.links.connections.borrow().len()
     }
 
-    fn sweep(&self, times: u32) {
-        (0..times).for_each(|_| self.transport.links.sweep());
+    fn sweep_timeouts(&self, times: u32) {
+        (0..times).for_each(|_| self.transport.links.sweep_timeouts());
     }
 
-    /// Connects as no transport would, and writes `bytes`.
-    async fn visit(&self, bytes: &[u8]) -> Async<TcpStream> {
+    /// Opens a raw TCP connection to this endpoint, and writes `bytes`.
+    async fn connect_raw(&self, bytes: &[u8]) -> Async<TcpStream> {
         let mut stream = Async::<TcpStream>::connect(self.port.address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         stream
     }
 }
 
-/// Each end's next arrival is the other's frame. So neither has been told of a broken connection.
-async fn exchange(a: &mut End, b: &mut End) {
+/// Exchanges one frame in each direction, checking that neither endpoint reports a disconnect first.
+async fn exchange(a: &mut Endpoint, b: &mut Endpoint) {
     a.send(&b.address, b"ping");
     b.expect(b"ping").await;
     b.send(&a.address, b"pong");
@@ -89,14 +89,14 @@ fn connection_bytes(address: &Address, frame: &[u8]) -> Vec<u8> {
 }
 
 /// Completes when the other end has closed or reset the connection.
-async fn closed(mut stream: Async<TcpStream>) {
+async fn wait_closed(mut stream: Async<TcpStream>) {
     _ = stream.read_to_end(&mut Vec::new()).await;
 }
 
 #[test]
 fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let mut random = fastrand::Rng::with_seed(1);
         let frames = [0, 1, 70_000, FRAME_BYTES_MAX, 0, 300].map(|size| {
             let mut frame = vec![0; size];
@@ -117,12 +117,12 @@ fn frames_of_every_size_arrive_in_order_and_answers_use_the_same_connection() {
 #[test]
 fn a_frame_is_in_the_socket_when_send_returns() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         exchange(&mut a, &mut b).await;
         a.send(&b.address, b"at once");
         drop(a.transport);
         b.expect(b"at once").await;
-        b.expect_loss(&a.address).await;
+        b.expect_disconnect(&a.address).await;
     });
 }
 
@@ -130,7 +130,7 @@ fn a_frame_is_in_the_socket_when_send_returns() {
 fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
     run(async {
         for head_start in 0..8 {
-            let (mut a, mut b) = (End::new().await, End::new().await);
+            let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
             a.send(&b.address, b"from a");
             for _ in 0..head_start / 2 {
                 sleep(Duration::ZERO).await;
@@ -138,7 +138,7 @@ fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
             b.send(&a.address, b"from b");
             a.expect(b"from b").await;
             b.expect(b"from a").await;
-            until(|| (a.connections(), b.connections()) == (1, 1)).await;
+            wait_until(|| (a.connections(), b.connections()) == (1, 1)).await;
             exchange(&mut a, &mut b).await;
         }
     });
@@ -147,8 +147,8 @@ fn hosts_that_dial_at_once_keep_one_connection_and_lose_nothing() {
 #[test]
 fn a_host_is_reached_by_an_alias_and_by_itself() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
-        // Another spelling that only the resolver reads. `localhost` may also mean a port that this test does not hold.
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+        // Use `127.1` as the alias, because `localhost` may also resolve to an address that this test has not reserved.
         let alias = Address::from(format!("127.1:{}", b.port.address.port()));
         a.send(&alias, b"by alias");
         b.expect(b"by alias").await;
@@ -166,7 +166,7 @@ fn a_host_is_reached_by_an_alias_and_by_itself() {
 #[test]
 fn each_address_of_a_name_is_tried() {
     run(async {
-        let (down, up) = (Reserved::new(), End::new().await);
+        let (down, up) = (ReservedPort::new(), Endpoint::new().await);
         let socket = Socket::connect_any(vec![down.address, up.port.address]).await.unwrap();
         assert_eq!(socket.remote(), up.address.as_str());
         assert!(rustix::net::sockopt::tcp_nodelay(&socket).unwrap());
@@ -177,8 +177,8 @@ fn each_address_of_a_name_is_tried() {
 #[test]
 fn ipv6_works_where_the_machine_has_it_and_is_refused_clearly_elsewhere() {
     run(async {
-        if let Ok(port) = Reserved::at("[::1]:0".parse::<SocketAddr>().unwrap()) {
-            exchange(&mut End::new().await, &mut End::at(port).await).await;
+        if let Ok(port) = ReservedPort::bind("[::1]:0".parse::<SocketAddr>().unwrap()) {
+            exchange(&mut Endpoint::new().await, &mut Endpoint::bind(port).await).await;
         } else {
             let error = TcpTransport::bind("[::1]:0", &"[::1]:0".into()).await.unwrap_err();
             assert!(error.to_string().contains("set IoConfig::listen"), "{error}");
@@ -189,27 +189,27 @@ fn ipv6_works_where_the_machine_has_it_and_is_refused_clearly_elsewhere() {
 #[test]
 fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         exchange(&mut a, &mut b).await;
         let (address, port) = (b.address.clone(), b.close().await);
-        a.expect_loss(&address).await;
+        a.expect_disconnect(&address).await;
         a.send(&address, b"lost");
-        a.expect_loss(&address).await;
+        a.expect_disconnect(&address).await;
         assert_eq!(a.connections(), 0, "only a frame causes a dial");
-        exchange(&mut a, &mut End::at(port).await).await;
+        exchange(&mut a, &mut Endpoint::bind(port).await).await;
     });
 }
 
 #[test]
-fn a_greeting_of_a_new_start_ends_the_connection_that_the_old_one_left_open() {
+fn a_restarted_peers_greeting_closes_its_old_connection() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
-        let old = a.visit(&connection_bytes(&b.address, b"old")).await;
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
+        let old = a.connect_raw(&connection_bytes(&b.address, b"old")).await;
         a.expect(b"old").await;
         b.send(&a.address, b"new");
-        a.expect_loss(&b.address).await;
+        a.expect_disconnect(&b.address).await;
         a.expect(b"new").await;
-        closed(old).await;
+        wait_closed(old).await;
         exchange(&mut a, &mut b).await;
     });
 }
@@ -217,9 +217,9 @@ fn a_greeting_of_a_new_start_ends_the_connection_that_the_old_one_left_open() {
 #[test]
 fn closing_sends_what_is_queued() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         exchange(&mut a, &mut b).await;
-        // Queued without a write, as if the socket had been full.
+        // Queue the frame without writing it, to simulate a full socket buffer.
         let connection = a.transport.links.connections.borrow()[0].clone();
         connection.backlog.borrow_mut().push(Packet::frame(b"last".to_vec()));
         connection.wake_writer();
@@ -229,27 +229,27 @@ fn closing_sends_what_is_queued() {
 }
 
 #[test]
-fn strangers_and_damaged_frames_end_only_their_own_connection() {
+fn foreign_clients_and_bad_frames_end_only_their_connection() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         exchange(&mut a, &mut b).await;
         for bytes in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"PING\r\n", b"SUNSRAFT\x02\0\0\0"] {
-            closed(a.visit(bytes).await).await;
+            wait_closed(a.connect_raw(bytes).await).await;
         }
-        let third = Reserved::new();
+        let third = ReservedPort::new();
         let mut bytes = connection_bytes(&third.address.into(), b"frame");
         *bytes.last_mut().unwrap() ^= 1;
-        closed(a.visit(&bytes).await).await;
-        a.expect_loss(&third.address.into()).await;
+        wait_closed(a.connect_raw(&bytes).await).await;
+        a.expect_disconnect(&third.address.into()).await;
         exchange(&mut a, &mut b).await;
         assert_eq!(a.connections(), 1);
     });
 }
 
 #[test]
-fn a_dialled_stranger_is_reported_whether_it_talks_or_not() {
+fn dialling_a_non_raft_server_reports_a_disconnect() {
     run(async {
-        let mut a = End::new().await;
+        let mut a = Endpoint::new().await;
         let stranger = Async::<TcpListener>::bind(([127, 0, 0, 1], 0)).unwrap();
         let address = Address::from(stranger.get_ref().local_addr().unwrap());
         for answer in [&b"-ERR unknown command\r\n"[..], b""] {
@@ -257,22 +257,22 @@ fn a_dialled_stranger_is_reported_whether_it_talks_or_not() {
             let mut stream = stranger.accept().await.unwrap().0;
             stream.read_exact(&mut [0]).await.unwrap();
             stream.write_all(answer).await.unwrap();
-            a.sweep(if answer.is_empty() { GREETING_SWEEPS + 1 } else { 0 });
-            a.expect_loss(&address).await;
-            closed(stream).await;
+            a.sweep_timeouts(if answer.is_empty() { GREETING_TIMEOUT_SECS + 1 } else { 0 });
+            a.expect_disconnect(&address).await;
+            wait_closed(stream).await;
         }
     });
 }
 
 #[test]
-fn an_idle_connection_ends_silently_and_loses_no_frame_that_crosses_the_goodbye() {
+fn an_idle_close_is_silent_and_loses_no_frames() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         exchange(&mut a, &mut b).await;
-        a.sweep(IDLE_SWEEPS + 1);
+        a.sweep_timeouts(IDLE_TIMEOUT_SECS + 1);
         b.send(&a.address, b"crossing");
         a.expect(b"crossing").await;
-        until(|| (a.connections(), b.connections()) == (0, 0)).await;
+        wait_until(|| (a.connections(), b.connections()) == (0, 0)).await;
         exchange(&mut a, &mut b).await;
     });
 }
@@ -280,12 +280,12 @@ fn an_idle_connection_ends_silently_and_loses_no_frame_that_crosses_the_goodbye(
 #[test]
 fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         exchange(&mut a, &mut b).await;
         let connection = a.transport.links.connections.borrow()[0].clone();
         for _ in 0..3 {
             connection.backlog.borrow_mut().push(Packet::frame(b"queued long ago".to_vec()));
-            a.sweep(IDLE_SWEEPS / 2 + 1);
+            a.sweep_timeouts(IDLE_TIMEOUT_SECS / 2 + 1);
             assert!(!connection.has_said_goodbye.get());
             connection.wake_writer();
             b.expect(b"queued long ago").await;
@@ -296,12 +296,12 @@ fn a_connection_is_not_idle_while_a_slow_link_takes_its_backlog() {
 #[test]
 fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let fitting = QUEUE_BYTES_MAX / FRAME_BYTES_MAX - 1;
         for size in vec![FRAME_BYTES_MAX; fitting + 2].into_iter().chain([FRAME_BYTES_MAX + 1]) {
             a.transport.send(&b.address, vec![0; size]);
         }
-        a.expect_loss(&b.address).await;
+        a.expect_disconnect(&b.address).await;
         for _ in 0..fitting {
             assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == FRAME_BYTES_MAX));
         }
@@ -312,11 +312,11 @@ fn a_full_queue_drops_only_the_frames_beyond_it_and_says_so() {
 #[test]
 fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
     run(async {
-        let (mut a, mut b) = (End::new().await, End::new().await);
+        let (mut a, mut b) = (Endpoint::new().await, Endpoint::new().await);
         let links = b.transport.links.clone();
         links.inbox.borrow_mut().push(Arrival::Frame(vec![0; QUEUE_BYTES_MAX]));
         a.send(&b.address, b"held back");
-        until(|| a.transport.links.connections.borrow()[0].peer.get().is_some()).await;
+        wait_until(|| a.transport.links.connections.borrow()[0].peer.get().is_some()).await;
         assert!(matches!(b.receive().await, Arrival::Frame(it) if it.len() == QUEUE_BYTES_MAX));
         assert_eq!(future::poll_once(b.receive()).await, None);
         b.expect(b"held back").await;
@@ -326,7 +326,7 @@ fn a_full_inbox_holds_the_reader_back_until_the_host_takes_frames() {
 #[test]
 fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
     run(async {
-        let first = End::new().await;
+        let first = Endpoint::new().await;
         let used = first.address.as_str();
         for (listen, advertised, remedy) in [
             (used, used, "stop the program that listens there"),
@@ -350,11 +350,11 @@ fn an_address_that_cannot_be_bound_is_refused_with_a_remedy() {
 #[test]
 fn the_log_names_each_kind_of_fault_once_for_each_peer() {
     let (mut log, own, peer) = (FaultLog::default(), "a:1".into(), "b:1".into());
-    let mut note = |fault: Fault, peer| log.note(&fault, &own, peer, "c:1");
-    assert!(note(WireError::Stranger.into(), None));
-    assert!(!note(WireError::Stranger.into(), None));
+    let mut note = |fault: Fault, peer| log.log_once(&fault, &own, peer, "c:1");
+    assert!(note(WireError::BadMagic.into(), None));
+    assert!(!note(WireError::BadMagic.into(), None));
     assert!(note(WireError::Version(2).into(), None));
-    assert!(note(WireError::Stranger.into(), Some(&peer)));
-    log.forget();
-    assert!(log.note(&WireError::Stranger.into(), &own, None, "c:1"));
+    assert!(note(WireError::BadMagic.into(), Some(&peer)));
+    log.reset();
+    assert!(log.log_once(&WireError::BadMagic.into(), &own, None, "c:1"));
 }

@@ -12,16 +12,16 @@ use crate::parts::FRAME_BYTES_MAX;
 const MAGIC: [u8; 8] = *b"SUNSRAFT";
 const VERSION: u32 = 1;
 /// The size of the preamble, and of each packet's head.
-const HEAD_BYTES: usize = 12;
+const HEADER_BYTES: usize = 12;
 const GREETING_BYTES_MAX: usize = 8 + Address::BYTES_MAX;
-/// In the place of a length: the sender sends no more on this connection.
+/// A special length value, meaning that the sender sends nothing more on this connection.
 const GOODBYE: u32 = u32::MAX;
 
 /// Why the bytes of a connection cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum WireError {
     #[error("the other end is no Raft host: check the addresses and ports")]
-    Stranger,
+    BadMagic,
     #[error("the other end speaks TLS: set IoConfig::tls on all hosts or on none")]
     Tls,
     #[error("the other end speaks version {0}, and this host {VERSION}: upgrade the older program")]
@@ -34,35 +34,35 @@ pub(super) enum WireError {
     Checksum,
 }
 
-/// Who is at one end of a connection.
+/// The first message on a connection, which identifies the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Greeting {
-    /// Drawn at each start, so that a peer knows the connections of an earlier start to be dead.
+    /// A random id for each start of the host, by which a peer recognizes dead connections from an earlier start.
     pub life: u64,
     pub address: Address,
 }
 
-/// What is written in one piece. The head is apart, so that a frame need not be copied.
+/// A unit of data on a connection. The header is separate, so that a frame need not be copied.
 pub(super) struct Packet {
-    pub head: [u8; HEAD_BYTES],
+    pub head: [u8; HEADER_BYTES],
     pub body: Vec<u8>,
 }
 
-/// What a connection has delivered.
+/// A decoded packet.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Item {
+pub(super) enum Decoded {
     Greeting(Greeting),
     Frame(Vec<u8>),
     Goodbye,
 }
 
-/// Finds the items in a connection's bytes, however those are cut.
+/// Decodes packets from a byte stream, regardless of how reads split it.
 #[derive(Default)]
 pub(super) struct Decoder {
     stage: Stage,
-    head: [u8; HEAD_BYTES],
-    /// The bytes of `head` that have come. Once that is all of them, the head has been checked.
-    head_bytes: usize,
+    header: [u8; HEADER_BYTES],
+    /// The number of bytes of `head` received so far. A complete header has already been verified.
+    header_bytes: usize,
     body: Vec<u8>,
 }
 
@@ -75,9 +75,9 @@ enum Stage {
 }
 
 impl Greeting {
-    /// The first two packets of a connection.
+    /// Encodes the preamble and the greeting, which start every connection.
     pub(super) fn encode(&self) -> [Packet; 2] {
-        let mut head = [0; HEAD_BYTES];
+        let mut head = [0; HEADER_BYTES];
         head[..8].copy_from_slice(&MAGIC);
         head[8..].copy_from_slice(&VERSION.to_le_bytes());
         let body = [&self.life.to_le_bytes(), self.address.as_str().as_bytes()].concat();
@@ -93,7 +93,7 @@ impl Greeting {
 }
 
 impl Packet {
-    /// `body` has at most [`FRAME_BYTES_MAX`] bytes.
+    /// Wraps a frame of at most [`FRAME_BYTES_MAX`] bytes.
     pub(super) fn frame(body: Vec<u8>) -> Self {
         Self::new(u32::try_from(body.len()).expect("the sender has checked the size"), body)
     }
@@ -103,85 +103,85 @@ impl Packet {
     }
 
     fn new(length: u32, body: Vec<u8>) -> Self {
-        let mut head = [0; HEAD_BYTES];
+        let mut head = [0; HEADER_BYTES];
         head[..4].copy_from_slice(&length.to_le_bytes());
         head[4..8].copy_from_slice(&crc32c(&body).to_le_bytes());
-        // Without a checksum of its own, a damaged length would make the reader wait for bytes that never come.
+        // The header has its own checksum, or a corrupt length would make the reader wait forever.
         let checksum = crc32c(&head[..8]);
         head[8..].copy_from_slice(&checksum.to_le_bytes());
         Self { head, body }
     }
 
     pub(super) fn size(&self) -> usize {
-        HEAD_BYTES + self.body.len()
+        HEADER_BYTES + self.body.len()
     }
 }
 
 impl Decoder {
     /// Takes bytes from the front of `bytes` until an item is complete. Returns `None` if they run out before.
-    pub(super) fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<Item>, WireError> {
+    pub(super) fn next(&mut self, bytes: &mut &[u8]) -> Result<Option<Decoded>, WireError> {
         if self.stage == Stage::Preamble && !self.take_preamble(bytes)? {
             return Ok(None);
         }
-        if self.head_bytes < HEAD_BYTES {
-            if !self.take_head(bytes) {
+        if self.header_bytes < HEADER_BYTES {
+            if !self.take_header(bytes) {
                 return Ok(None);
             }
-            if crc32c(&self.head[..8]) != self.word(2) {
+            if crc32c(&self.header[..8]) != self.header_u32(2) {
                 return Err(WireError::Checksum);
             }
         }
         let max = match self.stage {
-            Stage::Frames if self.word(0) == GOODBYE => return Ok(Some(Item::Goodbye)),
+            Stage::Frames if self.header_u32(0) == GOODBYE => return Ok(Some(Decoded::Goodbye)),
             Stage::Frames => FRAME_BYTES_MAX,
             Stage::Preamble | Stage::Greeting => GREETING_BYTES_MAX,
         };
-        let length = self.word(0) as usize;
+        let length = self.header_u32(0) as usize;
         if length > max {
             return Err(WireError::TooLarge { bytes: length, max });
         }
         if !self.take_body(bytes, length) {
             return Ok(None);
         }
-        if crc32c(&self.body) != self.word(1) {
+        if crc32c(&self.body) != self.header_u32(1) {
             return Err(WireError::Checksum);
         }
-        self.head_bytes = 0;
+        self.header_bytes = 0;
         let body = std::mem::take(&mut self.body);
         if std::mem::replace(&mut self.stage, Stage::Frames) == Stage::Frames {
-            return Ok(Some(Item::Frame(body)));
+            return Ok(Some(Decoded::Frame(body)));
         }
-        Ok(Some(Item::Greeting(Greeting::decode(&body).ok_or(WireError::Greeting)?)))
+        Ok(Some(Decoded::Greeting(Greeting::decode(&body).ok_or(WireError::Greeting)?)))
     }
 
-    /// Refuses a stranger at its first wrong byte, since it may send no more than a few.
+    /// Parses the magic and version. Fails at the first wrong byte, because a foreign client may send only a few.
     fn take_preamble(&mut self, bytes: &mut &[u8]) -> Result<bool, WireError> {
-        let is_complete = self.take_head(bytes);
-        if !MAGIC.starts_with(&self.head[..self.head_bytes.min(MAGIC.len())]) {
+        let is_complete = self.take_header(bytes);
+        if !MAGIC.starts_with(&self.header[..self.header_bytes.min(MAGIC.len())]) {
             // A TLS record begins with its type, 21 for an alert and 22 for a handshake.
-            return Err(if matches!(self.head[0], 21 | 22) {
+            return Err(if matches!(self.header[0], 21 | 22) {
                 WireError::Tls
             } else {
-                WireError::Stranger
+                WireError::BadMagic
             });
         }
         if is_complete {
-            if self.word(2) != VERSION {
-                return Err(WireError::Version(self.word(2)));
+            if self.header_u32(2) != VERSION {
+                return Err(WireError::Version(self.header_u32(2)));
             }
-            (self.stage, self.head_bytes) = (Stage::Greeting, 0);
+            (self.stage, self.header_bytes) = (Stage::Greeting, 0);
         }
         Ok(is_complete)
     }
 
-    fn take_head(&mut self, bytes: &mut &[u8]) -> bool {
-        let part = take(bytes, HEAD_BYTES - self.head_bytes);
-        self.head[self.head_bytes..][..part.len()].copy_from_slice(part);
-        self.head_bytes += part.len();
-        self.head_bytes == HEAD_BYTES
+    fn take_header(&mut self, bytes: &mut &[u8]) -> bool {
+        let part = take(bytes, HEADER_BYTES - self.header_bytes);
+        self.header[self.header_bytes..][..part.len()].copy_from_slice(part);
+        self.header_bytes += part.len();
+        self.header_bytes == HEADER_BYTES
     }
 
-    /// The body's capacity stays within twice the bytes that have come, whatever length the head claims.
+    /// Buffers body bytes. Allocates at most twice the bytes received, whatever length the header claims.
     fn take_body(&mut self, bytes: &mut &[u8], length: usize) -> bool {
         let part = take(bytes, length - self.body.len());
         let needed = self.body.len() + part.len();
@@ -192,8 +192,8 @@ impl Decoder {
         needed == length
     }
 
-    fn word(&self, index: usize) -> u32 {
-        u32::from_le_bytes(self.head.as_chunks().0[index])
+    fn header_u32(&self, index: usize) -> u32 {
+        u32::from_le_bytes(self.header.as_chunks().0[index])
     }
 }
 
@@ -220,7 +220,7 @@ mod tests {
         bytes_of(greeting().encode().into_iter().chain(rest))
     }
 
-    fn decode(bytes: &[u8], cut: usize) -> Result<Vec<Item>, WireError> {
+    fn decode(bytes: &[u8], cut: usize) -> Result<Vec<Decoded>, WireError> {
         let (mut decoder, mut items) = (Decoder::default(), Vec::new());
         for mut part in bytes.chunks(cut) {
             while !part.is_empty() {
@@ -231,17 +231,20 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_those_of_version_1() {
+    fn encoding_matches_the_version_1_golden_file() {
         let hex: Vec<_> = sample().iter().map(|byte| format!("{byte:02x}")).collect();
         expect_test::expect_file!["../../../../schema/raft-connection.hex"]
             .assert_eq(&(hex.join(" ") + "\n"));
     }
 
     #[test]
-    fn items_are_found_however_the_bytes_are_cut() {
-        let frames = [b"xy".to_vec(), Vec::new()].map(Item::Frame);
-        let items: Vec<Item> =
-            [Item::Greeting(greeting())].into_iter().chain(frames).chain([Item::Goodbye]).collect();
+    fn decoding_is_independent_of_read_boundaries() {
+        let frames = [b"xy".to_vec(), Vec::new()].map(Decoded::Frame);
+        let items: Vec<Decoded> = [Decoded::Greeting(greeting())]
+            .into_iter()
+            .chain(frames)
+            .chain([Decoded::Goodbye])
+            .collect();
         for cut in 1..=sample().len() {
             assert_eq!(decode(&sample(), cut).as_ref(), Ok(&items), "cut {cut}");
         }
@@ -259,7 +262,7 @@ mod tests {
     #[test]
     fn each_error_names_its_cause() {
         assert_eq!(decode(&[22, 3], 1), Err(WireError::Tls));
-        assert_eq!(decode(b"G", 1), Err(WireError::Stranger));
+        assert_eq!(decode(b"G", 1), Err(WireError::BadMagic));
         assert_eq!(decode(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::Version(2)));
         let after = |sound: usize, packet| {
             decode(&bytes_of(greeting().encode().into_iter().take(sound).chain([packet])), 1)

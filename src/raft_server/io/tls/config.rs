@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use sunstar_tls::{Audience, NodeFiles, NodeTls, TlsError};
+use sunstar_tls::{NodeFiles, NodeTls, Requirements, TlsError};
 
 use crate::api::error::Error;
 use crate::api::members::Address;
-use crate::io::refusal::refusal;
+use crate::io::refusal::os_error;
 
 /// Mutual TLS between hosts, for [`IoConfig::tls`](crate::IoConfig::tls) and
 /// [`TcpTransport::bind_tls`](crate::io::TcpTransport::bind_tls). `docs/raft-tls.md` is the manual.
@@ -32,11 +32,12 @@ impl TlsConfig {
         key: impl AsRef<Path>,
         authority: impl AsRef<Path>,
     ) -> Result<Self, Error> {
-        // The program may change its directory before the files are read again.
+        // Use absolute paths, because the working directory may change before the files are reloaded.
         let [certificate, key, ca] = [certificate.as_ref(), key.as_ref(), authority.as_ref()]
             .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
-        let config =
-            Self { files: NodeFiles { certificate, key, for_nodes: None, ca, client_ca: None } };
+        let config = Self {
+            files: NodeFiles { certificate, key, peer_identity: None, ca, client_ca: None },
+        };
         config.load(None)?;
         Ok(config)
     }
@@ -47,11 +48,11 @@ impl TlsConfig {
 
     /// Reads the files, and checks the certificate as the hosts that dial `address` will.
     pub(super) fn load(&self, address: Option<&Address>) -> Result<NodeTls, Error> {
-        let unusable = |error: TlsError| refusal(format!("cannot use TLS with {error}"));
+        let unusable = |error: TlsError| os_error(format!("cannot use TLS with {error}"));
         let node_addresses = address.iter().map(|it| it.as_str().to_owned()).collect();
-        let audience = Audience { node_addresses, ..Audience::default() };
+        let audience = Requirements { node_addresses, ..Requirements::default() };
         let tls = NodeTls::load(&self.files, &audience).map_err(unusable)?;
-        if tls.is_unusual {
+        if tls.is_nonstandard {
             let cause = "a host's certificate needs a subjectAltName, and both serverAuth and clientAuth in any \
                          extendedKeyUsage";
             return Err(unusable(TlsError {

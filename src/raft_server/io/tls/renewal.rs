@@ -1,4 +1,4 @@
-//! Keeps a transport's certificates as new as their files. A thread reads those, since they may be on a slow mount.
+//! Reloads a transport's certificates when their files change. A thread does the reading, as the mount may be slow.
 
 use std::cell::RefCell;
 use std::fs;
@@ -13,15 +13,15 @@ use super::config::TlsConfig;
 use super::session::Session;
 use crate::api::error::Error;
 use crate::api::members::Address;
-use crate::io::refusal::refusal;
+use crate::io::refusal::os_error;
 
-/// How often the files are compared with those in use.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The intervals between two warnings about files that cannot be used.
-const QUIET_INTERVALS: u32 = 60;
+/// How often the certificate files are checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of polls between two warnings about unusable certificate files.
+const POLLS_PER_WARNING: u32 = 60;
 
-/// The bytes of each file, if it can be read.
-type Contents = Vec<Option<Vec<u8>>>;
+/// The contents of each certificate or key file, or `None` for an unreadable file.
+type FileContents = Vec<Option<Vec<u8>>>;
 
 /// The certificates with which a transport begins its sessions.
 pub(crate) struct Certificates {
@@ -31,13 +31,13 @@ pub(crate) struct Certificates {
     _running: mpsc::Sender<()>,
 }
 
-/// The thread's view of the files.
+/// Polls the certificate files on the background thread.
 struct Watcher {
     config: TlsConfig,
     address: Address,
     /// The files as they were just before the certificates in use were loaded.
-    loaded: Contents,
-    /// The attempts in a row that have failed, modulo [`QUIET_INTERVALS`].
+    loaded: FileContents,
+    /// The attempts in a row that have failed, modulo [`POLLS_PER_WARNING`].
     failures: u32,
 }
 
@@ -47,14 +47,14 @@ impl Certificates {
         let (mut watcher, current) = Watcher::new(config, address)?;
         let ((sender, renewed), (running, rest)) = (mpsc::channel(), mpsc::channel());
         let watch = move || {
-            while rest.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(tls) = watcher.look() {
+            while rest.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                if let Some(tls) = watcher.reload_if_changed() {
                     _ = sender.send(tls);
                 }
             }
         };
         thread::Builder::new().name("raft-tls".to_owned()).spawn(watch).map_err(|error| {
-            refusal(format!("cannot start the thread that renews certificates: {error}"))
+            os_error(format!("cannot start the thread that renews certificates: {error}"))
         })?;
         Ok(Self { current: current.into(), renewed, _running: running })
     }
@@ -64,11 +64,11 @@ impl Certificates {
         self.renewed.try_iter().last().map(|tls| self.current.replace(tls)).is_some()
     }
 
-    /// Begins the session of a connection that this host has dialled, or else accepted.
-    pub(crate) fn begin(&self, dialled: Option<&Address>) -> io::Result<Session> {
+    /// Starts a TLS session: as the client for an outgoing connection, or as the server for an accepted one.
+    pub(crate) fn begin_session(&self, dialled: Option<&Address>) -> io::Result<Session> {
         let tls = self.current.borrow();
         Ok(Session::new(match dialled {
-            Some(address) => tls.outgoing.connect(address.as_str())?,
+            Some(address) => tls.connector.connect(address.as_str())?,
             None => tls.accept_node(),
         }))
     }
@@ -77,14 +77,14 @@ impl Certificates {
 impl Watcher {
     fn new(config: &TlsConfig, address: &Address) -> Result<(Self, NodeTls), Error> {
         let (loaded, tls) = (read(config), config.load(Some(address))?);
-        for warning in &tls.review().warnings {
+        for warning in &tls.diagnostics().warnings {
             tracing::warn!(host = %address, "{warning}");
         }
         Ok((Self { config: config.clone(), address: address.clone(), loaded, failures: 0 }, tls))
     }
 
     /// Returns new certificates if the files have changed and can be used.
-    fn look(&mut self) -> Option<NodeTls> {
+    fn reload_if_changed(&mut self) -> Option<NodeTls> {
         if read(&self.config) == self.loaded {
             self.failures = 0;
             return None;
@@ -96,18 +96,19 @@ impl Watcher {
                 Some(tls)
             }
             Err(error) => {
-                // The first attempt may have come between the writes of a certificate and of its key.
+                // Warn only on the second failure, because the first may fall between the writes of a certificate and
+                // its key.
                 if self.failures == 1 {
                     tracing::warn!(host = %self.address, "the old certificates stay in use: {error}");
                 }
-                self.failures = (self.failures + 1) % QUIET_INTERVALS;
+                self.failures = (self.failures + 1) % POLLS_PER_WARNING;
                 None
             }
         }
     }
 }
 
-fn read(config: &TlsConfig) -> Contents {
+fn read(config: &TlsConfig) -> FileContents {
     config.paths().map(|path| fs::read(path).ok()).collect()
 }
 
@@ -124,15 +125,15 @@ mod tests {
         let own = authority.issue("own", &["db1"]);
         let config = TlsConfig::from_pem_files(&own, &own, &authority.file).unwrap();
         let (mut watcher, _) = Watcher::new(&config, &"db1:7".into()).unwrap();
-        assert!(watcher.look().is_none());
+        assert!(watcher.reload_if_changed().is_none());
         fs::remove_file(&own).unwrap();
-        assert!(watcher.look().is_none());
+        assert!(watcher.reload_if_changed().is_none());
         for (host, year, is_usable) in
             [("db2", 2100, false), ("db1", 2001, false), ("db1", 2100, true)]
         {
             authority.issue_until("own", &[host], year);
-            assert_eq!(watcher.look().is_some(), is_usable, "{host} until {year}");
+            assert_eq!(watcher.reload_if_changed().is_some(), is_usable, "{host} until {year}");
         }
-        assert!(watcher.look().is_none());
+        assert!(watcher.reload_if_changed().is_none());
     }
 }

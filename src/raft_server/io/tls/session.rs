@@ -7,22 +7,22 @@ use sunstar_tls::Tunnel;
 
 use crate::api::members::Address;
 
-/// The most bytes that are encrypted before the socket has taken them.
-const WRITE_BYTES: usize = 64 << 10;
+/// The maximum number of bytes encrypted ahead of writing them to the socket.
+const ENCRYPT_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) struct Session {
     tunnel: Tunnel,
     /// Decrypted bytes that the reader has not taken.
     input: Vec<u8>,
-    /// Records that the socket has not taken.
+    /// The TLS records not yet written to the socket.
     output: Vec<u8>,
     /// The bytes that were encrypted, and are not reported as written yet.
-    unreported: Vec<u8>,
+    pending_plaintext: Vec<u8>,
 }
 
 impl Session {
     pub(super) fn new(tunnel: Tunnel) -> Self {
-        Self { tunnel, input: Vec::new(), output: Vec::new(), unreported: Vec::new() }
+        Self { tunnel, input: Vec::new(), output: Vec::new(), pending_plaintext: Vec::new() }
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {
@@ -30,7 +30,7 @@ impl Session {
     }
 
     /// Checks that the other end's certificate names the host of `address`.
-    pub(crate) fn check_name(&self, address: &Address) -> io::Result<()> {
+    pub(crate) fn check_peer_name(&self, address: &Address) -> io::Result<()> {
         self.tunnel.check_name(address.as_str())
     }
 
@@ -58,16 +58,18 @@ impl Session {
         slices: &[IoSlice<'_>],
         send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if self.unreported.is_empty() {
+        if self.pending_plaintext.is_empty() {
             for slice in slices {
-                let count = slice.len().min(WRITE_BYTES - self.unreported.len());
-                self.unreported.extend_from_slice(&slice[..count]);
+                let count = slice.len().min(ENCRYPT_BYTES_MAX - self.pending_plaintext.len());
+                self.pending_plaintext.extend_from_slice(&slice[..count]);
             }
-            self.tunnel.encrypt(&self.unreported).inspect_err(|_| self.unreported.clear())?;
+            self.tunnel
+                .encrypt(&self.pending_plaintext)
+                .inspect_err(|_| self.pending_plaintext.clear())?;
         }
         ready!(self.poll_flush(send))?;
-        let count = self.unreported.len();
-        self.unreported.clear();
+        let count = self.pending_plaintext.len();
+        self.pending_plaintext.clear();
         Poll::Ready(Ok(count))
     }
 

@@ -1,26 +1,30 @@
-//! Executes the merged entries, a little in each turn.
+//! Executes the merged entries, a bounded amount per event-loop turn.
 //!
-//! A host that applies hears no heartbeat and sends none. So a turn ends after some bytes of entries, or after some time,
-//! which may be in the middle of an entry. Reads and snapshots wait for the end of that entry.
+//! While it applies entries, a host neither receives nor sends heartbeats. So a turn ends after some bytes of entries,
+//! or after some time, which may be in the middle of an entry. Reads and snapshots wait for the end of that entry.
 
 use sunstar_merge::{Content, Merged};
 use sunstar_raft::Configuration;
 
 use super::commands::Reply;
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::replica::Replica;
-use super::state::applying::Begun;
+use super::state::applying::PartialEntry;
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::protocol::context::Context;
 use crate::protocol::payload::{Commands, Payload};
 
 /// Election timeouts without a command, after which a machine on disk syncs.
-const IDLE_TIMEOUTS: u64 = 3;
+const IDLE_SYNC_FACTOR: u64 = 3;
 
 impl Replica {
-    /// Applies as much as this turn may, and answers the reads that it allows.
-    pub(super) fn apply(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
+    /// Applies entries within this event-loop turn's budget, and answers the reads that become ready.
+    pub(super) fn apply(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Backlog,
+    ) -> Result<(), Reason> {
         if self.is_loading() {
             return Ok(());
         }
@@ -28,7 +32,8 @@ impl Replica {
             && let Some(begun) = self.applying.begun.take()
         {
             self.execute(context, begun)?;
-            // Otherwise every turn of a slow machine might end within an entry, and no read or snapshot would get its turn.
+            // Stop at this entry boundary. Otherwise a slow machine might always pause mid-entry, starving reads and
+            // snapshots.
             self.applying.budget = 0;
         }
         while self.applying.budget > 0
@@ -37,7 +42,7 @@ impl Replica {
             self.apply_entry(context, desk, merged)?;
         }
         self.machine.commit()?;
-        if !self.applying.is_within_entry() {
+        if !self.applying.is_mid_entry() {
             desk.reads.answer(|lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
             });
@@ -48,7 +53,7 @@ impl Replica {
     fn apply_entry(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         Merged { lane, entry, .. }: Merged,
     ) -> Result<(), Reason> {
         self.applying.budget = self.applying.budget.saturating_sub(entry.cost());
@@ -56,7 +61,7 @@ impl Replica {
         match entry.content {
             Content::Commands(payload) => {
                 if self.machine.stored().is_some() {
-                    self.snapshots.idle_at = context.after_timeouts(IDLE_TIMEOUTS);
+                    self.snapshots.idle_at = context.after_timeouts(IDLE_SYNC_FACTOR);
                 }
                 let decoded = Payload::decode(&payload)?;
                 let mut replies = desk.commands.take_replies(context.now, &payload).into_iter();
@@ -66,36 +71,37 @@ impl Replica {
                     }
                     Payload::Commands(commands) => {
                         let (rest, time) = (commands.bytes(), entry.timestamp);
-                        self.execute(context, Begun { payload, rest, time, replies })?;
+                        self.execute(context, PartialEntry { payload, rest, time, replies })?;
                     }
                 }
             }
             Content::Configuration(bytes) => {
                 let merged = Configuration::decode(&bytes).expect("Raft has checked it");
                 self.lanes[lane.lane() as usize].merged = merged;
-                self.steering.unsettle();
+                self.steering.request_recheck();
             }
             Content::Nothing | Content::AddLane(_) | Content::RemoveLane(_) => {}
         }
         Ok(())
     }
 
-    /// Executes at least one command, and keeps the rest of the entry if the turn's time is over.
-    fn execute(&mut self, context: &Context, mut entry: Begun) -> Result<(), Reason> {
+    /// Executes at least one command, and saves the rest of the entry if the event-loop turn runs out of time.
+    fn execute(&mut self, context: &Context, mut entry: PartialEntry) -> Result<(), Reason> {
         let mut result = Ok(());
-        let mut commands = Commands::last_of(&entry.payload, entry.rest);
+        let mut commands = Commands::from_payload_tail(&entry.payload, entry.rest);
         for command in commands.by_ref() {
             self.commands += 1;
             let done = match entry.replies.next() {
                 Some(Reply::Output(done)) => Some(done),
                 Some(mut other) => {
-                    other.answer_place();
+                    other.answer_ordered();
                     None
                 }
                 None => None,
             };
             let position = Position { index: self.commands, time: entry.time };
-            // A result is large. Copying it after each command would wait for the machine's stores to reach memory.
+            // Assign only on error: copying the large `Result` after each command would stall on the machine's memory
+            // writes.
             if let Err(reason) = self.machine.apply(command, position, done) {
                 result = Err(reason);
             }

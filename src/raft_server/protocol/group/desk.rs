@@ -9,28 +9,32 @@ use super::reads::Reads;
 use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::image::Header;
-use crate::protocol::jobs::{Job, Wanted};
-use crate::protocol::journal::Sequel;
+use crate::protocol::jobs::{CancelToken, Job};
+use crate::protocol::journal::AfterWrite;
 use crate::protocol::machine::Machine;
 
-/// What a group has in every stage.
-pub(super) struct Desk {
+/// A group's pending commands, reads and jobs, which persist across its lifecycle stages.
+pub(super) struct Backlog {
     pub id: GroupId,
     pub commands: Commands,
     pub reads: Reads,
-    /// The jobs and flushes that have not come back.
+    /// The number of jobs and log flushes in flight.
     pub outstanding: usize,
-    /// Replaced to give up the jobs.
+    /// The target of the jobs' `CancelToken`s. Replacing it cancels the jobs.
     pub wanted: Rc<()>,
 }
 
-impl Desk {
-    pub(super) fn begin_job(&mut self, context: &mut Context, job: impl FnOnce(Wanted) -> Job) {
+impl Backlog {
+    pub(super) fn begin_job(
+        &mut self,
+        context: &mut Context,
+        job: impl FnOnce(CancelToken) -> Job,
+    ) {
         self.outstanding += 1;
-        context.jobs.push((self.id, job(Wanted(Rc::downgrade(&self.wanted)))));
+        context.jobs.push((self.id, job(CancelToken(Rc::downgrade(&self.wanted)))));
     }
 
-    /// Begins to read what the storage has of the group, into a machine if one is given.
+    /// Starts loading the group's stored data, restoring `machine` if one is given.
     pub(super) fn load(&mut self, context: &mut Context, machine: Option<Rc<dyn Machine>>) {
         let machine = machine.map(|machine| (machine, context.new_snapshot_id()));
         self.begin_job(context, |wanted| Job::Load(machine, wanted));
@@ -51,7 +55,7 @@ impl Desk {
 
     pub(super) fn flush(&mut self, context: &mut Context) {
         self.outstanding += 1;
-        context.journal.then(self.id, Sequel::Flushed);
+        context.journal.when_durable(self.id, AfterWrite::Flushed);
     }
 
     pub(super) fn is_idle(&self) -> bool {

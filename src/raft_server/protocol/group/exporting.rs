@@ -2,39 +2,40 @@
 
 use sunstar_base::{Index, WallTime};
 
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::lane::Lane;
 use super::replica::Replica;
-use super::salvage::merged;
+use super::salvage::merge_entries;
 use crate::api::error::Reason;
 use crate::protocol::context::Context;
-use crate::protocol::export::Preamble;
+use crate::protocol::export::ExportPreamble;
 use crate::protocol::jobs::Job;
-use crate::protocol::payload::{Draft, Payload};
+use crate::protocol::payload::{Payload, PayloadBuf};
 
 impl Replica {
     pub(super) fn begin_exports(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
     ) -> Result<(), Reason> {
-        while self.has_whole_state()
+        while self.can_snapshot()
             && let Some(export) = self.snapshots.exports.pop()
         {
-            let header = self.header();
-            let commands = header.commands_in_records();
+            let header = self.snapshot_header();
+            let commands = header.state_command_count();
             let mut time =
                 header.cut.lanes.values().map(|point| point.timestamp).max().unwrap_or_default();
             let mut entries = self.commands_after(commands, &mut time)?;
             entries.retain(|_| export.has_log);
-            let front = Preamble { commands, time, entries }.into_parts();
+            let front = ExportPreamble { commands, time, entries }.into_parts();
             let records = self.machine.snapshot(context.new_snapshot_id());
             desk.begin_job(context, |wanted| Job::Export(export, front, records, wanted));
         }
         Ok(())
     }
 
-    /// The entries for the logged commands after the first `count`, committed or not. Raises `time` to that of the others.
+    /// Returns entries with all logged commands after the first `count`, committed or not. Advances `time` to the
+    /// timestamp of the last command skipped.
     fn commands_after(
         &self,
         count: u64,
@@ -47,9 +48,9 @@ impl Replica {
                 .collect::<Vec<_>>()
         };
         let (mut index, mut entries) = (self.commands, Vec::new());
-        for entry in merged(self.lanes.iter().flat_map(unapplied)) {
+        for entry in merge_entries(self.lanes.iter().flat_map(unapplied)) {
             let Payload::Commands(commands) = Payload::decode(&entry.payload)? else { continue };
-            let mut draft = Draft::of_commands();
+            let mut draft = PayloadBuf::for_commands();
             for command in commands {
                 index += 1;
                 if index > count {

@@ -1,62 +1,66 @@
 //! Holds a server's own commands back for a moment when that lets them share a round of replication.
 //!
-//! A round costs about the same for one command as for a hundred. *Closed-loop* callers, which submit again as soon as they
-//! are answered, drift apart until each has a round of its own. So commands wait for the round in flight, and then for its
-//! callers to come back. The first wait alone would leave two halves that take turns.
+//! A round costs about the same for one command as for a hundred. *Closed-loop* callers, which submit again as soon as
+//! they are answered, drift apart until each has a round of its own. So commands wait for the round in flight, and then
+//! for its callers to resubmit. The first wait alone would leave two halves that take turns.
 //!
-//! The program does the same by watching each connection. A server cannot tell its callers apart, so it counts commands.
-//! Under an open load too few of them come back in time, and nothing is held.
+//! The Sunstar server does the same by watching each connection. A server cannot tell its callers apart, so it counts
+//! commands. Under an open load too few of them resubmit in time, and nothing is held.
 
 use sunstar_base::{Micros, Time};
 use sunstar_raft::hosting::RoundTime;
 
-/// The score from which the callers count as closed-loop. It goes up to twice that.
-const CLOSED_LOOP: u8 = 8;
+/// The score at which callers count as closed-loop (resubmitting once answered). The score is capped at twice this.
+const CLOSED_LOOP_THRESHOLD: u8 = 8;
 
 #[derive(Default)]
-pub(super) struct Gather {
+pub(super) struct BatchDelay {
     round_time: RoundTime,
-    /// The answered commands that no new one has replaced yet, and until when they are expected.
-    away: usize,
-    expected_until: Time,
-    /// Rises when all callers have come back in time, and falls when some have not.
-    score: u8,
+    /// The number of answered commands whose callers have not resubmitted yet.
+    expected_commands: usize,
+    resubmit_deadline: Time,
+    /// Rises when all answered callers resubmit in time, and falls when some do not.
+    closed_loop_score: u8,
 }
 
-impl Gather {
-    /// The commands of a round that began at `began_at` are being answered.
-    pub(super) fn answered(&mut self, now: Time, began_at: Time, commands: usize) {
-        self.give_up_late(now);
+impl BatchDelay {
+    /// Records that the `commands` of a replication round that started at `began_at` were answered.
+    pub(super) fn record_answers(&mut self, now: Time, began_at: Time, commands: usize) {
+        self.forget_late_callers(now);
         self.round_time.note(now.since(began_at));
-        if self.away == 0 {
-            self.expected_until = now + self.round_time.get().min(RoundTime::HOLD_MAX);
+        if self.expected_commands == 0 {
+            self.resubmit_deadline = now + self.round_time.get().min(RoundTime::HOLD_MAX);
         }
-        self.away += commands;
+        self.expected_commands += commands;
     }
 
-    pub(super) fn submitted(&mut self, now: Time) {
-        self.give_up_late(now);
-        if self.away == 1 {
-            self.score = (self.score + 1).min(2 * CLOSED_LOOP);
+    pub(super) fn record_submit(&mut self, now: Time) {
+        self.forget_late_callers(now);
+        if self.expected_commands == 1 {
+            self.closed_loop_score = (self.closed_loop_score + 1).min(2 * CLOSED_LOOP_THRESHOLD);
         }
-        self.away = self.away.saturating_sub(1);
+        self.expected_commands = self.expected_commands.saturating_sub(1);
     }
 
-    /// When a batch of this size may leave. `in_flight_since` is the start of the oldest round without an answer.
-    pub(super) fn due(&self, bytes: usize, in_flight_since: Option<Time>) -> Time {
-        if self.score < CLOSED_LOOP || bytes > RoundTime::BYTES_MAX || !self.round_time.is_short() {
+    /// Returns when a batch of this size may be sent. `in_flight_since` is the start of the oldest unanswered round.
+    pub(super) fn send_at(&self, bytes: usize, in_flight_since: Option<Time>) -> Time {
+        if self.closed_loop_score < CLOSED_LOOP_THRESHOLD
+            || bytes > RoundTime::BYTES_MAX
+            || !self.round_time.is_short()
+        {
             return Time(0);
         }
         match in_flight_since {
             Some(since) => since + Micros(4 * self.round_time.get().0),
-            None if self.away > 0 => self.expected_until,
+            None if self.expected_commands > 0 => self.resubmit_deadline,
             None => Time(0),
         }
     }
 
-    fn give_up_late(&mut self, now: Time) {
-        if self.away > 0 && now > self.expected_until {
-            (self.away, self.score) = (0, self.score.saturating_sub(2));
+    fn forget_late_callers(&mut self, now: Time) {
+        if self.expected_commands > 0 && now > self.resubmit_deadline {
+            (self.expected_commands, self.closed_loop_score) =
+                (0, self.closed_loop_score.saturating_sub(2));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Stores an export as the beginning of a new group.
 //!
-//! The importing host is the group's only founder. Its snapshot stands at entry 1, so every other member must fetch it,
-//! and its roster names them already. The group takes no call before they vote: a second import, as after a wipe, then
+//! The importing host is the group's only founder. Its snapshot is at index 1, so every other member must fetch it, and
+//! its roster names them already. The group serves no request before they vote: a second import, as after a wipe, then
 //! makes a group that nobody joins and that answers nobody.
 //!
 //! A tombstone covers the logs until the snapshot is complete, so a crash leaves nothing of the group.
@@ -10,59 +10,59 @@ use sunstar_base::{Bytes, Index, Term, WallTime};
 use sunstar_merge::{Cut, Point};
 use sunstar_raft::{Entry, EntryKind};
 
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::seeker::check_founder;
-use crate::api::config::Founding;
+use crate::api::config::InitialConfig;
 use crate::api::error::{ConfigError, Reason};
 use crate::api::members::Members;
 use crate::parts::Record;
 use crate::protocol::context::Context;
-use crate::protocol::export::{Import, Preamble};
-use crate::protocol::image::{Contents, Header};
-use crate::protocol::jobs::{Job, Report};
-use crate::protocol::roster::{Charter, IMPORTED, Roster};
+use crate::protocol::export::{ExportPreamble, Import};
+use crate::protocol::image::{BodyKind, Header};
+use crate::protocol::jobs::{Job, JobResult};
+use crate::protocol::roster::{FoundingRecord, IMPORT_GENERATION, Roster};
 
-/// The place of the imported snapshot in each lane.
+/// The log index of the imported snapshot in each lane.
 const INDEX: Index = Index(1);
 const TERM: Term = Term(1);
 
 pub(crate) struct Importing {
     header: Header,
-    /// `None` once the snapshot's job has begun.
+    /// The data to import. `None` once the job that stores the snapshot has started.
     import: Option<Import>,
 }
 
 impl Importing {
     pub(crate) fn new(context: &mut Context, import: Import) -> Result<Self, ConfigError> {
-        let Founding { members, lanes } = import.founding.clone();
+        let InitialConfig { members, lanes } = import.founding.clone();
         check_founder(context, &members)?;
         let alone = Members::new([(context.node(), &context.config.address)]);
-        let charter = Charter {
+        let charter = FoundingRecord {
             identity: context.random.u64(..),
-            founding: Founding { members: alone, lanes },
+            founding: InitialConfig { members: alone, lanes },
         };
-        let roster = Roster { generation: IMPORTED, members, ..charter.first_roster() };
-        let Preamble { commands, time, .. } = import.preamble;
-        let mut cut = Cut { index: INDEX, ..Cut::first(charter.logs(import.group)) };
+        let roster = Roster { generation: IMPORT_GENERATION, members, ..charter.first_roster() };
+        let ExportPreamble { commands, time, .. } = import.preamble;
+        let mut cut = Cut { index: INDEX, ..Cut::first(charter.log_ids(import.group)) };
         for point in cut.lanes.values_mut() {
             *point = Point { index: INDEX, term: TERM, timestamp: time, ..Point::default() };
         }
         Ok(Self {
-            header: Header { charter, roster, commands, cut, contents: Contents::PLAIN },
+            header: Header { charter, roster, commands, cut, contents: BodyKind::PLAIN },
             import: Some(import),
         })
     }
 
-    /// Takes the next step. The last one ends with [`Reason::Stopped`].
-    pub(super) fn report(
+    /// Handles a job's result and starts the next step of the import. Returns [`Reason::Stopped`] when finished.
+    pub(super) fn job_completed(
         &self,
         context: &mut Context,
-        desk: &mut Desk,
-        report: Report,
+        desk: &mut Backlog,
+        report: JobResult,
     ) -> Result<(), Reason> {
         let stored = match report {
-            Report::Load(loaded) => loaded?.map(|(image, _)| image),
-            Report::Save(saved) => Some(saved?),
+            JobResult::Load(loaded) => loaded?.map(|(image, _)| image),
+            JobResult::Save(saved) => Some(saved?),
             _ => unreachable!("an import has no other jobs"),
         };
         let import = self.import.as_ref().ok_or(Reason::Stopped)?;
@@ -71,23 +71,23 @@ impl Importing {
                 let roster = self.header.charter.first_roster();
                 desk.save_header(
                     context,
-                    Header { roster, contents: Contents::Tombstone, ..self.header.clone() },
+                    Header { roster, contents: BodyKind::Tombstone, ..self.header.clone() },
                 );
             }
-            Some(Contents::Tombstone) => self.write_logs(context, desk, &import.preamble),
+            Some(BodyKind::Tombstone) => self.write_logs(context, desk, &import.preamble),
             Some(_) => return Err(Reason::Config(ConfigError::Stored(desk.id))),
         }
         Ok(())
     }
 
-    fn write_logs(&self, context: &mut Context, desk: &mut Desk, preamble: &Preamble) {
-        for log in self.header.charter.logs(desk.id) {
+    fn write_logs(&self, context: &mut Context, desk: &mut Backlog, preamble: &ExportPreamble) {
+        for log in self.header.charter.log_ids(desk.id) {
             context.journal.begin_log(log, TERM, INDEX, None);
         }
         let (mut index, mut timestamp) = (INDEX, preamble.time);
         for (time, payload) in &preamble.entries {
             let (time, payload) = (*time, Bytes::copy_of(payload));
-            // Two lanes of the old group may have had the same stamp.
+            // Force increasing timestamps, because entries from two lanes of the old group may have had equal ones.
             (index, timestamp) = (index.next(), time.max(WallTime(timestamp.0.saturating_add(1))));
             let entry = Entry { term: TERM, index, timestamp, kind: EntryKind::Command, payload };
             context.journal.stage(desk.id, Record::Entry(entry));
@@ -95,7 +95,7 @@ impl Importing {
         desk.flush(context);
     }
 
-    pub(super) fn logs_are_durable(&mut self, context: &mut Context, desk: &mut Desk) {
+    pub(super) fn after_logs_written(&mut self, context: &mut Context, desk: &mut Backlog) {
         let chunks = self.import.take().expect("the logs are written once").chunks;
         desk.begin_job(context, |_| Job::Import(Box::new(self.header.clone()), chunks));
     }

@@ -1,8 +1,8 @@
-//! A lane's first election, which waits until every founding voter can vote.
+//! Delays a lane's first election until every founding voter can vote.
 //!
-//! A founder begins in doubt, and becomes certain when all others have answered that they are blank too. They stop
-//! saying so with the first term. A founder that is still in doubt then cannot be told from one that lost its disk, and
-//! needs a leader to repair it. So nobody stands in term 0 before all have said that they are certain.
+//! A founder starts as if it may have lost data, until all others confirm that they are blank too, which they do only
+//! in term 0. A founder that is still unconfirmed later looks like one that lost its disk, and needs a leader to repair
+//! it. So no founder campaigns in term 0 until all have announced that they can vote.
 
 use sunstar_base::{Micros, Term, Time};
 use sunstar_raft::{Doubt, Message, MessageBody};
@@ -12,25 +12,25 @@ use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 
 impl Lane {
-    /// Notes a founder that need not be waited for. It says so only once that is durable.
-    pub(super) fn note_founder(&mut self, message: &Message) {
+    /// Marks the sender as ready to vote if `message` says so. A founder announces that only once it is durable.
+    pub(super) fn record_ready_founder(&mut self, message: &Message) {
         if matches!(message.body, MessageBody::SurveyResponse { standing, .. } if standing.certain)
         {
             self.unready.retain(|&node| node != message.from);
         }
     }
 
-    /// Tells Raft whether it may stand.
-    pub(super) fn update_bar(&mut self) {
+    /// Allows or forbids Raft to start an election.
+    pub(super) fn update_campaign_ban(&mut self) {
         let awaits_founders = self.raft.term() == Term::ZERO && !self.unready.is_empty();
         self.raft.bar(self.is_leaving || awaits_founders);
     }
 
-    /// Repeats that nobody need wait for this founder, since the others may have missed it, or have restarted.
+    /// Periodically announces that this founder is ready, because others may have missed that or restarted.
     ///
-    /// One that lost its disk after another lane had begun says so too: only a leader can end its doubt. Raft counts no
-    /// such word that it has not asked for.
-    pub(super) fn announce(&mut self, context: &Context) {
+    /// A founder that lost its disk after another lane had started announces too, because only a leader can repair it.
+    /// Raft itself ignores these unsolicited responses.
+    pub(super) fn announce_ready(&mut self, context: &Context) {
         if self.announcement_due() <= context.now {
             self.announce_at = context.now + Micros(2 * context.heartbeat_interval.0);
             self.raft.tell_certain(&mut self.output);

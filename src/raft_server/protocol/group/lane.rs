@@ -1,4 +1,4 @@
-//! One Raft log of a group, and how it is made from what the storage holds.
+//! One Raft log of a group, and its initialization from storage.
 
 use sunstar_base::{GroupId, Index, NodeId, Term, Time, WallTime};
 use sunstar_merge::{self as merge, Content, Point};
@@ -13,11 +13,11 @@ use crate::parts::{Record, StorageError, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::image::Header;
 use crate::protocol::payload::Payload;
-use crate::protocol::roster::{Charter, INCARNATION};
+use crate::protocol::roster::{FoundingRecord, INCARNATION};
 
 pub(super) struct Lane {
     pub number: u16,
-    /// Its name in the storage and in the merge.
+    /// The lane's ID in the storage and in the merge.
     pub log: GroupId,
     pub raft: Raft,
     pub output: Output,
@@ -26,24 +26,24 @@ pub(super) struct Lane {
     pub committed_term: Term,
     /// The configuration at the last entry that is merged.
     pub merged: Configuration,
-    /// No entry after this one changes the roster, apart from those in `output`.
+    /// An upper bound on the index of the last membership or leader change, ignoring entries still in `output`.
     pub last_change: Index,
-    /// The last term whose leader was known, and how many there were.
+    /// The last term whose leader was known.
     pub led_term: Term,
     pub leader_changes: u64,
-    /// Before then, a leader does not hand over to the preferred one.
+    /// The earliest time at which this leader may transfer leadership to a better node.
     pub balance_at: Time,
-    /// While the merge waits for this lane: a stamp that it lacks, and when to tell its leader.
+    /// The timestamp that the merge needs this lane to reach, and when to remind the lane's leader.
     pub reminder: Option<(WallTime, Time)>,
-    /// This server is stopping, and stands for no election.
+    /// Whether this server is stopping, and so starts no election.
     pub is_leaving: bool,
-    /// This server is stopping, and has asked another to lead.
+    /// Whether this stopping server has started a leadership transfer.
     pub is_handed_over: bool,
-    /// While this server is removed, Raft gets no tick before then.
+    /// The earliest time of the next Raft tick, while this server is removed from the group.
     pub rests_until: Time,
-    /// Until the first election: the founding voters that have not said that they vote.
+    /// The founding voters that have not announced readiness. Used only before the first election.
     pub unready: Vec<NodeId>,
-    /// Until the first election: when this server next says that it votes.
+    /// When this server next announces its readiness to vote. Used only before the first election.
     pub announce_at: Time,
 }
 
@@ -55,7 +55,7 @@ impl Lane {
         stored: StoredLog,
     ) -> Result<Self, StorageError> {
         let number = u16::try_from(log.lane()).expect("a lane's number fits its bits");
-        let snapshot = place_of(&header.charter, &header.cut.lanes[&log]);
+        let snapshot = snapshot_meta(&header.charter, &header.cut.lanes[&log]);
         let StoredLog { hard_state, doubt, reset, entries } = stored;
         let start = entries.first().map_or(reset, |first| first.index.previous());
         if start > snapshot.index {
@@ -108,16 +108,16 @@ impl Lane {
 
     pub(super) fn step(&mut self, context: &Context, input: Input) {
         if let Input::Message(message) = &input {
-            self.note_founder(message);
+            self.record_ready_founder(message);
         }
-        self.update_bar();
+        self.update_campaign_ban();
         self.raft.step(context.now, input, &mut self.output);
         if self.raft.term() > self.led_term && self.raft.leader().is_some() {
             self.led_term = self.raft.term();
             self.leader_changes += 1;
         }
-        // The input may have begun the first term, and Raft sets no timer while it is barred.
-        self.update_bar();
+        // Check again: the input may have started the first term, and Raft sets no timer while elections are forbidden.
+        self.update_campaign_ban();
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -129,8 +129,8 @@ impl Lane {
         self.is_leader() && self.raft.transfer_target().is_none()
     }
 
-    /// Whether this server can ask another to append. Raft follows no proposal of a joiner that has not reached its own
-    /// admission in the log.
+    /// Whether this server can forward proposals to a leader. Raft tracks no proposals of a joiner whose log does not
+    /// yet contain its own admission.
     pub(super) fn forwards_proposals(&self) -> bool {
         let is_member = self.raft.configuration().is_member(self.raft.config().node);
         self.raft.leader().is_some() && !self.is_leader() && is_member
@@ -148,11 +148,11 @@ impl Lane {
 }
 
 pub(super) fn is_change(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Command && Payload::change_in(&entry.payload).is_some()
+    entry.kind == EntryKind::Command && Payload::decode_change(&entry.payload).is_some()
 }
 
-/// A lane's point in a cut, as Raft names a snapshot.
-pub(super) fn place_of(charter: &Charter, point: &Point) -> SnapshotMeta {
+/// Converts a lane's merge position into Raft's snapshot metadata.
+pub(super) fn snapshot_meta(charter: &FoundingRecord, point: &Point) -> SnapshotMeta {
     let configuration = if point.configuration.is_empty() {
         charter.first_configuration()
     } else {
@@ -161,7 +161,7 @@ pub(super) fn place_of(charter: &Charter, point: &Point) -> SnapshotMeta {
     SnapshotMeta { index: point.index, term: point.term, timestamp: point.timestamp, configuration }
 }
 
-pub(super) fn for_merge(entry: Entry) -> merge::Entry {
+pub(super) fn to_merge_entry(entry: Entry) -> merge::Entry {
     let Entry { term, index, timestamp, kind, payload } = entry;
     let content = match kind {
         EntryKind::Configuration => Content::Configuration(payload),
@@ -171,8 +171,8 @@ pub(super) fn for_merge(entry: Entry) -> merge::Entry {
     merge::Entry { index, term, timestamp, content }
 }
 
-/// The stored entries that follow a snapshot. A snapshot can be durable before the log's last writes are. A log that
-/// lacks the snapshot's last entry is from before those writes, and nothing of it counts.
+/// Returns the stored entries that follow a snapshot. A snapshot can be durable before the log's last writes, so a log
+/// that lacks the snapshot's last entry is stale and is discarded.
 pub(super) fn entries_after(snapshot: &SnapshotMeta, mut entries: Vec<Entry>) -> Vec<Entry> {
     let covered = entries.partition_point(|entry| entry.index <= snapshot.index);
     let follows = entries[..covered]

@@ -1,7 +1,7 @@
-//! When a leader hands its lane over, and to whom.
+//! Decides when a lane's leader transfers leadership, and to which node.
 //!
-//! In this order: a server that stops, a host whose disk or machine does not keep up, a leader beside a broken link, and
-//! any leader but the preferred one.
+//! The reasons, by priority: the server is stopping, its disk or state machine lags, it has a broken link, or it is not
+//! the preferred leader.
 
 use sunstar_base::{NodeId, Time};
 use sunstar_merge::Connectivity;
@@ -24,7 +24,7 @@ impl Replica {
             let is_ready = lane.raft.lag(successor).is_some_and(|lag| lag <= HANDOVER_LAG_MAX);
             let has_begun =
                 is_ready && lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
-            // A transfer that fails stops proposals for an election timeout, so the next one is a long way off.
+            // Back off for a long time, because a failed transfer blocks proposals for an election timeout.
             lane.balance_at = if has_begun {
                 context.after_timeouts(10)
             } else {
@@ -33,29 +33,29 @@ impl Replica {
         }
     }
 
-    pub(super) fn handovers_due(&self, context: &Context) -> impl Iterator<Item = Time> {
+    pub(super) fn handover_deadlines(&self, context: &Context) -> impl Iterator<Item = Time> {
         let is_due =
             move |lane: &&Lane| !lane.is_leaving && self.successor(context, lane).is_some();
         self.lanes.iter().filter(is_due).map(|lane| lane.balance_at)
     }
 
-    /// Who is to take over a lane that is led here.
+    /// Returns the node to which this server should transfer the lane's leadership, if any.
     fn successor(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
         if !lane.takes_proposals() {
             return None;
         }
         let (own, peers) = (context.node(), &context.peers);
         let is_fit = |node| {
-            self.reaches(context, node)
+            self.can_reach(context, node)
                 && peers.health(node).is_none_or(|it| !it.is_full && !it.is_slow)
         };
         if lane.is_leaving {
             return lane
                 .raft
                 .successor(is_fit)
-                .or_else(|| lane.raft.successor(|node| self.reaches(context, node)));
+                .or_else(|| lane.raft.successor(|node| self.can_reach(context, node)));
         }
-        // The first commit of a term sets `balance_at`. Before it, the preferred one may be just leaving.
+        // Wait for the term's first commit, which sets `balance_at`. The preferred leader may just be shutting down.
         if lane.committed_term != lane.raft.term() {
             return None;
         }
@@ -65,7 +65,8 @@ impl Replica {
                 && self.lanes.iter().all(|lane| lane.raft.configuration().is_incoming(node))
         };
         if context.journal.is_full() || context.journal.is_slow() || self.awaits_sync(context) {
-            // A stalled disk stores no vote. If the others elect nobody without it, this leader had better serve reads.
+            // A stalled disk cannot store a vote. If the other voters lack a majority, keep leading so that reads still
+            // work.
             let voters = &lane.raft.configuration().voters;
             let can_elect =
                 2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
@@ -80,7 +81,7 @@ impl Replica {
         }
         let missed_by = |node| {
             if node == own {
-                Some(peers.long_missed())
+                Some(peers.long_down_nodes())
             } else {
                 peers.health(node).map(|it| &it.missed[..])
             }
@@ -90,11 +91,11 @@ impl Replica {
         preferred.or_else(|| links.better_leader(own, may_lead))
     }
 
-    /// Begins to stop: hands the lanes over, and stands for no election.
-    pub(super) fn leave(&mut self) {
+    /// Starts a graceful stop: the lanes transfer leadership and start no elections.
+    pub(super) fn begin_stop(&mut self) {
         for lane in &mut self.lanes {
             lane.is_leaving = true;
-            lane.update_bar();
+            lane.update_campaign_ban();
         }
     }
 

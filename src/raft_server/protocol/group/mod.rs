@@ -1,10 +1,10 @@
-//! One server's life: it loads or seeks its group, runs a replica, and ends.
+//! One server's lifecycle: it loads or discovers its group, runs a replica, and stops.
 //!
 //! ```text
-//!   Loading ──empty──▶ Seeking ──charter──▶ Enrolling ──durable──▶ Running ──stop, failure──▶ Ending
+//!   Loading ──empty──▶ Seeking ───found───▶ Enrolling ──durable──▶ Running ──stop, failure──▶ Ending
 //!      └──────────────────────stored─────────────────────────────────▲
 //! ```
-//! Commands and reads are taken in every stage before the last, and wait for the replica.
+//! Commands and reads are accepted in every stage before the last, and wait for the replica.
 
 mod applying;
 mod commands;
@@ -39,23 +39,23 @@ use sunstar_base::{GroupId, Index, NodeId, Term, Time};
 
 use self::commands::{Commands, Reply};
 use self::deletion::Deletion;
-use self::desk::Desk;
+use self::desk::Backlog;
 pub(super) use self::importing::Importing;
 use self::reads::Reads;
 use self::replica::Replica;
-use self::seeker::{Enrolment, Seeker};
+use self::seeker::{Discovery, InitialState};
 use self::subscriber::Subscriber;
-use super::calls::{Call, Done, Start, ending};
+use super::calls::{Call, Callback, StartRequest, stop_result};
 use super::context::Context;
 use super::deadline::NEVER;
-use super::frame::{Note, Sender};
-use super::jobs::{Loaded, Report};
-use super::journal::Sequel;
+use super::frame::{HostMsg, Sender};
+use super::jobs::{JobResult, LoadedGroup};
+use super::journal::AfterWrite;
 use super::machine::Machine;
-use super::payload::Draft;
+use super::payload::PayloadBuf;
 use super::peers::PeerEvent;
 use super::roster::Change;
-use crate::api::config::{COMMAND_BYTES_MAX, LANES_MAX, Origin};
+use crate::api::config::{Bootstrap, COMMAND_BYTES_MAX, LANES_MAX};
 use crate::api::error::{ConfigError, Error, Reason};
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
@@ -63,30 +63,30 @@ use crate::api::status::{Phase, Status};
 
 pub(super) struct Group {
     stage: Stage,
-    desk: Desk,
-    /// Set once the server is to stop: how long it may take to hand over and to finish its calls.
-    leaves_at: Option<Time>,
-    /// Who waits for the end.
-    watchers: Vec<Done<()>>,
+    work: Backlog,
+    /// The deadline for handing over leadership and finishing requests. Set once a stop is requested.
+    stop_deadline: Option<Time>,
+    /// The callers that wait for the server to stop.
+    stop_waiters: Vec<Callback<()>>,
     subscribers: Vec<Subscriber>,
-    ended: Rc<OnceCell<Reason>>,
-    /// The time of its item in the host's timers.
+    stop_reason: Rc<OnceCell<Reason>>,
+    /// The deadline that is registered for this group in the host's timer heap.
     pub armed: Time,
 }
 
 enum Stage {
     Loading {
         machine: Rc<dyn Machine>,
-        seeker: Seeker,
-        started: Done<()>,
+        discovery: Discovery,
+        on_started: Callback<()>,
     },
-    Seeking {
+    Discovering {
         machine: Rc<dyn Machine>,
-        seeker: Seeker,
+        discovery: Discovery,
     },
-    Enrolling {
+    Initializing {
         machine: Rc<dyn Machine>,
-        enrolment: Box<Enrolment>,
+        initial: Box<InitialState>,
     },
     Running(Box<Replica>),
     /// No server runs, and the group's data is being removed.
@@ -95,7 +95,7 @@ enum Stage {
     Importing(Box<Importing>),
     /// No server runs, and the group's data is being read into a machine.
     Salvaging(Rc<dyn Machine>),
-    /// Waits for its jobs and records, so that the group's next server finds the storage at rest.
+    /// The server waits for its jobs and log writes, so that the group's next server finds the storage idle.
     Ending(Reason),
 }
 
@@ -108,15 +108,15 @@ impl Stage {
 impl Group {
     pub(super) fn start(
         context: &mut Context,
-        start: Start,
+        start: StartRequest,
         rumour: Option<Address>,
-        started: Done<()>,
+        on_started: Callback<()>,
     ) -> Self {
-        let Start { config, machine, ended } = start;
-        let seeker = Seeker::new(config.origin, rumour);
-        let stage = Stage::Loading { machine: machine.clone(), seeker, started };
+        let StartRequest { config, machine, ended } = start;
+        let discovery = Discovery::new(config.bootstrap, rumour);
+        let stage = Stage::Loading { machine: machine.clone(), discovery, on_started };
         let mut group = Self::new(context, config.group, stage, ended);
-        group.desk.load(context, Some(machine));
+        group.work.load(context, Some(machine));
         group
     }
 
@@ -124,67 +124,76 @@ impl Group {
         context: &mut Context,
         id: GroupId,
         keeps_tombstone: bool,
-        done: Done<()>,
+        done: Callback<()>,
     ) -> Self {
-        Self::without_server(context, id, Stage::Deleting(Deletion { keeps_tombstone }), done)
+        Self::start_offline(context, id, Stage::Deleting(Deletion { keeps_tombstone }), done)
     }
 
     pub(super) fn salvage(
         context: &mut Context,
         id: GroupId,
         machine: Rc<dyn Machine>,
-        done: Done<()>,
+        done: Callback<()>,
     ) -> Self {
-        Self::without_server(context, id, Stage::Salvaging(machine), done)
+        Self::start_offline(context, id, Stage::Salvaging(machine), done)
     }
 
     pub(super) fn import(
         context: &mut Context,
         id: GroupId,
         importing: Importing,
-        done: Done<()>,
+        done: Callback<()>,
     ) -> Self {
-        Self::without_server(context, id, Stage::Importing(Box::new(importing)), done)
+        Self::start_offline(context, id, Stage::Importing(Box::new(importing)), done)
     }
 
-    /// Begins work on a stopped group's data, by reading it.
-    fn without_server(context: &mut Context, id: GroupId, stage: Stage, done: Done<()>) -> Self {
+    /// Starts deleting, importing or salvaging a stopped group, beginning with loading its stored data.
+    fn start_offline(context: &mut Context, id: GroupId, stage: Stage, done: Callback<()>) -> Self {
         let machine =
             if let Stage::Salvaging(machine) = &stage { Some(machine.clone()) } else { None };
         let mut group = Self::new(context, id, stage, Rc::default());
-        group.desk.load(context, machine);
-        group.watchers.push(done);
+        group.work.load(context, machine);
+        group.stop_waiters.push(done);
         group
     }
 
-    fn new(context: &mut Context, id: GroupId, stage: Stage, ended: Rc<OnceCell<Reason>>) -> Self {
+    fn new(
+        context: &mut Context,
+        id: GroupId,
+        stage: Stage,
+        stop_reason: Rc<OnceCell<Reason>>,
+    ) -> Self {
         let (commands, reads) = (Commands::new(context.random.u64(..)), Reads::default());
-        let desk = Desk { id, commands, reads, outstanding: 0, wanted: Rc::default() };
+        let work = Backlog { id, commands, reads, outstanding: 0, wanted: Rc::default() };
         Self {
             stage,
-            desk,
-            leaves_at: None,
-            watchers: Vec::new(),
+            work,
+            stop_deadline: None,
+            stop_waiters: Vec::new(),
             subscribers: Vec::new(),
-            ended,
+            stop_reason,
             armed: NEVER,
         }
     }
 
-    pub(super) fn call(&mut self, context: &mut Context, call: Call, bytes: &[u8]) {
-        if let Err(reason) = self.admit(context, &call) {
+    pub(super) fn handle_call(&mut self, context: &mut Context, call: Call, bytes: &[u8]) {
+        if let Err(reason) = self.admit_call(context, &call) {
             return call.fail(Error::Rejected(reason));
         }
-        let Desk { commands, reads, .. } = &mut self.desk;
+        let Backlog { commands, reads, .. } = &mut self.work;
         match call {
             Call::Submit(command, done) => {
                 commands.push(context, &bytes[command], Reply::Output(done));
             }
             Call::Enqueue(command, done) => {
-                commands.push(context, &bytes[command], Reply::Place(done));
+                commands.push(context, &bytes[command], Reply::WhenOrdered(done));
             }
-            Call::Change(change, expected, done) => {
-                commands.push_change(context, Draft::of_change(&change, expected.as_deref()), done);
+            Call::Reconfigure(change, expected, done) => {
+                commands.push_change(
+                    context,
+                    PayloadBuf::from_change(&change, expected.as_deref()),
+                    done,
+                );
             }
             Call::Export(export) => match &mut self.stage {
                 Stage::Running(replica) => replica.snapshots.exports.push(export),
@@ -200,30 +209,30 @@ impl Group {
                 done(Ok(Metrics { pending_bytes, host: context.metrics(), ..own }));
             }
             Call::Subscribe(events) => self.subscribers.push(Subscriber::new(events)),
-            Call::Barrier(done) => reads.push(context.request_deadline(), done),
-            Call::Ready(done) => reads.push(NEVER, done),
+            Call::ReadBarrier(done) => reads.push(context.request_deadline(), done),
+            Call::AwaitReady(done) => reads.push(NEVER, done),
             Call::Snapshot(done) => match &mut self.stage {
-                Stage::Running(replica) => replica.want_snapshot(done),
+                Stage::Running(replica) => replica.request_snapshot(done),
                 _ => done(Err(Error::Rejected(Reason::NotFound))),
             },
             Call::Status(done) => done(Ok(self.status(context))),
-            Call::Watch(done) => self.watchers.push(done),
+            Call::AwaitStop(done) => self.stop_waiters.push(done),
             Call::Stop(done) => {
-                self.watchers.push(done);
-                self.leave(context);
+                self.stop_waiters.push(done);
+                self.begin_stop(context);
             }
         }
     }
 
-    fn admit(&self, context: &Context, call: &Call) -> Result<(), Reason> {
+    fn admit_call(&self, context: &Context, call: &Call) -> Result<(), Reason> {
         let bytes = match call {
             Call::Status(_)
             | Call::Metrics(_)
             | Call::Subscribe(_)
-            | Call::Watch(_)
+            | Call::AwaitStop(_)
             | Call::Stop(_) => return Ok(()),
             Call::Submit(command, _) | Call::Enqueue(command, _) => command.len(),
-            Call::Change(change, expected, _) => {
+            Call::Reconfigure(change, expected, _) => {
                 let forms = change
                     .addresses()
                     .into_iter()
@@ -231,17 +240,17 @@ impl Group {
                 let condition = expected.as_deref().map_or(Ok(()), Members::check);
                 change.check().and(forms).and(condition).map(|()| 0).map_err(Reason::Config)?
             }
-            Call::Barrier(_) | Call::Ready(_) | Call::Snapshot(_) | Call::Export(_) => 0,
+            Call::ReadBarrier(_) | Call::AwaitReady(_) | Call::Snapshot(_) | Call::Export(_) => 0,
         };
         match (&self.stage, call) {
             (Stage::Ending(reason), _) => return Err(reason.clone()),
-            _ if self.leaves_at.is_some() => return Err(Reason::Stopped),
+            _ if self.stop_deadline.is_some() => return Err(Reason::Stopped),
             (Stage::Running(_), Call::Snapshot(_) | Call::Export(_)) => {}
             (Stage::Running(replica), _) if replica.steering.is_removed() => {
                 return Err(Reason::NotAMember);
             }
-            (Stage::Running(replica), Call::Change(change, ..))
-                if let Change::Leader(_, node) = **change =>
+            (Stage::Running(replica), Call::Reconfigure(change, ..))
+                if let Change::SetLeader(_, node) = **change =>
             {
                 replica.check_may_lead(context, node)?;
             }
@@ -250,22 +259,29 @@ impl Group {
         if bytes > COMMAND_BYTES_MAX {
             return Err(Reason::TooLarge { bytes, max: COMMAND_BYTES_MAX });
         }
-        // A command that is larger than the limit passes alone: it could never pass otherwise.
-        let pending = self.desk.commands.bytes() + self.desk.reads.bytes();
+        // An empty queue admits any size. Otherwise a command larger than the limit could never be admitted.
+        let pending = self.work.commands.bytes() + self.work.reads.bytes();
         let fits = pending == 0 || pending + bytes <= context.config.pending_bytes_max;
         if fits { Ok(()) } else { Err(Reason::Overloaded) }
     }
 
-    /// Begins to stop.
-    pub(super) fn leave(&mut self, context: &mut Context) {
-        self.leaves_at.get_or_insert(context.after_timeouts(1));
+    /// Starts a graceful stop.
+    pub(super) fn begin_stop(&mut self, context: &mut Context) {
+        self.stop_deadline.get_or_insert(context.after_timeouts(1));
     }
 
-    pub(super) fn receive(&mut self, context: &mut Context, sender: &Sender<'_>, note: Note<'_>) {
+    pub(super) fn receive(
+        &mut self,
+        context: &mut Context,
+        sender: &Sender<'_>,
+        note: HostMsg<'_>,
+    ) {
         let result = match &mut self.stage {
-            Stage::Running(replica) => replica.receive(context, &mut self.desk, sender, note),
-            Stage::Seeking { seeker, .. } => seeker.receive(context, self.desk.id, sender, note),
-            // The sender repeats what matters.
+            Stage::Running(replica) => replica.receive(context, &mut self.work, sender, note),
+            Stage::Discovering { discovery, .. } => {
+                discovery.receive(context, self.work.id, sender, note)
+            }
+            // Drop the message in other stages. The sender retransmits important ones.
             _ => Ok(()),
         };
         self.end_on_failure(context, result);
@@ -277,23 +293,28 @@ impl Group {
         }
     }
 
-    /// The members with which a server that is not enrolled would found the group.
+    /// Returns the members with which this server would create the group, if it is not a member yet.
     pub(super) fn founders(&self) -> Option<&Members> {
-        let (Stage::Loading { seeker, .. } | Stage::Seeking { seeker, .. }) = &self.stage else {
+        let (Stage::Loading { discovery, .. } | Stage::Discovering { discovery, .. }) = &self.stage
+        else {
             return None;
         };
-        if let Origin::Found(founding) = seeker.origin() { Some(&founding.members) } else { None }
+        if let Bootstrap::Create(founding) = discovery.bootstrap() {
+            Some(&founding.members)
+        } else {
+            None
+        }
     }
 
-    /// The members that the server calls.
+    /// Returns the members that this server currently communicates with.
     pub(super) fn members(&self) -> Option<&Members> {
         match &self.stage {
-            Stage::Seeking { .. } => self.founders(),
-            Stage::Enrolling { enrolment, .. } => Some(
-                &enrolment
+            Stage::Discovering { .. } => self.founders(),
+            Stage::Initializing { initial, .. } => Some(
+                &initial
                     .description
                     .as_ref()
-                    .map_or(&enrolment.header.roster, |it| &it.roster)
+                    .map_or(&initial.header.roster, |it| &it.roster)
                     .members,
             ),
             Stage::Running(replica) if !replica.steering.is_removed() => {
@@ -309,168 +330,185 @@ impl Group {
         }
     }
 
-    /// Goes on after records have become durable.
-    pub(super) fn resume(&mut self, context: &mut Context, sequel: Sequel) {
-        self.desk.outstanding -= usize::from(matches!(sequel, Sequel::Flushed));
+    /// Runs an action that was waiting for log records to become durable.
+    pub(super) fn after_write(&mut self, context: &mut Context, sequel: AfterWrite) {
+        self.work.outstanding -= usize::from(matches!(sequel, AfterWrite::Flushed));
         match (&mut self.stage, sequel) {
-            (Stage::Running(replica), Sequel::Lane { lane, messages, last }) => {
-                replica.lane_is_durable(context, lane, messages, last);
+            (Stage::Running(replica), AfterWrite::LanePersisted { lane, messages, last_entry }) => {
+                replica.after_lane_write(context, lane, messages, last_entry);
             }
-            (Stage::Enrolling { enrolment, .. }, Sequel::Flushed) => {
-                self.desk.save_header(context, enrolment.header.clone());
+            (Stage::Initializing { initial, .. }, AfterWrite::Flushed) => {
+                self.work.save_header(context, initial.header.clone());
             }
-            (Stage::Deleting(deletion), Sequel::Flushed) => {
-                let result = deletion.logs_are_gone(context, &mut self.desk);
+            (Stage::Deleting(deletion), AfterWrite::Flushed) => {
+                let result = deletion.after_logs_removed(context, &mut self.work);
                 self.end_on_failure(context, result);
             }
-            (Stage::Importing(importing), Sequel::Flushed) => {
-                importing.logs_are_durable(context, &mut self.desk);
+            (Stage::Importing(importing), AfterWrite::Flushed) => {
+                importing.after_logs_written(context, &mut self.work);
             }
             _ => {}
         }
     }
 
-    pub(super) fn report(&mut self, context: &mut Context, report: Report) {
-        self.desk.outstanding -= 1;
-        context.transfers.count_out(self.desk.id, &report);
+    pub(super) fn job_completed(&mut self, context: &mut Context, report: JobResult) {
+        self.work.outstanding -= 1;
+        context.transfers.remove_finished(self.work.id, &report);
         let result = match (&mut self.stage, report) {
-            (Stage::Running(replica), report) => replica.report(context, &mut self.desk, report),
-            (Stage::Loading { .. }, Report::Load(loaded)) => {
-                loaded.and_then(|loaded| self.loaded(context, loaded))
+            (Stage::Running(replica), report) => {
+                replica.on_job_done(context, &mut self.work, report)
             }
-            (Stage::Enrolling { machine, enrolment }, Report::Save(saved)) => {
-                let (machine, logs) = (machine.clone(), enrolment.logs());
-                let description = enrolment.description.take();
+            (Stage::Loading { .. }, JobResult::Load(loaded)) => {
+                loaded.and_then(|loaded| self.on_loaded(context, loaded))
+            }
+            (Stage::Initializing { machine, initial }, JobResult::Save(saved)) => {
+                let (machine, logs) = (machine.clone(), initial.empty_logs());
+                let description = initial.description.take();
                 let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
                 replica.map(|mut replica| {
                     if let Some(description) = description {
-                        replica.note_description(context, description);
+                        replica.record_group_info(context, description);
                     }
                     self.stage = Stage::Running(Box::new(replica));
                 })
             }
-            (Stage::Salvaging(machine), Report::Load(loaded)) => loaded.and_then(|loaded| {
+            (Stage::Salvaging(machine), JobResult::Load(loaded)) => loaded.and_then(|loaded| {
                 let (image, logs) =
                     loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
                 salvage::replay(&**machine, &image.header, logs).and(Err(Reason::Stopped))
             }),
-            (Stage::Deleting(deletion), report) => deletion.report(context, &mut self.desk, report),
+            (Stage::Deleting(deletion), report) => {
+                deletion.on_job_done(context, &mut self.work, report)
+            }
             (Stage::Importing(importing), report) => {
-                importing.report(context, &mut self.desk, report)
+                importing.job_completed(context, &mut self.work, report)
             }
             _ => Ok(()),
         };
         self.end_on_failure(context, result);
     }
 
-    fn loaded(&mut self, context: &mut Context, mut loaded: Option<Loaded>) -> Result<(), Reason> {
-        let Stage::Loading { machine, seeker, .. } = &self.stage else { return Ok(()) };
-        let (machine, mut seeker) = (machine.clone(), seeker.clone());
+    fn on_loaded(
+        &mut self,
+        context: &mut Context,
+        mut loaded: Option<LoadedGroup>,
+    ) -> Result<(), Reason> {
+        let Stage::Loading { machine, discovery, .. } = &self.stage else { return Ok(()) };
+        let (machine, mut discovery) = (machine.clone(), discovery.clone());
         let tombstone = loaded.take_if(|it| it.0.is_tombstone()).map(|it| it.0.header);
         if tombstone.is_some() {
-            // A deletion or an import may have been cut short.
-            self.desk.remove_logs(context, LANES_MAX);
+            // Remove leftover logs, because a deletion or an import may have been interrupted.
+            self.work.remove_logs(context, LANES_MAX);
         }
         let next = if let Some((image, logs)) = loaded {
             let founded = image.header.charter.founding.lanes;
-            if let Origin::Found(founding) = seeker.origin()
+            if let Bootstrap::Create(founding) = discovery.bootstrap()
                 && founding.lanes != founded
             {
                 let asked = founding.lanes;
                 return Err(Reason::Config(ConfigError::LanesDiffer { founded, asked }));
             }
             let mut replica = Replica::new(context, machine, image, logs)?;
-            replica.hints = seeker.origin().addresses();
+            replica.hints = discovery.bootstrap().addresses();
             Stage::Running(Box::new(replica))
         } else {
-            // In a new group of this ID, the machine would skip so many commands.
+            // Reject a non-empty on-disk machine, because it would skip the first `count` commands of a new group.
             if let Some(count @ 1..) = machine.stored() {
                 return Err(Reason::Machine(format!(
                     "it has applied {count} commands, but this host has no log of the group. Open the right \
                      directory, or move the machine's data aside, and the other members restore both"
                 )));
             }
-            seeker.begin(context, tombstone).map_err(Reason::Config)?;
-            Stage::Seeking { machine, seeker }
+            discovery.begin(context, tombstone).map_err(Reason::Config)?;
+            Stage::Discovering { machine, discovery }
         };
-        if let Stage::Loading { started, .. } = std::mem::replace(&mut self.stage, next) {
+        if let Stage::Loading { on_started: started, .. } = std::mem::replace(&mut self.stage, next)
+        {
             started(Ok(()));
         }
         Ok(())
     }
 
-    /// Does all that the inputs so far allow. Returns when the group is due again.
+    /// Processes all pending input. Returns the group's next deadline.
     pub(super) fn advance(&mut self, context: &mut Context) -> Time {
         let (due, soon) = (self.advance_stage(context), context.now + context.heartbeat_interval);
         if matches!(self.stage, Stage::Ending(_)) {
-            // A job that waits for a caller learns in the next turn that it is given up.
+            // Poll again soon, so that a job that is blocked on a caller notices its cancellation.
             return soon;
         }
-        self.subscribers.retain(|subscriber| !subscriber.is_gone());
+        self.subscribers.retain(|subscriber| !subscriber.is_closed());
         let told =
-            self.subscribers.iter_mut().map(|subscriber| subscriber.tell(self.stage.replica()));
+            self.subscribers.iter_mut().map(|subscriber| subscriber.notify(self.stage.replica()));
         told.fold(due, |due, told| if told.is_some() { due } else { due.min(soon) })
     }
 
     fn advance_stage(&mut self, context: &mut Context) -> Time {
         if matches!(&self.stage, Stage::Running(replica) if replica.applying.has_backlog()) {
-            self.desk.commands.await_machine(context.now, context.after_timeouts(1));
+            self.work.commands.extend_deadlines(context.now, context.after_timeouts(1));
         }
         let timeout = match &self.stage {
             Stage::Running(_) if context.journal.is_full() => Reason::DiskFull,
             Stage::Running(replica) if !replica.awaits_founders() => Reason::TimedOut,
-            Stage::Seeking { seeker, .. } => {
-                seeker.moved_to(context).cloned().map_or(Reason::NotFound, Reason::Moved)
-            }
+            Stage::Discovering { discovery, .. } => discovery
+                .successor_members(context)
+                .cloned()
+                .map_or(Reason::NotFound, Reason::Moved),
             _ => Reason::NotFound,
         };
-        let has_expired = self.desk.commands.expire(context.now, &timeout)
-            | self.desk.reads.expire(context.now, &timeout);
+        let has_expired = self.work.commands.expire(context.now, &timeout)
+            | self.work.reads.expire(context.now, &timeout);
         let (mut due, mut may_end) = (NEVER, true);
         match &mut self.stage {
-            Stage::Seeking { machine, seeker } => match seeker.advance(context, self.desk.id) {
-                Some(enrolment) => {
-                    let machine = machine.clone();
-                    self.enrol(context, machine, enrolment);
+            Stage::Discovering { machine, discovery } => {
+                match discovery.advance(context, self.work.id) {
+                    Some(enrolment) => {
+                        let machine = machine.clone();
+                        self.initialize(context, machine, enrolment);
+                    }
+                    None => due = discovery.deadline(),
                 }
-                None => due = seeker.deadline(),
-            },
+            }
             Stage::Running(replica) => {
                 if has_expired {
-                    replica.steering.doubt_membership();
+                    replica.steering.suspect_removal();
                 }
-                if self.leaves_at.is_some() {
-                    replica.leave();
+                if self.stop_deadline.is_some() {
+                    replica.begin_stop();
                 }
-                let result = replica.advance(context, &mut self.desk);
-                due = replica.deadline(context, &self.desk);
+                let result = replica.advance(context, &mut self.work);
+                due = replica.deadline(context, &self.work);
                 may_end = replica.has_handed_over()
-                    && self.desk.is_idle()
-                    && !replica.applying.is_within_entry();
+                    && self.work.is_idle()
+                    && !replica.applying.is_mid_entry();
                 self.end_on_failure(context, result);
             }
-            Stage::Loading { .. } | Stage::Enrolling { .. } => {}
+            Stage::Loading { .. } | Stage::Initializing { .. } => {}
             Stage::Deleting(_) | Stage::Importing(_) | Stage::Salvaging(_) | Stage::Ending(_) => {
                 return NEVER;
             }
         }
-        if let Some(leaves_at) = self.leaves_at {
+        if let Some(leaves_at) = self.stop_deadline {
             if may_end || leaves_at <= context.now {
                 self.end_on_failure(context, Err(Reason::Stopped));
             }
             due = due.min(leaves_at);
         }
-        due.min(self.desk.commands.expires_at()).min(self.desk.reads.expires_at())
+        due.min(self.work.commands.expires_at()).min(self.work.reads.expires_at())
     }
 
-    /// Stores the logs before the snapshot. The snapshot makes this host a member, whose logs must then say that they
-    /// began empty.
-    fn enrol(&mut self, context: &mut Context, machine: Rc<dyn Machine>, enrolment: Enrolment) {
-        for log in enrolment.header.charter.logs(self.desk.id) {
+    /// Starts storing a new member's state. The logs are written first, because once the snapshot makes this host a
+    /// member, they must record that they started empty.
+    fn initialize(
+        &mut self,
+        context: &mut Context,
+        machine: Rc<dyn Machine>,
+        enrolment: InitialState,
+    ) {
+        for log in enrolment.header.charter.log_ids(self.work.id) {
             context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(enrolment.doubt));
         }
-        self.desk.flush(context);
-        self.stage = Stage::Enrolling { machine, enrolment: Box::new(enrolment) };
+        self.work.flush(context);
+        self.stage = Stage::Initializing { machine, initial: Box::new(enrolment) };
     }
 
     fn end_on_failure(&mut self, context: &mut Context, result: Result<(), Reason>) {
@@ -479,25 +517,25 @@ impl Group {
             return;
         }
         if !matches!(reason, Reason::Stopped) {
-            tracing::error!(node = %context.node(), group = %self.desk.id, "stopping: {reason}");
+            tracing::error!(node = %context.node(), group = %self.work.id, "stopping: {reason}");
         }
         if let Stage::Running(replica) = &self.stage {
-            replica.say_goodbye(context);
+            replica.announce_stop(context);
         }
         self.close(&reason);
-        self.desk.flush(context);
+        self.work.flush(context);
     }
 
-    /// Fails all calls, and gives up the jobs.
+    /// Fails all pending requests, and cancels the jobs.
     fn close(&mut self, reason: &Reason) {
-        self.desk.wanted = Rc::default();
-        self.desk.commands.fail_all(reason);
-        self.desk.reads.fail_all(reason);
+        self.work.wanted = Rc::default();
+        self.work.commands.fail_all(reason);
+        self.work.reads.fail_all(reason);
         match std::mem::replace(&mut self.stage, Stage::Ending(reason.clone())) {
-            // Told last, so that it can start the group again at once.
-            Stage::Loading { started, .. } => {
+            // Notify the caller of `start` only after the shutdown, so that it can restart the group at once.
+            Stage::Loading { on_started: started, .. } => {
                 let error = Error::Rejected(reason.clone());
-                self.watchers.push(Box::new(|_| started(Err(error))));
+                self.stop_waiters.push(Box::new(|_| started(Err(error))));
             }
             Stage::Running(replica) => replica.close(reason),
             _ => {}
@@ -505,19 +543,19 @@ impl Group {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        matches!(self.stage, Stage::Ending(_)) && self.desk.outstanding == 0
+        matches!(self.stage, Stage::Ending(_)) && self.work.outstanding == 0
     }
 
     pub(super) fn finish(self) {
         let Stage::Ending(reason) = self.stage else { unreachable!("it has ended") };
-        let reason = self.ended.get_or_init(|| reason);
-        for done in self.watchers {
-            done(ending(reason));
+        let reason = self.stop_reason.get_or_init(|| reason);
+        for done in self.stop_waiters {
+            done(stop_result(reason));
         }
     }
 
-    /// Ends at once, because the host does.
-    pub(super) fn abandon(mut self, reason: &Reason) {
+    /// Stops the group immediately, because the host is stopping.
+    pub(super) fn abort(mut self, reason: &Reason) {
         self.close(reason);
         self.finish();
     }
@@ -525,12 +563,12 @@ impl Group {
     fn status(&self, context: &Context) -> Status {
         let (members, unreachable) = match &self.stage {
             Stage::Running(replica) => return replica.status(context),
-            Stage::Seeking { seeker, .. } => seeker.founders(context.node()),
+            Stage::Discovering { discovery, .. } => discovery.founders(context.node()),
             _ => (Members::default(), Vec::new()),
         };
         Status {
             node: context.node(),
-            group: self.desk.id,
+            group: self.work.id,
             phase: Phase::Seeking,
             members,
             voters: Vec::new(),

@@ -1,27 +1,31 @@
-//! Passes this member's calls to a lane, and on a leader, takes those of the others.
+//! Submits this member's requests to a lane and, on a leader, accepts those that other members forward.
 //!
-//! Changes of the members go through the first lane, one at a time. So its leader judges each by the roster that the
-//! change will meet, and a veto or a condition needs no rule in the log.
+//! Membership changes use the first lane, one at a time. Its leader can thus check each against the membership that it
+//! will apply to, so vetoes and conditions need no rule in the log.
 
 use sunstar_raft::{Forwarded, WaitFor};
 
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::lane::{Lane, is_change};
 use super::replica::Replica;
 use crate::api::error::Reason;
 use crate::api::members::Members;
 use crate::protocol::context::Context;
-use crate::protocol::frame::{Denial, Word};
-use crate::protocol::panics::isolate;
-use crate::protocol::payload::{Payload, Ticket};
-use crate::protocol::roster::{Change, IMPORTED};
+use crate::protocol::frame::{Denial, GroupMsg};
+use crate::protocol::panics::catch_panic;
+use crate::protocol::payload::{Payload, ProposalId};
+use crate::protocol::roster::{Change, IMPORT_GENERATION};
 
-/// The most characters of a veto that its caller gets.
+/// The length limit of a veto's error message, in characters.
 const VETO_CHARS_MAX: usize = 4096;
 
 impl Replica {
     /// Passes queued commands and reads to a lane: one that is led here, if there is one.
-    pub(super) fn dispatch(&mut self, context: &Context, Desk { commands, reads, .. }: &mut Desk) {
+    pub(super) fn dispatch(
+        &mut self,
+        context: &Context,
+        Backlog { commands, reads, .. }: &mut Backlog,
+    ) {
         if commands.has_queued() && self.lacks_space(context) {
             commands.reject_queued_commands(&Reason::DiskFull);
         }
@@ -31,24 +35,25 @@ impl Replica {
         let led_here = self.lanes.iter().position(Lane::takes_proposals);
         let Some(at) = led_here.or_else(|| self.lane_to_forward(context)) else {
             for lane in self.lanes.iter_mut().filter(|lane| lane.raft.leader().is_none()) {
-                // It fails, and makes Raft ask who leads: the leader of an idle group says nothing by itself.
+                // This read fails, but makes Raft ask for the leader. An idle leader sends nothing unprompted.
                 _ = lane.raft.read(context.now, 0, &mut lane.output);
             }
             return;
         };
-        while let Some(draft) = commands.next_draft(context.now)
-            && self.has_room(context, &self.lanes[at], draft.len())
+        while let Some(draft) = commands.next_payload(context.now)
+            && self.has_capacity(context, &self.lanes[at], draft.len())
         {
-            let at = match Payload::request_in(draft).map(|it| self.may_send_change(context, &it)) {
-                None => at,
-                Some(Ok(true)) => 0,
-                Some(Ok(false)) => break,
-                Some(Err(reason)) => {
-                    commands.reject_next(&reason);
-                    continue;
-                }
-            };
-            let stamp = self.stamp(context, at);
+            let at =
+                match Payload::decode_request(draft).map(|it| self.may_send_change(context, &it)) {
+                    None => at,
+                    Some(Ok(true)) => 0,
+                    Some(Ok(false)) => break,
+                    Some(Err(reason)) => {
+                        commands.reject_next(&reason);
+                        continue;
+                    }
+                };
+            let stamp = self.next_timestamp(context, at);
             let Lane { number, raft, output, .. } = &mut self.lanes[at];
             let (attempt, payload) = commands.send(context.now, *number, raft.term());
             raft.submit(context.now, stamp, payload, WaitFor::Committed, attempt, output);
@@ -57,7 +62,7 @@ impl Replica {
         reads.begin_round(context.now, |round| raft.read(context.now, round, output).is_ok());
     }
 
-    /// The lane to which a member that leads none forwards. Such members take the lanes in turn, in the order of their IDs.
+    /// Returns the lane to which a non-leader forwards. Non-leaders are spread over the lanes round-robin by ID.
     fn lane_to_forward(&self, context: &Context) -> Option<usize> {
         let count = self.lanes.len();
         let leads = |node| self.lanes.iter().any(|lane| lane.raft.leader() == Some(node));
@@ -67,12 +72,12 @@ impl Replica {
         (first..first + count).map(|at| at % count).find(|&at| self.lanes[at].forwards_proposals())
     }
 
-    /// Whether an imported group has yet to reach its first members (`importing`).
+    /// Whether an imported group is still waiting for its initial members to join (see `importing`).
     pub(super) fn awaits_founders(&self) -> bool {
-        self.newest_roster().generation == IMPORTED && !self.is_complete()
+        self.newest_roster().generation == IMPORT_GENERATION && !self.members_converged()
     }
 
-    /// Whether a change of this member's may go to the first lane now.
+    /// Whether this member's membership or leader change may be submitted to the first lane now.
     fn may_send_change(
         &self,
         context: &Context,
@@ -85,14 +90,17 @@ impl Replica {
             return Err(Reason::OlderMember(node));
         }
         if lane.takes_proposals() {
-            return Ok(self.judge_change(request)?);
+            return Ok(self.validate_change(request)?);
         }
         let is_judged = lane.raft.leader().is_some_and(|leader| peers.health(leader).is_some());
         Ok(lane.forwards_proposals() && (is_judged || !is_conditional))
     }
 
-    /// Whether a leader may append a change now. It may not before the earlier ones are applied.
-    fn judge_change(&self, (change, expected): &(Change, Option<Members>)) -> Result<bool, Denial> {
+    /// Validates a change on the leader. Returns `Ok(false)` while earlier changes are not yet applied.
+    fn validate_change(
+        &self,
+        (change, expected): &(Change, Option<Members>),
+    ) -> Result<bool, Denial> {
         let has_pending = |lane: &Lane| {
             self.merge
                 .point(lane.log)
@@ -102,35 +110,35 @@ impl Replica {
         if self.lanes.iter().any(has_pending) {
             return Ok(false);
         }
-        // A change that has no effect, or makes no group, gets its answer when it is applied.
+        // Accept a no-op or invalid change here. Its caller gets the result when it is applied.
         let Ok(Some(seen)) =
             self.roster.clone().apply(change, self.charter.founding.lanes, |_| false)
         else {
             return Ok(true);
         };
         if expected.as_ref().is_some_and(|expected| *expected != seen.old) {
-            return Err(Denial::Members(seen.old));
+            return Err(Denial::MembersDiffer(seen.old));
         }
-        let checked =
-            isolate(|| self.machine.check_members(&seen)).unwrap_or_else(|panic| Err(panic.into()));
+        let checked = catch_panic(|| self.machine.check_members(&seen))
+            .unwrap_or_else(|panic| Err(panic.into()));
         checked
             .map(|()| true)
             .map_err(|veto| Denial::Veto(veto.to_string().chars().take(VETO_CHARS_MAX).collect()))
     }
 
-    /// Appends what a member has forwarded, or refuses it. That member then sends it again.
-    pub(super) fn take_forwarded(&mut self, context: &mut Context, at: usize, proposal: Forwarded) {
+    /// Appends a forwarded proposal, or rejects it so that its sender retries.
+    pub(super) fn on_forwarded(&mut self, context: &mut Context, at: usize, proposal: Forwarded) {
         let payload = proposal.payload();
-        let judged = Payload::request_in(payload).map(|request| self.judge_change(&request));
+        let judged = Payload::decode_request(payload).map(|request| self.validate_change(&request));
         let is_taken = match judged.unwrap_or_else(|| Ok(!self.lacks_space(context))) {
-            Ok(is_due) => is_due && self.has_room(context, &self.lanes[at], payload.len()),
+            Ok(is_due) => is_due && self.has_capacity(context, &self.lanes[at], payload.len()),
             Err(denial) => {
-                let ticket = Ticket::of(payload).expect("the change was read");
-                self.send(context, proposal.from(), Word::Denied { ticket, denial });
+                let ticket = ProposalId::from_payload(payload).expect("the change was read");
+                self.send(context, proposal.from(), GroupMsg::Denied { proposal: ticket, denial });
                 false
             }
         };
-        let stamp = self.stamp(context, at);
+        let stamp = self.next_timestamp(context, at);
         let Lane { raft, output, .. } = &mut self.lanes[at];
         if is_taken {
             raft.accept(context.now, stamp, proposal, output);

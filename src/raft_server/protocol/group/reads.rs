@@ -1,4 +1,4 @@
-//! Read barriers. All of one turn share one round of Raft's read index.
+//! Read barriers. All barriers of one event-loop turn share one round of Raft's read index.
 //!
 //! ```text
 //!   queued ──round──▶ asked ──index──▶ confirmed ──applied up to it──▶ answered
@@ -9,26 +9,26 @@ use std::collections::{BTreeMap, VecDeque};
 
 use sunstar_base::{Index, Time};
 
-use super::commands::CALL_BYTES;
+use super::commands::CALL_OVERHEAD_BYTES;
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::Done;
+use crate::protocol::calls::Callback;
 use crate::protocol::deadline::NEVER;
 
-/// The callers of one round, each with its deadline.
-type Readers = Vec<(Time, Done<()>)>;
+/// The callers of one read index round, each with its deadline.
+type Readers = Vec<(Time, Callback<()>)>;
 
 pub(super) struct Reads {
     queued: Readers,
-    /// By round.
-    asked: BTreeMap<u64, Readers>,
-    /// With the lane and the index that they wait for.
+    /// The readers that wait for a read index, keyed by round.
+    awaiting_index: BTreeMap<u64, Readers>,
+    /// The readers that have a read index, with the lane and index that must be applied.
     confirmed: VecDeque<(u16, Index, Readers)>,
-    /// The rounds begun. Round 0 has no readers.
-    rounds: u64,
+    /// The number of read index rounds started. Round 0 has no readers.
+    round_count: u64,
     count: usize,
-    /// After a failure, no round begins before then.
-    held_until: Time,
-    /// No reader times out before then.
+    /// The end of the backoff after a failed read index round.
+    backoff_until: Time,
+    /// A lower bound on the readers' deadlines.
     expires_at: Time,
 }
 
@@ -36,11 +36,11 @@ impl Default for Reads {
     fn default() -> Self {
         Self {
             queued: Vec::new(),
-            asked: BTreeMap::new(),
+            awaiting_index: BTreeMap::new(),
             confirmed: VecDeque::new(),
-            rounds: 0,
+            round_count: 0,
             count: 0,
-            held_until: Time(0),
+            backoff_until: Time(0),
             expires_at: NEVER,
         }
     }
@@ -48,43 +48,44 @@ impl Default for Reads {
 
 impl Reads {
     pub(super) fn bytes(&self) -> usize {
-        self.count * CALL_BYTES
+        self.count * CALL_OVERHEAD_BYTES
     }
 
     pub(super) fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }
 
-    pub(super) fn held_until(&self) -> Time {
-        self.held_until
+    pub(super) fn backoff_until(&self) -> Time {
+        self.backoff_until
     }
 
     pub(super) fn expires_at(&self) -> Time {
         self.expires_at
     }
 
-    pub(super) fn push(&mut self, deadline: Time, done: Done<()>) {
+    pub(super) fn push(&mut self, deadline: Time, done: Callback<()>) {
         self.count += 1;
         self.expires_at = self.expires_at.min(deadline);
         self.queued.push((deadline, done));
     }
 
-    /// Begins a round for those queued, if `ask` can.
+    /// Starts a read index round for the queued readers, if `ask` succeeds.
     pub(super) fn begin_round(&mut self, now: Time, ask: impl FnOnce(u64) -> bool) {
-        if self.has_queued() && now >= self.held_until && ask(self.rounds + 1) {
-            self.rounds += 1;
-            self.asked.insert(self.rounds, std::mem::take(&mut self.queued));
+        if self.has_queued() && now >= self.backoff_until && ask(self.round_count + 1) {
+            self.round_count += 1;
+            self.awaiting_index.insert(self.round_count, std::mem::take(&mut self.queued));
         }
     }
 
     pub(super) fn confirm(&mut self, round: u64, lane: u16, index: Index) {
-        self.confirmed.extend(self.asked.remove(&round).map(|readers| (lane, index, readers)));
+        self.confirmed
+            .extend(self.awaiting_index.remove(&round).map(|readers| (lane, index, readers)));
     }
 
-    pub(super) fn repeat(&mut self, round: u64, held_until: Time) {
-        if let Some(readers) = self.asked.remove(&round) {
+    pub(super) fn requeue(&mut self, round: u64, held_until: Time) {
+        if let Some(readers) = self.awaiting_index.remove(&round) {
             self.queued.extend(readers);
-            self.held_until = held_until;
+            self.backoff_until = held_until;
         }
     }
 
@@ -98,23 +99,23 @@ impl Reads {
         }
     }
 
-    /// Fails the readers whose time is over. Returns whether there were any.
+    /// Fails the readers whose deadline has passed. Returns whether there were any.
     pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
         let before = self.count;
         if now >= self.expires_at {
-            self.fail_until(now, reason);
+            self.fail_expired_by(now, reason);
         }
         self.count < before
     }
 
     pub(super) fn fail_all(&mut self, reason: &Reason) {
-        self.fail_until(NEVER, reason);
+        self.fail_expired_by(NEVER, reason);
     }
 
-    fn fail_until(&mut self, time: Time, reason: &Reason) {
+    fn fail_expired_by(&mut self, time: Time, reason: &Reason) {
         self.expires_at = NEVER;
         let confirmed = self.confirmed.iter_mut().map(|(.., readers)| readers);
-        for readers in confirmed.chain(self.asked.values_mut()).chain([&mut self.queued]) {
+        for readers in confirmed.chain(self.awaiting_index.values_mut()).chain([&mut self.queued]) {
             for (_, done) in readers.extract_if(.., |(deadline, _)| *deadline <= time) {
                 self.count -= 1;
                 done(Err(Error::Rejected(reason.clone())));
@@ -122,7 +123,7 @@ impl Reads {
             let deadlines = readers.iter().map(|(deadline, _)| *deadline);
             self.expires_at = deadlines.fold(self.expires_at, Time::min);
         }
-        self.asked.retain(|_, readers| !readers.is_empty());
+        self.awaiting_index.retain(|_, readers| !readers.is_empty());
         self.confirmed.retain(|(.., readers)| !readers.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! A member that takes part: its lanes, their merged order, and the state machine.
+//! A running group member: its lanes, their merged order, and the state machine.
 //!
 //! A group with one leader is a merge of one lane, so there is one path for both.
 //!
@@ -11,47 +11,47 @@ use sunstar_merge::{Merge, MergeConfig};
 use sunstar_raft::hosting::LogClock;
 use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
 
-use super::desk::Desk;
-use super::lane::{Lane, for_merge, is_change};
-use super::state::applying::Applying;
+use super::desk::Backlog;
+use super::lane::{Lane, is_change, to_merge_entry};
+use super::state::applying::ApplyState;
 use super::state::snapshots::Snapshots;
-use super::state::steering::Steering;
+use super::state::steering::MembershipState;
 use crate::api::error::Reason;
 use crate::api::members::Address;
 use crate::parts::{Record, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::frame::{Note, Sender, Word};
-use crate::protocol::image::Image;
-use crate::protocol::journal::Sequel;
+use crate::protocol::frame::{GroupMsg, HostMsg, Sender};
+use crate::protocol::image::StoredSnapshot;
+use crate::protocol::journal::AfterWrite;
 use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
 use crate::protocol::peers::PeerEvent;
-use crate::protocol::roster::{Charter, Roster};
+use crate::protocol::roster::{FoundingRecord, Roster};
 
-const MERGE: MergeConfig =
+const MERGE_CONFIG: MergeConfig =
     MergeConfig { clock_ahead_max: Micros::from_secs(1), backlog_bytes_max: 32 << 20 };
 
 pub(super) struct Replica {
     pub id: GroupId,
-    pub charter: Charter,
-    /// As of the last entry that is merged.
+    pub charter: FoundingRecord,
+    /// The requested members and leaders, as of the last merged entry.
     pub roster: Roster,
     pub lanes: Vec<Lane>,
-    /// Every entry that it has handed out is applied, or is the one that `applying` has begun.
+    /// Merges the lanes. Every entry taken from it is applied, except the partly applied one in `applying`.
     pub merge: Merge,
     pub machine: Rc<dyn Machine>,
-    /// The commands applied.
+    /// The number of commands applied.
     pub commands: u64,
-    pub steering: Steering,
+    pub steering: MembershipState,
     pub snapshots: Snapshots,
-    /// Peers that are alive, but have said that this group does not run there. The lanes take them for down.
-    absent: Vec<NodeId>,
-    pub applying: Applying,
+    /// The live peers that report not running this group. The lanes treat them as down.
+    absent_peers: Vec<NodeId>,
+    pub applying: ApplyState,
     /// The addresses that the server was started with. The members may have moved there.
     pub hints: Vec<Address>,
     pub clock: LogClock,
-    /// When a leader next compares the clock with the voters' dates.
+    /// When a leader next compares the log clock with the voters' wall clocks.
     pub date_at: Time,
 }
 
@@ -59,12 +59,12 @@ impl Replica {
     pub(super) fn new(
         context: &mut Context,
         machine: Rc<dyn Machine>,
-        image: Image,
+        image: StoredSnapshot,
         logs: Vec<StoredLog>,
     ) -> Result<Self, Reason> {
         let header = &image.header;
         for (node, address) in header.roster.addresses() {
-            context.peers.learn(context.now, node, address);
+            context.peers.register(context.now, node, address);
         }
         let mut lanes = Vec::new();
         for (&log, stored) in header.cut.lanes.keys().zip(logs) {
@@ -76,18 +76,18 @@ impl Replica {
             charter: header.charter.clone(),
             roster: header.roster.clone(),
             lanes,
-            merge: Merge::new(MERGE, header.cut.clone()),
+            merge: Merge::new(MERGE_CONFIG, header.cut.clone()),
             machine,
             commands: header.commands,
-            steering: Steering::new(context),
+            steering: MembershipState::new(context),
             snapshots: Snapshots::new(image),
-            absent: Vec::new(),
-            applying: Applying::default(),
+            absent_peers: Vec::new(),
+            applying: ApplyState::default(),
             hints: Vec::new(),
             clock: LogClock::default(),
             date_at: context.now,
         };
-        for event in context.peers.events_so_far() {
+        for event in context.peers.latest_events() {
             replica.peer_event(context, event);
         }
         Ok(replica)
@@ -96,105 +96,108 @@ impl Replica {
     pub(super) fn receive(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         sender: &Sender<'_>,
-        note: Note<'_>,
+        note: HostMsg<'_>,
     ) -> Result<(), Reason> {
         let from = sender.node;
-        // A host that was given a used ID does not speak for the member.
+        // Check the address too, because another host may have been given a member's ID.
         let is_member = |replica: &Self| {
             replica.peers().any(|node| node == from)
                 && context.peers.address(from).is_some_and(|it| it.as_str() == sender.address)
         };
         match note {
-            Note::Member { identity, word } if identity == self.charter.identity => {
-                self.note_present(context, from);
-                self.enlighten(context, desk, sender);
-                return self.hear(context, desk, from, word);
+            HostMsg::Group { identity, body } if identity == self.charter.identity => {
+                self.mark_present(context, from);
+                self.notify_ex_member(context, desk, sender);
+                return self.handle_message(context, desk, from, body);
             }
-            Note::Member { .. } => return self.meet_rival(context, sender),
-            Note::Ask { joins } => {
+            HostMsg::Group { .. } => return self.handle_id_conflict(context, sender),
+            HostMsg::Discover { join } => {
                 if is_member(self) {
-                    // It may have lost its log, and may know nobody to tell. A quiet leader must probe it.
-                    self.note_present(context, from);
+                    // The member may have lost its log and its list of peers, so an idle leader must probe it.
+                    self.mark_present(context, from);
                     let is_quiet =
                         |lane: &&mut Lane| lane.is_leader() && lane.raft.deadline() == NEVER;
                     for lane in self.lanes.iter_mut().filter(is_quiet) {
                         lane.step(context, Input::PeerReset { peer: from });
                     }
                 }
-                self.describe(context, desk, sender, joins);
+                self.send_group_info(context, desk, sender, join);
             }
-            Note::Blank(_) if self.newest_roster().lists(from) => {
-                self.describe(context, desk, sender, false);
+            HostMsg::Uninitialized(_) if self.newest_roster().has_member(from) => {
+                self.send_group_info(context, desk, sender, false);
             }
-            Note::Description(description) if description.charter == self.charter => {
-                self.note_description(context, *description);
-                // The charter proves that the sender is of this group, wherever the roster lists it.
+            HostMsg::GroupInfo(description) if description.charter == self.charter => {
+                self.record_group_info(context, *description);
+                // The founding record proves that the sender belongs to this group, even if it is listed at another
+                // address.
                 if self.peers().any(|node| node == from) {
-                    context.peers.learn(context.now, from, &sender.address.into());
+                    context.peers.register(context.now, from, &sender.address.into());
                 }
             }
-            Note::Absent if is_member(self) && !self.absent.contains(&from) => {
-                self.absent.push(from);
-                self.tell(context, PeerEvent::Down(from));
+            HostMsg::NotRunning if is_member(self) && !self.absent_peers.contains(&from) => {
+                self.absent_peers.push(from);
+                self.notify(context, PeerEvent::Down(from));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn note_present(&mut self, context: &Context, node: NodeId) {
-        if let Some(at) = self.absent.iter().position(|&absent| absent == node) {
-            self.absent.swap_remove(at);
-            context.peers.event_of(node).into_iter().for_each(|it| self.tell(context, it));
+    fn mark_present(&mut self, context: &Context, node: NodeId) {
+        if let Some(at) = self.absent_peers.iter().position(|&absent| absent == node) {
+            self.absent_peers.swap_remove(at);
+            context.peers.latest_event(node).into_iter().for_each(|it| self.notify(context, it));
         }
     }
 
-    fn hear(
+    fn handle_message(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         from: NodeId,
-        word: Word<'_>,
+        word: GroupMsg<'_>,
     ) -> Result<(), Reason> {
         match word {
-            Word::Raft { lane, message } if message.from == from => {
+            GroupMsg::Raft { lane, message } if message.from == from => {
                 let at = usize::from(lane);
                 if self
                     .lanes
                     .get(at)
-                    .is_none_or(|lane| self.fitness(context, lane).declines(&message.body))
+                    .is_none_or(|lane| self.load_level(context, lane).declines(&message.body))
                 {
                     return Ok(());
                 }
                 self.lanes[at].step(context, Input::Message(message));
-                // At once, so that a proposal is appended in the term in which it was sent.
+                // Handle forwarded proposals at once, so that each is appended in the term in which it was sent.
                 for proposal in std::mem::take(&mut self.lanes[at].output.forwarded) {
-                    self.take_forwarded(context, at, proposal);
+                    self.on_forwarded(context, at, proposal);
                 }
             }
-            Word::Busy { transfer } => self.note_busy(context, transfer),
-            Word::Fetching { transfer, chunks } => {
-                self.note_fetching(context, from, transfer, chunks);
+            GroupMsg::ChunkPending { transfer } => self.record_chunk_pending(context, transfer),
+            GroupMsg::FetchProgress { transfer, chunks } => {
+                self.record_fetch_progress(context, from, transfer, chunks);
             }
-            Word::Denied { ticket, denial } => desk.commands.denied(ticket, &denial.into()),
-            Word::Raft { .. } => {}
-            Word::Fill { lane, stamp } => {
+            GroupMsg::Denied { proposal: ticket, denial } => {
+                desk.commands.fail_denied(ticket, &denial.into())
+            }
+            GroupMsg::Raft { .. } => {}
+            GroupMsg::AdvanceLane { lane, stamp } => {
                 let lane = self.lanes.get_mut(usize::from(lane));
                 if let Some(lane) = lane.filter(|lane| stamp > lane.raft.last_timestamp()) {
-                    // A member that does not lead any more is asked again.
+                    // Ignore a failure if this member no longer leads, because the sender repeats its request.
                     _ = lane.raft.propose(context.now, stamp, Bytes::new(), &mut lane.output);
                 }
             }
-            Word::Offer { lane, place, merged } => {
-                self.consider_offer(context, desk, from, lane, place, merged);
+            GroupMsg::SnapshotOffer { lane, lane_index, merged_index } => {
+                self.handle_snapshot_offer(context, desk, from, lane, lane_index, merged_index);
             }
-            Word::Fetch { transfer, sequence } => {
+            GroupMsg::FetchChunk { transfer, sequence } => {
                 self.serve_fetch(context, from, transfer, sequence);
             }
-            Word::Chunk { transfer, sequence, bytes } => {
-                return self.take_chunk(context, desk, (transfer, sequence), bytes);
+            GroupMsg::Chunk { transfer, sequence, bytes } => {
+                return self.handle_chunk(context, desk, (transfer, sequence), bytes);
             }
         }
         Ok(())
@@ -202,20 +205,20 @@ impl Replica {
 
     pub(super) fn peer_event(&mut self, context: &Context, event: PeerEvent) {
         if let PeerEvent::Up { node, .. } = event {
-            // It may have restarted, with this group. If not, it says so again.
-            self.absent.retain(|&absent| absent != node);
+            // The peer may have restarted and now run this group. If it does not, it reports its absence again.
+            self.absent_peers.retain(|&absent| absent != node);
         }
-        self.tell(context, event);
+        self.notify(context, event);
     }
 
-    fn tell(&mut self, context: &Context, event: PeerEvent) {
+    fn notify(&mut self, context: &Context, event: PeerEvent) {
         for lane in &mut self.lanes {
             let input = match event {
-                PeerEvent::Up { node, life } => {
+                PeerEvent::Up { node, boot_id } => {
                     if lane.raft.config().preferred_leader == Some(node) {
                         lane.balance_at = context.after_timeouts(2);
                     }
-                    Input::PeerUp { peer: node, incarnation: life }
+                    Input::PeerUp { peer: node, incarnation: boot_id }
                 }
                 PeerEvent::Down(peer) => Input::PeerDown { peer },
                 PeerEvent::Reset(peer) => Input::PeerReset { peer },
@@ -224,22 +227,22 @@ impl Replica {
         }
     }
 
-    /// Whether a member's server of this group answers.
-    pub(super) fn reaches(&self, context: &Context, node: NodeId) -> bool {
-        node == context.node() || context.peers.is_up(node) && !self.absent.contains(&node)
+    /// Whether the given member is reachable and runs this group.
+    pub(super) fn can_reach(&self, context: &Context, node: NodeId) -> bool {
+        node == context.node() || context.peers.is_up(node) && !self.absent_peers.contains(&node)
     }
 
-    /// Everyone whom this member may have to call, some more than once.
+    /// Returns every node that this member may need to contact, possibly with duplicates.
     pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
         let in_lanes = self.lanes.iter().flat_map(|lane| lane.raft.configuration().members());
         self.roster.members.all().map(|(node, _)| node).chain(in_lanes)
     }
 
-    pub(super) fn send(&self, context: &mut Context, to: NodeId, word: Word<'_>) {
-        context.outbox.send(to, self.id, &Note::Member { identity: self.charter.identity, word });
+    pub(super) fn send(&self, context: &mut Context, to: NodeId, body: GroupMsg<'_>) {
+        context.outbox.send(to, self.id, &HostMsg::Group { identity: self.charter.identity, body });
     }
 
-    pub(super) fn lane_is_durable(
+    pub(super) fn after_lane_write(
         &mut self,
         context: &mut Context,
         lane: u16,
@@ -250,7 +253,7 @@ impl Replica {
             if message.to == context.node() {
                 self.lanes[usize::from(lane)].step(context, Input::Message(message));
             } else {
-                self.send(context, message.to, Word::Raft { lane, message });
+                self.send(context, message.to, GroupMsg::Raft { lane, message });
             }
         }
         if let Some((term, index)) = last {
@@ -258,42 +261,46 @@ impl Replica {
         }
     }
 
-    /// This group's part of a turn.
-    pub(super) fn advance(&mut self, context: &mut Context, desk: &mut Desk) -> Result<(), Reason> {
+    /// Runs this group's share of an event-loop turn.
+    pub(super) fn advance(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Backlog,
+    ) -> Result<(), Reason> {
         for at in 0..self.lanes.len() {
             self.tick(context, at);
-            self.lanes[at].announce(context);
+            self.lanes[at].announce_ready(context);
         }
-        self.time(context);
+        self.log_time(context);
         self.applying.begin_turn(context);
         loop {
             self.dispatch(context, desk);
-            self.perform(context, desk);
+            self.drain_output(context, desk);
             let fixed_index = |lane| self.merge.fixed_index(self.id.with_lane(lane));
-            if desk.commands.answer_placed(fixed_index) {
-                self.applying.give_way();
+            if desk.commands.answer_ordered(fixed_index) {
+                self.applying.yield_to_callers();
             }
             self.apply(context, desk)?;
-            desk.commands.give_up_overtaken(|lane| {
+            desk.commands.fail_if_in_snapshot(|lane| {
                 self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
             });
-            self.steer(context, desk);
+            self.reconcile_members(context, desk);
             self.dispatch(context, desk);
-            self.keep_lanes_abreast(context);
+            self.advance_idle_lanes(context);
             if self.lanes.iter().all(|lane| lane.output.is_empty()) {
                 break;
             }
         }
-        self.tend_snapshots(context, desk);
+        self.advance_snapshots(context, desk);
         self.begin_exports(context, desk)
     }
 
-    /// Does what the lanes ask of their host, until they ask for nothing.
-    pub(super) fn perform(&mut self, context: &mut Context, desk: &mut Desk) {
+    /// Processes the lanes' Raft output until none is left.
+    pub(super) fn drain_output(&mut self, context: &mut Context, desk: &mut Backlog) {
         for at in 0..self.lanes.len() {
             while !self.lanes[at].output.is_empty() {
                 self.send_and_store(context, at);
-                self.take_results(context, desk, at);
+                self.process_results(context, desk, at);
             }
         }
     }
@@ -302,17 +309,17 @@ impl Replica {
         let Lane { number, log, raft, output, last_change, .. } = &mut self.lanes[at];
         let (lane, log, identity) = (*number, *log, self.charter.identity);
         for message in output.messages.drain(..) {
-            let (to, word) = (message.to, Word::Raft { lane, message });
-            context.outbox.send(to, self.id, &Note::Member { identity, word });
+            let (to, body) = (message.to, GroupMsg::Raft { lane, message });
+            context.outbox.send(to, self.id, &HostMsg::Group { identity, body });
         }
         if let Some(hard_state) = output.hard_state.take() {
             context.journal.stage(log, Record::HardState(hard_state));
         }
-        let last = output.entries.last().map(|entry| (entry.term, entry.index));
+        let last_entry = output.entries.last().map(|entry| (entry.term, entry.index));
         for entry in output.entries.drain(..) {
             if entry.kind != EntryKind::Command {
-                // It is a configuration, or a new leader's entry, which may replace one.
-                self.steering.unsettle();
+                // Recheck the membership: this is a configuration, or a new leader's entry that may overwrite one.
+                self.steering.request_recheck();
             }
             if is_change(&entry) || entry.index < *last_change {
                 *last_change = entry.index;
@@ -328,12 +335,14 @@ impl Replica {
             context.journal.stage(log, Record::Doubt(Some(doubt)));
         }
         let messages = std::mem::take(&mut output.messages_after_durable);
-        if last.is_some() || !messages.is_empty() {
-            context.journal.then(self.id, Sequel::Lane { lane, messages, last });
+        if last_entry.is_some() || !messages.is_empty() {
+            context
+                .journal
+                .when_durable(self.id, AfterWrite::LanePersisted { lane, messages, last_entry });
         }
     }
 
-    fn take_results(&mut self, context: &mut Context, desk: &mut Desk, at: usize) {
+    fn process_results(&mut self, context: &mut Context, desk: &mut Backlog, at: usize) {
         let lane = &mut self.lanes[at];
         let retry_at = context.now + Micros(context.heartbeat_interval.0 / 4);
         assert!(lane.output.forwarded.is_empty(), "proposals are accepted as they arrive");
@@ -341,15 +350,15 @@ impl Replica {
             desk.reads.confirm(read.context, lane.number, read.index);
         }
         for round in lane.output.reads_failed.drain(..) {
-            desk.reads.repeat(round, retry_at);
+            desk.reads.requeue(round, retry_at);
         }
-        // Success shows in the log. So may what Raft calls unknown, which is why neither answers a caller.
+        // Only a rejection is final here. Successful and unknown proposals are answered when they appear in the log.
         for (attempt, outcome) in lane.output.outcomes.drain(..) {
             if let Outcome::Rejected(_) = outcome {
-                desk.commands.refused(attempt, retry_at);
-                self.steering.doubt_membership();
+                desk.commands.requeue(attempt, retry_at);
+                self.steering.suspect_removal();
             } else {
-                desk.commands.left_by_raft(attempt);
+                desk.commands.mark_untracked(attempt);
             }
         }
         let last = lane.output.committed.last().map(|entry| entry.index);
@@ -357,13 +366,13 @@ impl Replica {
             if entry.term > lane.committed_term {
                 lane.committed_term = entry.term;
                 lane.balance_at = context.after_timeouts(2);
-                desk.commands.term_began(lane.number, entry.term);
+                desk.commands.requeue_older_terms(lane.number, entry.term);
                 tracing::info!(node = %context.node(), lane = %lane.log, term = %entry.term, "a new term has begun");
             }
             if entry.kind == EntryKind::Command {
-                desk.commands.committed(entry.index, &entry.payload);
+                desk.commands.mark_committed(entry.index, &entry.payload);
             }
-            self.merge.committed(self.clock.read(context.now), lane.log, for_merge(entry));
+            self.merge.committed(self.clock.read(context.now), lane.log, to_merge_entry(entry));
         }
         let requests = std::mem::take(&mut lane.output.snapshots);
         if let Some(index) = last {
@@ -372,12 +381,12 @@ impl Replica {
         for request in requests {
             self.offer_snapshot(context, at, request.to);
         }
-        self.recall(context, desk, at);
+        self.read_spilled(context, desk, at);
     }
 
-    /// An entry is merged once all lanes have reached its stamp. So the leader of a lane that is behind appends an
-    /// empty entry. It may not hear the lane that is ahead, so the other members remind it after a while.
-    fn keep_lanes_abreast(&mut self, context: &mut Context) {
+    /// Appends empty entries to lagging lanes, because an entry is merged only once all lanes reach its timestamp.
+    /// Followers remind a lagging lane's leader after a while, since it may not receive the lane that is ahead.
+    fn advance_idle_lanes(&mut self, context: &mut Context) {
         if self.lanes.len() == 1 {
             return;
         }
@@ -399,17 +408,17 @@ impl Replica {
             let next = (stamp, context.now + context.heartbeat_interval);
             lane.reminder = reminder.filter(|_| !is_due).or(Some(next));
             if let Some(leader) = lane.raft.leader().filter(|_| is_due && !lane.is_leader()) {
-                let word = Word::Fill { lane: lane.number, stamp };
+                let word = GroupMsg::AdvanceLane { lane: lane.number, stamp };
                 self.send(context, leader, word);
             }
         }
     }
 
-    pub(super) fn deadline(&self, context: &Context, desk: &Desk) -> Time {
+    pub(super) fn deadline(&self, context: &Context, desk: &Backlog) -> Time {
         if self.applying.has_backlog() {
             return context.now;
         }
-        // What is queued and not held waits for a leader or for room, which some input announces.
+        // Queued work without a backoff waits for a leader or capacity. Some input signals that, so slow polling suffices.
         let retry = |has_queued, held_until: Time| match has_queued {
             true if held_until > context.now => held_until,
             true => context.now + context.heartbeat_interval,
@@ -421,9 +430,9 @@ impl Replica {
                 .min(lane.reminder.map_or(NEVER, |it| it.1))
         };
         [
-            retry(desk.commands.has_queued(), desk.commands.held_until()),
-            retry(desk.reads.has_queued(), desk.reads.held_until()),
-            self.steering_deadline(context),
+            retry(desk.commands.has_queued(), desk.commands.next_send_at()),
+            retry(desk.reads.has_queued(), desk.reads.backoff_until()),
+            self.membership_deadline(context),
             self.snapshots.deadline(context),
         ]
         .into_iter()
@@ -431,11 +440,11 @@ impl Replica {
         .fold(NEVER, Time::min)
     }
 
-    /// Tells the others at once, since this host goes on answering their pings.
-    pub(super) fn say_goodbye(&self, context: &mut Context) {
+    /// Notifies the members that this server has stopped. They would not notice, since the host still answers pings.
+    pub(super) fn announce_stop(&self, context: &mut Context) {
         let own = context.node();
         for node in self.peers().filter(|&node| node != own) {
-            context.outbox.send(node, self.id, &Note::Absent);
+            context.outbox.send(node, self.id, &HostMsg::NotRunning);
         }
     }
 
@@ -448,8 +457,9 @@ impl Replica {
 
 /// Learns addresses from an entry before it is committed: the votes that commit it may have to come from there.
 fn learn_addresses(context: &mut Context, entry: &Entry) {
-    let change = Payload::change_in(&entry.payload).filter(|_| entry.kind == EntryKind::Command);
+    let change =
+        Payload::decode_change(&entry.payload).filter(|_| entry.kind == EntryKind::Command);
     for (node, address) in change.iter().flat_map(|change| change.addresses()) {
-        context.peers.learn(context.now, node, address);
+        context.peers.register(context.now, node, address);
     }
 }

@@ -1,10 +1,10 @@
-//! The last resort after a lost majority: the state that one member's storage leads to.
+//! The last resort after a lost majority: rebuilds the state from one member's storage.
 //!
-//! Only a leader can say which of a restarted member's entries are committed. Without one, all of them count.
+//! Only a leader can say which of a restarted member's entries are committed. Without one, all entries are applied.
 
 use sunstar_raft::{Entry, EntryKind};
 
-use super::lane::{entries_after, place_of};
+use super::lane::{entries_after, snapshot_meta};
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::parts::StoredLog;
@@ -19,7 +19,7 @@ pub(super) fn replay(
     logs: Vec<StoredLog>,
 ) -> Result<(), Reason> {
     let (mut index, mut roster) = (header.commands, header.roster.clone());
-    for entry in stored_after(header, logs) {
+    for entry in unapplied_entries(header, logs) {
         match Payload::decode(&entry.payload)? {
             Payload::Commands(commands) => {
                 for command in commands {
@@ -40,16 +40,15 @@ pub(super) fn replay(
 }
 
 /// The entries with commands or changes that follow a snapshot, in the merged order.
-pub(super) fn stored_after(header: &Header, logs: Vec<StoredLog>) -> Vec<Entry> {
+pub(super) fn unapplied_entries(header: &Header, logs: Vec<StoredLog>) -> Vec<Entry> {
     let lanes = header.cut.lanes.values().zip(logs);
-    merged(
-        lanes
-            .flat_map(|(point, log)| entries_after(&place_of(&header.charter, point), log.entries)),
-    )
+    merge_entries(lanes.flat_map(|(point, log)| {
+        entries_after(&snapshot_meta(&header.charter, point), log.entries)
+    }))
 }
 
-/// Takes the entries of one lane after the other. Returns those with commands or changes, in the merged order.
-pub(super) fn merged(entries: impl Iterator<Item = Entry>) -> Vec<Entry> {
+/// Sorts the entries that have commands or changes into the merged order. `entries` must be ordered by lane.
+pub(super) fn merge_entries(entries: impl Iterator<Item = Entry>) -> Vec<Entry> {
     let mut entries: Vec<_> = entries
         .filter(|entry| entry.kind == EntryKind::Command && !entry.payload.is_empty())
         .collect();

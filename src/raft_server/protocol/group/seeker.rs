@@ -4,14 +4,14 @@
 //! group, the server enrols in that one. Only the founder with the lowest ID founds, and only when
 //!
 //! - every other founding voter has answered that it is empty too, and was given the same members;
-//! - it has listened for an election timeout, in which members that joined later would have called. An idle group calls
-//!   nobody, so the server tells every host that it hears from that it is empty;
-//! - every host that did call has since said that it knows no such group;
-//! - no founder's tombstone says that the group went on without that founder. If it went on with it, the members that the
-//!   tombstone names count as callers.
+//! - it has listened for an election timeout, in which members that joined later would have made contact. An idle group
+//!   sends nothing, so the server reports that it is empty to every host that it receives a frame from;
+//! - every host that made contact has since said that it knows no such group;
+//! - no founder's tombstone says that the group went on without that founder. If it went on with it, the members that
+//!   the tombstone names count as having made contact.
 //!
 //! A single founder that is cut off from the others cannot tell that from a first start. It founds a group with another
-//! identity, so no log is harmed, and stops when it hears of the older one.
+//! identity, so no log is harmed, and stops when it learns of the older one.
 
 use std::collections::BTreeSet;
 
@@ -19,87 +19,89 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_merge::Cut;
 use sunstar_raft::Doubt;
 
-use crate::api::config::{Founding, Origin};
+use crate::api::config::{Bootstrap, InitialConfig};
 use crate::api::error::{ConfigError, Reason};
 use crate::api::members::{Address, Members};
 use crate::parts::StoredLog;
 use crate::protocol::context::Context;
-use crate::protocol::frame::{Description, Note, Sender};
-use crate::protocol::image::{Contents, Header};
-use crate::protocol::roster::Charter;
+use crate::protocol::frame::{GroupInfo, HostMsg, Sender};
+use crate::protocol::image::{BodyKind, Header};
+use crate::protocol::roster::FoundingRecord;
 
 #[derive(Clone)]
-pub(super) struct Seeker {
-    origin: Origin,
-    /// The hosts that took this one for a member or were named as members, and have not said since that they know no such group.
-    callers: BTreeSet<Address>,
-    /// The founders that have answered that they are empty.
-    blank: BTreeSet<NodeId>,
-    /// Before then the group is not founded.
-    listens_until: Time,
-    ask_at: Time,
-    /// A description that lists this host.
-    found: Option<Description>,
-    /// The members with which the group went on, if a tombstone says so.
-    successors: Option<Members>,
+pub(super) struct Discovery {
+    bootstrap: Bootstrap,
+    /// The hosts that treated this one as a member or were named as members, until they deny knowing the group.
+    possible_members: BTreeSet<Address>,
+    /// The founding members that have reported having no stored state for the group.
+    empty_founders: BTreeSet<NodeId>,
+    /// The earliest time at which the group may be created.
+    earliest_creation: Time,
+    next_query_at: Time,
+    /// A member's description of the group that lists this host, once received.
+    discovered: Option<GroupInfo>,
+    /// The group's later members, according to this host's tombstone.
+    tombstone_members: Option<Members>,
 }
 
-/// What a server stores before it takes part in a group.
-pub(super) struct Enrolment {
+/// The initial state that a server stores before it participates in a group.
+pub(super) struct InitialState {
     /// The state before the group's first entry.
     pub header: Header,
     pub doubt: Doubt,
-    /// What a member said of the group, unless this server founds it.
-    pub description: Option<Description>,
+    /// The description received from a member. `None` if this server creates the group.
+    pub description: Option<GroupInfo>,
 }
 
-impl Seeker {
-    pub(super) fn new(origin: Origin, rumour: Option<Address>) -> Self {
-        let (callers, blank) = (rumour.into_iter().collect(), BTreeSet::new());
+impl Discovery {
+    pub(super) fn new(bootstrap: Bootstrap, rumour: Option<Address>) -> Self {
+        let (possible_members, empty_founders) = (rumour.into_iter().collect(), BTreeSet::new());
         Self {
-            origin,
-            callers,
-            blank,
-            listens_until: Time(0),
-            ask_at: Time(0),
-            found: None,
-            successors: None,
+            bootstrap,
+            possible_members,
+            empty_founders,
+            earliest_creation: Time(0),
+            next_query_at: Time(0),
+            discovered: None,
+            tombstone_members: None,
         }
     }
 
-    pub(super) fn origin(&self) -> &Origin {
-        &self.origin
+    pub(super) fn bootstrap(&self) -> &Bootstrap {
+        &self.bootstrap
     }
 
-    /// The storage has turned out to be empty, but for a tombstone perhaps.
+    /// Starts discovery, once the storage is known to be empty except for an optional tombstone.
     pub(super) fn begin(
         &mut self,
         context: &Context,
         tombstone: Option<Header>,
     ) -> Result<(), ConfigError> {
-        self.listens_until = context.after_timeouts(1);
-        let founding = match &self.origin {
-            Origin::Found(founding) => founding,
-            Origin::Join(contacts) => {
+        self.earliest_creation = context.after_timeouts(1);
+        let founding = match &self.bootstrap {
+            Bootstrap::Create(founding) => founding,
+            Bootstrap::Join(contacts) => {
                 return contacts.iter().try_for_each(|it| context.check_address(it));
             }
         };
         if let Some(Header { charter, roster, .. }) = tombstone
             && (charter.founding == *founding || roster.is_imported())
-            && roster.beyond(&founding.members).next().is_some()
+            && roster.voters_not_in(&founding.members).next().is_some()
         {
-            self.callers.extend(roster.beyond(&founding.members).cloned());
-            self.callers.remove(&context.config.address);
-            self.successors = Some(roster.members);
+            self.possible_members.extend(roster.voters_not_in(&founding.members).cloned());
+            self.possible_members.remove(&context.config.address);
+            self.tombstone_members = Some(roster.members);
         }
         check_founder(context, &founding.members)
     }
 
-    /// The members for whose sake this host takes no part in a founding.
-    pub(super) fn moved_to(&self, context: &Context) -> Option<&Members> {
+    /// Returns the members with which the group continued, if that forbids this host to create the group again.
+    pub(super) fn successor_members(&self, context: &Context) -> Option<&Members> {
         let has_left =
             |members: &Members| members.address(context.node()) != Some(&context.config.address);
-        self.successors.as_ref().filter(|members| has_left(members) || !self.callers.is_empty())
+        self.tombstone_members
+            .as_ref()
+            .filter(|members| has_left(members) || !self.possible_members.is_empty())
     }
 
     pub(super) fn receive(
@@ -107,44 +109,46 @@ impl Seeker {
         context: &mut Context,
         group: GroupId,
         sender: &Sender<'_>,
-        note: Note<'_>,
+        note: HostMsg<'_>,
     ) -> Result<(), Reason> {
-        let founding = if let Origin::Found(it) = &self.origin { Some(it) } else { None };
-        if matches!(note, Note::Blank(_) | Note::Absent) {
-            self.callers.remove(&sender.address.into());
+        let founding = if let Bootstrap::Create(it) = &self.bootstrap { Some(it) } else { None };
+        if matches!(note, HostMsg::Uninitialized(_) | HostMsg::NotRunning) {
+            self.possible_members.remove(&sender.address.into());
         }
         match (note, founding) {
-            (Note::Ask { .. }, _) => {
-                let answer =
-                    Note::Blank(founding.filter(|_| self.moved_to(context).is_none()).cloned());
+            (HostMsg::Discover { .. }, _) => {
+                let answer = HostMsg::Uninitialized(
+                    founding.filter(|_| self.successor_members(context).is_none()).cloned(),
+                );
                 context.outbox.reply(sender, group, &answer);
             }
-            (Note::Member { .. }, _) if self.callers.insert(sender.address.into()) => {
-                self.ask_at = context.now;
+            (HostMsg::Group { .. }, _) if self.possible_members.insert(sender.address.into()) => {
+                self.next_query_at = context.now;
             }
-            (Note::Blank(Some(theirs)), Some(ours)) if theirs == *ours => {
-                self.blank.insert(sender.node);
+            (HostMsg::Uninitialized(Some(theirs)), Some(ours)) if theirs == *ours => {
+                self.empty_founders.insert(sender.node);
             }
-            (Note::Blank(Some(Founding { members, lanes })), Some(_)) => {
+            (HostMsg::Uninitialized(Some(InitialConfig { members, lanes })), Some(_)) => {
                 let error = ConfigError::FoundersDiffer { node: sender.node, members, lanes };
                 return Err(Reason::Config(error));
             }
-            (Note::Description(description), _) => {
+            (HostMsg::GroupInfo(description), _) => {
                 let members = &description.roster.members;
                 let is_founder = founding.is_some_and(|it| *it == description.charter.founding);
-                match lists_host(context, members) {
-                    Ok(true) => self.found = Some(*description),
+                match includes_this_host(context, members) {
+                    Ok(true) => self.discovered = Some(*description),
                     Ok(false) if description.is_complete && is_founder => {
                         return Err(Reason::NotAMember);
                     }
                     Err(error) if description.is_complete => return Err(Reason::Config(error)),
-                    // The sender may lag, or be a former member. The group exists, and those it names may know more.
+                    // The sender may lag or be a former member. The group exists, so ask the members that it lists.
                     _ => {
                         let others = members
                             .all()
                             .map(|it| it.1)
                             .filter(|it| **it != context.config.address);
-                        self.callers.extend(others.cloned().chain([sender.address.into()]));
+                        self.possible_members
+                            .extend(others.cloned().chain([sender.address.into()]));
                     }
                 }
             }
@@ -153,76 +157,84 @@ impl Seeker {
         Ok(())
     }
 
-    /// Asks around if that is due. Returns the enrolment once the group is found or founded.
-    pub(super) fn advance(&mut self, context: &mut Context, group: GroupId) -> Option<Enrolment> {
+    /// Sends discovery requests if due. Returns the initial state once the group is discovered or created.
+    pub(super) fn advance(
+        &mut self,
+        context: &mut Context,
+        group: GroupId,
+    ) -> Option<InitialState> {
         let own = context.node();
-        if let Some(description) = self.found.take() {
+        if let Some(description) = self.discovered.take() {
             let charter = description.charter.clone();
-            // A blank founder trusts the first configuration. In a group that has begun, that may long be outdated.
+            // If the group may have held elections, a founding voter may have lost votes and must not trust the initial
+            // members.
             let has_voted =
                 description.has_begun && charter.founding.members.voters.contains_key(&own);
             let doubt = if has_voted { Doubt::Votes } else { Doubt::Blank };
-            return Some(Enrolment::new(group, charter, doubt, Some(description)));
+            return Some(InitialState::new(group, charter, doubt, Some(description)));
         }
-        if let Origin::Found(founding) = &self.origin
-            && self.may_found(context, &founding.members)
+        if let Bootstrap::Create(founding) = &self.bootstrap
+            && self.may_create_group(context, &founding.members)
         {
             tracing::info!(node = %own, %group, members = %founding.members, "founding the group");
-            let charter = Charter { identity: context.random.u64(..), founding: founding.clone() };
-            return Some(Enrolment::new(group, charter, Doubt::Blank, None));
+            let charter =
+                FoundingRecord { identity: context.random.u64(..), founding: founding.clone() };
+            return Some(InitialState::new(group, charter, Doubt::Blank, None));
         }
-        if context.now >= self.ask_at {
-            self.ask_at = context.now + Micros(2 * context.heartbeat_interval.0);
-            let (contacts, joins): (BTreeSet<&Address>, bool) = match &self.origin {
-                Origin::Found(founding) => (founding.members.all().map(|it| it.1).collect(), false),
-                Origin::Join(contacts) => (contacts.iter().collect(), !contacts.is_empty()),
+        if context.now >= self.next_query_at {
+            self.next_query_at = context.now + Micros(2 * context.heartbeat_interval.0);
+            let (contacts, join): (BTreeSet<&Address>, bool) = match &self.bootstrap {
+                Bootstrap::Create(founding) => {
+                    (founding.members.all().map(|it| it.1).collect(), false)
+                }
+                Bootstrap::Join(contacts) => (contacts.iter().collect(), !contacts.is_empty()),
             };
-            let callers = self.callers.iter().filter(|caller| !contacts.contains(caller));
+            let callers = self.possible_members.iter().filter(|caller| !contacts.contains(caller));
             for address in contacts.iter().copied().chain(callers) {
                 if *address != context.config.address {
-                    context.outbox.send_to_address(address, group, &Note::Ask { joins });
+                    context.outbox.send_to_address(address, group, &HostMsg::Discover { join });
                 }
             }
             for address in context.peers.addresses().filter(|it| !contacts.contains(it)) {
-                context.outbox.send_to_address(address, group, &Note::Blank(None));
+                context.outbox.send_to_address(address, group, &HostMsg::Uninitialized(None));
             }
         }
         None
     }
 
-    /// The founders, and those of their voters that have not answered; none for a joiner.
+    /// Returns the founders, and the founding voters that have not responded. Both are empty for a joiner.
     pub(super) fn founders(&self, own: NodeId) -> (Members, Vec<NodeId>) {
-        let Origin::Found(Founding { members, .. }) = &self.origin else {
+        let Bootstrap::Create(InitialConfig { members, .. }) = &self.bootstrap else {
             return (Members::default(), Vec::new());
         };
-        let is_missing = |node: &NodeId| *node != own && !self.blank.contains(node);
+        let is_missing = |node: &NodeId| *node != own && !self.empty_founders.contains(node);
         (members.clone(), members.voters.keys().copied().filter(is_missing).collect())
     }
 
     pub(super) fn deadline(&self) -> Time {
-        self.ask_at
+        self.next_query_at
     }
 
-    fn may_found(&self, context: &Context, members: &Members) -> bool {
+    fn may_create_group(&self, context: &Context, members: &Members) -> bool {
         let mut voters = members.voters.keys();
         voters.next() == Some(&context.node())
-            && voters.all(|voter| self.blank.contains(voter))
-            && self.callers.is_empty()
-            && self.moved_to(context).is_none()
-            && context.now >= self.listens_until
+            && voters.all(|voter| self.empty_founders.contains(voter))
+            && self.possible_members.is_empty()
+            && self.successor_members(context).is_none()
+            && context.now >= self.earliest_creation
     }
 }
 
 /// Checks the members of a new group.
 pub(super) fn check_founder(context: &Context, members: &Members) -> Result<(), ConfigError> {
-    if !lists_host(context, members)? {
+    if !includes_this_host(context, members)? {
         return Err(ConfigError::NotAFounder { node: context.node(), members: members.clone() });
     }
     members.all().try_for_each(|(_, address)| context.check_address(address))
 }
 
 /// Whether the members include this host.
-fn lists_host(context: &Context, members: &Members) -> Result<bool, ConfigError> {
+fn includes_this_host(context: &Context, members: &Members) -> Result<bool, ConfigError> {
     let (node, own) = (context.node(), &context.config.address);
     match members.address(node) {
         Some(listed) if listed != own => {
@@ -232,22 +244,22 @@ fn lists_host(context: &Context, members: &Members) -> Result<bool, ConfigError>
     }
 }
 
-impl Enrolment {
+impl InitialState {
     fn new(
         group: GroupId,
-        charter: Charter,
+        charter: FoundingRecord,
         doubt: Doubt,
-        description: Option<Description>,
+        description: Option<GroupInfo>,
     ) -> Self {
-        let (roster, cut) = (charter.first_roster(), Cut::first(charter.logs(group)));
+        let (roster, cut) = (charter.first_roster(), Cut::first(charter.log_ids(group)));
         Self {
-            header: Header { charter, roster, commands: 0, cut, contents: Contents::PLAIN },
+            header: Header { charter, roster, commands: 0, cut, contents: BodyKind::PLAIN },
             doubt,
             description,
         }
     }
 
-    pub(super) fn logs(&self) -> Vec<StoredLog> {
+    pub(super) fn empty_logs(&self) -> Vec<StoredLog> {
         let log = StoredLog { doubt: Some(self.doubt), ..StoredLog::default() };
         vec![log; self.header.cut.lanes.len()]
     }

@@ -1,23 +1,29 @@
-//! Moves the log that is kept for laggards out of memory, and reads it back for them.
+//! Moves the log that is kept for lagging members out of memory, and reads it back for them.
 //!
 //! The transfer of a state on disk can take hours, and what is written meanwhile may exceed the memory.
 
 use sunstar_base::Index;
 use sunstar_raft::{EntriesRequest, Entry, Input};
 
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::replica::Replica;
-use super::state::spills::Run;
+use super::state::spills::SpilledRange;
 use crate::parts::Spill;
 use crate::protocol::context::Context;
 use crate::protocol::jobs::Job;
 
-/// The fewest bytes of a spill. Each spill may hold a file open.
+/// The minimum size of entries spilled at once, because each spill may hold a file open.
 const SPILL_BYTES_MIN: u64 = 8 << 20;
 
 impl Replica {
     /// Begins to spill a lane's entries up to `last`, if they are enough for a file.
-    pub(super) fn spill(&mut self, context: &mut Context, desk: &mut Desk, at: usize, last: Index) {
+    pub(super) fn spill(
+        &mut self,
+        context: &mut Context,
+        desk: &mut Backlog,
+        at: usize,
+        last: Index,
+    ) {
         let lane = &mut self.lanes[at];
         let first = lane.raft.first_index();
         let entries = || lane.raft.entries_between(first.previous(), last).into_iter().flatten();
@@ -25,11 +31,16 @@ impl Replica {
         let is_enough = bytes >= SPILL_BYTES_MIN;
         if is_enough && lane.spills.writing.is_none() && !context.journal.is_full() {
             desk.begin_job(context, |_| Job::Spill(at, entries().cloned().collect()));
-            lane.spills.writing = Some(Run { indexes: first..=last, bytes });
+            lane.spills.writing = Some(SpilledRange { indexes: first..=last, bytes });
         }
     }
 
-    pub(super) fn spilled(&mut self, context: &Context, at: usize, spill: Option<Box<dyn Spill>>) {
+    pub(super) fn on_spilled(
+        &mut self,
+        context: &Context,
+        at: usize,
+        spill: Option<Box<dyn Spill>>,
+    ) {
         let lane = &mut self.lanes[at];
         if let Some((run, spill)) = lane.spills.writing.take().zip(spill) {
             let keep_from = run.indexes.end().next();
@@ -41,13 +52,13 @@ impl Replica {
         }
     }
 
-    /// Drops the spills that no laggard needs, and all of them if the log needs their room.
+    /// Drops the spilled entries that no lagging member needs, or all of them if the disk is full.
     pub(super) fn drop_spills(&mut self, context: &Context) {
         for at in 0..self.lanes.len() {
             while let Some((run, _)) = self.lanes[at].spills.stored.front()
                 && (context.journal.is_full()
                     || self
-                        .kept_after(context, &self.lanes[at])
+                        .retention_index(context, &self.lanes[at])
                         .is_none_or(|kept| *run.indexes.end() <= kept))
             {
                 let lane = &mut self.lanes[at];
@@ -58,8 +69,8 @@ impl Replica {
         }
     }
 
-    /// Begins to read the entries that a lane wants to send.
-    pub(super) fn recall(&mut self, context: &mut Context, desk: &mut Desk, at: usize) {
+    /// Starts reading the spilled entries that a lane needs to send.
+    pub(super) fn read_spilled(&mut self, context: &mut Context, desk: &mut Backlog, at: usize) {
         for request in std::mem::take(&mut self.lanes[at].output.entries_wanted) {
             match self.lanes[at]
                 .spills
@@ -68,14 +79,14 @@ impl Replica {
                 .find(|it| it.0.indexes.contains(&request.from))
             {
                 Some((_, spill)) => {
-                    desk.begin_job(context, |_| Job::Recall(at, request, spill.clone()));
+                    desk.begin_job(context, |_| Job::ReadSpill(at, request, spill.clone()));
                 }
-                None => self.recalled(context, at, request, Vec::new()),
+                None => self.spill_read_completed(context, at, request, Vec::new()),
             }
         }
     }
 
-    pub(super) fn recalled(
+    pub(super) fn spill_read_completed(
         &mut self,
         context: &Context,
         at: usize,

@@ -1,4 +1,4 @@
-//! What a replica tells its callers of itself.
+//! A replica's status and metrics.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +22,8 @@ impl Replica {
             group: self.id,
             phase: self.phase(),
             voters: voters.into_iter().collect(),
-            is_changing: !self.is_complete(),
-            unreachable: nodes.filter(|&node| !self.reaches(context, node)).collect(),
+            is_changing: !self.members_converged(),
+            unreachable: nodes.filter(|&node| !self.can_reach(context, node)).collect(),
             members,
             lanes: self.lanes.iter().map(Lane::status).collect(),
             applied: self.commands,
@@ -48,9 +48,9 @@ impl Replica {
                     lane: lane.number,
                     node,
                     lag,
-                    is_reachable: self.reaches(context, node),
+                    is_reachable: self.can_reach(context, node),
                     is_fetching:
-                        self.snapshots.sendings.get(&node).is_some_and(|it| !it.is_whole()),
+                        self.snapshots.sendings.get(&node).is_some_and(|it| !it.is_complete()),
                 }));
             }
         }

@@ -1,14 +1,14 @@
-//! Brings the lanes to the members that the roster names.
+//! Reconfigures the lanes to match the requested membership (the roster).
 //!
-//! Each lane's leader derives its next step from the roster and the configurations, so whoever leads finishes what
-//! was begun. A lane's leader must hear all other lanes, which gives three steps:
+//! Each lane's leader derives its next step from the roster and the configurations, so any leader can finish a change.
+//! A lane's leader must receive all other lanes, which gives three steps:
 //!
 //! ```text
 //!   {1 2 3} ──▶ {1 2 3} + learners 4 5 ──▶ {3 4 5} + learners 1 2 ──▶ {3 4 5}
 //!          in each lane            once every lane has 4 and 5       once no lane has 1 or 2 as a voter
 //! ```
-//! The middle step is Raft's: it waits until the new voters have caught up, and goes through a joint configuration.
-//! A change is *complete* after that step, when the leavers can be switched off.
+//! The middle step is Raft's: it waits until the new voters have caught up, and goes through a joint configuration. A
+//! change is *complete* after that step, when the departing members can be switched off.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use sunstar_base::{NodeId, Term, Time};
 use sunstar_raft::{Configuration, Doubt, Input};
 
 use super::commands::Reply;
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::lane::Lane;
 use super::replica::Replica;
 use super::state::steering::Waiter;
@@ -24,12 +24,12 @@ use crate::api::error::{Error, Reason};
 use crate::api::members::Members;
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::frame::{Description, Note, Sender};
-use crate::protocol::payload::Draft;
+use crate::protocol::frame::{GroupInfo, HostMsg, Sender};
+use crate::protocol::payload::PayloadBuf;
 use crate::protocol::roster::{Change, Roster, configuration};
 
 /// Election timeouts between two ticks of a removed server's lane.
-const REST_TIMEOUTS: u64 = 60;
+const REMOVED_TICK_FACTOR: u64 = 60;
 
 impl Replica {
     pub(super) fn apply_change(
@@ -39,11 +39,11 @@ impl Replica {
         reply: Option<Reply>,
     ) -> Result<(), Reason> {
         let is_in_a_lane = |node| self.lanes.iter().any(|lane| lane.merged.is_member(node));
-        self.steering.was_listed |= self.roster.lists(context.node());
+        self.steering.was_listed |= self.roster.has_member(context.node());
         let result = self.roster.apply(&change, self.charter.founding.lanes, is_in_a_lane);
         self.roster_changed(context);
         let deadline = match change {
-            Change::Leader(lane, _) if result.is_ok() => {
+            Change::SetLeader(lane, _) if result.is_ok() => {
                 self.lanes[usize::from(lane)].balance_at = context.now;
                 context.request_deadline()
             }
@@ -61,10 +61,10 @@ impl Replica {
     }
 
     pub(super) fn roster_changed(&mut self, context: &mut Context) {
-        self.steering.unsettle();
+        self.steering.request_recheck();
         self.steering.told.take_if(|told| told.roster.generation < self.roster.generation);
         for (node, address) in self.newest_roster().addresses() {
-            context.peers.learn(context.now, node, address);
+            context.peers.register(context.now, node, address);
         }
         for lane in &mut self.lanes {
             lane.raft
@@ -76,8 +76,8 @@ impl Replica {
         self.steering.told.as_ref().map_or(&self.roster, |told| &told.roster)
     }
 
-    /// Whether the newest roster's voters decide in every lane, and all its members get every log.
-    pub(super) fn is_complete(&self) -> bool {
+    /// Whether every lane has exactly the requested voters, and replicates to all requested members.
+    pub(super) fn members_converged(&self) -> bool {
         let Members { voters, learners } = &self.roster.members;
         let has_them = |Lane { merged, .. }: &Lane| {
             merged.voters.iter().eq(voters.keys())
@@ -85,28 +85,28 @@ impl Replica {
                 && !merged.is_joint()
                 && !merged.is_staged()
         };
-        self.steering.is_told_complete()
+        self.steering.peer_saw_convergence()
             || self.newest_roster().generation == self.roster.generation
                 && self.lanes.iter().all(has_them)
     }
 
-    /// Refuses to name a leader that could not take over, before the roster keeps it.
+    /// Rejects a leadership transfer to an unreachable voter, before the choice is stored.
     pub(super) fn check_may_lead(&self, context: &Context, node: NodeId) -> Result<(), Reason> {
         let is_voter = self.roster.members.voters.contains_key(&node);
-        let is_down = context.peers.event_of(node).is_some() && !self.reaches(context, node);
+        let is_down = context.peers.latest_event(node).is_some() && !self.can_reach(context, node);
         if is_voter && is_down { Err(Reason::Unreachable(node)) } else { Ok(()) }
     }
 
-    pub(super) fn steer(&mut self, context: &mut Context, desk: &mut Desk) {
+    pub(super) fn reconcile_members(&mut self, context: &mut Context, desk: &mut Backlog) {
         let own = context.node();
         if !self.steering.is_settled {
             self.steering.is_settled = self.change_members(context);
-            self.steering.was_listed |= self.roster.lists(own);
-            // Unless another member says so, a roster without this host may be one that its log has since replaced.
+            self.steering.was_listed |= self.roster.has_member(own);
+            // Without another member's confirmation, a membership that lacks this host may be superseded later in its log.
             let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
-            let knows = self.steering.is_told_complete() || self.steering.was_listed && !votes;
+            let knows = self.steering.peer_saw_convergence() || self.steering.was_listed && !votes;
             self.steering.is_removed =
-                knows && !self.newest_roster().lists(own) && self.is_complete();
+                knows && !self.newest_roster().has_member(own) && self.members_converged();
         }
         if self.steering.is_removed {
             desk.commands.reject_queued(&Reason::NotAMember);
@@ -114,31 +114,32 @@ impl Replica {
         }
         (0..self.lanes.len()).for_each(|at| self.move_leader(context, at));
         self.answer_waiters(context);
-        if context.now >= self.steering.ask_at && self.wants_description(own) {
+        if context.now >= self.steering.ask_at && self.needs_group_info(own) {
             (self.steering.ask_at, self.steering.has_doubts) = (context.after_timeouts(1), false);
             for (node, _) in self.newest_roster().members.all().filter(|&(node, _)| node != own) {
-                context.outbox.send(node, self.id, &Note::Ask { joins: false });
+                context.outbox.send(node, self.id, &HostMsg::Discover { join: false });
             }
             let is_new = |&hint: &_| {
                 hint != &context.config.address && context.peers.addresses().all(|it| it != hint)
             };
             for hint in self.hints.iter().filter(is_new) {
-                context.outbox.send_to_address(hint, self.id, &Note::Ask { joins: false });
+                context.outbox.send_to_address(hint, self.id, &HostMsg::Discover { join: false });
             }
         }
     }
 
-    /// Takes the next step in each lane that is led here. Returns whether no lane has one left.
+    /// Proposes the next configuration in each lane led here. Returns whether all lanes have the final configuration.
     fn change_members(&mut self, context: &Context) -> bool {
-        let time = self.time(context);
+        let time = self.log_time(context);
         let merged: Vec<_> = self.lanes.iter().map(|lane| &lane.merged).collect();
         let logged: Vec<_> = self.lanes.iter().map(|lane| lane.raft.configuration()).collect();
-        let step = |own: &&Configuration| next_step(&self.roster.members, own, &merged, &logged);
+        let step =
+            |own: &&Configuration| next_configuration(&self.roster.members, own, &merged, &logged);
         let steps: Vec<_> = logged.iter().map(step).collect();
         let is_settled =
-            merged == logged && steps.iter().all(Option::is_none) && self.is_complete();
+            merged == logged && steps.iter().all(Option::is_none) && self.members_converged();
         for (lane, target) in self.lanes.iter_mut().zip(steps) {
-            // A roster from before the configuration in force would undo it.
+            // Wait until the current configuration is merged, because an older requested membership would undo it.
             let point = self.merge.point(lane.log).expect("every lane takes part");
             if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
             {
@@ -154,13 +155,13 @@ impl Replica {
         for waiter in std::mem::take(&mut self.steering.waiters) {
             let roster = self.newest_roster();
             let is_done = match waiter.change {
-                Change::Leader(lane, node) => {
+                Change::SetLeader(lane, node) => {
                     self.lanes[usize::from(lane)].raft.leader() == Some(node)
                 }
-                _ => self.is_complete(),
+                _ => self.members_converged(),
             };
             assert!(roster.generation >= waiter.generation, "the roster has gone back");
-            if !roster.fulfils(&waiter.change) {
+            if !roster.reflects_change(&waiter.change) {
                 (waiter.done)(Err(Error::Unknown(Reason::Superseded)));
             } else if is_done {
                 (waiter.done)(Ok(()));
@@ -172,29 +173,29 @@ impl Replica {
         }
     }
 
-    /// Whether to ask the others how the group stands. A member that was removed may get no further entry.
-    fn wants_description(&self, own: NodeId) -> bool {
+    /// Whether to ask other members for the current membership, because a removed member may get no more entries.
+    fn needs_group_info(&self, own: NodeId) -> bool {
         let is_leaderless = self.lanes.iter().any(|lane| lane.raft.leader().is_none());
         !self.steering.is_removed
-            && (self.steering.has_doubts || is_leaderless || !self.newest_roster().lists(own))
+            && (self.steering.has_doubts || is_leaderless || !self.newest_roster().has_member(own))
     }
 
-    pub(super) fn steering_deadline(&self, context: &Context) -> Time {
-        let ask_at = self.wants_description(context.node()).then_some(self.steering.ask_at);
+    pub(super) fn membership_deadline(&self, context: &Context) -> Time {
+        let ask_at = self.needs_group_info(context.node()).then_some(self.steering.ask_at);
         let waiters = self.steering.waiters.iter().map(|waiter| waiter.deadline);
-        self.handovers_due(context).chain(waiters).chain(ask_at).fold(NEVER, Time::min)
+        self.handover_deadlines(context).chain(waiters).chain(ask_at).fold(NEVER, Time::min)
     }
 
-    pub(super) fn describe(
+    pub(super) fn send_group_info(
         &self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         asker: &Sender<'_>,
         joins: bool,
     ) {
         let roster = self.newest_roster();
         if joins
-            && !roster.lists(asker.node)
+            && !roster.has_member(asker.node)
             && desk.commands.bytes() < context.config.pending_bytes_max
         {
             self.admit_joiner(context, desk, asker);
@@ -202,61 +203,61 @@ impl Replica {
         let is_untouched =
             |lane: &Lane| lane.raft.term() == Term::ZERO && lane.raft.doubt() != Some(Doubt::Votes);
         let is_founder = self.charter.founding.members.address(context.node()).is_some();
-        let description = Description {
+        let description = GroupInfo {
             charter: self.charter.clone(),
             roster: roster.clone(),
             has_begun: !(is_founder && self.lanes.iter().all(is_untouched)),
-            is_complete: self.is_complete() && self.is_current(),
+            is_complete: self.members_converged() && self.is_roster_current(),
         };
-        context.outbox.reply(asker, self.id, &Note::Description(Box::new(description)));
+        context.outbox.reply(asker, self.id, &HostMsg::GroupInfo(Box::new(description)));
     }
 
-    fn admit_joiner(&self, context: &mut Context, desk: &mut Desk, joiner: &Sender<'_>) {
+    fn admit_joiner(&self, context: &mut Context, desk: &mut Backlog, joiner: &Sender<'_>) {
         let (node, group, change) =
-            (joiner.node, self.id, Change::Admit(joiner.node, joiner.address.into()));
-        // The joiner asks until a description lists it, so an admission that must fail would fill the log.
+            (joiner.node, self.id, Change::AdmitJoiner(joiner.node, joiner.address.into()));
+        // Validate first: the joiner retries until it is listed, so admissions that always fail would fill the log.
         let tried =
             self.newest_roster().clone().apply(&change, self.charter.founding.lanes, |_| false);
         if let Err(error) = tried.and(context.check_address(&joiner.address.into())) {
-            return context.complain(format_args!("{node} cannot join {group}: {error}"));
+            return context.warn_throttled(format_args!("{node} cannot join {group}: {error}"));
         }
         let vetoed = context.vetoed_joiner.clone();
         if let Some(text) = vetoed.take() {
-            context.complain(format_args!("{text}"));
+            context.warn_throttled(format_args!("{text}"));
         }
         let done = move |result| {
             if let Err(Error::Rejected(veto @ Reason::Vetoed(_))) = result {
                 vetoed.set(Some(format!("{node} cannot join {group}: {veto}")));
             }
         };
-        desk.commands.push_change(context, Draft::of_change(&change, None), Box::new(done));
+        desk.commands.push_change(context, PayloadBuf::from_change(&change, None), Box::new(done));
     }
 
-    /// Whether the roster here is likely the group's. After a restart it is the snapshot's, until a leader commits.
-    fn is_current(&self) -> bool {
+    /// Whether the local membership is probably current. After a restart it is the snapshot's, until a leader commits.
+    fn is_roster_current(&self) -> bool {
         let follows = |Lane { raft, committed_term, .. }: &Lane| {
             raft.leader().is_some() && raft.doubt().is_none() && *committed_term == raft.term()
         };
         !self.steering.is_removed && self.lanes.iter().all(follows)
     }
 
-    /// A former member that has missed its removal learns of it as soon as it says anything.
-    pub(super) fn enlighten(
+    /// Sends the current membership to a non-member sender, which may have missed its removal.
+    pub(super) fn notify_ex_member(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         sender: &Sender<'_>,
     ) {
         if context.now >= self.steering.enlighten_at
             && !self.peers().any(|node| node == sender.node)
         {
             self.steering.enlighten_at = context.now + context.heartbeat_interval;
-            self.describe(context, desk, sender, false);
+            self.send_group_info(context, desk, sender, false);
         }
     }
 
-    /// When a lane gets its next tick. A removed server would stand for election, or ask who leads, for ever. It still
-    /// does so now and then: what it was told may be older than its log, which may make it a voter again.
+    /// Returns when a lane's next Raft tick is due. A removed server ticks only rarely, or it would campaign forever.
+    /// It must still tick, because its log may be newer than the report of its removal and make it a voter again.
     pub(super) fn tick_at(&self, lane: &Lane) -> Time {
         let rests = self.steering.is_removed && !lane.is_leader();
         lane.raft.deadline().max(if rests { lane.rests_until } else { Time(0) })
@@ -266,21 +267,21 @@ impl Replica {
         if self.tick_at(&self.lanes[at]) <= context.now {
             self.lanes[at].step(context, Input::Tick);
             if self.steering.is_removed {
-                self.lanes[at].rests_until = context.after_timeouts(REST_TIMEOUTS);
+                self.lanes[at].rests_until = context.after_timeouts(REMOVED_TICK_FACTOR);
             }
         }
     }
 
-    pub(super) fn note_description(&mut self, context: &mut Context, description: Description) {
-        let known = (self.newest_roster().generation, self.steering.is_told_complete());
+    pub(super) fn record_group_info(&mut self, context: &mut Context, description: GroupInfo) {
+        let known = (self.newest_roster().generation, self.steering.peer_saw_convergence());
         if (description.roster.generation, description.is_complete) > known {
             self.steering.told = Some(description);
             self.roster_changed(context);
         }
     }
 
-    /// A member of another group with this ID takes this host for one of its own.
-    pub(super) fn meet_rival(
+    /// Handles a message from a different group with the same ID, which considers this host a member.
+    pub(super) fn handle_id_conflict(
         &self,
         context: &mut Context,
         sender: &Sender<'_>,
@@ -290,16 +291,17 @@ impl Replica {
             return Err(Reason::RivalGroup(sender.node));
         }
         let (node, address, group) = (sender.node, sender.address, self.id);
-        context
-            .complain(format_args!("{node} at {address:?} belongs to another group named {group}"));
-        context.outbox.reply(sender, self.id, &Note::Absent);
+        context.warn_throttled(format_args!(
+            "{node} at {address:?} belongs to another group named {group}"
+        ));
+        context.outbox.reply(sender, self.id, &HostMsg::NotRunning);
         Ok(())
     }
 }
 
-/// The configuration that a lane is to ask Raft for next, if any. `own` is the one in force in it; `merged` and `logged`
-/// are those of all lanes, at the merged place and at the end of the logs.
-fn next_step(
+/// Returns a lane's next target configuration, if any. `own` is its current one. `merged` and `logged` are those of all
+/// lanes, at the merge position and at the end of the logs.
+fn next_configuration(
     wanted: &Members,
     own: &Configuration,
     merged: &[&Configuration],
@@ -313,7 +315,7 @@ fn next_step(
     if own.is_joint() || is_on_its_way {
         return None;
     }
-    // A staged change that leads elsewhere is undone first, by asking for the voters in force.
+    // A staged change to other voters is cancelled first, by requesting the current voters.
     let are_everywhere = merged.iter().all(|it| voters.iter().all(|&node| it.is_member(node)));
     let voters = if are_everywhere && !own.is_staged() { &voters } else { &own.voters };
     Some(configuration(voters, &members)).filter(|target| target != own)
@@ -329,11 +331,11 @@ mod tests {
     }
 
     fn step(wanted: &str, own: &Configuration, other: &Configuration) -> Option<Configuration> {
-        next_step(&wanted.parse().expect("a list"), own, &[own, other], &[own, other])
+        next_configuration(&wanted.parse().expect("a list"), own, &[own, other], &[own, other])
     }
 
     #[test]
-    fn a_lane_waits_for_the_others_before_each_step() {
+    fn each_reconfiguration_step_waits_for_all_lanes() {
         let wanted = "3=c,4=d,5=e";
         let (old, joined) = (lane(&[1, 2, 3], &[]), lane(&[1, 2, 3], &[4, 5]));
         let (moved, new) = (lane(&[3, 4, 5], &[1, 2]), lane(&[3, 4, 5], &[]));
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_staged_change_goes_on_unless_the_roster_wants_another() {
+    fn a_staged_change_is_cancelled_if_other_voters_are_requested() {
         let joined = lane(&[1, 2, 3], &[4]);
         let staged = Configuration { voters_next: [2, 3, 4].map(NodeId).into(), ..joined.clone() };
         assert_eq!(step("2=b,3=c,4=d", &staged, &joined), None);

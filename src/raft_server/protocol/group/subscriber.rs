@@ -1,4 +1,4 @@
-//! Tells one caller how the server's view differs from what that caller was last told.
+//! Sends a subscriber events for the changes since its last notification.
 
 use futures_channel::mpsc;
 use sunstar_base::NodeId;
@@ -12,7 +12,7 @@ pub(super) struct Subscriber {
     events: mpsc::Sender<Event>,
     phase: Option<Phase>,
     members: Option<(Members, bool)>,
-    /// For each lane that it was told of, the leader and that leader's term.
+    /// The leader and term last reported for each lane.
     leaders: Vec<Option<(NodeId, u64)>>,
 }
 
@@ -21,19 +21,20 @@ impl Subscriber {
         Self { events, phase: None, members: None, leaders: Vec::new() }
     }
 
-    pub(super) fn is_gone(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         self.events.is_closed()
     }
 
-    /// Returns `None` if the caller's queue is full, so that the rest must be told later.
-    pub(super) fn tell(&mut self, replica: Option<&Replica>) -> Option<()> {
+    /// Sends events for all unreported changes. Returns `None` if the queue is full and the rest must be sent later.
+    pub(super) fn notify(&mut self, replica: Option<&Replica>) -> Option<()> {
         let phase = replica.map_or(Phase::Seeking, Replica::phase);
         if self.phase != Some(phase) {
             self.events.try_send(Event::Phase(phase)).ok()?;
             self.phase = Some(phase);
         }
         let Some(replica) = replica else { return Some(()) };
-        let (members, is_changing) = (&replica.newest_roster().members, !replica.is_complete());
+        let (members, is_changing) =
+            (&replica.newest_roster().members, !replica.members_converged());
         if self.members.as_ref().is_none_or(|told| (&told.0, told.1) != (members, is_changing)) {
             self.events.try_send(Event::Members { members: members.clone(), is_changing }).ok()?;
             self.members = Some((members.clone(), is_changing));

@@ -1,7 +1,8 @@
 //! The time with which a leader stamps entries.
 //!
-//! Stamps never fall, so one stamp from a wrong date would stop a clock that only reads the date. This one counts on from
-//! the last stamp. It follows the median of the voters' dates: forwards at once, and backwards by running a little slow.
+//! Timestamps never decrease, so one from a wrong wall clock would freeze a log time that only read the wall clock.
+//! This clock continues from the last timestamp. It follows the median of the voters' wall clocks: forwards at once,
+//! and backwards by running a little slow.
 
 use sunstar_base::WallTime;
 use sunstar_raft::hosting::lower_middle;
@@ -12,15 +13,16 @@ use crate::protocol::context::Context;
 
 impl Replica {
     /// Brings the group's clock up to date, and reads it.
-    pub(super) fn time(&mut self, context: &Context) -> WallTime {
+    pub(super) fn log_time(&mut self, context: &Context) -> WallTime {
         let last =
             self.lanes.iter().map(|lane| lane.raft.last_timestamp()).max().unwrap_or_default();
         self.clock.observe(context.now, last);
-        // A follower may not have heard the other dates yet, and would keep its own until it leads.
+        // Only leaders adjust the log clock, because a follower may lack the voters' clock readings and keep a wrong time.
         if context.now >= self.date_at && self.lanes.iter().any(Lane::is_leader) {
             let voters = &self.lanes[0].raft.configuration().voters;
             let mut others = voters.iter().copied().filter(|&node| node != context.node());
-            let dates = others.clone().filter_map(|node| context.peers.date(context.now, node));
+            let dates =
+                others.clone().filter_map(|node| context.peers.wall_time(context.now, node));
             let median = lower_middle(dates.chain([context.wall]).collect());
             let is_heard =
                 others.clone().next().is_none() || others.any(|node| context.peers.is_up(node));
@@ -32,9 +34,9 @@ impl Replica {
         self.clock.read(context.now)
     }
 
-    /// The stamp for the next entry of a lane.
-    pub(super) fn stamp(&mut self, context: &Context, at: usize) -> WallTime {
-        let time = self.time(context);
+    /// Returns the timestamp for a lane's next entry.
+    pub(super) fn next_timestamp(&mut self, context: &Context, at: usize) -> WallTime {
+        let time = self.log_time(context);
         self.merge.stamp(time, self.lanes[at].raft.last_timestamp())
     }
 }

@@ -4,38 +4,42 @@
 //!   leader ──Offer──▶ follower ──Fetch(n)──▶ leader ──Chunk(n)──▶ follower ──Fetch(n + 1)──▶ …
 //! ```
 //! The follower pulls, so it sets the pace, and a lost frame costs only a repeated fetch. Raft repeats the offer until
-//! the follower has caught up, so either side may give a transfer up without a word. A side that needs long, for its
-//! link or its state machine, says that it is busy.
+//! the follower has caught up, so either side may abandon a transfer silently. A side with a slow link or state machine
+//! sends keep-alive messages.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{Index, Micros, NodeId};
 use sunstar_raft::Input;
 
-use super::desk::Desk;
+use super::desk::Backlog;
 use super::lane::Lane;
 use super::replica::Replica;
-use super::state::snapshots::Writing;
-use super::state::transfers::{Fetching, SILENCE_TIMEOUTS, Sending};
+use super::state::snapshots::WriteState;
+use super::state::transfers::{IDLE_TIMEOUTS, IncomingSnapshot, OutgoingSnapshot};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
-use crate::protocol::frame::Word;
-use crate::protocol::image::{Contents, Header};
+use crate::protocol::frame::GroupMsg;
+use crate::protocol::image::{BodyKind, Header};
 use crate::protocol::jobs::{Job, Pipe};
-use crate::protocol::link::Subject;
+use crate::protocol::link::DedupKey;
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
         let (lane, cut) = (&self.lanes[at], &self.snapshots.stored.header.cut);
-        let place = cut.lanes[&lane.log].index;
-        self.send(context, to, Word::Offer { lane: lane.number, place, merged: cut.index });
+        let lane_index = cut.lanes[&lane.log].index;
+        self.send(
+            context,
+            to,
+            GroupMsg::SnapshotOffer { lane: lane.number, lane_index, merged_index: cut.index },
+        );
     }
 
-    pub(super) fn consider_offer(
+    pub(super) fn handle_snapshot_offer(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         from: NodeId,
         lane: u16,
         place: Index,
@@ -45,18 +49,18 @@ impl Replica {
         if at >= self.lanes.len() {
             return;
         }
-        self.perform(context, desk);
+        self.drain_output(context, desk);
         self.skip_to_snapshot(context, at);
         if !self.lanes[at].raft.wants_snapshot(place) {
             return self.lanes[at].step(context, Input::SnapshotRefused { from });
         }
-        if matches!(self.snapshots.writing, Writing::Nothing)
+        if matches!(self.snapshots.writing, WriteState::Idle)
             && merged > self.merge.index()
             && context.now >= self.snapshots.retry_at
             && context.transfers.may_receive()
         {
             let transfer = context.random.u64(..);
-            self.snapshots.writing = Writing::Fetching(Fetching {
+            self.snapshots.writing = WriteState::Fetching(IncomingSnapshot {
                 from,
                 transfer,
                 sequence: 0,
@@ -70,14 +74,14 @@ impl Replica {
         }
     }
 
-    pub(super) fn take_chunk(
+    pub(super) fn handle_chunk(
         &mut self,
         context: &mut Context,
-        desk: &mut Desk,
+        desk: &mut Backlog,
         number: (u64, u64),
         bytes: &[u8],
     ) -> Result<(), Reason> {
-        let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return Ok(()) };
+        let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return Ok(()) };
         let is_next =
             number == (fetching.transfer, fetching.sequence) && fetching.silent_since.is_some();
         if !is_next || bytes.len() > CHUNK_BYTES_MAX {
@@ -87,8 +91,8 @@ impl Replica {
         fetching.is_whole = bytes.is_empty();
         if let Some(pipe) = &fetching.pipe {
             if fetching.merged <= self.merge.index() && self.machine.stored().is_some() {
-                // The log has overtaken the snapshot, and a machine on disk would go back to it.
-                self.snapshots.writing = Writing::Abandoned;
+                // The log has overtaken the snapshot, so loading it would roll an on-disk machine back.
+                self.snapshots.writing = WriteState::Abandoned;
             } else {
                 pipe.push(bytes.to_vec());
             }
@@ -98,17 +102,17 @@ impl Replica {
         let is_newer = header.charter == self.charter
             && header.cut.newest.base() == self.id
             && header.cut.index > self.merge.index();
-        // Only a machine on disk can skip the commands by which the records are ahead.
-        let is_usable = matches!(header.contents, Contents::Records { ahead } if ahead == 0 || self.machine.stored().is_some());
+        // Only an on-disk machine can use records that are ahead of their header, because it skips applied commands.
+        let is_usable = matches!(header.contents, BodyKind::Records { extra_commands } if extra_commands == 0 || self.machine.stored().is_some());
         if !is_newer || !is_usable || !context.transfers.may_receive() {
-            self.snapshots.writing = Writing::Nothing;
+            self.snapshots.writing = WriteState::Idle;
             return Ok(());
         }
         let (ours, theirs) = Pipe::pair();
         (fetching.pipe, fetching.merged) = (Some(ours), header.cut.index);
         context.transfers.receiving.push(self.id);
         let machine = (self.machine.clone(), context.new_snapshot_id());
-        desk.begin_job(context, |_| Job::Receive(Box::new(header), machine, theirs));
+        desk.begin_job(context, |_| Job::ReceiveSnapshot(Box::new(header), machine, theirs));
         Ok(())
     }
 
@@ -119,15 +123,15 @@ impl Replica {
         transfer: u64,
         sequence: u64,
     ) {
-        self.note_fetching(context, from, transfer, sequence);
+        self.record_fetch_progress(context, from, transfer, sequence);
         let sendings = &mut self.snapshots.sendings;
         if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer != transfer) {
             let (pipe, theirs) = Pipe::pair();
             let cut = self.snapshots.stored.header.cut.clone();
-            let (count, last, ends_at) = (0, Vec::new(), context.after_timeouts(SILENCE_TIMEOUTS));
+            let (count, last, ends_at) = (0, Vec::new(), context.after_timeouts(IDLE_TIMEOUTS));
             sendings.insert(
                 from,
-                Sending {
+                OutgoingSnapshot {
                     transfer,
                     cut,
                     pipe,
@@ -142,50 +146,51 @@ impl Replica {
         let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer == transfer) else {
             return;
         };
-        // A former leader may have handed over because its disk hangs, and must let the follower go to the next.
+        // Only a leader reports a pending read: an ex-leader's disk may hang, and the follower must then try the new
+        // leader.
         let is_reading = sending.is_next_wanted
-            && !sending.pipe.is_over()
+            && !sending.pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
         sending.is_next_wanted |= sequence == sending.count;
-        if is_reading || context.outbox.carries(from, Subject::Chunk { transfer, sequence }) {
-            self.send(context, from, Word::Busy { transfer });
+        if is_reading || context.outbox.is_in_flight(from, DedupKey::Chunk { transfer, sequence }) {
+            self.send(context, from, GroupMsg::ChunkPending { transfer });
         } else if sending.count.checked_sub(1) == Some(sequence) {
             self.send_last_chunk(context, from);
         }
     }
 
-    /// The sender of a snapshot is still at work on the next chunk.
-    pub(super) fn note_busy(&mut self, context: &Context, transfer: u64) {
-        if let Writing::Fetching(fetching) = &mut self.snapshots.writing
+    /// Resets the fetch timeout, because the sender reports that the next chunk is still pending.
+    pub(super) fn record_chunk_pending(&mut self, context: &Context, transfer: u64) {
+        if let WriteState::Fetching(fetching) = &mut self.snapshots.writing
             && fetching.transfer == transfer
         {
             fetching.silent_since = fetching.silent_since.and(Some(context.now));
         }
     }
 
-    /// Tells the sender and the leaders of all lanes that the transfer goes on.
-    fn tell_fetching(&mut self, context: &mut Context) {
-        let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return };
+    /// Periodically reports fetch progress to the snapshot's sender and to all lanes' leaders.
+    fn send_fetch_progress(&mut self, context: &mut Context) {
+        let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
         if context.now >= fetching.tell_at {
             fetching.tell_at = context.after_timeouts(1);
-            let Fetching { from, transfer, sequence, .. } = *fetching;
+            let IncomingSnapshot { from, transfer, sequence, .. } = *fetching;
             let leaders = self
                 .lanes
                 .iter()
                 .filter(|lane| !lane.is_leader())
                 .filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
-                self.send(context, node, Word::Fetching { transfer, chunks: sequence });
+                self.send(context, node, GroupMsg::FetchProgress { transfer, chunks: sequence });
             }
         }
     }
 
-    pub(super) fn tend_transfers(&mut self, context: &mut Context, desk: &mut Desk) {
+    pub(super) fn advance_transfers(&mut self, context: &mut Context, desk: &mut Backlog) {
         self.snapshots.sendings.retain(|_, sending| sending.ends_at > context.now);
-        self.review_laggards(context);
+        self.expire_laggards(context);
         self.drop_spills(context);
-        self.tell_fetching(context);
-        self.begin_sendings(context, desk);
+        self.send_fetch_progress(context);
+        self.start_send_jobs(context, desk);
         let mut served = Vec::new();
         for (&node, sending) in self.snapshots.sendings.iter_mut().filter(|it| it.1.is_next_wanted)
         {
@@ -201,11 +206,11 @@ impl Replica {
         self.fetch_next(context);
     }
 
-    /// A machine in memory sends the stored snapshot. One on disk takes a new one.
-    fn begin_sendings(&mut self, context: &mut Context, desk: &mut Desk) {
+    /// Starts jobs for requested transfers. An in-memory machine sends its stored snapshot; an on-disk one takes a new one.
+    fn start_send_jobs(&mut self, context: &mut Context, desk: &mut Backlog) {
         let is_on_disk = self.machine.stored().is_some();
         while context.transfers.may_send()
-            && (!is_on_disk || self.has_whole_state())
+            && (!is_on_disk || self.can_snapshot())
             && let Some((pipe, cut)) = self
                 .snapshots
                 .sendings
@@ -218,41 +223,41 @@ impl Replica {
                 self.snapshots.stored.header.cut.clone()
             };
             let taken = is_on_disk.then(|| {
-                (Box::new(self.header()), self.machine.snapshot(context.new_snapshot_id()))
+                (Box::new(self.snapshot_header()), self.machine.snapshot(context.new_snapshot_id()))
             });
             self.snapshots.counts.sent += 1;
             context.transfers.sending.push(self.id);
-            desk.begin_job(context, |_| Job::Send(taken, pipe));
+            desk.begin_job(context, |_| Job::SendSnapshot(taken, pipe));
         }
     }
 
     fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
-        let Sending { transfer, count, last, .. } = &self.snapshots.sendings[&to];
+        let OutgoingSnapshot { transfer, count, last, .. } = &self.snapshots.sendings[&to];
         self.send(
             context,
             to,
-            Word::Chunk { transfer: *transfer, sequence: count - 1, bytes: last },
+            GroupMsg::Chunk { transfer: *transfer, sequence: count - 1, bytes: last },
         );
     }
 
     fn fetch_next(&mut self, context: &mut Context) {
-        let Writing::Fetching(fetching) = &mut self.snapshots.writing else { return };
+        let WriteState::Fetching(fetching) = &mut self.snapshots.writing else { return };
         let (from, transfer, sequence) = (fetching.from, fetching.transfer, fetching.sequence);
-        let is_busy = fetching.is_whole || fetching.pipe.as_ref().is_some_and(|it| !it.has_room());
+        let is_busy =
+            fetching.is_whole || fetching.pipe.as_ref().is_some_and(|it| !it.has_capacity());
         let is_repeat = fetching.silent_since.is_some();
         if is_busy || is_repeat && context.now < fetching.again_at {
             return;
         }
-        // The pauses double, since a leader before 0.1.5 answers each repeat with a copy.
+        // Back off exponentially, because a leader before 0.1.5 answers each retry with another copy of the chunk.
         let silence = context.now.since(*fetching.silent_since.get_or_insert(context.now));
-        let left =
-            Micros((SILENCE_TIMEOUTS * context.election_timeout.0).saturating_sub(silence.0));
+        let left = Micros((IDLE_TIMEOUTS * context.election_timeout.0).saturating_sub(silence.0));
         fetching.again_at = context.now + silence.max(context.election_timeout).min(left);
         let has_job = fetching.pipe.is_some();
-        if left.0 == 0 || is_repeat && !self.reaches(context, from) {
-            self.snapshots.writing = if has_job { Writing::Abandoned } else { Writing::Nothing };
+        if left.0 == 0 || is_repeat && !self.can_reach(context, from) {
+            self.snapshots.writing = if has_job { WriteState::Abandoned } else { WriteState::Idle };
         } else {
-            self.send(context, from, Word::Fetch { transfer, sequence });
+            self.send(context, from, GroupMsg::FetchChunk { transfer, sequence });
         }
     }
 }

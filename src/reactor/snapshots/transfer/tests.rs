@@ -1,7 +1,7 @@
 use sunstar_base::{
     ClusterId, CoreId, GroupId, Incarnation, Index, Micros, PeerCore, Sequence, SlotSet, WallTime,
 };
-use sunstar_kv::{Command, Machine, Operation, Place};
+use sunstar_kv::{Command, Machine, Operation, Position};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_raft::Configuration;
 use sunstar_wal as wal;
@@ -16,8 +16,8 @@ const G2: GroupId = GroupId(2);
 const LEADER: NodeId = NodeId(2);
 const TERM: Term = Term(3);
 const TRANSFER: u64 = 7;
-/// What one turn may restore: a piece ends with the record that makes it long enough.
-const TURN_MAX: u64 = (TURN_BYTES + PIECE_BYTES + (1 << 10)) as u64;
+/// The most bytes restored in one event-loop turn. A chunk may exceed its nominal size by one record.
+const TURN_MAX: u64 = (BYTES_PER_TURN + PIECE_BYTES + (1 << 10)) as u64;
 
 fn map() -> ShardMap {
     let node = |id| {
@@ -42,7 +42,7 @@ fn config() -> ReactorConfig {
         heartbeat_interval: Micros::from_millis(100),
         lease: None,
         segment_bytes: 8 << 20,
-        log_seed: 1,
+        log_salt_seed: 1,
         log_writes_in_flight_max: 2,
         live_segments_max: 4,
         entries_memory_max: 1 << 20,
@@ -62,16 +62,16 @@ impl Follower {
         let now = Time(1_000_000);
         let reactor = Reactor::new(now, config(), Recovered::default()).expect("an empty disk");
         let mut follower = Self { reactor, now };
-        let (incarnation, first, smp) = (Incarnation(2), true, 1);
-        follower.reactor.step(now, Input::NodeUp { node: LEADER, incarnation, first, smp });
+        let (incarnation, is_first, smp) = (Incarnation(2), true, 1);
+        follower.reactor.step(now, Input::NodeUp { node: LEADER, incarnation, is_first, smp });
         let heartbeat = || PeerBody::Heartbeat { commit_index: Index(0), round: 0 };
-        follower.hears(&[(G1, heartbeat()), (G2, heartbeat())]);
-        follower.turn();
+        follower.receive_batch(&[(G1, heartbeat()), (G2, heartbeat())]);
+        follower.run_turn();
         follower
     }
 
-    /// Takes in a batch of the leader's.
-    fn hears(&mut self, bodies: &[(GroupId, PeerBody<'_>)]) {
+    /// Delivers a batch of messages from the leader.
+    fn receive_batch(&mut self, bodies: &[(GroupId, PeerBody<'_>)]) {
         let mut builder = PeerBatchBuilder::default();
         for (group, body) in bodies {
             builder.push(*group, TERM, body);
@@ -82,16 +82,16 @@ impl Follower {
         self.reactor.step(self.now, Input::PeerFrame { from, frame: &frame });
     }
 
-    fn hears_pieces(&mut self, group: GroupId, pieces: &[(u64, Vec<u8>, bool)]) {
+    fn receive_chunks(&mut self, group: GroupId, pieces: &[(u64, Vec<u8>, bool)]) {
         for (offset, data, last) in pieces {
             let (transfer, index, term) = (TRANSFER, Index(9), Term(2));
             let (offset, last) = (*offset, *last);
             let body = PeerBody::SnapshotChunk { transfer, index, term, offset, last, data };
-            self.hears(&[(group, body)]);
+            self.receive_batch(&[(group, body)]);
         }
     }
 
-    fn turn(&mut self) -> Effects {
+    fn run_turn(&mut self) -> Effects {
         self.now = self.now + Micros(100);
         let mut effects = Effects::default();
         self.reactor.finish_turn(self.now, &mut effects);
@@ -99,17 +99,13 @@ impl Follower {
         effects
     }
 
-    fn receiving(&self, group: GroupId) -> &Receiving {
+    fn receiving(&self, group: GroupId) -> &SnapshotReceiver {
         let i = self.reactor.host.position(group).expect("it is here");
-        self.reactor.host.replicas[i]
-            .reception
-            .receiving
-            .as_ref()
-            .expect("a snapshot is on its way")
+        self.reactor.host.replicas[i].download.receiving.as_ref().expect("a snapshot is on its way")
     }
 
-    fn restored(&self, group: GroupId) -> u64 {
-        self.receiving(group).restored
+    fn restored_bytes(&self, group: GroupId) -> u64 {
+        self.receiving(group).restored_bytes
     }
 
     fn waits_to_be_installed(&self, group: GroupId) -> bool {
@@ -117,8 +113,8 @@ impl Follower {
     }
 }
 
-/// A snapshot of some MiB in small keys: offset, bytes, and whether it is the last, of each piece.
-fn pieces_of(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
+/// Builds a snapshot of a few MiB of small keys. Returns each chunk's offset, its data, and whether it is the last.
+fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
     let mut machine = Machine::new(group, &SlotSet::full());
     machine.begin_entry(Index(9), Term(2), WallTime(77));
     let session = machine.open_session(0).expect("there is room");
@@ -127,10 +123,10 @@ fn pieces_of(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
         let operation = Operation::Put { key: key.as_bytes(), value: &[1; 60] };
         let command = Command { sequence: Sequence(number), operation };
         let mut batch = machine.begin_batch(session, Sequence(number)).expect("open");
-        batch.apply(Place { index: Index(9), position: 0 }, Some(command));
+        batch.apply(Position { index: Index(9), position: 0 }, Some(command));
     }
     let (cluster, core) = (ClusterId(1), CoreId(0));
-    let identity = wal::Identity { cluster, node: LEADER, incarnation: Incarnation(2), core };
+    let identity = wal::LogOwner { cluster, node: LEADER, incarnation: Incarnation(2), core };
     let members = Configuration::new([1, 2, 3].map(NodeId));
     let mut stream = SnapshotStream::new(identity, group, &machine, &members);
     let (mut pieces, mut offset) = (Vec::new(), 0);
@@ -146,17 +142,17 @@ fn pieces_of(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
 }
 
 #[test]
-fn however_much_arrives_a_turn_restores_a_piece_and_the_next_follows_at_once() {
-    let (mut follower, pieces) = (Follower::new(), pieces_of(G1));
+fn each_turn_restores_one_chunk_and_schedules_the_next() {
+    let (mut follower, pieces) = (Follower::new(), snapshot_chunks(G1));
     let bytes: u64 = pieces.iter().map(|piece| piece.1.len() as u64).sum();
-    assert!(pieces.len() > 6 && bytes > 6 * TURN_BYTES as u64, "{} pieces", pieces.len());
-    follower.hears_pieces(G1, &pieces);
+    assert!(pieces.len() > 6 && bytes > 6 * BYTES_PER_TURN as u64, "{} pieces", pieces.len());
+    follower.receive_chunks(G1, &pieces);
     let mut turns = 0;
     while !follower.waits_to_be_installed(G1) {
-        let before = follower.restored(G1);
-        follower.turn();
+        let before = follower.restored_bytes(G1);
+        follower.run_turn();
         turns += 1;
-        let restored = follower.restored(G1) - before;
+        let restored = follower.restored_bytes(G1) - before;
         assert!(restored > 0 && restored <= TURN_MAX, "{restored} bytes in turn {turns}");
         if !follower.waits_to_be_installed(G1) {
             assert_eq!(follower.reactor.deadline(), Time(0), "there is more to do");
@@ -166,33 +162,33 @@ fn however_much_arrives_a_turn_restores_a_piece_and_the_next_follows_at_once() {
         }
     }
     assert!(turns > 5, "{turns} turns");
-    assert_eq!(follower.restored(G1), bytes);
-    assert_eq!(follower.receiving(G1).held(), follower.receiving(G1).state_bytes);
+    assert_eq!(follower.restored_bytes(G1), bytes);
+    assert_eq!(follower.receiving(G1).memory_bytes(), follower.receiving(G1).state_bytes);
 }
 
 #[test]
-fn groups_that_receive_take_turns() {
+fn incoming_snapshots_are_restored_round_robin() {
     let mut follower = Follower::new();
     for group in [G1, G2] {
-        follower.hears_pieces(group, &pieces_of(group));
+        follower.receive_chunks(group, &snapshot_chunks(group));
     }
     while !follower.waits_to_be_installed(G1) || !follower.waits_to_be_installed(G2) {
-        let before = follower.restored(G1) + follower.restored(G2);
-        follower.turn();
-        let (one, other) = (follower.restored(G1), follower.restored(G2));
+        let before = follower.restored_bytes(G1) + follower.restored_bytes(G2);
+        follower.run_turn();
+        let (one, other) = (follower.restored_bytes(G1), follower.restored_bytes(G2));
         assert!(one + other - before <= TURN_MAX, "together");
         assert!(one.abs_diff(other) <= TURN_MAX, "{one} and {other}");
     }
 }
 
 #[test]
-fn what_was_restored_of_a_snapshot_given_up_is_freed_little_by_little() {
-    let (mut follower, pieces) = (Follower::new(), pieces_of(G1));
-    follower.hears_pieces(G1, &pieces[..pieces.len() - 1]);
-    while follower.restored(G1) < pieces[pieces.len() - 1].0 {
-        follower.turn();
+fn an_aborted_snapshot_is_freed_incrementally() {
+    let (mut follower, pieces) = (Follower::new(), snapshot_chunks(G1));
+    follower.receive_chunks(G1, &pieces[..pieces.len() - 1]);
+    while follower.restored_bytes(G1) < pieces[pieces.len() - 1].0 {
+        follower.run_turn();
     }
-    // Another term's leader sends its own.
+    // The leader of another term starts sending its own snapshot.
     let mut builder = PeerBatchBuilder::default();
     builder.push(
         G1,
@@ -205,7 +201,7 @@ fn what_was_restored_of_a_snapshot_given_up_is_freed_little_by_little() {
     follower.reactor.step(follower.now, Input::PeerFrame { from, frame: &frame });
     let mut steps = Vec::new();
     loop {
-        follower.turn();
+        follower.run_turn();
         let left = follower.reactor.status(false).unreclaimed_keys;
         steps.push(left);
         if left == 0 {
@@ -215,5 +211,5 @@ fn what_was_restored_of_a_snapshot_given_up_is_freed_little_by_little() {
     let falls = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && falls.max() <= Some(4_096 + 8), "{steps:?}");
     let i = follower.reactor.host.position(G1).expect("it is here");
-    assert!(follower.reactor.host.replicas[i].reception.receiving.is_none());
+    assert!(follower.reactor.host.replicas[i].download.receiving.is_none());
 }

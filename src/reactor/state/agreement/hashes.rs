@@ -1,9 +1,9 @@
-//! Whether replicas that applied the same entries hold the same state.
+//! Checks that replicas that applied the same entries hold the same state.
 //!
 //! # The problem
-//! Replicas apply the same log, so they hold the same state; unless one of them has a bug that the others
-//! have not, or memory that changed by itself. Nothing in Raft notices: such a replica votes, acknowledges
-//! and answers like any other, and its answers are wrong.
+//! Replicas apply the same log, so they hold the same state; unless one of them has a bug that the others lack, or
+//! corrupted memory. Nothing in Raft notices: such a replica votes, acknowledges and answers like any other, and its
+//! answers are wrong.
 //!
 //! # The model
 //! A state machine keeps a hash of its state (`kv::Machine::state_hash`). Now and then the leader names
@@ -22,8 +22,7 @@
 //! member applied it when, what it went through before, and which leader asked do not matter. A member
 //! that has passed the entry before it was asked says nothing.
 //!
-//! **Cost.** Asked at most once in an election timeout, and only where there are new entries; a group in
-//! which all has been compared says nothing.
+//! **Cost.** Asked at most once in an election timeout, and only where there are new entries; an idle group sends nothing.
 //!
 //! A majority of the voters decides which hash is right. Without one, as between two voters, no
 //! replica is quarantined and all log an error. `quarantine` says what becomes of a wrong replica.
@@ -36,49 +35,47 @@ use sunstar_raft::Configuration;
 
 use crate::planted::{PlantedBug, is_planted};
 
-/// How often a leader repeats a question that some member has not answered, before it asks about a
-/// newer entry.
+/// How often a leader repeats a hash request that some member has not answered, before it asks about a newer entry.
 const ROUNDS_MAX: u32 = 10;
 
-/// One group's comparisons, as one replica sees them.
+/// One replica's state for comparing state hashes with its group.
 #[derive(Debug, Default)]
-pub(crate) struct Hashes {
-    /// The question that this replica is asking as leader.
-    question: Option<Question>,
+pub(crate) struct StateHashes {
+    /// The hash request that this replica, as leader, sent last.
+    request: Option<HashRequest>,
     /// The entry after which the hash is to be noted, until that entry is applied. A later request
     /// replaces an earlier one.
-    wanted: Option<Index>,
-    /// The hash noted last, and after which entry.
-    noted: Option<(Index, u64)>,
+    wanted_index: Option<Index>,
+    /// The last recorded state hash, with the index of the entry after which it was taken.
+    last_recorded: Option<(Index, u64)>,
     /// Members that this replica, leading, knows to hold another state than the majority.
-    distrusted: Vec<NodeId>,
-    /// The last entry after which all members that answered had the same hash. Only this replica's
-    /// own questions advance it.
-    agreed: Index,
+    diverged_members: Vec<NodeId>,
+    /// The last index at which all responding members had the same hash. Only this replica's own requests advance it.
+    agreed_index: Index,
     /// The last difference between members that this replica found, or that its leader reported.
-    difference: Option<Difference>,
+    difference: Option<HashMismatch>,
 }
 
 /// A leader's request for the members' hashes after one entry.
 #[derive(Debug)]
-struct Question {
-    /// The leader's term: the question ends with it.
+struct HashRequest {
+    /// The leader's term, at whose end the request expires.
     term: Term,
     /// The entry after which the members note their hashes.
     index: Index,
-    /// How often the leader has sent the question.
+    /// The number of times that the leader has sent this request.
     rounds: u32,
     /// The hashes that have arrived, by member, the leader's included.
     hashes: VecMap<NodeId, u64>,
-    /// Members that cannot answer because they are known to be wrong.
+    /// The members that have no valid hash because they are quarantined.
     quarantined: Vec<NodeId>,
-    /// The judgement of the hashes that have arrived so far.
-    judgement: Judgement,
+    /// The result of comparing the hashes received so far.
+    judgement: HashVerdict,
 }
 
 /// The hashes of replicas whose states differ after the same entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Difference {
+pub(crate) struct HashMismatch {
     /// The entry after which the hashes differ.
     pub index: Index,
     /// The hash of each member, as far as it is known.
@@ -87,14 +84,14 @@ pub(crate) struct Difference {
 
 /// The result of comparing the members' hashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Judgement {
+pub(crate) enum HashVerdict {
     /// All known hashes are equal.
     #[default]
     Equal,
     /// A majority of the voters has one hash, and some members have another.
-    Wrong {
+    Diverged {
         /// The majority's hash.
-        right: u64,
+        majority_hash: u64,
         /// The members with another hash, ascending.
         members: Vec<NodeId>,
     },
@@ -102,140 +99,139 @@ pub(crate) enum Judgement {
     Undecided,
 }
 
-impl Hashes {
+impl StateHashes {
     /// Returns the entry that a leader asks about next, and the members that have not answered;
     /// `None` if there is nothing to compare.
-    pub(crate) fn ask(
+    pub(crate) fn poll(
         &mut self,
         term: Term,
         last: Index,
         members: &[NodeId],
     ) -> Option<(Index, Vec<NodeId>)> {
-        let is_open = |question: &Question| {
+        let is_open = |question: &HashRequest| {
             question.term == term
                 && question.rounds < ROUNDS_MAX
-                && members.iter().any(|&member| !question.has_heard(member))
+                && members.iter().any(|&member| !question.has_answered(member))
         };
-        if !self.question.as_ref().is_some_and(is_open) {
-            if !self.has_news(term, last) {
+        if !self.request.as_ref().is_some_and(is_open) {
+            if !self.has_uncompared(term, last) {
                 return None;
             }
-            self.question = Some(Question::new(term, last));
+            self.request = Some(HashRequest::new(term, last));
         }
-        let question = self.question.as_mut().expect("there before, or made above");
+        let question = self.request.as_mut().expect("there before, or made above");
         question.rounds += 1;
-        let unheard = members.iter().copied().filter(|&member| !question.has_heard(member));
+        let unheard = members.iter().copied().filter(|&member| !question.has_answered(member));
         Some((question.index, unheard.collect()))
     }
 
-    /// Whether a leader of this term has entries that it has not asked about.
-    pub(crate) fn has_news(&self, term: Term, last: Index) -> bool {
-        self.question.as_ref().is_none_or(|asked| asked.term != term || asked.index < last)
+    /// Whether the leader of `term` has entries whose resulting state it has not compared yet.
+    pub(crate) fn has_uncompared(&self, term: Term, last: Index) -> bool {
+        self.request.as_ref().is_none_or(|asked| asked.term != term || asked.index < last)
     }
 
-    /// Drops the last question, so that the members are asked again although the log has no new
-    /// entry.
-    pub(crate) fn forget_question(&mut self) {
-        self.question = None;
+    /// Drops the last hash request, so that the members are asked again although the log has no new entry.
+    pub(crate) fn clear_request(&mut self) {
+        self.request = None;
     }
 
     /// Requests the hash after the entry `index`, and returns it if it is known already. `applied`:
     /// the last applied entry and the hash after it.
-    pub(crate) fn want(&mut self, index: Index, applied: (Index, u64)) -> Option<u64> {
+    pub(crate) fn request_hash(&mut self, index: Index, applied: (Index, u64)) -> Option<u64> {
         if applied.0 == index {
-            self.noted = Some(applied);
+            self.last_recorded = Some(applied);
         }
-        if let Some((_, hash)) = self.noted.filter(|noted| noted.0 == index) {
+        if let Some((_, hash)) = self.last_recorded.filter(|noted| noted.0 == index) {
             return Some(hash);
         }
-        self.wanted = (applied.0 < index).then_some(index);
+        self.wanted_index = (applied.0 < index).then_some(index);
         None
     }
 
     /// Whether the hash after `index` is wanted.
     #[inline]
     pub(crate) fn is_wanted(&self, index: Index) -> bool {
-        self.wanted == Some(index)
+        self.wanted_index == Some(index)
     }
 
-    /// Notes a hash that was wanted.
-    pub(crate) fn note(&mut self, index: Index, hash: u64) {
-        self.wanted = None;
-        self.noted = Some((index, hash));
+    /// Records the requested state hash after the entry `index`.
+    pub(crate) fn record(&mut self, index: Index, hash: u64) {
+        self.wanted_index = None;
+        self.last_recorded = Some((index, hash));
     }
 
-    /// Forgets all hashes and questions, because the replica's state was replaced.
-    pub(crate) fn begin_anew(&mut self) {
-        (self.wanted, self.noted, self.question) = (None, None, None);
+    /// Forgets all hashes and hash requests, because the replica's state was replaced.
+    pub(crate) fn reset(&mut self) {
+        (self.wanted_index, self.last_recorded, self.request) = (None, None, None);
     }
 
-    /// The hash noted after `index`, if that is the one noted last.
-    pub(crate) fn noted(&self, index: Index) -> Option<u64> {
-        self.noted.filter(|noted| noted.0 == index).map(|(_, hash)| hash)
+    /// Returns the last recorded hash, if it was taken after the entry `index`.
+    pub(crate) fn recorded_at(&self, index: Index) -> Option<u64> {
+        self.last_recorded.filter(|noted| noted.0 == index).map(|(_, hash)| hash)
     }
 
     /// Records a member's hash, which is `None` for a quarantined member. Returns the judgement of
     /// all hashes if it has changed. Members that are down are not waited for.
-    pub(crate) fn hear(
+    pub(crate) fn add_hash(
         &mut self,
         from: NodeId,
         index: Index,
         hash: Option<u64>,
         configuration: &Configuration,
         is_up: impl Fn(NodeId) -> bool,
-    ) -> Option<Judgement> {
-        let question = self.question.as_mut().filter(|question| question.index == index)?;
+    ) -> Option<HashVerdict> {
+        let question = self.request.as_mut().filter(|question| question.index == index)?;
         match hash {
             Some(hash) => _ = question.hashes.insert(from, hash),
             None if question.quarantined.contains(&from) => {}
             None => question.quarantined.push(from),
         }
-        let judgement = judge(&question.hashes, configuration);
+        let judgement = compare_hashes(&question.hashes, configuration);
         let mut expected = configuration.members().filter(|&member| is_up(member));
-        let complete = expected.all(|member| question.has_heard(member));
-        if judgement == Judgement::Equal && complete {
-            self.agreed = index;
+        let complete = expected.all(|member| question.has_answered(member));
+        if judgement == HashVerdict::Equal && complete {
+            self.agreed_index = index;
         }
-        if judgement == Judgement::Undecided && !complete {
+        if judgement == HashVerdict::Undecided && !complete {
             // A member that has not answered yet may still make a majority.
             return None;
         }
-        self.distrusted.clone_from(&question.quarantined);
-        if let Judgement::Wrong { members, .. } = &judgement {
-            self.distrusted.extend(members);
+        self.diverged_members.clone_from(&question.quarantined);
+        if let HashVerdict::Diverged { members, .. } = &judgement {
+            self.diverged_members.extend(members);
         }
         if judgement == question.judgement {
             return None;
         }
         question.judgement = judgement.clone();
         let hashes = question.hashes.clone();
-        self.difference = Some(Difference { index, hashes });
+        self.difference = Some(HashMismatch { index, hashes });
         Some(judgement)
     }
 
     /// Records a difference that the leader has reported.
-    pub(crate) fn told(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
-        self.difference = Some(Difference { index, hashes });
+    pub(crate) fn record_difference(&mut self, index: Index, hashes: VecMap<NodeId, u64>) {
+        self.difference = Some(HashMismatch { index, hashes });
     }
 
     /// Whether `member` is known to hold another state than the majority.
-    pub(super) fn distrusts(&self, member: NodeId) -> bool {
-        self.distrusted.contains(&member)
+    pub(super) fn has_diverged(&self, member: NodeId) -> bool {
+        self.diverged_members.contains(&member)
     }
 
     /// The last difference between members that is known here.
-    pub(crate) fn difference(&self) -> Option<&Difference> {
+    pub(crate) fn difference(&self) -> Option<&HashMismatch> {
         self.difference.as_ref()
     }
 
     /// The last entry after which this replica, as leader, found all hashes equal.
-    pub(super) fn agreed(&self) -> Index {
-        self.agreed
+    pub(super) fn agreed_index(&self) -> Index {
+        self.agreed_index
     }
 }
 
 /// Lists each member with its hash, for the log.
-impl fmt::Display for Difference {
+impl fmt::Display for HashMismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, (node, hash)) in self.hashes.iter().enumerate() {
             let separator = if position == 0 { "" } else { ", " };
@@ -245,7 +241,7 @@ impl fmt::Display for Difference {
     }
 }
 
-impl Question {
+impl HashRequest {
     fn new(term: Term, index: Index) -> Self {
         Self {
             term,
@@ -253,31 +249,31 @@ impl Question {
             rounds: 0,
             hashes: VecMap::new(),
             quarantined: Vec::new(),
-            judgement: Judgement::default(),
+            judgement: HashVerdict::default(),
         }
     }
 
-    fn has_heard(&self, member: NodeId) -> bool {
+    fn has_answered(&self, member: NodeId) -> bool {
         self.hashes.contains_key(&member) || self.quarantined.contains(&member)
     }
 }
 
 /// Compares the hashes of a group's members. Only voters count towards a majority.
-fn judge(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> Judgement {
+fn compare_hashes(hashes: &VecMap<NodeId, u64>, configuration: &Configuration) -> HashVerdict {
     let mut support: VecMap<u64, usize> = VecMap::new();
     for (node, &hash) in hashes {
         *support.entry(hash).or_default() += usize::from(configuration.is_voter(*node));
     }
     if support.len() < 2 || is_planted(PlantedBug::StatesNotCompared) {
-        return Judgement::Equal;
+        return HashVerdict::Equal;
     }
     let voters = configuration.members().filter(|&node| configuration.is_voter(node)).count();
     match support.into_iter().find(|(_, count)| count * 2 > voters) {
-        Some((right, _)) => {
-            let wrong = hashes.iter().filter(|(_, hash)| **hash != right);
-            Judgement::Wrong { right, members: wrong.map(|(node, _)| *node).collect() }
+        Some((majority_hash, _)) => {
+            let wrong = hashes.iter().filter(|(_, hash)| **hash != majority_hash);
+            HashVerdict::Diverged { majority_hash, members: wrong.map(|(node, _)| *node).collect() }
         }
-        None => Judgement::Undecided,
+        None => HashVerdict::Undecided,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Whether a replica's state agrees with its group's.
+//! The state for detecting and repairing a replica that has diverged from its group.
 
 pub(crate) mod hashes;
 mod healing;
@@ -6,38 +6,38 @@ mod healing;
 use sunstar_base::{Index, NodeId, Time};
 use sunstar_raft::SnapshotMeta;
 
-use self::hashes::{Difference, Hashes};
-use self::healing::Healing;
+use self::hashes::{HashMismatch, StateHashes};
+use self::healing::RepairBackoff;
 use super::snapshots::Install;
 
-/// Whether one replica's state agrees with its group's.
+/// One replica's state hash comparisons and quarantine status.
 #[derive(Default)]
-pub(crate) struct Agreement {
-    /// The entry after which a hash was noted in this turn, until the leader is told.
-    pub noted: Option<Index>,
-    /// Whether the replica is in the core's list `Comparisons::pending`.
-    pub compares: bool,
-    /// Set while the replica's state is known to be wrong, or cannot go on.
+pub(crate) struct DivergenceState {
+    /// The index at which a state hash was recorded, until it is reported to the leader.
+    pub unreported_index: Option<Index>,
+    /// Whether the replica is in the core's list `HashCheckSchedule::pending`.
+    pub is_scheduled: bool,
+    /// Set while the replica's state is known to have diverged, or lacks entries that it needs to continue.
     pub quarantine: Option<Box<Quarantine>>,
     /// The replica's attempts to get its leader's state.
-    pub healing: Healing,
+    pub healing: RepairBackoff,
     /// The comparisons of the replica's state hash with the other members'.
-    pub hashes: Hashes,
+    pub hashes: StateHashes,
 }
 
-impl Agreement {
+impl DivergenceState {
     /// Whether `member` is known to hold another state than the majority.
-    pub(crate) fn distrusts(&self, member: NodeId) -> bool {
-        self.hashes.distrusts(member)
+    pub(crate) fn has_diverged(&self, member: NodeId) -> bool {
+        self.hashes.has_diverged(member)
     }
 
     /// The last entry after which this replica, as leader, found all states equal.
-    pub(crate) fn agreed(&self) -> Index {
-        self.hashes.agreed()
+    pub(crate) fn agreed_index(&self) -> Index {
+        self.hashes.agreed_index()
     }
 
-    /// The last difference that was found.
-    pub(crate) fn difference(&self) -> Option<&Difference> {
+    /// Returns the last mismatch found between the members' state hashes.
+    pub(crate) fn difference(&self) -> Option<&HashMismatch> {
         self.hashes.difference()
     }
 
@@ -46,13 +46,12 @@ impl Agreement {
     }
 }
 
-/// A replica whose state is wrong, or cannot go on.
+/// The repair state of a replica that has diverged, or lacks entries that it needs to continue.
 pub(crate) struct Quarantine {
-    /// The leader's state, durable here, until it has caught up with this replica and replaces the
-    /// wrong one.
-    pub healing: Option<(SnapshotMeta, Install)>,
+    /// The leader's snapshot, durable on this node, until it is caught up and replaces the quarantined state.
+    pub repair_snapshot: Option<(SnapshotMeta, Install)>,
     /// When the group was last seen to have a leader.
-    pub led_at: Time,
+    pub leader_seen_at: Time,
 }
 
 /// How often the core has found that replicas differ.

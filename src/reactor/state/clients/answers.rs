@@ -1,4 +1,4 @@
-//! Answers: results of applied entries (`entries`), values read (`rounds`), refusals.
+//! Builds the answers to clients: results of applied entries (`entries`), values read (`rounds`), and rejections.
 
 pub(crate) mod entries;
 pub(crate) mod rounds;
@@ -9,13 +9,13 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::client::{Answer, Outcome, ReplyBuilder, ReplyHead, Status};
 use sunstar_wire::map::SlotRun;
 
-use super::heat::Heat;
+use super::heat::HotSpots;
 use super::locality::Locality;
 use super::replies::Replies;
-use super::waits::Waits;
-use crate::messages::requests::Waiting;
+use super::waits::BlockedClients;
+use crate::messages::requests::Waiter;
 use crate::state::movement::state::GroupState;
-use crate::state::skipping::Skips;
+use crate::state::skipping::SkippedCommands;
 
 /// Counts for the status page.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,18 +33,18 @@ pub(crate) struct Counters {
 #[derive(Default)]
 pub(crate) struct Answers {
     builder: ReplyBuilder,
-    /// How many of the builder's answers refuse a write for want of memory, for the first time.
-    newly_refused: usize,
+    /// The number of answers in `builder` that reject a write for lack of memory, excluding repeats for a retry.
+    new_oom_rejections: usize,
     pub limits: Limits,
-    pub skips: Skips,
+    pub skips: SkippedCommands,
     pub counters: Counters,
     pub locality: Locality,
-    pub write_heat: Heat,
-    pub read_heat: Heat,
-    pub waits: Waits,
+    pub write_hotspots: HotSpots,
+    pub read_hotspots: HotSpots,
+    pub blocked_clients: BlockedClients,
 }
 
-/// What all answers of one group have in common.
+/// The header fields shared by all replies of one group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Context {
     pub group: GroupId,
@@ -67,9 +67,9 @@ impl Context {
 
 impl Answers {
     /// Answers a request with one value that was not read from a key.
-    pub(super) fn give(
+    pub(super) fn reply(
         &mut self,
-        waiting: Waiting,
+        waiting: Waiter,
         number: i64,
         value: &[u8],
         context: Context,
@@ -84,7 +84,7 @@ impl Answers {
     /// Replies to a request with an `outcome` that has no answers, such as a refusal.
     pub(crate) fn refuse(
         &mut self,
-        waiting: Waiting,
+        waiting: Waiter,
         outcome: Outcome,
         detail: Option<&str>,
         context: Context,
@@ -95,25 +95,24 @@ impl Answers {
     }
 
     /// Refuses a frame, and names the groups to ask for those of its slots that are `elsewhere`.
-    pub(crate) fn refuse_and_send_on(
+    pub(crate) fn reject_with_redirects(
         &mut self,
-        waiting: Waiting,
+        waiting: Waiter,
         outcome: Outcome,
         elsewhere: &[SlotRun],
         context: Context,
         replies: &mut Replies,
     ) {
         let head = context.head(waiting.request, outcome);
-        self.builder.name_elsewhere(elsewhere);
+        self.builder.set_redirects(elsewhere);
         replies.send(waiting.origin, &head, &mut self.builder);
     }
 }
 
-/// A group's slots and the shard map, which together tell whom to ask for a slot that the group
-/// does not serve.
+/// A group's slot state and the shard map, which together determine where to redirect a slot that is not served.
 type SlotLocator<'a> = (&'a GroupState, &'a ShardMap);
 
 /// The number in a `WrongSlot` answer: the group to ask instead, or 0 if that is not known.
-fn whom_to_ask((slots, map): SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
-    slot.map_or(0, |slot| slots.whom_to_ask(group, slot, map).0.into())
+fn redirect_target((slots, map): SlotLocator<'_>, group: GroupId, slot: Option<Slot>) -> i64 {
+    slot.map_or(0, |slot| slots.redirect_target(group, slot, map).0.into())
 }

@@ -1,8 +1,9 @@
-//! Begins rounds on a common beat while a core is short of CPU time, so that each wake-up serves many commands.
+//! Starts proposals and read rounds on a common batching tick while a core is short of CPU time, so that each wake-up
+//! serves many commands.
 //!
-//! With many cores and groups, each gateway has about one command for each group. Every such command gets an entry, three
-//! log writes and a dozen wake-ups of its own. So a core that has to queue for a CPU lets small requests wait for the
-//! next *beat*, a multiple of a period on the wall clock:
+//! With many cores and groups, each gateway has about one command for each group. Every such command gets an entry,
+//! three log writes and a dozen wake-ups of its own. So a core that has to queue for a CPU lets small requests wait for
+//! the next tick, or *beat*: a multiple of a period on the wall clock:
 //!
 //! ```text
 //!  requests  ─┬──┬────┬─│──┬──┬─┬───│──      one entry or read round for each group and beat
@@ -20,100 +21,105 @@ use sunstar_wire::client::is_local;
 
 use crate::messages::requests::Origin;
 
-/// A command queues for a CPU about this often on its way, so a period of as many waits is no longer than that way.
-const WAITS_PER_PERIOD: u64 = 8;
-/// The shortest period. A core that would need a shorter one gets its CPU soon enough.
+/// The batching period as a multiple of the core's CPU scheduling delay. A command incurs about this many such delays
+/// anyway, so the period is no longer than its existing latency.
+const CPU_WAITS_PER_PERIOD: u64 = 8;
+/// The shortest batching period. A core that would need a shorter one is not short of CPU, and delays nothing.
 const PERIOD_MIN: Micros = Micros(1 << 10);
-/// The longest period, and so the longest that a request waits.
+/// The longest batching period, and so the longest that a request is delayed.
 const PERIOD_MAX: Micros = Micros(1 << 12);
-/// The bytes of requests in one period that are worth a round of their own.
+/// The bytes of requests in one batching period from which they are processed without further delay.
 const BYTES_MAX: usize = 4 << 10;
-/// What a shared period adds to the score. Any other takes 1, so waiting pays if more than one period in eight is shared.
-const SHARED_GAIN: u8 = 7;
-/// The score from which requests wait. It goes up to twice that.
-const PAYS: u8 = 32;
+/// The score gained for a period with requests from several senders. Any other period loses 1, so batching starts if
+/// more than one period in eight has several senders.
+const MULTI_SENDER_SCORE: u8 = 7;
+/// The score from which requests are delayed for batching. The score is capped at twice this value.
+const SCORE_MIN: u8 = 32;
 
-/// When one core's requests go on.
+/// Decides whether, and until when, a core delays small requests in order to batch them.
 #[derive(Debug, Default)]
-pub(crate) struct Beat {
-    /// The time between beats; `None` while the core gets a CPU promptly.
+pub(crate) struct BatchTimer {
+    /// The time between batching ticks; `None` while the core gets a CPU promptly.
     period: Option<Micros>,
-    /// The period in which the last request came. Periods are watched whether or not requests wait.
-    last: Option<Period>,
-    /// How often periods were shared of late.
-    score: u8,
-    /// The beat that requests wait for.
-    due: Option<Time>,
-    /// The positions of the replicas whose read rounds wait for `due`. One may be listed twice.
-    readers: Vec<usize>,
+    /// The batching period in which the last request arrived. Periods are tracked even while no request is delayed.
+    last_period: Option<BatchPeriod>,
+    /// A measure of how often recent batching periods had requests from several senders.
+    batching_score: u8,
+    /// The batching tick until which requests are currently delayed.
+    release_at: Option<Time>,
+    /// The positions of the replicas whose read rounds are delayed until `release_at`. May contain duplicates.
+    delayed_readers: Vec<usize>,
 }
 
-/// The requests between two beats.
+/// Statistics on the requests between two batching ticks.
 #[derive(Debug)]
-struct Period {
+struct BatchPeriod {
     end: Time,
-    /// Who sent the first request, and when.
-    first: (Origin, Time),
-    /// Another sender's request came later, which without waiting would have a round of its own.
-    is_shared: bool,
+    /// The sender and arrival time of the period's first request.
+    first_request: (Origin, Time),
+    /// Whether another sender's request arrived later in the period, so that batching would save a round.
+    has_several_senders: bool,
     bytes: usize,
 }
 
-impl Beat {
-    /// Chooses the period by how long the core has lately queued for a CPU in each turn.
+impl BatchTimer {
+    /// Sets the batching period from the core's recent wait for a CPU per event-loop turn.
     pub(crate) fn set_cpu_wait(&mut self, wait: Micros) {
-        let longest = wait.0.saturating_mul(WAITS_PER_PERIOD).min(PERIOD_MAX.0);
+        let longest = wait.0.saturating_mul(CPU_WAITS_PER_PERIOD).min(PERIOD_MAX.0);
         self.period = (longest >= PERIOD_MIN.0).then(|| Micros(1 << longest.ilog2()));
     }
 
-    /// Notes a request of `length` bytes that needs a round. `wall` is the wall clock at `now`.
+    /// Records a request of `length` bytes, and decides whether to delay it. `wall` is the wall clock at `now`.
     #[inline]
-    pub(crate) fn note(&mut self, now: Time, wall: WallTime, origin: Origin, length: usize) {
-        // A request that comes while a beat is due goes with those that have waited for it.
-        let Some(period) = self.period.filter(|_| self.due.is_none_or(|due| now < due)) else {
+    pub(crate) fn add(&mut self, now: Time, wall: WallTime, origin: Origin, length: usize) {
+        // A request that arrives when the tick is already due joins the batch that waited for that tick.
+        let Some(period) = self.period.filter(|_| self.release_at.is_none_or(|due| now < due))
+        else {
             return;
         };
-        if let Some(over) = self.last.take_if(|last| last.end <= now) {
-            self.score = if over.is_shared && over.bytes < BYTES_MAX {
-                (self.score + SHARED_GAIN).min(2 * PAYS)
+        if let Some(over) = self.last_period.take_if(|last| last.end <= now) {
+            self.batching_score = if over.has_several_senders && over.bytes < BYTES_MAX {
+                (self.batching_score + MULTI_SENDER_SCORE).min(2 * SCORE_MIN)
             } else {
-                self.score.saturating_sub(1)
+                self.batching_score.saturating_sub(1)
             };
         }
         let sender = sender_of(origin);
-        let current = self.last.get_or_insert(Period {
+        let current = self.last_period.get_or_insert(BatchPeriod {
             end: now + Micros(period.0 - wall.0 % period.0),
-            first: (sender, now),
-            is_shared: false,
+            first_request: (sender, now),
+            has_several_senders: false,
             bytes: 0,
         });
-        current.is_shared |= sender != current.first.0 && now > current.first.1;
+        current.has_several_senders |=
+            sender != current.first_request.0 && now > current.first_request.1;
         current.bytes += length;
-        self.due = (self.score >= PAYS && current.bytes < BYTES_MAX).then_some(current.end);
+        self.release_at =
+            (self.batching_score >= SCORE_MIN && current.bytes < BYTES_MAX).then_some(current.end);
     }
 
-    /// Ends the wait if its beat has come. Returns whether requests still wait.
+    /// Ends the batching delay if its tick has passed. Returns whether requests are still delayed.
     pub(crate) fn advance(&mut self, now: Time) -> bool {
-        self.due.take_if(|due| *due <= now);
-        self.due.is_some()
+        self.release_at.take_if(|due| *due <= now);
+        self.release_at.is_some()
     }
 
-    /// The beat that requests wait for, if any do.
-    pub(crate) const fn due(&self) -> Option<Time> {
-        self.due
+    /// Returns the tick until which requests are delayed, if they are.
+    pub(crate) const fn release_at(&self) -> Option<Time> {
+        self.release_at
     }
 
-    /// Notes that the replica at `i` needs a turn when the wait is over, to begin a read round.
+    /// Registers the replica at `i` to start a read round when the batching delay ends.
     pub(crate) fn add_reader(&mut self, i: usize) {
-        self.readers.push(i);
+        self.delayed_readers.push(i);
     }
 
     pub(crate) fn pop_reader(&mut self) -> Option<usize> {
-        self.readers.pop()
+        self.delayed_readers.pop()
     }
 }
 
-/// A gateway is one sender, although it has several local connections: it may have a single client.
+/// Maps all local connections of a gateway to one sender, because they may all serve a single client.
 fn sender_of(origin: Origin) -> Origin {
     if is_local(origin.connection) {
         Origin { connection: ConnectionId(u64::MAX), ..origin }

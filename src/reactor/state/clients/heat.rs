@@ -1,61 +1,60 @@
-//! Which slots and keys get most commands, by a sample of them.
+//! Finds the hottest slots and keys by sampling commands.
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
-/// How many candidates for hot keys are tracked. A key that gets more than one in `KEYS` commands
-/// is nearly sure to be among them.
+/// The number of hot key candidates, N. A key with more than 1/N of the commands is almost surely found.
 const KEYS: usize = 256;
 
 /// The most bytes of a key that are kept.
-pub(crate) const SHOWN_MAX: usize = 128;
+pub(crate) const PREFIX_MAX: usize = 128;
 
 /// Commands by slot and by key since the last reading. Each sample stands for all commands since
 /// the previous sample.
 #[derive(Debug, Default)]
-pub(crate) struct Heat {
+pub(crate) struct HotSpots {
     /// Commands by slot; empty until the first sample.
     slots: Vec<u32>,
-    keys: Vec<Candidate>,
+    keys: Vec<HotKeyCandidate>,
 }
 
-/// The key that has a majority of the samples in its share of the slots, if any has (Boyer and Moore, "MJRTY", 1981).
+/// The majority-vote candidate for the hottest key in one bucket of slots (Boyer and Moore, "MJRTY", 1981).
 #[derive(Clone, Debug, Default)]
-struct Candidate {
+struct HotKeyCandidate {
     key: Vec<u8>,
     slot: Slot,
-    /// The key's commands since it was chosen, less those of other keys.
-    lead: u32,
-    /// The key's samples and commands since it was chosen.
+    /// The vote counter: commands on this key since it became the candidate, minus commands on other keys.
+    vote_margin: u32,
+    /// The number of samples and of commands seen for the key since it became the candidate.
     samples: u32,
     commands: u32,
 }
 
-impl Heat {
+impl HotSpots {
     /// Records a sample that stands for `commands` commands. `key` is empty if the command names
     /// none.
-    pub(super) fn note(&mut self, slot: Slot, key: &[u8], commands: u32) {
+    pub(super) fn record(&mut self, slot: Slot, key: &[u8], commands: u32) {
         if self.slots.is_empty() {
             (self.slots, self.keys) =
-                (vec![0; SLOT_COUNT.into()], vec![Candidate::default(); KEYS]);
+                (vec![0; SLOT_COUNT.into()], vec![HotKeyCandidate::default(); KEYS]);
         }
         self.slots[slot.position()] = self.slots[slot.position()].saturating_add(commands);
         let (known, key) =
-            (&mut self.keys[slot.position() % KEYS], &key[..key.len().min(SHOWN_MAX)]);
+            (&mut self.keys[slot.position() % KEYS], &key[..key.len().min(PREFIX_MAX)]);
         if known.slot != slot || known.key != key {
-            if key.is_empty() || known.lead > commands {
-                known.lead = known.lead.saturating_sub(commands);
+            if key.is_empty() || known.vote_margin > commands {
+                known.vote_margin = known.vote_margin.saturating_sub(commands);
                 return;
             }
             key.clone_into(&mut known.key);
-            (known.slot, known.lead, known.samples, known.commands) = (slot, 0, 0, 0);
+            (known.slot, known.vote_margin, known.samples, known.commands) = (slot, 0, 0, 0);
         }
         known.samples = known.samples.saturating_add(1);
-        known.lead = known.lead.saturating_add(commands);
+        known.vote_margin = known.vote_margin.saturating_add(commands);
         known.commands = known.commands.saturating_add(commands);
     }
 
     /// The estimated number of commands on `slot`.
-    pub(crate) fn of(&self, slot: Slot) -> u32 {
+    pub(crate) fn get(&self, slot: Slot) -> u32 {
         self.slots.get(slot.position()).copied().unwrap_or(0)
     }
 
@@ -72,10 +71,10 @@ mod tests {
 
     #[test]
     fn a_key_with_a_fiftieth_of_the_commands_stands_out() {
-        let mut heat = Heat::default();
+        let mut heat = HotSpots::default();
         for number in 0..50_000 {
             let key = if number % 50 == 0 { "hot".to_owned() } else { format!("key:{number}") };
-            heat.note(Slot::of_key(key.as_bytes()), key.as_bytes(), 16);
+            heat.record(Slot::of_key(key.as_bytes()), key.as_bytes(), 16);
         }
         let found: Vec<_> = heat.hot_keys().collect();
         assert!(matches!(found[..], [(_, b"hot", 15_900..=16_000)]), "{found:?}");

@@ -4,13 +4,13 @@ use sunstar_base::Slot;
 use sunstar_kv::first_key;
 use sunstar_wire::client::{BY_SLOT, Operations};
 
-use super::heat::Heat;
+use super::heat::HotSpots;
 
-/// Commands between two samples, at least: a sample hashes a key.
+/// The minimum number of commands between two samples, because each sample hashes a key.
 const SAMPLE_EVERY: usize = 16;
 
-/// Bytes of a call in which a sample looks for its key.
-const SEARCHED_MAX: usize = 16 << 10;
+/// The size of the largest call that is parsed to find a sample's key, in bytes.
+const PARSED_CALL_BYTES_MAX: usize = 16 << 10;
 
 /// 2⁶⁴ divided by the golden ratio, whose multiples are spread evenly.
 const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -19,43 +19,42 @@ const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Locality {
     /// Calls that used keys of several slots, declared or not.
-    pub multi_slot: u64,
+    pub multi_slot_calls: u64,
     /// Commands whose slots were sampled.
     pub samples: u64,
     /// Samples with the same slot as the one before.
-    pub repeats: u64,
-    last: Option<Slot>,
-    /// Commands since `last` was sampled.
-    passed: usize,
+    pub same_slot_samples: u64,
+    last_slot: Option<Slot>,
+    skipped: usize,
 }
 
 impl Locality {
-    /// Takes note of a frame's commands.
+    /// Counts a frame's commands, and samples one if enough have passed since the last sample.
     #[inline]
-    pub(super) fn note(&mut self, operations: Operations<'_>, heat: &mut Heat) {
-        self.passed += operations.len();
-        if self.passed >= SAMPLE_EVERY {
+    pub(super) fn record_frame(&mut self, operations: Operations<'_>, heat: &mut HotSpots) {
+        self.skipped += operations.len();
+        if self.skipped >= SAMPLE_EVERY {
             self.sample(operations, heat);
         }
     }
 
     /// Samples one of a frame's commands. Its position varies, because pipelines repeat a pattern.
     #[expect(clippy::cast_possible_truncation, reason = "a frame is short")]
-    fn sample(&mut self, mut operations: Operations<'_>, heat: &mut Heat) {
+    fn sample(&mut self, mut operations: Operations<'_>, heat: &mut HotSpots) {
         let position = self.samples.wrapping_mul(GOLDEN_RATIO) >> 32;
         let operation = operations.nth((position % operations.len().max(1) as u64) as usize);
         let slot = operation.and_then(|operation| operation.slot());
         if let Some((slot, operation)) = slot.zip(operation) {
             if operation.flags & BY_SLOT == 0 {
-                heat.note(slot, operation.key, self.passed as u32);
+                heat.record(slot, operation.key, self.skipped as u32);
             } else {
-                let call = Some(operation.value).filter(|call| call.len() <= SEARCHED_MAX);
+                let call = Some(operation.value).filter(|call| call.len() <= PARSED_CALL_BYTES_MAX);
                 let key = call.and_then(|call| first_key(call, slot));
-                heat.note(slot, &key.unwrap_or_default(), self.passed as u32);
+                heat.record(slot, &key.unwrap_or_default(), self.skipped as u32);
             }
         }
         self.samples += 1;
-        self.repeats += u64::from(slot == self.last);
-        (self.last, self.passed) = (slot, 0);
+        self.same_slot_samples += u64::from(slot == self.last_slot);
+        (self.last_slot, self.skipped) = (slot, 0);
     }
 }

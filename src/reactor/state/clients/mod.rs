@@ -1,4 +1,4 @@
-//! The requests that wait at a replica, and the replies that a core gives in a turn.
+//! The client requests pending at a replica, and the replies that a core emits in one event-loop turn.
 
 pub(crate) mod answers;
 pub(crate) mod beat;
@@ -20,27 +20,26 @@ use sunstar_base::{ConnectionId, GroupId, Index};
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
-use self::answers::entries::Applying;
+use self::answers::entries::EntryContext;
 use self::answers::{Answers, Context, Counters};
-use self::proposed::Proposed;
+use self::proposed::PendingProposals;
 use self::queue::Queue;
 use self::reads::Reads;
 use self::replies::Replies;
 use self::suspension::Suspension;
-use super::movement::orders::Hosted;
+use super::movement::orders::ApplyTarget;
 use crate::effects::{Effects, LocalReplies};
-use crate::messages::requests::{Origin, Proposal, Waiting};
+use crate::messages::requests::{Origin, Proposal, Waiter};
 
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// What caching clients were last told: whether this replica reports every change. `None`
-    /// before they were told.
-    pub names_changes: Option<bool>,
+    /// Whether this replica reports every key change, as last announced to caching clients; `None` before the first time.
+    pub reports_changes: Option<bool>,
     /// Commands not yet in the log.
     pub queue: Queue,
     /// Proposed entries whose outcome is awaited here.
-    pub proposed: Proposed<Vec<Waiting>>,
+    pub proposed: PendingProposals<Vec<Waiter>>,
     pub reads: Reads,
     pub suspension: Suspension,
 }
@@ -56,25 +55,25 @@ impl Requests {
         self.queue.pop()
     }
 
-    /// Whether a read round is to begin, or waits for the state to reach its index.
+    /// Whether a read-index round needs to start, or a confirmed one waits for its index to be applied.
     pub(crate) fn has_reads_due(&self) -> bool {
         self.reads.has_confirmed() || self.reads.wants_round().is_some()
     }
 
-    /// Begins a read round that another lane is to confirm, if one is wanted. Returns its context.
+    /// Starts a read-index round to be confirmed by `lane`, if reads are waiting. Returns the round's ID.
     pub(crate) fn begin_round_at(&mut self, lane: GroupId) -> Option<u64> {
         let context = self.reads.wants_round()?;
-        self.reads.begun(context, Some(lane));
+        self.reads.start_round(context, Some(lane));
         Some(context)
     }
 
-    /// Another lane has confirmed a round at `index`, or has failed to.
-    pub(crate) fn round_ended(&mut self, context: u64, index: Option<Index>) {
+    /// Completes a read round that another lane confirmed at `index`, or retries it if `index` is `None`.
+    pub(crate) fn finish_read_round(&mut self, context: u64, index: Option<Index>) {
         if let Some(index) = index {
-            self.reads.confirmed(context, index);
-        } else if let Some(round) = self.reads.failed(context) {
+            self.reads.confirm(context, index);
+        } else if let Some(round) = self.reads.take_failed(context) {
             // No client has had a reply, so the next round can take these reads.
-            self.reads.ask_again(round);
+            self.reads.retry(round);
         }
     }
 
@@ -89,17 +88,17 @@ impl Requests {
     /// The connections that await an answer.
     pub(crate) fn origins(&self) -> BTreeSet<Origin> {
         let proposed = self.proposed.all().flatten();
-        (self.suspension.waiting().iter())
+        (self.suspension.waiters().iter())
             .chain(proposed)
-            .chain(self.queue.waiting())
-            .chain(self.reads.waiting())
+            .chain(self.queue.waiters())
+            .chain(self.reads.waiters())
             .filter(|waiting| waiting.request != 0)
             .map(|waiting| waiting.origin)
             .collect()
     }
 }
 
-/// The core's replies of this turn.
+/// The replies that the core has produced in the current event-loop turn.
 #[derive(Default)]
 pub(crate) struct Outbox {
     pub answers: Answers,
@@ -108,16 +107,17 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// Applies a command entry that no client awaits, to its end however long that takes.
-    pub(crate) fn apply_whole(
+    pub(crate) fn apply_to_completion(
         &mut self,
-        mut hosted: Hosted<'_>,
+        mut hosted: ApplyTarget<'_>,
         entry: &raft::Entry,
         context: Context,
     ) {
-        let (applying, replies) = (Applying { entry, waiting: &[], context }, &mut self.replies);
+        let (applying, replies) =
+            (EntryContext { entry, waiters: &[], context }, &mut self.replies);
         let mut rest = self.answers.apply(hosted.reborrow(), applying, replies);
         while let Some(suspended) = rest {
-            hosted.machine.begin_slice();
+            hosted.machine.begin_time_slice();
             rest = self.answers.resume_entry(hosted.reborrow(), applying, suspended, replies);
         }
     }
@@ -125,18 +125,18 @@ impl Outbox {
     /// Replies with a number and a value, or with a refusal and its reason.
     pub(crate) fn answer(
         &mut self,
-        waiting: Waiting,
+        waiting: Waiter,
         result: Result<(i64, Vec<u8>), (Outcome, &str)>,
         context: Context,
     ) {
         let Self { answers, replies } = self;
         match result {
-            Ok((number, value)) => answers.give(waiting, number, &value, context, replies),
+            Ok((number, value)) => answers.reply(waiting, number, &value, context, replies),
             Err((outcome, why)) => answers.refuse(waiting, outcome, Some(why), context, replies),
         }
     }
 
-    /// Whether the turn's replies hold as many bytes of values as one turn may send.
+    /// Whether the replies of this event-loop turn have reached the limit on bytes of values.
     pub(crate) fn is_full(&self) -> bool {
         self.replies.is_full()
     }
@@ -151,9 +151,13 @@ impl Outbox {
         self.replies.buffer(Origin { core: None, connection }).local.extend(replies);
     }
 
-    /// Moves the turn's replies to `effects`.
-    pub(crate) fn take(&mut self, undelivered: Option<RangeInclusive<u64>>, effects: &mut Effects) {
-        self.replies.take(undelivered, effects);
+    /// Moves the pending replies to `effects`.
+    pub(crate) fn drain(
+        &mut self,
+        undelivered: Option<RangeInclusive<u64>>,
+        effects: &mut Effects,
+    ) {
+        self.replies.drain(undelivered, effects);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -166,7 +170,7 @@ impl Outbox {
 
     /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome
     /// is unknown.
-    pub(crate) fn refuse_all(&mut self, waiting: &[Waiting], outcome: Outcome, context: Context) {
+    pub(crate) fn refuse_all(&mut self, waiting: &[Waiter], outcome: Outcome, context: Context) {
         for &waiting in waiting {
             self.answers.refuse(waiting, outcome, None, context, &mut self.replies);
         }

@@ -11,52 +11,52 @@ use sunstar_base::{Index, Term};
 
 /// The requests that await entries, in the order in which the entries were proposed.
 #[derive(Debug)]
-pub(crate) struct Proposed<T> {
-    awaited: VecDeque<Awaited<T>>,
+pub(crate) struct PendingProposals<T> {
+    queue: VecDeque<Pending<T>>,
 }
 
 /// A proposed entry, and the request that awaits it.
 #[derive(Debug)]
-pub(crate) struct Awaited<T> {
+pub(crate) struct Pending<T> {
     pub term: Term,
     pub index: Index,
-    pub by: T,
+    pub waiter: T,
 }
 
-impl<T> Default for Proposed<T> {
+impl<T> Default for PendingProposals<T> {
     fn default() -> Self {
-        Self { awaited: VecDeque::new() }
+        Self { queue: VecDeque::new() }
     }
 }
 
-impl<T> Proposed<T> {
+impl<T> PendingProposals<T> {
     pub(crate) fn is_empty(&self) -> bool {
-        self.awaited.is_empty()
+        self.queue.is_empty()
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &T> {
-        self.awaited.iter().map(|awaited| &awaited.by)
+        self.queue.iter().map(|awaited| &awaited.waiter)
     }
 
-    /// Notes that `by` awaits the entry that was just proposed.
-    pub(crate) fn push(&mut self, term: Term, index: Index, by: T) {
-        self.awaited.push_back(Awaited { term, index, by });
+    /// Records that `waiter` awaits the entry that was just proposed.
+    pub(crate) fn push(&mut self, term: Term, index: Index, waiter: T) {
+        self.queue.push_back(Pending { term, index, waiter });
     }
 
-    /// Takes out the oldest request whose entry stands at `index` or before it.
-    pub(crate) fn take_upto(&mut self, index: Index) -> Option<Awaited<T>> {
+    /// Removes and returns the oldest request whose entry's index is at most `index`.
+    pub(crate) fn take_upto(&mut self, index: Index) -> Option<Pending<T>> {
         // Indices ascend within the newest term, so the search can stop at its first entry.
-        let last_term = self.awaited.back()?.term;
-        let first = self.awaited.iter().position(|it| it.index <= index || it.term == last_term)?;
-        if self.awaited[first].index > index {
+        let last_term = self.queue.back()?.term;
+        let first = self.queue.iter().position(|it| it.index <= index || it.term == last_term)?;
+        if self.queue[first].index > index {
             return None;
         }
-        self.awaited.remove(first)
+        self.queue.remove(first)
     }
 
-    /// Takes out the oldest request.
-    pub(crate) fn take_first(&mut self) -> Option<Awaited<T>> {
-        self.awaited.pop_front()
+    /// Removes and returns the oldest request.
+    pub(crate) fn take_first(&mut self) -> Option<Pending<T>> {
+        self.queue.pop_front()
     }
 }
 
@@ -64,21 +64,21 @@ impl<T> Proposed<T> {
 mod tests {
     use super::*;
 
-    fn taken(proposed: &mut Proposed<()>, upto: u64) -> Vec<(u64, u64)> {
+    fn take_all_upto(proposed: &mut PendingProposals<()>, upto: u64) -> Vec<(u64, u64)> {
         let take = || proposed.take_upto(Index(upto)).map(|it| (it.term.0, it.index.0));
         std::iter::from_fn(take).collect()
     }
 
     #[test]
-    fn what_was_proposed_in_another_term_hides_nothing() {
-        let mut proposed = Proposed::default();
+    fn higher_indices_of_an_older_term_do_not_hide_newer_entries() {
+        let mut proposed = PendingProposals::default();
         for (term, index) in [(2, 10), (2, 11), (2, 14), (4, 11), (4, 12), (7, 12), (7, 13)] {
             proposed.push(Term(term), Index(index), ());
         }
-        assert_eq!(taken(&mut proposed, 9), []);
-        assert_eq!(taken(&mut proposed, 11), [(2, 10), (2, 11), (4, 11)]);
-        assert_eq!(taken(&mut proposed, 12), [(4, 12), (7, 12)]);
-        assert_eq!(taken(&mut proposed, 20), [(2, 14), (7, 13)]);
+        assert_eq!(take_all_upto(&mut proposed, 9), []);
+        assert_eq!(take_all_upto(&mut proposed, 11), [(2, 10), (2, 11), (4, 11)]);
+        assert_eq!(take_all_upto(&mut proposed, 12), [(4, 12), (7, 12)]);
+        assert_eq!(take_all_upto(&mut proposed, 20), [(2, 14), (7, 13)]);
         assert!(proposed.is_empty());
     }
 }

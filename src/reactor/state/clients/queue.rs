@@ -1,4 +1,4 @@
-//! Commands on their way into the log.
+//! The queue of commands that wait to be proposed.
 //!
 //! ```text
 //! client frame ──▶ proposal (the next entry) ──propose──▶ proposed ──apply──▶ reply
@@ -15,54 +15,53 @@ use std::collections::VecDeque;
 
 use sunstar_base::AlignedBuf;
 
-use crate::messages::requests::{Proposal, Waiting};
+use crate::messages::requests::{Proposal, Waiter};
 
-/// The most bytes of proposals that one group may queue; past it clients are told to come back
-/// later.
+/// The maximum bytes of proposals queued for one group. Beyond it, clients are told to retry later.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// Room for the allowance that ends an entry, so that a proposal of one frame is not moved for it.
-const ALLOWANCE_BYTES: usize = 48;
+/// Spare capacity for the memory limit appended to each entry, so that appending it does not reallocate.
+const SIZE_LIMIT_FRAME_BYTES: usize = 48;
 
-/// Bytes of the smallest frame that is not appended to the one before.
+/// The size from which a frame keeps its own buffer instead of being appended to the previous frame's.
 const LARGE_BYTES: usize = 4 << 10;
 
-/// A proposal whose payload is in parts: `earlier`, then that of `proposal`.
+/// A proposal whose payload is split into buffers: `earlier_buffers`, followed by the payload of `proposal`.
 #[derive(Debug, Default)]
-struct Parts {
-    earlier: Vec<AlignedBuf>,
+struct ProposalParts {
+    earlier_buffers: Vec<AlignedBuf>,
     proposal: Proposal,
-    /// Bytes of all parts together.
+    /// The total bytes of all payload buffers.
     bytes: usize,
 }
 
-impl Parts {
-    fn appends(&self, length: usize) -> bool {
+impl ProposalParts {
+    fn should_append(&self, length: usize) -> bool {
         length < LARGE_BYTES && !self.proposal.payload.is_empty()
     }
 
-    fn begin(&mut self, part: AlignedBuf) {
+    fn start_part(&mut self, part: AlignedBuf) {
         let last = std::mem::replace(&mut self.proposal.payload, part);
         if !last.is_empty() {
-            self.earlier.push(last);
+            self.earlier_buffers.push(last);
         }
     }
 
     fn join(self) -> Proposal {
-        if self.earlier.is_empty() {
+        if self.earlier_buffers.is_empty() {
             return self.proposal;
         }
-        let mut payload = AlignedBuf::with_capacity(self.bytes + ALLOWANCE_BYTES);
-        for part in self.earlier.iter().chain([&self.proposal.payload]) {
+        let mut payload = AlignedBuf::with_capacity(self.bytes + SIZE_LIMIT_FRAME_BYTES);
+        for part in self.earlier_buffers.iter().chain([&self.proposal.payload]) {
             payload.extend_from_slice(part);
         }
         Proposal { payload, ..self.proposal }
     }
 }
 
-/// A copy of a frame that can become an entry's payload as it is.
+/// Copies a frame into a buffer that can become an entry's payload without another copy.
 pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
-    let mut payload = AlignedBuf::with_capacity(frame.len() + ALLOWANCE_BYTES);
+    let mut payload = AlignedBuf::with_capacity(frame.len() + SIZE_LIMIT_FRAME_BYTES);
     payload.extend_from_slice(frame);
     payload
 }
@@ -70,7 +69,7 @@ pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
 /// One group's proposals, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    proposals: VecDeque<Parts>,
+    proposals: VecDeque<ProposalParts>,
     bytes: usize,
 }
 
@@ -79,11 +78,11 @@ impl Queue {
         self.proposals.is_empty()
     }
 
-    pub(super) fn waiting(&self) -> impl Iterator<Item = &Waiting> {
-        self.proposals.iter().flat_map(|parts| &parts.proposal.waiting)
+    pub(super) fn waiters(&self) -> impl Iterator<Item = &Waiter> {
+        self.proposals.iter().flat_map(|parts| &parts.proposal.waiters)
     }
 
-    /// Bytes of all queued proposals.
+    /// The bytes of all queued proposals.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -95,32 +94,32 @@ impl Queue {
 
     /// Adds a frame to the newest proposal, or to a new one if that would grow past `entry_max`
     /// bytes.
-    pub(crate) fn push(&mut self, waiting: Waiting, frame: &[u8], entry_max: usize) {
+    pub(crate) fn push(&mut self, waiting: Waiter, frame: &[u8], entry_max: usize) {
         self.push_unawaited(frame, entry_max);
         let parts = self.proposals.back_mut().expect("pushed to just now");
-        parts.proposal.waiting.push(waiting);
+        parts.proposal.waiters.push(waiting);
     }
 
     /// Adds a frame whose outcome no client awaits. Either all frames of a queue are awaited, or
     /// none.
     pub(crate) fn push_unawaited(&mut self, frame: &[u8], entry_max: usize) {
-        let parts = self.make_room(frame.len(), entry_max);
-        if parts.appends(frame.len()) {
+        let parts = self.proposal_for(frame.len(), entry_max);
+        if parts.should_append(frame.len()) {
             parts.proposal.payload.extend_from_slice(frame);
         } else {
-            parts.begin(payload_of(frame));
+            parts.start_part(payload_of(frame));
         }
     }
 
     /// Adds frames in a buffer of their own: another core's frame, or another queue's proposal.
-    pub(crate) fn push_owned(&mut self, waiting: &[Waiting], frames: AlignedBuf, entry_max: usize) {
-        let parts = self.make_room(frames.len(), entry_max);
-        if parts.appends(frames.len()) {
+    pub(crate) fn push_owned(&mut self, waiting: &[Waiter], frames: AlignedBuf, entry_max: usize) {
+        let parts = self.proposal_for(frames.len(), entry_max);
+        if parts.should_append(frames.len()) {
             parts.proposal.payload.extend_from_slice(&frames);
         } else {
-            parts.begin(frames);
+            parts.start_part(frames);
         }
-        parts.proposal.waiting.extend_from_slice(waiting);
+        parts.proposal.waiters.extend_from_slice(waiting);
     }
 
     /// Takes the oldest proposal.
@@ -131,9 +130,9 @@ impl Queue {
     }
 
     /// Counts `length` more bytes, and returns the proposal that takes them.
-    fn make_room(&mut self, length: usize, entry_max: usize) -> &mut Parts {
+    fn proposal_for(&mut self, length: usize, entry_max: usize) -> &mut ProposalParts {
         if self.proposals.back().is_none_or(|last| last.bytes + length > entry_max) {
-            self.proposals.push_back(Parts::default());
+            self.proposals.push_back(ProposalParts::default());
         }
         let parts = self.proposals.back_mut().expect("pushed above if there was none");
         parts.bytes += length;
@@ -152,17 +151,17 @@ mod tests {
     use super::*;
     use crate::messages::requests::Origin;
 
-    fn waiting(request: u64) -> Waiting {
-        Waiting { origin: Origin { core: None, connection: ConnectionId(1) }, request }
+    fn pending_request(request: u64) -> Waiter {
+        Waiter { origin: Origin { core: None, connection: ConnectionId(1) }, request }
     }
 
     #[test]
     fn a_large_frame_from_another_core_becomes_the_entry_without_a_copy() {
         let (mut queue, frame) = (Queue::default(), payload_of(&[1; 16 << 10]));
         let address = frame.as_ptr();
-        queue.push_owned(&[waiting(1)], frame, ENTRY_BYTES_MAX);
+        queue.push_owned(&[pending_request(1)], frame, ENTRY_BYTES_MAX);
         let mut payload = queue.pop().expect("a proposal").payload;
-        payload.extend_from_slice(&[2; ALLOWANCE_BYTES]);
+        payload.extend_from_slice(&[2; SIZE_LIMIT_FRAME_BYTES]);
         assert_eq!(Bytes::from(payload).as_ptr(), address);
     }
 
@@ -174,15 +173,15 @@ mod tests {
         let mut queue = Queue::default();
         for (request, frame) in (0..).zip(&frames) {
             if request % 2 == 0 {
-                queue.push(waiting(request), frame, ENTRY_BYTES_MAX);
+                queue.push(pending_request(request), frame, ENTRY_BYTES_MAX);
             } else {
-                queue.push_owned(&[waiting(request)], payload_of(frame), ENTRY_BYTES_MAX);
+                queue.push_owned(&[pending_request(request)], payload_of(frame), ENTRY_BYTES_MAX);
             }
         }
         for range in [0..6, 6..8, 8..9] {
             let proposal = queue.pop().expect("a proposal");
             assert!(proposal.payload[..] == frames[range.clone()].concat(), "frames {range:?}");
-            assert!(proposal.waiting.iter().map(|it| it.request).eq(range.map(|it| it as u64)));
+            assert!(proposal.waiters.iter().map(|it| it.request).eq(range.map(|it| it as u64)));
         }
         assert_eq!((queue.is_empty(), queue.bytes()), (true, 0));
     }

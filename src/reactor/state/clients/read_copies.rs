@@ -1,21 +1,20 @@
-//! Which of a core's replicas keep something from one read to the next: a long reply, or the scratch copy of a script across
-//! groups.
+//! Tracks the replicas that store data between reads: a long reply, or a cross-group script's scratch copy of keys.
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Time};
 
 #[derive(Default)]
 pub(crate) struct ReadCopies {
-    /// The groups that keep read copies, each with the bytes of its scratch copies. A suspended
-    /// replica keeps its last figure.
+    /// The groups that store data between reads, each with the bytes of its scratch copies. A suspended replica keeps
+    /// its last value.
     pub groups: VecMap<GroupId, u64>,
-    /// When the copies' leases are checked next. Set whenever `groups` is not empty.
+    /// When the stored replies and scratch copies are next checked for expiry. Set whenever `groups` is not empty.
     pub sweep_at: Option<Time>,
 }
 
 impl ReadCopies {
     /// The bytes of the scratch copies of all groups but `group`.
-    pub(crate) fn bytes_beside(&self, group: GroupId) -> u64 {
+    pub(crate) fn bytes_excluding(&self, group: GroupId) -> u64 {
         self.groups.iter().filter(|(other, _)| **other != group).map(|(_, bytes)| bytes).sum()
     }
 }

@@ -1,5 +1,5 @@
-//! Where answers go: one buffer per connection and turn, so that each gets one write. A local connection gets its
-//! replies as they were gathered, without frames.
+//! Buffers each connection's replies, so that it gets one write per event-loop turn. A local connection gets its
+//! replies as values, without encoding.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -9,12 +9,12 @@ use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local};
 use sunstar_wire::map::ClusterView;
 
 use crate::effects::{Close, CoreMessage, CoreSend, Effects, LocalReplies, Reply};
-use crate::messages::requests::{Origin, Waiting};
+use crate::messages::requests::{Origin, Waiter};
 
-/// Bytes of values read that one turn answers with, about.
+/// The approximate limit on the bytes of values returned to readers in one event-loop turn.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// The answers of the turn in progress.
+/// The buffered replies of the current event-loop turn.
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     buffers: BTreeMap<Origin, Buffer>,
@@ -22,12 +22,12 @@ pub(crate) struct Replies {
     /// message that must arrive first.
     withheld: VecDeque<(u64, BTreeMap<Origin, Buffer>)>,
     closes: Vec<Close>,
-    /// Bytes of replies with values read.
-    values: usize,
+    /// The bytes of read replies in the current event-loop turn.
+    value_bytes: usize,
 }
 
-/// One connection's replies of a turn: frames for a socket, or values for the local gateway. The
-/// other field stays empty.
+/// One connection's replies of an event-loop turn: frames for a socket, or values for the local gateway. The other
+/// field stays empty.
 #[derive(Debug, Default)]
 pub(super) struct Buffer {
     /// Whole frames, for a socket.
@@ -50,14 +50,14 @@ impl Replies {
         }
     }
 
-    /// Like `send`, for answers with values read, which count against the turn's limit.
+    /// Like `send`, for answers with values read, which count against the event-loop turn's limit.
     pub(super) fn send_values(
         &mut self,
         origin: Origin,
         head: &ReplyHead,
         builder: &mut ReplyBuilder,
     ) {
-        self.values += builder.size();
+        self.value_bytes += builder.size();
         self.send(origin, head, builder);
     }
 
@@ -78,7 +78,7 @@ impl Replies {
         }
     }
 
-    pub(crate) fn send_map(&mut self, Waiting { origin, request }: Waiting, view: ClusterView) {
+    pub(crate) fn send_map(&mut self, Waiter { origin, request }: Waiter, view: ClusterView) {
         let buffer = self.buffer(origin);
         if is_local(origin.connection) {
             buffer.local.push(LocalReply::Map(view));
@@ -87,9 +87,9 @@ impl Replies {
         }
     }
 
-    /// Whether the turn's replies hold as many bytes of values as one turn may send.
+    /// Whether the replies of this event-loop turn have reached the limit on bytes of values.
     pub(super) fn is_full(&self) -> bool {
-        self.values >= ANSWER_BYTES_MAX
+        self.value_bytes >= ANSWER_BYTES_MAX
     }
 
     /// Closes a connection of this core after its replies.
@@ -104,7 +104,11 @@ impl Replies {
     /// Moves the turn's replies to `effects`, but withholds them while scripts' Pub/Sub messages
     /// are `undelivered`. A client that had its reply could publish again through another core, and
     /// that message could arrive first.
-    pub(super) fn take(&mut self, undelivered: Option<RangeInclusive<u64>>, effects: &mut Effects) {
+    pub(super) fn drain(
+        &mut self,
+        undelivered: Option<RangeInclusive<u64>>,
+        effects: &mut Effects,
+    ) {
         if undelivered.is_some() || !self.withheld.is_empty() {
             self.withhold(undelivered.filter(|_| self.closes.is_empty()));
         }
@@ -124,7 +128,7 @@ impl Replies {
             }
         }
         effects.closes.append(&mut self.closes);
-        self.values = 0;
+        self.value_bytes = 0;
     }
 
     /// Withholds the replies that must wait, and leaves in the buffers those that may go. Each

@@ -1,4 +1,4 @@
-//! The connections of clients that wait for an element or a lock.
+//! The connections of blocked clients, which wait for an element or a lock.
 //!
 //! Waiters are part of a group's state. Only the route to each one's client is kept here, by the
 //! replica that answered its last call. If the route is lost, the client learns its result with its
@@ -15,36 +15,36 @@ use sunstar_wire::client::WriteBatch;
 
 use crate::messages::requests::Origin;
 
-/// Marks the frames by which a leader suspends waiters. No client is ever given this session.
-pub(crate) const SUSPENDING: SessionId = SessionId(u64::MAX);
+/// The reserved session ID of the frames by which a leader suspends blocked commands. No client ever gets it.
+pub(crate) const SUSPEND_SESSION: SessionId = SessionId(u64::MAX);
 
-/// How long a route is kept without renewal. After that its wait has ended or gone elsewhere.
-const KEPT_FOR: Micros = Micros::from_secs(5);
+/// How long the route to a blocked client is kept without renewal. By then its wait has ended or moved elsewhere.
+const ROUTE_TTL: Micros = Micros::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct Waits {
+pub(crate) struct BlockedClients {
     routes: VecMap<GroupId, Routes>,
     /// The other cores to which each open socket has sent writes. Any of them may have its waiters.
-    relayed: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
+    forwarded_to: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
 }
 
 #[derive(Default)]
 struct Routes {
     by_token: BTreeMap<u64, Route>,
     /// When old routes were last removed.
-    swept: WallTime,
+    swept_at: WallTime,
 }
 
 pub(crate) struct Route {
     origin: Origin,
     pub slot: Slot,
     pub id: Vec<u8>,
-    renewed: WallTime,
+    renewed_at: WallTime,
 }
 
-impl Waits {
-    /// Records the connection of the call that left the waiter `token` waiting, at log time `now`.
-    /// Returns false if the call is no wait: a script can reply anything.
+impl BlockedClients {
+    /// Records the connection of the blocked command with this `token`, at log time `now`. Returns false if the call is
+    /// not a blocking command, since a script can imitate such a reply.
     pub(super) fn add(
         &mut self,
         group: GroupId,
@@ -54,28 +54,28 @@ impl Waits {
         now: WallTime,
     ) -> bool {
         let kv::Operation::Call { slot, call } = operation else { return false };
-        let Some(id) = id_in(call) else { return false };
-        let Routes { by_token, swept } = self.routes.entry(group).or_default();
-        by_token.insert(token, Route { origin, slot, id: id.to_vec(), renewed: now });
-        if now.0.abs_diff(swept.0) > KEPT_FOR.0 {
-            by_token.retain(|_, route| now.0.abs_diff(route.renewed.0) <= KEPT_FOR.0);
-            *swept = now;
+        let Some(id) = waiter_id_of(call) else { return false };
+        let Routes { by_token, swept_at } = self.routes.entry(group).or_default();
+        by_token.insert(token, Route { origin, slot, id: id.to_vec(), renewed_at: now });
+        if now.0.abs_diff(swept_at.0) > ROUTE_TTL.0 {
+            by_token.retain(|_, route| now.0.abs_diff(route.renewed_at.0) <= ROUTE_TTL.0);
+            *swept_at = now;
         }
         true
     }
 
-    /// Where to send the reply of a waiter that was served.
+    /// Removes and returns the connection of a blocked command that has been served.
     pub(super) fn take(&mut self, group: GroupId, token: u64) -> Option<Origin> {
         self.routes.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
     }
 
     pub(crate) fn note_relayed(&mut self, connection: ConnectionId, to: CoreId) {
-        self.relayed.entry(connection).or_default().insert(to);
+        self.forwarded_to.entry(connection).or_default().insert(to);
     }
 
     /// The cores that must learn that `connection` is closed.
     pub(crate) fn take_relayed(&mut self, connection: ConnectionId) -> BTreeSet<CoreId> {
-        self.relayed.remove(&connection).unwrap_or_default()
+        self.forwarded_to.remove(&connection).unwrap_or_default()
     }
 
     pub(crate) fn take_all_of(&mut self, origin: Origin) -> Vec<(GroupId, Route)> {
@@ -87,16 +87,16 @@ impl Waits {
     }
 }
 
-/// Applies a frame of the session [`SUSPENDING`].
+/// Suspends the blocked commands named in a frame of [`SUSPEND_SESSION`].
 #[cold]
 pub(super) fn suspend(machine: &mut Machine, batch: &WriteBatch<'_>) {
     for operation in batch.operations() {
-        if let Some((slot, id)) = operation.slot().zip(id_in(operation.value)) {
+        if let Some((slot, id)) = operation.slot().zip(waiter_id_of(operation.value)) {
             machine.suspend_waiter(slot, id);
         }
     }
 }
 
-fn id_in(call: &[u8]) -> Option<&[u8]> {
+fn waiter_id_of(call: &[u8]) -> Option<&[u8]> {
     waiter_id(&arguments_of(call)?)
 }

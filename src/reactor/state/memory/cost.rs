@@ -1,13 +1,13 @@
-//! What an image of a state costs, as its holder reports it to `images`.
+//! The memory cost of a copy-on-write image of a state, as reported to `images`.
 
 use sunstar_base::{GroupId, Micros, NodeId, Slot};
 
-/// Writes wait for an image only if it has been read within this time.
-pub(crate) const READ_WITHIN: Micros = Micros::from_secs(2);
+/// Writes are paused for a copy-on-write image only if it has been read within this time.
+pub(crate) const IDLE_TIMEOUT: Micros = Micros::from_secs(2);
 
-/// What an image of a group is kept for.
+/// The purpose for which a copy-on-write image of a group is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holder {
+pub(crate) enum ImageUse {
     /// A snapshot on its way to the disk.
     Disk,
     /// A snapshot on its way to a member.
@@ -18,14 +18,14 @@ pub(crate) enum Holder {
     Backup(u64),
 }
 
-/// The memory that one image costs.
+/// The memory cost of one copy-on-write image.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     pub group: GroupId,
-    pub holder: Holder,
+    pub holder: ImageUse,
     /// The bytes that only the image holds now, and the most that it may come to hold.
     pub bytes: u64,
     pub bytes_max: u64,
-    /// Whether writes are to wait for the image, rather than the image being dropped.
-    pub is_kept: bool,
+    /// Whether an image that exceeds the budget pauses writes instead of being dropped.
+    pub is_pinned: bool,
 }

@@ -1,47 +1,46 @@
 //! Whether memory lets a committed entry be applied (`memory::applying`).
 
 use sunstar_base::Time;
-use sunstar_kv::{Allowance, DataLimit, Evictable, Machine};
-use sunstar_wire::allowance::{AllowanceView, Excess};
+use sunstar_kv::{DataLimit, Evictable, Machine, SizeLimit};
+use sunstar_wire::allowance::{GrowthLimitView, OnFull};
 
 /// The shortages of memory that keep a replica from applying entries.
 #[derive(Debug, Default)]
-pub(crate) struct Gate {
-    pub stall: Option<Stall>,
-    /// An image of the state costs too much (`images`).
+pub(crate) struct ApplyGate {
+    pub stall: Option<MemoryStall>,
+    /// Whether applying is paused because a copy-on-write image of the state uses too much memory (`images`).
     pub is_paused: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stall {
+pub(crate) struct MemoryStall {
     /// The size that the next entries may give the state.
     pub bytes_max: u64,
-    /// When the stall is next reviewed: declared, and a way out looked for.
+    /// When to next review the stall, to declare it and try to resolve it.
     pub review_at: Time,
-    /// The stall has lasted an election timeout. A shorter one only waits for the other cores.
-    pub is_declared: bool,
-    /// The operator has been told that the node lacks memory.
+    /// Whether the stall has lasted an election timeout. A shorter one is only a wait for memory from other cores.
+    pub has_timed_out: bool,
+    /// Whether the memory shortage has been reported to the operator.
     pub is_reported: bool,
 }
 
-/// Bounds a command entry by its allowance. In an entry without one, every command that grows the
-/// state is put off, to be sent again: its leader did not know yet by which rules the entry would
-/// be applied.
+/// Applies an entry's state size limit (allowance) to `machine`. An entry without one was proposed before its leader
+/// knew that it needs one, so every command in it that grows the state is deferred for a retry.
 #[inline]
-pub(crate) fn allow(machine: &mut Machine, payload: &[u8]) {
-    let named = AllowanceView::of_entry(payload);
-    let (bytes_max, excess) = named.map_or((0, Excess::PutOff), |it| (it.bytes_max, it.excess));
-    machine.allow(Allowance { bytes_max, is_final: excess == Excess::Refused });
-    if excess == Excess::PutOffWithLocks {
+pub(crate) fn apply_size_limit(machine: &mut Machine, payload: &[u8]) {
+    let named = GrowthLimitView::from_entry(payload);
+    let (bytes_max, excess) = named.map_or((0, OnFull::Defer), |it| (it.bytes_max, it.excess));
+    machine.set_limit(SizeLimit { bytes_max, is_hard: excess == OnFull::Reject });
+    if excess == OnFull::DeferWithLocks {
         machine.renew_pipeline_locks();
     }
     if let Some(bound) = named.and_then(|it| it.data) {
-        let evictable = match (bound.counts_lasting, bound.counts_expiring) {
+        let evictable_keys = match (bound.counts_persistent, bound.counts_expiring) {
             (true, true) => Evictable::None,
             (true, false) => Evictable::Expiring,
             (false, _) => Evictable::All,
         };
-        let (bytes_max, is_final) = (bound.bytes_max, bound.is_final);
-        machine.limit_data(DataLimit { bytes_max, evictable, is_final });
+        let (bytes_max, is_hard_limit) = (bound.bytes_max, bound.is_hard);
+        machine.set_data_limit(DataLimit { bytes_max, evictable_keys, is_hard_limit });
     }
 }

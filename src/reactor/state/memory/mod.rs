@@ -1,4 +1,4 @@
-//! What a core knows of its node's memory, and what each replica has reserved of it.
+//! The accounting of a node's memory on one core, and each replica's reservations.
 
 pub(crate) mod asking;
 pub(crate) mod bank;
@@ -15,137 +15,135 @@ use std::collections::BTreeSet;
 use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Time};
 
-use self::asking::Asking;
-use self::gate::Gate;
-use self::pressure::{Evicting, Pressure};
+use self::asking::Reserver;
+use self::gate::ApplyGate;
+use self::pressure::{GroupEviction, MemoryPressure};
 use self::reservations::Reservations;
-use self::share::Share;
+use self::share::MemoryShare;
 use crate::config::ReactorConfig;
 
-/// What a core knows of its node's memory, and which groups wait for some.
-pub(crate) struct Memory {
-    pub share: Share,
-    pub pressure: Pressure,
+/// A core's view of its node's memory, and the groups that wait for memory.
+pub(crate) struct CoreMemory {
+    pub share: MemoryShare,
+    pub pressure: MemoryPressure,
     /// Groups with a request for memory that has no final answer yet, in the order in which they
     /// came.
-    pub waiting: Vec<GroupId>,
-    /// Groups whose next entry waits for room.
-    pub stalled: VecSet<GroupId>,
-    /// When groups have something to do though nothing arrives. Being early does no harm.
-    pub alarms: BTreeSet<(Time, GroupId)>,
-    /// The earliest time at which unused reservations are asked back again.
+    pub waiting_groups: Vec<GroupId>,
+    /// The groups whose next entry cannot be applied until memory is free.
+    pub stalled_groups: VecSet<GroupId>,
+    /// The timers for reviewing each group's memory state. Firing early is harmless.
+    pub timers: BTreeSet<(Time, GroupId)>,
+    /// The earliest time at which unused reservations are reclaimed again.
     pub reclaim_at: Time,
     /// How many replicas are in the core's tables.
-    pub replicas: u64,
-    /// Bytes that only this core's images hold, about (`images`).
+    pub replica_count: u64,
+    /// The approximate bytes held only by this core's copy-on-write images (`images`).
     pub image_bytes: u64,
-    /// Groups whose states are to get a snapshot for having shrunk.
-    pub shrunk: VecSet<GroupId>,
+    /// The groups that need a snapshot because their state has shrunk.
+    pub shrunk_groups: VecSet<GroupId>,
 }
 
-impl Memory {
+impl CoreMemory {
     pub(crate) fn new(config: &ReactorConfig) -> Self {
         Self {
-            share: Share::new(config),
-            pressure: Pressure::default(),
-            waiting: Vec::new(),
-            stalled: VecSet::new(),
-            alarms: BTreeSet::new(),
+            share: MemoryShare::new(config),
+            pressure: MemoryPressure::default(),
+            waiting_groups: Vec::new(),
+            stalled_groups: VecSet::new(),
+            timers: BTreeSet::new(),
             reclaim_at: Time(0),
-            replicas: 0,
+            replica_count: 0,
             image_bytes: 0,
-            shrunk: VecSet::new(),
+            shrunk_groups: VecSet::new(),
         }
     }
 
-    /// When the core next needs a turn for its memory.
+    /// Returns when memory management next has work to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let alarm = self.alarms.first().map(|&(at, _)| at);
+        let alarm = self.timers.first().map(|&(at, _)| at);
         alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.deadline()).min()
     }
 
     /// Counts another replica in the core's tables.
     pub(crate) const fn add_replica(&mut self) {
-        self.replicas += 1;
+        self.replica_count += 1;
     }
 
-    /// How many replicas the node has, about.
+    /// Returns the approximate number of replicas on the node.
     pub(crate) fn node_replicas(&self) -> u64 {
-        (self.replicas + self.share.others().replicas).max(1)
+        (self.replica_count + self.share.other_cores().replica_count).max(1)
     }
 }
 
 /// One replica's reservations and requests for memory.
 #[derive(Default)]
-pub(crate) struct Room {
+pub(crate) struct ReplicaMemory {
     /// The memory that the replica has reserved, and for which proposers.
     pub reservations: Reservations,
-    /// What the replica has asked the members to reserve, if it proposes commands or takes slots
-    /// in.
-    pub asking: Option<Box<Asking>>,
-    pub gate: Gate,
-    pub evicting: Evicting,
+    /// The replica's memory request to the members, if it proposes commands or imports slots.
+    pub reserver: Option<Box<Reserver>>,
+    pub gate: ApplyGate,
+    pub eviction: GroupEviction,
     /// The largest size of the state since it last got a snapshot for having shrunk.
-    pub peak: u64,
-    /// The log that the replica started from has allowances, though its state may not have reached
-    /// that version yet.
-    pub expects_allowances: bool,
-    /// The replica's entry in `Memory::alarms`.
-    pub alarm: Option<Time>,
+    pub peak_bytes: u64,
+    /// Whether the recovered log's entries carry memory limits, even if the state has not reached that version yet.
+    pub expects_size_limits: bool,
+    /// The replica's entry in `CoreMemory::timers`.
+    pub timer: Option<Time>,
 }
 
-impl Room {
+impl ReplicaMemory {
     /// The size that is reserved for the state.
     pub(crate) const fn reserved(&self) -> u64 {
         self.reservations.bytes()
     }
 
     /// Schedules a review of this replica's memory no later than `at`. `group` is the replica's.
-    pub(crate) fn wake(&mut self, memory: &mut Memory, group: GroupId, at: Time) {
-        if self.alarm.is_none_or(|alarm| at < alarm) {
-            if let Some(later) = self.alarm.replace(at) {
-                memory.alarms.remove(&(later, group));
+    pub(crate) fn schedule_review(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
+        if self.timer.is_none_or(|alarm| at < alarm) {
+            if let Some(later) = self.timer.replace(at) {
+                memory.timers.remove(&(later, group));
             }
-            memory.alarms.insert((at, group));
+            memory.timers.insert((at, group));
         }
     }
 }
 
 /// The bytes that one replica holds, or all replicas of a core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Holdings {
-    /// Data and working memory.
+pub(crate) struct MemoryUsage {
+    /// The bytes of the state machine: its data and its working memory.
     pub state: u64,
     /// The part of `state` that is data; 0 unless the cluster has `maxmemory` or evicts.
     pub data: u64,
     /// The part of `data` that the cluster's policy may evict.
     pub evictable: u64,
-    /// The part of the other data that prepared transactions are going to remove.
-    pub leaving: u64,
-    /// Bytes that are reserved beyond `state`.
+    /// The bytes of non-evictable data that prepared transactions are going to remove.
+    pub pending_removal: u64,
+    /// The bytes that are reserved beyond `state`.
     pub reserved: u64,
     /// Log entries in memory, applied or not.
     pub entries: u64,
-    /// Clients' frames and orders that are not yet in an entry.
+    /// The bytes of client frames and control commands that are not yet in an entry.
     pub commands: u64,
     /// Frames of reads that are not yet answered.
     pub reads: u64,
-    /// A snapshot on its way in, or the state it holds.
-    pub received: u64,
+    /// The bytes of a snapshot being received, or of the state restored from it.
+    pub incoming: u64,
 }
 
-impl Holdings {
+impl MemoryUsage {
     /// Updates a core's totals for a replica that held `before` and now holds `after`.
     pub(crate) fn replace(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
         replace(&mut self.state, before.state, after.state);
         replace(&mut self.data, before.data, after.data);
         replace(&mut self.evictable, before.evictable, after.evictable);
-        replace(&mut self.leaving, before.leaving, after.leaving);
+        replace(&mut self.pending_removal, before.pending_removal, after.pending_removal);
         replace(&mut self.reserved, before.reserved, after.reserved);
         replace(&mut self.entries, before.entries, after.entries);
         replace(&mut self.commands, before.commands, after.commands);
         replace(&mut self.reads, before.reads, after.reads);
-        replace(&mut self.received, before.received, after.received);
+        replace(&mut self.incoming, before.incoming, after.incoming);
     }
 }

@@ -1,30 +1,29 @@
 //! The members' answers to a proposer that asks them to reserve memory.
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_wire::peer::{RoomOffer, Verdict};
+use sunstar_wire::peer::{MemoryOffer, Verdict};
 
 /// A member that has never answered is waited for an election timeout divided by this, and any
 /// other for a whole one. Such a member is mostly the previous leader, whose silence has already
 /// cost clients an election.
-const FIRST_TIMEOUT_PART: u64 = 4;
+const FIRST_TIMEOUT_DIVISOR: u64 = 4;
 
-/// The members' offers.
+/// Each member's latest answer to the proposer's memory requests.
 #[derive(Debug, Default)]
-pub(crate) struct Offers(Vec<Member>);
+pub(crate) struct MemoryOffers(Vec<Member>);
 
 #[derive(Debug)]
 struct Member {
     node: NodeId,
-    /// The member's last answer, lowered to what was asked for since. `None` before the first, and
-    /// once the member is left out.
-    offer: Option<RoomOffer>,
+    /// The member's last offer, capped by later requests. `None` before its first answer, and after it has timed out.
+    offer: Option<MemoryOffer>,
     /// Since when the member has left a request unanswered.
     silent_since: Option<Time>,
-    /// The member is down or silent: the group goes on without it until it answers.
-    is_left_out: bool,
+    /// Whether the member is down or unresponsive, so that reservations ignore it until it answers.
+    is_excluded: bool,
 }
 
-impl Offers {
+impl MemoryOffers {
     /// Replaces the list of members, keeping the offers of those that stay.
     pub(crate) fn set_members(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let mut before = std::mem::take(&mut self.0);
@@ -42,82 +41,83 @@ impl Offers {
     /// Returns whether it is a member.
     pub(crate) fn forget(&mut self, node: NodeId, is_up: bool) -> bool {
         let member = self.0.iter_mut().find(|member| member.node == node);
-        member.map(|member| *member = Member { is_left_out: !is_up, ..Member::new(node) }).is_some()
+        member.map(|member| *member = Member { is_excluded: !is_up, ..Member::new(node) }).is_some()
     }
 
-    /// Notes a new request to all members, after which none is sure to keep more than `ceiling`.
-    pub(crate) fn asked(&mut self, now: Time, ceiling: u64, is_up: impl Fn(NodeId) -> bool) {
+    /// Records a new memory request to all members, and caps their earlier offers at `ceiling` bytes.
+    pub(crate) fn begin(&mut self, now: Time, ceiling: u64, is_up: impl Fn(NodeId) -> bool) {
         for member in &mut self.0 {
             member.silent_since.get_or_insert(now);
-            member.is_left_out |= !is_up(member.node);
+            member.is_excluded |= !is_up(member.node);
             if let Some(offer) = &mut member.offer {
                 offer.bytes = offer.bytes.min(ceiling);
             }
         }
     }
 
-    /// Takes a member's answer. Only an answer to the request `number` says what is reserved.
-    pub(crate) fn hear(&mut self, now: Time, node: NodeId, offer: RoomOffer, number: u64) {
+    /// Records a member's answer. Only an answer to the current request, `number`, updates its offer.
+    pub(crate) fn record(&mut self, now: Time, node: NodeId, offer: MemoryOffer, number: u64) {
         let Some(member) = self.0.iter_mut().find(|member| member.node == node) else { return };
         let is_current = offer.number == number;
         if is_current {
-            (member.offer, member.is_left_out) = (Some(offer), false);
+            (member.offer, member.is_excluded) = (Some(offer), false);
         }
         member.silent_since = (!member.has_answered(number)).then_some(now);
     }
 
     /// Leaves out the members that have been silent for too long.
-    pub(crate) fn leave_out_silent(&mut self, now: Time, timeout: Micros) {
+    pub(crate) fn exclude_silent(&mut self, now: Time, timeout: Micros) {
         for member in &mut self.0 {
-            let part = if member.offer.is_some() { 1 } else { FIRST_TIMEOUT_PART };
+            let part = if member.offer.is_some() { 1 } else { FIRST_TIMEOUT_DIVISOR };
             if member.silent_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
-                (member.offer, member.is_left_out) = (None, true);
+                (member.offer, member.is_excluded) = (None, true);
             }
         }
     }
 
-    /// The members that owe a final answer to the request `number`.
-    pub(crate) fn awaited(&self, number: u64) -> impl Iterator<Item = NodeId> {
-        self.counted().filter(move |it| !it.has_answered(number)).map(|it| it.node)
+    /// Returns the members that have not given a final answer to the request `number`.
+    pub(crate) fn pending_members(&self, number: u64) -> impl Iterator<Item = NodeId> {
+        self.active_members().filter(move |it| !it.has_answered(number)).map(|it| it.node)
     }
 
-    /// The size that all members have room for. One that has not answered yet is taken to have
-    /// `standing`.
-    pub(super) fn least(&self, standing: u64) -> u64 {
-        let offered = self.counted().map(|it| it.offer.map_or(standing, |offer| offer.bytes));
+    /// Returns the smallest state size offered by any member, assuming `standing` for members that have not answered.
+    pub(super) fn smallest_offer(&self, standing: u64) -> u64 {
+        let offered =
+            self.active_members().map(|it| it.offer.map_or(standing, |offer| offer.bytes));
         offered.min().unwrap_or(standing)
     }
 
-    /// Like `least`, if each of `lenders` gives `1 / part` of its memory beyond its offer.
-    pub(crate) fn least_on_loan(&self, standing: u64, lenders: &[NodeId], part: u64) -> u64 {
-        let offered = self.counted().map(|it| {
-            let loan =
-                |offer: RoomOffer| if lenders.contains(&it.node) { offer.memory / part } else { 0 };
+    /// Like `smallest_offer`, but each of `lenders` adds `1 / part` of its memory to its offer.
+    pub(crate) fn smallest_with_loans(&self, standing: u64, lenders: &[NodeId], part: u64) -> u64 {
+        let offered = self.active_members().map(|it| {
+            let loan = |offer: MemoryOffer| {
+                if lenders.contains(&it.node) { offer.memory / part } else { 0 }
+            };
             it.offer.map_or(standing, |offer| offer.bytes.saturating_add(loan(offer)))
         });
         offered.min().unwrap_or(standing)
     }
 
     /// The verdict of the member that offers least; of several, the least favourable.
-    pub(super) fn least_verdict(&self) -> Option<Verdict> {
+    pub(super) fn limiting_verdict(&self) -> Option<Verdict> {
         let offers = self.0.iter().filter_map(|member| member.offer);
         let hope = |verdict| (verdict != Verdict::Exhausted, verdict != Verdict::Evicting);
         offers.min_by_key(|offer| (offer.bytes, hope(offer.verdict))).map(|offer| offer.verdict)
     }
 
     /// The members that have made an offer, each with its `--memory`.
-    pub(crate) fn sponsors(&self) -> impl Iterator<Item = (NodeId, u64)> {
+    pub(crate) fn memory_limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
     }
 
-    fn counted(&self) -> impl Iterator<Item = &Member> {
-        self.0.iter().filter(|member| !member.is_left_out)
+    fn active_members(&self) -> impl Iterator<Item = &Member> {
+        self.0.iter().filter(|member| !member.is_excluded)
     }
 }
 
 impl Member {
     const fn new(node: NodeId) -> Self {
-        Self { node, offer: None, silent_since: None, is_left_out: false }
+        Self { node, offer: None, silent_since: None, is_excluded: false }
     }
 
     fn has_answered(&self, number: u64) -> bool {

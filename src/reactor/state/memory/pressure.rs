@@ -1,4 +1,4 @@
-//! How much data the cluster lets a node hold, and what has to be evicted for it (`memory::evicting`, `memory::surveying`).
+//! A node's data limit and its eviction state (`memory::evicting`, `memory::surveying`).
 
 use sunstar_base::eviction::Eviction;
 use sunstar_base::{CoreId, GroupId, Index, Term, Time};
@@ -8,68 +8,68 @@ use crate::messages::memory::{Quota, Report, Shortfall};
 
 /// A core's state of eviction and `maxmemory`.
 #[derive(Debug, Default)]
-pub(crate) struct Pressure {
+pub(crate) struct MemoryPressure {
     /// The cluster's eviction policy and `maxmemory`.
-    pub rule: Option<Eviction>,
+    pub eviction_config: Option<Eviction>,
     pub maxmemory: Option<u64>,
-    /// The settings have changed, and the replicas have not been told.
-    pub is_changed: bool,
+    /// Whether the eviction settings have changed and are not yet applied to the replicas.
+    pub settings_changed: bool,
     /// When eviction next has something to do.
     pub review_at: Option<Time>,
-    /// Core 0 wants a survey that this core has not begun.
-    pub is_surveyed: bool,
-    /// This core's part of the survey in flight.
+    /// Whether core 0 has requested an eviction survey that this core has not started.
+    pub survey_requested: bool,
+    /// This core's part of the current eviction survey.
     pub survey: Option<Survey>,
-    /// The quotas that core 0 has decided, until the groups' leaders are told.
+    /// The eviction quotas from core 0 that are not yet forwarded to the groups' leaders.
     pub quotas: Vec<Quota>,
-    /// The node's evictable bytes that commands were using at the last survey, and until when that counts.
-    pub spared: (u64, Time),
+    /// The node's evictable bytes that commands were using at the last eviction survey, and when that value expires.
+    pub in_use_bytes: (u64, Time),
     /// The keys that the core had evicted at the last review, and when that number last rose.
-    pub evicted: (u64, Option<Time>),
-    /// The survey of the whole node. Used on core 0 only.
+    pub evicted_keys: (u64, Option<Time>),
+    /// The eviction survey across all cores. Used on core 0 only.
     pub node_survey: NodeSurvey,
 }
 
-/// One core's questions to the leaders of its groups.
+/// One core's query to its groups' leaders for their data sizes and eviction candidates.
 #[derive(Debug)]
 pub(crate) struct Survey {
     pub number: u64,
     /// When the core stops waiting for answers.
-    pub until: Time,
+    pub deadline: Time,
     /// The groups whose leaders have not answered.
-    pub awaited: Vec<GroupId>,
+    pub pending: Vec<GroupId>,
     pub reports: Vec<Report>,
 }
 
-/// Core 0's state of the surveys of a whole node. One is in flight at a time.
+/// Core 0's state of the node-wide eviction survey. Only one runs at a time.
 #[derive(Debug, Default)]
 pub(crate) struct NodeSurvey {
-    /// The largest shortfall that the next survey is to make room for.
+    /// The largest memory shortfall for which the next survey must evict keys.
     pub shortfall: Option<Shortfall>,
-    /// The shortfall that the current survey is to make room for.
-    pub current: Option<Shortfall>,
+    /// The memory shortfall for which the current survey must evict keys.
+    pub current_shortfall: Option<Shortfall>,
     /// How many cores have yet to report; 0 between surveys.
-    pub awaited: u16,
+    pub pending_cores: u16,
     /// The reports that have arrived, by core.
     pub reports: Vec<(CoreId, Vec<Report>)>,
     /// The earliest time of the next survey.
     pub next_at: Time,
 }
 
-impl Pressure {
-    /// Whether anything depends on the size of the data.
+impl MemoryPressure {
+    /// Whether the data size is limited by an eviction policy or by `maxmemory`.
     #[inline]
     pub(crate) const fn limits_data(&self) -> bool {
-        self.rule.is_some() || self.maxmemory.is_some()
+        self.eviction_config.is_some() || self.maxmemory.is_some()
     }
 
     #[inline]
     pub(crate) fn evictable(&self) -> Evictable {
-        Evictable::under(self.rule.map(|rule| rule.policy))
+        Evictable::from_policy(self.eviction_config.map(|rule| rule.policy))
     }
 
     /// Schedules a review of eviction no later than `at`.
-    pub(crate) fn wake(&mut self, at: Time) {
+    pub(crate) fn schedule_review(&mut self, at: Time) {
         self.review_at = Some(self.review_at.map_or(at, |earlier| earlier.min(at)));
     }
 
@@ -80,16 +80,15 @@ impl Pressure {
 
 /// A leader's state of eviction in its group.
 #[derive(Debug, Default)]
-pub(crate) struct Evicting {
-    /// The eviction that members have asked for, and that no entry names yet.
+pub(crate) struct GroupEviction {
+    /// The eviction that members have requested and that is not yet proposed.
     pub quota: Option<Quota>,
-    /// The last entry that names victims, and their bytes.
-    pub proposed: ((Term, Index), u64),
-    /// The sample of ranks that members were last sent, and until when it is reused. Members that
-    /// get the same sample come to the same choice.
-    pub ranks: Option<(Vec<(u64, u64)>, Time)>,
-    /// While one entry cannot name enough victims: the smallest size that the data has had.
-    pub behind_at: Option<u64>,
-    /// The data has grown beyond `behind_at`, so commands wait for eviction.
+    /// The position of the last proposed eviction entry, and the bytes that it evicts.
+    pub last_proposal: ((Term, Index), u64),
+    /// The cached sample of eviction ranks and its expiry. Members that get the same sample make the same choice.
+    pub sampled_ranks: Option<(Vec<(u64, u64)>, Time)>,
+    /// While eviction lags because one entry cannot hold enough keys: the smallest data size seen.
+    pub lagging_data_min: Option<u64>,
+    /// Whether commands wait for eviction, because the data has grown beyond `lagging_data_min`.
     pub holds_commands: bool,
 }

@@ -2,13 +2,12 @@
 
 use std::cmp::Reverse;
 
-use sunstar_kv::LEAST_RANK;
+use sunstar_kv::RANK_MIN;
 
 use crate::messages::memory::{Quota, Report, Shortfall};
 
-/// One survey evicts at most the evictable bytes divided by this. Members decide separately, so
-/// their errors of sampling add up.
-const STEP_PART: u64 = 4;
+/// One eviction round frees at most 1/N of the evictable bytes, because the members' sampling errors add up.
+const EVICTION_STEP_DIVISOR: u64 = 4;
 
 /// The limits by which a node decides how much to evict.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +20,7 @@ pub(crate) struct EvictionLimits {
     pub samples: u64,
 }
 
-/// The quotas that bring a node within its limit, or a step towards that, and make room for a command.
+/// Computes each group's eviction quota, to move the node towards its limit and cover a command's `shortfall`.
 pub(crate) fn quotas(
     reports: &[&Report],
     limits: EvictionLimits,
@@ -29,10 +28,10 @@ pub(crate) fn quotas(
 ) -> Vec<Quota> {
     let sum = |of: fn(&Report) -> u64| reports.iter().map(|it| of(it)).fold(0, u64::saturating_add);
     let (data, evictable) = (sum(|it| it.data), sum(|it| it.evictable));
-    let excess = data.saturating_sub(sum(|it| it.unsure)).saturating_sub(limits.limit);
-    let freeable = evictable.saturating_sub(sum(|it| it.spared));
+    let excess = data.saturating_sub(sum(|it| it.uncertain)).saturating_sub(limits.limit);
+    let freeable = evictable.saturating_sub(sum(|it| it.in_use));
     let lack = shortfall.map_or(0, |it| it.bytes.saturating_sub(it.data.saturating_sub(data)));
-    // Nothing is evicted for a command that would not fit even then.
+    // Evict nothing for a command that would not fit even after evicting all freeable keys.
     let for_command = if (1..=freeable).contains(&lack) { lack + limits.margin } else { 0 };
 
     let mut keys = Vec::new();
@@ -40,11 +39,11 @@ pub(crate) fn quotas(
         keys.extend(report.ranks.iter().map(|&(rank, bytes)| (rank, at, bytes)));
     }
     keys.sort_unstable_by_key(|&(rank, at, _)| (Reverse(rank), reports[at].group));
-    let mut left = excess.max(for_command).min(evictable.div_ceil(STEP_PART));
+    let mut left = excess.max(for_command).min(evictable.div_ceil(EVICTION_STEP_DIVISOR));
     let (mut shares, mut met, mut rank_min) = (vec![0; reports.len()], 0_u64, u64::MAX);
-    // Keys that are in use go only for the limit, and only once no others are left.
-    if keys.first().is_some_and(|&(rank, ..)| rank >= LEAST_RANK) {
-        keys.retain(|&(rank, ..)| rank >= LEAST_RANK);
+    // Keys in use are evicted only to meet the limit, never for a command, and only when no other keys are left.
+    if keys.first().is_some_and(|&(rank, ..)| rank >= RANK_MIN) {
+        keys.retain(|&(rank, ..)| rank >= RANK_MIN);
     } else {
         left = left.min(excess);
     }
@@ -60,7 +59,7 @@ pub(crate) fn quotas(
     let quota = |(report, bytes): (&&Report, u64)| Quota {
         group: report.group,
         bytes,
-        data: report.data.saturating_sub(bytes),
+        floor: report.data.saturating_sub(bytes),
         rank_min,
     };
     shares.map(quota).collect()
@@ -74,7 +73,7 @@ mod tests {
 
     /// A group whose keys have these levels of coldness, and 100 bytes each.
     fn report(group: u32, levels: &[u64]) -> Report {
-        let ranks = levels.iter().map(|level| (level * LEAST_RANK, 100)).collect();
+        let ranks = levels.iter().map(|level| (level * RANK_MIN, 100)).collect();
         let data = 100 * levels.len() as u64;
         Report { group: GroupId(group), data, evictable: data, ranks, ..Report::default() }
     }
@@ -100,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn what_may_count_twice_is_no_excess() {
-        let reports = [Report { unsure: 100, ..report(1, &[5]) }, report(2, &[5])];
+    fn data_that_may_be_counted_twice_causes_no_eviction() {
+        let reports = [Report { uncertain: 100, ..report(1, &[5]) }, report(2, &[5])];
         assert_eq!(shares(&reports, 150, None), []);
     }
 
@@ -114,8 +113,8 @@ mod tests {
     }
 
     #[test]
-    fn room_is_made_only_if_it_is_still_lacking_and_can_be_had() {
-        let reports = [Report { spared: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
+    fn a_shortfall_evicts_only_if_still_open_and_coverable() {
+        let reports = [Report { in_use: 600, ..report(1, &[5, 5, 0, 0, 0, 0, 0, 0]) }];
         let made = |bytes, data| shares(&reports, 1_000, Some(Shortfall { bytes, data }));
         assert_eq!(made(150, 800), [(1, 160)]);
         assert_eq!(made(150, 950), [], "so much was evicted meanwhile");

@@ -1,93 +1,92 @@
-//! What a core may hold of its node's memory (`memory::share`).
+//! A core's share of its node's memory (`memory::share`).
 
 use sunstar_base::{CoreId, Time};
 
-use super::bank::Bank;
+use super::bank::MemoryBalancer;
 use crate::config::ReactorConfig;
 use crate::effects::{CoreMessage, CoreSend};
-use crate::messages::memory::{Body, Lack, MemoryMessage, Portion, Tally, Usage};
+use crate::messages::memory::{Body, MemoryDemand, MemoryMessage, Portion, Summary, UsageBytes};
 
 /// The core that divides the node's memory.
-pub(crate) const BANK: CoreId = CoreId(0);
+pub(crate) const BALANCER_CORE: CoreId = CoreId(0);
 
-/// What a core may hold, and what it knows of the others.
+/// A core's share of the node's memory, and its view of the other cores' usage.
 #[derive(Debug)]
-pub(crate) struct Share {
-    /// The core's portion from the last round, less what it has given up in a round in flight.
+pub(crate) struct MemoryShare {
+    /// The memory assigned to the core by the last redistribution, less what it has released for a running one.
     pub portion: Portion,
     /// The core's last report.
-    pub told: Tally,
-    /// The core is to report at the end of the turn. By then the waiting groups have used the last
-    /// portion.
-    pub is_collected: bool,
+    pub last_report: Summary,
+    /// Whether the core must report its usage at the end of the event-loop turn, after waiting groups have been served.
+    pub report_requested: bool,
     /// The memory that the core's replicas lack.
-    pub lack: Lack,
-    /// How many reports the core has made, and how many of their rounds have ended.
-    pub reported: u64,
-    pub settled: u64,
-    /// The last round that the core has asked for.
-    pub asked: u64,
-    /// The portion is new, and the waiting groups have not been served from it.
-    pub is_news: bool,
+    pub demand: MemoryDemand,
+    /// The number of usage reports that the core has sent, and the number of redistribution rounds completed.
+    pub reports_sent: u64,
+    pub completed_rounds: u64,
+    /// The number of the last redistribution round that the core has requested.
+    pub requested_round: u64,
+    /// Whether memory has become available and the waiting groups have not been served from it yet.
+    pub has_new_memory: bool,
     /// The growth in bytes that was last refused for want of memory, until the node has that much
     /// free.
-    pub refused: Option<u64>,
-    pub bank: Bank,
+    pub refused_bytes: Option<u64>,
+    pub balancer: MemoryBalancer,
     sends: Vec<CoreSend>,
 }
 
-impl Share {
+impl MemoryShare {
     pub(super) fn new(config: &ReactorConfig) -> Self {
-        let mut bank = Bank::default();
-        if config.core == BANK && config.smp > 1 {
-            bank.want();
+        let mut balancer = MemoryBalancer::default();
+        if config.core == BALANCER_CORE && config.smp > 1 {
+            balancer.request_round();
         }
         Self {
             portion: Portion {
-                shown: config.memory_max / u64::from(config.smp),
+                displayed_bytes: config.memory_max / u64::from(config.smp),
                 ..Portion::default()
             },
-            told: Tally::default(),
-            is_collected: false,
-            lack: Lack::default(),
-            reported: 0,
-            settled: 0,
-            asked: 1,
-            is_news: false,
-            refused: None,
-            bank,
+            last_report: Summary::default(),
+            report_requested: false,
+            demand: MemoryDemand::default(),
+            reports_sent: 0,
+            completed_rounds: 0,
+            requested_round: 1,
+            has_new_memory: false,
+            refused_bytes: None,
+            balancer,
             sends: Vec::new(),
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        if self.is_news { Some(Time(0)) } else { self.bank.deadline() }
+        if self.has_new_memory { Some(Time(0)) } else { self.balancer.deadline() }
     }
 
-    /// The memory that the other cores held in the last round.
-    pub(crate) const fn others(&self) -> Usage {
-        self.portion.others
+    /// Returns the other cores' memory usage at the last redistribution.
+    pub(crate) const fn other_cores(&self) -> UsageBytes {
+        self.portion.other_cores
     }
 
     /// Whether the waiting groups of another core are served before this core's.
-    pub(crate) const fn is_outranked(&self) -> bool {
-        self.portion.is_outranked
+    pub(crate) const fn has_lower_priority(&self) -> bool {
+        self.portion.has_lower_priority
     }
 
-    /// Whether the round of this number has ended.
-    pub(crate) const fn has_settled(&self, round: u64) -> bool {
-        self.settled >= round
+    /// Whether the redistribution round with this number has completed.
+    pub(crate) const fn has_completed(&self, round: u64) -> bool {
+        self.completed_rounds >= round
     }
 
     /// Moves the messages for other cores to `sends`.
-    pub(crate) fn take(&mut self, sends: &mut Vec<CoreSend>) {
+    pub(crate) fn drain_into(&mut self, sends: &mut Vec<CoreSend>) {
         if !self.sends.is_empty() {
             sends.append(&mut self.sends);
         }
     }
 
     pub(crate) fn send(&mut self, to: CoreId, body: Body) {
-        let message = CoreMessage::Memory(Box::new(MemoryMessage(body)));
+        let message = CoreMessage::MemoryControl(Box::new(MemoryMessage(body)));
         self.sends.push(CoreSend { to, message });
     }
 }

@@ -1,4 +1,4 @@
-//! What each end remembers of the exchange between a lane (`outlet`) and its group's state (`inlet`).
+//! The state at both ends of the link between a lane (`outlet`) and its group's state machine (`inlet`).
 
 use std::collections::VecDeque;
 
@@ -7,121 +7,119 @@ use sunstar_base::{GroupId, Index, Micros, Time, WallTime};
 use sunstar_merge::HybridClock;
 use sunstar_raft::SnapshotMeta;
 
-use crate::messages::lanes::Standing;
-use crate::messages::requests::Waiting;
+use crate::messages::lanes::LaneReport;
+use crate::messages::requests::Waiter;
 
-/// What the replica of a further lane has instead of a state: its end of the exchange with the
-/// group's state.
+/// A secondary lane's end of the link to its group's state machine.
 #[derive(Debug)]
-pub(crate) struct Outlet {
-    pub wants: Wants,
+pub(crate) struct LaneSender {
+    pub subscription: Subscription,
     /// The last entry of the lane that a durable snapshot of the state covers.
-    pub covered: SnapshotMeta,
-    /// The lane's log may skip to this entry, because the state includes all up to it.
-    pub may_skip: Index,
+    pub last_snapshot: SnapshotMeta,
+    /// The lane's log may skip to this entry, because the state machine includes all up to it.
+    pub skippable_index: Index,
     /// The timestamp that other lanes have reached, and that this lane's leader is to write up to.
-    pub up_to: WallTime,
+    pub target_timestamp: WallTime,
     pub clock: HybridClock,
     /// Read rounds that are yet to begin.
-    pub rounds: Vec<u64>,
-    /// Read rounds that have ended, each with its read index or `None` if it failed, until the
-    /// state is told.
-    pub read: Vec<(u64, Option<Index>)>,
-    /// The lane's standing as last reported to the state.
-    pub told: Option<Standing>,
-    /// When the state was asked for a snapshot.
-    pub crowded_at: Option<Time>,
-    /// Whether the state has said that it is saturated.
+    pub pending_reads: Vec<u64>,
+    /// Read rounds that have ended, each with its read index or `None` if it failed, until the state machine is told.
+    pub finished_reads: Vec<(u64, Option<Index>)>,
+    /// The lane's role and progress as last reported to the state machine's replica.
+    pub last_report: Option<LaneReport>,
+    /// When the state machine was asked for a snapshot.
+    pub snapshot_requested_at: Option<Time>,
+    /// Whether the state machine has reported that it applies too slowly for the lane to accept more commands.
     pub is_saturated: bool,
 }
 
-/// Which entries the state wants.
+/// The entries that the group's state machine has requested from this lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wants {
-    /// The state has not said yet, or wants entries that are not here. All entries are kept.
+pub(crate) enum Subscription {
+    /// The state machine has requested nothing yet, or entries that are gone. All entries are kept in memory.
     Unknown,
-    /// No entries, because the state is not on this node.
+    /// No entries are wanted, because the group's state machine is not on this node.
     Nothing,
-    /// The entries from `next` on, for the request numbered `asked`.
-    Entries { asked: u64, next: Index },
+    /// The entries from `next` on, in response to `request`.
+    Entries { request: u64, next: Index },
 }
 
-impl Outlet {
+impl LaneSender {
     pub(super) fn new() -> Self {
         Self {
-            wants: Wants::Unknown,
-            covered: SnapshotMeta::default(),
-            may_skip: Index::ZERO,
-            up_to: WallTime(0),
+            subscription: Subscription::Unknown,
+            last_snapshot: SnapshotMeta::default(),
+            skippable_index: Index::ZERO,
+            target_timestamp: WallTime(0),
             clock: HybridClock::new(CLOCK_AHEAD_MAX),
-            rounds: Vec::new(),
-            read: Vec::new(),
-            told: None,
-            crowded_at: None,
+            pending_reads: Vec::new(),
+            finished_reads: Vec::new(),
+            last_report: None,
+            snapshot_requested_at: None,
             is_saturated: false,
         }
     }
 
     /// Records the read index of a round, or `None` if the round failed.
-    pub(crate) fn read(&mut self, round: u64, index: Option<Index>) {
-        self.read.push((round, index));
+    pub(crate) fn finish_read(&mut self, round: u64, index: Option<Index>) {
+        self.finished_reads.push((round, index));
     }
 
     /// The last entry that may leave memory, given that the lane is committed up to `applied`.
-    pub(super) fn let_go_of(&self, applied: Index) -> Index {
-        match self.wants {
-            Wants::Unknown => Index::ZERO,
-            Wants::Nothing => applied,
-            Wants::Entries { next, .. } => next.previous(),
+    pub(super) fn evictable_upto(&self, applied: Index) -> Index {
+        match self.subscription {
+            Subscription::Unknown => Index::ZERO,
+            Subscription::Nothing => applied,
+            Subscription::Entries { next, .. } => next.previous(),
         }
     }
 }
 
-/// What the core of a group's state knows of one lane, and has asked of it.
+/// The state machine's end of the link to one secondary lane: the lane's last report, and the requests sent to it.
 #[derive(Debug, Default)]
-pub(crate) struct Inlet {
-    pub standing: Standing,
-    pub wanted: Wanted,
-    /// The entry up to which the lane was told that the state is durable.
-    pub covered: Index,
+pub(crate) struct Reader {
+    pub report: LaneReport,
+    pub entry_request: EntryRequest,
+    /// The entry up to which the lane was told that the state machine is durable.
+    pub snapshot_index: Index,
     /// The timestamp that the lane was last told to write up to.
-    pub up_to: WallTime,
+    pub target_timestamp: WallTime,
     /// The requests that await entries of the lane which are not merged yet, in order.
-    pub waiting: VecDeque<(Index, Vec<Waiting>)>,
-    /// Read rounds in flight at the lane: the number that each has there, and its context here.
-    pub rounds: Vec<(u64, u64)>,
-    /// Whether the lane was last told that the state is saturated.
+    pub waiters: VecDeque<(Index, Vec<Waiter>)>,
+    /// The read rounds in flight at the lane, each as its ID at the lane and its local ID.
+    pub read_rounds: Vec<(u64, u64)>,
+    /// Whether the lane was last told that the state machine applies too slowly to accept more commands.
     pub is_saturated: bool,
 }
 
-/// Which of a lane's entries the state has asked for.
+/// Which of a lane's entries the state machine has asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// The state has not asked yet, or was replaced since.
+pub(crate) enum EntryRequest {
+    /// The state machine has not asked yet, or was replaced since.
     #[default]
-    Unsaid,
-    /// No entries, because there is no state.
+    Unsent,
+    /// No entries are requested, because this node has no state machine for the group.
     Nothing,
-    /// The entries after the merged ones, under this request number.
+    /// The entries that follow the merged ones were requested, with this request ID.
     Entries(u64),
     /// The lane lacks the entry that is to be merged next. Its log begins at this index.
-    Lacking(Index),
+    Compacted(Index),
 }
 
-/// The inlets of all further lanes of one group.
-pub(crate) type Inlets = VecMap<GroupId, Inlet>;
+/// The receiving ends of all secondary lanes of one group.
+pub(crate) type Readers = VecMap<GroupId, Reader>;
 
-impl Inlet {
-    /// Takes out the requests that await the entry at `index`, which has just been merged.
-    pub(crate) fn settle(&mut self, index: Index) -> Vec<Waiting> {
-        let found = self.waiting.pop_front_if(|(first, _)| *first == index);
+impl Reader {
+    /// Removes and returns the requests that await the entry at `index`, which has just been merged.
+    pub(crate) fn take_waiters(&mut self, index: Index) -> Vec<Waiter> {
+        let found = self.waiters.pop_front_if(|(first, _)| *first == index);
         found.map(|(_, waiting)| waiting).unwrap_or_default()
     }
 
-    /// Takes out the requests that await entries up to `index`, which will not be merged here.
-    pub(crate) fn give_up(&mut self, index: Index) -> Vec<Waiting> {
+    /// Removes and returns the requests that await entries up to `index`, which will not be merged here.
+    pub(crate) fn take_waiters_upto(&mut self, index: Index) -> Vec<Waiter> {
         let mut given_up = Vec::new();
-        while let Some((_, waiting)) = self.waiting.pop_front_if(|(first, _)| *first <= index) {
+        while let Some((_, waiting)) = self.waiters.pop_front_if(|(first, _)| *first <= index) {
             given_up.extend(waiting);
         }
         given_up
@@ -129,10 +127,9 @@ impl Inlet {
 
     /// Whether no write or read waits for the lane.
     pub(super) fn is_quiescent(&self) -> bool {
-        self.waiting.is_empty() && self.rounds.is_empty()
+        self.waiters.is_empty() && self.read_rounds.is_empty()
     }
 }
 
-/// How far ahead of this node's clock another lane's timestamps are followed. Only waiting depends
-/// on it.
+/// How far ahead of this node's clock another lane's timestamps are followed. Affects latency, not safety.
 pub(super) const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);

@@ -9,11 +9,10 @@ use sunstar_wire::movement::{Message, Order};
 pub(crate) struct MoveEffects {
     /// Messages for other groups' leaders.
     pub messages: Vec<LeaderMessage>,
-    /// Orders for the group's own log, as frames, each with whether it may be logged although the
-    /// disk is full.
-    pub orders: Vec<(AlignedBuf, bool)>,
+    /// The encoded control commands for the group's own log, each with whether it may be logged on a full disk.
+    pub control_frames: Vec<(AlignedBuf, bool)>,
     /// Groups whose leader does not answer, so that other nodes are to be asked who leads them.
-    pub inquiries: Vec<GroupId>,
+    pub leader_queries: Vec<GroupId>,
     /// When the leader is to decide again, even if nothing happens until then.
     pub wake_at: Option<Time>,
 }
@@ -26,7 +25,7 @@ pub(crate) struct LeaderMessage {
     /// The encoded message.
     pub frame: AlignedBuf,
     /// Whether the message repeats an unanswered one. It then goes by all known paths.
-    pub again: bool,
+    pub is_retry: bool,
 }
 
 impl MoveEffects {
@@ -35,31 +34,31 @@ impl MoveEffects {
         self.send_or_resend(group, message, false);
     }
 
-    /// Sends a message to the leader of `to`, by all paths if it is sent `again` for want of an
+    /// Sends a message to the leader of `to`, by all paths if it is sent `is_retry` for want of an
     /// answer.
-    pub(super) fn send_or_resend(&mut self, to: GroupId, message: &Message<'_>, again: bool) {
+    pub(super) fn send_or_resend(&mut self, to: GroupId, message: &Message<'_>, is_retry: bool) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        self.messages.push(LeaderMessage { to, frame: AlignedBuf::copy_of(&frame), again });
+        self.messages.push(LeaderMessage { to, frame: AlignedBuf::copy_of(&frame), is_retry });
     }
 
-    /// Proposes an order for the group's log.
-    pub(super) fn order(&mut self, order: &Order<'_>) {
-        self.order_if(order, false);
+    /// Queues a control command for the group's log.
+    pub(super) fn propose(&mut self, order: &Order<'_>) {
+        self.propose_with(order, false);
     }
 
-    /// Proposes an order for the group's log. `promised`: a frozen slot waits for the order, so it
-    /// is logged even if the disk is full.
-    pub(super) fn order_if(&mut self, order: &Order<'_>, promised: bool) {
+    /// Queues a control command for the group's log. If `promised`, a frozen slot waits for it, so it is logged even on
+    /// a full disk.
+    pub(super) fn propose_with(&mut self, order: &Order<'_>, promised: bool) {
         let mut frame = Vec::new();
         order.encode(&mut frame);
-        self.orders.push((AlignedBuf::copy_of(&frame), promised));
+        self.control_frames.push((AlignedBuf::copy_of(&frame), promised));
     }
 
     /// Asks other nodes for the members and the leader of `group`.
-    pub(super) fn inquire(&mut self, group: GroupId) {
-        if !self.inquiries.contains(&group) {
-            self.inquiries.push(group);
+    pub(super) fn query_leader(&mut self, group: GroupId) {
+        if !self.leader_queries.contains(&group) {
+            self.leader_queries.push(group);
         }
     }
 
@@ -68,9 +67,9 @@ impl MoveEffects {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 
-    /// Bytes of all messages and orders.
+    /// Returns the total bytes of the queued messages and control commands.
     pub(crate) fn bytes(&self) -> usize {
         let messages = self.messages.iter().map(|saying| saying.frame.len());
-        messages.chain(self.orders.iter().map(|(frame, _)| frame.len())).sum()
+        messages.chain(self.control_frames.iter().map(|(frame, _)| frame.len())).sum()
     }
 }

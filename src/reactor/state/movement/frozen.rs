@@ -1,6 +1,6 @@
-//! Asks the new owners what became of the slots that stay frozen here.
+//! Queries destination groups about slots that stay frozen (unserved, awaiting handover) at this source group.
 //!
-//! That a slot is being fetched proves nothing, since its pieces may be refused.
+//! A fetch in progress does not prove that the move will finish, since its chunks may be rejected.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
@@ -9,51 +9,52 @@ use sunstar_kv::SlotState;
 use sunstar_wire::movement::Message;
 
 use super::effects::MoveEffects;
-use super::legs::Leg;
+use super::legs::SlotMove;
 use super::state::runs_of;
 use super::view::View;
 
-/// The pauses between the questions to one owner. They stay short, because nobody serves a frozen slot.
-const PAUSES: Backoff = Backoff::from_millis(200, 400);
+/// The backoff between queries to a frozen slot's new owner. It stays short, because no group serves the slot.
+const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 400);
 
-/// How many questions may go unanswered before other nodes are asked who leads the new owner.
-const ASKS_TO_INQUIRE: u32 = 3;
+/// The number of unanswered queries after which other nodes are asked for the destination group's leader.
+const QUERIES_BEFORE_LOOKUP: u32 = 3;
 
-/// The questions about frozen slots, by their new owner and the number of their freeze.
+/// The status queries about frozen slots, by destination group and epoch of the freeze.
 #[derive(Debug, Default)]
-pub(super) struct FrozenSlots(VecMap<(GroupId, u64), Question>);
+pub(super) struct FrozenSlots(VecMap<(GroupId, u64), StatusQuery>);
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
-    /// The entry that froze the oldest of the slots. While that changes, the move goes on and nothing is asked.
-    oldest: Index,
-    asked: u32,
+struct StatusQuery {
+    /// The index of the entry that froze the oldest slot. While it keeps changing, the move progresses and needs no query.
+    oldest_freeze: Index,
+    attempts: u32,
     due: Time,
 }
 
 impl FrozenSlots {
-    /// Asks the questions that are due.
-    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+    /// Sends the due queries that ask destination groups whether they have taken over the frozen slots.
+    pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let mut frozen: VecMap<(GroupId, u64), Vec<(Slot, Index)>> = VecMap::new();
         for (slot, state) in view.machine.moving_slots() {
-            let SlotState::Frozen { since } = state else { continue };
-            let Leg { group, epoch } =
+            let SlotState::Frozen { index } = state else { continue };
+            let SlotMove { group, epoch } =
                 view.slots.handover_of(slot).expect("it is frozen for somebody");
-            frozen.entry((group, epoch)).or_default().push((slot, since));
+            frozen.entry((group, epoch)).or_default().push((slot, index));
         }
         let before = std::mem::take(&mut self.0);
         for (key @ (to, epoch), slots) in frozen {
-            let oldest = slots.iter().map(|it| it.1).min().expect("an entry has a slot");
-            let new = Question { oldest, asked: 0, due: now + PAUSES.first };
-            let mut question = *before.get(&key).filter(|it| it.oldest == oldest).unwrap_or(&new);
+            let oldest_freeze = slots.iter().map(|it| it.1).min().expect("an entry has a slot");
+            let new = StatusQuery { oldest_freeze, attempts: 0, due: now + QUERY_BACKOFF.first };
+            let mut question =
+                *before.get(&key).filter(|it| it.oldest_freeze == oldest_freeze).unwrap_or(&new);
             if question.due <= now {
                 let slots = runs_of(slots.into_iter().map(|(slot, _)| (slot, to)));
                 let message = Message::TakenAsked { epoch, group: view.group, slots };
-                effects.send_or_resend(to, &message, question.asked > 0);
-                question.due = now + PAUSES.after(question.asked);
-                question.asked = question.asked.saturating_add(1);
-                if question.asked.is_multiple_of(ASKS_TO_INQUIRE) {
-                    effects.inquire(to);
+                effects.send_or_resend(to, &message, question.attempts > 0);
+                question.due = now + QUERY_BACKOFF.after(question.attempts);
+                question.attempts = question.attempts.saturating_add(1);
+                if question.attempts.is_multiple_of(QUERIES_BEFORE_LOOKUP) {
+                    effects.query_leader(to);
                 }
             }
             effects.wake(question.due);

@@ -1,4 +1,4 @@
-//! A group's leader gives away the slots that an epoch takes from its group.
+//! Exports slots: a group's leader sends the slots that an epoch assigns to other groups.
 //!
 //! ```text
 //!  Served ── export, its pieces; export, what changed since; … ── little left: Freeze ──▶ Frozen
@@ -6,19 +6,18 @@
 //!                                                              └─ Refused ──▶ Thaw ──▶ Served
 //! ```
 //!
-//! A slot is written to while it is exported. So its content is followed by rounds of what changed
-//! meanwhile, until so little is left that it can be sent with the slot frozen; a small slot is
-//! frozen at once. The new owner's leader sets the pace: one piece for each request. What it has
-//! been sent is remembered only in this leader's memory, so with another leader the arrival begins
-//! anew.
+//! A slot is written to while it is exported. So its content is followed by rounds of what changed meanwhile, until so
+//! little is left that it can be sent with the slot frozen; a small slot is frozen at once. The new owner's leader sets
+//! the pace: one piece for each request. What it has been sent is remembered only in this leader's memory, so with
+//! another leader the import restarts.
 //!
 //! Clients of both groups are served meanwhile, and every piece goes through a log. So slots are
 //! copied at a `pace` that those clients can bear, and new owners take `turns`. Only a frozen slot
 //! waits for nothing.
 //!
-//! Each request says how much room the new owner has, and it is told if it needs more. A round
-//! begins when there is room for what the slot has grown by: the rest replaces what has arrived.
-//! The slot is frozen only when there is room for the whole last round.
+//! Each request says how much capacity (room) the new owner has reserved, and it is told if it needs more. A round
+//! begins when there is room for what the slot has grown by: the rest replaces what has arrived. The slot is frozen
+//! only when there is room for the whole last round.
 
 use std::collections::BTreeSet;
 
@@ -30,114 +29,110 @@ use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
 use super::frozen::FrozenSlots;
-use super::legs::Leg;
-use super::pace::{Pace, SmallPieces};
+use super::legs::SlotMove;
+use super::pace::{CongestionWindow, SmallChunkCounter};
 use super::pull::RETRY_AFTER;
-use super::room::FIRST_MAX;
+use super::room::INITIAL_MAX;
 use super::state::{runs_of, slots_of};
-use super::turns::Turns;
-use super::view::{Resources, View};
+use super::turns::ExportQueue;
+use super::view::{MoveResources, View};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::cost::{Cost, Holder, READ_WITHIN};
+use crate::state::memory::cost::{Cost, IDLE_TIMEOUT, ImageUse};
 
 /// How many rounds an export may take before its slot is frozen, however much is left to send. It
 /// is then written to faster than it is sent, and the rounds would never end.
-const ROUNDS_MAX: u32 = 8;
+const COPY_ROUNDS_MAX: u32 = 8;
 
-/// How many slots are exported at a time: if they are large, and if they are small. Frozen slots
-/// are exported beyond this limit.
+/// The maximum number of slots exported concurrently: for large slots, and for small slots. Frozen slots are exempt.
 const EXPORTS_MAX: (usize, usize) = (64, 512);
 
-/// How long an export is kept without a request for its pieces.
-const KEPT_FOR: Micros = Micros::from_secs(5);
+/// How long an export is kept without a request for its chunks.
+const EXPORT_TTL: Micros = Micros::from_secs(5);
 
-/// How long an export that waits for its new owner keeps other slots from their turn.
+/// How long an export that waits for its destination still counts against `EXPORTS_MAX`.
 const IDLE_AFTER: Micros = Micros::from_secs(1);
 
-/// What a leader knows of the slots on their way out.
+/// A leader's state for exporting slots.
 #[derive(Default)]
-pub(crate) struct Giving {
+pub(crate) struct SlotExporter {
     /// The slots being exported.
     exports: VecMap<Slot, Export>,
-    pace: Pace,
-    small_pieces: SmallPieces,
-    turns: Turns,
-    /// The epoch that the slots in `turns` were requested by.
-    turns_epoch: u64,
+    pace: CongestionWindow,
+    small_chunks: SmallChunkCounter,
+    queue: ExportQueue,
+    /// The epoch in which the slots in `queue` were requested.
+    queue_epoch: u64,
     frozen: FrozenSlots,
-    /// Slots whose exports were dropped for their cost.
-    dropped: BTreeSet<Slot>,
+    /// The slots whose exports were once dropped for using too much memory.
+    aborted_slots: BTreeSet<Slot>,
 }
 
-/// A slot being exported for one arrival at its new owner.
+/// The export of one slot, for one import attempt at the destination group.
 struct Export {
     /// The group that fetches the slot.
-    taker: GroupId,
-    /// The index in the taker's log that identifies the arrival.
-    arrival: Index,
-    /// The freeze under which the slot was exported, if any. A last piece is not the last any more
-    /// after a thaw.
-    freeze: Option<Index>,
-    /// The round being sent; `None` before the first piece.
-    round: Option<Round>,
-    /// The piece that was requested and not sent yet, because it waits for the freeze or for the
-    /// pace.
+    destination: GroupId,
+    /// The index in the destination's log that identifies the import attempt.
+    import_id: Index,
+    /// The index of the freeze under which the slot was exported, if any. A thaw invalidates the export's final chunk.
+    freeze_index: Option<Index>,
+    /// The current copy round: the slot's content, or its changes since the last round. `None` before the first chunk.
+    round: Option<CopyRound>,
+    /// The number of the requested chunk that is not sent yet, because it waits for the freeze or the rate limit.
     wanted: Option<u64>,
-    /// Bytes that the new owner has room for; without bound if it does not say.
-    room: u64,
-    /// The room that the new owner was last told to make, until the next round begins.
-    needed: Option<RoomNeeded>,
+    /// The bytes that the destination has reserved; `u64::MAX` if it does not report them.
+    reserved: u64,
+    /// The capacity that the destination was last asked to reserve, until the next copy round starts.
+    needed_capacity: Option<CapacityNeeded>,
     /// When the order to freeze the slot was last proposed.
     freeze_asked_at: Option<Time>,
-    /// When a piece was last requested.
+    /// When a chunk was last requested.
     used_at: Time,
-    /// When a piece was sent last.
+    /// When a chunk was sent last.
     sent_at: Time,
-    /// Bytes that the export held and the state did not, at the last measurement.
+    /// The bytes that the export held and the state did not, at the last measurement.
     cost: u64,
 }
 
-/// The room that the next round needs at the new owner.
+/// The capacity that the next copy round needs at the destination group.
 #[derive(Clone, Copy)]
-struct RoomNeeded {
+struct CapacityNeeded {
     bytes: u64,
     /// Whether the next round is to be the last, with the slot frozen.
-    is_to_freeze: bool,
+    freezes_slot: bool,
 }
 
 /// One round of an export: the slot's content, or its changes since the round before.
-struct Round {
-    /// The image of the slot that the new owner has after this round.
-    latest: SlotExport,
-    /// The position before the last piece sent, which may be requested again.
-    before: SlotPieces,
-    /// The position of the next piece.
+struct CopyRound {
+    /// The slot's content as the destination group will have it after this copy round.
+    image: SlotExport,
+    /// The position before the last chunk sent, which may be requested again.
+    previous_cursor: SlotPieces,
+    /// The position of the next chunk.
     next: SlotPieces,
     /// Bytes sent in this round.
     bytes: u64,
-    /// How many rounds there were, this one included.
+    /// The number of copy rounds so far, including this one.
     number: u32,
 }
 
-/// The response to a request for a piece.
+/// The response to a request for a chunk.
 enum Answer {
-    Piece(Vec<u8>),
+    Chunk(Vec<u8>),
     /// The slot is to be frozen first. Its last round has about this many bytes.
-    Freeze(u64),
-    /// The new owner must first make room for this many bytes.
-    Room(u64),
-    /// There is nothing to send, for instance because a later piece was requested since.
+    NeedsFreeze(u64),
+    /// The destination must first reserve this many bytes.
+    NeedsCapacity(u64),
+    /// There is nothing to send, for instance because a later chunk was requested since.
     Nothing,
-    /// The piece belongs to a round that this leader does not know.
-    Unknown,
+    /// The chunk belongs to a round that this leader does not know.
+    UnknownRound,
 }
 
-impl Giving {
-    /// Sends the pieces that had to wait, drops exports that are no longer requested, grants turns, and
-    /// asks the new owners about frozen slots.
-    pub(super) fn go_on(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+impl SlotExporter {
+    /// Sends delayed chunks, drops abandoned exports, admits queued slots, and queries destinations about frozen slots.
+    pub(super) fn step(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         self.exports.retain(|slot, export| {
-            export.is_current(view, *slot) && now < export.used_at + KEPT_FOR
+            export.is_current(view, *slot) && now < export.used_at + EXPORT_TTL
         });
         self.pace.retain(now, |slot| self.exports.contains_key(slot));
         let waiting = self.exports.iter().filter(|(_, export)| export.wanted.is_some());
@@ -146,69 +141,68 @@ impl Giving {
             self.answer(view, slot, now, effects);
         }
         if let Some(oldest) = self.exports.values().map(|export| export.used_at).min() {
-            effects.wake(oldest + KEPT_FOR);
+            effects.wake(oldest + EXPORT_TTL);
         }
-        self.grant_turns(view, now, effects);
+        self.admit_queued(view, now, effects);
         if is_planted(PlantedBug::DropsBeforeTaken) {
             let moving = view.machine.moving_slots();
             let slots = runs_of(moving.filter_map(|(it, _)| Some((it, view.slots.target_of(it)?))));
-            return self.taken(view, view.slots.epoch(), &slots, now, effects);
+            return self.handle_slots_taken(view, view.slots.epoch(), &slots, now, effects);
         }
-        self.frozen.go_on(view, now, effects);
+        self.frozen.step(view, now, effects);
     }
 
-    /// Handles a request of the new owner's leader for a piece.
-    pub(super) fn pulled(
+    /// Handles a request of the destination group's leader for a chunk.
+    pub(super) fn handle_pull(
         &mut self,
         view: View<'_>,
-        taker: Leg,
-        (slot, arrival, next, room): (Slot, Index, u64, u64),
+        taker: SlotMove,
+        (slot, import_id, next, reserved): (Slot, Index, u64, u64),
         now: Time,
         effects: &mut MoveEffects,
     ) {
         let Some(handover) = handover_of(view, slot) else { return };
         let is_served = view.machine.slot_state(slot) == SlotState::Served;
-        // Nothing is frozen by a map that either side knows to be outdated.
+        // Export a slot that is still served only if both groups are in the same epoch, so no stale map freezes it.
         let agrees =
             if is_served { taker.epoch == handover.epoch } else { taker.epoch >= handover.epoch };
         if taker.group != handover.group || !agrees {
             return;
         }
-        let room = if room == 0 { u64::MAX } else { room };
-        // A late request, for an arrival that has restarted since, must not undo the present
-        // export.
+        let reserved = if reserved == 0 { u64::MAX } else { reserved };
+        // A delayed request from an earlier import attempt must not cancel the current export.
         if self
             .exports
             .get(&slot)
-            .is_some_and(|it| it.arrival < arrival || !it.is_current(view, slot))
+            .is_some_and(|it| it.import_id < import_id || !it.is_current(view, slot))
         {
             self.exports.remove(&slot);
         }
         if is_served && next == 0 && !self.exports.contains_key(&slot) {
-            let free = self.free_places(now);
-            if !self.turns(view).admit(taker.group, slot, free, now) {
+            let free = self.available_exports(now);
+            if !self.current_queue(view).admit(taker.group, slot, free, now) {
                 effects.wake(now + RETRY_AFTER);
                 return effects.send(taker.group, &Message::Queued { epoch: handover.epoch, slot });
             }
         }
         match self.exports.get_mut(&slot) {
-            Some(export) if export.arrival > arrival => return,
+            Some(export) if export.import_id > import_id => return,
             Some(export) => {
                 if export.round.as_ref().is_some_and(|round| round.next.number() == next) {
-                    self.pace.acknowledged(now, slot, taker.group);
+                    self.pace.record_ack(now, slot, taker.group);
                 }
-                (export.wanted, export.room, export.used_at) = (Some(next), room, now);
+                (export.wanted, export.reserved, export.used_at) = (Some(next), reserved, now);
             }
-            None if next > 0 => return Self::say_unknown(view, slot, arrival, effects),
+            None if next > 0 => return Self::send_unknown(view, slot, import_id, effects),
             None => {
                 let export = Export {
-                    taker: taker.group,
-                    arrival,
-                    freeze: None,
+                    destination: taker.group,
+                    import_id,
+                    freeze_index: None,
                     round: None,
                     wanted: Some(next),
-                    room,
-                    needed: None,
+                    reserved,
+                    needed_capacity: None,
                     freeze_asked_at: None,
                     used_at: now,
                     sent_at: now,
@@ -217,7 +211,7 @@ impl Giving {
                 self.exports.insert(slot, export);
             }
         }
-        effects.wake(now + KEPT_FOR);
+        effects.wake(now + EXPORT_TTL);
         self.answer(view, slot, now, effects);
     }
 
@@ -227,29 +221,30 @@ impl Giving {
 
     /// Adds to `costs` the memory held by the exports of slots that are still written to.
     pub(crate) fn measure(&mut self, now: Time, machine: &Machine, costs: &mut Vec<Cost>) {
-        for (&slot, export) in self.exports.iter_mut().filter(|(_, it)| it.freeze.is_none()) {
+        for (&slot, export) in self.exports.iter_mut().filter(|(_, it)| it.freeze_index.is_none()) {
             let Some(round) = &export.round else { continue };
             if !machine.is_suspended() {
-                export.cost = round.before.overwritten_bytes(machine);
+                export.cost = round.previous_cursor.retained_bytes(machine);
             }
             costs.push(Cost {
                 group: machine.group(),
-                holder: Holder::Move(slot),
+                holder: ImageUse::Move(slot),
                 bytes: export.cost,
-                bytes_max: 2 * round.latest.bytes(),
-                is_kept: self.dropped.contains(&slot) && now.since(export.sent_at) < READ_WITHIN,
+                bytes_max: 2 * round.image.bytes(),
+                is_pinned: self.aborted_slots.contains(&slot)
+                    && now.since(export.sent_at) < IDLE_TIMEOUT,
             });
         }
     }
 
     /// Drops an export that holds too much memory.
-    pub(crate) fn drop_costly(&mut self, slot: Slot) {
+    pub(crate) fn drop_export(&mut self, slot: Slot) {
         self.exports.remove(&slot);
-        self.dropped.insert(slot);
+        self.aborted_slots.insert(slot);
     }
 
     /// Proposes to drop frozen slots that their new owner now serves.
-    pub(super) fn taken(
+    pub(super) fn handle_slots_taken(
         &mut self,
         view: View<'_>,
         epoch: u64,
@@ -259,107 +254,109 @@ impl Giving {
     ) {
         for (slot, freeze) in frozen_for(view, epoch, slots) {
             if let Some(export) = self.exports.get(&slot) {
-                self.pace.acknowledged(now, slot, export.taker);
+                self.pace.record_ack(now, slot, export.destination);
             }
-            effects.order(&Order::Drop { epoch, slot, freeze });
+            effects.propose(&Order::Drop { epoch, slot, freeze });
         }
     }
 
     /// Proposes to thaw frozen slots that their new owner has refused for good.
-    pub(super) fn refused(
+    pub(super) fn handle_slots_refused(
         view: View<'_>,
         epoch: u64,
         slots: &[SlotRun],
         effects: &mut MoveEffects,
     ) {
         if view.skips_epochs() && !is_planted(PlantedBug::NeverThaws) {
-            for (slot, freeze) in frozen_for(view, epoch, slots) {
-                effects.order_if(&Order::Thaw { slot, freeze }, true);
+            for (slot, freeze_index) in frozen_for(view, epoch, slots) {
+                effects.propose_with(&Order::Thaw { slot, freeze_index }, true);
             }
         }
     }
 
     fn answer(&mut self, view: View<'_>, slot: Slot, now: Time, effects: &mut MoveEffects) {
         let export = self.exports.get_mut(&slot).expect("the caller has looked");
-        let Leg { group, epoch } = handover_of(view, slot).expect("its export is current");
-        export.freeze = freeze_of(view, slot);
-        let (arrival, is_served) = (export.arrival, export.freeze.is_none());
-        if view.resources.is_hurried {
-            self.pace.hurry(now);
+        let SlotMove { group, epoch } = handover_of(view, slot).expect("its export is current");
+        export.freeze_index = freeze_of(view, slot);
+        let (transfer, is_served) = (export.import_id, export.freeze_index.is_none());
+        if view.resources.has_image_pressure {
+            self.pace.reset_rate_limit(now);
         } else if is_served && let Some(until) = self.pace.blocked_until(now) {
             return effects.wake(until);
         }
         let is_new = export.round.as_ref().is_none_or(|it| export.wanted == Some(it.next.number()));
-        match export.next(view, slot) {
-            Answer::Piece(mut bytes) => {
+        match export.next_response(view, slot) {
+            Answer::Chunk(mut bytes) => {
                 if is_new {
                     export.sent_at = now;
                 }
-                view.machine.stamp_piece(slot, &mut bytes, view.resources.time);
-                self.pace.sent(now, slot, bytes.len() as u64);
-                self.small_pieces.note(bytes.len());
+                view.machine.set_chunk_timestamp(slot, &mut bytes, view.resources.time);
+                self.pace.record_sent(now, slot, bytes.len() as u64);
+                self.small_chunks.record(bytes.len());
                 let bytes = &bytes[..];
-                effects.send(group, &Message::PieceSent { epoch, slot, arrival, bytes });
+                effects.send(group, &Message::PieceSent { epoch, slot, transfer, bytes });
             }
-            Answer::Freeze(bytes) => {
+            Answer::NeedsFreeze(bytes) => {
                 self.pace.reserve(now, slot, bytes.min(view.resources.piece_bytes as u64));
                 let again = export.freeze_asked_at.map(|asked_at| asked_at + RETRY_AFTER);
                 if again.is_none_or(|again| now >= again && !view.in_flight) {
                     export.freeze_asked_at = Some(now);
-                    effects.order(&Order::Freeze { epoch, slot });
+                    effects.propose(&Order::Freeze { epoch, slot });
                 }
                 return effects.wake(now + RETRY_AFTER);
             }
-            Answer::Room(bytes) => {
-                effects.send(group, &Message::RoomWanted { epoch, slot, arrival, bytes });
+            Answer::NeedsCapacity(bytes) => {
+                effects.send(group, &Message::RoomWanted { epoch, slot, transfer, bytes });
             }
             Answer::Nothing => {}
-            Answer::Unknown => {
+            Answer::UnknownRound => {
                 self.exports.remove(&slot);
-                return Self::say_unknown(view, slot, arrival, effects);
+                return Self::send_unknown(view, slot, transfer, effects);
             }
         }
         export.wanted = None;
     }
 
-    /// Tells the new owners whose turn has come.
-    fn grant_turns(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
-        let (epoch, group, free) = (view.slots.epoch(), view.group, self.free_places(now));
-        while let Some((taker, slots)) = self.turns(view).grant(free, now) {
+    /// Sends an offer to each queued destination whose slots can now be exported.
+    fn admit_queued(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+        let (epoch, group, free) = (view.slots.epoch(), view.group, self.available_exports(now));
+        while let Some((taker, slots)) = self.current_queue(view).grant(free, now) {
             let served = slots.into_iter().filter(|&it| view.machine.served_slots().contains(it));
             let slots = runs_of(served.map(|slot| (slot, group)));
             effects.send(taker, &Message::Offer { epoch, group, slots });
         }
-        if self.turns.has_waiting() {
-            // Places also become free as time passes.
+        if self.queue.has_waiting() {
+            // Check again later, because idle exports stop counting against the limit as time passes.
             effects.wake(now + RETRY_AFTER);
         }
     }
 
-    /// The queue of the present epoch. Another epoch may have other owners, and offers its slots anew.
-    fn turns(&mut self, view: View<'_>) -> &mut Turns {
-        if std::mem::replace(&mut self.turns_epoch, view.slots.epoch()) != view.slots.epoch() {
-            self.turns = Turns::default();
+    /// Returns the export queue, cleared if the epoch has changed, since the slots may then have other destinations.
+    fn current_queue(&mut self, view: View<'_>) -> &mut ExportQueue {
+        if std::mem::replace(&mut self.queue_epoch, view.slots.epoch()) != view.slots.epoch() {
+            self.queue = ExportQueue::default();
         }
-        &mut self.turns
+        &mut self.queue
     }
 
-    /// How many more slots may be exported. An owner that is down or has no room must not hold up the others.
-    fn free_places(&self, now: Time) -> usize {
+    /// Returns how many more exports may start. Idle ones do not count, so a failed or full destination blocks no other.
+    fn available_exports(&self, now: Time) -> usize {
         let is_active = |it: &&Export| it.wanted.is_some() || now < it.sent_at + IDLE_AFTER;
         let active = self.exports.values().filter(is_active).count();
-        self.small_pieces.slots_max(EXPORTS_MAX).saturating_sub(active)
+        self.small_chunks.slots_max(EXPORTS_MAX).saturating_sub(active)
     }
 
-    /// Whether `taker` is fetching a slot or waits for its turn, so that it needs no offer of it.
+    /// Whether the destination `taker` is fetching `slot` or is queued for it, so that it needs no offer.
     pub(super) fn is_requested(&self, taker: GroupId, slot: Slot, now: Time) -> bool {
-        self.exports.get(&slot).is_some_and(|it| it.taker == taker && now < it.used_at + IDLE_AFTER)
-            || self.turns.knows(taker, slot, now)
+        self.exports
+            .get(&slot)
+            .is_some_and(|it| it.destination == taker && now < it.used_at + IDLE_AFTER)
+            || self.queue.contains(taker, slot, now)
     }
 
-    fn say_unknown(view: View<'_>, slot: Slot, arrival: Index, effects: &mut MoveEffects) {
-        if let Some(Leg { group, epoch }) = handover_of(view, slot) {
-            effects.send(group, &Message::ArrivalUnknown { epoch, slot, arrival });
+    fn send_unknown(view: View<'_>, slot: Slot, transfer_id: Index, effects: &mut MoveEffects) {
+        if let Some(SlotMove { group, epoch }) = handover_of(view, slot) {
+            effects.send(group, &Message::ArrivalUnknown { epoch, slot, transfer_id });
         }
     }
 }
@@ -367,26 +364,25 @@ impl Giving {
 /// The index that identifies the slot's freeze, if it is frozen.
 fn freeze_of(view: View<'_>, slot: Slot) -> Option<Index> {
     match view.machine.slot_state(slot) {
-        SlotState::Frozen { since } => Some(since),
+        SlotState::Frozen { index } => Some(index),
         _ => None,
     }
 }
 
-/// The taker and the freeze number of a slot that is frozen, or is to be.
-fn handover_of(view: View<'_>, slot: Slot) -> Option<Leg> {
+/// Returns the destination group and freeze epoch of a slot that is frozen or is leaving.
+fn handover_of(view: View<'_>, slot: Slot) -> Option<SlotMove> {
     let leaves = view.slots.leaving().contains(&slot) || freeze_of(view, slot).is_some();
     view.slots.handover_of(slot).filter(|_| leaves)
 }
 
-/// The part of `slots` that was frozen in `epoch` for the groups that the runs name, each slot with
-/// the index of its freeze.
+/// Returns those of `slots` that were frozen in `epoch` for the given destinations, with each freeze's log index.
 fn frozen_for(
     view: View<'_>,
     epoch: u64,
     slots: &[SlotRun],
 ) -> impl Iterator<Item = (Slot, Index)> {
     slots.iter().flat_map(move |run| {
-        let meant = Some(Leg { group: run.group, epoch });
+        let meant = Some(SlotMove { group: run.group, epoch });
         let slots = slots_of(std::slice::from_ref(run));
         let slots = slots.filter(move |&slot| view.slots.handover_of(slot) == meant);
         slots.filter_map(move |slot| Some((slot, freeze_of(view, slot)?)))
@@ -394,89 +390,94 @@ fn frozen_for(
 }
 
 impl Export {
-    /// Whether the slot still goes to this export's taker, and was not thawed.
+    /// Whether the slot is still moving to this export's destination, and was not thawed.
     fn is_current(&self, view: View<'_>, slot: Slot) -> bool {
-        handover_of(view, slot).is_some_and(|leg| leg.group == self.taker)
-            && self.freeze.is_none_or(|freeze| freeze_of(view, slot) == Some(freeze))
+        handover_of(view, slot).is_some_and(|leg| leg.group == self.destination)
+            && self.freeze_index.is_none_or(|freeze| freeze_of(view, slot) == Some(freeze))
     }
 
-    /// Returns the requested piece, or what must happen before it can be sent.
-    fn next(&mut self, view: View<'_>, slot: Slot) -> Answer {
+    /// Returns the requested chunk, or what must happen before it can be sent.
+    fn next_response(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Some(wanted) = self.wanted else { return Answer::Nothing };
-        let Resources { piece_bytes, .. } = view.resources;
+        let MoveResources { piece_bytes, .. } = view.resources;
         if let Some(round) = &mut self.round {
             match wanted {
-                _ if wanted == round.before.number() => {
-                    let again = round.before.clone().next_piece(piece_bytes);
-                    return Answer::Piece(again.expect("it was sent before"));
+                _ if wanted == round.previous_cursor.number() => {
+                    let again = round.previous_cursor.clone().next_piece(piece_bytes);
+                    return Answer::Chunk(again.expect("it was sent before"));
                 }
-                _ if wanted < round.before.number() => return Answer::Nothing,
-                _ if wanted > round.next.number() => return Answer::Unknown,
+                _ if wanted < round.previous_cursor.number() => return Answer::Nothing,
+                _ if wanted > round.next.number() => return Answer::UnknownRound,
                 _ => {}
             }
             if let Some(piece) = round.advance(piece_bytes) {
-                return Answer::Piece(piece);
+                return Answer::Chunk(piece);
             }
         } else if wanted > 0 {
-            return Answer::Unknown;
+            return Answer::UnknownRound;
         }
         self.begin_round(view, slot)
     }
 
-    /// Begins the next round, once all pieces of the last one are sent.
+    /// Begins the next round, once all chunks of the last one are sent.
     fn begin_round(&mut self, view: View<'_>, slot: Slot) -> Answer {
         let Ok(latest) = view.machine.export(slot) else { return Answer::Nothing };
-        let Resources { piece_bytes, .. } = view.resources;
+        let MoveResources { piece_bytes, .. } = view.resources;
         let number = self.round.as_ref().map_or(1, |round| round.number.saturating_add(1));
-        if !latest.is_final()
-            && let Some(first) = self.room_or_freeze(latest.bytes(), number, piece_bytes)
+        if !latest.is_frozen()
+            && let Some(first) = self.prerequisite(latest.bytes(), number, piece_bytes)
         {
             return first;
         }
-        self.needed = None;
+        self.needed_capacity = None;
         let pieces = match &self.round {
-            None => latest.contents(self.arrival),
+            None => latest.contents(self.import_id),
             Some(round) if is_planted(PlantedBug::SkipsLastRound) => {
-                latest.changes_since(&latest, self.arrival, round.next.number())
+                latest.changes_since(&latest, self.import_id, round.next.number())
             }
-            Some(round) => latest.changes_since(&round.latest, self.arrival, round.next.number()),
+            Some(round) => latest.changes_since(&round.image, self.import_id, round.next.number()),
         };
-        let mut round = Round { latest, before: pieces.clone(), next: pieces, bytes: 0, number };
+        let mut round = CopyRound {
+            image: latest,
+            previous_cursor: pieces.clone(),
+            next: pieces,
+            bytes: 0,
+            number,
+        };
         let piece = round.advance(piece_bytes).expect("every round has a piece");
         self.round = Some(round);
-        Answer::Piece(piece)
+        Answer::Chunk(piece)
     }
 
-    /// What must come before round `number` of a slot that is still served and has `size` bytes:
-    /// more room at the new owner, or the freeze. `None` if the round may begin.
-    fn room_or_freeze(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Answer> {
-        // A round is taken to be as long as the one before.
+    /// Returns the prerequisite for copy round `number` of a served slot of `size` bytes: more capacity at the
+    /// destination, or the freeze. `None` if the round may start.
+    fn prerequisite(&mut self, size: u64, number: u32, piece_bytes: usize) -> Option<Answer> {
+        // Assume that this copy round will be as large as the previous one.
         let (arrived, length) =
-            self.round.as_ref().map_or((0, size), |round| (round.latest.bytes(), round.bytes));
-        let is_last = length <= piece_bytes as u64 || number > ROUNDS_MAX;
-        // The room that was asked for will do: a slot that keeps growing would always need a little
-        // more.
-        if let Some(met) = self.needed.filter(|needed| needed.bytes <= self.room) {
-            return (met.is_to_freeze && is_last).then_some(Answer::Freeze(length));
+            self.round.as_ref().map_or((0, size), |round| (round.image.bytes(), round.bytes));
+        let is_last = length <= piece_bytes as u64 || number > COPY_ROUNDS_MAX;
+        // Accept the capacity requested earlier, because a slot that keeps growing would always need a little more.
+        if let Some(met) = self.needed_capacity.filter(|needed| needed.bytes <= self.reserved) {
+            return (met.freezes_slot && is_last).then_some(Answer::NeedsFreeze(length));
         }
-        // Without room for a long last round the rounds go on: a later one may be short.
-        let is_to_freeze = is_last && (self.needed.is_none() || length <= FIRST_MAX);
+        // If the destination cannot hold a large final round, keep copying, because a later round may be smaller.
+        let freezes_slot = is_last && (self.needed_capacity.is_none() || length <= INITIAL_MAX);
         let growth = size.saturating_sub(arrived);
-        let bytes = if is_to_freeze { growth.max(length) } else { growth };
-        if bytes > self.room {
-            self.needed = Some(RoomNeeded { bytes, is_to_freeze });
-            return Some(Answer::Room(bytes));
+        let bytes = if freezes_slot { growth.max(length) } else { growth };
+        if bytes > self.reserved {
+            self.needed_capacity = Some(CapacityNeeded { bytes, freezes_slot });
+            return Some(Answer::NeedsCapacity(bytes));
         }
-        is_to_freeze.then_some(Answer::Freeze(length))
+        freezes_slot.then_some(Answer::NeedsFreeze(length))
     }
 }
 
-impl Round {
-    /// The next piece, if there is one.
+impl CopyRound {
+    /// The next chunk, if there is one.
     fn advance(&mut self, piece_bytes: usize) -> Option<Vec<u8>> {
         let before = self.next.clone();
         let piece = self.next.next_piece(piece_bytes)?;
-        self.before = before;
+        self.previous_cursor = before;
         self.bytes += piece.len() as u64;
         Some(piece)
     }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! While a group is halted none of its slots changes its state, so what it reports stays true. Its
-//! leader reports until it is settled: no halt is forgotten, whoever leads group 0. A `Settle`
+//! leader reports until it is settled: no halt is forgotten, whoever leads group 0. A `MarkConverged`
 //! names the halt that was reported, and so has no effect once another reconciliation has relied on
 //! the group.
 
@@ -16,18 +16,17 @@ use sunstar_base::{GroupId, Index};
 
 use super::legs::{StateError, array};
 
-/// The format number that begins a halted group's annex, and the bytes before its list of abandoned
-/// groups.
+/// The format number that starts a halted group's encoded slot state, and the size of its header.
 const FORMAT: u32 = 3;
 const HEADER_BYTES: usize = 25;
 
-/// A group's halt, during which none of its slots changes its state. Replicated.
+/// The replicated record that a group's slot moves are halted, so that no slot changes its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Halt {
     /// The last round of reconciliation that asked for the halt; 0 before the first.
     pub round: u64,
     /// The index of the entry that ordered the halt, which identifies it.
-    pub since: Index,
+    pub index: Index,
     /// Whether the group may have lost entries. Its slots may then belong to other groups, so it
     /// serves none.
     pub is_recovered: bool,
@@ -40,13 +39,13 @@ impl Halt {
         let count = u32::try_from(self.abandoned.len()).expect("an order names few groups");
         out.extend_from_slice(&FORMAT.to_le_bytes());
         out.extend_from_slice(&self.round.to_le_bytes());
-        out.extend_from_slice(&self.since.0.to_le_bytes());
+        out.extend_from_slice(&self.index.0.to_le_bytes());
         out.push(self.is_recovered.into());
         out.extend_from_slice(&count.to_le_bytes());
         out.extend(self.abandoned.iter().flat_map(|group| group.0.to_le_bytes()));
     }
 
-    /// Splits an annex into the halt that it begins with, if any, and the rest.
+    /// Splits a group's encoded slot state into its leading halt record, if any, and the rest.
     pub(super) fn decode(annex: &[u8]) -> Result<(Option<Self>, &[u8]), StateError> {
         if !annex.starts_with(&FORMAT.to_le_bytes()) {
             return Ok((None, annex));
@@ -58,7 +57,7 @@ impl Halt {
         let group = |at| GroupId(u32::from_le_bytes(array(groups, at * 4)));
         let halt = Self {
             round: u64::from_le_bytes(array(header, 4)),
-            since: Index(u64::from_le_bytes(array(header, 12))),
+            index: Index(u64::from_le_bytes(array(header, 12))),
             is_recovered: header[20] != 0,
             abandoned: (0..count).map(group).collect(),
         };

@@ -1,44 +1,44 @@
-//! Slots, each with another group and an epoch: where they come from or go to, and since when.
+//! A compact map from slots to the source or destination group of their move, and its epoch.
 
 use sunstar_base::{GroupId, SLOT_COUNT, Slot};
 use sunstar_wire::map::SlotRun;
 
 /// The group that a slot comes from or goes to, and the epoch of that move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Leg {
+pub(super) struct SlotMove {
     pub group: GroupId,
     pub epoch: u64,
 }
 
-/// A [`Leg`] for each of some slots, in ascending runs.
+/// A map from slots to their [`SlotMove`], stored as ascending slot ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Legs(Vec<(SlotRun, u64)>);
+pub(super) struct Moves(Vec<(SlotRun, u64)>);
 
-impl Legs {
-    /// Builds the legs from ascending runs that all have the same `epoch`.
-    pub(super) fn of_runs(runs: &[SlotRun], epoch: u64) -> Self {
+impl Moves {
+    /// Builds the map from ascending slot ranges that all have the same `epoch`.
+    pub(super) fn from_runs(runs: &[SlotRun], epoch: u64) -> Self {
         Self(runs.iter().map(|&run| (run, epoch)).collect())
     }
 
-    pub(super) fn get(&self, slot: Slot) -> Option<Leg> {
+    pub(super) fn get(&self, slot: Slot) -> Option<SlotMove> {
         let number = slot.number();
         let &(run, epoch) = self.0.get(self.0.partition_point(|(run, _)| run.last < number))?;
-        (run.first <= number).then_some(Leg { group: run.group, epoch })
+        (run.first <= number).then_some(SlotMove { group: run.group, epoch })
     }
 
-    /// Each slot with its leg, ascending.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, Leg)> {
+    /// Iterates over the slots and their moves, in ascending order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, SlotMove)> {
         self.0.iter().flat_map(|&(SlotRun { first, last, group }, epoch)| {
-            (first..=last).filter_map(Slot::new).map(move |slot| (slot, Leg { group, epoch }))
+            (first..=last).filter_map(Slot::new).map(move |slot| (slot, SlotMove { group, epoch }))
         })
     }
 
-    /// How many runs there are.
+    /// Returns the number of slot ranges.
     pub(super) fn count(&self) -> u32 {
         u32::try_from(self.0.len()).expect("runs of distinct slots")
     }
 
-    /// Bytes of one run, with its epoch or without.
+    /// Returns the encoded size of one slot range, with or without its epoch.
     pub(super) const fn run_bytes(with_epochs: bool) -> usize {
         if with_epochs { 16 } else { 8 }
     }
@@ -54,7 +54,7 @@ impl Legs {
         }
     }
 
-    /// Decodes whole runs. `epoch`: the epoch of all runs, if they were written without one.
+    /// Decodes slot ranges. `epoch` is their common epoch, if they were encoded without one.
     pub(super) fn decode(bytes: &[u8], epoch: Option<u64>) -> Result<Self, StateError> {
         let mut free_from = 0;
         let run = |bytes: &[u8]| {
@@ -73,10 +73,10 @@ impl Legs {
 }
 
 /// Collects slots into runs. The slots must ascend.
-impl FromIterator<(Slot, Leg)> for Legs {
-    fn from_iter<I: IntoIterator<Item = (Slot, Leg)>>(slots: I) -> Self {
+impl FromIterator<(Slot, SlotMove)> for Moves {
+    fn from_iter<I: IntoIterator<Item = (Slot, SlotMove)>>(slots: I) -> Self {
         let mut runs: Vec<(SlotRun, u64)> = Vec::new();
-        for (slot, Leg { group, epoch }) in slots {
+        for (slot, SlotMove { group, epoch }) in slots {
             let number = slot.number();
             assert!(runs.last().is_none_or(|(run, _)| run.last < number), "{slot} out of order");
             match runs.last_mut() {
@@ -95,13 +95,13 @@ pub(super) fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     *bytes[at..].first_chunk().expect("within what was split off")
 }
 
-/// Why a group's annex cannot be decoded.
+/// An error in decoding a group's stored slot state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StateError {
-    /// The annex is shorter or longer than its header says.
+    /// The encoded state is shorter or longer than its header says.
     #[error("the annex of a group has {0} bytes, which is not what it says of itself")]
     Length(usize),
-    /// The annex has a format that this program does not know.
+    /// The encoded state has a format that this program does not know.
     #[error("the annex of a group has format {0}; this version reads formats up to 3")]
     Format(u32),
     /// A run of slots is invalid, or does not come after the one before it.

@@ -1,4 +1,4 @@
-//! A group's slots: what its log says of them (`state`, `orders`), and what its leader decides.
+//! A group's slot migration: its replicated state (`state`, `orders`), and its leader's decisions.
 //!
 //! Decisions (`deciding`) read a `view` and return `effects`, which `movement::turn` carries out.
 
@@ -24,46 +24,46 @@ pub(crate) mod view;
 use sunstar_base::collections::VecMap;
 use sunstar_base::{NodeId, Term, Time};
 
-use self::gaining::Gaining;
-use self::giving::Giving;
+use self::gaining::SlotImporter;
+use self::giving::SlotExporter;
 use self::halt_reporter::HaltReporter;
-use self::offers::Offers;
-use self::report::Report;
+use self::offers::SlotOffers;
+use self::report::ProgressReporter;
 
 /// A leader's state of moving its group's slots. It ends with the leadership.
 #[derive(Default)]
-pub(crate) struct Moves {
+pub(crate) struct MigrationState {
     /// The last term in which this replica, as leader, began to report its group's progress.
-    pub reported_in: Term,
+    pub reported_term: Term,
     /// The term that this state belongs to; `None` while there is nothing to move.
     pub term: Option<Term>,
-    /// `GroupState::changes` at the last decision.
-    pub seen: u64,
-    /// When to decide again: the replica's entry in `Movement::due`.
-    pub due: Option<Time>,
-    pub gaining: Gaining,
-    pub giving: Giving,
-    offers: Offers,
+    /// `GroupState::change_count` at the last decision.
+    pub seen_changes: u64,
+    /// When to run the next migration step: the replica's entry in `SlotMigration::timers`.
+    pub next_step_at: Option<Time>,
+    pub importer: SlotImporter,
+    pub exporter: SlotExporter,
+    offers: SlotOffers,
     halt_reporter: HaltReporter,
-    /// Members whose disks are full, and when they said so first and last.
-    pub full: VecMap<NodeId, (Time, Time)>,
+    /// The members whose disks are full, with the times of their first and last reports.
+    pub full_disks: VecMap<NodeId, (Time, Time)>,
     /// The group's epoch when the leader last tried to begin a later one, when it tries again,
     /// and how often it has tried.
-    advanced: Option<(u64, Time, u32)>,
-    pub report: Report,
+    epoch_attempt: Option<(u64, Time, u32)>,
+    pub report: ProgressReporter,
 }
 
-impl Moves {
+impl MigrationState {
     /// Forgets the moves in flight, because nothing is left to move or the replica's state was
     /// replaced.
-    pub(crate) fn forget(&mut self) {
-        let Self { due, reported_in, full, .. } = std::mem::take(self);
-        *self = Self { reported_in, due, full, ..Self::default() };
+    pub(crate) fn reset(&mut self) {
+        let Self { next_step_at, reported_term, full_disks, .. } = std::mem::take(self);
+        *self = Self { reported_term, next_step_at, full_disks, ..Self::default() };
     }
 
     /// Forgets the moves of the last term, because the replica leads in a new one.
     pub(crate) fn begin_term(&mut self, term: Option<Term>) {
-        let Self { reported_in, due, report, full, .. } = std::mem::take(self);
-        *self = Self { reported_in, term, due, full, report, ..Self::default() };
+        let Self { reported_term, next_step_at, report, full_disks, .. } = std::mem::take(self);
+        *self = Self { reported_term, term, next_step_at, full_disks, report, ..Self::default() };
     }
 }

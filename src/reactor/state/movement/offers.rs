@@ -1,4 +1,4 @@
-//! A group's leader follows the newest map: it has its log adopt it, and offers others what that map gives them.
+//! A group's leader proposes to adopt the newest map, and offers each outgoing slot to its new owner.
 //!
 //! A new owner guesses from the map's latest handovers which group has a slot, and is right unless
 //! some group skipped epochs. Only the group that has the slot knows for sure. So it offers the
@@ -12,36 +12,36 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::effects::MoveEffects;
-use super::giving::Giving;
+use super::giving::SlotExporter;
 use super::pull::RETRY_AFTER;
-use super::state::{NOBODY, runs_of, slots_of};
+use super::state::{NO_GROUP, runs_of, slots_of};
 use super::view::View;
 use crate::planted::{PlantedBug, is_planted};
 
-/// The pauses between two rounds of offers.
-const PAUSES: Backoff = Backoff::from_millis(100, 800);
+/// The backoff between rounds of offering slots to their new owners.
+const OFFER_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
-/// A pause is at least this long for each owner that the round has gone to.
-const PAUSE_PER_OWNER: Micros = Micros::from_millis(5);
+/// The minimum pause after a round of slot offers, per destination group in that round.
+const PAUSE_PER_DESTINATION: Micros = Micros::from_millis(5);
 
 /// The schedule on which a leader offers slots to their new owners.
 #[derive(Debug, Default)]
-pub(super) struct Offers {
-    /// The epoch of the map that the offers go by.
+pub(super) struct SlotOffers {
+    /// The epoch of the map on which the offers are based.
     epoch: u64,
-    /// How many offers were made for that map.
-    count: u32,
+    /// The number of offer rounds sent for `epoch`.
+    rounds_sent: u32,
     /// When the next offer is due.
     next_at: Time,
 }
 
-impl Offers {
-    /// Tells the owners by `map` which of their slots are served here, unless they have requested those.
-    pub(super) fn go_on(
+impl SlotOffers {
+    /// Offers each slot that is served here to its new owner in `map`, unless that group has already requested it.
+    pub(super) fn step(
         &mut self,
         view: View<'_>,
         map: &ShardMap,
-        giving: &Giving,
+        giving: &SlotExporter,
         now: Time,
         effects: &mut MoveEffects,
     ) {
@@ -50,10 +50,10 @@ impl Offers {
             return;
         }
         if self.epoch != map.epoch {
-            // The new owners have to adopt the map first.
+            // Delay the first offer, because the destination groups must adopt the map first.
             let soon = now + RETRY_AFTER;
             let next_at = if self.epoch == 0 { soon } else { self.next_at.min(soon) };
-            *self = Self { epoch: map.epoch, count: 0, next_at };
+            *self = Self { epoch: map.epoch, rounds_sent: 0, next_at };
         }
         if now >= self.next_at {
             let mut by_owner: VecMap<GroupId, Vec<(Slot, GroupId)>> = VecMap::new();
@@ -67,45 +67,43 @@ impl Offers {
                     by_owner.entry(owner).or_default().push((slot, view.group));
                 }
             }
-            let least = Micros(PAUSE_PER_OWNER.0 * by_owner.len() as u64);
+            let least = Micros(PAUSE_PER_DESTINATION.0 * by_owner.len() as u64);
             for (owner, slots) in by_owner {
                 let (epoch, group, slots) = (map.epoch, view.group, runs_of(slots));
                 effects.send_or_resend(
                     owner,
                     &Message::Offer { epoch, group, slots },
-                    self.count > 0 && !heard.contains(&owner),
+                    self.rounds_sent > 0 && !heard.contains(&owner),
                 );
             }
-            self.next_at = now + PAUSES.after(self.count).max(least);
-            self.count = self.count.saturating_add(1);
+            self.next_at = now + OFFER_BACKOFF.after(self.rounds_sent).max(least);
+            self.rounds_sent = self.rounds_sent.saturating_add(1);
         }
         effects.wake(self.next_at);
     }
 }
 
 impl View<'_> {
-    /// The order by which the group adopts `map`, skipping any epochs between; `None` if the map
-    /// does not list the group.
+    /// Returns the control command that adopts `map`, skipping any epochs between; `None` if the map omits the group.
     ///
-    /// The order stays valid whichever orders are applied before it: within an epoch a group gets
-    /// no slot that it does not await.
-    pub(super) fn adoption(self, map: &ShardMap) -> Option<Order<'static>> {
-        let born = map.group(self.group)?.born;
+    /// The command stays valid whatever is applied before it: within an epoch a group gets no slot that it does not await.
+    pub(super) fn adopt_map_command(self, map: &ShardMap) -> Option<Order<'static>> {
+        let created = map.group(self.group)?.born;
         let mut here = self.machine.served_slots().clone();
         self.machine.moving_slots().for_each(|(slot, _)| here.insert(slot));
         let source = |slot| {
-            let former = || map.owner_before(slot, self.group).unwrap_or(NOBODY);
-            (slot, if here.contains(slot) { NOBODY } else { former() })
+            let former = || map.owner_before(slot, self.group).unwrap_or(NO_GROUP);
+            (slot, if here.contains(slot) { NO_GROUP } else { former() })
         };
-        let owned = runs_of(map.owned(self.group).iter().map(source));
+        let owned = runs_of(map.owned_slots(self.group).iter().map(source));
         let owners = here.iter().map(|slot| (slot, map.group_of(slot)));
         let lost = runs_of(owners.filter(|&(_, owner)| owner != self.group));
-        Some(Order::Adopt { epoch: map.epoch, born, owned, lost })
+        Some(Order::Adopt { epoch: map.epoch, created, owned, lost })
     }
 
     /// Proposes to record that `holder` has `slots` for this group by the map of `epoch`, where the
     /// state expects another source.
-    pub(super) fn expect(
+    pub(super) fn propose_source(
         self,
         holder: GroupId,
         epoch: u64,
@@ -113,13 +111,13 @@ impl View<'_> {
         effects: &mut MoveEffects,
     ) {
         let is_news = |slot: &Slot| {
-            self.slots.awaits_since(*slot).is_some_and(|since| since <= epoch)
+            self.slots.awaited_since_epoch(*slot).is_some_and(|since| since <= epoch)
                 && self.slots.source_of(*slot) != Some(holder)
         };
         let slots = runs_of(slots_of(slots).filter(is_news).map(|slot| (slot, holder)));
         if !slots.is_empty() && self.skips_epochs() {
-            // Logged even on a full disk, because clients are redirected by it.
-            effects.order_if(&Order::Expect { slots }, true);
+            // Log the new source even on a full disk, because client redirects depend on it.
+            effects.propose_with(&Order::Expect { slots }, true);
         }
     }
 }

@@ -1,52 +1,52 @@
-//! What orders in a group's log do to its state.
+//! Applies orders, the control commands in a group's log, to the group's state.
 //!
 //! An order has the same effect on every replica, whenever it is applied. One that does not fit the
 //! state changes nothing, and must not: a leader repeats orders that it cannot know to be applied,
 //! and a deposed leader's order may have become wrong.
 
 use sunstar_base::{ClusterVersion, GroupId, Slot, SlotSet};
-use sunstar_kv::{Machine, PiecePlace, SlotError, SlotState};
+use sunstar_kv::{Machine, PieceAddress, SlotError, SlotState};
 use sunstar_placement::{Losses, META, ShardMap};
 use sunstar_wire::WireError;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::map::SlotRun;
-use sunstar_wire::movement::{Award, Order, parse_order};
+use sunstar_wire::movement::{Order, SlotAssignment, parse_order};
 
 use super::halt::Halt;
-use super::legs::Legs;
-use super::state::{GroupState, NOBODY, slots_of};
+use super::legs::Moves;
+use super::state::{GroupState, NO_GROUP, slots_of};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::master::MasterState;
 
 /// The replicated state that the entries of a group's log change.
-pub(crate) struct Hosted<'a> {
+pub(crate) struct ApplyTarget<'a> {
     /// The group whose state this is.
     pub group: GroupId,
     /// Keys, sessions, and the states of slots.
     pub machine: &'a mut Machine,
-    /// The group's epoch and moving slots. The machine's annex holds the same, encoded.
+    /// The group's epoch and moving slots. `machine` stores an encoded copy.
     pub slots: &'a mut GroupState,
-    /// The shard master, in group 0. The machine's annex holds the same, encoded.
+    /// The shard master, in group 0. `machine` stores an encoded copy.
     pub shard_master: &'a mut MasterState,
     /// The newest map known here. Only for redirects: the state must not depend on it.
     pub map: &'a ShardMap,
 }
 
-/// Why an order changes nothing.
+/// The reason why a control command is ignored.
 #[derive(Debug, thiserror::Error)]
-enum Unfit {
+enum ControlError {
     #[error("it is for epoch {ordered}, but the group is in epoch {present}")]
-    OtherEpoch { ordered: u64, present: u64 },
+    EpochMismatch { ordered: u64, present: u64 },
     #[error("epoch {0} has more to do")]
-    Pending(u64),
+    EpochUnfinished(u64),
     #[error("slot {0} does not change hands in this epoch")]
     NotMoving(Slot),
     #[error("the group is halted")]
     Halted,
     #[error("it is meant for another halt")]
-    OtherHalt,
+    HaltMismatch,
     #[error("it is said already")]
-    Known,
+    AlreadyApplied,
     #[error("it is of a kind not known here, or not for this group")]
     Unknown,
     #[error(transparent)]
@@ -55,113 +55,114 @@ enum Unfit {
     Wire(#[from] WireError),
 }
 
-impl Hosted<'_> {
-    pub(crate) const fn reborrow(&mut self) -> Hosted<'_> {
+impl ApplyTarget<'_> {
+    pub(crate) const fn reborrow(&mut self) -> ApplyTarget<'_> {
         let Self { group, machine, slots, shard_master, map } = self;
-        Hosted { group: *group, machine, slots, shard_master, map }
+        ApplyTarget { group: *group, machine, slots, shard_master, map }
     }
 
-    /// Applies an order, unless it does not fit the state.
-    pub(crate) fn obey(&mut self, frame: &Frame<'_>) {
-        let order = parse_order(frame).map_err(Unfit::from);
-        let order = order.and_then(|order| order.ok_or(Unfit::Unknown));
+    /// Parses and applies a control command, or ignores it if it does not fit the state.
+    pub(crate) fn apply_control_frame(&mut self, frame: &Frame<'_>) {
+        let order = parse_order(frame).map_err(ControlError::from);
+        let order = order.and_then(|order| order.ok_or(ControlError::Unknown));
         if let Err(error) = order.and_then(|order| self.apply(order)) {
             let (group, index) = (self.group, self.machine.applied().0);
             tracing::debug!(%group, %index, %error, "an order in the log changes nothing");
         }
     }
 
-    fn apply(&mut self, order: Order<'_>) -> Result<(), Unfit> {
+    fn apply(&mut self, order: Order<'_>) -> Result<(), ControlError> {
         match order {
             Order::Recovered { .. }
             | Order::Halt { .. }
             | Order::Settle(_)
             | Order::Reconcile { .. } => self.apply_reconciliation(order),
-            _ if self.slots.halt().is_some() && moves_slots(&order) => Err(Unfit::Halted),
+            _ if self.slots.halt().is_some() && moves_slots(&order) => Err(ControlError::Halted),
             Order::BeginEpoch { epoch, gained, lost } => self.begin_epoch(epoch, &gained, &lost),
             Order::Adopt { .. } | Order::Expect { .. } | Order::Thaw { .. }
                 if !self.machine.rules().skips_epochs() || self.group == META =>
             {
-                Err(Unfit::Unknown)
+                Err(ControlError::Unknown)
             }
-            Order::Adopt { epoch, born, owned, lost } => self.adopt((epoch, born), &owned, &lost),
+            Order::Adopt { epoch, created, owned, lost } => {
+                self.adopt_epoch((epoch, created), &owned, &lost)
+            }
             Order::Expect { slots } => {
-                self.slots.expect(&slots);
-                self.write_annex();
+                self.slots.update_sources(&slots);
+                self.store_slot_state();
                 Ok(())
             }
-            Order::Thaw { slot, freeze } => {
+            Order::Thaw { slot, freeze_index: freeze } => {
                 self.machine.thaw_slot(slot, freeze)?;
                 self.slots.thaw(slot);
-                self.slots.look_at(slot, self.machine);
-                self.write_annex();
+                self.slots.refresh_slot(slot, self.machine);
+                self.store_slot_state();
                 Ok(())
             }
             Order::Piece { epoch, bytes } => {
-                let slot = PiecePlace::of(bytes).map_err(SlotError::from)?.slot;
-                if !self.slots.accepts(slot, epoch) {
-                    return Err(Unfit::NotMoving(slot));
+                let slot = PieceAddress::parse(bytes).map_err(SlotError::from)?.slot;
+                if !self.slots.accepts_chunks(slot, epoch) {
+                    return Err(ControlError::NotMoving(slot));
                 }
-                self.machine.take_piece(bytes)?;
-                // The set of arriving slots is unchanged, but the leader must ask for the next
-                // piece.
-                self.slots.touch();
+                self.machine.import_chunk(bytes)?;
+                // The set of arriving slots is unchanged, but the leader must ask for the next chunk.
+                self.slots.mark_changed();
                 Ok(())
             }
-            Order::Serve { epoch, slot, arrival } => {
+            Order::Serve { epoch, slot, transfer: arrival } => {
                 self.check_epoch(epoch)?;
                 self.machine.serve_slot(slot, arrival)?;
-                self.slots.look_at(slot, self.machine);
+                self.slots.refresh_slot(slot, self.machine);
                 Ok(())
             }
-            Order::RestartArrival { epoch, slot, arrival } => {
+            Order::RestartArrival { epoch, slot, transfer_id: arrival } => {
                 self.check_epoch(epoch)?;
-                self.machine.restart_arrival(slot, arrival)?;
-                self.slots.look_at(slot, self.machine);
+                self.machine.restart_import(slot, arrival)?;
+                self.slots.refresh_slot(slot, self.machine);
                 Ok(())
             }
             Order::Freeze { epoch, slot } => {
-                self.check_lost(epoch, slot)?;
+                self.check_leaving(epoch, slot)?;
                 self.machine.freeze_slot(slot)?;
-                self.slots.look_at(slot, self.machine);
+                self.slots.refresh_slot(slot, self.machine);
                 Ok(())
             }
             Order::Drop { epoch, slot, freeze } => {
                 self.check_epoch(epoch)?;
-                self.slots.handover_of(slot).ok_or(Unfit::NotMoving(slot))?;
+                self.slots.handover_of(slot).ok_or(ControlError::NotMoving(slot))?;
                 self.machine.drop_slot(slot, freeze)?;
-                // The slot may be on its way back already.
+                // A later map may already have assigned the slot back to this group.
                 if self.slots.arriving().contains(&slot) {
-                    self.machine.begin_arrival(slot)?;
+                    self.machine.begin_import(slot)?;
                 }
-                self.slots.look_at(slot, self.machine);
+                self.slots.refresh_slot(slot, self.machine);
                 Ok(())
             }
             Order::MembersSettled { epoch } => {
-                if !self.slots.settle_members(epoch) {
-                    return Err(Unfit::Known);
+                if !self.slots.set_members_epoch(epoch) {
+                    return Err(ControlError::AlreadyApplied);
                 }
-                self.write_annex();
+                self.store_slot_state();
                 Ok(())
             }
             Order::Govern { command } if self.group == META => {
-                self.shard_master.obey(self.machine, command);
+                self.shard_master.apply_command(self.machine, command);
                 Ok(())
             }
             Order::SetUsers { version, table } => {
                 self.shard_master.set_users(self.machine, version, table);
                 Ok(())
             }
-            Order::FoundMaster { map, balances } if self.group == META => {
-                self.shard_master.found(self.machine, map, balances);
+            Order::FoundMaster { map, auto_rebalance } if self.group == META => {
+                self.shard_master.bootstrap(self.machine, map, auto_rebalance);
                 Ok(())
             }
-            Order::Raise { epoch, version } => self.raise(epoch, version),
-            Order::SetDate { ahead } => {
-                if self.machine.set_date(ahead) {
+            Order::Raise { epoch, version } => self.raise_version(epoch, version),
+            Order::SetDate { offset_micros } => {
+                if self.machine.set_wall_clock_offset(offset_micros) {
                     Ok(())
                 } else {
-                    Err(Unfit::Unknown)
+                    Err(ControlError::Unknown)
                 }
             }
             Order::Evict { victims } if self.machine.rules().evicts_keys() => {
@@ -172,68 +173,68 @@ impl Hosted<'_> {
             Order::Govern { .. }
             | Order::FoundMaster { .. }
             | Order::Evict { .. }
-            | Order::AddLane { .. } => Err(Unfit::Unknown),
+            | Order::AddLane { .. } => Err(ControlError::Unknown),
         }
     }
 
-    fn apply_reconciliation(&mut self, order: Order<'_>) -> Result<(), Unfit> {
-        let (since, is_meta) = (self.machine.applied().0, self.group == META);
+    fn apply_reconciliation(&mut self, order: Order<'_>) -> Result<(), ControlError> {
+        let (index, is_meta) = (self.machine.applied().0, self.group == META);
         let is_known = self.machine.rules().reconciles();
         match order {
             Order::Recovered { .. } if is_planted(PlantedBug::RecoveryKeepsOwners) => {}
-            Order::Recovered { abandoned } if !is_known => {
-                self.slots.set_early_recovery(Some(abandoned));
+            Order::Recovered { lost_groups: abandoned } if !is_known => {
+                self.slots.set_legacy_recovery(Some(abandoned));
             }
-            _ if !is_known => return Err(Unfit::Unknown),
-            Order::Recovered { abandoned } => {
-                self.slots.set_early_recovery(None);
+            _ if !is_known => return Err(ControlError::Unknown),
+            Order::Recovered { lost_groups: abandoned } => {
+                self.slots.set_legacy_recovery(None);
                 if is_meta {
                     self.shard_master.recover(self.machine, abandoned);
                 } else {
-                    self.slots.set_halt(Halt { round: 0, since, is_recovered: true, abandoned });
-                    self.write_annex();
+                    self.slots.set_halt(Halt { round: 0, index, is_recovered: true, abandoned });
+                    self.store_slot_state();
                 }
             }
             Order::Halt { round } if !is_meta => {
                 let before = self.slots.halt().cloned().unwrap_or_default();
                 if before.round == round {
-                    return Err(Unfit::Known);
+                    return Err(ControlError::AlreadyApplied);
                 }
-                self.slots.set_halt(Halt { round, since, ..before });
-                self.write_annex();
+                self.slots.set_halt(Halt { round, index, ..before });
+                self.store_slot_state();
             }
-            Order::Settle(award) => self.settle(&award)?,
-            Order::Reconcile { epoch, map, abandoned, doubted, emptied, torn } if is_meta => {
+            Order::Settle(award) => self.end_halt(&award)?,
+            Order::Reconcile { epoch, map, lost: abandoned, suspect, emptied, torn } if is_meta => {
                 let ranges = |runs: Vec<SlotRun>| {
                     runs.into_iter().map(|run| (run.first, run.last, run.group)).collect()
                 };
                 let losses = Losses {
-                    doubted: ranges(doubted),
+                    maybe_stale: ranges(suspect),
                     emptied: ranges(emptied),
-                    torn: ranges(torn),
+                    partly_applied: ranges(torn),
                 };
                 self.shard_master.reconcile(self.machine, map, epoch, &abandoned, losses);
             }
-            _ => return Err(Unfit::Unknown),
+            _ => return Err(ControlError::Unknown),
         }
         Ok(())
     }
 
-    /// Ends a halt: the group serves the slots that it was awarded, and discards all others.
-    fn settle(&mut self, award: &Award) -> Result<(), Unfit> {
+    /// Ends a halt: the group serves the slots that the reconciliation assigned to it, and discards all others.
+    fn end_halt(&mut self, award: &SlotAssignment) -> Result<(), ControlError> {
         if !self.slots.is_halted_for(award) {
-            return Err(Unfit::OtherHalt);
+            return Err(ControlError::HaltMismatch);
         }
         let kept: SlotSet = slots_of(&award.slots).collect();
         for slot in Slot::all() {
             if kept.contains(slot) {
-                self.machine.keep_slot(slot);
+                self.machine.force_serve_slot(slot);
             } else {
                 self.machine.discard_slot(slot);
             }
         }
-        self.slots.settle(award.epoch);
-        self.write_annex();
+        self.slots.reset_to_epoch(award.epoch);
+        self.store_slot_state();
         Ok(())
     }
 
@@ -243,110 +244,109 @@ impl Hosted<'_> {
         epoch: u64,
         gained: &[SlotRun],
         lost: &[SlotRun],
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), ControlError> {
         let present = self.slots.epoch();
-        if !self.slots.goes_on_to(epoch) || self.group == META {
-            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+        if !self.slots.may_begin_epoch(epoch) || self.group == META {
+            return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
         if !self.slots.is_done() {
-            return Err(Unfit::Pending(present));
+            return Err(ControlError::EpochUnfinished(present));
         }
-        self.check_all(gained, SlotState::Absent)?;
-        self.check_all(lost, SlotState::Served)?;
+        self.check_slot_states(gained, SlotState::Absent)?;
+        self.check_slot_states(lost, SlotState::Served)?;
         for run in gained {
             for slot in slots_of(std::slice::from_ref(run)) {
-                let begun = if run.group == NOBODY {
+                let begun = if run.group == NO_GROUP {
                     self.machine.create_slot(slot)
                 } else {
-                    self.machine.begin_arrival(slot).map(|_| ())
+                    self.machine.begin_import(slot).map(|_| ())
                 };
                 begun.expect("it is absent: looked at above");
             }
         }
-        self.slots.begin(epoch, gained, lost);
-        self.slots.look_at_all(self.machine);
-        self.write_annex();
+        self.slots.begin_epoch(epoch, gained, lost);
+        self.slots.refresh_all_slots(self.machine);
+        self.store_slot_state();
         Ok(())
     }
 
-    /// Adopts a later epoch, wholly or not at all. An arrival that the map no longer wants ends
-    /// here, which refuses its freeze.
-    fn adopt(
+    /// Atomically skips to a later epoch. Cancels the imports that the new map drops, and refuses their handovers.
+    fn adopt_epoch(
         &mut self,
         (epoch, born): (u64, u64),
         owned: &[SlotRun],
         lost: &[SlotRun],
-    ) -> Result<(), Unfit> {
+    ) -> Result<(), ControlError> {
         let present = self.slots.epoch();
         if epoch <= present {
-            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+            return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
-        let (owned, lost) = (Legs::of_runs(owned, epoch), Legs::of_runs(lost, epoch));
+        let (owned, lost) = (Moves::from_runs(owned, epoch), Moves::from_runs(lost, epoch));
         let moving: Vec<(Slot, SlotState)> = self.machine.moving_slots().collect();
         let is_open = |slot: &Slot| owned.get(*slot).is_some() == lost.get(*slot).is_some();
         let here = self.machine.served_slots().iter().chain(moving.iter().map(|(slot, _)| *slot));
         if let Some(slot) = here.into_iter().find(is_open) {
-            return Err(Unfit::NotMoving(slot));
+            return Err(ControlError::NotMoving(slot));
         }
         for (slot, state) in moving {
             if let (SlotState::Arriving(arrival), None) = (state, owned.get(slot)) {
-                self.machine.drop_slot(slot, arrival.since).expect("it has that name");
+                self.machine.drop_slot(slot, arrival.id).expect("it has that name");
             }
         }
         for (slot, _) in owned.iter() {
             if self.machine.slot_state(slot) == SlotState::Absent {
-                self.machine.begin_arrival(slot).expect("it is absent");
+                self.machine.begin_import(slot).expect("it is absent");
             }
         }
-        self.slots.settle_members(born);
+        self.slots.set_members_epoch(born);
         self.slots.adopt(epoch, &owned, &lost, self.machine);
-        self.write_annex();
+        self.store_slot_state();
         Ok(())
     }
 
-    fn raise(&mut self, epoch: u64, version: ClusterVersion) -> Result<(), Unfit> {
+    fn raise_version(&mut self, epoch: u64, version: ClusterVersion) -> Result<(), ControlError> {
         if version <= self.machine.version() {
-            return Err(Unfit::Known);
+            return Err(ControlError::AlreadyApplied);
         }
-        // A node may have been added since, whose program's version is not known.
+        // If the epoch changed after the proposal, a node with an unknown program version may have been added.
         let master = self.shard_master.epoch();
         if let Some(present) = master.filter(|&present| present != epoch) {
-            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+            return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
-        self.machine.raise(version);
-        self.slots.touch();
+        self.machine.raise_version(version);
+        self.slots.mark_changed();
         Ok(())
     }
 
-    fn check_all(&self, runs: &[SlotRun], expected: SlotState) -> Result<(), Unfit> {
+    fn check_slot_states(&self, runs: &[SlotRun], expected: SlotState) -> Result<(), ControlError> {
         let states = slots_of(runs).map(|slot| (slot, self.machine.slot_state(slot)));
         let odd = states.into_iter().find(|(_, state)| *state != expected);
         odd.map_or(Ok(()), |(slot, state)| Err(SlotError::WrongState { slot, state }.into()))
     }
 
-    fn check_epoch(&self, ordered: u64) -> Result<(), Unfit> {
+    fn check_epoch(&self, ordered: u64) -> Result<(), ControlError> {
         let present = self.slots.epoch();
-        if self.slots.is_open(ordered) {
+        if self.slots.is_epoch_open(ordered) {
             Ok(())
         } else {
-            Err(Unfit::OtherEpoch { ordered, present })
+            Err(ControlError::EpochMismatch { ordered, present })
         }
     }
 
-    fn check_lost(&self, epoch: u64, slot: Slot) -> Result<(), Unfit> {
+    fn check_leaving(&self, epoch: u64, slot: Slot) -> Result<(), ControlError> {
         let present = self.slots.epoch();
         if epoch != present {
-            return Err(Unfit::OtherEpoch { ordered: epoch, present });
+            return Err(ControlError::EpochMismatch { ordered: epoch, present });
         }
-        self.slots.target_of(slot).map(|_| ()).ok_or(Unfit::NotMoving(slot))
+        self.slots.target_of(slot).map(|_| ()).ok_or(ControlError::NotMoving(slot))
     }
 
-    fn write_annex(&mut self) {
-        self.machine.set_annex(self.slots.encode());
+    fn store_slot_state(&mut self) {
+        self.machine.set_host_metadata(self.slots.encode());
     }
 }
 
-/// Whether an order may change the state of a slot, or the group's epoch.
+/// Whether a control command may change the state of a slot, or the group's epoch.
 const fn moves_slots(order: &Order<'_>) -> bool {
     matches!(
         order,

@@ -8,8 +8,8 @@ use super::effects::MoveEffects;
 use super::state::GroupState;
 use super::view::View;
 
-/// How often group 0's leader is told how far a group is, while that changes.
-const REPORT_EVERY: Micros = Micros::from_millis(500);
+/// The interval between a group's progress reports to group 0's leader.
+const REPORT_INTERVAL: Micros = Micros::from_millis(500);
 
 /// How often an unchanged report is sent, because it might be lost.
 pub(crate) const REPORT_REPEATS: u32 = 3;
@@ -19,26 +19,27 @@ type Progress = (u64, u64, usize, usize);
 
 /// What a group's leader has reported to the leader of group 0.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub(crate) struct ProgressReporter {
     /// The last progress reported, and when.
-    pub said: Option<(Progress, Time)>,
-    /// How many more times that report is to be sent.
-    pub left: u32,
+    pub last_sent: Option<(Progress, Time)>,
+    /// How many more times the last report is to be repeated.
+    pub repeats_left: u32,
 }
 
-impl Report {
+impl ProgressReporter {
     /// Reports the group's progress: at intervals while it changes, and a few more times
     /// afterwards. The end of all moves is reported at once, because an operator may be waiting for
     /// it.
-    pub(super) fn tell(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn send(&mut self, view: View<'_>, now: Time, effects: &mut MoveEffects) {
         let present = progress_of(view.slots);
-        let news = self.said.is_none_or(|(said, _)| said != present);
+        let news = self.last_sent.is_none_or(|(said, _)| said != present);
         if news {
-            self.left = REPORT_REPEATS;
+            self.repeats_left = REPORT_REPEATS;
         }
-        let is_at_rest = news && !view.slots.is_pending();
-        let due = self.said.filter(|_| !is_at_rest).map_or(now, |(_, at)| at + REPORT_EVERY);
-        if self.left == 0 {
+        let is_at_rest = news && !view.slots.has_moving_slots();
+        let due =
+            self.last_sent.filter(|_| !is_at_rest).map_or(now, |(_, at)| at + REPORT_INTERVAL);
+        if self.repeats_left == 0 {
             return;
         }
         if now < due {
@@ -50,10 +51,10 @@ impl Report {
         let group = view.group;
         let message = Message::Progress { group, epoch, members_epoch, arriving, leaving };
         effects.send(META, &message);
-        self.said = Some((present, now));
-        self.left -= 1;
-        if self.left > 0 {
-            effects.wake(now + REPORT_EVERY);
+        self.last_sent = Some((present, now));
+        self.repeats_left -= 1;
+        if self.repeats_left > 0 {
+            effects.wake(now + REPORT_INTERVAL);
         }
     }
 }

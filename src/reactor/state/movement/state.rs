@@ -1,17 +1,18 @@
-//! How far a group is: which epoch it has begun, and what that one gives it and takes from it.
+//! A group's migration state: its current epoch, and the slots that it gains and loses in that epoch.
 //!
 //! Part of the group's replicated state, changed by its log alone. The state machine keeps it as
 //! bytes, its *annex* (`schema/state.md`). This is the decoded form that the reactor works with.
 //!
 //! # Who has a frozen slot
-//! A freeze is numbered by the epoch that its group is in. The taker accepts the numbers from the epoch since which it
-//! has awaited the slot up to its own, and freezes the slot again only in a later epoch: so numbers rise over a slot's
-//! life. Asked about the number `n`, a taker that has come to epoch `n` answers by its own state alone:
+//! A freeze is numbered by the epoch that its group is in. The destination group accepts the numbers from the epoch
+//! since which it has awaited the slot up to its own, and freezes the slot again only in a later epoch: so numbers rise
+//! over a slot's life. Asked about the number `n`, a destination that has reached epoch `n` answers by its own state
+//! alone:
 //!
-//! | the taker | answer | why it stays so |
+//! | the destination | answer | why it stays so |
 //! |---|---|---|
 //! | serves the slot, or froze it under `n` or higher | taken | a freeze after that one would have a higher number |
-//! | finished epoch `n` by the first rules | taken | it got all that `n` gave it |
+//! | finished epoch `n` under cluster version 1 | taken | it got all that `n` gave it |
 //! | has awaited the slot since `n` or earlier | none yet | |
 //! | otherwise | refused | if it awaits the slot again, then since an epoch after its present one |
 
@@ -21,35 +22,34 @@ use sunstar_base::{Bytes, GroupId, Slot};
 use sunstar_kv::{Machine, SlotState};
 use sunstar_placement::{META, ShardMap};
 use sunstar_wire::map::SlotRun;
-use sunstar_wire::movement::Award;
+use sunstar_wire::movement::SlotAssignment;
 
 use super::halt::Halt;
-use super::legs::{Leg, Legs, StateError, array};
+use super::legs::{Moves, SlotMove, StateError, array};
 use crate::planted::{PlantedBug, is_planted};
 
-/// The format of the annex of a group that has taken every epoch in its turn, and the bytes before
-/// its runs.
+/// The format number and header size of the encoded state of a group that has gone through every epoch in order.
 const FIRST_FORMAT: u32 = 1;
 const FIRST_HEADER_BYTES: usize = 28;
 
-/// The format of the annex once the group has adopted a map, and the bytes before its runs.
+/// The format number and header size of the encoded state once the group has adopted a map directly.
 const FORMAT: u32 = 2;
 const HEADER_BYTES: usize = 40;
 
 /// The source of slots that had no owner: group 0, which serves none.
-pub(crate) const NOBODY: GroupId = META;
+pub(crate) const NO_GROUP: GroupId = META;
 
-/// What a taker says of a slot that another group has frozen for it.
+/// A destination group's answer about a slot that another group has frozen for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The taker serves the slot, or has served it.
+    /// The destination serves the slot, or has served it.
     Taken,
-    /// The taker will never serve the slot by that freeze.
+    /// The destination will never serve the slot from this freeze.
     Refused,
-    /// The taker is fetching the slot.
-    Awaited,
-    /// The taker has not reached the freeze's epoch, as far as its replica here knows.
-    Early,
+    /// The destination is still fetching the slot.
+    Fetching,
+    /// The destination's replica has not reached the epoch of the freeze.
+    EpochNotReached,
 }
 
 /// A group's epoch, and the slots that it is gaining and losing.
@@ -60,49 +60,46 @@ pub(super) enum Verdict {
 pub(crate) struct GroupState {
     /// The epoch that the group has begun; 0 before its first. Only rises.
     epoch: u64,
-    /// The last epoch that the group took in its turn, with all before it done. Equals `epoch`
-    /// until the group adopts a map.
-    stepped_to: u64,
-    /// The latest epoch whose members the group has had. Never falls.
+    /// The last epoch that the group entered after finishing all earlier ones. Equals `epoch` until it adopts a map.
+    sequential_epoch: u64,
+    /// The latest epoch whose membership change the group has completed. Never decreases.
     members_epoch: u64,
     /// The slots that the epoch gives the group, each with its source and the epoch since which it
     /// is awaited.
-    gained: Legs,
+    gained_slots: Moves,
     /// The slots that the epoch takes from the group, each with its new owner.
-    lost: Legs,
-    /// The last freeze, as taker and number, of each slot that the group did not serve when the
-    /// epoch began, and has not thawed.
-    gone: Legs,
-    /// Set from a recovery or a reconciliation until the group is settled.
+    lost_slots: Moves,
+    /// The destination and epoch of each slot's last handover, for slots not served here since the epoch began.
+    past_freezes: Moves,
+    /// Set while slot moves are halted, from a forced recovery or a reconciliation until the slots are reassigned.
     halt: Option<Halt>,
-    /// The groups declared lost by a recovery under rules that know no reconciliation, until the
-    /// log repeats the recovery under newer ones. The older rules have no place for this in the
-    /// state, so a snapshot forgets it.
-    early_recovery: Option<Vec<GroupId>>,
+    /// The groups declared lost by a forced recovery under a version without reconciliation, until it is logged again
+    /// under a newer one. The older format cannot store this, so snapshots omit it.
+    legacy_recovery: Option<Vec<GroupId>>,
     /// Slots gained that are not served yet.
     arriving: BTreeSet<Slot>,
     /// Slots lost that are not dropped yet.
     leaving: BTreeSet<Slot>,
     /// Counts changes since the process started, so that a leader can tell whether there was one.
-    changes: u64,
+    change_count: u64,
 }
 
 impl GroupState {
-    /// A group that has what the map of `epoch` gave it.
+    /// Returns the state of a group that has finished all moves of `epoch`.
     #[cfg(test)]
-    pub(crate) fn settled(epoch: u64) -> Self {
-        Self { epoch, stepped_to: epoch, members_epoch: epoch, ..Self::default() }
+    pub(crate) fn converged_at(epoch: u64) -> Self {
+        Self { epoch, sequential_epoch: epoch, members_epoch: epoch, ..Self::default() }
     }
 
-    /// Reads a group's state from the annex of `machine`.
-    pub(crate) fn of(machine: &Machine) -> Result<Self, StateError> {
+    /// Decodes a group's slot state from the metadata stored in `machine`.
+    pub(crate) fn load(machine: &Machine) -> Result<Self, StateError> {
         if machine.group() == META {
-            // The annex of group 0 holds the shard master instead.
+            // Group 0 has no slots, and stores the shard master in this metadata instead.
             return Ok(Self::default());
         }
-        let (halt, annex) = Halt::decode(machine.annex())?;
+        let (halt, annex) = Halt::decode(machine.host_metadata())?;
         let mut state = Self { halt, ..Self::decode(annex)? };
-        state.look_at_all(machine);
+        state.refresh_all_slots(machine);
         Ok(state)
     }
 
@@ -112,11 +109,11 @@ impl GroupState {
     }
 
     /// Whether the group has begun its first epoch.
-    pub(crate) const fn is_born(&self) -> bool {
+    pub(crate) const fn has_begun(&self) -> bool {
         self.epoch > 0
     }
 
-    /// Whether the group was recovered and is not settled yet, so that it serves nothing.
+    /// Whether the group was force-recovered and its slots are not reassigned yet, so that it serves nothing.
     pub(crate) fn is_fenced(&self) -> bool {
         self.halt.as_ref().is_some_and(|halt| halt.is_recovered)
     }
@@ -125,50 +122,52 @@ impl GroupState {
         self.halt.as_ref()
     }
 
-    /// Whether `award` is meant for the group's present halt.
-    pub(super) fn is_halted_for(&self, award: &Award) -> bool {
-        self.halt.as_ref().is_some_and(|halt| (halt.round, halt.since) == (award.round, award.halt))
+    /// Whether the slot assignment `award` was made for the group's current halt.
+    pub(super) fn is_halted_for(&self, award: &SlotAssignment) -> bool {
+        self.halt
+            .as_ref()
+            .is_some_and(|halt| (halt.round, halt.index) == (award.round, award.halt_index))
     }
 
-    /// The groups declared lost by a recovery that the log has yet to repeat under newer rules.
-    pub(crate) fn early_recovery(&self) -> Option<&[GroupId]> {
-        self.early_recovery.as_deref()
+    /// Returns the groups declared lost by a forced recovery that must be logged again under a newer version.
+    pub(crate) fn legacy_recovery(&self) -> Option<&[GroupId]> {
+        self.legacy_recovery.as_deref()
     }
 
-    pub(super) fn set_early_recovery(&mut self, abandoned: Option<Vec<GroupId>>) {
-        self.early_recovery = abandoned;
-        self.changes += 1;
+    pub(super) fn set_legacy_recovery(&mut self, abandoned: Option<Vec<GroupId>>) {
+        self.legacy_recovery = abandoned;
+        self.change_count += 1;
     }
 
     pub(super) fn set_halt(&mut self, halt: Halt) {
         self.halt = Some(halt);
-        self.changes += 1;
+        self.change_count += 1;
     }
 
-    /// Starts afresh in `epoch`, with no slot in transit. Later freezes have higher numbers than
-    /// any that the group knew.
-    pub(super) fn settle(&mut self, epoch: u64) {
-        let (members_epoch, changes) = (self.members_epoch, self.changes + 1);
-        *self = Self { epoch, stepped_to: epoch, members_epoch, changes, ..Self::default() };
+    /// Resets the state to `epoch`, with no slot moving. Later handovers then have higher epochs than all earlier ones.
+    pub(super) fn reset_to_epoch(&mut self, epoch: u64) {
+        let (members_epoch, change_count) = (self.members_epoch, self.change_count + 1);
+        *self =
+            Self { epoch, sequential_epoch: epoch, members_epoch, change_count, ..Self::default() };
     }
 
     /// Whether the group may begin `epoch` next.
-    pub(super) fn goes_on_to(&self, epoch: u64) -> bool {
+    pub(super) fn may_begin_epoch(&self, epoch: u64) -> bool {
         let is_next = !self.has_adopted() && self.epoch.checked_add(1) == Some(epoch);
-        !self.is_born() && epoch > 0 || is_next
+        !self.has_begun() && epoch > 0 || is_next
     }
 
-    /// Whether the group has adopted a map, instead of taking every epoch in its turn.
+    /// Whether the group has adopted a map directly, instead of going through every epoch in order.
     const fn has_adopted(&self) -> bool {
-        self.stepped_to < self.epoch
+        self.sequential_epoch < self.epoch
     }
 
     /// Whether a move that began in `epoch` may still be in flight.
-    pub(super) fn is_open(&self, epoch: u64) -> bool {
-        (self.stepped_to..=self.epoch).contains(&epoch)
+    pub(super) fn is_epoch_open(&self, epoch: u64) -> bool {
+        (self.sequential_epoch..=self.epoch).contains(&epoch)
     }
 
-    /// The latest epoch whose members the group has had.
+    /// Returns the latest epoch whose membership change the group has completed.
     pub(crate) const fn members_epoch(&self) -> u64 {
         self.members_epoch
     }
@@ -184,184 +183,180 @@ impl GroupState {
     }
 
     /// Whether slots are still arriving or leaving in this epoch.
-    pub(crate) fn is_pending(&self) -> bool {
+    pub(crate) fn has_moving_slots(&self) -> bool {
         !self.arriving.is_empty() || !self.leaving.is_empty()
     }
 
     /// Whether the next epoch may begin.
     pub(super) fn is_done(&self) -> bool {
-        !self.is_pending() || is_planted(PlantedBug::EpochBeginsTooSoon)
+        !self.has_moving_slots() || is_planted(PlantedBug::EpochBeginsTooSoon)
     }
 
     /// A counter that rises with every change of this state.
-    pub(crate) const fn changes(&self) -> u64 {
-        self.changes
+    pub(crate) const fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     /// Copies the counter of changes from `other`, so that a test can compare the two.
     #[cfg(test)]
-    pub(super) fn same_count(&mut self, other: &Self) {
-        self.changes = other.changes;
+    pub(super) fn copy_change_count(&mut self, other: &Self) {
+        self.change_count = other.change_count;
     }
 
-    /// The group from which the epoch gives `slot` to this one.
+    /// Returns the source group of a slot that this group gains in the current epoch.
     pub(super) fn source_of(&self, slot: Slot) -> Option<GroupId> {
-        self.gained.get(slot).map(|leg| leg.group)
+        self.gained_slots.get(slot).map(|leg| leg.group)
     }
 
-    /// The group to which the epoch moves `slot` from this one.
+    /// Returns the destination group of a slot that this group loses in the current epoch.
     pub(super) fn target_of(&self, slot: Slot) -> Option<GroupId> {
-        self.lost.get(slot).map(|leg| leg.group)
+        self.lost_slots.get(slot).map(|leg| leg.group)
     }
 
     /// The epoch since which the group awaits `slot`, if it does.
-    pub(super) fn awaits_since(&self, slot: Slot) -> Option<u64> {
-        self.gained.get(slot).filter(|_| self.arriving.contains(&slot)).map(|leg| leg.epoch)
+    pub(super) fn awaited_since_epoch(&self, slot: Slot) -> Option<u64> {
+        self.gained_slots.get(slot).filter(|_| self.arriving.contains(&slot)).map(|leg| leg.epoch)
     }
 
-    /// Whether the group takes pieces of `slot` under the handover `number`.
-    pub(super) fn accepts(&self, slot: Slot, number: u64) -> bool {
-        let since = self.awaits_since(slot);
+    /// Whether the group accepts chunks of `slot` that were sent for the move of epoch `number`.
+    pub(super) fn accepts_chunks(&self, slot: Slot, number: u64) -> bool {
+        let since = self.awaited_since_epoch(slot);
         let since =
             since.map(|since| if is_planted(PlantedBug::RefusedIsTaken) { 0 } else { since });
         since.is_some_and(|since| (since..=self.epoch).contains(&number))
     }
 
-    /// The taker and the number of the last freeze of a slot that is not served; for a slot that is
-    /// to leave, those that its freeze will have.
-    pub(super) fn handover_of(&self, slot: Slot) -> Option<Leg> {
-        self.gone.get(slot).or_else(|| self.lost.get(slot))
+    /// Returns the destination and epoch of a slot's last freeze or, for a slot that is yet to leave, of its coming freeze.
+    pub(super) fn handover_of(&self, slot: Slot) -> Option<SlotMove> {
+        self.past_freezes.get(slot).or_else(|| self.lost_slots.get(slot))
     }
 
     /// This group's verdict on the freeze `number` of a slot that another group has frozen for it.
     pub(super) fn verdict(&self, slot: Slot, number: u64, machine: &Machine) -> Verdict {
         if number > self.epoch {
-            return Verdict::Early;
+            return Verdict::EpochNotReached;
         }
         let passed_on = self.handover_of(slot).is_some_and(|leg| leg.epoch >= number);
         let passed_on = passed_on && !is_planted(PlantedBug::PassedOnIsRefused);
-        if number < self.stepped_to || machine.served_slots().contains(slot) || passed_on {
+        if number < self.sequential_epoch || machine.served_slots().contains(slot) || passed_on {
             Verdict::Taken
-        } else if self.accepts(slot, number) {
-            Verdict::Awaited
+        } else if self.accepts_chunks(slot, number) {
+            Verdict::Fetching
         } else {
             Verdict::Refused
         }
     }
 
-    /// Whom to ask for a slot that `group`, whose state this is, does not serve; 0 if that is not known.
-    pub(crate) fn whom_to_ask(&self, group: GroupId, slot: Slot, map: &ShardMap) -> GroupId {
+    /// Returns the group to redirect to for a slot that this group, `group`, does not serve; 0 if that is not known.
+    pub(crate) fn redirect_target(&self, group: GroupId, slot: Slot, map: &ShardMap) -> GroupId {
         let source = self.source_of(slot).filter(|_| self.arriving.contains(&slot));
         if self.has_adopted() {
-            // Freeze numbers rise from taker to taker, so following takers ends at the slot's
-            // holder. A group that never had the slot redirects through the map's former owners, to
-            // one that had.
+            // Freeze epochs rise with each move, so following destinations ends at the slot's holder. A group that
+            // never had the slot redirects through the map's former owners to one that had it.
             let taker = self.handover_of(slot).map(|leg| leg.group);
             let may_have = |other: &GroupId| {
-                *other != NOBODY && (map.epoch < self.epoch || map.group(*other).is_some())
+                *other != NO_GROUP && (map.epoch < self.epoch || map.group(*other).is_some())
             };
             let known = source.into_iter().chain(taker).find(may_have);
             let owner = Some(map.group_of(slot)).filter(|&owner| owner != group);
-            return known.or_else(|| map.owner_before(slot, group)).or(owner).unwrap_or(NOBODY);
+            return known.or_else(|| map.owner_before(slot, group)).or(owner).unwrap_or(NO_GROUP);
         }
-        // Once the slot is dropped here it may have moved on, and be on its way back.
+        // Once the slot is dropped here, its destination may be outdated: the slot may have moved on, or be moving back.
         let leaves = self.leaving.contains(&slot) || map.epoch < self.epoch;
         let target = || self.target_of(slot).filter(|_| leaves);
-        let owner = || map.whom_to_ask(slot, group, self.epoch);
-        source.or_else(target).or_else(owner).unwrap_or(NOBODY)
+        let owner = || map.redirect_target(slot, group, self.epoch);
+        source.or_else(target).or_else(owner).unwrap_or(NO_GROUP)
     }
 
     /// Begins the next epoch. Nothing may be left to do of the one before.
-    pub(super) fn begin(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
-        assert!(!self.is_pending(), "epoch {} has more to do", self.epoch);
-        if !self.is_born() {
+    pub(super) fn begin_epoch(&mut self, epoch: u64, gained: &[SlotRun], lost: &[SlotRun]) {
+        assert!(!self.has_moving_slots(), "epoch {} has more to do", self.epoch);
+        if !self.has_begun() {
             self.members_epoch = epoch;
         }
-        (self.epoch, self.stepped_to) = (epoch, epoch);
-        (self.gained, self.lost) = (Legs::of_runs(gained, epoch), Legs::of_runs(lost, epoch));
-        self.changes += 1;
+        (self.epoch, self.sequential_epoch) = (epoch, epoch);
+        (self.gained_slots, self.lost_slots) =
+            (Moves::from_runs(gained, epoch), Moves::from_runs(lost, epoch));
+        self.change_count += 1;
     }
 
-    /// Begins a later epoch, whatever is left of this one. `owned`: all slots that it gives the
-    /// group, each with its likely holder. `lost`: the owners of other slots, among them all that
-    /// are in `machine`.
-    pub(super) fn adopt(&mut self, epoch: u64, owned: &Legs, lost: &Legs, machine: &Machine) {
+    /// Skips to a later epoch, even with unfinished moves. `owned` maps the group's slots in that epoch to their likely
+    /// holders. `lost` maps other slots, including all others in `machine`, to their owners.
+    pub(super) fn adopt(&mut self, epoch: u64, owned: &Moves, lost: &Moves, machine: &Machine) {
         assert!(epoch > self.epoch, "epoch {epoch} adopted in {}", self.epoch);
-        let is_away = |(slot, _): &(Slot, Leg)| !machine.served_slots().contains(*slot);
-        let mut gone: BTreeMap<Slot, Leg> = self.gone.iter().filter(is_away).collect();
-        for (slot, leg) in self.lost.iter().filter(is_away) {
+        let is_away = |(slot, _): &(Slot, SlotMove)| !machine.served_slots().contains(*slot);
+        let mut gone: BTreeMap<Slot, SlotMove> = self.past_freezes.iter().filter(is_away).collect();
+        for (slot, leg) in self.lost_slots.iter().filter(is_away) {
             gone.entry(slot).or_insert(leg);
         }
-        let awaited = |(slot, Leg { group, .. })| {
-            let taker = gone.get(&slot).map(|leg| leg.group).filter(|_| group == NOBODY);
-            let new = Leg { group: taker.unwrap_or(group), epoch: self.epoch + 1 };
-            (slot, self.gained.get(slot).unwrap_or(new))
+        let awaited = |(slot, SlotMove { group, .. })| {
+            let taker = gone.get(&slot).map(|leg| leg.group).filter(|_| group == NO_GROUP);
+            let new = SlotMove { group: taker.unwrap_or(group), epoch: self.epoch + 1 };
+            (slot, self.gained_slots.get(slot).unwrap_or(new))
         };
-        self.gained = owned.iter().filter(is_away).map(awaited).collect();
-        let is_held = |(slot, _): &(Slot, Leg)| {
+        self.gained_slots = owned.iter().filter(is_away).map(awaited).collect();
+        let is_held = |(slot, _): &(Slot, SlotMove)| {
             matches!(machine.slot_state(*slot), SlotState::Served | SlotState::Frozen { .. })
         };
-        self.lost = lost.iter().filter(is_held).collect();
-        self.gone = gone.into_iter().collect();
+        self.lost_slots = lost.iter().filter(is_held).collect();
+        self.past_freezes = gone.into_iter().collect();
         self.epoch = epoch;
-        self.changes += 1;
-        self.look_at_all(machine);
+        self.change_count += 1;
+        self.refresh_all_slots(machine);
     }
 
     /// Corrects the source of those gained slots that `slots` names.
-    pub(super) fn expect(&mut self, slots: &[SlotRun]) {
-        let holders = Legs::of_runs(slots, self.epoch);
-        let corrected = |(slot, leg): (Slot, Leg)| {
-            (slot, Leg { group: holders.get(slot).unwrap_or(leg).group, ..leg })
+    pub(super) fn update_sources(&mut self, slots: &[SlotRun]) {
+        let holders = Moves::from_runs(slots, self.epoch);
+        let corrected = |(slot, leg): (Slot, SlotMove)| {
+            (slot, SlotMove { group: holders.get(slot).unwrap_or(leg).group, ..leg })
         };
-        self.gained = self.gained.iter().map(corrected).collect();
-        self.changes += 1;
+        self.gained_slots = self.gained_slots.iter().map(corrected).collect();
+        self.change_count += 1;
     }
 
     /// Notes that a frozen slot is served again. Its next freeze is numbered by the epoch that the
     /// group is in then.
     pub(super) fn thaw(&mut self, slot: Slot) {
-        self.gone = self.gone.iter().filter(|(other, _)| *other != slot).collect();
+        self.past_freezes = self.past_freezes.iter().filter(|(other, _)| *other != slot).collect();
     }
 
-    /// Notes that the group has the members of `epoch`. Returns whether that is new.
-    pub(super) fn settle_members(&mut self, epoch: u64) -> bool {
+    /// Records that the group has the members of `epoch`. Returns whether that is new.
+    pub(super) fn set_members_epoch(&mut self, epoch: u64) -> bool {
         let news = epoch > self.members_epoch;
         if news {
             self.members_epoch = epoch;
-            self.changes += 1;
+            self.change_count += 1;
         }
         news
     }
 
-    /// Counts a change that only the machine holds: more of a slot has arrived, or other rules
-    /// apply.
-    pub(super) const fn touch(&mut self) {
-        self.changes += 1;
+    /// Counts a change that is stored only in the state machine, such as an imported chunk or a version upgrade.
+    pub(super) const fn mark_changed(&mut self) {
+        self.change_count += 1;
     }
 
     /// Updates `arriving` and `leaving` after the state of `slot` may have changed.
-    pub(super) fn look_at(&mut self, slot: Slot, machine: &Machine) {
+    pub(super) fn refresh_slot(&mut self, slot: Slot, machine: &Machine) {
         let state = machine.slot_state(slot);
         let arrives = self.source_of(slot).is_some() && state != SlotState::Served;
         let leaves = self.target_of(slot).is_some() && state != SlotState::Absent;
-        keep(&mut self.arriving, slot, arrives);
-        keep(&mut self.leaving, slot, leaves);
-        self.changes += 1;
+        set_contains(&mut self.arriving, slot, arrives);
+        set_contains(&mut self.leaving, slot, leaves);
+        self.change_count += 1;
     }
 
-    /// Computes `arriving` and `leaving` for an epoch that has just begun, or was read from the
-    /// annex.
-    pub(super) fn look_at_all(&mut self, machine: &Machine) {
-        let other_than = |legs: &Legs, done| {
+    /// Recomputes `arriving` and `leaving`, after an epoch has begun or the state was decoded.
+    pub(super) fn refresh_all_slots(&mut self, machine: &Machine) {
+        let other_than = |legs: &Moves, done| {
             let slots = legs.iter().map(|(slot, _)| slot);
             slots.filter(|&slot| machine.slot_state(slot) != done).collect()
         };
-        self.arriving = other_than(&self.gained, SlotState::Served);
-        self.leaving = other_than(&self.lost, SlotState::Absent);
+        self.arriving = other_than(&self.gained_slots, SlotState::Served);
+        self.leaving = other_than(&self.lost_slots, SlotState::Absent);
     }
 
-    /// Encodes the replicated fields as the machine's annex.
+    /// Encodes the replicated fields for storage in the state machine.
     pub(crate) fn encode(&self) -> Bytes {
         let has_adopted = self.has_adopted();
         let mut out = Vec::with_capacity(HEADER_BYTES);
@@ -371,19 +366,19 @@ impl GroupState {
         out.extend_from_slice(&if has_adopted { FORMAT } else { FIRST_FORMAT }.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.members_epoch.to_le_bytes());
-        out.extend_from_slice(&self.gained.count().to_le_bytes());
-        out.extend_from_slice(&self.lost.count().to_le_bytes());
+        out.extend_from_slice(&self.gained_slots.count().to_le_bytes());
+        out.extend_from_slice(&self.lost_slots.count().to_le_bytes());
         if has_adopted {
-            out.extend_from_slice(&self.gone.count().to_le_bytes());
-            out.extend_from_slice(&self.stepped_to.to_le_bytes());
+            out.extend_from_slice(&self.past_freezes.count().to_le_bytes());
+            out.extend_from_slice(&self.sequential_epoch.to_le_bytes());
         }
-        for legs in [&self.gained, &self.lost, &self.gone] {
+        for legs in [&self.gained_slots, &self.lost_slots, &self.past_freezes] {
             legs.encode(has_adopted, &mut out);
         }
         Bytes::copy_of(&out)
     }
 
-    /// Decodes an annex without its halt. Before its first epoch a group's annex is empty.
+    /// Decodes the stored state that follows any halt record. It is empty before the group's first epoch.
     fn decode(annex: &[u8]) -> Result<Self, StateError> {
         if annex.is_empty() {
             return Ok(Self::default());
@@ -399,28 +394,29 @@ impl GroupState {
         let (header, runs) = annex.split_at_checked(header_bytes).ok_or(wrong)?;
         let word = |at| u64::from_le_bytes(array(header, at));
         let bytes =
-            |at| u32::from_le_bytes(array(header, at)) as usize * Legs::run_bytes(has_adopted);
+            |at| u32::from_le_bytes(array(header, at)) as usize * Moves::run_bytes(has_adopted);
         let (gained, runs) = runs.split_at_checked(bytes(20)).ok_or(wrong)?;
         let (lost, gone) = runs.split_at_checked(bytes(24)).ok_or(wrong)?;
         let epoch = word(4);
-        let (gone_bytes, stepped_to) = if has_adopted { (bytes(28), word(32)) } else { (0, epoch) };
+        let (gone_bytes, sequential_epoch) =
+            if has_adopted { (bytes(28), word(32)) } else { (0, epoch) };
         if gone.len() != gone_bytes {
             return Err(wrong);
         }
         let common = (!has_adopted).then_some(epoch);
         Ok(Self {
             epoch,
-            stepped_to,
+            sequential_epoch,
             members_epoch: word(12),
-            gained: Legs::decode(gained, common)?,
-            lost: Legs::decode(lost, common)?,
-            gone: Legs::decode(gone, common)?,
+            gained_slots: Moves::decode(gained, common)?,
+            lost_slots: Moves::decode(lost, common)?,
+            past_freezes: Moves::decode(gone, common)?,
             ..Self::default()
         })
     }
 }
 
-/// All slots of some runs.
+/// Iterates over all slots in `runs`.
 pub(crate) fn slots_of(runs: &[SlotRun]) -> impl Iterator<Item = Slot> {
     runs.iter().flat_map(|run| run.first..=run.last).filter_map(Slot::new)
 }
@@ -438,7 +434,7 @@ pub(crate) fn runs_of(slots: impl IntoIterator<Item = (Slot, GroupId)>) -> Vec<S
     runs
 }
 
-fn keep(set: &mut BTreeSet<Slot>, slot: Slot, kept: bool) {
+fn set_contains(set: &mut BTreeSet<Slot>, slot: Slot, kept: bool) {
     if kept {
         set.insert(slot);
     } else {

@@ -8,77 +8,77 @@
 //!            ── Pull ──▶ export
 //! ```
 //!
-//! The new owner asks anew, because the room that its first request named may be gone by its turn. A turn covers many
-//! slots of one owner, so that they share messages and log entries.
+//! The new owner asks anew, because the capacity that its first request reported may be gone by its turn. A turn covers
+//! many slots of one owner, so that they share messages and log entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::{GroupId, Micros, Slot, Time};
 
-/// How long a place is kept for a slot whose turn has come.
-const RESERVED_FOR: Micros = Micros::from_secs(1);
+/// How long export capacity stays reserved for a queued slot after it is granted.
+const RESERVATION_TTL: Micros = Micros::from_secs(1);
 
-/// How long that slot is admitted. Over a slow path it would otherwise miss every turn.
-const VALID_FOR: Micros = Micros::from_secs(5);
+/// How long a slot's grant stays valid. Over a slow path its request would otherwise always arrive too late.
+const GRANT_TTL: Micros = Micros::from_secs(5);
 
-/// A turn begins once so many of the owner's slots have a place, or all of them.
-const TURN_SLOTS: usize = 32;
+/// A destination is granted exports once this many of its slots, or all of them, can start together.
+const GRANT_SLOTS_MIN: usize = 32;
 
-/// The slots that wait for a place among the exports, and those whose turn has come.
+/// The slots that wait to be exported, and those that have been granted an export.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct ExportQueue {
     /// The keys of `waiting`, in the order of their first requests.
-    queue: VecDeque<GroupId>,
+    order: VecDeque<GroupId>,
     waiting: BTreeMap<GroupId, BTreeSet<Slot>>,
-    /// When each slot got a turn that it has not used yet.
+    /// The time of each grant that has not been used yet.
     granted: BTreeMap<Slot, Time>,
 }
 
-impl Turns {
-    /// Whether a requested slot may be exported while so many places are `free`. Otherwise it is queued.
+impl ExportQueue {
+    /// Returns whether a requested slot may be exported now, given capacity for `free` exports. Otherwise queues it.
     pub(super) fn admit(&mut self, taker: GroupId, slot: Slot, free: usize, now: Time) -> bool {
         if self.granted.remove(&slot).is_some()
-            || self.queue.is_empty() && free > self.reserved(now)
+            || self.order.is_empty() && free > self.reserved_count(now)
         {
             return true;
         }
         let slots = self.waiting.entry(taker).or_default();
         if slots.is_empty() {
-            self.queue.push_back(taker);
+            self.order.push_back(taker);
         }
         slots.insert(slot);
         false
     }
 
-    /// The next turn for which enough places are `free`: an owner and its slots, ascending.
+    /// Grants exports to the first queued destination if `free` suffices. Returns that group and its slots, ascending.
     pub(super) fn grant(&mut self, free: usize, now: Time) -> Option<(GroupId, Vec<Slot>)> {
-        self.granted.retain(|_, at| now < *at + VALID_FOR);
-        let (&taker, free) = (self.queue.front()?, free.saturating_sub(self.reserved(now)));
+        self.granted.retain(|_, at| now < *at + GRANT_TTL);
+        let (&taker, free) = (self.order.front()?, free.saturating_sub(self.reserved_count(now)));
         let waiting = self.waiting.get_mut(&taker).expect("a queued owner has slots");
-        if free < waiting.len().min(TURN_SLOTS) {
+        if free < waiting.len().min(GRANT_SLOTS_MIN) {
             return None;
         }
         let slots: Vec<Slot> = std::iter::from_fn(|| waiting.pop_first()).take(free).collect();
         if waiting.is_empty() {
             self.waiting.remove(&taker);
-            self.queue.pop_front();
+            self.order.pop_front();
         }
         self.granted.extend(slots.iter().map(|&slot| (slot, now)));
         Some((taker, slots))
     }
 
     pub(super) fn has_waiting(&self) -> bool {
-        !self.queue.is_empty()
+        !self.order.is_empty()
     }
 
-    /// Whether a slot waits for its turn, or has just been told of it.
-    pub(super) fn knows(&self, taker: GroupId, slot: Slot, now: Time) -> bool {
+    /// Whether a slot is queued or has a recent grant.
+    pub(super) fn contains(&self, taker: GroupId, slot: Slot, now: Time) -> bool {
         self.waiting.get(&taker).is_some_and(|slots| slots.contains(&slot))
-            || self.granted.get(&slot).is_some_and(|&at| now < at + RESERVED_FOR)
+            || self.granted.get(&slot).is_some_and(|&at| now < at + RESERVATION_TTL)
     }
 
-    fn reserved(&self, now: Time) -> usize {
-        self.granted.values().filter(|&&at| now < at + RESERVED_FOR).count()
+    fn reserved_count(&self, now: Time) -> usize {
+        self.granted.values().filter(|&&at| now < at + RESERVATION_TTL).count()
     }
 }
 
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn owners_get_turns_in_order_and_a_silent_one_holds_up_nobody() {
-        let (mut turns, slots) = (Turns::default(), Slot::all().take(4).collect::<Vec<_>>());
+        let (mut turns, slots) = (ExportQueue::default(), Slot::all().take(4).collect::<Vec<_>>());
         let (first, second, now) = (GroupId(9), GroupId(2), Time(0));
         assert!(turns.admit(first, slots[0], 1, now));
         assert!(!turns.admit(first, slots[1], 0, now) && !turns.admit(first, slots[2], 0, now));
@@ -96,9 +96,9 @@ mod tests {
         assert_eq!(turns.grant(1, now), None, "the slots of one owner go together");
         assert_eq!(turns.grant(2, now), Some((first, slots[1..3].to_vec())));
         assert_eq!(turns.grant(2, now), None, "both places are kept");
-        let later = now + RESERVED_FOR;
+        let later = now + RESERVATION_TTL;
         assert_eq!(turns.grant(2, later), Some((second, vec![slots[3]])));
-        assert!(!turns.knows(first, slots[1], later), "so it is offered again");
+        assert!(!turns.contains(first, slots[1], later), "so it is offered again");
         assert!(turns.admit(first, slots[1], 0, later), "a late request keeps its turn");
     }
 }

@@ -1,9 +1,9 @@
-//! All that a leader's decisions about slots may read.
+//! The read-only inputs of a leader's slot migration decisions.
 
 use sunstar_base::{ClusterVersion, GroupId, WallTime};
 use sunstar_kv::Machine;
 
-use super::room::Room;
+use super::room::Budget;
 use super::state::GroupState;
 
 /// The state that a leader reads to decide about its group's slots.
@@ -12,27 +12,27 @@ pub(crate) struct View<'a> {
     pub group: GroupId,
     pub machine: &'a Machine,
     pub slots: &'a GroupState,
-    /// Whether orders are on their way through the log, so that the state is about to change.
+    /// Whether control entries are queued or unapplied, so that the state is about to change.
     pub in_flight: bool,
-    /// What the core lets the group's moves use.
-    pub resources: Resources,
+    /// The capacity and settings that the core provides for the group's slot moves.
+    pub resources: MoveResources,
 }
 
-/// The room and settings that a core gives to one group's moves.
+/// The capacity and settings that a core provides for one group's slot moves.
 #[derive(Clone, Copy)]
-pub(crate) struct Resources {
-    /// The room that may still be promised to arriving slots.
-    pub room: Room,
+pub(crate) struct MoveResources {
+    /// The memory and log space that can still be reserved for incoming slots.
+    pub capacity: Budget,
     /// Whether the disk is full, so that only frozen slots are fetched.
     pub disk_full: bool,
-    /// Whether images hold so much memory that exports are to be sent without pauses.
-    pub is_hurried: bool,
-    /// Bytes of a piece, about. A slot is frozen once no more than this is left to send.
+    /// Whether copy-on-write images hold so much memory that exports must be sent without rate limiting.
+    pub has_image_pressure: bool,
+    /// The approximate chunk size in bytes. A slot is frozen once no more than this is left to send.
     pub piece_bytes: usize,
     /// The group's log time.
     pub time: WallTime,
-    /// The epoch of the map that slots move by here.
+    /// The epoch of the map that drives slot migration on this core.
     pub map_epoch: u64,
     /// The version that is in force in the cluster.
-    pub in_force: ClusterVersion,
+    pub cluster_version: ClusterVersion,
 }

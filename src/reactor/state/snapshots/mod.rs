@@ -9,15 +9,15 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use sunstar_base::{GroupId, Micros, NodeId, Time};
-use sunstar_kv::{Machine, Remains};
+use sunstar_kv::{GarbageQueue, Machine};
 use sunstar_merge::Cut;
 use sunstar_raft::SnapshotMeta;
 
-use self::pace::Pace;
-use self::receiving::Receiving;
-use self::sendings::Sendings;
+use self::pace::SnapshotThrottle;
+use self::receiving::SnapshotReceiver;
+use self::sendings::OutgoingSnapshots;
 use self::stream::SnapshotStream;
-use super::memory::cost::{Cost, Holder};
+use super::memory::cost::{Cost, ImageUse};
 use crate::effects::{Effects, SnapshotWrite};
 use crate::peers::Peers;
 use crate::planted::{PlantedBug, is_planted};
@@ -27,70 +27,70 @@ const SNAPSHOT_RETRY_AFTER: Micros = Micros::from_secs(1);
 
 /// The snapshot that one replica is receiving, if any.
 #[derive(Default)]
-pub(crate) struct Reception {
-    pub receiving: Option<Box<Receiving>>,
+pub(crate) struct IncomingSnapshot {
+    pub receiving: Option<Box<SnapshotReceiver>>,
 }
 
-impl Reception {
+impl IncomingSnapshot {
     pub(crate) fn is_active(&self) -> bool {
         self.receiving.is_some()
     }
 
-    /// Bytes of memory that the incoming snapshot takes.
+    /// The bytes of memory that the incoming snapshot takes.
     pub(crate) fn bytes(&self) -> u64 {
-        self.receiving.as_deref().map_or(0, Receiving::held)
+        self.receiving.as_deref().map_or(0, SnapshotReceiver::memory_bytes)
     }
 }
 
 /// The snapshots that the core is writing, sending and restoring.
 #[derive(Default)]
 pub(crate) struct Snapshots {
-    pub making: Option<Making>,
-    /// Whether the last piece of `making` is written and the next one is due.
+    pub writing: Option<WriteJob>,
+    /// Whether the previous chunk of `writing` is on disk, so that the next one is due.
     pub piece_due: bool,
-    /// Until when that piece waits for the snapshot's pace.
-    rests_until: Option<Time>,
+    /// Until when the rate limit delays the next chunk of the snapshot being written.
+    resume_at: Option<Time>,
     /// The earliest time of the next snapshot, after the disk had no room for the last one.
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
     installs: VecDeque<(GroupId, SnapshotMeta, Install)>,
-    /// The groups whose received pieces wait to be restored, each once, served in turn.
+    /// The groups whose received chunks wait to be restored, each once, served in turn.
     pub restoring: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
-    pub sendings: Sendings,
+    pub outgoing: OutgoingSnapshots,
     /// Groups whose snapshot files are to be removed.
     removals: Vec<GroupId>,
     /// Snapshots finished since start, for the status.
-    finished: u64,
+    finished_count: u64,
 }
 
 impl Snapshots {
-    /// When snapshots next need a turn: at once while received pieces wait to be restored.
+    /// Returns when snapshots next have work to do: immediately while received chunks wait to be restored.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if !self.restoring.is_empty() {
             return Some(Time(0));
         }
-        self.sendings.deadline().into_iter().chain(self.paused_until).chain(self.rests_until).min()
+        self.outgoing.deadline().into_iter().chain(self.paused_until).chain(self.resume_at).min()
     }
 
-    /// Sends this turn's pieces to followers.
+    /// Sends the next snapshot chunks to followers.
     pub(crate) fn send(&mut self, now: Time, peers: &mut Peers) {
-        self.sendings.send(now, peers);
+        self.outgoing.send(now, peers);
     }
 
-    /// Marks the pieces in flight to `node` for resending, because they may be lost.
+    /// Marks the chunks in flight to `node` for resending, because they may be lost.
     pub(crate) fn link_reset(&mut self, node: NodeId) {
-        self.sendings.reset(node);
+        self.outgoing.reset(node);
     }
 
     /// Resends to silent followers. Returns the transfers that were given up.
     pub(crate) fn check_transfers(&mut self, now: Time) -> Vec<(GroupId, NodeId)> {
-        self.sendings.check(now)
+        self.outgoing.check_timeouts(now)
     }
 
     /// Passes the states that finished transfers held to `remains`, to be freed.
-    pub(crate) fn discard_ended(&mut self, remains: &mut Remains) {
-        for stream in self.sendings.take_ended() {
+    pub(crate) fn discard_ended(&mut self, remains: &mut GarbageQueue) {
+        for stream in self.outgoing.take_ended() {
             remains.add_snapshot(stream.into_contents());
         }
     }
@@ -100,42 +100,42 @@ impl Snapshots {
         self.removals.extend_from_slice(groups);
     }
 
-    /// Moves the turn's removals of snapshot files to `effects`.
-    pub(crate) fn take(&mut self, effects: &mut Effects) {
+    /// Moves the pending removals of snapshot files to `effects`.
+    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
         effects.snapshot_removals.append(&mut self.removals);
     }
 
-    pub(crate) fn finished(&self) -> u64 {
-        self.finished
+    pub(crate) fn finished_count(&self) -> u64 {
+        self.finished_count
     }
 
     /// Queues a received state to be written and installed.
-    pub(crate) fn install_wanted(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
+    pub(crate) fn queue_install(&mut self, group: GroupId, meta: SnapshotMeta, install: Install) {
         self.installs.push_back((group, meta, install));
     }
 
     /// Whether a snapshot of `group` is being written, or queued for that.
     pub(crate) fn is_writing(&self, group: GroupId) -> bool {
-        self.making.as_ref().is_some_and(|making| making.group == group)
+        self.writing.as_ref().is_some_and(|making| making.group == group)
             || self.installs.iter().any(|install| install.0 == group)
     }
 
     /// Whether a snapshot may be begun: none is being written, and the disk may have room.
-    pub(crate) fn can_make(&mut self, now: Time) -> bool {
+    pub(crate) fn can_start_write(&mut self, now: Time) -> bool {
         self.paused_until.take_if(|until| *until <= now);
-        self.making.is_none() && self.paused_until.is_none()
+        self.writing.is_none() && self.paused_until.is_none()
     }
 
     /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
     /// overwritten meanwhile.
     pub(crate) fn frozen_bytes(&self) -> u64 {
-        let making = self.making.as_ref().map_or(0, |making| making.stream.frozen_bytes());
-        making + self.sendings.frozen_bytes()
+        let making = self.writing.as_ref().map_or(0, |making| making.stream.frozen_bytes());
+        making + self.outgoing.frozen_bytes()
     }
 
     /// Whether snapshots are being written or sent.
     pub(crate) fn has_images(&self) -> bool {
-        self.making.is_some() || !self.sendings.is_empty()
+        self.writing.is_some() || !self.outgoing.is_empty()
     }
 
     /// Measures these `pages` of the snapshots being written or sent, and adds what each costs to
@@ -148,23 +148,25 @@ impl Snapshots {
         costs: &mut Vec<Cost>,
     ) {
         // A received state is not measured, because nothing writes to it.
-        if let Some(Making { group, purpose: Purpose::Trim, stream, .. }) = &mut self.making {
+        if let Some(WriteJob { group, purpose: Purpose::Compaction, stream, .. }) =
+            &mut self.writing
+        {
             let (bytes, bytes_max) = (stream.measure(state(*group), pages), stream.frozen_bytes());
-            // Never dropped: the log cannot be freed without it, and the disk keeps consuming it.
+            // This image is never dropped: the log cannot be compacted without it, and the disk write always progresses.
             costs.push(Cost {
                 group: *group,
-                holder: Holder::Disk,
+                holder: ImageUse::Disk,
                 bytes,
                 bytes_max,
-                is_kept: true,
+                is_pinned: true,
             });
         }
-        self.sendings.measure(now, state, pages, costs);
+        self.outgoing.measure(now, state, pages, costs);
     }
 
     /// Whether a snapshot is being written.
-    pub(crate) fn is_making(&self) -> bool {
-        self.making.is_some()
+    pub(crate) fn is_writing_any(&self) -> bool {
+        self.writing.is_some()
     }
 
     /// The received state that has waited longest to be written.
@@ -172,25 +174,24 @@ impl Snapshots {
         self.installs.pop_front()
     }
 
-    /// Slows the snapshot that is being written down to this pace.
-    pub(crate) fn slow_down(&mut self, pace: Pace) {
-        self.making.iter_mut().for_each(|making| making.pace = Some(pace));
+    /// Limits the write rate of the snapshot being written to `pace`.
+    pub(crate) fn slow_down(&mut self, pace: SnapshotThrottle) {
+        self.writing.iter_mut().for_each(|making| making.pace = Some(pace));
     }
 
-    /// Whether the next piece has to wait for the snapshot's pace. `logged`: the bytes that the log has taken since start.
-    /// A snapshot loses its pace if it `is_urgent`, or if a received state waits behind it.
-    pub(crate) fn rests(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
-        self.rests_until = self.making.as_mut().filter(|_| self.piece_due).and_then(|making| {
+    /// Returns whether the rate limit delays the next chunk. `logged` is the bytes logged since startup. The limit is
+    /// lifted if the snapshot `is_urgent`, or if a received snapshot waits behind it.
+    pub(crate) fn throttle(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
+        self.resume_at = self.writing.as_mut().filter(|_| self.piece_due).and_then(|making| {
             making.pace.take_if(|_| is_urgent || !self.installs.is_empty());
-            Some(making.pace?.due(making.offset, logged)).filter(|&due| now < due)
+            Some(making.pace?.next_write_at(making.offset, logged)).filter(|&due| now < due)
         });
-        self.rests_until.is_some()
+        self.resume_at.is_some()
     }
 
-    /// Hands the next piece of the snapshot being written to the disk, once the one before is
-    /// written.
+    /// Hands the next chunk of the snapshot being written to the disk, once the one before is written.
     pub(crate) fn write_due_piece(&mut self, effects: &mut Effects) {
-        let Some(making) = self.making.as_mut().filter(|_| self.piece_due) else { return };
+        let Some(making) = self.writing.as_mut().filter(|_| self.piece_due) else { return };
         self.piece_due = false;
         let (bytes, last) = making.stream.next_piece();
         let offset = making.offset;
@@ -206,18 +207,18 @@ impl Snapshots {
         });
     }
 
-    /// Notes that a piece was written. Returns the snapshot once it is whole and durable.
-    pub(crate) fn piece_written(&mut self, number: u64) -> Option<Making> {
-        let ended = |making: &Making| making.ended || is_planted(PlantedBug::SnapshotDoneTooSoon);
-        let making = self.making.take_if(|making| making.number == number && ended(making));
-        self.finished += u64::from(making.is_some());
-        self.piece_due = self.making.as_ref().is_some_and(|making| making.number == number);
+    /// Records that a chunk was written. Returns the snapshot once it is whole and durable.
+    pub(crate) fn piece_written(&mut self, number: u64) -> Option<WriteJob> {
+        let ended = |making: &WriteJob| making.ended || is_planted(PlantedBug::SnapshotDoneTooSoon);
+        let making = self.writing.take_if(|making| making.number == number && ended(making));
+        self.finished_count += u64::from(making.is_some());
+        self.piece_due = self.writing.as_ref().is_some_and(|making| making.number == number);
         making
     }
 
-    /// Notes that a piece found no room on the disk. Returns the snapshot, which is given up.
-    pub(crate) fn piece_failed(&mut self, now: Time, number: u64) -> Option<Making> {
-        let making = self.making.take_if(|making| making.number == number)?;
+    /// Records that a chunk found no room on the disk. Returns the snapshot, which is given up.
+    pub(crate) fn piece_failed(&mut self, now: Time, number: u64) -> Option<WriteJob> {
+        let making = self.writing.take_if(|making| making.number == number)?;
         self.piece_due = false;
         self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
         Some(making)
@@ -225,23 +226,23 @@ impl Snapshots {
 }
 
 /// A snapshot being written to this node's disk; one at a time on a core.
-pub(crate) struct Making {
+pub(crate) struct WriteJob {
     pub number: u64,
     pub group: GroupId,
     pub purpose: Purpose,
     pub stream: SnapshotStream,
     pub offset: u64,
-    /// Whether the last piece was handed out.
+    /// Whether the last chunk was handed out.
     pub ended: bool,
-    /// `None` at full speed.
-    pub pace: Option<Pace>,
+    /// The rate limit of this snapshot's writes; `None` for full speed.
+    pub pace: Option<SnapshotThrottle>,
 }
 
 /// Why a snapshot is written to this node's disk.
 pub(crate) enum Purpose {
-    /// To free log segments.
-    Trim,
-    /// To replace the replica's state, which has fallen behind or is wrong.
+    /// The snapshot compacts the log, so that segments can be freed.
+    Compaction,
+    /// The snapshot was received to replace the replica's lagging or diverged state.
     Install(Box<Install>),
 }
 
@@ -254,5 +255,5 @@ pub(crate) struct Install {
     pub bytes: u64,
     pub machine: Machine,
     /// For a group with several lanes: where the state stands in each lane's log.
-    pub cut: Option<Cut>,
+    pub lane_positions: Option<Cut>,
 }

@@ -1,29 +1,29 @@
-//! One snapshot on its way in: takes its pieces in order, and restores them one by one.
+//! Receives one snapshot: accepts its chunks in order, and restores them one by one.
 
 use std::collections::VecDeque;
 
 use sunstar_base::{Index, NodeId, Term};
-use sunstar_kv::Remains;
+use sunstar_kv::GarbageQueue;
 
 use super::stream::Loader;
 use crate::messages::chunk::Chunk;
 
-/// A snapshot on its way in, from the leader of a term. Ends with that term.
-pub(crate) struct Receiving {
+/// A snapshot being received from a leader. The transfer ends with that leader's term.
+pub(crate) struct SnapshotReceiver {
     pub sender: Sender,
     /// The index and term of the last entry that the sender says the snapshot covers.
-    pub covers: (Index, Term),
-    /// Pieces that arrived and are yet to be restored, in order, without gaps.
-    pub arrived: VecDeque<Vec<u8>>,
-    /// Restores the state from the pieces.
+    pub last_entry: (Index, Term),
+    /// Chunks that arrived and are yet to be restored, in order, without gaps.
+    pub queued_chunks: VecDeque<Vec<u8>>,
+    /// Restores the state from the chunks.
     pub loader: Loader,
     /// Bytes of all pieces restored.
-    pub restored: u64,
-    /// Bytes of all pieces that have arrived, except the snapshot's last piece.
+    pub restored_bytes: u64,
+    /// The bytes of all chunks that have arrived, except the snapshot's last chunk.
     next_offset: u64,
     /// Whether the last piece arrived.
-    pub whole: bool,
-    /// Bytes of the restored state while it waits to be installed.
+    pub has_last_chunk: bool,
+    /// The bytes of the restored state while it waits to be installed.
     pub state_bytes: u64,
 }
 
@@ -36,63 +36,63 @@ pub(crate) struct Sender {
     pub transfer: u64,
 }
 
-/// What becomes of a received piece.
-pub(crate) enum Taken {
-    /// The piece was the next one, and waits to be restored.
-    Waits,
-    /// The piece is not the next one. This many bytes have arrived.
-    Has(u64),
+/// The result of receiving a snapshot chunk.
+pub(crate) enum ChunkResult {
+    /// The chunk was the next one, and waits to be restored.
+    Queued,
+    /// The chunk is not the expected one, which starts at this offset.
+    OutOfOrder(u64),
     /// The snapshot is too large, or not the announced one.
-    Useless,
+    Rejected,
 }
 
-impl Receiving {
-    pub(crate) fn new(sender: Sender, covers: (Index, Term)) -> Self {
+impl SnapshotReceiver {
+    pub(crate) fn new(sender: Sender, last_entry: (Index, Term)) -> Self {
         Self {
             sender,
-            covers,
-            arrived: VecDeque::new(),
+            last_entry,
+            queued_chunks: VecDeque::new(),
             loader: Loader::default(),
-            restored: 0,
+            restored_bytes: 0,
             next_offset: 0,
-            whole: false,
+            has_last_chunk: false,
             state_bytes: 0,
         }
     }
 
-    /// Bytes of memory that the pieces and the restored state take.
-    pub(crate) fn held(&self) -> u64 {
-        let arrived: usize = self.arrived.iter().map(Vec::len).sum();
+    /// The bytes of memory that the chunks and the restored state take.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let arrived: usize = self.queued_chunks.iter().map(Vec::len).sum();
         arrived as u64 + self.loader.state_bytes() + self.state_bytes
     }
 
-    /// Takes a piece of this transfer, which may have `bytes_max` bytes in all.
-    pub(crate) fn take(&mut self, chunk: &Chunk<'_>, bytes_max: u64) -> Taken {
-        if self.whole || chunk.offset != self.next_offset {
-            return Taken::Has(self.next_offset);
+    /// Queues a chunk if it is the next one, and if the snapshot stays within `bytes_max` bytes.
+    pub(crate) fn accept_chunk(&mut self, chunk: &Chunk<'_>, bytes_max: u64) -> ChunkResult {
+        if self.has_last_chunk || chunk.offset != self.next_offset {
+            return ChunkResult::OutOfOrder(self.next_offset);
         }
         let end = chunk.offset + chunk.data.len() as u64;
-        if end > bytes_max || (chunk.index, chunk.term) != self.covers {
-            return Taken::Useless;
+        if end > bytes_max || (chunk.index, chunk.term) != self.last_entry {
+            return ChunkResult::Rejected;
         }
-        self.arrived.push_back(chunk.data.to_vec());
-        self.whole = chunk.last;
+        self.queued_chunks.push_back(chunk.data.to_vec());
+        self.has_last_chunk = chunk.last;
         if !chunk.last {
             self.next_offset = end;
         }
-        Taken::Waits
+        ChunkResult::Queued
     }
 
-    /// Restores the next piece. Returns how long it was, if there was one.
+    /// Restores the next chunk. Returns how long it was, if there was one.
     pub(crate) fn restore_piece(&mut self) -> Option<usize> {
-        let piece = self.arrived.pop_front()?;
+        let piece = self.queued_chunks.pop_front()?;
         self.loader.feed(&piece);
-        self.restored += piece.len() as u64;
+        self.restored_bytes += piece.len() as u64;
         Some(piece.len())
     }
 
     /// Passes the partly restored state to `remains`, to be freed.
-    pub(crate) fn discard(self, remains: &mut Remains) {
+    pub(crate) fn discard(self, remains: &mut GarbageQueue) {
         if let Some(restore) = self.loader.into_restore() {
             remains.add_restore(restore);
         }

@@ -1,8 +1,8 @@
 //! Snapshots as streams of bytes: producing one, and loading one that was stored or received.
 //!
-//! A snapshot is the file of `schema/snapshot.md`, whether it goes to our disk or over a peer link:
-//! the receiver verifies it whole before it believes any of it. Contents come from copy-on-write
-//! clones, in pieces, between turns: writes go on meanwhile.
+//! A snapshot is the file of `schema/snapshot.md`, whether it goes to our disk or over a peer link: the receiver
+//! verifies it whole before it uses any of it. Contents come from copy-on-write clones, in pieces, between turns:
+//! writes go on meanwhile.
 
 use std::fmt;
 use std::ops::Range;
@@ -17,29 +17,29 @@ use crate::config::RecoverError;
 use crate::state::master::master_of;
 use crate::state::movement::state::GroupState;
 
-/// Bytes of one piece, about: what one turn spends on a snapshot.
+/// The approximate size of a snapshot chunk, which bounds the work of one event-loop turn.
 pub(crate) const PIECE_BYTES: usize = 256 << 10;
 
 /// A snapshot as a stream of file bytes.
 pub(crate) struct SnapshotStream {
-    /// Where the snapshot stands in its group's own log.
+    /// The snapshot's position in its group's own log.
     pub meta: SnapshotMeta,
     /// For a group with several lanes: where the snapshot stands in each lane's log.
-    pub cut: Option<Cut>,
+    pub lane_positions: Option<Cut>,
     writer: SnapshotWriter,
     contents: kv::Snapshot,
-    /// Bytes of the state when the snapshot was taken.
+    /// The bytes of the state when the snapshot was taken.
     frozen_bytes: u64,
-    begun: bool,
-    /// A piece that is being handed out in parts, and the bytes of it that are gone.
-    divided: Option<(Vec<u8>, usize)>,
+    is_header_sent: bool,
+    /// A chunk that is being returned in parts, and the number of its bytes already returned.
+    split_chunk: Option<(Vec<u8>, usize)>,
 }
 
 impl SnapshotStream {
     /// A snapshot of `machine` as it is now, of a group with one lane.
     #[cfg(test)]
     pub(crate) fn new(
-        identity: wal::Identity,
+        identity: wal::LogOwner,
         group: GroupId,
         machine: &Machine,
         configuration: &Configuration,
@@ -47,27 +47,28 @@ impl SnapshotStream {
         let (index, term, timestamp) = machine.applied();
         let configuration = configuration.clone();
         let meta = SnapshotMeta { index, term, timestamp, configuration };
-        Self::at(identity, group, machine, (meta, None))
+        Self::from_machine(identity, group, machine, (meta, None))
     }
 
     /// A snapshot of `machine` as it is now, with its position in the logs that it was applied
     /// from.
-    pub(crate) fn at(
-        identity: wal::Identity,
+    pub(crate) fn from_machine(
+        identity: wal::LogOwner,
         group: GroupId,
         machine: &Machine,
-        (meta, cut): (SnapshotMeta, Option<Cut>),
+        (meta, lane_positions): (SnapshotMeta, Option<Cut>),
     ) -> Self {
-        let writer = SnapshotWriter::new(&header_of(identity, group, &meta, cut.as_ref()));
+        let writer =
+            SnapshotWriter::new(&header_of(identity, group, &meta, lane_positions.as_ref()));
         let frozen_bytes = machine.bytes();
         Self {
             meta,
-            cut,
+            lane_positions,
             writer,
             contents: machine.snapshot(),
             frozen_bytes,
-            begun: false,
-            divided: None,
+            is_header_sent: false,
+            split_chunk: None,
         }
     }
 
@@ -76,11 +77,10 @@ impl SnapshotStream {
         self.contents
     }
 
-    /// Measures how much of these `pages` the live `state` has overwritten, if that can be looked
-    /// at. Returns the overwritten bytes of all pages.
+    /// Measures how much of `pages` the live `state` has overwritten, if it is available. Returns the total for all pages.
     pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> u64 {
         if let Some(machine) = state {
-            self.contents.measure(machine, pages.clone());
+            self.contents.measure_overwritten(machine, pages.clone());
         }
         self.contents.overwritten_bytes()
     }
@@ -92,7 +92,7 @@ impl SnapshotStream {
 
     /// As [`Self::next_piece`], but divides pieces of more than `bytes_max` bytes. The last piece is small, and stays whole.
     pub(super) fn next_piece_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
-        let (piece, from) = match self.divided.take() {
+        let (piece, from) = match self.split_chunk.take() {
             Some(divided) => divided,
             None => match self.next_piece() {
                 (piece, false) if piece.len() > bytes_max => (piece, 0),
@@ -101,14 +101,14 @@ impl SnapshotStream {
         };
         let end = piece.len().min(bytes_max.saturating_add(from));
         let part = piece[from..end].to_vec();
-        self.divided = (end < piece.len()).then_some((piece, end));
+        self.split_chunk = (end < piece.len()).then_some((piece, end));
         (part, false)
     }
 
     /// The next piece, and whether it is the last.
     pub(crate) fn next_piece(&mut self) -> (Vec<u8>, bool) {
-        if !self.begun {
-            self.begun = true;
+        if !self.is_header_sent {
+            self.is_header_sent = true;
             return (self.writer.header(), false);
         }
         match self.contents.next_chunk(PIECE_BYTES) {
@@ -119,16 +119,16 @@ impl SnapshotStream {
 }
 
 /// The contents of a received or stored snapshot file.
-pub(crate) struct Loaded {
+pub(crate) struct SnapshotContents {
     pub group: GroupId,
     pub meta: SnapshotMeta,
     pub machine: Machine,
     /// For a group with several lanes: where the snapshot stands in each lane's log.
-    pub cut: Option<Cut>,
+    pub lane_positions: Option<Cut>,
 }
 
 /// The state that a stored snapshot holds, which is all that recovery needs of its file.
-pub struct LoadedSnapshot(pub(crate) Loaded);
+pub struct LoadedSnapshot(pub(crate) SnapshotContents);
 
 impl LoadedSnapshot {
     /// Verifies a whole snapshot file and restores the state in it.
@@ -147,16 +147,16 @@ impl LoadedSnapshot {
 pub struct SnapshotLoader(Loader);
 
 impl SnapshotLoader {
-    /// Takes in the bytes of the file that come next.
+    /// Consumes the next bytes of the snapshot file.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.0.feed(bytes);
     }
 
-    /// The state, once all of the file was taken in.
+    /// Returns the restored state, after the whole file was fed.
     ///
     /// # Errors
-    /// [`RecoverError::Snapshot`] if the file is damaged: its group then goes to
-    /// `Recovered::lose_snapshot`. Another error if this program cannot read its contents.
+    /// [`RecoverError::DamagedSnapshot`] if the file is damaged, which the caller reports to `Recovered::mark_snapshot_lost`.
+    /// Another error if this program cannot read its contents.
     pub fn finish(self) -> Result<LoadedSnapshot, RecoverError> {
         Ok(LoadedSnapshot(self.0.finish()?))
     }
@@ -176,9 +176,9 @@ pub(crate) enum LoadError {
     #[error("{1}")]
     Contents(GroupId, kv::RestoreError),
     #[error("{1}")]
-    Annex(GroupId, String),
+    Metadata(GroupId, String),
     #[error("{1}")]
-    Cut(GroupId, CutError),
+    Lanes(GroupId, CutError),
 }
 
 /// Verifies a snapshot file and restores the state in it, as its bytes come.
@@ -186,21 +186,21 @@ pub(crate) enum LoadError {
 pub(crate) struct Loader {
     reader: wal::SnapshotReader,
     /// The state being restored, once the header has named its group.
-    restore: Option<kv::Restore>,
+    restore: Option<kv::Restorer>,
     /// Why the file cannot be used. An error in the contents counts only if the file is undamaged,
     /// so the rest is still read and verified.
-    failed: Option<LoadError>,
+    error: Option<LoadError>,
 }
 
 impl Loader {
     /// Takes in the next bytes of the file, and restores the chunks that they complete.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.reader.feed(bytes);
-        while !matches!(self.failed, Some(LoadError::File(_))) {
+        while !matches!(self.error, Some(LoadError::File(_))) {
             match self.take_chunk() {
                 Ok(true) => {}
                 Ok(false) => return,
-                Err(error) => self.failed = Some(error),
+                Err(error) => self.error = Some(error),
             }
         }
     }
@@ -211,47 +211,49 @@ impl Loader {
             return Ok(false);
         };
         let Some(chunk) = self.reader.chunk()? else { return Ok(false) };
-        if self.failed.is_none() {
-            let restore = self.restore.get_or_insert_with(|| kv::Restore::new(group));
-            restore.chunk(chunk).map_err(|error| LoadError::Contents(group, error))?;
+        if self.error.is_none() {
+            let restore = self.restore.get_or_insert_with(|| kv::Restorer::new(group));
+            restore.read_chunk(chunk).map_err(|error| LoadError::Contents(group, error))?;
         }
         Ok(true)
     }
 
-    /// Bytes of the state restored so far.
+    /// The bytes of the state restored so far.
     pub(super) fn state_bytes(&self) -> u64 {
-        self.restore.as_ref().map_or(0, kv::Restore::bytes)
+        self.restore.as_ref().map_or(0, kv::Restorer::bytes)
     }
 
     /// The partly restored state, to be freed.
-    pub(super) fn into_restore(self) -> Option<kv::Restore> {
+    pub(super) fn into_restore(self) -> Option<kv::Restorer> {
         self.restore
     }
 
-    /// The state, once all of the file was taken in.
-    pub(crate) fn finish(self) -> Result<Loaded, LoadError> {
-        if let Some(error @ LoadError::File(_)) = self.failed {
+    /// Returns the restored state, after the whole file was fed.
+    pub(crate) fn finish(self) -> Result<SnapshotContents, LoadError> {
+        if let Some(error @ LoadError::File(_)) = self.error {
             return Err(error);
         }
         let header = self.reader.finish()?;
-        if let Some(error) = self.failed {
+        if let Some(error) = self.error {
             return Err(error);
         }
         let group = header.group;
         let contents = |error| LoadError::Contents(group, error);
         let restore = self.restore.ok_or(contents(kv::RestoreError::Incomplete))?;
         let machine = restore.finish().map_err(contents)?;
-        let annex = |error: String| LoadError::Annex(group, error);
-        GroupState::of(&machine).map_err(|error| annex(error.to_string()))?;
+        let annex = |error: String| LoadError::Metadata(group, error);
+        GroupState::load(&machine).map_err(|error| annex(error.to_string()))?;
         master_of(&machine).map_err(|error| annex(error.to_string()))?;
-        let cut = (!header.cut.is_empty()).then(|| Cut::decode(&header.cut)).transpose();
-        let cut = cut.map_err(|error| LoadError::Cut(group, error))?;
-        Ok(Loaded { group, meta: meta_of(header), machine, cut })
+        let lane_positions = (!header.merge_position.is_empty())
+            .then(|| Cut::decode(&header.merge_position))
+            .transpose();
+        let lane_positions = lane_positions.map_err(|error| LoadError::Lanes(group, error))?;
+        Ok(SnapshotContents { group, meta: meta_of(header), machine, lane_positions })
     }
 }
 
 fn header_of(
-    identity: wal::Identity,
+    identity: wal::LogOwner,
     group: GroupId,
     meta: &SnapshotMeta,
     cut: Option<&Cut>,
@@ -269,7 +271,7 @@ fn header_of(
         learners,
         voters_next,
         incarnations,
-        cut: cut.map(Cut::encode).unwrap_or_default(),
+        merge_position: cut.map(Cut::encode).unwrap_or_default(),
     }
 }
 
@@ -286,12 +288,14 @@ mod tests;
 impl From<LoadError> for RecoverError {
     fn from(error: LoadError) -> Self {
         match error {
-            LoadError::File(error) => Self::Snapshot(error),
+            LoadError::File(error) => Self::DamagedSnapshot(error),
             LoadError::Contents(group, error) => {
-                Self::Contents { group, reason: error.to_string() }
+                Self::BadSnapshotContents { group, reason: error.to_string() }
             }
-            LoadError::Annex(group, reason) => Self::Contents { group, reason },
-            LoadError::Cut(group, error) => Self::Contents { group, reason: error.to_string() },
+            LoadError::Metadata(group, reason) => Self::BadSnapshotContents { group, reason },
+            LoadError::Lanes(group, error) => {
+                Self::BadSnapshotContents { group, reason: error.to_string() }
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One log for all groups of the core: what waits for which batch to be durable.
+//! The log that all groups of a core share, and the actions that wait for its batches to be durable.
 //!
 //! Whatever a step wants to happen "after this is durable" waits here: for the batch its records go
 //! into, or, if it staged none, for the newest batch already issued. That is more than Raft asks
@@ -19,32 +19,31 @@ use crate::convert;
 use crate::effects::{Effects, LogWrite, PrepareSegment};
 use crate::planted::{PlantedBug, is_planted};
 
-/// After this long without a batch the window is sealed: everything acknowledged is then known to
-/// be durable from the log alone, and damage cannot pass for a torn tail.
+/// The idle time after which a sealing batch is written. The log alone then proves that everything acknowledged is
+/// durable, so damage cannot be mistaken for a torn tail.
 const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
 
-/// How long after a follower's entries more are expected. It is also the longest that a slow
-/// follower delays a commit.
-const FOLLOWING_FOR: Micros = Micros::from_millis(1);
+/// How long after staging a follower's entries a leader's own write waits to share a batch with more of them. It is
+/// also the longest that a slow follower delays a commit.
+const LEADER_WRITE_DELAY: Micros = Micros::from_millis(1);
 
-/// How many bytes of leaders' own copies are worth a write, without waiting for a follower's
-/// entries.
-const OWN_BYTES_MAX: usize = 64 << 10;
+/// The bytes of leaders' own entries from which they are written without waiting for a follower's entries.
+const DELAYED_BYTES_MAX: usize = 64 << 10;
 
 /// The role of the replica that stages entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stager {
-    /// A follower, with the time at which it stages them.
+pub(crate) enum StagingRole {
+    /// A follower, with the time at which it stages its entries.
     Follower(Time),
-    /// A leader that has a majority without itself.
-    SpareLeader,
+    /// A leader whose reachable followers form a majority without it, so that its own write may be delayed.
+    LeaderWithQuorum,
     Other,
 }
 
 /// An action that waits until a batch is durable.
 #[derive(Debug)]
-pub(crate) enum Release {
-    /// Sends a message that would reveal what is not durable yet.
+pub(crate) enum Deferred {
+    /// Sends a Raft message that must not leave before the log write is durable.
     Message(GroupId, raft::Message),
     /// Tells the group's Raft that its log is durable up to here.
     Appended(GroupId, Term, Index),
@@ -58,54 +57,54 @@ pub(crate) struct Persistence {
     log: wal::Log,
     in_flight_max: usize,
     /// The actions that wait for the records staged now.
-    staged: Vec<Release>,
+    staged: Vec<Deferred>,
     /// The actions that wait for each issued batch, ascending by batch.
-    issued: VecDeque<(BatchNumber, Vec<Release>)>,
+    issued_actions: VecDeque<(BatchNumber, Vec<Deferred>)>,
     /// The newest batch issued.
-    newest: BatchNumber,
-    /// Bytes of spare leaders' entries that are staged, and until when they may wait for a follower's.
-    own_bytes: usize,
-    following_until: Time,
-    /// When the window is to be sealed, if it is open.
+    newest_batch: BatchNumber,
+    /// The bytes of leaders' staged entries that may be delayed, and until when they wait for a follower's entries.
+    delayed_bytes: usize,
+    delay_until: Time,
+    /// When to write the batch that seals an idle log, if one is needed.
     seal_at: Option<Time>,
-    reserve: wal::Reserve,
+    space_reserve: wal::DiskReserve,
     /// Segments to remove.
     removals: Vec<wal::SegmentId>,
-    /// Whether the next turn is to write a batch that says which segments were given up.
+    /// Whether the next event-loop turn must write a batch that records which segments were released.
     announces_releases: bool,
     scratch: Vec<wal::Write>,
-    wanted: Vec<wal::SegmentId>,
+    wanted_segments: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
     batches: u64,
     bytes: u64,
     /// Waits for segments since start, for the status.
-    waits: SegmentWaits,
-    /// The last segment that the disk was told to hurry.
-    hurried: Option<wal::SegmentId>,
+    segment_waits: SegmentWaits,
+    /// The last segment whose creation was marked urgent.
+    urgent_segment: Option<wal::SegmentId>,
 }
 
 impl Persistence {
     pub(crate) fn new(log: wal::Log, in_flight_max: usize) -> Self {
         assert!(in_flight_max > 0, "without a write in flight nothing is ever durable");
-        let newest = log.durable();
+        let newest_batch = log.durable_batch();
         Self {
             log,
             in_flight_max,
             staged: Vec::new(),
-            issued: VecDeque::new(),
-            newest,
-            own_bytes: 0,
-            following_until: Time(0),
+            issued_actions: VecDeque::new(),
+            newest_batch,
+            delayed_bytes: 0,
+            delay_until: Time(0),
             seal_at: None,
-            reserve: wal::Reserve::default(),
+            space_reserve: wal::DiskReserve::default(),
             removals: Vec::new(),
             announces_releases: false,
             scratch: Vec::new(),
-            wanted: Vec::new(),
+            wanted_segments: Vec::new(),
             batches: 0,
             bytes: 0,
-            waits: SegmentWaits::default(),
-            hurried: None,
+            segment_waits: SegmentWaits::default(),
+            urgent_segment: None,
         }
     }
 
@@ -117,25 +116,25 @@ impl Persistence {
         &mut self.log
     }
 
-    /// Whether the disk could take a batch staged now in this turn.
-    pub(crate) fn accepts(&self) -> bool {
-        self.log.in_flight() < self.in_flight_max && self.log.staged_bytes() == self.own_bytes
+    /// Whether records staged now could be written in this event-loop turn.
+    pub(crate) fn can_write(&self) -> bool {
+        self.log.in_flight() < self.in_flight_max && self.log.staged_bytes() == self.delayed_bytes
     }
 
-    /// Whether the disk is full: the log has its reserve left and cannot grow.
+    /// Whether the disk is full, so that the log cannot grow beyond the space that it has in reserve.
     pub(crate) fn is_full(&self) -> bool {
-        self.reserve.is_full()
+        self.space_reserve.is_full()
     }
 
     /// Whether the disk is full and half of the reserve is used. The rest is kept for what no group
     /// can do without: terms and votes.
     pub(crate) fn is_reserve_low(&self) -> bool {
-        self.reserve.is_low(&self.log)
+        self.space_reserve.is_low(&self.log)
     }
 
     /// Stages the records that a Raft step wants durable, and the actions that wait for them.
     /// Empties those parts of `output`.
-    pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, by: Stager) {
+    pub(crate) fn stage(&mut self, group: GroupId, output: &mut raft::Output, by: StagingRole) {
         if let Some(hard_state) = output.hard_state.take() {
             let raft::HardState { term, vote } = hard_state;
             self.log.stage_hard_state(group, wal::HardStateRecord { term, vote });
@@ -143,118 +142,119 @@ impl Persistence {
         let (mut last, before) = (None, self.log.staged_bytes());
         for entry in output.entries.drain(..) {
             last = Some((entry.term, entry.index));
-            self.log.stage_entry(group, convert::record_of(entry));
+            self.log.stage_entry(group, convert::entry_to_record(entry));
         }
         match by {
-            Stager::Follower(now) if last.is_some() => self.following_until = now + FOLLOWING_FOR,
-            Stager::SpareLeader => self.own_bytes += self.log.staged_bytes() - before,
-            Stager::Follower(_) | Stager::Other => {}
+            StagingRole::Follower(now) if last.is_some() => {
+                self.delay_until = now + LEADER_WRITE_DELAY
+            }
+            StagingRole::LeaderWithQuorum => self.delayed_bytes += self.log.staged_bytes() - before,
+            StagingRole::Follower(_) | StagingRole::Other => {}
         }
         if std::mem::take(&mut output.doubt_ended) {
-            self.log.stage_certainty(group);
+            self.log.stage_loss_repaired(group);
         }
         for message in output.messages_after_durable.drain(..) {
-            self.staged.push(Release::Message(group, message));
+            self.staged.push(Deferred::Message(group, message));
         }
         if let Some((term, index)) = last {
-            self.staged.push(Release::Appended(group, term, index));
+            self.staged.push(Deferred::Appended(group, term, index));
         }
     }
 
     /// Stages the record that `group` has left this node.
     pub(crate) fn stage_retirement(&mut self, group: GroupId) {
         self.log.stage_retirement(group);
-        self.staged.push(Release::Retired(group));
+        self.staged.push(Deferred::Retired(group));
     }
 
     /// Issues what is staged, as one batch unless it is huge, if the disk can take another write.
-    pub(crate) fn issue(&mut self, now: Time, effects: &mut Effects) {
-        if !self.may_wait(now) {
-            self.own_bytes = 0;
+    pub(crate) fn issue_writes(&mut self, now: Time, effects: &mut Effects) {
+        if !self.may_delay_write(now) {
+            self.delayed_bytes = 0;
         }
-        while self.own_bytes == 0
+        while self.delayed_bytes == 0
             && self.log.in_flight() < self.in_flight_max
-            && let Some(batch) = self.log.seal(&mut self.scratch)
+            && let Some(batch) = self.log.seal_batch(&mut self.scratch)
         {
-            self.newest = batch;
+            self.newest_batch = batch;
             self.batches += 1;
             self.seal_at = Some(now + IDLE_SEAL_AFTER);
         }
         if self.seal_at.is_some_and(|at| at <= now) {
-            self.seal_window(now);
+            self.seal_idle_log(now);
         }
         if std::mem::take(&mut self.announces_releases)
-            && let Some(batch) = self.log.seal_releases(&mut self.scratch)
+            && let Some(batch) = self.log.seal_release_batch(&mut self.scratch)
         {
-            self.newest = batch;
+            self.newest_batch = batch;
             self.batches += 1;
         }
-        self.attach_releases();
+        self.attach_actions_to_batch();
         self.hand_out_writes(effects);
         effects.segment_removals.append(&mut self.removals);
-        self.want_segments(now, effects);
+        self.request_segments(now, effects);
         self.watch_segments(now, effects);
     }
 
-    /// Notes that a write is durable, and returns the actions that it releases.
-    pub(crate) fn written(&mut self, write: wal::WriteId) -> Vec<Release> {
-        let durable = self.log.written(write);
+    /// Records that a write is durable, and returns the actions that it releases.
+    pub(crate) fn write_completed(&mut self, write: wal::WriteId) -> Vec<Deferred> {
+        let durable = self.log.write_completed(write);
         self.release_until(durable)
     }
 
-    /// Takes out the actions that need wait no longer, such as those staged while no write was in
-    /// flight.
-    pub(crate) fn take_ready(&mut self) -> Vec<Release> {
+    /// Removes and returns the actions that need wait no longer, such as those staged while no write was in flight.
+    pub(crate) fn take_ready(&mut self) -> Vec<Deferred> {
         let early = is_planted(PlantedBug::ReleasedWhenIssued);
-        self.release_until(if early { self.newest } else { self.log.durable() })
+        self.release_until(if early { self.newest_batch } else { self.log.durable_batch() })
     }
 
     pub(crate) fn segment_failed(&mut self, segment: wal::SegmentId, now: Time) {
-        self.reserve.segment_failed(&mut self.log, segment, now);
+        self.space_reserve.segment_failed(&mut self.log, segment, now);
     }
 
     pub(crate) fn segment_ready(&mut self, segment: wal::SegmentId) {
-        self.reserve.segment_ready(&mut self.log, segment);
+        self.space_reserve.segment_ready(&mut self.log, segment);
     }
 
     /// Removes spare segments to make room for a snapshot of about `bytes`, which has failed and
     /// will be tried again.
-    pub(crate) fn give_way(&mut self, bytes: u64) {
-        self.reserve.give_way(&mut self.log, bytes, &mut self.removals);
+    pub(crate) fn free_for_snapshot(&mut self, bytes: u64) {
+        self.space_reserve.yield_to_snapshot(&mut self.log, bytes, &mut self.removals);
     }
 
-    /// Notes that a snapshot is durable, so that the log may have its spares again.
+    /// Records that a snapshot is durable, so that the log may have its spares again.
     pub(crate) fn snapshot_made(&mut self) {
-        self.reserve.snapshot_made();
-        self.removals.extend(self.log.give_back_untouched());
+        self.space_reserve.snapshot_completed();
+        self.removals.extend(self.log.discard_idle_spare());
     }
 
-    /// Gives back the spare segments by which the log has more than `files_max`, but for the few that any log keeps.
-    pub(crate) fn shed_spares(&mut self, files_max: u64) {
-        self.removals.extend(std::iter::from_fn(|| self.log.give_back_beyond(files_max)));
-        // A segment becomes a spare by the next batch, and an idle log writes none.
-        self.announces_releases = self.log.has_releases_beyond(files_max);
+    /// Removes spare segments while the log has more than `files_max` files, except the few that every log keeps.
+    pub(crate) fn remove_spare_segments(&mut self, files_max: u64) {
+        self.removals.extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
+        // A released segment only becomes a spare with the next batch, so an idle log must be made to write one.
+        self.announces_releases = self.log.has_excess_releases(files_max);
     }
 
-    /// When the log next needs a turn.
+    /// Returns when the log next has work to do.
     pub(crate) fn deadline(&self) -> Option<Time> {
         if self.announces_releases || !self.removals.is_empty() {
             return Some(Time(0));
         }
-        self.seal_at.into_iter().chain(self.reserve.retry_at()).chain(self.write_due()).min()
+        self.seal_at.into_iter().chain(self.space_reserve.retry_at()).chain(self.write_due()).min()
     }
 
-    /// When the leaders' own copies are written, if no follower's entries have joined them by then.
+    /// Returns when the leaders' delayed entries are written, if no follower's entries trigger a write before.
     pub(crate) fn write_due(&self) -> Option<Time> {
-        (self.own_bytes > 0).then_some(self.following_until)
+        (self.delayed_bytes > 0).then_some(self.delay_until)
     }
 
-    /// Whether only own copies are staged, and a follower's entries are likely to join them.
-    fn may_wait(&self, now: Time) -> bool {
-        now < self.following_until
-            && self.own_bytes == self.log.staged_bytes()
-            && self.own_bytes < OWN_BYTES_MAX
-            && self.staged.iter().all(|release| matches!(release, Release::Appended(..)))
+    /// Whether only leaders' delayable entries are staged, and a follower's entries are likely to join them.
+    fn may_delay_write(&self, now: Time) -> bool {
+        now < self.delay_until
+            && self.delayed_bytes == self.log.staged_bytes()
+            && self.delayed_bytes < DELAYED_BYTES_MAX
+            && self.staged.iter().all(|release| matches!(release, Deferred::Appended(..)))
     }
 
     /// Whether nothing is staged, in flight or waiting.
@@ -262,64 +262,64 @@ impl Persistence {
         self.log.in_flight() == 0
             && !self.log.has_staged()
             && self.staged.is_empty()
-            && self.issued.is_empty()
+            && self.issued_actions.is_empty()
     }
 
-    fn seal_window(&mut self, now: Time) {
+    fn seal_idle_log(&mut self, now: Time) {
         if self.log.in_flight() > 0 || self.log.has_staged() {
             self.seal_at = Some(now + IDLE_SEAL_AFTER);
             return;
         }
         self.seal_at = None;
-        if self.log.needs_idle_seal()
-            && let Some(batch) = self.log.seal_idle(&mut self.scratch)
+        if self.log.needs_closing_batch()
+            && let Some(batch) = self.log.seal_closing_batch(&mut self.scratch)
         {
-            self.newest = batch;
+            self.newest_batch = batch;
             self.batches += 1;
         }
     }
 
     /// Ties the waiting actions to the newest batch, once all staged records are in a batch.
-    fn attach_releases(&mut self) {
+    fn attach_actions_to_batch(&mut self) {
         if self.staged.is_empty() || self.log.has_staged() {
             return;
         }
         let releases = std::mem::take(&mut self.staged);
-        match self.issued.back_mut() {
-            Some((batch, waiting)) if *batch == self.newest => waiting.extend(releases),
-            _ => self.issued.push_back((self.newest, releases)),
+        match self.issued_actions.back_mut() {
+            Some((batch, waiting)) if *batch == self.newest_batch => waiting.extend(releases),
+            _ => self.issued_actions.push_back((self.newest_batch, releases)),
         }
     }
 
     fn hand_out_writes(&mut self, effects: &mut Effects) {
-        for wal::Write { write, segment, offset, bytes } in self.scratch.drain(..) {
+        for wal::Write { id: write, segment, offset, bytes } in self.scratch.drain(..) {
             self.bytes += bytes.len() as u64;
-            effects.log_writes.push(LogWrite { write, segment, offset, bytes });
+            effects.log_writes.push(LogWrite { write_id: write, segment, offset, bytes });
         }
     }
 
-    fn want_segments(&mut self, now: Time, effects: &mut Effects) {
-        self.reserve.segments_wanted(&mut self.log, now, &mut self.wanted);
+    fn request_segments(&mut self, now: Time, effects: &mut Effects) {
+        self.space_reserve.segments_wanted(&mut self.log, now, &mut self.wanted_segments);
         effects
             .prepare_segments
-            .extend(self.wanted.drain(..).map(|segment| PrepareSegment { segment }));
+            .extend(self.wanted_segments.drain(..).map(|segment| PrepareSegment { segment }));
     }
 
-    /// Has the segment that the log waits for made ready at once, and counts the wait.
+    /// Marks the segment that the log waits for as urgent, and records the wait.
     fn watch_segments(&mut self, now: Time, effects: &mut Effects) {
         // While the disk is full, clients' writes are refused until the next segment exists. The
         // log itself does not wait, because it has its reserve.
         let awaited =
-            if self.is_full() { self.log.asked_segment() } else { self.log.awaited_segment() };
-        if awaited.is_some() && awaited != self.hurried {
-            self.hurried = awaited;
-            effects.hurried_segment = awaited;
+            if self.is_full() { self.log.requested_segment() } else { self.log.awaited_segment() };
+        if awaited.is_some() && awaited != self.urgent_segment {
+            self.urgent_segment = awaited;
+            effects.urgent_segment = awaited;
         }
         if self.is_full() {
-            self.waits.forget();
+            self.segment_waits.cancel();
             return;
         }
-        if let Some(took) = self.waits.observe(awaited.is_some(), now) {
+        if let Some(took) = self.segment_waits.observe(awaited.is_some(), now) {
             tracing::warn!(
                 took_ms = took.0 / 1_000,
                 "nothing was made durable for want of a log segment: the disk is slow to make one"
@@ -327,10 +327,10 @@ impl Persistence {
         }
     }
 
-    fn release_until(&mut self, durable: BatchNumber) -> Vec<Release> {
+    fn release_until(&mut self, durable: BatchNumber) -> Vec<Deferred> {
         let mut ready = Vec::new();
-        while self.issued.front().is_some_and(|(batch, _)| *batch <= durable) {
-            let (_, mut releases) = self.issued.pop_front().expect("looked at above");
+        while self.issued_actions.front().is_some_and(|(batch, _)| *batch <= durable) {
+            let (_, mut releases) = self.issued_actions.pop_front().expect("looked at above");
             if ready.is_empty() {
                 ready = releases;
             } else {
@@ -342,7 +342,7 @@ impl Persistence {
 
     /// Batches and bytes issued since start, and the waits for segments.
     pub(crate) fn totals(&self) -> (u64, u64, SegmentWaits) {
-        (self.batches, self.bytes, self.waits)
+        (self.batches, self.bytes, self.segment_waits)
     }
 }
 

@@ -1,4 +1,4 @@
-//! How often and how long the core's log stood still because no segment was ready to be written.
+//! How often and how long the core's log was blocked because no segment was ready to be written.
 //!
 //! Meanwhile nothing on this core is made durable: no write is acknowledged, no vote given. A full
 //! disk has its own alarm and does not count here.
@@ -6,13 +6,13 @@
 use sunstar_base::{Micros, Time};
 
 /// The shortest wait that is logged as a warning.
-const LONG: Micros = Micros::from_millis(100);
+const WARN_THRESHOLD: Micros = Micros::from_millis(100);
 
 /// The log's waits for a segment since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SegmentWaits {
     /// When the current wait began.
-    since: Option<Time>,
+    waiting_since: Option<Time>,
     /// How many waits have ended.
     pub(crate) count: u64,
     /// The total length of the waits that have ended.
@@ -26,19 +26,19 @@ impl SegmentWaits {
     /// ended, if it was long.
     pub(super) fn observe(&mut self, waiting: bool, now: Time) -> Option<Micros> {
         if waiting {
-            self.since.get_or_insert(now);
+            self.waiting_since.get_or_insert(now);
             return None;
         }
-        let took = now.since(self.since.take()?);
+        let took = now.since(self.waiting_since.take()?);
         self.count += 1;
         self.total.0 += took.0;
         self.longest = self.longest.max(took);
-        (took >= LONG).then_some(took)
+        (took >= WARN_THRESHOLD).then_some(took)
     }
 
     /// Drops the current wait without counting it, because the disk is full.
-    pub(super) fn forget(&mut self) {
-        self.since = None;
+    pub(super) fn cancel(&mut self) {
+        self.waiting_since = None;
     }
 }
 
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_are_counted_when_they_end_and_long_ones_told() {
+    fn waits_are_counted_at_their_end_and_long_ones_reported() {
         let mut waits = SegmentWaits::default();
         assert_eq!(waits.observe(false, Time(5)), None, "there was no wait");
         assert_eq!(waits.observe(true, Time(1_000)), None);
@@ -60,10 +60,10 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_no_wait() {
+    fn a_wait_on_a_full_disk_is_not_counted() {
         let mut waits = SegmentWaits::default();
         waits.observe(true, Time(1_000));
-        waits.forget();
+        waits.cancel();
         assert_eq!(waits.observe(false, Time(900_000)), None);
         assert_eq!(waits.count, 0);
     }

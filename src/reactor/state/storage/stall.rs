@@ -8,18 +8,18 @@ use sunstar_base::{Micros, Time};
 use sunstar_raft::hosting::Fitness;
 use sunstar_wal::Log;
 
-/// How often in one election timeout a core looks at a write in flight, at least.
-const LOOKS_PER_TIMEOUT: u64 = 4;
+/// The minimum number of times per election timeout that a core checks a log write in flight.
+const CHECKS_PER_TIMEOUT: u64 = 4;
 
-/// Times one log write after another. Advanced at the end of each turn.
+/// Detects a stalled disk by timing one log write at a time. Updated at the end of each event-loop turn.
 #[derive(Debug, Default)]
 pub(crate) struct DiskStall {
     /// The number of the batch that is being timed, and when it counts as stalled.
-    awaited: Option<(u64, Time)>,
-    /// When the next look at that batch is due.
-    look_at: Time,
+    pending: Option<(u64, Time)>,
+    /// When `pending` is next checked.
+    check_at: Time,
     /// When the present stall was noticed.
-    since: Option<Time>,
+    stalled_since: Option<Time>,
     /// Until when the last stall that has ended counts as recent.
     recent_until: Time,
 }
@@ -28,36 +28,36 @@ impl DiskStall {
     /// Looks at the log's progress. Returns whether a stall has just begun.
     #[inline]
     pub(crate) fn observe(&mut self, now: Time, log: &Log, election_timeout: Micros) -> bool {
-        let (durable, is_busy) = (log.durable().0, log.in_flight() > 0 || log.has_staged());
-        // A core that stood still itself may not even have submitted the write, so it times the write anew.
-        let pause = Micros(election_timeout.0 / LOOKS_PER_TIMEOUT);
-        let has_run = now <= std::mem::replace(&mut self.look_at, now + pause) + pause;
-        if let Some((batch, stalls_at)) = self.awaited
+        let (durable, is_busy) = (log.durable_batch().0, log.in_flight() > 0 || log.has_staged());
+        // If the core itself was paused, it may not have submitted the write yet, so the timing restarts.
+        let pause = Micros(election_timeout.0 / CHECKS_PER_TIMEOUT);
+        let has_run = now <= std::mem::replace(&mut self.check_at, now + pause) + pause;
+        if let Some((batch, stalls_at)) = self.pending
             && is_busy
             && durable < batch
             && (has_run || self.is_active())
         {
-            let begins = self.since.is_none() && stalls_at <= now;
-            self.since = self.since.or(begins.then_some(now));
+            let begins = self.stalled_since.is_none() && stalls_at <= now;
+            self.stalled_since = self.stalled_since.or(begins.then_some(now));
             return begins;
         }
-        if self.since.take().is_some() {
+        if self.stalled_since.take().is_some() {
             self.recent_until = Fitness::unfit_until(now, election_timeout);
         }
         // Records that wait for a segment are not in flight yet, and go into the next batch.
         let batch = durable + log.in_flight().max(1) as u64;
-        self.awaited = is_busy.then(|| (batch, Fitness::stalls_at(now, election_timeout)));
+        self.pending = is_busy.then(|| (batch, Fitness::stalls_at(now, election_timeout)));
         false
     }
 
     /// Whether the disk is stalled now.
     pub(crate) const fn is_active(&self) -> bool {
-        self.since.is_some()
+        self.stalled_since.is_some()
     }
 
     /// Whether the disk has counted as stalled for at least `span`.
     pub(crate) fn has_lasted(&self, now: Time, span: Micros) -> bool {
-        self.since.is_some_and(|since| since + span <= now)
+        self.stalled_since.is_some_and(|since| since + span <= now)
     }
 
     /// Whether the disk is stalled, or lately was.
@@ -65,8 +65,10 @@ impl DiskStall {
         self.is_active() || now < self.recent_until
     }
 
-    /// When a write in flight needs the next look.
+    /// Returns when the write in flight must be checked next.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.awaited.filter(|_| !self.is_active()).map(|(_, stalls_at)| stalls_at.min(self.look_at))
+        self.pending
+            .filter(|_| !self.is_active())
+            .map(|(_, stalls_at)| stalls_at.min(self.check_at))
     }
 }

@@ -9,52 +9,52 @@ use std::collections::VecDeque;
 
 use sunstar_base::{GroupId, Index};
 
-/// Bytes of entries that leave memory together, about.
-const STRETCH_BYTES: u64 = 256 << 10;
+/// The approximate bytes of entries that are evicted from memory together.
+const SPAN_BYTES: u64 = 256 << 10;
 
 /// Applied entries in memory, in the order they were applied.
 #[derive(Debug, Default)]
-pub(crate) struct Trailing {
-    stretches: VecDeque<Stretch>,
-    /// The sum of the bytes in `stretches`.
+pub(crate) struct EntryCache {
+    spans: VecDeque<EntrySpan>,
+    /// The sum of the bytes in `spans`.
     bytes: u64,
 }
 
 /// Consecutive applied entries of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stretch {
+pub(crate) struct EntrySpan {
     pub group: GroupId,
-    /// The last entry of the stretch.
+    /// The index of the span's last entry.
     pub upto: Index,
     bytes: u64,
 }
 
-impl Trailing {
-    /// Notes that entries of `group` up to `upto` were applied, which cost `bytes`.
-    pub(super) fn applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
+impl EntryCache {
+    /// Records that entries of `group` up to `upto` were applied, which cost `bytes`.
+    pub(super) fn record_applied(&mut self, group: GroupId, upto: Index, bytes: u64) {
         self.bytes += bytes;
-        match self.stretches.back_mut() {
-            Some(last) if last.group == group && last.bytes < STRETCH_BYTES => {
+        match self.spans.back_mut() {
+            Some(last) if last.group == group && last.bytes < SPAN_BYTES => {
                 last.upto = upto;
                 last.bytes += bytes;
             }
-            _ => self.stretches.push_back(Stretch { group, upto, bytes }),
+            _ => self.spans.push_back(EntrySpan { group, upto, bytes }),
         }
     }
 
-    /// Bytes of all applied entries in memory.
+    /// The bytes of all applied entries in memory.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The oldest entries, if all together cost more than `bytes_max`.
-    pub(crate) fn excess(&self, bytes_max: u64) -> Option<Stretch> {
-        self.stretches.front().copied().filter(|_| self.bytes > bytes_max)
+    /// Returns the oldest span of entries, if the cache exceeds `bytes_max`.
+    pub(crate) fn excess(&self, bytes_max: u64) -> Option<EntrySpan> {
+        self.spans.front().copied().filter(|_| self.bytes > bytes_max)
     }
 
-    /// Notes that the oldest stretch has left memory.
-    pub(crate) fn let_go(&mut self) {
-        let oldest = self.stretches.pop_front().expect("there is something to let go");
+    /// Removes the oldest span, after its entries were evicted from memory.
+    pub(crate) fn pop_oldest(&mut self) {
+        let oldest = self.spans.pop_front().expect("there is something to let go");
         self.bytes -= oldest.bytes;
     }
 }
@@ -67,21 +67,21 @@ mod tests {
     const G2: GroupId = GroupId(2);
 
     #[test]
-    fn what_was_applied_first_goes_first() {
-        let mut trailing = Trailing::default();
-        trailing.applied(G1, Index(3), STRETCH_BYTES);
-        trailing.applied(G2, Index(1), 10);
-        trailing.applied(G1, Index(4), 5);
-        trailing.applied(G1, Index(9), 5);
-        assert_eq!(trailing.excess(STRETCH_BYTES + 20), None);
-        let oldest = trailing.excess(STRETCH_BYTES).expect("too much");
+    fn the_oldest_applied_entries_are_evicted_first() {
+        let mut trailing = EntryCache::default();
+        trailing.record_applied(G1, Index(3), SPAN_BYTES);
+        trailing.record_applied(G2, Index(1), 10);
+        trailing.record_applied(G1, Index(4), 5);
+        trailing.record_applied(G1, Index(9), 5);
+        assert_eq!(trailing.excess(SPAN_BYTES + 20), None);
+        let oldest = trailing.excess(SPAN_BYTES).expect("too much");
         assert_eq!((oldest.group, oldest.upto), (G1, Index(3)));
-        trailing.let_go();
+        trailing.pop_oldest();
         assert_eq!(trailing.excess(20), None);
-        trailing.let_go();
+        trailing.pop_oldest();
         let last = trailing.excess(0).expect("ten bytes");
         assert_eq!((last.group, last.upto), (G1, Index(9)), "two turns, one stretch");
-        trailing.let_go();
+        trailing.pop_oldest();
         assert_eq!(trailing.excess(0), None);
     }
 }

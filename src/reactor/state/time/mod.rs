@@ -1,16 +1,15 @@
-//! What a replica knows of its group's time.
+//! A replica's state for log time, the calendar date and key expiry.
 
 use sunstar_base::{Index, Term, Time, WallTime};
 use sunstar_raft::hosting::LogClock;
 
-/// What one replica knows of its group's time.
+/// One replica's log clock, and its schedule for date checks and key expiry.
 #[derive(Default)]
 pub(crate) struct GroupTime {
-    /// The term and the date's offset with which this replica, as leader, last had the date
-    /// checked.
-    pub dated: Option<(Term, i64)>,
+    /// The term and the date offset at which this leader last scheduled a check of the calendar date.
+    pub last_date_check: Option<(Term, i64)>,
     /// The leader's state of expiring keys.
-    pub expiring: Expiring,
+    pub expiring: Expirer,
     /// The group's log time.
     pub log_clock: LogClock,
     /// The last pause of the node's clients.
@@ -22,31 +21,31 @@ pub(crate) struct GroupTime {
 pub(crate) struct ClientPause {
     pub until: Time,
     /// The bytes of data that the group had when the pause began.
-    pub data: u64,
+    pub data_bytes: u64,
 }
 
 impl GroupTime {
-    /// Log time, as counted here. A leader stamps entries with `Replica::log_time` instead.
-    pub(crate) fn read(&self, now: Time) -> WallTime {
+    /// Returns the local estimate of log time. A leader stamps entries with `Replica::log_time` instead.
+    pub(crate) fn estimate_log_time(&self, now: Time) -> WallTime {
         self.log_clock.read(now)
     }
 
     /// Advances log time to `time`, unless it is further already.
-    pub(crate) fn observe(&mut self, now: Time, time: WallTime) {
+    pub(crate) fn advance_log_time(&mut self, now: Time, time: WallTime) {
         self.log_clock.observe(now, time);
     }
 
-    /// Whether the count includes every outage.
-    pub(crate) fn has_counted(&self) -> bool {
+    /// Whether the local log time accounts for the duration of every outage.
+    pub(crate) fn includes_outages(&self) -> bool {
         self.log_clock.has_counted
     }
 
-    /// During a pause, the bytes of data that eviction has to leave. Clients of other nodes may still write, and get room.
-    pub(crate) fn kept_data(&self, now: Time) -> Option<u64> {
-        (now < self.client_pause.until).then_some(self.client_pause.data)
+    /// During a client pause, returns the data size below which nothing is evicted. Other nodes' writes may still evict.
+    pub(crate) fn data_floor(&self, now: Time) -> Option<u64> {
+        (now < self.client_pause.until).then_some(self.client_pause.data_bytes)
     }
 
-    /// Notes that a read has met a key that is due, and waits for the log to expire it.
+    /// Records that a read has found an expired key, and waits for an entry to remove it.
     pub(crate) fn await_expiry(&mut self) {
         self.expiring.is_awaited = true;
     }
@@ -58,17 +57,15 @@ impl GroupTime {
 
 /// A leader's schedule of the entries that let keys expire.
 #[derive(Debug, Default)]
-pub(crate) struct Expiring {
-    /// When the leader proposes the next such entry, as in `Alarms::expiries`; `None` if it need
-    /// not.
-    pub at: Option<Time>,
-    /// When the leader last proposed such an entry.
+pub(crate) struct Expirer {
+    /// When the leader proposes the next expiry entry, as in `ClockTimers::expiries`; `None` if none is needed.
+    pub next_at: Option<Time>,
+    /// When the leader last proposed an expiry entry.
     pub proposed_at: Option<Time>,
-    /// When the leader last could not propose one.
+    /// When the leader last failed to propose an expiry entry.
     pub failed_at: Option<Time>,
-    /// A read waits for a key to expire.
+    /// Whether a read is waiting for an entry that removes an expired key.
     pub is_awaited: bool,
-    /// The last such entry proposed, while this replica leads. No other is proposed until it is
-    /// applied.
+    /// The index of this leader's last expiry entry. No other is proposed until it is applied.
     pub proposed: Index,
 }

@@ -7,25 +7,25 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use super::*;
 use crate::connection::pending::Shape;
 
-/// Three groups: `a` and `d` are in one, and `b` is in another.
+/// Returns a view with three groups. The keys `a` and `d` share a group, and `b` is in another.
 fn view() -> View {
-    let (client_address, peer_address, leaders, nodes, figures) = Default::default();
+    let (client_address, peer_address, leaders, nodes, stats) = Default::default();
     let node = NodeInfo { id: NodeId(1), client_address, peer_address };
     let map = Rc::new(ShardMap::initial(vec![node], 3).expect("a map"));
-    View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, figures }
+    View { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats }
 }
 
-fn write_of(key: &str, place: u64) -> Pending {
+fn write_of(key: &str, index: u64) -> Pending {
     Pending {
         connection: ConnectionId(1),
-        place,
+        index,
         silent: false,
         shape: Shape::Reply,
         command: Id::SET.command(),
-        reach: Way::Write.on(Slot::of_key(key.as_bytes())),
+        access: AccessMode::Write.on(Slot::of_key(key.as_bytes())),
         database: 0,
         offset: 0,
-        began: Time(0),
+        start: Time(0),
     }
 }
 
@@ -40,20 +40,20 @@ fn batch_of<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
 }
 
 #[test]
-fn the_window_is_twice_what_got_through() {
+fn the_window_is_twice_the_commands_that_ran() {
     let mut queue = batch_of(["a"; 500]);
     assert_eq!(queue.window().len(), 500);
     for (tried, stopped, window) in [(500, 480, 40), (40, 0, 80), (0, 0, 80), (80, 80, WINDOW_MIN)]
     {
-        queue.note_tried(tried, stopped);
+        queue.record_attempts(tried, stopped);
         assert!(queue.end_round(&view()).is_empty());
         assert_eq!(queue.window().len(), window, "after {stopped} of {tried} were stopped");
     }
 }
 
 #[test]
-fn an_outage_ends_only_the_commands_that_need_the_same() {
-    let late = Time(OUTAGE_MIN.0);
+fn an_outage_fails_only_commands_for_its_group_or_slot() {
+    let late = Time(OUTAGE_DURATION_MIN.0);
     for (outcome, now, ended) in [
         (Outcome::Rejected(Rejection::SlotMoving), late, &[0, 3][..]),
         (Outcome::Rejected(Rejection::NoLeader), late, &[0, 2, 3]),
@@ -62,26 +62,26 @@ fn an_outage_ends_only_the_commands_that_need_the_same() {
         (Outcome::Rejected(Rejection::MemoryFull), late, &[]),
     ] {
         let mut queue = batch_of(["a", "b", "d", "a"]);
-        queue.note_failure(&write_of("a", 0), &outcome, now);
-        let places: Vec<_> = queue.end_round(&view()).iter().map(|it| it.0.pending.place).collect();
+        queue.record_failure(&write_of("a", 0), &outcome, now);
+        let places: Vec<_> = queue.end_round(&view()).iter().map(|it| it.0.pending.index).collect();
         assert_eq!(places, ended, "{outcome:?} at {now:?}");
         assert_eq!(queue.len(), 4 - ended.len());
     }
 }
 
 #[test]
-fn commands_that_come_back_take_their_places() {
+fn requeued_commands_keep_the_client_order() {
     let mut queue = Queue::default();
     for place in [5, 2, 9, 3] {
-        queue.put_back(write_of("a", place), Slot::default(), Reason::Refused(Rejection::DiskFull));
+        queue.requeue(write_of("a", place), Slot::default(), Reason::Refused(Rejection::DiskFull));
     }
-    assert!(queue.iter().map(|it| it.pending.place).eq([2, 3, 5, 9]));
+    assert!(queue.iter().map(|it| it.pending.index).eq([2, 3, 5, 9]));
 }
 
 #[test]
 #[should_panic(expected = "wrong kind of burst")]
-fn a_locked_batch_takes_no_command_back() {
+fn requeueing_into_a_locked_batch_breaks_an_invariant() {
     let mut queue = batch_of(["a"]);
-    queue.put_back(write_of("a", 1), Slot::default(), Reason::Refused(Rejection::DiskFull));
+    queue.requeue(write_of("a", 1), Slot::default(), Reason::Refused(Rejection::DiskFull));
     queue.check_invariants(true);
 }

@@ -10,13 +10,13 @@ use sunstar_txn::EACH;
 use sunstar_txn::coordinator::Method;
 use sunstar_wire::resp::elements_of;
 
-use super::driver::Whose;
+use super::driver::Clients;
 use crate::connection::Pending;
-use crate::plan::{Merged, Sources, Step};
-use crate::protocol::{Answered, Code, Refusal, Rope, UNANSWERED};
+use crate::plan::{MergeInfo, ScriptSources, Step};
+use crate::protocol::{CallResult, Code, Refusal, Rope, UNANSWERED};
 
 /// The most bytes that the calls of one batch may have together.
-const CALLS_MAX: usize = 512 << 10;
+const CALL_BYTES_MAX: usize = 512 << 10;
 
 /// The largest weight of a batch: one for each key. A script weighs more, because a conflict runs all scripts again.
 const WEIGHT_MAX: usize = 1_024;
@@ -24,85 +24,86 @@ const SCRIPT_WEIGHT: usize = 4;
 
 /// A key or a pipeline, which only one of a core's batches may use at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Need {
+pub(crate) enum Resource {
     Key(KeyLock),
     /// A client's pipeline, whose commands must commit in order.
     Pipeline(ConnectionId),
 }
 
-/// One client's work in a batch. It is a step of a multi-step command.
+/// One client's transaction in a shared commit. It is a step of a multi-step command.
 #[derive(Debug)]
-pub(crate) struct Member {
-    pub(super) since: Time,
-    pub(crate) number: u64,
+pub(crate) struct BatchMember {
+    pub(super) queued_at: Time,
+    pub(crate) job_id: u64,
     pub(crate) step: Step,
     pub(crate) pending: Pending,
     pub(super) call: Rope,
-    pub(super) work: Box<Merged>,
-    pub(super) needs: Vec<Need>,
-    /// The groups that the work needs, in ascending order, if it may go with strangers.
+    pub(super) work: Box<MergeInfo>,
+    pub(super) resources: Vec<Resource>,
+    /// The groups that the work needs, in ascending order, if it may be batched with transactions on unrelated keys.
     pub(super) groups: Option<Vec<GroupId>>,
     /// Other work of this core has needed one of the member's keys at the same time.
     pub(super) is_contested: bool,
-    /// The most members that this member's batch may have. Low after a failed batch, if later commands wait for this one.
+    /// The size limit of the batch that this transaction joins. It is low after a failed batch if later commands wait
+    /// for it.
     pub(super) members_max: usize,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<BatchMember>,
     bytes: usize,
     pub(super) weight: usize,
     /// The method of committing that suits all members.
-    pub(crate) method: Method,
-    has_records: bool,
+    pub(crate) commit_method: Method,
+    has_watch_or_once: bool,
     /// The primary slot that some members require, if any does.
     pub(crate) primary: Option<Slot>,
-    pub(crate) entry: Entry,
+    pub(crate) join_policy: JoinPolicy,
     /// Members have been added since the batch's call was last built.
     has_grown: bool,
-    /// The batch is set aside while its group seems down, and no longer keeps other work off its keys.
-    pub(crate) is_aside: bool,
-    /// Present if the batch's first member may go with strangers.
-    pub(crate) party: Option<Party>,
+    /// The batch is suspended while its group seems down, and no longer keeps other work off its keys.
+    pub(crate) is_suspended: bool,
+    /// Present if the batch accepts transactions that share no key with it.
+    pub(crate) pooling: Option<PoolState>,
 }
 
-/// What is known of a batch that takes strangers.
+/// The extra state of a batch that pools transactions on unrelated keys.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
-pub(crate) struct Party {
-    pub(super) began: Time,
-    /// The weight up to which batches took strangers when this one began.
+pub(crate) struct PoolState {
+    pub(super) start: Time,
+    /// The weight limit for pooling unrelated transactions when this batch started.
     pub(super) weight_max: usize,
-    /// The groups that all strangers need, in ascending order. There is at least one.
+    /// The groups that all pooled transactions need, in ascending order. There is at least one.
     pub(super) common: Vec<GroupId>,
-    /// The groups that any of them needs, in ascending order.
+    /// The groups that any pooled transaction needs, in ascending order.
     pub(super) groups: Vec<GroupId>,
-    /// A stranger has joined the first member.
-    pub(super) has_strangers: bool,
-    /// Further strangers wait for this batch to end, once there are enough such batches.
-    pub(crate) paces: bool,
+    /// Whether a transaction on unrelated keys has joined the first member.
+    pub(super) has_unrelated_txns: bool,
+    /// Whether this batch counts towards the in-flight limit that makes further unrelated transactions wait.
+    pub(crate) counts_toward_limit: bool,
     /// The commit has had to release its locks and begin again.
-    pub(crate) has_yielded: bool,
+    pub(crate) has_restarted: bool,
     /// The commit takes much longer than others have.
     pub(super) is_late: bool,
 }
 
-/// A batch to which the merger adds members. Its commit in flight takes them up before its next step.
+/// A batch that the merger can still add to. Its commit picks up new members before its next step.
 pub(crate) type SharedBatch = Rc<RefCell<Batch>>;
 
 /// Which work may still join a batch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Entry {
+pub(crate) enum JoinPolicy {
     /// Any work may join, because the batch has not begun.
-    Anybody,
+    Open,
     /// Only work that needs no other primary slot or method may join, because the batch has chosen both.
-    Unbound,
+    CompatibleOnly,
     #[default]
-    Nobody,
+    Closed,
 }
 
-impl Member {
+impl BatchMember {
     pub(super) fn weight(&self) -> usize {
         self.work.slots.len() + if self.work.method == Method::Drafted { 0 } else { SCRIPT_WEIGHT }
     }
@@ -110,35 +111,36 @@ impl Member {
 
 impl Batch {
     /// An empty batch that has not begun.
-    pub(super) fn open(party: Option<Party>) -> SharedBatch {
-        Rc::new(RefCell::new(Self { entry: Entry::Anybody, party, ..Self::default() }))
+    pub(super) fn open(pooling: Option<PoolState>) -> SharedBatch {
+        Rc::new(RefCell::new(Self { join_policy: JoinPolicy::Open, pooling, ..Self::default() }))
     }
 
-    pub(super) fn has_room(&self, member: &Member) -> bool {
-        let method = self.method.max(member.work.method);
-        let is_open = match self.entry {
-            Entry::Anybody => true,
-            Entry::Unbound => {
-                (member.work.primary.is_none() || self.primary.is_some()) && method == self.method
+    pub(super) fn accepts(&self, member: &BatchMember) -> bool {
+        let method = self.commit_method.max(member.work.method);
+        let is_open = match self.join_policy {
+            JoinPolicy::Open => true,
+            JoinPolicy::CompatibleOnly => {
+                (member.work.primary.is_none() || self.primary.is_some())
+                    && method == self.commit_method
             }
-            Entry::Nobody => false,
+            JoinPolicy::Closed => false,
         };
         is_open
             && !(member.is_contested
-                && self.party.as_ref().is_some_and(|it| it.common != it.groups))
-            && !(method.may_rehearse() && (self.has_records || member.work.has_records))
+                && self.pooling.as_ref().is_some_and(|it| it.common != it.groups))
+            && !(method.may_rehearse() && (self.has_watch_or_once || member.work.has_records))
             && self.members.len() < member.members_max.min(self.members[0].members_max)
-            && self.bytes + member.call.len() <= CALLS_MAX
+            && self.bytes + member.call.len() <= CALL_BYTES_MAX
             && self.weight + member.weight() <= WEIGHT_MAX
             && self.primary.zip(member.work.primary).is_none_or(|(own, other)| own == other)
     }
 
-    pub(super) fn add(&mut self, member: Member) {
+    pub(super) fn add(&mut self, member: BatchMember) {
         self.bytes += member.call.len();
         self.weight += member.weight();
         self.primary = self.primary.or(member.work.primary);
-        self.method = self.method.max(member.work.method);
-        self.has_records |= member.work.has_records;
+        self.commit_method = self.commit_method.max(member.work.method);
+        self.has_watch_or_once |= member.work.has_records;
         self.members.push(member);
         self.has_grown = true;
     }
@@ -151,18 +153,20 @@ impl Batch {
         self.members.len() > 1
     }
 
-    pub(crate) fn whose(&self) -> Whose {
-        match &self.party {
-            Some(party) if party.has_strangers => Whose::Strangers(party.common.clone()),
-            _ if self.is_shared() => Whose::Several,
-            _ => Whose::One,
+    pub(crate) fn origin(&self) -> Clients {
+        match &self.pooling {
+            Some(party) if party.has_unrelated_txns => {
+                Clients::UnrelatedClients(party.common.clone())
+            }
+            _ if self.is_shared() => Clients::Batch,
+            _ => Clients::OneClient,
         }
     }
 
-    /// Whether the batch is late, perhaps for a group or a lock that some of its strangers do not need.
-    pub(crate) fn holds_up_strangers(&self, has_met_lock: bool) -> bool {
-        self.party.as_ref().is_some_and(|party| party.is_late && party.has_strangers)
-// Contested members would fight for their keys if each went by itself.
+    /// Whether the batch is overdue, possibly because of a group or lock that some of its transactions do not need.
+    pub(crate) fn delays_unrelated(&self, has_met_lock: bool) -> bool {
+        self.pooling.as_ref().is_some_and(|party| party.is_late && party.has_unrelated_txns)
+// A batch with contended keys is not split, because its members would then conflict with each other.
 && !self.is_contested()
             && (has_met_lock
                 || self.members.iter().any(|member| member.groups != self.members[0].groups))
@@ -172,8 +176,8 @@ impl Batch {
         self.members.iter().flat_map(|member| member.work.slots.iter().copied())
     }
 
-    pub(crate) fn needs(&self) -> impl Iterator<Item = Need> {
-        self.members.iter().flat_map(|member| member.needs.iter().copied())
+    pub(crate) fn resources(&self) -> impl Iterator<Item = Resource> {
+        self.members.iter().flat_map(|member| member.resources.iter().copied())
     }
 
     /// The batch's call, if members have joined since it was last taken.
@@ -181,22 +185,22 @@ impl Batch {
         std::mem::take(&mut self.has_grown).then(|| self.call())
     }
 
-    /// The head with the batch's sources, and the batch's call.
+    /// Returns the call prefix with the batch's script sources, and the batch's call.
     fn call(&self) -> (Vec<u8>, Rope) {
         if let [member] = &self.members[..] {
-            return (member.work.sources.head(), member.call.clone());
+            return (member.work.sources.prefix(), member.call.clone());
         }
-        let (mut sources, mut call) = (Sources::default(), Rope::from(call_of([EACH])));
+        let (mut sources, mut call) = (ScriptSources::default(), Rope::from(call_of([EACH])));
         for member in &self.members {
             sources.extend(&member.work.sources);
             call.push_length(member.call.len());
             call.append(&member.call);
         }
-        (sources.head(), call)
+        (sources.prefix(), call)
     }
 
     /// Divides the outcome of the batch's commit into one for each member.
-    pub(super) fn outcomes(&self, outcome: Answered) -> Vec<Answered> {
+    pub(super) fn outcomes(&self, outcome: CallResult) -> Vec<CallResult> {
         let count = self.members.len();
         let error = match outcome {
             outcome if count == 1 => return vec![outcome],
@@ -205,7 +209,7 @@ impl Batch {
                 None => UNANSWERED,
             },
             Err(error) if error.code() == Code::Uncertain => UNANSWERED,
-            Err(_) => Refusal::Unshared.into(),
+            Err(_) => Refusal::BatchFailed.into(),
         };
         vec![Err(error); count]
     }

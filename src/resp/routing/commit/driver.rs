@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use sunstar_base::{GroupId, Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
-use sunstar_kv::{Rehearsal, Setting, Situation};
+use sunstar_kv::{Rehearsal, RehearsalConfig, ResumeContext};
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
-use sunstar_txn::rehearsal::{Bodies, Cue};
+use sunstar_txn::rehearsal::{Cue, SlotPayloads};
 use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 
 use super::coordination::Coordination;
@@ -14,7 +14,7 @@ use super::legacy::SizeProbes;
 use crate::plan::{Step, Steps};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
-    Answered, Charge, Code, Failure, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
+    CallResult, Code, Failure, MemoryCharge, Refusal, Rope, Shared, UNANSWERED, UNREADABLE,
 };
 
 /// A transaction across groups, from its first attempt until its last lock is released.
@@ -22,56 +22,62 @@ use crate::protocol::{
 pub(crate) struct Commit {
     shared: Rc<Coordination>,
     machine: Coordinator<Rope, Failure>,
-    /// The rehearsal of the current attempt, with the charge for its memory.
-    rehearsal: Option<(Rehearsal, Charge)>,
-    /// Present once the transaction prepares runs of slots in a cluster of version 4, whose commits have limits.
+    /// The current attempt's trial run at the gateway, with the charge for its memory.
+    trial_run: Option<(Rehearsal, MemoryCharge)>,
+    /// Present once the transaction prepares slot ranges in a cluster of version 4, whose commits have limits.
     probes: Option<SizeProbes>,
-    /// The size in bytes of all receipts that prepared slots have returned so far.
-    collected: usize,
+    /// The total size of the responses that prepared slots have returned so far.
+    reply_bytes: usize,
     /// The groups in which the primary slot should be; empty if any will do.
-    homes: Vec<GroupId>,
+    preferred: Vec<GroupId>,
 }
 
-/// Whose work a transaction does.
+/// The clients on whose behalf a commit runs.
 #[derive(Debug)]
-pub(crate) enum Whose {
-    One,
+pub(crate) enum Clients {
+    OneClient,
     /// The work of one blocked client, which has waited since this time.
-    Woken(WallTime),
-    Several,
+    WokenClient(WallTime),
+    Batch,
     /// The work of several clients that need not share a key. All of them need these groups.
-    Strangers(Vec<GroupId>),
+    UnrelatedClients(Vec<GroupId>),
 }
 
-/// The gateway, as the coordinator sees it during one event.
+/// The gateway services that the transaction coordinator uses while it handles one event.
 struct GatewayHost<'a, 'b> {
     shared: &'a Coordination,
-    homes: &'a [GroupId],
+    preferred: &'a [GroupId],
     steps: &'a mut Steps<'b>,
-    rehearsal: &'a mut Option<(Rehearsal, Charge)>,
+    trial_run: &'a mut Option<(Rehearsal, MemoryCharge)>,
 }
 
 impl Commit {
-    /// Begins a commit. `call`: the head with its sources, and the work. `slots`: the known ones, and any required primary.
+    /// Begins a commit. `call`: the script sources' prefix and the work. `slots`: the known slots, and any required
+    /// primary.
     pub(crate) fn begin(
         shared: Rc<Coordination>,
         call: (Vec<u8>, Rope),
         slots: (&[Slot], Option<Slot>),
-        (method, whose): (Method, Whose),
+        (method, whose): (Method, Clients),
         steps: &mut Steps<'_>,
     ) -> Self {
         let (since, is_woken) = match whose {
-            Whose::Woken(since) => (since, true),
-            _ => (shared.next_since(steps.now, steps.wall), false),
+            Clients::WokenClient(since) => (since, true),
+            _ => (shared.next_start_time(steps.now, steps.wall_time), false),
         };
-        let is_shared = matches!(whose, Whose::Several | Whose::Strangers(_));
+        let is_shared = matches!(whose, Clients::Batch | Clients::UnrelatedClients(_));
         let how = Start { since, method, is_woken, is_shared };
-        let homes = if let Whose::Strangers(common) = whose { common } else { Vec::new() };
-        let mut rehearsal = None;
-        let mut host =
-            GatewayHost { shared: &shared, homes: &homes, steps, rehearsal: &mut rehearsal };
+        let preferred =
+            if let Clients::UnrelatedClients(common) = whose { common } else { Vec::new() };
+        let mut trial_run = None;
+        let mut host = GatewayHost {
+            shared: &shared,
+            preferred: &preferred,
+            steps,
+            trial_run: &mut trial_run,
+        };
         let machine = Coordinator::begin(call, slots, how, &mut host);
-        Self { shared, machine, rehearsal, probes: None, collected: 0, homes }
+        Self { shared, machine, trial_run, probes: None, reply_bytes: 0, preferred }
     }
 
     /// Finishes the transaction of a gateway or a client that may be gone.
@@ -80,41 +86,49 @@ impl Commit {
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let mut host = GatewayHost { shared: &shared, homes: &[], steps, rehearsal: &mut None };
+        let mut host = GatewayHost { shared: &shared, preferred: &[], steps, trial_run: &mut None };
         let machine = Coordinator::take_over(left, &mut host);
-        Self { shared, machine, rehearsal: None, probes: None, collected: 0, homes: Vec::new() }
+        Self {
+            shared,
+            machine,
+            trial_run: None,
+            probes: None,
+            reply_bytes: 0,
+            preferred: Vec::new(),
+        }
     }
 
-    /// Takes the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
-    pub(crate) fn take(
+    /// Handles the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
+    pub(crate) fn handle_outcome(
         &mut self,
         slot: Slot,
-        mut outcome: Answered,
+        mut outcome: CallResult,
         steps: &mut Steps<'_>,
-    ) -> Option<Answered> {
+    ) -> Option<CallResult> {
         let is_receipt =
             matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
-        // A rehearsal keeps no receipt, and charges the budget itself for what it does keep.
-        if is_receipt && self.rehearsal.is_none() {
-            outcome = outcome.and_then(|receipt| steps.collect(receipt, &mut self.collected));
+        // A trial run at the gateway keeps no prepare responses, and charges the budget itself for what it does keep.
+        if is_receipt && self.trial_run.is_none() {
+            outcome =
+                outcome.and_then(|receipt| steps.account_reply(receipt, &mut self.reply_bytes));
         }
         if let Some(probes) = &mut self.probes {
-            outcome = outcome.and_then(|answer| probes.take(slot, answer));
+            outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
         } else if !steps.rules.commits_without_limits()
             && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
         {
             self.probes = Some(SizeProbes::default());
         }
-        let Self { shared, homes, rehearsal, .. } = self;
-        let mut host = GatewayHost { shared, homes, steps, rehearsal };
+        let Self { shared, preferred, trial_run, .. } = self;
+        let mut host = GatewayHost { shared, preferred, steps, trial_run };
         let result = self.machine.take(slot, outcome.map_err(cause_of), &mut host);
-        self.rehearsal.take_if(|_| !self.machine.needs_rehearsal());
+        self.trial_run.take_if(|_| !self.machine.needs_rehearsal());
         let result = result?;
-        let rehearsal = self.rehearsal.take().filter(|_| result.is_ok());
-        let (runaways, notes) = (&self.shared.runaways, &mut steps.script_notes);
-        let own = rehearsal.and_then(|(it, _)| runaways.take_reply(it, steps.now, notes));
+        let trial_run = self.trial_run.take().filter(|_| result.is_ok());
+        let (runaways, notes) = (&self.shared.script_killer, &mut steps.script_events);
+        let own = trial_run.and_then(|(it, _)| runaways.take_reply(it, steps.now, notes));
         Some(own.map_or(result.map_err(failure_of), |own| {
-            own.map(Into::into).map_err(Failure::of_error)
+            own.map(Into::into).map_err(Failure::from_error)
         }))
     }
 
@@ -124,8 +138,8 @@ impl Commit {
 
     /// Releases the transaction's locks if it needs a group that now seems down.
     pub(crate) fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        let Self { shared, homes, rehearsal, .. } = self;
-        let mut host = GatewayHost { shared, homes, steps, rehearsal };
+        let Self { shared, preferred, trial_run, .. } = self;
+        let mut host = GatewayHost { shared, preferred, steps, trial_run };
         self.machine.review_outages(&mut host);
     }
 
@@ -135,14 +149,14 @@ impl Commit {
     }
 
     /// Whether the transaction is in its first attempt, and has had to wait for nothing.
-    pub(crate) const fn is_prompt(&self) -> bool {
+    pub(crate) const fn has_never_waited(&self) -> bool {
         self.machine.is_prompt()
     }
 
     /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
-        let Self { shared, homes, rehearsal, .. } = self;
-        let mut host = GatewayHost { shared, homes, steps, rehearsal };
+        let Self { shared, preferred, trial_run, .. } = self;
+        let mut host = GatewayHost { shared, preferred, steps, trial_run };
         self.machine.maybe_abandon(&mut host)
     }
 
@@ -152,7 +166,7 @@ impl Commit {
     }
 
     /// Whether further work may join the transaction, because it has no locks and is about to begin again.
-    pub(crate) const fn is_yielding(&self) -> bool {
+    pub(crate) const fn is_about_to_retry(&self) -> bool {
         self.machine.is_yielding()
     }
 
@@ -162,12 +176,12 @@ impl Commit {
     }
 
     /// Whether the transaction has ended, and its keys are unlocked.
-    pub(crate) const fn has_released(&self) -> bool {
+    pub(crate) const fn has_released_locks(&self) -> bool {
         self.machine.has_released()
     }
 
     /// Whether only the record of the transaction's decision is left to remove.
-    pub(crate) const fn is_forgetting(&self) -> bool {
+    pub(crate) const fn is_cleaning_up(&self) -> bool {
         self.machine.is_forgetting()
     }
 }
@@ -185,11 +199,11 @@ fn cause_of(failure: Failure) -> Cause<Failure> {
 fn failure_of(cause: Cause<Failure>) -> Failure {
     match cause {
         Cause::Refused(failure) | Cause::Uncertain(failure) => failure,
-        Cause::TooOld => Refusal::NoCommit.into(),
+        Cause::TooOld => Refusal::NoTxnSupport.into(),
         Cause::Unreadable => UNREADABLE,
         Cause::Held => Refusal::Locked.into(),
-        Cause::Endless => Refusal::Endless.into(),
-        Cause::Unshared => Refusal::Unshared.into(),
+        Cause::Endless => Refusal::TooManyRounds.into(),
+        Cause::Unshared => Refusal::BatchFailed.into(),
         Cause::TimedOut => Failure::Rejected(Rejection::TimedOut),
     }
 }
@@ -204,26 +218,26 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn nonce(&mut self) -> u64 {
-        self.shared.nonce(self.steps.wall)
+        self.shared.nonce(self.steps.wall_time)
     }
 
     fn choose_home(&self, slots: &[Slot]) -> Slot {
-        let is_fit = |slot: &Slot| self.homes.contains(&self.steps.view.group_of(*slot));
+        let is_fit = |slot: &Slot| self.preferred.contains(&self.steps.view.group_of(*slot));
         let fit: Vec<_> = slots.iter().copied().filter(is_fit).collect();
         let is_free = fit.is_empty() || is_planted(PlantedBug::PrimaryOfStranger);
-        self.shared.most_contested(if is_free { slots } else { &fit })
+        self.shared.most_contested_slot(if is_free { slots } else { &fit })
     }
 
     fn pause(&mut self, longest: Micros) -> Micros {
-        self.shared.pause(longest)
+        self.shared.random_backoff(longest)
     }
 
     fn send(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after(pause, Step { slot, part: 0 }, call, false);
+        self.steps.send_after(pause, Step { slot, tag: 0 }, call, false);
     }
 
     fn read(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after(pause, Step { slot, part: 0 }, call, true);
+        self.steps.send_after(pause, Step { slot, tag: 0 }, call, true);
     }
 
     fn range_starts(&self) -> Vec<Slot> {
@@ -231,8 +245,8 @@ impl Host<Rope> for GatewayHost<'_, '_> {
         ranges.into_iter().filter_map(|(first, ..)| Slot::new(first)).collect()
     }
 
-    fn draft(&mut self, call: &Rope, keepers: Option<&Keepers>) -> Option<Bodies> {
-        call.with_flat(|call| sunstar_kv::draft(call, keepers))
+    fn draft(&mut self, call: &Rope, keepers: Option<&Keepers>) -> Option<SlotPayloads> {
+        call.with_flat(|call| sunstar_kv::predict_requests(call, keepers))
     }
 
     fn prepares_groups(&self) -> bool {
@@ -240,55 +254,56 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn begin_rehearsal(&mut self, call: &Rope, it: &Transaction, ranges: Option<&SlotRanges>) {
-        let &mut Steps { string_max, call_max, rules, .. } = self.steps;
-        let setting = Setting {
+        let &mut Steps { string_max, call_bytes_max, rules, .. } = self.steps;
+        let setting = RehearsalConfig {
             nonce: it.nonce,
-            home: it.home,
-            ranges: ranges.cloned(),
-            string_max,
-            call_max,
+            primary: it.home,
+            slot_ranges: ranges.cloned(),
+            string_bytes_max: string_max,
+            call_bytes_max,
             rules,
             cache: self.shared.cache.clone(),
         };
         let rehearsal = Rehearsal::new(call.with_flat(<[u8]>::to_vec), setting);
-        *self.rehearsal = Some((rehearsal, Charge::default()));
+        *self.trial_run = Some((rehearsal, MemoryCharge::default()));
     }
 
-    fn rehearse(&mut self, receipts: Bodies, has_locks: bool) -> Cue {
-        let (rehearsal, charge) = self.rehearsal.as_mut().expect("it has begun");
-        let &mut Steps { now, room, .. } = self.steps;
-        if self.shared.runaways.maybe_kill(rehearsal, now) {
+    fn rehearse(&mut self, receipts: SlotPayloads, has_locks: bool) -> Cue {
+        let (rehearsal, charge) = self.trial_run.as_mut().expect("it has begun");
+        let &mut Steps { now, free_budget: room, .. } = self.steps;
+        if self.shared.script_killer.maybe_kill(rehearsal, now) {
             return Cue::Done;
         }
-        let cue = rehearsal.resume(receipts, Situation { now, has_locks, room });
-        *charge = self.shared.charge.another(rehearsal.memory());
+        let cue = rehearsal.resume(receipts, ResumeContext { now, has_locks, free_bytes: room });
+        *charge = self.shared.base_charge.new_charge(rehearsal.memory_bytes());
         self.shared.charge_cache();
         if matches!(cue, Cue::Done) {
-            self.shared.count(|it| it.reads += 1);
+            self.shared.update_totals(|it| it.reads += 1);
         }
         cue
     }
 
     fn has_rehearsal_failed(&self) -> bool {
-        self.rehearsal.as_ref().is_some_and(|(it, _)| it.has_failed())
+        self.trial_run.as_ref().is_some_and(|(it, _)| it.has_failed())
     }
 
     fn receipts_max(&self) -> Option<usize> {
-        // That is about a MiB. The simulator shortens calls, and so treats small replies like large ones.
-        self.steps.rules.has_rehearsals().then_some(self.steps.call_max / 3)
+        // A third of `call_bytes_max` is about 1 MiB. The simulator lowers `call_bytes_max`, so that small replies take the path of
+        // large ones.
+        self.steps.rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
     }
 
-    fn end_rehearsal(&mut self, has_committed: bool) -> Bodies {
-        self.rehearsal.as_mut().map(|(it, _)| it.release(has_committed)).unwrap_or_default()
+    fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
+        self.trial_run.as_mut().map(|(it, _)| it.release(has_committed)).unwrap_or_default()
     }
 
     fn seems_down(&self, slot: Slot) -> bool {
-        self.steps.outages.has_slot(self.steps.view, slot)
+        self.steps.outages.is_slot_down(self.steps.view, slot)
     }
 
     fn meets_locks_by_chance(&self) -> bool {
-        // Only strangers restrict the primary slot.
-        !self.homes.is_empty()
+        // Only a batch of unrelated transactions restricts the groups of its primary slot.
+        !self.preferred.is_empty()
     }
 
     fn has_outages(&self) -> bool {
@@ -300,7 +315,7 @@ impl Host<Rope> for GatewayHost<'_, '_> {
     }
 
     fn date(&self) -> u64 {
-        self.shared.date(self.steps.now).map_or(0, |date| date.0 / 1_000)
+        self.shared.cluster_time(self.steps.now).map_or(0, |date| date.0 / 1_000)
     }
 
     fn fence_of(&self, slot: Slot) -> u64 {
@@ -309,13 +324,13 @@ impl Host<Rope> for GatewayHost<'_, '_> {
 
     fn note(&mut self, event: Event) {
         match event {
-            Event::Committed => self.shared.count(|it| it.committed += 1),
-            Event::Aborted => self.shared.count(|it| it.conflicts += 1),
-            Event::Dated(millis, sent) => self.shared.note_date(millis, sent, self.steps.now),
-            Event::Met(slot) => self.shared.note_conflict(slot),
+            Event::Committed => self.shared.update_totals(|it| it.committed += 1),
+            Event::Aborted => self.shared.update_totals(|it| it.conflicts += 1),
+            Event::Dated(millis, sent) => self.shared.sync_clock(millis, sent, self.steps.now),
+            Event::Met(slot) => self.shared.record_conflict(slot),
             Event::Fenced(slot, 0) => _ = self.shared.fences.borrow_mut().remove(&slot),
             Event::Fenced(slot, fence) => _ = self.shared.fences.borrow_mut().insert(slot, fence),
-            Event::Resolved => self.shared.count(|it| it.resolved += 1),
+            Event::Resolved => self.shared.update_totals(|it| it.resolved += 1),
         }
     }
 }
@@ -332,7 +347,7 @@ impl Buffer for Rope {
     }
 
     fn add_bytes(&mut self, bytes: &[u8]) {
-        self.end().extend_from_slice(bytes);
+        self.tail().extend_from_slice(bytes);
     }
 
     fn add_piece(&mut self, piece: &Shared) {

@@ -1,8 +1,9 @@
-//! Keeps a cluster of version 4 from committing writes that it would then leave out.
+//! Keeps a cluster of version 4 from committing writes that it would then fail to apply.
 //!
-//! There, the writes of a prepared *run* of slots are tried within the usual limits, but are executed within lower ones, and an
-//! error is discarded. So the gateway adds *probes* to the requests of a run: reads that measure what a write works on. It takes
-//! their replies out of the receipt, and gives the transaction up if they are too high. The run is locked, so they stay true.
+//! There, the writes of a prepared *run* (range) of slots are tried within the usual limits, but are executed within
+//! lower ones, and an error is discarded. So the gateway adds *probes* to the requests of a run: reads that measure
+//! what a write works on. It takes their replies out of the receipt, and gives the transaction up if they are too high.
+//! The run is locked, so they stay true.
 
 use std::collections::BTreeMap;
 
@@ -14,37 +15,38 @@ use sunstar_commands::{Command, Id};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
 
-use crate::protocol::{Answered, Refusal, Shared};
+use crate::protocol::{CallResult, Refusal, Shared};
 
-/// The limits within which cluster version 4 executes the committed writes of a run: elements, and bytes.
+/// The element and byte limits under which cluster version 4 applies the committed writes of a slot range.
 const ELEMENTS_MAX: i64 = 500_000;
 const BYTES_MAX: i64 = 128 << 20;
 
-/// The most keys that a run may flush. Records of sessions and watches count too, and no request reports their number.
-const FLUSHED_MAX: i64 = 400_000;
+/// The maximum keys that one slot range may flush. It leaves a margin for session and watch records, which cannot be
+/// counted.
+const FLUSHED_KEYS_MAX: i64 = 400_000;
 
 /// The most keys of a `PFMERGE`. Each counts as 250 elements against [`ELEMENTS_MAX`].
-const MERGED_MAX: usize = 2_000;
+const PFMERGE_KEYS_MAX: usize = 2_000;
 
-/// The probes for a key's number of elements. The one for the key's type answers, and the others fail.
-const LENGTHS: &[&[&str]] = &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"], &["ZCARD"]];
+/// The commands that measure a key's number of elements. Only the one for the key's type succeeds.
+const LENGTH_PROBES: &[&[&str]] = &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"], &["ZCARD"]];
 
-/// The probes of one transaction: for each run of slots, the roles of its latest requests.
+/// The size probes of one transaction: for each slot range, the roles of its latest requests.
 #[derive(Debug, Default)]
 pub(super) struct SizeProbes(BTreeMap<Slot, Vec<Role>>);
 
 #[derive(Clone, Copy, Debug)]
 enum Role {
-    /// The request is the transaction's own.
+    /// A request of the transaction itself, not a size probe.
     Own,
-    /// The request is the transaction's own, and its arguments alone exceed the limits.
+    /// A request of the transaction itself, whose arguments alone exceed the size limits.
     TooLarge,
     Probe,
-    /// The last of some probes, whose replies may add up to at most this number.
+    /// The last size probe of a series. The sum of the series' replies must not exceed this number.
     LastProbe(i64),
 }
 
-/// The requests of a run, each as an argument.
+/// The requests for one slot range, each encoded as an argument.
 #[derive(Default)]
 struct Requests {
     bytes: Vec<u8>,
@@ -52,11 +54,12 @@ struct Requests {
 }
 
 impl SizeProbes {
-    /// Turns the answer to a step into the one that the transaction is to see.
-    pub(super) fn take(&mut self, slot: Slot, answer: Shared) -> Answered {
+    /// Rewrites a step's response for the coordinator: adds size probes to requests, and strips their replies.
+    pub(super) fn rewrite_response(&mut self, slot: Slot, answer: Shared) -> CallResult {
         match (Answer::read(&answer), self.0.get(&slot)) {
             (Some(Answer::Needs(fence, needs)), _) => {
-                let probed: Vec<_> = needs.iter().map(|it| (it.0, Requests::of(it.1))).collect();
+                let probed: Vec<_> =
+                    needs.iter().map(|it| (it.0, Requests::with_probes(it.1))).collect();
                 let needs = probed.iter().map(|(slot, it)| (*slot, &it.bytes[..])).collect();
                 let answer = Answer::Needs(fence, needs).to_bytes();
                 self.0.extend(probed.into_iter().map(|(slot, it)| (slot, it.roles)));
@@ -71,7 +74,7 @@ impl SizeProbes {
 }
 
 impl Requests {
-    fn of(mut own: &[u8]) -> Self {
+    fn with_probes(mut own: &[u8]) -> Self {
         let mut requests = Self::default();
         while let Some(request) = take_argument(&mut own) {
             requests.add(request);
@@ -94,25 +97,25 @@ impl Requests {
         match command.id {
             Id::FLUSHALL | Id::FLUSHDB => {
                 let count = |it| Scope::of(it).around(&call_of(["KEYSPACE", "DBSIZE"]));
-                self.measure(&(0..DATABASES).map(count).collect::<Vec<_>>(), FLUSHED_MAX);
+                self.add_probes(&(0..DATABASES).map(count).collect::<Vec<_>>(), FLUSHED_KEYS_MAX);
             }
-            Id::PFMERGE if args.len() > MERGED_MAX => {
+            Id::PFMERGE if args.len() > PFMERGE_KEYS_MAX => {
                 return self.push(request, Role::TooLarge);
             }
-            id if has_limit(id) => {
-                self.measure(&of_keys(LENGTHS), ELEMENTS_MAX);
-                self.measure(&of_keys(&[&["MEMORY", "USAGE"]]), BYTES_MAX);
+            id if may_exceed_limits(id) => {
+                self.add_probes(&of_keys(LENGTH_PROBES), ELEMENTS_MAX);
+                self.add_probes(&of_keys(&[&["MEMORY", "USAGE"]]), BYTES_MAX);
             }
             _ => {}
         }
         self.push(request, Role::Own);
         // `RESTORE` is how `RENAME`, `COPY` and others bring a value to another slot.
         if command.id == Id::RESTORE {
-            self.measure(&of_keys(LENGTHS), ELEMENTS_MAX);
+            self.add_probes(&of_keys(LENGTH_PROBES), ELEMENTS_MAX);
         }
     }
 
-    fn measure(&mut self, probes: &[Vec<u8>], sum_max: i64) {
+    fn add_probes(&mut self, probes: &[Vec<u8>], sum_max: i64) {
         let Some((last, others)) = probes.split_last() else { return };
         for probe in others {
             self.push(probe, Role::Probe);
@@ -126,8 +129,8 @@ impl Requests {
     }
 }
 
-/// Whether a write may meet the limits because its keys are large. Version 4 gains no further commands.
-const fn has_limit(id: Id) -> bool {
+/// Whether a write may exceed the limits if its keys are large. The list is final, as version 4 gains no commands.
+const fn may_exceed_limits(id: Id) -> bool {
     matches!(id, Id::LINSERT | Id::LREM | Id::LTRIM | Id::SORT | Id::SPOP | Id::XADD | Id::XTRIM)
         || matches!(id, Id::GEORADIUS | Id::GEORADIUSBYMEMBER | Id::GEOSEARCHSTORE)
         || matches!(id, Id::SDIFFSTORE | Id::SINTERSTORE | Id::SUNIONSTORE)
@@ -135,7 +138,7 @@ const fn has_limit(id: Id) -> bool {
         || matches!(id, Id::ZREMRANGEBYLEX | Id::ZREMRANGEBYRANK | Id::ZREMRANGEBYSCORE)
 }
 
-/// The answer that a run would have given to the transaction's own requests; `None` if one of these is too large.
+/// Strips the probes' replies from a slot range's response. Returns `None` if they show that a write is too large.
 fn without_probes(receipt: &[u8], roles: &[Role]) -> Option<Vec<u8>> {
     let (slot, mut rest) = receipt.split_at_checked(size_of::<u16>())?;
     let (mut answer, mut sum) = (Answer::Receipt(slot).to_bytes(), 0);
@@ -146,7 +149,7 @@ fn without_probes(receipt: &[u8], roles: &[Role]) -> Option<Vec<u8>> {
                 answer.extend(digest.to_le_bytes());
                 push_argument(&mut answer, reply);
             }
-            // A reply of 0 says that the probe has met a limit itself.
+            // A reply that starts with a zero byte means that the probe itself has exceeded a limit.
             (Role::TooLarge, _) | (_, [0, ..]) => return None,
             (_, [b':', digits @ ..]) => sum += decimal::read(digits.trim_ascii_end())?,
             _ => {}

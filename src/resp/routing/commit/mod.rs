@@ -8,7 +8,7 @@ mod merger;
 mod runaways;
 mod strangers;
 
-pub(super) use batch::{Entry, Need, SharedBatch};
+pub(super) use batch::{JoinPolicy, Resource, SharedBatch};
 pub(super) use coordination::Coordination;
-pub(super) use driver::{Commit, Whose};
-pub(super) use merger::{BatchEvents, Merger};
+pub(super) use driver::{Clients, Commit};
+pub(super) use merger::{BatchEvents, CommitMerger};

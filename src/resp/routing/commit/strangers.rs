@@ -1,14 +1,14 @@
-//! Lets drafted transactions that share no key, *strangers*, share a commit. A commit pays for each of its groups, so ten
-//! transactions on twelve groups then cost little more than two.
+//! Pools simple transactions, such as `MSET`, that share no key (*strangers*) into one commit. A commit pays for each
+//! of its groups, so ten transactions on twelve groups then cost little more than two.
 //!
 //! Strangers must not suffer from each other's groups:
 //! - A prepared key stays locked while the primary slot's group is down. So that group is one that all of them need.
 //! - A batch that is late is split, unless its commit was sent. It may be waiting for a group that is down, or for a dead gateway's lock.
 //! - Work on a contested key goes only with work on the same groups. A batch with many such keys would conflict with all others.
 //!
-//! The strangers of one turn go together. While a few batches are under way the next ones wait, so batches grow with the load.
-//! A large batch meets other gateways' locks more often, and repeats more work. So the largest weight is halved when one has
-//! had to begin again, and grows by a member otherwise.
+//! The strangers of one event-loop turn go together. While a few batches are in flight the next ones wait, so batches
+//! grow with the load. A large batch meets other gateways' locks more often, and repeats more work. So the largest
+//! weight is halved when one has had to begin again, and grows by a member otherwise.
 
 use std::collections::VecDeque;
 
@@ -16,50 +16,50 @@ use sunstar_base::collections::Map;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_txn::coordinator::Method;
 
-use super::batch::{Batch, Member, Party, SharedBatch};
+use super::batch::{Batch, BatchMember, PoolState, SharedBatch};
 
-/// The weight up to which a batch takes strangers if it meets no conflicts. A heavier batch saves little more.
+/// The maximum weight (about its number of keys) of a batch of unrelated transactions. Heavier batches save little more.
 const WEIGHT_MAX: usize = 256;
 
-/// Work waits while its groups have more batches than this under way, on average. Those that are full or delayed do not count.
+/// Work waits while its groups average more batches in flight than this. Full or delayed batches do not count.
 const BATCHES_AHEAD_MAX: usize = 1;
 
-/// A batch is late after this time, plus `LATE_FACTOR` times what batches usually take.
-const LATE_MIN: Micros = Micros::from_millis(200);
-const LATE_FACTOR: u64 = 4;
+/// A batch is overdue after this time, plus `OVERDUE_FACTOR` times the mean batch duration.
+const OVERDUE_BASE_TIME: Micros = Micros::from_millis(200);
+const OVERDUE_FACTOR: u64 = 4;
 
-/// The most that one batch adds to the usual time. It keeps an outage from raising that without a bound.
-const SAMPLE_MAX: Micros = Micros::from_millis(500);
+/// The cap on one batch's duration in the moving average, so that an outage cannot inflate the average.
+const DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
 
 #[derive(Debug)]
-pub(super) struct Strangers {
-    /// The batches that are not late, oldest first. Those that were decided since `begin_batching` have no party.
+pub(super) struct CommitPool {
+    /// The batches that are not overdue, oldest first. Those decided since `begin_batching` have no `pooling` state.
     batches: VecDeque<SharedBatch>,
-    /// For each group, the batch that has not begun and whose strangers all need that group.
+    /// For each group, the unstarted batch whose transactions all need that group.
     open: Map<GroupId, SharedBatch>,
-    /// For each group, how many of the batches that use it keep strangers waiting.
-    pacing: Map<GroupId, usize>,
+    /// For each group, the number of its batches that count against `BATCHES_AHEAD_MAX`.
+    in_flight: Map<GroupId, usize>,
     weight_max: usize,
     /// A moving average of the time from a batch's start to its decision.
-    usual: Micros,
+    mean_duration: Micros,
 }
 
-impl Default for Strangers {
+impl Default for CommitPool {
     fn default() -> Self {
-        let (batches, open, pacing) = Default::default();
-        Self { batches, open, pacing, weight_max: WEIGHT_MAX, usual: Micros(0) }
+        let (batches, open, in_flight) = Default::default();
+        Self { batches, open, in_flight, weight_max: WEIGHT_MAX, mean_duration: Micros(0) }
     }
 }
 
-impl Strangers {
-    /// Counts the batches under way. Call it before a series of [`Self::find_batch`].
+impl CommitPool {
+    /// Counts the batches in flight. Call it before a series of [`Self::find_batch`].
     pub(super) fn begin_batching(&mut self) {
         self.open.clear();
-        self.pacing.clear();
+        self.in_flight.clear();
         self.batches.retain(|batch| {
-            let Some(party) = &batch.borrow().party else { return false };
-            for &group in party.groups.iter().filter(|_| party.paces) {
-                *self.pacing.entry(group).or_default() += 1;
+            let Some(party) = &batch.borrow().pooling else { return false };
+            for &group in party.groups.iter().filter(|_| party.counts_toward_limit) {
+                *self.in_flight.entry(group).or_default() += 1;
             }
             true
         });
@@ -69,51 +69,52 @@ impl Strangers {
     pub(super) fn find_batch(
         &mut self,
         now: Time,
-        member: &Member,
+        member: &BatchMember,
         groups: &[GroupId],
     ) -> Option<SharedBatch> {
         for group in groups {
             let Some(shared) = self.open.get(group).cloned() else { continue };
             let mut batch = shared.borrow_mut();
             let is_alike =
-                batch.party.as_ref().is_some_and(|it| it.common == groups && it.groups == groups);
+                batch.pooling.as_ref().is_some_and(|it| it.common == groups && it.groups == groups);
             if !is_alike && (member.is_contested || batch.is_contested()) {
                 continue;
             }
-            let fits = batch.method == Method::Drafted
+            let fits = batch.commit_method == Method::Drafted
                 && batch.weight + member.weight() <= self.weight_max
-                && batch.has_room(member);
-            let party = batch.party.as_mut().expect("strangers have begun the batch");
+                && batch.accepts(member);
+            let party = batch.pooling.as_mut().expect("strangers have begun the batch");
             if fits {
                 for lost in party.common.extract_if(.., |it| groups.binary_search(it).is_err()) {
                     self.open.remove(&lost);
                 }
-                party.has_strangers = true;
+                party.has_unrelated_txns = true;
                 self.add_groups(party, groups);
                 return Some(shared.clone());
             }
             for closed in &party.common {
                 self.open.remove(closed);
             }
-            party.paces = false;
+            party.counts_toward_limit = false;
             for &used in &party.groups {
-                self.pacing.entry(used).and_modify(|count| *count -= 1);
+                self.in_flight.entry(used).and_modify(|count| *count -= 1);
             }
         }
-        let ahead: usize = groups.iter().filter_map(|group| self.pacing.get(group)).sum();
-        // Work whose other groups are idle goes on, and could keep this member waiting for ever.
+        let ahead: usize = groups.iter().filter_map(|group| self.in_flight.get(group)).sum();
+        // Limit the wait, because other work whose groups are mostly idle keeps starting, and could starve this
+        // transaction.
         if !member.is_contested
             && ahead > BATCHES_AHEAD_MAX * groups.len()
-            && now.since(member.since) <= self.usual
+            && now.since(member.queued_at) <= self.mean_duration
         {
             return None;
         }
-        let mut party = Party {
-            began: now,
+        let mut party = PoolState {
+            start: now,
             common: groups.to_vec(),
             weight_max: self.weight_max,
-            paces: true,
-            ..Party::default()
+            counts_toward_limit: true,
+            ..PoolState::default()
         };
         self.add_groups(&mut party, groups);
         let batch = Batch::open(Some(party));
@@ -122,24 +123,24 @@ impl Strangers {
         Some(batch)
     }
 
-    fn add_groups(&mut self, party: &mut Party, groups: &[GroupId]) {
+    fn add_groups(&mut self, party: &mut PoolState, groups: &[GroupId]) {
         for &group in groups {
             if let Err(at) = party.groups.binary_search(&group) {
                 party.groups.insert(at, group);
-                *self.pacing.entry(group).or_default() += 1;
+                *self.in_flight.entry(group).or_default() += 1;
             }
         }
     }
 
-    /// Learns from a batch that is decided.
-    pub(super) fn note_end(&mut self, now: Time, batch: &Batch) {
-        let Some(party) = &batch.party else { return };
-        let took = now.since(party.began).min(SAMPLE_MAX);
-        self.usual = Micros((7 * self.usual.0 + took.0) / 8);
-        if party.has_yielded && party.has_strangers {
+    /// Updates the mean duration and the weight limit from a decided batch.
+    pub(super) fn record_decision(&mut self, now: Time, batch: &Batch) {
+        let Some(party) = &batch.pooling else { return };
+        let took = now.since(party.start).min(DURATION_SAMPLE_MAX);
+        self.mean_duration = Micros((7 * self.mean_duration.0 + took.0) / 8);
+        if party.has_restarted && party.has_unrelated_txns {
             // Batches that were in flight together must not each halve the limit.
             self.weight_max = self.weight_max.min(party.weight_max / 2);
-        } else if !party.has_yielded {
+        } else if !party.has_restarted {
             self.weight_max =
                 (self.weight_max + batch.weight / batch.members.len()).min(WEIGHT_MAX);
         }
@@ -148,8 +149,8 @@ impl Strangers {
     /// When the oldest batch becomes late.
     pub(super) fn deadline(&self) -> Option<Time> {
         let began =
-            self.batches.iter().find_map(|batch| Some(batch.borrow().party.as_ref()?.began))?;
-        Some(began + Micros(LATE_MIN.0 + LATE_FACTOR * self.usual.0))
+            self.batches.iter().find_map(|batch| Some(batch.borrow().pooling.as_ref()?.start))?;
+        Some(began + Micros(OVERDUE_BASE_TIME.0 + OVERDUE_FACTOR * self.mean_duration.0))
     }
 
     /// Marks the batches that have become late, and returns whether there are any.
@@ -158,7 +159,7 @@ impl Strangers {
         while self.deadline().is_some_and(|at| at <= now)
             && let Some(batch) = self.batches.pop_front()
         {
-            batch.borrow_mut().party.iter_mut().for_each(|party| party.is_late = true);
+            batch.borrow_mut().pooling.iter_mut().for_each(|party| party.is_late = true);
         }
         self.batches.len() < count
     }

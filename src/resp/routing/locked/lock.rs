@@ -4,28 +4,28 @@
 //! (AWAIT ─▶) TAKE ─▶ the commands, with RELEASE behind them in the same frames
 //! ```
 //!
-//! Once the lock has a key, it waits for no other lock. What a group refuses, or does not grant in time, ends a pipeline's
-//! commands there. Pipelines that got nowhere in this way first wait in the groups' queues, which they do without any keys.
+//! Once the lock has a key, it waits for no other lock. A pipeline stops at the first command whose keys are refused or
+//! not granted in time. Pipelines that make no progress first wait in the groups' queues, without holding any keys.
 
 use sunstar_base::{ConnectionId, GroupId, Micros, Slot, Time};
 use sunstar_client::{self as client, Outcome};
 use sunstar_kv::KeyLock;
 use sunstar_txn::Step as Kind;
-use sunstar_txn::locks::{ANY_OWNER, TAKEN, Verb};
+use sunstar_txn::locks::{ACQUIRED_PREFIX, ANY_OWNER, Verb};
 
-use super::recurring::{may_fill, recurring};
-use crate::connection::{Pending, Queue, Reason, Sequenced, Shape};
+use super::recurring::{may_wake_waiter, recurring_keys};
+use crate::connection::{Pending, Queue, Reason, SequencerCall, Shape};
 use crate::context::Context;
 use crate::node::View;
-use crate::plan::Way;
+use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
 
-/// Roughly the most bytes of calls under one lock. They have to be logged before the lock lapses.
+/// The approximate limit on the bytes of calls under one lock. All of them must reach the log before the lock expires.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Once one group has locked its keys, the others have this long, plus `GRACE_FACTOR` times what that group took.
+/// Once one group has locked its keys, the others have this long, plus `GRANT_GRACE_FACTOR` times what that group took.
 const GRACE: Micros = Micros::from_millis(100);
-const GRACE_FACTOR: u64 = 4;
+const GRANT_GRACE_FACTOR: u64 = 4;
 
 /// The longest wait for any group's answer. After a longer one, the commands might arrive when the lock has lapsed.
 const GRANT_TIMEOUT: Micros = Micros::from_secs(1);
@@ -36,51 +36,52 @@ pub(super) struct PipelineLock {
     /// The lock's ticket in the groups' queues, if it waits its turn there.
     pub(super) ticket: Option<u64>,
     phase: Phase,
-    /// When the current phase began; `awaited` is how many of its calls have no outcome.
-    began: Time,
-    awaited: usize,
+    /// When the current phase started.
+    start: Time,
+    pending: usize,
     /// When the current phase ends, with the answers that have come by then.
     deadline: Time,
     /// The pipelines that share the lock, each with the index in `parts` for each of its commands.
     pub(super) members: Vec<(ConnectionId, Vec<usize>)>,
     keys: usize,
     bytes: usize,
-    parts: Vec<Part>,
+    groups: Vec<GroupLock>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Queued,
-    Asking,
+    Acquiring,
     Running,
 }
 
 #[derive(Debug, Default)]
-struct Part {
-    /// The part's group: at first by the map, then the group that has answered.
+struct GroupLock {
+    /// The group that locks these keys: first as the shard map predicts, then the one that actually responded.
     group: GroupId,
-    /// The slot that keeps the record of this part of the lock.
-    keeper: Slot,
+    /// The slot in which the group stores its record of this lock.
+    record_slot: Slot,
     keys: Vec<KeyLock>,
-    /// The keys that a command may fill for a blocked client; from the first call on, only those that are used again.
-    filled: Vec<KeyLock>,
+    /// The keys on which a push may wake a blocked client. Once the lock is requested, only keys used more than once
+    /// remain.
+    wakeup_keys: Vec<KeyLock>,
     /// The keys that the group has not granted, once it has answered.
     refused: Option<Vec<KeyLock>>,
-    /// How many commands under this part have no outcome.
+    /// The number of commands in flight under this group's lock.
     in_flight: usize,
-    /// A command takes another path than the release would, so the release has to wait for the commands' outcomes.
-    is_scattered: bool,
+    /// Whether the release must wait for the commands' outcomes, because it could otherwise overtake one of them.
+    delays_release: bool,
     is_released: bool,
 }
 
 impl PipelineLock {
     pub(super) fn new(nonce: u64, ticket: Option<u64>) -> Self {
-        let (began, awaited, deadline, members, keys, bytes, parts) = Default::default();
-        let phase = if ticket.is_some() { Phase::Queued } else { Phase::Asking };
-        Self { nonce, ticket, phase, began, awaited, deadline, members, keys, bytes, parts }
+        let (start, pending, deadline, members, keys, bytes, groups) = Default::default();
+        let phase = if ticket.is_some() { Phase::Queued } else { Phase::Acquiring };
+        Self { nonce, ticket, phase, start, pending, deadline, members, keys, bytes, groups }
     }
 
-    /// Adds the next `count` commands of a pipeline, if there is room.
+    /// Adds the next `count` commands of a pipeline if they fit the lock's limits, and returns whether they do.
     pub(super) fn maybe_add(
         &mut self,
         view: &View,
@@ -94,14 +95,14 @@ impl PipelineLock {
             return false;
         }
         let parts = commands.map(|command| {
-            let (keeper, group) = (command.slot, view.group_of(command.slot));
-            let at = self.parts.iter().position(|part| part.group == group).unwrap_or_else(|| {
-                self.parts.push(Part { group, keeper, ..Part::default() });
-                self.parts.len() - 1
+            let (record_slot, group) = (command.slot, view.group_of(command.slot));
+            let at = self.groups.iter().position(|part| part.group == group).unwrap_or_else(|| {
+                self.groups.push(GroupLock { group, record_slot, ..GroupLock::default() });
+                self.groups.len() - 1
             });
-            self.parts[at].keys.extend_from_slice(queue.keys_of(command));
-            if may_fill(command.pending.command) {
-                self.parts[at].filled.extend_from_slice(queue.keys_of(command));
+            self.groups[at].keys.extend_from_slice(queue.keys_of(command));
+            if may_wake_waiter(command.pending.command) {
+                self.groups[at].wakeup_keys.extend_from_slice(queue.keys_of(command));
             }
             self.bytes += queue.call_of(command).len();
             at
@@ -113,63 +114,67 @@ impl PipelineLock {
     }
 
     /// Sends the calls of the current phase, one to each group.
-    pub(super) fn ask(&mut self, cx: &mut Context) {
-        (self.began, self.deadline, self.awaited) =
-            (cx.now, cx.now + GRANT_TIMEOUT, self.parts.len());
+    pub(super) fn send_requests(&mut self, cx: &mut Context) {
+        (self.start, self.deadline, self.pending) =
+            (cx.now, cx.now + GRANT_TIMEOUT, self.groups.len());
         let ticket = self.ticket.unwrap_or(u64::MAX - 1).to_le_bytes();
-        for (part, at) in self.parts.iter_mut().zip(0..) {
-            // A lock that has queued asks twice, and its keys are deduplicated already the second time.
+        for (part, at) in self.groups.iter_mut().zip(0..) {
+            // A queued lock sends requests twice, and its keys need deduplicating only the first time.
             if self.phase == Phase::Queued || self.ticket.is_none() {
-                part.filled = recurring(&mut part.keys, std::mem::take(&mut part.filled));
+                part.wakeup_keys =
+                    recurring_keys(&mut part.keys, std::mem::take(&mut part.wakeup_keys));
                 KeyLock::normalize(&mut part.keys);
             }
             let (mut keys, mut filled) = (Vec::new(), Vec::new());
             KeyLock::write_list(&part.keys, &mut keys);
-            KeyLock::write_list(&part.filled, &mut filled);
+            KeyLock::write_list(&part.wakeup_keys, &mut filled);
             let (call, shape) = match self.phase {
                 Phase::Queued => (
-                    Verb::Await.call(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
-                    Sequenced::Queue(self.nonce),
+                    Verb::QueueForLock.call(&[&ticket, &[&ANY_OWNER[..], &keys].concat()]),
+                    SequencerCall::Queue(self.nonce),
                 ),
                 _ => (
-                    Verb::Take.call(&[&self.nonce.to_le_bytes(), &ticket, &keys, &filled]),
-                    Sequenced::Lock(self.nonce, at),
+                    Verb::Lock.call(&[&self.nonce.to_le_bytes(), &ticket, &keys, &filled]),
+                    SequencerCall::Lock(self.nonce, at),
                 ),
             };
-            let slot = part.keeper;
+            let slot = part.record_slot;
             let sent = cx
                 .submit(client::Command::CallSlot { slot, call: &call, reads: false }, Some(slot));
-            let pending =
-                Pending { shape: Shape::Sequenced(shape), ..cx.unawaited(Way::Write.on(slot)) };
+            let pending = Pending {
+                shape: Shape::Sequenced(shape),
+                ..cx.detached_pending(AccessMode::Write.on(slot))
+            };
             cx.put_in_flight(sent.expect("its keys are few"), pending);
         }
     }
 
-    /// Takes the outcome of a call that `ask` has sent. It is ignored if its phase has ended meanwhile.
-    pub(super) fn take(&mut self, call: Sequenced, outcome: &Outcome<'_>, now: Time) {
-        self.awaited -= usize::from(matches!(
+    /// Handles the outcome of a call from `send_requests`. It is ignored if its phase has ended meanwhile.
+    pub(super) fn handle_outcome(&mut self, call: SequencerCall, outcome: &Outcome<'_>, now: Time) {
+        self.pending -= usize::from(matches!(
             (self.phase, call),
-            (Phase::Queued, Sequenced::Queue(_)) | (Phase::Asking, Sequenced::Lock(..))
+            (Phase::Queued, SequencerCall::Queue(_)) | (Phase::Acquiring, SequencerCall::Lock(..))
         ));
-        if let (Phase::Asking, Sequenced::Lock(_, at), Outcome::Applied(applied)) =
+        if let (Phase::Acquiring, SequencerCall::Lock(_, at), Outcome::Applied(applied)) =
             (self.phase, call, outcome)
         {
-            let part = &mut self.parts[at as usize];
+            let part = &mut self.groups[at as usize];
             part.group = applied.place.group;
-            part.refused = applied.value.strip_prefix(TAKEN).and_then(KeyLock::read_list);
-            self.deadline =
-                self.deadline.min(now + Micros(GRACE.0 + GRACE_FACTOR * now.since(self.began).0));
+            part.refused = applied.value.strip_prefix(ACQUIRED_PREFIX).and_then(KeyLock::read_list);
+            self.deadline = self
+                .deadline
+                .min(now + Micros(GRACE.0 + GRANT_GRACE_FACTOR * now.since(self.start).0));
         }
     }
 
     /// Begins the next phase if it is time. Returns whether the members' commands are to be sent now.
     pub(super) fn advance(&mut self, cx: &mut Context) -> bool {
-        if self.phase == Phase::Running || self.awaited > 0 && cx.now < self.deadline {
+        if self.phase == Phase::Running || self.pending > 0 && cx.now < self.deadline {
             return false;
         }
         if self.phase == Phase::Queued {
-            self.phase = Phase::Asking;
-            self.ask(cx);
+            self.phase = Phase::Acquiring;
+            self.send_requests(cx);
             return false;
         }
         self.phase = Phase::Running;
@@ -180,24 +185,24 @@ impl PipelineLock {
         (self.phase != Phase::Running).then_some(self.deadline)
     }
 
-    /// Until when the core's next lock waits for this one. The next then follows this one's release in the same frames,
-    /// and finds its keys free. The limit keeps a slow group from stopping pipelines that do not need it.
-    pub(super) fn goes_first_until(&self) -> Option<Time> {
-        let has_answer = self.parts.iter().any(|part| part.refused.is_some());
+    /// Returns the time until which the core's next lock waits for this lock's release, so that it finds its keys free.
+    /// The limit keeps a slow group from stalling pipelines that do not need it.
+    pub(super) fn blocks_next_until(&self) -> Option<Time> {
+        let has_answer = self.groups.iter().any(|part| part.refused.is_some());
         (self.phase != Phase::Running).then_some(if has_answer {
             self.deadline
         } else {
-            self.began + GRACE
+            self.start + GRACE
         })
     }
 
     /// How long the commands under a lock that was granted just `now` may take, before others stop waiting for them.
-    pub(super) fn patience(&self, now: Time) -> Micros {
-        Micros(GRACE_FACTOR * now.since(self.began).0).min(self.deadline.since(self.began))
+    pub(super) fn round_timeout(&self, now: Time) -> Micros {
+        Micros(GRANT_GRACE_FACTOR * now.since(self.start).0).min(self.deadline.since(self.start))
     }
 
-    pub(super) const fn groups(&self) -> usize {
-        self.parts.len()
+    pub(super) const fn group_count(&self) -> usize {
+        self.groups.len()
     }
 
     /// Cuts a pipeline's `parts` off at its first command whose keys were not granted, and counts the rest as in flight.
@@ -210,18 +215,18 @@ impl PipelineLock {
     ) {
         let mut count = 0;
         for (&at, command) in parts.iter().zip(queue.iter()) {
-            let (part, is_logged) = (&mut self.parts[at], is_written(command.slot));
+            let (part, is_logged) = (&mut self.groups[at], is_written(command.slot));
             let is_granted = part.refused.as_ref().is_some_and(|refused| {
                 refused.is_empty()
                     || queue.keys_of(command).iter().all(|key| key.conflict_with(refused).is_none())
                     || is_planted(PlantedBug::ClaimsIgnored)
             });
             if !is_granted
-                || is_logged && matches!(command.reason, Reason::Locked { may_log: false })
+                || is_logged && matches!(command.reason, Reason::Locked { may_log_read: false })
             {
                 break;
             }
-            part.is_scattered |=
+            part.delays_release |=
                 !is_logged || cx.calls.core.group_of(command.slot) != Some(part.group);
             part.in_flight += 1;
             count += 1;
@@ -229,22 +234,22 @@ impl PipelineLock {
         parts.truncate(count);
     }
 
-    /// Counts the outcome of a command under `part`. Returns whether that part is to be released now.
+    /// Records that a command under the group lock at index `part` has completed. Returns whether to release that lock now.
     pub(super) fn end_command(&mut self, part: usize) -> bool {
-        let part = &mut self.parts[part];
+        let part = &mut self.groups[part];
         part.in_flight -= 1;
         part.in_flight == 0 && !part.is_released
     }
 
-    /// Releases each part whose commands cannot be overtaken by the release. Returns whether all parts are released.
+    /// Releases the lock in each group where the release cannot overtake a command. Returns whether all are released.
     pub(super) fn release(&mut self, cx: &mut Context) -> bool {
-        for part in self.parts.iter_mut().filter(|_| self.phase == Phase::Running) {
-            if (!part.is_scattered || part.in_flight == 0)
+        for part in self.groups.iter_mut().filter(|_| self.phase == Phase::Running) {
+            if (!part.delays_release || part.in_flight == 0)
                 && !std::mem::replace(&mut part.is_released, true)
             {
-                cx.send_unawaited(part.keeper, &Kind::Release.of_claim(self.nonce));
+                cx.send_unawaited(part.record_slot, &Kind::Release.of_claim(self.nonce));
             }
         }
-        self.parts.iter().all(|part| part.is_released)
+        self.groups.iter().all(|part| part.is_released)
     }
 }

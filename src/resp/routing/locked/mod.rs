@@ -6,7 +6,7 @@
 //!        └─ otherwise ────▶ lock the keys ─▶ all at once, as far as these were granted
 //! ```
 //!
-//! What has not got through goes the same way again. The pipelines of one core share a lock.
+//! Commands that did not run are retried in the same way. The pipelines of one core share a lock.
 
 mod lock;
 mod pipeline;

@@ -1,4 +1,4 @@
-//! One connection's locked batch, and how its next commands can go without losing their order.
+//! One connection's locked batch: chooses how to send its next commands so that they keep their order.
 
 use std::collections::VecDeque;
 
@@ -7,95 +7,95 @@ use sunstar_client::core::Tail;
 use sunstar_client::{self as client, Applied};
 use sunstar_txn::{Answer, Step as Kind};
 
-use crate::connection::{Pending, Queue, Queued, Sequenced, Shape, WINDOW_MIN};
+use crate::connection::{Pending, Queue, Queued, SequencerCall, Shape, WINDOW_MIN};
 use crate::context::Context;
-use crate::plan::Way;
+use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{Answered, Failure};
+use crate::protocol::{CallResult, Failure};
 
-/// Up to this many runs of commands on one slot each are sent in turn, which takes hardly more rounds than a lock.
-const SERIAL_MAX: usize = 3;
+/// The maximum number of single-slot command sequences that are sent one by one, which is hardly slower than a lock.
+const SERIAL_SEQUENCES_MAX: usize = 3;
 
 /// Commands with their outcomes.
-pub(super) type Replies = Vec<(Pending, Answered)>;
+pub(super) type Replies = Vec<(Pending, CallResult)>;
 
 /// How a pipeline's next commands are sent, and how many of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Course {
+pub(super) enum Strategy {
     /// The commands have one slot, and all read or all write, so they need no lock.
-    Plain(usize),
+    OneSlot(usize),
     /// The commands only read, and their replies are accepted as far as their keys have not changed lately.
-    Aged(usize),
+    OptimisticReads(usize),
     /// The commands' keys are locked first.
     Locked(usize),
 }
 
-/// The state of a locked batch beside its connection's queue.
+/// The state of one connection's lock-ordered pipeline, apart from its queued commands.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     /// How many calls of this round have no outcome.
     pub(super) in_flight: usize,
-    /// Whether an earlier round has got a command through.
-    has_begun: bool,
-    /// How many locks in a row have let few commands through.
+    /// Whether an earlier round has executed any command.
+    has_progressed: bool,
+    /// The number of consecutive locks that were granted for only a few of the commands.
     refusals: u8,
-    /// Runs of one slot to send without locks, after a lock that has waited its turn was refused too.
+    /// The number of single-slot sequences to send without locks, after even a queued lock was refused.
     unlocked_runs: usize,
-    /// A group does not support aged reads yet. It takes up a cluster version a moment after the gateway hears of it.
-    is_early: bool,
+    /// A group does not support optimistic reads yet, because it adopts a cluster version slightly after the gateway.
+    has_outdated_group: bool,
     /// The commands that this round has taken from the queue, as they were admitted.
-    sent: Vec<Pending>,
-    /// The nonce of this round's lock, and for each command in `sent` the part of the lock that covers it.
+    sent_commands: Vec<Pending>,
+    /// The nonce of this round's lock, and for each sent command the index of the group lock that covers it.
     locked: Option<(u64, Vec<usize>)>,
-    /// How many aged reads this round has sent, and how many of them were accepted. The others are still in the queue.
-    aged: usize,
-    counted: usize,
-    /// The aged reads that may still be accepted.
-    ages: VecDeque<Age>,
+    /// The numbers of optimistic reads that this round has sent and accepted. Unaccepted ones stay in the queue.
+    reads_sent: usize,
+    reads_accepted: usize,
+    /// The optimistic reads that may still be accepted.
+    pending_reads: VecDeque<FastRead>,
 }
 
-/// The state of an aged read: a read whose reply also says in which entry its keys last changed.
+/// A lock-free read, whose reply also says in which log entry its keys last changed.
 #[derive(Debug)]
-struct Age {
+struct FastRead {
     /// An entry of the read's group that was committed before any of the round's reads was sent.
-    known: (GroupId, Index),
+    baseline_entry: (GroupId, Index),
     /// The hits and misses that the read's outcome has reported.
     lookups: i64,
-    reply: Option<Answered>,
+    reply: Option<CallResult>,
 }
 
 impl Pipeline {
-    /// A command of this round as it was admitted, and the nonce and the part of its lock.
+    /// Returns a command of this round, with its lock's nonce and the index of the group lock that covers it.
     pub(super) fn command(&self, at: usize) -> (Pending, Option<(u64, usize)>) {
-        (self.sent[at], self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
+        (self.sent_commands[at], self.locked.as_ref().map(|(nonce, parts)| (*nonce, parts[at])))
     }
 
-    /// Whether the next lock waits its turn in the groups' queues. Such a lock takes three rounds and is seldom shared, so
-    /// a single refusal, which is mostly by chance, is not enough.
+    /// Whether the next lock must wait in the groups' lock queues. That takes three round trips and is rarely shared,
+    /// so a single refusal, usually a coincidence, does not trigger it.
     pub(super) const fn is_starved(&self) -> bool {
         self.refusals >= 2
     }
 
     /// Chooses how the next round is sent. The queue must have a command, and none may be in flight.
-    pub(super) fn choose(&mut self, cx: &Context, queue: &mut Queue) -> Course {
-        let window = before_outage(cx, queue.window());
+    pub(super) fn choose(&mut self, cx: &Context, queue: &mut Queue) -> Strategy {
+        let window = commands_before_outage(cx, queue.window());
         let mut runs = window.chunk_by(|a, b| a.slot == b.slot && a.reads() == b.reads());
         let first = runs.next().map_or(0, <[_]>::len);
         let reads = window.iter().take_while(|it| it.reads()).count();
-        // Reads that need no lock are worth a round of their own if they are all there is, or many.
+        // Lock-free reads get a round of their own if they fill the window or are numerous.
         let is_worth_round = reads == window.len() || reads >= WINDOW_MIN || self.unlocked_runs > 0;
-        if self.is_early {
-            Course::Plain(first)
+        if self.has_outdated_group {
+            Strategy::OneSlot(first)
         } else if reads > first && is_worth_round {
-            Course::Aged(reads)
+            Strategy::OptimisticReads(reads)
         } else if self.unlocked_runs == 0
             && cx.rules.has_locked_batches()
-            && runs.nth(SERIAL_MAX - 1).is_some()
+            && runs.nth(SERIAL_SEQUENCES_MAX - 1).is_some()
         {
-            Course::Locked(window.len())
+            Strategy::Locked(window.len())
         } else {
             self.unlocked_runs = self.unlocked_runs.saturating_sub(1);
-            Course::Plain(first)
+            Strategy::OneSlot(first)
         }
     }
 
@@ -105,8 +105,9 @@ impl Pipeline {
         cx.calls.core.share_stream(false);
     }
 
-    /// Sends the first `count` commands as aged reads. `known`: the last entry that the gateway has seen of a group.
-    pub(super) fn send_aged(
+    /// Sends the first `count` commands as optimistic reads. `known`: the last log index that the gateway has seen of a
+    /// group.
+    pub(super) fn send_optimistic(
         &mut self,
         cx: &mut Context,
         queue: &mut Queue,
@@ -115,16 +116,20 @@ impl Pipeline {
     ) {
         let head = Kind::Age.head();
         queue.begin_round(cx.now);
-        (self.aged, self.in_flight) = (count, count);
+        (self.reads_sent, self.in_flight) = (count, count);
         for (at, command) in queue.iter().take(count).enumerate() {
             let group = cx.view.group_of(command.slot);
-            self.ages.push_back(Age { known: (group, known(group)), lookups: 0, reply: None });
-            send(cx, Sequenced::Aged(at), command, &head, queue.call_of(command), true);
+            self.pending_reads.push_back(FastRead {
+                baseline_entry: (group, known(group)),
+                lookups: 0,
+                reply: None,
+            });
+            send(cx, SequencerCall::ReadWithAge(at), command, &head, queue.call_of(command), true);
         }
     }
 
-    /// Sends the commands that were granted, of the `asked` ones: one for each of `parts`. A read of a slot that
-    /// `is_written` under the same lock goes through the log, where it keeps its place among those writes.
+    /// Sends the commands whose locks were granted: one per entry of `parts`, out of `asked`. A read of a slot that
+    /// `is_written` under the same lock goes through the log, to stay ordered with those writes.
     pub(super) fn send_locked(
         &mut self,
         cx: &mut Context,
@@ -135,15 +140,16 @@ impl Pipeline {
         is_written: impl Fn(Slot) -> bool,
     ) {
         let (head, count) = (Kind::Within.of_claim(nonce), parts.len());
-        queue.note_tried(asked, asked - count);
-        let is_refused = count < asked && count <= SERIAL_MAX;
-        self.unlocked_runs = if is_refused && self.is_starved() { SERIAL_MAX + 1 } else { 0 };
+        queue.record_attempts(asked, asked - count);
+        let is_refused = count < asked && count <= SERIAL_SEQUENCES_MAX;
+        self.unlocked_runs =
+            if is_refused && self.is_starved() { SERIAL_SEQUENCES_MAX + 1 } else { 0 };
         self.refusals = if is_refused && !self.is_starved() { self.refusals + 1 } else { 0 };
         self.locked = Some((nonce, parts));
         self.send_first(cx, queue, &head, count, |it| it.reads() && !is_written(it.slot));
     }
 
-    /// Sends the first `count` commands behind `head`, each as a read if it `stays_out` of the log.
+    /// Sends the first `count` commands with the prefix `head`. Those for which `stays_out` holds bypass the log as reads.
     fn send_first(
         &mut self,
         cx: &mut Context,
@@ -154,60 +160,59 @@ impl Pipeline {
     ) {
         queue.begin_round(cx.now);
         self.in_flight = count;
-        self.sent.reserve(count);
+        self.sent_commands.reserve(count);
         for at in 0..count {
             let command = queue.pop().expect("the round was chosen from the queue");
             let call = queue.call_of(&command);
-            send(cx, Sequenced::Command(at), &command, head, call, stays_out(&command));
-            self.sent.push(command.pending);
+            send(cx, SequencerCall::Command(at), &command, head, call, stays_out(&command));
+            self.sent_commands.push(command.pending);
         }
     }
 
-    /// Notes where an aged read was applied. If another group has answered than expected, no known entry helps.
-    pub(super) fn note_applied(&mut self, at: usize, applied: &Applied<'_>) {
-        let Some(age) = self.ages.get_mut(at - self.counted) else { return };
+    /// Records where an optimistic read was applied. If an unexpected group answered, its baseline index is invalid.
+    pub(super) fn record_applied(&mut self, at: usize, applied: &Applied<'_>) {
+        let Some(age) = self.pending_reads.get_mut(at - self.reads_accepted) else { return };
         age.lookups = applied.number;
-        if age.known.0 != applied.place.group {
-            age.known.1 = Index::ZERO;
+        if age.baseline_entry.0 != applied.place.group {
+            age.baseline_entry.1 = Index::ZERO;
         }
     }
 
-    /// Takes the reply to an aged read, and gives out the accepted ones at once, so that they do not pile up. Returns
-    /// their lookups.
+    /// Handles the reply to an optimistic read, and releases accepted replies at once. Returns their hits and misses.
     ///
-    /// Replies whose keys were old were all true when the reads were sent. The first other one was true later, so it is
-    /// accepted too. Later reads are repeated.
-    pub(super) fn keep(
+    /// Replies whose keys had not changed recently were all valid when the reads were sent. The first other reply was
+    /// valid later, so it is accepted too. Later reads are retried.
+    pub(super) fn on_read(
         &mut self,
         queue: &mut Queue,
         at: usize,
-        reply: Answered,
+        reply: CallResult,
         replies: &mut Replies,
     ) -> i64 {
-        let Some(age) = self.ages.get_mut(at - self.counted) else { return 0 };
+        let Some(age) = self.pending_reads.get_mut(at - self.reads_accepted) else { return 0 };
         age.reply = Some(reply);
         let mut all_lookups = 0;
-        while let Some(Age { known, lookups, reply: Some(reply) }) =
-            self.ages.pop_front_if(|it| it.reply.is_some())
+        while let Some(FastRead { baseline_entry, lookups, reply: Some(reply) }) =
+            self.pending_reads.pop_front_if(|it| it.reply.is_some())
         {
             if reply.as_ref().is_err_and(Failure::is_unknown_call) {
-                self.is_early = true;
-                self.ages.clear();
+                self.has_outdated_group = true;
+                self.pending_reads.clear();
                 break;
             }
             let mut is_old = true;
             let reply = reply.map(|bytes| match Answer::read(&bytes) {
                 Some(Answer::Stamped(changed, reply)) => {
-                    is_old = changed <= known.1.0 || is_planted(PlantedBug::AgesIgnored);
+                    is_old = changed <= baseline_entry.1.0 || is_planted(PlantedBug::AgesIgnored);
                     bytes.share(reply)
                 }
                 _ => bytes,
             });
             let command = queue.pop().expect("an aged read stays until it counts");
             replies.push((command.pending, reply));
-            (self.counted, all_lookups) = (self.counted + 1, all_lookups + lookups);
+            (self.reads_accepted, all_lookups) = (self.reads_accepted + 1, all_lookups + lookups);
             if !is_old {
-                self.ages.clear();
+                self.pending_reads.clear();
             }
         }
         all_lookups
@@ -215,22 +220,22 @@ impl Pipeline {
 
     /// Ends a round that has nothing in flight: adapts the window, and fails the commands that an outage would stop.
     pub(super) fn end_round(&mut self, cx: &Context, queue: &mut Queue, replies: &mut Replies) {
-        // The first reads may have failed only because the gateway had not heard of their groups for a while.
-        if self.aged > 0 && self.has_begun {
-            queue.note_tried(self.aged, self.aged - self.counted);
+        // Keep the window after the first round: its reads may have failed only because the known log indexes were stale.
+        if self.reads_sent > 0 && self.has_progressed {
+            queue.record_attempts(self.reads_sent, self.reads_sent - self.reads_accepted);
         }
-        self.has_begun |= self.counted + self.sent.len() > 0;
-        (self.aged, self.counted, self.locked) = (0, 0, None);
-        self.sent.clear();
+        self.has_progressed |= self.reads_accepted + self.sent_commands.len() > 0;
+        (self.reads_sent, self.reads_accepted, self.locked) = (0, 0, None);
+        self.sent_commands.clear();
         let hit = queue.end_round(&cx.view).into_iter();
         replies.extend(hit.map(|(it, rejection)| (it.pending, Err(Failure::Rejected(rejection)))));
     }
 }
 
-/// Submits a queued command's `call` behind `head`.
+/// Submits a queued command's `call`, prefixed with `head`.
 fn send(
     cx: &mut Context,
-    what: Sequenced,
+    what: SequencerCall,
     command: &Queued,
     head: &[u8],
     call: &[u8],
@@ -238,7 +243,7 @@ fn send(
 ) {
     let &Queued { pending, slot, .. } = command;
     let ticket = if let Some((_, rest)) = sources::split(call) {
-        // Sources stay in front, where the client core leaves out those that the group has.
+        // Script sources stay at the front of the call, where the client core omits those that the group has.
         let whole = [&call[..call.len() - rest.len()], head, rest].concat();
         cx.submit(client::Command::CallSlot { slot, call: &whole, reads }, Some(slot))
     } else {
@@ -246,14 +251,14 @@ fn send(
         let begun = client::Command::CallSlot { slot, call: head, reads };
         cx.submit_with_tail(begun, Some(&Tail::new(call.len(), &write)), Some(slot))
     };
-    let way = if command.reads() && !reads { Way::LoggedRead } else { pending.reach.way };
-    let pending = Pending { shape: Shape::Sequenced(what), reach: way.on(slot), ..pending };
+    let way = if command.reads() && !reads { AccessMode::LoggedRead } else { pending.access.mode };
+    let pending = Pending { shape: Shape::Sequenced(what), access: way.on(slot), ..pending };
     cx.put_in_flight(ticket.expect("a locked batch has only short calls"), pending);
 }
 
-/// The commands before the first whose group seems down, or those on that command's slot if it comes first. A lock would
-/// keep keys of healthy groups from others while it waits for that group.
-fn before_outage<'a>(cx: &Context, commands: &'a [Queued]) -> &'a [Queued] {
+/// Returns the commands that precede the first one whose group seems down. If there are none, returns the leading
+/// commands on that command's slot. This avoids holding locks in healthy groups during the outage.
+fn commands_before_outage<'a>(cx: &Context, commands: &'a [Queued]) -> &'a [Queued] {
     if cx.outages.is_empty() {
         return commands;
     }

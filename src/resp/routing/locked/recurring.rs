@@ -1,11 +1,11 @@
-//! Finds the keys that a pipeline may fill for a blocked client, and uses again.
+//! Finds the keys that a pipeline may push to, waking a blocked client, and then uses again.
 
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_kv::KeyLock;
 
-/// Whether the command may bring what a blocked client waits for.
+/// Whether the command may add an element that a blocked client waits for.
 #[inline]
-pub(super) fn may_fill(command: &Command) -> bool {
+pub(super) fn may_wake_waiter(command: &Command) -> bool {
     match command.id {
         Id::Bitmap(_) | Id::Hash(_) | Id::HyperLogLog(_) | Id::Set(_) | Id::String(_) => false,
         Id::MOVE | Id::RENAME | Id::RENAMENX => true,
@@ -14,7 +14,7 @@ pub(super) fn may_fill(command: &Command) -> bool {
 }
 
 /// Returns the keys of `filled` that occur more than once in `all`. All locks in `all` must be exclusive.
-pub(super) fn recurring(all: &mut [KeyLock], mut filled: Vec<KeyLock>) -> Vec<KeyLock> {
+pub(super) fn recurring_keys(all: &mut [KeyLock], mut filled: Vec<KeyLock>) -> Vec<KeyLock> {
     if !filled.is_empty() {
         all.sort_unstable();
     }

@@ -1,8 +1,8 @@
 //! Keeps closed-loop clients, the *regulars*, under one lock.
 //!
-//! A lock costs each of its groups two rounds, however few commands it covers. A regular that is answered comes back just
-//! after the next lock has left, so the regulars of a core would drift into several locks that take turns, and each would wait
-//! a round for its turn. Instead the next lock waits for the regulars of the last one.
+//! A lock costs each of its groups two rounds, however few commands it covers. A regular that is answered sends again
+//! just after the next lock was requested, so the regulars of a core would drift into several locks that take turns,
+//! and each would wait a round for its turn. Instead the next lock waits for the regulars of the last one.
 //!
 //! A client that sends a command for each reply would split its pipeline in the same way. So a regular gets the replies of
 //! a round together, and what it has sent meanwhile waits for what it sends next.
@@ -13,18 +13,18 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Time};
 
-use crate::connection::{Connection, Whereabouts};
+use crate::connection::{ClientPhase, Connection};
 use crate::context::Context;
 use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Debug, Default)]
-pub(super) struct Regulars {
-    /// The connections whose `Habit::awaited` is set, or that were closed since, each with its deadline.
+pub(super) struct ClosedLoopClients {
+    /// The connections that the next lock waits for, each with its deadline. Some may have closed since.
     awaited: BTreeMap<ConnectionId, Time>,
 }
 
-impl Regulars {
-    pub(super) fn are_all_back(&self) -> bool {
+impl ClosedLoopClients {
+    pub(super) fn is_empty(&self) -> bool {
         self.awaited.is_empty()
     }
 
@@ -36,38 +36,38 @@ impl Regulars {
             .filter(|_| !is_planted(PlantedBug::RegularAwaitedForEver))
     }
 
-    /// A connection's commands have left under a lock, and should be answered by `until`.
+    /// Records that a connection's commands were sent under a lock, and should be answered by `until`.
     pub(super) fn begin_round(&mut self, state: &mut Connection, until: Time) {
-        if state.burst.habit.is_closed_loop() {
-            state.burst.habit.awaited = Some(Whereabouts::Running);
+        if state.burst.pacing.is_closed_loop() {
+            state.burst.pacing.awaited_phase = Some(ClientPhase::Running);
             self.awaited.insert(state.id, until);
         }
     }
 
-    /// A connection's round has ended. `back_by`: when its client should be back, if the batch has ended too. Returns whether the
-    /// round was awaited.
+    /// Records the end of a connection's round. `back_by`: the deadline for its next input, if its batch has ended too.
+    /// Returns whether the next lock was waiting for this round.
     pub(super) fn end_round(&mut self, state: &mut Connection, back_by: Option<Time>) -> bool {
-        let was_awaited = state.burst.habit.awaited.take().is_some();
-        // A client whose socket is not read cannot come back.
-        match back_by.filter(|_| was_awaited && !state.input.is_paused && !state.is_gone) {
+        let was_awaited = state.burst.pacing.awaited_phase.take().is_some();
+        // Do not wait for input from a client that is paused or disconnected.
+        match back_by.filter(|_| was_awaited && !state.input.is_paused && !state.is_closed) {
             Some(back_by) => {
-                state.burst.habit.awaited = Some(Whereabouts::Away);
+                state.burst.pacing.awaited_phase = Some(ClientPhase::AwaitingInput);
                 self.awaited.insert(state.id, back_by);
             }
-            None => self.forget(state.id),
+            None => self.remove(state.id),
         }
         was_awaited
     }
 
-    pub(super) fn forget(&mut self, connection: ConnectionId) {
+    pub(super) fn remove(&mut self, connection: ConnectionId) {
         self.awaited.remove(&connection);
     }
 
-    /// Stops waiting for the connections that are late, and lets their replies and commands go on.
-    pub(super) fn give_up_late(&mut self, cx: &mut Context) {
+    /// Stops waiting for overdue connections, and resumes their replies and commands.
+    pub(super) fn expire_overdue(&mut self, cx: &mut Context) {
         for (connection, _) in self.awaited.extract_if(.., |_, until| *until <= cx.now) {
             if let Some(state) = cx.connections.get_mut(connection) {
-                state.burst.habit.awaited = None;
+                state.burst.pacing.awaited_phase = None;
                 cx.outbox.ready.push_back(connection);
             }
         }

@@ -1,22 +1,22 @@
-//! Takes the locked batches of one core through their rounds.
+//! Drives one core's locked batches: the pipelines that keep their order across groups by locking their keys.
 
 use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, GroupId, Index, SlotSet, Time};
 use sunstar_client::{Outcome, Rejection};
-use sunstar_txn::locks::ticket_of;
+use sunstar_txn::locks::lock_queue_ticket;
 
 use super::lock::PipelineLock;
-use super::pipeline::{Course, Pipeline, Replies};
-use super::regulars::Regulars;
-use crate::connection::{Connections, Pending, Queue, Sequenced, is_outage};
+use super::pipeline::{Pipeline, Replies, Strategy};
+use super::regulars::ClosedLoopClients;
+use crate::connection::{Connections, Pending, Queue, SequencerCall, is_outage};
 use crate::context::Context;
-use crate::plan::{Company, Way};
-use crate::protocol::{Answered, Failure};
+use crate::plan::{AccessMode, Routing};
+use crate::protocol::{CallResult, Failure};
 use crate::routing::commit::Coordination;
 
-/// The commands for each group that are worth a lock of their own. The groups then work while the gateway reads further ones.
-const FULL_COMMANDS: usize = 256;
+/// The commands per group at which a lock is requested without waiting for more, so that groups and gateway overlap.
+const FULL_LOCK_COMMANDS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sequencer {
@@ -27,11 +27,11 @@ pub(crate) struct Sequencer {
     waiting: Vec<(ConnectionId, usize)>,
     /// The locks that are not released yet, by nonce.
     locks: BTreeMap<u64, PipelineLock>,
-    /// The last entry that a reply has come from, by group.
-    seen: BTreeMap<GroupId, Index>,
+    /// The log index of the latest reply from each group.
+    last_index: BTreeMap<GroupId, Index>,
     /// The replies that `advance` has not returned yet.
     replies: Replies,
-    regulars: Regulars,
+    closed_loop: ClosedLoopClients,
     /// How many groups the last lock had.
     last_groups: usize,
     is_due: bool,
@@ -46,9 +46,9 @@ impl Sequencer {
         self.is_due = true;
     }
 
-    /// A client for which the next lock waits has sent something.
-    pub(crate) fn welcome_back(&mut self, connection: ConnectionId) {
-        self.regulars.forget(connection);
+    /// Records that a client for which the next lock was waiting has sent input.
+    pub(crate) fn on_client_input(&mut self, connection: ConnectionId) {
+        self.closed_loop.remove(connection);
         self.is_due = true;
     }
 
@@ -69,30 +69,30 @@ impl Sequencer {
         self.is_due |= self.deadline.is_some_and(|at| at <= now);
     }
 
-    /// Takes the outcome of a call that the sequencer has sent. Returns the command to answer with it, if any.
-    pub(crate) fn take(
+    /// Handles the outcome of a call that the sequencer has sent. Returns the command to answer with it, if any.
+    pub(crate) fn handle(
         &mut self,
         connections: &mut Connections,
-        call: Sequenced,
+        call: SequencerCall,
         sent: Pending,
         outcome: &Outcome<'_>,
         now: Time,
     ) -> Option<Pending> {
         if let Outcome::Applied(applied) = outcome {
-            self.seen.insert(applied.place.group, applied.place.index);
+            self.last_index.insert(applied.place.group, applied.place.index);
         }
         let at = match call {
-            Sequenced::Command(at) | Sequenced::Aged(at) => at,
-            Sequenced::Queue(nonce) | Sequenced::Lock(nonce, _) => {
-                self.locks.get_mut(&nonce)?.take(call, outcome, now);
+            SequencerCall::Command(at) | SequencerCall::ReadWithAge(at) => at,
+            SequencerCall::Queue(nonce) | SequencerCall::Lock(nonce, _) => {
+                self.locks.get_mut(&nonce)?.handle_outcome(call, outcome, now);
                 self.is_due = true;
                 return None;
             }
         };
         let pipeline = self.pipelines.get_mut(&sent.connection).expect("it is in flight");
-        if call == Sequenced::Aged(at) {
+        if call == SequencerCall::ReadWithAge(at) {
             if let Outcome::Applied(applied) = outcome {
-                pipeline.note_applied(at, applied);
+                pipeline.record_applied(at, applied);
             }
             return Some(sent);
         }
@@ -106,16 +106,17 @@ impl Sequencer {
         self.end_command(connections, sent.connection);
         if is_last && let Some(state) = connections.get_mut(sent.connection) {
             let has_ended = !self.pipelines.contains_key(&state.id);
-            let back_by = has_ended.then(|| state.burst.habit.leave(now, sent.began));
-            self.is_due |= self.regulars.end_round(state, back_by);
+            let back_by = has_ended.then(|| state.burst.pacing.record_batch_end(now, sent.start));
+            self.is_due |= self.closed_loop.end_round(state, back_by);
         }
         let failure = match outcome {
             Outcome::Applied(_) => None,
             Outcome::Rejected(rejection) => Some(*rejection),
             Outcome::Unknown(_) => Some(Rejection::TimedOut),
         };
-        // A logged read that failed with its frame is worth retrying: the writes' error would mislead its client.
-        if let Some(rejection) = failure.filter(|_| sent.reach.way == Way::LoggedRead) {
+        // A logged read that failed with its frame gets a retryable error, because the writes' error would mislead its
+        // client.
+        if let Some(rejection) = failure.filter(|_| sent.access.mode == AccessMode::LoggedRead) {
             let rejection = if is_outage(rejection) { rejection } else { Rejection::Overloaded };
             self.replies.push((own, Err(Failure::Rejected(rejection))));
             self.is_due = true;
@@ -124,19 +125,20 @@ impl Sequencer {
         Some(own)
     }
 
-    /// Takes the reply to an aged read. Returns the hits and misses of the replies that are accepted by now.
-    pub(crate) fn keep(
+    /// Handles the reply to an optimistic read. Returns the hits and misses of the newly accepted replies.
+    pub(crate) fn handle_read_reply(
         &mut self,
         connections: &mut Connections,
         connection: ConnectionId,
-        call: Sequenced,
-        reply: Answered,
+        call: SequencerCall,
+        reply: CallResult,
     ) -> i64 {
-        let Sequenced::Aged(at) = call else {
+        let SequencerCall::ReadWithAge(at) = call else {
             unreachable!("`take` hands back no other: {call:?}")
         };
         let pipeline = self.pipelines.get_mut(&connection).expect("it is in flight");
-        let lookups = pipeline.keep(connections.queue_of(connection), at, reply, &mut self.replies);
+        let lookups =
+            pipeline.on_read(connections.queue_of(connection), at, reply, &mut self.replies);
         self.is_due |= !self.replies.is_empty();
         self.end_command(connections, connection);
         lookups
@@ -149,7 +151,7 @@ impl Sequencer {
             return;
         }
         if connections.queue_of(connection).is_empty() {
-            // The pipeline is removed at once, because this outcome lets the connection begin its next burst.
+            // The pipeline is removed at once, because this outcome lets the connection begin its next batch.
             self.pipelines.remove(&connection);
         } else {
             self.ready.push(connection);
@@ -159,7 +161,7 @@ impl Sequencer {
 
     /// Sends all locks and commands that can go now. Returns the replies that are due.
     pub(crate) fn advance(&mut self, cx: &mut Context, shared: &Coordination) -> Replies {
-        self.regulars.give_up_late(cx);
+        self.closed_loop.expire_overdue(cx);
         let mut locks = std::mem::take(&mut self.locks);
         locks.retain(|&nonce, lock| {
             if lock.advance(cx) {
@@ -169,25 +171,25 @@ impl Sequencer {
         });
         self.locks = locks;
         for connection in std::mem::take(&mut self.ready) {
-            self.go_on(cx, connection);
+            self.start_next_round(cx, connection);
         }
         for is_queued in [true, false] {
             self.maybe_lock(cx, shared, is_queued);
         }
-        let frees = self.locks.values().filter_map(PipelineLock::goes_first_until);
+        let frees = self.locks.values().filter_map(PipelineLock::blocks_next_until);
         let frees = frees.filter(|&at| at > cx.now && !self.waiting.is_empty());
         self.deadline = self
             .locks
             .values()
             .filter_map(PipelineLock::deadline)
             .chain(frees)
-            .chain(self.regulars.deadline())
+            .chain(self.closed_loop.deadline())
             .min();
         self.is_due = false;
         std::mem::take(&mut self.replies)
     }
 
-    fn go_on(&mut self, cx: &mut Context, connection: ConnectionId) {
+    fn start_next_round(&mut self, cx: &mut Context, connection: ConnectionId) {
         with_queue(cx, connection, |cx, queue| {
             let pipeline = self.pipelines.get_mut(&connection).expect("it is ready");
             pipeline.end_round(cx, queue, &mut self.replies);
@@ -195,45 +197,49 @@ impl Sequencer {
                 self.pipelines.remove(&connection);
                 return;
             }
-            let seen = |group| self.seen.get(&group).copied().unwrap_or_default();
+            let seen = |group| self.last_index.get(&group).copied().unwrap_or_default();
             match pipeline.choose(cx, queue) {
-                Course::Plain(count) => pipeline.send_plain(cx, queue, count),
-                Course::Aged(count) => pipeline.send_aged(cx, queue, count, seen),
-                Course::Locked(count) => self.waiting.push((connection, count)),
+                Strategy::OneSlot(count) => pipeline.send_plain(cx, queue, count),
+                Strategy::OptimisticReads(count) => {
+                    pipeline.send_optimistic(cx, queue, count, seen)
+                }
+                Strategy::Locked(count) => self.waiting.push((connection, count)),
             }
         });
     }
 
-    /// Asks for one lock for the waiting pipelines that queue, or that do not, unless an earlier such lock goes first.
+    /// Requests one lock for the waiting pipelines, unless a lock of the same kind is pending. `is_queued` selects the
+    /// starved pipelines.
     fn maybe_lock(&mut self, cx: &mut Context, shared: &Coordination, is_queued: bool) {
         let goes_first = |it: &PipelineLock| {
-            it.ticket.is_some() == is_queued && it.goes_first_until().is_some_and(|at| cx.now < at)
+            it.ticket.is_some() == is_queued && it.blocks_next_until().is_some_and(|at| cx.now < at)
         };
         let is_meant =
             |connection: ConnectionId| self.pipelines[&connection].is_starved() == is_queued;
         if self.locks.values().any(goes_first)
             || !self.waiting.iter().any(|it| is_meant(it.0))
-            || !is_queued && self.awaits_regulars(cx)
+            || !is_queued && self.awaits_clients(cx)
         {
             return;
         }
         let nonce = shared.nonce(cx.wall_time());
-        let ticket =
-            is_queued.then(|| ticket_of(shared.next_since(cx.now, cx.wall_time()).0, nonce));
+        let ticket = is_queued
+            .then(|| lock_queue_ticket(shared.next_start_time(cx.now, cx.wall_time()).0, nonce));
         let mut lock = PipelineLock::new(nonce, ticket);
         self.waiting.retain(|&(it, count)| {
             !(is_meant(it) && lock.maybe_add(&cx.view, it, cx.connections.queue_of(it), count))
         });
-        lock.ask(cx);
+        lock.send_requests(cx);
         self.locks.insert(nonce, lock);
     }
 
-    /// Whether the next lock waits for the regulars of the last one.
-    fn awaits_regulars(&self, cx: &Context) -> bool {
+    /// Whether the next lock is delayed for clients of the previous lock that are expected to send more commands at once.
+    fn awaits_clients(&self, cx: &Context) -> bool {
         let is_regular =
-            |id| cx.connections.get(id).is_some_and(|it| it.burst.habit.is_closed_loop());
-        !self.regulars.are_all_back()
-            && self.waiting.iter().map(|it| it.1).sum::<usize>() < FULL_COMMANDS * self.last_groups
+            |id| cx.connections.get(id).is_some_and(|it| it.burst.pacing.is_closed_loop());
+        !self.closed_loop.is_empty()
+            && self.waiting.iter().map(|it| it.1).sum::<usize>()
+                < FULL_LOCK_COMMANDS * self.last_groups
             && self.waiting.iter().all(|it| is_regular(it.0))
     }
 
@@ -256,7 +262,7 @@ impl Sequencer {
                 let (pipeline, count) =
                     (self.pipelines.get_mut(&connection).expect("it is a member"), parts.len());
                 lock.admit(cx, queue, &mut parts, is_written);
-                shared.count(|it| it.conflicts += u64::from(parts.len() < count));
+                shared.update_totals(|it| it.conflicts += u64::from(parts.len() < count));
                 self.ready.extend(parts.is_empty().then_some(connection));
                 pipeline.send_locked(cx, queue, nonce, parts, count, is_written);
             });
@@ -264,8 +270,8 @@ impl Sequencer {
                 && self.pipelines[&connection].in_flight > 0
                 && let Some(state) = cx.connections.get_mut(connection)
             {
-                self.regulars.begin_round(state, cx.now + lock.patience(cx.now));
-                self.last_groups = lock.groups();
+                self.closed_loop.begin_round(state, cx.now + lock.round_timeout(cx.now));
+                self.last_groups = lock.group_count();
             }
         }
     }
@@ -275,12 +281,12 @@ impl Sequencer {
     pub(crate) fn check_invariants(&self, connections: &Connections) {
         for state in connections.iter() {
             let is_queued = state.burst.queue.as_ref().is_some_and(|queue| !queue.is_empty());
-            let is_left = is_queued && state.burst.company() == Company::Locked;
+            let is_left = is_queued && state.burst.routing() == Routing::Locked;
             assert!(!is_left || self.pipelines.contains_key(&state.id), "{:?} is left", state.id);
         }
         for (&id, pipeline) in &self.pipelines {
-            let company = connections.get(id).map(|state| state.burst.company());
-            assert_eq!(company, Some(Company::Locked), "the burst of {id:?}");
+            let company = connections.get(id).map(|state| state.burst.routing());
+            assert_eq!(company, Some(Routing::Locked), "the burst of {id:?}");
             let members = self.locks.values().flat_map(|lock| &lock.members).map(|it| it.0);
             let all = self.ready.iter().copied().chain(self.waiting.iter().map(|it| it.0));
             let places = all.chain(members).filter(|&it| it == id).count();
@@ -289,7 +295,7 @@ impl Sequencer {
     }
 }
 
-/// Lends a connection's queue together with the context that holds the connection.
+/// Calls `act` with mutable access to both a connection's queue and the context that owns the connection.
 fn with_queue(cx: &mut Context, id: ConnectionId, act: impl FnOnce(&mut Context, &mut Queue)) {
     let mut state = cx.connections.take_out(id).expect("it has commands in flight");
     act(cx, state.burst.queue.as_mut().expect("a queue stays until its burst ends"));

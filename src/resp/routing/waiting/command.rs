@@ -6,15 +6,15 @@ use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::elements_of;
 
-use crate::connection::{Connection, NOTHING};
+use crate::connection::{Connection, TIMED_OUT};
 use crate::plan::{Traits, Work, block_timeout};
-use crate::protocol::{Args, INNER, keys};
+use crate::protocol::{Args, INNER_INDEX, keys};
 
 /// The shortest timeout of a blocking command, in seconds.
-const SHORTEST: &[u8] = b"0.001";
+const TIMEOUT_MIN: &[u8] = b"0.001";
 
-/// The timeout in seconds from which on the deadline would overflow a date in milliseconds.
-const ENDLESS: f64 = 9.223_37e15;
+/// The smallest timeout in seconds whose deadline would overflow a millisecond timestamp.
+const TIMEOUT_OVERFLOW: f64 = 9.223_37e15;
 
 type Ids = Vec<Vec<u8>>;
 
@@ -32,20 +32,20 @@ pub(crate) struct BlockingCommand<'a> {
 
 impl<'a> BlockingCommand<'a> {
     /// Parses a blocking command. Panics if it is an `XREAD` or `XREADGROUP` that does not [block](Traits::BLOCKS).
-    pub(crate) fn of(state: &Connection, command: &'static Command, args: Args<'a>) -> Self {
+    pub(crate) fn parse(state: &Connection, command: &'static Command, args: Args<'a>) -> Self {
         let timeout = match command.id {
             Id::Stream(_) => Ok(block_timeout(args).expect("it blocks")),
-            Id::BLMPOP | Id::BZMPOP => seconds_in(&args.text(1)),
-            _ => seconds_in(&args.text(args.len() - 1)),
+            Id::BLMPOP | Id::BZMPOP => parse_timeout(&args.text(1)),
+            _ => parse_timeout(&args.text(args.len() - 1)),
         };
         let (keys, scope) = (keys::of(command, args).collect(), Scope::of(state.modes.database));
         Self { command, args, keys, once: None, timeout, scope }
     }
 
     /// The blocking command `inner` in the arguments of `ONCE`.
-    pub(crate) fn once(state: &Connection, inner: &'static Command, args: Args<'a>) -> Self {
+    pub(crate) fn parse_once(state: &Connection, inner: &'static Command, args: Args<'a>) -> Self {
         let once = Some([1, 2, 3].map(|at| args.at(at)));
-        Self { once, ..Self::of(state, inner, args.within(INNER)) }
+        Self { once, ..Self::parse(state, inner, args.skip(INNER_INDEX)) }
     }
 
     /// Whether the command has nothing but keys and a timeout, which the gateway can check by itself.
@@ -53,7 +53,7 @@ impl<'a> BlockingCommand<'a> {
         self.once.is_none() && self.command.has(Flags::PLAIN_POP)
     }
 
-    pub(super) const fn moves(&self) -> bool {
+    pub(super) const fn is_move(&self) -> bool {
         matches!(self.command.id, Id::BLMOVE | Id::BRPOPLPUSH)
     }
 
@@ -62,48 +62,50 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Whether the command pops from the first key that has an element, and needs none of the later keys.
-    pub(super) const fn pops(&self) -> bool {
-        !self.moves() && !self.reads_streams()
+    pub(super) const fn is_pop(&self) -> bool {
+        !self.is_move() && !self.reads_streams()
     }
 
     /// The keys that the command waits for: all but the destination of a move.
-    pub(super) fn sources(&self) -> &[&'a [u8]] {
-        if self.moves() { &self.keys[..1] } else { &self.keys }
+    pub(super) fn source_keys(&self) -> &[&'a [u8]] {
+        if self.is_move() { &self.keys[..1] } else { &self.keys }
     }
 
     /// The command's call as the client has sent it, with each `$` resolved.
-    pub(super) fn whole(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
+    pub(super) fn full_call(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
         if self.reads_streams() && !last_ids.is_empty() {
-            return self.on_streams(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
+            return self.streams_call(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
         }
-        self.call(self.args.from(1))
+        self.call(self.args.iter_from(1))
     }
 
-    /// The call of a pop on these of its keys, with the shortest of timeouts.
+    /// Returns the call that pops from these of the command's keys, with the minimum timeout.
     pub(super) fn pop_from(&self, keys: &[&[u8]]) -> Vec<u8> {
         if !matches!(self.command.id, Id::BLMPOP | Id::BZMPOP) {
-            return self.call([keys, &[SHORTEST]].concat());
+            return self.call([keys, &[TIMEOUT_MIN]].concat());
         }
-        let options: Vec<_> = self.args.from(3 + self.keys.len()).collect();
-        self.call([&[SHORTEST, keys.len().to_string().as_bytes()], keys, &options].concat())
+        let options: Vec<_> = self.args.iter_from(3 + self.keys.len()).collect();
+        self.call([&[TIMEOUT_MIN, keys.len().to_string().as_bytes()], keys, &options].concat())
     }
 
     /// The call that a watcher of the keys at these positions waits with. Without any positions, the watcher waits until
     /// `ONCE` has answered another copy of the command.
-    pub(super) fn watched(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
+    pub(super) fn watcher_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
         match self.once {
             Some([_, token, sequence]) if positions.is_empty() => {
                 call_of([b"ONCE", token, sequence])
             }
-            _ if self.reads_streams() => self.on_streams(positions, last_ids),
-            _ if self.moves() => self.scope.around(&call_of([b"BLPOP", self.keys[0], SHORTEST])),
+            _ if self.reads_streams() => self.streams_call(positions, last_ids),
+            _ if self.is_move() => {
+                self.scope.around(&call_of([b"BLPOP", self.keys[0], TIMEOUT_MIN]))
+            }
             _ => self.pop_from(&positions.iter().map(|&at| self.keys[at]).collect::<Vec<_>>()),
         }
     }
 
-    /// A transaction that reads the last entry of each stream that has `$`. They are read at one moment, or a reply could have
-    /// one half of a transaction and never the other. If other streams have IDs, the command itself comes last: it does not
-    /// wait if these have entries at that moment.
+    /// Builds a transaction that reads the last entry of each stream given as `$`. The reads are atomic, or a client
+    /// could see only half of another transaction. If other streams have IDs, the command itself runs last, so that it
+    /// does not block if those have entries.
     pub(super) fn last_entries(&self) -> Option<Work> {
         let (mut calls, mut work) =
             (Vec::new(), Work { traits: Traits::TRANSACTION, ..Work::default() });
@@ -121,50 +123,50 @@ impl<'a> BlockingCommand<'a> {
             work.key_counts.push(1);
         }
         if !calls.is_empty() && self.has_ids() {
-            push_argument(&mut calls, &self.whole(&[]));
+            push_argument(&mut calls, &self.full_call(&[]));
             work.slots.extend(self.keys.iter().map(|key| Slot::of_key(key)));
             work.key_counts.push(self.keys.len());
         }
         (!calls.is_empty()).then(|| Work { calls: calls.into(), ..work })
     }
 
-    /// From the reply to [`Self::last_entries`]: the IDs, and the command's own reply if it has found something. A wrong type is
-    /// left to a try, which may have another error to report first.
+    /// Parses the reply to [`Self::last_entries`]: the IDs, and the command's own reply if it found entries. A wrong
+    /// type is left to a later attempt, which may have another error to report first.
     pub(super) fn read_last_entries<'r>(&self, reply: &'r [u8]) -> Option<(Ids, Option<&'r [u8]>)> {
         let id_in = |entries: &[u8]| {
             let line = entries.split(|&byte| byte == b'\n').nth(3);
             line.map_or(&b"0-0"[..], <[u8]>::trim_ascii_end).to_vec()
         };
         let mut replies = elements_of(reply)?;
-        let own = replies.pop_if(|_| self.has_ids()).filter(|it| *it != NOTHING && it[0] != b'-');
+        let own = replies.pop_if(|_| self.has_ids()).filter(|it| *it != TIMED_OUT && it[0] != b'-');
         Some((replies.into_iter().map(id_in).collect(), own))
     }
 
     /// For a pop or a move: one read that shows whether any of its sources may have an element.
-    pub(super) fn look_at_sources(&self) -> Option<Work> {
-        // A pop that has waited passes over a key of another type, but a move would fail.
-        let name: &[u8] = if self.moves() { b"TYPE" } else { b"EXISTS" };
+    pub(super) fn source_check(&self) -> Option<Work> {
+        // A pop that has blocked skips a key of another type, but a move would fail, so a move checks the type.
+        let name: &[u8] = if self.is_move() { b"TYPE" } else { b"EXISTS" };
         (!self.reads_streams()).then(|| {
-            let call = self.scope.around(&call_of([name].iter().chain(self.sources())));
-            let slots = self.sources().iter().map(|key| Slot::of_key(key)).collect();
+            let call = self.scope.around(&call_of([name].iter().chain(self.source_keys())));
+            let slots = self.source_keys().iter().map(|key| Slot::of_key(key)).collect();
             Work::command(call.into(), slots, Traits::READS)
         })
     }
 
-    /// Whether the reply to [`Self::look_at_sources`] makes a last try worthwhile.
+    /// Whether the reply to [`Self::source_check`] justifies a final attempt.
     pub(super) fn has_source(&self, reply: &[u8]) -> bool {
-        if self.moves() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
+        if self.is_move() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
     }
 
     fn has_ids(&self) -> bool {
         self.ids().any(|id| id != b"$")
     }
 
-    /// For each key that the command waits for, a read that shows whether something is there.
-    pub(super) fn looks(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    /// Returns one read for each awaited key, which shows whether that key has an element.
+    pub(super) fn key_checks(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !self.reads_streams() {
             return self
-                .sources()
+                .source_keys()
                 .iter()
                 .map(|&key| self.scope.around(&call_of([b"EXISTS", key])))
                 .collect();
@@ -175,7 +177,7 @@ impl<'a> BlockingCommand<'a> {
         self.keys.iter().zip(self.resolved_ids(last_ids)).map(look).collect()
     }
 
-    fn on_streams(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
+    fn streams_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
         let (ids, mut words) = (self.resolved_ids(last_ids), self.options());
         words.push(b"STREAMS");
         words.extend(positions.iter().map(|&at| self.keys[at]));
@@ -185,7 +187,7 @@ impl<'a> BlockingCommand<'a> {
 
     /// The command's arguments before `STREAMS`.
     fn options(&self) -> Vec<&[u8]> {
-        self.args.from(1).take(self.args.len() - 2 - 2 * self.keys.len()).collect()
+        self.args.iter_from(1).take(self.args.len() - 2 - 2 * self.keys.len()).collect()
     }
 
     fn resolved_ids<'s>(&'s self, last_ids: &'s [Vec<u8>]) -> Vec<&'s [u8]> {
@@ -196,7 +198,7 @@ impl<'a> BlockingCommand<'a> {
     }
 
     fn ids(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.args.from(self.args.len() - self.keys.len())
+        self.args.iter_from(self.args.len() - self.keys.len())
     }
 
     fn call<'w>(&self, words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
@@ -205,10 +207,10 @@ impl<'a> BlockingCommand<'a> {
     }
 }
 
-fn seconds_in(text: &str) -> Result<Micros, &'static str> {
+fn parse_timeout(text: &str) -> Result<Micros, &'static str> {
     match text.parse::<f64>() {
         Ok(seconds) if seconds < 0.0 => Err("ERR timeout is negative"),
-        Ok(seconds) if seconds.is_finite() && seconds >= ENDLESS => {
+        Ok(seconds) if seconds.is_finite() && seconds >= TIMEOUT_OVERFLOW => {
             Err("ERR timeout is out of range")
         }
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]

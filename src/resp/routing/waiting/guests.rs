@@ -1,4 +1,5 @@
-//! Lets the clients in one key's line share their rounds: the first one's try serves the others, its *guests*.
+//! Lets clients that wait on one key share round trips: the first one's attempt (*try*) also pops for the others, its
+//! *guests*.
 //!
 //! ```text
 //! watcher ─┬─ FIRST ───▶ a try that serves the key's guests too ── it fails ──▶ a try alone
@@ -6,14 +7,14 @@
 //!                                 └─ dismissed, or cancelled by any news of its watchers ─▶ the wait goes on
 //! ```
 //!
-//! A guest is a wait in one group, so `crate::blocking` delivers its element or puts that back. While it is in flight the command
-//! is not looked at, and so pops nothing else.
+//! A guest is a wait in one group, so `crate::blocking` delivers its element or puts that back. While it is in flight
+//! the command is not re-executed, and so pops nothing else.
 
 use sunstar_base::Slot;
-use sunstar_txn::guests::Seat;
+use sunstar_txn::guests::JoinRequest;
 
 use super::command::BlockingCommand;
-use super::tries::{looks_again, wait_in};
+use super::tries::{current_wait, keep_waiting};
 use super::watchers;
 use crate::blocking::join;
 use crate::connection::{Connection, WaitPhase};
@@ -22,9 +23,8 @@ use crate::protocol::Verdict;
 use crate::routing::state::Router;
 
 impl Router {
-    /// Whether the client can be a guest, and can serve guests. Only its own try is remembered by `ONCE`, or ordered with its
-    /// invalidations.
-    pub(super) fn is_sociable(
+    /// Whether the client may share a pop with other waiters. `ONCE` and client tracking need the client's own attempt.
+    pub(super) fn may_share_pops(
         cx: &Context,
         state: &Connection,
         command: &BlockingCommand<'_>,
@@ -35,8 +35,8 @@ impl Router {
             && state.tracking.is_none()
     }
 
-    /// Makes the client a guest in the line of the key at `position`.
-    pub(super) fn join_line(
+    /// Queues the client on the key at `position`, so that another waiter's attempt can pop for it.
+    pub(super) fn join_key_queue(
         &self,
         cx: &mut Context,
         state: &mut Connection,
@@ -45,14 +45,15 @@ impl Router {
     ) -> Verdict {
         let (connection, key) = (state.id, command.keys[position]);
         let earlier = if self.policy.is_atomic(state.mode()) { position } else { 0 };
-        let wait = wait_in(state);
-        wait.phase = WaitPhase::Guest(position);
-        // The watchers report the timeout, and any key that is reserved for the client meanwhile.
+        let wait = current_wait(state);
+        wait.phase = WaitPhase::InKeyQueue(position);
+        // The client's other registrations still report its timeout, and any key that is reserved for it meanwhile.
         watchers::renew(cx, connection, wait);
-        let watcher = wait.watchers.iter().find(|it| it.positions.contains(&position));
+        let watcher = wait.watchers.iter().find(|it| it.key_positions.contains(&position));
         let watcher = watcher.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
-        let seat = Seat { watcher, earlier: command.keys[..earlier].to_vec() }.encode();
-        let call = if command.moves() { command.whole(&[]) } else { command.pop_from(&[key]) };
-        looks_again(join(cx, state, command.command, Slot::of_key(key), seat, call))
+        let seat = JoinRequest { watcher, earlier_keys: command.keys[..earlier].to_vec() }.encode();
+        let call =
+            if command.is_move() { command.full_call(&[]) } else { command.pop_from(&[key]) };
+        keep_waiting(join(cx, state, command.command, Slot::of_key(key), seat, call))
     }
 }

@@ -7,8 +7,9 @@
 //! a watcher in each group's lines ── a write reserves its key      the watchers have kept their places
 //! ```
 //!
-//! Only a try makes a reply: the client's own, or one that it joins as a guest. So the reply is atomic, and takes the keys in the
-//! order named. Under `ONCE` the same commit remembers it. The command stays in its connection's input, and is looked at again whenever something has happened.
+//! Only a try makes a reply: the client's own, or one that it joins as a guest. So the reply is atomic, and takes the
+//! keys in the order named. Under `ONCE` the same commit remembers it. The command stays in its connection's input, and
+//! is re-executed after each event.
 
 mod command;
 mod guests;
@@ -17,4 +18,4 @@ mod tries;
 mod watchers;
 
 pub(crate) use command::BlockingCommand;
-pub(crate) use watchers::{end_wait_across, note_watcher};
+pub(crate) use watchers::{end_cross_group_wait, handle_watcher_outcome};

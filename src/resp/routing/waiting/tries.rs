@@ -1,75 +1,75 @@
-//! Runs a blocking command without waiting, or only looks at its keys.
+//! Attempts a blocking command without blocking, or checks whether its keys have elements.
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_txn::guests::SERVE;
 
 use super::command::BlockingCommand;
-use crate::blocking::{block, wait_of};
-use crate::connection::{Connection, NOTHING, Popped, WaitAcross, WaitPhase};
+use crate::blocking::{block, new_wait};
+use crate::connection::{Connection, MultiWait, PopReply, TIMED_OUT, WaitPhase};
 use crate::context::Context;
-use crate::plan::{ExecReply, Step, Steps, Traits, Way, Work};
-use crate::protocol::{Answered, Code, Failure, Verdict};
+use crate::plan::{AccessMode, ExecReply, Step, Steps, Traits, Work};
+use crate::protocol::{CallResult, Code, Failure, Verdict};
 use crate::routing::state::{MultiStep, Router};
 
 /// A read of each key of a blocking command, to see whether any has an element.
 #[derive(Debug, Default)]
-struct Look {
+struct KeyCheck {
     has_waited: bool,
-    /// The position of the first key that has an element, or has an error that a try will report.
-    present: Option<u32>,
-    /// Why a key could not be looked at.
+    /// The position of the first key that has an element, or an error that the next attempt will report.
+    first_ready: Option<u32>,
+    /// The failure of a key's read.
     error: Option<Failure>,
 }
 
 impl Router {
-    pub(super) fn look(
+    pub(super) fn check_keys(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &BlockingCommand<'_>,
     ) -> Verdict {
-        let wait = wait_in(state);
-        wait.phase = WaitPhase::Looking;
+        let wait = current_wait(state);
+        wait.phase = WaitPhase::Checking;
         let (calls, has_waited) =
-            (command.looks(wait.last_ids.as_deref().unwrap_or_default()), wait.has_waited);
-        self.begin_steps(
+            (command.key_checks(wait.last_ids.as_deref().unwrap_or_default()), wait.has_waited);
+        self.begin_multi_step(
             cx,
             state,
-            Way::Exclusive,
-            Look { has_waited, ..Look::default() },
+            AccessMode::Exclusive,
+            KeyCheck { has_waited, ..KeyCheck::default() },
             |steps| {
-                for ((key, call), part) in command.keys.iter().zip(calls).zip(0..) {
-                    steps.send(Step { slot: Slot::of_key(key), part }, call, true);
+                for ((key, call), tag) in command.keys.iter().zip(calls).zip(0..) {
+                    steps.send(Step { slot: Slot::of_key(key), tag }, call, true);
                 }
             },
         );
         Verdict::Wait
     }
 
-    pub(super) fn try_whole(
+    pub(super) fn try_all_keys(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &BlockingCommand<'_>,
     ) -> Verdict {
-        let work = whole(wait_in(state), command);
-        self.try_work(cx, state, command, WaitPhase::Trying { is_whole: true }, work)
+        let work = work_for_all_keys(current_wait(state), command);
+        self.try_work(cx, state, command, WaitPhase::Trying { has_all_keys: true }, work)
     }
 
     /// Runs the command a last time, at its timeout. The outcome is the reply.
-    pub(super) fn conclude(
+    pub(super) fn final_attempt(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         command: &BlockingCommand<'_>,
     ) -> Verdict {
-        let work = whole(wait_in(state), command);
-        self.try_work(cx, state, command, WaitPhase::Concluding, work)
+        let work = work_for_all_keys(current_wait(state), command);
+        self.try_work(cx, state, command, WaitPhase::FinalAttempt, work)
     }
 
-    /// Tries the command because the key at `position` has an element. A pop takes from an earlier key if that has one too.
-    /// `serves`: a transaction serves that key's guests as well.
+    /// Tries the command because the key at `position` has an element. A pop takes from an earlier key if that has one
+    /// too. `serves`: the transaction also pops for other clients queued on that key.
     pub(super) fn try_up_to(
         &mut self,
         cx: &mut Context,
@@ -78,23 +78,25 @@ impl Router {
         position: usize,
         serves: bool,
     ) -> Verdict {
-        if command.moves() && serves {
-            let work = whole(wait_in(state), command);
+        if command.is_move() && serves {
+            let work = work_for_all_keys(current_wait(state), command);
             let work = Work { primary: Some(work.slots[0]), ..work };
             return self.try_work(cx, state, command, WaitPhase::Serving(position), work);
         }
-        if !command.pops() {
-            return self.try_whole(cx, state, command);
+        if !command.is_pop() {
+            return self.try_all_keys(cx, state, command);
         }
         let keys = &command.keys
             [if self.policy.is_atomic(state.mode()) { 0 } else { position }..=position];
-        let (call, phase) = (command.pop_from(keys).into(), WaitPhase::Trying { is_whole: false });
+        let (call, phase) =
+            (command.pop_from(keys).into(), WaitPhase::Trying { has_all_keys: false });
         let slots: Vec<_> = keys.iter().map(|key| Slot::of_key(key)).collect();
         if let ([slot], None) = (&slots[..], command.once) {
-            wait_in(state).phase = phase;
-            return looks_again(block(cx, state, command.command, *slot, false, &call));
+            current_wait(state).phase = phase;
+            return keep_waiting(block(cx, state, command.command, *slot, false, &call));
         }
-        // With the element in the primary slot, the draft is always right, and the pops of many workers share a commit.
+        // Make the popped key's slot the primary. The prepares are then predictable, so many workers' pops can share a
+        // commit.
         let primary = slots.last().copied();
         let phase = if serves { WaitPhase::Serving(position) } else { phase };
         self.try_work(
@@ -116,7 +118,7 @@ impl Router {
     ) -> Verdict {
         if let Some([key, token, sequence]) = command.once {
             let sequence =
-                [sequence, if phase == WaitPhase::Concluding { b"" } else { b"?" }].concat();
+                [sequence, if phase == WaitPhase::FinalAttempt { b"" } else { b"?" }].concat();
             let inner = std::mem::replace(
                 &mut work.calls,
                 call_of([b"ONCE", key, token, &sequence]).into(),
@@ -127,74 +129,76 @@ impl Router {
                 primary: Some(work.slots[0]),
                 ..Work::command(work.calls, work.slots, Traits::ONCE)
             };
-        } else if !command.moves() && !command.command.reads() {
-            // An element that is moved is safe in its destination.
-            let wait = wait_of(cx, state, work.slots[0], &work.calls);
-            let popped = Popped { wait, reply: Vec::new().into(), is_kept: false };
+        } else if !command.is_move() && !command.command.is_read() {
+            // Track the popped element so that it can be pushed back. A move needs no tracking: its element is safe in
+            // the destination.
+            let wait = new_wait(cx, state, work.slots[0], &work.calls);
+            let popped = PopReply { wait, reply: Vec::new().into(), is_recorded: false };
             state.prefetch.get_or_insert_default().popped = Some(popped);
         }
-        if let (WaitPhase::Serving(_), Some((name, _))) = (phase, &wait_in(state).name) {
+        if let (WaitPhase::Serving(_), Some((name, _))) = (phase, &current_wait(state).identity) {
             let pop = std::mem::replace(&mut work.calls, call_of([SERVE, name.as_bytes()]).into());
             work.calls.append(&pop);
         }
-        self.run_try(cx, state, phase, work)
+        self.run_attempt(cx, state, phase, work)
     }
 
-    pub(super) fn run_try(
+    pub(super) fn run_attempt(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         phase: WaitPhase,
         work: Work,
     ) -> Verdict {
-        let wait = wait_in(state);
+        let wait = current_wait(state);
         wait.phase = phase;
-        let woken = wait.name.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
-        looks_again(self.execute(
+        let waiting_since =
+            wait.identity.as_ref().filter(|_| cx.rules.has_watchers()).map(|&(_, since)| since);
+        keep_waiting(self.execute(
             cx,
             state,
-            state.called().container(),
-            Work { traits: work.traits | Traits::TRY, woken, ..work },
+            state.command().container(),
+            Work { traits: work.traits | Traits::TRY, waiting_since, ..work },
         ))
     }
 }
 
-pub(super) fn wait_in(state: &mut Connection) -> &mut WaitAcross {
-    state.waiting.across.as_mut().expect("its command is being looked at")
+pub(super) fn current_wait(state: &mut Connection) -> &mut MultiWait {
+    state.blocking.cross_group.as_mut().expect("its command is being looked at")
 }
 
-fn whole(wait: &WaitAcross, command: &BlockingCommand<'_>) -> Work {
+fn work_for_all_keys(wait: &MultiWait, command: &BlockingCommand<'_>) -> Work {
     let slots = command.keys.iter().map(|key| Slot::of_key(key)).collect();
     Work::command(
-        command.whole(wait.last_ids.as_deref().unwrap_or_default()).into(),
+        command.full_call(wait.last_ids.as_deref().unwrap_or_default()).into(),
         slots,
         Traits::empty(),
     )
 }
 
-/// Keeps a command waiting unless it was rejected, so that it is executed again when its try has ended.
-pub(super) const fn looks_again(verdict: Verdict) -> Verdict {
+/// Keeps a command waiting unless it was rejected, so that it is executed again when its attempt has ended.
+pub(super) const fn keep_waiting(verdict: Verdict) -> Verdict {
     match verdict {
         Verdict::Rejected => Verdict::Rejected,
         _ => Verdict::Wait,
     }
 }
 
-impl MultiStep for Look {
-    fn take(&mut self, step: Step, outcome: Answered, _: &mut Steps<'_>) -> Result<(), Failure> {
+impl MultiStep for KeyCheck {
+    fn take(&mut self, step: Step, outcome: CallResult, _: &mut Steps<'_>) -> Result<(), Failure> {
         match outcome {
-            Ok(reply) if [b":0\r\n", NOTHING].contains(&&reply[..]) => {}
+            Ok(reply) if [b":0\r\n", TIMED_OUT].contains(&&reply[..]) => {}
             Err(error) if error.is_outage() => self.error = Some(error),
             Err(error) if self.has_waited && error.code() == Code::WrongType => {}
-            _ => self.present = Some(self.present.map_or(step.part, |it| it.min(step.part))),
+            _ => self.first_ready = Some(self.first_ready.map_or(step.tag, |it| it.min(step.tag))),
         }
         Ok(())
     }
 
-    /// Leaves the position of a key to pop from, or no bytes if there is none.
+    /// Stores the position of a key to pop from in the connection's `prefetch`, or no bytes if there is none.
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
         state.prefetch.get_or_insert_default().outcome =
-            Some(match (self.present, self.error.take()) {
+            Some(match (self.first_ready, self.error.take()) {
                 (None, Some(error)) => Err(error),
                 (present, _) => Ok(present.into_iter().flat_map(u32::to_le_bytes).collect()),
             });

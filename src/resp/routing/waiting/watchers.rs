@@ -1,4 +1,4 @@
-//! Keeps a blocked client in the waiting lines of its keys, by one watcher in each group.
+//! Keeps a blocked client in the wait queues of its keys, by one watcher in each group.
 //!
 //! The client core holds a watcher's answer back until a key is reserved or it is time to renew, so no timer is needed here.
 
@@ -6,43 +6,43 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{ConnectionId, Slot, decimal};
 use sunstar_client as client;
-use sunstar_txn::guests::{FIRST, INVITED, SOCIABLE};
-use sunstar_txn::locks::{READY, Verb, WAITING};
+use sunstar_txn::guests::{FIRST, INVITED, JOINABLE};
+use sunstar_txn::locks::{READY, Verb, WAITING_PREFIX};
 
 use super::command::BlockingCommand;
-use crate::connection::{Ending, Pending, Shape, WaitAcross, WaitPhase, Watcher};
+use crate::connection::{Cancel, MultiWait, Pending, Shape, WaitPhase, Watcher};
 use crate::context::Context;
-use crate::plan::Way;
+use crate::plan::AccessMode;
 use crate::protocol::{Code, Failure};
 
-/// What a blocked client's watchers have reported.
+/// The event that a blocked client's watchers have reported.
 pub(super) enum Wakeup {
     Nothing,
-    /// The key at this position has an element, which is reserved for the client. `true`: its try may serve guests.
+    /// The key at this position has an element reserved for the client. `true`: its attempt may also pop for other waiters.
     Ready(usize, bool),
     /// The key at this position has an element for the client, but is reserved for one that is ahead of it.
-    Invited(usize),
+    ReservedForOther(usize),
     /// A group cannot take a watcher just now.
     Refused,
     Failed(Failure),
 }
 
-/// Gives the wait watchers for the keys that it could be served from. A key that is reserved for a command which needs a
-/// group that is down would only stop others.
-pub(super) fn arrange(cx: &mut Context, wait: &mut WaitAcross, command: &BlockingCommand<'_>) {
+/// Creates watchers for the keys from which the command could be served. Reserving a key for a command that needs an
+/// unavailable group would only block other clients.
+pub(super) fn create(cx: &mut Context, wait: &mut MultiWait, command: &BlockingCommand<'_>) {
     let has_failures = has_failures(cx);
     let is_down = |key: &[u8]| has_failures && cx.view.seems_down(Slot::of_key(key));
     let usable = match command.keys.iter().position(|key| is_down(key)) {
         _ if !cx.rules.has_watchers() || command.once.is_some_and(|[key, ..]| is_down(key)) => 0,
-        Some(position) if command.pops() => position,
+        Some(position) if command.is_pop() => position,
         Some(_) => 0,
-        None => command.sources().len(),
+        None => command.source_keys().len(),
     };
-    let unwatched = command.sources().len() - usable;
+    let unwatched = command.source_keys().len() - usable;
     if std::mem::replace(&mut wait.unwatched, unwatched) == unwatched && !wait.watchers.is_empty() {
         return;
     }
-    dismiss_all(cx, wait);
+    cancel_all(cx, wait);
 
     add_by(wait, command, 0..usable, |slot| cx.view.group_of(slot).0);
     if let Some([key, ..]) = command.once.filter(|_| usable > 0) {
@@ -52,22 +52,22 @@ pub(super) fn arrange(cx: &mut Context, wait: &mut WaitAcross, command: &Blockin
 
 pub(super) fn take_wakeup(
     cx: &mut Context,
-    wait: &mut WaitAcross,
+    wait: &mut MultiWait,
     command: &BlockingCommand<'_>,
 ) -> Wakeup {
     let (mut wakeup, mut ready, mut invited) = (Wakeup::Nothing, None, None);
     for mut watcher in std::mem::take(&mut wait.watchers) {
         match watcher.outcome.take() {
             Some(Ok(answer)) => {
-                let after = |head| position_in(&answer, head, &watcher);
+                let after = |head| reported_position(&answer, head, &watcher);
                 let own = after(READY).map(|it| (it, false)).or(after(FIRST).map(|it| (it, true)));
                 ready = ready.into_iter().chain(own).min();
                 invited = invited.into_iter().chain(after(INVITED)).min();
             }
             // The watcher's slots are moving apart, so each slot gets a watcher of its own.
-            Some(Err(Failure::Foreign)) => {
-                dismiss(cx, &watcher);
-                add_by(wait, command, watcher.positions, |slot| slot.number().into());
+            Some(Err(Failure::SlotElsewhere)) => {
+                cancel(cx, &watcher);
+                add_by(wait, command, watcher.key_positions, |slot| slot.number().into());
                 continue;
             }
             Some(Err(error))
@@ -81,22 +81,23 @@ pub(super) fn take_wakeup(
         }
         wait.watchers.push(watcher);
     }
-    // Clients that share a transaction would all wait for a group that only one of them needs.
+    // Do not share pops during an outage: all sharing clients would wait for a group that only one of them needs.
     let may_share = !has_failures(cx);
     match (ready, invited, wakeup) {
         (Some((position, serves)), ..) => Wakeup::Ready(position, serves && may_share),
-        (None, Some(position), Wakeup::Nothing) if may_share => Wakeup::Invited(position),
+        (None, Some(position), Wakeup::Nothing) if may_share => Wakeup::ReservedForOther(position),
         (.., wakeup) => wakeup,
     }
 }
 
 /// Sends a call for each watcher that has none in flight, unless it has made its last one.
-pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitAcross) {
-    let since = wait.name.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
+pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut MultiWait) {
+    let since = wait.identity.as_ref().map_or(0, |(_, since)| since.0).to_le_bytes();
     let left_ms = wait.deadline.since(cx.now).0.div_ceil(1_000);
-    let is_due = |it: &&mut Watcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_last;
+    let is_due =
+        |it: &&mut Watcher| it.ticket.is_none() && it.outcome.is_none() && !it.is_final_call;
     for watcher in wait.watchers.iter_mut().filter(is_due) {
-        watcher.is_last = left_ms == 0;
+        watcher.is_final_call = left_ms == 0;
         let (slot, mut call) = (
             watcher.slot,
             Verb::Watch.call(&[watcher.id.as_bytes(), &since, &left_ms.to_le_bytes()]),
@@ -107,14 +108,18 @@ pub(super) fn renew(cx: &mut Context, connection: ConnectionId, wait: &mut WaitA
         let ticket = *watcher.ticket.insert(ticket.expect("only short commands wait"));
         cx.put_in_flight(
             ticket,
-            Pending { connection, shape: Shape::Watcher, ..cx.unawaited(Way::Write.on(slot)) },
+            Pending {
+                connection,
+                shape: Shape::Watcher,
+                ..cx.detached_pending(AccessMode::Write.on(slot))
+            },
         );
     }
 }
 
-/// Takes the outcome of a watcher's call. If nothing has happened, renews the watcher without executing the command. Otherwise
-/// the client's guest is cancelled, so that the command can act on the news.
-pub(crate) fn note_watcher(
+/// Handles the outcome of a watcher's call. If nothing has happened, renews the watcher. Otherwise wakes the command,
+/// and cancels any wait that it has in a single key's queue.
+pub(crate) fn handle_watcher_outcome(
     cx: &mut Context,
     connection: ConnectionId,
     ticket: usize,
@@ -122,14 +127,14 @@ pub(crate) fn note_watcher(
 ) {
     cx.calls.core.hurry(ticket as u64, false);
     let Some(mut state) = cx.connections.take_out(connection) else { return };
-    if let Some(wait) = &mut state.waiting.across
+    if let Some(wait) = &mut state.blocking.cross_group
         && let Some(watcher) = wait.watchers.iter_mut().find(|it| it.ticket == Some(ticket))
     {
         let is_no_news = |answer: &Vec<u8>| match wait.phase {
-            WaitPhase::Watching => answer.starts_with(WAITING),
-            WaitPhase::Guest(own) => {
-                answer.starts_with(WAITING)
-                    || position_in(answer, INVITED, watcher).is_some_and(|it| it >= own)
+            WaitPhase::Watching => answer.starts_with(WAITING_PREFIX),
+            WaitPhase::InKeyQueue(own) => {
+                answer.starts_with(WAITING_PREFIX)
+                    || reported_position(answer, INVITED, watcher).is_some_and(|it| it >= own)
             }
             _ => false,
         };
@@ -137,14 +142,14 @@ pub(crate) fn note_watcher(
             && wait.unwatched == 0
             && cx.now < wait.deadline
             && !has_failures(cx);
-        (watcher.ticket, state.client.heard) = (None, cx.now);
+        (watcher.ticket, state.client.last_active) = (None, cx.now);
         if is_calm && !state.is_postponed {
             renew(cx, connection, wait);
         } else {
             watcher.outcome = Some(outcome);
             cx.outbox.ready.push_back(connection);
-            if let Some(guest) = state.waiting.blocked.as_mut().filter(|it| it.seat.is_some()) {
-                guest.ending.get_or_insert(Ending::Timeout);
+            if let Some(guest) = state.blocking.blocked.as_mut().filter(|it| it.rank.is_some()) {
+                guest.cancel.get_or_insert(Cancel::Timeout);
                 cx.calls.core.hurry(guest.ticket as u64, true);
             }
         }
@@ -157,17 +162,17 @@ fn has_failures(cx: &Context) -> bool {
 }
 
 /// Removes a wait's watchers, when its command has its reply or its client has left.
-pub(crate) fn end_wait_across(cx: &mut Context, wait: Option<Box<WaitAcross>>) {
+pub(crate) fn end_cross_group_wait(cx: &mut Context, wait: Option<Box<MultiWait>>) {
     if let Some(mut wait) = wait {
-        dismiss_all(cx, &mut wait);
+        cancel_all(cx, &mut wait);
     }
 }
 
-pub(super) fn dismiss_all(cx: &mut Context, wait: &mut WaitAcross) {
-    wait.watchers.drain(..).for_each(|watcher| dismiss(cx, &watcher));
+pub(super) fn cancel_all(cx: &mut Context, wait: &mut MultiWait) {
+    wait.watchers.drain(..).for_each(|watcher| cancel(cx, &watcher));
 }
 
-fn dismiss(cx: &mut Context, watcher: &Watcher) {
+fn cancel(cx: &mut Context, watcher: &Watcher) {
     if let Some(ticket) = watcher.ticket {
         cx.calls.core.hurry(ticket as u64, true);
     }
@@ -176,7 +181,7 @@ fn dismiss(cx: &mut Context, watcher: &Watcher) {
 
 /// Adds one watcher for each set of these keys whose slots have the same `part`.
 fn add_by(
-    wait: &mut WaitAcross,
+    wait: &mut MultiWait,
     command: &BlockingCommand<'_>,
     positions: impl IntoIterator<Item = usize>,
     part: impl Fn(Slot) -> u32,
@@ -191,24 +196,25 @@ fn add_by(
     }
 }
 
-fn add(wait: &mut WaitAcross, command: &BlockingCommand<'_>, slot: Slot, positions: Vec<usize>) {
+fn add(wait: &mut MultiWait, command: &BlockingCommand<'_>, slot: Slot, key_positions: Vec<usize>) {
     wait.serial += 1;
-    let name = wait.name.as_ref().map_or("", |(name, _)| name);
-    let id = format!("{name}/{}{}", wait.serial, if wait.is_sociable { SOCIABLE } else { "" });
-    let command = command.watched(&positions, wait.last_ids.as_deref().unwrap_or_default());
+    let name = wait.identity.as_ref().map_or("", |(name, _)| name);
+    let id = format!("{name}/{}{}", wait.serial, if wait.may_share_pops { JOINABLE } else { "" });
+    let command =
+        command.watcher_call(&key_positions, wait.last_ids.as_deref().unwrap_or_default());
     wait.watchers.push(Watcher {
         slot,
         id,
-        positions,
+        key_positions,
         command,
         ticket: None,
         outcome: None,
-        is_last: false,
+        is_final_call: false,
     });
 }
 
 /// The position among the command's keys of the key that a watcher's answer reports, if it begins with `head`.
-fn position_in(answer: &[u8], head: &[u8], watcher: &Watcher) -> Option<usize> {
+fn reported_position(answer: &[u8], head: &[u8], watcher: &Watcher) -> Option<usize> {
     let own = usize::try_from(decimal::read(answer.strip_prefix(head)?.trim_ascii_end())?).ok()?;
-    Some(watcher.positions.get(own).copied().unwrap_or(0))
+    Some(watcher.key_positions.get(own).copied().unwrap_or(0))
 }

@@ -1,4 +1,4 @@
-//! A node's handle of its child process: starts it, calls it and ends it.
+//! Starts, calls and kills a node's backup worker process.
 
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
@@ -9,21 +9,21 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
-use sunstar_remote::asking::Pauses;
+use sunstar_remote::asking::PollTimer;
 
-use super::messages::{COMMAND, Operation, Reply, TIMEOUT, receive, send};
+use super::messages::{Operation, Reply, STALL_TIMEOUT, WORKER_SUBCOMMAND, receive, send};
 
-/// The running program, even if an upgrade has replaced or removed its file.
+/// A path to the running executable that works even if an upgrade has replaced or removed its file.
 const PROGRAM: &str = "/proc/self/exe";
 
 /// How long a child that has closed its socket may take to exit.
-const EXIT_TIME: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A child process, which is killed when this is dropped.
 pub(super) struct Child {
-    /// Taken only by `drop`.
+    /// The process handle, which is `None` only during `drop`.
     process: Option<process::Child>,
-    /// The other end is the child's standard input.
+    /// A socket whose other end is the child's standard input.
     socket: UnixStream,
 }
 
@@ -33,7 +33,7 @@ impl Child {
             .map_err(|error| format!("cannot start {PROGRAM} as the process for backups: {error}"))
     }
 
-    /// The outer error means that the child is lost, and the inner one that the operation has failed.
+    /// Runs an operation in the child. The outer error means the child is lost, the inner one that the operation failed.
     pub(super) fn call(
         &mut self,
         operation: Operation,
@@ -42,7 +42,7 @@ impl Child {
     ) -> Result<Result<Value, String>, String> {
         self.exchange(operation, location, part).map_err(|error| {
             let cause = match error.kind() {
-                ErrorKind::WouldBlock => format!("it was silent for {} s", TIMEOUT.as_secs()),
+                ErrorKind::WouldBlock => format!("it was silent for {} s", STALL_TIMEOUT.as_secs()),
                 ErrorKind::Other => error.to_string(),
                 _ => self.exit_status().unwrap_or_else(|| error.to_string()),
             };
@@ -50,14 +50,14 @@ impl Child {
         })
     }
 
-    /// Has no `pre_exec`, which would make the standard library fork, and so stall the node while its page tables are copied.
+    /// Spawns the child. Avoids `pre_exec`, which would force a `fork` and stall the node while page tables are copied.
     fn spawn() -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
-        socket.set_read_timeout(Some(TIMEOUT))?;
-        socket.set_write_timeout(Some(TIMEOUT))?;
+        socket.set_read_timeout(Some(STALL_TIMEOUT))?;
+        socket.set_write_timeout(Some(STALL_TIMEOUT))?;
         let mut command = Command::new(PROGRAM);
-        command.arg0("sunstar").args([COMMAND, &process::id().to_string()]);
-        // The node's settings may include its password.
+        command.arg0("sunstar").args([WORKER_SUBCOMMAND, &process::id().to_string()]);
+        // Remove the node's settings from the environment, because they may include its password.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"SUNSTAR_") {
                 command.env_remove(name);
@@ -89,10 +89,10 @@ impl Child {
     }
 
     fn exit_status(&mut self) -> Option<String> {
-        let mut pauses = Pauses::within(EXIT_TIME);
+        let mut pauses = PollTimer::with_timeout(EXIT_TIMEOUT);
         loop {
             let status = self.process.as_mut()?.try_wait().ok()?;
-            if status.is_some() || !pauses.take_one() {
+            if status.is_some() || !pauses.wait() {
                 return status.map(|it| format!("it ended with {it}"));
             }
         }
@@ -103,7 +103,7 @@ impl Drop for Child {
     fn drop(&mut self) {
         let Some(mut process) = self.process.take() else { return };
         _ = process.kill();
-        // A process that hangs in a share may not end for a long time, so another thread waits for it.
+        // A process stuck on a network share may take long to exit, so another thread reaps it.
         _ = thread::Builder::new().name("backup-reaper".to_owned()).spawn(move || process.wait());
     }
 }

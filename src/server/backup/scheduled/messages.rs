@@ -1,7 +1,7 @@
-//! What a node and its child say to each other. Both run the same program, so this format has no version.
+//! The protocol between a node and its backup worker process. Both run the same program, so this format has no version.
 //!
-//! A frame is a length in four bytes and that many bytes. A request is two frames: an [`Operation`] with a location in
-//! JSON, and a part or nothing. A [`Reply`] is one frame of JSON.
+//! A frame is a four-byte length followed by that many bytes. A request is two frames: an [`Operation`] with a location
+//! in JSON, then a backup part or an empty frame. A [`Reply`] is one frame of JSON.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sunstar_backup::PART_BYTES_MAX;
+use sunstar_backup::FILE_BYTES_MAX;
 use sunstar_base::ClusterId;
 
 /// The first argument of the child's command line. The second is the node's process ID.
-pub(super) const COMMAND: &str = "backup-worker";
+pub(super) const WORKER_SUBCOMMAND: &str = "backup-worker";
 
-/// How long the cluster, the store or the child may be silent: the default of `sunstar ctl backup`.
-pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
+/// How long the cluster, the store or the worker may be unresponsive. Equals the default of `sunstar ctl backup`.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What the child is to do with a location: see [`Stores`](sunstar_admin::Stores).
+/// An operation that the worker performs on a backup location; see [`Stores`](sunstar_admin::Stores).
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Operation {
     Name,
@@ -31,14 +31,14 @@ pub(super) enum Operation {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// The child is alive, and another reply will follow.
+    /// A heartbeat: the worker process is still executing the request.
     Working,
     Done(Result<Value, String>),
     /// The child has panicked with this message, and exits.
     Panicked(String),
 }
 
-/// Sends a frame by one write, so that the short replies of two threads do not mix.
+/// Sends a frame with a single write, so that short replies from two threads do not interleave.
 pub(super) fn send(mut socket: &UnixStream, bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     socket.write_all(&[&length.to_le_bytes(), bytes].concat())
@@ -48,7 +48,7 @@ pub(super) fn receive(mut socket: &UnixStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     socket.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);
-    if u64::from(length) > PART_BYTES_MAX {
+    if u64::from(length) > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("a message of {length} bytes is too long")));
     }
     let mut bytes = vec![0; length as usize];

@@ -1,16 +1,16 @@
-//! What is written straight from the pieces, against the slots that are rebuilt from them.
+//! Tests that an RDB file streamed from spooled chunks matches one written from the rebuilt slots.
 
 use std::collections::BTreeMap;
 use std::io::Cursor;
 
 use sunstar_base::call::call_of;
 use sunstar_base::{ClusterVersion, GroupId, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{Command, Image, Machine, Operation, Place};
+use sunstar_kv::{Command, Image, Machine, Operation, Position};
 use sunstar_rdb::{Item, Reader, Type, Value, Writer};
 
 use super::*;
 
-const AHEAD_MS: i64 = 77;
+const CLOCK_OFFSET_MS: i64 = 77;
 
 fn slot() -> Slot {
     Slot::of_key(b"a")
@@ -28,13 +28,13 @@ fn run(machine: &mut Machine, line: &str) {
     let session = machine.open_session(0).unwrap();
     let command = Command { sequence, operation: Operation::Call { slot: slot(), call: &call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let reply = batch.apply(Place { index, position: 0 }, Some(command)).reply.unwrap();
+    let reply = batch.apply(Position { index, position: 0 }, Some(command)).reply.unwrap();
     assert_ne!(reply[0], b'-', "{line}: {}", reply.escape_ascii());
 }
 
-/// Every type, small and large, with long elements, deadlines and a consumer group.
-fn filled() -> Machine {
-    let mut machine = Machine::of_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
+/// Returns a state machine with every data type, small and large, long elements, TTLs and a consumer group.
+fn populated_machine() -> Machine {
+    let mut machine = Machine::with_version(ClusterVersion::NEWEST, GroupId(1), &SlotSet::full());
     let each = "RPUSH {a}list #;SADD {a}set m#;ZADD {a}zset #.5 m#;HSET {a}hash f# #;HSET {a}timed f# *70;\
                 XADD {a}stream #-1 f *50;SET {a}# # PX 9#";
     for number in 1..600 {
@@ -51,15 +51,15 @@ fn filled() -> Machine {
     machine
 }
 
-fn push(spool: &mut Spool, image: &Image, earlier: Option<&Image>, piece_bytes: usize) {
-    let mut round = image.pieces(slot(), earlier);
+fn push_snapshot(spool: &mut Spool, image: &Image, earlier: Option<&Image>, piece_bytes: usize) {
+    let mut round = image.slot_chunks(slot(), earlier);
     while let Some(piece) = round.next_piece(piece_bytes) {
         assert!(spool.push(slot(), &piece).is_ok());
     }
 }
 
-/// The keys of a file. Only lists and streams have an order.
-fn keys_of(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
+/// Returns each key of an RDB file with a description of its value. Sorts elements, except in lists and streams.
+fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
     let file = writer.finish_file().unwrap().into_inner();
     let (mut reader, mut keys) = (Reader::new(&file[..]).unwrap(), BTreeMap::new());
     while let Some(item) = reader.next_item().unwrap() {
@@ -81,31 +81,33 @@ fn keys_of(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
     keys
 }
 
-/// Returns the rebuilt slot.
-fn assert_written_as_rebuilt(spool: &mut Spool) -> SlotContent {
+/// Asserts that the streamed RDB output matches the rebuilt slot, and returns that slot.
+fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
     let (bucket, slots) = (slot().position() / BUCKET_SLOTS, [slot()].into_iter().collect());
     let content = spool.rebuild(bucket, &slots).unwrap().next().unwrap().unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
-    let date = |expiry| (expiry != 0).then(|| AHEAD_MS.saturating_add_unsigned(expiry));
+    let date = |expiry| (expiry != 0).then(|| CLOCK_OFFSET_MS.saturating_add_unsigned(expiry));
     for database in content.databases() {
         expected.select(database);
         for (key, value, expiry) in content.strings(database) {
             expected.string(key, &value, date(expiry)).unwrap();
         }
         for (key, mut value, expiry) in content.collections(database) {
-            value.postpone(AHEAD_MS);
+            value.shift_deadlines(CLOCK_OFFSET_MS);
             expected.collection(key, &value, date(expiry)).unwrap();
         }
     }
     let (mut totals, mut disputed) = (Vec::new(), Vec::new());
-    let visited = spool.for_each_round(|_, round| {
+    let visited = spool.stream_slots(|_, round| {
         totals.extend((round.digest() != 0).then(|| (round.key_count(), round.digest())));
-        temporary(round.write(&mut found, AHEAD_MS, |key| disputed.push(key.to_vec())))
+        with_tmpdir_hint(
+            round.write(&mut found, CLOCK_OFFSET_MS, |key| disputed.push(key.to_vec())),
+        )
     });
     assert!(visited.is_ok());
     assert_eq!(totals, [(content.key_count(), content.digest())]);
     assert_eq!(disputed, [b"{a}stream"]);
-    let (expected, found) = (keys_of(expected), keys_of(found));
+    let (expected, found) = (rdb_keys(expected), rdb_keys(found));
     assert_eq!([expected.len(), found.len()], [content.key_count(); 2]);
     for (key, value) in &expected {
         assert!(found[key] == *value, "{}", key.escape_ascii());
@@ -114,32 +116,29 @@ fn assert_written_as_rebuilt(spool: &mut Spool) -> SlotContent {
 }
 
 #[test]
-fn a_whole_round_is_written_as_its_slot_is_however_it_is_cut() {
-    let image = filled().image();
+fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
+    let image = populated_machine().backup_view();
     for piece_bytes in [300, 512 << 10] {
         let mut spool = Spool::new().ok().unwrap();
-        push(&mut spool, &image, None, piece_bytes);
+        push_snapshot(&mut spool, &image, None, piece_bytes);
         spool.commit();
-        assert_eq!(
-            assert_written_as_rebuilt(&mut spool).content_hash(),
-            image.content_hash(slot())
-        );
+        assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), image.content_hash(slot()));
     }
 }
 
 #[test]
-fn changes_count_up_to_the_last_cut_and_a_broken_round_not_at_all() {
-    let (mut machine, mut spool) = (filled(), Spool::new().ok().unwrap());
-    let first = machine.image();
-    assert!(spool.push(slot(), &first.pieces(slot(), None).next_piece(100).unwrap()).is_ok());
-    push(&mut spool, &first, None, 9_000);
+fn uncommitted_changes_and_incomplete_copies_are_ignored() {
+    let (mut machine, mut spool) = (populated_machine(), Spool::new().ok().unwrap());
+    let first = machine.backup_view();
+    assert!(spool.push(slot(), &first.slot_chunks(slot(), None).next_piece(100).unwrap()).is_ok());
+    push_snapshot(&mut spool, &first, None, 9_000);
     for line in ["LPOP {a}list 9", "DEL {a}hash", "APPEND {a}long more"] {
         run(&mut machine, line);
     }
-    let second = machine.image();
-    push(&mut spool, &second, Some(&first), 9_000);
+    let second = machine.backup_view();
+    push_snapshot(&mut spool, &second, Some(&first), 9_000);
     spool.commit();
     run(&mut machine, "DEL {a}set");
-    push(&mut spool, &machine.image(), Some(&second), 9_000);
-    assert_eq!(assert_written_as_rebuilt(&mut spool).content_hash(), second.content_hash(slot()));
+    push_snapshot(&mut spool, &machine.backup_view(), Some(&second), 9_000);
+    assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), second.content_hash(slot()));
 }

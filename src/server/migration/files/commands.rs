@@ -4,29 +4,29 @@ use std::io::{self, BufRead, ErrorKind, Read};
 use std::ops::Range;
 
 /// A command, with its name in upper case.
-pub(super) type Words = Vec<Vec<u8>>;
+pub(super) type Argv = Vec<Vec<u8>>;
 
 const LINE_MAX: u64 = 1 << 10;
 
-pub(super) struct Commands<R> {
+pub(super) struct CommandReader<R> {
     input: R,
-    /// The positions in the file that are yet to be read.
-    rest: Range<u64>,
-    /// The end of the last command or annotation that left no transaction open.
-    pub(super) whole: u64,
+    /// The byte range of the file that has yet to be read.
+    unread_range: Range<u64>,
+    /// The offset after the last command or annotation that left no transaction open.
+    pub(super) valid_length: u64,
     is_in_transaction: bool,
 }
 
-impl<R: BufRead> Commands<R> {
-    /// `input` has the bytes at these positions.
+impl<R: BufRead> CommandReader<R> {
+    /// Creates a reader. `input` yields the file's bytes in `range`.
     pub(super) const fn new(input: R, range: Range<u64>) -> Self {
-        Self { input, whole: range.start, rest: range, is_in_transaction: false }
+        Self { input, valid_length: range.start, unread_range: range, is_in_transaction: false }
     }
 
-    /// The next command but `MULTI` and `EXEC`. `None` at the end, also if that is within a command.
-    pub(super) fn next(&mut self) -> io::Result<Option<Words>> {
+    /// Returns the next command, skipping `MULTI` and `EXEC`. Returns `None` at the end of input, even mid-command.
+    pub(super) fn next(&mut self) -> io::Result<Option<Argv>> {
         loop {
-            let words = match self.command() {
+            let words = match self.read_command() {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
                 words => words?,
             };
@@ -36,7 +36,7 @@ impl<R: BufRead> Commands<R> {
                 self.is_in_transaction = name == Some(b"MULTI");
             }
             if !self.is_in_transaction {
-                self.whole = self.rest.start;
+                self.valid_length = self.unread_range.start;
             }
             if is_command {
                 return Ok(Some(words));
@@ -44,54 +44,57 @@ impl<R: BufRead> Commands<R> {
         }
     }
 
-    /// No words for an annotation.
-    fn command(&mut self) -> io::Result<Words> {
-        let line = self.line(b"*#")?;
+    /// Reads one command. Returns an empty list for an annotation.
+    fn read_command(&mut self) -> io::Result<Argv> {
+        let line = self.read_line(b"*#")?;
         if line[0] == b'#' {
             return Ok(Vec::new());
         }
-        let mut words = (0..number(&line)?).map(|_| self.word()).collect::<io::Result<Words>>()?;
-        words.first_mut().ok_or_else(damaged)?.make_ascii_uppercase();
+        let mut words = (0..parse_length(&line)?)
+            .map(|_| self.read_argument())
+            .collect::<io::Result<Argv>>()?;
+        words.first_mut().ok_or_else(corruption_error)?.make_ascii_uppercase();
         Ok(words)
     }
 
-    fn word(&mut self) -> io::Result<Vec<u8>> {
-        let length = number(&self.line(b"$")?)?;
-        self.rest.start += u64::from(length) + 2;
-        if self.rest.start > self.rest.end {
+    fn read_argument(&mut self) -> io::Result<Vec<u8>> {
+        let length = parse_length(&self.read_line(b"$")?)?;
+        self.unread_range.start += u64::from(length) + 2;
+        if self.unread_range.start > self.unread_range.end {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         let (mut word, mut end) = (vec![0; length as usize], [0; 2]);
         self.input.read_exact(&mut word)?;
         self.input.read_exact(&mut end)?;
-        if end == *b"\r\n" { Ok(word) } else { Err(damaged()) }
+        if end == *b"\r\n" { Ok(word) } else { Err(corruption_error()) }
     }
 
-    /// A line that begins with one of `signs`.
-    fn line(&mut self, signs: &[u8]) -> io::Result<Vec<u8>> {
+    /// Reads a line that must start with one of the bytes in `signs`.
+    fn read_line(&mut self, signs: &[u8]) -> io::Result<Vec<u8>> {
         let mut line = Vec::new();
-        self.rest.start += (&mut self.input).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
+        self.unread_range.start +=
+            (&mut self.input).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
         match line[..] {
-            [sign, ..] if !signs.contains(&sign) => Err(damaged()),
+            [sign, ..] if !signs.contains(&sign) => Err(corruption_error()),
             [_, .., b'\n'] => Ok(line),
-            _ if self.rest.is_empty() => Err(ErrorKind::UnexpectedEof.into()),
-            _ => Err(damaged()),
+            _ if self.unread_range.is_empty() => Err(ErrorKind::UnexpectedEof.into()),
+            _ => Err(corruption_error()),
         }
     }
 }
 
-fn number(line: &[u8]) -> io::Result<u32> {
+fn parse_length(line: &[u8]) -> io::Result<u32> {
     let digits = line[1..].strip_suffix(b"\r\n").and_then(|it| str::from_utf8(it).ok());
-    digits.and_then(|digits| digits.parse().ok()).ok_or_else(damaged)
+    digits.and_then(|digits| digits.parse().ok()).ok_or_else(corruption_error)
 }
 
-fn damaged() -> io::Error {
+fn corruption_error() -> io::Error {
     io::Error::other("the append-only file holds something that is no command")
 }
 
-/// The commands of an append-only file, and the length of its whole part. `None` if it is damaged.
+/// Parses an append-only file into its commands and the length of its complete prefix. `None` if it is corrupt.
 pub fn log_commands(bytes: &[u8]) -> Option<(Vec<Vec<Vec<u8>>>, u64)> {
-    let mut commands = Commands::new(bytes, 0..bytes.len() as u64);
+    let mut commands = CommandReader::new(bytes, 0..bytes.len() as u64);
     let all = std::iter::from_fn(|| commands.next().transpose()).collect::<Result<_, _>>().ok()?;
-    Some((all, commands.whole))
+    Some((all, commands.valid_length))
 }

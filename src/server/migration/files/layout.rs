@@ -1,55 +1,55 @@
-//! Which files hold the data of one Redis, and where their commands are.
+//! Determines which files hold the data of one Redis instance, and where their commands start.
 
 use std::ops::Range;
 use std::path::Path;
 
 use sunstar_cli::failure::Failure;
 
-use super::commands::{Commands, Words};
+use super::commands::{Argv, CommandReader};
 use super::manifest;
-use super::part::{Part, unreadable};
+use super::part::{InputFile, read_error};
 use super::replay::Replay;
 use crate::report::{Progress, Report};
 
-pub(super) const INCOMPLETE: &str = "it is only a part of an append-only log, and lacks writes: name the whole \
+pub(super) const INCOMPLETE_LOG_ERROR: &str = "it is only a part of an append-only log, and lacks writes: name the whole \
                                      appendonlydir, with its manifest";
-pub(super) const UNMARKED: &str = "commands follow a snapshot that does not announce them: start Redis on this \
+pub(super) const UNEXPECTED_COMMANDS_ERROR: &str = "commands follow a snapshot that does not announce them: start Redis on this \
                                    append-only file, and import from that Redis";
-const REPAIR: &str = "copy the log again, or cut it there with `redis-check-aof --fix`";
+const REPAIR_HINT: &str = "copy the log again, or cut it there with `redis-check-aof --fix`";
 
 /// The files with the data of one Redis, in the order in which it loads them. There is at least one.
-pub(super) struct Layout {
-    parts: Vec<Part>,
+pub(super) struct SourceFiles {
+    files: Vec<InputFile>,
     pub(super) has_manifest: bool,
 }
 
-impl Layout {
-    /// A file that no manifest lists. A replica may adopt its primary's snapshot as a base, so the name counts as well as
-    /// the mark in the file.
-    pub(super) fn of_file(path: &Path) -> Result<Self, Failure> {
-        let (part, name) = (Part::open(path)?, path.to_string_lossy());
+impl SourceFiles {
+    /// Opens a file that no manifest lists. Rejects files named like those of a multi-part AOF. The name is checked
+    /// because a replica may use its primary's snapshot as an AOF base without marking it as one.
+    pub(super) fn from_file(path: &Path) -> Result<Self, Failure> {
+        let (part, name) = (InputFile::open(path)?, path.to_string_lossy());
         if [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|end| name.ends_with(end))
-            || manifest::is_named_as_part(path)
+            || manifest::has_aof_file_name(path)
         {
-            return Err(part.failed(INCOMPLETE));
+            return Err(part.error(INCOMPLETE_LOG_ERROR));
         }
         if let Some(log) = manifest::newer_log_beside(path) {
             eprintln!("warning: {} is newer than {part}, and is not imported", log.display());
         }
-        Ok(Self { parts: vec![part], has_manifest: false })
+        Ok(Self { files: vec![part], has_manifest: false })
     }
 
-    pub(super) fn of_manifest(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn from_manifest(path: &Path) -> Result<Self, Failure> {
         let open = |file: &Path| {
             if file.exists() {
-                return Part::open(file);
+                return InputFile::open(file);
             }
             Err(Failure::failed(format!(
                 "{} is missing from the append-only log: copy the directory again, while Redis does not rewrite it",
                 file.display()
             )))
         };
-        let files = manifest::files(path).map_err(|cause| unreadable(path, cause))?;
+        let files = manifest::files(path).map_err(|cause| read_error(path, cause))?;
         let parts = files.iter().map(|file| open(file)).collect::<Result<_, _>>()?;
         if let Some(name) = manifest::unlisted_increment(path, &files) {
             return Err(Failure::failed(format!(
@@ -58,15 +58,15 @@ impl Layout {
                 path.display()
             )));
         }
-        Ok(Self { parts, has_manifest: true })
+        Ok(Self { files: parts, has_manifest: true })
     }
 
-    pub(super) fn into_snapshot(self) -> Option<Part> {
+    pub(super) fn into_snapshot(self) -> Option<InputFile> {
         let has_snapshot = self.snapshot().is_some();
-        self.parts.into_iter().next().filter(|_| has_snapshot)
+        self.files.into_iter().next().filter(|_| has_snapshot)
     }
 
-    /// Runs the commands, if there are any.
+    /// Replays the logged commands in a local state machine. Returns `None` if there are no commands.
     pub(super) fn replay(
         &self,
         now_ms: i64,
@@ -74,13 +74,13 @@ impl Layout {
     ) -> Result<Option<Replay>, Failure> {
         let Report { progress, skipped, .. } = report;
         let (mut replay, mut ranges) = (Replay::new(now_ms), Vec::new());
-        for (number, part) in self.parts.iter().enumerate() {
+        for (number, part) in self.files.iter().enumerate() {
             let range = self.commands_start(number, progress)?..part.size;
-            let whole = read(part, &range, "reading", progress, |words| {
-                replay.expect(words);
+            let whole = read_commands(part, &range, "reading", progress, |words| {
+                replay.collect_keys(words);
                 Ok(())
             })?;
-            self.check_end(number, whole)?;
+            self.check_truncation(number, whole)?;
             ranges.push(range.start..whole);
         }
         if ranges.iter().all(Range::is_empty) {
@@ -89,18 +89,18 @@ impl Layout {
         if let Some(part) = self.snapshot() {
             part.read_snapshot("loading", progress, |item| replay.load(item, skipped))?;
         }
-        for (part, range) in self.parts.iter().zip(&ranges) {
+        for (part, range) in self.files.iter().zip(&ranges) {
             replay.begin_file();
-            read(part, range, "replaying", progress, |words| {
-                replay.run(words, skipped).map_err(|failure| part.failed(failure.text))
+            read_commands(part, range, "replaying", progress, |words| {
+                replay.run(words, skipped).map_err(|failure| part.error(failure.text))
             })?;
         }
         Ok(Some(replay))
     }
 
-    fn snapshot(&self) -> Option<&Part> {
-        let first = &self.parts[0];
-        // Commands may be none, but even a snapshot without keys has a header.
+    fn snapshot(&self) -> Option<&InputFile> {
+        let first = &self.files[0];
+        // An empty file can only be a command log, because even a snapshot without keys has a header.
         let is_commands = first.begins_with_commands()
             || self.has_manifest && first.size == 0 && !first.is_named_rdb();
         (!is_commands).then_some(first)
@@ -109,21 +109,22 @@ impl Layout {
     fn commands_start(&self, number: usize, progress: &mut Progress) -> Result<u64, Failure> {
         Ok(match self.snapshot().filter(|_| number == 0) {
             None => 0,
-            Some(part) if part.may_go_on() => {
-                part.read_snapshot("reading", progress, |_| Ok(()))?.commands.unwrap_or(part.size)
-            }
+            Some(part) if part.may_have_commands() => part
+                .read_snapshot("reading", progress, |_| Ok(()))?
+                .commands_offset
+                .unwrap_or(part.size),
             Some(part) => part.size,
         })
     }
 
-    /// A crash leaves the last file with half a command or transaction. Redis drops that too.
-    fn check_end(&self, number: usize, whole: u64) -> Result<(), Failure> {
-        let part = &self.parts[number];
+    /// Tolerates an incomplete command or transaction at the end of the last file, as Redis does after a crash.
+    fn check_truncation(&self, number: usize, whole: u64) -> Result<(), Failure> {
+        let part = &self.files[number];
         if whole == part.size {
             return Ok(());
         }
-        if number + 1 < self.parts.len() || whole == 0 && !self.has_manifest {
-            return Err(part.failed(format!(
+        if number + 1 < self.files.len() || whole == 0 && !self.has_manifest {
+            return Err(part.error(format!(
                 "this append-only file is truncated after byte {whole}: copy it again"
             )));
         }
@@ -135,24 +136,26 @@ impl Layout {
     }
 }
 
-/// Hands over the commands in a range, and returns where the last one ends that leaves no transaction open.
-fn read(
-    part: &Part,
+/// Passes each command in `range` to `take`. Returns the offset after the last one that leaves no transaction open.
+fn read_commands(
+    part: &InputFile,
     range: &Range<u64>,
     activity: &str,
     progress: &mut Progress,
-    mut take: impl FnMut(Words) -> Result<(), Failure>,
+    mut take: impl FnMut(Argv) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
-    let mut commands = Commands::new(part.input(range.start, range.end)?, range.clone());
+    let mut commands =
+        CommandReader::new(part.range_reader(range.start, range.end)?, range.clone());
     loop {
-        part.show(activity, commands.whole, progress);
+        part.show_progress(activity, commands.valid_length, progress);
         match commands.next() {
             Ok(Some(words)) => take(words)?,
-            Ok(None) => return Ok(commands.whole),
+            Ok(None) => return Ok(commands.valid_length),
             Err(error) => {
-                return Err(
-                    part.failed(format!("after byte {}, {error}; {REPAIR}", commands.whole))
-                );
+                return Err(part.error(format!(
+                    "after byte {}, {error}; {REPAIR_HINT}",
+                    commands.valid_length
+                )));
             }
         }
     }

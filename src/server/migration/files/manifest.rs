@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use sunstar_cli::failure::Failure;
 
-use super::part::unreadable;
+use super::part::read_error;
 
-/// The manifest of the log that `path` stands for: as its directory, Redis' directory, the manifest or one of the files.
-pub(super) fn manifest_of(path: &Path) -> Result<Option<PathBuf>, Failure> {
+/// Finds a log's manifest. `path` may be the log's directory, Redis' directory, the manifest or one of its files.
+pub(super) fn find_manifest(path: &Path) -> Result<Option<PathBuf>, Failure> {
     let Some(real) = path.canonicalize().ok().filter(|_| path != "-") else { return Ok(None) };
     if !real.is_dir() {
         let lists_it = |manifest: &PathBuf| {
@@ -24,17 +24,17 @@ pub(super) fn manifest_of(path: &Path) -> Result<Option<PathBuf>, Failure> {
         0 => {
             "it is a directory without the manifest of an append-only log: name the directory that has the manifest, or the files"
         }
-        // Only Redis' configuration tells which of them is current.
+        // Only Redis' configuration says whether `dump.rdb` or the log is current.
         1 if inner.is_dir() && real.join("dump.rdb").exists() => {
             "it holds both dump.rdb and an append-only log: name the one that Redis loads"
         }
         1 => return Ok(all.pop()),
         _ => "it holds several append-only logs: name their manifests",
     };
-    Err(unreadable(path, cause))
+    Err(read_error(path, cause))
 }
 
-/// The base, then the increments. *History* files are those of before the last rewrite.
+/// Returns the base file, then the increments. Ignores history files, which predate the last rewrite.
 pub(super) fn files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     let text = fs::read_to_string(manifest).map_err(|error| error.to_string())?;
     let (mut bases, mut increments) = (Vec::new(), Vec::new());
@@ -54,7 +54,7 @@ pub(super) fn files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     paths.ok_or_else(|| "a name in this manifest is malformed: copy it again".to_owned())
 }
 
-/// An increment with commands that comes after all `listed` ones. Redis lists an increment before it writes to it.
+/// Finds a non-empty incremental AOF file newer than all `listed` ones, which proves that the manifest is stale.
 pub(super) fn unlisted_increment(manifest: &Path, listed: &[PathBuf]) -> Option<String> {
     let log = manifest.file_stem()?.to_str()?;
     let number = |path: &PathBuf| {
@@ -67,8 +67,8 @@ pub(super) fn unlisted_increment(manifest: &Path, listed: &[PathBuf]) -> Option<
     Some(entries(manifest.parent()?).find(is_later)?.file_name()?.to_str()?.to_owned())
 }
 
-/// Whether a name has `.2.base` or `.2.incr` in it, as that of a part still has after most kinds of copying.
-pub(super) fn is_named_as_part(path: &Path) -> bool {
+/// Returns whether a file name contains a pattern like `.2.base` or `.2.incr`, which survives most ways of copying.
+pub(super) fn has_aof_file_name(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let words: Vec<_> = name.split(['.', ' ']).skip(1).collect();
     words
@@ -76,7 +76,7 @@ pub(super) fn is_named_as_part(path: &Path) -> bool {
         .any(|pair| pair[0].parse::<u64>().is_ok() && matches!(pair[1], "base" | "incr"))
 }
 
-/// The directory of a log beside `file` that was written to later.
+/// Returns the `appendonlydir` next to `file`, if its log was modified more recently than `file`.
 pub(super) fn newer_log_beside(file: &Path) -> Option<PathBuf> {
     let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
     let (directory, saved) = (file.with_file_name("appendonlydir"), modified(file)?);
@@ -84,7 +84,7 @@ pub(super) fn newer_log_beside(file: &Path) -> Option<PathBuf> {
     parts.any(|part| modified(&part) > Some(saved)).then_some(directory)
 }
 
-/// Without the one that Redis is about to rename, and the attributes that macOS puts beside a file.
+/// Lists the manifests in `directory`, except Redis' temporary one and macOS `._` attribute files.
 fn manifests(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     entries(directory).filter(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -121,11 +121,15 @@ fn unescaped(name: &str) -> Option<OsString> {
 
 /// The name and type of each file in a manifest; `None` for a line that is malformed.
 pub fn manifest_parts(manifest: &str) -> Vec<Option<(&str, &str)>> {
-    manifest.lines().filter(|it| !it.starts_with('#') && !it.trim().is_empty()).map(part).collect()
+    manifest
+        .lines()
+        .filter(|it| !it.starts_with('#') && !it.trim().is_empty())
+        .map(parse_line)
+        .collect()
 }
 
-/// A name with spaces is in quotes. No name may lead out of the directory.
-fn part(line: &str) -> Option<(&str, &str)> {
+/// Parses a manifest line into file name and type. Names may be quoted, and must not contain `/`.
+fn parse_line(line: &str) -> Option<(&str, &str)> {
     let (mut words, mut is_escaped) = (Vec::new(), false);
     let is_quote = |sign| {
         let is_plain = !is_escaped;

@@ -10,24 +10,23 @@ use sunstar_cli::failure::Failure;
 use sunstar_rdb::{Item, Reader};
 
 use crate::report::Progress;
-use crate::skipped::unreadable_item;
+use crate::skipped::describe_rdb_error;
 
-/// Stays open between the passes, since Redis may rename a newer file over it.
-pub(super) struct Part {
+/// An input file. It stays open between passes, since Redis may rename a newer file over it.
+pub(super) struct InputFile {
     path: PathBuf,
     file: File,
-    /// When it was opened. What Redis appends later is ignored.
+    /// The file's size when it was opened. Data that Redis appends later is ignored.
     pub(super) size: u64,
-    /// Its first bytes.
-    start: Vec<u8>,
+    first_bytes: Vec<u8>,
 }
 
-/// The property of a snapshot that Redis before 7 writes at the start of its log.
-const PREAMBLE: &[u8] = b"aof-preamble\xc0\x01";
-const START_BYTES: u64 = 512;
+/// The RDB auxiliary field with which Redis before version 7 marks a snapshot at the start of a log.
+const AOF_PREAMBLE_FIELD: &[u8] = b"aof-preamble\xc0\x01";
+const PEEK_BYTES: u64 = 512;
 const BUFFER_BYTES: usize = 256 << 10;
 
-impl Part {
+impl InputFile {
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         let open = || {
             let mut file = match path {
@@ -35,12 +34,12 @@ impl Part {
                 _ if path.is_file() => File::open(path)?,
                 _ => spool(File::open(path)?)?,
             };
-            let (size, mut start) = (file.metadata()?.len(), Vec::new());
+            let (size, mut first_bytes) = (file.metadata()?.len(), Vec::new());
             file.rewind()?;
-            (&file).take(START_BYTES).read_to_end(&mut start)?;
-            io::Result::Ok(Self { path: path.to_owned(), file, size, start })
+            (&file).take(PEEK_BYTES).read_to_end(&mut first_bytes)?;
+            io::Result::Ok(Self { path: path.to_owned(), file, size, first_bytes })
         };
-        open().map_err(|error| unreadable(path, error))
+        open().map_err(|error| read_error(path, error))
     }
 
     pub(super) fn is_named_rdb(&self) -> bool {
@@ -48,75 +47,77 @@ impl Part {
     }
 
     pub(super) fn begins_with_commands(&self) -> bool {
-        matches!(self.start[..], [b'*' | b'#', ..])
+        matches!(self.first_bytes[..], [b'*' | b'#', ..])
     }
 
-    /// Whether commands may follow its snapshot. Only reading all of that tells for sure.
-    pub(super) fn may_go_on(&self) -> bool {
+    /// Returns whether commands may follow the file's snapshot. Only reading the whole snapshot can confirm it.
+    pub(super) fn may_have_commands(&self) -> bool {
         let mut last_code = [0];
         let read = self.file.read_exact_at(&mut last_code, self.size.saturating_sub(9));
-        let is_marked = self.start.windows(PREAMBLE.len()).any(|it| it == PREAMBLE);
+        let is_marked =
+            self.first_bytes.windows(AOF_PREAMBLE_FIELD.len()).any(|it| it == AOF_PREAMBLE_FIELD);
         is_marked || read.is_err() || last_code != [0xFF]
     }
 
-    /// Hands over the items of the snapshot that it begins with.
+    /// Passes each item of the file's leading snapshot to `take`.
     pub(super) fn read_snapshot(
         &self,
         activity: &str,
         progress: &mut Progress,
         mut take: impl FnMut(Item) -> Result<(), Failure>,
-    ) -> Result<Ending, Failure> {
-        let mut input = self.input(0, self.size)?;
+    ) -> Result<SnapshotInfo, Failure> {
+        let mut input = self.range_reader(0, self.size)?;
         let mut reader = Reader::new(&mut input).map_err(|error| {
-            advice(&self.start).map_or_else(|| self.failed(error), |text| self.failed(text))
+            format_advice(&self.first_bytes)
+                .map_or_else(|| self.error(error), |text| self.error(text))
         })?;
         loop {
             let at = reader.position();
-            self.show(activity, at, progress);
+            self.show_progress(activity, at, progress);
             match reader.next_item() {
                 Ok(Some(item)) => take(item)?,
                 Ok(None) => break,
                 Err(error) => {
-                    let (cause, remedy) = unreadable_item(&reader, &error);
+                    let (cause, remedy) = describe_rdb_error(&reader, &error);
                     let remedy = remedy.as_deref().unwrap_or("copy or save it again");
-                    return Err(self.failed(format!("after byte {at}, {cause}; {remedy}")));
+                    return Err(self.error(format!("after byte {at}, {cause}; {remedy}")));
                 }
             }
         }
-        let (is_base, end) = (reader.is_aof_base(), reader.position());
-        let has_commands = has_commands(input).map_err(|error| self.failed(error))?;
-        Ok(Ending { is_base, commands: has_commands.then_some(end) })
+        let (is_aof_base, end) = (reader.is_aof_base(), reader.position());
+        let has_commands = has_commands(input).map_err(|error| self.error(error))?;
+        Ok(SnapshotInfo { is_aof_base, commands_offset: has_commands.then_some(end) })
     }
 
-    pub(super) fn input(&self, start: u64, end: u64) -> Result<impl BufRead, Failure> {
-        (&self.file).seek(SeekFrom::Start(start)).map_err(|error| self.failed(error))?;
+    pub(super) fn range_reader(&self, start: u64, end: u64) -> Result<impl BufRead, Failure> {
+        (&self.file).seek(SeekFrom::Start(start)).map_err(|error| self.error(error))?;
         Ok(BufReader::with_capacity(BUFFER_BYTES, (&self.file).take(end - start)))
     }
 
-    pub(super) fn show(&self, activity: &str, at: u64, progress: &mut Progress) {
+    pub(super) fn show_progress(&self, activity: &str, at: u64, progress: &mut Progress) {
         progress.show(|| format!("{activity} {self}: {}%", at * 100 / self.size.max(1)));
     }
 
-    pub(super) fn failed(&self, cause: impl Display) -> Failure {
+    pub(super) fn error(&self, cause: impl Display) -> Failure {
         Failure::failed(format!("{self}: {cause}"))
     }
 }
 
-impl Display for Part {
+impl Display for InputFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.path.display().fmt(f)
     }
 }
 
-/// What is known of a snapshot once it is read.
-pub(super) struct Ending {
-    /// It says that it begins an append-only log.
-    pub(super) is_base: bool,
-    /// Where commands begin, if any follow it.
-    pub(super) commands: Option<u64>,
+/// Facts about a snapshot that are known once it has been read.
+pub(super) struct SnapshotInfo {
+    /// Whether the snapshot is marked as the base of an append-only log.
+    pub(super) is_aof_base: bool,
+    /// The offset of the commands that follow the snapshot, if any.
+    pub(super) commands_offset: Option<u64>,
 }
 
-pub(super) fn unreadable(path: &Path, cause: impl Display) -> Failure {
+pub(super) fn read_error(path: &Path, cause: impl Display) -> Failure {
     Failure::usage(format!("cannot read {}: {cause}", path.display()))
 }
 
@@ -127,7 +128,7 @@ fn spool(mut pipe: impl Read) -> io::Result<File> {
     Ok(file)
 }
 
-/// Refuses other data after a snapshot, except the 40-digit end marker that `redis-cli --rdb -` leaves there.
+/// Returns whether commands follow a snapshot. Rejects other data, except the end marker of `redis-cli --rdb -`.
 fn has_commands(input: impl Read) -> io::Result<bool> {
     let mut rest = Vec::new();
     input.take(4_096).read_to_end(&mut rest)?;
@@ -141,9 +142,9 @@ fn has_commands(input: impl Read) -> io::Result<bool> {
     }
 }
 
-/// What to do with a file that begins like this instead of with an RDB header.
-fn advice(start: &[u8]) -> Option<&'static str> {
-    const ARCHIVE: &str = "it is an archive: extract the RDB file or the appendonlydir first";
+/// Recognizes common non-RDB formats from a file's first bytes, and returns advice for the user.
+fn format_advice(start: &[u8]) -> Option<&'static str> {
+    const ARCHIVE_HINT: &str = "it is an archive: extract the RDB file or the appendonlydir first";
     Some(match start {
         [] => "it is empty",
         [0x1F, 0x8B, ..] => "it is compressed: use `gzip -dc FILE | sunstar import - …`",
@@ -152,8 +153,8 @@ fn advice(start: &[u8]) -> Option<&'static str> {
         }
         [0xFD, b'7', b'z', ..] => "it is compressed: use `xz -dc FILE | sunstar import - …`",
         [b'B', b'Z', b'h', ..] => "it is compressed: use `bzip2 -dc FILE | sunstar import - …`",
-        [b'P', b'K', ..] => ARCHIVE,
-        _ if start.get(257..262) == Some(b"ustar") => ARCHIVE,
+        [b'P', b'K', ..] => ARCHIVE_HINT,
+        _ if start.get(257..262) == Some(b"ustar") => ARCHIVE_HINT,
         [b'f', b'i', b'l', b'e', b' ', ..] => {
             "it is the manifest of an append-only log: name its directory"
         }

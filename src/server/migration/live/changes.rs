@@ -1,4 +1,4 @@
-//! Reduces a stretch of the replication stream to the last change of each key.
+//! Reduces a section of the replication stream to the last change of each key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,36 +6,36 @@ use sunstar_base::decimal;
 use sunstar_commands::{Command, Id};
 use sunstar_rdb::Value;
 
-use super::trouble::Trouble;
+use super::trouble::LiveError;
 use crate::options::Databases;
 use crate::skipped::{Reason, Skip};
 use crate::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX};
 
-/// What a key of the source holds.
+/// The state of one key in the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum KeyState {
     Absent,
     Present { value: Value, expiry_ms: Option<i64> },
 }
 
-/// Changes that have not reached the target. They outlive a connection, since the stream resumes after them.
+/// Changes not yet applied to the target. They are kept across reconnects, since the stream resumes after them.
 #[derive(Default)]
 pub(super) struct Changes {
-    imported: Databases,
+    databases: Databases,
     /// The database that the stream has selected.
-    pub(super) selected: u64,
-    /// Databases that were emptied before the keys below changed.
-    pub(super) flushed: BTreeSet<u8>,
-    /// By database and name. `None`: the state has to be read from the source.
-    pub(super) keys: BTreeMap<(u8, Vec<u8>), Option<State>>,
+    pub(super) current_db: u64,
+    /// The databases that were flushed before the changes in `keys`.
+    pub(super) flushed_dbs: BTreeSet<u8>,
+    /// The new state of each changed key, by database and name. `None` if it must be read from the source.
+    pub(super) keys: BTreeMap<(u8, Vec<u8>), Option<KeyState>>,
     pub(super) skips: Vec<Skip>,
-    /// Of all commands since the last `clear`.
+    /// The total size of the commands added since the last `clear`.
     bytes: usize,
 }
 
 impl Changes {
-    pub(super) fn new(imported: Databases) -> Self {
-        Self { imported, ..Self::default() }
+    pub(super) fn new(databases: Databases) -> Self {
+        Self { databases, ..Self::default() }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -43,36 +43,36 @@ impl Changes {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { selected: self.selected, ..Self::new(self.imported) };
+        *self = Self { current_db: self.current_db, ..Self::new(self.databases) };
     }
 
     /// Adds a command, and returns whether it is a write. `keys` finds its keys, if they are needed.
     pub(super) fn add(
         &mut self,
         command: &[Vec<u8>],
-        keys: impl FnOnce() -> Result<Vec<Vec<u8>>, Trouble>,
-    ) -> Result<bool, Trouble> {
+        keys: impl FnOnce() -> Result<Vec<Vec<u8>>, LiveError>,
+    ) -> Result<bool, LiveError> {
         self.bytes += command.iter().map(Vec::len).sum::<usize>();
         let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let unfollowable = || {
-            Trouble::changed(&format!(
+            LiveError::source_changed(&format!(
                 "it ran {}, which cannot be followed",
                 words[0].escape_ascii()
             ))
         };
         let number = |text| decimal::read(text).ok_or_else(unfollowable);
         let database = |text| number(text).map(i64::cast_unsigned);
-        let here = self.selected;
+        let here = self.current_db;
         match (Command::named(words[0]).map(|it| it.id), &words[1..]) {
             (
                 Some(Id::PING | Id::MULTI | Id::EXEC | Id::PUBLISH | Id::SPUBLISH | Id::SCRIPT),
                 _,
             ) => return Ok(false),
-            // These two belong to replication and resharding, so Sunstar has no rows for them.
+            // `REPLCONF` and `RESTORE-ASKING` are internal to Redis, so they are not in Sunstar's command table.
             (None, _) if words[0] == b"REPLCONF" => return Ok(false),
-            (None, _) if words[0] == b"RESTORE-ASKING" => return Err(Trouble::resharded()),
+            (None, _) if words[0] == b"RESTORE-ASKING" => return Err(LiveError::resharded()),
             (Some(Id::SELECT), &[selected]) => {
-                self.selected = database(selected)?;
+                self.current_db = database(selected)?;
                 return Ok(false);
             }
             (Some(Id::SET), &[key, value]) => self.set(key, value, None),
@@ -84,59 +84,59 @@ impl Changes {
             }
             (Some(Id::DEL | Id::UNLINK), keys) => {
                 for key in keys {
-                    self.note(here, key, Some(State::Absent));
+                    self.record(here, key, Some(KeyState::Absent));
                 }
             }
             (Some(Id::MOVE), &[key, to, ..]) => {
-                self.note(here, key, Some(State::Absent));
-                self.note(database(to)?, key, None);
+                self.record(here, key, Some(KeyState::Absent));
+                self.record(database(to)?, key, None);
             }
             (Some(Id::COPY), &[_, key, ref options @ ..]) => {
                 let to = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"DB"));
-                self.note(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
+                self.record(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
             }
             (Some(Id::FLUSHDB), _) => {
-                self.imported.find(here).into_iter().for_each(|it| self.flush(it));
+                self.databases.find(here).into_iter().for_each(|it| self.flush(it));
             }
-            (Some(Id::FLUSHALL), _) => self.imported.all().for_each(|it| self.flush(it)),
+            (Some(Id::FLUSHALL), _) => self.databases.all().for_each(|it| self.flush(it)),
             (Some(Id::SWAPDB), &[one, other])
-                if [database(one)?, database(other)?].map(|it| self.imported.find(it))
+                if [database(one)?, database(other)?].map(|it| self.databases.find(it))
                     == [None; 2] => {}
-            // The follower keeps track of libraries.
+            // `BackgroundReporter` tracks function libraries separately.
             (Some(Id::FUNCTION), _) => {}
             // A script that is replicated verbatim may write keys that it does not declare.
             (Some(Id::SWAPDB | Id::EVAL | Id::EVALSHA), _) => return Err(unfollowable()),
             _ => match &keys()?[..] {
                 [] => return Err(unfollowable()),
-                keys => keys.iter().for_each(|key| self.note(here, key, None)),
+                keys => keys.iter().for_each(|key| self.record(here, key, None)),
             },
         }
         Ok(true)
     }
 
-    /// Adds a keyspace event. Even a key that was removed is read again, since the event of its return may be lost.
-    pub(super) fn touch(&mut self, database: u64, key: &[u8], is_removal: bool) {
+    /// Records a keyspace event. Even a removed key is reread, since the event of its re-creation may have been lost.
+    pub(super) fn add_event(&mut self, database: u64, key: &[u8], is_removal: bool) {
         self.bytes += key.len();
-        if !is_removal || self.imported.find(database).is_some() {
-            self.note(database, key, None);
+        if !is_removal || self.databases.find(database).is_some() {
+            self.record(database, key, None);
         }
     }
 
     fn flush(&mut self, database: u8) {
-        self.flushed.insert(database);
+        self.flushed_dbs.insert(database);
         self.keys.retain(|(own, _), _| *own != database);
     }
 
     fn set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
         let value = Value::String(value.to_vec());
-        self.note(self.selected, key, Some(State::Present { value, expiry_ms }));
+        self.record(self.current_db, key, Some(KeyState::Present { value, expiry_ms }));
     }
 
-    fn note(&mut self, database: u64, key: &[u8], state: Option<State>) {
-        if let Some(database) = self.imported.find(database) {
+    fn record(&mut self, database: u64, key: &[u8], state: Option<KeyState>) {
+        if let Some(database) = self.databases.find(database) {
             self.keys.insert((database, key.to_vec()), state);
-        } else if state != Some(State::Absent) {
-            self.skips.push(Skip { reason: Reason::Database(database), name: key.to_vec() });
+        } else if state != Some(KeyState::Absent) {
+            self.skips.push(Skip { reason: Reason::OtherDatabase(database), name: key.to_vec() });
         }
     }
 }
@@ -145,11 +145,11 @@ impl Changes {
 mod tests {
     use super::*;
 
-    fn after(stream: &str) -> Result<Changes, Trouble> {
-        after_in(Databases(Some(0)), stream)
+    fn changes_after(stream: &str) -> Result<Changes, LiveError> {
+        changes_after_in(Databases(Some(0)), stream)
     }
 
-    fn after_in(imported: Databases, stream: &str) -> Result<Changes, Trouble> {
+    fn changes_after_in(imported: Databases, stream: &str) -> Result<Changes, LiveError> {
         let mut changes = Changes::new(imported);
         for line in stream.split("; ") {
             let command: Vec<Vec<u8>> = line.split(' ').map(Into::into).collect();
@@ -159,45 +159,45 @@ mod tests {
     }
 
     #[test]
-    fn the_last_change_of_a_key_counts() {
+    fn only_the_last_change_of_a_key_is_kept() {
         let changes =
-            after("SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9")
+            changes_after("SET z 0; FLUSHALL; MSET a 1 b 2; INCR a; DEL b; INCR c; SET c 3 PXAT 9")
                 .unwrap();
-        let present = State::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
-        assert_eq!(changes.flushed, [0].into());
+        let present = KeyState::Present { value: Value::String(b"3".into()), expiry_ms: Some(9) };
+        assert_eq!(changes.flushed_dbs, [0].into());
         assert_eq!(
             changes.keys.into_values().collect::<Vec<_>>(),
-            [None, Some(State::Absent), Some(present)]
+            [None, Some(KeyState::Absent), Some(present)]
         );
     }
 
     #[test]
-    fn other_databases_matter_only_where_keys_cross_over() {
+    fn unselected_databases_are_skipped_except_for_move_and_copy() {
         let changes =
-            after("SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2")
+            changes_after("SELECT 1; SET a 1; DEL b; MOVE c 0; COPY a d db 0; FLUSHDB; SWAPDB 1 2")
                 .unwrap();
-        assert!(changes.flushed.is_empty());
+        assert!(changes.flushed_dbs.is_empty());
         assert_eq!(
             changes.keys.into_keys().collect::<Vec<_>>(),
             [(0, b"c".into()), (0, b"d".into())]
         );
-        assert_eq!(changes.skips, [Skip { reason: Reason::Database(1), name: b"a".into() }]);
+        assert_eq!(changes.skips, [Skip { reason: Reason::OtherDatabase(1), name: b"a".into() }]);
     }
 
     #[test]
     fn each_database_keeps_its_own_changes() {
         let stream = "SET a 0; SELECT 1; SET a 1; MOVE a 2; FLUSHDB; SET b 1; SELECT 16; SET c 1";
-        let changes = after_in(Databases(None), stream).unwrap();
-        assert_eq!(changes.flushed, [1].into());
+        let changes = changes_after_in(Databases(None), stream).unwrap();
+        assert_eq!(changes.flushed_dbs, [1].into());
         let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
         assert_eq!(changes.keys.into_keys().collect::<Vec<_>>(), keys);
-        assert_eq!(changes.skips, [Skip { reason: Reason::Database(16), name: b"c".into() }]);
+        assert_eq!(changes.skips, [Skip { reason: Reason::OtherDatabase(16), name: b"c".into() }]);
     }
 
     #[test]
     fn a_write_to_unknown_keys_stops_the_import() {
         for stream in ["SWAPDB 1 0", "EVAL script 0", "KEYLESS", "RESTORE-ASKING a 0 payload"] {
-            assert!(matches!(after(stream), Err(Trouble::Outrun(_))), "{stream}");
+            assert!(matches!(changes_after(stream), Err(LiveError::SourceChanged(_))), "{stream}");
         }
     }
 }

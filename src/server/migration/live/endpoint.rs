@@ -1,4 +1,4 @@
-//! Where a Redis is, and how to log in.
+//! The address and credentials of a source Redis.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use url::Url;
 
 use crate::options::{self, Databases, Options};
 
-/// Displayed as `host:port`. It has no `Debug`, which would show the password.
+/// A Redis server's address and credentials. Displays as `host:port`, and has no `Debug`, to hide the password.
 #[derive(Clone)]
 pub(super) struct Endpoint {
     pub(super) host: String,
@@ -24,7 +24,7 @@ const MALFORMED: &str = "the source is neither a file nor a URL of the form \
     password, or put it in REDISCLI_AUTH";
 
 impl Endpoint {
-    /// The endpoint, and the databases to import. No error repeats any part of the URL.
+    /// Parses a URL into an endpoint and the databases to import. Errors never quote the URL.
     pub(super) fn parse(text: &str, options: &Options) -> Result<(Self, Databases), Failure> {
         let malformed = || Failure::usage(MALFORMED);
         let url = Url::parse(text).ok().filter(|url| url.query().or(url.fragment()).is_none());
@@ -56,7 +56,7 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// As for `redis-cli`, a single word is a password.
+/// Returns the `AUTH` arguments for `url`. As in `redis-cli`, a single word before `@` is the password.
 fn credentials(url: &Url) -> Vec<Vec<u8>> {
     let decode = |text| percent_decode_str(text).collect::<Vec<u8>>();
     let inherited = || Some(std::env::var_os("REDISCLI_AUTH")?.into_encoded_bytes());

@@ -1,21 +1,21 @@
-//! What the errors of a Redis server mean. No other code of the import reads their texts.
+//! Classifies Redis error replies. No other import code inspects error texts.
 
 use sunstar_client::Reply;
 
-/// An error's meaning, by its first word. Two that have only the general code `ERR` are known by their wording.
+/// The category of a Redis error, determined by its code, or by its wording for two kinds of `ERR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ErrorCode {
-    /// The server cannot answer now.
+    /// The server is temporarily unable to serve requests.
     Unavailable,
     /// A replica has lost its primary.
     NoPrimary,
-    /// The key's slot is at another server, or on its way there.
+    /// The key's slot is on another server, or is being migrated.
     Redirected,
     NeedsPassword,
-    /// The user lacks a right.
+    /// The user lacks a permission.
     Denied,
     WrongType,
-    /// The command does not exist there, or was renamed.
+    /// The server does not have the command, or it was renamed.
     UnknownCommand,
     /// The server is not in cluster mode.
     NoCluster,
@@ -26,7 +26,7 @@ pub(super) enum ErrorCode {
 }
 
 impl ErrorCode {
-    pub(super) fn of(error: &str) -> Self {
+    pub(super) fn from_message(error: &str) -> Self {
         match error.split(' ').next().unwrap_or_default() {
             "LOADING" | "BUSY" | "CLUSTERDOWN" | "MASTERDOWN" => Self::Unavailable,
             "NOMASTERLINK" => Self::NoPrimary,
@@ -41,9 +41,9 @@ impl ErrorCode {
         }
     }
 
-    /// `None` if the reply is no error.
-    pub(super) fn in_reply(reply: &Reply) -> Option<Self> {
-        if let Reply::Error(error) = reply { Some(Self::of(error)) } else { None }
+    /// Classifies an error reply. Returns `None` for other replies.
+    pub(super) fn from_reply(reply: &Reply) -> Option<Self> {
+        if let Reply::Error(error) = reply { Some(Self::from_message(error)) } else { None }
     }
 
     /// Whether Redis gives this error the code `ERR`.
@@ -66,7 +66,7 @@ mod tests {
             ("ERR This instance has cluster support disabled", ErrorCode::NoCluster),
             ("ERR The command has no key arguments", ErrorCode::General),
         ] {
-            assert_eq!(ErrorCode::of(error), code, "{error}");
+            assert_eq!(ErrorCode::from_message(error), code, "{error}");
             assert_eq!(code.is_general(), error.starts_with("ERR "), "{error}");
         }
     }

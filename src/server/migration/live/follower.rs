@@ -16,52 +16,52 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::blocking::Clock;
 use sunstar_rdb::Item;
 
-use super::changes::{Changes, State};
-use super::connection::{Connection, SILENCE_TIMEOUT};
+use super::changes::{Changes, KeyState};
+use super::connection::{Connection, IDLE_TIMEOUT};
 use super::fetch::Fetcher;
 use super::key_positions::KeyPositions;
-use super::replication::{Link, Position, no_room, read_items};
-use super::switch::{Goal, Switch, without_fence};
-use super::topology::{Role, Shard, Topology, field};
-use super::trouble::Trouble;
+use super::replication::{Link, Position, read_items, tmpdir_error};
+use super::switch::{CutoverMonitor, TargetPhase, manual_cutover_hint};
+use super::topology::{Role, Shard, Topology, info_field};
+use super::trouble::LiveError;
 use crate::libraries::Libraries;
 use crate::options::Options;
-use crate::selection::{Selected, Selection};
+use crate::selection::{Action, ImportFilter};
 use crate::skipped::{Origin, Reason, Skip};
 use crate::target::{Content, Target, Write};
 
 /// How long changes are gathered before they are applied.
-const GATHERING: Duration = Duration::from_millis(50);
-const RETRIES: Backoff = Backoff::from_millis(250, 2_000);
-/// How often Redis hears from a follower that is busy with a snapshot in its file.
-const HOLDING: Duration = Duration::from_secs(1);
-const SPOOL_BUFFER: usize = 256 << 10;
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+const BACKOFF: Backoff = Backoff::from_millis(250, 2_000);
+/// How often a follower sends a keepalive to Redis while it processes a spooled snapshot.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+const SPOOL_BUFFER_BYTES: usize = 256 << 10;
 
-/// A follower that is less than this behind has caught up.
-const CAUGHT_UP: Duration = Duration::from_secs(1);
+/// The replication lag below which the import counts as caught up.
+const CAUGHT_UP_LAG: Duration = Duration::from_secs(1);
 
-/// Snapshots in a row without catching up, at most. Each makes the source fork.
-const SNAPSHOTS_MAX: u32 = 3;
+/// The maximum number of consecutive snapshots without catching up. Each one makes the source fork.
+const FULL_SYNCS_MAX: u32 = 3;
 
-/// What all followers share.
+/// The state shared by all follower threads of an import.
 pub(super) struct Job {
     pub(super) options: Options,
-    pub(super) selection: Selection,
+    pub(super) selection: ImportFilter,
     pub(super) topology: Topology,
-    /// Set by the user: finish without a fence.
-    pub(super) finish: Arc<AtomicBool>,
-    /// The target has nothing to lose, or the supervisor has accepted every follower's first snapshot.
+    /// Set by `--once` or SIGUSR1: finish without waiting for the source to reject writes.
+    pub(super) finish_requested: Arc<AtomicBool>,
+    /// Whether followers may write to the target. With `--flush`, set only once all first snapshots are validated.
     pub(super) may_write: AtomicBool,
     /// Set by the supervisor once all followers have finished.
     pub(super) stop: AtomicBool,
 }
 
-/// What a follower tells the supervisor.
+/// A message from a follower thread to the supervisor.
 pub(super) enum Event {
-    /// A snapshot begins, and replaces any earlier one.
-    Snapshot,
+    /// A new snapshot of the source has started, which replaces any earlier one.
+    SnapshotStarted,
     Skipped(Skip, Origin),
-    /// All that the primary has now.
+    /// The primary's current function libraries.
     Libraries(Libraries),
     Status(Status),
     Failed(Failure),
@@ -74,7 +74,7 @@ pub(super) struct Status {
     pub(super) keys_expected: u64,
     pub(super) changes: u64,
     pub(super) lag_bytes: u64,
-    pub(super) is_fence_hidden: bool,
+    pub(super) needs_manual_cutover: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,105 +82,106 @@ pub(super) enum Phase {
     #[default]
     Connecting,
     Checking,
-    /// Its snapshot is sound, and waits for `Job::may_write`.
-    Checked,
+    /// The follower has validated its snapshot, and waits for `Job::may_write`.
+    ReadyToWrite,
     Copying,
     CatchingUp,
-    /// Caught up.
+    /// The follower has caught up, and applies changes as they arrive.
     Following,
-    /// Everything written before the user asked to finish is applied.
+    /// All writes made before the user asked to finish the import have been applied.
     Finished,
-    /// The primary is fenced, and everything written before is applied.
-    Fenced,
+    /// The primary rejects writes, and all earlier writes have been applied.
+    SourceFenced,
 }
 
-impl From<Goal> for Phase {
-    fn from(goal: Goal) -> Self {
+impl From<TargetPhase> for Phase {
+    fn from(goal: TargetPhase) -> Self {
         match goal {
-            Goal::Following => Self::Following,
-            Goal::Finished => Self::Finished,
-            Goal::Fenced => Self::Fenced,
+            TargetPhase::Following => Self::Following,
+            TargetPhase::Finished => Self::Finished,
+            TargetPhase::Fenced => Self::SourceFenced,
         }
     }
 }
 
-/// Why a snapshot is read.
+/// The purpose of one pass over a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
     Checking,
     Writing,
-    /// Both at once.
-    Only,
+    /// Validates and writes in a single pass.
+    CheckAndWrite,
 }
 
 pub(super) struct Follower<'a> {
     job: &'a Job,
-    number: usize,
+    shard_index: usize,
     shard: &'a Shard,
     events: &'a SyncSender<(usize, Event)>,
     target: Target,
     status: Status,
     libraries: Libraries,
-    /// Whether it has reported that it may not read the libraries.
-    lacks_libraries: bool,
-    /// Whether it uses `SCAN` instead of replication.
-    scans: bool,
-    /// Why a fence cannot be seen, as last told to the user.
-    obstacle: Option<&'static str>,
-    /// The replication ID of the first snapshot or, if it scans, the ID of the server's process.
-    history: Option<String>,
-    /// Everything before this offset is in the target or among the pending changes. `None` until a snapshot is loaded.
+    /// Whether this follower has already reported that the source denies `FUNCTION LIST`.
+    function_list_denied: bool,
+    /// Whether this follower uses `SCAN` instead of replication.
+    uses_scan: bool,
+    /// The last reason shown to the user for why the import cannot detect that the source rejects writes.
+    cutover_warning: Option<&'static str>,
+    /// The replication ID of the first snapshot or, with `SCAN`, the server's `run_id`.
+    source_id: Option<String>,
+    /// The replication offset up to which all writes are applied or buffered. `None` until a snapshot is loaded.
     offset: Option<u64>,
     /// Snapshots begun since the follower last caught up.
-    snapshots: u32,
+    full_sync_count: u32,
     clock: Clock,
-    /// When data last came from the primary, or none was due.
-    heard_at: Time,
-    /// When the supervisor last heard how far a snapshot is.
+    /// The start of the current wait for data from the primary, used to detect a stalled connection.
+    idle_since: Time,
+    /// When snapshot progress was last reported to the supervisor.
     reported_at: Time,
-    /// When `hold` last wrote to the primary.
-    held_at: Time,
+    last_keepalive_at: Time,
 }
 
 impl Follower<'_> {
     /// Follows the shard with this number until the job stops or fails.
-    pub(super) fn run(job: &Job, number: usize, events: &SyncSender<(usize, Event)>) {
+    pub(super) fn run(job: &Job, shard_index: usize, events: &SyncSender<(usize, Event)>) {
         let outcome = Target::connect(&job.options).and_then(|target| {
-            let (shard, clock) = (&job.topology.shards[number], Clock::new());
+            let (shard, clock) = (&job.topology.shards[shard_index], Clock::new());
             let mut follower = Follower {
                 job,
-                number,
+                shard_index,
                 shard,
                 events,
                 target,
                 status: Status::default(),
                 libraries: Libraries::default(),
-                lacks_libraries: false,
-                scans: job.options.scan || job.topology.role == Role::Unknown,
-                obstacle: None,
-                history: None,
+                function_list_denied: false,
+                uses_scan: job.options.scan || job.topology.role == Role::Unknown,
+                cutover_warning: None,
+                source_id: None,
                 offset: None,
-                snapshots: 0,
-                heard_at: clock.now(),
+                full_sync_count: 0,
+                idle_since: clock.now(),
                 reported_at: clock.now(),
-                held_at: clock.now(),
+                last_keepalive_at: clock.now(),
                 clock,
             };
-            follower.persist().map_err(|trouble| trouble.at(&shard.primary))
+            follower
+                .replicate_with_retries()
+                .map_err(|trouble| trouble.into_failure(&shard.primary))
         });
         if let Err(failure) = outcome {
-            let _ = events.send((number, Event::Failed(failure)));
+            let _ = events.send((shard_index, Event::Failed(failure)));
         }
     }
 
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
-    fn persist(&mut self) -> Result<(), Trouble> {
+    fn replicate_with_retries(&mut self) -> Result<(), LiveError> {
         let (mut changes, mut last_cause) =
             (Changes::new(self.job.selection.databases), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
-                Err(Trouble::Passing(cause) | Trouble::Orphaned(cause))
-                    if !self.is_silent_for(2 * SILENCE_TIMEOUT) =>
+                Err(LiveError::Transient(cause) | LiveError::PrimaryLost(cause))
+                    if !self.is_silent_for(2 * IDLE_TIMEOUT) =>
                 {
                     cause
                 }
@@ -190,126 +191,133 @@ impl Follower<'_> {
                 eprintln!("Redis at {}: {cause}; reconnecting", self.shard.primary);
             }
             last_cause = cause;
-            self.enter(Phase::Connecting);
-            // The interrupted round will write its keys again.
+            self.enter_phase(Phase::Connecting);
+            // Flush buffered writes first: they are unordered, and the retry will write the same keys again.
             self.target.flush()?;
-            std::thread::sleep(RETRIES.after_failing(self.clock.now().since(self.heard_at)).into());
+            std::thread::sleep(
+                BACKOFF.after_failing(self.clock.now().since(self.idle_since)).into(),
+            );
         }
     }
 
-    fn replicate(&mut self, changes: &mut Changes) -> Result<(), Trouble> {
-        let mut switch = self.survey()?;
-        if self.scans {
+    fn replicate(&mut self, changes: &mut Changes) -> Result<(), LiveError> {
+        let mut switch = self.preflight_check()?;
+        if self.uses_scan {
             return self.scan(&mut switch);
         }
         let resume = self
-            .history
+            .source_id
             .clone()
             .zip(self.offset)
-            .map(|(history, offset)| Position { history, offset });
+            .map(|(replication_id, offset)| Position { replication_id, offset });
         let Some(mut link) = Link::open(&self.shard.primary, resume.as_ref())? else {
             let primary = &self.shard.primary;
             eprintln!("Redis at {primary} refuses PSYNC: using SCAN and keyspace events");
-            (self.scans, self.history) = (true, None);
+            (self.uses_scan, self.source_id) = (true, None);
             return self.scan(&mut switch);
         };
-        // Even if a successor could continue the stream: values read from its predecessor may have been lost.
-        if *self.history.get_or_insert_with(|| link.position.history.clone())
-            != link.position.history
+        // Fail even if the new primary could resume the stream, because values read from the old one may have been lost.
+        if *self.source_id.get_or_insert_with(|| link.position.replication_id.clone())
+            != link.position.replication_id
         {
-            return Err(replaced());
+            return Err(source_replaced_error());
         }
         if link.has_snapshot {
             *changes = Changes::new(self.job.selection.databases);
-            self.copy(&mut link)?;
-            changes.selected = link.first_database;
+            self.copy_snapshot(&mut link)?;
+            changes.current_db = link.initial_database;
         }
         if self.job.options.dry_run {
-            self.enter(Phase::Finished);
+            self.enter_phase(Phase::Finished);
             return Ok(());
         }
         self.follow(&mut link, changes, &mut switch)
     }
 
     /// Checks the primary before it is asked for a snapshot, and estimates its keys.
-    fn survey(&mut self) -> Result<Switch, Trouble> {
+    fn preflight_check(&mut self) -> Result<CutoverMonitor, LiveError> {
         let mut fetcher = self.open_fetcher()?;
         let source = &mut fetcher.source;
-        self.verify(source)?;
-        let mut switch = Switch::open(source, &self.shard.primary, self.job.topology.role)?;
-        self.note_obstacle(&mut switch, source)?;
+        self.verify_source(source)?;
+        let mut switch = CutoverMonitor::open(source, &self.shard.primary, self.job.topology.role)?;
+        self.warn_if_manual_cutover(&mut switch, source)?;
         let info = source.info("keyspace")?;
         let keys_in = |database| {
-            let sizes = field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
+            let sizes = info_field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
         self.status.keys_expected =
             self.job.selection.databases.all().filter_map(keys_in).fold(0, u64::saturating_add);
         if !self.job.may_write.load(Ordering::Relaxed) {
-            fetcher.check_rights(
+            fetcher.check_permissions(
                 self.job.selection.databases.all().any(|it| it != 0 && keys_in(it).is_some()),
             )?;
         }
         Ok(switch)
     }
 
-    fn note_obstacle(
+    fn warn_if_manual_cutover(
         &mut self,
-        switch: &mut Switch,
+        switch: &mut CutoverMonitor,
         source: &mut Connection,
-    ) -> Result<(), Trouble> {
-        let obstacle = switch.obstacle(source)?;
-        self.status.is_fence_hidden = obstacle.is_some();
-        if std::mem::replace(&mut self.obstacle, obstacle) != obstacle
+    ) -> Result<(), LiveError> {
+        let obstacle = switch.manual_cutover_reason(source)?;
+        self.status.needs_manual_cutover = obstacle.is_some();
+        if std::mem::replace(&mut self.cutover_warning, obstacle) != obstacle
             && let Some(obstacle) = obstacle
         {
             let primary = &self.shard.primary;
             eprintln!(
                 "warning: Redis at {primary} {obstacle}, so a fence cannot be seen. To switch, {}",
-                without_fence()
+                manual_cutover_hint()
             );
         }
         Ok(())
     }
 
-    fn goal(&mut self, switch: &mut Switch, source: &mut Connection) -> Result<Goal, Trouble> {
+    fn target_phase(
+        &mut self,
+        switch: &mut CutoverMonitor,
+        source: &mut Connection,
+    ) -> Result<TargetPhase, LiveError> {
         let had_lost_primary = switch.has_lost_primary;
-        let goal = switch.goal(source, self.job.finish.load(Ordering::Relaxed))?;
+        let goal =
+            switch.target_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
         if switch.has_lost_primary != had_lost_primary {
-            self.note_obstacle(switch, source)?;
+            self.warn_if_manual_cutover(switch, source)?;
         }
         Ok(goal)
     }
 
-    /// Counts a copy of all keys. `complaint`: why there are too many.
-    fn begin_copy(&mut self, complaint: &str) -> Result<(), Trouble> {
-        self.snapshots += 1;
-        if self.snapshots > SNAPSHOTS_MAX {
-            Err(Trouble::Outrun(complaint.to_owned()))
+    /// Counts a full copy, and fails with the message `complaint` if there have been too many in a row.
+    fn begin_copy(&mut self, complaint: &str) -> Result<(), LiveError> {
+        self.full_sync_count += 1;
+        if self.full_sync_count > FULL_SYNCS_MAX {
+            Err(LiveError::SourceChanged(complaint.to_owned()))
         } else {
             Ok(())
         }
     }
 
-    fn copy(&mut self, link: &mut Link) -> Result<(), Trouble> {
+    fn copy_snapshot(&mut self, link: &mut Link) -> Result<(), LiveError> {
         self.begin_copy(
             "it keeps dropping the import before it has caught up: raise its \
              client-output-buffer-limit for replicas, and import again with --flush",
         )?;
         eprintln!("Redis at {}: reading a snapshot", self.shard.primary);
         (self.offset, self.status.keys, self.libraries) = (None, 0, Libraries::default());
-        self.tell(Event::Snapshot);
+        self.send_event(Event::SnapshotStarted);
         if self.job.may_write.load(Ordering::Relaxed) {
             self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
-            link.read_snapshot(io::sink(), |item| self.take(item, Pass::Only))?;
-            self.tell(Event::Libraries(self.libraries.clone()));
+            link.read_snapshot(io::sink(), |item| self.handle_item(item, Pass::CheckAndWrite))?;
+            self.send_event(Event::Libraries(self.libraries.clone()));
         } else {
-            let snapshot = self.check(link)?;
+            let snapshot = self.spool_and_validate(link)?;
             self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
             self.status.keys = 0;
             read_items(snapshot, |item| {
-                self.hold(link);
-                self.take(item, Pass::Writing)
+                self.send_keepalive(link);
+                self.handle_item(item, Pass::Writing)
             })?;
         }
         self.target.flush()?;
@@ -317,149 +325,153 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Reads the snapshot into a temporary file, and returns that once the snapshots of all primaries are accepted.
-    fn check(&mut self, link: &mut Link) -> Result<BufReader<File>, Trouble> {
-        let mut file = tempfile::tempfile().map_err(no_room)?;
-        let copy = BufWriter::with_capacity(SPOOL_BUFFER, &file);
-        link.read_snapshot(copy, |item| self.take(item, Pass::Checking))?;
-        file.rewind().map_err(no_room)?;
+    /// Validates the snapshot while spooling it to a file. Returns the file once all primaries' snapshots are accepted.
+    fn spool_and_validate(&mut self, link: &mut Link) -> Result<BufReader<File>, LiveError> {
+        let mut file = tempfile::tempfile().map_err(tmpdir_error)?;
+        let copy = BufWriter::with_capacity(SPOOL_BUFFER_BYTES, &file);
+        link.read_snapshot(copy, |item| self.handle_item(item, Pass::Checking))?;
+        file.rewind().map_err(tmpdir_error)?;
         let mut fetcher = self.open_fetcher()?;
-        self.verify(&mut fetcher.source)?;
-        self.tell(Event::Libraries(self.libraries.clone()));
-        self.await_acceptance(|follower| follower.hold(link))?;
-        Ok(BufReader::with_capacity(SPOOL_BUFFER, file))
+        self.verify_source(&mut fetcher.source)?;
+        self.send_event(Event::Libraries(self.libraries.clone()));
+        self.await_writable(|follower| follower.send_keepalive(link))?;
+        Ok(BufReader::with_capacity(SPOOL_BUFFER_BYTES, file))
     }
 
     #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
-    fn await_acceptance(&mut self, mut meanwhile: impl FnMut(&mut Self)) -> Result<(), Trouble> {
+    fn await_writable(&mut self, mut meanwhile: impl FnMut(&mut Self)) -> Result<(), LiveError> {
         self.target.finish_checks()?;
-        self.enter(Phase::Checked);
+        self.enter_phase(Phase::ReadyToWrite);
         while !self.job.may_write.load(Ordering::Relaxed) {
             meanwhile(self);
-            std::thread::sleep(GATHERING);
+            std::thread::sleep(BATCH_INTERVAL);
         }
-        self.heard_at = self.clock.now();
+        self.idle_since = self.clock.now();
         Ok(())
     }
 
-    /// Keeps Redis from dropping a link that is not being read. If it is dropped anyway, following it resumes it.
-    fn hold(&mut self, link: &mut Link) {
-        if self.clock.now().since(self.held_at) > HOLDING.into() {
-            self.held_at = self.clock.now();
+    /// Keeps Redis from dropping a replication link that is not being read. A dropped link is resumed later anyway.
+    fn send_keepalive(&mut self, link: &mut Link) {
+        if self.clock.now().since(self.last_keepalive_at) > KEEPALIVE_INTERVAL.into() {
+            self.last_keepalive_at = self.clock.now();
             _ = link.keep_alive();
         }
     }
 
-    fn take(&mut self, item: Item, pass: Pass) -> Result<(), Trouble> {
-        self.heard_at = self.clock.now();
-        if self.heard_at.since(self.reported_at) > GATHERING.into() {
-            self.reported_at = self.heard_at;
-            self.enter(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
+    fn handle_item(&mut self, item: Item, pass: Pass) -> Result<(), LiveError> {
+        self.idle_since = self.clock.now();
+        if self.idle_since.since(self.reported_at) > BATCH_INTERVAL.into() {
+            self.reported_at = self.idle_since;
+            self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
         }
-        let skip = match self.job.selection.item(item)? {
-            Selected::Write(write) if self.owns(&write.key) => {
+        let skip = match self.job.selection.select_item(item)? {
+            Action::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
                 return if pass == Pass::Checking {
-                    Ok(self.target.check(write)?)
+                    Ok(self.target.check_permission(write)?)
                 } else {
                     Ok(self.target.push(write)?)
                 };
             }
-            Selected::Write(write) => Skip { reason: Reason::ForeignSlot, name: write.key },
-            Selected::Library(code) => {
+            Action::Write(write) => Skip { reason: Reason::UnownedSlot, name: write.key },
+            Action::Library(code) => {
                 self.libraries.add(code);
                 return Ok(());
             }
-            Selected::Skip(skip) => skip,
+            Action::Skip(skip) => skip,
         };
         if pass != Pass::Writing {
-            self.tell(Event::Skipped(skip, Origin::Snapshot(self.number)));
+            self.send_event(Event::Skipped(skip, Origin::Snapshot(self.shard_index)));
         }
         Ok(())
     }
 
-    /// Each round first looks at the fence and then at the primary's offset. A round that reaches that offset has
-    /// therefore applied every write from before the fence.
+    /// Applies the replication stream in rounds. Each round checks whether the primary rejects writes before reading
+    /// its offset, so reaching that offset means that every write has been applied.
     fn follow(
         &mut self,
         link: &mut Link,
         changes: &mut Changes,
-        switch: &mut Switch,
-    ) -> Result<(), Trouble> {
+        switch: &mut CutoverMonitor,
+    ) -> Result<(), LiveError> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
         while !self.job.stop.load(Ordering::Relaxed) {
-            let goal = self.goal(switch, &mut fetcher.source)?;
+            let goal = self.target_phase(switch, &mut fetcher.source)?;
             let (end, started) = (self.stream_end(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;
-                self.gather(link, changes, |command| positions.keys(&mut fetcher.source, command))?;
+                self.collect(link, changes, |command| {
+                    positions.keys(&mut fetcher.source, command)
+                })?;
                 self.apply(changes, &mut fetcher)?;
                 self.status.lag_bytes = end.saturating_sub(link.position.offset);
                 if self.status.lag_bytes == 0 {
                     break;
                 }
-                if self.is_silent_for(SILENCE_TIMEOUT)
-                    && self.clock.now().since(started) > SILENCE_TIMEOUT.into()
+                if self.is_silent_for(IDLE_TIMEOUT)
+                    && self.clock.now().since(started) > IDLE_TIMEOUT.into()
                 {
-                    return Err(Trouble::Passing("its stream of writes has stalled".to_owned()));
+                    return Err(LiveError::Transient(
+                        "its stream of writes has stalled".to_owned(),
+                    ));
                 }
-                // Expiring keys move the offset even behind a fence, and do not undo a goal that was reached.
-                self.enter(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
+                // Do not fall back to an earlier phase: key expiry advances the offset even while Redis rejects writes.
+                self.enter_phase(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
             }
-            self.end_round(goal, started);
+            self.update_phase(goal, started);
         }
         Ok(())
     }
 
-    /// Everything that the source held at `started` is applied.
-    fn end_round(&mut self, goal: Goal, started: Time) {
-        self.heard_at = self.clock.now();
-        if goal > Goal::Following || self.heard_at.since(started) < CAUGHT_UP.into() {
-            self.snapshots = 0;
-            self.enter(goal.into());
+    /// Updates the phase after all writes up to the time `started` have been applied.
+    fn update_phase(&mut self, goal: TargetPhase, started: Time) {
+        self.idle_since = self.clock.now();
+        if goal > TargetPhase::Following || self.idle_since.since(started) < CAUGHT_UP_LAG.into() {
+            self.full_sync_count = 0;
+            self.enter_phase(goal.into());
         } else {
-            self.enter(Phase::CatchingUp);
+            self.enter_phase(Phase::CatchingUp);
         }
     }
 
-    fn gather(
+    fn collect(
         &mut self,
         link: &mut Link,
         changes: &mut Changes,
-        mut keys_of: impl FnMut(&[Vec<u8>]) -> Result<Vec<Vec<u8>>, Trouble>,
-    ) -> Result<(), Trouble> {
+        mut keys_of: impl FnMut(&[Vec<u8>]) -> Result<Vec<Vec<u8>>, LiveError>,
+    ) -> Result<(), LiveError> {
         let started = self.clock.now();
         while !changes.is_full()
-            && let Some(command) = link.next_command(GATHERING)?
+            && let Some(command) = link.next_command(BATCH_INTERVAL)?
         {
             self.status.changes += u64::from(changes.add(&command, || keys_of(&command))?);
             if command[0] == b"FUNCTION" {
-                changes.skips.extend(self.libraries.follow(&command).err());
-                self.tell(Event::Libraries(self.libraries.clone()));
+                changes.skips.extend(self.libraries.apply_command(&command).err());
+                self.send_event(Event::Libraries(self.libraries.clone()));
             }
-            (self.offset, self.heard_at) = (Some(link.position.offset), self.clock.now());
-            if self.heard_at.since(started) > GATHERING.into() {
+            (self.offset, self.idle_since) = (Some(link.position.offset), self.clock.now());
+            if self.idle_since.since(started) > BATCH_INTERVAL.into() {
                 break;
             }
         }
         Ok(())
     }
 
-    /// If this fails, `changes` stay pending. Applying them again does no harm.
-    fn apply(&mut self, changes: &mut Changes, fetcher: &mut Fetcher) -> Result<(), Trouble> {
-        if !changes.flushed.is_empty() {
+    /// Applies `changes` to the target. On failure they stay pending, and reapplying them is harmless.
+    fn apply(&mut self, changes: &mut Changes, fetcher: &mut Fetcher) -> Result<(), LiveError> {
+        if !changes.flushed_dbs.is_empty() {
             eprintln!(
                 "Redis at {} was flushed: deleting its keys from the target",
                 self.shard.primary
             );
-            self.target.clear(&self.shard.slots, changes.flushed.iter().copied())?;
+            self.target.clear(&self.shard.slots, changes.flushed_dbs.iter().copied())?;
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();
         for (&(database, ref key), state) in &changes.keys {
-            match (self.job.selection.key_fault(key), state) {
-                (Some(_), Some(State::Absent)) => {}
+            match (self.job.selection.key_skip_reason(key), state) {
+                (Some(_), Some(KeyState::Absent)) => {}
                 (Some(reason), _) => changes.skips.push(Skip { reason, name: key.clone() }),
-                _ if !self.owns(key) => return Err(Trouble::resharded()),
+                _ if !self.owns_key(key) => return Err(LiveError::resharded()),
                 (None, Some(state)) => self.write(database, key, state.clone())?,
                 (None, None) => unknown.entry(database).or_default().push(key.as_slice()),
             }
@@ -469,21 +481,21 @@ impl Follower<'_> {
         }
         self.target.flush()?;
         for skip in changes.skips.drain(..) {
-            self.tell(Event::Skipped(skip, Origin::Stream));
+            self.send_event(Event::Skipped(skip, Origin::LaterWrite));
         }
         changes.clear();
         Ok(())
     }
 
-    /// A key that can no longer be imported is deleted, or the target would keep its old value.
-    fn write(&mut self, database: u8, key: &[u8], state: State) -> Result<(), Trouble> {
-        if let State::Present { value, expiry_ms } = state {
-            match self.job.selection.key(database, key.to_vec(), value, expiry_ms) {
+    /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
+    fn write(&mut self, database: u8, key: &[u8], state: KeyState) -> Result<(), LiveError> {
+        if let KeyState::Present { value, expiry_ms } = state {
+            match self.job.selection.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
-                Err(skip) => self.tell(Event::Skipped(skip, Origin::Stream)),
+                Err(skip) => self.send_event(Event::Skipped(skip, Origin::LaterWrite)),
             }
         }
-        if database != 0 && !self.job.selection.sizes.has_types {
+        if database != 0 && !self.job.selection.limits.has_collections {
             return Ok(());
         }
         let deletion =
@@ -491,53 +503,56 @@ impl Follower<'_> {
         Ok(self.target.push(deletion)?)
     }
 
-    fn stream_end(&mut self, source: &mut Connection) -> Result<u64, Trouble> {
-        field(&self.verify(source)?, "master_repl_offset")
+    fn stream_end(&mut self, source: &mut Connection) -> Result<u64, LiveError> {
+        info_field(&self.verify_source(source)?, "master_repl_offset")
             .and_then(|offset| offset.parse().ok())
-            .ok_or_else(replaced)
+            .ok_or_else(source_replaced_error)
     }
 
-    /// Fails if it is no longer the same server, in the same role, with the same slots. Returns `INFO replication`.
-    fn verify(&mut self, source: &mut Connection) -> Result<String, Trouble> {
+    /// Fails if the source's identity, role or slots have changed. Returns its `INFO replication`.
+    fn verify_source(&mut self, source: &mut Connection) -> Result<String, LiveError> {
         let info = source.info("replication")?;
         self.job.topology.verify(source)?;
-        let is_same = if self.scans {
-            // Without replicas, the replication ID changes when one connects.
-            let process = field(&source.info("server")?, "run_id").unwrap_or_default().to_owned();
-            *self.history.get_or_insert_with(|| process.clone()) == process
+        let is_same = if self.uses_scan {
+            // Use `run_id`, because the replication ID of a server without replicas changes when one connects.
+            let process =
+                info_field(&source.info("server")?, "run_id").unwrap_or_default().to_owned();
+            *self.source_id.get_or_insert_with(|| process.clone()) == process
         } else {
-            self.history.as_deref().is_none_or(|id| field(&info, "master_replid") == Some(id))
+            self.source_id
+                .as_deref()
+                .is_none_or(|id| info_field(&info, "master_replid") == Some(id))
         };
-        if is_same && Role::of(&info) == self.job.topology.role {
+        if is_same && Role::from_info(&info) == self.job.topology.role {
             Ok(info)
         } else {
-            Err(replaced())
+            Err(source_replaced_error())
         }
     }
 
-    fn open_fetcher(&self) -> Result<Fetcher, Trouble> {
+    fn open_fetcher(&self) -> Result<Fetcher, LiveError> {
         Fetcher::new(Connection::open(&self.shard.primary)?)
     }
 
-    fn owns(&self, key: &[u8]) -> bool {
+    fn owns_key(&self, key: &[u8]) -> bool {
         self.shard.slots.contains(Slot::of_key(key))
     }
 
     fn is_silent_for(&self, time: Duration) -> bool {
-        self.clock.now().since(self.heard_at) > time.into()
+        self.clock.now().since(self.idle_since) > time.into()
     }
 
-    fn enter(&mut self, phase: Phase) {
+    fn enter_phase(&mut self, phase: Phase) {
         self.status.phase = phase;
-        self.tell(Event::Status(self.status));
+        self.send_event(Event::Status(self.status));
     }
 
-    fn tell(&self, event: Event) {
-        // Without a supervisor, the process is about to exit.
-        let _ = self.events.send((self.number, event));
+    fn send_event(&self, event: Event) {
+        // Sending fails only if the supervisor is gone, in which case the process is about to exit.
+        let _ = self.events.send((self.shard_index, event));
     }
 }
 
-fn replaced() -> Trouble {
-    Trouble::changed("it has restarted or failed over")
+fn source_replaced_error() -> LiveError {
+    LiveError::source_changed("it has restarted or failed over")
 }

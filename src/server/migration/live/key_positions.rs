@@ -1,23 +1,23 @@
-//! Which arguments of a command are keys. The source is asked, so commands of modules and newer versions work too.
+//! Finds a command's key arguments by querying the source, so that module commands and newer commands work too.
 
 use sunstar_base::collections::Map;
 use sunstar_client::Reply;
-use sunstar_commands::{Access, Keys};
+use sunstar_commands::{Access, KeySpec};
 
-use super::connection::{Connection, strings};
+use super::connection::{Connection, into_strings};
 use super::error_code::ErrorCode;
-use super::trouble::Trouble;
+use super::trouble::LiveError;
 
-/// By command name; `None` where the positions depend on the arguments.
+/// A cache of key positions by command name. An entry is `None` if the positions depend on the arguments.
 #[derive(Default)]
-pub(super) struct KeyPositions(Map<Vec<u8>, Option<Keys>>);
+pub(super) struct KeyPositions(Map<Vec<u8>, Option<KeySpec>>);
 
 impl KeyPositions {
     pub(super) fn keys(
         &mut self,
         source: &mut Connection,
         command: &[Vec<u8>],
-    ) -> Result<Vec<Vec<u8>>, Trouble> {
+    ) -> Result<Vec<Vec<u8>>, LiveError> {
         let name = &command[0];
         if !self.0.contains_key(name) {
             let info = source.call(&["COMMAND", "INFO", &String::from_utf8_lossy(name)])?;
@@ -32,15 +32,15 @@ impl KeyPositions {
         let mut question = vec![&b"COMMAND"[..], b"GETKEYS"];
         question.extend(command.iter().map(Vec::as_slice));
         match source.try_call(&question)? {
-            Reply::Error(error) if !ErrorCode::of(&error).is_general() => {
-                Err(Trouble::reply("COMMAND", &Reply::Error(error)))
+            Reply::Error(error) if !ErrorCode::from_message(&error).is_general() => {
+                Err(LiveError::bad_reply("COMMAND", &Reply::Error(error)))
             }
-            reply => Ok(strings(reply).unwrap_or_default()),
+            reply => Ok(into_strings(reply).unwrap_or_default()),
         }
     }
 }
 
-pub(super) fn fixed_positions(info: &Reply) -> Option<Keys> {
+pub(super) fn fixed_positions(info: &Reply) -> Option<KeySpec> {
     use Reply::{Array, Integer, Simple};
     let Array(commands) = info else { return None };
     let [Array(fields)] = &commands[..] else { return None };
@@ -50,6 +50,6 @@ pub(super) fn fixed_positions(info: &Reply) -> Option<Keys> {
         return None;
     };
     let [first, last, step] = [first, last, step].map(|&number| i32::try_from(number).ok());
-    let keys = Keys { step: step?, ..Keys::range(first?, last?, Access::empty()) };
+    let keys = KeySpec { step: step?, ..KeySpec::range(first?, last?, Access::empty()) };
     (!flags.contains(&Simple("movablekeys".to_owned()))).then_some(keys)
 }

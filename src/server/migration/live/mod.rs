@@ -1,4 +1,4 @@
-//! Imports from a running Redis or Redis Cluster: one thread replicates each primary, and this one supervises them.
+//! Imports from a running Redis or Redis Cluster: one thread replicates each primary, and the main thread supervises them.
 //!
 //! A follower loads its primary's snapshot and then reads the replication stream. It does not replay the commands.
 //! Unlike a Redis replica, the target expires keys by itself, so a delayed `PEXPIREAT` or `INCR` could find its key gone.
@@ -12,8 +12,8 @@
 //! A source that forbids replication is scanned instead, and its keyspace events say which keys changed
 //! (`follower/scanning.rs`).
 //!
-//! With `--flush` the target has something to lose. So every follower first reads its snapshot into a temporary file,
-//! and none touches the target before all snapshots are accepted.
+//! With `--flush`, a failed import would destroy the target's existing keys. So every follower first reads its snapshot
+//! into a temporary file, and none touches the target before all snapshots are accepted.
 //!
 //! Source: "Redis replication" and the pages of `PSYNC` and `CLUSTER NODES` in Redis' documentation.
 
@@ -44,15 +44,15 @@ use sunstar_cli::failure::Failure;
 use super::libraries::Registry;
 use super::options::Options;
 use super::report::Report;
-use super::selection::Selection;
+use super::selection::ImportFilter;
 use super::target::Target;
 use endpoint::Endpoint;
 use follower::{Event, Follower, Job, Phase, Status};
-use switch::{FENCE, without_fence};
+use switch::{FENCE_MIN_REPLICAS, manual_cutover_hint};
 use topology::Topology;
 
-/// Events that may wait for the supervisor, at most.
-const EVENTS_MAX: usize = 64;
+/// The capacity of the event queue from the follower threads to the supervisor.
+const EVENT_QUEUE_CAPACITY: usize = 64;
 
 pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Result<(), Failure> {
     if options.merge {
@@ -61,16 +61,22 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
         ));
     }
     let (seed, databases) = Endpoint::parse(url, options)?;
-    let topology = Topology::discover(&seed).map_err(|trouble| trouble.at(&seed))?;
+    let topology = Topology::discover(&seed).map_err(|trouble| trouble.into_failure(&seed))?;
     let mut target = Target::connect(options)?;
     target.check_empty(options, databases)?;
-    let selection = Selection { databases, sizes: target.sizes()? };
-    let finish = Arc::new(AtomicBool::new(options.once));
-    signal_hook::flag::register(SIGUSR1, Arc::clone(&finish)).map_err(Failure::failed)?;
+    let selection = ImportFilter { databases, limits: target.limits()? };
+    let finish_requested = Arc::new(AtomicBool::new(options.once));
+    signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested)).map_err(Failure::failed)?;
     let (may_write, stop) = ((options.dry_run || !options.flush).into(), false.into());
-    let job =
-        Arc::new(Job { options: options.clone(), selection, topology, finish, may_write, stop });
-    let (sender, events) = sync_channel(EVENTS_MAX);
+    let job = Arc::new(Job {
+        options: options.clone(),
+        selection,
+        topology,
+        finish_requested,
+        may_write,
+        stop,
+    });
+    let (sender, events) = sync_channel(EVENT_QUEUE_CAPACITY);
     for number in 0..job.topology.shards.len() {
         let (job, sender) = (Arc::clone(&job), sender.clone());
         let follow = move || Follower::run(&job, number, &sender);
@@ -80,7 +86,7 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
     supervise(&job, events, &mut target, report)
 }
 
-/// Succeeds only after all followers have ended, so that no write of theirs can overwrite a client's.
+/// Handles the follower threads' events. Succeeds only after all have exited, so that none overwrites a client's write.
 fn supervise(
     job: &Job,
     events: Receiver<(usize, Event)>,
@@ -94,9 +100,9 @@ fn supervise(
         match event {
             Event::Failed(failure) => return Err(failure),
             Event::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
-            Event::Snapshot => {
-                report.has_begun = true;
-                report.skipped.forget(number);
+            Event::SnapshotStarted => {
+                report.may_have_written = true;
+                report.skipped.reset_snapshot(number);
             }
             Event::Libraries(all) => registry.set(number, all, &mut report.skipped)?,
             Event::Status(status) => statuses[number] = status,
@@ -104,18 +110,18 @@ fn supervise(
         report.keys = statuses.iter().map(|status| status.keys).sum();
         report.changes = statuses.iter().map(|status| status.changes).sum();
         report.progress.show(|| describe(&statuses));
-        let phase = slowest(&statuses);
-        if phase == Phase::Checked && !job.options.skip_unsupported {
-            // At the end they would refuse the import, and the target's keys would be gone.
+        let phase = slowest_phase(&statuses);
+        if phase == Phase::ReadyToWrite && !job.options.skip_unsupported {
+            // Report conflicting libraries now. Otherwise they would fail the import after the target has been flushed.
             registry.report_differences(&mut report.skipped)?;
         }
-        if phase == Phase::Checked || phase >= Phase::CatchingUp {
+        if phase == Phase::ReadyToWrite || phase >= Phase::CatchingUp {
             report.skipped.check()?;
             registry.store(target, &mut report.skipped)?;
             report.libraries = registry.count();
             report.skipped.check()?;
         }
-        if phase == Phase::Checked {
+        if phase == Phase::ReadyToWrite {
             report.skipped.flush()?;
             job.may_write.store(true, Ordering::Relaxed);
         }
@@ -123,35 +129,37 @@ fn supervise(
             job.stop.store(true, Ordering::Relaxed);
         } else if phase == Phase::Following && !std::mem::replace(&mut has_invited, true) {
             report.skipped.flush()?;
-            let step = if statuses.iter().any(|status| status.is_fence_hidden) {
-                without_fence()
+            let step = if statuses.iter().any(|status| status.needs_manual_cutover) {
+                manual_cutover_hint()
             } else {
-                format!("run this on every Redis node: CONFIG SET min-replicas-to-write {FENCE}")
+                format!(
+                    "run this on every Redis node: CONFIG SET min-replicas-to-write {FENCE_MIN_REPLICAS}"
+                )
             };
             eprintln!("{}caught up. To switch, {step}", report.skipped);
         }
     }
-    if slowest(&statuses) < Phase::Finished {
+    if slowest_phase(&statuses) < Phase::Finished {
         return Err(Failure::failed(
             "the source changed during the switch: import again with --flush",
         )
-        .covering_leftovers());
+        .mark_cleanup_hint());
     }
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check()?;
-    report.fenced = Some(slowest(&statuses) == Phase::Fenced);
+    report.source_fenced = Some(slowest_phase(&statuses) == Phase::SourceFenced);
     Ok(())
 }
 
-fn slowest(statuses: &[Status]) -> Phase {
+fn slowest_phase(statuses: &[Status]) -> Phase {
     statuses.iter().map(|status| status.phase).min().unwrap_or_default()
 }
 
 fn describe(statuses: &[Status]) -> String {
     let sum = |field: fn(&Status) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
-    match slowest(statuses) {
+    match slowest_phase(statuses) {
         Phase::Connecting => "waiting for Redis".to_owned(),
-        Phase::Checking | Phase::Checked => {
+        Phase::Checking | Phase::ReadyToWrite => {
             format!("checking: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
         }
         Phase::Copying => {
@@ -161,7 +169,7 @@ fn describe(statuses: &[Status]) -> String {
             "following: {} writes, {} bytes behind, {} of {} primaries fenced",
             sum(|it| it.changes),
             sum(|it| it.lag_bytes),
-            sum(|it| (it.phase == Phase::Fenced).into()),
+            sum(|it| (it.phase == Phase::SourceFenced).into()),
             statuses.len()
         ),
     }

@@ -11,15 +11,15 @@ use sunstar_commands::Command;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::trouble::{Trouble, is_refusal};
+use super::trouble::{LiveError, is_refusal};
 
-/// Both kinds of channel, since the source may publish on either.
-const SUBSCRIBE: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];
+/// Subscribes to both keyspace and keyevent channels, since the source may publish on either.
+const SUBSCRIBE_COMMAND: [&str; 2] = ["PSUBSCRIBE", "__key*__:*"];
 
 pub(super) struct Subscription(Connection);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Notice {
+pub(super) enum Notification {
     Changed {
         database: u64,
         key: Vec<u8>,
@@ -31,41 +31,41 @@ pub(super) enum Notice {
 }
 
 impl Subscription {
-    /// `None` if the source forbids it.
-    pub(super) fn open(source: &Endpoint) -> Result<Option<Self>, Trouble> {
+    /// Subscribes to keyspace events. Returns `None` if the source denies `PSUBSCRIBE`.
+    pub(super) fn open(source: &Endpoint) -> Result<Option<Self>, LiveError> {
         let mut connection = Connection::open(source)?;
-        match connection.try_call(&SUBSCRIBE)? {
+        match connection.try_call(&SUBSCRIBE_COMMAND)? {
             Reply::Array(_) => Ok(Some(Self(connection))),
             reply if is_refusal(&reply) => Ok(None),
-            reply => Err(Trouble::reply(SUBSCRIBE[0], &reply)),
+            reply => Err(LiveError::bad_reply(SUBSCRIBE_COMMAND[0], &reply)),
         }
     }
 
-    /// Subscribing again is answered in order with the events, and needs no further right.
-    pub(super) fn send_barrier(&mut self) -> Result<(), Trouble> {
-        self.0.queue(&SUBSCRIBE);
+    /// Sends a barrier by subscribing again: the reply is ordered with the events, and needs no extra permission.
+    pub(super) fn send_barrier(&mut self) -> Result<(), LiveError> {
+        self.0.queue(&SUBSCRIBE_COMMAND);
         self.0.send()
     }
 
-    /// The next notice, if one begins within `timeout`.
-    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Notice>, Trouble> {
+    /// Returns the next notification, if one starts to arrive within `timeout`.
+    pub(super) fn next(&mut self, timeout: Duration) -> Result<Option<Notification>, LiveError> {
         if !self.0.has_input(timeout)? {
             return Ok(None);
         }
         match self.0.receive()? {
             Reply::Array(parts) => Ok(Some(match &parts[..] {
                 [_, _, Reply::Bulk(channel), Reply::Bulk(message)] => {
-                    change(channel, message).unwrap_or(Notice::Other)
+                    parse_event(channel, message).unwrap_or(Notification::Other)
                 }
-                _ => Notice::Barrier,
+                _ => Notification::Barrier,
             })),
-            reply => Err(Trouble::reply(SUBSCRIBE[0], &reply)),
+            reply => Err(LiveError::bad_reply(SUBSCRIBE_COMMAND[0], &reply)),
         }
     }
 }
 
-/// Of `__keyspace@0__:KEY` with the event, or `__keyevent@0__:EVENT` with the key.
-fn change(channel: &[u8], message: &[u8]) -> Option<Notice> {
+/// Parses a message on `__keyspace@0__:KEY` (holding the event) or `__keyevent@0__:EVENT` (holding the key).
+fn parse_event(channel: &[u8], message: &[u8]) -> Option<Notification> {
     let (kind, rest) = channel.split_at_checked(b"__keyspace@".len())?;
     let (database, rest) = rest.split_at(rest.iter().position(|&byte| byte == b'_')?);
     let (key, event) = match (kind, rest.strip_prefix(b"__:")?) {
@@ -76,15 +76,15 @@ fn change(channel: &[u8], message: &[u8]) -> Option<Notice> {
     let database = u64::try_from(decimal::read(database)?).ok()?;
     let is_removal =
         matches!(event, b"del" | b"expired" | b"evicted" | b"move_from" | b"rename_from");
-    // Reading a deleted key would cause this event again and again.
-    (event != b"keymiss").then(|| Notice::Changed { database, key: key.to_vec(), is_removal })
+    // Ignore `keymiss`, because rereading a deleted key would trigger it endlessly.
+    (event != b"keymiss").then(|| Notification::Changed { database, key: key.to_vec(), is_removal })
 }
 
 /// Commands that change keys and cause no events.
-const SILENT: [&str; 4] = ["flushall", "flushdb", "swapdb", "sflush"];
+const EVENTLESS_COMMANDS: [&str; 4] = ["flushall", "flushdb", "swapdb", "sflush"];
 
 /// Commands that may load, make or change keys without events, even if Sunstar knows their names.
-const DOUBTFUL: [&str; 9] = [
+const MAYBE_EVENTLESS_COMMANDS: [&str; 9] = [
     "debug",
     "replicaof",
     "slaveof",
@@ -97,90 +97,93 @@ const DOUBTFUL: [&str; 9] = [
 ];
 
 /// Commands that Sunstar lacks, but which are known to change no key without an event.
-const HARMLESS: &str = "bgrewriteaof bgsave module psync replconf save sync waitaof";
+const EVENT_SAFE_COMMANDS: &str = "bgrewriteaof bgsave module psync replconf save sync waitaof";
 
-/// What must stay the same for events to tell of every write.
-pub(super) struct Coverage {
-    /// `notify-keyspace-events`, if the source shows it.
-    classes: Option<Vec<u8>>,
-    /// How often each command has run; nothing if the source does not show it.
-    calls: BTreeMap<String, u64>,
-    /// A count of changes of settings, from any origin: just before `classes` was read, and just after.
-    reconfigured: [i128; 2],
+/// A sample of the source's settings and command counts, used to detect writes that keyspace events missed.
+pub(super) struct EventCoverage {
+    /// The value of `notify-keyspace-events`, if the source reveals it.
+    event_classes: Option<Vec<u8>>,
+    /// The call count of each command, from `INFO commandstats`. Empty if that is denied.
+    call_counts: BTreeMap<String, u64>,
+    /// The source's count of configuration changes, just before and just after its event setting was read.
+    config_changes: [i128; 2],
 }
 
-impl Coverage {
-    pub(super) fn of(source: &mut Connection) -> Result<Self, Trouble> {
-        const SETTING: &str = "notify-keyspace-events";
-        let before =
-            Self::new(None, &source.info("commandstats")?).reconfigurations(source.config_calls);
-        let classes = source.settings(SETTING)?.remove(SETTING.as_bytes());
+impl EventCoverage {
+    pub(super) fn sample(source: &mut Connection) -> Result<Self, LiveError> {
+        const EVENTS_SETTING: &str = "notify-keyspace-events";
+        let before = Self::new(None, &source.info("commandstats")?)
+            .reconfigurations(source.config_get_count);
+        let classes = source.settings(EVENTS_SETTING)?.remove(EVENTS_SETTING.as_bytes());
         let now = Self::new(classes, &source.info("commandstats")?);
-        Ok(Self { reconfigured: [before, now.reconfigurations(source.config_calls)], ..now })
+        Ok(Self { config_changes: [before, now.reconfigurations(source.config_get_count)], ..now })
     }
 
-    /// Before Redis 7 all of `CONFIG` has one count, in which only our `own_calls` are known to be reads.
+    /// Counts configuration changes. Before Redis 7, all `CONFIG` calls count, except the import's `own_calls`.
     fn reconfigurations(&self, own_calls: u64) -> i128 {
-        match self.count("config") {
-            0 => self.count("config|set").into(),
+        match self.call_count("config") {
+            0 => self.call_count("config|set").into(),
             all => i128::from(all) - i128::from(own_calls),
         }
     }
 
-    fn new(classes: Option<Vec<u8>>, statistics: &str) -> Self {
+    fn new(event_classes: Option<Vec<u8>>, statistics: &str) -> Self {
         let calls = |line: &str| {
             let (name, numbers) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
             Some((name.to_owned(), numbers.split(',').next()?.parse().ok()?))
         };
         Self {
-            classes,
-            calls: statistics.lines().filter_map(calls).collect(),
-            reconfigured: [0; 2],
+            event_classes,
+            call_counts: statistics.lines().filter_map(calls).collect(),
+            config_changes: [0; 2],
         }
     }
 
-    /// Whether events are known to have missed something since `earlier`.
-    pub(super) fn is_broken_since(&self, earlier: &Self) -> bool {
-        self.classes != earlier.classes
-            || self.calls.is_empty() != earlier.calls.is_empty()
-            || SILENT.iter().any(|name| self.count(name) != earlier.count(name))
+    /// Returns whether keyspace events are known to have missed a change since the sample `earlier`.
+    pub(super) fn has_gap_since(&self, earlier: &Self) -> bool {
+        self.event_classes != earlier.event_classes
+            || self.call_counts.is_empty() != earlier.call_counts.is_empty()
+            || EVENTLESS_COMMANDS
+                .iter()
+                .any(|name| self.call_count(name) != earlier.call_count(name))
     }
 
-    /// Why they may have. A module's commands need not cause events, and those of vector sets do not.
-    pub(super) fn doubt_since(&self, earlier: &Self) -> Option<String> {
-        if earlier.calls.iter().any(|(name, &count)| self.count(name) < count)
-            || self.count("config|resetstat") != earlier.count("config|resetstat")
+    /// Returns why events may have missed a write since `earlier`. Module commands, as for vector sets, may emit none.
+    pub(super) fn possible_gap_since(&self, earlier: &Self) -> Option<String> {
+        if earlier.call_counts.iter().any(|(name, &count)| self.call_count(name) < count)
+            || self.call_count("config|resetstat") != earlier.call_count("config|resetstat")
         {
             return Some("has reset its statistics, which may hide a flush".to_owned());
         }
-        // One change, such as the fence, cannot turn events both off and on.
-        if self.reconfigured[1] - earlier.reconfigured[0] > 1 {
+        // A single `CONFIG SET`, such as the one that blocks writes, cannot turn events off and on again.
+        if self.config_changes[1] - earlier.config_changes[0] > 1 {
             return Some(
                 "has run CONFIG several times, which may have paused its events".to_owned(),
             );
         }
         let is_known = |name: &str| {
             let command = name.split('|').next().unwrap_or_default();
-            Command::named(command.as_bytes()).is_some() && !DOUBTFUL.contains(&command)
-                || HARMLESS.split(' ').any(|it| it == command)
+            Command::named(command.as_bytes()).is_some()
+                && !MAYBE_EVENTLESS_COMMANDS.contains(&command)
+                || EVENT_SAFE_COMMANDS.split(' ').any(|it| it == command)
         };
         let (name, _) = self
-            .calls
+            .call_counts
             .iter()
-            .find(|&(name, &count)| count > earlier.count(name) && !is_known(name))?;
+            .find(|&(name, &count)| count > earlier.call_count(name) && !is_known(name))?;
         Some(format!("has run {}, which may cause no events", name.escape_debug()))
     }
 
-    fn count(&self, command: &str) -> u64 {
-        self.calls.get(command).copied().unwrap_or(0)
+    fn call_count(&self, command: &str) -> u64 {
+        self.call_counts.get(command).copied().unwrap_or(0)
     }
 
-    /// Why events may miss a write. `is_trusted`: the user vouches for what the source does not show.
-    pub(super) fn gap(&self, is_trusted: bool) -> Option<&'static str> {
+    /// Returns why keyspace events may miss writes. With `is_trusted`, hidden settings are assumed to be correct.
+    pub(super) fn gap_reason(&self, is_trusted: bool) -> Option<&'static str> {
         let has = |classes: &[u8], wanted: &[u8]| wanted.iter().all(|it| classes.contains(it));
         let is_all =
             |it| (has(it, b"A") || has(it, b"g$lshzxet")) && (has(it, b"E") || has(it, b"K"));
-        match &self.classes {
+        match &self.event_classes {
             Some(classes) if !is_all(classes) => {
                 Some("does not publish all keyspace events (set notify-keyspace-events to EA)")
             }
@@ -188,7 +191,7 @@ impl Coverage {
             None => Some(
                 "does not show notify-keyspace-events (if it is EA, start again with --trust-events --flush)",
             ),
-            _ if self.calls.is_empty() => Some(
+            _ if self.call_counts.is_empty() => Some(
                 "does not show whether it is flushed (if it is not, start again with --trust-events --flush)",
             ),
             _ => None,
@@ -201,42 +204,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_channel_name_a_key() {
+    fn parses_keyspace_and_keyevent_messages() {
         let changed = |database, key: &str, is_removal| {
-            Some(Notice::Changed { database, key: key.into(), is_removal })
+            Some(Notification::Changed { database, key: key.into(), is_removal })
         };
-        assert_eq!(change(b"__keyspace@0__:a__:b", b"set"), changed(0, "a__:b", false));
-        assert_eq!(change(b"__keyevent@12__:del", b""), changed(12, "", true));
-        assert_eq!(change(b"__keyevent@0__:keymiss", b"a"), None);
-        assert_eq!(change(b"__keyboard@0__:a", b"set"), None);
+        assert_eq!(parse_event(b"__keyspace@0__:a__:b", b"set"), changed(0, "a__:b", false));
+        assert_eq!(parse_event(b"__keyevent@12__:del", b""), changed(12, "", true));
+        assert_eq!(parse_event(b"__keyevent@0__:keymiss", b"a"), None);
+        assert_eq!(parse_event(b"__keyboard@0__:a", b"set"), None);
     }
 
     #[test]
-    fn unknown_commands_and_reset_statistics_cast_doubt_on_events() {
-        let at =
-            |more| Coverage::new(None, &format!("cmdstat_VSIM:calls=1,usec=5\r\ncmdstat_{more}"));
+    fn unknown_commands_and_stat_resets_flag_possibly_missed_events() {
+        let at = |more| {
+            EventCoverage::new(None, &format!("cmdstat_VSIM:calls=1,usec=5\r\ncmdstat_{more}"))
+        };
         let earlier = at("info:calls=9,usec=1");
         let after = |more: &str| {
-            Coverage::new(
+            EventCoverage::new(
                 None,
                 &format!("cmdstat_VSIM:calls=1\ncmdstat_info:calls=12\ncmdstat_{more}"),
             )
         };
         for harmless in ["set:calls=3", "xgroup|create:calls=1", "VADD:calls=0,rejected_calls=1"] {
-            assert_eq!(after(harmless).doubt_since(&earlier), None, "{harmless}");
-            assert!(!after(harmless).is_broken_since(&earlier));
+            assert_eq!(after(harmless).possible_gap_since(&earlier), None, "{harmless}");
+            assert!(!after(harmless).has_gap_since(&earlier));
         }
-        assert!(after("VADD:calls=1").doubt_since(&earlier).unwrap().contains("VADD"));
-        assert!(after("xack:calls=1").doubt_since(&earlier).unwrap().contains("xack"));
-        assert!(at("info:calls=2").doubt_since(&earlier).unwrap().contains("reset"));
-        assert!(after("flushdb:calls=1").is_broken_since(&earlier));
+        assert!(after("VADD:calls=1").possible_gap_since(&earlier).unwrap().contains("VADD"));
+        assert!(after("xack:calls=1").possible_gap_since(&earlier).unwrap().contains("xack"));
+        assert!(at("info:calls=2").possible_gap_since(&earlier).unwrap().contains("reset"));
+        assert!(after("flushdb:calls=1").has_gap_since(&earlier));
     }
 
     #[test]
-    fn trust_does_not_outweigh_what_the_source_shows() {
+    fn trust_events_does_not_override_visible_settings() {
         let has_gap = |classes: Option<&str>, shows_calls: bool, is_trusted| {
             let statistics = if shows_calls { "cmdstat_get:calls=1" } else { "" };
-            Coverage::new(classes.map(Into::into), statistics).gap(is_trusted).is_some()
+            EventCoverage::new(classes.map(Into::into), statistics).gap_reason(is_trusted).is_some()
         };
         assert!(!has_gap(Some("AE"), true, false) && !has_gap(Some("g$lshzxetK"), true, false));
         assert!(has_gap(Some("A"), true, true) && has_gap(Some("g$E"), true, true));

@@ -7,41 +7,41 @@ use sunstar_cli::failure::Failure;
 use sunstar_client::Reply;
 use sunstar_rdb::{Error, Item, Reader};
 
-use super::connection::{Connection, strings};
+use super::connection::{Connection, into_strings};
 use super::endpoint::Endpoint;
-use super::trouble::{Trouble, is_refusal};
-use crate::skipped::unreadable_item;
+use super::trouble::{LiveError, is_refusal};
+use crate::skipped::describe_rdb_error;
 
-/// A place in a primary's stream of writes.
+/// A position in a primary's replication stream.
 #[derive(Clone)]
 pub(super) struct Position {
     /// The replication ID. It changes when the primary restarts or is replaced.
-    pub(super) history: String,
-    /// Bytes of the stream before this place.
+    pub(super) replication_id: String,
+    /// The byte offset in the replication stream.
     pub(super) offset: u64,
 }
 
 pub(super) struct Link {
     connection: Connection,
-    /// After the last command returned, or at the snapshot.
+    /// The stream position after the last command returned, or else the snapshot's position.
     pub(super) position: Position,
     /// Whether a snapshot comes before the stream.
     pub(super) has_snapshot: bool,
     /// The database in which the stream after the snapshot begins.
-    pub(super) first_database: u64,
+    pub(super) initial_database: u64,
 }
 
 impl Link {
-    /// Asks for the stream from `resume` on. The primary decides whether to start over instead. `None` if it forbids
+    /// Sends `PSYNC` to continue from `resume`. The primary may choose a full resync. Returns `None` if it denies
     /// replication.
     pub(super) fn open(
         primary: &Endpoint,
         resume: Option<&Position>,
-    ) -> Result<Option<Self>, Trouble> {
+    ) -> Result<Option<Self>, LiveError> {
         let mut connection = Connection::open(primary)?;
         match connection.try_call(&["REPLCONF", "capa", "eof", "capa", "psync2"])? {
             reply if is_refusal(&reply) => return Ok(None),
-            reply @ Reply::Error(_) => return Err(Trouble::reply("REPLCONF", &reply)),
+            reply @ Reply::Error(_) => return Err(LiveError::bad_reply("REPLCONF", &reply)),
             _ => {}
         }
         // Valkey sends hashes with expiring fields only to replicas that can read them. Redis refuses the option.
@@ -49,14 +49,14 @@ impl Link {
         let reply = match resume {
             Some(at) => {
                 let next = at.offset.saturating_add(1).to_string();
-                connection.try_call(&["PSYNC", &at.history, &next])?
+                connection.try_call(&["PSYNC", &at.replication_id, &next])?
             }
             None => connection.try_call(&["PSYNC", "?", "-1"])?,
         };
         if is_refusal(&reply) {
             return Ok(None);
         }
-        let unexpected = || Trouble::reply("PSYNC", &reply);
+        let unexpected = || LiveError::bad_reply("PSYNC", &reply);
         let Reply::Simple(line) = &reply else { return Err(unexpected()) };
         let (history, offset, has_snapshot) =
             match (&line.split(' ').collect::<Vec<_>>()[..], resume) {
@@ -66,26 +66,26 @@ impl Link {
                 (&["CONTINUE", history], Some(at)) => (history, at.offset, false),
                 _ => return Err(unexpected()),
             };
-        let position = Position { history: history.to_owned(), offset };
-        Ok(Some(Self { connection, position, has_snapshot, first_database: 0 }))
+        let position = Position { replication_id: history.to_owned(), offset };
+        Ok(Some(Self { connection, position, has_snapshot, initial_database: 0 }))
     }
 
-    /// Reads the snapshot, which either follows its length or stands between two copies of a marker. `copy` gets its bytes.
+    /// Reads the snapshot, which is either length-prefixed or delimited by a marker. Also writes its bytes to `copy`.
     pub(super) fn read_snapshot(
         &mut self,
         copy: impl Write,
-        take: impl FnMut(Item) -> Result<(), Trouble>,
-    ) -> Result<(), Trouble> {
+        take: impl FnMut(Item) -> Result<(), LiveError>,
+    ) -> Result<(), LiveError> {
         let header = self.connection.line()?;
         if let Some(error) = header.strip_prefix('-') {
-            return Err(Trouble::Source(format!("it cannot take a snapshot: {error}")));
+            return Err(LiveError::Permanent(format!("it cannot take a snapshot: {error}")));
         }
-        let mut input = self.connection.raw();
+        let mut input = self.connection.raw_reader();
         let mut tee = Tee { input: &mut input, copy, failure: None };
         let ending = read_items(&mut tee, take);
-        tee.failure.map_or_else(|| tee.copy.flush(), Err).map_err(no_room)?;
+        tee.failure.map_or_else(|| tee.copy.flush(), Err).map_err(tmpdir_error)?;
         let length;
-        (length, self.first_database) = ending?;
+        (length, self.initial_database) = ending?;
         let is_whole = if let Some(marker) = header.strip_prefix("$EOF:") {
             let mut end = vec![0; marker.len()];
             input.read_exact(&mut end)?;
@@ -96,7 +96,7 @@ impl Link {
         if is_whole {
             Ok(())
         } else {
-            Err(Trouble::source("its snapshot does not end where announced"))
+            Err(LiveError::permanent("its snapshot does not end where announced"))
         }
     }
 
@@ -104,42 +104,42 @@ impl Link {
     pub(super) fn next_command(
         &mut self,
         timeout: Duration,
-    ) -> Result<Option<Vec<Vec<u8>>>, Trouble> {
+    ) -> Result<Option<Vec<Vec<u8>>>, LiveError> {
         if !self.connection.has_input(timeout)? {
             return Ok(None);
         }
-        let before = self.connection.consumed();
-        let command = strings(self.connection.receive()?).filter(|words| !words.is_empty());
+        let before = self.connection.bytes_read();
+        let command = into_strings(self.connection.receive()?).filter(|words| !words.is_empty());
         let mut command =
-            command.ok_or_else(|| Trouble::source("its stream of writes is malformed"))?;
+            command.ok_or_else(|| LiveError::permanent("its stream of writes is malformed"))?;
         command[0].make_ascii_uppercase();
         self.position.offset =
-            self.position.offset.saturating_add(self.connection.consumed() - before);
+            self.position.offset.saturating_add(self.connection.bytes_read() - before);
         Ok(Some(command))
     }
 
     /// Keeps the link alive, and starts the stream after a diskless snapshot. The offset is always 0: the target
     /// cannot be promoted, so neither `WAIT` nor `FAILOVER` may count on it.
-    pub(super) fn keep_alive(&mut self) -> Result<(), Trouble> {
+    pub(super) fn keep_alive(&mut self) -> Result<(), LiveError> {
         self.connection.queue(&["REPLCONF", "ACK", "0"]);
         self.connection.send()
     }
 }
 
-/// Hands over all items of a snapshot, and returns its length and the database in which the stream after it begins.
+/// Passes each snapshot item to `take`. Returns the snapshot's length and the database in which the stream starts.
 pub(super) fn read_items(
     input: impl Read,
-    mut take: impl FnMut(Item) -> Result<(), Trouble>,
-) -> Result<(u64, u64), Trouble> {
+    mut take: impl FnMut(Item) -> Result<(), LiveError>,
+) -> Result<(u64, u64), LiveError> {
     let mut reader = Reader::new(input)?;
     loop {
         match reader.next_item() {
             Ok(Some(item)) => take(item)?,
             Ok(None) => return Ok((reader.position(), reader.stream_database())),
             Err(error @ (Error::UnknownType(_) | Error::Invalid(_))) => {
-                let (cause, remedy) = unreadable_item(&reader, &error);
+                let (cause, remedy) = describe_rdb_error(&reader, &error);
                 let remedy = remedy.map_or_else(String::new, |it| format!("; {it}"));
-                return Err(Trouble::Source(format!(
+                return Err(LiveError::Permanent(format!(
                     "its snapshot cannot be read: {cause}{remedy}"
                 )));
             }
@@ -148,11 +148,11 @@ pub(super) fn read_items(
     }
 }
 
-/// Copies what is read.
+/// A reader that also writes every byte it reads to `copy`.
 struct Tee<R, W> {
     input: R,
     copy: W,
-    /// Why copying failed. The reader would blame the source.
+    /// The error from writing to `copy`, kept separately so that it is not blamed on the source.
     failure: Option<io::Error>,
 }
 
@@ -165,7 +165,7 @@ impl<R: Read, W: Write> Read for Tee<R, W> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
-pub(super) fn no_room(error: io::Error) -> Failure {
+pub(super) fn tmpdir_error(error: io::Error) -> Failure {
     Failure::failed(format!(
         "cannot keep the snapshot in {} while it is checked: {error}; set TMPDIR to a directory with room for it",
         std::env::temp_dir().display()

@@ -1,27 +1,28 @@
-//! Reads RESP2 from Redis. It counts the bytes it reads, which is what replication offsets are.
+//! Reads RESP2 from Redis, counting the bytes in order to track the replication offset.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
 use sunstar_base::resp::{Line, Token};
 use sunstar_client::Reply;
 
-use super::trouble::Trouble;
+use super::trouble::LiveError;
 
 const LINE_MAX: u64 = 64 << 10;
 
-pub(super) struct Replies<R> {
+pub(super) struct ReplyReader<R> {
     pub(super) input: R,
     /// Bytes of all lines and values read so far.
-    pub(super) consumed: u64,
+    pub(super) bytes_read: u64,
 }
 
-impl<R: BufRead> Replies<R> {
+impl<R: BufRead> ReplyReader<R> {
     /// The next line that is not empty. Redis sends empty ones while it prepares a snapshot.
-    pub(super) fn line(&mut self) -> Result<String, Trouble> {
+    pub(super) fn line(&mut self) -> Result<String, LiveError> {
         let mut line = Vec::new();
         while line.trim_ascii().is_empty() {
             line.clear();
-            self.consumed += (&mut self.input).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
+            self.bytes_read +=
+                (&mut self.input).take(LINE_MAX).read_until(b'\n', &mut line)? as u64;
             if !line.ends_with(b"\n") {
                 return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
             }
@@ -29,9 +30,10 @@ impl<R: BufRead> Replies<R> {
         Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned())
     }
 
-    /// A value of at most `depth` levels. A string above `limit` is cut to one byte more than that.
-    pub(super) fn value(&mut self, depth: usize, limit: usize) -> Result<Reply, Trouble> {
-        let malformed = || Trouble::source("it does not speak Redis' protocol: check the port");
+    /// Reads a value nested at most `depth` levels deep. Truncates a longer string to `limit + 1` bytes.
+    pub(super) fn value(&mut self, depth: usize, limit: usize) -> Result<Reply, LiveError> {
+        let malformed =
+            || LiveError::permanent("it does not speak Redis' protocol: check the port");
         let depth = depth.checked_sub(1).ok_or_else(malformed)?;
         let line = self.line()?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -55,7 +57,7 @@ impl<R: BufRead> Replies<R> {
             io::copy(&mut (&mut self.input).take((length - bytes.len()) as u64), &mut io::sink())?;
         }
         self.input.read_exact(&mut [0; 2])?;
-        self.consumed += length as u64 + 2;
+        self.bytes_read += length as u64 + 2;
         Ok(bytes)
     }
 }

@@ -1,61 +1,61 @@
-//! Tells when the source takes no more writes.
+//! Detects when the source has stopped accepting writes, so that clients can switch over.
 //!
-//! A replica's own settings say nothing about that. Its primary is asked instead, and the replica must have received
-//! what the primary had written by then.
+//! If the source is a replica, its primary is checked instead, and the replica must have received all of the primary's
+//! writes up to that point.
 
 use sunstar_base::decimal;
 
 use super::connection::Connection;
 use super::endpoint::Endpoint;
-use super::topology::{Role, field};
-use super::trouble::Trouble;
+use super::topology::{Role, info_field};
+use super::trouble::LiveError;
 
 /// A primary is *fenced* when `min-replicas-to-write` is at least this: it serves reads and refuses writes.
 /// No real setup has so many replicas, so an outage is never mistaken for the switch.
-pub(super) const FENCE: i64 = 999;
+pub(super) const FENCE_MIN_REPLICAS: i64 = 999;
 
-/// What a follower has achieved once it has applied all that the source holds now.
+/// The phase that the import enters once it has applied all of the source's current data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Goal {
+pub(super) enum TargetPhase {
     Following,
-    /// The user has asked to finish.
+    /// The user has asked to finish the import.
     Finished,
     Fenced,
 }
 
-pub(super) struct Switch {
+pub(super) struct CutoverMonitor {
     role: Role,
-    /// Of a replica, if it can be reached with the same credentials.
+    /// A connection to the source's primary, if the source is a replica and the same credentials work.
     primary: Option<Connection>,
-    /// Whether that connection has broken. The link to the replica is then kept: without its primary, it would accept
-    /// no new one.
+    /// Whether the connection to the primary has broken. The link to the replica is then kept, because a replica
+    /// without a primary accepts no new one.
     pub(super) has_lost_primary: bool,
     endpoint: Endpoint,
-    /// The primary's goal, and its offset when that was first seen. Pings and expiring keys move the offset on.
-    awaited: Option<(Goal, u64)>,
+    /// The pending phase, and the primary's offset that the replica must reach. Sampled once, as pings advance it.
+    awaited_offset: Option<(TargetPhase, u64)>,
 }
 
-impl Switch {
+impl CutoverMonitor {
     pub(super) fn open(
         source: &mut Connection,
         endpoint: &Endpoint,
         role: Role,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, LiveError> {
         let info = if role == Role::Replica { source.info("replication")? } else { String::new() };
         Ok(Self {
             role,
-            primary: primary_of(&info, endpoint),
+            primary: connect_to_primary(&info, endpoint),
             has_lost_primary: false,
             endpoint: endpoint.clone(),
-            awaited: None,
+            awaited_offset: None,
         })
     }
 
-    /// Why a fence cannot be seen, if it cannot.
-    pub(super) fn obstacle(
+    /// Returns why the import cannot detect that the source rejects writes, or `None` if it can.
+    pub(super) fn manual_cutover_reason(
         &mut self,
         source: &mut Connection,
-    ) -> Result<Option<&'static str>, Trouble> {
+    ) -> Result<Option<&'static str>, LiveError> {
         let (connection, refusal) = match (self.role, &mut self.primary) {
             (Role::Primary, _) => (source, "refuses CONFIG GET"),
             (_, Some(primary)) => (primary, "is a replica whose primary refuses CONFIG GET"),
@@ -65,13 +65,18 @@ impl Switch {
         Ok(is_fenced(connection)?.is_none().then_some(refusal))
     }
 
-    pub(super) fn goal(&mut self, source: &mut Connection, finish: bool) -> Result<Goal, Trouble> {
-        let unfenced = if finish { Goal::Finished } else { Goal::Following };
+    pub(super) fn target_phase(
+        &mut self,
+        source: &mut Connection,
+        finish: bool,
+    ) -> Result<TargetPhase, LiveError> {
+        let unfenced = if finish { TargetPhase::Finished } else { TargetPhase::Following };
         let goal_of = |primary: &mut Connection| {
-            is_fenced(primary).map(|it| if it == Some(true) { Goal::Fenced } else { unfenced })
+            is_fenced(primary)
+                .map(|it| if it == Some(true) { TargetPhase::Fenced } else { unfenced })
         };
         if self.has_lost_primary {
-            self.primary = primary_of(&source.info("replication")?, &self.endpoint);
+            self.primary = connect_to_primary(&source.info("replication")?, &self.endpoint);
             self.has_lost_primary = self.primary.is_none();
         }
         let Some(primary) = &mut self.primary else {
@@ -79,46 +84,46 @@ impl Switch {
         };
         let (goal, theirs) =
             match goal_of(primary).and_then(|goal| Ok((goal, primary.info("replication")?))) {
-                Err(Trouble::Passing(_) | Trouble::Orphaned(_)) => {
-                    (self.primary, self.has_lost_primary, self.awaited) = (None, true, None);
-                    return Ok(Goal::Following);
+                Err(LiveError::Transient(_) | LiveError::PrimaryLost(_)) => {
+                    (self.primary, self.has_lost_primary, self.awaited_offset) = (None, true, None);
+                    return Ok(TargetPhase::Following);
                 }
                 answers => answers?,
             };
         let ours = source.info("replication")?;
-        let Some((written, received)) = offsets(&theirs, &ours) else {
-            return Err(Trouble::Passing("it no longer follows the same primary".to_owned()));
+        let Some((written, received)) = replication_offsets(&theirs, &ours) else {
+            return Err(LiveError::Transient("it no longer follows the same primary".to_owned()));
         };
-        self.awaited.take_if(|(earlier, _)| *earlier != goal);
-        let (_, end) = *self.awaited.get_or_insert((goal, written));
-        Ok(if received >= end { goal } else { Goal::Following })
+        self.awaited_offset.take_if(|(earlier, _)| *earlier != goal);
+        let (_, end) = *self.awaited_offset.get_or_insert((goal, written));
+        Ok(if received >= end { goal } else { TargetPhase::Following })
     }
 }
 
-/// How to switch if no fence can be seen.
-pub(super) fn without_fence() -> String {
+/// Returns instructions for a manual switchover, for when the import cannot detect that writes are rejected.
+pub(super) fn manual_cutover_hint() -> String {
     format!("stop all writers and run `kill -USR1 {}`", std::process::id())
 }
 
-fn primary_of(replica: &str, endpoint: &Endpoint) -> Option<Connection> {
-    let (host, port) = (field(replica, "master_host")?, field(replica, "master_port")?);
+fn connect_to_primary(replica: &str, endpoint: &Endpoint) -> Option<Connection> {
+    let (host, port) = (info_field(replica, "master_host")?, info_field(replica, "master_port")?);
     let endpoint = Endpoint { host: host.into(), port: port.parse().ok()?, ..endpoint.clone() };
     let mut primary = Connection::open(&endpoint).ok()?;
-    offsets(&primary.info("replication").ok()?, replica).map(|_| primary)
+    replication_offsets(&primary.info("replication").ok()?, replica).map(|_| primary)
 }
 
-/// From what they say to `INFO`, if they are a primary and its replica.
-fn offsets(primary: &str, replica: &str) -> Option<(u64, u64)> {
-    let offset = |info| field(info, "master_repl_offset")?.parse().ok();
-    let is_pair = Role::of(primary) == Role::Primary
-        && field(primary, "master_replid") == field(replica, "master_replid");
+/// Returns the replication offsets in two `INFO` replies, if they are from a primary and its replica.
+fn replication_offsets(primary: &str, replica: &str) -> Option<(u64, u64)> {
+    let offset = |info| info_field(info, "master_repl_offset")?.parse().ok();
+    let is_pair = Role::from_info(primary) == Role::Primary
+        && info_field(primary, "master_replid") == info_field(replica, "master_replid");
     offset(primary).zip(offset(replica)).filter(|_| is_pair)
 }
 
-/// `None` if the server does not say. A `min-replicas-max-lag` of 0 turns the fence off.
-fn is_fenced(primary: &mut Connection) -> Result<Option<bool>, Trouble> {
+/// Returns whether `min-replicas-*` makes the primary reject writes, or `None` if unknown. A max lag of 0 disables it.
+fn is_fenced(primary: &mut Connection) -> Result<Option<bool>, LiveError> {
     let settings = primary.settings("min-replicas-*")?;
     let number = |name: &str| decimal::read(settings.get(name.as_bytes())?);
     let both = number("min-replicas-to-write").zip(number("min-replicas-max-lag"));
-    Ok(both.map(|(replicas, lag)| replicas >= FENCE && lag > 0))
+    Ok(both.map(|(replicas, lag)| replicas >= FENCE_MIN_REPLICAS && lag > 0))
 }

@@ -8,28 +8,28 @@ use sunstar_client::Reply;
 use super::connection::Connection;
 use super::endpoint::Endpoint;
 use super::error_code::ErrorCode;
-use super::trouble::Trouble;
+use super::trouble::LiveError;
 
 pub(super) struct Topology {
-    /// Together they have every slot.
+    /// The source's shards, which together cover every slot.
     pub(super) shards: Vec<Shard>,
-    /// Of the shards' servers.
+    /// The replication role of the shards' servers.
     pub(super) role: Role,
-    /// `None` for a single server.
-    owners: Option<Owners>,
+    /// The slot assignment of a Redis Cluster, or `None` for a standalone server.
+    owners: Option<SlotsByNode>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Primary,
     Replica,
-    /// It forbids `INFO`.
+    /// The server denies `INFO`.
     Unknown,
 }
 
 impl Role {
-    pub(super) fn of(info: &str) -> Self {
-        match field(info, "role") {
+    pub(super) fn from_info(info: &str) -> Self {
+        match info_field(info, "role") {
             Some("master") => Self::Primary,
             Some(_) => Self::Replica,
             None => Self::Unknown,
@@ -38,47 +38,50 @@ impl Role {
 }
 
 pub(super) struct Shard {
-    /// A single server may also be a replica.
+    /// The server to import from. In a standalone setup it may be a replica.
     pub(super) primary: Endpoint,
     pub(super) slots: SlotSet,
 }
 
 /// The ranges of slots, as `CLUSTER NODES` writes them, by node ID.
-type Owners = BTreeMap<String, String>;
+type SlotsByNode = BTreeMap<String, String>;
 
 impl Topology {
-    pub(super) fn discover(seed: &Endpoint) -> Result<Self, Trouble> {
+    pub(super) fn discover(seed: &Endpoint) -> Result<Self, LiveError> {
         let mut connection = Connection::open(seed)?;
         let info = connection.info("default")?;
-        let role = Role::of(&info);
+        let role = Role::from_info(&info);
         if role == Role::Unknown && !info.is_empty() {
-            return Err(Trouble::source("it is a sentinel: import from the primary or a replica"));
+            return Err(LiveError::permanent(
+                "it is a sentinel: import from the primary or a replica",
+            ));
         }
         let is_cluster = match role {
-            // Unless it says that it is none, it may hold only some of the slots.
+            // Assume a cluster unless the server says otherwise, since it may hold only some of the slots.
             Role::Unknown if is_standalone(&mut connection)? => false,
             Role::Unknown => {
                 let reply = connection.try_call(&["CLUSTER", "NODES"])?;
-                ErrorCode::in_reply(&reply) != Some(ErrorCode::NoCluster)
+                ErrorCode::from_reply(&reply) != Some(ErrorCode::NoCluster)
             }
-            _ => field(&info, "cluster_enabled") == Some("1"),
+            _ => info_field(&info, "cluster_enabled") == Some("1"),
         };
         if is_cluster {
-            let cluster = Self::of_cluster(&connection.text(&["CLUSTER", "NODES"])?, seed)?;
+            let cluster =
+                Self::from_cluster_nodes(&connection.call_for_text(&["CLUSTER", "NODES"])?, seed)?;
             return Ok(if role == Role::Unknown { Self { role, ..cluster } } else { cluster });
         }
         let shards = vec![Shard { primary: seed.clone(), slots: SlotSet::full() }];
         Ok(Self { shards, role, owners: None })
     }
 
-    /// Fails if the node at the other end sees other primaries or slots, or is migrating one.
-    pub(super) fn verify(&self, connection: &mut Connection) -> Result<(), Trouble> {
+    /// Fails if the connected node reports different primaries or slots, or a slot in migration.
+    pub(super) fn verify(&self, connection: &mut Connection) -> Result<(), LiveError> {
         let Some(expected) = &self.owners else { return Ok(()) };
-        let nodes = connection.text(&["CLUSTER", "NODES"])?;
-        if owners(&nodes) == *expected { Ok(()) } else { Err(Trouble::resharded()) }
+        let nodes = connection.call_for_text(&["CLUSTER", "NODES"])?;
+        if owners(&nodes) == *expected { Ok(()) } else { Err(LiveError::resharded()) }
     }
 
-    pub(super) fn of_cluster(nodes: &str, seed: &Endpoint) -> Result<Self, Trouble> {
+    pub(super) fn from_cluster_nodes(nodes: &str, seed: &Endpoint) -> Result<Self, LiveError> {
         let shard = |[_, address, ranges]: [&str; 3]| {
             Some(Shard { primary: endpoint(address, seed)?, slots: slots(ranges)? })
         };
@@ -86,7 +89,7 @@ impl Topology {
         let has_one_owner =
             |slot| shards.iter().filter(|shard| shard.slots.contains(slot)).count() == 1;
         if !Slot::all().all(has_one_owner) {
-            return Err(Trouble::source(
+            return Err(LiveError::permanent(
                 "slots are moving or unassigned: see `redis-cli --cluster check`",
             ));
         }
@@ -94,15 +97,15 @@ impl Topology {
     }
 }
 
-/// `HELLO` needs no right.
-fn is_standalone(connection: &mut Connection) -> Result<bool, Trouble> {
+/// Returns whether the server is in standalone mode. Uses `HELLO`, which needs no permission.
+fn is_standalone(connection: &mut Connection) -> Result<bool, LiveError> {
     let Reply::Array(fields) = connection.try_call(&["HELLO", "2"])? else { return Ok(false) };
     let mode = ["mode", "standalone"].map(|word| Reply::Bulk(word.into()));
     Ok(fields.as_chunks().0.contains(&mode))
 }
 
 /// A field of the reply to `INFO`.
-pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+pub(super) fn info_field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
@@ -114,7 +117,7 @@ fn primaries(nodes: &str) -> impl Iterator<Item = [&str; 3]> {
     })
 }
 
-fn owners(nodes: &str) -> Owners {
+fn owners(nodes: &str) -> SlotsByNode {
     primaries(nodes).map(|[id, _, ranges]| (id.to_owned(), ranges.to_owned())).collect()
 }
 
@@ -126,7 +129,7 @@ fn endpoint(address: &str, seed: &Endpoint) -> Option<Endpoint> {
     Some(Endpoint { host: host.to_owned(), port: port.parse().ok()?, ..seed.clone() })
 }
 
-/// `None` also for a slot in migration, which is written in brackets.
+/// Parses slot ranges. Returns `None` if they are malformed or include a migrating slot (in brackets).
 fn slots(ranges: &str) -> Option<SlotSet> {
     let mut slots = SlotSet::new();
     for range in ranges.split(' ') {
@@ -149,12 +152,12 @@ mod tests {
                      b ::1:2@12 master - 0 0 2 connected 10\n\
                      c ::1:3@13 slave a 0 0 1 connected\n\
                      d ::1:4@14,named master - 0 0 3 connected 12-16383\n";
-        let shards = Topology::of_cluster(nodes, &seed).unwrap().shards;
+        let shards = Topology::from_cluster_nodes(nodes, &seed).unwrap().shards;
         let found: Vec<_> =
             shards.iter().map(|it| format!("{} {}", it.primary, it.slots.len())).collect();
         assert_eq!(found, ["seed:1 11", "[::1]:2 1", "named:4 16372"]);
         for ranges in ["0-9", "0-10", "0-9 11 [11->-b]"] {
-            assert!(Topology::of_cluster(&nodes.replace("0-9 11", ranges), &seed).is_err());
+            assert!(Topology::from_cluster_nodes(&nodes.replace("0-9 11", ranges), &seed).is_err());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with the source, and what the user is told.
+//! Errors from the source Redis, and their messages for the user.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -9,103 +9,103 @@ use sunstar_client::Reply;
 use super::endpoint::Endpoint;
 use super::error_code::ErrorCode;
 
-/// Why talking to Redis ended.
+/// An error while importing from a running Redis.
 #[derive(Debug)]
-pub(super) enum Trouble {
-    /// A new connection may help.
-    Passing(String),
-    /// Like `Passing`, from a replica that has lost its primary. The remedy names `--flush`.
-    Orphaned(String),
-    /// The source cannot be followed.
-    Source(String),
-    /// The source has changed in a way that the import cannot follow. The remedy names `--flush`.
-    Outrun(String),
-    /// The fault lies elsewhere.
+pub(super) enum LiveError {
+    /// A temporary error that reconnecting may fix.
+    Transient(String),
+    /// A transient error from a replica that has lost its primary. The message already suggests `--flush`.
+    PrimaryLost(String),
+    /// A permanent error caused by the source.
+    Permanent(String),
+    /// The source has changed in a way that the import cannot follow. The message already suggests `--flush`.
+    SourceChanged(String),
+    /// An error that the source did not cause.
     Other(Failure),
 }
 
-impl Trouble {
-    pub(super) fn source(cause: impl Display) -> Self {
-        Self::Source(cause.to_string())
+impl LiveError {
+    pub(super) fn permanent(cause: impl Display) -> Self {
+        Self::Permanent(cause.to_string())
     }
 
-    /// The source is no longer the one that was copied.
-    pub(super) fn changed(how: &str) -> Self {
-        Self::Outrun(format!(
+    /// Builds the error for a source that changed so that the data copied so far is incomplete.
+    pub(super) fn source_changed(how: &str) -> Self {
+        Self::SourceChanged(format!(
             "{how}, so the target is incomplete: once the source is stable, import again with --flush"
         ))
     }
 
     pub(super) fn resharded() -> Self {
-        Self::changed("slots are moving or a primary was replaced")
+        Self::source_changed("slots are moving or a primary was replaced")
     }
 
-    /// A reply to `command` that is an error or has the wrong shape.
-    pub(super) fn reply(command: &str, reply: &Reply) -> Self {
+    /// Builds the error for a reply to `command` that is an error or has an unexpected shape.
+    pub(super) fn bad_reply(command: &str, reply: &Reply) -> Self {
         let Reply::Error(error) = reply else {
-            return Self::Source(format!("its reply to {command} is not what Redis sends"));
+            return Self::Permanent(format!("its reply to {command} is not what Redis sends"));
         };
-        match ErrorCode::of(error) {
-            ErrorCode::Unavailable => Self::Passing(error.clone()),
-            ErrorCode::NoPrimary => Self::Orphaned(format!(
+        match ErrorCode::from_message(error) {
+            ErrorCode::Unavailable => Self::Transient(error.clone()),
+            ErrorCode::NoPrimary => Self::PrimaryLost(format!(
                 "{error} (if its primary is gone for good, import what it holds with --scan --once --flush)"
             )),
             ErrorCode::Redirected => Self::resharded(),
             ErrorCode::NeedsPassword => {
-                Self::source("it needs a password: put it in REDISCLI_AUTH or in the URL")
+                Self::permanent("it needs a password: put it in REDISCLI_AUTH or in the URL")
             }
-            _ => Self::Source(format!(
+            _ => Self::Permanent(format!(
                 "it refuses {command} ({error}): allow the command, or import an RDB file"
             )),
         }
     }
 
-    /// Ends the import.
-    pub(super) fn at(self, endpoint: &Endpoint) -> Failure {
-        let names_flush = matches!(self, Self::Orphaned(_) | Self::Outrun(_));
+    /// Converts this error into the import's final failure, naming `endpoint`.
+    pub(super) fn into_failure(self, endpoint: &Endpoint) -> Failure {
+        let names_flush = matches!(self, Self::PrimaryLost(_) | Self::SourceChanged(_));
         let failure = match self {
-            Self::Passing(cause) | Self::Orphaned(cause) => Failure::unreachable(format!(
+            Self::Transient(cause) | Self::PrimaryLost(cause) => Failure::unreachable(format!(
                 "Redis at {endpoint}: {cause}; check that it runs, its address, and whether it uses TLS (rediss://)"
             )),
-            Self::Source(cause) | Self::Outrun(cause) => {
+            Self::Permanent(cause) | Self::SourceChanged(cause) => {
                 Failure::failed(format!("Redis at {endpoint}: {cause}"))
             }
             Self::Other(failure) => failure,
         };
-        if names_flush { failure.covering_leftovers() } else { failure }
+        if names_flush { failure.mark_cleanup_hint() } else { failure }
     }
 }
 
 /// Whether a reply says that the command is denied, renamed or switched off.
 pub(super) fn is_refusal(reply: &Reply) -> bool {
-    ErrorCode::in_reply(reply).is_some_and(|code| code == ErrorCode::Denied || code.is_general())
+    ErrorCode::from_reply(reply).is_some_and(|code| code == ErrorCode::Denied || code.is_general())
 }
 
-impl From<io::Error> for Trouble {
+impl From<io::Error> for LiveError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            ErrorKind::InvalidData => Self::Source(format!(
+            ErrorKind::InvalidData => Self::Permanent(format!(
                 "TLS failed ({}): check --source-cert and --source-cacert; to pin the certificate of Redis, give it as --source-cacert",
                 sunstar_tls::explain(error).to_string().trim_start_matches("TLS: ")
             )),
-            ErrorKind::UnexpectedEof => Self::Passing("the connection was closed".to_owned()),
-            ErrorKind::WouldBlock => Self::Passing("no answer in time".to_owned()),
-            _ => Self::Passing(error.to_string()),
+            ErrorKind::UnexpectedEof => Self::Transient("the connection was closed".to_owned()),
+            ErrorKind::WouldBlock => Self::Transient("no answer in time".to_owned()),
+            _ => Self::Transient(error.to_string()),
         }
     }
 }
 
-impl From<sunstar_rdb::Error> for Trouble {
+impl From<sunstar_rdb::Error> for LiveError {
     fn from(error: sunstar_rdb::Error) -> Self {
         match error {
             sunstar_rdb::Error::Io(error) => error.into(),
             sunstar_rdb::Error::Truncated => io::Error::from(ErrorKind::UnexpectedEof).into(),
-            error => Self::Source(format!("its snapshot cannot be read: {error}")),
+            error => Self::Permanent(format!("its snapshot cannot be read: {error}")),
         }
     }
 }
 
-impl From<Failure> for Trouble {
+impl From<Failure> for LiveError {
     fn from(failure: Failure) -> Self {
         Self::Other(failure)
     }

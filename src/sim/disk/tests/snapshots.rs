@@ -1,15 +1,15 @@
-//! Snapshot files: when they count, and how they are damaged and removed.
+//! Tests the durability, corruption and removal of snapshot files.
 
 use super::*;
 use crate::disk::snapshots::snapshots_in;
 
-/// A snapshot of the group at an index, in two pieces; not one that could be loaded.
-fn snapshot(writer: &mut Writer, number: u64, index: u64) {
+/// Writes a dummy snapshot of the group at `index`, in two chunks.
+fn write_snapshot(writer: &mut Writer, number: u64, index: u64) {
     for (offset, last) in [(0, false), (5_000, true)] {
         let (group, index) = (GROUP, Index(index));
         let write =
             SnapshotWrite { snapshot: number, group, index, offset, bytes: vec![1; 5_000], last };
-        writer.disk.snapshot(writer.now, CORE, write);
+        writer.disk.write_snapshot(writer.now, CORE, write);
     }
 }
 
@@ -19,26 +19,26 @@ fn snapshots(disk: &Disk) -> Vec<u64> {
 }
 
 #[test]
-fn a_snapshot_counts_once_it_is_whole_and_has_its_name_for_good() {
+fn a_snapshot_is_durable_once_complete_and_renamed() {
     let mut outcomes = BTreeMap::new();
     for seed in 0..200 {
         let mut writer = sealed_writer(seed, 1);
-        snapshot(&mut writer, 1, 5);
-        writer.now = writer.now + LONG;
+        write_snapshot(&mut writer, 1, 5);
+        writer.now = writer.now + LONG_WAIT;
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
-            writer.now = writer.now + LONG;
+            writer.now = writer.now + LONG_WAIT;
         }
-        snapshot(&mut writer, 2, 7);
+        write_snapshot(&mut writer, 2, 7);
         let (mut done, moments) = (0, fastrand::Rng::with_seed(seed).u64(0..40));
         for _ in 0..moments {
             writer.now = writer.now + Micros(500);
             while let Some((_, it)) = writer.disk.poll(writer.now) {
-                assert_eq!(it, Done::SnapshotWritten(2));
+                assert_eq!(it, Output::SnapshotWritten(2));
                 done += 1;
             }
         }
         writer.disk.power_loss();
-        writer.disk.cores_mut()[0].settle();
+        writer.disk.cores_mut()[0].sync_for_recovery();
         let found = snapshots(&writer.disk);
         let newest = *found.last().expect("one of them");
         assert!(newest == 7 || done < 2, "{seed}: {found:?} after {done} pieces");
@@ -53,13 +53,13 @@ fn a_snapshot_counts_once_it_is_whole_and_has_its_name_for_good() {
 }
 
 #[test]
-fn a_snapshot_that_went_bad_can_be_made_good() {
+fn a_corrupt_snapshot_can_be_repaired() {
     let mut writer = sealed_writer(3, 1);
     let bad = FilePosition { core: Some(CORE), file: FileName::Snapshot(GROUP, Index(5)), at: 151 };
     let written = |writer: &mut Writer, number, index| {
-        snapshot(writer, number, index);
+        write_snapshot(writer, number, index);
         while writer.disk.poll(writer.now).is_some() || writer.disk.deadline().is_some() {
-            writer.now = writer.now + LONG;
+            writer.now = writer.now + LONG_WAIT;
         }
     };
     let contents = |writer: &Writer| {
@@ -67,46 +67,46 @@ fn a_snapshot_that_went_bad_can_be_made_good() {
         volume.open(bad.file).map(|file| volume.file(file).read_all().expect("readable"))
     };
     written(&mut writer, 1, 5);
-    assert!(writer.disk.rot(bad));
+    assert!(writer.disk.flip_bit(bad));
     assert_ne!(contents(&writer), Some(vec![1; 10_000]));
-    writer.disk.make_snapshots_good();
+    writer.disk.repair_snapshots();
     assert_eq!(contents(&writer), Some(vec![1; 10_000]));
-    assert!(writer.disk.rot(bad));
+    assert!(writer.disk.flip_bit(bad));
     written(&mut writer, 2, 7);
-    writer.disk.make_snapshots_good();
+    writer.disk.repair_snapshots();
     assert_eq!(contents(&writer), None, "a newer one took its place");
-    // Whichever of the next files has the number that the bad one had: it is another.
+    // A later file that reuses the corrupt file's ID must be left unchanged.
     for count in 1..12 {
         let mut writer = sealed_writer(3, 1);
         written(&mut writer, 1, 5);
-        assert!(writer.disk.rot(bad));
+        assert!(writer.disk.flip_bit(bad));
         writer.disk.power_loss();
-        writer.disk.forget(CORE);
+        writer.disk.wipe_core(CORE);
         (0..count).for_each(|earlier| written(&mut writer, earlier, 1));
         written(&mut writer, count, 5);
-        writer.disk.make_snapshots_good();
+        writer.disk.repair_snapshots();
         assert!(contents(&writer) == Some(vec![1; 10_000]), "the file after {count} others");
     }
 }
 
 #[test]
-fn snapshots_without_room_are_given_up_and_those_of_a_group_removed() {
+fn snapshots_fail_on_a_full_disk_and_can_be_removed() {
     let mut writer = sealed_writer(1, 1);
-    writer.disk.fill(true);
-    snapshot(&mut writer, 1, 5);
-    writer.now = writer.now + LONG;
-    assert_eq!(writer.disk.poll(writer.now), Some((CORE, Done::SnapshotFailed(1))));
+    writer.disk.set_full(true);
+    write_snapshot(&mut writer, 1, 5);
+    writer.now = writer.now + LONG_WAIT;
+    assert_eq!(writer.disk.poll(writer.now), Some((CORE, Output::SnapshotFailed(1))));
     assert_eq!(snapshots(&writer.disk), [0; 0]);
     let mut writer = sealed_writer(2, 1);
-    snapshot(&mut writer, 1, 5);
+    write_snapshot(&mut writer, 1, 5);
     writer.disk.remove_snapshots(writer.now, CORE, GROUP);
     let mut done = Vec::new();
     while let Some(due) = writer.disk.deadline() {
         writer.now = due;
         done.extend(writer.disk.poll(due).map(|(_, done)| done));
     }
-    let written = Done::SnapshotWritten(1);
-    assert_eq!(done, [written.clone(), written, Done::SnapshotsRemoved(GROUP)]);
+    let written = Output::SnapshotWritten(1);
+    assert_eq!(done, [written.clone(), written, Output::SnapshotsRemoved(GROUP)]);
     writer.disk.power_loss();
     assert_eq!(snapshots(&writer.disk), [0; 0]);
 }

@@ -1,251 +1,257 @@
-//! What tellers do, and the commands for it.
+//! The operations of the bank workload, and their Redis commands.
 
 use fastrand::Rng;
 
-use super::TELLERS;
+use super::BANK_CLIENTS;
 
-/// Each stands for a slot, which has an account, a list and a set.
-const NAMES: [&str; 4] = ["north", "east", "south", "west"];
+/// The bank's branches. Each is one slot with an account, a list and a set.
+const BRANCHES: [&str; 4] = ["north", "east", "south", "west"];
 
-/// Tokens in the lists, and members in the sets.
-pub(super) const PIECES: i64 = 12;
+/// The total number of elements in the lists, and also in the sets.
+pub(super) const ELEMENT_COUNT: i64 = 12;
 
-/// The place of the counter from which tickets are drawn.
-const TICKETS: usize = 0;
+/// The index of the branch whose slot holds the shared counter.
+const COUNTER_BRANCH: usize = 0;
 
-/// The amount depends on the account, on the time and on chance, so that each attempt would ask for another.
-const TRANSFER: &str =
+/// A transfer whose amount depends on the balance, the time and a random number, so it differs in each attempt.
+const TRANSFER_SCRIPT: &str =
     "local amount = math.random(9) + redis.call('time')[2] % 7 + redis.call('decr', KEYS[2]) % 3
     redis.call('decrby', KEYS[2], amount) redis.call('incrby', KEYS[3], amount + 1)
     return redis.call('incr', KEYS[1])";
 
-/// Needs the same of other slots whatever its home holds.
-const BLIND_TRANSFER: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrby', KEYS[3], 5) return redis.call('incr', KEYS[1])";
+/// A transfer whose writes to other slots do not depend on the data in its primary slot.
+const FIXED_TRANSFER_SCRIPT: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrby', KEYS[3], 5) return redis.call('incr', KEYS[1])";
 
-const MOVE_MEMBER: &str = "local member = redis.call('spop', KEYS[2])
+const MOVE_MEMBER_SCRIPT: &str = "local member = redis.call('spop', KEYS[2])
     if member then redis.call('sadd', KEYS[3], member) end return redis.call('incr', KEYS[1])";
 
-/// Uses the whole keyspace. Its marks are in a database of their own, and one in each slot of an account.
-const RENEW_MARKS: &str = "local sum = 0
+/// A whole-keyspace script: checks the balances, and rewrites one marker key per branch in a separate database.
+const MARKERS_SCRIPT: &str = "local sum = 0
     for _, key in ipairs(redis.call('keys', '*money') or {}) do sum = sum + (redis.call('get', key) or 0) end
     redis.call('select', 15) local marks = redis.call('dbsize') redis.call('flushdb')
     for n = 2, #KEYS do redis.call('set', KEYS[n] .. math.random(99), 1) end redis.call('select', 0)
     if sum ~= 0 or marks % (#KEYS - 1) ~= 0 or marks >= #KEYS then return {sum, marks} end
     return redis.call('incr', KEYS[1])";
 
-const OPEN: &str =
+const INIT_SCRIPT: &str =
     "for n = 1, ARGV[1] do redis.call('rpush', KEYS[1], n) redis.call('sadd', KEYS[2], n) end
     for n = 3, #KEYS do redis.call('set', KEYS[n], 1) end";
 
-const AUDIT: &str = "local sums, sets = {0, 0, 0}, {}
+const AUDIT_SCRIPT: &str = "local sums, sets = {0, 0, 0}, {}
     for n = 1, #KEYS, 3 do sums[1] = sums[1] + (redis.call('get', KEYS[n]) or 0)
     sums[2] = sums[2] + (redis.call('llen', KEYS[n + 1]) or 0)
     sums[3] = sums[3] + (redis.call('scard', KEYS[n + 2]) or 0) sets[#sets + 1] = KEYS[n + 2] end
     sums[4] = #redis.call('sunion', unpack(sets)) return sums";
 
-const DRAW_TICKET: &str = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
+const INCREMENT_SCRIPT: &str = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
 
-/// Its home, which it does not hold, gets the baton. So a reader can miss it in both places.
-const PASS_BATON: &str = "redis.call('del', KEYS[2]) redis.call('set', KEYS[1], 1) return 1";
+/// A script that moves a key into its transaction's unlocked primary slot. A non-atomic read could miss the key.
+const MOVE_KEY_SCRIPT: &str = "redis.call('del', KEYS[2]) redis.call('set', KEYS[1], 1) return 1";
 
-/// Uses the whole keyspace.
-const SEARCH_BATON: &str = "return #(redis.call('keys', ARGV[1]) or {})";
+/// A whole-keyspace script that counts the keys matching a pattern.
+const COUNT_KEYS_SCRIPT: &str = "return #(redis.call('keys', ARGV[1]) or {})";
 
-const KEEP: &str = "return redis.call('persist', KEYS[2])";
+const PERSIST_SCRIPT: &str = "return redis.call('persist', KEYS[2])";
 
-/// What all tellers are busy with at one time.
+/// The kind of operations that all bank clients perform in one round.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Rush {
+pub(super) enum RoundKind {
     Transfers,
-    Tickets,
-    /// The one between this place and the next.
-    Baton(usize),
-    Loans,
+    SharedCounter,
+    /// Moves one key back and forth between this bank branch and the next, while other clients read it.
+    MovingKey(usize),
+    ExpiringKeys,
 }
 
-/// One command of a teller. Numbers are places, unless something else is said.
+/// One operation of a bank client. Numbers are branch indexes unless stated otherwise.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Business {
-    Open,
+pub(super) enum Activity {
+    Initialize,
     Audit,
     ReadAccounts,
-    /// By this script, between the keys of this kind.
-    Move(&'static str, &'static str, usize, usize),
-    MoveToken(usize, usize),
-    RenewMarks,
-    CountBeside,
-    DrawTicket(Way),
-    ReadTickets(Way),
-    /// The one between this place and the next, and whether to the next.
-    PassBaton(usize, bool),
-    FindBaton(usize),
-    /// The same among all keys.
-    SearchBaton(usize),
-    /// Sets the teller's loan, which expires after so many milliseconds.
-    Lend(usize, u32),
-    /// Takes its expiry away in a transaction.
-    Keep(usize),
-    /// With whether that has found it.
-    FindLoan(usize, bool),
+    /// Runs the given transfer script on the keys of the given kind in two branches.
+    Transfer(&'static str, &'static str, usize, usize),
+    MoveListElement(usize, usize),
+    RenewMarkers,
+    SingleSlotWrite,
+    IncrementCounter(Mode),
+    ReadCounter(Mode),
+    /// Moves a key from this bank branch to the next if `true`, or back.
+    MoveKey(usize, bool),
+    FindMovingKey(usize),
+    /// Uses `KEYS` to look for the key that moves between this bank branch and the next.
+    ScanForMovingKey(usize),
+    /// Sets the client's key with a TTL of the given milliseconds.
+    SetExpiring(usize, u32),
+    /// Removes the TTL of the client's key in a transaction.
+    Persist(usize),
+    /// Checks that the client's key exists exactly if `Persist` found it.
+    CheckPersisted(usize, bool),
 }
 
-/// How the counter of tickets is reached.
+/// How a command accesses the shared counter.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Way {
-    /// By a command that the gateway sends as a native one.
+pub(super) enum Mode {
+    /// A command that the gateway translates to a native operation.
     Native,
     Call,
-    /// By a script whose first key is in this place, and whether it is sent without `ONCE`, so that it can be merged with any other.
-    From(usize, bool),
+    /// A script whose first key is in this bank branch. If `true`, it is not exactly-once, so gateways may merge it.
+    Script(usize, bool),
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Expected {
-    Opened,
-    /// One more than this one of its counts.
-    Count(usize),
-    Token,
-    /// Accounts that add up to nothing, and then at least the transactions that each teller had been told of.
-    Accounts(Vec<i64>),
-    /// The sum of the accounts, and how many tokens, members and different members there are.
-    Sums,
-    /// One that nobody else has, and a later one than this.
-    Ticket(i64),
-    /// At least so many.
-    Tickets(i64),
-    Baton,
-    Lent(usize),
-    Kept(usize),
-    Loan(bool),
+    Initialized,
+    /// The client's next count of transactions (index 0) or single-slot writes (index 1).
+    NextWriteCount(usize),
+    ListElement,
+    /// Balances that sum to zero, followed by transaction counts that are at least these acknowledged ones.
+    Balances(Vec<i64>),
+    /// The total balance, and the numbers of list elements, set members and distinct set members.
+    AuditTotals,
+    /// A unique counter value greater than this one.
+    CounterAbove(i64),
+    /// A counter value of at least this.
+    CounterAtLeast(i64),
+    OneKeyFound,
+    TtlSet(usize),
+    PersistResult(usize),
+    KeyExists(bool),
 }
 
-/// What the keys of each place begin with.
+/// The key prefix of each branch.
 #[derive(Debug, Default)]
-pub(super) struct Places([String; NAMES.len()]);
+pub(super) struct KeyPrefixes([String; BRANCHES.len()]);
 
-impl Rush {
+impl RoundKind {
     pub(super) fn choose(random: &mut Rng) -> Self {
         match random.u8(..8) {
             0..3 => Self::Transfers,
-            3..5 => Self::Tickets,
-            5..7 => Self::Baton(random.usize(..NAMES.len())),
-            _ => Self::Loans,
+            3..5 => Self::SharedCounter,
+            5..7 => Self::MovingKey(random.usize(..BRANCHES.len())),
+            _ => Self::ExpiringKeys,
         }
     }
 
-    /// The next command of the teller `at`.
-    pub(super) fn business(self, at: usize, may_use_all: bool, random: &mut Rng) -> Business {
-        let [from, to] = [(); 2].map(|()| random.usize(..NAMES.len()));
-        let way = [Way::Native, Way::Call, Way::From(from, false), Way::From(from, true)][to];
+    /// Picks the next operation for the client with index `at`.
+    pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> Activity {
+        let [from, to] = [(); 2].map(|()| random.usize(..BRANCHES.len()));
+        let way =
+            [Mode::Native, Mode::Call, Mode::Script(from, false), Mode::Script(from, true)][to];
         match (self, random.u8(..24)) {
-            (Self::Transfers, 0..2) => Business::Audit,
-            (Self::Transfers, 2..7) => Business::ReadAccounts,
-            (Self::Transfers, 7..11) => Business::Move(TRANSFER, "money", from, to),
-            (Self::Transfers, 11..15) => Business::Move(BLIND_TRANSFER, "money", from, to),
-            (Self::Transfers, 15..19) => Business::Move(MOVE_MEMBER, "set", from, to),
-            (Self::Transfers, 19..21) => Business::MoveToken(from, to),
-            // It stops all other work for a moment, so it is rare.
-            (Self::Transfers, 21) if may_use_all => Business::RenewMarks,
-            (Self::Transfers, _) => Business::CountBeside,
-            (Self::Tickets, 0..16) => Business::DrawTicket(way),
-            (Self::Tickets, _) => Business::ReadTickets(way),
-            (Self::Baton(place), _) if at < 2 => Business::PassBaton(place, at == 0),
-            (Self::Baton(place), 0..6) if may_use_all => Business::SearchBaton(place),
-            (Self::Baton(place), _) => Business::FindBaton(place),
-            (Self::Loans, _) => Business::Lend(from, 1 << random.u32(1..9)),
+            (Self::Transfers, 0..2) => Activity::Audit,
+            (Self::Transfers, 2..7) => Activity::ReadAccounts,
+            (Self::Transfers, 7..11) => Activity::Transfer(TRANSFER_SCRIPT, "money", from, to),
+            (Self::Transfers, 11..15) => {
+                Activity::Transfer(FIXED_TRANSFER_SCRIPT, "money", from, to)
+            }
+            (Self::Transfers, 15..19) => Activity::Transfer(MOVE_MEMBER_SCRIPT, "set", from, to),
+            (Self::Transfers, 19..21) => Activity::MoveListElement(from, to),
+            // This whole-keyspace script briefly blocks all other work, so it is rare.
+            (Self::Transfers, 21) if may_use_all => Activity::RenewMarkers,
+            (Self::Transfers, _) => Activity::SingleSlotWrite,
+            (Self::SharedCounter, 0..16) => Activity::IncrementCounter(way),
+            (Self::SharedCounter, _) => Activity::ReadCounter(way),
+            (Self::MovingKey(place), _) if at < 2 => Activity::MoveKey(place, at == 0),
+            (Self::MovingKey(place), 0..6) if may_use_all => Activity::ScanForMovingKey(place),
+            (Self::MovingKey(place), _) => Activity::FindMovingKey(place),
+            (Self::ExpiringKeys, _) => Activity::SetExpiring(from, 1 << random.u32(1..9)),
         }
     }
 }
 
-impl Business {
-    /// Whether it is sent without `ONCE`. A ticket that is drawn twice leaves only a gap.
-    pub(super) const fn is_bare(self) -> bool {
-        matches!(self, Self::DrawTicket(Way::Native | Way::From(_, true)))
+impl Activity {
+    /// Whether the operation omits the exactly-once wrapper `ONCE`. A duplicated counter increment only leaves a gap.
+    pub(super) const fn omits_once(self) -> bool {
+        matches!(self, Self::IncrementCounter(Mode::Native | Mode::Script(_, true)))
     }
 }
 
-impl Places {
-    /// The first ones have these hash tags, and the others their own.
+impl KeyPrefixes {
+    /// Builds the prefixes from `tags`. Any remaining branches get their own hash tags.
     pub(super) fn new(mut tags: impl Iterator<Item = String>) -> Self {
-        Self(NAMES.map(|name| tags.next().unwrap_or_else(|| format!("{{{name}}}")) + name))
+        Self(BRANCHES.map(|name| tags.next().unwrap_or_else(|| format!("{{{name}}}")) + name))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &String> {
         self.0.iter()
     }
 
-    /// Of the teller `at`.
-    pub(super) fn command(&self, business: Business, at: usize) -> String {
-        let (count, tickets) = (self.count_key(at), self.key(TICKETS, "tickets"));
+    /// Returns the command line for an operation of the client with index `at`.
+    pub(super) fn command(&self, business: Activity, at: usize) -> String {
+        let (count, tickets) = (self.count_key(at), self.key(COUNTER_BRANCH, "tickets"));
         let loan = |place| self.key(place, &format!("loan{at}"));
-        let everywhere = |kind| (0..NAMES.len()).map(move |place| self.key(place, kind));
+        let everywhere = |kind| (0..BRANCHES.len()).map(move |place| self.key(place, kind));
         match business {
-            Business::Open => {
-                let batons = (0..NAMES.len()).map(|place| self.baton_key(place, false));
+            Activity::Initialize => {
+                let batons = (0..BRANCHES.len()).map(|place| self.moving_key(place, false));
                 let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(batons);
-                format!("{} {PIECES}", script("EVAL", OPEN, keys))
+                format!("{} {ELEMENT_COUNT}", script("EVAL", INIT_SCRIPT, keys))
             }
-            Business::Audit => {
+            Activity::Audit => {
                 let keys_of = |place| ["money", "list", "set"].map(|kind| self.key(place, kind));
-                script("EVAL_RO", AUDIT, (0..NAMES.len()).flat_map(keys_of))
+                script("EVAL_RO", AUDIT_SCRIPT, (0..BRANCHES.len()).flat_map(keys_of))
             }
-            Business::ReadAccounts => {
-                let keys = everywhere("money").chain((0..TELLERS).map(|at| self.count_key(at)));
+            Activity::ReadAccounts => {
+                let keys =
+                    everywhere("money").chain((0..BANK_CLIENTS).map(|at| self.count_key(at)));
                 format!("MGET {}", keys.collect::<Vec<_>>().join(" "))
             }
-            Business::Move(source, kind, from, to) => {
+            Activity::Transfer(source, kind, from, to) => {
                 script("EVAL", source, [count, self.key(from, kind), self.key(to, kind)])
             }
-            Business::MoveToken(from, to) => {
+            Activity::MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
             }
-            Business::RenewMarks => {
-                script("EVAL", RENEW_MARKS, [count].into_iter().chain(everywhere("mark")))
+            Activity::RenewMarkers => {
+                script("EVAL", MARKERS_SCRIPT, [count].into_iter().chain(everywhere("mark")))
             }
-            Business::CountBeside => format!("INCR {}", self.key(at, &format!("beside{at}"))),
-            Business::DrawTicket(Way::Native | Way::Call) => format!("INCR {tickets}"),
-            Business::DrawTicket(Way::From(place, _)) => {
-                script("EVAL", DRAW_TICKET, [self.key(place, "stubs"), tickets])
+            Activity::SingleSlotWrite => format!("INCR {}", self.key(at, &format!("beside{at}"))),
+            Activity::IncrementCounter(Mode::Native | Mode::Call) => format!("INCR {tickets}"),
+            Activity::IncrementCounter(Mode::Script(place, _)) => {
+                script("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
             }
-            Business::ReadTickets(Way::Native) => format!("GET {tickets}"),
-            Business::ReadTickets(Way::Call) => {
+            Activity::ReadCounter(Mode::Native) => format!("GET {tickets}"),
+            Activity::ReadCounter(Mode::Call) => {
                 script("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
             }
-            Business::ReadTickets(Way::From(place, _)) => {
+            Activity::ReadCounter(Mode::Script(place, _)) => {
                 let keys = [self.key(place, "stubs"), tickets];
                 script("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
             }
-            Business::PassBaton(place, onwards) => {
-                script("EVAL", PASS_BATON, [onwards, !onwards].map(|it| self.baton_key(place, it)))
+            Activity::MoveKey(place, onwards) => script(
+                "EVAL",
+                MOVE_KEY_SCRIPT,
+                [onwards, !onwards].map(|it| self.moving_key(place, it)),
+            ),
+            Activity::FindMovingKey(place) => {
+                format!("EXISTS {} {}", self.moving_key(place, false), self.moving_key(place, true))
             }
-            Business::FindBaton(place) => {
-                format!("EXISTS {} {}", self.baton_key(place, false), self.baton_key(place, true))
+            Activity::ScanForMovingKey(place) => {
+                format!("{} *baton{place}", script("EVAL", COUNT_KEYS_SCRIPT, [count]))
             }
-            Business::SearchBaton(place) => {
-                format!("{} *baton{place}", script("EVAL", SEARCH_BATON, [count]))
-            }
-            Business::Lend(place, ms) => format!("SET {} 1 PX {ms}", loan(place)),
-            Business::Keep(place) => script("EVAL", KEEP, [count, loan(place)]),
-            Business::FindLoan(place, _) => format!("EXISTS {}", loan(place)),
+            Activity::SetExpiring(place, ms) => format!("SET {} 1 PX {ms}", loan(place)),
+            Activity::Persist(place) => script("EVAL", PERSIST_SCRIPT, [count, loan(place)]),
+            Activity::CheckPersisted(place, _) => format!("EXISTS {}", loan(place)),
         }
     }
 
-    /// The place behind the last is the first.
+    /// Returns the key of `kind` in branch `place`. The branch index wraps around.
     fn key(&self, place: usize, kind: &str) -> String {
-        format!("{}{kind}", self.0[place % NAMES.len()])
+        format!("{}{kind}", self.0[place % BRANCHES.len()])
     }
 
-    fn baton_key(&self, place: usize, is_in_next: bool) -> String {
+    fn moving_key(&self, place: usize, is_in_next: bool) -> String {
         self.key(place + usize::from(is_in_next), &format!("baton{place}"))
     }
 
-    /// The last teller's count is in a slot of its own.
+    /// Returns the key of a client's transaction count. The last client's key is in a slot of its own.
     fn count_key(&self, at: usize) -> String {
         format!("{}count{at}", self.0.get(at).map_or("", String::as_str))
     }
 }
 
-/// A command's words are separated by spaces, and Lua takes tabs for them.
+/// Builds a script command. The source uses tabs, because the command line is split at spaces.
 fn script(command: &str, source: &str, keys: impl IntoIterator<Item = String>) -> String {
     let (source, keys) = (source.split_whitespace(), keys.into_iter().collect::<Vec<_>>());
     format!("{command} {} {} {}", source.collect::<Vec<_>>().join("\t"), keys.len(), keys.join(" "))

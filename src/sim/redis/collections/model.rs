@@ -7,20 +7,20 @@ use fastrand::Rng;
 use sunstar_base::collections::ColdSort;
 
 /// Elements that one command adds while the collection is filled.
-const BULK: usize = 360;
+const FILL_BATCH: usize = 360;
 
 /// The sizes at which filling stops: within the small encoding, and beyond it.
-const SIZES: [usize; 3] = [0, 1, 1_000];
+const TARGET_SIZES: [usize; 3] = [0, 1, 1_000];
 
-/// Room in a reply for each element up to that size: all must be read at once, with the last bulk and later ones.
-const REPLY_BYTES: usize = 64;
+/// The reply bytes budgeted per element of the target size. One reply must hold them all, plus later additions.
+const REPLY_BYTES_PER_ELEMENT: usize = 64;
 
 /// One collection. Elements, fields, values and scores are numbers.
 #[derive(Debug)]
 pub(super) struct Model {
-    /// Its first letter says the type, as in the names of commands.
+    /// The collection's key. Its first letter gives the type, as in command names.
     key: &'static str,
-    size: usize,
+    target_size: usize,
     list: VecDeque<u64>,
     /// The value of each field, the score of each member, or zero in a set.
     map: BTreeMap<u64, u64>,
@@ -28,12 +28,13 @@ pub(super) struct Model {
 
 impl Model {
     pub(super) fn new(key: &'static str, reply_max: usize, random: &mut Rng) -> Self {
-        let size = SIZES[random.usize(..SIZES.len())].min(reply_max / REPLY_BYTES);
-        Self { key, size, list: VecDeque::new(), map: BTreeMap::new() }
+        let target_size = TARGET_SIZES[random.usize(..TARGET_SIZES.len())]
+            .min(reply_max / REPLY_BYTES_PER_ELEMENT);
+        Self { key, target_size, list: VecDeque::new(), map: BTreeMap::new() }
     }
 
-    /// A command that cannot fail.
-    pub(super) fn choose(&self, random: &mut Rng) -> String {
+    /// Returns a random command that cannot fail on the current contents.
+    pub(super) fn random_command(&self, random: &mut Rng) -> String {
         let (add, others): (_, &[_]) = match &self.key[..1] {
             "h" => ("HSET", &["HINCRBY old new", "HDEL old", "HGET old"]),
             "l" => {
@@ -44,7 +45,9 @@ impl Model {
         };
         let width = if matches!(add, "HSET" | "ZADD") { 2 } else { 1 };
         let pattern = match random.u8(..40) {
-            _ if self.len() < self.size => add.to_owned() + &" new".repeat(width * BULK),
+            _ if self.len() < self.target_size => {
+                add.to_owned() + &" new".repeat(width * FILL_BATCH)
+            }
             choice if choice < 12 || self.len() == 0 => add.to_owned() + &" new".repeat(width),
             12 if random.bool() => "DEL".to_owned(),
             13 => return self.read_all(),
@@ -52,7 +55,7 @@ impl Model {
         };
         let at = random.usize(..self.len().max(1));
         let word = |word| match word {
-            // Of equal length, so that their bytes sort as the numbers do.
+            // All numbers have eight digits, so that they sort the same as strings and as numbers.
             "new" => random.u64(10_000_000..100_000_000).to_string(),
             "old" => {
                 self.list.iter().chain(self.map.keys()).nth(at).expect("not empty").to_string()
@@ -75,7 +78,7 @@ impl Model {
         }
     }
 
-    /// Applies a command whose reply held the numbers `told`. Fails with those that it should have held.
+    /// Applies a command whose reply contained the numbers `told`. On a mismatch, returns the expected numbers.
     pub(super) fn apply(&mut self, command: &str, mut told: Vec<u64>) -> Result<(), Vec<u64>> {
         let (name, rest) = command.split_once(' ').expect("it has a key");
         let numbers: Vec<u64> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
@@ -133,16 +136,16 @@ impl Model {
             }
             ("SMEMBERS", _) => return self.map.keys().copied().collect(),
             ("SPOP", _) => {
-                // Any member is right; zero stands for one.
+                // `SPOP` may return any member. If the reply has none, expect zero, which forces a mismatch.
                 let popped = numbers.first().and_then(|member| self.map.remove_entry(member));
                 return vec![popped.unwrap_or_default().0];
             }
-            ("ZRANGE", _) => return self.ranked().concat(),
+            ("ZRANGE", _) => return self.sorted().concat(),
             ("ZRANK", &[old]) => {
-                return vec![self.ranked().iter().take_while(|it| it[0] != old).count() as u64];
+                return vec![self.sorted().iter().take_while(|it| it[0] != old).count() as u64];
             }
             ("ZPOPMIN", _) => {
-                let first = self.ranked()[0];
+                let first = self.sorted()[0];
                 self.map.remove(&first[0]);
                 return first.into();
             }
@@ -151,7 +154,7 @@ impl Model {
         vec![self.len().abs_diff(before) as u64]
     }
 
-    fn ranked(&self) -> Vec<[u64; 2]> {
+    fn sorted(&self) -> Vec<[u64; 2]> {
         let mut all: Vec<_> = self.map.iter().map(|(&member, &score)| [member, score]).collect();
         all.cold_sort_by_key(|&[_, score]| score);
         all

@@ -5,24 +5,24 @@ use std::ops::Range;
 
 use sunstar_base::Time;
 
-use crate::witness::Broken;
+use crate::witness::Violation;
 
-/// From the first attempt of a command to its reply.
-type Span = Range<Time>;
+/// The time from a command's first attempt to its reply.
+type TimeSpan = Range<Time>;
 
-/// Elements are distinct numbers, and in a sorted set their own scores.
+/// The pushes and pops of one queue. Elements are distinct numbers, and serve as their own scores in a sorted set.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    pub(super) pushes: BTreeMap<u64, Span>,
-    /// With the element, if there was one.
-    pub(super) pops: Vec<(Option<u64>, Span)>,
-    /// Pops without `ONCE` that had no reply. Each may have taken one element, for good or until it went back.
-    pub(super) unanswered: usize,
+    pub(super) pushes: BTreeMap<u64, TimeSpan>,
+    /// All answered pops, each with its element, if it got one.
+    pub(super) pops: Vec<(Option<u64>, TimeSpan)>,
+    /// The number of unanswered pops that were not exactly-once. Each may have removed an element, perhaps temporarily.
+    pub(super) unanswered_pops: usize,
 }
 
 impl Queue {
-    /// Judges a queue that was emptied in the end.
-    pub(super) fn check(&self, is_list: bool) -> Result<(), Broken> {
+    /// Checks that every element was popped once and in order. The queue must have been emptied.
+    pub(super) fn check(&self, is_list: bool) -> Result<(), Violation> {
         let mut popped = BTreeMap::new();
         for (element, pop) in self.pops.iter().filter_map(|(it, pop)| Some(((*it)?, pop))) {
             if popped.insert(element, pop).is_some() {
@@ -33,13 +33,13 @@ impl Queue {
             }
         }
         let lost: Vec<_> = self.pushes.keys().filter(|it| !popped.contains_key(it)).collect();
-        if lost.len() > self.unanswered {
+        if lost.len() > self.unanswered_pops {
             return Err((
                 "an element is lost",
-                format!("{lost:?}, by {} unanswered pops", self.unanswered),
+                format!("{lost:?}, by {} unanswered pops", self.unanswered_pops),
             ));
         }
-        let mut excuses = self.unanswered - lost.len();
+        let mut excuses = self.unanswered_pops - lost.len();
         for (element, own) in &popped {
             let push = &self.pushes[element];
             let mut earlier = self.pops.iter().filter(|(_, pop)| pop.end < own.start);
@@ -61,26 +61,26 @@ impl Queue {
 mod tests {
     use super::*;
 
-    /// Pushes 2 and then 1, and pops these one after another; zero is no element.
-    fn verdict(pops: &[u64], is_list: bool) -> &'static str {
+    /// Checks a history that pushes 2 and 1, and then pops `pops` in sequence. Zero means an empty pop.
+    fn check_pops(pops: &[u64], is_list: bool) -> &'static str {
         let span = |at| Time(at)..Time(at);
         let pops = pops.iter().zip(2..).map(|(&it, at)| ((it > 0).then_some(it), span(at)));
         let queue = Queue {
             pushes: [(2, span(0)), (1, span(1))].into(),
             pops: pops.collect(),
-            unanswered: 0,
+            unanswered_pops: 0,
         };
         queue.check(is_list).map_or_else(|(what, _)| what, |()| "right")
     }
 
     #[test]
-    fn each_rule_can_be_broken() {
-        assert_eq!([verdict(&[2, 1, 0], true), verdict(&[1, 2, 0], false)], ["right"; 2]);
+    fn each_kind_of_violation_is_detected() {
+        assert_eq!([check_pops(&[2, 1, 0], true), check_pops(&[1, 2, 0], false)], ["right"; 2]);
         for (pops, is_list) in [([1, 2, 0], true), ([2, 1, 0], false), ([2, 0, 1], true)] {
-            assert_eq!(verdict(&pops, is_list), "a pop passes over an element");
+            assert_eq!(check_pops(&pops, is_list), "a pop passes over an element");
         }
-        assert_eq!(verdict(&[2], true), "an element is lost");
-        assert_eq!(verdict(&[2, 1, 1], true), "an element is popped twice");
-        assert_eq!(verdict(&[2, 1, 3], true), "an element is popped before it is pushed");
+        assert_eq!(check_pops(&[2], true), "an element is lost");
+        assert_eq!(check_pops(&[2, 1, 1], true), "an element is popped twice");
+        assert_eq!(check_pops(&[2, 1, 3], true), "an element is popped before it is pushed");
     }
 }

@@ -7,35 +7,35 @@ use sunstar_rdb::StreamId;
 
 use super::group::ConsumerId;
 
-/// IDs in the list, at most.
-pub(super) const LISTED_MAX: usize = 32;
+/// The maximum number of acknowledged IDs whose rows await removal.
+pub(super) const DEFERRED_ACKS_MAX: usize = 32;
 
-/// An ID and its owner.
-type Listed = [u8; 24];
+/// An encoded entry ID, followed by the ID of the consumer that owned the entry.
+type EncodedAck = [u8; 24];
 
-/// A group's record of acknowledgements.
+/// A consumer group's recent acknowledgements, whose pending rows are not yet removed.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Acknowledged<'a> {
-    /// How many rows the table by ID has lost. Wraps.
-    pub(super) removed: u64,
-    /// Sorted.
-    listed: &'a [Listed],
+pub(super) struct DeferredAcks<'a> {
+    /// The wrapping count of rows ever removed from the pending-by-ID table.
+    pub(super) removed_rows: u64,
+    /// The acknowledged entries, sorted by ID.
+    acks: &'a [EncodedAck],
 }
 
-impl<'a> Acknowledged<'a> {
+impl<'a> DeferredAcks<'a> {
     pub(super) fn decode(value: &'a [u8]) -> Self {
         let Some((removed, rest)) = value.split_first_chunk() else { return Self::default() };
-        let listed = rest.as_chunks().0;
-        let listed = &listed[..listed.len().min(LISTED_MAX)];
-        Self { removed: u64::from_be_bytes(*removed), listed }
+        let acks = rest.as_chunks().0;
+        let acks = &acks[..acks.len().min(DEFERRED_ACKS_MAX)];
+        Self { removed_rows: u64::from_be_bytes(*removed), acks }
     }
 
-    /// The record with further IDs, which are not listed yet.
-    pub(super) fn encode_with(self, further: &[(StreamId, ConsumerId)]) -> Vec<u8> {
-        let count = self.listed.len() + further.len();
-        let mut value = Vec::with_capacity(size_of::<u64>() + count * size_of::<Listed>());
-        value.extend_from_slice(&self.removed.to_be_bytes());
-        value.extend_from_slice(self.listed.as_flattened());
+    /// Encodes this record with the additional IDs in `further`, which must not be listed yet.
+    pub(super) fn encode_with_acks(self, further: &[(StreamId, ConsumerId)]) -> Vec<u8> {
+        let count = self.acks.len() + further.len();
+        let mut value = Vec::with_capacity(size_of::<u64>() + count * size_of::<EncodedAck>());
+        value.extend_from_slice(&self.removed_rows.to_be_bytes());
+        value.extend_from_slice(self.acks.as_flattened());
         for (id, owner) in further {
             value.extend_from_slice(&id.to_bytes());
             value.extend_from_slice(&owner.key());
@@ -44,31 +44,31 @@ impl<'a> Acknowledged<'a> {
         value
     }
 
-    /// A copy of this record with no listed entries.
-    pub(super) const fn emptied(self) -> Acknowledged<'static> {
-        Acknowledged { removed: self.removed, listed: &[] }
+    /// Returns a copy of this record with an empty list of acknowledgements.
+    pub(super) const fn without_acks(self) -> DeferredAcks<'static> {
+        DeferredAcks { removed_rows: self.removed_rows, acks: &[] }
     }
 
     pub(super) const fn count(self) -> usize {
-        self.listed.len()
+        self.acks.len()
     }
 
     #[inline]
     pub(super) fn contains(self, id: StreamId) -> bool {
-        self.listed.binary_search_by_key(&id, |it| StreamId::from_bytes(it)).is_ok()
+        self.acks.binary_search_by_key(&id, |it| StreamId::from_bytes(it)).is_ok()
     }
 
     pub(super) fn ids(self) -> impl Iterator<Item = StreamId> + use<'a> {
-        self.listed.iter().map(|it| StreamId::from_bytes(it))
+        self.acks.iter().map(|it| StreamId::from_bytes(it))
     }
 
-    pub(super) fn count_of(self, owner: ConsumerId) -> u64 {
-        self.listed.iter().filter(|it| it.ends_with(&owner.key())).count() as u64
+    pub(super) fn count_owned_by(self, owner: ConsumerId) -> u64 {
+        self.acks.iter().filter(|it| it.ends_with(&owner.key())).count() as u64
     }
 }
 
 /// Sorts by insertion, because only the few new IDs are out of place.
-fn sort(listed: &mut [Listed]) {
+fn sort(listed: &mut [EncodedAck]) {
     for at in 1..listed.len() {
         let next = listed[at];
         if StreamId::from_bytes(&next) <= StreamId::from_bytes(&listed[at - 1]) {

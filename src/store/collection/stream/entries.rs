@@ -12,30 +12,30 @@ use sunstar_rdb::StreamId;
 
 use super::fields::{EntryFields, push_names, push_values};
 use super::group;
-use super::keys::{PACKED_END_MS, ShortKey, id_of, is_packed};
-use super::names::{Names, PAGE_BYTES, Place};
+use super::keys::{PACKABLE_ID_MS_END, PackedKey, id_of, is_packed};
+use super::names::{FieldNamesRef, NameResolver, PAGE_BYTES};
 use super::records::{self, PAGES};
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::{Collection, Storage, charged};
-use crate::tree::{Finger, Item, Tree};
+use crate::collection::value::{Collection, Storage, metered};
+use crate::tree::{Item, SearchHint, Tree};
 
 const ID_BYTES: usize = 16;
 
-/// Bytes of a header without its count, which is left out while it is zero, and with it.
-const SHORT_HEADER: usize = 2 * ID_BYTES;
-const LONG_HEADER: usize = SHORT_HEADER + 8;
+/// The header's size without and with the count of removed entries, which is omitted while zero.
+const SHORT_HEADER_BYTES: usize = 2 * ID_BYTES;
+const LONG_HEADER_BYTES: usize = SHORT_HEADER_BYTES + 8;
 
-/// Fewer entries are copied for undoing, rather than their nodes kept.
-const CUT_MIN: usize = 256;
+/// The minimum entry count for a bulk removal, which keeps whole tree nodes for undo instead of copying entries.
+const BULK_REMOVE_MIN: usize = 256;
 
-/// What a stream knows of entries that may be gone.
+/// The stream metadata that outlives removed entries.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Header {
-    /// New entries have higher IDs.
-    pub last: StreamId,
+    /// The last generated ID. New entries must have higher IDs.
+    pub last_id: StreamId,
     /// The highest ID that `XDEL` has removed.
-    pub deleted: StreamId,
+    pub max_deleted_id: StreamId,
     /// How many entries were deleted or trimmed. Before cluster version 5 none is counted.
     pub removed: u64,
 }
@@ -43,36 +43,37 @@ pub struct Header {
 /// An entry of a stream.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamEntry<'a> {
-    /// Its ID.
+    /// The entry's ID.
     pub id: StreamId,
-    /// Its names and values.
+    /// The entry's field names and values.
     pub fields: EntryFields<'a>,
 }
 
-/// Looks up a stream's entries by their IDs. Consecutive entries share one search, and one page of names.
+/// Looks up a stream's entries by ID, reusing the tree position and the shared field names between consecutive entries.
 pub struct EntryFinder<'a> {
     stream: &'a Collection<'a>,
-    finger: Finger<'a>,
-    names: Names<'a>,
+    hint: SearchHint<'a>,
+    name_resolver: NameResolver<'a>,
 }
 
 impl<'a> EntryFinder<'a> {
     /// The fields of the entry with this ID.
     pub fn fields(&mut self, id: StreamId) -> Option<EntryFields<'a>> {
-        self.find(id).map(|item| read(&mut self.names, item).fields)
+        self.find(id).map(|item| decode_entry(&mut self.name_resolver, item).fields)
     }
 
     /// Whether the stream has an entry with this ID.
-    pub fn has(&mut self, id: StreamId) -> bool {
+    pub fn contains(&mut self, id: StreamId) -> bool {
         self.find(id).is_some()
     }
 
     fn find(&mut self, id: StreamId) -> Option<Item<'a>> {
         let whole = id.to_bytes();
-        self.stream.charge_lookup(&whole);
+        self.stream.charge_lookup_cost(&whole);
         let tree = self.stream.tree().filter(|_| id.0 > 0)?;
-        let packed = ShortKey::of(id).and_then(|it| tree.get_near(&mut self.finger, it.key()));
-        packed.or_else(|| tree.get_near(&mut self.finger, large::key_of(Kind::Stream, &whole)))
+        let packed =
+            PackedKey::from_id(id).and_then(|it| tree.get_with_hint(&mut self.hint, it.key()));
+        packed.or_else(|| tree.get_with_hint(&mut self.hint, large::tree_key(Kind::Stream, &whole)))
     }
 }
 
@@ -81,92 +82,97 @@ impl Collection<'_> {
     pub fn header(&self) -> Header {
         let name = StreamId::ZERO.to_bytes();
         let first = self.tree().and_then(Tree::first).filter(|it| it.name == name);
-        let value = first.map(|it| it.value).inspect(|_| self.charge_lookup(&name));
+        let value = first.map(|it| it.value).inspect(|_| self.charge_lookup_cost(&name));
         value.or_else(|| self.get(&name)).map_or_else(Header::default, |bytes| Header {
-            last: StreamId::from_bytes(bytes),
-            deleted: StreamId::from_bytes(&bytes[ID_BYTES..]),
-            removed: bytes[SHORT_HEADER..].try_into().map_or(0, u64::from_le_bytes),
+            last_id: StreamId::from_bytes(bytes),
+            max_deleted_id: StreamId::from_bytes(&bytes[ID_BYTES..]),
+            removed: bytes[SHORT_HEADER_BYTES..].try_into().map_or(0, u64::from_le_bytes),
         })
     }
 
     /// Adds or replaces a stream's header.
-    pub fn set_header(&mut self, Header { last, deleted, removed }: Header) {
-        let mut bytes = [0; LONG_HEADER];
-        bytes[..SHORT_HEADER].copy_from_slice([last.to_bytes(), deleted.to_bytes()].as_flattened());
-        bytes[SHORT_HEADER..].copy_from_slice(&removed.to_le_bytes());
-        let length = if removed == 0 { SHORT_HEADER } else { LONG_HEADER };
+    pub fn set_header(&mut self, Header { last_id, max_deleted_id, removed }: Header) {
+        let mut bytes = [0; LONG_HEADER_BYTES];
+        bytes[..SHORT_HEADER_BYTES]
+            .copy_from_slice([last_id.to_bytes(), max_deleted_id.to_bytes()].as_flattened());
+        bytes[SHORT_HEADER_BYTES..].copy_from_slice(&removed.to_le_bytes());
+        let length = if removed == 0 { SHORT_HEADER_BYTES } else { LONG_HEADER_BYTES };
         self.put(&StreamId::ZERO.to_bytes(), &bytes[..length]);
     }
 
     /// The fields of the entry with this ID.
     pub fn entry(&self, id: StreamId) -> Option<EntryFields<'_>> {
-        self.finder().fields(id)
+        self.entry_finder().fields(id)
     }
 
-    /// A finder for several entries.
-    pub fn finder(&self) -> EntryFinder<'_> {
-        EntryFinder { stream: self, finger: Finger::default(), names: Names::of(self) }
+    /// Returns a cursor that looks up several nearby entries efficiently.
+    pub fn entry_finder(&self) -> EntryFinder<'_> {
+        EntryFinder {
+            stream: self,
+            hint: SearchHint::default(),
+            name_resolver: NameResolver::new(self),
+        }
     }
 
-    /// Whether there is such an entry.
+    /// Returns whether the stream has an entry with this ID.
     pub fn has_entry(&self, id: StreamId) -> bool {
-        self.finder().has(id)
+        self.entry_finder().contains(id)
     }
 
-    /// The entry of a rank that has one.
+    /// Returns the entry at `rank`, which must be the rank of an entry.
     pub fn entry_at(&self, rank: usize) -> StreamEntry<'_> {
-        self.charge_lookup(&[]);
-        read(&mut Names::of(self), self.tree().expect("it has entries").at(rank))
+        self.charge_lookup_cost(&[]);
+        decode_entry(&mut NameResolver::new(self), self.tree().expect("it has entries").at(rank))
     }
 
-    /// The entries of these ranks, from the last one down if `reverse`.
+    /// Returns the stream entries in a range of positions, in descending order if `reverse` is set.
     pub fn entries_in(
         &self,
         ranks: Range<usize>,
         reverse: bool,
     ) -> impl Iterator<Item = StreamEntry<'_>> {
-        let mut names = Names::of(self);
-        self.items_in(ranks, reverse).map(move |item| read(&mut names, item))
+        let mut names = NameResolver::new(self);
+        self.items_in(ranks, reverse).map(move |item| decode_entry(&mut names, item))
     }
 
-    /// Their IDs.
+    /// Returns the IDs of the entries in `ranks`, in descending order if `reverse` is set.
     pub fn ids_in(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = StreamId> {
         self.items_in(ranks, reverse).map(id_of)
     }
 
-    /// Bytes of a stream's elements if all its entries were plain, as they are in Redis' serialization. It is not charged.
-    pub fn plain_size(&self) -> usize {
+    /// Returns the size of a stream's elements with all entries unpacked, as for RDB. The work is not metered.
+    pub fn unpacked_size(&self) -> usize {
         let Some(items) = self.tree().filter(|_| self.kind == Kind::Stream) else {
             return self.size();
         };
-        let mut names = Names::of(self);
-        let packed = items.items(0..items.len()).inspect(|_| meter::pace(4));
+        let mut names = NameResolver::new(self);
+        let packed = items.items(0..items.len()).inspect(|_| meter::tick(4));
         packed.filter(|it| is_packed(it.name)).fold(self.size(), |sum, item| {
-            let texts = names.fields(item.value).pairs().flatten().inspect(|_| meter::pace(1));
-            sum + ID_BYTES + EntryFields::plain_size_of(texts) - item.size()
+            let texts = names.fields(item.value).pairs().flatten().inspect(|_| meter::tick(1));
+            sum + ID_BYTES + EntryFields::unpacked_size_of(texts) - item.size()
         })
     }
 
-    /// Adds an entry behind all others. `texts` are its names and values in turn. The header is left to the caller.
+    /// Appends an entry. `texts` alternates field names and values. The caller must update the header.
     pub fn add_entry(&mut self, id: StreamId, texts: &[&[u8]], rules: Rules) {
-        // A transaction can bring a packed stream to a group that is about to take version 6 up.
-        let is_wanted = rules.packs_streams() || self.ends_packed();
-        let Some(short) = ShortKey::of(id).filter(|_| is_wanted) else {
+        // A transaction can copy a packed stream to a group that has not adopted cluster version 6 yet.
+        let is_wanted = rules.packs_streams() || self.last_entry_is_packed();
+        let Some(short) = PackedKey::from_id(id).filter(|_| is_wanted) else {
             self.put(&id.to_bytes(), &call_of(texts));
             return;
         };
-        let mut value = Vec::with_capacity(EntryFields::plain_size_of(texts.iter().copied()));
+        let mut value = Vec::with_capacity(EntryFields::unpacked_size_of(texts.iter().copied()));
         push_names(&mut value, texts);
         meter::charge_bytes(texts.len() as u64, value.len());
-        let (place, has_closed_page) = self.share_names(&value);
+        let (place, has_closed_page) = self.intern_names(&value);
         value.truncate(if place.offset == 0 { value.len() } else { 0 });
         let own_names = value.len();
-        place.push(&mut value);
+        place.encode(&mut value);
         value.rotate_left(own_names);
         push_values(&mut value, texts);
         let (order, name) = short.key();
         self.is_changed = true;
-        self.enlarge().put(Item { order, name, value: &value });
+        self.make_large().put(Item { order, name, value: &value });
         if has_closed_page {
             self.remove_pages_before(|stream| stream.end_of_entries() - 1);
         }
@@ -174,13 +180,13 @@ impl Collection<'_> {
 
     /// Removes the entry with this ID; returns whether it was there. The header is left to the caller.
     pub fn remove_entry(&mut self, id: StreamId) -> bool {
-        let was_there = match ShortKey::of(id).filter(|it| self.item(it).is_some()) {
-            Some(short) => self.enlarge().remove(short.key()),
+        let was_there = match PackedKey::from_id(id).filter(|it| self.item(it).is_some()) {
+            Some(short) => self.make_large().remove(short.key()),
             None => id != StreamId::ZERO && self.remove(&id.to_bytes()),
         };
         if was_there {
             self.is_changed = true;
-            self.remove_pages_before(|stream| stream.rank_from(id));
+            self.remove_pages_before(|stream| stream.rank_at_or_after(id));
         }
         was_there
     }
@@ -189,31 +195,31 @@ impl Collection<'_> {
     pub fn remove_entries(&mut self, ranks: Range<usize>, rules: Rules) {
         match ranks.len() {
             0 => return,
-            // The alternative copies what stays, and that includes all pending entries.
-            count @ CUT_MIN.. if rules.cuts_stream_nodes() && count < self.len() => {
+            // Remove in bulk, because `remove_range` may copy all remaining elements, including the pending entries.
+            count @ BULK_REMOVE_MIN.. if rules.cuts_stream_nodes() && count < self.len() => {
                 self.is_changed = true;
-                self.enlarge().cut(ranks.clone());
+                self.make_large().bulk_remove(ranks.clone());
             }
             _ => self.remove_range(ranks.clone()),
         }
         self.remove_pages_before(|_| ranks.start);
     }
 
-    /// The ranks of all entries.
-    pub fn entries(&self) -> Range<usize> {
-        self.entries_above(StreamId::ZERO)
+    /// Returns the range of tree positions that hold the stream's entries.
+    pub fn entry_ranks(&self) -> Range<usize> {
+        self.ranks_after_id(StreamId::ZERO)
     }
 
-    /// The ranks of the entries with higher IDs.
-    pub fn entries_above(&self, id: StreamId) -> Range<usize> {
-        self.rank_above(id)..self.end_of_entries()
+    /// Returns the ranks of the entries whose ID is above `id`.
+    pub fn ranks_after_id(&self, id: StreamId) -> Range<usize> {
+        self.rank_after_id(id)..self.end_of_entries()
     }
 
     /// The rank of the first entry with this ID or a higher one.
-    pub fn rank_from(&self, id: StreamId) -> usize {
+    pub fn rank_at_or_after(&self, id: StreamId) -> usize {
         let (whole, [ms, sequence]) = (id.max(StreamId(1)).to_bytes(), id.parts());
-        // The whole ID finds the beginning of a millisecond, and a place among its plain entries.
-        let short = ShortKey::of(id).filter(|_| sequence > 0 && id.0 > 1).zip(self.tree());
+        // Search by the packed key, unless the sequence is 0 or the ID lies among unpacked entries. Those need the full ID.
+        let short = PackedKey::from_id(id).filter(|_| sequence > 0 && id.0 > 1).zip(self.tree());
         let behind_plain = short.and_then(|(short, items)| {
             let rank = items.rank(short.key());
             let below = rank.checked_sub(1).map(|it| items.at(it));
@@ -221,7 +227,7 @@ impl Collection<'_> {
         });
         match behind_plain {
             Some(rank) => {
-                self.charge_lookup(&whole);
+                self.charge_lookup_cost(&whole);
                 rank
             }
             None => self.rank_of((ms, &whole)),
@@ -229,60 +235,60 @@ impl Collection<'_> {
     }
 
     /// The rank of the first entry with a higher ID.
-    pub fn rank_above(&self, id: StreamId) -> usize {
+    pub fn rank_after_id(&self, id: StreamId) -> usize {
         match id.0.checked_add(1) {
-            Some(next) => self.rank_from(StreamId(next)),
+            Some(next) => self.rank_at_or_after(StreamId(next)),
             None => self.end_of_entries(),
         }
     }
 
-    /// The rank behind the last entry. It is not charged, because it was the collection's length before there were groups.
+    /// Returns the rank after the last entry. Not metered, to match versions in which this was simply the length.
     pub fn end_of_entries(&self) -> usize {
-        let first_record = large::key_of(Kind::Stream, records::GROUPS.prefix());
+        let first_record = large::tree_key(Kind::Stream, records::GROUPS.prefix());
         self.tree().map_or(0, |items| items.rank(first_record))
     }
 
-    /// The entries among items that are not in this stream, which has only their names.
-    pub(crate) fn entries_of<'s>(
+    /// Decodes the entries among the external `items`, using this stream's shared field names.
+    pub(crate) fn decode_entries<'s>(
         &'s self,
         items: &[Item<'s>],
     ) -> impl Iterator<Item = StreamEntry<'s>> {
-        let mut names = Names::of(self);
-        items.iter().filter(|it| is_entry(it.name)).map(move |&item| read(&mut names, item))
+        let mut names = NameResolver::new(self);
+        items.iter().filter(|it| is_entry(it.name)).map(move |&item| decode_entry(&mut names, item))
     }
 
-    /// `None` if it is empty.
+    /// Returns the stream's tree, or `None` if the stream has no elements yet.
     pub(super) fn tree(&self) -> Option<&Tree> {
         let Storage::Large(large) = &self.storage else { return None };
         Some(&large.items)
     }
 
-    fn item(&self, short: &ShortKey) -> Option<Item<'_>> {
+    fn item(&self, short: &PackedKey) -> Option<Item<'_>> {
         self.tree()?.get(short.key())
     }
 
     fn items_in(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = Item<'_>> {
-        self.charge_lookup(&[]);
+        self.charge_lookup_cost(&[]);
         let mut items = self.tree().map(|it| it.items(ranks));
         let next =
             move || if reverse { items.as_mut()?.next_back() } else { items.as_mut()?.next() };
-        std::iter::from_fn(next).inspect(|&item| _ = charged(item.into()))
+        std::iter::from_fn(next).inspect(|&item| _ = metered(item.into()))
     }
 
-    fn ends_packed(&self) -> bool {
+    fn last_entry_is_packed(&self) -> bool {
         let last = self.tree().zip(self.end_of_entries().checked_sub(1));
         last.is_some_and(|(items, rank)| is_packed(items.at(rank).name))
     }
 
-    /// Removes the pages that lie between those of the element at a rank and of the one before it.
+    /// Removes the field-name pages left unused between the element at `rank_in` and its predecessor.
     fn remove_pages_before(&mut self, rank_in: impl FnOnce(&Self) -> usize) {
         let newest = self.newest_page();
         let Some(items) = self.tree().filter(|_| newest > 0) else { return };
-        // Plain entries stand before all packed ones, or else behind them with the records.
+        // Unpacked entries sort either before all packed entries, or after them, next to the metadata records.
         let rank = rank_in(self);
         let page_of = |mut item: Item<'_>| match item.order {
-            _ if is_packed(item.name) => Some(Place::take(&mut item.value).page),
-            PACKED_END_MS.. => Some(newest),
+            _ if is_packed(item.name) => Some(FieldNamesRef::decode(&mut item.value).page),
+            PACKABLE_ID_MS_END.. => Some(newest),
             _ => None,
         };
         let [before, behind] = [rank.wrapping_sub(1), rank]
@@ -292,40 +298,41 @@ impl Collection<'_> {
 }
 
 #[inline]
-fn read<'a>(names: &mut Names<'a>, item: Item<'a>) -> StreamEntry<'a> {
+fn decode_entry<'a>(names: &mut NameResolver<'a>, item: Item<'a>) -> StreamEntry<'a> {
     let fields = if is_packed(item.name) {
         names.fields(item.value)
     } else {
-        EntryFields::plain(item.value)
+        EntryFields::from_unpacked(item.value)
     };
     StreamEntry { id: id_of(item), fields }
 }
 
-/// Whether an element of this name is neither the header nor a record.
+/// Returns whether this element name belongs to a stream entry, not to the header or a metadata record.
 pub(crate) fn is_entry(name: &[u8]) -> bool {
     is_packed(name) || name.len() == ID_BYTES && StreamId::from_bytes(name) != StreamId::ZERO
 }
 
-/// Whether an item from outside is a header, an entry or a record.
+/// Returns whether an untrusted item is a well-formed stream header, entry or metadata record.
 pub(crate) fn is_valid(item: Item<'_>) -> bool {
     let Item { name, value, .. } = item;
     match id_of(item) {
         id if is_packed(name) => {
-            ShortKey::of(id).is_some_and(|it| it.key() == item.key()) && !value.is_empty()
+            PackedKey::from_id(id).is_some_and(|it| it.key() == item.key()) && !value.is_empty()
         }
         _ if name.starts_with(PAGES.prefix()) && value.len() > PAGE_BYTES => false,
-        _ if name.len() != ID_BYTES => records::is_name(name) && value.len() <= VALUE_MAX,
-        StreamId::ZERO => matches!(value.len(), SHORT_HEADER | LONG_HEADER),
+        _ if name.len() != ID_BYTES => records::is_record_name(name) && value.len() <= VALUE_MAX,
+        StreamId::ZERO => matches!(value.len(), SHORT_HEADER_BYTES | LONG_HEADER_BYTES),
         _ => arguments_of(value).is_some_and(|texts| texts.len() % 2 == 0),
     }
 }
 
-/// Whether only a cluster version with consumer groups knows such an element.
-pub(crate) fn is_of_groups(Element { name, value }: Element<'_>) -> bool {
-    records::is_name(name) || !is_entry(name) && value.len() == LONG_HEADER
+/// Returns whether the element needs a cluster version that supports consumer groups.
+pub(crate) fn needs_consumer_groups(Element { name, value }: Element<'_>) -> bool {
+    records::is_record_name(name) || !is_entry(name) && value.len() == LONG_HEADER_BYTES
 }
 
-/// Whether cluster version 5 does not know such an element.
-pub(crate) fn is_of_version_6(element: Element<'_>) -> bool {
-    is_packed(element.name) || records::is_name(element.name) && group::is_of_version_6(element)
+/// Returns whether the element needs cluster version 6.
+pub(crate) fn needs_version_6(element: Element<'_>) -> bool {
+    is_packed(element.name)
+        || records::is_record_name(element.name) && group::needs_version_6(element)
 }

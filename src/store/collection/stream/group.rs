@@ -6,56 +6,56 @@
 use sunstar_base::Rules;
 use sunstar_rdb::StreamId;
 
-use super::records::{GROUPS, Section, TOPIC_AT, Topic, group_of, numbers_in};
+use super::records::{GROUPS, RecordSection, TYPE_OFFSET, Tag, group_of, varints};
 use crate::collection::element::Element;
 use crate::collection::value::Collection;
 
-/// A copy of a group's record. Whoever changes it, or passes it as `&mut`, then calls [`Collection::put_group`].
+/// A copy of a consumer group's record. After changing it or passing it as `&mut`, call [`Collection::put_group`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Higher IDs are new to the group.
-    pub last: StreamId,
-    /// How many entries were ever added up to `last`, if that is known.
+    /// The ID of the last entry delivered to the group.
+    pub last_id: StreamId,
+    /// The number of entries ever added up to `last_id`, if known.
     pub entries_read: Option<u64>,
     number: u64,
-    /// The number of the newest consumer. Increases.
-    consumers_made: u64,
+    /// The most recently assigned consumer ID. Only increases.
+    last_consumer_id: u64,
     /// The serial number of the newest delivery, which orders those of one millisecond. Increases.
-    pub(super) deliveries_made: u64,
+    pub(super) delivery_serial: u64,
     pub(super) layout: Layout,
-    /// How many rows the table by ID has gained, if it is searchable. Wraps.
-    pub(super) added: u64,
+    /// The wrapping count of rows ever added to the pending-by-ID table. Kept only in the `TimeSearchable` layout.
+    pub(super) inserts: u64,
 }
 
 /// Which tables a group has for its pending entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Layout {
-    /// Those by ID and by consumer, as cluster version 5 makes them.
+    /// Tables by ID and by consumer, as created by cluster version 5.
     Plain = 0,
-    /// Also that by time, from the first use of that order on.
+    /// Like `Plain`, plus a table by delivery time, built when that order is first needed.
     SortedByTime = 1,
-    /// Those by ID and by consumer have summaries, and acknowledgements are listed. From cluster version 6 on.
-    Searchable = 2,
+    /// Tables by ID and by consumer with age summaries, and deferred acknowledgements. From cluster version 6.
+    TimeSearchable = 2,
 }
 
 /// A consumer's number in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConsumerId(pub(super) u64);
 
-/// A copy of a consumer's record. Times are dates, in milliseconds.
+/// A copy of a consumer's record. Times are Unix timestamps in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consumer {
-    /// What its pending entries know it by.
+    /// The ID by which pending entries refer to this consumer.
     pub id: ConsumerId,
-    /// When it last asked for entries.
+    /// When the consumer last requested entries.
     pub seen_ms: u64,
-    /// When it last got some.
+    /// When the consumer last received entries.
     pub active_ms: Option<u64>,
 }
 
 impl ConsumerId {
-    /// The owner of entries that were released.
-    pub const NOBODY: Self = Self(0);
+    /// The placeholder owner of pending entries that were released and belong to no consumer.
+    pub const UNOWNED: Self = Self(0);
 
     pub(super) const fn key(self) -> [u8; 8] {
         self.0.to_be_bytes()
@@ -63,56 +63,57 @@ impl ConsumerId {
 }
 
 impl Collection<'_> {
-    /// A stream's group of this name.
+    /// Returns the stream's consumer group called `name`.
     pub fn group(&self, name: &[u8]) -> Option<Group> {
         GROUPS.get(self, name).map(Group::decode)
     }
 
-    /// All its groups, by name.
+    /// Returns the stream's consumer groups, sorted by name.
     pub fn groups(&self) -> impl Iterator<Item = (&[u8], Group)> {
         GROUPS.records_from(self, &[]).map(|it| (it.name, Group::decode(it.value)))
     }
 
-    /// How many those are.
+    /// Returns the number of consumer groups.
     pub fn group_count(&self) -> usize {
         GROUPS.ranks(self).len()
     }
 
-    /// Adds a group of a new name to a stream that has its header.
+    /// Adds a consumer group. The name must be new, and the stream must already have a header.
     pub fn add_group(
         &mut self,
         name: &[u8],
-        (last, entries_read): (StreamId, Option<u64>),
+        (last_id, entries_read): (StreamId, Option<u64>),
         rules: Rules,
     ) -> Group {
         let number = group_of(self.at(self.len() - 1)).saturating_add(1);
         let layout =
-            if rules.searches_pending_entries() { Layout::Searchable } else { Layout::Plain };
-        let group = Group { last, entries_read, number, layout, ..Group::decode(&[]) };
-        if group.is_searchable() && last == StreamId::ZERO {
-            self.note_protected(&[], StreamId::MAX);
+            if rules.searches_pending_entries() { Layout::TimeSearchable } else { Layout::Plain };
+        let group = Group { last_id, entries_read, number, layout, ..Group::decode(&[]) };
+        if group.has_time_index() && last_id == StreamId::ZERO {
+            self.mark_untrimmable(&[], StreamId::MAX);
         }
-        // With this record, which stays, the stream's last element always has the highest number in use.
-        group.section(Topic::Counts).put_numbers(self, &ConsumerId::NOBODY.key(), &[0]);
+        // This permanent record ensures that the stream's last element has the highest group number in use.
+        group.section(Tag::Counts).put_numbers(self, &ConsumerId::UNOWNED.key(), &[0]);
         self.put_group(name, &group);
         group
     }
 
     /// Stores a group that has changed.
     pub fn put_group(&mut self, name: &[u8], group: &Group) {
-        let Group { number, consumers_made, deliveries_made, added, .. } = *group;
-        let ([ms, sequence], read) = (group.last.parts(), stored(group.entries_read));
+        let Group { number, last_consumer_id, delivery_serial, inserts, .. } = *group;
+        let ([ms, sequence], read) = (group.last_id.parts(), encode_optional(group.entries_read));
         let layout = group.layout as u64;
-        let numbers = [number, ms, sequence, read, consumers_made, deliveries_made, layout, added];
-        GROUPS.put_numbers(self, name, &numbers[..7 + usize::from(group.is_searchable())]);
+        let numbers =
+            [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserts];
+        GROUPS.put_numbers(self, name, &numbers[..7 + usize::from(group.has_time_index())]);
     }
 
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8], group: &Group) {
-        let [first, last] = [Topic::Directory, Topic::Last].map(|it| group.section(it).ranks(self));
+        let [first, last] = [Tag::NameDirectory, Tag::Last].map(|it| group.section(it).ranks(self));
         self.remove_range(first.start..last.end);
         GROUPS.remove(self, name);
-        self.note_unprotected_from(StreamId::ZERO);
+        self.lower_trim_frontier(StreamId::ZERO);
     }
 }
 
@@ -120,96 +121,96 @@ impl Group {
     /// Bytes in the name of a group or a consumer, at most.
     pub const NAME_MAX: usize = sunstar_rdb::ConsumerGroup::NAME_MAX;
 
-    /// Its consumer of this name.
+    /// Returns the group's consumer called `name`.
     pub fn consumer(&self, stream: &Collection<'_>, name: &[u8]) -> Option<Consumer> {
-        self.section(Topic::Directory).get(stream, name).map(Consumer::decode)
+        self.section(Tag::NameDirectory).get(stream, name).map(Consumer::decode)
     }
 
-    /// All its consumers, by name.
+    /// Returns the group's consumers, sorted by name.
     pub fn consumers<'a>(
         &self,
         stream: &'a Collection<'a>,
     ) -> impl Iterator<Item = (&'a [u8], Consumer)> + use<'a> {
-        let records = self.section(Topic::Directory).records_from(stream, &[]);
+        let records = self.section(Tag::NameDirectory).records_from(stream, &[]);
         records.map(|it| (it.name, Consumer::decode(it.value)))
     }
 
-    /// How many those are.
+    /// Returns the number of consumers in the group.
     pub fn consumer_count(&self, stream: &Collection<'_>) -> usize {
-        self.section(Topic::Directory).ranks(stream).len()
+        self.section(Tag::NameDirectory).ranks(stream).len()
     }
 
-    /// A consumer's name. That of [`ConsumerId::NOBODY`] is empty.
+    /// Returns a consumer's name, which is empty for [`ConsumerId::UNOWNED`].
     pub fn name_of<'a>(&self, stream: &'a Collection<'_>, id: ConsumerId) -> &'a [u8] {
-        self.section(Topic::Names).get(stream, &id.key()).unwrap_or_default()
+        self.section(Tag::ConsumerNames).get(stream, &id.key()).unwrap_or_default()
     }
 
-    /// Adds a consumer of a new name.
+    /// Adds a consumer, whose name must not exist in the group yet.
     pub fn add_consumer(
         &mut self,
         stream: &mut Collection<'_>,
         name: &[u8],
         seen_ms: u64,
     ) -> Consumer {
-        self.consumers_made = self.consumers_made.saturating_add(1);
-        let consumer = Consumer { id: ConsumerId(self.consumers_made), seen_ms, active_ms: None };
-        self.section(Topic::Names).put(stream, &consumer.id.key(), name);
+        self.last_consumer_id = self.last_consumer_id.saturating_add(1);
+        let consumer = Consumer { id: ConsumerId(self.last_consumer_id), seen_ms, active_ms: None };
+        self.section(Tag::ConsumerNames).put(stream, &consumer.id.key(), name);
         self.put_consumer(stream, name, &consumer);
         consumer
     }
 
     /// Stores a consumer that has changed.
     pub fn put_consumer(&self, stream: &mut Collection<'_>, name: &[u8], consumer: &Consumer) {
-        let numbers = [consumer.id.0, consumer.seen_ms, stored(consumer.active_ms)];
-        self.section(Topic::Directory).put_numbers(stream, name, &numbers);
+        let numbers = [consumer.id.0, consumer.seen_ms, encode_optional(consumer.active_ms)];
+        self.section(Tag::NameDirectory).put_numbers(stream, name, &numbers);
     }
 
     /// Removes a consumer that has no pending entries.
     pub fn remove_consumer(&self, stream: &mut Collection<'_>, name: &[u8], id: ConsumerId) {
-        // Its count would come back with the rows that are still to go.
-        self.settle(stream);
-        self.section(Topic::Directory).remove(stream, name);
-        self.section(Topic::Names).remove(stream, &id.key());
-        self.section(Topic::Counts).remove(stream, &id.key());
+        // Flush deferred acknowledgements first, or they would later recreate the consumer's count record.
+        self.flush_acks(stream);
+        self.section(Tag::NameDirectory).remove(stream, name);
+        self.section(Tag::ConsumerNames).remove(stream, &id.key());
+        self.section(Tag::Counts).remove(stream, &id.key());
     }
 
-    /// Whether its pending entries can be searched by their dates.
-    pub const fn is_searchable(&self) -> bool {
-        matches!(self.layout, Layout::Searchable)
+    /// Returns whether the group's pending entries can be searched by delivery time.
+    pub const fn has_time_index(&self) -> bool {
+        matches!(self.layout, Layout::TimeSearchable)
     }
 
-    pub(super) const fn section(&self, topic: Topic) -> Section {
-        Section::of(self.number, topic)
+    pub(super) const fn section(&self, topic: Tag) -> RecordSection {
+        RecordSection::new(self.number, topic)
     }
 
     pub(super) fn decode(value: &[u8]) -> Self {
-        let [number, ms, sequence, read, consumers_made, deliveries_made, layout, added] =
-            numbers_in(value);
-        let (last, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
+        let [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserts] =
+            varints(value);
+        let (last_id, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
         let layout = match layout {
             0 => Layout::Plain,
             1 => Layout::SortedByTime,
-            _ => Layout::Searchable,
+            _ => Layout::TimeSearchable,
         };
-        Self { last, entries_read, number, consumers_made, deliveries_made, layout, added }
+        Self { last_id, entries_read, number, last_consumer_id, delivery_serial, layout, inserts }
     }
 }
 
 impl Consumer {
     fn decode(value: &[u8]) -> Self {
-        let [id, seen_ms, active] = numbers_in(value);
+        let [id, seen_ms, active] = varints(value);
         Self { id: ConsumerId(id), seen_ms, active_ms: active.checked_sub(1) }
     }
 }
 
-fn stored(number: Option<u64>) -> u64 {
+fn encode_optional(number: Option<u64>) -> u64 {
     number.map_or(0, |it| it.wrapping_add(1))
 }
 
-/// Whether cluster version 5 does not know a record.
-pub(super) fn is_of_version_6(record: Element<'_>) -> bool {
-    match (group_of(record), record.name[TOPIC_AT]) {
-        (0, 0) => Group::decode(record.value).is_searchable(),
-        (group, topic) => group == 0 || topic > Topic::ByTime as u8,
+/// Returns whether a stream metadata record needs cluster version 6.
+pub(super) fn needs_version_6(record: Element<'_>) -> bool {
+    match (group_of(record), record.name[TYPE_OFFSET]) {
+        (0, 0) => Group::decode(record.value).has_time_index(),
+        (group, topic) => group == 0 || topic > Tag::ByTime as u8,
     }
 }

@@ -9,49 +9,49 @@ use sunstar_rdb::StreamId;
 
 use crate::tree::{Item, Key};
 
-/// A short name is this byte plus a count, and then so many bytes.
-const SHORT: u8 = 0xF0;
+/// A packed entry's name starts with this value plus the number of sequence bytes that follow.
+const SHORT_NAME_TAG: u8 = 0xF0;
 
-/// From this millisecond on, whole IDs would sort behind short names. Such entries are plain.
-pub(super) const PACKED_END_MS: u64 = (SHORT as u64) << 56;
+/// Entries from this millisecond on are never packed, because their full IDs sort after packed names.
+pub(super) const PACKABLE_ID_MS_END: u64 = (SHORT_NAME_TAG as u64) << 56;
 
 /// The key of a packed entry.
-pub(super) struct ShortKey {
+pub(super) struct PackedKey {
     ms: u64,
     bytes: [u8; 9],
     /// Where the name begins in `bytes`.
-    start: usize,
+    name_offset: usize,
 }
 
-impl ShortKey {
-    /// `None` if no packed entry can have this ID.
+impl PackedKey {
+    /// Returns the packed tree key for a stream ID, or `None` if the ID cannot be packed.
     #[inline]
-    pub(super) fn of(id: StreamId) -> Option<Self> {
+    pub(super) fn from_id(id: StreamId) -> Option<Self> {
         let [ms, sequence] = id.parts();
         let mut bytes = [0; 9];
         bytes[1..].copy_from_slice(&sequence.to_be_bytes());
         let zeros = u8::try_from(sequence.leading_zeros() / 8).expect("at most eight");
-        bytes[usize::from(zeros)] = SHORT + 8 - zeros;
-        (ms < PACKED_END_MS && id != StreamId::ZERO).then_some(Self {
+        bytes[usize::from(zeros)] = SHORT_NAME_TAG + 8 - zeros;
+        (ms < PACKABLE_ID_MS_END && id != StreamId::ZERO).then_some(Self {
             ms,
             bytes,
-            start: zeros.into(),
+            name_offset: zeros.into(),
         })
     }
 
     #[inline]
     pub(super) fn key(&self) -> Key<'_> {
-        (self.ms, &self.bytes[self.start..])
+        (self.ms, &self.bytes[self.name_offset..])
     }
 }
 
 /// Whether an element of a stream is named like a packed entry.
 #[inline]
 pub(crate) const fn is_packed(name: &[u8]) -> bool {
-    matches!(name, [first, ..] if *first >= SHORT && name.len() <= 9)
+    matches!(name, [first, ..] if *first >= SHORT_NAME_TAG && name.len() <= 9)
 }
 
-/// The ID of an entry.
+/// Decodes a stream entry's ID from its tree key.
 #[inline]
 pub(super) fn id_of(Item { order, name, .. }: Item<'_>) -> StreamId {
     if !is_packed(name) {

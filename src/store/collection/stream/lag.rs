@@ -1,7 +1,7 @@
 //! How many entries a group has read, and how many it has yet to read.
 //!
-//! Ranks could always tell the second. But Redis derives both from counters, and reports null where a deleted entry
-//! makes those unreliable. Monitors and clients' tests expect the same numbers, so these are Redis 8's rules.
+//! The lag could always be computed from ranks. But Redis derives both from counters, and reports null where a deleted
+//! entry makes those unreliable. Monitors and clients' tests expect the same numbers, so these are Redis 8's rules.
 
 use sunstar_rdb::StreamId;
 
@@ -9,63 +9,65 @@ use super::entries::Header;
 use super::group::Group;
 use crate::collection::value::Collection;
 
-/// What a stream's counters are at one moment.
+/// A snapshot of the stream counters from which a consumer group's lag is computed.
 #[derive(Clone, Copy, Debug)]
 pub struct Counters {
-    /// Its header.
+    /// The stream's header.
     pub header: Header,
-    /// The ID of its first entry; zero if it has none.
-    pub first: StreamId,
-    /// How many entries it has.
+    /// The ID of the stream's first entry, or zero if it has none.
+    pub first_id: StreamId,
+    /// The number of entries in the stream.
     pub length: u64,
 }
 
 impl Collection<'_> {
-    /// A stream's counters.
+    /// Returns the stream counters from which a consumer group's lag is computed.
     pub fn counters(&self) -> Counters {
-        let ranks = self.entries();
+        let ranks = self.entry_ranks();
         let length = ranks.len() as u64;
-        let first = self.ids_in(ranks, false).next().unwrap_or(StreamId::ZERO);
-        Counters { header: self.header(), first, length }
+        let first_id = self.ids_in(ranks, false).next().unwrap_or(StreamId::ZERO);
+        Counters { header: self.header(), first_id, length }
     }
 }
 
 impl Counters {
     /// How many entries were ever added.
-    pub const fn added(&self) -> u64 {
+    pub const fn entries_added(&self) -> u64 {
         self.header.removed.saturating_add(self.length)
     }
 
-    /// Moves a group on to the next entry, which has this ID.
-    pub fn advance(&self, group: &mut Group, id: StreamId) {
-        let counted = self.reliable_count(group).filter(|_| group.last >= self.first);
+    /// Advances a consumer group past its next entry, `id`, and updates its read counter.
+    pub fn advance_group(&self, group: &mut Group, id: StreamId) {
+        let counted = self.reliable_entries_read(group).filter(|_| group.last_id >= self.first_id);
         group.entries_read =
-            counted.map(|it| it.saturating_add(1)).or_else(|| self.added_up_to(id));
-        group.last = id;
+            counted.map(|it| it.saturating_add(1)).or_else(|| self.entries_added_up_to(id));
+        group.last_id = id;
     }
 
-    /// How many entries are new to a group. It is negative if the group was told that it has read more than there were.
+    /// Returns the number of entries not yet delivered to `group`. Negative if its read counter was set too high.
     pub fn lag(&self, group: &Group) -> Option<i64> {
-        if self.length == 0 || group.last.max(self.header.deleted) < self.first {
+        if self.length == 0 || group.last_id.max(self.header.max_deleted_id) < self.first_id {
             return Some(self.length.cast_signed());
         }
-        let read = self.reliable_count(group).or_else(|| self.added_up_to(group.last))?;
-        Some(self.added().wrapping_sub(read).cast_signed())
+        let read = self
+            .reliable_entries_read(group)
+            .or_else(|| self.entries_added_up_to(group.last_id))?;
+        Some(self.entries_added().wrapping_sub(read).cast_signed())
     }
 
-    /// The group's own count, unless an entry was deleted that it may not have met.
-    fn reliable_count(&self, group: &Group) -> Option<u64> {
-        group.entries_read.filter(|_| self.header.deleted < group.last.max(StreamId(1)))
+    /// Returns the group's read counter, unless an entry that the group may not have read was deleted.
+    fn reliable_entries_read(&self, group: &Group) -> Option<u64> {
+        group.entries_read.filter(|_| self.header.max_deleted_id < group.last_id.max(StreamId(1)))
     }
 
-    /// How many entries were ever added up to an ID. That is known at the ends of a stream that is not empty.
-    fn added_up_to(&self, id: StreamId) -> Option<u64> {
-        let Header { last, deleted, removed } = self.header;
+    /// Returns the number of entries ever added up to `id`, which is known only at the ends of a non-empty stream.
+    fn entries_added_up_to(&self, id: StreamId) -> Option<u64> {
+        let Header { last_id, max_deleted_id, removed } = self.header;
         match id {
-            _ if id != StreamId::ZERO && id < deleted => None,
-            _ if id == last => Some(self.added()),
-            _ if id > self.first || deleted >= self.first => None,
-            _ => Some(removed.saturating_add((id == self.first).into())),
+            _ if id != StreamId::ZERO && id < max_deleted_id => None,
+            _ if id == last_id => Some(self.entries_added()),
+            _ if id > self.first_id || max_deleted_id >= self.first_id => None,
+            _ => Some(removed.saturating_add((id == self.first_id).into())),
         }
     }
 }

@@ -23,7 +23,7 @@ mod rows;
 mod summaries;
 
 pub use self::entries::{EntryFinder, Header, StreamEntry};
-pub(super) use self::entries::{is_entry, is_of_groups, is_of_version_6, is_valid};
+pub(super) use self::entries::{is_entry, is_valid, needs_consumer_groups, needs_version_6};
 pub use self::fields::EntryFields;
 pub use self::group::{Consumer, ConsumerId, Group};
 pub(super) use self::keys::is_packed;

@@ -1,111 +1,112 @@
 //! The names of fields, which packed entries share.
 //!
 //! A *page* is a record of several sets of names. New entries use the newest page, which gains sets until it is full.
-//! So pages ascend with the entries, and need no counts of their users: when entries go, the pages between those of
-//! their neighbours go too. An entry begins with its *place*: the page's number and an offset in it.
+//! So pages ascend with the entries, and need no reference counts: removing entries also removes the pages between
+//! those of their neighbours. An entry begins with a reference to its names: the page's number and an offset in it.
 
 use std::ops::Range;
 
 use super::fields::{EntryFields, push_text, take_text};
-use super::records::{PAGES, push_number, take_number};
+use super::records::{PAGES, push_varint, take_varint};
 use crate::collection::value::Collection;
 
-/// Bytes of a page, at most. It belongs to the format, and bounds what a few bytes of an entry can stand for.
+/// The maximum size of a field-name page. It is part of the format, and bounds how far a packed entry can expand.
 pub(super) const PAGE_BYTES: usize = 2 << 10;
 
-/// Sets in a page, at most. Each new entry searches them, and each new set rewrites them.
-const PAGE_SETS: usize = 32;
+/// The maximum number of field-name sets per page. Each new entry searches the page, and each new set rewrites it.
+const NAME_SETS_PER_PAGE: usize = 32;
 
-/// Bytes of a page's number and of a set's length, at most.
-const OVERHEAD_MAX: usize = 12;
+/// The maximum encoded size of a page number plus a name set's length.
+const NAME_SET_OVERHEAD_MAX: usize = 12;
 
-/// The key of the newest page. The others have their numbers as keys.
-const NEWEST: &[u8] = &[];
+/// The record key of the newest page of shared field names. Older pages are keyed by their number.
+const NEWEST_PAGE_KEY: &[u8] = &[];
 
-/// Where an entry's names are.
+/// The location of a packed entry's field names.
 #[derive(Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct FieldNamesRef {
     pub(super) page: u64,
-    /// 0 if they are too long for a page, and stand in the entry.
+    /// The offset in the page, or 0 if the names are too long for a page and are stored in the entry.
     pub(super) offset: usize,
 }
 
-/// Reads the fields of packed entries, and remembers the page of the last one.
-pub(super) struct Names<'a> {
+/// Decodes the fields of packed entries, caching the most recently used field-name page.
+pub(super) struct NameResolver<'a> {
     stream: &'a Collection<'a>,
-    current: Option<(u64, &'a [u8])>,
+    cached_page: Option<(u64, &'a [u8])>,
 }
 
-impl Place {
-    pub(super) fn take(bytes: &mut &[u8]) -> Self {
-        let number = take_number(bytes);
+impl FieldNamesRef {
+    pub(super) fn decode(bytes: &mut &[u8]) -> Self {
+        let number = take_varint(bytes);
         let offset = usize::try_from(number % PAGE_BYTES as u64).expect("less than a page");
         Self { page: number / PAGE_BYTES as u64, offset }
     }
 
-    pub(super) fn push(self, out: &mut Vec<u8>) {
-        push_number(out, self.page.wrapping_mul(PAGE_BYTES as u64) | self.offset as u64);
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        push_varint(out, self.page.wrapping_mul(PAGE_BYTES as u64) | self.offset as u64);
     }
 }
 
-impl<'a> Names<'a> {
-    pub(super) const fn of(stream: &'a Collection<'a>) -> Self {
-        Self { stream, current: None }
+impl<'a> NameResolver<'a> {
+    pub(super) const fn new(stream: &'a Collection<'a>) -> Self {
+        Self { stream, cached_page: None }
     }
 
     #[inline]
     pub(super) fn fields(&mut self, mut packed: &'a [u8]) -> EntryFields<'a> {
-        let Place { page, offset } = Place::take(&mut packed);
+        let FieldNamesRef { page, offset } = FieldNamesRef::decode(&mut packed);
         if offset == 0 {
-            return EntryFields::with_own_names(packed);
+            return EntryFields::with_inline_names(packed);
         }
-        let bytes = match self.current {
+        let bytes = match self.cached_page {
             Some((number, bytes)) if number == page => bytes,
-            _ => self.current.insert((page, self.stream.page(page))).1,
+            _ => self.cached_page.insert((page, self.stream.page(page))).1,
         };
-        EntryFields::packed(take_text(&mut bytes.get(offset..).unwrap_or_default()), packed)
+        EntryFields::from_packed(take_text(&mut bytes.get(offset..).unwrap_or_default()), packed)
     }
 }
 
 impl Collection<'_> {
-    /// The place of these names for a new entry, and whether a page has been closed for them.
-    pub(super) fn share_names(&mut self, names: &[u8]) -> (Place, bool) {
-        let newest = PAGES.peek(self, NEWEST).unwrap_or_default();
+    /// Finds or adds `names` in the newest page. Returns their location, and whether a new page had to be started.
+    pub(super) fn intern_names(&mut self, names: &[u8]) -> (FieldNamesRef, bool) {
+        let newest = PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default();
         let (mut rest, mut sets) = (newest, 0);
-        let number = take_number(&mut rest);
-        if names.len() > PAGE_BYTES - OVERHEAD_MAX {
-            return (Place { page: number, offset: 0 }, false);
+        let number = take_varint(&mut rest);
+        if names.len() > PAGE_BYTES - NAME_SET_OVERHEAD_MAX {
+            return (FieldNamesRef { page: number, offset: 0 }, false);
         }
         while !rest.is_empty() {
             let offset = newest.len() - rest.len();
             if take_text(&mut rest) == names {
-                return (Place { page: number, offset }, false);
+                return (FieldNamesRef { page: number, offset }, false);
             }
             sets += 1;
         }
-        let mut bytes = Vec::with_capacity(newest.len() + OVERHEAD_MAX + names.len());
+        let mut bytes = Vec::with_capacity(newest.len() + NAME_SET_OVERHEAD_MAX + names.len());
         bytes.extend_from_slice(newest);
-        let is_full = sets >= PAGE_SETS || bytes.len() + names.len() > PAGE_BYTES - OVERHEAD_MAX;
+        let is_full = sets >= NAME_SETS_PER_PAGE
+            || bytes.len() + names.len() > PAGE_BYTES - NAME_SET_OVERHEAD_MAX;
         if is_full {
             PAGES.put(self, &number.to_be_bytes(), &bytes);
             bytes.clear();
         }
         let page = number.wrapping_add(is_full.into());
         if bytes.is_empty() {
-            push_number(&mut bytes, page);
+            push_varint(&mut bytes, page);
         }
         let offset = bytes.len();
         push_text(&mut bytes, names);
-        PAGES.put(self, NEWEST, &bytes);
-        (Place { page, offset }, is_full)
+        PAGES.put(self, NEWEST_PAGE_KEY, &bytes);
+        (FieldNamesRef { page, offset }, is_full)
     }
 
-    /// The number of the page that new entries use.
+    /// Returns the number of the field-name page that new stream entries use.
     pub(super) fn newest_page(&self) -> u64 {
-        take_number(&mut PAGES.peek(self, NEWEST).unwrap_or_default())
+        take_varint(&mut PAGES.peek(self, NEWEST_PAGE_KEY).unwrap_or_default())
     }
 
-    /// Removes pages that no entry uses. The newest stays.
+    /// Removes field-name pages that no stream entry uses, except the newest page.
     pub(super) fn remove_pages(&mut self, numbers: Range<u64>) {
         if !numbers.is_empty() {
             let [first, end] =
@@ -115,7 +116,8 @@ impl Collection<'_> {
     }
 
     fn page(&self, number: u64) -> &[u8] {
-        let newest = PAGES.peek(self, NEWEST).filter(|it| take_number(&mut &**it) == number);
+        let newest =
+            PAGES.peek(self, NEWEST_PAGE_KEY).filter(|it| take_varint(&mut &**it) == number);
         newest.or_else(|| PAGES.peek(self, &number.to_be_bytes())).unwrap_or_default()
     }
 }

@@ -1,76 +1,76 @@
 //! The entries that a group has delivered, and that nobody has acknowledged yet.
 //!
-//! **Invariant:** the table by ID has the facts, but for the IDs that are listed as [`Acknowledged`]. The table by
-//! consumer, the counts, and the table by time if the group has one, follow from it, because one function changes them all.
+//! **Invariant:** the table by ID is authoritative, except for the IDs in [`DeferredAcks`]. The table by consumer, the
+//! counts, and the table by time if the group has one, are derived from it, because one function changes them all.
 
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::acknowledged::{Acknowledged, LISTED_MAX};
+use super::acknowledged::{DEFERRED_ACKS_MAX, DeferredAcks};
 use super::group::{ConsumerId, Group, Layout};
-use super::records::{Topic, numbers_in};
-use super::rows::{Age, Ages, Table};
-use super::summaries::Summary;
+use super::records::{Tag, varints};
+use super::rows::{AgeSummary, DeliveryAge, Table};
+use super::summaries::SummaryTable;
 use crate::collection::value::Collection;
 
-/// So many changes of an index are sorted and made together.
-const BATCH: usize = 4_096;
+/// The number of index changes that are sorted and applied together.
+const BATCH_SIZE: usize = 4_096;
 
-/// More IDs than these share their blocks well enough without being listed first.
-const DEFERRED_MAX: usize = LISTED_MAX / 4;
+/// The most IDs in one `XACK` for which row removal is deferred. Larger batches are efficient enough to remove at once.
+const DEFERRED_IDS_PER_ACK_MAX: usize = DEFERRED_ACKS_MAX / 4;
 
-/// A group of cluster version 5 becomes searchable when its table by ID has no more blocks, so that takes no pause.
-const CONVERTED_BLOCKS_MAX: usize = 128;
+/// The largest pending table, in blocks, that is converted from the version 5 layout. This keeps conversion short.
+const LAYOUT_UPGRADE_BLOCKS_MAX: usize = 128;
 
 /// The last delivery of a pending entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// Who has the entry.
+    /// The consumer that owns the entry.
     pub owner: ConsumerId,
-    /// Since which date, in milliseconds.
+    /// The Unix time of the delivery, in milliseconds.
     pub time_ms: u64,
-    /// How many deliveries there were.
+    /// The number of times the entry was delivered.
     pub count: u64,
 }
 
-/// What is to become of an entry in a group.
+/// A change to an entry's pending state in a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Update {
-    /// Nothing changes.
+    /// Leaves the entry's pending state unchanged.
     Keep,
-    /// It is pending, behind all others of the same time.
+    /// Makes the entry pending, ordered after all others with the same delivery time.
     Set(Delivery),
-    /// It is not pending.
+    /// Removes the entry from the pending list.
     Remove,
 }
 
-/// The two parts of an ID, owner, time, count and serial number.
-type Row = [u64; 6];
+/// A pending entry: ID milliseconds, ID sequence, owner, delivery time, delivery count and serial number.
+type PendingRow = [u64; 6];
 
-/// Rows that an index is to gain (`true`) or lose, in the order in which that was decided.
+/// The rows to insert into (`true`) or remove from (`false`) an index, in order.
 type Changes<const N: usize> = Vec<([u64; N], bool)>;
 
-/// Says what becomes of an ID, given its present delivery.
-type Decide<'a> = &'a mut dyn FnMut(&Collection<'_>, StreamId, Option<Delivery>) -> Update;
+/// A callback that chooses the update for an entry ID, given its current delivery.
+type UpdateFn<'a> = &'a mut dyn FnMut(&Collection<'_>, StreamId, Option<Delivery>) -> Update;
 
-/// Reading.
+/// Queries on pending entries.
 impl Group {
     /// The delivery of an entry, if it is pending.
     pub fn delivery(&self, stream: &Collection<'_>, id: StreamId) -> Option<Delivery> {
-        self.pending_from(stream, id).next().filter(|it| it.0 == id).map(|it| it.1)
+        self.pending_from_id(stream, id).next().filter(|it| it.0 == id).map(|it| it.1)
     }
 
     /// The pending entries from this ID on.
-    pub fn pending_from<'a>(
+    pub fn pending_from_id<'a>(
         &self,
         stream: &'a Collection<'a>,
         first: StreamId,
     ) -> impl Iterator<Item = (StreamId, Delivery)> + use<'a> {
-        self.deliveries_in(stream, self.by_id().rows_from(stream, first.parts()))
+        self.deliveries_in(stream, self.id_table().rows_from(stream, first.parts()))
     }
 
-    /// The same of one consumer or of all. It may leave out those that a consumer got after the date `time_ms`.
-    pub fn pending_since<'a>(
+    /// Returns the pending entries from `first` on, of `owner` or of all. May omit those delivered after `time_ms`.
+    pub fn filter_pending<'a>(
         self,
         stream: &'a Collection<'a>,
         owner: Option<ConsumerId>,
@@ -79,16 +79,17 @@ impl Group {
     ) -> Box<dyn Iterator<Item = (StreamId, Delivery)> + 'a> {
         let with_delivery = move |id| Some((id, self.delivery(stream, id)?));
         let [ms, sequence] = first.parts();
-        match (owner, time_ms.filter(|_| self.is_searchable())) {
-            (None, None) => Box::new(self.pending_from(stream, first)),
+        match (owner, time_ms.filter(|_| self.has_time_index())) {
+            (None, None) => Box::new(self.pending_from_id(stream, first)),
             (Some(owner), None) => {
-                Box::new(self.owned_from(stream, owner, first).filter_map(with_delivery))
+                Box::new(self.pending_ids(stream, owner, first).filter_map(with_delivery))
             }
             (None, Some(time_ms)) => Box::new(
-                self.deliveries_in(stream, self.by_id().older(stream, [ms, sequence], time_ms)),
+                self.deliveries_in(stream, self.id_table().older(stream, [ms, sequence], time_ms)),
             ),
             (Some(owner), Some(time_ms)) => {
-                let rows = self.by_consumer_dated().older(stream, [owner.0, ms, sequence], time_ms);
+                let rows =
+                    self.timed_consumer_table().older(stream, [owner.0, ms, sequence], time_ms);
                 let its = rows.take_while(move |row| row[0] == owner.0);
                 Box::new(its.map(|row| StreamId::new(row[1], row[2])).filter_map(with_delivery))
             }
@@ -97,19 +98,21 @@ impl Group {
 
     /// The highest ID that is pending.
     pub fn last_pending(&self, stream: &Collection<'_>) -> Option<StreamId> {
-        let acknowledged = self.acknowledged(stream);
-        self.by_id().last(stream, |row| !acknowledged.contains(id_in(row))).map(|row| id_in(&row))
+        let acknowledged = self.deferred_acks(stream);
+        self.id_table()
+            .last(stream, |row| !acknowledged.contains(row_id(row)))
+            .map(|row| row_id(&row))
     }
 
-    /// The IDs from `first` on that are pending with one consumer.
-    pub fn owned_from<'a>(
+    /// Returns the IDs of one consumer's pending entries, starting at `first`.
+    pub fn pending_ids<'a>(
         &self,
         stream: &'a Collection<'a>,
         owner: ConsumerId,
         first: StreamId,
     ) -> impl Iterator<Item = StreamId> + use<'a> {
-        let ([ms, sequence], acknowledged) = (first.parts(), self.acknowledged(stream));
-        let rows = self.owners_from(stream, [owner.0, ms, sequence]);
+        let ([ms, sequence], acknowledged) = (first.parts(), self.deferred_acks(stream));
+        let rows = self.consumer_rows_from(stream, [owner.0, ms, sequence]);
         let ids = rows.map_while(move |[its, ms, sequence]| {
             (its == owner.0).then(|| StreamId::new(ms, sequence))
         });
@@ -122,10 +125,10 @@ impl Group {
         stream: &'a Collection<'a>,
     ) -> impl Iterator<Item = (ConsumerId, u64)> + use<'a> {
         let behind = move |owner: &ConsumerId| {
-            let first = self.owners_from(stream, [owner.0.checked_add(1)?, 0, 0]).next()?;
+            let first = self.consumer_rows_from(stream, [owner.0.checked_add(1)?, 0, 0]).next()?;
             Some(ConsumerId(first[0]))
         };
-        let owners = std::iter::successors(behind(&ConsumerId::NOBODY), behind);
+        let owners = std::iter::successors(behind(&ConsumerId::UNOWNED), behind);
         owners.map(move |it| (it, self.owned_count(stream, it))).filter(|it| it.1 > 0)
     }
 
@@ -134,121 +137,122 @@ impl Group {
         !matches!(self.layout, Layout::Plain)
     }
 
-    /// The pending IDs with the dates of their deliveries, oldest first. It may leave out those of entries that were trimmed.
-    pub fn oldest<'a>(
+    /// Returns the pending IDs and their delivery times, oldest first. May omit entries that were trimmed.
+    pub fn pending_by_age<'a>(
         &self,
         stream: &'a Collection<'a>,
     ) -> Box<dyn Iterator<Item = (StreamId, u64)> + 'a> {
         assert!(self.is_sorted_by_time(), "the caller has had it sorted");
-        if !self.is_searchable() {
-            let rows = self.by_time().rows_from(stream, [0; 4]);
+        if !self.has_time_index() {
+            let rows = self.time_table().rows_from(stream, [0; 4]);
             return Box::new(rows.map(|[time_ms, _, ms, seq]| (StreamId::new(ms, seq), time_ms)));
         }
-        let Some(first) = stream.ids_in(stream.entries(), false).next() else {
+        let Some(first) = stream.ids_in(stream.entry_ranks(), false).next() else {
             return Box::new(std::iter::empty());
         };
         let (rows, acknowledged) =
-            (self.by_id().oldest(stream, first.parts()), self.acknowledged(stream));
-        let dated = rows.map(|row| (id_in(&row), age_of(&row)[0]));
+            (self.id_table().rows_by_age(stream, first.parts()), self.deferred_acks(stream));
+        let dated = rows.map(|row| (row_id(&row), delivery_age(&row)[0]));
         Box::new(dated.filter(move |it| !acknowledged.contains(it.0)))
     }
 
     /// How many entries are pending with one consumer.
     pub fn owned_count(&self, stream: &Collection<'_>, owner: ConsumerId) -> u64 {
-        self.owned_rows(stream, owner).saturating_sub(self.acknowledged(stream).count_of(owner))
+        self.owned_rows(stream, owner)
+            .saturating_sub(self.deferred_acks(stream).count_owned_by(owner))
     }
 
-    /// How many are pending in all. A group of cluster version 5 has to add up its consumers.
+    /// Returns the total number of pending entries. The version 5 layout needs a sum over all consumers.
     pub fn pending_count(&self, stream: &Collection<'_>) -> u64 {
-        if self.is_searchable() {
-            let acknowledged = self.acknowledged(stream);
-            let rows = self.added.wrapping_sub(acknowledged.removed);
+        if self.has_time_index() {
+            let acknowledged = self.deferred_acks(stream);
+            let rows = self.inserts.wrapping_sub(acknowledged.removed_rows);
             return rows.saturating_sub(acknowledged.count() as u64);
         }
-        let counts = self.section(Topic::Counts).records_from(stream, &[]);
-        counts.map(|it| count_in(it.value)).fold(0, u64::saturating_add)
+        let counts = self.section(Tag::Counts).records_from(stream, &[]);
+        counts.map(|it| decode_count(it.value)).fold(0, u64::saturating_add)
     }
 
-    /// The IDs that were released, in that order.
-    pub(super) fn released(&self, stream: &Collection<'_>) -> Vec<StreamId> {
+    /// Returns the IDs of the released (unowned) pending entries, in release order.
+    pub(super) fn unowned_ids(&self, stream: &Collection<'_>) -> Vec<StreamId> {
         let serial =
-            |id: StreamId| self.by_id().rows_from(stream, id.parts()).next().map(|it| it[5]);
-        let ids = self.owned_from(stream, ConsumerId::NOBODY, StreamId::ZERO);
+            |id: StreamId| self.id_table().rows_from(stream, id.parts()).next().map(|it| it[5]);
+        let ids = self.pending_ids(stream, ConsumerId::UNOWNED, StreamId::ZERO);
         let ordered: std::collections::BTreeSet<_> = ids.map(|id| (serial(id), id)).collect();
         ordered.into_iter().map(|it| it.1).collect()
     }
 
-    fn deliveries_in<'a, R: Iterator<Item = Row>>(
+    fn deliveries_in<'a, R: Iterator<Item = PendingRow>>(
         &self,
         stream: &'a Collection<'a>,
         rows: R,
     ) -> impl Iterator<Item = (StreamId, Delivery)> + use<'a, R> {
-        let acknowledged = self.acknowledged(stream);
-        rows.map(|row| (id_in(&row), delivery_in(row)))
+        let acknowledged = self.deferred_acks(stream);
+        rows.map(|row| (row_id(&row), delivery_of_row(row)))
             .filter(move |it| !acknowledged.contains(it.0))
     }
 
-    /// Owners and IDs, whichever table has them.
-    fn owners_from<'a>(
+    /// Returns the (owner, ID) rows from `key` on, from the by-consumer table of the group's layout.
+    fn consumer_rows_from<'a>(
         &self,
         stream: &'a Collection<'a>,
         key: [u64; 3],
     ) -> Box<dyn Iterator<Item = [u64; 3]> + 'a> {
-        if !self.is_searchable() {
-            return Box::new(self.by_consumer().rows_from(stream, key));
+        if !self.has_time_index() {
+            return Box::new(self.consumer_table().rows_from(stream, key));
         }
-        Box::new(self.by_consumer_dated().rows_from(stream, key).map(|it| [it[0], it[1], it[2]]))
+        Box::new(self.timed_consumer_table().rows_from(stream, key).map(|it| [it[0], it[1], it[2]]))
     }
 
     fn owned_rows(&self, stream: &Collection<'_>, owner: ConsumerId) -> u64 {
-        self.section(Topic::Counts).get(stream, &owner.key()).map_or(0, count_in)
+        self.section(Tag::Counts).get(stream, &owner.key()).map_or(0, decode_count)
     }
 
-    fn acknowledged<'a>(&self, stream: &'a Collection<'_>) -> Acknowledged<'a> {
-        if !self.is_searchable() {
-            return Acknowledged::default();
+    fn deferred_acks<'a>(&self, stream: &'a Collection<'_>) -> DeferredAcks<'a> {
+        if !self.has_time_index() {
+            return DeferredAcks::default();
         }
-        Acknowledged::decode(self.section(Topic::Acknowledged).get(stream, &[]).unwrap_or_default())
+        DeferredAcks::decode(self.section(Tag::Acknowledged).get(stream, &[]).unwrap_or_default())
     }
 
-    fn by_id(&self) -> Table<2, 6> {
-        let ages = Ages { section: self.section(Topic::ByIdSummary), of_row: age_of };
-        Table { section: self.section(Topic::ById), ages: self.is_searchable().then_some(ages) }
+    fn id_table(&self) -> Table<2, 6> {
+        let ages = AgeSummary { section: self.section(Tag::ByIdSummary), row_age: delivery_age };
+        Table { section: self.section(Tag::ById), ages: self.has_time_index().then_some(ages) }
     }
 
-    const fn by_consumer(&self) -> Table<3, 3> {
-        Table::plain(self.section(Topic::ByConsumer))
+    const fn consumer_table(&self) -> Table<3, 3> {
+        Table::without_summary(self.section(Tag::ByConsumer))
     }
 
-    fn by_consumer_dated(&self) -> Table<3, 5> {
-        Summary::aged(self.section(Topic::ByConsumerDated))
+    fn timed_consumer_table(&self) -> Table<3, 5> {
+        SummaryTable::with_age_columns(self.section(Tag::ByConsumerWithTime))
     }
 
-    const fn by_time(&self) -> Table<4, 4> {
-        Table::plain(self.section(Topic::ByTime))
+    const fn time_table(&self) -> Table<4, 4> {
+        Table::without_summary(self.section(Tag::ByTime))
     }
 }
 
-/// Writing.
+/// Updates of pending entries.
 impl Group {
-    /// Has `decide` say what becomes of each ID, one after another. It is fastest if they ascend.
+    /// Applies the update that `decide` returns for each ID, in order. Fastest if the IDs ascend.
     ///
-    /// `decide` gets the ID's present delivery, and may look at the stream's entries but not at this group's.
-    pub fn update(&mut self, stream: &mut Collection<'_>, ids: &[StreamId], decide: Decide<'_>) {
+    /// `decide` gets the ID's current delivery. It may read the stream's entries, but not this group's pending entries.
+    pub fn update(&mut self, stream: &mut Collection<'_>, ids: &[StreamId], decide: UpdateFn<'_>) {
         if ids.is_empty() {
             return;
         }
-        let acknowledged = self.acknowledged(stream);
+        let acknowledged = self.deferred_acks(stream);
         if ids.iter().any(|&id| acknowledged.contains(id)) {
-            self.settle(stream);
+            self.flush_acks(stream);
         }
         self.change_rows(stream, ids, decide);
     }
 
-    /// These IDs are not pending any more. Returns how many were. The group's own record stays as it is.
+    /// Acknowledges `ids` and returns how many were pending. The group's own record does not change.
     pub fn acknowledge(mut self, stream: &mut Collection<'_>, ids: &[StreamId]) -> usize {
-        if self.is_searchable() && ids.len() <= DEFERRED_MAX {
-            return self.list_acknowledged(stream, ids);
+        if self.has_time_index() && ids.len() <= DEFERRED_IDS_PER_ACK_MAX {
+            return self.defer_acks(stream, ids);
         }
         let mut count = 0;
         self.update(stream, ids, &mut |_, _, old| {
@@ -258,31 +262,35 @@ impl Group {
         count
     }
 
-    /// Removes the rows of the IDs that are listed as acknowledged. No reply and nothing of the group's own record changes.
-    pub fn settle(mut self, stream: &mut Collection<'_>) {
-        let acknowledged = self.acknowledged(stream);
-        let (ids, emptied): (Vec<_>, _) = (acknowledged.ids().collect(), acknowledged.emptied());
+    /// Removes the rows of the deferred acknowledgements. This affects neither replies nor the group's own record.
+    pub fn flush_acks(mut self, stream: &mut Collection<'_>) {
+        let acknowledged = self.deferred_acks(stream);
+        let (ids, emptied): (Vec<_>, _) =
+            (acknowledged.ids().collect(), acknowledged.without_acks());
         if !ids.is_empty() {
-            self.section(Topic::Acknowledged).put(stream, &[], &emptied.encode_with(&[]));
+            self.section(Tag::Acknowledged).put(stream, &[], &emptied.encode_with_acks(&[]));
             self.change_rows(stream, &ids, &mut |_, _, _| Update::Remove);
         }
     }
 
-    /// Makes a group of cluster version 5 searchable, if few of its entries are pending.
+    /// Converts a group from the version 5 layout to `Layout::TimeSearchable`, if it has few pending entries.
     pub fn make_searchable_if_small(&mut self, stream: &mut Collection<'_>) {
-        if self.is_searchable() || self.by_id().section.ranks(stream).len() > CONVERTED_BLOCKS_MAX {
+        if self.has_time_index()
+            || self.id_table().section.ranks(stream).len() > LAYOUT_UPGRADE_BLOCKS_MAX
+        {
             return;
         }
-        let rows: Vec<_> = self.by_id().rows_from(stream, [0; 2]).collect();
-        let [first, last] = [Topic::ById, Topic::ByTime].map(|it| self.section(it).ranks(stream));
+        let rows: Vec<_> = self.id_table().rows_from(stream, [0; 2]).collect();
+        let [first, last] = [Tag::ById, Tag::ByTime].map(|it| self.section(it).ranks(stream));
         stream.remove_range(first.start..last.end);
-        (self.layout, self.added) = (Layout::Searchable, rows.len() as u64);
-        apply(stream, self.by_id(), &mut rows.iter().map(|&row| (row, true)).collect());
-        let mut owned = rows.into_iter().map(|row| (dated_row(row), true)).collect();
-        apply(stream, self.by_consumer_dated(), &mut owned);
+        (self.layout, self.inserts) = (Layout::TimeSearchable, rows.len() as u64);
+        apply_changes(stream, self.id_table(), &mut rows.iter().map(|&row| (row, true)).collect());
+        let mut owned = rows.into_iter().map(|row| (timed_consumer_row(row), true)).collect();
+        apply_changes(stream, self.timed_consumer_table(), &mut owned);
     }
 
-    /// Builds the table by time, unless the group has it or is searchable. Most groups never need it, and so do not pay for it.
+    /// Builds the index of pending entries by delivery time, if the group's layout needs one. It is lazy because few
+    /// groups use it.
     pub fn sort_by_time(&mut self, stream: &mut Collection<'_>) {
         if self.is_sorted_by_time() {
             return;
@@ -290,78 +298,78 @@ impl Group {
         self.layout = Layout::SortedByTime;
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
-            let rows = self.by_id().rows_from(stream, first.parts()).take(BATCH);
+            let rows = self.id_table().rows_from(stream, first.parts()).take(BATCH_SIZE);
             let mut timed: Changes<4> = rows.map(|row| (time_row(row), true)).collect();
             next = timed
                 .last()
                 .and_then(|&([.., ms, sequence], _)| StreamId::new(ms, sequence).next());
-            apply(stream, self.by_time(), &mut timed);
+            apply_changes(stream, self.time_table(), &mut timed);
         }
     }
 
-    fn list_acknowledged(self, stream: &mut Collection<'_>, ids: &[StreamId]) -> usize {
-        let (mut cursor, mut found) = (self.by_id().cursor(), Vec::with_capacity(ids.len()));
+    fn defer_acks(self, stream: &mut Collection<'_>, ids: &[StreamId]) -> usize {
+        let (mut cursor, mut found) = (self.id_table().cursor(), Vec::with_capacity(ids.len()));
         for &id in ids {
             let row =
                 cursor.seek(stream, id.parts()).filter(|_| found.iter().all(|(it, _)| *it != id));
-            found.extend(row.map(|row| (id, delivery_in(row).owner)));
+            found.extend(row.map(|row| (id, delivery_of_row(row).owner)));
         }
-        let mut acknowledged = self.acknowledged(stream);
+        let mut acknowledged = self.deferred_acks(stream);
         found.retain(|it| !acknowledged.contains(it.0));
-        if acknowledged.count() + found.len() > LISTED_MAX {
-            self.settle(stream);
-            acknowledged = self.acknowledged(stream);
+        if acknowledged.count() + found.len() > DEFERRED_ACKS_MAX {
+            self.flush_acks(stream);
+            acknowledged = self.deferred_acks(stream);
         }
         if !found.is_empty() {
-            let record = acknowledged.encode_with(&found);
-            self.section(Topic::Acknowledged).put(stream, &[], &record);
+            let record = acknowledged.encode_with_acks(&found);
+            self.section(Tag::Acknowledged).put(stream, &[], &record);
         }
         found.len()
     }
 
-    /// None of the IDs is listed as acknowledged.
-    fn change_rows(&mut self, stream: &mut Collection<'_>, ids: &[StreamId], decide: Decide<'_>) {
-        for batch in ids.chunks(BATCH) {
-            let (mut cursor, mut removed) = (self.by_id().cursor(), Vec::new());
+    /// Applies the updates from `decide` to all pending tables. No ID may have a deferred acknowledgement.
+    fn change_rows(&mut self, stream: &mut Collection<'_>, ids: &[StreamId], decide: UpdateFn<'_>) {
+        for batch in ids.chunks(BATCH_SIZE) {
+            let (mut cursor, mut removed) = (self.id_table().cursor(), Vec::new());
             let (mut owned, mut dated, mut timed) = (Vec::new(), Vec::new(), Vec::new());
             for &id in batch {
                 let old = cursor.seek(stream, id.parts());
-                let new = match decide(stream, id, old.map(delivery_in)) {
+                let new = match decide(stream, id, old.map(delivery_of_row)) {
                     Update::Set(delivery) => Some(self.next_row(id, delivery)),
                     Update::Remove if old.is_some() => None,
                     Update::Remove | Update::Keep => continue,
                 };
                 cursor.set(stream, new);
                 removed.extend(new.is_none().then_some(id));
-                if self.is_searchable() {
-                    self.added = self.added.wrapping_add(old.is_none().into());
-                    note(&mut dated, [old, new].map(|row| row.map(dated_row)));
+                if self.has_time_index() {
+                    self.inserts = self.inserts.wrapping_add(old.is_none().into());
+                    push(&mut dated, [old, new].map(|row| row.map(timed_consumer_row)));
                 } else {
-                    note(&mut owned, [old, new].map(|row| row.map(consumer_row)));
+                    push(&mut owned, [old, new].map(|row| row.map(consumer_row)));
                 }
                 if self.layout == Layout::SortedByTime {
-                    note(&mut timed, [old, new].map(|row| row.map(time_row)));
+                    push(&mut timed, [old, new].map(|row| row.map(time_row)));
                 }
             }
             cursor.close(stream);
-            apply(stream, self.by_consumer(), &mut owned);
-            apply(stream, self.by_consumer_dated(), &mut dated);
-            apply(stream, self.by_time(), &mut timed);
+            apply_changes(stream, self.consumer_table(), &mut owned);
+            apply_changes(stream, self.timed_consumer_table(), &mut dated);
+            apply_changes(stream, self.time_table(), &mut timed);
             self.recount(stream, &owned);
             self.recount(stream, &dated);
             if !removed.is_empty() {
-                self.count_removed(stream, removed.len());
-                stream.note_loose(removed);
+                self.add_removed_count(stream, removed.len());
+                stream.add_trim_candidates(removed);
             }
         }
     }
 
-    fn count_removed(&self, stream: &mut Collection<'_>, count: usize) {
-        if self.is_searchable() {
-            let mut acknowledged = self.acknowledged(stream);
-            acknowledged.removed = acknowledged.removed.wrapping_add(count as u64);
-            let record = acknowledged.encode_with(&[]);
-            self.section(Topic::Acknowledged).put(stream, &[], &record);
+    fn add_removed_count(&self, stream: &mut Collection<'_>, count: usize) {
+        if self.has_time_index() {
+            let mut acknowledged = self.deferred_acks(stream);
+            acknowledged.removed_rows = acknowledged.removed_rows.wrapping_add(count as u64);
+            let record = acknowledged.encode_with_acks(&[]);
+            self.section(Tag::Acknowledged).put(stream, &[], &record);
         }
     }
 
@@ -369,32 +377,32 @@ impl Group {
         &mut self,
         id: StreamId,
         Delivery { owner, time_ms, count }: Delivery,
-    ) -> Row {
-        self.deliveries_made = self.deliveries_made.wrapping_add(1);
+    ) -> PendingRow {
+        self.delivery_serial = self.delivery_serial.wrapping_add(1);
         let [ms, sequence] = id.parts();
-        [ms, sequence, owner.0, time_ms, count, self.deliveries_made]
+        [ms, sequence, owner.0, time_ms, count, self.delivery_serial]
     }
 
-    /// `by_consumer` is sorted.
+    /// Updates the consumers' pending counts from `by_consumer`, which must be sorted.
     fn recount<const N: usize>(&self, stream: &mut Collection<'_>, by_consumer: &Changes<N>) {
         for changes in by_consumer.chunk_by(|one, other| one.0[0] == other.0[0]) {
             let owner = ConsumerId(changes[0].0[0]);
             let gain = changes.iter().map(|&(_, is_added)| if is_added { 1 } else { -1 }).sum();
             let count = self.owned_rows(stream, owner).saturating_add_signed(gain);
-            self.section(Topic::Counts).put_numbers(stream, &owner.key(), &[count]);
+            self.section(Tag::Counts).put_numbers(stream, &owner.key(), &[count]);
         }
     }
 }
 
-fn note<const N: usize>(changes: &mut Changes<N>, [old, new]: [Option<[u64; N]>; 2]) {
+fn push<const N: usize>(changes: &mut Changes<N>, [old, new]: [Option<[u64; N]>; 2]) {
     if old != new {
         changes.extend(old.map(|row| (row, false)));
         changes.extend(new.map(|row| (row, true)));
     }
 }
 
-/// The sort is stable, so the last change of a row stands.
-fn apply<const K: usize, const N: usize>(
+/// Applies `changes` to `index` in key order. The sort is stable, so the last change of a row wins.
+fn apply_changes<const K: usize, const N: usize>(
     stream: &mut Collection<'_>,
     index: Table<K, N>,
     changes: &mut Changes<N>,
@@ -410,32 +418,32 @@ fn apply<const K: usize, const N: usize>(
     cursor.close(stream);
 }
 
-const fn delivery_in([_, _, owner, time_ms, count, _]: Row) -> Delivery {
+const fn delivery_of_row([_, _, owner, time_ms, count, _]: PendingRow) -> Delivery {
     Delivery { owner: ConsumerId(owner), time_ms, count }
 }
 
-const fn id_in(&[ms, sequence, ..]: &Row) -> StreamId {
+const fn row_id(&[ms, sequence, ..]: &PendingRow) -> StreamId {
     StreamId::new(ms, sequence)
 }
 
-/// An entry that was released has always been idle, whatever date a payload has given it.
-const fn age_of(&[_, _, owner, time_ms, _, serial]: &Row) -> Age {
-    [if owner == ConsumerId::NOBODY.0 { 0 } else { time_ms }, serial]
+/// Returns a row's delivery time and serial. A released entry has time 0, even if a restored payload set another.
+const fn delivery_age(&[_, _, owner, time_ms, _, serial]: &PendingRow) -> DeliveryAge {
+    [if owner == ConsumerId::UNOWNED.0 { 0 } else { time_ms }, serial]
 }
 
-/// Nothing asks for a consumer's entries in the order of time, so these need no serial numbers.
-const fn dated_row([ms, sequence, owner, time_ms, ..]: Row) -> [u64; 5] {
+/// Returns the by-consumer row with its time. The serial is 0, since no query sorts one consumer's entries by time.
+const fn timed_consumer_row([ms, sequence, owner, time_ms, ..]: PendingRow) -> [u64; 5] {
     [owner, ms, sequence, time_ms, 0]
 }
 
-const fn consumer_row([ms, sequence, owner, ..]: Row) -> [u64; 3] {
+const fn consumer_row([ms, sequence, owner, ..]: PendingRow) -> [u64; 3] {
     [owner, ms, sequence]
 }
 
-const fn time_row([ms, sequence, _, time_ms, _, serial]: Row) -> [u64; 4] {
+const fn time_row([ms, sequence, _, time_ms, _, serial]: PendingRow) -> [u64; 4] {
     [time_ms, serial, ms, sequence]
 }
 
-fn count_in(value: &[u8]) -> u64 {
-    numbers_in::<1>(value)[0]
+fn decode_count(value: &[u8]) -> u64 {
+    varints::<1>(value)[0]
 }

@@ -1,79 +1,81 @@
 //! Which entries the groups protect from trimming with `ACKED`, as far as that is known.
 //!
-//! A group protects what it has yet to read or acknowledge. Each trim would walk those entries again, and they may be all.
-//! So a stream remembers a *frontier*, and lists the IDs below it that a group has let go since.
+//! A group protects what it has yet to read or acknowledge. Each trim would walk those entries again, and they may be
+//! all. So a stream remembers a *frontier*, and lists the IDs below it that a group has stopped protecting since.
 //!
-//! **Invariant:** each entry below the frontier, present or future, is protected by a group or is listed as *loose*. An ID
-//! that a group lists as acknowledged counts as pending for this. A stream without a frontier has it at zero.
+//! **Invariant:** each entry below the frontier, present or future, is protected by a group or is listed as a *trim
+//! candidate*. An ID that a group lists as acknowledged counts as pending for this. A stream without a frontier has it
+//! at zero.
 
 use sunstar_rdb::StreamId;
 
-use super::records::{FRONTIER, GROUPS, LOOSE};
+use super::records::{GROUPS, TRIM_CANDIDATES, TRIM_FRONTIER};
 use super::rows::Table;
 use crate::collection::value::Collection;
 
-const TABLE: Table<2, 2> = Table::plain(LOOSE);
+const TABLE: Table<2, 2> = Table::without_summary(TRIM_CANDIDATES);
 
-/// The list may have so many blocks, and one for every two further records. Then a walk costs little more than its result.
-const BLOCKS_MIN: usize = 4;
+/// The trim candidate list may use this many blocks, plus one per two other records. Beyond that, a full scan costs
+/// little more than its result.
+const CANDIDATE_BLOCKS_BASE: usize = 4;
 
 impl Collection<'_> {
-    /// Of the entries below this ID only the [loose](Self::loose) ones can be unprotected, once all groups are
-    /// [settled](super::Group::settle).
-    pub fn frontier(&self) -> StreamId {
-        FRONTIER.peek(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
+    /// Returns the ID below which `XTRIM ACKED` can remove only the [candidates](Self::trim_candidates), once all
+    /// groups have [flushed](super::Group::flush_acks) their acknowledgements.
+    pub fn trim_frontier(&self) -> StreamId {
+        TRIM_FRONTIER.peek(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
     }
 
-    /// The IDs below the frontier that a group has let go, in order.
-    pub fn loose(&self) -> impl Iterator<Item = StreamId> {
-        let frontier = self.frontier();
+    /// Returns, in order, the IDs below the trim frontier that have stopped being pending in some group.
+    pub fn trim_candidates(&self) -> impl Iterator<Item = StreamId> {
+        let frontier = self.trim_frontier();
         let ids = TABLE.rows_from(self, [0; 2]).map(|[ms, sequence]| StreamId::new(ms, sequence));
         ids.take_while(move |&id| id < frontier)
     }
 
-    /// The entries of these loose IDs are protected or gone, and so are all from the frontier up to `end`.
-    pub fn note_protected(&mut self, ids: &[StreamId], end: StreamId) {
-        self.set_loose(ids, false);
-        if end > self.frontier() {
-            FRONTIER.put(self, &[], &end.to_bytes());
+    /// Records that the candidates `ids`, and all entries from the frontier to `end`, are still needed or removed.
+    pub fn mark_untrimmable(&mut self, ids: &[StreamId], end: StreamId) {
+        self.set_trim_candidates(ids, false);
+        if end > self.trim_frontier() {
+            TRIM_FRONTIER.put(self, &[], &end.to_bytes());
         }
     }
 
-    /// Entries from this ID on may lose their protection without having been pending.
-    pub fn note_unprotected_from(&mut self, id: StreamId) {
-        if id >= self.frontier() {
+    /// Lowers the trim frontier to `id`, because later entries may become trimmable without having been pending.
+    pub fn lower_trim_frontier(&mut self, id: StreamId) {
+        if id >= self.trim_frontier() {
             return;
         }
         if id > StreamId::ZERO {
-            return FRONTIER.put(self, &[], &id.to_bytes());
+            return TRIM_FRONTIER.put(self, &[], &id.to_bytes());
         }
-        FRONTIER.remove(self, &[]);
-        self.remove_range(LOOSE.ranks(self));
+        TRIM_FRONTIER.remove(self, &[]);
+        self.remove_range(TRIM_CANDIDATES.ranks(self));
     }
 
-    /// A group has moved on from `last` over entries that it has not made pending.
-    pub fn note_skipped(&mut self, last: StreamId) {
-        self.note_unprotected_from(last.next().unwrap_or(StreamId::MAX));
+    /// Records that a consumer group skipped the entries after `last` without making them pending.
+    pub fn mark_entries_skipped(&mut self, last: StreamId) {
+        self.lower_trim_frontier(last.next().unwrap_or(StreamId::MAX));
     }
 
-    /// These IDs are not pending in a group any more.
-    pub(super) fn note_loose(&mut self, mut ids: Vec<StreamId>) {
-        let frontier = self.frontier();
+    /// Records `ids` as candidates for trimming, because they are no longer pending in some group.
+    pub(super) fn add_trim_candidates(&mut self, mut ids: Vec<StreamId>) {
+        let frontier = self.trim_frontier();
         ids.retain(|&id| id < frontier);
         if ids.is_empty() {
             return;
         }
         ids.sort_unstable();
-        self.set_loose(&ids, true);
-        let blocks = LOOSE.ranks(self).len();
+        self.set_trim_candidates(&ids, true);
+        let blocks = TRIM_CANDIDATES.ranks(self).len();
         let further = self.len() - GROUPS.rank(self, &[]) - blocks;
-        // Most streams are never trimmed so, and stop paying here.
-        if blocks > BLOCKS_MIN + further / 2 {
-            self.note_unprotected_from(StreamId::ZERO);
+        // Drop an oversized candidate list, so that streams that never use `XTRIM ACKED` stop maintaining it.
+        if blocks > CANDIDATE_BLOCKS_BASE + further / 2 {
+            self.lower_trim_frontier(StreamId::ZERO);
         }
     }
 
-    fn set_loose(&mut self, ids: &[StreamId], is_loose: bool) {
+    fn set_trim_candidates(&mut self, ids: &[StreamId], is_loose: bool) {
         let mut cursor = TABLE.cursor();
         for id in ids {
             cursor.seek(self, id.parts());

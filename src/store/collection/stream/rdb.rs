@@ -1,4 +1,4 @@
-//! A stream's counters and groups as Redis' serialization has them.
+//! Converts a stream's counters and consumer groups to and from Redis' RDB representation.
 
 use sunstar_base::Rules;
 use sunstar_rdb::{self as rdb, ConsumerGroup, PendingEntry, StreamId, StreamState};
@@ -9,14 +9,14 @@ use super::pending::{Delivery, Update};
 use crate::collection::value::Collection;
 
 impl Collection<'_> {
-    /// All of a stream besides its entries and its last ID.
+    /// Returns the stream's counters and consumer groups: everything but its entries and last ID.
     pub(crate) fn stream_state(&self) -> StreamState {
-        let Header { deleted, removed, .. } = self.header();
-        let groups = self.groups().map(|(name, group)| self.exported(name, &group)).collect();
-        StreamState { deleted, removed, groups }
+        let Header { max_deleted_id: deleted, removed, .. } = self.header();
+        let groups = self.groups().map(|(name, group)| self.export_group(name, &group)).collect();
+        StreamState { max_deleted: deleted, removed_count: removed, groups }
     }
 
-    fn exported(&self, name: &[u8], group: &Group) -> ConsumerGroup {
+    fn export_group(&self, name: &[u8], group: &Group) -> ConsumerGroup {
         let (mut consumers, mut positions) = (Vec::new(), std::collections::BTreeMap::new());
         for (name, Consumer { id, seen_ms, active_ms }) in group.consumers(self) {
             positions.insert(id, consumers.len());
@@ -30,30 +30,34 @@ impl Collection<'_> {
         };
         ConsumerGroup {
             name: name.to_vec(),
-            last: group.last,
+            last_id: group.last_id,
             entries_read: group.entries_read,
             consumers,
-            pending: group.pending_from(self, StreamId::ZERO).map(entry).collect(),
-            released: group.released(self),
+            pending: group.pending_from_id(self, StreamId::ZERO).map(entry).collect(),
+            unowned_pending: group.unowned_ids(self),
         }
     }
 
-    /// Adds that state to a stream that has its header and its entries. `check` may stop it after each group.
-    pub(crate) fn add_state<E>(
+    /// Restores the counters and groups of a stream that has its header and entries. `check` runs after each group.
+    pub(crate) fn restore_stream_state<E>(
         &mut self,
         state: &StreamState,
         rules: Rules,
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.set_header(Header { deleted: state.deleted, removed: state.removed, ..self.header() });
+        self.set_header(Header {
+            max_deleted_id: state.max_deleted,
+            removed: state.removed_count,
+            ..self.header()
+        });
         state.groups.iter().try_for_each(|group| {
-            self.import(group, rules);
+            self.import_group(group, rules);
             check(self)
         })
     }
 
-    fn import(&mut self, source: &ConsumerGroup, rules: Rules) {
-        let mut group = self.add_group(&source.name, (source.last, source.entries_read), rules);
+    fn import_group(&mut self, source: &ConsumerGroup, rules: Rules) {
+        let mut group = self.add_group(&source.name, (source.last_id, source.entries_read), rules);
         let mut owners = Vec::new();
         for &rdb::Consumer { ref name, seen_ms, active_ms } in &source.consumers {
             let consumer = Consumer { active_ms, ..group.add_consumer(self, name, seen_ms) };
@@ -61,18 +65,19 @@ impl Collection<'_> {
             owners.push(consumer.id);
         }
         let ids: Vec<_> =
-            source.pending.iter().map(|it| it.id).inspect(|_| sunstar_meter::pace(1)).collect();
+            source.pending.iter().map(|it| it.id).inspect(|_| sunstar_meter::tick(1)).collect();
         let mut deliveries =
             source.pending.iter().map(|&PendingEntry { owner, time_ms, count, .. }| Delivery {
-                owner: owner.map_or(ConsumerId::NOBODY, |at| owners[at]),
+                owner: owner.map_or(ConsumerId::UNOWNED, |at| owners[at]),
                 time_ms,
                 count,
             });
         group
             .update(self, &ids, &mut |_, _, _| deliveries.next().map_or(Update::Keep, Update::Set));
-        // Once more, for their order.
-        group
-            .update(self, &source.released, &mut |_, _, old| old.map_or(Update::Keep, Update::Set));
+        // Set the released entries again, to restore their release order.
+        group.update(self, &source.unowned_pending, &mut |_, _, old| {
+            old.map_or(Update::Keep, Update::Set)
+        });
         self.put_group(&source.name, &group);
     }
 }

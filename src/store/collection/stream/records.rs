@@ -1,6 +1,6 @@
-//! The elements of a stream behind its entries: how they are named, and the numbers that they hold.
+//! The names and number encoding of the metadata records that follow a stream's entries.
 //!
-//! A restore can load any record. So every value reads as something, and nothing panics on records that disagree.
+//! A restore can load arbitrary records, so every value must decode, and inconsistent records must not cause a panic.
 
 use std::ops::Range;
 
@@ -9,65 +9,67 @@ use sunstar_rdb::StreamId;
 
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
-use crate::collection::value::{Collection, charged};
+use crate::collection::value::{Collection, metered};
 
-/// The highest ID, behind which records sort; the group's number; the topic.
-const GROUP_AT: usize = 16;
-pub(super) const TOPIC_AT: usize = GROUP_AT + 8;
-const PREFIX_BYTES: usize = TOPIC_AT + 1;
+/// Offsets in a record's name: the maximum ID (so that records sort last), the group number, then the record type.
+const GROUP_OFFSET: usize = 16;
+pub(super) const TYPE_OFFSET: usize = GROUP_OFFSET + 8;
+const PREFIX_BYTES: usize = TYPE_OFFSET + 1;
 
-/// The groups by name. No group has the number 0.
-pub(super) const GROUPS: Section = Section::of(0, Topic::Directory);
+/// The section that lists consumer groups by name. It uses group number 0, which no group has.
+pub(super) const GROUPS: RecordSection = RecordSection::new(0, Tag::NameDirectory);
 
-/// What else belongs to no group: the names of fields, and what is known of protected entries.
-pub(super) const PAGES: Section = Section::numbered(0, 1);
-pub(super) const FRONTIER: Section = Section::numbered(0, 2);
-pub(super) const LOOSE: Section = Section::numbered(0, 3);
+/// The other stream-wide sections: shared field names, and the state of `XTRIM ACKED`.
+pub(super) const PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
+pub(super) const TRIM_FRONTIER: RecordSection = RecordSection::with_raw_type(0, 2);
+pub(super) const TRIM_CANDIDATES: RecordSection = RecordSection::with_raw_type(0, 3);
 
-/// What a group's records are about.
+/// The type of a consumer group's metadata record.
 #[derive(Clone, Copy)]
-pub(super) enum Topic {
+pub(super) enum Tag {
     /// Consumers by name.
-    Directory = 0,
-    /// Their names by number.
-    Names = 1,
-    /// How many pending entries each has.
+    NameDirectory = 0,
+    /// Consumer names by consumer ID.
+    ConsumerNames = 1,
+    /// The number of pending entries of each consumer.
     Counts = 2,
     /// Pending entries by ID, by consumer and by the time of their delivery.
     ById = 3,
     ByConsumer = 4,
     ByTime = 5,
-    /// The latest acknowledgements.
+    /// The recent acknowledgements whose pending rows are not yet removed.
     Acknowledged = 6,
-    /// Pending entries by consumer, with their dates. Its summaries have the odd topics that follow.
-    ByConsumerDated = 7,
-    /// The first summary of the table by ID. Further ones have the even topics that follow.
+    /// Pending entries by consumer, with delivery times. Its summary levels use the following odd numbers.
+    ByConsumerWithTime = 7,
+    /// The first summary level of the table by ID. Higher levels use the following even numbers.
     ByIdSummary = 8,
-    /// No summary has a higher topic.
+    /// The highest type number that a summary level may use.
     Last = 254,
 }
 
-/// The records of one group and topic, which are neighbours and sorted by their keys.
+/// The contiguous, key-sorted records of one consumer group and record type.
 #[derive(Clone, Copy)]
-pub(super) struct Section([u8; PREFIX_BYTES]);
+pub(super) struct RecordSection([u8; PREFIX_BYTES]);
 
-impl Section {
-    pub(super) const fn of(group: u64, topic: Topic) -> Self {
-        Self::numbered(group, topic as u8)
+impl RecordSection {
+    pub(super) const fn new(group: u64, topic: Tag) -> Self {
+        Self::with_raw_type(group, topic as u8)
     }
 
-    const fn numbered(group: u64, topic: u8) -> Self {
+    const fn with_raw_type(group: u64, topic: u8) -> Self {
         let mut prefix = [0xFF; PREFIX_BYTES];
-        let (number, last) = prefix.split_at_mut(GROUP_AT).1.split_at_mut(TOPIC_AT - GROUP_AT);
+        let (number, last) =
+            prefix.split_at_mut(GROUP_OFFSET).1.split_at_mut(TYPE_OFFSET - GROUP_OFFSET);
         number.copy_from_slice(&group.to_be_bytes());
         last[0] = topic;
         Self(prefix)
     }
 
-    /// Where the summary of this table is. Each level takes at least twice the writes of the last, so topics do not run out.
-    pub(super) fn above(mut self) -> Option<Self> {
-        let topic = self.0[TOPIC_AT].checked_add(2).filter(|&it| it <= Topic::Last as u8)?;
-        self.0[TOPIC_AT] = topic;
+    /// Returns the section that stores this table's next summary level. Levels grow only logarithmically with the
+    /// writes, so their record type numbers do not run out.
+    pub(super) fn summary_section(mut self) -> Option<Self> {
+        let topic = self.0[TYPE_OFFSET].checked_add(2).filter(|&it| it <= Tag::Last as u8)?;
+        self.0[TYPE_OFFSET] = topic;
         Some(self)
     }
 
@@ -76,63 +78,63 @@ impl Section {
     }
 
     pub(super) fn get<'a>(self, stream: &'a Collection<'_>, key: &[u8]) -> Option<&'a [u8]> {
-        self.with_name(key, |name| stream.get(name))
+        self.with_record_name(key, |name| stream.get(name))
     }
 
-    /// The same without a charge, for records that calls of earlier versions look for in vain.
+    /// Like `get`, but not metered, because earlier cluster versions lack these records and charged no lookup.
     pub(super) fn peek<'a>(self, stream: &'a Collection<'_>, key: &[u8]) -> Option<&'a [u8]> {
         let items = stream.tree()?;
-        self.with_name(key, |name| items.get((u64::MAX, name))).map(|it| it.value)
+        self.with_record_name(key, |name| items.get((u64::MAX, name))).map(|it| it.value)
     }
 
     pub(super) fn put(self, stream: &mut Collection<'_>, key: &[u8], value: &[u8]) {
-        self.with_name(key, |name| stream.put(name, value));
+        self.with_record_name(key, |name| stream.put(name, value));
     }
 
     pub(super) fn put_numbers(self, stream: &mut Collection<'_>, key: &[u8], numbers: &[u64]) {
         let mut value = Vec::with_capacity(size_of_val(numbers));
         for &number in numbers {
-            push_number(&mut value, number);
+            push_varint(&mut value, number);
         }
         self.put(stream, key, &value);
     }
 
     pub(super) fn remove(self, stream: &mut Collection<'_>, key: &[u8]) {
-        self.with_name(key, |name| stream.remove(name));
+        self.with_record_name(key, |name| stream.remove(name));
     }
 
-    /// The ranks of all its records.
+    /// Returns the ranks of all records in the section.
     pub(super) fn ranks(self, stream: &Collection<'_>) -> Range<usize> {
         let mut next = self;
-        next.0[TOPIC_AT] += 1;
+        next.0[TYPE_OFFSET] += 1;
         self.rank(stream, &[])..next.rank(stream, &[])
     }
 
-    /// Its records from `key` on, each named by its key.
+    /// Returns the section's records from `key` on, with the section prefix stripped from their names.
     pub(super) fn records_from<'a>(
         self,
         stream: &'a Collection<'a>,
         key: &[u8],
     ) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        let mut items = self.with_name(key, |name| {
-            // Released entries replay by the charges for finding the rank, and then the element of that rank.
-            stream.charge_lookup(name);
-            stream.charge_lookup(&[]);
+        let mut items = self.with_record_name(key, |name| {
+            // Charge two lookups (the rank, then the element), so that existing log entries replay at the same cost.
+            stream.charge_lookup_cost(name);
+            stream.charge_lookup_cost(&[]);
             stream.tree().map(|tree| tree.items_from((u64::MAX, name)))
         });
-        let later = std::iter::from_fn(move || Some(charged(items.as_mut()?.next()?.into())));
+        let later = std::iter::from_fn(move || Some(metered(items.as_mut()?.next()?.into())));
         later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
     }
 
     pub(super) fn rank(self, stream: &Collection<'_>, key: &[u8]) -> usize {
-        self.with_name(key, |name| stream.rank_of(large::key_of(Kind::Stream, name)))
+        self.with_record_name(key, |name| stream.rank_of(large::tree_key(Kind::Stream, name)))
     }
 
-    /// Each acknowledgement takes several names, so those of usual length are not allocated.
-    fn with_name<T>(self, key: &[u8], work: impl FnOnce(&[u8]) -> T) -> T {
+    /// Calls `work` with the full record name for `key`. Short names avoid allocation, as each `XACK` needs several.
+    fn with_record_name<T>(self, key: &[u8], work: impl FnOnce(&[u8]) -> T) -> T {
         let mut short = [0; 96];
         let Some(name) = short.get_mut(..PREFIX_BYTES + key.len()) else {
-            // No record has so long a name, so the rest would make no difference.
+            // Truncating the key is harmless, because no record has a name this long.
             return work(&[&self.0, &key[..key.len().min(VALUE_MAX)]].concat());
         };
         name[..PREFIX_BYTES].copy_from_slice(&self.0);
@@ -141,19 +143,19 @@ impl Section {
     }
 }
 
-pub(super) fn is_name(name: &[u8]) -> bool {
+pub(super) fn is_record_name(name: &[u8]) -> bool {
     (PREFIX_BYTES..=VALUE_MAX).contains(&name.len()) && StreamId::from_bytes(name) == StreamId::MAX
 }
 
 /// The number of the group that an element belongs to; 0 if there is none.
 pub(super) fn group_of(element: Element<'_>) -> u64 {
-    let number = element.name.get(GROUP_AT..).and_then(<[u8]>::first_chunk);
+    let number = element.name.get(GROUP_OFFSET..).and_then(<[u8]>::first_chunk);
     number.map_or(0, |number| u64::from_be_bytes(*number))
 }
 
-/// LEB128: seven bits a byte, the lowest first.
+/// Appends a number in LEB128 encoding: seven bits per byte, the lowest first.
 #[inline]
-pub(super) fn push_number(out: &mut Vec<u8>, mut number: u64) {
+pub(super) fn push_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
         number >>= 7;
@@ -161,25 +163,25 @@ pub(super) fn push_number(out: &mut Vec<u8>, mut number: u64) {
     out.push(number.to_le_bytes()[0]);
 }
 
-/// 0 if the bytes have ended.
+/// Reads a LEB128 number. Returns 0 if `bytes` is empty.
 #[inline(always)]
 #[expect(
     clippy::inline_always,
     reason = "most numbers have a byte or two, and a block has hundreds"
 )]
-pub(super) fn take_number(bytes: &mut &[u8]) -> u64 {
+pub(super) fn take_varint(bytes: &mut &[u8]) -> u64 {
     let number;
     (number, *bytes) = match **bytes {
         [low @ ..0x80, ref rest @ ..] => (low.into(), rest),
         [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7F) | u64::from(high) << 7, rest),
-        _ => split_long_number(bytes),
+        _ => split_long_varint(bytes),
     };
     number
 }
 
-/// The number of any length that `bytes` begin with, and the bytes behind it.
+/// Decodes a LEB128 number of any length, and returns it with the remaining bytes.
 #[inline]
-fn split_long_number(mut bytes: &[u8]) -> (u64, &[u8]) {
+fn split_long_varint(mut bytes: &[u8]) -> (u64, &[u8]) {
     let (mut number, mut shift) = (0, 0);
     while shift < u64::BITS
         && let Some(&byte) = bytes.split_off_first()
@@ -193,6 +195,6 @@ fn split_long_number(mut bytes: &[u8]) -> (u64, &[u8]) {
     (number, bytes)
 }
 
-pub(super) fn numbers_in<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
-    std::array::from_fn(|_| take_number(&mut bytes))
+pub(super) fn varints<const N: usize>(mut bytes: &[u8]) -> [u64; N] {
+    std::array::from_fn(|_| take_varint(&mut bytes))
 }

@@ -1,6 +1,6 @@
 //! A sorted table of numbers, packed into the records of one section.
 //!
-//! An element of the tree takes some sixty bytes, and a pending entry stands in two or three tables. So a record is a
+//! An element of the tree takes some sixty bytes, and a pending entry appears in two or three tables. So a record is a
 //! *block* of about thirty rows, each stored as its small differences from the block's *base*:
 //!
 //! ```text
@@ -8,72 +8,72 @@
 //! value:  base  (bytes of the row, row − base)*
 //! ```
 //!
-//! No row depends on its neighbours, so a change is one splice. A block is split when it is full, and goes with its last row.
+//! No row depends on its neighbours, so a change is one splice. A block is split when it is full, and removed with its
+//! last row.
 
 use std::cmp::Ordering;
 use std::ops::Range;
 
 use sunstar_meter as meter;
 
-use super::records::{Section, push_number, take_number};
+use super::records::{RecordSection, push_varint, take_varint};
 use crate::collection::value::Collection;
 
-/// A block is split beyond so many bytes for each column. That is more than a base and one row can take.
-const COLUMN_BYTES: usize = 48;
+/// A block is split when it exceeds this many bytes per column, which is more than a base and one row can take.
+const BLOCK_BYTES_PER_COLUMN: usize = 48;
 
-/// Instructions to decode or encode a row.
-const ROW_WORK: u64 = 4;
+/// The metered cost, in instructions, of decoding or encoding a row.
+const ROW_CPU_COST: u64 = 4;
 
-/// Each number in the key of the *open* block, which takes all rows behind the others.
-pub(super) const OPEN: u64 = u64::MAX;
+/// The value of every key column of the last (*open*) block, which takes all rows beyond the other blocks.
+pub(super) const MAX_KEY: u64 = u64::MAX;
 
 /// Rows of `N` numbers, of which the first `K` are a unique key.
 #[derive(Clone, Copy)]
 pub(super) struct Table<const K: usize, const N: usize> {
-    pub(super) section: Section,
-    /// `None` if it has no summary.
-    pub(super) ages: Option<Ages<N>>,
+    pub(super) section: RecordSection,
+    /// The summary that records each block's oldest row, if the table has one.
+    pub(super) ages: Option<AgeSummary<N>>,
 }
 
-/// The date and the serial number of a delivery. The lowest is the oldest.
-pub(super) type Age = [u64; 2];
+/// The time and serial number of a delivery. Lower values are older.
+pub(super) type DeliveryAge = [u64; 2];
 
-/// Where a table's summary is, and how old a row is.
+/// The section that stores a table's age summary, and the function that returns a row's age.
 #[derive(Clone, Copy)]
-pub(super) struct Ages<const N: usize> {
-    pub(super) section: Section,
-    pub(super) of_row: fn(&[u64; N]) -> Age,
+pub(super) struct AgeSummary<const N: usize> {
+    pub(super) section: RecordSection,
+    pub(super) row_age: fn(&[u64; N]) -> DeliveryAge,
 }
 
-/// Changes rows. While their keys ascend, each block is read and written once.
+/// A cursor for updating rows. While the keys ascend, each block is read and written only once.
 pub(super) struct Cursor<const K: usize, const N: usize> {
     table: Table<K, N>,
     block: Option<Block<K, N>>,
 }
 
-/// A copy of a block, and a place in it.
+/// A working copy of a block of rows, with the cursor's position in it.
 struct Block<const K: usize, const N: usize> {
     bound: [u64; K],
-    base: [u64; N],
-    /// Empty while it has no rows.
+    base_row: [u64; N],
+    /// The encoded base and rows. Empty if the block has no rows.
     bytes: Vec<u8>,
-    /// Where the first row begins.
+    /// The offset of the first row in `bytes`.
     start: usize,
-    /// The key that was sought last, and the bytes of its row: none if there is no such row. `sought <= bound`.
-    sought: [u64; K],
-    place: Range<usize>,
+    /// The last key sought (at most `bound`), and its row's byte range, which is empty if the row is absent.
+    seek_key: [u64; K],
+    row_range: Range<usize>,
     is_changed: bool,
-    /// Whether its oldest row may be another than the summary has.
-    has_aged: bool,
+    /// Whether the block's oldest row may differ from the one recorded in the summary.
+    age_stale: bool,
 }
 
 impl<const K: usize, const N: usize> Table<K, N> {
-    /// One without a summary.
-    pub(super) const fn plain(section: Section) -> Self {
+    pub(super) const fn without_summary(section: RecordSection) -> Self {
         Self { section, ages: None }
     }
 
-    /// The rows from this key on.
+    /// Iterates over the table's rows, starting at `key`.
     pub(super) fn rows_from<'a>(
         self,
         stream: &'a Collection<'a>,
@@ -83,7 +83,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
         blocks.flat_map(|block| rows_in::<N>(block.value)).filter(move |row| row[..K] >= key[..])
     }
 
-    /// The last row that is wanted.
+    /// Returns the last row for which `is_wanted` is true.
     pub(super) fn last(
         self,
         stream: &Collection<'_>,
@@ -94,7 +94,7 @@ impl<const K: usize, const N: usize> Table<K, N> {
     }
 
     /// The rows of the block that has this key.
-    pub(super) fn block<'a>(
+    pub(super) fn block_rows<'a>(
         self,
         stream: &'a Collection<'a>,
         bound: [u64; K],
@@ -107,22 +107,22 @@ impl<const K: usize, const N: usize> Table<K, N> {
         Cursor { table: self, block: None }
     }
 
-    fn open(self, stream: &Collection<'_>, key: [u64; K]) -> Block<K, N> {
+    fn load_block(self, stream: &Collection<'_>, key: [u64; K]) -> Block<K, N> {
         let found =
             self.section.records_from(stream, key.map(u64::to_be_bytes).as_flattened()).next();
         let (name, value) = found.map(|it| (it.name, it.value)).unwrap_or_default();
         let word =
-            |at: usize| name.as_chunks().0.get(at).map_or(OPEN, |it| u64::from_be_bytes(*it));
+            |at: usize| name.as_chunks().0.get(at).map_or(MAX_KEY, |it| u64::from_be_bytes(*it));
         let (bound, mut rows) = (std::array::from_fn(word), value);
-        let base = std::array::from_fn(|_| take_number(&mut rows));
+        let base_row = std::array::from_fn(|_| take_varint(&mut rows));
         let (start, mut bytes) =
-            (value.len() - rows.len(), Vec::with_capacity(2 * N * COLUMN_BYTES));
+            (value.len() - rows.len(), Vec::with_capacity(2 * N * BLOCK_BYTES_PER_COLUMN));
         bytes.extend_from_slice(value);
-        let (place, is_changed, has_aged) = (start..start, false, false);
-        Block { bound, base, bytes, start, sought: key, place, is_changed, has_aged }
+        let (row_range, is_changed, age_stale) = (start..start, false, false);
+        Block { bound, base_row, bytes, start, seek_key: key, row_range, is_changed, age_stale }
     }
 
-    fn store(self, stream: &mut Collection<'_>, bound: [u64; K], bytes: &[u8]) {
+    fn store_block(self, stream: &mut Collection<'_>, bound: [u64; K], bytes: &[u8]) {
         let key = bound.map(u64::to_be_bytes);
         if bytes.is_empty() {
             self.section.remove(stream, key.as_flattened());
@@ -131,54 +131,55 @@ impl<const K: usize, const N: usize> Table<K, N> {
         }
     }
 
-    /// A row that was added at the end begins a new block, so that a queue leaves full blocks behind.
-    fn split(self, stream: &mut Collection<'_>, block: &Block<K, N>) {
+    /// Splits a full block. An appended row starts a new block, so that queue workloads produce full blocks.
+    fn split_block(self, stream: &mut Collection<'_>, block: &Block<K, N>) {
         let rows: Vec<[u64; N]> = rows_in(&block.bytes).collect();
-        let is_at_end = block.place.end == block.bytes.len();
+        let is_at_end = block.row_range.end == block.bytes.len();
         let (left, right) =
             rows.split_at(if is_at_end { rows.len().saturating_sub(1) } else { rows.len() / 2 });
         if let Some(last) = left.last() {
             let bound = std::array::from_fn(|at| last[at]);
-            self.store(stream, bound, &block_of(left));
-            self.summarise(stream, bound, left.iter().copied());
+            self.store_block(stream, bound, &encode_block(left));
+            self.update_summary(stream, bound, left.iter().copied());
         }
-        self.store(stream, block.bound, &block_of(right));
-        self.summarise(stream, block.bound, right.iter().copied());
+        self.store_block(stream, block.bound, &encode_block(right));
+        self.update_summary(stream, block.bound, right.iter().copied());
     }
 }
 
 impl<const K: usize, const N: usize> Cursor<K, N> {
-    /// Goes to a key, and returns its row.
+    /// Moves the cursor to `key`, and returns its row if it exists.
     pub(super) fn seek(&mut self, stream: &mut Collection<'_>, key: [u64; K]) -> Option<[u64; N]> {
-        if self.block.as_ref().is_some_and(|it| key < it.sought || key > it.bound) {
+        if self.block.as_ref().is_some_and(|it| key < it.seek_key || key > it.bound) {
             self.close(stream);
         }
-        self.block.get_or_insert_with(|| self.table.open(stream, key)).seek(key)
+        self.block.get_or_insert_with(|| self.table.load_block(stream, key)).seek(key)
     }
 
     /// Sets or removes the row of the key that was just sought.
     pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
         let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
-        if table.ages.is_some() && !block.has_aged && block.bound != [OPEN; K] {
-            // Most rows that are added are younger than any, so one comparison spares the summary.
+        if table.ages.is_some() && !block.age_stale && block.bound != [MAX_KEY; K] {
+            // Most new rows are the youngest in their block, so one comparison usually avoids a summary update.
             let first =
-                take_row(&mut &block.bytes[block.start..]).filter(|_| block.place.is_empty());
-            let ages = first.map(|it| decoded(it, &block.base)).zip(row);
-            block.has_aged = ages.is_none_or(|(first, new)| table.age(&new) < table.age(&first));
+                take_row(&mut &block.bytes[block.start..]).filter(|_| block.row_range.is_empty());
+            let ages = first.map(|it| decode_row(it, &block.base_row)).zip(row);
+            block.age_stale = ages.is_none_or(|(first, new)| table.age(&new) < table.age(&first));
         }
         block.set(row);
-        let is_full = |it: &mut Block<K, N>| row.is_some() && it.bytes.len() > N * COLUMN_BYTES;
+        let is_full =
+            |it: &mut Block<K, N>| row.is_some() && it.bytes.len() > N * BLOCK_BYTES_PER_COLUMN;
         if let Some(full) = self.block.take_if(is_full) {
-            self.table.split(stream, &full);
+            self.table.split_block(stream, &full);
         }
     }
 
-    /// Writes what has changed. Until then the stream may lack it.
+    /// Writes the current block back. Changes may be missing from the stream until this is called.
     pub(super) fn close(&mut self, stream: &mut Collection<'_>) {
         if let Some(block) = self.block.take().filter(|it| it.is_changed) {
-            self.table.store(stream, block.bound, &block.bytes);
-            if block.has_aged {
-                self.table.summarise(stream, block.bound, rows_in(&block.bytes));
+            self.table.store_block(stream, block.bound, &block.bytes);
+            if block.age_stale {
+                self.table.update_summary(stream, block.bound, rows_in(&block.bytes));
             }
         }
     }
@@ -186,59 +187,59 @@ impl<const K: usize, const N: usize> Cursor<K, N> {
 
 impl<const K: usize, const N: usize> Block<K, N> {
     fn seek(&mut self, key: [u64; K]) -> Option<[u64; N]> {
-        let (mut at, end) = (self.place.start, self.bytes.len());
+        let (mut at, end) = (self.row_range.start, self.bytes.len());
         let mut rest = &self.bytes[at..];
         let found = loop {
             let Some(row) = take_row(&mut rest) else { break None };
-            match compare_key(row, &self.base, &key) {
+            match compare_key(row, &self.base_row, &key) {
                 Ordering::Less => at = end - rest.len(),
                 Ordering::Equal => break Some(row),
                 Ordering::Greater => break None,
             }
         };
-        meter::charge(ROW_WORK + (at - self.place.start) as u64 / 4);
-        (self.sought, self.place) = (key, at..at + found.map_or(0, |row| 1 + row.len()));
-        found.map(|row| decoded(row, &self.base))
+        meter::charge(ROW_CPU_COST + (at - self.row_range.start) as u64 / 4);
+        (self.seek_key, self.row_range) = (key, at..at + found.map_or(0, |row| 1 + row.len()));
+        found.map(|row| decode_row(row, &self.base_row))
     }
 
     fn set(&mut self, row: Option<[u64; N]>) {
-        meter::charge(ROW_WORK);
+        meter::charge(ROW_CPU_COST);
         self.is_changed = true;
-        let at = self.place.start;
-        self.bytes.drain(self.place.clone());
+        let at = self.row_range.start;
+        self.bytes.drain(self.row_range.clone());
         let end = self.bytes.len();
         match row {
             None if end == self.start => {
                 self.bytes.clear();
-                (self.start, self.place) = (0, 0..0);
+                (self.start, self.row_range) = (0, 0..0);
             }
-            None => self.place = at..at,
+            None => self.row_range = at..at,
             Some(row) if end == self.start => {
                 self.bytes.clear();
                 push_base(&mut self.bytes, &row);
-                (self.base, self.start) = (row, self.bytes.len());
+                (self.base_row, self.start) = (row, self.bytes.len());
                 push_row(&mut self.bytes, &row, &row);
-                self.place = self.start..self.bytes.len();
+                self.row_range = self.start..self.bytes.len();
             }
             Some(row) => {
-                push_row(&mut self.bytes, &row, &self.base);
-                self.place = at..at + self.bytes.len() - end;
-                self.bytes[at..].rotate_right(self.place.len());
+                push_row(&mut self.bytes, &row, &self.base_row);
+                self.row_range = at..at + self.bytes.len() - end;
+                self.bytes[at..].rotate_right(self.row_range.len());
             }
         }
     }
 }
 
 fn rows_in<const N: usize>(mut block: &[u8]) -> impl Iterator<Item = [u64; N]> {
-    let base: [u64; N] = std::array::from_fn(|_| take_number(&mut block));
+    let base: [u64; N] = std::array::from_fn(|_| take_varint(&mut block));
     std::iter::from_fn(move || {
-        meter::charge(ROW_WORK);
-        Some(decoded(take_row(&mut block)?, &base))
+        meter::charge(ROW_CPU_COST);
+        Some(decode_row(take_row(&mut block)?, &base))
     })
 }
 
-fn block_of<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(N * COLUMN_BYTES);
+fn encode_block<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(N * BLOCK_BYTES_PER_COLUMN);
     if let Some(base) = rows.first() {
         push_base(&mut bytes, base);
     }
@@ -250,17 +251,17 @@ fn block_of<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
 
 fn push_base(out: &mut Vec<u8>, base: &[u64]) {
     for &number in base {
-        push_number(out, number);
+        push_varint(out, number);
     }
 }
 
-/// Differences are in zigzag form: the sign is the lowest bit.
+/// Appends a row as its zigzag-encoded differences from `base`.
 fn push_row(out: &mut Vec<u8>, row: &[u64], base: &[u64]) {
     let start = out.len();
     out.push(0);
     for (number, base) in row.iter().zip(base) {
         let difference = number.wrapping_sub(*base).cast_signed();
-        push_number(out, (difference << 1 ^ difference >> 63).cast_unsigned());
+        push_varint(out, (difference << 1 ^ difference >> 63).cast_unsigned());
     }
     out[start] = u8::try_from(out.len() - start - 1).expect("a few numbers of ten bytes at most");
 }
@@ -283,9 +284,8 @@ fn compare_key<const K: usize>(mut row: &[u8], base: &[u64], key: &[u64; K]) -> 
     Ordering::Equal
 }
 
-/// The numbers of a row.
 #[inline]
-fn decoded<const N: usize>(mut row: &[u8], base: &[u64; N]) -> [u64; N] {
+fn decode_row<const N: usize>(mut row: &[u8], base: &[u64; N]) -> [u64; N] {
     let mut numbers = *base;
     for number in &mut numbers {
         *number = take_column(&mut row, *number);
@@ -296,6 +296,6 @@ fn decoded<const N: usize>(mut row: &[u8], base: &[u64; N]) -> [u64; N] {
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "a call would keep the row's position in memory")]
 fn take_column(row: &mut &[u8], base: u64) -> u64 {
-    let zigzag = take_number(row);
+    let zigzag = take_varint(row);
     base.wrapping_add(zigzag >> 1 ^ (zigzag & 1).wrapping_neg())
 }

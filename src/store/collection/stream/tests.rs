@@ -1,4 +1,4 @@
-//! Entries and pending entries against plain maps.
+//! Model tests of stream entries and pending entries against plain maps.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use fastrand::Rng;
 use sunstar_base::{ClusterVersion, Rules};
 use sunstar_rdb::StreamId;
 
-use super::keys::{PACKED_END_MS, ShortKey};
-use super::records::{LOOSE, PAGES, Section, Topic};
+use super::keys::{PACKABLE_ID_MS_END, PackedKey};
+use super::records::{PAGES, RecordSection, TRIM_CANDIDATES, Tag};
 use super::{ConsumerId, Delivery, Group, Header, Update};
-use crate::collection::{Collection, Copied, Form, Kind, Progress, Trail};
+use crate::collection::{Collection, DiffCursor, Format, Kind, SavedItems, UndoLog};
 use crate::tree::Item;
 
-const FIFTH: Rules = ClusterVersion::FIFTH.rules();
-const SIXTH: Rules = ClusterVersion::SIXTH.rules();
+const V5_RULES: Rules = ClusterVersion::FIFTH.rules();
+const V6: Rules = ClusterVersion::SIXTH.rules();
 
 fn stream_with_group(rules: Rules) -> (Collection<'static>, Group) {
     let mut stream = Collection::new(Kind::Stream);
@@ -22,7 +22,7 @@ fn stream_with_group(rules: Rules) -> (Collection<'static>, Group) {
     (stream, group)
 }
 
-fn some_ids(random: &mut Rng) -> Vec<StreamId> {
+fn random_ids(random: &mut Rng) -> Vec<StreamId> {
     let part = |number: u64| if number.is_multiple_of(7) { u64::MAX - number } else { number };
     let count = random.usize(..60);
     let mut id = |_| StreamId::new(part(random.u64(1..60)), part(random.u64(..30)));
@@ -33,9 +33,9 @@ fn some_ids(random: &mut Rng) -> Vec<StreamId> {
     ids
 }
 
-fn some_update(random: &mut Rng, removals: u8) -> Update {
+fn random_update(random: &mut Rng, removals: u8) -> Update {
     let owner = ConsumerId(random.u64(..40).div_ceil(13));
-    let time_ms = if owner == ConsumerId::NOBODY { 0 } else { random.u64(..200) << 30 };
+    let time_ms = if owner == ConsumerId::UNOWNED { 0 } else { random.u64(..200) << 30 };
     match random.u8(..10) {
         0 => Update::Keep,
         draw if draw <= removals => Update::Remove,
@@ -43,7 +43,7 @@ fn some_update(random: &mut Rng, removals: u8) -> Update {
     }
 }
 
-fn some_bytes(random: &mut Rng, max: usize) -> Vec<u8> {
+fn random_bytes(random: &mut Rng, max: usize) -> Vec<u8> {
     let length = random.usize(..max) >> random.u8(..8);
     (0..length).map(|_| random.u8(..) >> random.u8(..8)).collect()
 }
@@ -51,12 +51,12 @@ fn some_bytes(random: &mut Rng, max: usize) -> Vec<u8> {
 /// Each pending entry with the serial number of its delivery.
 type Pending = BTreeMap<StreamId, (Delivery, u64)>;
 
-fn compare(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut Rng) {
+fn compare_pending(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut Rng) {
     let (first, owner) = (StreamId::new(random.u64(..9), 3), ConsumerId(random.u64(..4)));
     let later = || model.range(first..).map(|(&id, it)| (id, it.0));
-    assert!(group.pending_from(stream, first).eq(later()));
+    assert!(group.pending_from_id(stream, first).eq(later()));
     let its = later().filter(|it| it.1.owner == owner).map(|it| it.0);
-    assert!(group.owned_from(stream, owner, first).eq(its));
+    assert!(group.pending_ids(stream, owner, first).eq(its));
     assert_eq!(group.pending_count(stream), model.len() as u64);
     assert_eq!(group.last_pending(stream), model.keys().next_back().copied());
     let count = |owner| model.values().filter(|it| it.0.owner == owner).count() as u64;
@@ -65,7 +65,7 @@ fn compare(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut 
     let time_ms = random.u64(..40) << 30;
     for owner in [None, Some(owner)] {
         let is_old = |it: &(StreamId, Delivery)| it.1.time_ms <= time_ms;
-        let found = group.pending_since(stream, owner, first, Some(time_ms));
+        let found = group.filter_pending(stream, owner, first, Some(time_ms));
         let its = later().filter(|it| owner.is_none_or(|owner| it.1.owner == owner));
         assert!(found.filter(is_old).eq(its.filter(is_old)));
     }
@@ -74,13 +74,13 @@ fn compare(stream: &Collection<'_>, group: Group, model: &Pending, random: &mut 
             .iter()
             .map(|(&id, (it, serial))| ((it.time_ms, serial), (id, it.time_ms)))
             .collect();
-        assert!(group.oldest(stream).eq(by_time.into_values()));
+        assert!(group.pending_by_age(stream).eq(by_time.into_values()));
     }
 }
 
 #[test]
 fn all_orders_of_pending_entries_agree_with_a_map() {
-    for (seed, rules) in (0..4).zip([FIFTH, SIXTH].into_iter().cycle()) {
+    for (seed, rules) in (0..4).zip([V5_RULES, V6].into_iter().cycle()) {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
@@ -88,9 +88,9 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
         let neighbour = stream.add_group(b"h", (StreamId::ZERO, None), rules);
         let (mut model, mut serial) = (Pending::new(), 0);
         for round in 0..200 {
-            group.update(&mut stream, &some_ids(random), &mut |_, id, old| {
+            group.update(&mut stream, &random_ids(random), &mut |_, id, old| {
                 assert_eq!(old, model.get(&id).map(|it| it.0));
-                let update = some_update(random, if round < 80 { 2 } else { 9 });
+                let update = random_update(random, if round < 80 { 2 } else { 9 });
                 serial += 1;
                 match update {
                     Update::Keep => {}
@@ -99,7 +99,7 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
                 }
                 update
             });
-            for ids in some_ids(random).chunks(random.usize(1..12)).take(4) {
+            for ids in random_ids(random).chunks(random.usize(1..12)).take(4) {
                 let count = ids.iter().filter_map(|id| model.remove(id)).count();
                 assert_eq!(group.acknowledge(&mut stream, ids), count);
             }
@@ -108,9 +108,9 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
                 90 if seed == 0 => group.make_searchable_if_small(&mut stream),
                 _ => {}
             }
-            compare(&stream, group, &model, random);
+            compare_pending(&stream, group, &model, random);
         }
-        assert_eq!(group.is_searchable(), seed != 2);
+        assert_eq!(group.has_time_index(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
         assert_eq!(stream.len() - PAGES.ranks(&stream).len(), 2, "the header and the entry stay");
@@ -119,7 +119,7 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
 
 #[test]
 fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
-    for (rules, records) in [(FIFTH, 11), (SIXTH, 12)] {
+    for (rules, records) in [(V5_RULES, 11), (V6, 12)] {
         let (mut stream, mut group) = stream_with_group(rules);
         let ids: Vec<_> =
             (0..10_000).map(|it| StreamId::new((1 << 40) + it / 50, it % 50)).collect();
@@ -136,13 +136,13 @@ fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
 
 type Entries = BTreeMap<StreamId, Vec<Vec<u8>>>;
 
-fn some_texts(random: &mut Rng) -> Vec<Vec<u8>> {
+fn random_fields(random: &mut Rng) -> Vec<Vec<u8>> {
     let name = |random: &mut Rng| match random.u8(..20) {
         0 => vec![b'n'; random.usize(..3_000)],
-        1..10 => some_bytes(random, 20),
+        1..10 => random_bytes(random, 20),
         _ => b"name".to_vec(),
     };
-    (0..random.u8(1..4)).flat_map(|_| [name(random), some_bytes(random, 300)]).collect()
+    (0..random.u8(1..4)).flat_map(|_| [name(random), random_bytes(random, 300)]).collect()
 }
 
 fn compare_entries(stream: &Collection<'_>, model: &Entries, probe: StreamId) {
@@ -150,16 +150,16 @@ fn compare_entries(stream: &Collection<'_>, model: &Entries, probe: StreamId) {
         assert_eq!(fields.count(), fields.pairs().count());
         fields.pairs().flatten().map(<[u8]>::to_vec).collect::<Vec<_>>()
     };
-    let all = stream.entries_in(stream.entries(), true).map(|it| (it.id, owned(it.fields)));
+    let all = stream.entries_in(stream.entry_ranks(), true).map(|it| (it.id, owned(it.fields)));
     assert!(all.eq(model.clone().into_iter().rev()));
     assert_eq!(stream.entry(probe).map(owned).as_ref(), model.get(&probe));
-    assert_eq!(stream.rank_from(probe), 1 + model.range(..probe).count());
+    assert_eq!(stream.rank_at_or_after(probe), 1 + model.range(..probe).count());
 }
 
-/// The version goes back and forth, as it does for a stream that transactions take from group to group.
+/// The cluster version alternates, as it can when transactions move a stream between groups.
 #[test]
 fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
-    for (seed, first_ms) in (0..6).zip([0, 1 << 60, PACKED_END_MS - 9].into_iter().cycle()) {
+    for (seed, first_ms) in (0..6).zip([0, 1 << 60, PACKABLE_ID_MS_END - 9].into_iter().cycle()) {
         println!("seed {seed}");
         let (mut stream, random) = (Collection::new(Kind::Stream), &mut Rng::with_seed(seed));
         stream.set_header(Header::default());
@@ -170,7 +170,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
                 0 => StreamId::new(last.parts()[0] + 1, 0),
                 _ => StreamId(last.0 + (1 << (random.u32(..56) >> random.u8(..6)))),
             };
-            let (texts, rules) = (some_texts(random), [FIFTH, SIXTH][round / 20 % 2]);
+            let (texts, rules) = (random_fields(random), [V5_RULES, V6][round / 20 % 2]);
             stream.add_entry(id, &texts.iter().map(Vec::as_slice).collect::<Vec<_>>(), rules);
             model.insert(id, texts);
             ids.push(id);
@@ -195,7 +195,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
 }
 
 #[test]
-fn entries_share_their_names_and_lose_little_if_those_never_repeat() {
+fn field_names_are_shared_and_unique_names_cost_little() {
     let size_of_each = |rules, step: u128, sets: u128| {
         let mut stream = Collection::new(Kind::Stream);
         for number in 1..=10_000 {
@@ -207,55 +207,55 @@ fn entries_share_their_names_and_lose_little_if_those_never_repeat() {
     };
     for step in [1, 1 << 64] {
         for sets in [1, 12] {
-            assert!(size_of_each(SIXTH, step, sets) <= 40, "{}", size_of_each(SIXTH, step, sets));
+            assert!(size_of_each(V6, step, sets) <= 40, "{}", size_of_each(V6, step, sets));
         }
-        assert!(size_of_each(SIXTH, step, 10_000) < size_of_each(FIFTH, step, 10_000));
+        assert!(size_of_each(V6, step, 10_000) < size_of_each(V5_RULES, step, 10_000));
     }
 }
 
 #[test]
-fn a_part_is_refused_unless_its_packed_entries_are_named_as_their_ids_say() {
+fn a_part_with_a_malformed_packed_key_is_rejected() {
     let mut stream = Collection::new(Kind::Stream);
-    stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], SIXTH);
-    let (form, part, _) = stream.enlarge().part(None, Progress::default(), 1_000);
+    stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], V6);
+    let (form, part, _) = stream.make_large().encode_part(None, DiffCursor::default(), 1_000);
     assert_eq!(part[..15], *b"\x07\x07\0\0\0\0\0\0\0\x02\xF1\x09\x02\x01v");
     assert!(form.needs_version_6(&part[..15]) && form.needs_version_6(&part[15..]));
-    assert_eq!(Form::checked(form.flags(), &part), Some(form));
-    // The change, the millisecond, the length of the sequence number, and a zero before that.
+    assert_eq!(Format::validate(form.flags(), &part), Some(form));
+    // Corrupt in turn the change tag, the milliseconds, the sequence number's length and its leading byte.
     for (at, byte) in [(0, 1), (8, 0xF0), (10, 0xF2), (10, 1), (11, 0)] {
         let mut changed = part.clone();
         changed[at] = byte;
-        assert_eq!(Form::checked(form.flags(), &changed), None, "byte {at}");
+        assert_eq!(Format::validate(form.flags(), &changed), None, "byte {at}");
     }
 }
 
 #[test]
 fn malformed_records_and_entries_cause_no_panic() {
-    for (seed, rules) in (0..400).zip([FIFTH, SIXTH].into_iter().cycle()) {
+    for (seed, rules) in (0..400).zip([V5_RULES, V6].into_iter().cycle()) {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
-        let topics = [Topic::Directory, Topic::Counts, Topic::ById, Topic::ByConsumer];
-        let further = [Topic::Acknowledged, Topic::ByConsumerDated, Topic::ByIdSummary];
-        let sections = topics.into_iter().chain(further).map(|it| Section::of(1, it));
-        for section in sections.chain([PAGES, LOOSE]).flat_map(|it| [it; 2]) {
-            section.put(&mut stream, &some_bytes(random, 40), &some_bytes(random, 400));
+        let topics = [Tag::NameDirectory, Tag::Counts, Tag::ById, Tag::ByConsumer];
+        let further = [Tag::Acknowledged, Tag::ByConsumerWithTime, Tag::ByIdSummary];
+        let sections = topics.into_iter().chain(further).map(|it| RecordSection::new(1, it));
+        for section in sections.chain([PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
+            section.put(&mut stream, &random_bytes(random, 40), &random_bytes(random, 400));
         }
-        for short in some_ids(random).into_iter().filter_map(ShortKey::of) {
-            let ((order, name), value) = (short.key(), some_bytes(random, 40));
-            stream.enlarge().put(Item { order, name, value: &value });
+        for short in random_ids(random).into_iter().filter_map(PackedKey::from_id) {
+            let ((order, name), value) = (short.key(), random_bytes(random, 40));
+            stream.make_large().put(Item { order, name, value: &value });
         }
-        stream.note_protected(&[], StreamId::MAX);
+        stream.mark_untrimmable(&[], StreamId::MAX);
         group.sort_by_time(&mut stream);
-        group.update(&mut stream, &some_ids(random), &mut |_, _, _| some_update(random, 3));
-        for id in some_ids(random) {
+        group.update(&mut stream, &random_ids(random), &mut |_, _, _| random_update(random, 3));
+        for id in random_ids(random) {
             group.acknowledge(&mut stream, &[id]);
             stream.remove_entry(id);
         }
-        group.oldest(&stream).for_each(drop);
-        group.pending_since(&stream, None, StreamId::ZERO, Some(1 << 40)).for_each(drop);
+        group.pending_by_age(&stream).for_each(drop);
+        group.filter_pending(&stream, None, StreamId::ZERO, Some(1 << 40)).for_each(drop);
         stream.add_entry(StreamId::new(99, 0), &[b"f", b"v"], rules);
-        assert!(stream.entries_in(stream.entries(), false).all(|it| it.fields.count() > 0));
+        assert!(stream.entries_in(stream.entry_ranks(), false).all(|it| it.fields.count() > 0));
         assert_eq!(stream.to_rdb().stream_state().groups.len(), 1);
         stream.remove_group(b"g", &group);
         assert_eq!(super::records::group_of(stream.at(stream.len() - 1)), 0);
@@ -264,17 +264,17 @@ fn malformed_records_and_entries_cause_no_panic() {
 
 #[test]
 fn a_short_trim_is_charged_and_undone_like_single_removals() {
-    let (mut stream, _) = stream_with_group(SIXTH);
-    (1..900).for_each(|id| stream.add_entry(StreamId::new(id / 9, id), &[b"f", &[7; 40]], SIXTH));
-    let whole = stream.enlarge().hash();
+    let (mut stream, _) = stream_with_group(V6);
+    (1..900).for_each(|id| stream.add_entry(StreamId::new(id / 9, id), &[b"f", &[7; 40]], V6));
+    let whole = stream.make_large().hash();
     for count in [15, 16, 100, 255, 256] {
         let [together, singly] = [count, 1].map(|step| {
-            let (large, start, end) = (stream.enlarge(), sunstar_meter::spent(), 1 + step);
-            large.begin_trail(Trail::after(0, Copied::default(), SIXTH, None));
+            let (large, start, end) = (stream.make_large(), sunstar_meter::total_used(), 1 + step);
+            large.begin_undo_log(UndoLog::new(0, SavedItems::default(), V6, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
-            let trail = large.take_trail().unwrap();
+            let trail = large.take_undo_log().unwrap();
             let effect =
-                (sunstar_meter::spent() - start, trail.bytes(), large.hash(), large.size());
+                (sunstar_meter::total_used() - start, trail.bytes(), large.hash(), large.size());
             assert_eq!(large.recomputed_hash(), large.hash());
             large.undo(*trail);
             assert_eq!([large.hash(), large.recomputed_hash()], [whole; 2]);

@@ -1,15 +1,15 @@
-//! With the states, commands and answers of a real shard master.
+//! Encoding tests with the states, commands and responses of a real shard master.
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::limits::ANNEX_MAX;
 use sunstar_placement::{
-    GROUPS_MAX, GroupInfo, HANDOVER_RUNS_KEPT, HANDOVERS_KEPT, META, MapParts, Master, NodeInfo,
-    PIECES_KEPT,
+    GROUPS_MAX, GroupInfo, HANDOVER_RANGES_KEPT, HANDOVERS_KEPT, HISTORY_ITEMS_MAX, META, MapParts,
+    Master, NodeInfo,
 };
 
 use sunstar_base::limits::{AUTHOR_MAX, USER_TABLE_MAX};
 
-use sunstar_placement::{Amendment, Placed};
+use sunstar_placement::{AmendedGroup, MapAmendment};
 
 use super::*;
 
@@ -37,12 +37,12 @@ fn commands() -> Vec<Command> {
         Command::RemoveNode(NodeId(2)),
         Command::Join { groups: 1, lanes: 1, incarnations: vec![] },
         Command::Move { slots: some(100), to: GroupId(7) },
-        Command::SetMembers { group: GroupId(7), members: vec![NodeId(4)], since: 12 },
+        Command::SetMembers { group: GroupId(7), members: vec![NodeId(4)], epoch: 12 },
         Command::SetLeader { group: GroupId(1), leader: NodeId(4) },
     ]
 }
 
-/// One that every command has been given.
+/// Returns a shard master that has applied all of `commands()`.
 fn master() -> Master {
     let nodes = (1..=3).map(node).collect();
     let mut master = Master::new(ShardMap::initial(nodes, 3).expect("valid"));
@@ -59,7 +59,7 @@ fn answers() -> Vec<Answer> {
         Refusal::NoChange,
         Refusal::MetaGroup,
         Refusal::UnknownGroup(group),
-        Refusal::Leaving(group),
+        Refusal::GroupLeaving(group),
         Refusal::NotLeaving(group),
         Refusal::LastGroup,
         Refusal::TooManyGroups,
@@ -79,7 +79,7 @@ fn answers() -> Vec<Answer> {
     refusals.map(Err).into_iter().chain([Ok(9)]).collect()
 }
 
-/// State hashes cover these bytes, so old and new nodes of one cluster must write the same.
+/// State hashes cover the shard master's encoding, so old and new nodes must produce identical bytes.
 #[test]
 fn the_bytes_never_change() {
     let master = master();
@@ -105,8 +105,8 @@ fn a_master_is_read_as_it_was_written() {
     assert_eq!(read, master);
     assert_eq!(encode_master(&read), bytes, "what is equal has equal bytes");
     for epoch in 1..=master.latest().epoch {
-        let map = read.query(epoch).expect("remembered");
-        assert_eq!(Some(&map), master.query(epoch).as_ref());
+        let map = read.map_at(epoch).expect("remembered");
+        assert_eq!(Some(&map), master.map_at(epoch).as_ref());
         assert_eq!(decode_map(&encode_map(&map)), Ok(map));
     }
 }
@@ -122,18 +122,18 @@ fn commands_and_answers_are_read_as_they_were_written() {
 }
 
 #[test]
-fn bytes_of_what_cannot_be_are_refused_by_name() {
-    let mut wrong = master().latest().parts();
+fn invalid_maps_are_rejected_with_their_cause() {
+    let mut wrong = master().latest().to_parts();
     wrong.ranges[0].2 = META;
     let refused = decode_map(&encode_map_parts(&wrong));
-    assert_eq!(refused, Err(MapBytesError::Placement(PlacementError::SlotOwners(0))));
+    assert_eq!(refused, Err(MapBytesError::Placement(PlacementError::BadOwner(0))));
     let refused = decode_map(&encode_map(&master().latest().clone())[8..]);
     assert!(matches!(refused, Err(MapBytesError::Wire(_))), "{refused:?}");
 }
 
-/// Whatever bits are flipped, what is taken for a master can be asked for every epoch.
+/// If a corrupted state still decodes, querying it for any epoch must work.
 #[test]
-fn what_is_believed_can_be_used() {
+fn any_decoded_state_is_usable() {
     let bytes = encode_master(&master());
     let mut random = fastrand::Rng::with_seed(4);
     let mut believed = 0;
@@ -147,13 +147,13 @@ fn what_is_believed_can_be_used() {
         believed += 1;
         let oldest = master.history().next().map_or(1, |change| change.epoch - 1);
         for epoch in oldest..=master.latest().epoch {
-            assert_eq!(master.query(epoch).map(|map| map.epoch), Some(epoch));
+            assert_eq!(master.map_at(epoch).map(|map| map.epoch), Some(epoch));
         }
     }
     assert!(believed > 0, "some harm, such as to an address, cannot be seen");
 }
 
-/// Whatever is remembered fits into the annex of a replica's state.
+/// The largest shard master state fits the annex, the part of a replica's state that stores it.
 #[test]
 fn the_largest_state_fits_where_it_is_kept() {
     let address = || "h".repeat(ADDRESS_MAX);
@@ -166,7 +166,7 @@ fn the_largest_state_fits_where_it_is_kept() {
         GroupInfo { founders, incarnations, ..info }
     };
     let changes = EPOCHS_MAX - 1;
-    let groups = u32::try_from(PIECES_KEPT / changes).expect("few") - 1;
+    let groups = u32::try_from(HISTORY_ITEMS_MAX / changes).expect("few") - 1;
     let change = |epoch| Change {
         layout: Layout::Widened,
         author: Some("a".repeat(AUTHOR_MAX)),
@@ -174,8 +174,8 @@ fn the_largest_state_fits_where_it_is_kept() {
         at: WallTime(1),
         reason: Reason::AddNode(NodeId(1)),
         ranges: Vec::new(),
-        nodes: Former { new: Vec::new(), old: vec![old_node(NodeId(1))] },
-        groups: Former { new: Vec::new(), old: (1..=groups).map(old_group).collect() },
+        nodes: ListDiff { new: Vec::new(), old: vec![old_node(NodeId(1))] },
+        groups: ListDiff { new: Vec::new(), old: (1..=groups).map(old_group).collect() },
         meta: Some(old_group(0)),
         draining: Vec::new(),
         leaving: Vec::new(),
@@ -183,7 +183,7 @@ fn the_largest_state_fits_where_it_is_kept() {
     let most = u32::try_from(GROUPS_MAX).expect("few");
     let ranges = Slot::all()
         .map(|slot| (slot.number(), slot.number(), GroupId(1 + u32::from(slot.number()) % most)));
-    let runs = u16::try_from(HANDOVER_RUNS_KEPT / HANDOVERS_KEPT).expect("few");
+    let runs = u16::try_from(HANDOVER_RANGES_KEPT / HANDOVERS_KEPT).expect("few");
     let handover = |epoch: u64| Handover {
         epoch,
         ranges: (0..runs).map(|slot| (slot, slot, GroupId(1 + u32::from(slot)))).collect(),
@@ -235,13 +235,13 @@ fn layouts_are_read_back_in_commands_maps_and_the_history() {
 #[test]
 fn an_amendment_is_read_back_with_its_command() {
     let placed =
-        Placed { group: GroupId(4), members: vec![NodeId(1), NodeId(5)], leader: NodeId(5) };
-    let amendment = Amendment {
+        AmendedGroup { group: GroupId(4), members: vec![NodeId(1), NodeId(5)], leader: NodeId(5) };
+    let amendment = MapAmendment {
         groups: vec![placed],
         slots: vec![(0, 99, GroupId(4)), (16_383, 16_383, GroupId(1))],
         layout: Layout::Balanced,
         incarnations: vec![(NodeId(5), Incarnation(7))],
     };
-    let command = Command::Drain(NodeId(2)).amended(Some(amendment));
+    let command = Command::Drain(NodeId(2)).with_amendment(Some(amendment));
     assert_eq!(decode_command(&encode_command(&command)).unwrap(), command);
 }

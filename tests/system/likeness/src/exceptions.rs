@@ -184,7 +184,7 @@ fn without_replaced_counts(options: &[Vec<u8>]) -> Line {
 fn differ_in_version(case: &Case<'_>) -> bool {
     let body = |reply, version| bulk(reply)?.split_last_chunk::<8>()?.0.strip_suffix(&[version, 0]);
     let expected =
-        case.probes.first().and_then(|value| bulk(value)).map(sunstar_rdb::payload::of_string);
+        case.probes.first().and_then(|value| bulk(value)).map(sunstar_rdb::payload::dump_string);
     body(case.ours, 11).is_some_and(|ours| Some(ours) == body(case.theirs, 12))
         && bulk(case.ours) == expected.as_deref()
 }

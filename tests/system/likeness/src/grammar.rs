@@ -456,7 +456,7 @@ impl Grammar {
     fn payload(&mut self) -> Vec<u8> {
         match self.rng.u8(..8) {
             0 => self.one_of(WORDS),
-            _ => payload::of_string(VALUES[self.rng.usize(..VALUES.len())]),
+            _ => payload::dump_string(VALUES[self.rng.usize(..VALUES.len())]),
         }
     }
 

@@ -1,11 +1,11 @@
-//! Batches that happen all or not at all.
+//! Tests of atomic batches.
 
 use super::*;
 
 const KEYS: [&[u8]; 3] = [b"{tag}a", b"{tag}b", b"{tag}sum"];
 
-/// Submits `record` to the ends of two values, and one to a sum, if that is the `expected` one: four
-/// tickets.
+/// Submits a batch that, if the counter equals `expected`, appends `record` to two keys and increments the counter.
+/// Uses four tickets.
 fn submit_record(world: &mut World, ticket: u64, record: &[u8], expected: Option<&[u8]>) {
     let commands = [
         Command::Compare { key: KEYS[2], expected },
@@ -16,7 +16,7 @@ fn submit_record(world: &mut World, ticket: u64, record: &[u8], expected: Option
     world.core.submit_multi(world.now, ticket, &commands).expect("within the limits");
 }
 
-fn stored<'a>(world: &'a World, key: &[u8]) -> &'a str {
+fn stored_value<'a>(world: &'a World, key: &[u8]) -> &'a str {
     world.cluster.store.get(key).map_or("", |value| str::from_utf8(value).expect("ascii"))
 }
 
@@ -50,18 +50,18 @@ fn a_batch_that_fails_changes_nothing() {
     ];
     world.core.submit_multi(world.now, 30, &commands).expect("within the limits");
     world.run_until(4 + 4 + 4 + 3);
-    let aborted = Kept::Rejected(Rejection::Aborted);
+    let aborted = Saved::Rejected(Rejection::Aborted);
     for first in [10, 20] {
         assert_eq!(world.applied(first), (Effect::CompareFailed, 0, &b""[..]));
         assert!((first + 1..first + 4).all(|ticket| world.outcomes[&ticket] == aborted));
     }
     assert_eq!([&world.outcomes[&30], &world.outcomes[&31]], [&aborted, &aborted]);
-    assert_eq!(world.outcomes[&32], Kept::Rejected(Rejection::NotANumber));
-    assert_eq!(KEYS.map(|key| stored(&world, key)), ["x", "x", "1"]);
+    assert_eq!(world.outcomes[&32], Saved::Rejected(Rejection::NotANumber));
+    assert_eq!(KEYS.map(|key| stored_value(&world, key)), ["x", "x", "1"]);
 }
 
 #[test]
-fn what_is_no_batch_is_refused_unsent() {
+fn an_invalid_batch_is_rejected_without_being_sent() {
     let mut world = World::new(1, 1, Options::default());
     let mut submit = |commands: &[Command<'_>]| world.core.submit_multi(Time(0), 1, commands);
     let (put, get) = (|key| Command::Put { key, value: b"v" }, Command::Get { key: b"{t}" });
@@ -76,13 +76,13 @@ fn what_is_no_batch_is_refused_unsent() {
     assert_eq!(submit(&[put; 2]), Err(CommandError::BatchTooLarge { commands: 2, bytes }));
 }
 
-/// Leaders change, sessions end, slots go there and back, replies and connections are lost.
+/// The faults are leader changes, session expiry, slot migrations, and lost replies and connections.
 #[test]
-fn batches_happen_once_and_whole_in_any_storm() {
+fn batches_are_atomic_and_applied_once_under_random_faults() {
     let (mut applied, mut failed, mut rerouted) = (0, 0, 0);
     for seed in 0..60 {
-        let world = storm_of_batches(seed);
-        let [a, b, sum] = KEYS.map(|key| stored(&world, key));
+        let world = run_chaos_batches(seed);
+        let [a, b, sum] = KEYS.map(|key| stored_value(&world, key));
         assert_eq!(a, b, "seed {seed}");
         let count = a.matches('<').count();
         assert_eq!(sum.parse::<usize>().unwrap_or(0), count, "seed {seed}");
@@ -90,21 +90,23 @@ fn batches_happen_once_and_whole_in_any_storm() {
             let kept = [0, 1, 2, 3].map(|offset| &world.outcomes[&(first + offset)]);
             let found = a.matches(&format!("<{first}>")).count();
             match kept[0] {
-                Kept::Applied { effect: Effect::Done, place, .. } => {
+                Saved::Applied { effect: Effect::Done, log_position: place, .. } => {
                     assert_eq!(found, 1, "seed {seed}: {first} was acknowledged");
                     for (position, kept) in (place.position..).zip(kept) {
-                        let Kept::Applied { place: other, .. } = kept else { panic!("{kept:?}") };
+                        let Saved::Applied { log_position: other, .. } = kept else {
+                            panic!("{kept:?}")
+                        };
                         assert_eq!(*other, Place { position, ..*place }, "seed {seed}");
                     }
                     applied += 1;
                 }
-                Kept::Unknown(_) => {
+                Saved::Unknown(_) => {
                     assert!(found <= 1, "seed {seed}: {first} happened {found} times");
-                    assert!(kept.iter().all(|kept| matches!(kept, Kept::Unknown(_))));
+                    assert!(kept.iter().all(|kept| matches!(kept, Saved::Unknown(_))));
                 }
                 _ => {
                     assert_eq!(found, 0, "seed {seed}: {first} failed");
-                    let rejected = |kept: &&&Kept| matches!(kept, Kept::Rejected(_));
+                    let rejected = |kept: &&&Saved| matches!(kept, Saved::Rejected(_));
                     assert_eq!(kept[1..].iter().filter(rejected).count(), 3, "{kept:?}");
                     failed += 1;
                 }
@@ -116,13 +118,13 @@ fn batches_happen_once_and_whole_in_any_storm() {
     assert!(rerouted > 500, "{rerouted} sent on");
 }
 
-/// A hundred batches of four, each with a condition that holds for some of those under way.
-fn storm_of_batches(seed: u64) -> World {
-    let mut world = World::new(3, seed, storm_options());
-    world.cluster.faults = storm_faults();
-    world.weather = storm_weather();
+/// Runs 100 overlapping conditional batches under random faults. Only some of the conditions hold.
+fn run_chaos_batches(seed: u64) -> World {
+    let mut world = World::new(3, seed, chaos_options());
+    world.cluster.faults = chaos_cluster_faults();
+    world.network_faults = chaos_network_faults();
     for first in (0..400).step_by(4) {
-        let held = stored(&world, KEYS[2]).to_owned();
+        let held = stored_value(&world, KEYS[2]).to_owned();
         let expected = (!held.is_empty()).then_some(held.as_bytes());
         let record = format!("<{first}>");
         submit_record(&mut world, first, record.as_bytes(), expected);

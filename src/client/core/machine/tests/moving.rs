@@ -1,9 +1,9 @@
-//! Slots that move, there and back, and groups that go.
+//! Tests of slot migration and group removal.
 
 use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::*;
-use crate::core::link::LINGER;
+use crate::core::link::IDLE_TIMEOUT;
 
 fn slot_of(key: &[u8]) -> u16 {
     Slot::of_key(key).number()
@@ -16,7 +16,7 @@ fn submit_appends(world: &mut World, round: u64) {
     world.run_until((round + 1) * 50);
 }
 
-fn appended_ten_times(world: &World) {
+fn assert_ten_appends(world: &World) {
     for number in 0..50 {
         assert_eq!(world.cluster.store[&key(number)].len(), 10);
     }
@@ -32,14 +32,14 @@ fn hints_are_followed_without_a_map() {
         world.now = world.now + Micros::from_millis(100);
         submit_appends(&mut world, round);
     }
-    appended_ten_times(&world);
+    assert_ten_appends(&world);
     assert_eq!(world.cluster.map_requests, maps, "the groups say where slots are");
     assert_eq!(world.core.counters().rerouted, 9 * 50, "each command is sent on once a round");
     assert_eq!(world.cluster.write_frames - frames, 9 * 6, "together: three frames, then three");
 }
 
 #[test]
-fn owners_that_nobody_names_are_found_by_maps() {
+fn a_map_is_fetched_if_a_redirect_names_no_owner() {
     let mut world = World::new(3, 4, Options::default());
     world.cluster.faults.owner_unsaid = 100;
     for round in 0..10 {
@@ -47,11 +47,11 @@ fn owners_that_nobody_names_are_found_by_maps() {
         world.cluster.publish();
         submit_appends(&mut world, round);
     }
-    appended_ten_times(&world);
+    assert_ten_appends(&world);
 }
 
 #[test]
-fn a_newer_map_is_fetched_when_a_reply_tells_of_it() {
+fn a_newer_epoch_in_a_reply_triggers_a_map_fetch() {
     let mut world = World::new(3, 4, Options::default());
     submit_appends(&mut world, 0);
     world.cluster.rotate_owners();
@@ -69,7 +69,7 @@ fn a_newer_map_is_fetched_when_a_reply_tells_of_it() {
 }
 
 #[test]
-fn commands_for_a_slot_on_its_way_wait_and_the_others_do_not() {
+fn only_commands_for_a_migrating_slot_wait() {
     let mut world = World::new(2, 4, Options::default());
     submit_appends(&mut world, 0);
     let slot = slot_of(b"held");
@@ -94,9 +94,9 @@ fn commands_for_a_slot_on_its_way_wait_and_the_others_do_not() {
     assert_eq!(world.cluster.store[&b"held"[..]], b"50");
 }
 
-/// Newer commands for the slot keep coming: the first must not become as young as they are.
+/// Newer commands for the same slot must not extend the first command's deadline.
 #[test]
-fn a_slot_that_stays_on_its_way_is_a_rejection_in_time() {
+fn a_stuck_migration_rejects_commands_by_their_deadline() {
     let operation_timeout = Micros::from_secs(2);
     let options = Options { operation_timeout, ..Options::default() };
     let mut world = World::new(2, 4, options);
@@ -113,19 +113,19 @@ fn a_slot_that_stays_on_its_way_is_a_rejection_in_time() {
         assert!(world.outcomes.len() as u64 > late, "{} after {age}", world.outcomes.len());
     }
     world.run_until(400);
-    let moving = |ticket: &u64| world.outcomes[ticket] == Kept::Rejected(Rejection::SlotMoving);
+    let moving = |ticket: &u64| world.outcomes[ticket] == Saved::Rejected(Rejection::SlotMoving);
     let certain = (1..400).filter(moving).count();
     assert_eq!(certain, 399, "all are told that it did not happen");
     assert_eq!(world.cluster.store[&b"k"[..]], b"x");
 }
 
-/// Every twentieth reply is lost, and connections with them; slots go there and back.
+/// Every twentieth reply is lost with its connection, while slots migrate back and forth.
 #[test]
 fn increments_happen_once_while_slots_move_and_replies_are_lost() {
     for seed in 0..20 {
         let options = Options { frame_commands_max: 4, ..Options::default() };
         let mut world = World::new(3, seed, options);
-        world.weather.reply_lost_after = 20;
+        world.network_faults.reply_lost_after = 20;
         world.cluster.faults =
             Faults { slots_move: 10, owner_unsaid: 10, leader_changes: 2, ..Faults::default() };
         let mut counts = [0; 8];
@@ -141,7 +141,7 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
             let stored = &world.cluster.store[&key(number)];
             assert_eq!(stored, count.to_string().as_bytes(), "seed {seed}, key {number}");
         }
-        let applied = |kept: &Kept| matches!(kept, Kept::Applied { effect: Effect::Done, .. });
+        let applied = |kept: &Saved| matches!(kept, Saved::Applied { effect: Effect::Done, .. });
         assert!(world.outcomes.values().all(applied), "seed {seed}");
         assert!(world.cluster.repetitions > 0, "seed {seed}: no retry was one");
         assert!(world.core.counters().rerouted > 100, "seed {seed}: few slots moved");
@@ -156,38 +156,38 @@ fn a_group_that_is_gone_leaves_no_channel() {
     world.cluster.merge_into(GroupId(2));
     submit_appends(&mut world, 1);
     assert_eq!(world.core.by_group.keys().collect::<Vec<_>>(), [&GroupId(2)]);
-    assert_eq!(world.core.vacant.len(), 2);
-    world.wait(LINGER);
+    assert_eq!(world.core.vacant_channels.len(), 2);
+    world.wait(IDLE_TIMEOUT);
     assert_eq!(world.core.shared.links.len(), 1, "connections that nobody uses are closed");
 }
 
-/// Only the group that is gone could say whether it happened.
+/// Only the removed group could report whether the write executed.
 #[test]
-fn what_is_in_doubt_in_a_group_that_is_gone_stays_so() {
+fn an_unanswered_write_to_a_removed_group_is_unknown() {
     let mut world = World::new(3, 4, Options::default());
     submit_appends(&mut world, 0);
-    world.weather.reply_lost_after = 1;
+    world.network_faults.reply_lost_after = 1;
     for number in 0..50 {
         world.submit(50 + number, Command::Append { key: &key(number), value: b"y" });
     }
-    while world.replies == 1 || world.cluster.write_frames < 6 {
+    while world.replies_since_loss == 1 || world.cluster.write_frames < 6 {
         assert!(world.advance());
     }
-    world.weather = Weather::default();
+    world.network_faults = NetFaults::default();
     world.cluster.merge_into(GroupId(2));
     world.run_until(100);
-    assert_eq!(world.core.vacant.len(), 2, "in the end their channels are gone");
+    assert_eq!(world.core.vacant_channels.len(), 2, "in the end their channels are gone");
     for number in 0..50 {
         let done = world.cluster.store[&key(number)].contains(&b'y');
         match &world.outcomes[&(50 + number)] {
-            Kept::Applied { .. } => assert!(done),
-            Kept::Unknown(_) => {}
-            Kept::Rejected(reason) => panic!("{number}: {reason}"),
+            Saved::Applied { .. } => assert!(done),
+            Saved::Unknown(_) => {}
+            Saved::Rejected(reason) => panic!("{number}: {reason}"),
         }
         let stored = str::from_utf8(&world.cluster.store[&key(number)]).expect("ascii");
         assert!(stored.matches('y').count() <= 1, "{number}: {stored}");
     }
-    let unknown = |kept: &&Kept| matches!(kept, Kept::Unknown(_));
+    let unknown = |kept: &&Saved| matches!(kept, Saved::Unknown(_));
     assert!(world.outcomes.values().filter(unknown).count() > 0, "nothing was in doubt");
 }
 
@@ -196,7 +196,7 @@ fn slots_that_left_a_dead_group_are_found() {
     let options = Options { operation_timeout: Micros::from_millis(500), ..Options::default() };
     let mut world = World::new(2, 4, options);
     submit_appends(&mut world, 0);
-    // Only this key of group 2 is used from now on: a reply of the other group would tell the new epoch.
+    // From here on, use only a key of group 2, because a reply from the other group would reveal the new map epoch.
     let key = &key(2);
     world.cluster.mute.insert(GroupId(2));
     world.cluster.merge_into(GroupId(1));
@@ -204,7 +204,7 @@ fn slots_that_left_a_dead_group_are_found() {
         world.submit(ticket, Command::Get { key });
         world.wait(Micros::from_secs(1));
     }
-    assert_eq!(world.outcomes[&50], Kept::Rejected(Rejection::TimedOut));
+    assert_eq!(world.outcomes[&50], Saved::Rejected(Rejection::TimedOut));
     assert_eq!(world.applied(51).2, b"x");
 }
 
@@ -214,11 +214,11 @@ fn a_group_whose_former_nodes_are_switched_off_is_found() {
     world.cluster.move_group(GroupId(1), &[NodeId(1)]);
     submit_appends(&mut world, 0);
     world.cluster.move_group(GroupId(1), &[NodeId(2)]);
-    world.far.insert("node-1".to_owned(), Micros::from_secs(3_600));
-    world.weather.lost = 100;
+    world.address_delays.insert("node-1".to_owned(), Micros::from_secs(3_600));
+    world.network_faults.lost = 100;
     world.submit(50, Command::Get { key: &key(0) });
-    world.perform();
-    world.weather.lost = 0;
+    world.perform_actions();
+    world.network_faults.lost = 0;
     world.run_until(51);
     assert_eq!(world.applied(50).2, b"x");
 }

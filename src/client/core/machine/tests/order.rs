@@ -3,38 +3,38 @@
 use sunstar_base::{GroupId, Micros};
 use sunstar_fake_cluster::cluster::Faults;
 
-use super::{Kept, World};
+use super::{Saved, World};
 use crate::{Command, Doubt, Options};
 
-const BURSTS: u64 = 12;
-const BURST_SIZE: u64 = 6;
+const BATCHES: u64 = 12;
+const BATCH_SIZE: u64 = 6;
 
-/// Submits overlapping bursts of several frames each. `meanwhile` runs halfway.
+/// Checks the order within overlapping pipelined batches of several frames each. `meanwhile` runs halfway.
 fn check_order(faults: Faults, meanwhile: fn(&mut World)) {
     for seed in 0..20 {
         let options = Options { in_order: true, frame_commands_max: 4, ..Options::default() };
         let mut world = World::new(3, seed, options);
         world.cluster.faults = faults;
-        for burst in 0..BURSTS {
+        for burst in 0..BATCHES {
             let key = format!("{{{}}}{burst}", burst % 2);
-            for ticket in burst * BURST_SIZE..(burst + 1) * BURST_SIZE {
+            for ticket in burst * BATCH_SIZE..(burst + 1) * BATCH_SIZE {
                 world.submit(ticket, Command::Increment { key: key.as_bytes(), delta: 1 });
             }
-            if burst == BURSTS / 2 {
+            if burst == BATCHES / 2 {
                 meanwhile(&mut world);
             }
             world.wait(Micros::from_millis(4));
         }
-        world.run_until(BURSTS * BURST_SIZE);
+        world.run_until(BATCHES * BATCH_SIZE);
         for (ticket, kept) in &world.outcomes {
-            let Kept::Applied { number, .. } = kept else { panic!("seed {seed}: {kept:?}") };
-            assert_eq!(number.cast_unsigned(), ticket % BURST_SIZE + 1, "seed {seed}, {ticket}");
+            let Saved::Applied { number, .. } = kept else { panic!("seed {seed}: {kept:?}") };
+            assert_eq!(number.cast_unsigned(), ticket % BATCH_SIZE + 1, "seed {seed}, {ticket}");
         }
     }
 }
 
 #[test]
-fn while_slots_move() {
+fn writes_stay_ordered_while_slots_move() {
     check_order(
         Faults { slots_move: 40, owner_unsaid: 10, replies_full: 5, ..Faults::default() },
         |_| {},
@@ -42,7 +42,7 @@ fn while_slots_move() {
 }
 
 #[test]
-fn while_sessions_end() {
+fn writes_stay_ordered_while_sessions_expire() {
     check_order(
         Faults { sessions_end: 20, refused: 10, replies_full: 5, ..Faults::default() },
         |_| {},
@@ -50,7 +50,7 @@ fn while_sessions_end() {
 }
 
 #[test]
-fn when_a_group_is_removed() {
+fn writes_stay_ordered_when_a_group_is_removed() {
     check_order(Faults::default(), |world| world.cluster.merge_into(GroupId(1)));
 }
 
@@ -62,10 +62,10 @@ fn a_write_whose_reply_is_left_out_is_not_sent_again() {
         world.submit(ticket, Command::Increment { key: b"visits", delta: 1 });
     }
     world.run_until(40);
-    let is_unknown = |kept: &Kept| *kept == Kept::Unknown(Doubt::Forgotten);
+    let is_unknown = |kept: &Saved| *kept == Saved::Unknown(Doubt::Forgotten);
     assert!(world.outcomes.values().any(is_unknown));
     for (ticket, kept) in world.outcomes.iter().filter(|(_, kept)| !is_unknown(kept)) {
-        let Kept::Applied { number, .. } = kept else { panic!("{kept:?}") };
+        let Saved::Applied { number, .. } = kept else { panic!("{kept:?}") };
         assert_eq!(number.cast_unsigned(), ticket + 1);
     }
 }

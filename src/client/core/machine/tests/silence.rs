@@ -1,15 +1,15 @@
-//! A leader that falls silent, and the commands that wait for it.
+//! Tests of failover when a leader stops responding while commands are outstanding.
 
 use super::*;
 
-const ELECTION: Micros = Micros::from_millis(1_300);
+const ELECTION_TIME: Micros = Micros::from_millis(1_300);
 
 /// Stops the leader, and lets a write and a read wait for it until the third node is elected.
 fn elect_successor(world: &mut World) {
     world.cluster.stopped = Some(NodeId(1));
     world.submit(100, Command::Append { key: b"k", value: b"y" });
     world.submit(101, Command::Get { key: b"other" });
-    world.wait(ELECTION);
+    world.wait(ELECTION_TIME);
     world.cluster.set_leader(GroupId(1), NodeId(3));
 }
 
@@ -21,8 +21,8 @@ fn assert_answered(world: &World) {
 fn a_client_finds_the_successor_whether_it_was_connected_or_not() {
     for earlier in [0, 1] {
         let mut world = World::new(1, 1, Options::default());
-        world.wait(ELECTION);
-        world.append_singly(earlier);
+        world.wait(ELECTION_TIME);
+        world.append_serially(earlier);
         elect_successor(&mut world);
         world.cluster.serving_follower = Some(NodeId(2));
         world.wait(Micros::from_millis(50));
@@ -33,36 +33,36 @@ fn a_client_finds_the_successor_whether_it_was_connected_or_not() {
 }
 
 #[test]
-fn a_gateway_goes_where_its_node_says_and_sends_no_probes() {
-    let mut world = World::of_gateway(4, 0, Options::default());
-    world.append_singly(1);
-    world.see_leader(1);
+fn a_gateway_follows_its_nodes_hint_without_probing() {
+    let mut world = World::with_gateway(4, 0, Options::default());
+    world.append_serially(1);
+    world.report_leader(1);
     elect_successor(&mut world);
-    world.see_leader(3);
+    world.report_leader(3);
     world.wait(Micros::from_millis(15));
     assert_answered(&world);
     assert_eq!(world.cluster.read_frames, 1);
 }
 
 #[test]
-fn a_gateway_whose_node_is_mistaken_stays_with_the_leader() {
-    let mut world = World::of_gateway(4, 0, Options::default());
-    world.append_singly(1);
-    world.see_leader(2);
-    world.append_singly(1);
+fn a_gateway_keeps_the_leader_despite_a_wrong_hint() {
+    let mut world = World::with_gateway(4, 0, Options::default());
+    world.append_serially(1);
+    world.report_leader(2);
+    world.append_serially(1);
     world.wait(Micros::from_secs(3));
-    world.see_leader(2);
-    assert_eq!(world.append_singly(10), [10, 0, 0]);
+    world.report_leader(2);
+    assert_eq!(world.append_serially(10), [10, 0, 0]);
 }
 
 #[test]
 fn a_slow_leader_gets_no_command_twice_and_soon_causes_no_probes() {
     let mut world = World::new(1, 1, Options::default());
-    world.far.insert("node-1".to_owned(), Micros::from_millis(300));
+    world.address_delays.insert("node-1".to_owned(), Micros::from_millis(300));
     world.cluster.serving_follower = Some(NodeId(2));
-    assert_eq!(world.append_singly(10), [10, 0, 0]);
+    assert_eq!(world.append_serially(10), [10, 0, 0]);
     let probes = world.cluster.read_frames;
-    world.append_singly(10);
+    world.append_serially(10);
     assert!(probes > 0 && world.cluster.read_frames == probes);
 }
 
@@ -70,15 +70,15 @@ fn a_slow_leader_gets_no_command_twice_and_soon_causes_no_probes() {
 #[test]
 fn ordered_reads_are_answered_by_one_node() {
     let options = Options { frame_commands_max: 1, ..Options::default() };
-    let mut world = World::of_gateway(4, 0, options);
-    world.append_singly(1);
+    let mut world = World::with_gateway(4, 0, options);
+    world.append_serially(1);
     let former = *world.core.shared.links.keys().next().expect("to the leader");
     world.submit(1, Command::Get { key: b"k" });
     while world.core.poll_action().is_some() {}
     let delayed = world.core.take_unsent(former);
     world.submit(2, Command::Get { key: b"k" });
     world.cluster.set_leader(GroupId(1), NodeId(3));
-    world.far.insert("node-3".to_owned(), Micros::from_millis(20));
+    world.address_delays.insert("node-3".to_owned(), Micros::from_millis(20));
     world.core.see_leaders(&|_| Some(NodeId(3)), &|node| node != NodeId(1));
     while world.cluster.read_frames < 2 {
         assert!(world.advance());

@@ -1,25 +1,25 @@
-//! What transactions across groups did in cluster version 4. Logs of that version replay by this code for ever.
+//! Cross-group transaction behaviour of cluster version 4, kept permanently to replay logs of that version.
 
 pub(crate) mod slot_locks;
 
-use sunstar_meter::Terms;
+use sunstar_meter::Policy;
 
 use crate::calls::call::Call;
 use crate::calls::keyspace::Keyspace;
 use crate::calls::work;
 use crate::planted::{PlantedBug, is_planted};
 
-/// Executes a committed write as cluster version 4 did. In a range of slots it has the limits of version 3, and is lost if it meets one.
+/// Executes a committed write as cluster version 4 did. In a slot range, a write that exceeds version 3's limits is lost.
 pub(super) fn commit(space: &mut Keyspace<'_>, call: Call<'_>) {
     debug_assert!(
         !space.rules().commits_without_limits() || is_planted(PlantedBug::CommitMeetsLimit)
     );
     if space.range.is_none() {
-        space.begin_work();
+        space.start_work_meter();
     } else if is_planted(PlantedBug::CommitMeetsLimit) {
-        work::begin(u64::MAX, &Terms { elements_max: 2, ..work::FIRST_TERMS });
+        work::begin(u64::MAX, &Policy { elements_max: 2, ..work::LEGACY_POLICY });
     } else {
-        work::begin(u64::MAX, &work::FIRST_TERMS);
+        work::begin(u64::MAX, &work::LEGACY_POLICY);
     }
     let mut reply = space.inner_reply(Vec::new());
     _ = call.run(space, &mut reply);

@@ -11,7 +11,7 @@ use crate::calls::reply::Reply;
 use crate::commands::cross::answers::write_answer;
 use crate::locks::leases::LEASE_MS;
 
-/// Locks those of the keys that are free, and answers with the others.
+/// Locks the requested keys that are free, and answers with the keys that it could not lock.
 pub(crate) fn lock(
     space: &mut Keyspace<'_>,
     nonce: u64,
@@ -21,13 +21,13 @@ pub(crate) fn lock(
     debug_assert!(!space.rules().locks_keys());
     let keys = locked_keys_of(keys).filter(|all| all.len() <= CLAIMED_MAX).ok_or(MALFORMED)?;
     let tables = space.tables();
-    // A transaction that has locked a range may remove all records of its slots.
+    // Grant no locks inside a locked slot range, because the range's transaction could remove the lock record.
     let can_keep = tables.locked_range(space.slot..=space.slot).is_none();
     let is_free = |it: &LockedKey| {
         can_keep && tables.serves_or_has_slot_lock(it.slot()) && !tables.is_key_in_slot_lock(*it)
     };
     let (mut granted, refused): (Vec<_>, _) = keys.into_iter().partition(is_free);
-    // The second pipeline in a slot shuts out a third. Locks that overlap without end would never let other clients in.
+    // The second pipeline in a slot locks the whole slot. Otherwise overlapping pipelines could starve other clients.
     for key in granted.iter_mut().filter(|it| tables.has_slot_lock(it.slot())) {
         *key = LockedKey::whole(key.slot());
     }

@@ -1,4 +1,4 @@
-//! The calls that a gateway makes of a command (`schema/values.md`, `schema/across.md`).
+//! A test gateway, which turns a command into the calls of `schema/values.md` and `schema/across.md`.
 
 use std::collections::BTreeMap;
 
@@ -6,23 +6,23 @@ use fastrand::Rng;
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_commands::{Command, Flags, InScripts};
+use sunstar_commands::{Command, Flags, ScriptMode};
 use sunstar_generator::{KEYS_MAX, Sample};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
-use super::groups::{Fill, Groups, KEYS, SLOTS, START_MS};
-use super::{Fills, uses_keyspace};
+use super::groups::{Groups, KEYS, SLOTS, START_MS, Setup};
+use super::{KeyStates, uses_keyspace};
 use crate::Notice;
 
 /// The nonce of the gateway's own transactions and pipeline locks.
 const NONCE: u64 = 2;
 
-/// No command has so many steps that depend on each other.
+/// The limit on a transaction's rounds: more than any command's chain of dependent requests.
 const ROUNDS_MAX: usize = 12;
 
-/// Transactions and scripts count in this key, beside the first one, before and after their command. So it shows if they
-/// run twice or in part.
-const WITNESS: &str = "{b}witness";
+/// A counter in the first key's slot, which transactions and scripts increment before and after their command. It
+/// reveals repeated or partial execution.
+const COUNTER_KEY: &str = "{b}witness";
 
 const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
     for _ = 1, TIMES do reply = redis.pcall(unpack(ARGV)) end
@@ -31,25 +31,25 @@ const SCRIPT: &str = "redis.call('incr', KEYS[1]) local reply
 /// How a client wraps a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    Alone,
+    Plain,
     Multi,
     Script,
     Once,
 }
 
-/// How it reaches its keys.
+/// The path by which a call reaches its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
-    /// One group has them all, and gets a read, a write or `BLOCK`.
+    /// One group has all the keys, and receives the command as a plain read, write or blocking call.
     Direct,
-    /// The call is sent by `LOCAL`, and always through the log.
+    /// The call is tried in a single group through the log, wrapped in the internal `LOCAL` call.
     Local,
     /// The call is sent under a pipeline's lock.
-    Claim,
-    /// Each key is in a group of its own. The home is the slot of the key of this number.
-    Across(usize),
+    PipelineLock,
+    /// Each key is in a separate group. The primary slot is that of the key with the given index.
+    CrossGroup(usize),
     /// The transaction locks ranges, and its primary slot has none of the call's keys.
-    Runs,
+    SlotRanges,
 }
 
 #[derive(Debug)]
@@ -57,16 +57,16 @@ pub(super) struct Request {
     pub(super) sample: Sample,
     pub(super) form: Form,
     /// How often a transaction or a script runs the command.
-    pub(super) times: usize,
-    /// Whether its keys have lifetimes, and whether a transaction watches them.
-    expires: bool,
-    watches: bool,
+    pub(super) repeats: usize,
+    /// Whether the request's keys have TTLs, and whether its transaction watches them.
+    has_ttls: bool,
+    watches_keys: bool,
 }
 
 impl Form {
-    pub(super) fn suits(self, row: &'static Command) -> bool {
+    pub(super) fn supports(self, row: &'static Command) -> bool {
         if self == Self::Script {
-            return row.container().in_scripts != InScripts::NotAllowed;
+            return row.container().in_scripts != ScriptMode::NotAllowed;
         }
         !row.keys.is_empty() || uses_keyspace(row)
     }
@@ -74,72 +74,72 @@ impl Form {
 
 impl Route {
     pub(super) const fn crosses_groups(self) -> bool {
-        matches!(self, Self::Across(_) | Self::Runs)
+        matches!(self, Self::CrossGroup(_) | Self::SlotRanges)
     }
 }
 
 impl Request {
     pub(super) fn new(sample: Sample, form: Form, random: &mut Rng) -> Self {
-        let (expires, watches) = (random.bool(), form == Form::Multi && random.bool());
-        Self { sample, form, times: 1, expires, watches }
+        let (has_ttls, watches_keys) = (random.bool(), form == Form::Multi && random.bool());
+        Self { sample, form, repeats: 1, has_ttls, watches_keys }
     }
 
-    /// How many keys are there for it.
+    /// Returns the number of keys to create for the request.
     pub(super) fn key_count(&self) -> usize {
         if uses_keyspace(self.sample.command) { KEYS_MAX } else { self.sample.key_count.max(1) }
     }
 
-    /// The direct one comes first.
+    /// Returns all routes that apply to the request, with `Route::Direct` first.
     pub(super) fn routes(&self) -> Vec<Route> {
-        let mut routes = vec![Route::Direct, Route::Local, Route::Runs];
+        let mut routes = vec![Route::Direct, Route::Local, Route::SlotRanges];
         if !uses_keyspace(self.sample.command) {
             let count = self.key_count();
-            routes.push(Route::Across(KEYS_MAX));
-            routes.extend((count == 1).then_some(Route::Claim));
-            routes.extend((0..count).filter(|_| count > 1).map(Route::Across));
+            routes.push(Route::CrossGroup(KEYS_MAX));
+            routes.extend((count == 1).then_some(Route::PipelineLock));
+            routes.extend((0..count).filter(|_| count > 1).map(Route::CrossGroup));
         }
         routes
     }
 
-    pub(super) fn prepare(&self, route: Route, fills: Fills) -> Groups {
+    pub(super) fn prepare(&self, route: Route, fills: KeyStates) -> Groups {
         let uses_all = uses_keyspace(self.sample.command);
         let mut groups = Groups::new(route.crosses_groups(), uses_all);
         for (key, &fill) in fills[..self.key_count()].iter().enumerate() {
-            groups.fill(key, fill, self.sample.content, self.expires);
-            if self.watches && fill != Fill::Expired {
+            groups.fill(key, fill, self.sample.content, self.has_ttls);
+            if self.watches_keys && fill != Setup::Expired {
                 let reply = groups.write(SLOTS[key], &call_of(["WATCH", KEYS[key]])).unwrap();
                 let sign = str::from_utf8(&reply).unwrap().lines().last().unwrap();
                 groups.watched.extend([KEYS[key].into(), sign.into()]);
             }
         }
         if uses_all {
-            // So that one run has several keys.
+            // Add more keys to one slot, so that one slot range has several.
             groups.write(SLOTS[1], &call_of("MSET {c}x 1 {c}y 2 {c}z 3".split(' '))).unwrap();
         }
         groups
     }
 
-    /// Whether the command itself has failed, by the reply to its form.
+    /// Returns whether the command failed, looking inside the reply of its transaction or script.
     pub(super) fn is_error(&self, reply: &[u8]) -> bool {
         let is_wrapped = matches!(self.form, Form::Multi | Form::Script);
         reply.starts_with(b"-") || is_wrapped && reply.starts_with(b"*3\r\n:1\r\n-")
     }
 
-    /// Returns the reply, unless a status or an answer says that nothing was executed.
+    /// Sends the request by `route`. Returns the reply, or `None` if it was rejected without being executed.
     pub(super) fn send(&self, groups: &mut Groups, route: Route) -> Option<Vec<u8>> {
-        groups.pass_time();
+        groups.advance_clock();
         let home = match route {
-            Route::Across(key) => key,
-            Route::Runs => KEYS_MAX,
+            Route::CrossGroup(key) => key,
+            Route::SlotRanges => KEYS_MAX,
             _ => 0,
         };
         let (slot, call, command) = (SLOTS[home], self.call(groups, home), self.sample.command);
         match route {
-            Route::Direct if self.waits() => wait_in_vain(groups, &call),
-            Route::Direct if self.form == Form::Alone && command.reads() => {
+            Route::Direct if self.is_blocking() => block_then_cancel(groups, &call),
+            Route::Direct if self.form == Form::Plain && command.is_read() => {
                 groups.read(slot, &call)
             }
-            // `ONCE` would remember that a slot was elsewhere.
+            // A multi-key `ONCE` must use `LOCAL` instead, or it would cache the error for an unserved slot.
             Route::Direct if self.form != Form::Once || self.key_count() == 1 => {
                 groups.write(slot, &call)
             }
@@ -151,42 +151,42 @@ impl Request {
                     _ => Some(answer),
                 }
             }
-            Route::Claim => {
-                groups.maybe_claim(NONCE, home).then_some(())?;
+            Route::PipelineLock => {
+                groups.try_pipeline_lock(NONCE, home).then_some(())?;
                 let reply = groups.write(slot, &[Step::Within.of_claim(NONCE), call].concat());
-                groups.finish(slot, &Step::Release.of_claim(NONCE));
+                groups.apply_final_step(slot, &Step::Release.of_claim(NONCE));
                 reply
             }
-            Route::Across(_) => transact(groups, slot, None, &call),
-            Route::Runs => {
+            Route::CrossGroup(_) => run_transaction(groups, slot, None, &call),
+            Route::SlotRanges => {
                 let behind = SLOTS.iter().filter_map(|slot| Slot::new(slot.number() + 1));
                 let firsts = behind.filter(|_| !uses_keyspace(command)).chain(*SLOTS);
-                transact(groups, slot, Some(&SlotRanges::new(firsts, slot)), &call)
+                run_transaction(groups, slot, Some(&SlotRanges::new(firsts, slot)), &call)
             }
         }
     }
 
-    /// Whether it is sent with `BLOCK`, if one group has its keys.
-    pub(super) fn waits(&self) -> bool {
+    /// Returns whether the request is sent with `BLOCK` when one group has all its keys.
+    pub(super) fn is_blocking(&self) -> bool {
         self.sample.command.has(Flags::BLOCKING)
-            && (self.form == Form::Alone || self.form == Form::Once && self.key_count() == 1)
+            && (self.form == Form::Plain || self.form == Form::Once && self.key_count() == 1)
     }
 
-    /// For the slot of the key `home`.
+    /// Encodes the request as a call to the slot of key number `home`.
     pub(super) fn call(&self, groups: &Groups, home: usize) -> Vec<u8> {
         let Sample { command, ref words, key_count, .. } = self.sample;
         let head = call_of(uses_keyspace(command).then_some("KEYSPACE"));
-        let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", WITNESS]));
+        let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
         let parts = match self.form {
-            Form::Alone => vec![own],
+            Form::Plain => vec![own],
             Form::Multi => vec![
                 call_of(["EXEC", &(groups.watched.len() / 2).to_string()]),
                 call_of(&groups.watched),
-                call_of([&count].into_iter().chain(vec![&own; self.times]).chain([&count])),
+                call_of([&count].into_iter().chain(vec![&own; self.repeats]).chain([&count])),
             ],
             Form::Script => vec![
-                call_of(["RUN", "", "", "", &SCRIPT.replace("TIMES", &self.times.to_string())]),
-                call_of([&(1 + key_count).to_string(), WITNESS]),
+                call_of(["RUN", "", "", "", &SCRIPT.replace("TIMES", &self.repeats.to_string())]),
+                call_of([&(1 + key_count).to_string(), COUNTER_KEY]),
                 call_of(&KEYS[..key_count]),
                 call_of(words),
             ],
@@ -196,12 +196,12 @@ impl Request {
     }
 }
 
-/// A step of a wait in the slot of the first key.
+/// Sends one step of a blocking wait, such as `START` or `CANCEL`, to the slot of the first key.
 pub(super) fn block(groups: &mut Groups, step: &str, call: &[u8]) -> Option<Vec<u8>> {
     groups.write(SLOTS[0], &[&call_of(["BLOCK", step, "id"]), call].concat())
 }
 
-fn wait_in_vain(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
+fn block_then_cancel(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
     let reply = block(groups, "START", call)?;
     if Notice::read(&reply).is_none() {
         return Some(reply);
@@ -211,8 +211,8 @@ fn wait_in_vain(groups: &mut Groups, call: &[u8]) -> Option<Vec<u8>> {
     Some(b"_\r\n".to_vec())
 }
 
-/// One attempt at a transaction across groups, which leaves nothing held.
-fn transact(
+/// Makes one attempt at a cross-group transaction, and releases all its locks afterwards.
+fn run_transaction(
     groups: &mut Groups,
     home: Slot,
     runs: Option<&SlotRanges>,
@@ -249,16 +249,16 @@ fn transact(
         Some(Answer::Committed(slots, reply)) => {
             held.retain(|slot| !slots.contains(slot));
             for slot in slots {
-                groups.finish(slot, &Step::Run.of(&transaction));
+                groups.apply_final_step(slot, &Step::Run.of(&transaction));
             }
-            groups.finish(home, &Step::Forget.of(&transaction));
+            groups.apply_final_step(home, &Step::Forget.of(&transaction));
             Some(reply.to_vec())
         }
         Some(Answer::Busy(_) | Answer::Draining | Answer::Lacks(_)) => None,
         _ => Some(answer),
     });
     for slot in held {
-        groups.finish(slot, &Step::Drop.of(&transaction));
+        groups.apply_final_step(slot, &Step::Drop.of(&transaction));
     }
     reply
 }

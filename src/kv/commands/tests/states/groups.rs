@@ -13,14 +13,14 @@ use sunstar_base::{
 use sunstar_generator::{Content, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
-use sunstar_txn::locks::TAKEN;
+use sunstar_txn::locks::ACQUIRED_PREFIX;
 use sunstar_txn::{Answer, Step, Transaction};
 
-use crate::commands::tests::locks::take;
+use crate::commands::tests::locks::lock_call;
 use crate::state::transactions::unfinished;
-use crate::{Allowance, Command, Limits, Machine, Operation, Place, SlotState, Status};
+use crate::{Command, Limits, Machine, Operation, Position, SizeLimit, SlotState, Status};
 
-/// The keys of commands, and last one that no command names. Their slots ascend.
+/// The keys for test commands, followed by one that no command uses, in ascending slot order.
 pub(super) const KEYS: [&str; KEYS_MAX + 1] = ["{b}0", "{c}1", "{d}2", "{e}3", "{a}4"];
 
 pub(super) static SLOTS: LazyLock<[Slot; KEYS_MAX + 1]> =
@@ -28,53 +28,58 @@ pub(super) static SLOTS: LazyLock<[Slot; KEYS_MAX + 1]> =
 
 pub(super) const START_MS: u64 = 1_000_000;
 
-/// The nonce of whoever else holds or claims a slot.
+/// The nonce of the competing transaction or pipeline that holds a lock.
 const RIVAL: u64 = 1;
 
-/// What a key holds.
+/// The initial state of a key in a test case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fill {
-    Suited,
+pub(super) enum Setup {
+    Populated,
     Absent,
-    /// The key is due, and not removed yet.
+    /// The key has expired but is not removed yet.
     Expired,
     OtherType,
 }
 
-/// Why a slot is out of reach.
+/// The reason that a key or slot is inaccessible.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Obstacle {
-    Held,
-    HeldInRun,
-    Claimed,
-    Leaving,
-    Arriving,
+    Locked,
+    RangeLock,
+    PipelineLock,
+    Migrating,
+    MigratingIn,
 }
 
-pub(super) const OBSTACLES: [Obstacle; 5] =
-    [Obstacle::Held, Obstacle::HeldInRun, Obstacle::Claimed, Obstacle::Leaving, Obstacle::Arriving];
+pub(super) const KEY_BLOCKERS: [Obstacle; 5] = [
+    Obstacle::Locked,
+    Obstacle::RangeLock,
+    Obstacle::PipelineLock,
+    Obstacle::Migrating,
+    Obstacle::MigratingIn,
+];
 
-/// What a call has too little of.
+/// A resource limit that is lowered for a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Shortage {
-    /// Only the reserve is left.
+    /// Memory is full, except for the reserve for commands that add no data.
     FullMemory,
-    /// Not even that.
+    /// Memory is full, and there is no reserve.
     NoReserve,
-    /// Bytes that each entry may add before its call is put off.
-    Allowance(u64),
+    /// The bytes that each log entry may add before its call is deferred.
+    EntryGrowthBytes(u64),
     Work(u64),
-    Reply(usize),
-    String(usize),
-    /// Bytes that a call may add to the state, and hold besides while it runs, and the instructions that it may take.
-    Room {
+    ReplyBytes(usize),
+    StringBytes(usize),
+    /// A limit of `bytes` on both state growth and temporary memory, and of `work` on instructions.
+    MemoryAndWork {
         bytes: u64,
         work: u64,
     },
 }
 
-/// By name and database.
-pub(super) type Keys = BTreeMap<(String, u8), Value>;
+/// Values by key name and database.
+pub(super) type ValuesByKey = BTreeMap<(String, u8), Value>;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Value {
@@ -83,13 +88,13 @@ pub(super) struct Value {
     pub(super) dump: String,
 }
 
-/// One group, or one for each of [`SLOTS`].
+/// The state machines under test: a single group, or one group for each of [`SLOTS`].
 pub(super) struct Groups {
     machines: Vec<(Machine, SessionId)>,
     now_ms: u64,
     pub(super) shortage: Option<Shortage>,
-    obstacle: Option<(Slot, Obstacle)>,
-    /// The keys that the client watches, each followed by its sign.
+    key_blocker: Option<(Slot, Obstacle)>,
+    /// The keys that the client watches, each followed by its version token.
     pub(super) watched: Vec<Vec<u8>>,
 }
 
@@ -98,25 +103,25 @@ pub(super) fn keys() -> [String; KEYS_MAX] {
 }
 
 impl Shortage {
-    pub(super) fn each(random: &mut Rng) -> [Self; 6] {
+    pub(super) fn random_variants(random: &mut Rng) -> [Self; 6] {
         [
             Self::FullMemory,
             Self::NoReserve,
-            Self::Allowance(random.u64(..600)),
+            Self::EntryGrowthBytes(random.u64(..600)),
             Self::Work(random.u64(40..80) << random.u8(..7)),
-            Self::Reply(random.usize(8..16) << random.u8(..4)),
-            Self::String(random.usize(1..4)),
+            Self::ReplyBytes(random.usize(8..16) << random.u8(..4)),
+            Self::StringBytes(random.usize(1..4)),
         ]
     }
 }
 
 impl Groups {
-    /// Groups with all slots take long to make, so most have only those of the keys.
+    /// Creates the groups. Creating all slots is slow, so most tests have only the slots of their keys.
     pub(super) fn new(are_several: bool, have_all_slots: bool) -> Self {
-        Self::of_version(ClusterVersion::NEWEST, are_several, have_all_slots)
+        Self::with_version(ClusterVersion::NEWEST, are_several, have_all_slots)
     }
 
-    pub(super) fn of_version(
+    pub(super) fn with_version(
         version: ClusterVersion,
         are_several: bool,
         have_all_slots: bool,
@@ -126,71 +131,75 @@ impl Groups {
             served[if are_several { group_of(slot) } else { 0 }].insert(slot);
         }
         let start = |(slots, number)| {
-            let mut machine = Machine::of_version(version, GroupId(number), slots);
+            let mut machine = Machine::with_version(version, GroupId(number), slots);
             machine.begin_entry(Index(1), Term(1), WallTime(START_MS * 1_000));
             let session = machine.open_session(0).expect("the first");
             (machine, session)
         };
         let machines = served.iter().zip(1..).map(start).collect();
-        Self { machines, now_ms: START_MS, shortage: None, obstacle: None, watched: Vec::new() }
+        Self { machines, now_ms: START_MS, shortage: None, key_blocker: None, watched: Vec::new() }
     }
 
-    pub(super) fn fill(&mut self, key: usize, fill: Fill, content: Content, expires: bool) {
+    pub(super) fn fill(&mut self, key: usize, fill: Setup, content: Content, expires: bool) {
         let (content, lifetime) = match fill {
-            Fill::Absent => return,
-            Fill::Expired => (content, Some("1")),
-            Fill::Suited => (content, expires.then_some("3600000")),
-            Fill::OtherType => (content.other(), None),
+            Setup::Absent => return,
+            Setup::Expired => (content, Some("1")),
+            Setup::Populated => (content, expires.then_some("3600000")),
+            Setup::OtherType => (content.of_other_type(), None),
         };
-        let commands = content.commands(KEYS[key], key).into_iter().map(call_of);
+        let commands = content.setup_commands(KEYS[key], key).into_iter().map(call_of);
         for call in commands.chain(lifetime.map(|it| call_of(["PEXPIRE", KEYS[key], it]))) {
             assert_ne!(self.write(SLOTS[key], &call).expect("served")[0], b'-');
         }
     }
 
-    /// Lets the keys of [`Fill::Expired`] become due.
-    pub(super) const fn pass_time(&mut self) {
+    /// Advances the clock, so that keys in the state [`Setup::Expired`] expire.
+    pub(super) const fn advance_clock(&mut self) {
         self.now_ms = START_MS + 2;
     }
 
-    pub(super) fn obstruct(&mut self, key: usize, obstacle: Obstacle) {
+    pub(super) fn block_key(&mut self, key: usize, obstacle: Obstacle) {
         let slot = SLOTS[key];
-        self.obstacle = Some((slot, obstacle));
-        let mut hold = Step::Hold.of(&rival());
+        self.key_blocker = Some((slot, obstacle));
+        let mut hold = Step::Hold.of(&rival_transaction());
         hold.extend(call_of([call_of([call_of(["DEL", KEYS[key]])])]));
         match obstacle {
-            Obstacle::Held => {}
-            Obstacle::HeldInRun => hold.extend(call_of([slot.number().to_le_bytes()])),
-            Obstacle::Claimed => return assert!(self.maybe_claim(RIVAL, key)),
-            Obstacle::Leaving => return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok()),
-            Obstacle::Arriving => return self.send_away_and_back(slot),
+            Obstacle::Locked => {}
+            Obstacle::RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
+            Obstacle::PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
+            Obstacle::Migrating => {
+                return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok());
+            }
+            Obstacle::MigratingIn => return self.reimport_slot(slot),
         }
         let answer = self.write(slot, &hold).expect("served");
         assert!(matches!(Answer::read(&answer), Some(Answer::Receipt(_))), "{answer:?}");
     }
 
-    /// Ends the obstacle and the shortage.
-    pub(super) fn relieve(&mut self) {
+    /// Removes the injected lock or migration, and restores the normal limits.
+    pub(super) fn clear_faults(&mut self) {
         self.shortage = None;
-        let Some((slot, obstacle)) = self.obstacle.take() else { return };
+        let Some((slot, obstacle)) = self.key_blocker.take() else { return };
         match (self.machine(slot).slot_state(slot), obstacle) {
-            (SlotState::Frozen { since }, _) => {
-                self.begin_entry(slot).thaw_slot(slot, since).unwrap();
+            (SlotState::Frozen { index }, _) => {
+                self.begin_entry(slot).thaw_slot(slot, index).unwrap();
             }
             (SlotState::Arriving(arrival), _) => {
-                self.begin_entry(slot).serve_slot(slot, arrival.since).unwrap();
+                self.begin_entry(slot).serve_slot(slot, arrival.id).unwrap();
             }
-            (_, Obstacle::Claimed) => self.finish(slot, &Step::Release.of_claim(RIVAL)),
-            _ => self.finish(slot, &Step::Drop.of(&rival())),
+            (_, Obstacle::PipelineLock) => {
+                self.apply_final_step(slot, &Step::Release.of_claim(RIVAL))
+            }
+            _ => self.apply_final_step(slot, &Step::Drop.of(&rival_transaction())),
         }
     }
 
-    pub(super) fn maybe_claim(&mut self, nonce: u64, key: usize) -> bool {
-        self.write(SLOTS[key], &take(nonce, &[KEYS[key]])).as_deref() == Some(TAKEN)
+    pub(super) fn try_pipeline_lock(&mut self, nonce: u64, key: usize) -> bool {
+        self.write(SLOTS[key], &lock_call(nonce, &[KEYS[key]])).as_deref() == Some(ACQUIRED_PREFIX)
     }
 
-    /// Applies a step that nothing may refuse, also if the memory has filled up meanwhile.
-    pub(super) fn finish(&mut self, slot: Slot, step: &[u8]) {
+    /// Applies a final step of a transaction or pipeline, and asserts that it succeeds even with full memory.
+    pub(super) fn apply_final_step(&mut self, slot: Slot, step: &[u8]) {
         let shortage = self.shortage;
         self.shortage.get_or_insert(Shortage::NoReserve);
         let reply = self.write(slot, step).map(|it| it.escape_ascii().to_string());
@@ -198,44 +207,44 @@ impl Groups {
         self.shortage = shortage;
     }
 
-    /// The reply to a call in an entry of its own, unless a status refuses it.
+    /// Applies a call in its own log entry. Returns the reply, or `None` if the status is not `Ok`.
     pub(super) fn write(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
-        let (session, shortage) = (self.machines[self.position(slot)].1, self.shortage);
+        let (session, shortage) = (self.machines[self.machine_index(slot)].1, self.shortage);
         let machine = self.begin_entry(slot);
         let index = machine.applied().0;
         let sequence = Sequence(index.0);
         let mut batch = machine.begin_batch(session, sequence).expect("open");
-        batch.set_owner(Some(Owner::default()));
-        if let Some(Shortage::String(bytes)) = shortage {
-            batch.limit_strings(bytes);
+        batch.set_staging_owner(Some(Owner::default()));
+        if let Some(Shortage::StringBytes(bytes)) = shortage {
+            batch.limit_string_length(bytes);
         }
         let command = Command { sequence, operation: Operation::Call { slot, call } };
-        let answer = batch.apply(Place { index, position: 0 }, Some(command));
+        let answer = batch.apply(Position { index, position: 0 }, Some(command));
         (answer.status == Status::Ok).then(|| answer.reply.expect("it has one").to_vec())
     }
 
-    /// Runs a call between entries.
+    /// Runs a call as a read, outside the log.
     pub(super) fn read(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
-        let answer = self.begin_entry(slot).call_for(Some(Owner::default()), slot, call);
+        let answer = self.begin_entry(slot).call_with_owner(Some(Owner::default()), slot, call);
         answer.ok().filter(|(status, _)| *status == Status::Ok).map(|(_, reply)| reply)
     }
 
-    /// The content of each slot: its keys with their versions, and its records.
-    pub(super) fn hashes(&self) -> [u64; KEYS_MAX + 1] {
-        SLOTS.map(|slot| self.live(slot).map(Entry::content_hash).fold(0, u64::wrapping_add))
+    /// Returns each slot's content hash, which covers its keys, their versions and its records.
+    pub(super) fn slot_hashes(&self) -> [u64; KEYS_MAX + 1] {
+        SLOTS.map(|slot| self.live_keys(slot).map(Entry::content_hash).fold(0, u64::wrapping_add))
     }
 
-    pub(super) fn keys(&self) -> Keys {
-        let mut keys = Keys::new();
+    pub(super) fn keys(&self) -> ValuesByKey {
+        let mut keys = ValuesByKey::new();
         for &slot in &*SLOTS {
-            for entry in self.live(slot).filter(|entry| !entry.is_record()) {
-                let order = self.machine(slot).tables().order(slot);
-                let database = (0..DATABASES).find(|&it| entry.is_key_in(order.stored(it)));
+            for entry in self.live_keys(slot).filter(|entry| !entry.is_record()) {
+                let order = self.machine(slot).tables().database_map(slot);
+                let database = (0..DATABASES).find(|&it| entry.is_key_in(order.stored_number(it)));
                 let (elements, dump) = match entry.collection() {
-                    // A stream's further records depend on its past, which a payload does not carry.
+                    // Compare `DUMP` payloads, because a stream's internal records depend on its history.
                     Some(all) => {
                         let copy = all.to_rdb();
-                        (copy.elements().len(), payload::of_collection(&copy))
+                        (copy.elements().len(), payload::dump_collection(&copy))
                     }
                     None => (0, entry.text().unwrap().to_vec()),
                 };
@@ -247,29 +256,29 @@ impl Groups {
         keys
     }
 
-    /// What all states count for.
-    pub(super) fn bytes(&self) -> u64 {
+    /// Returns the accounted memory of all state machines, in bytes.
+    pub(super) fn memory_bytes(&self) -> u64 {
         self.machines.iter().map(|(machine, _)| machine.bytes()).sum()
     }
 
-    /// Frees what the turns of a core would.
-    pub(super) fn reclaim(&mut self) {
+    /// Frees all deferred garbage, as a core's event loop would.
+    pub(super) fn free_garbage(&mut self) {
         for (machine, _) in &mut self.machines {
             while machine.reclaim(usize::MAX) {}
         }
     }
 
-    pub(super) fn have_read_copies(&self) -> bool {
-        self.machines.iter().any(|(machine, _)| machine.has_read_copies())
+    pub(super) fn has_read_buffers(&self) -> bool {
+        self.machines.iter().any(|(machine, _)| machine.has_read_buffers())
     }
 
-    /// Those that commands are drawn with.
-    pub(super) fn named_keys(&self) -> Keys {
+    /// Returns the existing keys among `KEYS`, from which test commands take their keys.
+    pub(super) fn named_keys(&self) -> ValuesByKey {
         self.keys().into_iter().filter(|((name, _), _)| KEYS.contains(&name.as_str())).collect()
     }
 
-    /// Nothing is held, and what was undone has left no trace. Undoing puts hashes back, whatever the content.
-    pub(super) fn check_at_rest(&self) {
+    /// Asserts that no locks remain and that rollbacks were complete. Hashes are recomputed, as a rollback restores them.
+    pub(super) fn check_quiescent(&self) {
         for &slot in &*SLOTS {
             let tables = self.machine(slot).tables();
             let hashes = tables.slot_entries(slot, 0).map(Entry::recomputed_content_hash);
@@ -281,71 +290,71 @@ impl Groups {
         }
     }
 
-    fn live(&self, slot: Slot) -> impl Iterator<Item = &Entry> {
+    fn live_keys(&self, slot: Slot) -> impl Iterator<Item = &Entry> {
         let entries = self.machine(slot).tables().slot_entries(slot, 0);
         entries.filter(|entry| !(1..=self.now_ms).contains(&entry.expiry()))
     }
 
-    /// All its pieces have come, and it is not served yet.
-    fn send_away_and_back(&mut self, slot: Slot) {
+    /// Exports and reimports `slot`, leaving it fully transferred but not yet served.
+    fn reimport_slot(&mut self, slot: Slot) {
         let machine = self.begin_entry(slot);
         let freeze = machine.freeze_slot(slot).unwrap();
         let export = machine.export(slot).unwrap();
         machine.drop_slot(slot, freeze).unwrap();
-        let mut pieces = export.contents(machine.begin_arrival(slot).unwrap());
+        let mut pieces = export.contents(machine.begin_import(slot).unwrap());
         while let Some(piece) = pieces.next_piece(1_000) {
-            machine.take_piece(&piece).unwrap();
+            machine.import_chunk(&piece).unwrap();
         }
     }
 
     fn begin_entry(&mut self, slot: Slot) -> &mut Machine {
-        let (position, mut limits) = (self.position(slot), Limits::STANDARD);
+        let (position, mut limits) = (self.machine_index(slot), Limits::STANDARD);
         let machine = &mut self.machines[position].0;
-        // The time comes second, so that a call meets due keys as it does when an entry has too many to remove.
+        // Advance the clock after `begin_entry`, so that the call sees expired keys that have not been removed.
         machine.begin_entry(machine.applied().0.next(), Term(1), machine.clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
-        let full = Allowance { bytes_max: 1, is_final: true };
+        let full = SizeLimit { bytes_max: 1, is_hard: true };
         match self.shortage {
-            Some(Shortage::FullMemory) => machine.allow(full),
+            Some(Shortage::FullMemory) => machine.set_limit(full),
             Some(Shortage::NoReserve) => {
-                (limits.reserve_min, limits.journal_max) = (0, 0);
-                machine.allow(full);
+                (limits.reserve_bytes_min, limits.journal_max) = (0, 0);
+                machine.set_limit(full);
             }
-            Some(Shortage::Allowance(bytes)) => {
-                limits.reserve_min = 0;
-                machine.allow(Allowance { bytes_max: machine.bytes() + bytes, is_final: false });
+            Some(Shortage::EntryGrowthBytes(bytes)) => {
+                limits.reserve_bytes_min = 0;
+                machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: false });
             }
             Some(Shortage::Work(instructions)) => limits.work_max = instructions,
-            Some(Shortage::Reply(bytes)) => limits.long_reply_max = bytes,
-            Some(Shortage::Room { bytes, work }) => {
+            Some(Shortage::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
+            Some(Shortage::MemoryAndWork { bytes, work }) => {
                 (limits.journal_max, limits.work_max) = (bytes, work);
-                // Nothing here fetches a reply in pieces.
-                limits.inline_reply_max = usize::MAX;
-                machine.allow(Allowance { bytes_max: machine.bytes() + bytes, is_final: true });
+                // These tests do not fetch chunked replies, so all replies stay inline.
+                limits.inline_reply_bytes_max = usize::MAX;
+                machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: true });
             }
-            Some(Shortage::String(_)) | None => {}
+            Some(Shortage::StringBytes(_)) | None => {}
         }
         machine.set_limits(limits);
-        if let Some(Shortage::Room { .. }) = self.shortage {
-            machine.limit_reads_as_entries();
+        if let Some(Shortage::MemoryAndWork { .. }) = self.shortage {
+            machine.use_entry_limit_for_reads();
         }
         machine
     }
 
     fn machine(&self, slot: Slot) -> &Machine {
-        &self.machines[self.position(slot)].0
+        &self.machines[self.machine_index(slot)].0
     }
 
-    fn position(&self, slot: Slot) -> usize {
+    fn machine_index(&self, slot: Slot) -> usize {
         if self.machines.len() == 1 { 0 } else { group_of(slot) }
     }
 }
 
-/// Each group but the first begins at one of [`SLOTS`].
+/// Returns the index of the group that owns `slot`. Each group but the first starts at one of [`SLOTS`].
 fn group_of(slot: Slot) -> usize {
     SLOTS[1..].partition_point(|&first| first <= slot)
 }
 
-fn rival() -> Transaction {
+fn rival_transaction() -> Transaction {
     Transaction { since: 1, nonce: RIVAL, home: Slot::default(), fence: 0, lease_ms: 100, joins: 0 }
 }

@@ -1,124 +1,125 @@
-//! Every command repeats its arguments, or is repeated itself, on large values and with little room. An allocator counts.
+//! Measures the allocations of every command when it, or its arguments, are repeated on large values with little memory.
 //!
-//! - Its peak stays far below one copy of the value for each repeat, whether it succeeds or meets a limit.
-//! - Afterwards all memory is given back that the states do not count.
+//! - Peak memory stays far below one copy of the value per repeat, whether the command succeeds or exceeds a limit.
+//! - Afterwards all memory that the state machines do not account for is freed.
 
 use fastrand::Rng;
 use sunstar_base::ClusterVersion;
 use sunstar_generator::{Content, KEYS_MAX, Sample};
 
 use super::gateway::{Form, Request, Route};
-use super::groups::{self, Fill, Groups, Shortage};
-use super::rehearsing::rehearse;
-use super::{DRAWS_MAX, Named, for_each_row};
+use super::groups::{self, Groups, Setup, Shortage};
+use super::rehearsing::run_at_gateway;
+use super::{PrintOnPanic, SAMPLE_ATTEMPTS_MAX, for_each_command};
 
-const REPEATS: usize = 400;
+const REPEAT_COUNT: usize = 400;
 
-/// Enough work to copy the value for each repeat.
-const ROOM: Shortage = Shortage::Room { bytes: 256 << 10, work: 5_000_000 };
+/// Limits with little memory, but enough work to copy the value for each repeat.
+const TIGHT_MEMORY: Shortage = Shortage::MemoryAndWork { bytes: 256 << 10, work: 5_000_000 };
 
-/// A reply of 2 MiB needs no room, and there are a few copies of it on its way through a transaction.
-const PEAK_MAX: u64 = 16 << 20;
-const _: () = assert!(3 * PEAK_MAX < 2 * (REPEATS * Content::LARGE_BYTES) as u64);
+/// The allowed peak memory. Replies up to 2 MiB are not counted, and a transaction makes a few copies of them.
+const PEAK_BYTES_MAX: u64 = 16 << 20;
+const _: () = assert!(3 * PEAK_BYTES_MAX < 2 * (REPEAT_COUNT * Content::LARGE_BYTES) as u64);
 
-/// Buffers and the interpreter, which stay for the next call.
-const KEPT_MAX: i64 = 512 << 10;
+/// The unaccounted bytes that may remain after a call: reusable buffers and the Lua interpreter.
+const RETAINED_MAX: i64 = 512 << 10;
 
-/// Valid draws of each row. An option such as `NX` may make the repeats do nothing.
-const DRAWS: usize = 4;
+/// The number of random argument lists per command. An option such as `NX` may make the repeats do nothing.
+const SAMPLES_PER_COMMAND: usize = 4;
 
 /// How a call reaches its keys.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Path {
     Routed(Route),
-    Rehearsed,
+    AtGateway,
 }
 
-const WAYS: [Way; 3] =
-    [Way::Routed(Route::Direct), Way::Routed(Route::Across(KEYS_MAX)), Way::Rehearsed];
+const PATHS: [Path; 3] =
+    [Path::Routed(Route::Direct), Path::Routed(Route::CrossGroup(KEYS_MAX)), Path::AtGateway];
 
 #[test]
-fn arguments() {
-    for_each_row(Form::Alone, repeat_arguments, |row| {
+fn repeated_arguments_use_bounded_memory() {
+    for_each_command(Form::Plain, repeat_arguments, |row| {
         !row.keys.is_empty() && (row.synopsis.contains("...") || row.name.contains("rand"))
     });
 }
 
 #[test]
-fn commands_in_multi() {
-    for_each_row(Form::Multi, repeat_command, |row| !row.keys.is_empty());
+fn repeated_commands_in_multi_use_bounded_memory() {
+    for_each_command(Form::Multi, repeat_command, |row| !row.keys.is_empty());
 }
 
 #[test]
-fn commands_in_a_script() {
-    for_each_row(Form::Script, repeat_command, |row| !row.keys.is_empty());
+fn repeated_commands_in_a_script_use_bounded_memory() {
+    for_each_command(Form::Script, repeat_command, |row| !row.keys.is_empty());
 }
 
 fn repeat_arguments(of_row: &Request, random: &mut Rng) {
-    for draw in 0..DRAWS {
-        let request = draw_valid(of_row, REPEATS, random);
-        // Logs of version 5 are replayed for ever, and there each repeat is carried out.
-        measure(&request, ClusterVersion::FIFTH, WAYS[0]);
-        if let Some(&way) = WAYS.get(draw) {
-            measure(&request, ClusterVersion::NEWEST, way);
+    for draw in 0..SAMPLES_PER_COMMAND {
+        let request = valid_request(of_row, REPEAT_COUNT, random);
+        // Also test cluster version 5, which executes every repeated argument and whose logs must remain replayable.
+        check_memory_use(&request, ClusterVersion::FIFTH, PATHS[0]);
+        if let Some(&way) = PATHS.get(draw) {
+            check_memory_use(&request, ClusterVersion::NEWEST, way);
         }
     }
 }
 
 fn repeat_command(of_row: &Request, random: &mut Rng) {
-    let mut request = draw_valid(of_row, 2, random);
-    request.times = REPEATS;
-    measure(&request, ClusterVersion::NEWEST, WAYS[random.usize(..WAYS.len())]);
+    let mut request = valid_request(of_row, 2, random);
+    request.repeats = REPEAT_COUNT;
+    check_memory_use(&request, ClusterVersion::NEWEST, PATHS[random.usize(..PATHS.len())]);
 }
 
-/// A request of the same row and form, whose command is no error if it has few repeats. Some rows have none: a large value is no
-/// number.
-fn draw_valid(of_row: &Request, repeats: usize, random: &mut Rng) -> Request {
+/// Generates a request like `of_row` that succeeds with few repeats, if one exists: numeric commands reject large values.
+fn valid_request(of_row: &Request, repeats: usize, random: &mut Rng) -> Request {
     let draw = |seed, repeats, form| {
         let (row, mut random) = (of_row.sample.command, Rng::with_seed(seed));
-        let sample = Sample::draw_repeating(row, &groups::keys(), repeats, &mut random);
+        let sample = Sample::generate_repeating(row, &groups::keys(), repeats, &mut random);
         Request::new(sample, form, &mut random)
     };
     let is_valid = |&seed: &u64| {
         let request = draw(seed, 2, of_row.form);
-        let mut groups = prepare(&request, ClusterVersion::NEWEST, WAYS[0]);
+        let mut groups = prepare(&request, ClusterVersion::NEWEST, PATHS[0]);
         request.send(&mut groups, Route::Direct).is_some_and(|reply| !request.is_error(&reply))
     };
-    let seed = std::iter::repeat_with(|| random.u64(..)).take(DRAWS_MAX / 8).find(is_valid);
+    let seed =
+        std::iter::repeat_with(|| random.u64(..)).take(SAMPLE_ATTEMPTS_MAX / 8).find(is_valid);
     draw(seed.unwrap_or_default(), repeats, of_row.form)
 }
 
-fn prepare(request: &Request, version: ClusterVersion, way: Way) -> Groups {
-    let is_direct = matches!(way, Way::Routed(Route::Direct));
-    let mut groups = Groups::of_version(version, !is_direct, false);
+fn prepare(request: &Request, version: ClusterVersion, way: Path) -> Groups {
+    let is_direct = matches!(way, Path::Routed(Route::Direct));
+    let mut groups = Groups::with_version(version, !is_direct, false);
     for key in 0..request.key_count() {
-        groups.fill(key, Fill::Suited, request.sample.content, false);
+        groups.fill(key, Setup::Populated, request.sample.content, false);
     }
-    groups.pass_time();
+    groups.advance_clock();
     groups
 }
 
-fn measure(request: &Request, version: ClusterVersion, way: Way) {
+fn check_memory_use(request: &Request, version: ClusterVersion, way: Path) {
     let words = &request.sample.words;
-    let _named = Named((version, way, &words[..words.len().min(12)], request.sample.content));
+    let _named =
+        PrintOnPanic((version, way, &words[..words.len().min(12)], request.sample.content));
     let mut groups = prepare(request, version, way);
-    let before = groups.bytes().cast_signed();
-    groups.shortage = Some(ROOM);
+    let before = groups.memory_bytes().cast_signed();
+    groups.shortage = Some(TIGHT_MEMORY);
     let heap = allocation_counter::measure(|| {
         match way {
-            Way::Routed(route) => _ = request.send(&mut groups, route),
-            Way::Rehearsed => {
+            Path::Routed(route) => _ = request.send(&mut groups, route),
+            Path::AtGateway => {
                 let call = request.call(&groups, 0);
-                rehearse(&mut groups, call);
+                run_at_gateway(&mut groups, call);
             }
         }
-        groups.reclaim();
+        groups.free_garbage();
     });
-    assert!(heap.bytes_max < PEAK_MAX, "its peak is {} bytes", heap.bytes_max);
-    assert!(!groups.have_read_copies(), "it has left a scratch copy");
-    let grown = groups.bytes().cast_signed() - before;
-    // A session's reply lies in a buffer that has grown by doubling.
+    assert!(heap.bytes_max < PEAK_BYTES_MAX, "its peak is {} bytes", heap.bytes_max);
+    assert!(!groups.has_read_buffers(), "it has left a scratch copy");
+    let grown = groups.memory_bytes().cast_signed() - before;
+    // A session's cached reply is in a buffer that grows by doubling, so allow twice the accounted growth.
     let uncounted = heap.bytes_current - grown - grown.max(0);
-    assert!(uncounted < KEPT_MAX, "it keeps {uncounted} bytes more than the states count");
-    groups.check_at_rest();
+    assert!(uncounted < RETAINED_MAX, "it keeps {uncounted} bytes more than the states count");
+    groups.check_quiescent();
 }

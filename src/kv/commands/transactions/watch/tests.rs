@@ -1,46 +1,46 @@
-//! Watched keys beside a plain specification: what Redis 7.2 takes for a change, while the slot moves between two
-//! groups whose logs are as long as each other.
+//! Tests `WATCH` against a model of what Redis 7.2 counts as a change, while the slot migrates between two groups with
+//! logs of equal length.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::call::call_of;
 use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, WallTime};
 
-use crate::{Command, Machine, Operation, Place, Restore, Status};
+use crate::{Command, Machine, Operation, Position, Restorer, Status};
 
 fn slot() -> Slot {
     Slot::of_key(b"{t}")
 }
 
 /// One group's replica.
-struct Group {
+struct TestGroup {
     machine: Machine,
     session: SessionId,
     sequence: u64,
-    /// Commands of the entry so far.
-    position: u32,
+    /// The number of commands applied so far in the current log entry.
+    position_in_entry: u32,
 }
 
-impl Group {
+impl TestGroup {
     fn new(id: u32, served: &SlotSet) -> Self {
         let mut machine = Machine::new(GroupId(id), served);
         machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
         let session = machine.open_session(0).expect("the first");
-        Self { machine, session, sequence: 0, position: 0 }
+        Self { machine, session, sequence: 0, position_in_entry: 0 }
     }
 
     fn begin_entry(&mut self, now_ms: u64) {
         let index = self.machine.applied().0.next();
         self.machine.begin_entry(index, Term(1), WallTime(now_ms * 1_000));
-        self.position = 0;
+        self.position_in_entry = 0;
     }
 
-    /// Carries a call out as the next command of the entry.
+    /// Applies a call as the next command of the current log entry.
     fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Vec<u8> {
         self.sequence += 1;
         let (sequence, call) = (Sequence(self.sequence), call_of(args));
-        let place = Place { index: self.machine.applied().0, position: self.position };
-        self.position += 1;
+        let place = Position { index: self.machine.applied().0, position: self.position_in_entry };
+        self.position_in_entry += 1;
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
         let operation = Operation::Call { slot: slot(), call: &call };
         let answer = batch.apply(place, Some(Command { sequence, operation }));
@@ -48,26 +48,26 @@ impl Group {
         answer.reply.expect("a call has a reply").to_vec()
     }
 
-    /// What `VERSION` says of keys, between entries.
-    fn look(&self, keys: &[String]) -> Vec<Option<String>> {
+    /// Reads the version tokens of `keys` with `VERSION`.
+    fn read_versions(&self, keys: &[String]) -> Vec<Option<String>> {
         let call = call_of(std::iter::once("VERSION").chain(keys.iter().map(String::as_str)));
         let (status, reply) = self.machine.call(slot(), &call).expect("served");
         assert_eq!(status, Status::Ok);
-        signs_in(&reply)
+        parse_tokens(&reply)
     }
 
     fn restored(self) -> Self {
         let (mut restore, mut snapshot) =
-            (Restore::new(self.machine.group()), self.machine.snapshot());
+            (Restorer::new(self.machine.group()), self.machine.snapshot());
         while let Some(chunk) = snapshot.next_chunk(64) {
-            restore.chunk(&chunk).expect("as it was written");
+            restore.read_chunk(&chunk).expect("as it was written");
         }
         Self { machine: restore.finish().expect("as it was written"), ..self }
     }
 }
 
-/// The elements of an array of bulk strings and nulls.
-fn signs_in(reply: &[u8]) -> Vec<Option<String>> {
+/// Returns the elements of an array of bulk strings and nulls.
+fn parse_tokens(reply: &[u8]) -> Vec<Option<String>> {
     let text = String::from_utf8(reply.to_vec()).expect("signs are text");
     let mut lines = text.lines().skip(1);
     let mut signs = Vec::new();
@@ -77,12 +77,12 @@ fn signs_in(reply: &[u8]) -> Vec<Option<String>> {
     signs
 }
 
-/// Redis' keyspace: values with their expiries, 0 for none.
+/// A model of Redis' keyspace: values with their expiries, 0 for none.
 #[derive(Default)]
-struct Redis(BTreeMap<String, (Vec<u8>, u64)>);
+struct RedisModel(BTreeMap<String, (Vec<u8>, u64)>);
 
-impl Redis {
-    /// Time passes; the keys that are gone by it.
+impl RedisModel {
+    /// Removes and returns the keys that have expired at `now`.
     fn expire(&mut self, now: u64) -> Vec<String> {
         let due = self.0.iter().filter(|(_, (_, expiry))| (1..=now).contains(expiry));
         let due: Vec<_> = due.map(|(key, _)| key.clone()).collect();
@@ -92,7 +92,7 @@ impl Redis {
         due
     }
 
-    /// Carries a command out; the keys whose watchers' transactions fail by it.
+    /// Executes a command, and returns the keys that count as modified for `WATCH`.
     fn call(&mut self, words: &[&str], now: u64) -> Vec<String> {
         let key = words.get(1).copied().unwrap_or_default();
         let held = self.0.get(key).cloned();
@@ -153,12 +153,12 @@ impl Redis {
 
 /// A client that watches keys.
 struct Watcher {
-    /// Each with its sign; `None`: it was not there when it was looked at.
+    /// The watched keys with their version tokens; `None` for a missing key that still needs a `WATCH` call.
     keys: Vec<(String, Option<String>)>,
-    /// Something has happened to one of them since.
+    /// Whether a watched key was modified after its version token was obtained.
     is_touched: bool,
-    /// Something has happened to one of them between the two looks.
-    was_touched: bool,
+    /// Whether a missing key was modified between the `VERSION` read and the `WATCH` call.
+    changed_before_watch: bool,
 }
 
 impl Watcher {
@@ -166,38 +166,38 @@ impl Watcher {
         self.keys.iter().all(|(_, sign)| sign.is_some())
     }
 
-    fn note(&mut self, touched: &[String]) {
+    fn record_changes(&mut self, touched: &[String]) {
         for (key, sign) in &self.keys {
             let hit = touched.contains(key);
             self.is_touched |= hit && sign.is_some();
-            self.was_touched |= hit && sign.is_none();
+            self.changed_before_watch |= hit && sign.is_none();
         }
     }
 }
 
-struct World {
+struct WatchSimulation {
     rng: fastrand::Rng,
-    groups: [Group; 2],
-    /// Which of them has the slot.
-    home: usize,
+    groups: [TestGroup; 2],
+    /// The index of the group that owns the slot.
+    owner: usize,
     now: u64,
-    redis: Redis,
+    redis: RedisModel,
     watchers: Vec<Watcher>,
-    /// Transactions that went through, that failed, and that failed although nothing had changed.
-    told: [usize; 3],
+    /// The counts of transactions that committed, that aborted, and that aborted although nothing had changed.
+    outcome_counts: [usize; 3],
 }
 
-impl World {
+impl WatchSimulation {
     fn new(seed: u64) -> Self {
-        let groups = [Group::new(7, &SlotSet::full()), Group::new(8, &SlotSet::new())];
+        let groups = [TestGroup::new(7, &SlotSet::full()), TestGroup::new(8, &SlotSet::new())];
         Self {
             rng: fastrand::Rng::with_seed(seed),
             groups,
-            home: 0,
+            owner: 0,
             now: 1_000,
-            redis: Redis::default(),
+            redis: RedisModel::default(),
             watchers: Vec::new(),
-            told: [0; 3],
+            outcome_counts: [0; 3],
         }
     }
 
@@ -206,40 +206,40 @@ impl World {
     }
 
     fn touch(&mut self, touched: &[String]) {
-        self.watchers.iter_mut().for_each(|watcher| watcher.note(touched));
+        self.watchers.iter_mut().for_each(|watcher| watcher.record_changes(touched));
     }
 
     fn step(&mut self) {
         match self.rng.u8(..40) {
             0 => self.move_slot(),
             1 => {
-                let home = self.groups[self.home].machine.group().0;
-                let empty = Group::new(home, &SlotSet::new());
-                let group = std::mem::replace(&mut self.groups[self.home], empty);
-                self.groups[self.home] = group.restored();
+                let home = self.groups[self.owner].machine.group().0;
+                let empty = TestGroup::new(home, &SlotSet::new());
+                let group = std::mem::replace(&mut self.groups[self.owner], empty);
+                self.groups[self.owner] = group.restored();
             }
-            2..15 if self.watchers.len() < 6 => self.look(),
-            _ => self.entry(),
+            2..15 if self.watchers.len() < 6 => self.start_watcher(),
+            _ => self.apply_random_entry(),
         }
     }
 
-    fn look(&mut self) {
+    fn start_watcher(&mut self) {
         let keys: BTreeSet<String> = (0..self.rng.usize(1..4)).map(|_| self.key()).collect();
         let keys: Vec<String> = keys.into_iter().collect();
-        let signs = self.groups[self.home].look(&keys);
+        let signs = self.groups[self.owner].read_versions(&keys);
         for (key, sign) in keys.iter().zip(&signs) {
             assert!(sign.is_some() || !self.redis.0.contains_key(key), "{key} is there");
         }
         let keys = keys.into_iter().zip(signs).collect();
-        self.watchers.push(Watcher { keys, is_touched: false, was_touched: false });
+        self.watchers.push(Watcher { keys, is_touched: false, changed_before_watch: false });
     }
 
-    fn entry(&mut self) {
+    fn apply_random_entry(&mut self) {
         self.now += self.rng.u64(..20);
-        // Another group's log may have brought its time along.
+        // Expire the model's keys at the new log time, which both groups share.
         let due = self.redis.expire(self.now);
         self.touch(&due);
-        // The other group's log goes on, too.
+        // Both groups begin an entry, so that their logs stay about equally long.
         self.groups.iter_mut().for_each(|group| group.begin_entry(self.now));
         for _ in 0..self.rng.u8(..5) {
             if self.watchers.is_empty() || self.rng.bool() {
@@ -248,7 +248,7 @@ impl World {
             }
             let at = self.rng.usize(..self.watchers.len());
             if !self.watchers[at].is_ready() {
-                self.mark(at);
+                self.watch_missing_keys(at);
             } else if self.rng.u8(..4) == 0 {
                 self.exec(at);
             } else if self.rng.u8(..20) == 0 {
@@ -279,19 +279,19 @@ impl World {
             16 => &["GET", key],
             _ => &["DEL", key],
         };
-        self.groups[self.home].call(words);
+        self.groups[self.owner].call(words);
         let touched = self.redis.call(words, self.now);
         self.touch(&touched);
     }
 
-    /// The second look of a client at what was not there.
-    fn mark(&mut self, at: usize) {
+    /// Sends `WATCH` for the keys that were missing when watcher `at` read their versions.
+    fn watch_missing_keys(&mut self, at: usize) {
         let watcher = &mut self.watchers[at];
         let mut unknown: Vec<_> =
             watcher.keys.iter_mut().filter(|(_, sign)| sign.is_none()).collect();
         let words = std::iter::once("WATCH").chain(unknown.iter().map(|(key, _)| &key[..]));
-        let reply = self.groups[self.home].call(&words.collect::<Vec<_>>());
-        let signs = signs_in(&reply);
+        let reply = self.groups[self.owner].call(&words.collect::<Vec<_>>());
+        let signs = parse_tokens(&reply);
         assert_eq!(signs.len(), unknown.len());
         for ((_, sign), told) in unknown.iter_mut().zip(signs) {
             assert!(told.is_some());
@@ -300,55 +300,56 @@ impl World {
     }
 
     fn exec(&mut self, at: usize) {
-        let Watcher { keys, is_touched, was_touched } = self.watchers.swap_remove(at);
+        let Watcher { keys, is_touched, changed_before_watch: was_touched } =
+            self.watchers.swap_remove(at);
         let count = keys.len().to_string();
         let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
         let words: Vec<&str> = ["EXEC", &count].into_iter().chain(signs).collect();
-        let reply = self.groups[self.home].call(&words);
+        let reply = self.groups[self.owner].call(&words);
         let failed = reply == b"_\r\n";
         assert!(failed || reply == b"*0\r\n");
         let expected = is_touched || failed && was_touched;
         assert_eq!(failed, expected, "{keys:?}, touched: {is_touched}, before: {was_touched}");
-        self.told[usize::from(failed) + usize::from(failed && !is_touched)] += 1;
+        self.outcome_counts[usize::from(failed) + usize::from(failed && !is_touched)] += 1;
     }
 
     fn unwatch(&mut self, at: usize) {
         let keys = self.watchers.swap_remove(at).keys;
         let signs = keys.iter().flat_map(|(key, sign)| [&key[..], sign.as_deref().expect("ready")]);
-        self.groups[self.home].call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
+        self.groups[self.owner].call(&std::iter::once("UNWATCH").chain(signs).collect::<Vec<_>>());
     }
 
-    /// The other group has the slot from now on, as it is.
+    /// Migrates the slot to the other group.
     fn move_slot(&mut self) {
         let [one, other] = &mut self.groups;
-        let (source, target) = if self.home == 0 { (one, other) } else { (other, one) };
+        let (source, target) = if self.owner == 0 { (one, other) } else { (other, one) };
         target.begin_entry(self.now);
-        let since = target.machine.begin_arrival(slot()).expect("absent");
+        let since = target.machine.begin_import(slot()).expect("absent");
         let first = source.machine.export(slot()).expect("served");
         let mut pieces = first.contents(since);
         while let Some(piece) = pieces.next_piece(50) {
             target.begin_entry(self.now);
-            target.machine.take_piece(&piece).expect("the next one");
+            target.machine.import_chunk(&piece).expect("the next one");
         }
-        // What happens meanwhile is sent in a second round.
+        // Writes during the migration are sent in a second round.
         source.begin_entry(self.now);
         let key = format!("{{t}}{}", self.rng.u8(..4));
         for words in [&["DEL", &key[..]][..], &["SET", &key, "1"]] {
             source.call(words);
             let touched = self.redis.call(words, self.now);
-            self.watchers.iter_mut().for_each(|watcher| watcher.note(&touched));
+            self.watchers.iter_mut().for_each(|watcher| watcher.record_changes(&touched));
         }
         let frozen = source.machine.freeze_slot(slot()).expect("served");
         let last = source.machine.export(slot()).expect("frozen");
         let mut pieces = last.changes_since(&first, since, pieces.number());
         while let Some(piece) = pieces.next_piece(50) {
             target.begin_entry(self.now);
-            target.machine.take_piece(&piece).expect("the next one");
+            target.machine.import_chunk(&piece).expect("the next one");
         }
         target.begin_entry(self.now);
         target.machine.serve_slot(slot(), since).expect("it has arrived");
         source.machine.drop_slot(slot(), frozen).expect("frozen");
-        self.home = 1 - self.home;
+        self.owner = 1 - self.owner;
     }
 }
 
@@ -356,35 +357,35 @@ impl World {
 fn transactions_fail_when_those_of_redis_do() {
     let mut told = [0; 3];
     for seed in 0..100 {
-        let mut world = World::new(seed);
+        let mut world = WatchSimulation::new(seed);
         (0..300).for_each(|_| world.step());
-        world.groups[world.home].begin_entry(world.now);
+        world.groups[world.owner].begin_entry(world.now);
         while let Some(last) = world.watchers.len().checked_sub(1) {
             if world.watchers[last].is_ready() {
                 world.exec(last);
             } else {
-                world.mark(last);
+                world.watch_missing_keys(last);
             }
         }
-        assert_eq!(world.groups[world.home].machine.tables().marks(), 0, "seed {seed}");
-        let machine = &world.groups[world.home].machine;
+        assert_eq!(world.groups[world.owner].machine.tables().markers(), 0, "seed {seed}");
+        let machine = &world.groups[world.owner].machine;
         assert_eq!(machine.state_hash(), machine.recomputed_state_hash(), "seed {seed}");
-        told.iter_mut().zip(world.told).for_each(|(all, own)| *all += own);
+        told.iter_mut().zip(world.outcome_counts).for_each(|(all, own)| *all += own);
     }
     let [passed, failed, in_doubt] = told;
     assert!(passed > 500 && failed > 500 && in_doubt < 100, "{told:?}");
 }
 
 #[test]
-fn a_mark_stays_while_somebody_relies_on_it_and_for_a_day_at_most() {
+fn watch_mark_lasts_while_referenced_up_to_a_day() {
     const DAY: u64 = 24 * 3_600_000;
-    let mut group = Group::new(7, &SlotSet::full());
-    let watch = |group: &mut Group, now| {
+    let mut group = TestGroup::new(7, &SlotSet::full());
+    let watch = |group: &mut TestGroup, now| {
         group.begin_entry(now);
-        let signs = signs_in(&group.call(&["WATCH", "{t}a"]));
+        let signs = parse_tokens(&group.call(&["WATCH", "{t}a"]));
         signs.into_iter().next().flatten().expect("a sign")
     };
-    let marks = |group: &Group| group.machine.tables().marks();
+    let marks = |group: &TestGroup| group.machine.tables().markers();
     let first = watch(&mut group, 1_000);
     assert_eq!(watch(&mut group, 1_000), first, "both rely on one");
     assert_eq!((group.machine.keys(), group.machine.records()), (0, 0), "a mark is neither");
@@ -404,8 +405,8 @@ fn a_mark_stays_while_somebody_relies_on_it_and_for_a_day_at_most() {
 }
 
 #[test]
-fn a_key_that_was_absent_before_the_upgrade_is_unchanged_until_it_is_there() {
-    let mut group = Group::new(7, &SlotSet::full());
+fn pre_upgrade_watch_of_a_missing_key_holds_until_it_exists() {
+    let mut group = TestGroup::new(7, &SlotSet::full());
     assert_eq!(group.call(&["EXEC", "1", "{t}a", "0"]), b"*0\r\n");
     group.call(&["SET", "{t}a", "v"]);
     assert_eq!(group.call(&["EXEC", "1", "{t}a", "0"]), b"_\r\n");
@@ -414,9 +415,9 @@ fn a_key_that_was_absent_before_the_upgrade_is_unchanged_until_it_is_there() {
 #[test]
 fn a_read_goes_by_a_new_version_before_the_next_entry() {
     use sunstar_base::ClusterVersion;
-    let mut machine = Machine::of_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
+    let mut machine = Machine::with_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
     machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
-    machine.raise(ClusterVersion::SECOND);
+    machine.raise_version(ClusterVersion::SECOND);
     let (_, reply) = machine.call(slot(), &call_of(["VERSION", "{t}a"])).expect("served");
     assert_eq!(reply, b"*1\r\n_\r\n", "an absent key has no sign until it is marked");
 }

@@ -2,45 +2,45 @@
 
 use super::*;
 
-/// A closed directory whose log needs segments 0, 1 and 2.
-async fn sound() -> Image {
-    let directory = temporary();
+/// Returns the files of a closed storage whose log needs segments 0, 1 and 2.
+async fn intact_files() -> Files {
+    let directory = temp_dir();
     let storage = open(directory.path()).await;
     write(&storage, GROUP, [RESET]).await;
     for index in 1..=15 {
         write(&storage, GROUP, [entry(1, index, 7_000)]).await;
     }
     close(storage).await;
-    let mut image = image(directory.path());
+    let mut image = read_files(directory.path());
     assert!(batches(&image["segment-2.log"]).len() > 1);
-    // A refused start must not even remove this.
+    // A failed open must not even remove this temporary file.
     image.insert("snapshot-1-0.snap.tmp".to_owned(), vec![1]);
     image
 }
 
-async fn assert_refused(sound: &Image, file: &str, harm: impl FnOnce(&mut Image)) {
+async fn assert_refused(sound: &Files, file: &str, harm: impl FnOnce(&mut Files)) {
     let mut harmed = sound.clone();
     harm(&mut harmed);
-    let directory = restore(&harmed);
+    let directory = restore_files(&harmed);
     assert_damaged(try_open(directory.path()).await, file);
-    assert!(image(directory.path()) == harmed, "damage to {file} has changed the directory");
+    assert!(read_files(directory.path()) == harmed, "damage to {file} has changed the directory");
 }
 
-async fn assert_change_refused(sound: &Image, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
+async fn assert_change_refused(sound: &Files, file: &str, change: impl FnOnce(&mut Vec<u8>)) {
     assert_refused(sound, file, |image| change(image.get_mut(file).expect("a file"))).await;
 }
 
-const SEGMENTS: [&str; 3] = ["segment-0.log", "segment-1.log", "segment-2.log"];
+const SEGMENT_FILES: [&str; 3] = ["segment-0.log", "segment-1.log", "segment-2.log"];
 
 #[test]
-fn a_flipped_byte_in_any_header_or_batch() {
+fn detects_a_flipped_byte_in_any_header_or_batch() {
     run(async {
-        let sound = sound().await;
-        for file in SEGMENTS {
+        let sound = intact_files().await;
+        for file in SEGMENT_FILES {
             let bytes = &sound[file];
             let in_batches = batches(bytes).into_iter().flat_map(|at| [at, at + 20, at + 5_000]);
             for at in [0, 8, 30].into_iter().chain(in_batches) {
-                // Zeros at that distance are the padding of a short batch.
+                // Skip zeros past the batch header, because they are the padding of a short batch.
                 if at % 4096 < 64 || bytes.get(at).is_some_and(|&byte| byte != 0) {
                     assert_change_refused(&sound, file, |bytes| bytes[at] ^= 4).await;
                 }
@@ -50,10 +50,10 @@ fn a_flipped_byte_in_any_header_or_batch() {
 }
 
 #[test]
-fn a_segment_that_is_missing_truncated_or_blank() {
+fn detects_a_missing_truncated_or_blank_segment() {
     run(async {
-        let sound = sound().await;
-        for file in SEGMENTS {
+        let sound = intact_files().await;
+        for file in SEGMENT_FILES {
             assert_refused(&sound, file, |image| _ = image.remove(file)).await;
             for length in [0, 100, 60 << 10, 68 << 10] {
                 assert_change_refused(&sound, file, |bytes| bytes.resize(length, 0)).await;
@@ -61,13 +61,13 @@ fn a_segment_that_is_missing_truncated_or_blank() {
             assert_change_refused(&sound, file, |bytes| bytes[..512].fill(0)).await;
         }
         assert_change_refused(&sound, "segment-2.log", |bytes| bytes.fill(0)).await;
-        let lose_all = |image: &mut Image| image.retain(|name, _| !name.starts_with("segment"));
+        let lose_all = |image: &mut Files| image.retain(|name, _| !name.starts_with("segment"));
         assert_refused(&sound, "segment-0.log", lose_all).await;
     });
 }
 
 #[test]
-fn the_newest_segment_missing_after_a_crash() {
+fn detects_a_missing_newest_segment_after_a_crash() {
     in_directory(async |path| {
         let storage = open(path).await;
         write(&storage, GROUP, [RESET]).await;
@@ -79,18 +79,18 @@ fn the_newest_segment_missing_after_a_crash() {
 }
 
 #[test]
-fn a_segment_of_another_directory() {
+fn rejects_a_segment_of_another_directory() {
     run(async {
-        let (sound, mut other) = (sound().await, sound().await);
+        let (sound, mut other) = (intact_files().await, intact_files().await);
         let stranger = other.remove("segment-1.log").unwrap();
         assert_change_refused(&sound, "segment-1.log", |bytes| *bytes = stranger).await;
     });
 }
 
 #[test]
-fn a_marker_that_is_missing_truncated_or_changed() {
+fn detects_a_missing_truncated_or_changed_marker() {
     run(async {
-        let (sound, file) = (sound().await, "raft-host");
+        let (sound, file) = (intact_files().await, "raft-host");
         assert_refused(&sound, file, |image| _ = image.remove(file)).await;
         for at in (0..sound[file].len()).step_by(3) {
             assert_change_refused(&sound, file, |bytes| bytes[at] ^= 1).await;
@@ -100,15 +100,15 @@ fn a_marker_that_is_missing_truncated_or_changed() {
 }
 
 #[test]
-fn an_end_mark_that_is_missing_or_damaged_refuses_nothing_and_is_written_anew() {
+fn a_missing_or_damaged_end_mark_is_rewritten() {
     run(async {
-        let mut sound = sound().await;
+        let mut sound = intact_files().await;
         let mark = sound.remove("log-end").unwrap();
         for harmed in [None, Some(&mark[..20]), Some(&[7; 8192][..])] {
             sound.extend(harmed.map(|bytes| ("log-end".to_owned(), bytes.to_vec())));
-            let directory = restore(&sound);
+            let directory = restore_files(&sound);
             close(open(directory.path()).await).await;
-            let anew = &image(directory.path())["log-end"];
+            let anew = &read_files(directory.path())["log-end"];
             assert_eq!(anew.len(), mark.len());
             assert!(anew.chunks(4096).all(|slot| mark.chunks(4096).any(|it| it == slot)));
         }

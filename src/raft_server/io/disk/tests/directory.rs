@@ -1,4 +1,4 @@
-//! Whose directory it is, and first starts that were interrupted.
+//! Tests directory ownership, and interrupted first starts.
 
 use expect_test::expect;
 use sunstar_base::checksum::crc32c;
@@ -6,22 +6,22 @@ use sunstar_base::checksum::crc32c;
 use super::*;
 
 async fn assert_unusable(path: &Path, node: NodeId, cause: &str) {
-    let options = Options { lock_timeout: Duration::ZERO, ..SMALL };
+    let options = Options { lock_timeout: Duration::ZERO, ..SMALL_OPTIONS };
     match DiskStorage::open_with(path, node, options).await {
         Err(StorageError::Unusable { detail, .. }) if detail.contains(cause) => {}
         other => panic!("expected {cause:?}: {other:?}"),
     }
 }
 
-async fn new_image() -> Image {
-    let directory = temporary();
+async fn new_storage_files() -> Files {
+    let directory = temp_dir();
     close(open(directory.path()).await).await;
-    image(directory.path())
+    read_files(directory.path())
 }
 
 #[test]
 fn a_directory_is_created_and_serves_one_host_of_one_node() {
-    let parent = temporary();
+    let parent = temp_dir();
     let path = parent.path().join("a/b");
     run(async {
         let storage = open(&path).await;
@@ -35,7 +35,7 @@ fn a_directory_is_created_and_serves_one_host_of_one_node() {
 
 #[test]
 fn a_storage_that_is_dropped_with_its_executor_frees_the_directory() {
-    let directory = temporary();
+    let directory = temp_dir();
     for index in 1..4 {
         run(async {
             let storage = open(directory.path()).await;
@@ -49,27 +49,27 @@ fn a_storage_that_is_dropped_with_its_executor_frees_the_directory() {
 #[test]
 fn a_directory_with_other_files_is_refused_and_left_alone() {
     for (name, cause) in [("superblock", "Sunstar server"), ("notes.tmp", "\"notes.tmp\"")] {
-        let foreign = Image::from([(name.to_owned(), vec![1])]);
-        let directory = restore(&foreign);
+        let foreign = Files::from([(name.to_owned(), vec![1])]);
+        let directory = restore_files(&foreign);
         run(assert_unusable(directory.path(), NODE, cause));
-        assert_eq!(image(directory.path()), foreign);
+        assert_eq!(read_files(directory.path()), foreign);
     }
-    let directory = temporary();
+    let directory = temp_dir();
     fs::create_dir(directory.path().join("lost+found")).unwrap();
     run(async { close(open(directory.path()).await).await });
 }
 
-/// The marker with its text changed, and a checksum that is right.
-fn edit(marker: &[u8], from: &str, to: &str) -> Vec<u8> {
+/// Edits the text of the marker file, and recomputes its checksum.
+fn edit_marker(marker: &[u8], from: &str, to: &str) -> Vec<u8> {
     let text = str::from_utf8(marker).expect("text");
     let text = text.split_once("checksum").expect("a checksum").0.replace(from, to);
     format!("{text}checksum {:08x}\n", crc32c(text.as_bytes())).into_bytes()
 }
 
 #[test]
-fn the_marker_has_its_format_and_a_later_one_is_refused() {
+fn the_marker_format_is_stable_and_later_versions_are_rejected() {
     run(async {
-        let mut image = new_image().await;
+        let mut image = new_storage_files().await;
         let marker = image.get_mut("raft-host").unwrap();
         let lines =
             str::from_utf8(marker).unwrap().lines().map(|line| match line.split_once(' ') {
@@ -87,17 +87,17 @@ fn the_marker_has_its_format_and_a_later_one_is_refused() {
             closed-in-segment 0
             checksum"#]]
         .assert_eq(&lines.collect::<Vec<_>>().join("\n"));
-        *marker = edit(marker, "sunstar-raft-host 1", "sunstar-raft-host 2");
-        assert_unusable(restore(&image).path(), NODE, "format version 2").await;
+        *marker = edit_marker(marker, "sunstar-raft-host 1", "sunstar-raft-host 2");
+        assert_unusable(restore_files(&image).path(), NODE, "format version 2").await;
     });
 }
 
 #[test]
 fn a_first_start_can_be_interrupted_at_each_step() {
     run(async {
-        let new = new_image().await;
+        let new = new_storage_files().await;
         let (listing, segment) = (&new["raft-host"][..], &new["segment-0.log"][..]);
-        let first = &edit(listing, "segments 0", "segments ")[..];
+        let first = &edit_marker(listing, "segments 0", "segments ")[..];
         let steps: [&[(&str, &[u8])]; 6] = [
             &[("raft-host.tmp", &first[..9])],
             &[("raft-host", first)],
@@ -108,9 +108,13 @@ fn a_first_start_can_be_interrupted_at_each_step() {
         ];
         for files in steps {
             let files = files.iter().map(|&(name, bytes)| (name.to_owned(), bytes.to_vec()));
-            let directory = restore(&files.collect());
+            let directory = restore_files(&files.collect());
             close(open(directory.path()).await).await;
-            assert!(image(directory.path()).keys().eq(["log-end", "raft-host", "segment-0.log"]));
+            assert!(read_files(directory.path()).keys().eq([
+                "log-end",
+                "raft-host",
+                "segment-0.log"
+            ]));
             let storage = open(directory.path()).await;
             write(&storage, GROUP, [RESET]).await;
             close(storage).await;

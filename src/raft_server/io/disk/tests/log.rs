@@ -5,18 +5,18 @@ use sunstar_raft::{Doubt, HardState};
 
 use super::*;
 
-const POLL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[test]
-fn the_largest_entries_are_written_at_once_beyond_a_segment() {
-    let directory = temporary();
+fn one_write_of_maximal_entries_can_span_segments() {
+    let directory = temp_dir();
     let entries = (1..=4).map(|index| entry(1, index, crate::COMMAND_BYTES_MAX + 4096));
     let records: Vec<_> = [RESET].into_iter().chain(entries).collect();
     run(async {
         let storage = DiskStorage::open(directory.path(), NODE).await.unwrap();
         write(&storage, GROUP, records.clone()).await;
         close(storage).await;
-        // The marker has the length of the segments.
+        // Reopening with other options works, because the marker file stores the segment size.
         let storage = open(directory.path()).await;
         assert!(read(&storage, GROUP).await == replay(records));
         close(storage).await;
@@ -24,10 +24,10 @@ fn the_largest_entries_are_written_at_once_beyond_a_segment() {
 }
 
 #[test]
-fn what_fits_no_segment_is_an_error() {
+fn records_too_large_for_a_segment_are_an_error() {
     let many = (0..600).map(|log| (GroupId(log), RESET)).collect();
     for records in [vec![(GROUP, RESET), (GROUP, entry(1, 1, 60_000))], many] {
-        let directory = temporary();
+        let directory = temp_dir();
         run(async {
             let storage = open(directory.path()).await;
             let error = storage.write(records).await.unwrap_err();
@@ -48,18 +48,18 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
     in_directory(async |path| {
         let mut images = Vec::new();
         for part in [&records[..durable], &records[durable..]] {
-            let options = Options { segment_bytes: 68 << 10, ..SMALL };
+            let options = Options { segment_bytes: 68 << 10, ..SMALL_OPTIONS };
             let storage = DiskStorage::open_with(path, NODE, options).await.unwrap();
             write(&storage, GROUP, part.to_vec()).await;
             close(storage).await;
-            images.push(image(path));
+            images.push(read_files(path));
         }
         let (mut kept, mut states) = (durable, 0);
         let written = &images[1]["segment-0.log"];
         for cut in (16 << 10..written.len()).step_by(1536) {
             let mut torn = images[0].clone();
             torn.get_mut("segment-0.log").unwrap()[..cut].copy_from_slice(&written[..cut]);
-            let torn = restore(&torn);
+            let torn = restore_files(&torn);
             let storage = open(torn.path()).await;
             let found = read(&storage, GROUP).await;
             let count = (kept..=records.len()).find(|&it| replay(records[..it].to_vec()) == found);
@@ -91,8 +91,8 @@ fn a_dropped_write_is_finished_before_the_storage_closes() {
 
 #[test]
 fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
-    let (directory, busy) = (temporary(), GroupId(5_000));
-    let options = Options { segment_bytes: 256 << 10, ..SMALL };
+    let (directory, busy) = (temp_dir(), GroupId(5_000));
+    let options = Options { segment_bytes: 256 << 10, ..SMALL_OPTIONS };
     run(async {
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
         write(&storage, busy, [RESET]).await;
@@ -114,7 +114,7 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
 }
 
 #[test]
-fn removed_logs_take_no_room_for_ever() {
+fn removed_logs_do_not_accumulate_in_preambles() {
     in_directory(async |path| {
         // A segment's preamble has room for fewer than 800 logs.
         for life in 0..2 {
@@ -131,54 +131,54 @@ fn removed_logs_take_no_room_for_ever() {
 }
 
 /// Fills about 30 segments with entries 1 to 100.
-async fn grow(storage: &DiskStorage, path: &Path) {
+async fn grow_log(storage: &DiskStorage, path: &Path) {
     write(storage, GROUP, [RESET]).await;
     write(storage, GROUP, (1..=100).map(|index| entry(1, index, 15_000))).await;
     assert!(count_segments(path) > 25);
 }
 
 #[test]
-fn an_idle_log_gives_its_spares_back() {
+fn an_idle_log_deletes_its_surplus_spares() {
     in_directory(async |path| {
         let storage = open(path).await;
-        grow(&storage, path).await;
+        grow_log(&storage, path).await;
         close(storage).await;
-        // No closing batch is due when the trim comes.
+        // Reopen the storage, so that no closing batch is pending at the time of the trim.
         let storage = open(path).await;
         write(&storage, GROUP, [Record::Trim(Index(100))]).await;
         close(storage).await;
-        assert!(count_segments(path) <= 6, "{:?}", names(path));
+        assert!(count_segments(path) <= 6, "{:?}", file_names(path));
         close(open(path).await).await;
     });
 }
 
 #[test]
-fn a_busy_log_gives_back_the_spares_that_it_does_not_need() {
+fn a_busy_log_deletes_spares_that_it_does_not_need() {
     in_directory(async |path| {
         let storage = open(path).await;
-        grow(&storage, path).await;
+        grow_log(&storage, path).await;
         for index in 101..500 {
             write(&storage, GROUP, [entry(1, index, 15_000), Record::Trim(Index(index))]).await;
         }
         drop(storage);
-        // The lock is free once the files are removed.
+        // Reopening waits for the lock, which is released only after the spare files are deleted.
         let storage = open(path).await;
-        assert!(count_segments(path) <= 8, "{:?}", names(path));
+        assert!(count_segments(path) <= 8, "{:?}", file_names(path));
         close(storage).await;
     });
 }
 
 #[test]
 fn an_idle_log_writes_its_closing_batch() {
-    let directory = temporary();
+    let directory = temp_dir();
     let path = directory.path().join("segment-0.log");
     run(async {
-        // The test reads the file meanwhile, through the page cache.
-        let options = Options { idle_delay: POLL, is_direct: false, ..SMALL };
+        // Disable direct I/O, because the test reads the file concurrently through the page cache.
+        let options = Options { idle_delay: POLL_INTERVAL, is_direct: false, ..SMALL_OPTIONS };
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
         write(&storage, GROUP, [RESET, entry(1, 1, 3_000)]).await;
         while batches(&fs::read(&path).unwrap()).len() < 3 {
-            crate::io::timers::sleep(POLL).await;
+            crate::io::timers::sleep(POLL_INTERVAL).await;
         }
         // The journal answers only after the closing batch is complete.
         read(&storage, GROUP).await;
@@ -193,7 +193,7 @@ fn an_idle_log_writes_its_closing_batch() {
 
 #[test]
 fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
-    let directory = temporary();
+    let directory = temp_dir();
     let obstacle = directory.path().join("segment-1.log.tmp");
     run(async {
         let storage = open(directory.path()).await;
@@ -219,14 +219,14 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
 
 #[test]
 fn the_segment_is_open_for_durable_writes() {
-    let directory = temporary();
+    let directory = temp_dir();
     for is_direct in [true, false] {
         run(async {
-            let options = Options { is_direct, ..SMALL };
+            let options = Options { is_direct, ..SMALL_OPTIONS };
             let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
             write(&storage, GROUP, [RESET]).await;
             let segment = directory.path().join("segment-0.log");
-            let [descriptor] = &descriptors(&segment)[..] else { panic!("one is open") };
+            let [descriptor] = &open_descriptors(&segment)[..] else { panic!("one is open") };
             let info = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap();
             let flags = info.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
             let flags = i32::from_str_radix(flags.trim(), 8).unwrap();

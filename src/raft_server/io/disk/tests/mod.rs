@@ -23,8 +23,8 @@ const NODE: NodeId = NodeId(3);
 const GROUP: GroupId = GroupId(7);
 const RESET: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
 const NEVER: Duration = Duration::from_hours(1);
-/// No closing batch before `close`, and no haste with the lock of a dropped storage.
-const SMALL: Options = Options {
+/// Options with small segments, no idle closing batch, and a long wait for a dropped storage's lock.
+const SMALL_OPTIONS: Options = Options {
     segment_bytes: 64 << 10,
     idle_delay: NEVER,
     lock_timeout: NEVER,
@@ -33,10 +33,10 @@ const SMALL: Options = Options {
 };
 
 /// The files of a directory, by name.
-type Image = BTreeMap<String, Vec<u8>>;
+type Files = BTreeMap<String, Vec<u8>>;
 
 fn run<T>(future: impl Future<Output = T>) -> T {
-    // If a time slice ends before its first task has run, the executor parks for ever.
+    // Disable preemption, because glommio parks forever if a time slice ends before its first task has run.
     let builder = glommio::LocalExecutorBuilder::default().io_memory(0).preempt_timer(NEVER);
     match builder.make() {
         Ok(executor) => executor.run(future),
@@ -44,17 +44,17 @@ fn run<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-fn temporary() -> TempDir {
+fn temp_dir() -> TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
 /// Runs `test` in a new temporary directory.
 fn in_directory(test: impl AsyncFnOnce(&Path)) {
-    run(test(temporary().path()));
+    run(test(temp_dir().path()));
 }
 
 async fn try_open(path: &Path) -> Result<DiskStorage, StorageError> {
-    DiskStorage::open_with(path, NODE, SMALL).await
+    DiskStorage::open_with(path, NODE, SMALL_OPTIONS).await
 }
 
 async fn open(path: &Path) -> DiskStorage {
@@ -74,7 +74,7 @@ async fn read(storage: &DiskStorage, log: GroupId) -> Option<StoredLog> {
     storage.read_log(log).await.expect("the log is read")
 }
 
-/// An entry whose payload follows from its place, and has no zeros.
+/// Returns an entry whose payload is derived from its term and index, and has no zero bytes.
 fn entry(term: u64, index: u64, bytes: usize) -> Record {
     let mut random = fastrand::Rng::with_seed(term << 32 | index);
     let payload: Vec<u8> = (0..bytes).map(|_| random.u8(1..)).collect();
@@ -93,7 +93,7 @@ fn replay(records: impl IntoIterator<Item = Record>) -> Option<StoredLog> {
     log
 }
 
-async fn save(storage: &DiskStorage, group: GroupId, chunks: &[Vec<u8>]) {
+async fn save_snapshot(storage: &DiskStorage, group: GroupId, chunks: &[Vec<u8>]) {
     let mut writer = storage.create_snapshot(group).await.expect("a writer");
     for chunk in chunks {
         writer.write(chunk).await.expect("the chunk is written");
@@ -101,7 +101,7 @@ async fn save(storage: &DiskStorage, group: GroupId, chunks: &[Vec<u8>]) {
     writer.commit().await.expect("the snapshot is committed");
 }
 
-/// The chunks up to the end or the first error.
+/// Reads a snapshot's chunks until the end or the first error.
 async fn drain(mut reader: impl SnapshotReader) -> (Vec<Vec<u8>>, Result<(), StorageError>) {
     let mut chunks = Vec::new();
     loop {
@@ -116,29 +116,29 @@ async fn drain(mut reader: impl SnapshotReader) -> (Vec<Vec<u8>>, Result<(), Sto
     }
 }
 
-async fn load(storage: &DiskStorage, group: GroupId) -> Option<Vec<Vec<u8>>> {
+async fn load_snapshot(storage: &DiskStorage, group: GroupId) -> Option<Vec<Vec<u8>>> {
     let (chunks, end) = drain(storage.open_snapshot(group).await.expect("it opens")?).await;
     end.expect("the snapshot is whole");
     Some(chunks)
 }
 
-fn names(path: &Path) -> Vec<String> {
+fn file_names(path: &Path) -> Vec<String> {
     let entries = fs::read_dir(path).expect("a directory");
     entries.map(|it| it.expect("an entry").file_name().to_string_lossy().into_owned()).collect()
 }
 
 fn count_segments(path: &Path) -> usize {
-    names(path).iter().filter(|name| name.starts_with("segment-")).count()
+    file_names(path).iter().filter(|name| name.starts_with("segment-")).count()
 }
 
 /// Returns the files of a directory whose storage is closed.
-fn image(path: &Path) -> Image {
+fn read_files(path: &Path) -> Files {
     let file = |name: String| (name.clone(), fs::read(path.join(name)).expect("a file"));
-    names(path).into_iter().map(file).collect()
+    file_names(path).into_iter().map(file).collect()
 }
 
-fn restore(image: &Image) -> TempDir {
-    let directory = temporary();
+fn restore_files(image: &Files) -> TempDir {
+    let directory = temp_dir();
     for (name, bytes) in image {
         fs::write(directory.path().join(name), bytes).expect("a file");
     }
@@ -160,10 +160,10 @@ fn assert_damaged<T>(result: Result<T, StorageError>, file: &str) {
 }
 
 /// This process's descriptors of `path` and of the files in it.
-fn descriptors(path: &Path) -> Vec<String> {
+fn open_descriptors(path: &Path) -> Vec<String> {
     let (table, mut found) = (Path::new("/proc/self/fd"), Vec::new());
     let path = path.canonicalize().expect("it exists");
-    for name in names(table) {
+    for name in file_names(table) {
         if fs::read_link(table.join(&name)).is_ok_and(|target| target.starts_with(&path)) {
             found.push(name);
         }

@@ -12,35 +12,35 @@ const WRITES: usize = 700;
 struct Model {
     stored: Option<StoredLog>,
     term: u64,
-    /// The index of the snapshot, and of the last entry.
-    covered: u64,
-    last: u64,
+    /// The last index that the snapshot covers.
+    snapshot_index: u64,
+    last_index: u64,
     /// Whether the trim has been repeated since the last start.
-    is_started: bool,
+    has_repeated_trim: bool,
 }
 
 impl Model {
-    /// The records of one step that a host could take.
+    /// Generates the records of one random log operation that a host could perform.
     fn step(&mut self, random: &mut Rng) -> Vec<Record> {
         let doubts = [None, Some(Doubt::Entries), Some(Doubt::Votes), Some(Doubt::Blank)];
         let doubt = Record::Doubt(doubts[random.usize(..doubts.len())]);
         if self.stored.is_none() {
-            *self = Self { is_started: true, ..Self::default() };
+            *self = Self { has_repeated_trim: true, ..Self::default() };
             let start = [RESET, Record::HardState(HardState::default()), doubt];
             return match random.usize(..=start.len()) {
                 0 => vec![Record::Remove],
                 count => start[..count].to_vec(),
             };
         }
-        if !std::mem::replace(&mut self.is_started, true) {
-            return vec![Record::Trim(Index(self.covered))];
+        if !std::mem::replace(&mut self.has_repeated_trim, true) {
+            return vec![Record::Trim(Index(self.snapshot_index))];
         }
         match random.u32(..100) {
             0 => vec![Record::Remove],
             1 => {
-                self.covered += random.u64(..20);
-                self.last = self.covered;
-                vec![Record::Reset { index: Index(self.covered), term: Term(self.term) }]
+                self.snapshot_index += random.u64(..20);
+                self.last_index = self.snapshot_index;
+                vec![Record::Reset { index: Index(self.snapshot_index), term: Term(self.term) }]
             }
             2..6 => vec![doubt],
             6..12 => {
@@ -49,11 +49,12 @@ impl Model {
                 vec![Record::HardState(HardState { term: Term(self.term), vote })]
             }
             12..24 => {
-                self.covered = random.u64(self.covered..=self.last);
-                vec![Record::Trim(Index(self.covered))]
+                self.snapshot_index = random.u64(self.snapshot_index..=self.last_index);
+                vec![Record::Trim(Index(self.snapshot_index))]
             }
             24..36 => {
-                (self.term, self.last) = (self.term + 1, random.u64(self.covered..=self.last));
+                (self.term, self.last_index) =
+                    (self.term + 1, random.u64(self.snapshot_index..=self.last_index));
                 self.append(random)
             }
             _ => self.append(random),
@@ -62,22 +63,24 @@ impl Model {
 
     fn append(&mut self, random: &mut Rng) -> Vec<Record> {
         let bytes_max = if random.u32(..150) == 0 { 30_000 } else { 300 };
-        let first = self.last + 1;
-        self.last += random.u64(1..5);
-        (first..=self.last).map(|it| entry(self.term, it, random.usize(..bytes_max))).collect()
+        let first = self.last_index + 1;
+        self.last_index += random.u64(1..5);
+        (first..=self.last_index)
+            .map(|it| entry(self.term, it, random.usize(..bytes_max)))
+            .collect()
     }
 
     async fn check(&self, storage: &DiskStorage, log: GroupId) {
         let mut found = read(storage, log).await;
         if let Some(StoredLog { entries, .. }) = &found {
             assert!(entries.is_sorted_by(|a, b| a.index.next() == b.index), "{log} has a gap");
-            StoredLog::apply(&mut found, Record::Trim(Index(self.covered)));
+            StoredLog::apply(&mut found, Record::Trim(Index(self.snapshot_index)));
         }
         assert_eq!(found, self.stored, "{log}");
     }
 }
 
-async fn exercise(path: &Path, seed: u64, options: Options) {
+async fn run_writes(path: &Path, seed: u64, options: Options) {
     println!("seed {seed}");
     let mut random = Rng::with_seed(seed);
     let mut models: BTreeMap<_, _> = (0..LOGS).map(|it| (GroupId(it), Model::default())).collect();
@@ -107,11 +110,11 @@ async fn exercise(path: &Path, seed: u64, options: Options) {
         }
         storage = DiskStorage::open_with(path, NODE, options).await.expect("it opens again");
         for (&log, model) in &mut models {
-            model.is_started = false;
+            model.has_repeated_trim = false;
             model.check(&storage, log).await;
         }
     }
-    // Once the logs have stopped growing, no segment may stay in use for what they no longer need.
+    // Once the logs stop growing, segments that hold only obsolete entries must be released.
     for _ in 0..400 {
         write(&storage, GroupId(LOGS), [RESET]).await;
     }
@@ -123,19 +126,19 @@ async fn exercise(path: &Path, seed: u64, options: Options) {
 }
 
 #[test]
-fn the_logs_are_what_their_records_say() {
-    run(exercise(temporary().path(), 1, SMALL));
+fn stored_logs_match_the_model() {
+    run(run_writes(temp_dir().path(), 1, SMALL_OPTIONS));
 }
 
 #[test]
-fn the_page_cache_serves_where_there_is_no_direct_io() {
-    run(exercise(temporary().path(), 2, Options { is_direct: false, ..SMALL }));
+fn logs_match_the_model_without_direct_io() {
+    run(run_writes(temp_dir().path(), 2, Options { is_direct: false, ..SMALL_OPTIONS }));
 }
 
-/// Syncs cost nothing there, so this test has most of the seeds.
+/// Syncs are free on tmpfs, so this test runs most of the seeds.
 #[test]
-fn tmpfs_serves_too() {
+fn logs_match_the_model_on_tmpfs() {
     for seed in 22..26 {
-        run(exercise(tempfile::tempdir_in("/dev/shm").unwrap().path(), seed, SMALL));
+        run(run_writes(tempfile::tempdir_in("/dev/shm").unwrap().path(), seed, SMALL_OPTIONS));
     }
 }

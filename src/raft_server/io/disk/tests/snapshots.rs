@@ -1,4 +1,4 @@
-//! Snapshots: replaced atomically, verified as they are read, and given up without a trace.
+//! Tests that snapshots are replaced atomically, verified on reading, and cleaned up when abandoned.
 
 use futures_lite::future::poll_once;
 
@@ -7,39 +7,39 @@ use crate::parts::CHUNK_BYTES_MAX;
 
 const FILE: &str = "snapshot-7.snap";
 
-fn large() -> Vec<Vec<u8>> {
+fn large_chunks() -> Vec<Vec<u8>> {
     let lengths = [1, CHUNK_BYTES_MAX, CHUNK_BYTES_MAX - 1, 9, CHUNK_BYTES_MAX];
     lengths.into_iter().zip(1..).map(|(length, byte)| vec![byte; length]).collect()
 }
 
 #[test]
-fn a_snapshot_is_replaced_and_removed_while_its_reader_goes_on() {
-    let (directory, second) = (temporary(), vec![b"second".to_vec()]);
+fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
+    let (directory, second) = (temp_dir(), vec![b"second".to_vec()]);
     run(async {
         let storage = open(directory.path()).await;
-        assert_eq!(load(&storage, GROUP).await, None);
+        assert_eq!(load_snapshot(&storage, GROUP).await, None);
         storage.remove_snapshot(GROUP).await.unwrap();
-        save(&storage, GROUP, &large()).await;
+        save_snapshot(&storage, GROUP, &large_chunks()).await;
         let reader = storage.open_snapshot(GROUP).await.unwrap().unwrap();
-        save(&storage, GROUP, &second).await;
+        save_snapshot(&storage, GROUP, &second).await;
         let (chunks, end) = drain(reader).await;
-        assert!(chunks == large() && end.is_ok(), "{end:?}");
+        assert!(chunks == large_chunks() && end.is_ok(), "{end:?}");
         close(storage).await;
         let storage = open(directory.path()).await;
-        assert_eq!(load(&storage, GROUP).await, Some(second));
+        assert_eq!(load_snapshot(&storage, GROUP).await, Some(second));
         storage.remove_snapshot(GROUP).await.unwrap();
-        assert_eq!(load(&storage, GROUP).await, None);
+        assert_eq!(load_snapshot(&storage, GROUP).await, None);
         close(storage).await;
     });
 }
 
 #[test]
-fn what_is_dropped_leaves_the_old_snapshot_and_no_file_or_descriptor() {
-    let (directory, old) = (temporary(), vec![b"old".to_vec()]);
+fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
+    let (directory, old) = (temp_dir(), vec![b"old".to_vec()]);
     run(async {
         let storage = open(directory.path()).await;
         write(&storage, GROUP, [RESET]).await;
-        save(&storage, GROUP, &old).await;
+        save_snapshot(&storage, GROUP, &old).await;
         drop(poll_once(storage.create_snapshot(GROUP)).await);
         drop(poll_once(storage.open_snapshot(GROUP)).await);
         let mut writer = storage.create_snapshot(GROUP).await.unwrap();
@@ -55,8 +55,9 @@ fn what_is_dropped_leaves_the_old_snapshot_and_no_file_or_descriptor() {
         let chunks: Vec<_> = early.into_iter().chain(drain(reader).await.0).collect();
         assert_eq!(chunks, old);
         close(storage).await;
-        assert_eq!(descriptors(directory.path()), [""; 0]);
-        let files = image(directory.path()).into_keys().filter(|it| it.starts_with("snapshot"));
+        assert_eq!(open_descriptors(directory.path()), [""; 0]);
+        let files =
+            read_files(directory.path()).into_keys().filter(|it| it.starts_with("snapshot"));
         assert!(files.eq([FILE]));
     });
 }
@@ -69,19 +70,19 @@ fn a_writer_that_outlives_its_storage_cannot_commit() {
         close(storage).await;
         let storage = open(path).await;
         writer.commit().await.unwrap_err();
-        assert_eq!(load(&storage, GROUP).await, None);
+        assert_eq!(load_snapshot(&storage, GROUP).await, None);
         close(storage).await;
     });
 }
 
 #[test]
 fn no_damaged_byte_is_returned() {
-    let (directory, chunks) = (temporary(), [b"one".to_vec(), b"eight by".to_vec()]);
+    let (directory, chunks) = (temp_dir(), [b"one".to_vec(), b"eight by".to_vec()]);
     let path = directory.path().join(FILE);
     run(async {
         let storage = open(directory.path()).await;
-        save(&storage, GroupId(8), &chunks).await;
-        save(&storage, GROUP, &chunks).await;
+        save_snapshot(&storage, GroupId(8), &chunks).await;
+        save_snapshot(&storage, GROUP, &chunks).await;
         let sound = fs::read(&path).unwrap();
         let mut files = vec![[&sound[..], &[0; 8]].concat()];
         files.push(fs::read(directory.path().join("snapshot-8.snap")).unwrap());
@@ -101,12 +102,12 @@ fn no_damaged_byte_is_returned() {
 }
 
 #[test]
-fn a_damaged_length_does_not_make_the_reader_gather_the_file() {
-    let directory = temporary();
+fn a_damaged_length_does_not_buffer_the_whole_file() {
+    let directory = temp_dir();
     let path = directory.path().join(FILE);
     run(async {
         let storage = open(directory.path()).await;
-        save(&storage, GROUP, &large()).await;
+        save_snapshot(&storage, GROUP, &large_chunks()).await;
         let mut bytes = fs::read(&path).unwrap();
         // The highest byte of the first chunk's length, behind the header's 80 bytes.
         bytes[83] = 0x7f;
@@ -119,8 +120,8 @@ fn a_damaged_length_does_not_make_the_reader_gather_the_file() {
 }
 
 #[test]
-fn spilled_entries_are_read_from_any_index_and_have_no_name() {
-    let directory = temporary();
+fn spilled_entries_are_readable_from_an_unlinked_file() {
+    let directory = temp_dir();
     let sizes = [0, 7, 3 << 20, 1, 600 << 10, 600 << 10, 0];
     let entries =
         replay((5..).zip(sizes).map(|(index, bytes)| entry(2, index, bytes))).unwrap().entries;

@@ -18,30 +18,30 @@ fn authority(name: &str) -> (TempDir, Authority) {
     (directory, authority)
 }
 
-async fn end(own: &Path, trusted: &Path) -> End {
+async fn endpoint(own: &Path, trusted: &Path) -> Endpoint {
     let (tls, port) =
-        (TlsConfig::from_pem_files(own, own, trusted).expect("usable"), Reserved::new());
+        (TlsConfig::from_pem_files(own, own, trusted).expect("usable"), ReservedPort::new());
     let address = Address::from(port.address);
     let transport = TcpTransport::bind_tls(address.as_str(), &address, &tls).await.expect("bound");
-    End { transport, address, port }
+    Endpoint { transport, address, port }
 }
 
-/// Whichever end dials, it is told of a loss, and the other gets nothing.
-async fn expect_refusal(a: &mut End, b: &mut End) {
+/// Checks in both directions that the dialling endpoint reports a disconnect, and that no frame is delivered.
+async fn expect_refusal(a: &mut Endpoint, b: &mut Endpoint) {
     a.send(&b.address, b"refused");
-    a.expect_loss(&b.address).await;
+    a.expect_disconnect(&b.address).await;
     b.send(&a.address, b"refused");
-    b.expect_loss(&a.address).await;
+    b.expect_disconnect(&a.address).await;
     assert_eq!(future::poll_once(a.receive()).await, None);
 }
 
 /// Greets as `claimed`, sends a frame and says goodbye, with a certificate that no transport has checked.
-async fn visit(end: &End, own: Option<&Path>, trusted: &Path, claimed: &Address) {
+async fn connect_as(end: &Endpoint, own: Option<&Path>, trusted: &Path, claimed: &Address) {
     let tls = ClientTls::from_files(trusted, own.map(|it| (it, it))).expect("usable");
     let mut tunnel = tls.connect(end.address.as_str()).expect("a name");
     let bytes = [&connection_bytes(claimed, b"visit")[..], &Packet::goodbye().head].concat();
     tunnel.encrypt(&bytes).expect("queued");
-    let (mut stream, mut input) = (end.visit(b"").await, [0; 4096]);
+    let (mut stream, mut input) = (end.connect_raw(b"").await, [0; 4096]);
     loop {
         let mut output = Vec::new();
         tunnel.flush(&mut output);
@@ -58,20 +58,20 @@ fn frames_cross_on_both_back_ends_when_both_hosts_dial_at_once() {
     fastrand::Rng::with_seed(1).fill(&mut large);
     for backend in [IoBackend::Auto, IoBackend::Epoll] {
         let test = async {
-            let (mut a, mut b) = (end(&own, &ca.file).await, end(&own, &ca.file).await);
+            let (mut a, mut b) = (endpoint(&own, &ca.file).await, endpoint(&own, &ca.file).await);
             a.send(&b.address, b"from a");
             b.send(&a.address, b"from b");
             a.expect(b"from b").await;
             b.expect(b"from a").await;
-            until(|| (a.connections(), b.connections()) == (1, 1)).await;
-            // More than a socket takes at once.
+            wait_until(|| (a.connections(), b.connections()) == (1, 1)).await;
+            // The frames are larger than a socket accepts in one write.
             (0..6).for_each(|_| a.send(&b.address, &large));
             for _ in 0..6 {
                 assert!(b.receive().await == Arrival::Frame(large.clone()), "a frame differs");
             }
             exchange(&mut a, &mut b).await;
             drop(a.transport);
-            b.expect_loss(&a.address).await;
+            b.expect_disconnect(&a.address).await;
         };
         backend.run(test).unwrap();
     }
@@ -84,9 +84,9 @@ fn a_plain_host_and_a_foreign_authority_are_refused_in_both_directions() {
     fs::write(&both, [fs::read(&ca.file).unwrap(), fs::read(&foreign.file).unwrap()].concat())
         .unwrap();
     run(async {
-        let mut a = end(&ca.issue("a", LOOPBACK), &ca.file).await;
-        expect_refusal(&mut a, &mut End::new().await).await;
-        expect_refusal(&mut a, &mut end(&foreign.issue("b", LOOPBACK), &both).await).await;
+        let mut a = endpoint(&ca.issue("a", LOOPBACK), &ca.file).await;
+        expect_refusal(&mut a, &mut Endpoint::new().await).await;
+        expect_refusal(&mut a, &mut endpoint(&foreign.issue("b", LOOPBACK), &both).await).await;
     });
 }
 
@@ -94,7 +94,8 @@ fn a_plain_host_and_a_foreign_authority_are_refused_in_both_directions() {
 fn a_dialled_host_must_have_the_dialled_name() {
     let (_directory, ca) = authority("ca");
     run(async {
-        let (mut a, port) = (end(&ca.issue("a", LOOPBACK), &ca.file).await, Reserved::new());
+        let (mut a, port) =
+            (endpoint(&ca.issue("a", LOOPBACK), &ca.file).await, ReservedPort::new());
         let (other, dialled) = (ca.issue("b", &["b.invalid"]), Address::from(port.address));
         let tls = TlsConfig::from_pem_files(&other, &other, &ca.file).unwrap();
         let error = TcpTransport::bind_tls(dialled.as_str(), &dialled, &tls).await.unwrap_err();
@@ -102,7 +103,7 @@ fn a_dialled_host_must_have_the_dialled_name() {
         let _b =
             TcpTransport::bind_tls(dialled.as_str(), &"b.invalid:7".into(), &tls).await.unwrap();
         a.send(&dialled, b"refused");
-        a.expect_loss(&dialled).await;
+        a.expect_disconnect(&dialled).await;
     });
 }
 
@@ -113,19 +114,19 @@ fn an_accepted_host_needs_a_valid_certificate_for_the_address_in_its_greeting() 
     let (expired, misnamed) =
         (ca.issue_until("old", LOOPBACK, 2001), ca.issue("other", &["b.invalid"]));
     run(async {
-        let (mut a, mut b) = (end(&own, &ca.file).await, end(&own, &ca.file).await);
+        let (mut a, mut b) = (endpoint(&own, &ca.file).await, endpoint(&own, &ca.file).await);
         exchange(&mut a, &mut b).await;
         for certificate in [None, Some(&*expired), Some(&*misnamed)] {
-            visit(&a, certificate, &ca.file, &b.address).await;
+            connect_as(&a, certificate, &ca.file, &b.address).await;
             exchange(&mut a, &mut b).await;
         }
-        visit(&a, Some(&own), &ca.file, &Reserved::new().address.into()).await;
+        connect_as(&a, Some(&own), &ca.file, &ReservedPort::new().address.into()).await;
         a.expect(b"visit").await;
     });
 }
 
 #[test]
-fn new_files_replace_open_connections_without_a_loss_and_shut_out_a_dropped_authority() {
+fn renewal_reconnects_without_loss_and_rejects_a_dropped_ca() {
     let ((directory, old), (_other, new)) = (authority("old"), authority("new"));
     let [both, trusted] = ["both.pem", "trusted.pem"].map(|name| directory.path().join(name));
     fs::write(&both, [fs::read(&old.file).unwrap(), fs::read(&new.file).unwrap()].concat())
@@ -133,14 +134,14 @@ fn new_files_replace_open_connections_without_a_loss_and_shut_out_a_dropped_auth
     fs::copy(&both, &trusted).unwrap();
     let own = old.issue("a", LOOPBACK);
     run(async {
-        let mut a = end(&own, &trusted).await;
-        let mut kept = end(&new.issue("kept", LOOPBACK), &both).await;
-        let mut dropped = end(&old.issue("dropped", LOOPBACK), &both).await;
+        let mut a = endpoint(&own, &trusted).await;
+        let mut kept = endpoint(&new.issue("kept", LOOPBACK), &both).await;
+        let mut dropped = endpoint(&old.issue("dropped", LOOPBACK), &both).await;
         exchange(&mut a, &mut kept).await;
         exchange(&mut a, &mut dropped).await;
         fs::copy(&new.file, &trusted).unwrap();
         fs::copy(new.issue("a", LOOPBACK), &own).unwrap();
-        until(|| a.connections() + dropped.connections() == 0).await;
+        wait_until(|| a.connections() + dropped.connections() == 0).await;
         exchange(&mut a, &mut kept).await;
         expect_refusal(&mut a, &mut dropped).await;
     });

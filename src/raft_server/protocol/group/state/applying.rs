@@ -1,4 +1,4 @@
-//! How far a replica has come with executing its entries.
+//! A replica's progress in applying entries.
 
 use sunstar_base::{Bytes, WallTime};
 
@@ -6,38 +6,39 @@ use crate::api::error::{Error, Reason};
 use crate::protocol::context::Context;
 use crate::protocol::group::commands::Reply;
 
-/// Bytes of entries that a group applies in one turn, about.
-const TURN_BYTES: usize = 1 << 20;
+/// The approximate bytes of entries that a group applies per event-loop turn.
+const APPLY_BYTES_PER_TURN: usize = 1 << 20;
 
 #[derive(Default)]
-pub(crate) struct Applying {
-    /// The turn that the next two fields are about. A group may advance several times in it.
+pub(crate) struct ApplyState {
+    /// The event-loop turn that `budget` belongs to. A group may advance several times in one turn.
     pub turn: u64,
-    /// Bytes that may still be applied. If none are left, entries may be ready that must wait for the next turn.
+    /// The bytes that may still be applied in this event-loop turn. At 0, ready entries wait for the next turn.
     pub budget: usize,
-    /// Whether the turn before had none left.
+    /// Whether the previous event-loop turn used up its budget.
     pub was_spent: bool,
-    pub begun: Option<Begun>,
+    pub begun: Option<PartialEntry>,
 }
 
 /// An entry of which some commands are not executed yet.
-pub(crate) struct Begun {
+pub(crate) struct PartialEntry {
     pub payload: Bytes,
-    /// The bytes of those commands, which end the payload.
+    /// The size of the unexecuted commands at the end of the payload.
     pub rest: usize,
     pub time: WallTime,
     pub replies: std::vec::IntoIter<Reply>,
 }
 
-impl Applying {
+impl ApplyState {
     pub(crate) fn begin_turn(&mut self, context: &Context) {
         if self.turn != context.turn {
-            (self.turn, self.was_spent, self.budget) = (context.turn, self.budget == 0, TURN_BYTES);
+            (self.turn, self.was_spent, self.budget) =
+                (context.turn, self.budget == 0, APPLY_BYTES_PER_TURN);
         }
     }
 
-    /// Lets the callers of `enqueue` run before their commands are executed. Never twice in a row, or nothing might be.
-    pub(crate) fn give_way(&mut self) {
+    /// Yields so that `enqueue` callers run before their commands execute. Never twice in a row, to avoid starvation.
+    pub(crate) fn yield_to_callers(&mut self) {
         if !self.was_spent {
             self.budget = 0;
         }
@@ -47,15 +48,15 @@ impl Applying {
         self.budget == 0
     }
 
-    /// Whether the state lacks part of the last entry that the merge has handed out.
-    pub(crate) fn is_within_entry(&self) -> bool {
+    /// Whether the last merged entry is only partly applied.
+    pub(crate) fn is_mid_entry(&self) -> bool {
         self.begun.is_some()
     }
 
-    /// The rest of the entry is not executed here: the server ends, or a snapshot has replaced the state.
+    /// Abandons a partly applied entry and answers its callers, on shutdown or when a snapshot replaces the state.
     pub(crate) fn close(&mut self, reason: &Reason) {
         for mut reply in self.begun.take().into_iter().flat_map(|begun| begun.replies) {
-            reply.answer_place();
+            reply.answer_ordered();
             reply.fail(Error::Unknown(reason.clone()));
         }
     }

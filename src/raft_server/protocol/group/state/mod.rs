@@ -1,4 +1,4 @@
-//! The parts of a replica's state. The files of the same names beside `replica` work on them.
+//! The structs that make up a replica's state. Their logic is in the parent directory's modules of the same names.
 
 pub(super) mod applying;
 pub(super) mod snapshots;

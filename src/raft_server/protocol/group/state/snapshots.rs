@@ -4,63 +4,63 @@ use std::collections::BTreeMap;
 
 use sunstar_base::{Index, NodeId, Time};
 
-use super::transfers::{Fetching, Laggard, Sending};
+use super::transfers::{IncomingSnapshot, LaggingMember, OutgoingSnapshot};
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::{Done, Export};
+use crate::protocol::calls::{Callback, Export};
 use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
-use crate::protocol::image::Image;
+use crate::protocol::image::StoredSnapshot;
 
 /// The least bytes of log between two snapshots, however many groups share the host.
-const LOG_BYTES_MIN: u64 = 16 << 10;
+const SNAPSHOT_GAP_BYTES_MIN: u64 = 16 << 10;
 
-/// Bytes of log that may follow while a machine on disk syncs.
-const OVERDUE_BYTES: u64 = 64 << 20;
+/// How far the log may grow past the snapshot threshold while an on-disk machine syncs.
+const LOG_OVERRUN_BYTES: u64 = 64 << 20;
 
 pub(crate) struct Snapshots {
-    pub stored: Image,
-    pub writing: Writing,
+    pub stored: StoredSnapshot,
+    pub writing: WriteState,
     /// The followers that fetch a snapshot from here.
-    pub sendings: BTreeMap<NodeId, Sending>,
-    pub laggards: BTreeMap<NodeId, Laggard>,
+    pub sendings: BTreeMap<NodeId, OutgoingSnapshot>,
+    pub laggards: BTreeMap<NodeId, LaggingMember>,
     /// Bytes of the entries applied since the last snapshot began.
     pub log_bytes: u64,
-    /// Whether the stored snapshot could not be read. The state in memory is sound, so a new one mends it.
+    /// Whether the stored snapshot could not be read. A new snapshot of the intact in-memory state repairs that.
     pub is_unreadable: bool,
     /// When a machine on disk syncs if no further entry comes, so that a restart need not apply its last commands again.
     pub idle_at: Time,
-    /// After a failure, no snapshot is written before then unless a caller asks.
+    /// The end of the backoff after a failed snapshot. Explicit requests ignore it.
     pub retry_at: Time,
-    /// The callers, each with the place in the merged order that its snapshot must reach.
-    pub waiters: Vec<(Index, Done<()>)>,
+    /// The pending snapshot requests, each with the merged index that the snapshot must cover.
+    pub waiters: Vec<(Index, Callback<()>)>,
     /// The exports that have not begun.
     pub exports: Vec<Export>,
-    pub counts: Counts,
+    pub counts: SnapshotCounts,
 }
 
-/// The snapshots since the server's start.
+/// Snapshot counters since the server started.
 #[derive(Default)]
-pub(crate) struct Counts {
+pub(crate) struct SnapshotCounts {
     pub taken: u64,
     pub sent: u64,
     pub installed: u64,
     pub failed: u64,
 }
 
-pub(crate) enum Writing {
-    Nothing,
-    /// With the bytes of log that it covers.
+pub(crate) enum WriteState {
+    Idle,
+    /// A local snapshot is being saved, which covers this many bytes of log.
     Saving(u64),
-    Fetching(Fetching),
+    Fetching(IncomingSnapshot),
     /// A fetch was given up, and its job has not ended yet.
     Abandoned,
 }
 
 impl Snapshots {
-    pub(crate) fn new(stored: Image) -> Self {
+    pub(crate) fn new(stored: StoredSnapshot) -> Self {
         Self {
             stored,
-            writing: Writing::Nothing,
+            writing: WriteState::Idle,
             sendings: BTreeMap::new(),
             laggards: BTreeMap::new(),
             log_bytes: 0,
@@ -69,7 +69,7 @@ impl Snapshots {
             retry_at: Time(0),
             waiters: Vec::new(),
             exports: Vec::new(),
-            counts: Counts::default(),
+            counts: SnapshotCounts::default(),
         }
     }
 
@@ -77,28 +77,30 @@ impl Snapshots {
         self.log_bytes += bytes as u64;
     }
 
-    /// Waiting for a log of the snapshot's size bounds the bytes written for each byte of commands.
+    /// Whether a snapshot is due. The log must reach the last snapshot's size, which bounds write amplification.
     pub(crate) fn is_due(&self, context: &Context) -> bool {
-        let usual = log_share(context).max(self.stored.bytes);
+        let usual = log_bytes_per_group(context).max(self.stored.bytes);
         // Only a snapshot frees the log on a full disk.
-        let least = if context.journal.is_full() { usual.min(LOG_BYTES_MIN) } else { usual };
+        let least =
+            if context.journal.is_full() { usual.min(SNAPSHOT_GAP_BYTES_MIN) } else { usual };
         self.is_unreadable || self.log_bytes >= least || context.now >= self.idle_at
     }
 
     /// Whether the log has grown far past the size at which a snapshot was due.
     pub(crate) fn is_overdue(&self, context: &Context) -> bool {
-        self.log_bytes > OVERDUE_BYTES && self.log_bytes - OVERDUE_BYTES > log_share(context)
+        self.log_bytes > LOG_OVERRUN_BYTES
+            && self.log_bytes - LOG_OVERRUN_BYTES > log_bytes_per_group(context)
     }
 
     pub(crate) fn deadline(&self, context: &Context) -> Time {
         let own = match &self.writing {
-            Writing::Nothing if self.is_due(context) => self.retry_at,
-            Writing::Nothing => self.idle_at,
-            Writing::Fetching(fetching) => fetching.deadline(),
+            WriteState::Idle if self.is_due(context) => self.retry_at,
+            WriteState::Idle => self.idle_at,
+            WriteState::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
         let reviews = self.laggards.values().map(|laggard| laggard.review_at);
-        self.sendings.values().map(Sending::deadline).chain(reviews).fold(own, Time::min)
+        self.sendings.values().map(OutgoingSnapshot::deadline).chain(reviews).fold(own, Time::min)
     }
 
     pub(crate) fn close(mut self, reason: &Reason) {
@@ -115,7 +117,7 @@ impl Snapshots {
     }
 }
 
-pub(crate) fn log_share(context: &Context) -> u64 {
+pub(crate) fn log_bytes_per_group(context: &Context) -> u64 {
     let share = context.config.log_bytes / context.group_count.max(1) as u64;
-    share.max(LOG_BYTES_MIN.min(context.config.log_bytes)).max(1)
+    share.max(SNAPSHOT_GAP_BYTES_MIN.min(context.config.log_bytes)).max(1)
 }

@@ -10,14 +10,14 @@ use crate::parts::Spill;
 
 #[derive(Default)]
 pub(crate) struct Spills {
-    /// Oldest first.
-    pub stored: VecDeque<(Run, Rc<dyn Spill>)>,
+    /// The spilled ranges of entries, oldest first.
+    pub stored: VecDeque<(SpilledRange, Rc<dyn Spill>)>,
     /// The entries that a job is spilling. They are still in memory.
-    pub writing: Option<Run>,
+    pub writing: Option<SpilledRange>,
 }
 
-/// Consecutive entries. They are applied, so no later leader replaces them.
-pub(crate) struct Run {
+/// A range of entries moved out of memory. They are already applied, so no later leader can replace them.
+pub(crate) struct SpilledRange {
     pub indexes: RangeInclusive<Index>,
     pub bytes: u64,
 }
@@ -27,7 +27,7 @@ impl Spills {
         self.stored.iter().map(|(run, _)| run.bytes).sum()
     }
 
-    /// The first entry that can be read back; beyond every log if there is none.
+    /// Returns the first spilled index, or `u64::MAX` if nothing is spilled.
     pub(crate) fn first_index(&self) -> Index {
         self.stored.front().map_or(Index(u64::MAX), |(run, _)| *run.indexes.start())
     }

@@ -1,52 +1,52 @@
-//! What a replica knows of changes of its members, and who waits for them.
+//! A replica's state for membership changes, and the callers that wait for them.
 
 use sunstar_base::Time;
 
 use crate::api::error::{Error, Reason};
-use crate::protocol::calls::Done;
+use crate::protocol::calls::Callback;
 use crate::protocol::context::Context;
-use crate::protocol::frame::Description;
+use crate::protocol::frame::GroupInfo;
 use crate::protocol::roster::Change;
 
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they change independently")]
-pub(crate) struct Steering {
-    /// Whether every lane has the roster's members and no others. Nothing need be looked at until that changes.
+pub(crate) struct MembershipState {
+    /// Whether every lane has exactly the requested members, so that no reconfiguration check is needed.
     pub is_settled: bool,
-    /// What another member said, as long as it is not older than the roster here.
-    pub told: Option<Description>,
-    /// Whether the roster here has ever listed this host. A joiner replays rosters from before its time.
+    /// Another member's description of the group, kept while it is at least as new as the local membership.
+    pub told: Option<GroupInfo>,
+    /// Whether the local membership has ever listed this host. A joiner replays memberships from before it joined.
     pub was_listed: bool,
     pub is_removed: bool,
     /// Whether a call has failed in a way that an unnoticed removal would explain.
     pub has_doubts: bool,
-    /// Before then the others are not asked again.
+    /// The earliest time to ask other members for the membership again.
     pub ask_at: Time,
-    /// Before then no further stranger is told how the group stands.
+    /// The earliest time to send the membership to a non-member again.
     pub enlighten_at: Time,
     pub waiters: Vec<Waiter>,
 }
 
-/// A caller whose change is in the roster, and not complete.
+/// A caller whose membership or leader change is applied, but not yet in effect in the lanes.
 pub(crate) struct Waiter {
     pub change: Change,
-    /// The first roster that has it.
+    /// The first membership generation that includes the change.
     pub generation: u64,
-    /// Only a change of leader has one. New members may take hours to catch up.
+    /// The timeout of a leader change. Membership changes have none, because new members may take hours to catch up.
     pub deadline: Time,
-    pub done: Done<()>,
+    pub done: Callback<()>,
 }
 
-impl Steering {
+impl MembershipState {
     pub(crate) fn new(context: &Context) -> Self {
         Self { ask_at: context.after_timeouts(1), enlighten_at: context.now, ..Self::default() }
     }
 
-    pub(crate) fn unsettle(&mut self) {
+    pub(crate) fn request_recheck(&mut self) {
         self.is_settled = false;
     }
 
-    pub(crate) fn doubt_membership(&mut self) {
+    pub(crate) fn suspect_removal(&mut self) {
         self.has_doubts = true;
     }
 
@@ -54,8 +54,8 @@ impl Steering {
         self.is_removed
     }
 
-    /// Whether another member has said that the change to the newest roster is complete.
-    pub(crate) fn is_told_complete(&self) -> bool {
+    /// Whether another member has reported that the latest membership change is complete.
+    pub(crate) fn peer_saw_convergence(&self) -> bool {
         self.told.as_ref().is_some_and(|told| told.is_complete)
     }
 

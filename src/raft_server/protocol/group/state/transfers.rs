@@ -5,59 +5,59 @@ use sunstar_merge::Cut;
 
 use crate::protocol::jobs::Pipe;
 
-/// Election timeouts without a word from the other side, after which a transfer is given up.
-pub(crate) const SILENCE_TIMEOUTS: u64 = 10;
+/// The number of election timeouts without a message from the peer, after which a transfer is abandoned.
+pub(crate) const IDLE_TIMEOUTS: u64 = 10;
 
-pub(crate) struct Fetching {
+pub(crate) struct IncomingSnapshot {
     pub from: NodeId,
     pub transfer: u64,
-    /// The chunk that comes next, and whether it was the last.
+    /// The sequence number of the next chunk.
     pub sequence: u64,
     pub is_whole: bool,
-    /// The snapshot's place in the merged order, once its header has come.
+    /// The snapshot's index in the merged order: from the offer, and then from the header.
     pub merged: Index,
-    /// To the job, which begins with the header.
+    /// The pipe to the receiving job, which starts once the header has arrived.
     pub pipe: Option<Pipe>,
-    /// While the next chunk is asked for: since when nothing was heard of it.
+    /// When the outstanding chunk was first requested or last reported pending. `None` without a request.
     pub silent_since: Option<Time>,
-    /// When that chunk is asked for again.
+    /// When the outstanding chunk request is retried.
     pub again_at: Time,
-    /// When the leaders are next told that the transfer goes on.
+    /// When progress is next reported to the leaders.
     pub tell_at: Time,
 }
 
-pub(crate) struct Sending {
+pub(crate) struct OutgoingSnapshot {
     pub transfer: u64,
-    /// That of the snapshot, or of an older one.
+    /// The merge position of the snapshot being sent, or of an older snapshot.
     pub cut: Cut,
     pub pipe: Pipe,
     /// The job's end of the pipe, until the job begins.
     pub unbegun: Option<Pipe>,
-    /// The chunks sent, and the last of them, in case it is asked for again.
+    /// The number of chunks sent. The last one is kept for retransmission.
     pub count: u64,
     pub last: Vec<u8>,
     pub is_next_wanted: bool,
     pub ends_at: Time,
 }
 
-/// A member for which the log is kept.
-pub(crate) struct Laggard {
-    /// The chunks of its snapshot so far.
+/// A member that catches up by snapshot, and for which the leader retains its log.
+pub(crate) struct LaggingMember {
+    /// The number of snapshot chunks that the member has fetched.
     pub chunks: u64,
     pub review_at: Time,
-    /// The entries that it lacked at the last review.
+    /// The number of entries that the member lacked at the last check.
     pub lag: u64,
 }
 
-impl Fetching {
+impl IncomingSnapshot {
     pub(crate) fn deadline(&self) -> Time {
         self.silent_since.map_or(self.tell_at, |_| self.again_at.min(self.tell_at))
     }
 }
 
-impl Sending {
-    /// Whether the chunk that ends the snapshot has left.
-    pub(crate) fn is_whole(&self) -> bool {
+impl OutgoingSnapshot {
+    /// Whether the snapshot's final, empty chunk has been sent.
+    pub(crate) fn is_complete(&self) -> bool {
         self.count > 0 && self.last.is_empty()
     }
 

@@ -1,11 +1,13 @@
 //! Applies the frames of a command entry, and answers the clients that await them on this replica.
 //!
 //! A frame that may take long is executed by a task, which can be suspended; the rest of the entry then waits in an
-//! [`EntryRest`]. Brief frames, which most are, are executed and answered in one pass.
+//! [`SuspendedEntry`]. Brief frames, which most are, are executed and answered in one pass.
 
 use sunstar_base::stage::{owner_of, string_max_of};
 use sunstar_base::{GroupId, WallTime};
-use sunstar_kv::{self as kv, Machine, Place, Progress, SessionError, Sliced, Suspended};
+use sunstar_kv::{
+    self as kv, Machine, Position, Progress, SessionError, SuspendedTask, TaskProgress,
+};
 use sunstar_raft as raft;
 use sunstar_wire::client::{
     APART, Answer, FOLLOWS, OperationKind, Outcome, ReplyHead, Request, Status, WriteBatch,
@@ -14,24 +16,24 @@ use sunstar_wire::client::{
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::movement::Order;
 
-use super::{Answers, Context, SlotLocator, whom_to_ask};
+use super::{Answers, Context, SlotLocator, redirect_target};
 use crate::convert;
-use crate::messages::requests::{Origin, Waiting};
+use crate::messages::requests::{Origin, Waiter};
 use crate::state::clients::replies::Replies;
-use crate::state::clients::waits::{self, SUSPENDING};
-use crate::state::current_entry::{self, Entered};
-use crate::state::memory::gate::allow;
-use crate::state::movement::orders::Hosted;
+use crate::state::clients::waits::{self, SUSPEND_SESSION};
+use crate::state::current_entry::{self, ApplyGuard};
+use crate::state::memory::gate::apply_size_limit;
+use crate::state::movement::orders::ApplyTarget;
 use crate::state::skipping::{CommandId, EntryId};
 
-/// The most commands in a brief frame. Each hashes two values at worst: some milliseconds in all.
-const BRIEF_COMMANDS_MAX: usize = 32;
+/// The most commands in a frame that runs without time slicing. Each hashes at most two values: milliseconds in total.
+const QUICK_BATCH_COMMANDS_MAX: usize = 32;
 
-/// What is left of an entry while one of its frames is suspended.
-pub(crate) struct EntryRest {
+/// The state needed to resume an entry while one of its frames is suspended.
+pub(crate) struct SuspendedEntry {
     /// The suspended frame.
-    at: At,
-    task: Suspended<Executed>,
+    frame: FramePosition,
+    task: SuspendedTask<BatchResult>,
     /// The command in which the task is suspended. Kept here because other groups' entries use the
     /// thread meanwhile.
     position: Option<u32>,
@@ -39,18 +41,18 @@ pub(crate) struct EntryRest {
 
 /// An entry that is being applied, and the clients that await its answers here.
 #[derive(Clone, Copy)]
-pub(crate) struct Applying<'a> {
+pub(crate) struct EntryContext<'a> {
     pub entry: &'a raft::Entry,
     /// The client of each frame in the entry. Empty on all replicas but the one that took the
     /// frames.
-    pub waiting: &'a [Waiting],
+    pub waiters: &'a [Waiter],
     pub context: Context,
 }
 
-/// Where in an entry a frame stands.
+/// The position of a frame within an entry.
 #[derive(Clone, Copy, Debug, Default)]
-struct At {
-    /// Bytes of the entry before the frame.
+struct FramePosition {
+    /// The bytes of the entry before the frame.
     offset: usize,
     /// Clients' frames in the entry before this one.
     ordinal: u32,
@@ -59,12 +61,12 @@ struct At {
 }
 
 /// The result of a task that has executed a frame of writes.
-struct Executed {
+struct BatchResult {
     result: Result<(), SessionError>,
     /// The commands' answers; empty if no client awaits them here.
     answers: Vec<kv::Answer>,
     /// How many answers the session had stored from an earlier attempt.
-    repeated: u64,
+    deduplicated_count: u64,
 }
 
 /// The client that gets a frame's answers, and what is needed to build them.
@@ -76,15 +78,15 @@ struct Recipient<'a> {
     time: WallTime,
 }
 
-impl EntryRest {
+impl SuspendedEntry {
     /// The instructions that the suspended call has executed so far.
-    pub(crate) const fn call_work(&self) -> u64 {
-        self.task.call_work()
+    pub(crate) const fn executed_instructions(&self) -> u64 {
+        self.task.call_work_used()
     }
 
     /// How many of the entry's clients have been answered.
-    pub(crate) const fn answered(&self) -> usize {
-        self.at.ordinal as usize
+    pub(crate) const fn answered_count(&self) -> usize {
+        self.frame.ordinal as usize
     }
 
     /// Drops the suspended task. Afterwards `machine` is good only for being freed.
@@ -94,82 +96,81 @@ impl EntryRest {
 }
 
 impl Answers {
-    /// Applies a command entry to the `hosted` state. Returns the rest of the entry if the slice
-    /// ends first.
+    /// Applies a command entry to `hosted`. Returns the suspended entry if the time slice ends first.
     pub(crate) fn apply(
         &mut self,
-        hosted: Hosted<'_>,
-        applying: Applying<'_>,
+        hosted: ApplyTarget<'_>,
+        applying: EntryContext<'_>,
         replies: &mut Replies,
-    ) -> Option<EntryRest> {
+    ) -> Option<SuspendedEntry> {
         let entry = applying.entry;
-        let _entered = Entered::new(id_of(hosted.group, entry), &entry.payload, None);
+        let _entered = ApplyGuard::new(id_of(hosted.group, entry), &entry.payload, None);
         hosted.machine.set_limits(self.limits);
-        if Order::only_passes_time(&entry.payload) && hosted.machine.rules().passes_time_alone() {
-            hosted.machine.pass_time(entry.index, entry.term, entry.timestamp);
+        if Order::only_advances_time(&entry.payload) && hosted.machine.rules().passes_time_alone() {
+            hosted.machine.begin_entry_without_expiry(entry.index, entry.term, entry.timestamp);
         } else {
             hosted.machine.begin_entry(entry.index, entry.term, entry.timestamp);
         }
-        allow(hosted.machine, &entry.payload);
-        self.apply_from(hosted, applying, At::default(), None, replies)
+        apply_size_limit(hosted.machine, &entry.payload);
+        self.apply_from(hosted, applying, FramePosition::default(), None, replies)
     }
 
-    /// Goes on with a suspended entry, until it ends or the slice does.
+    /// Resumes a suspended entry until it finishes or the time slice ends.
     pub(crate) fn resume_entry(
         &mut self,
-        hosted: Hosted<'_>,
-        applying: Applying<'_>,
-        rest: EntryRest,
+        hosted: ApplyTarget<'_>,
+        applying: EntryContext<'_>,
+        rest: SuspendedEntry,
         replies: &mut Replies,
-    ) -> Option<EntryRest> {
+    ) -> Option<SuspendedEntry> {
         let entry = applying.entry;
-        let _entered = Entered::new(id_of(hosted.group, entry), &entry.payload, rest.position);
-        self.apply_from(hosted, applying, rest.at, Some(rest.task), replies)
+        let _entered = ApplyGuard::new(id_of(hosted.group, entry), &entry.payload, rest.position);
+        self.apply_from(hosted, applying, rest.frame, Some(rest.task), replies)
     }
 
     /// Applies an entry's frames from `at` on. `task`: the suspended task of that frame, if it was
     /// begun.
     fn apply_from(
         &mut self,
-        mut hosted: Hosted<'_>,
-        applying: Applying<'_>,
-        mut at: At,
-        mut task: Option<Suspended<Executed>>,
+        mut hosted: ApplyTarget<'_>,
+        applying: EntryContext<'_>,
+        mut at: FramePosition,
+        mut task: Option<SuspendedTask<BatchResult>>,
         replies: &mut Replies,
-    ) -> Option<EntryRest> {
-        let Applying { entry, waiting, context } = applying;
+    ) -> Option<SuspendedEntry> {
+        let EntryContext { entry, waiters, context } = applying;
         while let Some(frame) = frame::scan_trusted(&entry.payload[at.offset..]) {
             if frame.kind == FrameKind::Order {
-                hosted.obey(&frame);
+                hosted.apply_control_frame(&frame);
             } else if frame.kind != FrameKind::Allowance {
                 let head =
                     match self.apply_frame(&mut hosted, applying, &frame, &mut at, task.take()) {
                         Progress::Done(head) => head,
                         Progress::Suspended(task) => {
-                            return Some(EntryRest {
-                                at,
+                            return Some(SuspendedEntry {
+                                frame: at,
                                 task,
                                 position: current_entry::position(),
                             });
                         }
                     };
-                if let Some(waiting) = waiting.get(at.ordinal as usize) {
-                    let head = ReplyHead { request: waiting.request, ..head };
-                    replies.send(waiting.origin, &head, &mut self.builder);
+                if let Some(waiters) = waiters.get(at.ordinal as usize) {
+                    let head = ReplyHead { request: waiters.request, ..head };
+                    replies.send(waiters.origin, &head, &mut self.builder);
                 }
                 at.ordinal += 1;
             }
             at.offset += frame.bytes.len();
         }
-        for (token, reply) in hosted.machine.take_served() {
-            let Some(origin) = self.waits.take(hosted.group, token) else { continue };
+        for (token, reply) in hosted.machine.take_wakeups() {
+            let Some(origin) = self.blocked_clients.take(hosted.group, token) else { continue };
             let answer = Answer {
                 status: Status::Ok,
                 number: token.cast_signed(),
                 index: entry.index,
                 position: 0,
             };
-            self.builder.push_written(answer, Some(&reply));
+            self.builder.push_write(answer, Some(&reply));
             replies.send(origin, &context.head(0, Outcome::Ok), &mut self.builder);
         }
         None
@@ -177,15 +178,15 @@ impl Answers {
 
     fn apply_frame(
         &mut self,
-        hosted: &mut Hosted<'_>,
-        applying: Applying<'_>,
+        hosted: &mut ApplyTarget<'_>,
+        applying: EntryContext<'_>,
         frame: &Frame<'_>,
-        at: &mut At,
-        task: Option<Suspended<Executed>>,
-    ) -> Progress<ReplyHead, Suspended<Executed>> {
+        at: &mut FramePosition,
+        task: Option<SuspendedTask<BatchResult>>,
+    ) -> Progress<ReplyHead, SuspendedTask<BatchResult>> {
         let mut head = applying.context.head(0, Outcome::Ok);
         match parse_request(frame) {
-            // The frame was proposed before its leader had applied the `Recovered` order.
+            // The frame was proposed before its leader applied `Recovered`, after which the group must serve nothing.
             Ok(Request::Write(_)) if hosted.slots.is_fenced() => head.outcome = Outcome::NotLeader,
             Ok(Request::Write(batch)) => {
                 head.outcome = match self.apply_batch(hosted, applying, &batch, *at, task) {
@@ -193,12 +194,12 @@ impl Answers {
                     Progress::Suspended(task) => return Progress::Suspended(task),
                 };
                 self.counters.commands += batch.len() as u64;
-                self.locality.note(batch.operations(), &mut self.write_heat);
+                self.locality.record_frame(batch.operations(), &mut self.write_hotspots);
                 at.position +=
                     u32::try_from(batch.len()).expect("a frame's commands are counted in 16 bits");
             }
             Ok(Request::OpenSession { owner, .. }) => {
-                match hosted.machine.open_session_for(owner, at.ordinal) {
+                match hosted.machine.open_owned_session(owner, at.ordinal) {
                     Ok(session) => head.session = session,
                     Err(error) => head.outcome = outcome_of(error),
                 }
@@ -215,23 +216,26 @@ impl Answers {
     /// Executes a frame of writes, and gathers its answers if they are awaited here.
     fn apply_batch(
         &mut self,
-        hosted: &mut Hosted<'_>,
-        Applying { entry, waiting, .. }: Applying<'_>,
+        hosted: &mut ApplyTarget<'_>,
+        EntryContext { entry, waiters, .. }: EntryContext<'_>,
         batch: &WriteBatch<'_>,
-        at: At,
-        task: Option<Suspended<Executed>>,
-    ) -> Progress<Result<(), SessionError>, Suspended<Executed>> {
-        let Hosted { group, machine, slots, map, .. } = hosted;
-        let origin = waiting.get(at.ordinal as usize).map(|waiting| waiting.origin);
+        at: FramePosition,
+        task: Option<SuspendedTask<BatchResult>>,
+    ) -> Progress<Result<(), SessionError>, SuspendedTask<BatchResult>> {
+        let ApplyTarget { group, machine, slots, map, .. } = hosted;
+        let origin = waiters.get(at.ordinal as usize).map(|waiters| waiters.origin);
         let recipient = |machine: &Machine| {
             let (group, time) = (*group, machine.applied().2);
             origin.map(|origin| Recipient { origin, group, locator: (slots, map), time })
         };
-        let first = Place { index: entry.index, position: at.position };
-        let skipped = || self.skips.within(id_of(*group, entry));
+        let first = Position { index: entry.index, position: at.position };
+        let skipped = || self.skips.in_entry(id_of(*group, entry));
         let progress = match task {
             Some(task) => task.resume(machine),
-            None if is_brief(batch) && !machine.is_slice_over() && skipped().next().is_none() => {
+            None if is_quick(batch)
+                && !machine.is_time_slice_over()
+                && skipped().next().is_none() =>
+            {
                 let recipient = recipient(machine);
                 return Progress::Done(execute(
                     machine,
@@ -240,7 +244,7 @@ impl Answers {
                     first,
                     &[],
                     |command, answer| {
-                        self.counters.deduplicated += u64::from(answer.repeated);
+                        self.counters.deduplicated += u64::from(answer.duplicate);
                         if let Some(recipient) = &recipient {
                             self.push_write(recipient, command, &answer);
                         }
@@ -249,11 +253,11 @@ impl Answers {
             }
             None => start(machine, entry, at.offset, first, skipped().collect(), origin.is_some()),
         };
-        let Executed { result, answers, repeated } = match progress {
+        let BatchResult { result, answers, deduplicated_count } = match progress {
             Progress::Done(executed) => executed,
             Progress::Suspended(task) => return Progress::Suspended(task),
         };
-        self.counters.deduplicated += repeated;
+        self.counters.deduplicated += deduplicated_count;
         machine.drain_script_notes(origin.map(|_| self.builder.notes_mut()));
         if let Some(recipient) = recipient(machine) {
             for (answer, operation) in answers.iter().zip(batch.operations()) {
@@ -274,32 +278,31 @@ impl Answers {
         answer: &kv::Answer,
     ) {
         let &Recipient { origin, group, locator, time } = recipient;
-        let (mut row, reply) = (convert::row_of(answer), answer.reply.as_deref());
+        let (mut row, reply) = (convert::answer_to_wire(answer), answer.reply.as_deref());
         match answer.status {
-            // The slot is here, and a key is locked.
+            // The slot is served here but a key is locked, so the client must retry at this group.
             kv::Status::WrongSlot if answer.number == 1 => row.number = group.0.into(),
             kv::Status::WrongSlot => {
-                row.number = whom_to_ask(locator, group, command.map(|it| it.operation.slot()));
+                row.number = redirect_target(locator, group, command.map(|it| it.operation.slot()));
             }
-            kv::Status::MemoryFull => self.newly_refused += usize::from(!answer.repeated),
+            kv::Status::MemoryFull => self.new_oom_rejections += usize::from(!answer.duplicate),
             _ => {
                 if let Some(kv::Notice { token, .. }) = reply.and_then(kv::Notice::read)
                     && let Some(command) = command
-                    && self.waits.add(group, token, origin, command.operation, time)
+                    && self.blocked_clients.add(group, token, origin, command.operation, time)
                 {
                     (row.status, row.number) = (Status::Waiting, token.cast_signed());
                 }
             }
         }
-        self.builder.push_written(row, reply);
+        self.builder.push_write(row, reply);
     }
 
-    /// The outcome of a frame of writes: `MemoryFull` if every command was newly refused for
-    /// memory. Clients of releases before cluster version 4 understand that refusal only for a
-    /// whole frame. A client in doubt sends the frame again, and then gets an answer for each
-    /// command.
+    /// The outcome of a frame of writes: `MemoryFull` if every command was newly refused for memory. Clients of
+    /// releases before cluster version 4 understand that refusal only for a whole frame. A client whose earlier attempt
+    /// may have been applied sends the frame again, and then gets an answer for each command.
     fn outcome_of_batch(&mut self, result: Result<(), SessionError>) -> Outcome {
-        let refused = std::mem::take(&mut self.newly_refused);
+        let refused = std::mem::take(&mut self.new_oom_rejections);
         if refused > 0 && refused == self.builder.len() {
             self.builder.clear();
             return Outcome::MemoryFull;
@@ -312,8 +315,8 @@ const fn id_of(group: GroupId, entry: &raft::Entry) -> EntryId {
     EntryId { group, index: entry.index, timestamp: entry.timestamp }
 }
 
-fn is_brief(batch: &WriteBatch<'_>) -> bool {
-    batch.len() <= BRIEF_COMMANDS_MAX
+fn is_quick(batch: &WriteBatch<'_>) -> bool {
+    batch.len() <= QUICK_BATCH_COMMANDS_MAX
         && !batch.operations().any(|it| it.kind == OperationKind::Call)
 }
 
@@ -322,10 +325,10 @@ fn start(
     machine: &mut Machine,
     entry: &raft::Entry,
     offset: usize,
-    first: Place,
+    first: Position,
     skipped: Vec<CommandId>,
     is_awaited: bool,
-) -> Sliced<Executed> {
+) -> TaskProgress<BatchResult> {
     let payload = entry.payload.clone();
     machine.apply_in_slices(move |machine| {
         let frame = frame::scan_trusted(&payload[offset..]).expect("it was scanned before");
@@ -333,42 +336,42 @@ fn start(
             unreachable!("it was parsed before")
         };
         let mut answers = Vec::with_capacity(if is_awaited { batch.len() } else { 0 });
-        let mut repeated = 0;
+        let mut deduplicated_count = 0;
         let call = batch.operations().find(|it| it.kind == OperationKind::Call);
         let terms = call.map(|call| call.expected).unwrap_or_default();
         let result = execute(machine, &batch, terms, first, &skipped, |_, answer| {
-            repeated += u64::from(answer.repeated);
+            deduplicated_count += u64::from(answer.duplicate);
             if is_awaited {
                 answers.push(answer);
             }
         });
-        Executed { result, answers, repeated }
+        BatchResult { result, answers, deduplicated_count }
     })
 }
 
-/// Executes a frame of writes whose first command stands at `first`, and gives each answer to
-/// `tell`. `terms`: the `expected` field of the frame's first call, which carries its owner and
-/// limits. `skipped`: the commands of the entry that are refused instead.
+/// Executes a frame of writes whose first command is at `first`, and passes each answer to `tell`. `terms` is the
+/// `expected` field of the frame's first call, with its owner and limits. The commands in `skipped` are rejected.
 fn execute<'b>(
     machine: &mut Machine,
     batch: &WriteBatch<'b>,
     terms: &[u8],
-    first: Place,
+    first: Position,
     skipped: &[CommandId],
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) -> Result<(), SessionError> {
-    if batch.session == SUSPENDING {
+    if batch.session == SUSPEND_SESSION {
         waits::suspend(machine, batch);
     }
-    let has =
-        |flag| move |place: Place| batch.has_flag((place.position - first.position) as usize, flag);
+    let has = |flag| {
+        move |place: Position| batch.has_flag((place.position - first.position) as usize, flag)
+    };
     let (follows, is_apart) = (has(FOLLOWS), has(APART));
     let mut session = machine.begin_batch(batch.session, batch.lowest_awaited)?;
-    session.set_chains(&follows);
-    session.set_streams(&is_apart);
-    session.set_owner(owner_of(terms));
+    session.set_dependencies(&follows);
+    session.set_sequence_starts(&is_apart);
+    session.set_staging_owner(owner_of(terms));
     if let Some(bytes) = string_max_of(terms) {
-        session.limit_strings(bytes);
+        session.limit_string_length(bytes);
     }
     let commands = batch.operations().map(|operation| convert::command_of(&operation));
     let mut position = first.position;
@@ -397,12 +400,12 @@ fn execute<'b>(
 fn execute_skipping<'b>(
     session: &mut kv::Batch<'_>,
     batch: &WriteBatch<'b>,
-    first: Place,
+    first: Position,
     skipped: &[CommandId],
     mut tell: impl FnMut(Option<kv::Command<'b>>, kv::Answer),
 ) {
     for (operation, position) in batch.operations().zip(first.position..) {
-        let (place, command) = (Place { position, ..first }, convert::command_of(&operation));
+        let (place, command) = (Position { position, ..first }, convert::command_of(&operation));
         let id = skipped.iter().find(|id| id.position == position);
         if let Some(id) = id {
             tracing::warn!(group = %id.entry.group, %id, "a command is skipped, as --skip-commands says");

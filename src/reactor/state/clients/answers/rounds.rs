@@ -4,42 +4,41 @@
 
 use sunstar_base::stage::owner_of;
 use sunstar_base::{AlignedBuf, Index, Slot, WallTime, sources};
-use sunstar_kv::{self as kv, Machine, Progress, Suspended};
+use sunstar_kv::{self as kv, Machine, Progress, SuspendedTask};
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, Request, Status,
     parse_request,
 };
 use sunstar_wire::frame::{self, Frame};
 
-use super::{Answers, Context, SlotLocator, whom_to_ask};
+use super::{Answers, Context, SlotLocator, redirect_target};
 use crate::convert;
 use crate::state::clients::reads::Round;
 use crate::state::clients::replies::Replies;
 
 /// A suspended frame of reads.
-pub(crate) struct ReadRest(Suspended<(ReplyBuilder, Read)>);
+pub(crate) struct PausedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
 
-/// The result of reading a frame: see [`Machine::read_at`]. The answers are in a builder, where the
-/// number of each `WrongSlot` is still its slot.
-type Read = Result<(), WallTime>;
+/// The result of executing a read frame: see [`Machine::read_at_time`]. The answers are left in a reply builder, where each
+/// `WrongSlot` still carries its slot number instead of the group to redirect to.
+type ReadResult = Result<(), WallTime>;
 
 /// How far a round of reads is answered.
-pub(crate) enum Answered {
+pub(crate) enum RoundProgress {
     /// Every frame of the round is answered.
-    Wholly,
-    /// The turn has answered as much as it may, and frames are left.
-    Partly,
-    /// The next frame met a key that is due. It must wait until the log's time has reached this
-    /// value, because only the log expires keys.
-    UpTo(WallTime),
+    Complete,
+    /// The reply limit of this event-loop turn is reached, and frames remain.
+    Partial,
+    /// The next frame read an expired key. It must wait until log time reaches this value, since only the log expires keys.
+    AwaitsExpiry(WallTime),
     /// The next frame is being read by a suspended task.
-    Suspended(ReadRest),
+    Suspended(PausedRead),
 }
 
-impl ReadRest {
+impl PausedRead {
     /// The instructions that the suspended call has executed so far.
-    pub(crate) const fn call_work(&self) -> u64 {
-        self.0.call_work()
+    pub(crate) const fn executed_instructions(&self) -> u64 {
+        self.0.call_work_used()
     }
 
     /// Drops the suspended read without an answer. `machine` stays as it was.
@@ -49,21 +48,21 @@ impl ReadRest {
 }
 
 impl Answers {
-    /// Answers a round of reads from `machine` as of the log time `now`. All that they must see is
-    /// applied. With `rest`, goes on with the suspended frame, and begins no other.
+    /// Answers a round of reads from `machine` at log time `now`; their read index must be applied. With `rest`,
+    /// resumes only the suspended frame.
     pub(crate) fn read(
         &mut self,
         machine: &mut Machine,
         locator: SlotLocator<'_>,
         now: WallTime,
-        (round, mut rest): (&mut Round, Option<ReadRest>),
+        (round, mut rest): (&mut Round, Option<PausedRead>),
         context: Context,
         replies: &mut Replies,
-    ) -> Answered {
+    ) -> RoundProgress {
         let is_resumed = rest.is_some();
-        while let Some(waiting) = round.waiting.get(round.answered) {
+        while let Some(waiting) = round.waiters.get(round.answered_count) {
             if rest.is_none() && (is_resumed || replies.is_full()) {
-                return Answered::Partly;
+                return RoundProgress::Partial;
             }
             let frame = frame::scan_trusted(&round.frames[round.answered_bytes..]);
             let frame = frame.expect("a round holds a frame per waiter");
@@ -71,26 +70,26 @@ impl Answers {
                 Progress::Done(Ok(())) => {}
                 Progress::Done(Err(due)) => {
                     self.builder.clear();
-                    return Answered::UpTo(due);
+                    return RoundProgress::AwaitsExpiry(due);
                 }
-                Progress::Suspended(rest) => return Answered::Suspended(rest),
+                Progress::Suspended(rest) => return RoundProgress::Suspended(rest),
             }
             self.counters.reads += self.builder.len() as u64;
-            self.builder.renumber(Status::WrongSlot, |slot| {
+            self.builder.map_answer_numbers(Status::WrongSlot, |slot| {
                 match u16::try_from(slot).ok().and_then(Slot::new) {
-                    // A key is locked.
+                    // The slot is served here but a key is locked, so the client must retry at this group.
                     Some(slot) if machine.slot_state(slot) == kv::SlotState::Served => {
                         context.group.0.into()
                     }
-                    slot => whom_to_ask(locator, context.group, slot),
+                    slot => redirect_target(locator, context.group, slot),
                 }
             });
             let head = context.head(waiting.request, Outcome::Ok);
             replies.send_values(waiting.origin, &head, &mut self.builder);
-            round.answered += 1;
+            round.answered_count += 1;
             round.answered_bytes += frame.bytes.len();
         }
-        Answered::Wholly
+        RoundProgress::Complete
     }
 
     fn read_frame(
@@ -98,13 +97,13 @@ impl Answers {
         machine: &mut Machine,
         frame: &Frame<'_>,
         now: WallTime,
-        rest: Option<ReadRest>,
-    ) -> Progress<Read, ReadRest> {
+        rest: Option<PausedRead>,
+    ) -> Progress<ReadResult, PausedRead> {
         let batch = batch_of(frame);
         if rest.is_none() {
-            self.locality.note(batch.operations(), &mut self.read_heat);
+            self.locality.record_frame(batch.operations(), &mut self.read_hotspots);
         }
-        let progress = if let Some(ReadRest(task)) = rest {
+        let progress = if let Some(PausedRead(task)) = rest {
             task.resume(machine)
         } else if batch.operations().any(|operation| operation.kind == OperationKind::Call) {
             let bytes = AlignedBuf::copy_of(frame.bytes);
@@ -112,12 +111,12 @@ impl Answers {
             machine.set_limits(self.limits);
             machine.read_in_slices(move |machine| {
                 let batch = batch_of(&frame::scan_trusted(&bytes).expect("a copy of a frame"));
-                let read = machine.read_at(now, || read_each(machine, &batch, &mut builder));
+                let read = machine.read_at_time(now, || read_each(machine, &batch, &mut builder));
                 (builder, read)
             })
         } else {
             let read = || get_all(machine, batch.operations(), &mut self.builder);
-            return Progress::Done(machine.read_at(now, read));
+            return Progress::Done(machine.read_at_time(now, read));
         };
         match progress {
             Progress::Done((builder, read)) => {
@@ -125,7 +124,7 @@ impl Answers {
                 machine.drain_script_notes(Some(self.builder.notes_mut()));
                 Progress::Done(read)
             }
-            Progress::Suspended(task) => Progress::Suspended(ReadRest(task)),
+            Progress::Suspended(task) => Progress::Suspended(PausedRead(task)),
         }
     }
 }
@@ -151,14 +150,14 @@ fn read_each(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilde
         if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge)) {
             builder.push(answer(Status::ReplyFull, 0, applied), None);
         } else if operation.kind == OperationKind::Call {
-            call(machine, &operation, builder);
+            answer_call(machine, &operation, builder);
         } else {
             get_all(machine, std::iter::once(operation), builder);
         }
     }
 }
 
-fn call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
+fn answer_call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let owner = owner_of(operation.expected);
     match operation.slot().map(|slot| machine.answer_call(owner, slot, operation.value)) {
@@ -169,8 +168,8 @@ fn call(machine: &Machine, operation: &Operation<'_>, builder: &mut ReplyBuilder
             builder.push(wrong_slot(operation, applied), Some(&wanted));
         }
         Some((status, reply)) => {
-            let looked_up = machine.take_lookups().number();
-            builder.push(answer(convert::status_of(status), looked_up, applied), Some(&reply));
+            let looked_up = machine.take_lookup_counts().to_packed_i64();
+            builder.push(answer(convert::status_to_wire(status), looked_up, applied), Some(&reply));
         }
 
         None => builder.push(answer(Status::UnknownCommand, 0, applied), None),
@@ -183,8 +182,7 @@ fn get_all<'a>(
     builder: &mut ReplyBuilder,
 ) {
     let (applied, ..) = machine.applied();
-    // The client fetches a long string again by a call. The reads after it must not see an earlier
-    // state.
+    // The client refetches an oversized value, so later reads must be retried too, or they would see an older state.
     let mut is_cut = false;
     machine.get_all(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
@@ -192,10 +190,10 @@ fn get_all<'a>(
             _ if is_cut => builder.push(answer(Status::ReplyFull, 0, applied), None),
             Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
             Err(kv::Status::WrongSlot) => builder
-                .push(wrong_slot(&operation, applied), Some(&machine.wanted_to_get(operation.key))),
+                .push(wrong_slot(&operation, applied), Some(&machine.locks_for_get(operation.key))),
             Err(status) => {
                 is_cut = status == kv::Status::ValueTooLarge;
-                builder.push(answer(convert::status_of(status), 0, applied), None);
+                builder.push(answer(convert::status_to_wire(status), 0, applied), None);
             }
         }
     });

@@ -1,4 +1,4 @@
-//! Requests in virtual time.
+//! Tests of the batching delay, with simulated time.
 
 use sunstar_wire::client::LOCAL;
 
@@ -14,31 +14,31 @@ fn steady(interval: u64, connections: &[u64]) -> Vec<Request> {
     (1..=1_000).zip(connections.iter().cycle()).map(|(k, &it)| (k * interval, it, 100)).collect()
 }
 
-/// Returns when each request goes on. The wall clock is `offset` ahead of the core's own.
+/// Returns when each request is released. The wall clock is `offset` ahead of the core's monotonic clock.
 fn run(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64> {
-    let (mut beat, mut begun) = (Beat::default(), Vec::new());
+    let (mut beat, mut begun) = (BatchTimer::default(), Vec::new());
     beat.set_cpu_wait(cpu_wait);
     for (k, &(now, connection, length)) in requests.iter().enumerate() {
-        if let Some(due) = beat.due().filter(|due| due.0 < now) {
+        if let Some(due) = beat.release_at().filter(|due| due.0 < now) {
             assert!(!beat.advance(due));
             begun.resize(k, due.0);
         }
         let origin = Origin { core: None, connection: ConnectionId(connection) };
-        beat.note(Time(now), WallTime(now + offset), origin, length);
+        beat.add(Time(now), WallTime(now + offset), origin, length);
         if !beat.advance(Time(now)) {
             begun.resize(k + 1, now);
         }
     }
-    begun.resize(requests.len(), beat.due().unwrap_or_default().0);
+    begun.resize(requests.len(), beat.release_at().unwrap_or_default().0);
     begun
 }
 
-fn waits(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
+fn delays(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
     run(cpu_wait, 0, requests).iter().zip(requests).map(|(begun, it)| begun - it.0).collect()
 }
 
 #[test]
-fn cores_with_different_starts_and_periods_share_their_beats() {
+fn cores_with_different_starts_and_periods_tick_together() {
     for (cpu_wait, offset, period) in [(128, 0, 1_024), (300, 77, 2_048), (90_000, 5_001, 4_096)] {
         let mut begun = run(Micros(cpu_wait), offset, &steady(300, &[1, 2, 3])).split_off(100);
         begun.dedup();
@@ -48,7 +48,7 @@ fn cores_with_different_starts_and_periods_share_their_beats() {
 }
 
 #[test]
-fn nobody_waits_where_that_would_gain_nothing() {
+fn requests_are_not_delayed_when_batching_gains_nothing() {
     let large = steady(300, &[1, 2]).iter().map(|it| (it.0, it.1, BYTES_MAX / 2)).collect();
     let together = steady(5_000, &[1]).iter().flat_map(|&it| [it, (it.0, 2, it.2)]).collect();
     let mut monitored = [1; 100];
@@ -62,7 +62,7 @@ fn nobody_waits_where_that_would_gain_nothing() {
         ("together anyway", SHORT_OF_CPU, together),
         ("large", SHORT_OF_CPU, large),
     ] {
-        assert!(waits(cpu_wait, &requests).iter().all(|&wait| wait == 0), "{case}");
+        assert!(delays(cpu_wait, &requests).iter().all(|&wait| wait == 0), "{case}");
     }
 }
 
@@ -70,12 +70,14 @@ fn nobody_waits_where_that_would_gain_nothing() {
 fn a_client_that_is_left_alone_soon_stops_waiting() {
     let mut requests = steady(300, &[1, 2]);
     requests.extend(steady(3_000, &[1]).iter().map(|it| (300_000 + it.0, it.1, it.2)));
-    let waits = waits(SHORT_OF_CPU, &requests);
-    assert!(waits[1_000] > 0 && waits[1_001 + usize::from(PAYS)..].iter().all(|&wait| wait == 0));
+    let waits = delays(SHORT_OF_CPU, &requests);
+    assert!(
+        waits[1_000] > 0 && waits[1_001 + usize::from(SCORE_MIN)..].iter().all(|&wait| wait == 0)
+    );
 }
 
 #[test]
-fn a_large_request_takes_the_waiting_ones_along() {
+fn a_large_request_releases_the_delayed_ones() {
     let mut requests = steady(300, &[1, 2]);
     requests.push((300_001, 3, BYTES_MAX));
     assert_eq!(run(SHORT_OF_CPU, 0, &requests)[999..], [300_001; 2]);
@@ -86,12 +88,12 @@ fn whatever_clients_do_no_request_waits_for_more_than_a_period() {
     for seed in 0..20 {
         let (mut random, mut now) = (fastrand::Rng::with_seed(seed), 0);
         let request = |_| {
-            // Some come exactly on a beat.
+            // Multiples of 128 µs make some requests arrive exactly on a batching tick.
             now += 128 * random.u64(..8);
             (now, random.u64(..4), random.usize(..500))
         };
         let requests: Vec<_> = (0..1_000).map(request).collect();
-        let longest = waits(Micros(u64::MAX), &requests).into_iter().max();
+        let longest = delays(Micros(u64::MAX), &requests).into_iter().max();
         assert!(longest.is_some_and(|it| it > 0 && it <= PERIOD_MAX.0), "seed {seed}: {longest:?}");
     }
 }

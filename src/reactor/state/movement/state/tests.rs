@@ -13,29 +13,29 @@ fn slot(number: u16) -> Slot {
 }
 
 #[test]
-fn the_annex_says_all_of_it() {
+fn the_encoded_state_round_trips() {
     let served = [slot(7), slot(8)].into_iter().collect::<SlotSet>();
     let mut machine = Machine::new(GROUP, &served);
     machine.begin_entry(Index(4), Term(1), WallTime(1));
-    let mut state = GroupState::settled(3);
-    state.begin(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
-    machine.begin_arrival(slot(1)).expect("absent");
+    let mut state = GroupState::converged_at(3);
+    state.begin_epoch(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
+    machine.begin_import(slot(1)).expect("absent");
     for number in [0, 1, 2, 7, 9] {
-        state.look_at(slot(number), &machine);
+        state.refresh_slot(slot(number), &machine);
     }
     assert_eq!((state.source_of(slot(9)), state.source_of(slot(3))), (Some(GroupId(6)), None));
     assert_eq!((state.target_of(slot(7)), state.target_of(slot(8))), (Some(GroupId(5)), None));
-    machine.set_annex(state.encode());
-    let mut read = GroupState::of(&machine).expect("as written");
-    read.same_count(&state);
+    machine.set_host_metadata(state.encode());
+    let mut read = GroupState::load(&machine).expect("as written");
+    read.copy_change_count(&state);
     assert_eq!(read, state);
-    assert_eq!(GroupState::of(&Machine::new(GROUP, &served)), Ok(GroupState::default()));
+    assert_eq!(GroupState::load(&Machine::new(GROUP, &served)), Ok(GroupState::default()));
 }
 
 #[test]
-fn strange_bytes_are_refused() {
-    let mut state = GroupState::settled(3);
-    state.begin(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
+fn malformed_bytes_are_rejected() {
+    let mut state = GroupState::converged_at(3);
+    state.begin_epoch(4, &[run(0, 2, 5), run(9, 9, 6)], &[run(7, 7, 5)]);
     let good = state.encode();
     for length in 1..good.len() {
         let cut = GroupState::decode(&good[..length]);
@@ -54,7 +54,7 @@ fn strange_bytes_are_refused() {
 }
 
 #[test]
-fn slots_make_runs() {
+fn adjacent_slots_of_one_group_form_a_run() {
     let slots = [(1, 5), (2, 5), (3, 6), (9, 6)].map(|(s, g)| (slot(s), GroupId(g)));
     let runs = runs_of(slots);
     assert_eq!(runs, [run(1, 2, 5), run(3, 3, 6), run(9, 9, 6)]);
@@ -62,15 +62,15 @@ fn slots_make_runs() {
 }
 
 #[test]
-fn a_halt_is_part_of_the_annex() {
+fn a_halt_is_encoded_with_the_state() {
     let mut machine = Machine::new(GROUP, &SlotSet::new());
-    let mut state = GroupState::settled(3);
+    let mut state = GroupState::converged_at(3);
     let abandoned = vec![GroupId(2), GroupId(9)];
-    state.set_halt(Halt { round: 7, since: Index(11), is_recovered: true, abandoned });
+    state.set_halt(Halt { round: 7, index: Index(11), is_recovered: true, abandoned });
     let annex = state.encode();
-    machine.set_annex(annex.clone());
-    let mut read = GroupState::of(&machine).expect("as written");
-    read.same_count(&state);
+    machine.set_host_metadata(annex.clone());
+    let mut read = GroupState::load(&machine).expect("as written");
+    read.copy_change_count(&state);
     assert_eq!(read, state);
     assert_eq!(Halt::decode(&annex[..30]), Err(StateError::Length(30)));
 }

@@ -1,5 +1,5 @@
 use sunstar_base::{ClusterId, CoreId, Incarnation, Index, Sequence, SlotSet, Term, WallTime};
-use sunstar_kv::{Command, Machine, Operation, Place};
+use sunstar_kv::{Command, Machine, Operation, Position};
 use sunstar_raft::Configuration;
 use sunstar_wal as wal;
 
@@ -10,7 +10,7 @@ const FOLLOWER: (GroupId, NodeId) = (GROUP, NodeId(2));
 const TERM: Term = Term(3);
 const TIMEOUT: Micros = Micros::from_secs(1);
 
-/// A state of `keys` values that fill a piece each.
+/// Returns a snapshot stream of `keys` values, each of which fills one chunk.
 fn stream(keys: u64) -> SnapshotStream {
     let mut machine = Machine::new(GROUP, &SlotSet::full());
     machine.begin_entry(Index(5), Term(2), WallTime(77));
@@ -20,21 +20,21 @@ fn stream(keys: u64) -> SnapshotStream {
         let operation = Operation::Put { key: &key.to_le_bytes(), value: &value };
         let command = Command { sequence: Sequence(key), operation };
         let mut batch = machine.begin_batch(session, Sequence(key)).expect("open");
-        batch.apply(Place { index: Index(5), position: 0 }, Some(command));
+        batch.apply(Position { index: Index(5), position: 0 }, Some(command));
     }
     let (cluster, node, core) = (ClusterId(1), NodeId(1), CoreId(0));
-    let identity = wal::Identity { cluster, node, incarnation: Incarnation(1), core };
+    let identity = wal::LogOwner { cluster, node, incarnation: Incarnation(1), core };
     SnapshotStream::new(identity, GROUP, &machine, &Configuration::new([node, NodeId(2)]))
 }
 
-fn begun(keys: u64) -> Sendings {
-    let mut sendings = Sendings::default();
+fn with_transfer(keys: u64) -> OutgoingSnapshots {
+    let mut sendings = OutgoingSnapshots::default();
     sendings.begin(Time(0), FOLLOWER, 1, TERM, stream(keys), TIMEOUT);
     sendings
 }
 
-/// What leaves now: (offset, end, last) of each piece.
-fn sent(sendings: &mut Sendings) -> Vec<(u64, u64, bool)> {
+/// Sends all chunks that the window allows. Returns each chunk's offset, its end, and whether it is the last.
+fn send_chunks(sendings: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
     let next = || {
         let link = sendings.link_to(FOLLOWER.1);
         let sending = sendings.in_flight.get_mut(&FOLLOWER).expect("under way");
@@ -44,25 +44,25 @@ fn sent(sendings: &mut Sendings) -> Vec<(u64, u64, bool)> {
     std::iter::from_fn(next).collect()
 }
 
-fn answer(sendings: &mut Sendings, next_offset: u64, now: Time) -> Progress {
-    sendings.acknowledged(now, FOLLOWER, ChunkAck { transfer: 1, next_offset, failed: false })
+fn ack(sendings: &mut OutgoingSnapshots, next_offset: u64, now: Time) -> Progress {
+    sendings.handle_ack(now, FOLLOWER, ChunkAck { transfer: 1, next_offset, failed: false })
 }
 
 #[test]
 fn pieces_follow_each_other_within_the_window_to_the_end() {
-    let mut sendings = begun(12);
+    let mut sendings = with_transfer(12);
     let (mut next, mut ended) = (0, false);
     loop {
-        let pieces = sent(&mut sendings);
+        let pieces = send_chunks(&mut sendings);
         assert!(!ended && !pieces.is_empty());
         for (offset, end, last) in pieces {
             assert_eq!(offset, next);
             (next, ended) = (end, last);
         }
         let sending = &sendings.in_flight[&FOLLOWER];
-        let in_flight = next - sending.acknowledged();
+        let in_flight = next - sending.acked_offset();
         assert!(in_flight < WINDOW_BYTES.end() + 2 * PIECE_BYTES as u64, "{in_flight}");
-        if answer(&mut sendings, next, Time(1)) == Progress::Finished {
+        if ack(&mut sendings, next, Time(1)) == Progress::Finished {
             break;
         }
     }
@@ -70,69 +70,69 @@ fn pieces_follow_each_other_within_the_window_to_the_end() {
 }
 
 #[test]
-fn after_a_reset_what_was_on_its_way_goes_again_and_no_more() {
-    let mut sendings = begun(12);
-    let first = sent(&mut sendings);
-    answer(&mut sendings, first[1].1, Time(1));
-    sent(&mut sendings);
+fn a_link_reset_resends_only_the_chunks_in_flight() {
+    let mut sendings = with_transfer(12);
+    let first = send_chunks(&mut sendings);
+    ack(&mut sendings, first[1].1, Time(1));
+    send_chunks(&mut sendings);
     sendings.reset(NodeId(3));
-    assert_eq!(sent(&mut sendings), [], "another node's link");
+    assert_eq!(send_chunks(&mut sendings), [], "another node's link");
     sendings.reset(NodeId(2));
-    assert_eq!(sent(&mut sendings)[0], first[2]);
+    assert_eq!(send_chunks(&mut sendings)[0], first[2]);
 }
 
 #[test]
-fn what_the_follower_lacks_goes_again_once() {
-    let mut sendings = begun(12);
-    let first = sent(&mut sendings);
-    assert_eq!(answer(&mut sendings, first[0].1, Time(1)), Progress::Continues);
-    sent(&mut sendings);
-    // The second piece was lost; each one after it brings the same answer.
-    assert_eq!(answer(&mut sendings, first[0].1, Time(2)), Progress::Continues);
-    assert_eq!(sent(&mut sendings)[0], first[1]);
-    answer(&mut sendings, first[0].1, Time(2));
-    assert_eq!(sent(&mut sendings), []);
-    // A late answer of before takes nothing back.
-    answer(&mut sendings, first[1].1, Time(3));
-    assert_eq!(answer(&mut sendings, first[0].1, Time(3)), Progress::Continues);
-    assert_eq!(sendings.in_flight[&FOLLOWER].acknowledged(), first[1].1);
+fn a_reported_gap_is_resent_once() {
+    let mut sendings = with_transfer(12);
+    let first = send_chunks(&mut sendings);
+    assert_eq!(ack(&mut sendings, first[0].1, Time(1)), Progress::Continues);
+    send_chunks(&mut sendings);
+    // The second chunk was lost, so each later chunk triggers the same acknowledgement.
+    assert_eq!(ack(&mut sendings, first[0].1, Time(2)), Progress::Continues);
+    assert_eq!(send_chunks(&mut sendings)[0], first[1]);
+    ack(&mut sendings, first[0].1, Time(2));
+    assert_eq!(send_chunks(&mut sendings), []);
+    // A delayed older acknowledgement does not lower the acknowledged offset.
+    ack(&mut sendings, first[1].1, Time(3));
+    assert_eq!(ack(&mut sendings, first[0].1, Time(3)), Progress::Continues);
+    assert_eq!(sendings.in_flight[&FOLLOWER].acked_offset(), first[1].1);
 }
 
 #[test]
-fn a_follower_that_lost_what_it_had_ends_it() {
-    let mut sendings = begun(12);
-    let first = sent(&mut sendings);
-    assert_eq!(answer(&mut sendings, 0, Time(1)), Progress::Continues, "the first was lost");
-    answer(&mut sendings, first[0].1, Time(1));
-    assert_eq!(answer(&mut sendings, 0, Time(1)), Progress::Failed);
+fn a_transfer_fails_if_the_follower_loses_its_chunks() {
+    let mut sendings = with_transfer(12);
+    let first = send_chunks(&mut sendings);
+    assert_eq!(ack(&mut sendings, 0, Time(1)), Progress::Continues, "the first was lost");
+    ack(&mut sendings, first[0].1, Time(1));
+    assert_eq!(ack(&mut sendings, 0, Time(1)), Progress::Failed);
     assert!(sendings.is_empty());
 }
 
 #[test]
-fn answers_to_other_sendings_say_nothing() {
-    let mut sendings = begun(1);
-    sent(&mut sendings);
+fn acknowledgements_of_other_transfers_are_ignored() {
+    let mut sendings = with_transfer(1);
+    send_chunks(&mut sendings);
     let failed = ChunkAck { transfer: 9, next_offset: 0, failed: true };
-    assert_eq!(sendings.acknowledged(Time(1), FOLLOWER, failed), Progress::Continues);
+    assert_eq!(sendings.handle_ack(Time(1), FOLLOWER, failed), Progress::Continues);
     let more_than_there_is = ChunkAck { transfer: 1, next_offset: u64::MAX, failed: false };
-    assert_eq!(sendings.acknowledged(Time(1), FOLLOWER, more_than_there_is), Progress::Continues);
+    assert_eq!(sendings.handle_ack(Time(1), FOLLOWER, more_than_there_is), Progress::Continues);
     assert!(sendings.contains(GROUP, NodeId(2)));
-    assert_eq!(sendings.in_flight[&FOLLOWER].heard_at, Time(0));
+    assert_eq!(sendings.in_flight[&FOLLOWER].acked_at, Time(0));
 }
 
 #[test]
 fn a_silent_follower_is_sent_the_same_again_and_then_given_up() {
-    let mut sendings = begun(12);
-    let first = sent(&mut sendings);
+    let mut sendings = with_transfer(12);
+    let first = send_chunks(&mut sendings);
     let second = sendings.deadline().expect("there is something to look at");
-    assert_eq!(sendings.check(second), []);
-    assert_eq!(sent(&mut sendings), first);
+    assert_eq!(sendings.check_timeouts(second), []);
+    assert_eq!(send_chunks(&mut sendings), first);
     let mut now = second;
     while !sendings.is_empty() {
-        assert!(now < Time(0) + SILENCE_MAX);
+        assert!(now < Time(0) + TRANSFER_TIMEOUT);
         now = sendings.deadline().expect("while there are any");
-        if !sendings.check(now).is_empty() {
-            assert_eq!(now, Time(0) + SILENCE_MAX);
+        if !sendings.check_timeouts(now).is_empty() {
+            assert_eq!(now, Time(0) + TRANSFER_TIMEOUT);
         }
     }
     assert_eq!(sendings.deadline(), None);
@@ -140,19 +140,19 @@ fn a_silent_follower_is_sent_the_same_again_and_then_given_up() {
 
 #[test]
 fn transfers_end_with_their_term() {
-    let mut sendings = begun(1);
-    sendings.end_but_of(GroupId(2), None);
-    sendings.end_but_of(GROUP, Some(TERM));
+    let mut sendings = with_transfer(1);
+    sendings.end_other_terms(GroupId(2), None);
+    sendings.end_other_terms(GROUP, Some(TERM));
     assert!(sendings.contains(GROUP, NodeId(2)));
-    sendings.end_but_of(GROUP, Some(Term(4)));
+    sendings.end_other_terms(GROUP, Some(Term(4)));
     assert!(sendings.is_empty());
 }
 
 #[test]
-fn their_number_is_bounded() {
-    let mut sendings = Sendings::default();
-    let is_full = |sendings: &Sendings| sendings.is_full(0, FrozenMax(u64::MAX));
-    for follower in 1..=SENDINGS_MAX as u64 {
+fn the_number_of_transfers_is_bounded() {
+    let mut sendings = OutgoingSnapshots::default();
+    let is_full = |sendings: &OutgoingSnapshots| sendings.is_full(0, HeldBytesMax(u64::MAX));
+    for follower in 1..=TRANSFERS_MAX as u64 {
         assert!(!is_full(&sendings));
         sendings.begin(Time(0), (GROUP, NodeId(follower)), follower, TERM, stream(1), TIMEOUT);
     }
@@ -160,10 +160,10 @@ fn their_number_is_bounded() {
 }
 
 #[test]
-fn so_is_the_state_that_they_hold_on_to_but_for_one() {
+fn held_state_is_bounded_except_for_a_single_transfer() {
     let bytes_max = 1 << 20;
-    let max = FrozenMax(bytes_max);
-    let mut sendings = Sendings::default();
+    let max = HeldBytesMax(bytes_max);
+    let mut sendings = OutgoingSnapshots::default();
     assert!(!sendings.is_full(5 * bytes_max, max), "one state of any size can be sent");
     sendings.begin(Time(0), FOLLOWER, 1, TERM, stream(1), TIMEOUT);
     let frozen = sendings.frozen_bytes();
@@ -172,20 +172,20 @@ fn so_is_the_state_that_they_hold_on_to_but_for_one() {
     assert!(sendings.is_full(bytes_max - frozen + 1, max));
 }
 
-/// Bytes of pieces that leave in one turn.
-fn sent_in_a_turn(sendings: &mut Sendings, peers: &mut Peers) -> usize {
+/// Returns the bytes sent in one event-loop turn.
+fn sent_in_a_turn(sendings: &mut OutgoingSnapshots, peers: &mut Peers) -> usize {
     sendings.send(Time(0), peers);
     let mut effects = crate::Effects::default();
-    peers.take(&mut effects);
+    peers.drain_into(&mut effects);
     effects.peer_sends.iter().map(|send| send.bytes.len()).sum()
 }
 
 #[test]
-fn a_turn_sends_a_piece_or_two_of_whichever_is_next_until_a_window_is_full() {
-    let mut sendings = Sendings::default();
+fn chunks_are_sent_round_robin_until_the_window_is_full() {
+    let mut sendings = OutgoingSnapshots::default();
     let mut peers = Peers::default();
     let groups: Vec<GroupId> = (1..=6).map(GroupId).collect();
-    peers.up(Time(0), NodeId(2), Incarnation(2), 1);
+    peers.mark_up(Time(0), NodeId(2), Incarnation(2), 1);
     for &group in &groups {
         sendings.begin(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), TIMEOUT);
     }
@@ -204,15 +204,15 @@ fn a_turn_sends_a_piece_or_two_of_whichever_is_next_until_a_window_is_full() {
     let window = usize::try_from(*WINDOW_BYTES.end()).expect("a moderate number");
     let most = window + (groups.len() + 1) * PIECE_BYTES;
     assert!(bytes > window && bytes < most, "{bytes} bytes on their way");
-    let has_some = |group: &GroupId| sendings.in_flight[&(*group, NodeId(2))].produced > 0;
+    let has_some = |group: &GroupId| sendings.in_flight[&(*group, NodeId(2))].produced_bytes > 0;
     assert!(groups.iter().all(has_some), "all have their turn");
 }
 
 #[test]
-fn what_a_transfer_held_is_there_to_be_freed_when_it_is_over() {
-    let mut sendings = begun(12);
-    sent(&mut sendings);
-    sendings.end_but_of(GROUP, None);
+fn an_ended_transfer_returns_its_stream_for_freeing() {
+    let mut sendings = with_transfer(12);
+    send_chunks(&mut sendings);
+    sendings.end_other_terms(GROUP, None);
     assert_eq!(sendings.take_ended().len(), 1);
     assert_eq!(sendings.take_ended().len(), 0);
 }

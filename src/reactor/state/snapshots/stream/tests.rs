@@ -4,15 +4,15 @@ use sunstar_base::{
     Bytes, ClusterId, ClusterVersion, CoreId, Incarnation, Index, NodeId, Sequence, SlotSet, Term,
     WallTime,
 };
-use sunstar_kv::{Command, Operation, Place};
+use sunstar_kv::{Command, Operation, Position};
 
 use super::*;
 use crate::state::movement::state::GroupState;
 
 const GROUP: GroupId = GroupId(5);
 
-fn identity() -> wal::Identity {
-    wal::Identity {
+fn identity() -> wal::LogOwner {
+    wal::LogOwner {
         cluster: ClusterId(0x0102_0304_0506_0708),
         node: NodeId(2),
         incarnation: Incarnation(0x1112_1314_1516_1718),
@@ -20,14 +20,14 @@ fn identity() -> wal::Identity {
     }
 }
 
-/// A group in its first epoch.
-fn annex() -> Bytes {
-    GroupState::settled(1).encode()
+/// Returns the encoded slot state of a group in its first epoch.
+fn encoded_slot_state() -> Bytes {
+    GroupState::converged_at(1).encode()
 }
 
-/// Two keys in one slot and one in another, a session with three results and an idle one, an annex.
+/// Builds a state with three keys in two slots, a session with three results, an idle session, and slot metadata.
 fn machine(version: ClusterVersion) -> Machine {
-    let mut machine = Machine::of_version(version, GROUP, &SlotSet::full());
+    let mut machine = Machine::with_version(version, GROUP, &SlotSet::full());
     machine.begin_entry(Index(0x41), Term(6), WallTime(0x0001_0203_0405_0607));
     let session = machine.open_session(0).expect("there is room");
     machine.open_session(1).expect("there is room");
@@ -40,31 +40,31 @@ fn machine(version: ClusterVersion) -> Machine {
     ];
     for (position, operation) in (0..).zip(operations) {
         let sequence = Sequence(3 + 2 * u64::from(position));
-        let place = Place { index: Index(0x42), position };
+        let place = Position { index: Index(0x42), position };
         batch.apply(place, Some(Command { sequence, operation }));
     }
-    machine.set_annex(annex());
+    machine.set_host_metadata(encoded_slot_state());
     machine
 }
 
-/// By which version of the cluster the group of an example goes, and where the example stands.
+/// The example snapshots, each with its cluster version and its hex dump.
 const EXAMPLES: [(ClusterVersion, &str); 2] = [
     (ClusterVersion::FIRST, include_str!("../../../../../schema/snapshot.hex")),
     (ClusterVersion::SECOND, include_str!("../../../../../schema/snapshot-2.hex")),
 ];
 
 #[test]
-fn the_formats_are_those_written_down() {
+fn snapshots_match_the_documented_examples() {
     let files = [
         expect_file!["../../../../../schema/snapshot.hex"],
         expect_file!["../../../../../schema/snapshot-2.hex"],
     ];
     for (file, (version, example)) in files.into_iter().zip(EXAMPLES) {
-        the_format_is_the_one_written_down(version, &file, example);
+        check_example(version, &file, example);
     }
 }
 
-fn the_format_is_the_one_written_down(version: ClusterVersion, file: &ExpectFile, example: &str) {
+fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
     let configuration = Configuration {
         voters: [1, 2, 3].map(NodeId).to_vec(),
         learners: vec![NodeId(4)],
@@ -86,12 +86,12 @@ fn the_format_is_the_one_written_down(version: ClusterVersion, file: &ExpectFile
     assert_eq!((loaded.meta.index, loaded.meta.term), (Index(0x42), Term(7)));
     assert_eq!(loaded.meta.configuration, configuration);
     assert_eq!(loaded.machine.get(b"{a}two"), Ok(Some(&b"-5"[..])));
-    assert_eq!(loaded.machine.annex()[..], annex()[..]);
+    assert_eq!(loaded.machine.host_metadata()[..], encoded_slot_state()[..]);
     assert_eq!(loaded.machine.state_hash(), machine.state_hash());
 }
 
 #[test]
 fn a_load_error_prints_its_reason() {
-    let error = LoadError::Annex(GroupId(1), "it is truncated".to_owned());
+    let error = LoadError::Metadata(GroupId(1), "it is truncated".to_owned());
     assert_eq!(error.to_string(), "it is truncated");
 }

@@ -1,9 +1,9 @@
 //! Follows a source that does not replicate to the import: `SCAN` finds its keys, and keyspace events the changes.
 //!
 //! The subscription comes before the scan, and a key is read after each of its events. So a key is equal on both sides
-//! unless an event of it is still in flight. Whenever events may have been lost, everything is copied again: after a broken
-//! connection, and when the [`Coverage`] changes. If they are not known to be complete, it is copied again at the switch.
-//! So is a single database, unless [`Witnesses`] prove that it was not flushed.
+//! unless an event of it is still in flight. Whenever events may have been lost, everything is copied again: after a
+//! broken connection, and when the [`EventCoverage`] changes. If events are not known to be complete, everything is copied
+//! again at the switchover. So is any single database, unless `FlushDetector` proves that it was not flushed.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,125 +11,131 @@ use std::time::Duration;
 use sunstar_client::Reply;
 use sunstar_rdb::{Item, Record, Value};
 
-use super::{Event, Follower, GATHERING, Pass, Phase};
+use super::{BATCH_INTERVAL, Event, Follower, Pass, Phase};
 use crate::libraries::Libraries;
-use crate::live::changes::{Changes, State};
-use crate::live::connection::{Connection, SILENCE_TIMEOUT, strings};
+use crate::live::changes::{Changes, KeyState};
+use crate::live::connection::{Connection, IDLE_TIMEOUT, into_strings};
 use crate::live::error_code::ErrorCode;
 use crate::live::fetch::Fetcher;
-use crate::live::notifications::{Coverage, Notice, Subscription};
-use crate::live::switch::{Goal, Switch};
-use crate::live::topology::{Role, field};
-use crate::live::trouble::{Trouble, is_refusal};
-use crate::live::witnesses::Witnesses;
+use crate::live::notifications::{EventCoverage, Notification, Subscription};
+use crate::live::switch::{CutoverMonitor, TargetPhase};
+use crate::live::topology::{Role, info_field};
+use crate::live::trouble::{LiveError, is_refusal};
+use crate::live::witnesses::FlushDetector;
 use crate::skipped::{Origin, Reason, Skip};
 
-/// How long to wait for events between two steps of a scan. A socket cannot be told not to wait at all.
-const GLANCE: Duration = Duration::from_micros(1);
-/// Libraries and flushes cause no events, so they are looked for every so many rounds, and at the switch.
-const POLL_ROUNDS: u64 = 40;
-/// Databases that are tried if the source does not list them.
+/// How long to wait for events between `SCAN` steps. A socket's read timeout cannot be zero.
+const EVENT_POLL_TIMEOUT: Duration = Duration::from_micros(1);
+/// The number of rounds between checks for library changes and flushes, which emit no keyspace events.
+const ROUNDS_PER_FLUSH_CHECK: u64 = 40;
+/// The number of databases to probe if the source does not list them.
 const DATABASES_MAX: u64 = 1 << 10;
 
-/// The connections of one attempt.
+/// The connections and state of one `SCAN`-based import attempt.
 struct Scan {
     fetcher: Fetcher,
     subscription: Option<Subscription>,
     changes: Changes,
-    witnesses: Witnesses,
+    flush_detector: FlushDetector,
 }
 
-/// What has been seen since the last copy began.
-struct Copied {
-    /// The lowest.
-    goal: Goal,
-    /// That of the last round.
-    reached: Goal,
-    /// The latest.
-    coverage: Coverage,
-    /// Whether a write may have caused no event.
-    is_in_doubt: bool,
+/// Tracks the import's phase, and whether events may have been missed, since the last full copy began.
+struct CopyState {
+    lowest_phase: TargetPhase,
+    /// The import phase that the last round reached.
+    last_phase: TargetPhase,
+    /// The latest sample of the source's event settings and command counts.
+    event_coverage: EventCoverage,
+    /// Whether a write to the source may have emitted no keyspace event.
+    may_have_missed_writes: bool,
 }
 
 impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
-    pub(super) fn scan(&mut self, switch: &mut Switch) -> Result<(), Trouble> {
+    pub(super) fn scan(&mut self, switch: &mut CutoverMonitor) -> Result<(), LiveError> {
         let (fetcher, changes) = (self.open_fetcher()?, Changes::new(self.job.selection.databases));
         let mut scan =
-            Scan { fetcher, subscription: None, changes, witnesses: Witnesses::default() };
+            Scan { fetcher, subscription: None, changes, flush_detector: FlushDetector::default() };
         if self.job.options.dry_run {
             self.read_all(&mut scan, Pass::Checking)?;
-            self.enter(Phase::Finished);
+            self.enter_phase(Phase::Finished);
             return Ok(());
         }
         if !self.job.may_write.load(Ordering::Relaxed) {
             self.read_all(&mut scan, Pass::Checking)?;
-            self.await_acceptance(|_| {})?;
+            self.await_writable(|_| {})?;
         }
         scan.subscription = Subscription::open(&self.shard.primary)?;
-        let mut copied: Option<Copied> = None;
+        let mut copied: Option<CopyState> = None;
         for round in (0..).take_while(|_| !self.job.stop.load(Ordering::Relaxed)) {
-            let goal = self.goal(switch, &mut scan.fetcher.source)?;
-            self.verify(&mut scan.fetcher.source)?;
-            let coverage = Coverage::of(&mut scan.fetcher.source)?;
-            let gap = self.gap(&scan, &coverage);
-            copied.take_if(|copied| coverage.is_broken_since(&copied.coverage));
+            let goal = self.target_phase(switch, &mut scan.fetcher.source)?;
+            self.verify_source(&mut scan.fetcher.source)?;
+            let event_coverage = EventCoverage::sample(&mut scan.fetcher.source)?;
+            let gap = self.event_gap_reason(&scan, &event_coverage);
+            copied.take_if(|copied| event_coverage.has_gap_since(&copied.event_coverage));
             let reached = copied.as_mut().and_then(|copied| {
-                if !copied.is_in_doubt
+                if !copied.may_have_missed_writes
                     && gap.is_none()
                     && !self.job.options.trust_events
-                    && let Some(doubt) = coverage.doubt_since(&copied.coverage)
+                    && let Some(doubt) = event_coverage.possible_gap_since(&copied.event_coverage)
                 {
-                    copied.is_in_doubt = true;
-                    self.warn_of(Some(doubt.as_str()).filter(|_| goal == Goal::Following));
+                    copied.may_have_missed_writes = true;
+                    self.warn_of_event_gap(
+                        Some(doubt.as_str()).filter(|_| goal == TargetPhase::Following),
+                    );
                 }
-                copied.goal = goal.min(copied.goal);
-                match copied.goal {
-                    _ if gap.is_none() && !copied.is_in_doubt => Some(goal),
-                    Goal::Following if goal > Goal::Following => None,
+                copied.lowest_phase = goal.min(copied.lowest_phase);
+                match copied.lowest_phase {
+                    _ if gap.is_none() && !copied.may_have_missed_writes => Some(goal),
+                    TargetPhase::Following if goal > TargetPhase::Following => None,
                     lowest => Some(lowest),
                 }
             });
             let Some((reached, latest)) = reached.zip(copied.as_mut()) else {
-                self.copy_by_scan(&mut scan, gap.filter(|_| goal == Goal::Following))?;
-                copied = Some(Copied { goal, reached: goal, coverage, is_in_doubt: false });
+                self.copy_by_scan(&mut scan, gap.filter(|_| goal == TargetPhase::Following))?;
+                copied = Some(CopyState {
+                    lowest_phase: goal,
+                    last_phase: goal,
+                    event_coverage,
+                    may_have_missed_writes: false,
+                });
                 continue;
             };
-            latest.coverage = coverage;
-            let is_switch = reached > std::mem::replace(&mut latest.reached, reached);
-            let is_due = round % POLL_ROUNDS == 0;
-            if reached > Goal::Following || is_due {
-                self.read_libraries(&mut scan.fetcher.source, Origin::Stream)?;
+            latest.event_coverage = event_coverage;
+            let is_switch = reached > std::mem::replace(&mut latest.last_phase, reached);
+            let is_due = round % ROUNDS_PER_FLUSH_CHECK == 0;
+            if reached > TargetPhase::Following || is_due {
+                self.read_libraries(&mut scan.fetcher.source, Origin::LaterWrite)?;
             }
             let started = self.clock.now();
             if gap.is_none() && !self.job.options.trust_events && (is_switch || is_due) {
-                self.list_witnesses(&mut scan)?;
+                self.sample_keys(&mut scan)?;
                 self.catch_up(&mut scan, reached)?;
-                scan.witnesses.compare();
+                scan.flush_detector.compare_samples();
             }
             if is_switch {
-                self.copy_unproven(&mut scan)?;
+                self.recopy_maybe_flushed(&mut scan)?;
             }
             self.catch_up(&mut scan, reached)?;
-            self.end_round(reached, started);
-            std::thread::sleep(GATHERING);
+            self.update_phase(reached, started);
+            std::thread::sleep(BATCH_INTERVAL);
         }
         Ok(())
     }
 
-    /// Why events may miss a write.
-    fn gap(&self, scan: &Scan, coverage: &Coverage) -> Option<&'static str> {
+    /// Returns why keyspace events may miss writes, or `None` if they are complete.
+    fn event_gap_reason(&self, scan: &Scan, coverage: &EventCoverage) -> Option<&'static str> {
         let is_trusted = self.job.options.trust_events;
         match self.job.topology.role {
             _ if scan.subscription.is_none() => Some("refuses PSUBSCRIBE"),
             Role::Replica if !is_trusted => {
                 Some("is a replica, which causes no events when it loads a snapshot")
             }
-            _ => coverage.gap(is_trusted),
+            _ => coverage.gap_reason(is_trusted),
         }
     }
 
-    fn warn_of(&self, gap: Option<&str>) {
+    fn warn_of_event_gap(&self, gap: Option<&str>) {
         if let Some(gap) = gap {
             eprintln!(
                 "warning: Redis at {} {gap}, so changes may be missed until the switch, which copies all keys again",
@@ -138,78 +144,81 @@ impl Follower<'_> {
         }
     }
 
-    fn copy_by_scan(&mut self, scan: &mut Scan, gap: Option<&str>) -> Result<(), Trouble> {
+    fn copy_by_scan(&mut self, scan: &mut Scan, gap: Option<&str>) -> Result<(), LiveError> {
         self.begin_copy(
             "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
              client-output-buffer-limit for pubsub, and import again with --flush",
         )?;
-        self.warn_of(gap);
+        self.warn_of_event_gap(gap);
         eprintln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
         self.target.clear(&self.shard.slots, self.job.selection.databases.all())?;
-        scan.witnesses = Witnesses::default();
-        self.list_witnesses(scan)?;
-        self.read_all(scan, Pass::Only)
+        scan.flush_detector = FlushDetector::default();
+        self.sample_keys(scan)?;
+        self.read_all(scan, Pass::CheckAndWrite)
     }
 
-    /// The first step of a scan gives much the same keys each time.
-    fn list_witnesses(&self, scan: &mut Scan) -> Result<(), Trouble> {
+    /// Samples each database's keys with the first `SCAN` step, which returns mostly the same keys each time.
+    fn sample_keys(&self, scan: &mut Scan) -> Result<(), LiveError> {
         let all = databases(&mut scan.fetcher)?.into_iter();
         let listing = all.filter_map(|it| self.job.selection.databases.find(it)).map(|database| {
             scan.fetcher.select(database.into())?;
-            Ok((database, step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
+            Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
         });
-        scan.witnesses.add(listing.collect::<Result<_, Trouble>>()?);
+        scan.flush_detector.add(listing.collect::<Result<_, LiveError>>()?);
         Ok(())
     }
 
-    fn copy_unproven(&mut self, scan: &mut Scan) -> Result<(), Trouble> {
+    fn recopy_maybe_flushed(&mut self, scan: &mut Scan) -> Result<(), LiveError> {
         let (primary, keys) = (&self.shard.primary, self.status.keys);
-        for database in scan.witnesses.unproven.clone() {
+        for database in scan.flush_detector.maybe_flushed.clone() {
             eprintln!(
                 "Redis at {primary}: copying database {database} again, in case it was flushed"
             );
-            self.enter(Phase::Copying);
+            self.enter_phase(Phase::Copying);
             self.target.clear(&self.shard.slots, [database])?;
             self.read_database(scan, database.into(), Pass::Writing)?;
         }
-        // The first copy and the events have counted them.
+        // Restore the key count, because the first copy and the events have already counted these keys.
         self.status.keys = keys;
         Ok(())
     }
 
     /// Applies the events of all writes so far.
-    fn catch_up(&mut self, scan: &mut Scan, goal: Goal) -> Result<(), Trouble> {
-        self.heard_at = self.clock.now();
+    fn catch_up(&mut self, scan: &mut Scan, goal: TargetPhase) -> Result<(), LiveError> {
+        self.idle_since = self.clock.now();
         if let Some(subscription) = &mut scan.subscription {
             subscription.send_barrier()?;
-            while !self.apply_events(scan, GATHERING)? {
-                if self.is_silent_for(SILENCE_TIMEOUT) {
-                    return Err(Trouble::Passing("its keyspace events have stalled".to_owned()));
+            while !self.apply_events(scan, BATCH_INTERVAL)? {
+                if self.is_silent_for(IDLE_TIMEOUT) {
+                    return Err(LiveError::Transient(
+                        "its keyspace events have stalled".to_owned(),
+                    ));
                 }
-                self.enter(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
+                self.enter_phase(self.status.phase.clamp(Phase::CatchingUp, goal.into()));
             }
         }
         Ok(())
     }
 
-    /// Applies one batch of events, and returns whether the barrier ended it.
-    fn apply_events(&mut self, scan: &mut Scan, timeout: Duration) -> Result<bool, Trouble> {
-        let Scan { fetcher, subscription: Some(subscription), changes, witnesses } = scan else {
+    /// Applies one batch of keyspace events. Returns whether the subscription's barrier was reached.
+    fn apply_events(&mut self, scan: &mut Scan, timeout: Duration) -> Result<bool, LiveError> {
+        let Scan { fetcher, subscription: Some(subscription), changes, flush_detector } = scan
+        else {
             return Ok(true);
         };
         let (started, mut has_barrier) = (self.clock.now(), false);
         while !has_barrier
             && !changes.is_full()
-            && self.clock.now().since(started) < GATHERING.into()
+            && self.clock.now().since(started) < BATCH_INTERVAL.into()
             && let Some(notice) = subscription.next(timeout)?
         {
-            self.heard_at = self.clock.now();
-            has_barrier = notice == Notice::Barrier;
-            if let Notice::Changed { database, key, is_removal } = notice {
+            self.idle_since = self.clock.now();
+            has_barrier = notice == Notification::Barrier;
+            if let Notification::Changed { database, key, is_removal } = notice {
                 if let Some(database) = self.job.selection.databases.find(database) {
-                    witnesses.note_event(database, &key);
+                    flush_detector.note_event(database, &key);
                 }
-                changes.touch(database, &key, is_removal);
+                changes.add_event(database, &key, is_removal);
             }
         }
         self.status.changes += changes.keys.len() as u64;
@@ -217,27 +226,32 @@ impl Follower<'_> {
         Ok(has_barrier)
     }
 
-    fn read_all(&mut self, scan: &mut Scan, pass: Pass) -> Result<(), Trouble> {
+    fn read_all(&mut self, scan: &mut Scan, pass: Pass) -> Result<(), LiveError> {
         self.status.keys = 0;
-        self.tell(Event::Snapshot);
-        self.enter(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
+        self.send_event(Event::SnapshotStarted);
+        self.enter_phase(if pass == Pass::Checking { Phase::Checking } else { Phase::Copying });
         for database in databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
         }
-        self.read_libraries(&mut scan.fetcher.source, Origin::Snapshot(self.number))
+        self.read_libraries(&mut scan.fetcher.source, Origin::Snapshot(self.shard_index))
     }
 
-    /// Events are applied between the steps, or they would pile up in the source.
-    fn read_database(&mut self, scan: &mut Scan, database: u64, pass: Pass) -> Result<(), Trouble> {
+    /// Scans one database. Applies keyspace events between steps, or they would pile up in the source.
+    fn read_database(
+        &mut self,
+        scan: &mut Scan,
+        database: u64,
+        pass: Pass,
+    ) -> Result<(), LiveError> {
         let mut cursor = b"0".to_vec();
         loop {
             scan.fetcher.select(database)?;
             let keys;
-            (cursor, keys) = step(&mut scan.fetcher.source, &cursor)?;
+            (cursor, keys) = scan_step(&mut scan.fetcher.source, &cursor)?;
             self.read_keys(&mut scan.fetcher, database, &keys, pass)?;
             self.target.flush()?;
-            self.heard_at = self.clock.now();
-            self.apply_events(scan, GLANCE)?;
+            self.idle_since = self.clock.now();
+            self.apply_events(scan, EVENT_POLL_TIMEOUT)?;
             if cursor == b"0" {
                 return Ok(());
             }
@@ -250,54 +264,58 @@ impl Follower<'_> {
         database: u64,
         keys: &[Vec<u8>],
         pass: Pass,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), LiveError> {
         let item = |key: &[u8], value, expiry_ms| {
             Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
         };
         let imported = self.job.selection.databases.find(database);
         let (wanted, others): (Vec<_>, Vec<_>) =
             (keys.iter().map(Vec::as_slice)).partition(|key| {
-                imported.is_some() && self.job.selection.key_fault(key).is_none() && self.owns(key)
+                imported.is_some()
+                    && self.job.selection.key_skip_reason(key).is_none()
+                    && self.owns_key(key)
             });
-        // These are skipped whatever they hold.
+        // Unimportable keys are skipped regardless of their values, so the values are not fetched.
         for key in others {
-            self.take(item(key, Value::String(Vec::new()), None), pass)?;
+            self.handle_item(item(key, Value::String(Vec::new()), None), pass)?;
         }
         let Some(imported) = imported else { return Ok(()) };
         fetcher.fetch(imported, &wanted, |key, state| match state {
-            State::Present { value, expiry_ms } => self.take(item(key, value, expiry_ms), pass),
-            State::Absent => Ok(()),
+            KeyState::Present { value, expiry_ms } => {
+                self.handle_item(item(key, value, expiry_ms), pass)
+            }
+            KeyState::Absent => Ok(()),
         })
     }
 
-    fn read_libraries(&mut self, source: &mut Connection, origin: Origin) -> Result<(), Trouble> {
+    fn read_libraries(&mut self, source: &mut Connection, origin: Origin) -> Result<(), LiveError> {
         let mut libraries = Libraries::default();
         match source.try_call(&["FUNCTION", "LIST", "WITHCODE"])? {
             Reply::Array(all) => {
-                all.into_iter().filter_map(code_in).for_each(|it| libraries.add(it));
+                all.into_iter().filter_map(library_code).for_each(|it| libraries.add(it));
             }
             Reply::Error(error) if is_refusal(&Reply::Error(error.clone())) => {
-                let has_any = match field(&source.info("memory")?, "number_of_libraries") {
+                let has_any = match info_field(&source.info("memory")?, "number_of_libraries") {
                     Some(count) => count != "0",
-                    None => ErrorCode::of(&error) == ErrorCode::Denied,
+                    None => ErrorCode::from_message(&error) == ErrorCode::Denied,
                 };
-                if has_any && !std::mem::replace(&mut self.lacks_libraries, true) {
-                    let reason = Reason::Library("the source refuses FUNCTION LIST".to_owned());
-                    self.tell(Event::Skipped(Skip { reason, name: b"*".into() }, origin));
+                if has_any && !std::mem::replace(&mut self.function_list_denied, true) {
+                    let reason = Reason::BadLibrary("the source refuses FUNCTION LIST".to_owned());
+                    self.send_event(Event::Skipped(Skip { reason, name: b"*".into() }, origin));
                 }
             }
-            reply => return Err(Trouble::reply("FUNCTION", &reply)),
+            reply => return Err(LiveError::bad_reply("FUNCTION", &reply)),
         }
         if libraries != self.libraries {
             self.libraries = libraries;
-            self.tell(Event::Libraries(self.libraries.clone()));
+            self.send_event(Event::Libraries(self.libraries.clone()));
         }
         Ok(())
     }
 }
 
-/// Those with keys or, if the source does not say, all that can be selected.
-fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, Trouble> {
+/// Returns the source's non-empty databases or, if it does not list them, all that `SELECT` accepts.
+fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, LiveError> {
     let info = fetcher.source.info("keyspace")?;
     if info.contains("# Keyspace") {
         let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
@@ -307,29 +325,29 @@ fn databases(fetcher: &mut Fetcher) -> Result<Vec<u64>, Trouble> {
     for database in 1..DATABASES_MAX {
         match fetcher.select(database) {
             Ok(()) => all.push(database),
-            Err(Trouble::Source(_) | Trouble::Outrun(_)) => break,
+            Err(LiveError::Permanent(_) | LiveError::SourceChanged(_)) => break,
             Err(trouble) => return Err(trouble),
         }
     }
     Ok(all)
 }
 
-/// The next cursor, and keys without repeats.
-fn step(source: &mut Connection, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), Trouble> {
+/// Runs one `SCAN` step. Returns the next cursor and the deduplicated keys.
+fn scan_step(source: &mut Connection, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), LiveError> {
     let reply = source.try_call(&[b"SCAN", cursor, b"COUNT", b"1000"])?;
-    let Reply::Array(parts) = reply else { return Err(Trouble::reply("SCAN", &reply)) };
+    let Reply::Array(parts) = reply else { return Err(LiveError::bad_reply("SCAN", &reply)) };
     if let Ok([Reply::Bulk(cursor), keys]) = <[Reply; 2]>::try_from(parts)
-        && let Some(mut keys) = strings(keys)
+        && let Some(mut keys) = into_strings(keys)
     {
         keys.sort_unstable();
         keys.dedup();
         return Ok((cursor, keys));
     }
-    Err(Trouble::reply("SCAN", &Reply::Null))
+    Err(LiveError::bad_reply("SCAN", &Reply::Null))
 }
 
-/// Of a library as `FUNCTION LIST` describes it.
-fn code_in(library: Reply) -> Option<Vec<u8>> {
+/// Extracts a library's code from one entry of `FUNCTION LIST WITHCODE`.
+fn library_code(library: Reply) -> Option<Vec<u8>> {
     let Reply::Array(fields) = library else { return None };
     let label = Reply::Bulk(b"library_code".into());
     match fields.into_iter().skip_while(|it| *it != label).last()? {

@@ -1,20 +1,20 @@
-//! One slot among three groups that adopt any later map at any time, while all that was ever said may come again.
+//! Moves one slot among three groups that adopt any later map at any time, while any message may be redelivered.
 
-use super::super::super::legs::Leg;
+use super::super::super::legs::SlotMove;
 use super::super::super::state::Verdict;
 use super::*;
 
-/// What a group said once, and to whom.
-enum Said {
+/// A message that a group has sent, with its recipient.
+enum SentMessage {
     Piece { to: GroupId, epoch: u64, bytes: Vec<u8>, arrival: Index },
-    Verdict { to: usize, of: Leg, verdict: Verdict },
+    Verdict { to: usize, handover: SlotMove, verdict: Verdict },
 }
 
 struct Model {
-    hosts: [Host; 3],
+    hosts: [TestGroup; 3],
     /// The slot's owner in each epoch, from 0.
     owners: Vec<usize>,
-    said: Vec<Said>,
+    messages: Vec<SentMessage>,
     thawed: u32,
     served: u32,
 }
@@ -26,68 +26,70 @@ fn group(host: usize) -> GroupId {
 impl Model {
     fn new() -> Self {
         let hosts = std::array::from_fn(|at| {
-            let mut host = Host::new();
+            let mut host = TestGroup::new();
             host.machine =
                 Machine::new(group(at), &(at == 0).then(|| slot(0)).into_iter().collect());
-            host.machine.set_annex(host.slots.encode());
+            host.machine.set_host_metadata(host.slots.encode());
             host
         });
-        Self { hosts, owners: vec![0, 0], said: Vec::new(), thawed: 0, served: 0 }
+        Self { hosts, owners: vec![0, 0], messages: Vec::new(), thawed: 0, served: 0 }
     }
 
     fn adopt(&mut self, at: usize, epoch: usize) {
         let to = self.owners[epoch];
         let (owned, lost) = if to == at {
-            (vec![run(0, 0, NOBODY)], vec![])
+            (vec![slot_run(0, 0, NO_GROUP)], vec![])
         } else {
-            (vec![], vec![run(0, 0, group(to))])
+            (vec![], vec![slot_run(0, 0, group(to))])
         };
-        self.hosts[at].entry(&Order::Adopt { epoch: epoch as u64, born: 1, owned, lost });
+        self.hosts[at].apply(&Order::Adopt { epoch: epoch as u64, created: 1, owned, lost });
     }
 
-    /// Freezes the slot if it is to leave, reads it out, and has its taker asked.
-    fn give(&mut self, at: usize) {
+    /// Freezes the slot if it is leaving, exports it, and queries the destination's verdict.
+    fn export_slot(&mut self, at: usize) {
         let epoch = self.hosts[at].slots.epoch();
-        self.hosts[at].entry(&Order::Freeze { epoch, slot: slot(0) });
+        self.hosts[at].apply(&Order::Freeze { epoch, slot: slot(0) });
         let giver = &self.hosts[at];
         let SlotState::Frozen { .. } = giver.state(0) else { return };
-        let of = giver.slots.handover_of(slot(0)).expect("frozen for somebody");
-        let taker = &self.hosts[of.group.0 as usize - 1];
-        let verdict = taker.slots.verdict(slot(0), of.epoch, &taker.machine);
-        self.said.push(Said::Verdict { to: at, of, verdict });
+        let handover = giver.slots.handover_of(slot(0)).expect("frozen for somebody");
+        let taker = &self.hosts[handover.group.0 as usize - 1];
+        let verdict = taker.slots.verdict(slot(0), handover.epoch, &taker.machine);
+        self.messages.push(SentMessage::Verdict { to: at, handover, verdict });
         if let SlotState::Arriving(arrival) = taker.state(0) {
-            let mut pieces = giver.machine.export(slot(0)).expect("frozen").contents(arrival.since);
+            let mut pieces = giver.machine.export(slot(0)).expect("frozen").contents(arrival.id);
             let bytes = pieces.next_piece(100).expect("one at least");
-            self.said.push(Said::Piece {
-                to: of.group,
-                epoch: of.epoch,
+            self.messages.push(SentMessage::Piece {
+                to: handover.group,
+                epoch: handover.epoch,
                 bytes,
-                arrival: arrival.since,
+                arrival: arrival.id,
             });
         }
     }
 
     fn deliver(&mut self, nth: usize) {
         let slot = slot(0);
-        match self.said[nth] {
-            Said::Piece { to, epoch, ref bytes, arrival } => {
+        match self.messages[nth] {
+            SentMessage::Piece { to, epoch, ref bytes, arrival } => {
                 let taker = &mut self.hosts[to.0 as usize - 1];
-                if taker.entry(&Order::Piece { epoch, bytes }) {
-                    self.served += u32::from(taker.entry(&Order::Serve { epoch, slot, arrival }));
+                if taker.apply(&Order::Piece { epoch, bytes }) {
+                    self.served +=
+                        u32::from(taker.apply(&Order::Serve { epoch, slot, transfer: arrival }));
                 }
             }
-            Said::Verdict { to, of, verdict } => {
+            SentMessage::Verdict { to, handover: of, verdict } => {
                 let giver = &mut self.hosts[to];
-                let SlotState::Frozen { since: freeze } = giver.state(0) else { return };
+                let SlotState::Frozen { index: freeze } = giver.state(0) else { return };
                 match verdict {
                     _ if giver.slots.handover_of(slot) != Some(of) => {}
                     Verdict::Taken => {
-                        assert!(giver.entry(&Order::Drop { epoch: of.epoch, slot, freeze }));
+                        assert!(giver.apply(&Order::Drop { epoch: of.epoch, slot, freeze }));
                     }
                     Verdict::Refused => {
-                        self.thawed += u32::from(giver.entry(&Order::Thaw { slot, freeze }));
+                        self.thawed +=
+                            u32::from(giver.apply(&Order::Thaw { slot, freeze_index: freeze }));
                     }
-                    Verdict::Awaited | Verdict::Early => {}
+                    Verdict::Fetching | Verdict::EpochNotReached => {}
                 }
             }
         }
@@ -104,25 +106,25 @@ fn a_slot_is_neither_served_twice_nor_lost_whichever_epochs_groups_skip() {
     for seed in 0..150 {
         let (mut model, mut random) = (Model::new(), fastrand::Rng::with_seed(seed));
         for _ in 0..400 {
-            let (at, epochs, said) = (random.usize(..3), model.owners.len(), model.said.len());
+            let (at, epochs, said) = (random.usize(..3), model.owners.len(), model.messages.len());
             match random.u32(..12) {
                 0 => model.owners.push(at),
                 1..5 => model.adopt(at, random.usize(epochs - 2..epochs)),
                 5..8 if said > 0 => model.deliver(random.usize(said.saturating_sub(5)..said)),
                 8 if said > 0 => model.deliver(random.usize(..said)),
-                _ => model.give(at),
+                _ => model.export_slot(at),
             }
             assert!(model.servers().len() <= 1, "seed {seed}: {:?}", model.servers());
         }
         let newest = model.owners.len() - 1;
         for at in (0..3).cycle().take(24) {
-            let said = model.said.len();
+            let said = model.messages.len();
             model.adopt(at, newest);
-            model.give(at);
-            (said..model.said.len()).for_each(|nth| model.deliver(nth));
+            model.export_slot(at);
+            (said..model.messages.len()).for_each(|nth| model.deliver(nth));
         }
         assert_eq!(model.servers(), [model.owners[newest]], "seed {seed}");
-        assert!(model.hosts.iter().all(|host| !host.slots.is_pending()), "seed {seed}");
+        assert!(model.hosts.iter().all(|host| !host.slots.has_moving_slots()), "seed {seed}");
         (thawed, served) = (thawed + model.thawed, served + model.served);
     }
     assert!(thawed > 100 && served > 100, "{thawed} thawed, {served} served");
